@@ -1,3 +1,6 @@
+// This file implements `cluster access` and its open and close subcommands, which turn
+// authentication off and on.
+
 package cmd
 
 import (
@@ -5,7 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// access is the command about who may do what.
+// access returns the `cluster access` command, the simple front end to ACLs.
 func (app *application) access() *cli.Command {
 	return parentCommand("access", "manage who can use the cluster, and view the audit log", app.accessAdd(), app.accessList(), app.accessShow(), app.accessRemove(), app.accessPipeline(), app.accessClose(), app.accessOpen(), app.accessLog())
 }

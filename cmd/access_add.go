@@ -1,3 +1,6 @@
+// This file implements `cluster access add`, which creates an ACL policy, a token and a login
+// token.
+
 package cmd
 
 import (
@@ -67,14 +70,14 @@ func (app *application) accessAdd() *cli.Command {
 	})
 }
 
-// grant is what the flags say that somebody gets.
+// grant is the access that the flags of `access add` or `access pipeline` request.
 type grant struct {
 	name, namespace string
-	permissions     string // of -may
-	rules           string // of the policy; "": everything, which needs none
+	permissions     string // the value of -may
+	rules           string // the policy rules; "" means full access, which needs no policy
 }
 
-// description says it in words.
+// description returns the permissions and their namespace as text.
 func (g grant) description() string {
 	if g.rules == "" {
 		return "everything"
@@ -84,7 +87,7 @@ func (g grant) description() string {
 
 func (c *cmdContext) grantFromFlags() (grant, error) {
 	g := grant{name: c.Args().First(), namespace: c.namespace(cluster.DefaultNamespace), permissions: strings.Join(strings.Fields(c.String("may")), " ")}
-	if g.name == cluster.AnonymousPolicy { // give would write the policy of that name
+	if g.name == cluster.AnonymousPolicy { // applyGrant would overwrite the anonymous policy
 		return g, cluster.Errorf(cluster.CodeInvalid, "add access for %q: that policy name is reserved for local users without a token: choose another name, "+
 			"or set their permissions with `cluster acl policy apply %[1]s FILE`", g.name)
 	}
@@ -96,12 +99,13 @@ func (c *cmdContext) grantFromFlags() (grant, error) {
 	return g, err
 }
 
-// namespaceSeparator stands between the words and the namespace where a grant is said, as the policies of give do of themselves.
+// namespaceSeparator separates the permissions from the namespace in a grant's description, which
+// is also the description of the policy that applyGrant writes.
 const namespaceSeparator = " in "
 
-// prepareGrant makes room for who gets the grant, and is a login without a secret.
+// prepareGrant validates the grant, frees its name and returns a login without a secret.
 func (c *cmdContext) prepareGrant(client *api.Client, g grant) (link.Login, error) {
-	all, err := c.listGrantees(client) // first: who may not give access is told that
+	all, err := c.listGrantees(client) // first, so that an unauthorized caller gets a permission error
 	if err != nil {
 		return link.Login{}, err
 	}
@@ -118,7 +122,8 @@ func (c *cmdContext) prepareGrant(client *api.Client, g grant) (link.Login, erro
 	return login, c.warnUnknownJobs(client, g)
 }
 
-// warnUnknownJobs warns of jobs that the words name and that are not there: they may be to come, and may be misspelt.
+// warnUnknownJobs warns about jobs that the permissions name but that do not exist. They may be
+// misspelled, or not registered yet.
 func (c *cmdContext) warnUnknownJobs(client *api.Client, g grant) error {
 	var existing, known []string
 	for _, phrase := range acl.Phrases() {
@@ -159,7 +164,8 @@ func (c *cmdContext) warnUnknownJobs(client *api.Client, g grant) error {
 	return nil
 }
 
-// checkNamespace refuses a namespace that is not there; one with * may be that of namespaces to come.
+// checkNamespace rejects a namespace that does not exist. A pattern with * is accepted, because it
+// can match future namespaces.
 func (c *cmdContext) checkNamespace(client *api.Client, g grant) error {
 	if g.rules == "" || g.namespace == cluster.DefaultNamespace || strings.Contains(g.namespace, "*") {
 		return nil
@@ -181,7 +187,7 @@ func (c *cmdContext) checkNamespace(client *api.Client, g grant) error {
 	return cluster.Errorf(cluster.CodeNotFound, "add access for %q: namespace %q not found: %s", truncateInput(g.name), truncateInput(g.namespace), hint)
 }
 
-// applyGrant writes the policy of the grant, and has bind say who gets it.
+// applyGrant writes the grant's policy and calls bind to attach it to a token or binding rule.
 func (c *cmdContext) applyGrant(client *api.Client, g grant, bind func() error) error {
 	if g.rules == "" {
 		return bind()
@@ -191,12 +197,12 @@ func (c *cmdContext) applyGrant(client *api.Client, g grant, bind func() error) 
 	}
 	err := bind()
 	if err != nil {
-		_ = client.DeletePolicy(c.ctx(), g.name) // nobody has it; what went wrong is said
+		_ = client.DeletePolicy(c.ctx(), g.name) // the policy is unused; bind's error is the one to report
 	}
 	return err
 }
 
-// newLogin is a login without a secret, for the servers that answer other machines.
+// newLogin returns a login without a secret for the servers that accept remote connections.
 func (c *cmdContext) newLogin(client *api.Client) (link.Login, error) {
 	view, err := client.ClusterView(c.ctx())
 	if err != nil {
@@ -216,9 +222,9 @@ func (c *cmdContext) newLogin(client *api.Client) (link.Login, error) {
 	return login, nil
 }
 
-// accessAddOutput is what `access add -json` prints.
+// accessAddOutput is the output of `access add -json`.
 type accessAddOutput struct {
-	Login string // for `cluster login`, with the secret
+	Login string // the login token for `cluster login`, including the secret
 	Token *cluster.ACLToken
 }
 

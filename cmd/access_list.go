@@ -1,3 +1,5 @@
+// This file implements `cluster access list`, `show` and `remove`.
+
 package cmd
 
 import (
@@ -12,16 +14,17 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// grantee is who has a token, or gets one by signing in: a pipeline, for one. One of Token and Rule is nil, both of who shows no token.
+// grantee is a token holder, or a binding rule that issues tokens at login, as for a pipeline.
+// Exactly one of Token and Rule is set, except for anonymous callers, where both are nil.
 type grantee struct {
 	Name     string
-	May      string                  // in the words of who added him, or else of the policies
+	May      string                  // the permissions: the policies' descriptions, or else their names
 	Token    *cluster.ACLToken       `json:",omitempty"` // without its secret
 	Rule     *cluster.ACLBindingRule `json:",omitempty"`
 	Policies []*cluster.ACLPolicy
 }
 
-// id is that of the token or the rule.
+// id returns the ID of the binding rule or the accessor ID of the token.
 func (p *grantee) id() string {
 	if p.Rule != nil {
 		return p.Rule.ID
@@ -29,7 +32,7 @@ func (p *grantee) id() string {
 	return p.Token.AccessorID
 }
 
-// policyNames are the names of those that he has.
+// policyNames returns the names of the grantee's policies.
 func (p *grantee) policyNames() []string {
 	switch {
 	case p.Rule == nil:
@@ -40,7 +43,7 @@ func (p *grantee) policyNames() []string {
 	return nil
 }
 
-// describePermissions is what he may, known being all policies.
+// describePermissions returns the grantee's permissions as text. known lists all policies.
 func (p *grantee) describePermissions(known []*cluster.ACLPolicy) string {
 	if p.Rule != nil && p.Rule.BindType == cluster.ACLBindManagement || p.Token != nil && p.Token.Type == cluster.ACLTokenManagement {
 		return "everything"
@@ -66,7 +69,7 @@ func (p *grantee) describePermissions(known []*cluster.ACLPolicy) string {
 	return strings.Join(all, "; ")
 }
 
-// appliesTo is for whom a rule is.
+// appliesTo describes the logins that the binding rule matches. It returns "" for a token.
 func (p *grantee) appliesTo() string {
 	if p.Rule == nil {
 		return ""
@@ -74,7 +77,8 @@ func (p *grantee) appliesTo() string {
 	return "anyone who logs in with " + p.Rule.AuthMethod + strings.TrimSuffix(", if "+p.Rule.Selector, ", if ")
 }
 
-// issuedTokenOf reports whether the other one has his token from signing in by the rule of this one, as a job of a pipeline does.
+// issuedTokenOf reports whether other's token was issued by a login that matched p's binding rule,
+// as for a CI job.
 func (p *grantee) issuedTokenOf(other grantee) bool {
 	if p.Rule == nil || other.Token == nil {
 		return false
@@ -83,7 +87,7 @@ func (p *grantee) issuedTokenOf(other grantee) bool {
 	return ok && other.Token.ExpirationTime != nil && strings.Contains(p.Rule.Selector, strconv.Quote(project))
 }
 
-// listGrantees are those who have tokens, and then those who get them.
+// listGrantees returns all token holders, followed by all binding rules.
 func (c *cmdContext) listGrantees(client *api.Client) ([]grantee, error) {
 	tokens, _, err := client.Tokens(c.ctx(), api.Query{})
 	if err != nil {
@@ -106,7 +110,7 @@ func (c *cmdContext) listGrantees(client *api.Client) ([]grantee, error) {
 	for _, stub := range rules {
 		rule, _, err := client.BindingRule(c.ctx(), stub.ID, api.Query{})
 		if cluster.CodeOf(err) == cluster.CodeNotFound {
-			continue // gone meanwhile
+			continue // deleted since it was listed
 		}
 		if err != nil {
 			return nil, err
@@ -168,7 +172,8 @@ func (app *application) accessList() *cli.Command {
 	})
 }
 
-// anonymousGrantee is who shows no token, if a policy says what he may; else there is none.
+// anonymousGrantee returns the entry for callers without a token, or nil if there is no anonymous
+// policy.
 func (c *cmdContext) anonymousGrantee(client *api.Client) ([]grantee, error) {
 	policy, _, err := client.Policy(c.ctx(), cluster.AnonymousPolicy, api.Query{})
 	if err != nil {
@@ -177,7 +182,7 @@ func (c *cmdContext) anonymousGrantee(client *api.Client) ([]grantee, error) {
 	return []grantee{{Name: "anonymous (no token)", May: cmp.Or(policy.Description, "policy "+policy.Name), Policies: []*cluster.ACLPolicy{policy}}}, nil
 }
 
-// formatExpiry is when a token does, "" if it does not.
+// formatExpiry returns the token's expiry time, or "" if it never expires.
 func (c *cmdContext) formatExpiry(t *cluster.ACLToken) string {
 	if t == nil || t.ExpirationTime == nil {
 		return ""
@@ -185,7 +190,7 @@ func (c *cmdContext) formatExpiry(t *cluster.ACLToken) string {
 	return c.out.Timestamp(t.ExpirationTime.UnixNano())
 }
 
-// findGrantee finds somebody by his name, or by the beginning of the ID of his token or rule.
+// findGrantee finds a grantee by name, or by an ID prefix of its token or binding rule.
 func (c *cmdContext) findGrantee(client *api.Client, input string) (one grantee, all []grantee, err error) {
 	if all, err = c.listGrantees(client); err != nil {
 		return grantee{}, nil, err
@@ -260,7 +265,8 @@ func (app *application) accessRemove() *cli.Command {
 	})
 }
 
-// revokeAccess takes away what one of them all has, and what was made for him alone.
+// revokeAccess deletes a grantee's token or binding rule, and everything that was created only for
+// it. all lists every grantee.
 func (c *cmdContext) revokeAccess(client *api.Client, one grantee, all []grantee) error {
 	if one.Rule == nil {
 		if err := client.DeleteToken(c.ctx(), one.Token.AccessorID); err != nil {
@@ -289,7 +295,8 @@ func (c *cmdContext) revokeAccess(client *api.Client, one grantee, all []grantee
 	return c.deleteGeneratedAuthMethod(client, one.Rule.AuthMethod)
 }
 
-// deleteGeneratedPolicy removes the policy of that name if give has written it and none of the others has it. It reports whether there is none any more.
+// deleteGeneratedPolicy deletes the named policy if applyGrant wrote it and nothing else uses it.
+// It reports whether the policy no longer exists.
 func (c *cmdContext) deleteGeneratedPolicy(client *api.Client, name string, others []grantee) (gone bool, err error) {
 	policy, _, err := client.Policy(c.ctx(), name, api.Query{})
 	if err != nil {
@@ -305,7 +312,7 @@ func (c *cmdContext) deleteGeneratedPolicy(client *api.Client, name string, othe
 	at := max(0, strings.LastIndex(policy.Description, namespaceSeparator))
 	rules, _, err := acl.Rules(policy.Description[:at], strings.TrimPrefix(policy.Description[at:], namespaceSeparator))
 	if err != nil || rules != policy.Rules || policy.JobACL != nil {
-		return false, nil // somebody wrote or changed it
+		return false, nil // a user wrote or edited it
 	}
 	return true, ignoreNotFound(client.DeletePolicy(c.ctx(), name))
 }
@@ -317,7 +324,8 @@ func ignoreNotFound(err error) error {
 	return err
 }
 
-// freeGranteeName frees a name. Who has it is in the way, unless his token has ended; so is a policy of that name, unless it was written for somebody who is gone.
+// freeGranteeName makes name available for a new grant. It fails if a grantee has the name, unless
+// its token has expired, or if a policy has the name, unless it was generated and is unused.
 func (c *cmdContext) freeGranteeName(client *api.Client, name string, all []grantee) error {
 	ended := func(p grantee) bool {
 		return p.Token != nil && p.Token.ExpirationTime != nil && !c.app.now().Before(*p.Token.ExpirationTime)

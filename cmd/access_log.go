@@ -1,3 +1,5 @@
+// This file implements `cluster access log`, which prints the audit log.
+
 package cmd
 
 import (
@@ -58,7 +60,7 @@ func (app *application) accessLog() *cli.Command {
 					return nil
 				case err != nil && !isTransient(err):
 					return err
-				case err != nil: // the agent starts anew, or another leader is on its way
+				case err != nil: // the agent is restarting, or a leader election is in progress
 					notes = nil
 					select {
 					case <-time.After(maxBackoff):
@@ -72,7 +74,7 @@ func (app *application) accessLog() *cli.Command {
 	})
 }
 
-// printAuditLines shows changes one after the other, as JSON one a line.
+// printAuditLines prints one line per audit log entry, as text or JSON.
 func (c *cmdContext) printAuditLines(notes []cluster.AccessNote) error {
 	for _, n := range notes {
 		if !c.Bool("json") {
@@ -96,12 +98,13 @@ func (o *output) auditLog(notes []cluster.AccessNote, verbose bool) {
 	o.Table(rows)
 }
 
-// formatAuditEntry says a change in words: who, what, from where, and why it was refused.
+// formatAuditEntry describes an audit log entry: the caller, the action, its origin and the reason
+// for a rejection.
 func formatAuditEntry(n cluster.AccessNote, verbose bool) string {
 	action, object := displayAction(n.Action, n.Object)
 	text := n.Who + ": " + action
 	if object != "" {
-		at := strings.LastIndex(object, " (") // of "deputy (ID)"
+		at := strings.LastIndex(object, " (") // as in "deputy (ID)"
 		name, whole := object[:max(0, at)], strings.TrimSuffix(strings.TrimPrefix(object[max(0, at):], " ("), ")")
 		if id, err := cluster.ParseID(whole); err == nil {
 			object = termfmt.ID(id, verbose)

@@ -6,7 +6,6 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestFormatAuditEntry says changes in words.
 func TestFormatAuditEntry(t *testing.T) {
 	const id = "8d3c1f7a-0000-4000-8000-000000000001"
 	for _, test := range []struct {

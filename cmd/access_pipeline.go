@@ -1,3 +1,6 @@
+// This file implements `cluster access pipeline`, which sets up JWT login for GitHub Actions and
+// GitLab CI.
+
 package cmd
 
 import (
@@ -16,28 +19,29 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// ciProvider is where pipelines run, each job with a token that says of which project it is.
+// ciProvider is a CI service that issues each job an ID token that identifies its project.
 type ciProvider struct {
-	authMethod     string // what its auth method is called
-	site           string // where people see its projects
-	issuer         string
-	claims         map[string]string // to value.project and value.ref, and value.kind where a ref says not itself what it is
-	branchSelector string            // the selector of a branch
-	hostedRunners  bool              // its runners are somewhere in the internet
-	file           string            // the pipeline's
+	authMethod string // name of the ACL auth method
+	site       string // base URL of its projects
+	issuer     string
+	// maps claims to value.project, value.ref and, if a ref does not show its type, value.kind
+	claims         map[string]string
+	branchSelector string // format of the selector that matches a branch
+	hostedRunners  bool   // its runners are on the public internet
+	file           string // name of the pipeline file
 	renderFile     func(pipelineParams) string
 }
 
-// pipelineParams is what stands in the pipeline's file.
+// pipelineParams are the values in a generated pipeline file.
 type pipelineParams struct {
-	branch     string // "": any
-	login, run string // commands
+	branch     string // "" means any branch
+	login, run string // shell commands
 }
 
-// pipelineAudience is whom the tokens of jobs are for.
+// pipelineAudience is the audience of the CI jobs' ID tokens.
 const pipelineAudience = "cluster"
 
-// installCommand is the command that brings the program into a job that has Go.
+// installCommand installs the CLI in a CI job that has Go.
 const installCommand = "go install github.com/cluster/cluster/cmd/cluster@latest"
 
 var githubProvider = ciProvider{authMethod: "github", hostedRunners: true, site: "https://github.com", issuer: "https://token.actions.githubusercontent.com",
@@ -63,7 +67,7 @@ jobs:
           %s`, on, installCommand, p.login, p.run)
 	}}
 
-// gitlabProvider is the one at that address.
+// gitlabProvider returns the provider for the GitLab instance at site.
 func gitlabProvider(site string) ciProvider {
 	return ciProvider{authMethod: "gitlab", site: site, issuer: site, claims: map[string]string{"project_path": "project", "ref": "ref", "ref_type": "kind"},
 		branchSelector: "value.kind == \"branch\" and value.ref == %q", file: ".gitlab-ci.yml",
@@ -84,7 +88,7 @@ func gitlabProvider(site string) ciProvider {
 		}}
 }
 
-// parseCIProvider is the one that the user means.
+// parseCIProvider parses the value of -at.
 func parseCIProvider(text string) (ciProvider, error) {
 	switch text {
 	case "github", githubProvider.site:
@@ -103,10 +107,11 @@ func parseCIProvider(text string) (ciProvider, error) {
 	return f, nil
 }
 
-// projectPathPattern is owner/name; GitLab's groups may have groups.
+// projectPathPattern matches owner/name. GitLab groups can be nested.
 var projectPathPattern = regexp.MustCompile(`^[\w.-]+(/[\w.-]+)+$`)
 
-// projectFromFlags is the one that the flags mean, and where it is. It may be given by its address, as browsers and git have it.
+// projectFromFlags returns the project's path and its provider. -project can also be a web or Git
+// URL.
 func (c *cmdContext) projectFromFlags() (string, ciProvider, error) {
 	text, site := c.String("project"), c.String("at")
 	if rest, ok := strings.CutPrefix(text, "git@"); ok { // git@github.com:acme/shop.git
@@ -198,14 +203,15 @@ func (app *application) accessPipeline() *cli.Command {
 	})
 }
 
-// mayBePublic reports whether the internet may reach the address: what a name leads to is known there alone.
+// mayBePublic reports whether the address might be reachable from the internet. Hostnames count as
+// public, because they may resolve differently there.
 func mayBePublic(address string) bool {
 	host, _ := config.SplitAddress(address)
 	ip, err := netip.ParseAddr(host)
 	return err != nil || !ip.IsPrivate() && !ip.IsLoopback() && !ip.IsLinkLocalUnicast()
 }
 
-// deployCommand is what a pipeline runs that may do what the grant says: the first thing of it.
+// deployCommand returns a sample command for a pipeline, based on the grant's first permission.
 func (g grant) deployCommand() string {
 	first, _, _ := strings.Cut(g.permissions, ",")
 	verb, job, _ := strings.Cut(strings.TrimSpace(first), " ")
@@ -225,7 +231,8 @@ func (g grant) deployCommand() string {
 	return "cluster job run " + at + job + ".hcl"
 }
 
-// selector is true of the jobs of the project and the branch; "" is any.
+// selector returns a binding rule selector for the CI jobs of a project and branch. An empty branch
+// matches all.
 func (f ciProvider) selector(project, branch string) string {
 	text := fmt.Sprintf("value.project == %q", project)
 	if branch == "" {
@@ -237,7 +244,7 @@ func (f ciProvider) selector(project, branch string) string {
 	return text + " and " + fmt.Sprintf(f.branchSelector, branch)
 }
 
-// ensureAuthMethod has the cluster believe the forge, if it does not yet.
+// ensureAuthMethod creates the provider's auth method if it does not exist.
 func (c *cmdContext) ensureAuthMethod(client *api.Client, f ciProvider) error {
 	known, _, err := client.AuthMethod(c.ctx(), f.authMethod, api.Query{})
 	if err == nil {
@@ -256,13 +263,14 @@ func (c *cmdContext) ensureAuthMethod(client *api.Client, f ciProvider) error {
 	return err
 }
 
-// What the tokens of jobs are called, and how long they live.
+// The name format and TTL of the tokens that CI jobs receive.
 const (
 	pipelineTokenNameFormat = "${value.project} at ${auth_method_name}"
-	pipelineTokenTTL        = cluster.Lifetime(time.Hour) // a rolling update of many instances takes its time, and is followed to the end
+	pipelineTokenTTL        = cluster.Lifetime(time.Hour) // long enough to monitor a large rolling update to its end
 )
 
-// deleteGeneratedAuthMethod forgets an auth method that no rule is for any more, if believe has made it.
+// deleteGeneratedAuthMethod deletes an auth method if ensureAuthMethod created it. The caller must
+// check that no binding rule uses it.
 func (c *cmdContext) deleteGeneratedAuthMethod(client *api.Client, method string) error {
 	m, _, err := client.AuthMethod(c.ctx(), method, api.Query{})
 	if err != nil || m.TokenNameFormat != pipelineTokenNameFormat {

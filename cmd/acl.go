@@ -1,3 +1,5 @@
+// This file implements `cluster acl bootstrap` and `cluster acl policy`.
+
 package cmd
 
 import (
@@ -37,7 +39,7 @@ func (app *application) aclBootstrap() *cli.Command {
 			}
 			first := c.hasNoTokens(client)
 			token, err := client.BootstrapAccess(c.ctx(), secret)
-			if secret == "" && cluster.CodeOf(err) == cluster.CodeInvalid { // it is done already
+			if secret == "" && cluster.CodeOf(err) == cluster.CodeInvalid { // already bootstrapped
 				return fmt.Errorf("%w: to create another token, run `cluster acl token create -type management` as root on a server", err)
 			}
 			if err := c.showToken(token, err); err != nil {
@@ -52,7 +54,7 @@ func (app *application) aclBootstrap() *cli.Command {
 	})
 }
 
-// readText reads a file, or standard input for "-", however another system saved it.
+// readText reads a file, or standard input for "-", and decodes it from any supported encoding.
 func readText(c *cmdContext, name string) (string, error) {
 	raw, shown, err := readFile(c, name)
 	if err != nil {

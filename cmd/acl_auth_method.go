@@ -1,3 +1,5 @@
+// This file implements `cluster acl auth-method`.
+
 package cmd
 
 import (
@@ -43,7 +45,7 @@ func (c *cmdContext) showMethod(m *cluster.ACLAuthMethod, err error) error {
 	return nil
 }
 
-// formatSetting is a setting in one line, "" if it says nothing.
+// formatSetting formats a setting on one line. It returns "" for a null, false or empty value.
 func formatSetting(value any) string {
 	switch value := value.(type) {
 	case nil:
@@ -63,7 +65,7 @@ func formatSetting(value any) string {
 	return string(text)
 }
 
-// methodFlags say what a method is.
+// methodFlags returns the flags that configure an auth method.
 func methodFlags() []cli.Flag {
 	return []cli.Flag{jsonFlag(), templateFlag(),
 		&cli.StringFlag{Name: "type", Usage: "method `TYPE`: JWT for programs with a provider's token, or OIDC for users with a browser"},
@@ -74,7 +76,7 @@ func methodFlags() []cli.Flag {
 		&cli.StringFlag{Name: "config", Usage: "method configuration as `JSON`, @FILE or - for standard input"}}
 }
 
-// applyMethodFlags gives the method what the flags say. Of its configuration what is given replaces the same alone.
+// applyMethodFlags updates m from the flags. Keys of -config are merged into its configuration.
 func (c *cmdContext) applyMethodFlags(m *cluster.ACLAuthMethod) (*cluster.ACLAuthMethod, error) {
 	if err := c.readMethodConfig(m); err != nil {
 		return nil, err
@@ -118,7 +120,7 @@ func (c *cmdContext) readMethodConfig(m *cluster.ACLAuthMethod) error {
 	if err := decodeStrictly([]byte(given), into); err != nil {
 		return cluster.Errorf(cluster.CodeInvalid, "read flag -config: %w", err)
 	}
-	if name != "" { // the command line says which method is written
+	if name != "" { // the name on the command line takes precedence
 		m.Name = name
 	}
 	return nil

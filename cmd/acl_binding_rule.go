@@ -1,3 +1,5 @@
+// This file implements `cluster acl binding-rule`.
+
 package cmd
 
 import (
@@ -19,7 +21,7 @@ func (c *cmdContext) showRule(r *cluster.ACLBindingRule, err error) error {
 	return nil
 }
 
-// findBindingRule finds a binding rule by the beginning of its ID.
+// findBindingRule finds a binding rule by ID prefix.
 func (c *cmdContext) findBindingRule(client *api.Client, input string) (*cluster.ACLBindingRule, error) {
 	id, err := c.resolveID("binding rule", input, []string{"ID", "Auth Method", "Description"}, func(prefix string) ([]prefixMatch, error) {
 		list, _, err := client.BindingRules(c.ctx(), api.Query{Prefix: prefix})
@@ -36,7 +38,7 @@ func (c *cmdContext) findBindingRule(client *api.Client, input string) (*cluster
 	return r, err
 }
 
-// ruleFlags say what a rule binds to whom.
+// ruleFlags returns the flags that configure a binding rule.
 func ruleFlags() []cli.Flag {
 	return []cli.Flag{jsonFlag(), templateFlag(),
 		&cli.StringFlag{Name: "description", Usage: "description `TEXT` of the rule"},
@@ -45,7 +47,7 @@ func ruleFlags() []cli.Flag {
 		&cli.StringFlag{Name: "bind-name", Usage: "`NAME` of the role or policy; ${value.NAME} expands to a mapped claim"}}
 }
 
-// applyRuleFlags gives the rule what the flags say.
+// applyRuleFlags updates r from the flags.
 func (c *cmdContext) applyRuleFlags(r *cluster.ACLBindingRule) *cluster.ACLBindingRule {
 	for name, field := range map[string]*string{"description": &r.Description, "auth-method": &r.AuthMethod, "selector": &r.Selector, "bind-type": &r.BindType, "bind-name": &r.BindName} {
 		if c.IsSet(name) {

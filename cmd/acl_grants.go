@@ -1,3 +1,5 @@
+// This file warns about ACL changes that affect tasks' access to variables.
+
 package cmd
 
 import (
@@ -8,14 +10,15 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// hasNoTokens reports whether the cluster has no token yet, as far as the caller may know.
+// hasNoTokens reports whether the cluster has no tokens or binding rules yet. It returns false if
+// the caller cannot list them.
 func (c *cmdContext) hasNoTokens(client *api.Client) bool {
 	all, err := c.listGrantees(client)
 	return err == nil && len(all) == 0
 }
 
-// reportGrants says on standard error what the cluster's first token changed for tasks. first is
-// the result of hasNoTokens before the token was created.
+// reportGrants prints to standard error how the cluster's first token changed tasks' access to
+// variables. first is the result of hasNoTokens before the token was created.
 func (c *cmdContext) reportGrants(client *api.Client, token *cluster.ACLToken, first bool) {
 	grants := token.VariableGrants
 	if grants == nil {
@@ -34,7 +37,7 @@ func (c *cmdContext) reportGrants(client *api.Client, token *cluster.ACLToken, f
 	}
 }
 
-// warnOfFirstToken says which tasks need a policy now, if the cluster has a variable that needs one.
+// warnOfFirstToken warns that tasks now need a policy, if any variable requires one.
 func (c *cmdContext) warnOfFirstToken(client *api.Client, subject string) {
 	known, _, _ := client.Variables(c.ctx(), api.Query{Namespace: "*"}) // the token exists, so an error must not hide it
 	for _, v := range known {
@@ -46,8 +49,8 @@ func (c *cmdContext) warnOfFirstToken(client *api.Client, subject string) {
 	}
 }
 
-// warnRebound warns if writing a policy took it from the tasks that it was bound to. before is nil
-// for a new policy.
+// warnRebound warns if writing a policy removed its binding to some tasks. before is nil for a new
+// policy.
 func (c *cmdContext) warnRebound(before, after *cluster.ACLPolicy) {
 	if before == nil || before.JobACL == nil {
 		return

@@ -1,3 +1,5 @@
+// This file implements `cluster acl role`.
+
 package cmd
 
 import (
@@ -28,7 +30,7 @@ func joinPolicyNames(r *cluster.ACLRole) string {
 	return strings.Join(names, ",")
 }
 
-// findRole finds a role by its name, or the beginning of its ID.
+// findRole finds a role by name or ID prefix.
 func (c *cmdContext) findRole(client *api.Client, input string) (*cluster.ACLRole, error) {
 	list, _, err := client.Roles(c.ctx(), api.Query{})
 	if err != nil {
@@ -45,7 +47,7 @@ func (c *cmdContext) findRole(client *api.Client, input string) (*cluster.ACLRol
 	return list[slices.IndexFunc(list, func(r *cluster.ACLRole) bool { return r.ID == id })], nil
 }
 
-// roleFlags say what a role is called and gives.
+// roleFlags returns the flags that configure a role.
 func roleFlags() []cli.Flag {
 	return []cli.Flag{jsonFlag(), templateFlag(),
 		&cli.StringFlag{Name: "name", Usage: "`NAME` of the role"},
@@ -67,7 +69,7 @@ func (app *application) roleCreate() *cli.Command {
 	})
 }
 
-// applyRoleFlags gives the role what the flags say. Policies are added.
+// applyRoleFlags updates r from the flags. Policies are added to the existing ones.
 func (c *cmdContext) applyRoleFlags(r *cluster.ACLRole) *cluster.ACLRole {
 	if c.IsSet("name") {
 		r.Name = c.String("name")

@@ -10,11 +10,11 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// fakeStore is a kind of things that the world keeps as they are written.
+// fakeStore is an in-memory collection of one kind of API object.
 type fakeStore[T any] struct {
 	list       []*T
 	id         func(*T) string
-	initialize func(*T) // gives a new one what it lacks
+	initialize func(*T) // fills in the generated fields of a new object
 }
 
 func (s *fakeStore[T]) all(string, url.Values, []byte) (any, error) { return s.list, nil }
@@ -46,7 +46,7 @@ func (s *fakeStore[T]) drop(id string, _ url.Values, _ []byte) (any, error) {
 	return nil, nil
 }
 
-// orSelf answers what is asked of "self" by own.
+// orSelf returns a handler that uses own for the ID "self", and read otherwise.
 func orSelf(read, own func(string, url.Values, []byte) (any, error)) func(string, url.Values, []byte) (any, error) {
 	return func(id string, q url.Values, body []byte) (any, error) {
 		if id == "self" {
@@ -63,7 +63,7 @@ func (f *fakeCluster) accessRoutes() map[api.Route]func(string, url.Values, []by
 	tokens.initialize = func(t *cluster.ACLToken) {
 		t.AccessorID, t.SecretID, t.CreateTime = f.id(0xa0).String(), f.id(0xb0).String(), fakeNow
 		if t.ExpirationTTL > 0 {
-			t.ExpirationTime = new(fakeNow.Add(time.Duration(t.ExpirationTTL).Truncate(time.Second))) // so 1ns has ended
+			t.ExpirationTime = new(fakeNow.Add(time.Duration(t.ExpirationTTL).Truncate(time.Second))) // so a TTL of 1ns has already expired
 		}
 		for i, link := range t.Roles {
 			for _, role := range roles.list {

@@ -1,3 +1,5 @@
+// This file implements `cluster acl token`.
+
 package cmd
 
 import (
@@ -10,7 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// showToken prints a token, its secret too: it was asked for.
+// showToken prints a token, including its secret.
 func (c *cmdContext) showToken(t *cluster.ACLToken, err error) error {
 	if err != nil {
 		return err
@@ -35,7 +37,7 @@ func joinRoleNames(t *cluster.ACLToken) string {
 	return strings.Join(names, ",")
 }
 
-// tokenFlags say what a token is called and may.
+// tokenFlags returns the flags that configure a token.
 func tokenFlags() []cli.Flag {
 	return []cli.Flag{jsonFlag(), templateFlag(),
 		&cli.StringFlag{Name: "name", Usage: "`NAME` of the token"},
@@ -46,7 +48,7 @@ func tokenFlags() []cli.Flag {
 		&cli.BoolFlag{Name: "global", Usage: "mark the token as global (no effect: there is only one region)"}}
 }
 
-// roleLinksFromFlags are the roles that the flags name.
+// roleLinksFromFlags returns the roles of -role-id and -role-name.
 func (c *cmdContext) roleLinksFromFlags() []cluster.ACLRoleLink {
 	var links []cluster.ACLRoleLink
 	for _, id := range c.StringSlice("role-id") {
@@ -91,14 +93,14 @@ func (app *application) tokenCreate() *cli.Command {
 	})
 }
 
-// warnMissingPolicies tells of policies that are not there yet: they give nothing until they are.
+// warnMissingPolicies warns about policies that do not exist yet and therefore grant nothing.
 func (c *cmdContext) warnMissingPolicies(client *api.Client, policies []string) {
 	if len(policies) == 0 {
 		return
 	}
 	list, _, err := client.Policies(c.ctx(), api.Query{})
 	if err != nil {
-		return // the token is made
+		return // the warning is optional
 	}
 	for _, name := range policies {
 		if !slices.ContainsFunc(list, func(p *cluster.ACLPolicy) bool { return p.Name == name }) {
@@ -117,7 +119,8 @@ func (app *application) tokenList() *cli.Command {
 	})
 }
 
-// findToken finds a token by the beginning of its accessor ID, or by its name, and reads it with its secret.
+// findToken finds a token by name or accessor ID prefix and returns it with its secret. It also
+// returns the list of all tokens.
 func (c *cmdContext) findToken(client *api.Client, input string) (*cluster.ACLToken, []*cluster.ACLToken, error) {
 	list, _, err := client.Tokens(c.ctx(), api.Query{})
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// agentFlags are the flags of `cluster agent`.
+// agentFlags returns the flags of `cluster agent`.
 func agentFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.BoolFlag{Name: "dev", Usage: "development mode: one node, a temporary data directory, raw_exec enabled; tasks stop with the agent"},
@@ -36,9 +36,9 @@ func agentFlags() []cli.Flag {
 	}
 }
 
-// parseAgentFlags is the configuration that the flags of `cluster agent` ask for: the defaults, under the files of
-// -config in order, under the other flags. It reads these files, the host name and the environment, and changes nothing.
-// The warnings are to be shown by the caller, also when there is an error.
+// parseAgentFlags builds the agent's configuration from the defaults, then the -config files in
+// order, then the other flags. It reads those files, the hostname and the environment, and has no
+// side effects. The caller must print the warnings, even on error.
 func parseAgentFlags(c *cli.Context, drivers []driver.Plugin) (config.Agent, []config.Warning, error) {
 	settings := config.Default(c.Bool("dev"), os.Getenv)
 	settings.Drivers = drivers
@@ -55,7 +55,7 @@ func parseAgentFlags(c *cli.Context, drivers []driver.Plugin) (config.Agent, []c
 	return settings, warnings, nil
 }
 
-// applyFlags puts the flags over c.
+// applyFlags overrides c with the flags that are set.
 func applyFlags(c *config.Agent, flags *cli.Context) error {
 	for name, targets := range map[string][]*string{
 		"data-dir": {&c.DataDir}, "bind": {&c.Bind}, "name": {&c.Name},
@@ -105,12 +105,12 @@ func applyFlags(c *config.Agent, flags *cli.Context) error {
 	return nil
 }
 
-// joinFlag is the flag of `cluster agent` for it.
+// joinFlag returns the -join flag of `cluster agent`.
 func joinFlag() cli.Flag {
 	return &cli.StringFlag{Name: "join", Usage: "on the first start, join a cluster with `TOKEN|@FILE|-`, where - reads standard input (" + agent.EnvJoin + ")"}
 }
 
-// joinSource is what the command line or the environment says.
+// joinSource returns the source of the join token, from -join or the environment.
 func (c *cmdContext) joinSource(settings *config.Agent) (agent.JoinSource, error) {
 	source := agent.JoinSource{Spec: strings.TrimSpace(c.String("join")), Stdin: c.app.stdin}
 	if source.Spec == "" {

@@ -16,7 +16,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/exitcode"
 )
 
-// A directory gives its files in order; flags stand over files.
+// The files of a directory load in order, and flags override files.
 func TestAgentFlags(t *testing.T) {
 	dir := t.TempDir()
 	for name, text := range map[string]string{

@@ -1,3 +1,5 @@
+// This file implements `cluster monitor`, which streams an agent's log.
+
 package cmd
 
 import (
@@ -53,8 +55,9 @@ func (app *application) monitorCommand() *cli.Command {
 	})
 }
 
-// readLog shows the log of an agent until that ends, io.EOF: the agent has, or another takes its place, as at each reload of its configuration. It
-// reports whether there was a log to read.
+// readLog prints an agent's log until the stream ends, and then returns io.EOF. That happens when
+// the agent stops or is replaced, as on every configuration reload. It reports whether the stream
+// started.
 func (c *cmdContext) readLog(client *api.Client, q api.MonitorQuery) (started bool, err error) {
 	body, err := client.Monitor(c.ctx(), q)
 	if err != nil {

@@ -1,3 +1,5 @@
+// This file implements `cluster alloc status`, `stop` and `restart`.
+
 package cmd
 
 import (
@@ -48,7 +50,7 @@ func showAllocation(c *cmdContext, client *api.Client, id cluster.ID) error {
 	var checks map[string]cluster.CheckStatus
 	if a.ClientStatus == cluster.ClientRunning {
 		ctx, cancel := context.WithTimeout(c.ctx(), checkQueryTimeout)
-		checks, _ = client.AllocationChecks(ctx, id, api.Query{Namespace: a.Namespace()}) // the node may be away, or know no checks
+		checks, _ = client.AllocationChecks(ctx, id, api.Query{Namespace: a.Namespace()}) // the node may be unreachable, or have no checks
 		cancel()
 	}
 	c.out.allocationHeader(a, withDetail(a.ClientStatus.String(), allocStatusDetail(api.StubOf(a), hasFailingCheck(checks))), c.Bool("verbose"))
@@ -119,7 +121,8 @@ func (o *output) allocationHeader(a *cluster.Allocation, status string, verbose 
 	o.pairs(list)
 }
 
-// taskUsage is what the allocation's tasks use now, by their names: none where nothing runs, or its node does not say in time.
+// taskUsage returns the current resource usage by task name. It returns nil if the allocation is
+// not running or its node does not respond in time.
 func (c *cmdContext) taskUsage(client *api.Client, a *cluster.Allocation) map[string]cluster.TaskResourceUsage {
 	if a.ClientStatus != cluster.ClientRunning || c.Bool("short") {
 		return nil
@@ -133,12 +136,12 @@ func (c *cmdContext) taskUsage(client *api.Client, a *cluster.Allocation) map[st
 	return used.Tasks
 }
 
-// task prints a task's state and diary; task may be nil, and what it uses zero.
+// task prints a task's state and recent events. task may be nil, and used may be zero.
 func (o *output) task(t *cluster.TaskState, task *cluster.Task, used cluster.TaskResourceUsage) {
 	o.Heading(taskTitle(t))
 	if task != nil {
 		cpu, memory := strconv.Itoa(task.Resources.CPU)+" MHz", termfmt.Megabytes(task.Resources.MemoryMB)
-		if used.Timestamp != 0 { // against what is set aside
+		if used.Timestamp != 0 { // show used/reserved
 			cpu = fmt.Sprintf("%.0f/%s", used.ResourceUsage.CpuStats.TotalTicks, cpu)
 			memory = termfmt.Megabytes(int(used.ResourceUsage.MemoryStats.RSS>>20)) + "/" + memory
 		}
@@ -236,7 +239,7 @@ func (app *application) allocRestart() *cli.Command {
 	})
 }
 
-// unknownTaskError says which tasks there are.
+// unknownTaskError returns an error that lists the allocation's tasks.
 func unknownTaskError(a *cluster.Allocation, task string) error {
 	return cluster.Errorf(cluster.CodeNotFound, "find task %q of allocation %s: not found; available tasks: %s", truncateInput(task), a.ID.Short(), strings.Join(taskNames(a), ", "))
 }

@@ -1,3 +1,5 @@
+// This file implements `cluster alloc exec` and `cluster job action`.
+
 package cmd
 
 import (
@@ -17,7 +19,7 @@ import (
 	"golang.org/x/term"
 )
 
-// execFlags say how somebody sits before a command in a task.
+// execFlags returns the flags for standard input, the terminal and the escape character.
 func execFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.BoolFlag{Name: "i", Usage: "pass standard input to the command (default: true)", Value: true},
@@ -112,10 +114,11 @@ func listActions(c *cmdContext, client *api.Client, key cluster.JobKey) error {
 	return nil
 }
 
-// errDisconnected is why a command ends whose user left it.
+// errDisconnected is the cancellation cause when the user types the escape sequence.
 var errDisconnected = errors.New("disconnected: the command was terminated")
 
-// execInteractive runs the command with the user before it, and ends with its status.
+// execInteractive runs a command in a task, attached to the user's standard streams. The error
+// carries the command's exit status.
 func (c *cmdContext) execInteractive(client *api.Client, e api.Exec, q api.Query) error {
 	ctx, cancel := context.WithCancelCause(c.ctx())
 	defer cancel(nil)
@@ -160,13 +163,13 @@ func (c *cmdContext) execInteractive(client *api.Client, e api.Exec, q api.Query
 	return &agent.ExitStatus{Status: status}
 }
 
-// terminalFile is the terminal that somebody types or reads at, if it is one.
+// terminalFile returns stream as a file and reports whether it is a terminal.
 func terminalFile(stream any) (*os.File, bool) {
 	f, ok := stream.(*os.File)
 	return f, ok && term.IsTerminal(int(f.Fd()))
 }
 
-// watchTerminalSize says how large the terminal has become, until ctx ends.
+// watchTerminalSize sends each change of the terminal's size until ctx is done.
 func (app *application) watchTerminalSize(ctx context.Context, last terminalSize, sizes chan<- cluster.TerminalSize) {
 	const pollInterval = 200 * time.Millisecond
 	ticker := time.NewTicker(pollInterval)
@@ -200,23 +203,23 @@ func parseEscapeChar(text string) (byte, error) {
 	return 0, fmt.Errorf("read flag -e %q: expected a single character or none", truncateInput(text))
 }
 
-// escapeReader passes on what is typed, but for the way out: the escape character and a dot at the beginning of a line. Typed twice the character is
-// itself.
+// escapeReader passes terminal input through, except for the disconnect sequence: the escape
+// character and a dot at the start of a line. Typing the escape character twice sends it once.
 type escapeReader struct {
 	from          io.Reader
-	escape        byte // 0: there is no way out
+	escape        byte // 0 disables the escape sequence
 	disconnect    func()
-	atLineStart   bool // a line
-	pendingEscape bool // the escape character was typed there, and is not passed on yet
+	atLineStart   bool
+	pendingEscape bool // the escape character was typed at the start of a line and is held back
 }
 
-// Read reads what is typed.
+// Read implements [io.Reader].
 func (r *escapeReader) Read(p []byte) (int, error) {
 	if r.escape == 0 {
 		return r.from.Read(p)
 	}
 	for len(p) > 1 {
-		buf := make([]byte, len(p)-1) // one may be held from before
+		buf := make([]byte, len(p)-1) // leave space for a held escape character
 		n, err := r.from.Read(buf)
 		out := p[:0]
 		for _, key := range buf[:n] {

@@ -7,7 +7,7 @@ import (
 	"testing/iotest"
 )
 
-// TestEscapeSequenceDisconnects is ~. at the beginning of a line, however it is typed.
+// ~. at the start of a line disconnects, however the input is split into reads.
 func TestEscapeSequenceDisconnects(t *testing.T) {
 	for _, c := range []struct {
 		typed, passed string

@@ -1,3 +1,5 @@
+// This file implements `cluster alloc fs`.
+
 package cmd
 
 import (
@@ -14,7 +16,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// fsOperations may stand before the ID: they say what the flags do.
+// fsOperations are the optional subcommands before the ID, an alternative to the flags.
 var fsOperations = []string{"ls", "cat", "stat", "tail"}
 
 func (app *application) allocFS() *cli.Command {
@@ -105,7 +107,7 @@ func (c *cmdContext) showEntries(list []cluster.FileEntry) error {
 	return nil
 }
 
-// fileReader prints a file of an allocation.
+// fileReader prints a file from an allocation directory.
 type fileReader struct {
 	client *api.Client
 	alloc  cluster.ID
@@ -114,7 +116,8 @@ type fileReader struct {
 	out    io.Writer
 }
 
-// run prints all of the file, or its last lines or bytes where they are not negative, and with follow what comes.
+// run prints the whole file, or its last lines or bytes if that argument is not negative. With
+// follow it also prints appended data.
 func (r *fileReader) run(ctx context.Context, lines int, last int64, follow bool) error {
 	if lines < 0 && last < 0 && !follow {
 		body, err := r.client.ReadFile(ctx, r.alloc, r.path, r.query)
@@ -157,12 +160,12 @@ func (r *fileReader) run(ctx context.Context, lines int, last int64, follow bool
 	}
 	_, err := r.copy(ctx, "start", end, true, r.out)
 	if ctx.Err() != nil {
-		return nil // the user has seen enough
+		return nil // interrupted by the user
 	}
 	return err
 }
 
-// copy writes the file from a place on, and says where it ended.
+// copy writes the file from an offset and returns the offset at which it stopped.
 func (r *fileReader) copy(ctx context.Context, origin string, offset int64, follow bool, to io.Writer) (end int64, err error) {
 	frames, err := r.client.Follow(ctx, r.alloc, r.path, origin, offset, follow, r.query)
 	if err != nil {

@@ -1,3 +1,6 @@
+// This file implements `cluster alloc logs`, including following across reconnects and log
+// rotation.
+
 package cmd
 
 import (
@@ -21,7 +24,7 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// defaultTailLines is how many lines -tail shows when it is not told.
+// defaultTailLines applies to -tail without a number.
 const defaultTailLines = 10
 
 func (app *application) allocLogs(name string) *cli.Command {
@@ -75,12 +78,13 @@ func printLogs(c *cmdContext) error {
 	}
 	err = group.Wait()
 	if c.Bool("f") && c.Context.Err() != nil {
-		return nil // the user has seen enough
+		return nil // interrupted by the user
 	}
 	return err
 }
 
-// logStart is where to begin: at the last tail lines, at the last bytes, or (both negative) at the start.
+// logStart returns the number of trailing lines or bytes to start with. If both are negative, the
+// log is read from the start.
 func logStart(c *cmdContext) (tail int, bytes int64, err error) {
 	tail, bytes = -1, -1
 	for _, name := range []string{"tail", "n"} {
@@ -98,7 +102,8 @@ func logStart(c *cmdContext) (tail int, bytes int64, err error) {
 	return tail, bytes, nil
 }
 
-// mainTasks are those of an allocation's tasks that are no hooks: where there is one, it is meant by who names none.
+// mainTasks returns the allocation's tasks that are not lifecycle hooks. If there is exactly one,
+// it is the default task.
 func mainTasks(a *cluster.Allocation) []string {
 	return slices.DeleteFunc(taskNames(a), func(name string) bool {
 		t := a.Group().Task(name)
@@ -106,7 +111,7 @@ func mainTasks(a *cluster.Allocation) []string {
 	})
 }
 
-// resolveTask finds the allocation and its task that the arguments name.
+// resolveTask returns the allocation and task that the arguments select.
 func resolveTask(c *cmdContext, client *api.Client) (*cluster.Allocation, string, error) {
 	id, task, err := cluster.ID{}, c.Args().Get(1), error(nil)
 	job := c.String("job")
@@ -145,12 +150,13 @@ func resolveTask(c *cmdContext, client *api.Client) (*cluster.Allocation, string
 	return a, task, nil
 }
 
-// byJobFlag lets a job's ID stand for that of an allocation: see resolveAllocOrJob.
+// byJobFlag returns the -job flag, which accepts a job ID in place of an allocation ID. See
+// resolveAllocOrJob.
 func byJobFlag() cli.Flag {
 	return &cli.BoolFlag{Name: "job", Usage: "treat ID as a job ID and use one of its running allocations"}
 }
 
-// resolveAllocOrJob finds the allocation whose ID begins as typed, or with byJobFlag one of the job.
+// resolveAllocOrJob resolves an allocation ID prefix or, with -job, picks an allocation of the job.
 func (c *cmdContext) resolveAllocOrJob(client *api.Client, input, task string) (cluster.ID, error) {
 	if c.Bool("job") {
 		return runningAllocation(c, client, input, task)
@@ -158,7 +164,8 @@ func (c *cmdContext) resolveAllocOrJob(client *api.Client, input, task string) (
 	return c.resolveAllocID(client, input)
 }
 
-// runningAllocation is the newest running allocation of a job, or the newest at all: one that has had the task, if any has.
+// runningAllocation picks an allocation of a job. It prefers those that have the task, then running
+// ones, then the newest.
 func runningAllocation(c *cmdContext, client *api.Client, input, task string) (cluster.ID, error) {
 	key, err := c.resolveJob(client, input)
 	if err != nil {
@@ -194,35 +201,37 @@ func runningAllocation(c *cmdContext, client *api.Client, input, task string) (c
 	return best.ID, nil
 }
 
-// logReader copies one output of one task.
+// logReader copies one log stream of one task.
 type logReader struct {
 	client *api.Client
 	alloc  *cluster.Allocation
 	task   string
 	stream string // stdout or stderr
 	to     io.Writer
-	notes  io.Writer // where it is said that the agent is away
-	tail   int       // lines to begin with; negative: not asked for
-	bytes  int64     // bytes to begin with; negative: not asked for
-	// lostNodeTimeout is how long the node of an allocation that has ended may be away; 0 is the usual one.
+	notes  io.Writer // receives notices, such as for an unreachable agent
+	tail   int       // trailing lines to start with; negative if unset
+	bytes  int64     // trailing bytes to start with; negative if unset
+	// lostNodeTimeout is how long the node of a terminal allocation may be unreachable. Zero means
+	// reconnectTimeout.
 	lostNodeTimeout time.Duration
 
-	// Where reading is: the end of what was written, as the offset in one of the rotated files.
+	// The read position: an offset in one of the rotated log files.
 	file   string // "" before the first byte
 	offset int64
-	at     int64 // when it was written, as the node says it, in ns
+	at     int64 // when the last frame was written by the node's clock, in Unix nanoseconds
 }
 
 func (l *logReader) query() api.Query { return api.Query{Namespace: l.alloc.Namespace()} }
 
-// run writes what there is, and with follow what comes, until the task has ended or ctx does.
+// run prints the existing log. With follow it continues until the allocation is terminal or ctx is
+// done.
 func (l *logReader) run(ctx context.Context, follow bool) error {
 	start := api.LogOptions{Task: l.task, Type: l.stream, Follow: follow}
 	switch {
 	case l.tail >= 0:
 		err := l.copyTail(ctx)
 		for again := 0; again < 3 && err != nil && isTransient(err); again++ {
-			err = l.copyTail(ctx) // nothing of it was written
+			err = l.copyTail(ctx) // the failed attempt printed nothing
 		}
 		if err != nil || !follow {
 			return err
@@ -238,13 +247,14 @@ func (l *logReader) run(ctx context.Context, follow bool) error {
 	return l.follow(ctx)
 }
 
-// initialTailBytes is how many bytes are read at first to find the last lines; maxTailBytes how many at most.
+// initialTailBytes is the size of the first read when searching for the last lines. The size grows
+// up to maxTailBytes.
 const (
 	initialTailBytes = 64 << 10
 	maxTailBytes     = 64 << 20
 )
 
-// copyTail writes the last lines.
+// copyTail prints the last l.tail lines.
 func (l *logReader) copyTail(ctx context.Context) error {
 	if l.tail == 0 {
 		var nothing bytes.Buffer
@@ -263,7 +273,7 @@ func (l *logReader) copyTail(ctx context.Context) error {
 	}
 }
 
-// lastLines is the end of text that holds its last n lines, and whether text holds more than these.
+// lastLines returns the last n lines of text and reports whether text has more.
 func lastLines(text []byte, n int) ([]byte, bool) {
 	end := len(text)
 	if end > 0 && text[end-1] == '\n' {
@@ -281,7 +291,7 @@ func lastLines(text []byte, n int) ([]byte, bool) {
 
 func (l *logReader) copy(ctx context.Context, o api.LogOptions) error { return l.copyTo(ctx, o, l.to) }
 
-// copyTo writes frames to w and remembers where they end.
+// copyTo writes frames to w and updates the read position.
 func (l *logReader) copyTo(ctx context.Context, o api.LogOptions, w io.Writer) error {
 	frames, err := l.client.Logs(ctx, l.alloc.ID, o, l.query())
 	if err != nil {
@@ -323,22 +333,23 @@ func (l *logReader) writeFrame(f cluster.FileFrame, w io.Writer) error {
 	return err
 }
 
-// warnRotated says that the node has deleted some of the output before it was read here.
+// warnRotated reports that log rotation deleted files before they were read.
 func (l *logReader) warnRotated(files int) {
 	fmt.Fprintf(l.notes, "%s, task %q: log rotation removed %s of %s before they could be read: the task's `logs` block sets the retention\n",
 		l.alloc.Name(), l.task, termfmt.Plural(files, "file"), l.stream)
 }
 
-// The pauses between attempts to reach an agent that went away.
+// The backoff range for reconnecting to an agent.
 const (
 	minBackoff = 100 * time.Millisecond
 	maxBackoff = 2 * time.Second
 )
 
-// follow goes on where reading ended, again and again, until the allocation has ended and everything was read.
+// follow resumes at the read position, reconnecting as needed, until the allocation is terminal and
+// the whole log is read.
 func (l *logReader) follow(ctx context.Context) error {
 	pause, warned := minBackoff, false
-	var lost time.Time // since when the allocation has ended and its node is away
+	var lost time.Time // since when the allocation is terminal and its node unreachable
 	for {
 		ended, err := l.allocTerminal(ctx)
 		if err == nil {
@@ -384,8 +395,9 @@ func (l *logReader) allocTerminal(ctx context.Context) (bool, error) {
 	return a.ClientStatus.Terminal(), nil
 }
 
-// resume reads on from l.file at l.offset. The API counts offsets over all the rotated files that are left, which
-// change: so the sum is made from a list of them, and the first frame must be the expected one, or it is tried again.
+// resume continues reading at l.offset in l.file. API offsets span all remaining rotated files, and
+// those can change. So resume computes the offset from a file listing, and returns a retryable
+// error if the first frame is not the expected one.
 func (l *logReader) resume(ctx context.Context, follow bool) error {
 	files, err := l.client.ListFiles(ctx, l.alloc.ID, "/alloc/logs", l.query())
 	if err != nil {
@@ -424,7 +436,8 @@ func (l *logReader) resume(ctx context.Context, follow bool) error {
 	return l.drain(frames, l.to)
 }
 
-// isContiguous reports whether nothing lies between what was read before and the frame, of all that is in the files that are left.
+// isContiguous reports whether the frame directly follows the read position, ignoring files that
+// were deleted.
 func (l *logReader) isContiguous(files []cluster.FileEntry, first cluster.FileFrame) bool {
 	begin := first.Offset - int64(len(first.Data))
 	if first.File == l.file {
@@ -442,15 +455,16 @@ func (l *logReader) isContiguous(files []cluster.FileEntry, first cluster.FileFr
 	})
 }
 
-// logFileIndex reads the N of a path that ends with prefix and N.
+// logFileIndex parses the N of a file named prefix followed by N.
 func logFileIndex(file, prefix string) (int, bool) {
 	suffix, ok := strings.CutPrefix(path.Base(file), prefix)
 	n, err := strconv.Atoi(suffix)
 	return n, ok && err == nil
 }
 
-// combinedOffset is the offset, over all files named prefix and a number, of a place in one of them. gone reports that the
-// file has been rotated away: then the position is the start of the oldest that is left.
+// combinedOffset converts an offset in one rotated file to an offset across all files with the
+// prefix. If that file was deleted, gone is true and the offset is the start of the oldest
+// remaining file.
 func combinedOffset(files []cluster.FileEntry, prefix, file string, offset int64) (total int64, gone bool) {
 	if file == "" {
 		return 0, false

@@ -58,7 +58,7 @@ func TestCombinedOffset(t *testing.T) {
 	}
 }
 
-// A follower that reconnects while the files are rotated must not take the start of a later file for what comes next.
+// A reader that reconnects during a log rotation must not skip to the start of a later file.
 func TestLogFrameContiguity(t *testing.T) {
 	l := &logReader{task: "web", stream: "stdout", file: "alloc/logs/web.stdout.3", offset: 70}
 	files := []cluster.FileEntry{{Name: "web.stdout.3", Size: 100}, {Name: "web.stdout.4", Size: 100}, {Name: "web.stdout.5", Size: 30}, {Name: "web.stderr.4", Size: 7}}
@@ -87,7 +87,7 @@ func TestLogFrameContiguity(t *testing.T) {
 	}
 }
 
-// outputWatcher tells when what was printed contains a text.
+// outputWatcher calls onMatch once the output contains a given text.
 type outputWatcher struct {
 	text    bytes.Buffer
 	until   string
@@ -103,7 +103,8 @@ func (c *outputWatcher) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// A follower whose connection breaks in the middle of a file goes on at the same byte, over rotated files.
+// After a disconnect in the middle of a file, following resumes at the same byte, across rotated
+// files.
 func TestLogsFollowResumesAfterDisconnect(t *testing.T) {
 	s := newSession(t)
 	s.run("run", "-detach", "testdata/jobs/web.hcl")
@@ -115,7 +116,7 @@ func TestLogsFollowResumesAfterDisconnect(t *testing.T) {
 	s.fake.apply("write server.stdout " + lines.String())
 	for _, start := range []struct {
 		args string
-		want int // lines of those written before
+		want int // expected lines from the existing log
 	}{{"", 20}, {"-tail 3", 3}, {"-c 30", 2}} {
 		for _, cut := range []string{"cut 30", "cut 64", "cut 295", "cut 310"} {
 			s.fake.apply(cut)
@@ -137,7 +138,7 @@ func TestLogsFollowResumesAfterDisconnect(t *testing.T) {
 	}
 }
 
-// tee writes to both, the first before the second.
+// tee writes to a and then to b.
 type tee struct{ a, b *outputWatcher }
 
 func (w tee) Write(p []byte) (int, error) {
@@ -145,7 +146,7 @@ func (w tee) Write(p []byte) (int, error) {
 	return w.b.Write(p)
 }
 
-// TestLogsFollowEndsForLostNode: who follows an instance that has ended, and whose node never comes back, is not left waiting.
+// Following a terminal allocation ends even if its node never returns.
 func TestLogsFollowEndsForLostNode(t *testing.T) {
 	s := newSession(t)
 	s.run("run", "-detach", "testdata/jobs/web.hcl")

@@ -1,3 +1,5 @@
+// This file implements `cluster alloc signal` and `cluster alloc checks`.
+
 package cmd
 
 import (

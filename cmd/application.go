@@ -1,3 +1,6 @@
+// This file defines how commands are declared and run: the application, the command context and the
+// shared flags.
+
 package cmd
 
 import (
@@ -21,7 +24,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// application is the whole command as a value: what it reads, where it writes, which clock it has. Tests run many at once.
+// application is the CLI with its I/O, environment and clock injected, so that tests can run many
+// in parallel.
 type application struct {
 	build  Build
 	stdin  io.Reader
@@ -29,17 +33,17 @@ type application struct {
 	stderr io.Writer
 	getenv func(string) string
 	now    func() time.Time
-	// terminal is the size of the terminal that stdout is; not ok: it is none. It is asked again for every frame of a
-	// live view.
+	// terminal returns the size of stdout, and false if it is not a terminal. A live view calls it
+	// for every frame.
 	terminal func() (size terminalSize, ok bool)
-	// runAgent runs an agent until it ends. It owns the process's signals.
+	// runAgent runs an agent until it exits. It handles the process's signals.
 	runAgent func(context.Context, agent.Start) error
 }
 
-// terminalSize counts characters.
+// terminalSize is measured in characters.
 type terminalSize struct{ width, height int }
 
-// Run does what args (without the program's name) say and returns the exit status.
+// Run runs the command in args, which excludes the program name, and returns the exit status.
 func (app *application) Run(ctx context.Context, args []string) int {
 	out := app.newOutput(false)
 	if len(args) == 1 && slices.Contains([]string{"-v", "-version", "--version"}, args[0]) {
@@ -70,7 +74,8 @@ func (app *application) Run(ctx context.Context, args []string) int {
 	return status
 }
 
-// errorStatus is what the command ends with when it fails: `job plan` says something else by exitcode.Error.
+// errorStatus returns the command's exit status for errors. For `job plan`, status 1 has another
+// meaning.
 func (l commandLine) errorStatus() int {
 	if n := len(l.path); n > 0 && l.path[n-1].Name == "plan" {
 		return exitcode.PlanError
@@ -78,7 +83,7 @@ func (l commandLine) errorStatus() int {
 	return exitcode.Error
 }
 
-// cliApp is the command tree with everything of the library that decides in our place switched off.
+// cliApp returns the command tree, with the library's own help, version and exit handling disabled.
 func (app *application) cliApp(args []string) *cli.App {
 	return &cli.App{
 		Name:                      "cluster",
@@ -95,37 +100,38 @@ func (app *application) cliApp(args []string) *cli.App {
 	}
 }
 
-// commandSpec describes one command that does something.
+// commandSpec defines a runnable command.
 type commandSpec struct {
 	name             string
-	aliases          []string // other names, as people know them from elsewhere
-	short            string   // one line
-	long             string   // more of it, "" if short says it all
-	args             string   // "[ID]", as help shows it
-	minArgs, maxArgs int      // how many arguments; max < 0: any number
-	example          string   // lines; a line that starts with "cluster" is a command
+	aliases          []string // names that users know from other tools
+	short            string   // one-line summary
+	long             string   // optional description
+	args             string   // argument syntax for the help, such as "[ID]"
+	minArgs, maxArgs int      // a negative maxArgs means no limit
+	example          string   // lines that start with "cluster" are commands
 	flags            []cli.Flag
-	noAgent          bool // asks no agent: has no flags that choose one
-	localAgent       bool // is about the agent of this machine, whatever cluster the user is logged in to
+	noAgent          bool // contacts no agent, so it has no connection flags
+	localAgent       bool // targets the local agent and ignores the saved login
 	hidden           bool
 	run              func(*cmdContext) error
 }
 
-// cmdContext is one command being run.
+// cmdContext is the context of one command invocation.
 type cmdContext struct {
 	*cli.Context
 	app        *application
 	out        *output
-	localAgent bool // see verb
+	localAgent bool // see commandSpec
 }
 
-// ctx ends when the user interrupts the command.
+// ctx returns a context that is canceled when the user interrupts the command.
 func (c *cmdContext) ctx() context.Context { return c.Context.Context }
 
-// commonAliases are the names that people know from shells and from Docker for what many nouns have.
+// commonAliases are the short names that users know from shells and Docker.
 var commonAliases = map[string]string{"list": "ls", "delete": "rm", "remove": "rm", "purge": "rm"}
 
-// listAliases are the other names of a status that lists what there is if no argument is given; as a command of its own it has none.
+// listAliases returns the aliases of a status subcommand that lists all objects when given no
+// argument. Top-level shortcuts have none.
 func listAliases(name string) []string {
 	if name != "status" {
 		return nil
@@ -133,7 +139,7 @@ func listAliases(name string) []string {
 	return []string{"list", "ls"}
 }
 
-// newCommand makes the library's command of the verb.
+// newCommand converts a commandSpec to the library's command type.
 func (app *application) newCommand(v commandSpec) *cli.Command {
 	flags := append([]cli.Flag{}, v.flags...)
 	if !v.noAgent {
@@ -166,7 +172,7 @@ func (app *application) newCommand(v commandSpec) *cli.Command {
 			run := &cmdContext{Context: c, app: app, out: app.newOutput(c.Bool("no-color")), localAgent: v.localAgent}
 			err := run.explainError(v.run(run))
 			if _, decided := errors.AsType[*agent.ExitStatus](err); err != nil && !decided && ctx.Err() != nil {
-				return &agent.ExitStatus{Status: exitcode.Interrupted} // whatever else it says, it is the user who ended it
+				return &agent.ExitStatus{Status: exitcode.Interrupted} // the interrupt caused the error
 			}
 			return err
 		},
@@ -185,7 +191,7 @@ func (v commandSpec) checkArgs(c *cli.Context) error {
 	return fmt.Errorf("too many arguments for `%s`, starting at %q: usage is `%s`", commandName(c), truncateInput(c.Args().Get(v.maxArgs)), want)
 }
 
-// commandName is what a user types to name the command that runs: "cluster job run".
+// commandName returns the full name of the running command, such as "cluster job run".
 func commandName(c *cli.Context) string {
 	var names []string
 	for _, parent := range c.Lineage() {
@@ -199,12 +205,13 @@ func commandName(c *cli.Context) string {
 	return "cluster " + strings.Join(names, " ")
 }
 
-// parentCommand groups verbs.
+// parentCommand returns a command that only groups subcommands.
 func parentCommand(name, short string, subcommands ...*cli.Command) *cli.Command {
 	return &cli.Command{Name: name, Usage: short, Subcommands: subcommands, HideHelp: true, HideHelpCommand: true}
 }
 
-// connectionFlags choose the agent that a command asks. They are the same for all commands.
+// connectionFlags returns the flags that select and authenticate to an agent. All commands share
+// them.
 func connectionFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "address", Usage: "agent address: a `URL` or unix://PATH (CLUSTER_ADDR)", Category: generalFlagsCategory},
@@ -212,7 +219,7 @@ func connectionFlags() []cli.Flag {
 		&cli.StringFlag{Name: "region", Usage: "target `REGION`; only global is supported (CLUSTER_REGION)", Category: generalFlagsCategory},
 		&cli.StringFlag{Name: "token", Usage: "ACL token `SECRET` (CLUSTER_TOKEN)", Category: generalFlagsCategory},
 		&cli.StringFlag{Name: "ca-cert", Usage: "CA certificate `FILE` to verify the agent with (CLUSTER_CACERT)", Category: generalFlagsCategory},
-		// What follows is for those who come with habits of other tools; docs/reference/cli.md has it.
+		// These hidden flags exist for compatibility with Nomad. docs/reference/cli.md lists them.
 		&cli.StringFlag{Name: "ca-path", Usage: "`DIR` of CA certificates to verify the agent with (CLUSTER_CAPATH)", Category: generalFlagsCategory, Hidden: true},
 		&cli.StringFlag{Name: "client-cert", Usage: "client certificate `FILE` for mutual TLS (CLUSTER_CLIENT_CERT)", Category: generalFlagsCategory, Hidden: true},
 		&cli.StringFlag{Name: "client-key", Usage: "private key `FILE` of the client certificate (CLUSTER_CLIENT_KEY)", Category: generalFlagsCategory, Hidden: true},
@@ -231,8 +238,8 @@ func jsonFlag() cli.Flag { return &cli.BoolFlag{Name: "json", Usage: "print the 
 
 func verboseFlag() cli.Flag { return &cli.BoolFlag{Name: "verbose", Usage: "print full IDs"} }
 
-// setting is a general flag or, in its absence, the first environment variable that is set: ours, then the one that
-// the ecosystem's tools know.
+// setting returns a flag's value, or else the CLUSTER_ or NOMAD_ environment variable with the
+// suffix, or else fallback.
 func (c *cmdContext) setting(flag, suffix, fallback string) string {
 	if v := c.String(flag); v != "" {
 		return v
@@ -245,7 +252,7 @@ func (c *cmdContext) setting(flag, suffix, fallback string) string {
 	return fallback
 }
 
-// unreachableError is an agent that could not be talked to.
+// unreachableError reports that the connection to an agent failed.
 type unreachableError struct {
 	address string
 	cause   error
@@ -261,10 +268,12 @@ func (e *unreachableError) Error() string {
 
 func (e *unreachableError) Unwrap() error { return e.cause }
 
-// errCertificateRequired is what a server says that wants a certificate of its callers, and gets none (RFC 8446).
+// errCertificateRequired is the TLS alert of a server that requires a client certificate (RFC
+// 8446).
 const errCertificateRequired = tls.AlertError(116)
 
-// explainError replaces what the network says by what to do about it, and says where a token is from that counts no more.
+// explainError adds a remedy to connection and TLS errors, and names the source of an invalid
+// token.
 func (c *cmdContext) explainError(err error) error {
 	if cluster.CodeOf(err) == cluster.CodeForbidden && c.isTokenUnknown() {
 		return fmt.Errorf("%w. %s", err, c.tokenSourceHint())

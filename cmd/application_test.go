@@ -23,12 +23,12 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// session runs commands against a world, as one user would.
+// session runs one user's commands against a fake cluster.
 type session struct {
 	fake    *fakeCluster
 	env     map[string]string
 	stdin   string
-	size    terminalSize // zero: no terminal
+	size    terminalSize // zero means no terminal
 	agent   func(context.Context, agent.Start) error
 	context context.Context
 }
@@ -39,7 +39,7 @@ func newSession(t testing.TB) *session {
 		agent: func(context.Context, agent.Start) error { return nil }}
 }
 
-// run runs one command and returns what it printed, both outputs in order, and its status.
+// run runs one command and returns its combined output and exit status.
 func (s *session) run(args ...string) (string, int) {
 	var out bytes.Buffer
 	status := s.app(&out, &out).Run(s.context, args)
@@ -56,8 +56,9 @@ func (s *session) app(stdout, stderr io.Writer) *application {
 	}
 }
 
-// TestScripts runs the sessions of testdata: lines that begin with "$ " are commands, with "% " changes of the world or
-// of the user's surroundings, with "#" remarks; what follows a command is what it prints.
+// TestScripts runs the scripts in testdata. Lines that start with "$ " are commands, followed by
+// their expected output. Lines with "% " change the fake cluster or the environment, and lines with
+// "#" are comments.
 func TestScripts(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("testdata/*.txt")
@@ -81,7 +82,7 @@ func TestScripts(t *testing.T) {
 				}
 				return
 			}
-			t.Errorf("%s: the session went otherwise (-rewrite stores it):\n%s", file, firstDifference(string(want), got))
+			t.Errorf("%s: the output differs (-rewrite updates the file):\n%s", file, firstDifference(string(want), got))
 		})
 	}
 }
@@ -128,7 +129,7 @@ func (s *session) apply(t *testing.T, what string) {
 	}
 }
 
-// splitScriptLine splits a line as a shell does, as far as these scripts need it.
+// splitScriptLine splits a line into words, with as much shell quoting as the scripts need.
 func splitScriptLine(line string) []string {
 	var words []string
 	var word strings.Builder

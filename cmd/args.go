@@ -1,3 +1,5 @@
+// This file parses the command line and suggests corrections for unknown commands and flags.
+
 package cmd
 
 import (
@@ -10,20 +12,20 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// commandLine is what a user typed, sorted into the order that the flag library wants.
+// commandLine is the user's command line, reordered as the flag library requires.
 type commandLine struct {
-	path []*cli.Command // from the top to the command named; empty for none
+	path []*cli.Command // from the top-level command to the selected one; empty if none
 	argv []string       // names, flags, "--", arguments
-	help bool           // -h was among the flags, or no command that does something was named
+	help bool           // -h was given, or no runnable command was named
 }
 
-// parseCommandLine finds the command in args and moves its flags before its arguments. Flags may stand anywhere, with one dash
-// or two, and before the command's name too where all commands have them; "--" ends them, "-" is an argument.
-// Its errors name what was probably meant.
+// parseCommandLine finds the command in args and moves its flags before its arguments. Flags can
+// appear anywhere, with one dash or two, even before the command's name. "--" ends the flags, and
+// "-" is an argument. Errors include a suggestion where possible.
 func parseCommandLine(commands []*cli.Command, args []string) (commandLine, error) {
 	var line commandLine
 	var flags, arguments []string
-	subcommands := commands // what the next word may name; nil once a command is complete
+	subcommands := commands // candidates for the next word; nil once the command is complete
 	for i := 0; i < len(args); i++ {
 		word := args[i]
 		switch {
@@ -72,7 +74,7 @@ func isHelpFlag(word string) bool {
 	return slices.Contains([]string{"-h", "-help", "--h", "--help"}, word)
 }
 
-// name is the part of the command line that names the command: "cluster job run".
+// name returns the full command name, such as "cluster job run".
 func (l commandLine) name() string {
 	name := "cluster"
 	for _, c := range l.path {
@@ -81,7 +83,7 @@ func (l commandLine) name() string {
 	return name
 }
 
-// aliases are what else the command may be called, each as name has it.
+// aliases returns the command's other names, in the same form as name.
 func (l commandLine) aliases() (names []string) {
 	if len(l.path) == 0 {
 		return nil
@@ -93,8 +95,8 @@ func (l commandLine) aliases() (names []string) {
 	return names
 }
 
-// parseFlag reads the flag that args begin with, and reports in took how many further words belong to it.
-// The result is one word, "-name" or "-name=value".
+// parseFlag parses the flag at the start of args into one word, "-name" or "-name=value". took is
+// the number of additional words consumed.
 func (l commandLine) parseFlag(commands []*cli.Command, args []string) (word string, took int, err error) {
 	name, value, hasValue := strings.Cut(strings.TrimPrefix(args[0][1:], "-"), "=")
 	known := l.allowedFlags(commands)
@@ -123,11 +125,11 @@ func (l commandLine) parseFlag(commands []*cli.Command, args []string) (word str
 	return "-" + name + "=" + args[1], 1, nil
 }
 
-// jobInFirstArg is the value of -job, of the commands that print what a task wrote, where another flag stands behind it: as with Nomad's, the job's ID is
-// the first argument then.
+// jobInFirstArg is the value of -job in the logs commands when another flag follows it. As in
+// Nomad, the job ID is then the first argument.
 const jobInFirstArg = "-"
 
-// checkFlags refuses flags that stood before the command's name and that the command does not have.
+// checkFlags rejects flags that preceded the command's name but that the command does not have.
 func (l commandLine) checkFlags(flags []string) error {
 	if l.help {
 		return nil
@@ -142,7 +144,8 @@ func (l commandLine) checkFlags(flags []string) error {
 	return nil
 }
 
-// allowedFlags lists what may stand here: the flags of the command, those of all commands before one is named.
+// allowedFlags returns the command's flags, or those of all candidates if no runnable command has
+// been named yet.
 func (l commandLine) allowedFlags(commands []*cli.Command) []cli.Flag {
 	if len(l.path) > 0 {
 		if last := l.path[len(l.path)-1]; len(last.Subcommands) == 0 {
@@ -183,14 +186,14 @@ func takesValue(f cli.Flag) bool {
 	return ok && documented.TakesValue()
 }
 
-// lineCountValue is the value of a flag such as -tail: given without a number it means a default.
+// lineCountValue is the value of a flag such as -tail, whose number is optional.
 type lineCountValue struct {
 	isSet        bool
 	defaultCount int
 	n            int
 }
 
-// Set reads a number, or "true", which the flag library says for a flag without a value.
+// Set parses a number, or "true", which the flag library passes for a flag without a value.
 func (c *lineCountValue) Set(text string) error {
 	c.isSet, c.n = true, c.defaultCount
 	if text == "true" {
@@ -204,7 +207,7 @@ func (c *lineCountValue) Set(text string) error {
 	return nil
 }
 
-// String is the number, "" while the flag was not given.
+// String returns the number, or "" if the flag is not set.
 func (c *lineCountValue) String() string {
 	if c == nil || !c.isSet {
 		return ""
@@ -212,10 +215,10 @@ func (c *lineCountValue) String() string {
 	return strconv.Itoa(c.n)
 }
 
-// Get is the number as String has it.
+// Get returns the same value as String.
 func (c *lineCountValue) Get() any { return c.String() }
 
-// IsBoolFlag tells the flag library that the value may be left out.
+// IsBoolFlag tells the flag library that the value is optional.
 func (c *lineCountValue) IsBoolFlag() bool { return true }
 
 func takesOptionalCount(f cli.Flag) bool {
@@ -227,7 +230,8 @@ func takesOptionalCount(f cli.Flag) bool {
 	return ok
 }
 
-// isLineCount tells a number of lines from an ID that happens to be made of digits: IDs are shown with eight characters.
+// isLineCount distinguishes a line count from an ID that consists only of digits. Short IDs have
+// eight characters.
 func isLineCount(word string) bool {
 	if len(word) >= 8 {
 		return false
@@ -288,7 +292,7 @@ func unknownFlagError(command string, flags []cli.Flag, name string) error {
 	return fmt.Errorf("unknown flag -%s for `%s`: see `%s -h`", truncateInput(name), command, command)
 }
 
-// truncateInput bounds what a message repeats of the user's input.
+// truncateInput shortens user input that is quoted in a message.
 func truncateInput(text string) string {
 	if runes := []rune(text); len(runes) > 40 {
 		return string(runes[:40]) + "…"
@@ -296,8 +300,9 @@ func truncateInput(text string) string {
 	return text
 }
 
-// closestMatch is the candidate that word was probably meant to be, "" if none is near. Ties go to one as long as the word, since letters
-// change places more often than they come and go, and then to the first in order.
+// closestMatch returns the candidate that word is probably a typo of, or "" if none is close. Ties
+// go to a candidate of the same length, because transpositions are more common than insertions and
+// deletions, and then to the first in sorted order.
 func closestMatch(word string, candidates []string) string {
 	if len(word) > 40 {
 		return ""
@@ -307,7 +312,7 @@ func closestMatch(word string, candidates []string) string {
 		d := 2 * levenshtein.Distance(word, c, nil)
 		if len(c) != len(word) {
 			d++
-		} else if d == 4 && isAnagram(word, c) { // two that changed places are one mistake
+		} else if d == 4 && isAnagram(word, c) { // a transposition counts as one edit
 			d = 2
 		}
 		if d <= limit {

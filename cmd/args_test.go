@@ -48,7 +48,7 @@ func TestParseCommandLine(t *testing.T) {
 	}
 }
 
-// walkLeafCommands are all commands that do something, with the words that name them.
+// walkLeafCommands visits every runnable command with its path.
 func walkLeafCommands(commands []*cli.Command, path []string, visit func(path []string, c *cli.Command)) {
 	for _, c := range commands {
 		here := append(slices.Clone(path), c.Name)
@@ -59,12 +59,13 @@ func walkLeafCommands(commands []*cli.Command, path []string, visit func(path []
 	}
 }
 
-// TestFlagOrder gives every flag of every command once before and once after the arguments: both must mean the same.
+// TestFlagOrder checks that every flag of every command means the same before and after the
+// arguments.
 func TestFlagOrder(t *testing.T) {
 	commands := newSession(t).app(io.Discard, io.Discard).commands(nil)
 	walkLeafCommands(commands, nil, func(path []string, c *cli.Command) {
 		if strings.HasSuffix(c.ArgsUsage, trailingCommandArgs) {
-			return // flags behind its arguments are another program's
+			return // flags after its arguments belong to the child command
 		}
 		for _, f := range c.Flags {
 			for _, name := range f.Names() {
@@ -88,7 +89,7 @@ func TestFlagOrder(t *testing.T) {
 	})
 }
 
-// TestHelp asks every command for help: each has an example, and every example is a command line that can be read.
+// TestHelp checks that every command's help has an example, and that every example parses.
 func TestHelp(t *testing.T) {
 	s := newSession(t)
 	commands := s.app(io.Discard, io.Discard).commands(nil)
@@ -128,12 +129,12 @@ func TestHelp(t *testing.T) {
 	}
 }
 
-// TestEveryCommandRejectsExtraArguments runs every command with too many arguments, none of which may end the test's process.
+// Every command must reject extra arguments without exiting the test process.
 func TestEveryCommandRejectsExtraArguments(t *testing.T) {
 	s := newSession(t)
 	s.agent = func(context.Context, agent.Start) error { return nil }
 	walkLeafCommands(s.app(io.Discard, io.Discard).commands(nil), nil, func(path []string, c *cli.Command) {
-		if strings.HasSuffix(c.ArgsUsage, "…") { // which takes any number
+		if strings.HasSuffix(c.ArgsUsage, "…") { // it accepts any number
 			return
 		}
 		want := exitcode.Error
@@ -150,7 +151,7 @@ func TestClosestMatch(t *testing.T) {
 	words := []string{"start", "status", "stop", "run", "inspect", "eval", "agent", "node", "server", "job", "alloc", "deployment", "fmt"}
 	for input, want := range map[string]string{"stauts": "status", "stp": "stop", "rn": "run", "xyz": "", "": "", "inspct": "inspect", strings.Repeat("s", 1000): "", "rnu": "run", "var": "", "acl": "", "volume": "", "fs": "", "monitor": ""} {
 		if got := closestMatch(input, words); got != want {
-			t.Errorf("closest(%q) is %q, want %q", input, got, want)
+			t.Errorf("closestMatch(%q) is %q, want %q", input, got, want)
 		}
 	}
 }

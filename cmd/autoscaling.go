@@ -1,3 +1,5 @@
+// This file implements `cluster operator autoscaling`.
+
 package cmd
 
 import (
@@ -76,7 +78,7 @@ func (app *application) autoscalingSet() *cli.Command {
 	})
 }
 
-// formatMetricSources lists whom checks of jobs may ask besides the cluster.
+// formatMetricSources lists the external sources that autoscaling checks may query.
 func formatMetricSources(config cluster.AutoscalingConfig) string {
 	all := slices.Clone(config.URLs)
 	if config.Prometheus != "" {
@@ -88,7 +90,8 @@ func formatMetricSources(config cluster.AutoscalingConfig) string {
 	return strings.Join(all, ", ")
 }
 
-// updateAutoscaling changes the configuration, and prints what change returns.
+// updateAutoscaling applies change to the configuration, saves it and prints the message that
+// change returns.
 func (c *cmdContext) updateAutoscaling(change func(*cluster.AutoscalingConfig) string) error {
 	client, err := c.client()
 	if err != nil {

@@ -1,3 +1,5 @@
+// This file controls the child process of `cluster var lock`.
+
 package cmd
 
 import (
@@ -5,17 +7,18 @@ import (
 	"syscall"
 )
 
-// bindToParent has the command end with this process, even if that is killed, and, away from a terminal, be one with all that it starts. Whoever starts
-// it keeps to one thread of the system until it has ended.
+// bindToParent makes the command terminate when this process exits, even if it is killed. Without a
+// terminal, the command also gets its own process group. The caller must stay locked to one OS
+// thread until the command exits.
 func bindToParent(command *exec.Cmd, terminal bool) {
 	command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM, Setpgid: !terminal}
 }
 
-// signalProcessGroup sends the signal to the command, and to what it has started where together made them one.
+// signalProcessGroup signals the command, and its whole process group if bindToParent created one.
 func signalProcessGroup(command *exec.Cmd, signal syscall.Signal) {
 	pid := command.Process.Pid
 	if command.SysProcAttr.Setpgid {
 		pid = -pid
 	}
-	_ = syscall.Kill(pid, signal) // it may have ended
+	_ = syscall.Kill(pid, signal) // it may have exited
 }

@@ -10,7 +10,7 @@ import (
 func bindToParent(*exec.Cmd, bool) {}
 
 func signalProcessGroup(command *exec.Cmd, signal syscall.Signal) {
-	if command.Process.Signal(signal) != nil { // this system may know no other way
+	if command.Process.Signal(signal) != nil { // this OS may only support Kill
 		_ = command.Process.Kill()
 	}
 }

@@ -1,3 +1,5 @@
+// This file defines the command tree, `cluster agent` and `cluster config validate`.
+
 package cmd
 
 import (
@@ -9,7 +11,7 @@ import (
 	"github.com/cluster/cluster/agent/config"
 )
 
-// commands is the tree of commands; args is the command line, which an agent passes on.
+// commands returns the command tree. args is the full command line, which the agent passes on.
 func (app *application) commands(args []string) []*cli.Command {
 	return append([]*cli.Command{
 		app.agentCommand(args),
@@ -101,7 +103,7 @@ func (g commandGroup) pick(commands []*cli.Command) []*cli.Command {
 	return picked
 }
 
-// shortcutCommands are the names that existing users type for frequent commands; help does not list them.
+// shortcutCommands returns the hidden top-level shortcuts for frequent commands, as in Nomad.
 func (app *application) shortcutCommands() []*cli.Command {
 	list := []*cli.Command{
 		app.jobRun("run"), app.jobPlan("plan"), app.jobStop("stop"), app.jobInspect("inspect"), app.jobValidate("validate"), app.jobInit("init"), app.allocLogs("logs"), app.allocExec("exec"),

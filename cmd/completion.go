@@ -1,3 +1,5 @@
+// This file implements shell completion for bash, zsh and fish.
+
 package cmd
 
 import (
@@ -11,7 +13,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// The scripts hand the words of the command line so far, the unfinished one last, to `cluster __complete`.
+// completionScripts pass the words typed so far, with the incomplete one last, to `cluster
+// __complete`.
 var completionScripts = map[string]string{
 	"bash": `_cluster() {
     local IFS=$'\n'
@@ -66,10 +69,10 @@ func (app *application) complete() *cli.Command {
 	})
 }
 
-// completionTimeout bounds how long a shell waits for IDs.
+// completionTimeout limits how long a shell waits for IDs.
 const completionTimeout = time.Second
 
-// completions are the words that the last of words may become, in order.
+// completions returns the sorted completions of the last word.
 func (c *cmdContext) completions(words []string) []string {
 	if len(words) == 0 {
 		words = []string{""}
@@ -85,7 +88,7 @@ func (c *cmdContext) completions(words []string) []string {
 			f := findFlag(commandLine{path: path}.allowedFlags(c.app.commands(nil)), strings.TrimLeft(word, "-"))
 			if f != nil && takesValue(f) && !takesOptionalCount(f) {
 				if i == len(previous)-1 {
-					return filterByPrefix(c.completeResources(flagResourceKind(f), last), last) // of nothing, and then it is a file, which the shell knows
+					return filterByPrefix(c.completeResources(flagResourceKind(f), last), last) // if there are none, the shell completes file names
 				}
 				i++
 			}
@@ -121,7 +124,8 @@ func (c *cmdContext) completions(words []string) []string {
 	return filterByPrefix(list, last)
 }
 
-// matchingAlias is the name of a command by which somebody goes on who has typed its beginning: another than the first one only when that is none of it.
+// matchingAlias returns the command's first name or alias that starts with input, or else its
+// primary name.
 func matchingAlias(command *cli.Command, input string) string {
 	for _, name := range command.Names() {
 		if strings.HasPrefix(name, input) {
@@ -131,14 +135,15 @@ func matchingAlias(command *cli.Command, input string) string {
 	return command.Name
 }
 
-// filterByPrefix are those of the words that begin with what was typed, in order.
+// filterByPrefix returns the words that start with input, sorted and without duplicates.
 func filterByPrefix(list []string, input string) []string {
 	list = slices.DeleteFunc(list, func(word string) bool { return !strings.HasPrefix(word, input) })
 	slices.Sort(list)
 	return slices.Compact(list)
 }
 
-// flagResourceKind is the noun of what the flag's value names, "" if that is nothing that the servers know.
+// flagResourceKind returns the kind of resource that the flag's value names, or "" if it names
+// none.
 func flagResourceKind(f cli.Flag) string {
 	described, ok := f.(cli.DocGenerationFlag)
 	if !ok {
@@ -152,18 +157,21 @@ func flagResourceKind(f cli.Flag) string {
 	return ""
 }
 
-// takesResourceName reports whether the next argument of a command names a thing of its noun. Files are the shell's to complete.
+// takesResourceName reports whether the command's next argument names an existing resource. The
+// shell completes file names.
 func takesResourceName(command *cli.Command, arguments int) bool {
 	first, _, _ := strings.Cut(strings.TrimLeft(command.ArgsUsage, "["), " ")
 	return !strings.HasPrefix(first, "FILE") && !createsName(command) && (arguments == 0 || strings.Contains(first, "…") || arguments == 1 && strings.HasSuffix(command.ArgsUsage, " DESTINATION"))
 }
 
-// createsName reports whether the command is one that gives a name, so that no other's is of use.
+// createsName reports whether the command takes a new name, so that existing names are useless as
+// completions.
 func createsName(command *cli.Command) bool {
 	return slices.Contains([]string{"add", "pipeline"}, command.Name)
 }
 
-// completeResources are the IDs or names that begin with prefix and that a command of the noun takes. Without an agent there are none.
+// completeResources returns candidate IDs and names of a kind of resource. It returns nil if no
+// agent is reachable.
 func (c *cmdContext) completeResources(kind, prefix string) []string {
 	client, err := c.client()
 	if err != nil {

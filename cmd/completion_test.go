@@ -73,7 +73,8 @@ func TestCompletion(t *testing.T) {
 	}
 }
 
-// TestCompletionScripts lets each shell that is here read its script; bash must find a command by it.
+// TestCompletionScripts has each installed shell parse its script. Bash must also complete a
+// command with it.
 func TestCompletionScripts(t *testing.T) {
 	s := newSession(t)
 	for shell, check := range map[string]string{"bash": "-n", "zsh": "-n", "fish": "--no-execute"} {

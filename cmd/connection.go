@@ -1,3 +1,5 @@
+// This file creates the API client: the agent address, token, namespace and TLS settings.
+
 package cmd
 
 import (
@@ -17,7 +19,8 @@ import (
 
 const defaultAddress = "http://127.0.0.1:4646"
 
-// client talks to the agent that flags and environment choose, else to the cluster that the user is logged in to, else to this machine's agent.
+// client returns an API client for the agent that the flags or environment select, or else for the
+// saved login's cluster, or else for the local agent.
 func (c *cmdContext) client() (*api.Client, error) {
 	config := api.Config{
 		Address:   c.address(),
@@ -30,7 +33,7 @@ func (c *cmdContext) client() (*api.Client, error) {
 		return nil, err
 	}
 	if login != nil {
-		config.Address = "https://" + login.Addresses[0] // Transport asks the others too
+		config.Address = "https://" + login.Addresses[0] // the transport also tries the other addresses
 		config.Token = cmp.Or(config.Token, login.Secret)
 		config.HTTP = &http.Client{Transport: login.Transport()}
 		return api.New(config)
@@ -46,12 +49,14 @@ func (c *cmdContext) client() (*api.Client, error) {
 	return api.New(config)
 }
 
-// namespace is the one that the flag or the environment chooses, else that of the user's login, else otherwise.
+// namespace returns the namespace from the flag, the environment or the saved login, or else
+// fallback.
 func (c *cmdContext) namespace(fallback string) string {
 	return c.setting("namespace", "NAMESPACE", cmp.Or(c.loginNamespace(), fallback))
 }
 
-// loginNamespace is the one that the user's login is for, "" if there is none. What is wrong with a login, client says.
+// loginNamespace returns the saved login's namespace, or "". It ignores errors, which client
+// reports.
 func (c *cmdContext) loginNamespace() string {
 	if login, _ := c.savedLogin(); login != nil {
 		return login.Namespace
@@ -59,7 +64,7 @@ func (c *cmdContext) loginNamespace() string {
 	return ""
 }
 
-// address is the URL of what is asked.
+// address returns the agent's URL, or the comma-separated URLs of the saved login.
 func (c *cmdContext) address() string {
 	if login, _ := c.savedLogin(); login != nil {
 		return "https://" + strings.Join(login.Addresses, ", https://")
@@ -67,7 +72,8 @@ func (c *cmdContext) address() string {
 	return c.setting("address", "ADDR", defaultAddress)
 }
 
-// isTokenUnknown reports whether the cluster knows nothing of the token that the command shows: whoever has one that counts may see it.
+// isTokenUnknown reports whether the command uses a token that the cluster does not know. Any valid
+// token may read itself.
 func (c *cmdContext) isTokenUnknown() bool {
 	client, err := c.client()
 	if err != nil || !client.ShowsToken() {
@@ -78,7 +84,7 @@ func (c *cmdContext) isTokenUnknown() bool {
 	return cluster.CodeOf(err) == cluster.CodeForbidden
 }
 
-// tokenSourceHint says where the token is from that the command shows, and what to do if it counts no more.
+// tokenSourceHint says where the command's token comes from and how to replace it.
 func (c *cmdContext) tokenSourceHint() string {
 	if c.String("token") != "" {
 		return "The token comes from -token: pass another one, or omit the flag"
@@ -91,7 +97,7 @@ func (c *cmdContext) tokenSourceHint() string {
 	return "The token comes from your saved login: pass a new login token from `cluster access add` to `cluster login -`, or run `cluster logout`"
 }
 
-// certificateHint says what helps where the certificate of what answers is not believed.
+// certificateHint suggests a fix for an agent certificate that failed verification.
 func (c *cmdContext) certificateHint() string {
 	if c.setting("ca-cert", "CACERT", "") != "" || c.setting("ca-path", "CAPATH", "") != "" {
 		return "check that -ca-cert (CLUSTER_CACERT) is this cluster's CA certificate, which is identity/ca.crt in the data directory of every node"
@@ -99,7 +105,7 @@ func (c *cmdContext) certificateHint() string {
 	return "to trust the cluster's servers, run `cluster login -` with a login token from `cluster access add`, or pass -ca-cert FILE with identity/ca.crt from a node's data directory"
 }
 
-// tlsConfig is by what the agent's certificate is judged, and what is shown to it.
+// tlsConfig returns the TLS settings for verifying the agent and presenting a client certificate.
 func (c *cmdContext) tlsConfig() (*tls.Config, error) {
 	config := &tls.Config{ServerName: c.setting("tls-server-name", "TLS_SERVER_NAME", "")}
 	skip, _ := strconv.ParseBool(cmp.Or(c.app.getenv("CLUSTER_SKIP_VERIFY"), c.app.getenv("NOMAD_SKIP_VERIFY")))

@@ -1,3 +1,5 @@
+// This file implements `cluster deployment list` and `status`.
+
 package cmd
 
 import (
@@ -83,7 +85,7 @@ func showDeployment(c *cmdContext, client *api.Client, id cluster.ID) error {
 	return nil
 }
 
-// deployment prints a deployment; whole adds which job it is of.
+// deployment prints a deployment. showJob adds its job ID and version.
 func (o *output) deployment(d *cluster.Deployment, verbose, showJob bool) {
 	list := []pair{{"ID", termfmt.ID(d.ID, verbose)}}
 	if showJob {
@@ -100,7 +102,8 @@ func (o *output) deployment(d *cluster.Deployment, verbose, showJob bool) {
 	}
 }
 
-// deploymentRows is a table of how far each group is. What is about canaries is there if some group has them.
+// deploymentRows returns a table of each group's progress, with canary columns if any group has
+// canaries.
 func (o *output) deploymentRows(d *cluster.Deployment) [][]string {
 	hasCanaries := slices.ContainsFunc(slices.Collect(maps.Values(d.TaskGroups)), func(g cluster.DeploymentGroup) bool { return g.DesiredCanaries > 0 })
 	rows := [][]string{{"Task Group", "Desired", "Placed", "Healthy", "Unhealthy", "Progress Deadline"}}

@@ -1,3 +1,6 @@
+// This file implements the commands that promote, fail, pause and resume deployments and set
+// allocation health.
+
 package cmd
 
 import (
@@ -13,12 +16,13 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// deploymentArgs is what the commands name that steer deployments.
+// deploymentArgs is the argument syntax of the commands that control deployments.
 const deploymentArgs = "ID|JOB"
 
 const monitorExitHelp = "\nExit status: 0 success, 1 error, 2 failed, 130 interrupted (the deployment continues)."
 
-// findDeployment is the deployment that the first argument names: the newest of the job of that name, else the one whose ID begins so.
+// findDeployment resolves the first argument to the latest deployment of the job with that ID, or
+// else to the deployment with that ID prefix.
 func (c *cmdContext) findDeployment(client *api.Client) (*cluster.Deployment, error) {
 	input := c.Args().First()
 	id, err := cluster.ParseID(strings.ToLower(input))
@@ -39,7 +43,7 @@ func (c *cmdContext) findDeployment(client *api.Client) (*cluster.Deployment, er
 	return d, err
 }
 
-// findJobDeployment is the newest deployment of the job that the first argument names.
+// findJobDeployment returns the latest deployment of the job in the first argument.
 func (c *cmdContext) findJobDeployment(client *api.Client) (*cluster.Deployment, error) {
 	key, err := c.resolveJob(client, c.Args().First())
 	if err != nil {
@@ -52,7 +56,7 @@ func (c *cmdContext) findJobDeployment(client *api.Client) (*cluster.Deployment,
 	return d, err
 }
 
-// deploymentAction is a command that does something to a deployment.
+// deploymentAction builds a command that finds a deployment and acts on it.
 func (app *application) deploymentAction(v commandSpec, find func(*cmdContext, *api.Client) (*cluster.Deployment, error), do func(*cmdContext, *api.Client, *cluster.Deployment) error) *cli.Command {
 	v.minArgs, v.maxArgs = 1, 1
 	v.flags = append(v.flags, &cli.BoolFlag{Name: "json", Usage: "print the API response as JSON and do not wait"}, verboseFlag())
@@ -225,7 +229,7 @@ func (app *application) deploymentHealth() *cli.Command {
 	})
 }
 
-// printResponse prints the API's answer, if there was no error.
+// printResponse returns err if it is not nil, and otherwise prints the API's response.
 func (c *cmdContext) printResponse(err error, resp any) error {
 	if err != nil {
 		return err
@@ -233,12 +237,12 @@ func (c *cmdContext) printResponse(err error, resp any) error {
 	return c.printStructured(resp)
 }
 
-// deploymentCommand is the command line that does something with a deployment, for messages.
+// deploymentCommand returns a `cluster deployment` command line for use in messages.
 func (c *cmdContext) deploymentCommand(verb string, d *cluster.Deployment) string {
 	return fmt.Sprintf("cluster deployment %s %s", verb, d.ID.Short())
 }
 
-// deploymentJob is the version of a job that the deployment brings.
+// deploymentJob returns the job version that the deployment rolls out.
 func (c *cmdContext) deploymentJob(client *api.Client, d *cluster.Deployment) (*cluster.Job, error) {
 	versions, _, err := client.JobVersions(c.ctx(), d.JobID, api.Query{Namespace: d.Namespace})
 	if err != nil {
@@ -252,7 +256,8 @@ func (c *cmdContext) deploymentJob(client *api.Client, d *cluster.Deployment) (*
 	return nil, cluster.Errorf(cluster.CodeNotFound, "monitor deployment %s: version %d of job %q no longer exists", d.ID.Short(), d.JobVersion, d.JobID)
 }
 
-// monitorDeployment follows a deployment to its end; with -detach it only names the evaluation.
+// monitorDeployment monitors a deployment until it finishes. With -detach it only prints the
+// evaluation ID.
 func (c *cmdContext) monitorDeployment(client *api.Client, d *cluster.Deployment, eval cluster.ID) error {
 	if c.Bool("detach") {
 		c.out.Line("Evaluation ID: %s", eval)

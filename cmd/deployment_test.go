@@ -14,7 +14,8 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// deploymentRoutes are for deployments that people steer: promoting one replaces the rest at once, failing one brings the first version back.
+// deploymentRoutes returns the handlers that control deployments. Promotion replaces the remaining
+// allocations at once, and failing a deployment reverts to the first version.
 func (f *fakeCluster) deploymentRoutes() map[api.Route]func(string, url.Values, []byte) (any, error) {
 	steer := func(do func(d *cluster.Deployment, body []byte) (api.DeploymentUpdateResponse, error)) func(string, url.Values, []byte) (any, error) {
 		return func(id string, _ url.Values, body []byte) (any, error) {
@@ -88,7 +89,7 @@ func (f *fakeCluster) markHealthy(d *cluster.Deployment, healthy []cluster.ID) {
 	}
 }
 
-// canarySteps is how a version with canaries begins: they run and are healthy, and the old instances stay.
+// canarySteps returns the steps that start healthy canaries alongside the old allocations.
 func (f *fakeCluster) canarySteps(job *cluster.Job, e *cluster.Evaluation) []func() {
 	var canary *cluster.Allocation
 	change := func(edit func(*cluster.Allocation)) func() {
@@ -122,7 +123,8 @@ func (f *fakeCluster) canarySteps(job *cluster.Job, e *cluster.Evaluation) []fun
 	}
 }
 
-// rolloutSteps puts the job's version in the place of all that runs, healthy at once.
+// rolloutSteps returns the steps that replace all allocations with immediately healthy ones of the
+// job's version.
 func (f *fakeCluster) rolloutSteps(job *cluster.Job, e *cluster.Evaluation, d *cluster.Deployment) []func() {
 	return []func(){func() {
 		e.Status = cluster.EvalComplete
@@ -138,7 +140,7 @@ func (f *fakeCluster) rolloutSteps(job *cluster.Job, e *cluster.Evaluation, d *c
 	}}
 }
 
-// The live view says what each instance waits for, and what to do about canaries.
+// The live view shows what each allocation waits for, and how to promote the canaries.
 func TestLiveViewOfCanaries(t *testing.T) {
 	s := newSession(t)
 	if out, status := s.run("run", "testdata/jobs/tried.hcl"); status != exitcode.OK {

@@ -21,14 +21,14 @@ import (
 
 const root = ".."
 
-// codeBlock is a block of code in a page.
+// codeBlock is a fenced code block in a page.
 type codeBlock struct {
 	at       string // page:line of its first line
 	language string
 	text     string
 }
 
-// codeBlocks are the blocks of a page that name their language.
+// codeBlocks returns the page's code blocks that specify a language.
 func codeBlocks(page, text string) []codeBlock {
 	var all []codeBlock
 	var open *codeBlock
@@ -46,7 +46,7 @@ func codeBlocks(page, text string) []codeBlock {
 	return all
 }
 
-// docPages are the texts for people, by their path from the root.
+// docPages returns the documentation pages by their path from the repository root.
 func docPages(t *testing.T) map[string]string {
 	t.Helper()
 	all := map[string]string{}
@@ -72,8 +72,8 @@ func readRepoFile(t *testing.T, name string) string {
 	return string(text)
 }
 
-// TestDocs holds everything that the pages and examples show against the program: job files are jobs, configurations are
-// without warnings, command lines are ones, and targets of make exist.
+// TestDocs checks the pages and examples against the code: job files parse, configurations load
+// without warnings, command lines are valid and make targets exist.
 func TestDocs(t *testing.T) {
 	count := map[string]int{}
 	exampleDriver := readRepoFile(t, "examples/script/main.go") + readRepoFile(t, "examples/script/main_test.go")
@@ -113,16 +113,17 @@ func TestDocs(t *testing.T) {
 	}
 }
 
-// TestConfigExample holds the manual's configuration against the file that it says it is.
+// TestConfigExample checks that the manual's sample configuration matches the example file.
 func TestConfigExample(t *testing.T) {
 	file := readRepoFile(t, "examples/cluster.hcl")
-	_, file, _ = strings.Cut(file, "\n\n") // its first comment
+	_, file, _ = strings.Cut(file, "\n\n") // skip its leading comment
 	if !strings.Contains(readRepoFile(t, "docs/reference/agent-configuration.md"), file) {
 		t.Error("docs/reference/agent-configuration.md and examples/cluster.hcl differ")
 	}
 }
 
-// TestComposePage: the job beside the Compose file has its services, and every node with Docker runs it without a warning.
+// TestComposePage checks that the page's job has the services of its Compose file and runs on any
+// Docker node without warnings.
 func TestComposePage(t *testing.T) {
 	const page = "docs/getting-started/coming-from-compose.md"
 	var services []string
@@ -169,7 +170,7 @@ func TestComposePage(t *testing.T) {
 	}
 }
 
-// commandsInComments are the command lines in a file's comments.
+// commandsInComments returns the command lines in a file's comments.
 func commandsInComments(text string) string {
 	var out strings.Builder
 	for line := range strings.Lines(text) {
@@ -199,7 +200,7 @@ func checkHCL(t *testing.T, at, text string) {
 	settings := config.Default(false, os.Getenv)
 	settings.Drivers = []driver.Plugin{{Name: "script", Open: func(driver.Host) (driver.Driver, error) { return nil, nil }, Options: struct {
 		Shell string `config:"shell"`
-	}{}}} // of examples/script
+	}{}}} // the driver in examples/script
 	warnings, err := settings.Load([]string{file})
 	if err == nil {
 		err = settings.Finish()
@@ -212,14 +213,14 @@ func checkHCL(t *testing.T, at, text string) {
 	}
 }
 
-// checkShell holds each command of a script against what there is.
+// checkShell validates each command of a script.
 func checkShell(t *testing.T, at, text string) {
 	t.Helper()
 	p := &application{stdin: strings.NewReader(""), stdout: io.Discard, stderr: io.Discard, getenv: func(string) string { return "" }, now: time.Now}
 	makefile := readRepoFile(t, "Makefile")
 	for line := range strings.Lines(text) {
-		words := slices.DeleteFunc(shellWords(line), func(w string) bool { return w == "$CLUSTER_FLAGS" }) // of the unit
-		for len(words) > 0 && strings.Contains(words[0], "=") {                                            // variables of the command
+		words := slices.DeleteFunc(shellWords(line), func(w string) bool { return w == "$CLUSTER_FLAGS" }) // from the systemd unit
+		for len(words) > 0 && strings.Contains(words[0], "=") {                                            // environment assignments
 			words = words[1:]
 		}
 		if len(words) > 2 && words[0] == "source" { // <(command)
@@ -252,7 +253,7 @@ func checkShell(t *testing.T, at, text string) {
 	}
 }
 
-// shellWords splits a simple command as a shell does, up to a comment or whatever follows the command.
+// shellWords splits a simple shell command into words, up to a comment or an operator.
 func shellWords(line string) []string {
 	var words []string
 	var word strings.Builder

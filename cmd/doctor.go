@@ -1,3 +1,5 @@
+// This file implements `cluster doctor network`.
+
 package cmd
 
 import (
@@ -27,7 +29,7 @@ func (app *application) doctorNetwork() *cli.Command {
 	})
 }
 
-// maxConcurrentNodeRequests is how many nodes try at a time.
+// maxConcurrentNodeRequests limits how many nodes a command queries at once.
 const maxConcurrentNodeRequests = 16
 
 func (c *cmdContext) checkNetworks() error {
@@ -64,7 +66,7 @@ func (c *cmdContext) checkNetworks() error {
 	return err
 }
 
-// nodesToCheck are the nodes that were named, else all that are not down.
+// nodesToCheck returns the nodes in the arguments, or else all nodes that are not down.
 func (c *cmdContext) nodesToCheck(client *api.Client) ([]api.NodeListStub, error) {
 	all, _, err := client.Nodes(c.ctx(), api.Query{})
 	if err != nil {
@@ -99,7 +101,8 @@ func (c *cmdContext) nodesToCheck(client *api.Client) ([]api.NodeListStub, error
 	return chosen, nil
 }
 
-// checkNetwork has a node try. That it does not answer is a step that fails.
+// checkNetwork runs the network checks on a node. An unreachable node is reported as a failed
+// check.
 func (c *cmdContext) checkNetwork(client *api.Client, n api.NodeListStub) api.NetworkReport {
 	report, err := client.TryNetwork(c.ctx(), n.ID)
 	if err == nil {
@@ -112,7 +115,7 @@ func (c *cmdContext) checkNetwork(client *api.Client, n api.NodeListStub) api.Ne
 	return api.NetworkReport{NodeID: n.ID, NodeName: n.Name, Works: step.Result != api.StepFails, Steps: []api.NetworkStep{step}}
 }
 
-// showNetwork says how a node's networks are: the steps that fail, with whole the others too.
+// showNetwork prints a node's failed network checks, or all of them with showAll.
 func (c *cmdContext) showNetwork(r api.NetworkReport, showAll bool) {
 	failed, works := 0, 0
 	for _, s := range r.Steps {

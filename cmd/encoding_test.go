@@ -11,7 +11,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/exitcode"
 )
 
-// asPowerShell is a text as a redirect in PowerShell saves it.
+// asPowerShell encodes text like a PowerShell redirection: UTF-16 with CRLF line endings.
 func asPowerShell(text string) string {
 	raw := []byte("\xff\xfe")
 	for _, unit := range utf16.Encode([]rune(strings.ReplaceAll(text, "\n", "\r\n"))) {
@@ -20,7 +20,7 @@ func asPowerShell(text string) string {
 	return string(raw)
 }
 
-// Every text that a command reads may come from another system.
+// Every input file may use another operating system's encoding.
 func TestInputFilesAcceptForeignEncodings(t *testing.T) {
 	const (
 		job    = "variable \"x\" {}\njob \"a\" {\n  group \"g\" {\n    task \"t\" {\n      driver = \"raw_exec\"\n      config {\n        command = var.x\n      }\n    }\n  }\n}\n"
@@ -64,7 +64,7 @@ func TestInputFilesAcceptForeignEncodings(t *testing.T) {
 	}
 }
 
-// A value arrives as it was given, whichever way it came.
+// A variable's value reaches the job unchanged from every source.
 func TestVariableValuesArePassedVerbatim(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "job.hcl")
 	const job = "variable \"x\" {}\njob \"a\" {\n  meta = { x = \"<${var.x}>\" }\n  group \"g\" {\n    task \"t\" {\n      driver = \"raw_exec\"\n      config {\n        command = \"x\"\n      }\n    }\n  }\n}\n"

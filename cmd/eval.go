@@ -1,3 +1,5 @@
+// This file implements `cluster eval`.
+
 package cmd
 
 import (

@@ -1,3 +1,5 @@
+// This file implements `cluster events`, which reads the event stream.
+
 package cmd
 
 import (
@@ -14,7 +16,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// streamReconnectTimeout is how long who follows something tries to go on after the agent was lost.
+// streamReconnectTimeout is how long a streaming command tries to reconnect to the agent.
 const streamReconnectTimeout = time.Minute
 
 func (app *application) events() *cli.Command {
@@ -86,8 +88,8 @@ func showEvents(c *cmdContext) error {
 	})
 }
 
-// followEvents calls tell with what the servers say, in its order and each once, until their end, an error, or the end of ctx, which is none. Where the stream
-// breaks it goes on after the last event.
+// followEvents calls handle once for each batch of events, in order, until the stream ends or
+// fails. It returns nil when ctx is done. After a disconnect it resumes behind the last event.
 func followEvents(ctx context.Context, client *api.Client, q api.EventsQuery, handle func(*api.Events) error) error {
 	return streamWithRetry(ctx, func() (bool, error) {
 		started, err := readEvents(ctx, client, &q, handle)
@@ -98,14 +100,15 @@ func followEvents(ctx context.Context, client *api.Client, q api.EventsQuery, ha
 	})
 }
 
-// streamWithRetry reads a stream until it has its end, nil, or an error, or ctx ends, which is none. Where it breaks off (io.EOF), or nobody answers, it reads the next
-// one, unless none has begun yet or that takes longer than streamReconnectTimeout. read reports whether its stream began.
+// streamWithRetry calls read until it returns nil or a permanent error, and returns nil when ctx is
+// done. It reconnects after io.EOF or an unavailable agent, unless no stream has started yet or the
+// outage exceeds streamReconnectTimeout. read reports whether its stream started.
 func streamWithRetry(ctx context.Context, read func() (started bool, err error)) error {
 	var lost time.Time
 	for everStarted := false; ; {
 		started, err := read()
 		if ctx.Err() != nil {
-			return nil // the user has seen enough
+			return nil // interrupted by the user
 		}
 		if started {
 			everStarted, lost = true, time.Time{}
@@ -126,7 +129,8 @@ func streamWithRetry(ctx context.Context, read func() (started bool, err error))
 	}
 }
 
-// readEvents reads one stream to its end, and notes in q where the next one begins. It reports whether the stream began.
+// readEvents reads one stream to its end and updates q so that the next stream resumes there. It
+// reports whether the stream started.
 func readEvents(ctx context.Context, client *api.Client, q *api.EventsQuery, handle func(*api.Events) error) (started bool, err error) {
 	stream, err := client.EventStream(ctx, *q)
 	if err != nil {

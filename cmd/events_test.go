@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// TestEventsResumeAfterDisconnect breaks each stream after two lines: the command asks for what comes after them.
+// Each stream breaks after two lines, and the command must resume behind them.
 func TestEventsResumeAfterDisconnect(t *testing.T) {
 	asked := []string{}
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -40,7 +40,8 @@ func TestEventsResumeAfterDisconnect(t *testing.T) {
 	}
 }
 
-// TestMonitorReconnectsAfterAgentRestart ends the agent that is listened to, as a reload of its configuration does: the log of the next one is shown.
+// The monitored agent exits, as on a configuration reload, and the command must show the next
+// agent's log.
 func TestMonitorReconnectsAfterAgentRestart(t *testing.T) {
 	var agents atomic.Int64
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -53,7 +54,7 @@ func TestMonitorReconnectsAfterAgentRestart(t *testing.T) {
 				return
 			}
 			panic(http.ErrAbortHandler)
-		case 2: // it is not there yet
+		case 2: // the new agent is not up yet
 			panic(http.ErrAbortHandler)
 		}
 		http.Error(w, "Permission denied", http.StatusForbidden)

@@ -19,9 +19,9 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// fakeCluster is a cluster in memory that answers the API: jobs are registered, planned by the rules below, run and end, one
-// step at a time. A step is taken when somebody waits for a change and everything until now has been looked at, so that
-// a follower sees each.
+// fakeCluster is an in-memory cluster that serves the API. Jobs are registered, scheduled, run and
+// stopped one step at a time. A step runs when a blocking query waits and the client has read the
+// current state, so a monitor observes every step.
 type fakeCluster struct {
 	t       testing.TB
 	server  *httptest.Server
@@ -30,11 +30,11 @@ type fakeCluster struct {
 	mu              sync.Mutex
 	changed         *sync.Cond
 	index           uint64
-	seen            uint64 // the index at which a whole look ended
+	seen            uint64 // the index at which the client last finished a full poll
 	polling         bool
 	closed          bool
-	idCount         uint32 // IDs
-	logsCollected   bool   // nodes have removed what ended instances wrote
+	idCount         uint32 // IDs generated so far
+	logsCollected   bool   // the logs of terminal allocations are garbage collected
 	steps           []func()
 	nodes           []*cluster.Node
 	volumes         []*cluster.Volume
@@ -44,12 +44,12 @@ type fakeCluster struct {
 	deployments     []*cluster.Deployment
 	allocs          []*cluster.Allocation
 	output          map[string]string // by "task.stream"
-	validationError string            // what validation says of every job
-	https           string            // where the server answers other machines
-	cutAfter        int               // log streams break after so many bytes, once
+	validationError string            // returned for every job
+	https           string            // the server's HTTPS address
+	cutAfter        int               // the next log stream breaks after this many bytes
 }
 
-// fakeNow is when the world stands still.
+// fakeNow is the fixed time of the fake cluster.
 var fakeNow = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 
 func newFakeCluster(t testing.TB) *fakeCluster {
@@ -96,7 +96,7 @@ func (f *fakeCluster) node(name, class string) *cluster.Node {
 	return n
 }
 
-// ServeHTTP answers as a server does: routes, blocking, headers, errors as plain text.
+// ServeHTTP emulates a server: routing, blocking queries, headers and plain-text errors.
 func (f *fakeCluster) ServeHTTP(reply http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(r.Body)
 	route, arg := f.match(r)
@@ -141,7 +141,7 @@ func (f *fakeCluster) match(r *http.Request) (api.Route, string) {
 	return best, found
 }
 
-// trackPoll keeps track of the follower's looks: evaluations first, allocations last.
+// trackPoll tracks the monitor's polls, which read evaluations first and allocations last.
 func (f *fakeCluster) trackPoll(route api.Route) {
 	switch route {
 	case api.JobEvalsList, api.NodeRead:
@@ -267,7 +267,7 @@ func (f *fakeCluster) job(key cluster.JobKey) (*cluster.Job, error) {
 	return f.newest(key), nil
 }
 
-// withPorts is the job with ports at one address.
+// withPorts returns the job with its ports on one address.
 func (f *fakeCluster) withPorts(job *cluster.Job) api.JobWithPorts {
 	all := api.JobWithPorts{Job: job, Ports: []api.PlanPort{}}
 	for i := range job.TaskGroups {
@@ -362,7 +362,7 @@ func (f *fakeCluster) summary(key cluster.JobKey) *cluster.JobSummary {
 	return s
 }
 
-// diagnose diagnoses the job as servers do.
+// diagnose diagnoses the job like a server.
 func (f *fakeCluster) diagnose(key cluster.JobKey) (any, error) {
 	job, err := f.job(key)
 	if err != nil {

@@ -13,7 +13,8 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// This file is how the world lives: what becomes of a job that is registered or stopped.
+// This file simulates scheduling in the fake cluster: what happens to a job after it is registered
+// or stopped.
 
 func (f *fakeCluster) register(body []byte) (any, error) {
 	var req api.JobRegisterRequest
@@ -62,7 +63,7 @@ func (f *fakeCluster) evaluate(job *cluster.Job, why string) *cluster.Evaluation
 	return e
 }
 
-// plan is the life of a job, step by step. A job whose meta says so fares badly.
+// plan returns the steps of a job's lifecycle. The job's "fate" metadata selects a failure.
 func (f *fakeCluster) plan(job *cluster.Job, e *cluster.Evaluation) []func() {
 	if job.Meta["fate"] == "no room" {
 		return []func(){func() { f.failPlacement(job, e) }}
@@ -123,7 +124,7 @@ func (f *fakeCluster) plan(job *cluster.Job, e *cluster.Evaluation) []func() {
 	return steps
 }
 
-// failPlacement plans nothing: one node lacks memory, the other the attribute.
+// failPlacement blocks the evaluation: one node lacks memory and the other an attribute.
 func (f *fakeCluster) failPlacement(job *cluster.Job, e *cluster.Evaluation) {
 	blocked := f.evaluate(job, cluster.TriggerQueuedAllocs)
 	blocked.Status = cluster.EvalBlocked
@@ -156,7 +157,8 @@ func (f *fakeCluster) finishDeployment(d *cluster.Deployment, status, descriptio
 	d.Status, d.StatusDescription = status, description
 }
 
-// placeAllocs makes the allocations of a new version, on the nodes in turn, in the place of the old ones.
+// placeAllocs replaces the old allocations with those of a new version, round-robin across the
+// nodes.
 func (f *fakeCluster) placeAllocs(job *cluster.Job, e *cluster.Evaluation, d *cluster.Deployment) []*cluster.Allocation {
 	var list []*cluster.Allocation
 	for i := range job.TaskGroups {
@@ -214,7 +216,7 @@ func (f *fakeCluster) finishAlloc(a *cluster.Allocation, status cluster.ClientSt
 	*a = next
 }
 
-// stoppedCopy is the allocation once it has stopped.
+// stoppedCopy returns a stopped copy of the allocation.
 func (f *fakeCluster) stoppedCopy(a *cluster.Allocation, why string) *cluster.Allocation {
 	next := a.WithDetails(func(r *cluster.AllocationRare) { r.DesiredDescription = why })
 	next.DesiredStatus, next.ClientStatus, next.ModifyIndex = cluster.DesiredStop, cluster.ClientComplete, f.index
@@ -272,7 +274,7 @@ func (f *fakeCluster) stopAlloc(id string) (any, error) {
 	return api.AllocStopResponse{EvalID: e.ID}, nil
 }
 
-// logFileSize is how large a file of a task's output is before the next begins.
+// logFileSize is the size at which task logs rotate.
 const logFileSize = 64
 
 func (f *fakeCluster) files() []cluster.FileEntry {
@@ -293,7 +295,8 @@ func (f *fakeCluster) eachFile(visit func(name, text string)) {
 	}
 }
 
-// logs streams a task's output in small frames. With follow it waits at the end until the allocation has ended.
+// logs streams a task's log in small frames. When following, it waits until the allocation is
+// terminal.
 func (f *fakeCluster) logs(reply http.ResponseWriter, id string, q url.Values) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -333,13 +336,13 @@ func (f *fakeCluster) logs(reply http.ResponseWriter, id string, q url.Values) {
 	}
 }
 
-// apply changes the world from outside.
+// apply runs a script directive that changes the fake cluster.
 func (f *fakeCluster) apply(what string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	verb, rest, _ := strings.Cut(what, " ")
 	switch verb {
-	case "settle": // everything that is planned happens
+	case "settle": // run all pending steps
 		for len(f.steps) > 0 {
 			step := f.steps[0]
 			f.steps = f.steps[1:]
@@ -348,9 +351,9 @@ func (f *fakeCluster) apply(what string) {
 		}
 	case "refuse":
 		f.validationError = rest
-	case "https": // the server answers other machines there
+	case "https": // set the server's HTTPS address
 		f.https = rest
-	case "impede": // the node of that name says why it takes no new work
+	case "impede": // mark the named node as unschedulable, with a reason
 		name, why, _ := strings.Cut(rest, " ")
 		for i, n := range f.nodes {
 			if n.Name == name {
@@ -362,7 +365,7 @@ func (f *fakeCluster) apply(what string) {
 	case "write":
 		stream, text, _ := strings.Cut(rest, " ")
 		f.output[stream] += strings.ReplaceAll(text, `\n`, "\n")
-	case "tidy": // nodes remove what ended instances wrote
+	case "tidy": // garbage collect the logs of terminal allocations
 		f.logsCollected = true
 	case "cut":
 		f.cutAfter, _ = strconv.Atoi(rest)

@@ -1,3 +1,5 @@
+// This file implements `cluster fmt`, which formats HCL files.
+
 package cmd
 
 import (
@@ -84,7 +86,7 @@ func (c *cmdContext) formatInput() error {
 	return nil
 }
 
-// formatFile formats one file and reports whether that changes it.
+// formatFile formats one file and reports whether the result differs from the original.
 func (c *cmdContext) formatFile(path string) (differs bool, err error) {
 	text, _, err := readFile(c, path)
 	if err != nil {
@@ -111,8 +113,8 @@ func (c *cmdContext) formatFile(path string) (differs bool, err error) {
 	return differs, err
 }
 
-// rewriteFile puts text in the place of a file's old one. Permissions, owner and links stay as they are, and the old text does if there is no
-// room for the new one.
+// rewriteFile overwrites a file in place, which preserves its permissions, owner and hard links. If
+// the disk is full, the old content is restored.
 func rewriteFile(path string, old, text []byte) error {
 	f, err := os.OpenFile(path, os.O_WRONLY, 0)
 	if err != nil {
@@ -120,7 +122,7 @@ func rewriteFile(path string, old, text []byte) error {
 	}
 	if _, err = f.WriteAt(text, 0); err == nil {
 		err = f.Truncate(int64(len(text)))
-	} else if _, back := f.WriteAt(old, 0); back == nil { // what it takes up is there
+	} else if _, back := f.WriteAt(old, 0); back == nil { // its blocks are already allocated
 		err = errors.Join(err, f.Truncate(int64(len(old))))
 	} else {
 		err = errors.Join(err, back)
@@ -131,7 +133,8 @@ func rewriteFile(path string, old, text []byte) error {
 	return nil
 }
 
-// hclFiles are the files named, and those in the directories named, in order and each once.
+// hclFiles returns the named files and the HCL files in the named directories, sorted and without
+// duplicates.
 func hclFiles(names []string, recursive bool) ([]string, error) {
 	var files []string
 	for _, name := range names {

@@ -10,7 +10,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/exitcode"
 )
 
-// A disk that is full costs nobody a file, and what is there stays the same file for those who have another name for it.
+// A full disk must not destroy the file, and hard links must stay intact.
 func TestFmtKeepsFileWhenDiskIsFull(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
@@ -22,7 +22,7 @@ func TestFmtKeepsFileWhenDiskIsFull(t *testing.T) {
 	}
 	t.Cleanup(func() { syscall.Unmount(disk, syscall.MNT_DETACH) })
 	path, other, s := filepath.Join(disk, "a.hcl"), filepath.Join(disk, "b.hcl"), newSession(t)
-	full := strings.Repeat("a{}\n", 1024) // the whole disk; laid out it is longer
+	full := strings.Repeat("a{}\n", 1024) // fills the disk, and formatting makes it longer
 	if err := os.WriteFile(path, []byte(full), 0o640); err != nil {
 		t.Fatal(err)
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// gatewayProcess is the task of a gateway that a job's service is.
+// gatewayProcess returns the hidden command that runs as the task of a Connect gateway.
 func (app *application) gatewayProcess() *cli.Command {
 	return app.newCommand(commandSpec{
 		name: "gateway", short: "run the proxy of a job's gateway (started by the cluster)", args: "SERVICE=ADDRESS…", maxArgs: -1, noAgent: true, hidden: true,
@@ -25,7 +25,7 @@ func (app *application) gatewayProcess() *cli.Command {
 func serveGateway(c *cmdContext) error {
 	g := gateway.Config{Services: map[string]string{}, Log: slog.New(slog.NewTextHandler(c.App.ErrWriter, nil))}
 	listeners, services := c.app.getenv(cluster.GatewayListeners), c.Args().Slice()
-	if listeners == "" && len(services) > 0 { // a job of before has them there
+	if listeners == "" && len(services) > 0 { // jobs from older versions pass them as the first argument
 		listeners, services = services[0], services[1:]
 	}
 	if listeners != "" {

@@ -1,3 +1,5 @@
+// This file prints the help of commands.
+
 package cmd
 
 import (
@@ -7,7 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// help prints what a command is, how it is called, an example and its flags; without a command, what there is.
+// help prints a command's description, usage, examples and flags, or the list of commands.
 func (o *output) help(app *cli.App, l commandLine) {
 	commands := app.Commands
 	usage, description, arguments := app.Usage, app.Description, "COMMAND [FLAGS] [ARGUMENTS]"

@@ -1,3 +1,5 @@
+// This file implements `cluster image push`, `list` and `remove`.
+
 package cmd
 
 import (
@@ -39,10 +41,10 @@ func (app *application) imagePush() *cli.Command {
 	})
 }
 
-// imagePushOutput is what -json says of a push.
+// imagePushOutput is the output of `image push -json`.
 type imagePushOutput struct {
 	cluster.PushedImage
-	Size, Sent int64 // bytes, unpacked
+	Size, Sent int64 // uncompressed bytes
 }
 
 func (c *cmdContext) pushImage() error {
@@ -97,7 +99,7 @@ func (c *cmdContext) pushImage() error {
 	return nil
 }
 
-// imageSource opens the image that is to be pushed.
+// imageSource opens the image to push.
 func (c *cmdContext) imageSource(name string) (*image.Source, error) {
 	file := c.String("file")
 	if file != "" && file != "-" {
@@ -111,14 +113,14 @@ func (c *cmdContext) imageSource(name string) (*image.Source, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create temporary file for the image: %w: set TMPDIR to use another directory", err)
 	}
-	defer os.Remove(spool.Name()) // what is open stays readable
+	defer os.Remove(spool.Name()) // the open file stays readable
 	defer spool.Close()
 	if file == "-" {
 		if _, err := io.Copy(spool, c.stdin()); err != nil {
 			return nil, fmt.Errorf("read image from standard input: %w", err)
 		}
 	} else if err := docker.Save(c.ctx(), c.Args().First(), spool); err != nil {
-		return nil, fmt.Errorf("export image %q from the local Docker Engine: %v: check `docker image ls`, or push an archive with -file", c.Args().First(), err) // not wrapped: it is not the agent that is away
+		return nil, fmt.Errorf("export image %q from the local Docker Engine: %v: check `docker image ls`, or push an archive with -file", c.Args().First(), err) // not wrapped, or it would be reported as an unreachable agent
 	}
 	source, err := image.OpenSource(spool.Name(), name, c.String("arch"))
 	if err != nil {
@@ -127,7 +129,7 @@ func (c *cmdContext) imageSource(name string) (*image.Source, error) {
 	return source, nil
 }
 
-// imagePusher is an image on its way to the cluster.
+// imagePusher uploads one image to the cluster.
 type imagePusher struct {
 	*cmdContext
 	client       *api.Client
@@ -135,17 +137,17 @@ type imagePusher struct {
 	source       *image.Source
 	progress     *progressBar
 	sent         int64
-	outdatedJobs []string // jobs that go on with what the name meant before
+	outdatedJobs []string // jobs that still run the tag's previous image
 }
 
-// run sends what is missing until the cluster keeps the image.
+// run uploads the missing parts until the cluster has stored the image.
 func (p *imagePusher) run() (*cluster.PushedImage, error) {
 	req := api.ImagePushRequest{Image: p.source.Image}
-	const rounds = 5 // nodes may come and go meanwhile
+	const rounds = 5 // the receiving node can change between rounds
 	for round := range rounds {
 		send := func() (*api.ImagePushResponse, error) { return p.client.PushImage(p.ctx(), p.namespace, req) }
 		resp, err := send()
-		if round > 0 && err != nil { // before, nobody may be there at all
+		if round > 0 && err != nil { // do not retry the first request: there may be no agent at all
 			resp, err = retryUnavailable(p.ctx(), send)
 		}
 		if err != nil || resp.Image != nil {
@@ -158,7 +160,7 @@ func (p *imagePusher) run() (*cluster.PushedImage, error) {
 				continue
 			}
 			err := p.uploadPart(resp.NodeID, i, resp.Have[i])
-			if cluster.CodeOf(err) == cluster.CodeInvalid { // the same again would be refused again
+			if cluster.CodeOf(err) == cluster.CodeInvalid { // a retry would be rejected too
 				return nil, fmt.Errorf("send image to node %s: %w", resp.NodeName, err)
 			}
 			if err != nil {
@@ -169,7 +171,7 @@ func (p *imagePusher) run() (*cluster.PushedImage, error) {
 	return nil, errors.New("push image: the receiving nodes failed repeatedly: check `cluster node status`")
 }
 
-// uploadPart sends the rest of a part.
+// uploadPart uploads part i, starting at the offset from.
 func (p *imagePusher) uploadPart(node cluster.ID, i int, from int64) error {
 	part := p.source.Image.Parts[i]
 	content, err := p.source.Open(i)
@@ -207,11 +209,12 @@ func (p *imagePusher) uploadPart(node cluster.ID, i int, from int64) error {
 	return nil
 }
 
-// waitForReplicas waits for a while until a second node has the image, if one is to: it is the image as it is kept then.
+// waitForReplicas waits for a limited time until a second node has the image, if one was assigned.
+// It returns the image's latest state.
 func (p *imagePusher) waitForReplicas(stored *cluster.PushedImage) *cluster.PushedImage {
 	const (
-		assignTimeout = 5 * time.Second // by then the servers have said who
-		baseTimeout   = time.Minute     // for the copy, and as long again for each GB
+		assignTimeout = 5 * time.Second // for the servers to assign a second node
+		baseTimeout   = time.Minute     // for the copy, plus the same again per GB
 	)
 	timeout := baseTimeout * time.Duration(1+stored.Size()>>30)
 	start := time.Now()
@@ -277,7 +280,7 @@ func (app *application) imageList() *cli.Command {
 	})
 }
 
-// formatHolders lists the nodes that keep the image, and says if none of them can provide it.
+// formatHolders lists the nodes that store the image, and notes if none of them can serve it.
 func formatHolders(img *api.ImageListStub, name func(cluster.ID) string) string {
 	var kept []string
 	for _, h := range img.Holders {

@@ -1,3 +1,5 @@
+// This file implements `cluster image save`.
+
 package cmd
 
 import (
@@ -33,7 +35,7 @@ func (app *application) imageSave() *cli.Command {
 	})
 }
 
-// imageSaveOutput is the -json output of image save.
+// imageSaveOutput is the output of `image save -json`.
 type imageSaveOutput struct {
 	cluster.PushedImage
 	File string

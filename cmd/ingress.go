@@ -1,3 +1,5 @@
+// This file implements `cluster ingress status`.
+
 package cmd
 
 import (
@@ -25,11 +27,11 @@ func (app *application) ingressStatus() *cli.Command {
 	})
 }
 
-// ingressNode is an ingress, and what it says of itself.
+// ingressNode is a node that runs the ingress, with the state that it reports.
 type ingressNode struct {
 	NodeID   cluster.ID
 	NodeName string
-	Error    string             `json:",omitempty"` // why it says nothing
+	Error    string             `json:",omitempty"` // why the state could not be read
 	State    route.IngressState `json:",omitzero"`
 }
 
@@ -73,7 +75,7 @@ func (c *cmdContext) showIngress() error {
 	return c.showRoutes(all)
 }
 
-// ingressNodes lists the nodes and their ports.
+// ingressNodes prints the nodes and their entry points.
 func (o *output) ingressNodes(all []ingressNode) {
 	rows := [][]string{{"Node", "Entry Point", "Address", "Connections", "Error"}}
 	for _, n := range all {
@@ -87,7 +89,8 @@ func (o *output) ingressNodes(all []ingressNode) {
 	o.Table(rows)
 }
 
-// showRoutes lists the routes of all nodes together, or those of the services that were named.
+// showRoutes prints the merged routes of all nodes, limited to the services in the arguments, if
+// any.
 func (c *cmdContext) showRoutes(all []ingressNode) error {
 	wanted := c.Args().Slice()
 	states := make([]route.IngressState, len(all))
@@ -124,7 +127,8 @@ func (c *cmdContext) showRoutes(all []ingressNode) error {
 	return nil
 }
 
-// routeLabel is the route's rule, with the router's name if another route has the same: they differ in entry points or in what they change.
+// routeLabel returns the route's rule. It adds the router's name if another route has the same
+// rule, with other entry points or middleware.
 func routeLabel(routes []route.RouterState, r route.RouterState) string {
 	rule := cmp.Or(r.Rule, r.Protocol)
 	if slices.ContainsFunc(routes, func(other route.RouterState) bool {
@@ -135,7 +139,8 @@ func routeLabel(routes []route.RouterState, r route.RouterState) string {
 	return rule
 }
 
-// backends lists what each instance was sent. That is counted for its service, by whichever rules it came.
+// backends prints the request counts of each backend. They are counted per service, across all its
+// routes.
 func (o *output) backends(routes []route.RouterState) {
 	rows := [][]string{{"Service", "Backend", "Address", "Requests", "Errors", "Active", "Last Error"}}
 	routes = slices.SortedStableFunc(slices.Values(routes), func(a, b route.RouterState) int { return strings.Compare(a.Service, b.Service) })

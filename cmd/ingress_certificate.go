@@ -1,3 +1,5 @@
+// This file implements `cluster ingress certificate`, for the ingress's TLS certificates.
+
 package cmd
 
 import (
@@ -50,13 +52,14 @@ func (app *application) certificateList() *cli.Command {
 	})
 }
 
-// certificateRow is a certificate and the nodes that have it so; none: it is the same for all.
+// certificateRow is a certificate status and the nodes that report it. nodes is nil for a
+// cluster-wide status.
 type certificateRow struct {
 	cluster.CertificateStatus
 	nodes []string
 }
 
-// certificateRows makes one of those that several nodes have alike.
+// certificateRows merges statuses that are the same on several nodes.
 func certificateRows(all []cluster.CertificateStatus, name func(cluster.ID) string) (rows []certificateRow) {
 	for _, s := range all {
 		id, err := cluster.ParseID(s.Node)
@@ -96,7 +99,7 @@ func (o *output) certificates(all []certificateRow) {
 	}
 }
 
-// certificateNextStep is what is done about a certificate, and when.
+// certificateNextStep describes the next action for a certificate and when it is due.
 func (o *output) certificateNextStep(s *cluster.CertificateStatus) string {
 	switch {
 	case s.Next.IsZero() && s.Trouble != "" && (s.Source == "" || s.Node != ""):
@@ -113,7 +116,7 @@ func (o *output) certificateNextStep(s *cluster.CertificateStatus) string {
 	return "renew " + o.Ago(s.Next.UnixNano())
 }
 
-// renewTimeout is how long the command waits for a certificate. An authority may take its time.
+// renewTimeout is how long the command waits for a certificate. A CA can be slow.
 const renewTimeout = 2 * time.Minute
 
 func (app *application) certificateRenew() *cli.Command {
@@ -139,7 +142,7 @@ func (app *application) certificateRenew() *cli.Command {
 	})
 }
 
-// waitForCertificate waits for what becomes of a wish.
+// waitForCertificate waits for the result of a renewal request.
 func (c *cmdContext) waitForCertificate(ctx context.Context, client *api.Client, name string, index uint64) error {
 	for {
 		all, meta, err := client.Certificates(ctx, api.Query{Index: index})
@@ -157,7 +160,7 @@ func (c *cmdContext) waitForCertificate(ctx context.Context, client *api.Client,
 			return fmt.Errorf("renew certificate: %q no longer needs a certificate", name)
 		case all[i].Source == "" && all[i].Trouble != "":
 			return fmt.Errorf("renew certificate: %s", all[i].Trouble)
-		case all[i].Next.IsZero(): // it is under way
+		case all[i].Next.IsZero(): // the order is in progress
 		case all[i].Trouble != "":
 			return fmt.Errorf("renew certificate: %s", all[i].Trouble)
 		default:
@@ -196,7 +199,7 @@ func (app *application) certificateTrust() *cli.Command {
 	})
 }
 
-// trustInstructions says what to do with the certificate on the machines of people.
+// trustInstructions explains how to install the CA certificate on client devices.
 const trustInstructions = `
 This CA can sign only for %s. Save it as cluster.crt (cluster ingress certificate trust >cluster.crt) and install it on each device:
 

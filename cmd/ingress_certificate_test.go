@@ -9,7 +9,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// certificateRoutes tell of certificates of each kind.
+// certificateRoutes returns handlers that list certificates of each kind.
 func (f *fakeCluster) certificateRoutes() map[api.Route]func(string, url.Values, []byte) (any, error) {
 	day := 24 * time.Hour
 	at := func(d time.Duration) time.Time { return fakeNow.Add(d) }
@@ -30,7 +30,7 @@ func (f *fakeCluster) certificateRoutes() map[api.Route]func(string, url.Values,
 				return nil, cluster.Errorf(cluster.CodeNotFound, "renew certificate: there is none for %q", name)
 			}
 			f.seen, f.polling = f.index, false
-			f.steps = append(f.steps, func() {}) // it is there with the next change
+			f.steps = append(f.steps, func() {}) // the certificate appears with the next step
 			return nil, nil
 		},
 		api.CertificateAuthority: func(string, url.Values, []byte) (any, error) {

@@ -8,7 +8,7 @@ import (
 	"github.com/cluster/cluster/agent/ingress"
 )
 
-// ingressProcess is what an agent starts to serve people outside.
+// ingressProcess returns the hidden command with which an agent starts the ingress proxy.
 func (app *application) ingressProcess() *cli.Command {
 	return app.newCommand(commandSpec{
 		name: "ingress-process", short: "run the ingress proxy (started by the agent)", args: "DIR", minArgs: 1, maxArgs: 1, noAgent: true, hidden: true,

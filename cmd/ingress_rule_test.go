@@ -18,7 +18,7 @@ func TestRoutesWithSameRuleShowRouterName(t *testing.T) {
 	}
 }
 
-// What an instance was sent is told once, not under each rule that leads to it.
+// A backend's requests are listed once, not under each rule that routes to it.
 func TestBackendsAreListedOncePerService(t *testing.T) {
 	sent := func(id string, total uint64) []ingress.EndpointState {
 		return []ingress.EndpointState{{ID: id, Address: "10.0.0.1:20000", Requests: ingress.Requests{Total: total}}}

@@ -1,3 +1,5 @@
+// This file reads input files and standard input, with size limits and support for interrupts.
+
 package cmd
 
 import (
@@ -43,8 +45,8 @@ func readPrefix(c *cmdContext, name string, n int) (text []byte, shown string, e
 	return text, shown, err
 }
 
-// stdin is standard input for a command that ends when its user ends it. A read cannot be interrupted: it is left behind, and ends with the
-// program.
+// stdin returns a reader of standard input that fails when the user interrupts the command. The
+// underlying read cannot be canceled, so its goroutine is abandoned until the process exits.
 func (c *cmdContext) stdin() io.Reader { return &interruptibleReader{c.ctx(), c.app.stdin} }
 
 type interruptibleReader struct {
@@ -52,7 +54,7 @@ type interruptibleReader struct {
 	from io.Reader
 }
 
-// stdinChunkSize is how much is read at once.
+// stdinChunkSize is the maximum size of one read.
 const stdinChunkSize = 64 << 10
 
 func (r *interruptibleReader) Read(p []byte) (int, error) {
@@ -62,7 +64,7 @@ func (r *interruptibleReader) Read(p []byte) (int, error) {
 	}
 	read := make(chan piece, 1)
 	go func() {
-		text := make([]byte, min(len(p), stdinChunkSize)) // p is the caller's again once he has gone on
+		text := make([]byte, min(len(p), stdinChunkSize)) // not p, which the caller owns again after an interrupt
 		n, err := r.from.Read(text)
 		read <- piece{text[:n], err}
 	}()
@@ -74,8 +76,8 @@ func (r *interruptibleReader) Read(p []byte) (int, error) {
 	}
 }
 
-// readPassword is the line that somebody types at the terminal, which does not show it. The terminal is as it was when it ends, also when the command is
-// ended meanwhile.
+// readPassword reads a line from the terminal without echo. It restores the terminal even if the
+// command is interrupted.
 func (c *cmdContext) readPassword(at *os.File) ([]byte, error) {
 	before, err := term.GetState(int(at.Fd()))
 	if err != nil {
@@ -94,7 +96,7 @@ func (c *cmdContext) readPassword(at *os.File) ([]byte, error) {
 	case got := <-read:
 		return got.text, got.err
 	case <-c.ctx().Done():
-		_ = term.Restore(int(at.Fd()), before) // there is nobody to tell
+		_ = term.Restore(int(at.Fd()), before) // best effort: the command is exiting
 		return nil, c.ctx().Err()
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/exitcode"
 )
 
-// TestStdinReadIsInterruptible: a command that reads what nobody writes ends when its user ends it.
+// A command that is blocked on standard input exits when it is interrupted.
 func TestStdinReadIsInterruptible(t *testing.T) {
 	for _, args := range [][]string{{"job", "run", "-"}, {"fmt", "-"}, {"var", "put", "x", "k=@-"}} {
 		s := newSession(t)
@@ -32,7 +32,7 @@ func TestStdinReadIsInterruptible(t *testing.T) {
 	}
 }
 
-// notifyingReader is input that somebody hears of when it is read.
+// notifyingReader calls read before each Read.
 type notifyingReader struct {
 	io.Reader
 	read func()

@@ -1,3 +1,5 @@
+// This file implements `cluster job status` and `inspect`.
+
 package cmd
 
 import (
@@ -140,7 +142,8 @@ func showJob(c *cmdContext, client *api.Client, key cluster.JobKey) error {
 	return nil
 }
 
-// isUnhealthy reports whether an allocation is to run and does not, or has failed with nothing in its place.
+// isUnhealthy reports whether an allocation should be running but is failing, or has failed without
+// a replacement.
 func isUnhealthy(a api.AllocListStub) bool {
 	switch {
 	case a.ClientStatus == cluster.ClientFailed || a.ClientStatus == cluster.ClientLost || a.ClientStatus == cluster.ClientUnknown:
@@ -173,7 +176,8 @@ func (o *output) summary(s *cluster.JobSummary) {
 	o.Table(rows)
 }
 
-// allocations lists them, the newest first. failing are their checks that fail, nil if nobody asked.
+// allocations prints a table of allocations, newest first. failing has their failing checks, or is
+// nil if they were not queried.
 func (o *output) allocations(list []api.AllocListStub, failing map[cluster.ID][]cluster.CheckStatus, verbose bool) {
 	rows := [][]string{{"ID", "Node ID", "Node Name", "Task Group", "Version", "Desired", "Status", "Created", "Modified"}}
 	slices.SortStableFunc(list, func(a, b api.AllocListStub) int { return int(b.CreateIndex) - int(a.CreateIndex) })
@@ -185,7 +189,7 @@ func (o *output) allocations(list []api.AllocListStub, failing map[cluster.ID][]
 	o.Table(rows)
 }
 
-// blockedEvaluation is the evaluation that waits for room, nil if none does.
+// blockedEvaluation returns the evaluation that waits for capacity, or nil.
 func blockedEvaluation(evals []*cluster.Evaluation) *cluster.Evaluation {
 	for _, e := range evals {
 		if e.Status == cluster.EvalBlocked {

@@ -1,3 +1,5 @@
+// This file implements `cluster job allocs` and `deployments`.
+
 package cmd
 
 import (

@@ -1,3 +1,6 @@
+// This file implements `cluster job revert` (rollback), `scale`, `scaling-events`, `eval` and
+// `tag`.
+
 package cmd
 
 import (
@@ -15,7 +18,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// jobFromArg is the client of a command and the job that its first argument names.
+// jobFromArg returns an API client and the job in the first argument.
 func (c *cmdContext) jobFromArg() (*api.Client, cluster.JobKey, error) {
 	client, err := c.client()
 	if err != nil {
@@ -25,7 +28,8 @@ func (c *cmdContext) jobFromArg() (*api.Client, cluster.JobKey, error) {
 	return client, key, err
 }
 
-// monitorJobChange follows a change of a job until the job runs as it should; with -detach it only names the evaluation.
+// monitorJobChange monitors a change until the job reaches its desired state. With -detach it only
+// prints the evaluation ID.
 func (c *cmdContext) monitorJobChange(client *api.Client, key cluster.JobKey, eval cluster.ID) error {
 	if eval.IsZero() {
 		c.out.Line("Job %q updated; it only launches other jobs, so nothing is placed now", key.ID)
@@ -82,7 +86,7 @@ func (app *application) jobRevert() *cli.Command {
 	})
 }
 
-// resolveVersion finds the version that is named by its number or its tag. A number that is a tag, too, is the number.
+// resolveVersion is findVersion with an error if there is no match.
 func (c *cmdContext) resolveVersion(key cluster.JobKey, versions []*cluster.Job, text string) (*cluster.Job, error) {
 	if j := findVersion(versions, text); j != nil {
 		return j, nil
@@ -90,7 +94,8 @@ func (c *cmdContext) resolveVersion(key cluster.JobKey, versions []*cluster.Job,
 	return nil, cluster.Errorf(cluster.CodeNotFound, "find version %q of job %q: not found: `%s` lists the versions and tags", truncateInput(text), key.ID, c.jobCommand("history", key))
 }
 
-// findVersion is the version that resolveVersion finds, nil if there is none.
+// findVersion returns the version with the given number or tag, or nil. Numbers take precedence
+// over tags.
 func findVersion(versions []*cluster.Job, text string) *cluster.Job {
 	number, err := strconv.ParseUint(text, 10, 64)
 	for _, j := range versions {

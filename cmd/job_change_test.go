@@ -76,7 +76,7 @@ func TestFmt(t *testing.T) {
 		name, line, stdin string
 		status            int
 		out               string
-		rewritten         string // the files that have become straight
+		rewritten         string // the files that were formatted
 	}{
 		{"the working directory", "fmt", "", 0, "crooked.hcl\n", "crooked.hcl"},
 		{"with its directories", "fmt -recursive .", "", 0, "crooked.hcl\nsub/deep.nomad\n", "crooked.hcl sub/deep.nomad"},
@@ -121,7 +121,7 @@ func TestFmt(t *testing.T) {
 func TestBatchSizes(t *testing.T) {
 	for _, c := range []struct {
 		text        string
-		total, want int // 0: refused
+		total, want int // 0 means rejected
 	}{
 		{"1", 10, 1}, {"20", 10, 20}, {"25%", 10, 3}, {"1%", 10, 1}, {"100%", 7, 7}, {"50%", 1, 1},
 		{"0", 1, 0}, {"-1", 1, 0}, {"0%", 1, 0}, {"101%", 1, 0}, {"many", 1, 0}, {"", 1, 0}, {"%", 1, 0},
@@ -170,12 +170,12 @@ func TestRestartSelectsAllocations(t *testing.T) {
 	stubs = append(stubs, stopped)
 	for _, c := range []struct {
 		r    api.Restart
-		want []uint64 // by creation
+		want []uint64 // create indexes
 	}{
 		{api.Restart{}, []uint64{9, 3, 5}},
 		{api.Restart{Groups: []string{"web"}}, []uint64{3, 5}},
 		{api.Restart{Tasks: []string{"main"}}, []uint64{9, 3, 5}},
-		{api.Restart{Tasks: []string{"init"}}, nil}, // it does not run
+		{api.Restart{Tasks: []string{"init"}}, nil}, // it is not running
 		{api.Restart{Tasks: []string{"init"}, All: true}, []uint64{9, 3, 5}},
 	} {
 		var got []uint64
@@ -193,7 +193,7 @@ func TestConfirmReadsOneLinePerPrompt(t *testing.T) {
 		input string
 		want  []bool
 	}{
-		{"y\nn\n", []bool{true, false}}, // each question takes its own line
+		{"y\nn\n", []bool{true, false}}, // each prompt reads its own line
 		{"what\n YES \n", []bool{true}},
 		{"", []bool{false}},
 		{"no", []bool{false}},
@@ -206,7 +206,7 @@ func TestConfirmReadsOneLinePerPrompt(t *testing.T) {
 	}
 }
 
-// checkConfirmations puts as many questions as there are answers.
+// checkConfirmations prompts once for each expected answer.
 func (app *application) checkConfirmations(t *testing.T, want []bool) {
 	t.Helper()
 	lines := cli.NewContext(nil, nil, nil)

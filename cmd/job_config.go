@@ -5,7 +5,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// checkDriverConfigs are warnings about the options of drivers. Whether a job is refused for them is the servers' to say, who know of which versions the nodes are.
+// checkDriverConfigs returns warnings about the tasks' driver options. Only the servers decide
+// whether to reject the job, because they know the nodes' versions.
 func (app *application) checkDriverConfigs(job *cluster.Job) cluster.Problems {
 	return agent.CheckTasks(job, app.build.Drivers).All()
 }

@@ -11,13 +11,13 @@ import (
 	"github.com/cluster/cluster/cmd/internal/termfmt"
 )
 
-// diffPrinter prints what differs between two versions of a job.
+// diffPrinter prints the diff between two versions of a job.
 type diffPrinter struct {
 	*output
-	verbose bool // all fields of what is new or gone, too
+	verbose bool // also print all fields of added and deleted blocks
 }
 
-// diffMarkers are those of the types of differences, with their colours.
+// diffMarkers maps each diff type to its marker and color.
 var diffMarkers = map[string]struct{ text, colour string }{
 	cluster.DiffNone: {"", ""}, cluster.DiffAdded: {"+", "32"}, cluster.DiffDeleted: {"-", "31"}, cluster.DiffEdited: {"+/-", "33"},
 }
@@ -27,7 +27,8 @@ func (d diffPrinter) marker(kind string, width int) string {
 	return d.Paint(m.colour, m.text) + strings.Repeat(" ", max(0, width-len(m.text)))
 }
 
-// isExpanded reports whether all of a noun is shown: one that is new or gone is named, in its file it stands anyway.
+// isExpanded reports whether a block's content is printed. By default, added and deleted blocks are
+// only named, because the job file shows their content.
 func (d diffPrinter) isExpanded(kind string) bool {
 	return kind == cluster.DiffEdited || d.verbose && kind != cluster.DiffNone
 }
@@ -59,7 +60,7 @@ func (d diffPrinter) job(diff *cluster.JobDiff) {
 
 var updateColors = map[string]string{"create": "32", "destroy": "31", "migrate": "33", "canary": "33", "in-place update": "36", "create/destroy update": "33"}
 
-// title prints the line that a noun begins with.
+// title prints the first line of a job, group or task.
 func (d diffPrinter) title(depth int, kind, noun, name string, notes []string) {
 	text := fmt.Sprintf("%s%s %s: %q", indentation(depth), d.marker(kind, markerWidth(kind)), d.Bold(noun), termfmt.Printable(name))
 	if len(notes) > 0 {
@@ -68,7 +69,7 @@ func (d diffPrinter) title(depth int, kind, noun, name string, notes []string) {
 	d.Line("%s", text)
 }
 
-// markerWidth leaves room for a mark where there is none.
+// markerWidth returns the width of a marker, reserving space for unchanged blocks.
 func markerWidth(kind string) int {
 	if kind == cluster.DiffNone {
 		return len(diffMarkers[cluster.DiffEdited].text)
@@ -78,7 +79,8 @@ func markerWidth(kind string) int {
 
 func indentation(depth int) string { return strings.Repeat("  ", depth) }
 
-// content prints the fields and objects of a noun of the given type, names and values below one another.
+// content prints the fields and nested objects of a block with the given diff type, in aligned
+// columns.
 func (d diffPrinter) content(depth int, kind string, fields []cluster.FieldDiff, objects []cluster.ObjectDiff) {
 	fields = d.visibleFields(fields)
 	marked, named := 0, 0
@@ -112,7 +114,8 @@ func (d diffPrinter) content(depth int, kind string, fields []cluster.FieldDiff,
 	}
 }
 
-// visibleFields are the fields worth a line: without -verbose those that changed, and of others those that say something.
+// visibleFields returns the fields to print. Without -verbose, it omits zero values unless the
+// field was edited.
 func (d diffPrinter) visibleFields(fields []cluster.FieldDiff) []cluster.FieldDiff {
 	if d.verbose {
 		return fields
@@ -126,13 +129,13 @@ func (d diffPrinter) visibleFields(fields []cluster.FieldDiff) []cluster.FieldDi
 	})
 }
 
-// forcesReplacement reports whether something that is new or gone takes new instances.
+// forcesReplacement reports whether an added or deleted object forces new allocations.
 func forcesReplacement(o cluster.ObjectDiff) bool {
 	return slices.ContainsFunc(o.Fields, func(f cluster.FieldDiff) bool { return len(f.Annotations) > 0 }) ||
 		slices.ContainsFunc(o.Objects, forcesReplacement)
 }
 
-// formatFieldChange is a value, or what it was and what it is.
+// formatFieldChange formats a field's value, or its old and new values.
 func formatFieldChange(f cluster.FieldDiff) string {
 	was, is := strconv.Quote(termfmt.Printable(f.Old)), strconv.Quote(termfmt.Printable(f.New))
 	switch f.Type {
@@ -144,7 +147,7 @@ func formatFieldChange(f cluster.FieldDiff) string {
 	return is
 }
 
-// textDiff prints the lines that differ between two texts, with one line around them.
+// textDiff prints the lines that differ between two texts, with one line of context.
 func (d diffPrinter) textDiff(indent, was, is string) {
 	before, after := splitLines(was), splitLines(is)
 	first := 0

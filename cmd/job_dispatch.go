@@ -1,3 +1,6 @@
+// This file implements `cluster job dispatch` and `periodic force`, and the status of parameterized
+// and periodic jobs.
+
 package cmd
 
 import (
@@ -75,8 +78,8 @@ func dispatchJob(c *cmdContext) error {
 	return c.monitorLaunch(client, cluster.JobKey{Namespace: key.Namespace, ID: resp.DispatchedJobID}, "Dispatched Job ID", resp.EvalID)
 }
 
-// monitorLaunch tells of a launch and follows it, unless the user wants no more. Without an evaluation it was there already, or
-// runs nothing itself.
+// monitorLaunch prints a launched child job and monitors it, unless -detach is set. eval is zero if
+// the job already existed, or only launches other jobs.
 func (c *cmdContext) monitorLaunch(client *api.Client, key cluster.JobKey, title string, eval cluster.ID) error {
 	pairs := []pair{{title, key.ID}}
 	if !eval.IsZero() {
@@ -98,20 +101,20 @@ func (c *cmdContext) monitorLaunch(client *api.Client, key cluster.JobKey, title
 	return c.monitorJob(client, monitor.Target{Job: job, EvalID: eval, Until: monitor.UntilPlaced, FullIDs: c.Bool("verbose")})
 }
 
-// printRegistered tells of a job that runs nothing itself.
+// printRegistered confirms the registration of a periodic or parameterized job.
 func (c *cmdContext) printRegistered(job *cluster.Job) {
 	c.out.Line("Job registration successful")
 	c.printNextLaunch(job)
 }
 
-// printNextLaunch says when the clock launches the job, if it does.
+// printNextLaunch prints the next launch time of a periodic job.
 func (c *cmdContext) printNextLaunch(job *cluster.Job) {
 	if next, ok := c.out.nextLaunch(job); ok {
 		c.out.Line("Approximate next launch time: %s", next)
 	}
 }
 
-// nextLaunch is when the clock launches the job, in words; ok is false if it does not.
+// nextLaunch formats the next launch time. ok is false if the job has no active schedule.
 func (o *output) nextLaunch(job *cluster.Job) (text string, ok bool) {
 	if !job.ByClock() {
 		return "", false
@@ -151,10 +154,10 @@ func (app *application) jobForce() *cli.Command {
 	})
 }
 
-// maxListedLaunches is how many launches are listed with their parent, the newest.
+// maxListedLaunches is how many of the latest child jobs are listed with their parent.
 const maxListedLaunches = 20
 
-// showParentJob shows what there is of a job that runs nothing itself: its launches.
+// showParentJob prints the settings and child jobs of a periodic or parameterized job.
 func showParentJob(c *cmdContext, client *api.Client, job *cluster.Job) error {
 	q := api.Query{Namespace: job.Namespace}
 	summary, _, err := client.JobSummary(c.ctx(), job.ID, q)
@@ -201,7 +204,8 @@ func showParentJob(c *cmdContext, client *api.Client, job *cluster.Job) error {
 	return nil
 }
 
-// launches shows how a schedule has gone so far. heldUp is why a launch waits, "" if none does.
+// launches prints a periodic job's schedule and launch history. heldUp is the reason why a launch
+// is blocked, or "".
 func (o *output) launches(job *cluster.Job, l *cluster.Launches, heldUp string) {
 	slot := func(at int64) string {
 		if at == 0 {
@@ -232,7 +236,8 @@ func (o *output) launches(job *cluster.Job, l *cluster.Launches, heldUp string) 
 	o.pairs(pairs)
 }
 
-// reportParentStopped says what goes on of a job that runs nothing itself.
+// reportParentStopped confirms that a periodic or parameterized job has stopped, and mentions child
+// jobs that still run.
 func reportParentStopped(c *cmdContext, client *api.Client, job *cluster.Job) {
 	c.out.Line("Job %q has stopped", job.ID)
 	list, _, err := client.Jobs(c.ctx(), api.Query{Namespace: job.Namespace, Prefix: job.ID + "/"})
@@ -245,7 +250,7 @@ func reportParentStopped(c *cmdContext, client *api.Client, job *cluster.Job) {
 	}
 }
 
-// jobTypeLabel is a job's type as lists show it.
+// jobTypeLabel returns the job's type as shown in lists.
 func jobTypeLabel(j api.JobListStub) string {
 	switch {
 	case j.ParameterizedJob:

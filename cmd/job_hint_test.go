@@ -15,7 +15,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// What a message says to type must find the job, also where neither flag nor environment is as it was.
+// A suggested command must find the job even without the current command's flags.
 func TestJobCommandIncludesNamespace(t *testing.T) {
 	for _, c := range []struct{ theirs, ours, namespace, id, want string }{
 		{"", "", "default", "web", "cluster job status web"},
@@ -35,7 +35,7 @@ func TestJobCommandIncludesNamespace(t *testing.T) {
 	}
 }
 
-// cancelOnText ends a context when a text is written.
+// cancelOnText cancels a context when a given text is written.
 type cancelOnText struct {
 	bytes.Buffer
 	text string

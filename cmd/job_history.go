@@ -1,3 +1,5 @@
+// This file implements `cluster job history`.
+
 package cmd
 
 import (
@@ -72,7 +74,7 @@ func showHistory(c *cmdContext) error {
 	return nil
 }
 
-// fetchVersion finds a version by its number or its tag.
+// fetchVersion fetches a job version by number or tag.
 func (c *cmdContext) fetchVersion(client *api.Client, key cluster.JobKey, text string) (*cluster.Job, error) {
 	versions, _, err := client.JobVersions(c.ctx(), key.ID, api.Query{Namespace: key.Namespace})
 	if err != nil {
@@ -81,7 +83,8 @@ func (c *cmdContext) fetchVersion(client *api.Client, key cluster.JobKey, text s
 	return c.resolveVersion(key, versions, text)
 }
 
-// showChanges shows what each version (or only the one) changed since the one before it or, if base is not nil, since that.
+// showChanges prints the diff of each version against its predecessor, or against base if that is
+// not nil. A non-nil only limits the output to that version.
 func (c *cmdContext) showChanges(client *api.Client, key cluster.JobKey, only, base *cluster.Job) error {
 	all, err := client.JobDiffs(c.ctx(), key.ID, base, api.Query{Namespace: key.Namespace})
 	if err != nil {
@@ -112,13 +115,13 @@ func (c *cmdContext) showChanges(client *api.Client, key cluster.JobKey, only, b
 	return nil
 }
 
-// filterVersion is what there is of the one version; of all, if it is nil.
+// filterVersion reduces all to one version and its diff. If only is nil, it returns all.
 func filterVersion(all api.JobVersions, only *cluster.Job) api.JobVersions {
 	if only == nil {
 		return all
 	}
 	i := slices.IndexFunc(all.Versions, func(j *cluster.Job) bool { return j.Version == only.Version })
-	if i < 0 { // it was forgotten meanwhile
+	if i < 0 { // garbage collected in the meantime
 		i = len(all.Versions)
 	}
 	all.Versions = all.Versions[i:min(i+1, len(all.Versions))]

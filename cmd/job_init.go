@@ -11,7 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// The job files that `cluster job init` writes. They use nothing that this version does not do, and run.
+// The job files that `cluster job init` writes. They must run, and use only supported features.
 var (
 	//go:embed templates/example.nomad.hcl
 	exampleJob string
@@ -21,7 +21,7 @@ var (
 	dockerJob string
 )
 
-// exampleFile is what the file is called if nothing else is said.
+// exampleFile is the default file name.
 const exampleFile = "example.nomad.hcl"
 
 func (app *application) jobInit(name string) *cli.Command {
@@ -63,7 +63,7 @@ func (app *application) jobInit(name string) *cli.Command {
 	})
 }
 
-// withoutComments leaves out the lines that are comments alone.
+// withoutComments removes the lines that contain only a comment.
 func withoutComments(text string) string {
 	var b strings.Builder
 	for line := range strings.Lines(text) {
@@ -74,7 +74,7 @@ func withoutComments(text string) string {
 	return b.String()
 }
 
-// writeNewFile writes a file that is not there yet.
+// writeNewFile writes a file, and fails if it already exists.
 func writeNewFile(path, text string) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
 	if err != nil {

@@ -49,7 +49,7 @@ func TestFilterVersion(t *testing.T) {
 	}
 }
 
-// A payload is what somebody has, as a file or on standard input; an address is data like any other.
+// A payload comes from a file or standard input. A URL is not downloaded.
 func TestPayloadsAreNotFetched(t *testing.T) {
 	var asked atomic.Int32
 	web := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { asked.Add(1) }))
@@ -83,7 +83,8 @@ func TestVarFileSizeIsLimited(t *testing.T) {
 	}
 }
 
-// A job file is somebody else's text: its bytes are for files and pipes, a terminal gets nothing that steers it.
+// A job file is untrusted: files and pipes get its exact bytes, but a terminal gets no control
+// characters.
 func TestUntrustedTextIsSanitizedOnTerminal(t *testing.T) {
 	const evil = "# \x1b]0;owned\x07\u009b2J\u202e\r\n\tjob"
 	s := newSession(t)

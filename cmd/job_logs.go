@@ -1,3 +1,5 @@
+// This file implements `cluster job logs`, which merges the logs of a job's allocations.
+
 package cmd
 
 import (
@@ -65,7 +67,7 @@ func (app *application) jobLogs() *cli.Command {
 			if err := l.follow(c.ctx()); c.Context.Err() == nil {
 				return err
 			}
-			return nil // the user has seen enough
+			return nil // interrupted by the user
 		},
 	})
 }
@@ -75,20 +77,21 @@ type logStream struct {
 	to   io.Writer
 }
 
-// jobLogStreamer is what the instances of a job write.
+// jobLogStreamer prints the logs of all allocations of a job.
 type jobLogStreamer struct {
 	client      *api.Client
 	key         cluster.JobKey
-	group, task string // "": all
-	tail        int    // lines to begin with; negative: all
+	group, task string // "" means all
+	tail        int    // initial lines per log; negative means all
 	streams     []logStream
 	out         *output
 	notes       io.Writer
 
-	merger *logMerger // of what is followed; nil: each is written after the other
+	merger *logMerger // set when following; if nil, logs are printed one after another
 }
 
-// selectAllocs are the instances that are to be read: of those that run, or else of the newest of each place.
+// selectAllocs returns the allocations to read: the running ones, or else the newest for each
+// allocation name.
 func (l *jobLogStreamer) selectAllocs(list []api.AllocListStub) []api.AllocListStub {
 	list = slices.DeleteFunc(slices.Clone(list), func(a api.AllocListStub) bool {
 		_, has := a.TaskStates[l.task]
@@ -108,7 +111,7 @@ func (l *jobLogStreamer) selectAllocs(list []api.AllocListStub) []api.AllocListS
 	return list
 }
 
-// compareAllocNames compares the names of instances, such as web.web[10], by their numbers.
+// compareAllocNames compares allocation names such as web.web[10] by their numeric index.
 func compareAllocNames(a, b string) int {
 	if order := len(a) - len(b); order != 0 && strings.HasPrefix(b, a[:strings.LastIndexByte(a, '[')+1]) {
 		return order
@@ -116,7 +119,7 @@ func compareAllocNames(a, b string) int {
 	return strings.Compare(a, b)
 }
 
-// print writes what there is, one instance after the other.
+// print prints the existing logs, one allocation after another.
 func (l *jobLogStreamer) print(ctx context.Context) error {
 	list, _, err := l.client.JobAllocations(ctx, l.key.ID, false, api.Query{Namespace: l.key.Namespace})
 	if err != nil {
@@ -126,7 +129,7 @@ func (l *jobLogStreamer) print(ctx context.Context) error {
 	if len(found) == 0 {
 		return cluster.Errorf(cluster.CodeNotFound, "read logs of job %q: no allocation%s has logs yet: see `cluster job status %s`", l.key.ID, l.describeFilter(), l.key.ID)
 	}
-	var silent []error // of instances that have nothing to read yet
+	var silent []error // from allocations without logs yet
 	for i, stub := range found {
 		err := l.read(ctx, stub, i, false)
 		if cluster.CodeOf(err) == cluster.CodeNotFound {
@@ -151,7 +154,8 @@ func (l *jobLogStreamer) describeFilter() string {
 	return ""
 }
 
-// follow writes what comes, of those too that begin meanwhile, until the job has ended and all was read.
+// follow streams the logs, including those of new allocations, until the job has stopped and all
+// logs are read.
 func (l *jobLogStreamer) follow(ctx context.Context) error {
 	l.merger = newLogMerger()
 	var writer sync.WaitGroup
@@ -206,10 +210,10 @@ func sleep(ctx context.Context, d time.Duration) {
 	}
 }
 
-// labelColors are the colours of the instances' names, one after the other.
+// labelColors are assigned to the allocation labels in rotation.
 var labelColors = []string{"36", "33", "32", "35", "34", "96", "93", "92", "95", "94"}
 
-// read writes what the instance does, all its tasks and streams.
+// read prints the selected streams of all selected tasks of one allocation.
 func (l *jobLogStreamer) read(ctx context.Context, stub api.AllocListStub, number int, follow bool) error {
 	a, _, err := l.client.Allocation(ctx, stub.ID, api.Query{Namespace: l.key.Namespace})
 	if err != nil {
@@ -223,7 +227,7 @@ func (l *jobLogStreamer) read(ctx context.Context, stub api.AllocListStub, numbe
 	}
 	if started := slices.DeleteFunc(slices.Clone(tasks), func(name string) bool {
 		return !slices.ContainsFunc(a.TaskStates, func(t cluster.TaskState) bool { return t.Name == name && t.StartedAt != 0 })
-	}); !follow && len(started) > 0 { // what is poststop, say, has nothing to read yet
+	}); !follow && len(started) > 0 { // tasks that have not started, such as poststop tasks, have no logs
 		tasks = started
 	}
 	var all sync.WaitGroup
@@ -243,7 +247,7 @@ func (l *jobLogStreamer) read(ctx context.Context, stub api.AllocListStub, numbe
 			if follow {
 				last := int64(0)
 				to.emit = func(lines []byte) error {
-					last = max(last, cmp.Or(reader.at, time.Now().UnixNano())) // a task's lines keep their order, whatever its clock does
+					last = max(last, cmp.Or(reader.at, time.Now().UnixNano())) // keep a task's lines in order even if its clock jumps
 					return l.merger.add(logChunk{at: last, to: stream.to, lines: lines})
 				}
 			}
@@ -258,7 +262,7 @@ func (l *jobLogStreamer) read(ctx context.Context, stub api.AllocListStub, numbe
 	return errors.Join(errs...)
 }
 
-// followWhenStarted follows a task that may not have begun yet.
+// followWhenStarted follows the log of a task that may not have started yet.
 func (l *logReader) followWhenStarted(ctx context.Context) error {
 	for {
 		ended, err := l.allocTerminal(ctx)
@@ -273,14 +277,14 @@ func (l *logReader) followWhenStarted(ctx context.Context) error {
 	}
 }
 
-// maxLineLength is how much of a line without an end is kept until it is written as one.
+// maxLineLength is how much of an unterminated line is buffered before it is written as a line.
 const maxLineLength = 64 << 10
 
-// prefixWriter puts whole lines, each behind a label.
+// prefixWriter emits whole lines, each prefixed with a label.
 type prefixWriter struct {
 	label   string
-	emit    func(lines []byte) error // keeps what it is given
-	partial []byte                   // of a line whose end has not come
+	emit    func(lines []byte) error // may retain its argument
+	partial []byte                   // the unterminated last line
 }
 
 func (w *prefixWriter) Write(text []byte) (int, error) {
@@ -296,7 +300,7 @@ func (w *prefixWriter) Write(text []byte) (int, error) {
 	return len(text), err
 }
 
-// flush writes what is left of a line.
+// flush emits the unterminated last line, if any.
 func (w *prefixWriter) flush() error {
 	if len(w.partial) == 0 {
 		return nil
@@ -306,7 +310,7 @@ func (w *prefixWriter) flush() error {
 	return err
 }
 
-// emitLines puts the lines in text, the first of which has begun before.
+// emitLines emits the lines in text. started is the buffered beginning of the first one.
 func (w *prefixWriter) emitLines(started, text []byte) error {
 	out := make([]byte, 0, len(started)+len(text)+bytes.Count(text, []byte{'\n'})*len(w.label))
 	out = append(append(out, w.label...), started...)
@@ -321,30 +325,32 @@ func (w *prefixWriter) emitLines(started, text []byte) error {
 }
 
 const (
-	// mergeWindow is how long lines wait for earlier ones of others: nodes look for new ones up to 0.1 s after they were written.
+	// mergeWindow is how long lines wait for earlier lines from other tasks. Nodes detect new
+	// output up to 0.1 s after it is written.
 	mergeWindow = 150 * time.Millisecond
-	// mergeMinInterval is the least between two times that lines are written, if there is room for more.
+	// mergeMinInterval is the minimum time between writes while the buffer has free space.
 	mergeMinInterval = 10 * time.Millisecond
-	// maxMergeBytes is how many bytes wait at most. Then the oldest go at once.
+	// maxMergeBytes limits the buffered bytes. When the buffer fills, lines are written without
+	// waiting.
 	maxMergeBytes = 16 << 20
 )
 
-// logChunk is some lines of one task's output.
+// logChunk is one or more lines of one task's output.
 type logChunk struct {
-	at       int64 // when the last was written, in ns
+	at       int64 // when the last line was written, in Unix nanoseconds
 	to       io.Writer
 	lines    []byte
 	received time.Time
 }
 
-// logMerger writes what comes of many in the order of time.
+// logMerger writes chunks from many tasks in time order.
 type logMerger struct {
 	mu      sync.Mutex
-	changed *sync.Cond // what waits, or whether it ends
+	changed *sync.Cond // signaled when buffered chunks are removed
 	waiting []logChunk
 	size    int
 	closed  bool
-	err     error // why nothing can be written any more
+	err     error // the first write error
 	wake    chan struct{}
 }
 
@@ -354,7 +360,7 @@ func newLogMerger() *logMerger {
 	return m
 }
 
-// add has the lines written in their turn. It waits while too much is on its way.
+// add queues a chunk. It blocks while the buffer is full.
 func (m *logMerger) add(p logChunk) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -376,7 +382,7 @@ func (m *logMerger) notify() {
 	}
 }
 
-// close has run write all that is left, and return. Nothing is added after it.
+// close makes run flush the buffer and return. add must not be called afterwards.
 func (m *logMerger) close() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -384,7 +390,7 @@ func (m *logMerger) close() {
 	m.notify()
 }
 
-// run writes until end.
+// run writes chunks until close is called.
 func (m *logMerger) run() {
 	for {
 		due, next, over := m.takeDue(time.Now())
@@ -413,7 +419,8 @@ func (m *logMerger) run() {
 	}
 }
 
-// takeDue takes out what has waited long enough, with all that is earlier, and says when there will be more, 0 if nothing waits.
+// takeDue removes and returns the chunks that have waited long enough, and all earlier ones. next
+// is the time until more are due, or 0 if none is waiting.
 func (m *logMerger) takeDue(now time.Time) (due []logChunk, next time.Duration, over bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

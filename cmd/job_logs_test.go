@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// TestLogMergerOrdersByTime though some nodes say later than others what their tasks wrote.
+// Lines are ordered by time even if some nodes deliver them later than others.
 func TestLogMergerOrdersByTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer

@@ -1,3 +1,6 @@
+// This file runs the deployment monitor of `cluster job run` and similar commands. Package monitor
+// decides when a change has finished.
+
 package cmd
 
 import (
@@ -19,16 +22,17 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// How a change is followed.
+// Timing of the job monitor.
 const (
-	settleDelay       = 1500 * time.Millisecond // how long a doubtful verdict must stand
-	debounceInterval  = 100 * time.Millisecond  // between two looks, so that a storm of changes is one
-	reconnectTimeout  = time.Minute             // how long an agent may be away
-	redrawInterval    = time.Second             // between two frames of the live view when nothing changes
-	blockingQueryWait = time.Minute             // of one blocking read
+	settleDelay       = 1500 * time.Millisecond // how long a provisional result must stay unchanged
+	debounceInterval  = 100 * time.Millisecond  // minimum time between polls, to coalesce bursts of changes
+	reconnectTimeout  = time.Minute             // how long the agent may be unreachable
+	redrawInterval    = time.Second             // between redraws of the live view when nothing changes
+	blockingQueryWait = time.Minute             // duration of one blocking query
 )
 
-// monitorJob shows how a change goes until it is over. The error carries the status to end with.
+// monitorJob shows the progress of a job change until it finishes. The error carries the exit
+// status.
 func (c *cmdContext) monitorJob(client *api.Client, f monitor.Target) error {
 	err := c.watchJob(client, f)
 	if c.Context.Err() != nil {
@@ -41,7 +45,7 @@ func (c *cmdContext) monitorJob(client *api.Client, f monitor.Target) error {
 	return err
 }
 
-// watchJob shows how a change goes, woken by all that happens to its job.
+// watchJob starts the job's blocking queries and runs monitorLoop.
 func (c *cmdContext) watchJob(client *api.Client, f monitor.Target) error {
 	f.RestartCommand = c.jobCommand("start", f.Job.Key())
 	ctx, stop := context.WithCancel(c.ctx())
@@ -55,8 +59,9 @@ func (c *cmdContext) watchJob(client *api.Client, f monitor.Target) error {
 	return c.monitorLoop(ctx, client, f, wake)
 }
 
-// reportMonitorDenied says that the change goes on, which the cluster has accepted, where it lets the caller see no more of it. To end an allocation is done with
-// that: who looks after a node may do so without seeing the job.
+// reportMonitorDenied reports that an accepted change continues although the caller may not monitor
+// it. Stopping an allocation still counts as a success, because a node operator may do that without
+// read access to the job.
 func (c *cmdContext) reportMonitorDenied(f monitor.Target, err error) error {
 	err = c.explainError(err)
 	if f.Until == monitor.UntilReplaced {
@@ -68,10 +73,10 @@ func (c *cmdContext) reportMonitorDenied(f monitor.Target, err error) error {
 	return &agent.ExitStatus{Status: exitcode.Unmonitored}
 }
 
-// blockingQuery is one blocking read of something that may change.
+// blockingQuery performs one blocking query and discards its result.
 type blockingQuery func(context.Context, api.Query) (api.Meta, error)
 
-// jobQueries are the reads that together see every change that matters.
+// jobQueries returns the blocking queries that together detect every relevant change to a job.
 func jobQueries(client *api.Client, f monitor.Target) []blockingQuery {
 	id, namespace := f.Job.ID, f.Job.Namespace
 	in := func(q api.Query) api.Query { q.Namespace = namespace; return q }
@@ -91,9 +96,10 @@ func jobQueries(client *api.Client, f monitor.Target) []blockingQuery {
 	}
 }
 
-// watchQuery wakes its owner whenever read has something newer, or fails, until ctx ends. An agent that is away is asked again.
+// watchQuery signals wake whenever read returns a newer index or fails, until ctx is done. It
+// retries with backoff.
 func watchQuery(ctx context.Context, wake chan<- struct{}, read blockingQuery) {
-	index, pause := uint64(1), minBackoff // with 1 the first read returns at once too, and says it is one that waits
+	index, pause := uint64(1), minBackoff // index 1 makes the first query a blocking one that returns immediately
 	notify := func() {
 		select {
 		case wake <- struct{}{}:
@@ -109,14 +115,14 @@ func watchQuery(ctx context.Context, wake chan<- struct{}, read blockingQuery) {
 			continue
 		}
 		if err == nil && meta.Index < index {
-			index = 1 // another cluster's state, or one restored: begin anew
+			index = 1 // another cluster or a restored snapshot: start over
 			notify()
 		}
 		if err != nil && (isTransient(err) || cluster.CodeOf(err) == cluster.CodeForbidden) {
-			notify() // who follows hears that the agent is away, or that his token has ended
+			notify() // let the monitor notice an unreachable agent or an expired token
 		}
 		if err == nil && meta.Index == index && time.Since(start) > maxBackoff {
-			continue // nothing came in the time of one read
+			continue // the query timed out without a change
 		}
 		select {
 		case <-ctx.Done():
@@ -127,11 +133,11 @@ func watchQuery(ctx context.Context, wake chan<- struct{}, read blockingQuery) {
 	}
 }
 
-// monitorLoop looks whenever it is woken, shows what it sees, and returns when the verdict stands.
+// monitorLoop fetches and shows the state on every wakeup, and returns once the result is final.
 func (c *cmdContext) monitorLoop(ctx context.Context, client *api.Client, f monitor.Target, wake <-chan struct{}) error {
 	show := c.newProgressView()
-	var provisionalSince, unreachableSince time.Time // since when
-	var provisionalText string                       // what the verdict says that is in doubt
+	var provisionalSince, unreachableSince time.Time
+	var provisionalText string // text of the pending provisional result
 	for {
 		s, err := monitor.Fetch(ctx, client, f)
 		now := time.Now()
@@ -186,18 +192,18 @@ func (c *cmdContext) monitorLoop(ctx context.Context, client *api.Client, f moni
 	}
 }
 
-// isTransient reports whether an error may go away by itself.
+// isTransient reports whether a retry might succeed.
 func isTransient(err error) bool {
 	switch cluster.CodeOf(err) {
 	case cluster.CodeUnavailable:
 		return true
 	case cluster.CodeInternal:
-		return !errors.As(err, new(*cluster.Error)) // no answer of the server at all: it broke off
+		return !errors.As(err, new(*cluster.Error)) // not a server error: the connection broke
 	}
 	return false
 }
 
-// reportResult says how the change came out, and for a failure what is known of its causes.
+// reportResult prints the result of a change and, for a failure, the known causes.
 func (c *cmdContext) reportResult(ctx context.Context, client *api.Client, s *monitor.State, v monitor.Result) error {
 	for i, line := range strings.Split(v.Text, "\n") {
 		if _, live := c.app.terminal(); !live && i == 0 {
@@ -227,7 +233,8 @@ func (c *cmdContext) reportResult(ctx context.Context, client *api.Client, s *mo
 	return &agent.ExitStatus{Status: v.Status}
 }
 
-// monitorRollback follows the job back to the version that ran well. That it gets there is no success: the status is that of the change that failed.
+// monitorRollback monitors the automatic rollback to the last stable version. Even if that
+// succeeds, the command exits with status, the result of the original change.
 func (c *cmdContext) monitorRollback(ctx context.Context, client *api.Client, s *monitor.State, status int) error {
 	failed := &agent.ExitStatus{Status: status}
 	q := api.Query{Namespace: s.Job.Namespace}
@@ -236,7 +243,7 @@ func (c *cmdContext) monitorRollback(ctx context.Context, client *api.Client, s 
 	for {
 		job, meta, err := client.Job(ctx, s.Job.ID, q)
 		if err != nil {
-			return failed // what went wrong is said
+			return failed // the failure was already reported
 		}
 		if job.Version > s.Job.Version || job.CreateIndex != s.Job.CreateIndex {
 			evals, _, err := client.JobEvaluations(ctx, job.ID, api.Query{Namespace: job.Namespace})
@@ -254,15 +261,15 @@ func (c *cmdContext) monitorRollback(ctx context.Context, client *api.Client, s 
 	}
 }
 
-// suggestRollback names the newest version before this one that had proved good, if there is one, and says whether it still runs: to stop and start the
-// job would run the bad one again.
+// suggestRollback names the latest earlier stable version, if any, and says whether it still runs.
+// Stopping and starting the job would only run the bad version again.
 func (c *cmdContext) suggestRollback(ctx context.Context, client *api.Client, s *monitor.State) {
 	job := s.Job
 	versions, _, err := client.JobVersions(ctx, job.ID, api.Query{Namespace: job.Namespace})
 	if err != nil {
-		return // what went wrong is said
+		return // the failure was already reported
 	}
-	for _, v := range versions { // the newest first
+	for _, v := range versions { // newest first
 		if v.Stable && v.Version < job.Version {
 			c.out.Line("\nVersion %d was stable%s. To roll back, run `%s %d`", v.Version, s.StillRunningText(v.Version), c.jobCommand("revert", job.Key()), v.Version)
 			return
@@ -270,7 +277,8 @@ func (c *cmdContext) suggestRollback(ctx context.Context, client *api.Client, s 
 	}
 }
 
-// printAllocFailure prints what happened to an allocation: each failing task's events and the end of what it wrote to stderr.
+// printAllocFailure prints an allocation's failing checks, and each task's recent events and last
+// lines of stderr.
 func (c *cmdContext) printAllocFailure(ctx context.Context, client *api.Client, s *monitor.State, a api.AllocListStub) {
 	c.out.Heading(fmt.Sprintf("Allocation %q on node %q is %s", s.FormatID(a.ID), a.NodeName, a.ClientStatus))
 	if a.ClientDescription != "" {
@@ -291,7 +299,8 @@ func (c *cmdContext) printAllocFailure(ctx context.Context, client *api.Client, 
 	}
 }
 
-// tailTaskLog is the end of a task's stdout or stderr, "" if it wrote nothing. The error is cluster.CodeNotFound where its node has removed that.
+// tailTaskLog returns the end of a task's stdout or stderr, or "" if it is empty. The error has
+// cluster.CodeNotFound if the node has removed the log.
 func (c *cmdContext) tailTaskLog(ctx context.Context, client *api.Client, a api.AllocListStub, task, stream string) (string, error) {
 	ctx, stop := context.WithTimeout(ctx, 5*time.Second)
 	defer stop()

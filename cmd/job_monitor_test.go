@@ -19,7 +19,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// fakeTerminal is a terminal that understands what the live view says to it.
+// fakeTerminal interprets the escape sequences of the live view.
 type fakeTerminal struct {
 	mu    sync.Mutex
 	lines []string
@@ -66,7 +66,7 @@ func (s *fakeTerminal) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// stripColors takes colours out of a line.
+// stripColors removes color escapes from a line.
 func stripColors(line string) string {
 	for {
 		before, rest, found := strings.Cut(line, "\x1b[")
@@ -84,7 +84,8 @@ func (s *fakeTerminal) String() string {
 	return strings.Join(s.lines, "\n")
 }
 
-// The live view redraws in place: at the end the screen shows one picture, cut to the terminal, and the outcome.
+// The live view redraws in place: the final screen has one frame, truncated to the terminal, and
+// the result.
 func TestLiveView(t *testing.T) {
 	s := newSession(t)
 	s.size = terminalSize{width: 100, height: 30}
@@ -121,7 +122,7 @@ Deployment "600004cd" successful`
 	}
 }
 
-// Interrupting a follower ends the following alone.
+// An interrupt stops only the monitoring.
 func TestMonitorInterruptLeavesJobRunning(t *testing.T) {
 	s := newSession(t)
 	ctx, stop := context.WithCancel(t.Context())
@@ -138,7 +139,7 @@ func TestMonitorInterruptLeavesJobRunning(t *testing.T) {
 	}
 }
 
-// An agent that goes away and comes back does not end the following.
+// Monitoring continues after the connection to the agent breaks.
 func TestMonitorSurvivesAgentOutage(t *testing.T) {
 	s := newSession(t)
 	var out bytes.Buffer
@@ -149,7 +150,7 @@ func TestMonitorSurvivesAgentOutage(t *testing.T) {
 	}
 }
 
-// Who may not see a job, or not any more, hears that what he asked for goes on.
+// A caller who may not read the job, or no longer may, learns that the operation continues.
 func TestMonitorWithoutPermission(t *testing.T) {
 	s := newSession(t)
 	if out, status := s.run("run", "testdata/jobs/web.hcl"); status != exitcode.OK {
@@ -172,7 +173,7 @@ func TestMonitorWithoutPermission(t *testing.T) {
 	}
 }
 
-// TestRunWithoutReadPermission: who may submit jobs and not read them has not failed.
+// A caller who may submit jobs but not read them does not get a failure.
 func TestRunWithoutReadPermission(t *testing.T) {
 	s := newSession(t)
 	s.fake.handler[api.JobRead] = func(string, url.Values, []byte) (any, error) {
@@ -186,7 +187,8 @@ func TestRunWithoutReadPermission(t *testing.T) {
 	}
 }
 
-// An agent that goes away wakes who follows, however quiet the job is: only then can they be told.
+// An unreachable agent must wake the monitor even if the job is idle, so that it can report the
+// outage.
 func TestWatchQueryWakesOnUnreachableAgent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
@@ -202,7 +204,7 @@ func TestWatchQueryWakesOnUnreachableAgent(t *testing.T) {
 			select {
 			case <-wake:
 			case <-time.After(time.Hour):
-				t.Error("nobody was told")
+				t.Error("no wakeup")
 			}
 		}
 		stop()
@@ -210,7 +212,8 @@ func TestWatchQueryWakesOnUnreachableAgent(t *testing.T) {
 	})
 }
 
-// `alloc status` says of a failing check what the follower says, and not how the page begins that came with it.
+// Like the monitor, `alloc status` shows a failing check's HTTP status and not the start of the
+// HTML page.
 func TestAllocChecksShowHTTPStatus(t *testing.T) {
 	var out bytes.Buffer
 	(&output{termfmt.Printer{Out: &out}}).checks(map[string]cluster.CheckStatus{"1": {Check: "path", Status: cluster.CheckFailure, StatusCode: 404, Output: "<!DOCTYPE HTML>\nno"}})
@@ -228,7 +231,7 @@ func TestIsTransient(t *testing.T) {
 		fmt.Errorf("read: %w", io.ErrUnexpectedEOF):          true,
 	} {
 		if isTransient(err) != want {
-			t.Errorf("passing(%v) is %t", err, !want)
+			t.Errorf("isTransient(%v) is %t", err, !want)
 		}
 	}
 }

@@ -1,3 +1,5 @@
+// This file renders the deployment monitor's progress.
+
 package cmd
 
 import (
@@ -15,13 +17,13 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// progressView is the live view on a terminal, and a plain log elsewhere.
+// progressView is a live view on a terminal, and a plain log elsewhere.
 type progressView struct {
 	out    *output
 	size   func() (terminalSize, bool)
 	live   bool
 	last   *monitor.State
-	height int // lines of the frame on the screen
+	height int // lines in the frame on the screen
 }
 
 func (c *cmdContext) newProgressView() *progressView {
@@ -42,13 +44,14 @@ func (v *progressView) update(s *monitor.State) {
 	}
 }
 
-// note shows a line that is no part of the scene; the next frame begins below it.
+// note prints a line outside the live view. The next frame starts below it.
 func (v *progressView) note(text string) {
 	v.height = 0
 	v.out.Line("%s: %s", v.out.Clock(), termfmt.Printable(text))
 }
 
-// redraw draws the last scene over the frame before. A terminal that went away gets the lines as they are.
+// redraw draws the last state over the previous frame. It assumes 80x24 if the terminal's size is
+// no longer available.
 func (v *progressView) redraw() {
 	size, ok := v.size()
 	if !ok {
@@ -57,7 +60,7 @@ func (v *progressView) redraw() {
 	v.draw(v.out.liveViewLines(v.last, max(size.height-1, 1)), size)
 }
 
-// draw shows the lines in place of those that were drawn before.
+// draw replaces the previous frame with lines.
 func (v *progressView) draw(lines []string, size terminalSize) {
 	var b strings.Builder
 	if v.height > 0 {
@@ -71,10 +74,10 @@ func (v *progressView) draw(lines []string, size terminalSize) {
 	fmt.Fprint(v.out.Out, b.String())
 }
 
-// wait returns when there is something to look at: a change, or, if again, the end of the time. Until then the live
-// view keeps its clock.
+// wait returns on a wakeup or, if again is set, after length. Meanwhile it redraws the live view to
+// keep its times current.
 func (v *progressView) wait(ctx context.Context, wake <-chan struct{}, length time.Duration, again bool) error {
-	select { // changes come in bursts
+	select { // debounce bursts of changes
 	case <-ctx.Done():
 		return ctx.Err()
 	case <-time.After(min(debounceInterval, max(length, 0))):
@@ -100,7 +103,7 @@ func (v *progressView) wait(ctx context.Context, wake <-chan struct{}, length ti
 	}
 }
 
-// liveViewLines is the scene for a terminal: at most height lines, those that matter least left out.
+// liveViewLines renders the state in at most height lines, omitting the least important ones.
 func (o *output) liveViewLines(s *monitor.State, height int) []string {
 	lines := []string{o.Bold(fmt.Sprintf("Job %q, version %d", s.Job.ID, s.Job.Version))}
 	if e := s.Evaluation(); e != nil {
@@ -159,7 +162,7 @@ func healthLabel(a api.AllocListStub) string {
 	return "unhealthy"
 }
 
-// lastEvent is the newest thing that happened to any task of the allocation.
+// lastEvent formats the latest event of any task of the allocation.
 func (o *output) lastEvent(a api.AllocListStub) string {
 	var newest cluster.TaskEventView
 	for _, name := range slices.Sorted(maps.Keys(a.TaskStates)) {

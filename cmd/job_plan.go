@@ -1,3 +1,5 @@
+// This file implements `cluster job plan`.
+
 package cmd
 
 import (
@@ -78,7 +80,7 @@ func planJob(c *cmdContext) error {
 	return planStatus(resp)
 }
 
-// planStatus is what the command ends with: nil for status 0.
+// planStatus returns the exit status of `job plan` as an error, or nil for status 0.
 func planStatus(resp *api.JobPlanResponse) error {
 	if resp.Diff.Type == cluster.DiffNone {
 		return nil
@@ -91,7 +93,7 @@ func planStatus(resp *api.JobPlanResponse) error {
 	return nil
 }
 
-// submitCommand is the command that submits what was planned.
+// submitCommand returns the command line that submits the planned job.
 func submitCommand(c *cmdContext, index uint64) string {
 	words := []string{"cluster", "job", "run", "-check-index", strconv.FormatUint(index, 10)}
 	for _, name := range []string{"address", "namespace", "region"} {
@@ -117,10 +119,10 @@ func submitCommand(c *cmdContext, index uint64) string {
 	return strings.Join(words, " ")
 }
 
-// shellQuote is a word as a shell reads it back.
+// shellQuote quotes a word for a POSIX shell.
 func shellQuote(word string) string { return cluster.ShellWord(word) }
 
-// dryRun says whether everything would have a place.
+// dryRun prints whether all allocations could be placed.
 func (o *output) dryRun(job *cluster.Job, resp *api.JobPlanResponse) {
 	o.Line("%s", o.Bold("Scheduler dry-run:"))
 	unplaceable := groupsWithoutNodes(job, resp.Annotations.DesiredTGUpdates)
@@ -153,7 +155,7 @@ func (o *output) dryRun(job *cluster.Job, resp *api.JobPlanResponse) {
 	}
 }
 
-// groupsWithoutNodes are the groups of a job that runs on every node which may run on none of them.
+// groupsWithoutNodes returns the groups of a system or sysbatch job that no node can run.
 func groupsWithoutNodes(job *cluster.Job, updates map[string]cluster.DesiredUpdates) (groups []string) {
 	for i := range job.TaskGroups {
 		if g := &job.TaskGroups[i]; job.OnEveryNode() && !job.Stop && g.Count > 0 && updates[g.Name] == (cluster.DesiredUpdates{}) {
@@ -163,7 +165,8 @@ func groupsWithoutNodes(job *cluster.Job, updates map[string]cluster.DesiredUpda
 	return groups
 }
 
-// describeUpdate says how the instances of a group are replaced: how many at a time, and which of the two goes first.
+// describeUpdate describes how a group's allocations are replaced: how many at a time, and whether
+// the old one stops first.
 func describeUpdate(g *cluster.TaskGroup, updates cluster.DesiredUpdates, placements []api.PlanPlacement) string {
 	are := func(n uint64, one, more string) string {
 		if n == 1 {
@@ -191,7 +194,7 @@ func describeUpdate(g *cluster.TaskGroup, updates cluster.DesiredUpdates, placem
 	return fmt.Sprintf("%s. Each old allocation stops first, because %s.", text, why)
 }
 
-// planVariables says which variables the job's tasks read.
+// planVariables prints the variables that the job's tasks read.
 func (o *output) planVariables(uses []api.VariableUse) {
 	if len(uses) == 0 {
 		return
@@ -218,7 +221,7 @@ func (o *output) planVariables(uses []api.VariableUse) {
 	o.Table(rows)
 }
 
-// planPlacements says where instances would begin.
+// planPlacements prints the nodes on which allocations would be placed.
 func (o *output) planPlacements(resp *api.JobPlanResponse, verbose bool) {
 	if len(resp.Placements) == 0 {
 		return
@@ -252,10 +255,10 @@ func (o *output) planPlacements(resp *api.JobPlanResponse, verbose bool) {
 	}
 }
 
-// maxShownAddresses is how many addresses of a port are listed.
+// maxShownAddresses limits the addresses listed per port.
 const maxShownAddresses = 3
 
-// planPorts says which ports of machines open, close and stay.
+// planPorts prints which host ports would open, close or stay open.
 func (o *output) planPorts(ports []api.PlanPort) {
 	if len(ports) == 0 {
 		return
@@ -270,7 +273,7 @@ func (o *output) planPorts(ports []api.PlanPort) {
 	o.reachFootnote(ports)
 }
 
-// openPorts says which ports of machines lead to a job, and who can reach them.
+// openPorts prints a job's host ports and from where they are reachable.
 func (o *output) openPorts(ports []api.PlanPort) {
 	if len(ports) == 0 {
 		return
@@ -284,7 +287,7 @@ func (o *output) openPorts(ports []api.PlanPort) {
 	o.reachFootnote(ports)
 }
 
-// reachFootnote explains the words of portRow.
+// reachFootnote explains the "at most" that portRow can print.
 func (o *output) reachFootnote(ports []api.PlanPort) {
 	if slices.ContainsFunc(ports, func(p api.PlanPort) bool { return p.AtMost }) {
 		o.Line("At most: the task chooses its listen address. On 127.0.0.1 it is reachable only from its own host")
@@ -303,7 +306,7 @@ func portRow(p api.PlanPort) []string {
 		if p.Value > 0 {
 			addresses[i] = net.JoinHostPort(address, number)
 		}
-		if p.Reach == "" { // an older server's answer
+		if p.Reach == "" { // response from an older server
 			reach = reach.Wider(cluster.ReachOf(address))
 			if cluster.ReachOf(address) == cluster.ReachMachine {
 				addresses[i] += " (local only)"

@@ -15,7 +15,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// planJob answers what registering a job would lead to, as a server does.
+// planJob responds to a plan request like a server.
 func (f *fakeCluster) planJob(body []byte) (any, error) {
 	var req api.JobPlanRequest
 	if err := json.Unmarshal(body, &req); err != nil {

@@ -1,3 +1,5 @@
+// This file implements `cluster job rebalance`.
+
 package cmd
 
 import (
@@ -88,7 +90,7 @@ func (c *cmdContext) rebalance() error {
 	return nil
 }
 
-// rebalanceJob moves instances of a job, and says whether all of them were healthy where they went.
+// rebalanceJob moves a job's allocations and reports whether all replacements became healthy.
 func (c *cmdContext) rebalanceJob(client *api.Client, key cluster.JobKey) (healthy bool, err error) {
 	q := api.Query{Namespace: key.Namespace}
 	resp, err := client.RebalanceJob(c.ctx(), key.ID, q)
@@ -100,7 +102,7 @@ func (c *cmdContext) rebalanceJob(client *api.Client, key cluster.JobKey) (healt
 		return true, nil
 	}
 	reported := map[cluster.ID]string{}
-	var unreachableSince time.Time // since when nobody answers
+	var unreachableSince time.Time
 	for read := q; ; {
 		evals, meta, err := client.JobEvaluations(c.ctx(), key.ID, read)
 		var allocs []api.AllocListStub
@@ -131,7 +133,8 @@ func (c *cmdContext) rebalanceJob(client *api.Client, key cluster.JobKey) (healt
 	}
 }
 
-// reportMoves says what has become of instances that came since the index, and whether all of them are well so far. said is what was told before.
+// reportMoves prints the progress of replacements created after the index since, and reports
+// whether none is unhealthy so far. reported has the last message for each allocation.
 func (c *cmdContext) reportMoves(allocs []api.AllocListStub, since uint64, reported map[cluster.ID]string) bool {
 	slices.SortStableFunc(allocs, func(a, b api.AllocListStub) int { return cmp.Compare(a.CreateIndex, b.CreateIndex) })
 	nodes := map[cluster.ID]string{}
@@ -158,7 +161,7 @@ func (c *cmdContext) reportMoves(allocs []api.AllocListStub, since uint64, repor
 	return healthy
 }
 
-// moves says what would be moved and, with all, what stays where it is.
+// moves prints the planned moves and, with all, the groups that are not moved.
 func (o *output) moves(found *api.Rebalancing, all bool) {
 	if len(found.Moves) == 0 {
 		o.Line("Nothing to move: allocations are spread as evenly as possible")

@@ -1,3 +1,5 @@
+// This file implements `cluster job restart`.
+
 package cmd
 
 import (
@@ -40,17 +42,17 @@ func (app *application) jobRestart() *cli.Command {
 	})
 }
 
-// restartOptions is how instances are to be restarted.
+// restartOptions holds the flags of `job restart`.
 type restartOptions struct {
 	api.Restart
-	batchSize       func(total int) int // how many at a time
-	batchWait       time.Duration       // between batches
-	prompt          bool                // … instead
-	continueOnError bool                // after an error
-	fullIDs         bool                // IDs are printed in full
+	batchSize       func(total int) int
+	batchWait       time.Duration
+	prompt          bool // prompt between batches instead of waiting
+	continueOnError bool
+	fullIDs         bool
 }
 
-// restartOptionsFromFlags is what the flags ask for.
+// restartOptionsFromFlags parses and validates the flags.
 func (c *cmdContext) restartOptionsFromFlags() (r restartOptions, err error) {
 	r = restartOptions{Restart: api.Restart{Groups: c.StringSlice("group"), Tasks: c.StringSlice("task"), All: c.Bool("all-tasks"), Reschedule: c.Bool("reschedule")},
 		continueOnError: c.Bool("yes"), fullIDs: c.Bool("verbose")}
@@ -76,7 +78,7 @@ func (c *cmdContext) restartOptionsFromFlags() (r restartOptions, err error) {
 	return r, nil
 }
 
-// parseBatchSize reads "3" or "25%"; a percentage is rounded up.
+// parseBatchSize parses "3" or "25%". A percentage is rounded up.
 func parseBatchSize(text string) (func(total int) int, error) {
 	digits, percent := strings.CutSuffix(text, "%")
 	n, err := strconv.Atoi(digits)
@@ -123,7 +125,7 @@ func restartJob(c *cmdContext) error {
 	return c.restartBatches(client, r, slices.Collect(slices.Chunk(list, r.batchSize(len(list)))))
 }
 
-// validate refuses names of groups and tasks that the job does not have.
+// validate rejects group and task names that the job does not have.
 func (r *restartOptions) validate(job *cluster.Job) error {
 	for _, name := range r.Groups {
 		if job.Group(name) == nil {
@@ -141,7 +143,7 @@ func (r *restartOptions) validate(job *cluster.Job) error {
 	return nil
 }
 
-// restartBatches restarts one batch after the other.
+// restartBatches restarts the batches in order.
 func (c *cmdContext) restartBatches(client *api.Client, r restartOptions, batches [][]api.AllocListStub) error {
 	status := c.jobCommand("status", cluster.JobKey{Namespace: batches[0][0].Namespace, ID: batches[0][0].JobID})
 	failed, back, total := 0, 0, 0
@@ -173,7 +175,7 @@ func (c *cmdContext) restartBatches(client *api.Client, r restartOptions, batche
 		}
 		for _, err := range problems {
 			if cluster.CodeOf(err) == cluster.CodeForbidden {
-				return fmt.Errorf("restart job: %w", err) // the others would be refused as well
+				return fmt.Errorf("restart job: %w", err) // the remaining restarts would be denied too
 			}
 			c.out.PrintError(err)
 		}
@@ -197,13 +199,14 @@ func (r *restartOptions) joinIDs(batch []api.AllocListStub) string {
 	return strings.Join(names, ", ")
 }
 
-// confirmContinue asks whether to go on after an error; where nobody can be asked, or nobody is to be, the answer is no.
+// confirmContinue asks whether to continue after an error. It returns false without a terminal or
+// with -on-error=fail.
 func (c *cmdContext) confirmContinue() bool {
 	_, terminal := c.app.terminal()
 	return terminal && c.String("on-error") == "ask" && c.confirm("Continue with the next batch?")
 }
 
-// waitBetweenBatches waits or asks; an error ends the work.
+// waitBetweenBatches waits or prompts. An error aborts the restart.
 func (c *cmdContext) waitBetweenBatches(r restartOptions) error {
 	if r.prompt {
 		if !c.confirm("Continue with the next batch?") {
@@ -222,12 +225,12 @@ func (c *cmdContext) waitBetweenBatches(r restartOptions) error {
 	return nil
 }
 
-// confirm puts a question to the user until it is answered; the end of the input and an interruption are a no.
+// confirm repeats a yes/no question until it gets an answer. EOF and an interrupt count as no.
 func (c *cmdContext) confirm(question string) bool {
 	for {
 		fmt.Fprintf(c.out.Out, "%s [y/n] ", question)
 		lines := make(chan string, 1)
-		go func() { lines <- readLine(c.app.stdin) }() // a read cannot be interrupted: it ends with its line, or with the program
+		go func() { lines <- readLine(c.app.stdin) }() // the read cannot be canceled: it ends with its line or with the process
 		select {
 		case line := <-lines:
 			switch strings.ToLower(strings.TrimSpace(line)) {
@@ -246,7 +249,7 @@ func (c *cmdContext) confirm(question string) bool {
 	}
 }
 
-// readLine reads up to the end of a line and not a byte more; "" is the end of the input.
+// readLine reads one line without reading ahead. It returns "" at EOF.
 func readLine(in io.Reader) string {
 	var line []byte
 	for one := make([]byte, 1); len(line) < 100; {
@@ -259,12 +262,12 @@ func readLine(in io.Reader) string {
 	return string(line)
 }
 
-// restartBatch restarts allocations at the same time and waits until they run again, each of which it tells, one at a time. It returns what
-// went wrong.
+// restartBatch restarts allocations concurrently, waits until they run again and returns the
+// errors. It calls onRunning for each success, never concurrently.
 func (c *cmdContext) restartBatch(client *api.Client, r restartOptions, batch []api.AllocListStub, onRunning func(api.AllocListStub)) []error {
 	problems := make([]error, len(batch))
 	var group sync.WaitGroup
-	var callbackMu sync.Mutex // guards what returned does
+	var callbackMu sync.Mutex // serializes onRunning
 	for i, a := range batch {
 		group.Go(func() {
 			err := client.Restart(c.ctx(), r.Restart, a)

@@ -10,7 +10,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// TestRestartStopsOnPermissionDenied, and says it once.
+// The command exits with the permission error and prints it once.
 func TestRestartStopsOnPermissionDenied(t *testing.T) {
 	s := newSession(t)
 	if out, status := s.run("job", "run", "testdata/jobs/web.hcl"); status != exitcode.OK {

@@ -1,3 +1,5 @@
+// This file implements `cluster job run` and `validate`, and reads job files.
+
 package cmd
 
 import (
@@ -25,7 +27,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// jobFileFlags say how a job file is to be read.
+// jobFileFlags returns the flags that control how a job file is parsed.
 func jobFileFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringSliceFlag{Name: "var", KeepSpace: true, Usage: "set variable `NAME=VALUE` (repeatable); other local users can see it, so pass secrets with -var-file or CLUSTER_VAR_NAME"},
@@ -79,7 +81,7 @@ func runJob(c *cmdContext) error {
 		return err
 	}
 	if c.Bool("create-volumes") {
-		// A job that servers refuse makes nothing: they say below what is wrong.
+		// Create no volumes for a job that the servers would reject. RegisterJob reports why.
 		if plan, err := client.PlanJob(c.ctx(), file.job, false); err == nil && (options.CheckIndex == nil || *options.CheckIndex == plan.JobModifyIndex) {
 			if err := c.createVolumes(client, file.job); err != nil {
 				return err
@@ -89,7 +91,7 @@ func runJob(c *cmdContext) error {
 	resp, err := client.RegisterJob(c.ctx(), file.job, options)
 	if err != nil {
 		if cluster.CodeOf(err) == cluster.CodeRejected {
-			c.out.warnJob(file.warnings) // which have the lines of what it may be refused for
+			c.out.warnJob(file.warnings) // they have the line numbers of possible causes
 			if _, _, missing := client.Namespace(c.ctx(), file.job.Namespace, api.Query{}); cluster.CodeOf(missing) == cluster.CodeNotFound {
 				return fmt.Errorf("%w: create it with `cluster namespace apply %s`", err, shellQuote(file.job.Namespace))
 			}
@@ -123,14 +125,14 @@ func runJob(c *cmdContext) error {
 	if err := c.monitorJob(client, monitor.Target{Job: job, EvalID: resp.EvalID, Until: goal, FullIDs: c.Bool("verbose")}); err != nil {
 		return err
 	}
-	for _, text := range job.ScalingFaults() { // which was said above all that followed, and the job looks well
+	for _, text := range job.ScalingFaults() { // repeat the warning: it has scrolled away, and the job looks healthy
 		c.out.Warn("%s", text)
 	}
 	return nil
 }
 
-// noteIfUnchanged says of a job that is not followed if the change starts nothing, since it has ended and is as it was. It is a hint, for who may see
-// that.
+// noteIfUnchanged notes, for -detach, that a change starts nothing because the job has already
+// finished and is unchanged. It prints nothing if the caller may not read the job.
 func (c *cmdContext) noteIfUnchanged(client *api.Client, key cluster.JobKey, eval cluster.ID) {
 	job, _, err := client.Job(c.ctx(), key.ID, api.Query{Namespace: key.Namespace})
 	if err != nil || !job.RunsToEnd() || job.Stop || c.Bool("force-reschedule") {
@@ -142,8 +144,8 @@ func (c *cmdContext) noteIfUnchanged(client *api.Client, key cluster.JobKey, eva
 	}
 }
 
-// checkIndex is the index that a job must have to be changed, nil if the flag was not given. An empty one, as of a variable of a script that
-// is not set, is an error: it would protect from nothing.
+// checkIndex returns the value of -check-index, or nil if the flag is not set. An empty value, as
+// from an unset shell variable, is an error, because it would disable the check.
 func (c *cmdContext) checkIndex() (*uint64, error) {
 	if !c.IsSet("check-index") {
 		return nil, nil
@@ -155,7 +157,7 @@ func (c *cmdContext) checkIndex() (*uint64, error) {
 	return &index, nil
 }
 
-// explainIndexMismatch adds where to look at a job that has another index than it was to have.
+// explainIndexMismatch adds to a modify index conflict the command that shows the current job.
 func explainIndexMismatch(err error, command string) error {
 	if err != nil && strings.Contains(err.Error(), "Enforcing job modify index") {
 		return fmt.Errorf("%w; run `%s` to compare with the current job", err, command)
@@ -163,7 +165,7 @@ func explainIndexMismatch(err error, command string) error {
 	return err
 }
 
-// evalPriority is the priority that a change is to be planned with, 0 for the job's.
+// evalPriority returns the value of -eval-priority, or 0 for the job's own priority.
 func (c *cmdContext) evalPriority() (int, error) {
 	text := c.String("eval-priority")
 	if text == "" {
@@ -176,12 +178,12 @@ func (c *cmdContext) evalPriority() (int, error) {
 	return priority, nil
 }
 
-// policyOverrideFlag is known to scripts that were written for servers with policies.
+// policyOverrideFlag exists for scripts written for Nomad's Sentinel policies.
 func policyOverrideFlag() cli.Flag {
 	return &cli.BoolFlag{Name: "policy-override", Usage: "accepted for compatibility; Sentinel policies are not supported"}
 }
 
-// warnPolicyOverride says that -policy-override, if it was given, changes nothing.
+// warnPolicyOverride warns that -policy-override has no effect, if it is set.
 func (c *cmdContext) warnPolicyOverride() {
 	if c.Bool("policy-override") {
 		c.out.Warn("-policy-override has no effect: Sentinel policies are not supported")
@@ -216,7 +218,7 @@ func (app *application) jobValidate(name string) *cli.Command {
 				return err
 			}
 			if problems := resp.ValidationErrors; len(problems) > 0 || resp.Error != "" {
-				if len(problems) == 0 { // the one text says the same as the list
+				if len(problems) == 0 { // Error has the same content as the list
 					problems = []string{resp.Error}
 				}
 				return cluster.Errorf(cluster.CodeInvalid, "validate job %q: %s", file.job.ID, strings.TrimSpace(strings.Join(problems, "\n")))
@@ -228,8 +230,9 @@ func (app *application) jobValidate(name string) *cli.Command {
 	})
 }
 
-// runRefusal says that a valid job is not run all the same. Its warnings, of which those that refuse it come first, were shown. A server refuses it
-// for so many.
+// runRefusal explains that `job run` would refuse a valid job. The warnings must already be
+// printed, with the blocking ones first. refused is the number of blocking warnings that the server
+// counted.
 func (o *output) runRefusal(file jobFile, refused int) {
 	switch n := len(file.refused); n {
 	case 0:
@@ -243,18 +246,21 @@ func (o *output) runRefusal(file jobFile, refused int) {
 	}
 }
 
-// jobFile is a job and the text that it was made from.
+// jobFile is a parsed job and its source text.
 type jobFile struct {
 	job          *cluster.Job
 	submission   *api.JobSubmission
-	hasNamespace bool                                // it names its namespace
-	refused      []string                            // what it asks for and must not run without, each with its place
-	warnings     []string                            // what else there is to say about it, each with its place
-	check        func(*cluster.Job) cluster.Problems // what this program's drivers make of its tasks
-	locate       func(cluster.Path) string           // file and line of a place of the job, "" if it has none; nil: it is in JSON
+	hasNamespace bool // the file sets the namespace
+	// unsupported features that the job must not run without, with locations
+	refused  []string
+	warnings []string                            // other warnings, with locations
+	check    func(*cluster.Job) cluster.Problems // validates the tasks against this binary's drivers
+	// returns the file and line of a path in the job, or ""; nil for JSON
+	locate func(cluster.Path) string
 }
 
-// mergeWarnings is the file's warnings, and those of a server that the file does not have, with their lines in it.
+// mergeWarnings returns the file's warnings, followed by the server's additional warnings with
+// their locations in the file.
 func (f jobFile) mergeWarnings(server string) []string {
 	all := f.warnings
 	refused, _ := f.job.Missing()
@@ -267,7 +273,7 @@ func (f jobFile) mergeWarnings(server string) []string {
 	return all
 }
 
-// withLocation is a server's warning behind the file and line that it is about.
+// withLocation prefixes a server's warning with the file and line that it refers to.
 func (f jobFile) withLocation(warning string) string {
 	if f.locate == nil {
 		return warning
@@ -278,7 +284,7 @@ func (f jobFile) withLocation(warning string) string {
 	return warning
 }
 
-// checkInputs refuses flags that say of a job file what would not come about.
+// checkInputs rejects combinations of job file flags that cannot work.
 func checkInputs(c *cmdContext, name string) error {
 	files := append(c.StringSlice("var-file"), name)
 	if c.Bool("json") && len(files)+len(c.StringSlice("var")) > 1 {
@@ -290,8 +296,8 @@ func checkInputs(c *cmdContext, name string) error {
 	return nil
 }
 
-// readJobFile reads a job file as the flags of jobFileFlags say. The job is in the namespace that was chosen, unless
-// its file names another than the default. A file that names that one has it unless a flag says otherwise.
+// readJobFile reads a job file according to jobFileFlags. A namespace in the file takes precedence
+// over the selected one, except that -namespace overrides an explicit "default".
 func readJobFile(c *cmdContext, name string) (jobFile, error) {
 	if err := checkInputs(c, name); err != nil {
 		return jobFile{}, err
@@ -322,7 +328,7 @@ func readJobFile(c *cmdContext, name string) (jobFile, error) {
 	return file, nil
 }
 
-// readSource reads a job file: a file, standard input, or what is at an address of http or https.
+// readSource reads a job file from a path, standard input or an HTTP(S) URL.
 func readSource(c *cmdContext, name string) (text []byte, shown string, err error) {
 	if isURL(name) {
 		text, err := fetchURL(c.ctx(), name)
@@ -335,7 +341,7 @@ func isURL(name string) bool {
 	return strings.HasPrefix(name, "https://") || strings.HasPrefix(name, "http://")
 }
 
-// redactURL is an address as messages may show it.
+// redactURL returns the URL without its password, for messages.
 func redactURL(address string) string {
 	if u, err := url.Parse(address); err == nil {
 		return u.Redacted()
@@ -343,7 +349,7 @@ func redactURL(address string) string {
 	return "the URL"
 }
 
-// fetchURL reads what is at an address of the web.
+// fetchURL downloads a job file.
 func fetchURL(ctx context.Context, address string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -362,7 +368,7 @@ func fetchURL(ctx context.Context, address string) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(resp.Body, cluster.MaxJobSize+1))
 }
 
-// readJSON reads a job, or an object that holds one as the API's do.
+// readJSON parses a JSON job, which can be wrapped in a Job field as in API requests.
 func (f *jobFile) readJSON(name string, text []byte) error {
 	if err := cluster.CheckJobSize("job", len(text)); err != nil {
 		return err
@@ -377,7 +383,7 @@ func (f *jobFile) readJSON(name string, text []byte) error {
 		text = wrapper.Job
 	}
 	var written struct{ Namespace string }
-	_ = json.Unmarshal(text, &written) // what follows says what is wrong with it
+	_ = json.Unmarshal(text, &written) // DecodeDraft reports any error
 	f.hasNamespace = written.Namespace != ""
 	job, err := cluster.DecodeDraft(text)
 	if err != nil {
@@ -392,7 +398,7 @@ func (f *jobFile) readJSON(name string, text []byte) error {
 	return job.Validate().Err()
 }
 
-// toStrings are things to say as a person reads them.
+// toStrings returns the String of each element.
 func toStrings[T fmt.Stringer](list []T) []string {
 	all := make([]string, len(list))
 	for i, one := range list {

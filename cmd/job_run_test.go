@@ -39,7 +39,7 @@ func TestJobFileFromURL(t *testing.T) {
 	}
 }
 
-// A job as JSON is sent on as it was understood: what was not has to be told here.
+// A JSON job is re-encoded before it is sent, so the CLI itself must warn about unknown keys.
 func TestUnknownJSONKeysProduceWarning(t *testing.T) {
 	s := newSession(t)
 	file := filepath.Join(t.TempDir(), "web.json")

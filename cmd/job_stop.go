@@ -1,3 +1,5 @@
+// This file implements `cluster job stop` and `start`.
+
 package cmd
 
 import (
@@ -32,7 +34,7 @@ func detachFlag() cli.Flag {
 	return &cli.BoolFlag{Name: "detach", Usage: "print the evaluation ID and return immediately"}
 }
 
-// stopJobs stops the jobs that are named, all or, if one cannot be found, none.
+// stopJobs stops the jobs in the arguments. If any is not found, none is stopped.
 func stopJobs(c *cmdContext) error {
 	q, err := c.stopQuery()
 	if err != nil {
@@ -71,8 +73,8 @@ func stopJobs(c *cmdContext) error {
 	})
 }
 
-// confirmStop makes sure that the job is meant which was found. The beginning of an ID may be that of another job than the one that somebody
-// has in mind: of one that is there in place of it.
+// confirmStop requires confirmation if the job was selected by an ID prefix. The prefix may match
+// another job than the one that the user intended.
 func (c *cmdContext) confirmStop(input, id string) error {
 	if id == input || c.Bool("yes") {
 		return nil
@@ -89,7 +91,7 @@ func (c *cmdContext) confirmStop(input, id string) error {
 	return nil
 }
 
-// stopQuery is what the flags say of how jobs are stopped.
+// stopQuery returns the query parameters for the flags of `job stop`.
 func (c *cmdContext) stopQuery() (api.Query, error) {
 	q := api.Query{Params: map[string][]string{}}
 	priority, err := c.evalPriority()
@@ -105,7 +107,7 @@ func (c *cmdContext) stopQuery() (api.Query, error) {
 	return q, nil
 }
 
-// jobsFromArgs are the jobs that the arguments name.
+// jobsFromArgs returns an API client and the jobs in the arguments.
 func (c *cmdContext) jobsFromArgs() (*api.Client, []*cluster.Job, error) {
 	client, err := c.client()
 	if err != nil {
@@ -126,7 +128,8 @@ func (c *cmdContext) jobsFromArgs() (*api.Client, []*cluster.Job, error) {
 	return client, jobs, nil
 }
 
-// monitorEach follows one job after the other. It ends with the first one's failure that failed, after the last; the user ends it at once.
+// monitorEach monitors the jobs in order and then returns the first failure. An interrupt ends it
+// immediately.
 func (c *cmdContext) monitorEach(jobs []*cluster.Job, follow func(int) error) error {
 	var failed error
 	for i, job := range jobs {
@@ -159,7 +162,7 @@ func (app *application) jobStart() *cli.Command {
 	})
 }
 
-// startJobs registers stopped jobs again, all or, if one is not stopped, none.
+// startJobs registers stopped jobs again. If any is not stopped, none is started.
 func startJobs(c *cmdContext) error {
 	client, jobs, err := c.jobsFromArgs()
 	if err != nil {
@@ -199,7 +202,8 @@ func startJobs(c *cmdContext) error {
 	})
 }
 
-// checkStartable refuses a job that runs, or that others are launched from.
+// checkStartable rejects a job that is still running, and a periodic or parameterized job that is
+// not stopped.
 func (c *cmdContext) checkStartable(job *cluster.Job) error {
 	switch key := job.Key(); {
 	case job.Stop:
@@ -214,7 +218,8 @@ func (c *cmdContext) checkStartable(job *cluster.Job) error {
 	return nil
 }
 
-// ensureStopped is the job, stopped if it ended by itself: what begins after a stop is another version, of which nothing has run yet.
+// ensureStopped stops a job that finished on its own and returns the stopped job. Starting after a
+// stop creates a new version, so that all allocations run again.
 func ensureStopped(c *cmdContext, client *api.Client, job *cluster.Job) (*cluster.Job, error) {
 	if job.Stop {
 		return job, nil

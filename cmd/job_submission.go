@@ -1,3 +1,5 @@
+// This file handles the HCL variable values that are stored with a job submission.
+
 package cmd
 
 import (
@@ -10,8 +12,9 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// usedVariables are the values that a job file was given otherwise than by files, for those who want to read it the same way again:
-// those of the command line, and those of the environment for variables that the file declares and that no file of values gives one.
+// usedVariables returns the variable values that did not come from files, so that the job file can
+// be parsed the same way later. They are the -var flags, and the environment's values for declared
+// variables that no variable file sets.
 func usedVariables(c jobspec.Config) map[string]string {
 	used := map[string]string{}
 	declared := jobspec.Declared(c.File)
@@ -32,7 +35,8 @@ func usedVariables(c jobspec.Config) map[string]string {
 	return used
 }
 
-// variables prints the values that a job's variables were given, as comments: those of files, and those that go before them.
+// variables prints a submission's variable values as comments: first those from files, then the
+// overrides.
 func (o *output) variables(s *api.JobSubmission) {
 	for line := range strings.Lines(s.Variables) {
 		o.Line("# %s", termfmt.Printable(strings.TrimRight(line, "\r\n")))

@@ -8,7 +8,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// upstreams says which services the job's tasks call by connect, and where.
+// upstreams prints the job's Connect upstreams and their local addresses.
 func (o *output) upstreams(job *cluster.Job) {
 	rows := [][]string{{"Task Group", "Service", "Local Address"}}
 	for i := range job.TaskGroups {

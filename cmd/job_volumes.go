@@ -1,3 +1,5 @@
+// This file implements `cluster job run -create-volumes`.
+
 package cmd
 
 import (
@@ -11,8 +13,8 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// createVolumes makes the volumes of the job that are nowhere, on nodes that may run it, and those of one instance on one node. It lists them first: a
-// name that is none of them is a mistake that people see there.
+// createVolumes creates the job's missing volumes on nodes that can run it. The volumes of one
+// allocation share a node. It lists them first, so that the user can spot a misspelled name.
 func (c *cmdContext) createVolumes(client *api.Client, job *cluster.Job) error {
 	existing, err := c.locateVolumes(client, job)
 	if err != nil {
@@ -39,25 +41,25 @@ func (c *cmdContext) createVolumes(client *api.Client, job *cluster.Job) error {
 	return nil
 }
 
-// volumeLocations are the nodes on which volumes are, by their names.
+// volumeLocations records which nodes have a volume of each name.
 type volumeLocations struct {
 	nodes      map[string][]cluster.ID
-	incomplete map[string]bool    // not ready on any of them yet
-	created    map[cluster.ID]int // how many were made now
+	incomplete map[string]bool    // not ready on any of its nodes yet
+	created    map[cluster.ID]int // volumes that this command has created, per node
 }
 
-// missingVolume is one that an instance needs, beside others.
+// missingVolume is a volume to create. colocated lists all volumes of the same allocation.
 type missingVolume struct {
 	group     string
 	volume    *cluster.Volume
 	colocated []string
 }
 
-// locateVolumes finds the volumes that the job could use.
+// locateVolumes finds the existing volumes that the job could use.
 func (c *cmdContext) locateVolumes(client *api.Client, job *cluster.Job) (volumeLocations, error) {
 	existing := volumeLocations{map[string][]cluster.ID{}, map[string]bool{}, map[cluster.ID]int{}}
 	nodes, _, err := client.Nodes(c.ctx(), api.Query{})
-	if err != nil && cluster.CodeOf(err) != cluster.CodeForbidden { // who may not see nodes has to do with what the cluster made
+	if err != nil && cluster.CodeOf(err) != cluster.CodeForbidden { // without permission to list nodes, use only the volumes created through the API
 		return existing, err
 	}
 	created, _, err := client.Volumes(c.ctx(), api.Query{Namespace: job.Namespace})
@@ -76,7 +78,7 @@ func (c *cmdContext) locateVolumes(client *api.Client, job *cluster.Job) (volume
 	return existing, nil
 }
 
-// missing are the volumes of the job that no node has, ready to be used.
+// missing returns the job's volumes that are not ready on any node.
 func (l *volumeLocations) missing(job *cluster.Job) (all []missingVolume) {
 	known := map[string]bool{}
 	for i := range job.TaskGroups {
@@ -98,7 +100,8 @@ func (l *volumeLocations) missing(job *cluster.Job) (all []missingVolume) {
 	return all
 }
 
-// pickNode is a node that has all those of the volumes that are anywhere, zero if any node will do. Of several it is one on which little was made now.
+// pickNode returns a node that has all of the given volumes that already exist, or the zero ID if
+// any node will do. It prefers the node on which this command has created the fewest.
 func (l *volumeLocations) pickNode(volumes []string) cluster.ID {
 	var common []cluster.ID
 	for _, name := range volumes {
@@ -115,7 +118,7 @@ func (l *volumeLocations) pickNode(volumes []string) cluster.ID {
 	return slices.MinFunc(common, func(a, b cluster.ID) int { return l.created[a] - l.created[b] })
 }
 
-// volumeFor is a volume that the group can use where it may run.
+// volumeFor returns a volume request with the group's placement constraints.
 func volumeFor(job *cluster.Job, g *cluster.TaskGroup, request *cluster.VolumeRequest, name string) *cluster.Volume {
 	v := &cluster.Volume{Namespace: job.Namespace, Name: name, NodePool: job.NodePool}
 	if request.AccessMode != "" {
@@ -138,7 +141,8 @@ func volumeFor(job *cluster.Job, g *cluster.TaskGroup, request *cluster.VolumeRe
 	return v
 }
 
-// datacenterRegexp is an expression for the datacenters that a job may run in, "" if it may run in all.
+// datacenterRegexp returns a regular expression for the job's datacenters, or "" if all are
+// allowed.
 func datacenterRegexp(datacenters []string) string {
 	var all []string
 	for _, dc := range datacenters {

@@ -7,7 +7,7 @@ import (
 	"github.com/cluster/cluster/jobspec"
 )
 
-// What only a server finds, such as a wrong rule, is told with the line that it is about.
+// A warning that only a server detects, such as an invalid routing rule, gets a line number.
 func TestServerWarningsIncludeLineNumbers(t *testing.T) {
 	result, err := jobspec.Parse(jobspec.Config{File: jobspec.File{Name: "shop.hcl", Text: []byte(`job "shop" {
   group "a: b" {

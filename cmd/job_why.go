@@ -1,3 +1,5 @@
+// This file implements `cluster job why`, which diagnoses an unhealthy job.
+
 package cmd
 
 import (
@@ -54,8 +56,8 @@ func (app *application) jobWhy() *cli.Command {
 	})
 }
 
-// printDiagnosis tells why the job is as it is after a change of it that went wrong, as `job why` does. It reports false where the servers do not say, or
-// speak of something newer.
+// printDiagnosis prints the `job why` diagnosis after a failed change. It returns false if the
+// servers have none, or it is for another version.
 func (c *cmdContext) printDiagnosis(ctx context.Context, client *api.Client, s *monitor.State) bool {
 	d, err := c.diagnose(ctx, client, s.Job.Key())
 	if err != nil || d.Condition != cluster.ConditionIll || d.Version != s.Job.Version {
@@ -66,7 +68,7 @@ func (c *cmdContext) printDiagnosis(ctx context.Context, client *api.Client, s *
 	return true
 }
 
-// resolveOwningJob finds the job that somebody means by its ID, by that of an instance, or by the name of a service.
+// resolveOwningJob resolves a job ID, an allocation ID or a service name to a job.
 func (c *cmdContext) resolveOwningJob(client *api.Client, input string) (cluster.JobKey, error) {
 	key, err := c.resolveJob(client, input)
 	if cluster.CodeOf(err) != cluster.CodeNotFound {
@@ -85,7 +87,7 @@ func (c *cmdContext) resolveOwningJob(client *api.Client, input string) (cluster
 	return key, err
 }
 
-// diagnose asks the servers how the job is, and nodes for what only they know of it.
+// diagnose fetches the servers' diagnosis and adds check results and logs from the nodes.
 func (c *cmdContext) diagnose(ctx context.Context, client *api.Client, key cluster.JobKey) (*cluster.Diagnosis, error) {
 	d, _, err := client.JobWhy(ctx, key.ID, api.Query{Namespace: key.Namespace})
 	if err != nil {
@@ -122,14 +124,15 @@ func (c *cmdContext) diagnose(ctx context.Context, client *api.Client, key clust
 	return d, nil
 }
 
-// markLogUnavailable takes back that the cause's log says more: its node has removed it with the instance.
+// markLogUnavailable removes the cause's references to a log that was garbage collected.
 func markLogUnavailable(cause *cluster.Cause) {
 	cause.Logged = false
 	cause.Remedies = slices.DeleteFunc(slices.Clone(cause.Remedies), func(r cluster.Remedy) bool { return strings.HasPrefix(r.Command, "cluster alloc logs ") })
 	cause.Details = append(slices.Clip(cause.Details), "its logs were garbage collected: nodes keep a limited number of stopped allocations (`gc_max_allocs`)")
 }
 
-// pointRemediesToStdout has the cause name the only stream that its task wrote to.
+// pointRemediesToStdout makes the suggested log commands read stdout, for a task that wrote nothing
+// to stderr.
 func pointRemediesToStdout(cause *cluster.Cause) {
 	cause.Remedies = slices.Clone(cause.Remedies)
 	for i, r := range cause.Remedies {
@@ -139,13 +142,13 @@ func pointRemediesToStdout(cause *cluster.Cause) {
 	}
 }
 
-// describeFailingChecks says what is wrong by the checks of an instance, as its node knows it.
+// describeFailingChecks queries an allocation's node and describes the checks that do not pass.
 func (c *cmdContext) describeFailingChecks(ctx context.Context, client *api.Client, key cluster.JobKey, alloc cluster.ID) (texts []string) {
 	ctx, stop := context.WithTimeout(ctx, monitor.CheckPollInterval)
 	defer stop()
 	checks, err := client.AllocationChecks(ctx, alloc, api.Query{Namespace: key.Namespace})
 	if err != nil {
-		return nil // what is known without it is shown
+		return nil // the details are optional
 	}
 	for _, check := range checks {
 		if check.Status != cluster.CheckSuccess && check.Timestamp != 0 {
@@ -156,8 +159,9 @@ func (c *cmdContext) describeFailingChecks(ctx context.Context, client *api.Clie
 	return texts
 }
 
-// causeLogLines are the end of what the cause's task wrote, and where to: to stderr or, if that is empty, to stdout. Where the cause names no task, it is that of the
-// instance's only one. Errors are those of tailTaskLog.
+// causeLogLines returns the last lines of the task's stderr, or of its stdout if stderr is empty,
+// and the stream's name. If the cause names no task, it uses the group's only task. Errors come
+// from tailTaskLog.
 func (c *cmdContext) causeLogLines(ctx context.Context, client *api.Client, key cluster.JobKey, cause *cluster.Cause) (lines []string, stream string, err error) {
 	if cause.Task == "" {
 		job, _, err := client.Job(ctx, key.ID, api.Query{Namespace: key.Namespace})
@@ -180,7 +184,7 @@ func (c *cmdContext) causeLogLines(ctx context.Context, client *api.Client, key 
 	return nil, "", nil
 }
 
-// collapseRepeats has lines that are repeated once, with their number.
+// collapseRepeats replaces each run of equal lines with one line and a count.
 func collapseRepeats(lines []string) (list []string) {
 	for i := 0; i < len(lines); {
 		same := i + 1
@@ -196,10 +200,10 @@ func collapseRepeats(lines []string) (list []string) {
 	return list
 }
 
-// maxShownCauses is of how many causes there is more than a line.
+// maxShownCauses limits the causes that are printed.
 const maxShownCauses = 3
 
-// diagnosis says how a job is: the answer first, then what it comes from and what to do.
+// diagnosis prints a job's condition, followed by the causes and their remedies.
 func (o *output) diagnosis(d *cluster.Diagnosis, verbose bool) {
 	since := ""
 	if d.Since != 0 && len(d.Causes) == 0 {

@@ -1,3 +1,6 @@
+// This file implements `cluster join-token`, `cluster operator member` and `cluster operator gossip
+// keyring`.
+
 package cmd
 
 import (
@@ -47,7 +50,8 @@ func (app *application) joinToken() *cli.Command {
 	})
 }
 
-// showJoinToken prints the token alone, so that it can be taken by a script, and what people should know beside it.
+// showJoinToken prints only the token to standard output, for scripts, and the explanations to
+// standard error.
 func (c *cmdContext) showJoinToken(created *api.JoinToken) error {
 	if c.wantsStructured() {
 		return c.printStructured(created)
@@ -70,7 +74,8 @@ func (c *cmdContext) showJoinToken(created *api.JoinToken) error {
 	return nil
 }
 
-// printTokenAddresses tells where a join token leads, which nobody sees in the token itself.
+// printTokenAddresses prints the server addresses in a token, which are not visible in its encoded
+// form.
 func (c *cmdContext) printTokenAddresses(addresses []string) {
 	loopback := func(address string) bool {
 		host, _ := config.SplitAddress(address)
@@ -129,7 +134,7 @@ func (app *application) memberRemove() *cli.Command {
 				for i, m := range list {
 					found[i] = prefixMatch{m.ID.String(), []string{m.ID.String(), m.Name, m.Role}}
 				}
-				nodes, _, _ := client.Nodes(c.ctx(), api.Query{}) // a backup may not know as a member who has registered; without the list they have their whole IDs
+				nodes, _, _ := client.Nodes(c.ctx(), api.Query{}) // a restored snapshot may lack a registered node's membership; on error, a full ID still works
 				for _, n := range nodes {
 					if !slices.ContainsFunc(found, func(m prefixMatch) bool { return m.id == n.ID.String() }) {
 						found = append(found, prefixMatch{n.ID.String(), []string{n.ID.String(), n.Name, "client"}})

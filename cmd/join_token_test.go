@@ -9,7 +9,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// TestMemberRemoveFindsRegisteredNonMember: a node that has registered is found by the beginning of its ID, also where a backup does not know it as a member.
+// A registered node is found by its ID prefix even if a restored snapshot lacks its membership.
 func TestMemberRemoveFindsRegisteredNonMember(t *testing.T) {
 	s := newSession(t)
 	removed := ""

@@ -1,3 +1,5 @@
+// This file implements `cluster leave`.
+
 package cmd
 
 import (
@@ -42,7 +44,7 @@ func (app *application) leave() *cli.Command {
 	})
 }
 
-// drainSelf moves everything off the node of the agent asked, if it runs one, and waits for the end of that.
+// drainSelf drains the local agent's node, if it is a client, and waits for the drain to finish.
 func (c *cmdContext) drainSelf(client *api.Client) error {
 	id, err := selfNodeID(c, client)
 	if cluster.CodeOf(err) == cluster.CodeNotFound {

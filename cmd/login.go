@@ -1,3 +1,5 @@
+// This file implements `cluster login` and `logout`, and the saved login.
+
 package cmd
 
 import (
@@ -18,7 +20,7 @@ import (
 	"golang.org/x/term"
 )
 
-// loginFile is where the user's login is kept, "" if the environment names no home.
+// loginFile returns the path of the saved login, or "" if the environment has no home directory.
 func (app *application) loginFile() string {
 	dir := app.getenv("XDG_CONFIG_HOME")
 	if home := app.getenv("HOME"); !filepath.IsAbs(dir) && home != "" {
@@ -30,7 +32,8 @@ func (app *application) loginFile() string {
 	return filepath.Join(dir, "cluster", "login")
 }
 
-// savedLogin is the user's, nil if he has none or chose an agent for this command.
+// savedLogin returns the user's saved login. It returns nil if there is none, or if this command
+// selects an agent explicitly.
 func (c *cmdContext) savedLogin() (*link.Login, error) {
 	file := c.app.loginFile()
 	if file == "" || c.localAgent || c.Bool("self") || c.setting("address", "ADDR", "") != "" {
@@ -51,13 +54,14 @@ func (c *cmdContext) savedLogin() (*link.Login, error) {
 	return &login, err
 }
 
-// withClientCert is the login with the certificate that flags or the environment choose, if they do.
+// withClientCert adds to the login the client certificate from the flags or the environment, if
+// any.
 func (c *cmdContext) withClientCert(login link.Login) (_ link.Login, err error) {
 	certificate, key := c.setting("client-cert", "CLIENT_CERT", ""), c.setting("client-key", "CLIENT_KEY", "")
 	if certificate == "" {
 		return login, nil
 	}
-	if login.CertFile, err = filepath.Abs(certificate); err == nil { // the login may be used from anywhere
+	if login.CertFile, err = filepath.Abs(certificate); err == nil { // the login is used from any directory
 		login.KeyFile, err = filepath.Abs(cmp.Or(key, certificate))
 	}
 	return login, err
@@ -97,7 +101,8 @@ func (app *application) loginCommand() *cli.Command {
 	})
 }
 
-// readLoginToken is the string from standard input: of a terminal a line that it does not show, else all there is.
+// readLoginToken prompts for the login token without echo on a terminal, and otherwise reads all of
+// standard input.
 func (c *cmdContext) readLoginToken() (string, error) {
 	if !c.stdinIsTerminal() {
 		return readText(c, "-")
@@ -105,13 +110,13 @@ func (c *cmdContext) readLoginToken() (string, error) {
 	return c.promptSecret("Paste the login token and press Enter (input is hidden): ")
 }
 
-// stdinIsTerminal reports whether standard input is a terminal, at which somebody can be asked.
+// stdinIsTerminal reports whether the user can be prompted.
 func (c *cmdContext) stdinIsTerminal() bool {
 	f, ok := c.app.stdin.(*os.File)
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
-// promptSecret is the line that somebody types, which the terminal does not show.
+// promptSecret prompts for a line without echo.
 func (c *cmdContext) promptSecret(prompt string) (string, error) {
 	fmt.Fprint(c.app.stderr, prompt)
 	text, err := c.readPassword(c.app.stdin.(*os.File))
@@ -119,7 +124,8 @@ func (c *cmdContext) promptSecret(prompt string) (string, error) {
 	return string(text), err
 }
 
-// completeLogin logs the user in: with the token of the login, or, if it has none, by signing in.
+// completeLogin verifies the login's token, or obtains one from an identity provider if it has
+// none, and saves the login.
 func (c *cmdContext) completeLogin(login link.Login) error {
 	client, err := api.New(api.Config{Address: "https://" + login.Addresses[0], Token: login.Secret, HTTP: &http.Client{Transport: login.Transport()}})
 	if err != nil {
@@ -135,7 +141,7 @@ func (c *cmdContext) completeLogin(login link.Login) error {
 	} else {
 		token, _, err = client.Token(c.ctx(), "self", api.Query{})
 	}
-	if cluster.CodeOf(err) == cluster.CodeForbidden && given { // not for the token that commands show otherwise
+	if cluster.CodeOf(err) == cluster.CodeForbidden && given { // a forbidden error would get a hint about the wrong token
 		return cluster.Errorf(cluster.CodeRejected, "log in: %w: ask a cluster administrator for a new login token", err)
 	}
 	if err != nil {
@@ -160,7 +166,7 @@ func (c *cmdContext) completeLogin(login link.Login) error {
 	return nil
 }
 
-// saveLogin has all commands of the user use the login.
+// saveLogin saves the login for all later commands.
 func (app *application) saveLogin(login link.Login) error {
 	file := app.loginFile()
 	if file == "" {
@@ -172,7 +178,7 @@ func (app *application) saveLogin(login link.Login) error {
 	return link.WriteFile(file, []byte(login.Kept()))
 }
 
-// tokenLabel is what people call a token.
+// tokenLabel returns the token's name, or else its accessor ID.
 func tokenLabel(t *cluster.ACLToken) string { return cmp.Or(t.Name, t.AccessorID) }
 
 func (app *application) logout() *cli.Command {

@@ -1,3 +1,5 @@
+// This file implements login through an identity provider, with OIDC or JWT.
+
 package cmd
 
 import (
@@ -34,7 +36,8 @@ func signInFlags() []cli.Flag {
 		&cli.StringFlag{Name: "oidc-callback-addr", Value: "localhost:4649", Usage: "OIDC callback address `HOST:PORT`; the method must allow http://HOST:PORT/oidc/callback (default: localhost:4649)"}}
 }
 
-// signInToCurrentCluster signs in to the cluster that commands ask anyway. What that gives replaces the token of the user's login; who has none is shown it.
+// signInToCurrentCluster logs in through an identity provider to the cluster that commands already
+// use. The new token replaces that of the saved login. Without a saved login, it is printed.
 func (c *cmdContext) signInToCurrentCluster() error {
 	login, err := c.savedLogin()
 	if err != nil {
@@ -55,7 +58,7 @@ func (c *cmdContext) signInToCurrentCluster() error {
 	return c.showToken(token, err)
 }
 
-// signIn is a token for what an identity provider says of the user.
+// signIn obtains an ACL token through an identity provider.
 func (c *cmdContext) signIn(client *api.Client) (*cluster.ACLToken, error) {
 	m, err := c.selectAuthMethod(client)
 	if err != nil {
@@ -67,7 +70,7 @@ func (c *cmdContext) signIn(client *api.Client) (*cluster.ACLToken, error) {
 	return c.loginByToken(client, m.Name)
 }
 
-// selectAuthMethod is the method that the user means: the one that he names, or the default, or the only one.
+// selectAuthMethod returns the auth method in -method, or else the only one, or else the default.
 func (c *cmdContext) selectAuthMethod(client *api.Client) (api.AuthMethodStub, error) {
 	list, _, err := client.AuthMethods(c.ctx(), api.Query{})
 	if err != nil {
@@ -104,7 +107,7 @@ func (c *cmdContext) selectAuthMethod(client *api.Client) (api.AuthMethodStub, e
 	return api.AuthMethodStub{}, cluster.Errorf(cluster.CodeInvalid, "log in: choose an auth method with -method: %s", known)
 }
 
-// loginByToken trades a token that the provider gave.
+// loginByToken exchanges the provider's JWT for an ACL token.
 func (c *cmdContext) loginByToken(client *api.Client, method string) (*cluster.ACLToken, error) {
 	token := c.setting("login-token", "LOGIN_TOKEN", "")
 	if name, file := strings.CutPrefix(token, "@"); file || token == "-" {
@@ -124,10 +127,10 @@ func (c *cmdContext) loginByToken(client *api.Client, method string) (*cluster.A
 	return client.Login(c.ctx(), api.LoginRequest{AuthMethodName: method, LoginToken: strings.TrimSpace(token)})
 }
 
-// idTokenTimeout is how long the provider of a pipeline may take.
+// idTokenTimeout limits the request for a CI job's ID token.
 const idTokenTimeout = 30 * time.Second
 
-// githubIDToken asks GitHub Actions for the token of the job in which this runs.
+// githubIDToken requests the ID token of the current GitHub Actions job.
 func (c *cmdContext) githubIDToken() (string, error) {
 	address, secret := c.app.getenv("ACTIONS_ID_TOKEN_REQUEST_URL"), c.app.getenv("ACTIONS_ID_TOKEN_REQUEST_TOKEN")
 	if address == "" || secret == "" {
@@ -159,7 +162,7 @@ func (c *cmdContext) githubIDToken() (string, error) {
 	return resp.Value, nil
 }
 
-// loginByBrowser has the user sign in with his browser, which comes back to this process.
+// loginByBrowser runs the OIDC flow, with a callback server in this process.
 func (c *cmdContext) loginByBrowser(client *api.Client, method string) (*cluster.ACLToken, error) {
 	at := c.String("oidc-callback-addr")
 	host, _, err := net.SplitHostPort(at)
@@ -195,7 +198,8 @@ func (c *cmdContext) loginByBrowser(client *api.Client, method string) (*cluster
 
 const callbackPath = "/oidc/callback"
 
-// waitForOIDCCallback waits until a browser comes back with the state, and is what it brings. Others are sent away.
+// waitForOIDCCallback waits for a callback with the expected state and returns its query. It
+// rejects all other requests.
 func (c *cmdContext) waitForOIDCCallback(listener net.Listener, state string) (url.Values, error) {
 	received := make(chan url.Values, 1)
 	server := &http.Server{ReadHeaderTimeout: 10 * time.Second, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -223,7 +227,7 @@ func (c *cmdContext) waitForOIDCCallback(listener net.Listener, state string) (u
 	case <-c.ctx().Done():
 		err = c.ctx().Err()
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.ctx()), time.Second) // for the page to arrive
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.ctx()), time.Second) // let the browser receive the page
 	defer cancel()
 	if server.Shutdown(ctx) != nil {
 		server.Close()

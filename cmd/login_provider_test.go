@@ -16,7 +16,8 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// signInRoutes are of a cluster that believes everybody: the token is called as the provider's token says.
+// signInRoutes returns login handlers that accept every login. The ACL token is named after the
+// provider's token.
 func (f *fakeCluster) signInRoutes() map[api.Route]func(string, url.Values, []byte) (any, error) {
 	methods := fakeStore[cluster.ACLAuthMethod]{id: func(m *cluster.ACLAuthMethod) string { return m.Name }, initialize: func(m *cluster.ACLAuthMethod) { m.TokenLocality = "local" }}
 	rules := fakeStore[cluster.ACLBindingRule]{id: func(r *cluster.ACLBindingRule) string { return r.ID }}
@@ -53,7 +54,7 @@ func (f *fakeCluster) signInRoutes() map[api.Route]func(string, url.Values, []by
 	}
 }
 
-// TestOIDCCallback with what the provider gave it, and others do not get in between.
+// The callback delivers the provider's response, and unrelated requests are rejected.
 func TestOIDCCallback(t *testing.T) {
 	for resp, want := range map[string]string{
 		"&code=ada&iss=it": "Name        = sso of ada by it",
@@ -102,7 +103,7 @@ func TestOIDCCallback(t *testing.T) {
 	}
 }
 
-// TestLoginRequestsGitHubIDToken as GitHub Actions has it.
+// The fake server follows the protocol of GitHub Actions.
 func TestLoginRequestsGitHubIDToken(t *testing.T) {
 	actions := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Authorization") == "Bearer secret" && r.URL.Query().Get("job") == "1" {

@@ -21,7 +21,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// TestNomadTLSSettings: the settings of the ecosystem decide whose certificate is believed.
+// Nomad's TLS flags and environment variables control certificate verification.
 func TestNomadTLSSettings(t *testing.T) {
 	s := newSession(t)
 	secure := httptest.NewTLSServer(s.fake)
@@ -58,7 +58,7 @@ func TestNomadTLSSettings(t *testing.T) {
 	}
 }
 
-// TestCertificateAndTokenErrorsIncludeHints where a certificate is of an authority that nobody here knows, and where a token counts no more.
+// Errors for an unknown CA and for an invalid token include a remedy.
 func TestCertificateAndTokenErrorsIncludeHints(t *testing.T) {
 	s := newSession(t)
 	secure := httptest.NewTLSServer(s.fake)
@@ -90,7 +90,7 @@ func TestCertificateAndTokenErrorsIncludeHints(t *testing.T) {
 	}
 }
 
-// TestMissingClientCertificateHint, where the cluster wants one.
+// If the cluster requires a client certificate, the error explains how to pass one.
 func TestMissingClientCertificateHint(t *testing.T) {
 	s := newSession(t)
 	secure := httptest.NewUnstartedServer(s.fake)
@@ -104,7 +104,7 @@ func TestMissingClientCertificateHint(t *testing.T) {
 	}
 }
 
-// TestSavedLoginAppliesWithoutAddress is about the file; what is in it works in e2e.
+// This tests when the login file is used. The e2e tests cover its content.
 func TestSavedLoginAppliesWithoutAddress(t *testing.T) {
 	s := newSession(t)
 	home, agent := t.TempDir(), s.env["CLUSTER_ADDR"]
@@ -112,7 +112,7 @@ func TestSavedLoginAppliesWithoutAddress(t *testing.T) {
 	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	plain, err := url.Parse(agent) // it speaks no HTTPS
+	plain, err := url.Parse(agent) // it does not serve HTTPS
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -141,7 +141,7 @@ func TestSavedLoginAppliesWithoutAddress(t *testing.T) {
 	expect("Not logged in", "logout")
 }
 
-// TestSavedLoginSetsDefaultNamespace, unless something else does.
+// The saved login's namespace applies unless a flag or the environment overrides it.
 func TestSavedLoginSetsDefaultNamespace(t *testing.T) {
 	s := newSession(t)
 	s.fake.apply("https 192.0.2.7:4646")

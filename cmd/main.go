@@ -1,6 +1,8 @@
-// Package cmd is the command line that people and scripts talk to a cluster with, and start its agents with.
+// Package cmd implements the cluster command-line interface (CLI), including the command that runs
+// an agent.
 //
-// It is a package, and no program, so that others can build theirs with it: one with drivers of their own has everything else too.
+// It is an importable package so that other modules can build a complete binary with their own task
+// drivers.
 package cmd
 
 import (
@@ -18,14 +20,14 @@ import (
 	"golang.org/x/term"
 )
 
-// Build is what a program is built with.
+// Build describes a binary that embeds the CLI.
 type Build struct {
-	Version string // of the program; "" is that of this module
-	// Drivers run tasks beside docker and raw_exec, on nodes whose agents are this program.
+	Version string // the binary's version; "" means the version of this module
+	// Drivers are additional task drivers, available on nodes whose agent runs this binary.
 	Drivers []driver.Plugin
 }
 
-// Main does what the command line of this process says, and ends the process.
+// Main runs the command in os.Args and exits the process.
 func Main(b Build) {
 	if about, ok := debug.ReadBuildInfo(); ok && b.Version == "" {
 		b.Version = versionIn(about)
@@ -51,7 +53,7 @@ func Main(b Build) {
 	os.Exit(status)
 }
 
-// terminalSizeFunc asks whether f is a terminal and how large.
+// terminalSizeFunc returns a function that reports f's current size, and whether f is a terminal.
 func terminalSizeFunc(f *os.File) func() (terminalSize, bool) {
 	return func() (terminalSize, bool) {
 		width, height, err := term.GetSize(int(f.Fd()))

@@ -1,3 +1,5 @@
+// This file implements `cluster namespace`.
+
 package cmd
 
 import (
@@ -57,7 +59,8 @@ func (c *cmdContext) applyNamespaceFile(client *api.Client, file string) error {
 	return nil
 }
 
-// applyNamespace changes what flags say. A limit is that of a quota of the namespace's own name.
+// applyNamespace updates a namespace from the flags. Limits are stored in a quota with the
+// namespace's name.
 func (c *cmdContext) applyNamespace(client *api.Client, name string) error {
 	ns, _, err := client.Namespace(c.ctx(), name, api.Query{})
 	if cluster.CodeOf(err) == cluster.CodeNotFound {
@@ -105,7 +108,7 @@ func (c *cmdContext) applyNamespace(client *api.Client, name string) error {
 	return nil
 }
 
-// rejectFlags refuses flags that mean nothing here.
+// rejectFlags fails if any of the flags is set together with a file.
 func (c *cmdContext) rejectFlags(instead string, names ...string) error {
 	for _, name := range names {
 		if c.IsSet(name) {
@@ -115,7 +118,7 @@ func (c *cmdContext) rejectFlags(instead string, names ...string) error {
 	return nil
 }
 
-// splitList are those between commas.
+// splitList splits a list at commas and spaces.
 func splitList(list string) []string {
 	return strings.FieldsFunc(list, func(r rune) bool { return r == ',' || r == ' ' })
 }
@@ -159,10 +162,10 @@ func (app *application) namespaceDelete() *cli.Command {
 				return err
 			}
 			c.out.Line("Successfully deleted namespace %q!", name)
-			if ns.Quota != name { // its own, made by `namespace apply`
+			if ns.Quota != name { // delete only the quota that `namespace apply` created
 				return nil
 			}
-			if err := client.DeleteQuota(c.ctx(), name); err != nil && cluster.CodeOf(err) != cluster.CodeRejected { // as others have it too
+			if err := client.DeleteQuota(c.ctx(), name); err != nil && cluster.CodeOf(err) != cluster.CodeRejected { // rejected if other namespaces use it
 				c.out.Warn("cannot delete the namespace's quota: %v", err)
 			}
 			return nil
@@ -201,7 +204,8 @@ func (app *application) namespaceStatus() *cli.Command {
 	})
 }
 
-// namespaceRestrictions are the rules of a namespace about what its jobs use.
+// namespaceRestrictions returns the drivers, network modes and node pools that a namespace allows
+// and denies.
 func namespaceRestrictions(n *api.NamespaceUsage) []pair {
 	var all []pair
 	add := func(key string, enabled, disabled []string) {
@@ -230,7 +234,8 @@ func namespaceRestrictions(n *api.NamespaceUsage) []pair {
 	return all
 }
 
-// usageRows is the table of what a namespace uses. Where others share its quota there is a column for all together.
+// usageRows returns a table of a namespace's usage. If its quota is shared, a column shows the
+// total.
 func usageRows(n *api.NamespaceUsage) [][]string {
 	shared := false
 	for _, s := range n.Resources {

@@ -1,3 +1,5 @@
+// This file implements `cluster operator network`, for the bridge network address range.
+
 package cmd
 
 import (
@@ -80,7 +82,7 @@ func (app *application) networkSet() *cli.Command {
 	})
 }
 
-// parseRange reads at most one prefix of each family.
+// parseRange parses at most one prefix per address family.
 func parseRange(texts []string) (to cluster.AddressRange, err error) {
 	for _, text := range texts {
 		prefix, err := netip.ParsePrefix(text)

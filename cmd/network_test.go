@@ -9,7 +9,8 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// networkRoutes are those of the addresses of allocations. Once there is a range, the first node has a part of it, and one that is gone.
+// networkRoutes returns the bridge network handlers. Once a range is set, the first node and a
+// removed node each have a subnet.
 func (f *fakeCluster) networkRoutes() map[api.Route]func(string, url.Values, []byte) (any, error) {
 	view := api.NetworkView{Nodes: []api.NodePart{}}
 	return map[api.Route]func(string, url.Values, []byte) (any, error){

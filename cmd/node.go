@@ -1,3 +1,5 @@
+// This file implements `cluster node status`.
+
 package cmd
 
 import (
@@ -46,7 +48,7 @@ func (app *application) nodeStatus(name string) *cli.Command {
 	})
 }
 
-// selfNodeID is the node that the agent which answers runs.
+// selfNodeID returns the node ID of the agent that the command connects to.
 func selfNodeID(c *cmdContext, client *api.Client) (cluster.ID, error) {
 	self, err := client.AgentSelf(c.ctx())
 	if err != nil {
@@ -133,7 +135,8 @@ func showNode(c *cmdContext, client *api.Client, id cluster.ID) error {
 	return nil
 }
 
-// allocatedCapacity is what the allocations take of their node. One that waits for the end of another has room in common with it.
+// allocatedCapacity returns the resources that the allocations reserve on their node. Capacity that
+// a replacement shares with its predecessor counts once.
 func allocatedCapacity(allocs []*cluster.Allocation) (used cluster.Capacity) {
 	known := make(map[cluster.ID]*cluster.Allocation, len(allocs))
 	for _, a := range allocs {
@@ -147,7 +150,7 @@ func allocatedCapacity(allocs []*cluster.Allocation) (used cluster.Capacity) {
 	return used
 }
 
-// heldUnits are the cores and devices that the allocations have.
+// heldUnits returns the cores and devices that the allocations reserve.
 func heldUnits(allocs []*cluster.Allocation) (units cluster.Units) {
 	for _, a := range allocs {
 		if a.Occupies() {
@@ -220,7 +223,7 @@ func (o *output) node(n *cluster.Node, allocs []*cluster.Allocation, verbose boo
 	o.allocations(stubs, nil, verbose)
 }
 
-// drivers prints what each driver says of itself, also those that are not there.
+// drivers prints the status of every driver, including undetected ones.
 func (o *output) drivers(n *cluster.Node) {
 	o.Heading("Drivers")
 	rows := [][]string{{"Driver", "Detected", "Healthy", "Message"}}
@@ -231,7 +234,7 @@ func (o *output) drivers(n *cluster.Node) {
 	o.Table(rows)
 }
 
-// devices prints what tasks may ask for by device blocks, if there is anything, and who has it.
+// devices prints the node's devices, if any, and the allocations that hold them.
 func (o *output) devices(n *cluster.Node, allocs []*cluster.Allocation) {
 	rows := [][]string{{"Device", "ID", "Files", "Allocation"}}
 	for _, d := range n.Devices() {
@@ -252,7 +255,7 @@ func (o *output) devices(n *cluster.Node, allocs []*cluster.Allocation) {
 	}
 }
 
-// volumes prints the folders that jobs may mount, if there are any.
+// volumes prints the node's host volumes, if any.
 func (o *output) volumes(n *cluster.Node) {
 	all := n.HostVolumes()
 	if len(all) == 0 {
@@ -266,7 +269,8 @@ func (o *output) volumes(n *cluster.Node) {
 	o.Table(rows)
 }
 
-// usableDrivers are the drivers that would take a task now; those that are there but not well, or lack something, say why.
+// usableDrivers lists the node's detected drivers, with the reason for those that are unhealthy or
+// limited.
 func usableDrivers(n *cluster.Node) []string {
 	var names []string
 	for _, name := range slices.Sorted(maps.Keys(n.Drivers)) {

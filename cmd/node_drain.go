@@ -1,3 +1,5 @@
+// This file implements `cluster node drain` and `eligibility`.
+
 package cmd
 
 import (
@@ -21,7 +23,7 @@ func selfFlag() cli.Flag {
 	return &cli.BoolFlag{Name: "self", Usage: "use the node of the agent that the command connects to"}
 }
 
-// targetNode is the node that the command is about.
+// targetNode returns the node that the argument or -self selects.
 func (c *cmdContext) targetNode(client *api.Client) (cluster.ID, error) {
 	switch {
 	case c.Bool("self") == (c.NArg() == 1):
@@ -121,7 +123,7 @@ func (app *application) nodeDrain(name string) *cli.Command {
 	})
 }
 
-// drainRequest is what the flags ask for.
+// drainRequest validates the flags and converts them to a request.
 func (c *cmdContext) drainRequest() (api.NodeDrainRequest, error) {
 	req := api.NodeDrainRequest{MarkEligible: c.Bool("disable") && !c.Bool("keep-ineligible")}
 	given := func(names ...string) (set []string) {
@@ -178,13 +180,13 @@ func (c *cmdContext) drainRequest() (api.NodeDrainRequest, error) {
 	return req, nil
 }
 
-// listBlockedEvals reads the evaluations of all jobs that wait for room.
+// listBlockedEvals returns the blocked evaluations of all namespaces.
 func listBlockedEvals(ctx context.Context, client *api.Client, q api.Query) ([]*cluster.Evaluation, api.Meta, error) {
 	q.Namespace, q.Filter = cluster.AllNamespaces, `Status == "blocked"`
 	return client.Evaluations(ctx, q)
 }
 
-// monitorDrain shows how a drain goes until it is over.
+// monitorDrain shows the progress of a drain until it finishes.
 func (c *cmdContext) monitorDrain(client *api.Client, id cluster.ID) error {
 	ctx, stop := context.WithCancel(c.ctx())
 	wake := make(chan struct{}, 1)
@@ -198,8 +200,8 @@ func (c *cmdContext) monitorDrain(client *api.Client, id cluster.ID) error {
 			_, meta, err := client.NodeAllocations(ctx, id, q)
 			return meta, err
 		},
-		func(ctx context.Context, q api.Query) (api.Meta, error) { // that a job finds no room changes nothing on the node
-			select { // any evaluation ends this read, and a large cluster has many
+		func(ctx context.Context, q api.Query) (api.Meta, error) { // a placement failure changes nothing on the node
+			select { // throttle: any evaluation ends this query, and a large cluster has many
 			case <-ctx.Done():
 				return api.Meta{}, ctx.Err()
 			case <-time.After(debounceInterval):
@@ -221,10 +223,10 @@ func (c *cmdContext) monitorDrain(client *api.Client, id cluster.ID) error {
 	return err
 }
 
-// monitorDrainLoop looks whenever it is woken and returns when the drain is over.
+// monitorDrainLoop refreshes the state on every wakeup and returns when the drain has finished.
 func (c *cmdContext) monitorDrainLoop(ctx context.Context, client *api.Client, v *drainMonitor, wake <-chan struct{}) error {
 	show := &progressView{out: c.out}
-	var unreachableSince time.Time // since when the agent is
+	var unreachableSince time.Time
 	for {
 		err := v.refresh(ctx, client)
 		switch {
@@ -256,19 +258,20 @@ func (c *cmdContext) monitorDrainLoop(ctx context.Context, client *api.Client, v
 	}
 }
 
-// drainMonitor is a node that is being drained, as it was seen last, and what has been said of it.
+// drainMonitor holds the last observed state of a draining node and the messages already printed.
 type drainMonitor struct {
 	id              cluster.ID
 	zone            *time.Location
 	node            *cluster.Node
 	allocs          []*cluster.Allocation
 	blocked         []*cluster.Evaluation // of all jobs
-	started         bool                  // the first news have been told
-	allocMessages   map[cluster.ID]string // the last news of each allocation that was there
+	started         bool                  // the first message was printed
+	allocMessages   map[cluster.ID]string // the last message for each allocation seen
 	blockedMessages map[cluster.JobKey]string
 }
 
-// refresh reads the node first: what it says to be over can then be seen to be over.
+// refresh reads the node before its allocations, so that a completed drain is never seen with stale
+// allocations.
 func (m *drainMonitor) refresh(ctx context.Context, client *api.Client) error {
 	var err error
 	if m.node, _, err = client.Node(ctx, m.id, api.Query{}); err != nil {
@@ -284,7 +287,7 @@ func (m *drainMonitor) refresh(ctx context.Context, client *api.Client) error {
 	return nil
 }
 
-// newMessages are the lines about what has changed since they were asked for last.
+// newMessages returns a line for each change since the last call.
 func (m *drainMonitor) newMessages() []string {
 	var lines []string
 	remaining, jobs := 0, map[cluster.JobKey]bool{}
@@ -294,7 +297,7 @@ func (m *drainMonitor) newMessages() []string {
 		switch {
 		case !a.Occupies():
 			if !seen {
-				continue // it was over before
+				continue // it stopped before monitoring started
 			}
 			text = fmt.Sprintf("Alloc %q (%s) has stopped", a.ID.Short(), a.Name())
 		case a.ServerTerminal():
@@ -328,7 +331,7 @@ func (m *drainMonitor) newMessages() []string {
 	return lines
 }
 
-// formatDrainDeadline says when a drain becomes a matter of force.
+// formatDrainDeadline describes when the remaining allocations are stopped.
 func formatDrainDeadline(d *cluster.DrainStrategy, zone *time.Location) string {
 	switch {
 	case d.Deadline < 0:
@@ -339,7 +342,7 @@ func formatDrainDeadline(d *cluster.DrainStrategy, zone *time.Location) string {
 	return " until " + d.ForceDeadline.In(zone).Format(time.DateTime)
 }
 
-// result is how the drain came to its end: an error unless it is complete.
+// result returns the final messages of a drain, or an error unless it completed.
 func (m *drainMonitor) result() ([]string, error) {
 	if last := m.node.LastDrain; last == nil || last.Status != cluster.DrainStatusComplete {
 		return nil, fmt.Errorf("monitor drain of node %s: the node is not draining: the drain was canceled or never started", m.id.Short())

@@ -18,7 +18,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// changeNode replaces a node by a changed copy.
+// changeNode replaces a node with a modified copy.
 func (f *fakeCluster) changeNode(id string, change func(*cluster.Node) error) (any, error) {
 	i := slices.IndexFunc(f.nodes, func(n *cluster.Node) bool { return n.ID.String() == id })
 	if i < 0 {
@@ -46,7 +46,8 @@ func (f *fakeCluster) setEligibility(id string, body []byte) (any, error) {
 	})
 }
 
-// drain moves one allocation after the other to the other node, unless the drain has no deadline: then nothing happens.
+// drain migrates the allocations to the other node one at a time. A drain without a deadline makes
+// no progress.
 func (f *fakeCluster) drain(id string, body []byte) (any, error) {
 	var req api.NodeDrainRequest
 	if err := json.Unmarshal(body, &req); err != nil {
@@ -96,7 +97,7 @@ func (f *fakeCluster) drain(id string, body []byte) (any, error) {
 	return resp, nil
 }
 
-// What a drain waits for is said, once.
+// The reason why a drain is waiting is reported once.
 func TestDrainMessagesAreReportedOnce(t *testing.T) {
 	job := &cluster.Job{ID: "web", Namespace: "default", TaskGroups: []cluster.TaskGroup{{Name: "app"}}}
 	a := &cluster.Allocation{ID: cluster.ID{0xaa}, Job: job, TaskGroup: "app", ClientStatus: cluster.ClientRunning}
@@ -118,7 +119,7 @@ func TestDrainMessagesAreReportedOnce(t *testing.T) {
 	}
 }
 
-// handlerTransport is a way to a server without a network, so that one may wait for it in a bubble.
+// handlerTransport calls a handler without a network, so that it works in a synctest bubble.
 type handlerTransport func(http.ResponseWriter, *http.Request)
 
 func (h handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -130,14 +131,14 @@ func (h handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return resp.Result(), nil
 }
 
-// That a job finds no room may come out long after the drain has begun, and changes nothing on the node.
+// A placement failure can occur long after the drain starts, and it changes nothing on the node.
 func TestDrainReportsLateBlockedEvaluation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		job := &cluster.Job{ID: "web", Namespace: "default", TaskGroups: []cluster.TaskGroup{{Name: "app"}}}
 		node := &cluster.Node{ID: cluster.ID{1}, DrainStrategy: &cluster.DrainStrategy{}}
 		started := time.Now()
 		client, err := api.New(api.Config{HTTP: &http.Client{Transport: handlerTransport(func(reply http.ResponseWriter, r *http.Request) {
-			resp, change := any(node), 2*time.Minute // when it becomes newer than index 5
+			resp, change := any(node), 2*time.Minute // when the index exceeds 5
 			switch {
 			case strings.HasSuffix(r.URL.Path, "/allocations"):
 				resp = []*cluster.Allocation{{ID: cluster.ID{2}, Job: job, TaskGroup: "app", ClientStatus: cluster.ClientRunning}}
@@ -166,14 +167,14 @@ func TestDrainReportsLateBlockedEvaluation(t *testing.T) {
 		var out bytes.Buffer
 		p := s.app(&out, &out)
 		c := &cmdContext{Context: cli.NewContext(nil, nil, &cli.Context{Context: ctx}), app: p, out: p.newOutput(true)}
-		_ = c.monitorDrain(client, node.ID) // goes on until the time is over
+		_ = c.monitorDrain(client, node.ID) // runs until the timeout
 		if !strings.Contains(out.String(), `Job "web" is waiting for capacity`) {
 			t.Errorf("it says %s", &out)
 		}
 	})
 }
 
-// Who stops following leaves the drain alone.
+// An interrupt stops only the monitoring.
 func TestDrainMonitorInterruptLeavesDrainRunning(t *testing.T) {
 	s := newSession(t)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -200,7 +201,7 @@ func TestDrainMonitorInterruptLeavesDrainRunning(t *testing.T) {
 	}
 }
 
-// What stands by on a node and what it is to replace there have their room in common.
+// A pending replacement shares capacity with the allocation that it replaces on the same node.
 func TestAllocatedCountsSharedCapacityOnce(t *testing.T) {
 	job := func(memory int) *cluster.Job {
 		return &cluster.Job{ID: "web", TaskGroups: []cluster.TaskGroup{{Name: "g", Tasks: []cluster.Task{{Resources: cluster.Resources{MemoryMB: memory}}}}}}

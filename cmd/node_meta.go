@@ -1,3 +1,5 @@
+// This file implements `cluster node meta`.
+
 package cmd
 
 import (
@@ -18,7 +20,7 @@ func nodeIDFlag() cli.Flag {
 	return &cli.StringFlag{Name: "node-id", Usage: "node `ID` or name (default: the node of the agent that the command connects to)"}
 }
 
-// metaNode is the node whose meta the command is about.
+// metaNode resolves the node of a `node meta` command. The default is the agent's own node.
 func (c *cmdContext) metaNode(client *api.Client, input string) (cluster.ID, error) {
 	if input == "" {
 		return selfNodeID(c, client)
@@ -99,7 +101,7 @@ func (app *application) nodeMetaApply() *cli.Command {
 	})
 }
 
-// meta shows what holds for a node, and where it is from.
+// meta prints a node's effective metadata and the source of each value.
 func (o *output) meta(m *cluster.NodeMeta) {
 	rows := [][]string{{"Key", "Value", "Source"}}
 	for _, key := range slices.Sorted(maps.Keys(m.Meta)) {

@@ -1,3 +1,5 @@
+// This file implements `cluster node pool`.
+
 package cmd
 
 import (
@@ -21,7 +23,7 @@ func (app *application) nodePool() *cli.Command {
 	return parentCommand("pool", "manage node pools", app.nodePoolList(), app.nodePoolInfo(), app.nodePoolApply(), app.nodePoolDelete(), app.nodePoolInit(), app.nodePoolJobs(), app.nodePoolNodes())
 }
 
-// listFlags are those of commands that list what the API pages and filters.
+// listFlags returns the pagination and filter flags of list commands.
 func listFlags() []cli.Flag {
 	return []cli.Flag{jsonFlag(), templateFlag(), &cli.StringFlag{Name: "filter", Usage: "show only results that match the filter `EXPRESSION`"},
 		&cli.IntFlag{Name: "per-page", Usage: "show at most `N` results per page"}, &cli.StringFlag{Name: "page-token", Usage: "start at the page `TOKEN` printed with the previous page"}}
@@ -31,7 +33,7 @@ func (c *cmdContext) listQuery() api.Query {
 	return api.Query{Filter: c.String("filter"), PerPage: c.Int("per-page"), NextToken: c.String("page-token")}
 }
 
-// printNextPage says how to go on after a page.
+// printNextPage explains how to get the next page, if there is one.
 func (c *cmdContext) printNextPage(meta api.Meta) {
 	if meta.NextToken != "" {
 		c.out.Line("\nResults have been paginated. To get the next page run the command again with -page-token %s", meta.NextToken)

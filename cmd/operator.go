@@ -1,3 +1,5 @@
+// This file implements `cluster operator api`.
+
 package cmd
 
 import (
@@ -35,7 +37,7 @@ func callAPI(c *cmdContext) error {
 	if !strings.HasPrefix(path, "/v1/") && !strings.HasPrefix(path, "/.well-known/") {
 		path = "/v1" + path
 	}
-	q := api.Query{Params: target.Query(), Namespace: target.Query().Get("namespace")} // which goes before what is set elsewhere
+	q := api.Query{Params: target.Query(), Namespace: target.Query().Get("namespace")} // overrides -namespace and the environment
 	method, body, err := requestBody(c)
 	if err != nil {
 		return err
@@ -67,7 +69,7 @@ func callAPI(c *cmdContext) error {
 	return c.out.JSON(resp)
 }
 
-// requestBody is the method that was asked for or follows from there being a body, and the body, nil for none.
+// requestBody returns the HTTP method, from -X or implied by a body, and the body, or nil.
 func requestBody(c *cmdContext) (string, io.Reader, error) {
 	method := strings.ToUpper(c.String("X"))
 	if c.NArg() < 2 {

@@ -18,10 +18,10 @@ func (app *application) newOutput(plain bool) *output {
 	return o
 }
 
-// pair is a line of a header.
+// pair is one key-value line.
 type pair struct{ key, value string }
 
-// pairs prints "Key = value" lines with the signs below one another.
+// pairs prints "Key = value" lines with aligned equals signs.
 func (o *output) pairs(list []pair) {
 	width := 0
 	for _, p := range list {
@@ -32,7 +32,7 @@ func (o *output) pairs(list []pair) {
 	}
 }
 
-// warnJob prints what there is to say about a job where it does not get into what a program reads.
+// warnJob prints a job's warnings to standard error, so that they stay out of parsed output.
 func (o *output) warnJob(list []string) {
 	if len(list) > 0 {
 		fmt.Fprintln(o.ErrOut, termfmt.Printable("Job Warnings:\n"+strings.Join(list, "\n")))

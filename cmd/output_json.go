@@ -1,3 +1,5 @@
+// This file implements the -json and -t output flags, and generic list and delete commands.
+
 package cmd
 
 import (
@@ -12,15 +14,15 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// templateFlag goes with jsonFlag: the same object, put into words by the user.
+// templateFlag returns -t, which formats the object that -json would print.
 func templateFlag() cli.Flag {
 	return &cli.StringFlag{Name: "t", Usage: "format the output with a Go `TEMPLATE`"}
 }
 
-// wantsStructured reports whether the user wants the API's object and not a text about it.
+// wantsStructured reports whether -json or -t is set.
 func (c *cmdContext) wantsStructured() bool { return c.Bool("json") || c.String("t") != "" }
 
-// printStructured prints an object of the API: as JSON, or by the user's template.
+// printStructured prints a value as JSON or through the -t template.
 func (c *cmdContext) printStructured(value any) error {
 	text := c.String("t")
 	if text == "" {
@@ -42,14 +44,15 @@ func (c *cmdContext) printStructured(value any) error {
 	return nil
 }
 
-// toJSONTree is the value with the names that it has in JSON, and numbers that templates can compare.
+// toJSONTree converts a value to maps and slices with its JSON field names, and with numbers that
+// templates can compare.
 func toJSONTree(value any) (any, error) {
 	text, err := json.Marshal(value)
 	if err != nil {
 		return nil, err
 	}
 	reader := json.NewDecoder(bytes.NewReader(text))
-	reader.UseNumber() // indexes need all their 64 bits
+	reader.UseNumber() // indexes need all 64 bits
 	var tree any
 	if err := reader.Decode(&tree); err != nil {
 		return nil, err
@@ -63,7 +66,7 @@ func convertNumbers(tree any) any {
 		if n, err := t.Int64(); err == nil {
 			return n
 		}
-		n, _ := t.Float64() // what JSON calls a number
+		n, _ := t.Float64() // the decoder has validated it
 		return n
 	case []any:
 		for i := range t {
@@ -77,7 +80,8 @@ func convertNumbers(tree any) any {
 	return tree
 }
 
-// listAction is the run of a command that shows a list: as the API has it, or by a row for each. nothing is said of an empty one.
+// listAction returns the action of a list command, which prints the API's response or a table. It
+// prints emptyMessage in place of an empty table.
 func listAction[T any](path, emptyMessage string, read func(*api.Client, context.Context, api.Query) ([]T, api.Meta, error), head []string, row func(T) []string) func(*cmdContext) error {
 	return func(c *cmdContext) error {
 		client, err := c.client()
@@ -104,7 +108,8 @@ func listAction[T any](path, emptyMessage string, read func(*api.Client, context
 	}
 }
 
-// deleteAction is the run of a command that deletes what its argument names; done says that it has, with a verb for the name.
+// deleteAction returns the action of a command that deletes the object in its argument. done is the
+// format of the confirmation, with one verb for the name.
 func deleteAction(remove func(*api.Client, context.Context, string) error, done string) func(*cmdContext) error {
 	return func(c *cmdContext) error {
 		client, err := c.client()

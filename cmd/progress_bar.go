@@ -9,14 +9,14 @@ import (
 	"github.com/cluster/cluster/cmd/internal/termfmt"
 )
 
-// progressBar shows on a terminal how much has passed. Elsewhere it only counts.
+// progressBar counts transferred bytes, and displays them on a terminal.
 type progressBar struct {
-	out     io.Writer // nil: nobody looks
+	out     io.Writer // nil disables the display
 	label   string
 	start   time.Time
 	last    time.Time
 	total   int64
-	readErr error // of what was read
+	readErr error // the error of the wrapped reader, other than EOF
 	shown   bool
 }
 
@@ -28,7 +28,7 @@ func (c *cmdContext) newProgressBar(what string) *progressBar {
 	return g
 }
 
-// reader counts what is read.
+// reader returns a reader that counts the bytes read.
 func (b *progressBar) reader(from io.Reader) io.Reader { return &progressReader{from, b} }
 
 type progressReader struct {
@@ -45,7 +45,7 @@ func (r *progressReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// update writes the line anew, a few times a second.
+// update sets the total and redraws the line at most five times per second.
 func (b *progressBar) update(sum int64, doing string) {
 	b.total = sum
 	now := time.Now()
@@ -63,7 +63,7 @@ func (b *progressBar) update(sum int64, doing string) {
 	fmt.Fprintf(b.out, "\r\x1b[K%.150s", line)
 }
 
-// clear takes the line away.
+// clear erases the line.
 func (b *progressBar) clear() {
 	if b.shown {
 		fmt.Fprint(b.out, "\r\x1b[K")

@@ -1,3 +1,5 @@
+// This file implements `cluster quota`.
+
 package cmd
 
 import (
@@ -15,7 +17,7 @@ import (
 //go:embed templates/quota.hcl
 var exampleQuota string
 
-// limitFlags are the limits of a quota.
+// limitFlags returns the flags that set a quota's limits.
 func limitFlags(of string) []cli.Flag {
 	return []cli.Flag{
 		&cli.GenericFlag{Name: "cpu", Value: &limitValue{unit: " of MHz"}, Usage: "limit the total CPU of " + of + " to `MHZ`"},
@@ -25,13 +27,13 @@ func limitFlags(of string) []cli.Flag {
 	}
 }
 
-// limitValue is the value of a flag that wants a number, and says of what.
+// limitValue is a numeric flag value whose parse error names the unit.
 type limitValue struct {
-	unit   string // behind "a number"
+	unit   string // follows "a plain number" in the error
 	number int
 }
 
-// Set reads a number without its unit.
+// Set parses a number without a unit.
 func (v *limitValue) Set(text string) (err error) {
 	if v.number, err = strconv.Atoi(text); err != nil {
 		return fmt.Errorf("expected a plain number%s, such as 4000", v.unit)
@@ -39,15 +41,15 @@ func (v *limitValue) Set(text string) (err error) {
 	return nil
 }
 
-// String is the number.
+// String returns the number.
 func (v *limitValue) String() string { return strconv.Itoa(v.number) }
 
-// hasLimitFlags reports whether a limit was written.
+// hasLimitFlags reports whether any limit flag is set.
 func (c *cmdContext) hasLimitFlags() bool {
 	return c.IsSet("cpu") || c.IsSet("memory") || c.IsSet("disk") || c.IsSet("instances")
 }
 
-// applyQuota changes the limits that flags say of the quota of that name, which is made if there is none.
+// applyQuota applies the limit flags to the named quota, creating it if necessary.
 func (c *cmdContext) applyQuota(client *api.Client, name, description string) (warnings string, err error) {
 	quota, _, err := client.Quota(c.ctx(), name, api.Query{})
 	if cluster.CodeOf(err) == cluster.CodeNotFound {

@@ -1,3 +1,5 @@
+// This file implements `cluster recover`, for a permanent loss of quorum.
+
 package cmd
 
 import (
@@ -14,7 +16,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// recoverTimeout is how long the server whose copy was chosen may take to lead.
+// recoverTimeout is how long the selected server may take to become the leader.
 const recoverTimeout = time.Minute
 
 func (app *application) recoverCommand() *cli.Command {
@@ -55,7 +57,7 @@ func (app *application) recoverCommand() *cli.Command {
 	})
 }
 
-// selectRecoverySource shows the copies and says from which one the cluster would be re-formed.
+// selectRecoverySource prints the servers' copies of the state and selects the one to recover from.
 func (c *cmdContext) selectRecoverySource(view *api.ClusterView) (*api.ServerView, error) {
 	c.out.Table(c.out.copyRows(view))
 	if !view.Leader.IsZero() {
@@ -79,7 +81,7 @@ func (c *cmdContext) selectRecoverySource(view *api.ClusterView) (*api.ServerVie
 	return chosen, nil
 }
 
-// copyRows lists the servers' copies.
+// copyRows returns a table of the servers' copies of the state.
 func (o *output) copyRows(view *api.ClusterView) [][]string {
 	rows := [][]string{{"Node", "ID", "Address", "Status", "Epoch", "Last Term", "Last Index", "Last Entry", "Last Leader"}}
 	for i := range view.Servers {
@@ -93,7 +95,7 @@ func (o *output) copyRows(view *api.ClusterView) [][]string {
 	return rows
 }
 
-// waitForRecovery waits until the server whose copy was chosen leads.
+// waitForRecovery waits until the selected server is the leader.
 func (c *cmdContext) waitForRecovery(client *api.Client, started *api.RecoverResponse) error {
 	c.out.Line("Recovering the cluster as epoch %d", started.Epoch)
 	if err := c.waitForLeader(client, func(view *api.ClusterView) bool { return view.Leader == started.Server && view.Epoch >= started.Epoch }); err != nil {
@@ -103,7 +105,7 @@ func (c *cmdContext) waitForRecovery(client *api.Client, started *api.RecoverRes
 	return nil
 }
 
-// waitForLeader waits until the cluster is led as is wanted.
+// waitForLeader polls the cluster view until wanted returns true, for at most recoverTimeout.
 func (c *cmdContext) waitForLeader(client *api.Client, wanted func(*api.ClusterView) bool) error {
 	ctx, cancel := context.WithTimeout(c.ctx(), recoverTimeout)
 	defer cancel()

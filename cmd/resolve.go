@@ -1,3 +1,6 @@
+// This file resolves names and ID prefixes to jobs, allocations, nodes, evaluations and
+// deployments.
+
 package cmd
 
 import (
@@ -10,7 +13,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// printAPIObject prints what the API answers at path, as it is.
+// printAPIObject prints the API's response for path as JSON or through the -t template.
 func (c *cmdContext) printAPIObject(client *api.Client, path string, q api.Query) error {
 	var object json.RawMessage
 	if _, err := client.Get(c.ctx(), path, q, &object); err != nil {
@@ -19,15 +22,16 @@ func (c *cmdContext) printAPIObject(client *api.Client, path string, q api.Query
 	return c.printStructured(object)
 }
 
-// prefixMatch is a thing that a shortened ID may mean.
+// prefixMatch is an object that an ID prefix might refer to.
 type prefixMatch struct {
 	id  string
-	row []string // for the list that is shown when several match
+	row []string // its row in the list of ambiguous matches
 }
 
-// matchPrefix is the one match that has the ID, or that alone begins with it. Several are listed in the error.
+// matchPrefix returns the ID that equals input, or the only one that starts with it. If several do,
+// the error lists them.
 func (o *output) matchPrefix(noun, input string, titles []string, found []prefixMatch) (string, error) {
-	if input == "" { // which every ID begins with
+	if input == "" { // the empty prefix would match every ID
 		return "", cluster.Errorf(cluster.CodeInvalid, "find %s: the name is empty: check for an unset shell variable", noun)
 	}
 	var list []prefixMatch
@@ -56,10 +60,10 @@ func (o *output) matchPrefix(noun, input string, titles []string, found []prefix
 	return "", fmt.Errorf("find %s %q: the prefix has %d matches; use a longer one:\n%s", noun, truncateInput(input), len(list), strings.Join(lines, "\n"))
 }
 
-// maxMatches bounds how many of several matches are listed.
+// maxMatches limits the list of ambiguous matches.
 const maxMatches = 20
 
-// idPrefix is what to ask the API for when text was typed: servers may want whole bytes.
+// idPrefix returns the prefix to send to the API for text. Servers may require whole bytes.
 func idPrefix(text string) string {
 	digits := len(text) - strings.Count(text, "-")
 	if digits%2 == 1 && digits > 1 {
@@ -68,7 +72,8 @@ func idPrefix(text string) string {
 	return text
 }
 
-// resolveID is choose for things named by UUIDs. A whole ID is taken as it is; list finds what begins with a prefix.
+// resolveID is matchPrefix for objects with UUIDs. A full ID is returned without a lookup. list
+// returns the objects that start with a prefix.
 func (c *cmdContext) resolveID(noun, input string, titles []string, list func(prefix string) ([]prefixMatch, error)) (cluster.ID, error) {
 	input = strings.ToLower(strings.TrimSpace(input))
 	if id, err := cluster.ParseID(input); err == nil && !id.IsZero() {
@@ -76,7 +81,7 @@ func (c *cmdContext) resolveID(noun, input string, titles []string, list func(pr
 	}
 	if input == "" || strings.Trim(input, "0123456789abcdef-") != "" {
 		hint := ""
-		if noun == "allocation" { // a job's name comes to mind first
+		if noun == "allocation" { // users often pass a job ID
 			hint = ": `cluster job allocs JOB` lists a job's allocations"
 		}
 		return cluster.ID{}, cluster.Errorf(cluster.CodeInvalid, "find %s %q: expected an ID or ID prefix in hexadecimal digits%s", noun, truncateInput(input), hint)
@@ -92,7 +97,8 @@ func (c *cmdContext) resolveID(noun, input string, titles []string, list func(pr
 	return cluster.ParseID(text)
 }
 
-// resolveAllocID finds an allocation by the beginning of its ID. Who typed a job's is told what takes that.
+// resolveAllocID resolves an allocation ID prefix. If the input is a job ID, the error suggests the
+// right command.
 func (c *cmdContext) resolveAllocID(client *api.Client, input string) (cluster.ID, error) {
 	id, err := c.resolveAllocPrefix(client, input)
 	if code := cluster.CodeOf(err); code != cluster.CodeInvalid && code != cluster.CodeNotFound {
@@ -108,12 +114,12 @@ func (c *cmdContext) resolveAllocID(client *api.Client, input string) (cluster.I
 	return id, cluster.Errorf(cluster.CodeOf(err), "find allocation %q: that is a job ID: `%s` lists its allocations", truncateInput(input), c.jobCommand("allocs", key))
 }
 
-// commandLineWithJobFlag is the command line that was typed, with its first argument taken as a job's ID.
+// commandLineWithJobFlag returns the current command line with -job added.
 func (c *cmdContext) commandLineWithJobFlag() string {
 	words := []string{commandName(c.Context)}
 	for _, f := range c.Command.Flags {
 		name := f.Names()[0]
-		if !c.IsSet(name) || name == "token" { // a secret
+		if !c.IsSet(name) || name == "token" { // never print the token
 			continue
 		}
 		if value := fmt.Sprint(c.Value(name)); value == "true" {
@@ -140,7 +146,7 @@ func (c *cmdContext) resolveAllocPrefix(client *api.Client, input string) (clust
 	})
 }
 
-// findAllocation reads the allocation whose ID begins as typed.
+// findAllocation fetches the allocation with the given ID prefix.
 func (c *cmdContext) findAllocation(client *api.Client, input string) (*cluster.Allocation, error) {
 	id, err := c.resolveAllocID(client, input)
 	if err != nil {
@@ -150,7 +156,7 @@ func (c *cmdContext) findAllocation(client *api.Client, input string) (*cluster.
 	return a, err
 }
 
-// resolveNodeID finds a node by the beginning of its ID, or by its name.
+// resolveNodeID resolves a node name or ID prefix.
 func (c *cmdContext) resolveNodeID(client *api.Client, input string) (cluster.ID, error) {
 	list, _, err := client.Nodes(c.ctx(), api.Query{})
 	if err != nil {
@@ -167,10 +173,12 @@ func (c *cmdContext) resolveNodeID(client *api.Client, input string) (cluster.ID
 	return cluster.ParseID(text)
 }
 
-// minIDPrefix is how much of an ID has to be written where names are more usual: that of a thing that is gone, such as db, begins many IDs.
+// minIDPrefix is the shortest ID prefix accepted for objects that usually go by name. Otherwise the
+// name of a deleted object, such as db, could match an unrelated ID.
 const minIDPrefix = 4
 
-// matchNameOrPrefix is the one match that has the name, names being those of the matches ("": it is not meant by its name), or else what choose finds.
+// matchNameOrPrefix returns the ID of the only object with the given name, or else falls back to
+// matchPrefix. names is parallel to found; an empty name never matches.
 func (o *output) matchNameOrPrefix(noun, input string, titles []string, found []prefixMatch, names []string) (string, error) {
 	named, last := [][]string{titles}, ""
 	for i, name := range names {
@@ -198,7 +206,7 @@ func (o *output) matchNameOrPrefix(noun, input string, titles []string, found []
 	return "", cluster.Errorf(cluster.CodeNotFound, "find %s %q: no match for that name or ID prefix%s", noun, truncateInput(input), hint)
 }
 
-// resolveEvalID finds an evaluation by the beginning of its ID.
+// resolveEvalID resolves an evaluation ID prefix.
 func (c *cmdContext) resolveEvalID(client *api.Client, input string) (cluster.ID, error) {
 	return c.resolveID("evaluation", input, []string{"ID", "Job ID", "Triggered By", "Status"}, func(prefix string) ([]prefixMatch, error) {
 		list, _, err := client.Evaluations(c.ctx(), api.Query{Prefix: prefix, Namespace: c.lookupNamespace()})
@@ -210,7 +218,7 @@ func (c *cmdContext) resolveEvalID(client *api.Client, input string) (cluster.ID
 	})
 }
 
-// resolveDeploymentID finds a deployment by the beginning of its ID.
+// resolveDeploymentID resolves a deployment ID prefix.
 func (c *cmdContext) resolveDeploymentID(client *api.Client, input string) (cluster.ID, error) {
 	return c.resolveID("deployment", input, []string{"ID", "Job ID", "Job Version", "Status"}, func(prefix string) ([]prefixMatch, error) {
 		list, _, err := client.Deployments(c.ctx(), api.Query{Prefix: prefix, Namespace: c.lookupNamespace()})
@@ -222,7 +230,7 @@ func (c *cmdContext) resolveDeploymentID(client *api.Client, input string) (clus
 	})
 }
 
-// resolveJob finds a job by its ID or the beginning of it.
+// resolveJob resolves a job ID or ID prefix.
 func (c *cmdContext) resolveJob(client *api.Client, input string) (cluster.JobKey, error) {
 	list, _, err := client.Jobs(c.ctx(), api.Query{Prefix: input})
 	if err != nil {
@@ -240,7 +248,8 @@ func (c *cmdContext) resolveJob(client *api.Client, input string) (cluster.JobKe
 	return cluster.JobKey{Namespace: namespaces[id], ID: id}, c.withJobSuggestion(client, input, err)
 }
 
-// findJobExact is the job that has the name as a whole, in the namespace that was chosen or is taken without a choice, else in any other.
+// findJobExact finds the job with exactly this ID. It prefers the selected or default namespace,
+// and otherwise searches the others.
 func (c *cmdContext) findJobExact(client *api.Client, name string) (key cluster.JobKey, found bool, err error) {
 	list, _, err := client.Jobs(c.ctx(), api.Query{Namespace: c.lookupNamespace(), Prefix: name})
 	if err != nil {
@@ -261,14 +270,14 @@ func (c *cmdContext) findJobExact(client *api.Client, name string) (key cluster.
 	return key, found, nil
 }
 
-// withJobSuggestion adds to the error, if it says that nothing is called what was typed, the job that was probably meant.
+// withJobSuggestion adds a similar job ID to a not-found error.
 func (c *cmdContext) withJobSuggestion(client *api.Client, input string, err error) error {
 	if cluster.CodeOf(err) != cluster.CodeNotFound {
 		return err
 	}
 	jobs, _, failed := client.Jobs(c.ctx(), api.Query{})
 	if failed != nil {
-		return err // which says enough
+		return err // the suggestion is optional
 	}
 	names := make([]string, len(jobs))
 	for i, j := range jobs {
@@ -280,8 +289,9 @@ func (c *cmdContext) withJobSuggestion(client *api.Client, input string, err err
 	return err
 }
 
-// jobCommand is the command line that does something with a job, for messages that name one. It has the job's namespace where the environment
-// or the login chooses another: whoever types it may leave out what was typed the last time.
+// jobCommand returns a `cluster job` command line for use in messages. It includes -namespace if
+// the environment or the login selects another one, because the user may not repeat the flags of
+// the current command.
 func (c *cmdContext) jobCommand(verb string, key cluster.JobKey) string {
 	line := "cluster job " + verb
 	if chosen := cmp.Or(c.app.getenv("CLUSTER_NAMESPACE"), c.app.getenv("NOMAD_NAMESPACE"), c.loginNamespace(), cluster.DefaultNamespace); key.Namespace != chosen {
@@ -290,5 +300,6 @@ func (c *cmdContext) jobCommand(verb string, key cluster.JobKey) string {
 	return line + " " + shellQuote(key.ID)
 }
 
-// lookupNamespace is the namespace in which IDs that are unique anyway are looked for: the one chosen, else all.
+// lookupNamespace returns the namespace in which to look up globally unique IDs: the selected one,
+// or else all.
 func (c *cmdContext) lookupNamespace() string { return c.namespace(cluster.AllNamespaces) }

@@ -6,7 +6,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestEmptyNameIsRejected: a script's variable that is empty does not mean the only thing that there is.
+// An empty shell variable must not match the only existing object.
 func TestEmptyNameIsRejected(t *testing.T) {
 	o, found := new(output), []prefixMatch{{"web", []string{"web"}}}
 	if id, err := o.matchPrefix("job", "", []string{"ID"}, found); cluster.CodeOf(err) != cluster.CodeInvalid {
@@ -17,7 +17,8 @@ func TestEmptyNameIsRejected(t *testing.T) {
 	}
 }
 
-// TestUnnamedVolumeDoesNotMatch: a script's variable that is empty means no volume of another namespace, whose name is left out.
+// A volume in another namespace has an empty name in the candidates, which must not match an empty
+// shell variable.
 func TestUnnamedVolumeDoesNotMatch(t *testing.T) {
 	found := []prefixMatch{{"8d3c1f7a", []string{"8d3c1f7a", "db"}}}
 	for _, input := range []string{"", "8d", "db"} {

@@ -7,7 +7,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// retryUnavailable does something again while the agent, or who is behind it, cannot be reached for a moment.
+// retryUnavailable retries do for up to 30 seconds while the agent, or a node behind it, is
+// unavailable.
 func retryUnavailable[T any](ctx context.Context, do func() (T, error)) (T, error) {
 	const timeout, pause = 30 * time.Second, 500 * time.Millisecond
 	until := time.Now().Add(timeout)

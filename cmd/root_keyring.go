@@ -1,3 +1,5 @@
+// This file implements `cluster operator root keyring`, for the keys that encrypt variables.
+
 package cmd
 
 import (

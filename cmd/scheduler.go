@@ -1,3 +1,5 @@
+// This file implements `cluster operator scheduler`.
+
 package cmd
 
 import (

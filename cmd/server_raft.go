@@ -1,3 +1,5 @@
+// This file implements `cluster server members` and `cluster operator raft`.
+
 package cmd
 
 import (
@@ -41,7 +43,7 @@ func (app *application) serverMembers(name string) *cli.Command {
 	})
 }
 
-// memberRows joins what gossip says of the servers with what they say of their copies.
+// memberRows joins the servers' gossip status with their Raft status.
 func memberRows(members *api.Members, view *api.ClusterView, verbose bool) [][]string {
 	rows := [][]string{{"Name", "Address", "Port", "Status", "Leader", "Raft Version", "Build", "Datacenter", "Region", "ID", "Voter", "Epoch"}}
 	servers := map[string]api.ServerView{}

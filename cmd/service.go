@@ -1,3 +1,5 @@
+// This file implements `cluster service list`.
+
 package cmd
 
 import (

@@ -1,3 +1,5 @@
+// This file implements `cluster service info`.
+
 package cmd
 
 import (
@@ -44,7 +46,7 @@ func (c *cmdContext) showService() error {
 		c.addCheckDetails(client, instances)
 		return c.printStructured(instances)
 	}
-	known := err == nil // else the servers are of an older version
+	known := err == nil // older servers lack the route
 	list, _, err := client.Service(c.ctx(), name, api.Query{})
 	if err != nil {
 		return err
@@ -81,7 +83,7 @@ func (c *cmdContext) showService() error {
 	return cluster.Errorf(cluster.CodeNotFound, "find service %q: no endpoints: %s", truncateInput(name), hint)
 }
 
-// nearestService is the service whose name is nearly that, "" if there is none.
+// nearestService returns the service name most similar to name, or "" if none is close.
 func (c *cmdContext) nearestService(client *api.Client, name string) string {
 	namespaces, _, err := client.Services(c.ctx(), api.Query{})
 	if err != nil {
@@ -96,10 +98,10 @@ func (c *cmdContext) nearestService(client *api.Client, name string) string {
 	return cluster.Nearest(name, names)
 }
 
-// showDenied lists the rules by which calls of the service are refused.
+// showDenied prints the network policy rules for the service, if any of them denies connections.
 func (c *cmdContext) showDenied(client *api.Client, name string) {
 	rules, _, err := client.ServiceRules(c.ctx(), api.Query{})
-	if err != nil { // the servers are of an older version, or the caller may not read them
+	if err != nil { // the servers are too old, or the caller may not read the rules
 		return
 	}
 	about := slices.DeleteFunc(rules, func(r cluster.ServiceRule) bool { return r.Destination != name && r.Destination != cluster.AnyService })
@@ -110,7 +112,8 @@ func (c *cmdContext) showDenied(client *api.Client, name string) {
 	c.out.Table(c.ruleRows(about))
 }
 
-// endpointRows are a table of where the service answers. What is known of its instances says which have no check.
+// endpointRows returns a table of the service's endpoints. instances supplies details about their
+// checks.
 func (c *cmdContext) endpointRows(list []cluster.ServiceRegistration, instances []cluster.Offering) [][]string {
 	unchecked, unhealthy := map[cluster.ID]bool{}, map[cluster.ID]bool{}
 	for _, i := range instances {
@@ -133,8 +136,8 @@ func (c *cmdContext) endpointRows(list []cluster.ServiceRegistration, instances 
 	return rows
 }
 
-// showVirtualIP says where instances with networks of their own find the service, if there are some. Nodes need not agree on its address, and nearly always do:
-// one of them is asked.
+// showVirtualIP prints the service's virtual IP for bridge network allocations, if there is one.
+// Nodes nearly always agree on the address, so the first response is used.
 func (c *cmdContext) showVirtualIP(client *api.Client, instances []cluster.Offering, behind int) {
 	network, err := client.Network(c.ctx())
 	if err != nil || len(instances) == 0 {
@@ -156,13 +159,13 @@ func (c *cmdContext) showVirtualIP(client *api.Client, instances []cluster.Offer
 				{"Backends", fmt.Sprintf("%d of %d allocations", behind, len(instances))}})
 			return
 		}
-		if asked++; asked == 3 { // others may have none either
+		if asked++; asked == 3 { // the other nodes probably have none either
 			return
 		}
 	}
 }
 
-// addCheckDetails adds what checks answered that do not pass, as their nodes know it.
+// addCheckDetails adds the output of failing checks, from the nodes, to the service instances.
 func (c *cmdContext) addCheckDetails(client *api.Client, instances []cluster.Offering) {
 	var group errgroup.Group
 	group.SetLimit(maxConcurrentNodeRequests)
@@ -176,13 +179,13 @@ func (c *cmdContext) addCheckDetails(client *api.Client, instances []cluster.Off
 			if err == nil {
 				one.Why = cmp.Or(describeUnpassedChecks(checks, one.ServiceName), one.Why)
 			}
-			return nil // what is known without it is shown
+			return nil // the details are optional
 		})
 	}
 	_ = group.Wait()
 }
 
-// describeUnpassedChecks says which checks of the service do not pass, and what they were answered.
+// describeUnpassedChecks describes the service's checks that do not pass, with their output.
 func describeUnpassedChecks(checks map[string]cluster.CheckStatus, service string) string {
 	var all []string
 	for _, check := range checks {

@@ -1,3 +1,5 @@
+// This file implements the network policy commands: `cluster service allow`, `deny` and `rule`.
+
 package cmd
 
 import (
@@ -36,7 +38,7 @@ func (app *application) serviceDeny() *cli.Command {
 	})
 }
 
-// serviceRule is the rule that the arguments name.
+// serviceRule builds a network policy rule from the arguments.
 func (c *cmdContext) serviceRule(action string) (cluster.ServiceRule, error) {
 	if c.NArg() != 2 {
 		return cluster.ServiceRule{}, fmt.Errorf("read arguments: too many (%d): expected SOURCE and DESTINATION; quote '*' so that the shell does not expand it", c.NArg())
@@ -112,7 +114,7 @@ func (app *application) serviceRuleList() *cli.Command {
 	})
 }
 
-// ruleRows are a table of rules, with namespaces where there are several.
+// ruleRows returns a table of rules, with namespaces where they are ambiguous.
 func (c *cmdContext) ruleRows(rules []cluster.ServiceRule) [][]string {
 	several := c.namespace("") == cluster.AllNamespaces
 	rows := [][]string{{"Source", "Destination", "Action"}}

@@ -8,7 +8,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// serviceRuleRoutes keep rules about who may call whom, and warn of those that are about everybody.
+// serviceRuleRoutes returns handlers that store network policy rules and warn about wildcard rules.
 func (f *fakeCluster) serviceRuleRoutes() map[api.Route]func(string, url.Values, []byte) (any, error) {
 	rules := []cluster.ServiceRule{}
 	return map[api.Route]func(string, url.Values, []byte) (any, error){

@@ -1,3 +1,5 @@
+// This file implements `cluster operator snapshot`, which backs up and restores the cluster state.
+
 package cmd
 
 import (
@@ -17,10 +19,10 @@ import (
 	"golang.org/x/term"
 )
 
-// envPassphrase has the passphrase of backups where no flag names a file.
+// envPassphrase holds the snapshot passphrase if -passphrase-file is not set.
 const envPassphrase = "CLUSTER_BACKUP_PASSPHRASE"
 
-// maxPassphraseFile is how much of a passphrase's file is read: what stands behind its first line does not matter.
+// maxPassphraseFile limits how much of a passphrase file is read. Only its first line is used.
 const maxPassphraseFile = 64 << 10
 
 func passphraseFlag() cli.Flag {
@@ -177,12 +179,12 @@ func (app *application) snapshotRestore() *cli.Command {
 	})
 }
 
-// isSameCluster reports whether the backup is of the cluster that the agent belongs to.
+// isSameCluster reports whether the snapshot is from the agent's cluster.
 func isSameCluster(view *api.ClusterView, archive *backup.Archive) bool {
 	return bytes.Equal(view.Authority, archive.Recognised())
 }
 
-// waitForTakeover waits until the server that was asked leads the backup's cluster.
+// waitForTakeover waits until the contacted server is the leader of the snapshot's cluster.
 func (c *cmdContext) waitForTakeover(client *api.Client, archive *backup.Archive) error {
 	c.out.Line("This server is replacing the servers of cluster %s", archive.Cluster)
 	if err := c.waitForLeader(client, func(view *api.ClusterView) bool { return isSameCluster(view, archive) && view.Leader == view.Node }); err != nil {
@@ -192,7 +194,7 @@ func (c *cmdContext) waitForTakeover(client *api.Client, archive *backup.Archive
 	return nil
 }
 
-// confirmRestore makes sure that the cluster is meant: its user writes how its ID begins.
+// confirmRestore makes the user confirm by typing the cluster's ID prefix.
 func (c *cmdContext) confirmRestore(a *backup.About) error {
 	if c.Bool("yes") {
 		return nil
@@ -227,7 +229,7 @@ func summarizeSnapshot(a *backup.About) string {
 	return fmt.Sprintf("%s, %s, %s", termfmt.Plural(a.Jobs, "job"), termfmt.Plural(a.Variables, "variable"), termfmt.Plural(a.Nodes, "node"))
 }
 
-// newPassphrase is what a backup is to be sealed with: on a terminal it is asked for twice.
+// newPassphrase returns the passphrase for a new snapshot. If none is configured, it prompts twice.
 func (c *cmdContext) newPassphrase() (string, error) {
 	passphrase, err := c.passphrase()
 	if passphrase != "" || err != nil {
@@ -244,7 +246,8 @@ func (c *cmdContext) newPassphrase() (string, error) {
 	return passphrase, err
 }
 
-// passphrase is the one that the command line or the environment says, "" if they say none.
+// passphrase returns the passphrase from -passphrase-file or the environment, or "" if neither is
+// set.
 func (c *cmdContext) passphrase() (string, error) {
 	name := c.String("passphrase-file")
 	if name == "" {
@@ -270,7 +273,9 @@ func (c *cmdContext) passphrase() (string, error) {
 	return passphrase, nil
 }
 
-// verifiedPassphrase is passphrase, which was found to open the backup. For one that was saved without it is "": the environment may have that of others.
+// verifiedPassphrase returns the configured passphrase after checking that it decrypts the
+// snapshot. For a snapshot without a passphrase it returns "", because the environment may hold one
+// for other snapshots.
 func (c *cmdContext) verifiedPassphrase(archive *backup.Archive) (string, error) {
 	if archive.Lock == nil {
 		return "", nil
@@ -282,7 +287,7 @@ func (c *cmdContext) verifiedPassphrase(archive *backup.Archive) (string, error)
 	return passphrase, err
 }
 
-// promptPassphrase asks for it on the terminal.
+// promptPassphrase prompts for a passphrase on the terminal.
 func (c *cmdContext) promptPassphrase(question string) (string, error) {
 	f, ok := c.app.stdin.(*os.File)
 	if !ok || !term.IsTerminal(int(f.Fd())) {

@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// TestSnapshotInspectVerifiesPassphrase: the environment may have that of other backups. Of those in testdata one was saved with "correct horse".
+// The passphrase is checked only if the snapshot has one, because the environment may hold one for
+// other snapshots. locked.snap uses "correct horse".
 func TestSnapshotInspectVerifiesPassphrase(t *testing.T) {
 	for _, c := range []struct {
 		file, given, want string

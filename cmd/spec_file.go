@@ -16,14 +16,14 @@ import (
 	"github.com/cluster/cluster/jobspec"
 )
 
-// Namespaces, quotas and node pools are written as files, in HCL or in the API's JSON, or named with flags that say the rest.
+// Namespaces, quotas and node pools are specified in HCL or API JSON files, or by a name and flags.
 
-// asJSONFlag is for commands that read files.
+// asJSONFlag returns the -json flag of commands that read a specification file.
 func asJSONFlag() cli.Flag {
 	return &cli.BoolFlag{Name: "json", Usage: "parse the file as API JSON (automatic if it starts with {)"}
 }
 
-// isFile reports whether the argument is a file to read, and not a name.
+// isFile reports whether the argument is a file rather than a name.
 func isFile(arg string) bool {
 	if arg == "-" || strings.ContainsAny(arg, "./") {
 		return true
@@ -129,14 +129,14 @@ func withoutStatus(text json.RawMessage, block string) json.RawMessage {
 	return text
 }
 
-// printWarnings prints what an answer warns of, a line each.
+// printWarnings prints each line of a response's warnings.
 func (c *cmdContext) printWarnings(warnings string) {
 	for line := range strings.Lines(warnings) {
 		c.out.Warn("%s", strings.TrimSuffix(line, "\n"))
 	}
 }
 
-// writeExample writes a file to begin with, which is called name if nothing else is said.
+// writeExample writes an example file to the path in the argument, or else to name.
 func (c *cmdContext) writeExample(what, name, text, use string) error {
 	if c.NArg() == 1 {
 		name = c.Args().First()

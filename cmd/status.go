@@ -1,3 +1,5 @@
+// This file implements `cluster status`.
+
 package cmd
 
 import (
@@ -36,7 +38,7 @@ func showCluster(c *cmdContext, client *api.Client) error {
 	}
 	ctx, asked := c.ctx(), c.identityPairs(client)
 	view, err := client.ClusterView(ctx)
-	if cluster.CodeOf(err) == cluster.CodeForbidden && len(asked) > 1 { // whose token is for some jobs alone sees these
+	if cluster.CodeOf(err) == cluster.CodeForbidden && len(asked) > 1 { // a token limited to some jobs still lists those
 		c.out.pairs(asked)
 		c.out.Heading("Jobs")
 		return listJobs(c, client)
@@ -57,10 +59,10 @@ func showCluster(c *cmdContext, client *api.Client) error {
 			ready++
 		}
 	}
-	if access, err := client.Access(ctx); err == nil && !access.Closed { // servers of the first release do not know the question
+	if access, err := client.Access(ctx); err == nil && !access.Closed { // servers of the first release lack the route
 		c.out.Line("\nAuthentication is not required: every user and task on a node has nearly full access. To require it, run `cluster access close`")
 	}
-	if kept, err := client.KeptBackup(ctx); err == nil && kept.Needed { // older servers do not know the question
+	if kept, err := client.KeptBackup(ctx); err == nil && kept.Needed { // older servers lack the route
 		c.out.Line("\nNo backup of this cluster is recorded: create one with `cluster operator snapshot save FILE`")
 	}
 	c.printVolumeProblems(client)
@@ -70,7 +72,7 @@ func showCluster(c *cmdContext, client *api.Client) error {
 	return listJobs(c, client)
 }
 
-// identityPairs says which agent answers, and as whom the caller asks if he shows a token.
+// identityPairs returns the agent's address and, if a token is in use, the caller's identity.
 func (c *cmdContext) identityPairs(client *api.Client) []pair {
 	list := []pair{{"Agent", c.address()}}
 	if !client.ShowsToken() {
@@ -78,12 +80,13 @@ func (c *cmdContext) identityPairs(client *api.Client) []pair {
 	}
 	token, _, err := client.Token(c.ctx(), "self", api.Query{Stale: true})
 	if err != nil {
-		return list // what follows says what is wrong
+		return list // the next request reports the error
 	}
 	return append(list, pair{"Identity", tokenLabel(token)})
 }
 
-// showServers says how the servers are, behind who was asked, and what to do if none leads. It reports whether one does.
+// showServers prints the identity pairs, the servers' status and any advice. It reports whether the
+// cluster has a leader.
 func (c *cmdContext) showServers(asked []pair, view *api.ClusterView) bool {
 	leader, reachable, known := "", 0, 0
 	rows := [][]string{{"Name", "Address", "Status", "Role", "Epoch"}}
@@ -123,9 +126,10 @@ func (c *cmdContext) showServers(asked []pair, view *api.ClusterView) bool {
 	return healthy
 }
 
-// showByID shows the job, allocation, node, evaluation, deployment or volume that text names or begins.
+// showByID prints the job, allocation, node, evaluation, deployment or volume with the given ID or
+// prefix.
 func showByID(c *cmdContext, client *api.Client, text string) error {
-	key, known, err := c.findJobExact(client, text) // first, as servers name few of many jobs whose names begin alike
+	key, known, err := c.findJobExact(client, text) // first, because a search truncates the jobs that share a prefix
 	if err != nil && cluster.CodeOf(err) != cluster.CodeForbidden {
 		return err
 	}

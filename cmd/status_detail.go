@@ -1,3 +1,5 @@
+// This file refines API statuses for display, as in "dead (failed)", and explains unhealthy tasks.
+
 package cmd
 
 import (
@@ -14,7 +16,8 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// withDetail is the API's word with the one that a person would use after it, in brackets; that alone is coloured.
+// withDetail appends a more specific word in parentheses to an API status. That word determines the
+// color.
 func withDetail(status, word string) string {
 	if word == "" || word == status {
 		return status
@@ -22,7 +25,8 @@ func withDetail(status, word string) string {
 	return status + " (" + word + ")"
 }
 
-// allocStatusDetail is the word for how an allocation is where the API's status does not say it, else "". A sick one has a failing check.
+// allocStatusDetail returns a more specific word than the allocation's client status, or "".
+// unhealthy means that a check is failing.
 func allocStatusDetail(a api.AllocListStub, unhealthy bool) string {
 	ended := func(happened cluster.EventType) bool {
 		for _, t := range a.TaskStates {
@@ -51,8 +55,8 @@ func allocStatusDetail(a api.AllocListStub, unhealthy bool) string {
 	return ""
 }
 
-// jobStatusDetail is the word for how a job is that is dead to the API: stopped, complete or failed. allocs are asked for where counts do not
-// tell, and may be nil then: "".
+// jobStatusDetail returns "stopped", "complete" or "failed" for a job that is no longer running, or
+// "" if unknown. It calls allocs only if the summary is ambiguous; allocs may return nil.
 func jobStatusDetail(j api.JobListStub, allocs func() []api.AllocListStub) string {
 	if j.Stop {
 		return "stopped"
@@ -75,7 +79,8 @@ func jobStatusDetail(j api.JobListStub, allocs func() []api.AllocListStub) strin
 	return completeDetail(j)
 }
 
-// completeDetail is for instances that all ended well: a service whose instances were all taken away is not complete.
+// completeDetail returns the detail for a job whose allocations all succeeded. Only batch jobs
+// count as complete.
 func completeDetail(j api.JobListStub) string {
 	if j.Type == cluster.JobTypeBatch || j.Type == cluster.JobTypeSysBatch {
 		return "complete"
@@ -83,7 +88,8 @@ func completeDetail(j api.JobListStub) string {
 	return ""
 }
 
-// detailFromLatestAllocs judges by the newest instance of each place.
+// detailFromLatestAllocs decides by the latest allocation of each name, and of each node for system
+// jobs.
 func detailFromLatestAllocs(j api.JobListStub, allocs []api.AllocListStub) string {
 	newest := map[string]api.AllocListStub{}
 	for _, a := range allocs {
@@ -106,10 +112,10 @@ func detailFromLatestAllocs(j api.JobListStub, allocs []api.AllocListStub) strin
 	return completeDetail(j)
 }
 
-// maxAllocLookups is of how many jobs of a list the allocations are read, for those whose counts do not tell how they ended.
+// maxAllocLookups limits, per job list, the allocation queries for jobs with an ambiguous summary.
 const maxAllocLookups = 20
 
-// jobStatusLabels are the statuses of the jobs for people, in their order.
+// jobStatusLabels returns the display status of each job.
 func (c *cmdContext) jobStatusLabels(client *api.Client, list []api.JobListStub) []string {
 	lookups := 0
 	words := make([]string, len(list))
@@ -118,31 +124,32 @@ func (c *cmdContext) jobStatusLabels(client *api.Client, list []api.JobListStub)
 			if lookups++; lookups > maxAllocLookups {
 				return nil
 			}
-			allocs, _, _ := client.JobAllocations(c.ctx(), j.ID, false, api.Query{Namespace: j.Namespace}) // without them there is no word
+			allocs, _, _ := client.JobAllocations(c.ctx(), j.ID, false, api.Query{Namespace: j.Namespace}) // on error, the detail is omitted
 			return allocs
 		}))
 	}
 	return words
 }
 
-// jobStatusLabel is the status of one job for people.
+// jobStatusLabel returns the display status of one job.
 func (c *cmdContext) jobStatusLabel(client *api.Client, j *cluster.Job) string {
 	stub := api.JobListStub{ID: j.ID, Namespace: j.Namespace, Type: j.Type, Stop: j.Stop, Status: j.Status, Periodic: j.IsPeriodic(), ParameterizedJob: j.IsParameterized()}
 	if j.Status == cluster.JobStatusDead && !j.Stop {
-		stub.JobSummary, _, _ = client.JobSummary(c.ctx(), j.ID, api.Query{Namespace: j.Namespace}) // without it there is no word
+		stub.JobSummary, _, _ = client.JobSummary(c.ctx(), j.ID, api.Query{Namespace: j.Namespace}) // on error, the detail is omitted
 	}
 	return c.jobStatusLabels(client, []api.JobListStub{stub})[0]
 }
 
 const (
-	// maxCheckedAllocs is how many instances of a job are asked for their checks, and maxConcurrentChecks how many at a time.
+	// maxCheckedAllocs limits the allocations per job that are queried for check results, and
+	// maxConcurrentChecks the concurrent queries.
 	maxCheckedAllocs    = 100
 	maxConcurrentChecks = 8
-	// checkQueryTimeout is how long nodes may take to tell: the rest of a job's status does not wait for one that is away.
+	// checkQueryTimeout keeps an unreachable node from delaying the rest of the status.
 	checkQueryTimeout = 2 * time.Second
 )
 
-// fetchFailingChecks are those of the job's running instances, as their nodes have them.
+// fetchFailingChecks queries the nodes for the failing checks of the job's running allocations.
 func (c *cmdContext) fetchFailingChecks(client *api.Client, job *cluster.Job, allocs []api.AllocListStub) map[cluster.ID][]cluster.CheckStatus {
 	checked := slices.ContainsFunc(job.TaskGroups, func(g cluster.TaskGroup) bool {
 		return slices.ContainsFunc(g.AllServices(), func(s *cluster.Service) bool { return len(s.Checks) > 0 })
@@ -167,7 +174,7 @@ func (c *cmdContext) fetchFailingChecks(client *api.Client, job *cluster.Job, al
 			defer func() { <-slots }()
 			checks, err := client.AllocationChecks(ctx, a.ID, api.Query{Namespace: a.Namespace})
 			if err != nil {
-				return // the node may be away
+				return // the node may be unreachable
 			}
 			for _, id := range slices.Sorted(maps.Keys(checks)) {
 				if checks[id].Status == cluster.CheckFailure {
@@ -182,7 +189,6 @@ func (c *cmdContext) fetchFailingChecks(client *api.Client, job *cluster.Job, al
 	return failing
 }
 
-// hasFailingCheck reports whether a check fails.
 func hasFailingCheck(checks map[string]cluster.CheckStatus) bool {
 	for _, check := range checks {
 		if check.Status == cluster.CheckFailure {
@@ -192,7 +198,7 @@ func hasFailingCheck(checks map[string]cluster.CheckStatus) bool {
 	return false
 }
 
-// taskTitle says how a task is, and of one that ended how.
+// taskTitle describes a task's state and, if it is dead, how it ended.
 func taskTitle(t *cluster.TaskState) string {
 	title := fmt.Sprintf("Task %q is %q", t.Name, t.State)
 	switch {
@@ -206,7 +212,7 @@ func taskTitle(t *cluster.TaskState) string {
 	return title + " (complete)"
 }
 
-// failingChecks shows which checks fail and what they were answered.
+// failingChecks prints the failing checks and their output.
 func (o *output) failingChecks(allocs []api.AllocListStub, failing map[cluster.ID][]cluster.CheckStatus, verbose bool) {
 	if len(failing) == 0 {
 		return
@@ -221,8 +227,8 @@ func (o *output) failingChecks(allocs []api.AllocListStub, failing map[cluster.I
 	o.Table(rows)
 }
 
-// notStartedReason is what keeps a task from running that has not begun: what it waits for, or why it could not; "" if it was running or nothing
-// is known.
+// notStartedReason returns what a task is waiting for, or why it failed to start. It returns "" if
+// the task has run or the reason is unknown.
 func notStartedReason(t cluster.TaskStateView) string {
 	for _, e := range slices.Backward(t.Events) {
 		switch cluster.ParseEventType(e.Type) {
@@ -236,7 +242,8 @@ func notStartedReason(t cluster.TaskStateView) string {
 	return ""
 }
 
-// notStartedTasks shows of tasks that are to run and have not begun what keeps them. What many have in common is there once.
+// notStartedTasks prints why tasks that should run have not started. Each reason is printed once
+// per task and group.
 func (o *output) notStartedTasks(allocs []api.AllocListStub, verbose bool) {
 	rows := [][]string{{"Allocation", "Task", "Reason"}}
 	known := map[[3]string]bool{}
@@ -258,7 +265,7 @@ func (o *output) notStartedTasks(allocs []api.AllocListStub, verbose bool) {
 	}
 }
 
-// restartHint is how a job that has ended is run again.
+// restartHint explains how to run a finished job again.
 func (c *cmdContext) restartHint(key cluster.JobKey) string {
 	return fmt.Sprintf("`%s` runs it again", c.jobCommand("start", key))
 }

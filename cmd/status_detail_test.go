@@ -80,7 +80,7 @@ func TestJobStatusDetail(t *testing.T) {
 		{"batch", "dead", true, cluster.GroupSummary{Failed: 1}, nil, "dead (stopped)"},
 		{"batch", "dead", false, cluster.GroupSummary{}, nil, "dead"},
 		{"service", "dead", false, cluster.GroupSummary{Complete: 1}, nil, "dead"},
-		// one failed and its replacement did not, and the other way round
+		// an allocation failed and its replacement succeeded, and the reverse
 		{"batch", "dead", false, cluster.GroupSummary{Complete: 1, Failed: 1}, []api.AllocListStub{at("a", 2, cluster.ClientComplete), at("a", 1, cluster.ClientFailed)}, "dead (complete)"},
 		{"batch", "dead", false, cluster.GroupSummary{Complete: 1, Failed: 1}, []api.AllocListStub{at("a", 1, cluster.ClientComplete), at("a", 2, cluster.ClientFailed)}, "dead (failed)"},
 		{"batch", "dead", false, cluster.GroupSummary{Complete: 1, Failed: 1}, []api.AllocListStub{at("a", 1, cluster.ClientComplete), at("b", 1, cluster.ClientFailed)}, "dead (failed)"},

@@ -1,3 +1,5 @@
+// This file implements `cluster top`, which shows the resource usage of tasks.
+
 package cmd
 
 import (
@@ -16,13 +18,13 @@ import (
 )
 
 const (
-	topInitialDelay = time.Second     // from the first look to the second: use of anything follows from two
-	topInterval     = 2 * time.Second // between all others
-	topNodeTimeout  = 3 * time.Second // for a node
-	topConcurrency  = 32              // questions
+	topInitialDelay = time.Second     // between the first two samples; a rate needs two
+	topInterval     = 2 * time.Second // between later samples
+	topNodeTimeout  = 3 * time.Second
+	topConcurrency  = 32 // concurrent requests
 )
 
-// taskUsage is what one task uses, as -json prints it.
+// taskUsage is the resource usage of one task, as -json prints it.
 type taskUsage struct {
 	Namespace  string
 	JobID      string
@@ -31,14 +33,14 @@ type taskUsage struct {
 	Task       string
 	Node       string
 	CPU        float64 // percent of a core
-	Memory     uint64  // bytes, as are the next, for each second
+	Memory     uint64  // bytes; the following fields are bytes per second
 	Read       *float64
 	Written    *float64
 	Received   *float64
 	Sent       *float64
 }
 
-// topOrders are what -sort sorts by, the most first; names go up.
+// topOrders are the values of -sort. Usage sorts in descending order, names in ascending order.
 var topOrders = map[string]func(a, b taskUsage) int{
 	"cpu":    func(a, b taskUsage) int { return cmp.Compare(b.CPU, a.CPU) },
 	"memory": func(a, b taskUsage) int { return cmp.Compare(b.Memory, a.Memory) },
@@ -95,7 +97,7 @@ func (app *application) top() *cli.Command {
 				used, err := w.sample(c.ctx())
 				switch {
 				case c.Context.Err() != nil && show.height > 0:
-					return nil // the user has seen enough
+					return nil // interrupted by the user
 				case err != nil && (show.height == 0 || !isTransient(err)):
 					return err
 				case err != nil:
@@ -122,16 +124,16 @@ func (app *application) top() *cli.Command {
 	})
 }
 
-// usageSampler measures tasks again and again.
+// usageSampler samples the resource usage of tasks and computes rates.
 type usageSampler struct {
 	client         *api.Client
-	namespace, job string // "": all that are in the namespace
+	namespace, job string // an empty job means all jobs in the namespace
 	order          func(a, b taskUsage) int
 	previous       map[string]cluster.TaskResourceUsage // by allocation and task
-	unresponsive   map[string]bool                      // nodes that did not answer the last time
+	unresponsive   map[string]bool                      // nodes that did not respond to the last sample
 }
 
-// sample measures all tasks that run.
+// sample measures all running tasks.
 func (s *usageSampler) sample(ctx context.Context) ([]taskUsage, error) {
 	q := api.Query{Namespace: s.namespace}
 	list, _, err := s.client.Allocations(ctx, q)
@@ -157,7 +159,7 @@ func (s *usageSampler) sample(ctx context.Context) ([]taskUsage, error) {
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
-				if cluster.CodeOf(err) != cluster.CodeNotFound { // it has just ended
+				if cluster.CodeOf(err) != cluster.CodeNotFound { // not found means that it just stopped
 					s.unresponsive[a.NodeName] = true
 				}
 				return
@@ -185,7 +187,7 @@ func (s *usageSampler) sample(ctx context.Context) ([]taskUsage, error) {
 	return all, ctx.Err()
 }
 
-// trafficRates is how many bytes came in and went out in a second; nil where nobody knows.
+// trafficRates returns the bytes per second in each direction, or nil if a sample is missing.
 func trafficRates(before, now *cluster.Traffic, seconds float64) (in, out *float64) {
 	if before == nil || now == nil {
 		return nil, nil
@@ -196,7 +198,7 @@ func trafficRates(before, now *cluster.Traffic, seconds float64) (in, out *float
 	return each(before.In, now.In), each(before.Out, now.Out)
 }
 
-// lines are a summary and a table.
+// lines returns a summary and a table.
 func (s *usageSampler) lines(o *output, used []taskUsage) []string {
 	cpu, memory, nodes := 0.0, uint64(0), map[string]bool{}
 	rows := [][]string{{"Allocation", "Task", "Node", "CPU", "Memory", "Read", "Written", "Received", "Sent"}}

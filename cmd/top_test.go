@@ -9,7 +9,7 @@ import (
 )
 
 func TestTopFormatsUsage(t *testing.T) {
-	read, written := trafficRates(&cluster.Traffic{In: 100, Out: 9000}, &cluster.Traffic{In: 3100, Out: 4000}, 2) // a process that wrote has ended
+	read, written := trafficRates(&cluster.Traffic{In: 100, Out: 9000}, &cluster.Traffic{In: 3100, Out: 4000}, 2) // a process that wrote data has exited
 	used := []taskUsage{
 		{Name: "web.app[10]", Task: "server", Node: "a", CPU: 12.34, Memory: 300 << 20, Read: read, Written: written},
 		{Name: "web.app[9]", Task: "server", Node: "b", CPU: 150, Memory: 12 << 30, Received: new(2.5e6), Sent: new(0.0)},

@@ -11,14 +11,14 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// ttlValue is the value of a flag that says how long something is valid: a duration as Go writes it, before which days and weeks may stand.
+// ttlValue is a flag value for a lifetime: a Go duration, optionally preceded by days and weeks.
 type ttlValue time.Duration
 
 var longUnits = regexp.MustCompile(`^(\d+)([wd])`)
 
 var errTTL = errors.New("expected a duration with a unit, such as 12h, 90d or 2w")
 
-// Set reads "90d", "2w", "1d12h" or "15m".
+// Set parses values such as "90d", "2w", "1d12h" and "15m".
 func (t *ttlValue) Set(text string) error {
 	rest, all := strings.TrimSpace(text), time.Duration(0)
 	for rest != "" {
@@ -47,7 +47,7 @@ func (t *ttlValue) Set(text string) error {
 	return nil
 }
 
-// String is the duration, "" for none.
+// String returns the duration, or "" for zero.
 func (t *ttlValue) String() string {
 	if t == nil || *t == 0 {
 		return ""
@@ -59,7 +59,7 @@ func ttlFlag(name, usage string) cli.Flag {
 	return &cli.GenericFlag{Name: name, Usage: usage, Value: new(ttlValue)}
 }
 
-// ttl is what a flag of ttlFlag says, 0 if it is not given.
+// ttl returns the value of a ttlFlag, or 0 if it is not set.
 func (c *cmdContext) ttl(name string) time.Duration {
 	if t, ok := c.Generic(name).(*ttlValue); ok {
 		return time.Duration(*t)

@@ -6,7 +6,7 @@ import (
 	"github.com/cluster/cluster/agent/tunnel"
 )
 
-// tunnelProcess is what an agent starts where the kernel has no WireGuard.
+// tunnelProcess returns the hidden command that an agent starts if the kernel lacks WireGuard.
 func (app *application) tunnelProcess() *cli.Command {
 	return app.newCommand(commandSpec{
 		name: "tunnel", short: "run the WireGuard tunnel between nodes (started by the agent)", args: "INTERFACE DIR", minArgs: 2, maxArgs: 2, noAgent: true, hidden: true,

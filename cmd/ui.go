@@ -1,3 +1,5 @@
+// This file implements `cluster ui`, which opens the web UI.
+
 package cmd
 
 import (
@@ -42,7 +44,8 @@ func (app *application) ui() *cli.Command {
 	})
 }
 
-// pageURL is a page at the agent that commands ask. One that answers at a socket answers browsers at its port.
+// pageURL returns the URL of a web UI page on the agent. For a Unix socket it uses the default HTTP
+// address.
 func pageURL(agent, path string) string {
 	first, _, _ := strings.Cut(agent, ", ")
 	if strings.HasPrefix(first, "unix:") {
@@ -51,13 +54,14 @@ func pageURL(agent, path string) string {
 	return strings.TrimSuffix(first, "/") + path
 }
 
-// resolvePage is the page of the job or the node that has the name, else of what has an ID that begins with it: a job, an allocation or a node.
+// resolvePage returns the page of the job or node with the given name, or else of the job,
+// allocation or node with that ID prefix.
 func (c *cmdContext) resolvePage(client *api.Client, input string) (string, error) {
 	key, err := c.resolveJob(client, input)
 	if err == nil && key.ID == input {
 		return api.JobPage(key), nil
 	}
-	nodes, _, _ := client.Nodes(c.ctx(), api.Query{}) // who may not list them means none
+	nodes, _, _ := client.Nodes(c.ctx(), api.Query{}) // without permission to list nodes, none matches
 	if slices.ContainsFunc(nodes, func(n api.NodeListStub) bool { return n.Name == input }) {
 		id, err := c.resolveNodeID(client, input)
 		return api.NodePage(id), err
@@ -78,10 +82,11 @@ func (c *cmdContext) resolvePage(client *api.Client, input string) (string, erro
 	return api.NodePage(id), nil
 }
 
-// openBrowserTimeout is how long the program that opens a browser may take.
+// openBrowserTimeout limits the command that opens a browser.
 const openBrowserTimeout = 5 * time.Second
 
-// openBrowser shows the address in the person's browser, if there is one that a terminal can open: the address was printed, too.
+// openBrowser opens the URL in the user's browser, if possible. It ignores errors, because the URL
+// is also printed.
 func (app *application) openBrowser(ctx context.Context, address string) {
 	if runtime.GOOS == "linux" && cmp.Or(app.getenv("DISPLAY"), app.getenv("WAYLAND_DISPLAY")) == "" {
 		return

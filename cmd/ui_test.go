@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// A whole name comes before the beginning of an ID.
+// An exact name takes precedence over an ID prefix.
 func TestUIResolvesPage(t *testing.T) {
 	const c, box = "11111111-1111-1111-1111-111111111111", "22222222-2222-2222-2222-222222222222"
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

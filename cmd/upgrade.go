@@ -1,3 +1,5 @@
+// This file implements `cluster upgrade`, the rolling upgrade of agents.
+
 package cmd
 
 import (
@@ -40,7 +42,7 @@ func (app *application) upgrade() *cli.Command {
 	})
 }
 
-// upgradeResult is what became of a node, as -json shows it.
+// upgradeResult is the result for one node, as -json prints it.
 type upgradeResult struct {
 	ID   cluster.ID
 	Name string
@@ -88,7 +90,7 @@ func (c *cmdContext) upgradeAll(client *api.Client) error {
 	return nil
 }
 
-// upgradeTargets are the nodes that are meant, with what they run.
+// upgradeTargets returns the selected nodes with their current binaries.
 func (c *cmdContext) upgradeTargets(client *api.Client) ([]upgradeTarget, error) {
 	view, err := client.ClusterView(c.ctx())
 	if err != nil {
@@ -120,7 +122,7 @@ func (c *cmdContext) upgradeTargets(client *api.Client) ([]upgradeTarget, error)
 	return nodes, nil
 }
 
-// filterTargets are the nodes that were named, in their order.
+// filterTargets returns the nodes that match a wanted name or ID prefix, in upgrade order.
 func filterTargets(nodes []upgradeTarget, wanted []string) (picked []upgradeTarget, err error) {
 	used := map[string]bool{}
 	for _, n := range nodes {
@@ -141,7 +143,7 @@ func filterTargets(nodes []upgradeTarget, wanted []string) (picked []upgradeTarg
 	return picked, nil
 }
 
-// upgradeNode returns when the node is in health with its new program.
+// upgradeNode upgrades one node and waits until it is healthy.
 func (c *cmdContext) upgradeNode(client *api.Client, n *upgradeTarget) (upgradeResult, error) {
 	report := func(format string, args ...any) {
 		if !c.wantsStructured() {
@@ -167,8 +169,8 @@ func (c *cmdContext) upgradeNode(client *api.Client, n *upgradeTarget) (upgradeR
 	return upgradeResult{ID: n.ID, Name: n.Name, From: now.From, To: now.To, Took: took}, nil
 }
 
-// uploadAndInstall sends the program and has the node install it. It goes on where it was if the node is lost for a moment, as it may be for the
-// very load on its line.
+// uploadAndInstall uploads the binary and has the node install it. It resumes if the node is
+// briefly unreachable, which the upload itself can cause on a slow link.
 func (n *upgradeTarget) uploadAndInstall(ctx context.Context, client *api.Client, program []byte, timeout time.Duration) (err error) {
 	for sent := 0; sent < len(program); {
 		if sent, err = retryUnavailable(ctx, func() (int, error) { return client.SendProgram(ctx, n.ID, program, sent) }); err != nil {
@@ -178,8 +180,9 @@ func (n *upgradeTarget) uploadAndInstall(ctx context.Context, client *api.Client
 	return n.install(ctx, client, timeout)
 }
 
-// install gives the order until it is known to have come. After one without an answer it asks the node before it gives the next, and once more if
-// that is refused: the first may have come in between.
+// install sends the install request until it is known to have arrived. After a lost response, it
+// queries the node before retrying, and again if the retry is rejected, because the first request
+// may have arrived in between.
 func (n *upgradeTarget) install(ctx context.Context, client *api.Client, timeout time.Duration) error {
 	req := api.ProgramInstallRequest{SHA256: n.build.sha256, Patience: timeout}
 	err := client.InstallProgram(ctx, n.ID, req)
@@ -205,7 +208,7 @@ func (n *upgradeTarget) install(ctx context.Context, client *api.Client, timeout
 	return err
 }
 
-// hasSwitched reports whether the node has changed to its new program since this upgrade began.
+// hasSwitched reports whether the node has switched to the new binary since this upgrade started.
 func (n *upgradeTarget) hasSwitched(ctx context.Context, client *api.Client) (bool, error) {
 	now, err := client.Program(ctx, n.ID)
 	if err != nil || now.Last == nil {
@@ -215,8 +218,8 @@ func (n *upgradeTarget) hasSwitched(ctx context.Context, client *api.Client) (bo
 	return now.Last.SHA256 == n.build.sha256 && (before == nil || !before.At.Equal(now.Last.At)), nil
 }
 
-// awaitUpgrade waits for the node's own word, and for a server also until it has what the others have: else the next one could cost
-// the cluster its majority.
+// awaitUpgrade waits until the node reports success. For a server it also waits until it has caught
+// up, or upgrading the next server could cause a loss of quorum.
 func (c *cmdContext) awaitUpgrade(client *api.Client, n *upgradeTarget, timeout time.Duration) (*api.ProgramChange, error) {
 	until := c.app.now().Add(timeout + 30*time.Second)
 	last := errors.New("it has not reported its status yet")
@@ -228,7 +231,7 @@ func (c *cmdContext) awaitUpgrade(client *api.Client, n *upgradeTarget, timeout 
 		case <-time.After(250 * time.Millisecond):
 		}
 		program, err := client.Program(c.ctx(), n.ID)
-		if err != nil { // also this command's own agent is away for a moment
+		if err != nil { // the agent that this command uses also restarts
 			last = err
 			continue
 		}
@@ -258,7 +261,8 @@ func (c *cmdContext) awaitUpgrade(client *api.Client, n *upgradeTarget, timeout 
 	return nil, fmt.Errorf("upgrade node %s: %w: check its log and `cluster status`, then run this command again", n.Name, last)
 }
 
-// upgradeWatch is the process that looks from outside whether a node comes up with its new program. Nodes start it themselves.
+// upgradeWatch returns the hidden watchdog command that checks whether a node starts with its new
+// binary. The agent starts it.
 func (app *application) upgradeWatch() *cli.Command {
 	return app.newCommand(commandSpec{
 		name: "upgrade-watch", short: "roll back an upgrade that fails to start (started by the agent)", args: "FILE", minArgs: 1, maxArgs: 1, noAgent: true, hidden: true,

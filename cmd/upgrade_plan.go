@@ -1,3 +1,5 @@
+// This file selects the binaries and the node order for `cluster upgrade`.
+
 package cmd
 
 import (
@@ -19,15 +21,16 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// binaryFile is a program for one kind of machine.
+// binaryFile is a cluster binary for one platform.
 type binaryFile struct {
 	path   string
 	os     string
-	arch   string // as Go calls it
+	arch   string // GOARCH
 	sha256 string
 }
 
-// isClusterBinary reports whether a file that Go built is this program, or one of another module that can be: the node that gets it asks.
+// isClusterBinary reports whether a Go binary is the cluster command, or depends on this module and
+// so might embed it. The receiving node verifies the latter.
 func isClusterBinary(about *debug.BuildInfo) bool {
 	if about.Main.Path == modulePath {
 		return about.Path == modulePath+"/cmd/cluster"
@@ -35,7 +38,8 @@ func isClusterBinary(about *debug.BuildInfo) bool {
 	return slices.ContainsFunc(about.Deps, func(m *debug.Module) bool { return m.Path == modulePath })
 }
 
-// findBinaries are the programs that path is, or that lie in the folder path. What a file SHA256SUMS beside them says of them must be true.
+// findBinaries returns the binary at path, or the binaries in that directory. These must match a
+// SHA256SUMS file in the directory, if there is one.
 func findBinaries(path string) ([]binaryFile, error) {
 	about, err := os.Stat(path)
 	if err != nil {
@@ -57,7 +61,7 @@ func findBinaries(path string) ([]binaryFile, error) {
 	for _, e := range entries {
 		b, err := inspectBinary(filepath.Join(path, e.Name()))
 		if err != nil {
-			continue // packages and checksums lie there too
+			continue // the directory also has packages and checksums
 		}
 		if want, ok := sums[e.Name()]; ok && want != b.sha256 {
 			return nil, fmt.Errorf("read binary %s: the checksum does not match SHA256SUMS: copy the file again", b.path)
@@ -73,10 +77,11 @@ func findBinaries(path string) ([]binaryFile, error) {
 	return all, nil
 }
 
-// maxBinarySize is how long a program may be. What else lies in a folder may be any disk's image.
+// maxBinarySize limits how much of a file is read. The directory could contain huge unrelated
+// files.
 const maxBinarySize = 1 << 30
 
-// readExecutable reads a file if it begins as programs do.
+// readExecutable reads a file, or returns nil if it does not start like an executable.
 func readExecutable(path string) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -91,7 +96,7 @@ func readExecutable(path string) ([]byte, error) {
 	return append(start, rest...), err
 }
 
-// inspectBinary says for which machine a program is.
+// inspectBinary returns the platform and checksum of a cluster binary.
 func inspectBinary(path string) (binaryFile, error) {
 	text, err := readExecutable(path)
 	if err != nil {
@@ -115,7 +120,7 @@ func inspectBinary(path string) (binaryFile, error) {
 	return b, nil
 }
 
-// readChecksums reads what sha256sum writes; a file that is not there says nothing.
+// readChecksums parses the output of sha256sum. A missing file yields no checksums.
 func readChecksums(path string) (map[string]string, error) {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -135,7 +140,7 @@ func readChecksums(path string) (map[string]string, error) {
 	return sums, lines.Err()
 }
 
-// upgradeTarget is a node that gets another program.
+// upgradeTarget is a node to upgrade.
 type upgradeTarget struct {
 	ID     cluster.ID
 	Name   string
@@ -145,7 +150,7 @@ type upgradeTarget struct {
 	build  binaryFile
 }
 
-// role is what the node is, for people.
+// role returns "leader", "server" or "client".
 func (u *upgradeTarget) role() string {
 	switch {
 	case u.Leader:
@@ -156,8 +161,9 @@ func (u *upgradeTarget) role() string {
 	return "client"
 }
 
-// orderTargets are the nodes that live, in the order in which they are upgraded, and the names of those that do not. Servers come first, since
-// older clients understand newer servers, and of them the leader last, so that leadership changes once.
+// orderTargets returns the live nodes in upgrade order, and the names of the unreachable ones.
+// Servers come first, because older clients work with newer servers. The leader is the last server,
+// so that leadership changes only once.
 func orderTargets(view *api.ClusterView, nodes []api.NodeListStub) (alive []upgradeTarget, lost []string) {
 	known := map[cluster.ID]bool{}
 	for _, s := range view.Servers {
@@ -187,7 +193,8 @@ func orderTargets(view *api.ClusterView, nodes []api.NodeListStub) (alive []upgr
 	return alive, lost
 }
 
-// assignBinaries gives each node its program, and leaves out those that run it. What stands in the way of any is said before one is touched.
+// assignBinaries picks a binary for each node and omits nodes that already run it. It reports the
+// problems of all nodes before any is changed.
 func assignBinaries(nodes []upgradeTarget, builds []binaryFile) (todo []upgradeTarget, err error) {
 	var problems []error
 	for _, n := range nodes {
@@ -206,13 +213,13 @@ func assignBinaries(nodes []upgradeTarget, builds []binaryFile) (todo []upgradeT
 	return todo, errors.Join(problems...)
 }
 
-// hasCaughtUp reports whether the server's copy of the state reaches index, and somebody leads.
+// hasCaughtUp reports whether the cluster has a leader and the server has reached index.
 func hasCaughtUp(view *api.ClusterView, id cluster.ID, index uint64) bool {
 	i := slices.IndexFunc(view.Servers, func(s api.ServerView) bool { return s.ID == id })
 	return !view.Leader.IsZero() && i >= 0 && view.Servers[i].Copy != nil && view.Servers[i].Copy.LastIndex >= index
 }
 
-// newestIndex is that of the newest entry that any server has.
+// newestIndex returns the highest Raft index of any server.
 func newestIndex(view *api.ClusterView) (index uint64) {
 	for _, s := range view.Servers {
 		if s.Copy != nil {

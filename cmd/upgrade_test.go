@@ -68,11 +68,11 @@ func TestUpgradeChecksAllNodesFirst(t *testing.T) {
 	}
 }
 
-// flakyNode takes a program as a node does, but for one request, which is lost on its way there or back.
+// flakyNode accepts a binary like a real node, but loses one request or its response.
 type flakyNode struct {
-	lost int  // counts from 1
-	back bool // it is the answer that is lost
-	late bool // it is an order, which comes just before the next
+	lost int  // number of the lost request, from 1
+	back bool // the response is lost, not the request
+	late bool // the lost install request arrives just before the next one
 
 	mu       sync.Mutex
 	requests int
@@ -146,11 +146,11 @@ func TestHasCaughtUp(t *testing.T) {
 	id := cluster.ID{15: 1}
 	view := &api.ClusterView{Leader: id, Servers: []api.ServerView{{ID: id, Copy: &api.Copy{LastIndex: 7}}, {ID: cluster.ID{15: 2}}}}
 	if newestIndex(view) != 7 || !hasCaughtUp(view, id, 7) || hasCaughtUp(view, id, 8) || hasCaughtUp(view, cluster.ID{15: 2}, 7) {
-		t.Error("judged wrongly")
+		t.Error("wrong result")
 	}
 	view.Leader = cluster.ID{}
 	if hasCaughtUp(view, id, 7) {
-		t.Error("nobody leads, and the next server would be taken away")
+		t.Error("caught up without a leader")
 	}
 }
 
@@ -190,7 +190,7 @@ func TestReadBuildInfo(t *testing.T) {
 	}
 }
 
-// TestFindBinariesSkipsNonExecutables: what begins as no program is not read, however long it is.
+// A file that does not start like an executable is not read, however large it is.
 func TestFindBinariesSkipsNonExecutables(t *testing.T) {
 	dir := t.TempDir()
 	disk := filepath.Join(dir, "disk.img")

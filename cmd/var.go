@@ -1,3 +1,5 @@
+// This file implements `cluster var get`, `list`, `purge` and `init`.
+
 package cmd
 
 import (
@@ -25,14 +27,15 @@ func (app *application) varCommand() *cli.Command {
 	return parentCommand("var", "manage variables: secrets and configuration for tasks", app.varPut(), app.varGet(), app.varList(), app.varPurge(), app.varLock(), app.varImport(), app.varInit())
 }
 
-// variableFormatFlags are what a variable is printed as.
+// variableFormatFlags returns the flags that select the output format of a variable.
 func variableFormatFlags(formats string) []cli.Flag {
 	return []cli.Flag{jsonFlag(), templateFlag(),
 		&cli.StringFlag{Name: "out", Usage: "output `FORMAT`: " + formats},
 		&cli.StringFlag{Name: "template", Usage: "Go `TEMPLATE` for -out go-template", Hidden: true}}
 }
 
-// outputFormat is how the variable is to be printed, one of the formats; "" if nothing is said.
+// outputFormat returns the selected format, or "" if none is set. -out must be go-template or one
+// of formats.
 func (c *cmdContext) outputFormat(formats ...string) (string, error) {
 	format := c.String("out")
 	switch {
@@ -48,7 +51,7 @@ func (c *cmdContext) outputFormat(formats ...string) (string, error) {
 	return "", fmt.Errorf("read flag -out: unknown format %q: expected one of %s, go-template", truncateInput(format), strings.Join(formats, ", "))
 }
 
-// showVariable prints the variable as -out says, or as otherwise if it says nothing.
+// showVariable prints the variable in format, or in fallback if format is empty.
 func (c *cmdContext) showVariable(v *cluster.Variable, format, fallback string) error {
 	if format == "" {
 		format = fallback
@@ -119,7 +122,7 @@ func (app *application) varGet() *cli.Command {
 	})
 }
 
-// getVariable reads a variable. One that is not there may have been misspelt.
+// getVariable fetches a variable. A not-found error suggests a similar path.
 func (c *cmdContext) getVariable(client *api.Client, input string) (*cluster.Variable, error) {
 	path := strings.Trim(input, "/")
 	v, _, err := client.Variable(c.ctx(), path, api.Query{})
@@ -188,7 +191,7 @@ func checkIndexFlag(does string) cli.Flag {
 	return &cli.Uint64Flag{Name: "check-index", Usage: does + " only if its check index (shown by var get) is `N`; 0 means that it must not exist"}
 }
 
-// checkIndexValue is the value of the flag, nil if it was not given.
+// checkIndexValue returns the value of -check-index, or nil if the flag is not set.
 func (c *cmdContext) checkIndexValue() *uint64 {
 	if !c.IsSet("check-index") {
 		return nil

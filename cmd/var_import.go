@@ -1,3 +1,5 @@
+// This file implements `cluster var import`, for Vault and Consul exports and env files.
+
 package cmd
 
 import (
@@ -23,15 +25,16 @@ const maxImportFile = 16 << 20
 
 var iniSection = regexp.MustCompile(`^\[[\pL_][^]\n]*\]`)
 
-// importSet is what a file of another program has for variables.
+// importSet is the result of parsing a file for `var import`.
 type importSet struct {
 	variables []*cluster.Variable
-	notes     []string // what becomes of things otherwise than somebody may think
-	problems  []string // what cannot be stored, and why
+	notes     []string // conversions that may surprise the user
+	problems  []string // entries that cannot be stored, and why
 }
 
-// parseImportFile reads what `vault kv get -format=json` or `consul kv export` printed, or an env file of Compose. Of the first and the last it does
-// not stand there where they are kept: at the path. Neither errors nor notes show values.
+// parseImportFile parses the output of `vault kv get -format=json` or `consul kv export`, or a
+// Compose env file. Vault and env files contain no path, so their items are stored at path. Errors
+// and notes never include values.
 func parseImportFile(file []byte, path string) (importSet, error) {
 	text := bytes.TrimSpace(file)
 	switch {
@@ -74,7 +77,7 @@ func parseImportFile(file []byte, path string) (importSet, error) {
 	return f, nil
 }
 
-// add takes the variable, or says why it cannot be stored.
+// add adds the variable, or records why it cannot be stored.
 func (f *importSet) add(v *cluster.Variable) {
 	err := cluster.CheckVariablePath(v.Path)
 	if err == nil {
@@ -87,7 +90,7 @@ func (f *importSet) add(v *cluster.Variable) {
 	f.variables = append(f.variables, v)
 }
 
-// itemText is a value of JSON as an item has it; plain is false for what is made of several.
+// itemText converts a JSON value to an item's text. plain is false for objects and arrays.
 func itemText(raw json.RawMessage) (text string, plain bool) {
 	raw = bytes.TrimSpace(raw)
 	switch {
@@ -97,7 +100,7 @@ func itemText(raw json.RawMessage) (text string, plain bool) {
 		return text, json.Unmarshal(raw, &text) == nil
 	case raw[0] == '{' || raw[0] == '[':
 		var b bytes.Buffer
-		_ = json.Compact(&b, raw) // it was read already
+		_ = json.Compact(&b, raw) // it has already been parsed
 		return b.String(), false
 	}
 	return string(raw), true
@@ -122,7 +125,7 @@ func checkJSONItem(key string, raw json.RawMessage) error {
 	return nil
 }
 
-// parseVault finds the items in what Vault answers: those of its second kind of store lie deeper.
+// parseVault returns the items in a Vault response. KV version 2 nests them one level deeper.
 func parseVault(text []byte) (map[string]json.RawMessage, error) {
 	var resp struct{ Data map[string]json.RawMessage }
 	if err := json.Unmarshal(text, &resp); err != nil {
@@ -144,7 +147,7 @@ func parseVault(text []byte) (map[string]json.RawMessage, error) {
 	return secret, nil
 }
 
-// redactJSONError is an error of the JSON without a part of it.
+// redactJSONError replaces a JSON error with one that quotes none of the input.
 func redactJSONError(err error) error {
 	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
 		return fmt.Errorf("invalid JSON at byte %d", syntax.Offset)
@@ -152,8 +155,9 @@ func redactJSONError(err error) error {
 	return errors.New("the JSON is not output of `vault kv get -format=json` or `consul kv export`")
 }
 
-// parseConsul puts the keys of a folder into one variable, as `key "A/B/C"` of a template reads the item C of the variable A/B. Those of a folder
-// that is too large for that get a variable each, as do keys in no folder: the template reads its item "value" then.
+// parseConsul stores the keys of each directory in one variable, because `key "A/B/C"` in a
+// template reads item C of variable A/B. Top-level keys, and the keys of a directory that is too
+// large for one variable, each get their own variable with the item "value".
 func parseConsul(text []byte, path string) (importSet, error) {
 	if path != "" {
 		return importSet{}, errors.New("the keys of a Consul export determine the paths: omit PATH")
@@ -249,7 +253,7 @@ func (app *application) varImport() *cli.Command {
 	})
 }
 
-// importVariables says what becomes of the variables, and stores them unless that would lose something.
+// importVariables prints the planned changes and stores the variables, unless that would lose data.
 func (c *cmdContext) importVariables(f importSet) error {
 	client, err := c.client()
 	if err != nil {
@@ -310,7 +314,7 @@ func (c *cmdContext) importVariables(f importSet) error {
 	return nil
 }
 
-// mergeItems are the items of before with the others over them.
+// mergeItems returns a copy of before with the items of over applied.
 func mergeItems(before, over map[string]string) map[string]string {
 	all := maps.Clone(before)
 	if all == nil {
@@ -320,7 +324,7 @@ func mergeItems(before, over map[string]string) map[string]string {
 	return all
 }
 
-// itemNames are the names of some items, as many as a line takes.
+// itemNames lists as many item names as fit on a line.
 func itemNames(items map[string]string) string {
 	if len(items) == 0 {
 		return "no items"

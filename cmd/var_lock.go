@@ -1,3 +1,5 @@
+// This file implements `cluster var lock`.
+
 package cmd
 
 import (
@@ -17,7 +19,8 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// trailingCommandArgs is how the arguments of a command end whose last ones are another command line: flags behind that are not ours.
+// trailingCommandArgs ends the argument syntax of commands whose last arguments are another command
+// line. Flags in that part are passed through.
 const trailingCommandArgs = "COMMAND…"
 
 func (app *application) varLock() *cli.Command {
@@ -53,7 +56,7 @@ func (app *application) varLock() *cli.Command {
 	})
 }
 
-// lockArguments are the variable to hold, and the command.
+// lockArguments returns the variable to lock and the command to run.
 func (c *cmdContext) lockArguments() (*cluster.Variable, *exec.Cmd, error) {
 	v := &cluster.Variable{Path: strings.Trim(c.Args().First(), "/"), Lock: &cluster.VariableLock{TTL: c.Duration("ttl").String(), LockDelay: c.Duration("delay").String()}}
 	if err := cluster.CheckVariablePath(v.Path); err != nil {
@@ -84,12 +87,13 @@ func (c *cmdContext) lockArguments() (*cluster.Variable, *exec.Cmd, error) {
 	return v, command, v.CheckItems()
 }
 
-// lockRetryInterval is between two attempts while nobody answers, or while the variable may not be read.
+// lockRetryInterval is the delay between attempts while no server responds or the variable cannot
+// be read.
 const lockRetryInterval = time.Second
 
-// acquireLock waits until the variable is ours.
+// acquireLock blocks until it holds the lock on the variable.
 func (c *cmdContext) acquireLock(client *api.Client, v *cluster.Variable) (*cluster.Variable, error) {
-	seen := uint64(0) // the index of what was read last: the variable's own stays when it is sealed anew
+	seen := uint64(0) // index of the last response; re-encryption does not change the variable's own index
 	for failures := 0; ; {
 		held, err := client.LockVariable(c.ctx(), v)
 		if err == nil {
@@ -104,7 +108,7 @@ func (c *cmdContext) acquireLock(client *api.Client, v *cluster.Variable) (*clus
 			if c.Bool("verbose") {
 				fmt.Fprintf(c.out.ErrOut, "Waiting for the lock on %s\n", v.Path)
 			}
-			_, meta, err := client.Variable(c.ctx(), v.Path, api.Query{Index: max(seen, conflict.Variable.ModifyIndex)}) // until it changes
+			_, meta, err := client.Variable(c.ctx(), v.Path, api.Query{Index: max(seen, conflict.Variable.ModifyIndex)}) // block until it changes
 			if err == nil || cluster.CodeOf(err) == cluster.CodeNotFound {
 				seen = meta.Index
 				continue
@@ -124,7 +128,7 @@ func (c *cmdContext) acquireLock(client *api.Client, v *cluster.Variable) (*clus
 	}
 }
 
-// runWithLock runs the command, renews the lock meanwhile and lets go of it in the end.
+// runWithLock runs the command, renews the lock while it runs and then releases the lock.
 func (c *cmdContext) runWithLock(client *api.Client, held *cluster.Variable, command *exec.Cmd) error {
 	after := context.WithoutCancel(c.ctx())
 	release := func() {
@@ -171,7 +175,8 @@ func (c *cmdContext) runWithLock(client *api.Client, held *cluster.Variable, com
 	}
 }
 
-// terminateChild has the command end within the delay in which nobody else holds the variable.
+// terminateChild stops the command within the lock delay, before another holder can acquire the
+// lock.
 func (c *cmdContext) terminateChild(command *exec.Cmd, done <-chan error) {
 	signalProcessGroup(command, syscall.SIGTERM)
 	select {
@@ -182,7 +187,7 @@ func (c *cmdContext) terminateChild(command *exec.Cmd, done <-chan error) {
 	}
 }
 
-// childExitStatus is how this command ends when the other one has ended so.
+// childExitStatus converts the result of the child's Wait to this command's exit status.
 func childExitStatus(err error) error {
 	exit, ended := errors.AsType[*exec.ExitError](err)
 	if !ended {

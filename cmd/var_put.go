@@ -1,3 +1,5 @@
+// This file implements `cluster var put`.
+
 package cmd
 
 import (
@@ -67,7 +69,8 @@ func (app *application) varPut() *cli.Command {
 	})
 }
 
-// variableToPut is what the arguments say: a path or a file that has one, then items, which may begin with a file of them.
+// variableToPut builds the variable from the arguments: a path, a variable file or both, followed
+// by items.
 func (c *cmdContext) variableToPut() (*cluster.Variable, error) {
 	args := c.Args().Slice()
 	v := new(cluster.Variable)
@@ -87,7 +90,7 @@ func (c *cmdContext) variableToPut() (*cluster.Variable, error) {
 		args = args[1:]
 	}
 	if path != "" && path != v.Path {
-		v.Path, v.ModifyIndex = path, 0 // the index in a file is that of the variable which it was made of
+		v.Path, v.ModifyIndex = path, 0 // the file's index belongs to the variable that it was exported from
 	}
 	if namespace := c.String("namespace"); namespace != "" && v.Namespace != "" && namespace != v.Namespace {
 		v.Namespace, v.ModifyIndex = namespace, 0 // likewise
@@ -114,15 +117,17 @@ func (c *cmdContext) variableToPut() (*cluster.Variable, error) {
 	return v, v.CheckItems()
 }
 
-// isVariableFile reports whether the argument is a file that describes a variable, and no path: that has no dots.
+// isVariableFile reports whether the argument is a variable file rather than a path. Paths contain
+// no dots.
 func isVariableFile(arg string) bool {
 	return arg == "-" || strings.HasPrefix(arg, "@") || !strings.Contains(arg, "=") && strings.Contains(arg, ".")
 }
 
-// itemSource reads values where the arguments say that they are. Standard input has one of them.
+// itemSource reads item values from arguments, files and standard input. Only one value can use
+// standard input.
 type itemSource struct {
 	*cmdContext
-	stdinUser string // what has read standard input, "" if nothing has
+	stdinUser string // the value that has read standard input, or ""
 }
 
 func (s *itemSource) claimStdin(what, name string) error {
@@ -136,7 +141,7 @@ func (s *itemSource) claimStdin(what, name string) error {
 	return nil
 }
 
-// item is what KEY=VALUE says. KEY=\@x stands for a value that begins with @.
+// item parses KEY=VALUE. KEY=\@x escapes a value that starts with @.
 func (s *itemSource) item(arg string) (key, value string, err error) {
 	key, value, ok := strings.Cut(arg, "=")
 	if !ok || key == "" {
@@ -153,7 +158,8 @@ func (s *itemSource) item(arg string) (key, value string, err error) {
 	return key, value, err
 }
 
-// value reads the value of an item from a file, as text however another system saved it, or from standard input.
+// value reads an item's value from a file or standard input, and decodes it from any supported
+// encoding.
 func (s *itemSource) value(key, name string) (string, error) {
 	what := fmt.Sprintf("item %q", truncateInput(key))
 	if err := s.claimStdin(what, name); err != nil {
@@ -193,7 +199,7 @@ func (s *itemSource) value(key, name string) (string, error) {
 	return value, nil
 }
 
-// file reads a description of a variable.
+// file reads a variable file.
 func (s *itemSource) file(arg string) (*cluster.Variable, error) {
 	name := strings.TrimPrefix(arg, "@")
 	if err := s.claimStdin("variable", name); err != nil {
@@ -217,7 +223,8 @@ func (s *itemSource) file(arg string) (*cluster.Variable, error) {
 	return v, nil
 }
 
-// parseVariable reads a variable in HCL or JSON; format says which, "" has the text decide. Its errors show no values.
+// parseVariable parses a variable in HCL or JSON. An empty format is detected from the text. Errors
+// never include values.
 func parseVariable(raw []byte, name, format string) (*cluster.Variable, error) {
 	text, err := cluster.Text(raw)
 	if err != nil {
@@ -266,7 +273,8 @@ func parseVariable(raw []byte, name, format string) (*cluster.Variable, error) {
 	return v, nil
 }
 
-// putVariable stores the variable as the flags say. One that is there already is replaced only if they do.
+// putVariable stores the variable. It changes an existing one only if a flag or the file's index
+// allows that.
 func (c *cmdContext) putVariable(client *api.Client, v *cluster.Variable) (*cluster.Variable, error) {
 	check := c.checkIndexValue()
 	switch {
@@ -285,10 +293,11 @@ func (c *cmdContext) putVariable(client *api.Client, v *cluster.Variable) (*clus
 	return stored, nil
 }
 
-// maxMergeAttempts is how many others may change a variable in between: each time one of them was faster.
+// maxMergeAttempts limits the retries after conflicts with concurrent writers.
 const maxMergeAttempts = 100
 
-// mergeVariable changes some items. Whoever changes others at the same time loses nothing.
+// mergeVariable updates some items with check-and-set, so that concurrent changes to other items
+// are kept.
 func (c *cmdContext) mergeVariable(client *api.Client, v *cluster.Variable) (stored *cluster.Variable, err error) {
 	for range maxMergeAttempts {
 		before, _, err := client.Variable(c.ctx(), v.Path, api.Query{Namespace: v.Namespace})
@@ -311,7 +320,7 @@ func (c *cmdContext) mergeVariable(client *api.Client, v *cluster.Variable) (sto
 	return nil, fmt.Errorf("put variable %q: too many concurrent updates: try again", v.Path)
 }
 
-// explainConflict says what there is, and how to go on.
+// explainConflict describes the existing variable and how to proceed.
 func (c *cmdContext) explainConflict(v *cluster.Variable, conflict *api.VariableConflict, check *uint64) error {
 	now := conflict.Variable
 	if now.Lock != nil || now.ModifyIndex == 0 {
@@ -332,13 +341,14 @@ func (c *cmdContext) explainConflict(v *cluster.Variable, conflict *api.Variable
 	return fmt.Errorf("put variable %q: already exists%s, modified %s: %s, or -check-index %d to replace it only if it is unchanged", v.Path, has, c.out.Ago(now.ModifyTime), hint, now.ModifyIndex)
 }
 
-// survivesHCL reports whether the variable's text is the same after HCL has read it, which composes characters: e and an accent become é.
+// survivesHCL reports whether the variable's items are unchanged by a round trip through HCL, which
+// normalizes Unicode: e and a combining accent become é.
 func survivesHCL(v *cluster.Variable) bool {
 	read, err := parseVariable([]byte(variableHCL(v)), "variable", "hcl")
 	return err == nil && maps.Equal(read.Items, v.Items)
 }
 
-// variableHCL is the variable as `var put` reads it.
+// variableHCL formats the variable as a file that `var put` can read.
 func variableHCL(v *cluster.Variable) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "namespace    = %s\npath         = %s\ncreate_index = %d\nmodify_index = %d\ncreate_time  = %d\nmodify_time  = %d\n\nitems = {\n",
@@ -349,7 +359,7 @@ func variableHCL(v *cluster.Variable) string {
 	return b.String() + "}\n"
 }
 
-// quoteHCL is a text between quotes as HCL reads it.
+// quoteHCL returns text as an HCL string literal.
 func quoteHCL(text string) string {
 	var b strings.Builder
 	b.WriteByte('"')

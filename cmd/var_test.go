@@ -16,7 +16,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// variableRoutes answer as a server does, for what one person asks.
+// variableRoutes returns the variable handlers, for a single caller.
 func (f *fakeCluster) variableRoutes() map[api.Route]func(string, url.Values, []byte) (any, error) {
 	stored := map[string]*cluster.Variable{}
 	conflict := func(path string) error {
@@ -97,7 +97,7 @@ func (f *fakeCluster) variableRoutes() map[api.Route]func(string, url.Values, []
 	}
 }
 
-// TestParseImportFile reads what other programs print.
+// TestParseImportFile parses exports from Vault and Consul, and env files.
 func TestParseImportFile(t *testing.T) {
 	large := strings.Repeat("eHh4", 15<<10) // 45 KB
 	for _, c := range []struct{ name, text, path, want string }{
@@ -164,7 +164,7 @@ func TestParseImportFile(t *testing.T) {
 	}
 }
 
-// TestVariableFilesAcceptForeignEncodings: a file means the same however it was saved.
+// A file has the same meaning in every supported encoding.
 func TestVariableFilesAcceptForeignEncodings(t *testing.T) {
 	files := map[string]string{
 		"spec.hcl":  "path = \"a\"\nitems {\n  key = \"café\"\n  n = 5\n}\n",
@@ -196,7 +196,8 @@ func TestVariableFilesAcceptForeignEncodings(t *testing.T) {
 	}
 }
 
-// TestVariablesKeepTheirBytes: a value is stored unchanged, or refused without being shown.
+// TestVariablesKeepTheirBytes checks that a value is stored unchanged, or rejected without being
+// printed.
 func TestVariablesKeepTheirBytes(t *testing.T) {
 	padding := strings.Repeat("# "+strings.Repeat("x", 1021)+"\n", 1024)
 	for _, c := range []struct{ args, file, want, refusal string }{
@@ -238,7 +239,8 @@ func TestVariablesKeepTheirBytes(t *testing.T) {
 	}
 }
 
-// FuzzVariableFile: what `var get -out hcl` prints is what `var put` reads, and nothing that it reads breaks it or shows a value in an error.
+// FuzzVariableFile checks that `var put` reads the output of `var get -out hcl`, and that no input
+// crashes it or leaks a value in an error.
 func FuzzVariableFile(f *testing.F) {
 	for _, text := range []string{"", "a ${b} $${c} %{d} $$${e}", "\\ \" \n\r\t\x00", "café \u2028", "\u2000 e\u0301"} {
 		f.Add(text, text)
@@ -250,7 +252,7 @@ func FuzzVariableFile(f *testing.F) {
 		}
 		v := &cluster.Variable{Namespace: "default", Path: "a/b", ModifyIndex: 7, Items: map[string]string{key: value}}
 		text, format := variableHCL(v), "hcl"
-		if !survivesHCL(v) && strings.ContainsFunc(key+value, func(r rune) bool { return r >= 0x300 }) { // as HCL composes characters
+		if !survivesHCL(v) && strings.ContainsFunc(key+value, func(r rune) bool { return r >= 0x300 }) { // HCL normalizes Unicode
 			whole, err := json.Marshal(v)
 			if err != nil {
 				t.Fatal(err)
@@ -285,7 +287,7 @@ func FuzzForeignFile(f *testing.F) {
 	})
 }
 
-// TestLostLockTerminatesCommand: when the lock cannot be renewed, the command does not go on.
+// The command is terminated if the lock cannot be renewed.
 func TestLostLockTerminatesCommand(t *testing.T) {
 	t.Parallel()
 	s := newSession(t)
@@ -303,7 +305,8 @@ func TestLostLockTerminatesCommand(t *testing.T) {
 	}
 }
 
-// TestLockWaiterRetriesOnlyOnChange, also where the variable was sealed anew since people changed it: its own index is older then.
+// A waiter retries only when the variable changes, even if re-encryption has left the variable's
+// own index behind the store's.
 func TestLockWaiterRetriesOnlyOnChange(t *testing.T) {
 	t.Parallel()
 	s := newSession(t)

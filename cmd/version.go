@@ -1,3 +1,5 @@
+// This file determines the binary's version and implements `cluster version`.
+
 package cmd
 
 import (
@@ -17,7 +19,7 @@ const nextRelease = "0.3.0"
 // devVersion is the version of a development build whose commit is unknown.
 const devVersion = nextRelease + "-dev"
 
-// modulePath is the path of this module.
+// modulePath is the path of this Go module.
 const modulePath = "github.com/cluster/cluster"
 
 // pseudoVersion matches the version that Go gives an untagged commit. Its groups are the lowest
@@ -74,7 +76,7 @@ func (app *application) version() *cli.Command {
 			if revision := revision(); revision != "" {
 				c.out.Line("Revision %s", revision)
 			}
-			if len(app.build.Drivers) > 0 { // a node asks before it changes its program for another
+			if len(app.build.Drivers) > 0 { // a node checks this line before it installs the binary
 				names := "Drivers"
 				for _, d := range app.build.Drivers {
 					names += " " + d.Name
@@ -86,7 +88,8 @@ func (app *application) version() *cli.Command {
 	})
 }
 
-// revision is the commit that the program was built from, "" if it was not built in a repository.
+// revision returns the commit that the binary was built from, or "" if it was not built in a
+// repository.
 func revision() string {
 	about, ok := debug.ReadBuildInfo()
 	if !ok {

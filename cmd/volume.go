@@ -1,3 +1,6 @@
+// This file implements the `cluster volume` commands that create, list and delete volumes and
+// claims.
+
 package cmd
 
 import (
@@ -20,12 +23,12 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// volumeTypeFlag is known to scripts that were written for clusters with plugins.
+// volumeTypeFlag exists for scripts written for Nomad, which also has CSI volumes.
 func volumeTypeFlag() cli.Flag {
 	return &cli.StringFlag{Name: "type", Usage: "volume `TYPE`; only host is supported, not CSI", Hidden: true}
 }
 
-// checkVolumeType refuses volumes of plugins.
+// checkVolumeType rejects all types except host volumes.
 func (c *cmdContext) checkVolumeType(kind string) error {
 	if kind == "" || kind == "host" {
 		return nil
@@ -103,7 +106,7 @@ func (app *application) volumeRegister() *cli.Command {
 	})
 }
 
-// submitVolume asks for the volume that flags or a file describe.
+// submitVolume creates or registers the volume that the flags or a file describe.
 func (c *cmdContext) submitVolume(submit func(*api.Client, context.Context, *cluster.Volume) (*api.VolumeResponse, error), done string) error {
 	client, err := c.client()
 	if err != nil {
@@ -126,7 +129,8 @@ func (c *cmdContext) submitVolume(submit func(*api.Client, context.Context, *clu
 	return nil
 }
 
-// volumeFile is a volume as files for people describe it. Its fields are called as those of cluster.Volume where they mean the same.
+// volumeFile is the HCL schema of a volume file. Fields that correspond to those of cluster.Volume
+// have the same names.
 type volumeFile struct {
 	Type                  string               `hcl:"type"`
 	ID                    string               `hcl:"id"`
@@ -148,7 +152,7 @@ type volumeCapability struct {
 	AccessMode     string `hcl:"access_mode"`
 }
 
-// volumeFromArgs is the volume that the file describes, or the flags.
+// volumeFromArgs builds the volume from the file argument or the flags.
 func (c *cmdContext) volumeFromArgs(client *api.Client) (*cluster.Volume, error) {
 	if err := c.checkVolumeType(c.String("type")); err != nil {
 		return nil, err
@@ -203,7 +207,7 @@ func (c *cmdContext) volumeFromArgs(client *api.Client) (*cluster.Volume, error)
 	return v, nil
 }
 
-// readVolumeFile reads a volume into the API's JSON.
+// readVolumeFile reads a volume file and returns it as API JSON.
 func readVolumeFile(c *cmdContext, name string) (json.RawMessage, error) {
 	text, shown, err := readFile(c, name)
 	if err != nil {
@@ -217,13 +221,13 @@ func readVolumeFile(c *cmdContext, name string) (json.RawMessage, error) {
 		Volume         json.RawMessage
 		PolicyOverride any // Nomad's; there are no policies to override
 	}
-	if err == nil && json.Unmarshal(text, &whole) == nil && len(whole.Volume) > 0 { // as the API wants it
+	if err == nil && json.Unmarshal(text, &whole) == nil && len(whole.Volume) > 0 { // wrapped as in an API request
 		return whole.Volume, decodeStrictly(text, &whole)
 	}
 	return text, err
 }
 
-// applyVolumeFlags has the volume be what the flags say.
+// applyVolumeFlags fills in v and capacity from the flags.
 func (c *cmdContext) applyVolumeFlags(v *cluster.Volume, capacity *string) error {
 	v.Name, v.NodePool, v.HostPath, *capacity = c.String("name"), c.String("pool"), c.String("path"), c.String("capacity")
 	if v.Name == "" {
@@ -253,7 +257,7 @@ func (c *cmdContext) applyVolumeFlags(v *cluster.Volume, capacity *string) error
 	return nil
 }
 
-// parseSize reads an amount of bytes: 10GB are 10 times 1000³, 10GiB 10 times 1024³.
+// parseSize parses a size in bytes. 10GB is 10 × 1000³, and 10GiB is 10 × 1024³.
 func parseSize(text string) (int64, error) {
 	text = strings.ToUpper(strings.TrimSpace(text))
 	digits := strings.TrimRight(text, " BKMGTPI")
@@ -273,7 +277,7 @@ func parseSize(text string) (int64, error) {
 	return int64(n * factor), nil
 }
 
-// nodeName is what people call a node, or the beginning of its ID.
+// nodeName returns a node's name, or its short ID if the name is unavailable.
 func (c *cmdContext) nodeName(client *api.Client, id cluster.ID) string {
 	if n, _, err := client.Node(c.ctx(), id, api.Query{}); err == nil && n.Name != "" {
 		return n.Name
@@ -338,7 +342,8 @@ func (c *cmdContext) listVolumes() error {
 	return nil
 }
 
-// nodeNames is what people call nodes, or the beginning of their IDs where the caller may not see them.
+// nodeNames returns a lookup function for node names. It falls back to short IDs if the caller may
+// not list nodes.
 func (c *cmdContext) nodeNames(client *api.Client) (func(cluster.ID) string, error) {
 	nodes, _, err := client.Nodes(c.ctx(), api.Query{})
 	if err != nil && cluster.CodeOf(err) != cluster.CodeForbidden {
@@ -351,7 +356,7 @@ func (c *cmdContext) nodeNames(client *api.Client) (func(cluster.ID) string, err
 	return func(id cluster.ID) string { return cmp.Or(names[id], id.Short()) }, nil
 }
 
-// resolveVolumeID finds a volume by its name in the namespace, or by the beginning of its ID.
+// resolveVolumeID resolves a volume name in the current namespace, or an ID prefix.
 func (c *cmdContext) resolveVolumeID(client *api.Client, input string) (cluster.ID, error) {
 	if id, err := cluster.ParseID(strings.ToLower(input)); err == nil && !id.IsZero() {
 		return id, nil

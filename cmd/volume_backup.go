@@ -1,3 +1,5 @@
+// This file implements `cluster volume backup`, `restore` and `move`.
+
 package cmd
 
 import (
@@ -18,7 +20,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// bucketHelp says how buckets are reached.
+// bucketHelp explains how to configure S3 access.
 const bucketHelp = "\n" +
 	"S3 and S3-compatible stores are configured with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY,\n" +
 	"AWS_REGION and AWS_ENDPOINT_URL."
@@ -76,7 +78,7 @@ func (app *application) volumeBackup() *cli.Command {
 	})
 }
 
-// findVolume is the volume that was typed, by its name or the beginning of its ID.
+// findVolume returns an API client and the volume with the given name or ID prefix.
 func (c *cmdContext) findVolume(input string) (*api.Client, *cluster.Volume, error) {
 	client, err := c.client()
 	if err != nil {
@@ -93,7 +95,7 @@ func (c *cmdContext) findVolume(input string) (*api.Client, *cluster.Volume, err
 	return client, v.Volume, nil
 }
 
-// readVolume writes what is in the volume, and says on a terminal how far it is.
+// readVolume writes the volume's content as an archive, with a progress bar on a terminal.
 func (c *cmdContext) readVolume(client *api.Client, v *cluster.Volume, to io.Writer) error {
 	from, err := client.VolumeData(c.ctx(), v.ID)
 	if err != nil {
@@ -111,7 +113,8 @@ func (c *cmdContext) readVolume(client *api.Client, v *cluster.Volume, to io.Wri
 	return nil
 }
 
-// splitBackupPath is the place of the backup that was typed, and its name there: "" if only the place was said.
+// splitBackupPath splits a backup argument into a directory or bucket and a file name. The name is
+// "" if only a location was given.
 func (c *cmdContext) splitBackupPath(input string) (location, name string) {
 	if input == "" {
 		return ".", ""
@@ -125,7 +128,8 @@ func (c *cmdContext) splitBackupPath(input string) (location, name string) {
 	return archive.Split(input)
 }
 
-// checkBackupName refuses a name that is no backup's: a folder was meant that is not there, as when its disk is not mounted.
+// checkBackupName rejects a name without a backup extension. It usually is a missing directory,
+// such as an unmounted disk.
 func checkBackupName(location, name string) error {
 	if name == "" || strings.HasSuffix(name, ".tar") || strings.HasSuffix(name, ".zst") {
 		return nil
@@ -137,7 +141,7 @@ func checkBackupName(location, name string) error {
 	return cluster.Errorf(cluster.CodeInvalid, "directory %s does not exist: create or mount it, or use a file name that ends in .tar or .tar.zst", at)
 }
 
-// backupPairs say what is known of a volume's backups, and where it is going.
+// backupPairs describes a volume's latest backup and any move in progress.
 func (c *cmdContext) backupPairs(client *api.Client, v *cluster.Volume) (list []pair) {
 	if m := v.Move; m != nil {
 		how := "copying while tasks keep running"
@@ -164,7 +168,7 @@ func (c *cmdContext) backupPairs(client *api.Client, v *cluster.Volume) (list []
 	return list
 }
 
-// backupLabel is what a list has room for.
+// backupLabel returns the short backup status for the volume list.
 func (c *cmdContext) backupLabel(b *cluster.VolumeBackup) string {
 	switch {
 	case b == nil:
@@ -175,10 +179,10 @@ func (c *cmdContext) backupLabel(b *cluster.VolumeBackup) string {
 	return c.out.Ago(b.At)
 }
 
-// printVolumeProblems says which volumes are unavailable or could not be backed up.
+// printVolumeProblems lists the volumes that are unavailable or whose backup failed.
 func (c *cmdContext) printVolumeProblems(client *api.Client) {
 	list, _, err := client.Volumes(c.ctx(), api.Query{Namespace: cluster.AllNamespaces})
-	if err != nil { // older servers have none, and not everybody may see them
+	if err != nil { // the servers are too old, or the caller may not list volumes
 		return
 	}
 	for _, v := range list {
@@ -264,7 +268,7 @@ func (c *cmdContext) restoreVolume() error {
 	return nil
 }
 
-// retryRestoreHint is the advice for a volume that still waits for its backup.
+// retryRestoreHint returns the advice for a volume that still waits for its backup.
 func retryRestoreHint(v *cluster.Volume) string {
 	return fmt.Sprintf("volume %q stays empty, and no task can open it: run `cluster volume restore` again; jobs that wait for it need not be stopped", v.Name)
 }
@@ -279,7 +283,7 @@ func (c *cmdContext) resumeVolume(client *api.Client, v *cluster.Volume) (*clust
 	return resp.Volume, err
 }
 
-// checkSameNode refuses to restore into a volume that is on another node than the one that was named.
+// checkSameNode fails if -node is set and the volume is on another node.
 func (c *cmdContext) checkSameNode(client *api.Client, v *cluster.Volume) error {
 	if c.String("node") == "" {
 		return nil
@@ -291,7 +295,7 @@ func (c *cmdContext) checkSameNode(client *api.Client, v *cluster.Volume) error 
 	return fmt.Errorf("restore volume %q: it is on node %s: move it with `cluster volume move`, or omit -node", v.Name, c.nodeName(client, v.NodeID))
 }
 
-// createRestoreVolume makes a volume that nobody gets before there is something in it.
+// createRestoreVolume creates a volume that no task can use until a backup is restored into it.
 func (c *cmdContext) createRestoreVolume(client *api.Client, name string) (*cluster.Volume, error) {
 	wanted := &cluster.Volume{Name: name, Parameters: map[string]string{"content": "backup"}, Namespace: c.namespace(cluster.DefaultNamespace)}
 	if node := c.String("node"); node != "" {
@@ -308,7 +312,8 @@ func (c *cmdContext) createRestoreVolume(client *api.Client, name string) (*clus
 	return resp.Volume, nil
 }
 
-// openBackup opens the backup that was typed: a file, standard input, or the newest one of the volume in a folder. v is nil if there is no such volume now.
+// openBackup opens the backup in the second argument: a file, standard input, or the volume's
+// latest backup in a directory. v is nil if the volume does not exist.
 func (c *cmdContext) openBackup(volume string, v *cluster.Volume) (from io.ReadCloser, shown string, err error) {
 	input := c.Args().Get(1)
 	if input == "-" {
@@ -338,7 +343,8 @@ func (c *cmdContext) openBackup(volume string, v *cluster.Volume) (from io.ReadC
 	return from, at.In(name), err
 }
 
-// latestBackup is the newest backup of the volume, or of the only one that was called so.
+// latestBackup returns the name of v's latest backup. If v is nil or has none, the backups must all
+// be from one volume with that name.
 func latestBackup(backups []archive.Backup, volume string, v *cluster.Volume) (string, error) {
 	newest := map[string]archive.Backup{}
 	for _, b := range backups {
@@ -405,10 +411,10 @@ func (app *application) volumeMove() *cli.Command {
 	})
 }
 
-// movePollInterval is between two looks how far a volume is.
+// movePollInterval is the time between progress queries during a move.
 const movePollInterval = 500 * time.Millisecond
 
-// monitorMove waits until the volume is there, and says what keeps it.
+// monitorMove waits for a move to finish and reports any errors that delay it.
 func (c *cmdContext) monitorMove(client *api.Client, v *cluster.Volume) (*cluster.Volume, error) {
 	to, from, lastProblem := v.Move.To, v.Move.From, ""
 	progress := c.newProgressBar("copied")

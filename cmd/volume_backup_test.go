@@ -15,14 +15,14 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// volumeFixture has the world's volumes have content, and go to other nodes.
+// volumeFixture adds volume content and moves to the fake cluster.
 type volumeFixture struct {
 	t       *testing.T
 	session *session
-	content map[string][]byte // streams, by the volume's ID
-	moving  map[string]int    // how many looks it still takes
+	content map[string][]byte // archives by volume ID
+	moving  map[string]int    // polls until the move finishes
 	notes   int
-	cut     bool // streams break off
+	cut     bool // abort archive downloads
 }
 
 func newVolumeFixture(t *testing.T) *volumeFixture {
@@ -130,7 +130,7 @@ func TestVolumesAreBackedUpAndRestored(t *testing.T) {
 	c.want(exitcode.OK, `Restored volume "db" on node n2 from s3://shop/nightly/`+name, "volume", "restore", "-node", "n2", "db", "s3://shop/nightly")
 	c.want(exitcode.OK, `Restored volume "copy" on node`, "volume", "restore", "copy", dir+"/x.tar")
 	id, _ = c.session.run("volume", "status", "-t", "{{.ID}}", "copy")
-	c.want(exitcode.Error, "no match for that name", "volume", "delete", id[:2]) // a name that is gone may begin another's ID
+	c.want(exitcode.Error, "no match for that name", "volume", "delete", id[:2]) // a deleted volume's name could be a prefix of another's ID
 	c.want(exitcode.Error, `no backup of volume "other" found`, "volume", "restore", "other", dir)
 	c.want(exitcode.Error, "y.tar: not found", "volume", "restore", "other", dir+"/y.tar")
 	if err := os.WriteFile(dir+"/cut.tar", stream.Bytes()[:stream.Len()-700], 0o600); err != nil {

@@ -1,3 +1,5 @@
+// This file implements `cluster volume restore -lost`, for volumes whose node is down.
+
 package cmd
 
 import (
@@ -12,7 +14,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// lostVolumeCommand is the command line that restores a lost volume from the backup on another node.
+// lostVolumeCommand returns the command line that restores a lost volume on another node.
 func lostVolumeCommand(v *cluster.Volume, input, backup string) string {
 	line := "cluster volume restore -lost "
 	if v.Namespace != cluster.DefaultNamespace {
@@ -32,7 +34,7 @@ func (c *cmdContext) showLostVolume(client *api.Client, v *cluster.Volume) {
 	c.out.Line("  %s", termfmt.Printable(lostVolumeCommand(v, v.Name, backup)))
 }
 
-// restoreTarget is the volume that `volume restore` writes to, or nil if it has to be created.
+// restoreTarget returns the volume that `volume restore` writes to, or nil if it must be created.
 func (c *cmdContext) restoreTarget(client *api.Client) (*api.VolumeView, error) {
 	input, lost := c.Args().First(), c.Bool("lost")
 	if lost && c.Bool("replace") {
@@ -120,8 +122,8 @@ func (c *cmdContext) verifyBackup(from io.Reader) (err error) {
 	return err
 }
 
-// oldAgentWarning warns of a node whose agent does not handle old copies, and is "" for any other.
-// An agent that handles them reports its volumes. node is nil if it cannot be read.
+// oldAgentWarning returns a warning if the node's agent does not handle old copies, and ""
+// otherwise. An agent that handles them reports its volumes. node is nil if it cannot be read.
 func oldAgentWarning(node *cluster.Node, v *cluster.Volume) string {
 	const consequence = "when it returns, it may start the old tasks on its copy of volume %q until it reaches a server, " +
 		"and `cluster volume list` does not show that copy. Upgrade the node's binary before its agent starts again"

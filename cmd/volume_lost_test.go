@@ -15,7 +15,8 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// newLostVolume is a cluster with the volume "db" on node n1, and a good and a truncated backup.
+// newLostVolume returns a cluster with the volume "db" on node n1, and a valid and a truncated
+// backup.
 func newLostVolume(t *testing.T) (c *volumeFixture, v *cluster.Volume, good, truncated string) {
 	c, dir := newVolumeFixture(t), t.TempDir()
 	var stream bytes.Buffer
@@ -57,7 +58,7 @@ func TestLostVolumeRestoreNeedsConfirmationAndValidBackup(t *testing.T) {
 	c.want(exitcode.OK, `Restored volume "db" on node n2 from`, "volume", "restore", "-lost", "db", good)
 }
 
-// loseNode reports the volume as lost, and counts how often it is given up.
+// loseNode reports the volume as lost, and counts the requests to replace it.
 func (c *volumeFixture) loseNode(v *cluster.Volume) (replaced *int) {
 	w, replaced := c.session.fake, new(int)
 	w.handler[api.VolumeRead] = func(string, url.Values, []byte) (any, error) { return api.VolumeView{Volume: v, NodeLost: true}, nil }

@@ -1,3 +1,6 @@
+// This file handles old copies, the volume data on a node that returns after its volume was
+// replaced.
+
 package cmd
 
 import (
@@ -25,13 +28,13 @@ func oldCopyNodeFlag() cli.Flag {
 	return &cli.StringFlag{Name: "node", Usage: "the `NODE` of an old copy, if several nodes have one with that ID"}
 }
 
-// oldCopyStub is an old copy as a row of `volume list`.
+// oldCopyStub converts an old copy to a row of `volume list`.
 func oldCopyStub(old cluster.VolumeCopy) api.VolumeStub {
 	return api.VolumeStub{ID: old.ID, Namespace: old.Namespace, Name: old.Name, NodeID: old.NodeID, State: cluster.VolumeOldCopy}
 }
 
-// oldCopyByID is the old copy whose ID starts with typed, or nil. It never matches by name, so that
-// repeating `volume delete NAME` cannot delete one.
+// oldCopyByID returns the old copy whose ID starts with input, or nil. It never matches by name, so
+// that repeating `volume delete NAME` cannot delete one.
 func (c *cmdContext) oldCopyByID(client *api.Client, input string) (*cluster.VolumeCopy, error) {
 	copies, err := c.oldCopies(client, c.lookupNamespace())
 	if err != nil || len(input) < minIDPrefix {
@@ -57,7 +60,7 @@ func (c *cmdContext) oldCopyByID(client *api.Client, input string) (*cluster.Vol
 	return found, nil
 }
 
-// orOldCopy runs do for the old copy that typed names, if err says that no volume matches it.
+// orOldCopy runs do for the old copy that input names, if err reports that no volume matches.
 func (c *cmdContext) orOldCopy(client *api.Client, input string, err error, do func(cluster.VolumeCopy) error) error {
 	if cluster.CodeOf(err) != cluster.CodeNotFound {
 		return err
@@ -72,7 +75,7 @@ func (c *cmdContext) orOldCopy(client *api.Client, input string, err error, do f
 	return do(*old)
 }
 
-// oldCopyAdvice says what can be done with an old copy.
+// oldCopyAdvice explains how to delete or adopt an old copy.
 func oldCopyAdvice(id string) string {
 	return fmt.Sprintf("No job can use an old copy. `cluster volume delete %s` deletes it, and `cluster volume adopt %[1]s` makes it a volume again.", id)
 }

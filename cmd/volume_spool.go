@@ -1,3 +1,5 @@
+// This file spools a piped backup to a temporary file, so that it can be verified before a restore.
+
 package cmd
 
 import (

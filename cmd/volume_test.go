@@ -14,7 +14,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// volumeRoutes keep volumes as a server does whose nodes do at once what they are told.
+// volumeRoutes returns volume handlers whose nodes complete every operation immediately.
 func (f *fakeCluster) volumeRoutes() map[api.Route]func(string, url.Values, []byte) (any, error) {
 	claims := []cluster.VolumeClaim{{ID: cluster.ID{0xc1}, Namespace: "default", JobID: "db", TaskGroupName: "db", VolumeName: "data", NodeID: f.nodeID(1)}}
 	put := func(_ string, q url.Values, body []byte) (any, error) {

@@ -1,3 +1,5 @@
+// This file implements `cluster wait`.
+
 package cmd
 
 import (
@@ -18,31 +20,32 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// waitTarget is something that somebody waits for. Its exported fields are what -json prints.
+// waitTarget is an object that `cluster wait` waits for. -json prints its exported fields.
 type waitTarget struct {
 	Kind   string // service, job, node or var
 	Name   string
 	Ready  bool
-	Status string // in words
-	// failed says that it will not be ready unless somebody does something about it.
+	Status string // human-readable
+	// failed means that it will not become ready without intervention.
 	failed bool
-	// recheckAfter is how long it takes until a look may find more though nothing changes: 0 if none does.
+	// recheckAfter is the delay after which to check again even without a change, or 0.
 	recheckAfter     time.Duration
-	provisionalSince time.Time       // since when doubted stands
-	provisionalText  string          // a verdict that may be about to change
-	queries          []blockingQuery // that together see every change that matters
+	provisionalSince time.Time
+	provisionalText  string          // text of the pending provisional result
+	queries          []blockingQuery // together they detect every relevant change
 	check            func(ctx context.Context, a *waitTarget) error
 }
 
 func (a *waitTarget) label() string { return a.Kind + "/" + a.Name }
 
-// setStatus says how it stands.
+// setStatus records the result of a check. It always returns nil.
 func (a *waitTarget) setStatus(ready bool, format string, args ...any) error {
 	a.Ready, a.failed, a.Status = ready, false, fmt.Sprintf(format, args...)
 	return nil
 }
 
-// isSettled reports whether a verdict stands: one in doubt, which what ended a moment ago may overturn, does after a while without another.
+// isSettled reports whether a result is final. A provisional result becomes final after it has
+// stayed unchanged for settleDelay.
 func (a *waitTarget) isSettled(v monitor.Result, now time.Time) bool {
 	a.recheckAfter = 0
 	if !v.Done || !v.Provisional {
@@ -107,7 +110,7 @@ func (app *application) waitCommand() *cli.Command {
 	})
 }
 
-// waitForAll returns when all are ready, or one cannot be.
+// waitForAll returns when all targets are ready or one has failed.
 func (c *cmdContext) waitForAll(ctx context.Context, all []*waitTarget, wake <-chan struct{}) error {
 	report := func(format string, args ...any) {
 		if !c.Bool("json") {
@@ -157,14 +160,14 @@ func (c *cmdContext) waitForAll(ctx context.Context, all []*waitTarget, wake <-c
 			return c.reportWaitTimeout(all, report)
 		case <-settling:
 		case <-wake:
-			sleep(ctx, debounceInterval) // changes come in bursts
+			sleep(ctx, debounceInterval) // debounce bursts of changes
 		}
 	}
 }
 
-// reportWaitTimeout is how it ends when the time is over.
+// reportWaitTimeout prints the targets that are not ready and returns the exit status.
 func (c *cmdContext) reportWaitTimeout(all []*waitTarget, report func(string, ...any)) error {
-	if c.Context.Err() != nil { // the user did not wait
+	if c.Context.Err() != nil { // interrupted, not timed out
 		return c.Context.Err()
 	}
 	var missing []string
@@ -177,7 +180,7 @@ func (c *cmdContext) reportWaitTimeout(all []*waitTarget, report func(string, ..
 	return &agent.ExitStatus{Status: exitcode.Failed}
 }
 
-// parseWaitTarget reads what somebody wants to wait for.
+// parseWaitTarget parses a KIND/NAME argument.
 func (c *cmdContext) parseWaitTarget(client *api.Client, word string) (*waitTarget, error) {
 	kind, name, _ := strings.Cut(word, "/")
 	a := &waitTarget{Kind: kind, Name: name}
@@ -246,11 +249,11 @@ func checkServiceReady(ctx context.Context, client *api.Client, a *waitTarget, q
 	return a.setStatus(passing > 0, "%d of %d allocations pass their health checks", passing, len(list))
 }
 
-// suggestService is the service that there is and whose name is nearly the same, "" if there is none.
+// suggestService returns the service name most similar to name, or "" if none is close.
 func suggestService(ctx context.Context, client *api.Client, name string, q api.Query) string {
 	lists, _, err := client.Services(ctx, q)
 	if err != nil {
-		return "" // it is a hint
+		return "" // the suggestion is optional
 	}
 	var names []string
 	for _, list := range lists {
@@ -280,7 +283,7 @@ func checkJobReady(ctx context.Context, client *api.Client, a *waitTarget, q api
 		return err
 	}
 	v := s.Result()
-	if s.Deployment != nil && v.Done && v.Status == exitcode.OK { // it was well then, and may not be now
+	if s.Deployment != nil && v.Done && v.Status == exitcode.OK { // the job may have become unhealthy since its deployment succeeded
 		v = s.AllocResult()
 	}
 	switch {
@@ -317,7 +320,7 @@ func checkNodeReady(ctx context.Context, client *api.Client, a *waitTarget) erro
 	return a.setStatus(false, "does not exist yet")
 }
 
-// completeWaitTargets are the words for what there is to wait for, for shells.
+// completeWaitTargets returns the shell completions for `cluster wait`.
 func (c *cmdContext) completeWaitTargets(prefix string) (list []string) {
 	for _, kind := range []string{"service", "job", "node"} {
 		name, chosen := strings.CutPrefix(prefix, kind+"/")

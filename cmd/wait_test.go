@@ -7,7 +7,7 @@ import (
 	"github.com/cluster/cluster/cmd/internal/monitor"
 )
 
-// TestProvisionalResultsSettle: what may be about to change is taken for true only once it has stood for a while.
+// A provisional result becomes final only after it has stayed unchanged for settleDelay.
 func TestProvisionalResultsSettle(t *testing.T) {
 	a, begin := &waitTarget{}, time.Unix(1000, 0)
 	provisional, other := monitor.Result{Done: true, Provisional: true, Text: "failed"}, monitor.Result{Done: true, Provisional: true, Text: "no room"}
@@ -20,9 +20,9 @@ func TestProvisionalResultsSettle(t *testing.T) {
 		{monitor.Result{}, 0, true, 0},
 		{provisional, 0, false, settleDelay},
 		{provisional, time.Second, false, settleDelay - time.Second},
-		{other, time.Second, false, settleDelay}, // another one begins anew
+		{other, time.Second, false, settleDelay}, // a different result restarts the delay
 		{monitor.Result{}, 2 * time.Second, true, 0},
-		{other, 3 * time.Second, false, settleDelay}, // and so does one that comes back
+		{other, 3 * time.Second, false, settleDelay}, // so does a result that reappears
 		{other, 3*time.Second + settleDelay, true, 0},
 		{other, time.Minute, true, 0},
 		{monitor.Result{Done: true, Text: "no room"}, time.Minute, true, 0},

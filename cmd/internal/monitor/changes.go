@@ -1,3 +1,5 @@
+// This file turns the difference between two states into log lines.
+
 package monitor
 
 import (
@@ -10,7 +12,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// Changes are the lines of a plain log for what is new in s. before is nil at the start.
+// Changes returns log lines for what is new in s. before is nil for the first state.
 func (s *State) Changes(before *State) []string {
 	var lines []string
 	report := func(format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) }
@@ -60,7 +62,7 @@ func (s *State) allocChanges(known map[cluster.ID]api.AllocListStub, first bool)
 		was, seen := known[a.ID]
 		if !seen {
 			if first && a.EvalID != s.EvalID {
-				continue // it was there before
+				continue // it predates the change
 			}
 			report("Allocation %q created: node %q, group %q", s.FormatID(a.ID), s.FormatID(a.NodeID), a.TaskGroup)
 		} else if was.JobVersion != a.JobVersion {
@@ -85,8 +87,9 @@ func parenthesize(text string) string {
 	return " (" + text + ")"
 }
 
-// newEvents are the events that came since, without those of every ordinary start. What follows the last one known is new
-// whatever its time: clocks are set back. Only where that one is forgotten, times decide.
+// newEvents returns the events in now that are not in old, without those of a normal start.
+// Everything after the last known event is new regardless of its time, because clocks can go
+// backwards. Times decide only if that event has been dropped.
 func newEvents(old, now []cluster.TaskEventView) []cluster.TaskEventView {
 	if len(old) > 0 {
 		last := old[len(old)-1]

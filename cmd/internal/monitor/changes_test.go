@@ -7,7 +7,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Every end of a task is told once, also one that bears an earlier time than what was seen before it.
+// Every task exit is reported once, even if its time is earlier than that of a previous event.
 func TestNewEvents(t *testing.T) {
 	event := func(at int64, kind cluster.EventType) cluster.TaskEventView {
 		return cluster.TaskEventView{Time: at, Type: kind.String()}

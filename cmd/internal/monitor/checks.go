@@ -1,3 +1,5 @@
+// This file fetches and describes failing health checks.
+
 package monitor
 
 import (
@@ -14,21 +16,25 @@ import (
 )
 
 const (
-	// CheckPollInterval is between two looks at checks that fail: their answers are news that the state does not have.
+	// CheckPollInterval is the time between queries for health check results, which are not part of
+	// the cluster state and so wake no blocking query.
 	CheckPollInterval = 2 * time.Second
-	// checkGracePeriod is how long after its start a task may answer no check without anybody hearing of it.
+	// checkGracePeriod is how long after a task starts its failing checks are not reported.
 	checkGracePeriod = 3 * time.Second
-	// MaxCheckQueries is how many allocations are asked for their checks at a look. What is wrong with one is mostly wrong with all.
+	// MaxCheckQueries limits how many allocations are queried for check results per poll.
+	// Allocations usually fail for the same reason.
 	MaxCheckQueries = 3
 )
 
-// awaitsHealth reports whether the allocation runs and its health, which the change waits for, is still to come or is bad.
+// awaitsHealth reports whether the allocation is running and the deployment still waits for it to
+// become healthy.
 func (s *State) awaitsHealth(a api.AllocListStub) bool {
 	return s.Until == UntilPlaced && s.Deployment != nil && a.JobVersion == s.Job.Version && a.ClientStatus == cluster.ClientRunning &&
 		a.DesiredStatus == cluster.DesiredRun && (a.DeploymentStatus == nil || a.DeploymentStatus.Healthy == nil || !*a.DeploymentStatus.Healthy)
 }
 
-// fetchChecks asks the nodes what is wrong with what is not healthy. What a node does not say is not known: the change is followed all the same.
+// fetchChecks queries nodes for the failing checks of allocations that are not healthy yet. It
+// ignores errors, so that monitoring continues.
 func (s *State) fetchChecks(ctx context.Context, client *api.Client) {
 	asked := 0
 	for _, a := range slices.Backward(s.allocs) {
@@ -54,7 +60,8 @@ func (s *State) fetchChecks(ctx context.Context, client *api.Client) {
 	}
 }
 
-// CarryOverChecks takes over from the scene before what failed at those that are not asked any more, and never became healthy: it is why they go.
+// CarryOverChecks copies from the previous state the failing checks of allocations that never
+// became healthy and are no longer queried. They explain why those allocations stop.
 func (s *State) CarryOverChecks(before *State) {
 	if before == nil {
 		return
@@ -70,7 +77,8 @@ func (s *State) CarryOverChecks(before *State) {
 	}
 }
 
-// describeFailures says which checks of the allocation fail, or warn, and what each was answered. Those of a task that has only just started may.
+// describeFailures describes the allocation's failing and warning checks with their output. It
+// skips results within checkGracePeriod of a task's start.
 func describeFailures(a api.AllocListStub, checks map[string]cluster.CheckStatus) []string {
 	var startedAt time.Time
 	for _, t := range a.TaskStates {
@@ -91,7 +99,7 @@ func describeFailures(a api.AllocListStub, checks map[string]cluster.CheckStatus
 	return texts
 }
 
-// CheckTitle says which check it is. One without a name of its own is called by its service.
+// CheckTitle names a check for messages. A check without its own name is described by its service.
 func CheckTitle(c cluster.CheckStatus) string {
 	switch {
 	case c.Service == "":
@@ -102,26 +110,28 @@ func CheckTitle(c cluster.CheckStatus) string {
 	return fmt.Sprintf("check %q of service %q", c.Check, c.Service)
 }
 
-// isRecovering reports whether a check that fails was answered well the last time: it passes after some more such answers.
+// isRecovering reports whether a failing check's last probe succeeded. It passes after enough
+// further successes.
 func isRecovering(c cluster.CheckStatus) bool {
 	return c.Status == cluster.CheckFailure && (c.StatusCode > 0 && c.StatusCode < 400 ||
 		slices.Contains([]string{"nomad: tcp ok", "nomad: grpc ok", "nomad: script ok"}, c.Output))
 }
 
-// CheckOutput is what a check that fails was answered, in a line.
+// CheckOutput summarizes a failing check's output on one line.
 func CheckOutput(c cluster.CheckStatus) string {
 	text := termfmt.FirstLine(strings.TrimPrefix(c.Output, "nomad: "))
 	if c.StatusCode == 0 {
 		return termfmt.OrNone(text)
 	}
 	status := strings.TrimSpace(fmt.Sprintf("%d %s", c.StatusCode, http.StatusText(c.StatusCode)))
-	if text == "" || text[0] == '<' { // a page says no more than its status
+	if text == "" || text[0] == '<' { // an HTML page adds nothing to the status
 		return "HTTP " + status
 	}
 	return fmt.Sprintf("HTTP %s: %s", status, text)
 }
 
-// CheckChanges are the lines for what has begun to fail, or fails in another way, since the scene before.
+// CheckChanges returns a line for each check that is newly failing, or failing differently, since
+// before, which may be nil.
 func (s *State) CheckChanges(before *State) []string {
 	var lines []string
 	for _, a := range s.allocs {
@@ -134,5 +144,6 @@ func (s *State) CheckChanges(before *State) []string {
 	return lines
 }
 
-// NeedsCheckPolling reports whether somebody's checks are to be looked at again although nothing changes in the state.
+// NeedsCheckPolling reports whether check results must be polled even if the cluster state does not
+// change.
 func (s *State) NeedsCheckPolling() bool { return slices.ContainsFunc(s.allocs, s.awaitsHealth) }

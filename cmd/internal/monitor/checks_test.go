@@ -10,7 +10,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// TestCheckTitle: people are told of checks by the names that they have written, and of others by what is checked.
+// A check is identified by its name if the job sets one, and otherwise by what it checks.
 func TestCheckTitle(t *testing.T) {
 	for _, c := range []struct {
 		check cluster.CheckStatus
@@ -26,7 +26,7 @@ func TestCheckTitle(t *testing.T) {
 	}
 }
 
-// What keeps a change from succeeding is said while it is followed, with the check's own answer, and once.
+// The monitor reports each failing check once, with its output.
 func TestFailingChecksAreReportedOnce(t *testing.T) {
 	start := time.Unix(1000, 0)
 	a := allocStub("g", cluster.ClientRunning, func(a *api.AllocListStub) {
@@ -51,9 +51,9 @@ func TestFailingChecksAreReportedOnce(t *testing.T) {
 		t.Errorf("%q", lines)
 	}
 	if lines := now.CheckChanges(now); len(lines) != 0 {
-		t.Errorf("said again: %q", lines)
+		t.Errorf("reported twice: %q", lines)
 	}
 	if list := now.FailedAllocs(); len(list) != 1 {
-		t.Errorf("not told at the end: %v", list)
+		t.Errorf("missing from FailedAllocs: %v", list)
 	}
 }

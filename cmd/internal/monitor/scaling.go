@@ -1,3 +1,5 @@
+// This file handles scaling that happens during a deployment.
+
 package monitor
 
 import (
@@ -17,12 +19,12 @@ func rollsOut(d *cluster.Deployment, job *cluster.Job) bool {
 	return d.JobCreateIndex == job.CreateIndex && (d.JobVersion == job.Version || carried)
 }
 
-// CarriedOver reports whether scaling has moved the followed deployment to a later version.
+// CarriedOver reports whether scaling has moved the monitored deployment to a later version.
 func (s *State) CarriedOver() bool {
 	return s.Deployment != nil && s.Deployment.JobVersion > s.Job.Version
 }
 
-// scalesOnly reports whether the followed change is a scaling that leaves a failed, paused or
+// scalesOnly reports whether the monitored change is a scaling that leaves a failed, paused or
 // unpromoted deployment as it is.
 func (s *State) scalesOnly() bool {
 	d, e := s.Deployment, s.Evaluation()
@@ -31,7 +33,7 @@ func (s *State) scalesOnly() bool {
 		(d.Status == cluster.DeploymentFailed || d.Status == cluster.DeploymentPaused || d.AwaitsPromotion())
 }
 
-// StartedVersions lists the job versions that a followed scaling has started, each on a new line.
+// StartedVersions lists the job versions that a monitored scaling has started, each on a new line.
 // It is empty for other changes.
 func (s *State) StartedVersions() (text string) {
 	if e := s.Evaluation(); e == nil || e.TriggeredBy != cluster.TriggerJobScaling || s.inherited {
@@ -57,7 +59,8 @@ func (s *State) StartedVersions() (text string) {
 	return text
 }
 
-// scaledResult judges such a scaling by the allocations of all versions.
+// scaledResult returns the result of a change for which scalesOnly holds. It counts the allocations
+// of all versions.
 func (s *State) scaledResult() Result {
 	running := 0
 	for _, a := range s.allocs {

@@ -1,3 +1,6 @@
+// Package monitor is the state machine of the deployment monitor. It fetches the state of a job
+// change, describes what is new, and decides whether the change has succeeded or failed. The caller
+// does the polling and printing.
 package monitor
 
 import (
@@ -13,51 +16,53 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// Condition is what somebody who follows a job waits for.
+// Condition is what the monitor waits for.
 type Condition uint8
 
+// The conditions that end monitoring.
 const (
-	UntilPlaced   Condition = iota // the job runs as it should: healthy, complete or running, as its type has it
-	UntilStopped                   // every allocation of the job has ended
-	UntilReplaced                  // one allocation has ended and its job has been planned anew
+	UntilPlaced   Condition = iota // the job is healthy, complete or running, depending on its type
+	UntilStopped                   // every allocation of the job is terminal
+	UntilReplaced                  // one allocation is terminal and its job has been evaluated again
 )
 
-// Target is a change of a job that somebody waits for.
+// Target identifies the job change to monitor.
 type Target struct {
 	Job            *cluster.Job
-	EvalID         cluster.ID // the evaluation of the change; zero if there was none
-	AllocID        cluster.ID // with goal replaced
+	EvalID         cluster.ID // the evaluation of the change; zero if there is none
+	AllocID        cluster.ID // for UntilReplaced
 	Until          Condition
-	FullIDs        bool   // IDs are printed in full
-	RestartCommand string // the command that runs the job again once it has ended
-	// WaitForPromotion is who waits for the deployment's end, also while that waits for a promotion.
+	FullIDs        bool   // print full IDs
+	RestartCommand string // the command line that runs the finished job again
+	// WaitForPromotion keeps monitoring while the deployment waits for a manual promotion.
 	WaitForPromotion bool
-	// inherited is set when eval belongs to a scaling that happened while a rollout was followed.
+	// inherited is set if EvalID belongs to a scaling that happened while a deployment was
+	// monitored.
 	inherited bool
 }
 
-// FormatID is an ID as the follower wants to see it.
+// FormatID formats an ID according to FullIDs.
 func (t *Target) FormatID(id cluster.ID) string { return termfmt.ID(id, t.FullIDs) }
 
-// State is all that is known of the change at one moment. It is read in the order of its fields, so that what an
-// evaluation did is seen by all that come after it.
+// State is a snapshot of everything known about the change. Fetch reads the fields in order, so the
+// deployment and allocations always include the effects of the evaluations.
 type State struct {
 	Target
 	Evals         []*cluster.Evaluation
-	Deployment    *cluster.Deployment     // of this version of the job, nil if it has none
+	Deployment    *cluster.Deployment     // of this job version; nil if there is none
 	allocs        []api.AllocListStub     // of the job, oldest first
-	FailingChecks map[cluster.ID][]string // checks of allocations that wait for their health, and what each was answered
+	FailingChecks map[cluster.ID][]string // descriptions of the failing checks, by allocation
 }
 
-// Result is how a change came out.
+// Result is the outcome of a change. The zero value means that it is still in progress.
 type Result struct {
 	Done        bool
-	Provisional bool // it holds only if nothing changes for a moment: what ended may be about to be replaced
-	Status      int  // what the program ends with
+	Provisional bool // final only if it stays unchanged for a moment: a failed allocation may be about to be replaced
+	Status      int  // the exit status
 	Text        string
 }
 
-// Evaluation is that of the change, nil if it is not known.
+// Evaluation returns the evaluation of the change, or nil if it is unknown.
 func (s *State) Evaluation() *cluster.Evaluation { return s.findEval(s.EvalID) }
 
 func (s *State) findEval(id cluster.ID) *cluster.Evaluation {
@@ -69,8 +74,9 @@ func (s *State) findEval(id cluster.ID) *cluster.Evaluation {
 	return nil
 }
 
-// latestAttempt is the last word of the planning that the change began: its evaluation or, where what that could not place
-// has been tried again since, the one that did, be it the next step of a rollout. nil if it is not known.
+// latestAttempt returns the latest evaluation that tried to place the change. That is the change's
+// own evaluation or, if failed placements were retried, the evaluation that retried them, which can
+// be the next step of a deployment. It returns nil if the evaluation is unknown.
 func (s *State) latestAttempt() *cluster.Evaluation {
 	e := s.Evaluation()
 	for range s.Evals {
@@ -89,7 +95,8 @@ func (s *State) latestAttempt() *cluster.Evaluation {
 	return e
 }
 
-// successor is the evaluation that took over from the one that it cancelled, in the same entry of the log; that one itself if it is not known.
+// successor returns the evaluation that superseded a canceled one in the same Raft entry, or the
+// canceled one if there is none.
 func (s *State) successor(cancelled *cluster.Evaluation) *cluster.Evaluation {
 	for _, e := range s.Evals {
 		if e.ModifyIndex == cancelled.ModifyIndex && e.Status != cluster.EvalCanceled {
@@ -99,7 +106,8 @@ func (s *State) successor(cancelled *cluster.Evaluation) *cluster.Evaluation {
 	return cancelled
 }
 
-// isSwapping reports whether an instance that runs is about to leave its room to one of this version, which is smaller, say.
+// isSwapping reports whether a running allocation is about to be replaced by one of this version.
+// That can free capacity, for example if the new one is smaller.
 func (s *State) isSwapping() bool {
 	return slices.ContainsFunc(s.allocs, func(next api.AllocListStub) bool {
 		return next.JobVersion == s.Job.Version && next.DesiredStatus == cluster.DesiredRun && next.ClientStatus == cluster.ClientPending &&
@@ -107,7 +115,7 @@ func (s *State) isSwapping() bool {
 	})
 }
 
-// Result decides whether what is awaited has come, or cannot come any more.
+// Result decides whether the condition has been met or can no longer be met.
 func (s *State) Result() Result {
 	switch s.Until {
 	case UntilStopped:
@@ -135,7 +143,7 @@ func (s *State) Result() Result {
 	case e != nil && len(e.FailedTGAllocs) > 0 && s.isSwapping():
 		return Result{}
 	case e != nil && len(e.FailedTGAllocs) > 0:
-		// room may be about to appear: a node that registers, a port that its last holder gives up
+		// Capacity may be about to appear, as when a node registers or a port is released.
 		return Result{Done: true, Provisional: true, Status: exitcode.Failed, Text: s.unplacedText(e)}
 	}
 	if s.scalesOnly() {
@@ -147,12 +155,12 @@ func (s *State) Result() Result {
 	return s.AllocResult()
 }
 
-// isPurged reports whether the cluster has nothing of a change that it planned.
+// isPurged reports whether nothing remains of a change that had an evaluation.
 func (s *State) isPurged() bool {
 	return !s.EvalID.IsZero() && len(s.Evals) == 0 && s.Deployment == nil && len(s.allocs) == 0
 }
 
-// unplacedText says what waits and that it goes on waiting.
+// unplacedText describes the placement failures and the blocked evaluation.
 func (s *State) unplacedText(e *cluster.Evaluation) string {
 	text := strings.Join(PlacementFailures(e), "\n")
 	if e.BlockedEval.IsZero() {
@@ -177,7 +185,7 @@ func (s *State) replacedResult() Result {
 	return Result{Done: true, Text: fmt.Sprintf("Allocation %q has stopped", s.FormatID(s.AllocID))}
 }
 
-// deploymentResult judges by the deployment.
+// deploymentResult derives the result from the deployment.
 func (s *State) deploymentResult() Result {
 	d := s.Deployment
 	switch d.Status {
@@ -192,7 +200,8 @@ func (s *State) deploymentResult() Result {
 	return Result{}
 }
 
-// AllocResult judges a job without deployment by its allocations: complete for batch, running for the others.
+// AllocResult derives the result from the allocations alone. They must be complete for batch jobs,
+// and running otherwise.
 func (s *State) AllocResult() Result {
 	wanted, word := cluster.ClientRunning, "running"
 	if s.Job.RunsToEnd() {
@@ -227,7 +236,7 @@ func (s *State) AllocResult() Result {
 		return v
 	}
 	if !missing {
-		// a system job's allocations are counted, not wanted in advance: more may be about to come
+		// A system job has no desired count, so more allocations may be about to appear.
 		provisional := s.Job.OnEveryNode() && total == 0
 		return Result{Done: true, Provisional: provisional, Text: fmt.Sprintf("Job %q: %d of %d allocations %s", s.Job.ID, total, total, word)}
 	}
@@ -238,7 +247,8 @@ func (s *State) AllocResult() Result {
 	return Result{}
 }
 
-// IsUnchanged reports whether everything of a job that ends by itself had ended before the change, which started nothing.
+// IsUnchanged reports whether the change started nothing because the batch job had already
+// finished.
 func (s *State) IsUnchanged() bool {
 	e, allocs := s.Evaluation(), s.currentAllocs()
 	return s.Job.RunsToEnd() && e != nil && len(allocs) > 0 &&
@@ -247,7 +257,7 @@ func (s *State) IsUnchanged() bool {
 		})
 }
 
-// currentAllocs are the allocations of this version of the job that nothing has replaced.
+// currentAllocs returns the allocations of this job version that have not been replaced.
 func (s *State) currentAllocs() []api.AllocListStub {
 	var list []api.AllocListStub
 	for _, a := range s.allocs {
@@ -258,7 +268,8 @@ func (s *State) currentAllocs() []api.AllocListStub {
 	return list
 }
 
-// StillRunningText says how much of an older version still runs, "" if nothing does.
+// StillRunningText returns a clause about the running allocations of an older version, or "" if
+// there are none.
 func (s *State) StillRunningText(version uint64) string {
 	n := 0
 	for _, a := range s.allocs {
@@ -285,12 +296,13 @@ func (s *State) placedCount(group string) int {
 	return n
 }
 
-// hasOpenEvals reports whether some evaluation may still place something.
+// hasOpenEvals reports whether any evaluation may still place an allocation.
 func (s *State) hasOpenEvals() bool {
 	return slices.ContainsFunc(s.Evals, func(e *cluster.Evaluation) bool { return !e.Done() })
 }
 
-// FailedAllocs are allocations that explain a failure, the newest first: failed, or unhealthy in the deployment.
+// FailedAllocs returns the failed, restarted and unhealthy allocations of this job version, newest
+// first.
 func (s *State) FailedAllocs() []api.AllocListStub {
 	var list []api.AllocListStub
 	for _, a := range slices.Backward(s.allocs) {
@@ -302,7 +314,7 @@ func (s *State) FailedAllocs() []api.AllocListStub {
 	return list
 }
 
-// HasFailedOrRestarted reports whether a task of the allocation failed or was started again.
+// HasFailedOrRestarted reports whether any task of the allocation has failed or restarted.
 func HasFailedOrRestarted(a api.AllocListStub) bool {
 	for _, t := range a.TaskStates {
 		if t.Failed || t.Restarts > 0 {
@@ -312,7 +324,8 @@ func HasFailedOrRestarted(a api.AllocListStub) bool {
 	return false
 }
 
-// DisplayAllocs are the allocations worth looking at: those that are not at rest first, then those of this version, the newest first.
+// DisplayAllocs returns the allocations for the live view: pending and failing ones first, then
+// running ones, then terminal ones of this version, each newest first.
 func (s *State) DisplayAllocs() []api.AllocListStub {
 	var list []api.AllocListStub
 	for _, a := range s.allocs {
@@ -338,7 +351,7 @@ func (s *State) DisplayAllocs() []api.AllocListStub {
 	return list
 }
 
-// Fetch reads the scene. A job that was forgotten has nothing left.
+// Fetch reads the current state of the target. A purged job yields an empty state.
 func Fetch(ctx context.Context, client *api.Client, f Target) (*State, error) {
 	s := &State{Target: f}
 	q := api.Query{Namespace: f.Job.Namespace}
@@ -354,7 +367,7 @@ func Fetch(ctx context.Context, client *api.Client, f Target) (*State, error) {
 	}
 	if d := s.Deployment; d != nil && (d.JobVersion != f.Job.Version || d.JobCreateIndex != f.Job.CreateIndex) {
 		s.Deployment = nil
-		if d.JobVersion > f.Job.Version && d.JobCreateIndex == f.Job.CreateIndex { // the job went on, maybe back to an older version
+		if d.JobVersion > f.Job.Version && d.JobCreateIndex == f.Job.CreateIndex { // the job has a newer version, possibly a rollback
 			all, _, err := client.JobDeployments(ctx, f.Job.ID, q)
 			if err != nil && cluster.CodeOf(err) != cluster.CodeNotFound {
 				return nil, err
@@ -371,7 +384,8 @@ func Fetch(ctx context.Context, client *api.Client, f Target) (*State, error) {
 	return s, nil
 }
 
-// PlacementFailures says group by group what an evaluation could not place and how many nodes lacked what.
+// PlacementFailures describes, for each group, how many allocations an evaluation could not place
+// and why.
 func PlacementFailures(e *cluster.Evaluation) []string {
 	var lines []string
 	for _, group := range slices.Sorted(maps.Keys(e.FailedTGAllocs)) {

@@ -39,7 +39,7 @@ func TestResult(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		scene  State
-		want   string // "" for not over
+		want   string // "" if not done
 		status int
 	}{
 		{"pending", State{Target: Target{Job: job("service", 1), EvalID: eval}, Evals: []*cluster.Evaluation{{ID: eval, Status: "pending"}}}, "", 0},

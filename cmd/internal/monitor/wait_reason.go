@@ -1,3 +1,6 @@
+// This file explains what a deployment and its allocations are waiting for, such as canary
+// promotion.
+
 package monitor
 
 import (
@@ -10,7 +13,8 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// WaitReason says in a word or two what keeps an instance from having its place in the rollout, "" if nothing does: it is healthy, or on its way out.
+// WaitReason returns a word or two for what an allocation is waiting for in the deployment. It
+// returns "" if the allocation is healthy or stopping.
 func (s *State) WaitReason(a api.AllocListStub) string {
 	if s.Deployment == nil || !s.Deployment.Active() || a.DesiredStatus != cluster.DesiredRun || a.ClientStatus.Terminal() {
 		return ""
@@ -38,13 +42,14 @@ func (s *State) WaitReason(a api.AllocListStub) string {
 	return s.startupPhase(a)
 }
 
-// usesManualHealth reports whether people say which instances of the group are healthy.
+// usesManualHealth reports whether an operator must mark the group's allocations as healthy.
 func (s *State) usesManualHealth(group string) bool {
 	g := s.Job.Group(group)
 	return g != nil && g.JudgedByHand()
 }
 
-// ManualHealthHint says how to say it, "" if nothing waits for that.
+// ManualHealthHint explains how to mark allocations as healthy. It returns "" if none waits for
+// that.
 func (s *State) ManualHealthHint() string {
 	if !slices.ContainsFunc(s.allocs, func(a api.AllocListStub) bool { return s.WaitReason(a) == "manual health" }) {
 		return ""
@@ -56,7 +61,8 @@ func isCanary(a api.AllocListStub) bool {
 	return a.DeploymentStatus != nil && a.DeploymentStatus.Canary
 }
 
-// isReadyToStart reports whether the allocation has all that it needs to start, and has started nothing: an older one has its place.
+// isReadyToStart reports whether the allocation is fully prepared but has not started, because it
+// waits for its predecessor to stop.
 func (s *State) isReadyToStart(a api.AllocListStub) bool {
 	for _, t := range a.TaskStates {
 		if !t.StartedAt.IsZero() || !slices.ContainsFunc(t.Events, func(e cluster.TaskEventView) bool { return cluster.ParseEventType(e.Type) == cluster.EventReady }) {
@@ -66,7 +72,7 @@ func (s *State) isReadyToStart(a api.AllocListStub) bool {
 	return len(a.TaskStates) > 0
 }
 
-// startupPhase is what a pending allocation's node does for it.
+// startupPhase returns what a pending allocation is waiting for on its node.
 func (s *State) startupPhase(a api.AllocListStub) string {
 	for _, name := range slices.Sorted(maps.Keys(a.TaskStates)) {
 		if events := a.TaskStates[name].Events; len(events) > 0 && cluster.ParseEventType(events[len(events)-1].Type) == cluster.EventDriver {
@@ -79,8 +85,8 @@ func (s *State) startupPhase(a api.AllocListStub) string {
 	return "start"
 }
 
-// NeedsPromotion reports whether the rollout has come as far as it comes before somebody promotes it: the canaries of each group that needs it are healthy, and
-// the others are done.
+// NeedsPromotion reports whether the deployment can only continue with a manual promotion: all
+// canaries are healthy, and groups without canaries are done.
 func (s *State) NeedsPromotion() bool {
 	d := s.Deployment
 	if d.Status != cluster.DeploymentRunning || !d.AwaitsPromotion() {
@@ -106,7 +112,7 @@ func (s *State) NeedsPromotion() bool {
 	return !automatic // the canaries of all groups are promoted together
 }
 
-// PromotionHint says what to do with a rollout whose canaries wait for somebody's word.
+// PromotionHint explains how to promote or abort a deployment whose canaries are healthy.
 func (s *State) PromotionHint() string {
 	d, canaries := s.Deployment, 0
 	for _, g := range d.TaskGroups {
@@ -122,7 +128,8 @@ func (s *State) PromotionHint() string {
 		"`cluster deployment promote %[4]s` rolls out version %d; `cluster deployment fail %[4]s` aborts the deployment", s.FormatID(d.ID), canaries, are, d.ID.Short(), s.Job.Version)
 }
 
-// TargetAfterScaling is what to follow instead of a version whose deployment was overtaken by a scaling, which changed counts alone; nil if that is not so.
+// TargetAfterScaling returns the target to monitor instead if the deployment was superseded by
+// scaling, which changed only counts. Otherwise it returns nil.
 func (s *State) TargetAfterScaling(ctx context.Context, client *api.Client) *Target {
 	if s.Until != UntilPlaced || s.Deployment == nil || s.Deployment.Status != cluster.DeploymentCancelled && !s.CarriedOver() {
 		return nil
@@ -142,7 +149,7 @@ func (s *State) TargetAfterScaling(ctx context.Context, client *api.Client) *Tar
 			next.Job, next.EvalID = job, e.ID
 		}
 	}
-	if next.Job != job || scalings < job.Version-s.Job.Version { // somebody changed more than that
+	if next.Job != job || scalings < job.Version-s.Job.Version { // more than the counts changed
 		return nil
 	}
 	return &next

@@ -1,3 +1,5 @@
+// Package termfmt formats terminal output: tables, colors, times and sizes. It removes control
+// characters from untrusted text.
 package termfmt
 
 import (
@@ -11,17 +13,17 @@ import (
 	"unicode/utf8"
 )
 
-// output is where all that people read is formatted: tables, pairs, times, colours. It is not safe for concurrent use.
+// Printer writes lines, tables and times for people to read. It is not safe for concurrent use.
 type Printer struct {
 	Out        io.Writer
 	ErrOut     io.Writer
 	Now        func() time.Time
 	Color      bool
-	IsTerminal bool // w is a terminal
+	IsTerminal bool // Out is a terminal
 }
 
-// Line prints text without terminal escapes, except the colors of paint. Newlines stay: a caller that
-// prints rows passes user text through OneLine.
+// Line prints a line without terminal escapes, except the colors of Paint. Newlines are kept, so a
+// caller that prints rows must pass user text through OneLine.
 func (p *Printer) Line(format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
 	var b strings.Builder
@@ -36,10 +38,10 @@ func (p *Printer) Line(format string, args ...any) {
 	fmt.Fprintln(p.Out, b.String()+Printable(text))
 }
 
-// ownColor matches the escape sequences that paint writes.
+// ownColor matches the escape sequences that Paint writes.
 var ownColor = regexp.MustCompile(`\x1b\[([012]|[39][1-6])m`)
 
-// Text prints a text that came from elsewhere: as it is for programs, and harmless to a terminal.
+// Text prints untrusted text: sanitized on a terminal, and unchanged otherwise.
 func (p *Printer) Text(text string) {
 	if p.IsTerminal {
 		text = Printable(text)
@@ -47,20 +49,20 @@ func (p *Printer) Text(text string) {
 	fmt.Fprintln(p.Out, text)
 }
 
-// Heading prints the title of a section, an empty line before it.
+// Heading prints an empty line and a section title.
 func (p *Printer) Heading(title string) { fmt.Fprintf(p.Out, "\n%s\n", p.Bold(OneLine(title))) }
 
-// PrintError prints why the command did not do what it was asked.
+// PrintError prints an error to ErrOut.
 func (p *Printer) PrintError(err error) {
 	fmt.Fprintf(p.ErrOut, "Error: %s\n", Printable(err.Error()))
 }
 
-// Warn prints a line that is no part of the answer.
+// Warn prints a warning to ErrOut.
 func (p *Printer) Warn(format string, args ...any) {
 	fmt.Fprintf(p.ErrOut, "Warning: %s\n", Printable(fmt.Sprintf(format, args...)))
 }
 
-// JSON prints an object of the API as it came.
+// JSON prints a value as indented JSON.
 func (p *Printer) JSON(value any) error {
 	e := json.NewEncoder(p.Out)
 	e.SetEscapeHTML(false)
@@ -68,14 +70,14 @@ func (p *Printer) JSON(value any) error {
 	return e.Encode(value)
 }
 
-// Table prints rows with aligned columns, two spaces apart, the first row being the titles.
+// Table prints rows in aligned columns, two spaces apart. The first row is the header.
 func (p *Printer) Table(rows [][]string) {
 	for _, line := range p.TableLines(rows) {
 		fmt.Fprintln(p.Out, line)
 	}
 }
 
-// TableLines are the lines of a table.
+// TableLines returns the lines that Table would print.
 func (p *Printer) TableLines(rows [][]string) []string {
 	var widths []int
 	for _, row := range rows {
@@ -107,6 +109,7 @@ func (p *Printer) TableLines(rows [][]string) []string {
 	return lines
 }
 
+// Paint wraps text in the ANSI color with the given SGR code, if colors are enabled.
 func (p *Printer) Paint(code, text string) string {
 	if !p.Color || text == "" {
 		return text
@@ -114,11 +117,14 @@ func (p *Printer) Paint(code, text string) string {
 	return "\x1b[" + code + "m" + text + "\x1b[0m"
 }
 
+// Bold returns text in bold, if colors are enabled.
 func (p *Printer) Bold(text string) string { return p.Paint("1", text) }
 
+// Faint returns dimmed text, if colors are enabled.
 func (p *Printer) Faint(text string) string { return p.Paint("2", text) }
 
-// Status colours the words for good, bad and waiting, and nothing else. Of a status with a person's word beside it, that counts.
+// Status colors known status words green, red or yellow, and leaves other text unchanged. In
+// "status (detail)", the detail determines the color.
 func (p *Printer) Status(text string) string {
 	word := text
 	if status, rest, ok := strings.Cut(text, " ("); ok && slices.Contains([]string{"pending", "running", "dead", "complete"}, status) {
@@ -135,7 +141,7 @@ func (p *Printer) Status(text string) string {
 	return text
 }
 
-// Timestamp is a time in unix nanoseconds for people: the local date and how long ago it was.
+// Timestamp formats Unix nanoseconds as a local time followed by its age. It returns None for zero.
 func (p *Printer) Timestamp(ns int64) string {
 	if ns == 0 {
 		return None
@@ -144,7 +150,7 @@ func (p *Printer) Timestamp(ns int64) string {
 	return t.In(p.Now().Location()).Format(time.DateTime) + " (" + p.Ago(ns) + ")"
 }
 
-// Ago is how long a time in unix nanoseconds is past, in its two largest units.
+// Ago formats Unix nanoseconds relative to now, such as "1h5m ago". It returns None for zero.
 func (p *Printer) Ago(ns int64) string {
 	if ns == 0 {
 		return None
@@ -156,7 +162,7 @@ func (p *Printer) Ago(ns int64) string {
 	return Duration(d) + " ago"
 }
 
-// Since is how long ago a moment was.
+// Since is like Ago for a time.Time.
 func (p *Printer) Since(at time.Time) string {
 	if at.IsZero() {
 		return None
@@ -164,7 +170,7 @@ func (p *Printer) Since(at time.Time) string {
 	return p.Ago(at.UnixNano())
 }
 
-// EventTime is a time of today, and of other days with its date.
+// EventTime formats a time of day, with the date unless it is today. A zero time means now.
 func (p *Printer) EventTime(at time.Time) string {
 	now := p.Now()
 	if at.IsZero() {
@@ -176,5 +182,5 @@ func (p *Printer) EventTime(at time.Time) string {
 	return at.Format(time.TimeOnly)
 }
 
-// Clock is the prefix of a line in a plain log.
+// Clock returns the current time as the prefix of a log line.
 func (p *Printer) Clock() string { return p.Now().Format(time.RFC3339) }

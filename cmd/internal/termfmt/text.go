@@ -1,3 +1,5 @@
+// This file escapes untrusted text, and pads and truncates lines.
+
 package termfmt
 
 import (
@@ -6,9 +8,10 @@ import (
 	"unicode/utf8"
 )
 
-// None stands where there is nothing to show.
+// None is the placeholder for an empty value.
 const None = "<none>"
 
+// OrNone returns text, or None if it is empty.
 func OrNone(text string) string {
 	if text == "" {
 		return None
@@ -16,7 +19,7 @@ func OrNone(text string) string {
 	return text
 }
 
-// Printable takes what could steer a terminal out of text that came from elsewhere; line ends stay.
+// Printable removes control characters from untrusted text, except newlines and tabs.
 func Printable(text string) string {
 	return strings.Map(func(r rune) rune {
 		if r != '\n' && r != '\t' && (unicode.IsControl(r) || unicode.Is(unicode.Bidi_Control, r)) {
@@ -26,17 +29,19 @@ func Printable(text string) string {
 	}, text)
 }
 
-// OneLine is printable for a table cell, key or value: newlines and tabs are shown as escapes, so that
-// user text cannot forge a row or a column.
+// OneLine is printable for a table cell, key or value: newlines and tabs are shown as escapes, so
+// that user text cannot forge a row or a column.
 func OneLine(text string) string { return separatorEscapes.Replace(Printable(text)) }
 
 var separatorEscapes = strings.NewReplacer("\n", `\n`, "\t", `\t`, "\u2028", `\u2028`, "\u2029", `\u2029`)
 
+// Pad appends spaces to text up to width characters.
 func Pad(text string, width int) string {
 	return text + strings.Repeat(" ", max(0, width-utf8.RuneCountInString(text)))
 }
 
-// FitWidth cuts a line to what a terminal shows in one; colours end where they would have.
+// FitWidth truncates a line to width visible characters. It keeps all color escapes, so colors are
+// still reset.
 func FitWidth(line string, width int) string {
 	var b strings.Builder
 	seen, escape := 0, false
@@ -56,6 +61,7 @@ func FitWidth(line string, width int) string {
 	return b.String()
 }
 
+// FirstLine returns the first line of text, truncated to 100 characters.
 func FirstLine(text string) string {
 	line, _, _ := strings.Cut(strings.TrimSpace(text), "\n")
 	if runes := []rune(line); len(runes) > 100 {
@@ -64,7 +70,7 @@ func FirstLine(text string) string {
 	return line
 }
 
-// Indent puts prefix before every line that is not empty.
+// Indent trims text and adds prefix to every non-empty line.
 func Indent(text, prefix string) string {
 	lines := strings.Split(strings.TrimSpace(text), "\n")
 	for i, l := range lines {
@@ -75,7 +81,7 @@ func Indent(text, prefix string) string {
 	return strings.Join(lines, "\n")
 }
 
-// Capitalize is the text as the beginning of a sentence.
+// Capitalize converts the first letter of text, which must be ASCII, to upper case.
 func Capitalize(text string) string {
 	if text == "" {
 		return ""

@@ -2,7 +2,7 @@ package termfmt
 
 import "testing"
 
-// What came from elsewhere cannot steer the terminal.
+// Untrusted text cannot control the terminal.
 func TestPrintable(t *testing.T) {
 	if got := Printable("a\x1b[2Jb\u202e\u009bc\td\n"); got != "a[2Jbc\td\n" {
 		t.Errorf("%q", got)

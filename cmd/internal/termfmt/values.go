@@ -1,3 +1,5 @@
+// This file formats IDs, durations, sizes and counts.
+
 package termfmt
 
 import (
@@ -7,7 +9,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// ID is an ID as lists show it, or the whole of it.
+// ID returns the short form of an ID, or the full one if full is set.
 func ID(id cluster.ID, full bool) string {
 	if full {
 		return id.String()
@@ -15,7 +17,7 @@ func ID(id cluster.ID, full bool) string {
 	return id.Short()
 }
 
-// Duration is a duration in its two largest units.
+// Duration formats a duration in its two largest units.
 func Duration(d time.Duration) string {
 	units := []struct {
 		name string
@@ -37,7 +39,7 @@ func Duration(d time.Duration) string {
 	return text
 }
 
-// Megabytes is an amount of memory or disk.
+// Megabytes formats an amount of memory or disk space given in MiB.
 func Megabytes(n int) string {
 	if n >= 10*1024 {
 		return fmt.Sprintf("%.1f GiB", float64(n)/1024)
@@ -45,7 +47,7 @@ func Megabytes(n int) string {
 	return fmt.Sprintf("%d MiB", n)
 }
 
-// Bytes is a size for people.
+// Bytes formats a size with a binary unit, such as "1.5 MiB".
 func Bytes(n int64) string {
 	units := []string{"B", "KiB", "MiB", "GiB", "TiB"}
 	value, unit := float64(n), 0
@@ -58,7 +60,7 @@ func Bytes(n int64) string {
 	return fmt.Sprintf("%.1f %s", value, units[unit])
 }
 
-// Rate is an amount of bytes in a second.
+// Rate formats bytes per second. It returns "-" for nil.
 func Rate(bytes *float64) string {
 	if bytes == nil {
 		return "-"
@@ -73,6 +75,7 @@ func Rate(bytes *float64) string {
 	return fmt.Sprintf("%.3g GB/s", n)
 }
 
+// Plural formats a count with a noun whose plural ends in s, such as "2 jobs".
 func Plural(n int, noun string) string {
 	if n == 1 {
 		return "1 " + noun
