@@ -15,14 +15,14 @@ import (
 )
 
 // DecodeTask reads the task's config into the struct that into points at, as Decode does. All that is wrong with it is in
-// the one error it returns, which wraps ErrInvalid; the options of notYet are wrong too, with a text of their own.
-func DecodeTask(t Task, into any, notYet ...string) error {
-	d := decoder{notYet: notYet}
-	faults := d.task(t.Config, into)
-	if len(faults) == 0 {
+// the one error it returns, which wraps ErrInvalid; the options of unsupportedNames are wrong too, with a text of their own.
+func DecodeTask(t Task, into any, unsupportedNames ...string) error {
+	d := decoder{unsupportedNames: unsupportedNames}
+	errs := d.decodeTask(t.Config, into)
+	if len(errs) == 0 {
 		return nil
 	}
-	return Invalidf("config of task %q: %s", t.Name, texts(faults))
+	return Invalidf("config of task %q: %s", t.Name, joinErrors(errs))
 }
 
 // Fault is something wrong with options.
@@ -44,39 +44,39 @@ const (
 
 // CheckConfig finds what DecodeTask would say of a config as it is in a job, before a node has put in what only it knows: a value with a
 // reference ("${…}") may become a number or true. into is what DecodeTask decodes into, and of no use afterwards.
-func CheckConfig(config map[string]any, into any, notYet ...string) []Fault {
-	d := decoder{notYet: notYet, draft: true}
-	return d.task(config, into)
+func CheckConfig(config map[string]any, into any, unsupportedNames ...string) []Fault {
+	d := decoder{unsupportedNames: unsupportedNames, allowRefs: true}
+	return d.decodeTask(config, into)
 }
 
-// task decodes the config of a task, for which options that are not supported yet are wrong too.
-func (d *decoder) task(config map[string]any, into any) []Fault {
-	d.ofTask = true
-	d.block("", config, reflect.ValueOf(into).Elem())
+// decodeTask decodes the config of a task, for which options that are not supported yet are wrong too.
+func (d *decoder) decodeTask(config map[string]any, into any) []Fault {
+	d.isTask = true
+	d.decodeBlock("", config, reflect.ValueOf(into).Elem())
 	for _, name := range d.unsupported {
-		d.wrong(name, "option %q is not supported yet: remove it%s", name, instead[name])
-		d.faults[len(d.faults)-1].Weight = Later
+		d.addError(name, "option %q is not supported yet: remove it%s", name, unsupportedHints[name])
+		d.errs[len(d.errs)-1].Weight = Later
 	}
-	return d.faults
+	return d.errs
 }
 
-const elsewhere = "; use a service block to give the allocation a DNS name that works on any node"
+const useServiceHint = "; use a service block to give the allocation a DNS name that works on any node"
 
-// instead is what there is in place of options that are not supported, where it is not plain.
-var instead = map[string]string{
+// unsupportedHints is what there is in place of options that are not supported, where it is not plain.
+var unsupportedHints = map[string]string{
 	"logging": "; use `cluster alloc logs` to read a task's output, and the task's logs block to configure log rotation",
 
-	"network_aliases":        elsewhere,
-	"ipv4_address":           elsewhere,
-	"ipv6_address":           elsewhere,
-	"mac_address":            elsewhere,
-	"advertise_ipv6_address": elsewhere,
+	"network_aliases":        useServiceHint,
+	"ipv4_address":           useServiceHint,
+	"ipv6_address":           useServiceHint,
+	"mac_address":            useServiceHint,
+	"advertise_ipv6_address": useServiceHint,
 }
 
-// texts are faults in one line.
-func texts(faults []Fault) string {
-	list := make([]string, len(faults))
-	for i, f := range faults {
+// joinErrors are faults in one line.
+func joinErrors(errs []Fault) string {
+	list := make([]string, len(errs))
+	for i, f := range errs {
 		list[i] = f.Text
 	}
 	return strings.Join(list, "; ")
@@ -89,34 +89,34 @@ func texts(faults []Fault) string {
 // Fields of options that are not given keep their values: they are the defaults.
 //
 // Values convert as they do in job files: "8" is a number where one is wanted and 8 a string; a block or a map may also
-// come as a list of maps; null is absent. Of the options in notYet those that were given are returned, to be warned of;
+// come as a list of maps; null is absent. Of the options in unsupportedNames those that were given are returned, to be warned of;
 // names may be those of options in blocks ("gc.image"). Unknown options and wrong types are an error that names all.
-func Decode(options map[string]any, into any, notYet ...string) (unsupported []string, err error) {
-	d := decoder{notYet: notYet}
-	d.block("", options, reflect.ValueOf(into).Elem())
-	if len(d.faults) > 0 {
-		return nil, fmt.Errorf("%s", texts(d.faults))
+func Decode(options map[string]any, into any, unsupportedNames ...string) (unsupported []string, err error) {
+	d := decoder{unsupportedNames: unsupportedNames}
+	d.decodeBlock("", options, reflect.ValueOf(into).Elem())
+	if len(d.errs) > 0 {
+		return nil, fmt.Errorf("%s", joinErrors(d.errs))
 	}
 	return d.unsupported, nil
 }
 
 // decoder collects what it finds on the way through the options.
 type decoder struct {
-	notYet      []string
-	unsupported []string
-	faults      []Fault
-	secret      bool // values are not to be shown
-	draft       bool // values may have references that a node resolves
-	ofTask      bool // and not of a node's configuration
+	unsupportedNames []string
+	unsupported      []string
+	errs             []Fault
+	secret           bool // values are not to be shown
+	allowRefs        bool // values may have references that a node resolves
+	isTask           bool // and not of a node's configuration
 }
 
-func (d *decoder) wrong(option, format string, args ...any) {
+func (d *decoder) addError(option, format string, args ...any) {
 	option, _, _ = strings.Cut(option, ".")
-	d.faults = append(d.faults, Fault{Option: option, Text: fmt.Sprintf(format, args...)})
+	d.errs = append(d.errs, Fault{Option: option, Text: fmt.Sprintf(format, args...)})
 }
 
-// block decodes into a struct. path is the names of the blocks around it, each with a dot behind it.
-func (d *decoder) block(path string, options map[string]any, into reflect.Value) {
+// decodeBlock decodes into a struct. path is the names of the blocks around it, each with a dot behind it.
+func (d *decoder) decodeBlock(path string, options map[string]any, into reflect.Value) {
 	known := map[string]reflect.Value{}
 	secret := map[string]bool{}
 	for i := range into.NumField() {
@@ -126,8 +126,8 @@ func (d *decoder) block(path string, options map[string]any, into reflect.Value)
 		}
 		name, flags, _ := strings.Cut(tag, ",")
 		known[name], secret[name] = into.Field(i), flags == "secret"
-		if value, given := options[name]; flags == "required" && (!given || value == nil || value == "") {
-			d.wrong(path, "option %q is required", path+name)
+		if value, ok := options[name]; flags == "required" && (!ok || value == nil || value == "") {
+			d.addError(path, "option %q is required", path+name)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(options)) {
@@ -135,26 +135,26 @@ func (d *decoder) block(path string, options map[string]any, into reflect.Value)
 		switch {
 		case options[name] == nil:
 		case ok:
-			outside := d.secret
-			d.secret = outside || secret[name]
-			d.value(path+name, options[name], field)
-			d.secret = outside
-		case slices.Contains(d.notYet, path+name):
+			wasSecret := d.secret
+			d.secret = wasSecret || secret[name]
+			d.decodeValue(path+name, options[name], field)
+			d.secret = wasSecret
+		case slices.Contains(d.unsupportedNames, path+name):
 			d.unsupported = append(d.unsupported, path+name)
 		default:
-			hint := d.hint(path, name, known)
-			if words := elsewhereInJob(name); words != "" && path == "" && d.ofTask {
-				hint = ": " + words
+			hint := d.suggest(path, name, known)
+			if advice := misplacedOptionHint(name); advice != "" && path == "" && d.isTask {
+				hint = ": " + advice
 			}
-			d.wrong(path+name, "unknown option %q%s", path+name, hint)
+			d.addError(path+name, "unknown option %q%s", path+name, hint)
 		}
 	}
 }
 
-// elsewhereInJob says where in a job stands what somebody wrote into a task's config; "" if the name is of nothing that a job has.
-func elsewhereInJob(name string) string {
-	if words := cluster.ComposeWord(name); words != "" {
-		return words
+// misplacedOptionHint says where in a job stands what somebody wrote into a task's config; "" if the name is of nothing that a job has.
+func misplacedOptionHint(name string) string {
+	if advice := cluster.ComposeWord(name); advice != "" {
+		return advice
 	}
 	for _, f := range cluster.Fields(reflect.TypeFor[cluster.Task]()) {
 		if f.HCL == name && name != "" {
@@ -164,8 +164,8 @@ func elsewhereInJob(name string) string {
 	return ""
 }
 
-// hint says what could have been meant.
-func (d *decoder) hint(path, name string, known map[string]reflect.Value) string {
+// suggest says what could have been meant.
+func (d *decoder) suggest(path, name string, known map[string]reflect.Value) string {
 	names := slices.Sorted(maps.Keys(known))
 	best, distance := "", len(name)/3+2
 	for _, candidate := range names {
@@ -173,7 +173,7 @@ func (d *decoder) hint(path, name string, known map[string]reflect.Value) string
 			best, distance = candidate, n
 		}
 	}
-	for _, full := range d.notYet {
+	for _, full := range d.unsupportedNames {
 		candidate, ok := strings.CutPrefix(full, path)
 		if n := editDistance(name, candidate); ok && n < distance {
 			best, distance = candidate, n
@@ -188,14 +188,14 @@ func (d *decoder) hint(path, name string, known map[string]reflect.Value) string
 	return ""
 }
 
-func (d *decoder) value(path string, from any, into reflect.Value) {
+func (d *decoder) decodeValue(path string, from any, into reflect.Value) {
 	if into.Type() == reflect.TypeFor[time.Duration]() {
 		text, _ := from.(string)
-		if length, err := time.ParseDuration(text); err == nil || d.open(from) {
+		if length, err := time.ParseDuration(text); err == nil || d.isUnresolved(from) {
 			into.SetInt(int64(length))
 			return
 		}
-		d.wrong(path, "option %q must be %s, not %s", path, wanted(into.Type()), d.given(from))
+		d.addError(path, "option %q must be %s, not %s", path, describeType(into.Type()), d.describeValue(from))
 		return
 	}
 	switch into.Kind() {
@@ -205,51 +205,51 @@ func (d *decoder) value(path string, from any, into reflect.Value) {
 			return
 		}
 	case reflect.Bool:
-		if b, ok := asBool(from); ok || d.open(from) {
+		if b, ok := asBool(from); ok || d.isUnresolved(from) {
 			into.SetBool(b)
 			return
 		}
 	case reflect.Int, reflect.Int64:
-		if n, ok := asInt(from); ok || d.open(from) {
+		if n, ok := asInt(from); ok || d.isUnresolved(from) {
 			into.SetInt(n)
 			return
 		}
 	case reflect.Map:
-		if d.stringMap(from, into) {
+		if d.decodeStringMap(from, into) {
 			return
 		}
 	case reflect.Slice:
 		if into.Type().Elem().Kind() == reflect.Struct {
-			d.blocks(path, from, into)
+			d.decodeBlocks(path, from, into)
 			return
 		}
-		if d.strings(from, into) {
+		if d.decodeStrings(from, into) {
 			return
 		}
 	case reflect.Pointer:
-		own := reflect.New(into.Type().Elem()) // what it points at is the caller's default
+		copied := reflect.New(into.Type().Elem()) // what it points at is the caller's default
 		if !into.IsNil() {
-			own.Elem().Set(into.Elem())
+			copied.Elem().Set(into.Elem())
 		}
-		into.Set(own)
-		d.value(path, from, into.Elem())
+		into.Set(copied)
+		d.decodeValue(path, from, into.Elem())
 		return
 	case reflect.Struct:
 		if maps, ok := asMaps(from); ok && len(maps) == 1 {
-			d.block(path+".", maps[0], into)
+			d.decodeBlock(path+".", maps[0], into)
 			return
 		}
 	}
-	d.wrong(path, "option %q must be %s, not %s", path, wanted(into.Type()), d.given(from))
+	d.addError(path, "option %q must be %s, not %s", path, describeType(into.Type()), d.describeValue(from))
 }
 
-// open reports whether only a node can say what a value is.
-func (d *decoder) open(value any) bool {
+// isUnresolved reports whether only a node can say what a value is.
+func (d *decoder) isUnresolved(value any) bool {
 	text, ok := value.(string)
-	return ok && d.draft && strings.Contains(text, "${")
+	return ok && d.allowRefs && strings.Contains(text, "${")
 }
 
-func (d *decoder) strings(from any, into reflect.Value) bool {
+func (d *decoder) decodeStrings(from any, into reflect.Value) bool {
 	if list, ok := from.([]string); ok {
 		into.Set(reflect.ValueOf(slices.Clone(list)))
 		return true
@@ -268,7 +268,7 @@ func (d *decoder) strings(from any, into reflect.Value) bool {
 	return true
 }
 
-func (d *decoder) stringMap(from any, into reflect.Value) bool {
+func (d *decoder) decodeStringMap(from any, into reflect.Value) bool {
 	if given, ok := from.(map[string]string); ok {
 		into.Set(reflect.ValueOf(maps.Clone(given)))
 		return true
@@ -278,8 +278,8 @@ func (d *decoder) stringMap(from any, into reflect.Value) bool {
 		return false
 	}
 	out := map[string]string{}
-	for _, one := range all {
-		for key, element := range one {
+	for _, m := range all {
+		for key, element := range m {
 			if element == nil {
 				continue
 			}
@@ -292,15 +292,15 @@ func (d *decoder) stringMap(from any, into reflect.Value) bool {
 	return true
 }
 
-func (d *decoder) blocks(path string, from any, into reflect.Value) {
+func (d *decoder) decodeBlocks(path string, from any, into reflect.Value) {
 	all, ok := asMaps(from)
 	if !ok {
-		d.wrong(path, "option %q must be %s, not %s", path, wanted(into.Type()), d.given(from))
+		d.addError(path, "option %q must be %s, not %s", path, describeType(into.Type()), d.describeValue(from))
 		return
 	}
 	out := reflect.MakeSlice(into.Type(), len(all), len(all))
-	for i, one := range all {
-		d.block(path+".", one, out.Index(i))
+	for i, m := range all {
+		d.decodeBlock(path+".", m, out.Index(i))
 	}
 	into.Set(out)
 }
@@ -370,7 +370,7 @@ func asMaps(v any) ([]map[string]any, bool) {
 	return nil, false
 }
 
-func wanted(t reflect.Type) string {
+func describeType(t reflect.Type) string {
 	if t == reflect.TypeFor[time.Duration]() {
 		return `a duration such as "30s"`
 	}
@@ -392,13 +392,13 @@ func wanted(t reflect.Type) string {
 	return "one block"
 }
 
-func (d *decoder) given(v any) string {
+func (d *decoder) describeValue(v any) string {
 	if d.secret {
 		return fmt.Sprintf("a value of type %T", v)
 	}
 	switch v := v.(type) {
 	case string:
-		return "the string " + strconv.Quote(shorten(v))
+		return "the string " + strconv.Quote(truncate(v))
 	case bool:
 		return strconv.FormatBool(v)
 	case float64, int, int64, uint64, json.Number:
@@ -411,7 +411,7 @@ func (d *decoder) given(v any) string {
 	return fmt.Sprintf("a %T", v)
 }
 
-func shorten(text string) string {
+func truncate(text string) string {
 	if len(text) > 40 {
 		return text[:40] + "…"
 	}

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestTheManualHasTheOptions holds the manual's table of `config` against the options in the code of the drivers.
-func TestTheManualHasTheOptions(t *testing.T) {
+// TestManualListsDriverOptions holds the manual's table of `config` against the options in the code of the drivers.
+func TestManualListsDriverOptions(t *testing.T) {
 	page, err := os.ReadFile("../docs/reference/job-specification.md")
 	if err != nil {
 		t.Fatal(err)
@@ -48,8 +48,8 @@ func TestTheManualHasTheOptions(t *testing.T) {
 	}
 }
 
-// TestTheManualSaysWhatWorksWithoutAnEngine: each option of the docker driver has a place in the table.
-func TestTheManualSaysWhatWorksWithoutAnEngine(t *testing.T) {
+// TestManualListsBuiltInRuntimeSupport: each option of the docker driver has a place in the table.
+func TestManualListsBuiltInRuntimeSupport(t *testing.T) {
 	page, err := os.ReadFile("../docs/guides/containers.md")
 	if err != nil {
 		t.Fatal(err)
@@ -78,7 +78,7 @@ func TestTheManualSaysWhatWorksWithoutAnEngine(t *testing.T) {
 	if !slices.Equal(written, known) {
 		t.Errorf("the manual has\n%v\nthe code\n%v", written, known)
 	}
-	_, body, _ = strings.Cut(string(code), "var notYet = []string{")
+	_, body, _ = strings.Cut(string(code), "var unsupportedTaskOptions = []string{")
 	body, _, _ = strings.Cut(body, "\n}")
 	var refused []string
 	for _, match := range regexp.MustCompile(`"(\w+)"`).FindAllStringSubmatch(body, -1) {

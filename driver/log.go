@@ -20,7 +20,7 @@ type Log struct {
 	maxFiles  int
 
 	file *os.File // nil when the output is thrown away
-	at   Position
+	pos  Position
 }
 
 // Position is a place in a stream of output.
@@ -45,7 +45,7 @@ func OpenLog(dir, name string, c cluster.LogConfig) (*Log, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, fmt.Errorf("open log: %w", err)
 	}
-	numbers, err := l.numbers()
+	numbers, err := l.fileNumbers()
 	if err != nil {
 		return nil, fmt.Errorf("open log: %w", err)
 	}
@@ -66,13 +66,13 @@ func (l *Log) Write(p []byte) (int, error) {
 	}
 	written := 0
 	for len(p) > 0 {
-		if room := l.maxBytes - l.at.Offset; room <= 0 || int64(len(p)) > room && int64(len(p)) <= l.maxBytes {
+		if remaining := l.maxBytes - l.pos.Offset; remaining <= 0 || int64(len(p)) > remaining && int64(len(p)) <= l.maxBytes {
 			if err := l.rotate(); err != nil {
 				return written, err
 			}
 		}
-		n, err := l.file.Write(p[:min(int64(len(p)), l.maxBytes-l.at.Offset)])
-		l.at.Offset += int64(n)
+		n, err := l.file.Write(p[:min(int64(len(p)), l.maxBytes-l.pos.Offset)])
+		l.pos.Offset += int64(n)
 		written += n
 		if err != nil {
 			return written, fmt.Errorf("write log: %w", err)
@@ -83,15 +83,15 @@ func (l *Log) Write(p []byte) (int, error) {
 }
 
 // Position is where the next byte goes.
-func (l *Log) Position() Position { return l.at }
+func (l *Log) Position() Position { return l.pos }
 
 // Rewind takes back what was written behind p. Where p is in a file that is no longer kept, the log goes on in an empty
 // file of that number.
 func (l *Log) Rewind(p Position) error {
-	if l.file == nil || p == l.at {
+	if l.file == nil || p == l.pos {
 		return nil
 	}
-	numbers, err := l.numbers()
+	numbers, err := l.fileNumbers()
 	if err != nil {
 		return fmt.Errorf("rewind log: %w", err)
 	}
@@ -105,11 +105,11 @@ func (l *Log) Rewind(p Position) error {
 	if err := l.open(p.File); err != nil {
 		return err
 	}
-	if l.at.Offset > p.Offset {
+	if l.pos.Offset > p.Offset {
 		if err := l.file.Truncate(p.Offset); err != nil {
 			return fmt.Errorf("rewind log: %w", err)
 		}
-		l.at.Offset = p.Offset
+		l.pos.Offset = p.Offset
 	}
 	return nil
 }
@@ -123,15 +123,15 @@ func (l *Log) Close() error {
 }
 
 func (l *Log) rotate() error {
-	if err := l.open(l.at.File + 1); err != nil {
+	if err := l.open(l.pos.File + 1); err != nil {
 		return err
 	}
-	numbers, err := l.numbers()
+	numbers, err := l.fileNumbers()
 	if err != nil {
 		return fmt.Errorf("rotate log: %w", err)
 	}
 	for _, n := range numbers {
-		if n <= l.at.File-l.maxFiles {
+		if n <= l.pos.File-l.maxFiles {
 			if err := os.Remove(l.path(n)); err != nil && !errors.Is(err, os.ErrNotExist) {
 				return fmt.Errorf("rotate log: %w", err)
 			}
@@ -154,14 +154,14 @@ func (l *Log) open(n int) error {
 	if l.file != nil {
 		l.file.Close()
 	}
-	l.file, l.at = file, Position{n, size.Size()}
+	l.file, l.pos = file, Position{n, size.Size()}
 	return nil
 }
 
 func (l *Log) path(n int) string { return filepath.Join(l.dir, l.name+"."+strconv.Itoa(n)) }
 
-// numbers are those of the files there are, in no order.
-func (l *Log) numbers() ([]int, error) {
+// fileNumbers are those of the files there are, in no order.
+func (l *Log) fileNumbers() ([]int, error) {
 	entries, err := os.ReadDir(l.dir)
 	if err != nil {
 		return nil, err

@@ -44,17 +44,17 @@ type Command struct {
 	Dir     string            // absolute; "" is the task's own
 }
 
-// builtIn are the drivers that every node has.
-var builtIn = []string{"docker", "raw_exec"}
+// builtInDrivers are the drivers that every node has.
+var builtInDrivers = []string{"docker", "raw_exec"}
 
 // CheckPlugins says what is wrong with the plugins of a program, to whoever writes them.
 func CheckPlugins(all []Plugin) error {
-	taken := slices.Clone(builtIn)
+	taken := slices.Clone(builtInDrivers)
 	for _, p := range all {
 		if slices.Contains(taken, p.Name) {
 			return fmt.Errorf("add driver %q: a driver with that name already exists: choose another name", p.Name)
 		}
-		if err := p.check(); err != nil {
+		if err := p.validate(); err != nil {
 			return fmt.Errorf("add driver %q: %w", p.Name, err)
 		}
 		taken = append(taken, p.Name)
@@ -62,12 +62,12 @@ func CheckPlugins(all []Plugin) error {
 	return nil
 }
 
-func (p *Plugin) check() error {
-	marked := func(r rune) bool {
+func (p *Plugin) validate() error {
+	isInvalid := func(r rune) bool {
 		return !('a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || '0' <= r && r <= '9' || r == '-' || r == '_')
 	}
 	switch {
-	case p.Name == "" || len(p.Name) > 64 || strings.ContainsFunc(p.Name, marked):
+	case p.Name == "" || len(p.Name) > 64 || strings.ContainsFunc(p.Name, isInvalid):
 		return fmt.Errorf("invalid name: expected up to 64 letters, digits, dashes and underscores")
 	case p.Open == nil:
 		return fmt.Errorf("missing Open function, which creates the driver when the agent starts")
@@ -105,7 +105,7 @@ func checkOptions(t reflect.Type, seen ...reflect.Type) error {
 		case flag != "" && flag != "required" && flag != "secret":
 			return fmt.Errorf("field %s.%s: unknown tag flag %q: expected required, secret or none", t, field.Name, flag)
 		}
-		block, ok := readable(field.Type)
+		block, ok := isDecodable(field.Type)
 		if !ok {
 			return fmt.Errorf("field %s.%s is a %s: expected string, bool, int, int64, time.Duration, []string, map[string]string, or for a block a struct or []struct",
 				t, field.Name, field.Type)
@@ -119,8 +119,8 @@ func checkOptions(t reflect.Type, seen ...reflect.Type) error {
 	return nil
 }
 
-// readable reports whether Decode can set a value of the type, and the struct in it if it is for blocks.
-func readable(t reflect.Type) (block reflect.Type, ok bool) {
+// isDecodable reports whether Decode can set a value of the type, and the struct in it if it is for blocks.
+func isDecodable(t reflect.Type) (block reflect.Type, ok bool) {
 	switch t.Kind() {
 	case reflect.String, reflect.Bool, reflect.Int, reflect.Int64:
 		return nil, true
@@ -129,7 +129,7 @@ func readable(t reflect.Type) (block reflect.Type, ok bool) {
 	case reflect.Struct:
 		return t, true
 	case reflect.Pointer:
-		return readable(t.Elem())
+		return isDecodable(t.Elem())
 	case reflect.Slice:
 		if t.Elem().Kind() == reflect.Struct {
 			return t.Elem(), true

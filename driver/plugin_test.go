@@ -12,7 +12,7 @@ import (
 
 func open(driver.Host) (driver.Driver, error) { return nil, nil }
 
-func TestPluginsAreHeldAgainstWhatWorks(t *testing.T) {
+func TestCheckPlugins(t *testing.T) {
 	type fine struct {
 		Name    string            `config:"name,required"`
 		Every   time.Duration     `config:"every"`
@@ -56,7 +56,7 @@ func TestPluginsAreHeldAgainstWhatWorks(t *testing.T) {
 	}
 }
 
-func TestOptionsOfAPlugin(t *testing.T) {
+func TestPluginDecodeOptions(t *testing.T) {
 	type options struct {
 		Shell string        `config:"shell"`
 		Every time.Duration `config:"every"`
@@ -92,7 +92,7 @@ func TestOptionsOfAPlugin(t *testing.T) {
 	}
 }
 
-func TestTasksOfAPlugin(t *testing.T) {
+func TestPluginCheckTask(t *testing.T) {
 	p := driver.Plugin{Name: "a", Config: options{}, Open: open}
 	task := cluster.Task{Config: map[string]any{"command": "x", "count": "${meta.n}", "comand": "y"}}
 	if got := p.CheckTask(nil, &task); len(got) != 1 || got[0].Option != "comand" || got[0].Weight != driver.Wrong {

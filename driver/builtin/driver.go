@@ -45,8 +45,8 @@ type Driver struct {
 	locks     image.Locks
 	log       *slog.Logger
 
-	mu     sync.Mutex
-	stacks bool // containers are known to have room in its folder
+	mu        sync.Mutex
+	overlayOK bool // containers are known to have room in its folder
 }
 
 var (
@@ -91,13 +91,13 @@ func (d *Driver) Images() *image.Store { return d.images }
 
 // Fingerprint implements driver.Driver.
 func (d *Driver) Fingerprint(context.Context) cluster.DriverState {
-	boxer, able := d.processes.(rawexec.Boxer)
+	runner, ok := d.processes.(rawexec.Boxer)
 	err := errors.New("no container runtime is available")
-	if able {
-		err = boxer.Boxes()
+	if ok {
+		err = runner.Boxes()
 	}
 	if err == nil {
-		err = d.room()
+		err = d.checkOverlay()
 	}
 	if err != nil {
 		return cluster.DriverState{HealthDescription: err.Error()}
@@ -108,15 +108,15 @@ func (d *Driver) Fingerprint(context.Context) cluster.DriverState {
 	return state
 }
 
-// room is nil if the file system of the driver's folder does for containers, which is asked until it does.
-func (d *Driver) room() error {
+// checkOverlay is nil if the file system of the driver's folder does for containers, which is asked until it does.
+func (d *Driver) checkOverlay() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.stacks {
+	if d.overlayOK {
 		return nil
 	}
 	err := container.Stacks(filepath.Join(d.config.Docker.Dir, tasksDir, "trial"))
-	d.stacks = err == nil
+	d.overlayOK = err == nil
 	return err
 }
 
@@ -130,7 +130,7 @@ func (d *Driver) Mounts() driver.Mounts { return docker.Mounts }
 
 // Start implements driver.Driver.
 func (d *Driver) Start(ctx context.Context, t driver.Task, notice func(string)) error {
-	release, err := d.locks.Acquire(ctx, instance(t))
+	release, err := d.locks.Acquire(ctx, taskKey(t))
 	if err != nil {
 		return fmt.Errorf("start task %q: %w", t.Name, err)
 	}
@@ -142,9 +142,9 @@ func (d *Driver) Start(ctx context.Context, t driver.Task, notice func(string)) 
 	if slices.ContainsFunc(all, func(s rawexec.Status) bool { return s.ID == t.ID }) {
 		return nil
 	}
-	process, err := d.ready(ctx, t, t.ID, notice)
+	process, err := d.prepareProcess(ctx, t, t.ID, notice)
 	if err == nil {
-		err = naming(t, d.processes.Start(ctx, process))
+		err = wrapStartError(t, d.processes.Start(ctx, process))
 	}
 	if err != nil && ctx.Err() != nil { // it may run all the same, and needs its image then. Destroy releases that
 		return err
@@ -152,7 +152,7 @@ func (d *Driver) Start(ctx context.Context, t driver.Task, notice func(string)) 
 	if err != nil {
 		return errors.Join(err, d.images.Release(t.ID))
 	}
-	if err := d.images.Release(instance(t)); err != nil { // its image only stays longer then
+	if err := d.images.Release(taskKey(t)); err != nil { // its image only stays longer then
 		d.log.Warn("cannot release the image reservation of a started task", "task", t.ID, "err", err)
 	}
 	return nil
@@ -160,31 +160,31 @@ func (d *Driver) Start(ctx context.Context, t driver.Task, notice func(string)) 
 
 // Prepare implements driver.Preparer. The image that it had pulled is the one that the task starts with, and stays until then.
 func (d *Driver) Prepare(ctx context.Context, t driver.Task, notice func(string)) error {
-	release, err := d.locks.Acquire(ctx, instance(t))
+	release, err := d.locks.Acquire(ctx, taskKey(t))
 	if err != nil {
 		return fmt.Errorf("start task %q: %w", t.Name, err)
 	}
 	defer release()
-	process, err := d.ready(ctx, t, instance(t), notice)
-	if checker, able := d.processes.(rawexec.Checker); able && err == nil {
-		err = naming(t, checker.Check(process))
+	process, err := d.prepareProcess(ctx, t, taskKey(t), notice)
+	if checker, ok := d.processes.(rawexec.Checker); ok && err == nil {
+		err = wrapStartError(t, checker.Check(process))
 	}
 	return err
 }
 
-// naming says of which task an error of images or processes is.
-func naming(t driver.Task, err error) error {
+// wrapStartError says of which task an error of images or processes is.
+func wrapStartError(t driver.Task, err error) error {
 	if err == nil {
 		return nil
 	}
 	return fmt.Errorf("start task %q: %w", t.Name, err)
 }
 
-// instance names a task in its allocation, whatever the attempt.
-func instance(t driver.Task) string { return t.AllocID.String() + "/" + t.Name }
+// taskKey names a task in its allocation, whatever the attempt.
+func taskKey(t driver.Task) string { return t.AllocID.String() + "/" + t.Name }
 
-// ready has the image here, held by somebody, and says what is to run.
-func (d *Driver) ready(ctx context.Context, t driver.Task, holder string, notice func(string)) (rawexec.Process, error) {
+// prepareProcess has the image here, held by somebody, and says what is to run.
+func (d *Driver) prepareProcess(ctx context.Context, t driver.Task, holder string, notice func(string)) (rawexec.Process, error) {
 	var notes []string
 	c, err := d.config.Docker.Container(t, func(text string) { notes = append(notes, text) })
 	if err == nil && !c.Joins {
@@ -193,17 +193,17 @@ func (d *Driver) ready(ctx context.Context, t driver.Task, holder string, notice
 	if err != nil {
 		return rawexec.Process{}, err
 	}
-	if err := d.refuse(t, c); err != nil { // before anything is pulled
+	if err := d.checkSupported(t, c); err != nil { // before anything is pulled
 		return rawexec.Process{}, err
 	}
 	if len(notes) > 0 && notice != nil {
 		notice(strings.Join(notes, "; "))
 	}
-	found, err := d.image(ctx, t, c, holder, notice)
+	found, err := d.ensureImage(ctx, t, c, holder, notice)
 	if err != nil {
-		return rawexec.Process{}, naming(t, err)
+		return rawexec.Process{}, wrapStartError(t, err)
 	}
-	process, err := d.process(t, c, found)
+	process, err := d.buildProcess(t, c, found)
 	if err != nil || t.SetOwner == nil {
 		return process, err
 	}
@@ -211,12 +211,12 @@ func (d *Driver) ready(ctx context.Context, t driver.Task, holder string, notice
 	if err != nil {
 		return process, nil // the runtime reports an unknown user
 	}
-	return process, naming(t, t.SetOwner(uid, gid))
+	return process, wrapStartError(t, t.SetOwner(uid, gid))
 }
 
-// image has the task's image on the node, and held. The one that was made ready for the task is new enough, however it is to be pulled: nothing of the task may
+// ensureImage has the task's image on the node, and held. The one that was made ready for the task is new enough, however it is to be pulled: nothing of the task may
 // run any more, and it must not wait for a registry.
-func (d *Driver) image(ctx context.Context, t driver.Task, c docker.Container, holder string, notice func(string)) (image.Image, error) {
+func (d *Driver) ensureImage(ctx context.Context, t driver.Task, c docker.Container, holder string, notice func(string)) (image.Image, error) {
 	use := image.Use{By: holder, Slot: strings.Join([]string{t.Namespace, t.JobID, t.Group, t.Name}, "/")}
 	archive, err := c.Archive(t)
 	if err == nil && archive != "" {
@@ -225,55 +225,55 @@ func (d *Driver) image(ctx context.Context, t driver.Task, c docker.Container, h
 	if err != nil {
 		return image.Image{}, err
 	}
-	reserved, kept := d.images.Held(instance(t))
+	reserved, hasReserved := d.images.Held(taskKey(t))
 	if archive == "" {
-		enough := ""
-		if kept && holder != instance(t) {
-			enough = reserved.ID
+		reservedID := ""
+		if hasReserved && holder != taskKey(t) {
+			reservedID = reserved.ID
 		}
-		if pushed, there, err := d.images.Pushed(ctx, t.Namespace, c.Ref, enough, use, notice); there || err != nil {
+		if pushed, ok, err := d.images.Pushed(ctx, t.Namespace, c.Ref, reservedID, use, notice); ok || err != nil {
 			return pushed, err
 		}
 	}
-	here, local, err := d.images.Find(c.Ref, use)
+	cached, local, err := d.images.Find(c.Ref, use)
 	if err != nil {
-		return here, err
+		return cached, err
 	}
 	if archive != "" && !local {
-		return here, c.NotInArchive()
+		return cached, c.NotInArchive()
 	}
-	fresh, must := c.Fresh()
-	if local && (!fresh || archive != "" || kept && holder != instance(t) && reserved.ID == here.ID) {
-		return here, nil
+	fresh, required := c.Fresh()
+	if local && (!fresh || archive != "" || hasReserved && holder != taskKey(t) && reserved.ID == cached.ID) {
+		return cached, nil
 	}
 	auth, err := c.Credentials(ctx, notice)
 	if err != nil {
-		return here, err
+		return cached, err
 	}
 	if limit := c.PullTimeout(); limit > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeoutCause(ctx, limit, fmt.Errorf("exceeded image_pull_timeout of %v", limit))
 		defer cancel()
 	}
-	pulled, err := d.images.Pull(ctx, image.Request{Ref: c.Ref, Auth: auth, Fresh: fresh, Registry: must, Use: use}, notice)
-	if err != nil && local && !must && ctx.Err() == nil {
+	pulled, err := d.images.Pull(ctx, image.Request{Ref: c.Ref, Auth: auth, Fresh: fresh, Registry: required, Use: use}, notice)
+	if err != nil && local && !required && ctx.Err() == nil {
 		// "latest" without a registry that answers: what is here is better than nothing.
 		if notice != nil {
 			notice(fmt.Sprintf("using the cached image %s: %v", reference.FamiliarString(c.Ref), err))
 		}
-		return here, nil
+		return cached, nil
 	}
 	return pulled, image.Mistaken(ctx, d.config.Docker.Neighbours, t.Namespace, c.Ref, err)
 }
 
 // Exec implements driver.Executor.
 func (d *Driver) Exec(ctx context.Context, t driver.Task, e driver.Errand) (driver.Exit, error) {
-	within, able := d.processes.(rawexec.Executor)
-	if !able || len(e.Command) == 0 || e.Command[0] == "" {
+	executor, supported := d.processes.(rawexec.Executor)
+	if !supported || len(e.Command) == 0 || e.Command[0] == "" {
 		return driver.Exit{}, driver.Invalidf("exec in task %q: no command given, or exec is not supported", t.Name)
 	}
-	found, there := d.images.Held(t.ID)
-	if !there {
+	found, ok := d.images.Held(t.ID)
+	if !ok {
 		return driver.Exit{}, fmt.Errorf("exec in task %q: %w", t.Name, driver.ErrUnknown)
 	}
 	joined := t.Network
@@ -283,13 +283,13 @@ func (d *Driver) Exec(ctx context.Context, t driver.Task, e driver.Errand) (driv
 		return driver.Exit{}, err
 	}
 	t.Network = joined
-	env := environment(c, found, hostname(t, c, joined.Namespace != "" && c.Host.NetworkMode == ""), e.Terminal != nil)
-	exit, err := within.Run(ctx, rawexec.Process{ID: t.ID, Command: e.Command[0], Args: e.Command[1:], Env: env, Dir: cmp.Or(c.Config.WorkingDir, found.Config.WorkingDir, "/"),
+	env := buildEnv(c, found, containerHostname(t, c, joined.Namespace != "" && c.Host.NetworkMode == ""), e.Terminal != nil)
+	exit, err := executor.Run(ctx, rawexec.Process{ID: t.ID, Command: e.Command[0], Args: e.Command[1:], Env: env, Dir: cmp.Or(c.Config.WorkingDir, found.Config.WorkingDir, "/"),
 		User: cmp.Or(c.Config.User, found.Config.User), Cores: t.Cores, OOMScoreAdj: c.Host.OomScoreAdj}, e)
 	if err != nil {
 		err = fmt.Errorf("exec in task %q: %w", t.Name, err)
 	}
-	return asEngine(exit), err
+	return dockerExit(exit), err
 }
 
 // HealthCheck implements driver.HealthChecker by the health check of the image, with an engine's defaults. Engines ask for the first time an interval after the start.
@@ -311,18 +311,18 @@ func (d *Driver) HealthCheck(id, name string, config map[string]any) (*cluster.C
 	default:
 		return nil, 0
 	}
-	every := cmp.Or(h.Interval, 30*time.Second)
-	return &cluster.Check{Type: cluster.CheckScript, Command: command[0], Args: command[1:], Interval: every,
-		Timeout: cmp.Or(h.Timeout, 30*time.Second), FailuresBeforeCritical: cmp.Or(h.Retries, 3)}, max(h.StartPeriod, every)
+	interval := cmp.Or(h.Interval, 30*time.Second)
+	return &cluster.Check{Type: cluster.CheckScript, Command: command[0], Args: command[1:], Interval: interval,
+		Timeout: cmp.Or(h.Timeout, 30*time.Second), FailuresBeforeCritical: cmp.Or(h.Retries, 3)}, max(h.StartPeriod, interval)
 }
 
 // Wait implements driver.Driver. A signal that ended a task shows in its exit code, as it does where an engine runs it.
 func (d *Driver) Wait(ctx context.Context, id string) (driver.Exit, error) {
 	exit, err := d.Driver.Wait(ctx, id)
-	return asEngine(exit), err
+	return dockerExit(exit), err
 }
 
-func asEngine(exit driver.Exit) driver.Exit {
+func dockerExit(exit driver.Exit) driver.Exit {
 	if exit.Signal != 0 {
 		exit.Code, exit.Signal = 128+exit.Signal, 0
 	}

@@ -34,21 +34,21 @@ import (
 	"github.com/cluster/cluster/driver/rawexec"
 )
 
-// asked is a Processes that keeps what it is asked to start.
-type asked struct {
+// recordingProcesses is a Processes that keeps what it is asked to start.
+type recordingProcesses struct {
 	rawexec.Processes
 	started []rawexec.Process
 }
 
-func (a *asked) Start(_ context.Context, p rawexec.Process) error {
-	a.started = append(a.started, p)
+func (r *recordingProcesses) Start(_ context.Context, p rawexec.Process) error {
+	r.started = append(r.started, p)
 	return nil
 }
 
-func (a *asked) List(context.Context) ([]rawexec.Status, error) { return nil, nil }
+func (p *recordingProcesses) List(context.Context) ([]rawexec.Status, error) { return nil, nil }
 
-// published is an image in a registry on loopback.
-func published(t *testing.T) string {
+// pushTestImage is an image in a registry on loopback.
+func pushTestImage(t *testing.T) string {
 	t.Helper()
 	if testing.Short() || os.Geteuid() != 0 {
 		t.Skip("needs root")
@@ -83,12 +83,12 @@ func published(t *testing.T) string {
 
 // TestOptions asks for one option after another, and looks at what is to run, or at what is said.
 func TestOptions(t *testing.T) {
-	image := published(t)
+	image := pushTestImage(t)
 	options, _, err := docker.DecodeOptions(map[string]any{"allow_privileged": true, "allow_caps": []any{"all"}, "volumes": map[string]any{"enabled": true}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	processes := &asked{}
+	processes := &recordingProcesses{}
 	d, err := New(Config{Docker: docker.Config{Options: options, Dir: t.TempDir(), CoreMHz: 1000}, Processes: processes})
 	if err != nil {
 		t.Fatal(err)
@@ -113,13 +113,13 @@ func TestOptions(t *testing.T) {
 		t.Fatal(err)
 	}
 	if p.ID != task.ID || p.Command != "/run" || !slices.Equal(p.Args, []string{"it"}) || p.Dir != "/srv" || p.User != "app" || p.CPUShares != 500 || p.MemoryLimit != 128<<20 ||
-		!slices.Contains(p.Env, "FROM=image") || !slices.Contains(p.Env, "BOTH=task") || !slices.Contains(p.Env, "PATH="+enginePath) {
+		!slices.Contains(p.Env, "FROM=image") || !slices.Contains(p.Env, "BOTH=task") || !slices.Contains(p.Env, "PATH="+defaultPath) {
 		t.Errorf("without options it runs %+v", p)
 	}
 	if len(p.Box.Layers) != 1 || slices.Contains(p.Box.Capabilities, "NET_ADMIN") || !slices.Contains(p.Box.Capabilities, "CHOWN") || p.Network.Hostname == "" {
 		t.Errorf("its box is %+v", p.Box)
 	}
-	if found, there := d.images.Held(task.ID); !there || found.Config.StopSignal != "SIGINT" {
+	if found, ok := d.images.Held(task.ID); !ok || found.Config.StopSignal != "SIGINT" {
 		t.Error("nobody holds its image")
 	}
 	check, grace := d.HealthCheck(task.ID, "docker", task.Config)
@@ -211,32 +211,32 @@ func TestOptions(t *testing.T) {
 	}
 }
 
-// hasty is a Processes that starts what it is asked to, though nobody waited for its answer.
-type hasty struct {
-	asked
-	leave context.CancelFunc
+// cancelingProcesses is a Processes that starts what it is asked to, though nobody waited for its answer.
+type cancelingProcesses struct {
+	recordingProcesses
+	cancel context.CancelFunc
 }
 
-func (h *hasty) Start(ctx context.Context, p rawexec.Process) error {
+func (h *cancelingProcesses) Start(ctx context.Context, p rawexec.Process) error {
 	h.started = append(h.started, p)
-	h.leave()
+	h.cancel()
 	return ctx.Err()
 }
 
-func (h *hasty) List(context.Context) (all []rawexec.Status, err error) {
+func (h *cancelingProcesses) List(context.Context) (all []rawexec.Status, err error) {
 	for _, p := range h.started {
 		all = append(all, rawexec.Status{ID: p.ID})
 	}
 	return all, nil
 }
 
-// TestStartThatNobodyWaitedFor has an agent end while its supervisor starts a container, which the next agent finds.
-func TestStartThatNobodyWaitedFor(t *testing.T) {
-	ctx, leave := context.WithCancel(t.Context())
-	defer leave()
+// TestCanceledStartKeepsImageHeld has an agent end while its supervisor starts a container, which the next agent finds.
+func TestCanceledStartKeepsImageHeld(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
 	task, dir := drivertest.Task(t, "web"), t.TempDir()
-	task.Config = map[string]any{"image": published(t)}
-	processes := &hasty{leave: leave}
+	task.Config = map[string]any{"image": pushTestImage(t)}
+	processes := &cancelingProcesses{cancel: cancel}
 	for _, ctx := range []context.Context{ctx, t.Context()} {
 		d, err := New(Config{Docker: docker.Config{Dir: dir, CoreMHz: 1000}, Processes: processes})
 		if err != nil {
@@ -245,7 +245,7 @@ func TestStartThatNobodyWaitedFor(t *testing.T) {
 		if err := d.Start(ctx, task, nil); !errors.Is(err, ctx.Err()) {
 			t.Fatal(err)
 		}
-		if found, there := d.images.Held(task.ID); !there || found.Config.StopSignal != "SIGINT" {
+		if found, ok := d.images.Held(task.ID); !ok || found.Config.StopSignal != "SIGINT" {
 			t.Error("a container may run, and nobody holds its image")
 		}
 	}

@@ -14,31 +14,31 @@ import (
 
 // A volume with a name is a folder of its name. This file beside them has the names of those that are an engine's still, with the reasons: a task that asks for
 // one must not begin with an empty one.
-const elsewhereFile = ".elsewhere"
+const unmigratedFile = ".elsewhere"
 
-func (d *Driver) volumes() string { return filepath.Join(d.config.Docker.Dir, volumesDir) }
+func (d *Driver) volumesRoot() string { return filepath.Join(d.config.Docker.Dir, volumesDir) }
 
-// namedVolume is the folder of a volume with a name, which is made if it is missing.
-func (d *Driver) namedVolume(name string) (string, error) {
-	if !volumeName.MatchString(name) {
+// namedVolumeDir is the folder of a volume with a name, which is made if it is missing.
+func (d *Driver) namedVolumeDir(name string) (string, error) {
+	if !volumeNamePattern.MatchString(name) {
 		return "", fmt.Errorf("%q is not a valid volume name: use only letters, digits, dots, dashes and underscores", name)
 	}
-	folder := filepath.Join(d.volumes(), name)
-	if _, err := os.Stat(folder); err == nil {
-		return folder, nil
+	dir := filepath.Join(d.volumesRoot(), name)
+	if _, err := os.Stat(dir); err == nil {
+		return dir, nil
 	}
-	elsewhere, err := d.elsewhere()
+	unmigrated, err := d.loadUnmigrated()
 	if err != nil {
 		return "", err
 	}
-	if why := elsewhere[name]; why != "" {
-		return "", fmt.Errorf("volume %q was not migrated from this node's previous Docker Engine: %s: declare its data as a host_volume, or create the directory %s to start empty", name, why, folder)
+	if reason := unmigrated[name]; reason != "" {
+		return "", fmt.Errorf("volume %q was not migrated from this node's previous Docker Engine: %s: declare its data as a host_volume, or create the directory %s to start empty", name, reason, dir)
 	}
-	return folder, os.MkdirAll(folder, 0o755)
+	return dir, os.MkdirAll(dir, 0o755)
 }
 
-func (d *Driver) elsewhere() (names map[string]string, err error) {
-	text, err := os.ReadFile(filepath.Join(d.volumes(), elsewhereFile))
+func (d *Driver) loadUnmigrated() (names map[string]string, err error) {
+	text, err := os.ReadFile(filepath.Join(d.volumesRoot(), unmigratedFile))
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, nil
 	}
@@ -53,7 +53,7 @@ func (d *Driver) elsewhere() (names map[string]string, err error) {
 
 // Elsewhere says which volumes stay with an engine, and why: tasks that ask for one are refused.
 func (d *Driver) Elsewhere(names map[string]string) error {
-	file := filepath.Join(d.volumes(), elsewhereFile)
+	file := filepath.Join(d.volumesRoot(), unmigratedFile)
 	text, err := json.Marshal(names)
 	if err == nil {
 		err = os.WriteFile(file+".new", text, 0o600)
@@ -71,7 +71,7 @@ func (d *Driver) Elsewhere(names map[string]string) error {
 func (d *Driver) Busy(ctx context.Context) (tasks []string, err error) {
 	all, err := d.processes.List(ctx)
 	for _, status := range all {
-		if _, ours := d.images.Held(status.ID); ours && status.Exit == nil {
+		if _, held := d.images.Held(status.ID); held && status.Exit == nil {
 			tasks = append(tasks, status.ID)
 		}
 	}
@@ -80,35 +80,35 @@ func (d *Driver) Busy(ctx context.Context) (tasks []string, err error) {
 
 // NamedVolumes are all that there are.
 func (d *Driver) NamedVolumes(context.Context) (found []docker.NamedVolume, err error) {
-	entries, err := os.ReadDir(d.volumes())
+	entries, err := os.ReadDir(d.volumesRoot())
 	for _, entry := range entries {
-		if entry.IsDir() && volumeName.MatchString(entry.Name()) {
-			found = append(found, docker.NamedVolume{Name: entry.Name(), Folder: filepath.Join(d.volumes(), entry.Name())})
+		if entry.IsDir() && volumeNamePattern.MatchString(entry.Name()) {
+			found = append(found, docker.NamedVolume{Name: entry.Name(), Folder: filepath.Join(d.volumesRoot(), entry.Name())})
 		}
 	}
 	return found, err
 }
 
 // MakeVolume makes a volume, or finds one without content, and returns its folder. One that has some is an error.
-func (d *Driver) MakeVolume(_ context.Context, name string) (folder string, err error) {
-	if !volumeName.MatchString(name) {
+func (d *Driver) MakeVolume(_ context.Context, name string) (dir string, err error) {
+	if !volumeNamePattern.MatchString(name) {
 		return "", driver.Invalidf("%q is not a valid volume name for the built-in runtime", name)
 	}
-	folder = filepath.Join(d.volumes(), name)
-	if err := os.MkdirAll(folder, 0o755); err != nil {
+	dir = filepath.Join(d.volumesRoot(), name)
+	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", err
 	}
-	content, err := os.ReadDir(folder)
+	content, err := os.ReadDir(dir)
 	if err == nil && len(content) > 0 {
-		err = fmt.Errorf("this node already has a volume %q from when it used the built-in runtime: save what you need from %s, then remove that directory", name, folder)
+		err = fmt.Errorf("this node already has a volume %q from when it used the built-in runtime: save what you need from %s, then remove that directory", name, dir)
 	}
-	return folder, err
+	return dir, err
 }
 
 // RemoveVolume removes a volume with its content. One that is not there is no error.
 func (d *Driver) RemoveVolume(_ context.Context, name string) error {
-	if !volumeName.MatchString(name) {
+	if !volumeNamePattern.MatchString(name) {
 		return nil
 	}
-	return os.RemoveAll(filepath.Join(d.volumes(), name))
+	return os.RemoveAll(filepath.Join(d.volumesRoot(), name))
 }

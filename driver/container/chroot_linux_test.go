@@ -17,8 +17,8 @@ import (
 
 // chroot has this thread in a small root as chroot(1) makes one: a folder of a machine that shares its mounts, with /proc, /sys and /dev of that machine, and its
 // folder for temporary files. One that is called "disk" is mounted itself. What it returns says whether the machine's mounts are as they were.
-func chroot(folder string) (unchanged func() error, err error) {
-	if err := ownMounts(); err != nil {
+func chroot(dir string) (unchanged func() error, err error) {
+	if err := unshareMounts(); err != nil {
 		return nil, err
 	}
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil { // what others mount meanwhile stays theirs
@@ -27,15 +27,15 @@ func chroot(folder string) (unchanged func() error, err error) {
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_SHARED, ""); err != nil {
 		return nil, err
 	}
-	if filepath.Base(folder) == "disk" {
-		if err := errors.Join(os.MkdirAll(folder, 0o755), unix.Mount(folder, folder, "", unix.MS_BIND, "")); err != nil {
+	if filepath.Base(dir) == "disk" {
+		if err := errors.Join(os.MkdirAll(dir, 0o755), unix.Mount(dir, dir, "", unix.MS_BIND, "")); err != nil {
 			return nil, err
 		}
 	}
 	for _, name := range []string{"/proc", "/sys", "/dev", os.TempDir()} {
-		err := os.MkdirAll(filepath.Join(folder, name), 0o755)
+		err := os.MkdirAll(filepath.Join(dir, name), 0o755)
 		if err == nil {
-			err = unix.Mount(name, filepath.Join(folder, name), "", unix.MS_BIND|unix.MS_REC, "")
+			err = unix.Mount(name, filepath.Join(dir, name), "", unix.MS_BIND|unix.MS_REC, "")
 		}
 		if err != nil {
 			return nil, err
@@ -55,26 +55,26 @@ func chroot(folder string) (unchanged func() error, err error) {
 		}
 		return nil
 	}
-	return unchanged, errors.Join(err, unix.Chroot(folder), unix.Chdir("/"))
+	return unchanged, errors.Join(err, unix.Chroot(dir), unix.Chdir("/"))
 }
 
-// TestChroot: where an agent's root is a folder of its machine, nothing leads out of there: no rights of a task, and no command that joins one, which begins at the
+// TestContainerCannotEscapeChroot: where an agent's root is a folder of its machine, nothing leads out of there: no rights of a task, and no command that joins one, which begins at the
 // top of its mounts.
-func TestChroot(t *testing.T) {
+func TestContainerCannotEscapeChroot(t *testing.T) {
 	for _, kind := range []string{"folder", "disk"} {
-		t.Run(kind, func(t *testing.T) { staysInChroot(t, filepath.Join(t.TempDir(), kind)) })
+		t.Run(kind, func(t *testing.T) { testChrootConfinement(t, filepath.Join(t.TempDir(), kind)) })
 	}
 }
 
-func staysInChroot(t *testing.T, root string) {
-	v := box(t, nil)
+func testChrootConfinement(t *testing.T, root string) {
+	v := newContainer(t, nil)
 	all, err := Capabilities([]string{"ALL"}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	b := v.Box
 	b.Capabilities, b.AllDevices, b.Unmasked, b.Seccomp = all, true, true, Unconfined
-	pid, out, err := begin(t, root, func(attr *syscall.ProcAttr) (*Entry, error) {
+	pid, out, err := startContainer(t, root, func(attr *syscall.ProcAttr) (*Entry, error) {
 		return v.Enclose(Program{Command: "inmate", Args: strings.Fields("list / , top , wait")}, attr)
 	})
 	if err != nil {
@@ -88,32 +88,32 @@ func staysInChroot(t *testing.T, root string) {
 			t.Fatalf("the box says %q, %v", text, err)
 		}
 	}
-	joined, said, err := begin(t, root, func(attr *syscall.ProcAttr) (*Entry, error) {
+	joined, said, err := startContainer(t, root, func(attr *syscall.ProcAttr) (*Entry, error) {
 		return v.Enter(pid, Program{Command: "inmate", Args: strings.Fields("list / , top")}, attr)
 	})
 	defer said.Close()
 	inside, err2 := io.ReadAll(said)
-	end(joined)
+	waitProcess(joined)
 	syscall.Kill(pid, syscall.SIGTERM)
-	end(pid)
+	waitProcess(pid)
 	const want = "list /: bin dev proc sys\ntop: bin dev proc sys\n"
 	if err := errors.Join(err, err2); err != nil || text != want+"ready\n" || string(inside) != want {
 		t.Errorf("%v: the box says\n%s\nand a command in it\n%s", err, text, inside)
 	}
 }
 
-// TestChrootWithVolumes is the same for a task that is no container.
-func TestChrootWithVolumes(t *testing.T) {
+// TestTaskWithVolumesCannotEscapeChroot is the same for a task that is no container.
+func TestTaskWithVolumesCannotEscapeChroot(t *testing.T) {
 	needsRoot(t)
 	if err := Able(); err != nil {
 		t.Skip("optional: ", err)
 	}
 	for _, kind := range []string{"folder", "disk"} {
-		t.Run(kind, func(t *testing.T) { staysInChrootWithVolumes(t, filepath.Join(t.TempDir(), kind)) })
+		t.Run(kind, func(t *testing.T) { testChrootConfinementWithVolumes(t, filepath.Join(t.TempDir(), kind)) })
 	}
 }
 
-func staysInChrootWithVolumes(t *testing.T, root string) {
+func testChrootConfinementWithVolumes(t *testing.T, root string) {
 	list := func() string {
 		text := ""
 		entries, err := os.ReadDir("/")
@@ -134,9 +134,9 @@ func staysInChrootWithVolumes(t *testing.T, root string) {
 		}
 		own := list()
 		err = Furnish(View{Mounts: []Mount{{Source: volume, Target: "/sys"}}}, false)
-		task, there := list(), filepath.Join("/sys", "there")
-		err2 := errors.Join(os.WriteFile(there, nil, 0o600), Join(unix.Gettid(), false))
-		_, err3 := os.Stat(there)
+		task, entries := list(), filepath.Join("/sys", "there")
+		err2 := errors.Join(os.WriteFile(entries, nil, 0o600), Join(unix.Gettid(), false))
+		_, err3 := os.Stat(entries)
 		if err := errors.Join(err, err2, err3, unchanged()); err != nil {
 			t.Error(err)
 		}

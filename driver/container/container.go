@@ -38,14 +38,14 @@ func (v View) IsZero() bool { return len(v.Mounts) == 0 && v.Network == Network{
 // Place is where the machine has what a task that is no container sees at an absolute path. Links in it are not followed.
 func (v View) Place(name string) string {
 	name = filepath.Clean(name)
-	place, longest := name, 0
+	hostPath, longest := name, 0
 	for _, m := range v.Mounts { // the inner ones hide the outer
 		rest, within := strings.CutPrefix(name, m.Target)
 		if within && (rest == "" || rest[0] == '/') && len(m.Target) >= longest {
-			place, longest = m.Source+rest, len(m.Target)
+			hostPath, longest = m.Source+rest, len(m.Target)
 		}
 	}
-	return place
+	return hostPath
 }
 
 // Mount is a folder or file, and the place of the same kind at which a task sees it.

@@ -29,19 +29,19 @@ func Apart(f func()) {
 }
 
 // Able is nil if this process may give tasks mounts of their own. It is asked once, and is safe for use by many at a time.
-func Able() error { return able() }
+func Able() error { return checkMountSupport() }
 
-var able = sync.OnceValue(func() (err error) {
-	Apart(func() { err = ownMounts() })
+var checkMountSupport = sync.OnceValue(func() (err error) {
+	Apart(func() { err = unshareMounts() })
 	if err != nil {
 		return fmt.Errorf("volumes are unavailable for tasks outside containers: the agent may not mount file systems: run it as root and not in a container: %w", err)
 	}
 	return nil
 })
 
-// ownMounts gives this thread a view of its own of what is mounted, which begins at its root: where chroot(1) led there, what the machine has around it is dropped. Nothing
+// unshareMounts gives this thread a view of its own of what is mounted, which begins at its root: where chroot(1) led there, what the machine has around it is dropped. Nothing
 // leads there then: commands that join a task begin at the top of its mounts, and a root that is one itself can be exchanged for a container's.
-func ownMounts() error {
+func unshareMounts() error {
 	if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
 		return err
 	}
@@ -71,22 +71,22 @@ func ownMounts() error {
 	} else if top {
 		return unix.Fchdir(dir)
 	}
-	return rootAlone(root)
+	return pivotToRoot(root)
 }
 
 // isRoot reports whether a folder is this thread's root. The same folder elsewhere, to which it is bound, is another one.
-func isRoot(folder int) (bool, error) {
+func isRoot(dir int) (bool, error) {
 	var a, b unix.Statx_t
 	const wanted = unix.STATX_INO | unix.STATX_MNT_ID
-	err := unix.Statx(folder, "", unix.AT_EMPTY_PATH, wanted, &a)
+	err := unix.Statx(dir, "", unix.AT_EMPTY_PATH, wanted, &a)
 	if err == nil {
 		err = unix.Statx(unix.AT_FDCWD, "/", 0, wanted, &b)
 	}
 	return a.Mnt_id == b.Mnt_id && a.Dev_major == b.Dev_major && a.Dev_minor == b.Dev_minor && a.Ino == b.Ino, err
 }
 
-// rootAlone has this thread's mounts begin at a folder, and drops the others.
-func rootAlone(root int) error {
+// pivotToRoot has this thread's mounts begin at a folder, and drops the others.
+func pivotToRoot(root int) error {
 	tree, err := unix.OpenTree(root, "", unix.AT_EMPTY_PATH|unix.AT_RECURSIVE|unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
 	if err != nil {
 		return err
@@ -108,27 +108,27 @@ func rootAlone(root int) error {
 }
 
 // Furnish has this thread, and what it forks, see what a task is to see: call it Apart. With confined, programs gain no rights by their files.
-func Furnish(v View, confined bool) error {
+func Furnish(v View, noNewPrivs bool) error {
 	if err := v.Network.join(); err != nil {
 		return err
 	}
-	if err := ownMounts(); err != nil {
+	if err := unshareMounts(); err != nil {
 		return fmt.Errorf("create mount namespace: %w", err)
 	}
-	if err := releaseNetworks(); err != nil {
+	if err := unmountNetNamespaces(); err != nil {
 		return err
 	}
-	if err := v.Network.closeOthers(); err != nil {
+	if err := v.Network.hideHostResolvers(); err != nil {
 		return err
 	}
-	names, err := v.names()
+	names, err := v.dnsMounts()
 	if err != nil {
 		return err
 	}
 	if err := mountAll(slices.Concat(names, v.Mounts)); err != nil {
 		return err
 	}
-	return confine(confined)
+	return setNoNewPrivs(noNewPrivs)
 }
 
 func mountAll(mounts []Mount) error {
@@ -154,7 +154,7 @@ func mountAll(mounts []Mount) error {
 	for _, o := range all {
 		err := unix.Mount("/proc/self/fd/"+strconv.Itoa(o.fd), o.Target, "", unix.MS_BIND|unix.MS_REC, "")
 		if err == nil && o.ReadOnly {
-			err = readOnly(o.Target)
+			err = remountReadOnly(o.Target)
 		}
 		if err != nil {
 			return fmt.Errorf("mount %s at %s: %w", o.Source, o.Target, err)
@@ -163,8 +163,8 @@ func mountAll(mounts []Mount) error {
 	return nil
 }
 
-// readOnly has nobody write below a mount, nor to what is mounted there.
-func readOnly(target string) error {
+// remountReadOnly has nobody write below a mount, nor to what is mounted there.
+func remountReadOnly(target string) error {
 	err := unix.MountSetattr(unix.AT_FDCWD, target, unix.AT_RECURSIVE, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY})
 	if !errors.Is(err, unix.ENOSYS) {
 		return err
@@ -172,18 +172,18 @@ func readOnly(target string) error {
 	return unix.Mount("", target, "", unix.MS_BIND|unix.MS_REMOUNT|unix.MS_RDONLY, "") // Linux before 5.12
 }
 
-// confine keeps programs of this thread from rights that their files give. Who chooses what stands at /etc, or the machine's name, could have sudo believe
+// setNoNewPrivs keeps programs of this thread from rights that their files give. Who chooses what stands at /etc, or the machine's name, could have sudo believe
 // anything.
-func confine(confined bool) error {
-	if !confined {
+func setNoNewPrivs(noNewPrivs bool) error {
+	if !noNewPrivs {
 		return nil
 	}
 	return unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
 }
 
 // Join has this thread, and what it forks, see what the process of a task sees: call it Apart.
-func Join(pid int, confined bool) error {
-	kinds := []struct {
+func Join(pid int, noNewPrivs bool) error {
+	namespaces := []struct {
 		name string
 		kind int
 	}{{"net", unix.CLONE_NEWNET}, {"uts", unix.CLONE_NEWUTS}, {"mnt", unix.CLONE_NEWNS}}
@@ -196,17 +196,17 @@ func Join(pid int, confined bool) error {
 			unix.Close(fd)
 		}
 	}()
-	for _, k := range kinds { // all before the first: /proc may be another one then
+	for _, k := range namespaces { // all before the first: /proc may be another one then
 		fd, err := unix.Open("/proc/"+strconv.Itoa(pid)+"/ns/"+k.name, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 		if err != nil {
 			return fmt.Errorf("enter the task's namespaces: %w", err)
 		}
 		files = append(files, fd)
 	}
-	for i, k := range kinds {
+	for i, k := range namespaces {
 		if err := unix.Setns(files[i], k.kind); err != nil {
 			return fmt.Errorf("enter the task's namespace (%s): %w", k.name, err)
 		}
 	}
-	return confine(confined)
+	return setNoNewPrivs(noNewPrivs)
 }

@@ -16,12 +16,12 @@ import (
 )
 
 // Joins is nil if this process may start tasks in networks of their allocations. It is asked once, and is safe for use by many at a time.
-func Joins() error { return joins() }
+func Joins() error { return checkNetworkSupport() }
 
-var joins = sync.OnceValue(func() (err error) {
+var checkNetworkSupport = sync.OnceValue(func() (err error) {
 	Apart(func() {
 		own := fmt.Sprintf("/proc/self/task/%d/ns/net", unix.Gettid())
-		if err = errors.Join((Network{Namespace: own, Hostname: "x"}).join(), ownMounts()); err != nil {
+		if err = errors.Join((Network{Namespace: own, Hostname: "x"}).join(), unshareMounts()); err != nil {
 			err = fmt.Errorf("tasks outside containers cannot join a network namespace: run the agent as root and not in a container: %w", err)
 		}
 	})
@@ -47,8 +47,8 @@ func (n Network) join() error {
 	if n.Hostname == "" {
 		return nil
 	}
-	if most := 64; len(n.Hostname) > most {
-		return fmt.Errorf("set host name %q: %d characters exceed the limit of %d", n.Hostname, len(n.Hostname), most)
+	if limit := 64; len(n.Hostname) > limit {
+		return fmt.Errorf("set host name %q: %d characters exceed the limit of %d", n.Hostname, len(n.Hostname), limit)
 	}
 	err := unix.Unshare(unix.CLONE_NEWUTS)
 	if err == nil {
@@ -61,38 +61,38 @@ func (n Network) join() error {
 }
 
 // Where a machine has what tells names, beside files. Libraries ask there first, and would be given the machine's answers.
-var nameServices = []string{"/run/systemd/resolve", "/run/nscd"}
+var resolverSocketDirs = []string{"/run/systemd/resolve", "/run/nscd"}
 
-// closeOthers closes other ways to find names than by files, for this thread and what it forks.
-func (n Network) closeOthers() error {
+// hideHostResolvers closes other ways to find names than by files, for this thread and what it forks.
+func (n Network) hideHostResolvers() error {
 	if n.Resolv == "" {
 		return nil
 	}
-	for _, folder := range nameServices {
-		if about, err := os.Stat(folder); err != nil || !about.IsDir() {
+	for _, dir := range resolverSocketDirs {
+		if info, err := os.Stat(dir); err != nil || !info.IsDir() {
 			continue
 		}
-		if err := unix.Mount("tmpfs", folder, "tmpfs", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, "size=64k,mode=0755"); err != nil {
-			return fmt.Errorf("hide %s from a task in a network namespace: %w", folder, err)
+		if err := unix.Mount("tmpfs", dir, "tmpfs", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, "size=64k,mode=0755"); err != nil {
+			return fmt.Errorf("hide %s from a task in a network namespace: %w", dir, err)
 		}
 	}
 	return nil
 }
 
-// releaseNetworks unmounts the files of allocations' networks, for this thread and what it forks: the networks would stay for as long as the task, wherever
+// unmountNetNamespaces unmounts the files of allocations' networks, for this thread and what it forks: the networks would stay for as long as the task, wherever
 // mounts are not shared. Such a file has the allocation's ID for a name.
-func releaseNetworks() error {
+func unmountNetNamespaces() error {
 	mounts, err := os.ReadFile(fmt.Sprintf("/proc/self/task/%d/mountinfo", unix.Gettid()))
 	if err != nil {
 		return fmt.Errorf("release network namespaces: %w", err)
 	}
 	for line := range strings.Lines(string(mounts)) {
-		about, source, _ := strings.Cut(line, " - ")
-		fields := strings.Fields(about)
+		info, source, _ := strings.Cut(line, " - ")
+		fields := strings.Fields(info)
 		if !strings.HasPrefix(source, "nsfs ") || len(fields) < 5 {
 			continue
 		}
-		path := unescape.Replace(fields[4])
+		path := mountinfoUnescaper.Replace(fields[4])
 		if _, err := cluster.ParseID(filepath.Base(path)); err != nil {
 			continue
 		}
@@ -103,19 +103,19 @@ func releaseNetworks() error {
 	return nil
 }
 
-// unescape reads paths as the kernel lists them.
-var unescape = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
+// mountinfoUnescaper reads paths as the kernel lists them.
+var mountinfoUnescaper = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
 
 // The files by which names are found.
 const hostsFile, resolvFile = "/etc/hosts", "/etc/resolv.conf"
 
-// names are the network's files at their places, where the task is not to see others.
-func (v View) names() (all []Mount, err error) {
+// dnsMounts are the network's files at their places, where the task is not to see others.
+func (v View) dnsMounts() (all []Mount, err error) {
 	for _, m := range []Mount{{Source: v.Network.Hosts, Target: hostsFile}, {Source: v.Network.Resolv, Target: resolvFile}} {
 		if m.Source == "" || slices.ContainsFunc(v.Mounts, func(own Mount) bool { return own.Target == m.Target }) {
 			continue
 		}
-		if m.Target, err = placeOf(m.Target); err != nil {
+		if m.Target, err = ensureMountPoint(m.Target); err != nil {
 			return nil, err
 		}
 		all = append(all, m)
@@ -136,7 +136,7 @@ func Renew(pid int, v View) (err error) {
 			return
 		}
 		var names []Mount
-		if names, err = v.names(); err != nil {
+		if names, err = v.dnsMounts(); err != nil {
 			return
 		}
 		err = mountAll(slices.DeleteFunc(names, func(m Mount) bool {
@@ -150,20 +150,20 @@ func Renew(pid int, v View) (err error) {
 
 // NameFolders are the folders of this machine in which files for names are replaced.
 func NameFolders() []string {
-	folders := []string{filepath.Dir(hostsFile)}
+	dirs := []string{filepath.Dir(hostsFile)}
 	for _, path := range []string{hostsFile, resolvFile} {
-		if place, err := filepath.EvalSymlinks(path); err == nil && !slices.Contains(folders, filepath.Dir(place)) {
-			folders = append(folders, filepath.Dir(place))
+		if resolved, err := filepath.EvalSymlinks(path); err == nil && !slices.Contains(dirs, filepath.Dir(resolved)) {
+			dirs = append(dirs, filepath.Dir(resolved))
 		}
 	}
-	return folders
+	return dirs
 }
 
-// placeOf is the file that a path means, which is there then. A link such as systemd's leads to where there is nothing any more, and one is made.
-func placeOf(path string) (string, error) {
-	place, err := filepath.EvalSymlinks(path)
+// ensureMountPoint is the file that a path means, which is there then. A link such as systemd's leads to where there is nothing any more, and one is made.
+func ensureMountPoint(path string) (string, error) {
+	resolved, err := filepath.EvalSymlinks(path)
 	if err == nil || !errors.Is(err, fs.ErrNotExist) {
-		return place, err
+		return resolved, err
 	}
 	link, err := os.Readlink(path)
 	if err != nil {

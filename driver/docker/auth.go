@@ -19,7 +19,7 @@ func (o Options) credentials(ctx context.Context, c taskConfig, ref reference.Na
 	if c.Auth != nil {
 		return &image.Credentials{Username: c.Auth.Username, Password: c.Auth.Password, ServerAddress: c.Auth.ServerAddress}, nil
 	}
-	found, err := o.nodeAuth(ctx, reference.Domain(ref))
+	found, err := o.nodeCredentials(ctx, reference.Domain(ref))
 	if err != nil && !c.AuthSoftFail && (o.Auth.Config != "" || o.Auth.Helper != "") {
 		return nil, err
 	}
@@ -29,8 +29,8 @@ func (o Options) credentials(ctx context.Context, c taskConfig, ref reference.Na
 	return found, nil
 }
 
-// nodeAuth are the node's credentials for a registry; nil if it has none.
-func (o Options) nodeAuth(ctx context.Context, domain string) (*image.Credentials, error) {
+// nodeCredentials are the node's credentials for a registry; nil if it has none.
+func (o Options) nodeCredentials(ctx context.Context, domain string) (*image.Credentials, error) {
 	return image.Keys{File: o.Auth.Config, Helper: o.Auth.Helper}.For(ctx, domain)
 }
 

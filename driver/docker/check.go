@@ -17,67 +17,67 @@ import (
 // probably not meant. What only a node knows, behind a reference ("${…}") or in its plugin config, is not judged.
 func CheckTask(g *cluster.TaskGroup, t *cluster.Task) []driver.Fault {
 	var c taskConfig
-	config, idle := ownWords(t.Driver, t.Config)
-	faults := driver.CheckConfig(config, &c, notYet...)
-	for _, option := range idle {
-		faults = append(faults, driver.Fault{Option: option, Text: fmt.Sprintf("option %q of driver %s has no effect: remove it", option, t.Driver), Weight: driver.Odd})
+	config, ignored := translateConfig(t.Driver, t.Config)
+	errs := driver.CheckConfig(config, &c, unsupportedTaskOptions...)
+	for _, option := range ignored {
+		errs = append(errs, driver.Fault{Option: option, Text: fmt.Sprintf("option %q of driver %s has no effect: remove it", option, t.Driver), Weight: driver.Odd})
 	}
-	say := func(weight driver.Weight, option string, err error) {
+	report := func(severity driver.Weight, option string, err error) {
 		if err != nil {
-			faults = append(faults, driver.Fault{Option: option, Text: fmt.Sprintf("option %q: %v", option, err), Weight: weight})
+			errs = append(errs, driver.Fault{Option: option, Text: fmt.Sprintf("option %q: %v", option, err), Weight: severity})
 		}
 	}
-	if c.Image != "" && !refers(c.Image) {
+	if c.Image != "" && !hasReference(c.Image) {
 		_, err := image.Parse(c.Image)
-		say(driver.Wrong, "image", err)
+		report(driver.Wrong, "image", err)
 	}
-	_, err := addresses(slices.DeleteFunc(slices.Clone(c.DNSServers), refers))
-	say(driver.Wrong, "dns_servers", err)
+	_, err := parseAddrs(slices.DeleteFunc(slices.Clone(c.DNSServers), hasReference))
+	report(driver.Wrong, "dns_servers", err)
 	if g.OwnNetwork() && c.NetworkMode == "" {
 		own := g.Networks[0]
 		if c.Hostname != "" && c.Hostname != own.Hostname {
-			say(driver.Odd, "hostname", errSharedName(c.Hostname))
+			report(driver.Odd, "hostname", errSharedHostname(c.Hostname))
 		}
-		_, err := hostLines(slices.DeleteFunc(slices.Clone(c.ExtraHosts), refers))
-		say(driver.Wrong, "extra_hosts", err)
+		_, err := hostLines(slices.DeleteFunc(slices.Clone(c.ExtraHosts), hasReference))
+		report(driver.Wrong, "extra_hosts", err)
 		for _, port := range slices.Concat(own.ReservedPorts, own.DynamicPorts) {
-			if inside, err := c.inner(port.Label); err == nil && inside != 0 && int(inside) != cmp.Or(port.To, port.Value) {
-				say(driver.Wrong, "port_map", errOtherPort(port.Label, int(inside)))
+			if inside, err := c.mappedPort(port.Label); err == nil && inside != 0 && int(inside) != cmp.Or(port.To, port.Value) {
+				report(driver.Wrong, "port_map", errPortMismatch(port.Label, int(inside)))
 			}
 		}
 	}
 	limits := maps.Clone(c.Ulimit)
-	maps.DeleteFunc(limits, func(_, value string) bool { return refers(value) })
-	_, err = ulimits(limits)
-	say(driver.Wrong, "ulimit", err)
-	if !refers(c.ImagePullTimeout) {
-		say(driver.Wrong, "image_pull_timeout", pullTimeout(c.ImagePullTimeout))
+	maps.DeleteFunc(limits, func(_, value string) bool { return hasReference(value) })
+	_, err = parseUlimits(limits)
+	report(driver.Wrong, "ulimit", err)
+	if !hasReference(c.ImagePullTimeout) {
+		report(driver.Wrong, "image_pull_timeout", checkPullTimeout(c.ImagePullTimeout))
 	}
 	if c.MemoryHardLimit > 0 && c.MemoryHardLimit < int64(t.Resources.MemoryMB) {
-		say(driver.Wrong, "memory_hard_limit", fmt.Errorf("%d MB is less than the task's memory (%d MB)", c.MemoryHardLimit, t.Resources.MemoryMB))
+		report(driver.Wrong, "memory_hard_limit", fmt.Errorf("%d MB is less than the task's memory (%d MB)", c.MemoryHardLimit, t.Resources.MemoryMB))
 	}
-	if !slices.ContainsFunc(g.Networks, func(n cluster.Network) bool { return refers(n.Mode) }) {
-		known := portsOf(g, t)
+	if !slices.ContainsFunc(g.Networks, func(n cluster.Network) bool { return hasReference(n.Mode) }) {
+		known := groupPortLabels(g, t)
 		for _, label := range c.Ports {
-			if !refers(label) && !slices.Contains(known, label) {
-				say(driver.Wrong, "ports", unknownPort(label, known))
+			if !hasReference(label) && !slices.Contains(known, label) {
+				report(driver.Wrong, "ports", errUnknownPort(label, known))
 			}
 		}
 		for _, label := range slices.Sorted(maps.Keys(c.PortMap)) {
-			if !refers(label) && !slices.Contains(known, label) {
-				say(driver.Wrong, "port_map", unknownPort(label, known))
+			if !hasReference(label) && !slices.Contains(known, label) {
+				report(driver.Wrong, "port_map", errUnknownPort(label, known))
 			}
-			if _, err := c.inner(label); !refers(c.PortMap[label]) {
-				say(driver.Wrong, "port_map", err)
+			if _, err := c.mappedPort(label); !hasReference(c.PortMap[label]) {
+				report(driver.Wrong, "port_map", err)
 			}
 		}
 	}
 	for _, text := range c.Volumes {
 		source, target, err := splitVolume(text)
-		if !refers(text) && err != nil {
-			say(driver.Wrong, "volumes", fmt.Errorf("%q %w", text, err))
+		if !hasReference(text) && err != nil {
+			report(driver.Wrong, "volumes", fmt.Errorf("%q %w", text, err))
 		} else if err == nil && c.VolumeDriver == "" {
-			say(driver.Odd, "volumes", unkept(t, text, source, target))
+			report(driver.Odd, "volumes", checkEphemeralSource(t, text, source, target))
 		}
 	}
 	for _, list := range []struct {
@@ -85,26 +85,26 @@ func CheckTask(g *cluster.TaskGroup, t *cluster.Task) []driver.Fault {
 		mounts []mountConfig
 	}{{"mount", c.Mount}, {"mounts", c.Mounts}} {
 		for _, m := range list.mounts {
-			if err := m.check(); err != nil && !refers(m.Type+m.Target+m.BindOptions.Propagation+m.TmpfsOptions.Mode) {
-				say(driver.Wrong, list.option, fmt.Errorf("the mount at %q %w", m.Target, err))
+			if err := m.check(); err != nil && !hasReference(m.Type+m.Target+m.BindOptions.Propagation+m.TmpfsOptions.Mode) {
+				report(driver.Wrong, list.option, fmt.Errorf("the mount at %q %w", m.Target, err))
 				continue
 			}
 			if m.Type == "bind" {
-				say(driver.Odd, list.option, unkept(t, m.Source, m.Source, m.Target))
+				report(driver.Odd, list.option, checkEphemeralSource(t, m.Source, m.Source, m.Target))
 			}
-			if _, odd, err := fileMode(m.TmpfsOptions.Mode); err == nil && odd != "" {
-				say(driver.Odd, list.option, fmt.Errorf("the mount at %q: %s", m.Target, odd))
+			if _, warning, err := parseFileMode(m.TmpfsOptions.Mode); err == nil && warning != "" {
+				report(driver.Odd, list.option, fmt.Errorf("the mount at %q: %s", m.Target, warning))
 			}
 		}
 	}
-	return faults
+	return errs
 }
 
-// refers reports whether only a node can say what a text is.
-func refers(text string) bool { return strings.Contains(text, "${") }
+// hasReference reports whether only a node can say what a text is.
+func hasReference(text string) bool { return strings.Contains(text, "${") }
 
-// portsOf are the labels of the ports that the task's group has.
-func portsOf(g *cluster.TaskGroup, t *cluster.Task) []string {
+// groupPortLabels are the labels of the ports that the task's group has.
+func groupPortLabels(g *cluster.TaskGroup, t *cluster.Task) []string {
 	var labels []string
 	for _, network := range slices.Concat(g.Networks, t.Resources.Networks) {
 		for _, port := range slices.Concat(network.ReservedPorts, network.DynamicPorts) {
@@ -114,24 +114,24 @@ func portsOf(g *cluster.TaskGroup, t *cluster.Task) []string {
 	return labels
 }
 
-// unkept warns of a folder of the instance that nothing of the task fills: who comes from Compose means a volume that stays.
-func unkept(t *cluster.Task, text, source, target string) error {
-	if path.IsAbs(source) || refers(source) { // the machine's, or the instance's by its name
+// checkEphemeralSource warns of a folder of the instance that nothing of the task fills: who comes from Compose means a volume that stays.
+func checkEphemeralSource(t *cluster.Task, text, source, target string) error {
+	if path.IsAbs(source) || hasReference(source) { // the machine's, or the instance's by its name
 		return nil
 	}
 	source = path.Clean(source)
-	if path.Clean(source) == "secrets" || strings.HasPrefix(source, "secrets/") || strings.HasPrefix(source, "../") || filled(t, source) {
+	if path.Clean(source) == "secrets" || strings.HasPrefix(source, "secrets/") || strings.HasPrefix(source, "../") || isPopulated(t, source) {
 		return nil
 	}
 	return fmt.Errorf(`%q is a directory in the allocation that nothing in the task populates, so it starts empty and is deleted with the allocation; to persist data written to %s, `+
 		`use mount { type = "volume" … } with source = %q and target = %q. That is a named volume on the node, listed by "docker volume ls" or, with the built-in runtime, stored in `+
 		`containers/volumes in the agent's data directory. "cluster volume list" lists the volumes that "cluster volume create" creates for volume blocks. `+
 		`To provide files, use a template or an artifact`,
-		text, target, volumeName(source), target)
+		text, target, suggestVolumeName(source), target)
 }
 
-// volumeName is a name for a volume made of a path.
-func volumeName(source string) string {
+// suggestVolumeName is a name for a volume made of a path.
+func suggestVolumeName(source string) string {
 	return strings.Trim(strings.Map(func(r rune) rune {
 		if r == '/' {
 			return '-'
@@ -140,9 +140,9 @@ func volumeName(source string) string {
 	}, source), ".-")
 }
 
-// filled reports whether a path of the task's directory is, has, or lies in what the task's own blocks put there. One whose place only a
+// isPopulated reports whether a path of the task's directory is, has, or lies in what the task's own blocks put there. One whose place only a
 // node knows may be anywhere.
-func filled(t *cluster.Task, source string) bool {
+func isPopulated(t *cluster.Task, source string) bool {
 	var files []string
 	for i := range t.Templates {
 		files = append(files, t.Templates[i].DestPath)
@@ -153,7 +153,7 @@ func filled(t *cluster.Task, source string) bool {
 			dir = "local"
 		}
 		files = append(files, dir)
-		if dir = instancePath(dir); source == dir || strings.HasPrefix(source, dir+"/") {
+		if dir = taskRelativePath(dir); source == dir || strings.HasPrefix(source, dir+"/") {
 			return true
 		}
 	}
@@ -161,13 +161,13 @@ func filled(t *cluster.Task, source string) bool {
 		files = append(files, path.Join("local", t.DispatchPayload.File))
 	}
 	return slices.ContainsFunc(files, func(file string) bool {
-		file = instancePath(file)
-		return refers(file) || file == source || source == "." || strings.HasPrefix(file, source+"/")
+		file = taskRelativePath(file)
+		return hasReference(file) || file == source || source == "." || strings.HasPrefix(file, source+"/")
 	})
 }
 
-// instancePath is a path as seen from the task's directory.
-func instancePath(text string) string {
+// taskRelativePath is a path as seen from the task's directory.
+func taskRelativePath(text string) string {
 	for _, system := range []string{"NOMAD", "CLUSTER"} {
 		text = strings.NewReplacer("${"+system+"_TASK_DIR}", "local", "${"+system+"_SECRETS_DIR}", "secrets", "${"+system+"_ALLOC_DIR}", "../alloc").Replace(text)
 	}

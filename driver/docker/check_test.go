@@ -12,9 +12,9 @@ import (
 // A job is judged before any node has it: what no node could start, and what would surprise.
 func TestCheckTask(t *testing.T) {
 	const (
-		wrong = "wrong "
-		later = "later "
-		odd   = "odd "
+		wrong   = "wrong "
+		later   = "later "
+		warning = "odd "
 		// Not a block of the task, but the group's network.
 		ownNetwork = "network"
 
@@ -34,17 +34,17 @@ func TestCheckTask(t *testing.T) {
 				wrong + `ports|no port "htpp" (defined ports: http)`, wrong + "volumes|source:/target", wrong + "mount|unknown type"}},
 		{"not there yet", ``, `"logging": {}`, []string{later + "logging|not supported yet"}},
 
-		{"a volume of Compose", ``, `"volumes": ["redis-data:/data"]`, []string{odd + `volumes|deleted with the allocation` + "|" + keep + `"redis-data" and target = "/data"`}},
-		{"a path of Compose", ``, `"volumes": ["./conf/app.ini:/etc/app.ini:ro"]`, []string{odd + "volumes|use a template or an artifact"}},
-		{"as a bind", ``, `"mount": {"type": "bind", "source": "data", "target": "/data"}`, []string{odd + "mount|" + keep + `"data"`}},
+		{"a volume of Compose", ``, `"volumes": ["redis-data:/data"]`, []string{warning + `volumes|deleted with the allocation` + "|" + keep + `"redis-data" and target = "/data"`}},
+		{"a path of Compose", ``, `"volumes": ["./conf/app.ini:/etc/app.ini:ro"]`, []string{warning + "volumes|use a template or an artifact"}},
+		{"as a bind", ``, `"mount": {"type": "bind", "source": "data", "target": "/data"}`, []string{warning + "mount|" + keep + `"data"`}},
 		{"the machine's, the instance's by name, the secrets, the shared one", ``, `"volumes": ["/srv:/srv", "${NOMAD_TASK_DIR}:/data", "secrets/token:/token", "../alloc/data:/data2"]`, nil},
 		{"of a volume's driver", ``, `"volume_driver": "local", "volumes": ["redis-data:/data"]`, nil},
 		{"filled by a template in it", `"Templates": [{"EmbeddedTmpl": "x", "DestPath": "local/conf.d/site.conf"}],`, `"volumes": ["local:/a", "local/conf.d:/b", "./local/conf.d/site.conf:/c", ".:/d"]`, nil},
 		{"filled by name", `"Templates": [{"EmbeddedTmpl": "x", "DestPath": "${NOMAD_TASK_DIR}/site.conf"}],`, `"volumes": ["local/site.conf:/a"]`, nil},
-		{"filled elsewhere", `"Templates": [{"EmbeddedTmpl": "x", "DestPath": "local/site.conf"}],`, `"volumes": ["local/data:/a"]`, []string{odd + `volumes|source = "local-data"`}},
+		{"filled elsewhere", `"Templates": [{"EmbeddedTmpl": "x", "DestPath": "local/site.conf"}],`, `"volumes": ["local/data:/a"]`, []string{warning + `volumes|source = "local-data"`}},
 		{"filled by an artifact around it", `"Artifacts": [{"GetterSource": "https://example.org/a.tgz"}],`, `"volumes": ["local/a/conf:/a"]`, nil},
 		{"in a network of the group's own", ownNetwork, `"hostname": "other", "extra_hosts": ["db"], "port_map": {"http": "80"}`,
-			[]string{odd + `hostname|set hostname = "other" in the network block`, wrong + "extra_hosts|name:address", wrong + `port_map|use port "http" { to = 80 }`}},
+			[]string{warning + `hostname|set hostname = "other" in the network block`, wrong + "extra_hosts|name:address", wrong + `port_map|use port "http" { to = 80 }`}},
 		{"right there", ownNetwork, `"hostname": "web", "extra_hosts": ["db:10.0.0.1", "${meta.x}"], "port_map": {"http": "8080"}`, nil},
 		{"beside it", ownNetwork, `"network_mode": "bridge", "hostname": "other"`, nil},
 		{"filled by the payload", `"DispatchPayload": {"File": "in.txt"},`, `"volumes": ["local/in.txt:/in"]`, nil},
@@ -59,15 +59,15 @@ func TestCheckTask(t *testing.T) {
 			t.Fatalf("%s: %v", c.name, err)
 		}
 		group := &job.TaskGroups[0]
-		faults := CheckTask(group, &group.Tasks[0])
-		if len(faults) != len(c.want) {
-			t.Errorf("%s: %+v, want %q", c.name, faults, c.want)
+		errs := CheckTask(group, &group.Tasks[0])
+		if len(errs) != len(c.want) {
+			t.Errorf("%s: %+v, want %q", c.name, errs, c.want)
 			continue
 		}
-		for i, f := range faults {
+		for i, f := range errs {
 			parts := strings.Split(c.want[i], "|")
-			weight := map[driver.Weight]string{driver.Wrong: wrong, driver.Later: later, driver.Odd: odd}[f.Weight]
-			if weight+f.Option != parts[0] {
+			severity := map[driver.Weight]string{driver.Wrong: wrong, driver.Later: later, driver.Odd: warning}[f.Weight]
+			if severity+f.Option != parts[0] {
 				t.Errorf("%s: %+v, want %q", c.name, f, c.want[i])
 			}
 			for _, part := range parts[1:] {
@@ -84,17 +84,17 @@ func TestFileMode(t *testing.T) {
 	for text, want := range map[string]os.FileMode{
 		"": 0, "0": 0, "1777": 0o1777, "01777": 0o1777, "0o1777": 0o1777, "777": 0o777, "0755": 0o755, "700": 0o700, "0500": 0o500, "2775": 0o2775,
 	} {
-		if mode, odd, err := fileMode(text); mode != want || odd != "" || err != nil {
-			t.Errorf("%q is %o (%s, %v), want %o", text, mode, odd, err, want)
+		if mode, warning, err := parseFileMode(text); mode != want || warning != "" || err != nil {
+			t.Errorf("%q is %o (%s, %v), want %o", text, mode, warning, err, want)
 		}
 	}
 	for text, want := range map[string]os.FileMode{"511": 0o777, "1023": 0o1777, "493": 0o755, "448": 0o700, "420": 0o644, "4": 0o4, "100": 0o100} {
-		if mode, odd, err := fileMode(text); mode != want || !strings.Contains(odd, "octal") || err != nil {
-			t.Errorf("%q is %o (%s, %v), want %o and a word about it", text, mode, odd, err, want)
+		if mode, warning, err := parseFileMode(text); mode != want || !strings.Contains(warning, "octal") || err != nil {
+			t.Errorf("%q is %o (%s, %v), want %o and a word about it", text, mode, warning, err, want)
 		}
 	}
 	for _, text := range []string{"rwx", "-1", "1.5", "99999", "0888"} {
-		if _, _, err := fileMode(text); err == nil || !strings.Contains(err.Error(), `such as "1777"`) {
+		if _, _, err := parseFileMode(text); err == nil || !strings.Contains(err.Error(), `such as "1777"`) {
 			t.Errorf("%q: %v", text, err)
 		}
 	}

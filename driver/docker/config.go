@@ -79,7 +79,7 @@ type bindOptions struct {
 
 type tmpfsOptions struct {
 	Size int64  `config:"size"` // bytes
-	Mode string `config:"mode"` // see fileMode
+	Mode string `config:"mode"` // see parseFileMode
 }
 
 type volumeOptions struct {
@@ -110,26 +110,26 @@ type healthConfig struct {
 	Disable bool `config:"disable"`
 }
 
-// notYet are the options that such job files may have and that this driver does not have yet.
-var notYet = []string{
+// unsupportedTaskOptions are the options that such job files may have and that this driver does not have yet.
+var unsupportedTaskOptions = []string{
 	"network_aliases", "ipv4_address", "ipv6_address", "mac_address", "advertise_ipv6_address",
 	"logging", "isolation",
 }
 
 // CheckConfig finds what the driver would not understand of a task's config, as it is in a job, on any node.
 func CheckConfig(config map[string]any) []driver.Fault {
-	return driver.CheckConfig(config, new(taskConfig), notYet...)
+	return driver.CheckConfig(config, new(taskConfig), unsupportedTaskOptions...)
 }
 
-// decode reads a task's config and checks what it asks for against what the node allows.
-func (o Options) decode(t driver.Task) (taskConfig, error) {
+// decodeTask reads a task's config and checks what it asks for against what the node allows.
+func (o Options) decodeTask(t driver.Task) (taskConfig, error) {
 	var c taskConfig
-	if err := driver.DecodeTask(said(t), &c, notYet...); err != nil {
+	if err := driver.DecodeTask(translateTask(t), &c, unsupportedTaskOptions...); err != nil {
 		return c, err
 	}
-	var problems []string
+	var errs []string
 	deny := func(option, value, remedy string) {
-		problems = append(problems, "option \""+option+"\": "+value+" is not allowed on this node: "+remedy)
+		errs = append(errs, "option \""+option+"\": "+value+" is not allowed on this node: "+remedy)
 	}
 	allowed := strings.Join(o.AllowCaps, " ")
 	if c.Privileged && !o.AllowPrivileged {
@@ -154,26 +154,26 @@ func (o Options) decode(t driver.Task) (taskConfig, error) {
 		{"ipc_mode", c.IpcMode, o.AllowedModes.Ipc},
 		{"uts_mode", c.UtsMode, o.AllowedModes.Uts},
 	} {
-		harmless := mode.value == "" || mode.value == "private" || mode.value == "none"
-		if !harmless && !o.AllowPrivileged && !slices.Contains(mode.allowed, mode.value) {
+		isolated := mode.value == "" || mode.value == "private" || mode.value == "none"
+		if !isolated && !o.AllowPrivileged && !slices.Contains(mode.allowed, mode.value) {
 			deny(mode.option, mode.value, "set allowed_modes or allow_privileged in its docker plugin config")
 		}
 	}
 	if c.Runtime != "" && !slices.Contains(o.AllowRuntimes, c.Runtime) {
 		deny("runtime", c.Runtime, "its docker plugin config allows "+strings.Join(o.AllowRuntimes, " "))
 	}
-	problems = append(problems, c.lineBreaks()...)
-	if err := pullTimeout(c.ImagePullTimeout); err != nil {
-		problems = append(problems, `option "image_pull_timeout": `+err.Error())
+	errs = append(errs, c.checkLineBreaks()...)
+	if err := checkPullTimeout(c.ImagePullTimeout); err != nil {
+		errs = append(errs, `option "image_pull_timeout": `+err.Error())
 	}
-	if len(problems) > 0 {
-		return c, driver.Invalidf("config of task %q: %s", t.Name, strings.Join(problems, "; "))
+	if len(errs) > 0 {
+		return c, driver.Invalidf("config of task %q: %s", t.Name, strings.Join(errs, "; "))
 	}
 	return c, nil
 }
 
-func pullTimeout(text string) error {
-	if _, err := duration(text); err != nil {
+func checkPullTimeout(text string) error {
+	if _, err := parseDuration(text); err != nil {
 		return fmt.Errorf(`%q must be a duration such as "5m"`, text)
 	}
 	return nil
@@ -185,15 +185,15 @@ func (o Options) allowsCap(name string) bool {
 	})
 }
 
-// caps are those to add to and to take from what the engine gives by itself.
-func (o Options) caps(c taskConfig) (add, drop []string) {
+// capChanges are those to add to and to take from what the engine gives by itself.
+func (o Options) capChanges(c taskConfig) (add, drop []string) {
 	for _, name := range c.CapAdd {
 		add = append(add, capName(name))
 	}
 	for _, name := range c.CapDrop {
 		drop = append(drop, capName(name))
 	}
-	for _, name := range engineCaps {
+	for _, name := range defaultCaps {
 		if !o.allowsCap(name) && !slices.Contains(drop, name) && !slices.Contains(drop, "ALL") {
 			drop = append(drop, name)
 		}

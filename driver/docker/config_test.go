@@ -30,12 +30,12 @@ func translate(t *testing.T, o Options, task driver.Task, config string) (client
 	if err := json.Unmarshal([]byte("{"+config+"}"), &task.Config); err != nil {
 		t.Fatalf("%s: %v", config, err)
 	}
-	d := open(t, Config{Options: o, Dir: t.TempDir(), CoreMHz: 2000})
-	c, err := o.decode(task)
+	d := newTestDriver(t, Config{Options: o, Dir: t.TempDir(), CoreMHz: 2000})
+	c, err := o.decodeTask(task)
 	if err != nil {
 		return client.ContainerCreateOptions{}, err
 	}
-	return d.container(task, c, c.Image, func(string) {})
+	return d.createOptions(task, c, c.Image, func(string) {})
 }
 
 func TestContainer(t *testing.T) {
@@ -132,14 +132,14 @@ func TestDefaults(t *testing.T) {
 	if h.Memory != 128<<20 || h.MemorySwap != h.Memory || h.CPUQuota != 0 || h.PidsLimit != nil || !slices.Equal(h.CapDrop, []string{"NET_RAW"}) {
 		t.Errorf("%+v", h)
 	}
-	for most, want := range map[int][3]int64{512: {512, 512, 128}, -1: {0, 0, 128}} { // what memory_max makes of it
-		task.Resources.MemoryMaxMB = most
+	for limit, want := range map[int][3]int64{512: {512, 512, 128}, -1: {0, 0, 128}} { // what memory_max makes of it
+		task.Resources.MemoryMaxMB = limit
 		got, err := translate(t, DefaultOptions(), task, `"image": "web"`)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if h := got.HostConfig; [3]int64{h.Memory >> 20, h.MemorySwap >> 20, h.MemoryReservation >> 20} != want {
-			t.Errorf("memory_max = %d: %+v", most, h.Resources)
+			t.Errorf("memory_max = %d: %+v", limit, h.Resources)
 		}
 	}
 	task.LogConfig.Disabled = true
@@ -148,7 +148,7 @@ func TestDefaults(t *testing.T) {
 	}
 }
 
-func TestRefused(t *testing.T) {
+func TestInvalidConfigIsRejected(t *testing.T) {
 	task := drivertest.Task(t, "web")
 	task.Ports = []cluster.AllocatedPort{{Label: "http", Value: 20001}, {Label: "admin", Value: 20002}}
 	limited := DefaultOptions()
@@ -192,7 +192,7 @@ func TestRefused(t *testing.T) {
 			t.Errorf("%s:\n%v, want\n%s", config, err, want)
 		}
 	}
-	for _, option := range notYet {
+	for _, option := range unsupportedTaskOptions {
 		_, err := translate(t, limited, task, `"image": "web", "`+option+`": "x"`)
 		if !errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), `option "`+option+`" is not supported yet`) {
 			t.Errorf("%s: %v", option, err)
@@ -261,21 +261,21 @@ func FuzzConfig(f *testing.F) {
 	f.Add(`{"image":"web","volumes":["a:/b","../x:/y:ro"],"mount":[{"type":"bind","source":"local","target":"/t"}],"ulimit":{"a":"1:2"}}`)
 	f.Add(`{"image":"web","ports":["x"],"dns_servers":["::1"],"cap_add":["all"],"auth":{}}`)
 	task := drivertest.Task(f, "web")
-	d := &Driver{config: Config{Options: DefaultOptions(), CoreMHz: 1000}, engineFile: 1}
+	d := &Driver{config: Config{Options: DefaultOptions(), CoreMHz: 1000}, logFileSize: 1}
 	f.Fuzz(func(t *testing.T, text string) {
 		task := task
 		task.Config = nil
 		if json.Unmarshal([]byte(text), &task.Config) != nil {
 			return
 		}
-		c, err := d.config.Options.decode(task)
+		c, err := d.config.Options.decodeTask(task)
 		if err != nil {
 			return
 		}
 		if _, err := parseImage(task.Name, c.Image); err != nil {
 			return
 		}
-		got, err := d.container(task, c, c.Image, func(string) {})
+		got, err := d.createOptions(task, c, c.Image, func(string) {})
 		if err != nil {
 			return
 		}
@@ -291,11 +291,11 @@ func FuzzConfig(f *testing.F) {
 	})
 }
 
-func TestNotYet(t *testing.T) {
-	for _, option := range notYet {
+func TestUnsupportedOptionsAreRejected(t *testing.T) {
+	for _, option := range unsupportedTaskOptions {
 		task := drivertest.Task(t, "web")
 		task.Config = map[string]any{"image": "web", option: true}
-		_, err := DefaultOptions().decode(task)
+		_, err := DefaultOptions().decodeTask(task)
 		want := `config of task "web": option "` + option + `" is not supported yet: remove it`
 		if !errors.Is(err, driver.ErrInvalid) || !strings.HasPrefix(err.Error(), want) {
 			t.Errorf("%s: %v", option, err)
@@ -304,7 +304,7 @@ func TestNotYet(t *testing.T) {
 }
 
 // The task's directories mean the instance's folders as sources, though the container sees them elsewhere, where the node may have something too.
-func TestSourcesOfTheTaskItself(t *testing.T) {
+func TestTaskDirectoriesAsMountSources(t *testing.T) {
 	task := drivertest.Task(t, "web")
 	task.NodeConfig = map[string]any{"image": "web", "volumes": []any{task.LocalDir + ":" + task.LocalDir + "/data", task.AllocDir + "/data/new:/shared:ro"},
 		"mount": []any{map[string]any{"type": "bind", "source": task.SecretsDir, "target": "/keys"}}}
@@ -343,42 +343,42 @@ func TestVolumeDriver(t *testing.T) {
 }
 
 // A folder that was not there is made for the instance, and somebody who expected files in it is told.
-func TestMissingSourcesAreSaid(t *testing.T) {
+func TestMissingMountSourceIsReported(t *testing.T) {
 	task := drivertest.Task(t, "web")
-	d := open(t, Config{Options: DefaultOptions(), Dir: t.TempDir()})
+	d := newTestDriver(t, Config{Options: DefaultOptions(), Dir: t.TempDir()})
 	for _, want := range []string{"created an empty one", ""} { // the second time it is there
-		said := ""
-		if _, err := d.container(task, taskConfig{Image: "web", Volumes: []string{"conf:/etc/app"}}, "web", func(text string) { said += text }); err != nil {
+		msg := ""
+		if _, err := d.createOptions(task, taskConfig{Image: "web", Volumes: []string{"conf:/etc/app"}}, "web", func(text string) { msg += text }); err != nil {
 			t.Fatal(err)
 		}
-		if (want == "") != (said == "") || !strings.Contains(said, want) {
-			t.Errorf("%q, want %q", said, want)
+		if (want == "") != (msg == "") || !strings.Contains(msg, want) {
+			t.Errorf("%q, want %q", msg, want)
 		}
 	}
 }
 
 // A path of the node with a typing error is an empty folder, with an engine and without one: the task says so.
-func TestMissingFoldersOfTheNodeAreSaid(t *testing.T) {
-	task, there := drivertest.Task(t, "web"), t.TempDir()
+func TestMissingHostDirectoryIsReported(t *testing.T) {
+	task, exists := drivertest.Task(t, "web"), t.TempDir()
 	options := DefaultOptions()
 	options.Volumes.Enabled = true
-	d := open(t, Config{Options: options, Dir: t.TempDir()})
+	d := newTestDriver(t, Config{Options: options, Dir: t.TempDir()})
 	for volume, want := range map[string]string{
-		there + ":/www:ro":      "",
-		there + "/wwww:/www:ro": "directory " + there + "/wwww did not exist on this node; created an empty one, although the mount is read-only: is the path correct?",
-		there + "/data:/data":   "directory " + there + "/data did not exist on this node; created an empty one",
+		exists + ":/www:ro":      "",
+		exists + "/wwww:/www:ro": "directory " + exists + "/wwww did not exist on this node; created an empty one, although the mount is read-only: is the path correct?",
+		exists + "/data:/data":   "directory " + exists + "/data did not exist on this node; created an empty one",
 	} {
-		said := ""
-		if _, err := d.container(task, taskConfig{Image: "web", Volumes: []string{volume}}, "web", func(text string) { said += text }); err != nil {
+		msg := ""
+		if _, err := d.createOptions(task, taskConfig{Image: "web", Volumes: []string{volume}}, "web", func(text string) { msg += text }); err != nil {
 			t.Fatal(err)
 		}
-		if (want == "") != (said == "") || !strings.HasSuffix(said, want) {
-			t.Errorf("%s: %q, want %q", volume, said, want)
+		if (want == "") != (msg == "") || !strings.HasSuffix(msg, want) {
+			t.Errorf("%s: %q, want %q", volume, msg, want)
 		}
 	}
 }
 
-func TestSharesAreWhatTheEngineTakes(t *testing.T) {
+func TestCPUSharesAreClamped(t *testing.T) {
 	task := drivertest.Task(t, "web")
 	for cpu, want := range map[int]int64{1: 2, 500: 500, 300000: 262144} {
 		task.Resources.CPU = cpu
@@ -389,7 +389,7 @@ func TestSharesAreWhatTheEngineTakes(t *testing.T) {
 }
 
 // Older job files have a task's ports in its resources, which are all published, and what the container listens on in port_map.
-func TestPortsOfResourcesAndDevices(t *testing.T) {
+func TestResourcePortsAndDevices(t *testing.T) {
 	task := drivertest.Task(t, "web")
 	task.Ports = []cluster.AllocatedPort{{Label: "http", Value: 20001}, {Label: "admin", Value: 20002, To: 9000}, {Label: "metrics", Value: 20003}}
 	task.Resources.Networks = []cluster.Network{{DynamicPorts: []cluster.Port{{Label: "http"}, {Label: "admin"}}}}

@@ -27,10 +27,10 @@ const (
 )
 
 // The engine keeps so many files of so many bytes of a container's output, which is what a task may write while the agent is away.
-const engineFiles, engineFileBytes = 3, 20 << 20
+const engineLogFiles, engineLogFileSize = 3, 20 << 20
 
-// container is what the engine is asked to create for the task. notice is told what the task may not expect.
-func (d *Driver) container(t driver.Task, c taskConfig, image string, notice func(string)) (client.ContainerCreateOptions, error) {
+// createOptions is what the engine is asked to create for the task. notice is told what the task may not expect.
+func (d *Driver) createOptions(t driver.Task, c taskConfig, image string, notice func(string)) (client.ContainerCreateOptions, error) {
 	o := d.config.Options
 	labels, err := o.labels(t, c)
 	if err != nil {
@@ -56,12 +56,12 @@ func (d *Driver) container(t driver.Task, c taskConfig, image string, notice fun
 		}
 		config.Env = append(config.Env, name+"="+t.Env[name])
 	}
-	if config.ExposedPorts, host.PortBindings, err = ports(t, c); err != nil {
+	if config.ExposedPorts, host.PortBindings, err = portBindings(t, c); err != nil {
 		return client.ContainerCreateOptions{}, err
 	}
 	create := client.ContainerCreateOptions{Name: containerName(t), Config: config, HostConfig: host}
-	if joins(t, c) {
-		err = join(t, c, &create, notice)
+	if joinsAllocNetwork(t, c) {
+		err = joinAllocNetwork(t, c, &create, notice)
 	}
 	return create, err
 }
@@ -94,13 +94,13 @@ func (o Options) labels(t driver.Task, c taskConfig) (map[string]string, error) 
 
 func (d *Driver) hostConfig(t driver.Task, c taskConfig, notice func(string)) (*container.HostConfig, error) {
 	o := d.config.Options
-	binds, all, err := o.mounts(t, c, notice)
+	binds, all, err := o.buildMounts(t, c, notice)
 	if err != nil {
 		return nil, err
 	}
 	host := &container.HostConfig{
 		Binds: binds, Mounts: all, NetworkMode: container.NetworkMode(c.NetworkMode), LogConfig: container.LogConfig{Type: "json-file", Config: map[string]string{
-			"max-size": strconv.Itoa(d.engineFile), "max-file": strconv.Itoa(engineFiles),
+			"max-size": strconv.Itoa(d.logFileSize), "max-file": strconv.Itoa(engineLogFiles),
 		}},
 		DNSSearch: c.DNSSearch, DNSOptions: c.DNSOptions, ExtraHosts: c.ExtraHosts, GroupAdd: c.GroupAdd,
 		Privileged: c.Privileged, ReadonlyRootfs: c.ReadonlyRootfs, SecurityOpt: c.SecurityOpt, StorageOpt: c.StorageOpt,
@@ -108,7 +108,7 @@ func (d *Driver) hostConfig(t driver.Task, c taskConfig, notice func(string)) (*
 		UsernsMode: container.UsernsMode(c.UsernsMode), PidMode: container.PidMode(c.PidMode),
 		IpcMode: container.IpcMode(c.IpcMode), UTSMode: container.UTSMode(c.UtsMode), CgroupnsMode: container.CgroupnsMode(c.Cgroupns),
 	}
-	host.CapAdd, host.CapDrop = o.caps(c)
+	host.CapAdd, host.CapDrop = o.capChanges(c)
 	if t.LogConfig.Disabled || o.DisableLogCollection {
 		host.LogConfig = container.LogConfig{Type: "none"}
 	}
@@ -118,7 +118,7 @@ func (d *Driver) hostConfig(t driver.Task, c taskConfig, notice func(string)) (*
 	if c.Init {
 		host.Init = &c.Init
 	}
-	if host.DNS, err = addresses(c.DNSServers); err != nil {
+	if host.DNS, err = parseAddrs(c.DNSServers); err != nil {
 		return nil, driver.Invalidf("config of task %q: option \"dns_servers\": %w", t.Name, err)
 	}
 	for _, device := range c.Devices {
@@ -134,10 +134,10 @@ func (d *Driver) hostConfig(t driver.Task, c taskConfig, notice func(string)) (*
 	for _, path := range t.Devices {
 		host.Devices = append(host.Devices, container.DeviceMapping{PathOnHost: path, PathInContainer: path, CgroupPermissions: "rwm"})
 	}
-	return host, d.limits(t, c, &host.Resources)
+	return host, d.setResources(t, c, &host.Resources)
 }
 
-func addresses(texts []string) ([]netip.Addr, error) {
+func parseAddrs(texts []string) ([]netip.Addr, error) {
 	var all []netip.Addr
 	for _, text := range texts {
 		address, err := netip.ParseAddr(text)
@@ -150,23 +150,23 @@ func addresses(texts []string) ([]netip.Addr, error) {
 }
 
 // The engine refuses other weights. Tasks that ask for more, which only machines of over 64 cores have, weigh alike.
-const leastShares, mostShares = 2, 262144
+const minCPUShares, maxCPUShares = 2, 262144
 
-// limits says how much the container may use. There is no swap: memory over the limit ends it.
-func (d *Driver) limits(t driver.Task, c taskConfig, r *container.Resources) error {
+// setResources says how much the container may use. There is no swap: memory over the limit ends it.
+func (d *Driver) setResources(t driver.Task, c taskConfig, r *container.Resources) error {
 	memory := int64(t.Resources.MemoryMB) << 20
 	if hard := c.MemoryHardLimit; hard > 0 && hard < int64(t.Resources.MemoryMB) {
 		return driver.Invalidf("config of task %q: option \"memory_hard_limit\" (%d MB) is less than the task's memory (%d MB)", t.Name, c.MemoryHardLimit, t.Resources.MemoryMB)
 	}
 	r.Memory = memory
-	if most := max(c.MemoryHardLimit, int64(t.Resources.MemoryMaxMB)); most > 0 {
-		r.Memory, r.MemoryReservation = most<<20, memory
+	if limit := max(c.MemoryHardLimit, int64(t.Resources.MemoryMaxMB)); limit > 0 {
+		r.Memory, r.MemoryReservation = limit<<20, memory
 	}
 	if t.Resources.MemoryMaxMB < 0 { // without limit
 		r.Memory, r.MemoryReservation = 0, memory
 	}
 	r.MemorySwap = r.Memory
-	r.CPUShares = min(max(int64(t.Resources.CPU), leastShares), mostShares)
+	r.CPUShares = min(max(int64(t.Resources.CPU), minCPUShares), maxCPUShares)
 	r.CpusetCpus = cluster.CoreList(t.Cores)
 	if c.CPUHardLimit {
 		if d.config.CoreMHz <= 0 {
@@ -192,13 +192,13 @@ func (d *Driver) limits(t driver.Task, c taskConfig, r *container.Resources) err
 		r.PidsLimit = &pids
 	}
 	var err error
-	if r.Ulimits, err = ulimits(c.Ulimit); err != nil {
+	if r.Ulimits, err = parseUlimits(c.Ulimit); err != nil {
 		return driver.Invalidf("config of task %q: option \"ulimit\": %w", t.Name, err)
 	}
 	return nil
 }
 
-func ulimits(limits map[string]string) ([]*container.Ulimit, error) {
+func parseUlimits(limits map[string]string) ([]*container.Ulimit, error) {
 	var all []*container.Ulimit
 	for _, name := range slices.Sorted(maps.Keys(limits)) {
 		soft, hard, both := strings.Cut(limits[name], ":")
@@ -215,9 +215,9 @@ func ulimits(limits map[string]string) ([]*container.Ulimit, error) {
 	return all, nil
 }
 
-// published are the labels of the ports that the container publishes, each with the option that names it: those in the config, and all that the
+// publishedPorts are the labels of the ports that the container publishes, each with the option that names it: those in the config, and all that the
 // task's own resources ask for.
-func published(networks []cluster.Network, c taskConfig) (labels, options []string) {
+func publishedPorts(networks []cluster.Network, c taskConfig) (labels, options []string) {
 	add := func(label, option string) {
 		if !slices.Contains(labels, label) {
 			labels, options = append(labels, label), append(options, option)
@@ -237,8 +237,8 @@ func published(networks []cluster.Network, c taskConfig) (labels, options []stri
 	return labels, options
 }
 
-// inner is the port that port_map says the container listens on; 0 if it says nothing.
-func (c taskConfig) inner(label string) (int32, error) {
+// mappedPort is the port that port_map says the container listens on; 0 if it says nothing.
+func (c taskConfig) mappedPort(label string) (int32, error) {
 	text, mapped := c.PortMap[label]
 	if !mapped {
 		return 0, nil
@@ -250,9 +250,9 @@ func (c taskConfig) inner(label string) (int32, error) {
 	return int32(to), nil
 }
 
-// ports publishes ports for TCP and UDP. On the node's own network, or another container's, there is nothing to publish.
-func ports(t driver.Task, c taskConfig) (network.PortSet, network.PortMap, error) {
-	labels, options := published(t.Resources.Networks, c)
+// portBindings publishes ports for TCP and UDP. On the node's own network, or another container's, there is nothing to publish.
+func portBindings(t driver.Task, c taskConfig) (network.PortSet, network.PortMap, error) {
+	labels, options := publishedPorts(t.Resources.Networks, c)
 	if len(labels) == 0 {
 		return nil, nil, nil
 	}
@@ -260,10 +260,10 @@ func ports(t driver.Task, c taskConfig) (network.PortSet, network.PortMap, error
 	for i, label := range labels {
 		at := slices.IndexFunc(t.Ports, func(p cluster.AllocatedPort) bool { return p.Label == label })
 		if at < 0 {
-			return nil, nil, driver.Invalidf("config of task %q: option %q: %w", t.Name, options[i], unknownPort(label, portLabels(t)))
+			return nil, nil, driver.Invalidf("config of task %q: option %q: %w", t.Name, options[i], errUnknownPort(label, portLabels(t)))
 		}
 		port := t.Ports[at]
-		inside, err := c.inner(label)
+		inside, err := c.mappedPort(label)
 		if err != nil {
 			return nil, nil, driver.Invalidf("config of task %q: option \"port_map\": %w", t.Name, err)
 		}
@@ -301,10 +301,10 @@ func portLabels(t driver.Task) []string {
 	return names
 }
 
-func unknownPort(label string, known []string) error {
-	there := strings.Join(known, ", ")
-	if there == "" {
-		there = "none"
+func errUnknownPort(label string, known []string) error {
+	defined := strings.Join(known, ", ")
+	if defined == "" {
+		defined = "none"
 	}
-	return fmt.Errorf("the group's network has no port %q (defined ports: %s)", label, there)
+	return fmt.Errorf("the group's network has no port %q (defined ports: %s)", label, defined)
 }

@@ -66,26 +66,26 @@ func (c Config) Remarked(health string) string {
 
 // Driver runs tasks as containers. It implements driver.Driver, driver.Mounter, driver.Preparer, driver.Executor and driver.Cleaner. New makes one.
 type Driver struct {
-	config Config
-	engine *engine
-	pulls  *image.Pulls
-	pulled *pulledImages
-	named  *volumeNames
-	log    *slog.Logger
-	locks  image.Locks
-	// carrier has layers come from other nodes; nil: there are none.
-	carrier *image.Carrier
-	exports *image.Exports // likewise
-	beyond  sync.Map       // registries that the engine alone seems to reach, by domain: missed
-	seen    atomic.Bool    // the engine has answered this driver before
-	// secluded says that the engine keeps its containers away from the machine's networks.
-	secluded atomic.Bool
-	// unnamed is what was last said about why containers resolve no names of the cluster, "" if they do.
-	unnamed atomic.Pointer[string]
-	// engineFile is the size of the files in which the engine keeps output.
-	engineFile int
-	// lookEvery is how often a waiter looks for itself, where the engine should have told it.
-	lookEvery time.Duration
+	config      Config
+	engine      *engine
+	pulls       *image.Pulls
+	pulled      *pulledImages
+	usedVolumes *volumeNames
+	log         *slog.Logger
+	locks       image.Locks
+	// peerPuller has layers come from other nodes; nil: there are none.
+	peerPuller  *image.Carrier
+	exports     *image.Exports // likewise
+	unreachable sync.Map       // registries that the engine alone seems to reach, by domain: missed
+	engineSeen  atomic.Bool    // the engine has answered this driver before
+	// userns says that the engine keeps its containers away from the machine's networks.
+	userns atomic.Bool
+	// lastDNSError is what was last said about why containers resolve no names of the cluster, "" if they do.
+	lastDNSError atomic.Pointer[string]
+	// logFileSize is the size of the files in which the engine keeps output.
+	logFileSize int
+	// pollInterval is how often a waiter looks for itself, where the engine should have told it.
+	pollInterval time.Duration
 }
 
 var (
@@ -110,18 +110,18 @@ func New(c Config) (*Driver, error) {
 	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("open docker driver: %w", err)
 	}
-	idle, err := duration(c.Options.PullActivityTimeout)
+	idleTimeout, err := parseDuration(c.Options.PullActivityTimeout)
 	if err != nil {
 		return nil, fmt.Errorf("open docker driver: %w", err)
 	}
-	if idle == 0 {
-		idle = 2 * time.Minute
+	if idleTimeout == 0 {
+		idleTimeout = 2 * time.Minute
 	}
-	pulled, err := openPulled(c.Dir, time.Now())
+	pulled, err := openPulledImages(c.Dir, time.Now())
 	if err != nil {
 		c.Logger.Warn("cannot read the list of pulled images; they will not be garbage collected", "err", err)
 	}
-	named, err := openVolumeNames(volumeFile(c.Dir))
+	named, err := openVolumeNames(volumeNamesPath(c.Dir))
 	if err != nil {
 		c.Logger.Warn("cannot read the list of volumes used by tasks", "err", err)
 	}
@@ -130,15 +130,15 @@ func New(c Config) (*Driver, error) {
 		return nil, err
 	}
 	d := &Driver{
-		config: c, engine: e, log: c.Logger, pulled: pulled, named: named,
-		pulls:      &image.Pulls{Idle: idle, NoticeEvery: 5 * time.Second},
-		engineFile: engineFileBytes, lookEvery: 15 * time.Second,
+		config: c, engine: e, log: c.Logger, pulled: pulled, usedVolumes: named,
+		pulls:       &image.Pulls{Idle: idleTimeout, NoticeEvery: 5 * time.Second},
+		logFileSize: engineLogFileSize, pollInterval: 15 * time.Second,
 	}
-	if c.Neighbours != nil && isHere(e.api().DaemonHost()) { // another machine's engine may want images of another kind
-		if d.carrier, err = image.OpenCarrier(filepath.Join(c.Dir, "carried"), c.Neighbours); err != nil {
+	if c.Neighbours != nil && isLocalEngine(e.api().DaemonHost()) { // another machine's engine may want images of another kind
+		if d.peerPuller, err = image.OpenCarrier(filepath.Join(c.Dir, "carried"), c.Neighbours); err != nil {
 			c.Logger.Warn("cannot remove leftover image downloads", "err", err)
 		}
-		if d.exports, err = image.OpenExports(filepath.Join(c.Dir, "exports"), saver{d}); err != nil {
+		if d.exports, err = image.OpenExports(filepath.Join(c.Dir, "exports"), imageSaver{d}); err != nil {
 			c.Logger.Warn("cannot read the list of shared images; fewer images are shared with other nodes", "err", err)
 		}
 	}
@@ -149,19 +149,19 @@ func New(c Config) (*Driver, error) {
 func (d *Driver) Attaches() error { return nil }
 
 // Mounts implements driver.Mounter.
-func (d *Driver) Mounts() driver.Mounts { return mounts }
+func (d *Driver) Mounts() driver.Mounts { return taskMounts }
 
 // Fingerprint implements driver.Driver. It takes at most 5 s.
 func (d *Driver) Fingerprint(ctx context.Context) cluster.DriverState {
 	var info client.SystemInfoResult
-	err := d.engine.callFor(ctx, min(d.engine.limit, 5*time.Second), func(ctx context.Context) (err error) {
+	err := d.engine.callWithTimeout(ctx, min(d.engine.timeout, 5*time.Second), func(ctx context.Context) (err error) {
 		info, err = d.engine.api().Info(ctx, client.InfoOptions{})
 		return err
 	})
 	state := cluster.DriverState{Attributes: d.config.Options.Attributes()}
 	if err != nil {
 		// Where nobody ever answered nor left a socket there is no Docker, which is no fault.
-		state.Detected = d.seen.Load() || !errors.Is(err, errAbsent)
+		state.Detected = d.engineSeen.Load() || !errors.Is(err, errNoSocket)
 		state.HealthDescription = d.config.Remarked(err.Error())
 		if !state.Detected {
 			state.Attributes = nil
@@ -171,12 +171,12 @@ func (d *Driver) Fingerprint(ctx context.Context) cluster.DriverState {
 		}
 		return state
 	}
-	d.seen.Store(true)
-	d.secluded.Store(slices.ContainsFunc(info.Info.SecurityOptions, func(o string) bool {
+	d.engineSeen.Store(true)
+	d.userns.Store(slices.ContainsFunc(info.Info.SecurityOptions, func(o string) bool {
 		return strings.HasPrefix(o, "name=userns") || strings.HasPrefix(o, "name=rootless")
 	}))
-	state.Detected, state.Healthy, state.HealthDescription = true, true, d.config.Remarked(d.answers(ctx, state.Attributes))
-	if d.secluded.Load() {
+	state.Detected, state.Healthy, state.HealthDescription = true, true, d.config.Remarked(d.fingerprintDNS(ctx, state.Attributes))
+	if d.userns.Load() {
 		state.Attributes["driver.docker.userns"] = "true"
 	}
 	state.Attributes["driver.docker.version"] = info.Info.ServerVersion
@@ -187,7 +187,7 @@ func (d *Driver) Fingerprint(ctx context.Context) cluster.DriverState {
 
 // Start implements driver.Driver.
 func (d *Driver) Start(ctx context.Context, t driver.Task, notice func(string)) error {
-	c, ref, err := d.config.Options.read(t)
+	c, ref, err := d.config.Options.parseTask(t)
 	if err != nil {
 		return err
 	}
@@ -196,34 +196,34 @@ func (d *Driver) Start(ctx context.Context, t driver.Task, notice func(string)) 
 		return fmt.Errorf("start task %q: %w", t.Name, err)
 	}
 	defer release()
-	done, err := d.started(ctx, t.ID)
+	done, err := d.isStarted(ctx, t.ID)
 	if err != nil || done {
 		return wrap(err, "start task %q", t.Name)
 	}
-	if ref, err = d.pushed(ctx, t, &c, ref, notice); err != nil {
+	if ref, err = d.resolvePushed(ctx, t, &c, ref, notice); err != nil {
 		return err
 	}
-	create, err := d.ready(ctx, t, c, ref, d.pulled.reserved(instance(t)), notice)
+	create, err := d.prepareCreate(ctx, t, c, ref, d.pulled.reserved(taskKey(t)), notice)
 	if err != nil {
 		return err
 	}
-	if joins(t, c) {
-		if err := d.guide(ctx, t); err != nil {
+	if joinsAllocNetwork(t, c) {
+		if err := d.ensurePauseContainer(ctx, t); err != nil {
 			return fmt.Errorf("start task %q: %w", t.Name, err)
 		}
 	}
-	if err := d.run(ctx, t, create); err != nil {
+	if err := d.createAndStart(ctx, t, create); err != nil {
 		return err
 	}
-	if err := d.pulled.reserve(instance(t), ""); err != nil { // its image only stays longer then
+	if err := d.pulled.reserve(taskKey(t), ""); err != nil { // its image only stays longer then
 		d.log.Warn("cannot release the image reservation of a started task", "task", t.ID, "err", err)
 	}
 	return nil
 }
 
-// read is a task's config with the image that it names.
-func (o Options) read(t driver.Task) (taskConfig, reference.Named, error) {
-	c, err := o.decode(t)
+// parseTask is a task's config with the image that it names.
+func (o Options) parseTask(t driver.Task) (taskConfig, reference.Named, error) {
+	c, err := o.decodeTask(t)
 	if err != nil {
 		return c, nil, err
 	}
@@ -231,14 +231,14 @@ func (o Options) read(t driver.Task) (taskConfig, reference.Named, error) {
 	return c, ref, err
 }
 
-// instance names a task in its allocation, whatever the attempt.
-func instance(t driver.Task) string { return t.AllocID.String() + "/" + t.Name }
+// taskKey names a task in its allocation, whatever the attempt.
+func taskKey(t driver.Task) string { return t.AllocID.String() + "/" + t.Name }
 
-// ready says what the engine is to create for the task, and sees to it that the image is on the node. reserved is the image that was
+// prepareCreate says what the engine is to create for the task, and sees to it that the image is on the node. reserved is the image that was
 // made ready for it before, "" if none was.
-func (d *Driver) ready(ctx context.Context, t driver.Task, c taskConfig, ref reference.Named, reserved string, notice func(string)) (client.ContainerCreateOptions, error) {
+func (d *Driver) prepareCreate(ctx context.Context, t driver.Task, c taskConfig, ref reference.Named, reserved string, notice func(string)) (client.ContainerCreateOptions, error) {
 	var notes []string
-	create, err := d.container(t, c, reference.FamiliarString(ref), func(text string) { notes = append(notes, text) })
+	create, err := d.createOptions(t, c, reference.FamiliarString(ref), func(text string) { notes = append(notes, text) })
 	if err != nil {
 		return create, err
 	}
@@ -248,20 +248,20 @@ func (d *Driver) ready(ctx context.Context, t driver.Task, c taskConfig, ref ref
 	if len(notes) > 0 && notice != nil {
 		notice(strings.Join(notes, "; "))
 	}
-	called, err := d.haveImage(ctx, t, c, ref, reserved, notice)
+	localRef, err := d.ensureImage(ctx, t, c, ref, reserved, notice)
 	if err != nil {
 		return create, err
 	}
-	create.Config.Image = reference.FamiliarString(called)
-	if !joins(t, c) {
-		d.namesFor(ctx, c, &create)
+	create.Config.Image = reference.FamiliarString(localRef)
+	if !joinsAllocNetwork(t, c) {
+		d.setResolvers(ctx, c, &create)
 	}
 	return create, nil
 }
 
-// started reports whether the task runs already, or has. What a start that was broken off left is removed.
-func (d *Driver) started(ctx context.Context, id string) (bool, error) {
-	found, err := d.find(ctx, id)
+// isStarted reports whether the task runs already, or has. What a start that was broken off left is removed.
+func (d *Driver) isStarted(ctx context.Context, id string) (bool, error) {
+	found, err := d.findContainer(ctx, id)
 	switch {
 	case errors.Is(err, driver.ErrUnknown):
 		return false, nil
@@ -273,19 +273,19 @@ func (d *Driver) started(ctx context.Context, id string) (bool, error) {
 	return false, d.remove(ctx, found.ID)
 }
 
-// haveImage sees to it that the image is on the node, and returns what the engine calls it. The one that was reserved for the task is new enough, however it is
+// ensureImage sees to it that the image is on the node, and returns what the engine calls it. The one that was reserved for the task is new enough, however it is
 // to be pulled: nothing of the task may run any more, and it must not wait for a registry.
-func (d *Driver) haveImage(ctx context.Context, t driver.Task, c taskConfig, ref reference.Named, reserved string, notice func(string)) (reference.Named, error) {
+func (d *Driver) ensureImage(ctx context.Context, t driver.Task, c taskConfig, ref reference.Named, reserved string, notice func(string)) (reference.Named, error) {
 	if c.Load != "" {
-		return ref, wrap(d.load(ctx, t, c, ref), "start task %q", t.Name)
+		return ref, wrap(d.loadImage(ctx, t, c, ref), "start task %q", t.Name)
 	}
-	called, id, err := d.here(ctx, ref)
+	localRef, id, err := d.findImage(ctx, ref)
 	if err != nil {
 		return nil, cause.Image(fmt.Errorf("start task %q: pull image %q: inspect local image: %w", t.Name, reference.FamiliarString(ref), err))
 	}
 	local := id != ""
 	if local && (id == reserved || !c.ForcePull && !image.Latest(ref)) {
-		return called, nil
+		return localRef, nil
 	}
 	found, err := d.config.Options.credentials(ctx, c, ref, notice)
 	if err != nil {
@@ -295,9 +295,9 @@ func (d *Driver) haveImage(ctx context.Context, t driver.Task, c taskConfig, ref
 	if err != nil {
 		return nil, err
 	}
-	limit, _ := duration(c.ImagePullTimeout)
+	limit, _ := parseDuration(c.ImagePullTimeout)
 	if limit == 0 {
-		limit, _ = duration(d.config.Options.ImagePullTimeout)
+		limit, _ = parseDuration(d.config.Options.ImagePullTimeout)
 	}
 	if limit > 0 {
 		var cancel context.CancelFunc
@@ -310,39 +310,39 @@ func (d *Driver) haveImage(ctx context.Context, t driver.Task, c taskConfig, ref
 		if notice != nil {
 			notice("using the cached image: " + err.Error())
 		}
-		return called, nil
+		return localRef, nil
 	}
 	if err = image.Mistaken(ctx, d.config.Neighbours, t.Namespace, ref, err); err != nil {
 		return nil, fmt.Errorf("start task %q: %w", t.Name, err)
 	}
-	called, now, err := d.here(ctx, ref)
+	localRef, now, err := d.findImage(ctx, ref)
 	if err != nil {
 		return nil, cause.Image(fmt.Errorf("start task %q: pull image %q: inspect local image: %w", t.Name, reference.FamiliarString(ref), err))
 	}
 	if now != id && now != "" {
-		if err := d.pulled.change(now, called.String(), time.Now()); err != nil { // it is only not removed then
+		if err := d.pulled.set(now, localRef.String(), time.Now()); err != nil { // it is only not removed then
 			d.log.Warn("cannot record a pulled image", "err", err)
 		}
 	}
-	return called, nil
+	return localRef, nil
 }
 
-// run creates and starts the container. When it fails it leaves none, as far as the engine answers.
-func (d *Driver) run(ctx context.Context, t driver.Task, create client.ContainerCreateOptions) error {
-	if otherThan(rootOf(d.engine.api().DaemonHost()), t.SecretsDir) {
+// createAndStart creates and starts the container. When it fails it leaves none, as far as the engine answers.
+func (d *Driver) createAndStart(ctx context.Context, t driver.Task, create client.ContainerCreateOptions) error {
+	if differsUnderRoot(engineRoot(d.engine.api().DaemonHost()), t.SecretsDir) {
 		return fmt.Errorf("start task %q: Docker Engine cannot see the agent's mounts, so the task would have no secrets: one of them runs in "+
 			"a private mount namespace. Run `mount --make-rshared /` on the node, then restart Docker and the agent", t.Name)
 	}
 	id, err := d.create(ctx, t, create)
 	if err != nil {
-		return refusal(t, err)
+		return startError(t, err)
 	}
-	d.giveVolumes(ctx, id, t)
+	d.chownNewVolumes(ctx, id, t)
 	if err = d.setOwner(ctx, id, t); err == nil {
-		err = d.prepareOutput(id, create.Config.Labels)
+		err = d.initCursor(id, create.Config.Labels)
 	}
 	if err == nil {
-		err = d.engine.callFor(ctx, 4*d.engine.limit, func(ctx context.Context) error {
+		err = d.engine.callWithTimeout(ctx, 4*d.engine.timeout, func(ctx context.Context) error {
 			_, err := d.engine.api().ContainerStart(ctx, id, client.ContainerStartOptions{})
 			return err
 		})
@@ -350,16 +350,16 @@ func (d *Driver) run(ctx context.Context, t driver.Task, create client.Container
 	if err == nil {
 		return nil
 	}
-	clean, cancel := context.WithTimeout(context.WithoutCancel(ctx), d.engine.limit)
+	cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), d.engine.timeout)
 	defer cancel()
-	if left := d.remove(clean, id); left != nil {
-		err = fmt.Errorf("%w; its container may be left behind: %v", err, left)
+	if removeErr := d.remove(cleanupCtx, id); removeErr != nil {
+		err = fmt.Errorf("%w; its container may be left behind: %v", err, removeErr)
 	}
-	return refusal(t, err)
+	return startError(t, err)
 }
 
-// refusal is why the engine would not have the task's container.
-func refusal(t driver.Task, err error) error {
+// startError is why the engine would not have the task's container.
+func startError(t driver.Task, err error) error {
 	if isInvalid(err) || strings.Contains(err.Error(), "executable file not found") {
 		return driver.Invalidf("start task %q: %w", t.Name, err)
 	}
@@ -370,7 +370,7 @@ func refusal(t driver.Task, err error) error {
 func (d *Driver) create(ctx context.Context, t driver.Task, options client.ContainerCreateOptions) (string, error) {
 	for attempt := 1; ; attempt++ {
 		var created client.ContainerCreateResult
-		err := d.engine.callFor(ctx, 4*d.engine.limit, func(ctx context.Context) (err error) {
+		err := d.engine.callWithTimeout(ctx, 4*d.engine.timeout, func(ctx context.Context) (err error) {
 			created, err = d.engine.api().ContainerCreate(ctx, options)
 			return err
 		})
@@ -385,7 +385,7 @@ func (d *Driver) create(ctx context.Context, t driver.Task, options client.Conta
 		}
 		old, err := d.inspect(ctx, options.Name)
 		switch {
-		case isMissing(err):
+		case isNotFound(err):
 		case err != nil:
 			return "", err
 		case old.Config.Labels[labelAlloc] != t.AllocID.String():
@@ -400,7 +400,7 @@ func (d *Driver) create(ctx context.Context, t driver.Task, options client.Conta
 
 // Signal implements driver.Driver; "" is the image's STOPSIGNAL, or SIGTERM.
 func (d *Driver) Signal(ctx context.Context, id, signal string) error {
-	found, err := d.find(ctx, id)
+	found, err := d.findContainer(ctx, id)
 	if err != nil {
 		return wrap(err, "signal task %s", id)
 	}
@@ -424,16 +424,16 @@ func (d *Driver) Signal(ctx context.Context, id, signal string) error {
 	return wrap(err, "signal task %s", id)
 }
 
-// freezeDoubt is how long an engine may be wrong about whether a container is paused.
-const freezeDoubt = 2 * time.Second
+// freezeRetryTimeout is how long an engine may be wrong about whether a container is paused.
+const freezeRetryTimeout = 2 * time.Second
 
 // Freeze implements driver.Freezer.
 func (d *Driver) Freeze(ctx context.Context, id string, frozen bool) error {
-	found, err := d.find(ctx, id)
+	found, err := d.findContainer(ctx, id)
 	if err != nil {
 		return wrap(err, "freeze task %s", id)
 	}
-	for began := time.Now(); ; {
+	for start := time.Now(); ; {
 		err = d.engine.call(ctx, func(ctx context.Context) (err error) {
 			if frozen {
 				_, err = d.engine.api().ContainerPause(ctx, found.ID, client.ContainerPauseOptions{})
@@ -445,14 +445,14 @@ func (d *Driver) Freeze(ctx context.Context, id string, frozen bool) error {
 		if err == nil {
 			return nil
 		}
-		details, unseen := d.inspect(ctx, found.ID) // engines refuse what is so already
-		if unseen == nil && details.State != nil && (!details.State.Running || details.State.Paused == frozen) {
+		details, inspectErr := d.inspect(ctx, found.ID) // engines refuse what is so already
+		if inspectErr == nil && details.State != nil && (!details.State.Running || details.State.Paused == frozen) {
 			return nil
 		}
-		if time.Since(began) > freezeDoubt { // what got a signal goes on, and engines hear of that later than whoever runs it
+		if time.Since(start) > freezeRetryTimeout { // what got a signal goes on, and engines hear of that later than whoever runs it
 			return wrap(err, "freeze task %s", id)
 		}
-		if pause(ctx, 20*time.Millisecond) != nil {
+		if sleepJitter(ctx, 20*time.Millisecond) != nil {
 			return wrap(err, "freeze task %s", id)
 		}
 	}
@@ -464,7 +464,7 @@ func (d *Driver) kill(ctx context.Context, containerID, signal string) error {
 		_, err := d.engine.api().ContainerKill(ctx, containerID, client.ContainerKillOptions{Signal: signal})
 		return err
 	})
-	if err != nil && (isConflict(err) || isMissing(err)) {
+	if err != nil && (isConflict(err) || isNotFound(err)) {
 		return nil
 	}
 	return err
@@ -478,7 +478,7 @@ func (d *Driver) Destroy(ctx context.Context, id string) error {
 		return fmt.Errorf("destroy task %s: %w", id, err)
 	}
 	defer release()
-	found, err := d.find(ctx, id)
+	found, err := d.findContainer(ctx, id)
 	if errors.Is(err, driver.ErrUnknown) {
 		return nil
 	}
@@ -486,7 +486,7 @@ func (d *Driver) Destroy(ctx context.Context, id string) error {
 		err = d.kill(ctx, found.ID, "SIGKILL")
 	}
 	if err == nil && found.State != container.StateCreated {
-		err = d.drain(ctx, found)
+		err = d.drainLogs(ctx, found)
 	}
 	if err == nil {
 		err = d.remove(ctx, found.ID)
@@ -494,9 +494,9 @@ func (d *Driver) Destroy(ctx context.Context, id string) error {
 	return wrap(err, "destroy task %s", id)
 }
 
-// drain gives a killed container's last output some time to get into the log files.
-func (d *Driver) drain(ctx context.Context, found container.Summary) error {
-	short, cancel := context.WithTimeout(ctx, d.engine.limit)
+// drainLogs gives a killed container's last output some time to get into the log files.
+func (d *Driver) drainLogs(ctx context.Context, found container.Summary) error {
+	short, cancel := context.WithTimeout(ctx, d.engine.timeout)
 	defer cancel()
 	if _, err := d.watch(short, found); err != nil && ctx.Err() == nil {
 		d.log.Warn("lost the last output of a task", "task", found.Labels[labelTask], "err", err)
@@ -507,17 +507,17 @@ func (d *Driver) drain(ctx context.Context, found container.Summary) error {
 // remove kills and removes a container, and returns when it is gone.
 func (d *Driver) remove(ctx context.Context, containerID string) error {
 	for {
-		err := d.engine.callFor(ctx, 4*d.engine.limit, func(ctx context.Context) error {
+		err := d.engine.callWithTimeout(ctx, 4*d.engine.timeout, func(ctx context.Context) error {
 			_, err := d.engine.api().ContainerRemove(ctx, containerID, client.ContainerRemoveOptions{RemoveVolumes: true, Force: true})
 			return err
 		})
 		switch {
-		case err == nil, isMissing(err):
-			return d.forgetOutput(containerID)
+		case err == nil, isNotFound(err):
+			return d.removeCursor(containerID)
 		case !isConflict(err): // somebody else is at it
 			return err
 		}
-		if err := pause(ctx, 100*time.Millisecond); err != nil {
+		if err := sleepJitter(ctx, 100*time.Millisecond); err != nil {
 			return err
 		}
 	}
@@ -525,7 +525,7 @@ func (d *Driver) remove(ctx context.Context, containerID string) error {
 
 // Stats implements driver.Driver.
 func (d *Driver) Stats(ctx context.Context, id string) (driver.Stats, error) {
-	found, err := d.find(ctx, id)
+	found, err := d.findContainer(ctx, id)
 	if err != nil {
 		return driver.Stats{}, wrap(err, "get stats of task %s", id)
 	}
@@ -544,20 +544,20 @@ func (d *Driver) Stats(ctx context.Context, id string) (driver.Stats, error) {
 	if err != nil {
 		return driver.Stats{}, wrap(err, "get stats of task %s", id)
 	}
-	used := stats(s)
-	used.OOMKills = killed(found.ID)
-	if used.Network == nil && strings.HasPrefix(found.HostConfig.NetworkMode, "container:") { // which the engine does not measure
+	usage := convertStats(s)
+	usage.OOMKills = oomKills(found.ID)
+	if usage.Network == nil && strings.HasPrefix(found.HostConfig.NetworkMode, "container:") { // which the engine does not measure
 		if details, err := d.inspect(ctx, found.ID); err == nil && details.State.Running {
 			in, out := own.Traffic(details.State.Pid)
-			used.Network = &cluster.Traffic{In: uint64(in), Out: uint64(out)}
+			usage.Network = &cluster.Traffic{In: uint64(in), Out: uint64(out)}
 		}
 	}
-	return used, nil
+	return usage, nil
 }
 
-// killed is how many processes of a container the kernel has killed for want of memory. Engines do not say that, but control groups do, where those of
+// oomKills is how many processes of a container the kernel has killed for want of memory. Engines do not say that, but control groups do, where those of
 // an engine on this machine are.
-func killed(id string) int {
+func oomKills(id string) int {
 	for _, file := range []string{"system.slice/docker-%s.scope/memory.events", "docker/%s/memory.events", "memory/docker/%s/memory.oom_control"} {
 		text, err := os.ReadFile("/sys/fs/cgroup/" + fmt.Sprintf(file, id))
 		if err != nil {
@@ -575,7 +575,7 @@ func killed(id string) int {
 
 // Examine implements driver.Examiner by the health check of the image.
 func (d *Driver) Examine(ctx context.Context, id string) (driver.Condition, error) {
-	found, err := d.find(ctx, id)
+	found, err := d.findContainer(ctx, id)
 	if err != nil {
 		return driver.Condition{}, wrap(err, "inspect task %s", id)
 	}
@@ -583,10 +583,10 @@ func (d *Driver) Examine(ctx context.Context, id string) (driver.Condition, erro
 	if err != nil {
 		return driver.Condition{}, wrap(err, "inspect task %s", id)
 	}
-	return condition(c.State.Health), nil
+	return convertHealth(c.State.Health), nil
 }
 
-func condition(h *container.Health) (c driver.Condition) {
+func convertHealth(h *container.Health) (c driver.Condition) {
 	if h == nil {
 		return c
 	}
@@ -601,8 +601,8 @@ func condition(h *container.Health) (c driver.Condition) {
 	return c
 }
 
-// stats takes what we want from what the engine says; cgroups of version 1 and 2 name resident memory differently.
-func stats(s container.StatsResponse) driver.Stats {
+// convertStats takes what we want from what the engine says; cgroups of version 1 and 2 name resident memory differently.
+func convertStats(s container.StatsResponse) driver.Stats {
 	memory := s.MemoryStats.Usage
 	for _, name := range []string{"total_rss", "rss", "anon"} {
 		if resident, ok := s.MemoryStats.Stats[name]; ok {
@@ -631,8 +631,8 @@ func stats(s container.StatsResponse) driver.Stats {
 	}
 }
 
-// find looks up a task's container; driver.ErrUnknown if there is none.
-func (d *Driver) find(ctx context.Context, id string) (container.Summary, error) {
+// findContainer looks up a task's container; driver.ErrUnknown if there is none.
+func (d *Driver) findContainer(ctx context.Context, id string) (container.Summary, error) {
 	var all client.ContainerListResult
 	err := d.engine.call(ctx, func(ctx context.Context) (err error) {
 		filters := client.Filters{}.Add("label", labelTask+"="+id)
@@ -666,24 +666,24 @@ func (d *Driver) cursorPath(containerID string) string {
 	return filepath.Join(d.config.Dir, containerID+".json")
 }
 
-// prepareOutput notes where the output of a container that has not begun will begin.
-func (d *Driver) prepareOutput(containerID string, labels map[string]string) error {
-	o, err := d.openOutput(containerID, labels)
+// initCursor notes where the output of a container that has not begun will begin.
+func (d *Driver) initCursor(containerID string, labels map[string]string) error {
+	o, err := d.openLogCopier(containerID, labels)
 	if err != nil {
 		return err
 	}
 	return o.closeLogs()
 }
 
-func (d *Driver) openOutput(containerID string, labels map[string]string) (*output, error) {
+func (d *Driver) openLogCopier(containerID string, labels map[string]string) (*logCopier, error) {
 	var label outputLabel
 	if err := json.Unmarshal([]byte(labels[labelOutput]), &label); err != nil || label.Dir == "" || label.Name == "" {
 		return nil, fmt.Errorf("open output: container label %s has the invalid value %q: %v", labelOutput, labels[labelOutput], err)
 	}
-	return openOutput(d.cursorPath(containerID), label, d.engineFile)
+	return newLogCopier(d.cursorPath(containerID), label, d.logFileSize)
 }
 
-func (d *Driver) forgetOutput(containerID string) error {
+func (d *Driver) removeCursor(containerID string) error {
 	if err := os.Remove(d.cursorPath(containerID)); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("remove log cursor: %w", err)
 	}
@@ -698,8 +698,8 @@ func wrap(err error, format string, args ...any) error {
 	return fmt.Errorf(format+": %w", append(args, err)...)
 }
 
-// pause waits, about so long.
-func pause(ctx context.Context, d time.Duration) error {
+// sleepJitter waits, about so long.
+func sleepJitter(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d/2 + rand.N(d))
 	defer timer.Stop()
 	select {

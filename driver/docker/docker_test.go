@@ -34,8 +34,8 @@ func mustStart(t *testing.T, d *Driver, task driver.Task) {
 	}
 }
 
-// ready waits until the task, which somebody waits for, says so.
-func ready(t *testing.T, task driver.Task) {
+// waitReady waits until the task, which somebody waits for, says so.
+func waitReady(t *testing.T, task driver.Task) {
 	t.Helper()
 	drivertest.Await(t, "the task is ready", func() bool {
 		return strings.Contains(drivertest.Output(t, task, "stdout"), "ready\n")
@@ -58,10 +58,10 @@ func freePort(t *testing.T) int32 {
 
 func TestPorts(t *testing.T) {
 	endpoint := sharedEngine(t)
-	if slices.Contains(shared.engine.args, "none") {
+	if slices.Contains(sharedDockerd.engine.args, "none") {
 		t.Skip("there is no network bridge for the Docker engine")
 	}
-	d := open(t, Config{Options: options(endpoint), Dir: t.TempDir()})
+	d := newTestDriver(t, Config{Options: testOptions(endpoint), Dir: t.TempDir()})
 	task := probeTask(t, d, "listen", ":80", ":81")
 	task.Ports = []cluster.AllocatedPort{
 		{Label: "http", HostIP: "127.0.0.1", Value: freePort(t), To: 80}, {Label: "other", HostIP: "127.0.0.1", Value: freePort(t), To: 81},
@@ -69,13 +69,13 @@ func TestPorts(t *testing.T) {
 	task.Config["ports"] = []any{"http"}
 	mustStart(t, d, task)
 	waitFor(t, d, task.ID)
-	ready(t, task)
+	waitReady(t, task)
 	conn, err := net.Dial("tcp", fmt.Sprintf("127.0.0.1:%d", task.Ports[0].Value))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	conn.SetDeadline(time.Now().Add(patience))
+	conn.SetDeadline(time.Now().Add(testTimeout))
 	if text, err := bufio.NewReader(conn).ReadString('\n'); text != "hello\n" {
 		t.Errorf("it answers %q, %v", text, err)
 	}
@@ -99,7 +99,7 @@ func TestPorts(t *testing.T) {
 }
 
 func TestLimits(t *testing.T) {
-	d := open(t, Config{Options: options(sharedEngine(t)), Dir: t.TempDir()})
+	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir()})
 	task := probeTask(t, d, "eat", "200")
 	task.Resources.MemoryMB = 40
 	mustStart(t, d, task)
@@ -113,11 +113,11 @@ func TestLimits(t *testing.T) {
 }
 
 func TestHardLimit(t *testing.T) {
-	d := open(t, Config{Options: options(sharedEngine(t)), Dir: t.TempDir(), CoreMHz: 1000})
+	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir(), CoreMHz: 1000})
 	task := probeTask(t, d, "work")
 	task.Resources.CPU, task.Config["cpu_hard_limit"] = 100, true
 	mustStart(t, d, task)
-	began := time.Now()
+	start := time.Now()
 	var stats driver.Stats
 	drivertest.Await(t, "the task is throttled", func() bool {
 		var err error
@@ -126,16 +126,16 @@ func TestHardLimit(t *testing.T) {
 		}
 		return stats.ThrottledPeriods >= 10 && stats.ThrottledTime > 0
 	})
-	if lived := time.Since(began); stats.CPUTime > lived/5+200*time.Millisecond {
+	if lived := time.Since(start); stats.CPUTime > lived/5+200*time.Millisecond {
 		t.Errorf("with a tenth of a core it used %v in %v", stats.CPUTime, lived)
 	}
 }
 
-// TestSecretsStay looks for secrets where they do not belong: in logs, errors, labels and arguments.
-func TestSecretsStay(t *testing.T) {
+// TestSecretsDoNotLeak looks for secrets where they do not belong: in logs, errors, labels and arguments.
+func TestSecretsDoNotLeak(t *testing.T) {
 	const secret = "s3cr3t-77"
 	var log bytes.Buffer
-	d := open(t, Config{Options: options(sharedEngine(t)), Dir: t.TempDir(),
+	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir(),
 		Logger: slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))})
 	clean := func(what, text string) {
 		t.Helper()
@@ -148,8 +148,8 @@ func TestSecretsStay(t *testing.T) {
 	task.Env["DB_PASSWORD"], task.Config["auth"] = secret, auth
 	mustStart(t, d, task)
 	waitFor(t, d, task.ID)
-	ready(t, task)
-	found, err := d.find(t.Context(), task.ID)
+	waitReady(t, task)
+	found, err := d.findContainer(t.Context(), task.ID)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -162,9 +162,9 @@ func TestSecretsStay(t *testing.T) {
 		{"image": probeImage, "command": "/missing"},
 		{"image": probeImage, "cap_add": []any{"NO_SUCH"}},
 	} {
-		broken := probeTask(t, d)
-		broken.Env["DB_PASSWORD"], broken.Config = secret, config
-		err := d.Start(t.Context(), broken, func(text string) { clean("a notice", text) })
+		streamErr := probeTask(t, d)
+		streamErr.Env["DB_PASSWORD"], streamErr.Config = secret, config
+		err := d.Start(t.Context(), streamErr, func(text string) { clean("a notice", text) })
 		if err == nil {
 			t.Errorf("%v works", config)
 			continue
@@ -185,38 +185,38 @@ func TestSecretsStay(t *testing.T) {
 }
 
 func TestDirectories(t *testing.T) {
-	d := open(t, Config{Options: options(sharedEngine(t)), Dir: t.TempDir()})
-	for place, writable := range map[string]bool{
+	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir()})
+	for hostPath, writable := range map[string]bool{
 		"/alloc/file": true, "/local/file": true, "/secrets/file": true, "/alloc/logs/file": false, "/data/file": true, "/fixed/file": false,
 	} {
-		task := probeTask(t, d, "once", place)
+		task := probeTask(t, d, "once", hostPath)
 		task.Config["volumes"] = []any{"kept:/data", "local:/fixed:ro"}
 		mustStart(t, d, task)
-		over := waitFor(t, d, task.ID)
+		done := waitFor(t, d, task.ID)
 		if !writable {
-			if o := <-over; o.exit.Code != 99 {
-				t.Errorf("%s could be written: %+v", place, o)
+			if o := <-done; o.exit.Code != 99 {
+				t.Errorf("%s could be written: %+v", hostPath, o)
 			}
 			continue
 		}
-		ready(t, task)
+		waitReady(t, task)
 		on := map[string]string{
 			"/alloc/file": task.AllocDir + "/file", "/local/file": task.LocalDir + "/file", "/secrets/file": task.SecretsDir + "/file",
 			"/data/file": filepath.Join(filepath.Dir(task.LocalDir), "kept/file"),
-		}[place]
+		}[hostPath]
 		if content, err := os.ReadFile(on); string(content) != "x" {
-			t.Errorf("%s of the node holds %q, %v", place, content, err)
+			t.Errorf("%s of the node holds %q, %v", hostPath, content, err)
 		}
 	}
 }
 
 func TestStopSignal(t *testing.T) {
-	d := open(t, Config{Options: options(sharedEngine(t)), Dir: t.TempDir()})
+	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir()})
 	task := pulledTask(t, d, newImageServer(t), "1")
 	task.Config["command"], task.Config["args"] = "/probe", []any{"serve"}
 	mustStart(t, d, task)
 	waitFor(t, d, task.ID)
-	ready(t, task)
+	waitReady(t, task)
 	if err := d.Signal(t.Context(), task.ID, ""); err != nil {
 		t.Fatal(err)
 	}
@@ -225,8 +225,8 @@ func TestStopSignal(t *testing.T) {
 	})
 }
 
-func TestCannotWork(t *testing.T) {
-	d := open(t, Config{Options: options(sharedEngine(t)), Dir: t.TempDir()})
+func TestUnrunnableTaskFailsToStart(t *testing.T) {
+	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir()})
 	for config, want := range map[string]string{
 		`{"image":"cluster.test/probe:1","command":"/none"}`:                                         "/none",
 		`{"image":"cluster.test/probe:1","command":"/probe","args":["serve"],"work_dir":"x"}`:        "x",
@@ -253,9 +253,9 @@ func TestCannotWork(t *testing.T) {
 	}
 }
 
-// TestNameTaken finds containers that earlier attempts, and others, have left.
-func TestNameTaken(t *testing.T) {
-	d := open(t, Config{Options: options(sharedEngine(t)), Dir: t.TempDir()})
+// TestContainerNameConflict finds containers that earlier attempts, and others, have left.
+func TestContainerNameConflict(t *testing.T) {
+	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir()})
 	task := probeTask(t, d, "serve")
 	mustStart(t, d, task)
 	next := task
@@ -282,15 +282,15 @@ func TestNameTaken(t *testing.T) {
 	}
 }
 
-// TestBrokenStart finds a container that an agent created before it was killed.
-func TestBrokenStart(t *testing.T) {
-	d := open(t, Config{Options: options(sharedEngine(t)), Dir: t.TempDir()})
+// TestInterruptedStartIsRetried finds a container that an agent created before it was killed.
+func TestInterruptedStartIsRetried(t *testing.T) {
+	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir()})
 	task := probeTask(t, d, "exit", "3")
-	c, err := d.config.Options.decode(task)
+	c, err := d.config.Options.decodeTask(task)
 	if err != nil {
 		t.Fatal(err)
 	}
-	create, err := d.container(task, c, c.Image, func(string) {})
+	create, err := d.createOptions(task, c, c.Image, func(string) {})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -306,19 +306,19 @@ func TestBrokenStart(t *testing.T) {
 	}
 }
 
-// TestDestroyedAgain destroys tasks as an agent does that sees the end of one while it destroys it: once more. None of
+// TestConcurrentDestroyKeepsOutput destroys tasks as an agent does that sees the end of one while it destroys it: once more. None of
 // them loses output by that.
-func TestDestroyedAgain(t *testing.T) {
+func TestConcurrentDestroyKeepsOutput(t *testing.T) {
 	var log bytes.Buffer
-	d := open(t, Config{Options: options(sharedEngine(t)), Dir: t.TempDir(), Logger: slog.New(slog.NewTextHandler(&log, nil))})
+	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir(), Logger: slog.New(slog.NewTextHandler(&log, nil))})
 	for range 5 {
 		task := probeTask(t, d, "serve")
 		mustStart(t, d, task)
-		over := waitFor(t, d, task.ID)
-		ready(t, task)
+		done := waitFor(t, d, task.ID)
+		waitReady(t, task)
 		first := make(chan error, 1)
 		go func() { first <- d.Destroy(t.Context(), task.ID) }()
-		<-over
+		<-done
 		if err := errors.Join(d.Destroy(t.Context(), task.ID), <-first); err != nil {
 			t.Error(err)
 		}
@@ -328,18 +328,18 @@ func TestDestroyedAgain(t *testing.T) {
 	}
 }
 
-// TestRemovedByOthers removes a container behind the driver's back.
-func TestRemovedByOthers(t *testing.T) {
-	d := open(t, Config{Options: options(sharedEngine(t)), Dir: t.TempDir()})
+// TestContainerRemovedExternally removes a container behind the driver's back.
+func TestContainerRemovedExternally(t *testing.T) {
+	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir()})
 	task := probeTask(t, d, "serve")
 	mustStart(t, d, task)
-	over := waitFor(t, d, task.ID)
-	ready(t, task)
+	done := waitFor(t, d, task.ID)
+	waitReady(t, task)
 	if _, err := d.engine.api().ContainerRemove(t.Context(), containerName(task), client.ContainerRemoveOptions{Force: true}); err != nil {
 		t.Fatal(err)
 	}
 	select {
-	case o := <-over:
+	case o := <-done:
 		if o.err == nil && o.exit.Successful() || o.err != nil && !errors.Is(o.err, driver.ErrUnknown) {
 			t.Errorf("%+v", o)
 		}

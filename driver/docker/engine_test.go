@@ -35,8 +35,8 @@ type dockerd struct {
 	exited chan struct{}
 }
 
-// shared is the engine that most tests use; the last of them ends it.
-var shared struct {
+// sharedDockerd is the engine that most tests use; the last of them ends it.
+var sharedDockerd struct {
 	sync.Mutex
 	engine *dockerd
 	err    error
@@ -44,8 +44,8 @@ var shared struct {
 
 func TestMain(m *testing.M) {
 	code := m.Run()
-	if shared.engine != nil {
-		if err := shared.engine.end(); err != nil {
+	if sharedDockerd.engine != nil {
+		if err := sharedDockerd.engine.destroy(); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			code = 1
 		}
@@ -53,8 +53,8 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// patience is how long anything may take before a test fails.
-const patience = 90 * time.Second
+// testTimeout is how long anything may take before a test fails.
+const testTimeout = 90 * time.Second
 
 // needsRoot skips the test unless it runs as root. With -short, as in `make test`, it always skips.
 func needsRoot(t testing.TB) {
@@ -67,12 +67,12 @@ func needsRoot(t testing.TB) {
 // sharedEngine is the endpoint of a running engine with the probe's image.
 func sharedEngine(t *testing.T) string {
 	t.Helper()
-	shared.Lock()
-	defer shared.Unlock()
-	if shared.engine == nil && shared.err == nil {
-		shared.engine = newDockerd(t, false)
+	sharedDockerd.Lock()
+	defer sharedDockerd.Unlock()
+	if sharedDockerd.engine == nil && sharedDockerd.err == nil {
+		sharedDockerd.engine = newDockerd(t, false)
 	}
-	return shared.engine.endpoint()
+	return sharedDockerd.engine.endpoint()
 }
 
 // newDockerd starts an engine. With liveRestore containers live on while it is away.
@@ -89,22 +89,22 @@ func newDockerd(t *testing.T, liveRestore bool) *dockerd {
 	d := &dockerd{dir: dir}
 	d.args = []string{
 		"--data-root", d.path("data"), "--exec-root", d.path("exec"), "--pidfile", d.path("pid"), "--host", d.endpoint(),
-		"--iptables=false", "--ip6tables=false", "--bridge", d.bridge(t),
+		"--iptables=false", "--ip6tables=false", "--bridge", d.createBridge(t),
 	}
 	if liveRestore {
 		d.args = append(d.args, "--live-restore")
 	}
 	d.start(t)
-	d.load(t)
+	d.importProbeImage(t)
 	return d
 }
 
 func (d *dockerd) path(name string) string { return filepath.Join(d.dir, name) }
 func (d *dockerd) endpoint() string        { return "unix://" + d.path("sock") }
 
-// bridge makes a network bridge with an address that nobody else here has; "none" where that cannot be done. Others may look
+// createBridge makes a network bridge with an address that nobody else here has; "none" where that cannot be done. Others may look
 // for one at the same time, so it looks again at what it has chosen: two bridges with one network lead nowhere.
-func (d *dockerd) bridge(t *testing.T) string {
+func (d *dockerd) createBridge(t *testing.T) string {
 	name := "ct" + d.dir[max(0, len(d.dir)-8):]
 	if out, err := exec.Command("ip", "link", "add", name, "type", "bridge").CombinedOutput(); err != nil {
 		t.Logf("no bridge: %s", out)
@@ -115,7 +115,7 @@ func (d *dockerd) bridge(t *testing.T) string {
 		if exec.Command("ip", "addr", "add", address, "dev", name).Run() != nil {
 			continue
 		}
-		if exec.Command("ip", "link", "set", name, "up").Run() == nil && alone(t, address) {
+		if exec.Command("ip", "link", "set", name, "up").Run() == nil && isOnlyInSubnet(t, address) {
 			return name
 		}
 		exec.Command("ip", "addr", "del", address, "dev", name).Run()
@@ -123,8 +123,8 @@ func (d *dockerd) bridge(t *testing.T) string {
 	return "none"
 }
 
-// alone reports whether one interface only has an address in the network of this one.
-func alone(t *testing.T, address string) bool {
+// isOnlyInSubnet reports whether one interface only has an address in the network of this one.
+func isOnlyInSubnet(t *testing.T, address string) bool {
 	t.Helper()
 	_, network, err := net.ParseCIDR(address)
 	if err != nil {
@@ -134,13 +134,13 @@ func alone(t *testing.T, address string) bool {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var there int
+	var exists int
 	for _, a := range taken {
 		if other, ok := a.(*net.IPNet); ok && network.Contains(other.IP) {
-			there++
+			exists++
 		}
 	}
-	return there == 1
+	return exists == 1
 }
 
 // start runs dockerd and waits until it answers.
@@ -184,12 +184,12 @@ func (d *dockerd) stop() error {
 	select {
 	case <-d.exited:
 		return nil
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 	}
 	syscall.Kill(d.cmd.Process.Pid, syscall.SIGKILL)
 	<-d.exited
 	content, _ := os.ReadFile(d.path("log"))
-	return fmt.Errorf("dockerd did not end in %v:\n%s", patience, content[max(0, len(content)-4000):])
+	return fmt.Errorf("dockerd did not end in %v:\n%s", testTimeout, content[max(0, len(content)-4000):])
 }
 
 func (d *dockerd) mustStop(t *testing.T) {
@@ -199,8 +199,8 @@ func (d *dockerd) mustStop(t *testing.T) {
 	}
 }
 
-// end ends dockerd, the containerd it started and all containers, and removes its files.
-func (d *dockerd) end() error {
+// destroy ends dockerd, the containerd it started and all containers, and removes its files.
+func (d *dockerd) destroy() error {
 	err := d.stop()
 	pids, _ := filepath.Glob(d.path("exec/containerd/containerd.pid"))
 	for _, path := range pids {
@@ -235,8 +235,8 @@ func (d *dockerd) api(t testing.TB) *client.Client {
 	return api
 }
 
-// load makes the probe's image.
-func (d *dockerd) load(t *testing.T) {
+// importProbeImage makes the probe's image.
+func (d *dockerd) importProbeImage(t *testing.T) {
 	t.Helper()
 	importImage(t, d.api(t), probeImage)
 }
@@ -259,7 +259,7 @@ func importImage(t testing.TB, api *client.Client, name string) {
 	if err := w.Close(); err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	result, err := api.ImageImport(ctx, client.ImageImportSource{Source: &image, SourceName: "-"}, name, client.ImageImportOptions{})
 	if err != nil {
@@ -271,8 +271,8 @@ func importImage(t testing.TB, api *client.Client, name string) {
 	}
 }
 
-// open makes a driver for an engine.
-func open(t *testing.T, c Config) *Driver {
+// newTestDriver makes a driver for an engine.
+func newTestDriver(t *testing.T, c Config) *Driver {
 	t.Helper()
 	d, err := New(c)
 	if err != nil {
@@ -282,15 +282,15 @@ func open(t *testing.T, c Config) *Driver {
 	return d
 }
 
-// options are the defaults for an endpoint.
-func options(endpoint string) Options {
+// testOptions are the defaults for an endpoint.
+func testOptions(endpoint string) Options {
 	o := DefaultOptions()
 	o.Endpoint = endpoint
 	return o
 }
 
-// command makes the task run the probe.
-func command(task *driver.Task, args ...string) {
+// setProbeCommand makes the task run the probe.
+func setProbeCommand(task *driver.Task, args ...string) {
 	list := make([]any, len(args))
 	for i := range args {
 		list[i] = args[i]
@@ -302,7 +302,7 @@ func command(task *driver.Task, args ...string) {
 func probeTask(t *testing.T, d *Driver, args ...string) driver.Task {
 	t.Helper()
 	task := drivertest.Task(t, "web")
-	command(&task, args...)
+	setProbeCommand(&task, args...)
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
@@ -325,9 +325,9 @@ func TestConformance(t *testing.T) {
 			if dirs[t.Name()] == "" {
 				dirs[t.Name()] = t.TempDir()
 			}
-			return open(t, Config{Options: options(endpoint), Dir: dirs[t.Name()]})
+			return newTestDriver(t, Config{Options: testOptions(endpoint), Dir: dirs[t.Name()]})
 		},
-		Command:  command,
+		Command:  setProbeCommand,
 		Terminal: func(task *driver.Task) { task.Config["tty"] = true },
 	})
 }

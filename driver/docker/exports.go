@@ -18,9 +18,9 @@ import (
 // Exports are the images that other nodes may have from the engine; nil: none ever.
 func (d *Driver) Exports() *image.Exports { return d.exports }
 
-// export lets other nodes have an image that has come without credentials. What the engine has pulled may be newer than what was said of it.
-func (d *Driver) export(ctx context.Context, ref reference.Named, found *image.Offer) {
-	_, id, err := d.here(ctx, ref)
+// shareImage lets other nodes have an image that has come without credentials. What the engine has pulled may be newer than what was said of it.
+func (d *Driver) shareImage(ctx context.Context, ref reference.Named, found *image.Offer) {
+	_, id, err := d.findImage(ctx, ref)
 	if err == nil && d.exports.Is(id, found) {
 		err = d.exports.Add(id, ref.String(), found.Shared)
 	}
@@ -29,57 +29,57 @@ func (d *Driver) export(ctx context.Context, ref reference.Named, found *image.O
 	}
 }
 
-// saver writes images of the engine for other nodes.
-type saver struct{ *Driver }
+// imageSaver writes images of the engine for other nodes.
+type imageSaver struct{ *Driver }
 
 // MaySave implements image.Engine. While an engine writes an image, that is on its disk once more, and then on the agent's.
-func (s saver) MaySave(ctx context.Context, id string) error {
+func (s imageSaver) MaySave(ctx context.Context, id string) error {
 	var found client.ImageInspectResult
 	err := s.engine.call(ctx, func(ctx context.Context) (err error) {
 		found, err = s.engine.api().ImageInspect(ctx, id)
 		return err
 	})
-	if isMissing(err) {
+	if isNotFound(err) {
 		return fmt.Errorf("image %s no longer exists in Docker Engine: %w", id, fs.ErrNotExist)
 	}
 	if err != nil {
 		return err
 	}
-	about, err := s.about(ctx)
+	info, err := s.engineInfo(ctx)
 	if err != nil {
 		return err
 	}
-	return cmp.Or(image.HasRoom(about.Info.DockerRootDir, 2*found.Size), image.HasRoom(s.config.Dir, 2*found.Size))
+	return cmp.Or(image.HasRoom(info.Info.DockerRootDir, 2*found.Size), image.HasRoom(s.config.Dir, 2*found.Size))
 }
 
 // Save implements image.Engine.
-func (s saver) Save(ctx context.Context, id string, to io.Writer) error {
+func (s imageSaver) Save(ctx context.Context, id string, to io.Writer) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	silent := time.AfterFunc(saveSilence, func() { cancel(fmt.Errorf("%w: no data for %v", errAway, saveSilence)) })
-	defer silent.Stop()
+	idleTimer := time.AfterFunc(saveIdleTimeout, func() { cancel(fmt.Errorf("%w: no data for %v", errUnavailable, saveIdleTimeout)) })
+	defer idleTimer.Stop()
 	from, err := s.engine.api().ImageSave(ctx, []string{id})
 	if err == nil {
-		_, err = io.Copy(to, fresh{from, func() { silent.Reset(saveSilence) }})
+		_, err = io.Copy(to, activityReader{from, func() { idleTimer.Reset(saveIdleTimeout) }})
 		err = errors.Join(err, from.Close())
 	}
 	if err != nil && ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	return s.engine.explain(err)
+	return s.engine.classifyError(err)
 }
 
-// saveSilence is how long an engine may write nothing of an image: it gathers all of it before it begins.
-const saveSilence = 10 * time.Minute
+// saveIdleTimeout is how long an engine may write nothing of an image: it gathers all of it before it begins.
+const saveIdleTimeout = 10 * time.Minute
 
-// fresh says when something comes.
-type fresh struct {
+// activityReader says when something comes.
+type activityReader struct {
 	io.Reader
-	comes func()
+	onRead func()
 }
 
-func (f fresh) Read(b []byte) (int, error) {
-	n, err := f.Reader.Read(b)
-	f.comes()
+func (r activityReader) Read(b []byte) (int, error) {
+	n, err := r.Reader.Read(b)
+	r.onRead()
 	return n, err
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // A container whose image has a health check says how it is; others never do.
-func TestConditionOfAContainer(t *testing.T) {
+func TestConvertHealth(t *testing.T) {
 	log := func(text string, status int) []*container.HealthcheckResult {
 		return []*container.HealthcheckResult{{Output: "older"}, {Output: text, ExitCode: status}}
 	}
@@ -25,7 +25,7 @@ func TestConditionOfAContainer(t *testing.T) {
 		"well":            {&container.Health{Status: container.Healthy, Log: log("fine\n", 0)}, driver.Condition{Status: "success", Output: "fine"}},
 		"silent":          {&container.Health{Status: container.Unhealthy, Log: log("", 7)}, driver.Condition{Status: "failure", Output: "exited with status 7"}},
 	} {
-		if got := condition(c.health); got != c.want {
+		if got := convertHealth(c.health); got != c.want {
 			t.Errorf("%s: %+v, want %+v", name, got, c.want)
 		}
 	}

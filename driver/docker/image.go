@@ -26,19 +26,19 @@ func parseImage(task, text string) (reference.Named, error) {
 
 // pull has an image of a registry come. With strict it is what the registry says, and nobody else.
 func (d *Driver) pull(ctx context.Context, ref reference.Named, auth string, strict bool, notice func(string)) error {
-	return d.pulls.Do(ctx, ref, fmt.Sprint(strict, auth), notice, func(ctx context.Context, moved func(string)) error {
+	return d.pulls.Do(ctx, ref, fmt.Sprint(strict, auth), notice, func(ctx context.Context, progress func(string)) error {
 		err := d.engine.call(ctx, func(context.Context) error { return nil }) // is it there at all?
 		if err == nil {
-			err = d.fetch(ctx, ref, auth, strict, moved)
+			err = d.fetchImage(ctx, ref, auth, strict, progress)
 		}
 		if ctx.Err() != nil && err != nil {
 			err = context.Cause(ctx)
 		}
-		return pullError(ref, d.engine.explain(err))
+		return pullError(ref, d.engine.classifyError(err))
 	})
 }
 
-func (e *engine) stream(ctx context.Context, ref reference.Named, auth string, moved func(string)) error {
+func (e *engine) pullImage(ctx context.Context, ref reference.Named, auth string, progress func(string)) error {
 	stream, err := e.api().ImagePull(ctx, ref.String(), client.ImagePullOptions{RegistryAuth: auth})
 	if err != nil {
 		return err
@@ -52,14 +52,14 @@ func (e *engine) stream(ctx context.Context, ref reference.Named, auth string, m
 		if m.Error != nil {
 			return m.Error
 		}
-		follow(&all, m)
-		moved(all.String())
+		trackProgress(&all, m)
+		progress(all.String())
 	}
 	return nil
 }
 
-// follow notes what the engine says of a layer.
-func follow(all *image.Progress, m jsonstream.Message) {
+// trackProgress notes what the engine says of a layer.
+func trackProgress(all *image.Progress, m jsonstream.Message) {
 	if m.ID == "" || m.Status == "" || strings.HasPrefix(m.Status, "Pulling from") {
 		return
 	}
@@ -78,7 +78,7 @@ func follow(all *image.Progress, m jsonstream.Message) {
 }
 
 func pullError(ref reference.Named, err error) error {
-	if errors.Is(err, errAway) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
+	if errors.Is(err, errUnavailable) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
 		return cause.Image(fmt.Errorf("pull image %q: %w", reference.FamiliarString(ref), err))
 	}
 	return image.PullError(ref, err)

@@ -22,7 +22,7 @@ import (
 
 // TestImagesFromArchives has the engine take images from files as `docker save` makes them, plain and compressed, and forget them when nobody needs them any more.
 func TestImagesFromArchives(t *testing.T) {
-	d := open(t, Config{Options: options(sharedEngine(t)), Dir: t.TempDir()})
+	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir()})
 	const image = "cluster.test/loaded:1"
 	api := d.engine.api()
 	// It is another image than that of other tests' tasks, for which it would stay.
@@ -79,12 +79,12 @@ func TestImagesFromArchives(t *testing.T) {
 		if err := d.Destroy(t.Context(), task.ID); err != nil {
 			t.Error(err)
 		}
-		if err := errors.Join(d.pulled.release(func(cluster.ID) bool { return false }), d.removeImages(t.Context(), time.Now().Add(time.Hour), time.Minute)); err != nil {
+		if err := errors.Join(d.pulled.releaseUnknown(func(cluster.ID) bool { return false }), d.removeImages(t.Context(), time.Now().Add(time.Hour), time.Minute)); err != nil {
 			t.Error(err)
 		}
 		drivertest.Await(t, "the image has gone", func() bool {
 			_, err := api.ImageInspect(t.Context(), image)
-			return isMissing(err)
+			return isNotFound(err)
 		})
 	}
 	for want, task := range map[string]driver.Task{

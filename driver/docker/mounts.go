@@ -16,98 +16,98 @@ import (
 )
 
 // Where a task sees its directories.
-var mounts = driver.Mounts{AllocDir: "/alloc", LocalDir: "/local", SecretsDir: "/secrets"}
+var taskMounts = driver.Mounts{AllocDir: "/alloc", LocalDir: "/local", SecretsDir: "/secrets"}
 
 // propagations are the engine's words for what volumes ask for.
 var propagations = map[string]mount.Propagation{"": mount.PropagationRPrivate, "private": mount.PropagationRPrivate, "host-to-task": mount.PropagationRSlave, "bidirectional": mount.PropagationRShared}
 
-// needVolumes ends the message about a path that tasks may see only where the node's operator says so.
-const needVolumes = `requires plugin "docker" { config { volumes { enabled = true } } } in the node's agent configuration`
+// volumesRequiredHint ends the message about a path that tasks may see only where the node's operator says so.
+const volumesRequiredHint = `requires plugin "docker" { config { volumes { enabled = true } } } in the node's agent configuration`
 
 // volumeModes are what may stand behind the second colon of a volume, with commas between them.
 var volumeModes = []string{"ro", "rw", "z", "Z", "nocopy", "shared", "rshared", "slave", "rslave", "private", "rprivate", "cached", "delegated", "consistent"}
 
-// mounts are all that the container sees of the node: the task's directories and what its config asks for, as far as that
+// buildMounts are all that the container sees of the node: the task's directories and what its config asks for, as far as that
 // lies in its allocation or the node allows more. Directories of the allocation that are missing are made, of which notice is told.
-func (o Options) mounts(t driver.Task, c taskConfig, notice func(string)) (binds []string, all []mount.Mount, err error) {
+func (o Options) buildMounts(t driver.Task, c taskConfig, notice func(string)) (binds []string, all []mount.Mount, err error) {
 	all = []mount.Mount{
-		{Type: mount.TypeBind, Source: t.AllocDir, Target: mounts.AllocDir},
-		{Type: mount.TypeBind, Source: filepath.Join(t.AllocDir, "logs"), Target: mounts.AllocDir + "/logs", ReadOnly: true},
-		{Type: mount.TypeBind, Source: t.LocalDir, Target: mounts.LocalDir},
-		{Type: mount.TypeBind, Source: t.SecretsDir, Target: mounts.SecretsDir},
+		{Type: mount.TypeBind, Source: t.AllocDir, Target: taskMounts.AllocDir},
+		{Type: mount.TypeBind, Source: filepath.Join(t.AllocDir, "logs"), Target: taskMounts.AllocDir + "/logs", ReadOnly: true},
+		{Type: mount.TypeBind, Source: t.LocalDir, Target: taskMounts.LocalDir},
+		{Type: mount.TypeBind, Source: t.SecretsDir, Target: taskMounts.SecretsDir},
 	}
 	for _, v := range t.Volumes {
 		all = append(all, mount.Mount{Type: mount.TypeBind, Source: v.Source, Target: v.Target, ReadOnly: v.ReadOnly,
 			BindOptions: &mount.BindOptions{Propagation: propagations[v.Propagation]}})
 	}
-	here := c.onNode(t)
-	var problems []error
+	hostConfig := c.withHostPaths(t)
+	var errs []error
 	for i, text := range c.Volumes {
 		err := error(nil)
-		if source, _, _ := strings.Cut(here.Volumes[i], ":"); c.VolumeDriver != "" && !path.IsAbs(source) {
+		if source, _, _ := strings.Cut(hostConfig.Volumes[i], ":"); c.VolumeDriver != "" && !path.IsAbs(source) {
 			var one mount.Mount
-			one, err = named(text, c.VolumeDriver)
+			one, err = namedVolumeMount(text, c.VolumeDriver)
 			all = append(all, one)
 		} else {
 			var bind string
-			bind, err = o.volume(t, text, source, notice)
+			bind, err = o.buildBind(t, text, source, notice)
 			binds = append(binds, bind)
 		}
 		if err != nil {
-			problems = append(problems, fmt.Errorf("option \"volumes\": %q %w", text, err))
+			errs = append(errs, fmt.Errorf("option \"volumes\": %q %w", text, err))
 		}
 	}
-	sources := slices.Concat(here.Mount, here.Mounts)
+	sources := slices.Concat(hostConfig.Mount, hostConfig.Mounts)
 	for i, m := range slices.Concat(c.Mount, c.Mounts) {
-		one, err := o.mount(t, m, sources[i].Source, notice)
+		one, err := o.buildMount(t, m, sources[i].Source, notice)
 		if err != nil {
-			problems = append(problems, fmt.Errorf("option \"mount\": the mount at %q %w", m.Target, err))
+			errs = append(errs, fmt.Errorf("option \"mount\": the mount at %q %w", m.Target, err))
 		}
 		all = append(all, one)
 	}
-	if len(problems) > 0 {
-		return nil, nil, driver.Invalidf("config of task %q: %w", t.Name, errors.Join(problems...))
+	if len(errs) > 0 {
+		return nil, nil, driver.Invalidf("config of task %q: %w", t.Name, errors.Join(errs...))
 	}
 	return binds, all, nil
 }
 
-// onNode is the config with the task's directories where the node has them: ${NOMAD_TASK_DIR} as a source is the instance's folder, and not
+// withHostPaths is the config with the task's directories where the node has them: ${NOMAD_TASK_DIR} as a source is the instance's folder, and not
 // what the node has at the path at which the container sees that.
-func (c taskConfig) onNode(t driver.Task) taskConfig {
-	var here taskConfig
-	if t.NodeConfig == nil || driver.DecodeTask(driver.Task{Config: said(t).NodeConfig}, &here, notYet...) != nil {
+func (c taskConfig) withHostPaths(t driver.Task) taskConfig {
+	var hostConfig taskConfig
+	if t.NodeConfig == nil || driver.DecodeTask(driver.Task{Config: translateTask(t).NodeConfig}, &hostConfig, unsupportedTaskOptions...) != nil {
 		return c
 	}
-	return here
+	return hostConfig
 }
 
-// volume makes "src:dst[:mode]" what the engine understands. source is where the node has its source.
-func (o Options) volume(t driver.Task, text, source string, notice func(string)) (string, error) {
+// buildBind makes "src:dst[:mode]" what the engine understands. source is where the node has its source.
+func (o Options) buildBind(t driver.Task, text, source string, notice func(string)) (string, error) {
 	if _, _, err := splitVolume(text); err != nil {
 		return "", err
 	}
 	_, rest, _ := strings.Cut(text, ":")
-	place, made, err := o.source(t, source)
+	hostPath, created, err := o.resolveSource(t, source)
 	if err != nil {
 		return "", err
 	}
-	if strings.Contains(place, ":") {
+	if strings.Contains(hostPath, ":") {
 		return "", errors.New("has a colon in its path: use a mount block")
 	}
-	if made {
+	if created {
 		notice(fmt.Sprintf("volume %q: the directory did not exist in the task directory; created an empty one, which is deleted with this allocation", text))
-	} else if _, err := os.Stat(place); errors.Is(err, os.ErrNotExist) { // whoever runs the container makes it
-		doubt := ""
+	} else if _, err := os.Stat(hostPath); errors.Is(err, os.ErrNotExist) { // whoever runs the container makes it
+		hint := ""
 		if _, mode, _ := strings.Cut(rest, ":"); slices.Contains(strings.Split(mode, ","), "ro") {
-			doubt = ", although the mount is read-only: is the path correct?"
+			hint = ", although the mount is read-only: is the path correct?"
 		}
-		notice(fmt.Sprintf("volume %q: directory %s did not exist on this node; created an empty one%s", text, place, doubt))
+		notice(fmt.Sprintf("volume %q: directory %s did not exist on this node; created an empty one%s", text, hostPath, hint))
 	}
-	return place + ":" + rest, nil
+	return hostPath + ":" + rest, nil
 }
 
-// named makes "name:dst[:mode]" a volume of the engine's driver.
-func named(text, driverName string) (mount.Mount, error) {
+// namedVolumeMount makes "name:dst[:mode]" a volume of the engine's driver.
+func namedVolumeMount(text, driverName string) (mount.Mount, error) {
 	source, target, err := splitVolume(text)
 	if err != nil {
 		return mount.Mount{}, err
@@ -152,7 +152,7 @@ func (m mountConfig) check() error {
 		if m.Source != "" {
 			return errors.New("is a tmpfs and must not have a source")
 		}
-		if _, _, err := fileMode(m.TmpfsOptions.Mode); err != nil {
+		if _, _, err := parseFileMode(m.TmpfsOptions.Mode); err != nil {
 			return err
 		}
 	default:
@@ -161,8 +161,8 @@ func (m mountConfig) check() error {
 	return nil
 }
 
-// mount makes a mount block what the engine understands. source is where the node has that of a bind.
-func (o Options) mount(t driver.Task, m mountConfig, source string, notice func(string)) (mount.Mount, error) {
+// buildMount makes a mount block what the engine understands. source is where the node has that of a bind.
+func (o Options) buildMount(t driver.Task, m mountConfig, source string, notice func(string)) (mount.Mount, error) {
 	out := mount.Mount{Type: mount.Type(m.Type), Source: m.Source, Target: m.Target, ReadOnly: m.Readonly}
 	if err := m.check(); err != nil {
 		return out, err
@@ -172,47 +172,47 @@ func (o Options) mount(t driver.Task, m mountConfig, source string, notice func(
 		out.Type = mount.TypeVolume
 		v := m.VolumeOptions
 		if len(v.DriverConfig.Options) > 0 && !o.Volumes.Enabled {
-			return out, errors.New("has options for a volume driver, which " + needVolumes)
+			return out, errors.New("has options for a volume driver, which " + volumesRequiredHint)
 		}
 		out.VolumeOptions = &mount.VolumeOptions{NoCopy: v.NoCopy, Labels: v.Labels}
 		if v.DriverConfig.Name != "" || len(v.DriverConfig.Options) > 0 {
 			out.VolumeOptions.DriverConfig = &mount.Driver{Name: v.DriverConfig.Name, Options: v.DriverConfig.Options}
 		}
 	case "bind":
-		place, made, err := o.source(t, source)
+		hostPath, created, err := o.resolveSource(t, source)
 		if err != nil {
 			return out, err
 		}
-		if made {
+		if created {
 			notice(fmt.Sprintf("mount at %q: directory %q did not exist in the task directory; created an empty one, which is deleted with this allocation", m.Target, m.Source))
 		}
-		out.Source = place
+		out.Source = hostPath
 		if p := mount.Propagation(m.BindOptions.Propagation); p != "" {
 			out.BindOptions = &mount.BindOptions{Propagation: p}
 		}
 	case "tmpfs":
 		if !o.Volumes.Enabled {
-			return out, errors.New("is a tmpfs, which " + needVolumes)
+			return out, errors.New("is a tmpfs, which " + volumesRequiredHint)
 		}
-		mode, _, _ := fileMode(m.TmpfsOptions.Mode)
+		mode, _, _ := parseFileMode(m.TmpfsOptions.Mode)
 		out.TmpfsOptions = &mount.TmpfsOptions{SizeBytes: m.TmpfsOptions.Size, Mode: mode}
 	}
 	return out, nil
 }
 
-// source is the path on the node that a bind means: relative ones lie in the task's directory. Links are followed before
+// resolveSource is the path on the node that a bind means: relative ones lie in the task's directory. Links are followed before
 // it is decided whether the path is the allocation's own, since tasks can make them.
 // made says that it is a folder that was not there.
-func (o Options) source(t driver.Task, text string) (place string, made bool, err error) {
+func (o Options) resolveSource(t driver.Task, text string) (hostPath string, mkdir bool, err error) {
 	taskDir := filepath.Dir(t.LocalDir)
-	place = filepath.Clean(text)
-	if !filepath.IsAbs(place) {
-		place = filepath.Join(taskDir, place)
+	hostPath = filepath.Clean(text)
+	if !filepath.IsAbs(hostPath) {
+		hostPath = filepath.Join(taskDir, hostPath)
 	}
-	if o.Volumes.Enabled && filepath.IsAbs(text) && !inside(place, taskDir) && !inside(place, t.AllocDir) {
-		return place, false, nil
+	if o.Volumes.Enabled && filepath.IsAbs(text) && !isWithin(hostPath, taskDir) && !isWithin(hostPath, t.AllocDir) {
+		return hostPath, false, nil
 	}
-	real, err := resolve(place)
+	real, err := evalSymlinksPartial(hostPath)
 	if err != nil {
 		return "", false, fmt.Errorf("cannot be accessed: %w", err)
 	}
@@ -222,57 +222,57 @@ func (o Options) source(t driver.Task, text string) (place string, made bool, er
 		if err != nil {
 			return "", false, fmt.Errorf("cannot be accessed: %w", err)
 		}
-		own = own || inside(real, root)
+		own = own || isWithin(real, root)
 	}
 	if !own && !o.Volumes.Enabled {
-		return "", false, errors.New("is outside the allocation directory, which " + needVolumes)
+		return "", false, errors.New("is outside the allocation directory, which " + volumesRequiredHint)
 	}
 	if _, err := os.Stat(real); own && errors.Is(err, os.ErrNotExist) {
 		if err := os.MkdirAll(real, 0o777); err != nil {
 			return "", false, fmt.Errorf("cannot be created: %w", err)
 		}
-		made = true
+		mkdir = true
 	}
-	return real, made, nil
+	return real, mkdir, nil
 }
 
-// inside reports whether a path is a directory or below it.
-func inside(place, dir string) bool {
-	return place == dir || strings.HasPrefix(place, dir+string(filepath.Separator))
+// isWithin reports whether a path is a directory or below it.
+func isWithin(hostPath, dir string) bool {
+	return hostPath == dir || strings.HasPrefix(hostPath, dir+string(filepath.Separator))
 }
 
-// resolve follows the links in a path of which the end may be missing.
-func resolve(place string) (string, error) {
-	real, err := filepath.EvalSymlinks(place)
+// evalSymlinksPartial follows the links in a path of which the end may be missing.
+func evalSymlinksPartial(hostPath string) (string, error) {
+	real, err := filepath.EvalSymlinks(hostPath)
 	if !errors.Is(err, os.ErrNotExist) {
 		return real, err
 	}
-	if _, err := os.Lstat(place); err == nil {
-		return "", fmt.Errorf("%s is a dangling symbolic link", place)
+	if _, err := os.Lstat(hostPath); err == nil {
+		return "", fmt.Errorf("%s is a dangling symbolic link", hostPath)
 	}
-	parent := filepath.Dir(place)
-	if parent == place {
-		return place, nil
+	parent := filepath.Dir(hostPath)
+	if parent == hostPath {
+		return hostPath, nil
 	}
-	if real, err = resolve(parent); err != nil {
+	if real, err = evalSymlinksPartial(parent); err != nil {
 		return "", err
 	}
-	return filepath.Join(real, filepath.Base(place)), nil
+	return filepath.Join(real, filepath.Base(hostPath)), nil
 }
 
-// fileMode reads permissions as people write them: octal, with a zero before them or not. A number that makes no sense so, and does as the
+// parseFileMode reads permissions as people write them: octal, with a zero before them or not. A number that makes no sense so, and does as the
 // decimal number that the same job files have elsewhere (511 for 0777), is read as that; odd says what it became.
-func fileMode(text string) (mode os.FileMode, odd string, err error) {
+func parseFileMode(text string) (mode os.FileMode, warning string, err error) {
 	if text == "" {
 		return 0, "", nil
 	}
 	octal, err := strconv.ParseUint(strings.TrimPrefix(text, "0o"), 8, 12)
-	if err == nil && (octal == 0 || usual(octal) || strings.HasPrefix(text, "0")) {
+	if err == nil && (octal == 0 || isPlausibleMode(octal) || strings.HasPrefix(text, "0")) {
 		return os.FileMode(octal), "", nil
 	}
 	decimal, err2 := strconv.ParseUint(text, 10, 12)
 	switch {
-	case err2 == nil && !strings.HasPrefix(text, "0") && (err != nil || usual(decimal)):
+	case err2 == nil && !strings.HasPrefix(text, "0") && (err != nil || isPlausibleMode(decimal)):
 		return os.FileMode(decimal), fmt.Sprintf(`mode %s is read as a decimal number, %#o in octal: use mode = "%04o"`, text, decimal, decimal), nil
 	case err == nil:
 		return os.FileMode(octal), fmt.Sprintf(`mode %s is read as octal, which gives the owner fewer permissions than others, or no write access: did you mean "0777"?`, text), nil
@@ -280,8 +280,8 @@ func fileMode(text string) (mode os.FileMode, odd string, err error) {
 	return 0, "", fmt.Errorf(`has the invalid mode %q: use octal, such as "1777"`, text)
 }
 
-// usual reports whether somebody would give a folder these permissions: its owner may write and everybody else no more than the one before.
-func usual(mode uint64) bool {
+// isPlausibleMode reports whether somebody would give a folder these permissions: its owner may write and everybody else no more than the one before.
+func isPlausibleMode(mode uint64) bool {
 	owner, group, others := mode>>6&7, mode>>3&7, mode&7
 	return owner&2 != 0 && owner&4 != 0 && group&^owner == 0 && others&^group == 0
 }

@@ -31,70 +31,72 @@ import (
 // labelNetwork is on the containers that lead others into the network of their allocation, and are none of its tasks.
 const labelNetwork = "cluster.network"
 
-func networkContainer(alloc cluster.ID) string { return "network-" + alloc.String() }
+func pauseContainerName(alloc cluster.ID) string { return "network-" + alloc.String() }
 
-// guided is the network mode of containers that it guides.
-func guided(alloc string) string { return "container:network-" + alloc }
+// pauseNetworkMode is the network mode of containers that it guides.
+func pauseNetworkMode(alloc string) string { return "container:network-" + alloc }
 
 // Networks implements driver.Networker.
 func (d *Driver) Networks() error {
-	if host := d.engine.api().DaemonHost(); runtime.GOOS != "linux" || !isHere(host) {
+	if host := d.engine.api().DaemonHost(); runtime.GOOS != "linux" || !isLocalEngine(host) {
 		return fmt.Errorf("the Docker Engine at %s runs on another host, so its containers cannot join this host's networks", host)
 	}
-	if d.secluded.Load() {
-		return errSecluded
+	if d.userns.Load() {
+		return errUserns
 	}
-	_, err := pauseProgram(runtime.GOARCH)
+	_, err := pauseBinary(runtime.GOARCH)
 	return err
 }
 
-var errSecluded = errors.New("the Docker Engine is rootless or uses userns-remap, so its containers cannot join this host's networks")
+var errUserns = errors.New("the Docker Engine is rootless or uses userns-remap, so its containers cannot join this host's networks")
 
 // Disband implements driver.Networker.
 func (d *Driver) Disband(ctx context.Context, alloc cluster.ID) error {
-	release, err := d.locks.Acquire(ctx, networkContainer(alloc))
+	release, err := d.locks.Acquire(ctx, pauseContainerName(alloc))
 	if err != nil {
 		return fmt.Errorf("leave the network of allocation %s: %w", alloc, err)
 	}
 	defer release()
-	return wrap(d.removeGuide(ctx, alloc), "leave the network of allocation %s", alloc)
+	return wrap(d.removePauseContainer(ctx, alloc), "leave the network of allocation %s", alloc)
 }
 
-// joins reports whether the task's container joins the network of its allocation. What the job says of the container's own comes first.
-func joins(t driver.Task, c taskConfig) bool { return t.Network.Namespace != "" && c.NetworkMode == "" }
+// joinsAllocNetwork reports whether the task's container joins the network of its allocation. What the job says of the container's own comes first.
+func joinsAllocNetwork(t driver.Task, c taskConfig) bool {
+	return t.Network.Namespace != "" && c.NetworkMode == ""
+}
 
-// guide sees to it that a container is in the allocation's network, which the task's may join.
-func (d *Driver) guide(ctx context.Context, t driver.Task) error {
-	release, err := d.locks.Acquire(ctx, networkContainer(t.AllocID))
+// ensurePauseContainer sees to it that a container is in the allocation's network, which the task's may join.
+func (d *Driver) ensurePauseContainer(ctx context.Context, t driver.Task) error {
+	release, err := d.locks.Acquire(ctx, pauseContainerName(t.AllocID))
 	if err != nil {
 		return err
 	}
 	defer release()
-	found, err := d.inspect(ctx, networkContainer(t.AllocID))
-	if err == nil && found.Config.Labels[labelNetwork] != "" && found.State.Running && sameFile(namespaceOf(found), t.Network.Namespace) {
+	found, err := d.inspect(ctx, pauseContainerName(t.AllocID))
+	if err == nil && found.Config.Labels[labelNetwork] != "" && found.State.Running && sameFile(netnsPath(found), t.Network.Namespace) {
 		return nil
 	}
 	if err == nil {
-		err = d.removeGuide(ctx, t.AllocID)
+		err = d.removePauseContainer(ctx, t.AllocID)
 	}
-	if err != nil && !isMissing(err) {
+	if err != nil && !isNotFound(err) {
 		return err
 	}
-	id, err := d.createGuide(ctx, t)
+	id, err := d.createPauseContainer(ctx, t)
 	if err != nil {
 		return err
 	}
-	if err := d.engine.callFor(ctx, 4*d.engine.limit, func(ctx context.Context) error {
+	if err := d.engine.callWithTimeout(ctx, 4*d.engine.timeout, func(ctx context.Context) error {
 		_, err := d.engine.api().ContainerStart(ctx, id, client.ContainerStartOptions{})
 		return err
 	}); err != nil {
 		return err
 	}
-	return d.arrive(ctx, id, t.Network.Namespace)
+	return d.waitForJoin(ctx, id, t.Network.Namespace)
 }
 
-// namespaceOf is the file of the network in which a running container is.
-func namespaceOf(c container.InspectResponse) string {
+// netnsPath is the file of the network in which a running container is.
+func netnsPath(c container.InspectResponse) string {
 	return filepath.Join("/proc", strconv.Itoa(c.State.Pid), "ns/net")
 }
 
@@ -104,17 +106,17 @@ func sameFile(a, b string) bool {
 	return err == nil && err2 == nil && os.SameFile(one, other)
 }
 
-// createGuide makes the container, and its image if the engine has none.
-func (d *Driver) createGuide(ctx context.Context, t driver.Task) (string, error) {
+// createPauseContainer makes the container, and its image if the engine has none.
+func (d *Driver) createPauseContainer(ctx context.Context, t driver.Task) (string, error) {
 	create := client.ContainerCreateOptions{
-		Name: networkContainer(t.AllocID),
+		Name: pauseContainerName(t.AllocID),
 		Config: &container.Config{
 			Image: pauseImage, Cmd: []string{pauseCommand, t.AllocID.String()}, Hostname: t.Network.Hostname,
 			Labels: map[string]string{labelNetwork: t.AllocID.String(), labelAlloc: t.AllocID.String(), labelNode: t.NodeID.String()},
 		},
 		HostConfig: &container.HostConfig{
 			NetworkMode: "none", ReadonlyRootfs: true, LogConfig: container.LogConfig{Type: "none"},
-			Mounts: []mount.Mount{{Type: mount.TypeBind, Source: t.Network.Namespace, Target: pauseNetwork}},
+			Mounts: []mount.Mount{{Type: mount.TypeBind, Source: t.Network.Namespace, Target: pauseNetnsPath}},
 			// To join a network takes the one right, and SELinux would not have a container open it.
 			CapDrop: []string{"ALL"}, CapAdd: []string{"SYS_ADMIN"}, SecurityOpt: []string{"no-new-privileges", "label=disable"},
 		},
@@ -124,18 +126,18 @@ func (d *Driver) createGuide(ctx context.Context, t driver.Task) (string, error)
 		created, err = d.engine.api().ContainerCreate(ctx, create)
 		return err
 	}
-	err := d.engine.callFor(ctx, 4*d.engine.limit, attempt)
-	if isMissing(err) {
+	err := d.engine.callWithTimeout(ctx, 4*d.engine.timeout, attempt)
+	if isNotFound(err) {
 		if err = d.makePauseImage(ctx); err == nil {
-			err = d.engine.callFor(ctx, 4*d.engine.limit, attempt)
+			err = d.engine.callWithTimeout(ctx, 4*d.engine.timeout, attempt)
 		}
 	}
 	return created.ID, err
 }
 
-// arrive waits until the container is in the network.
-func (d *Driver) arrive(ctx context.Context, id, namespace string) error {
-	ctx, cancel := context.WithTimeout(ctx, d.engine.limit)
+// waitForJoin waits until the container is in the network.
+func (d *Driver) waitForJoin(ctx context.Context, id, namespace string) error {
+	ctx, cancel := context.WithTimeout(ctx, d.engine.timeout)
 	defer cancel()
 	for {
 		found, err := d.inspect(ctx, id)
@@ -146,55 +148,55 @@ func (d *Driver) arrive(ctx context.Context, id, namespace string) error {
 			cause := syscall.Errno(256 - found.State.ExitCode)
 			switch {
 			case cause == syscall.EPERM:
-				return errSecluded
+				return errUserns
 			case found.State.ExitCode < 192: // it did not come to an error of its own
 				return errors.New("the pause container was stopped before it joined the allocation's network")
 			}
 			return fmt.Errorf("the pause container did not join the allocation's network (%w): Docker Engine may not see the agent's mounts. "+
 				"Run `mount --make-rshared /` on the node, then restart Docker and the agent", cause)
 		}
-		if sameFile(namespaceOf(found), namespace) {
+		if sameFile(netnsPath(found), namespace) {
 			return nil
 		}
-		if err := pause(ctx, 5*time.Millisecond); err != nil {
+		if err := sleepJitter(ctx, 5*time.Millisecond); err != nil {
 			return fmt.Errorf("the pause container did not join the allocation's network: is Docker Engine or the agent running in a container? (%w)", err)
 		}
 	}
 }
 
-// removeGuide removes the allocation's container for its network, if there is one.
-func (d *Driver) removeGuide(ctx context.Context, alloc cluster.ID) error {
-	found, err := d.inspect(ctx, networkContainer(alloc))
+// removePauseContainer removes the allocation's container for its network, if there is one.
+func (d *Driver) removePauseContainer(ctx context.Context, alloc cluster.ID) error {
+	found, err := d.inspect(ctx, pauseContainerName(alloc))
 	switch {
-	case isMissing(err):
+	case isNotFound(err):
 		return nil
 	case err != nil:
 		return err
 	case found.Config.Labels[labelNetwork] != alloc.String():
-		return fmt.Errorf("a container named %q already exists and does not belong to this agent: remove it with docker rm", networkContainer(alloc))
+		return fmt.Errorf("a container named %q already exists and does not belong to this agent: remove it with docker rm", pauseContainerName(alloc))
 	}
 	return d.remove(ctx, found.ID)
 }
 
-// join has the container be in the network of its allocation, and see its files. What the task says of names goes into files of its own.
-func join(t driver.Task, c taskConfig, create *client.ContainerCreateOptions, notice func(string)) error {
+// joinAllocNetwork has the container be in the network of its allocation, and see its files. What the task says of names goes into files of its own.
+func joinAllocNetwork(t driver.Task, c taskConfig, create *client.ContainerCreateOptions, notice func(string)) error {
 	config, host := create.Config, create.HostConfig
 	if config.Hostname != "" && config.Hostname != t.Network.Hostname {
-		notice(fmt.Sprintf("option \"hostname\": %v", errSharedName(config.Hostname)))
+		notice(fmt.Sprintf("option \"hostname\": %v", errSharedHostname(config.Hostname)))
 	}
 	config.Hostname, config.ExposedPorts, host.PortBindings = "", nil, nil
 	for _, p := range t.Ports {
-		inside, _ := c.inner(p.Label)
+		inside, _ := c.mappedPort(p.Label)
 		if to := cmp.Or(max(p.To, 0), p.Value); inside != 0 && inside != to {
-			return driver.Invalidf("config of task %q: option \"port_map\": %w", t.Name, errOtherPort(p.Label, int(inside)))
+			return driver.Invalidf("config of task %q: option \"port_map\": %w", t.Name, errPortMismatch(p.Label, int(inside)))
 		}
 	}
-	host.NetworkMode = container.NetworkMode(guided(t.AllocID.String()))
-	return nameFiles(t, c, host)
+	host.NetworkMode = container.NetworkMode(pauseNetworkMode(t.AllocID.String()))
+	return mountDNSFiles(t, c, host)
 }
 
-// nameFiles shows the container the files of its network by which names are found. What the task says of names goes into files of its own.
-func nameFiles(t driver.Task, c taskConfig, host *container.HostConfig) error {
+// mountDNSFiles shows the container the files of its network by which names are found. What the task says of names goes into files of its own.
+func mountDNSFiles(t driver.Task, c taskConfig, host *container.HostConfig) error {
 	host.DNS, host.DNSSearch, host.DNSOptions, host.ExtraHosts = nil, nil, nil, nil
 	lines, err := hostLines(c.ExtraHosts)
 	if err != nil {
@@ -210,12 +212,12 @@ func nameFiles(t driver.Task, c taskConfig, host *container.HostConfig) error {
 			}
 			return text + lines
 		}},
-		{"/etc/resolv.conf", t.Network.Resolv, c.resolv},
+		{"/etc/resolv.conf", t.Network.Resolv, c.rewriteResolvConf},
 	} {
-		if f.source == "" || slices.Contains(targets(host), f.path) {
+		if f.source == "" || slices.Contains(mountTargets(host), f.path) {
 			continue
 		}
-		source, err := ownFile(t, f.source, filepath.Base(f.path), f.change)
+		source, err := taskCopyOf(t, f.source, filepath.Base(f.path), f.change)
 		if err != nil {
 			return fmt.Errorf("write %s for task %q: %w", f.path, t.Name, err)
 		}
@@ -224,18 +226,18 @@ func nameFiles(t driver.Task, c taskConfig, host *container.HostConfig) error {
 	return nil
 }
 
-// errSharedName is said of a host name that a task wants for itself.
-func errSharedName(name string) error {
+// errSharedHostname is said of a host name that a task wants for itself.
+func errSharedHostname(name string) error {
 	return fmt.Errorf("the group's tasks share a network and its host name: set hostname = %q in the network block", name)
 }
 
-// errOtherPort is said of a port that leads elsewhere than the task wants.
-func errOtherPort(label string, inside int) error {
+// errPortMismatch is said of a port that leads elsewhere than the task wants.
+func errPortMismatch(label string, inside int) error {
 	return fmt.Errorf("in bridge mode, the group's port block sets the mapping: use port %q { to = %d }", label, inside)
 }
 
-// ownFile is a file of the allocation, or one of the task's own where the task changes what it says.
-func ownFile(t driver.Task, shared, name string, change func(string) string) (string, error) {
+// taskCopyOf is a file of the allocation, or one of the task's own where the task changes what it says.
+func taskCopyOf(t driver.Task, shared, name string, change func(string) string) (string, error) {
 	content, err := os.ReadFile(shared)
 	if err != nil {
 		return "", err
@@ -283,9 +285,9 @@ func hostLines(extra []string) (string, error) {
 	return lines.String(), nil
 }
 
-// lineBreaks reports the options that would add lines to the container's hosts, hostname or
+// checkLineBreaks reports the options that would add lines to the container's hosts, hostname or
 // resolv.conf file.
-func (c taskConfig) lineBreaks() (problems []string) {
+func (c taskConfig) checkLineBreaks() (errs []string) {
 	for _, option := range []struct {
 		name   string
 		values []string
@@ -295,17 +297,17 @@ func (c taskConfig) lineBreaks() (problems []string) {
 	} {
 		for _, value := range option.values {
 			if strings.ContainsFunc(value, unicode.IsControl) {
-				problems = append(problems, fmt.Sprintf("option %q: %.100q contains a line break or control character: remove it", option.name, value))
+				errs = append(errs, fmt.Sprintf("option %q: %.100q contains a line break or control character: remove it", option.name, value))
 			}
 		}
 	}
-	return problems
+	return errs
 }
 
-// resolv is a resolv.conf with what the task says in the place of what that says.
-func (c taskConfig) resolv(text string) string {
+// rewriteResolvConf is a resolv.conf with what the task says in the place of what that says.
+func (c taskConfig) rewriteResolvConf(text string) string {
 	var own strings.Builder
-	say := func(word string, values []string, each bool) {
+	replace := func(word string, values []string, each bool) {
 		if len(values) == 0 {
 			return
 		}
@@ -323,8 +325,8 @@ func (c taskConfig) resolv(text string) string {
 			fmt.Fprintf(&own, "%s %s\n", word, value)
 		}
 	}
-	say("nameserver", c.DNSServers, true)
-	say("search", c.DNSSearch, false)
-	say("options", c.DNSOptions, false)
+	replace("nameserver", c.DNSServers, true)
+	replace("search", c.DNSSearch, false)
+	replace("options", c.DNSOptions, false)
 	return text + own.String()
 }

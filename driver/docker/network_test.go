@@ -19,7 +19,7 @@ import (
 	"github.com/cluster/cluster/driver/drivertest"
 )
 
-func TestNamesOfATask(t *testing.T) {
+func TestHostsAndResolvConf(t *testing.T) {
 	for extra, want := range map[string]string{
 		"db:10.0.0.1": "10.0.0.1\tdb\n", "db=10.0.0.1": "10.0.0.1\tdb\n", "db:::1": "::1\tdb\n", "db:[fd00::1]": "fd00::1\tdb\n", "host.docker.internal:host-gateway": "169.254.1.1\thost.docker.internal\n",
 		"db": "", "db:": "", ":10.0.0.1": "", "db:other": "", "a b:10.0.0.1": "", "a\n1.1.1.1 b:10.0.0.1": "",
@@ -37,17 +37,17 @@ func TestNamesOfATask(t *testing.T) {
 		{taskConfig{DNSServers: []string{"10.0.0.1", "10.0.0.2"}}, "search example.org\noptions ndots:2\nnameserver 10.0.0.1\nnameserver 10.0.0.2\n"},
 		{taskConfig{DNSSearch: []string{"a", "b"}, DNSOptions: []string{"rotate", "ndots:1"}}, "nameserver 169.254.1.1\nsearch a b\noptions rotate ndots:1\n"},
 	} {
-		if got := test.c.resolv(base); got != test.want {
+		if got := test.c.rewriteResolvConf(base); got != test.want {
 			t.Errorf("%+v\n%s", test.c, got)
 		}
 	}
 }
 
-// inNetwork is a task in a network of its allocation, until the test ends.
-func inNetwork(t *testing.T, d *Driver, args ...string) driver.Task {
+// networkTask is a task in a network of its allocation, until the test ends.
+func networkTask(t *testing.T, d *Driver, args ...string) driver.Task {
 	t.Helper()
 	task := drivertest.Task(t, "web")
-	command(&task, args...)
+	setProbeCommand(&task, args...)
 	task.Network = driver.Network{Hostname: "web-1", Hosts: filepath.Join(task.AllocDir, "hosts"), Resolv: filepath.Join(task.AllocDir, "resolv")}
 	for path, text := range map[string]string{task.Network.Hosts: "127.0.0.1 localhost\n", task.Network.Resolv: "nameserver 169.254.1.1\n"} {
 		if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
@@ -66,9 +66,9 @@ func inNetwork(t *testing.T, d *Driver, args ...string) driver.Task {
 }
 
 // What a task says of its names holds in the allocation's network too, and what cannot hold is said.
-func TestOptionsInANetwork(t *testing.T) {
-	d := open(t, Config{Options: options(sharedEngine(t)), Dir: t.TempDir()})
-	task := inNetwork(t, d, "network")
+func TestOptionsInAllocNetwork(t *testing.T) {
+	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir()})
+	task := networkTask(t, d, "network")
 	task.Ports = []cluster.AllocatedPort{{Label: "http", Value: 20000, To: 80}, {Label: "admin", Value: 20001}}
 	for option, value := range map[string]any{"hostname": "other", "dns_servers": []any{"10.0.0.9"}, "extra_hosts": []any{"db:10.0.0.8"}, "ports": []any{"http", "admin"}, "port_map": []any{map[string]any{"http": "80"}}} {
 		task.Config[option] = value
@@ -90,7 +90,7 @@ func TestOptionsInANetwork(t *testing.T) {
 	}
 	for option, value := range map[string]any{"port_map": []any{map[string]any{"admin": "81"}}, "extra_hosts": []any{"db"}} {
 		wrong := task
-		command(&wrong, "network")
+		setProbeCommand(&wrong, "network")
 		wrong.ID, wrong.Config[option] = task.ID+"1", value
 		if err := d.Start(t.Context(), wrong, nil); !errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), option) {
 			t.Errorf("%s = %v: %v", option, value, err)
@@ -98,7 +98,7 @@ func TestOptionsInANetwork(t *testing.T) {
 	}
 	// A mode of the task's own comes before the allocation's network.
 	own := task
-	command(&own, "network")
+	setProbeCommand(&own, "network")
 	own.ID, own.Config["network_mode"], own.Config["hostname"] = task.ID+"2", "none", "own"
 	mustStart(t, d, own)
 	if _, err := d.Wait(t.Context(), own.ID); err != nil || !strings.Contains(drivertest.Output(t, own, "stdout"), `"Hostname":"own"`) {
@@ -110,9 +110,9 @@ func TestOptionsInANetwork(t *testing.T) {
 }
 
 // The container that leads others into a network may die. Then the next start makes another, and the network is the same.
-func TestGuideLost(t *testing.T) {
-	d := open(t, Config{Options: options(sharedEngine(t)), Dir: t.TempDir()})
-	task := inNetwork(t, d, "network")
+func TestPauseContainerIsRecreated(t *testing.T) {
+	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir()})
+	task := networkTask(t, d, "network")
 	if err := d.Prepare(t.Context(), task, nil); err != nil {
 		t.Fatal(err)
 	}
@@ -129,7 +129,7 @@ func TestGuideLost(t *testing.T) {
 		},
 		func(id string) error { return d.remove(t.Context(), id) },
 	} {
-		if err := end(networkContainer(task.AllocID)); err != nil {
+		if err := end(pauseContainerName(task.AllocID)); err != nil {
 			t.Fatal(err)
 		}
 		task.ID = fmt.Sprintf("%s/web/%d", task.AllocID, attempt)
@@ -152,30 +152,30 @@ func TestGuideLost(t *testing.T) {
 }
 
 // What belongs to no allocation that is known is removed, and nothing else is.
-func TestGuidesOfNobody(t *testing.T) {
-	o := options(sharedEngine(t))
+func TestDanglingPauseContainersAreRemoved(t *testing.T) {
+	o := testOptions(sharedEngine(t))
 	o.GC.Dangling.CreationGrace = "1ns"
-	d := open(t, Config{Options: o, Dir: t.TempDir(), NodeID: cluster.ID{1, 2, 3}})
-	lost, kept := inNetwork(t, d, "exit", "0"), inNetwork(t, d, "exit", "0")
+	d := newTestDriver(t, Config{Options: o, Dir: t.TempDir(), NodeID: cluster.ID{1, 2, 3}})
+	lost, kept := networkTask(t, d, "exit", "0"), networkTask(t, d, "exit", "0")
 	for _, task := range []*driver.Task{&lost, &kept} {
 		task.NodeID = d.config.NodeID
-		if err := d.guide(t.Context(), *task); err != nil {
+		if err := d.ensurePauseContainer(t.Context(), *task); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := d.removeLost(t.Context(), func(alloc cluster.ID) bool { return alloc == kept.AllocID }); err != nil {
+	if err := d.removeDangling(t.Context(), func(alloc cluster.ID) bool { return alloc == kept.AllocID }); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := d.inspect(t.Context(), networkContainer(lost.AllocID)); !isMissing(err) {
+	if _, err := d.inspect(t.Context(), pauseContainerName(lost.AllocID)); !isNotFound(err) {
 		t.Errorf("that of nobody: %v", err)
 	}
-	if there, err := d.inspect(t.Context(), networkContainer(kept.AllocID)); err != nil || !there.State.Running {
+	if exists, err := d.inspect(t.Context(), pauseContainerName(kept.AllocID)); err != nil || !exists.State.Running {
 		t.Errorf("that of somebody: %v", err)
 	}
 }
 
 // Whatever a job says of hosts and resolvers, it is a line each, or refused.
-func FuzzNames(f *testing.F) {
+func FuzzHostLines(f *testing.F) {
 	for _, text := range []string{"db:10.0.0.1", "db=::1", "db:[::1]", "host:host-gateway", "a\n1.1.1.1 b:1.1.1.1", "a:fe80::1%eth0\nx", ":", ""} {
 		f.Add(text)
 	}
@@ -196,7 +196,7 @@ func TestLineBreakInNameOptionIsRefused(t *testing.T) {
 		"hostname": injected, "extra_hosts": []any{injected + ":192.0.2.1"},
 		"dns_servers": []any{injected}, "dns_search_domains": []any{injected}, "dns_options": []any{injected},
 	} {
-		_, err := Options{}.decode(driver.Task{Name: "web", Config: map[string]any{"image": "app", option: value}})
+		_, err := Options{}.decodeTask(driver.Task{Name: "web", Config: map[string]any{"image": "app", option: value}})
 		if !errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), option) || strings.Contains(err.Error(), "\n") {
 			t.Errorf("%s: got %v", option, err)
 		}

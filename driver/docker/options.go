@@ -120,14 +120,14 @@ type modesOptions struct {
 	Userns []string `config:"userns"`
 }
 
-// notYetOptions are known to users of the driver elsewhere, and not supported yet.
-var notYetOptions = []string{
+// unsupportedPluginOptions are known to users of the driver elsewhere, and not supported yet.
+var unsupportedPluginOptions = []string{
 	"nvidia_runtime", "infra_image", "infra_image_pull_timeout", "logging", "volumes.selinuxlabel",
 	"windows_allow_insecure_container_admin",
 }
 
-// engineCaps are the capabilities that the engine gives containers by itself.
-var engineCaps = []string{
+// defaultCaps are the capabilities that the engine gives containers by itself.
+var defaultCaps = []string{
 	"AUDIT_WRITE", "CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "MKNOD", "NET_BIND_SERVICE", "NET_RAW", "SETFCAP",
 	"SETGID", "SETPCAP", "SETUID", "SYS_CHROOT",
 }
@@ -135,7 +135,7 @@ var engineCaps = []string{
 // DefaultOptions are those of a node that says nothing.
 func DefaultOptions() Options {
 	return Options{
-		AllowCaps:               slices.DeleteFunc(slices.Clone(engineCaps), func(c string) bool { return c == "NET_RAW" }),
+		AllowCaps:               slices.DeleteFunc(slices.Clone(defaultCaps), func(c string) bool { return c == "NET_RAW" }),
 		AllowRuntimes:           []string{"runc", "nvidia"},
 		PullActivityTimeout:     "2m",
 		ContainerExistsAttempts: 5,
@@ -153,7 +153,7 @@ var labelNames = []string{"job_name", "job_id", "task_group_name", "task_name", 
 // All errors are in one.
 func DecodeOptions(from map[string]any) (Options, []string, error) {
 	o := DefaultOptions()
-	unsupported, err := driver.Decode(from, &o, notYetOptions...)
+	unsupported, err := driver.Decode(from, &o, unsupportedPluginOptions...)
 	if err != nil {
 		return Options{}, nil, err
 	}
@@ -164,7 +164,7 @@ func DecodeOptions(from map[string]any) (Options, []string, error) {
 		"image_pull_timeout": o.ImagePullTimeout, "pull_activity_timeout": o.PullActivityTimeout, "gc.image_delay": o.GC.ImageDelay,
 		"gc.dangling_containers.period": o.GC.Dangling.Period, "gc.dangling_containers.creation_grace": o.GC.Dangling.CreationGrace,
 	} {
-		if _, err := duration(value); err != nil {
+		if _, err := parseDuration(value); err != nil {
 			return Options{}, nil, fmt.Errorf("option %q must be a duration such as \"2m\", not %q", name, value)
 		}
 	}
@@ -184,8 +184,8 @@ func labelMatches(pattern, name string) bool {
 	return pattern == name || ok && strings.HasPrefix(name, prefix)
 }
 
-// duration reads a positive one; "" is 0.
-func duration(text string) (time.Duration, error) {
+// parseDuration reads a positive one; "" is 0.
+func parseDuration(text string) (time.Duration, error) {
 	if text == "" {
 		return 0, nil
 	}

@@ -22,7 +22,7 @@ func (d *Driver) setOwner(ctx context.Context, containerID string, t driver.Task
 	if t.SetOwner == nil {
 		return nil
 	}
-	uid, gid, err := d.userOf(ctx, containerID)
+	uid, gid, err := d.containerUser(ctx, containerID)
 	if err != nil { // the engine reports an unknown user when it starts the container
 		d.log.Warn("cannot find the container's user; the task's files keep their owner", "task", t.ID, "err", err)
 		return nil
@@ -30,20 +30,20 @@ func (d *Driver) setOwner(ctx context.Context, containerID string, t driver.Task
 	return t.SetOwner(uid, gid)
 }
 
-// userOf returns the user and group that a created container will run as.
-func (d *Driver) userOf(ctx context.Context, containerID string) (uid, gid int, err error) {
+// containerUser returns the user and group that a created container will run as.
+func (d *Driver) containerUser(ctx context.Context, containerID string) (uid, gid int, err error) {
 	details, err := d.inspect(ctx, containerID)
 	if err != nil {
 		return 0, 0, err
 	}
-	return resolveUser(details.Config.User, func(name string) (string, error) { return d.textOf(ctx, containerID, name) })
+	return resolveUser(details.Config.User, func(name string) (string, error) { return d.readContainerFile(ctx, containerID, name) })
 }
 
 // ImageUser resolves "user" or "user:group", as names or numbers, in the files of an image.
 // open opens a regular file of the image by a path that contains no links.
 func ImageUser(user string, image Files, open func(name string) (fs.File, error)) (uid, gid int, err error) {
 	return resolveUser(user, func(name string) (string, error) {
-		name, _, err := filesOf(image).walk(name, nil)
+		name, _, err := newImageFiles(image).resolve(name, nil)
 		if err != nil {
 			return "", err
 		}
@@ -64,18 +64,18 @@ func resolveUser(spec string, read func(name string) (string, error)) (uid, gid 
 	}
 	name, group, grouped := strings.Cut(spec, ":")
 	passwd, err := read("/etc/passwd")
-	if err != nil && !isMissing(err) && !errors.Is(err, fs.ErrNotExist) {
+	if err != nil && !isNotFound(err) && !errors.Is(err, fs.ErrNotExist) {
 		return 0, 0, err
 	}
-	user := entry(passwd, name)
+	user := findEntry(passwd, name)
 	if uid, err = strconv.Atoi(name); err != nil {
-		uid, err = number(user, 2)
+		uid, err = parseIDField(user, 2)
 	}
 	if err != nil {
 		return 0, 0, err
 	}
 	if !grouped {
-		gid, _ = number(user, 3) // as the engine has it: root's, if the image knows no such user
+		gid, _ = parseIDField(user, 3) // as the engine has it: root's, if the image knows no such user
 		return uid, gid, nil
 	}
 	if gid, err = strconv.Atoi(group); err == nil {
@@ -85,12 +85,12 @@ func resolveUser(spec string, read func(name string) (string, error)) (uid, gid 
 	if err != nil {
 		return 0, 0, err
 	}
-	gid, err = number(entry(groups, group), 2)
+	gid, err = parseIDField(findEntry(groups, group), 2)
 	return uid, gid, err
 }
 
-// entry is the line of a file such as /etc/passwd that is about a name, or about a number where that names nobody; nil if there is none.
-func entry(text, name string) []string {
+// findEntry is the line of a file such as /etc/passwd that is about a name, or about a number where that names nobody; nil if there is none.
+func findEntry(text, name string) []string {
 	var numbered []string
 	for line := range strings.Lines(text) {
 		fields := strings.Split(strings.TrimSpace(line), ":")
@@ -104,7 +104,7 @@ func entry(text, name string) []string {
 	return numbered
 }
 
-func number(fields []string, i int) (int, error) {
+func parseIDField(fields []string, i int) (int, error) {
 	if i >= len(fields) {
 		return 0, driver.Invalidf("the user or group does not exist in the image")
 	}
@@ -112,15 +112,15 @@ func number(fields []string, i int) (int, error) {
 	return int(n), err
 }
 
-// textOf is a small file of a container.
-func (d *Driver) textOf(ctx context.Context, containerID, path string) (text string, err error) {
+// readContainerFile is a small file of a container.
+func (d *Driver) readContainerFile(ctx context.Context, containerID, path string) (text string, err error) {
 	err = d.engine.call(ctx, func(ctx context.Context) error {
-		answer, err := d.engine.api().CopyFromContainer(ctx, containerID, client.CopyFromContainerOptions{SourcePath: path})
+		resp, err := d.engine.api().CopyFromContainer(ctx, containerID, client.CopyFromContainerOptions{SourcePath: path})
 		if err != nil {
 			return err
 		}
-		defer answer.Content.Close()
-		archive := tar.NewReader(answer.Content)
+		defer resp.Content.Close()
+		archive := tar.NewReader(resp.Content)
 		if _, err := archive.Next(); err != nil {
 			return err
 		}

@@ -19,7 +19,7 @@ import (
 const pauseImage = "localhost/cluster-network:1"
 
 // What is in it: the program, and the place of the network.
-const pauseCommand, pauseNetwork = "/pause", "/network"
+const pauseCommand, pauseNetnsPath = "/pause", "/network"
 
 // pauseCode is a program that joins a network and waits until it is asked to end. As the first process of a container it would not hear of signals that it
 // neither blocks nor handles; so it blocks SIGINT and SIGTERM, and waits for one of them. It fails with the number of the error, from 256 downwards:
@@ -67,7 +67,7 @@ var pauseCode = map[string]struct {
 		0xb8, 60, 0x00, 0x00, 0x00, //   mov    $60,%eax
 		0x0f, 0x05, //                   syscall
 	}},
-	"arm64": {elf.EM_AARCH64, 0, words(
+	"arm64": {elf.EM_AARCH64, 0, encodeWords(
 		0xd28dc5e8, //       mov  x8, #0x6e2f
 		0xf2ae8ca8, //       movk x8, #0x7465, lsl #16
 		0xf2cdeee8, //       movk x8, #0x6f77, lsl #32
@@ -101,7 +101,7 @@ var pauseCode = map[string]struct {
 		0xd2800ba8, // end:  mov  x8, #93
 		0xd4000001, //       svc  #0
 	)},
-	"arm": {elf.EM_ARM, 0x05000000, words( // the fifth version of its conventions
+	"arm": {elf.EM_ARM, 0x05000000, encodeWords( // the fifth version of its conventions
 		0xe3a04000, //       mov  r4, #0
 		0xe52d4004, //       push {r4}
 		0xe59f4088, //       ldr  r4, [pc, #136]
@@ -145,16 +145,16 @@ var pauseCode = map[string]struct {
 	)},
 }
 
-// words are instructions of 32 bits, as memory has them.
-func words(all ...uint32) []byte {
+// encodeWords are instructions of 32 bits, as memory has them.
+func encodeWords(all ...uint32) []byte {
 	code, _ := binary.Append(nil, binary.LittleEndian, all)
 	return code
 }
 
-// pauseProgram is the program as a file for a machine, by Go's name of its architecture; an error if there is none.
-func pauseProgram(arch string) ([]byte, error) {
-	p, there := pauseCode[arch]
-	if !there {
+// pauseBinary is the program as a file for a machine, by Go's name of its architecture; an error if there is none.
+func pauseBinary(arch string) ([]byte, error) {
+	p, exists := pauseCode[arch]
+	if !exists {
 		return nil, fmt.Errorf("no pause binary is available for %s, so containers cannot join an allocation's network", arch)
 	}
 	const base = 0x10000
@@ -168,7 +168,7 @@ func pauseProgram(arch string) ([]byte, error) {
 		start := header.Phoff + uint32(header.Phentsize)
 		header.Entry, part.Filesz = base+start, start+uint32(len(p.code))
 		part.Memsz = part.Filesz
-		return file(header, part, p.code)
+		return encodeELF(header, part, p.code)
 	}
 	header := elf.Header64{Ident: ident, Type: uint16(elf.ET_EXEC), Machine: uint16(p.machine), Version: uint32(elf.EV_CURRENT), Flags: p.flags, Phnum: 1}
 	part := elf.Prog64{Type: uint32(elf.PT_LOAD), Flags: uint32(elf.PF_R | elf.PF_X), Vaddr: base, Paddr: base, Align: base}
@@ -177,11 +177,11 @@ func pauseProgram(arch string) ([]byte, error) {
 	start := header.Phoff + uint64(header.Phentsize)
 	header.Entry, part.Filesz = base+start, start+uint64(len(p.code))
 	part.Memsz = part.Filesz
-	return file(header, part, p.code)
+	return encodeELF(header, part, p.code)
 }
 
-// file is the parts one behind the other.
-func file(parts ...any) (all []byte, err error) {
+// encodeELF is the parts one behind the other.
+func encodeELF(parts ...any) (all []byte, err error) {
 	for _, part := range parts {
 		if all, err = binary.Append(all, binary.LittleEndian, part); err != nil {
 			return nil, fmt.Errorf("create the pause binary: %w", err)
@@ -192,7 +192,7 @@ func file(parts ...any) (all []byte, err error) {
 
 // makePauseImage gives the engine the image.
 func (d *Driver) makePauseImage(ctx context.Context) error {
-	program, err := pauseProgram(runtime.GOARCH)
+	program, err := pauseBinary(runtime.GOARCH)
 	if err != nil {
 		return err
 	}
@@ -207,14 +207,14 @@ func (d *Driver) makePauseImage(ctx context.Context) error {
 	if err := archive.Close(); err != nil {
 		return err
 	}
-	err = d.engine.callFor(ctx, 4*d.engine.limit, func(ctx context.Context) error {
-		answer, err := d.engine.api().ImageImport(ctx, client.ImageImportSource{Source: bytes.NewReader(files.Bytes()), SourceName: "-"}, pauseImage,
+	err = d.engine.callWithTimeout(ctx, 4*d.engine.timeout, func(ctx context.Context) error {
+		resp, err := d.engine.api().ImageImport(ctx, client.ImageImportSource{Source: bytes.NewReader(files.Bytes()), SourceName: "-"}, pauseImage,
 			client.ImageImportOptions{Message: "pause image that joins containers to their allocation's network", Platform: ocispec.Platform{OS: "linux", Architecture: runtime.GOARCH}})
 		if err != nil {
 			return err
 		}
-		defer answer.Close()
-		_, err = io.Copy(io.Discard, answer)
+		defer resp.Close()
+		_, err = io.Copy(io.Discard, resp)
 		return err
 	})
 	return wrap(err, "create image %q", pauseImage)

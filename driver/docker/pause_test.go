@@ -18,21 +18,21 @@ import (
 )
 
 // The program joins the network, and waits, whatever it is told but to end.
-func TestPauseProgram(t *testing.T) {
+func TestPauseBinary(t *testing.T) {
 	needsRoot(t)
 	network := drivertest.Namespace(t)
 	root := filepath.Dir(network)
-	if filepath.Base(network) != filepath.Base(pauseNetwork) {
+	if filepath.Base(network) != filepath.Base(pauseNetnsPath) {
 		t.Fatalf("%s is no place for it", network)
 	}
 	for arch := range pauseCode {
-		program, err := pauseProgram(arch)
+		program, err := pauseBinary(arch)
 		if err != nil {
 			t.Fatal(err)
 		}
-		about, err := elf.NewFile(bytes.NewReader(program))
-		if err != nil || len(about.Progs) != 1 || about.Progs[0].Filesz != uint64(len(program)) || len(program) > 300 {
-			t.Errorf("%s: %+v, %v, %d bytes", arch, about, err, len(program))
+		info, err := elf.NewFile(bytes.NewReader(program))
+		if err != nil || len(info.Progs) != 1 || info.Progs[0].Filesz != uint64(len(program)) || len(program) > 300 {
+			t.Errorf("%s: %+v, %v, %d bytes", arch, info, err, len(program))
 		}
 		if err := os.WriteFile(filepath.Join(root, arch), program, 0o755); err != nil {
 			t.Fatal(err)
@@ -61,7 +61,7 @@ func TestPauseProgram(t *testing.T) {
 	if lost.Run(); 256-lost.ProcessState.ExitCode() != int(syscall.EBADF) {
 		t.Errorf("without a network it ended with %v", lost.ProcessState)
 	}
-	if _, err := pauseProgram("mips"); err == nil {
+	if _, err := pauseBinary("mips"); err == nil {
 		t.Error("there is a program for mips")
 	}
 }

@@ -20,7 +20,7 @@ const labelTrial = "cluster.trial"
 
 // Prepare implements driver.Preparer. The image that it had pulled is the one that the task starts with, and stays until then.
 func (d *Driver) Prepare(ctx context.Context, t driver.Task, notice func(string)) error {
-	c, ref, err := d.config.Options.read(t)
+	c, ref, err := d.config.Options.parseTask(t)
 	if err != nil {
 		return err
 	}
@@ -29,20 +29,20 @@ func (d *Driver) Prepare(ctx context.Context, t driver.Task, notice func(string)
 		return fmt.Errorf("start task %q: %w", t.Name, err)
 	}
 	defer release()
-	if ref, err = d.pushed(ctx, t, &c, ref, notice); err != nil {
+	if ref, err = d.resolvePushed(ctx, t, &c, ref, notice); err != nil {
 		return err
 	}
-	create, err := d.ready(ctx, t, c, ref, "", notice)
+	create, err := d.prepareCreate(ctx, t, c, ref, "", notice)
 	if err != nil {
 		return err
 	}
-	if err := d.rehearse(ctx, t, create); err != nil {
+	if err := d.dryRunCreate(ctx, t, create); err != nil {
 		return err
 	}
 	if ref, err = image.Parse(create.Config.Image); err != nil {
 		return fmt.Errorf("start task %q: %w", t.Name, err)
 	}
-	unlock, err := d.locks.Acquire(ctx, imageLock+ref.String())
+	unlock, err := d.locks.Acquire(ctx, imageLockPrefix+ref.String())
 	if err != nil {
 		return fmt.Errorf("start task %q: %w", t.Name, err)
 	}
@@ -52,62 +52,62 @@ func (d *Driver) Prepare(ctx context.Context, t driver.Task, notice func(string)
 		err = fmt.Errorf("image %q was removed while the task was being prepared", create.Config.Image)
 	}
 	if err == nil {
-		err = d.pulled.reserve(instance(t), id)
+		err = d.pulled.reserve(taskKey(t), id)
 	}
 	return wrap(err, "start task %q", t.Name)
 }
 
-// rehearse has the engine judge the container, and looks for its command and its user, without starting anything. Two containers are made for
+// dryRunCreate has the engine judge the container, and looks for its command and its user, without starting anything. Two containers are made for
 // that, one after the other, and removed. They have nothing that an older instance may be using.
-func (d *Driver) rehearse(ctx context.Context, t driver.Task, create client.ContainerCreateOptions) error {
+func (d *Driver) dryRunCreate(ctx context.Context, t driver.Task, create client.ContainerCreateOptions) error {
 	config, host := *create.Config, *create.HostConfig
 	config.Labels = map[string]string{labelAlloc: t.AllocID.String(), labelNode: t.NodeID.String(), labelTrial: "true"}
 	// The engine would make its volumes now, and fill those that are empty from the image.
 	host.Mounts = slices.DeleteFunc(slices.Clone(host.Mounts), func(m mount.Mount) bool { return m.Type == mount.TypeVolume })
-	if string(host.NetworkMode) == guided(t.AllocID.String()) { // which comes with the start
+	if string(host.NetworkMode) == pauseNetworkMode(t.AllocID.String()) { // which comes with the start
 		host.NetworkMode = "none"
 	}
 	trial := client.ContainerCreateOptions{Name: create.Name + "-trial", Config: &config, HostConfig: &host}
-	if err := d.try(ctx, t, trial, func(string) error {
-		return cmp.Or(d.lacksNetwork(ctx, host.NetworkMode), d.lacksSysctl(host.Sysctls))
+	if err := d.withTrialContainer(ctx, t, trial, func(string) error {
+		return cmp.Or(d.checkNetwork(ctx, host.NetworkMode), d.checkSysctls(host.Sysctls))
 	}); err != nil {
 		return err
 	}
 	// Who looks at a container's files has the engine mount all that it has, which may make directories and label them anew.
 	trial.HostConfig = &container.HostConfig{Runtime: host.Runtime}
-	return d.try(ctx, t, trial, func(id string) error {
-		image, hidden := d.imageOf(ctx, id), targets(create.HostConfig)
-		why, err := d.lacksCommand(ctx, id, image, hidden)
-		if err == nil && why == "" {
-			why, err = d.lacksUser(ctx, id, image, hidden)
+	return d.withTrialContainer(ctx, t, trial, func(id string) error {
+		image, hidden := d.containerFiles(ctx, id), mountTargets(create.HostConfig)
+		reason, err := d.checkEntrypoint(ctx, id, image, hidden)
+		if err == nil && reason == "" {
+			reason, err = d.checkUser(ctx, id, image, hidden)
 		}
-		if err == nil && why != "" {
-			return driver.Invalidf("image %q: %s", create.Config.Image, why)
+		if err == nil && reason != "" {
+			return driver.Invalidf("image %q: %s", create.Config.Image, reason)
 		}
 		return err
 	})
 }
 
-// try makes a container, looks at it and removes it. One that it cannot remove is left to Run.
-func (d *Driver) try(ctx context.Context, t driver.Task, trial client.ContainerCreateOptions, look func(id string) error) error {
+// withTrialContainer makes a container, looks at it and removes it. One that it cannot remove is left to Run.
+func (d *Driver) withTrialContainer(ctx context.Context, t driver.Task, trial client.ContainerCreateOptions, inspect func(id string) error) error {
 	id, err := d.create(ctx, t, trial)
 	if err != nil {
-		return refusal(t, err)
+		return startError(t, err)
 	}
-	err = look(id)
-	clean, cancel := context.WithTimeout(context.WithoutCancel(ctx), d.engine.limit)
+	err = inspect(id)
+	cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), d.engine.timeout)
 	defer cancel()
-	if left := d.remove(clean, id); left != nil {
-		d.log.Warn("cannot remove the container that was created to validate a task's configuration", "task", t.ID, "err", left)
+	if removeErr := d.remove(cleanupCtx, id); removeErr != nil {
+		d.log.Warn("cannot remove the container that was created to validate a task's configuration", "task", t.ID, "err", removeErr)
 	}
 	if err != nil {
-		return refusal(t, err)
+		return startError(t, err)
 	}
 	return nil
 }
 
-// targets are the paths at which a container does not see its image.
-func targets(host *container.HostConfig) []string {
+// mountTargets are the paths at which a container does not see its image.
+func mountTargets(host *container.HostConfig) []string {
 	all := []string{"/proc", "/sys", "/dev"}
 	for _, m := range host.Mounts {
 		all = append(all, m.Target)

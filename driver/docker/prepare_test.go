@@ -22,8 +22,8 @@ import (
 	"github.com/cluster/cluster/driver/drivertest"
 )
 
-// containers are the names of all containers of the task's allocation.
-func containers(t *testing.T, d *Driver, task driver.Task) (names []string) {
+// allocContainers are the names of all containers of the task's allocation.
+func allocContainers(t *testing.T, d *Driver, task driver.Task) (names []string) {
 	t.Helper()
 	all, err := d.engine.api().ContainerList(t.Context(), client.ContainerListOptions{All: true,
 		Filters: client.Filters{}.Add("label", labelAlloc+"="+task.AllocID.String())})
@@ -38,44 +38,44 @@ func containers(t *testing.T, d *Driver, task driver.Task) (names []string) {
 
 // TestPreparedImage makes a task ready that starts much later, when there is no registry any more.
 func TestPreparedImage(t *testing.T) {
-	o := options(sharedEngine(t))
+	o := testOptions(sharedEngine(t))
 	dir := t.TempDir()
-	d := open(t, Config{Options: o, Dir: dir})
+	d := newTestDriver(t, Config{Options: o, Dir: dir})
 	r := newImageServer(t)
 	image := r.host() + "/team/app:1"
-	there := func() bool {
+	exists := func() bool {
 		_, err := d.engine.api().ImageInspect(t.Context(), image)
-		if err != nil && !isMissing(err) {
+		if err != nil && !isNotFound(err) {
 			t.Fatal(err)
 		}
 		return err == nil
 	}
 	clean := func(known bool) {
 		t.Helper()
-		if err := errors.Join(d.pulled.release(func(cluster.ID) bool { return known }), d.removeImages(t.Context(), time.Now().Add(time.Hour), time.Minute)); err != nil {
+		if err := errors.Join(d.pulled.releaseUnknown(func(cluster.ID) bool { return known }), d.removeImages(t.Context(), time.Now().Add(time.Hour), time.Minute)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	var said []string
+	var msg []string
 	task := pulledTask(t, d, r, "1")
 	task.Config["force_pull"] = true
-	if err := d.Prepare(t.Context(), task, func(text string) { said = append(said, text) }); err != nil {
+	if err := d.Prepare(t.Context(), task, func(text string) { msg = append(msg, text) }); err != nil {
 		t.Fatal(err)
 	}
-	if !slices.Contains(said, "pulling image "+image) {
-		t.Errorf("it was told %q", said)
+	if !slices.Contains(msg, "pulling image "+image) {
+		t.Errorf("it was told %q", msg)
 	}
-	if left := containers(t, d, task); len(left) != 0 {
+	if left := allocContainers(t, d, task); len(left) != 0 {
 		t.Errorf("it left %q", left)
 	}
 	clean(true)
-	d = open(t, Config{Options: o, Dir: dir}) // the agent was started anew
+	d = newTestDriver(t, Config{Options: o, Dir: dir}) // the agent was started anew
 	clean(true)
-	if !there() {
+	if !exists() {
 		t.Fatal("the image of a task that is ready is gone")
 	}
 	r.Close()
-	runs(t, d, task, nil)
+	runTask(t, d, task, nil)
 	if err := d.Start(t.Context(), pulledTask(t, d, r, "2"), nil); err == nil {
 		t.Error("the registry still answers")
 	}
@@ -83,17 +83,17 @@ func TestPreparedImage(t *testing.T) {
 		t.Fatal(err)
 	}
 	clean(true)
-	if there() {
+	if exists() {
 		t.Error("the image is still there after the task")
 	}
 
 	r = newImageServer(t)
 	image = r.host() + "/team/app:1"
-	if err := d.Prepare(t.Context(), pulledTask(t, d, r, "1"), nil); err != nil || !there() {
+	if err := d.Prepare(t.Context(), pulledTask(t, d, r, "1"), nil); err != nil || !exists() {
 		t.Fatal(err)
 	}
 	clean(false)
-	if there() {
+	if exists() {
 		t.Error("the image of an allocation that nobody knows is still there")
 	}
 	missing := pulledTask(t, d, r, "none")
@@ -102,9 +102,9 @@ func TestPreparedImage(t *testing.T) {
 	}
 }
 
-// TestPrepareKnowsTheUser: names are looked up in the image, as the engine does at the start.
-func TestPrepareKnowsTheUser(t *testing.T) {
-	d := open(t, Config{Options: options(sharedEngine(t)), Dir: t.TempDir()})
+// TestPrepareChecksUser: names are looked up in the image, as the engine does at the start.
+func TestPrepareChecksUser(t *testing.T) {
+	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir()})
 	for user, want := range map[string]string{"": "", "1000": "", "1000:100": "", "prober": "", "prober:probers": "", "keeper": `user "keeper" not found`, "0:keepers": `group "keepers" not found`} {
 		task := probeTask(t, d, "serve")
 		task.User = user
@@ -118,12 +118,12 @@ func TestPrepareKnowsTheUser(t *testing.T) {
 	}
 }
 
-// TestPrepareBeside makes a task ready whose port and volume another one has.
-func TestPrepareBeside(t *testing.T) {
-	o := options(sharedEngine(t))
+// TestPrepareAlongsideRunningTask makes a task ready whose port and volume another one has.
+func TestPrepareAlongsideRunningTask(t *testing.T) {
+	o := testOptions(sharedEngine(t))
 	o.Volumes.Enabled = true
-	node := someID()
-	d := open(t, Config{Options: o, Dir: t.TempDir(), NodeID: node})
+	node := randomID()
+	d := newTestDriver(t, Config{Options: o, Dir: t.TempDir(), NodeID: node})
 	older, task := probeTask(t, d, "serve"), probeTask(t, d, "serve")
 	port := freePort(t)
 	for _, one := range []*driver.Task{&older, &task} {
@@ -139,7 +139,7 @@ func TestPrepareBeside(t *testing.T) {
 	if err := d.Prepare(t.Context(), task, nil); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := d.engine.api().VolumeInspect(t.Context(), volume, client.VolumeInspectOptions{}); !isMissing(err) {
+	if _, err := d.engine.api().VolumeInspect(t.Context(), volume, client.VolumeInspectOptions{}); !isNotFound(err) {
 		t.Errorf("it made the volume: %v", err)
 	}
 	if _, err := os.Stat(missing); !errors.Is(err, os.ErrNotExist) {
@@ -150,10 +150,10 @@ func TestPrepareBeside(t *testing.T) {
 		"work_dir":     "relative",
 		"network_mode": "nowhere",
 	} {
-		broken := probeTask(t, d, "serve")
-		broken.Config = maps.Clone(broken.Config)
-		broken.Config[name] = value
-		before, err := d.Prepare(t.Context(), broken, nil), d.Start(t.Context(), broken, nil)
+		streamErr := probeTask(t, d, "serve")
+		streamErr.Config = maps.Clone(streamErr.Config)
+		streamErr.Config[name] = value
+		before, err := d.Prepare(t.Context(), streamErr, nil), d.Start(t.Context(), streamErr, nil)
 		if before == nil || err == nil || before.Error() != err.Error() || errors.Is(before, driver.ErrInvalid) != errors.Is(err, driver.ErrInvalid) {
 			t.Errorf("%s = %v: %v, and at the start %v", name, value, before, err)
 		}
@@ -166,13 +166,13 @@ func TestPrepareBeside(t *testing.T) {
 	}
 
 	// An agent that is killed leaves a container; the next one takes its place, or it is cleaned away.
-	leave := func() {
+	cancel := func() {
 		t.Helper()
-		c, ref, err := o.read(task)
+		c, ref, err := o.parseTask(task)
 		if err != nil {
 			t.Fatal(err)
 		}
-		create, err := d.ready(t.Context(), task, c, ref, "", nil)
+		create, err := d.prepareCreate(t.Context(), task, c, ref, "", nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -183,30 +183,30 @@ func TestPrepareBeside(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	leave()
+	cancel()
 	if err := d.Prepare(t.Context(), task, nil); err != nil {
 		t.Error(err)
 	}
-	if left := containers(t, d, task); len(left) != 0 {
+	if left := allocContainers(t, d, task); len(left) != 0 {
 		t.Errorf("it left %q", left)
 	}
-	leave()
+	cancel()
 	d.config.Options.GC.Dangling.CreationGrace = "1ns"
-	if err := d.removeLost(t.Context(), func(cluster.ID) bool { return true }); err != nil {
+	if err := d.removeDangling(t.Context(), func(cluster.ID) bool { return true }); err != nil {
 		t.Error(err)
 	}
-	if left := containers(t, d, task); len(left) != 0 {
+	if left := allocContainers(t, d, task); len(left) != 0 {
 		t.Errorf("cleaning leaves %q", left)
 	}
-	if there := containers(t, d, older); len(there) != 1 {
-		t.Errorf("of the older one there are %q", there)
+	if exists := allocContainers(t, d, older); len(exists) != 1 {
+		t.Errorf("of the older one there are %q", exists)
 	}
 }
 
-// TestPreparedCommand looks for commands as an engine does: whatever it starts must pass, and what is refused must not start.
-func TestPreparedCommand(t *testing.T) {
-	o := options(sharedEngine(t))
-	d := open(t, Config{Options: o, Dir: t.TempDir()})
+// TestPrepareChecksCommand looks for commands as an engine does: whatever it starts must pass, and what is refused must not start.
+func TestPrepareChecksCommand(t *testing.T) {
+	o := testOptions(sharedEngine(t))
+	d := newTestDriver(t, Config{Options: o, Dir: t.TempDir()})
 	probe, err := os.ReadFile(drivertest.Probe(t))
 	if err != nil {
 		t.Fatal(err)

@@ -21,14 +21,14 @@ import (
 // there under the same name is touched. They end with the image's ID.
 const pushedDomain = "pushed.cluster.internal/"
 
-// pushed is the name in the engine of the image that the task means, which is there then, if people pushed one for its namespace; else the name is as it was.
-func (d *Driver) pushed(ctx context.Context, t driver.Task, c *taskConfig, ref reference.Named, notice func(string)) (reference.Named, error) {
+// resolvePushed is the name in the engine of the image that the task means, which is there then, if people pushed one for its namespace; else the name is as it was.
+func (d *Driver) resolvePushed(ctx context.Context, t driver.Task, c *taskConfig, ref reference.Named, notice func(string)) (reference.Named, error) {
 	if d.config.Neighbours == nil || c.Load != "" {
 		return ref, nil
 	}
-	name := d.pulled.name(d.pulled.reserved(instance(t)))
-	if !strings.HasPrefix(name, pushedName(t.Namespace, ref)) { // else it was made ready for the task, and is new enough
-		last := d.pulled.newest(pushedName(t.Namespace, ref))
+	name := d.pulled.name(d.pulled.reserved(taskKey(t)))
+	if !strings.HasPrefix(name, pushedNamePrefix(t.Namespace, ref)) { // else it was made ready for the task, and is new enough
+		last := d.pulled.newestWithPrefix(pushedNamePrefix(t.Namespace, ref))
 		local, err := d.imageID(ctx, ref)
 		if err != nil {
 			return nil, cause.Image(fmt.Errorf("start task %q: pull image %q: inspect local image: %w", t.Name, reference.FamiliarString(ref), err))
@@ -43,7 +43,7 @@ func (d *Driver) pushed(ctx context.Context, t driver.Task, c *taskConfig, ref r
 		} else if found == nil {
 			return ref, nil
 		} else {
-			name = pushedName(t.Namespace, ref) + strings.TrimPrefix(found.ID, "sha256:")
+			name = pushedNamePrefix(t.Namespace, ref) + strings.TrimPrefix(found.ID, "sha256:")
 			if err := d.loadPushed(ctx, ref, name, found, notice); err != nil {
 				return nil, cause.Image(fmt.Errorf("start task %q: pull image %q from the nodes that store it: %w", t.Name, reference.FamiliarString(ref), err))
 			}
@@ -53,8 +53,8 @@ func (d *Driver) pushed(ctx context.Context, t driver.Task, c *taskConfig, ref r
 	return image.Parse(name)
 }
 
-// pushedName is what the names of all images begin with that are pushed under this one, and no others: the readable part alone is the same for two registries.
-func pushedName(namespace string, ref reference.Named) string {
+// pushedNamePrefix is what the names of all images begin with that are pushed under this one, and no others: the readable part alone is the same for two registries.
+func pushedNamePrefix(namespace string, ref reference.Named) string {
 	tag := ""
 	if tagged, ok := ref.(reference.Tagged); ok {
 		tag = tagged.Tag()
@@ -69,23 +69,23 @@ func (d *Driver) loadPushed(ctx context.Context, ref reference.Named, name strin
 	if err != nil {
 		return err
 	}
-	release, err := d.locks.Acquire(ctx, imageLock+own.String())
+	release, err := d.locks.Acquire(ctx, imageLockPrefix+own.String())
 	if err != nil {
 		return err
 	}
 	defer release()
 	id, err := d.imageID(ctx, own)
 	if err != nil || id != "" {
-		d.pulled.use(id, time.Now())
+		d.pulled.markUsed(id, time.Now())
 		return err
 	}
 	if err := image.Suits(found); err != nil {
 		return err
 	}
-	err = d.pulls.Do(ctx, ref, name, notice, func(ctx context.Context, moved func(string)) error {
-		return d.loadWritten(ctx, func(ctx context.Context, to io.Writer) error {
-			return image.WriteArchive(ctx, to, d.config.Neighbours, found, name, moved)
-		}, moved)
+	err = d.pulls.Do(ctx, ref, name, notice, func(ctx context.Context, progress func(string)) error {
+		return d.loadStream(ctx, func(ctx context.Context, to io.Writer) error {
+			return image.WriteArchive(ctx, to, d.config.Neighbours, found, name, progress)
+		}, progress)
 	})
 	if err != nil {
 		return err
@@ -96,7 +96,7 @@ func (d *Driver) loadPushed(ctx context.Context, ref reference.Named, name strin
 	if id == "" {
 		return errors.New("the image is missing from Docker Engine after loading it")
 	}
-	return d.pulled.change(id, own.String(), time.Now())
+	return d.pulled.set(id, own.String(), time.Now())
 }
 
 // name is that under which an image was pulled, "" if it was not.
@@ -106,13 +106,13 @@ func (p *pulledImages) name(id string) string {
 	return p.names[id]
 }
 
-// newest is the name of the image that was used last of those whose names begin so, "" if there is none.
-func (p *pulledImages) newest(beginning string) (found string) {
+// newestWithPrefix is the name of the image that was used last of those whose names begin so, "" if there is none.
+func (p *pulledImages) newestWithPrefix(prefix string) (found string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var at time.Time
 	for id, name := range p.names {
-		if used := p.used[id]; strings.HasPrefix(name, beginning) && !used.Before(at) {
+		if used := p.lastUsed[id]; strings.HasPrefix(name, prefix) && !used.Before(at) {
 			found, at = name, used
 		}
 	}

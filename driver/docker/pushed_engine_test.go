@@ -16,23 +16,23 @@ import (
 	"github.com/cluster/cluster/driver/image"
 )
 
-// holder is a node that keeps an image which people pushed.
-type holder struct {
-	neighbour
+// pushedImagePeer is a node that keeps an image which people pushed.
+type pushedImagePeer struct {
+	fakePeer
 	from *image.Source
 }
 
-func (k *holder) Pushed(context.Context, string, string) (*cluster.PushedImage, error) {
-	return &k.from.Image, nil
+func (p *pushedImagePeer) Pushed(context.Context, string, string) (*cluster.PushedImage, error) {
+	return &p.from.Image, nil
 }
 
-func (k *holder) Part(_ context.Context, of *cluster.PushedImage, part cluster.ImagePart) (io.ReadCloser, error) {
-	return k.from.Open(slices.Index(of.Parts, part))
+func (p *pushedImagePeer) Part(_ context.Context, of *cluster.PushedImage, part cluster.ImagePart) (io.ReadCloser, error) {
+	return p.from.Open(slices.Index(of.Parts, part))
 }
 
-// TestEnginesTakePushedImages from the nodes that keep them, under names of their own.
-func TestEnginesTakePushedImages(t *testing.T) {
-	d := open(t, Config{Options: options(sharedEngine(t)), Dir: t.TempDir()})
+// TestPushedImageIsLoaded from the nodes that keep them, under names of their own.
+func TestPushedImageIsLoaded(t *testing.T) {
+	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir()})
 	saved, err := d.engine.api().ImageSave(t.Context(), []string{probeImage})
 	if err != nil {
 		t.Fatal(err)
@@ -51,7 +51,7 @@ func TestEnginesTakePushedImages(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer from.Close()
-	d.config.Neighbours = &holder{from: from}
+	d.config.Neighbours = &pushedImagePeer{from: from}
 	task := probeTask(t, d, "exit", "7")
 	task.Config["image"] = "nowhere.test/app:1"
 	mustStart(t, d, task)
@@ -62,7 +62,7 @@ func TestEnginesTakePushedImages(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	name := d.pulled.newest(pushedName(task.Namespace, ref))
+	name := d.pulled.newestWithPrefix(pushedNamePrefix(task.Namespace, ref))
 	if found, err := d.engine.api().ImageInspect(t.Context(), name); err != nil || found.ID != from.Image.ID {
 		t.Errorf("%q is %s, %v", name, found.ID, err)
 	}

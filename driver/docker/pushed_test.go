@@ -7,8 +7,8 @@ import (
 	"github.com/cluster/cluster/driver/image"
 )
 
-// TestPushedImagesAreToldApart: without servers a task gets what was pushed under its image's name before, and nothing of a similar one.
-func TestPushedImagesAreToldApart(t *testing.T) {
+// TestPushedNamesAreDistinct: without servers a task gets what was pushed under its image's name before, and nothing of a similar one.
+func TestPushedNamesAreDistinct(t *testing.T) {
 	names, id := map[string]string{}, strings.Repeat("a", 64)
 	for _, one := range [][2]string{{"shop", "app:1"}, {"shop", "app:1-rc"}, {"Shop", "app:1"}, {"default", "app:1"}, {"shop", "registry.example/library/app:1"},
 		{"shop", "app:" + strings.Repeat("x", 127) + "1"}, {"shop", "app:" + strings.Repeat("x", 127) + "2"}} {
@@ -16,7 +16,7 @@ func TestPushedImagesAreToldApart(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		name := pushedName(one[0], ref)
+		name := pushedNamePrefix(one[0], ref)
 		if whole, err := image.Parse(name + id); err != nil || whole.String() != name+id {
 			t.Errorf("%v: %v, %v", one, whole, err)
 		}
@@ -26,8 +26,8 @@ func TestPushedImagesAreToldApart(t *testing.T) {
 		t.Errorf("of 7 names there are %d", len(names))
 	}
 	for name, one := range names {
-		for beginning, other := range names {
-			if one != other && strings.HasPrefix(name+id, beginning) {
+		for prefix, other := range names {
+			if one != other && strings.HasPrefix(name+id, prefix) {
 				t.Errorf("%s is taken for %s", one, other)
 			}
 		}

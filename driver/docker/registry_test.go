@@ -53,7 +53,7 @@ func newImageServerOf(t *testing.T, layers int) *imageServer {
 	needsRoot(t) // all callers do; skip before building and compressing the image
 	r := &imageServer{blobs: map[string][]byte{}}
 	for range layers {
-		r.grow(t)
+		r.addRandomLayer(t)
 	}
 	r.Server = httptest.NewUnstartedServer(r)
 	r.Server.Config.BaseContext = func(net.Listener) context.Context { return t.Context() } // whose end lets go of who still pulls
@@ -62,8 +62,8 @@ func newImageServerOf(t *testing.T, layers int) *imageServer {
 	return r
 }
 
-// grow gives the image another layer.
-func (r *imageServer) grow(t *testing.T) {
+// addRandomLayer gives the image another layer.
+func (r *imageServer) addRandomLayer(t *testing.T) {
 	t.Helper()
 	noise := make([]byte, 1<<20) // no two registries have the same layer
 	rand.Read(noise)
@@ -82,11 +82,11 @@ func (r *imageServer) grow(t *testing.T) {
 		w.Write(content)
 	}
 	w.Close()
-	r.add(plain.Bytes())
+	r.addLayer(plain.Bytes())
 }
 
-// add gives the image a layer with this content.
-func (r *imageServer) add(plain []byte) {
+// addLayer gives the image a layer with this content.
+func (r *imageServer) addLayer(plain []byte) {
 	part := func(kind string, content []byte) any {
 		r.blobs[digest(content)] = content
 		return map[string]any{"mediaType": kind, "size": len(content), "digest": digest(content)}
@@ -109,30 +109,30 @@ func digest(content []byte) string { return fmt.Sprintf("sha256:%x", sha256.Sum2
 
 func (r *imageServer) host() string { return strings.TrimPrefix(r.URL, "http://") }
 
-func (r *imageServer) ServeHTTP(w http.ResponseWriter, q *http.Request) {
-	if _, password, _ := q.BasicAuth(); password != r.password {
+func (r *imageServer) ServeHTTP(w http.ResponseWriter, req *http.Request) {
+	if _, password, _ := req.BasicAuth(); password != r.password {
 		w.Header().Set("WWW-Authenticate", `Basic realm="test"`)
 		w.WriteHeader(http.StatusUnauthorized)
 		fmt.Fprint(w, `{"errors":[{"code":"UNAUTHORIZED","message":"authentication required"}]}`)
 		return
 	}
-	parts := strings.Split(q.URL.Path, "/")
+	parts := strings.Split(req.URL.Path, "/")
 	last := parts[len(parts)-1]
 	switch {
-	case q.URL.Path == "/v2/":
-	case strings.Contains(q.URL.Path, "/manifests/") && (last == "1" || last == digest(r.manifest)):
+	case req.URL.Path == "/v2/":
+	case strings.Contains(req.URL.Path, "/manifests/") && (last == "1" || last == digest(r.manifest)):
 		w.Header().Set("Content-Type", manifestType)
 		w.Header().Set("Docker-Content-Digest", digest(r.manifest))
 		w.Write(r.manifest)
-	case strings.Contains(q.URL.Path, "/blobs/") && r.blobs[last] != nil:
-		r.blob(w, q, r.blobs[last])
+	case strings.Contains(req.URL.Path, "/blobs/") && r.blobs[last] != nil:
+		r.blob(w, req, r.blobs[last])
 	default:
 		w.WriteHeader(http.StatusNotFound)
 		fmt.Fprint(w, `{"errors":[{"code":"MANIFEST_UNKNOWN","message":"manifest unknown"}]}`)
 	}
 }
 
-func (r *imageServer) blob(w http.ResponseWriter, q *http.Request, content []byte) {
+func (r *imageServer) blob(w http.ResponseWriter, req *http.Request, content []byte) {
 	w.Header().Set("Content-Length", fmt.Sprint(len(content)))
 	if len(content) > 100000 {
 		r.pulls.Add(1)
@@ -143,7 +143,7 @@ func (r *imageServer) blob(w http.ResponseWriter, q *http.Request, content []byt
 			w.(http.Flusher).Flush()
 			select {
 			case <-r.slow:
-			case <-q.Context().Done():
+			case <-req.Context().Done():
 				return
 			}
 		}
@@ -164,8 +164,8 @@ func pulledTask(t *testing.T, d *Driver, r *imageServer, tag string) driver.Task
 	return task
 }
 
-// runs starts the task, which may be done beside the test, and waits for its end.
-func runs(t *testing.T, d *Driver, task driver.Task, notice func(string)) {
+// runTask starts the task, which may be done beside the test, and waits for its end.
+func runTask(t *testing.T, d *Driver, task driver.Task, notice func(string)) {
 	t.Helper()
 	if err := d.Start(t.Context(), task, notice); err != nil {
 		t.Error(err)
@@ -176,9 +176,9 @@ func runs(t *testing.T, d *Driver, task driver.Task, notice func(string)) {
 	}
 }
 
-// TestPullOnce starts three tasks of one image that comes slowly; they share the pull, see its progress, and one gives up.
-func TestPullOnce(t *testing.T) {
-	d := open(t, Config{Options: options(sharedEngine(t)), Dir: t.TempDir()})
+// TestConcurrentStartsSharePull starts three tasks of one image that comes slowly; they share the pull, see its progress, and one gives up.
+func TestConcurrentStartsSharePull(t *testing.T) {
+	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir()})
 	d.pulls.NoticeEvery = 10 * time.Millisecond
 	r := newImageServer(t)
 	r.slow = make(chan struct{})
@@ -189,14 +189,14 @@ func TestPullOnce(t *testing.T) {
 			once.Do(func() { close(halfway) })
 		}
 	}
-	given, giveUp := context.WithCancel(t.Context())
-	gaveUp := make(chan error, 1)
-	quitter := pulledTask(t, d, r, "1")
-	go func() { gaveUp <- d.Start(given, quitter, nil) }()
+	given, cancel := context.WithCancel(t.Context())
+	canceled := make(chan error, 1)
+	canceledTask := pulledTask(t, d, r, "1")
+	go func() { canceled <- d.Start(given, canceledTask, nil) }()
 	var group sync.WaitGroup
 	for range 2 {
 		task := pulledTask(t, d, r, "1")
-		group.Go(func() { runs(t, d, task, notice) })
+		group.Go(func() { runTask(t, d, task, notice) })
 	}
 	ran := make(chan struct{})
 	go func() {
@@ -208,8 +208,8 @@ func TestPullOnce(t *testing.T) {
 	case <-ran:
 		t.Fatal("nobody saw the pull's progress")
 	}
-	giveUp()
-	if err := <-gaveUp; !errors.Is(err, context.Canceled) {
+	cancel()
+	if err := <-canceled; !errors.Is(err, context.Canceled) {
 		t.Errorf("who gave up got %v", err)
 	}
 	close(r.slow)
@@ -217,13 +217,13 @@ func TestPullOnce(t *testing.T) {
 	if n := r.pulls.Load(); n != 1 {
 		t.Errorf("the layer was pulled %d times", n)
 	}
-	runs(t, d, pulledTask(t, d, r, "1"), func(text string) { t.Errorf("the image is there, but: %s", text) })
+	runTask(t, d, pulledTask(t, d, r, "1"), func(text string) { t.Errorf("the image is there, but: %s", text) })
 }
 
 func TestPullStalls(t *testing.T) {
-	o := options(sharedEngine(t))
+	o := testOptions(sharedEngine(t))
 	o.PullActivityTimeout = "1500ms"
-	d := open(t, Config{Options: o, Dir: t.TempDir()})
+	d := newTestDriver(t, Config{Options: o, Dir: t.TempDir()})
 	r := newImageServer(t)
 	r.slow = make(chan struct{})
 	task := pulledTask(t, d, r, "1")
@@ -233,11 +233,11 @@ func TestPullStalls(t *testing.T) {
 	}
 	close(r.slow)
 	d.pulls.Idle = time.Minute // a busy engine may say nothing for longer
-	runs(t, d, task, nil)
+	runTask(t, d, task, nil)
 }
 
 func TestPullErrors(t *testing.T) {
-	d := open(t, Config{Options: options(sharedEngine(t)), Dir: t.TempDir()})
+	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir()})
 	r := newImageServer(t)
 	start := func(task driver.Task) error { return d.Start(t.Context(), task, nil) }
 
@@ -255,7 +255,7 @@ func TestPullErrors(t *testing.T) {
 		t.Errorf("wrong credentials: %v", err)
 	}
 	task.Config["auth"] = []any{map[string]any{"username": "me", "password": r.password}}
-	runs(t, d, task, func(text string) {
+	runTask(t, d, task, func(text string) {
 		if strings.Contains(text, r.password) {
 			t.Errorf("a notice shows the password: %s", text)
 		}
@@ -279,10 +279,10 @@ func TestNodeCredentials(t *testing.T) {
 	if err := os.WriteFile(file, []byte(content), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	o := options(sharedEngine(t))
+	o := testOptions(sharedEngine(t))
 	o.Auth.Config = file
-	d := open(t, Config{Options: o, Dir: t.TempDir()})
-	runs(t, d, pulledTask(t, d, r, "1"), nil)
+	d := newTestDriver(t, Config{Options: o, Dir: t.TempDir()})
+	runTask(t, d, pulledTask(t, d, r, "1"), nil)
 	if err := os.WriteFile(file, []byte(`{"auths":`), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -293,11 +293,11 @@ func TestNodeCredentials(t *testing.T) {
 
 // TestForcePull asks the registry although the image is there, and takes no other when it does not answer.
 func TestForcePull(t *testing.T) {
-	d := open(t, Config{Options: options(sharedEngine(t)), Dir: t.TempDir()})
+	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir()})
 	r := newImageServer(t)
-	runs(t, d, pulledTask(t, d, r, "1"), nil)
+	runTask(t, d, pulledTask(t, d, r, "1"), nil)
 	r.Close()
-	runs(t, d, pulledTask(t, d, r, "1"), nil)
+	runTask(t, d, pulledTask(t, d, r, "1"), nil)
 	task := pulledTask(t, d, r, "1")
 	task.Config["force_pull"] = true
 	if err := d.Start(t.Context(), task, nil); err == nil {
@@ -307,11 +307,11 @@ func TestForcePull(t *testing.T) {
 	if _, err := d.engine.api().ImageTag(t.Context(), client.ImageTagOptions{Source: name + ":1", Target: name + ":latest"}); err != nil {
 		t.Fatal(err)
 	}
-	var said []string
+	var msg []string
 	latest := pulledTask(t, d, r, "latest")
 	latest.Config["image"] = name
-	runs(t, d, latest, func(text string) { said = append(said, text) })
-	if all := strings.Join(said, "\n"); !strings.Contains(all, "using the cached image") {
+	runTask(t, d, latest, func(text string) { msg = append(msg, text) })
+	if all := strings.Join(msg, "\n"); !strings.Contains(all, "using the cached image") {
 		t.Errorf("it was told %q", all)
 	}
 }

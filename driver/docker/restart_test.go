@@ -18,23 +18,23 @@ import (
 	"github.com/cluster/cluster/driver/drivertest"
 )
 
-// outcome is what a Wait returned.
-type outcome struct {
+// waitResult is what a Wait returned.
+type waitResult struct {
 	exit driver.Exit
 	err  error
 }
 
 // waitFor waits for the task, but not longer than anything here may take.
-func waitFor(t *testing.T, d *Driver, id string) <-chan outcome {
+func waitFor(t *testing.T, d *Driver, id string) <-chan waitResult {
 	t.Helper()
-	ctx, cancel := context.WithTimeoutCause(t.Context(), patience, errors.New("the test has waited for too long"))
-	c := make(chan outcome, 1)
+	ctx, cancel := context.WithTimeoutCause(t.Context(), testTimeout, errors.New("the test has waited for too long"))
+	c := make(chan waitResult, 1)
 	var group sync.WaitGroup
 	t.Cleanup(group.Wait)
 	group.Go(func() {
 		defer cancel()
 		exit, err := d.Wait(ctx, id)
-		c <- outcome{exit, err}
+		c <- waitResult{exit, err}
 	})
 	return c
 }
@@ -44,22 +44,22 @@ func TestEngineRestartLive(t *testing.T) {
 	t.Parallel()
 	engine := newDockerd(t, true)
 	t.Cleanup(func() {
-		if err := engine.end(); err != nil {
+		if err := engine.destroy(); err != nil {
 			t.Error(err)
 		}
 	})
-	d := open(t, Config{Options: options(engine.endpoint()), Dir: t.TempDir()})
+	d := newTestDriver(t, Config{Options: testOptions(engine.endpoint()), Dir: t.TempDir()})
 	task := probeTask(t, d)
 	clock, err := os.Create(filepath.Join(task.AllocDir, "data/ticks"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer clock.Close()
-	command(&task, "ticks", "60", "/alloc/data/ticks")
+	setProbeCommand(&task, "ticks", "60", "/alloc/data/ticks")
 	if err := d.Start(t.Context(), task, nil); err != nil {
 		t.Fatal(err)
 	}
-	over := waitFor(t, d, task.ID)
+	done := waitFor(t, d, task.ID)
 	tick := func(to int) {
 		t.Helper()
 		clock.WriteString(strings.Repeat(".", 20))
@@ -77,14 +77,14 @@ func TestEngineRestartLive(t *testing.T) {
 		t.Error("statistics without an engine")
 	}
 	select {
-	case o := <-over:
+	case o := <-done:
 		t.Fatalf("the wait returned %+v while nobody can know", o)
 	default:
 	}
 	engine.start(t)
 	tick(40)
 	tick(60)
-	if o := <-over; o.err != nil || o.exit.Code != 9 {
+	if o := <-done; o.err != nil || o.exit.Code != 9 {
 		t.Errorf("it ended with %+v", o)
 	}
 	if state := d.Fingerprint(t.Context()); !state.Healthy {
@@ -97,11 +97,11 @@ func TestEngineRestartDead(t *testing.T) {
 	t.Parallel()
 	engine := newDockerd(t, false)
 	t.Cleanup(func() {
-		if err := engine.end(); err != nil {
+		if err := engine.destroy(); err != nil {
 			t.Error(err)
 		}
 	})
-	d := open(t, Config{Options: options(engine.endpoint()), Dir: t.TempDir()})
+	d := newTestDriver(t, Config{Options: testOptions(engine.endpoint()), Dir: t.TempDir()})
 	task := probeTask(t, d, "serve")
 	if err := d.Start(t.Context(), task, nil); err != nil {
 		t.Fatal(err)
@@ -115,10 +115,10 @@ func TestEngineRestartDead(t *testing.T) {
 		}
 		return drivertest.Output(t, task, "stdout") == "ready\n"
 	})
-	over := waitFor(t, d, task.ID)
+	done := waitFor(t, d, task.ID)
 	engine.mustStop(t)
 	engine.start(t)
-	if o := <-over; o.err != nil || o.exit.Code != 7 {
+	if o := <-done; o.err != nil || o.exit.Code != 7 {
 		t.Errorf("it ended with %+v", o)
 	}
 	if got, want := drivertest.Output(t, task, "stdout"), "ready\ngot terminated\n"; got != want {
@@ -134,22 +134,22 @@ func TestEngineRestartInNetwork(t *testing.T) {
 			t.Parallel()
 			engine := newDockerd(t, live)
 			t.Cleanup(func() {
-				if err := engine.end(); err != nil {
+				if err := engine.destroy(); err != nil {
 					t.Error(err)
 				}
 			})
-			d := open(t, Config{Options: options(engine.endpoint()), Dir: t.TempDir()})
-			first := inNetwork(t, d, "serve")
+			d := newTestDriver(t, Config{Options: testOptions(engine.endpoint()), Dir: t.TempDir()})
+			first := networkTask(t, d, "serve")
 			mustStart(t, d, first)
-			over := waitFor(t, d, first.ID)
-			ready(t, first)
+			done := waitFor(t, d, first.ID)
+			waitReady(t, first)
 			if used, err := d.Stats(t.Context(), first.ID); err != nil || used.Network == nil {
 				t.Errorf("nobody knows what it sends: %+v, %v", used, err)
 			}
 			engine.mustStop(t)
 			engine.start(t)
 			later := first
-			command(&later, "network")
+			setProbeCommand(&later, "network")
 			later.Name, later.ID = "later", first.ID+"1"
 			t.Cleanup(func() {
 				if err := d.Destroy(context.Background(), later.ID); err != nil {
@@ -160,15 +160,15 @@ func TestEngineRestartInNetwork(t *testing.T) {
 			if exit, err := d.Wait(t.Context(), later.ID); err != nil || !exit.Successful() {
 				t.Errorf("%+v, %v", exit, err)
 			}
-			about, err := os.Stat(first.Network.Namespace)
+			info, err := os.Stat(first.Network.Namespace)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if want := fmt.Sprintf("net:[%d]", about.Sys().(*syscall.Stat_t).Ino); !strings.Contains(drivertest.Output(t, later, "stdout"), want) {
+			if want := fmt.Sprintf("net:[%d]", info.Sys().(*syscall.Stat_t).Ino); !strings.Contains(drivertest.Output(t, later, "stdout"), want) {
 				t.Errorf("it sees %s, not %s", drivertest.Output(t, later, "stdout"), want)
 			}
 			select {
-			case o := <-over:
+			case o := <-done:
 				if live {
 					t.Errorf("it ended with %+v", o)
 				}

@@ -15,7 +15,7 @@ import (
 )
 
 // An engine is upgraded, or replaced by an older one, while the agent runs: the driver speaks the version that it has now.
-func TestTheEngineIsAnotherRelease(t *testing.T) {
+func TestEngineVersionChangeRenegotiates(t *testing.T) {
 	dir, err := os.MkdirTemp("", "fake") // paths of sockets must be short
 	if err != nil {
 		t.Fatal(err)
@@ -26,28 +26,28 @@ func TestTheEngineIsAnotherRelease(t *testing.T) {
 		t.Fatal(err)
 	}
 	var version atomic.Pointer[string]
-	engine := &httptest.Server{Listener: listener, Config: &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
-		speaks := *version.Load()
-		w.Header().Set("Api-Version", speaks)
-		asked, verb, _ := strings.Cut(strings.TrimPrefix(q.URL.Path, "/v"), "/")
+	engine := &httptest.Server{Listener: listener, Config: &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		apiVersion := *version.Load()
+		w.Header().Set("Api-Version", apiVersion)
+		asked, verb, _ := strings.Cut(strings.TrimPrefix(req.URL.Path, "/v"), "/")
 		switch {
-		case strings.HasSuffix(q.URL.Path, "/_ping"):
-		case asked != speaks:
+		case strings.HasSuffix(req.URL.Path, "/_ping"):
+		case asked != apiVersion:
 			w.WriteHeader(http.StatusBadRequest)
-			fmt.Fprintf(w, `{"message":"client version %s is too old. Minimum supported API version is %s, please upgrade your client to a newer version"}`, asked, speaks)
+			fmt.Fprintf(w, `{"message":"client version %s is too old. Minimum supported API version is %s, please upgrade your client to a newer version"}`, asked, apiVersion)
 		case verb == "info":
-			fmt.Fprintf(w, `{"ServerVersion":"speaks %s"}`, speaks)
+			fmt.Fprintf(w, `{"ServerVersion":"speaks %s"}`, apiVersion)
 		default:
 			http.Error(w, `{"message":"no such thing"}`, http.StatusNotFound)
 		}
 	})}}
 	engine.Start()
 	defer engine.Close()
-	d := open(t, Config{Options: options("unix://" + listener.Addr().String()), Dir: t.TempDir(), CallTimeout: patience})
-	for _, speaks := range []string{"1.44", "1.46", "1.43"} {
-		version.Store(&speaks)
-		if state := d.Fingerprint(t.Context()); !state.Healthy || state.Attributes["driver.docker.version"] != "speaks "+speaks {
-			t.Errorf("an engine that speaks %s: %+v", speaks, state)
+	d := newTestDriver(t, Config{Options: testOptions("unix://" + listener.Addr().String()), Dir: t.TempDir(), CallTimeout: testTimeout})
+	for _, apiVersion := range []string{"1.44", "1.46", "1.43"} {
+		version.Store(&apiVersion)
+		if state := d.Fingerprint(t.Context()); !state.Healthy || state.Attributes["driver.docker.version"] != "speaks "+apiVersion {
+			t.Errorf("an engine that speaks %s: %+v", apiVersion, state)
 		}
 	}
 }

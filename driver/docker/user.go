@@ -13,14 +13,14 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// lacksUser says why the engine would not find the user, or the group, that a container is to run as; "" if it would or that cannot be told.
+// checkUser says why the engine would not find the user, or the group, that a container is to run as; "" if it would or that cannot be told.
 // The engine looks for names in the files of the image, and takes any number.
-func (d *Driver) lacksUser(ctx context.Context, id string, image *imageFiles, hidden []string) (why string, err error) {
+func (d *Driver) checkUser(ctx context.Context, id string, image *imageFiles, hidden []string) (reason string, err error) {
 	found, err := d.inspect(ctx, id)
 	if err != nil || found.Config == nil {
 		return "", err
 	}
-	covers, err := image.covers(hidden)
+	mountPoints, err := image.resolveMountPoints(hidden)
 	if err != nil {
 		return "", ctx.Err() // an engine that does not tell is no reason to refuse a task
 	}
@@ -29,13 +29,13 @@ func (d *Driver) lacksUser(ctx context.Context, id string, image *imageFiles, hi
 		if _, err := strconv.Atoi(one.name); one.name == "" || err == nil {
 			continue
 		}
-		file, mode, err := image.walk(one.file, covers)
+		file, mode, err := image.resolve(one.file, mountPoints)
 		has := false
 		if err == nil && mode.IsRegular() {
 			has, err = d.hasEntry(ctx, id, file, one.name)
 		}
 		switch {
-		case err != nil && !isMissing(err), mode.IsDir():
+		case err != nil && !isNotFound(err), mode.IsDir():
 			return "", ctx.Err()
 		case !has:
 			return fmt.Sprintf("%s %q not found in its %s", one.kind, one.name, one.file), nil
@@ -46,7 +46,7 @@ func (d *Driver) lacksUser(ctx context.Context, id string, image *imageFiles, hi
 
 // hasEntry reports whether a line of the container's file begins with the name and a colon.
 func (d *Driver) hasEntry(ctx context.Context, id, file, name string) (has bool, err error) {
-	const most = 1 << 20 // bytes that are looked at
+	const limit = 1 << 20 // bytes that are looked at
 	err = d.engine.call(ctx, func(ctx context.Context) error {
 		found, err := d.engine.api().CopyFromContainer(ctx, id, client.CopyFromContainerOptions{SourcePath: file})
 		if err != nil {
@@ -55,14 +55,14 @@ func (d *Driver) hasEntry(ctx context.Context, id, file, name string) (has bool,
 		defer found.Content.Close()
 		archive := tar.NewReader(found.Content)
 		header, err := archive.Next()
-		if err == nil && header.Size > most {
+		if err == nil && header.Size > limit {
 			err = errors.New("the file is too large")
 		}
 		if err != nil {
 			return fmt.Errorf("read %s: %w", file, err)
 		}
-		lines := bufio.NewScanner(io.LimitReader(archive, most))
-		lines.Buffer(nil, most+1)
+		lines := bufio.NewScanner(io.LimitReader(archive, limit))
+		lines.Buffer(nil, limit+1)
 		for lines.Scan() && !has {
 			has = strings.HasPrefix(strings.TrimSpace(lines.Text()), name+":")
 		}

@@ -55,10 +55,10 @@ func loopbackUp() error {
 }
 
 // Networks implements rawexec.Networker.
-func (s *supervisor) Networks() error { return container.Joins() }
+func (s *fakeSupervisor) Networks() error { return container.Joins() }
 
-// startIn starts a command that sees the network.
-func startIn(n driver.Network, cmd *exec.Cmd) (err error) {
+// startInNetwork starts a command that sees the network.
+func startInNetwork(n driver.Network, cmd *exec.Cmd) (err error) {
 	if n == (driver.Network{}) {
 		return cmd.Start()
 	}
@@ -70,8 +70,8 @@ func startIn(n driver.Network, cmd *exec.Cmd) (err error) {
 	return err
 }
 
-// startBeside starts a command that sees what a process sees.
-func startBeside(p *process, cmd *exec.Cmd) (err error) {
+// startInTask starts a command that sees what a process sees.
+func startInTask(p *process, cmd *exec.Cmd) (err error) {
 	if p.spec.Network == (driver.Network{}) {
 		return cmd.Start()
 	}
@@ -83,81 +83,81 @@ func startBeside(p *process, cmd *exec.Cmd) (err error) {
 	return err
 }
 
-// sight is what the probe sees of its network.
-type sight struct {
+// networkView is what the probe sees of its network.
+type networkView struct {
 	Links                              []string
 	Namespace, Hostname, Hosts, Resolv string
 }
 
 // testNetwork has tasks join the network of their allocation.
-func testNetwork(w *world) {
-	n, able := w.driver.(driver.Networker)
-	if !able {
-		w.Skip("optional: the driver does not support network namespaces")
+func testNetwork(h *harness) {
+	n, ok := h.driver.(driver.Networker)
+	if !ok {
+		h.Skip("optional: the driver does not support network namespaces")
 	}
 	if testing.Short() {
-		w.Skip("needs root")
+		h.Skip("needs root")
 	}
 	if err := n.Networks(); err != nil {
-		w.Skip("optional:", err)
+		h.Skip("optional:", err)
 	}
-	task := w.task("network")
+	task := h.newTask("network")
 	task.Network = driver.Network{Hostname: "web-1", Hosts: filepath.Join(task.AllocDir, "hosts"), Resolv: filepath.Join(task.AllocDir, "resolv")}
-	w.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+	h.Cleanup(func() {
+		ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 		defer cancel()
 		for range 2 {
 			if err := n.Disband(ctx, task.AllocID); err != nil {
-				w.Errorf("disband: %v", err)
+				h.Errorf("disband: %v", err)
 			}
 		}
 	})
-	file := Namespace(w)
+	file := Namespace(h)
 	var inode unix.Stat_t
 	if err := unix.Stat(file, &inode); err != nil {
-		w.Fatal(err)
+		h.Fatal(err)
 	}
-	want := sight{[]string{"lo"}, fmt.Sprintf("net:[%d]", inode.Ino), "web-1", "127.0.0.1 localhost\n10.1.2.3 friend\n", "nameserver 10.1.2.4\n"}
+	want := networkView{[]string{"lo"}, fmt.Sprintf("net:[%d]", inode.Ino), "web-1", "127.0.0.1 localhost\n10.1.2.3 friend\n", "nameserver 10.1.2.4\n"}
 	task.Network.Namespace = file
 	for path, content := range map[string]string{task.Network.Hosts: want.Hosts, task.Network.Resolv: want.Resolv} {
 		if err := os.WriteFile(path, []byte(content), 0o644); err != nil {
-			w.Fatal(err)
+			h.Fatal(err)
 		}
 	}
-	check := func(who, text string) {
-		w.Helper()
-		var seen sight
+	check := func(subject, text string) {
+		h.Helper()
+		var seen networkView
 		if err := json.Unmarshal([]byte(text), &seen); err != nil {
-			w.Errorf("%s: %v: %s", who, err, text)
+			h.Errorf("%s: %v: %s", subject, err, text)
 		}
 		if !slices.Equal(seen.Links, want.Links) || seen.Namespace != want.Namespace || seen.Hostname != want.Hostname || seen.Hosts != want.Hosts || seen.Resolv != want.Resolv {
-			w.Errorf("%s sees\n%+v, want\n%+v", who, seen, want)
+			h.Errorf("%s sees\n%+v, want\n%+v", subject, seen, want)
 		}
 	}
-	if exit := w.start(task).exit(); !exit.Successful() {
-		w.Errorf("task exited with %+v: %s", exit, Output(w, task, "stderr"))
+	if exit := h.start(task).exit(); !exit.Successful() {
+		h.Errorf("task exited with %+v: %s", exit, Output(h, task, "stderr"))
 	}
-	check("a task", Output(w, task, "stdout"))
+	check("a task", Output(h, task, "stdout"))
 
-	serving := Task(w, "api")
-	w.config.Command(&serving, "serve")
+	serving := Task(h, "api")
+	h.config.Command(&serving, "serve")
 	serving.AllocID, serving.Network = task.AllocID, task.Network
 	serving.ID = fmt.Sprintf("%s/api/0", task.AllocID)
-	x, probe := w.executor(serving)
+	x, probe := h.executor(serving)
 	if x == nil {
 		return
 	}
-	w.start(serving)
-	w.says(serving, "ready")
-	for _, who := range []string{"a command", "a command after a restart of the agent"} {
+	h.start(serving)
+	h.awaitLine(serving, "ready")
+	for _, subject := range []string{"a command", "a command after a restart of the agent"} {
 		var out strings.Builder
 		e := probe("network")
 		e.Stdout = &out
-		if exit, err := x.Exec(w.ctx, serving, e); err != nil || !exit.Successful() {
-			w.Errorf("%s: %+v, %v", who, exit, err)
+		if exit, err := x.Exec(h.ctx, serving, e); err != nil || !exit.Successful() {
+			h.Errorf("%s: %+v, %v", subject, exit, err)
 		}
-		check(who, out.String())
-		w.driver = w.config.Open(w.T)
-		n, x = w.driver.(driver.Networker), w.driver.(driver.Executor)
+		check(subject, out.String())
+		h.driver = h.config.Open(h.T)
+		n, x = h.driver.(driver.Networker), h.driver.(driver.Executor)
 	}
 }

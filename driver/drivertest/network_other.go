@@ -8,8 +8,8 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-func testNetwork(w *world) { w.Skip("network namespaces are not supported on this system") }
+func testNetwork(h *harness) { h.Skip("network namespaces are not supported on this system") }
 
-func startIn(_ driver.Network, cmd *exec.Cmd) error { return cmd.Start() }
+func startInNetwork(_ driver.Network, cmd *exec.Cmd) error { return cmd.Start() }
 
-func startBeside(_ *process, cmd *exec.Cmd) error { return cmd.Start() }
+func startInTask(_ *process, cmd *exec.Cmd) error { return cmd.Start() }

@@ -23,8 +23,8 @@ import (
 	"github.com/cluster/cluster/driver/rawexec"
 )
 
-// supervisor runs real processes as children of this one, for drivers of package rawexec. It finds descendants by a variable of their environment.
-type supervisor struct {
+// fakeSupervisor runs real processes as children of this one, for drivers of package rawexec. It finds descendants by a variable of their environment.
+type fakeSupervisor struct {
 	t testing.TB
 
 	mu      sync.Mutex
@@ -36,24 +36,24 @@ type process struct {
 	spec rawexec.Process
 	cmd  *exec.Cmd
 	exit *driver.Exit
-	over chan struct{} // closed when the exit is known
+	done chan struct{} // closed when the exit is known
 }
 
 // Processes is a node on which drivers of package rawexec run real processes, until the test ends. The function makes a driver; another one is that of an
 // agent that was started anew. Config.Processes is set.
 func Processes(t testing.TB) func(rawexec.Config) *rawexec.Driver {
-	s := &supervisor{t: t, tasks: map[string]*process{}}
+	s := &fakeSupervisor{t: t, tasks: map[string]*process{}}
 	t.Cleanup(func() {
 		for id, p := range s.tasks {
 			s.Kill(context.Background(), id)
-			<-p.over
+			<-p.done
 		}
 	})
 	return s.open
 }
 
 // open makes a driver that is told how its processes end. Several are those of agents that were started one after another.
-func (s *supervisor) open(c rawexec.Config) *rawexec.Driver {
+func (s *fakeSupervisor) open(c rawexec.Config) *rawexec.Driver {
 	c.Processes = s
 	d := rawexec.New(c)
 	s.mu.Lock()
@@ -63,19 +63,19 @@ func (s *supervisor) open(c rawexec.Config) *rawexec.Driver {
 }
 
 // What the environments of a task and of a command in it have.
-const marker, errandMarker = "TEST_TASK=", "TEST_ERRAND="
+const taskMarker, execMarker = "TEST_TASK=", "TEST_ERRAND="
 
-func (s *supervisor) Start(_ context.Context, p rawexec.Process) error {
+func (s *fakeSupervisor) Start(_ context.Context, p rawexec.Process) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.tasks[p.ID] != nil {
 		return nil
 	}
 	cmd := exec.Command(p.Command, p.Args...)
-	cmd.Dir, cmd.Env = p.Dir, append(slices.Clone(p.Env), marker+p.ID)
+	cmd.Dir, cmd.Env = p.Dir, append(slices.Clone(p.Env), taskMarker+p.ID)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	var copying sync.WaitGroup
-	var ends []*os.File
+	var writeEnds []*os.File
 	pipe := func(o rawexec.Output) (*os.File, error) {
 		r, end, err := os.Pipe()
 		if err != nil {
@@ -92,7 +92,7 @@ func (s *supervisor) Start(_ context.Context, p rawexec.Process) error {
 			l.Close()
 			r.Close()
 		})
-		ends = append(ends, end)
+		writeEnds = append(writeEnds, end)
 		return end, nil
 	}
 	out, err := pipe(p.Stdout)
@@ -104,19 +104,19 @@ func (s *supervisor) Start(_ context.Context, p rawexec.Process) error {
 		return err
 	}
 	cmd.Stdout, cmd.Stderr = out, errs
-	if err := startIn(p.Network, cmd); err != nil {
+	if err := startInNetwork(p.Network, cmd); err != nil {
 		return err
 	}
-	for _, end := range ends {
+	for _, end := range writeEnds {
 		end.Close()
 	}
-	running := &process{spec: p, cmd: cmd, over: make(chan struct{})}
+	running := &process{spec: p, cmd: cmd, done: make(chan struct{})}
 	s.tasks[p.ID] = running
 	go func() {
 		cmd.Wait()
-		s.killMarked(marker + p.ID)
+		s.killMarked(taskMarker + p.ID)
 		copying.Wait()
-		s.ended(running)
+		s.reportExit(running)
 	}()
 	return nil
 }
@@ -125,22 +125,22 @@ func (s *supervisor) Start(_ context.Context, p rawexec.Process) error {
 var errNoTerminal = errors.New("terminals are not supported")
 
 // Run implements rawexec.Executor, without terminals.
-func (s *supervisor) Run(ctx context.Context, p rawexec.Process, e driver.Errand) (driver.Exit, error) {
+func (s *fakeSupervisor) Run(ctx context.Context, p rawexec.Process, e driver.Errand) (driver.Exit, error) {
 	if e.Terminal != nil {
 		return driver.Exit{}, errNoTerminal
 	}
-	within, err := s.find(p.ID)
+	parent, err := s.find(p.ID)
 	if err != nil {
 		return driver.Exit{}, err
 	}
 	select {
-	case <-within.over:
+	case <-parent.done:
 		return driver.Exit{}, driver.ErrUnknown
 	default:
 	}
 	id := rand.Text()
 	cmd := exec.Command(p.Command, p.Args...)
-	cmd.Dir, cmd.Env = p.Dir, append(slices.Clone(p.Env), errandMarker+id, marker+p.ID)
+	cmd.Dir, cmd.Env = p.Dir, append(slices.Clone(p.Env), execMarker+id, taskMarker+p.ID)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	cmd.Stdout, cmd.Stderr = e.Stdout, e.Stderr
 	var typing sync.WaitGroup
@@ -154,15 +154,15 @@ func (s *supervisor) Run(ctx context.Context, p rawexec.Process, e driver.Errand
 			in.Close()
 		})
 	}
-	if err := startBeside(within, cmd); err != nil {
+	if err := startInTask(parent, cmd); err != nil {
 		return driver.Exit{}, err
 	}
-	defer context.AfterFunc(ctx, func() { s.killMarked(errandMarker + id) })()
+	defer context.AfterFunc(ctx, func() { s.killMarked(execMarker + id) })()
 	state, err := cmd.Process.Wait()
 	if err != nil {
 		return driver.Exit{}, err
 	}
-	s.killMarked(errandMarker + id)
+	s.killMarked(execMarker + id)
 	cmd.Wait() // for its output alone
 	if e.Stdin != nil {
 		e.Stdin.Close()
@@ -171,12 +171,12 @@ func (s *supervisor) Run(ctx context.Context, p rawexec.Process, e driver.Errand
 	return exitOf(state), ctx.Err()
 }
 
-func (s *supervisor) ended(p *process) {
+func (s *fakeSupervisor) reportExit(p *process) {
 	exit := exitOf(p.cmd.ProcessState)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p.exit = &exit
-	close(p.over)
+	close(p.done)
 	for _, d := range s.drivers {
 		d.Ended(p.spec.ID, exit)
 		d.Ended(p.spec.ID, exit)
@@ -194,8 +194,8 @@ func exitOf(state *os.ProcessState) driver.Exit {
 	return exit
 }
 
-// marked are the processes with the variable in their environment.
-func marked(variable string) []int {
+// findMarked are the processes with the variable in their environment.
+func findMarked(variable string) []int {
 	paths, _ := filepath.Glob("/proc/[0-9]*/environ")
 	var out []int
 	for _, path := range paths {
@@ -209,9 +209,9 @@ func marked(variable string) []int {
 	return out
 }
 
-func (s *supervisor) killMarked(variable string) {
+func (s *fakeSupervisor) killMarked(variable string) {
 	for {
-		pids := marked(variable)
+		pids := findMarked(variable)
 		if len(pids) == 0 {
 			return
 		}
@@ -219,20 +219,20 @@ func (s *supervisor) killMarked(variable string) {
 			syscall.Kill(pid, syscall.SIGKILL)
 		}
 		for _, pid := range pids { // a process loses its environment before its files
-			Await(s.t, "the process is dead", func() bool { return dead(pid) })
+			Await(s.t, "the process is dead", func() bool { return isDead(pid) })
 		}
 	}
 }
 
-// dead reports whether a process has no file open any more: its first thread may have ended before others.
-func dead(pid int) bool {
+// isDead reports whether a process has no file open any more: its first thread may have ended before others.
+func isDead(pid int) bool {
 	content, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	_, state, _ := strings.Cut(string(content), ") ")
 	threads, _ := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
 	return err != nil || len(threads) <= 1 && (strings.HasPrefix(state, "Z") || strings.HasPrefix(state, "X"))
 }
 
-func (s *supervisor) find(id string) (*process, error) {
+func (s *fakeSupervisor) find(id string) (*process, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if p := s.tasks[id]; p != nil {
@@ -241,7 +241,7 @@ func (s *supervisor) find(id string) (*process, error) {
 	return nil, driver.ErrUnknown
 }
 
-func (s *supervisor) Signal(_ context.Context, id string, signal syscall.Signal) error {
+func (s *fakeSupervisor) Signal(_ context.Context, id string, signal syscall.Signal) error {
 	p, err := s.find(id)
 	if err != nil {
 		return err
@@ -252,7 +252,7 @@ func (s *supervisor) Signal(_ context.Context, id string, signal syscall.Signal)
 	return nil
 }
 
-func (s *supervisor) Kill(_ context.Context, id string) error {
+func (s *fakeSupervisor) Kill(_ context.Context, id string) error {
 	p, err := s.find(id)
 	if err != nil {
 		return err
@@ -261,7 +261,7 @@ func (s *supervisor) Kill(_ context.Context, id string) error {
 	return nil // that it has ended comes to be known later
 }
 
-func (s *supervisor) Forget(_ context.Context, id string) error {
+func (s *fakeSupervisor) Forget(_ context.Context, id string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if p := s.tasks[id]; p != nil && p.exit == nil {
@@ -271,7 +271,7 @@ func (s *supervisor) Forget(_ context.Context, id string) error {
 	return nil
 }
 
-func (s *supervisor) List(context.Context) ([]rawexec.Status, error) {
+func (s *fakeSupervisor) List(context.Context) ([]rawexec.Status, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var out []rawexec.Status
@@ -281,7 +281,7 @@ func (s *supervisor) List(context.Context) ([]rawexec.Status, error) {
 	return out, nil
 }
 
-func (s *supervisor) Stats(_ context.Context, id string) (driver.Stats, error) {
+func (s *fakeSupervisor) Stats(_ context.Context, id string) (driver.Stats, error) {
 	p, err := s.find(id)
 	if err != nil {
 		return driver.Stats{}, err
@@ -296,6 +296,6 @@ func (s *supervisor) Stats(_ context.Context, id string) (driver.Stats, error) {
 	fmt.Sscan(fields[12], &system)
 	fmt.Sscan(fields[21], &pages)
 	return driver.Stats{
-		CPUTime: time.Duration(user+system) * 10 * time.Millisecond, MemoryBytes: pages * 4096, Pids: len(marked(marker + id)),
+		CPUTime: time.Duration(user+system) * 10 * time.Millisecond, MemoryBytes: pages * 4096, Pids: len(findMarked(taskMarker + id)),
 	}, nil
 }

@@ -23,10 +23,10 @@ import (
 // Load adds the images of a file that `docker save` made, or of an OCI layout, which is a folder or an archive of one. It returns their names; one without
 // a name gets the file's own under "local/".
 func (s *Store) Load(ctx context.Context, file string, notice func(string)) ([]reference.Named, error) {
-	from, err := openBundle(file)
+	from, err := openArchive(file)
 	if err == nil {
 		defer from.Close()
-		var all []bundled
+		var all []archiveImage
 		if all, err = from.images(); err == nil {
 			return s.loadAll(ctx, file, from, all, notice)
 		}
@@ -34,19 +34,19 @@ func (s *Store) Load(ctx context.Context, file string, notice func(string)) ([]r
 	return nil, fmt.Errorf("load images from %s: %w", file, err)
 }
 
-func (s *Store) loadAll(ctx context.Context, file string, from *bundle, all []bundled, notice func(string)) ([]reference.Named, error) {
+func (s *Store) loadAll(ctx context.Context, file string, from *imageArchive, all []archiveImage, notice func(string)) ([]reference.Named, error) {
 	if notice == nil {
 		notice = func(string) {}
 	}
 	var names []reference.Named
 	for _, one := range all {
-		config, err := from.document(one.config)
+		config, err := from.readMetadata(one.config)
 		if err != nil {
 			return names, fmt.Errorf("load images from %s: %w", file, err)
 		}
 		own := one.names
 		if len(own) == 0 {
-			own = []string{"local/" + plainName(file)}
+			own = []string{"local/" + nameFromFile(file)}
 		}
 		var complete []string
 		for _, text := range own {
@@ -66,8 +66,8 @@ func (s *Store) loadAll(ctx context.Context, file string, from *bundle, all []bu
 	return names, nil
 }
 
-// plainName makes a name for an image of a file's.
-func plainName(file string) string {
+// nameFromFile makes a name for an image of a file's.
+func nameFromFile(file string) string {
 	var name []rune
 	for _, r := range path.Base(file) {
 		switch {
@@ -87,47 +87,47 @@ func plainName(file string) string {
 	return string(name)
 }
 
-// bundle is the files by which images are handed on: a folder, or an archive that is read in place.
-type bundle struct {
+// imageArchive is the files by which images are handed on: a folder, or an archive that is read in place.
+type imageArchive struct {
 	root  *os.Root // of a folder
 	file  *os.File // of an archive
-	parts map[string]*io.SectionReader
+	files map[string]*io.SectionReader
 	links map[string]string // layers that older engines saved once for several images
 
-	system, arch string // of the machine that the images are for
-	any          bool   // if there is but one, it may be for another
+	goos, arch  string // of the machine that the images are for
+	anyPlatform bool   // if there is but one, it may be for another
 }
 
-// bundled is an image in a bundle.
-type bundled struct {
+// archiveImage is an image in a bundle.
+type archiveImage struct {
 	names  []string
 	config string
 	layers []string
 }
 
-func openBundle(name string) (*bundle, error) {
-	about, err := os.Stat(name)
+func openArchive(name string) (*imageArchive, error) {
+	info, err := os.Stat(name)
 	if err != nil {
 		return nil, err
 	}
-	if about.IsDir() {
+	if info.IsDir() {
 		root, err := os.OpenRoot(name)
-		return &bundle{root: root, system: runtime.GOOS, arch: runtime.GOARCH}, err
+		return &imageArchive{root: root, goos: runtime.GOOS, arch: runtime.GOARCH}, err
 	}
 	file, err := os.Open(name)
 	if err != nil {
 		return nil, err
 	}
-	b := &bundle{file: file, parts: map[string]*io.SectionReader{}, links: map[string]string{}, system: runtime.GOOS, arch: runtime.GOARCH}
-	if err := b.index(); err != nil {
+	b := &imageArchive{file: file, files: map[string]*io.SectionReader{}, links: map[string]string{}, goos: runtime.GOOS, arch: runtime.GOARCH}
+	if err := b.buildIndex(); err != nil {
 		return nil, errors.Join(driver.Invalidf("not a `docker save` archive (decompress a compressed one first): %w", err), file.Close())
 	}
 	return b, nil
 }
 
-// index finds where the files of an archive are.
-func (b *bundle) index() error {
-	content := tar.NewReader(b.file)
+// buildIndex finds where the files of an archive are.
+func (a *imageArchive) buildIndex() error {
+	content := tar.NewReader(a.file)
 	for {
 		header, err := content.Next()
 		if err == io.EOF {
@@ -139,79 +139,79 @@ func (b *bundle) index() error {
 		name := path.Clean(header.Name)
 		switch header.Typeflag {
 		case tar.TypeReg:
-			at, err := b.file.Seek(0, io.SeekCurrent)
+			at, err := a.file.Seek(0, io.SeekCurrent)
 			if err != nil {
 				return err
 			}
-			b.parts[name] = io.NewSectionReader(b.file, at, header.Size)
+			a.files[name] = io.NewSectionReader(a.file, at, header.Size)
 		case tar.TypeSymlink:
-			b.links[name] = path.Join(path.Dir(name), header.Linkname)
+			a.links[name] = path.Join(path.Dir(name), header.Linkname)
 		case tar.TypeLink:
-			b.links[name] = path.Clean(header.Linkname)
+			a.links[name] = path.Clean(header.Linkname)
 		}
 	}
 }
 
 // Close closes what the bundle is read from.
-func (b *bundle) Close() error {
-	if b.root != nil {
-		return b.root.Close()
+func (a *imageArchive) Close() error {
+	if a.root != nil {
+		return a.root.Close()
 	}
-	return b.file.Close()
+	return a.file.Close()
 }
 
-func (b *bundle) open(name string) (io.ReadCloser, error) {
-	if b.root != nil {
-		return b.root.Open(name)
+func (a *imageArchive) open(name string) (io.ReadCloser, error) {
+	if a.root != nil {
+		return a.root.Open(name)
 	}
 	name = path.Clean(name)
-	if target, is := b.links[name]; is {
+	if target, is := a.links[name]; is {
 		name = target
 	}
-	part, there := b.parts[name]
-	if !there {
+	part, ok := a.files[name]
+	if !ok {
 		return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrNotExist}
 	}
 	return io.NopCloser(io.NewSectionReader(part, 0, part.Size())), nil
 }
 
 // size is how long a file is, if that is known.
-func (b *bundle) size(name string) (int64, bool) {
-	if b.root != nil {
-		about, err := b.root.Stat(name)
+func (a *imageArchive) size(name string) (int64, bool) {
+	if a.root != nil {
+		info, err := a.root.Stat(name)
 		if err != nil {
 			return 0, false
 		}
-		return about.Size(), true
+		return info.Size(), true
 	}
 	name = path.Clean(name)
-	if target, is := b.links[name]; is {
+	if target, is := a.links[name]; is {
 		name = target
 	}
-	part, there := b.parts[name]
-	if !there {
+	part, ok := a.files[name]
+	if !ok {
 		return 0, false
 	}
 	return part.Size(), true
 }
 
-func (b *bundle) document(name string) ([]byte, error) {
-	r, err := b.open(name)
+func (a *imageArchive) readMetadata(name string) ([]byte, error) {
+	r, err := a.open(name)
 	if err != nil {
 		return nil, err
 	}
 	defer r.Close()
-	content, err := io.ReadAll(io.LimitReader(r, mostManifest+1))
-	if err == nil && len(content) > mostManifest {
-		err = driver.Invalidf("%s is larger than %d MB, too large for image metadata", name, mostManifest>>20)
+	content, err := io.ReadAll(io.LimitReader(r, maxManifestSize+1))
+	if err == nil && len(content) > maxManifestSize {
+		err = driver.Invalidf("%s is larger than %d MB, too large for image metadata", name, maxManifestSize>>20)
 	}
 	return content, err
 }
 
-func (b *bundle) images() ([]bundled, error) {
-	content, err := b.document("manifest.json")
+func (a *imageArchive) images() ([]archiveImage, error) {
+	content, err := a.readMetadata("manifest.json")
 	if errors.Is(err, fs.ErrNotExist) {
-		return b.layout()
+		return a.ociImages()
 	}
 	var saved []struct {
 		Config           string
@@ -220,16 +220,16 @@ func (b *bundle) images() ([]bundled, error) {
 	if err == nil {
 		err = json.Unmarshal(content, &saved)
 	}
-	var all []bundled
+	var all []archiveImage
 	for _, one := range saved {
-		all = append(all, bundled{one.RepoTags, one.Config, one.Layers})
+		all = append(all, archiveImage{one.RepoTags, one.Config, one.Layers})
 	}
 	return all, err
 }
 
-// layout reads an OCI layout.
-func (b *bundle) layout() ([]bundled, error) {
-	content, err := b.document("index.json")
+// ociImages reads an OCI layout.
+func (a *imageArchive) ociImages() ([]archiveImage, error) {
+	content, err := a.readMetadata("index.json")
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, driver.Invalidf("the archive has neither the manifest.json of `docker save` nor the index.json of an OCI layout")
 	}
@@ -240,9 +240,9 @@ func (b *bundle) layout() ([]bundled, error) {
 	if err != nil {
 		return nil, err
 	}
-	var all []bundled
+	var all []archiveImage
 	for _, one := range index.Manifests {
-		image, err := b.manifest(one, 0)
+		image, err := a.manifest(one, 0)
 		if err != nil {
 			return nil, err
 		}
@@ -259,38 +259,38 @@ func (b *bundle) layout() ([]bundled, error) {
 }
 
 // manifest finds an image for this machine by its description.
-func (b *bundle) manifest(one oci.Descriptor, depth int) (bundled, error) {
+func (a *imageArchive) manifest(one oci.Descriptor, depth int) (archiveImage, error) {
 	if err := one.Digest.Validate(); err != nil {
-		return bundled{}, driver.Invalidf("the archive refers to an image without a valid digest: %w", err)
+		return archiveImage{}, driver.Invalidf("the archive refers to an image without a valid digest: %w", err)
 	}
-	content, err := b.document(blobPath(one.Digest))
+	content, err := a.readMetadata(blobPath(one.Digest))
 	if err != nil {
-		return bundled{}, err
+		return archiveImage{}, err
 	}
 	var index oci.Index
 	if err := json.Unmarshal(content, &index); err == nil && len(index.Manifests) > 0 && depth < 2 {
-		chosen, err := choose(index.Manifests, b.system, b.arch)
-		if only, is := single(index.Manifests); err != nil && b.any && is {
+		chosen, err := choosePlatform(index.Manifests, a.goos, a.arch)
+		if only, is := onlyImage(index.Manifests); err != nil && a.anyPlatform && is {
 			chosen, err = only, nil
 		}
 		if err != nil {
-			return bundled{}, err
+			return archiveImage{}, err
 		}
-		return b.manifest(chosen, depth+1)
+		return a.manifest(chosen, depth+1)
 	}
 	var m oci.Manifest
 	if err := readManifest(content, &m); err != nil {
-		return bundled{}, err
+		return archiveImage{}, err
 	}
-	image := bundled{config: blobPath(m.Config.Digest)}
+	image := archiveImage{config: blobPath(m.Config.Digest)}
 	for _, l := range m.Layers {
 		image.layers = append(image.layers, blobPath(l.Digest))
 	}
 	return image, nil
 }
 
-// single is the image among those for several kinds of machines, if it is but one.
-func single(all []oci.Descriptor) (oci.Descriptor, bool) {
+// onlyImage is the image among those for several kinds of machines, if it is but one.
+func onlyImage(all []oci.Descriptor) (oci.Descriptor, bool) {
 	all = slices.DeleteFunc(slices.Clone(all), func(one oci.Descriptor) bool { return one.Platform != nil && one.Platform.OS == "unknown" })
 	if len(all) != 1 {
 		return oci.Descriptor{}, false

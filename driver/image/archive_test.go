@@ -22,10 +22,10 @@ import (
 
 // TestLoad has an image as `docker save` leaves it, as an OCI layout, and as an archive of that.
 func TestLoad(t *testing.T) {
-	folder := t.TempDir()
-	i := imageOf(t, layerOf(t, plain("a", "a")), layerOf(t, plain("b", "b")))
+	dirPath := t.TempDir()
+	i := imageOf(t, layerOf(t, fileEntry("a", "a")), layerOf(t, fileEntry("b", "b")))
 	tag, _ := name.NewTag("team/app:1")
-	saved, laid := filepath.Join(folder, "saved.tar"), filepath.Join(folder, "My layout")
+	saved, laid := filepath.Join(dirPath, "saved.tar"), filepath.Join(dirPath, "My layout")
 	if err := tarball.WriteToFile(saved, tag, i); err != nil {
 		t.Fatal(err)
 	}
@@ -36,41 +36,41 @@ func TestLoad(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	packed, err := os.Create(filepath.Join(folder, "packed.tar"))
+	compressed, err := os.Create(filepath.Join(dirPath, "packed.tar"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := tar.NewWriter(packed)
-	if err := errors.Join(w.AddFS(os.DirFS(laid)), w.Close(), packed.Close()); err != nil {
+	w := tar.NewWriter(compressed)
+	if err := errors.Join(w.AddFS(os.DirFS(laid)), w.Close(), compressed.Close()); err != nil {
 		t.Fatal(err)
 	}
-	for file, want := range map[string]string{saved: "docker.io/team/app:1", laid: "docker.io/local/my-layout:latest", packed.Name(): "docker.io/local/packed-tar:latest"} {
-		s := open(t, t.TempDir(), Settings{})
+	for file, want := range map[string]string{saved: "docker.io/team/app:1", laid: "docker.io/local/my-layout:latest", compressed.Name(): "docker.io/local/packed-tar:latest"} {
+		s := openStore(t, t.TempDir(), Settings{})
 		names, err := s.Load(t.Context(), file, nil)
 		if err != nil || len(names) != 1 || names[0].String() != want {
 			t.Errorf("%s: %v, %v; want %s", file, names, err, want)
 			continue
 		}
-		got := pulled(t, s, names[0])
+		got := mustPull(t, s, names[0])
 		id, _ := i.ConfigName()
 		content, err := os.ReadFile(filepath.Join(got.Layers[1], "b"))
 		if got.ID != id.String() || string(content) != "b" {
 			t.Errorf("%s: %+v, %v", file, got, err)
 		}
 	}
-	other := filepath.Join(folder, "notes.txt")
+	other := filepath.Join(dirPath, "notes.txt")
 	if err := os.WriteFile(other, []byte(strings.Repeat("notes\n", 1000)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := open(t, t.TempDir(), Settings{}).Load(t.Context(), other, nil); !errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), "not a `docker save` archive") {
+	if _, err := openStore(t, t.TempDir(), Settings{}).Load(t.Context(), other, nil); !errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), "not a `docker save` archive") {
 		t.Errorf("a file that is none: %v", err)
 	}
 }
 
-// TestAnImageForOtherMachinesIsRefused: whoever says for which machines it is to be gets no other, also of a file that has just one.
-func TestAnImageForOtherMachinesIsRefused(t *testing.T) {
+// TestOpenSourceRejectsWrongArchitecture: whoever says for which machines it is to be gets no other, also of a file that has just one.
+func TestOpenSourceRejectsWrongArchitecture(t *testing.T) {
 	file, tag := filepath.Join(t.TempDir(), "saved.tar"), name.MustParseReference("app:1")
-	if err := tarball.WriteToFile(file, tag, imageOf(t, layerOf(t, plain("a", "a")))); err != nil {
+	if err := tarball.WriteToFile(file, tag, imageOf(t, layerOf(t, fileEntry("a", "a")))); err != nil {
 		t.Fatal(err)
 	}
 	for arch, want := range map[string]string{"": "", runtime.GOARCH: "", "s390x": "s390x is required"} {
@@ -84,7 +84,7 @@ func TestAnImageForOtherMachinesIsRefused(t *testing.T) {
 	}
 }
 
-func TestChoose(t *testing.T) {
+func TestChoosePlatform(t *testing.T) {
 	for _, c := range []struct{ there, machine, want string }{
 		{"linux/amd64 linux/arm64", "linux/arm64", "linux/arm64"},
 		{"linux/arm/v5 linux/arm/v7 linux/arm/v6", "linux/arm", "linux/arm/v7"},
@@ -97,8 +97,8 @@ func TestChoose(t *testing.T) {
 			part := append(strings.Split(one, "/"), "")
 			all = append(all, oci.Descriptor{Platform: &oci.Platform{OS: part[0], Architecture: part[1], Variant: part[2]}})
 		}
-		system, arch, _ := strings.Cut(c.machine, "/")
-		one, err := choose(all, system, arch)
+		goos, arch, _ := strings.Cut(c.machine, "/")
+		one, err := choosePlatform(all, goos, arch)
 		got := ""
 		if err != nil {
 			got = err.Error()

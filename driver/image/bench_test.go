@@ -20,24 +20,24 @@ import (
 func BenchmarkPull(b *testing.B) {
 	const layers, each, size = 5, 2000, 20 << 10
 	words := strings.Fields("node job group task alloc index epoch status code signal until volume file plugin option container image warning slot peer name protocol")
-	dice := rand.New(rand.NewPCG(1, 2))
+	rng := rand.New(rand.NewPCG(1, 2))
 	prose := func(size int) string {
 		var text strings.Builder
 		for text.Len() < size {
-			text.WriteString(words[dice.IntN(len(words))])
-			fmt.Fprintf(&text, " %x ", dice.Uint32N(1<<12))
+			text.WriteString(words[rng.IntN(len(words))])
+			fmt.Fprintf(&text, " %x ", rng.Uint32N(1<<12))
 		}
 		return text.String()[:size]
 	}
 	var all []v1.Layer
 	for i := range layers {
-		var files []file
+		var files []tarEntry
 		for j := range each {
-			files = append(files, plain(fmt.Sprintf("srv/%d/%d/%d", i, j/50, j), prose(1+dice.IntN(2*size))))
+			files = append(files, fileEntry(fmt.Sprintf("srv/%d/%d/%d", i, j/50, j), prose(1+rng.IntN(2*size))))
 		}
 		all = append(all, layerOf(b, files...))
 	}
-	registry := newShelf(b)
+	registry := newTestRegistry(b)
 	ref := registry.push(b, "large:1", imageOf(b, all...))
 	docker, err := exec.LookPath("docker")
 	if err == nil {
@@ -48,9 +48,9 @@ func BenchmarkPull(b *testing.B) {
 	}
 	var ours, theirs time.Duration
 	for b.Loop() {
-		s := open(b, b.TempDir(), Settings{})
+		s := openStore(b, b.TempDir(), Settings{})
 		begin := time.Now()
-		pulled(b, s, ref)
+		mustPull(b, s, ref)
 		ours += time.Since(begin)
 		if err != nil {
 			continue

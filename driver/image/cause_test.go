@@ -8,7 +8,7 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-func TestErrorsCarryTheCauseCode(t *testing.T) {
+func TestErrorsCarryCauseCode(t *testing.T) {
 	ref, err := Parse("app:1")
 	if err != nil {
 		t.Fatal(err)

@@ -8,16 +8,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func ownerOf(about os.FileInfo) (uid, gid int, ok bool) {
-	stat, ok := about.Sys().(*syscall.Stat_t)
+func ownerOf(info os.FileInfo) (uid, gid int, ok bool) {
+	stat, ok := info.Sys().(*syscall.Stat_t)
 	if !ok {
 		return 0, 0, false
 	}
 	return int(stat.Uid), int(stat.Gid), true
 }
 
-// room is how many bytes a file system has left, and how many it has.
-func room(dir string) (left, all uint64) {
+// diskSpace is how many bytes a file system has left, and how many it has.
+func diskSpace(dir string) (left, all uint64) {
 	var s unix.Statfs_t
 	if unix.Statfs(dir, &s) != nil {
 		return 0, 0
@@ -25,8 +25,8 @@ func room(dir string) (left, all uint64) {
 	return s.Bavail * uint64(s.Bsize), s.Blocks * uint64(s.Bsize)
 }
 
-// settle has all that was written to a file system be on its disk.
-func settle(dir string) error {
+// syncFS has all that was written to a file system be on its disk.
+func syncFS(dir string) error {
 	file, err := os.Open(dir)
 	if err != nil {
 		return err
@@ -35,26 +35,26 @@ func settle(dir string) error {
 	return unix.Syncfs(int(file.Fd()))
 }
 
-// boot names the time since the machine has started.
-func boot() string {
+// bootID names the time since the machine has started.
+func bootID() string {
 	id, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	return strings.TrimSpace(string(id))
 }
 
 // isWhiteout reports whether a file stands for one of a lower layer that is gone.
-func isWhiteout(about os.FileInfo) bool {
-	stat, ok := about.Sys().(*syscall.Stat_t)
-	return ok && about.Mode()&os.ModeCharDevice != 0 && stat.Rdev == 0
+func isWhiteout(info os.FileInfo) bool {
+	stat, ok := info.Sys().(*syscall.Stat_t)
+	return ok && info.Mode()&os.ModeCharDevice != 0 && stat.Rdev == 0
 }
 
 // isOpaque reports whether a folder hides all that lower layers have in it.
 func isOpaque(root *os.Root, name string) bool {
-	folder, err := root.Open(name)
+	dirPath, err := root.Open(name)
 	if err != nil {
 		return false
 	}
-	defer folder.Close()
+	defer dirPath.Close()
 	value := make([]byte, 1)
-	n, err := unix.Fgetxattr(int(folder.Fd()), "trusted.overlay.opaque", value)
+	n, err := unix.Fgetxattr(int(dirPath.Fd()), "trusted.overlay.opaque", value)
 	return err == nil && n == 1 && value[0] == 'y'
 }

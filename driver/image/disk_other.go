@@ -6,11 +6,11 @@ import "os"
 
 func ownerOf(os.FileInfo) (uid, gid int, ok bool) { return 0, 0, false }
 
-func room(string) (left, all uint64) { return 0, 0 }
+func diskSpace(string) (left, all uint64) { return 0, 0 }
 
-func settle(string) error { return nil }
+func syncFS(string) error { return nil }
 
-func boot() string { return "" }
+func bootID() string { return "" }
 
 func isWhiteout(os.FileInfo) bool { return false }
 

@@ -24,15 +24,15 @@ import (
 //	images/HEX   what is known of an image, by its ID in the engine
 //	saved/       what the engine wrote, while others read it
 type Exports struct {
-	dir    string
-	engine Engine
-	outlet *outlet
-	locks  Locks // "save" is held by who has the engine write: it does one thing at a time for others
+	dir         string
+	engine      Engine
+	layerServer *layerServer
+	locks       Locks // "save" is held by who has the engine write: it does one thing at a time for others
 
-	mu    sync.Mutex
-	all   map[string]export // by ID
-	saved map[string]*saved // by ID
-	asked int               // how often others have looked for layers
+	mu      sync.Mutex
+	images  map[string]exportedImage // by ID
+	saved   map[string]*savedImage   // by ID
+	lookups int                      // how often others have looked for layers
 }
 
 // Engine writes its images.
@@ -43,42 +43,42 @@ type Engine interface {
 	Save(ctx context.Context, id string, to io.Writer) error
 }
 
-type export struct {
-	Names  []string // complete ones, as tasks name it
-	Shared *Shared  // on disk alone
-	config digest.Digest
-	layers []digest.Digest
-	wanted int // the higher, the later somebody asked for layers of which this image has the most
+type exportedImage struct {
+	Names      []string // complete ones, as tasks name it
+	Shared     *Shared  // on disk alone
+	config     digest.Digest
+	layers     []digest.Digest
+	lastWanted int // the higher, the later somebody asked for layers of which this image has the most
 }
 
-// saved is an image that the engine wrote.
-type saved struct {
+// savedImage is an image that the engine wrote.
+type savedImage struct {
 	*Source
-	users int
-	last  *time.Timer // closes it, once nobody reads
+	users      int
+	closeTimer *time.Timer // closes it, once nobody reads
 }
 
-// savedFor is how long what an engine wrote stays after somebody read it, who may want another layer.
-const savedFor = 30 * time.Second
+// savedImageTTL is how long what an engine wrote stays after somebody read it, who may want another layer.
+const savedImageTTL = 30 * time.Second
 
 // OpenExports opens the record of an engine's images, or makes one. An error is beside one that works, and lacks what cannot be read.
 func OpenExports(dir string, engine Engine) (*Exports, error) {
-	e := &Exports{dir: dir, engine: engine, outlet: newOutlet(), all: map[string]export{}, saved: map[string]*saved{}}
+	e := &Exports{dir: dir, engine: engine, layerServer: newLayerServer(), images: map[string]exportedImage{}, saved: map[string]*savedImage{}}
 	err := errors.Join(os.RemoveAll(filepath.Join(dir, savedDir)), os.MkdirAll(filepath.Join(dir, savedDir), 0o700), os.MkdirAll(filepath.Join(dir, imagesDir), 0o700))
-	files, unread := os.ReadDir(filepath.Join(dir, imagesDir))
-	err = errors.Join(err, unread)
+	files, readErr := os.ReadDir(filepath.Join(dir, imagesDir))
+	err = errors.Join(err, readErr)
 	for _, file := range files {
 		id := "sha256:" + file.Name()
 		if digest.Digest(id).Validate() != nil { // it was being written when the agent ended
 			err = errors.Join(err, os.Remove(e.path(id)))
 			continue
 		}
-		one, unread := e.read(id)
-		if unread != nil {
-			err = errors.Join(err, unread, os.Remove(e.path(id)))
+		one, readErr := e.read(id)
+		if readErr != nil {
+			err = errors.Join(err, readErr, os.Remove(e.path(id)))
 			continue
 		}
-		e.all[id] = one.brief()
+		e.images[id] = one.summary()
 	}
 	if err != nil {
 		err = fmt.Errorf("read the list of shared images: %w", err)
@@ -93,7 +93,7 @@ func (e *Exports) path(id string) string {
 	return filepath.Join(e.dir, imagesDir, digest.Digest(id).Encoded())
 }
 
-func (e *Exports) read(id string) (one export, err error) {
+func (e *Exports) read(id string) (one exportedImage, err error) {
 	content, err := os.ReadFile(e.path(id))
 	if err == nil {
 		err = json.Unmarshal(content, &one)
@@ -104,12 +104,12 @@ func (e *Exports) read(id string) (one export, err error) {
 	return one, err
 }
 
-// brief is what is kept in memory.
-func (e export) brief() export {
-	return export{Names: e.Names, config: digest.FromBytes(e.Shared.Config), layers: e.Shared.Layers()}
+// summary is what is kept in memory.
+func (e exportedImage) summary() exportedImage {
+	return exportedImage{Names: e.Names, config: digest.FromBytes(e.Shared.Config), layers: e.Shared.Layers()}
 }
 
-func (e *Exports) write(id string, one export) error {
+func (e *Exports) write(id string, one exportedImage) error {
 	content, err := json.Marshal(one)
 	if err == nil {
 		err = os.WriteFile(e.path(id)+".new", content, 0o600)
@@ -118,52 +118,52 @@ func (e *Exports) write(id string, one export) error {
 		err = os.Rename(e.path(id)+".new", e.path(id))
 	}
 	if err == nil {
-		e.all[id] = one.brief()
+		e.images[id] = one.summary()
 	}
 	return err
 }
 
 // Add lets other nodes have an image of the engine, under a complete name, which means no other from then on.
 func (e *Exports) Add(id, name string, found Shared) error {
-	if digest.Digest(id).Validate() != nil || found.size() > mostShared {
+	if digest.Digest(id).Validate() != nil || found.size() > maxSharedSize {
 		return nil
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if slices.Contains(e.all[id].Names, name) {
+	if slices.Contains(e.images[id].Names, name) {
 		return nil
 	}
-	var problems []error
-	for other, about := range e.all {
-		if slices.Contains(about.Names, name) {
+	var errs []error
+	for other, info := range e.images {
+		if slices.Contains(info.Names, name) {
 			one, err := e.read(other)
 			if err == nil {
 				one.Names = slices.DeleteFunc(one.Names, func(n string) bool { return n == name })
 				err = e.write(other, one)
 			}
-			problems = append(problems, err)
+			errs = append(errs, err)
 		}
 	}
-	names := append(slices.Clone(e.all[id].Names), name)
-	return errors.Join(append(problems, e.write(id, export{Names: names, Shared: &found}))...)
+	names := append(slices.Clone(e.images[id].Names), name)
+	return errors.Join(append(errs, e.write(id, exportedImage{Names: names, Shared: &found}))...)
 }
 
 // Is reports whether an image of the engine is known to be what a registry says. Newer engines make up an ID for what they load.
 func (e *Exports) Is(id string, found *Offer) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return found.Is(id) || id != "" && e.all[id].config == digest.FromBytes(found.Config)
+	return found.Is(id) || id != "" && e.images[id].config == digest.FromBytes(found.Config)
 }
 
 // Remove ends that other nodes may have an image.
 func (e *Exports) Remove(id string) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if _, there := e.all[id]; !there {
+	if _, ok := e.images[id]; !ok {
 		return nil
 	}
-	delete(e.all, id)
-	return ignoreAbsent(os.Remove(e.path(id)))
+	delete(e.images, id)
+	return ignoreNotExist(os.Remove(e.path(id)))
 }
 
 // Shares is like [Store.Shares]. The engine is not asked: people may have removed what it had.
@@ -171,11 +171,11 @@ func (e *Exports) Shares(name string, layers []digest.Digest) (found *Shared, ha
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	has = make([]bool, len(layers))
-	best, most := "", 0
-	for id, one := range e.all {
+	best, limit := "", 0
+	for id, one := range e.images {
 		if name != "" && slices.Contains(one.Names, name) {
-			if whole, err := e.read(id); err == nil {
-				found = whole.Shared
+			if complete, err := e.read(id); err == nil {
+				found = complete.Shared
 			}
 		}
 		own := 0
@@ -185,15 +185,15 @@ func (e *Exports) Shares(name string, layers []digest.Digest) (found *Shared, ha
 				own++
 			}
 		}
-		if own > most {
-			best, most = id, own
+		if own > limit {
+			best, limit = id, own
 		}
 	}
-	if most > 0 { // who looks then takes them one by one, of which other images may have some too
-		e.asked++
-		one := e.all[best]
-		one.wanted = e.asked
-		e.all[best] = one
+	if limit > 0 { // who looks then takes them one by one, of which other images may have some too
+		e.lookups++
+		one := e.images[best]
+		one.lastWanted = e.lookups
+		e.images[best] = one
 	}
 	return found, has
 }
@@ -202,8 +202,8 @@ func (e *Exports) Shares(name string, layers []digest.Digest) (found *Shared, ha
 func (e *Exports) WriteLayer(ctx context.Context, layer digest.Digest, to io.Writer) error {
 	id := ""
 	e.mu.Lock()
-	for one, about := range e.all {
-		if slices.Contains(about.layers, layer) && (id == "" || e.saved[id] == nil && (e.saved[one] != nil || about.wanted > e.all[id].wanted)) {
+	for one, info := range e.images {
+		if slices.Contains(info.layers, layer) && (id == "" || e.saved[id] == nil && (e.saved[one] != nil || info.lastWanted > e.images[id].lastWanted)) {
 			id = one
 		}
 	}
@@ -216,14 +216,14 @@ func (e *Exports) WriteLayer(ctx context.Context, layer digest.Digest, to io.Wri
 	} else if err != nil {
 		return err
 	}
-	var from *saved
+	var from *savedImage
 	defer func() {
 		if from != nil {
-			e.leave(id)
+			e.release(id)
 		}
 	}()
-	return e.outlet.send(ctx, to, func() (err error) {
-		from, err = e.open(ctx, id)
+	return e.layerServer.send(ctx, to, func() (err error) {
+		from, err = e.acquire(ctx, id)
 		return err
 	}, func(to io.Writer) error {
 		part := slices.IndexFunc(from.Image.Parts, func(p cluster.ImagePart) bool { return p.Digest == layer.String() })
@@ -239,8 +239,8 @@ func (e *Exports) WriteLayer(ctx context.Context, layer digest.Digest, to io.Wri
 	})
 }
 
-// open has the engine write an image, unless it has a moment ago. Who gets one leaves it.
-func (e *Exports) open(ctx context.Context, id string) (*saved, error) {
+// acquire has the engine write an image, unless it has a moment ago. Who gets one leaves it.
+func (e *Exports) acquire(ctx context.Context, id string) (*savedImage, error) {
 	release, err := e.locks.Acquire(ctx, "save")
 	if err != nil {
 		return nil, err
@@ -250,7 +250,7 @@ func (e *Exports) open(ctx context.Context, id string) (*saved, error) {
 	one := e.saved[id]
 	if one != nil {
 		one.users++
-		one.last.Stop()
+		one.closeTimer.Stop()
 	}
 	e.mu.Unlock()
 	if one != nil {
@@ -272,26 +272,26 @@ func (e *Exports) open(ctx context.Context, id string) (*saved, error) {
 	if err != nil {
 		return nil, fmt.Errorf("export image %s from Docker Engine: %w", id, err)
 	}
-	one = &saved{Source: from, users: 1}
-	one.last = time.AfterFunc(time.Hour, func() { e.close(id, one) })
-	one.last.Stop()
+	one = &savedImage{Source: from, users: 1}
+	one.closeTimer = time.AfterFunc(time.Hour, func() { e.closeIfUnused(id, one) })
+	one.closeTimer.Stop()
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.saved[id] = one
 	return one, nil
 }
 
-// leave says that somebody has read what he wanted.
-func (e *Exports) leave(id string) {
+// release says that somebody has read what he wanted.
+func (e *Exports) release(id string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	one := e.saved[id]
 	if one.users--; one.users == 0 {
-		one.last.Reset(savedFor)
+		one.closeTimer.Reset(savedImageTTL)
 	}
 }
 
-func (e *Exports) close(id string, one *saved) {
+func (e *Exports) closeIfUnused(id string, one *savedImage) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if one.users == 0 && e.saved[id] == one {

@@ -20,25 +20,25 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// shelfEngine is an engine with images of two layers.
-type shelfEngine struct {
+// fakeEngine is an engine with images of two layers.
+type fakeEngine struct {
 	images map[string][2]string // what is in the layers, by ID
 	saves  atomic.Int32
 	ready  chan struct{} // nil, or it writes nothing before
 	full   atomic.Bool   // its disk
 }
 
-func (e *shelfEngine) MaySave(_ context.Context, id string) error {
-	if _, there := e.images[id]; !there {
+func (e *fakeEngine) MaySave(_ context.Context, id string) error {
+	if _, ok := e.images[id]; !ok {
 		return fs.ErrNotExist
 	}
 	if e.full.Load() {
-		return errFull
+		return errDiskFull
 	}
 	return nil
 }
 
-func (e *shelfEngine) Save(ctx context.Context, id string, to io.Writer) error {
+func (e *fakeEngine) Save(ctx context.Context, id string, to io.Writer) error {
 	e.saves.Add(1)
 	if e.ready != nil {
 		select {
@@ -48,19 +48,19 @@ func (e *shelfEngine) Save(ctx context.Context, id string, to io.Writer) error {
 		}
 	}
 	texts := e.images[id]
-	found := e.about(texts)
-	return writeSaved(to, found.Config, "", found.Layers(), func(i int) (int64, func(io.Writer) error, error) {
+	found := e.describe(texts)
+	return writeDockerArchive(to, found.Config, "", found.Layers(), func(i int) (int64, func(io.Writer) error, error) {
 		return int64(len(texts[i])), func(to io.Writer) error { _, err := io.WriteString(to, texts[i]); return err }, nil
 	})
 }
 
-func (e *shelfEngine) about(texts [2]string) Shared {
+func (e *fakeEngine) describe(texts [2]string) Shared {
 	return Shared{Config: fmt.Appendf(nil, `{"os":"linux","rootfs":{"diff_ids":[%q,%q]}}`, digest.FromString(texts[0]), digest.FromString(texts[1]))}
 }
 
-func (e *shelfEngine) add(t *testing.T, x *Exports, name string, texts [2]string) (id string) {
+func (e *fakeEngine) add(t *testing.T, x *Exports, name string, texts [2]string) (id string) {
 	t.Helper()
-	found := e.about(texts)
+	found := e.describe(texts)
 	id = digest.FromBytes(found.Config).String()
 	e.images[id] = texts
 	if err := x.Add(id, name, found); err != nil {
@@ -69,7 +69,7 @@ func (e *shelfEngine) add(t *testing.T, x *Exports, name string, texts [2]string
 	return id
 }
 
-func openExports(t *testing.T, dir string, e *shelfEngine) *Exports {
+func openExports(t *testing.T, dir string, e *fakeEngine) *Exports {
 	t.Helper()
 	x, err := OpenExports(dir, e)
 	if err != nil {
@@ -78,20 +78,20 @@ func openExports(t *testing.T, dir string, e *shelfEngine) *Exports {
 	return x
 }
 
-// TestEnginesWriteAnImageOnce for all who want layers of it at a time, and they hear that it comes.
-func TestEnginesWriteAnImageOnce(t *testing.T) {
-	e := &shelfEngine{images: map[string][2]string{}, ready: make(chan struct{})}
+// TestConcurrentLayerRequestsShareOneExport for all who want layers of it at a time, and they hear that it comes.
+func TestConcurrentLayerRequestsShareOneExport(t *testing.T) {
+	e := &fakeEngine{images: map[string][2]string{}, ready: make(chan struct{})}
 	dir := t.TempDir()
-	texts := [2]string{noise(100_000), noise(100_000)}
+	texts := [2]string{randomString(100_000), randomString(100_000)}
 	e.add(t, openExports(t, dir, e), "registry.example/app:1", texts)
 	x := openExports(t, dir, e) // as after a restart
-	x.outlet.beat = time.Millisecond
+	x.layerServer.keepaliveInterval = time.Millisecond
 	var all sync.WaitGroup
-	heard := make(chan struct{}, 100)
+	flushed := make(chan struct{}, 100)
 	for i := range 6 {
 		all.Go(func() {
 			want := texts[i%2]
-			to := &hearing{heard: heard}
+			to := &flushRecorder{flushed: flushed}
 			if err := x.WriteLayer(t.Context(), digest.FromString(want), to); err != nil {
 				t.Error(err)
 				return
@@ -107,7 +107,7 @@ func TestEnginesWriteAnImageOnce(t *testing.T) {
 		})
 	}
 	for range 20 {
-		<-heard
+		<-flushed
 	}
 	close(e.ready)
 	all.Wait()
@@ -119,11 +119,11 @@ func TestEnginesWriteAnImageOnce(t *testing.T) {
 	}
 }
 
-// TestNoRoomIsLeftForWhoWaited: an engine writes one image after another, and each takes of what the disk had when all of them were asked for.
-func TestNoRoomIsLeftForWhoWaited(t *testing.T) {
+// TestQueuedExportRechecksDiskSpace: an engine writes one image after another, and each takes of what the disk had when all of them were asked for.
+func TestQueuedExportRechecksDiskSpace(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		e := &shelfEngine{images: map[string][2]string{}, ready: make(chan struct{})}
+		e := &fakeEngine{images: map[string][2]string{}, ready: make(chan struct{})}
 		x := openExports(t, dir, e)
 		var came [2]error
 		var all sync.WaitGroup
@@ -136,30 +136,30 @@ func TestNoRoomIsLeftForWhoWaited(t *testing.T) {
 		e.full.Store(true)
 		close(e.ready)
 		all.Wait()
-		if came[0] != nil || !errors.Is(came[1], errFull) || e.saves.Load() != 1 {
+		if came[0] != nil || !errors.Is(came[1], errDiskFull) || e.saves.Load() != 1 {
 			t.Errorf("%v; the engine wrote %d images", came, e.saves.Load())
 		}
 	})
 }
 
-// hearing is what comes over a connection.
-type hearing struct {
+// flushRecorder is what comes over a connection.
+type flushRecorder struct {
 	bytes.Buffer
-	heard chan struct{}
+	flushed chan struct{}
 }
 
-func (h *hearing) Flush() {
+func (r *flushRecorder) Flush() {
 	select {
-	case h.heard <- struct{}{}:
+	case r.flushed <- struct{}{}:
 	default:
 	}
 }
 
-// TestANameMeansOneImage, and the layers of others are given as long as the engine has them.
-func TestANameMeansOneImage(t *testing.T) {
-	e := &shelfEngine{images: map[string][2]string{}}
+// TestExportNameMapsToOneImage, and the layers of others are given as long as the engine has them.
+func TestExportNameMapsToOneImage(t *testing.T) {
+	e := &fakeEngine{images: map[string][2]string{}}
 	dir := t.TempDir()
-	a, b, c, d := noise(1024), noise(1024), noise(1024), noise(1024)
+	a, b, c, d := randomString(1024), randomString(1024), randomString(1024), randomString(1024)
 	x := openExports(t, dir, e)
 	old := e.add(t, x, "app:1", [2]string{a, b})
 	e.add(t, x, "app:1", [2]string{a, c})
@@ -179,8 +179,8 @@ func TestANameMeansOneImage(t *testing.T) {
 			}
 		}
 	}
-	if x = openExports(t, dir, e); len(x.all) != 2 {
-		t.Errorf("there are %d images", len(x.all))
+	if x = openExports(t, dir, e); len(x.images) != 2 {
+		t.Errorf("there are %d images", len(x.images))
 	}
 	delete(e.images, old)
 	var to bytes.Buffer
@@ -193,14 +193,14 @@ func TestANameMeansOneImage(t *testing.T) {
 	if err := x.WriteLayer(t.Context(), layers[0], &to); err != nil {
 		t.Error(err)
 	}
-	made, loaded := digest.FromString("what the engine made up").String(), &Offer{Shared: e.about([2]string{a, d})}
-	if x.Is(made, loaded) || x.Is("", loaded) || !x.Is(digest.FromBytes(loaded.Config).String(), loaded) {
+	blob, loaded := digest.FromString("what the engine made up").String(), &Offer{Shared: e.describe([2]string{a, d})}
+	if x.Is(blob, loaded) || x.Is("", loaded) || !x.Is(digest.FromBytes(loaded.Config).String(), loaded) {
 		t.Error("an ID means another image")
 	}
-	if err := x.Add(made, "loaded", loaded.Shared); err != nil || !x.Is(made, loaded) {
+	if err := x.Add(blob, "loaded", loaded.Shared); err != nil || !x.Is(blob, loaded) {
 		t.Errorf("what the engine has loaded is not known again: %v", err)
 	}
-	if err := x.Add("sha256:"+strings.Repeat("a", 64), "large", Shared{Config: make([]byte, mostShared+1)}); err != nil {
+	if err := x.Add("sha256:"+strings.Repeat("a", 64), "large", Shared{Config: make([]byte, maxSharedSize+1)}); err != nil {
 		t.Error(err)
 	}
 	if found, _ := x.Shares("large", nil); found != nil {
@@ -208,9 +208,9 @@ func TestANameMeansOneImage(t *testing.T) {
 	}
 }
 
-// TestEnginesWriteWhatIsWanted, and no other image upon the same layer, which may be much larger.
-func TestEnginesWriteWhatIsWanted(t *testing.T) {
-	e := &shelfEngine{images: map[string][2]string{}}
+// TestExportPrefersRequestedImage, and no other image upon the same layer, which may be much larger.
+func TestExportPrefersRequestedImage(t *testing.T) {
+	e := &fakeEngine{images: map[string][2]string{}}
 	x := openExports(t, t.TempDir(), e)
 	const base = "base"
 	var wanted string
@@ -226,28 +226,28 @@ func TestEnginesWriteWhatIsWanted(t *testing.T) {
 	}
 }
 
-// TestLayersAreSentAFewAtATime: who waits hears that they come, and is told to ask elsewhere when others do not read on.
-func TestLayersAreSentAFewAtATime(t *testing.T) {
+// TestLayerServerLimitsConcurrency: who waits hears that they come, and is told to ask elsewhere when others do not read on.
+func TestLayerServerLimitsConcurrency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o, over := newOutlet(), make(chan struct{})
+		o, done := newLayerServer(), make(chan struct{})
 		var all sync.WaitGroup
-		for range mostSent {
+		for range maxConcurrentSends {
 			all.Go(func() {
-				err := o.send(t.Context(), io.Discard, func() error { return nil }, func(io.Writer) error { <-over; return nil })
+				err := o.send(t.Context(), io.Discard, func() error { return nil }, func(io.Writer) error { <-done; return nil })
 				if err != nil {
 					t.Error(err)
 				}
 			})
 		}
 		synctest.Wait()
-		to := &hearing{heard: make(chan struct{}, 100)}
+		to := &flushRecorder{flushed: make(chan struct{}, 100)}
 		if err := o.send(t.Context(), to, func() error { return nil }, func(io.Writer) error { return nil }); err == nil {
 			t.Error("more layers are sent at a time than may be")
 		}
-		if beats := len(to.heard); beats < int(turnPatience/beatEvery) {
+		if beats := len(to.flushed); beats < int(defaultQueueTimeout/defaultKeepaliveInterval) {
 			t.Errorf("who waited heard %d times of it", beats)
 		}
-		close(over)
+		close(done)
 		all.Wait()
 		if err := o.send(t.Context(), to, func() error { return nil }, func(io.Writer) error { return nil }); err != nil {
 			t.Error(err)

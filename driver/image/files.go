@@ -10,8 +10,8 @@ import (
 
 // Lstat is a file of the image as its containers see it, found without any. Links in the path to it are not followed.
 func (i Image) Lstat(name string) (fs.FileInfo, error) {
-	about, _, err := i.find(name)
-	return about, err
+	info, _, err := i.find(name)
+	return info, err
 }
 
 // Readlink is what a link of the image says.
@@ -25,42 +25,42 @@ func (i Image) Readlink(name string) (string, error) {
 		return "", err
 	}
 	defer root.Close()
-	return root.Readlink(inLayer(name))
+	return root.Readlink(layerPath(name))
 }
 
 // Open opens a regular file of the image. Links in its path are not followed.
 func (i Image) Open(name string) (fs.File, error) {
-	about, layer, err := i.find(name)
+	info, layer, err := i.find(name)
 	if err != nil {
 		return nil, err
 	}
-	if !about.Mode().IsRegular() {
+	if !info.Mode().IsRegular() {
 		return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrInvalid}
 	}
-	return os.OpenInRoot(layer, inLayer(name))
+	return os.OpenInRoot(layer, layerPath(name))
 }
 
-func inLayer(name string) string { return path.Join(".", strings.TrimLeft(path.Clean(name), "/")) }
+func layerPath(name string) string { return path.Join(".", strings.TrimLeft(path.Clean(name), "/")) }
 
 // find looks through the layers, the uppermost first, until one has the file or hides those below.
-func (i Image) find(name string) (about fs.FileInfo, layer string, err error) {
-	gone := &fs.PathError{Op: "find", Path: name, Err: fs.ErrNotExist}
+func (i Image) find(name string) (info fs.FileInfo, layer string, err error) {
+	notFound := &fs.PathError{Op: "find", Path: name, Err: fs.ErrNotExist}
 	for _, layer := range slices.Backward(i.Layers) {
-		about, hidden, err := lookIn(layer, inLayer(name))
+		info, hidden, err := statInLayer(layer, layerPath(name))
 		switch {
 		case err != nil:
 			return nil, "", err
-		case about != nil && !isWhiteout(about):
-			return about, layer, nil
-		case about != nil || hidden:
-			return nil, "", gone
+		case info != nil && !isWhiteout(info):
+			return info, layer, nil
+		case info != nil || hidden:
+			return nil, "", notFound
 		}
 	}
-	return nil, "", gone
+	return nil, "", notFound
 }
 
-// lookIn finds a file in one layer; nil if it has none. hidden says that the layer hides what lower ones have there.
-func lookIn(layer, name string) (about fs.FileInfo, hidden bool, err error) {
+// statInLayer finds a file in one layer; nil if it has none. hidden says that the layer hides what lower ones have there.
+func statInLayer(layer, name string) (info fs.FileInfo, hidden bool, err error) {
 	root, err := os.OpenRoot(layer)
 	if err != nil {
 		return nil, false, err
@@ -72,14 +72,14 @@ func lookIn(layer, name string) (about fs.FileInfo, hidden bool, err error) {
 		if next >= 0 {
 			part = name[:at+next]
 		}
-		about, err := root.Lstat(part)
+		info, err := root.Lstat(part)
 		if err != nil {
 			return nil, hidden, nil
 		}
 		if next < 0 {
-			return about, hidden, nil
+			return info, hidden, nil
 		}
-		if !about.IsDir() {
+		if !info.IsDir() {
 			return nil, true, nil
 		}
 		hidden = hidden || isOpaque(root, part)

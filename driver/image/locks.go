@@ -8,10 +8,10 @@ import (
 // Locks are held by name, one holder at a time for each. The zero Locks are ready for use.
 type Locks struct {
 	mu   sync.Mutex
-	held map[string]*lock
+	held map[string]*namedLock
 }
 
-type lock struct {
+type namedLock struct {
 	users int
 	token chan struct{}
 }
@@ -19,28 +19,28 @@ type lock struct {
 // Acquire waits for a name to be free, until ctx ends.
 func (l *Locks) Acquire(ctx context.Context, name string) (release func(), err error) {
 	l.mu.Lock()
-	one := l.held[name]
-	if one == nil {
-		one = &lock{token: make(chan struct{}, 1)}
+	l2 := l.held[name]
+	if l2 == nil {
+		l2 = &namedLock{token: make(chan struct{}, 1)}
 		if l.held == nil {
-			l.held = map[string]*lock{}
+			l.held = map[string]*namedLock{}
 		}
-		l.held[name] = one
+		l.held[name] = l2
 	}
-	one.users++
+	l2.users++
 	l.mu.Unlock()
-	leave := func() {
+	unref := func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if one.users--; one.users == 0 {
+		if l2.users--; l2.users == 0 {
 			delete(l.held, name)
 		}
 	}
 	select {
-	case one.token <- struct{}{}:
-		return func() { <-one.token; leave() }, nil
+	case l2.token <- struct{}{}:
+		return func() { <-l2.token; unref() }, nil
 	case <-ctx.Done():
-		leave()
+		unref()
 		return nil, context.Cause(ctx)
 	}
 }

@@ -33,11 +33,13 @@ func Latest(ref reference.Named) bool {
 	return ok && !digested && tagged.Tag() == "latest"
 }
 
-// errUngiven is that another node has an image, which did not come from there.
-var errUngiven = errors.New("another node has the image")
+// errPeerTransfer is that another node has an image, which did not come from there.
+var errPeerTransfer = errors.New("another node has the image")
 
 // Ungiven adds to why a registry cannot be reached why the image did not come from another node either. Whatever that is, trying again may cure it.
-func Ungiven(err, fault error) error { return fmt.Errorf("%w; %w: %v", err, errUngiven, fault) }
+func Ungiven(err, otherErr error) error {
+	return fmt.Errorf("%w; %w: %v", err, errPeerTransfer, otherErr)
+}
 
 // PullError says in words why an image cannot be had, by what a registry said or by an engine's text of that, which has no codes. What trying again
 // cannot cure wraps driver.ErrInvalid.
@@ -51,13 +53,13 @@ func PullError(ref reference.Named, err error) error {
 func explainPull(ref reference.Named, err error) error {
 	image, registry := reference.FamiliarString(ref), reference.Domain(ref)
 	text, status := strings.ToLower(err.Error()), 0
-	if refused, ok := errors.AsType[*transport.Error](err); ok {
-		status = refused.StatusCode
+	if regErr, ok := errors.AsType[*transport.Error](err); ok {
+		status = regErr.StatusCode
 	}
-	if errors.Is(err, errUngiven) { // what is said is not the registry's alone
+	if errors.Is(err, errPeerTransfer) { // what is said is not the registry's alone
 		text = ""
 	}
-	says := func(words ...string) bool {
+	contains := func(words ...string) bool {
 		for _, w := range words {
 			if strings.Contains(text, w) {
 				return true
@@ -68,12 +70,12 @@ func explainPull(ref reference.Named, err error) error {
 	switch {
 	case errors.Is(err, driver.ErrInvalid):
 		return driver.Invalidf("pull image %q: %w", image, err)
-	case status == http.StatusTooManyRequests || says("too many requests", "toomanyrequests"):
+	case status == http.StatusTooManyRequests || contains("too many requests", "toomanyrequests"):
 		return fmt.Errorf("pull image %q: rate limited by registry %s: wait, or use credentials: %w", image, registry, err)
 	case status == http.StatusUnauthorized || status == http.StatusForbidden ||
-		says("access denied", "denied:", "is denied", "access forbidden", "unauthorized", "no basic auth credentials", "authentication required", "incorrect username"):
+		contains("access denied", "denied:", "is denied", "access forbidden", "unauthorized", "no basic auth credentials", "authentication required", "incorrect username"):
 		return driver.Invalidf("pull image %q: registry %s denied access, or the image does not exist: check the name and the credentials in option \"auth\": %w", image, registry, err)
-	case status == http.StatusNotFound || says("manifest unknown", "not found", "repository does not exist", "name unknown", "no matching manifest", "invalid reference"):
+	case status == http.StatusNotFound || contains("manifest unknown", "not found", "repository does not exist", "name unknown", "no matching manifest", "invalid reference"):
 		return driver.Invalidf("pull image %q: registry %s has no such image or tag for this platform: correct option \"image\" or push it: %w", image, registry, err)
 	}
 	return fmt.Errorf("pull image %q: registry %s: %w: to distribute an image without a registry, use `cluster image push`", image, registry, err)

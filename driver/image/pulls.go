@@ -17,11 +17,11 @@ type Pulls struct {
 	Idle        time.Duration // a pull in which nothing moves for so long is given up
 	NoticeEvery time.Duration // how often those who wait are told of progress
 
-	mu    sync.Mutex
-	going map[string]*pull
+	mu     sync.Mutex
+	active map[string]*activePull
 }
 
-type pull struct {
+type activePull struct {
 	waiters  int
 	cancel   context.CancelFunc
 	done     chan struct{}
@@ -31,71 +31,71 @@ type pull struct {
 
 // Do has run pull an image, or joins the pull that goes on for the same image and secret; the last of those who give up waiting ends it. run says
 // whenever something moved how far it is. The secret is printed nowhere.
-func (p *Pulls) Do(ctx context.Context, ref reference.Named, secret string, notice func(string), run func(ctx context.Context, moved func(progress string)) error) error {
+func (p *Pulls) Do(ctx context.Context, ref reference.Named, secret string, notice func(string), run func(ctx context.Context, onProgress func(progress string)) error) error {
 	key := ref.String() + "\x00" + secret
 	p.mu.Lock()
-	going := p.going[key]
-	if going == nil {
+	pull := p.active[key]
+	if pull == nil {
 		background, cancel := context.WithCancel(context.WithoutCancel(ctx))
-		going = &pull{cancel: cancel, done: make(chan struct{})}
-		if p.going == nil {
-			p.going = map[string]*pull{}
+		pull = &activePull{cancel: cancel, done: make(chan struct{})}
+		if p.active == nil {
+			p.active = map[string]*activePull{}
 		}
-		p.going[key] = going
+		p.active[key] = pull
 		go func() {
-			going.err = p.run(background, going, run)
+			pull.err = p.run(background, pull, run)
 			p.mu.Lock()
-			if p.going[key] == going {
-				delete(p.going, key)
+			if p.active[key] == pull {
+				delete(p.active, key)
 			}
 			p.mu.Unlock()
-			close(going.done)
+			close(pull.done)
 		}()
 	}
-	going.waiters++
+	pull.waiters++
 	p.mu.Unlock()
 
-	err := going.wait(ctx, reference.FamiliarString(ref), p.NoticeEvery, notice)
+	err := pull.wait(ctx, reference.FamiliarString(ref), p.NoticeEvery, notice)
 
 	p.mu.Lock()
-	going.waiters--
-	last := going.waiters == 0
-	if last && p.going[key] == going {
-		delete(p.going, key) // whoever comes now begins another
+	pull.waiters--
+	last := pull.waiters == 0
+	if last && p.active[key] == pull {
+		delete(p.active, key) // whoever comes now begins another
 	}
 	p.mu.Unlock()
 	if last {
-		going.cancel()
-		<-going.done
+		pull.cancel()
+		<-pull.done
 	}
 	return err
 }
 
-func (g *pull) wait(ctx context.Context, image string, every time.Duration, notice func(string)) error {
+func (p *activePull) wait(ctx context.Context, image string, interval time.Duration, notice func(string)) error {
 	if notice == nil {
 		notice = func(string) {}
 	}
-	tick := time.NewTicker(every)
+	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	notice("pulling image " + image)
-	said := ""
+	reported := ""
 	for {
 		select {
-		case <-g.done:
-			return g.err
+		case <-p.done:
+			return p.err
 		case <-ctx.Done():
 			return cause.Image(fmt.Errorf("pull image %q: %w", image, context.Cause(ctx)))
 		case <-tick.C:
-			if now := g.progress.Load(); now != nil && *now != said {
-				said = *now
-				notice(fmt.Sprintf("pulling image %s: %s", image, said))
+			if now := p.progress.Load(); now != nil && *now != reported {
+				reported = *now
+				notice(fmt.Sprintf("pulling image %s: %s", image, reported))
 			}
 		}
 	}
 }
 
 // run pulls, for as long as something moves.
-func (p *Pulls) run(ctx context.Context, g *pull, run func(context.Context, func(string)) error) error {
+func (p *Pulls) run(ctx context.Context, g *activePull, run func(context.Context, func(string)) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	stalled := fmt.Errorf("no progress for %v; check that the node can reach the registry", p.Idle)
@@ -110,11 +110,11 @@ func (p *Pulls) run(ctx context.Context, g *pull, run func(context.Context, func
 
 // Progress sums up how far the layers of an image are. Its methods may be called by many at a time.
 type Progress struct {
-	mu    sync.Mutex
-	parts map[string]part
+	mu     sync.Mutex
+	layers map[string]layerProgress
 }
 
-type part struct {
+type layerProgress struct {
 	current, total int64
 	done           bool
 }
@@ -123,7 +123,7 @@ type part struct {
 func (p *Progress) Layer(id string, current, total int64, done bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	one := p.parts[id]
+	one := p.layers[id]
 	if total > 0 {
 		one.total = total
 	}
@@ -132,10 +132,10 @@ func (p *Progress) Layer(id string, current, total int64, done bool) {
 		one.current = one.total
 	}
 	one.total = max(one.total, one.current)
-	if p.parts == nil {
-		p.parts = map[string]part{}
+	if p.layers == nil {
+		p.layers = map[string]layerProgress{}
 	}
-	p.parts[id] = one
+	p.layers[id] = one
 }
 
 // String is like "2 of 5 layers, 40 % of 120 MB".
@@ -144,13 +144,13 @@ func (p *Progress) String() string {
 	defer p.mu.Unlock()
 	var current, total int64
 	done := 0
-	for _, part := range p.parts {
+	for _, part := range p.layers {
 		current, total = current+part.current, total+part.total
 		if part.done {
 			done++
 		}
 	}
-	text := fmt.Sprintf("%d of %d layers", done, len(p.parts))
+	text := fmt.Sprintf("%d of %d layers", done, len(p.layers))
 	if total > 0 {
 		text += fmt.Sprintf(", %d %% of %.1f MB", current*100/total, float64(total)/1e6)
 	}

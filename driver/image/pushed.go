@@ -40,8 +40,8 @@ func (s *Store) Pushed(ctx context.Context, namespace string, ref reference.Name
 	}
 	key := namespace + "/" + ref.String()
 	s.mu.Lock()
-	last := s.books.Pushed[key]
-	_, pulled := s.books.Names[ref.String()]
+	last := s.refs.Pushed[key]
+	_, pulled := s.refs.Names[ref.String()]
 	s.mu.Unlock()
 	if last != "" && last == reserved {
 		return s.hold(u, last)
@@ -57,11 +57,11 @@ func (s *Store) Pushed(ctx context.Context, namespace string, ref reference.Name
 		return Image{}, false, fmt.Errorf("check whether image %q was pushed: %w", reference.FamiliarString(ref), err)
 	}
 	if pushed == nil {
-		return Image{}, false, s.keepPushed(key, "")
+		return Image{}, false, s.rememberPushed(key, "")
 	}
-	if _, there := s.lookUp(pushed.ID); !there {
-		err := s.pulls.Do(ctx, ref, "pushed "+pushed.ID, notice, func(ctx context.Context, moved func(string)) error {
-			err := s.takePushed(ctx, pushed, moved)
+	if _, ok := s.lookup(pushed.ID); !ok {
+		err := s.pulls.Do(ctx, ref, "pushed "+pushed.ID, notice, func(ctx context.Context, onProgress func(string)) error {
+			err := s.pullPushed(ctx, pushed, onProgress)
 			if ctx.Err() != nil && err != nil {
 				err = context.Cause(ctx)
 			}
@@ -71,21 +71,21 @@ func (s *Store) Pushed(ctx context.Context, namespace string, ref reference.Name
 			return Image{}, true, cause.Image(fmt.Errorf("pull image %q from the nodes that store it: %w", reference.FamiliarString(ref), err))
 		}
 	}
-	if err := s.keepPushed(key, pushed.ID); err != nil {
+	if err := s.rememberPushed(key, pushed.ID); err != nil {
 		return Image{}, true, err
 	}
 	return s.hold(u, pushed.ID)
 }
 
 // Meant asks what people pushed under a name. If nothing here would do without an answer, it asks again for a while: servers may be choosing a leader.
-func Meant(ctx context.Context, from Neighbours, namespace string, ref reference.Named, spare bool) (*cluster.PushedImage, error) {
+func Meant(ctx context.Context, from Neighbours, namespace string, ref reference.Named, hasFallback bool) (*cluster.PushedImage, error) {
 	const tries = 10
 	for try := 1; ; try++ {
 		pushed, err := from.Pushed(ctx, namespace, ref.String())
-		if err == nil || spare || try == tries || ctx.Err() != nil || cluster.CodeOf(err) != cluster.CodeUnavailable {
+		if err == nil || hasFallback || try == tries || ctx.Err() != nil || cluster.CodeOf(err) != cluster.CodeUnavailable {
 			return pushed, err
 		}
-		if err := pause(ctx, time.Second); err != nil {
+		if err := sleepJitter(ctx, time.Second); err != nil {
 			return nil, err
 		}
 	}
@@ -96,43 +96,43 @@ func Mistaken(ctx context.Context, from Neighbours, namespace string, ref refere
 	if err == nil || from == nil || errors.Is(ctx.Err(), context.Canceled) {
 		return err
 	}
-	alike := from.Alike(context.WithoutCancel(ctx), namespace, ref.String()) // also when all its time was spent on the registry
-	if len(alike) == 0 {
+	similar := from.Alike(context.WithoutCancel(ctx), namespace, ref.String()) // also when all its time was spent on the registry
+	if len(similar) == 0 {
 		return err
 	}
-	return fmt.Errorf("%w; the images pushed to namespace %q include %s, but not %s", err, namespace, strings.Join(alike, ", "), reference.FamiliarString(ref))
+	return fmt.Errorf("%w; the images pushed to namespace %q include %s, but not %s", err, namespace, strings.Join(similar, ", "), reference.FamiliarString(ref))
 }
 
 func (s *Store) hold(u Use, id string) (Image, bool, error) {
 	if err := s.Hold(u, id); err != nil {
 		return Image{}, true, err
 	}
-	found, _ := s.lookUp(id)
+	found, _ := s.lookup(id)
 	return found, true, nil
 }
 
-func (s *Store) lookUp(id string) (Image, bool) {
+func (s *Store) lookup(id string) (Image, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	_, there := s.images[id]
-	return s.image(id), there
+	_, ok := s.images[id]
+	return s.image(id), ok
 }
 
-// keepPushed keeps which image was meant last, for times without a server; "" is none.
-func (s *Store) keepPushed(key, id string) error {
+// rememberPushed keeps which image was meant last, for times without a server; "" is none.
+func (s *Store) rememberPushed(key, id string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.books.Pushed[key] == id {
+	if s.refs.Pushed[key] == id {
 		return nil
 	}
-	s.books.Pushed[key] = id
+	s.refs.Pushed[key] = id
 	if id == "" {
-		delete(s.books.Pushed, key)
+		delete(s.refs.Pushed, key)
 	}
 	return s.saveLocked()
 }
 
-func (s *Store) takePushed(ctx context.Context, pushed *cluster.PushedImage, moved func(string)) error {
+func (s *Store) pullPushed(ctx context.Context, pushed *cluster.PushedImage, onProgress func(string)) error {
 	if err := Suits(pushed); err != nil {
 		return err
 	}
@@ -146,37 +146,37 @@ func (s *Store) takePushed(ctx context.Context, pushed *cluster.PushedImage, mov
 		if err != nil {
 			return nil, err
 		}
-		return &counted{ReadCloser: from, progress: progress}, nil
-	}, moved)
+		return &progressReader{ReadCloser: from, progress: progress}, nil
+	}, onProgress)
 }
 
-// counted tells how much was read.
-type counted struct {
+// progressReader tells how much was read.
+type progressReader struct {
 	io.ReadCloser
 	progress func(current, total int64)
 	read     int64
 }
 
-func (c *counted) Read(b []byte) (int, error) {
-	n, err := c.ReadCloser.Read(b)
-	c.read += int64(n)
-	c.progress(c.read, 0)
+func (r *progressReader) Read(b []byte) (int, error) {
+	n, err := r.ReadCloser.Read(b)
+	r.read += int64(n)
+	r.progress(r.read, 0)
 	return n, err
 }
 
 // readPart reads a small part, which is what its digest says.
 func readPart(ctx context.Context, from Neighbours, pushed *cluster.PushedImage, part cluster.ImagePart) ([]byte, error) {
-	packed, err := from.Part(ctx, pushed, part)
+	compressed, err := from.Part(ctx, pushed, part)
 	if err != nil {
 		return nil, err
 	}
-	defer packed.Close()
-	plain, err := decompress(packed)
+	defer compressed.Close()
+	plain, err := decompress(compressed)
 	if err != nil {
 		return nil, err
 	}
 	defer plain.Close()
-	content, err := io.ReadAll(io.LimitReader(plain, mostManifest+1))
+	content, err := io.ReadAll(io.LimitReader(plain, maxManifestSize+1))
 	if err == nil && digest.FromBytes(content).String() != part.Digest {
 		err = errors.New("digest mismatch: it was corrupted on a node or in transit")
 	}
@@ -193,7 +193,7 @@ func Suits(pushed *cluster.PushedImage) error {
 }
 
 // WriteArchive writes an image that people pushed as `docker save` would, under a name, for an engine to load.
-func WriteArchive(ctx context.Context, to io.Writer, from Neighbours, pushed *cluster.PushedImage, name string, moved func(string)) error {
+func WriteArchive(ctx context.Context, to io.Writer, from Neighbours, pushed *cluster.PushedImage, name string, onProgress func(string)) error {
 	config, err := readPart(ctx, from, pushed, pushed.Parts[0])
 	if err != nil {
 		return fmt.Errorf("image configuration: %w", err)
@@ -204,12 +204,12 @@ func WriteArchive(ctx context.Context, to io.Writer, from Neighbours, pushed *cl
 		layers = append(layers, digest.Digest(part.Digest))
 		all.Layer(part.Digest, 0, part.Size, false)
 	}
-	return writeSaved(to, config, name, layers, func(i int) (int64, func(io.Writer) error, error) {
+	return writeDockerArchive(to, config, name, layers, func(i int) (int64, func(io.Writer) error, error) {
 		part := pushed.Parts[i+1]
 		return part.Size, func(to io.Writer) error {
 			err := copyPart(ctx, to, from, pushed, part, func(have int64) {
 				all.Layer(part.Digest, have, part.Size, false)
-				moved(all.String())
+				onProgress(all.String())
 			})
 			all.Layer(part.Digest, -1, 0, true)
 			return err
@@ -217,8 +217,8 @@ func WriteArchive(ctx context.Context, to io.Writer, from Neighbours, pushed *cl
 	})
 }
 
-// writeSaved writes an image as `docker save` would. layer says how long a layer is, unpacked, and what writes it; nil is one that the engine has.
-func writeSaved(to io.Writer, config []byte, name string, layers []digest.Digest, layer func(i int) (size int64, write func(io.Writer) error, err error)) error {
+// writeDockerArchive writes an image as `docker save` would. layer says how long a layer is, unpacked, and what writes it; nil is one that the engine has.
+func writeDockerArchive(to io.Writer, config []byte, name string, layers []digest.Digest, layer func(i int) (size int64, write func(io.Writer) error, err error)) error {
 	type saved struct {
 		Config           string
 		RepoTags, Layers []string
@@ -255,19 +255,19 @@ func writeSaved(to io.Writer, config []byte, name string, layers []digest.Digest
 }
 
 // copyPart writes the content of a part, and says whether it was what its digest says.
-func copyPart(ctx context.Context, to io.Writer, from Neighbours, pushed *cluster.PushedImage, part cluster.ImagePart, moved func(int64)) error {
-	packed, err := from.Part(ctx, pushed, part)
+func copyPart(ctx context.Context, to io.Writer, from Neighbours, pushed *cluster.PushedImage, part cluster.ImagePart, onProgress func(int64)) error {
+	compressed, err := from.Part(ctx, pushed, part)
 	if err != nil {
 		return err
 	}
-	defer packed.Close()
-	plain, err := decompress(packed)
+	defer compressed.Close()
+	plain, err := decompress(compressed)
 	if err != nil {
 		return err
 	}
 	defer plain.Close()
 	sum, have := sha256.New(), int64(0)
-	content := &watched{ctx: ctx, inner: io.TeeReader(plain, sum), moved: func() error { have += 4 << 20; moved(have); return nil }}
+	content := &contextReader{ctx: ctx, inner: io.TeeReader(plain, sum), onProgress: func() error { have += 4 << 20; onProgress(have); return nil }}
 	if _, err := io.Copy(to, content); err != nil {
 		return err
 	}

@@ -38,8 +38,8 @@ type Registries struct {
 	Insecure []string
 }
 
-// mostManifest is how large a registry's answer about an image may be.
-const mostManifest = 4 << 20
+// maxManifestSize is how large a registry's answer about an image may be.
+const maxManifestSize = 4 << 20
 
 // The kinds of what registries say of an image.
 var (
@@ -47,8 +47,8 @@ var (
 	manifestTypes = []string{oci.MediaTypeImageManifest, "application/vnd.docker.distribution.manifest.v2+json"}
 )
 
-// place is a repository at a registry or at a mirror of it.
-type place struct {
+// endpoint is a repository at a registry or at a mirror of it.
+type endpoint struct {
 	repo name.Repository
 	auth *Credentials
 
@@ -56,12 +56,12 @@ type place struct {
 	client *http.Client // nil before it was asked
 }
 
-// places are where an image may be had, mirrors first.
-func (r Registries) places(ctx context.Context, ref reference.Named, own *Credentials) ([]*place, error) {
+// endpoints are where an image may be had, mirrors first.
+func (r Registries) endpoints(ctx context.Context, ref reference.Named, own *Credentials) ([]*endpoint, error) {
 	domain := reference.Domain(ref)
-	var all []*place
+	var all []*endpoint
 	add := func(address string, auth *Credentials) error {
-		at := host(address)
+		at := registryHost(address)
 		options := []name.Option{name.StrictValidation}
 		if slices.Contains(r.Insecure, at) || strings.HasPrefix(address, "http://") {
 			options = append(options, name.Insecure)
@@ -70,11 +70,11 @@ func (r Registries) places(ctx context.Context, ref reference.Named, own *Creden
 		if err != nil {
 			return fmt.Errorf("registry %q: %w", address, err)
 		}
-		all = append(all, &place{repo: repo, auth: auth})
+		all = append(all, &endpoint{repo: repo, auth: auth})
 		return nil
 	}
 	for _, mirror := range r.Mirrors[domain] {
-		auth, err := r.Keys.For(ctx, host(mirror))
+		auth, err := r.Keys.For(ctx, registryHost(mirror))
 		if err == nil {
 			err = add(mirror, auth)
 		}
@@ -93,97 +93,97 @@ func (c *Credentials) authorization() authn.Authenticator {
 	return authn.FromConfig(authn.AuthConfig{Username: c.Username, Password: c.Password, IdentityToken: c.IdentityToken})
 }
 
-// careful refuses to speak without encryption to other machines, unless it is allowed for that one.
-type careful struct {
+// httpsOnlyTransport refuses to speak without encryption to other machines, unless it is allowed for that one.
+type httpsOnlyTransport struct {
 	insecure []string
 	inner    http.RoundTripper
 }
 
-func (c careful) RoundTrip(q *http.Request) (*http.Response, error) {
-	if q.URL.Scheme != "https" && !slices.Contains(c.insecure, q.URL.Host) && !isHere(q.URL.Hostname()) {
-		return nil, fmt.Errorf("%s would be accessed over plain HTTP: give it a TLS certificate, or add it to insecure_registries in the node's docker plugin config", q.URL.Host)
+func (t httpsOnlyTransport) RoundTrip(req *http.Request) (*http.Response, error) {
+	if req.URL.Scheme != "https" && !slices.Contains(t.insecure, req.URL.Host) && !isLoopback(req.URL.Hostname()) {
+		return nil, fmt.Errorf("%s would be accessed over plain HTTP: give it a TLS certificate, or add it to insecure_registries in the node's docker plugin config", req.URL.Host)
 	}
-	return c.inner.RoundTrip(q)
+	return t.inner.RoundTrip(req)
 }
 
-func isHere(host string) bool {
+func isLoopback(host string) bool {
 	address, err := netip.ParseAddr(host)
 	return host == "localhost" || err == nil && address.IsLoopback()
 }
 
-// patience is how long a registry may say nothing before it is asked again.
-const patience = 20 * time.Second
+// registryTimeout is how long a registry may say nothing before it is asked again.
+const registryTimeout = 20 * time.Second
 
 // connect signs in.
-func (p *place) connect(ctx context.Context, r Registries) error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.client != nil {
+func (e *endpoint) connect(ctx context.Context, r Registries) error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.client != nil {
 		return nil
 	}
 	base := http.DefaultTransport.(*http.Transport).Clone()
 	base.DialContext = (&net.Dialer{Timeout: 10 * time.Second}).DialContext
-	base.ResponseHeaderTimeout = patience
+	base.ResponseHeaderTimeout = registryTimeout
 	insecure := slices.Clone(r.Insecure)
 	for _, mirrors := range r.Mirrors {
 		for _, mirror := range mirrors {
 			if strings.HasPrefix(mirror, "http://") {
-				insecure = append(insecure, host(mirror))
+				insecure = append(insecure, registryHost(mirror))
 			}
 		}
 	}
-	signed, err := transport.NewWithContext(ctx, p.repo.Registry, p.auth.authorization(), careful{insecure, base}, []string{p.repo.Scope(transport.PullScope)})
+	authorized, err := transport.NewWithContext(ctx, e.repo.Registry, e.auth.authorization(), httpsOnlyTransport{insecure, base}, []string{e.repo.Scope(transport.PullScope)})
 	if err != nil {
 		base.CloseIdleConnections()
 		return err
 	}
-	p.client = &http.Client{Transport: signed}
+	e.client = &http.Client{Transport: authorized}
 	return nil
 }
 
-func (p *place) close() {
-	if p.client != nil {
-		p.client.CloseIdleConnections()
+func (e *endpoint) close() {
+	if e.client != nil {
+		e.client.CloseIdleConnections()
 	}
 }
 
 // get asks for a part of the repository, from a byte on, up to another if there is a beginning.
-func (p *place) get(ctx context.Context, part string, from, to int64, accept ...string) (*http.Response, error) {
-	url := fmt.Sprintf("%s://%s/v2/%s/%s", p.repo.Scheme(), p.repo.RegistryStr(), p.repo.RepositoryStr(), part)
-	q, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+func (e *endpoint) get(ctx context.Context, part string, from, to int64, accept ...string) (*http.Response, error) {
+	url := fmt.Sprintf("%s://%s/v2/%s/%s", e.repo.Scheme(), e.repo.RegistryStr(), e.repo.RepositoryStr(), part)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return nil, err
 	}
 	if len(accept) > 0 {
-		q.Header.Set("Accept", strings.Join(accept, ","))
+		req.Header.Set("Accept", strings.Join(accept, ","))
 	}
 	if from > 0 {
-		q.Header.Set("Range", fmt.Sprintf("bytes=%d-%d", from, to-1))
+		req.Header.Set("Range", fmt.Sprintf("bytes=%d-%d", from, to-1))
 	}
-	answer, err := p.client.Do(q)
+	resp, err := e.client.Do(req)
 	if err != nil {
 		return nil, err
 	}
-	if err := transport.CheckError(answer, http.StatusOK, http.StatusPartialContent); err != nil {
-		answer.Body.Close()
+	if err := transport.CheckError(resp, http.StatusOK, http.StatusPartialContent); err != nil {
+		resp.Body.Close()
 		return nil, err
 	}
-	return answer, nil
+	return resp, nil
 }
 
-// document reads a manifest or a configuration, which must be what its digest says where there is one.
-func (p *place) document(ctx context.Context, part string, want digest.Digest, accept ...string) ([]byte, error) {
-	answer, err := p.get(ctx, part, 0, 0, accept...)
+// getMetadata reads a manifest or a configuration, which must be what its digest says where there is one.
+func (e *endpoint) getMetadata(ctx context.Context, part string, want digest.Digest, accept ...string) ([]byte, error) {
+	resp, err := e.get(ctx, part, 0, 0, accept...)
 	if err != nil {
 		return nil, err
 	}
-	defer answer.Body.Close()
-	content, err := io.ReadAll(io.LimitReader(answer.Body, mostManifest+1))
+	defer resp.Body.Close()
+	content, err := io.ReadAll(io.LimitReader(resp.Body, maxManifestSize+1))
 	switch {
 	case err != nil:
 		return nil, err
-	case len(content) > mostManifest:
-		return nil, driver.Invalidf("the image metadata exceeds the limit of %d MB", mostManifest>>20)
+	case len(content) > maxManifestSize:
+		return nil, driver.Invalidf("the image metadata exceeds the limit of %d MB", maxManifestSize>>20)
 	case want != "" && (want.Validate() != nil || want.Algorithm().FromBytes(content) != want):
 		return nil, fmt.Errorf("the image metadata does not match the digest %s: the registry or a proxy changed it", want)
 	}
@@ -191,7 +191,7 @@ func (p *place) document(ctx context.Context, part string, want digest.Digest, a
 }
 
 // manifest finds what an image consists of, for this machine, and the texts that say so.
-func (p *place) manifest(ctx context.Context, ref reference.Named) (m oci.Manifest, texts [][]byte, err error) {
+func (e *endpoint) manifest(ctx context.Context, ref reference.Named) (m oci.Manifest, texts [][]byte, err error) {
 	id, want := "latest", digest.Digest("")
 	if tagged, ok := ref.(reference.Tagged); ok {
 		id = tagged.Tag()
@@ -201,7 +201,7 @@ func (p *place) manifest(ctx context.Context, ref reference.Named) (m oci.Manife
 		id = want.String()
 	}
 	for range 3 { // an index may name another
-		content, err := p.document(ctx, "manifests/"+id, want, slices.Concat(manifestTypes, indexTypes)...)
+		content, err := e.getMetadata(ctx, "manifests/"+id, want, slices.Concat(manifestTypes, indexTypes)...)
 		if err != nil {
 			return m, nil, err
 		}
@@ -214,7 +214,7 @@ func (p *place) manifest(ctx context.Context, ref reference.Named) (m oci.Manife
 			err = readManifest(content, &m)
 			return m, texts, err
 		}
-		one, err := choose(index.Manifests, runtime.GOOS, runtime.GOARCH)
+		one, err := choosePlatform(index.Manifests, runtime.GOOS, runtime.GOARCH)
 		if err != nil {
 			return m, nil, err
 		}
@@ -228,55 +228,55 @@ type Offer struct {
 	Shared
 	registries Registries
 	manifest   oci.Manifest
-	places     []*place // that have its layers, the one that answered first; none: a neighbour told of the image
-	sight      Sight    // of its layers, see [Carrier.Look]
+	endpoints  []*endpoint // that have its layers, the one that answered first; none: a neighbour told of the image
+	peerLayers Sight       // of its layers, see [Carrier.Look]
 }
 
-// find asks an image's registry, and mirrors of it before, what a name means. away says that none of them could be reached.
-func (r Registries) find(ctx context.Context, ref reference.Named, own *Credentials) (found *Offer, away bool, err error) {
-	places, err := r.places(ctx, ref, own)
+// resolve asks an image's registry, and mirrors of it before, what a name means. away says that none of them could be reached.
+func (r Registries) resolve(ctx context.Context, ref reference.Named, own *Credentials) (found *Offer, unreachable bool, err error) {
+	endpoints, err := r.endpoints(ctx, ref, own)
 	if err != nil {
 		return nil, false, err
 	}
-	found = &Offer{registries: r, places: places}
-	var problems []error
-	for i, p := range places {
-		own, cancel := share(ctx, len(places)-i)
+	found = &Offer{registries: r, endpoints: endpoints}
+	var errs []error
+	for i, p := range endpoints {
+		own, cancel := splitDeadline(ctx, len(endpoints)-i)
 		err = p.connect(own, r)
 		if err == nil {
 			found.manifest, found.Manifests, err = p.manifest(own, ref)
 		}
 		if err == nil {
 			of := found.manifest.Config.Digest
-			found.Config, err = p.document(own, "blobs/"+of.String(), of)
+			found.Config, err = p.getMetadata(own, "blobs/"+of.String(), of)
 		}
 		cancel()
 		if err == nil {
-			found.places = append(places[i:], places[:i]...)
+			found.endpoints = append(endpoints[i:], endpoints[:i]...)
 			return found, false, nil
 		}
-		problems = append(problems, err)
+		errs = append(errs, err)
 	}
 	found.Close()
-	last := len(problems) - 1
-	return nil, !slices.ContainsFunc(problems, func(err error) bool { return !unreached(err) }), errors.Join(problems[last], errors.Join(problems[:last]...))
+	last := len(errs) - 1
+	return nil, !slices.ContainsFunc(errs, func(err error) bool { return !isUnreachable(err) }), errors.Join(errs[last], errors.Join(errs[:last]...))
 }
 
-// share is a context with one's part of the time that there is for so many: a mirror that hangs leaves the registry the other half.
-func share(ctx context.Context, among int) (context.Context, context.CancelFunc) {
+// splitDeadline is a context with one's part of the time that there is for so many: a mirror that hangs leaves the registry the other half.
+func splitDeadline(ctx context.Context, n int) (context.Context, context.CancelFunc) {
 	until, limited := ctx.Deadline()
 	if !limited {
 		return ctx, func() {}
 	}
-	return context.WithTimeout(ctx, time.Until(until)/time.Duration(among))
+	return context.WithTimeout(ctx, time.Until(until)/time.Duration(n))
 }
 
-// isOpen reports whether who answered asked for no credentials: then anybody may have the image.
-func (o *Offer) isOpen() bool { return o.places[0].auth == nil }
+// isPublic reports whether who answered asked for no credentials: then anybody may have the image.
+func (o *Offer) isPublic() bool { return o.endpoints[0].auth == nil }
 
 // Close lets go of the registry.
 func (o *Offer) Close() {
-	for _, p := range o.places {
+	for _, p := range o.endpoints {
 		p.close()
 	}
 }
@@ -288,7 +288,7 @@ func readManifest(content []byte, m *oci.Manifest) error {
 	if m.SchemaVersion == 1 {
 		return driver.Invalidf("the image uses manifest schema 1, which was deprecated in 2019: rebuild and push it")
 	}
-	if m.Config.Digest.Validate() != nil || m.Config.Size > mostManifest || !isImage(m.Config.MediaType) {
+	if m.Config.Digest.Validate() != nil || m.Config.Size > maxManifestSize || !isImage(m.Config.MediaType) {
 		return driver.Invalidf("not a container image: its type is %q", cmp.Or(m.ArtifactType, m.Config.MediaType, "unknown"))
 	}
 	for _, l := range m.Layers {
@@ -303,32 +303,32 @@ func isImage(mediaType string) bool {
 	return slices.Contains([]string{"", oci.MediaTypeImageConfig, "application/vnd.docker.container.image.v1+json", "application/octet-stream"}, mediaType)
 }
 
-// choose finds the image for a machine among those for several.
-func choose(all []oci.Descriptor, system, arch string) (oci.Descriptor, error) {
+// choosePlatform finds the image for a machine among those for several.
+func choosePlatform(all []oci.Descriptor, goos, arch string) (oci.Descriptor, error) {
 	best, variant := -1, ""
-	var there []string
+	var platforms []string
 	for i, one := range all {
 		p := one.Platform
 		if p == nil {
-			p = &oci.Platform{OS: system, Architecture: arch} // which only images for one kind of machine leave out
+			p = &oci.Platform{OS: goos, Architecture: arch} // which only images for one kind of machine leave out
 		}
 		if p.OS == "unknown" { // what is said of another image
 			continue
 		}
-		there = append(there, strings.TrimSuffix(p.OS+"/"+p.Architecture+"/"+p.Variant, "/"))
-		if p.OS == system && p.Architecture == arch && !tooNew(arch, p.Variant) && (best < 0 || p.Variant > variant) {
+		platforms = append(platforms, strings.TrimSuffix(p.OS+"/"+p.Architecture+"/"+p.Variant, "/"))
+		if p.OS == goos && p.Architecture == arch && !isVariantTooNew(arch, p.Variant) && (best < 0 || p.Variant > variant) {
 			best, variant = i, p.Variant
 		}
 	}
 	if best < 0 {
 		return oci.Descriptor{}, driver.Invalidf("the image is not available for %s/%s, only for %s: build it for this architecture too, or exclude such nodes with a constraint on ${attr.cpu.arch}",
-			system, arch, strings.Join(there, ", "))
+			goos, arch, strings.Join(platforms, ", "))
 	}
 	return all[best], nil
 }
 
-// tooNew reports whether not every processor of an architecture has what a variant needs.
-func tooNew(arch, variant string) bool {
+// isVariantTooNew reports whether not every processor of an architecture has what a variant needs.
+func isVariantTooNew(arch, variant string) bool {
 	switch arch {
 	case "amd64":
 		return variant > "v1"
@@ -340,8 +340,8 @@ func tooNew(arch, variant string) bool {
 	return false
 }
 
-// blobs are layers on their way from registries, in a folder.
-type blobs struct {
+// blobDownloader are layers on their way from registries, in a folder.
+type blobDownloader struct {
 	dir          string
 	registries   Registries
 	stallTimeout time.Duration
@@ -349,39 +349,39 @@ type blobs struct {
 }
 
 // open reads a layer from a registry, packed as it is there. progress is told how much is here.
-func (b *blobs) open(ctx context.Context, places []*place, l oci.Descriptor, progress func(current, total int64)) (io.ReadCloser, error) {
-	release, err := b.locks.Acquire(ctx, l.Digest.String())
+func (d *blobDownloader) open(ctx context.Context, endpoints []*endpoint, l oci.Descriptor, progress func(current, total int64)) (io.ReadCloser, error) {
+	release, err := d.locks.Acquire(ctx, l.Digest.String())
 	if err != nil {
 		return nil, err
 	}
-	file, err := b.fetch(ctx, places, l, func(have int64) { progress(have, l.Size) })
+	file, err := d.fetch(ctx, endpoints, l, func(have int64) { progress(have, l.Size) })
 	if err != nil {
 		release()
 		return nil, err
 	}
-	return &passing{File: file, release: release}, nil
+	return &tempBlob{File: file, release: release}, nil
 }
 
-// passing is a file that goes when it was read, unless it stays for a pull that may have to go on later.
-type passing struct {
+// tempBlob is a file that goes when it was read, unless it stays for a pull that may have to go on later.
+type tempBlob struct {
 	*os.File
 	release func()
-	stays   bool
+	keep    bool
 }
 
-func (p *passing) Close() error {
-	defer p.release()
-	err := p.File.Close()
-	if !p.stays {
-		err = errors.Join(err, os.Remove(p.Name()))
+func (b *tempBlob) Close() error {
+	defer b.release()
+	err := b.File.Close()
+	if !b.keep {
+		err = errors.Join(err, os.Remove(b.Name()))
 	}
 	return err
 }
 
 // fetch has a layer's bytes in a file, which may have some from before. Where the registry stops in the middle it goes on there, at the next place if
 // there are several. moved is told how much is here.
-func (b *blobs) fetch(ctx context.Context, places []*place, l oci.Descriptor, moved func(int64)) (_ *os.File, err error) {
-	path := filepath.Join(b.dir, l.Digest.Encoded())
+func (d *blobDownloader) fetch(ctx context.Context, endpoints []*endpoint, l oci.Descriptor, onProgress func(int64)) (_ *os.File, err error) {
+	path := filepath.Join(d.dir, l.Digest.Encoded())
 	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, err
@@ -405,32 +405,32 @@ func (b *blobs) fetch(ctx context.Context, places []*place, l oci.Descriptor, mo
 	if have > l.Size {
 		err = restart()
 	}
-	vain := 0
+	retries := 0
 	for have < l.Size && err == nil {
-		moved(have)
+		onProgress(have)
 		before := have
-		err = b.more(ctx, places[vain%len(places)], l, have, restart, func(part []byte) error {
+		err = d.downloadFrom(ctx, endpoints[retries%len(endpoints)], l, have, restart, func(part []byte) error {
 			if have+int64(len(part)) > l.Size {
 				return fmt.Errorf("the registry sent more than the layer's %d bytes", l.Size)
 			}
 			_, err := file.Write(part)
 			sum.Write(part)
 			have += int64(len(part))
-			moved(have)
+			onProgress(have)
 			return err
 		})
-		if full := full(err, b.dir); full != nil {
+		if full := diskFullError(err, d.dir); full != nil {
 			return nil, errors.Join(full, os.Remove(path))
 		}
 		if have > before {
-			vain = 0
+			retries = 0
 		}
 		if err == nil && have < l.Size {
-			err = fmt.Errorf("%s closed the connection in the middle of a layer", places[vain%len(places)].repo.RegistryStr())
+			err = fmt.Errorf("%s closed the connection in the middle of a layer", endpoints[retries%len(endpoints)].repo.RegistryStr())
 		}
-		if err != nil && ctx.Err() == nil && vain < mostVain && !isFinal(err, len(places)-vain) {
-			err = pause(ctx, 100*time.Millisecond<<vain)
-			vain++
+		if err != nil && ctx.Err() == nil && retries < maxRetriesWithoutProgress && !isFinal(err, len(endpoints)-retries) {
+			err = sleepJitter(ctx, 100*time.Millisecond<<retries)
+			retries++
 		}
 	}
 	if err != nil {
@@ -443,44 +443,44 @@ func (b *blobs) fetch(ctx context.Context, places []*place, l oci.Descriptor, mo
 	return file, err
 }
 
-// mostVain is how often a layer is asked for without getting any more of it.
-const mostVain = 5
+// maxRetriesWithoutProgress is how often a layer is asked for without getting any more of it.
+const maxRetriesWithoutProgress = 5
 
 // isFinal reports whether a registry has refused, and no other is left to ask.
 func isFinal(err error, others int) bool {
-	refused, ok := errors.AsType[*transport.Error](err)
-	return ok && others <= 1 && refused.StatusCode < http.StatusInternalServerError && refused.StatusCode != http.StatusTooManyRequests
+	regErr, ok := errors.AsType[*transport.Error](err)
+	return ok && others <= 1 && regErr.StatusCode < http.StatusInternalServerError && regErr.StatusCode != http.StatusTooManyRequests
 }
 
-// more asks one place for the rest of a layer, and takes what comes.
-func (b *blobs) more(ctx context.Context, p *place, l oci.Descriptor, from int64, restart func() error, take func([]byte) error) error {
+// downloadFrom asks one place for the rest of a layer, and takes what comes.
+func (d *blobDownloader) downloadFrom(ctx context.Context, p *endpoint, l oci.Descriptor, from int64, restart func() error, take func([]byte) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	silent := time.AfterFunc(b.stallTimeout, func() { cancel(fmt.Errorf("%s stalled in the middle of a layer", p.repo.RegistryStr())) })
-	defer silent.Stop()
+	stallTimer := time.AfterFunc(d.stallTimeout, func() { cancel(fmt.Errorf("%s stalled in the middle of a layer", p.repo.RegistryStr())) })
+	defer stallTimer.Stop()
 	explain := func(err error) error {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
 		return err
 	}
-	if err := p.connect(ctx, b.registries); err != nil {
+	if err := p.connect(ctx, d.registries); err != nil {
 		return explain(err)
 	}
-	answer, err := p.get(ctx, "blobs/"+l.Digest.String(), from, l.Size)
+	resp, err := p.get(ctx, "blobs/"+l.Digest.String(), from, l.Size)
 	if err != nil {
 		return explain(err)
 	}
-	defer answer.Body.Close()
-	if from > 0 && answer.StatusCode != http.StatusPartialContent { // it only knows whole ones
+	defer resp.Body.Close()
+	if from > 0 && resp.StatusCode != http.StatusPartialContent { // it only knows whole ones
 		if err := restart(); err != nil {
 			return err
 		}
 	}
 	buffer := make([]byte, 256<<10)
 	for {
-		n, err := answer.Body.Read(buffer)
-		silent.Reset(b.stallTimeout)
+		n, err := resp.Body.Read(buffer)
+		stallTimer.Reset(d.stallTimeout)
 		if n > 0 {
 			if err := take(buffer[:n]); err != nil {
 				return err
@@ -495,8 +495,8 @@ func (b *blobs) more(ctx context.Context, p *place, l oci.Descriptor, from int64
 	}
 }
 
-// pause waits, about so long.
-func pause(ctx context.Context, d time.Duration) error {
+// sleepJitter waits, about so long.
+func sleepJitter(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d/2 + rand.N(d))
 	defer timer.Stop()
 	select {

@@ -18,10 +18,10 @@ import (
 
 func TestSave(t *testing.T) {
 	const imageName = "docker.io/team/app:1"
-	twice := layerOf(t, plain("a", "a"))
+	twice := layerOf(t, fileEntry("a", "a"))
 	original, saved := filepath.Join(t.TempDir(), "original.tar"), filepath.Join(t.TempDir(), "saved.tar")
 	tag, _ := name.NewTag(imageName)
-	if err := tarball.WriteToFile(original, tag, imageOf(t, twice, layerOf(t, plain("b", string(somewhatRandom(1<<20)))), twice)); err != nil {
+	if err := tarball.WriteToFile(original, tag, imageOf(t, twice, layerOf(t, fileEntry("b", string(compressibleBytes(1<<20)))), twice)); err != nil {
 		t.Fatal(err)
 	}
 	pushed, err := OpenSource(original, imageName, "")
@@ -38,7 +38,7 @@ func TestSave(t *testing.T) {
 			}
 			defer r.Close()
 			content, err := io.ReadAll(r)
-			return io.NopCloser(bytes.NewReader(packed(t, damage(content)))), err
+			return io.NopCloser(bytes.NewReader(compress(t, damage(content)))), err
 		}
 	}
 	good := source(func(b []byte) []byte { return b })
@@ -61,7 +61,7 @@ func TestSave(t *testing.T) {
 	if !slices.Equal(again.Image.Parts, pushed.Image.Parts) {
 		t.Errorf("saved %v, pushed %v", again.Image.Parts, pushed.Image.Parts)
 	}
-	if layout, err := again.from.layout(); err != nil || len(layout) != 1 || len(layout[0].layers) != 3 || layout[0].names[0] != imageName {
+	if layout, err := again.from.ociImages(); err != nil || len(layout) != 1 || len(layout[0].layers) != 3 || layout[0].names[0] != imageName {
 		t.Errorf("OCI layout: %+v, %v", layout, err)
 	}
 	if other, err := tarball.ImageFromPath(saved, &tag); err != nil {

@@ -31,11 +31,11 @@ type Shared struct {
 
 // Layers are the digests of what is in the layers, the lowest first.
 func (s *Shared) Layers() []digest.Digest {
-	var about docker.DockerOCIImage
-	if json.Unmarshal(s.Config, &about) != nil {
+	var info docker.DockerOCIImage
+	if json.Unmarshal(s.Config, &info) != nil {
 		return nil
 	}
-	return about.RootFS.DiffIDs
+	return info.RootFS.DiffIDs
 }
 
 // Suits reports whether the image is what a complete name means on this machine: by its digest, or else as one for such machines. Nodes may be of several kinds.
@@ -45,21 +45,21 @@ func (s *Shared) Suits(name string) bool {
 		return false
 	}
 	if named, ok := ref.(reference.Digested); ok {
-		return s.means(named.Digest())
+		return s.matchesDigest(named.Digest())
 	}
-	var about docker.DockerOCIImage
-	return json.Unmarshal(s.Config, &about) == nil && (about.Architecture == "" || about.Architecture == runtime.GOARCH) && (about.OS == "" || about.OS == "linux")
+	var info docker.DockerOCIImage
+	return json.Unmarshal(s.Config, &info) == nil && (info.Architecture == "" || info.Architecture == runtime.GOARCH) && (info.OS == "" || info.OS == "linux")
 }
 
-// means reports whether the image is what the digest names, on this machine.
-func (s *Shared) means(want digest.Digest) bool {
+// matchesDigest reports whether the image is what the digest names, on this machine.
+func (s *Shared) matchesDigest(want digest.Digest) bool {
 	for _, text := range s.Manifests {
 		if want.Validate() != nil || want.Algorithm().FromBytes(text) != want {
 			return false
 		}
 		var index oci.Index
 		if json.Unmarshal(text, &index) == nil && len(index.Manifests) > 0 {
-			one, err := choose(index.Manifests, runtime.GOOS, runtime.GOARCH)
+			one, err := choosePlatform(index.Manifests, runtime.GOOS, runtime.GOARCH)
 			if err != nil {
 				return false
 			}
@@ -72,8 +72,8 @@ func (s *Shared) means(want digest.Digest) bool {
 	return false
 }
 
-// mostShared is how much text an image may have that is told to other nodes.
-const mostShared = 256 << 10
+// maxSharedSize is how much text an image may have that is told to other nodes.
+const maxSharedSize = 256 << 10
 
 func (s *Shared) size() int {
 	size := len(s.Config)
@@ -85,94 +85,94 @@ func (s *Shared) size() int {
 
 // share lets other nodes have an image.
 func (s *Store) share(id digest.Digest, found Shared) error {
-	if found.size() > mostShared {
+	if found.size() > maxSharedSize {
 		return nil
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	r, there := s.images[id.String()]
-	if !there || r.Shared != nil {
+	r, ok := s.images[id.String()]
+	if !ok || r.Shared != nil {
 		return nil
 	}
 	r.Shared = &found
 	s.images[id.String()] = r
-	return s.write(filepath.Join(imagesDir, id.Encoded()), r)
+	return s.writeJSON(filepath.Join(imagesDir, id.Encoded()), r)
 }
 
 // Shares is the image of a complete name, if other nodes may have it, and whether they can have these layers from here. The name may be "".
 func (s *Store) Shares(name string, layers []digest.Digest) (found *Shared, has []bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if id, there := s.books.Names[name]; there {
+	if id, ok := s.refs.Names[name]; ok {
 		found = s.images[id].Shared
 	}
-	folders := s.sharedLocked(layers)
+	dirs := s.sharedLayerDirsLocked(layers)
 	for _, layer := range layers {
-		has = append(has, folders[layer] != "")
+		has = append(has, dirs[layer] != "")
 	}
 	return found, has
 }
 
-// sharedLocked are the folders of those of the layers that other nodes may have.
-func (s *Store) sharedLocked(layers []digest.Digest) map[digest.Digest]string {
-	folders := map[digest.Digest]string{}
+// sharedLayerDirsLocked are the folders of those of the layers that other nodes may have.
+func (s *Store) sharedLayerDirsLocked(layers []digest.Digest) map[digest.Digest]string {
+	dirs := map[digest.Digest]string{}
 	if len(layers) == 0 {
-		return folders
+		return dirs
 	}
 	for _, r := range s.images {
 		if r.Shared == nil {
 			continue
 		}
 		for i, layer := range r.Shared.Layers() {
-			if i >= len(r.Chain) || folders[layer] != "" || !slices.Contains(layers, layer) {
+			if i >= len(r.Chain) || dirs[layer] != "" || !slices.Contains(layers, layer) {
 				continue
 			}
-			folder := filepath.Join(s.dir, layersDir, r.Chain[i])
-			if _, err := os.Stat(filepath.Join(folder, traceFile)); err == nil {
-				folders[layer] = folder
+			dirPath := filepath.Join(s.dir, layersDir, r.Chain[i])
+			if _, err := os.Stat(filepath.Join(dirPath, tarSplitFile)); err == nil {
+				dirs[layer] = dirPath
 			}
 		}
 	}
-	return folders
+	return dirs
 }
 
-// traceFile is where a layer's folder has its trace.
-const traceFile = "trace"
+// tarSplitFile is where a layer's folder has its trace.
+const tarSplitFile = "trace"
 
 // WriteLayer writes a layer for another node, packed by zstd. An error before it has written anything wraps fs.ErrNotExist if the layer is not here.
 func (s *Store) WriteLayer(ctx context.Context, layer digest.Digest, to io.Writer) error {
 	s.mu.Lock()
-	folder := s.sharedLocked([]digest.Digest{layer})[layer]
+	dirPath := s.sharedLayerDirsLocked([]digest.Digest{layer})[layer]
 	s.mu.Unlock()
-	if folder == "" {
+	if dirPath == "" {
 		return fmt.Errorf("layer %s: %w", layer, os.ErrNotExist)
 	}
-	trace, err := os.Open(filepath.Join(folder, traceFile))
+	metadata, err := os.Open(filepath.Join(dirPath, tarSplitFile))
 	if err != nil {
 		return err
 	}
-	defer trace.Close()
-	return s.outlet.send(ctx, to, func() error { return nil }, func(to io.Writer) error { return retrace(trace, filepath.Join(folder, "files"), to) })
+	defer metadata.Close()
+	return s.layerServer.send(ctx, to, func() error { return nil }, func(to io.Writer) error { return rebuildTar(metadata, filepath.Join(dirPath, "files"), to) })
 }
 
-// traced begins the trace of a layer in its folder.
-func traced(from io.Reader, folder string) (*tracer, func() error, error) {
-	file, err := os.OpenFile(filepath.Join(folder, traceFile), os.O_CREATE|os.O_WRONLY|os.O_EXCL, 0o600)
+// newTarSplitter begins the trace of a layer in its folder.
+func newTarSplitter(from io.Reader, dirPath string) (*tarSplitter, func() error, error) {
+	file, err := os.OpenFile(filepath.Join(dirPath, tarSplitFile), os.O_CREATE|os.O_WRONLY|os.O_EXCL, 0o600)
 	if err != nil {
 		return nil, nil, err
 	}
-	packer, err := zstd.NewWriter(file, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(1<<20))
+	encoder, err := zstd.NewWriter(file, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(1<<20))
 	if err != nil {
 		return nil, nil, errors.Join(err, file.Close())
 	}
-	t := &tracer{from: from, to: bufio.NewWriterSize(packer, 64<<10)}
-	return t, func() error { return errors.Join(t.end(), packer.Close(), file.Close()) }, nil
+	t := &tarSplitter{from: from, to: bufio.NewWriterSize(encoder, 64<<10)}
+	return t, func() error { return errors.Join(t.finish(), encoder.Close(), file.Close()) }, nil
 }
 
-// unreached reports whether a registry could not be asked at all: what one has refused, neighbours do not give instead.
-func unreached(err error) bool {
-	refused, answered := errors.AsType[*transport.Error](err)
-	return !errors.Is(err, driver.ErrInvalid) && (!answered || refused.StatusCode >= 500)
+// isUnreachable reports whether a registry could not be asked at all: what one has refused, neighbours do not give instead.
+func isUnreachable(err error) bool {
+	regErr, answered := errors.AsType[*transport.Error](err)
+	return !errors.Is(err, driver.ErrInvalid) && (!answered || regErr.StatusCode >= 500)
 }
 
 // Answered reports whether a registry has said something, be it that it is sick.
@@ -181,8 +181,8 @@ func Answered(err error) bool {
 	return answered
 }
 
-// told is the image that another node has under a name, nil if there is none.
-func told(ctx context.Context, from Neighbours, ref reference.Named) *Shared {
+// findOnPeers is the image that another node has under a name, nil if there is none.
+func findOnPeers(ctx context.Context, from Neighbours, ref reference.Named) *Shared {
 	found := from.Look(ctx, ref.String(), nil).Image
 	if found != nil && !found.Suits(ref.String()) {
 		return nil
@@ -190,22 +190,22 @@ func told(ctx context.Context, from Neighbours, ref reference.Named) *Shared {
 	return found
 }
 
-// fromNeighbours takes an image that another node has under the name. It is false if there is none.
-func (s *Store) fromNeighbours(ctx context.Context, ref reference.Named, moved func(string)) (bool, error) {
-	found := told(ctx, s.config.Neighbours, ref)
+// pullFromPeers takes an image that another node has under the name. It is false if there is none.
+func (s *Store) pullFromPeers(ctx context.Context, ref reference.Named, onProgress func(string)) (bool, error) {
+	found := findOnPeers(ctx, s.config.Neighbours, ref)
 	if found == nil {
 		return false, nil
 	}
 	layers := found.Layers()
-	sight := s.config.Neighbours.Look(ctx, "", layers)
+	peerLayers := s.config.Neighbours.Look(ctx, "", layers)
 	id := digest.FromBytes(found.Config)
 	err := s.add(ctx, id, found.Config, []string{ref.String()}, len(layers), func(ctx context.Context, i int, progress func(current, total int64)) (io.ReadCloser, error) {
-		from, err := sight.open(ctx, layers[i])
+		from, err := peerLayers.open(ctx, layers[i])
 		if err != nil {
 			return nil, err
 		}
-		return &counted{ReadCloser: from, progress: progress}, nil
-	}, moved)
+		return &progressReader{ReadCloser: from, progress: progress}, nil
+	}, onProgress)
 	if err == nil {
 		err = s.share(id, *found)
 	}

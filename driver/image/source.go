@@ -20,7 +20,7 @@ import (
 type Source struct {
 	// Image has what the file says of it, without a name: what it is made for, and its parts.
 	Image  cluster.PushedImage
-	from   *bundle
+	from   *imageArchive
 	config []byte
 	layers []string
 }
@@ -28,21 +28,21 @@ type Source struct {
 // OpenSource opens an image in a file as `docker save` makes it, or in an OCI layout. Of several it is the one with the complete name, and of one for several
 // kinds of machines that for the architecture; "" takes this machine's, or the only one that there is.
 func OpenSource(file, name, arch string) (*Source, error) {
-	from, err := openBundle(file)
+	from, err := openArchive(file)
 	if err != nil {
 		return nil, err
 	}
-	from.system, from.arch, from.any = "linux", arch, arch == ""
+	from.goos, from.arch, from.anyPlatform = "linux", arch, arch == ""
 	if arch == "" {
 		from.arch = runtime.GOARCH
 	}
 	s := &Source{from: from}
 	all, err := from.images()
 	if err == nil {
-		err = s.choose(all, name)
+		err = s.selectImage(all, name)
 	}
 	if err == nil {
-		err = s.measure()
+		err = s.describe()
 	}
 	if err == nil && arch != "" && s.Image.Architecture != "" && s.Image.Architecture != arch {
 		err = driver.Invalidf("the image is for %s, but %s is required: build it with `docker build --platform linux/%[2]s`", s.Image.Architecture, arch)
@@ -54,8 +54,8 @@ func OpenSource(file, name, arch string) (*Source, error) {
 	return s, nil
 }
 
-func (s *Source) choose(all []bundled, name string) error {
-	at := slices.IndexFunc(all, func(one bundled) bool {
+func (s *Source) selectImage(all []archiveImage, name string) error {
+	at := slices.IndexFunc(all, func(one archiveImage) bool {
 		return slices.ContainsFunc(one.names, func(text string) bool {
 			ref, err := Parse(text)
 			return err == nil && ref.String() == name
@@ -75,26 +75,26 @@ func (s *Source) choose(all []bundled, name string) error {
 	}
 	var err error
 	s.layers = all[at].layers
-	s.config, err = s.from.document(all[at].config)
+	s.config, err = s.from.readMetadata(all[at].config)
 	return err
 }
 
-// measure finds out of what the image consists.
-func (s *Source) measure() error {
-	var about docker.DockerOCIImage
-	if err := json.Unmarshal(s.config, &about); err != nil {
+// describe finds out of what the image consists.
+func (s *Source) describe() error {
+	var info docker.DockerOCIImage
+	if err := json.Unmarshal(s.config, &info); err != nil {
 		return driver.Invalidf("the image configuration is not valid JSON: %w", err)
 	}
-	if about.OS != "" && about.OS != "linux" {
-		return driver.Invalidf("the image is for %s, but only Linux containers are supported", about.OS)
+	if info.OS != "" && info.OS != "linux" {
+		return driver.Invalidf("the image is for %s, but only Linux containers are supported", info.OS)
 	}
-	if len(about.RootFS.DiffIDs) != len(s.layers) {
-		return driver.Invalidf("the image configuration lists %d layers, but the archive has %d", len(about.RootFS.DiffIDs), len(s.layers))
+	if len(info.RootFS.DiffIDs) != len(s.layers) {
+		return driver.Invalidf("the image configuration lists %d layers, but the archive has %d", len(info.RootFS.DiffIDs), len(s.layers))
 	}
 	id := digest.FromBytes(s.config).String()
-	s.Image = cluster.PushedImage{ID: id, Architecture: about.Architecture, Parts: []cluster.ImagePart{{Digest: id, Size: int64(len(s.config))}}}
-	for i, of := range about.RootFS.DiffIDs {
-		size, err := s.sizeOf(i)
+	s.Image = cluster.PushedImage{ID: id, Architecture: info.Architecture, Parts: []cluster.ImagePart{{Digest: id, Size: int64(len(s.config))}}}
+	for i, of := range info.RootFS.DiffIDs {
+		size, err := s.layerSize(i)
 		if err != nil {
 			return fmt.Errorf("layer %d of %d: %w", i+1, len(s.layers), err)
 		}
@@ -103,18 +103,18 @@ func (s *Source) measure() error {
 	return nil
 }
 
-// sizeOf is how large a layer is, unpacked. One that is packed is read for that.
-func (s *Source) sizeOf(layer int) (int64, error) {
-	packed, err := s.from.open(s.layers[layer])
+// layerSize is how large a layer is, unpacked. One that is packed is read for that.
+func (s *Source) layerSize(layer int) (int64, error) {
+	compressed, err := s.from.open(s.layers[layer])
 	if err != nil {
 		return 0, err
 	}
-	defer packed.Close()
-	start, err := bufio.NewReader(packed).Peek(4)
+	defer compressed.Close()
+	start, err := bufio.NewReader(compressed).Peek(4)
 	if err != nil {
 		return 0, err
 	}
-	if size, known := s.from.size(s.layers[layer]); known && !isPacked(start) {
+	if size, known := s.from.size(s.layers[layer]); known && !isCompressed(start) {
 		return size, nil
 	}
 	plain, err := s.Open(layer + 1)
@@ -130,25 +130,25 @@ func (s *Source) Open(part int) (io.ReadCloser, error) {
 	if part == 0 {
 		return io.NopCloser(strings.NewReader(string(s.config))), nil
 	}
-	packed, err := s.from.open(s.layers[part-1])
+	compressed, err := s.from.open(s.layers[part-1])
 	if err != nil {
 		return nil, err
 	}
-	plain, err := decompress(packed)
+	plain, err := decompress(compressed)
 	if err != nil {
-		packed.Close()
+		compressed.Close()
 		return nil, err
 	}
-	return &both{plain, packed}, nil
+	return &stackedReadCloser{plain, compressed}, nil
 }
 
-// both is a reader that closes what it reads from, too.
-type both struct {
+// stackedReadCloser is a reader that closes what it reads from, too.
+type stackedReadCloser struct {
 	io.ReadCloser
 	under io.Closer
 }
 
-func (b *both) Close() error {
+func (b *stackedReadCloser) Close() error {
 	b.ReadCloser.Close()
 	return b.under.Close()
 }

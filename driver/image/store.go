@@ -36,19 +36,19 @@ type Settings struct {
 
 // Store has images in a folder of its own. Its methods may be called concurrently; no other Store may have the same folder.
 type Store struct {
-	dir    string
-	config Settings
-	log    *slog.Logger
-	pulls  Pulls
-	locks  Locks
-	blobs  blobs
-	outlet *outlet
-	nudged chan struct{} // something came that is not on the disk for sure
+	dir         string
+	config      Settings
+	log         *slog.Logger
+	pulls       Pulls
+	locks       Locks
+	blobs       blobDownloader
+	layerServer *layerServer
+	syncNeeded  chan struct{} // something came that is not on the disk for sure
 
-	mu     sync.Mutex
-	images map[string]record // by ID
-	books  books
-	coming map[string]int // by chain: images on their way that will have the layer
+	mu            sync.Mutex
+	images        map[string]imageRecord // by ID
+	refs          refCounts
+	pendingLayers map[string]int // by chain: images on their way that will have the layer
 }
 
 // Image is one that is here. Its folders stay for as long as somebody holds it.
@@ -61,8 +61,8 @@ type Image struct {
 // Config is what an image says of its containers.
 type Config = docker.DockerOCIImageConfig
 
-// record is an image on disk.
-type record struct {
+// imageRecord is an image on disk.
+type imageRecord struct {
 	ID     string
 	Config Config
 	Chain  []string // its layers, the lowest first
@@ -74,11 +74,11 @@ const layersDir, imagesDir, blobsDir, workDir, usesFile = "layers", "images", "b
 
 // Open opens a store, or makes one. What was not finished when the last one ended, or when the machine lost power, is removed.
 func Open(dir string, c Settings) (*Store, error) {
-	s := &Store{dir: dir, config: c, log: cmp.Or(c.Logger, slog.New(slog.DiscardHandler)), nudged: make(chan struct{}, 1), outlet: newOutlet(),
-		blobs:  blobs{dir: filepath.Join(dir, blobsDir), registries: c.Registries, stallTimeout: patience},
-		images: map[string]record{}, coming: map[string]int{},
+	s := &Store{dir: dir, config: c, log: cmp.Or(c.Logger, slog.New(slog.DiscardHandler)), syncNeeded: make(chan struct{}, 1), layerServer: newLayerServer(),
+		blobs:  blobDownloader{dir: filepath.Join(dir, blobsDir), registries: c.Registries, stallTimeout: registryTimeout},
+		images: map[string]imageRecord{}, pendingLayers: map[string]int{},
 		pulls: Pulls{Idle: cmp.Or(c.Idle, 2*time.Minute), NoticeEvery: 5 * time.Second}}
-	err := c.bear(os.RemoveAll(filepath.Join(dir, workDir)))
+	err := c.ignoreReadOnly(os.RemoveAll(filepath.Join(dir, workDir)))
 	for _, part := range []string{layersDir, imagesDir, blobsDir, workDir} {
 		err = errors.Join(err, os.MkdirAll(filepath.Join(dir, part), 0o700))
 	}
@@ -91,8 +91,8 @@ func Open(dir string, c Settings) (*Store, error) {
 	return s, nil
 }
 
-// bear has a store open that cannot be written: a server goes on beside it, and containers begin once the disk is well.
-func (c Settings) bear(err error) error {
+// ignoreReadOnly has a store open that cannot be written: a server goes on beside it, and containers begin once the disk is well.
+func (c Settings) ignoreReadOnly(err error) error {
 	if !errors.Is(err, syscall.EROFS) {
 		return err
 	}
@@ -108,61 +108,61 @@ func (s *Store) load() error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if err == nil && json.Unmarshal(content, &s.books) != nil {
+	if err == nil && json.Unmarshal(content, &s.refs) != nil {
 		s.log.Warn("cannot read the image usage records; running tasks will register their images again", "file", usesFile)
-		s.books = books{}
+		s.refs = refCounts{}
 	}
-	s.books.init()
+	s.refs.init()
 	entries, err := os.ReadDir(filepath.Join(s.dir, imagesDir))
 	if err != nil {
 		return err
 	}
-	whole := map[string]bool{}
+	complete := map[string]bool{}
 	for _, entry := range entries {
-		var r record
+		var r imageRecord
 		path := filepath.Join(s.dir, imagesDir, entry.Name())
 		content, err := os.ReadFile(path)
 		if err == nil {
 			err = json.Unmarshal(content, &r)
 		}
 		for _, chain := range r.Chain {
-			if _, known := whole[chain]; !known {
-				whole[chain] = s.isWhole(chain)
+			if _, known := complete[chain]; !known {
+				complete[chain] = s.isComplete(chain)
 			}
-			if err == nil && !whole[chain] {
+			if err == nil && !complete[chain] {
 				err = errors.New("one of its layers is incomplete")
 			}
 		}
 		if err != nil {
 			s.log.Info("discarding image; it is pulled again when needed", "image", entry.Name(), "why", err)
-			if err := s.config.bear(os.Remove(path)); err != nil {
+			if err := s.config.ignoreReadOnly(os.Remove(path)); err != nil {
 				return err
 			}
 			continue
 		}
 		s.images[r.ID] = r
 	}
-	s.books.forget(func(id string) bool { _, there := s.images[id]; return there })
+	s.refs.prune(func(id string) bool { _, ok := s.images[id]; return ok })
 	for id := range s.images {
-		if _, known := s.books.Used[id]; !known { // else it would never be removed
-			s.books.Used[id] = time.Now()
+		if _, known := s.refs.Used[id]; !known { // else it would never be removed
+			s.refs.Used[id] = time.Now()
 		}
 	}
 	entries, err = os.ReadDir(filepath.Join(s.dir, layersDir))
 	for _, entry := range entries {
-		if !whole[entry.Name()] {
-			err = errors.Join(err, s.config.bear(s.discard(entry.Name())))
+		if !complete[entry.Name()] {
+			err = errors.Join(err, s.config.ignoreReadOnly(s.discardLayer(entry.Name())))
 		}
 	}
 	return err
 }
 
-// layerNote is what is known of a layer that is in its place.
-type layerNote struct {
+// layerMeta is what is known of a layer that is in its place.
+type layerMeta struct {
 	Boot string // in which it came, until its files are on the disk for sure
 }
 
-func (s *Store) note(chain string) (n layerNote, err error) {
+func (s *Store) readLayerMeta(chain string) (n layerMeta, err error) {
 	content, err := os.ReadFile(filepath.Join(s.dir, layersDir, chain, "layer"))
 	if err == nil {
 		err = json.Unmarshal(content, &n)
@@ -170,19 +170,19 @@ func (s *Store) note(chain string) (n layerNote, err error) {
 	return n, err
 }
 
-// isWhole reports whether a layer is here as it was unpacked.
-func (s *Store) isWhole(chain string) bool {
-	n, err := s.note(chain)
-	return err == nil && (n.Boot == "" || n.Boot == boot())
+// isComplete reports whether a layer is here as it was unpacked.
+func (s *Store) isComplete(chain string) bool {
+	n, err := s.readLayerMeta(chain)
+	return err == nil && (n.Boot == "" || n.Boot == bootID())
 }
 
-// discard removes a layer, at once for everybody who looks.
-func (s *Store) discard(chain string) error {
-	away := filepath.Join(s.dir, workDir, "gone-"+chain)
-	if err := os.Rename(filepath.Join(s.dir, layersDir, chain), away); err != nil && !errors.Is(err, fs.ErrNotExist) {
+// discardLayer removes a layer, at once for everybody who looks.
+func (s *Store) discardLayer(chain string) error {
+	trash := filepath.Join(s.dir, workDir, "gone-"+chain)
+	if err := os.Rename(filepath.Join(s.dir, layersDir, chain), trash); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return os.RemoveAll(away)
+	return os.RemoveAll(trash)
 }
 
 // Request asks for an image.
@@ -200,8 +200,8 @@ type Request struct {
 func (s *Store) Find(ref reference.Named, u Use) (Image, bool, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	id, there := s.books.Names[ref.String()]
-	if !there {
+	id, ok := s.refs.Names[ref.String()]
+	if !ok {
 		return Image{}, false, nil
 	}
 	return s.image(id), true, s.holdLocked(u, id)
@@ -211,15 +211,15 @@ func (s *Store) Find(ref reference.Named, u Use) (Image, bool, error) {
 func (s *Store) Held(by string) (Image, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	h, there := s.books.Holds[by]
-	return s.image(h.Image), there
+	h, ok := s.refs.Holds[by]
+	return s.image(h.Image), ok
 }
 
 // Hold has somebody hold an image that is here, whoever held it before.
 func (s *Store) Hold(u Use, id string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if _, there := s.images[id]; !there {
+	if _, ok := s.images[id]; !ok {
 		return fmt.Errorf("reserve image %s: it no longer exists on this node", id)
 	}
 	return s.holdLocked(u, id)
@@ -229,28 +229,28 @@ func (s *Store) Hold(u Use, id string) error {
 func (s *Store) Release(by string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.books.release(by, time.Now()) {
+	if !s.refs.release(by, time.Now()) {
 		return nil
 	}
 	return s.saveLocked()
 }
 
 func (s *Store) holdLocked(u Use, id string) error {
-	if !s.books.hold(u, id, time.Now()) {
+	if !s.refs.hold(u, id, time.Now()) {
 		return nil
 	}
 	return s.saveLocked()
 }
 
 func (s *Store) saveLocked() error {
-	if err := s.write(usesFile, s.books); err != nil {
+	if err := s.writeJSON(usesFile, s.refs); err != nil {
 		return fmt.Errorf("write image usage records: %w", err)
 	}
 	return nil
 }
 
-// write replaces a file as a whole.
-func (s *Store) write(name string, value any) error {
+// writeJSON replaces a file as a whole.
+func (s *Store) writeJSON(name string, value any) error {
 	content, err := json.Marshal(value)
 	if err != nil {
 		return err
@@ -283,7 +283,7 @@ func (s *Store) image(id string) Image {
 // driver.ErrInvalid.
 func (s *Store) Pull(ctx context.Context, r Request, notice func(string)) (Image, error) {
 	if !r.Fresh {
-		if found, there, err := s.Find(r.Ref, r.Use); there || err != nil {
+		if found, ok, err := s.Find(r.Ref, r.Use); ok || err != nil {
 			return found, err
 		}
 	}
@@ -291,15 +291,15 @@ func (s *Store) Pull(ctx context.Context, r Request, notice func(string)) (Image
 	if r.Auth != nil {
 		secret = r.Auth.Username + "\x00" + r.Auth.Password + "\x00" + r.Auth.IdentityToken
 	}
-	err := s.pulls.Do(ctx, r.Ref, secret, notice, func(ctx context.Context, moved func(string)) error {
-		err := s.pull(ctx, r, s.config.Neighbours, moved)
-		if errors.Is(err, errNeighbours) && ctx.Err() == nil {
-			err = s.pull(ctx, r, nil, moved)
+	err := s.pulls.Do(ctx, r.Ref, secret, notice, func(ctx context.Context, onProgress func(string)) error {
+		err := s.pull(ctx, r, s.config.Neighbours, onProgress)
+		if errors.Is(err, errPeerLayers) && ctx.Err() == nil {
+			err = s.pull(ctx, r, nil, onProgress)
 		}
 		if ctx.Err() != nil && err != nil {
 			return cause.Image(fmt.Errorf("pull image %q: %w", reference.FamiliarString(r.Ref), context.Cause(ctx)))
 		}
-		if errors.Is(err, errFull) {
+		if errors.Is(err, errDiskFull) {
 			return cause.Image(fmt.Errorf("pull image %q: %w", reference.FamiliarString(r.Ref), err))
 		}
 		return PullError(r.Ref, err)
@@ -307,79 +307,79 @@ func (s *Store) Pull(ctx context.Context, r Request, notice func(string)) (Image
 	if err != nil {
 		return Image{}, err
 	}
-	found, there, err := s.Find(r.Ref, r.Use)
-	if err == nil && !there {
+	found, ok, err := s.Find(r.Ref, r.Use)
+	if err == nil && !ok {
 		err = fmt.Errorf("image %q was removed while it was being pulled", reference.FamiliarString(r.Ref))
 	}
 	return found, err
 }
 
-// errNeighbours is what layers of other nodes were to blame for, perhaps.
-var errNeighbours = errors.New("layers came from other nodes")
+// errPeerLayers is what layers of other nodes were to blame for, perhaps.
+var errPeerLayers = errors.New("layers came from other nodes")
 
 // pull has an image of a registry here. Layers that neighbours have, who may be nil, come from them.
-func (s *Store) pull(ctx context.Context, r Request, neighbours Neighbours, moved func(string)) error {
-	found, away, err := s.config.Registries.find(ctx, r.Ref, r.Auth)
+func (s *Store) pull(ctx context.Context, r Request, peers Neighbours, onProgress func(string)) error {
+	found, unreachable, err := s.config.Registries.resolve(ctx, r.Ref, r.Auth)
 	if err != nil {
-		if away && neighbours != nil && !r.Registry && ctx.Err() == nil {
-			there, fault := s.fromNeighbours(ctx, r.Ref, moved)
-			if there && fault == nil {
+		if unreachable && peers != nil && !r.Registry && ctx.Err() == nil {
+			ok, otherErr := s.pullFromPeers(ctx, r.Ref, onProgress)
+			if ok && otherErr == nil {
 				s.log.Info("registry is unreachable; got the image from another node", "image", r.Ref.String(), "err", err)
 				return nil
-			} else if there {
-				err = Ungiven(err, fault)
+			} else if ok {
+				err = Ungiven(err, otherErr)
 			}
 		}
 		return err
 	}
 	defer found.Close()
-	moved("locating layers")
+	onProgress("locating layers")
 	m := found.manifest
-	layers, sight := found.Layers(), Sight{}
-	if missing := s.missing(layers); neighbours != nil && len(missing) > 0 && len(layers) == len(m.Layers) {
-		sight = neighbours.Look(ctx, "", missing).beside(m, layers)
+	layers, peerLayers := found.Layers(), Sight{}
+	if missing := s.missingLayers(layers); peers != nil && len(missing) > 0 && len(layers) == len(m.Layers) {
+		peerLayers = peers.Look(ctx, "", missing).preferRegistry(m, layers)
 	}
-	var given atomic.Bool // a layer came from a neighbour
+	var usedPeer atomic.Bool // a layer came from a neighbour
 	err = s.add(ctx, m.Config.Digest, found.Config, []string{r.Ref.String()}, len(m.Layers), func(ctx context.Context, i int, progress func(current, total int64)) (io.ReadCloser, error) {
-		if from, err := sight.open(ctx, layers[i]); err == nil {
-			given.Store(true)
-			return &counted{ReadCloser: from, progress: progress}, nil
+		if from, err := peerLayers.open(ctx, layers[i]); err == nil {
+			usedPeer.Store(true)
+			return &progressReader{ReadCloser: from, progress: progress}, nil
 		}
-		return s.blobs.open(ctx, found.places, m.Layers[i], progress)
-	}, moved)
+		return s.blobs.open(ctx, found.endpoints, m.Layers[i], progress)
+	}, onProgress)
 	switch {
-	case err != nil && given.Load():
-		return fmt.Errorf("%w: %w", errNeighbours, err)
+	case err != nil && usedPeer.Load():
+		return fmt.Errorf("%w: %w", errPeerLayers, err)
 	case err != nil:
 		return err
-	case found.isOpen() && r.Auth == nil:
+	case found.isPublic() && r.Auth == nil:
 		return s.share(m.Config.Digest, found.Shared)
 	}
 	return nil
 }
 
-// missing are the layers that are not here upon those below them.
-func (s *Store) missing(layers []digest.Digest) (all []digest.Digest) {
-	chain, err := chainOf(layers)
+// missingLayers are the layers that are not here upon those below them.
+func (s *Store) missingLayers(layers []digest.Digest) (all []digest.Digest) {
+	chain, err := chainIDs(layers)
 	if err != nil {
 		return nil
 	}
 	for i, one := range chain {
-		if !s.isWhole(one) {
+		if !s.isComplete(one) {
 			all = append(all, layers[i])
 		}
 	}
 	return all
 }
 
-// source opens a layer as it is packed, and says how much of it is here.
-type source func(ctx context.Context, i int, progress func(current, total int64)) (io.ReadCloser, error)
+// layerOpener opens a layer as it is packed, and says how much of it is here.
+type layerOpener func(ctx context.Context, i int, progress func(current, total int64)) (io.ReadCloser, error)
 
-// atOnce is how many layers of an image are fetched and unpacked at a time.
-const atOnce = 3
+// maxParallelLayers is how many layers of an image are fetched and unpacked at a time.
+const maxParallelLayers = 3
 
 // add makes an image of a configuration and its layers, under names.
-func (s *Store) add(ctx context.Context, id digest.Digest, content []byte, names []string, layers int, open source, moved func(string)) error {
+func (s *Store) add(ctx context.Context, id digest.Digest, content []byte, names []string, layers int, open layerOpener, onProgress func(string)) error {
 	var config docker.DockerOCIImage
 	if err := json.Unmarshal(content, &config); err != nil {
 		return driver.Invalidf("the image configuration is not valid JSON: %w", err)
@@ -388,62 +388,62 @@ func (s *Store) add(ctx context.Context, id digest.Digest, content []byte, names
 	if len(parts) != layers {
 		return driver.Invalidf("the image has %d layers, but its configuration lists %d", layers, len(parts))
 	}
-	chain, err := chainOf(parts)
+	chain, err := chainIDs(parts)
 	if err != nil {
 		return err
 	}
-	s.expect(chain, 1)
-	defer s.expect(chain, -1)
+	s.addPending(chain, 1)
+	defer s.addPending(chain, -1)
 	var all Progress
 	for _, one := range chain {
 		all.Layer(one, 0, 0, false)
 	}
 	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(atOnce)
+	group.SetLimit(maxParallelLayers)
 	below := make(chan struct{}) // closed when all lower layers are there
 	close(below)
 	for i, part := range parts {
-		there, lower := make(chan struct{}), below
-		below = there
+		layerDone, lower := make(chan struct{}), below
+		below = layerDone
 		group.Go(func() error {
-			err := s.layer(ctx, chain[:i+1], part, lower, func(ctx context.Context) (io.ReadCloser, error) {
+			err := s.ensureLayer(ctx, chain[:i+1], part, lower, func(ctx context.Context) (io.ReadCloser, error) {
 				return open(ctx, i, func(current, total int64) {
 					all.Layer(chain[i], current, total, false)
-					moved(all.String())
+					onProgress(all.String())
 				})
-			}, func() { moved(all.String()) })
+			}, func() { onProgress(all.String()) })
 			if err != nil {
 				return fmt.Errorf("layer %d of %d: %w", i+1, len(parts), err)
 			}
 			all.Layer(chain[i], -1, 0, true)
-			moved(all.String())
-			close(there)
+			onProgress(all.String())
+			close(layerDone)
 			return nil
 		})
 	}
 	if err := group.Wait(); err != nil {
 		return err
 	}
-	r := record{ID: id.String(), Config: config.Config, Chain: chain}
+	r := imageRecord{ID: id.String(), Config: config.Config, Chain: chain}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := s.write(filepath.Join(imagesDir, id.Encoded()), r); err != nil {
+	if err := s.writeJSON(filepath.Join(imagesDir, id.Encoded()), r); err != nil {
 		return err
 	}
 	s.images[id.String()] = r
 	for _, name := range names {
-		s.books.Names[name] = id.String()
+		s.refs.Names[name] = id.String()
 	}
-	s.books.Used[id.String()] = time.Now()
+	s.refs.Used[id.String()] = time.Now()
 	select {
-	case s.nudged <- struct{}{}:
+	case s.syncNeeded <- struct{}{}:
 	default:
 	}
 	return s.saveLocked()
 }
 
-// chainOf names each layer by all that is below it too: what a layer only implies depends on that.
-func chainOf(parts []digest.Digest) ([]string, error) {
+// chainIDs names each layer by all that is below it too: what a layer only implies depends on that.
+func chainIDs(parts []digest.Digest) ([]string, error) {
 	var chain []string
 	last := digest.Digest("")
 	for _, part := range parts {
@@ -460,25 +460,25 @@ func chainOf(parts []digest.Digest) ([]string, error) {
 	return chain, nil
 }
 
-func (s *Store) expect(chain []string, n int) {
+func (s *Store) addPending(chain []string, n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, one := range chain {
-		if s.coming[one] += n; s.coming[one] == 0 {
-			delete(s.coming, one)
+		if s.pendingLayers[one] += n; s.pendingLayers[one] == 0 {
+			delete(s.pendingLayers, one)
 		}
 	}
 }
 
-// layer has a layer, the last of a chain, in its place. lower is closed when those below are there.
-func (s *Store) layer(ctx context.Context, chain []string, part digest.Digest, lower <-chan struct{}, open func(context.Context) (io.ReadCloser, error), moved func()) (err error) {
+// ensureLayer has a layer, the last of a chain, in its place. lower is closed when those below are there.
+func (s *Store) ensureLayer(ctx context.Context, chain []string, part digest.Digest, lower <-chan struct{}, open func(context.Context) (io.ReadCloser, error), onProgress func()) (err error) {
 	name := chain[len(chain)-1]
 	release, err := s.locks.Acquire(ctx, name)
 	if err != nil {
 		return err
 	}
 	defer release()
-	if s.isWhole(name) {
+	if s.isComplete(name) {
 		return nil
 	}
 	work, err := os.MkdirTemp(filepath.Join(s.dir, workDir), "layer-")
@@ -490,21 +490,21 @@ func (s *Store) layer(ctx context.Context, chain []string, part digest.Digest, l
 	if err := os.Mkdir(files, 0o755); err != nil {
 		return err
 	}
-	packed, err := open(ctx)
+	compressed, err := open(ctx)
 	if err != nil {
 		return err
 	}
-	if blob, came := packed.(*passing); came {
-		blob.stays = true
+	if blob, ok := compressed.(*tempBlob); ok {
+		blob.keep = true
 		defer func() {
-			if why := context.Cause(ctx); err == nil || why == nil || errors.Is(why, errFull) { // else the pull was given up
+			if cause := context.Cause(ctx); err == nil || cause == nil || errors.Is(cause, errDiskFull) { // else the pull was given up
 				os.Remove(blob.Name()) // or it goes with those that nobody came back for
 			}
 		}()
 	}
-	implied, err := unpack(ctx, packed, work, files, part, func() error { moved(); return HasRoom(s.dir, 0) })
-	if err = errors.Join(err, packed.Close()); err != nil {
-		return cmp.Or(full(err, s.dir), err)
+	implied, err := unpack(ctx, compressed, work, files, part, func() error { onProgress(); return HasRoom(s.dir, 0) })
+	if err = errors.Join(err, compressed.Close()); err != nil {
+		return cmp.Or(diskFullError(err, s.dir), err)
 	}
 	select {
 	case <-lower:
@@ -515,18 +515,18 @@ func (s *Store) layer(ctx context.Context, chain []string, part digest.Digest, l
 	for _, one := range slices.Backward(chain[:len(chain)-1]) {
 		below = append(below, filepath.Join(s.dir, layersDir, one, "files"))
 	}
-	if err := adopt(files, implied, below); err != nil {
+	if err := inheritImpliedDirs(files, implied, below); err != nil {
 		return err
 	}
 	if err := os.Chmod(files, 0o755); err != nil { // whatever the agent's umask
 		return err
 	}
-	note, err := json.Marshal(layerNote{Boot: boot()})
+	note, err := json.Marshal(layerMeta{Boot: bootID()})
 	if err == nil {
 		err = os.WriteFile(filepath.Join(work, "layer"), note, 0o600)
 	}
 	if err == nil {
-		err = s.discard(name) // one that was not whole
+		err = s.discardLayer(name) // one that was not whole
 	}
 	if err == nil {
 		err = os.Rename(work, filepath.Join(s.dir, layersDir, name))
@@ -534,27 +534,27 @@ func (s *Store) layer(ctx context.Context, chain []string, part digest.Digest, l
 	return err
 }
 
-var errFull = errors.New("the node's disk is full")
+var errDiskFull = errors.New("the node's disk is full")
 
-// spare is what images leave free of a disk.
-func spare(all uint64) uint64 { return min(all/50, 1<<30) }
+// diskReserve is what images leave free of a disk.
+func diskReserve(all uint64) uint64 { return min(all/50, 1<<30) }
 
 // HasRoom is an error when images would take the last of the disk, with so many bytes more.
 func HasRoom(dir string, more int64) error {
-	left, all := room(dir)
-	if need := spare(all) + uint64(more); all > 0 && left < need {
-		return fmt.Errorf("%w: %s has %d MB free, but %d MB are needed: free up disk space, or move the agent's data_dir", errFull, dir, left>>20, need>>20+1)
+	left, all := diskSpace(dir)
+	if need := diskReserve(all) + uint64(more); all > 0 && left < need {
+		return fmt.Errorf("%w: %s has %d MB free, but %d MB are needed: free up disk space, or move the agent's data_dir", errDiskFull, dir, left>>20, need>>20+1)
 	}
 	return nil
 }
 
-// full is the error of a full disk in words; nil if the error is another.
-func full(err error, dir string) error {
+// diskFullError is the error of a full disk in words; nil if the error is another.
+func diskFullError(err error, dir string) error {
 	switch {
-	case errors.Is(err, errFull):
+	case errors.Is(err, errDiskFull):
 		return err
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
-		return fmt.Errorf("%w: free up disk space in %s, or move the agent's data_dir: %w", errFull, dir, err)
+		return fmt.Errorf("%w: free up disk space in %s, or move the agent's data_dir: %w", errDiskFull, dir, err)
 	}
 	return nil
 }

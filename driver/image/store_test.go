@@ -37,58 +37,60 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// shelf is a registry on loopback, which a test may have misbehave.
-type shelf struct {
+// testRegistry is a registry on loopback, which a test may have misbehave.
+type testRegistry struct {
 	*httptest.Server
-	blobs atomic.Int32                                                           // layers and configurations that were asked for
-	odd   atomic.Pointer[func(http.ResponseWriter, *http.Request, http.Handler)] // answers reads in its place
+	blobs    atomic.Int32                                                           // layers and configurations that were asked for
+	override atomic.Pointer[func(http.ResponseWriter, *http.Request, http.Handler)] // answers reads in its place
 }
 
-func newShelf(t testing.TB) *shelf {
+func newTestRegistry(t testing.TB) *testRegistry {
 	t.Helper()
-	s := &shelf{}
-	inner := registry.New(registry.Logger(quiet()))
-	s.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
-		if q.Method == http.MethodGet && strings.Contains(q.URL.Path, "/blobs/") {
+	s := &testRegistry{}
+	inner := registry.New(registry.Logger(discardLogger()))
+	s.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		if req.Method == http.MethodGet && strings.Contains(req.URL.Path, "/blobs/") {
 			s.blobs.Add(1)
 		}
-		if odd := s.odd.Load(); odd != nil && q.Method == http.MethodGet {
-			(*odd)(w, q, inner)
+		if override := s.override.Load(); override != nil && req.Method == http.MethodGet {
+			(*override)(w, req, inner)
 			return
 		}
-		inner.ServeHTTP(w, q)
+		inner.ServeHTTP(w, req)
 	}))
 	t.Cleanup(s.Close)
 	return s
 }
 
-func (s *shelf) host() string { return strings.TrimPrefix(s.URL, "http://") }
+func (r *testRegistry) host() string { return strings.TrimPrefix(r.URL, "http://") }
 
-func (s *shelf) answer(odd func(http.ResponseWriter, *http.Request, http.Handler)) {
-	if odd == nil {
-		s.odd.Store(nil)
+func (r *testRegistry) setOverride(override func(http.ResponseWriter, *http.Request, http.Handler)) {
+	if override == nil {
+		r.override.Store(nil)
 		return
 	}
-	s.odd.Store(&odd)
+	r.override.Store(&override)
 }
 
-// file is an entry of a layer.
-type file struct {
+// tarEntry is an entry of a layer.
+type tarEntry struct {
 	tar.Header
 	text string
 }
 
-func plain(name, text string) file { return file{tar.Header{Name: name, Mode: 0o644}, text} }
-
-func dir(name string, mode int64, uid int) file {
-	return file{tar.Header{Name: name, Typeflag: tar.TypeDir, Mode: mode, Uid: uid, Gid: uid, ModTime: time.Unix(1e9, 0)}, ""}
+func fileEntry(name, text string) tarEntry {
+	return tarEntry{tar.Header{Name: name, Mode: 0o644}, text}
 }
 
-func link(name, to string) file {
-	return file{tar.Header{Name: name, Typeflag: tar.TypeSymlink, Linkname: to}, ""}
+func dirEntry(name string, mode int64, uid int) tarEntry {
+	return tarEntry{tar.Header{Name: name, Typeflag: tar.TypeDir, Mode: mode, Uid: uid, Gid: uid, ModTime: time.Unix(1e9, 0)}, ""}
 }
 
-func layerOf(t testing.TB, files ...file) v1.Layer {
+func linkEntry(name, to string) tarEntry {
+	return tarEntry{tar.Header{Name: name, Typeflag: tar.TypeSymlink, Linkname: to}, ""}
+}
+
+func layerOf(t testing.TB, files ...tarEntry) v1.Layer {
 	t.Helper()
 	var b bytes.Buffer
 	w := tar.NewWriter(&b)
@@ -131,19 +133,19 @@ func imageOf(t testing.TB, layers ...v1.Layer) v1.Image {
 	return i
 }
 
-func (s *shelf) push(t testing.TB, path string, i v1.Image) reference.Named {
+func (r *testRegistry) push(t testing.TB, path string, i v1.Image) reference.Named {
 	t.Helper()
-	ref, err := name.ParseReference(s.host() + "/" + path)
+	ref, err := name.ParseReference(r.host() + "/" + path)
 	if err == nil {
 		err = remote.Write(ref, i)
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	return parse(t, ref.Name())
+	return mustParse(t, ref.Name())
 }
 
-func parse(t testing.TB, text string) reference.Named {
+func mustParse(t testing.TB, text string) reference.Named {
 	t.Helper()
 	ref, err := Parse(text)
 	if err != nil {
@@ -152,7 +154,7 @@ func parse(t testing.TB, text string) reference.Named {
 	return ref
 }
 
-func open(t testing.TB, dir string, c Settings) *Store {
+func openStore(t testing.TB, dir string, c Settings) *Store {
 	t.Helper()
 	if testing.Short() || os.Geteuid() != 0 {
 		t.Skip("needs root")
@@ -164,7 +166,7 @@ func open(t testing.TB, dir string, c Settings) *Store {
 	return s
 }
 
-func pulled(t testing.TB, s *Store, ref reference.Named) Image {
+func mustPull(t testing.TB, s *Store, ref reference.Named) Image {
 	t.Helper()
 	i, err := s.Pull(t.Context(), Request{Ref: ref}, nil)
 	if err != nil {
@@ -173,8 +175,8 @@ func pulled(t testing.TB, s *Store, ref reference.Named) Image {
 	return i
 }
 
-// left are the parts of a store's folder that hold something.
-func left(t *testing.T, dir string, parts ...string) (all []string) {
+// listEntries are the parts of a store's folder that hold something.
+func listEntries(t *testing.T, dir string, parts ...string) (all []string) {
 	t.Helper()
 	for _, part := range parts {
 		entries, err := os.ReadDir(filepath.Join(dir, part))
@@ -188,23 +190,23 @@ func left(t *testing.T, dir string, parts ...string) (all []string) {
 	return all
 }
 
-func noise(n int) string {
+func randomString(n int) string {
 	b := make([]byte, n)
 	rand.Read(b)
 	return string(b)
 }
 
 func TestPull(t *testing.T) {
-	r := newShelf(t)
-	base := layerOf(t, dir("tmp", 0o1777, 0), dir("home/app", 0o700, 1000), plain("etc/old", "x"), plain("opt/a/1", "x"))
+	r := newTestRegistry(t)
+	base := layerOf(t, dirEntry("tmp", 0o1777, 0), dirEntry("home/app", 0o700, 1000), fileEntry("etc/old", "x"), fileEntry("opt/a/1", "x"))
 	ref := r.push(t, "team/app:1", imageOf(t, base, layerOf(t,
-		plain("tmp/here", "1"), plain("home/app/mine", "2"), file{tar.Header{Name: "bin/su", Mode: 0o4755, Uid: 0, Gid: 42, PAXRecords: map[string]string{"SCHILY.xattr.user.color": "red"}}, "3"},
-		file{tar.Header{Name: "bin/other", Typeflag: tar.TypeLink, Linkname: "bin/su", Mode: 0o4755, Gid: 42}, ""}, link("bin/sh", "/bin/su"),
-		file{tar.Header{Name: "dev/null", Typeflag: tar.TypeChar, Mode: 0o666, Devmajor: 1, Devminor: 3}, ""},
-		plain("etc/.wh.old", ""), plain("opt/a/.wh..wh..opq", ""))))
-	folder := t.TempDir()
-	s := open(t, folder, Settings{})
-	i := pulled(t, s, ref)
+		fileEntry("tmp/here", "1"), fileEntry("home/app/mine", "2"), tarEntry{tar.Header{Name: "bin/su", Mode: 0o4755, Uid: 0, Gid: 42, PAXRecords: map[string]string{"SCHILY.xattr.user.color": "red"}}, "3"},
+		tarEntry{tar.Header{Name: "bin/other", Typeflag: tar.TypeLink, Linkname: "bin/su", Mode: 0o4755, Gid: 42}, ""}, linkEntry("bin/sh", "/bin/su"),
+		tarEntry{tar.Header{Name: "dev/null", Typeflag: tar.TypeChar, Mode: 0o666, Devmajor: 1, Devminor: 3}, ""},
+		fileEntry("etc/.wh.old", ""), fileEntry("opt/a/.wh..wh..opq", ""))))
+	dirPath := t.TempDir()
+	s := openStore(t, dirPath, Settings{})
+	i := mustPull(t, s, ref)
 	if len(i.Layers) != 2 || i.Config.User != "app" || i.Config.Entrypoint[0] != "/run" || i.Config.Cmd[0] != "it" || i.Config.WorkingDir != "/srv" ||
 		i.Config.StopSignal != "SIGINT" || i.Config.Healthcheck.Interval != time.Second || len(i.Config.Volumes) != 1 {
 		t.Errorf("the image is %+v", i)
@@ -242,15 +244,15 @@ func TestPull(t *testing.T) {
 
 	// Another image upon the same layer has that already, and a store that is opened anew has all.
 	asked := r.blobs.Load()
-	other := r.push(t, "team/other:1", imageOf(t, base, layerOf(t, plain("b", "b"))))
-	if got := pulled(t, s, other); got.Layers[0] != i.Layers[0] || r.blobs.Load() != asked+2 {
+	other := r.push(t, "team/other:1", imageOf(t, base, layerOf(t, fileEntry("b", "b"))))
+	if got := mustPull(t, s, other); got.Layers[0] != i.Layers[0] || r.blobs.Load() != asked+2 {
 		t.Errorf("it took %d requests for %v", r.blobs.Load()-asked, got.Layers)
 	}
 	r.Close()
-	if again := pulled(t, open(t, folder, Settings{}), ref); again.ID != i.ID || again.Layers[1] != top || again.Config.User != "app" {
+	if again := mustPull(t, openStore(t, dirPath, Settings{}), ref); again.ID != i.ID || again.Layers[1] != top || again.Config.User != "app" {
 		t.Errorf("later it is %+v", again)
 	}
-	if rest := left(t, folder, blobsDir, workDir); len(rest) > 0 {
+	if rest := listEntries(t, dirPath, blobsDir, workDir); len(rest) > 0 {
 		t.Errorf("left: %q", rest)
 	}
 }
@@ -260,40 +262,40 @@ func TestPull(t *testing.T) {
 func TestHostileLayers(t *testing.T) {
 	outside := filepath.Join(t.TempDir(), "outside")
 	up := strings.Repeat("../", 30) + strings.TrimPrefix(outside, "/")
-	for what, files := range map[string][]file{
-		"a way up":                                {plain(up+"/new", "x")},
-		"through an absolute link (inside)":       {link("l", outside), plain("l/new", "x")},
-		"through a relative link":                 {link("l", up), plain("l/new", "x")},
-		"through two links":                       {link("a", up), link("b", "a"), plain("b/new", "x")},
-		"a file behind a link (inside)":           {link("l", outside+"/old"), file{tar.Header{Name: "l", Mode: 0o666}, "x"}},
-		"another name for a file":                 {file{tar.Header{Name: "l", Typeflag: tar.TypeLink, Linkname: up + "/old"}, ""}, plain("l", "x")},
-		"another name through a link":             {link("d", outside), file{tar.Header{Name: "l", Typeflag: tar.TypeLink, Linkname: "d/old"}, ""}},
-		"a removal":                               {plain(up+"/.wh.old", "")},
-		"a removal through a link (inside)":       {link("l", outside), plain("l/.wh.old", "")},
-		"a removal of the folder above":           {plain("a/.wh...", "")},
-		"a removal of the folder":                 {plain("a/.wh..", "")},
-		"hiding a folder through a link (inside)": {link("l", outside), plain("l/.wh..wh..opq", "")},
-		"a mode through a link (inside)":          {link("l", outside), file{tar.Header{Name: "l/", Typeflag: tar.TypeDir, Mode: 0o777}, ""}},
-		"attributes that overlay follows":         {file{tar.Header{Name: "etc", Typeflag: tar.TypeDir, Mode: 0o755, PAXRecords: map[string]string{"SCHILY.xattr.trusted.overlay.redirect": "/root"}}, ""}},
-		"a device through a link (inside)":        {link("l", outside), file{tar.Header{Name: "l/dev", Typeflag: tar.TypeBlock, Devmajor: 8}, ""}},
+	for what, files := range map[string][]tarEntry{
+		"a way up":                                {fileEntry(up+"/new", "x")},
+		"through an absolute link (inside)":       {linkEntry("l", outside), fileEntry("l/new", "x")},
+		"through a relative link":                 {linkEntry("l", up), fileEntry("l/new", "x")},
+		"through two links":                       {linkEntry("a", up), linkEntry("b", "a"), fileEntry("b/new", "x")},
+		"a file behind a link (inside)":           {linkEntry("l", outside+"/old"), tarEntry{tar.Header{Name: "l", Mode: 0o666}, "x"}},
+		"another name for a file":                 {tarEntry{tar.Header{Name: "l", Typeflag: tar.TypeLink, Linkname: up + "/old"}, ""}, fileEntry("l", "x")},
+		"another name through a link":             {linkEntry("d", outside), tarEntry{tar.Header{Name: "l", Typeflag: tar.TypeLink, Linkname: "d/old"}, ""}},
+		"a removal":                               {fileEntry(up+"/.wh.old", "")},
+		"a removal through a link (inside)":       {linkEntry("l", outside), fileEntry("l/.wh.old", "")},
+		"a removal of the folder above":           {fileEntry("a/.wh...", "")},
+		"a removal of the folder":                 {fileEntry("a/.wh..", "")},
+		"hiding a folder through a link (inside)": {linkEntry("l", outside), fileEntry("l/.wh..wh..opq", "")},
+		"a mode through a link (inside)":          {linkEntry("l", outside), tarEntry{tar.Header{Name: "l/", Typeflag: tar.TypeDir, Mode: 0o777}, ""}},
+		"attributes that overlay follows":         {tarEntry{tar.Header{Name: "etc", Typeflag: tar.TypeDir, Mode: 0o755, PAXRecords: map[string]string{"SCHILY.xattr.trusted.overlay.redirect": "/root"}}, ""}},
+		"a device through a link (inside)":        {linkEntry("l", outside), tarEntry{tar.Header{Name: "l/dev", Typeflag: tar.TypeBlock, Devmajor: 8}, ""}},
 	} {
 		t.Run(what, func(t *testing.T) {
 			os.RemoveAll(outside)
 			if err := errors.Join(os.Mkdir(outside, 0o700), os.WriteFile(outside+"/old", []byte("safe"), 0o600)); err != nil {
 				t.Fatal(err)
 			}
-			folder := t.TempDir()
-			s := open(t, folder, Settings{})
-			r := newShelf(t)
+			dirPath := t.TempDir()
+			s := openStore(t, dirPath, Settings{})
+			r := newTestRegistry(t)
 			i, err := s.Pull(t.Context(), Request{Ref: r.push(t, "evil:1", imageOf(t, layerOf(t, files...)))}, nil)
 			entries, _ := os.ReadDir(outside)
 			content, _ := os.ReadFile(outside + "/old")
-			about, _ := os.Stat(outside)
+			info, _ := os.Stat(outside)
 			var links unix.Stat_t
 			unix.Stat(outside+"/old", &links)
 			opaque, _ := unix.Getxattr(outside, "trusted.overlay.opaque", make([]byte, 1))
-			if len(entries) != 1 || string(content) != "safe" || about.Mode().Perm() != 0o700 || links.Nlink != 1 || opaque > 0 {
-				t.Errorf("outside there are %v, %q, %v", entries, content, about.Mode())
+			if len(entries) != 1 || string(content) != "safe" || info.Mode().Perm() != 0o700 || links.Nlink != 1 || opaque > 0 {
+				t.Errorf("outside there are %v, %q, %v", entries, content, info.Mode())
 			}
 			if inside := strings.HasSuffix(what, " (inside)"); (err == nil) != inside {
 				t.Errorf("it was unpacked to %v: %v", i.Layers, err)
@@ -301,30 +303,30 @@ func TestHostileLayers(t *testing.T) {
 			if err == nil {
 				return
 			}
-			if rest := left(t, folder, layersDir, imagesDir, workDir); len(rest) > 0 {
+			if rest := listEntries(t, dirPath, layersDir, imagesDir, workDir); len(rest) > 0 {
 				t.Errorf("left: %q", rest)
 			}
 		})
 	}
 }
 
-// TestRegistryStops has a registry that ends, or falls silent, in the middle of a layer: the pull goes on where it was.
-func TestRegistryStops(t *testing.T) {
+// TestPullResumesAfterRegistryStall has a registry that ends, or falls silent, in the middle of a layer: the pull goes on where it was.
+func TestPullResumesAfterRegistryStall(t *testing.T) {
 	t.Parallel()
-	r := newShelf(t)
-	ref := r.push(t, "app:1", imageOf(t, layerOf(t, plain("big", noise(3<<20)))))
-	folder := t.TempDir()
-	s := open(t, folder, Settings{})
+	r := newTestRegistry(t)
+	ref := r.push(t, "app:1", imageOf(t, layerOf(t, fileEntry("big", randomString(3<<20)))))
+	dirPath := t.TempDir()
+	s := openStore(t, dirPath, Settings{})
 	s.blobs.stallTimeout = time.Second
 	var mu sync.Mutex
 	var starts []int
 	broke, hung := false, false
-	r.answer(func(w http.ResponseWriter, q *http.Request, inner http.Handler) {
+	r.setOverride(func(w http.ResponseWriter, req *http.Request, inner http.Handler) {
 		kept := httptest.NewRecorder()
 		start := 0
-		fmt.Sscanf(q.Header.Get("Range"), "bytes=%d-", &start)
-		q.Header.Del("Range")
-		inner.ServeHTTP(kept, q)
+		fmt.Sscanf(req.Header.Get("Range"), "bytes=%d-", &start)
+		req.Header.Del("Range")
+		inner.ServeHTTP(kept, req)
 		if kept.Body.Len() < 1<<20 {
 			w.Header().Set("Content-Type", kept.Header().Get("Content-Type"))
 			w.Write(kept.Body.Bytes())
@@ -348,12 +350,12 @@ func TestRegistryStops(t *testing.T) {
 			hung = true
 			w.Write(rest[:1<<20])
 			w.(http.Flusher).Flush()
-			<-q.Context().Done()
+			<-req.Context().Done()
 		default:
 			w.Write(rest)
 		}
 	})
-	pulled(t, s, ref)
+	mustPull(t, s, ref)
 	mu.Lock()
 	defer mu.Unlock()
 	if !hung || !slices.IsSorted(starts) || starts[len(starts)-1] <= starts[1] {
@@ -363,24 +365,24 @@ func TestRegistryStops(t *testing.T) {
 
 // TestPullResumes gives up a pull, and has the next, of another agent, take what had come.
 func TestPullResumes(t *testing.T) {
-	r := newShelf(t)
-	ref := r.push(t, "app:1", imageOf(t, layerOf(t, plain("big", noise(3<<20)))))
-	folder := t.TempDir()
+	r := newTestRegistry(t)
+	ref := r.push(t, "app:1", imageOf(t, layerOf(t, fileEntry("big", randomString(3<<20)))))
+	dirPath := t.TempDir()
 	half, asked := make(chan struct{}), make(chan string, 1)
-	r.answer(func(w http.ResponseWriter, q *http.Request, inner http.Handler) {
+	r.setOverride(func(w http.ResponseWriter, req *http.Request, inner http.Handler) {
 		kept := httptest.NewRecorder()
-		inner.ServeHTTP(kept, q)
+		inner.ServeHTTP(kept, req)
 		if kept.Body.Len() < 1<<20 {
-			inner.ServeHTTP(w, q)
+			inner.ServeHTTP(w, req)
 			return
 		}
 		w.Write(kept.Body.Bytes()[:2<<20])
 		w.(http.Flusher).Flush()
 		<-half
-		<-q.Context().Done()
+		<-req.Context().Done()
 	})
 	ctx, cancel := context.WithCancel(t.Context())
-	s := open(t, folder, Settings{})
+	s := openStore(t, dirPath, Settings{})
 	s.pulls.NoticeEvery = time.Millisecond
 	var once sync.Once
 	_, err := s.Pull(ctx, Request{Ref: ref}, func(text string) {
@@ -391,81 +393,81 @@ func TestPullResumes(t *testing.T) {
 	if !errors.Is(err, context.Canceled) {
 		t.Fatalf("given up: %v", err)
 	}
-	if rest := left(t, folder, layersDir, imagesDir, workDir); len(rest) > 0 {
+	if rest := listEntries(t, dirPath, layersDir, imagesDir, workDir); len(rest) > 0 {
 		t.Errorf("half a layer is taken for a whole one: %q", rest)
 	}
-	came, err := os.Stat(filepath.Join(folder, left(t, folder, blobsDir)[0]))
+	came, err := os.Stat(filepath.Join(dirPath, listEntries(t, dirPath, blobsDir)[0]))
 	if err != nil || came.Size() < 1<<20 {
 		t.Fatal(came, err)
 	}
-	r.answer(func(w http.ResponseWriter, q *http.Request, inner http.Handler) {
-		if from := q.Header.Get("Range"); from != "" {
+	r.setOverride(func(w http.ResponseWriter, req *http.Request, inner http.Handler) {
+		if from := req.Header.Get("Range"); from != "" {
 			asked <- from
 		}
-		inner.ServeHTTP(w, q)
+		inner.ServeHTTP(w, req)
 	})
-	pulled(t, open(t, folder, Settings{}), ref)
+	mustPull(t, openStore(t, dirPath, Settings{}), ref)
 	if from := <-asked; !strings.HasPrefix(from, fmt.Sprintf("bytes=%d-", came.Size())) {
 		t.Errorf("it asked for %q", from)
 	}
 }
 
-// TestPullResumesAboveWhatIsMissing gives up a pull whose upper layer is unpacked while the registry holds back the lower one.
-func TestPullResumesAboveWhatIsMissing(t *testing.T) {
+// TestPullResumeKeepsUpperLayerBlob gives up a pull whose upper layer is unpacked while the registry holds back the lower one.
+func TestPullResumeKeepsUpperLayerBlob(t *testing.T) {
 	const size = 3 << 20
-	r, folder := newShelf(t), t.TempDir()
-	lower, upper := layerOf(t, plain("low", "l")), layerOf(t, plain("big", noise(size)))
+	r, dirPath := newTestRegistry(t), t.TempDir()
+	lower, upper := layerOf(t, fileEntry("low", "l")), layerOf(t, fileEntry("big", randomString(size)))
 	ref := r.push(t, "app:1", imageOf(t, lower, upper))
-	asksFor := func(q *http.Request, l v1.Layer) bool {
+	asksFor := func(req *http.Request, l v1.Layer) bool {
 		id, err := l.Digest()
-		return err == nil && strings.HasSuffix(q.URL.Path, id.String())
+		return err == nil && strings.HasSuffix(req.URL.Path, id.String())
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	r.answer(func(w http.ResponseWriter, q *http.Request, inner http.Handler) {
-		if !asksFor(q, lower) {
-			inner.ServeHTTP(w, q)
+	r.setOverride(func(w http.ResponseWriter, req *http.Request, inner http.Handler) {
+		if !asksFor(req, lower) {
+			inner.ServeHTTP(w, req)
 			return
 		}
 		tick := time.NewTicker(time.Millisecond)
 		defer tick.Stop()
-		for q.Context().Err() == nil {
+		for req.Context().Err() == nil {
 			<-tick.C
-			all, _ := filepath.Glob(filepath.Join(folder, workDir, "*/files/big"))
+			all, _ := filepath.Glob(filepath.Join(dirPath, workDir, "*/files/big"))
 			if len(all) == 1 {
-				if about, err := os.Stat(all[0]); err == nil && about.Size() == size {
+				if info, err := os.Stat(all[0]); err == nil && info.Size() == size {
 					cancel()
 				}
 			}
 		}
 	})
-	if _, err := open(t, folder, Settings{}).Pull(ctx, Request{Ref: ref}, nil); !errors.Is(err, context.Canceled) {
+	if _, err := openStore(t, dirPath, Settings{}).Pull(ctx, Request{Ref: ref}, nil); !errors.Is(err, context.Canceled) {
 		t.Fatalf("given up: %v", err)
 	}
 	var again atomic.Bool
-	r.answer(func(w http.ResponseWriter, q *http.Request, inner http.Handler) {
-		again.Store(again.Load() || asksFor(q, upper))
-		inner.ServeHTTP(w, q)
+	r.setOverride(func(w http.ResponseWriter, req *http.Request, inner http.Handler) {
+		again.Store(again.Load() || asksFor(req, upper))
+		inner.ServeHTTP(w, req)
 	})
-	pulled(t, open(t, folder, Settings{}), ref)
+	mustPull(t, openStore(t, dirPath, Settings{}), ref)
 	if again.Load() {
 		t.Error("a layer that had come was fetched again")
 	}
-	if rest := left(t, folder, blobsDir, workDir); len(rest) > 0 {
+	if rest := listEntries(t, dirPath, blobsDir, workDir); len(rest) > 0 {
 		t.Errorf("left: %q", rest)
 	}
 }
 
 func TestBadRegistries(t *testing.T) {
-	r := newShelf(t)
-	ref := r.push(t, "app:1", imageOf(t, layerOf(t, plain("a", noise(100000)))))
+	r := newTestRegistry(t)
+	ref := r.push(t, "app:1", imageOf(t, layerOf(t, fileEntry("a", randomString(100000)))))
 	for _, c := range []struct {
 		name, want string
 		invalid    bool
 		odd        func(http.ResponseWriter, *http.Request, http.Handler)
 	}{
-		{"a layer that is not what its digest says", "layer digest mismatch", false, func(w http.ResponseWriter, q *http.Request, inner http.Handler) {
+		{"a layer that is not what its digest says", "layer digest mismatch", false, func(w http.ResponseWriter, req *http.Request, inner http.Handler) {
 			kept := httptest.NewRecorder()
-			inner.ServeHTTP(kept, q)
+			inner.ServeHTTP(kept, req)
 			b := kept.Body.Bytes()
 			if len(b) > 50000 {
 				b[40000]++
@@ -473,9 +475,9 @@ func TestBadRegistries(t *testing.T) {
 			w.Header().Set("Content-Type", kept.Header().Get("Content-Type"))
 			w.Write(b)
 		}},
-		{"a manifest of 100 MB", "exceeds the limit of 4 MB", true, func(w http.ResponseWriter, q *http.Request, inner http.Handler) {
-			if !strings.Contains(q.URL.Path, "/manifests/") {
-				inner.ServeHTTP(w, q)
+		{"a manifest of 100 MB", "exceeds the limit of 4 MB", true, func(w http.ResponseWriter, req *http.Request, inner http.Handler) {
+			if !strings.Contains(req.URL.Path, "/manifests/") {
+				inner.ServeHTTP(w, req)
 				return
 			}
 			for range 100 {
@@ -484,9 +486,9 @@ func TestBadRegistries(t *testing.T) {
 				}
 			}
 		}},
-		{"a manifest that is none", "is not valid JSON", true, func(w http.ResponseWriter, q *http.Request, inner http.Handler) {
-			if !strings.Contains(q.URL.Path, "/manifests/") {
-				inner.ServeHTTP(w, q)
+		{"a manifest that is none", "is not valid JSON", true, func(w http.ResponseWriter, req *http.Request, inner http.Handler) {
+			if !strings.Contains(req.URL.Path, "/manifests/") {
+				inner.ServeHTTP(w, req)
 				return
 			}
 			io.WriteString(w, "<html>please log in</html>")
@@ -500,64 +502,64 @@ func TestBadRegistries(t *testing.T) {
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			r.answer(c.odd)
-			folder := t.TempDir()
-			s := open(t, folder, Settings{})
+			r.setOverride(c.odd)
+			dirPath := t.TempDir()
+			s := openStore(t, dirPath, Settings{})
 			_, err := s.Pull(t.Context(), Request{Ref: ref}, nil)
 			if err == nil || !strings.Contains(err.Error(), c.want) || errors.Is(err, driver.ErrInvalid) != c.invalid {
 				t.Errorf("%v; want %q", err, c.want)
 			}
-			if rest := left(t, folder, layersDir, imagesDir, workDir); len(rest) > 0 {
+			if rest := listEntries(t, dirPath, layersDir, imagesDir, workDir); len(rest) > 0 {
 				t.Errorf("left: %q", rest)
 			}
-			r.answer(nil)
-			pulled(t, s, ref)
+			r.setOverride(nil)
+			mustPull(t, s, ref)
 		})
 	}
-	if _, err := open(t, t.TempDir(), Settings{}).Pull(t.Context(), Request{Ref: parse(t, r.host()+"/app:none")}, nil); !errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), "has no such image or tag") {
+	if _, err := openStore(t, t.TempDir(), Settings{}).Pull(t.Context(), Request{Ref: mustParse(t, r.host()+"/app:none")}, nil); !errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), "has no such image or tag") {
 		t.Errorf("no such tag: %v", err)
 	}
 }
 
 // TestDiskFull pulls into a small file system.
 func TestDiskFull(t *testing.T) {
-	folder := t.TempDir()
-	open(t, folder, Settings{}) // which skips where nothing could be mounted
-	if err := unix.Mount("tmpfs", folder, "tmpfs", 0, "size=8m"); err != nil {
+	dirPath := t.TempDir()
+	openStore(t, dirPath, Settings{}) // which skips where nothing could be mounted
+	if err := unix.Mount("tmpfs", dirPath, "tmpfs", 0, "size=8m"); err != nil {
 		t.Skipf("optional: mount a small file system: %v", err)
 	}
-	t.Cleanup(func() { unix.Unmount(folder, unix.MNT_DETACH) })
-	s, err := Open(folder, Settings{})
+	t.Cleanup(func() { unix.Unmount(dirPath, unix.MNT_DETACH) })
+	s, err := Open(dirPath, Settings{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := newShelf(t)
-	for what, l := range map[string]v1.Layer{"as it comes": layerOf(t, plain("a", noise(10<<20))), "as it is unpacked": layerOf(t, plain("a", strings.Repeat("0", 10<<20)))} {
+	r := newTestRegistry(t)
+	for what, l := range map[string]v1.Layer{"as it comes": layerOf(t, fileEntry("a", randomString(10<<20))), "as it is unpacked": layerOf(t, fileEntry("a", strings.Repeat("0", 10<<20)))} {
 		_, err = s.Pull(t.Context(), Request{Ref: r.push(t, "big:1", imageOf(t, l))}, nil)
 		if err == nil || errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), "the node's disk is full") {
 			t.Errorf("%s: %v", what, err)
 		}
-		if rest := left(t, folder, layersDir, imagesDir, workDir, blobsDir); len(rest) > 0 {
+		if rest := listEntries(t, dirPath, layersDir, imagesDir, workDir, blobsDir); len(rest) > 0 {
 			t.Errorf("%s, left: %q", what, rest)
 		}
 	}
-	pulled(t, s, r.push(t, "small:1", imageOf(t, layerOf(t, plain("a", "a")))))
-	if err := HasRoom(folder, 100<<20); !errors.Is(err, errFull) || !strings.Contains(err.Error(), "101 MB are needed") {
+	mustPull(t, s, r.push(t, "small:1", imageOf(t, layerOf(t, fileEntry("a", "a")))))
+	if err := HasRoom(dirPath, 100<<20); !errors.Is(err, errDiskFull) || !strings.Contains(err.Error(), "101 MB are needed") {
 		t.Error(err)
 	}
 }
 
-// TestAMirrorThatHangs leaves the registry some of the time that there is.
-func TestAMirrorThatHangs(t *testing.T) {
+// TestHangingMirrorFallsBackToRegistry leaves the registry some of the time that there is.
+func TestHangingMirrorFallsBackToRegistry(t *testing.T) {
 	t.Parallel()
-	r := newShelf(t)
-	ref := r.push(t, "app:1", imageOf(t, layerOf(t, plain("a", "a"))))
-	mirror := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, q *http.Request) { <-q.Context().Done() }))
+	r := newTestRegistry(t)
+	ref := r.push(t, "app:1", imageOf(t, layerOf(t, fileEntry("a", "a"))))
+	mirror := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, req *http.Request) { <-req.Context().Done() }))
 	defer mirror.Close()
 	// The mirror uses up half of this. The rest must be enough for the registry on an overloaded host.
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	found, _, err := Registries{Mirrors: map[string][]string{r.host(): {mirror.URL}}}.find(ctx, ref, nil)
+	found, _, err := Registries{Mirrors: map[string][]string{r.host(): {mirror.URL}}}.resolve(ctx, ref, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -565,51 +567,51 @@ func TestAMirrorThatHangs(t *testing.T) {
 }
 
 func TestMirror(t *testing.T) {
-	far, other, mirror := newShelf(t), newShelf(t), newShelf(t) // only the last has it
-	i := imageOf(t, layerOf(t, plain("a", "a")))
+	far, other, mirror := newTestRegistry(t), newTestRegistry(t), newTestRegistry(t) // only the last has it
+	i := imageOf(t, layerOf(t, fileEntry("a", "a")))
 	mirror.push(t, "library/app:1", i)
-	ref := parse(t, far.host()+"/library/app:1")
-	s := open(t, t.TempDir(), Settings{Registries: Registries{Mirrors: map[string][]string{far.host(): {other.URL, mirror.URL}}}})
+	ref := mustParse(t, far.host()+"/library/app:1")
+	s := openStore(t, t.TempDir(), Settings{Registries: Registries{Mirrors: map[string][]string{far.host(): {other.URL, mirror.URL}}}})
 	want, _ := i.ConfigName()
-	if got := pulled(t, s, ref); got.ID != want.String() {
+	if got := mustPull(t, s, ref); got.ID != want.String() {
 		t.Errorf("it is %s, want %s", got.ID, want)
 	}
 }
 
 // TestPowerLoss opens a store whose newest image may not have been written to the disk.
 func TestPowerLoss(t *testing.T) {
-	r := newShelf(t)
-	first, second := r.push(t, "a:1", imageOf(t, layerOf(t, plain("a", "a")))), r.push(t, "b:1", imageOf(t, layerOf(t, plain("b", "b"))))
-	folder := t.TempDir()
-	s := open(t, folder, Settings{})
-	pulled(t, s, first)
-	if err := s.settle(); err != nil {
+	r := newTestRegistry(t)
+	first, second := r.push(t, "a:1", imageOf(t, layerOf(t, fileEntry("a", "a")))), r.push(t, "b:1", imageOf(t, layerOf(t, fileEntry("b", "b"))))
+	dirPath := t.TempDir()
+	s := openStore(t, dirPath, Settings{})
+	mustPull(t, s, first)
+	if err := s.syncLayers(); err != nil {
 		t.Fatal(err)
 	}
-	lost := pulled(t, s, second)
+	lost := mustPull(t, s, second)
 	note := filepath.Join(filepath.Dir(lost.Layers[0]), "layer")
 	if err := os.WriteFile(note, []byte(`{"Boot":"another"}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	s = open(t, folder, Settings{})
+	s = openStore(t, dirPath, Settings{})
 	asked := r.blobs.Load()
-	if pulled(t, s, first); r.blobs.Load() != asked {
+	if mustPull(t, s, first); r.blobs.Load() != asked {
 		t.Error("what was on the disk was pulled again")
 	}
-	if pulled(t, s, second); r.blobs.Load() == asked {
+	if mustPull(t, s, second); r.blobs.Load() == asked {
 		t.Error("what may be half was taken for whole")
 	}
 }
 
-// TestRemoval has three versions of a job, and images of nobody.
-func TestRemoval(t *testing.T) {
-	r := newShelf(t)
-	s := open(t, t.TempDir(), Settings{})
-	shared := layerOf(t, plain("shared", "s"))
+// TestImageGC has three versions of a job, and images of nobody.
+func TestImageGC(t *testing.T) {
+	r := newTestRegistry(t)
+	s := openStore(t, t.TempDir(), Settings{})
+	shared := layerOf(t, fileEntry("shared", "s"))
 	alloc := [3]cluster.ID{cluster.IDFrom([16]byte{1}, 1), cluster.IDFrom([16]byte{1}, 2), cluster.IDFrom([16]byte{1}, 3)}
 	refs := [4]reference.Named{}
 	for n := range refs {
-		refs[n] = r.push(t, fmt.Sprintf("app:%d", n), imageOf(t, shared, layerOf(t, plain("own", fmt.Sprint(n)))))
+		refs[n] = r.push(t, fmt.Sprintf("app:%d", n), imageOf(t, shared, layerOf(t, fileEntry("own", fmt.Sprint(n)))))
 	}
 	for n, id := range alloc {
 		if _, err := s.Pull(t.Context(), Request{Ref: refs[n], Use: Use{By: id.String() + "/web", Slot: "default/web"}}, nil); err != nil {
@@ -621,10 +623,10 @@ func TestRemoval(t *testing.T) {
 			}
 		}
 	}
-	pulled(t, s, refs[3])
+	mustPull(t, s, refs[3])
 	here := func() (all string) {
 		for n, ref := range refs {
-			if i, there, _ := s.Find(ref, Use{}); there {
+			if i, ok, _ := s.Find(ref, Use{}); ok {
 				all += fmt.Sprint(n)
 				if _, err := os.Stat(filepath.Join(i.Layers[1], "own")); err != nil {
 					t.Error(err)
@@ -636,7 +638,7 @@ func TestRemoval(t *testing.T) {
 	everybody := func(cluster.ID) bool { return true }
 	clean := func(after time.Duration, known func(cluster.ID) bool) string {
 		t.Helper()
-		if err := s.clean(time.Now().Add(after), 3*time.Minute, known); err != nil {
+		if err := s.gc(time.Now().Add(after), 3*time.Minute, known); err != nil {
 			t.Fatal(err)
 		}
 		return here()
@@ -653,24 +655,24 @@ func TestRemoval(t *testing.T) {
 	if got := clean(3*time.Hour, everybody); got != "" {
 		t.Errorf("with nobody left %s are here", got)
 	}
-	if rest := left(t, s.dir, layersDir, imagesDir, workDir); len(rest) > 0 {
+	if rest := listEntries(t, s.dir, layersDir, imagesDir, workDir); len(rest) > 0 {
 		t.Errorf("left: %q", rest)
 	}
 }
 
-// TestSlotsAreForgotten has one image for many launches of a job, and a version that begins a moment after the one before.
-func TestSlotsAreForgotten(t *testing.T) {
-	r := newShelf(t)
-	s := open(t, t.TempDir(), Settings{})
-	first, second := r.push(t, "app:1", imageOf(t, layerOf(t, plain("a", "1")))), r.push(t, "app:2", imageOf(t, layerOf(t, plain("a", "2"))))
-	pulled(t, s, first)
-	pulled(t, s, second)
+// TestUnusedSlotsExpire has one image for many launches of a job, and a version that begins a moment after the one before.
+func TestUnusedSlotsExpire(t *testing.T) {
+	r := newTestRegistry(t)
+	s := openStore(t, t.TempDir(), Settings{})
+	first, second := r.push(t, "app:1", imageOf(t, layerOf(t, fileEntry("a", "1")))), r.push(t, "app:2", imageOf(t, layerOf(t, fileEntry("a", "2"))))
+	mustPull(t, s, first)
+	mustPull(t, s, second)
 	alloc := cluster.IDFrom([16]byte{1}, 1).String()
 	use := func(ref reference.Named, slot string) {
 		t.Helper()
-		_, there, err := s.Find(ref, Use{By: alloc + "/" + slot, Slot: slot})
-		if err = errors.Join(err, s.Release(alloc+"/"+slot)); err != nil || !there {
-			t.Fatal(there, err)
+		_, ok, err := s.Find(ref, Use{By: alloc + "/" + slot, Slot: slot})
+		if err = errors.Join(err, s.Release(alloc+"/"+slot)); err != nil || !ok {
+			t.Fatal(ok, err)
 		}
 	}
 	for n := range 100 {
@@ -679,40 +681,40 @@ func TestSlotsAreForgotten(t *testing.T) {
 	use(first, "default/web")
 	for _, delay := range []time.Duration{3 * time.Minute, 0} {
 		for after, want := range map[time.Duration]int{30 * time.Second: 101, 25 * time.Hour: 0} {
-			was := maps.Clone(s.books.Slots)
-			if err := s.clean(time.Now().Add(after), delay, func(cluster.ID) bool { return true }); err != nil {
+			was := maps.Clone(s.refs.Slots)
+			if err := s.gc(time.Now().Add(after), delay, func(cluster.ID) bool { return true }); err != nil {
 				t.Fatal(err)
 			}
-			if got := len(s.books.Slots); got != want {
+			if got := len(s.refs.Slots); got != want {
 				t.Errorf("%v later, with a delay of %v, %d slots are known, want %d", after, delay, got, want)
 			}
-			s.books.Slots = was
+			s.refs.Slots = was
 		}
-		pulled(t, s, first)
-		pulled(t, s, second)
+		mustPull(t, s, first)
+		mustPull(t, s, second)
 	}
 	use(second, "default/web")
-	if got := s.books.Slots["default/web"]; got.Before == "" || got.Before == got.Now {
+	if got := s.refs.Slots["default/web"]; got.Before == "" || got.Before == got.Now {
 		t.Errorf("the version before is %+v", got)
 	}
 }
 
-// TestUsesLost opens a store that does not know any more who used its images: they go all the same.
-func TestUsesLost(t *testing.T) {
-	r, folder := newShelf(t), t.TempDir()
-	pulled(t, open(t, folder, Settings{}), r.push(t, "app:1", imageOf(t, layerOf(t, plain("a", "a")))))
-	if err := os.Truncate(filepath.Join(folder, usesFile), 0); err != nil {
+// TestGCAfterUsageFileIsLost opens a store that does not know any more who used its images: they go all the same.
+func TestGCAfterUsageFileIsLost(t *testing.T) {
+	r, dirPath := newTestRegistry(t), t.TempDir()
+	mustPull(t, openStore(t, dirPath, Settings{}), r.push(t, "app:1", imageOf(t, layerOf(t, fileEntry("a", "a")))))
+	if err := os.Truncate(filepath.Join(dirPath, usesFile), 0); err != nil {
 		t.Fatal(err)
 	}
-	s := open(t, folder, Settings{})
+	s := openStore(t, dirPath, Settings{})
 	everybody := func(cluster.ID) bool { return true }
-	if err := s.clean(time.Now().Add(30*time.Second), 3*time.Minute, everybody); err != nil || len(left(t, folder, imagesDir)) != 1 {
+	if err := s.gc(time.Now().Add(30*time.Second), 3*time.Minute, everybody); err != nil || len(listEntries(t, dirPath, imagesDir)) != 1 {
 		t.Errorf("a minute later it is gone, or %v", err)
 	}
-	if err := s.clean(time.Now().Add(time.Hour), 3*time.Minute, everybody); err != nil {
+	if err := s.gc(time.Now().Add(time.Hour), 3*time.Minute, everybody); err != nil {
 		t.Fatal(err)
 	}
-	if rest := left(t, folder, imagesDir, layersDir); len(rest) > 0 {
+	if rest := listEntries(t, dirPath, imagesDir, layersDir); len(rest) > 0 {
 		t.Errorf("an hour later there are %q", rest)
 	}
 }

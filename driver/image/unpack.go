@@ -21,10 +21,10 @@ import (
 )
 
 // The first bytes of what is packed by gzip and by zstd.
-var gzipMark, zstdMark = []byte{0x1f, 0x8b}, []byte{0x28, 0xb5, 0x2f, 0xfd}
+var gzipMagic, zstdMagic = []byte{0x1f, 0x8b}, []byte{0x28, 0xb5, 0x2f, 0xfd}
 
-func isPacked(start []byte) bool {
-	return bytes.HasPrefix(start, gzipMark) || bytes.HasPrefix(start, zstdMark)
+func isCompressed(start []byte) bool {
+	return bytes.HasPrefix(start, gzipMagic) || bytes.HasPrefix(start, zstdMagic)
 }
 
 // decompress reads what a layer is packed as: gzip, zstd, or nothing.
@@ -34,9 +34,9 @@ func decompress(r io.Reader) (io.ReadCloser, error) {
 	switch {
 	case err != nil && err != io.EOF:
 		return nil, err
-	case bytes.HasPrefix(start, gzipMark):
+	case bytes.HasPrefix(start, gzipMagic):
 		return gzip.NewReader(b)
-	case bytes.Equal(start, zstdMark):
+	case bytes.Equal(start, zstdMagic):
 		z, err := zstd.NewReader(b, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(256<<20))
 		if err != nil {
 			return nil, err
@@ -49,11 +49,11 @@ func decompress(r io.Reader) (io.ReadCloser, error) {
 // unpack makes folders and files of a layer, with what stands for files of lower layers that are gone as overlay wants it. implied are the folders that
 // the layer has files in and says nothing of, outer ones first. What is there when it fails, or when the content turns out to be another than its digest
 // says, is to be thrown away. The layer's trace goes into a folder beside.
-func unpack(ctx context.Context, packed io.Reader, beside, dir string, want digest.Digest, moved func() error) (implied []string, err error) {
+func unpack(ctx context.Context, compressed io.Reader, metaDir, dir string, want digest.Digest, onProgress func() error) (implied []string, err error) {
 	if err := want.Validate(); err != nil {
 		return nil, driver.Invalidf("the image has a layer without a valid digest: %w", err)
 	}
-	plain, err := decompress(packed)
+	plain, err := decompress(compressed)
 	if err != nil {
 		return nil, fmt.Errorf("unsupported layer compression: %w", err)
 	}
@@ -68,12 +68,12 @@ func unpack(ctx context.Context, packed io.Reader, beside, dir string, want dige
 	go func() {
 		var o outcome
 		sum := want.Algorithm().Hash()
-		o.implied, o.err = list(io.TeeReader(names, sum), beside)
+		o.implied, o.err = scanLayer(io.TeeReader(names, sum), metaDir)
 		names.CloseWithError(o.err)
 		o.sum = digest.NewDigest(want.Algorithm(), sum)
 		listing <- o
 	}()
-	content := &watched{ctx: ctx, moved: moved, inner: io.TeeReader(plain, listed)}
+	content := &contextReader{ctx: ctx, onProgress: onProgress, inner: io.TeeReader(plain, listed)}
 	err = archive.Unpack(content, dir, &archive.TarOptions{WhiteoutFormat: archive.OverlayWhiteoutFormat})
 	if err == nil {
 		_, err = io.Copy(io.Discard, content) // what follows the last file counts too
@@ -89,39 +89,39 @@ func unpack(ctx context.Context, packed io.Reader, beside, dir string, want dige
 	return o.implied, err
 }
 
-// watched is a reader that ends with a context, and tells now and then that something moves.
-type watched struct {
-	ctx   context.Context
-	inner io.Reader
-	moved func() error
-	since int
+// contextReader is a reader that ends with a context, and tells now and then that something moves.
+type contextReader struct {
+	ctx        context.Context
+	inner      io.Reader
+	onProgress func() error
+	unreported int
 }
 
-func (w *watched) Read(b []byte) (int, error) {
-	if w.ctx.Err() != nil {
-		return 0, context.Cause(w.ctx)
+func (r *contextReader) Read(b []byte) (int, error) {
+	if r.ctx.Err() != nil {
+		return 0, context.Cause(r.ctx)
 	}
-	n, err := w.inner.Read(b)
-	if w.since += n; w.since >= 4<<20 {
-		w.since = 0
-		if stop := w.moved(); stop != nil {
+	n, err := r.inner.Read(b)
+	if r.unreported += n; r.unreported >= 4<<20 {
+		r.unreported = 0
+		if stop := r.onProgress(); stop != nil {
 			return n, stop
 		}
 	}
 	return n, err
 }
 
-// overlayAttributes are those by which overlay finds files elsewhere. A layer has no business there.
-const overlayAttributes = "SCHILY.xattr.trusted.overlay."
+// overlayXattrPrefix are those by which overlay finds files elsewhere. A layer has no business there.
+const overlayXattrPrefix = "SCHILY.xattr.trusted.overlay."
 
-// list reads a layer to its end for the folders that it only implies, and writes its trace into a folder.
-func list(r io.Reader, traces string) (_ []string, err error) {
-	t, end, err := traced(r, traces)
+// scanLayer reads a layer to its end for the folders that it only implies, and writes its trace into a folder.
+func scanLayer(r io.Reader, metaDir string) (_ []string, err error) {
+	t, end, err := newTarSplitter(r, metaDir)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, end()) }()
-	said, seen := map[string]bool{".": true}, map[string]bool{}
+	explicit, seen := map[string]bool{".": true}, map[string]bool{}
 	var implied []string
 	content := tar.NewReader(t)
 	for {
@@ -133,15 +133,15 @@ func list(r io.Reader, traces string) (_ []string, err error) {
 			return nil, err
 		}
 		for key := range header.PAXRecords {
-			if strings.HasPrefix(key, overlayAttributes) {
+			if strings.HasPrefix(key, overlayXattrPrefix) {
 				return nil, driver.Invalidf("the layer sets an overlayfs redirect on %q", header.Name)
 			}
 		}
 		name := path.Clean(strings.TrimLeft(header.Name, "/"))
 		if header.Typeflag == tar.TypeDir {
-			said[name] = true
+			explicit[name] = true
 		}
-		if err := t.skip(header, name, content); err != nil {
+		if err := t.skipContent(header, name, content); err != nil {
 			return nil, err
 		}
 		for parent := path.Dir(name); !seen[parent] && parent != "."; parent = path.Dir(parent) {
@@ -149,7 +149,7 @@ func list(r io.Reader, traces string) (_ []string, err error) {
 		}
 	}
 	for name := range seen {
-		if !said[name] {
+		if !explicit[name] {
 			implied = append(implied, name)
 		}
 	}
@@ -157,8 +157,8 @@ func list(r io.Reader, traces string) (_ []string, err error) {
 	return implied, err
 }
 
-// adopt gives the folders that a layer only implies what they are in the layers below, the uppermost first: owner, permissions, time.
-func adopt(dir string, implied, below []string) error {
+// inheritImpliedDirs gives the folders that a layer only implies what they are in the layers below, the uppermost first: owner, permissions, time.
+func inheritImpliedDirs(dir string, implied, below []string) error {
 	if len(implied) == 0 {
 		return nil
 	}
@@ -178,18 +178,18 @@ func adopt(dir string, implied, below []string) error {
 		}
 		var missing []string
 		for _, name := range left {
-			about, err := root.Lstat(name)
+			info, err := root.Lstat(name)
 			if err != nil { // it may be further down, or reached by a link
 				missing = append(missing, name)
 				continue
 			}
-			if !about.IsDir() {
+			if !info.IsDir() {
 				continue
 			}
 			if here, err := own.Lstat(name); err != nil || !here.IsDir() {
 				continue // it is a link here
 			}
-			if err := inherit(own, name, about); err != nil {
+			if err := copyAttributes(own, name, info); err != nil {
 				root.Close()
 				return fmt.Errorf("copy the attributes of %q from the lower layer: %w", name, err)
 			}
@@ -202,14 +202,14 @@ func adopt(dir string, implied, below []string) error {
 	return nil
 }
 
-func inherit(root *os.Root, name string, about os.FileInfo) error {
-	if uid, gid, ok := ownerOf(about); ok {
+func copyAttributes(root *os.Root, name string, info os.FileInfo) error {
+	if uid, gid, ok := ownerOf(info); ok {
 		if err := root.Lchown(name, uid, gid); err != nil {
 			return err
 		}
 	}
-	if err := root.Chmod(name, about.Mode()); err != nil { // after the owner, which takes special bits away
+	if err := root.Chmod(name, info.Mode()); err != nil { // after the owner, which takes special bits away
 		return err
 	}
-	return root.Chtimes(name, about.ModTime(), about.ModTime())
+	return root.Chtimes(name, info.ModTime(), info.ModTime())
 }

@@ -38,8 +38,8 @@ type Config struct {
 type Driver struct {
 	*rawexec.Driver // what goes on after a start is as for all processes
 
-	config  Config
-	program *installed // that its tasks run; nil: they say themselves
+	config Config
+	binary *hostBinary // that its tasks run; nil: they say themselves
 }
 
 var (
@@ -56,28 +56,28 @@ var (
 
 // New makes a driver, which does nothing yet.
 func New(c Config) *Driver {
-	return &Driver{Driver: rawexec.New(rawexec.Config{Name: c.Name, Processes: c.Processes, Options: rawexec.Options{Enabled: true}}), config: c, program: programs(c.Name)}
+	return &Driver{Driver: rawexec.New(rawexec.Config{Name: c.Name, Processes: c.Processes, Options: rawexec.Options{Enabled: true}}), config: c, binary: requiredBinary(c.Name)}
 }
 
 // Mounts implements driver.Mounter.
-func (d *Driver) Mounts() driver.Mounts { return inside }
+func (d *Driver) Mounts() driver.Mounts { return taskMounts }
 
-var inside = driver.Mounts{AllocDir: "/alloc", LocalDir: "/local", SecretsDir: "/secrets"}
+var taskMounts = driver.Mounts{AllocDir: "/alloc", LocalDir: "/local", SecretsDir: "/secrets"}
 
 // User implements driver.Resident.
 func (d *Driver) User() string { return "nobody" }
 
 // Fingerprint implements driver.Driver.
 func (d *Driver) Fingerprint(ctx context.Context) cluster.DriverState {
-	if err := d.able(); err != nil {
+	if err := d.checkSupport(); err != nil {
 		return cluster.DriverState{HealthDescription: err.Error()}
 	}
 	name := "driver." + d.config.Name
 	state := cluster.DriverState{Attributes: map[string]string{name: "1"}, Detected: true, Healthy: true, HealthDescription: "Healthy"}
-	if d.program == nil {
+	if d.binary == nil {
 		return state
 	}
-	found, err := d.program.find(ctx)
+	found, err := d.binary.find(ctx)
 	if err != nil {
 		return cluster.DriverState{HealthDescription: err.Error()}
 	}
@@ -89,25 +89,25 @@ func (d *Driver) Fingerprint(ctx context.Context) cluster.DriverState {
 	return state
 }
 
-func (d *Driver) able() error {
-	boxer, ok := d.config.Processes.(rawexec.Boxer)
+func (d *Driver) checkSupport() error {
+	runner, ok := d.config.Processes.(rawexec.Boxer)
 	if !ok {
 		return fmt.Errorf("task isolation is not available on this host (%s)", runtime.GOOS)
 	}
-	return boxer.Boxes()
+	return runner.Boxes()
 }
 
 // Start implements driver.Driver.
 func (d *Driver) Start(ctx context.Context, t driver.Task, _ func(string)) error {
-	p, err := d.process(ctx, t)
+	p, err := d.buildProcess(ctx, t)
 	if err != nil {
 		return err
 	}
-	return naming("start", t, d.config.Processes.Start(ctx, p))
+	return wrapTaskError("start", t, d.config.Processes.Start(ctx, p))
 }
 
-// naming says of which task an error of Processes is.
-func naming(verb string, t driver.Task, err error) error {
+// wrapTaskError says of which task an error of Processes is.
+func wrapTaskError(verb string, t driver.Task, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -116,37 +116,37 @@ func naming(verb string, t driver.Task, err error) error {
 
 // Prepare implements driver.Preparer.
 func (d *Driver) Prepare(ctx context.Context, t driver.Task, _ func(string)) error {
-	p, err := d.process(ctx, t)
+	p, err := d.buildProcess(ctx, t)
 	if err != nil {
 		return err
 	}
 	if c, ok := d.config.Processes.(rawexec.Checker); ok {
-		return naming("start", t, c.Check(p))
+		return wrapTaskError("start", t, c.Check(p))
 	}
 	return nil
 }
 
 // Exec implements driver.Executor.
 func (d *Driver) Exec(ctx context.Context, t driver.Task, e driver.Errand) (driver.Exit, error) {
-	within, ok := d.config.Processes.(rawexec.Executor)
+	executor, ok := d.config.Processes.(rawexec.Executor)
 	if !ok || len(e.Command) == 0 || e.Command[0] == "" {
 		return driver.Exit{}, driver.Invalidf("exec in task %q: no command given, or exec is not supported", t.Name)
 	}
-	c, err := d.read(t)
+	c, err := d.parseTask(t)
 	if err != nil {
 		return driver.Exit{}, err
 	}
-	env := environment(t)
+	env := buildEnv(t)
 	if e.Terminal != nil && env["TERM"] == "" {
 		env["TERM"] = "xterm"
 	}
-	own, _, err := rawexec.Numbers(d.user(t))
+	ids, _, err := rawexec.Numbers(d.user(t))
 	if err != nil {
 		return driver.Exit{}, driver.Invalidf("exec in task %q: %w", t.Name, err)
 	}
-	p := rawexec.Process{ID: t.ID, Command: locate(t, e.Command[0]), Args: e.Command[1:], Env: lines(env), Dir: cmp.Or(c.WorkDir, "/"), User: own, Cores: t.Cores, OOMScoreAdj: c.OOMScoreAdj}
-	exit, err := within.Run(ctx, p, e)
-	return exit, naming("exec in", t, err)
+	p := rawexec.Process{ID: t.ID, Command: resolveCommand(t, e.Command[0]), Args: e.Command[1:], Env: envList(env), Dir: cmp.Or(c.WorkDir, "/"), User: ids, Cores: t.Cores, OOMScoreAdj: c.OOMScoreAdj}
+	exit, err := executor.Run(ctx, p, e)
+	return exit, wrapTaskError("exec in", t, err)
 }
 
 func (d *Driver) user(t driver.Task) string { return cmp.Or(t.User, d.User()) }

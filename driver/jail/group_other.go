@@ -4,4 +4,4 @@ package jail
 
 import "errors"
 
-func groupOf(string) (int, error) { return 0, errors.ErrUnsupported }
+func fileGID(string) (int, error) { return 0, errors.ErrUnsupported }

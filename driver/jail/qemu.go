@@ -36,27 +36,27 @@ func defaultQemu() qemuConfig {
 }
 
 var (
-	accelerators = []string{"tcg", "kvm"}
-	interfaces   = []string{"ide", "scsi", "sd", "mtd", "floppy", "pflash", "virtio", "none"}
+	accelerators    = []string{"tcg", "kvm"}
+	driveInterfaces = []string{"ide", "scsi", "sd", "mtd", "floppy", "pflash", "virtio", "none"}
 )
 
-func (c *qemuConfig) faults(say func(option, format string, args ...any)) {
+func (c *qemuConfig) validate(report func(option, format string, args ...any)) {
 	for _, one := range []struct {
 		option, value string
 		known         []string
-	}{{"accelerator", c.Accelerator, accelerators}, {"drive_interface", c.DriveInterface, interfaces}} {
+	}{{"accelerator", c.Accelerator, accelerators}, {"drive_interface", c.DriveInterface, driveInterfaces}} {
 		if !slices.Contains(one.known, one.value) && !strings.Contains(one.value, "${") {
-			say(one.option, "must be one of %s, not %q", strings.Join(one.known, ", "), one.value)
+			report(one.option, "must be one of %s, not %q", strings.Join(one.known, ", "), one.value)
 		}
 	}
 	for _, label := range slices.Sorted(maps.Keys(c.PortMap)) {
-		if _, err := inMachine(c.PortMap[label]); err != nil && !strings.Contains(c.PortMap[label], "${") {
-			say("port_map", "is invalid: %s: %v", label, err)
+		if _, err := parseGuestPort(c.PortMap[label]); err != nil && !strings.Contains(c.PortMap[label], "${") {
+			report("port_map", "is invalid: %s: %v", label, err)
 		}
 	}
 }
 
-func inMachine(port string) (uint64, error) {
+func parseGuestPort(port string) (uint64, error) {
 	n, err := strconv.ParseUint(port, 10, 16)
 	if err != nil || n == 0 {
 		return 0, fmt.Errorf("%q is not a valid port", port)
@@ -64,63 +64,63 @@ func inMachine(port string) (uint64, error) {
 	return n, nil
 }
 
-// allowsMachine refuses what this node's tasks may not have of an emulator.
-func (o Options) allowsMachine(c *qemuConfig) error {
-	if most := o.EmulatorsAllowlist; len(most) > 0 && !slices.Contains(most, c.Emulator) {
-		return fmt.Errorf(`option "emulator": %q is not allowed on this node: its qemu plugin config allows %s`, c.Emulator, strings.Join(most, " "))
+// checkQemuAllowlists refuses what this node's tasks may not have of an emulator.
+func (o Options) checkQemuAllowlists(c *qemuConfig) error {
+	if allowed := o.EmulatorsAllowlist; len(allowed) > 0 && !slices.Contains(allowed, c.Emulator) {
+		return fmt.Errorf(`option "emulator": %q is not allowed on this node: its qemu plugin config allows %s`, c.Emulator, strings.Join(allowed, " "))
 	}
 	for _, arg := range c.Args {
-		if most := o.ArgsAllowlist; strings.HasPrefix(arg, "-") && len(most) > 0 && !slices.Contains(most, arg) {
-			return fmt.Errorf(`option "args": %q is not allowed on this node: its qemu plugin config allows %s`, arg, strings.Join(most, " "))
+		if allowed := o.ArgsAllowlist; strings.HasPrefix(arg, "-") && len(allowed) > 0 && !slices.Contains(allowed, arg) {
+			return fmt.Errorf(`option "args": %q is not allowed on this node: its qemu plugin config allows %s`, arg, strings.Join(allowed, " "))
 		}
 	}
 	return nil
 }
 
-// confine has the emulator be the machine's own program and not one that the task has by that name, and has nothing of the task lead it to other code.
-func (c *qemuConfig) confine(t driver.Task, p *rawexec.Process) error {
-	p.Env = []string{"PATH=" + usualPath}
+// pinEmulator has the emulator be the machine's own program and not one that the task has by that name, and has nothing of the task lead it to other code.
+func (c *qemuConfig) pinEmulator(t driver.Task, p *rawexec.Process) error {
+	p.Env = []string{"PATH=" + defaultPath}
 	for _, v := range t.Volumes {
-		if slices.ContainsFunc(machineFolders, func(folder string) bool { return within(v.Target, folder) || within(folder, v.Target) }) {
+		if slices.ContainsFunc(systemDirs, func(dir string) bool { return isWithin(v.Target, dir) || isWithin(dir, v.Target) }) {
 			return fmt.Errorf(`option "emulator": this node allows only its own emulators, and a volume at %s would replace their binaries: mount it elsewhere`, v.Target)
 		}
 	}
 	if strings.Contains(c.Emulator, "/") { // the node names a place
 		return nil
 	}
-	for _, folder := range filepath.SplitList(usualPath) {
-		file := path.Join(folder, c.Emulator)
+	for _, dir := range filepath.SplitList(defaultPath) {
+		file := path.Join(dir, c.Emulator)
 		if info, err := os.Stat(file); err == nil && info.Mode().IsRegular() {
 			p.Command = file
 			return nil
 		}
 	}
-	return fmt.Errorf(`option "emulator": %s not found in %s on this node: install it there, or add its path to emulators_allowlist in the node's qemu plugin config`, c.Emulator, usualPath)
+	return fmt.Errorf(`option "emulator": %s not found in %s on this node: install it there, or add its path to emulators_allowlist in the node's qemu plugin config`, c.Emulator, defaultPath)
 }
 
-// beside is what an emulator may use beside the memory of its machine: mostly for the code that it has translated.
-const beside = 1 << 30
+// emulatorOverhead is what an emulator may use beside the memory of its machine: mostly for the code that it has translated.
+const emulatorOverhead = 1 << 30
 
-// emulate has a process be the emulator of the machine.
-func (c *qemuConfig) emulate(t driver.Task, p *rawexec.Process, folders []string) error {
-	for _, folder := range folders {
-		if _, err := os.Stat(folder); err == nil { // one that is missing concerns only who needs it
-			p.Mounts = append(p.Mounts, container.Mount{Source: filepath.Clean(folder), Target: filepath.Clean(folder)})
+// configureProcess has a process be the emulator of the machine.
+func (c *qemuConfig) configureProcess(t driver.Task, p *rawexec.Process, dirs []string) error {
+	for _, dir := range dirs {
+		if _, err := os.Stat(dir); err == nil { // one that is missing concerns only who needs it
+			p.Mounts = append(p.Mounts, container.Mount{Source: filepath.Clean(dir), Target: filepath.Clean(dir)})
 		}
 	}
-	image := locate(t, c.ImagePath)
-	if !path.IsAbs(image) || !sees(t, *p, image, true) {
+	image := resolveCommand(t, c.ImagePath)
+	if !path.IsAbs(image) || !isVisible(t, *p, image, true) {
 		return fmt.Errorf(`option "image_path": %s is not visible to the task: fetch it with an artifact block, mount its directory as a volume, or add the directory to image_paths in the node's qemu plugin config`, c.ImagePath)
 	}
 	p.Args = []string{
-		"-name", quoted(t.Name), "-machine", "type=" + quoted(c.MachineType) + ",accel=" + quoted(c.Accelerator), "-m", strconv.Itoa(t.Resources.MemoryMB) + "M",
-		"-drive", "file=" + quoted(image) + ",if=" + quoted(c.DriveInterface), "-nographic", "-monitor", "none",
+		"-name", escapeCommas(t.Name), "-machine", "type=" + escapeCommas(c.MachineType) + ",accel=" + escapeCommas(c.Accelerator), "-m", strconv.Itoa(t.Resources.MemoryMB) + "M",
+		"-drive", "file=" + escapeCommas(image) + ",if=" + escapeCommas(c.DriveInterface), "-nographic", "-monitor", "none",
 	}
 	if p.MemoryLimit > 0 {
-		p.MemoryLimit += beside
+		p.MemoryLimit += emulatorOverhead
 	}
 	if c.Accelerator == "kvm" {
-		group, err := groupOf("/dev/kvm")
+		group, err := fileGID("/dev/kvm")
 		if err != nil {
 			return errors.New(`option "accelerator": this node has no /dev/kvm, so hardware acceleration is unavailable: use "tcg"`)
 		}
@@ -135,24 +135,24 @@ func (c *qemuConfig) emulate(t driver.Task, p *rawexec.Process, folders []string
 			"-device", "virtio-serial", "-device", "virtserialport,chardev=qga0,name=org.qemu.guest_agent.0")
 	}
 	if len(c.PortMap) > 0 {
-		ways, err := c.ways(t)
+		forwards, err := c.hostForwards(t)
 		if err != nil {
 			return err
 		}
-		p.Args = append(p.Args, "-netdev", "user,id=user.0"+ways, "-device", "virtio-net,netdev=user.0")
+		p.Args = append(p.Args, "-netdev", "user,id=user.0"+forwards, "-device", "virtio-net,netdev=user.0")
 	}
 	p.Args = append(p.Args, c.Args...)
 	return nil
 }
 
-// ways lead from ports of the task into its machine.
-func (c *qemuConfig) ways(t driver.Task) (all string, err error) {
+// hostForwards lead from ports of the task into its machine.
+func (c *qemuConfig) hostForwards(t driver.Task) (all string, err error) {
 	for _, label := range slices.Sorted(maps.Keys(c.PortMap)) {
 		at := slices.IndexFunc(t.Ports, func(p cluster.AllocatedPort) bool { return p.Label == label })
 		if at < 0 {
 			return "", fmt.Errorf(`option "port_map": the group's network has no port %q`, label)
 		}
-		inside, err := inMachine(c.PortMap[label])
+		guestPort, err := parseGuestPort(c.PortMap[label])
 		if err != nil {
 			return "", fmt.Errorf(`option "port_map": %s: %w`, label, err)
 		}
@@ -167,17 +167,17 @@ func (c *qemuConfig) ways(t driver.Task) (all string, err error) {
 			return "", fmt.Errorf(`option "port_map": port %q is on %s, but the emulator listens only on IPv4 addresses: use network { mode = "bridge" } in the group`, label, address)
 		}
 		for _, protocol := range []string{"tcp", "udp"} {
-			all += fmt.Sprintf(",hostfwd=%s:%s:%d-:%d", protocol, address, port, inside)
+			all += fmt.Sprintf(",hostfwd=%s:%s:%d-:%d", protocol, address, port, guestPort)
 		}
 	}
 	return all, nil
 }
 
-// quoted is a value of an emulator's option, in which a comma would begin the next one.
-func quoted(value string) string { return strings.ReplaceAll(value, ",", ",,") }
+// escapeCommas is a value of an emulator's option, in which a comma would begin the next one.
+func escapeCommas(value string) string { return strings.ReplaceAll(value, ",", ",,") }
 
-// switchOff runs an emulator, and pushes the button of its machine when it is asked to end.
-const switchOff = `rm -f /tmp/monitor.in /tmp/monitor.out
+// gracefulShutdownScript runs an emulator, and pushes the button of its machine when it is asked to end.
+const gracefulShutdownScript = `rm -f /tmp/monitor.in /tmp/monitor.out
 mkfifo -m 600 /tmp/monitor.in /tmp/monitor.out || exit
 exec 3<>/tmp/monitor.in
 trap 'echo system_powerdown >&3' INT TERM

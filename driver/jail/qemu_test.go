@@ -13,8 +13,8 @@ import (
 	"github.com/cluster/cluster/driver/rawexec"
 )
 
-// TestWhatAnEmulatorIsTold: a name in the job cannot begin an option of its own.
-func TestWhatAnEmulatorIsTold(t *testing.T) {
+// TestQemuArgs: a name in the job cannot begin an option of its own.
+func TestQemuArgs(t *testing.T) {
 	own := t.TempDir()
 	image := filepath.Join(own, "local", "a,b.img")
 	if err := os.MkdirAll(filepath.Dir(image), 0o755); err != nil {
@@ -27,24 +27,24 @@ func TestWhatAnEmulatorIsTold(t *testing.T) {
 		Name: "vm", LocalDir: filepath.Join(own, "local"), Resources: cluster.Resources{MemoryMB: 64},
 		Ports: []cluster.AllocatedPort{{Label: "ssh", Value: 20022, To: 2022, HostIP: "127.0.0.1"}, {Label: "far", Value: 20023, HostIP: "::1"}},
 	}
-	told := func(change func(*qemuConfig, *driver.Task)) (string, error) {
+	buildArgs := func(change func(*qemuConfig, *driver.Task)) (string, error) {
 		c, task := defaultQemu(), task
 		c.ImagePath = "a,b.img"
 		if change != nil {
 			change(&c, &task)
 		}
 		p := rawexec.Process{Box: &container.Box{Root: own}, MemoryLimit: 64 << 20}
-		err := c.emulate(task, &p, []string{own, filepath.Join(own, "missing")})
+		err := c.configureProcess(task, &p, []string{own, filepath.Join(own, "missing")})
 		if len(p.Mounts) != 1 || p.Mounts[0].Source != own {
 			t.Errorf("it has of the machine %+v", p.Mounts)
 		}
-		if err == nil && p.MemoryLimit != 64<<20+beside {
+		if err == nil && p.MemoryLimit != 64<<20+emulatorOverhead {
 			t.Errorf("it may use %d bytes", p.MemoryLimit)
 		}
 		return strings.Join(p.Args, " "), err
 	}
 	const usual = "-name vm -machine type=pc,accel=tcg -m 64M -drive file=/local/a,,b.img,if=ide -nographic -monitor none"
-	if got, err := told(nil); err != nil || got != usual {
+	if got, err := buildArgs(nil); err != nil || got != usual {
 		t.Errorf("%s, %v", got, err)
 	}
 	ssh := map[string]string{"ssh": "22"}
@@ -60,7 +60,7 @@ func TestWhatAnEmulatorIsTold(t *testing.T) {
 		{`no port "http"`, func(c *qemuConfig, _ *driver.Task) { c.PortMap = map[string]string{"http": "80"} }},
 		{"only on IPv4 addresses", func(c *qemuConfig, _ *driver.Task) { c.PortMap = map[string]string{"far": "80"} }},
 	} {
-		got, err := told(c.change)
+		got, err := buildArgs(c.change)
 		if err != nil {
 			got = err.Error()
 		}
@@ -70,34 +70,34 @@ func TestWhatAnEmulatorIsTold(t *testing.T) {
 	}
 }
 
-func TestWhatANodeAllowsOfEmulators(t *testing.T) {
-	asked := defaultQemu()
-	asked.Args = []string{"-smp", "2"}
+func TestQemuAllowlists(t *testing.T) {
+	requested := defaultQemu()
+	requested.Args = []string{"-smp", "2"}
 	for _, c := range []struct {
 		options Options
 		want    string
 	}{
 		{Options{}, ""},
-		{Options{ArgsAllowlist: []string{"-smp"}, EmulatorsAllowlist: []string{asked.Emulator}}, ""},
+		{Options{ArgsAllowlist: []string{"-smp"}, EmulatorsAllowlist: []string{requested.Emulator}}, ""},
 		{Options{ArgsAllowlist: []string{"-cpu"}}, `"-smp" is not allowed`},
 		{Options{EmulatorsAllowlist: []string{"qemu-system-arm"}}, `"qemu-system-x86_64" is not allowed`},
 	} {
-		if err := c.options.allowsMachine(&asked); (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+		if err := c.options.checkQemuAllowlists(&requested); (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%+v: %v", c.options, err)
 		}
 	}
-	if got := readQemu("QEMU emulator version 7.2.22 (Debian 1:7.2+dfsg-7)\nCopyright"); got.version != "7.2.22" || !slices.Contains(Names, Qemu) {
+	if got := parseQemuVersion("QEMU emulator version 7.2.22 (Debian 1:7.2+dfsg-7)\nCopyright"); got.version != "7.2.22" || !slices.Contains(Names, Qemu) {
 		t.Errorf("%+v", got)
 	}
 }
 
-// boxes is what can make containers, and does nothing.
-type boxes struct{ rawexec.Processes }
+// fakeContainerRunner is what can make containers, and does nothing.
+type fakeContainerRunner struct{ rawexec.Processes }
 
-func (boxes) Boxes() error { return nil }
+func (fakeContainerRunner) Boxes() error { return nil }
 
-// TestAllowedEmulatorsAreTheMachines: a task that brings a program by the name of one, or says where to look, does not have that run.
-func TestAllowedEmulatorsAreTheMachines(t *testing.T) {
+// TestAllowedEmulatorRunsHostBinary: a task that brings a program by the name of one, or says where to look, does not have that run.
+func TestAllowedEmulatorRunsHostBinary(t *testing.T) {
 	const emulator = "env" // which machines have
 	own := t.TempDir()
 	task := driver.Task{Name: "vm", LocalDir: filepath.Join(own, "local"), Env: map[string]string{"PATH": "/local", "LD_PRELOAD": "/local/a.so"},
@@ -110,21 +110,21 @@ func TestAllowedEmulatorsAreTheMachines(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	d := New(Config{Name: Qemu, Processes: boxes{}})
-	if p, err := d.process(t.Context(), task); err != nil || p.Command != "/local/"+emulator {
+	d := New(Config{Name: Qemu, Processes: fakeContainerRunner{}})
+	if p, err := d.buildProcess(t.Context(), task); err != nil || p.Command != "/local/"+emulator {
 		t.Errorf("where all are allowed: %s, %v", p.Command, err)
 	}
 	d.config.Options.EmulatorsAllowlist = []string{emulator, "no-such-program"}
-	p, err := d.process(t.Context(), task)
-	if err != nil || !strings.HasSuffix(p.Command, "/bin/"+emulator) || !slices.Equal(p.Env, []string{"PATH=" + usualPath}) {
+	p, err := d.buildProcess(t.Context(), task)
+	if err != nil || !strings.HasSuffix(p.Command, "/bin/"+emulator) || !slices.Equal(p.Env, []string{"PATH=" + defaultPath}) {
 		t.Errorf("%s with %q, %v", p.Command, p.Env, err)
 	}
 	task.Volumes = []driver.Volume{{Target: "/usr/bin"}}
-	if _, err := d.process(t.Context(), task); err == nil || !strings.Contains(err.Error(), "mount it elsewhere") {
+	if _, err := d.buildProcess(t.Context(), task); err == nil || !strings.Contains(err.Error(), "mount it elsewhere") {
 		t.Errorf("a volume upon the machine's programs: %v", err)
 	}
 	task.Volumes, task.Config["emulator"] = nil, "no-such-program"
-	if _, err := d.process(t.Context(), task); err == nil || !strings.Contains(err.Error(), "install it there") {
+	if _, err := d.buildProcess(t.Context(), task); err == nil || !strings.Contains(err.Error(), "install it there") {
 		t.Errorf("an emulator that the machine lacks: %v", err)
 	}
 }

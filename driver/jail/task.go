@@ -51,10 +51,10 @@ type Options struct {
 
 // DefaultOptions are those of a node that says nothing.
 func DefaultOptions() Options {
-	return Options{PidMode: private, IpcMode: private, AllowCaps: container.DefaultCapabilities(), UnveilDefaults: true}
+	return Options{PidMode: modePrivate, IpcMode: modePrivate, AllowCaps: container.DefaultCapabilities(), UnveilDefaults: true}
 }
 
-const private, host = "private", "host"
+const modePrivate, modeHost = "private", "host"
 
 // DecodeOptions reads the options over the defaults.
 func DecodeOptions(from map[string]any) (o Options, err error) {
@@ -63,12 +63,12 @@ func DecodeOptions(from map[string]any) (o Options, err error) {
 		return o, err
 	}
 	for _, mode := range []struct{ option, value string }{{"default_pid_mode", o.PidMode}, {"default_ipc_mode", o.IpcMode}} {
-		if mode.value != private && mode.value != host {
+		if mode.value != modePrivate && mode.value != modeHost {
 			return o, fmt.Errorf(`option %q must be "private" or "host", not %q`, mode.option, mode.value)
 		}
 	}
 	for _, text := range o.UnveilPaths {
-		if _, err := unveiled(text); err != nil {
+		if _, err := parseUnveil(text); err != nil {
 			return o, err
 		}
 	}
@@ -109,16 +109,16 @@ type exec2Config struct {
 	OOMScoreAdj int      `config:"oom_score_adj"`
 }
 
-// program is what a task runs, whichever driver it asks for.
-type program struct {
+// taskSpec is what a task runs, whichever driver it asks for.
+type taskSpec struct {
 	execConfig
 	Unveil      []string
 	OOMScoreAdj int
 	Machine     *qemuConfig // of an emulator
 }
 
-// parse reads a config by decode, which finds nothing wrong or says what.
-func parse(name string, decode func(into any) error) (p program, err error) {
+// parseConfig reads a config by decode, which finds nothing wrong or says what.
+func parseConfig(name string, decode func(into any) error) (p taskSpec, err error) {
 	switch name {
 	case Java:
 		var c javaConfig
@@ -130,7 +130,7 @@ func parse(name string, decode func(into any) error) (p program, err error) {
 	case Exec2:
 		var c exec2Config
 		err = decode(&c)
-		p = program{execConfig: execConfig{Command: c.Command, Args: c.Args}, Unveil: c.Unveil, OOMScoreAdj: c.OOMScoreAdj}
+		p = taskSpec{execConfig: execConfig{Command: c.Command, Args: c.Args}, Unveil: c.Unveil, OOMScoreAdj: c.OOMScoreAdj}
 	case Qemu:
 		c := defaultQemu()
 		err = decode(&c)
@@ -154,35 +154,35 @@ func (c javaConfig) arguments() []string {
 	return append(all, c.Args...)
 }
 
-// faults are what is wrong with the program as it stands, by option.
-func (p program) faults() []driver.Fault {
+// validate are what is wrong with the program as it stands, by option.
+func (p taskSpec) validate() []driver.Fault {
 	var all []driver.Fault
-	say := func(option, format string, args ...any) {
+	report := func(option, format string, args ...any) {
 		all = append(all, driver.Fault{Option: option, Text: fmt.Sprintf("option %q "+format, append([]any{option}, args...)...)})
 	}
 	for _, mode := range []struct{ option, value string }{{"pid_mode", p.PidMode}, {"ipc_mode", p.IpcMode}} {
-		if mode.value != "" && mode.value != private && mode.value != host && !strings.Contains(mode.value, "${") {
-			say(mode.option, `must be "private" or "host", not %q`, mode.value)
+		if mode.value != "" && mode.value != modePrivate && mode.value != modeHost && !strings.Contains(mode.value, "${") {
+			report(mode.option, `must be "private" or "host", not %q`, mode.value)
 		}
 	}
 	if p.WorkDir != "" && !path.IsAbs(p.WorkDir) && !strings.Contains(p.WorkDir, "${") {
-		say("work_dir", "must be an absolute path, not %q", p.WorkDir)
+		report("work_dir", "must be an absolute path, not %q", p.WorkDir)
 	}
 	for option, names := range map[string][]string{"cap_add": p.CapAdd, "cap_drop": p.CapDrop} {
 		if _, err := container.Capabilities(names, nil); err != nil && !strings.Contains(strings.Join(names, ""), "${") {
-			say(option, "is invalid: %v", err)
+			report(option, "is invalid: %v", err)
 		}
 	}
 	for _, text := range p.Unveil {
-		if _, err := unveiled(text); err != nil && !strings.Contains(text, "${") {
+		if _, err := parseUnveil(text); err != nil && !strings.Contains(text, "${") {
 			all = append(all, driver.Fault{Option: "unveil", Text: err.Error()})
 		}
 	}
 	if p.Machine != nil {
-		p.Machine.faults(say)
+		p.Machine.validate(report)
 	}
 	if p.OOMScoreAdj < -1000 || p.OOMScoreAdj > 1000 {
-		say("oom_score_adj", "must be from -1000 to 1000, not %d", p.OOMScoreAdj)
+		report("oom_score_adj", "must be from -1000 to 1000, not %d", p.OOMScoreAdj)
 	}
 	slices.SortFunc(all, func(a, b driver.Fault) int { return strings.Compare(a.Text, b.Text) })
 	return all
@@ -190,38 +190,38 @@ func (p program) faults() []driver.Fault {
 
 // CheckTask finds what the driver makes of a task as it stands in a job, on any node.
 func CheckTask(_ *cluster.TaskGroup, t *cluster.Task) []driver.Fault {
-	var faults []driver.Fault
-	p, err := parse(t.Driver, func(into any) error {
-		faults = driver.CheckConfig(t.Config, into)
+	var errs []driver.Fault
+	p, err := parseConfig(t.Driver, func(into any) error {
+		errs = driver.CheckConfig(t.Config, into)
 		return nil
 	})
-	if err != nil && len(faults) == 0 {
-		faults = append(faults, driver.Fault{Text: err.Error()})
+	if err != nil && len(errs) == 0 {
+		errs = append(errs, driver.Fault{Text: err.Error()})
 	}
-	return append(faults, p.faults()...)
+	return append(errs, p.validate()...)
 }
 
-// read finds what a task runs on this node, and whether it may.
-func (d *Driver) read(t driver.Task) (program, error) {
-	p, err := parse(d.config.Name, func(into any) error { return driver.DecodeTask(t, into) })
+// parseTask finds what a task runs on this node, and whether it may.
+func (d *Driver) parseTask(t driver.Task) (taskSpec, error) {
+	p, err := parseConfig(d.config.Name, func(into any) error { return driver.DecodeTask(t, into) })
 	if err != nil {
 		return p, driver.Invalidf("config of task %q: %w", t.Name, err)
 	}
-	for _, fault := range p.faults() {
+	for _, fault := range p.validate() {
 		return p, driver.Invalidf("config of task %q: %s", t.Name, fault.Text)
 	}
 	if len(p.Unveil) > 0 && !d.config.Options.UnveilByTask {
 		return p, driver.Invalidf(`config of task %q: option "unveil" is not allowed on this node: set unveil_by_task in its exec2 plugin config`, t.Name)
 	}
 	if p.Machine != nil {
-		if err := d.config.Options.allowsMachine(p.Machine); err != nil {
+		if err := d.config.Options.checkQemuAllowlists(p.Machine); err != nil {
 			return p, driver.Invalidf("config of task %q: %w", t.Name, err)
 		}
 	}
 	allowed, _ := container.Capabilities(d.config.Options.AllowCaps, []string{"ALL"})
 	for _, name := range p.CapAdd {
-		asked, _ := container.Capabilities([]string{name}, []string{"ALL"})
-		for _, one := range asked {
+		requested, _ := container.Capabilities([]string{name}, []string{"ALL"})
+		for _, one := range requested {
 			if !slices.Contains(allowed, one) {
 				return p, driver.Invalidf(`config of task %q: option "cap_add": %s is not allowed on this node: its %s plugin config allows %s`, t.Name, name, d.config.Name, strings.ToLower(strings.Join(allowed, " ")))
 			}
@@ -232,142 +232,142 @@ func (d *Driver) read(t driver.Task) (program, error) {
 	return p, rules.Allow(t, d.config.Name)
 }
 
-// process translates a task.
-func (d *Driver) process(ctx context.Context, t driver.Task) (rawexec.Process, error) {
-	if err := d.able(); err != nil {
+// buildProcess translates a task.
+func (d *Driver) buildProcess(ctx context.Context, t driver.Task) (rawexec.Process, error) {
+	if err := d.checkSupport(); err != nil {
 		return rawexec.Process{}, driver.Invalidf("start task %q: %w", t.Name, err)
 	}
-	c, err := d.read(t)
+	c, err := d.parseTask(t)
 	if err != nil {
 		return rawexec.Process{}, err
 	}
 	p := rawexec.Process{
-		ID: t.ID, Command: locate(t, c.Command), Args: c.Args, Env: lines(environment(t)), Dir: cmp.Or(c.WorkDir, "/"), User: d.user(t),
+		ID: t.ID, Command: resolveCommand(t, c.Command), Args: c.Args, Env: envList(buildEnv(t)), Dir: cmp.Or(c.WorkDir, "/"), User: d.user(t),
 		CPUShares: t.Resources.CPU, Cores: t.Cores, MemoryLimit: int64(t.Resources.MemoryMB) << 20, OOMScoreAdj: c.OOMScoreAdj, PidsLimit: container.MostProcesses(),
 		Stdout: rawexec.OutputOf(t, "stdout"), Stderr: rawexec.OutputOf(t, "stderr"), Volumes: t.Volumes, Network: t.Network,
 	}
-	if most := t.Resources.MemoryMaxMB; most != 0 {
-		p.MemoryLow, p.MemoryLimit = p.MemoryLimit, max(0, int64(most)<<20)
+	if maxMB := t.Resources.MemoryMaxMB; maxMB != 0 {
+		p.MemoryLow, p.MemoryLimit = p.MemoryLimit, max(0, int64(maxMB)<<20)
 	}
-	own, groups, err := rawexec.Numbers(p.User) // whose names the machine knows
+	ids, groups, err := rawexec.Numbers(p.User) // whose names the machine knows
 	if err != nil {
 		return p, driver.Invalidf("start task %q: %w", t.Name, err)
 	}
-	p.User = own
-	rights, err := container.Capabilities(c.CapAdd, c.CapDrop)
+	p.User = ids
+	caps, err := container.Capabilities(c.CapAdd, c.CapDrop)
 	if err != nil {
 		return p, driver.Invalidf("config of task %q: %w", t.Name, err)
 	}
 	o := d.config.Options
-	p.Box = &container.Box{Groups: groups, Capabilities: rights, MachinePIDs: cmp.Or(c.PidMode, o.PidMode) == host, MachineIPC: cmp.Or(c.IpcMode, o.IpcMode) == host}
+	p.Box = &container.Box{Groups: groups, Capabilities: caps, MachinePIDs: cmp.Or(c.PidMode, o.PidMode) == modeHost, MachineIPC: cmp.Or(c.IpcMode, o.IpcMode) == modeHost}
 	for _, file := range t.Devices {
 		p.Box.Devices = append(p.Box.Devices, container.Device{Source: file})
 	}
 	p.Box.Root = filepath.Dir(t.LocalDir)
-	p.Mounts, err = o.sight(d.config.Name, c.Unveil)
+	p.Mounts, err = o.hostMounts(d.config.Name, c.Unveil)
 	if err != nil {
 		return p, driver.Invalidf("config of task %q: %w", t.Name, err)
 	}
 	if t.Network.Resolv != "" { // what answers for the machine's names does not know those of the task's network
-		p.Mounts = slices.DeleteFunc(p.Mounts, func(m container.Mount) bool { return within(m.Target, "/run") })
+		p.Mounts = slices.DeleteFunc(p.Mounts, func(m container.Mount) bool { return isWithin(m.Target, "/run") })
 	}
 	if d.config.Name == Java {
-		found, err := d.program.find(ctx)
+		found, err := d.binary.find(ctx)
 		if err != nil {
 			return p, driver.Invalidf("start task %q: %w", t.Name, err)
 		}
 		p.Command = found.path
 		p.Mounts = append(p.Mounts, found.mounts()...)
 	}
-	p.Mounts = append(p.Mounts, container.Mount{Source: t.AllocDir, Target: inside.AllocDir}, container.Mount{Source: t.LocalDir, Target: inside.LocalDir},
-		container.Mount{Source: t.SecretsDir, Target: inside.SecretsDir})
+	p.Mounts = append(p.Mounts, container.Mount{Source: t.AllocDir, Target: taskMounts.AllocDir}, container.Mount{Source: t.LocalDir, Target: taskMounts.LocalDir},
+		container.Mount{Source: t.SecretsDir, Target: taskMounts.SecretsDir})
 	// As a mount point, logs/ cannot be replaced by a link that root would follow when it writes logs.
 	logs := filepath.Join(t.AllocDir, "logs")
 	if info, err := os.Lstat(logs); err == nil && info.IsDir() {
-		p.Mounts = append(p.Mounts, container.Mount{Source: logs, Target: path.Join(inside.AllocDir, "logs")})
+		p.Mounts = append(p.Mounts, container.Mount{Source: logs, Target: path.Join(taskMounts.AllocDir, "logs")})
 	}
 	if c.Machine != nil {
-		err := c.Machine.emulate(t, &p, o.ImagePaths)
+		err := c.Machine.configureProcess(t, &p, o.ImagePaths)
 		if err == nil && len(o.EmulatorsAllowlist) > 0 {
-			err = c.Machine.confine(t, &p)
+			err = c.Machine.pinEmulator(t, &p)
 		}
 		if err != nil {
 			return p, driver.Invalidf("config of task %q: %w", t.Name, err)
 		}
 	}
-	if err := visible(t, p); err != nil {
+	if err := checkCommandVisible(t, p); err != nil {
 		return p, err
 	}
 	if c.Machine != nil && c.Machine.GracefulShutdown {
-		p.Command, p.Args = "/bin/sh", slices.Concat([]string{"-c", switchOff, p.Command}, p.Args)
+		p.Command, p.Args = "/bin/sh", slices.Concat([]string{"-c", gracefulShutdownScript, p.Command}, p.Args)
 	}
 	return p, nil
 }
 
-// visible refuses a command that is on the node, where the task does not see it: that it is missing would puzzle whoever has it before his eyes. One that is
+// checkCommandVisible refuses a command that is on the node, where the task does not see it: that it is missing would puzzle whoever has it before his eyes. One that is
 // nowhere is refused here too, before anything that the task replaces is stopped.
-func visible(t driver.Task, p rawexec.Process) error {
+func checkCommandVisible(t driver.Task, p rawexec.Process) error {
 	if path.IsAbs(p.Command) {
-		if sees(t, p, p.Command, false) {
+		if isVisible(t, p, p.Command, false) {
 			return nil
 		}
 		return driver.Invalidf("config of task %q: %s is not visible to the task, which sees only the host's /usr, /bin, /lib and /etc, plus /local, /alloc and its volumes: fetch the binary with an artifact block, or mount its directory as a volume", t.Name, p.Command)
 	}
-	places := environment(t)["PATH"]
-	if strings.Contains(p.Command, "/") || slices.ContainsFunc(filepath.SplitList(places), func(folder string) bool { return sees(t, p, path.Join(folder, p.Command), true) }) {
+	searchPath := buildEnv(t)["PATH"]
+	if strings.Contains(p.Command, "/") || slices.ContainsFunc(filepath.SplitList(searchPath), func(dir string) bool { return isVisible(t, p, path.Join(dir, p.Command), true) }) {
 		return nil
 	}
-	return driver.Invalidf("config of task %q: %s not found in the task's PATH (%s): install it on the node, or fetch it with an artifact block", t.Name, p.Command, places)
+	return driver.Invalidf("config of task %q: %s not found in the task's PATH (%s): install it on the node, or fetch it with an artifact block", t.Name, p.Command, searchPath)
 }
 
-// sees reports whether the task has a place, and whether anything is there if that is to be known. What volumes have is.
-func sees(t driver.Task, p rawexec.Process, place string, there bool) bool {
-	place = path.Clean(place)
-	if slices.ContainsFunc(t.Volumes, func(v driver.Volume) bool { return within(place, v.Target) }) {
+// isVisible reports whether the task has a place, and whether anything is there if that is to be known. What volumes have is.
+func isVisible(t driver.Task, p rawexec.Process, target string, mustExist bool) bool {
+	target = path.Clean(target)
+	if slices.ContainsFunc(t.Volumes, func(v driver.Volume) bool { return isWithin(target, v.Target) }) {
 		return true
 	}
 	for _, m := range p.Mounts {
-		if !within(place, m.Target) {
+		if !isWithin(target, m.Target) {
 			continue
 		}
-		if _, err := os.Lstat(m.Source + strings.TrimPrefix(place, m.Target)); err == nil || !there {
+		if _, err := os.Lstat(m.Source + strings.TrimPrefix(target, m.Target)); err == nil || !mustExist {
 			return true
 		}
 	}
-	_, err := os.Lstat(filepath.Join(p.Box.Root, place))
+	_, err := os.Lstat(filepath.Join(p.Box.Root, target))
 	return err == nil
 }
 
-// locate finds a command in the task's local folder, or in its own one, and leaves names that are in neither to the PATH.
-func locate(t driver.Task, command string) string {
+// resolveCommand finds a command in the task's local folder, or in its own one, and leaves names that are in neither to the PATH.
+func resolveCommand(t driver.Task, command string) string {
 	if !filepath.IsLocal(command) {
 		return command
 	}
-	own := filepath.Dir(t.LocalDir)
-	for _, place := range []string{filepath.Join("local", command), command} {
-		if info, err := os.Stat(filepath.Join(own, place)); err == nil && !info.IsDir() {
-			return "/" + place
+	taskDir := filepath.Dir(t.LocalDir)
+	for _, target := range []string{filepath.Join("local", command), command} {
+		if info, err := os.Stat(filepath.Join(taskDir, target)); err == nil && !info.IsDir() {
+			return "/" + target
 		}
 	}
 	return command
 }
 
-// usualPath is where programs are on a machine.
-const usualPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+// defaultPath is where programs are on a machine.
+const defaultPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
-// environment is the task's own. Nothing of the agent's is in it: what a machine is told is not for whoever may submit jobs.
-func environment(t driver.Task) map[string]string {
-	env := map[string]string{"PATH": usualPath}
+// buildEnv is the task's own. Nothing of the agent's is in it: what a machine is told is not for whoever may submit jobs.
+func buildEnv(t driver.Task) map[string]string {
+	env := map[string]string{"PATH": defaultPath}
 	for name, value := range t.Env {
 		if name == "PATH" {
-			value = t.ExpandEnv(name, map[string]string{"PATH": usualPath})
+			value = t.ExpandEnv(name, map[string]string{"PATH": defaultPath})
 		}
 		env[name] = value
 	}
 	return env
 }
 
-func lines(env map[string]string) []string {
+func envList(env map[string]string) []string {
 	var all []string
 	for _, name := range slices.Sorted(maps.Keys(env)) {
 		all = append(all, name+"="+env[name])

@@ -13,7 +13,7 @@ import (
 	"github.com/cluster/cluster/driver/rawexec"
 )
 
-func TestWhatAJobIsToldOfItsConfig(t *testing.T) {
+func TestCheckTask(t *testing.T) {
 	for _, c := range []struct {
 		driver string
 		config map[string]any
@@ -48,21 +48,21 @@ func TestWhatAJobIsToldOfItsConfig(t *testing.T) {
 	}
 }
 
-func TestWhatJavaIsStartedWith(t *testing.T) {
-	p, err := parse(Java, func(into any) error {
+func TestJavaArgsAndVersion(t *testing.T) {
+	p, err := parseConfig(Java, func(into any) error {
 		return driver.DecodeTask(driver.Task{Config: map[string]any{"class": "Hello", "class_path": "/local", "jvm_options": []any{"-Xmx64m"}, "args": []any{"x"}}}, into)
 	})
 	if got := strings.Join(p.Args, " "); err != nil || got != "-Xmx64m -cp /local Hello x" {
 		t.Errorf("%q %v", got, err)
 	}
-	got := readJava("Picked up _JAVA_OPTIONS: -Xmx1g\nopenjdk version \"17.0.13\" 2024-10-15\nOpenJDK Runtime Environment (build 17.0.13+11)\nOpenJDK 64-Bit Server VM (build 17.0.13+11, mixed mode)\n")
+	got := parseJavaVersion("Picked up _JAVA_OPTIONS: -Xmx1g\nopenjdk version \"17.0.13\" 2024-10-15\nOpenJDK Runtime Environment (build 17.0.13+11)\nOpenJDK 64-Bit Server VM (build 17.0.13+11, mixed mode)\n")
 	if got.version != "17.0.13" || !strings.HasPrefix(got.runtime, "OpenJDK Runtime") || !strings.HasPrefix(got.vm, "OpenJDK 64-Bit") {
 		t.Errorf("%+v", got)
 	}
 }
 
-// TestCommandsAreFound: in the task's local folder, then in its own, else along the PATH of what it sees.
-func TestCommandsAreFound(t *testing.T) {
+// TestResolveCommand: in the task's local folder, then in its own, else along the PATH of what it sees.
+func TestResolveCommand(t *testing.T) {
 	task := driver.Task{LocalDir: filepath.Join(t.TempDir(), "local")}
 	if err := os.MkdirAll(filepath.Join(task.LocalDir, "bin"), 0o755); err != nil {
 		t.Fatal(err)
@@ -76,37 +76,37 @@ func TestCommandsAreFound(t *testing.T) {
 		"run.sh": "/local/run.sh", "local/run.sh": "/local/run.sh", "bin/tool": "/local/bin/tool", "own": "/own", "python3": "python3", "/bin/sh": "/bin/sh", "bin": "bin",
 		"../../etc/passwd": "../../etc/passwd",
 	} {
-		if got := locate(task, command); got != want {
+		if got := resolveCommand(task, command); got != want {
 			t.Errorf("%s: %s, want %s", command, got, want)
 		}
 	}
 }
 
-func TestWhatIsUnveiled(t *testing.T) {
+func TestUnveilMounts(t *testing.T) {
 	const dir = "/etc" // not below /tmp, which tasks have of their own
 	o := Options{UnveilPaths: []string{"r:" + dir}}
-	got, err := o.sight(Exec2, []string{"rwxc:" + dir, "r:/proc", "rx:/local"})
+	got, err := o.hostMounts(Exec2, []string{"rwxc:" + dir, "r:/proc", "rx:/local"})
 	want := []container.Mount{{Source: dir, Target: dir, ReadOnly: true}, {Source: dir, Target: dir}}
 	if err != nil || !slices.Equal(got, want) {
 		t.Errorf("%+v %v", got, err)
 	}
-	if _, err := o.sight(Exec2, []string{"r:" + dir + "/missing"}); err == nil || !strings.Contains(err.Error(), "does not exist on this node") {
+	if _, err := o.hostMounts(Exec2, []string{"r:" + dir + "/missing"}); err == nil || !strings.Contains(err.Error(), "does not exist on this node") {
 		t.Error(err)
 	}
-	if all, err := o.sight(Exec, nil); err != nil || !slices.ContainsFunc(all, func(m container.Mount) bool { return m.Target == "/usr" && m.ReadOnly }) {
+	if all, err := o.hostMounts(Exec, nil); err != nil || !slices.ContainsFunc(all, func(m container.Mount) bool { return m.Target == "/usr" && m.ReadOnly }) {
 		t.Errorf("%+v %v", all, err)
 	}
 }
 
-// TestAProgramElsewhere: that a program is on the node does not help a task that cannot see it.
-func TestAProgramElsewhere(t *testing.T) {
+// TestInvisibleCommandIsRejected: that a program is on the node does not help a task that cannot see it.
+func TestInvisibleCommandIsRejected(t *testing.T) {
 	task := driver.Task{Name: "web", Volumes: []driver.Volume{{Target: "/tools"}}}
 	const elsewhere, nowhere = "mount its directory as a volume", "not found in the task's PATH"
 	for command, want := range map[string]string{
 		"/usr/bin/env": "", "/tools/x": "", "sh": "", "/home/me/x": elsewhere, "/usrx/y": elsewhere, "/usr/../home/x": elsewhere, "no-such-program": nowhere,
 	} {
 		p := rawexec.Process{Command: command, Mounts: []container.Mount{{Source: "/usr", Target: "/usr"}}, Box: &container.Box{Root: t.TempDir()}}
-		if err := visible(task, p); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+		if err := checkCommandVisible(task, p); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", command, err)
 		}
 	}

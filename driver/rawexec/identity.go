@@ -16,7 +16,7 @@ type idRanges []idRange
 
 type idRange struct{ first, last uint32 }
 
-func (all idRanges) has(id uint32) bool {
+func (all idRanges) contains(id uint32) bool {
 	return slices.ContainsFunc(all, func(r idRange) bool { return r.first <= id && id <= r.last })
 }
 
@@ -31,8 +31,8 @@ func parseIDs(option, text string) (idRanges, error) {
 		if !both {
 			high = low
 		}
-		first, ok := number(strings.TrimSpace(low))
-		last, ok2 := number(strings.TrimSpace(high))
+		first, ok := parseID(strings.TrimSpace(low))
+		last, ok2 := parseID(strings.TrimSpace(high))
 		if !ok || !ok2 || first > last {
 			return nil, fmt.Errorf(`option %q must be numbers and ranges such as "0,10-20": %q is invalid`, option, strings.TrimSpace(part))
 		}
@@ -41,7 +41,7 @@ func parseIDs(option, text string) (idRanges, error) {
 	return all, nil
 }
 
-func number(text string) (uint32, bool) {
+func parseID(text string) (uint32, bool) {
 	n, err := strconv.ParseUint(text, 10, 32)
 	return uint32(n), err == nil
 }
@@ -62,7 +62,7 @@ func (o Options) Allow(t driver.Task, plugin string) error {
 	if err != nil || uids == nil && gids == nil {
 		return err
 	}
-	who, err := identify(t.User)
+	ident, err := lookupIdentity(t.User)
 	if err != nil {
 		return driver.Invalidf("start task %q: %w", t.Name, err)
 	}
@@ -71,11 +71,11 @@ func (o Options) Allow(t driver.Task, plugin string) error {
 		name = fmt.Sprintf("user %q", t.User)
 	}
 	const remedy = "set another `user` for the task"
-	if uids.has(who.uid) {
-		return driver.Invalidf(`start task %q: %s has UID %d, which this node's plugin %q denies (denied_host_uids): %s`, t.Name, name, who.uid, plugin, remedy)
+	if uids.contains(ident.uid) {
+		return driver.Invalidf(`start task %q: %s has UID %d, which this node's plugin %q denies (denied_host_uids): %s`, t.Name, name, ident.uid, plugin, remedy)
 	}
-	for _, gid := range who.groups {
-		if gids.has(gid) {
+	for _, gid := range ident.groups {
+		if gids.contains(gid) {
 			return driver.Invalidf(`start task %q: %s is in group %d, which this node's plugin %q denies (denied_host_gids): %s`, t.Name, name, gid, plugin, remedy)
 		}
 	}
@@ -83,51 +83,51 @@ func (o Options) Allow(t driver.Task, plugin string) error {
 }
 
 // Numbers are those of a user of this machine, as "uid:gid", and of the groups that it is in beside its own. A user is written as tasks have it.
-func Numbers(user string) (own string, beside []string, err error) {
-	who, err := identify(user)
+func Numbers(user string) (own string, supplementary []string, err error) {
+	ident, err := lookupIdentity(user)
 	if err != nil {
 		return "", nil, err
 	}
-	last := len(who.groups) - 1
-	for _, gid := range who.groups[:last] {
-		beside = append(beside, strconv.FormatUint(uint64(gid), 10))
+	last := len(ident.groups) - 1
+	for _, gid := range ident.groups[:last] {
+		supplementary = append(supplementary, strconv.FormatUint(uint64(gid), 10))
 	}
-	return fmt.Sprintf("%d:%d", who.uid, who.groups[last]), beside, nil
+	return fmt.Sprintf("%d:%d", ident.uid, ident.groups[last]), supplementary, nil
 }
 
-// identify finds whom "name", "1000", "name:group" or "1000:1000" means on this machine; "" is this process's own user,
+// lookupIdentity finds whom "name", "1000", "name:group" or "1000:1000" means on this machine; "" is this process's own user,
 // which is the supervisor's. A number that no file knows is its own group.
-func identify(text string) (identity, error) {
+func lookupIdentity(text string) (identity, error) {
 	if text == "" {
 		own, err := os.Getgroups()
 		if err != nil {
 			return identity{}, fmt.Errorf("look up own groups: %w", err)
 		}
-		who := identity{uid: uint32(os.Geteuid()), groups: []uint32{uint32(os.Getegid())}}
+		ident := identity{uid: uint32(os.Geteuid()), groups: []uint32{uint32(os.Getegid())}}
 		for _, gid := range own {
-			who.groups = append(who.groups, uint32(gid))
+			ident.groups = append(ident.groups, uint32(gid))
 		}
-		return who, nil
+		return ident, nil
 	}
 	name, group, _ := strings.Cut(text, ":")
-	id, numeric := number(name)
+	id, numeric := parseID(name)
 	found, err := user.Lookup(name)
 	if err != nil && numeric {
 		found, err = user.LookupId(name)
 	}
-	who := identity{uid: id}
+	ident := identity{uid: id}
 	primary := id
 	switch {
 	case err == nil:
-		who.uid, _ = number(found.Uid)
-		primary, _ = number(found.Gid)
-		beside, err := found.GroupIds()
+		ident.uid, _ = parseID(found.Uid)
+		primary, _ = parseID(found.Gid)
+		supplementary, err := found.GroupIds()
 		if err != nil {
 			return identity{}, fmt.Errorf("look up groups of user %q: %w", name, err)
 		}
-		for _, text := range beside {
-			if gid, ok := number(text); ok {
-				who.groups = append(who.groups, gid)
+		for _, text := range supplementary {
+			if gid, ok := parseID(text); ok {
+				ident.groups = append(ident.groups, gid)
 			}
 		}
 	case !numeric:
@@ -136,14 +136,14 @@ func identify(text string) (identity, error) {
 	if group != "" {
 		var ok bool
 		if found, err := user.LookupGroup(group); err == nil {
-			primary, ok = number(found.Gid)
+			primary, ok = parseID(found.Gid)
 		} else {
-			primary, ok = number(group)
+			primary, ok = parseID(group)
 		}
 		if !ok {
 			return identity{}, fmt.Errorf("look up group %q: no such group on this host", group)
 		}
 	}
-	who.groups = append(who.groups, primary)
-	return who, nil
+	ident.groups = append(ident.groups, primary)
+	return ident, nil
 }

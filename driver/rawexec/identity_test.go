@@ -46,7 +46,7 @@ func TestDeniedUsers(t *testing.T) {
 	}
 }
 
-func TestDeniedOptions(t *testing.T) {
+func TestInvalidDeniedIDsAreRejected(t *testing.T) {
 	for value, want := range map[string]string{
 		"x":     `option "denied_host_uids" must be numbers and ranges such as "0,10-20": "x" is invalid`,
 		"1,":    `"" is invalid`,
@@ -64,8 +64,8 @@ func TestDeniedOptions(t *testing.T) {
 	}
 }
 
-// TestSecretsStay starts tasks that cannot work and looks for their secrets in the errors.
-func TestSecretsStay(t *testing.T) {
+// TestSecretsDoNotLeak starts tasks that cannot work and looks for their secrets in the errors.
+func TestSecretsDoNotLeak(t *testing.T) {
 	const secret = "s3cr3t-77"
 	for _, config := range []map[string]any{
 		{}, {"command": "missing"}, {"command": "/bin/true", "work_dir": "relative"}, {"command": "/bin/true", "oom_score_adj": 5000.0},

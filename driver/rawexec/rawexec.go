@@ -132,13 +132,13 @@ type Driver struct {
 	environ map[string]string // what tasks inherit
 
 	mu      sync.Mutex
-	waiting map[string]*end // by task ID, while somebody waits
+	waiters map[string]*exitWaiter // by task ID, while somebody waits
 }
 
-// end is the end of one task.
-type end struct {
+// exitWaiter is the end of one task.
+type exitWaiter struct {
 	waiters int
-	over    chan struct{} // closed when the task has ended or was forgotten
+	done    chan struct{} // closed when the task has ended or was forgotten
 	exit    *driver.Exit  // set before over is closed; nil if the task was forgotten
 }
 
@@ -157,10 +157,10 @@ func New(c Config) *Driver {
 	if c.Name == "" {
 		c.Name = "raw_exec"
 	}
-	d := &Driver{config: c, environ: map[string]string{}, waiting: map[string]*end{}}
+	d := &Driver{config: c, environ: map[string]string{}, waiters: map[string]*exitWaiter{}}
 	denied := slices.Concat(agentEnv, c.DeniedEnv)
 	for _, variable := range c.Environ {
-		if name, value, ok := strings.Cut(variable, "="); ok && !anyMatch(denied, name) {
+		if name, value, ok := strings.Cut(variable, "="); ok && !matchesAny(denied, name) {
 			d.environ[name] = value
 		}
 	}
@@ -170,7 +170,7 @@ func New(c Config) *Driver {
 // Fingerprint is healthy when the node allows this driver, and not detected otherwise.
 func (d *Driver) Fingerprint(context.Context) cluster.DriverState {
 	if !d.config.Options.Enabled {
-		return cluster.DriverState{HealthDescription: disabled}
+		return cluster.DriverState{HealthDescription: disabledMsg}
 	}
 	for _, program := range d.config.Programs {
 		if _, err := exec.LookPath(program); err != nil {
@@ -182,11 +182,11 @@ func (d *Driver) Fingerprint(context.Context) cluster.DriverState {
 	}
 }
 
-const disabled = `disabled: set enabled = true in the node's plugin "raw_exec" config`
+const disabledMsg = `disabled: set enabled = true in the node's plugin "raw_exec" config`
 
 // Start implements driver.Driver.
 func (d *Driver) Start(ctx context.Context, t driver.Task, _ func(string)) error {
-	process, err := d.process(t)
+	process, err := d.buildProcess(t)
 	if err != nil {
 		return err
 	}
@@ -198,7 +198,7 @@ func (d *Driver) Start(ctx context.Context, t driver.Task, _ func(string)) error
 
 // Prepare implements driver.Preparer: there is nothing to make ready, but much that may be missing.
 func (d *Driver) Prepare(_ context.Context, t driver.Task, _ func(string)) error {
-	process, err := d.process(t)
+	process, err := d.buildProcess(t)
 	if err != nil {
 		return err
 	}
@@ -231,15 +231,15 @@ func (d *Driver) Disband(context.Context, cluster.ID) error { return nil }
 
 // Exec implements driver.Executor.
 func (d *Driver) Exec(ctx context.Context, t driver.Task, e driver.Errand) (driver.Exit, error) {
-	within, ok := d.config.Processes.(Executor)
+	executor, ok := d.config.Processes.(Executor)
 	if !ok {
 		return driver.Exit{}, driver.Invalidf("exec in task %q: exec is not supported on this node", t.Name)
 	}
-	process, err := d.errand(t, e.Command, e.Terminal != nil)
+	process, err := d.buildExecProcess(t, e.Command, e.Terminal != nil)
 	if err != nil {
 		return driver.Exit{}, err
 	}
-	exit, err := within.Run(ctx, process, e)
+	exit, err := executor.Run(ctx, process, e)
 	if err != nil {
 		err = fmt.Errorf("exec in task %q: %w", t.Name, err)
 	}
@@ -249,8 +249,8 @@ func (d *Driver) Exec(ctx context.Context, t driver.Task, e driver.Errand) (driv
 // Wait implements driver.Driver.
 func (d *Driver) Wait(ctx context.Context, id string) (driver.Exit, error) {
 	// The wait begins before the look, so that an exit in between is heard of.
-	e := d.begin(id)
-	defer d.done(id, e)
+	e := d.addWaiter(id)
+	defer d.removeWaiter(id, e)
 	all, err := d.config.Processes.List(ctx)
 	if err != nil {
 		return driver.Exit{}, fmt.Errorf("wait for task %s: %w", id, err)
@@ -263,7 +263,7 @@ func (d *Driver) Wait(ctx context.Context, id string) (driver.Exit, error) {
 		return *all[at].Exit, nil
 	}
 	select {
-	case <-e.over:
+	case <-e.done:
 	case <-ctx.Done():
 		return driver.Exit{}, fmt.Errorf("wait for task %s: %w", id, context.Cause(ctx))
 	}
@@ -275,7 +275,7 @@ func (d *Driver) Wait(ctx context.Context, id string) (driver.Exit, error) {
 
 // Ended tells the driver how a process ended. It must be called for every exit that Processes knows of, when it comes to
 // be known; again, too early, and for IDs that are not the driver's do no harm. It does not block.
-func (d *Driver) Ended(id string, exit driver.Exit) { d.finish(id, &exit) }
+func (d *Driver) Ended(id string, exit driver.Exit) { d.notifyWaiters(id, &exit) }
 
 // Signal implements driver.Driver; "" is SIGINT.
 func (d *Driver) Signal(ctx context.Context, id, name string) error {
@@ -294,8 +294,8 @@ func (d *Driver) Signal(ctx context.Context, id, name string) error {
 
 // Freeze implements driver.Freezer.
 func (d *Driver) Freeze(ctx context.Context, id string, frozen bool) error {
-	f, able := d.config.Processes.(Freezer)
-	if !able {
+	f, ok := d.config.Processes.(Freezer)
+	if !ok {
 		return driver.Invalidf("freeze task %s: its supervisor does not support freezing", id)
 	}
 	if err := f.Freeze(ctx, id, frozen); err != nil {
@@ -316,7 +316,7 @@ func (d *Driver) Destroy(ctx context.Context, id string) error {
 	if err := d.config.Processes.Forget(ctx, id); err != nil {
 		return fmt.Errorf("destroy task %s: %w", id, err)
 	}
-	d.finish(id, nil)
+	d.notifyWaiters(id, nil)
 	return nil
 }
 
@@ -329,33 +329,33 @@ func (d *Driver) Stats(ctx context.Context, id string) (driver.Stats, error) {
 	return stats, nil
 }
 
-func (d *Driver) begin(id string) *end {
+func (d *Driver) addWaiter(id string) *exitWaiter {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	e := d.waiting[id]
+	e := d.waiters[id]
 	if e == nil {
-		e = &end{over: make(chan struct{})}
-		d.waiting[id] = e
+		e = &exitWaiter{done: make(chan struct{})}
+		d.waiters[id] = e
 	}
 	e.waiters++
 	return e
 }
 
-func (d *Driver) done(id string, e *end) {
+func (d *Driver) removeWaiter(id string, e *exitWaiter) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if e.waiters--; e.waiters == 0 && d.waiting[id] == e {
-		delete(d.waiting, id)
+	if e.waiters--; e.waiters == 0 && d.waiters[id] == e {
+		delete(d.waiters, id)
 	}
 }
 
-// finish wakes those who wait for the task; exit is nil if it was forgotten.
-func (d *Driver) finish(id string, exit *driver.Exit) {
+// notifyWaiters wakes those who wait for the task; exit is nil if it was forgotten.
+func (d *Driver) notifyWaiters(id string, exit *driver.Exit) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if e := d.waiting[id]; e != nil {
+	if e := d.waiters[id]; e != nil {
 		e.exit = exit
-		close(e.over)
-		delete(d.waiting, id)
+		close(e.done)
+		delete(d.waiters, id)
 	}
 }

@@ -63,25 +63,25 @@ type taskConfig struct {
 	DeniedEnv   []string `config:"denied_envvars"`
 }
 
-// notYet are the options that such job files may have and that this driver does not have yet.
-var notYet = []string{"cgroup_v1_override", "cgroup_v2_override"}
+// unsupportedTaskOptions are the options that such job files may have and that this driver does not have yet.
+var unsupportedTaskOptions = []string{"cgroup_v1_override", "cgroup_v2_override"}
 
 // CheckConfig finds what the driver would not understand of a task's config, as it is in a job, on any node.
 func CheckConfig(config map[string]any) []driver.Fault {
-	return driver.CheckConfig(config, new(taskConfig), notYet...)
+	return driver.CheckConfig(config, new(taskConfig), unsupportedTaskOptions...)
 }
 
 // CheckTask finds what the driver makes of a task as it stands in a job, on any node. What only a node knows is not judged.
 func CheckTask(_ *cluster.TaskGroup, t *cluster.Task) []driver.Fault {
 	var c taskConfig
-	faults := driver.CheckConfig(t.Config, &c, notYet...)
+	errs := driver.CheckConfig(t.Config, &c, unsupportedTaskOptions...)
 	if slices.ContainsFunc(t.VolumeMounts, func(m cluster.VolumeMount) bool { return m.PropagationMode == "bidirectional" }) {
-		faults = append(faults, driver.Fault{Text: `mounts that a task creates in a volume are visible only to that task: use propagation_mode = "host-to-task"`})
+		errs = append(errs, driver.Fault{Text: `mounts that a task creates in a volume are visible only to that task: use propagation_mode = "host-to-task"`})
 	}
 	if text := c.check(); text != "" {
-		faults = append(faults, driver.Fault{Option: "oom_score_adj", Text: text})
+		errs = append(errs, driver.Fault{Option: "oom_score_adj", Text: text})
 	}
-	return faults
+	return errs
 }
 
 func (c taskConfig) check() string {
@@ -91,8 +91,8 @@ func (c taskConfig) check() string {
 	return ""
 }
 
-// read finds what a task runs.
-func (d *Driver) read(t *driver.Task) (c taskConfig, err error) {
+// parseTask finds what a task runs.
+func (d *Driver) parseTask(t *driver.Task) (c taskConfig, err error) {
 	if d.config.Command != nil {
 		command, err := d.config.Command(*t)
 		env := map[string]string{}
@@ -101,7 +101,7 @@ func (d *Driver) read(t *driver.Task) (c taskConfig, err error) {
 		t.Env = env
 		return taskConfig{Command: command.Program, Args: command.Args, WorkDir: command.Dir}, err
 	}
-	if err := driver.DecodeTask(*t, &c, notYet...); err != nil {
+	if err := driver.DecodeTask(*t, &c, unsupportedTaskOptions...); err != nil {
 		return c, err
 	}
 	if text := c.check(); text != "" {
@@ -110,19 +110,19 @@ func (d *Driver) read(t *driver.Task) (c taskConfig, err error) {
 	return c, nil
 }
 
-// process translates a task, if it may run here and its command is there.
-func (d *Driver) process(t driver.Task) (Process, error) {
+// buildProcess translates a task, if it may run here and its command is there.
+func (d *Driver) buildProcess(t driver.Task) (Process, error) {
 	if !d.config.Options.Enabled {
-		return Process{}, driver.Invalidf("start task %q: driver raw_exec is %s", t.Name, disabled)
+		return Process{}, driver.Invalidf("start task %q: driver raw_exec is %s", t.Name, disabledMsg)
 	}
-	c, err := d.read(&t)
+	c, err := d.parseTask(&t)
 	if err != nil {
 		return Process{}, err
 	}
 	if err := d.config.Options.Allow(t, "raw_exec"); err != nil {
 		return Process{}, err
 	}
-	env := d.env(t, c.DeniedEnv)
+	env := d.buildEnv(t, c.DeniedEnv)
 	dir, err := workDir(t, c.WorkDir)
 	if err != nil && d.config.Command != nil {
 		return Process{}, driver.Invalidf("start task %q: the driver's working directory %q is not a directory on this node", t.Name, c.WorkDir)
@@ -130,22 +130,22 @@ func (d *Driver) process(t driver.Task) (Process, error) {
 	if err != nil {
 		return Process{}, err
 	}
-	command, why := lookUp(t, c.Command, env["PATH"])
-	if why != "" && d.config.Command != nil {
-		return Process{}, driver.Invalidf("start task %q: the driver's command %q: %s", t.Name, c.Command, why)
+	command, reason := resolveCommand(t, c.Command, env["PATH"])
+	if reason != "" && d.config.Command != nil {
+		return Process{}, driver.Invalidf("start task %q: the driver's command %q: %s", t.Name, c.Command, reason)
 	}
-	if why != "" {
-		return Process{}, driver.Invalidf(`config of task %q: option "command" is %q: %s`, t.Name, c.Command, why)
+	if reason != "" {
+		return Process{}, driver.Invalidf(`config of task %q: option "command" is %q: %s`, t.Name, c.Command, reason)
 	}
 	p := Process{
 		ID: t.ID, Command: command, Args: c.Args, Dir: dir, User: t.User,
 		CPUShares: t.Resources.CPU, Cores: t.Cores, OOMScoreAdj: c.OOMScoreAdj,
-		Stdout: OutputOf(t, "stdout"), Stderr: OutputOf(t, "stderr"), Env: lines(env), Volumes: t.Volumes, Network: t.Network,
+		Stdout: OutputOf(t, "stdout"), Stderr: OutputOf(t, "stderr"), Env: envList(env), Volumes: t.Volumes, Network: t.Network,
 	}
 	if d.config.Options.HardLimits {
 		p.MemoryLimit = int64(t.Resources.MemoryMB) << 20
-		if most := t.Resources.MemoryMaxMB; most != 0 {
-			p.MemoryLow, p.MemoryLimit = p.MemoryLimit, max(0, int64(most)<<20)
+		if maxMB := t.Resources.MemoryMaxMB; maxMB != 0 {
+			p.MemoryLow, p.MemoryLimit = p.MemoryLimit, max(0, int64(maxMB)<<20)
 		}
 		if d.config.CoreMHz > 0 {
 			p.CPUHardLimit = max(1, t.Resources.CPU*100/d.config.CoreMHz)
@@ -154,35 +154,35 @@ func (d *Driver) process(t driver.Task) (Process, error) {
 	return p, nil
 }
 
-// errand translates a command that is to run in a task.
-func (d *Driver) errand(t driver.Task, command []string, terminal bool) (Process, error) {
+// buildExecProcess translates a command that is to run in a task.
+func (d *Driver) buildExecProcess(t driver.Task, command []string, terminal bool) (Process, error) {
 	if len(command) == 0 || command[0] == "" {
 		return Process{}, driver.Invalidf("exec in task %q: no command given", t.Name)
 	}
-	c, err := d.read(&t)
+	c, err := d.parseTask(&t)
 	if err != nil {
 		return Process{}, err
 	}
-	env := d.env(t, c.DeniedEnv)
+	env := d.buildEnv(t, c.DeniedEnv)
 	if terminal && env["TERM"] == "" {
 		env["TERM"] = "xterm"
 	}
-	program, why := lookUp(t, command[0], env["PATH"])
-	own := filepath.Dir(t.LocalDir)
-	if why != "" && strings.Contains(command[0], "/") { // whoever runs it sees what the task does, which may be more
-		program, why = command[0], ""
+	program, reason := resolveCommand(t, command[0], env["PATH"])
+	taskDir := filepath.Dir(t.LocalDir)
+	if reason != "" && strings.Contains(command[0], "/") { // whoever runs it sees what the task does, which may be more
+		program, reason = command[0], ""
 		if !filepath.IsAbs(program) {
-			program = filepath.Join(own, program)
+			program = filepath.Join(taskDir, program)
 		}
 	}
-	if why != "" {
-		return Process{}, driver.Invalidf("exec %q in task %q: %s", command[0], t.Name, why)
+	if reason != "" {
+		return Process{}, driver.Invalidf("exec %q in task %q: %s", command[0], t.Name, reason)
 	}
-	return Process{ID: t.ID, Command: program, Args: command[1:], Env: lines(env), Dir: cmp.Or(c.WorkDir, own), User: t.User, Cores: t.Cores, OOMScoreAdj: c.OOMScoreAdj}, nil
+	return Process{ID: t.ID, Command: program, Args: command[1:], Env: envList(env), Dir: cmp.Or(c.WorkDir, taskDir), User: t.User, Cores: t.Cores, OOMScoreAdj: c.OOMScoreAdj}, nil
 }
 
-// lines are the variables as the kernel has them, in the order of their names.
-func lines(env map[string]string) []string {
+// envList are the variables as the kernel has them, in the order of their names.
+func envList(env map[string]string) []string {
 	var all []string
 	for _, name := range slices.Sorted(maps.Keys(env)) {
 		all = append(all, name+"="+env[name])
@@ -190,11 +190,11 @@ func lines(env map[string]string) []string {
 	return all
 }
 
-// env is the task's own environment above the inherited one, which it may name as in PATH = "/opt/bin:${PATH}". Of neither it gets what is denied,
+// buildEnv is the task's own environment above the inherited one, which it may name as in PATH = "/opt/bin:${PATH}". Of neither it gets what is denied,
 // nor may it name that. The job's metadata names nothing: whoever launches the job gives texts.
-func (d *Driver) env(t driver.Task, denied []string) map[string]string {
+func (d *Driver) buildEnv(t driver.Task, denied []string) map[string]string {
 	denied = slices.Concat(d.config.Options.DeniedEnv, denied)
-	isDenied := func(name, _ string) bool { return anyMatch(denied, name) }
+	isDenied := func(name, _ string) bool { return matchesAny(denied, name) }
 	inherited := maps.Clone(d.environ)
 	maps.DeleteFunc(inherited, isDenied)
 	all := maps.Clone(inherited)
@@ -220,13 +220,13 @@ func OutputOf(t driver.Task, stream string) Output {
 	}
 }
 
-// place is where the node has what the task sees at a path, which may be in one of its volumes.
-func place(t driver.Task, path string) string {
-	var seen container.View
+// hostPath is where the node has what the task sees at a path, which may be in one of its volumes.
+func hostPath(t driver.Task, path string) string {
+	var view container.View
 	for _, v := range t.Volumes {
-		seen.Mounts = append(seen.Mounts, container.Mount{Source: v.Source, Target: v.Target})
+		view.Mounts = append(view.Mounts, container.Mount{Source: v.Source, Target: v.Target})
 	}
-	return seen.Place(path)
+	return view.Place(path)
 }
 
 // workDir is the directory that the task begins in: its own unless the config names another.
@@ -237,53 +237,53 @@ func workDir(t driver.Task, dir string) (string, error) {
 	if !filepath.IsAbs(dir) {
 		return "", driver.Invalidf(`config of task %q: option "work_dir" must be an absolute path, not %q`, t.Name, dir)
 	}
-	if info, err := os.Stat(place(t, dir)); err != nil || !info.IsDir() {
+	if info, err := os.Stat(hostPath(t, dir)); err != nil || !info.IsDir() {
 		return "", driver.Invalidf(`config of task %q: option "work_dir" is %q, which is not a directory on this node`, t.Name, dir)
 	}
 	return dir, nil
 }
 
-// lookUp finds the command: an absolute path, one in the task's local directory or in its directory, or a name in PATH. why is what is wrong with it, "" for nothing.
-func lookUp(t driver.Task, command, path string) (found, why string) {
-	var places []string
+// resolveCommand finds the command: an absolute path, one in the task's local directory or in its directory, or a name in PATH. why is what is wrong with it, "" for nothing.
+func resolveCommand(t driver.Task, command, path string) (found, reason string) {
+	var candidates []string
 	switch {
 	case filepath.IsAbs(command):
-		places = []string{command}
+		candidates = []string{command}
 	default:
-		places = []string{filepath.Join(t.LocalDir, command), filepath.Join(filepath.Dir(t.LocalDir), command)}
+		candidates = []string{filepath.Join(t.LocalDir, command), filepath.Join(filepath.Dir(t.LocalDir), command)}
 		if !strings.Contains(command, "/") {
 			for _, dir := range filepath.SplitList(path) {
 				if filepath.IsAbs(dir) {
-					places = append(places, filepath.Join(dir, command))
+					candidates = append(candidates, filepath.Join(dir, command))
 				}
 			}
 		}
 	}
-	why = "no such file"
-	for _, path := range places {
-		info, err := os.Stat(place(t, path))
+	reason = "no such file"
+	for _, path := range candidates {
+		info, err := os.Stat(hostPath(t, path))
 		switch {
 		case err != nil:
 		case info.IsDir():
-			why = path + " is a directory"
+			reason = path + " is a directory"
 		case info.Mode()&0o111 == 0:
-			why = path + " is not executable"
+			reason = path + " is not executable"
 		default:
 			return path, ""
 		}
 	}
-	if !filepath.IsAbs(command) && why == "no such file" {
-		why = fmt.Sprintf("not found in the task's local directory or in PATH (%s)", path)
+	if !filepath.IsAbs(command) && reason == "no such file" {
+		reason = fmt.Sprintf("not found in the task's local directory or in PATH (%s)", path)
 	}
-	return "", why
+	return "", reason
 }
 
-// anyMatch reports whether one of the patterns, in which "*" stands for any letters, is the name.
-func anyMatch(patterns []string, name string) bool {
-	return slices.ContainsFunc(patterns, func(p string) bool { return match(p, name) })
+// matchesAny reports whether one of the patterns, in which "*" stands for any letters, is the name.
+func matchesAny(patterns []string, name string) bool {
+	return slices.ContainsFunc(patterns, func(p string) bool { return matchGlob(p, name) })
 }
 
-func match(pattern, name string) bool {
+func matchGlob(pattern, name string) bool {
 	parts := strings.Split(pattern, "*")
 	if len(parts) == 1 {
 		return pattern == name

@@ -81,19 +81,19 @@ func TestMemoryMax(t *testing.T) {
 	task.Config = map[string]any{"command": executable(t, filepath.Join(task.LocalDir, "run"))}
 	var r recorder
 	d := rawexec.New(rawexec.Config{Processes: &r, Options: rawexec.Options{Enabled: true, HardLimits: true}})
-	for most, want := range map[int][2]int64{0: {64, 0}, 128: {128, 64}, -1: {0, 64}} {
-		task.Resources = cluster.Resources{CPU: 100, MemoryMB: 64, MemoryMaxMB: most}
+	for maxMB, want := range map[int][2]int64{0: {64, 0}, 128: {128, 64}, -1: {0, 64}} {
+		task.Resources = cluster.Resources{CPU: 100, MemoryMB: 64, MemoryMaxMB: maxMB}
 		if err := d.Start(t.Context(), task, nil); err != nil {
 			t.Fatal(err)
 		}
 		if got := [2]int64{r.started.MemoryLimit >> 20, r.started.MemoryLow >> 20}; got != want {
-			t.Errorf("memory_max = %d: a limit of %d MB and %d MB kept, want %d", most, got[0], got[1], want)
+			t.Errorf("memory_max = %d: a limit of %d MB and %d MB kept, want %d", maxMB, got[0], got[1], want)
 		}
 	}
 }
 
 // What systemd says to the agent's unit is not said to tasks, and what it says of the machine and its user is.
-func TestUnitOfTheAgent(t *testing.T) {
+func TestSystemdEnvIsNotInherited(t *testing.T) {
 	task := drivertest.Task(t, "web")
 	task.Config = map[string]any{"command": executable(t, filepath.Join(task.LocalDir, "run"))}
 	task.Env = map[string]string{"STATE_DIRECTORY": "own"}
@@ -155,8 +155,8 @@ func (r *recorder) Run(_ context.Context, p rawexec.Process, _ driver.Errand) (d
 	return driver.Exit{}, nil
 }
 
-// TestProgramInAVolume has a task begin, and be looked into, where it alone sees something: on the node its volume's place is empty.
-func TestProgramInAVolume(t *testing.T) {
+// TestCommandInVolume has a task begin, and be looked into, where it alone sees something: on the node its volume's place is empty.
+func TestCommandInVolume(t *testing.T) {
 	task, volume := drivertest.Task(t, "web"), t.TempDir()
 	at := filepath.Join(task.LocalDir, "app")
 	for _, dir := range []string{at, filepath.Join(volume, "bin"), filepath.Join(volume, "data")} {
@@ -233,7 +233,7 @@ func TestPrepare(t *testing.T) {
 	}
 }
 
-func TestRefused(t *testing.T) {
+func TestInvalidConfigIsRejected(t *testing.T) {
 	task := drivertest.Task(t, "web")
 	d := rawexec.New(rawexec.Config{Processes: &recorder{}, Options: rawexec.Options{Enabled: true}})
 	for option, want := range map[string]string{
@@ -273,7 +273,7 @@ func TestDefaultSignal(t *testing.T) {
 	}
 }
 
-func TestSignalsAsPeopleWriteThem(t *testing.T) {
+func TestSignalNameFormats(t *testing.T) {
 	var r recorder
 	d := rawexec.New(rawexec.Config{Processes: &r})
 	for name, want := range map[string]syscall.Signal{"15": 15, "SIGTERM ": 15, "SIGRTMIN+3": 37, "hup": 1} {
@@ -297,7 +297,7 @@ func TestDecodeOptions(t *testing.T) {
 }
 
 // Tasks of another driver are processes too: it says which.
-func TestAnotherDriverSaysWhatRuns(t *testing.T) {
+func TestCustomCommandFunc(t *testing.T) {
 	task := drivertest.Task(t, "web")
 	task.Env = map[string]string{"A": "task", "B": "task"}
 	given := driver.Command{Program: executable(t, filepath.Join(task.LocalDir, "run")), Args: []string{"x"}, Env: map[string]string{"B": "driver"}}

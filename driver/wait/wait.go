@@ -32,8 +32,8 @@ type taskConfig struct {
 	Services []string `config:"services,required"`
 }
 
-// noticePause is how long a notice stands before the next, as those who write them down want it.
-const noticePause = 1100 * time.Millisecond
+// noticeInterval is how long a notice stands before the next, as those who write them down want it.
+const noticeInterval = 1100 * time.Millisecond
 
 // Fingerprint implements driver.Driver: there is nothing that a machine could lack.
 func (d *Driver) Fingerprint(context.Context) cluster.DriverState {
@@ -52,20 +52,20 @@ func (d *Driver) Start(ctx context.Context, t driver.Task, notice func(string)) 
 	if err := driver.DecodeTask(t, &c); err != nil {
 		return err
 	}
-	var said string
-	var saidAt time.Time
+	var lastNotice string
+	var lastNoticeAt time.Time
 	for {
 		changed := d.names.Changed()
-		text := missing(d.names.Catalog(), t.Namespace, c.Services)
+		text := describeMissing(d.names.Catalog(), t.Namespace, c.Services)
 		if text == "" {
 			return nil
 		}
 		var later <-chan time.Time
-		if rest := noticePause - time.Since(saidAt); text != said && rest > 0 {
-			later = time.After(rest)
-		} else if text != said && notice != nil {
+		if remaining := noticeInterval - time.Since(lastNoticeAt); text != lastNotice && remaining > 0 {
+			later = time.After(remaining)
+		} else if text != lastNotice && notice != nil {
 			notice("waiting for " + text)
-			said, saidAt = text, time.Now()
+			lastNotice, lastNoticeAt = text, time.Now()
 		}
 		select {
 		case <-changed:
@@ -81,8 +81,8 @@ func (d *Driver) Prepare(ctx context.Context, t driver.Task, notice func(string)
 	return d.Start(ctx, t, notice)
 }
 
-// missing names the services that are not found, and says why each is not; "" if all are.
-func missing(names *cluster.Catalog, namespace string, services []string) string {
+// describeMissing names the services that are not found, and says why each is not; "" if all are.
+func describeMissing(names *cluster.Catalog, namespace string, services []string) string {
 	var all []string
 	for _, service := range services {
 		name := cluster.ServiceName{Namespace: strings.ToLower(namespace), Service: strings.ToLower(service)}
@@ -121,23 +121,23 @@ func (d *Driver) Stats(context.Context, string) (driver.Stats, error) {
 // CheckTask finds what the driver makes of a task as it stands in a job, on any node.
 func CheckTask(g *cluster.TaskGroup, t *cluster.Task) []driver.Fault {
 	var c taskConfig
-	faults := driver.CheckConfig(t.Config, &c)
-	if len(faults) > 0 {
-		return faults
+	errs := driver.CheckConfig(t.Config, &c)
+	if len(errs) > 0 {
+		return errs
 	}
-	say := func(option string, weight driver.Weight, format string, args ...any) {
-		faults = append(faults, driver.Fault{Option: option, Text: fmt.Sprintf(format, args...), Weight: weight})
+	report := func(option string, severity driver.Weight, format string, args ...any) {
+		errs = append(errs, driver.Fault{Option: option, Text: fmt.Sprintf(format, args...), Weight: severity})
 	}
 	if len(c.Services) == 0 {
-		say("services", driver.Wrong, `option "services" is empty: list the services to wait for`)
+		report("services", driver.Wrong, `option "services" is empty: list the services to wait for`)
 	}
 	for _, name := range c.Services {
 		if slices.ContainsFunc(g.AllServices(), func(s *cluster.Service) bool { return strings.EqualFold(s.Name, name) }) {
-			say("services", driver.Odd, "the group waits for service %q, which it provides itself: its first allocation would wait forever", name)
+			report("services", driver.Odd, "the group waits for service %q, which it provides itself: its first allocation would wait forever", name)
 		}
 	}
 	if t.Lifecycle == nil || t.Lifecycle.Hook != cluster.HookPrestart || t.Lifecycle.Sidecar {
-		say("", driver.Odd, `no other task waits for this one: add lifecycle { hook = "prestart" }`)
+		report("", driver.Odd, `no other task waits for this one: add lifecycle { hook = "prestart" }`)
 	}
-	return faults
+	return errs
 }

@@ -16,67 +16,67 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// names are the names of one node that can be changed.
-type names struct {
-	mu      sync.Mutex
-	offers  []cluster.Endpoint
-	changed chan struct{}
+// fakeNames are the names of one node that can be changed.
+type fakeNames struct {
+	mu        sync.Mutex
+	endpoints []cluster.Endpoint
+	changed   chan struct{}
 }
 
-func (n *names) Catalog() *cluster.Catalog {
+func (n *fakeNames) Catalog() *cluster.Catalog {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return cluster.NewCatalog([]cluster.Member{{State: cluster.MemberAlive, Record: cluster.Record{Node: cluster.ID{1}, Endpoints: slices.Clone(n.offers)}}})
+	return cluster.NewCatalog([]cluster.Member{{State: cluster.MemberAlive, Record: cluster.Record{Node: cluster.ID{1}, Endpoints: slices.Clone(n.endpoints)}}})
 }
 
-func (n *names) Changed() <-chan struct{} {
+func (n *fakeNames) Changed() <-chan struct{} {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.changed
 }
 
-func (n *names) offer(e cluster.Endpoint) {
+func (n *fakeNames) setEndpoint(e cluster.Endpoint) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	e.Address = netip.MustParseAddr("192.0.2.7")
-	n.offers = append(slices.DeleteFunc(n.offers, func(o cluster.Endpoint) bool { return o.Service == e.Service && o.Namespace == e.Namespace }), e)
+	n.endpoints = append(slices.DeleteFunc(n.endpoints, func(o cluster.Endpoint) bool { return o.Service == e.Service && o.Namespace == e.Namespace }), e)
 	close(n.changed)
 	n.changed = make(chan struct{})
 }
 
-func task(services ...any) driver.Task {
+func newTask(services ...any) driver.Task {
 	return driver.Task{ID: "a/await/1", Name: "await", Namespace: "shop", Config: map[string]any{"services": services}}
 }
 
-func TestATaskBeginsWhenItsServicesAreFound(t *testing.T) {
+func TestStartWaitsForServices(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := &names{changed: make(chan struct{})}
+		n := &fakeNames{changed: make(chan struct{})}
 		d := New(n)
-		var said []string
+		var lastNotice []string
 		done := make(chan error, 1)
 		go func() {
-			done <- d.Start(t.Context(), task("DB", "cache"), func(text string) { said = append(said, text) })
+			done <- d.Start(t.Context(), newTask("DB", "cache"), func(text string) { lastNotice = append(lastNotice, text) })
 		}()
 		synctest.Wait()
-		n.offer(cluster.Endpoint{Namespace: "shop", Service: "db"})
-		n.offer(cluster.Endpoint{Namespace: "default", Service: "cache", Passing: true})
+		n.setEndpoint(cluster.Endpoint{Namespace: "shop", Service: "db"})
+		n.setEndpoint(cluster.Endpoint{Namespace: "default", Service: "cache", Passing: true})
 		time.Sleep(time.Minute)
-		n.offer(cluster.Endpoint{Namespace: "shop", Service: "db", Passing: true})
+		n.setEndpoint(cluster.Endpoint{Namespace: "shop", Service: "db", Passing: true})
 		time.Sleep(time.Minute)
 		select {
 		case err := <-done:
 			t.Fatalf("it began without its cache: %v", err)
 		default:
 		}
-		n.offer(cluster.Endpoint{Namespace: "shop", Service: "cache", Passing: true})
+		n.setEndpoint(cluster.Endpoint{Namespace: "shop", Service: "cache", Passing: true})
 		if err := <-done; err != nil {
 			t.Fatal(err)
 		}
 		want := []string{`waiting for service "DB", which has no running allocation, and service "cache", which has no running allocation`,
 			`waiting for service "DB", which has no healthy allocation, and service "cache", which has no running allocation`,
 			`waiting for service "cache", which has no running allocation`}
-		if !slices.Equal(said, want) {
-			t.Errorf("it said:\n%s", strings.Join(said, "\n"))
+		if !slices.Equal(lastNotice, want) {
+			t.Errorf("it said:\n%s", strings.Join(lastNotice, "\n"))
 		}
 		if exit, err := d.Wait(t.Context(), "a/await/1"); err != nil || !exit.Successful() {
 			t.Errorf("it ended with %+v, %v", exit, err)
@@ -84,11 +84,11 @@ func TestATaskBeginsWhenItsServicesAreFound(t *testing.T) {
 	})
 }
 
-func TestWaitingIsGivenUp(t *testing.T) {
+func TestWaitIsCanceled(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	d := New(&names{changed: make(chan struct{})})
-	if err := d.Prepare(ctx, task("db"), nil); !errors.Is(err, context.Canceled) {
+	d := New(&fakeNames{changed: make(chan struct{})})
+	if err := d.Prepare(ctx, newTask("db"), nil); !errors.Is(err, context.Canceled) {
 		t.Errorf("it came to %v", err)
 	}
 	if err := d.Start(t.Context(), driver.Task{Name: "await", Config: map[string]any{"service": "db"}}, nil); !errors.Is(err, driver.ErrInvalid) {
@@ -96,7 +96,7 @@ func TestWaitingIsGivenUp(t *testing.T) {
 	}
 }
 
-func TestWhatAJobSays(t *testing.T) {
+func TestCheckTask(t *testing.T) {
 	prestart := &cluster.Lifecycle{Hook: cluster.HookPrestart}
 	for _, c := range []struct {
 		services  []any

@@ -31,11 +31,11 @@ func main() {
 	var err error
 	switch {
 	case *resolve != "":
-		err = printPlaces(os.Stdout, resolver(*dns), *resolve)
+		err = printEndpoints(os.Stdout, newResolver(*dns), *resolve)
 	case *get != "":
 		client := http.Client{Timeout: 5 * time.Second}
 		if *dns != "" {
-			client.Transport = &http.Transport{DialContext: dialService(resolver(*dns))}
+			client.Transport = &http.Transport{DialContext: dialService(newResolver(*dns))}
 		}
 		err = fetch(os.Stdout, &client, *get)
 	default:
@@ -48,29 +48,29 @@ func main() {
 
 // fetch prints what a URL answers: not every machine has a program for that.
 func fetch(out io.Writer, client *http.Client, url string) error {
-	answer, err := client.Get(url)
+	resp, err := client.Get(url)
 	if err != nil {
 		return err
 	}
-	defer answer.Body.Close()
-	if _, err := io.Copy(out, io.LimitReader(answer.Body, 1<<20)); err != nil {
+	defer resp.Body.Close()
+	if _, err := io.Copy(out, io.LimitReader(resp.Body, 1<<20)); err != nil {
 		return err
 	}
-	if answer.StatusCode >= 400 {
-		return fmt.Errorf("%s answers %s", url, answer.Status)
+	if resp.StatusCode >= 400 {
+		return fmt.Errorf("%s answers %s", url, resp.Status)
 	}
 	return nil
 }
 
-// errTold is the failure that -fail-after asks for.
-var errTold = errors.New("failing as told by -fail-after")
+// errFailAfter is the failure that -fail-after asks for.
+var errFailAfter = errors.New("failing as told by -fail-after")
 
 func run(version string, unhealthy bool, failAfter time.Duration) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if failAfter > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, failAfter, errTold)
+		ctx, cancel = context.WithTimeoutCause(ctx, failAfter, errFailAfter)
 		defer cancel()
 	}
 	listener, err := net.Listen("tcp", ":"+port())
@@ -86,13 +86,13 @@ func run(version string, unhealthy bool, failAfter time.Duration) error {
 		return err
 	case <-ctx.Done():
 	}
-	if errors.Is(context.Cause(ctx), errTold) {
-		return errTold
+	if errors.Is(context.Cause(ctx), errFailAfter) {
+		return errFailAfter
 	}
 	log.Print("asked to end: finishing what is being answered")
-	last, cancel := context.WithTimeout(context.Background(), 3*time.Second)
+	shutdownCtx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 	defer cancel()
-	return server.Shutdown(last)
+	return server.Shutdown(shutdownCtx)
 }
 
 // port is the port that the cluster chose, or 8080 without a cluster.

@@ -9,12 +9,12 @@ import (
 )
 
 func get(h http.Handler, path string) (int, string) {
-	answer := httptest.NewRecorder()
-	h.ServeHTTP(answer, httptest.NewRequest(http.MethodGet, path, nil))
-	return answer.Code, answer.Body.String()
+	resp := httptest.NewRecorder()
+	h.ServeHTTP(resp, httptest.NewRequest(http.MethodGet, path, nil))
+	return resp.Code, resp.Body.String()
 }
 
-func TestAnswers(t *testing.T) {
+func TestHandler(t *testing.T) {
 	t.Setenv("NOMAD_ALLOC_INDEX", "2")
 	t.Setenv("NODE", "")
 	t.Setenv("NOMAD_ALLOC_ID", "8d3c1f7a-52be-4e0f-9a55-0c1d2e3f4a5b")
@@ -36,9 +36,9 @@ func TestAnswers(t *testing.T) {
 	}
 }
 
-func TestFailsAsTold(t *testing.T) {
+func TestFailAfter(t *testing.T) {
 	t.Setenv("NOMAD_PORT_http", "0")
-	if err := run("1", false, time.Millisecond); err != errTold {
+	if err := run("1", false, time.Millisecond); err != errFailAfter {
 		t.Error(err)
 	}
 }

@@ -49,18 +49,18 @@ func main() {
 			fmt.Println(args[1])
 			fmt.Fprintln(os.Stderr, "err:"+args[1])
 		}
-		os.Exit(number(args[0]))
+		os.Exit(parseInt(args[0]))
 	case "show":
 		show(args)
 	case "network":
 		network()
 	case "lines":
-		for i := range number(args[0]) {
+		for i := range parseInt(args[0]) {
 			fmt.Printf("out %08d\n", i)
 			fmt.Fprintf(os.Stderr, "err %08d\n", i)
 		}
 	case "ticks":
-		ticks(number(args[0]), args[1])
+		ticks(parseInt(args[0]), args[1])
 	case "serve":
 		serve()
 	case "once":
@@ -72,11 +72,11 @@ func main() {
 	case "stubborn":
 		signal.Ignore(syscall.SIGHUP, syscall.SIGINT, syscall.SIGTERM, syscall.SIGQUIT, syscall.SIGUSR1)
 		lock(args[0])
-		descend(args[0])
+		spawnDescendant(args[0])
 		fmt.Println("ready")
-		forever()
+		blockForever()
 	case "orphan":
-		descend(args[0])
+		spawnDescendant(args[0])
 		os.Exit(5)
 	case "fork", "hold":
 		hold(verb, args[0])
@@ -88,7 +88,7 @@ func main() {
 	case "work":
 		work()
 	case "eat":
-		held := make([]byte, number(args[0])<<20)
+		held := make([]byte, parseInt(args[0])<<20)
 		for i := range held {
 			held[i] = byte(i)
 		}
@@ -98,7 +98,7 @@ func main() {
 	case "ask":
 		conn, err := net.Dial("tcp", args[0])
 		for ; err != nil; conn, err = net.Dial("tcp", args[0]) {
-			pause()
+			shortSleep()
 		}
 		_, err = io.Copy(os.Stdout, conn)
 		check(err)
@@ -188,13 +188,13 @@ func ticks(n int, file string) {
 		for ; err == nil && int64(i) < info.Size() && i < n; i++ {
 			fmt.Printf("tick %08d\n", i)
 		}
-		pause()
+		shortSleep()
 	}
 	os.Exit(9)
 }
 
-// descend starts a descendant in a session of its own, whose parent is gone, and returns when that holds the lock.
-func descend(file string) {
+// spawnDescendant starts a descendant in a session of its own, whose parent is gone, and returns when that holds the lock.
+func spawnDescendant(file string) {
 	child := exec.Command("/proc/self/exe", "fork", file)
 	child.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	out, err := child.StdoutPipe()
@@ -216,10 +216,10 @@ func hold(verb, file string) {
 	signal.Ignore(syscall.SIGHUP, syscall.SIGINT, syscall.SIGTERM, syscall.SIGQUIT)
 	lock(file)
 	fmt.Print(".")
-	forever()
+	blockForever()
 }
 
-func forever() { <-notified }
+func blockForever() { <-notified }
 
 // notified never gets anything; that somebody waits for a signal keeps the runtime from seeing a deadlock.
 var notified = func() chan os.Signal {
@@ -232,10 +232,10 @@ func lock(file string) {
 	f, err := os.OpenFile(file, os.O_CREATE|os.O_RDWR, 0o666)
 	check(err)
 	check(syscall.Flock(int(f.Fd()), syscall.LOCK_SH))
-	held = append(held, f)
+	lockedFiles = append(lockedFiles, f)
 }
 
-var held []*os.File // keeps locks from the collector
+var lockedFiles []*os.File // keeps locks from the collector
 
 func work() {
 	end := make(chan os.Signal, 1)
@@ -270,9 +270,9 @@ func listen(addresses []string) {
 	serve()
 }
 
-func pause() { <-time.After(2 * time.Millisecond) }
+func shortSleep() { <-time.After(2 * time.Millisecond) }
 
-func number(text string) int {
+func parseInt(text string) int {
 	n, err := strconv.Atoi(strings.TrimSpace(text))
 	check(err)
 	return n

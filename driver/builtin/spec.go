@@ -1,0 +1,308 @@
+package builtin
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	engine "github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/mount"
+
+	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/driver/container"
+	"github.com/cluster/cluster/driver/docker"
+	"github.com/cluster/cluster/driver/image"
+	"github.com/cluster/cluster/driver/rawexec"
+)
+
+// checkSupported finds what only an engine can do, and says what to write in its place.
+func (d *Driver) checkSupported(t driver.Task, c docker.Container) error {
+	var errs []string
+	reject := func(unsupported bool, option, remedy string) {
+		if unsupported {
+			errs = append(errs, fmt.Sprintf("option %q: %s", option, remedy))
+		}
+	}
+	h := c.Host
+	mode := string(h.NetworkMode)
+	reject(!c.Joins && !slices.Contains([]string{"", "host", "none"}, mode), "network_mode",
+		fmt.Sprintf(`%q is a Docker network, and this node has no Docker Engine: use network { mode = "bridge" } in the group, which its tasks share`, mode))
+	reject(len(h.StorageOpt) > 0, "storage_opt", "limiting a container's writable layer requires Docker Engine, which this node does not use: remove the option, or store large data in a volume")
+	reject(h.Runtime != "" && h.Runtime != "runc", "runtime", fmt.Sprintf("%q requires Docker Engine, which this node does not use: request devices with a device block in resources", h.Runtime))
+	reject(strings.HasPrefix(string(h.IpcMode), "container:"), "ipc_mode", `the built-in runtime cannot join another container's IPC namespace: share files in the allocation directory, or use "host"`)
+	reject(strings.HasPrefix(string(h.PidMode), "container:"), "pid_mode", `the built-in runtime cannot join another container's PID namespace: use "host"`)
+	for _, opt := range h.SecurityOpt {
+		name, value, _ := strings.Cut(strings.Replace(opt, ":", "=", 1), "=")
+		supported := name == "no-new-privileges" || name == "seccomp" || opt == "apparmor=unconfined" || name == "label" && value == "disable" || name == "systempaths" && value == "unconfined"
+		reject(!supported, "security_opt", fmt.Sprintf(`%q requires Docker Engine, which this node does not use: the built-in runtime supports no-new-privileges, seccomp=FILE and seccomp=unconfined`, opt))
+	}
+	for _, m := range h.Mounts {
+		if m.Type != mount.TypeVolume || m.VolumeOptions == nil || m.VolumeOptions.DriverConfig == nil {
+			continue
+		}
+		config := m.VolumeOptions.DriverConfig
+		reject(config.Name != "" && config.Name != "local" || len(config.Options) > 0, "volume_driver",
+			fmt.Sprintf("volume %q uses a Docker volume driver, and this node has no Docker Engine: mount it on the node and declare it as a host_volume", m.Source))
+	}
+	if len(errs) > 0 {
+		return driver.Invalidf("config of task %q: %s", t.Name, strings.Join(errs, "; "))
+	}
+	return nil
+}
+
+// buildProcess is what the task runs.
+func (d *Driver) buildProcess(t driver.Task, c docker.Container, img image.Image) (rawexec.Process, error) {
+	command := resolveCommand(c.Config, img.Config)
+	if len(command) == 0 {
+		return rawexec.Process{}, driver.Invalidf(`config of task %q: image %q has no entrypoint or command: set option "command"`, t.Name, c.Config.Image)
+	}
+	env, dir := buildEnv(c, img, containerHostname(t, c, c.Joins), c.Config.Tty), cmp.Or(c.Config.WorkingDir, img.Config.WorkingDir, "/")
+	if reason := c.Lacks(img, command[0], dir, env); reason != "" {
+		return rawexec.Process{}, driver.Invalidf("start task %q: image %q: %s", t.Name, c.Config.Image, reason)
+	}
+	spec, err := d.buildSpec(t, c, img)
+	if err != nil {
+		return rawexec.Process{}, driver.Invalidf("config of task %q: %w", t.Name, err)
+	}
+	mounts, err := d.buildMounts(t, c, img)
+	if err != nil {
+		return rawexec.Process{}, driver.Invalidf("config of task %q: %w", t.Name, err)
+	}
+	r := c.Host.Resources
+	t.LogConfig.Disabled = t.LogConfig.Disabled || d.config.Docker.Options.DisableLogCollection
+	p := rawexec.Process{
+		ID: t.ID, Command: command[0], Args: command[1:], Env: env, Dir: dir,
+		User: cmp.Or(c.Config.User, img.Config.User), CPUShares: int(r.CPUShares), Cores: t.Cores, MemoryLimit: r.Memory, MemoryLow: r.MemoryReservation,
+		OOMScoreAdj: c.Host.OomScoreAdj, Stdout: rawexec.OutputOf(t, "stdout"), Stderr: rawexec.OutputOf(t, "stderr"), Box: spec, Mounts: mounts,
+	}
+	if c.Config.Tty { // which has one stream
+		p.Stderr = rawexec.Output{}
+	}
+	if r.CPUPeriod > 0 {
+		p.CPUHardLimit = int(max(1, r.CPUQuota*100/r.CPUPeriod))
+	}
+	p.PidsLimit = container.MostProcesses()
+	if r.PidsLimit != nil {
+		p.PidsLimit = max(0, *r.PidsLimit)
+	}
+	p.Network.Hostname = containerHostname(t, c, c.Joins)
+	if c.Joins {
+		p.Network.Namespace = t.Network.Namespace
+	}
+	return p, nil
+}
+
+// containerHostname is the container's.
+func containerHostname(t driver.Task, c docker.Container, joins bool) string {
+	switch {
+	case c.Host.UTSMode == "host":
+	case joins:
+		return cmp.Or(c.Hostname, t.Network.Hostname)
+	case c.Config.Hostname != "" || c.Host.NetworkMode != "host":
+		return cmp.Or(c.Config.Hostname, t.AllocID.Short())
+	}
+	name, _ := os.Hostname()
+	return name
+}
+
+// resolveCommand is what a container runs, by its configuration over its image's. An entrypoint of its own takes the image's arguments away too.
+func resolveCommand(config *engine.Config, img image.Config) []string {
+	entry, args := config.Entrypoint, config.Cmd
+	if len(entry) == 0 {
+		entry = img.Entrypoint
+		if len(args) == 0 {
+			args = img.Cmd
+		}
+	}
+	return slices.Concat(entry, args)
+}
+
+// defaultPath is the PATH of containers that have none.
+const defaultPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+
+// buildEnv is the task's over the image's, and that over what engines give every container.
+func buildEnv(c docker.Container, img image.Image, hostname string, terminal bool) []string {
+	all := map[string]string{"PATH": defaultPath, "HOSTNAME": hostname}
+	if terminal {
+		all["TERM"] = "xterm"
+	}
+	for _, variable := range slices.Concat(img.Config.Env, c.Config.Env) {
+		if name, value, ok := strings.Cut(variable, "="); ok {
+			all[name] = value
+		}
+	}
+	var lines []string
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		lines = append(lines, name+"="+all[name])
+	}
+	return lines
+}
+
+// Scratch implements driver.Scratcher.
+func (d *Driver) Scratch(id string) string {
+	return filepath.Join(d.config.Docker.Dir, tasksDir, strings.ReplaceAll(id, "/", "-"))
+}
+
+func (d *Driver) buildSpec(t driver.Task, c docker.Container, img image.Image) (*container.Box, error) {
+	h := c.Host
+	caps, err := container.Capabilities(h.CapAdd, h.CapDrop)
+	if err != nil {
+		return nil, err
+	}
+	b := &container.Box{
+		Layers: img.Layers, Scratch: d.Scratch(t.ID), ReadOnly: h.ReadonlyRootfs,
+		Groups: h.GroupAdd, Capabilities: caps, ShmSize: h.ShmSize, Sysctls: h.Sysctls,
+		MachinePIDs: h.PidMode == "host", MachineIPC: h.IpcMode == "host", MachineCgroups: h.CgroupnsMode == "host",
+		Places:  []string{"/.dockerenv"}, // by which programs tell that they are in a container
+		Offline: h.NetworkMode == "none" && !c.Joins, Init: h.Init != nil && *h.Init,
+		Terminal: c.Config.Tty, Input: c.Config.OpenStdin && !c.Config.Tty,
+	}
+	for _, target := range slices.Sorted(maps.Keys(img.Config.Volumes)) { // programs expect them to be there
+		if path.IsAbs(target) {
+			b.Places = append(b.Places, path.Clean(target)+"/")
+		}
+	}
+	if h.Privileged {
+		if b.Capabilities, err = container.Capabilities([]string{"ALL"}, nil); err != nil {
+			return nil, err
+		}
+		b.AllDevices, b.Unmasked, b.Seccomp = true, true, container.Unconfined
+	}
+	for _, item := range h.SecurityOpt {
+		name, value, _ := strings.Cut(strings.Replace(item, ":", "=", 1), "=")
+		switch name {
+		case "no-new-privileges":
+			b.Locked = value != "false"
+		case "systempaths":
+			b.Unmasked = true
+		case "seccomp":
+			if b.Seccomp, err = loadSeccompProfile(t, value); err != nil {
+				return nil, fmt.Errorf(`option "security_opt": %w`, err)
+			}
+		}
+	}
+	for _, device := range h.Devices {
+		item := container.Device{Source: device.PathOnHost, Target: device.PathInContainer, Access: device.CgroupPermissions}
+		if h.Privileged || strings.Contains(item.Access, "r") && strings.Contains(item.Access, "w") && strings.Contains(item.Access, "m") {
+			item.Access = ""
+		}
+		b.Devices = append(b.Devices, item)
+	}
+	for _, u := range h.Ulimits {
+		if b.Ulimits == nil {
+			b.Ulimits = map[string]container.Ulimit{}
+		}
+		b.Ulimits[u.Name] = container.Ulimit{Soft: u.Soft, Hard: u.Hard}
+	}
+	return b, b.Check()
+}
+
+// loadSeccompProfile reads which system calls a task may use.
+func loadSeccompProfile(t driver.Task, value string) (string, error) {
+	if value == container.Unconfined || strings.HasPrefix(strings.TrimSpace(value), "{") {
+		return value, nil
+	}
+	if !filepath.IsAbs(value) {
+		value = filepath.Join(filepath.Dir(t.LocalDir), value)
+	}
+	content, err := os.ReadFile(value)
+	if err != nil {
+		return "", fmt.Errorf("read the task's seccomp profile: %w", err)
+	}
+	return string(content), nil
+}
+
+// buildMounts are all that the container sees of the node.
+func (d *Driver) buildMounts(t driver.Task, c docker.Container, img image.Image) ([]container.Mount, error) {
+	var all []container.Mount
+	for _, text := range c.Host.Binds {
+		source, target, err := docker.SplitVolume(text)
+		if err != nil {
+			return nil, err
+		}
+		modes := strings.Split(strings.TrimPrefix(strings.TrimPrefix(text, source+":"+target), ":"), ",")
+		m := container.Mount{Source: source, Target: path.Clean(target), ReadOnly: slices.Contains(modes, "ro")}
+		for _, mode := range modes {
+			m.Propagation = cmp.Or(m.Propagation, propagationMode(mode))
+		}
+		if _, err := os.Stat(source); errors.Is(err, os.ErrNotExist) { // engines make such folders
+			if err := os.MkdirAll(source, 0o755); err != nil {
+				return nil, fmt.Errorf(`option "volumes": %q: %w`, text, err)
+			}
+		}
+		all = append(all, m)
+	}
+	for _, m := range c.Host.Mounts {
+		mnt := container.Mount{Source: m.Source, Target: path.Clean(m.Target), ReadOnly: m.ReadOnly}
+		switch m.Type {
+		case mount.TypeBind:
+			if m.BindOptions != nil {
+				mnt.Propagation = propagationMode(string(m.BindOptions.Propagation))
+			}
+			for _, v := range t.Volumes {
+				mnt.Unclaimed = mnt.Unclaimed || v.Source == m.Source && v.Target == m.Target && v.Unclaimed && !v.ReadOnly
+			}
+		case mount.TypeTmpfs:
+			mnt.Tmpfs = &container.Tmpfs{}
+			if m.TmpfsOptions != nil {
+				mnt.Tmpfs.Size, mnt.Tmpfs.Mode = m.TmpfsOptions.SizeBytes, m.TmpfsOptions.Mode
+			}
+		case mount.TypeVolume:
+			source, err := d.volumeDir(t, m.Source, m.Target)
+			if err != nil {
+				return nil, err
+			}
+			mnt.Source, mnt.Fill = source, m.VolumeOptions == nil || !m.VolumeOptions.NoCopy
+		}
+		all = append(all, mnt)
+	}
+	if !c.Host.ReadonlyRootfs {
+		return all, nil
+	}
+	for _, target := range slices.Sorted(maps.Keys(img.Config.Volumes)) { // which are written all the same
+		target = path.Clean(target)
+		if !path.IsAbs(target) || slices.ContainsFunc(all, func(m container.Mount) bool { return m.Target == target }) {
+			continue
+		}
+		source, err := d.volumeDir(t, "", target)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, container.Mount{Source: source, Target: target, Fill: true})
+	}
+	return all, nil
+}
+
+func propagationMode(mode string) string {
+	switch mode {
+	case "shared", "rshared":
+		return "bidirectional"
+	case "slave", "rslave":
+		return "host-to-task"
+	}
+	return ""
+}
+
+var volumeNamePattern = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]*$`)
+
+// volumeDir is the folder of a volume: one with a name is the node's and stays, others are the instance's.
+func (d *Driver) volumeDir(t driver.Task, name, target string) (string, error) {
+	if name == "" {
+		root, err := os.OpenRoot(filepath.Dir(t.LocalDir)) // tasks may have made links in there
+		if err != nil {
+			return "", err
+		}
+		defer root.Close()
+		name := fmt.Sprintf(".volume-%x", sha256.Sum256([]byte(path.Clean(target))))[:24]
+		return filepath.Join(root.Name(), name), root.MkdirAll(name, 0o755)
+	}
+	return d.namedVolumeDir(name)
+}

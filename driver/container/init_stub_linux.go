@@ -1,0 +1,232 @@
+package container
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"os"
+	"runtime"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// stubSize is more than the code of a stage has; see there.
+const stubSize = 256
+
+// The stage's places in its memory: what failed last, its ops, and the texts and tables that these point to.
+const (
+	codeBase    = 0x10000000
+	opsBase     = 0x20000000
+	dataBase    = 0x20010000
+	segmentSize = 0x10000 // the largest page that a kernel of these has
+
+	wordSize = unsafe.Sizeof(uintptr(0))
+	opSize   = unsafe.Sizeof(stubOp{})
+)
+
+// stubOp is a system call and what follows: the op at next, the one at equal if the result is value, the one at fail after an error. The result is put at store, if
+// that is not 0, which may be an argument of another op. Those with the number reckon call nobody: their result is that of
+// *args[0]>>args[1]&args[2]|args[3].
+type stubOp struct {
+	number       uintptr
+	args         [6]uintptr
+	store, value uintptr
+	next, equal  uintptr
+	fail         uintptr
+}
+
+const (
+	opCompute = ^uintptr(0)
+	noMatch   = ^uintptr(0) // the value that no result has: errors have gone elsewhere
+)
+
+// stubProgram is what a stage does.
+type stubProgram struct {
+	ops          []stubOp
+	descriptions []string // what each op was to do, for people
+	data         []byte
+}
+
+func (p *stubProgram) opAddr(i int) uintptr { return opsBase + 2*wordSize + uintptr(i)*opSize }
+
+// nextOpAddr is where the next op will be.
+func (p *stubProgram) nextOpAddr() uintptr { return p.opAddr(len(p.ops)) }
+
+// call adds a system call, which ends the stage if it fails.
+func (p *stubProgram) call(desc string, number uintptr, args ...uintptr) *stubOp {
+	o := stubOp{number: number, value: noMatch, next: p.opAddr(len(p.ops) + 1)}
+	copy(o.args[:], args)
+	p.ops, p.descriptions = append(p.ops, o), append(p.descriptions, desc)
+	return &p.ops[len(p.ops)-1]
+}
+
+// callOptional adds a system call that may fail.
+func (p *stubProgram) callOptional(number uintptr, args ...uintptr) *stubOp {
+	o := p.call("", number, args...)
+	o.fail = o.next
+	return o
+}
+
+// argAddr is where an op has its argument.
+func (p *stubProgram) argAddr(i, arg int) uintptr { return p.opAddr(i) + uintptr(1+arg)*wordSize }
+
+func (p *stubProgram) addBytes(b []byte) uintptr {
+	for len(p.data)%8 != 0 {
+		p.data = append(p.data, 0)
+	}
+	at := dataBase + uintptr(len(p.data))
+	p.data = append(p.data, b...)
+	return at
+}
+
+func (p *stubProgram) addString(s string) uintptr { return p.addBytes(append([]byte(s), 0)) }
+
+// addWords are numbers as wide as the machine's.
+func (p *stubProgram) addWords(all ...uintptr) uintptr {
+	var b []byte
+	for _, w := range all {
+		b = appendWord(b, w)
+	}
+	return p.addBytes(b)
+}
+
+func appendWord(b []byte, w uintptr) []byte {
+	if wordSize == 4 {
+		return binary.NativeEndian.AppendUint32(b, uint32(w))
+	}
+	return binary.NativeEndian.AppendUint64(b, uint64(w))
+}
+
+func (p *stubProgram) addStrings(all []string) uintptr {
+	var at []uintptr
+	for _, s := range all {
+		at = append(at, p.addString(s))
+	}
+	return p.addWords(append(at, 0)...)
+}
+
+// A stage's descriptors beside the program's: where it says what failed, itself, and the mounts and control groups of a box that it joins.
+const errPipeFD, stubFD, mountNSFD, cgroupNSFD = 3, 4, 5, 6
+
+// addPrologue adds what is done first: nobody else gets the stage's own descriptors.
+func (p *stubProgram) addPrologue() {
+	p.call("begin", unix.SYS_FCNTL, errPipeFD, unix.F_SETFD, unix.FD_CLOEXEC)
+	p.call("begin", unix.SYS_CLOSE, stubFD)
+}
+
+// addErrorHandler adds what is done after a failure.
+func (p *stubProgram) addErrorHandler() {
+	const status = 127
+	fail := p.nextOpAddr()
+	p.callOptional(unix.SYS_WRITE, errPipeFD, opsBase, 2*wordSize)
+	p.callOptional(unix.SYS_EXIT_GROUP, status)
+	for i := range p.ops {
+		if p.ops[i].fail == 0 {
+			p.ops[i].fail = fail
+		}
+	}
+}
+
+// createMemfd is a program in memory that does it, ready to be executed.
+func (p *stubProgram) createMemfd() (*os.File, error) {
+	p.addErrorHandler()
+	ops := make([]byte, 2*wordSize, 2*wordSize+uintptr(len(p.ops))*opSize)
+	for _, o := range p.ops {
+		ops = append(ops, (*[opSize]byte)(unsafe.Pointer(&o))[:]...)
+	}
+	if len(ops) > segmentSize {
+		return nil, fmt.Errorf("container start has too many steps (%d)", len(p.ops))
+	}
+	fd, err := unix.MemfdCreate("box", unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING|unix.MFD_EXEC)
+	if errors.Is(err, unix.EINVAL) { // Linux before 6.3
+		fd, err = unix.MemfdCreate("box", unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING)
+	}
+	if errors.Is(err, unix.EACCES) {
+		err = fmt.Errorf("%w: allow executable memfds with sysctl vm.memfd_noexec=1", err)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("prepare container start: %w", err)
+	}
+	f := os.NewFile(uintptr(fd), "box")
+	head := elfHeader(uintptr(len(p.data)) + segmentSize)
+	for at, part := range map[int64][]byte{0: append(head, stubCode[:]...), segmentSize: ops, 2 * segmentSize: p.data} {
+		if _, err = f.WriteAt(part, at); err != nil {
+			break
+		}
+	}
+	if err == nil {
+		_, err = unix.FcntlInt(f.Fd(), unix.F_ADD_SEALS, unix.F_SEAL_WRITE|unix.F_SEAL_SHRINK|unix.F_SEAL_GROW|unix.F_SEAL_SEAL)
+	}
+	if err != nil {
+		f.Close()
+		return nil, fmt.Errorf("prepare container start: %w", err)
+	}
+	return f, nil
+}
+
+// elfHeader says that the code can be read and executed, and that the ops and their data, so many bytes, can be written.
+func elfHeader(size uintptr) []byte {
+	machine := map[string]uint16{"amd64": 62, "arm64": 183, "arm": 40}[runtime.GOARCH]
+	const loadable, readable, writable, executable = 1, 4, 2, 1
+	var b bytes.Buffer
+	put := func(values ...any) {
+		for _, v := range values {
+			binary.Write(&b, binary.LittleEndian, v)
+		}
+	}
+	wide := func(values ...uintptr) {
+		for _, v := range values {
+			b.Write(appendWord(nil, v))
+		}
+	}
+	header, entry, parts := uint16(64), uint16(56), uint16(2)
+	if wordSize == 4 {
+		header, entry = 52, 32
+	}
+	start := uintptr(header + parts*entry)
+	flags := uint32(0)
+	if runtime.GOARCH == "arm" {
+		flags = 0x05000000 // its present way to call the kernel
+	}
+	put([]byte{0x7f, 'E', 'L', 'F', byte(wordSize / 4), 1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0}, uint16(2), machine, uint32(1))
+	wide(codeBase+start, uintptr(header), 0)
+	put(flags, header, entry, parts, uint16(0), uint16(0), uint16(0))
+	for _, part := range []struct {
+		flags            uint32
+		offset, at, size uintptr
+	}{{readable | executable, 0, codeBase, start + stubSize}, {readable | writable, segmentSize, opsBase, size}} {
+		put(uint32(loadable))
+		if wordSize == 8 {
+			put(part.flags)
+		}
+		wide(part.offset, part.at, part.at, part.size, part.size)
+		if wordSize == 4 {
+			put(part.flags)
+		}
+		wide(segmentSize)
+	}
+	return b.Bytes()
+}
+
+// decodeError says what a stage reported, nil if it got to the task's program.
+func (p *stubProgram) decodeError(report []byte) error {
+	if len(report) == 0 {
+		return nil
+	}
+	if len(report) < int(2*wordSize) {
+		return errors.New("the start was interrupted")
+	}
+	read := func(b []byte) uintptr {
+		if wordSize == 4 {
+			return uintptr(binary.NativeEndian.Uint32(b))
+		}
+		return uintptr(binary.NativeEndian.Uint64(b))
+	}
+	errno, at := unix.Errno(-read(report)), (read(report[wordSize:])-opsBase-2*wordSize)/opSize
+	if at >= uintptr(len(p.descriptions)) {
+		return fmt.Errorf("start: %w", errno)
+	}
+	return fmt.Errorf("%s: %w", p.descriptions[at], errno)
+}

@@ -1,0 +1,355 @@
+package container
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// rootFS is the root folder of a box, as seen from the machine. Paths in it are the task's: links lead nowhere out of it, whoever changes them meanwhile.
+type rootFS struct{ fd int }
+
+// fdPath is a path by which others find what a descriptor stands for.
+func fdPath(fd int) string { return "/proc/self/fd/" + strconv.Itoa(fd) }
+
+func (r rootFS) open(name string, flags int) (int, error) {
+	for {
+		fd, err := unix.Openat2(r.fd, name, &unix.OpenHow{Flags: uint64(flags | unix.O_CLOEXEC), Resolve: unix.RESOLVE_IN_ROOT | unix.RESOLVE_NO_MAGICLINKS})
+		if err != unix.EAGAIN && err != unix.EINTR { // somebody renames meanwhile
+			return fd, err
+		}
+	}
+}
+
+// ensurePath is what is at a path, and is made if it is missing: a folder, or a file. The descriptor is the caller's.
+func (r rootFS) ensurePath(name string, isDir bool) (int, error) {
+	fd, err := r.createPath(path.Clean("/"+name), isDir, 40) // as many links as the kernel follows
+	if err != nil {
+		return -1, fmt.Errorf("create %s in the container: %w", name, err)
+	}
+	return fd, nil
+}
+
+func (r rootFS) createPath(name string, isDir bool, links int) (int, error) {
+	fd, err := r.open(name, unix.O_PATH)
+	if err != unix.ENOENT {
+		return fd, err
+	}
+	if links == 0 {
+		return -1, unix.ELOOP
+	}
+	parent, err := r.createPath(path.Dir(name), true, links-1)
+	if err != nil {
+		return -1, err
+	}
+	defer unix.Close(parent)
+	var target [unix.PathMax]byte
+	if n, err := unix.Readlinkat(parent, path.Base(name), target[:]); err == nil { // to where nothing is
+		to := string(target[:n])
+		if !path.IsAbs(to) {
+			to = path.Join(path.Dir(name), to)
+		}
+		return r.createPath(path.Clean("/"+to), isDir, links-1)
+	}
+	if isDir {
+		err = unix.Mkdirat(parent, path.Base(name), 0o755)
+	} else {
+		err = unix.Mknodat(parent, path.Base(name), unix.S_IFREG|0o644, 0)
+	}
+	if err != nil && err != unix.EEXIST {
+		return -1, err
+	}
+	return r.open(name, unix.O_PATH)
+}
+
+// readFile is a small file of the box, nil if there is none.
+func (r rootFS) readFile(name string) ([]byte, error) {
+	fd, err := r.open(name, unix.O_RDONLY|unix.O_NONBLOCK)
+	if err == unix.ENOENT || err == unix.ENOTDIR {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read %s in the container: %w", name, err)
+	}
+	f := os.NewFile(uintptr(fd), name)
+	defer f.Close()
+	if info, err := f.Stat(); err != nil || !info.Mode().IsRegular() {
+		return nil, err
+	}
+	text, err := io.ReadAll(io.LimitReader(f, 4<<20))
+	if err != nil {
+		return nil, fmt.Errorf("read %s in the container: %w", name, err)
+	}
+	return text, nil
+}
+
+// mount mounts something at a path, which is made.
+func (r rootFS) mount(source, target, kind string, flags uintptr, options string, isDir bool) error {
+	fd, err := r.ensurePath(target, isDir)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(fd)
+	if err := unix.Mount(source, fdPath(fd), kind, flags, options); err != nil {
+		return fmt.Errorf("mount %s in the container: %w", target, err)
+	}
+	return nil
+}
+
+// setMountAttr changes what may be done at a mount and those below it.
+func (r rootFS) setMountAttr(target string, attributes uint64, recursive bool) error {
+	fd, err := r.open(target, unix.O_PATH)
+	if err != nil {
+		return fmt.Errorf("find %s in the container: %w", target, err)
+	}
+	defer unix.Close(fd)
+	flags := uint(unix.AT_EMPTY_PATH)
+	if recursive {
+		flags |= unix.AT_RECURSIVE
+	}
+	err = unix.MountSetattr(fd, "", flags, &unix.MountAttr{Attr_set: attributes})
+	if err == unix.ENOSYS {
+		err = fmt.Errorf("%w: Linux 5.12 or newer is required", err)
+	}
+	if err != nil {
+		return fmt.Errorf("restrict %s in the container: %w", target, err)
+	}
+	return nil
+}
+
+// populateVolume gives an empty folder of the machine what the box has at a path, with its owners and modes. It reports whether there was anything.
+func (r rootFS) populateVolume(dir, from string) (bool, error) {
+	if entries, err := os.ReadDir(dir); err != nil || len(entries) > 0 {
+		return false, err
+	}
+	fd, err := r.open(from, unix.O_PATH|unix.O_DIRECTORY)
+	if err != nil {
+		return false, nil // nothing is there, or no folder
+	}
+	defer unix.Close(fd)
+	to, err := os.OpenRoot(dir)
+	if err != nil {
+		return false, err
+	}
+	defer to.Close()
+	filled := false
+	err = filepath.WalkDir(fdPath(fd)+"/.", func(name string, entry fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		inner := path.Clean(strings.TrimPrefix(strings.TrimPrefix(name, fdPath(fd)), "/"))
+		filled = filled || inner != "."
+		return copyEntry(name, to, inner)
+	})
+	if err != nil {
+		return false, fmt.Errorf("populate volume %s from %s in the container: %w", dir, from, err)
+	}
+	return filled, nil
+}
+
+// copyEntry makes one entry of a tree like another, nowhere else than below the folder, whoever else changes that. What is neither folder, file nor link is left out.
+func copyEntry(from string, dir *os.Root, to string) error {
+	info, err := os.Lstat(from)
+	if err != nil {
+		return err
+	}
+	st := info.Sys().(*syscall.Stat_t)
+	switch info.Mode().Type() {
+	case fs.ModeDir:
+		if to != "." {
+			err = dir.Mkdir(to, 0o700)
+		}
+	case fs.ModeSymlink:
+		var target string
+		if target, err = os.Readlink(from); err == nil {
+			err = dir.Symlink(target, to)
+		}
+		return errors.Join(err, dir.Lchown(to, int(st.Uid), int(st.Gid)))
+	case 0:
+		err = copyFile(from, dir, to)
+	default:
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	if err := dir.Lchown(to, int(st.Uid), int(st.Gid)); err != nil {
+		return err
+	}
+	if err := dir.Chmod(to, info.Mode()); err != nil {
+		return err
+	}
+	return dir.Chtimes(to, time.Unix(st.Atim.Unix()), info.ModTime())
+}
+
+func copyFile(from string, dir *os.Root, to string) error {
+	in, err := os.Open(from)
+	if err != nil {
+		return err
+	}
+	defer in.Close()
+	out, err := dir.OpenFile(to, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(out, in)
+	return errors.Join(err, out.Close())
+}
+
+// credentials is as whom a task runs.
+type credentials struct {
+	uid, gid int
+	groups   []int
+	home     string
+}
+
+// lookupUser finds a user in the files of the box: "name", "1000", "name:group", "1000:1000"; "" is root. A number that nobody has is enough to run as, in root's group.
+func (r rootFS) lookupUser(name string, extraGroups []string) (p credentials, err error) {
+	passwd, err := r.readFile("/etc/passwd")
+	if err != nil {
+		return p, err
+	}
+	groups, err := r.readFile("/etc/group")
+	if err != nil {
+		return p, err
+	}
+	name, group, grouped := strings.Cut(name, ":")
+	if name == "" {
+		name = "0"
+	}
+	line := findEntry(passwd, name)
+	p.home = "/"
+	if len(line) > 5 {
+		name = line[0]
+		p.uid, _ = strconv.Atoi(line[2])
+		p.gid, _ = strconv.Atoi(line[3])
+		p.home = line[5]
+	} else if p.uid, err = parseID(name); err != nil {
+		return p, fmt.Errorf("run as user %q: not found in the container's /etc/passwd", name)
+	}
+	number := func(group string) (int, error) {
+		if line := findEntry(groups, group); len(line) > 2 {
+			return strconv.Atoi(line[2])
+		}
+		n, err := parseID(group)
+		if err != nil {
+			return 0, fmt.Errorf("run as group %q: not found in the container's /etc/group", group)
+		}
+		return n, nil
+	}
+	if grouped && group != "" {
+		if p.gid, err = number(group); err != nil {
+			return p, err
+		}
+	} else {
+		for line := range strings.Lines(string(groups)) {
+			fields := strings.Split(strings.TrimSpace(line), ":")
+			if len(fields) < 4 || !slices.Contains(strings.Split(fields[3], ","), name) {
+				continue
+			}
+			if n, err := strconv.Atoi(fields[2]); err == nil {
+				p.groups = append(p.groups, n)
+			}
+		}
+	}
+	for _, group := range extraGroups {
+		n, err := number(group)
+		if err != nil {
+			return p, err
+		}
+		p.groups = append(p.groups, n)
+	}
+	p.groups = append(p.groups, p.gid) // a file can keep a group out that its others may read, and must not by the way in
+	slices.Sort(p.groups)
+	p.groups = slices.Compact(p.groups)
+	return p, nil
+}
+
+func parseID(text string) (int, error) {
+	n, err := strconv.ParseUint(text, 10, 31)
+	return int(n), err
+}
+
+// findEntry is the line of a file such as /etc/passwd that is about a name or a number; nil if there is none. What looks like a number is none's name.
+func findEntry(text []byte, name string) []string {
+	column := 0
+	if _, err := parseID(name); err == nil {
+		column = 2
+	}
+	for line := range strings.Lines(string(text)) {
+		fields := strings.Split(strings.TrimSpace(line), ":")
+		if len(fields) > column && fields[column] == name {
+			return fields
+		}
+	}
+	return nil
+}
+
+// lookPath finds a command the way a shell in the box would.
+func (r rootFS) lookPath(command, dir string, env []string) (string, error) {
+	candidates := []string{command}
+	if !strings.Contains(command, "/") {
+		candidates = nil
+		for _, pathDir := range filepath.SplitList(getenv(env, "PATH")) {
+			candidates = append(candidates, path.Join("/", dir, pathDir, command))
+			if path.IsAbs(pathDir) {
+				candidates[len(candidates)-1] = path.Join(pathDir, command)
+			}
+		}
+	} else if !path.IsAbs(command) {
+		candidates = []string{path.Join("/", dir, command)}
+	}
+	reason := "not found in the container"
+	if !strings.Contains(command, "/") {
+		reason = fmt.Sprintf("not found in the container's PATH (%s)", getenv(env, "PATH"))
+	}
+	for _, candidate := range candidates {
+		fd, err := r.open(candidate, unix.O_PATH)
+		if err != nil {
+			continue
+		}
+		var st unix.Stat_t
+		err = unix.Fstat(fd, &st)
+		unix.Close(fd)
+		switch {
+		case err != nil:
+		case st.Mode&unix.S_IFMT == unix.S_IFDIR:
+			reason = candidate + " is a directory"
+		case st.Mode&0o111 == 0:
+			reason = candidate + " is not executable: run chmod +x on it in the image"
+		default:
+			return candidate, nil
+		}
+	}
+	return "", &unrunnableError{fmt.Errorf("run %q: %s", command, reason)}
+}
+
+func getenv(env []string, name string) string {
+	value := ""
+	for _, line := range env {
+		if text, ok := strings.CutPrefix(line, name+"="); ok {
+			value = text
+		}
+	}
+	return value
+}
+
+// ErrUnrunnable is the cause of a start that would fail again in the same way.
+var ErrUnrunnable = errors.New("the command cannot be executed")
+
+// unrunnableError is ErrUnrunnable and says why.
+type unrunnableError struct{ error }
+
+func (e *unrunnableError) Is(target error) bool { return target == ErrUnrunnable }
+func (e *unrunnableError) Unwrap() error        { return errors.Unwrap(e.error) }

@@ -1,0 +1,384 @@
+package container
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
+
+// buildTestProbe is the program that tests run in boxes: static, as there is nothing else in them.
+var buildTestProbe = sync.OnceValues(func() (string, error) {
+	dir, err := os.MkdirTemp("", "inmate")
+	if err != nil {
+		return "", err
+	}
+	path := filepath.Join(dir, "inmate")
+	build := exec.Command("go", "build", "-o", path, "github.com/cluster/cluster/driver/container/inmate")
+	build.Env = append(os.Environ(), "CGO_ENABLED=0")
+	if out, err := build.CombinedOutput(); err != nil {
+		return "", &os.PathError{Op: string(out), Path: path, Err: err}
+	}
+	return path, nil
+})
+
+func TestMain(m *testing.M) {
+	status := m.Run()
+	if path, err := buildTestProbe(); err == nil && path != "" {
+		os.RemoveAll(filepath.Dir(path))
+	}
+	os.Exit(status)
+}
+
+// needsRoot skips the test unless it runs as root. With -short, as in `make test`, it always skips.
+func needsRoot(t testing.TB) {
+	t.Helper()
+	if testing.Short() || os.Geteuid() != 0 {
+		t.Skip("needs root")
+	}
+}
+
+// newLayer makes an image of one layer: the inmate, and the files given.
+func newLayer(t *testing.T, files map[string]string) string {
+	t.Helper()
+	needsRoot(t)
+	if err := Boxes(); err != nil {
+		t.Skip("optional: ", err)
+	}
+	program, err := buildTestProbe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	if err := os.Chmod(dir, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.MkdirAll(filepath.Join(dir, "bin"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Link(program, filepath.Join(dir, "bin/inmate")); err != nil {
+		t.Fatal(err)
+	}
+	for name, text := range files {
+		path := filepath.Join(dir, name)
+		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+			t.Fatal(err)
+		}
+		if target, isLink := strings.CutPrefix(text, "->"); isLink {
+			err = os.Symlink(target, path)
+		} else {
+			err = os.WriteFile(path, []byte(text), 0o644)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	return dir
+}
+
+// runContainer runs a program in a box and returns what it wrote, and how it ended. The box is made from a folder that is the root, or from the machine's if that is "".
+func runContainer(t *testing.T, root string, v View, p Program) (string, syscall.WaitStatus, error) {
+	t.Helper()
+	pid, out, err := startContainer(t, root, func(attr *syscall.ProcAttr) (*Entry, error) { return v.Enclose(p, attr) })
+	defer out.Close()
+	text, _ := io.ReadAll(out)
+	return string(text), waitProcess(pid), err
+}
+
+// startContainer forks what enter has prepared, and returns its process, if it came to one, and what that writes, to be closed.
+func startContainer(t *testing.T, root string, enter func(*syscall.ProcAttr) (*Entry, error)) (pid int, out *os.File, err error) {
+	t.Helper()
+	out, w, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer w.Close()
+	Apart(func() {
+		if root != "" {
+			var unchanged func() error
+			if unchanged, err = chroot(root); err != nil {
+				return
+			}
+			defer func() { err = errors.Join(err, unchanged()) }()
+		}
+		attr := &syscall.ProcAttr{Files: []uintptr{w.Fd(), w.Fd(), w.Fd()}, Sys: &syscall.SysProcAttr{Setsid: true}}
+		var e *Entry
+		if e, err = enter(attr); err != nil {
+			return
+		}
+		defer e.Close()
+		if pid, err = syscall.ForkExec(e.Path, []string{"box"}, attr); err == nil {
+			err = e.Begun()
+		}
+	})
+	return pid, out, err
+}
+
+func waitProcess(pid int) (status syscall.WaitStatus) {
+	if pid > 0 {
+		syscall.Wait4(pid, &status, 0, nil)
+	}
+	return status
+}
+
+// runProbe does things in a box of the default kind and returns what came of each.
+func runProbe(t *testing.T, root string, v View, words string) map[string]string {
+	t.Helper()
+	out, status, err := runContainer(t, root, v, Program{Command: "inmate", Args: strings.Fields(words)})
+	if err != nil || status != 0 {
+		t.Fatalf("%v, %v: %s", err, status, out)
+	}
+	results := map[string]string{}
+	for line := range strings.Lines(out) {
+		did, what, _ := strings.Cut(strings.TrimSpace(line), ": ")
+		results[did] = what
+	}
+	return results
+}
+
+func newContainer(t *testing.T, files map[string]string) View {
+	return View{Box: &Box{Layers: []string{newLayer(t, files)}, Scratch: filepath.Join(t.TempDir(), "box"), Capabilities: DefaultCapabilities()}}
+}
+
+func TestContainerIsolation(t *testing.T) {
+	t.Run("machine", func(t *testing.T) { testIsolation(t, "") })
+	t.Run("chroot", func(t *testing.T) { testIsolation(t, t.TempDir()) })
+	t.Run("chroot to a disk", func(t *testing.T) { testIsolation(t, filepath.Join(t.TempDir(), "disk")) })
+}
+
+func testIsolation(t *testing.T, root string) {
+	v := newContainer(t, nil)
+	outside := "signal " + strconv.Itoa(os.Getpid())
+	results := runProbe(t, root, v, strings.Join([]string{
+		"see", "self", outside, "mount tmpfs /mnt", "bind / /bin", "remount /proc/sys", "unmount /proc", "device /sda 8 0", "device /dev/sda 8 0", "unshare", "gain", "trace 1", "connect",
+		"name x", "time", "reboot", "module", "chmod /dev/null", "write /proc/sys/kernel/panic 1", "write /sys/kernel/mm/ksm/run 1", "list /sys/firmware",
+		"list /", "list /dev", "link /proc/1/root", "write /dev/null x", "write /new x", "read /new",
+	}, " , "))
+	for did, want := range map[string]string{
+		"see":                            "1",
+		"self":                           "Uid=0,0,0,0 Gid=0,0,0,0 Groups=0 CapInh=0000000000000000 CapPrm=00000000a80425fb CapEff=00000000a80425fb CapBnd=00000000a80425fb CapAmb=0000000000000000 NoNewPrivs=0 Seccomp=2",
+		outside:                          "no such process",
+		"mount tmpfs /mnt":               "operation not permitted",
+		"bind / /bin":                    "operation not permitted",
+		"remount /proc/sys":              "operation not permitted",
+		"unmount /proc":                  "operation not permitted",
+		"device /sda 8 0":                "permission denied",
+		"device /dev/sda 8 0":            "permission denied",
+		"unshare":                        "operation not permitted",
+		"gain":                           "operation not permitted",
+		"connect":                        "operation not permitted",
+		"name x":                         "operation not permitted",
+		"time":                           "operation not permitted",
+		"reboot":                         "operation not permitted",
+		"module":                         "operation not permitted",
+		"chmod /dev/null":                "chmod /dev/null: read-only file system",
+		"write /proc/sys/kernel/panic 1": "open /proc/sys/kernel/panic: read-only file system",
+		"write /sys/kernel/mm/ksm/run 1": "open /sys/kernel/mm/ksm/run: read-only file system",
+		"list /sys/firmware":             "",
+		"list /":                         "bin dev proc sda sys",
+		"list /dev":                      "fd full mqueue null ptmx pts random sda shm stderr stdin stdout tty urandom zero",
+		"write /dev/null x":              "done",
+		"write /new x":                   "done",
+		"read /new":                      "x",
+	} {
+		if results[did] != want {
+			t.Errorf("%s: %q, not %q", did, results[did], want)
+		}
+	}
+	// What the machine may not have.
+	for _, file := range []string{"/proc/sysrq-trigger", "/proc/kcore", "/proc/keys"} {
+		if _, err := os.Stat(file); err == nil {
+			if got := runProbe(t, root, v, "read "+file)["read "+file]; got != "" && !strings.Contains(got, "denied") && !strings.Contains(got, "error") {
+				t.Errorf("%s says %q", file, got)
+			}
+		}
+	}
+	if entries, _ := os.ReadDir(v.Box.Layers[0]); len(entries) != 1 {
+		t.Errorf("the layer was written to: %v", entries)
+	}
+	mounts, _ := os.ReadFile("/proc/self/mountinfo")
+	if strings.Contains(string(mounts), v.Box.Scratch) {
+		t.Error("the machine sees the box's mounts")
+	}
+}
+
+func TestContainerSettings(t *testing.T) {
+	data, empty, kept := t.TempDir(), t.TempDir(), t.TempDir()
+	if err := os.WriteFile(filepath.Join(data, "there"), []byte("volume\n"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	v := newContainer(t, map[string]string{
+		"etc/passwd": "root:x:0:0::/root:/bin/sh\napp:x:1000:1001::/home/app:/bin/sh\n", "etc/group": "root:x:0:\nstaff:x:50:app\nvideo:x:44:\n",
+		"data/image": "from the image\n", "link": "->/../../elsewhere", "etc/resolv.conf": "->../run/resolv.conf",
+	})
+	v.Network = Network{Hostname: "web", Resolv: filepath.Join(data, "there")}
+	v.Box.Groups, v.Box.Capabilities, v.Box.Locked, v.Box.ReadOnly, v.Box.Offline, v.Box.Init = []string{"video"}, []string{"NET_BIND_SERVICE"}, true, true, true, true
+	v.Box.Sysctls = map[string]string{"net.core.somaxconn": "77", "kernel.msgmax": "9000"}
+	v.Box.Ulimits = map[string]Ulimit{"core": {Soft: 5, Hard: 6}}
+	v.Box.ShmSize = 1 << 20
+	v.Mounts = []Mount{
+		{Source: data, Target: "/vol", ReadOnly: true}, {Source: empty, Target: "/data", Fill: true}, {Source: kept, Target: "/link/inner", Unclaimed: true}, {Target: "/tmp", Tmpfs: &Tmpfs{Size: 2 << 20}},
+	}
+	out, status, err := runContainer(t, "", v, Program{Command: "inmate", User: "app", Dir: "/made", Env: []string{"A=b"}, Args: strings.Fields(
+		`self , env HOME , env A , where , host , read /etc/hostname , read /proc/sys/net/core/somaxconn , read /proc/sys/kernel/msgmax , limit , see , orphan , write /new x ,
+		read /vol/there , write /vol/new x , list /data , read /data/image , write /elsewhere/inner/new x , read /etc/resolv.conf , fill /tmp/big 4 , fill /dev/shm/big 4 , exit 9`)})
+	if err != nil || status.ExitStatus() != 9 {
+		t.Errorf("%v, %v", err, status)
+	}
+	for want := range strings.Lines(`self: Uid=1000,1000,1000,1000 Gid=1001,1001,1001,1001 Groups=44,50,1001 CapInh=0000000000000000 CapPrm=0000000000000000 CapEff=0000000000000000 CapBnd=0000000000000400 CapAmb=0000000000000000 NoNewPrivs=1 Seccomp=2
+env HOME: /home/app
+env A: b
+where: /made
+host: web
+read /etc/hostname: web
+read /proc/sys/net/core/somaxconn: 77
+read /proc/sys/kernel/msgmax: 9000
+limit: 5 6
+see: 1 2
+orphan: reaped
+write /new x: open /new: read-only file system
+read /vol/there: volume
+write /vol/new x: open /vol/new: read-only file system
+list /data: image
+read /data/image: from the image
+write /elsewhere/inner/new x: done
+read /etc/resolv.conf: volume
+fill /tmp/big 4: 2 MB, then write /tmp/big: no space left on device
+fill /dev/shm/big 4: 1 MB, then write /dev/shm/big: no space left on device
+`) {
+		if !strings.Contains(out, want) {
+			t.Errorf("%q is not in what it says:\n%s", want, out)
+		}
+	}
+	if _, err := os.Stat(filepath.Join(kept, "new")); err != nil {
+		t.Errorf("the volume has nothing of it: %v", err)
+	}
+
+	open := func() int {
+		all, _ := os.ReadDir("/proc/self/fd")
+		return len(all)
+	}
+	before := open()
+	for words, want := range map[string]int{"exit 3": 3, "signal 2 TERM , sleep": 128 + 15} {
+		v.Box.Scratch = filepath.Join(t.TempDir(), "box")
+		if out, status, err := runContainer(t, "", v, Program{Command: "/bin/inmate", Args: strings.Fields(words)}); err != nil || status.ExitStatus() != want {
+			t.Errorf("%s below an init: %v, %v: %s", words, err, status, out)
+		}
+	}
+	if now := open(); now > before {
+		t.Errorf("%d descriptors are left open", now-before)
+	}
+}
+
+// What cannot work is said with what to do.
+func TestInvalidContainerIsRejected(t *testing.T) {
+	root := newLayer(t, map[string]string{"script": "#!/bin/missing\n", "text": "hello", "etc/passwd": "root:x:0:0::/root:/bin/sh\n"})
+	for _, name := range []string{"script", "text"} {
+		if err := os.Chmod(filepath.Join(root, name), 0o755); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, c := range []struct {
+		change  func(*View)
+		program Program
+		want    string
+	}{
+		{change: func(v *View) { v.Box.Capabilities = []string{"FLY"} }, want: "FLY"},
+		{program: Program{Command: "none"}, want: "not found in the container's PATH (/usr/local/sbin"},
+		{program: Program{Command: "/none"}, want: "not found in the container"},
+		{program: Program{Command: "/etc"}, want: "is a directory"},
+		{program: Program{Command: "/etc/passwd"}, want: "chmod +x"},
+		{program: Program{Command: "/script"}, want: "interpreter"},
+		{program: Program{Command: "/text"}, want: "not a valid executable for this host"},
+		{program: Program{Command: "inmate", User: "app"}, want: `user "app"`},
+		{program: Program{Command: "inmate", User: "0:app"}, want: `group "app"`},
+		{change: func(v *View) { v.Box.Sysctls = map[string]string{"kernel.panic": "1"} }, want: "not namespaced"},
+		{change: func(v *View) { v.Box.Sysctls = map[string]string{"net.core.somaxconn": "1"} }, want: "use bridge mode"},
+		{change: func(v *View) { v.Box.Sysctls = map[string]string{"kernel/shm/../panic": "1"} }, want: "invalid name"},
+		{change: func(v *View) { v.Box.Ulimits = map[string]Ulimit{"files": {}} }, want: "nofile"},
+		{change: func(v *View) { v.Box.Devices = []Device{{Source: "/dev/missing"}} }, want: "does not exist on this host"},
+		{change: func(v *View) { v.Box.Seccomp = "{" }, want: "seccomp profile"},
+	} {
+		v := View{Box: &Box{Layers: []string{root}, Scratch: filepath.Join(t.TempDir(), "box")}}
+		if c.change != nil {
+			c.change(&v)
+			c.program.Command = "inmate"
+		}
+		_, _, err := runContainer(t, "", v, c.program)
+		if err == nil || !strings.Contains(err.Error(), c.want) || !errors.Is(err, ErrUnrunnable) {
+			t.Errorf("%+v: %v, want %q", c.program, err, c.want)
+		}
+	}
+}
+
+// One that is trusted has its machine's devices, rights and processes, and still a root and mounts of its own.
+func TestPrivilegedContainer(t *testing.T) {
+	v := newContainer(t, map[string]string{"mnt/hidden": "x"})
+	all, err := Capabilities([]string{"ALL"}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	b := v.Box
+	b.Capabilities, b.AllDevices, b.Unmasked, b.Seccomp, b.MachinePIDs, b.MachineIPC, b.MachineCgroups = all, true, true, Unconfined, true, true, true
+	self := "read /proc/" + strconv.Itoa(os.Getpid()) + "/comm"
+	results := runProbe(t, "", v, "mount tmpfs /mnt , list /mnt , write /dev/null x , connect , "+self+" , list /")
+	comm, _ := os.ReadFile("/proc/self/comm")
+	for did, want := range map[string]string{"mount tmpfs /mnt": "done", "list /mnt": "", "write /dev/null x": "done", self: strings.TrimSpace(string(comm)), "list /": "bin dev mnt proc sys"} {
+		if results[did] != want {
+			t.Errorf("%s: %q, not %q", did, results[did], want)
+		}
+	}
+	if strings.Contains(results["connect"], "permitted") {
+		t.Errorf("without a profile a socket is refused: %s", results["connect"])
+	}
+
+	// One device more, and a root that is as it is.
+	dir := newLayer(t, nil)
+	v = View{Box: &Box{Root: dir, Devices: []Device{{Source: "/dev/zero", Target: "/dev/own"}}, Capabilities: DefaultCapabilities()}}
+	results = runProbe(t, "", v, "write /dev/own x , device /sda 8 0 , write /stays x , see")
+	for did, want := range map[string]string{"write /dev/own x": "done", "device /sda 8 0": "permission denied", "write /stays x": "done", "see": "1"} {
+		if results[did] != want {
+			t.Errorf("%s: %q, not %q", did, results[did], want)
+		}
+	}
+	if text, err := os.ReadFile(filepath.Join(dir, "stays")); string(text) != "x" {
+		t.Errorf("what it wrote does not stay: %q, %v", text, err)
+	}
+}
+
+// TestOverlaySupportCheck tries a file system that does for containers, and an overlay, which does not.
+func TestOverlaySupportCheck(t *testing.T) {
+	needsRoot(t)
+	if err := Boxes(); err != nil {
+		t.Skip("optional: ", err)
+	}
+	dir := t.TempDir()
+	if err := Stacks(filepath.Join(dir, "trial")); err != nil {
+		t.Skip("optional: the machine's own folder for temporary files is none for containers: ", err)
+	}
+	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
+		t.Errorf("the trial leaves %v, %v", left, err)
+	}
+	for _, name := range []string{"lower", "upper", "work", "at"} {
+		if err := os.Mkdir(filepath.Join(dir, name), 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+	at := filepath.Join(dir, "at")
+	if err := unix.Mount("overlay", at, "overlay", 0, fmt.Sprintf("lowerdir=%[1]s/lower,upperdir=%[1]s/upper,workdir=%[1]s/work", dir)); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { unix.Unmount(at, unix.MNT_DETACH) })
+	if err := Stacks(filepath.Join(at, "trial")); err == nil || !strings.Contains(err.Error(), "use ext4") {
+		t.Errorf("upon an overlay: %v", err)
+	}
+}

@@ -1,0 +1,293 @@
+package docker
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/client"
+)
+
+// NamedVolume is a volume that tasks have by its name, and that stays when they end. Another engine can take it over by its folder.
+type NamedVolume struct {
+	Name   string
+	Folder string // where this process finds its content
+	Stays  string // why no other engine can have it; "" if one can
+	Shared string // a container that is not this node's and has it too; "" if there is none
+}
+
+// volumeNames are the names of volumes that tasks of this node have had. Engines do not say that, once the containers are gone.
+type volumeNames struct {
+	path string
+
+	mu    sync.Mutex
+	names map[string]bool
+}
+
+func openVolumeNames(path string) (*volumeNames, error) {
+	v := &volumeNames{path: path, names: map[string]bool{}}
+	text, err := os.ReadFile(path)
+	if errors.Is(err, os.ErrNotExist) {
+		return v, nil
+	}
+	var names []string
+	if err == nil {
+		err = json.Unmarshal(text, &names)
+	}
+	for _, name := range names {
+		v.names[name] = true
+	}
+	return v, wrap(err, "read volume names from %s", path)
+}
+
+func (v *volumeNames) all() []string {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return slices.Sorted(maps.Keys(v.names))
+}
+
+// update adds names, or drops them.
+func (v *volumeNames) update(present bool, names ...string) error {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	next := maps.Clone(v.names)
+	for _, name := range names {
+		if next[name] = present; !present {
+			delete(next, name)
+		}
+	}
+	if maps.Equal(next, v.names) {
+		return nil
+	}
+	text, err := json.Marshal(slices.Sorted(maps.Keys(next)))
+	if err == nil {
+		err = os.WriteFile(v.path+".new", text, 0o600)
+	}
+	if err == nil {
+		err = os.Rename(v.path+".new", v.path)
+	}
+	if err == nil {
+		v.names = next
+	}
+	return wrap(err, "write volume names")
+}
+
+// anonymousVolumePattern is what engines call volumes that nobody named: they go with their container.
+var anonymousVolumePattern = regexp.MustCompile(`^[0-9a-f]{64}$`)
+
+// namedVolumesOf are the names of a container's volumes.
+func namedVolumesOf(mounts []container.MountPoint) (names []string) {
+	for _, m := range mounts {
+		if m.Type == mount.TypeVolume && m.Name != "" && !anonymousVolumePattern.MatchString(m.Name) {
+			names = append(names, m.Name)
+		}
+	}
+	return names
+}
+
+// listContainers are all that the engine has.
+func (d *Driver) listContainers(ctx context.Context) ([]container.Summary, error) {
+	var all client.ContainerListResult
+	err := d.engine.call(ctx, func(ctx context.Context) (err error) {
+		all, err = d.engine.api().ContainerList(ctx, client.ContainerListOptions{All: true})
+		return err
+	})
+	return all.Items, err
+}
+
+// owns reports whether a container is one of this node's.
+func (d *Driver) owns(c container.Summary) bool {
+	return c.Labels[labelNode] == d.config.NodeID.String() && c.Labels[labelAlloc] != ""
+}
+
+// isLive reports whether anything of a container may run.
+func isLive(c container.Summary) bool {
+	return c.State != container.StateCreated && c.State != container.StateExited && c.State != container.StateDead
+}
+
+// isEngineGone reports whether there is no engine any more, nor anything of one that this node would need.
+func (d *Driver) isEngineGone(err error) bool {
+	return errors.Is(err, errNoSocket) && len(d.usedVolumes.all()) == 0
+}
+
+// Busy are the tasks of this node that run. None of them does where there is no engine any more.
+func (d *Driver) Busy(ctx context.Context) (tasks []string, err error) {
+	all, err := d.listContainers(ctx)
+	if d.isEngineGone(err) {
+		return nil, nil
+	}
+	if errors.Is(err, errUnavailable) {
+		return nil, d.errEngineNeeded()
+	}
+	for _, c := range all {
+		if d.owns(c) && c.Labels[labelTask] != "" && isLive(c) {
+			tasks = append(tasks, c.Labels[labelTask])
+		}
+	}
+	return tasks, err
+}
+
+// errEngineNeeded says what the engine is still needed for, though it is away and another one is to run this node's containers.
+func (d *Driver) errEngineNeeded() error {
+	host, names := d.engine.api().DaemonHost(), d.usedVolumes.all()
+	if len(names) == 0 {
+		return fmt.Errorf("the Docker Engine at %s is not responding, and may still run tasks of this node: start it, then restart the agent", host)
+	}
+	return fmt.Errorf("the Docker Engine at %s is not responding, and holds volumes of this node's tasks (%s): start it, restart the agent, and stop it once the agent logs that the volumes were migrated",
+		host, strings.Join(names, ", "))
+}
+
+// NamedVolumes are those that tasks of this node have had, and then the engine's others, which stay: a task may ask for one all the same. It is an error if
+// somebody else's container runs with one of the former.
+func (d *Driver) NamedVolumes(ctx context.Context) (found []NamedVolume, err error) {
+	all, err := d.listContainers(ctx)
+	if d.isEngineGone(err) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	names, others := d.usedVolumes.all(), map[string]container.Summary{}
+	for _, c := range all {
+		for _, name := range namedVolumesOf(c.Mounts) {
+			if d.owns(c) {
+				names = append(names, name)
+			} else if before, volumes := others[name]; !volumes || !isLive(before) {
+				others[name] = c
+			}
+		}
+	}
+	slices.Sort(names)
+	names = slices.Compact(names)
+	for _, name := range names {
+		v, err := d.inspectVolume(ctx, name)
+		if isNotFound(err) { // somebody removed it
+			continue
+		}
+		if err != nil {
+			return nil, fmt.Errorf("inspect volume %q: %w", name, err)
+		}
+		if other, volumes := others[name]; volumes {
+			v.Shared = strings.TrimPrefix(cmp.Or(strings.Join(other.Names[:min(1, len(other.Names))], ""), other.ID), "/")
+			if isLive(other) && v.Stays == "" {
+				return nil, fmt.Errorf("container %q, which this node does not manage, is running with volume %q: stop it", v.Shared, name)
+			}
+		}
+		found = append(found, v)
+	}
+	var volumes client.VolumeListResult
+	err = d.engine.call(ctx, func(ctx context.Context) (err error) {
+		volumes, err = d.engine.api().VolumeList(ctx, client.VolumeListOptions{})
+		return err
+	})
+	for _, v := range volumes.Items {
+		if _, known := slices.BinarySearch(names, v.Name); !known && !anonymousVolumePattern.MatchString(v.Name) {
+			found = append(found, NamedVolume{Name: v.Name, Folder: v.Mountpoint, Stays: "no task on this node is known to have used it"})
+		}
+	}
+	return found, wrap(err, "list other volumes")
+}
+
+func (d *Driver) inspectVolume(ctx context.Context, name string) (NamedVolume, error) {
+	var v client.VolumeInspectResult
+	err := d.engine.call(ctx, func(ctx context.Context) (err error) {
+		v, err = d.engine.api().VolumeInspect(ctx, name, client.VolumeInspectOptions{})
+		return err
+	})
+	if err != nil {
+		return NamedVolume{}, err
+	}
+	found := NamedVolume{Name: name, Folder: v.Volume.Mountpoint}
+	switch {
+	case v.Volume.Driver != "local":
+		found.Stays = fmt.Sprintf("it uses the Docker volume driver %q", v.Volume.Driver)
+	case len(v.Volume.Options) > 0:
+		found.Stays = "it has driver options, and Docker Engine mounts it"
+	case d.remapsUsers(ctx):
+		found.Stays = "its files belong to user IDs that Docker Engine remaps"
+	default:
+		err = d.checkVisible(found.Folder)
+	}
+	return found, err
+}
+
+// remapsUsers reports whether users of containers are not the machine's.
+func (d *Driver) remapsUsers(ctx context.Context) bool {
+	d.Fingerprint(ctx)
+	return d.userns.Load()
+}
+
+// checkVisible is nil if this process finds at the path what the engine has there.
+func (d *Driver) checkVisible(dir string) error {
+	host := d.engine.api().DaemonHost()
+	if _, err := os.Stat(dir); err != nil || !strings.HasPrefix(host, "unix://") || differsUnderRoot(engineRoot(host), dir) {
+		return fmt.Errorf("the agent cannot access the files of the Docker Engine at %s in %s: both must run on the same host and share its file systems", host, dir)
+	}
+	return nil
+}
+
+// MakeVolume makes a volume, or finds one without content, and returns its folder. One that has some is an error.
+func (d *Driver) MakeVolume(ctx context.Context, name string) (dir string, err error) {
+	if d.remapsUsers(ctx) {
+		return "", errors.New("the Docker Engine remaps user IDs (userns-remap or rootless mode), so containers could not use the volumes")
+	}
+	var created client.VolumeCreateResult
+	err = d.engine.call(ctx, func(ctx context.Context) (err error) {
+		created, err = d.engine.api().VolumeCreate(ctx, client.VolumeCreateOptions{Name: name})
+		return err
+	})
+	if err != nil {
+		return "", fmt.Errorf("create volume %q: %w", name, err)
+	}
+	if err := d.checkVisible(created.Volume.Mountpoint); err != nil {
+		return "", err
+	}
+	content, err := os.ReadDir(created.Volume.Mountpoint)
+	if err == nil && (len(content) > 0 || created.Volume.Driver != "local" || len(created.Volume.Options) > 0) {
+		err = fmt.Errorf("the Docker Engine already has a volume %q: save what you need from it, then run `docker volume rm %s`", name, name)
+	}
+	if err == nil {
+		err = d.usedVolumes.update(true, name)
+	}
+	return created.Volume.Mountpoint, err
+}
+
+// RemoveVolume removes a volume with its content. One that is not there is no error. Containers of this node that have ended with it go first.
+func (d *Driver) RemoveVolume(ctx context.Context, name string) error {
+	remove := func() error {
+		return d.engine.callWithTimeout(ctx, 4*d.engine.timeout, func(ctx context.Context) error {
+			_, err := d.engine.api().VolumeRemove(ctx, name, client.VolumeRemoveOptions{})
+			return err
+		})
+	}
+	err := remove()
+	if isConflict(err) {
+		all, _ := d.listContainers(ctx)
+		for _, c := range all {
+			if d.owns(c) && !isLive(c) && slices.Contains(namedVolumesOf(c.Mounts), name) {
+				if err := d.Destroy(ctx, c.Labels[labelTask]); err != nil {
+					return err
+				}
+			}
+		}
+		err = remove()
+	}
+	if err != nil && !isNotFound(err) {
+		return fmt.Errorf("remove volume %q: %w: once it is no longer in use, run `docker volume rm %s`", name, err, name)
+	}
+	return d.usedVolumes.update(false, name)
+}
+
+// volumeNamesPath has the names of volumes.
+func volumeNamesPath(dir string) string { return filepath.Join(dir, "volumes") }

@@ -1,0 +1,263 @@
+package docker
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/distribution/reference"
+	"github.com/moby/moby/api/types/registry"
+	"github.com/moby/moby/client"
+
+	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/driver/image"
+)
+
+// peerDomain begins the names that images have in the engine which tasks name by a digest and other nodes gave: an archive can only say tags.
+const peerDomain = "taken.cluster.internal/"
+
+// localNames are the names under which the engine may have what a task's image means. The last can be in an archive.
+func localNames(ref reference.Named) []reference.Named {
+	all := []reference.Named{ref}
+	if digested, ok := ref.(reference.Digested); ok {
+		if own, err := image.Parse(peerDomain + reference.Path(ref) + ":" + digested.Digest().Encoded()); err == nil {
+			all = append(all, own)
+		}
+	}
+	return all
+}
+
+// findImage is the image that a name means in the engine, "" if there is none, and the name by which the engine has it.
+func (d *Driver) findImage(ctx context.Context, ref reference.Named) (localRef reference.Named, id string, err error) {
+	for _, localRef := range localNames(ref) {
+		release, err := d.locks.Acquire(ctx, imageLockPrefix+localRef.String())
+		if err != nil {
+			return localRef, "", err
+		}
+		id, err := d.imageID(ctx, localRef)
+		d.pulled.markUsed(id, time.Now())
+		release()
+		if err != nil || id != "" {
+			return localRef, id, err
+		}
+	}
+	return ref, "", nil
+}
+
+const (
+	// resolveTimeout is how long a registry may take to say of what an image consists, before the engine pulls by itself.
+	resolveTimeout = 10 * time.Second
+	// unreachableTTL is how long a registry is not asked that only the engine reaches, by a proxy of its own for example.
+	unreachableTTL = time.Hour
+)
+
+// progressLocating is said after each step before layers come: a pull in which nothing moves for long is given up.
+const progressLocating = "locating layers"
+
+// fetchImage has an image come: by way of other nodes, where they have layers of it and nobody needs credentials, else the engine pulls. Without its registry, which
+// strict forbids, an image is what another node has under the name.
+func (d *Driver) fetchImage(ctx context.Context, ref reference.Named, auth string, strict bool, progress func(string)) error {
+	if auth != "" || d.peerPuller == nil {
+		return d.engine.pullImage(ctx, ref, auth, progress)
+	}
+	info, err := d.engineInfo(ctx)
+	if err != nil {
+		return err
+	}
+	start := time.Now()
+	found, unreachable, noResponse := d.resolveImage(ctx, registriesFor(reference.Domain(ref), info.Info.RegistryConfig), ref)
+	progress(progressLocating)
+	if found != nil {
+		defer found.Close()
+		loaded, err := d.pullFromPeers(ctx, ref, found, info, progress)
+		if loaded && err == nil {
+			return nil
+		}
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		if err != nil {
+			d.log.Info("cannot get the image from other nodes; Docker Engine pulls it instead", "image", ref.String(), "err", err)
+		}
+	}
+	err = d.engine.pullImage(ctx, ref, auth, progress)
+	switch {
+	case err == nil && found != nil:
+		d.shareImage(ctx, ref, found)
+		return nil
+	case err == nil && noResponse:
+		d.recordMiss(reference.Domain(ref), start)
+		return nil
+	case err == nil || !unreachable || strict || ctx.Err() != nil || errors.Is(image.PullError(ref, err), driver.ErrInvalid):
+		return err
+	}
+	peerImage := d.peerPuller.Told(ctx, ref)
+	progress(progressLocating)
+	if peerImage == nil {
+		return err
+	}
+	if _, peerErr := d.pullFromPeers(ctx, ref, peerImage, info, progress); peerErr != nil {
+		return image.Ungiven(err, peerErr)
+	}
+	d.log.Info("registry is unreachable; got the image from another node", "image", ref.String(), "err", err)
+	return nil
+}
+
+// registryMiss is a registry that the engine reached, and the agent did not.
+type registryMiss struct {
+	last     time.Time
+	repeated bool // it was not the first time in a row
+}
+
+// recordMiss notes that the engine has pulled from a registry that was silent to the agent when that began to ask. Once may be chance, also for many pulls at a time.
+func (d *Driver) recordMiss(domain string, start time.Time) {
+	before, known := d.unreachable.Load(domain)
+	last, _ := before.(registryMiss)
+	d.unreachable.Store(domain, registryMiss{last: time.Now(), repeated: known && (last.repeated || last.last.Before(start))})
+}
+
+// resolveImage has the agent find out what a name means at its registry, nil if it does not. away says that the registry cannot be reached from here, silent that it was asked
+// now and said nothing.
+func (d *Driver) resolveImage(ctx context.Context, r image.Registries, ref reference.Named) (found *image.Offer, unreachable, noResponse bool) {
+	domain := reference.Domain(ref)
+	if before, is := d.unreachable.Load(domain); is && before.(registryMiss).repeated && time.Since(before.(registryMiss).last) < unreachableTTL {
+		return nil, true, false
+	}
+	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
+	defer cancel()
+	found, unreachable, err := d.peerPuller.Ask(ctx, r, ref)
+	if err != nil {
+		d.log.Debug("cannot query the registry directly; Docker Engine pulls the image", "image", ref.String(), "err", err)
+	}
+	if noResponse = unreachable && !image.Answered(err); !noResponse {
+		d.unreachable.Delete(domain)
+	}
+	return found, unreachable, noResponse
+}
+
+// pullFromPeers has the engine load an image from an archive with layers of other nodes. It is false where it should rather pull: it has what it needs for that, and they have nothing.
+func (d *Driver) pullFromPeers(ctx context.Context, ref reference.Named, found *image.Offer, info client.SystemInfoResult, progress func(string)) (bool, error) {
+	_, id, err := d.findImage(ctx, ref)
+	if err != nil {
+		return true, err
+	}
+	if d.exports.Is(id, found) { // it is as new as it can be
+		d.shareImage(ctx, ref, found)
+		return true, nil
+	}
+	baseLayers, pulled := 0, 0
+	if !usesContainerdStore(info) {
+		if baseLayers, pulled, err = d.countBaseLayers(ctx, found); err != nil {
+			return true, err
+		}
+		progress(progressLocating)
+	}
+	available := d.peerPuller.Look(ctx, found, baseLayers)
+	progress(progressLocating)
+	if !available && pulled == baseLayers && found.Registry() {
+		return false, nil
+	}
+	names := localNames(ref)
+	localRef := names[len(names)-1]
+	err = d.peerPuller.Carry(ctx, found, localRef.String(), baseLayers, func(write func(context.Context, io.Writer) error) error {
+		return d.loadStream(ctx, write, progress)
+	}, progress)
+	if err != nil {
+		return true, err
+	}
+	if id, err = d.imageID(ctx, localRef); err == nil && id == "" {
+		err = errors.New("the image is missing from Docker Engine after loading it")
+	}
+	if err != nil {
+		return true, err
+	}
+	if err := d.exports.Add(id, ref.String(), found.Shared); err != nil {
+		d.log.Warn("cannot share image with other nodes", "image", ref.String(), "err", err)
+	}
+	return true, nil
+}
+
+func (d *Driver) engineInfo(ctx context.Context) (info client.SystemInfoResult, err error) {
+	err = d.engine.call(ctx, func(ctx context.Context) (err error) {
+		info, err = d.engine.api().Info(ctx, client.InfoOptions{})
+		return err
+	})
+	return info, err
+}
+
+// usesContainerdStore reports whether an engine has images in the store of containerd: layers as they came, and takes only whole images.
+func usesContainerdStore(info client.SystemInfoResult) bool {
+	return slices.ContainsFunc(info.Info.DriverStatus, func(one [2]string) bool { return strings.HasPrefix(one[1], "io.containerd.snapshotter") })
+}
+
+// countBaseLayers is how many of an image's layers the engine has, from below: as many as another image of it begins with. When it pulls it makes use of those alone that it
+// has pulled before: it does not know what others are at the registry.
+func (d *Driver) countBaseLayers(ctx context.Context, found *image.Offer) (all, pulled int, err error) {
+	err = d.engine.callWithTimeout(ctx, 4*d.engine.timeout, func(ctx context.Context) error {
+		images, err := d.engine.api().ImageList(ctx, client.ImageListOptions{})
+		if err != nil {
+			return err
+		}
+		for _, one := range images.Items {
+			info, err := d.engine.api().ImageInspect(ctx, one.ID)
+			if isNotFound(err) {
+				continue
+			} else if err != nil {
+				return err
+			}
+			same := found.Begins(info.RootFS.Layers)
+			if all = max(all, same); len(info.RepoDigests) > 0 {
+				pulled = max(pulled, same)
+			}
+		}
+		return nil
+	})
+	return all, pulled, err
+}
+
+// registriesFor says how the engine asks a registry without credentials, by what it tells of itself.
+func registriesFor(domain string, c *registry.ServiceConfig) (r image.Registries) {
+	if c == nil {
+		return r
+	}
+	if domain == "docker.io" {
+		r.Mirrors = map[string][]string{domain: c.Mirrors}
+	}
+	index := c.IndexConfigs[domain]
+	host, _, _ := strings.Cut(domain, ":")
+	address, err := netip.ParseAddr(host)
+	if index != nil && !index.Secure || err == nil && slices.ContainsFunc(c.InsecureRegistryCIDRs, func(p netip.Prefix) bool { return p.Contains(address) }) {
+		r.Insecure = []string{domain}
+	}
+	return r
+}
+
+// loadStream has the engine take what is written. The context of write ends when the engine takes no more.
+func (d *Driver) loadStream(ctx context.Context, write func(context.Context, io.Writer) error, progress func(string)) error {
+	from, to := io.Pipe()
+	written := make(chan error, 1)
+	taken, stop := context.WithCancel(ctx)
+	defer stop()
+	go func() {
+		err := write(taken, to)
+		written <- err
+		to.CloseWithError(err)
+	}()
+	err := d.loadFrom(ctx, from, func() { progress("unpacking in Docker Engine") })
+	select {
+	case streamErr := <-written: // which the engine was told as well
+		if streamErr != nil && ctx.Err() == nil {
+			err = errors.Join(streamErr, err)
+		}
+		return err
+	default:
+	}
+	stop()
+	from.CloseWithError(errors.New("the Docker Engine stopped reading"))
+	return cmp.Or(err, <-written)
+}

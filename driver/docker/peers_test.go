@@ -1,0 +1,380 @@
+//go:build linux
+
+package docker
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"os"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/moby/moby/api/types/registry"
+	"github.com/moby/moby/client"
+	oci "github.com/opencontainers/go-digest"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/driver/image"
+)
+
+// layerProvider has images of registries for other nodes.
+type layerProvider interface {
+	Shares(name string, layers []oci.Digest) (*image.Shared, []bool)
+	WriteLayer(ctx context.Context, layer oci.Digest, to io.Writer) error
+}
+
+// fakePeer is another node, which has images of registries and none that people pushed.
+type fakePeer struct {
+	layerProvider
+	maxLayers int // of the layers that it is asked for
+	served    atomic.Int32
+	corrupt   bool
+}
+
+func (p *fakePeer) Pushed(context.Context, string, string) (*cluster.PushedImage, error) {
+	return nil, nil
+}
+
+func (p *fakePeer) Alike(context.Context, string, string) []string { return nil }
+
+func (p *fakePeer) Part(context.Context, *cluster.PushedImage, cluster.ImagePart) (io.ReadCloser, error) {
+	return nil, errors.New("nobody pushed anything")
+}
+
+func (p *fakePeer) Look(ctx context.Context, name string, layers []oci.Digest) (s image.Sight) {
+	found, has := p.Shares(name, layers)
+	s.Image = found
+	exists := map[oci.Digest]bool{}
+	for i, layer := range layers[:min(p.maxLayers, len(layers))] {
+		if has[i] {
+			exists[layer] = true
+		}
+	}
+	if len(exists) == 0 {
+		return s
+	}
+	s.Open = func(_ context.Context, layer oci.Digest) (io.ReadCloser, error) {
+		if !exists[layer] {
+			return nil, fs.ErrNotExist
+		}
+		var packed bytes.Buffer
+		if err := p.WriteLayer(ctx, layer, &packed); err != nil {
+			return nil, err
+		}
+		p.served.Add(1)
+		if p.corrupt {
+			packed.Truncate(packed.Len() / 2)
+		}
+		return io.NopCloser(&packed), nil
+	}
+	return s
+}
+
+// storeWithImage is a node without an engine that has pulled the registry's image.
+func storeWithImage(t *testing.T, name string) *image.Store {
+	t.Helper()
+	needsRoot(t)
+	s, err := image.Open(t.TempDir(), image.Settings{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ref, err := image.Parse(name)
+	if err == nil {
+		_, err = s.Pull(t.Context(), image.Request{Ref: ref}, nil)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+// forceRemoveImage has the engine lose an image.
+func forceRemoveImage(t *testing.T, d *Driver, id string) {
+	t.Helper()
+	if _, err := d.engine.api().ImageRemove(t.Context(), id, client.ImageRemoveOptions{Force: true, PruneChildren: true}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestPullUsesPeerLayers: what another node has of an image is not asked of the registry, which gives the rest, or all that came damaged.
+func TestPullUsesPeerLayers(t *testing.T) {
+	endpoint := sharedEngine(t)
+	r := newImageServerOf(t, 3)
+	other := storeWithImage(t, r.host()+"/team/app:1")
+	id := digest(r.config)
+	for what, c := range map[string]struct {
+		*fakePeer
+		pulls, given int32
+	}{
+		"all":         {&fakePeer{layerProvider: other, maxLayers: 9}, 0, 3},
+		"some":        {&fakePeer{layerProvider: other, maxLayers: 2}, 1, 2},
+		"none":        {&fakePeer{layerProvider: other}, 3, 0},
+		"broken ones": {&fakePeer{layerProvider: other, maxLayers: 9, corrupt: true}, 3, 3},
+	} {
+		r.pulls.Store(0)
+		d := newTestDriver(t, Config{Options: testOptions(endpoint), Dir: t.TempDir(), Neighbours: c.fakePeer})
+		task := pulledTask(t, d, r, "1")
+		runTask(t, d, task, nil)
+		if pulls, given := r.pulls.Load(), c.fakePeer.served.Load(); pulls != c.pulls || given != c.given {
+			t.Errorf("%s: the registry gave %d layers, and the neighbour %d", what, pulls, given)
+		}
+		if now, _ := d.engine.api().ImageInspect(t.Context(), r.host()+"/team/app:1"); now.ID != id {
+			t.Errorf("%s: the image is %s, not %s", what, now.ID, id)
+		}
+		if left, err := os.ReadDir(d.config.Dir + "/carried"); err != nil && !errors.Is(err, fs.ErrNotExist) || len(left) > 0 {
+			t.Errorf("%s: left %v, %v", what, left, err)
+		}
+		if err := d.Destroy(t.Context(), task.ID); err != nil {
+			t.Error(err)
+		}
+		forceRemoveImage(t, d, id)
+	}
+}
+
+// TestPullFetchesOnlyMissingLayers: an engine with the lower layers of an image gets the others alone, also where nobody but the registry has them. It could not pull so: it
+// does not know what the registry calls a layer that came from a neighbour.
+func TestPullFetchesOnlyMissingLayers(t *testing.T) {
+	r := newImageServerOf(t, 2)
+	from := &fakePeer{layerProvider: storeWithImage(t, r.host()+"/team/app:1"), maxLayers: 9}
+	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir(), Neighbours: from})
+	runTask(t, d, pulledTask(t, d, r, "1"), nil)
+	for _, c := range []struct {
+		image        string
+		most         int
+		given, pulls int32
+	}{{"/team/other:1", 9, 1, 0}, {"/team/another:1", 0, 0, 1}} {
+		r.addRandomLayer(t)
+		from.layerProvider, from.maxLayers = storeWithImage(t, r.host()+"/team/app:1"), c.most
+		from.served.Store(0)
+		r.pulls.Store(0)
+		task := pulledTask(t, d, r, "1")
+		task.Config["image"] = r.host() + c.image
+		runTask(t, d, task, nil)
+		if given, pulls := from.served.Load(), r.pulls.Load(); given != c.given || pulls != c.pulls {
+			t.Errorf("%s: %d layers came from the neighbour, and %d from the registry", c.image, given, pulls)
+		}
+	}
+}
+
+// TestPeerImageIsLoadedOnce, also where the registry is asked at each start and the image is named by its digest.
+func TestPeerImageIsLoadedOnce(t *testing.T) {
+	r := newImageServer(t)
+	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir(), Neighbours: &fakePeer{layerProvider: storeWithImage(t, r.host()+"/team/app:1"), maxLayers: 9}})
+	ref, err := image.Parse(r.host() + "/team/app@" + digest(r.manifest))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var loaded [2]bool
+	for i := range loaded {
+		err := d.fetchImage(t.Context(), ref, "", true, func(text string) { loaded[i] = loaded[i] || strings.Contains(text, "unpacking") })
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	if loaded != [2]bool{true, false} {
+		t.Errorf("the engine took an archive: %v", loaded)
+	}
+	forceRemoveImage(t, d, digest(r.config))
+}
+
+// cancelingPeer is a neighbour that has nothing, and whoever looks gives up meanwhile.
+type cancelingPeer struct {
+	fakePeer
+	cancel context.CancelCauseFunc
+}
+
+func (c *cancelingPeer) Look(context.Context, string, []oci.Digest) image.Sight {
+	c.cancel(errStopped)
+	return image.Sight{}
+}
+
+var errStopped = errors.New("nothing moved")
+
+// TestLoadStreamStopsWhenEngineIsGone: what waits for a layer gives up at once.
+func TestLoadStreamStopsWhenEngineIsGone(t *testing.T) {
+	d := newTestDriver(t, Config{Options: testOptions("unix://" + t.TempDir() + "/none"), Dir: t.TempDir()})
+	err := d.loadStream(t.Context(), func(ctx context.Context, _ io.Writer) error {
+		<-ctx.Done()
+		return ctx.Err()
+	}, func(string) {})
+	if !errors.Is(err, errUnavailable) || errors.Is(err, context.Canceled) {
+		t.Error(err)
+	}
+}
+
+// TestCanceledPullFails, and says so, though nothing was wrong until then.
+func TestCanceledPullFails(t *testing.T) {
+	r := newImageServer(t)
+	ref, err := image.Parse(r.host() + "/team/app:1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, end := context.WithCancelCause(t.Context())
+	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir(), Neighbours: &cancelingPeer{cancel: end}})
+	steps := 0
+	if err := d.fetchImage(ctx, ref, "", false, func(string) { steps++ }); !errors.Is(err, errStopped) || steps < 2 {
+		t.Errorf("it ended with %v after %d steps", err, steps)
+	}
+}
+
+// TestStartFromPeersWithoutRegistry without a registry: by a tag, and by a digest, which the engine does not know the image by.
+func TestStartFromPeersWithoutRegistry(t *testing.T) {
+	r := newImageServer(t)
+	name := r.host() + "/team/app"
+	other := storeWithImage(t, name+":1")
+	byDigest := name + "@" + digest(r.manifest)
+	ref, err := image.Parse(byDigest)
+	if err == nil {
+		_, err = other.Pull(t.Context(), image.Request{Ref: ref}, nil)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.Close()
+	dir, from := t.TempDir(), &fakePeer{layerProvider: other, maxLayers: 9}
+	config := Config{Options: testOptions(sharedEngine(t)), Dir: dir, Neighbours: from}
+	d := newTestDriver(t, config)
+	for option, value := range map[string]any{"force_pull": true, "auth": map[string]any{"username": "me", "password": "x"}} {
+		task := pulledTask(t, d, r, "1")
+		task.Config[option] = value
+		if err := d.Start(t.Context(), task, nil); err == nil || errors.Is(err, driver.ErrInvalid) {
+			t.Errorf("with %s: %v", option, err)
+		}
+	}
+	for _, name := range []string{name + ":1", byDigest} { // the second has all layers when it comes
+		task := pulledTask(t, d, r, "1")
+		task.Config["image"] = name
+		runTask(t, d, task, nil)
+		if err := d.Destroy(t.Context(), task.ID); err != nil {
+			t.Error(err)
+		}
+	}
+	forceRemoveImage(t, d, digest(r.config))
+
+	task := pulledTask(t, d, r, "1")
+	task.Config["image"] = byDigest
+	if err := d.Prepare(t.Context(), task, nil); err != nil {
+		t.Fatal(err)
+	}
+	runTask(t, d, task, nil)
+	d = newTestDriver(t, config) // as after a restart of the agent
+	d.config.Neighbours, d.peerPuller = nil, nil
+	again := pulledTask(t, d, r, "1")
+	again.Config["image"] = byDigest
+	runTask(t, d, again, func(text string) { t.Errorf("the image is there, but: %s", text) })
+	for _, id := range []string{task.ID, again.ID} {
+		if err := d.Destroy(t.Context(), id); err != nil {
+			t.Error(err)
+		}
+	}
+	if err := errors.Join(d.pulled.releaseUnknown(func(cluster.ID) bool { return false }), d.removeImages(t.Context(), time.Now().Add(time.Hour), time.Minute)); err != nil {
+		t.Error(err)
+	}
+	if _, err := d.engine.api().ImageInspect(t.Context(), digest(r.config)); !isNotFound(err) {
+		t.Errorf("an image that nobody needs is still there: %v", err)
+	}
+}
+
+// brokenPeer is a neighbour with an image that no engine takes.
+type brokenPeer struct{ fakePeer }
+
+func (*brokenPeer) Look(context.Context, string, []oci.Digest) image.Sight {
+	return image.Sight{Image: &image.Shared{Config: []byte("{}")}}
+}
+
+// TestRegistryIsUnreachableAfterTwoMisses: a registry is taken for one that the engine alone reaches when it was silent twice in a row, and not when it is sick.
+func TestRegistryIsUnreachableAfterTwoMisses(t *testing.T) {
+	d := newTestDriver(t, Config{Options: testOptions("unix://" + t.TempDir() + "/none"), Dir: t.TempDir(), Neighbours: &fakePeer{}})
+	sick := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) }))
+	defer sick.Close()
+	domain := strings.TrimPrefix(sick.URL, "http://")
+	ref, err := image.Parse(domain + "/team/app:1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	ask := func(what string, want bool) {
+		t.Helper()
+		if found, unreachable, noResponse := d.resolveImage(t.Context(), image.Registries{}, ref); found != nil || !unreachable || noResponse != want {
+			t.Errorf("%s: %v, away %v, silent %v", what, found, unreachable, noResponse)
+		}
+	}
+	start := time.Now()
+	d.recordMiss(domain, start)
+	ask("a registry that is sick", false)
+	sick.Close()
+	for range 2 { // two pulls at a time
+		d.recordMiss(domain, start)
+	}
+	ask("a registry that is away", true)
+	d.recordMiss(domain, time.Now())
+	ask("a registry that the engine reaches again", false)
+}
+
+// TestRejectedPeerImageIsRetryable where the engine refuses what they gave: its disk may be full, and the registry may come back.
+func TestRejectedPeerImageIsRetryable(t *testing.T) {
+	r := newImageServer(t)
+	r.Close()
+	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir(), Neighbours: &brokenPeer{}})
+	if err := d.Start(t.Context(), pulledTask(t, d, r, "1"), nil); err == nil || errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), "another node has the image") {
+		t.Error(err)
+	}
+}
+
+// TestPulledImagesAreSharedWithPeers to nodes that reach no registry, also after a restart of the agent: what came without credentials, and as long as it is there.
+func TestPulledImagesAreSharedWithPeers(t *testing.T) {
+	r := newImageServerOf(t, 3)
+	config := Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir(), Neighbours: &fakePeer{layerProvider: storeWithImage(t, r.host()+"/team/app:1")}}
+	runTask(t, newTestDriver(t, config), pulledTask(t, newTestDriver(t, config), r, "1"), nil)
+	r.password = "s3cr3t-77"
+	secret := pulledTask(t, newTestDriver(t, config), r, "1")
+	secret.Config["image"], secret.Config["auth"] = r.host()+"/team/secret:1", map[string]any{"username": "me", "password": r.password}
+	runTask(t, newTestDriver(t, config), secret, nil)
+	r.Close()
+
+	d := newTestDriver(t, config)
+	if found, _ := d.Exports().Shares(r.host()+"/team/secret:1", nil); found != nil {
+		t.Error("an image that needs credentials is given to others")
+	}
+	other, err := image.Open(t.TempDir(), image.Settings{Neighbours: &fakePeer{layerProvider: d.Exports(), maxLayers: 9}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ref, err := image.Parse(r.host() + "/team/app:1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	got, err := other.Pull(t.Context(), image.Request{Ref: ref}, nil)
+	if err != nil || got.ID != digest(r.config) || len(got.Layers) != 3 {
+		t.Errorf("it has %+v, %v", got, err)
+	}
+
+	forceRemoveImage(t, d, digest(r.config))
+	layer := oci.Digest(r.contents[0])
+	if err := d.Exports().WriteLayer(t.Context(), layer, io.Discard); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("a layer that the engine has lost: %v", err)
+	}
+	if _, has := d.Exports().Shares("", []oci.Digest{layer}); has[0] {
+		t.Error("it is still offered")
+	}
+}
+
+// TestRegistriesForEngineConfig reads what engines say of mirrors, and of registries without a certificate.
+func TestRegistriesForEngineConfig(t *testing.T) {
+	c := &registry.ServiceConfig{Mirrors: []string{"https://mirror.example/"}, InsecureRegistryCIDRs: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")},
+		IndexConfigs: map[string]*registry.IndexInfo{"docker.io": {Secure: true}, "registry.lan:5000": {}}}
+	for domain, insecure := range map[string]bool{"docker.io": false, "registry.lan:5000": true, "10.1.2.3:5000": true, "11.1.2.3:5000": false, "ghcr.io": false} {
+		got := registriesFor(domain, c)
+		if (len(got.Insecure) > 0) != insecure || strings.Join(got.Mirrors[domain], " ") != map[string]string{"docker.io": "https://mirror.example/"}[domain] {
+			t.Errorf("%s: %+v", domain, got)
+		}
+	}
+}

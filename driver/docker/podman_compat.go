@@ -1,0 +1,180 @@
+package docker
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/cluster/cluster/driver"
+)
+
+// The names that tasks of other drivers for images have for theirs. Their options mean the same and are called otherwise.
+const (
+	podman     = "podman"
+	containerd = "containerd-driver"
+)
+
+// Dialects are the drivers whose tasks this one runs too.
+var Dialects = []string{podman, containerd}
+
+// optionAliases says what becomes of the options that a driver calls otherwise. "" is none: the option has no effect here, which a job is told.
+var optionAliases = map[string]map[string]string{
+	podman: {
+		"working_dir": "work_dir", "userns": "userns_mode", "dns": "dns_servers", "apparmor_profile": "security_opt", "selinux_opts": "security_opt", "tmpfs": "mounts",
+		"devices": "devices", "shm_size": "shm_size", "image": "image", "entrypoint": "entrypoint",
+		"init_path": "", "logging": "", "memory_reservation": "", "memory_swap": "", "memory_swappiness": "", "socket": "",
+	},
+	containerd: {
+		"cwd": "work_dir", "host_network": "network_mode", "seccomp_profile": "security_opt", "mounts": "mounts", "devices": "devices", "shm_size": "shm_size",
+		"image": "image", "entrypoint": "entrypoint", "host_dns": "", "seccomp": "",
+	},
+}
+
+// translateConfig writes a task's config of another driver as this one has it, and names the options that have no effect. It is nil for nil.
+func translateConfig(name string, config map[string]any) (own map[string]any, ignored []string) {
+	aliases, other := optionAliases[name]
+	if !other || config == nil {
+		return config, nil
+	}
+	own = map[string]any{}
+	for _, option := range slices.Sorted(maps.Keys(config)) {
+		value := config[option]
+		if alias, differs := aliases[option]; differs && alias == "" {
+			ignored = append(ignored, option)
+			continue
+		} else if differs {
+			option, value = alias, translateValue(option, value)
+		}
+		before, one := own[option].([]any)
+		if more, two := value.([]any); one && two { // several options become one
+			value = slices.Concat(before, more)
+		}
+		if value != nil {
+			own[option] = value
+		}
+	}
+	return own, ignored
+}
+
+// translateValue has the option's value in the form of this driver. What it cannot read it leaves: the option is told to be wrong then.
+func translateValue(option string, value any) any {
+	switch option {
+	case "image":
+		if text, ok := value.(string); ok {
+			return strings.TrimPrefix(text, "docker://")
+		}
+	case "entrypoint":
+		if text, ok := value.(string); ok {
+			return []any{text}
+		}
+	case "shm_size":
+		if bytes, ok := parseSize(value); ok {
+			return bytes
+		}
+	case "host_network":
+		if value == true || value == "true" {
+			return "host"
+		}
+		return nil
+	case "apparmor_profile", "seccomp_profile":
+		return []any{strings.TrimSuffix(option, "_profile") + "=" + fmt.Sprint(value)}
+	case "selinux_opts":
+		return mapStrings(value, func(text string) any { return "label=" + text })
+	case "devices":
+		return mapStrings(value, func(text string) any {
+			parts := append(strings.Split(text, ":"), "", "")
+			return map[string]any{"host_path": parts[0], "container_path": parts[1], "cgroup_permissions": parts[2]}
+		})
+	case "tmpfs":
+		return mapStrings(value, func(text string) any {
+			hostPath, _, _ := strings.Cut(text, ":")
+			return map[string]any{"type": "tmpfs", "target": hostPath}
+		})
+	case "mounts":
+		return translateMounts(value)
+	}
+	return value
+}
+
+// mapStrings rewrites the texts of a list, and leaves what is none.
+func mapStrings(value any, write func(text string) any) any {
+	if text, one := value.(string); one {
+		value = []any{text}
+	}
+	list, ok := value.([]any)
+	if !ok {
+		return value
+	}
+	out := make([]any, len(list))
+	for i, one := range list {
+		out[i] = one
+		if text, ok := one.(string); ok {
+			out[i] = write(text)
+		}
+	}
+	return out
+}
+
+// translateMounts rewrites mounts whose `options` are those of mount(8).
+func translateMounts(value any) any {
+	if one, single := value.(map[string]any); single {
+		value = []any{one}
+	}
+	list, ok := value.([]any)
+	if !ok {
+		return value
+	}
+	out := make([]any, len(list))
+	for i, one := range list {
+		m, ok := one.(map[string]any)
+		if out[i] = one; !ok {
+			continue
+		}
+		m = maps.Clone(m)
+		options, _ := m["options"].([]any)
+		delete(m, "options")
+		if slices.Contains(options, any("ro")) {
+			m["readonly"] = true
+		}
+		for _, propagation := range []string{"rshared", "rslave", "rprivate", "shared", "slave", "private"} {
+			if slices.Contains(options, any(propagation)) {
+				m["bind_options"] = map[string]any{"propagation": propagation}
+				break
+			}
+		}
+		out[i] = m
+	}
+	return out
+}
+
+// parseSize reads a number of bytes, or one with a unit such as "64m".
+func parseSize(value any) (int64, bool) {
+	switch v := value.(type) {
+	case int64:
+		return v, true
+	case float64:
+		return int64(v), true
+	case json.Number:
+		n, err := v.Int64()
+		return n, err == nil
+	case string:
+		text := strings.TrimSuffix(strings.TrimSuffix(strings.ToLower(strings.TrimSpace(v)), "b"), "i")
+		shift := 0
+		if cut := strings.TrimRight(text, "kmgt"); len(text)-len(cut) == 1 {
+			shift, text = 10*(1+strings.Index("kmgt", text[len(cut):])), cut
+		}
+		n, err := strconv.ParseInt(text, 10, 64)
+		return n << shift, err == nil && n >= 0 && n<<shift>>shift == n
+	}
+	return 0, false
+}
+
+// translateTask is the task with the config that it has in this driver's own words.
+func translateTask(t driver.Task) driver.Task {
+	t.Config, _ = translateConfig(t.Driver, t.Config)
+	t.NodeConfig, _ = translateConfig(t.Driver, t.NodeConfig)
+	return t
+}

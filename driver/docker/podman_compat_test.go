@@ -1,0 +1,70 @@
+package docker
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/driver"
+)
+
+// TestTranslatePodmanAndContainerdConfig reads what tasks of other drivers for images ask for.
+func TestTranslatePodmanAndContainerdConfig(t *testing.T) {
+	for _, c := range []struct {
+		driver, config, want string
+		idle                 []string
+	}{
+		{podman, `{"image": "docker://redis", "ports": ["db"], "working_dir": "/data", "shm_size": "64m"}`, `{"image": "redis", "ports": ["db"], "work_dir": "/data", "shm_size": 67108864}`, nil},
+		{podman, `{"image": "a", "entrypoint": "/init", "devices": ["/dev/net/tun"], "tmpfs": ["/run:size=1m"]}`,
+			`{"image": "a", "entrypoint": ["/init"], "devices": [{"host_path": "/dev/net/tun"}], "mounts": [{"type": "tmpfs", "target": "/run"}]}`, nil},
+		{podman, `{"image": "a", "apparmor_profile": "x", "selinux_opts": ["disable"], "security_opt": ["no-new-privileges"], "logging": {"driver": "journald"}, "socket": "app1"}`,
+			`{"image": "a", "security_opt": ["no-new-privileges", "label=disable", "apparmor=x"]}`, []string{"logging", "socket"}},
+		{containerd, `{"image": "a", "cwd": "/srv", "host_network": true, "mounts": [{"type": "bind", "source": "/a", "target": "/b", "options": ["rbind", "ro"]}]}`,
+			`{"image": "a", "work_dir": "/srv", "network_mode": "host", "mounts": [{"type": "bind", "source": "/a", "target": "/b", "readonly": true}]}`, nil},
+		{containerd, `{"image": "a", "host_network": false, "host_dns": true}`, `{"image": "a"}`, []string{"host_dns"}},
+		{"docker", `{"image": "docker://a", "cwd": "/"}`, `{"image": "docker://a", "cwd": "/"}`, nil},
+	} {
+		var config map[string]any
+		if err := json.Unmarshal([]byte(c.config), &config); err != nil {
+			t.Fatal(err)
+		}
+		got, ignored := translateConfig(c.driver, config)
+		if !slices.Equal(ignored, c.idle) {
+			t.Errorf("%s: without effect are %q, want %q", c.config, ignored, c.idle)
+		}
+		if c.driver == "docker" {
+			continue
+		}
+		var have, want taskConfig
+		if err := driver.DecodeTask(driver.Task{Config: got}, &have); err != nil {
+			t.Errorf("%s: %v", c.config, err)
+		}
+		clear(config)
+		if err := json.Unmarshal([]byte(c.want), &config); err != nil {
+			t.Fatal(err)
+		}
+		if err := driver.DecodeTask(driver.Task{Config: config}, &want); err != nil {
+			t.Fatal(err)
+		}
+		slices.Sort(have.SecurityOpt)
+		slices.Sort(want.SecurityOpt)
+		a, _ := json.Marshal(have)
+		b, _ := json.Marshal(want)
+		if string(a) != string(b) {
+			t.Errorf("%s:\n%s, want\n%s", c.config, a, b)
+		}
+	}
+}
+
+// TestCheckTaskReportsPodmanOptions: of options without effect, and of those that no driver has.
+func TestCheckTaskReportsPodmanOptions(t *testing.T) {
+	var texts []string
+	for _, peerErr := range CheckTask(new(cluster.TaskGroup), &cluster.Task{Driver: podman, Config: map[string]any{"image": "a", "socket": "x", "wrking_dir": "/"}}) {
+		texts = append(texts, peerErr.Text)
+	}
+	if all := strings.Join(texts, "\n"); len(texts) != 2 || !strings.Contains(all, `option "socket" of driver podman has no effect`) || !strings.Contains(all, `unknown option "wrking_dir"`) {
+		t.Errorf("%s", all)
+	}
+}

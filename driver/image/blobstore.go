@@ -1,0 +1,278 @@
+package image
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/klauspost/compress/zstd"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// Depot keeps the parts of images that people gave the cluster, as packed files: a node needs neither a runtime nor to be root for that. Each namespace has a
+// folder of its own, as who knows a part's digest must not get its content from another one's.
+//
+//	NAMESPACE/HEX        a part that is whole
+//	NAMESPACE/HEX.part   the beginning of one, which HEX.note says how far it is good
+//
+// Its methods may be called concurrently; no other Depot may have the same folder.
+type Depot struct {
+	dir   string
+	locks Locks
+}
+
+// uploadState is how far the beginning of a part is good. What follows in its file was being written when the agent ended.
+type uploadState struct {
+	Have   int64  // bytes of content
+	Packed int64  // bytes in the file
+	Sum    []byte // the state of the digest
+}
+
+// OpenDepot opens a depot, or makes one.
+func OpenDepot(dir string) (*Depot, error) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, fmt.Errorf("open the node's store of pushed images: %w", err)
+	}
+	return &Depot{dir: dir}, nil
+}
+
+// path is where a part is, or its beginning.
+func (d *Depot) path(namespace, name string) (string, error) {
+	if !cluster.IsImageDigest(name) || !filepath.IsLocal(namespace) || strings.ContainsAny(namespace, `/\`) {
+		return "", cluster.Errorf(cluster.CodeInvalid, "find image blob: invalid digest %.80q or namespace %.130q", name, namespace)
+	}
+	return filepath.Join(d.dir, namespace, strings.TrimPrefix(name, "sha256:")), nil
+}
+
+// Has is how much of a part's content is here. One that is here is not removed for a while, see Clean.
+func (d *Depot) Has(namespace string, p cluster.ImagePart) int64 {
+	path, err := d.path(namespace, p.Digest)
+	if err != nil {
+		return 0
+	}
+	now := time.Now()
+	if os.Chtimes(path, now, now) == nil {
+		return p.Size
+	}
+	note, err := readUploadState(path)
+	if info, statErr := os.Stat(path + ".part"); err != nil || statErr != nil || info.Size() < note.Packed || note.Have >= p.Size {
+		return 0
+	}
+	if errors.Join(os.Chtimes(path+".part", now, now), os.Chtimes(path+".note", now, now)) != nil {
+		return 0
+	}
+	return note.Have
+}
+
+func readUploadState(path string) (n uploadState, err error) {
+	text, err := os.ReadFile(path + ".note")
+	if err == nil {
+		err = json.Unmarshal(text, &n)
+	}
+	return n, err
+}
+
+// Add adds a piece of a part: the content from that byte on, as one or more frames of zstd. It returns how much is here then. What is here already is passed
+// over (CodeConflict says that something before the piece is missing), and the last piece is refused (CodeInvalid) if the whole is not what the digest says.
+func (d *Depot) Add(ctx context.Context, namespace string, p cluster.ImagePart, from int64, chunk []byte) (int64, error) {
+	path, err := d.path(namespace, p.Digest)
+	if err != nil {
+		return 0, err
+	}
+	release, err := d.locks.Acquire(ctx, path)
+	if err != nil {
+		return 0, err
+	}
+	defer release()
+	have := d.Has(namespace, p)
+	if from < have || have == p.Size && p.Size > 0 {
+		return have, nil
+	}
+	if from > have {
+		return have, cluster.Errorf(cluster.CodeConflict, "append to blob %s: %d bytes were received, but this chunk starts at %d", p.Digest, have, from)
+	}
+	if err := HasRoom(d.dir, 0); err != nil {
+		return have, cluster.Errorf(cluster.CodeRejected, "append to blob %s: %w", p.Digest, err)
+	}
+	sum, note := sha256.New(), uploadState{}
+	if have > 0 {
+		if note, err = readUploadState(path); err == nil {
+			err = sum.(encoding.BinaryUnmarshaler).UnmarshalBinary(note.Sum)
+		}
+		if err != nil {
+			return 0, errors.Join(err, d.removePartial(path))
+		}
+	}
+	added, err := decompressChunk(chunk, p.Size-have, sum)
+	if err == nil && added == 0 {
+		err = errors.New("the chunk is empty")
+	}
+	if err != nil {
+		return have, cluster.Errorf(cluster.CodeInvalid, "append to blob %s: %w", p.Digest, err)
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return have, err
+	}
+	if err := appendAt(path+".part", note.Packed, chunk); err != nil {
+		return have, fmt.Errorf("store image blob: %w", err)
+	}
+	if have += added; have == p.Size {
+		if got := digestOf(sum); got != p.Digest {
+			return 0, errors.Join(cluster.Errorf(cluster.CodeInvalid, "append to blob %s: digest mismatch, got %s: the archive is corrupt: save the image again and push it", p.Digest, got), d.removePartial(path))
+		}
+		err := os.Rename(path+".part", path)
+		return have, errors.Join(err, ignoreNotExist(os.Remove(path+".note")))
+	}
+	if note.Sum, err = sum.(encoding.BinaryMarshaler).MarshalBinary(); err != nil {
+		return 0, err
+	}
+	note.Have, note.Packed = have, note.Packed+int64(len(chunk))
+	text, err := json.Marshal(note)
+	if err == nil {
+		err = os.WriteFile(path+".new", text, 0o600)
+	}
+	if err == nil {
+		err = os.Rename(path+".new", path+".note")
+	}
+	return have, err
+}
+
+func digestOf(sum hash.Hash) string { return fmt.Sprintf("sha256:%x", sum.Sum(nil)) }
+
+// decompressChunk writes the content of a piece, and returns how much it is. More than most is an error.
+func decompressChunk(chunk []byte, limit int64, to io.Writer) (int64, error) {
+	content, err := zstd.NewReader(strings.NewReader(string(chunk)), zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(64<<20))
+	if err != nil {
+		return 0, err
+	}
+	defer content.Close()
+	n, err := io.Copy(to, io.LimitReader(content, limit+1))
+	if err == nil && n > limit {
+		err = fmt.Errorf("the chunk is larger than the remaining %d bytes", limit)
+	}
+	return n, err
+}
+
+// appendAt has a file go on after so many bytes, and be on the disk.
+func appendAt(path string, at int64, chunk []byte) error {
+	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	err = file.Truncate(at)
+	if err == nil {
+		_, err = file.WriteAt(chunk, at)
+	}
+	if err == nil {
+		err = file.Sync()
+	}
+	return errors.Join(err, file.Close())
+}
+
+func ignoreNotExist(err error) error {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}
+
+func (d *Depot) removePartial(path string) error {
+	return errors.Join(ignoreNotExist(os.Remove(path+".part")), ignoreNotExist(os.Remove(path+".note")))
+}
+
+// Open opens a part that is whole, packed as it came; fs.ErrNotExist if there is none.
+func (d *Depot) Open(namespace, name string) (*os.File, error) {
+	path, err := d.path(namespace, name)
+	if err != nil {
+		return nil, err
+	}
+	return os.Open(path)
+}
+
+// Take keeps a part that another node has, packed as that one sends it, once it is whole and what its digest says.
+func (d *Depot) Take(ctx context.Context, namespace string, p cluster.ImagePart, compressed io.Reader) error {
+	path, err := d.path(namespace, p.Digest)
+	if err != nil {
+		return err
+	}
+	release, err := d.locks.Acquire(ctx, path)
+	if err != nil {
+		return err
+	}
+	defer release()
+	if d.Has(namespace, p) == p.Size {
+		if file, err := os.Open(path); err == nil {
+			return file.Close()
+		}
+	}
+	if err := HasRoom(d.dir, 0); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return err
+	}
+	file, err := os.OpenFile(path+".copy", os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	err = verifyBlob(ctx, p, io.TeeReader(compressed, file))
+	if err == nil {
+		err = file.Sync()
+	}
+	if err = errors.Join(err, file.Close()); err == nil {
+		err = os.Rename(path+".copy", path)
+	}
+	if err != nil {
+		return errors.Join(fmt.Errorf("fetch image blob %s: %w", p.Digest, err), ignoreNotExist(os.Remove(path+".copy")))
+	}
+	return nil
+}
+
+// Clean removes parts that nobody wants, and beginnings that nobody came back for. What came or was asked about within a day stays: somebody may be pushing.
+func (d *Depot) Clean(now time.Time, wanted func(namespace, digest string) bool) error {
+	namespaces, err := os.ReadDir(d.dir)
+	for _, namespace := range namespaces {
+		dirPath := filepath.Join(d.dir, namespace.Name())
+		files, readErr := os.ReadDir(dirPath)
+		err = errors.Join(err, readErr)
+		for _, file := range files {
+			hex, _, _ := strings.Cut(file.Name(), ".")
+			info, statErr := file.Info()
+			if statErr == nil && now.Sub(info.ModTime()) > partialBlobTTL && !wanted(namespace.Name(), "sha256:"+hex) {
+				err = errors.Join(err, ignoreNotExist(os.Remove(filepath.Join(dirPath, file.Name()))))
+			}
+		}
+		os.Remove(dirPath) // unless something is in it
+	}
+	return err
+}
+
+// verifyBlob reads a packed part to its end, and says what is wrong with it.
+func verifyBlob(ctx context.Context, p cluster.ImagePart, compressed io.Reader) error {
+	content, err := decompress(compressed)
+	if err != nil {
+		return err
+	}
+	defer content.Close()
+	sum := sha256.New()
+	n, err := io.Copy(sum, io.LimitReader(&contextReader{ctx: ctx, inner: content, onProgress: func() error { return nil }}, p.Size+1))
+	if err != nil {
+		return err
+	}
+	if got := digestOf(sum); n != p.Size || got != p.Digest {
+		return fmt.Errorf("digest mismatch: got %s with %d bytes, expected %d bytes", got, n, p.Size)
+	}
+	_, err = io.Copy(io.Discard, compressed) // what decompress did not need
+	return err
+}

@@ -1,0 +1,192 @@
+package image
+
+import (
+	"bytes"
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"os/user"
+	"path/filepath"
+	"strings"
+	"time"
+)
+
+// Credentials open a registry. They must not get into messages, labels or logs.
+type Credentials struct {
+	Username, Password string
+	IdentityToken      string // in place of both, where a registry gave one
+	ServerAddress      string // the registry, by the name under which they were found
+}
+
+// Keys say where a node has the credentials of registries. The zero Keys are what `docker login` left for the agent's own user.
+type Keys struct {
+	File   string // like that of `docker login`
+	Helper string // docker-credential-<Helper> is asked for what the file does not have
+}
+
+// For finds a registry's credentials; nil if there are none.
+func (k Keys) For(ctx context.Context, domain string) (*Credentials, error) {
+	path := k.File
+	if path == "" && k.Helper == "" {
+		path = defaultDockerConfig()
+	}
+	if path != "" {
+		known, err := readDockerConfig(path)
+		if err != nil {
+			return nil, err
+		}
+		if found, err := known.credentials(ctx, domain); err != nil || found != nil {
+			return found, err
+		}
+	}
+	if k.Helper != "" {
+		return runCredentialHelper(ctx, k.Helper, serverAddress(domain))
+	}
+	return nil, nil
+}
+
+// dockerConfig is what `docker login` left on a machine: credentials in a file, or the names of programs that keep them.
+type dockerConfig struct {
+	Auths       map[string]struct{ Auth, Username, Password, IdentityToken string }
+	CredsStore  string            // the program for all registries: docker-credential-<name>
+	CredHelpers map[string]string // the programs for particular ones
+}
+
+// defaultDockerConfig is the file of the agent's own user, "" if there is none.
+func defaultDockerConfig() string {
+	dir := os.Getenv("DOCKER_CONFIG")
+	if dir == "" {
+		home := os.Getenv("HOME")
+		if usr, err := user.Current(); home == "" && err == nil { // services may have no HOME
+			home = usr.HomeDir
+		}
+		dir = filepath.Join(home, ".docker")
+	}
+	path := filepath.Join(dir, "config.json")
+	if _, err := os.Stat(path); err != nil {
+		return ""
+	}
+	return path
+}
+
+func readDockerConfig(path string) (dockerConfig, error) {
+	var l dockerConfig
+	content, err := os.ReadFile(path)
+	if err != nil {
+		return l, fmt.Errorf("read registry credentials: %w", err)
+	}
+	if err := json.Unmarshal(content, &l); err != nil {
+		return l, fmt.Errorf("read registry credentials: %s is not valid JSON in the format of docker login", path)
+	}
+	return l, nil
+}
+
+// credentials finds a registry's credentials, in the order in which docker does; nil if there are none.
+func (c dockerConfig) credentials(ctx context.Context, domain string) (*Credentials, error) {
+	for address, helper := range c.CredHelpers {
+		if registryHost(address) == registryHost(domain) {
+			return runCredentialHelper(ctx, helper, serverAddress(domain))
+		}
+	}
+	for address, entry := range c.Auths {
+		if registryHost(address) != registryHost(domain) {
+			continue
+		}
+		auth := Credentials{
+			Username: entry.Username, Password: entry.Password, IdentityToken: entry.IdentityToken, ServerAddress: address,
+		}
+		if entry.Auth != "" {
+			user, password, err := decodeAuth(entry.Auth)
+			if err != nil {
+				return nil, fmt.Errorf("read registry credentials: the entry for %s is not a base64-encoded user:password", address)
+			}
+			auth.Username, auth.Password = user, password
+		}
+		switch {
+		case auth.Username != "" || auth.IdentityToken != "":
+			return &auth, nil
+		case c.CredsStore != "": // which has what the file only names
+			return runCredentialHelper(ctx, c.CredsStore, address)
+		}
+	}
+	if c.CredsStore != "" {
+		return runCredentialHelper(ctx, c.CredsStore, serverAddress(domain))
+	}
+	return nil, nil
+}
+
+// serverAddress is the name under which docker keeps the credentials of a registry.
+func serverAddress(domain string) string {
+	if registryHost(domain) == "docker.io" {
+		return "https://index.docker.io/v1/"
+	}
+	return domain
+}
+
+// helperTimeout is how long a program may take to find credentials.
+const helperTimeout = 30 * time.Second
+
+// runCredentialHelper has docker-credential-<name> find a registry's credentials; nil if it has none. What it prints may be secret, and is in no error.
+func runCredentialHelper(ctx context.Context, name, address string) (*Credentials, error) {
+	program := "docker-credential-" + name
+	failed := func(cause any) error {
+		return fmt.Errorf("run %s to get the credentials for %s: %v", program, address, cause)
+	}
+	if strings.ContainsAny(name, `/\`) {
+		return nil, failed("invalid executable name")
+	}
+	ctx, cancel := context.WithTimeout(ctx, helperTimeout)
+	defer cancel()
+	command := exec.CommandContext(ctx, program, "get")
+	command.Stdin = strings.NewReader(address)
+	command.WaitDelay = time.Second
+	if usr, err := user.Current(); os.Getenv("HOME") == "" && err == nil {
+		command.Env = append(os.Environ(), "HOME="+usr.HomeDir)
+	}
+	output, err := command.Output()
+	switch _, ended := errors.AsType[*exec.ExitError](err); {
+	case ctx.Err() != nil:
+		return nil, failed(fmt.Sprintf("no response within %v", helperTimeout))
+	case ended && bytes.Contains(output, []byte("credentials not found")):
+		return nil, nil
+	case errors.Is(err, exec.ErrNotFound):
+		return nil, failed("not found in the PATH of this node's agent: install it there")
+	case err != nil:
+		return nil, failed(fmt.Sprintf("%v; test it manually: echo %s | %s get", err, address, program))
+	}
+	var found struct{ Username, Secret string }
+	if json.Unmarshal(output, &found) != nil {
+		return nil, failed("its output is not JSON")
+	}
+	if found.Username == "<token>" {
+		return &Credentials{IdentityToken: found.Secret, ServerAddress: address}, nil
+	}
+	return &Credentials{Username: found.Username, Password: found.Secret, ServerAddress: address}, nil
+}
+
+// decodeAuth reads base64 of "user:password".
+func decodeAuth(text string) (user, password string, err error) {
+	pair, err := base64.StdEncoding.DecodeString(text)
+	user, password, ok := strings.Cut(string(pair), ":")
+	if err == nil && !ok {
+		err = errors.New("no colon")
+	}
+	return user, strings.TrimRight(password, "\x00"), err
+}
+
+// registryHost is the registry an address means: docker.io has several names.
+func registryHost(address string) string {
+	_, after, ok := strings.Cut(address, "://")
+	if ok {
+		address = after
+	}
+	address, _, _ = strings.Cut(address, "/")
+	if address == "index.docker.io" || address == "registry-1.docker.io" {
+		return "docker.io"
+	}
+	return address
+}

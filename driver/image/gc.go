@@ -1,0 +1,292 @@
+package image
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// Use says who needs an image.
+type Use struct {
+	By string // "<alloc>/…": who holds it until they release it, or their allocation is not known any more
+	// Slot names what newer versions of itself replace, such as a task of a job. While somebody holds an image for it, the one before stays too.
+	Slot string
+}
+
+// refCounts say who uses which image.
+type refCounts struct {
+	Names  map[string]string      // image IDs by complete names
+	Pushed map[string]string      `json:",omitempty"` // likewise of images that people gave the cluster, by namespace and name
+	Holds  map[string]imageHold   // by holder
+	Slots  map[string]slotHistory // by slot
+	Used   map[string]time.Time   // when an image was last held or found, by ID
+}
+
+type imageHold struct{ Image, Slot string }
+
+// slotHistory has the newest image of what is replaced by newer versions, and the one before.
+type slotHistory struct {
+	Now, Before string
+	Left        time.Time `json:",omitzero"` // when somebody last released an image that was held for it
+}
+
+func (r *refCounts) init() {
+	if r.Names == nil {
+		r.Names = map[string]string{}
+	}
+	if r.Pushed == nil {
+		r.Pushed = map[string]string{}
+	}
+	if r.Holds == nil {
+		r.Holds = map[string]imageHold{}
+	}
+	if r.Slots == nil {
+		r.Slots = map[string]slotHistory{}
+	}
+	if r.Used == nil {
+		r.Used = map[string]time.Time{}
+	}
+}
+
+// hold reports whether something changed that should be kept.
+func (r *refCounts) hold(u Use, id string, now time.Time) bool {
+	r.Used[id] = now
+	if u.By == "" || r.Holds[u.By] == (imageHold{id, u.Slot}) {
+		return false
+	}
+	r.Holds[u.By] = imageHold{id, u.Slot}
+	if last := r.Slots[u.Slot]; u.Slot != "" && last.Now != id {
+		r.Slots[u.Slot] = slotHistory{Now: id, Before: last.Now}
+	}
+	return true
+}
+
+func (r *refCounts) release(by string, now time.Time) bool {
+	h, ok := r.Holds[by]
+	if ok {
+		r.Used[h.Image] = now
+		if s, known := r.Slots[h.Slot]; known {
+			if s.Before != "" {
+				r.Used[s.Before] = now
+			}
+			s.Left = now
+			r.Slots[h.Slot] = s
+		}
+		delete(r.Holds, by)
+	}
+	return ok
+}
+
+// prune keeps nothing of images that are not there.
+func (r *refCounts) prune(exists func(id string) bool) {
+	maps.DeleteFunc(r.Names, func(_, id string) bool { return !exists(id) })
+	maps.DeleteFunc(r.Pushed, func(_, id string) bool { return !exists(id) })
+	maps.DeleteFunc(r.Holds, func(_ string, h imageHold) bool { return !exists(h.Image) })
+	maps.DeleteFunc(r.Used, func(id string, _ time.Time) bool { return !exists(id) })
+}
+
+// expireSlots forgets slots for which nobody has held an image since a time, and reports whether there were any: each launch of a job has its own.
+func (r *refCounts) expireSlots(since time.Time) bool {
+	taken := map[string]bool{}
+	for _, h := range r.Holds {
+		taken[h.Slot] = true
+	}
+	before := len(r.Slots)
+	maps.DeleteFunc(r.Slots, func(name string, s slotHistory) bool { return !taken[name] && !s.Left.After(since) })
+	return len(r.Slots) < before
+}
+
+// unused are the images that nobody has needed since a time, the longest unused first: neither those that somebody holds, nor the ones before these.
+func (r *refCounts) unused(since time.Time) []string {
+	needed := map[string]bool{}
+	for _, h := range r.Holds {
+		needed[h.Image] = true
+		if h.Slot != "" {
+			needed[r.Slots[h.Slot].Before] = true
+		}
+	}
+	var all []string
+	for id, used := range r.Used {
+		if !needed[id] && !used.After(since) {
+			all = append(all, id)
+		}
+	}
+	slices.SortFunc(all, func(x, y string) int { return cmp.Or(r.Used[x].Compare(r.Used[y]), cmp.Compare(x, y)) })
+	return all
+}
+
+// minImageAge is how long what just came stays, however full the disk is: somebody is about to hold it.
+const minImageAge = time.Minute
+
+// partialBlobTTL is how long the beginning of a layer waits for somebody who wants the rest.
+const partialBlobTTL = 24 * time.Hour
+
+// slotTTL is how long the version before is known of what has no image, where images stay for as long as there is room.
+const slotTTL = 24 * time.Hour
+
+// Run removes what nobody needs: images that nobody has held for the delay, or for a minute while the disk is nearly full, and holds of allocations that are
+// not known. A delay of 0 keeps images while there is room. It ends with ctx.
+func (s *Store) Run(ctx context.Context, delay time.Duration, known func(alloc cluster.ID) bool) {
+	interval := time.Minute
+	if delay > 0 {
+		interval = min(interval, delay/2)
+	}
+	tick := time.NewTicker(interval)
+	defer tick.Stop()
+	for {
+		err := error(nil)
+		select {
+		case <-ctx.Done():
+			return
+		case <-s.syncNeeded:
+			err = s.syncLayers()
+		case <-tick.C:
+			err = s.gc(time.Now(), delay, known)
+		}
+		if err != nil {
+			s.log.Warn("cannot garbage collect unused images", "err", err)
+		}
+	}
+}
+
+// syncLayers has the layers that came in this boot be on the disk for sure.
+func (s *Store) syncLayers() error {
+	entries, err := os.ReadDir(filepath.Join(s.dir, layersDir))
+	if err != nil {
+		return err
+	}
+	var unsynced []string
+	for _, entry := range entries {
+		if n, err := s.readLayerMeta(entry.Name()); err == nil && n.Boot != "" {
+			unsynced = append(unsynced, entry.Name())
+		}
+	}
+	if len(unsynced) == 0 {
+		return nil
+	}
+	if err := syncFS(s.dir); err != nil {
+		return fmt.Errorf("sync layers to disk: %w", err)
+	}
+	content, err := json.Marshal(layerMeta{})
+	if err != nil {
+		return err
+	}
+	for _, chain := range unsynced {
+		path := filepath.Join(s.dir, layersDir, chain, "layer")
+		if err := os.WriteFile(path+".new", content, 0o600); err != nil {
+			if errors.Is(err, os.ErrNotExist) { // it was removed meanwhile
+				continue
+			}
+			return err
+		}
+		if err := os.Rename(path+".new", path); err != nil && !errors.Is(err, os.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *Store) gc(now time.Time, delay time.Duration, known func(cluster.ID) bool) error {
+	since := now.Add(-delay)
+	if left, all := diskSpace(s.dir); all > 0 && left < 5*diskReserve(all) {
+		since = now.Add(-min(minImageAge, cmp.Or(delay, minImageAge)))
+	} else if delay == 0 {
+		since = time.Time{}
+	}
+	s.mu.Lock()
+	changed := false
+	for by := range s.refs.Holds {
+		text, _, _ := strings.Cut(by, "/")
+		if alloc, err := cluster.ParseID(text); err != nil || !known(alloc) {
+			changed = s.refs.release(by, now) || changed
+		}
+	}
+	last := since
+	if last.IsZero() {
+		last = now.Add(-slotTTL)
+	}
+	changed = s.refs.expireSlots(last) || changed
+	var errs []error
+	for _, id := range s.refs.unused(since) {
+		s.log.Info("removing unused image", "image", s.nameLocked(id))
+		errs = append(errs, os.Remove(filepath.Join(s.dir, imagesDir, digest.Digest(id).Encoded())))
+		delete(s.images, id)
+		changed = true
+	}
+	if changed {
+		s.refs.prune(func(id string) bool { _, ok := s.images[id]; return ok })
+		errs = append(errs, s.saveLocked())
+	}
+	wanted := maps.Clone(s.pendingLayers)
+	for _, r := range s.images {
+		for _, chain := range r.Chain {
+			wanted[chain]++
+		}
+	}
+	s.mu.Unlock()
+	return errors.Join(append(errs, s.removeLayers(wanted), s.removeBlobs(now))...)
+}
+
+// nameLocked is a name of an image, or its ID.
+func (s *Store) nameLocked(id string) string {
+	for _, name := range slices.Sorted(maps.Keys(s.refs.Names)) {
+		if s.refs.Names[name] == id {
+			return name
+		}
+	}
+	return id
+}
+
+// removeLayers removes those that no image has.
+func (s *Store) removeLayers(wanted map[string]int) error {
+	entries, err := os.ReadDir(filepath.Join(s.dir, layersDir))
+	for _, entry := range entries {
+		if wanted[entry.Name()] == 0 {
+			err = errors.Join(err, s.removeLayer(entry.Name()))
+		}
+	}
+	return err
+}
+
+// removeLayer removes a layer, unless an image that has it came meanwhile, or is on its way.
+func (s *Store) removeLayer(chain string) error {
+	s.mu.Lock()
+	needed := s.pendingLayers[chain] > 0
+	for _, r := range s.images {
+		needed = needed || slices.Contains(r.Chain, chain)
+	}
+	trash := filepath.Join(s.dir, workDir, "gone-"+chain)
+	err := error(nil)
+	if !needed {
+		err = os.Rename(filepath.Join(s.dir, layersDir, chain), trash)
+	}
+	s.mu.Unlock()
+	if needed || err != nil {
+		return err
+	}
+	return os.RemoveAll(trash)
+}
+
+// removeBlobs removes beginnings of layers that nobody came back for.
+func (s *Store) removeBlobs(now time.Time) error {
+	entries, err := os.ReadDir(filepath.Join(s.dir, blobsDir))
+	for _, entry := range entries {
+		info, statErr := entry.Info()
+		if statErr == nil && now.Sub(info.ModTime()) > partialBlobTTL {
+			err = errors.Join(err, os.Remove(filepath.Join(s.dir, blobsDir, entry.Name())))
+		}
+	}
+	return err
+}

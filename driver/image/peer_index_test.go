@@ -1,0 +1,100 @@
+package image
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"strings"
+	"testing"
+	"testing/iotest"
+	"testing/synctest"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+	oci "github.com/opencontainers/image-spec/specs-go/v1"
+)
+
+// TestEngineLayersAreUsedOnlyForMostOfImage, where the registry answers as well: another node's engine would write a large image for a small layer.
+func TestEngineLayersAreUsedOnlyForMostOfImage(t *testing.T) {
+	low, high := digest.FromString("low"), digest.FromString("high")
+	layers := []digest.Digest{low, high}
+	sizes := func(low, high int64) oci.Manifest {
+		return oci.Manifest{Layers: []oci.Descriptor{{Size: low}, {Size: high}}}
+	}
+	for what, c := range map[string]struct {
+		of      oci.Manifest
+		missing []digest.Digest
+		costly  []digest.Digest
+		ready   bool
+		want    string // what is taken
+	}{
+		"all of it":                   {sizes(90, 10), layers, layers, false, "low high"},
+		"a small part":                {sizes(90, 10), layers[1:], layers[1:], false, ""},
+		"the large part":              {sizes(10, 90), layers[1:], layers[1:], false, "high"},
+		"a small part without engine": {sizes(90, 10), layers[1:], nil, true, "high"},
+		"a large image":               {sizes(2<<30, 10), layers, layers, false, ""},
+		"the small part of an engine": {sizes(90, 10), layers, layers[1:], true, "low"},
+		"a large image, half of it":   {sizes(2<<30, 10), layers, layers[:1], true, "high"},
+	} {
+		from := Sight{Costly: c.costly, Ready: c.ready, Open: func(context.Context, digest.Digest) (io.ReadCloser, error) {
+			return io.NopCloser(strings.NewReader("layer")), nil
+		}}.preferRegistry(c.of, layers)
+		var got []string
+		for _, layer := range c.missing {
+			if _, err := from.open(t.Context(), layer); err == nil {
+				got = append(got, map[digest.Digest]string{low: "low", high: "high"}[layer])
+			}
+		}
+		if strings.Join(got, " ") != c.want || c.want == "" && from.Open != nil {
+			t.Errorf("%s: took %q, not %q", what, got, c.want)
+		}
+	}
+}
+
+func TestSlowPeerLayerTimesOut(t *testing.T) {
+	read := func(text string, until time.Time) error {
+		_, err := io.Copy(io.Discard, &idleTimeoutReader{ReadCloser: io.NopCloser(iotest.OneByteReader(strings.NewReader(text))), deadline: until, onTimeout: func() {}})
+		return err
+	}
+	late := time.Now().Add(-time.Second)
+	if err := read(string(emptyFrame), late); err == nil {
+		t.Error("signs of life were taken for a layer")
+	}
+	if err := read(string(emptyFrame), time.Now().Add(time.Hour)); err != nil {
+		t.Error(err)
+	}
+	p := &idleTimeoutReader{ReadCloser: io.NopCloser(strings.NewReader(randomString(5000))), deadline: late}
+	if _, err := io.Copy(io.Discard, p); err != nil {
+		t.Errorf("a layer that comes: %v", err)
+	}
+}
+
+// keepaliveReader is a layer of an engine that has an image to write before: there are but signs of life.
+type keepaliveReader struct{}
+
+func (keepaliveReader) Read(b []byte) (int, error) {
+	time.Sleep(defaultKeepaliveInterval)
+	return copy(b, emptyFrame), nil
+}
+
+func (keepaliveReader) Close() error { return nil }
+
+// TestSlowEngineTimesOutOnce, and not for each layer anew.
+func TestSlowEngineTimesOutOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		layers := []digest.Digest{digest.FromString("low"), digest.FromString("high")}
+		from := Sight{Costly: layers, Open: func(context.Context, digest.Digest) (io.ReadCloser, error) { return keepaliveReader{}, nil }}.
+			preferRegistry(oci.Manifest{Layers: []oci.Descriptor{{Size: 1}, {Size: 1}}}, layers)
+		first, err := from.open(t.Context(), layers[0])
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := io.Copy(io.Discard, first); err == nil {
+			t.Error("it came")
+		}
+		if _, err := from.open(t.Context(), layers[1]); !errors.Is(err, fs.ErrNotExist) {
+			t.Errorf("the next layer: %v", err)
+		}
+	})
+}

@@ -1,0 +1,207 @@
+package image
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+
+	"github.com/distribution/reference"
+	"github.com/opencontainers/go-digest"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/cluster/cluster/driver"
+)
+
+// Carrier brings images of registries to an engine, with the layers that other nodes have. Its methods may be called concurrently.
+type Carrier struct {
+	dir   string
+	peers Neighbours
+}
+
+// OpenCarrier opens a carrier. What is on its way is in a folder of its own, which begins empty. An error is beside one that works once the folder can be written.
+func OpenCarrier(dir string, from Neighbours) (*Carrier, error) {
+	err := os.RemoveAll(dir)
+	if err != nil {
+		err = fmt.Errorf("clear the directory for layers from other nodes: %w", err)
+	}
+	return &Carrier{dir: dir, peers: from}, err
+}
+
+// Ask finds out what a name means at its registry, which must want no credentials. away says that it could not be reached. Who gets an offer closes it.
+func (c *Carrier) Ask(ctx context.Context, r Registries, ref reference.Named) (found *Offer, unreachable bool, err error) {
+	found, unreachable, err = r.resolve(ctx, ref, nil)
+	if err == nil && !found.isPublic() {
+		found.Close()
+		return nil, false, errors.New("a mirror requires credentials, so its images are not shared with other nodes")
+	}
+	return found, unreachable, err
+}
+
+// Told is the image that another node took from its registry under a name, nil if there is none.
+func (c *Carrier) Told(ctx context.Context, ref reference.Named) *Offer {
+	found := findOnPeers(ctx, c.peers, ref)
+	if found == nil {
+		return nil
+	}
+	return &Offer{Shared: *found}
+}
+
+// Registry reports whether the image's registry can be asked for its layers.
+func (o *Offer) Registry() bool { return len(o.endpoints) > 0 }
+
+// Is reports whether an engine means the image by an ID: the digest of its configuration, or of what leads there.
+func (o *Offer) Is(id string) bool {
+	return id != "" && slices.ContainsFunc(slices.Concat(o.Manifests, [][]byte{o.Config}), func(text []byte) bool { return digest.FromBytes(text).String() == id })
+}
+
+// Begins is how many of the image's layers others begin with, the lowest first.
+func (o *Offer) Begins(others []string) (n int) {
+	for i, layer := range o.Layers() {
+		if i >= len(others) || others[i] != layer.String() {
+			break
+		}
+		n++
+	}
+	return n
+}
+
+// Look finds out whether it is worth taking any of an image's layers from other nodes, but for the lowest ones, which the engine has.
+func (c *Carrier) Look(ctx context.Context, found *Offer, baseLayers int) bool {
+	missing := found.Layers()[baseLayers:]
+	if len(missing) > 0 {
+		found.peerLayers = c.peers.Look(ctx, "", missing)
+		if found.Registry() {
+			found.peerLayers = found.peerLayers.preferRegistry(found.manifest, found.Layers())
+		}
+	}
+	return found.peerLayers.Open != nil
+}
+
+// Carry has load take an image under a name from an archive as `docker save` makes it, without its lowest layers. The others come from other nodes, as far as Look has
+// found them there, and else from the registry.
+func (c *Carrier) Carry(ctx context.Context, found *Offer, name string, baseLayers int, load func(write func(context.Context, io.Writer) error) error, onProgress func(string)) error {
+	layers := found.Layers()
+	if found.Registry() && len(found.manifest.Layers) != len(layers) {
+		return driver.Invalidf("the image has %d layers, but its configuration lists %d", len(found.manifest.Layers), len(layers))
+	}
+	if _, err := chainIDs(layers); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(c.dir, 0o700); err != nil {
+		return err
+	}
+	dir, err := os.MkdirTemp(c.dir, "image-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	from := &blobDownloader{dir: dir, registries: found.registries, stallTimeout: registryTimeout}
+	var all Progress
+	for _, layer := range layers[baseLayers:] {
+		all.Layer(layer.String(), 0, 0, false)
+	}
+	fetch := func(ctx context.Context, i int) (*tempBlob, error) {
+		progress := func(current, total int64) {
+			all.Layer(layers[i].String(), current, total, false)
+			onProgress(all.String())
+		}
+		compressed, err := found.peerLayers.open(ctx, layers[i])
+		if err == nil {
+			var file *tempBlob
+			if file, err = spoolLayer(ctx, dir, layers[i], &progressReader{ReadCloser: compressed, progress: progress}); err == nil {
+				return file, nil
+			}
+		}
+		if !found.Registry() || ctx.Err() != nil {
+			return nil, err
+		}
+		compressed, otherErr := from.open(ctx, found.endpoints, found.manifest.Layers[i], progress)
+		if otherErr != nil {
+			return nil, errors.Join(otherErr, err)
+		}
+		return spoolLayer(ctx, dir, layers[i], compressed)
+	}
+	return load(func(ctx context.Context, to io.Writer) error {
+		group, ctx := errgroup.WithContext(ctx)
+		group.SetLimit(maxParallelLayers + 1) // one writes
+		ready := make([]chan *tempBlob, len(layers))
+		for i := range ready {
+			ready[i] = make(chan *tempBlob)
+		}
+		group.Go(func() error {
+			var next *tempBlob // that is to be written
+			defer func() {
+				if next != nil {
+					next.Close()
+				}
+			}()
+			return writeDockerArchive(to, found.Config, name, layers, func(i int) (int64, func(io.Writer) error, error) {
+				if i < baseLayers {
+					return 0, nil, nil
+				}
+				select {
+				case next = <-ready[i]:
+					info, err := next.Stat()
+					if err != nil {
+						return 0, nil, err
+					}
+					return info.Size(), func(to io.Writer) error {
+						_, err := io.Copy(to, &contextReader{ctx: ctx, inner: next, onProgress: func() error { onProgress(all.String()); return nil }})
+						all.Layer(layers[i].String(), -1, 0, true)
+						err = errors.Join(err, next.Close())
+						next = nil
+						return err
+					}, nil
+				case <-ctx.Done():
+					return 0, nil, context.Cause(ctx)
+				}
+			})
+		})
+		for i := baseLayers; i < len(layers) && ctx.Err() == nil; i++ {
+			group.Go(func() error {
+				file, err := fetch(ctx, i)
+				if err != nil {
+					return fmt.Errorf("layer %d of %d: %w", i+1, len(layers), err)
+				}
+				select {
+				case ready[i] <- file: // no more are on the disk than are fetched at a time, and the one that is written
+					return nil
+				case <-ctx.Done():
+					return errors.Join(context.Cause(ctx), file.Close())
+				}
+			})
+		}
+		return group.Wait()
+	})
+}
+
+// spoolLayer has a layer in a file, unpacked but for its archive: an archive says how long it is before it begins. It reads to the end, and closes.
+func spoolLayer(ctx context.Context, dir string, layer digest.Digest, compressed io.ReadCloser) (_ *tempBlob, err error) {
+	defer compressed.Close()
+	content, err := decompress(compressed)
+	if err != nil {
+		return nil, err
+	}
+	defer content.Close()
+	file, err := os.CreateTemp(dir, "layer-")
+	if err != nil {
+		return nil, err
+	}
+	blob := &tempBlob{File: file, release: func() {}}
+	sum := layer.Algorithm().Hash()
+	_, err = io.Copy(io.MultiWriter(file, sum), &contextReader{ctx: ctx, inner: content, onProgress: func() error { return HasRoom(dir, 0) }})
+	if got := digest.NewDigest(layer.Algorithm(), sum); err == nil && got != layer {
+		err = fmt.Errorf("digest mismatch: got %s, expected %s: the layer was corrupted by the sender or in transit", got, layer)
+	}
+	if err == nil {
+		_, err = file.Seek(0, io.SeekStart)
+	}
+	if err != nil {
+		return nil, errors.Join(cmp.Or(diskFullError(err, dir), err), blob.Close())
+	}
+	return blob, nil
+}

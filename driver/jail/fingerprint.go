@@ -1,0 +1,111 @@
+package jail
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/cluster/cluster/driver/container"
+)
+
+// hostBinary knows a program of this machine. It asks it again when that has changed.
+type hostBinary struct {
+	name        string // a name in PATH
+	versionFlag string // makes it say its version
+	parse       func(output string) binaryInfo
+	missingMsg  string
+
+	mu      sync.Mutex
+	modTime time.Time // when the file that was asked was changed
+	cached  binaryInfo
+}
+
+type binaryInfo struct {
+	path                 string // without links
+	version, runtime, vm string
+}
+
+// requiredBinary are those without which a driver has nothing to run.
+func requiredBinary(driver string) *hostBinary {
+	switch driver {
+	case Java:
+		return &hostBinary{name: "java", versionFlag: "-version", parse: parseJavaVersion, missingMsg: "this node has no java: install a Java runtime"}
+	case Qemu:
+		return &hostBinary{name: defaultQemu().Emulator, versionFlag: "--version", parse: parseQemuVersion, missingMsg: "this node has no " + defaultQemu().Emulator + ": install QEMU"}
+	}
+	return nil
+}
+
+// find asks the program which one it is.
+func (b *hostBinary) find(ctx context.Context) (binaryInfo, error) {
+	named, err := exec.LookPath(b.name)
+	if err != nil {
+		return binaryInfo{}, errors.New(b.missingMsg)
+	}
+	real, err := filepath.EvalSymlinks(named)
+	if err != nil {
+		return binaryInfo{}, fmt.Errorf("find %s: %w", b.name, err)
+	}
+	info, err := os.Stat(real)
+	if err != nil {
+		return binaryInfo{}, fmt.Errorf("find %s: %w", b.name, err)
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.cached.path == real && b.modTime.Equal(info.ModTime()) {
+		return b.cached, nil
+	}
+	output, err := exec.CommandContext(ctx, real, b.versionFlag).CombinedOutput()
+	if err != nil {
+		return binaryInfo{}, fmt.Errorf("get the version of %s: %w", real, err)
+	}
+	now := b.parse(string(output))
+	now.path = real
+	b.modTime, b.cached = info.ModTime(), now
+	return now, nil
+}
+
+var quotedVersion = regexp.MustCompile(`version "([^"]+)"`)
+
+// parseJavaVersion reads what `java -version` says: a line with the version, one of the runtime and one of the machine that it runs on.
+func parseJavaVersion(output string) (f binaryInfo) {
+	var rest []string
+	for line := range strings.Lines(output) {
+		line = strings.TrimSpace(line)
+		if match := quotedVersion.FindStringSubmatch(line); match != nil && f.version == "" {
+			f.version = match[1]
+		} else if f.version != "" && line != "" {
+			rest = append(rest, line)
+		}
+	}
+	rest = append(rest, "", "")
+	f.runtime, f.vm = rest[0], rest[1]
+	return f
+}
+
+// mounts has the whole installation there if it is at a place that tasks do not see anyway.
+func (f binaryInfo) mounts() []container.Mount {
+	if slices.ContainsFunc(systemDirs, func(dir string) bool { return isWithin(f.path, dir) }) {
+		return nil
+	}
+	home := filepath.Dir(filepath.Dir(f.path))
+	return []container.Mount{{Source: home, Target: home, ReadOnly: true}}
+}
+
+var plainVersion = regexp.MustCompile(`version (\d[\w.]*)`)
+
+// parseQemuVersion reads what an emulator says of itself.
+func parseQemuVersion(output string) (f binaryInfo) {
+	if match := plainVersion.FindStringSubmatch(output); match != nil {
+		f.version = match[1]
+	}
+	return f
+}

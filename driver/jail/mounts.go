@@ -1,0 +1,64 @@
+package jail
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/cluster/cluster/driver/container"
+)
+
+// systemDirs are what programs need of a machine. /run has where names are asked for, to which /etc/resolv.conf may lead.
+var systemDirs = []string{"/bin", "/etc", "/lib", "/lib32", "/lib64", "/sbin", "/usr", "/run/resolvconf", "/run/systemd/resolve", "/nix/store", "/gnu/store"}
+
+// systemMounts are the machine's programs and libraries, which tasks only read.
+func systemMounts() []container.Mount {
+	var all []container.Mount
+	for _, dir := range systemDirs {
+		if info, err := os.Stat(dir); err == nil && info.IsDir() {
+			all = append(all, container.Mount{Source: dir, Target: dir, ReadOnly: true})
+		}
+	}
+	return all
+}
+
+// hostMounts is what a task has of the machine.
+func (o Options) hostMounts(name string, requested []string) ([]container.Mount, error) {
+	if name != Exec2 {
+		return systemMounts(), nil
+	}
+	var all []container.Mount
+	if o.UnveilDefaults {
+		all = systemMounts()
+	}
+	for _, text := range slices.Concat(o.UnveilPaths, requested) {
+		m, err := parseUnveil(text)
+		if err != nil {
+			return nil, err
+		}
+		if slices.ContainsFunc([]string{taskMounts.AllocDir, taskMounts.LocalDir, taskMounts.SecretsDir, "/tmp", "/dev", "/proc", "/sys"}, func(own string) bool { return isWithin(m.Target, own) }) {
+			continue // the task has its own
+		}
+		if _, err := os.Stat(m.Source); err != nil {
+			return nil, fmt.Errorf("option \"unveil\": the path does not exist on this node: %w", err)
+		}
+		all = append(all, m)
+	}
+	return all, nil
+}
+
+func isWithin(target, dir string) bool {
+	return target == dir || strings.HasPrefix(target, dir+"/")
+}
+
+// parseUnveil reads a place such as "rwx:/srv/data": r to read, w to write, c to create, x to run.
+func parseUnveil(text string) (container.Mount, error) {
+	perms, target, ok := strings.Cut(text, ":")
+	if !ok || perms == "" || strings.Trim(perms, "rwxc") != "" || !filepath.IsAbs(target) || filepath.Clean(target) == "/" {
+		return container.Mount{}, fmt.Errorf(`option "unveil" expects entries such as "r:/srv/models" or "rwxc:/srv/data", not %q`, text)
+	}
+	target = filepath.Clean(target)
+	return container.Mount{Source: target, Target: target, ReadOnly: !strings.ContainsAny(perms, "wc")}, nil
+}
