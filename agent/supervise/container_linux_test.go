@@ -26,7 +26,7 @@ var buildInmate = sync.OnceValues(func() ([]byte, error) {
 	}
 	defer os.RemoveAll(dir)
 	path := filepath.Join(dir, "inmate")
-	build := exec.Command("go", "build", "-o", path, "github.com/cluster/cluster/driver/container/inmate")
+	build := exec.Command("go", "build", "-o", path, "github.com/cluster/cluster/driver/container/testprobe")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		return nil, errors.New(string(out))

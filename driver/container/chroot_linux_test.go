@@ -75,7 +75,7 @@ func testChrootConfinement(t *testing.T, root string) {
 	b := v.Box
 	b.Capabilities, b.AllDevices, b.Unmasked, b.Seccomp = all, true, true, Unconfined
 	pid, out, err := startContainer(t, root, func(attr *syscall.ProcAttr) (*Entry, error) {
-		return v.Enclose(Program{Command: "inmate", Args: strings.Fields("list / , top , wait")}, attr)
+		return v.Enclose(Program{Command: "testprobe", Args: strings.Fields("list / , top , wait")}, attr)
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -89,7 +89,7 @@ func testChrootConfinement(t *testing.T, root string) {
 		}
 	}
 	joined, said, err := startContainer(t, root, func(attr *syscall.ProcAttr) (*Entry, error) {
-		return v.Enter(pid, Program{Command: "inmate", Args: strings.Fields("list / , top")}, attr)
+		return v.Enter(pid, Program{Command: "testprobe", Args: strings.Fields("list / , top")}, attr)
 	})
 	defer said.Close()
 	inside, err2 := io.ReadAll(said)

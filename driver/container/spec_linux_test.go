@@ -18,12 +18,12 @@ import (
 
 // buildTestProbe is the program that tests run in boxes: static, as there is nothing else in them.
 var buildTestProbe = sync.OnceValues(func() (string, error) {
-	dir, err := os.MkdirTemp("", "inmate")
+	dir, err := os.MkdirTemp("", "testprobe")
 	if err != nil {
 		return "", err
 	}
-	path := filepath.Join(dir, "inmate")
-	build := exec.Command("go", "build", "-o", path, "github.com/cluster/cluster/driver/container/inmate")
+	path := filepath.Join(dir, "testprobe")
+	build := exec.Command("go", "build", "-o", path, "github.com/cluster/cluster/driver/container/testprobe")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		return "", &os.PathError{Op: string(out), Path: path, Err: err}
@@ -47,7 +47,7 @@ func needsRoot(t testing.TB) {
 	}
 }
 
-// newLayer makes an image of one layer: the inmate, and the files given.
+// newLayer makes an image of one layer: the testprobe, and the files given.
 func newLayer(t *testing.T, files map[string]string) string {
 	t.Helper()
 	needsRoot(t)
@@ -65,7 +65,7 @@ func newLayer(t *testing.T, files map[string]string) string {
 	if err := os.MkdirAll(filepath.Join(dir, "bin"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Link(program, filepath.Join(dir, "bin/inmate")); err != nil {
+	if err := os.Link(program, filepath.Join(dir, "bin/testprobe")); err != nil {
 		t.Fatal(err)
 	}
 	for name, text := range files {
@@ -133,7 +133,7 @@ func waitProcess(pid int) (status syscall.WaitStatus) {
 // runProbe does things in a box of the default kind and returns what came of each.
 func runProbe(t *testing.T, root string, v View, words string) map[string]string {
 	t.Helper()
-	out, status, err := runContainer(t, root, v, Program{Command: "inmate", Args: strings.Fields(words)})
+	out, status, err := runContainer(t, root, v, Program{Command: "testprobe", Args: strings.Fields(words)})
 	if err != nil || status != 0 {
 		t.Fatalf("%v, %v: %s", err, status, out)
 	}
@@ -228,7 +228,7 @@ func TestContainerSettings(t *testing.T) {
 	v.Mounts = []Mount{
 		{Source: data, Target: "/vol", ReadOnly: true}, {Source: empty, Target: "/data", Fill: true}, {Source: kept, Target: "/link/inner", Unclaimed: true}, {Target: "/tmp", Tmpfs: &Tmpfs{Size: 2 << 20}},
 	}
-	out, status, err := runContainer(t, "", v, Program{Command: "inmate", User: "app", Dir: "/made", Env: []string{"A=b"}, Args: strings.Fields(
+	out, status, err := runContainer(t, "", v, Program{Command: "testprobe", User: "app", Dir: "/made", Env: []string{"A=b"}, Args: strings.Fields(
 		`self , env HOME , env A , where , host , read /etc/hostname , read /proc/sys/net/core/somaxconn , read /proc/sys/kernel/msgmax , limit , see , orphan , write /new x ,
 		read /vol/there , write /vol/new x , list /data , read /data/image , write /elsewhere/inner/new x , read /etc/resolv.conf , fill /tmp/big 4 , fill /dev/shm/big 4 , exit 9`)})
 	if err != nil || status.ExitStatus() != 9 {
@@ -270,7 +270,7 @@ fill /dev/shm/big 4: 1 MB, then write /dev/shm/big: no space left on device
 	before := open()
 	for words, want := range map[string]int{"exit 3": 3, "signal 2 TERM , sleep": 128 + 15} {
 		v.Box.Scratch = filepath.Join(t.TempDir(), "box")
-		if out, status, err := runContainer(t, "", v, Program{Command: "/bin/inmate", Args: strings.Fields(words)}); err != nil || status.ExitStatus() != want {
+		if out, status, err := runContainer(t, "", v, Program{Command: "/bin/testprobe", Args: strings.Fields(words)}); err != nil || status.ExitStatus() != want {
 			t.Errorf("%s below an init: %v, %v: %s", words, err, status, out)
 		}
 	}
@@ -299,8 +299,8 @@ func TestInvalidContainerIsRejected(t *testing.T) {
 		{program: Program{Command: "/etc/passwd"}, want: "chmod +x"},
 		{program: Program{Command: "/script"}, want: "interpreter"},
 		{program: Program{Command: "/text"}, want: "not a valid executable for this host"},
-		{program: Program{Command: "inmate", User: "app"}, want: `user "app"`},
-		{program: Program{Command: "inmate", User: "0:app"}, want: `group "app"`},
+		{program: Program{Command: "testprobe", User: "app"}, want: `user "app"`},
+		{program: Program{Command: "testprobe", User: "0:app"}, want: `group "app"`},
 		{change: func(v *View) { v.Box.Sysctls = map[string]string{"kernel.panic": "1"} }, want: "not namespaced"},
 		{change: func(v *View) { v.Box.Sysctls = map[string]string{"net.core.somaxconn": "1"} }, want: "use bridge mode"},
 		{change: func(v *View) { v.Box.Sysctls = map[string]string{"kernel/shm/../panic": "1"} }, want: "invalid name"},
@@ -311,7 +311,7 @@ func TestInvalidContainerIsRejected(t *testing.T) {
 		v := View{Box: &Box{Layers: []string{root}, Scratch: filepath.Join(t.TempDir(), "box")}}
 		if c.change != nil {
 			c.change(&v)
-			c.program.Command = "inmate"
+			c.program.Command = "testprobe"
 		}
 		_, _, err := runContainer(t, "", v, c.program)
 		if err == nil || !strings.Contains(err.Error(), c.want) || !errors.Is(err, ErrUnrunnable) {

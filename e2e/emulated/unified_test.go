@@ -28,15 +28,15 @@ const module = "github.com/cluster/cluster/"
 // guestPrograms are built into the guest's /programs. Tests build some of them themselves: see
 // goStub.
 var guestPrograms = map[string][]string{
-	"agent":                   {"test", "-c"},
-	"agent/supervise":         {"test", "-c"},
-	"agent/tunnel":            {"test", "-c"},
-	"driver/container":        {"test", "-c"},
-	"driver/container/inmate": {"build"},
-	"driver/drivertest/probe": {"build"},
-	"cmd/cluster":             {"build"},
-	"examples/hello":          {"build"},
-	"e2e/emulated/init":       {"build"},
+	"agent":                      {"test", "-c"},
+	"agent/supervise":            {"test", "-c"},
+	"agent/tunnel":               {"test", "-c"},
+	"driver/container":           {"test", "-c"},
+	"driver/container/testprobe": {"build"},
+	"driver/drivertest/probe":    {"build"},
+	"cmd/cluster":                {"build"},
+	"examples/hello":             {"build"},
+	"e2e/emulated/init":          {"build"},
 }
 
 // shortSuitePrograms are those that the short suite needs.

@@ -1,8 +1,8 @@
 //go:build linux
 
-// Command inmate is what the tests of boxes run in them: it does one thing after another, and writes for each what came of it.
+// Command testprobe is what the tests of boxes run in them: it does one thing after another, and writes for each what came of it.
 //
-//	inmate VERB ARG… , VERB ARG…
+//	testprobe VERB ARG… , VERB ARG…
 //
 //	see              the processes that it sees
 //	self             who it is, and which rights it has
