@@ -1,3 +1,5 @@
+// This file decodes and validates the config blocks of tasks and driver plugins.
+
 package driver
 
 import (
@@ -14,8 +16,9 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// DecodeTask reads the task's config into the struct that into points at, as Decode does. All that is wrong with it is in
-// the one error it returns, which wraps ErrInvalid; the options of unsupportedNames are wrong too, with a text of their own.
+// DecodeTask decodes the task's config into the struct that into points to, as [Decode] does. It
+// reports all problems in one error, which wraps ErrInvalid. Options listed in unsupportedNames are
+// errors too, with their own message.
 func DecodeTask(t Task, into any, unsupportedNames ...string) error {
 	d := decoder{unsupportedNames: unsupportedNames}
 	errs := d.decodeTask(t.Config, into)
@@ -25,31 +28,33 @@ func DecodeTask(t Task, into any, unsupportedNames ...string) error {
 	return Invalidf("config of task %q: %s", t.Name, joinErrors(errs))
 }
 
-// Fault is something wrong with options.
+// Fault is an error or warning about a config option.
 type Fault struct {
-	Option string // the first of the names that lead to it; "" for one that is missing
+	Option string // top-level name of the option's path; "" for a missing option
 	Text   string
 	Weight Weight
 }
 
-// Weight is what comes of a fault.
+// Weight is the severity of a [Fault].
 type Weight int
 
-// The weights, the gravest first.
+// Severities, from most to least severe.
 const (
-	Wrong Weight = iota // no node starts the task
-	Later               // the same, for what drivers elsewhere have and this one does not have yet
-	Odd                 // the task starts, and probably not as it was meant
+	Wrong Weight = iota // error: no node can start the task
+	Later               // error: Nomad's driver has the option, but this one does not yet
+	Odd                 // warning: the task starts, but probably not as intended
 )
 
-// CheckConfig finds what DecodeTask would say of a config as it is in a job, before a node has put in what only it knows: a value with a
-// reference ("${…}") may become a number or true. into is what DecodeTask decodes into, and of no use afterwards.
+// CheckConfig returns the problems that DecodeTask would report for a config as written in a job,
+// before a node interpolates it. A value with a reference ("${…}") is accepted where a number or
+// bool is expected. into is the struct that DecodeTask would decode into; its contents are
+// meaningless afterwards.
 func CheckConfig(config map[string]any, into any, unsupportedNames ...string) []Fault {
 	d := decoder{unsupportedNames: unsupportedNames, allowRefs: true}
 	return d.decodeTask(config, into)
 }
 
-// decodeTask decodes the config of a task, for which options that are not supported yet are wrong too.
+// decodeTask decodes a task's config, in which unsupported options are errors.
 func (d *decoder) decodeTask(config map[string]any, into any) []Fault {
 	d.isTask = true
 	d.decodeBlock("", config, reflect.ValueOf(into).Elem())
@@ -62,7 +67,7 @@ func (d *decoder) decodeTask(config map[string]any, into any) []Fault {
 
 const useServiceHint = "; use a service block to give the allocation a DNS name that works on any node"
 
-// unsupportedHints is what there is in place of options that are not supported, where it is not plain.
+// unsupportedHints suggests alternatives to unsupported options, where they are not obvious.
 var unsupportedHints = map[string]string{
 	"logging": "; use `cluster alloc logs` to read a task's output, and the task's logs block to configure log rotation",
 
@@ -73,7 +78,7 @@ var unsupportedHints = map[string]string{
 	"advertise_ipv6_address": useServiceHint,
 }
 
-// joinErrors are faults in one line.
+// joinErrors joins the error texts into one line.
 func joinErrors(errs []Fault) string {
 	list := make([]string, len(errs))
 	for i, f := range errs {
@@ -82,15 +87,16 @@ func joinErrors(errs []Fault) string {
 	return strings.Join(list, "; ")
 }
 
-// Decode reads options into the struct that into points at; its fields say by their tags what there may be:
-// `config:"name"`, `config:"name,required"` or `config:"name,secret"`, whose values are in no error. A field is a string, bool, int, int64,
-// time.Duration ("30s"), []string, map[string]string, a struct (a block), a pointer to one (a block that may be absent) or a slice of structs (a block that
-// may be repeated).
-// Fields of options that are not given keep their values: they are the defaults.
+// Decode decodes options into the struct that into points to. Field tags declare the options:
+// `config:"name"`, `config:"name,required"`, or `config:"name,secret"` for values that must not
+// appear in errors. A field can be a string, bool, int, int64, time.Duration ("30s"), []string,
+// map[string]string, a struct (a block), a pointer to a struct (an optional block) or a slice of
+// structs (a repeatable block). Fields of omitted options keep their values, which act as defaults.
 //
-// Values convert as they do in job files: "8" is a number where one is wanted and 8 a string; a block or a map may also
-// come as a list of maps; null is absent. Of the options in unsupportedNames those that were given are returned, to be warned of;
-// names may be those of options in blocks ("gc.image"). Unknown options and wrong types are an error that names all.
+// Values are converted as in job files: "8" is accepted as a number and 8 as a string, a block or
+// map may be given as a list of maps, and null counts as omitted. Decode returns the options in
+// unsupportedNames that were set, so that the caller can warn about them. These names may be nested
+// ("gc.image"). Unknown options and wrong types are all reported in one error.
 func Decode(options map[string]any, into any, unsupportedNames ...string) (unsupported []string, err error) {
 	d := decoder{unsupportedNames: unsupportedNames}
 	d.decodeBlock("", options, reflect.ValueOf(into).Elem())
@@ -100,14 +106,14 @@ func Decode(options map[string]any, into any, unsupportedNames ...string) (unsup
 	return d.unsupported, nil
 }
 
-// decoder collects what it finds on the way through the options.
+// decoder collects errors and unsupported options while it decodes.
 type decoder struct {
 	unsupportedNames []string
 	unsupported      []string
 	errs             []Fault
-	secret           bool // values are not to be shown
-	allowRefs        bool // values may have references that a node resolves
-	isTask           bool // and not of a node's configuration
+	secret           bool // omit values from errors
+	allowRefs        bool // values may contain references that a node interpolates
+	isTask           bool // decoding a task's config, not the agent's
 }
 
 func (d *decoder) addError(option, format string, args ...any) {
@@ -115,7 +121,8 @@ func (d *decoder) addError(option, format string, args ...any) {
 	d.errs = append(d.errs, Fault{Option: option, Text: fmt.Sprintf(format, args...)})
 }
 
-// decodeBlock decodes into a struct. path is the names of the blocks around it, each with a dot behind it.
+// decodeBlock decodes options into a struct. path holds the names of the enclosing blocks, each
+// followed by a dot.
 func (d *decoder) decodeBlock(path string, options map[string]any, into reflect.Value) {
 	known := map[string]reflect.Value{}
 	secret := map[string]bool{}
@@ -151,7 +158,8 @@ func (d *decoder) decodeBlock(path string, options map[string]any, into reflect.
 	}
 }
 
-// misplacedOptionHint says where in a job stands what somebody wrote into a task's config; "" if the name is of nothing that a job has.
+// misplacedOptionHint returns where in the job an option belongs that was written in a task's
+// config block, or "" if jobs have no such field.
 func misplacedOptionHint(name string) string {
 	if advice := cluster.ComposeWord(name); advice != "" {
 		return advice
@@ -164,7 +172,7 @@ func misplacedOptionHint(name string) string {
 	return ""
 }
 
-// suggest says what could have been meant.
+// suggest returns a hint for an unknown option: the closest name, or the valid options.
 func (d *decoder) suggest(path, name string, known map[string]reflect.Value) string {
 	names := slices.Sorted(maps.Keys(known))
 	best, distance := "", len(name)/3+2
@@ -227,7 +235,7 @@ func (d *decoder) decodeValue(path string, from any, into reflect.Value) {
 			return
 		}
 	case reflect.Pointer:
-		copied := reflect.New(into.Type().Elem()) // what it points at is the caller's default
+		copied := reflect.New(into.Type().Elem()) // copy, so that the caller's default is not modified
 		if !into.IsNil() {
 			copied.Elem().Set(into.Elem())
 		}
@@ -243,7 +251,7 @@ func (d *decoder) decodeValue(path string, from any, into reflect.Value) {
 	d.addError(path, "option %q must be %s, not %s", path, describeType(into.Type()), d.describeValue(from))
 }
 
-// isUnresolved reports whether only a node can say what a value is.
+// isUnresolved reports whether value contains a reference that only a node can interpolate.
 func (d *decoder) isUnresolved(value any) bool {
 	text, ok := value.(string)
 	return ok && d.allowRefs && strings.Contains(text, "${")
@@ -349,7 +357,7 @@ func asInt(v any) (int64, bool) {
 	return 0, false
 }
 
-// asMaps takes a map or a list of maps: a block may be written both ways.
+// asMaps accepts a map or a list of maps, because a block can be written either way.
 func asMaps(v any) ([]map[string]any, bool) {
 	switch v := v.(type) {
 	case map[string]any:
@@ -418,7 +426,7 @@ func truncate(text string) string {
 	return text
 }
 
-// editDistance is the number of letters to insert, delete or change to make one word the other.
+// editDistance returns the Levenshtein distance between a and b.
 func editDistance(a, b string) int {
 	if len(a) > 64 || len(b) > 64 {
 		return len(a) + len(b)

@@ -121,7 +121,7 @@ func TestInvalidf(t *testing.T) {
 	}
 }
 
-// A config as it is in a job may have references that a node resolves: those may become anything that text can be.
+// An uninterpolated reference is accepted for any type that a string can be converted to.
 func TestCheckConfig(t *testing.T) {
 	for _, c := range []struct {
 		name   string

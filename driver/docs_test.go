@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// TestManualListsDriverOptions holds the manual's table of `config` against the options in the code of the drivers.
+// TestManualListsDriverOptions compares the manual's table of `config` options with the drivers'
+// source.
 func TestManualListsDriverOptions(t *testing.T) {
 	page, err := os.ReadFile("../docs/reference/job-specification.md")
 	if err != nil {
@@ -16,7 +17,7 @@ func TestManualListsDriverOptions(t *testing.T) {
 	}
 	option := regexp.MustCompile("(?m)^\t\\w+ +\\S+ +`config:\"(\\w+)")
 	for driver, at := range map[string][3]string{
-		"docker":   {"docker/config.go", "type taskConfig struct {", "mounts cpuset_cpus"}, // another spelling, and one without effect
+		"docker":   {"docker/config.go", "type taskConfig struct {", "mounts cpuset_cpus"}, // an alias, and an option without effect
 		"raw_exec": {"rawexec/task.go", "type taskConfig struct {", ""},
 		"exec":     {"jail/task.go", "type execConfig struct {", ""},
 		"exec2":    {"jail/task.go", "type exec2Config struct {", ""},
@@ -48,7 +49,8 @@ func TestManualListsDriverOptions(t *testing.T) {
 	}
 }
 
-// TestManualListsBuiltInRuntimeSupport: each option of the docker driver has a place in the table.
+// TestManualListsBuiltInRuntimeSupport checks that the container guide covers every docker driver
+// option.
 func TestManualListsBuiltInRuntimeSupport(t *testing.T) {
 	page, err := os.ReadFile("../docs/guides/containers.md")
 	if err != nil {

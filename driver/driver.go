@@ -1,5 +1,5 @@
-// Package driver says what a driver is: the part of a node that starts, watches and ends tasks of one kind.
-// Package drivertest holds the suite that every driver must pass.
+// Package driver defines the task driver interface. A driver starts, monitors and stops one kind of
+// task on a node. Package drivertest has the conformance suite that every driver must pass.
 package driver
 
 import (
@@ -12,171 +12,203 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Driver runs tasks. All methods may be called concurrently, for different tasks and for the same.
+// Driver runs tasks. All methods may be called concurrently, including for the same task.
 //
-// A task is named by its ID, unique for every start of it ("<alloc>/<task>/<attempt>"). What runs does not depend on
-// the process that called Start: after the agent was killed and started again, the same IDs mean the same tasks.
-// It ends with its main process: what that leaves behind is killed.
-// A driver whose tasks have a file system of their own is a [Mounter] too; one that can say beforehand whether a task could start is a
-// [Preparer]; one that can run commands in a running task is an [Executor]; one that gives tasks volumes is an [Attacher]; one whose tasks say how they
-// are is an [Examiner]; one that can stop them for a moment is a [Freezer]; one whose tasks join the network of their allocation is a [Networker]; one with
-// something to tidy up is a [Cleaner].
+// A task is identified by an ID that is unique to each start ("<alloc>/<task>/<attempt>"). Tasks
+// outlive the process that called Start: after an agent restart, the same IDs refer to the same
+// tasks. A task exits when its main process does, and any remaining processes are killed.
+//
+// A driver can implement optional interfaces:
+//
+//   - [Mounter], if tasks have their own file system
+//   - [Preparer], to check in advance that a task can start
+//   - [Executor], to run commands in a running task
+//   - [Attacher], to mount volumes
+//   - [Examiner], if tasks report their own health
+//   - [Freezer], to pause tasks
+//   - [Networker], if tasks can join their allocation's network
+//   - [Cleaner], for garbage collection
 type Driver interface {
-	// Fingerprint reports whether the driver can run tasks here and what nodes should say of it; the caller stamps
-	// UpdateTime. It may block for a few seconds; a machine without what the driver needs is Detected false, not an
-	// error, and one whose driver stopped answering is Detected but not Healthy.
+	// Fingerprint reports whether the driver can run tasks on this node, and its node attributes.
+	// The caller sets UpdateTime. It may block for a few seconds. If the host lacks what the driver
+	// needs, Detected is false, which is not an error. A driver that has stopped responding is
+	// Detected but not Healthy.
 	Fingerprint(ctx context.Context) cluster.DriverState
-	// Start makes the task run, or finds that it already runs or has ended under this ID, which is success too.
-	// notice is told what takes long ("pulling image … 40 %"); it may be nil. When Start fails nothing of the task
-	// is left, unless whoever runs it did not answer: Destroy makes sure. An error that starting again cannot cure
-	// wraps ErrInvalid. ctx ends the attempt, never the task.
+	// Start starts the task. It also succeeds if a task with this ID is running or has exited.
+	// notice, which may be nil, receives progress of slow steps ("pulling image … 40 %"). A failed
+	// Start leaves nothing behind, unless the runtime did not respond; call Destroy to be sure. An
+	// error that a retry cannot fix wraps ErrInvalid. Canceling ctx aborts the attempt, but never
+	// stops the task.
 	Start(ctx context.Context, t Task, notice func(string)) error
-	// Wait blocks until the task has ended, all of its processes with it, and its output is in the log files; what
-	// drivers move themselves moves while somebody waits. It may be called again after it returned. While nobody can
-	// say whether the task lives (its engine is away) it goes on waiting. ErrUnknown if there is no such task.
+	// Wait blocks until all of the task's processes have exited and its output is in the log files.
+	// Drivers that copy output themselves do so only during Wait. It may be called again after it
+	// has returned. It keeps waiting while the task's state is unknown, as when Docker Engine is
+	// unavailable. It returns ErrUnknown if there is no such task.
 	Wait(ctx context.Context, id string) (Exit, error)
-	// Signal sends a signal such as "SIGHUP" to the task's main process; "" is the one with which tasks of this driver
-	// are asked to end unless their kill_signal says otherwise. A task that has ended already is no error; a signal
-	// that does not exist wraps ErrInvalid. ErrUnknown if there is no such task.
+	// Signal sends a signal such as "SIGHUP" to the task's main process. "" is the driver's default
+	// stop signal, used unless the task sets kill_signal. Signaling a task that has exited is not
+	// an error. The error for an unknown signal wraps ErrInvalid. It returns ErrUnknown if there is
+	// no such task.
 	Signal(ctx context.Context, id, signal string) error
-	// Destroy kills what is left of the task, whatever it does about it, and forgets it; a Wait going on returns its
-	// exit or ErrUnknown. A task that is not there is no error. When Destroy returned nil, nothing of it is left but
-	// its log files.
+	// Destroy forcibly kills the task and discards its state. A concurrent Wait returns the exit or
+	// ErrUnknown. Destroying an unknown task is not an error. Once Destroy has returned nil, only
+	// the task's log files remain.
 	Destroy(ctx context.Context, id string) error
-	// Stats measures the task while it runs. ErrUnknown if there is no such task, or it has ended.
+	// Stats returns the resource usage of a running task. It returns ErrUnknown if there is no such
+	// task or it has exited.
 	Stats(ctx context.Context, id string) (Stats, error)
 }
 
-// Mounter is a driver whose tasks do not see the node's file system. The others see host paths.
+// Mounter is a driver whose tasks have their own file system. Tasks of other drivers use host
+// paths.
 type Mounter interface {
-	// Mounts are the paths at which a task sees its directories.
+	// Mounts returns the paths of the task directories as seen by a task.
 	Mounts() Mounts
 }
 
-// Resident is a driver that runs tasks as somebody else than the agent's user if they name nobody.
+// Resident is a driver that runs tasks as a default user other than the agent's.
 type Resident interface {
-	// User is a name or number of this machine.
+	// User returns the name or UID of the host user for tasks that do not set one.
 	User() string
 }
 
-// Preparer is a driver that can make ready what a task needs, and find that it could not start, before its time.
+// Preparer is a driver that can fetch what a task needs, and detect that it cannot start, before
+// the task is started.
 type Preparer interface {
-	// Prepare does all of a Start, with the same errors, that starts nothing and could not disturb an older instance of the task which
-	// runs meanwhile. It leaves nothing that Destroy would have to remove. The start itself may come much later, or never.
+	// Prepare performs the steps of Start that run nothing and cannot disturb an older allocation
+	// of the task that is still running. It returns the same errors as Start, and leaves nothing
+	// for Destroy to remove. Start may be called much later, or never.
 	Prepare(ctx context.Context, t Task, notice func(string)) error
 }
 
-// Executor is a driver that runs commands in tasks that run: for people who look into them, and for templates that have changed.
+// Executor is a driver that can run commands in running tasks, for `cluster alloc exec` and
+// template change scripts.
 type Executor interface {
-	// Exec runs a command in a running task, which is given as it was started: as its user, with its environment, in its directory and
-	// its container, and within its limits. It blocks until the command has ended, with all that it started, and its output is written.
-	// When ctx ends, or the task, so does the command. A command that cannot be run is an error that wraps ErrInvalid; a task that does
-	// not run is ErrUnknown.
+	// Exec runs a command in a running task. t must be the task as it was passed to Start. The
+	// command has the task's user, environment, working directory, container and limits. Exec
+	// blocks until the command and all its descendants have exited and its output is written. The
+	// command is killed when ctx is canceled or the task exits. If the command cannot be run, the
+	// error wraps ErrInvalid. If the task is not running, it is ErrUnknown.
 	Exec(ctx context.Context, t Task, e Errand) (Exit, error)
 }
 
-// Examiner is a driver whose tasks may say themselves how they are, as containers do whose image has a health check.
+// Examiner is a driver whose tasks can report their own health, as containers with an image health
+// check do.
 type Examiner interface {
-	// Examine asks how a running task is. ErrUnknown if there is no such task.
+	// Examine returns the health of a running task, or ErrUnknown if there is no such task.
 	Examine(ctx context.Context, id string) (Condition, error)
 }
 
-// Condition is how a task is by its own word.
+// Condition is the health that a task reports.
 type Condition struct {
-	Status string // cluster.CheckSuccess, CheckFailure or, before it is known, CheckPending; "": the task never says
-	Output string // the newest answer
+	Status string // cluster.CheckSuccess, CheckFailure or CheckPending; "" if the task has no health check
+	Output string // output of the latest check
 }
 
-// HealthChecker is an Executor whose tasks are as a command in them says, which whoever runs the tasks has to ask.
+// HealthChecker is an [Executor] whose tasks define a health check command that the caller must
+// run.
 type HealthChecker interface {
-	// HealthCheck is the command of a running task, as a check of type script, by the task's ID, its config, and the name that its job has for the driver. Nil: it
-	// has none. While the task is younger than grace, and has not passed yet, a failure says nothing.
+	// HealthCheck returns the health check of a running task as a script check, or nil if it has
+	// none. name is the driver name used in the job. Failures are ignored while the task is younger
+	// than grace and has not passed yet.
 	HealthCheck(id, name string, config map[string]any) (check *cluster.Check, grace time.Duration)
 }
 
-// Attacher is a driver that gives tasks their volumes. A task that has some is started by no other.
+// Attacher is a driver that can mount volumes. Only such a driver starts tasks that have volumes.
 type Attacher interface {
-	// Attaches is nil if the driver can do that on this machine. It must not block.
+	// Attaches returns nil if the driver can mount volumes on this host. It must not block.
 	Attaches() error
 }
 
-// Freezer is a driver that can stop a task for a moment, as somebody reads its files.
+// Freezer is a driver that can pause a task while its files are read.
 type Freezer interface {
-	// Freeze stops all processes of a running task where they are, or lets them go on. What was so before is no error, and neither is a task that has
-	// ended. When it returned nil for frozen, nothing of the task writes any more. Destroy works all the same. ErrUnknown if there is no such task.
+	// Freeze pauses or resumes all processes of a running task. It is not an error if the task is
+	// already in that state or has exited. Once pausing has succeeded, the task writes nothing
+	// more. Destroy works on a paused task. Freeze returns ErrUnknown if there is no such task.
 	Freeze(ctx context.Context, id string, frozen bool) error
 }
 
-// Scratcher is a driver whose tasks are kept apart from their machine. The node ends one that fills its disk.
+// Scratcher is a driver whose tasks are isolated from the host's file system. The node stops such a
+// task if it fills the disk.
 type Scratcher interface {
-	// Scratch is the folder with what a running task has written outside its allocation's directory and its volumes, "" if it can write nowhere
-	// else. Destroy removes it. It must not block.
+	// Scratch returns the directory that holds what a running task wrote outside its allocation
+	// directory and volumes, or "" if it can write nowhere else. Destroy removes the directory.
+	// Scratch must not block.
 	Scratch(id string) string
 }
 
-// Networker is a driver whose tasks join a network of their allocation. A task that has one is started by no other.
+// Networker is a driver whose tasks can join their allocation's network. Only such a driver starts
+// tasks that have one.
 type Networker interface {
-	// Networks is nil if the driver can do that on this machine. It must not block.
+	// Networks returns nil if tasks can join allocation networks on this host. It must not block.
 	Networks() error
-	// Disband removes what the driver keeps of an allocation's network beside its tasks, once none of them runs. What is not there is no error.
+	// Disband removes the driver's resources for an allocation's network, after all its tasks have
+	// exited. It is not an error if there are none.
 	Disband(ctx context.Context, alloc cluster.ID) error
 }
 
-// Secluder is a Networker whose tasks have a network of their allocation even if its group asks for none, as containers of engines have one.
+// Secluder is a [Networker] whose tasks get an allocation network even if their group requests
+// none, as Docker containers do.
 type Secluder interface {
-	// Secludes reports whether a task of this config, by the name that its job has for the driver, has one, and to which ports in there those of its group lead, by their labels, where the config says so.
+	// Secludes reports whether a task with this config gets such a network. name is the driver name
+	// used in the job. inside maps the group's port labels to container ports, where the config
+	// sets them.
 	Secludes(name string, config map[string]any) (inside map[string]int, secluded bool)
 }
 
-// Network is what a task sees of a network in place of its machine's. Each part that is "" is the machine's own.
+// Network is the network configuration that a task sees. Empty fields mean that the host's is used.
 type Network struct {
-	Namespace string // the file of the network namespace that it joins
+	Namespace string // path of the network namespace to join
 	Hostname  string
-	Hosts     string // a file of the node that it sees as /etc/hosts
-	Resolv    string // … as /etc/resolv.conf
+	Hosts     string // host file to mount at /etc/hosts
+	Resolv    string // host file to mount at /etc/resolv.conf
 }
 
-// Volume is a folder, or a file, of the node that a task sees at another place. It may be read-only there.
+// Volume is a host directory or file that is mounted into a task.
 type Volume struct {
-	Source      string // on the node; it is there
-	Target      string // as the task sees it, absolute
+	Source      string // existing path on the host
+	Target      string // absolute path in the task
 	ReadOnly    bool
-	Propagation string // of mounts below it: private, host-to-task or bidirectional
-	// Unclaimed says that the folder is new, and nobody has said whose it is: a driver that alone knows as whom a task runs gives it to that one.
+	Propagation string // mount propagation: private, host-to-task or bidirectional
+	// Unclaimed is true if the directory is new and has no configured owner. A driver that resolves
+	// the task's user itself makes that user the owner.
 	Unclaimed bool
 }
 
-// Errand is a command for an [Executor].
+// Errand is a request to an [Executor] to run a command in a task.
 type Errand struct {
-	Command []string // a program, as a task of this driver would name it, and its arguments
-	// Stdin is read until its end or the command's, whereupon it is closed: that must end a Read going on. Nil: the command has no input.
+	Command []string // program, named as in the driver's task config, and arguments
+	// Stdin is read until EOF or until the command exits, and is then closed. Close must unblock a
+	// pending Read. If nil, the command has no input.
 	Stdin io.ReadCloser
-	// Stdout and Stderr get the output, each from one goroutine; nil throws it away. Once ctx has ended a Write must return. After
-	// one that failed the command is told, as its own write fails.
+	// Stdout and Stderr receive the output, each from a single goroutine; nil discards it. Write
+	// must return once ctx is canceled. After a failed Write, the command's own writes fail.
 	Stdout, Stderr io.Writer
-	// Terminal gives the command a terminal, of the sizes that come, in place of the streams: all of its output is Stdout's. One size that is
-	// there at the beginning it has from the first. Nil: it has none.
+	// Terminal, if not nil, gives the command a TTY and delivers its size changes. All output then
+	// goes to Stdout. A size that is already in the channel becomes the initial size.
 	Terminal <-chan cluster.TerminalSize
 }
 
-// Cleaner is a driver that keeps more than its tasks, such as images.
+// Cleaner is a driver that garbage collects resources such as images.
 type Cleaner interface {
-	// Run removes what nobody needs any more, and tasks of allocations that are not known, until ctx ends.
+	// Run removes unused resources, and the tasks of allocations for which known returns false,
+	// until ctx is canceled.
 	Run(ctx context.Context, known func(alloc cluster.ID) bool)
 }
 
-// Mounts are the directories of a task, as it sees them.
+// Mounts holds the paths of the task directories as seen by the task.
 type Mounts struct{ AllocDir, LocalDir, SecretsDir string }
 
 var (
-	// ErrUnknown is the cause when a task ID names nothing.
+	// ErrUnknown means that there is no task with the given ID.
 	ErrUnknown = errors.New("no such task")
-	// ErrInvalid is the cause of a start that would fail again in the same way: a wrong config, a missing image.
-	// Invalidf makes errors that wrap it.
+	// ErrInvalid marks a start failure that a retry cannot fix, such as an invalid config or a
+	// missing image. Use [Invalidf] to wrap it.
 	ErrInvalid = errors.New("invalid task configuration")
 )
 
-// Invalidf makes an error whose text is the formatted one alone and that is ErrInvalid. The format may wrap a cause.
+// Invalidf returns an error that matches ErrInvalid and has only the formatted text. The format may
+// wrap a cause with %w.
 func Invalidf(format string, args ...any) error { return &invalidError{fmt.Errorf(format, args...)} }
 
 type invalidError struct{ error }
@@ -184,7 +216,7 @@ type invalidError struct{ error }
 func (e *invalidError) Is(target error) bool { return target == ErrInvalid }
 func (e *invalidError) Unwrap() error        { return errors.Unwrap(e.error) }
 
-// Task is all that a driver needs to know to start a task. Config, Env and User are already interpolated.
+// Task describes a task to start. Config, Env and User are already interpolated.
 type Task struct {
 	ID         string // "<alloc>/<task>/<attempt>"
 	AllocID    cluster.ID
@@ -192,56 +224,59 @@ type Task struct {
 	JobID      string
 	Group      string
 	Name       string
-	Driver     string // by the name that the job has for it
+	Driver     string // driver name as written in the job
 	NodeID     cluster.ID
 	NodeName   string
 	User       string
-	Config     map[string]any    // the `config` block, values as JSON has them; Decode reads it
-	NodeConfig map[string]any    // for a Mounter: Config with the task's directories at the node's paths; nil is as Config
-	Env        map[string]string // complete, but drivers without isolation put the agent's own environment beneath it
-	Resources  cluster.Resources // what it got: MemoryMaxMB is 0 where it may use no more than MemoryMB
-	Cores      []int             // that it is bound to; none: to no special ones
-	Devices    []string          // files in /dev of what it was given, absolute
+	Config     map[string]any    // the `config` block with JSON value types; see Decode
+	NodeConfig map[string]any    // for a Mounter: Config interpolated with host paths; nil means the same as Config
+	Env        map[string]string // complete; drivers without isolation merge it over the agent's environment
+	Resources  cluster.Resources // as allocated; MemoryMaxMB is 0 if MemoryMB is the limit
+	Cores      []int             // cores to pin the task to; empty means no pinning
+	Devices    []string          // absolute paths in /dev of the assigned devices
 	Ports      []cluster.AllocatedPort
 	AllocDir   string // shared by the allocation's tasks; logs are in its logs/
-	LocalDir   string // the task's own, "<task dir>/local"
+	LocalDir   string // "<task dir>/local"
 	SecretsDir string // "<task dir>/secrets"
 	LogConfig  cluster.LogConfig
-	Volumes    []Volume // for an Attacher
-	Network    Network  // for a Networker
+	Volumes    []Volume // for an [Attacher]
+	Network    Network  // for a [Networker]
 
-	// Verbatim has, by variable, the sorted byte offsets in Env at which "$" is data. See ExpandEnv.
+	// Verbatim lists, for each variable in Env, the sorted byte offsets at which "$" is literal.
+	// See [Task.ExpandEnv].
 	Verbatim map[string][]int `json:",omitempty"`
 
-	// SetOwner gives the files that the node wrote for the task to its user. A driver that finds
-	// users in an image calls it in Start, before the task runs, and fails if it does. It may be nil.
+	// SetOwner changes the owner of the files that the node wrote for the task. A driver that
+	// resolves users in an image calls it in Start before the task runs, and fails if it returns an
+	// error. It may be nil.
 	SetOwner func(uid, gid int) error `json:"-"`
 }
 
-// PlainHosts is what /etc/hosts says in every container, whatever its network.
+// PlainHosts is the part of /etc/hosts that every container has, regardless of its network.
 const PlainHosts = "127.0.0.1 localhost\n::1 localhost ip6-localhost ip6-loopback\nfe00:: ip6-localnet\nff00:: ip6-mcastprefix\nff02::1 ip6-allnodes\nff02::2 ip6-allrouters\n"
 
-// Exit is how a task ended.
+// Exit describes how a task exited.
 type Exit struct {
 	Code      int
-	Signal    int // 0 unless a signal ended it
+	Signal    int // 0 unless the task was killed by a signal
 	OOMKilled bool
-	// Unknown says that nobody saw the end: Code means nothing, and it counts as a failure.
+	// Unknown is true if the exit was not observed. Code is then meaningless, and the exit counts
+	// as a failure.
 	Unknown bool
-	Message string // more, in words; may be empty
+	Message string // optional details
 	At      time.Time
 }
 
-// Successful reports whether the task ended by itself without failure.
+// Successful reports whether the task is known to have exited on its own with code 0.
 func (e Exit) Successful() bool { return e.Code == 0 && e.Signal == 0 && !e.Unknown && !e.OOMKilled }
 
-// Stats is what a task uses now.
+// Stats is the current resource usage of a task.
 type Stats struct {
-	CPUTime          time.Duration // since its start
-	MemoryBytes      uint64        // resident, without the page cache
+	CPUTime          time.Duration // total since the task started
+	MemoryBytes      uint64        // resident memory, excluding the page cache
 	Pids             int
 	ThrottledPeriods uint64
 	ThrottledTime    time.Duration
-	OOMKills         int              // processes that the kernel has killed for want of memory since its start, where that is known
-	Disk, Network    *cluster.Traffic // nil: not known, or shared with others
+	OOMKills         int              // processes OOM-killed since the task started, if known
+	Disk, Network    *cluster.Traffic // nil if unknown or shared with other tasks
 }

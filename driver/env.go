@@ -1,3 +1,5 @@
+// This file expands references to inherited environment variables.
+
 package driver
 
 import (
@@ -8,9 +10,9 @@ import (
 
 var envReference = regexp.MustCompile(`\$\{\w+\}`)
 
-// ExpandEnv returns the value of the task's variable with each ${NAME} replaced that inherited has.
-// This is for jobs that extend a variable of the host, as in PATH = "/opt/bin:${PATH}". Text that
-// came from a secret or from dispatch metadata is never replaced.
+// ExpandEnv returns the value of the task's variable name, with each ${NAME} replaced by its value
+// in inherited, if present. This lets a job extend a host variable, as in PATH =
+// "/opt/bin:${PATH}". Text from secrets or dispatch metadata is never expanded.
 func (t Task) ExpandEnv(name string, inherited map[string]string) string {
 	value := t.Env[name]
 	var expanded strings.Builder

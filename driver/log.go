@@ -1,3 +1,5 @@
+// This file implements task log files with rotation.
+
 package driver
 
 import (
@@ -11,26 +13,27 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Log is one stream of a task's output on disk: files "<dir>/<name>.0", "<dir>/<name>.1", …, of which the newest
-// LogConfig.MaxFiles are kept, none larger than LogConfig.MaxFileSizeMB. Attempts of a task continue each other's files.
-// A Log has one writer and is not safe for concurrent use; readers may open the files at any time.
+// Log writes one output stream of a task to the rotated files "<dir>/<name>.0", "<dir>/<name>.1"
+// and so on. It keeps the newest LogConfig.MaxFiles files of at most LogConfig.MaxFileSizeMB each.
+// A restarted task appends to the same files. A Log is not safe for concurrent use, but readers may
+// open the files at any time.
 type Log struct {
 	dir, name string
 	maxBytes  int64
 	maxFiles  int
 
-	file *os.File // nil when the output is thrown away
+	file *os.File // nil if logging is disabled
 	pos  Position
 }
 
-// Position is a place in a stream of output.
+// Position is a position in a log stream.
 type Position struct {
 	File   int   // the N of "<name>.N"
 	Offset int64 // in bytes
 }
 
-// OpenLog continues the newest file, or starts the first; the directory is made if it is missing. With LogConfig.Disabled
-// the log writes nothing. Zero limits are the defaults: 10 files of 10 MB.
+// OpenLog opens the newest log file for appending, or creates the first one and its directory. If
+// LogConfig.Disabled is set, the log discards all writes. Zero limits default to 10 files of 10 MB.
 func OpenLog(dir, name string, c cluster.LogConfig) (*Log, error) {
 	l := &Log{dir: dir, name: name, maxBytes: int64(c.MaxFileSizeMB) << 20, maxFiles: c.MaxFiles}
 	if l.maxBytes <= 0 {
@@ -59,7 +62,7 @@ func OpenLog(dir, name string, c cluster.LogConfig) (*Log, error) {
 	return l, nil
 }
 
-// Write appends p. What fits into one file is not torn between two.
+// Write appends p. A write that fits in one file is never split across two.
 func (l *Log) Write(p []byte) (int, error) {
 	if l.file == nil {
 		return len(p), nil
@@ -82,11 +85,11 @@ func (l *Log) Write(p []byte) (int, error) {
 	return written, nil
 }
 
-// Position is where the next byte goes.
+// Position returns the position of the next byte to be written.
 func (l *Log) Position() Position { return l.pos }
 
-// Rewind takes back what was written behind p. Where p is in a file that is no longer kept, the log goes on in an empty
-// file of that number.
+// Rewind discards everything written after p. If p's file has been rotated away, the log continues
+// in an empty file with that number.
 func (l *Log) Rewind(p Position) error {
 	if l.file == nil || p == l.pos {
 		return nil
@@ -114,7 +117,7 @@ func (l *Log) Rewind(p Position) error {
 	return nil
 }
 
-// Close closes the newest file. Everything written is there already.
+// Close closes the current file. Writes are unbuffered, so there is nothing to flush.
 func (l *Log) Close() error {
 	if l.file == nil {
 		return nil
@@ -140,7 +143,8 @@ func (l *Log) rotate() error {
 	return nil
 }
 
-// open makes file n the one that is written. A link in its place is refused: tasks may be able to write the directory.
+// open makes file n the current file. It rejects a symbolic link, because tasks may have write
+// access to the directory.
 func (l *Log) open(n int) error {
 	file, err := os.OpenFile(l.path(n), os.O_CREATE|os.O_WRONLY|os.O_APPEND|noFollow, 0o644)
 	if err != nil {
@@ -160,7 +164,7 @@ func (l *Log) open(n int) error {
 
 func (l *Log) path(n int) string { return filepath.Join(l.dir, l.name+"."+strconv.Itoa(n)) }
 
-// fileNumbers are those of the files there are, in no order.
+// fileNumbers returns the numbers of the existing log files, unsorted.
 func (l *Log) fileNumbers() ([]int, error) {
 	entries, err := os.ReadDir(l.dir)
 	if err != nil {

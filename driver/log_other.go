@@ -2,5 +2,5 @@
 
 package driver
 
-// noFollow is nothing where agents do not run.
+// noFollow is 0 on platforms that do not run agents.
 const noFollow = 0

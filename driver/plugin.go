@@ -1,3 +1,5 @@
+// This file defines the plugin API for custom drivers.
+
 package driver
 
 import (
@@ -10,44 +12,51 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Plugin is a driver that a program is built with, beside those that every node has. docs/guides/custom-drivers.md shows one from the first line to a running job.
+// Plugin is a custom driver that is compiled into the binary, in addition to the built-in drivers.
+// See docs/guides/custom-drivers.md for a complete example.
 type Plugin struct {
-	// Name is what job files call it (`driver = "NAME"`) and configurations of agents (`plugin "NAME" { config { … } }`).
+	// Name identifies the driver in job files (`driver = "NAME"`) and in the agent configuration
+	// (`plugin "NAME" { config { … } }`).
 	Name string
-	// Config says what the `config` of a task may have: a struct whose fields have tags as Decode reads them. Jobs are held against it when
-	// people submit them, and the driver reads a task's own with DecodeTask. nil: nobody looks before a node does.
+	// Config is the schema of a task's `config` block: a struct with the field tags that [Decode]
+	// reads. Jobs are validated against it on submission, and the driver decodes each task with
+	// [DecodeTask]. If nil, configs are not validated until they reach a node.
 	Config any
-	// Options says the same of the `config` in the agent's configuration; what it holds are the defaults. nil: there are none.
+	// Options is the schema of the plugin's `config` block in the agent configuration. Its field
+	// values are the defaults. If nil, the plugin has no options.
 	Options any
-	// Open makes the driver when an agent starts, again after every restart. Its error keeps the agent from starting: it is for what a
-	// person has to mend. What a machine lacks is for Fingerprint to say.
+	// Open creates the driver each time the agent starts. An error prevents the agent from
+	// starting, so return one only for problems that the operator must fix. Report missing host
+	// dependencies through Fingerprint instead.
 	Open func(Host) (Driver, error)
 }
 
-// Host is the node as its drivers see it.
+// Host is the node's interface to a driver plugin.
 type Host struct {
 	NodeID  cluster.ID
-	Options any    // of the type of Plugin.Options, as this node's configuration has them
-	Dir     string // the driver's alone, for what it must know after a restart; no other user can read it
+	Options any    // this node's configured options; same type as Plugin.Options
+	Dir     string // private directory for state that must survive a restart; unreadable by other users
 	Logger  *slog.Logger
-	// Processes makes a driver whose tasks are processes of the node: command says which one a task is. They go on when the agent is restarted, and
-	// their output is kept. What the node denies to tasks of raw_exec it denies to these, except raw_exec itself. Where one of the programs is not
-	// there the driver says so, and gets no tasks. It is for Open to call; command may be called at any time, concurrently, and does nothing but read.
+	// Processes returns a driver that runs tasks as host processes, with command mapping each task
+	// to its command. The tasks survive agent restarts, and their output is logged. The node's
+	// raw_exec restrictions apply, but raw_exec need not be enabled. If any of programs is missing,
+	// the driver reports that and receives no tasks. Call Processes from Open. command may be
+	// called concurrently at any time, and must have no side effects.
 	Processes func(command func(Task) (Command, error), programs ...string) Driver
 }
 
-// Command is what a task runs on its node.
+// Command is the command that a task runs on the host.
 type Command struct {
 	Program string            // a path, a name in PATH, or a file in the task's local directory
-	Args    []string          // without the program's own name
-	Env     map[string]string // besides the task's, and over it
-	Dir     string            // absolute; "" is the task's own
+	Args    []string          // excluding the program name
+	Env     map[string]string // added to the task's environment, overriding it
+	Dir     string            // absolute working directory; "" means the task directory
 }
 
-// builtInDrivers are the drivers that every node has.
+// builtInDrivers are the driver names that plugins cannot use.
 var builtInDrivers = []string{"docker", "raw_exec"}
 
-// CheckPlugins says what is wrong with the plugins of a program, to whoever writes them.
+// CheckPlugins validates plugin definitions. Its errors are addressed to the plugin's author.
 func CheckPlugins(all []Plugin) error {
 	taken := slices.Clone(builtInDrivers)
 	for _, p := range all {
@@ -86,7 +95,8 @@ func (p *Plugin) validate() error {
 	return nil
 }
 
-// checkOptions says why Decode could not read options into the struct. seen are the structs around it.
+// checkOptions returns an error if Decode cannot decode into struct type t. seen holds the
+// enclosing struct types.
 func checkOptions(t reflect.Type, seen ...reflect.Type) error {
 	if slices.Contains(seen, t) {
 		return nil
@@ -119,7 +129,8 @@ func checkOptions(t reflect.Type, seen ...reflect.Type) error {
 	return nil
 }
 
-// isDecodable reports whether Decode can set a value of the type, and the struct in it if it is for blocks.
+// isDecodable reports whether Decode can set a value of type t. For a block, it also returns the
+// struct type.
 func isDecodable(t reflect.Type) (block reflect.Type, ok bool) {
 	switch t.Kind() {
 	case reflect.String, reflect.Bool, reflect.Int, reflect.Int64:
@@ -139,7 +150,8 @@ func isDecodable(t reflect.Type) (block reflect.Type, ok bool) {
 	return nil, false
 }
 
-// DecodeOptions reads what an agent's configuration says of the driver, over the defaults: a value of the type of Options.
+// DecodeOptions decodes the plugin's agent configuration over its defaults. The result has the same
+// type as Options.
 func (p *Plugin) DecodeOptions(from map[string]any) (any, error) {
 	if p.Options == nil {
 		if len(from) > 0 {
@@ -155,7 +167,7 @@ func (p *Plugin) DecodeOptions(from map[string]any) (any, error) {
 	return into.Elem().Interface(), nil
 }
 
-// CheckTask finds what the driver would not understand of a task's config as it stands in a job.
+// CheckTask validates a task's config, as written in a job, against the plugin's schema.
 func (p *Plugin) CheckTask(_ *cluster.TaskGroup, t *cluster.Task) []Fault {
 	if p.Config == nil {
 		return nil

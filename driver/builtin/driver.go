@@ -1,8 +1,10 @@
-// Package builtin runs tasks of the docker driver on machines that have no engine: the same job files, options and images, with containers made by the
-// supervisor that runs all other tasks.
+// Package builtin is the built-in container runtime. It runs tasks of the docker driver on hosts
+// without Docker Engine, with the same job files, options and images. The containers are created by
+// the supervisor that runs all other tasks.
 //
-// What a task asks for is read by package docker, as for an engine; package image has the images; package container says what a container is.
-// container.go brings the three together, and refuses by name what only an engine can do. volumes.go has the volumes that stay.
+// Package docker parses the task's config, package image stores the images, and package container
+// provides the isolation. This package combines the three, and rejects options that require Docker
+// Engine.
 package builtin
 
 import (
@@ -28,16 +30,17 @@ import (
 	"github.com/cluster/cluster/driver/rawexec"
 )
 
-// Config is what the driver needs.
+// Config configures a [Driver].
 type Config struct {
-	// Docker is what a driver for an engine would get. Its Dir has images and volumes here, and is on a file system to which overlayfs can write.
+	// Docker is the configuration of the docker driver. Its Dir holds images and volumes, and must
+	// be on a file system that supports an overlayfs upper layer.
 	Docker    docker.Config
 	Processes rawexec.Processes
 }
 
-// Driver runs tasks as containers. Whoever hears of exits must tell it by Ended.
+// Driver runs tasks as containers. The caller must report process exits to it with Ended.
 type Driver struct {
-	*rawexec.Driver // what goes on after a start is as for all processes
+	*rawexec.Driver // manages tasks after they have started
 
 	config    Config
 	processes rawexec.Processes
@@ -46,7 +49,7 @@ type Driver struct {
 	log       *slog.Logger
 
 	mu        sync.Mutex
-	overlayOK bool // containers are known to have room in its folder
+	overlayOK bool // the overlayfs check of the driver's directory has passed
 }
 
 var (
@@ -64,10 +67,10 @@ var (
 	_ driver.HealthChecker = (*Driver)(nil)
 )
 
-// The parts of the driver's folder.
+// Subdirectories of the driver's directory.
 const imagesDir, tasksDir, volumesDir = "images", "tasks", "volumes"
 
-// New makes a driver.
+// New returns a driver for the built-in runtime.
 func New(c Config) (*Driver, error) {
 	o := c.Docker.Options
 	c.Docker.Logger = cmp.Or(c.Docker.Logger, slog.New(slog.DiscardHandler))
@@ -86,7 +89,7 @@ func New(c Config) (*Driver, error) {
 	}, nil
 }
 
-// Images are those on the node.
+// Images returns the node's image store.
 func (d *Driver) Images() *image.Store { return d.images }
 
 // Fingerprint implements driver.Driver.
@@ -108,7 +111,7 @@ func (d *Driver) Fingerprint(context.Context) cluster.DriverState {
 	return state
 }
 
-// checkOverlay is nil if the file system of the driver's folder does for containers, which is asked until it does.
+// checkOverlay returns nil if the driver's directory supports overlayfs. Only success is cached.
 func (d *Driver) checkOverlay() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -120,7 +123,8 @@ func (d *Driver) checkOverlay() error {
 	return err
 }
 
-// Secludes implements driver.Secluder: whoever names no other network is in one of the allocation's own.
+// Secludes implements driver.Secluder. A task gets an allocation network unless it sets another
+// network mode.
 func (d *Driver) Secludes(name string, config map[string]any) (inside map[string]int, secluded bool) {
 	return docker.Secludes(name, config)
 }
@@ -146,19 +150,19 @@ func (d *Driver) Start(ctx context.Context, t driver.Task, notice func(string)) 
 	if err == nil {
 		err = wrapStartError(t, d.processes.Start(ctx, process))
 	}
-	if err != nil && ctx.Err() != nil { // it may run all the same, and needs its image then. Destroy releases that
+	if err != nil && ctx.Err() != nil { // the task may be running and need its image; Destroy releases it
 		return err
 	}
 	if err != nil {
 		return errors.Join(err, d.images.Release(t.ID))
 	}
-	if err := d.images.Release(taskKey(t)); err != nil { // its image only stays longer then
+	if err := d.images.Release(taskKey(t)); err != nil { // harmless: the image is only kept longer
 		d.log.Warn("cannot release the image reservation of a started task", "task", t.ID, "err", err)
 	}
 	return nil
 }
 
-// Prepare implements driver.Preparer. The image that it had pulled is the one that the task starts with, and stays until then.
+// Prepare implements driver.Preparer. It reserves the pulled image until the task starts with it.
 func (d *Driver) Prepare(ctx context.Context, t driver.Task, notice func(string)) error {
 	release, err := d.locks.Acquire(ctx, taskKey(t))
 	if err != nil {
@@ -172,7 +176,7 @@ func (d *Driver) Prepare(ctx context.Context, t driver.Task, notice func(string)
 	return err
 }
 
-// wrapStartError says of which task an error of images or processes is.
+// wrapStartError adds the task's name to err. It returns nil for nil.
 func wrapStartError(t driver.Task, err error) error {
 	if err == nil {
 		return nil
@@ -180,10 +184,10 @@ func wrapStartError(t driver.Task, err error) error {
 	return fmt.Errorf("start task %q: %w", t.Name, err)
 }
 
-// taskKey names a task in its allocation, whatever the attempt.
+// taskKey identifies a task within its allocation, across restarts.
 func taskKey(t driver.Task) string { return t.AllocID.String() + "/" + t.Name }
 
-// prepareProcess has the image here, held by somebody, and says what is to run.
+// prepareProcess fetches the image, holds it for holder, and returns the process to run.
 func (d *Driver) prepareProcess(ctx context.Context, t driver.Task, holder string, notice func(string)) (rawexec.Process, error) {
 	var notes []string
 	c, err := d.config.Docker.Container(t, func(text string) { notes = append(notes, text) })
@@ -193,7 +197,7 @@ func (d *Driver) prepareProcess(ctx context.Context, t driver.Task, holder strin
 	if err != nil {
 		return rawexec.Process{}, err
 	}
-	if err := d.checkSupported(t, c); err != nil { // before anything is pulled
+	if err := d.checkSupported(t, c); err != nil { // fail before pulling
 		return rawexec.Process{}, err
 	}
 	if len(notes) > 0 && notice != nil {
@@ -214,8 +218,9 @@ func (d *Driver) prepareProcess(ctx context.Context, t driver.Task, holder strin
 	return process, wrapStartError(t, t.SetOwner(uid, gid))
 }
 
-// ensureImage has the task's image on the node, and held. The one that was made ready for the task is new enough, however it is to be pulled: nothing of the task may
-// run any more, and it must not wait for a registry.
+// ensureImage makes the task's image available on the node and holds it. An image reserved by
+// Prepare is used regardless of the pull policy: the old task may already be stopped, so the start
+// must not wait for a registry.
 func (d *Driver) ensureImage(ctx context.Context, t driver.Task, c docker.Container, holder string, notice func(string)) (image.Image, error) {
 	use := image.Use{By: holder, Slot: strings.Join([]string{t.Namespace, t.JobID, t.Group, t.Name}, "/")}
 	archive, err := c.Archive(t)
@@ -257,7 +262,7 @@ func (d *Driver) ensureImage(ctx context.Context, t driver.Task, c docker.Contai
 	}
 	pulled, err := d.images.Pull(ctx, image.Request{Ref: c.Ref, Auth: auth, Fresh: fresh, Registry: required, Use: use}, notice)
 	if err != nil && local && !required && ctx.Err() == nil {
-		// "latest" without a registry that answers: what is here is better than nothing.
+		// Fall back to the cached "latest" image if the pull fails.
 		if notice != nil {
 			notice(fmt.Sprintf("using the cached image %s: %v", reference.FamiliarString(c.Ref), err))
 		}
@@ -277,7 +282,7 @@ func (d *Driver) Exec(ctx context.Context, t driver.Task, e driver.Errand) (driv
 		return driver.Exit{}, fmt.Errorf("exec in task %q: %w", t.Name, driver.ErrUnknown)
 	}
 	joined := t.Network
-	t.Network = driver.Network{} // it is in the task's
+	t.Network = driver.Network{} // the command inherits the task's network
 	c, err := d.config.Docker.Container(t, func(string) {})
 	if err != nil {
 		return driver.Exit{}, err
@@ -292,7 +297,9 @@ func (d *Driver) Exec(ctx context.Context, t driver.Task, e driver.Errand) (driv
 	return dockerExit(exit), err
 }
 
-// HealthCheck implements driver.HealthChecker by the health check of the image, with an engine's defaults. Engines ask for the first time an interval after the start.
+// HealthCheck implements driver.HealthChecker with the image's health check and Docker's defaults.
+// The grace period is at least one interval, because Docker runs the first check one interval after
+// the start.
 func (d *Driver) HealthCheck(id, name string, config map[string]any) (*cluster.Check, time.Duration) {
 	found, _ := d.images.Held(id)
 	h := found.Config.Healthcheck
@@ -316,7 +323,8 @@ func (d *Driver) HealthCheck(id, name string, config map[string]any) (*cluster.C
 		Timeout: cmp.Or(h.Timeout, 30*time.Second), FailuresBeforeCritical: cmp.Or(h.Retries, 3)}, max(h.StartPeriod, interval)
 }
 
-// Wait implements driver.Driver. A signal that ended a task shows in its exit code, as it does where an engine runs it.
+// Wait implements driver.Driver. As in Docker, a fatal signal is reported as exit code 128 plus the
+// signal number.
 func (d *Driver) Wait(ctx context.Context, id string) (driver.Exit, error) {
 	exit, err := d.Driver.Wait(ctx, id)
 	return dockerExit(exit), err
@@ -345,7 +353,7 @@ func (d *Driver) Destroy(ctx context.Context, id string) error {
 	return d.images.Release(id)
 }
 
-// Run implements driver.Cleaner. It removes images that nobody uses.
+// Run implements driver.Cleaner. It garbage collects unused images.
 func (d *Driver) Run(ctx context.Context, known func(alloc cluster.ID) bool) {
 	d.images.Run(ctx, d.config.Docker.Options.KeepImages(), known)
 }

@@ -34,7 +34,7 @@ import (
 	"github.com/cluster/cluster/driver/rawexec"
 )
 
-// recordingProcesses is a Processes that keeps what it is asked to start.
+// recordingProcesses is a rawexec.Processes that records the processes it is asked to start.
 type recordingProcesses struct {
 	rawexec.Processes
 	started []rawexec.Process
@@ -47,7 +47,7 @@ func (r *recordingProcesses) Start(_ context.Context, p rawexec.Process) error {
 
 func (p *recordingProcesses) List(context.Context) ([]rawexec.Status, error) { return nil, nil }
 
-// pushTestImage is an image in a registry on loopback.
+// pushTestImage pushes an image to a loopback registry and returns its name.
 func pushTestImage(t *testing.T) string {
 	t.Helper()
 	if testing.Short() || os.Geteuid() != 0 {
@@ -81,7 +81,7 @@ func pushTestImage(t *testing.T) string {
 	return text
 }
 
-// TestOptions asks for one option after another, and looks at what is to run, or at what is said.
+// TestOptions checks the process or the error that each option produces.
 func TestOptions(t *testing.T) {
 	image := pushTestImage(t)
 	options, _, err := docker.DecodeOptions(map[string]any{"allow_privileged": true, "allow_caps": []any{"all"}, "volumes": map[string]any{"enabled": true}})
@@ -133,7 +133,7 @@ func TestOptions(t *testing.T) {
 	for _, c := range []struct {
 		option string
 		value  any
-		want   string // a part of the process as JSON, or of the error
+		want   string // substring of the process as JSON, or of the error
 	}{
 		{"command", "sh", `"Command":"/run","Args":["sh"]`},
 		{"args", []any{"a", "b"}, `"Command":"/run","Args":["a","b"]`},
@@ -211,7 +211,7 @@ func TestOptions(t *testing.T) {
 	}
 }
 
-// cancelingProcesses is a Processes that starts what it is asked to, though nobody waited for its answer.
+// cancelingProcesses starts the process, but cancels the caller's context before it responds.
 type cancelingProcesses struct {
 	recordingProcesses
 	cancel context.CancelFunc
@@ -230,7 +230,8 @@ func (h *cancelingProcesses) List(context.Context) (all []rawexec.Status, err er
 	return all, nil
 }
 
-// TestCanceledStartKeepsImageHeld has an agent end while its supervisor starts a container, which the next agent finds.
+// TestCanceledStartKeepsImageHeld stops an agent while the supervisor starts a container, which the
+// next agent then finds.
 func TestCanceledStartKeepsImageHeld(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()

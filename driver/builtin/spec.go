@@ -1,3 +1,5 @@
+// This file translates a docker task into a container spec for the supervisor.
+
 package builtin
 
 import (
@@ -23,7 +25,7 @@ import (
 	"github.com/cluster/cluster/driver/rawexec"
 )
 
-// checkSupported finds what only an engine can do, and says what to write in its place.
+// checkSupported rejects options that require Docker Engine, and suggests alternatives.
 func (d *Driver) checkSupported(t driver.Task, c docker.Container) error {
 	var errs []string
 	reject := func(unsupported bool, option, remedy string) {
@@ -58,7 +60,7 @@ func (d *Driver) checkSupported(t driver.Task, c docker.Container) error {
 	return nil
 }
 
-// buildProcess is what the task runs.
+// buildProcess returns the process that runs the task's container.
 func (d *Driver) buildProcess(t driver.Task, c docker.Container, img image.Image) (rawexec.Process, error) {
 	command := resolveCommand(c.Config, img.Config)
 	if len(command) == 0 {
@@ -83,7 +85,7 @@ func (d *Driver) buildProcess(t driver.Task, c docker.Container, img image.Image
 		User: cmp.Or(c.Config.User, img.Config.User), CPUShares: int(r.CPUShares), Cores: t.Cores, MemoryLimit: r.Memory, MemoryLow: r.MemoryReservation,
 		OOMScoreAdj: c.Host.OomScoreAdj, Stdout: rawexec.OutputOf(t, "stdout"), Stderr: rawexec.OutputOf(t, "stderr"), Box: spec, Mounts: mounts,
 	}
-	if c.Config.Tty { // which has one stream
+	if c.Config.Tty { // a TTY has a single output stream
 		p.Stderr = rawexec.Output{}
 	}
 	if r.CPUPeriod > 0 {
@@ -100,7 +102,6 @@ func (d *Driver) buildProcess(t driver.Task, c docker.Container, img image.Image
 	return p, nil
 }
 
-// containerHostname is the container's.
 func containerHostname(t driver.Task, c docker.Container, joins bool) string {
 	switch {
 	case c.Host.UTSMode == "host":
@@ -113,7 +114,8 @@ func containerHostname(t driver.Task, c docker.Container, joins bool) string {
 	return name
 }
 
-// resolveCommand is what a container runs, by its configuration over its image's. An entrypoint of its own takes the image's arguments away too.
+// resolveCommand returns the container's command line, with config overriding the image. Overriding
+// the entrypoint also discards the image's arguments.
 func resolveCommand(config *engine.Config, img image.Config) []string {
 	entry, args := config.Entrypoint, config.Cmd
 	if len(entry) == 0 {
@@ -125,10 +127,10 @@ func resolveCommand(config *engine.Config, img image.Config) []string {
 	return slices.Concat(entry, args)
 }
 
-// defaultPath is the PATH of containers that have none.
+// defaultPath is Docker's PATH for containers that do not set one.
 const defaultPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
-// buildEnv is the task's over the image's, and that over what engines give every container.
+// buildEnv merges Docker's default variables, the image's and the task's, in increasing priority.
 func buildEnv(c docker.Container, img image.Image, hostname string, terminal bool) []string {
 	all := map[string]string{"PATH": defaultPath, "HOSTNAME": hostname}
 	if terminal {
@@ -161,11 +163,11 @@ func (d *Driver) buildSpec(t driver.Task, c docker.Container, img image.Image) (
 		Layers: img.Layers, Scratch: d.Scratch(t.ID), ReadOnly: h.ReadonlyRootfs,
 		Groups: h.GroupAdd, Capabilities: caps, ShmSize: h.ShmSize, Sysctls: h.Sysctls,
 		MachinePIDs: h.PidMode == "host", MachineIPC: h.IpcMode == "host", MachineCgroups: h.CgroupnsMode == "host",
-		Places:  []string{"/.dockerenv"}, // by which programs tell that they are in a container
+		Places:  []string{"/.dockerenv"}, // programs use it to detect that they run in a container
 		Offline: h.NetworkMode == "none" && !c.Joins, Init: h.Init != nil && *h.Init,
 		Terminal: c.Config.Tty, Input: c.Config.OpenStdin && !c.Config.Tty,
 	}
-	for _, target := range slices.Sorted(maps.Keys(img.Config.Volumes)) { // programs expect them to be there
+	for _, target := range slices.Sorted(maps.Keys(img.Config.Volumes)) { // programs expect these directories to exist
 		if path.IsAbs(target) {
 			b.Places = append(b.Places, path.Clean(target)+"/")
 		}
@@ -205,7 +207,8 @@ func (d *Driver) buildSpec(t driver.Task, c docker.Container, img image.Image) (
 	return b, b.Check()
 }
 
-// loadSeccompProfile reads which system calls a task may use.
+// loadSeccompProfile returns the seccomp profile for value, which is "unconfined", inline JSON or a
+// file name.
 func loadSeccompProfile(t driver.Task, value string) (string, error) {
 	if value == container.Unconfined || strings.HasPrefix(strings.TrimSpace(value), "{") {
 		return value, nil
@@ -220,7 +223,7 @@ func loadSeccompProfile(t driver.Task, value string) (string, error) {
 	return string(content), nil
 }
 
-// buildMounts are all that the container sees of the node.
+// buildMounts returns all mounts of the container.
 func (d *Driver) buildMounts(t driver.Task, c docker.Container, img image.Image) ([]container.Mount, error) {
 	var all []container.Mount
 	for _, text := range c.Host.Binds {
@@ -233,7 +236,7 @@ func (d *Driver) buildMounts(t driver.Task, c docker.Container, img image.Image)
 		for _, mode := range modes {
 			m.Propagation = cmp.Or(m.Propagation, propagationMode(mode))
 		}
-		if _, err := os.Stat(source); errors.Is(err, os.ErrNotExist) { // engines make such folders
+		if _, err := os.Stat(source); errors.Is(err, os.ErrNotExist) { // Docker creates missing bind sources
 			if err := os.MkdirAll(source, 0o755); err != nil {
 				return nil, fmt.Errorf(`option "volumes": %q: %w`, text, err)
 			}
@@ -267,7 +270,7 @@ func (d *Driver) buildMounts(t driver.Task, c docker.Container, img image.Image)
 	if !c.Host.ReadonlyRootfs {
 		return all, nil
 	}
-	for _, target := range slices.Sorted(maps.Keys(img.Config.Volumes)) { // which are written all the same
+	for _, target := range slices.Sorted(maps.Keys(img.Config.Volumes)) { // image volumes stay writable on a read-only root
 		target = path.Clean(target)
 		if !path.IsAbs(target) || slices.ContainsFunc(all, func(m container.Mount) bool { return m.Target == target }) {
 			continue
@@ -293,10 +296,11 @@ func propagationMode(mode string) string {
 
 var volumeNamePattern = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]*$`)
 
-// volumeDir is the folder of a volume: one with a name is the node's and stays, others are the instance's.
+// volumeDir returns the directory of a volume. Named volumes persist on the node; anonymous volumes
+// belong to the allocation.
 func (d *Driver) volumeDir(t driver.Task, name, target string) (string, error) {
 	if name == "" {
-		root, err := os.OpenRoot(filepath.Dir(t.LocalDir)) // tasks may have made links in there
+		root, err := os.OpenRoot(filepath.Dir(t.LocalDir)) // tasks may have created symbolic links here
 		if err != nil {
 			return "", err
 		}

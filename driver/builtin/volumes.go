@@ -1,3 +1,5 @@
+// This file implements named volumes and their migration to and from Docker Engine.
+
 package builtin
 
 import (
@@ -12,13 +14,13 @@ import (
 	"github.com/cluster/cluster/driver/docker"
 )
 
-// A volume with a name is a folder of its name. This file beside them has the names of those that are an engine's still, with the reasons: a task that asks for
-// one must not begin with an empty one.
+// unmigratedFile, next to the directories of the named volumes, lists the volumes that remain in
+// Docker Engine and why. A task that requests such a volume must not start with an empty one.
 const unmigratedFile = ".elsewhere"
 
 func (d *Driver) volumesRoot() string { return filepath.Join(d.config.Docker.Dir, volumesDir) }
 
-// namedVolumeDir is the folder of a volume with a name, which is made if it is missing.
+// namedVolumeDir returns the directory of a named volume, creating it if necessary.
 func (d *Driver) namedVolumeDir(name string) (string, error) {
 	if !volumeNamePattern.MatchString(name) {
 		return "", fmt.Errorf("%q is not a valid volume name: use only letters, digits, dots, dashes and underscores", name)
@@ -51,7 +53,8 @@ func (d *Driver) loadUnmigrated() (names map[string]string, err error) {
 	return names, nil
 }
 
-// Elsewhere says which volumes stay with an engine, and why: tasks that ask for one are refused.
+// Elsewhere records the volumes that remain in Docker Engine, each with the reason. Tasks that
+// request them are rejected.
 func (d *Driver) Elsewhere(names map[string]string) error {
 	file := filepath.Join(d.volumesRoot(), unmigratedFile)
 	text, err := json.Marshal(names)
@@ -67,7 +70,7 @@ func (d *Driver) Elsewhere(names map[string]string) error {
 	return nil
 }
 
-// Busy are the tasks that run.
+// Busy returns the IDs of the running tasks.
 func (d *Driver) Busy(ctx context.Context) (tasks []string, err error) {
 	all, err := d.processes.List(ctx)
 	for _, status := range all {
@@ -78,7 +81,7 @@ func (d *Driver) Busy(ctx context.Context) (tasks []string, err error) {
 	return tasks, err
 }
 
-// NamedVolumes are all that there are.
+// NamedVolumes returns all named volumes.
 func (d *Driver) NamedVolumes(context.Context) (found []docker.NamedVolume, err error) {
 	entries, err := os.ReadDir(d.volumesRoot())
 	for _, entry := range entries {
@@ -89,7 +92,8 @@ func (d *Driver) NamedVolumes(context.Context) (found []docker.NamedVolume, err 
 	return found, err
 }
 
-// MakeVolume makes a volume, or finds one without content, and returns its folder. One that has some is an error.
+// MakeVolume creates a volume and returns its directory. An existing volume is an error unless it
+// is empty.
 func (d *Driver) MakeVolume(_ context.Context, name string) (dir string, err error) {
 	if !volumeNamePattern.MatchString(name) {
 		return "", driver.Invalidf("%q is not a valid volume name for the built-in runtime", name)
@@ -105,7 +109,7 @@ func (d *Driver) MakeVolume(_ context.Context, name string) (dir string, err err
 	return dir, err
 }
 
-// RemoveVolume removes a volume with its content. One that is not there is no error.
+// RemoveVolume removes a volume and its contents. A missing volume is not an error.
 func (d *Driver) RemoveVolume(_ context.Context, name string) error {
 	if !volumeNamePattern.MatchString(name) {
 		return nil

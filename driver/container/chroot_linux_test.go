@@ -15,13 +15,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// chroot has this thread in a small root as chroot(1) makes one: a folder of a machine that shares its mounts, with /proc, /sys and /dev of that machine, and its
-// folder for temporary files. One that is called "disk" is mounted itself. What it returns says whether the machine's mounts are as they were.
+// chroot confines this thread to a minimal chroot with shared mounts and the host's /proc, /sys,
+// /dev and temporary directory. A directory named "disk" is itself a mount point. The returned
+// function checks that the mounts outside the chroot are unchanged.
 func chroot(dir string) (unchanged func() error, err error) {
 	if err := unshareMounts(); err != nil {
 		return nil, err
 	}
-	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil { // what others mount meanwhile stays theirs
+	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil { // ignore concurrent mounts by other processes
 		return nil, err
 	}
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_SHARED, ""); err != nil {
@@ -41,7 +42,7 @@ func chroot(dir string) (unchanged func() error, err error) {
 			return nil, err
 		}
 	}
-	mounts, err := os.Open("/proc/thread-self/mountinfo") // which stays about these, wherever the thread is
+	mounts, err := os.Open("/proc/thread-self/mountinfo") // keeps describing this namespace after the thread leaves it
 	if err != nil {
 		return nil, err
 	}
@@ -58,8 +59,8 @@ func chroot(dir string) (unchanged func() error, err error) {
 	return unchanged, errors.Join(err, unix.Chroot(dir), unix.Chdir("/"))
 }
 
-// TestContainerCannotEscapeChroot: where an agent's root is a folder of its machine, nothing leads out of there: no rights of a task, and no command that joins one, which begins at the
-// top of its mounts.
+// TestContainerCannotEscapeChroot runs the agent in a chroot. Neither a privileged task nor a
+// command that joins it, which starts at the root of its mount namespace, can get out.
 func TestContainerCannotEscapeChroot(t *testing.T) {
 	for _, kind := range []string{"folder", "disk"} {
 		t.Run(kind, func(t *testing.T) { testChrootConfinement(t, filepath.Join(t.TempDir(), kind)) })
@@ -102,7 +103,7 @@ func testChrootConfinement(t *testing.T, root string) {
 	}
 }
 
-// TestTaskWithVolumesCannotEscapeChroot is the same for a task that is no container.
+// TestTaskWithVolumesCannotEscapeChroot checks the same for a task outside a container.
 func TestTaskWithVolumesCannotEscapeChroot(t *testing.T) {
 	needsRoot(t)
 	if err := Able(); err != nil {

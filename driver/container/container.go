@@ -1,22 +1,24 @@
-// Package container gives tasks that are no containers of an engine what only they see of their machine: mounts of their own, for volumes, and the
-// network of their allocation with its host name and its way to find names.
+// Package container isolates tasks with Linux namespaces, without Docker Engine. It provides
+// private mounts for volumes, the allocation's network with its host name and DNS files, and full
+// containers.
 //
-// A task with mounts has a namespace for them, which its processes inherit and which goes with the last of them. It is made by a thread that ends after
-// the fork: no other thread of the process that starts tasks ever sees it. What the machine mounts and unmounts later is so there too, not the other
-// way round. Networks are joined by the same thread; others make them. Tasks are forked by agent/supervise, which calls this package between the two.
+// A task with mounts gets a mount namespace, which its processes inherit and which disappears with
+// the last of them. The namespace is created by a thread that exits after the fork, so other
+// threads never see it. Later mounts and unmounts on the host propagate into the namespace, but not
+// the reverse. The same thread joins the network namespace, which is created elsewhere. Package
+// agent/supervise forks the tasks, and calls this package on that thread before the fork.
 //
-// A task with a [Box] is a container: all of that, and a root file system, processes, control groups and rights of its own. Where things are:
+// A task with a [Box] is a container: it also has its own root file system, PID and cgroup
+// namespaces, and restricted privileges.
 //
-//	box.go        what can be asked for
-//	box_linux     how it is made: first by the thread, then by the new process
-//	root_linux    paths, users and programs of the root, which nobody may use to get out of it
-//	seccomp_linux which system calls there are
-//	stage_linux   the program in between, which a start is written into
+// The thread does as much of the setup as it can, because it can report errors in detail. Steps
+// that only the new process can perform are passed to the init stub as a list of system calls.
+// Re-executing our own binary would work too, but takes longer than all other steps together, and
+// would leave a process in the container through which the container's root could overwrite that
+// binary.
 //
-// What the thread can do it does, as it can say what went wrong. What only the new process can do is a list of system calls for the stage. A second start of our own
-// program would do it too, but takes longer than all the rest, and leaves in the box a process with our file behind it, which the box's root could write to.
-//
-// Devices need no rules of control groups: all that a box can write to is mounted so that files of devices there are none, and those that it is given are mounted one by one.
+// No device cgroup rules are needed: everything writable is mounted nodev, and permitted devices
+// are bind-mounted individually.
 package container
 
 import (
@@ -25,21 +27,23 @@ import (
 	"strings"
 )
 
-// View is what a task sees in place of what its machine has there. The zero View is the machine's own.
+// View describes the isolation of a task: its mounts, network and container. The zero value means
+// no isolation.
 type View struct {
 	Mounts  []Mount
 	Network Network
-	Box     *Box // nil: the task is no container
+	Box     *Box // nil if the task is not a container
 }
 
-// IsZero reports whether the task sees its machine as it is.
+// IsZero reports whether the task has no isolation.
 func (v View) IsZero() bool { return len(v.Mounts) == 0 && v.Network == Network{} && v.Box == nil }
 
-// Place is where the machine has what a task that is no container sees at an absolute path. Links in it are not followed.
+// Place maps an absolute path, as seen by a task outside a container, to the host path. It does not
+// follow symbolic links.
 func (v View) Place(name string) string {
 	name = filepath.Clean(name)
 	hostPath, longest := name, 0
-	for _, m := range v.Mounts { // the inner ones hide the outer
+	for _, m := range v.Mounts { // the innermost mount wins
 		rest, within := strings.CutPrefix(name, m.Target)
 		if within && (rest == "" || rest[0] == '/') && len(m.Target) >= longest {
 			hostPath, longest = m.Source+rest, len(m.Target)
@@ -48,32 +52,35 @@ func (v View) Place(name string) string {
 	return hostPath
 }
 
-// Mount is a folder or file, and the place of the same kind at which a task sees it.
+// Mount mounts the host directory or file Source at Target, which must be of the same type.
 type Mount struct {
 	Source, Target string
 	ReadOnly       bool `json:",omitempty"`
 
-	// What follows is for boxes.
+	// The remaining fields apply only to containers.
 
-	Tmpfs *Tmpfs `json:",omitempty"` // an empty folder in memory, in place of a Source
-	// Propagation says whether what is mounted below the Source later is there too: "private" and "" are no, "host-to-task", and "bidirectional".
+	Tmpfs *Tmpfs `json:",omitempty"` // mount an empty tmpfs instead of Source
+	// Propagation is the mount propagation mode: "private" (the same as ""), "host-to-task" or
+	// "bidirectional".
 	Propagation string `json:",omitempty"`
-	// Fill gives a Source that is empty what the root has at the Target, with its owner and mode.
+	// Fill populates an empty Source with the root file system's contents at Target, including
+	// owner and mode.
 	Fill bool `json:",omitempty"`
-	// Unclaimed gives a Source that is root's to the task's user, unless Fill has found something.
+	// Unclaimed changes the owner of a root-owned Source to the task's user, unless Fill copied
+	// files into it.
 	Unclaimed bool `json:",omitempty"`
 }
 
-// Tmpfs is a folder in memory. What is in it counts as the task's memory.
+// Tmpfs configures a tmpfs mount. Its contents count toward the task's memory.
 type Tmpfs struct {
-	Size int64       `json:",omitempty"` // bytes; 0 is half of the machine's memory
-	Mode fs.FileMode `json:",omitempty"` // 0 is 1777, as /tmp has it
+	Size int64       `json:",omitempty"` // in bytes; 0 means half of the host's memory
+	Mode fs.FileMode `json:",omitempty"` // 0 means 1777, like /tmp
 }
 
-// Network is what a task sees of a network. Each part that is "" is the machine's own.
+// Network is the network configuration that a task sees. Empty fields mean that the host's is used.
 type Network struct {
-	Namespace string // the file of the network namespace that it joins
+	Namespace string // path of the network namespace to join
 	Hostname  string
-	Hosts     string // a file that it sees as /etc/hosts
-	Resolv    string // … as /etc/resolv.conf
+	Hosts     string // host file to mount at /etc/hosts
+	Resolv    string // host file to mount at /etc/resolv.conf
 }

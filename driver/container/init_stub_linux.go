@@ -1,3 +1,6 @@
+// This file generates the init stub: an in-memory ELF binary that runs a list of system calls
+// between fork and exec.
+
 package container
 
 import (
@@ -12,23 +15,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// stubSize is more than the code of a stage has; see there.
+// stubSize is an upper bound on the size of the machine code of initStub.
 const stubSize = 256
 
-// The stage's places in its memory: what failed last, its ops, and the texts and tables that these point to.
+// The stub's memory layout. The segment at opsBase holds the last failure, followed by the ops. The
+// strings and tables that the ops point to start at dataBase.
 const (
 	codeBase    = 0x10000000
 	opsBase     = 0x20000000
 	dataBase    = 0x20010000
-	segmentSize = 0x10000 // the largest page that a kernel of these has
+	segmentSize = 0x10000 // the largest page size on the supported architectures
 
 	wordSize = unsafe.Sizeof(uintptr(0))
 	opSize   = unsafe.Sizeof(stubOp{})
 )
 
-// stubOp is a system call and what follows: the op at next, the one at equal if the result is value, the one at fail after an error. The result is put at store, if
-// that is not 0, which may be an argument of another op. Those with the number reckon call nobody: their result is that of
-// *args[0]>>args[1]&args[2]|args[3].
+// stubOp is one system call with its control flow. Execution continues at fail after an error, at
+// equal if the result is value, and at next otherwise. If store is not 0, the result is written to
+// that address, which may be an argument of another op. The number opCompute makes no system call;
+// its result is *args[0]>>args[1]&args[2]|args[3].
 type stubOp struct {
 	number       uintptr
 	args         [6]uintptr
@@ -39,22 +44,21 @@ type stubOp struct {
 
 const (
 	opCompute = ^uintptr(0)
-	noMatch   = ^uintptr(0) // the value that no result has: errors have gone elsewhere
+	noMatch   = ^uintptr(0) // never equals a result, because errors branch to fail first
 )
 
-// stubProgram is what a stage does.
+// stubProgram is the list of operations that an init stub runs.
 type stubProgram struct {
 	ops          []stubOp
-	descriptions []string // what each op was to do, for people
+	descriptions []string // one per op, for error messages
 	data         []byte
 }
 
 func (p *stubProgram) opAddr(i int) uintptr { return opsBase + 2*wordSize + uintptr(i)*opSize }
 
-// nextOpAddr is where the next op will be.
 func (p *stubProgram) nextOpAddr() uintptr { return p.opAddr(len(p.ops)) }
 
-// call adds a system call, which ends the stage if it fails.
+// call adds a system call. The stub exits if it fails.
 func (p *stubProgram) call(desc string, number uintptr, args ...uintptr) *stubOp {
 	o := stubOp{number: number, value: noMatch, next: p.opAddr(len(p.ops) + 1)}
 	copy(o.args[:], args)
@@ -62,14 +66,14 @@ func (p *stubProgram) call(desc string, number uintptr, args ...uintptr) *stubOp
 	return &p.ops[len(p.ops)-1]
 }
 
-// callOptional adds a system call that may fail.
+// callOptional adds a system call whose failure is ignored.
 func (p *stubProgram) callOptional(number uintptr, args ...uintptr) *stubOp {
 	o := p.call("", number, args...)
 	o.fail = o.next
 	return o
 }
 
-// argAddr is where an op has its argument.
+// argAddr returns the address of argument arg of op i.
 func (p *stubProgram) argAddr(i, arg int) uintptr { return p.opAddr(i) + uintptr(1+arg)*wordSize }
 
 func (p *stubProgram) addBytes(b []byte) uintptr {
@@ -83,7 +87,7 @@ func (p *stubProgram) addBytes(b []byte) uintptr {
 
 func (p *stubProgram) addString(s string) uintptr { return p.addBytes(append([]byte(s), 0)) }
 
-// addWords are numbers as wide as the machine's.
+// addWords adds machine words to the data and returns their address.
 func (p *stubProgram) addWords(all ...uintptr) uintptr {
 	var b []byte
 	for _, w := range all {
@@ -107,16 +111,17 @@ func (p *stubProgram) addStrings(all []string) uintptr {
 	return p.addWords(append(at, 0)...)
 }
 
-// A stage's descriptors beside the program's: where it says what failed, itself, and the mounts and control groups of a box that it joins.
+// The stub's descriptors after the standard streams: the error pipe, its own binary, and the mount
+// and cgroup namespaces of a container that it joins.
 const errPipeFD, stubFD, mountNSFD, cgroupNSFD = 3, 4, 5, 6
 
-// addPrologue adds what is done first: nobody else gets the stage's own descriptors.
+// addPrologue adds the first steps, which keep the task from inheriting the stub's descriptors.
 func (p *stubProgram) addPrologue() {
 	p.call("begin", unix.SYS_FCNTL, errPipeFD, unix.F_SETFD, unix.FD_CLOEXEC)
 	p.call("begin", unix.SYS_CLOSE, stubFD)
 }
 
-// addErrorHandler adds what is done after a failure.
+// addErrorHandler adds the steps that report a failure and exit.
 func (p *stubProgram) addErrorHandler() {
 	const status = 127
 	fail := p.nextOpAddr()
@@ -129,7 +134,7 @@ func (p *stubProgram) addErrorHandler() {
 	}
 }
 
-// createMemfd is a program in memory that does it, ready to be executed.
+// createMemfd returns the program as a sealed, executable in-memory file.
 func (p *stubProgram) createMemfd() (*os.File, error) {
 	p.addErrorHandler()
 	ops := make([]byte, 2*wordSize, 2*wordSize+uintptr(len(p.ops))*opSize)
@@ -166,7 +171,8 @@ func (p *stubProgram) createMemfd() (*os.File, error) {
 	return f, nil
 }
 
-// elfHeader says that the code can be read and executed, and that the ops and their data, so many bytes, can be written.
+// elfHeader returns ELF headers for two segments: executable code, and size writable bytes of ops
+// and data.
 func elfHeader(size uintptr) []byte {
 	machine := map[string]uint16{"amd64": 62, "arm64": 183, "arm": 40}[runtime.GOARCH]
 	const loadable, readable, writable, executable = 1, 4, 2, 1
@@ -188,7 +194,7 @@ func elfHeader(size uintptr) []byte {
 	start := uintptr(header + parts*entry)
 	flags := uint32(0)
 	if runtime.GOARCH == "arm" {
-		flags = 0x05000000 // its present way to call the kernel
+		flags = 0x05000000 // EABI version 5
 	}
 	put([]byte{0x7f, 'E', 'L', 'F', byte(wordSize / 4), 1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0}, uint16(2), machine, uint32(1))
 	wide(codeBase+start, uintptr(header), 0)
@@ -210,7 +216,8 @@ func elfHeader(size uintptr) []byte {
 	return b.Bytes()
 }
 
-// decodeError says what a stage reported, nil if it got to the task's program.
+// decodeError converts the stub's report to an error. An empty report means that the task's program
+// was executed.
 func (p *stubProgram) decodeError(report []byte) error {
 	if len(report) == 0 {
 		return nil

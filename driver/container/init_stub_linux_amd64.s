@@ -1,6 +1,6 @@
 #include "textflag.h"
 
-// What it does is said at op.
+// See stubOp for the operations that this loop interprets.
 TEXT ·initStub(SB), NOSPLIT|NOFRAME, $0-0
 	MOVQ $0x20000010, BX
 

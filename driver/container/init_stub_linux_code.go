@@ -2,12 +2,13 @@
 
 package container
 
-// stage is the program between a fork and a task's own: a few lines for the processor, and a list of system calls that was made for this one start. It has
-// nothing else in it, so that it begins at once, what runs in a box can find nothing of ours there, and, where it stays as the box's init, it takes no memory.
-// It is executed from memory, which nobody can write to.
+// initStub runs between the fork and the task's program. It is a few assembly instructions that
+// interpret a list of system calls generated for this start. Because it contains nothing else, it
+// starts immediately, exposes nothing of ours to the container, and uses almost no memory as the
+// container's init. It is executed from a sealed memfd.
 //
 //lint:ignore U1000 stubCode leads to it
 func initStub()
 
-// stubCode is where stage is.
+// stubCode points to the machine code of initStub.
 var stubCode *[stubSize]byte

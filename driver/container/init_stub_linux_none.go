@@ -2,5 +2,5 @@
 
 package container
 
-// stubCode is nil: nobody has written a stage for this processor.
+// stubCode is nil because there is no init stub for this architecture.
 var stubCode *[stubSize]byte

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// runStub runs a program and returns what it wrote and its status.
+// runStub runs a stub program and returns its output and exit status.
 func runStub(t *testing.T, p *stubProgram) (string, syscall.WaitStatus, error) {
 	t.Helper()
 	f, err := p.createMemfd()

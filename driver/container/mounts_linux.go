@@ -1,3 +1,5 @@
+// This file sets up mount namespaces and volume mounts for tasks outside containers.
+
 package container
 
 import (
@@ -12,14 +14,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Apart runs f on a thread that nothing else will run on.
+// Apart runs f on a locked OS thread that is never reused, and waits for it to return.
 func Apart(f func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		runtime.LockOSThread() // for good: the thread ends with the goroutine
+		runtime.LockOSThread() // never unlocked, so the thread exits with the goroutine
 		if unix.Gettid() == unix.Getpid() {
-			Apart(f) // the first thread stands for the process, and never ends
+			Apart(f) // the main thread represents the process and never exits
 			runtime.UnlockOSThread()
 			return
 		}
@@ -28,7 +30,8 @@ func Apart(f func()) {
 	<-done
 }
 
-// Able is nil if this process may give tasks mounts of their own. It is asked once, and is safe for use by many at a time.
+// Able returns nil if this process can create mount namespaces for tasks. The result is cached. It
+// is safe for concurrent use.
 func Able() error { return checkMountSupport() }
 
 var checkMountSupport = sync.OnceValue(func() (err error) {
@@ -39,8 +42,10 @@ var checkMountSupport = sync.OnceValue(func() (err error) {
 	return nil
 })
 
-// unshareMounts gives this thread a view of its own of what is mounted, which begins at its root: where chroot(1) led there, what the machine has around it is dropped. Nothing
-// leads there then: commands that join a task begin at the top of its mounts, and a root that is one itself can be exchanged for a container's.
+// unshareMounts gives this thread its own mount namespace. In a chroot, it makes the chroot
+// directory the root of the namespace and drops all mounts outside it. This prevents escapes,
+// because commands that join a task start at the namespace's root. It also allows a later
+// pivot_root into a container.
 func unshareMounts() error {
 	if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
 		return err
@@ -60,7 +65,7 @@ func unshareMounts() error {
 		return err
 	}
 	defer unix.Close(own)
-	if err := unix.Setns(own, unix.CLONE_NEWNS); err != nil { // to the top of its own copy: only from there can all be kept from the machine's
+	if err := unix.Setns(own, unix.CLONE_NEWNS); err != nil { // go to the namespace's real root, from where propagation can be disabled for all mounts
 		return err
 	}
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_SLAVE, ""); err != nil {
@@ -74,7 +79,8 @@ func unshareMounts() error {
 	return pivotToRoot(root)
 }
 
-// isRoot reports whether a folder is this thread's root. The same folder elsewhere, to which it is bound, is another one.
+// isRoot reports whether the directory is this thread's root. A bind mount of the same directory
+// does not count.
 func isRoot(dir int) (bool, error) {
 	var a, b unix.Statx_t
 	const wanted = unix.STATX_INO | unix.STATX_MNT_ID
@@ -85,7 +91,8 @@ func isRoot(dir int) (bool, error) {
 	return a.Mnt_id == b.Mnt_id && a.Dev_major == b.Dev_major && a.Dev_minor == b.Dev_minor && a.Ino == b.Ino, err
 }
 
-// pivotToRoot has this thread's mounts begin at a folder, and drops the others.
+// pivotToRoot makes a directory the root of this thread's mount namespace, and drops all mounts
+// outside it.
 func pivotToRoot(root int) error {
 	tree, err := unix.OpenTree(root, "", unix.AT_EMPTY_PATH|unix.AT_RECURSIVE|unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
 	if err != nil {
@@ -107,7 +114,8 @@ func pivotToRoot(root int) error {
 	return unix.Chdir("/")
 }
 
-// Furnish has this thread, and what it forks, see what a task is to see: call it Apart. With confined, programs gain no rights by their files.
+// Furnish applies v to the current thread and the processes that it forks. Call it within [Apart].
+// If noNewPrivs is true, setuid binaries and file capabilities grant no privileges.
 func Furnish(v View, noNewPrivs bool) error {
 	if err := v.Network.join(); err != nil {
 		return err
@@ -132,7 +140,7 @@ func Furnish(v View, noNewPrivs bool) error {
 }
 
 func mountAll(mounts []Mount) error {
-	// All sources are opened first: one may lie where another is mounted.
+	// Open all sources first, because one mount may cover the source of another.
 	type opened struct {
 		Mount
 		fd int
@@ -150,7 +158,7 @@ func mountAll(mounts []Mount) error {
 		}
 		all = append(all, opened{m, fd})
 	}
-	slices.SortStableFunc(all, func(a, b opened) int { return cmp.Compare(a.Target, b.Target) }) // the outer ones first
+	slices.SortStableFunc(all, func(a, b opened) int { return cmp.Compare(a.Target, b.Target) }) // parents before children
 	for _, o := range all {
 		err := unix.Mount("/proc/self/fd/"+strconv.Itoa(o.fd), o.Target, "", unix.MS_BIND|unix.MS_REC, "")
 		if err == nil && o.ReadOnly {
@@ -163,7 +171,7 @@ func mountAll(mounts []Mount) error {
 	return nil
 }
 
-// remountReadOnly has nobody write below a mount, nor to what is mounted there.
+// remountReadOnly makes a mount and its submounts read-only.
 func remountReadOnly(target string) error {
 	err := unix.MountSetattr(unix.AT_FDCWD, target, unix.AT_RECURSIVE, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY})
 	if !errors.Is(err, unix.ENOSYS) {
@@ -172,8 +180,8 @@ func remountReadOnly(target string) error {
 	return unix.Mount("", target, "", unix.MS_BIND|unix.MS_REMOUNT|unix.MS_RDONLY, "") // Linux before 5.12
 }
 
-// setNoNewPrivs keeps programs of this thread from rights that their files give. Who chooses what stands at /etc, or the machine's name, could have sudo believe
-// anything.
+// setNoNewPrivs sets no_new_privs on this thread, if requested. Otherwise a job that controls /etc
+// or the host name could trick sudo.
 func setNoNewPrivs(noNewPrivs bool) error {
 	if !noNewPrivs {
 		return nil
@@ -181,7 +189,8 @@ func setNoNewPrivs(noNewPrivs bool) error {
 	return unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
 }
 
-// Join has this thread, and what it forks, see what the process of a task sees: call it Apart.
+// Join moves the current thread, and the processes that it forks, into the namespaces of process
+// pid. Call it within [Apart].
 func Join(pid int, noNewPrivs bool) error {
 	namespaces := []struct {
 		name string
@@ -196,7 +205,7 @@ func Join(pid int, noNewPrivs bool) error {
 			unix.Close(fd)
 		}
 	}()
-	for _, k := range namespaces { // all before the first: /proc may be another one then
+	for _, k := range namespaces { // open all first: /proc may differ after setns
 		fd, err := unix.Open("/proc/"+strconv.Itoa(pid)+"/ns/"+k.name, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 		if err != nil {
 			return fmt.Errorf("enter the task's namespaces: %w", err)

@@ -1,3 +1,5 @@
+// This file reads the network statistics of a process.
+
 package container
 
 import (
@@ -7,7 +9,8 @@ import (
 	"strings"
 )
 
-// Traffic is what has come in and gone out over all interfaces that a process sees, but for loopback.
+// Traffic returns the bytes received and sent on all interfaces in the network namespace of process
+// pid, except loopback.
 func Traffic(pid int) (received, sent int64) {
 	b, _ := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "net/dev"))
 	for line := range strings.Lines(string(b)) {

@@ -1,3 +1,5 @@
+// This file joins network namespaces and mounts a task's DNS files.
+
 package container
 
 import (
@@ -15,7 +17,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Joins is nil if this process may start tasks in networks of their allocations. It is asked once, and is safe for use by many at a time.
+// Joins returns nil if this process can start tasks in allocation networks. The result is cached.
+// It is safe for concurrent use.
 func Joins() error { return checkNetworkSupport() }
 
 var checkNetworkSupport = sync.OnceValue(func() (err error) {
@@ -28,7 +31,7 @@ var checkNetworkSupport = sync.OnceValue(func() (err error) {
 	return err
 })
 
-// join has this thread be in the network, and under its host name.
+// join moves this thread into the network namespace and sets its host name.
 func (n Network) join() error {
 	if n.Namespace != "" {
 		fd, err := unix.Open(n.Namespace, unix.O_RDONLY|unix.O_CLOEXEC, 0)
@@ -37,7 +40,7 @@ func (n Network) join() error {
 		}
 		defer unix.Close(fd)
 		err = unix.Setns(fd, unix.CLONE_NEWNET)
-		if err == unix.EINVAL { // the file is there, and what was mounted on it is not
+		if err == unix.EINVAL { // the file exists, but no namespace is mounted on it
 			err = errors.New("it no longer exists and must be recreated")
 		}
 		if err != nil {
@@ -60,10 +63,12 @@ func (n Network) join() error {
 	return nil
 }
 
-// Where a machine has what tells names, beside files. Libraries ask there first, and would be given the machine's answers.
+// resolverSocketDirs hold the sockets of the host's name services. Resolver libraries try these
+// first, and would get the host's results.
 var resolverSocketDirs = []string{"/run/systemd/resolve", "/run/nscd"}
 
-// hideHostResolvers closes other ways to find names than by files, for this thread and what it forks.
+// hideHostResolvers hides the host's name services from this thread and its children, so that they
+// use the task's DNS files.
 func (n Network) hideHostResolvers() error {
 	if n.Resolv == "" {
 		return nil
@@ -79,8 +84,9 @@ func (n Network) hideHostResolvers() error {
 	return nil
 }
 
-// unmountNetNamespaces unmounts the files of allocations' networks, for this thread and what it forks: the networks would stay for as long as the task, wherever
-// mounts are not shared. Such a file has the allocation's ID for a name.
+// unmountNetNamespaces unmounts the network namespace files of all allocations in this thread's
+// mount namespace. Where mounts are not shared, they would otherwise keep those networks alive as
+// long as the task. The files are named by allocation ID.
 func unmountNetNamespaces() error {
 	mounts, err := os.ReadFile(fmt.Sprintf("/proc/self/task/%d/mountinfo", unix.Gettid()))
 	if err != nil {
@@ -103,13 +109,14 @@ func unmountNetNamespaces() error {
 	return nil
 }
 
-// mountinfoUnescaper reads paths as the kernel lists them.
+// mountinfoUnescaper decodes the paths in /proc/PID/mountinfo.
 var mountinfoUnescaper = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
 
-// The files by which names are found.
+// The DNS configuration files.
 const hostsFile, resolvFile = "/etc/hosts", "/etc/resolv.conf"
 
-// dnsMounts are the network's files at their places, where the task is not to see others.
+// dnsMounts returns the mounts for the network's DNS files, except those that the task mounts
+// itself.
 func (v View) dnsMounts() (all []Mount, err error) {
 	for _, m := range []Mount{{Source: v.Network.Hosts, Target: hostsFile}, {Source: v.Network.Resolv, Target: resolvFile}} {
 		if m.Source == "" || slices.ContainsFunc(v.Mounts, func(own Mount) bool { return own.Target == m.Target }) {
@@ -123,13 +130,14 @@ func (v View) dnsMounts() (all []Mount, err error) {
 	return all, nil
 }
 
-// HasNames reports whether the task finds names by files of its own in place of its machine's, which Renew keeps there.
+// HasNames reports whether the task has its own DNS files mounted over the host's, which [Renew]
+// must maintain.
 func (v View) HasNames() bool {
 	return v.Box == nil && (v.Network.Hosts != "" || v.Network.Resolv != "")
 }
 
-// Renew has a task see its own files for names again. Whoever replaces such a file of the machine, as DHCP clients do, takes away what was mounted
-// on it in all namespaces.
+// Renew remounts a task's DNS files. Replacing such a file on the host, as DHCP clients do, removes
+// the mounts on it in all namespaces.
 func Renew(pid int, v View) (err error) {
 	Apart(func() {
 		if err = Join(pid, false); err != nil {
@@ -148,7 +156,7 @@ func Renew(pid int, v View) (err error) {
 	return err
 }
 
-// NameFolders are the folders of this machine in which files for names are replaced.
+// NameFolders returns the host directories in which DNS files may be replaced.
 func NameFolders() []string {
 	dirs := []string{filepath.Dir(hostsFile)}
 	for _, path := range []string{hostsFile, resolvFile} {
@@ -159,7 +167,8 @@ func NameFolders() []string {
 	return dirs
 }
 
-// ensureMountPoint is the file that a path means, which is there then. A link such as systemd's leads to where there is nothing any more, and one is made.
+// ensureMountPoint resolves path to an existing file. If path is a dangling symbolic link, as
+// systemd's can be, it creates the target.
 func ensureMountPoint(path string) (string, error) {
 	resolved, err := filepath.EvalSymlinks(path)
 	if err == nil || !errors.Is(err, fs.ErrNotExist) {

@@ -1,3 +1,5 @@
+// This file computes the default PID limit of containers.
+
 package container
 
 import (
@@ -6,8 +8,9 @@ import (
 	"strings"
 )
 
-// MostProcesses is how many processes and threads a box may have where nobody says otherwise: a quarter of those that the machine can have, so that
-// one that forks without end leaves the others theirs. It is 0, no limit, where the machine does not tell.
+// MostProcesses returns the default limit on processes and threads in a container: a quarter of the
+// host's limit, so that a fork bomb cannot starve other tasks. It returns 0, meaning no limit, if
+// the host's limit is unknown.
 func MostProcesses() (limit int64) {
 	for _, name := range []string{"pid_max", "threads-max"} {
 		text, _ := os.ReadFile("/proc/sys/kernel/" + name)

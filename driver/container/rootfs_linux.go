@@ -1,3 +1,6 @@
+// This file resolves paths, users and executables in a container's root file system without
+// following links out of it.
+
 package container
 
 import (
@@ -17,24 +20,26 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// rootFS is the root folder of a box, as seen from the machine. Paths in it are the task's: links lead nowhere out of it, whoever changes them meanwhile.
+// rootFS is a container's root directory, opened from the host. Its methods take container paths.
+// Symbolic links cannot lead out of it, even if they are changed concurrently.
 type rootFS struct{ fd int }
 
-// fdPath is a path by which others find what a descriptor stands for.
+// fdPath returns the /proc path of a file descriptor.
 func fdPath(fd int) string { return "/proc/self/fd/" + strconv.Itoa(fd) }
 
 func (r rootFS) open(name string, flags int) (int, error) {
 	for {
 		fd, err := unix.Openat2(r.fd, name, &unix.OpenHow{Flags: uint64(flags | unix.O_CLOEXEC), Resolve: unix.RESOLVE_IN_ROOT | unix.RESOLVE_NO_MAGICLINKS})
-		if err != unix.EAGAIN && err != unix.EINTR { // somebody renames meanwhile
+		if err != unix.EAGAIN && err != unix.EINTR { // EAGAIN means a concurrent rename
 			return fd, err
 		}
 	}
 }
 
-// ensurePath is what is at a path, and is made if it is missing: a folder, or a file. The descriptor is the caller's.
+// ensurePath opens name, creating it as a directory or file if it is missing. The caller must close
+// the descriptor.
 func (r rootFS) ensurePath(name string, isDir bool) (int, error) {
-	fd, err := r.createPath(path.Clean("/"+name), isDir, 40) // as many links as the kernel follows
+	fd, err := r.createPath(path.Clean("/"+name), isDir, 40) // the kernel's limit on symbolic links
 	if err != nil {
 		return -1, fmt.Errorf("create %s in the container: %w", name, err)
 	}
@@ -55,7 +60,7 @@ func (r rootFS) createPath(name string, isDir bool, links int) (int, error) {
 	}
 	defer unix.Close(parent)
 	var target [unix.PathMax]byte
-	if n, err := unix.Readlinkat(parent, path.Base(name), target[:]); err == nil { // to where nothing is
+	if n, err := unix.Readlinkat(parent, path.Base(name), target[:]); err == nil { // a dangling link
 		to := string(target[:n])
 		if !path.IsAbs(to) {
 			to = path.Join(path.Dir(name), to)
@@ -73,7 +78,7 @@ func (r rootFS) createPath(name string, isDir bool, links int) (int, error) {
 	return r.open(name, unix.O_PATH)
 }
 
-// readFile is a small file of the box, nil if there is none.
+// readFile returns the contents of a small file in the container, or nil if it does not exist.
 func (r rootFS) readFile(name string) ([]byte, error) {
 	fd, err := r.open(name, unix.O_RDONLY|unix.O_NONBLOCK)
 	if err == unix.ENOENT || err == unix.ENOTDIR {
@@ -94,7 +99,7 @@ func (r rootFS) readFile(name string) ([]byte, error) {
 	return text, nil
 }
 
-// mount mounts something at a path, which is made.
+// mount mounts source at target, creating the mount point if necessary.
 func (r rootFS) mount(source, target, kind string, flags uintptr, options string, isDir bool) error {
 	fd, err := r.ensurePath(target, isDir)
 	if err != nil {
@@ -107,7 +112,7 @@ func (r rootFS) mount(source, target, kind string, flags uintptr, options string
 	return nil
 }
 
-// setMountAttr changes what may be done at a mount and those below it.
+// setMountAttr sets attributes on a mount and, if recursive, on its submounts.
 func (r rootFS) setMountAttr(target string, attributes uint64, recursive bool) error {
 	fd, err := r.open(target, unix.O_PATH)
 	if err != nil {
@@ -128,14 +133,15 @@ func (r rootFS) setMountAttr(target string, attributes uint64, recursive bool) e
 	return nil
 }
 
-// populateVolume gives an empty folder of the machine what the box has at a path, with its owners and modes. It reports whether there was anything.
+// populateVolume copies the container directory from into an empty host directory, preserving
+// owners and modes. It reports whether any entries were copied.
 func (r rootFS) populateVolume(dir, from string) (bool, error) {
 	if entries, err := os.ReadDir(dir); err != nil || len(entries) > 0 {
 		return false, err
 	}
 	fd, err := r.open(from, unix.O_PATH|unix.O_DIRECTORY)
 	if err != nil {
-		return false, nil // nothing is there, or no folder
+		return false, nil // missing, or not a directory
 	}
 	defer unix.Close(fd)
 	to, err := os.OpenRoot(dir)
@@ -158,7 +164,8 @@ func (r rootFS) populateVolume(dir, from string) (bool, error) {
 	return filled, nil
 }
 
-// copyEntry makes one entry of a tree like another, nowhere else than below the folder, whoever else changes that. What is neither folder, file nor link is left out.
+// copyEntry copies one directory, regular file or symbolic link, and skips other types. It cannot
+// write outside dir, even if dir is modified concurrently.
 func copyEntry(from string, dir *os.Root, to string) error {
 	info, err := os.Lstat(from)
 	if err != nil {
@@ -207,14 +214,15 @@ func copyFile(from string, dir *os.Root, to string) error {
 	return errors.Join(err, out.Close())
 }
 
-// credentials is as whom a task runs.
+// credentials identifies the user that a task runs as.
 type credentials struct {
 	uid, gid int
 	groups   []int
 	home     string
 }
 
-// lookupUser finds a user in the files of the box: "name", "1000", "name:group", "1000:1000"; "" is root. A number that nobody has is enough to run as, in root's group.
+// lookupUser resolves "name", "1000", "name:group" or "1000:1000" in the container's files; ""
+// means root. An unknown UID is valid, and gets root's group.
 func (r rootFS) lookupUser(name string, extraGroups []string) (p credentials, err error) {
 	passwd, err := r.readFile("/etc/passwd")
 	if err != nil {
@@ -270,7 +278,7 @@ func (r rootFS) lookupUser(name string, extraGroups []string) (p credentials, er
 		}
 		p.groups = append(p.groups, n)
 	}
-	p.groups = append(p.groups, p.gid) // a file can keep a group out that its others may read, and must not by the way in
+	p.groups = append(p.groups, p.gid) // a file can deny a group what it allows others; changing the GID must not bypass that
 	slices.Sort(p.groups)
 	p.groups = slices.Compact(p.groups)
 	return p, nil
@@ -281,7 +289,8 @@ func parseID(text string) (int, error) {
 	return int(n), err
 }
 
-// findEntry is the line of a file such as /etc/passwd that is about a name or a number; nil if there is none. What looks like a number is none's name.
+// findEntry returns the fields of the entry for a name or ID in a file such as /etc/passwd, or nil
+// if there is none. A numeric string matches only IDs.
 func findEntry(text []byte, name string) []string {
 	column := 0
 	if _, err := parseID(name); err == nil {
@@ -296,7 +305,7 @@ func findEntry(text []byte, name string) []string {
 	return nil
 }
 
-// lookPath finds a command the way a shell in the box would.
+// lookPath finds a command as a shell in the container would.
 func (r rootFS) lookPath(command, dir string, env []string) (string, error) {
 	candidates := []string{command}
 	if !strings.Contains(command, "/") {
@@ -345,10 +354,10 @@ func getenv(env []string, name string) string {
 	return value
 }
 
-// ErrUnrunnable is the cause of a start that would fail again in the same way.
+// ErrUnrunnable marks a start failure that a retry cannot fix.
 var ErrUnrunnable = errors.New("the command cannot be executed")
 
-// unrunnableError is ErrUnrunnable and says why.
+// unrunnableError matches ErrUnrunnable and keeps the text of its cause.
 type unrunnableError struct{ error }
 
 func (e *unrunnableError) Is(target error) bool { return target == ErrUnrunnable }

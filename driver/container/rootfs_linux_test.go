@@ -10,7 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestPopulateVolumeStaysInsideVolume: they get what the image has, and whoever has the volume too cannot lead the rest elsewhere meanwhile.
+// TestPopulateVolumeStaysInsideVolume checks that a volume gets the image's files, and that another
+// user of the volume cannot redirect the copy.
 func TestPopulateVolumeStaysInsideVolume(t *testing.T) {
 	image, volume, outside, mtime := t.TempDir(), t.TempDir(), t.TempDir(), time.Unix(1e9, 0)
 	at := func(name string) string { return filepath.Join(image, "data", name) }

@@ -1,3 +1,5 @@
+// This file compiles seccomp profiles to BPF filters.
+
 package container
 
 import (
@@ -13,10 +15,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// defaultFilterCache are those of the default profile, by capabilities: there are few such sets on a machine.
+// defaultFilterCache holds the compiled default profile by capability mask. A host uses few
+// distinct masks.
 var defaultFilterCache sync.Map
 
-// seccompFilter is what the kernel asks at each system call of the box, for a set of capabilities; nil is nothing.
+// seccompFilter returns the container's BPF filter for a capability mask, or nil if it is
+// unconfined.
 func (b *Box) seccompFilter(capMask uint64) ([]byte, error) {
 	if b.Seccomp == Unconfined {
 		return nil, nil
@@ -54,7 +58,7 @@ func (b *Box) seccompFilter(capMask uint64) ([]byte, error) {
 	return filter, nil
 }
 
-// bpfInstruction is one of classic BPF, as the kernel has it.
+// bpfInstruction is a classic BPF instruction (struct sock_filter).
 type bpfInstruction struct {
 	code   uint16
 	jt, jf uint8
@@ -70,11 +74,11 @@ const (
 	bpfJGE    = unix.BPF_JMP | unix.BPF_JGE | unix.BPF_K
 	bpfReturn = unix.BPF_RET | unix.BPF_K
 
-	// Where a filter finds the number of a call, its architecture and its arguments.
+	// Offsets in struct seccomp_data.
 	offsetNumber, offsetArch, offsetArgs = 0, 4, 16
 )
 
-// architectures are the architectures that profiles name: how Go has them, and how the kernel.
+// architectures maps a profile's architecture names to GOARCH and the kernel's audit number.
 var architectures = map[specs.Arch]struct {
 	name   string
 	number uint32
@@ -83,7 +87,8 @@ var architectures = map[specs.Arch]struct {
 	specs.ArchAARCH64: {"arm64", unix.AUDIT_ARCH_AARCH64}, specs.ArchARM: {"arm", unix.AUDIT_ARCH_ARM},
 }
 
-// compileFilter makes a filter of a profile. Calls that are newer than the table of names are answered with ENOSYS, upon which programs do without them.
+// compileFilter compiles a seccomp profile to BPF. System calls newer than the systemCalls table
+// return ENOSYS, so that programs fall back to older ones.
 func compileFilter(p *specs.LinuxSeccomp) ([]byte, error) {
 	defaultAction, err := compileAction(p.DefaultAction, p.DefaultErrnoRet)
 	if err != nil {
@@ -100,7 +105,7 @@ func compileFilter(p *specs.LinuxSeccomp) ([]byte, error) {
 	}
 	for _, arch := range known {
 		archInfo, ok := architectures[arch]
-		if !ok { // such as x32, whose calls are answered as unknown ones
+		if !ok { // such as x32, whose calls are treated as unknown
 			continue
 		}
 		calls, err := compileSyscalls(p, archInfo.name, defaultAction)
@@ -123,13 +128,14 @@ func compileFilter(p *specs.LinuxSeccomp) ([]byte, error) {
 	return raw, nil
 }
 
-// syscallRange is what calls from a number on get, up to the next span.
+// syscallRange is the filter code for the system calls from a number up to the next range.
 type syscallRange struct {
 	from uint32
 	code []bpfInstruction
 }
 
-// compileSyscalls answers the calls of one architecture, whose number is loaded.
+// compileSyscalls compiles the rules for one architecture. The code expects the system call number
+// in the accumulator.
 func compileSyscalls(p *specs.LinuxSeccomp, arch string, defaultAction uint32) ([]bpfInstruction, error) {
 	names := strings.Fields(systemCalls[arch])
 	spans := []syscallRange{{}}
@@ -169,14 +175,14 @@ func compileSyscalls(p *specs.LinuxSeccomp, arch string, defaultAction uint32) (
 		add(number, append(code, bpfInstruction{code: bpfReturn, k: last}))
 	}
 	add(len(names), []bpfInstruction{{code: bpfReturn, k: errnoAction(uint(unix.ENOSYS))}})
-	if arch == "arm" { // calls of the processor's own, which every program there needs
+	if arch == "arm" { // ARM-private system calls, which every program needs
 		add(0xf0000, []bpfInstruction{{code: bpfReturn, k: unix.SECCOMP_RET_ALLOW}})
 		add(0xf0006, []bpfInstruction{{code: bpfReturn, k: errnoAction(uint(unix.ENOSYS))}})
 	}
 	return compileSearch(spans), nil
 }
 
-// compileSearch finds the span of a number in a few steps.
+// compileSearch compiles a binary search over the ranges.
 func compileSearch(spans []syscallRange) []bpfInstruction {
 	if len(spans) == 1 {
 		return spans[0].code
@@ -190,10 +196,11 @@ func compileSearch(spans []syscallRange) []bpfInstruction {
 	return slices.Concat(code, lower, upper)
 }
 
-// compileArgChecks answers a call whose arguments are as wanted, and goes on behind itself for others.
+// compileArgChecks returns code that returns action if all arguments match, and otherwise falls
+// through.
 func compileArgChecks(wanted []specs.LinuxSeccompArg, action uint32) ([]bpfInstruction, error) {
 	code := []bpfInstruction{{code: bpfReturn, k: action}}
-	for _, a := range slices.Backward(wanted) { // each is put before the rest
+	for _, a := range slices.Backward(wanted) { // each check is prepended
 		rest := len(code)
 		low, high := uint32(offsetArgs+8*a.Index), uint32(offsetArgs+8*a.Index+4)
 		value, masked := a.Value, ^uint64(0)
@@ -202,7 +209,8 @@ func compileArgChecks(wanted []specs.LinuxSeccompArg, action uint32) ([]bpfInstr
 		}
 		upper, lower := uint32(value>>32), uint32(value)
 		var test []bpfInstruction
-		// Jumps count from the next instruction: "in" leads to the rest, "out" behind it.
+		// Jump offsets are relative to the next instruction. A match continues with the remaining
+		// checks; a mismatch skips them.
 		switch a.Op {
 		case specs.OpEqualTo, specs.OpMaskedEqual:
 			test = []bpfInstruction{

@@ -1,5 +1,7 @@
 //go:build !arm
 
+// This file selects the system calls that set user and group IDs.
+
 package container
 
 import "golang.org/x/sys/unix"

@@ -2,5 +2,5 @@ package container
 
 import "golang.org/x/sys/unix"
 
-// Those for numbers of more than 16 bits.
+// On 32-bit ARM, IDs wider than 16 bits need these system calls.
 const setgroups, setresgid, setresuid = unix.SYS_SETGROUPS32, unix.SYS_SETRESGID32, unix.SYS_SETRESUID32

@@ -1,3 +1,5 @@
+// This file defines the container specification and Linux capability sets.
+
 package container
 
 import (
@@ -9,91 +11,105 @@ import (
 	"strings"
 )
 
-// Box makes a container of a task: it has a file system of its own in place of its machine's, sees no processes but its own, and has no more rights than are
-// listed here. All paths but those of the folders on the machine are the task's; links in them lead nowhere out of its file system.
+// Box is a container specification. The task gets its own root file system and PID namespace, and
+// only the privileges listed here. Except for the host directories, all paths are inside the
+// container, and symbolic links cannot lead out of it.
 //
-// The View's other parts count inside: Mounts are at their places in the box, Network has its host name, and Hosts and Resolv are files in it. The task's
-// program is looked up in there, along PATH, and its user and group in the /etc/passwd and /etc/group of there. Whoever has no HOME in its environment gets
-// the one that /etc/passwd says. Its working directory is made if it is missing. What is missing where something is mounted is made too.
+// The other fields of the [View] apply inside the container: Mounts are mounted there, and Network
+// provides the host name, /etc/hosts and /etc/resolv.conf. The command is looked up in the
+// container's PATH, and the user and group in its /etc/passwd and /etc/group. HOME defaults to the
+// entry in /etc/passwd. The working directory and mount points are created if they are missing.
 //
-// What runs in a box survives what other tasks survive. When it has ended, nothing is left of it but the folders that were there before.
+// Containers survive the same events as other tasks. After a container exits, only the directories
+// that existed before it remain.
 type Box struct {
-	// Layers are folders of the machine that together are the root, the lowest first; the upper ones hide what is below as overlayfs has it. They are only read,
-	// and may be those of any number of boxes.
+	// Layers are the host directories that overlayfs combines into the root, lowest first. They are
+	// only read, and can be shared by any number of containers.
 	Layers []string `json:",omitempty"`
-	// Scratch is a folder of the machine for what the task writes above its Layers. It is made for the box, by whoever starts it, on a file system that overlayfs
-	// can write to, and removed with all in it when the task has ended; its parent is there. With Layers it is needed.
+	// Scratch is the host directory for the writable layer, and is required with Layers. Its parent
+	// must exist, on a file system that supports an overlayfs upper layer. The process that starts
+	// the container creates it, and removes it after the task exits.
 	Scratch string `json:",omitempty"`
-	// Root is a folder of the machine that is the root as it is, in place of Layers and Scratch. Whatever the task writes stays there.
+	// Root is a host directory to use directly as the root, instead of Layers and Scratch. The
+	// task's writes persist there.
 	Root string `json:",omitempty"`
-	// Places are files of the root that are made, empty, where it lacks them; those that end with "/" are folders.
+	// Places are paths to create as empty files if the root lacks them. Paths that end in "/" are
+	// directories.
 	Places []string `json:",omitempty"`
-	// ReadOnly has nobody write to the root; to what is mounted there they may.
+	// ReadOnly makes the root read-only. Mounts stay writable.
 	ReadOnly bool `json:",omitempty"`
 
-	// Groups are those that the task's user is in beside its own, as names or numbers.
+	// Groups are the user's supplementary groups, as names or GIDs.
 	Groups []string `json:",omitempty"`
-	// Capabilities are all that the task can have, as "NET_BIND_SERVICE". Another user than root has none until a program gives it some. [Capabilities] makes the
-	// list from what people add and drop.
+	// Capabilities is the capability bounding set, with names such as "NET_BIND_SERVICE". A
+	// non-root user has none until it executes a binary that grants them. [Capabilities] builds the
+	// list from additions and removals.
 	Capabilities []string `json:",omitempty"`
-	// Locked keeps programs from giving rights by their files, as sudo does: "no new privileges".
+	// Locked sets no_new_privs, so that binaries such as sudo cannot gain privileges.
 	Locked bool `json:",omitempty"`
-	// Seccomp says which system calls there are: "" is the profile that all engines have, which depends on Capabilities; [Unconfined] is all; else it is a profile as
-	// JSON, in the form that engines read.
+	// Seccomp selects the seccomp profile. "" is Docker's default profile, which depends on
+	// Capabilities, and [Unconfined] allows all system calls. Any other value is a JSON profile in
+	// Docker's format.
 	Seccomp string `json:",omitempty"`
-	// Unmasked shows all of /proc and /sys and lets the task write there as far as its rights go.
+	// Unmasked exposes all of /proc and /sys, writable as far as the task's privileges allow.
 	Unmasked bool `json:",omitempty"`
 
-	// Devices are those that the task has beside the harmless ones that every program expects, such as /dev/null. AllDevices gives it all of the machine's.
+	// Devices are added to the default devices, such as /dev/null. AllDevices exposes all host
+	// devices.
 	Devices    []Device `json:",omitempty"`
 	AllDevices bool     `json:",omitempty"`
-	// ShmSize is how much /dev/shm holds, in bytes; 0 is 64 MiB.
+	// ShmSize is the size of /dev/shm in bytes; 0 means 64 MiB.
 	ShmSize int64 `json:",omitempty"`
-	// Sysctls are settings of the kernel that are the box's own, such as "net.core.somaxconn". Others are refused, and so are those of a network that it shares with
-	// its machine.
+	// Sysctls are namespaced kernel parameters, such as "net.core.somaxconn". Other parameters are
+	// rejected, as are network parameters if the container uses the host network.
 	Sysctls map[string]string `json:",omitempty"`
-	// Ulimits are by the names that ulimit(1) and engines have, such as "nofile". The others are the supervisor's.
+	// Ulimits are resource limits by their Docker names, such as "nofile". Other limits are
+	// inherited from the supervisor.
 	Ulimits map[string]Ulimit `json:",omitempty"`
 
-	// MachinePIDs, MachineIPC and MachineCgroups have the task see what its machine has there. Its host name is the machine's if the Network says none.
+	// MachinePIDs, MachineIPC and MachineCgroups share the host's PID, IPC and cgroup namespaces.
+	// The host name is the host's unless Network sets one.
 	MachinePIDs    bool `json:",omitempty"`
 	MachineIPC     bool `json:",omitempty"`
 	MachineCgroups bool `json:",omitempty"`
-	// Offline gives it a network with nothing but itself in it. Without, and without a Network.Namespace, it is in its machine's.
+	// Offline gives the container a network namespace with only loopback. Without Offline or
+	// Network.Namespace, it uses the host network.
 	Offline bool `json:",omitempty"`
 
-	// Terminal gives the task a terminal for all of its streams, and hangs it up when nobody reads what it prints any more. Input has its standard input never end,
-	// though nobody writes there; a terminal's never does.
+	// Terminal connects all standard streams to a TTY, which is hung up when its output is no
+	// longer read. Input keeps stdin open although nothing writes to it; with a TTY, stdin is
+	// always open.
 	Terminal bool `json:",omitempty"`
 	Input    bool `json:",omitempty"`
 
-	// Init puts a small process before the task's, which passes on signals and reaps orphans. A task that a signal ended has the exit status 128 and the
-	// signal's number then.
+	// Init runs a small init process that forwards signals and reaps orphans. A task killed by a
+	// signal then exits with 128 plus the signal number.
 	Init bool `json:",omitempty"`
 }
 
-// Device is one of the machine that a task has.
+// Device is a host device exposed to a container.
 type Device struct {
-	Source string // on the machine
-	Target string `json:",omitempty"` // as the task sees it; "" is as on the machine
-	// Access is what may be done with it, beside what its file says: some of r, w and m, to make such a file. "" is all.
+	Source string // path on the host
+	Target string `json:",omitempty"` // path in the container; "" means the same as Source
+	// Access restricts the device beyond its file mode, to any of r (read), w (write) and m
+	// (mknod). "" allows all.
 	Access string `json:",omitempty"`
 }
 
-// Ulimit bounds what one process may use. -1 is no bound.
+// Ulimit is a per-process resource limit; -1 means unlimited.
 type Ulimit struct{ Soft, Hard int64 }
 
-// Unconfined is the [Box.Seccomp] that leaves all system calls.
+// Unconfined is the [Box.Seccomp] value that allows all system calls.
 const Unconfined = "unconfined"
 
-// DefaultCapabilities are those that engines give containers by themselves.
+// DefaultCapabilities returns Docker's default capabilities.
 func DefaultCapabilities() []string {
 	return []string{
 		"AUDIT_WRITE", "CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "MKNOD", "NET_BIND_SERVICE", "NET_RAW", "SETFCAP", "SETGID", "SETPCAP", "SETUID", "SYS_CHROOT",
 	}
 }
 
-// allCapabilities are all that there are, by their numbers.
+// allCapabilities lists all capabilities, indexed by number.
 var allCapabilities = []string{
 	"CHOWN", "DAC_OVERRIDE", "DAC_READ_SEARCH", "FOWNER", "FSETID", "KILL", "SETGID", "SETUID", "SETPCAP", "LINUX_IMMUTABLE", "NET_BIND_SERVICE", "NET_BROADCAST",
 	"NET_ADMIN", "NET_RAW", "IPC_LOCK", "IPC_OWNER", "SYS_MODULE", "SYS_RAWIO", "SYS_CHROOT", "SYS_PTRACE", "SYS_PACCT", "SYS_ADMIN", "SYS_BOOT", "SYS_NICE",
@@ -101,8 +117,9 @@ var allCapabilities = []string{
 	"BLOCK_SUSPEND", "AUDIT_READ", "PERFMON", "BPF", "CHECKPOINT_RESTORE",
 }
 
-// Capabilities are the default ones without those dropped and with those added, which may be "ALL" each. Small letters and "CAP_" before a name make no
-// difference. What is added by name stays, whatever is dropped.
+// Capabilities returns the default capabilities minus drop, plus add. Either list may contain
+// "ALL". Names are case-insensitive, and the "CAP_" prefix is optional. A capability added by name
+// is kept regardless of drop.
 func Capabilities(add, drop []string) ([]string, error) {
 	added, all, err := parseCapabilities(add)
 	dropped, none, err2 := parseCapabilities(drop)
@@ -137,7 +154,7 @@ func parseCapabilities(names []string) (known []string, all bool, err error) {
 	return known, all, nil
 }
 
-// Check says what is wrong with the box as it stands, on any machine.
+// Check validates the specification, independently of the host.
 func (b *Box) Check() error {
 	_, _, err := parseCapabilities(b.Capabilities)
 	switch {

@@ -1,3 +1,5 @@
+// This file sets up a container: namespaces, root file system, mounts, devices and privileges.
+
 package container
 
 import (
@@ -20,7 +22,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Boxes is nil if this process may make containers. It is asked once, and is safe for use by many at a time.
+// Boxes returns nil if this process can create containers. The result is cached. It is safe for
+// concurrent use.
 func Boxes() error { return checkSupport() }
 
 var checkSupport = sync.OnceValue(func() (err error) {
@@ -38,35 +41,37 @@ var checkSupport = sync.OnceValue(func() (err error) {
 	return nil
 })
 
-// Program is what a task runs in its box. Command, Dir and User are as the box knows them.
+// Program is the command to run in a container. Command, Dir and User are resolved inside the
+// container.
 type Program struct {
 	Command   string
 	Args, Env []string
 	Dir, User string
-	Groups    []Mount // folders of its control groups, and where below /sys/fs/cgroup they are seen
+	Groups    []Mount // the task's cgroup directories, with targets relative to /sys/fs/cgroup
 
-	resolvedPath string // of Command, found in the box
+	resolvedPath string // path of Command in the container
 }
 
-// Entry is a way into a box, for one fork.
+// Entry holds the resources for a single fork into a container.
 type Entry struct {
-	Path       string // the program to execute
+	Path       string // the binary to execute
 	stubFile   *os.File
 	stub       *stubProgram
-	errPipe    [2]int // a pipe: what failed
+	errPipe    [2]int // the stub reports failures on this pipe
 	command    string
-	namespaces []*os.File // namespaces of the box, for those who join it
+	namespaces []*os.File // namespaces of an existing container to join
 
-	ptyMaster, ptySlave int // the ends of the task's terminal, -1 where there is none
+	ptyMaster, ptySlave int // the task's TTY; -1 if it has none
 }
 
-// memDeviceMajor is the number that /dev/null has with others: it is everybody's.
+// memDeviceMajor is the major number of /dev/null and similar devices, which all users share.
 const memDeviceMajor = 1
 
 const defaultPath = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
-// Enclose builds the task's box around this thread, and has attr fork into it: call it Apart, and close the Entry after the fork. What it leaves on disk is the
-// box's Scratch.
+// Enclose sets up the container on the current thread and configures attr to fork into it. Call it
+// within [Apart], and close the [Entry] after the fork. It leaves only the Scratch directory on
+// disk.
 func (v View) Enclose(p Program, attr *syscall.ProcAttr) (*Entry, error) {
 	b := v.Box
 	if err := b.Check(); err != nil {
@@ -133,7 +138,7 @@ func (v View) Enclose(p Program, attr *syscall.ProcAttr) (*Entry, error) {
 	return e, nil
 }
 
-// prepareLaunch has the root as it stays, and makes the way into it.
+// prepareLaunch finalizes the root file system and builds the stub that enters it.
 func (b *Box) prepareLaunch(r rootFS, p Program, creds credentials, dir string, attr *syscall.ProcAttr) (_ *Entry, err error) {
 	if b.ReadOnly {
 		if err := r.setMountAttr("/", unix.MOUNT_ATTR_RDONLY, false); err != nil {
@@ -157,7 +162,7 @@ func (b *Box) prepareLaunch(r rootFS, p Program, creds credentials, dir string, 
 	return b.newLauncher(&s, p, creds, attr)
 }
 
-// withDefaultEnv is a task's with what everybody expects.
+// withDefaultEnv adds PATH and HOME to env if they are not set.
 func withDefaultEnv(env []string, creds credentials) []string {
 	env = slices.Clone(env)
 	if getenv(env, "PATH") == "" {
@@ -169,7 +174,8 @@ func withDefaultEnv(env []string, creds credentials) []string {
 	return env
 }
 
-// unshareNamespaces gives this thread all namespaces of the box but for mounts, processes and control groups.
+// unshareNamespaces moves this thread into the container's namespaces, except for the mount, PID
+// and cgroup namespaces.
 func (v View) unshareNamespaces() error {
 	b := v.Box
 	if b.Offline {
@@ -179,7 +185,7 @@ func (v View) unshareNamespaces() error {
 		if err := loopbackUp(); err != nil {
 			return fmt.Errorf("set up loopback interface: %w", err)
 		}
-		for name, value := range map[string]string{"ip_unprivileged_port_start": "0", "ping_group_range": "0 2147483647"} { // as in all networks of containers
+		for name, value := range map[string]string{"ip_unprivileged_port_start": "0", "ping_group_range": "0 2147483647"} { // as in all container networks
 			if err := os.WriteFile("/proc/sys/net/ipv4/"+name, []byte(value), 0); err != nil && !errors.Is(err, fs.ErrNotExist) {
 				return fmt.Errorf("create network namespace: %w", err)
 			}
@@ -217,7 +223,7 @@ func loopbackUp() error {
 	return unix.IoctlIfreq(fd, unix.SIOCSIFFLAGS, ifreq)
 }
 
-// setSysctl changes a setting of the namespaces that this thread has for the box.
+// setSysctl sets a kernel parameter in this thread's container namespaces.
 func (v View) setSysctl(name, value string) error {
 	file := strings.ReplaceAll(name, ".", "/")
 	if strings.Contains(name, "/") {
@@ -240,8 +246,9 @@ func (v View) setSysctl(name, value string) error {
 	return nil
 }
 
-// openSources opens what is to be mounted: it may lie where something else is going to be. What passes mounts on to the machine is taken out of the machine's own
-// tree, before this thread has one, and the rest out of this thread's.
+// openSources opens the mount sources in advance, because other mounts may cover them. Sources with
+// bidirectional propagation (shared) are cloned from the host's mount namespace, before this thread
+// has its own. The others are opened in the thread's namespace.
 func openSources(mounts []Mount, opened []int, shared bool) error {
 	for i, m := range mounts {
 		if m.Tmpfs != nil || shared != (m.Propagation == "bidirectional") {
@@ -260,7 +267,7 @@ func openSources(mounts []Mount, opened []int, shared bool) error {
 	return nil
 }
 
-// mountRoot mounts the root where this thread, and nobody else, sees it.
+// mountRoot mounts the root file system in this thread's mount namespace and returns its path.
 func (b *Box) mountRoot() (string, error) {
 	if b.Root != "" {
 		if err := unix.Mount(b.Root, b.Root, "", unix.MS_BIND|unix.MS_REC, ""); err != nil {
@@ -273,7 +280,8 @@ func (b *Box) mountRoot() (string, error) {
 		defer unix.Close(fd)
 		return b.Root, rootFS{fd}.setMountAttr("/", b.noDevAttr(), true)
 	}
-	// The folders are named by their descriptors: their paths may be long, have commas in them, and are nobody's business in the box.
+	// Refer to the directories by descriptor: their paths may be long or contain commas, and should
+	// not be visible in the container.
 	var lower []string
 	for _, layer := range slices.Backward(b.Layers) {
 		fd, err := unix.Open(layer, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
@@ -287,7 +295,7 @@ func (b *Box) mountRoot() (string, error) {
 	if err := unix.Stat(b.Layers[len(b.Layers)-1], &top); err != nil {
 		return "", fmt.Errorf("open layer %s of the container: %w", b.Layers[len(b.Layers)-1], err)
 	}
-	if err := b.Clear(); err != nil { // of a start that was interrupted
+	if err := b.Clear(); err != nil { // left by an interrupted start
 		return "", &unrunnableError{fmt.Errorf("create the container's writable layer: %w", err)}
 	}
 	options := "lowerdir=" + strings.Join(lower, ":")
@@ -314,7 +322,7 @@ func (b *Box) mountRoot() (string, error) {
 	if b.AllDevices {
 		flags = 0
 	}
-	// Volatile: nobody waits for the disk when the container ends, as nobody reads then what it wrote.
+	// With volatile, unmounting does not wait for a sync. The writable layer is discarded anyway.
 	err = unix.Mount("overlay", at, "overlay", flags, options+",volatile")
 	if err == unix.EINVAL { // Linux before 5.10
 		err = unix.Mount("overlay", at, "overlay", flags, options)
@@ -330,7 +338,8 @@ func (b *Box) mountRoot() (string, error) {
 	return "", fmt.Errorf("mount the container's root: %w", err)
 }
 
-// Stacks is nil if layers and what a container writes, in a folder like scratch, can together be its root here. The folder is made for the trial, and removed.
+// Stacks returns nil if a container root can be mounted with its writable layer at scratch. It
+// creates the directory for the test, and removes it.
 func Stacks(scratch string) error {
 	layer := scratch + ".layer"
 	b, err := Box{Layers: []string{layer}, Scratch: scratch}, os.MkdirAll(layer, 0o700)
@@ -344,10 +353,11 @@ func Stacks(scratch string) error {
 	return errors.Join(err, b.Clear(), os.RemoveAll(layer))
 }
 
-// scratchSubdirs are all that a box has in its Scratch.
+// scratchSubdirs are the only entries of a container's Scratch directory.
 var scratchSubdirs = []string{"root", "upper", "work"}
 
-// Clear removes what the box wrote, once nothing of it runs. A Scratch with anything in it that no box makes is somebody else's, and stays.
+// Clear removes the writable layer. Call it after the container has exited. It refuses to remove a
+// Scratch directory with unexpected entries, which is not a container's.
 func (b *Box) Clear() error {
 	entries, err := os.ReadDir(b.Scratch)
 	if b.Scratch == "" || errors.Is(err, fs.ErrNotExist) {
@@ -364,7 +374,8 @@ func (b *Box) Clear() error {
 	return os.RemoveAll(b.Scratch)
 }
 
-// noDevAttr keeps files of devices from being any: the root of a box may make such files.
+// noDevAttr returns the mount attribute that disables device nodes, which root in the container can
+// create. It returns 0 with AllDevices.
 func (b *Box) noDevAttr() uint64 {
 	if b.AllDevices {
 		return 0
@@ -372,12 +383,12 @@ func (b *Box) noDevAttr() uint64 {
 	return unix.MOUNT_ATTR_NODEV
 }
 
-// defaultDevices are those that every program expects.
+// defaultDevices are the devices that every container gets.
 var defaultDevices = []string{"null", "zero", "full", "random", "urandom", "tty"}
 
 const noSuidDevExec = unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC
 
-// setupMounts mounts all in the root but what belongs to the box's processes and groups.
+// setupMounts creates the container's mounts, except for /proc, which the stub mounts.
 func (v View) setupMounts(r rootFS, groups []Mount, creds credentials, sources []int) error {
 	b := v.Box
 	for _, name := range b.Places {
@@ -403,7 +414,7 @@ func (v View) setupMounts(r rootFS, groups []Mount, creds credentials, sources [
 	if err := v.writeHostname(r); err != nil {
 		return err
 	}
-	order := make([]int, len(v.Mounts)) // the outer ones first
+	order := make([]int, len(v.Mounts)) // parents before children
 	for i := range order {
 		order[i] = i
 	}
@@ -413,7 +424,7 @@ func (v View) setupMounts(r rootFS, groups []Mount, creds credentials, sources [
 			return err
 		}
 	}
-	if err := v.mountDNSFiles(r); err != nil { // whatever else is in /etc
+	if err := v.mountDNSFiles(r); err != nil { // last, so that other mounts in /etc do not cover them
 		return err
 	}
 	fd, err := r.ensurePath("/proc", true)
@@ -478,13 +489,14 @@ func (v View) setupDev(r rootFS) error {
 		return err
 	}
 	err = r.mount("mqueue", "/dev/mqueue", "mqueue", noSuidDevExec, "", true)
-	if errors.Is(err, unix.ENODEV) { // a kernel without it
+	if errors.Is(err, unix.ENODEV) { // the kernel has no mqueue support
 		return nil
 	}
 	return err
 }
 
-// bindDevice shows a device of the machine in the box. What the box does to the file, such as to change its mode, does not reach the machine's.
+// bindDevice bind-mounts a host device into the container. The mount is read-only, so that changes
+// such as chmod do not affect the host's file.
 func (r rootFS) bindDevice(source, target string) error {
 	info, err := os.Stat(source)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -499,11 +511,12 @@ func (r rootFS) bindDevice(source, target string) error {
 	if err := r.mount(source, target, "", unix.MS_BIND, "", info.IsDir()); err != nil {
 		return err
 	}
-	return r.setMountAttr(target, unix.MOUNT_ATTR_RDONLY|unix.MOUNT_ATTR_NOSUID, false) // not "noexec": programs map /dev/zero for code that they make
+	return r.setMountAttr(target, unix.MOUNT_ATTR_RDONLY|unix.MOUNT_ATTR_NOSUID, false) // not noexec: programs map /dev/zero for generated code
 }
 
-// createDeviceNode makes the file under a device's mount one of its kind: folders are listed by what is under their mounts, and who searches a folder reads what is listed as a
-// plain file. Where it is, files of devices are none.
+// createDeviceNode creates a device's mount point as a node of the same type. Directory listings
+// show the type of the mount point, and recursive searches would read an entry listed as a regular
+// file. The node itself is unusable, because its file system is mounted nodev.
 func (r rootFS) createDeviceNode(target string, info fs.FileInfo) error {
 	st, is := info.Sys().(*syscall.Stat_t)
 	if !is || info.Mode()&fs.ModeDevice == 0 {
@@ -520,7 +533,7 @@ func (r rootFS) createDeviceNode(target string, info fs.FileInfo) error {
 	return nil
 }
 
-// copyDevices makes a file for each device of the machine.
+// copyDevices creates a node for every host device.
 func (r rootFS) copyDevices() error {
 	return filepath.WalkDir("/dev", func(name string, entry fs.DirEntry, err error) error {
 		if err != nil || slices.Contains([]string{"/dev/pts", "/dev/shm", "/dev/mqueue"}, name) {
@@ -549,10 +562,10 @@ func (r rootFS) copyDevices() error {
 	})
 }
 
-// mountCgroups shows a task its control groups, where programs look up how much memory and how many cores they have.
+// mountCgroups mounts the task's cgroups, where programs look up their memory and CPU limits.
 func (b *Box) mountCgroups(r rootFS, groups []Mount, readOnly uintptr) error {
 	const cgroupRoot = "/sys/fs/cgroup"
-	unified := len(groups) == 1 && groups[0].Target == "" // the unified ones
+	unified := len(groups) == 1 && groups[0].Target == "" // cgroup v2
 	if b.MachineCgroups && (unified || len(groups) == 0) {
 		unified, groups = true, []Mount{{Source: cgroupRoot}}
 	}
@@ -575,14 +588,14 @@ func (b *Box) mountCgroups(r rootFS, groups []Mount, readOnly uintptr) error {
 	return r.setMountAttr(cgroupRoot, unix.MOUNT_ATTR_RDONLY, true)
 }
 
-// mountDNSFiles has the box find names by the network's files.
+// mountDNSFiles mounts the network's /etc/hosts and /etc/resolv.conf in the container.
 func (v View) mountDNSFiles(r rootFS) error {
 	for _, m := range []Mount{{Source: v.Network.Hosts, Target: hostsFile}, {Source: v.Network.Resolv, Target: resolvFile}} {
 		if m.Source == "" || slices.ContainsFunc(v.Mounts, func(own Mount) bool { return path.Clean(own.Target) == m.Target }) {
 			continue
 		}
 		err := r.mount(m.Source, m.Target, "", unix.MS_BIND, "", false)
-		if errors.Is(err, unix.EROFS) { // the task has an /etc of its own choice, without such a file
+		if errors.Is(err, unix.EROFS) { // the task mounted its own read-only /etc, which lacks the file
 			continue
 		}
 		if err != nil {
@@ -599,7 +612,7 @@ func (v View) mountDNSFiles(r rootFS) error {
 	return nil
 }
 
-// writeHostname writes the host name into the box's own file.
+// writeHostname writes the container's /etc/hostname.
 func (v View) writeHostname(r rootFS) error {
 	if v.Network.Hostname == "" || v.Box.Root != "" {
 		return nil
@@ -620,7 +633,7 @@ func (v View) writeHostname(r rootFS) error {
 	return nil
 }
 
-// mountVolume mounts what the task asks for.
+// mountVolume mounts one of the task's Mounts. source is its opened Source.
 func (b *Box) mountVolume(r rootFS, m Mount, source int, creds credentials) error {
 	if m.Tmpfs != nil {
 		mode := cmp.Or(m.Tmpfs.Mode, 0o1777)
@@ -682,14 +695,15 @@ func (b *Box) mountVolume(r rootFS, m Mount, source int, creds credentials) erro
 	return unix.Mount("", fdPath(at), "", unix.MS_PRIVATE|unix.MS_REC, "")
 }
 
-// What the box's processes are not to see, or not to change, as engines have it.
+// The paths that Docker masks or makes read-only.
 var (
 	maskedPaths = []string{"/proc/acpi", "/proc/asound", "/proc/interrupts", "/proc/kcore", "/proc/keys", "/proc/latency_stats", "/proc/timer_list", "/proc/timer_stats", "/proc/sched_debug",
 		"/proc/scsi", "/sys/firmware", "/sys/devices/virtual/powercap"}
 	readOnlyPaths = []string{"/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"}
 )
 
-// addRootSetup is what the first process of a box does once: it is at the root's folder, and ends at "/".
+// addRootSetup adds the steps that pivot to the new root, mount /proc and mask sensitive paths. The
+// stub starts in the root's host directory and ends at "/".
 func (b *Box) addRootSetup(s *stubProgram) error {
 	if !b.MachineCgroups {
 		s.call("create cgroup namespace", unix.SYS_UNSHARE, unix.CLONE_NEWCGROUP)
@@ -726,7 +740,8 @@ func (b *Box) addRootSetup(s *stubProgram) error {
 	return nil
 }
 
-// newLauncher gives up all rights that the box has not, and begins the program.
+// newLauncher adds the steps that drop privileges and execute the program, and configures attr to
+// run the stub.
 func (b *Box) newLauncher(s *stubProgram, p Program, creds credentials, attr *syscall.ProcAttr) (*Entry, error) {
 	if err := b.addUlimits(s); err != nil {
 		return nil, err
@@ -737,7 +752,7 @@ func (b *Box) newLauncher(s *stubProgram, p Program, creds credentials, attr *sy
 	if err := b.addDropPrivileges(s, creds); err != nil {
 		return nil, err
 	}
-	for _, fd := range attr.Files { // it may open /dev/stdout again
+	for _, fd := range attr.Files { // so that the user can reopen /dev/stdout
 		var st unix.Stat_t
 		err := unix.Fstat(int(fd), &st)
 		terminal := st.Mode&unix.S_IFMT == unix.S_IFCHR && unix.Major(uint64(st.Rdev)) != memDeviceMajor
@@ -761,14 +776,15 @@ func (b *Box) newLauncher(s *stubProgram, p Program, creds credentials, attr *sy
 		e.Close()
 		return nil, fmt.Errorf("prepare container start: %w", err)
 	}
-	e.Path = fdPath(stubFD) // as the child has it: other numbers may be somebody else's there
+	e.Path = fdPath(stubFD) // the descriptor number in the child; other numbers may refer to different files there
 	attr.Files = append(slices.Clone(attr.Files[:errPipeFD]), uintptr(e.errPipe[1]), e.stubFile.Fd())
 	attr.Env = nil
 	attr.Sys.Credential = nil
 	return e, nil
 }
 
-// Enter is as Enclose for a command that joins a task in its box, whose process is given. The task's rights are the command's.
+// Enter is like [View.Enclose], but joins the running container of process pid. The command gets the
+// task's privileges.
 func (v View) Enter(pid int, p Program, attr *syscall.ProcAttr) (*Entry, error) {
 	spec := *v.Box
 	spec.Init = false
@@ -788,7 +804,8 @@ func (v View) Enter(pid int, p Program, attr *syscall.ProcAttr) (*Entry, error) 
 	if p.resolvedPath, err = r.lookPath(p.Command, p.Dir, p.Env); err != nil {
 		return nil, err
 	}
-	// The new process itself joins the first two. A thread that sees control groups as the box does could fork into none of them, as it is outside of what it sees.
+	// The stub joins the mount and cgroup namespaces itself. A thread in the container's cgroup
+	// namespace could not fork into any cgroup, because its own cgroup is outside that namespace.
 	var joined []*os.File
 	for _, k := range []struct {
 		name string
@@ -827,7 +844,6 @@ func (v View) Enter(pid int, p Program, attr *syscall.ProcAttr) (*Entry, error) 
 	return e, nil
 }
 
-// ulimitResources are by their names.
 var ulimitResources = map[string]int{
 	"as": unix.RLIMIT_AS, "core": unix.RLIMIT_CORE, "cpu": unix.RLIMIT_CPU, "data": unix.RLIMIT_DATA, "fsize": unix.RLIMIT_FSIZE, "locks": unix.RLIMIT_LOCKS,
 	"memlock": unix.RLIMIT_MEMLOCK, "msgqueue": unix.RLIMIT_MSGQUEUE, "nice": unix.RLIMIT_NICE, "nofile": unix.RLIMIT_NOFILE, "nproc": unix.RLIMIT_NPROC, "rss": unix.RLIMIT_RSS,
@@ -846,7 +862,8 @@ func (b *Box) addUlimits(s *stubProgram) error {
 	return nil
 }
 
-// addDropPrivileges changes to the box's user and leaves it the box's rights.
+// addDropPrivileges adds the steps that switch to the container's user, drop capabilities and
+// install the seccomp filter.
 func (b *Box) addDropPrivileges(s *stubProgram, creds credentials) error {
 	names, all, err := parseCapabilities(b.Capabilities)
 	if err != nil {
@@ -870,7 +887,7 @@ func (b *Box) addDropPrivileges(s *stubProgram, creds credentials) error {
 			return &unrunnableError{fmt.Errorf("add capability %s to the container: the agent does not have it: run the agent as root and not in a container", name)}
 		}
 	}
-	mask &= permitted // "all" is what this machine has
+	mask &= permitted // "all" means all that are available on this host
 	s.callOptional(unix.SYS_PRCTL, unix.PR_CAP_AMBIENT, unix.PR_CAP_AMBIENT_CLEAR_ALL)
 	filter, err := b.seccompFilter(mask)
 	if err != nil {
@@ -884,7 +901,7 @@ func (b *Box) addDropPrivileges(s *stubProgram, creds credentials) error {
 		const strict, allowSpeculation = 1, 4
 		s.call("apply seccomp filter", unix.SYS_SECCOMP, strict, allowSpeculation, s.addWords(uintptr(len(filter)/8), at))
 	}
-	if !b.Locked { // which only the mighty may do
+	if !b.Locked { // without no_new_privs, installing a filter requires CAP_SYS_ADMIN
 		applySeccomp()
 	}
 	var groups []byte
@@ -909,7 +926,7 @@ func (b *Box) addDropPrivileges(s *stubProgram, creds credentials) error {
 	return nil
 }
 
-// permittedCapabilities are those that this process can give.
+// permittedCapabilities returns the capabilities that this process can grant.
 func permittedCapabilities() (uint64, error) {
 	head, sets := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, [2]unix.CapUserData{}
 	if err := unix.Capget(&head, &sets[0]); err != nil {
@@ -918,7 +935,9 @@ func permittedCapabilities() (uint64, error) {
 	return uint64(sets[0].Permitted) | uint64(sets[1].Permitted)<<32, nil
 }
 
-// addInitLoop has the stage stay as the box's init, and do the rest in a child. It passes signals on to that one and reaps whatever ends, and ends as the child does.
+// addInitLoop makes the stub fork and stay as the container's init, while the child runs the
+// remaining steps. The init forwards signals to the child, reaps all processes, and exits with the
+// child's status.
 func (s *stubProgram) addInitLoop() {
 	const (
 		block, unblock = 0, 1
@@ -937,7 +956,7 @@ func (s *stubProgram) addInitLoop() {
 	fork := len(s.ops) - 1
 	s.ops[fork].store = child
 	add("", unix.SYS_CLOSE, errPipeFD)
-	// The child's number is what a wait has to give, and whom signals go to.
+	// Store the child's PID as the wait4 result to look for, and as the target of signals.
 	known, address := add("", opCompute, child, 0, all), add("", opCompute, child, 0, all)
 	wait := add("", unix.SYS_WAIT4, all, status, unix.WNOHANG, 0)
 	checkReaped := add("", opCompute, reaped, 0, all)
@@ -954,7 +973,7 @@ func (s *stubProgram) addInitLoop() {
 	s.ops[wait].store, s.ops[wait].equal = reaped, s.opAddr(killed)
 	s.ops[wait].fail = s.opAddr(sigwait)
 	to(checkReaped, wait)
-	on(checkReaped, 0, sigwait) // nobody has ended
+	on(checkReaped, 0, sigwait) // no process has exited
 	s.ops[sigwait].store, s.ops[sigwait].fail = s.argAddr(forward, 1), s.opAddr(wait)
 	on(sigwait, uintptr(unix.SIGCHLD), wait)
 	to(forward, wait)
@@ -966,7 +985,8 @@ func (s *stubProgram) addInitLoop() {
 	add("", unix.SYS_RT_SIGPROCMASK, unblock, everything, 0, setSize)
 }
 
-// Begun waits until the task's program runs, or says why it does not; call it after the fork. What was forked has ended then, or is about to.
+// Begun waits until the task's program has been executed. Call it after the fork. If it returns an
+// error, the forked process has exited or is about to.
 func (e *Entry) Begun() error {
 	unix.Close(e.errPipe[1])
 	e.errPipe[1] = -1
@@ -991,7 +1011,7 @@ func (e *Entry) Begun() error {
 	return &unrunnableError{err}
 }
 
-// Close lets go of what the fork needed.
+// Close releases the resources used for the fork.
 func (e *Entry) Close() {
 	for _, fd := range append(e.errPipe[:], e.ptyMaster, e.ptySlave) {
 		if fd >= 0 {

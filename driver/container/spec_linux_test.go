@@ -16,7 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// buildTestProbe is the program that tests run in boxes: static, as there is nothing else in them.
+// buildTestProbe builds the binary that tests run in containers. It is static, because they contain
+// nothing else.
 var buildTestProbe = sync.OnceValues(func() (string, error) {
 	dir, err := os.MkdirTemp("", "testprobe")
 	if err != nil {
@@ -47,7 +48,7 @@ func needsRoot(t testing.TB) {
 	}
 }
 
-// newLayer makes an image of one layer: the testprobe, and the files given.
+// newLayer creates an image layer with the test probe and the given files.
 func newLayer(t *testing.T, files map[string]string) string {
 	t.Helper()
 	needsRoot(t)
@@ -85,7 +86,8 @@ func newLayer(t *testing.T, files map[string]string) string {
 	return dir
 }
 
-// runContainer runs a program in a box and returns what it wrote, and how it ended. The box is made from a folder that is the root, or from the machine's if that is "".
+// runContainer runs a program in a container and returns its output and exit status. If root is not
+// "", the container is started from a chroot to that directory.
 func runContainer(t *testing.T, root string, v View, p Program) (string, syscall.WaitStatus, error) {
 	t.Helper()
 	pid, out, err := startContainer(t, root, func(attr *syscall.ProcAttr) (*Entry, error) { return v.Enclose(p, attr) })
@@ -94,7 +96,8 @@ func runContainer(t *testing.T, root string, v View, p Program) (string, syscall
 	return string(text), waitProcess(pid), err
 }
 
-// startContainer forks what enter has prepared, and returns its process, if it came to one, and what that writes, to be closed.
+// startContainer forks the process that enter prepares. It returns the PID, if the fork succeeded,
+// and the output, which the caller must close.
 func startContainer(t *testing.T, root string, enter func(*syscall.ProcAttr) (*Entry, error)) (pid int, out *os.File, err error) {
 	t.Helper()
 	out, w, err := os.Pipe()
@@ -130,7 +133,7 @@ func waitProcess(pid int) (status syscall.WaitStatus) {
 	return status
 }
 
-// runProbe does things in a box of the default kind and returns what came of each.
+// runProbe runs test probe commands in a container and returns the result of each.
 func runProbe(t *testing.T, root string, v View, words string) map[string]string {
 	t.Helper()
 	out, status, err := runContainer(t, root, v, Program{Command: "testprobe", Args: strings.Fields(words)})
@@ -194,7 +197,7 @@ func testIsolation(t *testing.T, root string) {
 			t.Errorf("%s: %q, not %q", did, results[did], want)
 		}
 	}
-	// What the machine may not have.
+	// These files may not exist on the host.
 	for _, file := range []string{"/proc/sysrq-trigger", "/proc/kcore", "/proc/keys"} {
 		if _, err := os.Stat(file); err == nil {
 			if got := runProbe(t, root, v, "read "+file)["read "+file]; got != "" && !strings.Contains(got, "denied") && !strings.Contains(got, "error") {
@@ -279,7 +282,7 @@ fill /dev/shm/big 4: 1 MB, then write /dev/shm/big: no space left on device
 	}
 }
 
-// What cannot work is said with what to do.
+// Each error must say how to fix the problem.
 func TestInvalidContainerIsRejected(t *testing.T) {
 	root := newLayer(t, map[string]string{"script": "#!/bin/missing\n", "text": "hello", "etc/passwd": "root:x:0:0::/root:/bin/sh\n"})
 	for _, name := range []string{"script", "text"} {
@@ -320,7 +323,8 @@ func TestInvalidContainerIsRejected(t *testing.T) {
 	}
 }
 
-// One that is trusted has its machine's devices, rights and processes, and still a root and mounts of its own.
+// A privileged container has the host's devices, capabilities and processes, but its own root and
+// mounts.
 func TestPrivilegedContainer(t *testing.T) {
 	v := newContainer(t, map[string]string{"mnt/hidden": "x"})
 	all, err := Capabilities([]string{"ALL"}, nil)
@@ -341,7 +345,7 @@ func TestPrivilegedContainer(t *testing.T) {
 		t.Errorf("without a profile a socket is refused: %s", results["connect"])
 	}
 
-	// One device more, and a root that is as it is.
+	// Add a single device, and use a plain directory as the root.
 	dir := newLayer(t, nil)
 	v = View{Box: &Box{Root: dir, Devices: []Device{{Source: "/dev/zero", Target: "/dev/own"}}, Capabilities: DefaultCapabilities()}}
 	results = runProbe(t, "", v, "write /dev/own x , device /sda 8 0 , write /stays x , see")
@@ -355,7 +359,8 @@ func TestPrivilegedContainer(t *testing.T) {
 	}
 }
 
-// TestOverlaySupportCheck tries a file system that does for containers, and an overlay, which does not.
+// TestOverlaySupportCheck checks a supported file system, and overlayfs itself, which is not
+// supported.
 func TestOverlaySupportCheck(t *testing.T) {
 	needsRoot(t)
 	if err := Boxes(); err != nil {

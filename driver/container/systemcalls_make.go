@@ -1,6 +1,6 @@
 //go:build ignore
 
-// Writes systemcalls_linux.go from the numbers that golang.org/x/sys has.
+// This program generates systemcalls_linux.go from the system call numbers in golang.org/x/sys.
 package main
 
 import (
@@ -33,14 +33,14 @@ func main() {
 		for _, found := range line.FindAllStringSubmatch(string(text), -1) {
 			number, _ := strconv.Atoi(found[2])
 			if number > 4000 {
-				continue // the processor's own
+				continue // architecture-private
 			}
 			for len(names) <= number {
 				names = append(names, "-")
 			}
 			name := strings.ToLower(found[1])
 			if name == "fstatat" && arch == "arm64" {
-				name = "newfstatat" // as profiles have it
+				name = "newfstatat" // the name used in seccomp profiles
 			}
 			names[number] = name
 		}

@@ -1,3 +1,5 @@
+// This file allocates a container's TTY.
+
 package container
 
 import (
@@ -7,7 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// openPTY makes a terminal among those of the box. theirs is what the task has for all of its streams; what it prints there is read from ours.
+// openPTY allocates a pseudo-terminal in the container's devpts. The task uses slave for all its
+// streams, and its output is read from master.
 func (r rootFS) openPTY() (master, slave int, err error) {
 	how := unix.OpenHow{Flags: unix.O_RDWR | unix.O_NOCTTY | unix.O_NONBLOCK | unix.O_CLOEXEC, Resolve: unix.RESOLVE_IN_ROOT | unix.RESOLVE_NO_SYMLINKS}
 	if master, err = unix.Openat2(r.fd, "dev/pts/ptmx", &how); err != nil {
@@ -19,7 +22,7 @@ func (r rootFS) openPTY() (master, slave int, err error) {
 			err = errno
 		}
 	}
-	if err == nil { // as engines have it
+	if err == nil { // as in Docker
 		if err = r.mount(fdPath(slave), "/dev/console", "", unix.MS_BIND, "", false); err != nil {
 			unix.Close(slave)
 		}
@@ -31,13 +34,16 @@ func (r rootFS) openPTY() (master, slave int, err error) {
 	return master, slave, nil
 }
 
-// setControllingTTY has what is forked begin at the terminal.
+// setControllingTTY makes the terminal the controlling TTY and the standard streams of the forked
+// process.
 func setControllingTTY(attr *syscall.ProcAttr, terminal int) {
 	attr.Files = []uintptr{uintptr(terminal), uintptr(terminal), uintptr(terminal)}
 	attr.Sys.Setsid, attr.Sys.Setctty, attr.Sys.Ctty = true, true, 0
 }
 
-// Terminal hands over the other end of the task's terminal, once: what it prints is read there, and it is hung up when that is closed. -1: there is none.
+// Terminal transfers ownership of the TTY's master descriptor to the caller, which reads the task's
+// output from it. Closing it hangs up the TTY. Terminal returns -1 if there is no TTY, and on later
+// calls.
 func (e *Entry) Terminal() int {
 	fd := e.ptyMaster
 	e.ptyMaster = -1

@@ -1,3 +1,5 @@
+// This file finds registry credentials for image pulls.
+
 package docker
 
 import (
@@ -12,9 +14,11 @@ import (
 	"github.com/cluster/cluster/driver/image"
 )
 
-// credentials are those for the image's registry, nil if there are none: the task's own, else those of the file that the node's plugin config names, of
-// the program that it names, or of whoever ran `docker login` as the agent's user. They must not get into messages, labels or logs. Where nobody said that
-// there are any, failing to find them is told, and the image is asked for without.
+// credentials returns the credentials for the image's registry, or nil if there are none. It tries
+// the task's auth block, then the file and the helper in the plugin config, or else the `docker
+// login` file of the agent's user. Credentials must never appear in messages, labels or logs. If
+// none are configured, or auth_soft_fail is set, a failed lookup is reported to notice and the pull
+// is anonymous.
 func (o Options) credentials(ctx context.Context, c taskConfig, ref reference.Named, notice func(string)) (*image.Credentials, error) {
 	if c.Auth != nil {
 		return &image.Credentials{Username: c.Auth.Username, Password: c.Auth.Password, ServerAddress: c.Auth.ServerAddress}, nil
@@ -29,12 +33,12 @@ func (o Options) credentials(ctx context.Context, c taskConfig, ref reference.Na
 	return found, nil
 }
 
-// nodeCredentials are the node's credentials for a registry; nil if it has none.
+// nodeCredentials returns the node's credentials for a registry, or nil if it has none.
 func (o Options) nodeCredentials(ctx context.Context, domain string) (*image.Credentials, error) {
 	return image.Keys{File: o.Auth.Config, Helper: o.Auth.Helper}.For(ctx, domain)
 }
 
-// encodeAuth writes credentials as the engine wants them, "" for none.
+// encodeAuth encodes credentials for the Docker API. It returns "" for nil.
 func encodeAuth(c *image.Credentials) (string, error) {
 	if c == nil {
 		return "", nil

@@ -10,7 +10,8 @@ import (
 	"testing"
 )
 
-// installCredentialHelper puts a program docker-credential-keeper into the PATH, which knows the credentials of one address.
+// installCredentialHelper adds a docker-credential-keeper to PATH that has credentials for one
+// address.
 func installCredentialHelper(t *testing.T, address, resp string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -57,7 +58,7 @@ func TestLogin(t *testing.T) {
 	}
 }
 
-// Who ran docker login on the node has what that is for: its private images are pulled.
+// Credentials from `docker login` on the node are used for private images.
 func TestPullAfterDockerLogin(t *testing.T) {
 	r := newImageServer(t)
 	r.password = "fr0m-keeper"

@@ -1,3 +1,5 @@
+// This file validates docker tasks when a job is submitted.
+
 package docker
 
 import (
@@ -13,8 +15,9 @@ import (
 	"github.com/cluster/cluster/driver/image"
 )
 
-// CheckTask finds what the driver makes of a task as it stands in a job, on any node: what none could start, and what starts and is
-// probably not meant. What only a node knows, behind a reference ("${…}") or in its plugin config, is not judged.
+// CheckTask validates a task as written in a job. It returns errors for what no node could start,
+// and warnings for what is probably unintended. It skips checks that depend on a node's plugin
+// config or on references ("${…}").
 func CheckTask(g *cluster.TaskGroup, t *cluster.Task) []driver.Fault {
 	var c taskConfig
 	config, ignored := translateConfig(t.Driver, t.Config)
@@ -100,10 +103,10 @@ func CheckTask(g *cluster.TaskGroup, t *cluster.Task) []driver.Fault {
 	return errs
 }
 
-// hasReference reports whether only a node can say what a text is.
+// hasReference reports whether text contains a reference that only a node can interpolate.
 func hasReference(text string) bool { return strings.Contains(text, "${") }
 
-// groupPortLabels are the labels of the ports that the task's group has.
+// groupPortLabels returns the port labels of the group and of the task's resources.
 func groupPortLabels(g *cluster.TaskGroup, t *cluster.Task) []string {
 	var labels []string
 	for _, network := range slices.Concat(g.Networks, t.Resources.Networks) {
@@ -114,9 +117,10 @@ func groupPortLabels(g *cluster.TaskGroup, t *cluster.Task) []string {
 	return labels
 }
 
-// checkEphemeralSource warns of a folder of the instance that nothing of the task fills: who comes from Compose means a volume that stays.
+// checkEphemeralSource warns about a bind source in the allocation directory that the task does not
+// populate. Compose users expect such a source to be a persistent volume.
 func checkEphemeralSource(t *cluster.Task, text, source, target string) error {
-	if path.IsAbs(source) || hasReference(source) { // the machine's, or the instance's by its name
+	if path.IsAbs(source) || hasReference(source) { // a host path, or an explicit reference to a task directory
 		return nil
 	}
 	source = path.Clean(source)
@@ -130,7 +134,7 @@ func checkEphemeralSource(t *cluster.Task, text, source, target string) error {
 		text, target, suggestVolumeName(source), target)
 }
 
-// suggestVolumeName is a name for a volume made of a path.
+// suggestVolumeName derives a volume name from a path.
 func suggestVolumeName(source string) string {
 	return strings.Trim(strings.Map(func(r rune) rune {
 		if r == '/' {
@@ -140,8 +144,9 @@ func suggestVolumeName(source string) string {
 	}, source), ".-")
 }
 
-// isPopulated reports whether a path of the task's directory is, has, or lies in what the task's own blocks put there. One whose place only a
-// node knows may be anywhere.
+// isPopulated reports whether a path in the task directory is, contains or lies within something
+// that the task's templates, artifacts or dispatch payload create. A destination with an unresolved
+// reference matches any path.
 func isPopulated(t *cluster.Task, source string) bool {
 	var files []string
 	for i := range t.Templates {
@@ -166,7 +171,7 @@ func isPopulated(t *cluster.Task, source string) bool {
 	})
 }
 
-// taskRelativePath is a path as seen from the task's directory.
+// taskRelativePath returns a path relative to the task directory.
 func taskRelativePath(text string) string {
 	for _, system := range []string{"NOMAD", "CLUSTER"} {
 		text = strings.NewReplacer("${"+system+"_TASK_DIR}", "local", "${"+system+"_SECRETS_DIR}", "secrets", "${"+system+"_ALLOC_DIR}", "../alloc").Replace(text)

@@ -9,13 +9,13 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// A job is judged before any node has it: what no node could start, and what would surprise.
+// Validation on submission reports errors for what no node could start, and warns about surprises.
 func TestCheckTask(t *testing.T) {
 	const (
 		wrong   = "wrong "
 		later   = "later "
 		warning = "odd "
-		// Not a block of the task, but the group's network.
+		// Selects a group network instead of a task block.
 		ownNetwork = "network"
 
 		keep = `use mount { type = "volume" … } with source = `
@@ -24,7 +24,7 @@ func TestCheckTask(t *testing.T) {
 		name   string
 		blocks string // of the task, as JSON
 		config string
-		want   []string // weight, option and a part of the text
+		want   []string // severity, option and a substring of the message
 	}{
 		{"right", ``, `"ports": ["http"], "dns_servers": ["1.1.1.1"], "ulimit": {"nofile": "1:2"}`, nil},
 		{"behind references", ``, `"ports": ["${meta.p}"], "dns_servers": ["${attr.dns}"], "ulimit": {"nofile": "${meta.n}"}, "volumes": ["${meta.v}", "${meta.a}/x:/x"],
@@ -79,7 +79,8 @@ func TestCheckTask(t *testing.T) {
 	}
 }
 
-// Permissions are octal as people write them. What only makes sense as the decimal number that the language has elsewhere is that, and said.
+// Modes are octal. A value that is plausible only as decimal, as in Nomad, is read as decimal with
+// a warning.
 func TestFileMode(t *testing.T) {
 	for text, want := range map[string]os.FileMode{
 		"": 0, "0": 0, "1777": 0o1777, "01777": 0o1777, "0o1777": 0o1777, "777": 0o777, "0755": 0o755, "700": 0o700, "0500": 0o500, "2775": 0o2775,

@@ -1,3 +1,5 @@
+// This file decodes a task's config block and checks it against the node's allow lists.
+
 package docker
 
 import (
@@ -10,27 +12,28 @@ import (
 
 // taskConfig is a task's `config` block.
 type taskConfig struct {
-	Image            string            `config:"image,required"`
-	Command          string            `config:"command"`
-	Args             []string          `config:"args"`
-	Entrypoint       []string          `config:"entrypoint"`
-	Ports            []string          `config:"ports"`
-	PortMap          map[string]string `config:"port_map"` // what the container listens on, by labels of ports
-	NetworkMode      string            `config:"network_mode"`
-	Hostname         string            `config:"hostname"`
-	DNSServers       []string          `config:"dns_servers"`
-	DNSSearch        []string          `config:"dns_search_domains"`
-	DNSOptions       []string          `config:"dns_options"`
-	ExtraHosts       []string          `config:"extra_hosts"`
-	Volumes          []string          `config:"volumes"`
-	VolumeDriver     string            `config:"volume_driver"` // "": volumes are paths
-	Mount            []mountConfig     `config:"mount"`
-	Mounts           []mountConfig     `config:"mounts"`
-	Devices          []deviceConfig    `config:"devices"`
-	Auth             *authConfig       `config:"auth,secret"`
-	AuthSoftFail     bool              `config:"auth_soft_fail"`
-	ForcePull        bool              `config:"force_pull"`
-	Load             string            `config:"load"` // an archive of `docker save` in the instance's directory that has the image
+	Image        string            `config:"image,required"`
+	Command      string            `config:"command"`
+	Args         []string          `config:"args"`
+	Entrypoint   []string          `config:"entrypoint"`
+	Ports        []string          `config:"ports"`
+	PortMap      map[string]string `config:"port_map"` // container port by port label
+	NetworkMode  string            `config:"network_mode"`
+	Hostname     string            `config:"hostname"`
+	DNSServers   []string          `config:"dns_servers"`
+	DNSSearch    []string          `config:"dns_search_domains"`
+	DNSOptions   []string          `config:"dns_options"`
+	ExtraHosts   []string          `config:"extra_hosts"`
+	Volumes      []string          `config:"volumes"`
+	VolumeDriver string            `config:"volume_driver"` // if "", the sources in Volumes are paths
+	Mount        []mountConfig     `config:"mount"`
+	Mounts       []mountConfig     `config:"mounts"`
+	Devices      []deviceConfig    `config:"devices"`
+	Auth         *authConfig       `config:"auth,secret"`
+	AuthSoftFail bool              `config:"auth_soft_fail"`
+	ForcePull    bool              `config:"force_pull"`
+	// `docker save` archive in the allocation directory that contains the image
+	Load             string            `config:"load"`
 	ImagePullTimeout string            `config:"image_pull_timeout"`
 	Privileged       bool              `config:"privileged"`
 	CapAdd           []string          `config:"cap_add"`
@@ -60,7 +63,7 @@ type taskConfig struct {
 	GroupAdd         []string          `config:"group_add"`
 	Healthchecks     healthConfig      `config:"healthchecks"`
 	ExistsAttempts   int               `config:"container_exists_attempts"`
-	CpusetCpus       string            `config:"cpuset_cpus"` // accepted and not used, which the task is told
+	CpusetCpus       string            `config:"cpuset_cpus"` // ignored, with a notice
 }
 
 type mountConfig struct {
@@ -110,18 +113,19 @@ type healthConfig struct {
 	Disable bool `config:"disable"`
 }
 
-// unsupportedTaskOptions are the options that such job files may have and that this driver does not have yet.
+// unsupportedTaskOptions are options of Nomad's docker driver that this driver does not support
+// yet.
 var unsupportedTaskOptions = []string{
 	"network_aliases", "ipv4_address", "ipv6_address", "mac_address", "advertise_ipv6_address",
 	"logging", "isolation",
 }
 
-// CheckConfig finds what the driver would not understand of a task's config, as it is in a job, on any node.
+// CheckConfig checks the option names and types of a task's config as written in a job.
 func CheckConfig(config map[string]any) []driver.Fault {
 	return driver.CheckConfig(config, new(taskConfig), unsupportedTaskOptions...)
 }
 
-// decodeTask reads a task's config and checks what it asks for against what the node allows.
+// decodeTask decodes a task's config and checks it against what the node allows.
 func (o Options) decodeTask(t driver.Task) (taskConfig, error) {
 	var c taskConfig
 	if err := driver.DecodeTask(translateTask(t), &c, unsupportedTaskOptions...); err != nil {
@@ -185,7 +189,7 @@ func (o Options) allowsCap(name string) bool {
 	})
 }
 
-// capChanges are those to add to and to take from what the engine gives by itself.
+// capChanges returns the capabilities to add to and drop from Docker's defaults.
 func (o Options) capChanges(c taskConfig) (add, drop []string) {
 	for _, name := range c.CapAdd {
 		add = append(add, capName(name))

@@ -23,7 +23,7 @@ import (
 	"github.com/cluster/cluster/driver/drivertest"
 )
 
-// translate is what a task of this config becomes; config is JSON without its braces.
+// translate returns the create options for a task. config is JSON without the outer braces.
 func translate(t *testing.T, o Options, task driver.Task, config string) (client.ContainerCreateOptions, error) {
 	t.Helper()
 	task.Config = nil
@@ -104,7 +104,8 @@ func TestContainer(t *testing.T) {
 	})
 }
 
-// Volumes of the group are folders that must be there: as binds, the engine would make what is missing.
+// Group volumes must already exist, so they are mounts: the engine would create the missing source
+// of a bind.
 func TestHostVolumes(t *testing.T) {
 	task := drivertest.Task(t, "web")
 	task.Volumes = []driver.Volume{{Source: "/srv/a", Target: "/a"}, {Source: "/srv/b", Target: "/b", ReadOnly: true, Propagation: "host-to-task"}}
@@ -132,7 +133,7 @@ func TestDefaults(t *testing.T) {
 	if h.Memory != 128<<20 || h.MemorySwap != h.Memory || h.CPUQuota != 0 || h.PidsLimit != nil || !slices.Equal(h.CapDrop, []string{"NET_RAW"}) {
 		t.Errorf("%+v", h)
 	}
-	for limit, want := range map[int][3]int64{512: {512, 512, 128}, -1: {0, 0, 128}} { // what memory_max makes of it
+	for limit, want := range map[int][3]int64{512: {512, 512, 128}, -1: {0, 0, 128}} { // the effect of memory_max
 		task.Resources.MemoryMaxMB = limit
 		got, err := translate(t, DefaultOptions(), task, `"image": "web"`)
 		if err != nil {
@@ -303,7 +304,8 @@ func TestUnsupportedOptionsAreRejected(t *testing.T) {
 	}
 }
 
-// The task's directories mean the instance's folders as sources, though the container sees them elsewhere, where the node may have something too.
+// As mount sources, the task directories mean their host paths, even if the host also has a
+// directory at the container path.
 func TestTaskDirectoriesAsMountSources(t *testing.T) {
 	task := drivertest.Task(t, "web")
 	task.NodeConfig = map[string]any{"image": "web", "volumes": []any{task.LocalDir + ":" + task.LocalDir + "/data", task.AllocDir + "/data/new:/shared:ro"},
@@ -342,11 +344,11 @@ func TestVolumeDriver(t *testing.T) {
 	}
 }
 
-// A folder that was not there is made for the instance, and somebody who expected files in it is told.
+// A missing source directory is created in the allocation, with a notice.
 func TestMissingMountSourceIsReported(t *testing.T) {
 	task := drivertest.Task(t, "web")
 	d := newTestDriver(t, Config{Options: DefaultOptions(), Dir: t.TempDir()})
-	for _, want := range []string{"created an empty one", ""} { // the second time it is there
+	for _, want := range []string{"created an empty one", ""} { // the second time, it exists
 		msg := ""
 		if _, err := d.createOptions(task, taskConfig{Image: "web", Volumes: []string{"conf:/etc/app"}}, "web", func(text string) { msg += text }); err != nil {
 			t.Fatal(err)
@@ -357,7 +359,7 @@ func TestMissingMountSourceIsReported(t *testing.T) {
 	}
 }
 
-// A path of the node with a typing error is an empty folder, with an engine and without one: the task says so.
+// A mistyped host path becomes an empty directory with either runtime, so the task gets a notice.
 func TestMissingHostDirectoryIsReported(t *testing.T) {
 	task, exists := drivertest.Task(t, "web"), t.TempDir()
 	options := DefaultOptions()
@@ -388,7 +390,8 @@ func TestCPUSharesAreClamped(t *testing.T) {
 	}
 }
 
-// Older job files have a task's ports in its resources, which are all published, and what the container listens on in port_map.
+// Older job files declare ports in the task's resources, which are all published, and container
+// ports in port_map.
 func TestResourcePortsAndDevices(t *testing.T) {
 	task := drivertest.Task(t, "web")
 	task.Ports = []cluster.AllocatedPort{{Label: "http", Value: 20001}, {Label: "admin", Value: 20002, To: 9000}, {Label: "metrics", Value: 20003}}

@@ -1,3 +1,6 @@
+// This file translates a task into Docker's container create options: labels, resource limits and
+// ports.
+
 package docker
 
 import (
@@ -17,19 +20,20 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// The labels of our containers.
+// Labels on this driver's containers.
 const (
 	labelPrefix = "com.hashicorp.nomad."
-	labelAlloc  = labelPrefix + "alloc_id" // what tools for such clusters look for
+	labelAlloc  = labelPrefix + "alloc_id" // used by Nomad-compatible tools
 	labelTask   = "cluster.task"           // the task's ID
 	labelNode   = "cluster.node"           // the node's ID
 	labelOutput = "cluster.output"         // an outputLabel
 )
 
-// The engine keeps so many files of so many bytes of a container's output, which is what a task may write while the agent is away.
+// The number and size of the engine's log files per container. They limit how much a task can write
+// while the agent is down.
 const engineLogFiles, engineLogFileSize = 3, 20 << 20
 
-// createOptions is what the engine is asked to create for the task. notice is told what the task may not expect.
+// createOptions returns the Docker create options for a task. notice receives warnings.
 func (d *Driver) createOptions(t driver.Task, c taskConfig, image string, notice func(string)) (client.ContainerCreateOptions, error) {
 	o := d.config.Options
 	labels, err := o.labels(t, c)
@@ -149,10 +153,12 @@ func parseAddrs(texts []string) ([]netip.Addr, error) {
 	return all, nil
 }
 
-// The engine refuses other weights. Tasks that ask for more, which only machines of over 64 cores have, weigh alike.
+// The engine rejects CPU shares outside this range. Larger requests, possible only on hosts with
+// over 64 cores, all get the maximum.
 const minCPUShares, maxCPUShares = 2, 262144
 
-// setResources says how much the container may use. There is no swap: memory over the limit ends it.
+// setResources sets the container's resource limits. Swap is disabled, so exceeding the memory
+// limit kills the container.
 func (d *Driver) setResources(t driver.Task, c taskConfig, r *container.Resources) error {
 	memory := int64(t.Resources.MemoryMB) << 20
 	if hard := c.MemoryHardLimit; hard > 0 && hard < int64(t.Resources.MemoryMB) {
@@ -162,7 +168,7 @@ func (d *Driver) setResources(t driver.Task, c taskConfig, r *container.Resource
 	if limit := max(c.MemoryHardLimit, int64(t.Resources.MemoryMaxMB)); limit > 0 {
 		r.Memory, r.MemoryReservation = limit<<20, memory
 	}
-	if t.Resources.MemoryMaxMB < 0 { // without limit
+	if t.Resources.MemoryMaxMB < 0 { // no limit
 		r.Memory, r.MemoryReservation = 0, memory
 	}
 	r.MemorySwap = r.Memory
@@ -215,8 +221,8 @@ func parseUlimits(limits map[string]string) ([]*container.Ulimit, error) {
 	return all, nil
 }
 
-// publishedPorts are the labels of the ports that the container publishes, each with the option that names it: those in the config, and all that the
-// task's own resources ask for.
+// publishedPorts returns the labels of the ports to publish, and for each the option that names it.
+// These are the ports in the config and all ports in the task's own resources.
 func publishedPorts(networks []cluster.Network, c taskConfig) (labels, options []string) {
 	add := func(label, option string) {
 		if !slices.Contains(labels, label) {
@@ -237,7 +243,7 @@ func publishedPorts(networks []cluster.Network, c taskConfig) (labels, options [
 	return labels, options
 }
 
-// mappedPort is the port that port_map says the container listens on; 0 if it says nothing.
+// mappedPort returns the container port that port_map sets for a label, or 0 if it sets none.
 func (c taskConfig) mappedPort(label string) (int32, error) {
 	text, mapped := c.PortMap[label]
 	if !mapped {
@@ -250,7 +256,8 @@ func (c taskConfig) mappedPort(label string) (int32, error) {
 	return int32(to), nil
 }
 
-// portBindings publishes ports for TCP and UDP. On the node's own network, or another container's, there is nothing to publish.
+// portBindings returns the TCP and UDP bindings of the published ports. There are none on the host
+// network or in another container's network.
 func portBindings(t driver.Task, c taskConfig) (network.PortSet, network.PortMap, error) {
 	labels, options := publishedPorts(t.Resources.Networks, c)
 	if len(labels) == 0 {

@@ -1,3 +1,5 @@
+// This file exposes the translated container spec to the built-in runtime.
+
 package docker
 
 import (
@@ -18,31 +20,33 @@ import (
 	"github.com/cluster/cluster/driver/image"
 )
 
-// Container is what a task's job file asks for, as an engine would be asked to create it. A node without an engine makes the same of it.
+// Container is a task translated into Docker's create options. The built-in runtime creates its
+// containers from it.
 type Container struct {
 	Ref    reference.Named
 	Config *container.Config
 	Host   *container.HostConfig
-	// Joins says that it is in the network that the agent made for its allocation.
+	// Joins is true if the container joins the allocation's network.
 	Joins bool
-	// Hostname is the task's own there; "" is the network's.
+	// Hostname is the task's own host name in that network; "" means the network's.
 	Hostname string
 
 	options Options
 	config  taskConfig
 }
 
-// Container reads a task. What a node says is denied; notice is told what the task may not expect.
+// Container translates a task, and rejects options that the node does not allow. notice receives
+// warnings.
 func (c Config) Container(t driver.Task, notice func(string)) (Container, error) {
 	read, ref, err := c.Options.parseTask(t)
 	if err != nil {
 		return Container{}, err
 	}
-	if read.NetworkMode == "bridge" || read.NetworkMode == "default" { // the agent makes that
+	if read.NetworkMode == "bridge" || read.NetworkMode == "default" { // the agent creates the bridge network
 		read.NetworkMode = ""
 	}
 	own := ""
-	if joinsAllocNetwork(t, read) && read.Hostname != "" { // which only an engine's containers could not have beside the network's
+	if joinsAllocNetwork(t, read) && read.Hostname != "" { // unlike Docker, the built-in runtime supports a host name per task
 		own, read.Hostname = read.Hostname, ""
 		if read.ExtraHosts, err = addHostAlias(own, t.Network, read.ExtraHosts); err != nil {
 			return Container{}, fmt.Errorf("start task %q: %w", t.Name, err)
@@ -54,7 +58,8 @@ func (c Config) Container(t driver.Task, notice func(string)) (Container, error)
 	return created, err
 }
 
-// addHostAlias adds another name for the addresses that a network's own name has.
+// addHostAlias appends extra_hosts entries that map name to the addresses of the network's host
+// name.
 func addHostAlias(name string, n driver.Network, extra []string) ([]string, error) {
 	hosts, err := os.ReadFile(n.Hosts)
 	if err != nil {
@@ -71,17 +76,19 @@ func addHostAlias(name string, n driver.Network, extra []string) ([]string, erro
 	return extra, nil
 }
 
-// Names has the container see the machine's files by which names are found, with what the task says of names. One that joins a network has that one's.
+// Names mounts the host's /etc/hosts and /etc/resolv.conf, modified by the task's DNS options. A
+// container that joins an allocation network uses that network's files instead.
 func (c Container) Names(t driver.Task) error {
 	t.Network.Hosts, t.Network.Resolv = "/etc/hosts", "/etc/resolv.conf"
 	return mountDNSFiles(t, c.config, c.Host)
 }
 
-// Secludes reports whether a task of this config, of a driver by this name, is in a network of containers, and which ports in there those of its group lead to where it says so.
+// Secludes reports whether a task with this config runs in a bridge network, and returns the
+// container ports that it sets by port label. name is the driver name used in the job.
 func Secludes(name string, config map[string]any) (inside map[string]int, secluded bool) {
 	var c taskConfig
 	config, _ = translateConfig(name, config)
-	driver.CheckConfig(config, &c, unsupportedTaskOptions...) // what is wrong with it is told at the start
+	driver.CheckConfig(config, &c, unsupportedTaskOptions...) // errors are reported when the task starts
 	inside = map[string]int{}
 	for label := range c.PortMap {
 		if port, err := c.mappedPort(label); err == nil && port != 0 {
@@ -91,7 +98,8 @@ func Secludes(name string, config map[string]any) (inside map[string]int, seclud
 	return inside, c.NetworkMode == "" || c.NetworkMode == "bridge" || c.NetworkMode == "default"
 }
 
-// Unasked reports whether a task of this config, of a driver by this name, wants nothing of the health check of its image.
+// Unasked reports whether a task's config disables the image's health check. name is the driver
+// name used in the job.
 func Unasked(name string, config map[string]any) bool {
 	var c taskConfig
 	config, _ = translateConfig(name, config)
@@ -99,12 +107,13 @@ func Unasked(name string, config map[string]any) bool {
 	return c.Healthchecks.Disable
 }
 
-// Fresh reports whether the registry is to be asked though the image is on the node; must that it is no use without an answer.
+// Fresh reports whether to query the registry even if the image is cached, and whether the cached
+// image must not be used if that fails.
 func (c Container) Fresh() (fresh, must bool) {
 	return c.config.ForcePull || image.Latest(c.Ref), c.config.ForcePull
 }
 
-// PullTimeout is after how long a pull is given up; 0 is never.
+// PullTimeout returns the timeout for the image pull; 0 means none.
 func (c Container) PullTimeout() time.Duration {
 	limit, _ := parseDuration(c.config.ImagePullTimeout)
 	if limit == 0 {
@@ -113,18 +122,19 @@ func (c Container) PullTimeout() time.Duration {
 	return limit
 }
 
-// Credentials are those for the image's registry; nil if there are none. They must not get into messages or logs.
+// Credentials returns the credentials for the image's registry, or nil if there are none. They must
+// never appear in messages or logs.
 func (c Container) Credentials(ctx context.Context, notice func(string)) (*image.Credentials, error) {
 	return c.options.credentials(ctx, c.config, c.Ref, notice)
 }
 
-// PullIdle is after how long a pull in which nothing moves is given up.
+// PullIdle returns how long a pull may go without progress.
 func (o Options) PullIdle() time.Duration {
 	timeout, _ := parseDuration(o.PullActivityTimeout)
 	return timeout
 }
 
-// KeepImages is how long images stay that nobody uses; 0 is for as long as there is room.
+// KeepImages returns how long unused images are kept; 0 means until disk space is low.
 func (o Options) KeepImages() time.Duration {
 	delay, _ := parseDuration(o.GC.ImageDelay)
 	if !o.GC.Image {
@@ -133,15 +143,15 @@ func (o Options) KeepImages() time.Duration {
 	return delay
 }
 
-// Mounts are where a task sees its directories.
+// Mounts holds the paths of the task directories inside a container.
 var Mounts = taskMounts
 
-// Registries say how a node without an engine asks for images.
+// Registries returns the registry settings for the built-in runtime.
 func (o Options) Registries() image.Registries {
 	return image.Registries{Keys: image.Keys{File: o.Auth.Config, Helper: o.Auth.Helper}, Mirrors: o.mirrors(), Insecure: o.InsecureRegistries}
 }
 
-// mirrors are those of each registry. One without a name is Docker Hub's.
+// mirrors returns the mirrors by registry. An entry without a registry name is for Docker Hub.
 func (o Options) mirrors() map[string][]string {
 	all := map[string][]string{}
 	for _, text := range o.RegistryMirrors {
@@ -154,10 +164,10 @@ func (o Options) mirrors() map[string][]string {
 	return all
 }
 
-// SplitVolume takes "source:/target:mode" apart.
+// SplitVolume returns the source and target of "source:/target:mode".
 func SplitVolume(text string) (source, target string, err error) { return splitVolume(text) }
 
-// Attributes are what a node says of what its containers may have.
+// Attributes returns the node attributes that describe what containers are allowed.
 func (o Options) Attributes() map[string]string {
 	return map[string]string{
 		"driver.docker":                    "1",
@@ -166,7 +176,7 @@ func (o Options) Attributes() map[string]string {
 	}
 }
 
-// Files are those of an image.
+// Files provides access to the files of an image.
 type Files interface {
 	Lstat(name string) (fs.FileInfo, error)
 	Readlink(name string) (string, error)
@@ -195,8 +205,8 @@ func newImageFiles(image Files) *imageFiles {
 	}
 }
 
-// Lacks says why the container could not run a command, "" if it could or that cannot be told: something else may be mounted there. dir and env are those that it
-// will have.
+// Lacks returns why the container cannot run command, or "" if it can or if a mount makes that
+// unknown. dir and env are the container's working directory and environment.
 func (c Container) Lacks(image Files, command, dir string, env []string) string {
 	candidates, searched := commandCandidates(command, &container.Config{WorkingDir: dir, Env: env})
 	reason, err := newImageFiles(image).checkExecutable(candidates, mountTargets(c.Host))
@@ -209,7 +219,7 @@ func (c Container) Lacks(image Files, command, dir string, env []string) string 
 	return fmt.Sprintf("cannot run command %q: %s", command, reason)
 }
 
-// Archive is the file on the node that has the image, "" if it comes from a registry.
+// Archive returns the host path of the image archive, or "" if the image comes from a registry.
 func (c Container) Archive(t driver.Task) (string, error) {
 	if c.config.Load == "" {
 		return "", nil
@@ -217,5 +227,5 @@ func (c Container) Archive(t driver.Task) (string, error) {
 	return c.config.archivePath(t)
 }
 
-// NotInArchive is the error where that file has other images.
+// NotInArchive returns the error for an archive that does not contain the task's image.
 func (c Container) NotInArchive() error { return errNotInArchive(c.Ref, c.config.Load) }

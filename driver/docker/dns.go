@@ -11,31 +11,34 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// A resolver in a container knows no other port than 53. So the agent takes port 53 too, once this driver has an engine
-// on this machine, and a container that names no resolver gets the node's address (Config.Resolvers).
+// This file configures DNS for containers. A container's resolver can use only port 53, so the
+// agent also listens on that port once this driver has a local engine. Containers without
+// dns_servers get the node's address (Config.Resolvers).
 //
-//   - The port is asked for again at each fingerprint and each start: an engine that comes later, or a port that
-//     becomes free, needs no hands. Containers that run keep what they were given.
-//   - There is no other resolver beside the node: some libraries ask all at once, and would believe the one that does
-//     not know the cluster. So a firewall on the host must let containers reach port 53, and while the agent is away
-//     its containers resolve nothing.
-//   - The engine's own setting of resolvers does not matter for such containers. It goes on copying the host's search
-//     domains.
-//   - Without the port nothing is set and the engine decides. The driver's health description, an attribute and one
-//     warning say why.
+//   - The port is requested again at each fingerprint and start, so an engine that starts
+//     later, or a port that becomes free, needs no intervention. Running containers keep
+//     their settings.
+//   - The node is the only resolver, because some libraries query all resolvers at once and
+//     would believe one that does not know the cluster. The host's firewall must therefore
+//     let containers reach port 53, and they resolve nothing while the agent is down.
+//   - The engine's own DNS servers do not apply to these containers. It still copies the
+//     host's search domains.
+//   - If the port is unavailable, the engine's defaults apply. The driver's health
+//     description, an attribute and a single warning report this.
 
-// defaultNetwork is the engine's name for the network of containers that ask for none.
+// defaultNetwork is the name of the engine's default network.
 const defaultNetwork = "bridge"
 
-// usesNodeDNS reports whether the task's container asks this node for names: it says no other resolver, and has a network
-// of its own. On the node's own network it sees what the node sees; dns_servers = ["${attr.unique.driver.docker.dns}"]
-// gives it the node's.
+// usesNodeDNS reports whether the container uses this node as its DNS server: it sets no
+// dns_servers and has its own network. On the host network it uses the host's resolvers, unless it
+// sets dns_servers = ["${attr.unique.driver.docker.dns}"].
 func (c *taskConfig) usesNodeDNS() bool {
 	mode := c.NetworkMode
 	return len(c.DNSServers) == 0 && mode != "host" && mode != "none" && !strings.HasPrefix(mode, "container:")
 }
 
-// resolvers are the addresses at which containers are answered; none without Config.Resolvers.
+// resolvers returns the addresses that serve DNS to containers. There are none if Config.Resolvers
+// is nil.
 func (d *Driver) resolvers(ctx context.Context) ([]netip.Addr, error) {
 	if d.config.Resolvers == nil {
 		return nil, nil
@@ -50,7 +53,7 @@ func (d *Driver) resolvers(ctx context.Context) ([]netip.Addr, error) {
 	return d.config.Resolvers(gateways)
 }
 
-// isLocalEngine reports whether an engine's containers can be expected on this machine.
+// isLocalEngine reports whether an engine endpoint appears to be on this host.
 func isLocalEngine(host string) bool {
 	u, err := url.Parse(host)
 	if err != nil {
@@ -60,7 +63,7 @@ func isLocalEngine(host string) bool {
 	return u.Scheme == "unix" || u.Hostname() == "localhost" || err == nil && address.IsLoopback()
 }
 
-// gateways are the node's addresses in the engine's default network. An engine may have none.
+// gateways returns the node's addresses in the engine's default network, which may not exist.
 func (d *Driver) gateways(ctx context.Context) ([]netip.Addr, error) {
 	var found client.NetworkInspectResult
 	err := d.engine.callWithTimeout(ctx, min(d.engine.timeout, 5*time.Second), func(ctx context.Context) (err error) {
@@ -74,7 +77,7 @@ func (d *Driver) gateways(ctx context.Context) ([]netip.Addr, error) {
 	for _, config := range found.Network.IPAM.Config {
 		gateway := config.Gateway
 		if !gateway.IsValid() && config.Subnet.IsValid() {
-			gateway = config.Subnet.Masked().Addr().Next() // an engine that does not say takes the first one
+			gateway = config.Subnet.Masked().Addr().Next() // the engine defaults to the first address
 		}
 		if gateway.IsValid() {
 			all = append(all, gateway)
@@ -83,20 +86,21 @@ func (d *Driver) gateways(ctx context.Context) ([]netip.Addr, error) {
 	return all, err
 }
 
-// setResolvers gives a container the resolvers. Without any the engine decides as it always does.
+// setResolvers sets the container's DNS servers. If there are none, the engine's defaults apply.
 func (d *Driver) setResolvers(ctx context.Context, c taskConfig, create *client.ContainerCreateOptions) {
 	if !c.usesNodeDNS() {
 		return
 	}
 	servers, err := d.resolvers(ctx)
 	if err != nil {
-		d.log.Debug("container cannot resolve cluster DNS names", "container", create.Name, "err", err) // Fingerprint says it to people
+		d.log.Debug("container cannot resolve cluster DNS names", "container", create.Name, "err", err) // Fingerprint reports this to the operator
 		return
 	}
 	create.HostConfig.DNS = servers
 }
 
-// fingerprintDNS tells in a fingerprint whether containers resolve names of the cluster.
+// fingerprintDNS sets the attributes that say whether containers can resolve cluster names, and
+// returns the health description.
 func (d *Driver) fingerprintDNS(ctx context.Context, attributes map[string]string) string {
 	servers, err := d.resolvers(ctx)
 	attributes["driver.docker.dns.enabled"] = fmt.Sprint(len(servers) > 0)

@@ -20,7 +20,7 @@ import (
 	"github.com/cluster/cluster/driver/drivertest"
 )
 
-// serveDNS answers every question for an A record on port 53 of the address until the test ends.
+// serveDNS responds to every A query on port 53 of the address until the test ends.
 func serveDNS(t *testing.T, at netip.Addr, resp netip.Addr) {
 	t.Helper()
 	conn, err := net.ListenPacket("udp", net.JoinHostPort(at.String(), "53"))
@@ -52,8 +52,8 @@ func serveDNS(t *testing.T, at netip.Addr, resp netip.Addr) {
 	}()
 }
 
-// TestContainersUseNodeDNS has a task resolve names through a resolver on the engine's default network, with nothing in its
-// config, and another with resolvers of its own left alone.
+// TestContainersUseNodeDNS checks that a task uses the node's DNS server by default, and that
+// dns_servers overrides it.
 func TestContainersUseNodeDNS(t *testing.T) {
 	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir(), Resolvers: func(gateways []netip.Addr) ([]netip.Addr, error) {
 		return gateways, nil
@@ -130,10 +130,10 @@ func TestUsesNodeDNS(t *testing.T) {
 	}
 }
 
-// newNetworkOnlyDriver is an engine that knows nothing but its default network.
+// newNetworkOnlyDriver returns a driver for a fake engine that knows only its default network.
 func newNetworkOnlyDriver(t *testing.T, network string) *Driver {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "fake") // paths of sockets must be short
+	dir, err := os.MkdirTemp("", "fake") // socket paths must be short
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -175,7 +175,7 @@ func TestGateways(t *testing.T) {
 	}
 }
 
-// TestDNSFailureIsReportedInFingerprint tells people why containers resolve nothing, and has the engine decide then.
+// TestDNSFailureIsReportedInFingerprint also checks that the engine's DNS defaults then apply.
 func TestDNSFailureIsReportedInFingerprint(t *testing.T) {
 	d := newNetworkOnlyDriver(t, "")
 	d.config.Resolvers = func([]netip.Addr) ([]netip.Addr, error) { return nil, errors.New("port 53 is another's") }

@@ -1,3 +1,5 @@
+// This file implements the task lifecycle of the docker driver.
+
 package docker
 
 import (
@@ -30,33 +32,34 @@ import (
 	"github.com/cluster/cluster/driver/internal/cause"
 )
 
-// Config is what a driver needs. Dir is required.
+// Config configures a [Driver]. Dir is required.
 type Config struct {
-	// Options are what the node's plugin config says: DefaultOptions or DecodeOptions.
+	// Options is the node's plugin config, from DefaultOptions or DecodeOptions.
 	Options Options
-	// Dir is the driver's own directory on disk; it is made if it is missing. It must be the same after a restart.
+	// Dir is the driver's state directory, created if missing. It must not change across restarts.
 	Dir string
-	// NodeID is in the labels of this node's containers, so that those whose allocations are lost can be told from
-	// those of other nodes on the same engine. Zero: none are removed.
+	// NodeID labels this node's containers, to distinguish its dangling containers from those of
+	// other nodes on the same engine. If zero, dangling containers are not removed.
 	NodeID cluster.ID
-	// CoreMHz is what one core of the node counts in MHz, for cpu_hard_limit; 0 refuses that option.
+	// CoreMHz is the frequency of one core, used for cpu_hard_limit. If 0, that option is rejected.
 	CoreMHz int
-	// CallTimeout is how long the engine may take to answer; 0: 30 s. Creating, starting and ending a container may
-	// take four times as long.
+	// CallTimeout is the timeout for engine calls; 0 means 30 s. Creating, starting and removing a
+	// container may take four times as long.
 	CallTimeout time.Duration
-	// Resolvers gives the addresses of this node at which containers are answered on port 53, names of the cluster and all
-	// others; tasks that say no resolvers get them. The gateways are the node's own addresses in the engine's default
-	// network, as the engine has it. An error says why there are none: then the engine decides. It is called for every
-	// start and every fingerprint, concurrently, and must not block. Nil: nobody answers.
+	// Resolvers returns the node addresses that serve DNS to containers on port 53, for cluster
+	// names and all others. Tasks without dns_servers use them. gateways are the node's addresses
+	// in the engine's default network. An error explains why there are none, and the engine's
+	// defaults then apply. It is called concurrently for every start and fingerprint, and must not
+	// block. If nil, the node serves no DNS to containers.
 	Resolvers func(gateways []netip.Addr) ([]netip.Addr, error)
-	// Remark is what people are to know of who runs containers here; "" is nothing.
+	// Remark is an optional note about the choice of runtime, appended to the health description.
 	Remark string
-	// Neighbours have images that no registry has, and layers of those that registries have; nil: nobody does.
+	// Neighbours provides pushed images and registry layers from other nodes. It may be nil.
 	Neighbours image.Neighbours
-	Logger     *slog.Logger // nil logs nothing
+	Logger     *slog.Logger // nil disables logging
 }
 
-// Remarked is how the driver is, with the remark.
+// Remarked appends Remark, if set, to a health description.
 func (c Config) Remarked(health string) string {
 	if c.Remark == "" {
 		return health
@@ -64,7 +67,8 @@ func (c Config) Remarked(health string) string {
 	return health + "; " + c.Remark
 }
 
-// Driver runs tasks as containers. It implements driver.Driver, driver.Mounter, driver.Preparer, driver.Executor and driver.Cleaner. New makes one.
+// Driver runs tasks as Docker containers. It implements driver.Driver, driver.Mounter,
+// driver.Preparer, driver.Executor and driver.Cleaner. Create one with [New].
 type Driver struct {
 	config      Config
 	engine      *engine
@@ -73,18 +77,21 @@ type Driver struct {
 	usedVolumes *volumeNames
 	log         *slog.Logger
 	locks       image.Locks
-	// peerPuller has layers come from other nodes; nil: there are none.
+	// peerPuller fetches layers from other nodes. It is nil if there are no peers.
 	peerPuller  *image.Carrier
-	exports     *image.Exports // likewise
-	unreachable sync.Map       // registries that the engine alone seems to reach, by domain: missed
-	engineSeen  atomic.Bool    // the engine has answered this driver before
-	// userns says that the engine keeps its containers away from the machine's networks.
+	exports     *image.Exports // nil if there are no peers
+	unreachable sync.Map       // registryMiss by domain, for registries that only the engine seems to reach
+	engineSeen  atomic.Bool    // the engine has responded at least once
+	// userns is true if the engine is rootless or uses userns-remap, so that its containers cannot
+	// join the host's networks.
 	userns atomic.Bool
-	// lastDNSError is what was last said about why containers resolve no names of the cluster, "" if they do.
+	// lastDNSError is the latest reason why containers cannot resolve cluster names, or "" if they
+	// can.
 	lastDNSError atomic.Pointer[string]
-	// logFileSize is the size of the files in which the engine keeps output.
+	// logFileSize is the size of the engine's log files, in bytes.
 	logFileSize int
-	// pollInterval is how often a waiter looks for itself, where the engine should have told it.
+	// pollInterval is how often Wait polls a container, in case the engine fails to report its
+	// exit.
 	pollInterval time.Duration
 }
 
@@ -99,7 +106,8 @@ var (
 	_ driver.Networker = (*Driver)(nil)
 )
 
-// New makes a driver. It does not call the engine yet, which may come later. An error is one of the Config.
+// New returns a driver. It does not contact the engine, which may start later, so errors concern
+// only the Config.
 func New(c Config) (*Driver, error) {
 	if c.CallTimeout == 0 {
 		c.CallTimeout = 30 * time.Second
@@ -134,7 +142,7 @@ func New(c Config) (*Driver, error) {
 		pulls:       &image.Pulls{Idle: idleTimeout, NoticeEvery: 5 * time.Second},
 		logFileSize: engineLogFileSize, pollInterval: 15 * time.Second,
 	}
-	if c.Neighbours != nil && isLocalEngine(e.api().DaemonHost()) { // another machine's engine may want images of another kind
+	if c.Neighbours != nil && isLocalEngine(e.api().DaemonHost()) { // a remote engine may need images for another platform
 		if d.peerPuller, err = image.OpenCarrier(filepath.Join(c.Dir, "carried"), c.Neighbours); err != nil {
 			c.Logger.Warn("cannot remove leftover image downloads", "err", err)
 		}
@@ -145,7 +153,7 @@ func New(c Config) (*Driver, error) {
 	return d, nil
 }
 
-// Attaches implements driver.Attacher: every engine mounts folders.
+// Attaches implements driver.Attacher. Every engine supports bind mounts.
 func (d *Driver) Attaches() error { return nil }
 
 // Mounts implements driver.Mounter.
@@ -160,7 +168,8 @@ func (d *Driver) Fingerprint(ctx context.Context) cluster.DriverState {
 	})
 	state := cluster.DriverState{Attributes: d.config.Options.Attributes()}
 	if err != nil {
-		// Where nobody ever answered nor left a socket there is no Docker, which is no fault.
+		// If the engine never responded and has no socket, Docker is not installed, which is not a
+		// failure.
 		state.Detected = d.engineSeen.Load() || !errors.Is(err, errNoSocket)
 		state.HealthDescription = d.config.Remarked(err.Error())
 		if !state.Detected {
@@ -215,13 +224,13 @@ func (d *Driver) Start(ctx context.Context, t driver.Task, notice func(string)) 
 	if err := d.createAndStart(ctx, t, create); err != nil {
 		return err
 	}
-	if err := d.pulled.reserve(taskKey(t), ""); err != nil { // its image only stays longer then
+	if err := d.pulled.reserve(taskKey(t), ""); err != nil { // harmless: the image is only kept longer
 		d.log.Warn("cannot release the image reservation of a started task", "task", t.ID, "err", err)
 	}
 	return nil
 }
 
-// parseTask is a task's config with the image that it names.
+// parseTask returns a task's decoded config and its image reference.
 func (o Options) parseTask(t driver.Task) (taskConfig, reference.Named, error) {
 	c, err := o.decodeTask(t)
 	if err != nil {
@@ -231,11 +240,11 @@ func (o Options) parseTask(t driver.Task) (taskConfig, reference.Named, error) {
 	return c, ref, err
 }
 
-// taskKey names a task in its allocation, whatever the attempt.
+// taskKey identifies a task within its allocation, across restarts.
 func taskKey(t driver.Task) string { return t.AllocID.String() + "/" + t.Name }
 
-// prepareCreate says what the engine is to create for the task, and sees to it that the image is on the node. reserved is the image that was
-// made ready for it before, "" if none was.
+// prepareCreate returns the task's create options and makes sure that its image is present.
+// reserved is the ID of the image that Prepare reserved, or "".
 func (d *Driver) prepareCreate(ctx context.Context, t driver.Task, c taskConfig, ref reference.Named, reserved string, notice func(string)) (client.ContainerCreateOptions, error) {
 	var notes []string
 	create, err := d.createOptions(t, c, reference.FamiliarString(ref), func(text string) { notes = append(notes, text) })
@@ -259,7 +268,8 @@ func (d *Driver) prepareCreate(ctx context.Context, t driver.Task, c taskConfig,
 	return create, nil
 }
 
-// isStarted reports whether the task runs already, or has. What a start that was broken off left is removed.
+// isStarted reports whether the task is running or has run. It removes a container left by an
+// interrupted start.
 func (d *Driver) isStarted(ctx context.Context, id string) (bool, error) {
 	found, err := d.findContainer(ctx, id)
 	switch {
@@ -273,8 +283,9 @@ func (d *Driver) isStarted(ctx context.Context, id string) (bool, error) {
 	return false, d.remove(ctx, found.ID)
 }
 
-// ensureImage sees to it that the image is on the node, and returns what the engine calls it. The one that was reserved for the task is new enough, however it is
-// to be pulled: nothing of the task may run any more, and it must not wait for a registry.
+// ensureImage makes sure that the image is present, and returns its name in the engine. The
+// reserved image is used regardless of the pull policy: the old task may already be stopped, so the
+// start must not wait for a registry.
 func (d *Driver) ensureImage(ctx context.Context, t driver.Task, c taskConfig, ref reference.Named, reserved string, notice func(string)) (reference.Named, error) {
 	if c.Load != "" {
 		return ref, wrap(d.loadImage(ctx, t, c, ref), "start task %q", t.Name)
@@ -306,7 +317,7 @@ func (d *Driver) ensureImage(ctx context.Context, t driver.Task, c taskConfig, r
 	}
 	err = d.pull(ctx, ref, auth, local || c.ForcePull, notice)
 	if err != nil && local && !c.ForcePull && ctx.Err() == nil {
-		// "latest" without a registry that answers: what is here is better than nothing.
+		// Fall back to the cached "latest" image if the pull fails.
 		if notice != nil {
 			notice("using the cached image: " + err.Error())
 		}
@@ -320,14 +331,15 @@ func (d *Driver) ensureImage(ctx context.Context, t driver.Task, c taskConfig, r
 		return nil, cause.Image(fmt.Errorf("start task %q: pull image %q: inspect local image: %w", t.Name, reference.FamiliarString(ref), err))
 	}
 	if now != id && now != "" {
-		if err := d.pulled.set(now, localRef.String(), time.Now()); err != nil { // it is only not removed then
+		if err := d.pulled.set(now, localRef.String(), time.Now()); err != nil { // harmless: the image is only never garbage collected
 			d.log.Warn("cannot record a pulled image", "err", err)
 		}
 	}
 	return localRef, nil
 }
 
-// createAndStart creates and starts the container. When it fails it leaves none, as far as the engine answers.
+// createAndStart creates and starts the container. On failure it removes the container, provided
+// that the engine responds.
 func (d *Driver) createAndStart(ctx context.Context, t driver.Task, create client.ContainerCreateOptions) error {
 	if differsUnderRoot(engineRoot(d.engine.api().DaemonHost()), t.SecretsDir) {
 		return fmt.Errorf("start task %q: Docker Engine cannot see the agent's mounts, so the task would have no secrets: one of them runs in "+
@@ -358,7 +370,7 @@ func (d *Driver) createAndStart(ctx context.Context, t driver.Task, create clien
 	return startError(t, err)
 }
 
-// startError is why the engine would not have the task's container.
+// startError wraps an engine error for a task, and marks permanent failures as driver.ErrInvalid.
 func startError(t driver.Task, err error) error {
 	if isInvalid(err) || strings.Contains(err.Error(), "executable file not found") {
 		return driver.Invalidf("start task %q: %w", t.Name, err)
@@ -366,7 +378,7 @@ func startError(t driver.Task, err error) error {
 	return fmt.Errorf("start task %q: %w", t.Name, err)
 }
 
-// create makes the container, in the place of one that an earlier attempt of the task left.
+// create creates the container, replacing one left by an earlier attempt of the task.
 func (d *Driver) create(ctx context.Context, t driver.Task, options client.ContainerCreateOptions) (string, error) {
 	for attempt := 1; ; attempt++ {
 		var created client.ContainerCreateResult
@@ -417,14 +429,14 @@ func (d *Driver) Signal(ctx context.Context, id, signal string) error {
 	if err != nil {
 		return driver.Invalidf("signal task %s: %w", id, err)
 	}
-	if number == 0 { // which engines do not take
+	if number == 0 { // the engine rejects signal 0
 		return nil
 	}
 	err = d.kill(ctx, found.ID, strconv.Itoa(number))
 	return wrap(err, "signal task %s", id)
 }
 
-// freezeRetryTimeout is how long an engine may be wrong about whether a container is paused.
+// freezeRetryTimeout is how long the engine may report a stale paused state.
 const freezeRetryTimeout = 2 * time.Second
 
 // Freeze implements driver.Freezer.
@@ -445,11 +457,11 @@ func (d *Driver) Freeze(ctx context.Context, id string, frozen bool) error {
 		if err == nil {
 			return nil
 		}
-		details, inspectErr := d.inspect(ctx, found.ID) // engines refuse what is so already
+		details, inspectErr := d.inspect(ctx, found.ID) // the engine returns an error if the container is already in that state
 		if inspectErr == nil && details.State != nil && (!details.State.Running || details.State.Paused == frozen) {
 			return nil
 		}
-		if time.Since(start) > freezeRetryTimeout { // what got a signal goes on, and engines hear of that later than whoever runs it
+		if time.Since(start) > freezeRetryTimeout { // a signal resumes a container, and the engine learns of that later than its runtime
 			return wrap(err, "freeze task %s", id)
 		}
 		if sleepJitter(ctx, 20*time.Millisecond) != nil {
@@ -458,7 +470,7 @@ func (d *Driver) Freeze(ctx context.Context, id string, frozen bool) error {
 	}
 }
 
-// kill signals a container; if that has ended it does nothing.
+// kill signals a container. It does nothing if the container has exited.
 func (d *Driver) kill(ctx context.Context, containerID, signal string) error {
 	err := d.engine.call(ctx, func(ctx context.Context) error {
 		_, err := d.engine.api().ContainerKill(ctx, containerID, client.ContainerKillOptions{Signal: signal})
@@ -472,7 +484,8 @@ func (d *Driver) kill(ctx context.Context, containerID, signal string) error {
 
 // Destroy implements driver.Driver.
 func (d *Driver) Destroy(ctx context.Context, id string) error {
-	// One at a time: a second one would find the container on its way out, and miss output that the first has saved.
+	// Serialize: a second call would find the container being removed, and report output as lost
+	// that the first has saved.
 	release, err := d.locks.Acquire(ctx, "destroy "+id)
 	if err != nil {
 		return fmt.Errorf("destroy task %s: %w", id, err)
@@ -494,7 +507,7 @@ func (d *Driver) Destroy(ctx context.Context, id string) error {
 	return wrap(err, "destroy task %s", id)
 }
 
-// drainLogs gives a killed container's last output some time to get into the log files.
+// drainLogs copies the remaining output of a killed container to the log files, with a timeout.
 func (d *Driver) drainLogs(ctx context.Context, found container.Summary) error {
 	short, cancel := context.WithTimeout(ctx, d.engine.timeout)
 	defer cancel()
@@ -514,7 +527,7 @@ func (d *Driver) remove(ctx context.Context, containerID string) error {
 		switch {
 		case err == nil, isNotFound(err):
 			return d.removeCursor(containerID)
-		case !isConflict(err): // somebody else is at it
+		case !isConflict(err): // a conflict means that removal is already in progress
 			return err
 		}
 		if err := sleepJitter(ctx, 100*time.Millisecond); err != nil {
@@ -546,7 +559,7 @@ func (d *Driver) Stats(ctx context.Context, id string) (driver.Stats, error) {
 	}
 	usage := convertStats(s)
 	usage.OOMKills = oomKills(found.ID)
-	if usage.Network == nil && strings.HasPrefix(found.HostConfig.NetworkMode, "container:") { // which the engine does not measure
+	if usage.Network == nil && strings.HasPrefix(found.HostConfig.NetworkMode, "container:") { // the engine does not measure shared networks
 		if details, err := d.inspect(ctx, found.ID); err == nil && details.State.Running {
 			in, out := own.Traffic(details.State.Pid)
 			usage.Network = &cluster.Traffic{In: uint64(in), Out: uint64(out)}
@@ -555,8 +568,8 @@ func (d *Driver) Stats(ctx context.Context, id string) (driver.Stats, error) {
 	return usage, nil
 }
 
-// oomKills is how many processes of a container the kernel has killed for want of memory. Engines do not say that, but control groups do, where those of
-// an engine on this machine are.
+// oomKills returns how many of a container's processes were OOM-killed. The engine does not report
+// this, so it is read from the cgroup paths that a local engine uses.
 func oomKills(id string) int {
 	for _, file := range []string{"system.slice/docker-%s.scope/memory.events", "docker/%s/memory.events", "memory/docker/%s/memory.oom_control"} {
 		text, err := os.ReadFile("/sys/fs/cgroup/" + fmt.Sprintf(file, id))
@@ -573,7 +586,7 @@ func oomKills(id string) int {
 	return 0
 }
 
-// Examine implements driver.Examiner by the health check of the image.
+// Examine implements driver.Examiner with the image's health check.
 func (d *Driver) Examine(ctx context.Context, id string) (driver.Condition, error) {
 	found, err := d.findContainer(ctx, id)
 	if err != nil {
@@ -601,7 +614,8 @@ func convertHealth(h *container.Health) (c driver.Condition) {
 	return c
 }
 
-// convertStats takes what we want from what the engine says; cgroups of version 1 and 2 name resident memory differently.
+// convertStats converts the engine's statistics. Cgroup v1 and v2 use different names for resident
+// memory.
 func convertStats(s container.StatsResponse) driver.Stats {
 	memory := s.MemoryStats.Usage
 	for _, name := range []string{"total_rss", "rss", "anon"} {
@@ -620,7 +634,7 @@ func convertStats(s container.StatsResponse) driver.Stats {
 			disk.Out += entry.Value
 		}
 	}
-	for _, one := range s.Networks { // none where it shares the machine's
+	for _, one := range s.Networks { // empty on the host network
 		network = cmp.Or(network, &cluster.Traffic{})
 		network.In, network.Out = network.In+one.RxBytes, network.Out+one.TxBytes
 	}
@@ -631,7 +645,7 @@ func convertStats(s container.StatsResponse) driver.Stats {
 	}
 }
 
-// findContainer looks up a task's container; driver.ErrUnknown if there is none.
+// findContainer returns a task's container, or driver.ErrUnknown if there is none.
 func (d *Driver) findContainer(ctx context.Context, id string) (container.Summary, error) {
 	var all client.ContainerListResult
 	err := d.engine.call(ctx, func(ctx context.Context) (err error) {
@@ -648,7 +662,7 @@ func (d *Driver) findContainer(ctx context.Context, id string) (container.Summar
 	return all.Items[0], nil
 }
 
-// inspect returns all that the engine knows of a container, by ID or name.
+// inspect returns the details of a container, by ID or name.
 func (d *Driver) inspect(ctx context.Context, name string) (container.InspectResponse, error) {
 	var found client.ContainerInspectResult
 	err := d.engine.call(ctx, func(ctx context.Context) (err error) {
@@ -661,12 +675,12 @@ func (d *Driver) inspect(ctx context.Context, name string) (container.InspectRes
 	return found.Container, err
 }
 
-// cursorPath is where the way of a container's output is kept.
+// cursorPath returns the path of a container's log cursor file.
 func (d *Driver) cursorPath(containerID string) string {
 	return filepath.Join(d.config.Dir, containerID+".json")
 }
 
-// initCursor notes where the output of a container that has not begun will begin.
+// initCursor saves the initial log cursor of a container that has not started yet.
 func (d *Driver) initCursor(containerID string, labels map[string]string) error {
 	o, err := d.openLogCopier(containerID, labels)
 	if err != nil {
@@ -690,7 +704,7 @@ func (d *Driver) removeCursor(containerID string) error {
 	return nil
 }
 
-// wrap adds what was being done to an error; nil stays nil.
+// wrap adds context to err. It returns nil for nil.
 func wrap(err error, format string, args ...any) error {
 	if err == nil {
 		return nil
@@ -698,7 +712,7 @@ func wrap(err error, format string, args ...any) error {
 	return fmt.Errorf(format+": %w", append(args, err)...)
 }
 
-// sleepJitter waits, about so long.
+// sleepJitter sleeps for d ± 50%, or until ctx is canceled.
 func sleepJitter(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d/2 + rand.N(d))
 	defer timer.Stop()

@@ -34,7 +34,7 @@ func mustStart(t *testing.T, d *Driver, task driver.Task) {
 	}
 }
 
-// waitReady waits until the task, which somebody waits for, says so.
+// waitReady waits until the task prints "ready". A Wait must be in progress, to copy the output.
 func waitReady(t *testing.T, task driver.Task) {
 	t.Helper()
 	drivertest.Await(t, "the task is ready", func() bool {
@@ -42,7 +42,7 @@ func waitReady(t *testing.T, task driver.Task) {
 	})
 }
 
-// freePort is a port of loopback that nobody had a moment ago, and that the kernel gives to nobody.
+// freePort returns a currently free loopback port outside the ephemeral range.
 func freePort(t *testing.T) int32 {
 	t.Helper()
 	for range 100 {
@@ -131,7 +131,7 @@ func TestHardLimit(t *testing.T) {
 	}
 }
 
-// TestSecretsDoNotLeak looks for secrets where they do not belong: in logs, errors, labels and arguments.
+// TestSecretsDoNotLeak looks for secrets in logs, errors, labels and arguments.
 func TestSecretsDoNotLeak(t *testing.T) {
 	const secret = "s3cr3t-77"
 	var log bytes.Buffer
@@ -253,7 +253,7 @@ func TestUnrunnableTaskFailsToStart(t *testing.T) {
 	}
 }
 
-// TestContainerNameConflict finds containers that earlier attempts, and others, have left.
+// TestContainerNameConflict covers containers left by an earlier attempt, and foreign containers.
 func TestContainerNameConflict(t *testing.T) {
 	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir()})
 	task := probeTask(t, d, "serve")
@@ -282,7 +282,7 @@ func TestContainerNameConflict(t *testing.T) {
 	}
 }
 
-// TestInterruptedStartIsRetried finds a container that an agent created before it was killed.
+// TestInterruptedStartIsRetried covers a container that a killed agent created but did not start.
 func TestInterruptedStartIsRetried(t *testing.T) {
 	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir()})
 	task := probeTask(t, d, "exit", "3")
@@ -306,8 +306,8 @@ func TestInterruptedStartIsRetried(t *testing.T) {
 	}
 }
 
-// TestConcurrentDestroyKeepsOutput destroys tasks as an agent does that sees the end of one while it destroys it: once more. None of
-// them loses output by that.
+// TestConcurrentDestroyKeepsOutput calls Destroy twice, as an agent does when it sees a task exit
+// during Destroy.
 func TestConcurrentDestroyKeepsOutput(t *testing.T) {
 	var log bytes.Buffer
 	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir(), Logger: slog.New(slog.NewTextHandler(&log, nil))})
@@ -328,7 +328,6 @@ func TestConcurrentDestroyKeepsOutput(t *testing.T) {
 	}
 }
 
-// TestContainerRemovedExternally removes a container behind the driver's back.
 func TestContainerRemovedExternally(t *testing.T) {
 	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir()})
 	task := probeTask(t, d, "serve")

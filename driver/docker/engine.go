@@ -1,3 +1,6 @@
+// This file implements the Docker Engine API client: timeouts, version negotiation and error
+// classification.
+
 package docker
 
 import (
@@ -15,27 +18,27 @@ import (
 )
 
 var (
-	// errUnavailable is the cause of errors that say nothing of the task: the engine did not answer.
+	// errUnavailable means that the engine did not respond. It implies nothing about the task.
 	errUnavailable = errors.New("the Docker Engine is unavailable")
-	// errNoSocket is an errUnavailable: the machine does not even have the engine's socket.
+	// errNoSocket is an errUnavailable for an engine whose socket does not exist.
 	errNoSocket = fmt.Errorf("%w: not found", errUnavailable)
 )
 
-// engine is the way to a Docker engine.
+// engine is a client for Docker Engine.
 type engine struct {
 	open    func() (*client.Client, error)
-	timeout time.Duration // for one call
+	timeout time.Duration // per call
 	conn    atomic.Pointer[connection]
 }
 
-// connection is a client that speaks one version of the API, on which it agrees with the engine once. An engine that comes back may be
-// another release and take that version no more: then there is another connection.
+// connection is an API client that negotiates its version once. A restarted engine may be a
+// different release that rejects this version, so the connection is then replaced.
 type connection struct {
 	api *client.Client
-	// The client asks for the engine's version before its first call, under a lock that no context interrupts; so
-	// the driver asks itself, one at a time.
+	// The client would negotiate the version on its first call, under a lock that ignores contexts.
+	// The driver therefore negotiates explicitly, one caller at a time.
 	negotiated  atomic.Bool
-	negotiating chan struct{} // has one token: whose turn it is
+	negotiating chan struct{} // holds one token, taken by the caller that negotiates
 }
 
 func newEngine(o Options, timeout time.Duration) (*engine, error) {
@@ -53,10 +56,10 @@ func newEngine(o Options, timeout time.Duration) (*engine, error) {
 	return e, nil
 }
 
-// api is the engine's API, as of now.
+// api returns the current API client.
 func (e *engine) api() *client.Client { return e.conn.Load().api }
 
-// reconnect takes another connection in place of an old one, unless somebody has.
+// reconnect replaces the connection old, unless it was already replaced.
 func (e *engine) reconnect(old *connection) error {
 	api, err := e.open()
 	if err != nil {
@@ -68,12 +71,12 @@ func (e *engine) reconnect(old *connection) error {
 		return api.Close()
 	}
 	if old != nil {
-		return old.api.Close() // what streams goes on
+		return old.api.Close() // open streams are not affected
 	}
 	return nil
 }
 
-// call does one thing with the engine, which must answer in time.
+// call runs do with the default timeout.
 func (e *engine) call(ctx context.Context, do func(context.Context) error) error {
 	return e.callWithTimeout(ctx, e.timeout, do)
 }
@@ -82,7 +85,7 @@ func (e *engine) callWithTimeout(ctx context.Context, timeout time.Duration, do 
 	bounded, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	err := e.attempt(bounded, do)
-	if isVersionMismatch(err) { // the engine has refused before it did anything
+	if isVersionMismatch(err) { // safe to retry: the engine rejected the call without acting on it
 		err = e.attempt(bounded, do)
 	}
 	switch {
@@ -96,7 +99,8 @@ func (e *engine) callWithTimeout(ctx context.Context, timeout time.Duration, do 
 	return e.classifyError(err)
 }
 
-// attempt does one thing with the engine. If that is away, or does not speak the connection's version, the next has another connection.
+// attempt runs do once. If the engine is unavailable or rejects the API version, it reconnects for
+// the next call.
 func (e *engine) attempt(ctx context.Context, do func(context.Context) error) error {
 	c := e.conn.Load()
 	err := c.negotiate(ctx)
@@ -111,7 +115,8 @@ func (e *engine) attempt(ctx context.Context, do func(context.Context) error) er
 	return err
 }
 
-// isVersionMismatch reports whether an engine refuses the version of its API in which it was asked. Engines have no code for that.
+// isVersionMismatch reports whether the engine rejected the API version. There is no error code for
+// this.
 func isVersionMismatch(err error) bool {
 	return err != nil && isInvalid(err) && strings.Contains(err.Error(), "client version")
 }
@@ -120,7 +125,8 @@ func isUnavailable(err error) bool {
 	return errors.Is(err, os.ErrNotExist) || client.IsErrConnectionFailed(err)
 }
 
-// negotiate makes sure that the engine's version is known, so that calls can have a context of any length.
+// negotiate agrees on the API version if necessary, so that later calls can use contexts without a
+// deadline.
 func (c *connection) negotiate(ctx context.Context) error {
 	if c.negotiated.Load() {
 		return nil
@@ -141,14 +147,14 @@ func (c *connection) negotiate(ctx context.Context) error {
 	return nil
 }
 
-// skipsLogs reports whether the engine, being followed, leaves out a log file when the next is full before it was read, or
-// reads one twice. Those before version 23 (API 1.42) do.
+// skipsLogs reports whether following logs can skip or repeat a file during fast rotation. Engines
+// before version 23 (API 1.42) do that.
 func (e *engine) skipsLogs() bool {
 	c := e.conn.Load()
 	return c.negotiated.Load() && versions.LessThan(c.api.ClientVersion(), "1.42")
 }
 
-// classifyError tells an engine that is not there from one that refused.
+// classifyError distinguishes an unavailable engine from one that rejected the call.
 func (e *engine) classifyError(err error) error {
 	switch {
 	case errors.Is(err, os.ErrNotExist):
@@ -159,7 +165,7 @@ func (e *engine) classifyError(err error) error {
 	return err
 }
 
-// The classes of what an engine refuses.
+// Classes of engine errors.
 var (
 	isNotFound = errdefs.IsNotFound
 	isConflict = errdefs.IsConflict

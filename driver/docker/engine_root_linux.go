@@ -1,3 +1,5 @@
+// This file detects whether Docker Engine sees the agent's mounts.
+
 package docker
 
 import (
@@ -11,7 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// engineRoot is the root directory of whoever serves a socket, as this process reaches it; "" if that cannot be told.
+// engineRoot returns the /proc path of the root directory of the process that serves the socket, or
+// "" if it is unknown.
 func engineRoot(host string) string {
 	path, ok := strings.CutPrefix(host, "unix://")
 	if !ok {
@@ -32,14 +35,14 @@ func engineRoot(host string) string {
 			pid = peer.Pid
 		}
 	})
-	if pid == 0 { // of another PID namespace
+	if pid == 0 { // in another PID namespace
 		return ""
 	}
 	return filepath.Join("/proc", strconv.Itoa(int(pid)), "root")
 }
 
-// differsUnderRoot reports whether who has that root directory finds another folder at the path than this process: what one of them has
-// mounted, the other may not see.
+// differsUnderRoot reports whether path refers to a different directory under root than for this
+// process. That happens if one does not see the other's mounts.
 func differsUnderRoot(root, path string) bool {
 	own, err := os.Stat(path)
 	if err != nil || root == "" {

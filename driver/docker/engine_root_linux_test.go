@@ -12,7 +12,7 @@ func TestEngineRootDetectsPrivateMounts(t *testing.T) {
 	if root == "" || differsUnderRoot(root, secrets) {
 		t.Errorf("an engine with root %q sees another folder than its own process", root)
 	}
-	otherRoot := t.TempDir() // the root of an engine with mounts of its own
+	otherRoot := t.TempDir() // the root of an engine in a private mount namespace
 	if differsUnderRoot(otherRoot, secrets) {
 		t.Error("a folder that the engine does not have is another: the engine itself refuses that")
 	}

@@ -2,7 +2,7 @@
 
 package docker
 
-// Engines of other systems run in a machine of their own, and share folders with this one by means of theirs.
+// On other systems, the engine runs in a virtual machine with its own file sharing.
 
 func engineRoot(string) string { return "" }
 

@@ -24,10 +24,10 @@ import (
 	"github.com/cluster/cluster/driver/drivertest"
 )
 
-// probeImage is the image that test tasks run; every dockerd of the tests has it.
+// probeImage is the image that test tasks run. Every test dockerd has it.
 const probeImage = "cluster.test/probe:1"
 
-// dockerd is an engine of the test's own, with its own directory and bridge.
+// dockerd is a private Docker Engine with its own directory and bridge.
 type dockerd struct {
 	dir    string
 	args   []string
@@ -35,7 +35,7 @@ type dockerd struct {
 	exited chan struct{}
 }
 
-// sharedDockerd is the engine that most tests use; the last of them ends it.
+// sharedDockerd is the engine that most tests use. TestMain stops it.
 var sharedDockerd struct {
 	sync.Mutex
 	engine *dockerd
@@ -53,7 +53,7 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// testTimeout is how long anything may take before a test fails.
+// testTimeout limits every wait in these tests.
 const testTimeout = 90 * time.Second
 
 // needsRoot skips the test unless it runs as root. With -short, as in `make test`, it always skips.
@@ -64,7 +64,7 @@ func needsRoot(t testing.TB) {
 	}
 }
 
-// sharedEngine is the endpoint of a running engine with the probe's image.
+// sharedEngine returns the endpoint of a running engine that has the probe image.
 func sharedEngine(t *testing.T) string {
 	t.Helper()
 	sharedDockerd.Lock()
@@ -75,7 +75,7 @@ func sharedEngine(t *testing.T) string {
 	return sharedDockerd.engine.endpoint()
 }
 
-// newDockerd starts an engine. With liveRestore containers live on while it is away.
+// newDockerd starts an engine. With liveRestore, containers keep running while it is down.
 func newDockerd(t *testing.T, liveRestore bool) *dockerd {
 	t.Helper()
 	needsRoot(t)
@@ -102,8 +102,9 @@ func newDockerd(t *testing.T, liveRestore bool) *dockerd {
 func (d *dockerd) path(name string) string { return filepath.Join(d.dir, name) }
 func (d *dockerd) endpoint() string        { return "unix://" + d.path("sock") }
 
-// createBridge makes a network bridge with an address that nobody else here has; "none" where that cannot be done. Others may look
-// for one at the same time, so it looks again at what it has chosen: two bridges with one network lead nowhere.
+// createBridge creates a bridge with an unused subnet and returns its name, or "none" if that
+// fails. Concurrent tests may pick the same subnet, which would break both bridges, so it checks
+// again after assigning the address.
 func (d *dockerd) createBridge(t *testing.T) string {
 	name := "ct" + d.dir[max(0, len(d.dir)-8):]
 	if out, err := exec.Command("ip", "link", "add", name, "type", "bridge").CombinedOutput(); err != nil {
@@ -123,7 +124,7 @@ func (d *dockerd) createBridge(t *testing.T) string {
 	return "none"
 }
 
-// isOnlyInSubnet reports whether one interface only has an address in the network of this one.
+// isOnlyInSubnet reports whether exactly one interface has an address in the subnet of address.
 func isOnlyInSubnet(t *testing.T, address string) bool {
 	t.Helper()
 	_, network, err := net.ParseCIDR(address)
@@ -143,7 +144,7 @@ func isOnlyInSubnet(t *testing.T, address string) bool {
 	return exists == 1
 }
 
-// start runs dockerd and waits until it answers.
+// start runs dockerd and waits until it responds.
 func (d *dockerd) start(t *testing.T) {
 	t.Helper()
 	log, err := os.OpenFile(d.path("log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
@@ -171,14 +172,14 @@ func (d *dockerd) start(t *testing.T) {
 			t.Fatalf("dockerd ended:\n%s", content[max(0, len(content)-4000):])
 		default:
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second) // it listens before it answers
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second) // it accepts connections before it responds
 		defer cancel()
 		_, err := api.Ping(ctx, client.PingOptions{})
 		return err == nil
 	})
 }
 
-// stop asks dockerd to end and waits until it has. One that does not is killed, which is an error.
+// stop stops dockerd gracefully. After a timeout, it kills dockerd and returns an error.
 func (d *dockerd) stop() error {
 	syscall.Kill(d.cmd.Process.Pid, syscall.SIGTERM)
 	select {
@@ -199,7 +200,7 @@ func (d *dockerd) mustStop(t *testing.T) {
 	}
 }
 
-// destroy ends dockerd, the containerd it started and all containers, and removes its files.
+// destroy stops dockerd, its containerd and all containers, and removes its files.
 func (d *dockerd) destroy() error {
 	err := d.stop()
 	pids, _ := filepath.Glob(d.path("exec/containerd/containerd.pid"))
@@ -216,7 +217,7 @@ func (d *dockerd) destroy() error {
 		content, _ := os.ReadFile(path)
 		fmt.Sscanf(path, "/proc/%d/", &pid)
 		if pid > 1 && bytes.Contains(content, []byte("containerd-shim")) && bytes.Contains(content, []byte(d.dir+"/")) {
-			syscall.Kill(pid, syscall.SIGKILL) // of a container that a failed test left
+			syscall.Kill(pid, syscall.SIGKILL) // belongs to a container left by a failed test
 		}
 	}
 	exec.Command("sh", "-c", `awk -v d="$1" 'index($2, d) == 1 {print $2}' /proc/mounts | sort -r | xargs -r umount -l`, "sh", d.dir).Run()
@@ -235,7 +236,6 @@ func (d *dockerd) api(t testing.TB) *client.Client {
 	return api
 }
 
-// importProbeImage makes the probe's image.
 func (d *dockerd) importProbeImage(t *testing.T) {
 	t.Helper()
 	importImage(t, d.api(t), probeImage)
@@ -271,7 +271,6 @@ func importImage(t testing.TB, api *client.Client, name string) {
 	}
 }
 
-// newTestDriver makes a driver for an engine.
 func newTestDriver(t *testing.T, c Config) *Driver {
 	t.Helper()
 	d, err := New(c)
@@ -282,14 +281,14 @@ func newTestDriver(t *testing.T, c Config) *Driver {
 	return d
 }
 
-// testOptions are the defaults for an endpoint.
+// testOptions returns the default options with the given endpoint.
 func testOptions(endpoint string) Options {
 	o := DefaultOptions()
 	o.Endpoint = endpoint
 	return o
 }
 
-// setProbeCommand makes the task run the probe.
+// setProbeCommand configures the task to run the probe.
 func setProbeCommand(task *driver.Task, args ...string) {
 	list := make([]any, len(args))
 	for i := range args {
@@ -298,7 +297,7 @@ func setProbeCommand(task *driver.Task, args ...string) {
 	task.Config = map[string]any{"image": probeImage, "command": "/probe", "args": list}
 }
 
-// probeTask is a task that runs the probe, destroyed when the test ends.
+// probeTask returns a task that runs the probe and is destroyed when the test ends.
 func probeTask(t *testing.T, d *Driver, args ...string) driver.Task {
 	t.Helper()
 	task := drivertest.Task(t, "web")

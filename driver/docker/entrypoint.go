@@ -1,3 +1,5 @@
+// This file checks that a container's entrypoint exists before the task starts.
+
 package docker
 
 import (
@@ -15,8 +17,9 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// checkEntrypoint says why a container that was never started could not run its command, "" if it could or that cannot be told: what lies
-// below one of the hidden paths is not the image's, and a runtime other than runc may bring programs of its own, as that of NVIDIA does.
+// checkEntrypoint returns why a created container cannot run its command, or "" if it can or that
+// is unknown. It is unknown for paths under the mount points in hidden, and for runtimes other than
+// runc, which may inject binaries as NVIDIA's does.
 func (d *Driver) checkEntrypoint(ctx context.Context, id string, image *imageFiles, hidden []string) (reason string, err error) {
 	found, err := d.inspect(ctx, id)
 	if err != nil {
@@ -30,9 +33,9 @@ func (d *Driver) checkEntrypoint(ctx context.Context, id string, image *imageFil
 		if ctx.Err() != nil {
 			return "", context.Cause(ctx)
 		}
-		return "", nil // an engine that does not tell is no reason to refuse a task
+		return "", nil // do not reject the task if the check itself fails
 	}
-	if _, err := d.inspect(ctx, id); err != nil { // without the container nothing is there
+	if _, err := d.inspect(ctx, id); err != nil { // if the container was removed, every path looks missing
 		return "", err
 	}
 	if reason == reasonNotFound && searched != "" {
@@ -41,11 +44,11 @@ func (d *Driver) checkEntrypoint(ctx context.Context, id string, image *imageFil
 	return fmt.Sprintf("cannot run command %q: %s", found.Path, reason), nil
 }
 
-// defaultPath is the PATH of containers that have none.
+// defaultPath is Docker's PATH for containers that do not set one.
 const defaultPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
-// commandCandidates are the paths at which a container's command may be, none if that depends on more than its configuration. searched is
-// the PATH for a command that is looked up there.
+// commandCandidates returns the paths at which a container's command may be, or nil if its config
+// does not determine them. searched is the PATH, if it was used.
 func commandCandidates(command string, c *container.Config) (candidates []string, searched string) {
 	dir := c.WorkingDir
 	if dir == "" {
@@ -72,10 +75,10 @@ func commandCandidates(command string, c *container.Config) (candidates []string
 	return candidates, searched
 }
 
-// imageFiles are the files of an image, of which one can be asked after the other.
+// imageFiles looks up files in an image, one path at a time.
 type imageFiles struct {
-	lstat    func(name string) (container.PathStat, error) // of the file itself, were it a link
-	readlink func(name string) (string, error)             // what a link says
+	lstat    func(name string) (container.PathStat, error) // does not follow a final symbolic link
+	readlink func(name string) (string, error)             // returns a link's target
 
 	cache map[string]container.PathStat
 }
@@ -84,7 +87,8 @@ var errHidden = errors.New("the path is hidden by a mount")
 
 const reasonNotFound = "no such file"
 
-// checkExecutable says why none of the places has a program, "" if one has or nobody knows.
+// checkExecutable returns why none of the candidates is executable, or "" if one is or that is
+// unknown.
 func (f *imageFiles) checkExecutable(candidates, hidden []string) (reason string, err error) {
 	mountPoints, err := f.resolveMountPoints(hidden)
 	if err != nil {
@@ -110,7 +114,7 @@ func (f *imageFiles) checkExecutable(candidates, hidden []string) (reason string
 	return reason, nil
 }
 
-// resolveMountPoints are the hidden paths as they are without links: their way may lead over some too.
+// resolveMountPoints resolves symbolic links in the mount targets.
 func (f *imageFiles) resolveMountPoints(hidden []string) (mountPoints []string, err error) {
 	mountPoints = make([]string, len(hidden))
 	for i, target := range hidden {
@@ -121,10 +125,11 @@ func (f *imageFiles) resolveMountPoints(hidden []string) (mountPoints []string, 
 	return mountPoints, nil
 }
 
-// resolve follows a path from the root, as a process in the container would, and returns where it leads. If that is not there the path goes
-// on as it is written. errHidden if it leads to, or through, one of the covers.
+// resolve follows a path as a process in the container would, and returns the resolved path. From
+// the first missing component on, the path is kept as written. It returns errHidden if the path
+// leads to or through one of mountPoints.
 func (f *imageFiles) resolve(name string, mountPoints []string) (real string, mode os.FileMode, err error) {
-	const limit = 40 // links, as for the kernel
+	const limit = 40 // the kernel's limit on symbolic links
 	real, mode = "/", os.ModeDir
 	left := strings.Split(name, "/")
 	for links := 0; len(left) > 0; {
@@ -135,7 +140,7 @@ func (f *imageFiles) resolve(name string, mountPoints []string) (real string, mo
 		}
 		stat, err := f.stat(next)
 		switch {
-		case isNotFound(err): // but what is mounted further down is there, and the way to it
+		case isNotFound(err): // a deeper mount point and its parents will still exist
 			real = path.Join(append([]string{next}, left...)...)
 			if slices.Contains(left, "..") || slices.ContainsFunc(mountPoints, func(cover string) bool { return isWithin(real, cover) }) {
 				err = errHidden
@@ -179,7 +184,7 @@ func (f *imageFiles) stat(name string) (container.PathStat, error) {
 	return stat, err
 }
 
-// containerFiles are the files of a container that was never started.
+// containerFiles returns the files of a container that has not been started.
 func (d *Driver) containerFiles(ctx context.Context, id string) *imageFiles {
 	return &imageFiles{lstat: func(name string) (container.PathStat, error) { return d.statFile(ctx, id, name) },
 		readlink: func(name string) (string, error) { return d.readLink(ctx, id, name) }}
@@ -194,7 +199,8 @@ func (d *Driver) statFile(ctx context.Context, id, name string) (container.PathS
 	return found.Stat, err
 }
 
-// readLink reads a link from an archive of it: what the engine says of its target has followed all links behind it.
+// readLink reads a link's target from an archive, because the engine's stat call resolves the whole
+// chain of links.
 func (d *Driver) readLink(ctx context.Context, id, name string) (target string, err error) {
 	err = d.engine.call(ctx, func(ctx context.Context) error {
 		found, err := d.engine.api().CopyFromContainer(ctx, id, client.CopyFromContainerOptions{SourcePath: name})

@@ -11,7 +11,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 )
 
-// TestImageFiles looks for programs among the files of an image, without an engine.
+// TestImageFiles looks up executables in a fake image, without an engine.
 func TestImageFiles(t *testing.T) {
 	const link = os.ModeSymlink
 	files := map[string]os.FileMode{
@@ -35,7 +35,8 @@ func TestImageFiles(t *testing.T) {
 		readlink: func(name string) (string, error) { return links[name], nil },
 	}
 	for _, test := range []struct {
-		places, hidden, want string // lists with spaces between; want is "" where nothing is missed, and "?" where nobody knows
+		// space-separated lists; want is "" if the command is found, and "?" if that is unknown
+		places, hidden, want string
 	}{
 		{"/usr/bin/sh", "", ""},
 		{"/sbin/again", "", ""},
@@ -52,7 +53,7 @@ func TestImageFiles(t *testing.T) {
 		{"/data/run", "/data/run", ""},
 		{"/data/run", "/data/other /dat", reasonNotFound},
 		{"/data/../bin/sh", "/data/other", ""},
-		{"/usr/bin/tool", "/bin/tool", ""}, // what is mounted over a link lies where that leads
+		{"/usr/bin/tool", "/bin/tool", ""}, // a mount on a link covers the link's target
 		{"/app", "", reasonNotFound},
 		{"/app", "/srv/v1", ""},
 		{"/app", "/srv", ""},

@@ -1,3 +1,5 @@
+// This file implements exec in running containers.
+
 package docker
 
 import (
@@ -22,18 +24,20 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// execMarkerEnv is in the environment of a command that runs in a task for somebody, and so of all that it starts. Engines have no way to end
-// such a command.
+// execMarkerEnv marks the environment of an exec command and its descendants, so that they can be
+// killed. The engine has no API for that.
 const execMarkerEnv = "CLUSTER_ERRAND"
 
-// ctrlD is what somebody types at a terminal who has nothing more to say.
+// ctrlD signals end of input on a TTY.
 const ctrlD = 4
 
-// execFailedPrefix begins what the engine writes to the output of a command that it could not start.
+// execFailedPrefix starts the message that the engine writes to the output of a command that it
+// could not start.
 const execFailedPrefix = "OCI runtime exec failed: "
 
-// Exec implements driver.Executor. A command that is to end with ctx, and what any command leaves behind, can be killed only where the agent
-// sees the container's processes and may: on the engine's own machine, as root. Elsewhere only its streams are closed.
+// Exec implements driver.Executor. Killing a canceled command, or the processes that a command
+// leaves behind, requires that the agent runs as root on the engine's host. Otherwise only the
+// command's streams are closed.
 func (d *Driver) Exec(ctx context.Context, t driver.Task, e driver.Errand) (driver.Exit, error) {
 	found, err := d.findContainer(ctx, t.ID)
 	if err == nil && found.State != container.StateRunning {
@@ -47,7 +51,7 @@ func (d *Driver) Exec(ctx context.Context, t driver.Task, e driver.Errand) (driv
 	}
 	mark := execMarkerEnv + "=" + rand.Text()
 	var size cluster.TerminalSize
-	select { // the command may ask at once
+	select { // the command may query the size immediately
 	case size = <-e.Terminal:
 	default:
 	}
@@ -88,14 +92,14 @@ func (d *Driver) Exec(ctx context.Context, t driver.Task, e driver.Errand) (driv
 	return exit, wrap(err, "exec in task %q", t.Name)
 }
 
-// copyStreams moves what the command reads and writes, until its output ends or ctx does.
+// copyStreams copies the command's input and output until the output ends or ctx is canceled.
 func copyStreams(ctx context.Context, attached client.ExecAttachResult, e driver.Errand, stdout io.Writer) error {
 	defer attached.Close()
 	defer context.AfterFunc(ctx, attached.Close)()
 	var input sync.WaitGroup
 	if e.Stdin != nil {
 		input.Go(func() {
-			io.Copy(attached.Conn, e.Stdin) // whoever stopped reading wants no more
+			io.Copy(attached.Conn, e.Stdin) // an error only means that the command stopped reading
 			if e.Terminal != nil {
 				attached.Conn.Write([]byte{ctrlD})
 				return
@@ -124,7 +128,8 @@ func copyStreams(ctx context.Context, attached client.ExecAttachResult, e driver
 	return err
 }
 
-// resizeTTY gives a command's terminal its first size, and those that come. The first may be too early: older engines take none with the command.
+// resizeTTY applies the initial TTY size and later changes. It retries, because older engines
+// accept no size with the command, and the first resize may come too early.
 func (d *Driver) resizeTTY(ctx context.Context, id string, size cluster.TerminalSize, sizes <-chan cluster.TerminalSize, stop <-chan struct{}) {
 	const attempts, rest = 20, 25 * time.Millisecond
 	for left := attempts; ; {
@@ -154,8 +159,8 @@ func (d *Driver) resizeTTY(ctx context.Context, id string, size cluster.Terminal
 	}
 }
 
-// waitExec waits for the end of a command whose streams have ended, kills what is left of it, and returns how it ended; not begun if it
-// never did. With ctx it is killed itself.
+// waitExec waits for a command whose streams have closed, kills its remaining processes, and
+// returns its exit. started is false if it never ran. If ctx is canceled, the command is killed.
 func (d *Driver) waitExec(ctx context.Context, id, mark string) (exit driver.Exit, started bool, err error) {
 	for delay := time.Millisecond; ; delay = min(2*delay, 100*time.Millisecond) {
 		var now client.ExecInspectResult
@@ -171,7 +176,7 @@ func (d *Driver) waitExec(ctx context.Context, id, mark string) (exit driver.Exi
 				d.log.Debug("cannot find the process of an exec command to stop it", "container", id)
 			}
 			return driver.Exit{}, true, errors.Join(err, context.Cause(ctx))
-		case err != nil: // the container is gone, and all that was in it
+		case err != nil: // the container is gone, with all its processes
 			return driver.Exit{}, true, driver.ErrUnknown
 		case !now.Running:
 			killMarked(mark)
@@ -181,8 +186,8 @@ func (d *Driver) waitExec(ctx context.Context, id, mark string) (exit driver.Exi
 	}
 }
 
-// killMarked kills all processes that began with the variable in their environment, and returns when there are none, or after 10 s. It says
-// how many it found.
+// killMarked kills all processes that started with variable in their environment, and returns how
+// many it found. It waits up to 10 s for them to exit.
 func killMarked(variable string) (killed int) {
 	for until := time.Now().Add(10 * time.Second); ; {
 		var signaled []int
@@ -193,7 +198,7 @@ func killMarked(variable string) (killed int) {
 				continue
 			}
 			process, err := os.FindProcess(pid)
-			if err != nil || !hasEnv(pid, variable) { // the number may have become another's
+			if err != nil || !hasEnv(pid, variable) { // check again: the PID may have been reused
 				continue
 			}
 			if process.Kill() == nil {
@@ -202,7 +207,7 @@ func killMarked(variable string) (killed int) {
 			process.Release()
 		}
 		killed += len(signaled)
-		for _, pid := range signaled { // a process loses its environment before its files
+		for _, pid := range signaled { // a dying process loses its environment before it closes its files
 			for !isDead(pid) && time.Now().Before(until) {
 				time.Sleep(time.Millisecond)
 			}
@@ -213,7 +218,7 @@ func killMarked(variable string) (killed int) {
 	}
 }
 
-// isDead reports whether nothing of a process runs any more, whoever is still to hear of its end.
+// isDead reports whether all threads of a process have exited, even if it has not been reaped.
 func isDead(pid int) bool {
 	info, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	_, state, _ := strings.Cut(string(info), ") ")
@@ -221,17 +226,19 @@ func isDead(pid int) bool {
 	return err != nil || len(threads) <= 1 && (strings.HasPrefix(state, "Z") || strings.HasPrefix(state, "X"))
 }
 
-// hasEnv reports whether a process began with the variable. Those that have ended, and those that may not be looked into, did not.
+// hasEnv reports whether a process started with variable in its environment. It returns false if
+// the process has exited or is inaccessible.
 func hasEnv(pid int, variable string) bool {
 	env, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/environ")
 	return err == nil && slices.Contains(strings.Split(string(env), "\x00"), variable)
 }
 
-// execErrorFilter passes on what is written, but holds back what may be the engine's own words, in place of a command's that never began.
+// execErrorFilter forwards a command's output, but holds back a start that looks like the engine's
+// error for a command that did not run.
 type execErrorFilter struct {
-	to          io.Writer // nil throws it away
+	to          io.Writer // nil discards the output
 	buffered    bytes.Buffer
-	passthrough bool // the first were not the engine's
+	passthrough bool // the output did not start with the engine's error
 }
 
 func (w *execErrorFilter) Write(p []byte) (int, error) {
@@ -247,10 +254,10 @@ func (w *execErrorFilter) Write(p []byte) (int, error) {
 	return w.to.Write(p)
 }
 
-// pending is what was not passed on.
+// pending returns the output that was held back.
 func (w *execErrorFilter) pending() string { return strings.TrimSpace(w.buffered.String()) }
 
-// flush passes it on.
+// flush forwards the output that was held back.
 func (w *execErrorFilter) flush() error {
 	w.passthrough = true
 	if w.to == nil || w.buffered.Len() == 0 {

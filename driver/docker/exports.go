@@ -1,3 +1,5 @@
+// This file exports Docker Engine's images to other nodes.
+
 package docker
 
 import (
@@ -15,10 +17,11 @@ import (
 	"github.com/cluster/cluster/driver/image"
 )
 
-// Exports are the images that other nodes may have from the engine; nil: none ever.
+// Exports returns the engine's images that other nodes may fetch, or nil if sharing is disabled.
 func (d *Driver) Exports() *image.Exports { return d.exports }
 
-// shareImage lets other nodes have an image that has come without credentials. What the engine has pulled may be newer than what was said of it.
+// shareImage offers other nodes an image that was pulled without credentials. It compares IDs
+// first, because the engine may have pulled a newer image than the one resolved.
 func (d *Driver) shareImage(ctx context.Context, ref reference.Named, found *image.Offer) {
 	_, id, err := d.findImage(ctx, ref)
 	if err == nil && d.exports.Is(id, found) {
@@ -29,10 +32,11 @@ func (d *Driver) shareImage(ctx context.Context, ref reference.Named, found *ima
 	}
 }
 
-// imageSaver writes images of the engine for other nodes.
+// imageSaver exports the engine's images for other nodes.
 type imageSaver struct{ *Driver }
 
-// MaySave implements image.Engine. While an engine writes an image, that is on its disk once more, and then on the agent's.
+// MaySave implements image.Engine. An export needs space for a copy of the image on the engine's
+// disk, and then on the agent's.
 func (s imageSaver) MaySave(ctx context.Context, id string) error {
 	var found client.ImageInspectResult
 	err := s.engine.call(ctx, func(ctx context.Context) (err error) {
@@ -69,10 +73,11 @@ func (s imageSaver) Save(ctx context.Context, id string, to io.Writer) error {
 	return s.engine.classifyError(err)
 }
 
-// saveIdleTimeout is how long an engine may write nothing of an image: it gathers all of it before it begins.
+// saveIdleTimeout is how long an export may produce no data. The engine assembles the whole image
+// before it sends any.
 const saveIdleTimeout = 10 * time.Minute
 
-// activityReader says when something comes.
+// activityReader calls onRead after each read.
 type activityReader struct {
 	io.Reader
 	onRead func()

@@ -22,28 +22,28 @@ import (
 	"github.com/cluster/cluster/driver/drivertest"
 )
 
-// fakeEngine is an engine with one container, and bad manners.
+// fakeEngine is a fake Docker Engine with one container and injectable failures.
 type fakeEngine struct {
 	path             string // of its socket
 	server           *httptest.Server
-	cancel           context.CancelFunc // ends what the server is doing
-	hangs            atomic.Bool        // it takes calls and never answers
-	failing          atomic.Bool        // it answers every call with an error of its own
-	stallStreams     atomic.Bool        // it takes calls for the container's end and output, and never answers
-	stalledCalls     atomic.Int32       // how many such calls it has taken
-	stalePausedCount atomic.Int32       // so many looks at the container it goes on saying that it is paused, which it is not
+	cancel           context.CancelFunc // cancels pending requests
+	hangs            atomic.Bool        // never respond to any request
+	failing          atomic.Bool        // respond to every request with an error
+	stallStreams     atomic.Bool        // never respond to wait and log requests
+	stalledCalls     atomic.Int32       // number of requests stalled that way
+	stalePausedCount atomic.Int32       // number of inspections that wrongly report the container as paused
 
 	mu     sync.Mutex
 	task   driver.Task
 	output outputLabel
 	ended  bool
 	log    func(http.ResponseWriter) // writes the container's log
-	exited chan struct{}             // closed when the container ends
+	exited chan struct{}             // closed when the container exits
 }
 
 func newFakeEngine(t *testing.T) *fakeEngine {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "fake") // paths of sockets must be short
+	dir, err := os.MkdirTemp("", "fake") // socket paths must be short
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -71,14 +71,14 @@ func (f *fakeEngine) serve(t *testing.T) {
 	f.server.Start()
 }
 
-// shutdown ends the engine, and cuts off everything it was doing also for those who come at this moment: closing the server
-// waits for each call that was begun.
+// shutdown stops the engine. It first aborts all requests, including new ones, because closing the
+// server waits for them.
 func (f *fakeEngine) shutdown() {
 	f.cancel()
 	f.server.Close()
 }
 
-// exitContainer ends the container, which has left this log.
+// exitContainer makes the container exit with the given log.
 func (f *fakeEngine) exitContainer(log func(http.ResponseWriter)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -148,7 +148,7 @@ func (f *fakeEngine) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	}
 }
 
-// abortRequest breaks a call without an answer, once the caller or the engine leaves.
+// abortRequest drops the connection without a response, once the request is canceled.
 func abortRequest(req *http.Request) {
 	<-req.Context().Done()
 	panic(http.ErrAbortHandler)
@@ -174,7 +174,7 @@ func TestNoEngine(t *testing.T) {
 	}
 }
 
-// TestEngineHangs calls everything of an engine that takes calls and answers none.
+// TestEngineHangs calls every driver method on an engine that never responds.
 func TestEngineHangs(t *testing.T) {
 	f := newFakeEngine(t)
 	for _, before := range []string{"from the beginning", "later"} {
@@ -218,7 +218,6 @@ func TestEngineHangs(t *testing.T) {
 	}
 }
 
-// TestEngineDisconnectsWithConcurrentWaiters takes the engine away while many come to wait for the task.
 func TestEngineDisconnectsWithConcurrentWaiters(t *testing.T) {
 	const many = 8
 	f := newFakeEngine(t)
@@ -245,7 +244,7 @@ func TestEngineDisconnectsWithConcurrentWaiters(t *testing.T) {
 	callers.Wait()
 }
 
-// TestExitIsDetectedByPolling ends a task whose end and output the engine does not tell of.
+// TestExitIsDetectedByPolling uses an engine that never responds to wait and log requests.
 func TestExitIsDetectedByPolling(t *testing.T) {
 	for disabled, calls := range map[bool]int32{false: 2, true: 1} {
 		f := newFakeEngine(t)
@@ -266,7 +265,7 @@ func TestExitIsDetectedByPolling(t *testing.T) {
 	}
 }
 
-// TestWaitSurvivesEngineOutage takes the engine away while a task is waited for; it ends meanwhile.
+// TestWaitSurvivesEngineOutage has the task exit while the engine is down.
 func TestWaitSurvivesEngineOutage(t *testing.T) {
 	f := newFakeEngine(t)
 	d := f.driver(t, testTimeout)
@@ -294,7 +293,6 @@ func TestWaitSurvivesEngineOutage(t *testing.T) {
 	}
 }
 
-// TestCorruptEngineLogIsReported ends a task whose log the engine cannot read any more.
 func TestCorruptEngineLogIsReported(t *testing.T) {
 	for _, nonsense := range []string{"garbage that is no frame", string(frame(3, "invalid character in log file")), string(frame(1, "no time"))} {
 		f := newFakeEngine(t)
@@ -314,7 +312,8 @@ func TestCorruptEngineLogIsReported(t *testing.T) {
 	}
 }
 
-// TestUnfreezeRetriesOnStalePausedState: a paused container goes on when it gets a signal, and the engine takes it for paused a moment longer.
+// TestUnfreezeRetriesOnStalePausedState covers a container that was resumed by a signal, which the
+// engine briefly still reports as paused.
 func TestUnfreezeRetriesOnStalePausedState(t *testing.T) {
 	f := newFakeEngine(t)
 	d := f.driver(t, testTimeout)

@@ -1,3 +1,5 @@
+// This file garbage collects dangling containers and unused images.
+
 package docker
 
 import (
@@ -18,8 +20,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Run implements driver.Cleaner. It removes containers of this node whose allocations are not known, and images that this
-// driver pulled and that no container has had for a while, as often as the options say.
+// Run implements driver.Cleaner. At the configured intervals, it removes this node's containers of
+// unknown allocations, and images that this driver pulled and that have been unused for a while.
 func (d *Driver) Run(ctx context.Context, known func(alloc cluster.ID) bool) {
 	gc := d.config.Options.GC
 	every := func(interval time.Duration, clean func(context.Context) error) func() {
@@ -46,8 +48,8 @@ func (d *Driver) Run(ctx context.Context, known func(alloc cluster.ID) bool) {
 	group.Wait()
 }
 
-// removeDangling removes containers of this node that belong to no allocation that is known, and those that were made as a trial by an agent
-// which was killed then. Those of other nodes, which may share the engine, have another label.
+// removeDangling removes this node's containers of unknown allocations, and dry-run containers left
+// by a killed agent. Other nodes that share the engine use a different node label.
 func (d *Driver) removeDangling(ctx context.Context, known func(cluster.ID) bool) error {
 	grace, err := parseDuration(d.config.Options.GC.Dangling.CreationGrace)
 	if err != nil {
@@ -81,20 +83,22 @@ func (d *Driver) removeDangling(ctx context.Context, known func(cluster.ID) bool
 	return errors.Join(errs...)
 }
 
-// pulledImages are the images that this driver pulled, which are its to remove. They are kept on disk.
+// pulledImages is the persistent list of images that this driver pulled and may therefore remove.
 type pulledImages struct {
 	dir string
 
-	mu           sync.Mutex
-	names        map[string]string    // by image ID: the name it was pulled by
-	lastUsed     map[string]time.Time // by image ID: when a container had it, or a task wanted it, or since when it is known
-	reservations map[string]string    // by instance: the ID of the image, pulled by us or not, that was made ready for its start
+	mu       sync.Mutex
+	names    map[string]string    // pulled name by image ID
+	lastUsed map[string]time.Time // by image ID: when it was last used or requested, or else loaded from disk
+	// by task key: ID of the image that Prepare reserved, even if this driver did not pull it
+	reservations map[string]string
 }
 
-// The files of the record.
+// The files in which pulledImages is persisted.
 const namesFile, reservationsFile = "images", "ready"
 
-// openPulledImages reads what is on disk. What cannot be read is an error beside a record that is empty there and works.
+// openPulledImages loads the list from disk. The result is usable even with an error, but lacks the
+// unreadable part.
 func openPulledImages(dir string, now time.Time) (*pulledImages, error) {
 	p := &pulledImages{dir: dir, names: map[string]string{}, lastUsed: map[string]time.Time{}, reservations: map[string]string{}}
 	err := errors.Join(p.load(namesFile, &p.names), p.load(reservationsFile, &p.reservations))
@@ -104,7 +108,7 @@ func openPulledImages(dir string, now time.Time) (*pulledImages, error) {
 	return p, wrap(err, "read pulled images")
 }
 
-// load reads one of the files into its map, all or nothing.
+// load reads one file into its map. On error, the map is unchanged.
 func (p *pulledImages) load(name string, into *map[string]string) error {
 	content, err := os.ReadFile(filepath.Join(p.dir, name))
 	if errors.Is(err, os.ErrNotExist) {
@@ -132,7 +136,8 @@ func (p *pulledImages) save(name string, all map[string]string) error {
 	return wrap(err, "write pulled images")
 }
 
-// reserve keeps an image for the start of an instance, however long that takes to come; "" ends that.
+// reserve protects an image from garbage collection until the task starts. An empty id releases the
+// reservation.
 func (p *pulledImages) reserve(key, id string) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -146,14 +151,14 @@ func (p *pulledImages) reserve(key, id string) error {
 	return p.save(reservationsFile, p.reservations)
 }
 
-// reserved is the image that is kept for an instance, "" if none is.
+// reserved returns the ID of the image reserved for a task, or "".
 func (p *pulledImages) reserved(key string) string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.reservations[key]
 }
 
-// releaseUnknown keeps no images any more for allocations that are not known.
+// releaseUnknown releases the reservations of unknown allocations.
 func (p *pulledImages) releaseUnknown(known func(cluster.ID) bool) error {
 	p.mu.Lock()
 	waiting := maps.Clone(p.reservations)
@@ -168,7 +173,7 @@ func (p *pulledImages) releaseUnknown(known func(cluster.ID) bool) error {
 	return errors.Join(errs...)
 }
 
-// markUsed notes that somebody needs the image now.
+// markUsed updates the last use of a pulled image.
 func (p *pulledImages) markUsed(id string, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -177,7 +182,7 @@ func (p *pulledImages) markUsed(id string, now time.Time) {
 	}
 }
 
-// set adds an image, or drops one where name is "".
+// set adds an image, or removes it if name is "".
 func (p *pulledImages) set(id, name string, now time.Time) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -190,7 +195,7 @@ func (p *pulledImages) set(id, name string, now time.Time) error {
 	return p.save(namesFile, p.names)
 }
 
-// unused are the names of images by ID that nobody has needed since a time, nor waits to start with.
+// unused returns the names, by ID, of the unreserved images that were not used after since.
 func (p *pulledImages) unused(since time.Time) map[string]string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -202,10 +207,11 @@ func (p *pulledImages) unused(since time.Time) map[string]string {
 	return old
 }
 
-// imageLockPrefix is held by what uses images and does not have a container yet, and by what removes them.
+// imageLockPrefix names the lock that is held while an image is removed, or is used without a
+// container.
 const imageLockPrefix = "image "
 
-// removeImages removes pulled images that nobody has needed for the delay.
+// removeImages removes pulled images that have been unused for delay.
 func (d *Driver) removeImages(ctx context.Context, now time.Time, delay time.Duration) error {
 	var all client.ContainerListResult
 	if len(d.pulled.unused(now)) == 0 {
@@ -230,8 +236,9 @@ func (d *Driver) removeImages(ctx context.Context, now time.Time, delay time.Dur
 	return errors.Join(errs...)
 }
 
-// removeImage removes one image, unless somebody needed it after all. Where its name means another image by now it goes by
-// ID; one that has other names, or that the engine has a use for, stays and is not ours any more.
+// removeImage removes an image unless it was used in the meantime. If the name now refers to
+// another image, it removes by ID. An image that has other names or is in use stays, and is no
+// longer tracked.
 func (d *Driver) removeImage(ctx context.Context, id, name string, since time.Time) error {
 	release, err := d.locks.Acquire(ctx, imageLockPrefix+name)
 	if err != nil {
@@ -267,7 +274,7 @@ func (d *Driver) removeImage(ctx context.Context, id, name string, since time.Ti
 	return errors.Join(err, d.pulled.set(id, "", since))
 }
 
-// imageID is the ID of an image that is here, "" if it is not.
+// imageID returns the ID of a local image, or "" if the engine does not have it.
 func (d *Driver) imageID(ctx context.Context, ref reference.Named) (id string, err error) {
 	err = d.engine.call(ctx, func(ctx context.Context) error {
 		found, err := d.engine.api().ImageInspect(ctx, ref.String())

@@ -23,7 +23,7 @@ func randomID() (id cluster.ID) {
 	return id
 }
 
-// runGCUntil runs the driver's cleaning until the condition holds.
+// runGCUntil runs the driver's garbage collection until the condition holds.
 func runGCUntil(t *testing.T, d *Driver, known func(cluster.ID) bool, what string, holds func() bool) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -79,7 +79,8 @@ func TestDanglingContainersAreRemoved(t *testing.T) {
 	}
 }
 
-// TestCorruptPulledImagesFileIsIgnored opens a driver whose record of images was lost with the machine's power: nothing is its own any more.
+// TestCorruptPulledImagesFileIsIgnored simulates a power loss that empties the list of pulled
+// images. The driver starts with an empty list.
 func TestCorruptPulledImagesFileIsIgnored(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "images"), nil, 0o600); err != nil {
@@ -123,7 +124,7 @@ func TestUnusedImagesAreRemoved(t *testing.T) {
 	if err := d.removeImages(t.Context(), time.Now(), time.Hour); err != nil || !exists(image) {
 		t.Fatalf("before the delay the image is there: %v, %v", exists(image), err)
 	}
-	again := newTestDriver(t, Config{Options: o, Dir: dir}) // the agent was started anew
+	again := newTestDriver(t, Config{Options: o, Dir: dir}) // simulate an agent restart
 	again.Fingerprint(t.Context())
 	runGCUntil(t, again, nil, "the image is gone", func() bool {
 		return !exists(image) && len(again.pulled.unused(time.Now().Add(time.Hour))) == 0
@@ -132,7 +133,7 @@ func TestUnusedImagesAreRemoved(t *testing.T) {
 		t.Error("an image is gone that the driver did not pull")
 	}
 
-	// One that was there before belongs to somebody else.
+	// An image that the driver did not pull is kept.
 	given := newImageServer(t)
 	foreign := pulledTask(t, d, given, "1")
 	stream, err := d.engine.api().ImagePull(t.Context(), given.host()+"/team/app:1", client.ImagePullOptions{})

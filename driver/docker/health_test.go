@@ -10,7 +10,7 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// A container whose image has a health check says how it is; others never do.
+// Only containers whose image has a health check report a status.
 func TestConvertHealth(t *testing.T) {
 	log := func(text string, status int) []*container.HealthcheckResult {
 		return []*container.HealthcheckResult{{Output: "older"}, {Output: text, ExitCode: status}}

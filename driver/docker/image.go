@@ -1,3 +1,5 @@
+// This file pulls images through Docker Engine.
+
 package docker
 
 import (
@@ -15,7 +17,7 @@ import (
 	"github.com/cluster/cluster/driver/internal/cause"
 )
 
-// parseImage reads an image's name as tasks write it.
+// parseImage parses the image option of a task.
 func parseImage(task, text string) (reference.Named, error) {
 	ref, err := image.Parse(text)
 	if err != nil {
@@ -24,10 +26,10 @@ func parseImage(task, text string) (reference.Named, error) {
 	return ref, nil
 }
 
-// pull has an image of a registry come. With strict it is what the registry says, and nobody else.
+// pull pulls an image. If strict is true, only the registry may resolve its name.
 func (d *Driver) pull(ctx context.Context, ref reference.Named, auth string, strict bool, notice func(string)) error {
 	return d.pulls.Do(ctx, ref, fmt.Sprint(strict, auth), notice, func(ctx context.Context, progress func(string)) error {
-		err := d.engine.call(ctx, func(context.Context) error { return nil }) // is it there at all?
+		err := d.engine.call(ctx, func(context.Context) error { return nil }) // check that the engine is available
 		if err == nil {
 			err = d.fetchImage(ctx, ref, auth, strict, progress)
 		}
@@ -58,7 +60,7 @@ func (e *engine) pullImage(ctx context.Context, ref reference.Named, auth string
 	return nil
 }
 
-// trackProgress notes what the engine says of a layer.
+// trackProgress records a layer progress message from the engine.
 func trackProgress(all *image.Progress, m jsonstream.Message) {
 	if m.ID == "" || m.Status == "" || strings.HasPrefix(m.Status, "Pulling from") {
 		return

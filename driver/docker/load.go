@@ -1,3 +1,5 @@
+// This file loads images from `docker save` archives.
+
 package docker
 
 import (
@@ -17,7 +19,8 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// archivePath is the file on the node that option "load" names: in the task's local directory, in its directory, or in what the tasks share.
+// archivePath returns the host path of the file named by option "load". It must be in the task's
+// local directory, the task directory or the shared allocation directory.
 func (c taskConfig) archivePath(t driver.Task) (string, error) {
 	text := c.withHostPaths(t).Load
 	taskDir, err := filepath.EvalSymlinks(filepath.Dir(t.LocalDir))
@@ -30,7 +33,7 @@ func (c taskConfig) archivePath(t driver.Task) (string, error) {
 		candidates = []string{filepath.Join(t.LocalDir, text), filepath.Join(taskDir, text)}
 	}
 	for _, hostPath := range candidates {
-		real, err := filepath.EvalSymlinks(hostPath) // tasks can make links
+		real, err := filepath.EvalSymlinks(hostPath) // tasks can create symbolic links
 		if err == nil && (isWithin(real, taskDir) || isWithin(real, allocDir)) {
 			return real, nil
 		}
@@ -38,7 +41,7 @@ func (c taskConfig) archivePath(t driver.Task) (string, error) {
 	return "", driver.Invalidf(`option "load": file %q not found in the task directory: fetch it with an artifact block`, c.Load)
 }
 
-// loadImage has the engine take the image from an archive.
+// loadImage loads the task's image into the engine from an archive.
 func (d *Driver) loadImage(ctx context.Context, t driver.Task, c taskConfig, ref reference.Named) error {
 	path, err := c.archivePath(t)
 	if err != nil {
@@ -64,19 +67,20 @@ func (d *Driver) loadImage(ctx context.Context, t driver.Task, c taskConfig, ref
 		return cmp.Or(err, errNotInArchive(ref, c.Load))
 	}
 	if d.pulled.markUsed(id, time.Now()); id != before {
-		if err := d.pulled.set(id, ref.String(), time.Now()); err != nil { // it is only not removed then
+		if err := d.pulled.set(id, ref.String(), time.Now()); err != nil { // harmless: the image is only never garbage collected
 			d.log.Warn("cannot record a loaded image", "err", err)
 		}
 	}
 	return nil
 }
 
-// loadError is what an engine says that does not take an archive, for which its disk may be to blame as well.
+// loadError is the engine's error for an archive that it did not load. The cause can also be a full
+// disk.
 type loadError string
 
 func (e loadError) Error() string { return string(e) }
 
-// loadFrom has the engine take what is in an archive, and says whenever something moves there.
+// loadFrom loads an archive into the engine, and calls progress for each status message.
 func (d *Driver) loadFrom(ctx context.Context, from io.Reader, progress func()) error {
 	resp, err := d.engine.api().ImageLoad(ctx, from)
 	if err != nil {

@@ -20,12 +20,13 @@ import (
 	"github.com/cluster/cluster/driver/drivertest"
 )
 
-// TestImagesFromArchives has the engine take images from files as `docker save` makes them, plain and compressed, and forget them when nobody needs them any more.
+// TestImagesFromArchives loads plain and compressed `docker save` archives, and checks that the
+// images are garbage collected.
 func TestImagesFromArchives(t *testing.T) {
 	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir()})
 	const image = "cluster.test/loaded:1"
 	api := d.engine.api()
-	// It is another image than that of other tests' tasks, for which it would stay.
+	// Use a distinct image, because the tasks of other tests would keep the probe image in use.
 	source, err := api.ContainerCreate(t.Context(), client.ContainerCreateOptions{Config: &container.Config{Image: probeImage, Cmd: []string{"none"}}})
 	if err != nil {
 		t.Fatal(err)

@@ -1,3 +1,5 @@
+// This file parses Docker Engine's multiplexed log stream.
+
 package docker
 
 import (
@@ -9,38 +11,39 @@ import (
 	"time"
 )
 
-// maxFrameSize bounds one message of the engine's log; engines cut lines at 16 KiB, some log drivers at 1 MiB.
+// maxFrameSize limits one log message. The engine splits lines at 16 KiB, and some log drivers at 1
+// MiB.
 const maxFrameSize = 4 << 20
 
-// The streams of a container, as frames number them.
+// Stream numbers in frame headers.
 const (
 	streamStdout = 1
 	streamStderr = 2
-	streamError  = 3 // the engine's own: why it cannot go on
+	streamError  = 3 // an error from the engine itself
 )
 
-// logMessage is one line of a container's output, or a part of a very long one.
+// logMessage is one line of a container's output, or part of a very long line.
 type logMessage struct {
 	stream int
-	time   time.Time // when the engine took it; parts of a line share it
+	time   time.Time // when the engine received it; the same for all parts of a line
 	text   []byte    // valid until the next message is read
 }
 
-// frameReader reads the engine's log stream: each message is a header of 8 bytes (stream, three zeros, length, big-endian) and
-// its text, which begins with a time in RFC 3339 and a space.
+// frameReader parses the engine's log stream. Each message has an 8-byte header (stream, three
+// zeros, big-endian length), followed by an RFC 3339 timestamp, a space and the text.
 //
-// Of a container with a terminal there are no headers: plain says so. What would be told apart by them are lines then, or pieces of maxTTYLine
-// bytes where a line is longer, each with its time.
+// The log of a container with a TTY has no headers. Its messages are lines, or chunks of maxTTYLine
+// bytes of longer lines, each with a timestamp.
 type frameReader struct {
 	from io.Reader
 	body []byte
 	tty  bool
 }
 
-// maxTTYLine is how many bytes engines take of a line at a time.
+// maxTTYLine is the length in bytes at which the engine splits lines.
 const maxTTYLine = 16 << 10
 
-// next returns the next message; io.EOF where the stream ends between two, another error elsewhere.
+// next returns the next message. It returns io.EOF only if the stream ends between two messages.
 func (f *frameReader) next() (logMessage, error) {
 	if f.tty {
 		return f.nextTTY()
@@ -78,7 +81,7 @@ func parseMessage(stream int, stamp, text []byte) (logMessage, error) {
 	return logMessage{stream, at, text}, nil
 }
 
-// nextTTY is next where there are no headers.
+// nextTTY implements next for a stream without headers.
 func (f *frameReader) nextTTY() (logMessage, error) {
 	from, buffered := f.from.(*bufio.Reader)
 	if !buffered {
@@ -96,7 +99,7 @@ func (f *frameReader) nextTTY() (logMessage, error) {
 	f.body = f.body[:0]
 	for len(f.body) < maxTTYLine {
 		b, err := from.ReadByte()
-		if err == io.EOF { // a last line without an end
+		if err == io.EOF { // a final line without a newline
 			break
 		}
 		if err != nil {

@@ -1,3 +1,5 @@
+// This file copies Docker Engine's container logs to the task's log files, exactly once.
+
 package docker
 
 import (
@@ -14,40 +16,43 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// How far the files may be ahead of the cursor: what is written again after the agent was killed.
+// How far the log files may get ahead of the saved cursor. This much is copied again after an agent
+// crash.
 const (
 	saveBytes    = 256 << 10
 	saveInterval = 200 * time.Millisecond
 )
 
-// outputLabel says where a container's output goes; it is kept as a label.
+// outputLabel is the log configuration of a container, stored in a label.
 type outputLabel struct {
 	Dir  string
-	Name string // of the task
-	// Terminal says that it has one, and with it one stream for all.
+	Name string // task name
+	// Terminal is true if the container has a TTY, and thus a single output stream.
 	Terminal bool `json:",omitempty"`
 	cluster.LogConfig
 }
 
-// logCursor says how far the engine's log has been copied. It is saved beside the log files, after them: what they have
-// beyond it is taken back when copying begins anew, and copied again. So every message is there once, however the agent ended.
+// logCursor records how far the engine's log has been copied. It is saved after the log files are
+// written. When copying resumes, anything past the cursor is truncated and copied again, so every
+// message appears exactly once, however the agent exited.
 //
-// The times of one stream's messages never fall, but the engine may take down a message of one stream after a slightly
-// younger one of the other. So each stream has its own place, and reading begins a little before the younger of them.
-// (Where the node's clock is set back while the agent is away, messages are lost or there twice.)
+// Timestamps within a stream never decrease, but the engine may record a message after a slightly
+// newer one from the other stream. Each stream therefore has its own position, and reading starts a
+// little before the newer of the two. If the clock is set back while the agent is down, messages
+// are lost or duplicated.
 type logCursor struct{ Stdout, Stderr streamCursor }
 
-// streamCursor is how far one stream has been copied.
+// streamCursor records how far one stream has been copied.
 type streamCursor struct {
 	Time  time.Time // of the newest message copied; zero if there is none
-	Count int       // how many messages of that time were copied
+	Count int       // number of copied messages with that timestamp
 	End   driver.Position
 }
 
-// maxReorder is how far the engine's messages may be out of order.
+// maxReorder is how far out of order the engine's messages can be.
 const maxReorder = 10 * time.Second
 
-// since is the time from which on the engine's log is to be read, in its notation.
+// since returns the time from which to read the engine's log, in the API's format.
 func (c logCursor) since() string {
 	newest := c.Stdout.Time
 	if c.Stderr.Time.After(newest) {
@@ -60,12 +65,13 @@ func (c logCursor) since() string {
 	return fmt.Sprintf("%d.%09d", newest.Unix(), newest.Nanosecond())
 }
 
-// logCopier is the way of one container's output into its task's log files. It has one user at a time.
+// logCopier copies one container's output to its task's log files. It is not safe for concurrent
+// use.
 type logCopier struct {
-	path           string // of the cursor's file
+	path           string // of the cursor file
 	disabled       bool   // there is nothing to copy
-	terminal       bool   // the engine's log is that of one
-	logFileSize    int    // bytes in a file of the engine's log
+	terminal       bool   // the container has a TTY
+	logFileSize    int    // size of the engine's log files, in bytes
 	cursor         logCursor
 	stdout, stderr *driver.Log
 	rate           logRate
@@ -73,7 +79,8 @@ type logCopier struct {
 	savedAt        time.Time
 }
 
-// newLogCopier takes up the way where the cursor at path says, or where the log files end if there is none.
+// newLogCopier resumes at the cursor saved at path, or at the end of the log files if there is
+// none.
 func newLogCopier(path string, label outputLabel, logFileSize int) (*logCopier, error) {
 	o := &logCopier{path: path, disabled: label.Disabled, terminal: label.Terminal, logFileSize: logFileSize}
 	logs := filepath.Join(label.Dir, "logs")
@@ -107,16 +114,16 @@ func (o *logCopier) resume() error {
 	return o.stderr.Rewind(o.cursor.Stderr.End)
 }
 
-// errBehind ends a copy that follows an engine which cannot be followed now: it has taken down much more than it delivered,
-// or began one of its files anew.
+// errBehind aborts following a log when that is unsafe: the engine has recorded much more than it
+// delivered, or started to repeat a file.
 var errBehind = errors.New("the Docker log rotates faster than it can be read")
 
-// copy moves messages, read from where the cursor says on, until the stream ends (which is no error) or breaks. With hasty
-// it ends by errBehind where going on could lose messages.
+// copy copies the messages after the cursor until the stream ends, which is not an error. If
+// failIfBehind is true, it returns errBehind when continuing could lose messages.
 func (o *logCopier) copy(from io.Reader, failIfBehind bool) error {
 	in := frameReader{from: bufio.NewReaderSize(from, 64<<10), tty: o.terminal}
 	stdout, stderr := o.cursor.Stdout, o.cursor.Stderr
-	before := [...]*streamCursor{streamStdout: &stdout, streamStderr: &stderr} // what is known of each stream
+	before := [...]*streamCursor{streamStdout: &stdout, streamStderr: &stderr} // the messages to skip in each stream
 	for {
 		m, err := in.next()
 		if err == nil && !before[m.stream].consume(m) {
@@ -135,11 +142,12 @@ func (o *logCopier) copy(from io.Reader, failIfBehind bool) error {
 	}
 }
 
-// logRate estimates how fast the engine takes down messages, by their times. Its zero value is ready.
+// logRate estimates the engine's log throughput from message timestamps. The zero value is ready to
+// use.
 type logRate struct {
-	start, last       time.Time // of the second that is looked at, as far as it is known
-	bytes             float64   // in it
-	current, previous float64   // bytes a second, in this second and in the one before
+	start, last       time.Time // first and last timestamp in the current one-second window
+	bytes             float64   // in the current window
+	current, previous float64   // bytes per second, in the current and the previous window
 }
 
 func (r *logRate) add(m logMessage) {
@@ -149,17 +157,18 @@ func (r *logRate) add(m logMessage) {
 	case span > time.Second:
 		*r = logRate{start: m.time, previous: r.current}
 	}
-	const around = 80 // what the engine's file has around each message
+	const around = 80 // per-message overhead in the engine's log file
 	r.last, r.bytes = m.time, r.bytes+float64(len(m.text)+around)
 	r.current = r.bytes / max(r.last.Sub(r.start), 50*time.Millisecond).Seconds()
 }
 
-// backlog is about how many bytes the engine has taken down since the newest message.
+// backlog estimates how many bytes the engine has recorded since the last message.
 func (r *logRate) backlog(now time.Time) float64 {
 	return max(r.current, r.previous) * now.Sub(r.last).Seconds()
 }
 
-// consume reports whether the next message of the stream was copied before, and counts it. What follows the first that was not is new.
+// consume reports whether the stream's next message was already copied, and counts it. After the
+// first new message, all are new.
 func (c *streamCursor) consume(m logMessage) bool {
 	switch {
 	case c.Count == 0:
@@ -174,7 +183,8 @@ func (c *streamCursor) consume(m logMessage) bool {
 	return false
 }
 
-// isRepeat reports whether the message looks like one that was copied already. One that is much older does not: the clock was set.
+// isRepeat reports whether the message appears to have been copied already. A much older message
+// means that the clock was set back instead.
 func (o *logCopier) isRepeat(m logMessage) bool {
 	_, at := o.stream(m)
 	return m.time.Before(at.Time) && m.time.After(at.Time.Add(-maxReorder))
@@ -204,7 +214,7 @@ func (o *logCopier) add(m logMessage) error {
 	return nil
 }
 
-// save writes the cursor for where the files are now.
+// save persists the cursor with the current file positions.
 func (o *logCopier) save() error {
 	o.cursor.Stdout.End, o.cursor.Stderr.End = o.stdout.Position(), o.stderr.Position()
 	content, err := json.Marshal(o.cursor)

@@ -10,9 +10,9 @@ import (
 	"github.com/cluster/cluster/driver/drivertest"
 )
 
-// TestLogFloodLosesNothing lets a task write many times what the engine keeps in one file.
+// TestLogFloodLosesNothing has a task write several times the size of an engine log file.
 func TestLogFloodLosesNothing(t *testing.T) {
-	const n = 60000 // about 5 MB a stream as the engine writes it
+	const n = 60000 // about 5 MB per stream in the engine's format
 	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir()})
 	d.logFileSize = 4 << 20
 	task := probeTask(t, d, "lines", fmt.Sprint(n))

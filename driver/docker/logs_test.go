@@ -15,7 +15,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// frame is a message as the engine sends it.
+// frame encodes a log message as the engine does.
 func frame(stream byte, text string) []byte {
 	out := append([]byte{stream, 0, 0, 0}, 0, 0, 0, 0)
 	binary.BigEndian.PutUint32(out[4:], uint32(len(text)))
@@ -63,14 +63,13 @@ func FuzzFrames(f *testing.F) {
 	})
 }
 
-// logLine is a message of a test's log.
 type logLine struct {
 	stream byte
 	at     int // ms
 	text   string
 }
 
-// engineLog is what an engine sends of a log from a cursor on.
+// engineLog returns the log stream that an engine would send from a cursor.
 func engineLog(c logCursor, lines []logLine) io.Reader {
 	var out bytes.Buffer
 	newest := c.Stdout.Time
@@ -86,7 +85,7 @@ func engineLog(c logCursor, lines []logLine) io.Reader {
 	return &out
 }
 
-// TestCopyResumes kills the agent after each message, with the cursor saved after each other, and reads on.
+// TestCopyResumes simulates an agent crash after every message, with every possible saved cursor.
 func TestCopyResumes(t *testing.T) {
 	log := []logLine{
 		{1, 0, "a\n"}, {1, 20000, "b\n"}, {2, 20000, "x\n"}, {1, 20001, "c\n"}, {2, 20000, "y\n"}, {1, 20001, "d\n"},
@@ -137,7 +136,7 @@ func mustOpen(t *testing.T, path string, label outputLabel) *logCopier {
 	return o
 }
 
-// TestCopyDetectsRepeats follows an engine that begins its log anew.
+// TestCopyDetectsRepeats follows an engine that repeats its log from the start.
 func TestCopyDetectsRepeats(t *testing.T) {
 	dir := t.TempDir()
 	log := []logLine{{1, 100, "a\n"}, {1, 200, "b\n"}, {1, 300, "c\n"}}

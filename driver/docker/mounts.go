@@ -1,3 +1,5 @@
+// This file translates a task's volumes and mounts, and restricts access to host paths.
+
 package docker
 
 import (
@@ -15,20 +17,21 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// Where a task sees its directories.
+// taskMounts holds the paths of the task directories inside a container.
 var taskMounts = driver.Mounts{AllocDir: "/alloc", LocalDir: "/local", SecretsDir: "/secrets"}
 
-// propagations are the engine's words for what volumes ask for.
+// propagations maps volume propagation modes to Docker's.
 var propagations = map[string]mount.Propagation{"": mount.PropagationRPrivate, "private": mount.PropagationRPrivate, "host-to-task": mount.PropagationRSlave, "bidirectional": mount.PropagationRShared}
 
-// volumesRequiredHint ends the message about a path that tasks may see only where the node's operator says so.
+// volumesRequiredHint ends errors about mounts that the operator must enable.
 const volumesRequiredHint = `requires plugin "docker" { config { volumes { enabled = true } } } in the node's agent configuration`
 
-// volumeModes are what may stand behind the second colon of a volume, with commas between them.
+// volumeModes are the comma-separated modes allowed after a volume's second colon.
 var volumeModes = []string{"ro", "rw", "z", "Z", "nocopy", "shared", "rshared", "slave", "rslave", "private", "rprivate", "cached", "delegated", "consistent"}
 
-// buildMounts are all that the container sees of the node: the task's directories and what its config asks for, as far as that
-// lies in its allocation or the node allows more. Directories of the allocation that are missing are made, of which notice is told.
+// buildMounts returns the container's mounts: the task directories, volumes and the mounts in its
+// config. Sources must be in the allocation directory unless the node allows host paths. Missing
+// directories in the allocation are created and reported to notice.
 func (o Options) buildMounts(t driver.Task, c taskConfig, notice func(string)) (binds []string, all []mount.Mount, err error) {
 	all = []mount.Mount{
 		{Type: mount.TypeBind, Source: t.AllocDir, Target: taskMounts.AllocDir},
@@ -71,8 +74,8 @@ func (o Options) buildMounts(t driver.Task, c taskConfig, notice func(string)) (
 	return binds, all, nil
 }
 
-// withHostPaths is the config with the task's directories where the node has them: ${NOMAD_TASK_DIR} as a source is the instance's folder, and not
-// what the node has at the path at which the container sees that.
+// withHostPaths returns the config interpolated with host paths. As a source, ${NOMAD_TASK_DIR}
+// means the task's directory on the host, not /local on the host.
 func (c taskConfig) withHostPaths(t driver.Task) taskConfig {
 	var hostConfig taskConfig
 	if t.NodeConfig == nil || driver.DecodeTask(driver.Task{Config: translateTask(t).NodeConfig}, &hostConfig, unsupportedTaskOptions...) != nil {
@@ -81,7 +84,7 @@ func (c taskConfig) withHostPaths(t driver.Task) taskConfig {
 	return hostConfig
 }
 
-// buildBind makes "src:dst[:mode]" what the engine understands. source is where the node has its source.
+// buildBind converts "src:dst[:mode]" to a Docker bind. source is src interpolated with host paths.
 func (o Options) buildBind(t driver.Task, text, source string, notice func(string)) (string, error) {
 	if _, _, err := splitVolume(text); err != nil {
 		return "", err
@@ -96,7 +99,7 @@ func (o Options) buildBind(t driver.Task, text, source string, notice func(strin
 	}
 	if created {
 		notice(fmt.Sprintf("volume %q: the directory did not exist in the task directory; created an empty one, which is deleted with this allocation", text))
-	} else if _, err := os.Stat(hostPath); errors.Is(err, os.ErrNotExist) { // whoever runs the container makes it
+	} else if _, err := os.Stat(hostPath); errors.Is(err, os.ErrNotExist) { // the runtime creates it
 		hint := ""
 		if _, mode, _ := strings.Cut(rest, ":"); slices.Contains(strings.Split(mode, ","), "ro") {
 			hint = ", although the mount is read-only: is the path correct?"
@@ -106,7 +109,7 @@ func (o Options) buildBind(t driver.Task, text, source string, notice func(strin
 	return hostPath + ":" + rest, nil
 }
 
-// namedVolumeMount makes "name:dst[:mode]" a volume of the engine's driver.
+// namedVolumeMount converts "name:dst[:mode]" to a mount that uses a Docker volume driver.
 func namedVolumeMount(text, driverName string) (mount.Mount, error) {
 	source, target, err := splitVolume(text)
 	if err != nil {
@@ -121,7 +124,7 @@ func namedVolumeMount(text, driverName string) (mount.Mount, error) {
 		VolumeOptions: &mount.VolumeOptions{NoCopy: slices.Contains(modes, "nocopy"), DriverConfig: &mount.Driver{Name: driverName}}}, nil
 }
 
-// splitVolume takes "src:dst[:mode]" apart.
+// splitVolume returns the source and target of "src:dst[:mode]".
 func splitVolume(text string) (source, target string, err error) {
 	parts := strings.Split(text, ":")
 	if len(parts) < 2 || len(parts) > 3 || parts[0] == "" || !path.IsAbs(parts[1]) {
@@ -137,7 +140,7 @@ func splitVolume(text string) (source, target string, err error) {
 	return parts[0], parts[1], nil
 }
 
-// check finds what no node could mount.
+// check validates the mount, independently of the node.
 func (m mountConfig) check() error {
 	if !path.IsAbs(m.Target) {
 		return errors.New("must have an absolute target")
@@ -161,7 +164,8 @@ func (m mountConfig) check() error {
 	return nil
 }
 
-// buildMount makes a mount block what the engine understands. source is where the node has that of a bind.
+// buildMount converts a mount block to a Docker mount. source is a bind's source interpolated with
+// host paths.
 func (o Options) buildMount(t driver.Task, m mountConfig, source string, notice func(string)) (mount.Mount, error) {
 	out := mount.Mount{Type: mount.Type(m.Type), Source: m.Source, Target: m.Target, ReadOnly: m.Readonly}
 	if err := m.check(); err != nil {
@@ -200,9 +204,9 @@ func (o Options) buildMount(t driver.Task, m mountConfig, source string, notice 
 	return out, nil
 }
 
-// resolveSource is the path on the node that a bind means: relative ones lie in the task's directory. Links are followed before
-// it is decided whether the path is the allocation's own, since tasks can make them.
-// made says that it is a folder that was not there.
+// resolveSource returns the host path of a bind source. Relative paths start at the task directory.
+// Because tasks can create symbolic links, links are resolved before checking that the path is
+// inside the allocation. mkdir reports whether a missing directory was created.
 func (o Options) resolveSource(t driver.Task, text string) (hostPath string, mkdir bool, err error) {
 	taskDir := filepath.Dir(t.LocalDir)
 	hostPath = filepath.Clean(text)
@@ -236,12 +240,12 @@ func (o Options) resolveSource(t driver.Task, text string) (hostPath string, mkd
 	return real, mkdir, nil
 }
 
-// isWithin reports whether a path is a directory or below it.
+// isWithin reports whether hostPath is dir or lies below it.
 func isWithin(hostPath, dir string) bool {
 	return hostPath == dir || strings.HasPrefix(hostPath, dir+string(filepath.Separator))
 }
 
-// evalSymlinksPartial follows the links in a path of which the end may be missing.
+// evalSymlinksPartial resolves symbolic links in a path whose last components may not exist.
 func evalSymlinksPartial(hostPath string) (string, error) {
 	real, err := filepath.EvalSymlinks(hostPath)
 	if !errors.Is(err, os.ErrNotExist) {
@@ -260,8 +264,9 @@ func evalSymlinksPartial(hostPath string) (string, error) {
 	return filepath.Join(real, filepath.Base(hostPath)), nil
 }
 
-// parseFileMode reads permissions as people write them: octal, with a zero before them or not. A number that makes no sense so, and does as the
-// decimal number that the same job files have elsewhere (511 for 0777), is read as that; odd says what it became.
+// parseFileMode parses octal permissions, with or without a leading zero. A number that is
+// implausible as octal but plausible as decimal, as in Nomad job files (511 for 0777), is read as
+// decimal. warning explains how an ambiguous value was read.
 func parseFileMode(text string) (mode os.FileMode, warning string, err error) {
 	if text == "" {
 		return 0, "", nil
@@ -280,7 +285,8 @@ func parseFileMode(text string) (mode os.FileMode, warning string, err error) {
 	return 0, "", fmt.Errorf(`has the invalid mode %q: use octal, such as "1777"`, text)
 }
 
-// isPlausibleMode reports whether somebody would give a folder these permissions: its owner may write and everybody else no more than the one before.
+// isPlausibleMode reports whether mode is plausible for a directory: the owner can read and write,
+// the group has no more permissions than the owner, and others no more than the group.
 func isPlausibleMode(mode uint64) bool {
 	owner, group, others := mode>>6&7, mode>>3&7, mode&7
 	return owner&2 != 0 && owner&4 != 0 && group&^owner == 0 && others&^group == 0

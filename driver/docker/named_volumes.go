@@ -1,3 +1,5 @@
+// This file tracks named volumes, so that they can be migrated when the node changes its runtime.
+
 package docker
 
 import (
@@ -19,15 +21,17 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// NamedVolume is a volume that tasks have by its name, and that stays when they end. Another engine can take it over by its folder.
+// NamedVolume is a Docker named volume, which outlives its tasks. Another runtime can migrate it
+// from its directory.
 type NamedVolume struct {
 	Name   string
-	Folder string // where this process finds its content
-	Stays  string // why no other engine can have it; "" if one can
-	Shared string // a container that is not this node's and has it too; "" if there is none
+	Folder string // host path of its contents
+	Stays  string // why it cannot be migrated; "" if it can
+	Shared string // a container not managed by this node that also uses it; "" if none
 }
 
-// volumeNames are the names of volumes that tasks of this node have had. Engines do not say that, once the containers are gone.
+// volumeNames persists the names of the volumes that this node's tasks have used. The engine does
+// not know that once the containers are removed.
 type volumeNames struct {
 	path string
 
@@ -57,7 +61,7 @@ func (v *volumeNames) all() []string {
 	return slices.Sorted(maps.Keys(v.names))
 }
 
-// update adds names, or drops them.
+// update adds the names if present is true, and otherwise removes them.
 func (v *volumeNames) update(present bool, names ...string) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -83,10 +87,11 @@ func (v *volumeNames) update(present bool, names ...string) error {
 	return wrap(err, "write volume names")
 }
 
-// anonymousVolumePattern is what engines call volumes that nobody named: they go with their container.
+// anonymousVolumePattern matches the names of anonymous volumes, which are removed with their
+// container.
 var anonymousVolumePattern = regexp.MustCompile(`^[0-9a-f]{64}$`)
 
-// namedVolumesOf are the names of a container's volumes.
+// namedVolumesOf returns the named volumes among a container's mounts.
 func namedVolumesOf(mounts []container.MountPoint) (names []string) {
 	for _, m := range mounts {
 		if m.Type == mount.TypeVolume && m.Name != "" && !anonymousVolumePattern.MatchString(m.Name) {
@@ -96,7 +101,7 @@ func namedVolumesOf(mounts []container.MountPoint) (names []string) {
 	return names
 }
 
-// listContainers are all that the engine has.
+// listContainers returns all of the engine's containers.
 func (d *Driver) listContainers(ctx context.Context) ([]container.Summary, error) {
 	var all client.ContainerListResult
 	err := d.engine.call(ctx, func(ctx context.Context) (err error) {
@@ -106,22 +111,23 @@ func (d *Driver) listContainers(ctx context.Context) ([]container.Summary, error
 	return all.Items, err
 }
 
-// owns reports whether a container is one of this node's.
+// owns reports whether a container belongs to this node.
 func (d *Driver) owns(c container.Summary) bool {
 	return c.Labels[labelNode] == d.config.NodeID.String() && c.Labels[labelAlloc] != ""
 }
 
-// isLive reports whether anything of a container may run.
+// isLive reports whether a container may have running processes.
 func isLive(c container.Summary) bool {
 	return c.State != container.StateCreated && c.State != container.StateExited && c.State != container.StateDead
 }
 
-// isEngineGone reports whether there is no engine any more, nor anything of one that this node would need.
+// isEngineGone reports whether the engine's socket is gone and the engine held no volumes of this
+// node.
 func (d *Driver) isEngineGone(err error) bool {
 	return errors.Is(err, errNoSocket) && len(d.usedVolumes.all()) == 0
 }
 
-// Busy are the tasks of this node that run. None of them does where there is no engine any more.
+// Busy returns the IDs of this node's running tasks. There are none if the engine is gone.
 func (d *Driver) Busy(ctx context.Context) (tasks []string, err error) {
 	all, err := d.listContainers(ctx)
 	if d.isEngineGone(err) {
@@ -138,7 +144,8 @@ func (d *Driver) Busy(ctx context.Context) (tasks []string, err error) {
 	return tasks, err
 }
 
-// errEngineNeeded says what the engine is still needed for, though it is away and another one is to run this node's containers.
+// errEngineNeeded explains why the unavailable engine must be started before the node can change
+// its runtime.
 func (d *Driver) errEngineNeeded() error {
 	host, names := d.engine.api().DaemonHost(), d.usedVolumes.all()
 	if len(names) == 0 {
@@ -148,8 +155,9 @@ func (d *Driver) errEngineNeeded() error {
 		host, strings.Join(names, ", "))
 }
 
-// NamedVolumes are those that tasks of this node have had, and then the engine's others, which stay: a task may ask for one all the same. It is an error if
-// somebody else's container runs with one of the former.
+// NamedVolumes returns the volumes that this node's tasks have used, followed by the engine's other
+// volumes. The latter are not migrated, but are listed because a task may request one. It returns
+// an error if a foreign container is running with a volume that is to be migrated.
 func (d *Driver) NamedVolumes(ctx context.Context) (found []NamedVolume, err error) {
 	all, err := d.listContainers(ctx)
 	if d.isEngineGone(err) {
@@ -172,7 +180,7 @@ func (d *Driver) NamedVolumes(ctx context.Context) (found []NamedVolume, err err
 	names = slices.Compact(names)
 	for _, name := range names {
 		v, err := d.inspectVolume(ctx, name)
-		if isNotFound(err) { // somebody removed it
+		if isNotFound(err) { // removed externally
 			continue
 		}
 		if err != nil {
@@ -222,13 +230,13 @@ func (d *Driver) inspectVolume(ctx context.Context, name string) (NamedVolume, e
 	return found, err
 }
 
-// remapsUsers reports whether users of containers are not the machine's.
+// remapsUsers reports whether the engine remaps the user IDs of containers.
 func (d *Driver) remapsUsers(ctx context.Context) bool {
 	d.Fingerprint(ctx)
 	return d.userns.Load()
 }
 
-// checkVisible is nil if this process finds at the path what the engine has there.
+// checkVisible returns nil if this process and the engine see the same directory at dir.
 func (d *Driver) checkVisible(dir string) error {
 	host := d.engine.api().DaemonHost()
 	if _, err := os.Stat(dir); err != nil || !strings.HasPrefix(host, "unix://") || differsUnderRoot(engineRoot(host), dir) {
@@ -237,7 +245,8 @@ func (d *Driver) checkVisible(dir string) error {
 	return nil
 }
 
-// MakeVolume makes a volume, or finds one without content, and returns its folder. One that has some is an error.
+// MakeVolume creates a volume and returns its directory. An existing volume is an error unless it
+// is empty.
 func (d *Driver) MakeVolume(ctx context.Context, name string) (dir string, err error) {
 	if d.remapsUsers(ctx) {
 		return "", errors.New("the Docker Engine remaps user IDs (userns-remap or rootless mode), so containers could not use the volumes")
@@ -263,7 +272,8 @@ func (d *Driver) MakeVolume(ctx context.Context, name string) (dir string, err e
 	return created.Volume.Mountpoint, err
 }
 
-// RemoveVolume removes a volume with its content. One that is not there is no error. Containers of this node that have ended with it go first.
+// RemoveVolume removes a volume and its contents, after removing this node's exited containers that
+// use it. A missing volume is not an error.
 func (d *Driver) RemoveVolume(ctx context.Context, name string) error {
 	remove := func() error {
 		return d.engine.callWithTimeout(ctx, 4*d.engine.timeout, func(ctx context.Context) error {
@@ -289,5 +299,4 @@ func (d *Driver) RemoveVolume(ctx context.Context, name string) error {
 	return d.usedVolumes.update(false, name)
 }
 
-// volumeNamesPath has the names of volumes.
 func volumeNamesPath(dir string) string { return filepath.Join(dir, "volumes") }

@@ -16,7 +16,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestNamedVolumes follows the volumes of a task until another engine could take them, past a new agent and other people's containers.
+// TestNamedVolumes tracks a task's volumes until they can be migrated, across an agent restart and
+// with foreign containers.
 func TestNamedVolumes(t *testing.T) {
 	o, dir, node := testOptions(sharedEngine(t)), t.TempDir(), cluster.ID{7}
 	o.Volumes.Enabled = true
@@ -52,7 +53,7 @@ func TestNamedVolumes(t *testing.T) {
 	if _, err := api.VolumeCreate(t.Context(), client.VolumeCreateOptions{Name: "named-by-others"}); err != nil {
 		t.Fatal(err)
 	}
-	volumes := func() ([]NamedVolume, error) { // without those of whoever else uses the engine
+	volumes := func() ([]NamedVolume, error) { // excludes the volumes of other tests
 		found, err := d.NamedVolumes(t.Context())
 		return slices.DeleteFunc(found, func(v NamedVolume) bool { return !strings.HasPrefix(v.Name, "named-") }), err
 	}

@@ -24,16 +24,17 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// An engine makes the networks of its containers itself; but it lets one join the network in which another one is. So each allocation with a network that the
-// agent made has a container beside its tasks, which does nothing but go there. Others join it at their start. It may die without harm: the next start
-// makes another.
+// This file joins containers to their allocation's network. Docker Engine creates container
+// networks itself, but lets one container join the network of another. Each allocation with an
+// agent-created network therefore has a pause container, which only enters that network. Tasks join
+// it when they start. If it dies, the next start recreates it.
 
-// labelNetwork is on the containers that lead others into the network of their allocation, and are none of its tasks.
+// labelNetwork marks pause containers, which are not tasks.
 const labelNetwork = "cluster.network"
 
 func pauseContainerName(alloc cluster.ID) string { return "network-" + alloc.String() }
 
-// pauseNetworkMode is the network mode of containers that it guides.
+// pauseNetworkMode returns the network mode that joins the allocation's pause container.
 func pauseNetworkMode(alloc string) string { return "container:network-" + alloc }
 
 // Networks implements driver.Networker.
@@ -60,12 +61,13 @@ func (d *Driver) Disband(ctx context.Context, alloc cluster.ID) error {
 	return wrap(d.removePauseContainer(ctx, alloc), "leave the network of allocation %s", alloc)
 }
 
-// joinsAllocNetwork reports whether the task's container joins the network of its allocation. What the job says of the container's own comes first.
+// joinsAllocNetwork reports whether the container joins its allocation's network. The task's
+// network_mode takes precedence.
 func joinsAllocNetwork(t driver.Task, c taskConfig) bool {
 	return t.Network.Namespace != "" && c.NetworkMode == ""
 }
 
-// ensurePauseContainer sees to it that a container is in the allocation's network, which the task's may join.
+// ensurePauseContainer makes sure that a pause container is running in the allocation's network.
 func (d *Driver) ensurePauseContainer(ctx context.Context, t driver.Task) error {
 	release, err := d.locks.Acquire(ctx, pauseContainerName(t.AllocID))
 	if err != nil {
@@ -95,7 +97,7 @@ func (d *Driver) ensurePauseContainer(ctx context.Context, t driver.Task) error 
 	return d.waitForJoin(ctx, id, t.Network.Namespace)
 }
 
-// netnsPath is the file of the network in which a running container is.
+// netnsPath returns the path of a running container's network namespace.
 func netnsPath(c container.InspectResponse) string {
 	return filepath.Join("/proc", strconv.Itoa(c.State.Pid), "ns/net")
 }
@@ -106,7 +108,7 @@ func sameFile(a, b string) bool {
 	return err == nil && err2 == nil && os.SameFile(one, other)
 }
 
-// createPauseContainer makes the container, and its image if the engine has none.
+// createPauseContainer creates the pause container, and its image if the engine lacks it.
 func (d *Driver) createPauseContainer(ctx context.Context, t driver.Task) (string, error) {
 	create := client.ContainerCreateOptions{
 		Name: pauseContainerName(t.AllocID),
@@ -117,7 +119,8 @@ func (d *Driver) createPauseContainer(ctx context.Context, t driver.Task) (strin
 		HostConfig: &container.HostConfig{
 			NetworkMode: "none", ReadonlyRootfs: true, LogConfig: container.LogConfig{Type: "none"},
 			Mounts: []mount.Mount{{Type: mount.TypeBind, Source: t.Network.Namespace, Target: pauseNetnsPath}},
-			// To join a network takes the one right, and SELinux would not have a container open it.
+			// setns needs only SYS_ADMIN. SELinux would not let a container open the namespace
+			// file.
 			CapDrop: []string{"ALL"}, CapAdd: []string{"SYS_ADMIN"}, SecurityOpt: []string{"no-new-privileges", "label=disable"},
 		},
 	}
@@ -135,7 +138,7 @@ func (d *Driver) createPauseContainer(ctx context.Context, t driver.Task) (strin
 	return created.ID, err
 }
 
-// waitForJoin waits until the container is in the network.
+// waitForJoin waits until the pause container is in the network namespace.
 func (d *Driver) waitForJoin(ctx context.Context, id, namespace string) error {
 	ctx, cancel := context.WithTimeout(ctx, d.engine.timeout)
 	defer cancel()
@@ -149,7 +152,7 @@ func (d *Driver) waitForJoin(ctx context.Context, id, namespace string) error {
 			switch {
 			case cause == syscall.EPERM:
 				return errUserns
-			case found.State.ExitCode < 192: // it did not come to an error of its own
+			case found.State.ExitCode < 192: // not an errno from the pause binary
 				return errors.New("the pause container was stopped before it joined the allocation's network")
 			}
 			return fmt.Errorf("the pause container did not join the allocation's network (%w): Docker Engine may not see the agent's mounts. "+
@@ -164,7 +167,7 @@ func (d *Driver) waitForJoin(ctx context.Context, id, namespace string) error {
 	}
 }
 
-// removePauseContainer removes the allocation's container for its network, if there is one.
+// removePauseContainer removes the allocation's pause container, if it exists.
 func (d *Driver) removePauseContainer(ctx context.Context, alloc cluster.ID) error {
 	found, err := d.inspect(ctx, pauseContainerName(alloc))
 	switch {
@@ -178,7 +181,7 @@ func (d *Driver) removePauseContainer(ctx context.Context, alloc cluster.ID) err
 	return d.remove(ctx, found.ID)
 }
 
-// joinAllocNetwork has the container be in the network of its allocation, and see its files. What the task says of names goes into files of its own.
+// joinAllocNetwork configures the container to join its allocation's network and use its DNS files.
 func joinAllocNetwork(t driver.Task, c taskConfig, create *client.ContainerCreateOptions, notice func(string)) error {
 	config, host := create.Config, create.HostConfig
 	if config.Hostname != "" && config.Hostname != t.Network.Hostname {
@@ -195,7 +198,8 @@ func joinAllocNetwork(t driver.Task, c taskConfig, create *client.ContainerCreat
 	return mountDNSFiles(t, c, host)
 }
 
-// mountDNSFiles shows the container the files of its network by which names are found. What the task says of names goes into files of its own.
+// mountDNSFiles mounts the network's /etc/hosts and /etc/resolv.conf. A task with DNS options gets
+// modified copies.
 func mountDNSFiles(t driver.Task, c taskConfig, host *container.HostConfig) error {
 	host.DNS, host.DNSSearch, host.DNSOptions, host.ExtraHosts = nil, nil, nil, nil
 	lines, err := hostLines(c.ExtraHosts)
@@ -226,17 +230,19 @@ func mountDNSFiles(t driver.Task, c taskConfig, host *container.HostConfig) erro
 	return nil
 }
 
-// errSharedHostname is said of a host name that a task wants for itself.
+// errSharedHostname returns the error for a task that sets its own host name in a shared network.
 func errSharedHostname(name string) error {
 	return fmt.Errorf("the group's tasks share a network and its host name: set hostname = %q in the network block", name)
 }
 
-// errPortMismatch is said of a port that leads elsewhere than the task wants.
+// errPortMismatch returns the error for a port_map entry that conflicts with the group's port
+// block.
 func errPortMismatch(label string, inside int) error {
 	return fmt.Errorf("in bridge mode, the group's port block sets the mapping: use port %q { to = %d }", label, inside)
 }
 
-// taskCopyOf is a file of the allocation, or one of the task's own where the task changes what it says.
+// taskCopyOf returns the path of a private copy of the shared file with change applied, or shared
+// itself if nothing changes.
 func taskCopyOf(t driver.Task, shared, name string, change func(string) string) (string, error) {
 	content, err := os.ReadFile(shared)
 	if err != nil {
@@ -247,25 +253,25 @@ func taskCopyOf(t driver.Task, shared, name string, change func(string) string) 
 		return shared, nil
 	}
 	dir := filepath.Dir(t.LocalDir)
-	root, err := os.OpenRoot(dir) // tasks may have made links in there
+	root, err := os.OpenRoot(dir) // tasks may have created symbolic links here
 	if err != nil {
 		return "", err
 	}
 	defer root.Close()
 	name = "." + name
-	if err := root.RemoveAll(name); err != nil { // an older container may have it
+	if err := root.RemoveAll(name); err != nil { // an older container may still have it mounted
 		return "", err
 	}
 	if err := root.WriteFile(name, []byte(text), 0o644); err != nil {
 		return "", err
 	}
-	return filepath.Join(dir, name), root.Chmod(name, 0o644) // whatever the agent's umask
+	return filepath.Join(dir, name), root.Chmod(name, 0o644) // regardless of the agent's umask
 }
 
-// hostGateway is the node as containers see it that are in the network of their allocation.
+// hostGateway is the node's address in an allocation's network.
 const hostGateway = "169.254.1.1"
 
-// hostLines are the lines of /etc/hosts for what engines know as "name:address".
+// hostLines converts extra_hosts entries ("name:address") to /etc/hosts lines.
 func hostLines(extra []string) (string, error) {
 	var lines strings.Builder
 	for _, text := range extra {
@@ -304,7 +310,8 @@ func (c taskConfig) checkLineBreaks() (errs []string) {
 	return errs
 }
 
-// rewriteResolvConf is a resolv.conf with what the task says in the place of what that says.
+// rewriteResolvConf applies the task's DNS options to the text of a resolv.conf, replacing the
+// corresponding lines.
 func (c taskConfig) rewriteResolvConf(text string) string {
 	var own strings.Builder
 	replace := func(word string, values []string, each bool) {

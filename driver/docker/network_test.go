@@ -43,7 +43,7 @@ func TestHostsAndResolvConf(t *testing.T) {
 	}
 }
 
-// networkTask is a task in a network of its allocation, until the test ends.
+// networkTask returns a task in an allocation network that lasts until the test ends.
 func networkTask(t *testing.T, d *Driver, args ...string) driver.Task {
 	t.Helper()
 	task := drivertest.Task(t, "web")
@@ -65,7 +65,8 @@ func networkTask(t *testing.T, d *Driver, args ...string) driver.Task {
 	return task
 }
 
-// What a task says of its names holds in the allocation's network too, and what cannot hold is said.
+// A task's DNS options apply in the allocation's network too, and options that cannot apply are
+// reported.
 func TestOptionsInAllocNetwork(t *testing.T) {
 	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir()})
 	task := networkTask(t, d, "network")
@@ -96,7 +97,7 @@ func TestOptionsInAllocNetwork(t *testing.T) {
 			t.Errorf("%s = %v: %v", option, value, err)
 		}
 	}
-	// A mode of the task's own comes before the allocation's network.
+	// The task's network_mode takes precedence over the allocation's network.
 	own := task
 	setProbeCommand(&own, "network")
 	own.ID, own.Config["network_mode"], own.Config["hostname"] = task.ID+"2", "none", "own"
@@ -109,7 +110,7 @@ func TestOptionsInAllocNetwork(t *testing.T) {
 	}
 }
 
-// The container that leads others into a network may die. Then the next start makes another, and the network is the same.
+// If the pause container dies, the next start recreates it in the same network.
 func TestPauseContainerIsRecreated(t *testing.T) {
 	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir()})
 	task := networkTask(t, d, "network")
@@ -151,7 +152,7 @@ func TestPauseContainerIsRecreated(t *testing.T) {
 	}
 }
 
-// What belongs to no allocation that is known is removed, and nothing else is.
+// Only the pause containers of unknown allocations are removed.
 func TestDanglingPauseContainersAreRemoved(t *testing.T) {
 	o := testOptions(sharedEngine(t))
 	o.GC.Dangling.CreationGrace = "1ns"
@@ -174,7 +175,7 @@ func TestDanglingPauseContainersAreRemoved(t *testing.T) {
 	}
 }
 
-// Whatever a job says of hosts and resolvers, it is a line each, or refused.
+// Every extra_hosts entry must produce exactly one line, or be rejected.
 func FuzzHostLines(f *testing.F) {
 	for _, text := range []string{"db:10.0.0.1", "db=::1", "db:[::1]", "host:host-gateway", "a\n1.1.1.1 b:1.1.1.1", "a:fe80::1%eth0\nx", ":", ""} {
 		f.Add(text)

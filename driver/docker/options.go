@@ -1,3 +1,5 @@
+// This file defines the docker plugin's options in the agent configuration.
+
 package docker
 
 import (
@@ -9,8 +11,8 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// Options are those of the node's `plugin "docker" { config { … } }`. DecodeOptions fills in the defaults. The comments of the fields are
-// the manual's.
+// Options is the node's `plugin "docker" { config { … } }` block. DecodeOptions fills in the
+// defaults. The reference manual is generated from the field comments.
 type Options struct {
 	// The container runtime: `docker` for Docker Engine, or `built-in` for the agent's own runtime,
 	// which needs nothing installed. If unset, the node uses Docker Engine if it finds one at its
@@ -86,7 +88,7 @@ type volumesOptions struct {
 	Enabled bool `config:"enabled"`
 }
 
-// gcOptions say what is removed when nobody needs it.
+// gcOptions configures garbage collection.
 type gcOptions struct {
 	// Enables garbage collection of images that the agent pulled and that no container uses.
 	Image bool `config:"image"`
@@ -108,7 +110,7 @@ type danglingOptions struct {
 	DryRun bool `config:"dry_run"`
 }
 
-// modesOptions are the values that tasks may give to the options of these names, beside harmless ones.
+// modesOptions lists the namespace modes that tasks may use in addition to the isolated ones.
 type modesOptions struct {
 	// The values that tasks may use for `pid_mode`, such as `host`.
 	Pid []string `config:"pid"`
@@ -120,19 +122,19 @@ type modesOptions struct {
 	Userns []string `config:"userns"`
 }
 
-// unsupportedPluginOptions are known to users of the driver elsewhere, and not supported yet.
+// unsupportedPluginOptions are options of Nomad's docker plugin that are not supported yet.
 var unsupportedPluginOptions = []string{
 	"nvidia_runtime", "infra_image", "infra_image_pull_timeout", "logging", "volumes.selinuxlabel",
 	"windows_allow_insecure_container_admin",
 }
 
-// defaultCaps are the capabilities that the engine gives containers by itself.
+// defaultCaps are Docker's default capabilities.
 var defaultCaps = []string{
 	"AUDIT_WRITE", "CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "MKNOD", "NET_BIND_SERVICE", "NET_RAW", "SETFCAP",
 	"SETGID", "SETPCAP", "SETUID", "SYS_CHROOT",
 }
 
-// DefaultOptions are those of a node that says nothing.
+// DefaultOptions returns the default plugin options.
 func DefaultOptions() Options {
 	return Options{
 		AllowCaps:               slices.DeleteFunc(slices.Clone(defaultCaps), func(c string) bool { return c == "NET_RAW" }),
@@ -146,11 +148,11 @@ func DefaultOptions() Options {
 	}
 }
 
-// labelNames are those that extra_labels may ask for; "*" may stand at the end.
+// labelNames are the valid values of extra_labels, which also accepts patterns ending in "*".
 var labelNames = []string{"job_name", "job_id", "task_group_name", "task_name", "namespace", "node_name", "node_id"}
 
-// DecodeOptions reads the options over the defaults; those in the second result are known but not supported yet.
-// All errors are in one.
+// DecodeOptions decodes the plugin options over the defaults. It also returns the options that were
+// set but are not supported yet. Unknown options and wrong types are all reported in one error.
 func DecodeOptions(from map[string]any) (Options, []string, error) {
 	o := DefaultOptions()
 	unsupported, err := driver.Decode(from, &o, unsupportedPluginOptions...)
@@ -184,7 +186,7 @@ func labelMatches(pattern, name string) bool {
 	return pattern == name || ok && strings.HasPrefix(name, prefix)
 }
 
-// parseDuration reads a positive one; "" is 0.
+// parseDuration parses a positive duration; "" is 0.
 func parseDuration(text string) (time.Duration, error) {
 	if text == "" {
 		return 0, nil
@@ -196,5 +198,5 @@ func parseDuration(text string) (time.Duration, error) {
 	return d, err
 }
 
-// capName is a capability as the engine writes it.
+// capName normalizes a capability name to Docker's form.
 func capName(c string) string { return strings.TrimPrefix(strings.ToUpper(c), "CAP_") }

@@ -1,3 +1,5 @@
+// This file resolves a container's user and makes it the owner of the task's files.
+
 package docker
 
 import (
@@ -17,7 +19,7 @@ import (
 // maxUserFile limits how much of an image's /etc/passwd or /etc/group is read.
 const maxUserFile = 1 << 20
 
-// setOwner gives the task's files to the user that its container runs as.
+// setOwner makes the container's user the owner of the task's files.
 func (d *Driver) setOwner(ctx context.Context, containerID string, t driver.Task) error {
 	if t.SetOwner == nil {
 		return nil
@@ -75,7 +77,7 @@ func resolveUser(spec string, read func(name string) (string, error)) (uid, gid 
 		return 0, 0, err
 	}
 	if !grouped {
-		gid, _ = parseIDField(user, 3) // as the engine has it: root's, if the image knows no such user
+		gid, _ = parseIDField(user, 3) // as in Docker, an unknown user gets root's group
 		return uid, gid, nil
 	}
 	if gid, err = strconv.Atoi(group); err == nil {
@@ -89,7 +91,8 @@ func resolveUser(spec string, read func(name string) (string, error)) (uid, gid 
 	return uid, gid, err
 }
 
-// findEntry is the line of a file such as /etc/passwd that is about a name, or about a number where that names nobody; nil if there is none.
+// findEntry returns the fields of the entry for name in a file such as /etc/passwd. If no name
+// matches, it matches by ID. It returns nil if there is no entry.
 func findEntry(text, name string) []string {
 	var numbered []string
 	for line := range strings.Lines(text) {
@@ -112,7 +115,7 @@ func parseIDField(fields []string, i int) (int, error) {
 	return int(n), err
 }
 
-// readContainerFile is a small file of a container.
+// readContainerFile returns the contents of a small file in a container.
 func (d *Driver) readContainerFile(ctx context.Context, containerID, path string) (text string, err error) {
 	err = d.engine.call(ctx, func(ctx context.Context) error {
 		resp, err := d.engine.api().CopyFromContainer(ctx, containerID, client.CopyFromContainerOptions{SourcePath: path})

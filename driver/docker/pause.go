@@ -1,3 +1,5 @@
+// This file builds the pause binary and its image.
+
 package docker
 
 import (
@@ -14,15 +16,16 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
-// pauseImage is the image of the containers that lead others into networks. Only this driver makes it: no registry has that name, nor does an engine ever
-// pull it.
+// pauseImage is the image of pause containers. This driver builds it; it is in no registry and is
+// never pulled.
 const pauseImage = "localhost/cluster-network:1"
 
-// What is in it: the program, and the place of the network.
+// The paths of the binary and of the network namespace in a pause container.
 const pauseCommand, pauseNetnsPath = "/pause", "/network"
 
-// pauseCode is a program that joins a network and waits until it is asked to end. As the first process of a container it would not hear of signals that it
-// neither blocks nor handles; so it blocks SIGINT and SIGTERM, and waits for one of them. It fails with the number of the error, from 256 downwards:
+// pauseCode is machine code that joins a network namespace and waits for SIGINT or SIGTERM. PID 1
+// does not receive signals that it neither blocks nor handles, so it blocks both and waits for
+// them. On failure, it exits with 256 minus errno:
 //
 //	if err := setns(open("/network", O_RDONLY), CLONE_NEWNET); err != 0 { exit(err) }
 //	set := [...]{SIGINT, SIGTERM}
@@ -101,7 +104,7 @@ var pauseCode = map[string]struct {
 		0xd2800ba8, // end:  mov  x8, #93
 		0xd4000001, //       svc  #0
 	)},
-	"arm": {elf.EM_ARM, 0x05000000, encodeWords( // the fifth version of its conventions
+	"arm": {elf.EM_ARM, 0x05000000, encodeWords( // EABI version 5
 		0xe3a04000, //       mov  r4, #0
 		0xe52d4004, //       push {r4}
 		0xe59f4088, //       ldr  r4, [pc, #136]
@@ -145,13 +148,14 @@ var pauseCode = map[string]struct {
 	)},
 }
 
-// encodeWords are instructions of 32 bits, as memory has them.
+// encodeWords encodes 32-bit instructions in little-endian order.
 func encodeWords(all ...uint32) []byte {
 	code, _ := binary.Append(nil, binary.LittleEndian, all)
 	return code
 }
 
-// pauseBinary is the program as a file for a machine, by Go's name of its architecture; an error if there is none.
+// pauseBinary returns the pause program as an ELF binary for a GOARCH, or an error if that
+// architecture is unsupported.
 func pauseBinary(arch string) ([]byte, error) {
 	p, exists := pauseCode[arch]
 	if !exists {
@@ -180,7 +184,7 @@ func pauseBinary(arch string) ([]byte, error) {
 	return encodeELF(header, part, p.code)
 }
 
-// encodeELF is the parts one behind the other.
+// encodeELF concatenates the parts in little-endian encoding.
 func encodeELF(parts ...any) (all []byte, err error) {
 	for _, part := range parts {
 		if all, err = binary.Append(all, binary.LittleEndian, part); err != nil {
@@ -190,7 +194,7 @@ func encodeELF(parts ...any) (all []byte, err error) {
 	return all, nil
 }
 
-// makePauseImage gives the engine the image.
+// makePauseImage imports the pause image into the engine.
 func (d *Driver) makePauseImage(ctx context.Context) error {
 	program, err := pauseBinary(runtime.GOARCH)
 	if err != nil {

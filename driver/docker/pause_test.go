@@ -17,7 +17,7 @@ import (
 	"github.com/cluster/cluster/driver/drivertest"
 )
 
-// The program joins the network, and waits, whatever it is told but to end.
+// The pause binary joins the network and waits until it gets a stop signal.
 func TestPauseBinary(t *testing.T) {
 	needsRoot(t)
 	network := drivertest.Namespace(t)
@@ -49,7 +49,7 @@ func TestPauseBinary(t *testing.T) {
 		content, _ := os.ReadFile(filepath.Join(process, "status"))
 		return strings.Contains(string(content), "State:\tS")
 	})
-	for _, signal := range []syscall.Signal{syscall.SIGSTOP, syscall.SIGCONT, syscall.SIGTERM} { // it goes on waiting after the first two
+	for _, signal := range []syscall.Signal{syscall.SIGSTOP, syscall.SIGCONT, syscall.SIGTERM} { // it keeps waiting after the first two
 		if err := cmd.Process.Signal(signal); err != nil {
 			t.Errorf("%v: %v", signal, err)
 		}
@@ -57,7 +57,7 @@ func TestPauseBinary(t *testing.T) {
 	if err := cmd.Wait(); err != nil {
 		t.Errorf("it ended with %v", err)
 	}
-	lost := exec.Command(filepath.Join(root, runtime.GOARCH)) // where there is no /network
+	lost := exec.Command(filepath.Join(root, runtime.GOARCH)) // run without /network
 	if lost.Run(); 256-lost.ProcessState.ExitCode() != int(syscall.EBADF) {
 		t.Errorf("without a network it ended with %v", lost.ProcessState)
 	}

@@ -1,3 +1,5 @@
+// This file pulls image layers from other nodes (peers) instead of the registry.
+
 package docker
 
 import (
@@ -18,10 +20,12 @@ import (
 	"github.com/cluster/cluster/driver/image"
 )
 
-// peerDomain begins the names that images have in the engine which tasks name by a digest and other nodes gave: an archive can only say tags.
+// peerDomain prefixes the engine's names for images that tasks reference by digest and that came
+// from peers. An archive can assign only tags.
 const peerDomain = "taken.cluster.internal/"
 
-// localNames are the names under which the engine may have what a task's image means. The last can be in an archive.
+// localNames returns the names under which the engine may have an image. The last one can be used
+// in an archive.
 func localNames(ref reference.Named) []reference.Named {
 	all := []reference.Named{ref}
 	if digested, ok := ref.(reference.Digested); ok {
@@ -32,7 +36,8 @@ func localNames(ref reference.Named) []reference.Named {
 	return all
 }
 
-// findImage is the image that a name means in the engine, "" if there is none, and the name by which the engine has it.
+// findImage returns an image's name and ID in the engine. The ID is "" if the engine does not have
+// it.
 func (d *Driver) findImage(ctx context.Context, ref reference.Named) (localRef reference.Named, id string, err error) {
 	for _, localRef := range localNames(ref) {
 		release, err := d.locks.Acquire(ctx, imageLockPrefix+localRef.String())
@@ -50,17 +55,21 @@ func (d *Driver) findImage(ctx context.Context, ref reference.Named) (localRef r
 }
 
 const (
-	// resolveTimeout is how long a registry may take to say of what an image consists, before the engine pulls by itself.
+	// resolveTimeout limits how long the agent tries to resolve a manifest before it lets the
+	// engine pull.
 	resolveTimeout = 10 * time.Second
-	// unreachableTTL is how long a registry is not asked that only the engine reaches, by a proxy of its own for example.
+	// unreachableTTL is how long the agent skips a registry that only the engine can reach, for
+	// example through a proxy.
 	unreachableTTL = time.Hour
 )
 
-// progressLocating is said after each step before layers come: a pull in which nothing moves for long is given up.
+// progressLocating is reported after each step before layers arrive, to reset the pull's idle
+// timeout.
 const progressLocating = "locating layers"
 
-// fetchImage has an image come: by way of other nodes, where they have layers of it and nobody needs credentials, else the engine pulls. Without its registry, which
-// strict forbids, an image is what another node has under the name.
+// fetchImage gets an image from peers if they have layers and it needs no credentials, and
+// otherwise lets the engine pull. If the registry is unreachable and strict is false, it accepts
+// the image that a peer has under that name.
 func (d *Driver) fetchImage(ctx context.Context, ref reference.Named, auth string, strict bool, progress func(string)) error {
 	if auth != "" || d.peerPuller == nil {
 		return d.engine.pullImage(ctx, ref, auth, progress)
@@ -108,21 +117,23 @@ func (d *Driver) fetchImage(ctx context.Context, ref reference.Named, auth strin
 	return nil
 }
 
-// registryMiss is a registry that the engine reached, and the agent did not.
+// registryMiss records that the engine reached a registry and the agent did not.
 type registryMiss struct {
 	last     time.Time
-	repeated bool // it was not the first time in a row
+	repeated bool // it happened at least twice in a row
 }
 
-// recordMiss notes that the engine has pulled from a registry that was silent to the agent when that began to ask. Once may be chance, also for many pulls at a time.
+// recordMiss records that the engine pulled from a registry that did not respond to the agent's
+// query at start. One miss may be chance, and concurrent pulls count as one.
 func (d *Driver) recordMiss(domain string, start time.Time) {
 	before, known := d.unreachable.Load(domain)
 	last, _ := before.(registryMiss)
 	d.unreachable.Store(domain, registryMiss{last: time.Now(), repeated: known && (last.repeated || last.last.Before(start))})
 }
 
-// resolveImage has the agent find out what a name means at its registry, nil if it does not. away says that the registry cannot be reached from here, silent that it was asked
-// now and said nothing.
+// resolveImage resolves a name at its registry, and returns nil if that fails. unreachable means
+// that the agent cannot reach the registry; noResponse means that it tried just now and got no
+// response.
 func (d *Driver) resolveImage(ctx context.Context, r image.Registries, ref reference.Named) (found *image.Offer, unreachable, noResponse bool) {
 	domain := reference.Domain(ref)
 	if before, is := d.unreachable.Load(domain); is && before.(registryMiss).repeated && time.Since(before.(registryMiss).last) < unreachableTTL {
@@ -140,13 +151,15 @@ func (d *Driver) resolveImage(ctx context.Context, r image.Registries, ref refer
 	return found, unreachable, noResponse
 }
 
-// pullFromPeers has the engine load an image from an archive with layers of other nodes. It is false where it should rather pull: it has what it needs for that, and they have nothing.
+// pullFromPeers loads an image into the engine from an archive built with the layers of peers. It
+// returns false if the engine should pull instead, because peers have no layers and a pull would
+// reuse all local ones.
 func (d *Driver) pullFromPeers(ctx context.Context, ref reference.Named, found *image.Offer, info client.SystemInfoResult, progress func(string)) (bool, error) {
 	_, id, err := d.findImage(ctx, ref)
 	if err != nil {
 		return true, err
 	}
-	if d.exports.Is(id, found) { // it is as new as it can be
+	if d.exports.Is(id, found) { // already up to date
 		d.shareImage(ctx, ref, found)
 		return true, nil
 	}
@@ -190,13 +203,15 @@ func (d *Driver) engineInfo(ctx context.Context) (info client.SystemInfoResult, 
 	return info, err
 }
 
-// usesContainerdStore reports whether an engine has images in the store of containerd: layers as they came, and takes only whole images.
+// usesContainerdStore reports whether the engine uses containerd's image store, which keeps layers
+// as downloaded and loads only complete images.
 func usesContainerdStore(info client.SystemInfoResult) bool {
 	return slices.ContainsFunc(info.Info.DriverStatus, func(one [2]string) bool { return strings.HasPrefix(one[1], "io.containerd.snapshotter") })
 }
 
-// countBaseLayers is how many of an image's layers the engine has, from below: as many as another image of it begins with. When it pulls it makes use of those alone that it
-// has pulled before: it does not know what others are at the registry.
+// countBaseLayers returns how many of an image's lowest layers the engine has from other images.
+// pulled counts only those from pulled images. A pull can reuse only those, because the engine does
+// not know the registry digests of the others.
 func (d *Driver) countBaseLayers(ctx context.Context, found *image.Offer) (all, pulled int, err error) {
 	err = d.engine.callWithTimeout(ctx, 4*d.engine.timeout, func(ctx context.Context) error {
 		images, err := d.engine.api().ImageList(ctx, client.ImageListOptions{})
@@ -220,7 +235,8 @@ func (d *Driver) countBaseLayers(ctx context.Context, found *image.Offer) (all, 
 	return all, pulled, err
 }
 
-// registriesFor says how the engine asks a registry without credentials, by what it tells of itself.
+// registriesFor derives the mirror and insecure registry settings for a domain from the engine's
+// configuration.
 func registriesFor(domain string, c *registry.ServiceConfig) (r image.Registries) {
 	if c == nil {
 		return r
@@ -237,7 +253,8 @@ func registriesFor(domain string, c *registry.ServiceConfig) (r image.Registries
 	return r
 }
 
-// loadStream has the engine take what is written. The context of write ends when the engine takes no more.
+// loadStream loads the archive that write produces into the engine. The context of write is
+// canceled when the engine stops reading.
 func (d *Driver) loadStream(ctx context.Context, write func(context.Context, io.Writer) error, progress func(string)) error {
 	from, to := io.Pipe()
 	written := make(chan error, 1)
@@ -250,7 +267,7 @@ func (d *Driver) loadStream(ctx context.Context, write func(context.Context, io.
 	}()
 	err := d.loadFrom(ctx, from, func() { progress("unpacking in Docker Engine") })
 	select {
-	case streamErr := <-written: // which the engine was told as well
+	case streamErr := <-written: // the engine received this error too
 		if streamErr != nil && ctx.Err() == nil {
 			err = errors.Join(streamErr, err)
 		}

@@ -26,16 +26,16 @@ import (
 	"github.com/cluster/cluster/driver/image"
 )
 
-// layerProvider has images of registries for other nodes.
+// layerProvider serves registry images to other nodes.
 type layerProvider interface {
 	Shares(name string, layers []oci.Digest) (*image.Shared, []bool)
 	WriteLayer(ctx context.Context, layer oci.Digest, to io.Writer) error
 }
 
-// fakePeer is another node, which has images of registries and none that people pushed.
+// fakePeer is another node with registry images and no pushed images.
 type fakePeer struct {
 	layerProvider
-	maxLayers int // of the layers that it is asked for
+	maxLayers int // how many of the requested layers it has
 	served    atomic.Int32
 	corrupt   bool
 }
@@ -79,7 +79,7 @@ func (p *fakePeer) Look(ctx context.Context, name string, layers []oci.Digest) (
 	return s
 }
 
-// storeWithImage is a node without an engine that has pulled the registry's image.
+// storeWithImage returns a built-in runtime image store that has pulled the image.
 func storeWithImage(t *testing.T, name string) *image.Store {
 	t.Helper()
 	needsRoot(t)
@@ -97,7 +97,6 @@ func storeWithImage(t *testing.T, name string) *image.Store {
 	return s
 }
 
-// forceRemoveImage has the engine lose an image.
 func forceRemoveImage(t *testing.T, d *Driver, id string) {
 	t.Helper()
 	if _, err := d.engine.api().ImageRemove(t.Context(), id, client.ImageRemoveOptions{Force: true, PruneChildren: true}); err != nil {
@@ -105,7 +104,7 @@ func forceRemoveImage(t *testing.T, d *Driver, id string) {
 	}
 }
 
-// TestPullUsesPeerLayers: what another node has of an image is not asked of the registry, which gives the rest, or all that came damaged.
+// TestPullUsesPeerLayers checks that only missing or corrupt layers come from the registry.
 func TestPullUsesPeerLayers(t *testing.T) {
 	endpoint := sharedEngine(t)
 	r := newImageServerOf(t, 3)
@@ -140,8 +139,9 @@ func TestPullUsesPeerLayers(t *testing.T) {
 	}
 }
 
-// TestPullFetchesOnlyMissingLayers: an engine with the lower layers of an image gets the others alone, also where nobody but the registry has them. It could not pull so: it
-// does not know what the registry calls a layer that came from a neighbour.
+// TestPullFetchesOnlyMissingLayers checks that an engine with an image's lower layers gets only the
+// others, even if they come from the registry. A plain pull could not do that, because the engine
+// does not know the registry digests of layers from peers.
 func TestPullFetchesOnlyMissingLayers(t *testing.T) {
 	r := newImageServerOf(t, 2)
 	from := &fakePeer{layerProvider: storeWithImage(t, r.host()+"/team/app:1"), maxLayers: 9}
@@ -165,7 +165,7 @@ func TestPullFetchesOnlyMissingLayers(t *testing.T) {
 	}
 }
 
-// TestPeerImageIsLoadedOnce, also where the registry is asked at each start and the image is named by its digest.
+// TestPeerImageIsLoadedOnce uses an image that is referenced by digest and resolved at every start.
 func TestPeerImageIsLoadedOnce(t *testing.T) {
 	r := newImageServer(t)
 	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir(), Neighbours: &fakePeer{layerProvider: storeWithImage(t, r.host()+"/team/app:1"), maxLayers: 9}})
@@ -186,7 +186,7 @@ func TestPeerImageIsLoadedOnce(t *testing.T) {
 	forceRemoveImage(t, d, digest(r.config))
 }
 
-// cancelingPeer is a neighbour that has nothing, and whoever looks gives up meanwhile.
+// cancelingPeer is a peer without layers that cancels the pull during the lookup.
 type cancelingPeer struct {
 	fakePeer
 	cancel context.CancelCauseFunc
@@ -199,7 +199,8 @@ func (c *cancelingPeer) Look(context.Context, string, []oci.Digest) image.Sight 
 
 var errStopped = errors.New("nothing moved")
 
-// TestLoadStreamStopsWhenEngineIsGone: what waits for a layer gives up at once.
+// TestLoadStreamStopsWhenEngineIsGone checks that a writer waiting for a layer is canceled
+// immediately.
 func TestLoadStreamStopsWhenEngineIsGone(t *testing.T) {
 	d := newTestDriver(t, Config{Options: testOptions("unix://" + t.TempDir() + "/none"), Dir: t.TempDir()})
 	err := d.loadStream(t.Context(), func(ctx context.Context, _ io.Writer) error {
@@ -211,7 +212,7 @@ func TestLoadStreamStopsWhenEngineIsGone(t *testing.T) {
 	}
 }
 
-// TestCanceledPullFails, and says so, though nothing was wrong until then.
+// TestCanceledPullFails checks that cancellation is reported although no step failed.
 func TestCanceledPullFails(t *testing.T) {
 	r := newImageServer(t)
 	ref, err := image.Parse(r.host() + "/team/app:1")
@@ -226,7 +227,8 @@ func TestCanceledPullFails(t *testing.T) {
 	}
 }
 
-// TestStartFromPeersWithoutRegistry without a registry: by a tag, and by a digest, which the engine does not know the image by.
+// TestStartFromPeersWithoutRegistry references the image by tag, and by a digest that the engine
+// does not know.
 func TestStartFromPeersWithoutRegistry(t *testing.T) {
 	r := newImageServer(t)
 	name := r.host() + "/team/app"
@@ -250,7 +252,7 @@ func TestStartFromPeersWithoutRegistry(t *testing.T) {
 			t.Errorf("with %s: %v", option, err)
 		}
 	}
-	for _, name := range []string{name + ":1", byDigest} { // the second has all layers when it comes
+	for _, name := range []string{name + ":1", byDigest} { // the second start already has all layers
 		task := pulledTask(t, d, r, "1")
 		task.Config["image"] = name
 		runTask(t, d, task, nil)
@@ -266,7 +268,7 @@ func TestStartFromPeersWithoutRegistry(t *testing.T) {
 		t.Fatal(err)
 	}
 	runTask(t, d, task, nil)
-	d = newTestDriver(t, config) // as after a restart of the agent
+	d = newTestDriver(t, config) // simulate an agent restart
 	d.config.Neighbours, d.peerPuller = nil, nil
 	again := pulledTask(t, d, r, "1")
 	again.Config["image"] = byDigest
@@ -284,14 +286,15 @@ func TestStartFromPeersWithoutRegistry(t *testing.T) {
 	}
 }
 
-// brokenPeer is a neighbour with an image that no engine takes.
+// brokenPeer is a peer with an image that the engine rejects.
 type brokenPeer struct{ fakePeer }
 
 func (*brokenPeer) Look(context.Context, string, []oci.Digest) image.Sight {
 	return image.Sight{Image: &image.Shared{Config: []byte("{}")}}
 }
 
-// TestRegistryIsUnreachableAfterTwoMisses: a registry is taken for one that the engine alone reaches when it was silent twice in a row, and not when it is sick.
+// TestRegistryIsUnreachableAfterTwoMisses checks that the agent skips a registry after two
+// consecutive misses, but not after error responses.
 func TestRegistryIsUnreachableAfterTwoMisses(t *testing.T) {
 	d := newTestDriver(t, Config{Options: testOptions("unix://" + t.TempDir() + "/none"), Dir: t.TempDir(), Neighbours: &fakePeer{}})
 	sick := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) }))
@@ -311,7 +314,7 @@ func TestRegistryIsUnreachableAfterTwoMisses(t *testing.T) {
 	d.recordMiss(domain, start)
 	ask("a registry that is sick", false)
 	sick.Close()
-	for range 2 { // two pulls at a time
+	for range 2 { // two concurrent pulls
 		d.recordMiss(domain, start)
 	}
 	ask("a registry that is away", true)
@@ -319,7 +322,8 @@ func TestRegistryIsUnreachableAfterTwoMisses(t *testing.T) {
 	ask("a registry that the engine reaches again", false)
 }
 
-// TestRejectedPeerImageIsRetryable where the engine refuses what they gave: its disk may be full, and the registry may come back.
+// TestRejectedPeerImageIsRetryable expects a temporary error: the engine's disk may be full, and
+// the registry may come back.
 func TestRejectedPeerImageIsRetryable(t *testing.T) {
 	r := newImageServer(t)
 	r.Close()
@@ -329,7 +333,8 @@ func TestRejectedPeerImageIsRetryable(t *testing.T) {
 	}
 }
 
-// TestPulledImagesAreSharedWithPeers to nodes that reach no registry, also after a restart of the agent: what came without credentials, and as long as it is there.
+// TestPulledImagesAreSharedWithPeers checks that images pulled without credentials are shared while
+// the engine has them, also after an agent restart.
 func TestPulledImagesAreSharedWithPeers(t *testing.T) {
 	r := newImageServerOf(t, 3)
 	config := Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir(), Neighbours: &fakePeer{layerProvider: storeWithImage(t, r.host()+"/team/app:1")}}
@@ -367,7 +372,7 @@ func TestPulledImagesAreSharedWithPeers(t *testing.T) {
 	}
 }
 
-// TestRegistriesForEngineConfig reads what engines say of mirrors, and of registries without a certificate.
+// TestRegistriesForEngineConfig covers the engine's mirrors and insecure registries.
 func TestRegistriesForEngineConfig(t *testing.T) {
 	c := &registry.ServiceConfig{Mirrors: []string{"https://mirror.example/"}, InsecureRegistryCIDRs: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")},
 		IndexConfigs: map[string]*registry.IndexInfo{"docker.io": {Secure: true}, "registry.lan:5000": {}}}

@@ -1,3 +1,5 @@
+// This file translates the task configs of Nomad's podman and containerd drivers.
+
 package docker
 
 import (
@@ -11,16 +13,17 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// The names that tasks of other drivers for images have for theirs. Their options mean the same and are called otherwise.
+// The names of other container drivers, whose options are equivalent but named differently.
 const (
 	podman     = "podman"
 	containerd = "containerd-driver"
 )
 
-// Dialects are the drivers whose tasks this one runs too.
+// Dialects lists the other driver names whose tasks this driver runs.
 var Dialects = []string{podman, containerd}
 
-// optionAliases says what becomes of the options that a driver calls otherwise. "" is none: the option has no effect here, which a job is told.
+// optionAliases maps the options of each such driver to this driver's. "" marks an option that has
+// no effect, which produces a warning.
 var optionAliases = map[string]map[string]string{
 	podman: {
 		"working_dir": "work_dir", "userns": "userns_mode", "dns": "dns_servers", "apparmor_profile": "security_opt", "selinux_opts": "security_opt", "tmpfs": "mounts",
@@ -33,7 +36,8 @@ var optionAliases = map[string]map[string]string{
 	},
 }
 
-// translateConfig writes a task's config of another driver as this one has it, and names the options that have no effect. It is nil for nil.
+// translateConfig converts another driver's config to this driver's, and returns the options that
+// have no effect. A nil config stays nil.
 func translateConfig(name string, config map[string]any) (own map[string]any, ignored []string) {
 	aliases, other := optionAliases[name]
 	if !other || config == nil {
@@ -49,7 +53,7 @@ func translateConfig(name string, config map[string]any) (own map[string]any, ig
 			option, value = alias, translateValue(option, value)
 		}
 		before, one := own[option].([]any)
-		if more, two := value.([]any); one && two { // several options become one
+		if more, two := value.([]any); one && two { // several options map to one list
 			value = slices.Concat(before, more)
 		}
 		if value != nil {
@@ -59,7 +63,8 @@ func translateConfig(name string, config map[string]any) (own map[string]any, ig
 	return own, ignored
 }
 
-// translateValue has the option's value in the form of this driver. What it cannot read it leaves: the option is told to be wrong then.
+// translateValue converts an option's value to this driver's format. It leaves invalid values
+// unchanged, for validation to report.
 func translateValue(option string, value any) any {
 	switch option {
 	case "image":
@@ -99,7 +104,7 @@ func translateValue(option string, value any) any {
 	return value
 }
 
-// mapStrings rewrites the texts of a list, and leaves what is none.
+// mapStrings applies write to the strings in a list, and leaves other values unchanged.
 func mapStrings(value any, write func(text string) any) any {
 	if text, one := value.(string); one {
 		value = []any{text}
@@ -118,7 +123,7 @@ func mapStrings(value any, write func(text string) any) any {
 	return out
 }
 
-// translateMounts rewrites mounts whose `options` are those of mount(8).
+// translateMounts converts mounts that have mount(8) `options`.
 func translateMounts(value any) any {
 	if one, single := value.(map[string]any); single {
 		value = []any{one}
@@ -150,7 +155,7 @@ func translateMounts(value any) any {
 	return out
 }
 
-// parseSize reads a number of bytes, or one with a unit such as "64m".
+// parseSize parses a number of bytes, optionally with a unit as in "64m".
 func parseSize(value any) (int64, bool) {
 	switch v := value.(type) {
 	case int64:
@@ -172,7 +177,7 @@ func parseSize(value any) (int64, bool) {
 	return 0, false
 }
 
-// translateTask is the task with the config that it has in this driver's own words.
+// translateTask returns the task with its config translated for this driver.
 func translateTask(t driver.Task) driver.Task {
 	t.Config, _ = translateConfig(t.Driver, t.Config)
 	t.NodeConfig, _ = translateConfig(t.Driver, t.NodeConfig)

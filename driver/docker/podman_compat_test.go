@@ -10,7 +10,6 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// TestTranslatePodmanAndContainerdConfig reads what tasks of other drivers for images ask for.
 func TestTranslatePodmanAndContainerdConfig(t *testing.T) {
 	for _, c := range []struct {
 		driver, config, want string
@@ -58,7 +57,7 @@ func TestTranslatePodmanAndContainerdConfig(t *testing.T) {
 	}
 }
 
-// TestCheckTaskReportsPodmanOptions: of options without effect, and of those that no driver has.
+// TestCheckTaskReportsPodmanOptions checks the messages for ignored and unknown options.
 func TestCheckTaskReportsPodmanOptions(t *testing.T) {
 	var texts []string
 	for _, peerErr := range CheckTask(new(cluster.TaskGroup), &cluster.Task{Driver: podman, Config: map[string]any{"image": "a", "socket": "x", "wrking_dir": "/"}}) {

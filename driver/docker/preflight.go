@@ -1,3 +1,6 @@
+// This file has preflight checks for problems that Docker Engine reports only when a container
+// starts.
+
 package docker
 
 import (
@@ -15,7 +18,8 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// checkNetwork is the engine's refusal of a network that does not exist, which it tells only when a container starts.
+// checkNetwork returns the engine's error if a user-defined network does not exist. The engine
+// itself checks this only when a container starts.
 func (d *Driver) checkNetwork(ctx context.Context, mode container.NetworkMode) error {
 	if !mode.IsUserDefined() {
 		return nil
@@ -27,11 +31,11 @@ func (d *Driver) checkNetwork(ctx context.Context, mode container.NetworkMode) e
 	if isNotFound(err) {
 		return err
 	}
-	return nil // an engine that does not tell is no reason to refuse a task
+	return nil // do not reject the task if the check itself fails
 }
 
-// checkSysctls says which setting the kernel does not have, for an engine of this machine. Whether it takes the value, and what is said of an
-// interface that only the container has, shows at the start.
+// checkSysctls returns an error for a sysctl that the kernel lacks, if the engine is local. Invalid
+// values and per-interface sysctls are detected only at the start.
 func (d *Driver) checkSysctls(settings map[string]string) error {
 	if !isLocalEngine(d.engine.api().DaemonHost()) {
 		return nil

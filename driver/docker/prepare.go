@@ -1,3 +1,5 @@
+// This file prepares a task before its start: it pulls the image and does a dry run.
+
 package docker
 
 import (
@@ -15,10 +17,10 @@ import (
 	"github.com/cluster/cluster/driver/image"
 )
 
-// labelTrial is on containers that are never started, and removed at once: see rehearse.
+// labelTrial marks containers that are removed without being started. See dryRunCreate.
 const labelTrial = "cluster.trial"
 
-// Prepare implements driver.Preparer. The image that it had pulled is the one that the task starts with, and stays until then.
+// Prepare implements driver.Preparer. It reserves the pulled image until the task starts with it.
 func (d *Driver) Prepare(ctx context.Context, t driver.Task, notice func(string)) error {
 	c, ref, err := d.config.Options.parseTask(t)
 	if err != nil {
@@ -57,14 +59,15 @@ func (d *Driver) Prepare(ctx context.Context, t driver.Task, notice func(string)
 	return wrap(err, "start task %q", t.Name)
 }
 
-// dryRunCreate has the engine judge the container, and looks for its command and its user, without starting anything. Two containers are made for
-// that, one after the other, and removed. They have nothing that an older instance may be using.
+// dryRunCreate has the engine validate the container, and checks its command and user, without
+// starting anything. It creates and removes two containers in turn. They use nothing that an older
+// allocation may be using.
 func (d *Driver) dryRunCreate(ctx context.Context, t driver.Task, create client.ContainerCreateOptions) error {
 	config, host := *create.Config, *create.HostConfig
 	config.Labels = map[string]string{labelAlloc: t.AllocID.String(), labelNode: t.NodeID.String(), labelTrial: "true"}
-	// The engine would make its volumes now, and fill those that are empty from the image.
+	// The engine would create the volumes now, and populate empty ones from the image.
 	host.Mounts = slices.DeleteFunc(slices.Clone(host.Mounts), func(m mount.Mount) bool { return m.Type == mount.TypeVolume })
-	if string(host.NetworkMode) == pauseNetworkMode(t.AllocID.String()) { // which comes with the start
+	if string(host.NetworkMode) == pauseNetworkMode(t.AllocID.String()) { // the pause container is created only at the start
 		host.NetworkMode = "none"
 	}
 	trial := client.ContainerCreateOptions{Name: create.Name + "-trial", Config: &config, HostConfig: &host}
@@ -73,7 +76,8 @@ func (d *Driver) dryRunCreate(ctx context.Context, t driver.Task, create client.
 	}); err != nil {
 		return err
 	}
-	// Who looks at a container's files has the engine mount all that it has, which may make directories and label them anew.
+	// Inspecting files makes the engine set up all mounts, which can create and relabel
+	// directories. So use a container without mounts.
 	trial.HostConfig = &container.HostConfig{Runtime: host.Runtime}
 	return d.withTrialContainer(ctx, t, trial, func(id string) error {
 		image, hidden := d.containerFiles(ctx, id), mountTargets(create.HostConfig)
@@ -88,7 +92,8 @@ func (d *Driver) dryRunCreate(ctx context.Context, t driver.Task, create client.
 	})
 }
 
-// withTrialContainer makes a container, looks at it and removes it. One that it cannot remove is left to Run.
+// withTrialContainer creates a container, calls inspect and removes the container. If removal
+// fails, Run collects it later.
 func (d *Driver) withTrialContainer(ctx context.Context, t driver.Task, trial client.ContainerCreateOptions, inspect func(id string) error) error {
 	id, err := d.create(ctx, t, trial)
 	if err != nil {
@@ -106,7 +111,7 @@ func (d *Driver) withTrialContainer(ctx context.Context, t driver.Task, trial cl
 	return nil
 }
 
-// mountTargets are the paths at which a container does not see its image.
+// mountTargets returns the container paths at which mounts cover the image.
 func mountTargets(host *container.HostConfig) []string {
 	all := []string{"/proc", "/sys", "/dev"}
 	for _, m := range host.Mounts {

@@ -22,7 +22,7 @@ import (
 	"github.com/cluster/cluster/driver/drivertest"
 )
 
-// allocContainers are the names of all containers of the task's allocation.
+// allocContainers returns the names of all containers of the task's allocation.
 func allocContainers(t *testing.T, d *Driver, task driver.Task) (names []string) {
 	t.Helper()
 	all, err := d.engine.api().ContainerList(t.Context(), client.ContainerListOptions{All: true,
@@ -36,7 +36,7 @@ func allocContainers(t *testing.T, d *Driver, task driver.Task) (names []string)
 	return names
 }
 
-// TestPreparedImage makes a task ready that starts much later, when there is no registry any more.
+// TestPreparedImage prepares a task that starts much later, when the registry is gone.
 func TestPreparedImage(t *testing.T) {
 	o := testOptions(sharedEngine(t))
 	dir := t.TempDir()
@@ -69,7 +69,7 @@ func TestPreparedImage(t *testing.T) {
 		t.Errorf("it left %q", left)
 	}
 	clean(true)
-	d = newTestDriver(t, Config{Options: o, Dir: dir}) // the agent was started anew
+	d = newTestDriver(t, Config{Options: o, Dir: dir}) // simulate an agent restart
 	clean(true)
 	if !exists() {
 		t.Fatal("the image of a task that is ready is gone")
@@ -102,7 +102,8 @@ func TestPreparedImage(t *testing.T) {
 	}
 }
 
-// TestPrepareChecksUser: names are looked up in the image, as the engine does at the start.
+// TestPrepareChecksUser checks that names are looked up in the image, as the engine does at the
+// start.
 func TestPrepareChecksUser(t *testing.T) {
 	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir()})
 	for user, want := range map[string]string{"": "", "1000": "", "1000:100": "", "prober": "", "prober:probers": "", "keeper": `user "keeper" not found`, "0:keepers": `group "keepers" not found`} {
@@ -118,7 +119,7 @@ func TestPrepareChecksUser(t *testing.T) {
 	}
 }
 
-// TestPrepareAlongsideRunningTask makes a task ready whose port and volume another one has.
+// TestPrepareAlongsideRunningTask prepares a task whose port and volume are in use.
 func TestPrepareAlongsideRunningTask(t *testing.T) {
 	o := testOptions(sharedEngine(t))
 	o.Volumes.Enabled = true
@@ -165,7 +166,7 @@ func TestPrepareAlongsideRunningTask(t *testing.T) {
 		t.Errorf("a setting that no kernel has: %v, and at the start %v", before, err)
 	}
 
-	// An agent that is killed leaves a container; the next one takes its place, or it is cleaned away.
+	// A dry-run container left by a killed agent is replaced by the next one, or garbage collected.
 	cancel := func() {
 		t.Helper()
 		c, ref, err := o.parseTask(task)
@@ -203,7 +204,8 @@ func TestPrepareAlongsideRunningTask(t *testing.T) {
 	}
 }
 
-// TestPrepareChecksCommand looks for commands as an engine does: whatever it starts must pass, and what is refused must not start.
+// TestPrepareChecksCommand checks that Prepare accepts exactly the commands that the engine can
+// start.
 func TestPrepareChecksCommand(t *testing.T) {
 	o := testOptions(sharedEngine(t))
 	d := newTestDriver(t, Config{Options: o, Dir: t.TempDir()})
@@ -251,7 +253,7 @@ func TestPrepareChecksCommand(t *testing.T) {
 		{"probe", "", "/none:/bin", true},
 		{"./probe", "/bin", "", true},
 		{"/given", "", "", true},
-		{"/current/program", "", "", true}, // which a volume covers
+		{"/current/program", "", "", true}, // covered by a volume
 		{"program", "", "/bin:/local", true},
 		{"/lost", "", "", false},
 		{"none", "", "/none:/bin:/usr/bin", false},

@@ -1,3 +1,5 @@
+// This file loads images that were pushed to the cluster into Docker Engine.
+
 package docker
 
 import (
@@ -17,17 +19,18 @@ import (
 	"github.com/cluster/cluster/driver/internal/cause"
 )
 
-// pushedDomain begins the names that images which people gave the cluster have in the engine: names of their own, so that nothing that was built or pulled
-// there under the same name is touched. They end with the image's ID.
+// pushedDomain prefixes the engine's names for images pushed to the cluster, so that local images
+// with the same name are not overwritten. The names end with the image ID.
 const pushedDomain = "pushed.cluster.internal/"
 
-// resolvePushed is the name in the engine of the image that the task means, which is there then, if people pushed one for its namespace; else the name is as it was.
+// resolvePushed checks whether the task's image was pushed to its namespace. If so, it loads the
+// image and returns its name in the engine. Otherwise it returns ref.
 func (d *Driver) resolvePushed(ctx context.Context, t driver.Task, c *taskConfig, ref reference.Named, notice func(string)) (reference.Named, error) {
 	if d.config.Neighbours == nil || c.Load != "" {
 		return ref, nil
 	}
 	name := d.pulled.name(d.pulled.reserved(taskKey(t)))
-	if !strings.HasPrefix(name, pushedNamePrefix(t.Namespace, ref)) { // else it was made ready for the task, and is new enough
+	if !strings.HasPrefix(name, pushedNamePrefix(t.Namespace, ref)) { // otherwise the image reserved by Prepare is used
 		last := d.pulled.newestWithPrefix(pushedNamePrefix(t.Namespace, ref))
 		local, err := d.imageID(ctx, ref)
 		if err != nil {
@@ -35,7 +38,7 @@ func (d *Driver) resolvePushed(ctx context.Context, t driver.Task, c *taskConfig
 		}
 		found, err := image.Meant(ctx, d.config.Neighbours, t.Namespace, ref, last != "" || local != "")
 		if err != nil {
-			if name = last; name == "" && local != "" && ctx.Err() == nil { // without servers what is here is better than nothing
+			if name = last; name == "" && local != "" && ctx.Err() == nil { // the servers are unreachable, so use the local image
 				return ref, nil
 			} else if name == "" {
 				return nil, fmt.Errorf("start task %q: check whether image %q was pushed: %w", t.Name, reference.FamiliarString(ref), err)
@@ -49,11 +52,12 @@ func (d *Driver) resolvePushed(ctx context.Context, t driver.Task, c *taskConfig
 			}
 		}
 	}
-	c.ForcePull = false // no registry has it
+	c.ForcePull = false // it is in no registry
 	return image.Parse(name)
 }
 
-// pushedNamePrefix is what the names of all images begin with that are pushed under this one, and no others: the readable part alone is the same for two registries.
+// pushedNamePrefix returns the unique prefix of the engine's names for all images pushed as ref. It
+// includes a hash, because the readable part can be the same for two registries.
 func pushedNamePrefix(namespace string, ref reference.Named) string {
 	tag := ""
 	if tagged, ok := ref.(reference.Tagged); ok {
@@ -63,7 +67,7 @@ func pushedNamePrefix(namespace string, ref reference.Named) string {
 	return fmt.Sprintf("%s%s/%s:%s-%x-", pushedDomain, strings.ToLower(namespace), reference.Path(ref), tag[:min(len(tag), 40)], whole[:8])
 }
 
-// loadPushed has the engine take an image from the nodes that keep it, unless it has it.
+// loadPushed loads an image from the nodes that store it, unless the engine already has it.
 func (d *Driver) loadPushed(ctx context.Context, ref reference.Named, name string, found *cluster.PushedImage, notice func(string)) error {
 	own, err := image.Parse(name)
 	if err != nil {
@@ -99,14 +103,15 @@ func (d *Driver) loadPushed(ctx context.Context, ref reference.Named, name strin
 	return d.pulled.set(id, own.String(), time.Now())
 }
 
-// name is that under which an image was pulled, "" if it was not.
+// name returns the name under which an image was pulled, or "" if it was not.
 func (p *pulledImages) name(id string) string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.names[id]
 }
 
-// newestWithPrefix is the name of the image that was used last of those whose names begin so, "" if there is none.
+// newestWithPrefix returns the name of the most recently used image whose name has the prefix, or
+// "".
 func (p *pulledImages) newestWithPrefix(prefix string) (found string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

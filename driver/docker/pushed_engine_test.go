@@ -16,7 +16,7 @@ import (
 	"github.com/cluster/cluster/driver/image"
 )
 
-// pushedImagePeer is a node that keeps an image which people pushed.
+// pushedImagePeer is a node that stores a pushed image.
 type pushedImagePeer struct {
 	fakePeer
 	from *image.Source
@@ -30,7 +30,7 @@ func (p *pushedImagePeer) Part(_ context.Context, of *cluster.PushedImage, part 
 	return p.from.Open(slices.Index(of.Parts, part))
 }
 
-// TestPushedImageIsLoaded from the nodes that keep them, under names of their own.
+// TestPushedImageIsLoaded checks that a pushed image is loaded from its node under a private name.
 func TestPushedImageIsLoaded(t *testing.T) {
 	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir()})
 	saved, err := d.engine.api().ImageSave(t.Context(), []string{probeImage})

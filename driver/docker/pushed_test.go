@@ -7,7 +7,8 @@ import (
 	"github.com/cluster/cluster/driver/image"
 )
 
-// TestPushedNamesAreDistinct: without servers a task gets what was pushed under its image's name before, and nothing of a similar one.
+// TestPushedNamesAreDistinct checks that a task without servers cannot get a pushed image with a
+// similar name.
 func TestPushedNamesAreDistinct(t *testing.T) {
 	names, id := map[string]string{}, strings.Repeat("a", 64)
 	for _, one := range [][2]string{{"shop", "app:1"}, {"shop", "app:1-rc"}, {"Shop", "app:1"}, {"default", "app:1"}, {"shop", "registry.example/library/app:1"},

@@ -31,17 +31,18 @@ import (
 	"github.com/cluster/cluster/driver/drivertest"
 )
 
-// imageServer is a registry that serves one image, under any name with the tag "1". Its lowest layer has the program.
+// imageServer is a registry that serves one image under any name with the tag "1". Its lowest layer
+// contains the probe.
 type imageServer struct {
 	*httptest.Server
 	blobs    map[string][]byte
-	layers   []any    // the lowest first, as the manifest names them
-	contents []string // their digests, unpacked
+	layers   []any    // manifest entries, lowest first
+	contents []string // digests of the uncompressed layers
 	config   []byte
 	manifest []byte
-	password string        // "" lets everybody in
-	slow     chan struct{} // when not nil, half of the layer waits for it
-	pulls    atomic.Int32  // of layers
+	password string        // "" allows anonymous access
+	slow     chan struct{} // if not nil, the second half of a layer waits for it
+	pulls    atomic.Int32  // layer downloads
 }
 
 const manifestType = "application/vnd.docker.distribution.manifest.v2+json"
@@ -56,16 +57,15 @@ func newImageServerOf(t *testing.T, layers int) *imageServer {
 		r.addRandomLayer(t)
 	}
 	r.Server = httptest.NewUnstartedServer(r)
-	r.Server.Config.BaseContext = func(net.Listener) context.Context { return t.Context() } // whose end lets go of who still pulls
+	r.Server.Config.BaseContext = func(net.Listener) context.Context { return t.Context() } // canceling it ends pending pulls
 	r.Server.Start()
 	t.Cleanup(r.Close)
 	return r
 }
 
-// addRandomLayer gives the image another layer.
 func (r *imageServer) addRandomLayer(t *testing.T) {
 	t.Helper()
-	noise := make([]byte, 1<<20) // no two registries have the same layer
+	noise := make([]byte, 1<<20) // makes the layer unique to this registry
 	rand.Read(noise)
 	files := map[string][]byte{fmt.Sprintf("noise%d", len(r.layers)): noise}
 	if len(r.layers) == 0 {
@@ -85,7 +85,7 @@ func (r *imageServer) addRandomLayer(t *testing.T) {
 	r.addLayer(plain.Bytes())
 }
 
-// addLayer gives the image a layer with this content.
+// addLayer adds a layer with the given uncompressed content.
 func (r *imageServer) addLayer(plain []byte) {
 	part := func(kind string, content []byte) any {
 		r.blobs[digest(content)] = content
@@ -151,7 +151,7 @@ func (r *imageServer) blob(w http.ResponseWriter, req *http.Request, content []b
 	w.Write(content)
 }
 
-// pulledTask is a task of an image in the registry, which the engine does not have.
+// pulledTask returns a task whose image is in the registry but not in the engine.
 func pulledTask(t *testing.T, d *Driver, r *imageServer, tag string) driver.Task {
 	t.Helper()
 	task := probeTask(t, d)
@@ -164,7 +164,7 @@ func pulledTask(t *testing.T, d *Driver, r *imageServer, tag string) driver.Task
 	return task
 }
 
-// runTask starts the task, which may be done beside the test, and waits for its end.
+// runTask starts the task and waits for it to exit. It may be called from any goroutine.
 func runTask(t *testing.T, d *Driver, task driver.Task, notice func(string)) {
 	t.Helper()
 	if err := d.Start(t.Context(), task, notice); err != nil {
@@ -176,7 +176,8 @@ func runTask(t *testing.T, d *Driver, task driver.Task, notice func(string)) {
 	}
 }
 
-// TestConcurrentStartsSharePull starts three tasks of one image that comes slowly; they share the pull, see its progress, and one gives up.
+// TestConcurrentStartsSharePull starts three tasks during a slow pull. They share the pull and its
+// progress, and one is canceled.
 func TestConcurrentStartsSharePull(t *testing.T) {
 	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir()})
 	d.pulls.NoticeEvery = 10 * time.Millisecond
@@ -232,7 +233,7 @@ func TestPullStalls(t *testing.T) {
 		t.Errorf("a pull in which nothing moves: %v", err)
 	}
 	close(r.slow)
-	d.pulls.Idle = time.Minute // a busy engine may say nothing for longer
+	d.pulls.Idle = time.Minute // a busy engine may report no progress for longer
 	runTask(t, d, task, nil)
 }
 
@@ -291,7 +292,8 @@ func TestNodeCredentials(t *testing.T) {
 	}
 }
 
-// TestForcePull asks the registry although the image is there, and takes no other when it does not answer.
+// TestForcePull checks that force_pull queries the registry for a cached image, and fails if it is
+// down.
 func TestForcePull(t *testing.T) {
 	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir()})
 	r := newImageServer(t)

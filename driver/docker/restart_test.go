@@ -18,13 +18,12 @@ import (
 	"github.com/cluster/cluster/driver/drivertest"
 )
 
-// waitResult is what a Wait returned.
 type waitResult struct {
 	exit driver.Exit
 	err  error
 }
 
-// waitFor waits for the task, but not longer than anything here may take.
+// waitFor calls Wait in the background, limited to testTimeout.
 func waitFor(t *testing.T, d *Driver, id string) <-chan waitResult {
 	t.Helper()
 	ctx, cancel := context.WithTimeoutCause(t.Context(), testTimeout, errors.New("the test has waited for too long"))
@@ -39,7 +38,8 @@ func waitFor(t *testing.T, d *Driver, id string) <-chan waitResult {
 	return c
 }
 
-// TestEngineRestartLive stops an engine whose containers live on: nothing of the task is lost.
+// TestEngineRestartLive restarts an engine with live restore. The task and its output are
+// unaffected.
 func TestEngineRestartLive(t *testing.T) {
 	t.Parallel()
 	engine := newDockerd(t, true)
@@ -92,7 +92,8 @@ func TestEngineRestartLive(t *testing.T) {
 	}
 }
 
-// TestEngineRestartDead stops an engine that ends its containers: the end is known when it is back.
+// TestEngineRestartDead restarts an engine that stops its containers. The exit is reported once it
+// is back.
 func TestEngineRestartDead(t *testing.T) {
 	t.Parallel()
 	engine := newDockerd(t, false)
@@ -126,7 +127,8 @@ func TestEngineRestartDead(t *testing.T) {
 	}
 }
 
-// TestEngineRestartInNetwork stops an engine whose containers are in the network of their allocation. Those that come afterwards are in the same.
+// TestEngineRestartInNetwork checks that containers started after an engine restart join the same
+// allocation network.
 func TestEngineRestartInNetwork(t *testing.T) {
 	t.Parallel()
 	for name, live := range map[string]bool{"live": true, "dead": false} {

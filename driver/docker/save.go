@@ -1,3 +1,5 @@
+// This file saves an image from the local Docker Engine for `cluster image push`.
+
 package docker
 
 import (
@@ -8,7 +10,8 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// Save writes an image of the engine that this user's programs speak to, as `docker save` does: for who pushes it from his own machine.
+// Save writes an image from the user's Docker Engine as `docker save` does, so that the CLI can
+// push it.
 func Save(ctx context.Context, name string, to io.Writer) error {
 	engine, err := client.New(client.FromEnv)
 	if err != nil {

@@ -14,9 +14,10 @@ import (
 	"testing"
 )
 
-// An engine is upgraded, or replaced by an older one, while the agent runs: the driver speaks the version that it has now.
+// If the engine is upgraded or downgraded while the agent runs, the driver uses its new API
+// version.
 func TestEngineVersionChangeRenegotiates(t *testing.T) {
-	dir, err := os.MkdirTemp("", "fake") // paths of sockets must be short
+	dir, err := os.MkdirTemp("", "fake") // socket paths must be short
 	if err != nil {
 		t.Fatal(err)
 	}

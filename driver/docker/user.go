@@ -1,3 +1,5 @@
+// This file checks that a container's user and group exist in its image.
+
 package docker
 
 import (
@@ -13,8 +15,8 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// checkUser says why the engine would not find the user, or the group, that a container is to run as; "" if it would or that cannot be told.
-// The engine looks for names in the files of the image, and takes any number.
+// checkUser returns why the engine would not find the container's user or group, or "" if it would
+// or that is unknown. The engine looks up names in the image, and accepts any numeric ID.
 func (d *Driver) checkUser(ctx context.Context, id string, image *imageFiles, hidden []string) (reason string, err error) {
 	found, err := d.inspect(ctx, id)
 	if err != nil || found.Config == nil {
@@ -22,7 +24,7 @@ func (d *Driver) checkUser(ctx context.Context, id string, image *imageFiles, hi
 	}
 	mountPoints, err := image.resolveMountPoints(hidden)
 	if err != nil {
-		return "", ctx.Err() // an engine that does not tell is no reason to refuse a task
+		return "", ctx.Err() // do not reject the task if the check itself fails
 	}
 	user, group, _ := strings.Cut(found.Config.User, ":")
 	for _, one := range []struct{ kind, name, file string }{{"user", user, "/etc/passwd"}, {"group", group, "/etc/group"}} {
@@ -44,9 +46,9 @@ func (d *Driver) checkUser(ctx context.Context, id string, image *imageFiles, hi
 	return "", nil
 }
 
-// hasEntry reports whether a line of the container's file begins with the name and a colon.
+// hasEntry reports whether a line of a container's file starts with name and a colon.
 func (d *Driver) hasEntry(ctx context.Context, id, file, name string) (has bool, err error) {
-	const limit = 1 << 20 // bytes that are looked at
+	const limit = 1 << 20 // bytes to read
 	err = d.engine.call(ctx, func(ctx context.Context) error {
 		found, err := d.engine.api().CopyFromContainer(ctx, id, client.CopyFromContainerOptions{SourcePath: file})
 		if err != nil {

@@ -1,3 +1,5 @@
+// This file sets the owner of new volumes.
+
 package docker
 
 import (
@@ -7,7 +9,8 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// chownNewVolumes gives volumes that are nobody's yet to the user as whom the container will run: an image of another user than root could not write there.
+// chownNewVolumes makes the container's user the owner of new volumes. Otherwise a non-root image
+// could not write to them.
 func (d *Driver) chownNewVolumes(ctx context.Context, containerID string, t driver.Task) {
 	for _, v := range t.Volumes {
 		if !v.Unclaimed || v.ReadOnly {

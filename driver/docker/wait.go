@@ -1,3 +1,5 @@
+// This file waits for a container to exit while copying its logs, across Docker Engine restarts.
+
 package docker
 
 import (
@@ -13,11 +15,11 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// drainAttempts is how often the rest of an ended container's output is asked for before it is given up as lost.
+// drainAttempts is how many times to try reading an exited container's remaining output.
 const drainAttempts = 5
 
-// Wait implements driver.Driver. While it goes on the container's output is copied into the task's log files. An engine that
-// is away, or restarts, is waited for.
+// Wait implements driver.Driver. It copies the container's output to the task's log files while it
+// waits, and retries while the engine is unavailable.
 func (d *Driver) Wait(ctx context.Context, id string) (driver.Exit, error) {
 	const shortest, longest = 50 * time.Millisecond, 5 * time.Second
 	delay := shortest
@@ -50,8 +52,8 @@ func (d *Driver) Wait(ctx context.Context, id string) (driver.Exit, error) {
 	}
 }
 
-// watch copies a container's output until it has ended, and returns how. One watches at a time; the next goes on where the
-// one before it stopped.
+// watch copies a container's output until it exits, and returns the exit. Calls are serialized, and
+// each resumes where the previous one stopped.
 func (d *Driver) watch(ctx context.Context, found container.Summary) (driver.Exit, error) {
 	release, err := d.locks.Acquire(ctx, "watch "+found.ID)
 	if err != nil {
@@ -85,7 +87,8 @@ func (d *Driver) watch(ctx context.Context, found container.Summary) (driver.Exi
 	return d.recheckOOM(ctx, found.ID, exit)
 }
 
-// recheckOOM asks again whether memory ran out, where that may be: engines hear of it apart from the end, and a little later.
+// recheckOOM checks again whether a killed container ran out of memory. The engine receives the OOM
+// event separately from the exit, and slightly later.
 func (d *Driver) recheckOOM(ctx context.Context, containerID string, exit driver.Exit) (driver.Exit, error) {
 	const killed = 128 + 9
 	if exit.Code != killed || exit.OOMKilled {
@@ -100,7 +103,8 @@ func (d *Driver) recheckOOM(ctx context.Context, containerID string, exit driver
 	return exit, nil
 }
 
-// exitStatus reports whether the container has ended, and how. When it has, the engine's log is complete.
+// exitStatus returns the container's exit and whether it has exited. If so, the engine's log is
+// complete.
 func (d *Driver) exitStatus(ctx context.Context, containerID string) (driver.Exit, bool, error) {
 	found, err := d.inspect(ctx, containerID)
 	switch {
@@ -125,7 +129,8 @@ func (d *Driver) exitStatus(ctx context.Context, containerID string) (driver.Exi
 	return exit, true, nil
 }
 
-// followLogs copies output as it comes. It returns nil when the container has ended or the engine ended the stream.
+// followLogs copies output as it arrives. It returns nil when the container exits or the engine
+// closes the stream.
 func (d *Driver) followLogs(ctx context.Context, containerID string, out *logCopier) error {
 	ctx, stop := context.WithCancel(ctx)
 	var group sync.WaitGroup
@@ -139,17 +144,17 @@ func (d *Driver) followLogs(ctx context.Context, containerID string, out *logCop
 	group.Go(func() { streamErr <- d.readLogs(ctx, containerID, out, true) })
 	select {
 	case err := <-done:
-		return err // what is missing is read as the rest
+		return err // copyRemainingLogs reads the rest
 	case err := <-streamErr:
 		if err != nil {
 			return err
 		}
-		// The stream ends just before the container counts as ended.
+		// The stream ends just before the container is reported as exited.
 		return receiveWithTimeout(ctx, done, time.Second)
 	}
 }
 
-// receiveWithTimeout is what comes through the channel, nil if nothing does for so long.
+// receiveWithTimeout returns the next value from the channel, or nil after the timeout.
 func receiveWithTimeout(ctx context.Context, from <-chan error, limit time.Duration) error {
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
@@ -163,7 +168,8 @@ func receiveWithTimeout(ctx context.Context, from <-chan error, limit time.Durat
 	}
 }
 
-// waitForExit blocks until the container does not run any more. Where the engine does not say so, it asks from time to time.
+// waitForExit blocks until the container stops. It also polls, in case the engine does not report
+// the exit.
 func (d *Driver) waitForExit(ctx context.Context, containerID string) error {
 	ctx, stop := context.WithCancel(ctx)
 	var group sync.WaitGroup
@@ -189,10 +195,11 @@ func (d *Driver) waitForExit(ctx context.Context, containerID string) error {
 	}
 }
 
-// containerWait blocks until the engine says that the container does not run any more, which it may forget.
+// containerWait blocks until the engine reports that the container has stopped, which it can fail
+// to do.
 func (d *Driver) containerWait(ctx context.Context, containerID string) error {
 	wait := d.engine.api().ContainerWait(ctx, containerID, client.ContainerWaitOptions{Condition: container.WaitConditionNotRunning})
-	select { // the end of ctx is an error of the call
+	select { // cancellation of ctx arrives on wait.Error
 	case <-wait.Result:
 		return nil
 	case err := <-wait.Error:
@@ -200,7 +207,7 @@ func (d *Driver) containerWait(ctx context.Context, containerID string) error {
 	}
 }
 
-// readLogs copies what the engine's log has beyond the cursor; with follow also what comes.
+// readLogs copies the engine's log after the cursor. If follow is true, it also copies new output.
 func (d *Driver) readLogs(ctx context.Context, containerID string, out *logCopier, follow bool) error {
 	stream, err := d.engine.api().ContainerLogs(ctx, containerID, client.ContainerLogsOptions{
 		ShowStdout: true, ShowStderr: true, Timestamps: true, Follow: follow, Since: out.cursor.since(),
@@ -212,15 +219,15 @@ func (d *Driver) readLogs(ctx context.Context, containerID string, out *logCopie
 	return out.copy(stream, follow && d.engine.skipsLogs())
 }
 
-// readAvailableLogs copies what the engine's log has beyond the cursor now; the engine must have answered in time.
+// readAvailableLogs copies the engine's current log after the cursor, with a timeout.
 func (d *Driver) readAvailableLogs(ctx context.Context, containerID string, out *logCopier) error {
 	return d.engine.callWithTimeout(ctx, 4*d.engine.timeout, func(ctx context.Context) error {
 		return d.readLogs(ctx, containerID, out, false)
 	})
 }
 
-// catchUp copies what there is, until there is little: engines that skip messages while they are followed do not when they
-// are asked for all that they have.
+// catchUp reads without following until the backlog is small. Engines that skip messages in follow
+// mode do not skip them in this mode.
 func (d *Driver) catchUp(ctx context.Context, containerID string, out *logCopier) error {
 	for {
 		before := out.cursor
@@ -233,8 +240,8 @@ func (d *Driver) catchUp(ctx context.Context, containerID string, out *logCopier
 	}
 }
 
-// copyRemainingLogs copies what an ended container has left in the engine's log. Where the engine cannot read its own log any more, the
-// exit says what is missing: nobody would be helped by waiting.
+// copyRemainingLogs copies the rest of an exited container's log. If the engine cannot read its own
+// log, the loss is noted in exit, because waiting would not help.
 func (d *Driver) copyRemainingLogs(ctx context.Context, found container.Summary, out *logCopier, exit *driver.Exit) error {
 	if out.disabled {
 		return nil

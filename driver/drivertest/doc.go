@@ -1,3 +1,3 @@
-// Package drivertest holds the suite that every driver must pass: Test runs real tasks and looks at them from outside.
-// It is imported by tests alone.
+// Package drivertest is the conformance suite that every driver must pass. [Test] runs real tasks
+// and observes them from outside. Only tests import this package.
 package drivertest

@@ -1,5 +1,7 @@
 //go:build unix
 
+// This file has the test harness and the helpers for driver tests.
+
 package drivertest
 
 import (
@@ -23,7 +25,8 @@ import (
 	"github.com/cluster/cluster/driver/rawexec"
 )
 
-// testTimeout is how long anything may take before a test fails; it is generous, since machines that test are busy. One that is emulated needs more, and says so.
+// testTimeout limits every wait in the suite. It is generous because test hosts are busy. Emulated
+// hosts raise it with CLUSTER_TEST_PATIENCE.
 var testTimeout = func() time.Duration {
 	if timeout, err := time.ParseDuration(os.Getenv("CLUSTER_TEST_PATIENCE")); err == nil {
 		return timeout
@@ -66,7 +69,8 @@ var buildProbe = sync.OnceValues(func() ([]byte, error) {
 	return os.ReadFile(path)
 })
 
-// Task is a complete task of an allocation of its own, with directories that the test's end removes. It has no Config.
+// Task returns a task in a new allocation, complete except for Config. Its directories are removed
+// when the test ends.
 func Task(t testing.TB, name string) driver.Task {
 	t.Helper()
 	var alloc, node cluster.ID
@@ -96,7 +100,7 @@ func Task(t testing.TB, name string) driver.Task {
 	}
 }
 
-// Output is all that is kept of a stream ("stdout" or "stderr") of the task's output, oldest first.
+// Output returns the retained logs of a task's stream ("stdout" or "stderr"), oldest first.
 func Output(t testing.TB, task driver.Task, stream string) string {
 	t.Helper()
 	var all strings.Builder
@@ -110,7 +114,7 @@ func Output(t testing.TB, task driver.Task, stream string) string {
 	return all.String()
 }
 
-// logFiles are the paths of a stream's files, oldest first.
+// logFiles returns the paths of a stream's log files, oldest first.
 func logFiles(t testing.TB, task driver.Task, stream string) []string {
 	t.Helper()
 	prefix := filepath.Join(task.AllocDir, "logs", task.Name+"."+stream+".")
@@ -129,7 +133,7 @@ func logFiles(t testing.TB, task driver.Task, stream string) []string {
 	return paths
 }
 
-// Await waits until the condition holds, and fails the test if it does not for too long.
+// Await polls until cond returns true, and fails the test on timeout.
 func Await(t testing.TB, what string, cond func() bool) {
 	t.Helper()
 	tick := time.NewTicker(5 * time.Millisecond)
@@ -144,7 +148,7 @@ func Await(t testing.TB, what string, cond func() bool) {
 	}
 }
 
-// harness is a driver under test and what a test knows of its tasks.
+// harness holds the driver under test.
 type harness struct {
 	*testing.T
 	config Config
@@ -161,7 +165,7 @@ func newHarness(t *testing.T, c Config) *harness {
 	return &harness{T: t, config: c, driver: c.Open(t), ctx: ctx}
 }
 
-// pluginOpener opens the plugin as agents of one node do, one after another.
+// pluginOpener returns a function that opens the plugin as successive agents on one node would.
 func pluginOpener(t *testing.T, c Config) func(*testing.T) driver.Driver {
 	options, err := c.Plugin.DecodeOptions(c.Options)
 	if err != nil {
@@ -183,7 +187,7 @@ func pluginOpener(t *testing.T, c Config) func(*testing.T) driver.Driver {
 	}
 }
 
-// newTask is one that runs the probe; it is destroyed when the test ends.
+// newTask returns a task that runs the probe.
 func (h *harness) newTask(args ...string) driver.Task {
 	h.Helper()
 	task := Task(h, "web")
@@ -191,7 +195,8 @@ func (h *harness) newTask(args ...string) driver.Task {
 	return task
 }
 
-// start starts the task and begins to wait for it, as agents do.
+// start starts the task and calls Wait in the background, as an agent does. The task is destroyed
+// when the test ends.
 func (h *harness) start(task driver.Task) *pendingWait {
 	h.Helper()
 	h.destroyOnCleanup(task)
@@ -212,7 +217,7 @@ func (h *harness) destroyOnCleanup(task driver.Task) {
 	})
 }
 
-// run starts the probe and waits for its end.
+// run starts the probe and waits for it to exit.
 func (h *harness) run(args ...string) (driver.Task, driver.Exit) {
 	h.Helper()
 	task := h.newTask(args...)
@@ -227,7 +232,7 @@ func (h *harness) awaitLine(task driver.Task, line string) {
 	})
 }
 
-// taskPath is the path at which the task sees a file of its alloc directory.
+// taskPath returns the path at which the task sees a file in its allocation directory.
 func (h *harness) taskPath(task driver.Task, name string) string {
 	dir := task.AllocDir
 	if m, ok := h.driver.(driver.Mounter); ok {
@@ -236,14 +241,14 @@ func (h *harness) taskPath(task driver.Task, name string) string {
 	return filepath.Join(dir, name)
 }
 
-// agentContext is the life of an agent that can be killed.
+// agentContext returns a context whose cancellation simulates killing the agent.
 func (h *harness) agentContext() (context.Context, context.CancelFunc) {
 	ctx, kill := context.WithCancel(h.ctx)
 	h.Cleanup(kill)
 	return ctx, kill
 }
 
-// pendingWait is a Wait that goes on.
+// pendingWait is a Wait call running in the background.
 type pendingWait struct {
 	t      *testing.T
 	done   chan struct{}

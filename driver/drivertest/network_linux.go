@@ -1,3 +1,5 @@
+// This file tests tasks in allocation networks.
+
 package drivertest
 
 import (
@@ -17,7 +19,8 @@ import (
 	"github.com/cluster/cluster/driver/container"
 )
 
-// Namespace makes a network namespace with nothing but a loopback that is up, and returns its file. It goes with the test.
+// Namespace creates a network namespace with only loopback, and returns its path. It is removed
+// when the test ends.
 func Namespace(t testing.TB) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "network")
@@ -57,7 +60,7 @@ func loopbackUp() error {
 // Networks implements rawexec.Networker.
 func (s *fakeSupervisor) Networks() error { return container.Joins() }
 
-// startInNetwork starts a command that sees the network.
+// startInNetwork starts a command in the network.
 func startInNetwork(n driver.Network, cmd *exec.Cmd) (err error) {
 	if n == (driver.Network{}) {
 		return cmd.Start()
@@ -70,7 +73,7 @@ func startInNetwork(n driver.Network, cmd *exec.Cmd) (err error) {
 	return err
 }
 
-// startInTask starts a command that sees what a process sees.
+// startInTask starts a command in the namespaces of a running process.
 func startInTask(p *process, cmd *exec.Cmd) (err error) {
 	if p.spec.Network == (driver.Network{}) {
 		return cmd.Start()
@@ -83,13 +86,13 @@ func startInTask(p *process, cmd *exec.Cmd) (err error) {
 	return err
 }
 
-// networkView is what the probe sees of its network.
+// networkView is the probe's report on its network.
 type networkView struct {
 	Links                              []string
 	Namespace, Hostname, Hosts, Resolv string
 }
 
-// testNetwork has tasks join the network of their allocation.
+// testNetwork checks that tasks join their allocation's network.
 func testNetwork(h *harness) {
 	n, ok := h.driver.(driver.Networker)
 	if !ok {

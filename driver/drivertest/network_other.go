@@ -1,5 +1,7 @@
 //go:build unix && !linux
 
+// This file has the network stubs for platforms without namespaces.
+
 package drivertest
 
 import (

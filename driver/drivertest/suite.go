@@ -1,5 +1,7 @@
 //go:build unix
 
+// This file has the conformance tests.
+
 package drivertest
 
 import (
@@ -24,19 +26,21 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// Config is a driver to test: a Plugin, or what Open returns.
+// Config describes the driver to test. Set either Plugin or Open.
 type Config struct {
-	// Plugin is opened as an agent does it, on a node of the suite's own that has these Options.
+	// Plugin is opened as an agent would open it, with these Options, on a simulated node.
 	Plugin  driver.Plugin
 	Options map[string]any
-	// Open returns the driver. Called again in the same test it is the driver of an agent that was started anew: a
-	// new value, which finds the tasks of the first.
+	// Open returns the driver. A second call in the same test simulates an agent restart: it must
+	// return a new driver that finds the tasks of the first.
 	Open func(t *testing.T) driver.Driver
-	// Command gives the task the config that makes it run the program of Probe with these arguments.
+	// Command sets the task's config to run the [Probe] binary with these arguments.
 	Command func(task *driver.Task, args ...string)
-	// Program is where tasks see that program. "" is what their config has as its command; without either the suite runs no commands in them.
+	// Program is the path of that binary as seen by tasks. It defaults to the task's "command"
+	// option. If neither is set, the exec tests are skipped.
 	Program string
-	// Terminal has the task that Command has made begin at a terminal. Nil: the driver gives none.
+	// Terminal configures a task set up by Command to run with a TTY. It is nil if the driver does
+	// not support that.
 	Terminal func(task *driver.Task)
 	// Parallel runs the suite's subtests in parallel. The callbacks above must then be safe for
 	// concurrent use. The subtests start after the calling test function returns, so release shared
@@ -159,7 +163,7 @@ func testArgsAndEnv(h *harness) {
 	}
 }
 
-// numberedLines is lines of the probe, from and to a number.
+// numberedLines returns the probe's numbered lines in the range [from, to).
 func numberedLines(word string, from, to int) string {
 	var b strings.Builder
 	for i := from; i < to; i++ {
@@ -193,7 +197,7 @@ func testNoOutput(h *harness) {
 }
 
 func testRotation(h *harness) {
-	const n, size = 200000, 1 << 20 // 13 bytes a line
+	const n, size = 200000, 1 << 20 // 13 bytes per line
 	task := h.newTask("lines", fmt.Sprint(n))
 	task.LogConfig = cluster.LogConfig{MaxFiles: 2, MaxFileSizeMB: 1}
 	if exit := h.start(task).exit(); !exit.Successful() {
@@ -349,7 +353,7 @@ func testSignal(h *harness) {
 	}
 }
 
-// testFreeze: what is frozen does nothing until it goes on, or is destroyed.
+// testFreeze checks that a frozen task does nothing until it is resumed, and can be destroyed.
 func testFreeze(h *harness) {
 	f, ok := h.driver.(driver.Freezer)
 	if !ok {
@@ -371,7 +375,7 @@ func testFreeze(h *harness) {
 	if err := h.driver.Signal(h.ctx, task.ID, "SIGUSR1"); err != nil {
 		h.Fatal(err)
 	}
-	_, contained := h.driver.(driver.Mounter) // engines let go on what gets a signal
+	_, contained := h.driver.(driver.Mounter) // Docker resumes a container that receives a signal
 	if got := Output(h, task, "stdout"); strings.Contains(got, "user defined") && !contained {
 		h.Errorf("a frozen task printed %q", got)
 	}
@@ -388,7 +392,7 @@ func testFreeze(h *harness) {
 	waiting.exit()
 }
 
-// checkUnlocked checks whether somebody holds a lock on the file.
+// checkUnlocked fails the test unless the file's being unlocked matches want.
 func (h *harness) checkUnlocked(file string, want bool) {
 	h.Helper()
 	f, err := os.OpenFile(file, os.O_RDWR, 0)
@@ -452,7 +456,7 @@ func testDescendants(h *harness) {
 	h.checkUnlocked(filepath.Join(task.AllocDir, "data/lock"), true)
 }
 
-// testAttempts starts a task anew, as a restart policy does.
+// testAttempts restarts a task, as a restart policy does.
 func testAttempts(h *harness) {
 	task := h.newTask("exit", "1", "attempt")
 	base := strings.TrimSuffix(task.ID, "0")
@@ -509,7 +513,7 @@ func testInvalid(h *harness) {
 	}
 }
 
-// testPrepare makes ready a task that replaces one which runs. Drivers that cannot have nothing to show.
+// testPrepare prepares a task that replaces a running one. Drivers without Prepare pass.
 func testPrepare(h *harness) {
 	p, ok := h.driver.(driver.Preparer)
 	if !ok {
@@ -522,7 +526,7 @@ func testPrepare(h *harness) {
 	task := h.newTask("serve")
 	h.config.Command(&task, "once", h.taskPath(task, "data/starts"))
 	starts := filepath.Join(task.AllocDir, "data/starts")
-	for range 2 { // the agent may have been killed after the first
+	for range 2 { // the agent may be killed after the first call
 		if err := p.Prepare(h.ctx, task, nil); err != nil {
 			h.Fatalf("prepare: %v", err)
 		}
@@ -540,7 +544,7 @@ func testPrepare(h *harness) {
 	}{{"command", "/none"}, {"command", "no-such-program"}, {"cammand", "x"}, {"args", 7.0}} {
 		broken := h.newTask("serve")
 		if change.option == "command" && broken.Config["command"] == nil {
-			continue // tasks of this driver name none
+			continue // this driver has no command option
 		}
 		broken.Config = maps.Clone(broken.Config)
 		broken.Config[change.option] = change.value
@@ -576,7 +580,8 @@ func testPrepare(h *harness) {
 	}
 }
 
-// executor is the driver as one that runs commands in tasks, and how an errand runs the probe; nil if it is none, or if its tasks name no program.
+// executor returns the driver as a driver.Executor, and a function that builds exec requests for
+// the probe. It returns nil if the driver does not support exec or the probe's path is unknown.
 func (h *harness) executor(task driver.Task) (driver.Executor, func(args ...string) driver.Errand) {
 	x, ok := h.driver.(driver.Executor)
 	program, _ := task.Config["command"].(string)
@@ -627,7 +632,7 @@ func testExec(h *harness) {
 	if exit, err := x.Exec(h.ctx, task, e); err != nil || !exit.Successful() || out.String() != text {
 		h.Errorf("echo: %+v, %v, %d bytes of %d", exit, err, out.Len(), len(text))
 	}
-	// Somebody who goes on typing does not keep the end from being known.
+	// An open stdin must not keep Exec from returning.
 	typing, keys := io.Pipe()
 	defer keys.Close()
 	e = probe("exit", "0")
@@ -646,7 +651,8 @@ func testExec(h *harness) {
 	}
 }
 
-// testExecCleanup ends commands in a task with their context, with the task and by themselves, and looks for what is left.
+// testExecCleanup checks that no processes remain after a command exits, is canceled, or its task
+// exits.
 func testExecCleanup(h *harness) {
 	task := h.newTask("serve")
 	x, probe := h.executor(task)
@@ -710,7 +716,7 @@ func testExecCleanup(h *harness) {
 	}
 }
 
-// testTerminal sits at a terminal in a task.
+// testTerminal runs an interactive command with a TTY.
 func testTerminal(h *harness) {
 	task := h.newTask("serve")
 	x, probe := h.executor(task)
@@ -763,7 +769,8 @@ func testTerminal(h *harness) {
 	}
 }
 
-// testTaskTerminal has tasks begin at a terminal: all that they print is in one stream, with the line ends of terminals, and goes on while agents come and go.
+// testTaskTerminal runs tasks with a TTY. All output goes to stdout with CRLF line endings, and
+// continues across agent restarts.
 func testTaskTerminal(h *harness) {
 	if h.config.Terminal == nil {
 		h.Skip("optional: the driver does not support task terminals")
@@ -846,7 +853,7 @@ func testConcurrent(h *harness) {
 	var group sync.WaitGroup
 	for i := range 6 {
 		task := h.newTask("lines", fmt.Sprint(100+i))
-		for range 3 { // whoever comes first
+		for range 3 { // concurrent starts of the same task
 			group.Go(func() {
 				if err := h.driver.Start(h.ctx, task, nil); err != nil {
 					h.Errorf("task %d: start: %v", i, err)

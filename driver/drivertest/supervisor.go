@@ -1,5 +1,7 @@
 //go:build unix
 
+// This file implements a fake supervisor for drivers based on package rawexec.
+
 package drivertest
 
 import (
@@ -23,7 +25,8 @@ import (
 	"github.com/cluster/cluster/driver/rawexec"
 )
 
-// fakeSupervisor runs real processes as children of this one, for drivers of package rawexec. It finds descendants by a variable of their environment.
+// fakeSupervisor implements rawexec.Processes with real child processes. It finds their descendants
+// by an environment variable.
 type fakeSupervisor struct {
 	t testing.TB
 
@@ -39,8 +42,8 @@ type process struct {
 	done chan struct{} // closed when the exit is known
 }
 
-// Processes is a node on which drivers of package rawexec run real processes, until the test ends. The function makes a driver; another one is that of an
-// agent that was started anew. Config.Processes is set.
+// Processes simulates a node that runs real processes until the test ends. The returned function
+// creates a rawexec driver, with Config.Processes set. Calling it again simulates an agent restart.
 func Processes(t testing.TB) func(rawexec.Config) *rawexec.Driver {
 	s := &fakeSupervisor{t: t, tasks: map[string]*process{}}
 	t.Cleanup(func() {
@@ -52,7 +55,7 @@ func Processes(t testing.TB) func(rawexec.Config) *rawexec.Driver {
 	return s.open
 }
 
-// open makes a driver that is told how its processes end. Several are those of agents that were started one after another.
+// open returns a driver that is notified of process exits. Each call simulates a new agent.
 func (s *fakeSupervisor) open(c rawexec.Config) *rawexec.Driver {
 	c.Processes = s
 	d := rawexec.New(c)
@@ -62,7 +65,7 @@ func (s *fakeSupervisor) open(c rawexec.Config) *rawexec.Driver {
 	return d
 }
 
-// What the environments of a task and of a command in it have.
+// The environment variables that mark the processes of a task and of an exec command.
 const taskMarker, execMarker = "TEST_TASK=", "TEST_ERRAND="
 
 func (s *fakeSupervisor) Start(_ context.Context, p rawexec.Process) error {
@@ -121,7 +124,7 @@ func (s *fakeSupervisor) Start(_ context.Context, p rawexec.Process) error {
 	return nil
 }
 
-// errNoTerminal has the suite pass over terminals.
+// errNoTerminal makes the suite skip the TTY test.
 var errNoTerminal = errors.New("terminals are not supported")
 
 // Run implements rawexec.Executor, without terminals.
@@ -163,7 +166,7 @@ func (s *fakeSupervisor) Run(ctx context.Context, p rawexec.Process, e driver.Er
 		return driver.Exit{}, err
 	}
 	s.killMarked(execMarker + id)
-	cmd.Wait() // for its output alone
+	cmd.Wait() // only waits for the output
 	if e.Stdin != nil {
 		e.Stdin.Close()
 	}
@@ -194,7 +197,7 @@ func exitOf(state *os.ProcessState) driver.Exit {
 	return exit
 }
 
-// findMarked are the processes with the variable in their environment.
+// findMarked returns the PIDs of the processes that have variable in their environment.
 func findMarked(variable string) []int {
 	paths, _ := filepath.Glob("/proc/[0-9]*/environ")
 	var out []int
@@ -218,13 +221,14 @@ func (s *fakeSupervisor) killMarked(variable string) {
 		for _, pid := range pids {
 			syscall.Kill(pid, syscall.SIGKILL)
 		}
-		for _, pid := range pids { // a process loses its environment before its files
+		for _, pid := range pids { // a dying process loses its environment before it closes its files
 			Await(s.t, "the process is dead", func() bool { return isDead(pid) })
 		}
 	}
 }
 
-// isDead reports whether a process has no file open any more: its first thread may have ended before others.
+// isDead reports whether a process has closed all its files. Its main thread can exit before the
+// others.
 func isDead(pid int) bool {
 	content, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	_, state, _ := strings.Cut(string(content), ") ")
@@ -258,7 +262,7 @@ func (s *fakeSupervisor) Kill(_ context.Context, id string) error {
 		return err
 	}
 	p.cmd.Process.Kill()
-	return nil // that it has ended comes to be known later
+	return nil // the exit is reported later
 }
 
 func (s *fakeSupervisor) Forget(_ context.Context, id string) error {

@@ -1,3 +1,5 @@
+// This file reads images from `docker save` archives and OCI layouts.
+
 package image
 
 import (
@@ -20,8 +22,8 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// Load adds the images of a file that `docker save` made, or of an OCI layout, which is a folder or an archive of one. It returns their names; one without
-// a name gets the file's own under "local/".
+// Load imports the images in a `docker save` archive, or in an OCI layout directory or archive, and
+// returns their names. An unnamed image is named after the file, with the prefix "local/".
 func (s *Store) Load(ctx context.Context, file string, notice func(string)) ([]reference.Named, error) {
 	from, err := openArchive(file)
 	if err == nil {
@@ -66,7 +68,7 @@ func (s *Store) loadAll(ctx context.Context, file string, from *imageArchive, al
 	return names, nil
 }
 
-// nameFromFile makes a name for an image of a file's.
+// nameFromFile derives an image name from a file name.
 func nameFromFile(file string) string {
 	var name []rune
 	for _, r := range path.Base(file) {
@@ -87,18 +89,18 @@ func nameFromFile(file string) string {
 	return string(name)
 }
 
-// imageArchive is the files by which images are handed on: a folder, or an archive that is read in place.
+// imageArchive is a directory or tar archive of images. A tar archive is read in place.
 type imageArchive struct {
-	root  *os.Root // of a folder
-	file  *os.File // of an archive
+	root  *os.Root // set for a directory
+	file  *os.File // set for a tar archive
 	files map[string]*io.SectionReader
-	links map[string]string // layers that older engines saved once for several images
+	links map[string]string // older Docker versions save shared layers as links
 
-	goos, arch  string // of the machine that the images are for
-	anyPlatform bool   // if there is but one, it may be for another
+	goos, arch  string // the platform to select
+	anyPlatform bool   // accept a sole image for another platform
 }
 
-// archiveImage is an image in a bundle.
+// archiveImage is one image in an imageArchive.
 type archiveImage struct {
 	names  []string
 	config string
@@ -125,7 +127,7 @@ func openArchive(name string) (*imageArchive, error) {
 	return b, nil
 }
 
-// buildIndex finds where the files of an archive are.
+// buildIndex records the offsets of the files in a tar archive.
 func (a *imageArchive) buildIndex() error {
 	content := tar.NewReader(a.file)
 	for {
@@ -152,7 +154,7 @@ func (a *imageArchive) buildIndex() error {
 	}
 }
 
-// Close closes what the bundle is read from.
+// Close closes the underlying directory or file.
 func (a *imageArchive) Close() error {
 	if a.root != nil {
 		return a.root.Close()
@@ -175,7 +177,7 @@ func (a *imageArchive) open(name string) (io.ReadCloser, error) {
 	return io.NopCloser(io.NewSectionReader(part, 0, part.Size())), nil
 }
 
-// size is how long a file is, if that is known.
+// size returns the size of a file, and whether it is known.
 func (a *imageArchive) size(name string) (int64, bool) {
 	if a.root != nil {
 		info, err := a.root.Stat(name)
@@ -227,7 +229,7 @@ func (a *imageArchive) images() ([]archiveImage, error) {
 	return all, err
 }
 
-// ociImages reads an OCI layout.
+// ociImages returns the images in an OCI layout.
 func (a *imageArchive) ociImages() ([]archiveImage, error) {
 	content, err := a.readMetadata("index.json")
 	if errors.Is(err, fs.ErrNotExist) {
@@ -258,7 +260,7 @@ func (a *imageArchive) ociImages() ([]archiveImage, error) {
 	return all, nil
 }
 
-// manifest finds an image for this machine by its description.
+// manifest resolves a descriptor to the image for the selected platform.
 func (a *imageArchive) manifest(one oci.Descriptor, depth int) (archiveImage, error) {
 	if err := one.Digest.Validate(); err != nil {
 		return archiveImage{}, driver.Invalidf("the archive refers to an image without a valid digest: %w", err)
@@ -289,7 +291,7 @@ func (a *imageArchive) manifest(one oci.Descriptor, depth int) (archiveImage, er
 	return image, nil
 }
 
-// onlyImage is the image among those for several kinds of machines, if it is but one.
+// onlyImage returns the image in a multi-platform index, if there is exactly one.
 func onlyImage(all []oci.Descriptor) (oci.Descriptor, bool) {
 	all = slices.DeleteFunc(slices.Clone(all), func(one oci.Descriptor) bool { return one.Platform != nil && one.Platform.OS == "unknown" })
 	if len(all) != 1 {

@@ -20,7 +20,7 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// TestLoad has an image as `docker save` leaves it, as an OCI layout, and as an archive of that.
+// TestLoad loads a `docker save` archive, an OCI layout and an archive of that layout.
 func TestLoad(t *testing.T) {
 	dirPath := t.TempDir()
 	i := imageOf(t, layerOf(t, fileEntry("a", "a")), layerOf(t, fileEntry("b", "b")))
@@ -67,7 +67,8 @@ func TestLoad(t *testing.T) {
 	}
 }
 
-// TestOpenSourceRejectsWrongArchitecture: whoever says for which machines it is to be gets no other, also of a file that has just one.
+// TestOpenSourceRejectsWrongArchitecture checks that an explicit architecture is enforced even for
+// a single-image archive.
 func TestOpenSourceRejectsWrongArchitecture(t *testing.T) {
 	file, tag := filepath.Join(t.TempDir(), "saved.tar"), name.MustParseReference("app:1")
 	if err := tarball.WriteToFile(file, tag, imageOf(t, layerOf(t, fileEntry("a", "a")))); err != nil {

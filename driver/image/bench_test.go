@@ -13,8 +13,9 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 )
 
-// BenchmarkPull pulls an image of five layers and 10,000 files, 200 MB, from a registry on loopback. Where there is an engine it does the same in turn, on the same
-// machine and, by TMPDIR, on the same disk.
+// BenchmarkPull pulls an image with five layers and 10,000 files (200 MB) from a loopback registry.
+// If Docker Engine is available, it pulls the same image for comparison, on the same host and,
+// through TMPDIR, the same disk.
 //
 // A pull takes 2.7 s of CPU, mostly in the kernel's file creation.
 func BenchmarkPull(b *testing.B) {

@@ -1,3 +1,5 @@
+// This file implements the blob store for images pushed to the cluster.
+
 package image
 
 import (
@@ -20,26 +22,29 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Depot keeps the parts of images that people gave the cluster, as packed files: a node needs neither a runtime nor to be root for that. Each namespace has a
-// folder of its own, as who knows a part's digest must not get its content from another one's.
+// Depot is the blob store for images pushed to the cluster. It keeps blobs as compressed files, so
+// it needs neither a container runtime nor root. Each namespace has its own directory, so that
+// knowing a digest gives no access to another namespace's content.
 //
-//	NAMESPACE/HEX        a part that is whole
-//	NAMESPACE/HEX.part   the beginning of one, which HEX.note says how far it is good
+//	NAMESPACE/HEX       a complete blob
+//	NAMESPACE/HEX.part  a partial upload
+//	NAMESPACE/HEX.note  how much of the partial upload is valid
 //
-// Its methods may be called concurrently; no other Depot may have the same folder.
+// It is safe for concurrent use, but needs exclusive use of its directory.
 type Depot struct {
 	dir   string
 	locks Locks
 }
 
-// uploadState is how far the beginning of a part is good. What follows in its file was being written when the agent ended.
+// uploadState records the valid length of a partial upload. Any data beyond it was being written
+// when the agent exited.
 type uploadState struct {
-	Have   int64  // bytes of content
+	Have   int64  // uncompressed bytes
 	Packed int64  // bytes in the file
-	Sum    []byte // the state of the digest
+	Sum    []byte // marshaled hash state
 }
 
-// OpenDepot opens a depot, or makes one.
+// OpenDepot opens the blob store in dir, creating it if necessary.
 func OpenDepot(dir string) (*Depot, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("open the node's store of pushed images: %w", err)
@@ -47,7 +52,7 @@ func OpenDepot(dir string) (*Depot, error) {
 	return &Depot{dir: dir}, nil
 }
 
-// path is where a part is, or its beginning.
+// path returns the path of a blob. Partial uploads add a suffix to it.
 func (d *Depot) path(namespace, name string) (string, error) {
 	if !cluster.IsImageDigest(name) || !filepath.IsLocal(namespace) || strings.ContainsAny(namespace, `/\`) {
 		return "", cluster.Errorf(cluster.CodeInvalid, "find image blob: invalid digest %.80q or namespace %.130q", name, namespace)
@@ -55,7 +60,8 @@ func (d *Depot) path(namespace, name string) (string, error) {
 	return filepath.Join(d.dir, namespace, strings.TrimPrefix(name, "sha256:")), nil
 }
 
-// Has is how much of a part's content is here. One that is here is not removed for a while, see Clean.
+// Has returns how many uncompressed bytes of a blob are stored. It also protects the blob from
+// Clean for a while.
 func (d *Depot) Has(namespace string, p cluster.ImagePart) int64 {
 	path, err := d.path(namespace, p.Digest)
 	if err != nil {
@@ -83,8 +89,10 @@ func readUploadState(path string) (n uploadState, err error) {
 	return n, err
 }
 
-// Add adds a piece of a part: the content from that byte on, as one or more frames of zstd. It returns how much is here then. What is here already is passed
-// over (CodeConflict says that something before the piece is missing), and the last piece is refused (CodeInvalid) if the whole is not what the digest says.
+// Add appends a chunk to a blob and returns how many bytes are then stored. The chunk is the
+// content from offset from, as one or more zstd frames. A chunk that is already stored is ignored.
+// Add returns CodeConflict if earlier data is missing, and CodeInvalid if the completed blob does
+// not match its digest.
 func (d *Depot) Add(ctx context.Context, namespace string, p cluster.ImagePart, from int64, chunk []byte) (int64, error) {
 	path, err := d.path(namespace, p.Digest)
 	if err != nil {
@@ -150,7 +158,7 @@ func (d *Depot) Add(ctx context.Context, namespace string, p cluster.ImagePart, 
 
 func digestOf(sum hash.Hash) string { return fmt.Sprintf("sha256:%x", sum.Sum(nil)) }
 
-// decompressChunk writes the content of a piece, and returns how much it is. More than most is an error.
+// decompressChunk writes the content of a chunk and returns its size. Exceeding limit is an error.
 func decompressChunk(chunk []byte, limit int64, to io.Writer) (int64, error) {
 	content, err := zstd.NewReader(strings.NewReader(string(chunk)), zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(64<<20))
 	if err != nil {
@@ -164,7 +172,7 @@ func decompressChunk(chunk []byte, limit int64, to io.Writer) (int64, error) {
 	return n, err
 }
 
-// appendAt has a file go on after so many bytes, and be on the disk.
+// appendAt truncates a file to at bytes, appends chunk and syncs the file.
 func appendAt(path string, at int64, chunk []byte) error {
 	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
@@ -191,7 +199,8 @@ func (d *Depot) removePartial(path string) error {
 	return errors.Join(ignoreNotExist(os.Remove(path+".part")), ignoreNotExist(os.Remove(path+".note")))
 }
 
-// Open opens a part that is whole, packed as it came; fs.ErrNotExist if there is none.
+// Open opens a complete blob, compressed as it was received. It returns fs.ErrNotExist if there is
+// none.
 func (d *Depot) Open(namespace, name string) (*os.File, error) {
 	path, err := d.path(namespace, name)
 	if err != nil {
@@ -200,7 +209,7 @@ func (d *Depot) Open(namespace, name string) (*os.File, error) {
 	return os.Open(path)
 }
 
-// Take keeps a part that another node has, packed as that one sends it, once it is whole and what its digest says.
+// Take stores a compressed blob from another node, after verifying its size and digest.
 func (d *Depot) Take(ctx context.Context, namespace string, p cluster.ImagePart, compressed io.Reader) error {
 	path, err := d.path(namespace, p.Digest)
 	if err != nil {
@@ -239,7 +248,8 @@ func (d *Depot) Take(ctx context.Context, namespace string, p cluster.ImagePart,
 	return nil
 }
 
-// Clean removes parts that nobody wants, and beginnings that nobody came back for. What came or was asked about within a day stays: somebody may be pushing.
+// Clean removes the blobs and partial uploads for which wanted returns false. It keeps those
+// written or queried within the last day, because a push may be in progress.
 func (d *Depot) Clean(now time.Time, wanted func(namespace, digest string) bool) error {
 	namespaces, err := os.ReadDir(d.dir)
 	for _, namespace := range namespaces {
@@ -253,12 +263,12 @@ func (d *Depot) Clean(now time.Time, wanted func(namespace, digest string) bool)
 				err = errors.Join(err, ignoreNotExist(os.Remove(filepath.Join(dirPath, file.Name()))))
 			}
 		}
-		os.Remove(dirPath) // unless something is in it
+		os.Remove(dirPath) // fails unless empty
 	}
 	return err
 }
 
-// verifyBlob reads a packed part to its end, and says what is wrong with it.
+// verifyBlob reads a compressed blob to its end, and checks its size and digest.
 func verifyBlob(ctx context.Context, p cluster.ImagePart, compressed io.Reader) error {
 	content, err := decompress(compressed)
 	if err != nil {
@@ -273,6 +283,6 @@ func verifyBlob(ctx context.Context, p cluster.ImagePart, compressed io.Reader) 
 	if got := digestOf(sum); n != p.Size || got != p.Digest {
 		return fmt.Errorf("digest mismatch: got %s with %d bytes, expected %d bytes", got, n, p.Size)
 	}
-	_, err = io.Copy(io.Discard, compressed) // what decompress did not need
+	_, err = io.Copy(io.Discard, compressed) // consume what decompress left unread
 	return err
 }

@@ -48,7 +48,8 @@ func compressibleBytes(n int) []byte {
 	return content
 }
 
-// TestChunkedBlobUpload: with interruptions, repetitions and a restart in between, and what is half written when the agent is killed does no harm.
+// TestChunkedBlobUpload covers interruptions, repeated chunks, a restart and a chunk half written
+// by a killed agent.
 func TestChunkedBlobUpload(t *testing.T) {
 	dir, ctx := t.TempDir(), context.Background()
 	content := compressibleBytes(100_000)
@@ -61,7 +62,7 @@ func TestChunkedBlobUpload(t *testing.T) {
 		}
 	}
 	add(0, 40_000, 40_000)
-	add(0, 40_000, 40_000) // its answer was lost
+	add(0, 40_000, 40_000) // the response was lost
 	if have, err := d.Add(ctx, "default", part, 50_000, compress(t, content[50_000:])); have != 40_000 || cluster.CodeOf(err) != cluster.CodeConflict {
 		t.Errorf("with a gap: %d, %v", have, err)
 	}
@@ -97,7 +98,7 @@ func TestChunkedBlobUpload(t *testing.T) {
 	if got, err := io.ReadAll(plain); err != nil || !bytes.Equal(got, content) {
 		t.Errorf("%d bytes, %v", len(got), err)
 	}
-	// Another node takes it as it is packed, and notices what is wrong with it.
+	// Another node takes the compressed blob, and detects corruption.
 	from.Seek(0, io.SeekStart)
 	other := newBlobStore(t, t.TempDir())
 	if err := other.Take(ctx, "default", part, from); err != nil || other.Has("default", part) != part.Size {
@@ -137,7 +138,7 @@ func TestInvalidBlobIsRejected(t *testing.T) {
 	}
 }
 
-// TestUnreferencedBlobsExpire once nobody has asked for it for a day.
+// TestUnreferencedBlobsExpire checks that unwanted blobs are removed a day after their last use.
 func TestUnreferencedBlobsExpire(t *testing.T) {
 	d, ctx := newBlobStore(t, t.TempDir()), context.Background()
 	var parts []cluster.ImagePart
@@ -160,7 +161,8 @@ func TestUnreferencedBlobsExpire(t *testing.T) {
 	}
 }
 
-// FuzzBlobChunk has pieces that are anything: none makes the depot keep what the digest does not say, or more than the part has.
+// FuzzBlobChunk checks that no chunk makes the store exceed a blob's size or accept a digest
+// mismatch.
 func FuzzBlobChunk(f *testing.F) {
 	content := []byte("some content that is packed")
 	part := partOf(content)

@@ -1,3 +1,5 @@
+// This file reads registry credentials from `docker login` files and credential helpers.
+
 package image
 
 import (
@@ -15,20 +17,21 @@ import (
 	"time"
 )
 
-// Credentials open a registry. They must not get into messages, labels or logs.
+// Credentials authenticate to a registry. They must never appear in messages, labels or logs.
 type Credentials struct {
 	Username, Password string
-	IdentityToken      string // in place of both, where a registry gave one
-	ServerAddress      string // the registry, by the name under which they were found
+	IdentityToken      string // replaces Username and Password, if the registry issued one
+	ServerAddress      string // the registry address under which they were found
 }
 
-// Keys say where a node has the credentials of registries. The zero Keys are what `docker login` left for the agent's own user.
+// Keys configures where a node finds registry credentials. The zero value uses the `docker login`
+// file of the agent's user.
 type Keys struct {
-	File   string // like that of `docker login`
-	Helper string // docker-credential-<Helper> is asked for what the file does not have
+	File   string // in the format of `docker login`
+	Helper string // docker-credential-<Helper> is run for registries not in the file
 }
 
-// For finds a registry's credentials; nil if there are none.
+// For returns the credentials for a registry, or nil if there are none.
 func (k Keys) For(ctx context.Context, domain string) (*Credentials, error) {
 	path := k.File
 	if path == "" && k.Helper == "" {
@@ -49,14 +52,16 @@ func (k Keys) For(ctx context.Context, domain string) (*Credentials, error) {
 	return nil, nil
 }
 
-// dockerConfig is what `docker login` left on a machine: credentials in a file, or the names of programs that keep them.
+// dockerConfig is the config.json written by `docker login`. It holds credentials, or names
+// credential helpers.
 type dockerConfig struct {
 	Auths       map[string]struct{ Auth, Username, Password, IdentityToken string }
-	CredsStore  string            // the program for all registries: docker-credential-<name>
-	CredHelpers map[string]string // the programs for particular ones
+	CredsStore  string            // default helper: docker-credential-<name>
+	CredHelpers map[string]string // helper by registry
 }
 
-// defaultDockerConfig is the file of the agent's own user, "" if there is none.
+// defaultDockerConfig returns the path of the config.json of the agent's user, or "" if it does not
+// exist.
 func defaultDockerConfig() string {
 	dir := os.Getenv("DOCKER_CONFIG")
 	if dir == "" {
@@ -85,7 +90,8 @@ func readDockerConfig(path string) (dockerConfig, error) {
 	return l, nil
 }
 
-// credentials finds a registry's credentials, in the order in which docker does; nil if there are none.
+// credentials looks up a registry's credentials in the same order as Docker. It returns nil if
+// there are none.
 func (c dockerConfig) credentials(ctx context.Context, domain string) (*Credentials, error) {
 	for address, helper := range c.CredHelpers {
 		if registryHost(address) == registryHost(domain) {
@@ -109,7 +115,7 @@ func (c dockerConfig) credentials(ctx context.Context, domain string) (*Credenti
 		switch {
 		case auth.Username != "" || auth.IdentityToken != "":
 			return &auth, nil
-		case c.CredsStore != "": // which has what the file only names
+		case c.CredsStore != "": // the file only names the registry; the helper has the secret
 			return runCredentialHelper(ctx, c.CredsStore, address)
 		}
 	}
@@ -119,7 +125,7 @@ func (c dockerConfig) credentials(ctx context.Context, domain string) (*Credenti
 	return nil, nil
 }
 
-// serverAddress is the name under which docker keeps the credentials of a registry.
+// serverAddress returns the key under which Docker stores a registry's credentials.
 func serverAddress(domain string) string {
 	if registryHost(domain) == "docker.io" {
 		return "https://index.docker.io/v1/"
@@ -127,10 +133,11 @@ func serverAddress(domain string) string {
 	return domain
 }
 
-// helperTimeout is how long a program may take to find credentials.
+// helperTimeout limits the run time of a credential helper.
 const helperTimeout = 30 * time.Second
 
-// runCredentialHelper has docker-credential-<name> find a registry's credentials; nil if it has none. What it prints may be secret, and is in no error.
+// runCredentialHelper gets a registry's credentials from docker-credential-<name>, or nil if it has
+// none. The helper's output may be secret, and is never included in errors.
 func runCredentialHelper(ctx context.Context, name, address string) (*Credentials, error) {
 	program := "docker-credential-" + name
 	failed := func(cause any) error {
@@ -168,7 +175,7 @@ func runCredentialHelper(ctx context.Context, name, address string) (*Credential
 	return &Credentials{Username: found.Username, Password: found.Secret, ServerAddress: address}, nil
 }
 
-// decodeAuth reads base64 of "user:password".
+// decodeAuth decodes a base64-encoded "user:password".
 func decodeAuth(text string) (user, password string, err error) {
 	pair, err := base64.StdEncoding.DecodeString(text)
 	user, password, ok := strings.Cut(string(pair), ":")
@@ -178,7 +185,8 @@ func decodeAuth(text string) (user, password string, err error) {
 	return user, strings.TrimRight(password, "\x00"), err
 }
 
-// registryHost is the registry an address means: docker.io has several names.
+// registryHost returns the registry host of an address, with Docker Hub's aliases normalized to
+// docker.io.
 func registryHost(address string) string {
 	_, after, ok := strings.Cut(address, "://")
 	if ok {

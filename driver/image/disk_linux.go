@@ -1,3 +1,5 @@
+// This file has the Linux file system helpers: disk space, syncing and overlayfs whiteouts.
+
 package image
 
 import (
@@ -16,7 +18,7 @@ func ownerOf(info os.FileInfo) (uid, gid int, ok bool) {
 	return int(stat.Uid), int(stat.Gid), true
 }
 
-// diskSpace is how many bytes a file system has left, and how many it has.
+// diskSpace returns the available and total bytes of a file system.
 func diskSpace(dir string) (left, all uint64) {
 	var s unix.Statfs_t
 	if unix.Statfs(dir, &s) != nil {
@@ -25,7 +27,7 @@ func diskSpace(dir string) (left, all uint64) {
 	return s.Bavail * uint64(s.Bsize), s.Blocks * uint64(s.Bsize)
 }
 
-// syncFS has all that was written to a file system be on its disk.
+// syncFS flushes the file system that contains dir.
 func syncFS(dir string) error {
 	file, err := os.Open(dir)
 	if err != nil {
@@ -35,19 +37,19 @@ func syncFS(dir string) error {
 	return unix.Syncfs(int(file.Fd()))
 }
 
-// bootID names the time since the machine has started.
+// bootID returns the ID of the host's current boot.
 func bootID() string {
 	id, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	return strings.TrimSpace(string(id))
 }
 
-// isWhiteout reports whether a file stands for one of a lower layer that is gone.
+// isWhiteout reports whether a file marks the deletion of a file in a lower layer.
 func isWhiteout(info os.FileInfo) bool {
 	stat, ok := info.Sys().(*syscall.Stat_t)
 	return ok && info.Mode()&os.ModeCharDevice != 0 && stat.Rdev == 0
 }
 
-// isOpaque reports whether a folder hides all that lower layers have in it.
+// isOpaque reports whether a directory hides its contents in lower layers.
 func isOpaque(root *os.Root, name string) bool {
 	dirPath, err := root.Open(name)
 	if err != nil {

@@ -1,5 +1,7 @@
 //go:build !linux
 
+// This file has the file system stubs for other platforms.
+
 package image
 
 import "os"

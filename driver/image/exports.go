@@ -1,3 +1,5 @@
+// This file serves the layers of Docker Engine's images to other nodes.
+
 package image
 
 import (
@@ -18,50 +20,54 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Exports are images of an engine that other nodes may have, as their registry gives them to everybody. An engine has layers only unpacked, and writes whole images:
-// it does so once for all layers that are asked for within a while. The methods may be called concurrently.
+// Exports serves Docker Engine's public images to other nodes. The engine keeps layers unpacked and
+// exports only whole images, so one export serves all layer requests for a while. It is safe for
+// concurrent use.
 //
-//	images/HEX   what is known of an image, by its ID in the engine
-//	saved/       what the engine wrote, while others read it
+//	images/HEX  an image's metadata, by its ID in the engine
+//	saved/      exports that are being read
 type Exports struct {
 	dir         string
 	engine      Engine
 	layerServer *layerServer
-	locks       Locks // "save" is held by who has the engine write: it does one thing at a time for others
+	locks       Locks // "save" limits the engine to one export at a time
 
 	mu      sync.Mutex
 	images  map[string]exportedImage // by ID
 	saved   map[string]*savedImage   // by ID
-	lookups int                      // how often others have looked for layers
+	lookups int                      // number of layer lookups by peers
 }
 
-// Engine writes its images.
+// Engine exports Docker Engine's images.
 type Engine interface {
-	// MaySave says why an image should not be written now. The error wraps fs.ErrNotExist if it is gone.
+	// MaySave returns an error if the image should not be exported now. The error wraps
+	// fs.ErrNotExist if the image is gone.
 	MaySave(ctx context.Context, id string) error
 	// Save writes an image as `docker save` does.
 	Save(ctx context.Context, id string, to io.Writer) error
 }
 
 type exportedImage struct {
-	Names      []string // complete ones, as tasks name it
-	Shared     *Shared  // on disk alone
+	Names      []string // full names, as tasks reference them
+	Shared     *Shared  // only on disk
 	config     digest.Digest
 	layers     []digest.Digest
-	lastWanted int // the higher, the later somebody asked for layers of which this image has the most
+	lastWanted int // sequence number of the latest lookup that this image matched best
 }
 
-// savedImage is an image that the engine wrote.
+// savedImage is an image that the engine has exported.
 type savedImage struct {
 	*Source
 	users      int
-	closeTimer *time.Timer // closes it, once nobody reads
+	closeTimer *time.Timer // closes it after the last reader is done
 }
 
-// savedImageTTL is how long what an engine wrote stays after somebody read it, who may want another layer.
+// savedImageTTL is how long an export is kept after a read, because the peer may request another
+// layer.
 const savedImageTTL = 30 * time.Second
 
-// OpenExports opens the record of an engine's images, or makes one. An error is beside one that works, and lacks what cannot be read.
+// OpenExports opens the list of shared images in dir, creating it if necessary. The result is
+// usable even with an error, but lacks the unreadable entries.
 func OpenExports(dir string, engine Engine) (*Exports, error) {
 	e := &Exports{dir: dir, engine: engine, layerServer: newLayerServer(), images: map[string]exportedImage{}, saved: map[string]*savedImage{}}
 	err := errors.Join(os.RemoveAll(filepath.Join(dir, savedDir)), os.MkdirAll(filepath.Join(dir, savedDir), 0o700), os.MkdirAll(filepath.Join(dir, imagesDir), 0o700))
@@ -69,7 +75,7 @@ func OpenExports(dir string, engine Engine) (*Exports, error) {
 	err = errors.Join(err, readErr)
 	for _, file := range files {
 		id := "sha256:" + file.Name()
-		if digest.Digest(id).Validate() != nil { // it was being written when the agent ended
+		if digest.Digest(id).Validate() != nil { // a temporary file left when the agent exited
 			err = errors.Join(err, os.Remove(e.path(id)))
 			continue
 		}
@@ -86,7 +92,7 @@ func OpenExports(dir string, engine Engine) (*Exports, error) {
 	return e, err
 }
 
-// savedDir is beside imagesDir.
+// savedDir is a sibling of imagesDir.
 const savedDir = "saved"
 
 func (e *Exports) path(id string) string {
@@ -104,7 +110,7 @@ func (e *Exports) read(id string) (one exportedImage, err error) {
 	return one, err
 }
 
-// summary is what is kept in memory.
+// summary returns the part that is kept in memory.
 func (e exportedImage) summary() exportedImage {
 	return exportedImage{Names: e.Names, config: digest.FromBytes(e.Shared.Config), layers: e.Shared.Layers()}
 }
@@ -123,7 +129,7 @@ func (e *Exports) write(id string, one exportedImage) error {
 	return err
 }
 
-// Add lets other nodes have an image of the engine, under a complete name, which means no other from then on.
+// Add shares an image under a full name, and removes that name from all other images.
 func (e *Exports) Add(id, name string, found Shared) error {
 	if digest.Digest(id).Validate() != nil || found.size() > maxSharedSize {
 		return nil
@@ -148,14 +154,15 @@ func (e *Exports) Add(id, name string, found Shared) error {
 	return errors.Join(append(errs, e.write(id, exportedImage{Names: names, Shared: &found}))...)
 }
 
-// Is reports whether an image of the engine is known to be what a registry says. Newer engines make up an ID for what they load.
+// Is reports whether the engine's image id is known to be the resolved image. Newer engines assign
+// their own IDs to loaded images.
 func (e *Exports) Is(id string, found *Offer) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return found.Is(id) || id != "" && e.images[id].config == digest.FromBytes(found.Config)
 }
 
-// Remove ends that other nodes may have an image.
+// Remove stops sharing an image.
 func (e *Exports) Remove(id string) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -166,7 +173,8 @@ func (e *Exports) Remove(id string) error {
 	return ignoreNotExist(os.Remove(e.path(id)))
 }
 
-// Shares is like [Store.Shares]. The engine is not asked: people may have removed what it had.
+// Shares is like [Store.Shares]. It does not query the engine, so an image may have been removed
+// externally.
 func (e *Exports) Shares(name string, layers []digest.Digest) (found *Shared, has []bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -189,7 +197,7 @@ func (e *Exports) Shares(name string, layers []digest.Digest) (found *Shared, ha
 			best, limit = id, own
 		}
 	}
-	if limit > 0 { // who looks then takes them one by one, of which other images may have some too
+	if limit > 0 { // the peer will request the layers one by one, and other images may contain some of them
 		e.lookups++
 		one := e.images[best]
 		one.lastWanted = e.lookups
@@ -239,7 +247,7 @@ func (e *Exports) WriteLayer(ctx context.Context, layer digest.Digest, to io.Wri
 	})
 }
 
-// acquire has the engine write an image, unless it has a moment ago. Who gets one leaves it.
+// acquire exports an image, or reuses a recent export. The caller must call release.
 func (e *Exports) acquire(ctx context.Context, id string) (*savedImage, error) {
 	release, err := e.locks.Acquire(ctx, "save")
 	if err != nil {
@@ -256,14 +264,14 @@ func (e *Exports) acquire(ctx context.Context, id string) (*savedImage, error) {
 	if one != nil {
 		return one, nil
 	}
-	if err := e.engine.MaySave(ctx, id); err != nil { // others may have taken the room while it waited
+	if err := e.engine.MaySave(ctx, id); err != nil { // other exports may have used the disk space in the meantime
 		return nil, err
 	}
 	file, err := os.CreateTemp(filepath.Join(e.dir, savedDir), "image-")
 	if err != nil {
 		return nil, err
 	}
-	defer os.Remove(file.Name()) // who has it open goes on reading
+	defer os.Remove(file.Name()) // the open file stays readable
 	err = errors.Join(e.engine.Save(ctx, id, file), file.Close())
 	var from *Source
 	if err == nil {
@@ -281,7 +289,7 @@ func (e *Exports) acquire(ctx context.Context, id string) (*savedImage, error) {
 	return one, nil
 }
 
-// release says that somebody has read what he wanted.
+// release ends a use of an export.
 func (e *Exports) release(id string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -20,12 +20,12 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// fakeEngine is an engine with images of two layers.
+// fakeEngine is an Engine whose images have two layers.
 type fakeEngine struct {
-	images map[string][2]string // what is in the layers, by ID
+	images map[string][2]string // layer contents by image ID
 	saves  atomic.Int32
-	ready  chan struct{} // nil, or it writes nothing before
-	full   atomic.Bool   // its disk
+	ready  chan struct{} // if not nil, Save waits for it
+	full   atomic.Bool   // the disk is full
 }
 
 func (e *fakeEngine) MaySave(_ context.Context, id string) error {
@@ -78,13 +78,13 @@ func openExports(t *testing.T, dir string, e *fakeEngine) *Exports {
 	return x
 }
 
-// TestConcurrentLayerRequestsShareOneExport for all who want layers of it at a time, and they hear that it comes.
+// TestConcurrentLayerRequestsShareOneExport also checks that waiting peers get keepalives.
 func TestConcurrentLayerRequestsShareOneExport(t *testing.T) {
 	e := &fakeEngine{images: map[string][2]string{}, ready: make(chan struct{})}
 	dir := t.TempDir()
 	texts := [2]string{randomString(100_000), randomString(100_000)}
 	e.add(t, openExports(t, dir, e), "registry.example/app:1", texts)
-	x := openExports(t, dir, e) // as after a restart
+	x := openExports(t, dir, e) // simulate a restart
 	x.layerServer.keepaliveInterval = time.Millisecond
 	var all sync.WaitGroup
 	flushed := make(chan struct{}, 100)
@@ -119,7 +119,8 @@ func TestConcurrentLayerRequestsShareOneExport(t *testing.T) {
 	}
 }
 
-// TestQueuedExportRechecksDiskSpace: an engine writes one image after another, and each takes of what the disk had when all of them were asked for.
+// TestQueuedExportRechecksDiskSpace checks that an export sees the disk space used by the one
+// before it.
 func TestQueuedExportRechecksDiskSpace(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
@@ -142,7 +143,7 @@ func TestQueuedExportRechecksDiskSpace(t *testing.T) {
 	})
 }
 
-// flushRecorder is what comes over a connection.
+// flushRecorder is a buffer that signals each Flush.
 type flushRecorder struct {
 	bytes.Buffer
 	flushed chan struct{}
@@ -155,7 +156,8 @@ func (r *flushRecorder) Flush() {
 	}
 }
 
-// TestExportNameMapsToOneImage, and the layers of others are given as long as the engine has them.
+// TestExportNameMapsToOneImage also checks that a replaced image's layers are served while the
+// engine has them.
 func TestExportNameMapsToOneImage(t *testing.T) {
 	e := &fakeEngine{images: map[string][2]string{}}
 	dir := t.TempDir()
@@ -166,7 +168,7 @@ func TestExportNameMapsToOneImage(t *testing.T) {
 	e.add(t, x, "app:2", [2]string{a, c})
 	written, err := os.ReadFile(x.path(old))
 	if err == nil {
-		err = os.WriteFile(x.path(old)+".new", written, 0o600) // as when the agent ends before it is in its place
+		err = os.WriteFile(x.path(old)+".new", written, 0o600) // as if the agent exited before the rename
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -208,7 +210,8 @@ func TestExportNameMapsToOneImage(t *testing.T) {
 	}
 }
 
-// TestExportPrefersRequestedImage, and no other image upon the same layer, which may be much larger.
+// TestExportPrefersRequestedImage checks that another image with the same layer, which may be much
+// larger, is not exported.
 func TestExportPrefersRequestedImage(t *testing.T) {
 	e := &fakeEngine{images: map[string][2]string{}}
 	x := openExports(t, t.TempDir(), e)
@@ -226,7 +229,8 @@ func TestExportPrefersRequestedImage(t *testing.T) {
 	}
 }
 
-// TestLayerServerLimitsConcurrency: who waits hears that they come, and is told to ask elsewhere when others do not read on.
+// TestLayerServerLimitsConcurrency checks that a queued peer gets keepalives, and times out if the
+// others stall.
 func TestLayerServerLimitsConcurrency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o, done := newLayerServer(), make(chan struct{})

@@ -1,3 +1,5 @@
+// This file looks up files in an image's layers without mounting them.
+
 package image
 
 import (
@@ -8,13 +10,14 @@ import (
 	"strings"
 )
 
-// Lstat is a file of the image as its containers see it, found without any. Links in the path to it are not followed.
+// Lstat returns information about a file as the image's containers would see it, without creating
+// one. It does not follow symbolic links in the path.
 func (i Image) Lstat(name string) (fs.FileInfo, error) {
 	info, _, err := i.find(name)
 	return info, err
 }
 
-// Readlink is what a link of the image says.
+// Readlink returns the target of a symbolic link in the image.
 func (i Image) Readlink(name string) (string, error) {
 	_, layer, err := i.find(name)
 	if err != nil {
@@ -42,7 +45,7 @@ func (i Image) Open(name string) (fs.File, error) {
 
 func layerPath(name string) string { return path.Join(".", strings.TrimLeft(path.Clean(name), "/")) }
 
-// find looks through the layers, the uppermost first, until one has the file or hides those below.
+// find searches the layers from the top, until one contains the file or hides the lower layers.
 func (i Image) find(name string) (info fs.FileInfo, layer string, err error) {
 	notFound := &fs.PathError{Op: "find", Path: name, Err: fs.ErrNotExist}
 	for _, layer := range slices.Backward(i.Layers) {
@@ -59,14 +62,15 @@ func (i Image) find(name string) (info fs.FileInfo, layer string, err error) {
 	return nil, "", notFound
 }
 
-// statInLayer finds a file in one layer; nil if it has none. hidden says that the layer hides what lower ones have there.
+// statInLayer returns a file's information in one layer, or nil if the layer lacks it. hidden
+// reports that the layer hides this path in lower layers.
 func statInLayer(layer, name string) (info fs.FileInfo, hidden bool, err error) {
 	root, err := os.OpenRoot(layer)
 	if err != nil {
 		return nil, false, err
 	}
 	defer root.Close()
-	for at := 0; at >= 0; { // one folder after the other
+	for at := 0; at >= 0; { // one path component at a time
 		part := name
 		next := strings.IndexByte(name[at:], '/')
 		if next >= 0 {

@@ -1,3 +1,5 @@
+// This file implements image reference counting and garbage collection.
+
 package image
 
 import (
@@ -18,28 +20,29 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Use says who needs an image.
+// Use identifies the holder of an image.
 type Use struct {
-	By string // "<alloc>/…": who holds it until they release it, or their allocation is not known any more
-	// Slot names what newer versions of itself replace, such as a task of a job. While somebody holds an image for it, the one before stays too.
+	By string // "<alloc>/…"; the hold lasts until it is released or the allocation is unknown
+	// Slot identifies something whose versions replace each other, such as a task of a job. While
+	// an image is held for a slot, the slot's previous image is kept too.
 	Slot string
 }
 
-// refCounts say who uses which image.
+// refCounts is the persistent record of image names and users.
 type refCounts struct {
-	Names  map[string]string      // image IDs by complete names
-	Pushed map[string]string      `json:",omitempty"` // likewise of images that people gave the cluster, by namespace and name
+	Names  map[string]string      // image ID by full name
+	Pushed map[string]string      `json:",omitempty"` // image ID by namespace and name, for pushed images
 	Holds  map[string]imageHold   // by holder
 	Slots  map[string]slotHistory // by slot
-	Used   map[string]time.Time   // when an image was last held or found, by ID
+	Used   map[string]time.Time   // last use by image ID
 }
 
 type imageHold struct{ Image, Slot string }
 
-// slotHistory has the newest image of what is replaced by newer versions, and the one before.
+// slotHistory holds the current and previous image of a slot.
 type slotHistory struct {
 	Now, Before string
-	Left        time.Time `json:",omitzero"` // when somebody last released an image that was held for it
+	Left        time.Time `json:",omitzero"` // when an image held for the slot was last released
 }
 
 func (r *refCounts) init() {
@@ -60,7 +63,7 @@ func (r *refCounts) init() {
 	}
 }
 
-// hold reports whether something changed that should be kept.
+// hold records a use of an image, and reports whether the change must be persisted.
 func (r *refCounts) hold(u Use, id string, now time.Time) bool {
 	r.Used[id] = now
 	if u.By == "" || r.Holds[u.By] == (imageHold{id, u.Slot}) {
@@ -89,7 +92,7 @@ func (r *refCounts) release(by string, now time.Time) bool {
 	return ok
 }
 
-// prune keeps nothing of images that are not there.
+// prune removes the entries of images that no longer exist.
 func (r *refCounts) prune(exists func(id string) bool) {
 	maps.DeleteFunc(r.Names, func(_, id string) bool { return !exists(id) })
 	maps.DeleteFunc(r.Pushed, func(_, id string) bool { return !exists(id) })
@@ -97,7 +100,8 @@ func (r *refCounts) prune(exists func(id string) bool) {
 	maps.DeleteFunc(r.Used, func(id string, _ time.Time) bool { return !exists(id) })
 }
 
-// expireSlots forgets slots for which nobody has held an image since a time, and reports whether there were any: each launch of a job has its own.
+// expireSlots removes the slots that have not been held after since, and reports whether there were
+// any. Each launch of a job has its own slot.
 func (r *refCounts) expireSlots(since time.Time) bool {
 	taken := map[string]bool{}
 	for _, h := range r.Holds {
@@ -108,7 +112,8 @@ func (r *refCounts) expireSlots(since time.Time) bool {
 	return len(r.Slots) < before
 }
 
-// unused are the images that nobody has needed since a time, the longest unused first: neither those that somebody holds, nor the ones before these.
+// unused returns the images that were not used after since, least recently used first. It excludes
+// held images and their predecessors.
 func (r *refCounts) unused(since time.Time) []string {
 	needed := map[string]bool{}
 	for _, h := range r.Holds {
@@ -127,17 +132,18 @@ func (r *refCounts) unused(since time.Time) []string {
 	return all
 }
 
-// minImageAge is how long what just came stays, however full the disk is: somebody is about to hold it.
+// minImageAge protects a new image even on a full disk, because a task is about to hold it.
 const minImageAge = time.Minute
 
-// partialBlobTTL is how long the beginning of a layer waits for somebody who wants the rest.
+// partialBlobTTL is how long a partial download is kept for resuming.
 const partialBlobTTL = 24 * time.Hour
 
-// slotTTL is how long the version before is known of what has no image, where images stay for as long as there is room.
+// slotTTL is how long an unused slot is remembered if images have no removal delay.
 const slotTTL = 24 * time.Hour
 
-// Run removes what nobody needs: images that nobody has held for the delay, or for a minute while the disk is nearly full, and holds of allocations that are
-// not known. A delay of 0 keeps images while there is room. It ends with ctx.
+// Run garbage collects until ctx is canceled. It releases the holds of unknown allocations, and
+// removes images that have been unused for delay, or for a minute if the disk is nearly full. A
+// delay of 0 keeps images as long as there is space.
 func (s *Store) Run(ctx context.Context, delay time.Duration, known func(alloc cluster.ID) bool) {
 	interval := time.Minute
 	if delay > 0 {
@@ -161,7 +167,7 @@ func (s *Store) Run(ctx context.Context, delay time.Duration, known func(alloc c
 	}
 }
 
-// syncLayers has the layers that came in this boot be on the disk for sure.
+// syncLayers flushes the layers unpacked during this boot to disk, and marks them as durable.
 func (s *Store) syncLayers() error {
 	entries, err := os.ReadDir(filepath.Join(s.dir, layersDir))
 	if err != nil {
@@ -186,7 +192,7 @@ func (s *Store) syncLayers() error {
 	for _, chain := range unsynced {
 		path := filepath.Join(s.dir, layersDir, chain, "layer")
 		if err := os.WriteFile(path+".new", content, 0o600); err != nil {
-			if errors.Is(err, os.ErrNotExist) { // it was removed meanwhile
+			if errors.Is(err, os.ErrNotExist) { // removed concurrently
 				continue
 			}
 			return err
@@ -239,7 +245,7 @@ func (s *Store) gc(now time.Time, delay time.Duration, known func(cluster.ID) bo
 	return errors.Join(append(errs, s.removeLayers(wanted), s.removeBlobs(now))...)
 }
 
-// nameLocked is a name of an image, or its ID.
+// nameLocked returns a name of the image, or its ID if it has none.
 func (s *Store) nameLocked(id string) string {
 	for _, name := range slices.Sorted(maps.Keys(s.refs.Names)) {
 		if s.refs.Names[name] == id {
@@ -249,7 +255,7 @@ func (s *Store) nameLocked(id string) string {
 	return id
 }
 
-// removeLayers removes those that no image has.
+// removeLayers removes the layers that no image uses.
 func (s *Store) removeLayers(wanted map[string]int) error {
 	entries, err := os.ReadDir(filepath.Join(s.dir, layersDir))
 	for _, entry := range entries {
@@ -260,7 +266,7 @@ func (s *Store) removeLayers(wanted map[string]int) error {
 	return err
 }
 
-// removeLayer removes a layer, unless an image that has it came meanwhile, or is on its way.
+// removeLayer removes a layer, unless an image that was added meanwhile or is being pulled uses it.
 func (s *Store) removeLayer(chain string) error {
 	s.mu.Lock()
 	needed := s.pendingLayers[chain] > 0
@@ -279,7 +285,7 @@ func (s *Store) removeLayer(chain string) error {
 	return os.RemoveAll(trash)
 }
 
-// removeBlobs removes beginnings of layers that nobody came back for.
+// removeBlobs removes expired partial downloads.
 func (s *Store) removeBlobs(now time.Time) error {
 	entries, err := os.ReadDir(filepath.Join(s.dir, blobsDir))
 	for _, entry := range entries {

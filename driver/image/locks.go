@@ -1,3 +1,5 @@
+// This file implements named locks.
+
 package image
 
 import (
@@ -5,7 +7,7 @@ import (
 	"sync"
 )
 
-// Locks are held by name, one holder at a time for each. The zero Locks are ready for use.
+// Locks is a set of named mutexes. The zero value is ready to use.
 type Locks struct {
 	mu   sync.Mutex
 	held map[string]*namedLock
@@ -16,7 +18,7 @@ type namedLock struct {
 	token chan struct{}
 }
 
-// Acquire waits for a name to be free, until ctx ends.
+// Acquire locks name. It blocks until the lock is free or ctx is canceled.
 func (l *Locks) Acquire(ctx context.Context, name string) (release func(), err error) {
 	l.mu.Lock()
 	l2 := l.held[name]

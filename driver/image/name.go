@@ -1,3 +1,5 @@
+// This file parses image names and explains pull errors.
+
 package image
 
 import (
@@ -13,7 +15,7 @@ import (
 	"github.com/cluster/cluster/driver/internal/cause"
 )
 
-// Parse reads an image's name as people write it; a scheme before it is tolerated.
+// Parse parses and normalizes an image name. It ignores a leading URL scheme.
 func Parse(text string) (reference.Named, error) {
 	name := text
 	for _, scheme := range []string{"https://", "http://", "docker://"} {
@@ -26,23 +28,25 @@ func Parse(text string) (reference.Named, error) {
 	return reference.TagNameOnly(ref), nil
 }
 
-// Latest reports whether the name may mean another image tomorrow without being changed.
+// Latest reports whether ref has the tag "latest" and no digest, so that its image is expected to
+// change.
 func Latest(ref reference.Named) bool {
 	tagged, ok := ref.(reference.Tagged)
 	_, digested := ref.(reference.Digested)
 	return ok && !digested && tagged.Tag() == "latest"
 }
 
-// errPeerTransfer is that another node has an image, which did not come from there.
+// errPeerTransfer means that a peer has the image, but fetching it failed.
 var errPeerTransfer = errors.New("another node has the image")
 
-// Ungiven adds to why a registry cannot be reached why the image did not come from another node either. Whatever that is, trying again may cure it.
+// Ungiven combines the error of an unreachable registry with the error from fetching the image from
+// a peer. The result is retryable, whatever the peer's error is.
 func Ungiven(err, otherErr error) error {
 	return fmt.Errorf("%w; %w: %v", err, errPeerTransfer, otherErr)
 }
 
-// PullError says in words why an image cannot be had, by what a registry said or by an engine's text of that, which has no codes. What trying again
-// cannot cure wraps driver.ErrInvalid.
+// PullError explains a failed pull, based on the registry's status code or on the engine's message,
+// which has no code. Errors that a retry cannot fix wrap driver.ErrInvalid.
 func PullError(ref reference.Named, err error) error {
 	if err == nil {
 		return nil
@@ -56,7 +60,7 @@ func explainPull(ref reference.Named, err error) error {
 	if regErr, ok := errors.AsType[*transport.Error](err); ok {
 		status = regErr.StatusCode
 	}
-	if errors.Is(err, errPeerTransfer) { // what is said is not the registry's alone
+	if errors.Is(err, errPeerTransfer) { // the text is not only the registry's
 		text = ""
 	}
 	contains := func(words ...string) bool {

@@ -1,3 +1,5 @@
+// This file decides which layers to fetch from peers instead of the registry.
+
 package image
 
 import (
@@ -14,12 +16,14 @@ import (
 	oci "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
-// Sight is what a node sees of images that others have. The zero Sight is nothing.
+// Sight describes the images and layers available from peers. The zero value means none.
 type Sight struct {
-	Image *Shared // of the name that was asked for; nil: nobody has it
-	// Open reads a layer, packed as layers are; nil if nobody has any. The error wraps fs.ErrNotExist if nobody has this one.
+	Image *Shared // the image with the requested name; nil if no peer has it
+	// Open reads a compressed layer. It is nil if no peer has any of the layers. The error wraps
+	// fs.ErrNotExist if no peer has this one.
 	Open func(ctx context.Context, layer digest.Digest) (io.ReadCloser, error)
-	// Costly are layers that engines alone have, which write a whole image for any of them. Ready says that there are others.
+	// Costly lists the layers that only Docker Engine peers have, which must export a whole image
+	// to serve one. Ready is true if other layers are available too.
 	Costly []digest.Digest
 	Ready  bool
 }
@@ -32,13 +36,16 @@ func (s Sight) open(ctx context.Context, layer digest.Digest) (io.ReadCloser, er
 }
 
 const (
-	// maxExportSize is how large an image may be, packed, that another node's engine writes where its registry answers as well.
+	// maxExportSize is the largest compressed image that a peer's engine is asked to export while
+	// the registry is reachable.
 	maxExportSize = 1 << 30
-	// peerPrepareTimeout is how long another node may prepare a layer where the image's registry answers as well.
+	// peerPrepareTimeout is how long a peer may take to prepare a layer while the registry is
+	// reachable.
 	peerPrepareTimeout = time.Minute
 )
 
-// preferRegistry is what of a sight is worth taking where the registry answers as well: costly layers if they are most of the image, and none that is long in coming.
+// preferRegistry restricts s for when the registry is reachable. Costly layers are used only if
+// they make up most of the image, and slow layers time out.
 func (s Sight) preferRegistry(m oci.Manifest, layers []digest.Digest) Sight {
 	if s.Open == nil || len(m.Layers) != len(layers) {
 		return s
@@ -57,7 +64,7 @@ func (s Sight) preferRegistry(m oci.Manifest, layers []digest.Digest) Sight {
 	if len(skipped) > 0 && !s.Ready {
 		return Sight{Image: s.Image}
 	}
-	open, slow := s.Open, new(atomic.Bool) // an engine was too slow, and would be for other layers
+	open, slow := s.Open, new(atomic.Bool) // an engine timed out, and would for other layers too
 	s.Open = func(ctx context.Context, layer digest.Digest) (io.ReadCloser, error) {
 		written := slices.Contains(s.Costly, layer)
 		if slices.Contains(skipped, layer) || written && slow.Load() {
@@ -76,18 +83,18 @@ func (s Sight) preferRegistry(m oci.Manifest, layers []digest.Digest) Sight {
 	return s
 }
 
-// idleTimeoutReader reads a layer that comes soon, or not at all: until it comes there is a sign of life now and then.
+// idleTimeoutReader fails if only keepalives have arrived by the deadline.
 type idleTimeoutReader struct {
 	io.ReadCloser
 	deadline  time.Time
-	onTimeout func() // is called when it did not come
+	onTimeout func() // called when the deadline is missed
 	read      int
 }
 
 func (r *idleTimeoutReader) Read(b []byte) (int, error) {
 	n, err := r.ReadCloser.Read(b)
 	r.read += n
-	if err == nil && r.read < 1<<10 && time.Now().After(r.deadline) { // signs of life are far less
+	if err == nil && r.read < 1<<10 && time.Now().After(r.deadline) { // keepalives add up to far less
 		r.onTimeout()
 		err = errors.New("timed out waiting for another node to prepare the layer")
 	}

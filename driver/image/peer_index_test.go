@@ -15,7 +15,8 @@ import (
 	oci "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
-// TestEngineLayersAreUsedOnlyForMostOfImage, where the registry answers as well: another node's engine would write a large image for a small layer.
+// TestEngineLayersAreUsedOnlyForMostOfImage checks that a peer's engine does not export a large
+// image for a small layer while the registry is reachable.
 func TestEngineLayersAreUsedOnlyForMostOfImage(t *testing.T) {
 	low, high := digest.FromString("low"), digest.FromString("high")
 	layers := []digest.Digest{low, high}
@@ -27,7 +28,7 @@ func TestEngineLayersAreUsedOnlyForMostOfImage(t *testing.T) {
 		missing []digest.Digest
 		costly  []digest.Digest
 		ready   bool
-		want    string // what is taken
+		want    string // the layers taken from the peer
 	}{
 		"all of it":                   {sizes(90, 10), layers, layers, false, "low high"},
 		"a small part":                {sizes(90, 10), layers[1:], layers[1:], false, ""},
@@ -70,7 +71,7 @@ func TestSlowPeerLayerTimesOut(t *testing.T) {
 	}
 }
 
-// keepaliveReader is a layer of an engine that has an image to write before: there are but signs of life.
+// keepaliveReader simulates an engine that is still exporting: it yields only keepalives.
 type keepaliveReader struct{}
 
 func (keepaliveReader) Read(b []byte) (int, error) {
@@ -80,7 +81,7 @@ func (keepaliveReader) Read(b []byte) (int, error) {
 
 func (keepaliveReader) Close() error { return nil }
 
-// TestSlowEngineTimesOutOnce, and not for each layer anew.
+// TestSlowEngineTimesOutOnce checks that the timeout is not repeated for each layer.
 func TestSlowEngineTimesOutOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		layers := []digest.Digest{digest.FromString("low"), digest.FromString("high")}

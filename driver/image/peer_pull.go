@@ -1,3 +1,5 @@
+// This file pulls images into Docker Engine with layers from other nodes (peers).
+
 package image
 
 import (
@@ -16,13 +18,15 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// Carrier brings images of registries to an engine, with the layers that other nodes have. Its methods may be called concurrently.
+// Carrier pulls registry images into Docker Engine, using layers from peers. It is safe for
+// concurrent use.
 type Carrier struct {
 	dir   string
 	peers Neighbours
 }
 
-// OpenCarrier opens a carrier. What is on its way is in a folder of its own, which begins empty. An error is beside one that works once the folder can be written.
+// OpenCarrier returns a [Carrier] that keeps downloads in dir, which it first clears. The result is
+// returned even with an error, and works once dir is writable.
 func OpenCarrier(dir string, from Neighbours) (*Carrier, error) {
 	err := os.RemoveAll(dir)
 	if err != nil {
@@ -31,7 +35,8 @@ func OpenCarrier(dir string, from Neighbours) (*Carrier, error) {
 	return &Carrier{dir: dir, peers: from}, err
 }
 
-// Ask finds out what a name means at its registry, which must want no credentials. away says that it could not be reached. Who gets an offer closes it.
+// Ask resolves an image name at its registry, without credentials. unreachable reports that the
+// registry could not be reached. The caller must close the result.
 func (c *Carrier) Ask(ctx context.Context, r Registries, ref reference.Named) (found *Offer, unreachable bool, err error) {
 	found, unreachable, err = r.resolve(ctx, ref, nil)
 	if err == nil && !found.isPublic() {
@@ -41,7 +46,7 @@ func (c *Carrier) Ask(ctx context.Context, r Registries, ref reference.Named) (f
 	return found, unreachable, err
 }
 
-// Told is the image that another node took from its registry under a name, nil if there is none.
+// Told returns the image that a peer pulled under this name, or nil if there is none.
 func (c *Carrier) Told(ctx context.Context, ref reference.Named) *Offer {
 	found := findOnPeers(ctx, c.peers, ref)
 	if found == nil {
@@ -50,15 +55,16 @@ func (c *Carrier) Told(ctx context.Context, ref reference.Named) *Offer {
 	return &Offer{Shared: *found}
 }
 
-// Registry reports whether the image's registry can be asked for its layers.
+// Registry reports whether the image's layers can be downloaded from its registry.
 func (o *Offer) Registry() bool { return len(o.endpoints) > 0 }
 
-// Is reports whether an engine means the image by an ID: the digest of its configuration, or of what leads there.
+// Is reports whether an engine's image ID refers to this image. The ID is the digest of the
+// configuration, a manifest or an index.
 func (o *Offer) Is(id string) bool {
 	return id != "" && slices.ContainsFunc(slices.Concat(o.Manifests, [][]byte{o.Config}), func(text []byte) bool { return digest.FromBytes(text).String() == id })
 }
 
-// Begins is how many of the image's layers others begin with, the lowest first.
+// Begins returns how many of the image's lowest layers match the start of others.
 func (o *Offer) Begins(others []string) (n int) {
 	for i, layer := range o.Layers() {
 		if i >= len(others) || others[i] != layer.String() {
@@ -69,7 +75,8 @@ func (o *Offer) Begins(others []string) (n int) {
 	return n
 }
 
-// Look finds out whether it is worth taking any of an image's layers from other nodes, but for the lowest ones, which the engine has.
+// Look reports whether any of the image's layers are worth fetching from peers. It skips the lowest
+// baseLayers layers, which the engine has.
 func (c *Carrier) Look(ctx context.Context, found *Offer, baseLayers int) bool {
 	missing := found.Layers()[baseLayers:]
 	if len(missing) > 0 {
@@ -81,8 +88,8 @@ func (c *Carrier) Look(ctx context.Context, found *Offer, baseLayers int) bool {
 	return found.peerLayers.Open != nil
 }
 
-// Carry has load take an image under a name from an archive as `docker save` makes it, without its lowest layers. The others come from other nodes, as far as Look has
-// found them there, and else from the registry.
+// Carry passes load a `docker save` archive of the image under name, without its lowest baseLayers
+// layers. Layers come from peers if [Carrier.Look] found them there, and otherwise from the registry.
 func (c *Carrier) Carry(ctx context.Context, found *Offer, name string, baseLayers int, load func(write func(context.Context, io.Writer) error) error, onProgress func(string)) error {
 	layers := found.Layers()
 	if found.Registry() && len(found.manifest.Layers) != len(layers) {
@@ -127,13 +134,13 @@ func (c *Carrier) Carry(ctx context.Context, found *Offer, name string, baseLaye
 	}
 	return load(func(ctx context.Context, to io.Writer) error {
 		group, ctx := errgroup.WithContext(ctx)
-		group.SetLimit(maxParallelLayers + 1) // one writes
+		group.SetLimit(maxParallelLayers + 1) // plus one for the writer
 		ready := make([]chan *tempBlob, len(layers))
 		for i := range ready {
 			ready[i] = make(chan *tempBlob)
 		}
 		group.Go(func() error {
-			var next *tempBlob // that is to be written
+			var next *tempBlob // the layer to write next
 			defer func() {
 				if next != nil {
 					next.Close()
@@ -168,7 +175,7 @@ func (c *Carrier) Carry(ctx context.Context, found *Offer, name string, baseLaye
 					return fmt.Errorf("layer %d of %d: %w", i+1, len(layers), err)
 				}
 				select {
-				case ready[i] <- file: // no more are on the disk than are fetched at a time, and the one that is written
+				case ready[i] <- file: // unbuffered, so the disk holds only the layers being fetched or written
 					return nil
 				case <-ctx.Done():
 					return errors.Join(context.Cause(ctx), file.Close())
@@ -179,7 +186,8 @@ func (c *Carrier) Carry(ctx context.Context, found *Offer, name string, baseLaye
 	})
 }
 
-// spoolLayer has a layer in a file, unpacked but for its archive: an archive says how long it is before it begins. It reads to the end, and closes.
+// spoolLayer decompresses a layer to a temporary file, because a tar header needs the size in
+// advance. It reads compressed to the end and closes it.
 func spoolLayer(ctx context.Context, dir string, layer digest.Digest, compressed io.ReadCloser) (_ *tempBlob, err error) {
 	defer compressed.Close()
 	content, err := decompress(compressed)

@@ -15,7 +15,7 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// limitedWriter takes so many bytes.
+// limitedWriter fails after the given number of bytes.
 type limitedWriter int
 
 func (w *limitedWriter) Write(b []byte) (int, error) {
@@ -25,7 +25,7 @@ func (w *limitedWriter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// TestUnconsumedLayersAreClosed: an engine may go when the next one is ready for it.
+// TestUnconsumedLayersAreClosed covers an engine that stops reading when the next layer is ready.
 func TestUnconsumedLayersAreClosed(t *testing.T) {
 	dir, content := t.TempDir(), "what is in the layer"
 	c, err := OpenCarrier(dir, nil)

@@ -1,3 +1,5 @@
+// This file sends layers to other nodes, with a concurrency limit and keepalives.
+
 package image
 
 import (
@@ -9,19 +11,22 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// layerServer sends layers to other nodes, a few at a time: each takes a core and some memory.
+// layerServer sends layers to peers. It limits concurrency, because each transfer uses a core and
+// some memory.
 type layerServer struct {
 	slots             chan struct{}
 	keepaliveInterval time.Duration
-	queueTimeout      time.Duration // with those whose turn it is
+	queueTimeout      time.Duration // how long to wait for a slot
 }
 
 const (
 	// maxConcurrentSends is how many layers a node sends at a time.
 	maxConcurrentSends = 8
-	// defaultKeepaliveInterval is how often a node that waits for a layer hears that it comes: it gives up on who is silent for 20 s.
+	// defaultKeepaliveInterval is how often a waiting peer gets a keepalive. Peers give up after 20
+	// s of silence.
 	defaultKeepaliveInterval = 5 * time.Second
-	// defaultQueueTimeout is how long a node waits for its turn, which others may hold who read slowly. Then it should ask elsewhere.
+	// defaultQueueTimeout is how long a peer waits for a slot, which slow readers may occupy. It
+	// should then try another source.
 	defaultQueueTimeout = time.Minute
 )
 
@@ -29,10 +34,11 @@ func newLayerServer() *layerServer {
 	return &layerServer{slots: make(chan struct{}, maxConcurrentSends), keepaliveInterval: defaultKeepaliveInterval, queueTimeout: defaultQueueTimeout}
 }
 
-// emptyFrame is nothing, packed by zstd. As many as one likes may stand before what is packed.
+// emptyFrame is an empty zstd frame, used as a keepalive. Any number of them can precede the data.
 var emptyFrame = []byte{0x28, 0xb5, 0x2f, 0xfd, 0x20, 0, 1, 0, 0}
 
-// send packs what write writes, once prepare has returned and it is its turn. Until then the other node hears that it comes; to may have a method Flush for that.
+// send calls prepare, waits for a slot, and then compresses the output of write to to. Until then
+// it sends keepalives, and flushes them if to has a Flush method.
 func (s *layerServer) send(ctx context.Context, to io.Writer, prepare func() error, write func(io.Writer) error) error {
 	stopKeepalive := s.startKeepalive(to)
 	err, acquired := prepare(), false
@@ -60,7 +66,7 @@ func (s *layerServer) send(ctx context.Context, to io.Writer, prepare func() err
 	return errors.Join(write(encoder), encoder.Close())
 }
 
-// startKeepalive says that something comes, until the function that it returns is called.
+// startKeepalive sends keepalives until stop is called.
 func (s *layerServer) startKeepalive(to io.Writer) (stop func() error) {
 	done, result := make(chan struct{}), make(chan error, 1)
 	go func() {

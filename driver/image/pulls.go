@@ -1,3 +1,5 @@
+// This file deduplicates concurrent pulls and reports their progress.
+
 package image
 
 import (
@@ -12,10 +14,10 @@ import (
 	"github.com/cluster/cluster/driver/internal/cause"
 )
 
-// Pulls are the pulls that go on. There is one for each image and credentials, however many tasks wait for it.
+// Pulls deduplicates concurrent pulls. Tasks with the same image and credentials share one pull.
 type Pulls struct {
-	Idle        time.Duration // a pull in which nothing moves for so long is given up
-	NoticeEvery time.Duration // how often those who wait are told of progress
+	Idle        time.Duration // a pull is canceled after this long without progress
+	NoticeEvery time.Duration // interval between progress notices
 
 	mu     sync.Mutex
 	active map[string]*activePull
@@ -29,8 +31,9 @@ type activePull struct {
 	progress atomic.Pointer[string]
 }
 
-// Do has run pull an image, or joins the pull that goes on for the same image and secret; the last of those who give up waiting ends it. run says
-// whenever something moved how far it is. The secret is printed nowhere.
+// Do pulls an image by calling run, or joins a running pull with the same image and secret. The
+// pull is canceled when its last caller stops waiting. run must report all progress. The secret is
+// never printed.
 func (p *Pulls) Do(ctx context.Context, ref reference.Named, secret string, notice func(string), run func(ctx context.Context, onProgress func(progress string)) error) error {
 	key := ref.String() + "\x00" + secret
 	p.mu.Lock()
@@ -61,7 +64,7 @@ func (p *Pulls) Do(ctx context.Context, ref reference.Named, secret string, noti
 	pull.waiters--
 	last := pull.waiters == 0
 	if last && p.active[key] == pull {
-		delete(p.active, key) // whoever comes now begins another
+		delete(p.active, key) // later callers start a new pull
 	}
 	p.mu.Unlock()
 	if last {
@@ -94,7 +97,7 @@ func (p *activePull) wait(ctx context.Context, image string, interval time.Durat
 	}
 }
 
-// run pulls, for as long as something moves.
+// run runs a pull with the idle timeout.
 func (p *Pulls) run(ctx context.Context, g *activePull, run func(context.Context, func(string)) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -108,7 +111,7 @@ func (p *Pulls) run(ctx context.Context, g *activePull, run func(context.Context
 	})
 }
 
-// Progress sums up how far the layers of an image are. Its methods may be called by many at a time.
+// Progress tracks the download progress of an image's layers. It is safe for concurrent use.
 type Progress struct {
 	mu     sync.Mutex
 	layers map[string]layerProgress
@@ -119,7 +122,8 @@ type layerProgress struct {
 	done           bool
 }
 
-// Layer notes how many bytes of a layer are here. A total of 0 is as it was; a current one below 0 is all of it.
+// Layer records the progress of a layer in bytes. A total of 0 keeps the previous total, and a
+// negative current means that all bytes have arrived.
 func (p *Progress) Layer(id string, current, total int64, done bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -138,7 +142,7 @@ func (p *Progress) Layer(id string, current, total int64, done bool) {
 	p.layers[id] = one
 }
 
-// String is like "2 of 5 layers, 40 % of 120 MB".
+// String returns a summary such as "2 of 5 layers, 40 % of 120 MB".
 func (p *Progress) String() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -1,3 +1,5 @@
+// This file fetches images that were pushed to the cluster.
+
 package image
 
 import (
@@ -20,20 +22,25 @@ import (
 	"github.com/cluster/cluster/driver/internal/cause"
 )
 
-// Neighbours are the other nodes of a cluster, and what people gave them. The methods may be called concurrently.
+// Neighbours provides access to pushed images and to the layers on other nodes (peers).
+// Implementations must be safe for concurrent use.
 type Neighbours interface {
-	// Pushed is the image that jobs of the namespace mean by the complete name, nil if nobody pushed one: then it is a registry's.
+	// Pushed returns the image pushed to the namespace under the full name. A nil result means that
+	// the name refers to a registry image.
 	Pushed(ctx context.Context, namespace, name string) (*cluster.PushedImage, error)
-	// Alike are the images that people pushed for the namespace and may mean by another complete name, as they write them.
+	// Alike returns the short names of the images pushed to the namespace that resemble the full
+	// name.
 	Alike(ctx context.Context, namespace, name string) []string
-	// Part reads a part of the image, packed as layers are.
+	// Part reads a blob of the image, compressed like a layer.
 	Part(ctx context.Context, image *cluster.PushedImage, part cluster.ImagePart) (io.ReadCloser, error)
-	// Look asks other nodes for what registries gave them: the image of a complete name, unless that is "", and layers by the digests of what is in them.
+	// Look asks peers for content that they pulled from registries: the image with the full name,
+	// unless name is "", and layers by uncompressed digest.
 	Look(ctx context.Context, name string, layers []digest.Digest) Sight
 }
 
-// Pushed has an image here and held that people pushed for the namespace, as they did it last. It is false if there is none of that name. One that was
-// reserved for the task, by its ID, is new enough.
+// Pushed fetches and holds the image most recently pushed to the namespace as ref. It returns false
+// if there is none. If reserved is the ID of the image last used for that name, it is used without
+// asking the servers.
 func (s *Store) Pushed(ctx context.Context, namespace string, ref reference.Named, reserved string, u Use, notice func(string)) (Image, bool, error) {
 	if s.config.Neighbours == nil {
 		return Image{}, false, nil
@@ -48,7 +55,7 @@ func (s *Store) Pushed(ctx context.Context, namespace string, ref reference.Name
 	}
 	pushed, err := Meant(ctx, s.config.Neighbours, namespace, ref, last != "" || pulled)
 	if err != nil {
-		if last != "" && ctx.Err() == nil { // without servers what is here is better than nothing
+		if last != "" && ctx.Err() == nil { // the servers are unreachable, so use the cached image
 			return s.hold(u, last)
 		}
 		if pulled && ctx.Err() == nil {
@@ -77,7 +84,8 @@ func (s *Store) Pushed(ctx context.Context, namespace string, ref reference.Name
 	return s.hold(u, pushed.ID)
 }
 
-// Meant asks what people pushed under a name. If nothing here would do without an answer, it asks again for a while: servers may be choosing a leader.
+// Meant returns the image pushed to the namespace as ref, or nil. Unless the caller has a fallback,
+// it retries for a while if the servers are unavailable, because they may be electing a leader.
 func Meant(ctx context.Context, from Neighbours, namespace string, ref reference.Named, hasFallback bool) (*cluster.PushedImage, error) {
 	const tries = 10
 	for try := 1; ; try++ {
@@ -91,12 +99,12 @@ func Meant(ctx context.Context, from Neighbours, namespace string, ref reference
 	}
 }
 
-// Mistaken adds to why no registry gave an image which ones people pushed for the namespace under names like its own. from may be nil.
+// Mistaken adds the names of similar pushed images to a pull error. from may be nil.
 func Mistaken(ctx context.Context, from Neighbours, namespace string, ref reference.Named, err error) error {
 	if err == nil || from == nil || errors.Is(ctx.Err(), context.Canceled) {
 		return err
 	}
-	similar := from.Alike(context.WithoutCancel(ctx), namespace, ref.String()) // also when all its time was spent on the registry
+	similar := from.Alike(context.WithoutCancel(ctx), namespace, ref.String()) // even if the pull used up the deadline
 	if len(similar) == 0 {
 		return err
 	}
@@ -118,7 +126,8 @@ func (s *Store) lookup(id string) (Image, bool) {
 	return s.image(id), ok
 }
 
-// rememberPushed keeps which image was meant last, for times without a server; "" is none.
+// rememberPushed persists the ID that a pushed name last resolved to, for when no server is
+// reachable. An empty id removes the entry.
 func (s *Store) rememberPushed(key, id string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -150,7 +159,7 @@ func (s *Store) pullPushed(ctx context.Context, pushed *cluster.PushedImage, onP
 	}, onProgress)
 }
 
-// progressReader tells how much was read.
+// progressReader reports how many bytes have been read.
 type progressReader struct {
 	io.ReadCloser
 	progress func(current, total int64)
@@ -164,7 +173,7 @@ func (r *progressReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// readPart reads a small part, which is what its digest says.
+// readPart reads a small blob and verifies its digest.
 func readPart(ctx context.Context, from Neighbours, pushed *cluster.PushedImage, part cluster.ImagePart) ([]byte, error) {
 	compressed, err := from.Part(ctx, pushed, part)
 	if err != nil {
@@ -183,7 +192,7 @@ func readPart(ctx context.Context, from Neighbours, pushed *cluster.PushedImage,
 	return content, err
 }
 
-// Suits refuses an image that was built for other machines than this one.
+// Suits returns an error if the image was built for another architecture.
 func Suits(pushed *cluster.PushedImage) error {
 	if pushed.Architecture == runtime.GOARCH {
 		return nil
@@ -192,7 +201,8 @@ func Suits(pushed *cluster.PushedImage) error {
 		pushed.Architecture, runtime.GOARCH)
 }
 
-// WriteArchive writes an image that people pushed as `docker save` would, under a name, for an engine to load.
+// WriteArchive writes a pushed image as a `docker save` archive under name, for Docker Engine to
+// load.
 func WriteArchive(ctx context.Context, to io.Writer, from Neighbours, pushed *cluster.PushedImage, name string, onProgress func(string)) error {
 	config, err := readPart(ctx, from, pushed, pushed.Parts[0])
 	if err != nil {
@@ -217,7 +227,8 @@ func WriteArchive(ctx context.Context, to io.Writer, from Neighbours, pushed *cl
 	})
 }
 
-// writeDockerArchive writes an image as `docker save` would. layer says how long a layer is, unpacked, and what writes it; nil is one that the engine has.
+// writeDockerArchive writes an image as `docker save` does. layer returns a layer's uncompressed
+// size and a function that writes it, or a nil function if the engine already has the layer.
 func writeDockerArchive(to io.Writer, config []byte, name string, layers []digest.Digest, layer func(i int) (size int64, write func(io.Writer) error, err error)) error {
 	type saved struct {
 		Config           string
@@ -254,7 +265,8 @@ func writeDockerArchive(to io.Writer, config []byte, name string, layers []diges
 	return errors.Join(err, archive.Close())
 }
 
-// copyPart writes the content of a part, and says whether it was what its digest says.
+// copyPart writes the uncompressed content of a blob, and returns an error if its digest does not
+// match.
 func copyPart(ctx context.Context, to io.Writer, from Neighbours, pushed *cluster.PushedImage, part cluster.ImagePart, onProgress func(int64)) error {
 	compressed, err := from.Part(ctx, pushed, part)
 	if err != nil {

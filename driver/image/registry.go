@@ -1,3 +1,5 @@
+// This file implements the registry client: mirrors, manifests and resumable layer downloads.
+
 package image
 
 import (
@@ -29,34 +31,36 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// Registries say how a node asks for images.
+// Registries configures a node's access to registries.
 type Registries struct {
-	Keys Keys // for mirrors, and where a task brings no credentials
-	// Mirrors are asked before a registry, such as "https://mirror.example:5000" for "docker.io".
+	Keys Keys // credentials for mirrors, and for tasks that have none
+	// Mirrors lists, by registry, the mirrors to try first, such as "https://mirror.example:5000"
+	// for "docker.io".
 	Mirrors map[string][]string
-	// Insecure registries and mirrors may be asked without encryption. Those of this machine always may.
+	// Insecure lists the registries and mirrors that may be accessed over plain HTTP. Loopback
+	// addresses are always allowed.
 	Insecure []string
 }
 
-// maxManifestSize is how large a registry's answer about an image may be.
+// maxManifestSize limits manifests and image configurations.
 const maxManifestSize = 4 << 20
 
-// The kinds of what registries say of an image.
+// The media types of indexes and manifests.
 var (
 	indexTypes    = []string{oci.MediaTypeImageIndex, "application/vnd.docker.distribution.manifest.list.v2+json"}
 	manifestTypes = []string{oci.MediaTypeImageManifest, "application/vnd.docker.distribution.manifest.v2+json"}
 )
 
-// endpoint is a repository at a registry or at a mirror of it.
+// endpoint is a repository at a registry or mirror.
 type endpoint struct {
 	repo name.Repository
 	auth *Credentials
 
 	mu     sync.Mutex
-	client *http.Client // nil before it was asked
+	client *http.Client // nil until connect succeeds
 }
 
-// endpoints are where an image may be had, mirrors first.
+// endpoints returns the sources of an image, mirrors first.
 func (r Registries) endpoints(ctx context.Context, ref reference.Named, own *Credentials) ([]*endpoint, error) {
 	domain := reference.Domain(ref)
 	var all []*endpoint
@@ -85,7 +89,7 @@ func (r Registries) endpoints(ctx context.Context, ref reference.Named, own *Cre
 	return all, add(domain, own)
 }
 
-// authorization is what a registry is shown.
+// authorization returns the authenticator for the credentials. It is anonymous if c is nil.
 func (c *Credentials) authorization() authn.Authenticator {
 	if c == nil {
 		return authn.Anonymous
@@ -93,7 +97,7 @@ func (c *Credentials) authorization() authn.Authenticator {
 	return authn.FromConfig(authn.AuthConfig{Username: c.Username, Password: c.Password, IdentityToken: c.IdentityToken})
 }
 
-// httpsOnlyTransport refuses to speak without encryption to other machines, unless it is allowed for that one.
+// httpsOnlyTransport rejects plain HTTP, except to loopback and to the hosts in insecure.
 type httpsOnlyTransport struct {
 	insecure []string
 	inner    http.RoundTripper
@@ -111,10 +115,10 @@ func isLoopback(host string) bool {
 	return host == "localhost" || err == nil && address.IsLoopback()
 }
 
-// registryTimeout is how long a registry may say nothing before it is asked again.
+// registryTimeout is how long a registry may send nothing before the request is retried.
 const registryTimeout = 20 * time.Second
 
-// connect signs in.
+// connect authenticates to the endpoint, unless it is already connected.
 func (e *endpoint) connect(ctx context.Context, r Registries) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -147,7 +151,8 @@ func (e *endpoint) close() {
 	}
 }
 
-// get asks for a part of the repository, from a byte on, up to another if there is a beginning.
+// get requests a path in the repository. If from is positive, it requests the byte range [from,
+// to).
 func (e *endpoint) get(ctx context.Context, part string, from, to int64, accept ...string) (*http.Response, error) {
 	url := fmt.Sprintf("%s://%s/v2/%s/%s", e.repo.Scheme(), e.repo.RegistryStr(), e.repo.RepositoryStr(), part)
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
@@ -171,7 +176,7 @@ func (e *endpoint) get(ctx context.Context, part string, from, to int64, accept 
 	return resp, nil
 }
 
-// getMetadata reads a manifest or a configuration, which must be what its digest says where there is one.
+// getMetadata reads a manifest or configuration, and verifies its digest unless want is empty.
 func (e *endpoint) getMetadata(ctx context.Context, part string, want digest.Digest, accept ...string) ([]byte, error) {
 	resp, err := e.get(ctx, part, 0, 0, accept...)
 	if err != nil {
@@ -190,7 +195,8 @@ func (e *endpoint) getMetadata(ctx context.Context, part string, want digest.Dig
 	return content, nil
 }
 
-// manifest finds what an image consists of, for this machine, and the texts that say so.
+// manifest returns the image's manifest for this platform, and the raw indexes and manifest that
+// lead to it.
 func (e *endpoint) manifest(ctx context.Context, ref reference.Named) (m oci.Manifest, texts [][]byte, err error) {
 	id, want := "latest", digest.Digest("")
 	if tagged, ok := ref.(reference.Tagged); ok {
@@ -200,7 +206,7 @@ func (e *endpoint) manifest(ctx context.Context, ref reference.Named) (m oci.Man
 		want = digested.Digest()
 		id = want.String()
 	}
-	for range 3 { // an index may name another
+	for range 3 { // indexes can be nested
 		content, err := e.getMetadata(ctx, "manifests/"+id, want, slices.Concat(manifestTypes, indexTypes)...)
 		if err != nil {
 			return m, nil, err
@@ -223,16 +229,17 @@ func (e *endpoint) manifest(ctx context.Context, ref reference.Named) (m oci.Man
 	return m, nil, driver.Invalidf("the image index refers only to other indexes")
 }
 
-// Offer is an image as its registry has it, or as a neighbour took it from there.
+// Offer is a remote image whose manifest was resolved by its registry or by a peer.
 type Offer struct {
 	Shared
 	registries Registries
 	manifest   oci.Manifest
-	endpoints  []*endpoint // that have its layers, the one that answered first; none: a neighbour told of the image
-	peerLayers Sight       // of its layers, see [Carrier.Look]
+	endpoints  []*endpoint // layer sources, starting with the one that responded; empty if resolved by a peer
+	peerLayers Sight       // set by [Carrier.Look]
 }
 
-// resolve asks an image's registry, and mirrors of it before, what a name means. away says that none of them could be reached.
+// resolve resolves an image name at its mirrors and then its registry. unreachable reports that
+// none of them could be reached.
 func (r Registries) resolve(ctx context.Context, ref reference.Named, own *Credentials) (found *Offer, unreachable bool, err error) {
 	endpoints, err := r.endpoints(ctx, ref, own)
 	if err != nil {
@@ -262,7 +269,8 @@ func (r Registries) resolve(ctx context.Context, ref reference.Named, own *Crede
 	return nil, !slices.ContainsFunc(errs, func(err error) bool { return !isUnreachable(err) }), errors.Join(errs[last], errors.Join(errs[:last]...))
 }
 
-// splitDeadline is a context with one's part of the time that there is for so many: a mirror that hangs leaves the registry the other half.
+// splitDeadline returns a context with 1/n of the remaining time, so that a hanging mirror leaves
+// time for the registry.
 func splitDeadline(ctx context.Context, n int) (context.Context, context.CancelFunc) {
 	until, limited := ctx.Deadline()
 	if !limited {
@@ -271,10 +279,10 @@ func splitDeadline(ctx context.Context, n int) (context.Context, context.CancelF
 	return context.WithTimeout(ctx, time.Until(until)/time.Duration(n))
 }
 
-// isPublic reports whether who answered asked for no credentials: then anybody may have the image.
+// isPublic reports whether the image was resolved without credentials, so that it may be shared.
 func (o *Offer) isPublic() bool { return o.endpoints[0].auth == nil }
 
-// Close lets go of the registry.
+// Close closes the connections to the registry.
 func (o *Offer) Close() {
 	for _, p := range o.endpoints {
 		p.close()
@@ -303,16 +311,16 @@ func isImage(mediaType string) bool {
 	return slices.Contains([]string{"", oci.MediaTypeImageConfig, "application/vnd.docker.container.image.v1+json", "application/octet-stream"}, mediaType)
 }
 
-// choosePlatform finds the image for a machine among those for several.
+// choosePlatform selects the image for a platform from an index.
 func choosePlatform(all []oci.Descriptor, goos, arch string) (oci.Descriptor, error) {
 	best, variant := -1, ""
 	var platforms []string
 	for i, one := range all {
 		p := one.Platform
 		if p == nil {
-			p = &oci.Platform{OS: goos, Architecture: arch} // which only images for one kind of machine leave out
+			p = &oci.Platform{OS: goos, Architecture: arch} // only single-platform images omit it
 		}
-		if p.OS == "unknown" { // what is said of another image
+		if p.OS == "unknown" { // an attestation of another image
 			continue
 		}
 		platforms = append(platforms, strings.TrimSuffix(p.OS+"/"+p.Architecture+"/"+p.Variant, "/"))
@@ -327,7 +335,7 @@ func choosePlatform(all []oci.Descriptor, goos, arch string) (oci.Descriptor, er
 	return all[best], nil
 }
 
-// isVariantTooNew reports whether not every processor of an architecture has what a variant needs.
+// isVariantTooNew reports whether a variant needs features that some CPUs of the architecture lack.
 func isVariantTooNew(arch, variant string) bool {
 	switch arch {
 	case "amd64":
@@ -340,15 +348,16 @@ func isVariantTooNew(arch, variant string) bool {
 	return false
 }
 
-// blobDownloader are layers on their way from registries, in a folder.
+// blobDownloader downloads layers from registries into a directory.
 type blobDownloader struct {
 	dir          string
 	registries   Registries
 	stallTimeout time.Duration
-	locks        Locks // by digest: another image may have the layer upon other ones
+	locks        Locks // by digest: images with different base layers can share a blob
 }
 
-// open reads a layer from a registry, packed as it is there. progress is told how much is here.
+// open downloads a layer and returns its compressed content. progress receives the number of bytes
+// downloaded.
 func (d *blobDownloader) open(ctx context.Context, endpoints []*endpoint, l oci.Descriptor, progress func(current, total int64)) (io.ReadCloser, error) {
 	release, err := d.locks.Acquire(ctx, l.Digest.String())
 	if err != nil {
@@ -362,7 +371,7 @@ func (d *blobDownloader) open(ctx context.Context, endpoints []*endpoint, l oci.
 	return &tempBlob{File: file, release: release}, nil
 }
 
-// tempBlob is a file that goes when it was read, unless it stays for a pull that may have to go on later.
+// tempBlob is a file that is removed on Close, unless keep is set so that a later pull can resume.
 type tempBlob struct {
 	*os.File
 	release func()
@@ -378,8 +387,8 @@ func (b *tempBlob) Close() error {
 	return err
 }
 
-// fetch has a layer's bytes in a file, which may have some from before. Where the registry stops in the middle it goes on there, at the next place if
-// there are several. moved is told how much is here.
+// fetch downloads a layer to a file, resuming any partial download. After an interruption, it
+// continues at the next endpoint. onProgress receives the number of bytes downloaded.
 func (d *blobDownloader) fetch(ctx context.Context, endpoints []*endpoint, l oci.Descriptor, onProgress func(int64)) (_ *os.File, err error) {
 	path := filepath.Join(d.dir, l.Digest.Encoded())
 	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
@@ -443,16 +452,16 @@ func (d *blobDownloader) fetch(ctx context.Context, endpoints []*endpoint, l oci
 	return file, err
 }
 
-// maxRetriesWithoutProgress is how often a layer is asked for without getting any more of it.
+// maxRetriesWithoutProgress limits consecutive layer requests that yield no data.
 const maxRetriesWithoutProgress = 5
 
-// isFinal reports whether a registry has refused, and no other is left to ask.
+// isFinal reports whether a registry rejected the request and no other endpoint is left to try.
 func isFinal(err error, others int) bool {
 	regErr, ok := errors.AsType[*transport.Error](err)
 	return ok && others <= 1 && regErr.StatusCode < http.StatusInternalServerError && regErr.StatusCode != http.StatusTooManyRequests
 }
 
-// downloadFrom asks one place for the rest of a layer, and takes what comes.
+// downloadFrom requests the rest of a layer from one endpoint, and passes the data to take.
 func (d *blobDownloader) downloadFrom(ctx context.Context, p *endpoint, l oci.Descriptor, from int64, restart func() error, take func([]byte) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -472,7 +481,7 @@ func (d *blobDownloader) downloadFrom(ctx context.Context, p *endpoint, l oci.De
 		return explain(err)
 	}
 	defer resp.Body.Close()
-	if from > 0 && resp.StatusCode != http.StatusPartialContent { // it only knows whole ones
+	if from > 0 && resp.StatusCode != http.StatusPartialContent { // the endpoint does not support ranges
 		if err := restart(); err != nil {
 			return err
 		}
@@ -495,7 +504,7 @@ func (d *blobDownloader) downloadFrom(ctx context.Context, p *endpoint, l oci.De
 	}
 }
 
-// sleepJitter waits, about so long.
+// sleepJitter sleeps for d ± 50%, or until ctx is canceled.
 func sleepJitter(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d/2 + rand.N(d))
 	defer timer.Stop()

@@ -1,3 +1,5 @@
+// This file writes a pushed image as a `docker save` archive.
+
 package image
 
 import (
@@ -15,7 +17,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// PartSource opens a part of a pushed image, compressed as a Depot stores it.
+// PartSource opens a part of a pushed image, compressed as a [Depot] stores it.
 type PartSource func(cluster.ImagePart) (io.ReadCloser, error)
 
 // Save writes a pushed image as `docker save` does: a tar archive that has both a manifest.json and

@@ -1,3 +1,5 @@
+// This file shares the store's public images with other nodes.
+
 package image
 
 import (
@@ -22,14 +24,16 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// Shared is an image as one node tells another of it. It came from a registry that asked for no credentials, so anybody may have it.
+// Shared is the image metadata that nodes exchange. The image was pulled without credentials, so
+// any node may have it.
 type Shared struct {
 	Config []byte
-	// Manifests lead from the digest that names an image to its configuration, the first being what the digest is of.
+	// Manifests is the chain from the image's digest to its configuration. The digest is that of
+	// the first entry.
 	Manifests [][]byte
 }
 
-// Layers are the digests of what is in the layers, the lowest first.
+// Layers returns the digests of the uncompressed layers, lowest first.
 func (s *Shared) Layers() []digest.Digest {
 	var info docker.DockerOCIImage
 	if json.Unmarshal(s.Config, &info) != nil {
@@ -38,7 +42,8 @@ func (s *Shared) Layers() []digest.Digest {
 	return info.RootFS.DiffIDs
 }
 
-// Suits reports whether the image is what a complete name means on this machine: by its digest, or else as one for such machines. Nodes may be of several kinds.
+// Suits reports whether the image is valid for a full name on this host. It must match the name's
+// digest, or without one, this host's platform, because nodes can have different architectures.
 func (s *Shared) Suits(name string) bool {
 	ref, err := Parse(name)
 	if err != nil {
@@ -51,7 +56,7 @@ func (s *Shared) Suits(name string) bool {
 	return json.Unmarshal(s.Config, &info) == nil && (info.Architecture == "" || info.Architecture == runtime.GOARCH) && (info.OS == "" || info.OS == "linux")
 }
 
-// matchesDigest reports whether the image is what the digest names, on this machine.
+// matchesDigest reports whether the digest resolves to this image on this platform.
 func (s *Shared) matchesDigest(want digest.Digest) bool {
 	for _, text := range s.Manifests {
 		if want.Validate() != nil || want.Algorithm().FromBytes(text) != want {
@@ -72,7 +77,7 @@ func (s *Shared) matchesDigest(want digest.Digest) bool {
 	return false
 }
 
-// maxSharedSize is how much text an image may have that is told to other nodes.
+// maxSharedSize limits the metadata of a shared image, in bytes.
 const maxSharedSize = 256 << 10
 
 func (s *Shared) size() int {
@@ -83,7 +88,7 @@ func (s *Shared) size() int {
 	return size
 }
 
-// share lets other nodes have an image.
+// share makes an image available to peers.
 func (s *Store) share(id digest.Digest, found Shared) error {
 	if found.size() > maxSharedSize {
 		return nil
@@ -99,7 +104,8 @@ func (s *Store) share(id digest.Digest, found Shared) error {
 	return s.writeJSON(filepath.Join(imagesDir, id.Encoded()), r)
 }
 
-// Shares is the image of a complete name, if other nodes may have it, and whether they can have these layers from here. The name may be "".
+// Shares returns the shared image with the full name, if any, and whether this node can serve each
+// of the layers. name may be "".
 func (s *Store) Shares(name string, layers []digest.Digest) (found *Shared, has []bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -113,7 +119,7 @@ func (s *Store) Shares(name string, layers []digest.Digest) (found *Shared, has 
 	return found, has
 }
 
-// sharedLayerDirsLocked are the folders of those of the layers that other nodes may have.
+// sharedLayerDirsLocked returns the directories of those layers that can be served to peers.
 func (s *Store) sharedLayerDirsLocked(layers []digest.Digest) map[digest.Digest]string {
 	dirs := map[digest.Digest]string{}
 	if len(layers) == 0 {
@@ -136,10 +142,11 @@ func (s *Store) sharedLayerDirsLocked(layers []digest.Digest) map[digest.Digest]
 	return dirs
 }
 
-// tarSplitFile is where a layer's folder has its trace.
+// tarSplitFile is the name of the tar-split metadata in a layer's directory.
 const tarSplitFile = "trace"
 
-// WriteLayer writes a layer for another node, packed by zstd. An error before it has written anything wraps fs.ErrNotExist if the layer is not here.
+// WriteLayer writes a zstd-compressed layer for a peer. If the layer is not available, it writes
+// nothing and the error wraps fs.ErrNotExist.
 func (s *Store) WriteLayer(ctx context.Context, layer digest.Digest, to io.Writer) error {
 	s.mu.Lock()
 	dirPath := s.sharedLayerDirsLocked([]digest.Digest{layer})[layer]
@@ -155,7 +162,8 @@ func (s *Store) WriteLayer(ctx context.Context, layer digest.Digest, to io.Write
 	return s.layerServer.send(ctx, to, func() error { return nil }, func(to io.Writer) error { return rebuildTar(metadata, filepath.Join(dirPath, "files"), to) })
 }
 
-// newTarSplitter begins the trace of a layer in its folder.
+// newTarSplitter creates the tar-split file in a layer's directory. The returned function completes
+// and closes it.
 func newTarSplitter(from io.Reader, dirPath string) (*tarSplitter, func() error, error) {
 	file, err := os.OpenFile(filepath.Join(dirPath, tarSplitFile), os.O_CREATE|os.O_WRONLY|os.O_EXCL, 0o600)
 	if err != nil {
@@ -169,19 +177,20 @@ func newTarSplitter(from io.Reader, dirPath string) (*tarSplitter, func() error,
 	return t, func() error { return errors.Join(t.finish(), encoder.Close(), file.Close()) }, nil
 }
 
-// isUnreachable reports whether a registry could not be asked at all: what one has refused, neighbours do not give instead.
+// isUnreachable reports whether err means that a registry was unavailable. Peers are not used for
+// an image that a registry refused.
 func isUnreachable(err error) bool {
 	regErr, answered := errors.AsType[*transport.Error](err)
 	return !errors.Is(err, driver.ErrInvalid) && (!answered || regErr.StatusCode >= 500)
 }
 
-// Answered reports whether a registry has said something, be it that it is sick.
+// Answered reports whether err is a response from a registry, including a server error.
 func Answered(err error) bool {
 	_, answered := errors.AsType[*transport.Error](err)
 	return answered
 }
 
-// findOnPeers is the image that another node has under a name, nil if there is none.
+// findOnPeers returns the image that a peer has under a name, or nil if there is none.
 func findOnPeers(ctx context.Context, from Neighbours, ref reference.Named) *Shared {
 	found := from.Look(ctx, ref.String(), nil).Image
 	if found != nil && !found.Suits(ref.String()) {
@@ -190,7 +199,7 @@ func findOnPeers(ctx context.Context, from Neighbours, ref reference.Named) *Sha
 	return found
 }
 
-// pullFromPeers takes an image that another node has under the name. It is false if there is none.
+// pullFromPeers fetches the image that a peer has under a name. It returns false if there is none.
 func (s *Store) pullFromPeers(ctx context.Context, ref reference.Named, onProgress func(string)) (bool, error) {
 	found := findOnPeers(ctx, s.config.Neighbours, ref)
 	if found == nil {

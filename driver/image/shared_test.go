@@ -23,12 +23,12 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// fakePeers is other nodes as one of them sees them.
+// fakePeers implements [Neighbours] with a single peer.
 type fakePeers struct {
-	*Store  // of the neighbour; nil: there is none
+	*Store  // the peer's store; nil if there is no peer
 	corrupt func([]byte) []byte
-	alike   []string     // that people pushed
-	served  atomic.Int64 // layers
+	alike   []string     // names of pushed images
+	served  atomic.Int64 // number of layers
 }
 
 func (p *fakePeers) Pushed(context.Context, string, string) (*cluster.PushedImage, error) {
@@ -63,7 +63,8 @@ func (p *fakePeers) Look(ctx context.Context, name string, layers []digest.Diges
 	return s
 }
 
-// TestPullUsesPeerLayers: what another node pulled without credentials is asked of it before the registry, and, when that cannot be reached, the whole image.
+// TestPullUsesPeerLayers checks that public layers come from a peer, as does the whole image if the
+// registry is unreachable.
 func TestPullUsesPeerLayers(t *testing.T) {
 	registry := newTestRegistry(t)
 	var asked atomic.Int64
@@ -89,7 +90,7 @@ func TestPullUsesPeerLayers(t *testing.T) {
 	asked.Store(0)
 	others := &fakePeers{Store: first}
 	check("with the registry", openStore(t, t.TempDir(), Settings{Neighbours: others}), ref)
-	if parts, layers := asked.Load(), others.served.Load(); parts != 1 || layers != 2 { // the configuration
+	if parts, layers := asked.Load(), others.served.Load(); parts != 1 || layers != 2 { // only the configuration
 		t.Errorf("the registry was asked for %d parts, the neighbour for %d layers", parts, layers)
 	}
 	others = &fakePeers{Store: first, corrupt: func(compressed []byte) []byte { return compressed[:len(compressed)/2] }}
@@ -98,7 +99,7 @@ func TestPullUsesPeerLayers(t *testing.T) {
 	named, _ := reference.WithDigest(reference.TrimNamed(ref), digest.FromBytes(first.images[mustPull(t, first, ref).ID].Shared.Manifests[0]))
 	mustPull(t, first, named)
 	other, _ := reference.WithDigest(reference.TrimNamed(ref), digest.FromString("another"))
-	first.refs.Names[other.String()] = mustPull(t, first, ref).ID // a neighbour that lies
+	first.refs.Names[other.String()] = mustPull(t, first, ref).ID // a peer that serves the wrong image
 	registry.Close()
 	last := openStore(t, t.TempDir(), Settings{Neighbours: &fakePeers{Store: first}})
 	check("without a registry", last, ref)
@@ -111,7 +112,7 @@ func TestPullUsesPeerLayers(t *testing.T) {
 	}
 }
 
-// TestPeerImageMustMatchPlatform have images that do not run here, though they go by the same name.
+// TestPeerImageMustMatchPlatform rejects an image with the same name for another platform.
 func TestPeerImageMustMatchPlatform(t *testing.T) {
 	for info, want := range map[string]bool{
 		`{"os":"linux","architecture":"` + runtime.GOARCH + `"}`: true, `{}`: true, `{"os":"linux","architecture":"another"}`: false,
@@ -129,7 +130,7 @@ func TestPeerImageMustMatchPlatform(t *testing.T) {
 	}
 }
 
-// TestPeerTransferErrorIsRetryable, whatever they, or the engine that takes it, say.
+// TestPeerTransferErrorIsRetryable uses a peer error that would otherwise be permanent.
 func TestPeerTransferErrorIsRetryable(t *testing.T) {
 	err := PullError(mustParse(t, "app:1"), Ungiven(errors.New("no route to host"), driver.Invalidf("write layer: permission denied: not found")))
 	if errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), "no route to host; another node has the image: write layer") {
@@ -137,7 +138,6 @@ func TestPeerTransferErrorIsRetryable(t *testing.T) {
 	}
 }
 
-// TestPrivateImagesAreNotShared, nor what came from a file.
 func TestPrivateImagesAreNotShared(t *testing.T) {
 	registry := newTestRegistry(t)
 	ref := registry.push(t, "team/secret:1", imageOf(t, layerOf(t, fileEntry("a", "a"))))
@@ -150,7 +150,7 @@ func TestPrivateImagesAreNotShared(t *testing.T) {
 	}
 }
 
-// FuzzRebuildTar has traces that are anything: none leads out of the layer's folder.
+// FuzzRebuildTar checks that no tar-split data can read outside the layer's directory.
 func FuzzRebuildTar(f *testing.F) {
 	outside := f.TempDir()
 	layer := filepath.Join(outside, "layer")
@@ -171,14 +171,15 @@ func FuzzRebuildTar(f *testing.F) {
 	})
 }
 
-// offlinePeers is a village whose servers do not answer.
+// offlinePeers is a fakePeers whose servers do not respond.
 type offlinePeers struct{ fakePeers }
 
 func (*offlinePeers) Pushed(context.Context, string, string) (*cluster.PushedImage, error) {
 	return nil, errors.New("no server answers")
 }
 
-// TestCachedImageIsUsedWithoutServers: tasks are started again while no server says what their image's name means.
+// TestCachedImageIsUsedWithoutServers checks that tasks can restart while no server can resolve
+// their image name.
 func TestCachedImageIsUsedWithoutServers(t *testing.T) {
 	registry := newTestRegistry(t)
 	ref := registry.push(t, "team/app:1", imageOf(t, layerOf(t, fileEntry("a", "a"))))
@@ -200,7 +201,8 @@ func TestCachedImageIsUsedWithoutServers(t *testing.T) {
 	}
 }
 
-// TestPullErrorSuggestsPushedImages which images people pushed under others like it, where the registry has none.
+// TestPullErrorSuggestsPushedImages checks that a failed pull lists pushed images with similar
+// names.
 func TestPullErrorSuggestsPushedImages(t *testing.T) {
 	ref, regErr := mustParse(t, "app:2"), driver.Invalidf("no such image")
 	gone, end := context.WithCancel(t.Context())

@@ -1,3 +1,5 @@
+// This file reads an image archive for `cluster image push`.
+
 package image
 
 import (
@@ -16,17 +18,18 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// Source is an image in a file, to be given to a cluster.
+// Source is an image archive that is opened for pushing to a cluster.
 type Source struct {
-	// Image has what the file says of it, without a name: what it is made for, and its parts.
+	// Image describes the image's architecture and blobs. Its name is not set.
 	Image  cluster.PushedImage
 	from   *imageArchive
 	config []byte
 	layers []string
 }
 
-// OpenSource opens an image in a file as `docker save` makes it, or in an OCI layout. Of several it is the one with the complete name, and of one for several
-// kinds of machines that for the architecture; "" takes this machine's, or the only one that there is.
+// OpenSource opens an image in a `docker save` archive or an OCI layout. If there are several
+// images, name selects one by its full name. arch selects from a multi-platform image; "" means
+// this host's architecture, or the only one available.
 func OpenSource(file, name, arch string) (*Source, error) {
 	from, err := openArchive(file)
 	if err != nil {
@@ -63,7 +66,7 @@ func (s *Source) selectImage(all []archiveImage, name string) error {
 	})
 	switch {
 	case len(all) == 1:
-		at = 0 // whatever it was called
+		at = 0 // regardless of its name
 	case len(all) == 0:
 		return driver.Invalidf("the archive contains no image")
 	case at < 0:
@@ -79,7 +82,7 @@ func (s *Source) selectImage(all []archiveImage, name string) error {
 	return err
 }
 
-// describe finds out of what the image consists.
+// describe fills in s.Image.
 func (s *Source) describe() error {
 	var info docker.DockerOCIImage
 	if err := json.Unmarshal(s.config, &info); err != nil {
@@ -103,7 +106,8 @@ func (s *Source) describe() error {
 	return nil
 }
 
-// layerSize is how large a layer is, unpacked. One that is packed is read for that.
+// layerSize returns the uncompressed size of a layer. A compressed layer must be read to measure
+// it.
 func (s *Source) layerSize(layer int) (int64, error) {
 	compressed, err := s.from.open(s.layers[layer])
 	if err != nil {
@@ -125,7 +129,7 @@ func (s *Source) layerSize(layer int) (int64, error) {
 	return io.Copy(io.Discard, plain)
 }
 
-// Open reads a part's content.
+// Open returns the uncompressed content of a part.
 func (s *Source) Open(part int) (io.ReadCloser, error) {
 	if part == 0 {
 		return io.NopCloser(strings.NewReader(string(s.config))), nil
@@ -142,7 +146,7 @@ func (s *Source) Open(part int) (io.ReadCloser, error) {
 	return &stackedReadCloser{plain, compressed}, nil
 }
 
-// stackedReadCloser is a reader that closes what it reads from, too.
+// stackedReadCloser also closes the underlying reader.
 type stackedReadCloser struct {
 	io.ReadCloser
 	under io.Closer

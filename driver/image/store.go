@@ -1,3 +1,5 @@
+// This file implements the image store of the built-in runtime.
+
 package image
 
 import (
@@ -26,15 +28,16 @@ import (
 	"github.com/cluster/cluster/driver/internal/cause"
 )
 
-// Settings are what a [Store] needs.
+// Settings configures a [Store].
 type Settings struct {
 	Registries Registries
-	Idle       time.Duration // a pull in which nothing moves for so long is given up; 0: 2 minutes
-	Neighbours Neighbours    // nil: there are none
-	Logger     *slog.Logger  // nil logs nothing
+	Idle       time.Duration // a pull is canceled after this long without progress; 0 means 2 minutes
+	Neighbours Neighbours    // nil if there are no peers
+	Logger     *slog.Logger  // nil disables logging
 }
 
-// Store has images in a folder of its own. Its methods may be called concurrently; no other Store may have the same folder.
+// Store keeps unpacked images in a directory. It is safe for concurrent use, but needs exclusive
+// use of the directory.
 type Store struct {
 	dir         string
 	config      Settings
@@ -43,36 +46,37 @@ type Store struct {
 	locks       Locks
 	blobs       blobDownloader
 	layerServer *layerServer
-	syncNeeded  chan struct{} // something came that is not on the disk for sure
+	syncNeeded  chan struct{} // signals that new layers are not yet synced to disk
 
 	mu            sync.Mutex
 	images        map[string]imageRecord // by ID
 	refs          refCounts
-	pendingLayers map[string]int // by chain: images on their way that will have the layer
+	pendingLayers map[string]int // by chain ID: number of pulls in progress that need the layer
 }
 
-// Image is one that is here. Its folders stay for as long as somebody holds it.
+// Image is a stored image. Its directories exist as long as it is held.
 type Image struct {
-	ID     string // the digest of its configuration, as engines have it
+	ID     string // digest of the configuration, as in Docker
 	Config Config
-	Layers []string // folders for an overlay, the lowest first
+	Layers []string // overlayfs lower directories, lowest first
 }
 
-// Config is what an image says of its containers.
+// Config is an image's container configuration.
 type Config = docker.DockerOCIImageConfig
 
-// imageRecord is an image on disk.
+// imageRecord is the persisted form of an image.
 type imageRecord struct {
 	ID     string
 	Config Config
-	Chain  []string // its layers, the lowest first
-	Shared *Shared  `json:",omitempty"` // nil: other nodes may not have it
+	Chain  []string // chain IDs of the layers, lowest first
+	Shared *Shared  `json:",omitempty"` // nil if the image is not shared with peers
 }
 
-// The parts of a store's folder.
+// The entries of a store's directory.
 const layersDir, imagesDir, blobsDir, workDir, usesFile = "layers", "images", "blobs", "work", "uses"
 
-// Open opens a store, or makes one. What was not finished when the last one ended, or when the machine lost power, is removed.
+// Open opens the store in dir, creating it if necessary. It removes anything left incomplete by a
+// crash or power loss.
 func Open(dir string, c Settings) (*Store, error) {
 	s := &Store{dir: dir, config: c, log: cmp.Or(c.Logger, slog.New(slog.DiscardHandler)), syncNeeded: make(chan struct{}, 1), layerServer: newLayerServer(),
 		blobs:  blobDownloader{dir: filepath.Join(dir, blobsDir), registries: c.Registries, stallTimeout: registryTimeout},
@@ -91,7 +95,8 @@ func Open(dir string, c Settings) (*Store, error) {
 	return s, nil
 }
 
-// ignoreReadOnly has a store open that cannot be written: a server goes on beside it, and containers begin once the disk is well.
+// ignoreReadOnly ignores EROFS, so that a store opens on a read-only disk. A server in the same
+// agent can then keep running, and containers start once the disk recovers.
 func (c Settings) ignoreReadOnly(err error) error {
 	if !errors.Is(err, syscall.EROFS) {
 		return err
@@ -102,7 +107,7 @@ func (c Settings) ignoreReadOnly(err error) error {
 	return nil
 }
 
-// load finds what is whole.
+// load reads the store's state, and discards incomplete images and layers.
 func (s *Store) load() error {
 	content, err := os.ReadFile(filepath.Join(s.dir, usesFile))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -144,7 +149,7 @@ func (s *Store) load() error {
 	}
 	s.refs.prune(func(id string) bool { _, ok := s.images[id]; return ok })
 	for id := range s.images {
-		if _, known := s.refs.Used[id]; !known { // else it would never be removed
+		if _, known := s.refs.Used[id]; !known { // otherwise it would never be collected
 			s.refs.Used[id] = time.Now()
 		}
 	}
@@ -157,9 +162,9 @@ func (s *Store) load() error {
 	return err
 }
 
-// layerMeta is what is known of a layer that is in its place.
+// layerMeta is the metadata of an unpacked layer.
 type layerMeta struct {
-	Boot string // in which it came, until its files are on the disk for sure
+	Boot string // boot ID at unpack time; cleared once the files are synced
 }
 
 func (s *Store) readLayerMeta(chain string) (n layerMeta, err error) {
@@ -170,13 +175,13 @@ func (s *Store) readLayerMeta(chain string) (n layerMeta, err error) {
 	return n, err
 }
 
-// isComplete reports whether a layer is here as it was unpacked.
+// isComplete reports whether a layer exists and cannot have been damaged by a power loss.
 func (s *Store) isComplete(chain string) bool {
 	n, err := s.readLayerMeta(chain)
 	return err == nil && (n.Boot == "" || n.Boot == bootID())
 }
 
-// discardLayer removes a layer, at once for everybody who looks.
+// discardLayer removes a layer atomically.
 func (s *Store) discardLayer(chain string) error {
 	trash := filepath.Join(s.dir, workDir, "gone-"+chain)
 	if err := os.Rename(filepath.Join(s.dir, layersDir, chain), trash); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -185,18 +190,18 @@ func (s *Store) discardLayer(chain string) error {
 	return os.RemoveAll(trash)
 }
 
-// Request asks for an image.
+// Request describes an image to pull.
 type Request struct {
 	Ref  reference.Named
-	Auth *Credentials // nil: the node's
-	// Fresh has the registry asked what the name means now, though an image of that name is here.
+	Auth *Credentials // nil means the node's credentials
+	// Fresh resolves the name at the registry even if the image is cached.
 	Fresh bool
-	// Registry has nobody else asked.
+	// Registry disables the fallback to peers when the registry is unreachable.
 	Registry bool
 	Use      Use
 }
 
-// Find is the image of a name, held from then on. It is false if there is none.
+// Find returns and holds the stored image with this name. It returns false if there is none.
 func (s *Store) Find(ref reference.Named, u Use) (Image, bool, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -207,7 +212,7 @@ func (s *Store) Find(ref reference.Named, u Use) (Image, bool, error) {
 	return s.image(id), true, s.holdLocked(u, id)
 }
 
-// Held is the image that somebody holds; false if that is none.
+// Held returns the image that by holds, or false if there is none.
 func (s *Store) Held(by string) (Image, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -215,7 +220,7 @@ func (s *Store) Held(by string) (Image, bool) {
 	return s.image(h.Image), ok
 }
 
-// Hold has somebody hold an image that is here, whoever held it before.
+// Hold holds a stored image for u, regardless of other holders.
 func (s *Store) Hold(u Use, id string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -225,7 +230,7 @@ func (s *Store) Hold(u Use, id string) error {
 	return s.holdLocked(u, id)
 }
 
-// Release ends that somebody holds an image. Who held none did so already.
+// Release releases the image that by holds, if any.
 func (s *Store) Release(by string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -249,7 +254,7 @@ func (s *Store) saveLocked() error {
 	return nil
 }
 
-// writeJSON replaces a file as a whole.
+// writeJSON atomically replaces a file with the JSON encoding of value.
 func (s *Store) writeJSON(name string, value any) error {
 	content, err := json.Marshal(value)
 	if err != nil {
@@ -279,8 +284,8 @@ func (s *Store) image(id string) Image {
 	return i
 }
 
-// Pull has an image here and held when it returns nil. notice is told what takes long, and may be nil. What trying again cannot cure wraps
-// driver.ErrInvalid.
+// Pull pulls an image if necessary, and holds it. notice, which may be nil, receives progress.
+// Errors that a retry cannot fix wrap driver.ErrInvalid.
 func (s *Store) Pull(ctx context.Context, r Request, notice func(string)) (Image, error) {
 	if !r.Fresh {
 		if found, ok, err := s.Find(r.Ref, r.Use); ok || err != nil {
@@ -314,10 +319,11 @@ func (s *Store) Pull(ctx context.Context, r Request, notice func(string)) (Image
 	return found, err
 }
 
-// errPeerLayers is what layers of other nodes were to blame for, perhaps.
+// errPeerLayers marks a failure that layers from peers may have caused.
 var errPeerLayers = errors.New("layers came from other nodes")
 
-// pull has an image of a registry here. Layers that neighbours have, who may be nil, come from them.
+// pull pulls an image from its registry, and takes layers from peers where possible. peers may be
+// nil.
 func (s *Store) pull(ctx context.Context, r Request, peers Neighbours, onProgress func(string)) error {
 	found, unreachable, err := s.config.Registries.resolve(ctx, r.Ref, r.Auth)
 	if err != nil {
@@ -339,7 +345,7 @@ func (s *Store) pull(ctx context.Context, r Request, peers Neighbours, onProgres
 	if missing := s.missingLayers(layers); peers != nil && len(missing) > 0 && len(layers) == len(m.Layers) {
 		peerLayers = peers.Look(ctx, "", missing).preferRegistry(m, layers)
 	}
-	var usedPeer atomic.Bool // a layer came from a neighbour
+	var usedPeer atomic.Bool // a layer came from a peer
 	err = s.add(ctx, m.Config.Digest, found.Config, []string{r.Ref.String()}, len(m.Layers), func(ctx context.Context, i int, progress func(current, total int64)) (io.ReadCloser, error) {
 		if from, err := peerLayers.open(ctx, layers[i]); err == nil {
 			usedPeer.Store(true)
@@ -358,7 +364,7 @@ func (s *Store) pull(ctx context.Context, r Request, peers Neighbours, onProgres
 	return nil
 }
 
-// missingLayers are the layers that are not here upon those below them.
+// missingLayers returns the layers whose chain ID is not in the store.
 func (s *Store) missingLayers(layers []digest.Digest) (all []digest.Digest) {
 	chain, err := chainIDs(layers)
 	if err != nil {
@@ -372,13 +378,13 @@ func (s *Store) missingLayers(layers []digest.Digest) (all []digest.Digest) {
 	return all
 }
 
-// layerOpener opens a layer as it is packed, and says how much of it is here.
+// layerOpener opens compressed layer i and reports download progress.
 type layerOpener func(ctx context.Context, i int, progress func(current, total int64)) (io.ReadCloser, error)
 
 // maxParallelLayers is how many layers of an image are fetched and unpacked at a time.
 const maxParallelLayers = 3
 
-// add makes an image of a configuration and its layers, under names.
+// add stores an image from its configuration and layers, under the given names.
 func (s *Store) add(ctx context.Context, id digest.Digest, content []byte, names []string, layers int, open layerOpener, onProgress func(string)) error {
 	var config docker.DockerOCIImage
 	if err := json.Unmarshal(content, &config); err != nil {
@@ -400,7 +406,7 @@ func (s *Store) add(ctx context.Context, id digest.Digest, content []byte, names
 	}
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxParallelLayers)
-	below := make(chan struct{}) // closed when all lower layers are there
+	below := make(chan struct{}) // closed when all lower layers are in place
 	close(below)
 	for i, part := range parts {
 		layerDone, lower := make(chan struct{}), below
@@ -442,7 +448,8 @@ func (s *Store) add(ctx context.Context, id digest.Digest, content []byte, names
 	return s.saveLocked()
 }
 
-// chainIDs names each layer by all that is below it too: what a layer only implies depends on that.
+// chainIDs returns the OCI chain ID of each layer. It covers the lower layers too, because a
+// layer's implied directories depend on them.
 func chainIDs(parts []digest.Digest) ([]string, error) {
 	var chain []string
 	last := digest.Digest("")
@@ -470,7 +477,8 @@ func (s *Store) addPending(chain []string, n int) {
 	}
 }
 
-// ensureLayer has a layer, the last of a chain, in its place. lower is closed when those below are there.
+// ensureLayer unpacks the last layer of chain, unless it is present. lower is closed when the lower
+// layers are in place.
 func (s *Store) ensureLayer(ctx context.Context, chain []string, part digest.Digest, lower <-chan struct{}, open func(context.Context) (io.ReadCloser, error), onProgress func()) (err error) {
 	name := chain[len(chain)-1]
 	release, err := s.locks.Acquire(ctx, name)
@@ -497,8 +505,8 @@ func (s *Store) ensureLayer(ctx context.Context, chain []string, part digest.Dig
 	if blob, ok := compressed.(*tempBlob); ok {
 		blob.keep = true
 		defer func() {
-			if cause := context.Cause(ctx); err == nil || cause == nil || errors.Is(cause, errDiskFull) { // else the pull was given up
-				os.Remove(blob.Name()) // or it goes with those that nobody came back for
+			if cause := context.Cause(ctx); err == nil || cause == nil || errors.Is(cause, errDiskFull) { // otherwise the pull was canceled; keep the blob to resume
+				os.Remove(blob.Name()) // if this fails, removeBlobs collects it
 			}
 		}()
 	}
@@ -518,7 +526,7 @@ func (s *Store) ensureLayer(ctx context.Context, chain []string, part digest.Dig
 	if err := inheritImpliedDirs(files, implied, below); err != nil {
 		return err
 	}
-	if err := os.Chmod(files, 0o755); err != nil { // whatever the agent's umask
+	if err := os.Chmod(files, 0o755); err != nil { // regardless of the agent's umask
 		return err
 	}
 	note, err := json.Marshal(layerMeta{Boot: bootID()})
@@ -526,7 +534,7 @@ func (s *Store) ensureLayer(ctx context.Context, chain []string, part digest.Dig
 		err = os.WriteFile(filepath.Join(work, "layer"), note, 0o600)
 	}
 	if err == nil {
-		err = s.discardLayer(name) // one that was not whole
+		err = s.discardLayer(name) // remove an incomplete copy
 	}
 	if err == nil {
 		err = os.Rename(work, filepath.Join(s.dir, layersDir, name))
@@ -536,10 +544,11 @@ func (s *Store) ensureLayer(ctx context.Context, chain []string, part digest.Dig
 
 var errDiskFull = errors.New("the node's disk is full")
 
-// diskReserve is what images leave free of a disk.
+// diskReserve returns how many bytes images must leave free on a disk of the given size.
 func diskReserve(all uint64) uint64 { return min(all/50, 1<<30) }
 
-// HasRoom is an error when images would take the last of the disk, with so many bytes more.
+// HasRoom returns an error if writing more bytes to dir would leave less than the reserved free
+// space.
 func HasRoom(dir string, more int64) error {
 	left, all := diskSpace(dir)
 	if need := diskReserve(all) + uint64(more); all > 0 && left < need {
@@ -548,7 +557,7 @@ func HasRoom(dir string, more int64) error {
 	return nil
 }
 
-// diskFullError is the error of a full disk in words; nil if the error is another.
+// diskFullError returns a descriptive error if err means that the disk is full, and otherwise nil.
 func diskFullError(err error, dir string) error {
 	switch {
 	case errors.Is(err, errDiskFull):

@@ -37,11 +37,11 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// testRegistry is a registry on loopback, which a test may have misbehave.
+// testRegistry is a loopback registry with injectable failures.
 type testRegistry struct {
 	*httptest.Server
-	blobs    atomic.Int32                                                           // layers and configurations that were asked for
-	override atomic.Pointer[func(http.ResponseWriter, *http.Request, http.Handler)] // answers reads in its place
+	blobs    atomic.Int32                                                           // number of layer and configuration requests
+	override atomic.Pointer[func(http.ResponseWriter, *http.Request, http.Handler)] // if set, handles read requests
 }
 
 func newTestRegistry(t testing.TB) *testRegistry {
@@ -175,7 +175,7 @@ func mustPull(t testing.TB, s *Store, ref reference.Named) Image {
 	return i
 }
 
-// listEntries are the parts of a store's folder that hold something.
+// listEntries returns the entries of the given subdirectories of a store.
 func listEntries(t *testing.T, dir string, parts ...string) (all []string) {
 	t.Helper()
 	for _, part := range parts {
@@ -242,7 +242,7 @@ func TestPull(t *testing.T) {
 		t.Errorf("a folder that hides the one below: %q, %v", color[:max(n, 0)], err)
 	}
 
-	// Another image upon the same layer has that already, and a store that is opened anew has all.
+	// Another image reuses the base layer, and a reopened store has everything.
 	asked := r.blobs.Load()
 	other := r.push(t, "team/other:1", imageOf(t, base, layerOf(t, fileEntry("b", "b"))))
 	if got := mustPull(t, s, other); got.Layers[0] != i.Layers[0] || r.blobs.Load() != asked+2 {
@@ -257,8 +257,8 @@ func TestPull(t *testing.T) {
 	}
 }
 
-// TestHostileLayers has layers that want to write, or to look, elsewhere. Nothing outside changes. An absolute link leads into the layer's own tree, as it
-// would for its containers; all else fails loudly.
+// TestHostileLayers checks that layers cannot read or write outside their directory. An absolute
+// link resolves within the layer, as it would in a container; all other attempts fail.
 func TestHostileLayers(t *testing.T) {
 	outside := filepath.Join(t.TempDir(), "outside")
 	up := strings.Repeat("../", 30) + strings.TrimPrefix(outside, "/")
@@ -310,7 +310,8 @@ func TestHostileLayers(t *testing.T) {
 	}
 }
 
-// TestPullResumesAfterRegistryStall has a registry that ends, or falls silent, in the middle of a layer: the pull goes on where it was.
+// TestPullResumesAfterRegistryStall uses a registry that disconnects or stalls in the middle of a
+// layer.
 func TestPullResumesAfterRegistryStall(t *testing.T) {
 	t.Parallel()
 	r := newTestRegistry(t)
@@ -363,7 +364,7 @@ func TestPullResumesAfterRegistryStall(t *testing.T) {
 	}
 }
 
-// TestPullResumes gives up a pull, and has the next, of another agent, take what had come.
+// TestPullResumes cancels a pull, and checks that the next agent resumes it.
 func TestPullResumes(t *testing.T) {
 	r := newTestRegistry(t)
 	ref := r.push(t, "app:1", imageOf(t, layerOf(t, fileEntry("big", randomString(3<<20)))))
@@ -412,7 +413,8 @@ func TestPullResumes(t *testing.T) {
 	}
 }
 
-// TestPullResumeKeepsUpperLayerBlob gives up a pull whose upper layer is unpacked while the registry holds back the lower one.
+// TestPullResumeKeepsUpperLayerBlob cancels a pull whose upper layer is unpacked while the registry
+// withholds the lower one.
 func TestPullResumeKeepsUpperLayerBlob(t *testing.T) {
 	const size = 3 << 20
 	r, dirPath := newTestRegistry(t), t.TempDir()
@@ -524,7 +526,7 @@ func TestBadRegistries(t *testing.T) {
 // TestDiskFull pulls into a small file system.
 func TestDiskFull(t *testing.T) {
 	dirPath := t.TempDir()
-	openStore(t, dirPath, Settings{}) // which skips where nothing could be mounted
+	openStore(t, dirPath, Settings{}) // skips the test if it cannot mount
 	if err := unix.Mount("tmpfs", dirPath, "tmpfs", 0, "size=8m"); err != nil {
 		t.Skipf("optional: mount a small file system: %v", err)
 	}
@@ -549,7 +551,6 @@ func TestDiskFull(t *testing.T) {
 	}
 }
 
-// TestHangingMirrorFallsBackToRegistry leaves the registry some of the time that there is.
 func TestHangingMirrorFallsBackToRegistry(t *testing.T) {
 	t.Parallel()
 	r := newTestRegistry(t)
@@ -567,7 +568,7 @@ func TestHangingMirrorFallsBackToRegistry(t *testing.T) {
 }
 
 func TestMirror(t *testing.T) {
-	far, other, mirror := newTestRegistry(t), newTestRegistry(t), newTestRegistry(t) // only the last has it
+	far, other, mirror := newTestRegistry(t), newTestRegistry(t), newTestRegistry(t) // only the last has the image
 	i := imageOf(t, layerOf(t, fileEntry("a", "a")))
 	mirror.push(t, "library/app:1", i)
 	ref := mustParse(t, far.host()+"/library/app:1")
@@ -578,7 +579,7 @@ func TestMirror(t *testing.T) {
 	}
 }
 
-// TestPowerLoss opens a store whose newest image may not have been written to the disk.
+// TestPowerLoss opens a store whose newest image may not have been synced to disk.
 func TestPowerLoss(t *testing.T) {
 	r := newTestRegistry(t)
 	first, second := r.push(t, "a:1", imageOf(t, layerOf(t, fileEntry("a", "a")))), r.push(t, "b:1", imageOf(t, layerOf(t, fileEntry("b", "b"))))
@@ -603,7 +604,7 @@ func TestPowerLoss(t *testing.T) {
 	}
 }
 
-// TestImageGC has three versions of a job, and images of nobody.
+// TestImageGC uses three versions of a job, and unreferenced images.
 func TestImageGC(t *testing.T) {
 	r := newTestRegistry(t)
 	s := openStore(t, t.TempDir(), Settings{})
@@ -660,7 +661,8 @@ func TestImageGC(t *testing.T) {
 	}
 }
 
-// TestUnusedSlotsExpire has one image for many launches of a job, and a version that begins a moment after the one before.
+// TestUnusedSlotsExpire uses one image for many launches of a job, and a version that starts
+// shortly after the previous one.
 func TestUnusedSlotsExpire(t *testing.T) {
 	r := newTestRegistry(t)
 	s := openStore(t, t.TempDir(), Settings{})
@@ -699,7 +701,6 @@ func TestUnusedSlotsExpire(t *testing.T) {
 	}
 }
 
-// TestGCAfterUsageFileIsLost opens a store that does not know any more who used its images: they go all the same.
 func TestGCAfterUsageFileIsLost(t *testing.T) {
 	r, dirPath := newTestRegistry(t), t.TempDir()
 	mustPull(t, openStore(t, dirPath, Settings{}), r.push(t, "app:1", imageOf(t, layerOf(t, fileEntry("a", "a")))))

@@ -13,21 +13,25 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// A layer's trace is what its archive had besides the content of files. With it the archive can be written anew from the layer's folder, byte by byte, so that
-// another node gets what the image's configuration names. It is packed by zstd, and consists of steps: bytes of the archive, and then the content of a file.
+// This file implements tar-split: it records everything in a layer's archive except file contents.
+// With that, the archive can be rebuilt byte for byte from the unpacked layer, so that it matches
+// the image's digest on another node. The data is zstd-compressed. Each record holds raw archive
+// bytes, followed by a reference to a file's content:
 //
-//	length of the bytes, the bytes, length of the name, the name, length of the content; numbers are varints, and no name is no file
+//	raw length, raw bytes, name length, name, content length
+//
+// Lengths are varints. An empty name means that no file follows.
 
-// maxRawRecord is how many bytes of the archive a step has.
+// maxRawRecord is the number of buffered raw bytes at which a record is written.
 const maxRawRecord = 64 << 10
 
-// tarSplitter reads an archive and writes its trace.
+// tarSplitter reads a tar archive and writes its tar-split data.
 type tarSplitter struct {
 	from   io.Reader
 	to     *bufio.Writer
-	raw    []byte // of the archive, that are in no step yet
-	inFile bool   // what is read belongs to a file
-	err    error  // of writing
+	raw    []byte // archive bytes not yet in a record
+	inFile bool   // file content is being read
+	err    error  // first write error
 }
 
 // Read implements io.Reader.
@@ -54,7 +58,8 @@ func (t *tarSplitter) writeRecord(name string, size int64) {
 	t.raw = t.raw[:0]
 }
 
-// skipContent reads over the content of a file that the folder has. Of one with holes the archive has something else, which stands in the trace.
+// skipContent skips the content of a regular file, which the unpacked layer has. Sparse files are
+// encoded differently in the archive, so they are recorded as raw bytes.
 func (t *tarSplitter) skipContent(header *tar.Header, name string, content io.Reader) error {
 	if header.Typeflag != tar.TypeReg || header.Size == 0 {
 		return nil
@@ -71,16 +76,16 @@ func (t *tarSplitter) skipContent(header *tar.Header, name string, content io.Re
 	return err
 }
 
-// finish writes the last step.
+// finish writes the last record.
 func (t *tarSplitter) finish() error {
 	t.writeRecord("", 0)
 	return errors.Join(t.err, t.to.Flush())
 }
 
-// maxNameLen is how long the name of a file may be.
+// maxNameLen limits the file name in a record.
 const maxNameLen = 64 << 10
 
-// rebuildTar writes a layer's archive anew from its folder.
+// rebuildTar rebuilds a layer's archive from its tar-split data and its directory.
 func rebuildTar(metadata io.Reader, dir string, to io.Writer) error {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
@@ -126,7 +131,7 @@ func rebuildTar(metadata io.Reader, dir string, to io.Writer) error {
 	}
 }
 
-// noEOF is the end of a trace where none should be.
+// noEOF converts io.EOF to io.ErrUnexpectedEOF.
 func noEOF(err error) error {
 	if err == io.EOF {
 		return io.ErrUnexpectedEOF

@@ -1,3 +1,5 @@
+// This file decompresses and unpacks layers for overlayfs.
+
 package image
 
 import (
@@ -20,14 +22,14 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// The first bytes of what is packed by gzip and by zstd.
+// The magic numbers of gzip and zstd.
 var gzipMagic, zstdMagic = []byte{0x1f, 0x8b}, []byte{0x28, 0xb5, 0x2f, 0xfd}
 
 func isCompressed(start []byte) bool {
 	return bytes.HasPrefix(start, gzipMagic) || bytes.HasPrefix(start, zstdMagic)
 }
 
-// decompress reads what a layer is packed as: gzip, zstd, or nothing.
+// decompress returns a reader for a gzip, zstd or uncompressed layer.
 func decompress(r io.Reader) (io.ReadCloser, error) {
 	b := bufio.NewReaderSize(r, 256<<10)
 	start, err := b.Peek(4)
@@ -46,9 +48,9 @@ func decompress(r io.Reader) (io.ReadCloser, error) {
 	return io.NopCloser(b), nil
 }
 
-// unpack makes folders and files of a layer, with what stands for files of lower layers that are gone as overlay wants it. implied are the folders that
-// the layer has files in and says nothing of, outer ones first. What is there when it fails, or when the content turns out to be another than its digest
-// says, is to be thrown away. The layer's trace goes into a folder beside.
+// unpack extracts a layer into dir, with whiteouts in overlayfs format, and writes its tar-split
+// data to metaDir. It returns the implied directories, which contain files but have no entry of
+// their own. After an error, including a digest mismatch, the caller must discard dir.
 func unpack(ctx context.Context, compressed io.Reader, metaDir, dir string, want digest.Digest, onProgress func() error) (implied []string, err error) {
 	if err := want.Validate(); err != nil {
 		return nil, driver.Invalidf("the image has a layer without a valid digest: %w", err)
@@ -76,9 +78,9 @@ func unpack(ctx context.Context, compressed io.Reader, metaDir, dir string, want
 	content := &contextReader{ctx: ctx, onProgress: onProgress, inner: io.TeeReader(plain, listed)}
 	err = archive.Unpack(content, dir, &archive.TarOptions{WhiteoutFormat: archive.OverlayWhiteoutFormat})
 	if err == nil {
-		_, err = io.Copy(io.Discard, content) // what follows the last file counts too
+		_, err = io.Copy(io.Discard, content) // the digest covers trailing padding too
 	}
-	listed.CloseWithError(err) // nil is the end
+	listed.CloseWithError(err) // nil means EOF
 	o := <-listing
 	switch {
 	case o.err != nil && err == nil:
@@ -89,7 +91,7 @@ func unpack(ctx context.Context, compressed io.Reader, metaDir, dir string, want
 	return o.implied, err
 }
 
-// contextReader is a reader that ends with a context, and tells now and then that something moves.
+// contextReader fails once its context is canceled, and calls onProgress every 4 MiB.
 type contextReader struct {
 	ctx        context.Context
 	inner      io.Reader
@@ -111,10 +113,12 @@ func (r *contextReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// overlayXattrPrefix are those by which overlay finds files elsewhere. A layer has no business there.
+// overlayXattrPrefix matches the attributes that redirect overlayfs lookups. Layers may not set
+// them.
 const overlayXattrPrefix = "SCHILY.xattr.trusted.overlay."
 
-// scanLayer reads a layer to its end for the folders that it only implies, and writes its trace into a folder.
+// scanLayer reads a layer to its end, writes its tar-split data to metaDir, and returns its implied
+// directories.
 func scanLayer(r io.Reader, metaDir string) (_ []string, err error) {
 	t, end, err := newTarSplitter(r, metaDir)
 	if err != nil {
@@ -157,7 +161,8 @@ func scanLayer(r io.Reader, metaDir string) (_ []string, err error) {
 	return implied, err
 }
 
-// inheritImpliedDirs gives the folders that a layer only implies what they are in the layers below, the uppermost first: owner, permissions, time.
+// inheritImpliedDirs copies the owner, mode and time of implied directories from the lower layers,
+// which are listed topmost first.
 func inheritImpliedDirs(dir string, implied, below []string) error {
 	if len(implied) == 0 {
 		return nil
@@ -179,7 +184,7 @@ func inheritImpliedDirs(dir string, implied, below []string) error {
 		var missing []string
 		for _, name := range left {
 			info, err := root.Lstat(name)
-			if err != nil { // it may be further down, or reached by a link
+			if err != nil { // it may be in a lower layer, or behind a link
 				missing = append(missing, name)
 				continue
 			}
@@ -187,7 +192,7 @@ func inheritImpliedDirs(dir string, implied, below []string) error {
 				continue
 			}
 			if here, err := own.Lstat(name); err != nil || !here.IsDir() {
-				continue // it is a link here
+				continue // it is a link in this layer
 			}
 			if err := copyAttributes(own, name, info); err != nil {
 				root.Close()
@@ -208,7 +213,7 @@ func copyAttributes(root *os.Root, name string, info os.FileInfo) error {
 			return err
 		}
 	}
-	if err := root.Chmod(name, info.Mode()); err != nil { // after the owner, which takes special bits away
+	if err := root.Chmod(name, info.Mode()); err != nil { // after chown, which clears the setuid and setgid bits
 		return err
 	}
 	return root.Chtimes(name, info.ModTime(), info.ModTime())

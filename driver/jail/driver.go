@@ -1,8 +1,9 @@
-// Package jail runs programs of the machine that see little of it: tasks of the drivers exec, exec2 and java, and the emulators of qemu's. No image is needed, as
-// the machine's own programs and libraries are there, where nobody can change them.
+// Package jail implements the exec, exec2, java and qemu drivers, which run host binaries in
+// isolation. They need no image, because the host's binaries and libraries are mounted read-only.
 //
-// A task has its own folder as the root of its files, and in it what the machine has in /usr, /etc and their like; one of exec2 also what it unveils. It has its own
-// processes, as containers do: package container says what that is.
+// A task's root is its task directory, with the host's /usr, /etc and similar directories mounted
+// in it. An exec2 task also gets the paths that it unveils. Each task has its own PID namespace,
+// like a container; see package container.
 package jail
 
 import (
@@ -16,7 +17,7 @@ import (
 	"github.com/cluster/cluster/driver/rawexec"
 )
 
-// The names by which tasks ask for these drivers.
+// The driver names used in jobs.
 const (
 	Exec  = "exec"
 	Java  = "java"
@@ -24,22 +25,22 @@ const (
 	Qemu  = "qemu"
 )
 
-// Names are all of them.
+// Names lists the drivers that this package implements.
 var Names = []string{Exec, Exec2, Java, Qemu}
 
-// Config is what a driver needs.
+// Config configures a [Driver].
 type Config struct {
 	Name      string // one of Names
 	Options   Options
 	Processes rawexec.Processes
 }
 
-// Driver runs tasks. Whoever hears of exits must tell it by Ended.
+// Driver runs isolated tasks. The caller must report process exits to it with Ended.
 type Driver struct {
-	*rawexec.Driver // what goes on after a start is as for all processes
+	*rawexec.Driver // manages tasks after they have started
 
 	config Config
-	binary *hostBinary // that its tasks run; nil: they say themselves
+	binary *hostBinary // the binary that all tasks run; nil if each task sets its command
 }
 
 var (
@@ -54,7 +55,7 @@ var (
 	_ driver.Scratcher = (*Driver)(nil)
 )
 
-// New makes a driver, which does nothing yet.
+// New returns a driver. It does not access the host yet.
 func New(c Config) *Driver {
 	return &Driver{Driver: rawexec.New(rawexec.Config{Name: c.Name, Processes: c.Processes, Options: rawexec.Options{Enabled: true}}), config: c, binary: requiredBinary(c.Name)}
 }
@@ -106,7 +107,7 @@ func (d *Driver) Start(ctx context.Context, t driver.Task, _ func(string)) error
 	return wrapTaskError("start", t, d.config.Processes.Start(ctx, p))
 }
 
-// wrapTaskError says of which task an error of Processes is.
+// wrapTaskError adds the operation and the task's name to err. It returns nil for nil.
 func wrapTaskError(verb string, t driver.Task, err error) error {
 	if err == nil {
 		return nil
@@ -151,5 +152,5 @@ func (d *Driver) Exec(ctx context.Context, t driver.Task, e driver.Errand) (driv
 
 func (d *Driver) user(t driver.Task) string { return cmp.Or(t.User, d.User()) }
 
-// Scratch implements driver.Scratcher: a task's root is its directory.
+// Scratch implements driver.Scratcher. It returns "", because a task's root is its task directory.
 func (d *Driver) Scratch(string) string { return "" }

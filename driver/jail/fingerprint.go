@@ -1,3 +1,5 @@
+// This file fingerprints the host's java and QEMU binaries.
+
 package jail
 
 import (
@@ -16,24 +18,24 @@ import (
 	"github.com/cluster/cluster/driver/container"
 )
 
-// hostBinary knows a program of this machine. It asks it again when that has changed.
+// hostBinary caches the version of a host binary until the file changes.
 type hostBinary struct {
-	name        string // a name in PATH
-	versionFlag string // makes it say its version
+	name        string // looked up in PATH
+	versionFlag string
 	parse       func(output string) binaryInfo
 	missingMsg  string
 
 	mu      sync.Mutex
-	modTime time.Time // when the file that was asked was changed
+	modTime time.Time // of the binary when it was cached
 	cached  binaryInfo
 }
 
 type binaryInfo struct {
-	path                 string // without links
+	path                 string // with symbolic links resolved
 	version, runtime, vm string
 }
 
-// requiredBinary are those without which a driver has nothing to run.
+// requiredBinary returns the binary that a driver needs, or nil if it needs none.
 func requiredBinary(driver string) *hostBinary {
 	switch driver {
 	case Java:
@@ -44,7 +46,7 @@ func requiredBinary(driver string) *hostBinary {
 	return nil
 }
 
-// find asks the program which one it is.
+// find locates the binary and returns its version information.
 func (b *hostBinary) find(ctx context.Context) (binaryInfo, error) {
 	named, err := exec.LookPath(b.name)
 	if err != nil {
@@ -75,7 +77,8 @@ func (b *hostBinary) find(ctx context.Context) (binaryInfo, error) {
 
 var quotedVersion = regexp.MustCompile(`version "([^"]+)"`)
 
-// parseJavaVersion reads what `java -version` says: a line with the version, one of the runtime and one of the machine that it runs on.
+// parseJavaVersion parses the output of `java -version`: one line each for the version, the runtime
+// and the VM.
 func parseJavaVersion(output string) (f binaryInfo) {
 	var rest []string
 	for line := range strings.Lines(output) {
@@ -91,7 +94,7 @@ func parseJavaVersion(output string) (f binaryInfo) {
 	return f
 }
 
-// mounts has the whole installation there if it is at a place that tasks do not see anyway.
+// mounts returns a mount for the binary's installation directory, unless that is in systemDirs.
 func (f binaryInfo) mounts() []container.Mount {
 	if slices.ContainsFunc(systemDirs, func(dir string) bool { return isWithin(f.path, dir) }) {
 		return nil
@@ -102,7 +105,7 @@ func (f binaryInfo) mounts() []container.Mount {
 
 var plainVersion = regexp.MustCompile(`version (\d[\w.]*)`)
 
-// parseQemuVersion reads what an emulator says of itself.
+// parseQemuVersion parses the output of an emulator's --version.
 func parseQemuVersion(output string) (f binaryInfo) {
 	if match := plainVersion.FindStringSubmatch(output); match != nil {
 		f.version = match[1]

@@ -1,3 +1,5 @@
+// This file selects the host directories that are mounted into a task.
+
 package jail
 
 import (
@@ -10,10 +12,11 @@ import (
 	"github.com/cluster/cluster/driver/container"
 )
 
-// systemDirs are what programs need of a machine. /run has where names are asked for, to which /etc/resolv.conf may lead.
+// systemDirs are the host directories that programs need. /etc/resolv.conf may link into the ones
+// in /run.
 var systemDirs = []string{"/bin", "/etc", "/lib", "/lib32", "/lib64", "/sbin", "/usr", "/run/resolvconf", "/run/systemd/resolve", "/nix/store", "/gnu/store"}
 
-// systemMounts are the machine's programs and libraries, which tasks only read.
+// systemMounts returns read-only mounts for the existing systemDirs.
 func systemMounts() []container.Mount {
 	var all []container.Mount
 	for _, dir := range systemDirs {
@@ -24,7 +27,8 @@ func systemMounts() []container.Mount {
 	return all
 }
 
-// hostMounts is what a task has of the machine.
+// hostMounts returns the host paths to mount for a task of the named driver. requested is the
+// task's unveil option.
 func (o Options) hostMounts(name string, requested []string) ([]container.Mount, error) {
 	if name != Exec2 {
 		return systemMounts(), nil
@@ -53,7 +57,8 @@ func isWithin(target, dir string) bool {
 	return target == dir || strings.HasPrefix(target, dir+"/")
 }
 
-// parseUnveil reads a place such as "rwx:/srv/data": r to read, w to write, c to create, x to run.
+// parseUnveil parses an entry such as "rwx:/srv/data", with r for read, w for write, c for create
+// and x for execute.
 func parseUnveil(text string) (container.Mount, error) {
 	perms, target, ok := strings.Cut(text, ":")
 	if !ok || perms == "" || strings.Trim(perms, "rwxc") != "" || !filepath.IsAbs(target) || filepath.Clean(target) == "/" {

@@ -1,3 +1,5 @@
+// This file builds the QEMU command line for the qemu driver.
+
 package jail
 
 import (
@@ -18,16 +20,16 @@ import (
 	"github.com/cluster/cluster/driver/rawexec"
 )
 
-// qemuConfig is the `config` of a task of qemu: a machine of its own, which starts from the image of a disk.
+// qemuConfig is the `config` block of a qemu task, which boots a virtual machine from a disk image.
 type qemuConfig struct {
 	ImagePath        string            `config:"image_path,required"`
 	Emulator         string            `config:"emulator"`
 	MachineType      string            `config:"machine_type"`
 	DriveInterface   string            `config:"drive_interface"`
 	Accelerator      string            `config:"accelerator"`
-	GracefulShutdown bool              `config:"graceful_shutdown"` // it is asked to switch itself off before it is ended
+	GracefulShutdown bool              `config:"graceful_shutdown"` // ask the guest to power off before killing it
 	GuestAgent       bool              `config:"guest_agent"`
-	PortMap          map[string]string `config:"port_map"` // what listens in the machine, by labels of ports
+	PortMap          map[string]string `config:"port_map"` // guest port by port label
 	Args             []string          `config:"args"`
 }
 
@@ -64,7 +66,7 @@ func parseGuestPort(port string) (uint64, error) {
 	return n, nil
 }
 
-// checkQemuAllowlists refuses what this node's tasks may not have of an emulator.
+// checkQemuAllowlists rejects emulators and arguments that the node does not allow.
 func (o Options) checkQemuAllowlists(c *qemuConfig) error {
 	if allowed := o.EmulatorsAllowlist; len(allowed) > 0 && !slices.Contains(allowed, c.Emulator) {
 		return fmt.Errorf(`option "emulator": %q is not allowed on this node: its qemu plugin config allows %s`, c.Emulator, strings.Join(allowed, " "))
@@ -77,7 +79,8 @@ func (o Options) checkQemuAllowlists(c *qemuConfig) error {
 	return nil
 }
 
-// pinEmulator has the emulator be the machine's own program and not one that the task has by that name, and has nothing of the task lead it to other code.
+// pinEmulator makes the process run the host's emulator instead of a task file with the same name.
+// It also keeps the task's environment and volumes from injecting other code.
 func (c *qemuConfig) pinEmulator(t driver.Task, p *rawexec.Process) error {
 	p.Env = []string{"PATH=" + defaultPath}
 	for _, v := range t.Volumes {
@@ -85,7 +88,7 @@ func (c *qemuConfig) pinEmulator(t driver.Task, p *rawexec.Process) error {
 			return fmt.Errorf(`option "emulator": this node allows only its own emulators, and a volume at %s would replace their binaries: mount it elsewhere`, v.Target)
 		}
 	}
-	if strings.Contains(c.Emulator, "/") { // the node names a place
+	if strings.Contains(c.Emulator, "/") { // the allow list contains a path
 		return nil
 	}
 	for _, dir := range filepath.SplitList(defaultPath) {
@@ -98,13 +101,14 @@ func (c *qemuConfig) pinEmulator(t driver.Task, p *rawexec.Process) error {
 	return fmt.Errorf(`option "emulator": %s not found in %s on this node: install it there, or add its path to emulators_allowlist in the node's qemu plugin config`, c.Emulator, defaultPath)
 }
 
-// emulatorOverhead is what an emulator may use beside the memory of its machine: mostly for the code that it has translated.
+// emulatorOverhead is the memory that QEMU may use beyond the guest's, mostly for translated code.
 const emulatorOverhead = 1 << 30
 
-// configureProcess has a process be the emulator of the machine.
+// configureProcess sets the QEMU arguments, mounts and devices of p. dirs are the node's
+// image_paths.
 func (c *qemuConfig) configureProcess(t driver.Task, p *rawexec.Process, dirs []string) error {
 	for _, dir := range dirs {
-		if _, err := os.Stat(dir); err == nil { // one that is missing concerns only who needs it
+		if _, err := os.Stat(dir); err == nil { // a missing directory affects only the tasks that need it
 			p.Mounts = append(p.Mounts, container.Mount{Source: filepath.Clean(dir), Target: filepath.Clean(dir)})
 		}
 	}
@@ -145,7 +149,7 @@ func (c *qemuConfig) configureProcess(t driver.Task, p *rawexec.Process, dirs []
 	return nil
 }
 
-// hostForwards lead from ports of the task into its machine.
+// hostForwards returns the hostfwd options that forward the task's ports to the guest.
 func (c *qemuConfig) hostForwards(t driver.Task) (all string, err error) {
 	for _, label := range slices.Sorted(maps.Keys(c.PortMap)) {
 		at := slices.IndexFunc(t.Ports, func(p cluster.AllocatedPort) bool { return p.Label == label })
@@ -157,7 +161,7 @@ func (c *qemuConfig) hostForwards(t driver.Task) (all string, err error) {
 			return "", fmt.Errorf(`option "port_map": %s: %w`, label, err)
 		}
 		port, address := t.Ports[at].Value, t.Ports[at].HostIP
-		if t.Network.Namespace != "" { // what is published leads there
+		if t.Network.Namespace != "" { // published ports are forwarded into the namespace
 			address = ""
 			if to := t.Ports[at].To; to > 0 {
 				port = to
@@ -173,10 +177,10 @@ func (c *qemuConfig) hostForwards(t driver.Task) (all string, err error) {
 	return all, nil
 }
 
-// escapeCommas is a value of an emulator's option, in which a comma would begin the next one.
+// escapeCommas escapes a QEMU option value, in which a comma would start the next option.
 func escapeCommas(value string) string { return strings.ReplaceAll(value, ",", ",,") }
 
-// gracefulShutdownScript runs an emulator, and pushes the button of its machine when it is asked to end.
+// gracefulShutdownScript runs QEMU, and sends system_powerdown to its monitor on SIGINT or SIGTERM.
 const gracefulShutdownScript = `rm -f /tmp/monitor.in /tmp/monitor.out
 mkfifo -m 600 /tmp/monitor.in /tmp/monitor.out || exit
 exec 3<>/tmp/monitor.in

@@ -13,7 +13,7 @@ import (
 	"github.com/cluster/cluster/driver/rawexec"
 )
 
-// TestQemuArgs: a name in the job cannot begin an option of its own.
+// TestQemuArgs checks that values from the job cannot inject QEMU options.
 func TestQemuArgs(t *testing.T) {
 	own := t.TempDir()
 	image := filepath.Join(own, "local", "a,b.img")
@@ -91,14 +91,15 @@ func TestQemuAllowlists(t *testing.T) {
 	}
 }
 
-// fakeContainerRunner is what can make containers, and does nothing.
+// fakeContainerRunner claims to support containers, and does nothing else.
 type fakeContainerRunner struct{ rawexec.Processes }
 
 func (fakeContainerRunner) Boxes() error { return nil }
 
-// TestAllowedEmulatorRunsHostBinary: a task that brings a program by the name of one, or says where to look, does not have that run.
+// TestAllowedEmulatorRunsHostBinary checks that a task cannot substitute its own binary, by name or
+// through PATH.
 func TestAllowedEmulatorRunsHostBinary(t *testing.T) {
-	const emulator = "env" // which machines have
+	const emulator = "env" // present on every host
 	own := t.TempDir()
 	task := driver.Task{Name: "vm", LocalDir: filepath.Join(own, "local"), Env: map[string]string{"PATH": "/local", "LD_PRELOAD": "/local/a.so"},
 		Config: map[string]any{"emulator": emulator, "image_path": "disk.img"}}

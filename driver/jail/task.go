@@ -1,3 +1,5 @@
+// This file decodes plugin options and task configs, and translates tasks into processes.
+
 package jail
 
 import (
@@ -17,7 +19,8 @@ import (
 	"github.com/cluster/cluster/driver/rawexec"
 )
 
-// Options are those of the node's `plugin "exec" { config { … } }`, and of exec2's, java's and qemu's. The comments of the fields are the manual's.
+// Options is the node's `plugin "exec" { config { … } }` block, or that of exec2, java or qemu. The
+// reference manual is generated from the field comments.
 type Options struct {
 	// The default PID namespace of tasks: `private` shows a task only its own processes, `host`
 	// shows all processes of the host.
@@ -49,14 +52,14 @@ type Options struct {
 	EmulatorsAllowlist []string `config:"emulators_allowlist"`
 }
 
-// DefaultOptions are those of a node that says nothing.
+// DefaultOptions returns the default plugin options.
 func DefaultOptions() Options {
 	return Options{PidMode: modePrivate, IpcMode: modePrivate, AllowCaps: container.DefaultCapabilities(), UnveilDefaults: true}
 }
 
 const modePrivate, modeHost = "private", "host"
 
-// DecodeOptions reads the options over the defaults.
+// DecodeOptions decodes the plugin options over the defaults.
 func DecodeOptions(from map[string]any) (o Options, err error) {
 	o = DefaultOptions()
 	if _, err := driver.Decode(from, &o); err != nil {
@@ -76,7 +79,7 @@ func DecodeOptions(from map[string]any) (o Options, err error) {
 	return o, err
 }
 
-// execConfig is the `config` of a task of exec.
+// execConfig is the `config` block of an exec task.
 type execConfig struct {
 	Command string   `config:"command,required"`
 	Args    []string `config:"args"`
@@ -87,7 +90,7 @@ type execConfig struct {
 	CapDrop []string `config:"cap_drop"`
 }
 
-// javaConfig is the `config` of a task of java: a program as a JAR, or as a class that is found along a path.
+// javaConfig is the `config` block of a java task, which runs a JAR or a class.
 type javaConfig struct {
 	JarPath    string   `config:"jar_path"`
 	Class      string   `config:"class"`
@@ -101,23 +104,23 @@ type javaConfig struct {
 	CapDrop    []string `config:"cap_drop"`
 }
 
-// exec2Config is the `config` of a task of exec2.
+// exec2Config is the `config` block of an exec2 task.
 type exec2Config struct {
 	Command     string   `config:"command,required"`
 	Args        []string `config:"args"`
-	Unveil      []string `config:"unveil"` // places of the machine, such as "r:/srv/models"
+	Unveil      []string `config:"unveil"` // host paths, such as "r:/srv/models"
 	OOMScoreAdj int      `config:"oom_score_adj"`
 }
 
-// taskSpec is what a task runs, whichever driver it asks for.
+// taskSpec is a task's config in a form common to all four drivers.
 type taskSpec struct {
 	execConfig
 	Unveil      []string
 	OOMScoreAdj int
-	Machine     *qemuConfig // of an emulator
+	Machine     *qemuConfig // set for qemu tasks
 }
 
-// parseConfig reads a config by decode, which finds nothing wrong or says what.
+// parseConfig builds the taskSpec for the named driver, using decode to read its config.
 func parseConfig(name string, decode func(into any) error) (p taskSpec, err error) {
 	switch name {
 	case Java:
@@ -154,7 +157,7 @@ func (c javaConfig) arguments() []string {
 	return append(all, c.Args...)
 }
 
-// validate are what is wrong with the program as it stands, by option.
+// validate returns the spec's invalid options.
 func (p taskSpec) validate() []driver.Fault {
 	var all []driver.Fault
 	report := func(option, format string, args ...any) {
@@ -188,7 +191,7 @@ func (p taskSpec) validate() []driver.Fault {
 	return all
 }
 
-// CheckTask finds what the driver makes of a task as it stands in a job, on any node.
+// CheckTask validates a task as written in a job, independently of any node.
 func CheckTask(_ *cluster.TaskGroup, t *cluster.Task) []driver.Fault {
 	var errs []driver.Fault
 	p, err := parseConfig(t.Driver, func(into any) error {
@@ -201,7 +204,7 @@ func CheckTask(_ *cluster.TaskGroup, t *cluster.Task) []driver.Fault {
 	return append(errs, p.validate()...)
 }
 
-// parseTask finds what a task runs on this node, and whether it may.
+// parseTask decodes a task's config and checks it against what the node allows.
 func (d *Driver) parseTask(t driver.Task) (taskSpec, error) {
 	p, err := parseConfig(d.config.Name, func(into any) error { return driver.DecodeTask(t, into) })
 	if err != nil {
@@ -232,7 +235,7 @@ func (d *Driver) parseTask(t driver.Task) (taskSpec, error) {
 	return p, rules.Allow(t, d.config.Name)
 }
 
-// buildProcess translates a task.
+// buildProcess translates a task into a process for the supervisor.
 func (d *Driver) buildProcess(ctx context.Context, t driver.Task) (rawexec.Process, error) {
 	if err := d.checkSupport(); err != nil {
 		return rawexec.Process{}, driver.Invalidf("start task %q: %w", t.Name, err)
@@ -249,7 +252,7 @@ func (d *Driver) buildProcess(ctx context.Context, t driver.Task) (rawexec.Proce
 	if maxMB := t.Resources.MemoryMaxMB; maxMB != 0 {
 		p.MemoryLow, p.MemoryLimit = p.MemoryLimit, max(0, int64(maxMB)<<20)
 	}
-	ids, groups, err := rawexec.Numbers(p.User) // whose names the machine knows
+	ids, groups, err := rawexec.Numbers(p.User) // names are resolved on the host
 	if err != nil {
 		return p, driver.Invalidf("start task %q: %w", t.Name, err)
 	}
@@ -268,7 +271,7 @@ func (d *Driver) buildProcess(ctx context.Context, t driver.Task) (rawexec.Proce
 	if err != nil {
 		return p, driver.Invalidf("config of task %q: %w", t.Name, err)
 	}
-	if t.Network.Resolv != "" { // what answers for the machine's names does not know those of the task's network
+	if t.Network.Resolv != "" { // the host's resolver does not know the names in the task's network
 		p.Mounts = slices.DeleteFunc(p.Mounts, func(m container.Mount) bool { return isWithin(m.Target, "/run") })
 	}
 	if d.config.Name == Java {
@@ -304,8 +307,9 @@ func (d *Driver) buildProcess(ctx context.Context, t driver.Task) (rawexec.Proce
 	return p, nil
 }
 
-// checkCommandVisible refuses a command that is on the node, where the task does not see it: that it is missing would puzzle whoever has it before his eyes. One that is
-// nowhere is refused here too, before anything that the task replaces is stopped.
+// checkCommandVisible rejects a command that is outside the task's mounts, because "not found"
+// would confuse a user who sees it on the host. It also rejects a missing command, before the task
+// being replaced is stopped.
 func checkCommandVisible(t driver.Task, p rawexec.Process) error {
 	if path.IsAbs(p.Command) {
 		if isVisible(t, p, p.Command, false) {
@@ -320,7 +324,8 @@ func checkCommandVisible(t driver.Task, p rawexec.Process) error {
 	return driver.Invalidf("config of task %q: %s not found in the task's PATH (%s): install it on the node, or fetch it with an artifact block", t.Name, p.Command, searchPath)
 }
 
-// isVisible reports whether the task has a place, and whether anything is there if that is to be known. What volumes have is.
+// isVisible reports whether a path is visible to the task. If mustExist is true, a path in a mount
+// must also exist. Paths in volumes are assumed to exist.
 func isVisible(t driver.Task, p rawexec.Process, target string, mustExist bool) bool {
 	target = path.Clean(target)
 	if slices.ContainsFunc(t.Volumes, func(v driver.Volume) bool { return isWithin(target, v.Target) }) {
@@ -338,7 +343,8 @@ func isVisible(t driver.Task, p rawexec.Process, target string, mustExist bool) 
 	return err == nil
 }
 
-// resolveCommand finds a command in the task's local folder, or in its own one, and leaves names that are in neither to the PATH.
+// resolveCommand looks for a command in the task's local directory and then its task directory.
+// Other names are returned unchanged, for lookup in PATH.
 func resolveCommand(t driver.Task, command string) string {
 	if !filepath.IsLocal(command) {
 		return command
@@ -352,10 +358,11 @@ func resolveCommand(t driver.Task, command string) string {
 	return command
 }
 
-// defaultPath is where programs are on a machine.
+// defaultPath is the PATH of tasks that do not set one.
 const defaultPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
-// buildEnv is the task's own. Nothing of the agent's is in it: what a machine is told is not for whoever may submit jobs.
+// buildEnv returns the task's environment. It inherits nothing from the agent, whose environment
+// must not be exposed to job submitters.
 func buildEnv(t driver.Task) map[string]string {
 	env := map[string]string{"PATH": defaultPath}
 	for name, value := range t.Env {

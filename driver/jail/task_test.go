@@ -17,7 +17,7 @@ func TestCheckTask(t *testing.T) {
 	for _, c := range []struct {
 		driver string
 		config map[string]any
-		want   string // "": nothing
+		want   string // "" means no error
 	}{
 		{Exec, map[string]any{"command": "sleep", "args": []any{"infinity"}}, ""},
 		{Exec, map[string]any{"args": []any{"infinity"}}, `"command" is required`},
@@ -61,7 +61,7 @@ func TestJavaArgsAndVersion(t *testing.T) {
 	}
 }
 
-// TestResolveCommand: in the task's local folder, then in its own, else along the PATH of what it sees.
+// TestResolveCommand checks the search order: local directory, task directory, PATH.
 func TestResolveCommand(t *testing.T) {
 	task := driver.Task{LocalDir: filepath.Join(t.TempDir(), "local")}
 	if err := os.MkdirAll(filepath.Join(task.LocalDir, "bin"), 0o755); err != nil {
@@ -83,7 +83,7 @@ func TestResolveCommand(t *testing.T) {
 }
 
 func TestUnveilMounts(t *testing.T) {
-	const dir = "/etc" // not below /tmp, which tasks have of their own
+	const dir = "/etc" // not under /tmp, which is private to each task
 	o := Options{UnveilPaths: []string{"r:" + dir}}
 	got, err := o.hostMounts(Exec2, []string{"rwxc:" + dir, "r:/proc", "rx:/local"})
 	want := []container.Mount{{Source: dir, Target: dir, ReadOnly: true}, {Source: dir, Target: dir}}
@@ -98,7 +98,7 @@ func TestUnveilMounts(t *testing.T) {
 	}
 }
 
-// TestInvisibleCommandIsRejected: that a program is on the node does not help a task that cannot see it.
+// TestInvisibleCommandIsRejected covers commands outside the task's mounts.
 func TestInvisibleCommandIsRejected(t *testing.T) {
 	task := driver.Task{Name: "web", Volumes: []driver.Volume{{Target: "/tools"}}}
 	const elsewhere, nowhere = "mount its directory as a volume", "not found in the task's PATH"

@@ -1,5 +1,7 @@
-// Package rawexec is the driver "raw_exec": it runs commands as processes of the node, without isolation.
+// Package rawexec is the "raw_exec" driver, which runs commands as host processes without
+// isolation.
 //
-// The processes belong to a supervisor that outlives the agent; the driver reaches it through Processes, translates
-// tasks into it and remembers how they ended. Here is no state that a restart of the agent would lose.
+// The processes belong to a supervisor that outlives the agent. The driver reaches it through
+// [Processes], translates tasks for it and reports their exits. The driver has no state that an
+// agent restart would lose.
 package rawexec

@@ -1,3 +1,5 @@
+// This file resolves task users and enforces the denied UIDs and GIDs.
+
 package rawexec
 
 import (
@@ -11,7 +13,7 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// idRanges are numbers of users or groups, written like "0,10-20".
+// idRanges is a set of UIDs or GIDs, written like "0,10-20".
 type idRanges []idRange
 
 type idRange struct{ first, last uint32 }
@@ -20,7 +22,7 @@ func (all idRanges) contains(id uint32) bool {
 	return slices.ContainsFunc(all, func(r idRange) bool { return r.first <= id && id <= r.last })
 }
 
-// parseIDs reads an option; "" is none.
+// parseIDs parses the value of an option; "" is the empty set.
 func parseIDs(option, text string) (idRanges, error) {
 	var all idRanges
 	if strings.TrimSpace(text) == "" {
@@ -46,13 +48,14 @@ func parseID(text string) (uint32, bool) {
 	return uint32(n), err == nil
 }
 
-// identity is whom a task runs as.
+// identity is the user that a task runs as.
 type identity struct {
 	uid    uint32
-	groups []uint32 // the primary one and those beside it
+	groups []uint32 // primary and supplementary groups
 }
 
-// Allow refuses a task whose user, or one of whose groups, the node denies by the options of this plugin.
+// Allow returns an error if the options deny the task's user or one of its groups. plugin is the
+// plugin's name, for the message.
 func (o Options) Allow(t driver.Task, plugin string) error {
 	uids, err := parseIDs("denied_host_uids", o.DeniedUIDs)
 	if err != nil {
@@ -82,7 +85,7 @@ func (o Options) Allow(t driver.Task, plugin string) error {
 	return nil
 }
 
-// Numbers are those of a user of this machine, as "uid:gid", and of the groups that it is in beside its own. A user is written as tasks have it.
+// Numbers resolves a task's user on this host. It returns "uid:gid" and the supplementary GIDs.
 func Numbers(user string) (own string, supplementary []string, err error) {
 	ident, err := lookupIdentity(user)
 	if err != nil {
@@ -95,8 +98,8 @@ func Numbers(user string) (own string, supplementary []string, err error) {
 	return fmt.Sprintf("%d:%d", ident.uid, ident.groups[last]), supplementary, nil
 }
 
-// lookupIdentity finds whom "name", "1000", "name:group" or "1000:1000" means on this machine; "" is this process's own user,
-// which is the supervisor's. A number that no file knows is its own group.
+// lookupIdentity resolves "name", "1000", "name:group" or "1000:1000" on this host. "" means this
+// process's user, which is also the supervisor's. An unknown UID is also used as the GID.
 func lookupIdentity(text string) (identity, error) {
 	if text == "" {
 		own, err := os.Getgroups()

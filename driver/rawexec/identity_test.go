@@ -26,7 +26,7 @@ func TestDeniedUsers(t *testing.T) {
 		{"", self, "", "the agent's user has UID " + self},
 		{"root", "7", "0", `user "root" is in group 0, which this node's plugin "raw_exec" denies (denied_host_gids)`},
 		{"nobody:root", "7", "0-1", `user "nobody:root" is in group 0`},
-		{"root:65534", "7", "0", `is in group 0`}, // still beside the one it begins with
+		{"root:65534", "7", "0", `is in group 0`}, // group 0 remains a supplementary group
 		{"12345", "", "12345", `is in group 12345`},
 		{"no-such-user", "0", "", `look up user "no-such-user": no such user on this host`},
 		{"root:no-such-group", "7", "", `look up group "no-such-group": no such group on this host`},
@@ -64,7 +64,7 @@ func TestInvalidDeniedIDsAreRejected(t *testing.T) {
 	}
 }
 
-// TestSecretsDoNotLeak starts tasks that cannot work and looks for their secrets in the errors.
+// TestSecretsDoNotLeak starts invalid tasks and looks for their secrets in the errors.
 func TestSecretsDoNotLeak(t *testing.T) {
 	const secret = "s3cr3t-77"
 	for _, config := range []map[string]any{

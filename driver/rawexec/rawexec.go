@@ -1,3 +1,5 @@
+// This file implements the driver and defines its interface to the supervisor.
+
 package rawexec
 
 import (
@@ -15,131 +17,137 @@ import (
 	"github.com/cluster/cluster/driver/container"
 )
 
-// Processes is what runs commands so that they outlive the agent. Its methods may be called concurrently; they block until
-// it answered or the context is done. For an ID that it does not know Signal, Kill and Stats return driver.ErrUnknown.
+// Processes runs commands so that they outlive the agent. Its methods may be called concurrently,
+// and block until the supervisor responds or the context is done. Signal, Kill and Stats return
+// driver.ErrUnknown for an unknown ID.
 type Processes interface {
-	// Start runs a process; if the ID is known already, running or ended, it starts nothing, which is no error. An error says why, and leaves it to
-	// the driver to name the task.
+	// Start starts a process. If the ID is already known, whether running or exited, it does
+	// nothing and succeeds. Errors need not name the task; the driver adds that.
 	Start(ctx context.Context, p Process) error
-	// Signal signals the main process. Signalling what has ended is no error.
+	// Signal signals the main process. It is not an error if the process has exited.
 	Signal(ctx context.Context, id string, signal syscall.Signal) error
-	// Kill ends the process and everything it started and returns when none of it is left; the Exit may come later.
-	// Killing what has ended is no error.
+	// Kill kills the process and all its descendants, and returns when they are gone. The Exit may
+	// be reported later. It is not an error if the process has exited.
 	Kill(ctx context.Context, id string) error
-	// Forget drops what is known of a process that has an Exit; it is an error while it has none. Forgetting what is
-	// unknown is none.
+	// Forget discards the record of a process. It returns an error if the process has no Exit yet.
+	// An unknown ID is not an error.
 	Forget(ctx context.Context, id string) error
-	// List returns all that is not forgotten.
+	// List returns all processes that have not been forgotten.
 	List(ctx context.Context) ([]Status, error)
-	// Stats measures a running process and its descendants; driver.ErrUnknown if it has ended.
+	// Stats returns the resource usage of a running process and its descendants, or
+	// driver.ErrUnknown if it has exited.
 	Stats(ctx context.Context, id string) (driver.Stats, error)
 }
 
-// Checker is a Processes that can say beforehand what it would fail at.
+// Checker is a [Processes] that can validate a process without starting it.
 type Checker interface {
-	// Check returns the error that a Start of the process would certainly return. It starts nothing and remembers nothing.
+	// Check returns the error that Start would certainly return. It has no side effects.
 	Check(p Process) error
 }
 
-// Executor is a Processes that can run commands in processes that run.
+// Executor is a [Processes] that can run commands in running tasks.
 type Executor interface {
-	// Run runs p in the process that has its ID, within that one's limits and for as long as it runs. Its output goes to the errand's
-	// streams alone. Otherwise it is as driver.Executor has it.
+	// Run runs p in the task with the same ID, within that task's limits and lifetime. Output goes
+	// only to the streams of e. It otherwise behaves like driver.Executor.
 	Run(ctx context.Context, p Process, e driver.Errand) (driver.Exit, error)
 }
 
-// Freezer is a Processes that can stop a process and all that it started for a moment, as driver.Freezer has it.
+// Freezer is a [Processes] that can pause a process and its descendants, like driver.Freezer.
 type Freezer interface {
 	Freeze(ctx context.Context, id string, frozen bool) error
 }
 
-// Attacher is a Processes that can show a process folders of the machine at other places.
+// Attacher is a [Processes] that can mount volumes for a process.
 type Attacher interface {
-	// Attaches is nil if it can do that here. It must not block.
+	// Attaches returns nil if volumes are supported on this host. It must not block.
 	Attaches() error
 }
 
-// Networker is a Processes that can have a process join a network of its allocation.
+// Networker is a [Processes] that can start a process in its allocation's network.
 type Networker interface {
-	// Networks is nil if it can do that here. It must not block.
+	// Networks returns nil if allocation networks are supported on this host. It must not block.
 	Networks() error
 }
 
-// Boxer is a Processes that can make a container of a process.
+// Boxer is a [Processes] that can run a process in a container.
 type Boxer interface {
-	// Boxes is nil if it can do that here, and else says what is missing. It must not block.
+	// Boxes returns nil if containers are supported on this host, and otherwise what is missing. It
+	// must not block.
 	Boxes() error
 }
 
-// Process says what to run.
+// Process describes a process to run.
 type Process struct {
 	ID           string
 	Command      string   // an absolute path
-	Args         []string // without the command's own name
+	Args         []string // excluding the command name
 	Env          []string // "KEY=value", complete
 	Dir          string
-	User         string // a name or number, with an optional ":group"; "" is the supervisor's own
+	User         string // name or UID, with an optional ":group"; "" means the supervisor's user
 	CPUShares    int    // weight, in MHz
-	CPUHardLimit int    // percent of one core; 0: none
-	Cores        []int  // that it is bound to; none: to no special ones
-	MemoryLimit  int64  // bytes; 0: none
-	MemoryLow    int64  // bytes that are rather taken from others when memory is short; 0: none
+	CPUHardLimit int    // percent of one core; 0 means no limit
+	Cores        []int  // cores to pin the process to; empty means no pinning
+	MemoryLimit  int64  // in bytes; 0 means no limit
+	MemoryLow    int64  // bytes protected from reclaim under memory pressure; 0 means none
 	OOMScoreAdj  int
 	Stdout       Output
 	Stderr       Output
 	Volumes      []driver.Volume
 	Network      driver.Network
-	PidsLimit    int64 // processes and threads; 0: none
-	// Box makes a container of it: Command is then a path or name in the box, Dir and User are the box's too, and Mounts are there beside the Volumes. Nil: it runs on
-	// its machine. A command that runs in it later needs none.
+	PidsLimit    int64 // processes and threads; 0 means no limit
+	// Box, if not nil, runs the process in a container. Command, Dir and User are then resolved in
+	// the container, and Mounts are mounted in addition to Volumes. Exec commands in a running
+	// container do not need it.
 	Box    *container.Box
 	Mounts []container.Mount
 }
 
-// Output says where a stream goes: files Dir/Name.0, Dir/Name.1, … of MaxBytes, of which the newest MaxFiles are kept.
-// Without a Name it is thrown away.
+// Output is the log destination of a stream: the files Dir/Name.0, Dir/Name.1 and so on, each of at
+// most MaxBytes. The newest MaxFiles files are kept. If Name is empty, the stream is discarded.
 type Output struct {
 	Dir, Name string
 	MaxBytes  int64
 	MaxFiles  int
 }
 
-// Status is what is known of a process.
+// Status is the state of a process.
 type Status struct {
 	ID   string
-	Exit *driver.Exit // nil while it, or anything it started, lives or its output is not in the files
+	Exit *driver.Exit // nil until all its processes have exited and its output is in the log files
 }
 
-// Config is what a driver needs. Processes is required.
+// Config configures a [Driver]. Processes is required.
 type Config struct {
 	Processes Processes
 	Options   Options
-	Name      string // what tasks call the driver; "" is raw_exec
-	// Command says what a task runs; nil: its config does, as raw_exec has it. Programs are those without which no task can start.
+	Name      string // driver name used in jobs; "" means raw_exec
+	// Command returns the command for a task. If nil, the task's config is read as for raw_exec.
+	// Programs lists the binaries that all tasks require.
 	Command  func(driver.Task) (driver.Command, error)
 	Programs []string
-	// CoreMHz is what one core of the node counts in MHz, to make hard limits of shares.
+	// CoreMHz is the frequency of one core, used to convert CPU shares to hard limits.
 	CoreMHz int
-	// Environ is the agent's own environment ("KEY=value"), which tasks get beneath their own; DeniedEnv names the
-	// variables that they do not, beside those of the agent itself.
+	// Environ is the agent's environment ("KEY=value"), which tasks inherit and can override.
+	// DeniedEnv lists variables that are not inherited, in addition to the agent's own.
 	Environ   []string
 	DeniedEnv []string
 }
 
-// Driver runs tasks as processes. It implements driver.Driver, driver.Preparer and driver.Executor. Whoever hears of exits must tell it by Ended.
+// Driver runs tasks as processes. It implements driver.Driver, driver.Preparer and driver.Executor.
+// The caller must report process exits to it with Ended.
 type Driver struct {
 	config  Config
-	environ map[string]string // what tasks inherit
+	environ map[string]string // inherited by tasks
 
 	mu      sync.Mutex
-	waiters map[string]*exitWaiter // by task ID, while somebody waits
+	waiters map[string]*exitWaiter // by task ID, while a Wait is pending
 }
 
-// exitWaiter is the end of one task.
+// exitWaiter delivers a task's exit to pending Wait calls.
 type exitWaiter struct {
 	waiters int
-	done    chan struct{} // closed when the task has ended or was forgotten
-	exit    *driver.Exit  // set before over is closed; nil if the task was forgotten
+	done    chan struct{} // closed when the task exits or is forgotten
+	exit    *driver.Exit  // set before done is closed; nil if the task was forgotten
 }
 
 var (
@@ -152,7 +160,7 @@ var (
 	_ driver.Networker = (*Driver)(nil)
 )
 
-// New makes a driver. It does not use Processes yet.
+// New returns a driver. It does not call Processes yet.
 func New(c Config) *Driver {
 	if c.Name == "" {
 		c.Name = "raw_exec"
@@ -167,7 +175,8 @@ func New(c Config) *Driver {
 	return d
 }
 
-// Fingerprint is healthy when the node allows this driver, and not detected otherwise.
+// Fingerprint implements driver.Driver. The driver is detected and healthy if it is enabled and its
+// required binaries exist.
 func (d *Driver) Fingerprint(context.Context) cluster.DriverState {
 	if !d.config.Options.Enabled {
 		return cluster.DriverState{HealthDescription: disabledMsg}
@@ -196,7 +205,8 @@ func (d *Driver) Start(ctx context.Context, t driver.Task, _ func(string)) error
 	return nil
 }
 
-// Prepare implements driver.Preparer: there is nothing to make ready, but much that may be missing.
+// Prepare implements driver.Preparer. It only validates the task, because there is nothing to
+// fetch.
 func (d *Driver) Prepare(_ context.Context, t driver.Task, _ func(string)) error {
 	process, err := d.buildProcess(t)
 	if err != nil {
@@ -248,7 +258,7 @@ func (d *Driver) Exec(ctx context.Context, t driver.Task, e driver.Errand) (driv
 
 // Wait implements driver.Driver.
 func (d *Driver) Wait(ctx context.Context, id string) (driver.Exit, error) {
-	// The wait begins before the look, so that an exit in between is heard of.
+	// Register before listing, so that an exit in between is not missed.
 	e := d.addWaiter(id)
 	defer d.removeWaiter(id, e)
 	all, err := d.config.Processes.List(ctx)
@@ -273,8 +283,9 @@ func (d *Driver) Wait(ctx context.Context, id string) (driver.Exit, error) {
 	return *e.exit, nil
 }
 
-// Ended tells the driver how a process ended. It must be called for every exit that Processes knows of, when it comes to
-// be known; again, too early, and for IDs that are not the driver's do no harm. It does not block.
+// Ended reports a process exit to the driver. It must be called for every exit as soon as Processes
+// knows of it. Duplicate and early calls, and calls for other drivers' IDs, are harmless. It does
+// not block.
 func (d *Driver) Ended(id string, exit driver.Exit) { d.notifyWaiters(id, &exit) }
 
 // Signal implements driver.Driver; "" is SIGINT.
@@ -309,7 +320,7 @@ func (d *Driver) Destroy(ctx context.Context, id string) error {
 	if err := d.config.Processes.Kill(ctx, id); err != nil && !errors.Is(err, driver.ErrUnknown) {
 		return fmt.Errorf("destroy task %s: %w", id, err)
 	}
-	// What is killed has ended when its output is in the files, and can be forgotten then.
+	// A killed process can be forgotten only after its output is in the log files.
 	if _, err := d.Wait(ctx, id); err != nil && !errors.Is(err, driver.ErrUnknown) {
 		return fmt.Errorf("destroy: %w", err)
 	}
@@ -349,7 +360,7 @@ func (d *Driver) removeWaiter(id string, e *exitWaiter) {
 	}
 }
 
-// notifyWaiters wakes those who wait for the task; exit is nil if it was forgotten.
+// notifyWaiters wakes the task's pending Wait calls. exit is nil if the task was forgotten.
 func (d *Driver) notifyWaiters(id string, exit *driver.Exit) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -1,3 +1,5 @@
+// This file translates a task into a process: config, environment and command lookup.
+
 package rawexec
 
 import (
@@ -15,18 +17,20 @@ import (
 	"github.com/cluster/cluster/driver/container"
 )
 
-// agentEnv are the variables that belong to the agent and never reach a task, as patterns with "*".
+// agentEnv lists the agent's variables that tasks never inherit, as patterns with "*".
 var agentEnv = []string{
 	"CLUSTER_*", "NOMAD_TOKEN", "CONSUL_TOKEN", "CONSUL_HTTP_TOKEN", "CONSUL_HTTP_TOKEN_FILE", "VAULT_TOKEN",
 	"AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "GOOGLE_APPLICATION_CREDENTIALS",
-	// What systemd tells the service that the agent is, and nobody else (systemd.exec(5)): a task would keep its data in the agent's
-	// directory, speak to systemd in its name, or take its terminal or pressure for its own.
+	// Variables that systemd sets for the agent's unit alone (systemd.exec(5)). With them, a task
+	// would store data in the agent's directories, notify systemd in its name, or use its journal
+	// stream or memory pressure settings.
 	"NOTIFY_SOCKET", "WATCHDOG_*", "LISTEN_*", "FDSTORE", "INVOCATION_ID", "JOURNAL_STREAM", "LOG_NAMESPACE", "SYSTEMD_*", "MAINPID", "MANAGERPID*", "PIDFILE",
 	"RUNTIME_DIRECTORY", "STATE_DIRECTORY", "CACHE_DIRECTORY", "LOGS_DIRECTORY", "CONFIGURATION_DIRECTORY", "CREDENTIALS_DIRECTORY", "ENCRYPTED_CREDENTIALS_DIRECTORY",
 	"MEMORY_PRESSURE_*", "SERVICE_RESULT", "EXIT_CODE", "EXIT_STATUS", "MONITOR_*", "TRIGGER_*", "REMOTE_ADDR", "REMOTE_PORT", "DEBUG_INVOCATION",
 }
 
-// Options are those of the node's `plugin "raw_exec" { config { … } }`. The comments of the fields are the manual's.
+// Options is the node's `plugin "raw_exec" { config { … } }` block. The reference manual is
+// generated from the field comments.
 type Options struct {
 	// Allows tasks to run directly on the host, without isolation. Anyone allowed to submit jobs can
 	// then run any command as the agent's user.
@@ -44,7 +48,8 @@ type Options struct {
 	DeniedGIDs string `config:"denied_host_gids"`
 }
 
-// DecodeOptions reads the options; those in the first result are known but not supported yet. All errors are in one.
+// DecodeOptions decodes the plugin options. It also returns the options that were set but are not
+// supported yet. Multiple problems are reported in one error.
 func DecodeOptions(from map[string]any) (o Options, unsupported []string, err error) {
 	if unsupported, err = driver.Decode(from, &o); err != nil {
 		return Options{}, nil, err
@@ -63,15 +68,16 @@ type taskConfig struct {
 	DeniedEnv   []string `config:"denied_envvars"`
 }
 
-// unsupportedTaskOptions are the options that such job files may have and that this driver does not have yet.
+// unsupportedTaskOptions are options of Nomad's raw_exec driver that this driver does not support
+// yet.
 var unsupportedTaskOptions = []string{"cgroup_v1_override", "cgroup_v2_override"}
 
-// CheckConfig finds what the driver would not understand of a task's config, as it is in a job, on any node.
+// CheckConfig checks the option names and types of a task's config as written in a job.
 func CheckConfig(config map[string]any) []driver.Fault {
 	return driver.CheckConfig(config, new(taskConfig), unsupportedTaskOptions...)
 }
 
-// CheckTask finds what the driver makes of a task as it stands in a job, on any node. What only a node knows is not judged.
+// CheckTask validates a task as written in a job. It skips checks that depend on a node.
 func CheckTask(_ *cluster.TaskGroup, t *cluster.Task) []driver.Fault {
 	var c taskConfig
 	errs := driver.CheckConfig(t.Config, &c, unsupportedTaskOptions...)
@@ -91,7 +97,8 @@ func (c taskConfig) check() string {
 	return ""
 }
 
-// parseTask finds what a task runs.
+// parseTask returns the task's config. With Config.Command, it also merges the command's
+// environment into t.
 func (d *Driver) parseTask(t *driver.Task) (c taskConfig, err error) {
 	if d.config.Command != nil {
 		command, err := d.config.Command(*t)
@@ -110,7 +117,7 @@ func (d *Driver) parseTask(t *driver.Task) (c taskConfig, err error) {
 	return c, nil
 }
 
-// buildProcess translates a task, if it may run here and its command is there.
+// buildProcess translates a task, after checking that the node allows it and its command exists.
 func (d *Driver) buildProcess(t driver.Task) (Process, error) {
 	if !d.config.Options.Enabled {
 		return Process{}, driver.Invalidf("start task %q: driver raw_exec is %s", t.Name, disabledMsg)
@@ -154,7 +161,7 @@ func (d *Driver) buildProcess(t driver.Task) (Process, error) {
 	return p, nil
 }
 
-// buildExecProcess translates a command that is to run in a task.
+// buildExecProcess translates a command to run in a task.
 func (d *Driver) buildExecProcess(t driver.Task, command []string, terminal bool) (Process, error) {
 	if len(command) == 0 || command[0] == "" {
 		return Process{}, driver.Invalidf("exec in task %q: no command given", t.Name)
@@ -169,7 +176,7 @@ func (d *Driver) buildExecProcess(t driver.Task, command []string, terminal bool
 	}
 	program, reason := resolveCommand(t, command[0], env["PATH"])
 	taskDir := filepath.Dir(t.LocalDir)
-	if reason != "" && strings.Contains(command[0], "/") { // whoever runs it sees what the task does, which may be more
+	if reason != "" && strings.Contains(command[0], "/") { // the command runs with the task's mounts, where the path may exist
 		program, reason = command[0], ""
 		if !filepath.IsAbs(program) {
 			program = filepath.Join(taskDir, program)
@@ -181,7 +188,7 @@ func (d *Driver) buildExecProcess(t driver.Task, command []string, terminal bool
 	return Process{ID: t.ID, Command: program, Args: command[1:], Env: envList(env), Dir: cmp.Or(c.WorkDir, taskDir), User: t.User, Cores: t.Cores, OOMScoreAdj: c.OOMScoreAdj}, nil
 }
 
-// envList are the variables as the kernel has them, in the order of their names.
+// envList returns the variables as "KEY=value" strings, sorted by name.
 func envList(env map[string]string) []string {
 	var all []string
 	for _, name := range slices.Sorted(maps.Keys(env)) {
@@ -190,8 +197,9 @@ func envList(env map[string]string) []string {
 	return all
 }
 
-// buildEnv is the task's own environment above the inherited one, which it may name as in PATH = "/opt/bin:${PATH}". Of neither it gets what is denied,
-// nor may it name that. The job's metadata names nothing: whoever launches the job gives texts.
+// buildEnv merges the task's environment over the inherited one, which it can reference, as in PATH
+// = "/opt/bin:${PATH}". Denied variables are removed from both, and cannot be referenced. Job
+// metadata is never expanded, because it is data from whoever dispatches the job.
 func (d *Driver) buildEnv(t driver.Task, denied []string) map[string]string {
 	denied = slices.Concat(d.config.Options.DeniedEnv, denied)
 	isDenied := func(name, _ string) bool { return matchesAny(denied, name) }
@@ -209,7 +217,7 @@ func (d *Driver) buildEnv(t driver.Task, denied []string) map[string]string {
 	return all
 }
 
-// OutputOf is where a stream ("stdout" or "stderr") of a task goes.
+// OutputOf returns the log destination of a task's stream ("stdout" or "stderr").
 func OutputOf(t driver.Task, stream string) Output {
 	if t.LogConfig.Disabled {
 		return Output{}
@@ -220,7 +228,7 @@ func OutputOf(t driver.Task, stream string) Output {
 	}
 }
 
-// hostPath is where the node has what the task sees at a path, which may be in one of its volumes.
+// hostPath maps a path as seen by the task, possibly in a volume, to the host path.
 func hostPath(t driver.Task, path string) string {
 	var view container.View
 	for _, v := range t.Volumes {
@@ -229,7 +237,7 @@ func hostPath(t driver.Task, path string) string {
 	return view.Place(path)
 }
 
-// workDir is the directory that the task begins in: its own unless the config names another.
+// workDir returns the task's working directory, which defaults to its task directory.
 func workDir(t driver.Task, dir string) (string, error) {
 	if dir == "" {
 		return filepath.Dir(t.LocalDir), nil
@@ -243,7 +251,8 @@ func workDir(t driver.Task, dir string) (string, error) {
 	return dir, nil
 }
 
-// resolveCommand finds the command: an absolute path, one in the task's local directory or in its directory, or a name in PATH. why is what is wrong with it, "" for nothing.
+// resolveCommand finds a command by absolute path, in the task's local directory, in its task
+// directory, or in PATH. On failure, reason explains why; otherwise it is "".
 func resolveCommand(t driver.Task, command, path string) (found, reason string) {
 	var candidates []string
 	switch {
@@ -278,7 +287,7 @@ func resolveCommand(t driver.Task, command, path string) (found, reason string) 
 	return "", reason
 }
 
-// matchesAny reports whether one of the patterns, in which "*" stands for any letters, is the name.
+// matchesAny reports whether name matches one of the patterns, in which "*" matches any characters.
 func matchesAny(patterns []string, name string) bool {
 	return slices.ContainsFunc(patterns, func(p string) bool { return matchGlob(p, name) })
 }

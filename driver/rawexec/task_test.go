@@ -92,7 +92,8 @@ func TestMemoryMax(t *testing.T) {
 	}
 }
 
-// What systemd says to the agent's unit is not said to tasks, and what it says of the machine and its user is.
+// Tasks do not inherit systemd's variables for the agent's unit, but do inherit those about the
+// host and user.
 func TestSystemdEnvIsNotInherited(t *testing.T) {
 	task := drivertest.Task(t, "web")
 	task.Config = map[string]any{"command": executable(t, filepath.Join(task.LocalDir, "run"))}
@@ -155,7 +156,8 @@ func (r *recorder) Run(_ context.Context, p rawexec.Process, _ driver.Errand) (d
 	return driver.Exit{}, nil
 }
 
-// TestCommandInVolume has a task begin, and be looked into, where it alone sees something: on the node its volume's place is empty.
+// TestCommandInVolume starts and execs a command that exists only in a volume. On the host, the
+// mount point is empty.
 func TestCommandInVolume(t *testing.T) {
 	task, volume := drivertest.Task(t, "web"), t.TempDir()
 	at := filepath.Join(task.LocalDir, "app")
@@ -176,7 +178,7 @@ func TestCommandInVolume(t *testing.T) {
 		}
 	}
 	running := task
-	running.Volumes = nil // they are the task's already
+	running.Volumes = nil // already mounted in the running task
 	for _, command := range []string{"local/app/bin/server", at + "/bin/server"} {
 		r.started = rawexec.Process{}
 		if _, err := d.Exec(t.Context(), running, driver.Errand{Command: []string{command}}); err != nil || r.started.Command != at+"/bin/server" || r.started.Dir != at+"/data" {
@@ -189,7 +191,7 @@ func TestCommandInVolume(t *testing.T) {
 	}
 }
 
-// checker knows beforehand what it fails at.
+// checker is a rawexec.Checker that returns a preset error.
 type checker struct {
 	recorder
 	err     error
@@ -296,7 +298,7 @@ func TestDecodeOptions(t *testing.T) {
 	}
 }
 
-// Tasks of another driver are processes too: it says which.
+// A custom driver supplies the command through Config.Command.
 func TestCustomCommandFunc(t *testing.T) {
 	task := drivertest.Task(t, "web")
 	task.Env = map[string]string{"A": "task", "B": "task"}

@@ -1,7 +1,8 @@
-// Package wait is the driver "wait": its tasks begin once services are found by their names, and are done then. A group that has one as its
-// prestart task begins after what it needs.
+// Package wait is the "wait" driver. Its tasks complete as soon as the listed services are
+// available in service discovery. As a prestart task, it delays a group until its dependencies are
+// up.
 //
-// No process runs for them. So nothing is kept either: a task that was started has done its part, whoever asks.
+// The tasks run no process, so the driver keeps no state: Wait reports success for any ID.
 package wait
 
 import (
@@ -15,38 +16,40 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// Names are the names of the cluster as the node resolves them for its tasks.
+// Names provides the service catalog that the node uses to resolve names for its tasks.
 type Names interface {
 	Catalog() *cluster.Catalog
-	// Changed is closed when Catalog would answer otherwise than at this call.
+	// Changed returns a channel that is closed when the catalog next changes.
 	Changed() <-chan struct{}
 }
 
-// Driver is the driver of one node.
+// Driver implements the wait driver.
 type Driver struct{ names Names }
 
-// New makes the driver.
+// New returns a driver that looks up services in names.
 func New(names Names) *Driver { return &Driver{names} }
 
 type taskConfig struct {
 	Services []string `config:"services,required"`
 }
 
-// noticeInterval is how long a notice stands before the next, as those who write them down want it.
+// noticeInterval is the minimum time between notices, to match the rate at which the agent records
+// them.
 const noticeInterval = 1100 * time.Millisecond
 
-// Fingerprint implements driver.Driver: there is nothing that a machine could lack.
+// Fingerprint implements driver.Driver. The driver is always healthy, because it has no host
+// dependencies.
 func (d *Driver) Fingerprint(context.Context) cluster.DriverState {
 	return cluster.DriverState{Detected: true, Healthy: true, HealthDescription: "Healthy"}
 }
 
-// Networks implements driver.Networker: no process of a task is anywhere.
+// Networks implements driver.Networker. It always succeeds, because tasks have no processes.
 func (d *Driver) Networks() error { return nil }
 
 // Disband implements driver.Networker.
 func (d *Driver) Disband(context.Context, cluster.ID) error { return nil }
 
-// Start implements driver.Driver. It returns when all services are found.
+// Start implements driver.Driver. It blocks until all services are available.
 func (d *Driver) Start(ctx context.Context, t driver.Task, notice func(string)) error {
 	var c taskConfig
 	if err := driver.DecodeTask(t, &c); err != nil {
@@ -76,12 +79,14 @@ func (d *Driver) Start(ctx context.Context, t driver.Task, notice func(string)) 
 	}
 }
 
-// Prepare implements driver.Preparer. An older instance goes on running until its successor need not wait.
+// Prepare implements driver.Preparer. It waits like Start, so the old allocation keeps running
+// until its replacement can start without delay.
 func (d *Driver) Prepare(ctx context.Context, t driver.Task, notice func(string)) error {
 	return d.Start(ctx, t, notice)
 }
 
-// describeMissing names the services that are not found, and says why each is not; "" if all are.
+// describeMissing describes the unavailable services and the reason for each. It returns "" if all
+// are available.
 func describeMissing(names *cluster.Catalog, namespace string, services []string) string {
 	var all []string
 	for _, service := range services {
@@ -118,7 +123,7 @@ func (d *Driver) Stats(context.Context, string) (driver.Stats, error) {
 	return driver.Stats{}, driver.ErrUnknown
 }
 
-// CheckTask finds what the driver makes of a task as it stands in a job, on any node.
+// CheckTask validates a task as written in a job, independently of any node.
 func CheckTask(g *cluster.TaskGroup, t *cluster.Task) []driver.Fault {
 	var c taskConfig
 	errs := driver.CheckConfig(t.Config, &c)

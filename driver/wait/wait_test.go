@@ -16,7 +16,7 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// fakeNames are the names of one node that can be changed.
+// fakeNames is a mutable service catalog with a single node.
 type fakeNames struct {
 	mu        sync.Mutex
 	endpoints []cluster.Endpoint

@@ -1,3 +1,5 @@
+// This file implements service discovery with DNS SRV records.
+
 package main
 
 import (
@@ -11,7 +13,8 @@ import (
 	"time"
 )
 
-// newResolver asks the DNS server at the address, or with "" the machine's.
+// newResolver returns a resolver that uses the given DNS server, or the host's resolver if server
+// is "".
 func newResolver(server string) *net.Resolver {
 	if server == "" {
 		return net.DefaultResolver
@@ -22,7 +25,8 @@ func newResolver(server string) *net.Resolver {
 	}}
 }
 
-// lookupEndpoints are where a service is: the addresses and ports behind the SRV records of its name, in the order of the answer.
+// lookupEndpoints returns the host:port addresses of a service from its SRV records, in response
+// order.
 func lookupEndpoints(ctx context.Context, r *net.Resolver, name string) ([]string, error) {
 	_, records, err := r.LookupSRV(ctx, "", "", name)
 	if err != nil {
@@ -41,7 +45,7 @@ func lookupEndpoints(ctx context.Context, r *net.Resolver, name string) ([]strin
 	return all, nil
 }
 
-// printEndpoints prints them in order, so that answers can be compared.
+// printEndpoints prints a service's endpoints, sorted so that results can be compared.
 func printEndpoints(out io.Writer, r *net.Resolver, name string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
@@ -56,7 +60,7 @@ func printEndpoints(out io.Writer, r *net.Resolver, name string) error {
 	return nil
 }
 
-// dialService connects to the first place of a service that answers.
+// dialService returns a dial function that connects to the first reachable endpoint of a service.
 func dialService(r *net.Resolver) func(ctx context.Context, network, address string) (net.Conn, error) {
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		name, _, err := net.SplitHostPort(address)

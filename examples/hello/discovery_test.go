@@ -11,7 +11,8 @@ import (
 	"testing"
 )
 
-// startDNSServer answers for hello.test: SRV records with the ports, and that their host is 127.0.0.1. It returns its address.
+// startDNSServer serves SRV records for hello.test with the given ports, whose target resolves to
+// 127.0.0.1. It returns the server's address.
 func startDNSServer(t *testing.T, ports ...uint16) string {
 	t.Helper()
 	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
@@ -37,7 +38,7 @@ func startDNSServer(t *testing.T, ports ...uint16) string {
 	return conn.LocalAddr().String()
 }
 
-// dnsResponse is a reply to the question in a packet: RFC 1035, section 4.
+// dnsResponse returns the response to a query packet (RFC 1035, section 4).
 func dnsResponse(packet []byte, ports []uint16) []byte {
 	const typeA, typeSRV = 1, 33
 	hello, host := []byte("\x05hello\x04test\x00"), []byte("\x04host\x04test\x00")
@@ -49,7 +50,7 @@ func dnsResponse(packet []byte, ports []uint16) []byte {
 	kind, code, count := binary.BigEndian.Uint16(rest), uint16(0), 0
 	var records []byte
 	add := func(data []byte) {
-		records = append(records, 0xc0, 12) // the question's name
+		records = append(records, 0xc0, 12) // pointer to the question's name
 		records = append(records, rest[:4]...)
 		records = append(records, 0, 0, 0, 0, 0, byte(len(data)))
 		records = append(records, data...)
@@ -63,7 +64,7 @@ func dnsResponse(packet []byte, ports []uint16) []byte {
 	case kind == typeA && bytes.Equal(name, host):
 		add([]byte{127, 0, 0, 1})
 	case !bytes.Equal(name, host):
-		code = 3 // there is no such name
+		code = 3 // NXDOMAIN
 	}
 	out := binary.BigEndian.AppendUint16(packet[:2:2], 0x8180|code)
 	out = append(out, 0, 1, 0, byte(count), 0, 0, 0, 0)
@@ -81,7 +82,7 @@ func TestServiceDiscovery(t *testing.T) {
 
 	dns := newResolver(startDNSServer(t, gone, uint16(port)))
 	client := http.Client{Transport: &http.Transport{DialContext: dialService(dns), DisableKeepAlives: true}}
-	for range 4 { // whichever comes first
+	for range 4 { // must work with either endpoint first
 		var out bytes.Buffer
 		if err := fetch(&out, &client, "http://hello.test/"); err != nil || out.String() != "hello.test" {
 			t.Fatal(out.String(), err)

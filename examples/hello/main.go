@@ -1,7 +1,8 @@
-// Command hello is a small web service to try a cluster with: it says which instance of the job answered.
+// Command hello is a small web service for trying out a cluster. Each response identifies the
+// allocation that served it.
 //
-// It listens on the port that the job calls http. /health answers 200, or 500 with -unhealthy. SIGINT and SIGTERM let it
-// finish what it is answering.
+// It listens on the job's port labeled http. /health returns 200, or 500 with -unhealthy. SIGINT
+// and SIGTERM trigger a graceful shutdown.
 package main
 
 import (
@@ -46,7 +47,7 @@ func main() {
 	}
 }
 
-// fetch prints what a URL answers: not every machine has a program for that.
+// fetch prints the response from a URL, for hosts that lack a tool such as curl.
 func fetch(out io.Writer, client *http.Client, url string) error {
 	resp, err := client.Get(url)
 	if err != nil {
@@ -62,7 +63,7 @@ func fetch(out io.Writer, client *http.Client, url string) error {
 	return nil
 }
 
-// errFailAfter is the failure that -fail-after asks for.
+// errFailAfter is the failure that -fail-after triggers.
 var errFailAfter = errors.New("failing as told by -fail-after")
 
 func run(version string, unhealthy bool, failAfter time.Duration) error {
@@ -95,7 +96,7 @@ func run(version string, unhealthy bool, failAfter time.Duration) error {
 	return server.Shutdown(shutdownCtx)
 }
 
-// port is the port that the cluster chose, or 8080 without a cluster.
+// port returns the port that the cluster assigned, or 8080 outside a cluster.
 func port() string {
 	if p := os.Getenv("NOMAD_PORT_http"); p != "" {
 		return p

@@ -1,30 +1,50 @@
 //go:build linux
 
-// Command testprobe is what the tests of boxes run in them: it does one thing after another, and writes for each what came of it.
+// Command testprobe runs inside containers in tests. It performs a sequence of operations and
+// prints the result of each.
 //
 //	testprobe VERB ARG… , VERB ARG…
 //
-//	see              the processes that it sees
-//	self             who it is, and which rights it has
-//	read FILE        the first line; "write FILE TEXT", "list FOLDER", "link FILE" (where it leads)
-//	signal PID NAME  sends TERM or nothing
-//	mount KIND AT    mounts a new file system; "bind FROM AT", "remount AT" (writable), "unmount AT"
-//	device FILE A B  makes a file for a block device and opens it
-//	unshare          makes a user namespace
-//	top              what is at the top of its mounts, which it joins once more
-//	gain             asks for all capabilities
-//	trace PID        traces a process
-//	connect          opens a socket of a family that engines refuse
-//	name TEXT        changes the host name; "time" sets the clock; "reboot" asks for one; "module" loads one; "keys" reads kernel keys
-//	chmod FILE       takes all rights from a file
-//	fork N           starts so many children that wait, and says how many there were
-//	eat MB           touches so much memory; "fill FILE MB" writes so much
-//	orphan           starts a child that leaves one behind, and waits until somebody else reaped it
-//	args             its arguments; "env NAME"; "where" is its directory; "host" its host name; "limit" how many files it may open
-//	say TEXT         to stdout; "warn TEXT" to stderr by /dev/stderr
-//	size             of its terminal, and "hear" is a line that is typed there; "tty" is its name, by which it is opened again
-//	wait             until a signal comes, which it names; "sleep" for ever
-//	exit CODE
+//	see              list visible PIDs
+//	self             print IDs, capabilities and seccomp state
+//	read FILE        print the first line
+//	write FILE TEXT  write to a file
+//	list DIR         list a directory
+//	link FILE        print the target of a symbolic link
+//	signal PID NAME  send SIGTERM if NAME is TERM, else signal 0
+//	mount TYPE DIR   mount a new file system
+//	bind FROM DIR    create a bind mount
+//	remount DIR      remount as writable
+//	unmount DIR      unmount
+//	device FILE A B  create and open a block device node
+//	unshare          create a user namespace
+//	top              rejoin the mount namespace and list its root
+//	gain             request all capabilities
+//	trace PID        attach with ptrace
+//	connect          open a socket of a family that Docker blocks
+//	name TEXT        set the host name
+//	time             set the clock
+//	reboot           call reboot(2)
+//	module           load a kernel module
+//	keys             access the kernel keyring
+//	chmod FILE       remove all permissions
+//	fork N           start N sleeping children and print how many started
+//	eat MB           touch memory
+//	fill FILE MB     write a large file
+//	orphan           create an orphan and wait until it is reaped
+//	args             print the arguments
+//	env NAME         print a variable
+//	where            print the working directory
+//	host             print the host name
+//	limit            print the core file size limit
+//	say TEXT         write to stdout
+//	warn TEXT        write to /dev/stderr
+//	size             print the TTY size
+//	hear             read a line from stdin
+//	tty              reopen the TTY and print its name
+//	wait             wait for a signal and print its name
+//	sleep            sleep forever
+//	exit CODE        exit
 package main
 
 import (
@@ -258,7 +278,7 @@ func do(verb string, a []string) (string, error) {
 	return "", fmt.Errorf("unknown verb %q", verb)
 }
 
-// orphan starts a child that leaves its own behind, and waits until that one is nobody's zombie.
+// orphan starts a child that orphans its own child, and waits until the orphan is reaped.
 func orphan() (string, error) {
 	out, err := exec.Command("/proc/self/exe", "leave").Output()
 	if err != nil {
@@ -275,7 +295,7 @@ func orphan() (string, error) {
 }
 
 func top() (string, error) {
-	runtime.LockOSThread() // for good: it may be elsewhere than the others now
+	runtime.LockOSThread() // never unlocked: the thread's root may now differ from that of the others
 	own, err := unix.Open("/proc/thread-self/ns/mnt", unix.O_RDONLY, 0)
 	if err == nil {
 		err = unix.Unshare(unix.CLONE_FS)

@@ -1,28 +1,29 @@
 //go:build unix
 
-// Command probe is what the tasks of the driver tests run: it does one thing that a test can see from outside.
+// Command probe is the binary that tasks run in driver tests. Each verb does one thing that a test
+// can observe.
 //
-//	exit CODE [TEXT]    writes TEXT to stdout, "err:TEXT" to stderr, and ends
-//	show ARG…           writes its arguments, environment, directory and user as JSON
-//	lines N             writes N numbered lines to stdout and to stderr
-//	ticks N FILE        writes numbered lines to stdout, each when FILE has grown by a byte, and ends with 9 after N
-//	network             writes as JSON what it sees of its network
-//	serve               writes "ready", names signals it gets; SIGINT and SIGTERM end it with 7
-//	once FILE           appends a byte to FILE, then serves
-//	stubborn FILE       ignores all signals; it and a descendant hold a lock on FILE, then "ready"
-//	orphan FILE         starts such a descendant and ends with 5
-//	echo                copies its input to stdout, and ends with it
-//	terminal            writes the size of its terminal, and each that follows, names interrupts, and ends with 4 when nothing more is typed
-//	work                uses a core and 32 MB until it gets SIGTERM
-//	eat MB              touches so much memory and ends
-//	listen ADDR…        answers "hello" on TCP until it is told to end
-//	ask ADDR            writes what somebody answers there, once there is somebody, and ends
-//	resolve NAME…       writes each name with its addresses, and ends
+//	exit CODE [TEXT]  print TEXT to stdout and "err:TEXT" to stderr, and exit
+//	show ARG…         print the arguments, environment, directory and UID as JSON
+//	lines N           print N numbered lines to stdout and stderr
+//	ticks N FILE      print a numbered line per byte appended to FILE; exit with 9 after N
+//	network           print the network configuration as JSON
+//	serve             print "ready", then each signal; exit with 7 on SIGINT or SIGTERM
+//	once FILE         append a byte to FILE, then serve
+//	stubborn FILE     ignore signals, lock FILE here and in a descendant, print "ready"
+//	orphan FILE       start such a descendant and exit with 5
+//	echo              copy stdin to stdout
+//	terminal          print the TTY size, its changes and interrupts; exit with 4 at EOF
+//	work              use one core and 32 MB until SIGTERM
+//	eat MB            touch that much memory and exit
+//	listen ADDR…      respond "hello" over TCP until stopped
+//	ask ADDR          connect, retrying until that works, and print the response
+//	resolve NAME…     print each name with its addresses
 //
-// It is a Java, too, whose archives are programs that run by themselves:
+// It also acts as a fake java whose JAR files are executables:
 //
-//	-version            says which one
-//	-jar FILE ARG…      becomes that program
+//	-version          print a version
+//	-jar FILE ARG…    execute FILE
 package main
 
 import (
@@ -193,7 +194,8 @@ func ticks(n int, file string) {
 	os.Exit(9)
 }
 
-// spawnDescendant starts a descendant in a session of its own, whose parent is gone, and returns when that holds the lock.
+// spawnDescendant starts an orphaned descendant in its own session, and returns once it holds the
+// lock.
 func spawnDescendant(file string) {
 	child := exec.Command("/proc/self/exe", "fork", file)
 	child.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
@@ -221,7 +223,8 @@ func hold(verb, file string) {
 
 func blockForever() { <-notified }
 
-// notified never gets anything; that somebody waits for a signal keeps the runtime from seeing a deadlock.
+// notified is a signal channel to block on. Waiting for a signal keeps the runtime from reporting a
+// deadlock.
 var notified = func() chan os.Signal {
 	c := make(chan os.Signal, 1)
 	signal.Notify(c, syscall.SIGWINCH)
@@ -235,7 +238,7 @@ func lock(file string) {
 	lockedFiles = append(lockedFiles, f)
 }
 
-var lockedFiles []*os.File // keeps locks from the collector
+var lockedFiles []*os.File // keeps the garbage collector from closing the files
 
 func work() {
 	end := make(chan os.Signal, 1)
