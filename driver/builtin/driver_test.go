@@ -117,10 +117,10 @@ func TestOptions(t *testing.T) {
 		t.Errorf("without options it runs %+v", p)
 	}
 	if len(p.Box.Layers) != 1 || slices.Contains(p.Box.Capabilities, "NET_ADMIN") || !slices.Contains(p.Box.Capabilities, "CHOWN") || p.Network.Hostname == "" {
-		t.Errorf("its box is %+v", p.Box)
+		t.Errorf("container spec: %+v", p.Box)
 	}
 	if found, ok := d.images.Held(task.ID); !ok || found.Config.StopSignal != "SIGINT" {
-		t.Error("nobody holds its image")
+		t.Error("its image is not held")
 	}
 	check, grace := d.HealthCheck(task.ID, "docker", task.Config)
 	if grace != time.Minute || check == nil || check.Command != "/bin/sh" || !slices.Equal(check.Args, []string{"-c", "ask it"}) || check.FailuresBeforeCritical != 2 || check.Interval != 30*time.Second {
@@ -247,7 +247,7 @@ func TestCanceledStartKeepsImageHeld(t *testing.T) {
 			t.Fatal(err)
 		}
 		if found, ok := d.images.Held(task.ID); !ok || found.Config.StopSignal != "SIGINT" {
-			t.Error("a container may run, and nobody holds its image")
+			t.Error("the container may be running, but its image is not held")
 		}
 	}
 	if len(processes.started) != 1 {

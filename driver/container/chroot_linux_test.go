@@ -52,7 +52,7 @@ func chroot(dir string) (unchanged func() error, err error) {
 		_, err := mounts.Seek(0, io.SeekStart)
 		now, err2 := io.ReadAll(mounts)
 		if err := errors.Join(err, err2); err != nil || !bytes.Equal(before, now) {
-			return fmt.Errorf("the machine's mounts were\n%s\nand are\n%s\n%w", before, now, err)
+			return fmt.Errorf("the host's mounts were\n%s\nand are\n%s\n%w", before, now, err)
 		}
 		return nil
 	}
@@ -86,7 +86,7 @@ func testChrootConfinement(t *testing.T, root string) {
 	for lines := bufio.NewReader(out); !strings.HasSuffix(text, "ready\n"); {
 		line, err := lines.ReadString('\n')
 		if text += line; err != nil {
-			t.Fatalf("the box says %q, %v", text, err)
+			t.Fatalf("the container printed %q, %v", text, err)
 		}
 	}
 	joined, said, err := startContainer(t, root, func(attr *syscall.ProcAttr) (*Entry, error) {
@@ -99,7 +99,7 @@ func testChrootConfinement(t *testing.T, root string) {
 	waitProcess(pid)
 	const want = "list /: bin dev proc sys\ntop: bin dev proc sys\n"
 	if err := errors.Join(err, err2); err != nil || text != want+"ready\n" || string(inside) != want {
-		t.Errorf("%v: the box says\n%s\nand a command in it\n%s", err, text, inside)
+		t.Errorf("%v: the container printed\n%s\nand a command in it\n%s", err, text, inside)
 	}
 }
 

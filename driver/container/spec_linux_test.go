@@ -210,7 +210,7 @@ func testIsolation(t *testing.T, root string) {
 	}
 	mounts, _ := os.ReadFile("/proc/self/mountinfo")
 	if strings.Contains(string(mounts), v.Box.Scratch) {
-		t.Error("the machine sees the box's mounts")
+		t.Error("the host sees the container's mounts")
 	}
 }
 
@@ -368,7 +368,7 @@ func TestOverlaySupportCheck(t *testing.T) {
 	}
 	dir := t.TempDir()
 	if err := Stacks(filepath.Join(dir, "trial")); err != nil {
-		t.Skip("optional: the machine's own folder for temporary files is none for containers: ", err)
+		t.Skip("optional: the host's temporary directory does not support containers: ", err)
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
 		t.Errorf("the trial leaves %v, %v", left, err)

@@ -72,7 +72,7 @@ func TestNamedVolumes(t *testing.T) {
 		t.Error(err)
 	}
 	if _, err := d.MakeVolume(t.Context(), "named-plain"); err == nil || !strings.Contains(err.Error(), "docker volume rm named-plain") {
-		t.Errorf("one that has something is made anew: %v", err)
+		t.Errorf("creating a volume that is not empty: %v", err)
 	}
 
 	other, err := api.ContainerCreate(t.Context(), client.ContainerCreateOptions{Name: "somebody", Config: &container.Config{Image: probeImage, Cmd: []string{"/probe", "serve"}},
@@ -81,7 +81,7 @@ func TestNamedVolumes(t *testing.T) {
 		t.Fatal(err)
 	}
 	if found, err := volumes(); err != nil || found[1].Shared != "somebody" {
-		t.Errorf("with a container of somebody else they are %+v, %v", found, err)
+		t.Errorf("with a foreign container, the volumes are %+v, %v", found, err)
 	}
 	if _, err := api.ContainerStart(t.Context(), other.ID, client.ContainerStartOptions{}); err != nil {
 		t.Fatal(err)

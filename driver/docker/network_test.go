@@ -168,10 +168,10 @@ func TestDanglingPauseContainersAreRemoved(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := d.inspect(t.Context(), pauseContainerName(lost.AllocID)); !isNotFound(err) {
-		t.Errorf("that of nobody: %v", err)
+		t.Errorf("pause container of the unknown allocation: %v", err)
 	}
 	if exists, err := d.inspect(t.Context(), pauseContainerName(kept.AllocID)); err != nil || !exists.State.Running {
-		t.Errorf("that of somebody: %v", err)
+		t.Errorf("pause container of the known allocation: %v", err)
 	}
 }
 

@@ -124,7 +124,7 @@ func TestPullUsesPeerLayers(t *testing.T) {
 		task := pulledTask(t, d, r, "1")
 		runTask(t, d, task, nil)
 		if pulls, given := r.pulls.Load(), c.fakePeer.served.Load(); pulls != c.pulls || given != c.given {
-			t.Errorf("%s: the registry gave %d layers, and the neighbour %d", what, pulls, given)
+			t.Errorf("%s: the registry gave %d layers, and the peer %d", what, pulls, given)
 		}
 		if now, _ := d.engine.api().ImageInspect(t.Context(), r.host()+"/team/app:1"); now.ID != id {
 			t.Errorf("%s: the image is %s, not %s", what, now.ID, id)
@@ -160,7 +160,7 @@ func TestPullFetchesOnlyMissingLayers(t *testing.T) {
 		task.Config["image"] = r.host() + c.image
 		runTask(t, d, task, nil)
 		if given, pulls := from.served.Load(), r.pulls.Load(); given != c.given || pulls != c.pulls {
-			t.Errorf("%s: %d layers came from the neighbour, and %d from the registry", c.image, given, pulls)
+			t.Errorf("%s: %d layers came from the peer, and %d from the registry", c.image, given, pulls)
 		}
 	}
 }
@@ -282,7 +282,7 @@ func TestStartFromPeersWithoutRegistry(t *testing.T) {
 		t.Error(err)
 	}
 	if _, err := d.engine.api().ImageInspect(t.Context(), digest(r.config)); !isNotFound(err) {
-		t.Errorf("an image that nobody needs is still there: %v", err)
+		t.Errorf("an unused image was not removed: %v", err)
 	}
 }
 

@@ -94,7 +94,7 @@ func TestPreparedImage(t *testing.T) {
 	}
 	clean(false)
 	if exists() {
-		t.Error("the image of an allocation that nobody knows is still there")
+		t.Error("the image of an unknown allocation was not removed")
 	}
 	missing := pulledTask(t, d, r, "none")
 	if before, err := d.Prepare(t.Context(), missing, nil), d.Start(t.Context(), missing, nil); !errors.Is(before, driver.ErrInvalid) || before.Error() != err.Error() {

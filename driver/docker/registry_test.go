@@ -207,7 +207,7 @@ func TestConcurrentStartsSharePull(t *testing.T) {
 	select {
 	case <-halfway:
 	case <-ran:
-		t.Fatal("nobody saw the pull's progress")
+		t.Fatal("no pull progress was reported")
 	}
 	cancel()
 	if err := <-canceled; !errors.Is(err, context.Canceled) {

@@ -78,7 +78,7 @@ func TestEngineRestartLive(t *testing.T) {
 	}
 	select {
 	case o := <-done:
-		t.Fatalf("the wait returned %+v while nobody can know", o)
+		t.Fatalf("the wait returned %+v while the engine is down", o)
 	default:
 	}
 	engine.start(t)
@@ -146,7 +146,7 @@ func TestEngineRestartInNetwork(t *testing.T) {
 			done := waitFor(t, d, first.ID)
 			waitReady(t, first)
 			if used, err := d.Stats(t.Context(), first.ID); err != nil || used.Network == nil {
-				t.Errorf("nobody knows what it sends: %+v, %v", used, err)
+				t.Errorf("no network stats: %+v, %v", used, err)
 			}
 			engine.mustStop(t)
 			engine.start(t)

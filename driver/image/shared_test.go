@@ -91,7 +91,7 @@ func TestPullUsesPeerLayers(t *testing.T) {
 	others := &fakePeers{Store: first}
 	check("with the registry", openStore(t, t.TempDir(), Settings{Neighbours: others}), ref)
 	if parts, layers := asked.Load(), others.served.Load(); parts != 1 || layers != 2 { // only the configuration
-		t.Errorf("the registry was asked for %d parts, the neighbour for %d layers", parts, layers)
+		t.Errorf("the registry was asked for %d parts, the peer for %d layers", parts, layers)
 	}
 	others = &fakePeers{Store: first, corrupt: func(compressed []byte) []byte { return compressed[:len(compressed)/2] }}
 	check("from a neighbour that breaks off", openStore(t, t.TempDir(), Settings{Neighbours: others}), ref)
@@ -108,7 +108,7 @@ func TestPullUsesPeerLayers(t *testing.T) {
 		t.Error("an image was taken for a digest that means another")
 	}
 	if _, err := openStore(t, t.TempDir(), Settings{Neighbours: &fakePeers{Store: first}}).Pull(t.Context(), Request{Ref: ref, Registry: true}, nil); err == nil {
-		t.Error("a neighbour was asked in place of the registry that had to be")
+		t.Error("a peer was used although the registry was required")
 	}
 }
 
@@ -185,7 +185,7 @@ func TestCachedImageIsUsedWithoutServers(t *testing.T) {
 	ref := registry.push(t, "team/app:1", imageOf(t, layerOf(t, fileEntry("a", "a"))))
 	s := openStore(t, t.TempDir(), Settings{Neighbours: &offlinePeers{}})
 	if _, _, err := s.Pushed(t.Context(), "default", ref, "", Use{}, nil); err == nil {
-		t.Error("an image that nobody knows may be a registry's or not")
+		t.Error("want an error for an uncached image without servers")
 	}
 	s.config.Neighbours = nil
 	here := mustPull(t, s, ref)

@@ -220,10 +220,10 @@ func TestPull(t *testing.T) {
 		return s
 	}
 	if got := stat("tmp"); got.Mode&0o7777 != 0o1777 {
-		t.Errorf("a folder that the upper layer only implies has the mode %o", got.Mode)
+		t.Errorf("an implied directory has the mode %o", got.Mode)
 	}
 	if got := stat("home/app"); got.Mode&0o7777 != 0o700 || got.Uid != 1000 || got.Mtim.Sec != 1e9 {
-		t.Errorf("a folder of somebody is %o of %d from %d", got.Mode, got.Uid, got.Mtim.Sec)
+		t.Errorf("a user's directory is %o of %d from %d", got.Mode, got.Uid, got.Mtim.Sec)
 	}
 	if got := stat("bin/su"); got.Mode&0o7777 != 0o4755 || got.Gid != 42 || got.Nlink != 2 {
 		t.Errorf("a program is %o of group %d with %d names", got.Mode, got.Gid, got.Nlink)
@@ -239,7 +239,7 @@ func TestPull(t *testing.T) {
 		t.Errorf("a file that is gone is %o %d", got.Mode, got.Rdev)
 	}
 	if n, err := unix.Getxattr(filepath.Join(top, "opt/a"), "trusted.overlay.opaque", color); err != nil || string(color[:n]) != "y" {
-		t.Errorf("a folder that hides the one below: %q, %v", color[:max(n, 0)], err)
+		t.Errorf("opaque directory: %q, %v", color[:max(n, 0)], err)
 	}
 
 	// Another image reuses the base layer, and a reopened store has everything.
@@ -654,7 +654,7 @@ func TestImageGC(t *testing.T) {
 		t.Errorf("just released, %s are here", here())
 	}
 	if got := clean(3*time.Hour, everybody); got != "" {
-		t.Errorf("with nobody left %s are here", got)
+		t.Errorf("without holders, %s remain", got)
 	}
 	if rest := listEntries(t, s.dir, layersDir, imagesDir, workDir); len(rest) > 0 {
 		t.Errorf("left: %q", rest)

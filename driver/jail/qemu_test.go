@@ -36,7 +36,7 @@ func TestQemuArgs(t *testing.T) {
 		p := rawexec.Process{Box: &container.Box{Root: own}, MemoryLimit: 64 << 20}
 		err := c.configureProcess(task, &p, []string{own, filepath.Join(own, "missing")})
 		if len(p.Mounts) != 1 || p.Mounts[0].Source != own {
-			t.Errorf("it has of the machine %+v", p.Mounts)
+			t.Errorf("host settings: %+v", p.Mounts)
 		}
 		if err == nil && p.MemoryLimit != 64<<20+emulatorOverhead {
 			t.Errorf("it may use %d bytes", p.MemoryLimit)
@@ -122,10 +122,10 @@ func TestAllowedEmulatorRunsHostBinary(t *testing.T) {
 	}
 	task.Volumes = []driver.Volume{{Target: "/usr/bin"}}
 	if _, err := d.buildProcess(t.Context(), task); err == nil || !strings.Contains(err.Error(), "mount it elsewhere") {
-		t.Errorf("a volume upon the machine's programs: %v", err)
+		t.Errorf("a volume over the host's binaries: %v", err)
 	}
 	task.Volumes, task.Config["emulator"] = nil, "no-such-program"
 	if _, err := d.buildProcess(t.Context(), task); err == nil || !strings.Contains(err.Error(), "install it there") {
-		t.Errorf("an emulator that the machine lacks: %v", err)
+		t.Errorf("an emulator that the host lacks: %v", err)
 	}
 }
