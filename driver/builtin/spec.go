@@ -178,8 +178,8 @@ func (d *Driver) buildSpec(t driver.Task, c docker.Container, img image.Image) (
 		}
 		b.AllDevices, b.Unmasked, b.Seccomp = true, true, container.Unconfined
 	}
-	for _, item := range h.SecurityOpt {
-		name, value, _ := strings.Cut(strings.Replace(item, ":", "=", 1), "=")
+	for _, entry := range h.SecurityOpt {
+		name, value, _ := strings.Cut(strings.Replace(entry, ":", "=", 1), "=")
 		switch name {
 		case "no-new-privileges":
 			b.Locked = value != "false"
@@ -192,11 +192,11 @@ func (d *Driver) buildSpec(t driver.Task, c docker.Container, img image.Image) (
 		}
 	}
 	for _, device := range h.Devices {
-		item := container.Device{Source: device.PathOnHost, Target: device.PathInContainer, Access: device.CgroupPermissions}
-		if h.Privileged || strings.Contains(item.Access, "r") && strings.Contains(item.Access, "w") && strings.Contains(item.Access, "m") {
-			item.Access = ""
+		entry := container.Device{Source: device.PathOnHost, Target: device.PathInContainer, Access: device.CgroupPermissions}
+		if h.Privileged || strings.Contains(entry.Access, "r") && strings.Contains(entry.Access, "w") && strings.Contains(entry.Access, "m") {
+			entry.Access = ""
 		}
-		b.Devices = append(b.Devices, item)
+		b.Devices = append(b.Devices, entry)
 	}
 	for _, u := range h.Ulimits {
 		if b.Ulimits == nil {

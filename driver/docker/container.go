@@ -309,9 +309,9 @@ func portLabels(t driver.Task) []string {
 }
 
 func errUnknownPort(label string, known []string) error {
-	defined := strings.Join(known, ", ")
-	if defined == "" {
-		defined = "none"
+	list := strings.Join(known, ", ")
+	if list == "" {
+		list = "none"
 	}
-	return fmt.Errorf("the group's network has no port %q (defined ports: %s)", label, defined)
+	return fmt.Errorf("the group's network has no port %q (defined ports: %s)", label, list)
 }

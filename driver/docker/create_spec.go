@@ -54,8 +54,8 @@ func (c Config) Container(t driver.Task, notice func(string)) (Container, error)
 	}
 	d := &Driver{config: c}
 	create, err := d.createOptions(t, read, reference.FamiliarString(ref), notice)
-	created := Container{Ref: ref, Config: create.Config, Host: create.HostConfig, Joins: joinsAllocNetwork(t, read), Hostname: own, options: c.Options, config: read}
-	return created, err
+	result := Container{Ref: ref, Config: create.Config, Host: create.HostConfig, Joins: joinsAllocNetwork(t, read), Hostname: own, options: c.Options, config: read}
+	return result, err
 }
 
 // addHostAlias appends extra_hosts entries that map name to the addresses of the network's host

@@ -186,16 +186,16 @@ func TestSecretsDoNotLeak(t *testing.T) {
 
 func TestDirectories(t *testing.T) {
 	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir()})
-	for hostPath, writable := range map[string]bool{
+	for containerPath, writable := range map[string]bool{
 		"/alloc/file": true, "/local/file": true, "/secrets/file": true, "/alloc/logs/file": false, "/data/file": true, "/fixed/file": false,
 	} {
-		task := probeTask(t, d, "once", hostPath)
+		task := probeTask(t, d, "once", containerPath)
 		task.Config["volumes"] = []any{"kept:/data", "local:/fixed:ro"}
 		mustStart(t, d, task)
 		done := waitFor(t, d, task.ID)
 		if !writable {
 			if o := <-done; o.exit.Code != 99 {
-				t.Errorf("%s could be written: %+v", hostPath, o)
+				t.Errorf("%s could be written: %+v", containerPath, o)
 			}
 			continue
 		}
@@ -203,9 +203,9 @@ func TestDirectories(t *testing.T) {
 		on := map[string]string{
 			"/alloc/file": task.AllocDir + "/file", "/local/file": task.LocalDir + "/file", "/secrets/file": task.SecretsDir + "/file",
 			"/data/file": filepath.Join(filepath.Dir(task.LocalDir), "kept/file"),
-		}[hostPath]
+		}[containerPath]
 		if content, err := os.ReadFile(on); string(content) != "x" {
-			t.Errorf("%s of the node holds %q, %v", hostPath, content, err)
+			t.Errorf("%s of the node holds %q, %v", containerPath, content, err)
 		}
 	}
 }

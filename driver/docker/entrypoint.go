@@ -94,8 +94,8 @@ func (f *imageFiles) checkExecutable(candidates, hidden []string) (reason string
 	if err != nil {
 		return "", err
 	}
-	for _, hostPath := range candidates {
-		_, mode, err := f.resolve(hostPath, mountPoints)
+	for _, candidate := range candidates {
+		_, mode, err := f.resolve(candidate, mountPoints)
 		switch {
 		case errors.Is(err, errHidden):
 			return "", nil
@@ -104,9 +104,9 @@ func (f *imageFiles) checkExecutable(candidates, hidden []string) (reason string
 		case err != nil:
 			return "", err
 		case mode.IsDir():
-			reason = hostPath + " is a directory"
+			reason = candidate + " is a directory"
 		case mode&0o111 == 0:
-			reason = hostPath + " is not executable"
+			reason = candidate + " is not executable"
 		default:
 			return "", nil
 		}

@@ -206,8 +206,8 @@ func (o Options) buildMount(t driver.Task, m mountConfig, source string, notice 
 
 // resolveSource returns the host path of a bind source. Relative paths start at the task directory.
 // Because tasks can create symbolic links, links are resolved before checking that the path is
-// inside the allocation. mkdir reports whether a missing directory was created.
-func (o Options) resolveSource(t driver.Task, text string) (hostPath string, mkdir bool, err error) {
+// inside the allocation. created reports whether a missing directory was created.
+func (o Options) resolveSource(t driver.Task, text string) (hostPath string, created bool, err error) {
 	taskDir := filepath.Dir(t.LocalDir)
 	hostPath = filepath.Clean(text)
 	if !filepath.IsAbs(hostPath) {
@@ -235,14 +235,14 @@ func (o Options) resolveSource(t driver.Task, text string) (hostPath string, mkd
 		if err := os.MkdirAll(real, 0o777); err != nil {
 			return "", false, fmt.Errorf("cannot be created: %w", err)
 		}
-		mkdir = true
+		created = true
 	}
-	return real, mkdir, nil
+	return real, created, nil
 }
 
-// isWithin reports whether hostPath is dir or lies below it.
-func isWithin(hostPath, dir string) bool {
-	return hostPath == dir || strings.HasPrefix(hostPath, dir+string(filepath.Separator))
+// isWithin reports whether name is dir or lies below it.
+func isWithin(name, dir string) bool {
+	return name == dir || strings.HasPrefix(name, dir+string(filepath.Separator))
 }
 
 // evalSymlinksPartial resolves symbolic links in a path whose last components may not exist.

@@ -170,7 +170,7 @@ func TestDanglingPauseContainersAreRemoved(t *testing.T) {
 	if _, err := d.inspect(t.Context(), pauseContainerName(lost.AllocID)); !isNotFound(err) {
 		t.Errorf("pause container of the unknown allocation: %v", err)
 	}
-	if exists, err := d.inspect(t.Context(), pauseContainerName(kept.AllocID)); err != nil || !exists.State.Running {
+	if found, err := d.inspect(t.Context(), pauseContainerName(kept.AllocID)); err != nil || !found.State.Running {
 		t.Errorf("pause container of the known allocation: %v", err)
 	}
 }

@@ -95,8 +95,8 @@ func translateValue(option string, value any) any {
 		})
 	case "tmpfs":
 		return mapStrings(value, func(text string) any {
-			hostPath, _, _ := strings.Cut(text, ":")
-			return map[string]any{"type": "tmpfs", "target": hostPath}
+			target, _, _ := strings.Cut(text, ":")
+			return map[string]any{"type": "tmpfs", "target": target}
 		})
 	case "mounts":
 		return translateMounts(value)

@@ -199,8 +199,8 @@ func TestPrepareAlongsideRunningTask(t *testing.T) {
 	if left := allocContainers(t, d, task); len(left) != 0 {
 		t.Errorf("cleaning leaves %q", left)
 	}
-	if exists := allocContainers(t, d, older); len(exists) != 1 {
-		t.Errorf("of the older one there are %q", exists)
+	if names := allocContainers(t, d, older); len(names) != 1 {
+		t.Errorf("of the older one there are %q", names)
 	}
 }
 

@@ -21,26 +21,26 @@ type namedLock struct {
 // Acquire locks name. It blocks until the lock is free or ctx is canceled.
 func (l *Locks) Acquire(ctx context.Context, name string) (release func(), err error) {
 	l.mu.Lock()
-	l2 := l.held[name]
-	if l2 == nil {
-		l2 = &namedLock{token: make(chan struct{}, 1)}
+	entry := l.held[name]
+	if entry == nil {
+		entry = &namedLock{token: make(chan struct{}, 1)}
 		if l.held == nil {
 			l.held = map[string]*namedLock{}
 		}
-		l.held[name] = l2
+		l.held[name] = entry
 	}
-	l2.users++
+	entry.users++
 	l.mu.Unlock()
 	unref := func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if l2.users--; l2.users == 0 {
+		if entry.users--; entry.users == 0 {
 			delete(l.held, name)
 		}
 	}
 	select {
-	case l2.token <- struct{}{}:
-		return func() { <-l2.token; unref() }, nil
+	case entry.token <- struct{}{}:
+		return func() { <-entry.token; unref() }, nil
 	case <-ctx.Done():
 		unref()
 		return nil, context.Cause(ctx)

@@ -114,18 +114,18 @@ func TestPullUsesPeerLayers(t *testing.T) {
 
 // TestPeerImageMustMatchPlatform rejects an image with the same name for another platform.
 func TestPeerImageMustMatchPlatform(t *testing.T) {
-	for info, want := range map[string]bool{
+	for text, want := range map[string]bool{
 		`{"os":"linux","architecture":"` + runtime.GOARCH + `"}`: true, `{}`: true, `{"os":"linux","architecture":"another"}`: false,
 		`{"os":"windows","architecture":"` + runtime.GOARCH + `"}`: false, `no JSON`: false,
 	} {
-		config := []byte(info)
+		config := []byte(text)
 		manifest := fmt.Appendf(nil, `{"schemaVersion":2,"config":{"digest":%q},"layers":[]}`, digest.FromBytes(config))
 		s := Shared{Config: config, Manifests: [][]byte{manifest}}
 		if got := s.Suits("registry.example/app:1"); got != want {
-			t.Errorf("%s: %v", info, got)
+			t.Errorf("%s: %v", text, got)
 		}
 		if !s.Suits("registry.example/app@"+digest.FromBytes(manifest).String()) || s.Suits("registry.example/app:1@"+digest.FromString("another").String()) {
-			t.Errorf("%s: a digest means another image", info)
+			t.Errorf("%s: a digest means another image", text)
 		}
 	}
 }

@@ -505,7 +505,7 @@ func (s *Store) ensureLayer(ctx context.Context, chain []string, part digest.Dig
 	if blob, ok := compressed.(*tempBlob); ok {
 		blob.keep = true
 		defer func() {
-			if cause := context.Cause(ctx); err == nil || cause == nil || errors.Is(cause, errDiskFull) { // otherwise the pull was canceled; keep the blob to resume
+			if reason := context.Cause(ctx); err == nil || reason == nil || errors.Is(reason, errDiskFull) { // otherwise the pull was canceled; keep the blob to resume
 				os.Remove(blob.Name()) // if this fails, removeBlobs collects it
 			}
 		}()

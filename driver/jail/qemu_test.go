@@ -36,7 +36,7 @@ func TestQemuArgs(t *testing.T) {
 		p := rawexec.Process{Box: &container.Box{Root: own}, MemoryLimit: 64 << 20}
 		err := c.configureProcess(task, &p, []string{own, filepath.Join(own, "missing")})
 		if len(p.Mounts) != 1 || p.Mounts[0].Source != own {
-			t.Errorf("host settings: %+v", p.Mounts)
+			t.Errorf("unexpected mounts %+v", p.Mounts)
 		}
 		if err == nil && p.MemoryLimit != 64<<20+emulatorOverhead {
 			t.Errorf("it may use %d bytes", p.MemoryLimit)
