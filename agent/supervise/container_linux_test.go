@@ -19,13 +19,13 @@ import (
 	"github.com/cluster/cluster/driver/container"
 )
 
-var buildInmate = sync.OnceValues(func() ([]byte, error) {
-	dir, err := os.MkdirTemp("", "inmate")
+var buildTestProbe = sync.OnceValues(func() ([]byte, error) {
+	dir, err := os.MkdirTemp("", "testprobe")
 	if err != nil {
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
-	path := filepath.Join(dir, "inmate")
+	path := filepath.Join(dir, "testprobe")
 	build := exec.Command("go", "build", "-o", path, "github.com/cluster/cluster/driver/container/testprobe")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
@@ -41,7 +41,7 @@ func (h *harness) image() string {
 	if err := container.Boxes(); err != nil {
 		h.t.Skip("optional: ", err)
 	}
-	program, err := buildInmate()
+	program, err := buildTestProbe()
 	if err != nil {
 		h.t.Fatal(err)
 	}
@@ -49,7 +49,7 @@ func (h *harness) image() string {
 	if err := os.MkdirAll(root+"/bin", 0o755); err != nil {
 		h.t.Fatal(err)
 	}
-	if err := os.WriteFile(root+"/bin/inmate", program, 0o755); err != nil {
+	if err := os.WriteFile(root+"/bin/testprobe", program, 0o755); err != nil {
 		h.t.Fatal(err)
 	}
 	return root
@@ -58,7 +58,7 @@ func (h *harness) image() string {
 // containerSpec returns a task that runs in a container.
 func (h *harness) containerSpec(image, id, output string) Spec {
 	return Spec{
-		ID: id, Command: "inmate", Args: strings.Fields(output), Env: []string{"HOUSE=" + h.logs},
+		ID: id, Command: "testprobe", Args: strings.Fields(output), Env: []string{"HOUSE=" + h.logs},
 		Box:    &container.Box{Layers: []string{image}, Scratch: filepath.Join(filepath.Dir(h.logs), "box-"+id), Capabilities: container.DefaultCapabilities()},
 		Stdout: Output{Dir: h.logs, Name: id + ".stdout"}, Stderr: Output{Dir: h.logs, Name: id + ".stderr"},
 	}
@@ -287,7 +287,7 @@ func TestContainerLeftoversAreRemoved(t *testing.T) {
 	if _, err := h.c.Start(h.ctx(), wrong); !errors.Is(err, ErrUnrunnable) || !strings.Contains(err.Error(), "does not exist") {
 		t.Errorf("with a folder of somebody else's: %v", err)
 	}
-	for _, name := range []string{filepath.Join(volume, "kept"), filepath.Join(other, "upper"), filepath.Join(image, "bin/inmate")} {
+	for _, name := range []string{filepath.Join(volume, "kept"), filepath.Join(other, "upper"), filepath.Join(image, "bin/testprobe")} {
 		if _, err := os.Stat(name); err != nil {
 			t.Error(err)
 		}
@@ -461,7 +461,7 @@ func BenchmarkRunc(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	for old, now := range map[string]string{`"terminal": true`: `"terminal": false`, `"sh"`: `"/bin/inmate", "say", "x"`, `"path": "rootfs"`: `"path": "` + bundle + `"`} {
+	for old, now := range map[string]string{`"terminal": true`: `"terminal": false`, `"sh"`: `"/bin/testprobe", "say", "x"`, `"path": "rootfs"`: `"path": "` + bundle + `"`} {
 		text = bytes.Replace(text, []byte(old), []byte(now), 1)
 	}
 	if err := os.WriteFile(bundle+"/config.json", text, 0o644); err != nil {
