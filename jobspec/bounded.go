@@ -27,7 +27,7 @@ func ParseBounded(f File) (hcl.Body, hcl.Diagnostics) {
 	}
 	r := &resolver{parser: &parser{budget: maxWork}}
 	return file.Body, hclsyntax.VisitAll(file.Body.(*hclsyntax.Body), func(node hclsyntax.Node) hcl.Diagnostics {
-		if m, ok := node.(*metered); ok {
+		if m, ok := node.(*meteredExpr); ok {
 			node = m.Expression
 		}
 		switch n := node.(type) {
@@ -48,7 +48,7 @@ func checkIndexes(traversal hcl.Traversal) hcl.Diagnostics {
 	for _, step := range traversal {
 		if index, ok := step.(hcl.TraverseIndex); ok {
 			if err := checkOperand(index.Key); err != nil {
-				return hcl.Diagnostics{tooMuch(index.SrcRange, "Number out of range", err.Error())}
+				return hcl.Diagnostics{limitError(index.SrcRange, "Number out of range", err.Error())}
 			}
 		}
 	}
@@ -84,7 +84,7 @@ func checkJSONNumbers(f File) *hcl.Diagnostic {
 		}
 		if err != nil {
 			here := hcl.Pos{Line: 1 + bytes.Count(f.Text[:decoder.InputOffset()], []byte("\n")), Column: 1}
-			return tooMuch(hcl.Range{Filename: f.Name, Start: here, End: here}, "Invalid JSON", err.Error())
+			return limitError(hcl.Range{Filename: f.Name, Start: here, End: here}, "Invalid JSON", err.Error())
 		}
 	}
 }

@@ -37,7 +37,7 @@ func corpus(t *testing.T, kind string) []string {
 
 func parseFile(t *testing.T, path string) (*jobspec.Result, error) {
 	t.Helper()
-	c, err := configOf(path)
+	c, err := corpusConfig(path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,8 +45,8 @@ func parseFile(t *testing.T, path string) (*jobspec.Result, error) {
 	return jobspec.Parse(c)
 }
 
-// configOf is a job file with what lies beside it.
-func configOf(path string) (c jobspec.Config, err error) {
+// corpusConfig is a job file with what lies beside it.
+func corpusConfig(path string) (c jobspec.Config, err error) {
 	base := strings.TrimSuffix(path, ".hcl")
 	c.Dirs = []string{base + ".files"}
 	c.File.Name = filepath.Base(path)
@@ -68,8 +68,8 @@ func TestCorpusValid(t *testing.T) {
 			t.Errorf("%s: refused: %v", filepath.Base(path), err)
 			continue
 		}
-		located(t, path, result)
-		supported(t, result)
+		checkLocated(t, path, result)
+		checkSupported(t, result)
 		want, err := os.ReadFile(strings.TrimSuffix(path, ".hcl") + ".json")
 		source, _ := os.ReadFile(path)
 		if err != nil || bytes.Contains(source, []byte("uuidv4")) {
@@ -81,8 +81,8 @@ func TestCorpusValid(t *testing.T) {
 	}
 }
 
-// supported holds that real files are refused for another region and for CSI alone, and names the little that has no effect in them.
-func supported(t *testing.T, result *jobspec.Result) {
+// checkSupported holds that real files are refused for another region and for CSI alone, and names the little that has no effect in them.
+func checkSupported(t *testing.T, result *jobspec.Result) {
 	t.Helper()
 	begins := func(d jobspec.Diagnostic, all ...string) bool {
 		return slices.ContainsFunc(all, func(words string) bool { return strings.HasPrefix(d.Text, words) })
@@ -99,8 +99,8 @@ func supported(t *testing.T, result *jobspec.Result) {
 	}
 }
 
-// located holds that all that is said about a file names it and a line.
-func located(t *testing.T, path string, result *jobspec.Result) {
+// checkLocated holds that all that is said about a file names it and a line.
+func checkLocated(t *testing.T, path string, result *jobspec.Result) {
 	t.Helper()
 	for _, d := range append(result.Refused, result.Warnings...) {
 		if d.File != filepath.Base(path) || d.Line == 0 {
@@ -124,26 +124,26 @@ func TestCorpusInvalid(t *testing.T) {
 
 // TestCorpusOddities accepts and refuses what the index says; what is accepted has a warning, and all that is expected of it.
 func TestCorpusOddities(t *testing.T) {
-	verdicts := map[string]bool{}
+	accepts := map[string]bool{}
 	index, err := os.ReadFile(filepath.Join(filepath.Dir(corpus(t, "oddities")[0]), "INDEX.tsv"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for line := range strings.Lines(string(index)) {
 		if columns := strings.Split(line, "\t"); len(columns) > 2 {
-			verdicts[columns[0]] = columns[1] == "ok" && columns[2] == "ok"
+			accepts[columns[0]] = columns[1] == "ok" && columns[2] == "ok"
 		}
 	}
 	for _, path := range corpus(t, "oddities") {
 		name := filepath.Base(path)
 		result, err := parseFile(t, path)
-		if accepted, known := verdicts[name]; !known || accepted != (err == nil) {
+		if accepted, known := accepts[name]; !known || accepted != (err == nil) {
 			t.Errorf("%s: want accepted: %t; %v", name, accepted, err)
 		}
 		if err != nil {
 			continue
 		}
-		located(t, path, result)
+		checkLocated(t, path, result)
 		if len(result.Warnings) == 0 {
 			t.Errorf("%s: no warning", name)
 		}
@@ -162,7 +162,7 @@ func TestCorpusGaps(t *testing.T) {
 			t.Errorf("%s: %v", filepath.Base(path), err)
 			continue
 		}
-		located(t, path, result)
+		checkLocated(t, path, result)
 		want, err := os.ReadFile(strings.TrimSuffix(path, ".hcl") + ".json")
 		if err != nil {
 			t.Fatal(err)
@@ -173,8 +173,8 @@ func TestCorpusGaps(t *testing.T) {
 	}
 }
 
-// setElsewhere are fields that a server sets, or that this cluster answers in its own way.
-var setElsewhere = map[string]bool{
+// serverSetFields are fields that a server sets, or that this cluster answers in its own way.
+var serverSetFields = map[string]bool{
 	"Provider": true, "CreateIndex": true, "ModifyIndex": true, "JobModifyIndex": true, "SubmitTime": true, "Status": true,
 	"StatusDescription": true, "Stable": true, "Version": true, "VersionTag": true, "ConsulToken": true, "VaultToken": true,
 	"VaultNamespace": true, "ConsulNamespace": true, "NomadTokenID": true, "ParentID": true, "Dispatched": true,
@@ -198,11 +198,11 @@ func compareJSON(t *testing.T, raw []byte, job *cluster.Job, whole bool) []strin
 	if inner, ok := want["Job"].(map[string]any); ok {
 		want = inner
 	}
-	return differences(want, have, "", whole)
+	return diffJSON(want, have, "", whole)
 }
 
-func differences(want, have any, path string, whole bool) []string {
-	if empty(want) && (!whole || empty(have)) {
+func diffJSON(want, have any, path string, whole bool) []string {
+	if isEmpty(want) && (!whole || isEmpty(have)) {
 		return nil
 	}
 	wantObject, ok1 := want.(map[string]any)
@@ -217,8 +217,8 @@ func differences(want, have any, path string, whole bool) []string {
 		}
 		var all []string
 		for _, k := range slices.Sorted(maps.Keys(keys)) {
-			if !setElsewhere[k] {
-				all = append(all, differences(wantObject[k], haveObject[k], path+"."+k, whole)...)
+			if !serverSetFields[k] {
+				all = append(all, diffJSON(wantObject[k], haveObject[k], path+"."+k, whole)...)
 			}
 		}
 		return all
@@ -228,7 +228,7 @@ func differences(want, have any, path string, whole bool) []string {
 	if ok1 && ok2 && len(wantList) == len(haveList) {
 		var all []string
 		for i := range wantList {
-			all = append(all, differences(wantList[i], haveList[i], fmt.Sprintf("%s[%d]", path, i), whole)...)
+			all = append(all, diffJSON(wantList[i], haveList[i], fmt.Sprintf("%s[%d]", path, i), whole)...)
 		}
 		return all
 	}
@@ -238,7 +238,7 @@ func differences(want, have any, path string, whole bool) []string {
 	return nil
 }
 
-func empty(value any) bool {
+func isEmpty(value any) bool {
 	switch v := value.(type) {
 	case nil:
 		return true
@@ -252,7 +252,7 @@ func empty(value any) bool {
 		return !slices.ContainsFunc(v, func(item any) bool { return item != nil })
 	case map[string]any:
 		for _, item := range v {
-			if !empty(item) {
+			if !isEmpty(item) {
 				return false
 			}
 		}
@@ -276,7 +276,7 @@ func BenchmarkCorpus(b *testing.B) {
 	all := make([]jobspec.Config, len(paths))
 	longest := 0
 	for i, path := range paths {
-		if all[i], err = configOf(path); err != nil {
+		if all[i], err = corpusConfig(path); err != nil {
 			b.Fatal(err)
 		}
 		if len(all[i].File.Text) > len(all[longest].File.Text) {

@@ -76,13 +76,13 @@ func (p *parser) diagnostics(diags hcl.Diagnostics) Diagnostics {
 		}
 	}
 	slices.SortStableFunc(all, func(a, b Diagnostic) int {
-		return cmp.Or(cmp.Compare(p.place(a), p.place(b)), cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line), cmp.Compare(a.Column, b.Column))
+		return cmp.Or(cmp.Compare(p.fileOrder(a), p.fileOrder(b)), cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line), cmp.Compare(a.Column, b.Column))
 	})
 	return all
 }
 
-// place orders files: what is wrong with values comes before the job file.
-func (p *parser) place(d Diagnostic) int {
+// fileOrder orders files: what is wrong with values comes before the job file.
+func (p *parser) fileOrder(d Diagnostic) int {
 	if d.File == p.config.File.Name {
 		return 1
 	}
@@ -97,7 +97,7 @@ func (p *parser) diagnostic(diag *hcl.Diagnostic) Diagnostic {
 		}
 		text += diag.Detail
 	}
-	one := Diagnostic{File: p.config.File.Name, Line: 1, Column: 1, Text: clip(p.withoutEnvironment(text), 2000)}
+	one := Diagnostic{File: p.config.File.Name, Line: 1, Column: 1, Text: truncate(p.redactEnvironment(text), 2000)}
 	one.where = one.File
 	if diag.Subject != nil {
 		at := *diag.Subject
@@ -107,40 +107,40 @@ func (p *parser) diagnostic(diag *hcl.Diagnostic) Diagnostic {
 	return one
 }
 
-// secretLength is how many bytes in a row of a value of the environment are hidden. Less would hide words that messages have anyway.
-const secretLength = 8
+// minSecretRun is how many bytes in a row of a value of the environment are hidden. Less would hide words that messages have anyway.
+const minSecretRun = 8
 
-// hide notes a value of the environment, source, which no message may show.
-func (p *parser) hide(value, source string) {
+// addSecret notes a value of the environment, source, which no message may show.
+func (p *parser) addSecret(value, source string) {
 	for _, text := range []string{value, strconv.Quote(value)} {
-		for i := range len(text) - secretLength + 1 {
-			p.hidden[text[i:i+secretLength]] = source
+		for i := range len(text) - minSecretRun + 1 {
+			p.secretRuns[text[i:i+minSecretRun]] = source
 		}
 	}
 }
 
-// withoutEnvironment is a message with names in the place of what it has of values of the environment, be it cut short or a part of them.
+// redactEnvironment is a message with names in the place of what it has of values of the environment, be it cut short or a part of them.
 // Such a value is often a secret, and what functions and rules say quotes it.
-func (p *parser) withoutEnvironment(text string) string {
+func (p *parser) redactEnvironment(text string) string {
 	var shown strings.Builder
 	i := 0
-	for ; i+secretLength <= len(text); i++ {
-		source, found := p.hidden[text[i:i+secretLength]]
+	for ; i+minSecretRun <= len(text); i++ {
+		source, found := p.secretRuns[text[i:i+minSecretRun]]
 		if !found {
 			shown.WriteByte(text[i])
 			continue
 		}
-		for ; i+secretLength < len(text) && p.hidden[text[i+1:i+1+secretLength]] == source; i++ {
+		for ; i+minSecretRun < len(text) && p.secretRuns[text[i+1:i+1+minSecretRun]] == source; i++ {
 		}
 		shown.WriteString("(" + source + ")")
-		i += secretLength - 1
+		i += minSecretRun - 1
 	}
 	return strings.ToValidUTF8(shown.String()+text[min(i, len(text)):], "…")
 }
 
 const (
-	shownLine   = 160 // bytes of a line that are shown
-	shownBefore = 60  // of these, before the place, where the line is longer
+	maxShownLine = 160 // bytes of a line that are shown
+	shownContext = 60  // of these, before the place, where the line is longer
 )
 
 // sourceLine is the line of a text at a place, cut where it becomes unreadable.
@@ -166,17 +166,17 @@ func sourceLine(text []byte, at hcl.Pos) string {
 	line = bytes.TrimRight(line, "\r")
 	mark := ""
 	// Columns count characters, and bytes are never fewer: a cut that is too early shows more.
-	if before := at.Column - shownBefore; before > 0 && len(line) > shownLine && before < len(line) {
-		line, mark = fromRune(line[before:]), "…"
+	if before := at.Column - shownContext; before > 0 && len(line) > maxShownLine && before < len(line) {
+		line, mark = skipPartialRune(line[before:]), "…"
 	}
-	if len(line) > 2*shownLine {
-		line = line[:2*shownLine] // which clip cuts where a character ends
+	if len(line) > 2*maxShownLine {
+		line = line[:2*maxShownLine] // which clip cuts where a character ends
 	}
-	return clip(mark+printable(string(line)), shownLine)
+	return truncate(mark+printable(string(line)), maxShownLine)
 }
 
-// fromRune is a text from its first whole character on.
-func fromRune(text []byte) []byte {
+// skipPartialRune is a text from its first whole character on.
+func skipPartialRune(text []byte) []byte {
 	for i := range min(len(text), utf8.UTFMax) {
 		if utf8.RuneStart(text[i]) {
 			return text[i:]
@@ -195,19 +195,19 @@ func printable(text string) string {
 	}, strings.ToValidUTF8(text, string(utf8.RuneError)))
 }
 
-// readable is the file with its text as the parsers take it: see cluster.Text. If it is none, the file is as it was given.
-func readable(f File) (File, *hcl.Diagnostic) {
+// decodeFile is the file with its text as the parsers take it: see cluster.Text. If it is none, the file is as it was given.
+func decodeFile(f File) (File, *hcl.Diagnostic) {
 	text, err := cluster.Text(f.Text)
-	wrong, _ := errors.AsType[*cluster.TextError](err)
-	if wrong == nil {
+	textErr, _ := errors.AsType[*cluster.TextError](err)
+	if textErr == nil {
 		f.Text = text
 		return f, checkText(f)
 	}
 	if bytes.IndexByte(f.Text, 0) >= 0 && !bytes.HasPrefix(f.Text, []byte("\xff\xfe")) && !bytes.HasPrefix(f.Text, []byte("\xfe\xff")) {
 		return f, checkText(f) // a program or a picture, in no encoding
 	}
-	place := hcl.Pos{Line: wrong.Line, Column: wrong.Column}
-	return f, &hcl.Diagnostic{Severity: hcl.DiagError, Detail: wrong.Cause, Subject: &hcl.Range{Filename: f.Name, Start: place, End: place}}
+	pos := hcl.Pos{Line: textErr.Line, Column: textErr.Column}
+	return f, &hcl.Diagnostic{Severity: hcl.DiagError, Detail: textErr.Cause, Subject: &hcl.Range{Filename: f.Name, Start: pos, End: pos}}
 }
 
 // checkText refuses what is no text at all: the syntax errors of a program or a picture help nobody.
@@ -225,17 +225,17 @@ func checkText(f File) *hcl.Diagnostic {
 		return nil
 	}
 	line := bytes.Count(f.Text[:at], []byte("\n")) + 1
-	place := hcl.Pos{Line: line, Column: utf8.RuneCount(f.Text[bytes.LastIndexByte(f.Text[:at], '\n')+1:at]) + 1, Byte: at}
+	pos := hcl.Pos{Line: line, Column: utf8.RuneCount(f.Text[bytes.LastIndexByte(f.Text[:at], '\n')+1:at]) + 1, Byte: at}
 	return &hcl.Diagnostic{
 		Severity: hcl.DiagError, Summary: "Not a text file",
 		Detail:  fmt.Sprintf("A job file must be UTF-8 text, but contains %s here.", what),
-		Subject: &hcl.Range{Filename: f.Name, Start: place, End: place},
+		Subject: &hcl.Range{Filename: f.Name, Start: pos, End: pos},
 	}
 }
 
-func clip(text string, most int) string {
-	if len(text) <= most {
+func truncate(text string, limit int) string {
+	if len(text) <= limit {
 		return text
 	}
-	return strings.ToValidUTF8(text[:most], "") + "…"
+	return strings.ToValidUTF8(text[:limit], "") + "…"
 }

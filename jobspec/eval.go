@@ -97,74 +97,74 @@ type resolver struct {
 	locals   []map[string]struct{} // names of the for expressions around
 	literals map[string]cty.Value
 
-	types    map[hclsyntax.Node]bool // arguments that are types, whose names refer to nothing
-	attempts map[hclsyntax.Node]bool // arguments of try and can, which may fail
-	inType   int                     // how many of them are around
-	inTry    int
-	inText   int // how many templates are around
+	typeArgs   map[hclsyntax.Node]bool // arguments that are types, whose names refer to nothing
+	tryArgs    map[hclsyntax.Node]bool // arguments of try and can, which may fail
+	inType     int                     // how many of them are around
+	inTry      int
+	inTemplate int // how many templates are around
 }
 
 // Enter implements hclsyntax.Walker.
 func (r *resolver) Enter(node hclsyntax.Node) hcl.Diagnostics {
-	if m, ok := node.(*metered); ok {
+	if m, ok := node.(*meteredExpr); ok {
 		node = m.Expression
 	}
-	r.around(node, +1)
+	r.trackContext(node, +1)
 	switch n := node.(type) {
 	case *hclsyntax.ScopeTraversalExpr:
-		return r.reference(n)
+		return r.resolveReference(n)
 	case hclsyntax.ChildScope:
 		r.locals = append(r.locals, n.LocalNames)
 	case *hclsyntax.FunctionCallExpr:
-		return r.call(n)
+		return r.checkCall(n)
 	}
 	return r.instrument(node)
 }
 
 // Exit implements hclsyntax.Walker.
 func (r *resolver) Exit(node hclsyntax.Node) hcl.Diagnostics {
-	if m, ok := node.(*metered); ok {
+	if m, ok := node.(*meteredExpr); ok {
 		node = m.Expression
 	}
 	if _, ok := node.(hclsyntax.ChildScope); ok {
 		r.locals = r.locals[:len(r.locals)-1]
 	}
-	r.around(node, -1)
+	r.trackContext(node, -1)
 	return nil
 }
 
-// around keeps count of the special arguments that the walk is in.
-func (r *resolver) around(node hclsyntax.Node, step int) {
+// trackContext keeps count of the special arguments that the walk is in.
+func (r *resolver) trackContext(node hclsyntax.Node, step int) {
 	if _, isScope := node.(hclsyntax.ChildScope); isScope {
 		return // it is no key of a map, and no argument
 	}
 	switch node.(type) {
 	case *hclsyntax.TemplateExpr, *hclsyntax.TemplateWrapExpr:
-		r.inText += step
+		r.inTemplate += step
 	}
-	if r.types[node] {
+	if r.typeArgs[node] {
 		r.inType += step
 	}
-	if r.attempts[node] {
+	if r.tryArgs[node] {
 		r.inTry += step
 	}
 }
 
-// call is a diagnostic if a function does not exist, and notes its special arguments.
-func (r *resolver) call(n *hclsyntax.FunctionCallExpr) hcl.Diagnostics {
+// checkCall is a diagnostic if a function does not exist, and notes its special arguments.
+func (r *resolver) checkCall(n *hclsyntax.FunctionCallExpr) hcl.Diagnostics {
 	if r.inType > 0 { // list(string)
 		return nil
 	}
-	if known := r.parser.function(n.Name); !known && r.inTry == 0 {
+	if known := r.parser.loadFunction(n.Name); !known && r.inTry == 0 {
 		return hcl.Diagnostics{{Severity: hcl.DiagError, Summary: "Call to unknown function", Subject: n.NameRange.Ptr(),
-			Detail: fmt.Sprintf("There is no function named %q.%s", n.Name, hint(n.Name, functionNames()))}}
+			Detail: fmt.Sprintf("There is no function named %q.%s", n.Name, didYouMean(n.Name, functionNames()))}}
 	}
 	switch {
 	case n.Name == "convert" && len(n.Args) == 2:
 		n.Args[0] = r.meter(n.Args[0])
-		r.types = noting(r.types, n.Args[1:])
+		r.typeArgs = addNodes(r.typeArgs, n.Args[1:])
 	case n.Name == "try" || n.Name == "can": // they look at expressions: what these evaluate is metered
-		r.attempts = noting(r.attempts, n.Args)
+		r.tryArgs = addNodes(r.tryArgs, n.Args)
 	default:
 		for i := range n.Args {
 			n.Args[i] = r.meter(n.Args[i])
@@ -173,7 +173,7 @@ func (r *resolver) call(n *hclsyntax.FunctionCallExpr) hcl.Diagnostics {
 	return nil
 }
 
-func noting(nodes map[hclsyntax.Node]bool, more []hclsyntax.Expression) map[hclsyntax.Node]bool {
+func addNodes(nodes map[hclsyntax.Node]bool, more []hclsyntax.Expression) map[hclsyntax.Node]bool {
 	if nodes == nil {
 		nodes = map[hclsyntax.Node]bool{}
 	}
@@ -183,7 +183,7 @@ func noting(nodes map[hclsyntax.Node]bool, more []hclsyntax.Expression) map[hcls
 	return nodes
 }
 
-func (r *resolver) reference(n *hclsyntax.ScopeTraversalExpr) hcl.Diagnostics {
+func (r *resolver) resolveReference(n *hclsyntax.ScopeTraversalExpr) hcl.Diagnostics {
 	if r.inType > 0 {
 		return nil
 	}
@@ -201,15 +201,15 @@ func (r *resolver) reference(n *hclsyntax.ScopeTraversalExpr) hcl.Diagnostics {
 		if r.inTry > 0 {
 			return nil
 		}
-		return r.declared(n, root)
+		return r.checkDeclared(n, root)
 	}
 	for scope := r.scope; scope != nil; scope = scope.Parent() {
 		if _, known := scope.Variables[root]; known {
 			return nil
 		}
 	}
-	text := spell(n.Traversal)
-	if r.inText == 0 && r.inTry == 0 {
+	text := formatReference(n.Traversal)
+	if r.inTemplate == 0 && r.inTry == 0 {
 		r.parser.warnReference(root, text, n.SrcRange)
 	}
 	n.Traversal = hcl.Traversal{hcl.TraverseRoot{Name: literalMark + text, SrcRange: n.SrcRange}}
@@ -217,8 +217,8 @@ func (r *resolver) reference(n *hclsyntax.ScopeTraversalExpr) hcl.Diagnostics {
 	return nil
 }
 
-// declared is a diagnostic if a variable or local does not exist; hcl's own would not name the near ones.
-func (r *resolver) declared(n *hclsyntax.ScopeTraversalExpr, root string) hcl.Diagnostics {
+// checkDeclared is a diagnostic if a variable or local does not exist; hcl's own would not name the near ones.
+func (r *resolver) checkDeclared(n *hclsyntax.ScopeTraversalExpr, root string) hcl.Diagnostics {
 	what := map[string]string{"var": "variable", "local": "local value"}[root]
 	for scope := r.scope; scope != nil; scope = scope.Parent() {
 		values, known := scope.Variables[root]
@@ -233,14 +233,14 @@ func (r *resolver) declared(n *hclsyntax.ScopeTraversalExpr, root string) hcl.Di
 			return nil
 		}
 		return hcl.Diagnostics{{Severity: hcl.DiagError, Summary: "Unsupported attribute", Subject: attr.SrcRange.Ptr(),
-			Detail: fmt.Sprintf("There is no %s named %q.%s", what, attr.Name, hint(attr.Name, slices.Collect(maps.Keys(values.Type().AttributeTypes()))))}}
+			Detail: fmt.Sprintf("There is no %s named %q.%s", what, attr.Name, didYouMean(attr.Name, slices.Collect(maps.Keys(values.Type().AttributeTypes()))))}}
 	}
 	return hcl.Diagnostics{{Severity: hcl.DiagError, Summary: "Variables not allowed", Subject: n.SrcRange.Ptr(),
 		Detail: fmt.Sprintf("A %s may not be used here.", what)}}
 }
 
-// spell is a reference as it stands in a template.
-func spell(t hcl.Traversal) string {
+// formatReference is a reference as it stands in a template.
+func formatReference(t hcl.Traversal) string {
 	var b strings.Builder
 	b.WriteString("${")
 	for _, step := range t {

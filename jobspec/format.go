@@ -17,7 +17,7 @@ func Format(f File) ([]byte, error) {
 		return nil, err
 	}
 	windows := bytes.Contains(f.Text, []byte("\r\n"))
-	f, problem := readable(f)
+	f, problem := decodeFile(f)
 	p := &parser{config: Config{File: f}, files: map[string][]byte{f.Name: f.Text}}
 	if problem == nil {
 		problem = checkNesting(f, hclsyntax.LexConfig)

@@ -39,7 +39,7 @@ func FuzzFormat(f *testing.F) {
 	})
 }
 
-func TestNamesOfVariables(t *testing.T) {
+func TestDeclaredAndAssignedNames(t *testing.T) {
 	file := File{"f", []byte("variable \"b\" {}\nvariables {\n a = 1\n}\njob \"x\" {}\nlocals {\n c = 2\n}")}
 	if got := Declared(file); !slices.Equal(got, []string{"a", "b"}) {
 		t.Errorf("declared are %v", got)

@@ -33,7 +33,7 @@ var plainFunctions = map[string]function.Function{
 	"merge": stdlib.MergeFunc, "range": stdlib.RangeFunc, "reverse": stdlib.ReverseFunc, "setintersection": stdlib.SetIntersectionFunc,
 	"setunion": stdlib.SetUnionFunc, "slice": stdlib.SliceFunc, "sort": stdlib.SortFunc, "values": stdlib.ValuesFunc, "zipmap": stdlib.ZipmapFunc,
 
-	"csvdecode": stdlib.CSVDecodeFunc, "jsondecode": checked(stdlib.JSONDecodeFunc, checkJSONDepth), "jsonencode": stdlib.JSONEncodeFunc,
+	"csvdecode": stdlib.CSVDecodeFunc, "jsondecode": withInputCheck(stdlib.JSONDecodeFunc, checkJSONDepth), "jsonencode": stdlib.JSONEncodeFunc,
 	"base64decode": base64Decode, "base64encode": base64Encode, "urlencode": urlEncode,
 	"formatdate": stdlib.FormatDateFunc, "timeadd": stdlib.TimeAddFunc,
 	"yamlencode": yaml.YAMLEncodeFunc,
@@ -41,8 +41,8 @@ var plainFunctions = map[string]function.Function{
 	"cidrhost": cidrHost, "cidrnetmask": cidrNetmask, "cidrsubnet": cidrSubnet, "cidrsubnets": cidrSubnets,
 }
 
-// multiplying functions give values much larger than what they were given, or take much longer; cost foretells how much.
-var multiplying = map[string]struct {
+// costlyFunctions functions give values much larger than what they were given, or take much longer; cost foretells how much.
+var costlyFunctions = map[string]struct {
 	function.Function
 	cost func(args []cty.Value) int
 }{
@@ -54,7 +54,7 @@ var multiplying = map[string]struct {
 	"replace":       {stdlib.ReplaceFunc, productCost},
 	"regex_replace": {stdlib.RegexReplaceFunc, regexCost},
 	"setproduct":    {stdlib.SetProductFunc, setProductCost},
-	"yamldecode":    {checked(yaml.YAMLDecodeFunc, checkYAMLDepth), yamlCost},
+	"yamldecode":    {withInputCheck(yaml.YAMLDecodeFunc, checkYAMLDepth), yamlCost},
 }
 
 // newScope is a scope for a whole file, without values yet.
@@ -62,10 +62,10 @@ func newScope() *hcl.EvalContext {
 	return &hcl.EvalContext{Functions: map[string]function.Function{}}
 }
 
-// function reports whether expressions may call a function, and lets those of this file call it. Few files call any, and there
+// loadFunction reports whether expressions may call a function, and lets those of this file call it. Few files call any, and there
 // are many: each is made when it is seen first.
-func (p *parser) function(name string) (known bool) {
-	if _, made := p.root.Functions[name]; made {
+func (p *parser) loadFunction(name string) (known bool) {
+	if _, generated := p.root.Functions[name]; generated {
 		return true
 	}
 	f, known := p.newFunction(name)
@@ -77,36 +77,36 @@ func (p *parser) function(name string) (known bool) {
 
 func (p *parser) newFunction(name string) (f function.Function, known bool) {
 	if f, known := plainFunctions[name]; known {
-		return p.metered(f, nil), true
+		return p.meterFunction(f, nil), true
 	}
-	if f, known := multiplying[name]; known {
-		return p.metered(f.Function, f.cost), true
+	if f, known := costlyFunctions[name]; known {
+		return p.meterFunction(f.Function, f.cost), true
 	}
 	switch {
 	case name == "bcrypt":
-		return p.metered(p.bcrypt(), nil), true
+		return p.meterFunction(p.bcrypt(), nil), true
 	case name == "rsadecrypt":
-		return p.metered(p.rsaDecrypt(), nil), true
+		return p.meterFunction(p.rsaDecrypt(), nil), true
 	case name == "uuidv4":
 		return p.uuidV4(), true
 	case slices.Contains(fileFunctions, name):
-		return p.metered(p.fileFunctions()[name], nil), true
+		return p.meterFunction(p.fileFunctions()[name], nil), true
 	}
-	f, known = lookingFunctions[name]
+	f, known = expressionFunctions[name]
 	return f, known
 }
 
-// lookingFunctions look at expressions, not at values: what they evaluate is metered already.
-var lookingFunctions = map[string]function.Function{"can": tryfunc.CanFunc, "try": tryfunc.TryFunc, "convert": typeexpr.ConvertFunc}
+// expressionFunctions look at expressions, not at values: what they evaluate is metered already.
+var expressionFunctions = map[string]function.Function{"can": tryfunc.CanFunc, "try": tryfunc.TryFunc, "convert": typeexpr.ConvertFunc}
 
 // functionNames are the names of all functions.
 func functionNames() []string {
 	names := slices.Concat([]string{"bcrypt", "rsadecrypt", "uuidv4"}, fileFunctions)
-	return slices.Concat(names, slices.Collect(maps.Keys(plainFunctions)), slices.Collect(maps.Keys(multiplying)), slices.Collect(maps.Keys(lookingFunctions)))
+	return slices.Concat(names, slices.Collect(maps.Keys(plainFunctions)), slices.Collect(maps.Keys(costlyFunctions)), slices.Collect(maps.Keys(expressionFunctions)))
 }
 
-// refusal is a function that takes anything and fails.
-func refusal(text string) function.Function {
+// failingFunc is a function that takes anything and fails.
+func failingFunc(text string) function.Function {
 	return function.New(&function.Spec{
 		VarParam: &function.Parameter{Type: cty.DynamicPseudoType, AllowNull: true, AllowDynamicType: true},
 		Type:     function.StaticReturnType(cty.String),
@@ -116,8 +116,8 @@ func refusal(text string) function.Function {
 	})
 }
 
-// metered is the function with what it costs beside its arguments paid for: these are metered expressions.
-func (p *parser) metered(f function.Function, cost func([]cty.Value) int) function.Function {
+// meterFunction is the function with what it costs beside its arguments paid for: these are metered expressions.
+func (p *parser) meterFunction(f function.Function, cost func([]cty.Value) int) function.Function {
 	return function.New(&function.Spec{
 		Description: f.Description(),
 		Params:      f.Params(),
@@ -143,14 +143,14 @@ func (p *parser) metered(f function.Function, cost func([]cty.Value) int) functi
 
 // withoutStack is the error of a function, in words also if its library gave up: such an error holds a trace of the program.
 func withoutStack(err error) error {
-	if _, gaveUp := errors.AsType[function.PanicError](err); gaveUp {
+	if _, panicked := errors.AsType[function.PanicError](err); panicked {
 		return errors.New("the result is undefined for these arguments")
 	}
 	return err
 }
 
-// extent is the length of a value's text, or of all the texts in it.
-func extent(value cty.Value) int {
+// textSize is the length of a value's text, or of all the texts in it.
+func textSize(value cty.Value) int {
 	if value.IsNull() || !value.IsKnown() {
 		return 1
 	}
@@ -163,13 +163,13 @@ func extent(value cty.Value) int {
 	total := 1
 	for it := value.ElementIterator(); it.Next(); {
 		_, element := it.Element()
-		total += extent(element)
+		total += textSize(element)
 	}
 	return total
 }
 
-// times is a product that does not overflow. The factors are not negative.
-func times(a, b int) int {
+// saturatingMul is a product that does not overflow. The factors are not negative.
+func saturatingMul(a, b int) int {
 	if a > 0 && b > math.MaxInt32/a {
 		return math.MaxInt32
 	}
@@ -180,9 +180,9 @@ func times(a, b int) int {
 func productCost(args []cty.Value) int {
 	rest := 0
 	for _, arg := range args[1:] {
-		rest += extent(arg)
+		rest += textSize(arg)
 	}
-	return times(extent(args[0]), rest) / 8
+	return saturatingMul(textSize(args[0]), rest) / 8
 }
 
 // distinctCost is that of comparing each element with each.
@@ -190,7 +190,7 @@ func distinctCost(args []cty.Value) int {
 	if !args[0].CanIterateElements() {
 		return 0
 	}
-	return times(args[0].LengthInt(), extent(args[0])) / 8
+	return saturatingMul(args[0].LengthInt(), textSize(args[0])) / 8
 }
 
 // regexCost counts the steps of the expression that are tried at each place of the text: a{1000} is a thousand.
@@ -204,7 +204,7 @@ func regexCost(args []cty.Value) int {
 	if err != nil {
 		return cost
 	}
-	return max(cost, times(extent(args[0]), len(program.Inst))/8)
+	return max(cost, saturatingMul(textSize(args[0]), len(program.Inst))/8)
 }
 
 var wideVerb = regexp.MustCompile(`%[^a-zA-Z%]*[0-9]{4}`)
@@ -220,7 +220,7 @@ func formatCost(args []cty.Value) int {
 			longest = max(longest, arg.LengthInt())
 		}
 	}
-	return times(productCost(args), longest)
+	return saturatingMul(productCost(args), longest)
 }
 
 func indentCost(args []cty.Value) int {
@@ -228,15 +228,15 @@ func indentCost(args []cty.Value) int {
 	if spaces > 1000 {
 		return math.MaxInt32
 	}
-	return times(max(int(spaces), 1), extent(args[1]))
+	return saturatingMul(max(int(spaces), 1), textSize(args[1]))
 }
 
 func setProductCost(args []cty.Value) int {
 	product := len(args)
 	for _, arg := range args {
 		if arg.CanIterateElements() {
-			product = times(product, arg.LengthInt())
+			product = saturatingMul(product, arg.LengthInt())
 		}
 	}
-	return times(product, stepCost)
+	return saturatingMul(product, stepCost)
 }

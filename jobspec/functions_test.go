@@ -19,8 +19,8 @@ import (
 	"github.com/cluster/cluster/jobspec"
 )
 
-// evaluated is the value of an expression as JSON, or the error that it ends in.
-func evaluated(t *testing.T, expression, dir string) string {
+// evalExpression is the value of an expression as JSON, or the error that it ends in.
+func evalExpression(t *testing.T, expression, dir string) string {
 	t.Helper()
 	text := "job \"a\" {\n  meta = { x = jsonencode(" + expression + ") }\n  group \"g\" {\n    task \"t\" {\n      driver = \"x\"\n    }\n  }\n}\n"
 	c := jobspec.Config{File: jobspec.File{Name: "f.hcl", Text: []byte(text)}, Random: rand.Reader}
@@ -135,11 +135,11 @@ func TestFunctions(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, calls := range functionCalls {
-		if have := evaluated(t, "can("+name+"())", dir); strings.Contains(have, "no function") {
+		if have := evalExpression(t, "can("+name+"())", dir); strings.Contains(have, "no function") {
 			t.Errorf("there is no function %s", name)
 		}
 		for _, call := range calls {
-			have := evaluated(t, call[0], dir)
+			have := evalExpression(t, call[0], dir)
 			if failed := strings.HasPrefix(have, "f.hcl:"); failed && (json.Valid([]byte(call[1])) || !strings.Contains(have, call[1])) || !failed && have != call[1] {
 				t.Errorf("%s: have %s, want %s", call[0], have, call[1])
 			}
@@ -161,19 +161,19 @@ func TestReferencesInArguments(t *testing.T) {
 
 func TestBcryptHashes(t *testing.T) {
 	var hash string
-	if err := json.Unmarshal([]byte(evaluated(t, `bcrypt("secret")`, "")), &hash); err != nil {
+	if err := json.Unmarshal([]byte(evalExpression(t, `bcrypt("secret")`, "")), &hash); err != nil {
 		t.Fatal(err)
 	}
 	if err := bcrypt.CompareHashAndPassword([]byte(hash), []byte("secret")); err != nil {
 		t.Errorf("%s: %v", hash, err)
 	}
-	many := evaluated(t, `[for i in range(1000) : bcrypt("a", 12)]`, "")
+	many := evalExpression(t, `[for i in range(1000) : bcrypt("a", 12)]`, "")
 	if !strings.Contains(many, "more than 8 MB") {
 		t.Errorf("have %.200s", many)
 	}
 }
 
-func TestRSADecrypts(t *testing.T) {
+func TestRSADecrypt(t *testing.T) {
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	if err != nil {
 		t.Fatal(err)
@@ -183,16 +183,16 @@ func TestRSADecrypts(t *testing.T) {
 		t.Fatal(err)
 	}
 	//lint:ignore SA1019 it is what the function of the language takes
-	sealed, err := rsa.EncryptPKCS1v15(rand.Reader, &key.PublicKey, []byte("secret"))
+	ciphertext, err := rsa.EncryptPKCS1v15(rand.Reader, &key.PublicKey, []byte("secret"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	text := base64.StdEncoding.EncodeToString(sealed)
+	text := base64.StdEncoding.EncodeToString(ciphertext)
 	for _, block := range []*pem.Block{{Type: "RSA PRIVATE KEY", Bytes: x509.MarshalPKCS1PrivateKey(key)}, {Type: "PRIVATE KEY", Bytes: modern}} {
-		if have := evaluated(t, fmt.Sprintf("rsadecrypt(%q, %q)", text, pem.EncodeToMemory(block)), ""); have != `"secret"` {
+		if have := evalExpression(t, fmt.Sprintf("rsadecrypt(%q, %q)", text, pem.EncodeToMemory(block)), ""); have != `"secret"` {
 			t.Errorf("%s: have %s", block.Type, have)
 		}
-		if have := evaluated(t, fmt.Sprintf("rsadecrypt(%q, %q)", text[:40], pem.EncodeToMemory(block)), ""); !strings.Contains(have, "was not encrypted with this key") {
+		if have := evalExpression(t, fmt.Sprintf("rsadecrypt(%q, %q)", text[:40], pem.EncodeToMemory(block)), ""); !strings.Contains(have, "was not encrypted with this key") {
 			t.Errorf("%s: have %s", block.Type, have)
 		}
 	}
@@ -204,13 +204,13 @@ func TestYAMLAliases(t *testing.T) {
 	for i := range 500 {
 		text += fmt.Sprintf("s%d:\n  <<: *base\n  n: %d\n", i, i)
 	}
-	if have := evaluated(t, fmt.Sprintf("yamldecode(%q).s499.list", text), ""); have != `["x"]` {
+	if have := evalExpression(t, fmt.Sprintf("yamldecode(%q).s499.list", text), ""); have != `["x"]` {
 		t.Errorf("have %.300s", have)
 	}
 }
 
-// TestAliasBombs: a few lines of YAML unfold into more than any machine has. They must fail at once.
-func TestAliasBombs(t *testing.T) {
+// TestYAMLAliasBombsFailFast: a few lines of YAML unfold into more than any machine has. They must fail at once.
+func TestYAMLAliasBombsFailFast(t *testing.T) {
 	for _, form := range []string{"%c: &%c [%s]\n", "%c: &%c {p: %s}\n"} {
 		bomb := "a: &a [x,x,x,x,x,x,x,x,x]\n"
 		for c := 'b'; c <= 'z'; c++ {
@@ -220,9 +220,9 @@ func TestAliasBombs(t *testing.T) {
 			}
 			bomb += fmt.Sprintf(form, c, c, inner)
 		}
-		before := effort(t)
-		have := evaluated(t, fmt.Sprintf("yamldecode(%q)", bomb), "")
-		if took := effort(t) - before; took > 10*time.Second || !strings.Contains(have, "more than 8 MB") {
+		before := cpuTime(t)
+		have := evalExpression(t, fmt.Sprintf("yamldecode(%q)", bomb), "")
+		if took := cpuTime(t) - before; took > 10*time.Second || !strings.Contains(have, "more than 8 MB") {
 			t.Errorf("took %s: %.300s", took, have)
 		}
 	}

@@ -13,12 +13,12 @@ import (
 	"github.com/cluster/cluster/jobspec"
 )
 
-// fuzzed parses a job file twice, as a server would: the results are the same, take little time, and say where what is wrong.
-func fuzzed(t *testing.T, c jobspec.Config) (*jobspec.Result, error) {
+// parseTwice parses a job file twice, as a server would: the results are the same, take little time, and say where what is wrong.
+func parseTwice(t *testing.T, c jobspec.Config) (*jobspec.Result, error) {
 	t.Helper()
-	before := effort(t)
+	before := cpuTime(t)
 	result, err := jobspec.Parse(c)
-	if took := effort(t) - before; took > 10*time.Second { // on any machine, under the fuzzer's instruments
+	if took := cpuTime(t) - before; took > 10*time.Second { // on any machine, under the fuzzer's instruments
 		t.Errorf("it took %s", took)
 	}
 	again, repeated := jobspec.Parse(c)
@@ -52,8 +52,8 @@ func fuzzed(t *testing.T, c jobspec.Config) (*jobspec.Result, error) {
 	return result, nil
 }
 
-// small is a job with one value and declarations before it.
-func small(declarations, value string) jobspec.File {
+// minimalJob is a job with one value and declarations before it.
+func minimalJob(declarations, value string) jobspec.File {
 	return jobspec.File{Name: "job.hcl", Text: []byte(declarations + "job \"a\" {\n  meta = { x = " + value +
 		" }\n  group \"g\" {\n    task \"t\" {\n      driver = \"raw_exec\"\n      config {\n        command = \"x\"\n      }\n    }\n  }\n}\n")}
 }
@@ -78,8 +78,8 @@ func FuzzVariables(f *testing.F) {
 			declaration += "  type = " + text + "\n"
 		}
 		declaration += "  validation {\n    condition = jsonencode(var.x) != \"1\"\n    error_message = \"it is one\"\n  }\n}\n"
-		c := jobspec.Config{File: small(declaration, "jsonencode(var.x)"), VariableFiles: []jobspec.File{{Name: "f.vars", Text: file}}, Lenient: kind >= 128}
-		fromFile, err := fuzzed(t, c)
+		c := jobspec.Config{File: minimalJob(declaration, "jsonencode(var.x)"), VariableFiles: []jobspec.File{{Name: "f.vars", Text: file}}, Lenient: kind >= 128}
+		fromFile, err := parseTwice(t, c)
 		if err == nil && !json.Valid([]byte(fromFile.Job.Meta["x"])) {
 			t.Errorf("the value is %q", fromFile.Job.Meta["x"])
 		}
@@ -92,20 +92,20 @@ func FuzzVariables(f *testing.F) {
 		}
 		_, _ = jobspec.Declared(c.VariableFiles[0]), jobspec.Assigned(c.VariableFiles[0])
 		c.VariableFiles, c.Variables = nil, map[string]string{"x": value}
-		fromLine, err := fuzzed(t, c)
+		fromLine, err := parseTwice(t, c)
 		if err == nil && int(kind)%len(variableTypes) == 0 {
 			var have string
-			if err := json.Unmarshal([]byte(fromLine.Job.Meta["x"]), &have); err != nil || have != normal(t, value) {
+			if err := json.Unmarshal([]byte(fromLine.Job.Meta["x"]), &have); err != nil || have != normalizeNFC(t, value) {
 				t.Errorf("the text %q becomes %q, %v", value, have, err)
 			}
 		}
 	})
 }
 
-// normal is a text as the job language has it: Unicode's form NFC, which the function gives back.
-func normal(t *testing.T, text string) string {
+// normalizeNFC is a text as the job language has it: Unicode's form NFC, which the function gives back.
+func normalizeNFC(t *testing.T, text string) string {
 	t.Helper()
-	result, err := jobspec.Parse(jobspec.Config{File: small("variable \"x\" {}\n", "var.x"), Variables: map[string]string{"x": text}})
+	result, err := jobspec.Parse(jobspec.Config{File: minimalJob("variable \"x\" {}\n", "var.x"), Variables: map[string]string{"x": text}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -122,8 +122,8 @@ func FuzzDecoders(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, kind uint8, text string) {
 		decode := []string{"yamldecode", "jsondecode", "csvdecode"}[int(kind)%3]
-		c := jobspec.Config{File: small("variable \"x\" {\n  type = string\n}\n", "jsonencode("+decode+"(var.x))"), Variables: map[string]string{"x": text}}
-		result, err := fuzzed(t, c)
+		c := jobspec.Config{File: minimalJob("variable \"x\" {\n  type = string\n}\n", "jsonencode("+decode+"(var.x))"), Variables: map[string]string{"x": text}}
+		result, err := parseTwice(t, c)
 		if err == nil && !json.Valid([]byte(result.Job.Meta["x"])) {
 			t.Errorf("%s of %q is %q", decode, text, result.Job.Meta["x"])
 		}
@@ -149,6 +149,6 @@ func FuzzJSONSyntax(f *testing.F) {
 		if len(text) == 0 || text[0] != '{' {
 			text = append([]byte("{"), text...)
 		}
-		fuzzed(t, jobspec.Config{File: jobspec.File{Name: "job.hcl", Text: text}})
+		parseTwice(t, jobspec.Config{File: jobspec.File{Name: "job.hcl", Text: text}})
 	})
 }

@@ -59,7 +59,7 @@ func (r *Result) Where(at cluster.Path) string {
 	for ; at != "" && r.parser != nil; at = at.Parent() {
 		list, _, _ := strings.Cut(at.Last(), "[") // whose elements an expression makes
 		for _, path := range []cluster.Path{at, at.Parent().Field(list)} {
-			if where, ok := r.parser.found(path); ok {
+			if where, ok := r.parser.findRange(path); ok {
 				return where.String()
 			}
 		}
@@ -72,12 +72,12 @@ func (r *Result) Where(at cluster.Path) string {
 // The error wraps Diagnostics and has CodeInvalid, or is of CodeTooLarge. Its text is for people: one paragraph for
 // each problem, with file, line and the line itself.
 func Parse(c Config) (*Result, error) {
-	p, block, tree, err := read(c)
+	p, block, tree, err := parseTree(c)
 	if err != nil {
 		return nil, err
 	}
-	job := p.complete(block, tree)
-	if err := p.failure(); err != nil {
+	job := p.buildJob(block, tree)
+	if err := p.err(); err != nil {
 		return nil, err
 	}
 	warnings := p.review.Warnings
@@ -88,70 +88,70 @@ func Parse(c Config) (*Result, error) {
 		p.warnings = append(p.warnings, p.locate(problem))
 	}
 	namespace, _ := tree["Namespace"].(string)
-	return &Result{Job: job, Refused: p.located(p.review.Refused), Warnings: p.diagnostics(p.warnings), Placed: namespace != "", parser: p}, nil
+	return &Result{Job: job, Refused: p.locateAll(p.review.Refused), Warnings: p.diagnostics(p.warnings), Placed: namespace != "", parser: p}, nil
 }
 
 // Written is the job of a job file as it is written, in the API's JSON: what is left out is not there, and nobody has asked whether the
 // job is valid. Its errors are like those of Parse.
 func Written(c Config) (json.RawMessage, error) {
-	p, block, tree, err := read(c)
+	p, block, tree, err := parseTree(c)
 	if err != nil {
 		return nil, err
 	}
 	if _, written := tree["Name"]; !written {
 		tree["Name"] = block.Labels[0]
 	}
-	job := p.json(block, tree)
-	return job, p.failure()
+	job := p.marshal(block, tree)
+	return job, p.err()
 }
 
-// failure is an error if something is wrong with the file.
-func (p *parser) failure() error {
+// err is an error if something is wrong with the file.
+func (p *parser) err() error {
 	if !p.diags.HasErrors() {
 		return nil
 	}
 	return cluster.Errorf(cluster.CodeInvalid, "%w", p.diagnostics(p.diags))
 }
 
-// read reads a job file as far as it is written: its job block, and the JSON values of what stands there.
-func read(c Config) (*parser, *hcl.Block, map[string]any, error) {
+// parseTree reads a job file as far as it is written: its job block, and the JSON values of what stands there.
+func parseTree(c Config) (*parser, *hcl.Block, map[string]any, error) {
 	for _, f := range slices.Concat([]File{c.File}, c.VariableFiles) {
 		if err := cluster.CheckJobSize(f.Name, len(f.Text)); err != nil {
 			return nil, nil, nil, err
 		}
 	}
 	p := &parser{
-		config:  c,
-		files:   map[string][]byte{c.File.Name: c.File.Text},
-		ranges:  map[cluster.Path]hcl.Range{},
-		aliases: map[cluster.Path]cluster.Path{},
-		budget:  maxWork,
-		hidden:  map[string]string{},
+		config:     c,
+		files:      map[string][]byte{c.File.Name: c.File.Text},
+		ranges:     map[cluster.Path]hcl.Range{},
+		aliases:    map[cluster.Path]cluster.Path{},
+		budget:     maxWork,
+		secretRuns: map[string]string{},
 	}
 	var tree map[string]any
-	block := p.file()
+	block := p.parseTopLevel()
 	if block != nil {
-		tree = p.job(block)
+		tree = p.decodeJob(block)
 	}
-	return p, block, tree, p.failure()
+	return p, block, tree, p.err()
 }
 
 // parser is the work on one job file.
 type parser struct {
-	config     Config
-	files      map[string][]byte // texts by name, for showing lines
-	diags      hcl.Diagnostics
-	warnings   hcl.Diagnostics
-	unitless   hcl.Diagnostics               // of the warnings those of durations without a unit
-	ranges     map[cluster.Path]hcl.Range    // where the parts of the job were written
-	aliases    map[cluster.Path]cluster.Path // parts of the job that were written as others
-	budget     int                           // what expressions may still cost
-	steps      int                           // syntax nodes that loops have evaluated
-	expanded   int                           // blocks made by dynamic blocks
-	shorthands []any                         // groups made of tasks that stand directly in the job
-	root       *hcl.EvalContext              // var, local and the functions
-	review     cluster.Review                // of the job
-	hidden     map[string]string             // pieces of values that no message may show → where the value is
+	config           Config
+	files            map[string][]byte // texts by name, for showing lines
+	diags            hcl.Diagnostics
+	warnings         hcl.Diagnostics
+	unitlessWarnings hcl.Diagnostics               // of the warnings those of durations without a unit
+	ranges           map[cluster.Path]hcl.Range    // where the parts of the job were written
+	aliases          map[cluster.Path]cluster.Path // parts of the job that were written as others
+	budget           int                           // what expressions may still cost
+	steps            int                           // syntax nodes that loops have evaluated
+	expanded         int                           // blocks made by dynamic blocks
+	implicitGroups   []any                         // groups made of tasks that stand directly in the job
+	root             *hcl.EvalContext              // var, local and the functions
+	review           cluster.Review                // of the job
+	secretRuns       map[string]string             // pieces of values that no message may show → where the value is
 }
 
 var rootSchema = &hcl.BodySchema{Blocks: []hcl.BlockHeaderSchema{
@@ -161,38 +161,38 @@ var rootSchema = &hcl.BodySchema{Blocks: []hcl.BlockHeaderSchema{
 	{Type: "locals"},
 }}
 
-// file reads the whole file but for what is in its job block, which it gives; what is wrong is in p.diags afterwards.
-func (p *parser) file() *hcl.Block {
+// parseTopLevel reads the whole file but for what is in its job block, which it gives; what is wrong is in p.diags afterwards.
+func (p *parser) parseTopLevel() *hcl.Block {
 	body := p.parse(p.config.File)
 	if body == nil {
 		return nil
 	}
 	content, diags := body.Content(rootSchema)
 	if diags.HasErrors() {
-		if text := foreign(p.files[p.config.File.Name], KindJob); text != "" {
-			p.problem(hcl.Range{Filename: p.config.File.Name, Start: hcl.InitialPos, End: hcl.InitialPos}, "", text)
+		if text := wrongKindMessage(p.files[p.config.File.Name], KindJob); text != "" {
+			p.addError(hcl.Range{Filename: p.config.File.Name, Start: hcl.InitialPos, End: hcl.InitialPos}, "", text)
 			return nil
 		}
-		p.explain(diags, nil)
+		p.addPlacementHints(diags, nil)
 	}
-	if diags.HasErrors() && p.isObject() {
-		p.problem(body.MissingItemRange(), "Not a job file", "This is a job in the API's JSON format, as printed by `job inspect` and `job run -output`: pass -json to read it.")
+	if diags.HasErrors() && p.isAPIJSON() {
+		p.addError(body.MissingItemRange(), "Not a job file", "This is a job in the API's JSON format, as printed by `job inspect` and `job run -output`: pass -json to read it.")
 		return nil
 	}
 	p.diags = append(p.diags, diags...)
 	blocks := content.Blocks.ByType()
 	p.root = newScope()
-	p.variables(blocks["variable"], blocks["variables"])
+	p.evalVariables(blocks["variable"], blocks["variables"])
 	if p.diags.HasErrors() {
 		return nil
 	}
-	p.locals(blocks["locals"])
+	p.evalLocals(blocks["locals"])
 	jobs := blocks["job"]
 	switch {
 	case len(jobs) == 0:
-		p.problem(body.MissingItemRange(), "Missing job block", `A "job" block is required: job "name" { … }.`)
+		p.addError(body.MissingItemRange(), "Missing job block", `A "job" block is required: job "name" { … }.`)
 	case len(jobs) > 1:
-		p.problem(jobs[1].DefRange, "Duplicate job block", `Only one block of type "job" is allowed. Previous definition was at `+jobs[0].DefRange.String()+".")
+		p.addError(jobs[1].DefRange, "Duplicate job block", `Only one block of type "job" is allowed. Previous definition was at `+jobs[0].DefRange.String()+".")
 	}
 	if p.diags.HasErrors() {
 		return nil
@@ -200,8 +200,8 @@ func (p *parser) file() *hcl.Block {
 	return jobs[0]
 }
 
-// isObject reports whether the file is a job as the API has it, and no job file at all.
-func (p *parser) isObject() bool {
+// isAPIJSON reports whether the file is a job as the API has it, and no job file at all.
+func (p *parser) isAPIJSON() bool {
 	var object struct {
 		Job, TaskGroups json.RawMessage
 		Lower           json.RawMessage `json:"job"`
@@ -212,7 +212,7 @@ func (p *parser) isObject() bool {
 
 // parse reads one file of either syntax; nil if it is no HCL.
 func (p *parser) parse(f File) hcl.Body {
-	f, problem := readable(f)
+	f, problem := decodeFile(f)
 	if !bytes.HasSuffix(f.Text, []byte("\n")) { // without which a heredoc has no end
 		f.Text = append(slices.Clip(f.Text), '\n')
 	}
@@ -239,15 +239,15 @@ func (p *parser) parse(f File) hcl.Body {
 			return nil
 		}
 		file, diags = parseConfig(f.Text, f.Name)
-		diags = mistakes(f, diags)
+		diags = explainSyntaxErrors(f, diags)
 	}
 	if diags.HasErrors() {
 		wanted := KindJob
 		if f.Name != p.config.File.Name {
 			wanted = kindValues
 		}
-		if text := foreign(f.Text, wanted); text != "" {
-			p.problem(hcl.Range{Filename: f.Name, Start: hcl.InitialPos, End: hcl.InitialPos}, "", text)
+		if text := wrongKindMessage(f.Text, wanted); text != "" {
+			p.addError(hcl.Range{Filename: f.Name, Start: hcl.InitialPos, End: hcl.InitialPos}, "", text)
 			return nil
 		}
 	}
@@ -258,16 +258,16 @@ func (p *parser) parse(f File) hcl.Body {
 	return file.Body
 }
 
-// job walks over the job block. It is what is written there, as JSON has values.
-func (p *parser) job(block *hcl.Block) map[string]any {
-	noun := reflect.TypeFor[cluster.Job]()
+// decodeJob walks over the job block. It is what is written there, as JSON has values.
+func (p *parser) decodeJob(block *hcl.Block) map[string]any {
+	structType := reflect.TypeFor[cluster.Job]()
 	for _, path := range []cluster.Path{"", "id", "name"} {
 		p.ranges[path] = block.DefRange
 	}
-	tree := p.noun(place{block, p.root}, noun, "")
-	if len(p.shorthands) > 0 { // they come before the others
+	tree := p.decodeStruct(scopedBlock{block, p.root}, structType, "")
+	if len(p.implicitGroups) > 0 { // they come before the others
 		groups, _ := tree["TaskGroups"].([]any)
-		tree["TaskGroups"] = slices.Concat(p.shorthands, groups)
+		tree["TaskGroups"] = slices.Concat(p.implicitGroups, groups)
 	}
 	groups, _ := tree["TaskGroups"].([]any)
 	var tasks []any
@@ -275,7 +275,7 @@ func (p *parser) job(block *hcl.Block) map[string]any {
 		inner, _ := group.(map[string]any)["Tasks"].([]any)
 		tasks = append(tasks, inner...)
 	}
-	pass(tree, tasks)
+	applyInherited(tree, tasks)
 	p.warnID(tree, block)
 	if _, written := tree["ID"]; !written {
 		tree["ID"] = block.Labels[0]
@@ -286,17 +286,17 @@ func (p *parser) job(block *hcl.Block) map[string]any {
 	return tree
 }
 
-func (p *parser) json(block *hcl.Block, tree map[string]any) json.RawMessage {
+func (p *parser) marshal(block *hcl.Block, tree map[string]any) json.RawMessage {
 	raw, err := json.Marshal(tree)
 	if err != nil {
-		p.problem(block.DefRange, "Invalid job", "The job cannot be encoded as JSON: "+err.Error()+".")
+		p.addError(block.DefRange, "Invalid job", "The job cannot be encoded as JSON: "+err.Error()+".")
 	}
 	return raw
 }
 
-// complete is the job with all that was left out, and checked.
-func (p *parser) complete(block *hcl.Block, tree map[string]any) *cluster.Job {
-	raw := p.json(block, tree)
+// buildJob is the job with all that was left out, and checked.
+func (p *parser) buildJob(block *hcl.Block, tree map[string]any) *cluster.Job {
+	raw := p.marshal(block, tree)
 	if raw == nil {
 		return nil
 	}
@@ -306,12 +306,12 @@ func (p *parser) complete(block *hcl.Block, tree map[string]any) *cluster.Job {
 		err = p.review.Problems.Err()
 	}
 	if problems, ok := errors.AsType[cluster.Problems](err); ok {
-		p.diags = append(p.diags, p.unitless...)
+		p.diags = append(p.diags, p.unitlessWarnings...)
 		for _, problem := range problems {
 			p.diags = append(p.diags, p.locate(problem))
 		}
 	} else if err != nil {
-		p.problem(block.DefRange, "Invalid job", err.Error())
+		p.addError(block.DefRange, "Invalid job", err.Error())
 	}
 	return job
 }
@@ -321,7 +321,7 @@ func (p *parser) locate(problem cluster.Problem) *hcl.Diagnostic {
 	text := problem.Text
 	at := problem.Path
 	for {
-		if where, ok := p.found(at); ok {
+		if where, ok := p.findRange(at); ok {
 			return &hcl.Diagnostic{Severity: hcl.DiagError, Detail: text, Subject: &where}
 		}
 		text = string(problem.Path) + ": " + problem.Text // the value is a default: name it
@@ -329,8 +329,8 @@ func (p *parser) locate(problem cluster.Problem) *hcl.Diagnostic {
 	}
 }
 
-// located are problems of the job as those of the file.
-func (p *parser) located(problems cluster.Problems) Diagnostics {
+// locateAll are problems of the job as those of the file.
+func (p *parser) locateAll(problems cluster.Problems) Diagnostics {
 	var diags hcl.Diagnostics
 	for _, problem := range problems {
 		diags = append(diags, p.locate(problem))
@@ -338,12 +338,12 @@ func (p *parser) located(problems cluster.Problems) Diagnostics {
 	return p.diagnostics(diags)
 }
 
-func (p *parser) problem(at hcl.Range, summary, detail string) {
+func (p *parser) addError(at hcl.Range, summary, detail string) {
 	p.diags = append(p.diags, &hcl.Diagnostic{Severity: hcl.DiagError, Summary: summary, Detail: detail, Subject: &at})
 }
 
-// place is a block and the names that have values in it.
-type place struct {
+// scopedBlock is a block and the names that have values in it.
+type scopedBlock struct {
 	*hcl.Block
 	scope *hcl.EvalContext
 }

@@ -19,9 +19,9 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write what the job files give as what they must give")
 
-// scenario reads a job file of testdata. Comments at its head are settings: "# -var NAME=VALUE", "# -env NAME=VALUE",
+// loadScenario reads a job file of testdata. Comments at its head are settings: "# -var NAME=VALUE", "# -env NAME=VALUE",
 // "# -server" (no files, no random bits). NAME.vars is its variable file.
-func scenario(t *testing.T, path string) jobspec.Config {
+func loadScenario(t *testing.T, path string) jobspec.Config {
 	t.Helper()
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -70,7 +70,7 @@ func TestFiles(t *testing.T) {
 	for _, path := range files {
 		t.Run(filepath.Base(path), func(t *testing.T) {
 			base := strings.TrimSuffix(path, ".hcl")
-			result, err := jobspec.Parse(scenario(t, path))
+			result, err := jobspec.Parse(loadScenario(t, path))
 			have := map[string][]byte{base + ".json": nil, base + ".err": nil, base + ".warn": nil}
 			if err != nil {
 				if cluster.CodeOf(err) != cluster.CodeInvalid {
@@ -78,7 +78,7 @@ func TestFiles(t *testing.T) {
 				}
 				have[base+".err"] = []byte(err.Error() + "\n")
 			} else {
-				have[base+".json"] = said(t, result.Job)
+				have[base+".json"] = compactJobJSON(t, result.Job)
 				if len(result.Refused) > 0 {
 					have[base+".warn"] = []byte("refused:\n" + result.Refused.Error() + "\n")
 				}
@@ -87,14 +87,14 @@ func TestFiles(t *testing.T) {
 				}
 			}
 			for name, text := range have {
-				compare(t, name, text)
+				compareGolden(t, name, text)
 			}
 		})
 	}
 }
 
-// compare holds a result against its file; an empty result must have none.
-func compare(t *testing.T, name string, have []byte) {
+// compareGolden holds a result against its file; an empty result must have none.
+func compareGolden(t *testing.T, name string, have []byte) {
 	t.Helper()
 	if *rewrite {
 		err := os.Remove(name)
@@ -115,8 +115,8 @@ func compare(t *testing.T, name string, have []byte) {
 	}
 }
 
-// said is what a job says beyond emptiness, for people to read.
-func said(t *testing.T, job *cluster.Job) []byte {
+// compactJobJSON is what a job says beyond emptiness, for people to read.
+func compactJobJSON(t *testing.T, job *cluster.Job) []byte {
 	t.Helper()
 	raw, err := json.Marshal(job)
 	if err != nil {
@@ -140,7 +140,7 @@ func prune(tree any) any {
 	switch v := tree.(type) {
 	case map[string]any:
 		for key, value := range v {
-			if empty(value) {
+			if isEmpty(value) {
 				delete(v, key)
 			} else {
 				v[key] = prune(value)
@@ -155,13 +155,13 @@ func prune(tree any) any {
 }
 
 // A job from a file, sent to a server, is the same job: what the file leaves to the server aside.
-func TestServerReadsTheSameJob(t *testing.T) {
+func TestServerDecodesSameJob(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.json")
 	if err != nil || len(files) == 0 {
 		t.Fatalf("no jobs: %v", err)
 	}
 	for _, path := range files {
-		result, err := jobspec.Parse(scenario(t, strings.TrimSuffix(path, ".json")+".hcl"))
+		result, err := jobspec.Parse(loadScenario(t, strings.TrimSuffix(path, ".json")+".hcl"))
 		if err != nil {
 			t.Errorf("%s: %v", path, err)
 			continue
@@ -193,14 +193,14 @@ func TestServerReadsTheSameJob(t *testing.T) {
 				}
 			}
 		}
-		if again := said(t, stored); !bytes.Equal(again, said(t, job)) {
+		if again := compactJobJSON(t, stored); !bytes.Equal(again, compactJobJSON(t, job)) {
 			t.Errorf("%s: the server reads\n%s", path, again)
 		}
 	}
 }
 
 // A file gives the same job in whatever form editors and shells of other systems save it, and so do its values.
-func TestFilesAsOthersSaveThem(t *testing.T) {
+func TestForeignEncodingsYieldSameJob(t *testing.T) {
 	utf16le := func(text []byte) []byte {
 		raw := []byte("\xff\xfe")
 		for _, unit := range utf16.Encode([]rune(string(text))) {
@@ -227,14 +227,14 @@ func TestFilesAsOthersSaveThem(t *testing.T) {
 			t.Fatal(err)
 		}
 		for name, form := range forms {
-			c := scenario(t, strings.TrimSuffix(path, ".json")+".hcl")
+			c := loadScenario(t, strings.TrimSuffix(path, ".json")+".hcl")
 			c.File.Text = form(c.File.Text)
 			for i := range c.VariableFiles {
 				c.VariableFiles[i].Text = form(c.VariableFiles[i].Text)
 			}
 			if result, err := jobspec.Parse(c); err != nil {
 				t.Errorf("%s with %s: %v", path, name, err)
-			} else if have := said(t, result.Job); !bytes.Equal(have, want) {
+			} else if have := compactJobJSON(t, result.Job); !bytes.Equal(have, want) {
 				t.Errorf("%s with %s is\n%s", path, name, have)
 			}
 		}
@@ -254,8 +254,8 @@ func TestTooLarge(t *testing.T) {
 	}
 }
 
-// TestUnreadValues checks that variables are not called missing whose file of values cannot be read.
-func TestUnreadValues(t *testing.T) {
+// TestUnreadableVariableFileReportsNoUnsetVariables checks that variables are not called missing whose file of values cannot be read.
+func TestUnreadableVariableFileReportsNoUnsetVariables(t *testing.T) {
 	for _, values := range []string{"x = [\n", "variable \"x\" {\n}\n", "x {\n}\n"} {
 		_, err := jobspec.Parse(jobspec.Config{
 			File:          jobspec.File{Name: "job.hcl", Text: []byte("variable \"x\" {\n}\njob \"a\" {\n}\n")},
@@ -268,7 +268,7 @@ func TestUnreadValues(t *testing.T) {
 }
 
 // Bombs are small files that ask for a lot. They must fail at once, in words, with little memory.
-func TestBombs(t *testing.T) {
+func TestExpansionBombsFailFast(t *testing.T) {
 	const doubled = `"${local.x}${local.x}${local.x}${local.x}${local.x}${local.x}${local.x}${local.x}"`
 	doubling := "locals {\n  a = \"0123456789abcdef\"\n"
 	nesting := "locals {\n  a = [1]\n"
@@ -331,14 +331,14 @@ func TestBombs(t *testing.T) {
 		{"zeros", strings.Repeat("\x00", 1000), "Not a text file"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			before := effort(t)
+			before := cpuTime(t)
 			_, err := jobspec.Parse(jobspec.Config{File: jobspec.File{Name: "bomb.hcl", Text: []byte(c.text)}, Dirs: []string{"."}})
 			if err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("want %q, have %.1000v", c.want, err)
 			} else if len(err.Error()) > 50_000 {
 				t.Errorf("the error is %d bytes long", len(err.Error()))
 			}
-			if took := effort(t) - before; took > 20*time.Second { // a slow machine takes some
+			if took := cpuTime(t) - before; took > 20*time.Second { // a slow machine takes some
 				t.Errorf("it took %s", took)
 			}
 		})
@@ -407,7 +407,7 @@ func TestValues(t *testing.T) {
 }
 
 // What the environment has for a variable is often a secret: an error says what is wrong with it, and not what it is.
-func TestValuesOfTheEnvironmentAreNotShown(t *testing.T) {
+func TestEnvironmentValuesAreRedacted(t *testing.T) {
 	for declaration, value := range map[string]string{
 		"type = number":                      "hunter2",
 		"type = list(string)\ndefault = [] ": `["hunter2]`,
@@ -427,7 +427,7 @@ func TestValuesOfTheEnvironmentAreNotShown(t *testing.T) {
 }
 
 // Nor does what a function or the job's rules say of it, whole or cut short.
-func TestValuesOfTheEnvironmentAreNotShownByWhatUsesThem(t *testing.T) {
+func TestEnvironmentValuesAreRedactedInDerivedErrors(t *testing.T) {
 	long := "hunter2hunter2" + strings.Repeat("x", 3000)
 	for body, value := range map[string]string{
 		`count = parseint(var.a, 10)`:                      "hunter2hunter2",
@@ -457,8 +457,8 @@ func TestValuesOfTheEnvironmentAreNotShownByWhatUsesThem(t *testing.T) {
 	}
 }
 
-// TestTextsOfVariablesInJSON: a file of variables in JSON has texts and no templates.
-func TestTextsOfVariablesInJSON(t *testing.T) {
+// TestJSONVariableFileStringsAreLiteral: a file of variables in JSON has texts and no templates.
+func TestJSONVariableFileStringsAreLiteral(t *testing.T) {
 	const text = "${NOMAD_TASK_DIR}/x $${y} %{ if"
 	raw, err := json.Marshal(map[string]any{"dir": text, "all": []string{text}})
 	if err != nil {
@@ -492,8 +492,8 @@ job "a" {
 	}
 }
 
-// TestPlaced: a file that names the default namespace has chosen it.
-func TestPlaced(t *testing.T) {
+// TestPlacedReportsExplicitNamespace: a file that names the default namespace has chosen it.
+func TestPlacedReportsExplicitNamespace(t *testing.T) {
 	for line, want := range map[string]bool{"": false, `namespace = "default"`: true, `namespace = "shop"`: true} {
 		text := "job \"a\" {\n" + line + "\ngroup \"g\" {\ntask \"t\" {\ndriver = \"raw_exec\"\nconfig { command = \"/bin/true\" }\n}\n}\n}\n"
 		result, err := jobspec.Parse(jobspec.Config{File: jobspec.File{Name: "a.hcl", Text: []byte(text)}})

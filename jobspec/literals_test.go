@@ -87,7 +87,7 @@ func compareMasked(text string) error {
 	return nil
 }
 
-func TestMaskingKeepsTheSyntaxTree(t *testing.T) {
+func TestMaskingPreservesSyntaxTree(t *testing.T) {
 	pieces := rapid.SampledFrom([]string{"\n", "\n", "\n  ", " ", "\t", "a", "é", "$", "%", "$${", "%%{", `\n`, `\`, "${x}", "${~ x ~}",
 		`${x["a$b"]}`, "${<<I\n i\n\nI\n}", "%{ if x }", "%{~ else ~}", "%{ endif ~}", "%{ for v in x ~}\n  ${v}\n  %{~ endfor }"})
 	forms := rapid.SampledFrom([]string{"a = <<E\n%s\nE\n", "a = <<-E\n  %s\n  E\n", "a = \"%s\"\n", "a \"%s\" {}\n", "a = x[<<E\n%s\nE\n]\n"})
@@ -115,7 +115,7 @@ func FuzzMasking(f *testing.F) {
 	})
 }
 
-func TestErrorsAfterALongHeredocNameTheirLines(t *testing.T) {
+func TestErrorLinesAfterLongHeredoc(t *testing.T) {
 	_, diags := parseConfig([]byte("a = <<E\n"+strings.Repeat("x\n", 1000)+"E\nb = 1\nb = 2\n"), "f")
 	if got := diags.Error(); !strings.HasPrefix(got, "f:1004,1-2") || !strings.Contains(got, "already set at f:1003,1-2") {
 		t.Error(got)

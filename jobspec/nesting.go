@@ -21,7 +21,7 @@ const (
 
 // checkNesting refuses texts whose syntax tree would be too deep to walk over.
 func checkNesting(f File, lex lexer) *hcl.Diagnostic {
-	if outlined(f.Text) {
+	if passesPrescan(f.Text) {
 		return nil
 	}
 	tokens, _ := lex(f.Text, f.Name, hcl.InitialPos) // what is wrong with the tokens is the parser's to say
@@ -51,16 +51,16 @@ var closers = map[hclsyntax.TokenType]hclsyntax.TokenType{
 	hclsyntax.TokenTemplateControl: hclsyntax.TokenTemplateSeqEnd,
 }
 
-// nesting is what the tokens so far have opened.
-type nesting struct {
+// nestingTracker is what the tokens so far have opened.
+type nestingTracker struct {
 	open      []hclsyntax.TokenType // what will end it, the innermost last
 	operators int
 	blocks    int
-	before    hclsyntax.TokenType // the last token, which may stand on another line
+	previous  hclsyntax.TokenType // the last token, which may stand on another line
 }
 
 // add takes the next token. A closing bracket that does not fit the one that is open ends nothing: that is where parsers begin to guess.
-func (n *nesting) add(t hclsyntax.TokenType) {
+func (n *nestingTracker) add(t hclsyntax.TokenType) {
 	if closer, opens := closers[t]; opens {
 		n.open = append(n.open, closer)
 	} else if last := len(n.open) - 1; last >= 0 && t == n.open[last] {
@@ -70,11 +70,11 @@ func (n *nesting) add(t hclsyntax.TokenType) {
 	case hclsyntax.TokenNewline, hclsyntax.TokenComment:
 		return
 	case hclsyntax.TokenOBrack:
-		if endsOperand(n.before) { // an index
+		if endsOperand(n.previous) { // an index
 			n.operators++
 		}
 	case hclsyntax.TokenOBrace:
-		if endsOperand(n.before) {
+		if endsOperand(n.previous) {
 			n.blocks++
 		}
 	case hclsyntax.TokenTemplateControl,
@@ -83,21 +83,21 @@ func (n *nesting) add(t hclsyntax.TokenType) {
 		hclsyntax.TokenGreaterThanEq, hclsyntax.TokenAnd, hclsyntax.TokenOr, hclsyntax.TokenBang, hclsyntax.TokenQuestion:
 		n.operators++
 	}
-	n.before = t
+	n.previous = t
 }
 
 // checkTokens refuses what is nested too deep or has too many of what nests without brackets.
 func checkTokens(tokens hclsyntax.Tokens) *hcl.Diagnostic {
-	var n nesting
+	var n nestingTracker
 	for _, token := range tokens {
 		n.add(token.Type)
 		switch {
 		case len(n.open) > maxNesting:
-			return tooMuch(token.Range, "Nested too deeply", fmt.Sprintf("Brackets and blocks can be nested at most %d levels deep.", maxNesting))
+			return limitError(token.Range, "Nested too deeply", fmt.Sprintf("Brackets and blocks can be nested at most %d levels deep.", maxNesting))
 		case n.operators > maxOperators:
-			return tooMuch(token.Range, "Too many operators", fmt.Sprintf("A file can have at most %d operators.", maxOperators))
+			return limitError(token.Range, "Too many operators", fmt.Sprintf("A file can have at most %d operators.", maxOperators))
 		case n.blocks > maxBlocks:
-			return tooMuch(token.Range, "Too many blocks", fmt.Sprintf("A file can have at most %d blocks.", maxBlocks))
+			return limitError(token.Range, "Too many blocks", fmt.Sprintf("A file can have at most %d blocks.", maxBlocks))
 		}
 	}
 	return nil
@@ -113,27 +113,27 @@ func endsOperand(t hclsyntax.TokenType) bool {
 	return false
 }
 
-func tooMuch(at hcl.Range, summary, detail string) *hcl.Diagnostic {
+func limitError(at hcl.Range, summary, detail string) *hcl.Diagnostic {
 	return &hcl.Diagnostic{Severity: hcl.DiagError, Summary: summary, Detail: detail, Subject: &at}
 }
 
 // checkJSONNesting is checkNesting for the JSON syntax. Where a text in quotes ends, hcl's scanner and this one disagree in rare cases
 // (a control character in it, characters that join with the quote), so that all the brackets count, those in texts too.
 func checkJSONNesting(f File) *hcl.Diagnostic {
-	at, summary, detail := tooDeep(f.Text), "Nested too deeply", fmt.Sprintf("Objects and lists can be nested at most %d levels deep.", maxNesting)
+	at, summary, detail := findTooDeep(f.Text), "Nested too deeply", fmt.Sprintf("Objects and lists can be nested at most %d levels deep.", maxNesting)
 	if at < 0 {
-		at, summary = tooMany(f.Text), "Too many brackets"
+		at, summary = findTooManyBrackets(f.Text), "Too many brackets"
 		detail = fmt.Sprintf("A JSON file can have at most %d opening brackets, including those in strings.", maxBrackets)
 	}
 	if at < 0 {
 		return nil
 	}
 	here := hcl.Pos{Line: 1 + bytes.Count(f.Text[:at], []byte("\n")), Column: 1, Byte: at}
-	return tooMuch(hcl.Range{Filename: f.Name, Start: here, End: here}, summary, detail)
+	return limitError(hcl.Range{Filename: f.Name, Start: here, End: here}, summary, detail)
 }
 
-// tooDeep is where JSON is nested too deep, -1 for nowhere.
-func tooDeep(text []byte) int {
+// findTooDeep is where JSON is nested too deep, -1 for nowhere.
+func findTooDeep(text []byte) int {
 	depth, inString := 0, false
 	for i := 0; i < len(text); i++ {
 		switch c := text[i]; {
@@ -153,8 +153,8 @@ func tooDeep(text []byte) int {
 	return -1
 }
 
-// tooMany is where a text has more opening brackets than any data needs, -1 for nowhere.
-func tooMany(text []byte) int {
+// findTooManyBrackets is where a text has more opening brackets than any data needs, -1 for nowhere.
+func findTooManyBrackets(text []byte) int {
 	opened := 0
 	for i, c := range text {
 		if c == '{' || c == '[' {
@@ -168,8 +168,8 @@ func tooMany(text []byte) int {
 
 var errTooDeep = fmt.Errorf("lists and objects can be nested at most %d levels deep", maxNesting)
 
-// checked is a function of a text for those texts alone that pass a check.
-func checked(f function.Function, check func(text []byte) error) function.Function {
+// withInputCheck is a function of a text for those texts alone that pass a check.
+func withInputCheck(f function.Function, check func(text []byte) error) function.Function {
 	return function.New(&function.Spec{
 		Description: f.Description(),
 		Params:      f.Params(),
@@ -187,7 +187,7 @@ func checked(f function.Function, check func(text []byte) error) function.Functi
 
 // checkJSONDepth refuses JSON that the decoder would recurse into too deep.
 func checkJSONDepth(text []byte) error {
-	if tooDeep(text) >= 0 {
+	if findTooDeep(text) >= 0 {
 		return errTooDeep
 	}
 	return nil
@@ -196,7 +196,7 @@ func checkJSONDepth(text []byte) error {
 // checkYAMLDepth refuses YAML that takes the decoder long, or recurses too deep: it needs a bracket for each level, or a sign
 // (- a, ? a, : a) on the same line or further in on the next.
 func checkYAMLDepth(text []byte) error {
-	if tooMany(text) >= 0 {
+	if findTooManyBrackets(text) >= 0 {
 		return fmt.Errorf("a YAML string can have at most %d opening brackets", maxBrackets)
 	}
 	for line := range bytes.Lines(text) {

@@ -12,7 +12,7 @@ import (
 )
 
 // What the bytes of a file are enough for, the tokens are not asked for: so it is with all files that people write.
-func TestOutlined(t *testing.T) {
+func TestPrescan(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.hcl")
 	if err != nil || len(files) == 0 {
 		t.Fatalf("no job files: %v", err)
@@ -23,7 +23,7 @@ func TestOutlined(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if outlined(text) {
+		if passesPrescan(text) {
 			byBytes++
 		}
 	}
@@ -50,14 +50,14 @@ func TestOutlined(t *testing.T) {
 		strings.Repeat("a {\n}\n", 10001): false,
 		strings.Repeat("!", 5001):         false,
 	} {
-		if have := outlined([]byte(text)); have != want {
+		if have := passesPrescan([]byte(text)); have != want {
 			t.Errorf("%.40q: %t", text, have)
 		}
 	}
 }
 
 // What bytes are enough for, tokens must not refuse.
-func FuzzOutlined(f *testing.F) {
+func FuzzPrescan(f *testing.F) {
 	files, err := filepath.Glob("testdata/*.hcl")
 	if err != nil {
 		f.Fatal(err)
@@ -73,7 +73,7 @@ func FuzzOutlined(f *testing.F) {
 	f.Add([]byte("a = <<-E\r\n ${b}E\r\n%{~if c}\r\nE\r\n"))
 	f.Add([]byte("a = \"\\\"$${%%{\\${\" /* \" */ # \"\nb = [<<E\n\"\nE\n]"))
 	f.Fuzz(func(t *testing.T, text []byte) {
-		o, deepest := outline{text: text}, 0
+		o, deepest := prescanner{text: text}, 0
 		for o.at < len(text) {
 			if !o.step() {
 				return
@@ -84,7 +84,7 @@ func FuzzOutlined(f *testing.F) {
 			return
 		}
 		tokens, _ := hclsyntax.LexConfig(text, "f", hcl.InitialPos)
-		var n nesting
+		var n nestingTracker
 		for _, token := range tokens {
 			if n.add(token.Type); len(n.open) > deepest {
 				t.Fatalf("%s: the tokens are nested %d deep, the bytes %d", token.Range, len(n.open), deepest)
@@ -97,7 +97,7 @@ func FuzzOutlined(f *testing.F) {
 }
 
 // What passes the check is parsed with little stack, whatever is wrong with it.
-func TestNestingBoundsTheStack(t *testing.T) {
+func TestNestingLimitBoundsStack(t *testing.T) {
 	defer debug.SetMaxStack(debug.SetMaxStack(64 << 20)) // more ends the program
 	for _, text := range []string{
 		strings.Repeat("b{\nx}\n", maxBlocks-1),

@@ -12,43 +12,43 @@ import (
 // Object reads a file about a noun that is no job, such as a namespace, into the API's JSON. Where the noun has a label the file holds one block of
 // that type, else what stands in it. There are no variables, and no functions that read files. Its errors are like those of Parse.
 // For a cluster.Variable, numbers among the items keep their spelling and errors show no values.
-func Object(f File, noun reflect.Type, block string) (json.RawMessage, error) {
+func Object(f File, structType reflect.Type, block string) (json.RawMessage, error) {
 	if err := cluster.CheckJobSize(f.Name, len(f.Text)); err != nil {
 		return nil, err
 	}
 	p := &parser{config: Config{File: f}, files: map[string][]byte{}, ranges: map[cluster.Path]hcl.Range{}, aliases: map[cluster.Path]cluster.Path{},
-		budget: maxWork, hidden: map[string]string{}, root: newScope()}
-	secret := noun == reflect.TypeFor[cluster.Variable]()
+		budget: maxWork, secretRuns: map[string]string{}, root: newScope()}
+	secret := structType == reflect.TypeFor[cluster.Variable]()
 	var raw json.RawMessage
 	if body := p.parse(f); body != nil {
 		if secret {
 			p.keepItemsVerbatim(body, f.Name)
 		}
-		raw = p.object(body, noun, block)
+		raw = p.decodeObject(body, structType, block)
 	}
 	if secret {
 		p.redact()
 	}
-	return raw, p.failure()
+	return raw, p.err()
 }
 
-// object converts the body of a file to JSON. Problems are in p.diags afterwards.
-func (p *parser) object(body hcl.Body, noun reflect.Type, block string) json.RawMessage {
+// decodeObject converts the body of a file to JSON. Problems are in p.diags afterwards.
+func (p *parser) decodeObject(body hcl.Body, structType reflect.Type, block string) json.RawMessage {
 	whole := &hcl.Block{Type: block, Body: body, DefRange: body.MissingItemRange()}
-	if label := cluster.Label(noun); label != nil {
+	if label := cluster.Label(structType); label != nil {
 		content, diags := body.Content(&hcl.BodySchema{Blocks: []hcl.BlockHeaderSchema{{Type: block, LabelNames: []string{"name"}}}})
 		p.diags = append(p.diags, diags...)
 		if len(content.Blocks) != 1 {
-			p.problem(body.MissingItemRange(), "Expected one "+block+" block", "The file must contain exactly one block: "+block+` "name" { … }.`)
+			p.addError(body.MissingItemRange(), "Expected one "+block+" block", "The file must contain exactly one block: "+block+` "name" { … }.`)
 		}
 		if p.diags.HasErrors() {
 			return nil
 		}
 		whole = content.Blocks[0]
 	}
-	tree := p.noun(place{whole, p.root}, noun, "")
-	if label := cluster.Label(noun); label != nil {
+	tree := p.decodeStruct(scopedBlock{whole, p.root}, structType, "")
+	if label := cluster.Label(structType); label != nil {
 		tree[label.Name] = whole.Labels[0]
 	}
-	return p.json(whole, tree)
+	return p.marshal(whole, tree)
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-func TestObjectsThatAreNoJobs(t *testing.T) {
+func TestObject(t *testing.T) {
 	for _, c := range []struct {
 		noun        reflect.Type
 		block       string

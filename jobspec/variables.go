@@ -20,38 +20,38 @@ const maxLocals = 1000 // local values of a file; each may refer to the one befo
 type variable struct {
 	name        string
 	at          hcl.Range
-	kind        cty.Type // cty.DynamicPseudoType takes anything
+	typ         cty.Type // cty.DynamicPseudoType takes anything
 	literal     bool     // a value given as text is that text, not an expression
 	value       cty.Value
-	given       bool // some value, be it a wrong one
+	assigned    bool // some value, be it a wrong one
 	validations []*hcl.Block
 }
 
-// variables declares the file's variables, gives them values, and puts them into the root scope.
-func (p *parser) variables(single, several hcl.Blocks) {
+// evalVariables declares the file's variables, gives them values, and puts them into the root scope.
+func (p *parser) evalVariables(variableBlocks, groupBlocks hcl.Blocks) {
 	declared := map[string]*variable{}
 	declare := func(v *variable) {
 		switch before, again := declared[v.name]; {
 		case again:
-			p.problem(v.at, "Duplicate variable", fmt.Sprintf("Variable %q was already declared at %s.", v.name, before.at))
+			p.addError(v.at, "Duplicate variable", fmt.Sprintf("Variable %q was already declared at %s.", v.name, before.at))
 		case !hclsyntax.ValidIdentifier(v.name):
-			p.problem(v.at, "Invalid variable name", "A name must start with a letter or underscore and contain only letters, digits, underscores and dashes.")
+			p.addError(v.at, "Invalid variable name", "A name must start with a letter or underscore and contain only letters, digits, underscores and dashes.")
 		default:
 			declared[v.name] = v
 		}
 	}
-	for _, b := range single {
-		if v := p.declaration(b); v != nil {
+	for _, b := range variableBlocks {
+		if v := p.decodeVariable(b); v != nil {
 			declare(v)
 		}
 	}
-	for _, b := range several {
+	for _, b := range groupBlocks {
 		attributes, diags := b.Body.JustAttributes()
 		p.diags = append(p.diags, diags...)
-		for _, attr := range inOrder(attributes) {
+		for _, attr := range inSourceOrder(attributes) {
 			if value, ok := p.eval(attr.Expr, p.functionScope()); ok {
 				v := &variable{name: attr.Name, at: attr.NameRange, value: value}
-				v.infer(cty.DynamicPseudoType)
+				v.inferType(cty.DynamicPseudoType)
 				declare(v)
 			}
 		}
@@ -62,11 +62,11 @@ func (p *parser) variables(single, several hcl.Blocks) {
 	p.assign(declared)
 	values := map[string]cty.Value{}
 	for _, v := range inFileOrder(declared) {
-		if v.value == cty.NilVal && v.given {
+		if v.value == cty.NilVal && v.assigned {
 			continue // what is wrong with it was said
 		}
 		if v.value == cty.NilVal {
-			p.problem(v.at, fmt.Sprintf("Unset variable %q", v.name), fmt.Sprintf("A variable without a default needs a value: -var %s=VALUE, a -var-file, or the environment variable CLUSTER_VAR_%s.", v.name, v.name))
+			p.addError(v.at, fmt.Sprintf("Unset variable %q", v.name), fmt.Sprintf("A variable without a default needs a value: -var %s=VALUE, a -var-file, or the environment variable CLUSTER_VAR_%s.", v.name, v.name))
 			continue
 		}
 		p.validate(v)
@@ -89,40 +89,40 @@ var variableSchema = &hcl.BodySchema{
 	Blocks:     []hcl.BlockHeaderSchema{{Type: "validation"}},
 }
 
-// declaration reads a variable block; nil if it is wrong.
-func (p *parser) declaration(b *hcl.Block) *variable {
+// decodeVariable reads a variable block; nil if it is wrong.
+func (p *parser) decodeVariable(b *hcl.Block) *variable {
 	content, diags := b.Body.Content(variableSchema)
 	p.diags = append(p.diags, diags...)
-	v := &variable{name: b.Labels[0], at: b.DefRange, kind: cty.DynamicPseudoType, validations: content.Blocks}
+	v := &variable{name: b.Labels[0], at: b.DefRange, typ: cty.DynamicPseudoType, validations: content.Blocks}
 	if attr := content.Attributes["type"]; attr != nil {
-		kind, diags := typeOf(attr.Expr)
+		kind, diags := parseType(attr.Expr)
 		p.diags = append(p.diags, diags...)
 		if diags.HasErrors() {
 			return nil
 		}
-		v.kind = kind
+		v.typ = kind
 	}
 	if attr := content.Attributes["default"]; attr != nil {
 		value, ok := p.eval(attr.Expr, p.functionScope())
 		if !ok {
 			return nil
 		}
-		converted, err := convert.Convert(value, v.kind)
+		converted, err := convert.Convert(value, v.typ)
 		if err != nil {
-			p.problem(attr.Expr.Range(), "Invalid default value for variable", fmt.Sprintf("The default of %q is not compatible with its type: %s.", v.name, err))
+			p.addError(attr.Expr.Range(), "Invalid default value for variable", fmt.Sprintf("The default of %q is not compatible with its type: %s.", v.name, err))
 			return nil
 		}
 		v.value = converted
 	}
-	v.infer(v.kind)
+	v.inferType(v.typ)
 	if diags.HasErrors() {
 		return nil
 	}
 	return v
 }
 
-// typeOf reads a type. In the JSON syntax it is a string that is parsed only here.
-func typeOf(expr hcl.Expression) (cty.Type, hcl.Diagnostics) {
+// parseType reads a type. In the JSON syntax it is a string that is parsed only here.
+func parseType(expr hcl.Expression) (cty.Type, hcl.Diagnostics) {
 	if _, native := expr.(hclsyntax.Expression); !native {
 		if text, _ := expr.Value(nil); text.Type() == cty.String && !text.IsNull() {
 			if problem := checkNesting(File{expr.Range().Filename, []byte(text.AsString())}, hclsyntax.LexExpression); problem != nil {
@@ -134,31 +134,31 @@ func typeOf(expr hcl.Expression) (cty.Type, hcl.Diagnostics) {
 	return typeexpr.Type(expr)
 }
 
-// infer completes the type from the declared one and the default. The type of a list or an object without declaration
+// inferType completes the type from the declared one and the default. The type of a list or an object without declaration
 // stays open: that of its default would fix the number of its elements.
-func (v *variable) infer(declared cty.Type) {
-	v.kind = declared
+func (v *variable) inferType(declared cty.Type) {
+	v.typ = declared
 	known := declared
 	if declared == cty.DynamicPseudoType && v.value != cty.NilVal && !v.value.IsNull() {
 		known = v.value.Type()
 		if known.IsPrimitiveType() {
-			v.kind = known
+			v.typ = known
 		}
 	}
 	v.literal = known == cty.String || known == cty.Number || known == cty.DynamicPseudoType
 }
 
-// environment is how messages begin to name where a value came from that is not shown: what is kept there is often a secret.
-const environment = "the environment variable "
+// envSourcePrefix is how messages begin to name where a value came from that is not shown: what is kept there is often a secret.
+const envSourcePrefix = "the environment variable "
 
 // assign gives the variables their values: environment, files, then the command line; later ones win.
 func (p *parser) assign(declared map[string]*variable) {
 	for _, prefix := range []string{"NOMAD_VAR_", "CLUSTER_VAR_"} {
 		for _, entry := range p.config.Environ {
 			name, text, _ := strings.Cut(entry, "=")
-			if name, ours := strings.CutPrefix(name, prefix); ours && declared[name] != nil {
-				source := environment + prefix + name
-				p.hide(text, source)
+			if name, ok := strings.CutPrefix(name, prefix); ok && declared[name] != nil {
+				source := envSourcePrefix + prefix + name
+				p.addSecret(text, source)
 				p.assignText(declared[name], text, source)
 			}
 		}
@@ -175,27 +175,27 @@ func (p *parser) assign(declared map[string]*variable) {
 				all = &p.warnings
 			}
 			*all = append(*all, &hcl.Diagnostic{Severity: hcl.DiagError, Summary: "Undefined -var variable",
-				Detail: fmt.Sprintf("A %q variable was set on the command line, but no variable of that name is declared.%s", clip(name, 40), hint(name, slices.Collect(maps.Keys(declared))))})
+				Detail: fmt.Sprintf("A %q variable was set on the command line, but no variable of that name is declared.%s", truncate(name, 40), didYouMean(name, slices.Collect(maps.Keys(declared))))})
 		}
 	}
 }
 
 func (p *parser) assignFile(declared map[string]*variable, f File) {
-	unread := func() { // the variables may be in it: none is called missing
+	markUnreadable := func() { // the variables may be in it: none is called missing
 		for _, v := range declared {
-			v.given = true
+			v.assigned = true
 		}
 	}
 	body := p.parse(f)
 	if body == nil {
-		unread()
+		markUnreadable()
 		return
 	}
 	if native, ok := body.(*hclsyntax.Body); ok {
 		for _, b := range native.Blocks {
 			if b.Type == "variable" {
-				p.problem(b.DefRange(), "Variable declaration in a variable file", `Variables are declared in the job file; a variable file only assigns values: name = value.`)
-				unread()
+				p.addError(b.DefRange(), "Variable declaration in a variable file", `Variables are declared in the job file; a variable file only assigns values: name = value.`)
+				markUnreadable()
 				return
 			}
 		}
@@ -203,16 +203,16 @@ func (p *parser) assignFile(declared map[string]*variable, f File) {
 	attributes, diags := body.JustAttributes()
 	p.diags = append(p.diags, diags...)
 	if diags.HasErrors() {
-		unread()
+		markUnreadable()
 	}
-	for _, attr := range inOrder(attributes) {
+	for _, attr := range inSourceOrder(attributes) {
 		v := declared[attr.Name]
 		if v == nil {
-			text := fmt.Sprintf("A %q variable was set but is not declared in the job file.%s", attr.Name, hint(attr.Name, slices.Collect(maps.Keys(declared))))
+			text := fmt.Sprintf("A %q variable was set but is not declared in the job file.%s", attr.Name, didYouMean(attr.Name, slices.Collect(maps.Keys(declared))))
 			if p.config.Lenient {
 				p.warn(attr.NameRange, "%s", text)
 			} else {
-				p.problem(attr.NameRange, "Undefined variable", text)
+				p.addError(attr.NameRange, "Undefined variable", text)
 			}
 			continue
 		}
@@ -223,8 +223,8 @@ func (p *parser) assignFile(declared map[string]*variable, f File) {
 // assignText gives a variable a value that came as text. The text of a string or number is the value itself, any other is an expression.
 func (p *parser) assignText(v *variable, text, source string) {
 	at := hcl.Range{Filename: "value of " + source, Start: hcl.InitialPos, End: hcl.InitialPos}
-	v.given = true
-	if !strings.HasPrefix(source, environment) {
+	v.assigned = true
+	if !strings.HasPrefix(source, envSourcePrefix) {
 		p.files[at.Filename] = []byte(text)
 	}
 	if problem := checkText(File{at.Filename, []byte(text)}); problem != nil {
@@ -233,7 +233,7 @@ func (p *parser) assignText(v *variable, text, source string) {
 		return
 	}
 	if v.literal {
-		p.set(v, cty.StringVal(text), at)
+		p.setValue(v, cty.StringVal(text), at)
 		return
 	}
 	if problem := checkNesting(File{at.Filename, []byte(text)}, hclsyntax.LexExpression); problem != nil {
@@ -249,28 +249,28 @@ func (p *parser) assignText(v *variable, text, source string) {
 
 // assignConstant gives a variable the value of an expression without references.
 func (p *parser) assignConstant(v *variable, expr hcl.Expression) {
-	v.given = true
+	v.assigned = true
 	native, ok := expr.(hclsyntax.Expression)
 	if !ok { // of a file in JSON, where a text is what it says
 		value, diags := expr.Value(nil)
 		if p.diags = append(p.diags, diags...); !diags.HasErrors() {
-			p.set(v, value, expr.Range())
+			p.setValue(v, value, expr.Range())
 		}
 		return
 	}
 	if references := native.Variables(); len(references) > 0 {
-		p.problem(references[0].SourceRange(), "Variables not allowed", "A value must not refer to variables. Put strings in quotes.")
+		p.addError(references[0].SourceRange(), "Variables not allowed", "A value must not refer to variables. Put strings in quotes.")
 		return
 	}
 	if value, ok := p.eval(native, p.functionScope()); ok {
-		p.set(v, value, expr.Range())
+		p.setValue(v, value, expr.Range())
 	}
 }
 
-func (p *parser) set(v *variable, value cty.Value, at hcl.Range) {
-	converted, err := convert.Convert(value, v.kind)
+func (p *parser) setValue(v *variable, value cty.Value, at hcl.Range) {
+	converted, err := convert.Convert(value, v.typ)
 	if err != nil {
-		p.problem(at, "Invalid value for variable", fmt.Sprintf("The value of %q is not compatible with its type: %s.", v.name, err))
+		p.addError(at, "Invalid value for variable", fmt.Sprintf("The value of %q is not compatible with its type: %s.", v.name, err))
 		return
 	}
 	v.value = converted
@@ -293,7 +293,7 @@ func (p *parser) validate(v *variable) {
 			continue
 		}
 		if message.IsNull() || message.Type() != cty.String || message.AsString() == "" {
-			p.problem(content.Attributes["error_message"].Range, "Invalid validation error message", "The error message must be a non-empty string.")
+			p.addError(content.Attributes["error_message"].Range, "Invalid validation error message", "The error message must be a non-empty string.")
 			continue
 		}
 		condition := content.Attributes["condition"]
@@ -301,61 +301,61 @@ func (p *parser) validate(v *variable) {
 		if !ok {
 			continue
 		}
-		holds, err := convert.Convert(value, cty.Bool)
-		if err != nil || holds.IsNull() {
-			p.problem(condition.Range, "Invalid variable validation result", "The condition must be true or false.")
+		valid, err := convert.Convert(value, cty.Bool)
+		if err != nil || valid.IsNull() {
+			p.addError(condition.Range, "Invalid variable validation result", "The condition must be true or false.")
 			continue
 		}
-		if holds.False() {
-			p.problem(v.at, "Invalid value for variable", fmt.Sprintf("%s This was checked by the validation rule at %s.", message.AsString(), b.DefRange))
+		if valid.False() {
+			p.addError(v.at, "Invalid value for variable", fmt.Sprintf("%s This was checked by the validation rule at %s.", message.AsString(), b.DefRange))
 		}
 	}
 }
 
-// locals evaluates the local values in the order in which they need one another.
-func (p *parser) locals(blocks hcl.Blocks) {
+// evalLocals evaluates the local values in the order in which they need one another.
+func (p *parser) evalLocals(blocks hcl.Blocks) {
 	all := map[string]*hcl.Attribute{}
 	for _, b := range blocks {
 		attributes, diags := b.Body.JustAttributes()
 		p.diags = append(p.diags, diags...)
-		for _, attr := range inOrder(attributes) {
+		for _, attr := range inSourceOrder(attributes) {
 			if before := all[attr.Name]; before != nil {
-				p.problem(attr.NameRange, "Duplicate local value", fmt.Sprintf("Local value %q was already defined at %s.", attr.Name, before.NameRange))
+				p.addError(attr.NameRange, "Duplicate local value", fmt.Sprintf("Local value %q was already defined at %s.", attr.Name, before.NameRange))
 				continue
 			}
 			all[attr.Name] = attr
 		}
 	}
 	if len(all) > maxLocals {
-		p.problem(blocks[0].DefRange, "Too many local values", fmt.Sprintf("A file can have at most %d local values.", maxLocals))
+		p.addError(blocks[0].DefRange, "Too many local values", fmt.Sprintf("A file can have at most %d local values.", maxLocals))
 		return
 	}
-	l := localOrder{parser: p, all: all, values: map[string]cty.Value{}, begun: map[string]bool{}}
-	for _, attr := range inOrder(all) {
+	l := localsEvaluator{parser: p, all: all, values: map[string]cty.Value{}, visiting: map[string]bool{}}
+	for _, attr := range inSourceOrder(all) {
 		l.visit(attr)
 	}
 	p.root.Variables["local"] = cty.ObjectVal(l.values)
 }
 
-type localOrder struct {
-	parser *parser
-	all    map[string]*hcl.Attribute
-	values map[string]cty.Value
-	begun  map[string]bool
-	cyclic bool // one was found: the rest would only repeat it
+type localsEvaluator struct {
+	parser   *parser
+	all      map[string]*hcl.Attribute
+	values   map[string]cty.Value
+	visiting map[string]bool
+	cyclic   bool // one was found: the rest would only repeat it
 }
 
 // visit evaluates a local value after those it refers to.
-func (l *localOrder) visit(attr *hcl.Attribute) {
+func (l *localsEvaluator) visit(attr *hcl.Attribute) {
 	if _, done := l.values[attr.Name]; done || l.cyclic {
 		return
 	}
-	if l.begun[attr.Name] {
+	if l.visiting[attr.Name] {
 		l.cyclic = true
-		l.parser.problem(attr.NameRange, "Cycle in local values", fmt.Sprintf("The value of %q depends on itself.", attr.Name))
+		l.parser.addError(attr.NameRange, "Cycle in local values", fmt.Sprintf("The value of %q depends on itself.", attr.Name))
 		return
 	}
-	l.begun[attr.Name] = true
+	l.visiting[attr.Name] = true
 	native, diags := nativeExpression(attr.Expr)
 	if diags.HasErrors() {
 		l.parser.diags = append(l.parser.diags, diags...)
@@ -368,7 +368,7 @@ func (l *localOrder) visit(attr *hcl.Attribute) {
 		}
 		name, ok := secondName(reference)
 		if !ok {
-			l.parser.problem(reference.SourceRange(), "Invalid reference", "A local value must refer to another by name, as in local.name: the whole local object would include the value itself.")
+			l.parser.addError(reference.SourceRange(), "Invalid reference", "A local value must refer to another by name, as in local.name: the whole local object would include the value itself.")
 			return
 		}
 		if l.all[name] == nil {

@@ -45,10 +45,10 @@ func (p *parser) verbatim(expr hclsyntax.Expression, source []byte) hclsyntax.Ex
 	text := at.SliceBytes(source)
 	switch e := expr.(type) {
 	case *hclsyntax.ScopeTraversalExpr:
-		p.problem(at, ambiguousItem, "Put it in quotes.")
+		p.addError(at, ambiguousItem, "Put it in quotes.")
 	case *hclsyntax.BinaryOpExpr:
 		if !bytes.ContainsAny(text, " *") { // 2026-01-15, 555-0100, 1/2
-			p.problem(at, ambiguousItem, "Put it in quotes, or add spaces if it is a calculation.")
+			p.addError(at, ambiguousItem, "Put it in quotes, or add spaces if it is a calculation.")
 		}
 	case *hclsyntax.UnaryOpExpr:
 		if e.Op == hclsyntax.OpNegate && isNumberLiteral(e.Val) {
@@ -59,7 +59,7 @@ func (p *parser) verbatim(expr hclsyntax.Expression, source []byte) hclsyntax.Ex
 		return &hclsyntax.LiteralValueExpr{Val: cty.StringVal(string(text)), SrcRange: at}
 	}
 	if !norm.NFC.IsNormal(text) {
-		p.problem(at, ambiguousItem, "HCL would replace some of its characters with lookalikes (Unicode NFC); use a JSON file or KEY=@FILE.")
+		p.addError(at, ambiguousItem, "HCL would replace some of its characters with lookalikes (Unicode NFC); use a JSON file or KEY=@FILE.")
 	}
 	return expr
 }

@@ -22,8 +22,8 @@ func (p *parser) warn(at hcl.Range, format string, args ...any) {
 	p.warnings = append(p.warnings, &hcl.Diagnostic{Severity: hcl.DiagError, Detail: fmt.Sprintf(format, args...), Subject: &at})
 }
 
-// written is the text of a place, "" if it is not known.
-func (p *parser) written(at hcl.Range) string {
+// sourceText is the text of a place, "" if it is not known.
+func (p *parser) sourceText(at hcl.Range) string {
 	text := p.files[at.Filename]
 	if at.Start.Byte < 0 || at.End.Byte > len(text) || at.Start.Byte >= at.End.Byte {
 		return ""
@@ -43,19 +43,19 @@ func (p *parser) warnDuration(nanoseconds any, at hcl.Range) {
 		text = fmt.Sprintf(`%d without a unit means nanoseconds; use "%ds" for seconds`, n, n)
 	}
 	p.warn(at, "%s", text)
-	p.unitless = append(p.unitless, p.warnings[len(p.warnings)-1])
+	p.unitlessWarnings = append(p.unitlessWarnings, p.warnings[len(p.warnings)-1])
 }
 
 // warnNumber tells of a number that was written as a text.
 func (p *parser) warnNumber(value cty.Value, at hcl.Range) {
-	if source := p.written(at); value.Type() == cty.String && strings.HasPrefix(source, `"`) && !strings.Contains(source, "${") {
+	if source := p.sourceText(at); value.Type() == cty.String && strings.HasPrefix(source, `"`) && !strings.Contains(source, "${") {
 		p.warn(at, "the string %.40s is converted to a number; remove the quotes", source)
 	}
 }
 
 // warnText tells of a text that was written as a number and looks otherwise as a text, or is octal.
 func (p *parser) warnText(value cty.Value, text string, attr *hcl.Attribute) {
-	source := p.written(attr.Expr.Range())
+	source := p.sourceText(attr.Expr.Range())
 	if _, err := strconv.ParseFloat(source, 64); err != nil || value.Type() != cty.Number {
 		return
 	}
@@ -88,8 +88,8 @@ func (p *parser) warnReference(root, text string, at hcl.Range) {
 	if runtimeRoots[root] || strings.HasPrefix(root, "NOMAD_") || strings.HasPrefix(root, "CLUSTER_") {
 		return
 	}
-	meant := fmt.Sprintf("put it in quotes if it is a string, or use var.%.40s or local.%.40s if it is defined in this file", root, root)
-	p.warn(at, "%.40s is not defined here, and is passed as the string %.60q for the node to interpolate; %s", root, text, meant)
+	advice := fmt.Sprintf("put it in quotes if it is a string, or use var.%.40s or local.%.40s if it is defined in this file", root, root)
+	p.warn(at, "%.40s is not defined here, and is passed as the string %.60q for the node to interpolate; %s", root, text, advice)
 }
 
 // warnID tells that a job is not called what its label says.
@@ -100,14 +100,14 @@ func (p *parser) warnID(tree map[string]any, block *hcl.Block) {
 }
 
 // warnTemplate tells of a default that the job has when it is complete.
-func (p *parser) warnTemplate(tree map[string]any, noun reflect.Type, path cluster.Path) {
-	if noun == reflect.TypeFor[cluster.Template]() && tree["ChangeMode"] == "signal" && tree["ChangeSignal"] == nil {
+func (p *parser) warnTemplate(tree map[string]any, structType reflect.Type, path cluster.Path) {
+	if structType == reflect.TypeFor[cluster.Template]() && tree["ChangeMode"] == "signal" && tree["ChangeSignal"] == nil {
 		p.warn(p.ranges[path.Field("change_mode")], `change_mode = "signal" without change_signal sends SIGHUP`)
 	}
 }
 
-// identityAlias lets problems of an identity, which are told by its name, be found where it was written.
-func (p *parser) identityAlias(f cluster.Field, element map[string]any, block, at cluster.Path) {
+// addIdentityAlias lets problems of an identity, which are told by its name, be found where it was written.
+func (p *parser) addIdentityAlias(f cluster.Field, element map[string]any, block, at cluster.Path) {
 	for _, inner := range cluster.Fields(f.Noun()) {
 		if !inner.Key {
 			continue
@@ -127,8 +127,8 @@ var (
 	jobType   = reflect.TypeFor[cluster.Job]()
 )
 
-// found is where a place of the job was written. A part of a task may have been written around it, and a policy of a group in the job.
-func (p *parser) found(at cluster.Path) (hcl.Range, bool) {
+// findRange is where a place of the job was written. A part of a task may have been written around it, and a policy of a group in the job.
+func (p *parser) findRange(at cluster.Path) (hcl.Range, bool) {
 	if where, ok := p.ranges[at]; ok {
 		return where, true
 	}
@@ -158,8 +158,8 @@ func (p *parser) found(at cluster.Path) (hcl.Range, bool) {
 // isPolicy reports whether a step of a path is a block that groups take from the job where they do not write it themselves: both have
 // one, and one only.
 func isPolicy(step string) bool {
-	single := func(noun reflect.Type) bool {
-		return slices.ContainsFunc(cluster.Fields(noun), func(f cluster.Field) bool {
+	single := func(structType reflect.Type) bool {
+		return slices.ContainsFunc(cluster.Fields(structType), func(f cluster.Field) bool {
 			return f.HCL == step && f.Noun() != nil && f.Type.Kind() != reflect.Slice && f.Type.Kind() != reflect.Map
 		})
 	}

@@ -11,8 +11,8 @@ import (
 
 var jobTypes = []string{cluster.JobTypeService, cluster.JobTypeBatch, cluster.JobTypeSystem, cluster.JobTypeSysBatch}
 
-// decodedOver is what a description of a noun in a job of the type is decoded over, nil if such a job has none.
-func decodedOver(n reflect.Type, jobType string) any {
+// defaultsFor is what a description of a noun in a job of the type is decoded over, nil if such a job has none.
+func defaultsFor(n reflect.Type, jobType string) any {
 	job := cluster.DefaultJob(jobType)
 	group := cluster.DefaultGroup(&job)
 	task := cluster.DefaultTask(&group)
@@ -38,8 +38,8 @@ func decodedOver(n reflect.Type, jobType string) any {
 	return nil
 }
 
-// defaultOf is a field's value where it is not written, by the types of jobs where that makes a difference.
-func defaultOf(n reflect.Type, f cluster.Field) string {
+// formatDefault is a field's value where it is not written, by the types of jobs where that makes a difference.
+func formatDefault(n reflect.Type, f cluster.Field) string {
 	if f.Kind != cluster.FieldAttribute {
 		return ""
 	}
@@ -49,11 +49,11 @@ func defaultOf(n reflect.Type, f cluster.Field) string {
 	var values []string
 	by := map[string][]string{}
 	for _, jobType := range jobTypes {
-		over := reflect.ValueOf(decodedOver(n, jobType))
-		if !over.IsValid() || over.IsNil() {
+		defaults := reflect.ValueOf(defaultsFor(n, jobType))
+		if !defaults.IsValid() || defaults.IsNil() {
 			continue
 		}
-		text := manual.Value(over.Elem().Field(f.Index))
+		text := manual.Value(defaults.Elem().Field(f.Index))
 		if f.Name == "Type" {
 			text = cluster.JobTypeService
 		}

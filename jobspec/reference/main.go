@@ -33,9 +33,9 @@ func generate(root string) (map[string][]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	w := &writer{comments: comments}
+	w := &pageWriter{comments: comments}
 	return map[string][]byte{
-		filepath.Join(root, "docs", "reference", "job-specification.md"): w.language(string(prose)),
-		filepath.Join(root, "docs", "reference", "unsupported.md"):       w.missing(),
+		filepath.Join(root, "docs", "reference", "job-specification.md"): w.specificationPage(string(prose)),
+		filepath.Join(root, "docs", "reference", "unsupported.md"):       w.unsupportedPage(),
 	}, nil
 }

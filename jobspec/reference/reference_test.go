@@ -21,8 +21,8 @@ func TestPagesAreCurrent(t *testing.T) {
 	}
 }
 
-// TestEveryFieldIsExplained: a field without a meaning helps nobody.
-func TestEveryFieldIsExplained(t *testing.T) {
+// TestEveryFieldIsDocumented: a field without a meaning helps nobody.
+func TestEveryFieldIsDocumented(t *testing.T) {
 	pages, err := generate(filepath.Join("..", ".."))
 	if err != nil {
 		t.Fatal(err)

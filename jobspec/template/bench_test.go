@@ -8,8 +8,8 @@ import (
 	"unicode/utf8"
 )
 
-// typical is the configuration of a program, with the parts that real ones have.
-const typical = `# made by the cluster
+// typicalTemplate is the configuration of a program, with the parts that real ones have.
+const typicalTemplate = `# made by the cluster
 listen = {{ env "PORT" }}
 {{ with nomadVar "nomad/jobs/web" }}
 user     = "{{ .user }}"
@@ -22,20 +22,20 @@ level = {{ keyOrDefault "app/config/level" "info" }}
 `
 
 func BenchmarkRender(b *testing.B) {
-	world := shop().World()
+	environment := shopEnvironment().World()
 	b.ReportAllocs()
 	for b.Loop() {
-		if got, err := Render(b.Context(), Template{Text: typical}, world); err != nil || got.Text == nil {
+		if got, err := Render(b.Context(), Template{Text: typicalTemplate}, environment); err != nil || got.Text == nil {
 			b.Fatal(err)
 		}
 	}
 }
 
-// TestAThousandRendersAreCheap: a node may have as many templates, and renders them when it starts.
-func TestAThousandRendersAreCheap(t *testing.T) {
-	world := shop().World()
+// TestRenderAllocatesLittle: a node may have as many templates, and renders them when it starts.
+func TestRenderAllocatesLittle(t *testing.T) {
+	environment := shopEnvironment().World()
 	render := func() {
-		if got, err := Render(t.Context(), Template{Text: typical}, world); err != nil || got.Text == nil {
+		if got, err := Render(t.Context(), Template{Text: typicalTemplate}, environment); err != nil || got.Text == nil {
 			t.Fatal(err)
 		}
 	}
@@ -65,18 +65,18 @@ func FuzzRender(f *testing.F) {
 			}
 		}
 	}
-	f.Add(typical, "{{")
+	f.Add(typicalTemplate, "{{")
 	f.Add("a [[ env \"PORT\" ]]", "[[")
 	f.Fuzz(func(t *testing.T, text, left string) {
 		template := Template{Text: text, Left: left}
-		got, err := Render(t.Context(), template, shop().World())
+		got, err := Render(t.Context(), template, shopEnvironment().World())
 		if err != nil && (got.Text != nil || strings.Contains(err.Error(), "geheim") && !strings.Contains(text, "geheim")) {
 			t.Errorf("%q gives %q and %v", text, got.Text, err)
 		}
 		if err != nil && utf8.ValidString(text) && !utf8.ValidString(err.Error()) {
 			t.Errorf("%q says %q", text, err)
 		}
-		w := shop()
+		w := shopEnvironment()
 		w.unknown = true
 		if got, _ := Render(t.Context(), template, w.World()); len(got.Asked) > 0 && got.Text != nil {
 			t.Errorf("%q gives %q before it is known", text, got.Text)

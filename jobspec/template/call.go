@@ -9,70 +9,70 @@ import (
 	"strings"
 )
 
-// guard is the function as templates call it. It fits the arguments to it, counts what it handles and makes, and lets no value into an
+// wrapFunction is the function as templates call it. It fits the arguments to it, counts what it handles and makes, and lets no value into an
 // error. f is any function with one result, or with a result and an error; whole is its name with the prefix that it may have.
-func (r *render) guard(name, whole string, f any) func(args ...any) (any, error) {
+func (r *renderer) wrapFunction(name, fullName string, f any) func(args ...any) (any, error) {
 	fn := reflect.ValueOf(f)
 	kind := fn.Type()
-	price := price(whole)
-	foreign := name != whole || strings.HasPrefix(whole, "sprig_")
+	cost := callCost(fullName)
+	isSprig := name != fullName || strings.HasPrefix(fullName, "sprig_")
 	return func(args ...any) (result any, err error) {
 		size := 0
 		for i, arg := range args {
-			if foreign {
-				args[i] = plain(arg)
+			if isSprig {
+				args[i] = unwrapItem(arg)
 			}
-			n, err := weigh(arg)
+			n, err := estimateSize(arg)
 			if err != nil {
 				return nil, err
 			}
 			size += n
 		}
-		if err := r.spend(callSteps + price + size/100); err != nil {
+		if err := r.spend(callSteps + cost + size/100); err != nil {
 			return nil, err
 		}
-		if n := growth(whole, args); n > r.left.made {
-			return nil, r.make(n)
+		if n := maxResultSize(fullName, args); n > r.remaining.valueBytes {
+			return nil, r.allocate(n)
 		}
-		in, err := fit(name, kind, args)
+		in, err := convertArgs(name, kind, args)
 		if err != nil {
 			return nil, err
 		}
 		defer func() {
 			if p := recover(); p != nil {
-				result, err = nil, complain("%s: invalid arguments", name)
+				result, err = nil, safeErrorf("%s: invalid arguments", name)
 			}
 		}()
 		out := fn.Call(in)
 		if len(out) == 2 && !out[1].IsNil() {
-			return nil, inFunction(name, out[1].Interface().(error))
+			return nil, sanitizeError(name, out[1].Interface().(error))
 		}
 		result = out[0].Interface()
-		made, err := weigh(result)
+		resultSize, err := estimateSize(result)
 		if err != nil {
 			return nil, err
 		}
-		return result, r.make(made)
+		return result, r.allocate(resultSize)
 	}
 }
 
-// inFunction keeps an error that was made for people, and says of any other only where it came from: it may have a secret in it.
-func inFunction(name string, err error) error {
-	if own := (*fault)(nil); errors.As(err, &own) {
+// sanitizeError keeps an error that was made for people, and says of any other only where it came from: it may have a secret in it.
+func sanitizeError(name string, err error) error {
+	if own := (*safeError)(nil); errors.As(err, &own) {
 		return own
 	}
-	return complain("%s: invalid arguments", name)
+	return safeErrorf("%s: invalid arguments", name)
 }
 
-// fit makes the arguments those of the function. It is more generous than the language: items of variables are texts, and a number is
+// convertArgs makes the arguments those of the function. It is more generous than the language: items of variables are texts, and a number is
 // any kind of number that can hold it.
-func fit(name string, kind reflect.Type, args []any) ([]reflect.Value, error) {
+func convertArgs(name string, kind reflect.Type, args []any) ([]reflect.Value, error) {
 	fixed := kind.NumIn()
 	if kind.IsVariadic() {
 		fixed--
 	}
 	if len(args) < fixed || len(args) > fixed && !kind.IsVariadic() {
-		return nil, complain("%s takes %s, got %d", name, quantity(fixed, kind.IsVariadic()), len(args))
+		return nil, safeErrorf("%s takes %s, got %d", name, formatArgCount(fixed, kind.IsVariadic()), len(args))
 	}
 	in := make([]reflect.Value, len(args))
 	for i, arg := range args {
@@ -82,16 +82,16 @@ func fit(name string, kind reflect.Type, args []any) ([]reflect.Value, error) {
 		} else {
 			want = kind.In(fixed).Elem()
 		}
-		v, ok := as(arg, want)
+		v, ok := convertArg(arg, want)
 		if !ok {
-			return nil, complain("%s expects %s as its %s argument, got %s", name, typeName(want), ordinal(i+1), typeName(reflect.TypeOf(arg)))
+			return nil, safeErrorf("%s expects %s as its %s argument, got %s", name, typeName(want), ordinal(i+1), typeName(reflect.TypeOf(arg)))
 		}
 		in[i] = v
 	}
 	return in, nil
 }
 
-func as(arg any, want reflect.Type) (reflect.Value, bool) {
+func convertArg(arg any, want reflect.Type) (reflect.Value, bool) {
 	if arg == nil {
 		switch want.Kind() {
 		case reflect.Interface, reflect.Slice, reflect.Map, reflect.Pointer:
@@ -111,24 +111,24 @@ func as(arg any, want reflect.Type) (reflect.Value, bool) {
 		case bool:
 			return reflect.ValueOf(strconv.FormatBool(arg)), true
 		}
-		if v.Kind() == reflect.String || number(v) {
+		if v.Kind() == reflect.String || isNumber(v) {
 			return reflect.ValueOf(fmt.Sprint(arg)).Convert(want), true
 		}
 	case reflect.Int, reflect.Int8, reflect.Int16, reflect.Int32, reflect.Int64, reflect.Uint, reflect.Uint8, reflect.Uint16, reflect.Uint32, reflect.Uint64:
-		if !number(v) || v.CanFloat() && math.Abs(v.Float()) > 1<<53 {
+		if !isNumber(v) || v.CanFloat() && math.Abs(v.Float()) > 1<<53 {
 			return reflect.Value{}, false
 		}
 		number := v.Convert(want)
 		return number, number.Convert(v.Type()).Equal(v) && (toFloat(number) < 0) == (toFloat(v) < 0)
 	case reflect.Float32, reflect.Float64:
-		if number(v) {
+		if isNumber(v) {
 			return v.Convert(want), true
 		}
 	case reflect.Slice:
 		if v.Kind() == reflect.Slice && want.Elem().Kind() != reflect.Uint8 {
 			list := reflect.MakeSlice(want, v.Len(), v.Len())
 			for i := range v.Len() {
-				element, ok := as(v.Index(i).Interface(), want.Elem())
+				element, ok := convertArg(v.Index(i).Interface(), want.Elem())
 				if !ok {
 					return reflect.Value{}, false
 				}
@@ -140,7 +140,7 @@ func as(arg any, want reflect.Type) (reflect.Value, bool) {
 		if want == reflect.TypeFor[map[string]any]() && v.Kind() == reflect.Map && v.Type().Key().Kind() == reflect.String {
 			m := make(map[string]any, v.Len())
 			for it := v.MapRange(); it.Next(); {
-				m[it.Key().String()] = plain(it.Value().Interface())
+				m[it.Key().String()] = unwrapItem(it.Value().Interface())
 			}
 			return reflect.ValueOf(m), true
 		}
@@ -148,18 +148,18 @@ func as(arg any, want reflect.Type) (reflect.Value, bool) {
 	return reflect.Value{}, false
 }
 
-func number(v reflect.Value) bool { return v.CanInt() || v.CanUint() || v.CanFloat() }
+func isNumber(v reflect.Value) bool { return v.CanInt() || v.CanUint() || v.CanFloat() }
 
-// plain is the text of a variable's item, and everything else itself.
-func plain(v any) any {
+// unwrapItem is the text of a variable's item, and everything else itself.
+func unwrapItem(v any) any {
 	if i, ok := v.(item); ok {
 		return i.Value
 	}
 	return v
 }
 
-// weigh says about how many bytes a value has when it is printed. It refuses one that has itself inside.
-func weigh(v any) (int, error) {
+// estimateSize says about how many bytes a value has when it is printed. It refuses one that has itself inside.
+func estimateSize(v any) (int, error) {
 	switch v := v.(type) {
 	case nil, bool, int, int64, float64:
 		return 8, nil
@@ -168,24 +168,24 @@ func weigh(v any) (int, error) {
 	case item:
 		return len(v.Value), nil
 	}
-	s := scale{}
+	s := sizeEstimator{}
 	s.add(reflect.ValueOf(v), 0)
-	if s.deep {
-		return 0, final("a value contains itself, or is nested more than %d levels deep", maxDepth)
+	if s.tooDeep {
+		return 0, permanentErrorf("a value contains itself, or is nested more than %d levels deep", maxDepth)
 	}
 	return s.bytes, nil
 }
 
-type scale struct {
-	bytes int
-	deep  bool
+type sizeEstimator struct {
+	bytes   int
+	tooDeep bool
 }
 
-func (s *scale) add(v reflect.Value, depth int) {
+func (s *sizeEstimator) add(v reflect.Value, depth int) {
 	if depth > maxDepth {
-		s.deep = true
+		s.tooDeep = true
 	}
-	if s.deep || s.bytes > maxMade {
+	if s.tooDeep || s.bytes > maxValueBytes {
 		return
 	}
 	switch v.Kind() {
@@ -202,12 +202,12 @@ func (s *scale) add(v reflect.Value, depth int) {
 			s.bytes += v.Len() * int(v.Type().Elem().Size())
 			return
 		}
-		for i := 0; i < v.Len() && !s.deep && s.bytes <= maxMade; i++ {
+		for i := 0; i < v.Len() && !s.tooDeep && s.bytes <= maxValueBytes; i++ {
 			s.add(v.Index(i), depth+1)
 		}
 	case reflect.Map:
 		s.bytes += 8
-		for it := v.MapRange(); it.Next() && !s.deep && s.bytes <= maxMade; {
+		for it := v.MapRange(); it.Next() && !s.tooDeep && s.bytes <= maxValueBytes; {
 			s.add(it.Key(), depth+1)
 			s.add(it.Value(), depth+1)
 		}

@@ -53,15 +53,15 @@ func byTag(list any) (map[string][]any, error) {
 			}
 		}
 	default:
-		return nil, complain("byTag expects a list of services or service instances, got %s", typeName(reflect.TypeOf(list)))
+		return nil, safeErrorf("byTag expects a list of services or service instances, got %s", typeName(reflect.TypeOf(list)))
 	}
 	return sorted, nil
 }
 
 // in reports whether a list has an element, or a text a part. Numbers of one kind are equal whatever their size, texts and numbers never.
 func in(list, v any) bool {
-	v = plain(v)
-	if text, ok := plain(list).(string); ok {
+	v = unwrapItem(v)
+	if text, ok := unwrapItem(list).(string); ok {
 		part, ok := v.(string)
 		return ok && strings.Contains(text, part)
 	}
@@ -71,7 +71,7 @@ func in(list, v any) bool {
 	}
 	wanted := reflect.ValueOf(v)
 	for i := range l.Len() {
-		element := reflect.ValueOf(plain(l.Index(i).Interface()))
+		element := reflect.ValueOf(unwrapItem(l.Index(i).Interface()))
 		switch {
 		case element.CanInt() && wanted.CanInt():
 			if element.Int() == wanted.Int() {
@@ -94,7 +94,7 @@ func in(list, v any) bool {
 func explode(pairs []*pair) (map[string]any, error) {
 	m := map[string]any{}
 	for _, p := range pairs {
-		if err := plant(m, p.Key, p.Value); err != nil {
+		if err := setNested(m, p.Key, p.Value); err != nil {
 			return nil, err
 		}
 	}
@@ -104,14 +104,14 @@ func explode(pairs []*pair) (map[string]any, error) {
 func explodeMap(flat map[string]any) (map[string]any, error) {
 	m := map[string]any{}
 	for _, key := range slices.Sorted(maps.Keys(flat)) {
-		if err := plant(m, key, flat[key]); err != nil {
+		if err := setNested(m, key, flat[key]); err != nil {
 			return nil, err
 		}
 	}
 	return m, nil
 }
 
-func plant(m map[string]any, key string, value any) error {
+func setNested(m map[string]any, key string, value any) error {
 	for {
 		top, rest, below := strings.Cut(key, "/")
 		if !below {
@@ -125,7 +125,7 @@ func plant(m map[string]any, key string, value any) error {
 		}
 		next, ok := m[top].(map[string]any)
 		if !ok {
-			return complain("explode: %q is both a key and a prefix of other keys", top)
+			return safeErrorf("explode: %q is both a key and a prefix of other keys", top)
 		}
 		m, key = next, rest
 	}
@@ -144,14 +144,14 @@ func merge(to, from map[string]any, override bool) map[string]any {
 		switch {
 		case isMap && areMaps:
 			merged[key] = merge(inner, other, override)
-		case !has || empty(have) || override && !empty(value):
+		case !has || isEmpty(have) || override && !isEmpty(value):
 			merged[key] = value
 		}
 	}
 	return merged
 }
 
-func empty(v any) bool {
+func isEmpty(v any) bool {
 	r := reflect.ValueOf(v)
 	switch r.Kind() {
 	case reflect.Invalid:
@@ -180,7 +180,7 @@ func (s *scratch) Set(name string, value any) (string, error) {
 }
 
 func (s *scratch) check(value any) error {
-	size, err := weigh(value)
+	size, err := estimateSize(value)
 	if err != nil {
 		return err
 	}
@@ -202,7 +202,7 @@ func (s *scratch) MapSet(name, key string, value any) (string, error) {
 	}
 	m, ok := s.values[name].(map[string]any)
 	if !ok {
-		return "", complain("scratch: %q is not a map", name)
+		return "", safeErrorf("scratch: %q is not a map", name)
 	}
 	m[key] = value
 	return "", s.check(m)
@@ -227,23 +227,23 @@ func (s *scratch) MapValues(name string) []any {
 }
 
 // calculate works with whole numbers while both are, and else with fractions.
-func calculate(how string, a, b any) (any, error) {
+func calculate(op string, a, b any) (any, error) {
 	x, y := reflect.ValueOf(a), reflect.ValueOf(b)
 	for _, v := range []reflect.Value{x, y} {
-		if !v.IsValid() || !number(v) {
-			return nil, complain("%s expects numbers, got %s: use parseInt to convert a string", how, typeName(typeOf(v)))
+		if !v.IsValid() || !isNumber(v) {
+			return nil, safeErrorf("%s expects numbers, got %s: use parseInt to convert a string", op, typeName(typeOf(v)))
 		}
 	}
 	if x.CanFloat() || y.CanFloat() {
-		if how == "modulo" {
-			return nil, complain("modulo expects integers")
+		if op == "modulo" {
+			return nil, safeErrorf("modulo expects integers")
 		}
-		return fractions(how, toFloat(x), toFloat(y), a, b)
+		return calculateFloats(op, toFloat(x), toFloat(y), a, b)
 	}
 	if x.CanUint() && y.CanUint() {
-		return whole(how, x.Uint(), y.Uint())
+		return calculateInts(op, x.Uint(), y.Uint())
 	}
-	return whole(how, toInt(x), toInt(y))
+	return calculateInts(op, toInt(x), toInt(y))
 }
 
 func typeOf(v reflect.Value) reflect.Type {
@@ -270,11 +270,11 @@ func toInt(v reflect.Value) int64 {
 	return v.Int()
 }
 
-func whole[T int64 | uint64](how string, a, b T) (any, error) {
-	if b == 0 && (how == "divide" || how == "modulo") {
-		return nil, complain("%s: division by zero", how)
+func calculateInts[T int64 | uint64](op string, a, b T) (any, error) {
+	if b == 0 && (op == "divide" || op == "modulo") {
+		return nil, safeErrorf("%s: division by zero", op)
 	}
-	switch how {
+	switch op {
 	case "add":
 		return a + b, nil
 	case "subtract":
@@ -290,12 +290,12 @@ func whole[T int64 | uint64](how string, a, b T) (any, error) {
 	case "maximum":
 		return max(a, b), nil
 	}
-	return nil, fmt.Errorf("calculate %s", how)
+	return nil, fmt.Errorf("calculate %s", op)
 }
 
-// fractions gives the smaller or larger number as it was, whole where it was.
-func fractions(how string, x, y float64, a, b any) (any, error) {
-	switch how {
+// calculateFloats gives the smaller or larger number as it was, whole where it was.
+func calculateFloats(op string, x, y float64, a, b any) (any, error) {
+	switch op {
 	case "add":
 		return x + y, nil
 	case "subtract":
@@ -315,5 +315,5 @@ func fractions(how string, x, y float64, a, b any) (any, error) {
 		}
 		return b, nil
 	}
-	return nil, fmt.Errorf("calculate %s", how)
+	return nil, fmt.Errorf("calculate %s", op)
 }

@@ -12,44 +12,46 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// fault is an error that was written for people: no value that a template has read is in it.
-type fault struct {
-	text  string
-	final bool // whatever is found later, it stays
+// safeError is an error that was written for people: no value that a template has read is in it.
+type safeError struct {
+	text      string
+	permanent bool // whatever is found later, it stays
 }
 
-func (f *fault) Error() string { return f.text }
+func (e *safeError) Error() string { return e.text }
 
-// complain is an error that may be gone once more is known.
-func complain(format string, args ...any) error { return &fault{text: fmt.Sprintf(format, args...)} }
+// safeErrorf is an error that may be gone once more is known.
+func safeErrorf(format string, args ...any) error {
+	return &safeError{text: fmt.Sprintf(format, args...)}
+}
 
-// final is an error of the template itself.
-func final(format string, args ...any) error {
-	return &fault{text: fmt.Sprintf(format, args...), final: true}
+// permanentErrorf is an error of the template itself.
+func permanentErrorf(format string, args ...any) error {
+	return &safeError{text: fmt.Sprintf(format, args...), permanent: true}
 }
 
 // What text/template says, read when something went wrong alone.
 const (
-	inParsing   = `^template: :(\d+)(?::\d+)?: ([\s\S]*)$`
-	inExecution = `^template: :(\d+):\d+: executing "(?:[^"\\]|\\.)*" at <([\s\S]*?)>: ([\s\S]*)$`
+	parseErrorPattern = `^template: :(\d+)(?::\d+)?: ([\s\S]*)$`
+	execErrorPattern  = `^template: :(\d+):\d+: executing "(?:[^"\\]|\\.)*" at <([\s\S]*?)>: ([\s\S]*)$`
 )
 
 func match(pattern, text string) []string {
 	return regexp.MustCompile(pattern).FindStringSubmatch(text)
 }
 
-// explain says where and what. Errors of text/template have values in them, so that of each only what is known to have none is kept.
-func explain(err error) error {
-	own := (*fault)(nil)
+// explainError says where and what. Errors of text/template have values in them, so that of each only what is known to have none is kept.
+func explainError(err error) error {
+	own := (*safeError)(nil)
 	text := err.Error()
-	if m := match(inExecution, text); m != nil {
+	if m := match(execErrorPattern, text); m != nil {
 		why := ""
 		if errors.As(err, &own) {
 			why = own.text
 		} else {
 			why = explainExecution(m[3])
 		}
-		if at := brief(m[2]); at != "" {
+		if at := shortExpression(m[2]); at != "" {
 			why += " (at " + at + ")"
 		}
 		return cluster.Errorf(cluster.CodeInvalid, "line %s: %s", m[1], why)
@@ -57,14 +59,14 @@ func explain(err error) error {
 	if errors.As(err, &own) {
 		return cluster.Errorf(cluster.CodeInvalid, "%s", own.text)
 	}
-	if m := match(inParsing, text); m != nil {
+	if m := match(parseErrorPattern, text); m != nil {
 		return cluster.Errorf(cluster.CodeInvalid, "line %s: %s", m[1], explainParsing(m[2]))
 	}
 	return cluster.Errorf(cluster.CodeInvalid, "the template cannot be rendered")
 }
 
-// brief is an expression of the template, or its beginning; "" is one that was added to it.
-func brief(expression string) string {
+// shortExpression is an expression of the template, or its beginning; "" is one that was added to it.
+func shortExpression(expression string) string {
 	if expression == functionOut || expression == functionEnter || strings.HasPrefix(expression, functionField) {
 		return ""
 	}
@@ -96,29 +98,29 @@ func explainParsing(text string) string {
 }
 
 const (
-	noField    = `^can't evaluate field (\w+) in type (\S+)$`
-	nilPointer = `^nil (?:pointer evaluating \S+?\.(\w+)|data; no entry for key "([^"]*)")$`
-	noEntry    = `^map has no entry for key "([^"]*)"$`
-	noTemplate = `^template "[^"]*" not defined$`
-	wrongArgs  = `^wrong number of args for \w+: want (?:at least )?\d+ got \d+$`
-	compared   = `^error calling (eq|ne|lt|le|gt|ge): (?:incompatible types|invalid type) for comparison`
-	calling    = `^error calling (\w+): `
+	noFieldPattern    = `^can't evaluate field (\w+) in type (\S+)$`
+	nilPointerPattern = `^nil (?:pointer evaluating \S+?\.(\w+)|data; no entry for key "([^"]*)")$`
+	noEntryPattern    = `^map has no entry for key "([^"]*)"$`
+	noTemplatePattern = `^template "[^"]*" not defined$`
+	wrongArgsPattern  = `^wrong number of args for \w+: want (?:at least )?\d+ got \d+$`
+	comparisonPattern = `^error calling (eq|ne|lt|le|gt|ge): (?:incompatible types|invalid type) for comparison`
+	callErrorPattern  = `^error calling (\w+): `
 )
 
 func explainExecution(text string) string {
-	if m := match(noField, text); m != nil {
-		return fmt.Sprintf("no field %s in %s", m[1], cmp.Or(typeNames[m[2]], unnamed(m[2]))+suggestField(m[2], m[1]))
+	if m := match(noFieldPattern, text); m != nil {
+		return fmt.Sprintf("no field %s in %s", m[1], cmp.Or(typeNames[m[2]], genericTypeName(m[2]))+suggestField(m[2], m[1]))
 	}
-	if m := match(nilPointer, text); m != nil {
+	if m := match(nilPointerPattern, text); m != nil {
 		return fmt.Sprintf("cannot read %s of a nil value", m[1]+m[2])
 	}
-	if m := match(noEntry, text); m != nil {
+	if m := match(noEntryPattern, text); m != nil {
 		return fmt.Sprintf("key %q not found", m[1])
 	}
-	if match(noTemplate, text) != nil || match(wrongArgs, text) != nil {
+	if match(noTemplatePattern, text) != nil || match(wrongArgsPattern, text) != nil {
 		return text
 	}
-	if m := match(compared, text); m != nil {
+	if m := match(comparisonPattern, text); m != nil {
 		if strings.Contains(text, "template.item") {
 			return m[1] + " compares only strings and numbers: use .Value for the string of an item"
 		}
@@ -130,21 +132,21 @@ func explainExecution(text string) string {
 	if strings.HasPrefix(text, "error calling index: ") {
 		return "index: out of range"
 	}
-	if m := match(calling, text); m != nil {
+	if m := match(callErrorPattern, text); m != nil {
 		return m[1] + ": invalid arguments"
 	}
 	return "invalid operation for this value"
 }
 
-func unknownFunction(c call) error {
+func unknownFunction(c callSite) error {
 	hint := ""
-	if near := cluster.Nearest(c.name, functionNames()); near != "" {
-		hint = fmt.Sprintf(": did you mean %s?", near)
+	if suggestion := cluster.Nearest(c.name, functionNames()); suggestion != "" {
+		hint = fmt.Sprintf(": did you mean %s?", suggestion)
 	}
 	return cluster.Errorf(cluster.CodeInvalid, "line %d: unknown function %.40q%s", c.line, c.name, hint)
 }
 
-func quantity(n int, orMore bool) string {
+func formatArgCount(n int, orMore bool) string {
 	text := strconv.Itoa(n) + " arguments"
 	if n == 1 {
 		text = "1 argument"
@@ -191,8 +193,8 @@ var typeNames = map[string]string{
 	"*template.pair": "a key", "*template.metadata": "a variable", "*template.node": "a node", "*template.variable": "a variable",
 }
 
-// unnamed is a type that has no name for people, by the name that the language gives it.
-func unnamed(kind string) string {
+// genericTypeName is a type that has no name for people, by the name that the language gives it.
+func genericTypeName(kind string) string {
 	switch {
 	case strings.HasPrefix(kind, "[]"):
 		return "a list: use range to iterate over it, or index to get one element"
@@ -220,8 +222,8 @@ func suggestField(kind, name string) string {
 			names = append(names, f.Name)
 		}
 	}
-	if near := cluster.Nearest(name, names); near != "" {
-		return ": did you mean " + near + "?"
+	if suggestion := cluster.Nearest(name, names); suggestion != "" {
+		return ": did you mean " + suggestion + "?"
 	}
 	return "; its fields are " + strings.Join(names, ", ")
 }

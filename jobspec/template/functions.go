@@ -25,17 +25,17 @@ var (
 	typeString = reflect.TypeFor[string]()
 )
 
-// function is the one that a template calls by a name, nil if there is none or text/template has it. Our own come before sprig's of the same
+// lookupFunction is the one that a template calls by a name, nil if there is none or text/template has it. Our own come before sprig's of the same
 // name, as in the ecosystem; sprig's have the prefix sprig_ too, and whole is their name with it.
-func (r *render) function(name string) (f any, whole string) {
-	if f := r.read(name); f != nil {
+func (r *renderer) lookupFunction(name string) (f any, fullName string) {
+	if f := r.lookupReadFunction(name); f != nil {
 		return f, name
 	}
-	if f := r.own(name); f != nil {
+	if f := r.helperFunction(name); f != nil {
 		return f, name
 	}
-	if why := denied[name]; why != "" {
-		return refuse(name, why), name
+	if why := deniedFunctions[name]; why != "" {
+		return deniedFunction(name, why), name
 	}
 	if isBuiltin(name) {
 		return nil, name
@@ -44,11 +44,11 @@ func (r *render) function(name string) (f any, whole string) {
 	return r.sprig(bare), "sprig_" + bare
 }
 
-func (r *render) own(name string) any {
+func (r *renderer) helperFunction(name string) any {
 	switch name {
 	// the task's own
 	case "env":
-		return func(name string) string { value, _ := r.world.Env(name); return value }
+		return func(name string) string { value, _ := r.environment.Env(name); return value }
 	case "mustEnv":
 		return r.mustEnv
 	case "envOrDefault":
@@ -106,11 +106,11 @@ func (r *render) own(name string) any {
 
 	// other forms
 	case "base64Decode":
-		return decode(base64.StdEncoding)
+		return base64Decoder(base64.StdEncoding)
 	case "base64Encode":
 		return func(text string) string { return base64.StdEncoding.EncodeToString([]byte(text)) }
 	case "base64URLDecode":
-		return decode(base64.URLEncoding)
+		return base64Decoder(base64.URLEncoding)
 	case "base64URLEncode":
 		return func(text string) string { return base64.URLEncoding.EncodeToString([]byte(text)) }
 	case "md5sum":
@@ -120,13 +120,13 @@ func (r *render) own(name string) any {
 	case "hmacSHA256Hex":
 		return hmacSHA256Hex
 	case "parseBool":
-		return parser("parseBool", "not a boolean", strconv.ParseBool)
+		return parseFunc("parseBool", "not a boolean", strconv.ParseBool)
 	case "parseFloat":
-		return parser(name, "not a number", func(text string) (float64, error) { return strconv.ParseFloat(text, 64) })
+		return parseFunc(name, "not a number", func(text string) (float64, error) { return strconv.ParseFloat(text, 64) })
 	case "parseInt":
-		return parser(name, "not an integer", parseInt)
+		return parseFunc(name, "not an integer", parseInt)
 	case "parseUint":
-		return parser(name, "not an unsigned integer", func(text string) (uint64, error) { return strconv.ParseUint(text, 10, 64) })
+		return parseFunc(name, "not an unsigned integer", func(text string) (uint64, error) { return strconv.ParseUint(text, 10, 64) })
 	case "parseJSON":
 		return parseJSON
 	case "parseYAML":
@@ -189,13 +189,15 @@ func (r *render) own(name string) any {
 	return nil
 }
 
-// refuse is a function that is known, and not given.
-func refuse(name, instead string) any {
-	return func(...any) (string, error) { return "", final("%s is not available in templates: %s", name, instead) }
+// deniedFunction is a function that is known, and not given.
+func deniedFunction(name, advice string) any {
+	return func(...any) (string, error) {
+		return "", permanentErrorf("%s is not available in templates: %s", name, advice)
+	}
 }
 
-// denied are functions that other programs have, and what to do instead.
-var denied = map[string]string{
+// deniedFunctions are functions that other programs have, and what to do instead.
+var deniedFunctions = map[string]string{
 	"executeTemplate":  `use {{ template "name" . }}`,
 	"plugin":           "run the command in a prestart task, and read its output with the file function",
 	"writeToFile":      "add a template block for each file",
@@ -217,40 +219,40 @@ func isBuiltin(name string) bool {
 	return slices.Contains([]string{"and", "call", "index", "slice", "len", "not", "or", "eq", "ge", "gt", "le", "lt", "ne"}, name)
 }
 
-func (r *render) mustEnv(name string) (string, error) {
-	value, _ := r.world.Env(name)
+func (r *renderer) mustEnv(name string) (string, error) {
+	value, _ := r.environment.Env(name)
 	if value == "" {
-		return "", final("mustEnv: %.100q is unset or empty in the task's environment", r.redact(name))
+		return "", permanentErrorf("mustEnv: %.100q is unset or empty in the task's environment", r.redact(name))
 	}
 	return value, nil
 }
 
-func (r *render) envOrDefault(name, other string) string {
-	if value, has := r.world.Env(name); has {
+func (r *renderer) envOrDefault(name, other string) string {
+	if value, has := r.environment.Env(name); has {
 		return value
 	}
 	return other
 }
 
-func (r *render) file(path string) (string, error) {
+func (r *renderer) file(path string) (string, error) {
 	path = strings.TrimSpace(path)
 	if path == "" {
 		return "", nil
 	}
-	text, err := r.world.File(path)
+	text, err := r.environment.File(path)
 	if err != nil {
-		return "", complain("file: %s", r.redact(err.Error()))
+		return "", safeErrorf("file: %s", r.redact(err.Error()))
 	}
 	return string(text), nil
 }
 
-func (r *render) timestamp(format ...string) (string, error) {
-	now := r.world.Now.UTC()
+func (r *renderer) timestamp(format ...string) (string, error) {
+	now := r.environment.Now.UTC()
 	switch {
 	case len(format) == 0:
 		return now.Format(time.RFC3339), nil
 	case len(format) > 1:
-		return "", complain("timestamp takes one format, such as %q, or unix", time.RFC3339)
+		return "", safeErrorf("timestamp takes one format, such as %q, or unix", time.RFC3339)
 	case format[0] == "unix":
 		return strconv.FormatInt(now.Unix(), 10), nil
 	}
@@ -260,7 +262,7 @@ func (r *render) timestamp(format ...string) (string, error) {
 // indent puts spaces before each line that is not empty.
 func indent(spaces int, text string) (string, error) {
 	if spaces < 0 {
-		return "", complain("indent: the number of spaces must not be negative")
+		return "", safeErrorf("indent: the number of spaces must not be negative")
 	}
 	var b strings.Builder
 	for line := range strings.Lines(text) {
@@ -292,7 +294,7 @@ func toTitle(text string) string {
 func regexMatch(expression, text string) (bool, error) {
 	re, err := regexp.Compile(expression)
 	if err != nil {
-		return false, complain("regexMatch: invalid regular expression")
+		return false, safeErrorf("regexMatch: invalid regular expression")
 	}
 	return re.MatchString(text), nil
 }
@@ -300,7 +302,7 @@ func regexMatch(expression, text string) (bool, error) {
 func regexReplaceAll(expression, by, text string) (string, error) {
 	re, err := regexp.Compile(expression)
 	if err != nil {
-		return "", complain("regexReplaceAll: invalid regular expression")
+		return "", safeErrorf("regexReplaceAll: invalid regular expression")
 	}
 	return re.ReplaceAllString(text, by), nil
 }
@@ -322,11 +324,11 @@ func splitToMap(between, inside, text string) map[string]string {
 	return m
 }
 
-func decode(encoding *base64.Encoding) func(string) (string, error) {
+func base64Decoder(encoding *base64.Encoding) func(string) (string, error) {
 	return func(text string) (string, error) {
 		decoded, err := encoding.DecodeString(text)
 		if err != nil {
-			return "", complain("the string is not valid in this base64 encoding")
+			return "", safeErrorf("the string is not valid in this base64 encoding")
 		}
 		return string(decoded), nil
 	}
@@ -340,17 +342,17 @@ func hmacSHA256Hex(message, key string) string {
 
 func parseInt(text string) (int64, error) { return strconv.ParseInt(text, 10, 64) }
 
-// parser is a function of strconv for which nothing is zero. Its errors say what the text is instead, not the text.
-func parser[T any](name, instead string, parse func(string) (T, error)) func(string) (T, error) {
+// parseFunc is a function of strconv for which nothing is zero. Its errors say what the text is instead, not the text.
+func parseFunc[T any](name, advice string, parse func(string) (T, error)) func(string) (T, error) {
 	return func(text string) (value T, err error) {
 		if text == "" {
 			return value, nil
 		}
 		value, err = parse(text)
 		if errors.Is(err, strconv.ErrRange) {
-			return value, complain("%s: the number is too large", name)
+			return value, safeErrorf("%s: the number is too large", name)
 		} else if err != nil {
-			return value, complain("%s: the string is %s", name, instead)
+			return value, safeErrorf("%s: the string is %s", name, advice)
 		}
 		return value, nil
 	}
@@ -362,12 +364,12 @@ func parseJSON(text string) (any, error) {
 	}
 	var v any
 	if err := json.Unmarshal([]byte(text), &v); err != nil {
-		return nil, complain("parseJSON: invalid JSON%s", offset(err))
+		return nil, safeErrorf("parseJSON: invalid JSON%s", jsonErrorOffset(err))
 	}
 	return v, nil
 }
 
-func offset(err error) string {
+func jsonErrorOffset(err error) string {
 	if e, ok := err.(*json.SyntaxError); ok {
 		return fmt.Sprintf(" at character %d", e.Offset)
 	}
@@ -388,20 +390,20 @@ func toJSON(v any, indent string, escape bool) (string, error) {
 // loop counts from 0 to one below the number, or from the first to one below the second.
 func loop(limits ...any) ([]int64, error) {
 	if len(limits) == 0 || len(limits) > 2 {
-		return nil, complain("loop takes one or two numbers")
+		return nil, safeErrorf("loop takes one or two numbers")
 	}
 	numbers := make([]int64, 2)
 	for i, limit := range limits {
-		if text, ok := plain(limit).(string); ok {
-			n, err := parser("loop", "not an integer", parseInt)(text)
+		if text, ok := unwrapItem(limit).(string); ok {
+			n, err := parseFunc("loop", "not an integer", parseInt)(text)
 			if err != nil {
 				return nil, err
 			}
 			limit = n
 		}
-		n, ok := as(limit, reflect.TypeFor[int64]())
+		n, ok := convertArg(limit, reflect.TypeFor[int64]())
 		if !ok {
-			return nil, complain("loop expects numbers")
+			return nil, safeErrorf("loop expects numbers")
 		}
 		numbers[2-len(limits)+i] = n.Int()
 	}
@@ -409,12 +411,12 @@ func loop(limits ...any) ([]int64, error) {
 	if end <= first {
 		return nil, nil
 	}
-	if uint64(end)-uint64(first) > maxTurns {
-		return nil, final("loop exceeds the limit of %d iterations", maxTurns)
+	if uint64(end)-uint64(first) > maxIterations {
+		return nil, permanentErrorf("loop exceeds the limit of %d iterations", maxIterations)
 	}
-	turns := make([]int64, 0, end-first)
+	values := make([]int64, 0, end-first)
 	for i := first; i < end; i++ {
-		turns = append(turns, i)
+		values = append(values, i)
 	}
-	return turns, nil
+	return values, nil
 }

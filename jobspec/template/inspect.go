@@ -34,11 +34,11 @@ func computesPath(p *parse.PipeNode) bool {
 }
 
 // unreached returns Result.Unreached after a render.
-func (r *render) unreached(compiled *template.Template) []cluster.Lookup {
-	if !r.world.Inspect {
+func (r *renderer) unreached(compiled *template.Template) []cluster.Lookup {
+	if !r.environment.Inspect {
 		return nil
 	}
-	reached := len(r.order)
+	reached := len(r.lookups)
 	r.probe(compiled)
-	return r.order[reached:]
+	return r.lookups[reached:]
 }

@@ -2,55 +2,55 @@ package template
 
 // What a render may use. Real templates stay far below.
 const (
-	maxText    = 4 << 20   // bytes of the template itself
-	maxActions = 100_000   // and the actions in it
-	maxBlocks  = 1_000     // blocks in each other
-	maxStack   = 10_000    // blocks in each other, with those of the templates that use each other; such a use counts as useSteps
-	maxDepth   = 200       // lists and maps in each other
-	maxOutput  = 16 << 20  // bytes of the text that comes out
-	maxMade    = 32 << 20  // bytes of all values that its functions make
-	maxTurns   = 1_000_000 // of one loop
-	maxWork    = 3_000_000 // steps: a piece of text is one, a call callSteps, and what it handles one for each hundred bytes
-	maxProbes  = 1_000
-	callSteps  = 5
-	useSteps   = 10
+	maxText           = 4 << 20   // bytes of the template itself
+	maxActions        = 100_000   // and the actions in it
+	maxBlocks         = 1_000     // blocks in each other
+	maxStack          = 10_000    // blocks in each other, with those of the templates that use each other; such a use counts as templateCallSteps
+	maxDepth          = 200       // lists and maps in each other
+	maxOutput         = 16 << 20  // bytes of the text that comes out
+	maxValueBytes     = 32 << 20  // bytes of all values that its functions make
+	maxIterations     = 1_000_000 // of one loop
+	maxWork           = 3_000_000 // steps: a piece of text is one, a call callSteps, and what it handles one for each hundred bytes
+	maxProbes         = 1_000
+	callSteps         = 5
+	templateCallSteps = 10
 )
 
 // budget is what a render may still use.
 type budget struct {
-	work int // steps
-	made int // bytes of values
+	work       int // steps
+	valueBytes int // bytes of values
 }
 
-func (r *render) spend(work int) error {
+func (r *renderer) spend(work int) error {
 	work++
-	r.left.work -= work
-	if r.left.work < 0 {
-		return final("the template did not finish and was stopped after %d million steps", maxWork/1_000_000)
+	r.remaining.work -= work
+	if r.remaining.work < 0 {
+		return permanentErrorf("the template did not finish and was stopped after %d million steps", maxWork/1_000_000)
 	}
-	if r.left.work&0xff < work && r.ctx.Err() != nil {
-		return final("the template took too long and was stopped")
+	if r.remaining.work&0xff < work && r.ctx.Err() != nil {
+		return permanentErrorf("the template took too long and was stopped")
 	}
 	return nil
 }
 
-func (r *render) make(bytes int) error {
-	if bytes > r.left.made {
-		return final("the template allocates more than %d MB: create fewer values, or read less data", maxMade>>20)
+func (r *renderer) allocate(bytes int) error {
+	if bytes > r.remaining.valueBytes {
+		return permanentErrorf("the template allocates more than %d MB: create fewer values, or read less data", maxValueBytes>>20)
 	}
-	r.left.made -= bytes
+	r.remaining.valueBytes -= bytes
 	return nil
 }
 
-// output is where the text goes. Each write is a step, so that a loop ends whatever it does.
-type output struct {
-	r    *render
+// limitedOutput is where the text goes. Each write is a step, so that a loop ends whatever it does.
+type limitedOutput struct {
+	r    *renderer
 	text []byte
 	line int // of the last step that was added to the template
 }
 
-func (o *output) Write(p []byte) (int, error) {
-	if steps := o.r.program.steps; len(p) == 0 && cap(p) > 0 && &p[:1][0] == &steps[0] {
+func (o *limitedOutput) Write(p []byte) (int, error) {
+	if steps := o.r.parsed.stepBuffer; len(p) == 0 && cap(p) > 0 && &p[:1][0] == &steps[0] {
 		o.line = cap(p)
 	}
 	if err := o.r.spend(0); err != nil {
@@ -63,6 +63,6 @@ func (o *output) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func (o *output) stop(format string, args ...any) error {
-	return final("line %d: "+format, append([]any{max(1, o.line)}, args...)...)
+func (o *limitedOutput) stop(format string, args ...any) error {
+	return permanentErrorf("line %d: "+format, append([]any{max(1, o.line)}, args...)...)
 }

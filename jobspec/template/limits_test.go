@@ -8,22 +8,22 @@ import (
 	"time"
 )
 
-type harm struct{ text, want string }
+type abuseCase struct{ text, want string }
 
 // budget is a part of what templates have, so that a test that runs into its end does so soon. What is allowed has all.
-func (h harm) budget() budget {
+func (h abuseCase) budget() budget {
 	if h.want == "-" || strings.HasPrefix(h.want, "line 2") || strings.HasPrefix(h.want, "output exceeds") {
-		return budget{maxWork, maxMade}
+		return budget{maxWork, maxValueBytes}
 	}
-	return budget{maxWork / 30, maxMade / 10}
+	return budget{maxWork / 30, maxValueBytes / 10}
 }
 
-// TestNoTemplateHarmsTheAgent: what never ends, goes too deep or makes too much is stopped soon, with a reason, and without taking the memory.
-func TestNoTemplateHarmsTheAgent(t *testing.T) {
+// TestAbusiveTemplatesAreStopped: what never ends, goes too deep or makes too much is stopped soon, with a reason, and without taking the memory.
+func TestAbusiveTemplatesAreStopped(t *testing.T) {
 	nested := func(n int, open, inside, end string) string {
 		return strings.Repeat(open, n) + inside + strings.Repeat(end, n)
 	}
-	for name, c := range map[string]harm{
+	for name, c := range map[string]abuseCase{
 		"no end":                   {"a\n{{ range 1000000000000 }}{{ end }}", "line 2: the template did not finish"},
 		"no end with work":         {`{{ range 1000000000000 }}{{ print "a" }}{{ end }}`, "line 1"},
 		"no end without text":      {`{{ range 1000000000 }}` + strings.Repeat(`{{ if 0 }}{{ end }}`, 10_000) + `{{ end }}`, "did not finish"},
@@ -85,7 +85,7 @@ func TestNoTemplateHarmsTheAgent(t *testing.T) {
 			debug.FreeOSMemory()
 			runtime.ReadMemStats(&before)
 			began := time.Now()
-			got, err := within(t.Context(), c.budget(), Template{Text: c.text}, shop().World())
+			got, err := renderWithBudget(t.Context(), c.budget(), Template{Text: c.text}, shopEnvironment().World())
 			took := time.Since(began)
 			runtime.ReadMemStats(&after)
 			t.Logf("%v, %d MB: %.300v", took.Round(time.Millisecond), (after.TotalAlloc-before.TotalAlloc)>>20, err)

@@ -23,7 +23,7 @@ func TestPatterns(t *testing.T) {
 			if strings.Contains(name, "delimiters") {
 				template.Left, template.Right = "[[", "]]"
 			}
-			got, err := Render(t.Context(), template, shop().World())
+			got, err := Render(t.Context(), template, shopEnvironment().World())
 			if err != nil || string(got.Text) != want+"\n" {
 				t.Errorf("gives\n%s\n%v %v\nwant\n%s", got.Text, err, got.Missing, want)
 			}

@@ -60,32 +60,32 @@ type Missing struct {
 // Render makes the text of a template. An error is for people: it has the line and what to do, and no value that the template has read.
 // It ends soon after the context does.
 func Render(ctx context.Context, t Template, w World) (Result, error) {
-	return within(ctx, budget{work: maxWork, made: maxMade}, t, w)
+	return renderWithBudget(ctx, budget{work: maxWork, valueBytes: maxValueBytes}, t, w)
 }
 
-func within(ctx context.Context, b budget, t Template, w World) (Result, error) {
-	p, err := prepare(t)
+func renderWithBudget(ctx context.Context, b budget, t Template, w World) (Result, error) {
+	p, err := parseTemplate(t)
 	if err != nil {
 		return Result{}, err
 	}
-	r := &render{ctx: ctx, left: b, world: w, program: p, asked: map[cluster.Lookup]bool{}}
+	r := &renderer{ctx: ctx, remaining: b, environment: w, parsed: p, requested: map[cluster.Lookup]bool{}}
 	r.scratch.spend = r.spend
 	compiled, err := r.compile(t)
 	if err != nil {
 		return Result{}, err
 	}
-	out := &output{r: r}
+	out := &limitedOutput{r: r}
 	err = compiled.Execute(out, nil)
-	waits := r.unknown || len(r.missing) > 0
-	result := Result{Asked: r.order, Missing: r.missing}
+	waits := r.hasUnknown || len(r.missing) > 0
+	result := Result{Asked: r.lookups, Missing: r.missing}
 	result.Computed = w.Inspect && (p.computed || len(p.probes) > maxProbes)
-	switch fatal := (*fault)(nil); {
-	case err != nil && (!waits || errors.As(err, &fatal) && fatal.final):
+	switch fatal := (*safeError)(nil); {
+	case err != nil && (!waits || errors.As(err, &fatal) && fatal.permanent):
 		result.Unreached = r.unreached(compiled)
-		return result, explain(err)
+		return result, explainError(err)
 	case waits:
 		r.probe(compiled)
-		result.Asked, result.Ahead = r.order, r.ahead
+		result.Asked, result.Ahead = r.lookups, r.ahead
 		return result, nil
 	}
 	result.Text, result.Gaps = out.text, r.gaps
@@ -96,33 +96,33 @@ func within(ctx context.Context, b budget, t Template, w World) (Result, error) 
 	return result, nil
 }
 
-// render is one render. Nothing of it outlives Render.
-type render struct {
-	ctx     context.Context
-	world   World
-	program *program
-	left    budget
-	stack   int // of templates that use templates
-	scratch scratch
+// renderer is one render. Nothing of it outlives Render.
+type renderer struct {
+	ctx         context.Context
+	environment World
+	parsed      *parsedTemplate
+	remaining   budget
+	stack       int // of templates that use templates
+	scratch     scratch
 
-	asked   map[cluster.Lookup]bool
-	order   []cluster.Lookup // asked, in the order of the template
-	unknown bool             // one of them is to be looked up
-	missing []Missing
-	ahead   []Missing
-	gaps    []string
-	probing bool // what is asked for now may never be: nobody waits for it
+	requested  map[cluster.Lookup]bool
+	lookups    []cluster.Lookup // asked, in the order of the template
+	hasUnknown bool             // one of them is to be looked up
+	missing    []Missing
+	ahead      []Missing
+	gaps       []string
+	probing    bool // what is asked for now may never be: nobody waits for it
 }
 
-// ask is what a lookup has found, nil while that is not known.
-func (r *render) ask(l cluster.Lookup) *cluster.Found {
-	if !r.asked[l] {
-		r.asked[l] = true
-		r.order = append(r.order, l)
+// lookup is what a lookup has found, nil while that is not known.
+func (r *renderer) lookup(l cluster.Lookup) *cluster.Found {
+	if !r.requested[l] {
+		r.requested[l] = true
+		r.lookups = append(r.lookups, l)
 	}
-	found, known := r.world.Find(l)
+	found, known := r.environment.Find(l)
 	if !known {
-		r.unknown = r.unknown || !r.probing
+		r.hasUnknown = r.hasUnknown || !r.probing
 		return nil
 	}
 	if found == nil {
@@ -131,18 +131,18 @@ func (r *render) ask(l cluster.Lookup) *cluster.Found {
 	return found
 }
 
-// find is what a lookup has found, nil while that is not known. Where the task may not read it, that is waited for.
-func (r *render) find(l cluster.Lookup) *cluster.Found {
-	found := r.ask(l)
+// lookupOrWait is what a lookup has found, nil while that is not known. Where the task may not read it, that is waited for.
+func (r *renderer) lookupOrWait(l cluster.Lookup) *cluster.Found {
+	found := r.lookup(l)
 	if found != nil && found.Refused != "" {
-		r.wait(l, refused(l, found))
+		r.addMissing(l, forbiddenMessage(l, found))
 		return nil
 	}
 	return found
 }
 
-// wait says that there is no text until the lookup finds something else.
-func (r *render) wait(l cluster.Lookup, why string, items ...string) {
+// addMissing says that there is no text until the lookup finds something else.
+func (r *renderer) addMissing(l cluster.Lookup, why string, items ...string) {
 	for _, m := range slices.Concat(r.missing, r.ahead) {
 		if m.Lookup == l && m.Why == why {
 			return
@@ -156,22 +156,22 @@ func (r *render) wait(l cluster.Lookup, why string, items ...string) {
 }
 
 // compile gives the program the functions that it calls.
-func (r *render) compile(t Template) (*template.Template, error) {
+func (r *renderer) compile(t Template) (*template.Template, error) {
 	functions := template.FuncMap{
-		functionOut:   r.out,
-		functionField: r.field,
+		functionOut:   r.checkOutput,
+		functionField: r.checkField,
 		functionEnter: r.enter,
 		functionLeave: r.leave,
 	}
-	for _, call := range r.program.calls {
-		f, whole := r.function(call.name)
+	for _, call := range r.parsed.calls {
+		f, fullName := r.lookupFunction(call.name)
 		if f == nil {
 			if isBuiltin(call.name) {
 				continue
 			}
 			return nil, unknownFunction(call)
 		}
-		functions[call.name] = r.guard(call.name, whole, f)
+		functions[call.name] = r.wrapFunction(call.name, fullName, f)
 	}
 	compiled := template.New(mainName).Funcs(functions)
 	if t.Strict {
@@ -179,9 +179,9 @@ func (r *render) compile(t Template) (*template.Template, error) {
 	} else {
 		compiled.Option("missingkey=zero")
 	}
-	for name, tree := range r.program.trees {
+	for name, tree := range r.parsed.trees {
 		if _, err := compiled.AddParseTree(name, tree); err != nil {
-			return nil, explain(err)
+			return nil, explainError(err)
 		}
 	}
 	return compiled, nil
@@ -189,9 +189,9 @@ func (r *render) compile(t Template) (*template.Template, error) {
 
 // probe evaluates, of all places of the template that read something, those that say by themselves what. So what stands inside a block that
 // waits for something else is asked for together with that.
-func (r *render) probe(t *template.Template) {
+func (r *renderer) probe(t *template.Template) {
 	r.probing = true
-	for i, pipe := range r.program.probes {
+	for i, pipe := range r.parsed.probes {
 		if i == maxProbes || r.ctx.Err() != nil {
 			return
 		}
@@ -204,34 +204,34 @@ func (r *render) probe(t *template.Template) {
 }
 
 // enter and leave stand at the ends of templates that others use.
-func (r *render) enter() (string, error) {
-	if r.stack += useSteps + r.program.blocks; r.stack > maxStack {
-		return "", final("templates are nested too deeply: one calls itself endlessly")
+func (r *renderer) enter() (string, error) {
+	if r.stack += templateCallSteps + r.parsed.blockDepth; r.stack > maxStack {
+		return "", permanentErrorf("templates are nested too deeply: one calls itself endlessly")
 	}
-	return "", r.spend(useSteps)
+	return "", r.spend(templateCallSteps)
 }
 
-func (r *render) leave() string {
-	r.stack -= useSteps + r.program.blocks
+func (r *renderer) leave() string {
+	r.stack -= templateCallSteps + r.parsed.blockDepth
 	return ""
 }
 
-// field lets a field through that can be printed, and notes one that is not there.
-func (r *render) field(at int, v any) (any, error) {
+// checkField lets a field through that can be printed, and notes one that is not there.
+func (r *renderer) checkField(at int, v any) (any, error) {
 	if i, is := v.(item); v == nil || is && i.parent == nil {
-		if gap := r.program.shown[at]; !slices.Contains(r.gaps, gap) && len(r.gaps) < maxGaps {
-			r.gaps = append(r.gaps, gap)
+		if message := r.parsed.gapMessages[at]; !slices.Contains(r.gaps, message) && len(r.gaps) < maxGaps {
+			r.gaps = append(r.gaps, message)
 		}
 	}
-	return r.out(v)
+	return r.checkOutput(v)
 }
 
 // maxGaps is how many fields are named that are not there.
 const maxGaps = 10
 
-// out lets a value through that can be printed.
-func (r *render) out(v any) (any, error) {
-	size, err := weigh(v)
+// checkOutput lets a value through that can be printed.
+func (r *renderer) checkOutput(v any) (any, error) {
+	size, err := estimateSize(v)
 	if err == nil {
 		err = r.spend(size / 100)
 	}
@@ -239,7 +239,7 @@ func (r *render) out(v any) (any, error) {
 		return nil, err
 	}
 	if size > maxOutput {
-		return nil, final("a printed value exceeds the limit of %d MB", maxOutput>>20)
+		return nil, permanentErrorf("a printed value exceeds the limit of %d MB", maxOutput>>20)
 	}
 	return v, nil
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// world is all that a test's templates can see.
-type world struct {
+// fakeEnvironment is all that a test's templates can see.
+type fakeEnvironment struct {
 	env       map[string]string
 	files     map[string]string
 	variables []*cluster.Variable
@@ -22,7 +22,7 @@ type world struct {
 	unknown   bool              // nothing was looked up yet
 }
 
-func (w *world) World() World {
+func (w *fakeEnvironment) World() World {
 	return World{
 		Env: func(name string) (string, bool) { value, has := w.env[name]; return value, has },
 		File: func(path string) ([]byte, error) {
@@ -36,7 +36,7 @@ func (w *world) World() World {
 	}
 }
 
-func (w *world) find(l cluster.Lookup) (*cluster.Found, bool) {
+func (w *fakeEnvironment) find(l cluster.Lookup) (*cluster.Found, bool) {
 	if w.unknown {
 		return nil, false
 	}
@@ -72,13 +72,13 @@ func variableOf(path string, items ...string) *cluster.Variable {
 	return v
 }
 
-// shop is what the templates of testdata see.
-func shop() *world {
+// shopEnvironment is what the templates of testdata see.
+func shopEnvironment() *fakeEnvironment {
 	web := variableOf("nomad/jobs/web", "user", "ann", "password", "geheim")
 	db := variableOf("kv/db", "password", "1234")
 	db.ModifyIndex = 7
 	one, two := cluster.ID{1}, cluster.ID{2}
-	return &world{
+	return &fakeEnvironment{
 		env:   map[string]string{"PORT": "8080", "EMPTY": "", "attr.unique.network.ip-address": "10.0.0.9", "node.unique.name": "two"},
 		files: map[string]string{"local/ca.pem": "CA"},
 		variables: []*cluster.Variable{
@@ -112,7 +112,7 @@ func TestFunctions(t *testing.T) {
 				t.Fatalf("%s:%d: no =>", name, i+1)
 			}
 			want = strings.NewReplacer(`\n`, "\n", "█", " ").Replace(want)
-			got, err := Render(t.Context(), Template{Text: source}, shop().World())
+			got, err := Render(t.Context(), Template{Text: source}, shopEnvironment().World())
 			text := string(got.Text)
 			if err != nil {
 				text = "error: " + err.Error()
@@ -134,7 +134,7 @@ func TestFunctions(t *testing.T) {
 
 // TestGaps: what is to be printed and is not there is named, and what a template only asks for is not.
 func TestGaps(t *testing.T) {
-	w := &world{variables: []*cluster.Variable{variableOf("db", "user", "ann", "empty", "")}}
+	w := &fakeEnvironment{variables: []*cluster.Variable{variableOf("db", "user", "ann", "empty", "")}}
 	for text, want := range map[string]string{
 		`{{ with nomadVar "db" }}{{ .user }}{{ .empty }}{{ end }}`:                                            "",
 		"{{ with nomadVar \"db\" }}\n{{ .passwort }}{{ end }}":                                                "line 2: no value for .passwort",

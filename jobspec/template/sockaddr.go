@@ -10,7 +10,7 @@ import (
 func sockaddr(words ...string) (string, error) {
 	text, err := address.Parse("{{ " + strings.Join(words, " ") + " }}")
 	if err != nil {
-		return "", complain("sockaddr: expected a go-sockaddr expression, such as GetPrivateIP")
+		return "", safeErrorf("sockaddr: expected a go-sockaddr expression, such as GetPrivateIP")
 	}
 	return text, nil
 }

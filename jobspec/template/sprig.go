@@ -10,66 +10,66 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// sprigs are sprig's functions. The table is made when a template first needs one, and never changes.
-var sprigs = sync.OnceValue(func() map[string]any {
+// sprigFunctions are sprig's functions. The table is made when a template first needs one, and never changes.
+var sprigFunctions = sync.OnceValue(func() map[string]any {
 	all := sprig.TxtFuncMap()
-	for name := range deniedSprigs {
+	for name := range deniedSprigFunctions {
 		delete(all, name)
 	}
 	return all
 })
 
-// deniedSprigs ask the agent's machine, not the task's, or give something else at each render, so that each would restart the task.
-var deniedSprigs = map[string]string{
+// deniedSprigFunctions ask the agent's machine, not the task's, or give something else at each render, so that each would restart the task.
+var deniedSprigFunctions = map[string]string{
 	"env":           "use env to read the task's environment",
 	"expandenv":     "use env to read the task's environment",
 	"getHostByName": "use service or nomadService to get service addresses",
-	"randAlpha":     randomly,
-	"randAlphaNum":  randomly,
-	"randAscii":     randomly,
-	"randBytes":     randomly,
-	"randNumeric":   randomly,
+	"randAlpha":     randomAdvice,
+	"randAlphaNum":  randomAdvice,
+	"randAscii":     randomAdvice,
+	"randBytes":     randomAdvice,
+	"randNumeric":   randomAdvice,
 	"uuidv4":        "use env \"NOMAD_ALLOC_ID\", which is unique and stable",
 }
 
-const randomly = "its result would change on every render: store a random value in a variable and read that"
+const randomAdvice = "its result would change on every render: store a random value in a variable and read that"
 
 // sprig is the function of that name without its prefix, nil if there is none.
-func (r *render) sprig(name string) any {
+func (r *renderer) sprig(name string) any {
 	switch name {
 	case "now":
-		return func() time.Time { return r.world.Now }
+		return func() time.Time { return r.environment.Now }
 	case "ago":
 		return r.ago
 	case "fail":
-		return func(text string) (string, error) { return "", complain("%s", r.redact(text)) }
+		return func(text string) (string, error) { return "", safeErrorf("%s", r.redact(text)) }
 	}
-	if why := deniedSprigs[name]; why != "" {
-		return refuse(name, why)
+	if why := deniedSprigFunctions[name]; why != "" {
+		return deniedFunction(name, why)
 	}
-	return sprigs()[name]
+	return sprigFunctions()[name]
 }
 
-func (r *render) ago(then any) string {
+func (r *renderer) ago(then any) string {
 	t, ok := then.(time.Time)
 	if !ok {
-		seconds, ok := as(then, typeInt)
+		seconds, ok := convertArg(then, typeInt)
 		if !ok {
 			return "0s"
 		}
 		t = time.Unix(seconds.Int(), 0)
 	}
-	return r.world.Now.Sub(t).Round(time.Second).String()
+	return r.environment.Now.Sub(t).Round(time.Second).String()
 }
 
 // redact takes the values of variables out of a text that a template has a part in, and that people are to read.
-func (r *render) redact(text string) string {
+func (r *renderer) redact(text string) string {
 	var values []string
-	for _, l := range r.order {
+	for _, l := range r.lookups {
 		if l.Kind != cluster.LookupVariable && l.Kind != cluster.LookupVariables {
 			continue
 		}
-		if found, known := r.world.Find(l); known && found != nil {
+		if found, known := r.environment.Find(l); known && found != nil {
 			for _, v := range found.Variables {
 				for _, value := range v.Items {
 					if value != "" && value == text || len(value) >= 4 {

@@ -36,14 +36,14 @@ type moment int64
 func (m moment) Time() time.Time { return time.Unix(0, int64(m)).UTC() }
 func (m moment) String() string  { return m.Time().String() }
 
-func describe(v *cluster.Variable) metadata {
+func metadataOf(v *cluster.Variable) metadata {
 	return metadata{v.Namespace, v.Path, v.CreateIndex, v.ModifyIndex, moment(v.CreateTime), moment(v.ModifyTime)}
 }
 
 func (m metadata) String() string { return m.Path }
 
 func itemsOf(v *cluster.Variable) items {
-	parent := &variable{metadata: describe(v), Items: make(items, len(v.Items))}
+	parent := &variable{metadata: metadataOf(v), Items: make(items, len(v.Items))}
 	for key, value := range v.Items {
 		parent.Items[key] = item{key, value, parent}
 	}

@@ -13,8 +13,8 @@ import (
 )
 
 // Comments are the doc comments of the structs in a folder ("Job") and of their fields ("Job.ID"), each in one line.
-func Comments(folder string) (map[string]string, error) {
-	files, err := filepath.Glob(filepath.Join(folder, "*.go"))
+func Comments(dir string) (map[string]string, error) {
+	files, err := filepath.Glob(filepath.Join(dir, "*.go"))
 	if err != nil {
 		return nil, err
 	}
@@ -43,12 +43,12 @@ func Comments(folder string) (map[string]string, error) {
 }
 
 func collect(comments map[string]string, named *ast.TypeSpec, doc *ast.CommentGroup) {
-	noun, ok := named.Type.(*ast.StructType)
+	structType, ok := named.Type.(*ast.StructType)
 	if !ok {
 		return
 	}
 	comments[named.Name.Name] = oneLine(doc.Text())
-	for _, field := range noun.Fields.List {
+	for _, field := range structType.Fields.List {
 		text := field.Doc.Text()
 		if text == "" {
 			text = field.Comment.Text()

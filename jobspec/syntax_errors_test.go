@@ -8,8 +8,8 @@ import (
 	"github.com/cluster/cluster/jobspec"
 )
 
-// TestMistakes reads what people write by mistake: "=== NAME", a file, "---", and what is said of it.
-func TestMistakes(t *testing.T) {
+// TestSyntaxErrorMessages reads what people write by mistake: "=== NAME", a file, "---", and what is said of it.
+func TestSyntaxErrorMessages(t *testing.T) {
 	const path = "testdata/mistakes.txt"
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -28,7 +28,7 @@ func TestMistakes(t *testing.T) {
 		}
 		have.WriteString("=== " + name + "\n" + file + "---\n" + err.Error() + "\n\n")
 	}
-	compare(t, path, []byte(strings.TrimRight(have.String(), "\n")+"\n"))
+	compareGolden(t, path, []byte(strings.TrimRight(have.String(), "\n")+"\n"))
 }
 
 func TestKind(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 // Declared are the names of the variables that a job file declares, in order; of a file that cannot be read there are none.
 func Declared(f File) []string {
 	names := map[string]bool{}
-	content, _ := content(f, rootSchema)
+	content, _ := partialContent(f, rootSchema)
 	if content == nil {
 		return nil
 	}
@@ -31,7 +31,7 @@ func Declared(f File) []string {
 
 // Assigned are the names of the variables that a file of values gives one, in order; of a file that cannot be read there are none.
 func Assigned(f File) []string {
-	_, rest := content(f, &hcl.BodySchema{})
+	_, rest := partialContent(f, &hcl.BodySchema{})
 	if rest == nil {
 		return nil
 	}
@@ -39,8 +39,8 @@ func Assigned(f File) []string {
 	return slices.Sorted(maps.Keys(attributes))
 }
 
-// content is what of a file's body fits the schema, and the rest; nil if it is no HCL.
-func content(f File, schema *hcl.BodySchema) (*hcl.BodyContent, hcl.Body) {
+// partialContent is what of a file's body fits the schema, and the rest; nil if it is no HCL.
+func partialContent(f File, schema *hcl.BodySchema) (*hcl.BodyContent, hcl.Body) {
 	p := &parser{config: Config{File: f}, files: map[string][]byte{}}
 	body := p.parse(f)
 	if body == nil {
@@ -55,7 +55,7 @@ func content(f File, schema *hcl.BodySchema) (*hcl.BodyContent, hcl.Body) {
 func Values(files []File) string {
 	files = slices.Clone(files)
 	for i := range files {
-		files[i], _ = readable(files[i])
+		files[i], _ = decodeFile(files[i])
 	}
 	if len(files) == 1 {
 		return strings.TrimRight(string(files[0].Text), "\n") + "\n"
@@ -63,7 +63,7 @@ func Values(files []File) string {
 	var texts []string
 	taken := map[string]bool{}
 	for _, f := range slices.Backward(files) {
-		text := values(f, taken)
+		text := formatValues(f, taken)
 		texts = append(texts, text)
 		for _, name := range Assigned(f) {
 			taken[name] = true
@@ -73,9 +73,9 @@ func Values(files []File) string {
 	return strings.Join(texts, "")
 }
 
-// values are those of a file that are not taken, in its order.
-func values(f File, taken map[string]bool) string {
-	_, rest := content(f, &hcl.BodySchema{})
+// formatValues are those of a file that are not taken, in its order.
+func formatValues(f File, taken map[string]bool) string {
+	_, rest := partialContent(f, &hcl.BodySchema{})
 	if rest == nil {
 		return ""
 	}
@@ -83,7 +83,7 @@ func values(f File, taken map[string]bool) string {
 	p.root = newScope()
 	var b strings.Builder
 	attributes, _ := rest.JustAttributes()
-	for _, attr := range inOrder(attributes) {
+	for _, attr := range inSourceOrder(attributes) {
 		if taken[attr.Name] {
 			continue
 		}

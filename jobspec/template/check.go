@@ -9,7 +9,7 @@ import (
 
 // SecretPath is the path of the variable that stands for what Vault has at a path, for the secret blocks of jobs that were written for Vault.
 func SecretPath(text string) (string, error) {
-	path, onDemand, err := new(render).secretPath(text)
+	path, onDemand, err := new(renderer).secretPath(text)
 	if err == nil && onDemand {
 		err = fmt.Errorf("secret %q: Vault's dynamic secrets are not supported: store a static value in a variable and read that path", text)
 	}
@@ -18,16 +18,16 @@ func SecretPath(text string) (string, error) {
 
 // Check says what is wrong with a template whatever it reads: it does not parse, or calls what there is not.
 func Check(t Template) error {
-	p, err := prepare(t)
+	p, err := parseTemplate(t)
 	if err != nil {
 		return err
 	}
 	for _, call := range p.calls {
-		if instead := denied[call.name]; instead != "" {
-			return fmt.Errorf("%s is not available in templates: %s", call.name, instead)
+		if advice := deniedFunctions[call.name]; advice != "" {
+			return fmt.Errorf("%s is not available in templates: %s", call.name, advice)
 		}
 	}
-	r := &render{ctx: context.Background(), program: p, asked: map[cluster.Lookup]bool{}}
+	r := &renderer{ctx: context.Background(), parsed: p, requested: map[cluster.Lookup]bool{}}
 	_, err = r.compile(t)
 	return err
 }

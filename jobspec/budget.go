@@ -20,12 +20,12 @@ const (
 	maxExponent = 1100      // of a number, in bits: a little more than a float64 holds
 )
 
-var errTooMuch = fmt.Errorf("the expressions in this file produce more than %d MB of values; use smaller lists and strings", maxWork>>20)
+var errValueBudget = fmt.Errorf("the expressions in this file produce more than %d MB of values; use smaller lists and strings", maxWork>>20)
 
 var errTooManySteps = fmt.Errorf("the loops in this file take more than %d million steps; make them shorter", maxSteps/1_000_000)
 
-// metered is an expression whose every value is paid for.
-type metered struct {
+// meteredExpr is an expression whose every value is paid for.
+type meteredExpr struct {
 	hclsyntax.Expression
 	parser  *parser
 	steps   int  // syntax nodes, if it is the body of a loop
@@ -37,7 +37,7 @@ func (r *resolver) instrument(node hclsyntax.Node) hcl.Diagnostics {
 	switch n := node.(type) {
 	case *hclsyntax.LiteralValueExpr:
 		if err := checkNumber(n.Val); err != nil {
-			return hcl.Diagnostics{tooMuch(n.SrcRange, "Number out of range", err.Error())}
+			return hcl.Diagnostics{limitError(n.SrcRange, "Number out of range", err.Error())}
 		}
 	case *hclsyntax.TemplateExpr:
 		for i := range n.Parts {
@@ -69,15 +69,15 @@ func (r *resolver) instrument(node hclsyntax.Node) hcl.Diagnostics {
 
 func (r *resolver) meter(e hclsyntax.Expression) hclsyntax.Expression {
 	switch e.(type) {
-	case *metered, *hclsyntax.LiteralValueExpr:
+	case *meteredExpr, *hclsyntax.LiteralValueExpr:
 		return e
 	}
-	return &metered{Expression: e, parser: r.parser}
+	return &meteredExpr{Expression: e, parser: r.parser}
 }
 
 func (r *resolver) meterOperand(e hclsyntax.Expression) hclsyntax.Expression {
 	e = r.meter(e)
-	if m, ok := e.(*metered); ok {
+	if m, ok := e.(*meteredExpr); ok {
 		m.operand = true
 	}
 	return e
@@ -86,7 +86,7 @@ func (r *resolver) meterOperand(e hclsyntax.Expression) hclsyntax.Expression {
 // meterBody also charges for the size of an expression, which can be large although its value is small.
 func (r *resolver) meterBody(e hclsyntax.Expression) hclsyntax.Expression {
 	e = r.meter(e)
-	if m, ok := e.(*metered); ok && m.steps == 0 {
+	if m, ok := e.(*meteredExpr); ok && m.steps == 0 {
 		hclsyntax.VisitAll(m.Expression, func(hclsyntax.Node) hcl.Diagnostics {
 			m.steps++
 			return nil
@@ -96,13 +96,13 @@ func (r *resolver) meterBody(e hclsyntax.Expression) hclsyntax.Expression {
 }
 
 // Value implements hcl.Expression.
-func (m *metered) Value(ctx *hcl.EvalContext) (cty.Value, hcl.Diagnostics) {
+func (m *meteredExpr) Value(ctx *hcl.EvalContext) (cty.Value, hcl.Diagnostics) {
 	p := m.parser
 	if p.steps += m.steps; p.steps > maxSteps {
-		return m.refuse(errTooManySteps)
+		return m.fail(errTooManySteps)
 	}
 	if p.budget < 0 {
-		return m.refuse(errTooMuch)
+		return m.fail(errValueBudget)
 	}
 	value, diags := m.Expression.Value(ctx)
 	if diags.HasErrors() {
@@ -117,13 +117,13 @@ func (m *metered) Value(ctx *hcl.EvalContext) (cty.Value, hcl.Diagnostics) {
 		err = checkOperand(value)
 	}
 	if err != nil {
-		return m.refuse(err)
+		return m.fail(err)
 	}
 	return value, diags
 }
 
-func (m *metered) refuse(err error) (cty.Value, hcl.Diagnostics) {
-	return cty.DynamicVal, hcl.Diagnostics{tooMuch(m.Range(), "Expression too large", err.Error())}
+func (m *meteredExpr) fail(err error) (cty.Value, hcl.Diagnostics) {
+	return cty.DynamicVal, hcl.Diagnostics{limitError(m.Range(), "Expression too large", err.Error())}
 }
 
 // charge takes the cost of a value from the budget. It walks no further than the budget reaches: values share their
@@ -147,7 +147,7 @@ func (p *parser) chargeAt(value cty.Value, depth int) error {
 			return errTooDeep
 		}
 		if value.Type().IsTupleType() { // whoever makes a list of it compares the type of each element with that of each
-			if err := p.spend(times(value.LengthInt(), value.LengthInt()) / 16); err != nil {
+			if err := p.spend(saturatingMul(value.LengthInt(), value.LengthInt()) / 16); err != nil {
 				return err
 			}
 		}
@@ -168,7 +168,7 @@ func (p *parser) spend(cost int) error {
 	}
 	if cost > p.budget {
 		p.budget = -1
-		return errTooMuch
+		return errValueBudget
 	}
 	p.budget -= cost
 	return nil

@@ -10,7 +10,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-func names(asked []cluster.Lookup) string {
+func formatLookups(asked []cluster.Lookup) string {
 	var all []string
 	for _, l := range asked {
 		all = append(all, string(l.Kind)+":"+l.Name)
@@ -19,8 +19,8 @@ func names(asked []cluster.Lookup) string {
 	return strings.Join(all, " ")
 }
 
-// TestOnePassAsksForAll: what a template reads is asked for at once, also where it stands inside something that is not known yet.
-func TestOnePassAsksForAll(t *testing.T) {
+// TestOnePassRequestsAllLookups: what a template reads is asked for at once, also where it stands inside something that is not known yet.
+func TestOnePassRequestsAllLookups(t *testing.T) {
 	for text, want := range map[string]string{
 		`{{ with nomadVar "a" }}{{ with secret "kv/data/b" }}{{ .Data.data.x }}{{ end }}{{ range service "c" }}{{ end }}{{ end }}`: "service:c variable:a variable:kv/b",
 		`{{ if keyExists "a/b" }}{{ key "c" }}{{ else }}{{ key (print "d" (env "PORT")) }}{{ end }}`:                               "variable:a variable:a/b variable:c variable:d8080",
@@ -30,26 +30,26 @@ func TestOnePassAsksForAll(t *testing.T) {
 		`{{ define "t" }}{{ with key . }}{{ key "b" }}{{ end }}{{ end }}{{ template "t" "a" }}`:                                    "variable:a variable:b",
 		`{{ ls "a" }}{{ tree "b/" }}{{ secrets "kv" }}{{ nomadVarList "c" }}{{ nodes }}`:                                           "nodes: paths:c paths:kv/ variables:a variables:b",
 	} {
-		w := shop()
+		w := shopEnvironment()
 		w.unknown = true
 		got, err := Render(t.Context(), Template{Text: text}, w.World())
-		if err != nil || got.Text != nil || len(got.Missing) > 0 || names(got.Asked) != want {
-			t.Errorf("%s\n asks for %s, want %s (%q, %v, %v)", text, names(got.Asked), want, got.Text, got.Missing, err)
+		if err != nil || got.Text != nil || len(got.Missing) > 0 || formatLookups(got.Asked) != want {
+			t.Errorf("%s\n asks for %s, want %s (%q, %v, %v)", text, formatLookups(got.Asked), want, got.Text, got.Missing, err)
 		}
 	}
 }
 
-// TestATextDependsOnWhatItReads: once there is a text, nothing else is watched for it.
-func TestATextDependsOnWhatItReads(t *testing.T) {
+// TestOutputDependsOnlyOnExecutedLookups: once there is a text, nothing else is watched for it.
+func TestOutputDependsOnlyOnExecutedLookups(t *testing.T) {
 	text := `{{ if keyExists "app/config/none" }}{{ key "other" }}{{ end }}{{ key "app/config/port" }}`
-	got, err := Render(t.Context(), Template{Text: text}, shop().World())
-	if want := "variable:app/config variable:app/config/none"; err != nil || string(got.Text) != "80" || names(got.Asked) != want {
-		t.Errorf("gives %q and depends on %s, want %s (%v)", got.Text, names(got.Asked), want, err)
+	got, err := Render(t.Context(), Template{Text: text}, shopEnvironment().World())
+	if want := "variable:app/config variable:app/config/none"; err != nil || string(got.Text) != "80" || formatLookups(got.Asked) != want {
+		t.Errorf("gives %q and depends on %s, want %s (%v)", got.Text, formatLookups(got.Asked), want, err)
 	}
 }
 
-// TestWhatIsMissingIsWaitedFor, and said with how to put it. Functions that take an answer for "none" do not wait.
-func TestWhatIsMissingIsWaitedFor(t *testing.T) {
+// TestMissingValuesAreAwaited, and said with how to put it. Functions that take an answer for "none" do not wait.
+func TestMissingValuesAreAwaited(t *testing.T) {
 	for text, want := range map[string]string{
 		`{{ with nomadVar "nomad/jobs/api" }}{{ .user }}{{ if .tls }}{{ .key | toUpper }}{{ end }}{{ end }}`: `variable "nomad/jobs/api" does not exist: cluster var put nomad/jobs/api user=VALUE tls=VALUE key=VALUE`,
 		`{{ nomadVar "a@ops" }}`: `variable "a" in namespace "ops" does not exist: cluster var put -namespace ops a KEY=VALUE`,
@@ -68,7 +68,7 @@ func TestWhatIsMissingIsWaitedFor(t *testing.T) {
 		`{{ service "barred" }}`:                                         `the task may not read service "barred": the policy web lacks read`,
 		`{{ ls "none" }}{{ tree "none" }}{{ service "none" }}{{ keyExists "none" }}{{ secrets "none" }}{{ nomadVarList "none" }}{{ nomadVarExists "none" }}`: "",
 	} {
-		w := shop()
+		w := shopEnvironment()
 		w.refused = map[string]string{"barred": "the policy web lacks read"}
 		got, err := Render(t.Context(), Template{Text: text}, w.World())
 		var why []string
@@ -83,18 +83,18 @@ func TestWhatIsMissingIsWaitedFor(t *testing.T) {
 
 func TestStrict(t *testing.T) {
 	text := "{{ with secret \"kv/db\" }}\n{{ .Data.nothing }}{{ end }}"
-	got, err := Render(t.Context(), Template{Text: text}, shop().World())
+	got, err := Render(t.Context(), Template{Text: text}, shopEnvironment().World())
 	if err != nil || string(got.Text) != "\n<no value>" {
 		t.Errorf("gives %q, %v", got.Text, err)
 	}
-	got, err = Render(t.Context(), Template{Text: text, Strict: true}, shop().World())
-	if want := `line 2: key "nothing" not found (at .Data.nothing)`; err == nil || err.Error() != want || names(got.Asked) != "variable:kv/db" {
+	got, err = Render(t.Context(), Template{Text: text, Strict: true}, shopEnvironment().World())
+	if want := `line 2: key "nothing" not found (at .Data.nothing)`; err == nil || err.Error() != want || formatLookups(got.Asked) != "variable:kv/db" {
 		t.Errorf("gives %q, %v, and depends on %v, want %s", got.Text, err, got.Asked, want)
 	}
 }
 
-// TestErrorsHaveNoValues: whatever a template does with a secret, the error does not tell it.
-func TestErrorsHaveNoValues(t *testing.T) {
+// TestErrorsOmitValues: whatever a template does with a secret, the error does not tell it.
+func TestErrorsOmitValues(t *testing.T) {
 	for _, expression := range []string{
 		`range .`, `parseInt .`, `parseBool .`, `parseFloat .`, `parseJSON .`, `parseYAML .`, `base64Decode .`, `add 1 .`, `index . .`, `index (list 1) .`, `slice . 1 99`,
 		`fail .`, `eq 1 .`, `eq (list 1) .`, `printf "%d" . | parseInt`, `loop .`, `regexMatch (print "(" .) "a"`, `atoi . | index (list 1)`, `semver .`, `file .`, `sockaddr .`,
@@ -106,7 +106,7 @@ func TestErrorsHaveNoValues(t *testing.T) {
 			end = "{{ end }}"
 		}
 		text := `{{ with (nomadVar "nomad/jobs/web").password.Value }}{{ ` + expression + ` }}` + end + `{{ end }}`
-		_, err := Render(t.Context(), Template{Text: text}, shop().World())
+		_, err := Render(t.Context(), Template{Text: text}, shopEnvironment().World())
 		if err != nil && strings.Contains(err.Error(), "geheim") {
 			t.Errorf("%s: %v", expression, err)
 		}
@@ -116,7 +116,7 @@ func TestErrorsHaveNoValues(t *testing.T) {
 	}
 }
 
-func TestErrorsSayWhereAndWhat(t *testing.T) {
+func TestErrorMessages(t *testing.T) {
 	for text, want := range map[string]string{
 		"a\n{{ if true }}\nb": "line 3: a block is not closed: {{ end }} is missing",
 		"a\n{{ end }}":        "line 2: unexpected {{ end }} without an open block",
@@ -131,40 +131,40 @@ func TestErrorsSayWhereAndWhat(t *testing.T) {
 		"{{ with nomadVar \"nomad/jobs/web\" }}{{ if eq .user \"ann\" }}{{ end }}{{ end }}": "line 1: eq compares only strings and numbers: use .Value for the string of an item (at eq .user \"ann\")",
 		"{{ define \"a\" }}\n{{ nothing }}{{ end }}":                                        `line 2: unknown function "nothing"`,
 	} {
-		if _, err := Render(t.Context(), Template{Text: text}, shop().World()); err == nil || err.Error() != want {
+		if _, err := Render(t.Context(), Template{Text: text}, shopEnvironment().World()); err == nil || err.Error() != want {
 			t.Errorf("%s\n says %v\n want %s", text, err, want)
 		}
 	}
 }
 
-// TestTextsOfOtherMachines: an editor's mark at the head goes, line ends and bytes that are no UTF-8 stay as they are.
-func TestTextsOfOtherMachines(t *testing.T) {
+// TestBOMIsRemovedAndOtherBytesKept: an editor's mark at the head goes, line ends and bytes that are no UTF-8 stay as they are.
+func TestBOMIsRemovedAndOtherBytesKept(t *testing.T) {
 	text := "\ufeffa={{ env \"PORT\" }}\r\n{{ if true -}}\r\nb\r\n{{- end }}\r\n\xe4\x00\r\n"
-	got, err := Render(t.Context(), Template{Text: text}, shop().World())
+	got, err := Render(t.Context(), Template{Text: text}, shopEnvironment().World())
 	if want := "a=8080\r\nb\r\n\xe4\x00\r\n"; err != nil || string(got.Text) != want {
 		t.Errorf("gives %q, %v, want %q", got.Text, err, want)
 	}
-	if got, err := Render(t.Context(), Template{}, shop().World()); err != nil || got.Text == nil || len(got.Text) > 0 {
+	if got, err := Render(t.Context(), Template{}, shopEnvironment().World()); err != nil || got.Text == nil || len(got.Text) > 0 {
 		t.Errorf("nothing gives %q, %v", got.Text, err)
 	}
 }
 
-func TestAnEndedContextEndsARender(t *testing.T) {
+func TestCanceledContextStopsRender(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := Render(ctx, Template{Text: `{{ range 1000000 }}{{ end }}`}, shop().World()); err == nil || !strings.Contains(err.Error(), "took too long") {
+	if _, err := Render(ctx, Template{Text: `{{ range 1000000 }}{{ end }}`}, shopEnvironment().World()); err == nil || !strings.Contains(err.Error(), "took too long") {
 		t.Errorf("says %v", err)
 	}
 }
 
-func TestManyAtOnce(t *testing.T) {
-	world := shop().World()
+func TestConcurrentRenders(t *testing.T) {
+	environment := shopEnvironment().World()
 	text := `{{ scratch.Set "a" 1 }}{{ range service "db" }}{{ .Port | add 1 }}{{ end }}{{ list 1 | uniq }}{{ with nomadVar "nomad/jobs/web" }}{{ toYAML . }}{{ end }}`
 	var group sync.WaitGroup
 	for range 8 {
 		group.Go(func() {
 			for range 50 {
-				if got, err := Render(t.Context(), Template{Text: text}, world); err != nil || string(got.Text) != "5433[1]password: geheim\nuser: ann" {
+				if got, err := Render(t.Context(), Template{Text: text}, environment); err != nil || string(got.Text) != "5433[1]password: geheim\nuser: ann" {
 					t.Errorf("gives %q, %v", got.Text, err)
 				}
 			}

@@ -25,7 +25,7 @@ const (
 // bcrypt is the function bcrypt(text, [cost]). Its salt is drawn by chance: each time the job is another.
 func (p *parser) bcrypt() function.Function {
 	if p.config.Random == nil {
-		return refusal("bcrypt is not supported here: the same file must always produce the same job")
+		return failingFunc("bcrypt is not supported here: the same file must always produce the same job")
 	}
 	return function.New(&function.Spec{
 		Params:   []function.Parameter{{Name: "text", Type: cty.String}},
@@ -61,16 +61,16 @@ func (p *parser) rsaDecrypt() function.Function {
 			if err := p.spend(decryptCost); err != nil {
 				return cty.NilVal, err
 			}
-			sealed, err := base64.StdEncoding.DecodeString(args[0].AsString())
+			ciphertext, err := base64.StdEncoding.DecodeString(args[0].AsString())
 			if err != nil {
 				return cty.NilVal, errors.New("the ciphertext is not base64")
 			}
-			key, err := privateKey(args[1].AsString())
+			key, err := parseRSAKey(args[1].AsString())
 			if err != nil {
 				return cty.NilVal, err
 			}
 			//lint:ignore SA1019 it is what the function of the language takes, and nobody can ask it again and again
-			text, err := rsa.DecryptPKCS1v15(nil, key, sealed)
+			text, err := rsa.DecryptPKCS1v15(nil, key, ciphertext)
 			if err != nil {
 				return cty.NilVal, errors.New("the ciphertext was not encrypted with this key")
 			}
@@ -79,8 +79,8 @@ func (p *parser) rsaDecrypt() function.Function {
 	})
 }
 
-// privateKey reads an RSA key. No error repeats what was read.
-func privateKey(text string) (*rsa.PrivateKey, error) {
+// parseRSAKey reads an RSA key. No error repeats what was read.
+func parseRSAKey(text string) (*rsa.PrivateKey, error) {
 	block, _ := pem.Decode([]byte(text))
 	if block == nil || len(text) > maxPrivateKey {
 		return nil, fmt.Errorf("the private key must be PEM of at most %d bytes", maxPrivateKey)
@@ -88,8 +88,8 @@ func privateKey(text string) (*rsa.PrivateKey, error) {
 	if key, err := x509.ParsePKCS1PrivateKey(block.Bytes); err == nil {
 		return key, nil
 	}
-	any, err := x509.ParsePKCS8PrivateKey(block.Bytes)
-	if key, ok := any.(*rsa.PrivateKey); ok && err == nil {
+	parsed, err := x509.ParsePKCS8PrivateKey(block.Bytes)
+	if key, ok := parsed.(*rsa.PrivateKey); ok && err == nil {
 		return key, nil
 	}
 	return nil, errors.New("the private key must be an unencrypted RSA key in PKCS #1 or PKCS #8 format")

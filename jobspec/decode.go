@@ -36,10 +36,10 @@ var shortForms = map[reflect.Type]map[string]bool{
 	},
 }
 
-// inherited are the blocks that may be written in a noun's block for those of a noun inside it, by their names.
-func inherited(noun reflect.Type) map[string]cluster.Field {
+// inheritedFields are the blocks that may be written in a noun's block for those of a noun inside it, by their names.
+func inheritedFields(structType reflect.Type) map[string]cluster.Field {
 	found := map[string]cluster.Field{}
-	if noun == reflect.TypeFor[cluster.Job]() || noun == reflect.TypeFor[cluster.TaskGroup]() {
+	if structType == reflect.TypeFor[cluster.Job]() || structType == reflect.TypeFor[cluster.TaskGroup]() {
 		for _, f := range cluster.Fields(reflect.TypeFor[cluster.Task]()) {
 			if f.Inherit {
 				found[f.HCL] = f
@@ -49,9 +49,9 @@ func inherited(noun reflect.Type) map[string]cluster.Field {
 	return found
 }
 
-// schema is what may be written in a noun's block.
-func schema(noun reflect.Type, native bool) *hcl.BodySchema {
-	key := schemaKey{noun, native}
+// bodySchema is what may be written in a noun's block.
+func bodySchema(structType reflect.Type, native bool) *hcl.BodySchema {
+	key := schemaKey{structType, native}
 	if known, ok := schemas.Load(key); ok {
 		return known.(*hcl.BodySchema)
 	}
@@ -62,7 +62,7 @@ func schema(noun reflect.Type, native bool) *hcl.BodySchema {
 	block := func(name string, labels []string) {
 		s.Blocks = append(s.Blocks, hcl.BlockHeaderSchema{Type: name, LabelNames: labels})
 	}
-	for _, f := range cluster.Fields(noun) {
+	for _, f := range cluster.Fields(structType) {
 		switch {
 		case f.HCL == "" || f.Kind == cluster.FieldLabel:
 		case f.Kind == cluster.FieldBlock:
@@ -76,13 +76,13 @@ func schema(noun reflect.Type, native bool) *hcl.BodySchema {
 			}
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(shortForms[noun])) {
+	for _, name := range slices.Sorted(maps.Keys(shortForms[structType])) {
 		attribute(name, false)
 	}
-	for _, f := range inherited(noun) {
+	for _, f := range inheritedFields(structType) {
 		block(f.HCL, labelNames(f.Noun()))
 	}
-	if noun == reflect.TypeFor[cluster.Job]() {
+	if structType == reflect.TypeFor[cluster.Job]() {
 		attribute("id", false)
 		block("task", []string{"name"})
 	}
@@ -91,28 +91,28 @@ func schema(noun reflect.Type, native bool) *hcl.BodySchema {
 }
 
 type schemaKey struct {
-	noun   reflect.Type
+	typ    reflect.Type
 	native bool
 }
 
 var schemas sync.Map // schemaKey → *hcl.BodySchema, which nobody modifies
 
-func labelNames(noun reflect.Type) []string {
-	if cluster.Label(noun) != nil {
+func labelNames(structType reflect.Type) []string {
+	if cluster.Label(structType) != nil {
 		return []string{"name"}
 	}
 	return nil
 }
 
-// content is what is in a noun's block.
-func (p *parser) content(at place, noun reflect.Type) *hcl.BodyContent {
-	content, diags := at.Body.Content(schema(noun, isNative(at.Body)))
-	p.diags = append(p.diags, p.explain(diags, noun)...)
+// blockContent is what is in a noun's block.
+func (p *parser) blockContent(at scopedBlock, structType reflect.Type) *hcl.BodyContent {
+	content, diags := at.Body.Content(bodySchema(structType, isNative(at.Body)))
+	p.diags = append(p.diags, p.addPlacementHints(diags, structType)...)
 	return content
 }
 
-// explain adds to hcl's diagnostics what they could not know: where a name belongs.
-func (p *parser) explain(diags hcl.Diagnostics, noun reflect.Type) hcl.Diagnostics {
+// addPlacementHints adds to hcl's diagnostics what they could not know: where a name belongs.
+func (p *parser) addPlacementHints(diags hcl.Diagnostics, structType reflect.Type) hcl.Diagnostics {
 	for _, diag := range diags {
 		var name string
 		isBlock, _ := fmt.Sscanf(diag.Detail, "Blocks of type %q are not expected here.", &name)
@@ -121,21 +121,21 @@ func (p *parser) explain(diags hcl.Diagnostics, noun reflect.Type) hcl.Diagnosti
 			name = strings.TrimSuffix(name, ";")
 			diag.Detail = fmt.Sprintf("A block of this type requires a name: %s \"NAME\" { … }.", name)
 		}
-		if isBlock+isAttribute == 0 || strings.Contains(diag.Detail, "Did you mean to define") || !ofJobs(noun) {
+		if isBlock+isAttribute == 0 || strings.Contains(diag.Detail, "Did you mean to define") || !isJobType(structType) {
 			continue
 		}
 		here := cluster.ComposeWord(name)
 		if here == "" && slices.Contains(driverOptions, name) {
 			here = "it is a driver option: move it into the task's config { … }"
 		}
-		if here != "" && (noun == jobType || noun == groupType || noun == taskType) {
+		if here != "" && (structType == jobType || structType == groupType || structType == taskType) {
 			detail, _, _ := strings.Cut(diag.Detail, " Did you mean")
 			diag.Detail = detail + " " + strings.ToUpper(here[:1]) + here[1:] + "."
 			continue
 		}
-		found := homes(name, isBlock > 0)
+		found := blocksAllowing(name, isBlock > 0)
 		if len(found) == 0 {
-			found = homes(name, isBlock == 0)
+			found = blocksAllowing(name, isBlock == 0)
 		}
 		if len(found) > 0 { // it is no misspelling
 			detail, _, _ := strings.Cut(diag.Detail, " Did you mean")
@@ -148,11 +148,11 @@ func (p *parser) explain(diags hcl.Diagnostics, noun reflect.Type) hcl.Diagnosti
 // driverOptions are what Compose has in a service and a driver in its config.
 var driverOptions = strings.Fields("args cap_add cap_drop command devices dns_servers entrypoint extra_hosts hostname image init ipc_mode labels network_mode pid_mode ports privileged security_opt shm_size sysctl tty ulimit volumes work_dir")
 
-// homes lists the blocks that know a name as that of a block or of an argument, up to three.
-func homes(name string, isBlock bool) []string {
+// blocksAllowing lists the blocks that know a name as that of a block or of an argument, up to three.
+func blocksAllowing(name string, isBlock bool) []string {
 	var found []string
-	for _, n := range nouns() {
-		if slices.ContainsFunc(cluster.Fields(n.noun), func(f cluster.Field) bool {
+	for _, n := range jobBlockTypes() {
+		if slices.ContainsFunc(cluster.Fields(n.typ), func(f cluster.Field) bool {
 			either := f.Kind == cluster.FieldAttribute && f.Type.Kind() == reflect.Map
 			return f.HCL == name && f.HCL != "" && f.Kind != cluster.FieldLabel && (either || isBlock == (f.Kind != cluster.FieldAttribute))
 		}) {
@@ -163,37 +163,37 @@ func homes(name string, isBlock bool) []string {
 	return found[:min(len(found), 3)]
 }
 
-// nounBlock is a noun of the language and a block that it is written as.
-type nounBlock struct {
-	noun  reflect.Type
+// blockType is a noun of the language and a block that it is written as.
+type blockType struct {
+	typ   reflect.Type
 	block string
 }
 
-// nouns are all that a job may hold, each once.
-var nouns = sync.OnceValue(func() []nounBlock {
-	all := []nounBlock{{jobType, "job"}}
+// jobBlockTypes are all that a job may hold, each once.
+var jobBlockTypes = sync.OnceValue(func() []blockType {
+	all := []blockType{{jobType, "job"}}
 	seen := map[reflect.Type]bool{jobType: true}
 	for i := 0; i < len(all); i++ {
-		for _, f := range cluster.Fields(all[i].noun) {
+		for _, f := range cluster.Fields(all[i].typ) {
 			if inner := f.Noun(); inner != nil && !seen[inner] && f.HCL != "" {
 				seen[inner] = true
-				all = append(all, nounBlock{inner, f.HCL})
+				all = append(all, blockType{inner, f.HCL})
 			}
 		}
 	}
 	return all
 })
 
-// ofJobs reports whether the noun may stand in a job; nil is the file around it.
-func ofJobs(noun reflect.Type) bool {
-	return noun == nil || slices.ContainsFunc(nouns(), func(n nounBlock) bool { return n.noun == noun })
+// isJobType reports whether the noun may stand in a job; nil is the file around it.
+func isJobType(structType reflect.Type) bool {
+	return structType == nil || slices.ContainsFunc(jobBlockTypes(), func(n blockType) bool { return n.typ == structType })
 }
 
-// noun walks over the block of a noun and makes its JSON. Problems are collected; the tree is then not complete.
-func (p *parser) noun(at place, noun reflect.Type, path cluster.Path) map[string]any {
-	content := p.content(at, noun)
+// decodeStruct walks over the block of a noun and makes its JSON. Problems are collected; the tree is then not complete.
+func (p *parser) decodeStruct(at scopedBlock, structType reflect.Type, path cluster.Path) map[string]any {
+	content := p.blockContent(at, structType)
 	tree := map[string]any{}
-	for _, attr := range inOrder(content.Attributes) {
+	for _, attr := range inSourceOrder(content.Attributes) {
 		where := path.Field(attr.Name)
 		p.ranges[where] = attr.NameRange
 		if attr.Name == "tags" { // each is a setting of its own for an ingress
@@ -202,33 +202,33 @@ func (p *parser) noun(at place, noun reflect.Type, path cluster.Path) map[string
 				p.ranges[path.Index(attr.Name, i)] = e.Range()
 			}
 		}
-		if _, short := shortForms[noun][attr.Name]; !short {
-			p.attribute(tree, noun, attr, at.scope)
+		if _, short := shortForms[structType][attr.Name]; !short {
+			p.decodeAttribute(tree, structType, attr, at.scope)
 		}
 	}
-	for _, attr := range inOrder(content.Attributes) { // they win, wherever they stand
-		if _, short := shortForms[noun][attr.Name]; short {
+	for _, attr := range inSourceOrder(content.Attributes) { // they win, wherever they stand
+		if _, short := shortForms[structType][attr.Name]; short {
 			p.ranges[path.Field("value")], p.ranges[path.Field("operator")] = attr.NameRange, attr.NameRange
-			p.attribute(tree, noun, attr, at.scope)
+			p.decodeAttribute(tree, structType, attr, at.scope)
 		}
 	}
 	earlier := map[string][]*hcl.Block{} // by type
-	for _, b := range p.expand(content.Blocks, at.scope, noun) {
-		p.block(tree, noun, b, path, earlier[b.Type])
+	for _, b := range p.expandDynamic(content.Blocks, at.scope, structType) {
+		p.decodeBlock(tree, structType, b, path, earlier[b.Type])
 		earlier[b.Type] = append(earlier[b.Type], b.Block)
 		if attr := content.Attributes[b.Type]; attr != nil {
-			p.problem(b.DefRange, "Duplicate "+b.Type+" block", b.Type+" may be set only once. Another was defined at "+attr.NameRange.String()+".")
+			p.addError(b.DefRange, "Duplicate "+b.Type+" block", b.Type+" may be set only once. Another was defined at "+attr.NameRange.String()+".")
 		}
 	}
-	p.warnTemplate(tree, noun, path)
-	if noun == reflect.TypeFor[cluster.TaskGroup]() {
+	p.warnTemplate(tree, structType, path)
+	if structType == reflect.TypeFor[cluster.TaskGroup]() {
 		tasks, _ := tree["Tasks"].([]any)
-		pass(tree, tasks)
+		applyInherited(tree, tasks)
 	}
 	return tree
 }
 
-func inOrder(attributes hcl.Attributes) []*hcl.Attribute {
+func inSourceOrder(attributes hcl.Attributes) []*hcl.Attribute {
 	return slices.SortedFunc(maps.Values(attributes), func(a, b *hcl.Attribute) int {
 		return cmp.Or(cmp.Compare(a.Range.Start.Byte, b.Range.Start.Byte), cmp.Compare(a.Name, b.Name))
 	})
@@ -237,14 +237,14 @@ func inOrder(attributes hcl.Attributes) []*hcl.Attribute {
 // units are those of numbers that people write with others.
 var units = map[string]string{"cpu": "MHz, and cores = 1 reserves a whole core", "memory": "MB", "memory_max": "MB", "disk": "MB", "size": "MB", "max_file_size": "MB", "secrets": "MB"}
 
-// attribute puts one attribute into the tree.
-func (p *parser) attribute(tree map[string]any, noun reflect.Type, attr *hcl.Attribute, scope *hcl.EvalContext) {
+// decodeAttribute puts one attribute into the tree.
+func (p *parser) decodeAttribute(tree map[string]any, structType reflect.Type, attr *hcl.Attribute, scope *hcl.EvalContext) {
 	value, ok := p.eval(attr.Expr, scope)
 	if !ok {
 		return
 	}
 	at := attr.Expr.Range()
-	for _, f := range cluster.Fields(noun) {
+	for _, f := range cluster.Fields(structType) {
 		if f.HCL == attr.Name && (f.Kind == cluster.FieldAttribute || f.Kind == cluster.FieldLabel) {
 			before := len(p.diags)
 			converted := p.convert(value, f.Type, at)
@@ -260,13 +260,13 @@ func (p *parser) attribute(tree map[string]any, noun reflect.Type, attr *hcl.Att
 			return
 		}
 	}
-	p.shortForm(tree, noun, attr, value)
+	p.decodeShortForm(tree, structType, attr, value)
 }
 
-// shortForm puts the short form of a constraint or an affinity (regexp = "x") into the tree as its long form.
-func (p *parser) shortForm(tree map[string]any, noun reflect.Type, attr *hcl.Attribute, value cty.Value) {
-	if works, short := shortForms[noun][attr.Name]; short && !works {
-		p.problem(attr.NameRange, "Unsupported argument", fmt.Sprintf("This operator has no short form: use operator = %q.", attr.Name))
+// decodeShortForm puts the short form of a constraint or an affinity (regexp = "x") into the tree as its long form.
+func (p *parser) decodeShortForm(tree map[string]any, structType reflect.Type, attr *hcl.Attribute, value cty.Value) {
+	if works, short := shortForms[structType][attr.Name]; short && !works {
+		p.addError(attr.NameRange, "Unsupported argument", fmt.Sprintf("This operator has no short form: use operator = %q.", attr.Name))
 		return
 	}
 	text, ok := p.convert(value, reflect.TypeFor[string](), attr.Expr.Range()).(string)
@@ -283,52 +283,52 @@ func (p *parser) shortForm(tree map[string]any, noun reflect.Type, attr *hcl.Att
 	tree[target], tree["Operand"] = text, attr.Name
 }
 
-// block puts one block into the tree. earlier are those of its type that came before it.
-func (p *parser) block(tree map[string]any, noun reflect.Type, b place, path cluster.Path, earlier []*hcl.Block) {
-	for _, f := range cluster.Fields(noun) {
+// decodeBlock puts one block into the tree. earlier are those of its type that came before it.
+func (p *parser) decodeBlock(tree map[string]any, structType reflect.Type, b scopedBlock, path cluster.Path, earlier []*hcl.Block) {
+	for _, f := range cluster.Fields(structType) {
 		if f.HCL != b.Type || f.Kind == cluster.FieldLabel {
 			continue
 		}
 		switch {
 		case f.Kind == cluster.FieldBlock && f.Type.Kind() == reflect.Slice:
-			p.element(tree, f, b, path, len(earlier))
+			p.decodeListElement(tree, f, b, path, len(earlier))
 			return
 		case f.Kind == cluster.FieldBlock && f.Type.Kind() == reflect.Map:
-			p.labelled(tree, f, b, path)
+			p.decodeMapEntry(tree, f, b, path)
 			return
 		}
 		if len(earlier) > 0 {
-			p.problem(b.DefRange, "Duplicate "+b.Type+" block", "Only one "+b.Type+" block is allowed. Another was defined at "+earlier[0].DefRange.String()+".")
+			p.addError(b.DefRange, "Duplicate "+b.Type+" block", "Only one "+b.Type+" block is allowed. Another was defined at "+earlier[0].DefRange.String()+".")
 			return
 		}
 		where := path.Field(b.Type)
 		p.ranges[where] = b.DefRange
 		switch {
 		case f.Kind == cluster.FieldBody:
-			tree[f.Name] = p.body(b)
-			p.bodyRanges(b, where)
+			tree[f.Name] = p.decodeFreeForm(b)
+			p.recordBodyRanges(b, where)
 		case f.Kind == cluster.FieldBlock:
-			tree[f.Name] = p.noun(b, f.Noun(), where)
+			tree[f.Name] = p.decodeStruct(b, f.Noun(), where)
 		default:
-			tree[f.Name] = p.mapBlock(b, f.Type, where)
+			tree[f.Name] = p.decodeMapBlock(b, f.Type, where)
 		}
 		return
 	}
-	if f, ok := inherited(noun)[b.Type]; ok {
-		p.inheritance(tree, f, b, path)
+	if f, ok := inheritedFields(structType)[b.Type]; ok {
+		p.decodeInherited(tree, f, b, path)
 		return
 	}
-	p.taskOfJob(b)
+	p.decodeUngroupedTask(b)
 }
 
-// inheritance keeps a block that stands for those of the tasks inside it: see pass.
-func (p *parser) inheritance(tree map[string]any, f cluster.Field, b place, path cluster.Path) {
+// decodeInherited keeps a block that stands for those of the tasks inside it: see pass.
+func (p *parser) decodeInherited(tree map[string]any, f cluster.Field, b scopedBlock, path cluster.Path) {
 	label, where := cluster.Label(f.Noun()), path.Field(b.Type)
 	if label != nil {
 		where = path.Label(b.Type, b.Labels[0])
 	}
 	p.ranges[where] = b.DefRange
-	inner := p.noun(b, f.Noun(), where)
+	inner := p.decodeStruct(b, f.Noun(), where)
 	if label != nil {
 		inner[label.Name] = b.Labels[0]
 	}
@@ -337,9 +337,9 @@ func (p *parser) inheritance(tree map[string]any, f cluster.Field, b place, path
 	tree[key] = append(list, inner)
 }
 
-// pass gives a noun's tasks what is written around them: what a task can have several of is added to its own, else its own wins.
-func pass(tree map[string]any, tasks []any) {
-	for _, f := range inherited(reflect.TypeFor[cluster.Job]()) {
+// applyInherited gives a noun's tasks what is written around them: what a task can have several of is added to its own, else its own wins.
+func applyInherited(tree map[string]any, tasks []any) {
+	for _, f := range inheritedFields(reflect.TypeFor[cluster.Job]()) {
 		given, _ := tree["\x00"+f.Name].([]any)
 		delete(tree, "\x00"+f.Name)
 		for _, task := range tasks {
@@ -355,8 +355,8 @@ func pass(tree map[string]any, tasks []any) {
 	}
 }
 
-// labelled puts a labelled block into its map, in which the last of a label counts.
-func (p *parser) labelled(tree map[string]any, f cluster.Field, b place, path cluster.Path) {
+// decodeMapEntry puts a labelled block into its map, in which the last of a label counts.
+func (p *parser) decodeMapEntry(tree map[string]any, f cluster.Field, b scopedBlock, path cluster.Path) {
 	where := path.Label(b.Type, b.Labels[0])
 	all, _ := tree[f.Name].(map[string]any)
 	if all == nil {
@@ -367,11 +367,11 @@ func (p *parser) labelled(tree map[string]any, f cluster.Field, b place, path cl
 		p.warn(b.DefRange, "%s %.40q is already defined at %s: only this later one is used; remove one of them", b.Type, b.Labels[0], p.ranges[where])
 	}
 	p.ranges[where] = b.DefRange
-	all[b.Labels[0]] = p.noun(b, f.Noun(), where)
+	all[b.Labels[0]] = p.decodeStruct(b, f.Noun(), where)
 }
 
-// element appends a repeated block to its list.
-func (p *parser) element(tree map[string]any, f cluster.Field, b place, path cluster.Path, index int) {
+// decodeListElement appends a repeated block to its list.
+func (p *parser) decodeListElement(tree map[string]any, f cluster.Field, b scopedBlock, path cluster.Path, index int) {
 	inner := f.Noun()
 	label := cluster.Label(inner)
 	where := path.Index(b.Type, index)
@@ -383,34 +383,34 @@ func (p *parser) element(tree map[string]any, f cluster.Field, b place, path clu
 		p.ranges[where.Field(label.HCL)], p.ranges[path.Index(b.Type, index)] = b.DefRange, b.DefRange
 		p.aliases[path.Index(b.Type, index)] = where
 	}
-	element := p.noun(b, inner, where)
+	element := p.decodeStruct(b, inner, where)
 	if label != nil {
 		element[label.Name] = b.Labels[0]
 	}
-	p.identityAlias(f, element, path, where)
+	p.addIdentityAlias(f, element, path, where)
 	list, _ := tree[f.Name].([]any)
 	tree[f.Name] = append(list, element)
 }
 
-// taskOfJob makes a group of a task that stands directly in the job.
-func (p *parser) taskOfJob(b place) {
+// decodeUngroupedTask makes a group of a task that stands directly in the job.
+func (p *parser) decodeUngroupedTask(b scopedBlock) {
 	name := b.Labels[0]
 	group := cluster.Path("").Label("group", name)
 	task := group.Label("task", name)
 	p.ranges[group], p.ranges[task] = b.DefRange, b.DefRange
 	p.warn(b.DefRange, "the task is not in a group: it gets its own group, also named %.40q", name)
-	element := p.noun(b, reflect.TypeFor[cluster.Task](), task)
+	element := p.decodeStruct(b, reflect.TypeFor[cluster.Task](), task)
 	element["Name"] = name
-	p.shorthands = append(p.shorthands, map[string]any{"Name": name, "Tasks": []any{element}})
+	p.implicitGroups = append(p.implicitGroups, map[string]any{"Name": name, "Tasks": []any{element}})
 }
 
-// mapBlock reads a map written as a block: env { A = "b" }.
-func (p *parser) mapBlock(b place, t reflect.Type, path cluster.Path) any {
+// decodeMapBlock reads a map written as a block: env { A = "b" }.
+func (p *parser) decodeMapBlock(b scopedBlock, t reflect.Type, path cluster.Path) any {
 	attributes, diags := b.Body.JustAttributes()
 	p.diags = append(p.diags, diags...)
 	result := map[string]any{}
-	for _, attr := range inOrder(attributes) {
-		p.ranges[path.Field(clip(attr.Name, 40))] = attr.NameRange
+	for _, attr := range inSourceOrder(attributes) {
+		p.ranges[path.Field(truncate(attr.Name, 40))] = attr.NameRange
 		value, ok := p.eval(attr.Expr, b.scope)
 		if !ok {
 			continue

@@ -11,9 +11,9 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// read is the function of that name if it reads something of the cluster, else nil. What does not exist is waited for by key, secret,
+// lookupReadFunction is the function of that name if it reads something of the cluster, else nil. What does not exist is waited for by key, secret,
 // nomadVar, safeLs, safeTree and nomadVarListSafe alone.
-func (r *render) read(name string) any {
+func (r *renderer) lookupReadFunction(name string) any {
 	switch name {
 	case "nomadVar":
 		return r.nomadVar
@@ -59,100 +59,100 @@ func (r *render) read(name string) any {
 	return nil
 }
 
-func isRead(name string) bool { return (*render)(nil).read(name) != nil }
+func isReadFunction(name string) bool { return (*renderer)(nil).lookupReadFunction(name) != nil }
 
-// gap is why there is no variable.
-type gap int
+// variableState is why there is no variable.
+type variableState int
 
 const (
-	none    gap = iota // there is one
-	unknown            // it is to be looked up
-	barred             // the task may not read it
-	absent             // it does not exist
+	variableFound     variableState = iota // there is one
+	variableUnknown                        // it is to be looked up
+	variableForbidden                      // the task may not read it
+	variableMissing                        // it does not exist
 )
 
-func (r *render) variable(l cluster.Lookup) (*cluster.Variable, gap) {
-	switch found := r.ask(l); {
+func (r *renderer) variable(l cluster.Lookup) (*cluster.Variable, variableState) {
+	switch found := r.lookup(l); {
 	case found == nil:
-		return nil, unknown
+		return nil, variableUnknown
 	case found.Refused != "":
-		return nil, barred
+		return nil, variableForbidden
 	case len(found.Variables) == 0:
-		return nil, absent
+		return nil, variableMissing
 	default:
-		return found.Variables[0], none
+		return found.Variables[0], variableFound
 	}
 }
 
-func at(namespace, path string) cluster.Lookup {
+func variableLookup(namespace, path string) cluster.Lookup {
 	return cluster.Lookup{Kind: cluster.LookupVariable, Namespace: namespace, Name: path}
 }
 
-// lookup splits path@namespace.region.
-func lookup(text string) (path, namespace string) {
+// splitVariablePath splits path@namespace.region.
+func splitVariablePath(text string) (path, namespace string) {
 	path, rest, _ := strings.Cut(strings.TrimSpace(text), "@")
 	namespace, _, _ = strings.Cut(rest, ".")
 	return strings.Trim(path, "/"), namespace
 }
 
-func (r *render) nomadVar(name string) items {
-	path, namespace := lookup(name)
+func (r *renderer) nomadVar(name string) items {
+	path, namespace := splitVariablePath(name)
 	if path == "" {
 		return nil
 	}
-	l := at(namespace, path)
-	v, gap := r.variable(l)
-	if gap != none {
-		r.waitVariable(l, gap, noun(l)+" does not exist", r.program.fields[fmt.Sprintf("nomadVar %q", name)])
+	l := variableLookup(namespace, path)
+	v, state := r.variable(l)
+	if state != variableFound {
+		r.waitVariable(l, state, describeLookup(l)+" does not exist", r.parsed.fields[fmt.Sprintf("nomadVar %q", name)])
 		return nil
 	}
 	return itemsOf(v)
 }
 
-func (r *render) nomadVarExists(name string) bool {
-	path, namespace := lookup(name)
-	l := at(namespace, path)
-	_, gap := r.variable(l)
-	if gap == barred {
-		r.waitVariable(l, gap, "", nil)
+func (r *renderer) nomadVarExists(name string) bool {
+	path, namespace := splitVariablePath(name)
+	l := variableLookup(namespace, path)
+	_, state := r.variable(l)
+	if state == variableForbidden {
+		r.waitVariable(l, state, "", nil)
 	}
-	return gap == none
+	return state == variableFound
 }
 
-func (r *render) nomadVarList(safe bool, prefix []string) ([]*metadata, error) {
+func (r *renderer) nomadVarList(safe bool, prefix []string) ([]*metadata, error) {
 	if len(prefix) > 1 {
-		return nil, complain("nomadVarList takes an optional path prefix")
+		return nil, safeErrorf("nomadVarList takes an optional path prefix")
 	}
 	text, namespace, _ := strings.Cut(strings.Join(prefix, ""), "@")
 	namespace, _, _ = strings.Cut(namespace, ".")
 	l := cluster.Lookup{Kind: cluster.LookupPaths, Namespace: namespace, Name: strings.TrimLeft(text, "/")}
-	found := r.find(l)
+	found := r.lookupOrWait(l)
 	list := []*metadata{}
 	if found == nil {
 		return list, nil
 	}
 	for _, v := range found.Variables {
-		m := describe(v)
+		m := metadataOf(v)
 		list = append(list, &m)
 	}
 	if safe && len(list) == 0 {
-		r.wait(l, "there are no "+noun(l))
+		r.addMissing(l, "there are no "+describeLookup(l))
 	}
 	return list, nil
 }
 
 // waitVariable waits for a variable. Where there is none it says so, and how to put it with the items that are taken of it.
-func (r *render) waitVariable(l cluster.Lookup, why gap, absence string, items []string) {
+func (r *renderer) waitVariable(l cluster.Lookup, why variableState, reason string, items []string) {
 	switch why {
-	case barred:
-		r.wait(l, refused(l, r.ask(l)))
-	case absent:
-		r.wait(l, absence+": "+r.howToPut(l, items...), items...)
+	case variableForbidden:
+		r.addMissing(l, forbiddenMessage(l, r.lookup(l)))
+	case variableMissing:
+		r.addMissing(l, reason+": "+r.putCommand(l, items...), items...)
 	}
 }
 
-func (r *render) howToPut(l cluster.Lookup, items ...string) string {
-	return HowToPut(cmp.Or(l.Namespace, r.world.Namespace), l.Name, items...)
+func (r *renderer) putCommand(l cluster.Lookup, items ...string) string {
+	return HowToPut(cmp.Or(l.Namespace, r.environment.Namespace), l.Name, items...)
 }
 
 // HowToPut is the command that stores a variable with those items. The namespace "" is the one that commands look in.
@@ -168,10 +168,10 @@ func HowToPut(namespace, path string, items ...string) string {
 }
 
 // secretPath is the path of the variable that stands for what Vault has at a path, and whether Vault would make it on demand.
-func (r *render) secretPath(text string) (path string, onDemand bool, err error) {
+func (r *renderer) secretPath(text string) (path string, onDemand bool, err error) {
 	text, query, _ := strings.Cut(strings.Trim(strings.TrimSpace(text), "/"), "?")
 	if values, _ := url.ParseQuery(query); values.Get("version") != "" {
-		return "", false, final("secret %q: only the latest version is stored: remove ?version", r.redact(text))
+		return "", false, permanentErrorf("secret %q: only the latest version is stored: remove ?version", r.redact(text))
 	}
 	parts := strings.Split(text, "/")
 	if len(parts) > 2 && (parts[1] == "data" || parts[1] == "metadata") {
@@ -182,25 +182,25 @@ func (r *render) secretPath(text string) (path string, onDemand bool, err error)
 	return cluster.VariablePath(strings.Join(parts, "/")), onDemand, nil
 }
 
-// stored is the variable that holds what a template reads of Vault.
-func (r *render) stored(function, name string, writes bool, items []string) (*cluster.Variable, error) {
+// vaultVariable is the variable that holds what a template reads of Vault.
+func (r *renderer) vaultVariable(function, name string, writes bool, items []string) (*cluster.Variable, error) {
 	path, onDemand, err := r.secretPath(name)
 	if path == "" || err != nil {
 		return nil, err
 	}
-	l := at("", path)
-	v, gap := r.variable(l)
-	if gap != none {
-		absence := fmt.Sprintf("%s %q: %s does not exist", function, name, noun(l))
+	l := variableLookup("", path)
+	v, state := r.variable(l)
+	if state != variableFound {
+		reason := fmt.Sprintf("%s %q: %s does not exist", function, name, describeLookup(l))
 		if onDemand || writes {
-			absence = fmt.Sprintf("%s %q: Vault's dynamic secrets are not supported, so store a static value", function, name)
+			reason = fmt.Sprintf("%s %q: Vault's dynamic secrets are not supported, so store a static value", function, name)
 		}
-		r.waitVariable(l, gap, absence, items)
+		r.waitVariable(l, state, reason, items)
 	}
 	return v, nil
 }
 
-func (r *render) secret(args ...string) (any, error) {
+func (r *renderer) secret(args ...string) (any, error) {
 	if len(args) == 0 {
 		return nil, nil
 	}
@@ -208,7 +208,7 @@ func (r *render) secret(args ...string) (any, error) {
 	for _, arg := range args {
 		read += fmt.Sprintf(" %q", arg)
 	}
-	v, err := r.stored("secret", args[0], len(args) > 1, r.program.fields[read])
+	v, err := r.vaultVariable("secret", args[0], len(args) > 1, r.parsed.fields[read])
 	if v == nil || err != nil {
 		return nil, err
 	}
@@ -217,21 +217,21 @@ func (r *render) secret(args ...string) (any, error) {
 		data[key] = value
 	}
 	// Of Vault's two ways to keep secrets one has the items a level deeper. A template that goes there finds them there too.
-	if _, has := data["data"]; !has && r.program.words["data"] {
+	if _, has := data["data"]; !has && r.parsed.words["data"] {
 		data["data"] = maps.Clone(data)
 	}
-	if _, has := data["metadata"]; !has && r.program.words["metadata"] {
-		m := describe(v)
+	if _, has := data["metadata"]; !has && r.parsed.words["metadata"] {
+		m := metadataOf(v)
 		data["metadata"] = map[string]any{"version": v.ModifyIndex, "created_time": m.ModifyTime.Time().Format("2006-01-02T15:04:05.999999999Z07:00")}
 	}
 	return &secret{Data: data}, nil
 }
 
-func (r *render) pkiCert(args ...string) (any, error) {
+func (r *renderer) pkiCert(args ...string) (any, error) {
 	if len(args) == 0 {
 		return nil, nil
 	}
-	v, err := r.stored("pkiCert", args[0], true, []string{"certificate", "private_key", "issuing_ca"})
+	v, err := r.vaultVariable("pkiCert", args[0], true, []string{"certificate", "private_key", "issuing_ca"})
 	if v == nil || err != nil {
 		return nil, err
 	}
@@ -240,7 +240,7 @@ func (r *render) pkiCert(args ...string) (any, error) {
 }
 
 // secrets are the names below a path; those that have others below end with a slash.
-func (r *render) secrets(name string) ([]string, error) {
+func (r *renderer) secrets(name string) ([]string, error) {
 	name = strings.Trim(strings.TrimSpace(name), "/")
 	if mount, ok := strings.CutSuffix(name, "/metadata"); ok && !strings.Contains(mount, "/") {
 		name = mount
@@ -249,15 +249,15 @@ func (r *render) secrets(name string) ([]string, error) {
 	if path == "" || err != nil {
 		return nil, err
 	}
-	found := r.find(cluster.Lookup{Kind: cluster.LookupPaths, Name: path + "/"})
+	found := r.lookupOrWait(cluster.Lookup{Kind: cluster.LookupPaths, Name: path + "/"})
 	if found == nil {
 		return nil, nil
 	}
 	var names []string
 	for _, v := range found.Variables {
-		first, _, folder := strings.Cut(strings.TrimPrefix(v.Path, path+"/"), "/")
+		first, _, dir := strings.Cut(strings.TrimPrefix(v.Path, path+"/"), "/")
 		first = cluster.VariableText(first)
-		if folder {
+		if dir {
 			first += "/"
 		}
 		names = append(names, first)
@@ -279,87 +279,87 @@ func keyPath(text string) (key, namespace string) {
 
 // key is the value of a key: the item C of the variable A/B for A/B/C, else the item value of the variable A/B/C. Both are asked for at
 // once, but the second one counts only where the first one is known.
-func (r *render) key(text string, wait bool) (value string, exists bool) {
+func (r *renderer) key(text string, wait bool) (value string, exists bool) {
 	key, namespace := keyPath(text)
 	if key == "" {
 		return "", false
 	}
-	inFolder := absent
-	folder := at(namespace, "")
+	dirState := variableMissing
+	dir := variableLookup(namespace, "")
 	if slash := strings.LastIndex(key, "/"); slash > 0 {
-		folder.Name = cluster.VariablePath(key[:slash])
+		dir.Name = cluster.VariablePath(key[:slash])
 		var v *cluster.Variable
-		if v, inFolder = r.variable(folder); v != nil {
+		if v, dirState = r.variable(dir); v != nil {
 			if value, has := v.Items[key[slash+1:]]; has {
 				return value, true
 			}
 		}
 	}
-	own := at(namespace, cluster.VariablePath(key))
-	v, gap := r.variable(own)
-	if inFolder == unknown || gap == unknown {
+	own := variableLookup(namespace, cluster.VariablePath(key))
+	v, state := r.variable(own)
+	if dirState == variableUnknown || state == variableUnknown {
 		return "", false
 	}
 	if v != nil {
 		if value, has := v.Items["value"]; has {
 			return value, true
 		}
-		gap = absent
+		state = variableMissing
 	}
 	switch {
-	case gap == barred:
-		r.waitVariable(own, barred, "", nil)
-	case inFolder == barred:
-		r.waitVariable(folder, barred, "", nil)
+	case state == variableForbidden:
+		r.waitVariable(own, variableForbidden, "", nil)
+	case dirState == variableForbidden:
+		r.waitVariable(dir, variableForbidden, "", nil)
 	case wait:
-		r.waitVariable(own, absent, fmt.Sprintf("key %q does not exist", key), []string{"value"})
+		r.waitVariable(own, variableMissing, fmt.Sprintf("key %q does not exist", key), []string{"value"})
 	}
 	return "", false
 }
 
-func (r *render) keyOrWait(name string) string {
+func (r *renderer) keyOrWait(name string) string {
 	value, _ := r.key(name, true)
 	return value
 }
 
 // keys are those that begin with the prefix; flat leaves out those with a slash after it.
-func (r *render) keys(text string, flat, safe bool) []*pair {
+func (r *renderer) keys(text string, flat, safe bool) []*pair {
 	prefix, namespace := keyPath(text)
 	if prefix == "" {
 		return nil
 	}
 	l := cluster.Lookup{Kind: cluster.LookupVariables, Namespace: namespace, Name: cluster.VariablePath(prefix)}
-	found := r.find(l)
+	found := r.lookupOrWait(l)
 	pairs := []*pair{}
 	if found == nil {
 		return pairs
 	}
 	for _, v := range found.Variables {
-		folder := cluster.VariableText(v.Path)
+		dir := cluster.VariableText(v.Path)
 		for _, name := range slices.Sorted(maps.Keys(v.Items)) {
-			whole := folder + "/" + name
+			fullKey := dir + "/" + name
 			if name == "value" && len(v.Items) == 1 {
-				whole = folder
+				fullKey = dir
 			}
-			key := strings.TrimLeft(strings.TrimPrefix(whole, prefix), "/")
+			key := strings.TrimLeft(strings.TrimPrefix(fullKey, prefix), "/")
 			if key == "" || strings.HasSuffix(key, "/") || flat && strings.Contains(key, "/") {
 				continue
 			}
-			pairs = append(pairs, &pair{Path: whole, Key: key, Value: v.Items[name], CreateIndex: v.CreateIndex, ModifyIndex: v.ModifyIndex})
+			pairs = append(pairs, &pair{Path: fullKey, Key: key, Value: v.Items[name], CreateIndex: v.CreateIndex, ModifyIndex: v.ModifyIndex})
 		}
 	}
 	slices.SortStableFunc(pairs, func(a, b *pair) int { return strings.Compare(a.Path, b.Path) })
 	if safe && len(pairs) == 0 {
-		r.wait(l, fmt.Sprintf("there are no keys under %q: %s", prefix, r.howToPut(l)))
+		r.addMissing(l, fmt.Sprintf("there are no keys under %q: %s", prefix, r.putCommand(l)))
 	}
 	return pairs
 }
 
 // instances are those of tag.name@place~near|statuses. What place means says the caller.
-func (r *render) instances(text string) (found []*instance, place string, statuses []string, err error) {
+func (r *renderer) instances(text string) (found []*instance, datacenter string, statuses []string, err error) {
 	text, filter, _ := strings.Cut(text, "|")
 	text, _, _ = strings.Cut(text, "~")
-	text, place, _ = strings.Cut(text, "@")
+	text, datacenter, _ = strings.Cut(text, "@")
 	text, query, _ := strings.Cut(text, "?")
 	values, _ := url.ParseQuery(query)
 	tag, name := "", text
@@ -367,7 +367,7 @@ func (r *render) instances(text string) (found []*instance, place string, status
 		tag, name = text[:dot], text[dot+1:]
 	}
 	if name == "" {
-		return nil, "", nil, final("service %q: missing service name", r.redact(text))
+		return nil, "", nil, permanentErrorf("service %q: missing service name", r.redact(text))
 	}
 	for status := range strings.SplitSeq(filter, ",") {
 		switch status = strings.TrimSpace(status); status {
@@ -375,15 +375,15 @@ func (r *render) instances(text string) (found []*instance, place string, status
 			statuses = append(statuses, status)
 		case "":
 		default:
-			return nil, "", nil, final("service %q: unknown status %q: expected any, passing or critical", r.redact(text), r.redact(status))
+			return nil, "", nil, permanentErrorf("service %q: unknown status %q: expected any, passing or critical", r.redact(text), r.redact(status))
 		}
 	}
-	answer := r.find(cluster.Lookup{Kind: cluster.LookupService, Namespace: values.Get("ns"), Name: name})
-	if answer == nil {
-		return []*instance{}, place, statuses, nil
+	result := r.lookupOrWait(cluster.Lookup{Kind: cluster.LookupService, Namespace: values.Get("ns"), Name: name})
+	if result == nil {
+		return []*instance{}, datacenter, statuses, nil
 	}
-	found = make([]*instance, 0, len(answer.Services))
-	for _, s := range answer.Services {
+	found = make([]*instance, 0, len(result.Services))
+	for _, s := range result.Services {
 		if tag != "" && !slices.Contains(s.Tags, tag) {
 			continue
 		}
@@ -396,11 +396,11 @@ func (r *render) instances(text string) (found []*instance, place string, status
 			Address: s.Address, Port: s.Port, Tags: slices.Sorted(slices.Values(s.Tags)), Status: status, JobID: s.JobID, AllocID: s.AllocID.String(),
 		})
 	}
-	return found, place, statuses, nil
+	return found, datacenter, statuses, nil
 }
 
 // service gives the instances whose checks pass, unless other statuses are asked for.
-func (r *render) service(args ...string) ([]*instance, error) {
+func (r *renderer) service(args ...string) ([]*instance, error) {
 	if len(args) == 0 || args[0] == "" {
 		return nil, nil
 	}
@@ -414,8 +414,8 @@ func (r *render) service(args ...string) ([]*instance, error) {
 	all = slices.DeleteFunc(all, func(i *instance) bool {
 		return datacenter != "" && i.Datacenter != datacenter || !slices.Contains(statuses, i.Status) && !slices.Contains(statuses, "any")
 	})
-	if words := r.program.words; words["Node"] || words["NodeAddress"] || words["NodeMeta"] {
-		if err := r.nameNodes(all); err != nil {
+	if words := r.parsed.words; words["Node"] || words["NodeAddress"] || words["NodeMeta"] {
+		if err := r.addNodeDetails(all); err != nil {
 			return nil, err
 		}
 	}
@@ -423,8 +423,8 @@ func (r *render) service(args ...string) ([]*instance, error) {
 	return all, nil
 }
 
-// nameNodes says of instances on which nodes they are.
-func (r *render) nameNodes(all []*instance) error {
+// addNodeDetails says of instances on which nodes they are.
+func (r *renderer) addNodeDetails(all []*instance) error {
 	nodes, err := r.nodes()
 	for _, i := range all {
 		if at := slices.IndexFunc(nodes, func(n *node) bool { return n.ID == i.NodeID }); at >= 0 {
@@ -435,22 +435,22 @@ func (r *render) nameNodes(all []*instance) error {
 }
 
 // nomadService gives all instances; with a number and a key before the name, as many, and the same ones for the same key.
-func (r *render) nomadService(args ...any) ([]*instance, error) {
+func (r *renderer) nomadService(args ...any) ([]*instance, error) {
 	if len(args) != 1 && len(args) != 3 {
-		return nil, complain("nomadService takes a service name, or a count, a key and a service name")
+		return nil, safeErrorf("nomadService takes a service name, or a count, a key and a service name")
 	}
-	name, ok := plain(args[len(args)-1]).(string)
+	name, ok := unwrapItem(args[len(args)-1]).(string)
 	if !ok || name == "" {
-		return nil, complain("nomadService requires a service name")
+		return nil, safeErrorf("nomadService requires a service name")
 	}
 	all, _, _, err := r.instances(name)
 	if err != nil || len(args) == 1 {
 		return all, err
 	}
-	count, isNumber := as(args[0], typeInt)
-	key, isText := as(args[1], typeString)
+	count, isNumber := convertArg(args[0], typeInt)
+	key, isText := convertArg(args[1], typeString)
 	if !isNumber || !isText || count.Int() <= 0 {
-		return nil, complain("nomadService takes a service name, or a count, a key and a service name")
+		return nil, safeErrorf("nomadService takes a service name, or a count, a key and a service name")
 	}
 	byID := make(map[string]*instance, len(all))
 	registrations := make([]*cluster.ServiceRegistration, len(all))
@@ -464,8 +464,8 @@ func (r *render) nomadService(args ...any) ([]*instance, error) {
 	return chosen, nil
 }
 
-func (r *render) services(...string) []*service {
-	found := r.find(cluster.Lookup{Kind: cluster.LookupServices})
+func (r *renderer) services(...string) []*service {
+	found := r.lookupOrWait(cluster.Lookup{Kind: cluster.LookupServices})
 	all := []*service{}
 	if found == nil {
 		return all
@@ -489,10 +489,10 @@ func (r *render) services(...string) []*service {
 }
 
 // nodes are all that are ready, or those of "@datacenter".
-func (r *render) nodes(where ...string) ([]*node, error) {
+func (r *renderer) nodes(where ...string) ([]*node, error) {
 	_, datacenter, _ := strings.Cut(strings.Join(where, ""), "@")
 	datacenter, _, _ = strings.Cut(datacenter, "~")
-	found := r.find(cluster.Lookup{Kind: cluster.LookupNodes})
+	found := r.lookupOrWait(cluster.Lookup{Kind: cluster.LookupNodes})
 	all := []*node{}
 	if found == nil {
 		return all, nil
@@ -506,10 +506,10 @@ func (r *render) nodes(where ...string) ([]*node, error) {
 }
 
 // node is the one of that name, or the task's own. Like its origin it gives an empty one where there is none.
-func (r *render) node(name ...string) (*nodeView, error) {
+func (r *renderer) node(name ...string) (*nodeView, error) {
 	wanted, _, _ := strings.Cut(strings.Join(name, ""), "@")
 	if wanted == "" {
-		wanted, _ = r.world.Env("node.unique.name")
+		wanted, _ = r.environment.Env("node.unique.name")
 	}
 	all, err := r.nodes()
 	for _, n := range all {
@@ -520,7 +520,7 @@ func (r *render) node(name ...string) (*nodeView, error) {
 	return &nodeView{&node{}}, err
 }
 
-func (r *render) datacenters(...bool) ([]string, error) {
+func (r *renderer) datacenters(...bool) ([]string, error) {
 	all, err := r.nodes()
 	var names []string
 	for _, n := range all {
@@ -530,12 +530,12 @@ func (r *render) datacenters(...bool) ([]string, error) {
 	return slices.Compact(names), err
 }
 
-func refused(l cluster.Lookup, found *cluster.Found) string {
-	return "the task may not read " + noun(l) + ": " + found.Refused
+func forbiddenMessage(l cluster.Lookup, found *cluster.Found) string {
+	return "the task may not read " + describeLookup(l) + ": " + found.Refused
 }
 
-// noun is what a lookup asks for, in words.
-func noun(l cluster.Lookup) string {
+// describeLookup is what a lookup asks for, in words.
+func describeLookup(l cluster.Lookup) string {
 	where := ""
 	if l.Namespace != "" {
 		where = fmt.Sprintf(" in namespace %q", l.Namespace)

@@ -25,11 +25,11 @@ const (
 )
 
 var (
-	yamlKey    = regexp.MustCompile(`(?m)^["']?([A-Za-z_][\w./-]*)["']?:(?:\s|$)`)
-	hclKey     = regexp.MustCompile(`(?m)^"?([a-z_]+)"?\s*(?:=|(?:"[^"\n]*"\s*)*\{)`)
-	fromImage  = regexp.MustCompile(`(?m)^FROM\s+\S+(\s+(AS|as)\s+\S+)?\s*$`)
-	section    = regexp.MustCompile(`^\[[\w. -]+\]\s*(\n|$)`)
-	agentWords = []string{"server", "client", "data_dir", "bind_addr", "advertise", "ports", "plugin", "telemetry", "log_level", "datacenter", "acl", "tls", "leave_on_terminate"}
+	yamlKey         = regexp.MustCompile(`(?m)^["']?([A-Za-z_][\w./-]*)["']?:(?:\s|$)`)
+	hclKey          = regexp.MustCompile(`(?m)^"?([a-z_]+)"?\s*(?:=|(?:"[^"\n]*"\s*)*\{)`)
+	fromImage       = regexp.MustCompile(`(?m)^FROM\s+\S+(\s+(AS|as)\s+\S+)?\s*$`)
+	iniSection      = regexp.MustCompile(`^\[[\w. -]+\]\s*(\n|$)`)
+	agentConfigKeys = []string{"server", "client", "data_dir", "bind_addr", "advertise", "ports", "plugin", "telemetry", "log_level", "datacenter", "acl", "tls", "leave_on_terminate"}
 )
 
 // Kind is what a text that was not understood seems to be, "" if it is none of the kinds above. It looks at the names that the text begins
@@ -38,35 +38,35 @@ func Kind(text []byte) string {
 	if bytes.HasPrefix(text, []byte("#!")) {
 		return KindScript
 	}
-	text = significant(text)
+	text = skipPreamble(text)
 	if bytes.HasPrefix(text, []byte("{")) {
 		return kindOfObject(text)
 	}
 	switch {
 	case bytes.HasPrefix(text, []byte("<")) && bytes.Contains(bytes.ToLower(text[:min(len(text), 1000)]), []byte("<html")):
 		return KindPage
-	case section.Match(text):
+	case iniSection.Match(text):
 		return KindUnit
 	case (bytes.HasPrefix(text, []byte("FROM ")) || bytes.HasPrefix(text, []byte("ARG "))) && fromImage.Match(text):
 		return KindDockerfile
 	case bytes.HasPrefix(text, []byte("- ")):
 		return KindYAML
 	}
-	if at := yamlKey.FindIndex(text); at != nil && at[0] == 0 {
-		return cmpKind(kindOfNames(names(yamlKey, text)), KindYAML)
+	if match := yamlKey.FindIndex(text); match != nil && match[0] == 0 {
+		return kindOr(kindOfNames(topLevelNames(yamlKey, text)), KindYAML)
 	}
-	return kindOfHCL(names(hclKey, text))
+	return kindOfHCL(topLevelNames(hclKey, text))
 }
 
-func cmpKind(kind, otherwise string) string {
+func kindOr(kind, fallback string) string {
 	if kind == "" {
-		return otherwise
+		return fallback
 	}
 	return kind
 }
 
-// significant is a text without the blanks, comments and the mark of YAML that it begins with.
-func significant(text []byte) []byte {
+// skipPreamble is a text without the blanks, comments and the mark of YAML that it begins with.
+func skipPreamble(text []byte) []byte {
 	for {
 		text = bytes.TrimSpace(text)
 		if !bytes.HasPrefix(text, []byte("#")) && !bytes.HasPrefix(text, []byte("//")) && !bytes.HasPrefix(text, []byte("---")) {
@@ -80,7 +80,7 @@ func significant(text []byte) []byte {
 	}
 }
 
-func names(key *regexp.Regexp, text []byte) []string {
+func topLevelNames(key *regexp.Regexp, text []byte) []string {
 	var all []string
 	for _, found := range key.FindAllSubmatch(text, 100) {
 		all = append(all, string(found[1]))
@@ -90,14 +90,14 @@ func names(key *regexp.Regexp, text []byte) []string {
 
 func kindOfObject(text []byte) string {
 	var object map[string]json.RawMessage
-	if tooDeep(text) >= 0 || json.Unmarshal(text, &object) != nil {
+	if findTooDeep(text) >= 0 || json.Unmarshal(text, &object) != nil {
 		return ""
 	}
 	var all []string
 	for name := range object {
 		all = append(all, name)
 	}
-	return cmpKind(kindOfNames(all), kindOfHCL(all))
+	return kindOr(kindOfNames(all), kindOfHCL(all))
 }
 
 // kindOfNames is the kind of a file in YAML or JSON.
@@ -120,14 +120,14 @@ func kindOfHCL(all []string) string {
 		return KindJob
 	case has("resource", "provider", "terraform"):
 		return KindTerraform
-	case has(agentWords...):
+	case has(agentConfigKeys...):
 		return KindAgent
 	}
 	return ""
 }
 
-// insteads say what to do with a file that was taken for a job file.
-var insteads = map[string]string{
+// wrongKindAdvice say what to do with a file that was taken for a job file.
+var wrongKindAdvice = map[string]string{
 	KindAgent: "pass it to `cluster agent -config`",
 	KindCompose: "convert each service to a group with a \"docker\" task; `cluster job init` writes an example, and " +
 		"https://github.com/cluster/cluster/blob/main/docs/getting-started/coming-from-compose.md compares a job with its Compose file",
@@ -137,18 +137,18 @@ var insteads = map[string]string{
 	KindScript:     "run it from a task in a job; `cluster job init` writes an example",
 }
 
-// foreign says what a file is that was to be a job file, or one of values; "" if it seems to be one.
-func foreign(text []byte, wanted string) string {
+// wrongKindMessage says what a file is that was to be a job file, or one of values; "" if it seems to be one.
+func wrongKindMessage(text []byte, wanted string) string {
 	kind := Kind(text)
 	if kind == "" || kind == wanted {
 		return ""
 	}
-	instead := insteads[kind]
-	if instead == "" {
-		instead = "`cluster job init` writes an example job file"
+	advice := wrongKindAdvice[kind]
+	if advice == "" {
+		advice = "`cluster job init` writes an example job file"
 	}
 	if wanted != KindJob {
-		instead = "expected lines such as name = \"value\""
+		advice = "expected lines such as name = \"value\""
 	}
-	return fmt.Sprintf("This is %s, not %s: %s.", kind, wanted, instead)
+	return fmt.Sprintf("This is %s, not %s: %s.", kind, wanted, advice)
 }

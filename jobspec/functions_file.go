@@ -24,16 +24,16 @@ func (p *parser) fileFunctions() map[string]function.Function {
 	if len(p.config.Dirs) == 0 {
 		refused := map[string]function.Function{}
 		for _, name := range fileFunctions {
-			refused[name] = refusal("filesystem function disabled")
+			refused[name] = failingFunc("filesystem function disabled")
 		}
 		return refused
 	}
 	return map[string]function.Function{
-		"abspath":    onText(filepath.Abs),
-		"basename":   onText(func(path string) (string, error) { return filepath.Base(path), nil }),
-		"dirname":    onText(func(path string) (string, error) { return filepath.Dir(path), nil }),
-		"pathexpand": onText(expandHome),
-		"file": onText(func(path string) (string, error) {
+		"abspath":    stringFunc(filepath.Abs),
+		"basename":   stringFunc(func(path string) (string, error) { return filepath.Base(path), nil }),
+		"dirname":    stringFunc(func(path string) (string, error) { return filepath.Dir(path), nil }),
+		"pathexpand": stringFunc(expandHome),
+		"file": stringFunc(func(path string) (string, error) {
 			raw, err := p.readFile(path)
 			if err != nil {
 				return "", err
@@ -44,7 +44,7 @@ func (p *parser) fileFunctions() map[string]function.Function {
 			}
 			return string(text), nil
 		}),
-		"filebase64": onText(func(path string) (string, error) {
+		"filebase64": stringFunc(func(path string) (string, error) {
 			raw, err := p.readFile(path)
 			return base64.StdEncoding.EncodeToString(raw), err
 		}),
@@ -52,7 +52,7 @@ func (p *parser) fileFunctions() map[string]function.Function {
 			Params: []function.Parameter{{Name: "path", Type: cty.String}},
 			Type:   function.StaticReturnType(cty.Bool),
 			Impl: func(args []cty.Value, _ cty.Type) (cty.Value, error) {
-				path, err := p.find(args[0].AsString())
+				path, err := p.findFile(args[0].AsString())
 				if errors.Is(err, fs.ErrNotExist) {
 					return cty.False, nil
 				}
@@ -81,8 +81,8 @@ func expandHome(path string) (string, error) {
 	return filepath.Join(home, strings.TrimPrefix(path, "~")), err
 }
 
-// find is where a path leads: relative ones into the first directory that has them.
-func (p *parser) find(path string) (string, error) {
+// findFile is where a path leads: relative ones into the first directory that has them.
+func (p *parser) findFile(path string) (string, error) {
 	path, err := expandHome(path)
 	if err != nil || filepath.IsAbs(path) {
 		return path, err
@@ -97,7 +97,7 @@ func (p *parser) find(path string) (string, error) {
 }
 
 func (p *parser) readFile(path string) ([]byte, error) {
-	found, err := p.find(path)
+	found, err := p.findFile(path)
 	if err != nil {
 		return nil, err
 	}
@@ -122,7 +122,7 @@ func (p *parser) readFile(path string) ([]byte, error) {
 // fileSet lists the files below a directory whose paths match a pattern, in which ** stands for any folders and {a,b} for either. Folders
 // that are links are not looked through for **.
 func (p *parser) fileSet(path, pattern string) (cty.Value, error) {
-	dir, err := p.find(path)
+	dir, err := p.findFile(path)
 	if err != nil {
 		return cty.NilVal, err
 	}

@@ -18,33 +18,33 @@ const (
 	functionProbe = "_probe"
 )
 
-// program is a template that was read, and that counts its steps.
-type program struct {
-	trees  map[string]*parse.Tree
-	calls  []call              // every function that it names, once
-	blocks int                 // how many stand in each other
-	probes []*parse.PipeNode   // what it reads of the cluster, where that can be known before it runs
-	ends   []int               // where each line ends
-	steps  []byte              // what the texts of steps are cut from
-	words  map[string]bool     // the fields and texts in its actions
-	shown  []string            // the fields that are printed as they are, with their lines
-	fields map[string][]string // by the text of what is read, such as `secret "shop/db"`: the names that are taken of it
+// parsedTemplate is a template that was read, and that counts its steps.
+type parsedTemplate struct {
+	trees       map[string]*parse.Tree
+	calls       []callSite          // every function that it names, once
+	blockDepth  int                 // how many stand in each other
+	probes      []*parse.PipeNode   // what it reads of the cluster, where that can be known before it runs
+	lineEnds    []int               // where each line ends
+	stepBuffer  []byte              // what the texts of steps are cut from
+	words       map[string]bool     // the fields and texts in its actions
+	gapMessages []string            // the fields that are printed as they are, with their lines
+	fields      map[string][]string // by the text of what is read, such as `secret "shop/db"`: the names that are taken of it
 
 	computed bool // it reads a variable whose path is not a constant
 }
 
-func (p *program) line(at parse.Pos) int {
-	before, _ := slices.BinarySearch(p.ends, int(at))
+func (p *parsedTemplate) line(at parse.Pos) int {
+	before, _ := slices.BinarySearch(p.lineEnds, int(at))
 	return 1 + before
 }
 
-// call is the first place where a function is called.
-type call struct {
+// callSite is the first place where a function is called.
+type callSite struct {
 	name string
 	line int
 }
 
-func prepare(t Template) (*program, error) {
+func parseTemplate(t Template) (*parsedTemplate, error) {
 	text := strings.TrimPrefix(t.Text, "\ufeff") // an editor's mark, which no program wants at the head of its configuration
 	left, right := t.Left, t.Right
 	if left == "" {
@@ -61,38 +61,38 @@ func prepare(t Template) (*program, error) {
 	tree.Mode = parse.SkipFuncCheck
 	trees := map[string]*parse.Tree{}
 	if _, err := tree.Parse(text, left, right, trees); err != nil {
-		return nil, explain(err)
+		return nil, explainError(err)
 	}
 	if trees[mainName] == nil { // it has no text outside of its definitions
 		tree.Root = &parse.ListNode{NodeType: parse.NodeList}
 		trees[mainName] = tree
 	}
-	p := &program{trees: trees, blocks: blocks, words: map[string]bool{}, fields: map[string][]string{}}
+	p := &parsedTemplate{trees: trees, blockDepth: blocks, words: map[string]bool{}, fields: map[string][]string{}}
 	for i := range len(text) {
 		if text[i] == '\n' {
-			p.ends = append(p.ends, i)
+			p.lineEnds = append(p.lineEnds, i)
 		}
 	}
-	p.steps = make([]byte, len(p.ends)+1)
+	p.stepBuffer = make([]byte, len(p.lineEnds)+1)
 	for name, tree := range trees {
-		w := walker{p}
+		w := instrumenter{p}
 		w.list(tree.Root)
 		if name != mainName {
-			enter, leave := action(functionEnter), action(functionLeave)
+			enter, leave := callAction(functionEnter), callAction(functionLeave)
 			tree.Root.Nodes = slices.Concat([]parse.Node{enter}, tree.Root.Nodes, []parse.Node{leave})
 		}
 	}
-	slices.SortFunc(p.calls, func(a, b call) int { return a.line - b.line })
+	slices.SortFunc(p.calls, func(a, b callSite) int { return a.line - b.line })
 	return p, nil
 }
 
 // checkText refuses what would harm the parser, which goes as deep as blocks do, and says how deep that is.
 func checkText(text, left string) (blocks int, err error) {
 	if strings.HasPrefix(text, "\xff\xfe") || strings.HasPrefix(text, "\xfe\xff") {
-		return 0, final("the template is encoded as UTF-16: save it as UTF-8")
+		return 0, permanentErrorf("the template is encoded as UTF-16: save it as UTF-8")
 	}
 	if len(text) > maxText {
-		return 0, final("the template exceeds the limit of %d MB: use an artifact block for larger files", maxText>>20)
+		return 0, permanentErrorf("the template exceeds the limit of %d MB: use an artifact block for larger files", maxText>>20)
 	}
 	var open []int // for each open block, how deep the parser goes for it
 	actions, depth, line := 0, 0, 1
@@ -104,7 +104,7 @@ func checkText(text, left string) (blocks int, err error) {
 		line += strings.Count(before, "\n")
 		text = rest
 		if actions++; actions > maxActions {
-			return 0, final("line %d: the template has more than %d actions", line, maxActions)
+			return 0, permanentErrorf("line %d: the template has more than %d actions", line, maxActions)
 		}
 		word, rest := firstWord(rest)
 		switch word {
@@ -124,7 +124,7 @@ func checkText(text, left string) (blocks int, err error) {
 		}
 		blocks = max(blocks, depth)
 		if depth > maxBlocks {
-			return 0, final("line %d: blocks are nested more than %d levels deep", line, maxBlocks)
+			return 0, permanentErrorf("line %d: blocks are nested more than %d levels deep", line, maxBlocks)
 		}
 	}
 }
@@ -139,33 +139,33 @@ func firstWord(text string) (word, rest string) {
 	return text[:end], text[end:]
 }
 
-// action is an action that calls a function without arguments.
-func action(name string) *parse.ActionNode {
-	return &parse.ActionNode{NodeType: parse.NodeAction, Pipe: &parse.PipeNode{NodeType: parse.NodePipe, Cmds: []*parse.CommandNode{command(name)}}}
+// callAction is an action that calls a function without arguments.
+func callAction(name string) *parse.ActionNode {
+	return &parse.ActionNode{NodeType: parse.NodeAction, Pipe: &parse.PipeNode{NodeType: parse.NodePipe, Cmds: []*parse.CommandNode{callCommand(name)}}}
 }
 
-func command(name string) *parse.CommandNode {
+func callCommand(name string) *parse.CommandNode {
 	return &parse.CommandNode{NodeType: parse.NodeCommand, Args: []parse.Node{parse.NewIdentifier(name)}}
 }
 
-// walker goes through one tree, notes what it calls and reads, and adds what counts its steps.
-type walker struct {
-	*program
+// instrumenter goes through one tree, notes what it calls and reads, and adds what counts its steps.
+type instrumenter struct {
+	*parsedTemplate
 }
 
 // step is an empty text. Its capacity says in which line it is, for an output that has to stop there.
-func (w *walker) step(at parse.Pos) *parse.TextNode {
-	return &parse.TextNode{NodeType: parse.NodeText, Text: w.steps[:0:w.line(at)]}
+func (w *instrumenter) step(at parse.Pos) *parse.TextNode {
+	return &parse.TextNode{NodeType: parse.NodeText, Text: w.stepBuffer[:0:w.line(at)]}
 }
 
-// shaping are functions that give a text another form. Where a field is not there, what they make of it is not what was meant either.
-var shaping = []string{"b64dec", "b64enc", "base64Decode", "base64Encode", "base64URLDecode", "base64URLEncode", "hmacSHA256Hex", "html", "indent", "js", "lower", "md5sum",
+// formattingFunctions are functions that give a text another form. Where a field is not there, what they make of it is not what was meant either.
+var formattingFunctions = []string{"b64dec", "b64enc", "base64Decode", "base64Encode", "base64URLDecode", "base64URLEncode", "hmacSHA256Hex", "html", "indent", "js", "lower", "md5sum",
 	"nindent", "print", "printf", "println", "quote", "regexReplaceAll", "replaceAll", "sha256Hex", "sha256sum", "squote", "toJSON", "toJSONPretty", "toJson", "toLower",
 	"toString", "toTitle", "toTOML", "toUpper", "toYAML", "trim", "trimPrefix", "trimSpace", "trimSuffix", "upper", "urlquery"}
 
-func shapes(c *parse.CommandNode) bool {
+func isFormatting(c *parse.CommandNode) bool {
 	f, ok := c.Args[0].(*parse.IdentifierNode)
-	return ok && slices.Contains(shaping, strings.TrimPrefix(f.Ident, "sprig_"))
+	return ok && slices.Contains(formattingFunctions, strings.TrimPrefix(f.Ident, "sprig_"))
 }
 
 func isField(n parse.Node) bool {
@@ -178,29 +178,29 @@ func isField(n parse.Node) bool {
 	return false
 }
 
-// prints ends a pipeline that prints. Of a field that is printed, be it in another form, it notes when it is not there.
-func (w *walker) prints(pipe *parse.PipeNode) {
+// instrumentPrint ends a pipeline that prints. Of a field that is printed, be it in another form, it notes when it is not there.
+func (w *instrumenter) instrumentPrint(pipe *parse.PipeNode) {
 	cmds := pipe.Cmds
-	if first := cmds[0]; len(first.Args) > 1 && shapes(first) && isField(first.Args[len(first.Args)-1]) { // toJSON .x is .x | toJSON
+	if first := cmds[0]; len(first.Args) > 1 && isFormatting(first) && isField(first.Args[len(first.Args)-1]) { // toJSON .x is .x | toJSON
 		last := len(first.Args) - 1
 		field, rest := *first, *first
 		field.Args, rest.Args = first.Args[last:], first.Args[:last:last]
 		cmds = slices.Concat([]*parse.CommandNode{&field, &rest}, cmds[1:])
 	}
-	if first := cmds[0]; len(first.Args) == 1 && isField(first.Args[0]) && !slices.ContainsFunc(cmds[1:], func(c *parse.CommandNode) bool { return !shapes(c) }) {
-		c, at := command(functionField), len(w.shown)
+	if first := cmds[0]; len(first.Args) == 1 && isField(first.Args[0]) && !slices.ContainsFunc(cmds[1:], func(c *parse.CommandNode) bool { return !isFormatting(c) }) {
+		c, at := callCommand(functionField), len(w.gapMessages)
 		c.Args = append(c.Args, &parse.NumberNode{NodeType: parse.NodeNumber, IsInt: true, Int64: int64(at), Text: strconv.Itoa(at)})
-		w.shown = append(w.shown, fmt.Sprintf("line %d: no value for %s", w.line(pipe.Pos), brief(first.Args[0].String())))
+		w.gapMessages = append(w.gapMessages, fmt.Sprintf("line %d: no value for %s", w.line(pipe.Pos), shortExpression(first.Args[0].String())))
 		pipe.Cmds = slices.Concat(cmds[:1], []*parse.CommandNode{c}, cmds[1:])
 		if len(cmds) == 1 {
 			return
 		}
 	}
-	pipe.Cmds = append(slices.Clip(pipe.Cmds), command(functionOut))
+	pipe.Cmds = append(slices.Clip(pipe.Cmds), callCommand(functionOut))
 }
 
 // list goes through the parts of a text. What prints is a step for the output; an empty text before everything else makes it one too.
-func (w *walker) list(l *parse.ListNode) {
+func (w *instrumenter) list(l *parse.ListNode) {
 	if l == nil {
 		return
 	}
@@ -213,12 +213,12 @@ func (w *walker) list(l *parse.ListNode) {
 		case *parse.ActionNode:
 			w.pipe(n.Pipe, probeDepth)
 			if prints = len(n.Pipe.Decl) == 0; prints {
-				w.prints(n.Pipe)
+				w.instrumentPrint(n.Pipe)
 			}
 		case *parse.IfNode:
 			w.branch(&n.BranchNode)
 		case *parse.WithNode:
-			w.uses(n.Pipe, n.List)
+			w.collectItems(n.Pipe, n.List)
 			w.branch(&n.BranchNode)
 		case *parse.RangeNode:
 			w.branch(&n.BranchNode)
@@ -238,7 +238,7 @@ func (w *walker) list(l *parse.ListNode) {
 	l.Nodes = nodes
 }
 
-func (w *walker) branch(b *parse.BranchNode) {
+func (w *instrumenter) branch(b *parse.BranchNode) {
 	w.pipe(b.Pipe, probeDepth)
 	w.list(b.List)
 	w.list(b.ElseList)
@@ -248,16 +248,16 @@ func (w *walker) branch(b *parse.BranchNode) {
 const probeDepth = 10
 
 // pipe notes what a pipeline does. It becomes a probe if it can be one, else what is inside, so many parentheses deep.
-func (w *walker) pipe(p *parse.PipeNode, depth int) {
+func (w *instrumenter) pipe(p *parse.PipeNode, depth int) {
 	w.computed = w.computed || computesPath(p)
 	if depth > 0 {
-		closed, reads := judge(p)
+		constant, reads := classifyNode(p)
 		first := p.Cmds
-		if !closed {
+		if !constant {
 			first = first[:1]
-			closed, reads = judge(first[0])
+			constant, reads = classifyNode(first[0])
 		}
-		if closed {
+		if constant {
 			if reads {
 				w.probes = append(w.probes, &parse.PipeNode{NodeType: parse.NodePipe, Pos: p.Pos, Cmds: slices.Clone(first)})
 			}
@@ -266,45 +266,45 @@ func (w *walker) pipe(p *parse.PipeNode, depth int) {
 			}
 		}
 	}
-	for _, c := range p.Cmds {
-		for _, arg := range c.Args {
+	for _, cmd := range p.Cmds {
+		for _, arg := range cmd.Args {
 			w.node(arg, depth-1)
 		}
 	}
 }
 
-func (w *walker) node(n parse.Node, depth int) {
+func (w *instrumenter) node(n parse.Node, depth int) {
 	switch n := n.(type) {
 	case *parse.PipeNode:
 		w.pipe(n, depth)
 	case *parse.ChainNode:
-		w.note(n.Field)
+		w.addWords(n.Field)
 		w.node(n.Node, depth)
 	case *parse.FieldNode:
-		w.note(n.Ident)
+		w.addWords(n.Ident)
 	case *parse.VariableNode:
-		w.note(n.Ident[1:])
+		w.addWords(n.Ident[1:])
 	case *parse.StringNode:
 		w.words[n.Text] = true
 	case *parse.IdentifierNode:
-		if !slices.ContainsFunc(w.calls, func(c call) bool { return c.name == n.Ident }) {
-			w.calls = append(w.calls, call{n.Ident, w.line(n.Pos)})
+		if !slices.ContainsFunc(w.calls, func(c callSite) bool { return c.name == n.Ident }) {
+			w.calls = append(w.calls, callSite{n.Ident, w.line(n.Pos)})
 		}
 	}
 }
 
-func (w *walker) note(names []string) {
+func (w *instrumenter) addWords(names []string) {
 	for _, name := range names {
 		w.words[name] = true
 	}
 }
 
-// judge reports whether a node says by itself what it is, whatever stands around it, and whether it reads something of the cluster.
-func judge(n parse.Node) (closed, reads bool) {
-	closed = true
+// classifyNode reports whether a node says by itself what it is, whatever stands around it, and whether it reads something of the cluster.
+func classifyNode(n parse.Node) (constant, reads bool) {
+	constant = true
 	each := func(n parse.Node) {
-		c, r := judge(n)
-		closed, reads = closed && c, reads || r
+		c, r := classifyNode(n)
+		constant, reads = constant && c, reads || r
 	}
 	switch n := n.(type) {
 	case *parse.PipeNode:
@@ -318,20 +318,20 @@ func judge(n parse.Node) (closed, reads bool) {
 	case *parse.ChainNode:
 		each(n.Node)
 	case *parse.IdentifierNode:
-		return n.Ident != "scratch", isRead(n.Ident)
+		return n.Ident != "scratch", isReadFunction(n.Ident)
 	case *parse.StringNode, *parse.NumberNode, *parse.BoolNode, *parse.NilNode:
 	default:
 		return false, false
 	}
-	return closed, reads
+	return constant, reads
 }
 
-// uses notes what is taken of a secret or a variable in the block that it is for, so that people can be told what to put there.
-func (w *walker) uses(p *parse.PipeNode, in *parse.ListNode) {
+// collectItems notes what is taken of a secret or a variable in the block that it is for, so that people can be told what to put there.
+func (w *instrumenter) collectItems(p *parse.PipeNode, in *parse.ListNode) {
 	if len(p.Cmds) != 1 {
 		return
 	}
-	t := taken{read: p.Cmds[0].String(), program: w.program}
+	t := itemCollector{read: p.Cmds[0].String(), parsedTemplate: w.parsedTemplate}
 	if chain, ok := p.Cmds[0].Args[0].(*parse.ChainNode); ok && slices.Equal(chain.Field, []string{"Data", "data"}[:min(len(chain.Field), 2)]) {
 		t.read = chain.Node.String() // with (secret "shop/db").Data.data
 	}
@@ -341,56 +341,56 @@ func (w *walker) uses(p *parse.PipeNode, in *parse.ListNode) {
 	t.list(in)
 }
 
-// taken goes through a block whose dot is what was read, and through what stands in it up to blocks with another dot.
-type taken struct {
-	*program
+// itemCollector goes through a block whose dot is what was read, and through what stands in it up to blocks with another dot.
+type itemCollector struct {
+	*parsedTemplate
 	read     string
 	variable string // another name of the dot, "" if it has none
 }
 
-func (t taken) list(l *parse.ListNode) {
+func (c itemCollector) list(l *parse.ListNode) {
 	if l == nil {
 		return
 	}
 	for _, n := range l.Nodes {
 		switch n := n.(type) {
 		case *parse.ActionNode:
-			t.pipe(n.Pipe)
+			c.pipe(n.Pipe)
 		case *parse.IfNode:
-			t.pipe(n.Pipe)
-			t.list(n.List)
-			t.list(n.ElseList)
+			c.pipe(n.Pipe)
+			c.list(n.List)
+			c.list(n.ElseList)
 		}
 	}
 }
 
-func (t taken) pipe(p *parse.PipeNode) {
-	for _, c := range p.Cmds {
-		names, indexes := t.path(c.Args[0]), false
-		if f, ok := c.Args[0].(*parse.IdentifierNode); ok && f.Ident == "index" && len(c.Args) == 3 {
-			if key, ok := c.Args[2].(*parse.StringNode); ok && t.isDot(c.Args[1]) {
+func (c itemCollector) pipe(p *parse.PipeNode) {
+	for _, cmd := range p.Cmds {
+		names, indexes := c.path(cmd.Args[0]), false
+		if f, ok := cmd.Args[0].(*parse.IdentifierNode); ok && f.Ident == "index" && len(cmd.Args) == 3 {
+			if key, ok := cmd.Args[2].(*parse.StringNode); ok && c.isDot(cmd.Args[1]) {
 				names, indexes = []string{key.Text}, true
 			}
 		}
-		t.add(names)
-		for _, arg := range c.Args[1:] {
+		c.add(names)
+		for _, arg := range cmd.Args[1:] {
 			if inner, ok := arg.(*parse.PipeNode); ok {
-				t.pipe(inner)
+				c.pipe(inner)
 			} else if !indexes {
-				t.add(t.path(arg))
+				c.add(c.path(arg))
 			}
 		}
 	}
 }
 
 // path is what a node takes of the dot, without the steps that only secrets have.
-func (t taken) path(n parse.Node) []string {
+func (c itemCollector) path(n parse.Node) []string {
 	var names []string
 	switch n := n.(type) {
 	case *parse.FieldNode:
 		names = n.Ident
 	case *parse.VariableNode:
-		if n.Ident[0] == t.variable {
+		if n.Ident[0] == c.variable {
 			names = n.Ident[1:]
 		}
 	}
@@ -401,20 +401,20 @@ func (t taken) path(n parse.Node) []string {
 }
 
 // isDot reports whether the node is what has the items.
-func (t taken) isDot(n parse.Node) bool {
+func (c itemCollector) isDot(n parse.Node) bool {
 	switch n := n.(type) {
 	case *parse.DotNode:
 		return true
 	case *parse.VariableNode:
-		return n.Ident[0] == t.variable && len(t.path(n)) == 0
+		return n.Ident[0] == c.variable && len(c.path(n)) == 0
 	case *parse.FieldNode:
-		return len(t.path(n)) == 0
+		return len(c.path(n)) == 0
 	}
 	return false
 }
 
-func (t taken) add(names []string) {
-	if len(names) > 0 && !slices.Contains(t.fields[t.read], names[0]) {
-		t.fields[t.read] = append(t.fields[t.read], names[0])
+func (c itemCollector) add(names []string) {
+	if len(names) > 0 && !slices.Contains(c.fields[c.read], names[0]) {
+		c.fields[c.read] = append(c.fields[c.read], names[0])
 	}
 }

@@ -22,11 +22,11 @@ var durationType = reflect.TypeFor[time.Duration]()
 // convert makes the JSON value of a field out of an expression's value. nil is absent, or a problem that was noted.
 func (p *parser) convert(value cty.Value, t reflect.Type, at hcl.Range) any {
 	unsuitable := func(format string, args ...any) any {
-		p.problem(at, "Unsuitable value type", fmt.Sprintf(format, args...))
+		p.addError(at, "Unsuitable value type", fmt.Sprintf(format, args...))
 		return nil
 	}
 	if t == durationType {
-		return p.duration(value, at)
+		return p.convertDuration(value, at)
 	}
 	if value.IsNull() {
 		return nil
@@ -39,17 +39,17 @@ func (p *parser) convert(value cty.Value, t reflect.Type, at hcl.Range) any {
 		text, err := convert.Convert(value, cty.String)
 		if err != nil {
 			if value.CanIterateElements() && value.LengthInt() == 1 {
-				return unsuitable("Unsuitable value: string required, but got %s; use a single string, without brackets", kindOf(value))
+				return unsuitable("Unsuitable value: string required, but got %s; use a single string, without brackets", describeType(value))
 			}
-			return unsuitable("Unsuitable value: string required, but got %s", kindOf(value))
+			return unsuitable("Unsuitable value: string required, but got %s", describeType(value))
 		}
 		return text.AsString()
 	case reflect.Bool:
-		truth, err := convert.Convert(value, cty.Bool)
+		boolean, err := convert.Convert(value, cty.Bool)
 		if err != nil {
 			return unsuitable("Unsuitable value: a bool is required")
 		}
-		return truth.True()
+		return boolean.True()
 	case reflect.Int, reflect.Int64, reflect.Uint64:
 		number, err := convert.Convert(value, cty.Number)
 		if err != nil {
@@ -63,10 +63,10 @@ func (p *parser) convert(value cty.Value, t reflect.Type, at hcl.Range) any {
 		return whole
 	case reflect.Slice:
 		if !value.Type().IsTupleType() && !value.Type().IsListType() && !value.Type().IsSetType() {
-			if source := p.written(at); value.Type().IsPrimitiveType() && source != "" && !strings.Contains(source, "\n") {
-				return unsuitable("Unsuitable value: list of string required, but got %s; use [%.40s]", kindOf(value), source)
+			if source := p.sourceText(at); value.Type().IsPrimitiveType() && source != "" && !strings.Contains(source, "\n") {
+				return unsuitable("Unsuitable value: list of string required, but got %s; use [%.40s]", describeType(value), source)
 			}
-			return unsuitable("Unsuitable value: list of string required, but got %s", kindOf(value))
+			return unsuitable("Unsuitable value: list of string required, but got %s", describeType(value))
 		}
 		list := []any{}
 		for it := value.ElementIterator(); it.Next(); {
@@ -76,7 +76,7 @@ func (p *parser) convert(value cty.Value, t reflect.Type, at hcl.Range) any {
 		return list
 	case reflect.Map:
 		if !value.Type().IsObjectType() && !value.Type().IsMapType() {
-			return unsuitable("Unsuitable value: map of string required, but got %s; use { NAME = \"value\" }", kindOf(value))
+			return unsuitable("Unsuitable value: map of string required, but got %s; use { NAME = \"value\" }", describeType(value))
 		}
 		object := map[string]any{}
 		for it := value.ElementIterator(); it.Next(); {
@@ -88,30 +88,30 @@ func (p *parser) convert(value cty.Value, t reflect.Type, at hcl.Range) any {
 	return unsuitable("A block is required here: remove the equals sign")
 }
 
-// duration reads "1m30s", or a bare number of nanoseconds.
-func (p *parser) duration(value cty.Value, at hcl.Range) any {
+// convertDuration reads "1m30s", or a bare number of nanoseconds.
+func (p *parser) convertDuration(value cty.Value, at hcl.Range) any {
 	switch {
 	case value.IsNull():
-		p.problem(at, "Unsuitable duration value", `Unsuitable duration value: null; use a duration such as "30s"`)
+		p.addError(at, "Unsuitable duration value", `Unsuitable duration value: null; use a duration such as "30s"`)
 		return nil
 	case value.Type() == cty.Number:
 		nanoseconds := p.convert(value, reflect.TypeFor[int64](), at)
 		p.warnDuration(nanoseconds, at)
 		return nanoseconds
 	case value.Type() != cty.String:
-		p.problem(at, "Unsuitable value type", `Unsuitable duration value: got `+kindOf(value)+`; use a duration such as "30s"`)
+		p.addError(at, "Unsuitable value type", `Unsuitable duration value: got `+describeType(value)+`; use a duration such as "30s"`)
 		return nil
 	}
 	parsed, err := time.ParseDuration(value.AsString())
 	if err != nil {
-		p.problem(at, "Unsuitable value type", "Unsuitable duration value: "+clip(strings.TrimPrefix(err.Error(), "time: "), 200)+inHours(value.AsString()))
+		p.addError(at, "Unsuitable value type", "Unsuitable duration value: "+truncate(strings.TrimPrefix(err.Error(), "time: "), 200)+durationHint(value.AsString()))
 		return nil
 	}
 	return int64(parsed)
 }
 
-// inHours says what to write instead of a duration that is no duration: the largest unit is the hour.
-func inHours(text string) string {
+// durationHint says what to write instead of a duration that is no duration: the largest unit is the hour.
+func durationHint(text string) string {
 	number, days := strings.CutSuffix(text, "d")
 	if n, err := strconv.ParseUint(number, 10, 16); days && err == nil {
 		return fmt.Sprintf("; use hours: %q", strconv.FormatUint(24*n, 10)+"h")
@@ -119,15 +119,15 @@ func inHours(text string) string {
 	return `; use a duration such as "1h30m" or "45s"`
 }
 
-func kindOf(value cty.Value) string {
+func describeType(value cty.Value) string {
 	if value.IsNull() {
 		return "null"
 	}
 	return value.Type().FriendlyName()
 }
 
-// freeForm makes the JSON of any value.
-func freeForm(value cty.Value) any {
+// toJSONValue makes the JSON of any value.
+func toJSONValue(value cty.Value) any {
 	switch t := value.Type(); {
 	case value.IsNull() || !value.IsKnown():
 		return nil
@@ -145,23 +145,23 @@ func freeForm(value cty.Value) any {
 		object := map[string]any{}
 		for it := value.ElementIterator(); it.Next(); {
 			key, element := it.Element()
-			object[key.AsString()] = freeForm(element)
+			object[key.AsString()] = toJSONValue(element)
 		}
 		return object
 	case value.CanIterateElements():
 		list := []any{}
 		for it := value.ElementIterator(); it.Next(); {
 			_, element := it.Element()
-			list = append(list, freeForm(element))
+			list = append(list, toJSONValue(element))
 		}
 		return list
 	}
 	return nil
 }
 
-// body makes the JSON of a block with anything in it. A nested block becomes a list of objects, its labels objects
+// decodeFreeForm makes the JSON of a block with anything in it. A nested block becomes a list of objects, its labels objects
 // around it, each again in a list; an attribute that is an object becomes a list of one.
-func (p *parser) body(b place) map[string]any {
+func (p *parser) decodeFreeForm(b scopedBlock) map[string]any {
 	result := map[string]any{}
 	native, isNative := b.Body.(*hclsyntax.Body)
 	attributes, diags := hcl.Attributes(nil), hcl.Diagnostics(nil)
@@ -174,13 +174,13 @@ func (p *parser) body(b place) map[string]any {
 		attributes, diags = b.Body.JustAttributes()
 		p.diags = append(p.diags, diags...)
 	}
-	for _, attr := range inOrder(attributes) {
+	for _, attr := range inSourceOrder(attributes) {
 		value, ok := p.eval(attr.Expr, b.scope)
 		p.warnNulls(attr.Expr)
 		if !ok || value.IsNull() {
 			continue
 		}
-		converted := freeForm(value)
+		converted := toJSONValue(value)
 		if object, ok := converted.(map[string]any); ok {
 			converted = []any{object}
 		}
@@ -193,19 +193,19 @@ func (p *parser) body(b place) map[string]any {
 	for _, inner := range native.Blocks {
 		blocks = append(blocks, inner.AsHCLBlock())
 	}
-	for _, inner := range p.expand(blocks, b.scope, nil) {
+	for _, inner := range p.expandDynamic(blocks, b.scope, nil) {
 		if attr := attributes[inner.Type]; attr != nil {
-			p.problem(inner.DefRange, "Duplicate name", fmt.Sprintf("%q is a block here, but was set as an argument at %s.", inner.Type, attr.NameRange))
+			p.addError(inner.DefRange, "Duplicate name", fmt.Sprintf("%q is a block here, but was set as an argument at %s.", inner.Type, attr.NameRange))
 			continue
 		}
 		list, _ := result[inner.Type].([]any)
-		result[inner.Type] = nest(list, inner.Labels, p.body(inner))
+		result[inner.Type] = nestUnderLabels(list, inner.Labels, p.decodeFreeForm(inner))
 	}
 	return result
 }
 
-// bodyRanges notes where the arguments and the blocks that a free-form body begins with were written.
-func (p *parser) bodyRanges(b place, at cluster.Path) {
+// recordBodyRanges notes where the arguments and the blocks that a free-form body begins with were written.
+func (p *parser) recordBodyRanges(b scopedBlock, at cluster.Path) {
 	native, ok := b.Body.(*hclsyntax.Body)
 	if !ok {
 		return
@@ -218,8 +218,8 @@ func (p *parser) bodyRanges(b place, at cluster.Path) {
 	}
 }
 
-// nest adds a block's object to the list of its siblings, below its labels.
-func nest(list []any, labels []string, object map[string]any) []any {
+// nestUnderLabels adds a block's object to the list of its siblings, below its labels.
+func nestUnderLabels(list []any, labels []string, object map[string]any) []any {
 	if len(labels) == 0 {
 		return append(list, object)
 	}
@@ -228,13 +228,13 @@ func nest(list []any, labels []string, object map[string]any) []any {
 	}
 	below := list[0].(map[string]any)
 	inner, _ := below[labels[0]].([]any)
-	below[labels[0]] = nest(inner, labels[1:], object)
+	below[labels[0]] = nestUnderLabels(inner, labels[1:], object)
 	return list
 }
 
-func hint(name string, known []string) string {
-	if near := cluster.Nearest(name, known); near != "" {
-		return fmt.Sprintf(" Did you mean %q?", near)
+func didYouMean(name string, known []string) string {
+	if suggestion := cluster.Nearest(name, known); suggestion != "" {
+		return fmt.Sprintf(" Did you mean %q?", suggestion)
 	}
 	return ""
 }

@@ -14,25 +14,25 @@ func parseYAML(text string) (any, error) {
 	}
 	var v any
 	if err := yaml.Unmarshal([]byte(text), &v); err != nil {
-		return nil, complain("parseYAML: invalid YAML")
+		return nil, safeErrorf("parseYAML: invalid YAML")
 	}
-	return textKeys(v, 0), nil
+	return withStringKeys(v, 0), nil
 }
 
-// textKeys makes maps whose keys are all texts those that JSON and the functions on maps take. The parser has bounded how deep it goes.
-func textKeys(v any, depth int) any {
+// withStringKeys makes maps whose keys are all texts those that JSON and the functions on maps take. The parser has bounded how deep it goes.
+func withStringKeys(v any, depth int) any {
 	if depth > maxDepth {
 		return v // weigh refuses it
 	}
 	switch v := v.(type) {
 	case []any:
 		for i := range v {
-			v[i] = textKeys(v[i], depth+1)
+			v[i] = withStringKeys(v[i], depth+1)
 		}
 	case map[any]any:
 		named := make(map[string]any, len(v))
 		for key, value := range v {
-			value = textKeys(value, depth+1)
+			value = withStringKeys(value, depth+1)
 			v[key] = value
 			if text, ok := key.(string); ok {
 				named[text] = value
