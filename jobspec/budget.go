@@ -9,22 +9,23 @@ import (
 	"github.com/zclconf/go-cty/cty"
 )
 
-// A job file of a few lines can ask for more work and memory than any machine has: nested for expressions,
-// strings that double, a dynamic block over a product of lists. Three things keep it small: how deep and how long the
-// syntax may be, a budget for all values that expressions of one file make, and a bound on dynamic blocks.
+// A job file of a few lines could exhaust the CPU and memory of any host, with nested for
+// expressions, strings that double, or a dynamic block over a product of lists. Three things
+// prevent that: limits on the depth and length of the syntax, a budget for all values that a file's
+// expressions produce, and a limit on dynamic blocks.
 const (
-	maxWork     = 8 << 20   // bytes of text that the expressions of a file may make
-	stepCost    = 16        // of a value and of each of its elements, beside their text: what it takes to make and to walk over them
+	maxWork     = 8 << 20   // bytes that the expressions of a file may produce
+	stepCost    = 16        // overhead of each value and each element, in addition to its text
 	maxSteps    = 2_000_000 // syntax nodes that the loops of a file may evaluate
-	errorSteps  = 10        // what an error in a loop counts as
-	maxExponent = 1100      // of a number, in bits: a little more than a float64 holds
+	errorSteps  = 10        // steps charged for an error in a loop
+	maxExponent = 1100      // binary exponent of a number: slightly more than a float64 allows
 )
 
 var errValueBudget = fmt.Errorf("the expressions in this file produce more than %d MB of values; use smaller lists and strings", maxWork>>20)
 
 var errTooManySteps = fmt.Errorf("the loops in this file take more than %d million steps; make them shorter", maxSteps/1_000_000)
 
-// meteredExpr is an expression whose every value is paid for.
+// meteredExpr is an expression whose values are charged to the budget.
 type meteredExpr struct {
 	hclsyntax.Expression
 	parser  *parser
@@ -126,8 +127,8 @@ func (m *meteredExpr) fail(err error) (cty.Value, hcl.Diagnostics) {
 	return cty.DynamicVal, hcl.Diagnostics{limitError(m.Range(), "Expression too large", err.Error())}
 }
 
-// charge takes the cost of a value from the budget. It walks no further than the budget reaches: values share their
-// parts, so that a small one may unfold into a huge one.
+// charge subtracts the cost of a value from the budget. It stops as soon as the budget is
+// exhausted, because values share structure and a small one can expand to a huge one.
 func (p *parser) charge(value cty.Value) error { return p.chargeAt(value, 0) }
 
 func (p *parser) chargeAt(value cty.Value, depth int) error {
@@ -146,7 +147,7 @@ func (p *parser) chargeAt(value cty.Value, depth int) error {
 		if depth == maxNesting {
 			return errTooDeep
 		}
-		if value.Type().IsTupleType() { // whoever makes a list of it compares the type of each element with that of each
+		if value.Type().IsTupleType() { // converting it to a list compares the types of all pairs of elements
 			if err := p.spend(saturatingMul(value.LengthInt(), value.LengthInt()) / 16); err != nil {
 				return err
 			}
@@ -182,7 +183,7 @@ func checkOperand(value cty.Value) error {
 	return checkNumber(value)
 }
 
-// checkNumber refuses numbers that take megabytes to write down.
+// checkNumber rejects numbers that would take megabytes to print.
 func checkNumber(value cty.Value) error {
 	if value == cty.NilVal || value.IsNull() || !value.IsKnown() || value.Type() != cty.Number {
 		return nil

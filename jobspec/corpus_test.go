@@ -19,9 +19,10 @@ import (
 	"github.com/cluster/cluster/jobspec"
 )
 
-// The corpus is a folder of job files from elsewhere: valid/NAME.hcl with NAME.json (the job it means), NAME.vars and
-// NAME.files/, invalid/NAME.hcl, oddities/ with what surprises, explained in INDEX.tsv, and gaps/ with what the valid ones do
-// not use. CLUSTER_CORPUS names it.
+// corpus returns the job files of one kind in the external corpus, the directory in CLUSTER_CORPUS.
+// It has valid/NAME.hcl with NAME.json (the expected job), NAME.vars and NAME.files/;
+// invalid/NAME.hcl; oddities/, with surprising cases that INDEX.tsv explains; and gaps/, with
+// features that the valid files do not use.
 func corpus(t *testing.T, kind string) []string {
 	t.Helper()
 	root := os.Getenv("CLUSTER_CORPUS")
@@ -45,7 +46,7 @@ func parseFile(t *testing.T, path string) (*jobspec.Result, error) {
 	return jobspec.Parse(c)
 }
 
-// corpusConfig is a job file with what lies beside it.
+// corpusConfig returns the Config for a job file and its companion files.
 func corpusConfig(path string) (c jobspec.Config, err error) {
 	base := strings.TrimSuffix(path, ".hcl")
 	c.Dirs = []string{base + ".files"}
@@ -81,7 +82,8 @@ func TestCorpusValid(t *testing.T) {
 	}
 }
 
-// checkSupported holds that real files are refused for another region and for CSI alone, and names the little that has no effect in them.
+// checkSupported checks that real files are refused only for another region or CSI, and have only
+// the known warnings about ineffective settings.
 func checkSupported(t *testing.T, result *jobspec.Result) {
 	t.Helper()
 	begins := func(d jobspec.Diagnostic, all ...string) bool {
@@ -99,7 +101,7 @@ func checkSupported(t *testing.T, result *jobspec.Result) {
 	}
 }
 
-// checkLocated holds that all that is said about a file names it and a line.
+// checkLocated checks that every diagnostic has the file's name and a line.
 func checkLocated(t *testing.T, path string, result *jobspec.Result) {
 	t.Helper()
 	for _, d := range append(result.Refused, result.Warnings...) {
@@ -122,7 +124,8 @@ func TestCorpusInvalid(t *testing.T) {
 	}
 }
 
-// TestCorpusOddities accepts and refuses what the index says; what is accepted has a warning, and all that is expected of it.
+// TestCorpusOddities checks that files are accepted or rejected as the index specifies, and that
+// accepted ones have the expected warnings.
 func TestCorpusOddities(t *testing.T) {
 	accepts := map[string]bool{}
 	index, err := os.ReadFile(filepath.Join(filepath.Dir(corpus(t, "oddities")[0]), "INDEX.tsv"))
@@ -173,7 +176,7 @@ func TestCorpusGaps(t *testing.T) {
 	}
 }
 
-// serverSetFields are fields that a server sets, or that this cluster answers in its own way.
+// serverSetFields are set by a server, or intentionally differ from Nomad.
 var serverSetFields = map[string]bool{
 	"Provider": true, "CreateIndex": true, "ModifyIndex": true, "JobModifyIndex": true, "SubmitTime": true, "Status": true,
 	"StatusDescription": true, "Stable": true, "Version": true, "VersionTag": true, "ConsulToken": true, "VaultToken": true,
@@ -181,7 +184,7 @@ var serverSetFields = map[string]bool{
 	"DispatchIdempotencyToken": true, "Payload": true, "Region": true, "UI": true,
 }
 
-// compareJSON lists what of a job is not as wanted. More than is wanted counts if the job is wanted whole.
+// compareJSON lists the differences from the expected job. Extra fields count only if whole is set.
 func compareJSON(t *testing.T, raw []byte, job *cluster.Job, whole bool) []string {
 	t.Helper()
 	stored, err := json.Marshal(job)
@@ -261,9 +264,9 @@ func isEmpty(value any) bool {
 	return false
 }
 
-// BenchmarkCorpus parses and checks real job files: all of them in turn, and the longest.
+// BenchmarkCorpus parses and validates real job files: all of them in turn, and the longest.
 //
-// For the largest file, 63 % of the time is HCL's lexer and parser.
+// For the largest file, HCL's lexer and parser take 63 % of the time.
 func BenchmarkCorpus(b *testing.B) {
 	root := os.Getenv("CLUSTER_CORPUS")
 	if root == "" {

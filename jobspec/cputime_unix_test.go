@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// cpuTime is the processor time that this process has taken: how long something lasts says more of what else the machine does.
+// cpuTime returns the CPU time of this process. Unlike elapsed time, it does not depend on the
+// host's load.
 func cpuTime(t *testing.T) time.Duration {
 	t.Helper()
 	var use syscall.Rusage

@@ -1,3 +1,5 @@
+// This file decodes HCL blocks and attributes into the job's JSON, following the `hcl` struct tags.
+
 package jobspec
 
 import (
@@ -17,15 +19,16 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// isNative reports whether a body is of the native syntax. In JSON an object may be an attribute or a block: the
-// schema decides, so a name must not be both there.
+// isNative reports whether a body uses the native syntax. In the JSON syntax the schema decides
+// whether an object is an attribute or a block, so a name cannot be both.
 func isNative(body hcl.Body) bool {
 	_, ok := body.(*hclsyntax.Body)
 	return ok
 }
 
-// shortForms are what the block of a constraint or an affinity may hold beside its fields: operators as names. True are those
-// whose value is the operator's; the ecosystem's parser lets the others pass for constraints and does nothing with them.
+// shortForms are the operators that can be written as attributes in a constraint or affinity block.
+// Those that map to false are rejected: Nomad's parser accepts them in constraints but ignores
+// them.
 var shortForms = map[reflect.Type]map[string]bool{
 	reflect.TypeFor[cluster.Constraint](): {
 		"version": true, "semver": true, "regexp": true, "set_contains": true, "distinct_hosts": true, "distinct_property": true,
@@ -36,7 +39,8 @@ var shortForms = map[reflect.Type]map[string]bool{
 	},
 }
 
-// inheritedFields are the blocks that may be written in a noun's block for those of a noun inside it, by their names.
+// inheritedFields returns, by name, the task blocks that can be written in a job or group block and
+// apply to its tasks.
 func inheritedFields(structType reflect.Type) map[string]cluster.Field {
 	found := map[string]cluster.Field{}
 	if structType == reflect.TypeFor[cluster.Job]() || structType == reflect.TypeFor[cluster.TaskGroup]() {
@@ -49,7 +53,7 @@ func inheritedFields(structType reflect.Type) map[string]cluster.Field {
 	return found
 }
 
-// bodySchema is what may be written in a noun's block.
+// bodySchema returns the HCL schema of the block for a struct type.
 func bodySchema(structType reflect.Type, native bool) *hcl.BodySchema {
 	key := schemaKey{structType, native}
 	if known, ok := schemas.Load(key); ok {
@@ -95,7 +99,7 @@ type schemaKey struct {
 	native bool
 }
 
-var schemas sync.Map // schemaKey → *hcl.BodySchema, which nobody modifies
+var schemas sync.Map // schemaKey → *hcl.BodySchema; the schemas are read-only
 
 func labelNames(structType reflect.Type) []string {
 	if cluster.Label(structType) != nil {
@@ -104,14 +108,14 @@ func labelNames(structType reflect.Type) []string {
 	return nil
 }
 
-// blockContent is what is in a noun's block.
+// blockContent returns the block's attributes and nested blocks according to its schema.
 func (p *parser) blockContent(at scopedBlock, structType reflect.Type) *hcl.BodyContent {
 	content, diags := at.Body.Content(bodySchema(structType, isNative(at.Body)))
 	p.diags = append(p.diags, p.addPlacementHints(diags, structType)...)
 	return content
 }
 
-// addPlacementHints adds to hcl's diagnostics what they could not know: where a name belongs.
+// addPlacementHints extends HCL's diagnostics with the block in which a misplaced name belongs.
 func (p *parser) addPlacementHints(diags hcl.Diagnostics, structType reflect.Type) hcl.Diagnostics {
 	for _, diag := range diags {
 		var name string
@@ -137,7 +141,7 @@ func (p *parser) addPlacementHints(diags hcl.Diagnostics, structType reflect.Typ
 		if len(found) == 0 {
 			found = blocksAllowing(name, isBlock == 0)
 		}
-		if len(found) > 0 { // it is no misspelling
+		if len(found) > 0 { // misplaced, not misspelled
 			detail, _, _ := strings.Cut(diag.Detail, " Did you mean")
 			diag.Detail = detail + fmt.Sprintf(" It belongs in %s.", strings.Join(found, " or "))
 		}
@@ -145,10 +149,11 @@ func (p *parser) addPlacementHints(diags hcl.Diagnostics, structType reflect.Typ
 	return diags
 }
 
-// driverOptions are what Compose has in a service and a driver in its config.
+// driverOptions are settings that Compose has in a service, but that belong in a task's config
+// block.
 var driverOptions = strings.Fields("args cap_add cap_drop command devices dns_servers entrypoint extra_hosts hostname image init ipc_mode labels network_mode pid_mode ports privileged security_opt shm_size sysctl tty ulimit volumes work_dir")
 
-// blocksAllowing lists the blocks that know a name as that of a block or of an argument, up to three.
+// blocksAllowing returns up to three block types that accept name as a block or as an attribute.
 func blocksAllowing(name string, isBlock bool) []string {
 	var found []string
 	for _, n := range jobBlockTypes() {
@@ -163,13 +168,13 @@ func blocksAllowing(name string, isBlock bool) []string {
 	return found[:min(len(found), 3)]
 }
 
-// blockType is a noun of the language and a block that it is written as.
+// blockType is a struct type of the job specification and the name of its block.
 type blockType struct {
 	typ   reflect.Type
 	block string
 }
 
-// jobBlockTypes are all that a job may hold, each once.
+// jobBlockTypes returns every type that a job can contain, once each.
 var jobBlockTypes = sync.OnceValue(func() []blockType {
 	all := []blockType{{jobType, "job"}}
 	seen := map[reflect.Type]bool{jobType: true}
@@ -184,20 +189,21 @@ var jobBlockTypes = sync.OnceValue(func() []blockType {
 	return all
 })
 
-// isJobType reports whether the noun may stand in a job; nil is the file around it.
+// isJobType reports whether the type can occur in a job. nil means the top level of a job file.
 func isJobType(structType reflect.Type) bool {
 	return structType == nil || slices.ContainsFunc(jobBlockTypes(), func(n blockType) bool { return n.typ == structType })
 }
 
-// decodeStruct walks over the block of a noun and makes its JSON. Problems are collected; the tree is then not complete.
+// decodeStruct converts the block for a struct type to JSON values. It records problems, and the
+// result is then incomplete.
 func (p *parser) decodeStruct(at scopedBlock, structType reflect.Type, path cluster.Path) map[string]any {
 	content := p.blockContent(at, structType)
 	tree := map[string]any{}
 	for _, attr := range inSourceOrder(content.Attributes) {
 		where := path.Field(attr.Name)
 		p.ranges[where] = attr.NameRange
-		if attr.Name == "tags" { // each is a setting of its own for an ingress
-			elements, _ := hcl.ExprList(attr.Expr) // none if it is not written as a list
+		if attr.Name == "tags" { // each tag is a separate ingress setting
+			elements, _ := hcl.ExprList(attr.Expr) // empty if it is not a list literal
 			for i, e := range elements {
 				p.ranges[path.Index(attr.Name, i)] = e.Range()
 			}
@@ -206,7 +212,7 @@ func (p *parser) decodeStruct(at scopedBlock, structType reflect.Type, path clus
 			p.decodeAttribute(tree, structType, attr, at.scope)
 		}
 	}
-	for _, attr := range inSourceOrder(content.Attributes) { // they win, wherever they stand
+	for _, attr := range inSourceOrder(content.Attributes) { // short forms take precedence regardless of order
 		if _, short := shortForms[structType][attr.Name]; short {
 			p.ranges[path.Field("value")], p.ranges[path.Field("operator")] = attr.NameRange, attr.NameRange
 			p.decodeAttribute(tree, structType, attr, at.scope)
@@ -234,10 +240,10 @@ func inSourceOrder(attributes hcl.Attributes) []*hcl.Attribute {
 	})
 }
 
-// units are those of numbers that people write with others.
+// units are the units of numeric attributes that users often write with a suffix.
 var units = map[string]string{"cpu": "MHz, and cores = 1 reserves a whole core", "memory": "MB", "memory_max": "MB", "disk": "MB", "size": "MB", "max_file_size": "MB", "secrets": "MB"}
 
-// decodeAttribute puts one attribute into the tree.
+// decodeAttribute adds one attribute to the tree.
 func (p *parser) decodeAttribute(tree map[string]any, structType reflect.Type, attr *hcl.Attribute, scope *hcl.EvalContext) {
 	value, ok := p.eval(attr.Expr, scope)
 	if !ok {
@@ -263,7 +269,8 @@ func (p *parser) decodeAttribute(tree map[string]any, structType reflect.Type, a
 	p.decodeShortForm(tree, structType, attr, value)
 }
 
-// decodeShortForm puts the short form of a constraint or an affinity (regexp = "x") into the tree as its long form.
+// decodeShortForm adds the short form of a constraint or affinity (regexp = "x") to the tree in its
+// long form.
 func (p *parser) decodeShortForm(tree map[string]any, structType reflect.Type, attr *hcl.Attribute, value cty.Value) {
 	if works, short := shortForms[structType][attr.Name]; short && !works {
 		p.addError(attr.NameRange, "Unsupported argument", fmt.Sprintf("This operator has no short form: use operator = %q.", attr.Name))
@@ -283,7 +290,7 @@ func (p *parser) decodeShortForm(tree map[string]any, structType reflect.Type, a
 	tree[target], tree["Operand"] = text, attr.Name
 }
 
-// decodeBlock puts one block into the tree. earlier are those of its type that came before it.
+// decodeBlock adds one block to the tree. earlier are the preceding blocks of the same type.
 func (p *parser) decodeBlock(tree map[string]any, structType reflect.Type, b scopedBlock, path cluster.Path, earlier []*hcl.Block) {
 	for _, f := range cluster.Fields(structType) {
 		if f.HCL != b.Type || f.Kind == cluster.FieldLabel {
@@ -321,7 +328,7 @@ func (p *parser) decodeBlock(tree map[string]any, structType reflect.Type, b sco
 	p.decodeUngroupedTask(b)
 }
 
-// decodeInherited keeps a block that stands for those of the tasks inside it: see pass.
+// decodeInherited stores a block that applies to the enclosed tasks. See applyInherited.
 func (p *parser) decodeInherited(tree map[string]any, f cluster.Field, b scopedBlock, path cluster.Path) {
 	label, where := cluster.Label(f.Noun()), path.Field(b.Type)
 	if label != nil {
@@ -337,7 +344,8 @@ func (p *parser) decodeInherited(tree map[string]any, f cluster.Field, b scopedB
 	tree[key] = append(list, inner)
 }
 
-// applyInherited gives a noun's tasks what is written around them: what a task can have several of is added to its own, else its own wins.
+// applyInherited copies the inherited blocks of a job or group to its tasks. Repeatable blocks are
+// appended to a task's own; for other blocks, the task's own takes precedence.
 func applyInherited(tree map[string]any, tasks []any) {
 	for _, f := range inheritedFields(reflect.TypeFor[cluster.Job]()) {
 		given, _ := tree["\x00"+f.Name].([]any)
@@ -355,7 +363,7 @@ func applyInherited(tree map[string]any, tasks []any) {
 	}
 }
 
-// decodeMapEntry puts a labelled block into its map, in which the last of a label counts.
+// decodeMapEntry adds a labeled block to its map. The last block with a label wins.
 func (p *parser) decodeMapEntry(tree map[string]any, f cluster.Field, b scopedBlock, path cluster.Path) {
 	where := path.Label(b.Type, b.Labels[0])
 	all, _ := tree[f.Name].(map[string]any)
@@ -363,7 +371,7 @@ func (p *parser) decodeMapEntry(tree map[string]any, f cluster.Field, b scopedBl
 		all = map[string]any{}
 		tree[f.Name] = all
 	}
-	if all[b.Labels[0]] != nil { // old files have that
+	if all[b.Labels[0]] != nil { // only a warning, because old files have duplicates
 		p.warn(b.DefRange, "%s %.40q is already defined at %s: only this later one is used; remove one of them", b.Type, b.Labels[0], p.ranges[where])
 	}
 	p.ranges[where] = b.DefRange
@@ -379,7 +387,7 @@ func (p *parser) decodeListElement(tree map[string]any, f cluster.Field, b scope
 		where = path.Label(b.Type, b.Labels[0])
 	}
 	p.ranges[where] = b.DefRange
-	if label != nil { // a completed job may not have the label any more
+	if label != nil { // applying defaults can change the label
 		p.ranges[where.Field(label.HCL)], p.ranges[path.Index(b.Type, index)] = b.DefRange, b.DefRange
 		p.aliases[path.Index(b.Type, index)] = where
 	}
@@ -392,7 +400,7 @@ func (p *parser) decodeListElement(tree map[string]any, f cluster.Field, b scope
 	tree[f.Name] = append(list, element)
 }
 
-// decodeUngroupedTask makes a group of a task that stands directly in the job.
+// decodeUngroupedTask wraps a task that is directly in the job block in its own group.
 func (p *parser) decodeUngroupedTask(b scopedBlock) {
 	name := b.Labels[0]
 	group := cluster.Path("").Label("group", name)
@@ -404,7 +412,7 @@ func (p *parser) decodeUngroupedTask(b scopedBlock) {
 	p.implicitGroups = append(p.implicitGroups, map[string]any{"Name": name, "Tasks": []any{element}})
 }
 
-// decodeMapBlock reads a map written as a block: env { A = "b" }.
+// decodeMapBlock decodes a map written as a block: env { A = "b" }.
 func (p *parser) decodeMapBlock(b scopedBlock, t reflect.Type, path cluster.Path) any {
 	attributes, diags := b.Body.JustAttributes()
 	p.diags = append(p.diags, diags...)

@@ -1,3 +1,5 @@
+// This file converts HCL values and free-form blocks to JSON.
+
 package jobspec
 
 import (
@@ -19,7 +21,8 @@ import (
 
 var durationType = reflect.TypeFor[time.Duration]()
 
-// convert makes the JSON value of a field out of an expression's value. nil is absent, or a problem that was noted.
+// convert converts an expression's value to the JSON value for a field of type t. It returns nil
+// for null, or after recording an error.
 func (p *parser) convert(value cty.Value, t reflect.Type, at hcl.Range) any {
 	unsuitable := func(format string, args ...any) any {
 		p.addError(at, "Unsuitable value type", fmt.Sprintf(format, args...))
@@ -88,7 +91,7 @@ func (p *parser) convert(value cty.Value, t reflect.Type, at hcl.Range) any {
 	return unsuitable("A block is required here: remove the equals sign")
 }
 
-// convertDuration reads "1m30s", or a bare number of nanoseconds.
+// convertDuration converts a string such as "1m30s", or a number of nanoseconds.
 func (p *parser) convertDuration(value cty.Value, at hcl.Range) any {
 	switch {
 	case value.IsNull():
@@ -110,7 +113,7 @@ func (p *parser) convertDuration(value cty.Value, at hcl.Range) any {
 	return int64(parsed)
 }
 
-// durationHint says what to write instead of a duration that is no duration: the largest unit is the hour.
+// durationHint suggests a fix for an invalid duration. The largest unit is the hour.
 func durationHint(text string) string {
 	number, days := strings.CutSuffix(text, "d")
 	if n, err := strconv.ParseUint(number, 10, 16); days && err == nil {
@@ -126,7 +129,7 @@ func describeType(value cty.Value) string {
 	return value.Type().FriendlyName()
 }
 
-// toJSONValue makes the JSON of any value.
+// toJSONValue converts any value to its JSON representation.
 func toJSONValue(value cty.Value) any {
 	switch t := value.Type(); {
 	case value.IsNull() || !value.IsKnown():
@@ -159,8 +162,9 @@ func toJSONValue(value cty.Value) any {
 	return nil
 }
 
-// decodeFreeForm makes the JSON of a block with anything in it. A nested block becomes a list of objects, its labels objects
-// around it, each again in a list; an attribute that is an object becomes a list of one.
+// decodeFreeForm converts a block without a schema to JSON. A nested block becomes a list of
+// objects, and each label wraps it in another object and list. An object attribute becomes a list
+// of one element.
 func (p *parser) decodeFreeForm(b scopedBlock) map[string]any {
 	result := map[string]any{}
 	native, isNative := b.Body.(*hclsyntax.Body)
@@ -204,7 +208,7 @@ func (p *parser) decodeFreeForm(b scopedBlock) map[string]any {
 	return result
 }
 
-// recordBodyRanges notes where the arguments and the blocks that a free-form body begins with were written.
+// recordBodyRanges records the source ranges of a free-form body's top-level attributes and blocks.
 func (p *parser) recordBodyRanges(b scopedBlock, at cluster.Path) {
 	native, ok := b.Body.(*hclsyntax.Body)
 	if !ok {
@@ -213,12 +217,12 @@ func (p *parser) recordBodyRanges(b scopedBlock, at cluster.Path) {
 	for name, attr := range native.Attributes {
 		p.ranges[at.Field(name)] = attr.SrcRange
 	}
-	for _, inner := range slices.Backward(native.Blocks) { // the first of several
+	for _, inner := range slices.Backward(native.Blocks) { // so that the first of several wins
 		p.ranges[at.Field(inner.Type)] = inner.DefRange()
 	}
 }
 
-// nestUnderLabels adds a block's object to the list of its siblings, below its labels.
+// nestUnderLabels adds a block's object to the list of its siblings, under its labels.
 func nestUnderLabels(list []any, labels []string, object map[string]any) []any {
 	if len(labels) == 0 {
 		return append(list, object)

@@ -1,3 +1,5 @@
+// This file formats errors and warnings with their source lines, and redacts environment values.
+
 package jobspec
 
 import (
@@ -16,20 +18,20 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// maxDiagnostics is how many problems are shown; a file of nonsense has thousands.
+// maxDiagnostics limits the problems that are shown. A file of the wrong kind can have thousands.
 const maxDiagnostics = 50
 
-// Diagnostic is one thing to say about a job file.
+// Diagnostic is an error or warning about a job file.
 type Diagnostic struct {
 	File         string
-	Line, Column int    // counted from 1
-	Text         string // complete, without place
-	Source       string // the line of the file, "" if it is not known
+	Line, Column int    // 1-based
+	Text         string // the full message, without the location
+	Source       string // the source line; "" if unknown
 
-	where string // the place as it is shown: file:line,column-column
+	where string // the formatted location: file:line,column-column
 }
 
-// String is the problem with its place and its line.
+// String formats the diagnostic with its location and source line.
 func (d Diagnostic) String() string {
 	if d.Source == "" {
 		return d.where + ": " + d.Text
@@ -42,10 +44,10 @@ func (d Diagnostic) String() string {
 	return text
 }
 
-// Diagnostics are in the order of the files.
+// Diagnostics is a list of diagnostics in source order.
 type Diagnostics []Diagnostic
 
-// Error shows the problems one below the other.
+// Error formats the diagnostics, one after another.
 func (d Diagnostics) Error() string {
 	var b strings.Builder
 	for i, one := range d {
@@ -61,7 +63,7 @@ func (d Diagnostics) Error() string {
 	return b.String()
 }
 
-// diagnostics are the errors among what was found, each once, in order.
+// diagnostics converts the errors in diags, removes duplicates and sorts them.
 func (p *parser) diagnostics(diags hcl.Diagnostics) Diagnostics {
 	var all Diagnostics
 	seen := map[string]bool{}
@@ -70,7 +72,7 @@ func (p *parser) diagnostics(diags hcl.Diagnostics) Diagnostics {
 			continue
 		}
 		one := p.diagnostic(diag)
-		if key := one.String(); !seen[key] { // a dynamic block says it once for each block it makes
+		if key := one.String(); !seen[key] { // a dynamic block repeats it for every generated block
 			seen[key] = true
 			all = append(all, one)
 		}
@@ -81,7 +83,7 @@ func (p *parser) diagnostics(diags hcl.Diagnostics) Diagnostics {
 	return all
 }
 
-// fileOrder orders files: what is wrong with values comes before the job file.
+// fileOrder sorts problems in variable values before those in the job file.
 func (p *parser) fileOrder(d Diagnostic) int {
 	if d.File == p.config.File.Name {
 		return 1
@@ -107,10 +109,11 @@ func (p *parser) diagnostic(diag *hcl.Diagnostic) Diagnostic {
 	return one
 }
 
-// minSecretRun is how many bytes in a row of a value of the environment are hidden. Less would hide words that messages have anyway.
+// minSecretRun is the shortest substring of an environment value that is redacted. A lower value
+// would redact ordinary words in messages.
 const minSecretRun = 8
 
-// addSecret notes a value of the environment, source, which no message may show.
+// addSecret records an environment value that no message may show. source names its variable.
 func (p *parser) addSecret(value, source string) {
 	for _, text := range []string{value, strconv.Quote(value)} {
 		for i := range len(text) - minSecretRun + 1 {
@@ -119,8 +122,9 @@ func (p *parser) addSecret(value, source string) {
 	}
 }
 
-// redactEnvironment is a message with names in the place of what it has of values of the environment, be it cut short or a part of them.
-// Such a value is often a secret, and what functions and rules say quotes it.
+// redactEnvironment replaces environment values in a message, including truncated and partial ones,
+// with the name of their variable. Such values are often secrets, and errors from functions and
+// validation quote them.
 func (p *parser) redactEnvironment(text string) string {
 	var shown strings.Builder
 	i := 0
@@ -139,11 +143,11 @@ func (p *parser) redactEnvironment(text string) string {
 }
 
 const (
-	maxShownLine = 160 // bytes of a line that are shown
-	shownContext = 60  // of these, before the place, where the line is longer
+	maxShownLine = 160 // bytes of a source line that are shown
+	shownContext = 60  // of those, how many precede the column in a long line
 )
 
-// sourceLine is the line of a text at a place, cut where it becomes unreadable.
+// sourceLine returns the line at a position, truncated to a readable length.
 func sourceLine(text []byte, at hcl.Pos) string {
 	// Skip whole chunks first: a large file can have thousands of diagnostics.
 	const chunk = 1024
@@ -165,17 +169,17 @@ func sourceLine(text []byte, at hcl.Pos) string {
 	line, _, _ := bytes.Cut(text, []byte("\n"))
 	line = bytes.TrimRight(line, "\r")
 	mark := ""
-	// Columns count characters, and bytes are never fewer: a cut that is too early shows more.
+	// Columns count characters, not bytes, so this can only cut too early and show more context.
 	if before := at.Column - shownContext; before > 0 && len(line) > maxShownLine && before < len(line) {
 		line, mark = skipPartialRune(line[before:]), "…"
 	}
 	if len(line) > 2*maxShownLine {
-		line = line[:2*maxShownLine] // which clip cuts where a character ends
+		line = line[:2*maxShownLine] // truncate cuts again at a character boundary
 	}
 	return truncate(mark+printable(string(line)), maxShownLine)
 }
 
-// skipPartialRune is a text from its first whole character on.
+// skipPartialRune drops the bytes before the first complete character.
 func skipPartialRune(text []byte) []byte {
 	for i := range min(len(text), utf8.UTFMax) {
 		if utf8.RuneStart(text[i]) {
@@ -185,7 +189,7 @@ func skipPartialRune(text []byte) []byte {
 	return text
 }
 
-// printable replaces what a terminal would obey instead of showing.
+// printable replaces control characters and invalid UTF-8.
 func printable(text string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) && r != '\t' {
@@ -195,7 +199,8 @@ func printable(text string) string {
 	}, strings.ToValidUTF8(text, string(utf8.RuneError)))
 }
 
-// decodeFile is the file with its text as the parsers take it: see cluster.Text. If it is none, the file is as it was given.
+// decodeFile normalizes the file's encoding for the parsers; see cluster.Text. If the file is not
+// text, it is returned unchanged with a diagnostic.
 func decodeFile(f File) (File, *hcl.Diagnostic) {
 	text, err := cluster.Text(f.Text)
 	textErr, _ := errors.AsType[*cluster.TextError](err)
@@ -204,13 +209,13 @@ func decodeFile(f File) (File, *hcl.Diagnostic) {
 		return f, checkText(f)
 	}
 	if bytes.IndexByte(f.Text, 0) >= 0 && !bytes.HasPrefix(f.Text, []byte("\xff\xfe")) && !bytes.HasPrefix(f.Text, []byte("\xfe\xff")) {
-		return f, checkText(f) // a program or a picture, in no encoding
+		return f, checkText(f) // a binary file, not a wrong encoding
 	}
 	pos := hcl.Pos{Line: textErr.Line, Column: textErr.Column}
 	return f, &hcl.Diagnostic{Severity: hcl.DiagError, Detail: textErr.Cause, Subject: &hcl.Range{Filename: f.Name, Start: pos, End: pos}}
 }
 
-// checkText refuses what is no text at all: the syntax errors of a program or a picture help nobody.
+// checkText rejects binary files, whose syntax errors would be useless.
 func checkText(f File) *hcl.Diagnostic {
 	at, what := bytes.IndexByte(f.Text, 0), "a NUL byte"
 	if at < 0 {

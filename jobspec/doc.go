@@ -1,26 +1,15 @@
-// Package jobspec turns the text of a job file into a cluster.Job.
+// Package jobspec parses HCL job files into a cluster.Job.
 //
-// It reads HCL2 in both syntaxes. The walk over a file follows the types of package cluster by their `hcl` tags and
-// makes the JSON of the job, which cluster.DecodeJob completes: defaults are known there alone. A map from places in
-// the job to places in the file lets every problem, whoever finds it, name its line.
+// It reads HCL2 in the native and the JSON syntax. The decoder follows the `hcl` tags of the types
+// in package cluster and produces the job's JSON, which cluster.DecodeJob completes. Defaults are
+// defined only there. A map from paths in the job to source ranges gives every problem a line
+// number, wherever the problem is detected.
 //
-// Where things are:
+// # Invariants
 //
-//	jobspec                        the way from a file to a job
-//	walk, dynamic, value           blocks and attributes to JSON
-//	eval, variables                expressions, variables and locals
-//	functions, encoding, files …   what expressions may call
-//	diagnostics, mistakes, kind    what is wrong, in words that help
-//	warnings                       what is allowed and surprises
-//	nesting, outline, meter        bounds: a few lines can ask for more than any machine has
-//	bounded                        the same limits for HCL with another schema, such as ACL policies
-//	literals                       long heredocs and strings, parsed in linear time
-//	object, verbatim               files that describe a namespace, a volume or a variable
-//	format, names                  for the commands that format files and keep variables
-//
-// # What holds
-//
-//   - References to names that only a node knows, such as ${attr.kernel.name} or ${NOMAD_TASK_DIR}, stay in the job as
-//     they were written (eval.go).
-//   - No message shows what the environment has for a variable (diagnostics.go).
+//   - References that only a node can resolve, such as ${attr.kernel.name} or ${NOMAD_TASK_DIR},
+//     stay in the job as written (eval.go).
+//   - No message shows a variable value that came from the environment (diagnostics.go).
+//   - Nesting and evaluation are limited, because a few lines could otherwise exhaust any host
+//     (nesting.go, budget.go).
 package jobspec

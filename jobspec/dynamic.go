@@ -1,3 +1,5 @@
+// This file expands dynamic blocks.
+
 package jobspec
 
 import (
@@ -9,7 +11,7 @@ import (
 	"github.com/zclconf/go-cty/cty/convert"
 )
 
-// maxExpanded is how many blocks the dynamic blocks of a file may make.
+// maxExpanded limits the blocks that the dynamic blocks of one file generate.
 const maxExpanded = 10_000
 
 var dynamicSchema = &hcl.BodySchema{
@@ -17,11 +19,12 @@ var dynamicSchema = &hcl.BodySchema{
 	Blocks:     []hcl.BlockHeaderSchema{{Type: "content"}},
 }
 
-// expandDynamic replaces dynamic blocks by what they stand for. The noun is what the blocks are in; nil is a free-form body.
+// expandDynamic replaces dynamic blocks with the blocks that they generate. structType is the type
+// of the enclosing block, or nil for a free-form body.
 func (p *parser) expandDynamic(blocks hcl.Blocks, scope *hcl.EvalContext, structType reflect.Type) []scopedBlock {
 	var all []scopedBlock
 	for _, b := range blocks {
-		if p.expanded > maxExpanded { // that was said already
+		if p.expanded > maxExpanded { // already reported
 			break
 		}
 		if b.Type != "dynamic" || len(b.Labels) != 1 {
@@ -37,7 +40,8 @@ func (p *parser) expandDynamic(blocks hcl.Blocks, scope *hcl.EvalContext, struct
 	return all
 }
 
-// checkDynamicType reports whether the blocks that a dynamic block made are allowed, also if it made none, and says so if not.
+// checkDynamicType reports whether a dynamic block's type and labels are allowed here, and adds an
+// error if not. It checks the type even if no block was generated.
 func (p *parser) checkDynamicType(dynamic *hcl.Block, generated []scopedBlock, structType reflect.Type) bool {
 	blockType := dynamic.Labels[0]
 	var names []string
@@ -58,7 +62,7 @@ func (p *parser) checkDynamicType(dynamic *hcl.Block, generated []scopedBlock, s
 	return false
 }
 
-// labelsHint says what to write so that a dynamic block makes blocks with the labels that they need.
+// labelsHint explains how to give generated blocks the right number of labels.
 func labelsHint(header hcl.BlockHeaderSchema) string {
 	if len(header.LabelNames) == 0 {
 		return "remove labels"
@@ -66,7 +70,7 @@ func labelsHint(header hcl.BlockHeaderSchema) string {
 	return "set labels = […]"
 }
 
-// expandBlock makes the blocks of one dynamic block.
+// expandBlock generates the blocks of one dynamic block.
 func (p *parser) expandBlock(b *hcl.Block, scope *hcl.EvalContext) []scopedBlock {
 	content, diags := b.Body.Content(dynamicSchema)
 	p.diags = append(p.diags, diags...)

@@ -1,3 +1,5 @@
+// This file evaluates HCL expressions, and keeps references for runtime interpolation as text.
+
 package jobspec
 
 import (
@@ -11,14 +13,16 @@ import (
 	"github.com/zclconf/go-cty/cty"
 )
 
-// A reference to a root that has no value here (attr, node, meta, env, NOMAD_…) is renamed, in the syntax tree, to
-// one name that begins with literalMark, and this name gets the reference's own text as its value. So it survives inside
-// every template, function and condition, and `meta.a` beside `meta.a.b` is no contradiction. hcl itself has no hook for unknown roots.
+// literalMark prefixes references that are kept as text. In the syntax tree, a reference with an
+// undefined root (attr, node, meta, env, NOMAD_…) is renamed to a single marked name, whose value
+// is the reference's own text. It then survives any template, function or condition, and `meta.a`
+// does not conflict with `meta.a.b`. The HCL library has no hook for unknown roots.
 const literalMark = "\x00"
 
-// eval is the value of an expression, wholly known. Problems are noted; ok is then false.
+// eval evaluates an expression to a wholly known value. On failure it records diagnostics and
+// returns false.
 func (p *parser) eval(expr hcl.Expression, scope *hcl.EvalContext) (value cty.Value, ok bool) {
-	if p.budget < 0 { // that was said already
+	if p.budget < 0 { // already reported
 		return cty.NilVal, false
 	}
 	native, diags := nativeExpression(expr)
@@ -42,7 +46,8 @@ func (p *parser) eval(expr hcl.Expression, scope *hcl.EvalContext) (value cty.Va
 	return value, !diags.HasErrors()
 }
 
-// nativeExpression is the expression as a tree of the native syntax. In the JSON syntax every string is a template.
+// nativeExpression converts an expression to a native syntax tree. In the JSON syntax, every string
+// is a template.
 func nativeExpression(expr hcl.Expression) (hclsyntax.Expression, hcl.Diagnostics) {
 	if native, ok := expr.(hclsyntax.Expression); ok {
 		return native, nil
@@ -84,24 +89,25 @@ func nativeExpression(expr hcl.Expression) (hclsyntax.Expression, hcl.Diagnostic
 		return nil, hcl.Diagnostics{problem}
 	}
 	start := at.Start
-	start.Column++ // the quote
+	start.Column++ // skip the quote
 	start.Byte++
 	return parseTemplate(text, at.Filename, start)
 }
 
-// resolver prepares a syntax tree for evaluation in a scope: literals get their text, and what can multiply is metered.
-// Doing it twice is harmless; the content of a dynamic block is evaluated once for each block.
+// resolver prepares a syntax tree for evaluation in a scope. It turns undefined references into
+// text and meters the nodes that can multiply work. It is idempotent, because the content of a
+// dynamic block is evaluated once per generated block.
 type resolver struct {
 	parser   *parser
 	scope    *hcl.EvalContext
-	locals   []map[string]struct{} // names of the for expressions around
+	locals   []map[string]struct{} // variables of the enclosing for expressions
 	literals map[string]cty.Value
 
-	typeArgs   map[hclsyntax.Node]bool // arguments that are types, whose names refer to nothing
+	typeArgs   map[hclsyntax.Node]bool // type arguments, whose names are not references
 	tryArgs    map[hclsyntax.Node]bool // arguments of try and can, which may fail
-	inType     int                     // how many of them are around
+	inType     int                     // number of enclosing type arguments
 	inTry      int
-	inTemplate int // how many templates are around
+	inTemplate int // number of enclosing templates
 }
 
 // Enter implements hclsyntax.Walker.
@@ -133,10 +139,10 @@ func (r *resolver) Exit(node hclsyntax.Node) hcl.Diagnostics {
 	return nil
 }
 
-// trackContext keeps count of the special arguments that the walk is in.
+// trackContext updates the counts of enclosing templates and special arguments.
 func (r *resolver) trackContext(node hclsyntax.Node, step int) {
 	if _, isScope := node.(hclsyntax.ChildScope); isScope {
-		return // it is no key of a map, and no argument
+		return // not hashable, and never an argument
 	}
 	switch node.(type) {
 	case *hclsyntax.TemplateExpr, *hclsyntax.TemplateWrapExpr:
@@ -150,9 +156,9 @@ func (r *resolver) trackContext(node hclsyntax.Node, step int) {
 	}
 }
 
-// checkCall is a diagnostic if a function does not exist, and notes its special arguments.
+// checkCall rejects unknown functions, meters the arguments and records the special ones.
 func (r *resolver) checkCall(n *hclsyntax.FunctionCallExpr) hcl.Diagnostics {
-	if r.inType > 0 { // list(string)
+	if r.inType > 0 { // a type constructor, such as list(string)
 		return nil
 	}
 	if known := r.parser.loadFunction(n.Name); !known && r.inTry == 0 {
@@ -163,7 +169,7 @@ func (r *resolver) checkCall(n *hclsyntax.FunctionCallExpr) hcl.Diagnostics {
 	case n.Name == "convert" && len(n.Args) == 2:
 		n.Args[0] = r.meter(n.Args[0])
 		r.typeArgs = addNodes(r.typeArgs, n.Args[1:])
-	case n.Name == "try" || n.Name == "can": // they look at expressions: what these evaluate is metered
+	case n.Name == "try" || n.Name == "can": // they take expressions, whose evaluation is metered
 		r.tryArgs = addNodes(r.tryArgs, n.Args)
 	default:
 		for i := range n.Args {
@@ -217,7 +223,8 @@ func (r *resolver) resolveReference(n *hclsyntax.ScopeTraversalExpr) hcl.Diagnos
 	return nil
 }
 
-// checkDeclared is a diagnostic if a variable or local does not exist; hcl's own would not name the near ones.
+// checkDeclared rejects an undeclared variable or local. Unlike HCL's own error, it suggests
+// similar names.
 func (r *resolver) checkDeclared(n *hclsyntax.ScopeTraversalExpr, root string) hcl.Diagnostics {
 	what := map[string]string{"var": "variable", "local": "local value"}[root]
 	for scope := r.scope; scope != nil; scope = scope.Parent() {
@@ -239,7 +246,7 @@ func (r *resolver) checkDeclared(n *hclsyntax.ScopeTraversalExpr, root string) h
 		Detail: fmt.Sprintf("A %s may not be used here.", what)}}
 }
 
-// formatReference is a reference as it stands in a template.
+// formatReference formats a reference as an interpolation, ${…}.
 func formatReference(t hcl.Traversal) string {
 	var b strings.Builder
 	b.WriteString("${")

@@ -1,3 +1,5 @@
+// This file recognizes files that were passed by mistake, such as Compose files.
+
 package jobspec
 
 import (
@@ -8,7 +10,7 @@ import (
 	"slices"
 )
 
-// The kinds of files that people give in the place of one another.
+// The kinds of files that users commonly pass in place of one another.
 const (
 	KindJob        = "a job file"
 	KindAgent      = "an agent configuration"
@@ -32,8 +34,8 @@ var (
 	agentConfigKeys = []string{"server", "client", "data_dir", "bind_addr", "advertise", "ports", "plugin", "telemetry", "log_level", "datacenter", "acl", "tls", "leave_on_terminate"}
 )
 
-// Kind is what a text that was not understood seems to be, "" if it is none of the kinds above. It looks at the names that the text begins
-// its lines with, and reads no further.
+// Kind guesses what kind of file failed to parse. It returns one of the Kind constants, or "". It
+// looks mainly at the names at the start of lines.
 func Kind(text []byte) string {
 	if bytes.HasPrefix(text, []byte("#!")) {
 		return KindScript
@@ -65,7 +67,7 @@ func kindOr(kind, fallback string) string {
 	return kind
 }
 
-// skipPreamble is a text without the blanks, comments and the mark of YAML that it begins with.
+// skipPreamble removes leading whitespace, comments and YAML document markers.
 func skipPreamble(text []byte) []byte {
 	for {
 		text = bytes.TrimSpace(text)
@@ -100,7 +102,7 @@ func kindOfObject(text []byte) string {
 	return kindOr(kindOfNames(all), kindOfHCL(all))
 }
 
-// kindOfNames is the kind of a file in YAML or JSON.
+// kindOfNames guesses the kind of a YAML or JSON file from its top-level keys.
 func kindOfNames(all []string) string {
 	switch {
 	case slices.Contains(all, "services"):
@@ -126,7 +128,7 @@ func kindOfHCL(all []string) string {
 	return ""
 }
 
-// wrongKindAdvice say what to do with a file that was taken for a job file.
+// wrongKindAdvice says what to do with each kind of file that was passed as a job file.
 var wrongKindAdvice = map[string]string{
 	KindAgent: "pass it to `cluster agent -config`",
 	KindCompose: "convert each service to a group with a \"docker\" task; `cluster job init` writes an example, and " +
@@ -137,7 +139,8 @@ var wrongKindAdvice = map[string]string{
 	KindScript:     "run it from a task in a job; `cluster job init` writes an example",
 }
 
-// wrongKindMessage says what a file is that was to be a job file, or one of values; "" if it seems to be one.
+// wrongKindMessage describes a file that is not the wanted job or variable file. It returns "" if
+// the file seems to be the wanted kind, or is not recognized.
 func wrongKindMessage(text []byte, wanted string) string {
 	kind := Kind(text)
 	if kind == "" || kind == wanted {

@@ -10,8 +10,9 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Format is the text of an HCL file in the usual layout: indentation, signs of assignments below one another, blanks. It is in UTF-8, and
-// has the line ends of Windows if the file has them. Any HCL will do, also that of no job. The error is like that of Parse.
+// Format returns an HCL file in the canonical layout: indentation, aligned equals signs and
+// spacing. The result is UTF-8, and keeps Windows line endings. The file need not be a job. Errors
+// are like those of Parse.
 func Format(f File) ([]byte, error) {
 	if err := cluster.CheckJobSize(f.Name, len(f.Text)); err != nil {
 		return nil, err

@@ -1,3 +1,5 @@
+// This file defines the table of HCL functions and their costs.
+
 package jobspec
 
 import (
@@ -18,7 +20,7 @@ import (
 	"github.com/zclconf/go-cty/cty/function/stdlib"
 )
 
-// plainFunctions take values and give a value no larger than what they were given, or little more.
+// plainFunctions return results that are not much larger than their arguments.
 var plainFunctions = map[string]function.Function{
 	"abs": stdlib.AbsoluteFunc, "ceil": stdlib.CeilFunc, "floor": stdlib.FloorFunc, "log": stdlib.LogFunc, "max": stdlib.MaxFunc,
 	"min": stdlib.MinFunc, "parseint": stdlib.ParseIntFunc, "pow": stdlib.PowFunc, "signum": stdlib.SignumFunc,
@@ -41,7 +43,8 @@ var plainFunctions = map[string]function.Function{
 	"cidrhost": cidrHost, "cidrnetmask": cidrNetmask, "cidrsubnet": cidrSubnet, "cidrsubnets": cidrSubnets,
 }
 
-// costlyFunctions functions give values much larger than what they were given, or take much longer; cost foretells how much.
+// costlyFunctions can produce much larger results than their arguments, or take much longer. cost
+// estimates that before the call.
 var costlyFunctions = map[string]struct {
 	function.Function
 	cost func(args []cty.Value) int
@@ -57,13 +60,13 @@ var costlyFunctions = map[string]struct {
 	"yamldecode":    {withInputCheck(yaml.YAMLDecodeFunc, checkYAMLDepth), yamlCost},
 }
 
-// newScope is a scope for a whole file, without values yet.
+// newScope returns an empty root scope for a file.
 func newScope() *hcl.EvalContext {
 	return &hcl.EvalContext{Functions: map[string]function.Function{}}
 }
 
-// loadFunction reports whether expressions may call a function, and lets those of this file call it. Few files call any, and there
-// are many: each is made when it is seen first.
+// loadFunction adds a function to the root scope and reports whether it exists. Functions are
+// created on first use, because there are many and few files call any.
 func (p *parser) loadFunction(name string) (known bool) {
 	if _, generated := p.root.Functions[name]; generated {
 		return true
@@ -96,16 +99,16 @@ func (p *parser) newFunction(name string) (f function.Function, known bool) {
 	return f, known
 }
 
-// expressionFunctions look at expressions, not at values: what they evaluate is metered already.
+// expressionFunctions take expressions instead of values. Their evaluation is already metered.
 var expressionFunctions = map[string]function.Function{"can": tryfunc.CanFunc, "try": tryfunc.TryFunc, "convert": typeexpr.ConvertFunc}
 
-// functionNames are the names of all functions.
+// functionNames returns the names of all functions.
 func functionNames() []string {
 	names := slices.Concat([]string{"bcrypt", "rsadecrypt", "uuidv4"}, fileFunctions)
 	return slices.Concat(names, slices.Collect(maps.Keys(plainFunctions)), slices.Collect(maps.Keys(costlyFunctions)), slices.Collect(maps.Keys(expressionFunctions)))
 }
 
-// failingFunc is a function that takes anything and fails.
+// failingFunc returns a function that accepts any arguments and fails with text.
 func failingFunc(text string) function.Function {
 	return function.New(&function.Spec{
 		VarParam: &function.Parameter{Type: cty.DynamicPseudoType, AllowNull: true, AllowDynamicType: true},
@@ -116,7 +119,8 @@ func failingFunc(text string) function.Function {
 	})
 }
 
-// meterFunction is the function with what it costs beside its arguments paid for: these are metered expressions.
+// meterFunction wraps f so that its cost and its result are charged to the budget. The arguments
+// are charged as metered expressions.
 func (p *parser) meterFunction(f function.Function, cost func([]cty.Value) int) function.Function {
 	return function.New(&function.Spec{
 		Description: f.Description(),
@@ -141,7 +145,8 @@ func (p *parser) meterFunction(f function.Function, cost func([]cty.Value) int) 
 	})
 }
 
-// withoutStack is the error of a function, in words also if its library gave up: such an error holds a trace of the program.
+// withoutStack replaces the error for a panic in a function, which contains a stack trace, with a
+// plain message.
 func withoutStack(err error) error {
 	if _, panicked := errors.AsType[function.PanicError](err); panicked {
 		return errors.New("the result is undefined for these arguments")
@@ -149,7 +154,7 @@ func withoutStack(err error) error {
 	return err
 }
 
-// textSize is the length of a value's text, or of all the texts in it.
+// textSize returns the approximate total length of the strings in a value.
 func textSize(value cty.Value) int {
 	if value.IsNull() || !value.IsKnown() {
 		return 1
@@ -168,7 +173,7 @@ func textSize(value cty.Value) int {
 	return total
 }
 
-// saturatingMul is a product that does not overflow. The factors are not negative.
+// saturatingMul multiplies non-negative numbers, up to math.MaxInt32.
 func saturatingMul(a, b int) int {
 	if a > 0 && b > math.MaxInt32/a {
 		return math.MaxInt32
@@ -176,7 +181,8 @@ func saturatingMul(a, b int) int {
 	return a * b
 }
 
-// productCost is the first argument as often as the others are long. Work of this kind is cheap: it counts for an eighth.
+// productCost returns the size of the first argument times the size of the others. This work is
+// cheap, so it counts one eighth.
 func productCost(args []cty.Value) int {
 	rest := 0
 	for _, arg := range args[1:] {
@@ -185,7 +191,7 @@ func productCost(args []cty.Value) int {
 	return saturatingMul(textSize(args[0]), rest) / 8
 }
 
-// distinctCost is that of comparing each element with each.
+// distinctCost returns the cost of comparing all pairs of elements.
 func distinctCost(args []cty.Value) int {
 	if !args[0].CanIterateElements() {
 		return 0
@@ -193,11 +199,12 @@ func distinctCost(args []cty.Value) int {
 	return saturatingMul(args[0].LengthInt(), textSize(args[0])) / 8
 }
 
-// regexCost counts the steps of the expression that are tried at each place of the text: a{1000} is a thousand.
+// regexCost counts the regular expression's instructions for each position in the text. For
+// example, a{1000} has a thousand.
 func regexCost(args []cty.Value) int {
 	cost := productCost(args)
 	expression, err := syntax.Parse(args[1].AsString(), syntax.Perl)
-	if err != nil { // which the function will say
+	if err != nil { // the function reports the error
 		return cost
 	}
 	program, err := syntax.Compile(expression.Simplify())
@@ -209,7 +216,7 @@ func regexCost(args []cty.Value) int {
 
 var wideVerb = regexp.MustCompile(`%[^a-zA-Z%]*[0-9]{4}`)
 
-// formatCost forbids verbs such as %1000000d.
+// formatCost returns the cost of formatting. It makes verbs such as %1000000d exceed the budget.
 func formatCost(args []cty.Value) int {
 	if text := args[0]; text.Type() == cty.String && wideVerb.MatchString(text.AsString()) {
 		return math.MaxInt32

@@ -1,3 +1,5 @@
+// This file implements the HCL functions bcrypt and rsadecrypt.
+
 package jobspec
 
 import (
@@ -14,15 +16,17 @@ import (
 )
 
 const (
-	// maxBcryptCost bounds how long one hash takes: about a second.
+	// maxBcryptCost limits one hash to about a second.
 	maxBcryptCost = 14
-	// maxPrivateKey is how many bytes of a private key are read: larger ones than those of 8192 bits take long to check.
+	// maxPrivateKey limits a private key's size in bytes. Keys above 8192 bits are slow to
+	// validate.
 	maxPrivateKey = 8 << 10
-	// decryptCost is what it takes to read a private key and to use it, as work of expressions.
+	// decryptCost is the budget charged for parsing and using a private key.
 	decryptCost = 256 << 10
 )
 
-// bcrypt is the function bcrypt(text, [cost]). Its salt is drawn by chance: each time the job is another.
+// bcrypt returns the function bcrypt(text, [cost]). Its salt is random, so every parse yields a
+// different job.
 func (p *parser) bcrypt() function.Function {
 	if p.config.Random == nil {
 		return failingFunc("bcrypt is not supported here: the same file must always produce the same job")
@@ -52,7 +56,8 @@ func (p *parser) bcrypt() function.Function {
 	})
 }
 
-// rsaDecrypt is the function rsadecrypt(ciphertext, key): of a text in base64 and a private key in PEM.
+// rsaDecrypt returns the function rsadecrypt(ciphertext, key), for base64 ciphertext and a PEM
+// private key.
 func (p *parser) rsaDecrypt() function.Function {
 	return function.New(&function.Spec{
 		Params: []function.Parameter{{Name: "ciphertext", Type: cty.String}, {Name: "privatekey", Type: cty.String}},
@@ -69,7 +74,7 @@ func (p *parser) rsaDecrypt() function.Function {
 			if err != nil {
 				return cty.NilVal, err
 			}
-			//lint:ignore SA1019 it is what the function of the language takes, and nobody can ask it again and again
+			//lint:ignore SA1019 rsadecrypt requires PKCS #1 v1.5, and cannot be queried repeatedly as an oracle
 			text, err := rsa.DecryptPKCS1v15(nil, key, ciphertext)
 			if err != nil {
 				return cty.NilVal, errors.New("the ciphertext was not encrypted with this key")
@@ -79,7 +84,7 @@ func (p *parser) rsaDecrypt() function.Function {
 	})
 }
 
-// parseRSAKey reads an RSA key. No error repeats what was read.
+// parseRSAKey parses an RSA private key. Errors never include the input.
 func parseRSAKey(text string) (*rsa.PrivateKey, error) {
 	block, _ := pem.Decode([]byte(text))
 	if block == nil || len(text) > maxPrivateKey {

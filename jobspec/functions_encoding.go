@@ -1,3 +1,5 @@
+// This file implements the HCL functions for encodings, hashes, UUIDs and CIDR prefixes.
+
 package jobspec
 
 import (
@@ -23,7 +25,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// stringFunc is a function from one text to another.
+// stringFunc returns an HCL function from a string to a string.
 func stringFunc(f func(text string) (string, error)) function.Function {
 	return function.New(&function.Spec{
 		Params: []function.Parameter{{Name: "text", Type: cty.String}},
@@ -63,7 +65,7 @@ func hashFunc(algorithm func() hash.Hash) function.Function {
 	})
 }
 
-// uuidNamespaces are the namespaces of RFC 9562 that have names.
+// uuidNamespaces are the named namespaces of RFC 9562.
 var uuidNamespaces = map[string]string{
 	"dns": "6ba7b810-9dad-11d1-80b4-00c04fd430c8", "url": "6ba7b811-9dad-11d1-80b4-00c04fd430c8",
 	"oid": "6ba7b812-9dad-11d1-80b4-00c04fd430c8", "x500": "6ba7b814-9dad-11d1-80b4-00c04fd430c8",
@@ -86,7 +88,7 @@ var uuidV5 = function.New(&function.Spec{
 	},
 })
 
-// formatUUID writes 16 bytes as a UUID of the given version.
+// formatUUID formats 16 bytes as a UUID of the given version.
 func formatUUID(b [16]byte, version byte) string {
 	b[6] = b[6]&0x0f | version<<4
 	b[8] = b[8]&0x3f | 0x80
@@ -109,7 +111,7 @@ func (p *parser) uuidV4() function.Function {
 	})
 }
 
-// cidrFunc is a function from an IP prefix and numbers.
+// cidrFunc returns an HCL function that takes an IP prefix and numbers.
 func cidrFunc(params []string, rest *function.Parameter, result cty.Type, f func(prefix netip.Prefix, numbers []int64) (any, error)) function.Function {
 	spec := &function.Spec{
 		Params:   []function.Parameter{{Name: "prefix", Type: cty.String}},
@@ -192,7 +194,7 @@ var (
 		})
 )
 
-// addOffset is the address that is offset after base. The sum must be an address of the same kind.
+// addOffset returns base plus offset. The sum must fit in the address family.
 func addOffset(base netip.Addr, offset *big.Int) netip.Addr {
 	sum := new(big.Int).SetBytes(base.AsSlice())
 	raw := make([]byte, len(base.AsSlice()))

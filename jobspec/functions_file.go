@@ -1,3 +1,5 @@
+// This file implements the HCL functions that access files.
+
 package jobspec
 
 import (
@@ -19,7 +21,8 @@ import (
 
 var fileFunctions = []string{"abspath", "basename", "dirname", "file", "filebase64", "fileexists", "fileset", "pathexpand"}
 
-// fileFunctions are the functions that touch the disk; without directories they refuse to.
+// fileFunctions returns the functions that access the file system. They fail if Config.Dirs is
+// empty.
 func (p *parser) fileFunctions() map[string]function.Function {
 	if len(p.config.Dirs) == 0 {
 		refused := map[string]function.Function{}
@@ -81,7 +84,7 @@ func expandHome(path string) (string, error) {
 	return filepath.Join(home, strings.TrimPrefix(path, "~")), err
 }
 
-// findFile is where a path leads: relative ones into the first directory that has them.
+// findFile resolves a path. A relative path resolves to the first of Config.Dirs that contains it.
 func (p *parser) findFile(path string) (string, error) {
 	path, err := expandHome(path)
 	if err != nil || filepath.IsAbs(path) {
@@ -101,7 +104,7 @@ func (p *parser) readFile(path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	// A pipe or a device would block for ever, or never end.
+	// A pipe or a device could block or never end.
 	if state, err := os.Stat(found); err != nil {
 		return nil, err
 	} else if !state.Mode().IsRegular() {
@@ -119,8 +122,8 @@ func (p *parser) readFile(path string) ([]byte, error) {
 	return raw, err
 }
 
-// fileSet lists the files below a directory whose paths match a pattern, in which ** stands for any folders and {a,b} for either. Folders
-// that are links are not looked through for **.
+// fileSet lists the files below a directory whose paths match a pattern. ** matches any number of
+// directories, without following symbolic links, and {a,b} matches either alternative.
 func (p *parser) fileSet(path, pattern string) (cty.Value, error) {
 	dir, err := p.findFile(path)
 	if err != nil {

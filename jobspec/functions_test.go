@@ -19,7 +19,7 @@ import (
 	"github.com/cluster/cluster/jobspec"
 )
 
-// evalExpression is the value of an expression as JSON, or the error that it ends in.
+// evalExpression returns the value of an expression as JSON, or its error.
 func evalExpression(t *testing.T, expression, dir string) string {
 	t.Helper()
 	text := "job \"a\" {\n  meta = { x = jsonencode(" + expression + ") }\n  group \"g\" {\n    task \"t\" {\n      driver = \"x\"\n    }\n  }\n}\n"
@@ -34,7 +34,7 @@ func evalExpression(t *testing.T, expression, dir string) string {
 	return result.Job.Meta["x"]
 }
 
-// The functions of the language, each with a call or two.
+// functionCalls has sample calls and results for every function.
 var functionCalls = map[string][][2]string{
 	"abs":      {{`abs(-3.5)`, `3.5`}},
 	"ceil":     {{`ceil(1.2)`, `2`}},
@@ -150,7 +150,7 @@ func TestFunctions(t *testing.T) {
 	}
 }
 
-// A reference within a text is meant, also where the text is an argument.
+// A reference inside a string causes no warning, even if the string is a function argument.
 func TestReferencesInArguments(t *testing.T) {
 	text := "job \"a\" {\n  meta = { x = upper(\"${host.name}\") }\n  group \"g\" {\n    task \"t\" {\n      driver = \"raw_exec\"\n      config {\n        command = \"x\"\n      }\n    }\n  }\n}\n"
 	result, err := jobspec.Parse(jobspec.Config{File: jobspec.File{Name: "f.hcl", Text: []byte(text)}})
@@ -182,7 +182,7 @@ func TestRSADecrypt(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	//lint:ignore SA1019 it is what the function of the language takes
+	//lint:ignore SA1019 rsadecrypt requires PKCS #1 v1.5
 	ciphertext, err := rsa.EncryptPKCS1v15(rand.Reader, &key.PublicKey, []byte("secret"))
 	if err != nil {
 		t.Fatal(err)
@@ -198,7 +198,7 @@ func TestRSADecrypt(t *testing.T) {
 	}
 }
 
-// Many uses of one anchor are no bomb.
+// Many aliases of one anchor stay within the budget.
 func TestYAMLAliases(t *testing.T) {
 	text := "base: &base\n  image: \"a, b\"\n  list:\n  - x\n"
 	for i := range 500 {
@@ -209,7 +209,7 @@ func TestYAMLAliases(t *testing.T) {
 	}
 }
 
-// TestYAMLAliasBombsFailFast: a few lines of YAML unfold into more than any machine has. They must fail at once.
+// A few lines of YAML that would exhaust memory must fail immediately.
 func TestYAMLAliasBombsFailFast(t *testing.T) {
 	for _, form := range []string{"%c: &%c [%s]\n", "%c: &%c {p: %s}\n"} {
 		bomb := "a: &a [x,x,x,x,x,x,x,x,x]\n"

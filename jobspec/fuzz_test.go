@@ -13,12 +13,13 @@ import (
 	"github.com/cluster/cluster/jobspec"
 )
 
-// parseTwice parses a job file twice, as a server would: the results are the same, take little time, and say where what is wrong.
+// parseTwice parses a job file twice, as a server would. It checks that the results are equal, that
+// parsing is fast and that errors have locations.
 func parseTwice(t *testing.T, c jobspec.Config) (*jobspec.Result, error) {
 	t.Helper()
 	before := cpuTime(t)
 	result, err := jobspec.Parse(c)
-	if took := cpuTime(t) - before; took > 10*time.Second { // on any machine, under the fuzzer's instruments
+	if took := cpuTime(t) - before; took > 10*time.Second { // generous enough for any host, with fuzzing instrumentation
 		t.Errorf("it took %s", took)
 	}
 	again, repeated := jobspec.Parse(c)
@@ -52,21 +53,22 @@ func parseTwice(t *testing.T, c jobspec.Config) (*jobspec.Result, error) {
 	return result, nil
 }
 
-// minimalJob is a job with one value and declarations before it.
+// minimalJob returns a job file with the given declarations and one meta value.
 func minimalJob(declarations, value string) jobspec.File {
 	return jobspec.File{Name: "job.hcl", Text: []byte(declarations + "job \"a\" {\n  meta = { x = " + value +
 		" }\n  group \"g\" {\n    task \"t\" {\n      driver = \"raw_exec\"\n      config {\n        command = \"x\"\n      }\n    }\n  }\n}\n")}
 }
 
-// variableTypes are types for a variable; the last declares none.
+// variableTypes are the types to declare. The last entry declares none.
 var variableTypes = []string{"string", "number", "bool", "list(string)", "map(number)", "set(bool)", "any", "object({ a = string, b = list(number) })",
 	"tuple([string, number])", "list(object({ a = map(string) }))", ""}
 
-// FuzzVariables gives a variable of any type a value from a file, in either syntax, and from a command line.
+// FuzzVariables sets a variable of each type from a file, in either syntax, and from the command
+// line.
 func FuzzVariables(f *testing.F) {
 	for i := range variableTypes {
 		f.Add(uint8(i), []byte(`x = "a"`), `["a", 1]`)
-		f.Add(uint8(i)+132, []byte(`{"x": "${upper("a")}", "y": 2}`), `1`) // with what is not declared
+		f.Add(uint8(i)+132, []byte(`{"x": "${upper("a")}", "y": 2}`), `1`) // with an undeclared variable
 		f.Add(uint8(i), []byte(`{"x": {"a": "${1}", "b": [1, 2]}}`), `{ a = "b", b = [] }`)
 		f.Add(uint8(i), []byte("x = [for a in range(3) : { a = { b = \"${a}\" } }]\ny = 1"), `true`)
 	}
@@ -102,7 +104,7 @@ func FuzzVariables(f *testing.F) {
 	})
 }
 
-// normalizeNFC is a text as the job language has it: Unicode's form NFC, which the function gives back.
+// normalizeNFC returns text as HCL stores it, in Unicode NFC.
 func normalizeNFC(t *testing.T, text string) string {
 	t.Helper()
 	result, err := jobspec.Parse(jobspec.Config{File: minimalJob("variable \"x\" {}\n", "var.x"), Variables: map[string]string{"x": text}})
@@ -112,7 +114,7 @@ func normalizeNFC(t *testing.T, text string) string {
 	return result.Job.Meta["x"]
 }
 
-// FuzzDecoders gives texts to the functions that read other formats.
+// FuzzDecoders fuzzes the functions that decode YAML, JSON and CSV.
 func FuzzDecoders(f *testing.F) {
 	for _, text := range []string{"a: &x [1, y]\nb: *x\n", "- - a\n  - ? b\n    : c\n", "a: |\n  b\n---\nc: !!str 1\n", `{"a": [1, null, true, {"b": "c"}]}`, "a,b\n1,\"2\"\n", "<<: {a: 1}\n",
 		"a: &a [x,x,x]\nb: &b [*a,*a,*a]\nc: &c [*b,*b,*b]\n", "!!binary aGk=", "2001-12-14t21:59:43.10-05:00", "[[[[{a: b}]]]]", "1e400", "\"\\u0000\""} {
@@ -130,7 +132,7 @@ func FuzzDecoders(f *testing.F) {
 	})
 }
 
-// FuzzJSONSyntax reads job files in the JSON syntax alone: FuzzParse leaves it after one byte.
+// FuzzJSONSyntax fuzzes only the JSON syntax, which FuzzParse leaves by changing one byte.
 func FuzzJSONSyntax(f *testing.F) {
 	files, err := filepath.Glob("testdata/json*.hcl")
 	if err != nil || len(files) == 0 {

@@ -1,3 +1,5 @@
+// This file implements Parse, from a job file to a validated job.
+
 package jobspec
 
 import (
@@ -16,48 +18,50 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// File is a text and the name that errors call it by.
+// File is a file's content and its name for error messages.
 type File struct {
 	Name string
 	Text []byte
 }
 
-// Config is a job file and what it may refer to. The zero value of everything but File is fine.
+// Config is a job file and its inputs. Only File is required.
 type Config struct {
 	File          File
-	VariableFiles []File            // values of variables; later files win
-	Variables     map[string]string // values of variables as given on a command line; they win over files
-	Environ       []string          // "CLUSTER_VAR_x=…" and "NOMAD_VAR_x=…" give values that files win over
-	Lenient       bool              // values for variables that are not declared are ignored instead of refused
+	VariableFiles []File            // later files take precedence
+	Variables     map[string]string // values from the command line, which override the files
+	Environ       []string          // "CLUSTER_VAR_x=…" and "NOMAD_VAR_x=…" set values, which the files override
+	Lenient       bool              // values for undeclared variables are not errors
 
-	// Dirs are where file functions look for relative paths: the first directory that has the file wins.
-	// Without any the functions are refused, as they must be on a server.
+	// Dirs are the directories in which file functions look up relative paths, in order. If it is
+	// empty, those functions fail, as they must on a server.
 	Dirs []string
-	// Check finds what else there is to warn of in a valid job; nil finds nothing.
+	// Check returns additional warnings for a valid job. It may be nil.
 	Check func(*cluster.Job) cluster.Problems
-	// Random is where uuidv4 takes its bits from; nil refuses the function.
+	// Random is the source of randomness for uuidv4. If it is nil, uuidv4 and bcrypt fail.
 	Random io.Reader
 }
 
-// Result is a valid job and what there is to say about it.
+// Result is a valid job and its diagnostics.
 type Result struct {
-	// Job is complete but for what is the server's to choose: see cluster.DecodeDraft.
+	// Job is complete, except for the defaults that the server chooses; see cluster.DecodeDraft.
 	Job *cluster.Job
-	// Refused is what the job asks for and must not run without. Servers refuse a job with any.
+	// Refused lists the unsupported features that the job must not run without. Servers reject a
+	// job that has any.
 	Refused Diagnostics
-	// Warnings are what is probably not meant, and what the job asks for and does not get.
+	// Warnings lists probable mistakes, and settings that have no effect.
 	Warnings Diagnostics
-	// Placed says that the file names the namespace.
+	// Placed reports whether the file sets the namespace.
 	Placed bool
 
 	parser *parser
 }
 
-// Where is the file, line and columns at which a place of the job was written, or else the nearest block around it; "" if it is in none. It is for what
-// others have to say of the job later.
+// Where returns the file, line and columns of a path in the job, or else of the nearest enclosing
+// block. It returns "" if there is none. Callers use it to locate problems that are found later, as
+// by a server.
 func (r *Result) Where(at cluster.Path) string {
 	for ; at != "" && r.parser != nil; at = at.Parent() {
-		list, _, _ := strings.Cut(at.Last(), "[") // whose elements an expression makes
+		list, _, _ := strings.Cut(at.Last(), "[") // the list's elements may come from an expression
 		for _, path := range []cluster.Path{at, at.Parent().Field(list)} {
 			if where, ok := r.parser.findRange(path); ok {
 				return where.String()
@@ -67,10 +71,10 @@ func (r *Result) Where(at cluster.Path) string {
 	return ""
 }
 
-// Parse reads a job file into a valid job. It touches nothing but the files that file functions name.
+// Parse parses a job file into a valid job. It accesses only the files that file functions name.
 //
-// The error wraps Diagnostics and has CodeInvalid, or is of CodeTooLarge. Its text is for people: one paragraph for
-// each problem, with file, line and the line itself.
+// The error wraps Diagnostics and has CodeInvalid, or has CodeTooLarge. Its text is meant for
+// users: one paragraph per problem, with the location and the source line.
 func Parse(c Config) (*Result, error) {
 	p, block, tree, err := parseTree(c)
 	if err != nil {
@@ -91,8 +95,8 @@ func Parse(c Config) (*Result, error) {
 	return &Result{Job: job, Refused: p.locateAll(p.review.Refused), Warnings: p.diagnostics(p.warnings), Placed: namespace != "", parser: p}, nil
 }
 
-// Written is the job of a job file as it is written, in the API's JSON: what is left out is not there, and nobody has asked whether the
-// job is valid. Its errors are like those of Parse.
+// Written returns the job as written in the file, in the API's JSON. It applies no defaults and
+// does not validate the job. Errors are like those of Parse.
 func Written(c Config) (json.RawMessage, error) {
 	p, block, tree, err := parseTree(c)
 	if err != nil {
@@ -105,7 +109,7 @@ func Written(c Config) (json.RawMessage, error) {
 	return job, p.err()
 }
 
-// err is an error if something is wrong with the file.
+// err returns the recorded diagnostics as an error, or nil if there are none.
 func (p *parser) err() error {
 	if !p.diags.HasErrors() {
 		return nil
@@ -113,7 +117,8 @@ func (p *parser) err() error {
 	return cluster.Errorf(cluster.CodeInvalid, "%w", p.diagnostics(p.diags))
 }
 
-// parseTree reads a job file as far as it is written: its job block, and the JSON values of what stands there.
+// parseTree parses a job file, and returns its job block and that block's content as JSON values,
+// without defaults.
 func parseTree(c Config) (*parser, *hcl.Block, map[string]any, error) {
 	for _, f := range slices.Concat([]File{c.File}, c.VariableFiles) {
 		if err := cluster.CheckJobSize(f.Name, len(f.Text)); err != nil {
@@ -136,22 +141,22 @@ func parseTree(c Config) (*parser, *hcl.Block, map[string]any, error) {
 	return p, block, tree, p.err()
 }
 
-// parser is the work on one job file.
+// parser holds the state of parsing one job file.
 type parser struct {
 	config           Config
-	files            map[string][]byte // texts by name, for showing lines
+	files            map[string][]byte // content by name, for source lines
 	diags            hcl.Diagnostics
 	warnings         hcl.Diagnostics
-	unitlessWarnings hcl.Diagnostics               // of the warnings those of durations without a unit
-	ranges           map[cluster.Path]hcl.Range    // where the parts of the job were written
-	aliases          map[cluster.Path]cluster.Path // parts of the job that were written as others
-	budget           int                           // what expressions may still cost
+	unitlessWarnings hcl.Diagnostics               // the warnings about durations without a unit
+	ranges           map[cluster.Path]hcl.Range    // source ranges of the job's parts
+	aliases          map[cluster.Path]cluster.Path // maps paths in the completed job to the paths as written
+	budget           int                           // remaining evaluation budget
 	steps            int                           // syntax nodes that loops have evaluated
-	expanded         int                           // blocks made by dynamic blocks
-	implicitGroups   []any                         // groups made of tasks that stand directly in the job
+	expanded         int                           // blocks generated by dynamic blocks
+	implicitGroups   []any                         // groups created for tasks directly in the job block
 	root             *hcl.EvalContext              // var, local and the functions
-	review           cluster.Review                // of the job
-	secretRuns       map[string]string             // pieces of values that no message may show → where the value is
+	review           cluster.Review                // the result of validating the job
+	secretRuns       map[string]string             // maps substrings of environment values to their variable
 }
 
 var rootSchema = &hcl.BodySchema{Blocks: []hcl.BlockHeaderSchema{
@@ -161,7 +166,8 @@ var rootSchema = &hcl.BodySchema{Blocks: []hcl.BlockHeaderSchema{
 	{Type: "locals"},
 }}
 
-// parseTopLevel reads the whole file but for what is in its job block, which it gives; what is wrong is in p.diags afterwards.
+// parseTopLevel evaluates variables and locals and returns the job block. On error it returns nil
+// and records diagnostics.
 func (p *parser) parseTopLevel() *hcl.Block {
 	body := p.parse(p.config.File)
 	if body == nil {
@@ -200,7 +206,7 @@ func (p *parser) parseTopLevel() *hcl.Block {
 	return jobs[0]
 }
 
-// isAPIJSON reports whether the file is a job as the API has it, and no job file at all.
+// isAPIJSON reports whether the file is a job in the API's JSON format rather than a job file.
 func (p *parser) isAPIJSON() bool {
 	var object struct {
 		Job, TaskGroups json.RawMessage
@@ -210,10 +216,10 @@ func (p *parser) isAPIJSON() bool {
 	return err == nil && object.Lower == nil && (object.Job != nil || object.TaskGroups != nil)
 }
 
-// parse reads one file of either syntax; nil if it is no HCL.
+// parse parses one file in either syntax. It returns nil if the file is not valid HCL.
 func (p *parser) parse(f File) hcl.Body {
 	f, problem := decodeFile(f)
-	if !bytes.HasSuffix(f.Text, []byte("\n")) { // without which a heredoc has no end
+	if !bytes.HasSuffix(f.Text, []byte("\n")) { // a heredoc needs a final newline
 		f.Text = append(slices.Clip(f.Text), '\n')
 	}
 	p.files[f.Name] = f.Text
@@ -258,14 +264,14 @@ func (p *parser) parse(f File) hcl.Body {
 	return file.Body
 }
 
-// decodeJob walks over the job block. It is what is written there, as JSON has values.
+// decodeJob converts the job block to JSON values.
 func (p *parser) decodeJob(block *hcl.Block) map[string]any {
 	structType := reflect.TypeFor[cluster.Job]()
 	for _, path := range []cluster.Path{"", "id", "name"} {
 		p.ranges[path] = block.DefRange
 	}
 	tree := p.decodeStruct(scopedBlock{block, p.root}, structType, "")
-	if len(p.implicitGroups) > 0 { // they come before the others
+	if len(p.implicitGroups) > 0 { // they precede the explicit groups
 		groups, _ := tree["TaskGroups"].([]any)
 		tree["TaskGroups"] = slices.Concat(p.implicitGroups, groups)
 	}
@@ -294,7 +300,7 @@ func (p *parser) marshal(block *hcl.Block, tree map[string]any) json.RawMessage 
 	return raw
 }
 
-// buildJob is the job with all that was left out, and checked.
+// buildJob applies defaults to the decoded job and validates it.
 func (p *parser) buildJob(block *hcl.Block, tree map[string]any) *cluster.Job {
 	raw := p.marshal(block, tree)
 	if raw == nil {
@@ -316,7 +322,7 @@ func (p *parser) buildJob(block *hcl.Block, tree map[string]any) *cluster.Job {
 	return job
 }
 
-// locate turns a problem of the job into one of the file.
+// locate converts a problem in the job to a diagnostic with a source range.
 func (p *parser) locate(problem cluster.Problem) *hcl.Diagnostic {
 	text := problem.Text
 	at := problem.Path
@@ -324,12 +330,12 @@ func (p *parser) locate(problem cluster.Problem) *hcl.Diagnostic {
 		if where, ok := p.findRange(at); ok {
 			return &hcl.Diagnostic{Severity: hcl.DiagError, Detail: text, Subject: &where}
 		}
-		text = string(problem.Path) + ": " + problem.Text // the value is a default: name it
+		text = string(problem.Path) + ": " + problem.Text // the value is a default, so name its path
 		at = at.Parent()
 	}
 }
 
-// locateAll are problems of the job as those of the file.
+// locateAll converts problems in the job to diagnostics.
 func (p *parser) locateAll(problems cluster.Problems) Diagnostics {
 	var diags hcl.Diagnostics
 	for _, problem := range problems {
@@ -342,7 +348,7 @@ func (p *parser) addError(at hcl.Range, summary, detail string) {
 	p.diags = append(p.diags, &hcl.Diagnostic{Severity: hcl.DiagError, Summary: summary, Detail: detail, Subject: &at})
 }
 
-// scopedBlock is a block and the names that have values in it.
+// scopedBlock is a block and the scope in which it is evaluated.
 type scopedBlock struct {
 	*hcl.Block
 	scope *hcl.EvalContext

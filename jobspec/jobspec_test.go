@@ -19,8 +19,9 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write what the job files give as what they must give")
 
-// loadScenario reads a job file of testdata. Comments at its head are settings: "# -var NAME=VALUE", "# -env NAME=VALUE",
-// "# -server" (no files, no random bits). NAME.vars is its variable file.
+// loadScenario reads a job file in testdata. Its leading comments are settings: "# -var
+// NAME=VALUE", "# -env NAME=VALUE" and "# -server" (no file access or randomness). NAME.vars is its
+// variable file.
 func loadScenario(t *testing.T, path string) jobspec.Config {
 	t.Helper()
 	text, err := os.ReadFile(path)
@@ -60,8 +61,8 @@ func loadScenario(t *testing.T, path string) jobspec.Config {
 	return c
 }
 
-// TestFiles parses every job file of testdata. NAME.json is the job it must give and NAME.warn what is said about it, or
-// NAME.err the error.
+// TestFiles parses every job file in testdata. NAME.json is the expected job and NAME.warn its
+// warnings, or NAME.err is the expected error.
 func TestFiles(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.hcl")
 	if err != nil || len(files) == 0 {
@@ -93,7 +94,7 @@ func TestFiles(t *testing.T) {
 	}
 }
 
-// compareGolden holds a result against its file; an empty result must have none.
+// compareGolden compares a result with its golden file. An empty result must have no file.
 func compareGolden(t *testing.T, name string, have []byte) {
 	t.Helper()
 	if *rewrite {
@@ -115,7 +116,7 @@ func compareGolden(t *testing.T, name string, have []byte) {
 	}
 }
 
-// compactJobJSON is what a job says beyond emptiness, for people to read.
+// compactJobJSON returns the job as readable JSON without its empty fields.
 func compactJobJSON(t *testing.T, job *cluster.Job) []byte {
 	t.Helper()
 	raw, err := json.Marshal(job)
@@ -154,7 +155,7 @@ func prune(tree any) any {
 	return tree
 }
 
-// A job from a file, sent to a server, is the same job: what the file leaves to the server aside.
+// A server decodes a parsed job to the same job, except for the defaults that the server chooses.
 func TestServerDecodesSameJob(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.json")
 	if err != nil || len(files) == 0 {
@@ -199,7 +200,7 @@ func TestServerDecodesSameJob(t *testing.T) {
 	}
 }
 
-// A file gives the same job in whatever form editors and shells of other systems save it, and so do its values.
+// Job and variable files give the same job in every supported encoding and line ending.
 func TestForeignEncodingsYieldSameJob(t *testing.T) {
 	utf16le := func(text []byte) []byte {
 		raw := []byte("\xff\xfe")
@@ -254,7 +255,7 @@ func TestTooLarge(t *testing.T) {
 	}
 }
 
-// TestUnreadableVariableFileReportsNoUnsetVariables checks that variables are not called missing whose file of values cannot be read.
+// If a variable file does not parse, its variables are not also reported as unset.
 func TestUnreadableVariableFileReportsNoUnsetVariables(t *testing.T) {
 	for _, values := range []string{"x = [\n", "variable \"x\" {\n}\n", "x {\n}\n"} {
 		_, err := jobspec.Parse(jobspec.Config{
@@ -267,7 +268,8 @@ func TestUnreadableVariableFileReportsNoUnsetVariables(t *testing.T) {
 	}
 }
 
-// Bombs are small files that ask for a lot. They must fail at once, in words, with little memory.
+// Small files that demand huge amounts of work must fail quickly, with a clear message and little
+// memory.
 func TestExpansionBombsFailFast(t *testing.T) {
 	const doubled = `"${local.x}${local.x}${local.x}${local.x}${local.x}${local.x}${local.x}${local.x}"`
 	doubling := "locals {\n  a = \"0123456789abcdef\"\n"
@@ -338,7 +340,7 @@ func TestExpansionBombsFailFast(t *testing.T) {
 			} else if len(err.Error()) > 50_000 {
 				t.Errorf("the error is %d bytes long", len(err.Error()))
 			}
-			if took := cpuTime(t) - before; took > 20*time.Second { // a slow machine takes some
+			if took := cpuTime(t) - before; took > 20*time.Second { // allows for slow hosts
 				t.Errorf("it took %s", took)
 			}
 		})
@@ -382,7 +384,7 @@ func BenchmarkParse(b *testing.B) {
 	}
 }
 
-// The values that several files give are kept as one text, which gives the same ones.
+// Several variable files merge into one text with the same values.
 func TestValues(t *testing.T) {
 	first := jobspec.File{"first", []byte("# of all\na = 1\nb = [\n  1, # one\n  2]\nc = <<EOT\nx\nEOT\nd = \"$${x}\"\n")}
 	second := jobspec.File{"second", []byte(`{"b": {"x": ["y", true, 1.5]}, "e": "say \"hi\" and ${1 + 1}"}`)}
@@ -406,7 +408,8 @@ func TestValues(t *testing.T) {
 	}
 }
 
-// What the environment has for a variable is often a secret: an error says what is wrong with it, and not what it is.
+// Environment values are often secrets, so an error describes the problem without showing the
+// value.
 func TestEnvironmentValuesAreRedacted(t *testing.T) {
 	for declaration, value := range map[string]string{
 		"type = number":                      "hunter2",
@@ -426,7 +429,7 @@ func TestEnvironmentValuesAreRedacted(t *testing.T) {
 	}
 }
 
-// Nor does what a function or the job's rules say of it, whole or cut short.
+// Errors from functions and validation do not show environment values either, even in part.
 func TestEnvironmentValuesAreRedactedInDerivedErrors(t *testing.T) {
 	long := "hunter2hunter2" + strings.Repeat("x", 3000)
 	for body, value := range map[string]string{
@@ -457,7 +460,7 @@ func TestEnvironmentValuesAreRedactedInDerivedErrors(t *testing.T) {
 	}
 }
 
-// TestJSONVariableFileStringsAreLiteral: a file of variables in JSON has texts and no templates.
+// The strings in a JSON variable file are not templates.
 func TestJSONVariableFileStringsAreLiteral(t *testing.T) {
 	const text = "${NOMAD_TASK_DIR}/x $${y} %{ if"
 	raw, err := json.Marshal(map[string]any{"dir": text, "all": []string{text}})
@@ -492,7 +495,7 @@ job "a" {
 	}
 }
 
-// TestPlacedReportsExplicitNamespace: a file that names the default namespace has chosen it.
+// An explicit default namespace counts as set.
 func TestPlacedReportsExplicitNamespace(t *testing.T) {
 	for line, want := range map[string]bool{"": false, `namespace = "default"`: true, `namespace = "shop"`: true} {
 		text := "job \"a\" {\n" + line + "\ngroup \"g\" {\ntask \"t\" {\ndriver = \"raw_exec\"\nconfig { command = \"/bin/true\" }\n}\n}\n}\n"

@@ -21,7 +21,7 @@ import (
 // is joined here and overwritten with dots, which scan as one token. After parsing, the syntax tree
 // gets the joined text back, along with the line numbers that the dots displaced.
 
-// maxPieces is how many pieces of a template are left to the parser to join.
+// maxPieces is the most pieces that a template can have before it is masked.
 const maxPieces = 256
 
 func parseConfig(text []byte, name string) (*hcl.File, hcl.Diagnostics) {
@@ -188,7 +188,7 @@ func unindent(parts []templatePart) {
 	}
 }
 
-// restore puts the original text and positions into everything that v leads to.
+// restore puts the original text and positions back into everything reachable from v.
 func (m *masker) restore(v reflect.Value) {
 	switch v.Kind() {
 	case reflect.Pointer:

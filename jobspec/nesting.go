@@ -10,28 +10,28 @@ import (
 	"github.com/zclconf/go-cty/cty/function"
 )
 
-// The parsers of hcl recurse without bound, and a stack that overflows ends the program. So a text is looked through first: how
-// deep its brackets are, and how much of it can be one level of recursion although no bracket is open.
+// The HCL parsers recurse without limit, and a stack overflow is fatal. So every text is first
+// checked for its bracket depth, and for constructs that recurse without brackets.
 const (
-	maxNesting   = 100    // brackets within brackets
-	maxOperators = 5_000  // of a text: each may hold the one before
-	maxBlocks    = 10_000 // of a text: after a mistake the parser may miss the ends of all, so that each holds the next
-	maxBrackets  = 10_000 // of a text in the JSON syntax
+	maxNesting   = 100    // bracket depth
+	maxOperators = 5_000  // per text: each can nest the previous one
+	maxBlocks    = 10_000 // per text: after a syntax error, the parser can miss every closing brace and nest them all
+	maxBrackets  = 10_000 // per text in the JSON syntax
 )
 
-// checkNesting refuses texts whose syntax tree would be too deep to walk over.
+// checkNesting rejects a text whose syntax tree would be too deep.
 func checkNesting(f File, lex lexer) *hcl.Diagnostic {
 	if passesPrescan(f.Text) {
 		return nil
 	}
-	tokens, _ := lex(f.Text, f.Name, hcl.InitialPos) // what is wrong with the tokens is the parser's to say
+	tokens, _ := lex(f.Text, f.Name, hcl.InitialPos) // the parser reports invalid tokens
 	return checkTokens(tokens)
 }
 
-// lexer is one of the scanners of package hclsyntax for code.
+// lexer is one of the scanners of package hclsyntax.
 type lexer func(text []byte, name string, start hcl.Pos) (hclsyntax.Tokens, hcl.Diagnostics)
 
-// checkTemplate is checkNesting for a text with references, without quotes.
+// checkTemplate is checkNesting for an unquoted template.
 func checkTemplate(f File) *hcl.Diagnostic {
 	if bytes.IndexByte(f.Text, '{') < 0 {
 		return nil
@@ -40,7 +40,7 @@ func checkTemplate(f File) *hcl.Diagnostic {
 	return checkTokens(tokens)
 }
 
-// closers are the tokens that end what others open.
+// closers maps opening tokens to their closing tokens.
 var closers = map[hclsyntax.TokenType]hclsyntax.TokenType{
 	hclsyntax.TokenOBrace:          hclsyntax.TokenCBrace,
 	hclsyntax.TokenOParen:          hclsyntax.TokenCParen,
@@ -51,15 +51,16 @@ var closers = map[hclsyntax.TokenType]hclsyntax.TokenType{
 	hclsyntax.TokenTemplateControl: hclsyntax.TokenTemplateSeqEnd,
 }
 
-// nestingTracker is what the tokens so far have opened.
+// nestingTracker tracks the nesting of a token stream.
 type nestingTracker struct {
-	open      []hclsyntax.TokenType // what will end it, the innermost last
+	open      []hclsyntax.TokenType // the expected closing tokens, innermost last
 	operators int
 	blocks    int
-	previous  hclsyntax.TokenType // the last token, which may stand on another line
+	previous  hclsyntax.TokenType // the previous token, ignoring newlines and comments
 }
 
-// add takes the next token. A closing bracket that does not fit the one that is open ends nothing: that is where parsers begin to guess.
+// add processes the next token. A mismatched closing bracket closes nothing, because the parser's
+// error recovery is unpredictable there.
 func (n *nestingTracker) add(t hclsyntax.TokenType) {
 	if closer, opens := closers[t]; opens {
 		n.open = append(n.open, closer)
@@ -86,7 +87,7 @@ func (n *nestingTracker) add(t hclsyntax.TokenType) {
 	n.previous = t
 }
 
-// checkTokens refuses what is nested too deep or has too many of what nests without brackets.
+// checkTokens rejects deep nesting, and too many operators or blocks.
 func checkTokens(tokens hclsyntax.Tokens) *hcl.Diagnostic {
 	var n nestingTracker
 	for _, token := range tokens {
@@ -103,7 +104,8 @@ func checkTokens(tokens hclsyntax.Tokens) *hcl.Diagnostic {
 	return nil
 }
 
-// endsOperand reports whether a value may end with the token: a bracket behind it is an index, and a brace begins a block.
+// endsOperand reports whether a value can end with the token. A bracket after it is then an index,
+// and a brace starts a block.
 func endsOperand(t hclsyntax.TokenType) bool {
 	switch t {
 	case hclsyntax.TokenIdent, hclsyntax.TokenNumberLit, hclsyntax.TokenStar, hclsyntax.TokenCQuote, hclsyntax.TokenCHeredoc,
@@ -117,8 +119,9 @@ func limitError(at hcl.Range, summary, detail string) *hcl.Diagnostic {
 	return &hcl.Diagnostic{Severity: hcl.DiagError, Summary: summary, Detail: detail, Subject: &at}
 }
 
-// checkJSONNesting is checkNesting for the JSON syntax. Where a text in quotes ends, hcl's scanner and this one disagree in rare cases
-// (a control character in it, characters that join with the quote), so that all the brackets count, those in texts too.
+// checkJSONNesting is checkNesting for the JSON syntax. It also counts brackets inside strings,
+// because HCL's scanner disagrees in rare cases about where a string ends (control characters, or
+// characters that combine with the quote).
 func checkJSONNesting(f File) *hcl.Diagnostic {
 	at, summary, detail := findTooDeep(f.Text), "Nested too deeply", fmt.Sprintf("Objects and lists can be nested at most %d levels deep.", maxNesting)
 	if at < 0 {
@@ -132,7 +135,7 @@ func checkJSONNesting(f File) *hcl.Diagnostic {
 	return limitError(hcl.Range{Filename: f.Name, Start: here, End: here}, summary, detail)
 }
 
-// findTooDeep is where JSON is nested too deep, -1 for nowhere.
+// findTooDeep returns the offset at which JSON exceeds maxNesting, or -1.
 func findTooDeep(text []byte) int {
 	depth, inString := 0, false
 	for i := 0; i < len(text); i++ {
@@ -153,7 +156,8 @@ func findTooDeep(text []byte) int {
 	return -1
 }
 
-// findTooManyBrackets is where a text has more opening brackets than any data needs, -1 for nowhere.
+// findTooManyBrackets returns the offset at which a text exceeds maxBrackets opening brackets, or
+// -1.
 func findTooManyBrackets(text []byte) int {
 	opened := 0
 	for i, c := range text {
@@ -168,7 +172,7 @@ func findTooManyBrackets(text []byte) int {
 
 var errTooDeep = fmt.Errorf("lists and objects can be nested at most %d levels deep", maxNesting)
 
-// withInputCheck is a function of a text for those texts alone that pass a check.
+// withInputCheck wraps a function of one string so that it only runs if check accepts the string.
 func withInputCheck(f function.Function, check func(text []byte) error) function.Function {
 	return function.New(&function.Spec{
 		Description: f.Description(),
@@ -185,7 +189,7 @@ func withInputCheck(f function.Function, check func(text []byte) error) function
 	})
 }
 
-// checkJSONDepth refuses JSON that the decoder would recurse into too deep.
+// checkJSONDepth rejects JSON that would make the decoder recurse too deeply.
 func checkJSONDepth(text []byte) error {
 	if findTooDeep(text) >= 0 {
 		return errTooDeep
@@ -193,8 +197,8 @@ func checkJSONDepth(text []byte) error {
 	return nil
 }
 
-// checkYAMLDepth refuses YAML that takes the decoder long, or recurses too deep: it needs a bracket for each level, or a sign
-// (- a, ? a, : a) on the same line or further in on the next.
+// checkYAMLDepth rejects YAML that would make the decoder slow or recurse too deeply. Each level
+// needs a bracket, an indicator (- a, ? a, : a) on the same line, or more indentation on the next.
 func checkYAMLDepth(text []byte) error {
 	if findTooManyBrackets(text) >= 0 {
 		return fmt.Errorf("a YAML string can have at most %d opening brackets", maxBrackets)

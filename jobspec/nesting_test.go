@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/hcl/v2/hclsyntax"
 )
 
-// What the bytes of a file are enough for, the tokens are not asked for: so it is with all files that people write.
+// The prescan must be sufficient for typical files, so that they are not lexed twice.
 func TestPrescan(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.hcl")
 	if err != nil || len(files) == 0 {
@@ -56,7 +56,7 @@ func TestPrescan(t *testing.T) {
 	}
 }
 
-// What bytes are enough for, tokens must not refuse.
+// Anything that passes the prescan must also pass checkTokens.
 func FuzzPrescan(f *testing.F) {
 	files, err := filepath.Glob("testdata/*.hcl")
 	if err != nil {
@@ -96,9 +96,9 @@ func FuzzPrescan(f *testing.F) {
 	})
 }
 
-// What passes the check is parsed with little stack, whatever is wrong with it.
+// Any text that passes the nesting check parses with a small stack, even if it is invalid.
 func TestNestingLimitBoundsStack(t *testing.T) {
-	defer debug.SetMaxStack(debug.SetMaxStack(64 << 20)) // more ends the program
+	defer debug.SetMaxStack(debug.SetMaxStack(64 << 20)) // exceeding this is fatal
 	for _, text := range []string{
 		strings.Repeat("b{\nx}\n", maxBlocks-1),
 		"a = " + strings.Repeat("!", maxOperators) + "b\n",

@@ -9,9 +9,11 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Object reads a file about a noun that is no job, such as a namespace, into the API's JSON. Where the noun has a label the file holds one block of
-// that type, else what stands in it. There are no variables, and no functions that read files. Its errors are like those of Parse.
-// For a cluster.Variable, numbers among the items keep their spelling and errors show no values.
+// Object converts an HCL file for an object other than a job, such as a namespace, to the API's
+// JSON. If the type has a label, the file must contain one block of type block; otherwise it
+// contains that block's body. Variables and file functions are not available. Errors are like those
+// of Parse. For a cluster.Variable, numbers among the items keep their spelling and errors show no
+// values.
 func Object(f File, structType reflect.Type, block string) (json.RawMessage, error) {
 	if err := cluster.CheckJobSize(f.Name, len(f.Text)); err != nil {
 		return nil, err
@@ -32,7 +34,7 @@ func Object(f File, structType reflect.Type, block string) (json.RawMessage, err
 	return raw, p.err()
 }
 
-// decodeObject converts the body of a file to JSON. Problems are in p.diags afterwards.
+// decodeObject converts the body of a file to JSON, and records problems in p.diags.
 func (p *parser) decodeObject(body hcl.Body, structType reflect.Type, block string) json.RawMessage {
 	whole := &hcl.Block{Type: block, Body: body, DefRange: body.MissingItemRange()}
 	if label := cluster.Label(structType); label != nil {

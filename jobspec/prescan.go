@@ -1,3 +1,5 @@
+// This file implements the fast path of the nesting check.
+
 package jobspec
 
 import (
@@ -5,8 +7,9 @@ import (
 	"unicode/utf8"
 )
 
-// passesPrescan reports whether code surely passes checkTokens. It goes over the bytes once, which takes a tenth of the time that tokens
-// take, and leaves what is rare or wrong to them: false says nothing.
+// passesPrescan reports whether code certainly passes checkTokens. It scans the bytes once, in a
+// tenth of the time that lexing takes. It returns false for rare or invalid constructs, which then
+// need the full check.
 func passesPrescan(code []byte) bool {
 	o := prescanner{text: code}
 	for o.at < len(code) {
@@ -17,18 +20,21 @@ func passesPrescan(code []byte) bool {
 	return len(o.open) == 0 && o.operators <= maxOperators
 }
 
-// prescanner is how far a text was read. Its methods read some more, and are false where they do not know how to go on.
+// prescanner is the state of passesPrescan. Its methods consume input, and return false if they
+// cannot decide.
 type prescanner struct {
-	text      []byte
-	at        int
-	open      []byte // '{', '(' and '[' are themselves, '$' a reference or directive in a text, '"' and '<' a text
-	marker    []byte // that ends the heredoc; nil outside
-	midLine   bool   // of the heredoc's line something was read
-	operators int    // at least as many as there are; each brace counts as a block
+	text []byte
+	at   int
+	// '{', '(' and '[' for brackets, '$' for an interpolation or directive, '"' for a string, '<'
+	// for a heredoc
+	open      []byte
+	marker    []byte // the end marker of the open heredoc, or nil
+	midLine   bool   // part of the heredoc's current line has been read
+	operators int    // an upper bound; likewise, every brace counts as a block
 	blocks    int
 }
 
-// step reads up to the next thing that opens or ends something, or less.
+// step consumes input, at most up to the next opening or closing token.
 func (p *prescanner) step() bool {
 	switch p.innermost() {
 	case '"':
@@ -58,7 +64,7 @@ func (p *prescanner) pop(fits bool) bool {
 	return fits
 }
 
-// peek is the byte at a distance, 0 behind the end.
+// peek returns the byte at a distance, or 0 past the end.
 func (p *prescanner) peek(distance int) byte {
 	if p.at+distance >= len(p.text) {
 		return 0
@@ -66,7 +72,7 @@ func (p *prescanner) peek(distance int) byte {
 	return p.text[p.at+distance]
 }
 
-// scanCode reads one byte, a comment, or the head of a heredoc.
+// scanCode consumes one byte, a comment or the start of a heredoc.
 func (p *prescanner) scanCode() bool {
 	c := p.text[p.at]
 	switch c {
@@ -90,7 +96,7 @@ func (p *prescanner) scanCode() bool {
 	case '~':
 		return false
 	}
-	if c >= utf8.RuneSelf { // in a name; the scanner takes what is not UTF-8 for one, together with the byte behind it
+	if c >= utf8.RuneSelf { // in a name; the lexer joins an invalid UTF-8 byte with the next byte
 		return false
 	}
 	p.at++
@@ -144,7 +150,7 @@ func (p *prescanner) beginHeredoc() bool {
 	return p.push('<')
 }
 
-// isHeredocMarker reports whether a word is a name in ASCII.
+// isHeredocMarker reports whether a word is an ASCII identifier.
 func isHeredocMarker(word []byte) bool {
 	for i, c := range word {
 		letter := 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || c == '_'
@@ -155,7 +161,7 @@ func isHeredocMarker(word []byte) bool {
 	return len(word) > 0
 }
 
-// scanHeredoc reads to the end of a line, or to a reference in it.
+// scanHeredoc consumes input up to the end of the line or an interpolation.
 func (p *prescanner) scanHeredoc() bool {
 	end := bytes.IndexByte(p.text[p.at:], '\n')
 	if end < 0 {
@@ -177,7 +183,7 @@ func (p *prescanner) scanHeredoc() bool {
 	return true
 }
 
-// scanQuoted reads to the end of a text in quotes, or to a reference in it.
+// scanQuoted consumes input up to the closing quote or an interpolation.
 func (p *prescanner) scanQuoted() bool {
 	for ; p.at < len(p.text); p.at++ {
 		switch p.text[p.at] {
@@ -199,7 +205,7 @@ func (p *prescanner) scanQuoted() bool {
 	return false
 }
 
-// scanSigil reads a sign that may begin a reference.
+// scanSigil consumes a $ or % that may start an interpolation or directive.
 func (p *prescanner) scanSigil() bool {
 	switch c := p.peek(1); {
 	case c == '{':

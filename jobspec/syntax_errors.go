@@ -1,3 +1,5 @@
+// This file rewrites HCL syntax errors with advice for common mistakes.
+
 package jobspec
 
 import (
@@ -16,8 +18,9 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// explainSyntaxErrors are what the parser said of a text in the native syntax, as a person needs it: one mistake once, where it was made, and what to
-// write. The parser goes on behind a mistake, and what it finds there is often the same again.
+// explainSyntaxErrors rewrites the native parser's diagnostics so that each mistake is reported
+// once, at its cause, with a fix. The parser continues after an error and often reports the same
+// mistake again.
 func explainSyntaxErrors(f File, diags hcl.Diagnostics) hcl.Diagnostics {
 	if slices.ContainsFunc(diags, func(d *hcl.Diagnostic) bool { return d.Subject == nil }) {
 		return diags
@@ -33,7 +36,7 @@ func explainSyntaxErrors(f File, diags hcl.Diagnostics) hcl.Diagnostics {
 	}
 	for _, diag := range diags {
 		switch diag.Summary {
-		case "Invalid multi-line string", "Unterminated template string": // nothing behind it is what it seems to be
+		case "Invalid multi-line string", "Unterminated template string": // all later errors are consequences
 			open := m.explainUnterminated(diag)
 			return append(onOtherLines(kept, open.Subject.Start.Line), open)
 		case "Invalid character":
@@ -44,7 +47,7 @@ func explainSyntaxErrors(f File, diags hcl.Diagnostics) hcl.Diagnostics {
 			kept = onOtherLines(kept, diag.Subject.Start.Line)
 		case "Argument or block definition required":
 			if strings.HasPrefix(m.textAt(diag.Subject.Start.Byte), "}") && len(kept) > 0 {
-				continue // of a block whose beginning was not understood
+				continue // it closes a block whose start failed to parse
 			}
 		}
 		if n := len(kept); n > 0 && kept[n-1].Summary == "Invalid character" && kept[n-1].Subject.Start.Line == diag.Subject.Start.Line {
@@ -59,15 +62,15 @@ func onOtherLines(diags hcl.Diagnostics, line int) hcl.Diagnostics {
 	return slices.DeleteFunc(diags, func(d *hcl.Diagnostic) bool { return d.Subject.Start.Line == line })
 }
 
-// syntaxExplainer is a text that was not understood.
+// syntaxExplainer analyzes a file that has syntax errors.
 type syntaxExplainer struct {
 	text   []byte
 	name   string
-	tokens hclsyntax.Tokens // made when they are asked for first
+	tokens hclsyntax.Tokens // computed on first use
 	braces []bracePair
 }
 
-// textAt is the text from a place on.
+// textAt returns up to 200 bytes from an offset.
 func (m *syntaxExplainer) textAt(offset int) string {
 	if offset < 0 || offset > len(m.text) {
 		return ""
@@ -82,26 +85,27 @@ func (m *syntaxExplainer) lex() hclsyntax.Tokens {
 	return m.tokens
 }
 
-// shellReference is what begins like a reference and is one of a shell: ${x:-y}, ${x%.*}, ${#x}, ${!x}, ${x[@]}.
+// shellReference matches a shell expansion that looks like an HCL interpolation: ${x:-y}, ${x%.*},
+// ${#x}, ${!x}, ${x[@]}.
 var shellReference = regexp.MustCompile(`^\$\{([#!]\w|\w+(:?[-+=?]|[#%/^,]|\[@\]|\[\*\]))`)
 
 const shellEscapeHint = "${ starts an HCL interpolation; escape it as $${ to pass it to a shell."
 
 var shellLengthReference = regexp.MustCompile(`(?:^|[^$])\$\{#\w`)
 
-// heredocTrailingSpace is the beginning of a text of several lines with blanks behind it.
+// heredocTrailingSpace matches a heredoc's opening marker followed by whitespace.
 var heredocTrailingSpace = regexp.MustCompile(`(?m)(<<-?\w+)[ \t]+$`)
 
 func (m *syntaxExplainer) line(at int) int { return 1 + bytes.Count(m.text[:at], []byte("\n")) }
 
-// rangeAt is a byte of the text.
+// rangeAt returns the empty range at a byte offset.
 func (m *syntaxExplainer) rangeAt(at int) *hcl.Range {
 	before := m.text[:at]
 	here := hcl.Pos{Line: m.line(at), Column: 1 + utf8.RuneCount(before[1+bytes.LastIndexByte(before, '\n'):]), Byte: at}
 	return &hcl.Range{Filename: m.name, Start: here, End: here}
 }
 
-// explain says of one mistake what to write.
+// explain adds a fix to one syntax error.
 func (m *syntaxExplainer) explain(diag *hcl.Diagnostic) *hcl.Diagnostic {
 	d := *diag
 	start := d.Subject.Start.Byte
@@ -152,12 +156,12 @@ func (m *syntaxExplainer) explain(diag *hcl.Diagnostic) *hcl.Diagnostic {
 	return &d
 }
 
-// explainUnterminated tells of a text that does not end.
+// explainUnterminated describes an unterminated string or heredoc.
 func (m *syntaxExplainer) explainUnterminated(diag *hcl.Diagnostic) *hcl.Diagnostic {
 	d := *diag
 	d.Summary = "Unterminated string"
 	d.Detail = "A closing quote is missing on this line. For a multi-line string, use a heredoc: <<EOT, the text, and EOT on its own line."
-	if at := shellLengthReference.FindAllIndex(m.text[:min(diag.Subject.Start.Byte, len(m.text))], -1); at != nil { // what follows was taken for a comment
+	if at := shellLengthReference.FindAllIndex(m.text[:min(diag.Subject.Start.Byte, len(m.text))], -1); at != nil { // the rest of the line was parsed as a comment
 		offset := at[len(at)-1][1] - len("${#x")
 		d.Subject, d.Summary, d.Detail = m.rangeAt(offset), "Unescaped shell variable", shellEscapeHint
 		return &d
@@ -180,23 +184,23 @@ func (m *syntaxExplainer) explainUnterminated(diag *hcl.Diagnostic) *hcl.Diagnos
 	return &d
 }
 
-// bracePair are a block, or a value in braces.
+// bracePair is a block or an object value.
 type bracePair struct {
-	name             string    // the first word of the line that it begins on
-	at               hcl.Range // of that word
-	open             int       // the place of the opening brace
-	closer           hcl.Range // the closing one; empty if there is none
-	closerStartsLine bool      // the closing one begins its line
+	name             string    // the first token on the line of the opening brace
+	at               hcl.Range // range of that token
+	open             int       // offset of the opening brace
+	closer           hcl.Range // the closing brace; empty if there is none
+	closerStartsLine bool
 }
 
-// bracePairs are the braces of the text in the order in which they are opened.
+// bracePairs returns the file's brace pairs, ordered by their opening brace.
 func (m *syntaxExplainer) bracePairs() []bracePair {
 	if m.braces != nil {
 		return m.braces
 	}
 	all := []bracePair{}
 	var open []int
-	var line hclsyntax.Token // the first one of the line
+	var line hclsyntax.Token // the first token of the current line
 	atStart := true
 	for _, token := range m.lex() {
 		if token.Type == hclsyntax.TokenNewline || token.Type == hclsyntax.TokenComment {
@@ -222,7 +226,7 @@ func (m *syntaxExplainer) bracePairs() []bracePair {
 	return all
 }
 
-// enclosingBlock is the name of the innermost block around a place.
+// enclosingBlock returns the name of the innermost block around an offset.
 func (m *syntaxExplainer) enclosingBlock(offset int) string {
 	name := ""
 	for _, b := range m.bracePairs() {
@@ -233,7 +237,8 @@ func (m *syntaxExplainer) enclosingBlock(offset int) string {
 	return name
 }
 
-// findMisaligned are the first braces whose end stands further left (-1) or right (+1) than their beginning: people lay files out as they mean them.
+// findMisaligned returns the first pair whose closing brace is indented less (-1) or more (+1) than
+// its first line. Indentation shows the structure that the author intended.
 func (m *syntaxExplainer) findMisaligned(side int) *bracePair {
 	var found *bracePair
 	all := m.bracePairs()
@@ -246,8 +251,8 @@ func (m *syntaxExplainer) findMisaligned(side int) *bracePair {
 	return found
 }
 
-// isMapBlock reports whether a block of this name stands for a map, which may also be written as a value. What the language does not know is
-// in the config of a driver.
+// isMapBlock reports whether a block with this name is a map, which can also be written as an
+// attribute. Unknown names count as maps, because they belong to a driver's config.
 func isMapBlock(name string) bool {
 	known := name == "job"
 	for _, n := range jobBlockTypes() {

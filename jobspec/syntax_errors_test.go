@@ -8,7 +8,8 @@ import (
 	"github.com/cluster/cluster/jobspec"
 )
 
-// TestSyntaxErrorMessages reads what people write by mistake: "=== NAME", a file, "---", and what is said of it.
+// TestSyntaxErrorMessages checks the errors for common mistakes. Each case is "=== NAME", a file,
+// "---" and the expected error.
 func TestSyntaxErrorMessages(t *testing.T) {
 	const path = "testdata/mistakes.txt"
 	text, err := os.ReadFile(path)

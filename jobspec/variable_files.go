@@ -1,3 +1,5 @@
+// This file lists and merges the variables of job files and variable files.
+
 package jobspec
 
 import (
@@ -10,7 +12,8 @@ import (
 	"github.com/hashicorp/hcl/v2/hclwrite"
 )
 
-// Declared are the names of the variables that a job file declares, in order; of a file that cannot be read there are none.
+// Declared returns the sorted names of the variables that a job file declares, or nil if the file
+// does not parse.
 func Declared(f File) []string {
 	names := map[string]bool{}
 	content, _ := partialContent(f, rootSchema)
@@ -29,7 +32,8 @@ func Declared(f File) []string {
 	return slices.Sorted(maps.Keys(names))
 }
 
-// Assigned are the names of the variables that a file of values gives one, in order; of a file that cannot be read there are none.
+// Assigned returns the sorted names of the variables that a variable file sets, or nil if the file
+// does not parse.
 func Assigned(f File) []string {
 	_, rest := partialContent(f, &hcl.BodySchema{})
 	if rest == nil {
@@ -39,7 +43,8 @@ func Assigned(f File) []string {
 	return slices.Sorted(maps.Keys(attributes))
 }
 
-// partialContent is what of a file's body fits the schema, and the rest; nil if it is no HCL.
+// partialContent returns the part of a file that matches the schema, and the remainder. Both are
+// nil if the file does not parse.
 func partialContent(f File, schema *hcl.BodySchema) (*hcl.BodyContent, hcl.Body) {
 	p := &parser{config: Config{File: f}, files: map[string][]byte{}}
 	body := p.parse(f)
@@ -50,8 +55,9 @@ func partialContent(f File, schema *hcl.BodySchema) (*hcl.BodyContent, hcl.Body)
 	return found, rest
 }
 
-// Values are files of values as one text, which gives each variable what it would have by all of them: later files win. It is written in
-// HCL, also what came as JSON; a single file stays as it is. The files are such that Parse takes them.
+// Values merges variable files into one text with the same effect. Later files take precedence. The
+// result is native HCL even for JSON input, except that a single file is returned as it is. The
+// files must be valid for Parse.
 func Values(files []File) string {
 	files = slices.Clone(files)
 	for i := range files {
@@ -73,7 +79,7 @@ func Values(files []File) string {
 	return strings.Join(texts, "")
 }
 
-// formatValues are those of a file that are not taken, in its order.
+// formatValues returns the file's assignments that are not in taken, in source order.
 func formatValues(f File, taken map[string]bool) string {
 	_, rest := partialContent(f, &hcl.BodySchema{})
 	if rest == nil {

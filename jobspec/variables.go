@@ -1,3 +1,5 @@
+// This file evaluates input variables and local values.
+
 package jobspec
 
 import (
@@ -14,20 +16,21 @@ import (
 	"github.com/zclconf/go-cty/cty/convert"
 )
 
-const maxLocals = 1000 // local values of a file; each may refer to the one before
+const maxLocals = 1000 // per file; each can refer to the previous one
 
-// variable is a declared variable and the value it has so far.
+// variable is a declared variable and its current value.
 type variable struct {
 	name        string
 	at          hcl.Range
-	typ         cty.Type // cty.DynamicPseudoType takes anything
-	literal     bool     // a value given as text is that text, not an expression
+	typ         cty.Type // cty.DynamicPseudoType accepts any value
+	literal     bool     // a value given as text is a string, not an expression
 	value       cty.Value
-	assigned    bool // some value, be it a wrong one
+	assigned    bool // a value was given, even if it is invalid
 	validations []*hcl.Block
 }
 
-// evalVariables declares the file's variables, gives them values, and puts them into the root scope.
+// evalVariables declares the file's variables, assigns their values and adds them to the root
+// scope.
 func (p *parser) evalVariables(variableBlocks, groupBlocks hcl.Blocks) {
 	declared := map[string]*variable{}
 	declare := func(v *variable) {
@@ -63,7 +66,7 @@ func (p *parser) evalVariables(variableBlocks, groupBlocks hcl.Blocks) {
 	values := map[string]cty.Value{}
 	for _, v := range inFileOrder(declared) {
 		if v.value == cty.NilVal && v.assigned {
-			continue // what is wrong with it was said
+			continue // the invalid value was already reported
 		}
 		if v.value == cty.NilVal {
 			p.addError(v.at, fmt.Sprintf("Unset variable %q", v.name), fmt.Sprintf("A variable without a default needs a value: -var %s=VALUE, a -var-file, or the environment variable CLUSTER_VAR_%s.", v.name, v.name))
@@ -79,7 +82,7 @@ func inFileOrder(declared map[string]*variable) []*variable {
 	return slices.SortedFunc(maps.Values(declared), func(a, b *variable) int { return cmp.Compare(a.at.Start.Byte, b.at.Start.Byte) })
 }
 
-// functionScope has the functions and no variables.
+// functionScope returns a scope with the functions and no variables.
 func (p *parser) functionScope() *hcl.EvalContext {
 	return &hcl.EvalContext{Functions: p.root.Functions}
 }
@@ -89,7 +92,7 @@ var variableSchema = &hcl.BodySchema{
 	Blocks:     []hcl.BlockHeaderSchema{{Type: "validation"}},
 }
 
-// decodeVariable reads a variable block; nil if it is wrong.
+// decodeVariable decodes a variable block. It returns nil if the block is invalid.
 func (p *parser) decodeVariable(b *hcl.Block) *variable {
 	content, diags := b.Body.Content(variableSchema)
 	p.diags = append(p.diags, diags...)
@@ -121,7 +124,8 @@ func (p *parser) decodeVariable(b *hcl.Block) *variable {
 	return v
 }
 
-// parseType reads a type. In the JSON syntax it is a string that is parsed only here.
+// parseType parses a type expression. In the JSON syntax it is a string, so its nesting has not
+// been checked yet.
 func parseType(expr hcl.Expression) (cty.Type, hcl.Diagnostics) {
 	if _, native := expr.(hclsyntax.Expression); !native {
 		if text, _ := expr.Value(nil); text.Type() == cty.String && !text.IsNull() {
@@ -134,8 +138,8 @@ func parseType(expr hcl.Expression) (cty.Type, hcl.Diagnostics) {
 	return typeexpr.Type(expr)
 }
 
-// inferType completes the type from the declared one and the default. The type of a list or an object without declaration
-// stays open: that of its default would fix the number of its elements.
+// inferType sets the type from the declaration and the default. An undeclared list or object type
+// stays dynamic, because the default's type would fix the number of elements.
 func (v *variable) inferType(declared cty.Type) {
 	v.typ = declared
 	known := declared
@@ -148,10 +152,12 @@ func (v *variable) inferType(declared cty.Type) {
 	v.literal = known == cty.String || known == cty.Number || known == cty.DynamicPseudoType
 }
 
-// envSourcePrefix is how messages begin to name where a value came from that is not shown: what is kept there is often a secret.
+// envSourcePrefix starts the name of a value's source if that is the environment. Such values are
+// often secrets and are never shown.
 const envSourcePrefix = "the environment variable "
 
-// assign gives the variables their values: environment, files, then the command line; later ones win.
+// assign sets the variables from the environment, then the files, then the command line. Later
+// sources take precedence.
 func (p *parser) assign(declared map[string]*variable) {
 	for _, prefix := range []string{"NOMAD_VAR_", "CLUSTER_VAR_"} {
 		for _, entry := range p.config.Environ {
@@ -181,7 +187,7 @@ func (p *parser) assign(declared map[string]*variable) {
 }
 
 func (p *parser) assignFile(declared map[string]*variable, f File) {
-	markUnreadable := func() { // the variables may be in it: none is called missing
+	markUnreadable := func() { // the file might set any variable, so report none as unset
 		for _, v := range declared {
 			v.assigned = true
 		}
@@ -220,7 +226,8 @@ func (p *parser) assignFile(declared map[string]*variable, f File) {
 	}
 }
 
-// assignText gives a variable a value that came as text. The text of a string or number is the value itself, any other is an expression.
+// assignText assigns a value that was given as text. For strings and numbers the text is the value;
+// otherwise it is an expression.
 func (p *parser) assignText(v *variable, text, source string) {
 	at := hcl.Range{Filename: "value of " + source, Start: hcl.InitialPos, End: hcl.InitialPos}
 	v.assigned = true
@@ -247,11 +254,11 @@ func (p *parser) assignText(v *variable, text, source string) {
 	}
 }
 
-// assignConstant gives a variable the value of an expression without references.
+// assignConstant assigns the value of an expression that has no references.
 func (p *parser) assignConstant(v *variable, expr hcl.Expression) {
 	v.assigned = true
 	native, ok := expr.(hclsyntax.Expression)
-	if !ok { // of a file in JSON, where a text is what it says
+	if !ok { // a JSON file, whose strings are not templates
 		value, diags := expr.Value(nil)
 		if p.diags = append(p.diags, diags...); !diags.HasErrors() {
 			p.setValue(v, value, expr.Range())
@@ -278,7 +285,7 @@ func (p *parser) setValue(v *variable, value cty.Value, at hcl.Range) {
 
 var validationSchema = &hcl.BodySchema{Attributes: []hcl.AttributeSchema{{Name: "condition", Required: true}, {Name: "error_message", Required: true}}}
 
-// validate checks a variable's value by the rules of its declaration, which may refer to it alone.
+// validate runs a variable's validation rules, which can refer only to that variable.
 func (p *parser) validate(v *variable) {
 	scope := p.functionScope()
 	scope.Variables = map[string]cty.Value{"var": cty.ObjectVal(map[string]cty.Value{v.name: v.value})}
@@ -312,7 +319,7 @@ func (p *parser) validate(v *variable) {
 	}
 }
 
-// evalLocals evaluates the local values in the order in which they need one another.
+// evalLocals evaluates the local values in dependency order.
 func (p *parser) evalLocals(blocks hcl.Blocks) {
 	all := map[string]*hcl.Attribute{}
 	for _, b := range blocks {
@@ -342,10 +349,10 @@ type localsEvaluator struct {
 	all      map[string]*hcl.Attribute
 	values   map[string]cty.Value
 	visiting map[string]bool
-	cyclic   bool // one was found: the rest would only repeat it
+	cyclic   bool // a cycle was reported; further errors would repeat it
 }
 
-// visit evaluates a local value after those it refers to.
+// visit evaluates a local value after its dependencies.
 func (l *localsEvaluator) visit(attr *hcl.Attribute) {
 	if _, done := l.values[attr.Name]; done || l.cyclic {
 		return
@@ -378,7 +385,7 @@ func (l *localsEvaluator) visit(attr *hcl.Attribute) {
 		if value, ok := l.values[name]; ok {
 			needs[name] = value
 		} else {
-			return // it is wrong, and that was said
+			return // the dependency's error was already reported
 		}
 	}
 	scope := l.parser.root.NewChild()
@@ -388,7 +395,7 @@ func (l *localsEvaluator) visit(attr *hcl.Attribute) {
 	}
 }
 
-// secondName is the name after the root of a reference: x of both local.x and local["x"].
+// secondName returns the name after the root of a reference: x for both local.x and local["x"].
 func secondName(reference hcl.Traversal) (string, bool) {
 	if len(reference) < 2 {
 		return "", false

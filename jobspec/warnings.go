@@ -15,14 +15,15 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// What a file says in a way that is allowed and surprises is said here; what a job says so is cluster's to warn of.
+// This file warns about valid but surprising syntax. Package cluster warns about the content of a
+// job.
 
-// warn notes something to tell about a place of a file that is valid.
+// warn records a warning at a source range.
 func (p *parser) warn(at hcl.Range, format string, args ...any) {
 	p.warnings = append(p.warnings, &hcl.Diagnostic{Severity: hcl.DiagError, Detail: fmt.Sprintf(format, args...), Subject: &at})
 }
 
-// sourceText is the text of a place, "" if it is not known.
+// sourceText returns the text of a range, or "" if it is unknown.
 func (p *parser) sourceText(at hcl.Range) string {
 	text := p.files[at.Filename]
 	if at.Start.Byte < 0 || at.End.Byte > len(text) || at.Start.Byte >= at.End.Byte {
@@ -31,29 +32,31 @@ func (p *parser) sourceText(at hcl.Range) string {
 	return string(text[at.Start.Byte:at.End.Byte])
 }
 
-// warnDuration tells what a number without a unit is. Where the job is refused it is told as well: what is wrong then often comes from it, and
-// speaks of nanoseconds that nobody has written.
+// warnDuration warns that a number without a unit means nanoseconds. The warning is also shown if
+// the job is invalid, because it often explains an error about nanoseconds that the user never
+// wrote.
 func (p *parser) warnDuration(nanoseconds any, at hcl.Range) {
 	n, ok := nanoseconds.(int64)
 	if !ok || n == 0 {
 		return
 	}
 	text := fmt.Sprintf(`%d without a unit means nanoseconds (%s); use a duration such as "30s"`, n, time.Duration(n))
-	if time.Duration(n).Abs() < time.Millisecond { // nobody means so little
+	if time.Duration(n).Abs() < time.Millisecond { // too short to be intended
 		text = fmt.Sprintf(`%d without a unit means nanoseconds; use "%ds" for seconds`, n, n)
 	}
 	p.warn(at, "%s", text)
 	p.unitlessWarnings = append(p.unitlessWarnings, p.warnings[len(p.warnings)-1])
 }
 
-// warnNumber tells of a number that was written as a text.
+// warnNumber warns about a number written as a string.
 func (p *parser) warnNumber(value cty.Value, at hcl.Range) {
 	if source := p.sourceText(at); value.Type() == cty.String && strings.HasPrefix(source, `"`) && !strings.Contains(source, "${") {
 		p.warn(at, "the string %.40s is converted to a number; remove the quotes", source)
 	}
 }
 
-// warnText tells of a text that was written as a number and looks otherwise as a text, or is octal.
+// warnText warns about a string written as a number, if the conversion changes its spelling or it
+// is an octal mode.
 func (p *parser) warnText(value cty.Value, text string, attr *hcl.Attribute) {
 	source := p.sourceText(attr.Expr.Range())
 	if _, err := strconv.ParseFloat(source, 64); err != nil || value.Type() != cty.Number {
@@ -64,7 +67,7 @@ func (p *parser) warnText(value cty.Value, text string, attr *hcl.Attribute) {
 	}
 }
 
-// warnNulls tells what becomes of a null in a free-form body.
+// warnNulls warns about null values in a free-form body.
 func (p *parser) warnNulls(expr hcl.Expression) {
 	switch e := expr.(type) {
 	case *hclsyntax.LiteralValueExpr:
@@ -80,10 +83,11 @@ func (p *parser) warnNulls(expr hcl.Expression) {
 	}
 }
 
-// runtimeRoots are the first words of references that a node resolves, besides the variables of a task.
+// runtimeRoots are the roots of references that a node resolves, in addition to a task's
+// environment variables.
 var runtimeRoots = map[string]bool{"attr": true, "node": true, "meta": true, "env": true, "device": true, "secret": true}
 
-// warnReference tells of a name that stands outside of a text and means nothing here.
+// warnReference warns about an undefined name outside a string.
 func (p *parser) warnReference(root, text string, at hcl.Range) {
 	if runtimeRoots[root] || strings.HasPrefix(root, "NOMAD_") || strings.HasPrefix(root, "CLUSTER_") {
 		return
@@ -92,21 +96,21 @@ func (p *parser) warnReference(root, text string, at hcl.Range) {
 	p.warn(at, "%.40s is not defined here, and is passed as the string %.60q for the node to interpolate; %s", root, text, advice)
 }
 
-// warnID tells that a job is not called what its label says.
+// warnID warns if the job's ID differs from its block label.
 func (p *parser) warnID(tree map[string]any, block *hcl.Block) {
 	if id, ok := tree["ID"].(string); ok && id != block.Labels[0] {
 		p.warn(p.ranges[cluster.Path("id")], "the job's ID is %.40q, not its block label %.40q", id, block.Labels[0])
 	}
 }
 
-// warnTemplate tells of a default that the job has when it is complete.
+// warnTemplate warns about the default change_signal of a template.
 func (p *parser) warnTemplate(tree map[string]any, structType reflect.Type, path cluster.Path) {
 	if structType == reflect.TypeFor[cluster.Template]() && tree["ChangeMode"] == "signal" && tree["ChangeSignal"] == nil {
 		p.warn(p.ranges[path.Field("change_mode")], `change_mode = "signal" without change_signal sends SIGHUP`)
 	}
 }
 
-// addIdentityAlias lets problems of an identity, which are told by its name, be found where it was written.
+// addIdentityAlias maps an identity's path by name, which validation uses, to its block.
 func (p *parser) addIdentityAlias(f cluster.Field, element map[string]any, block, at cluster.Path) {
 	for _, inner := range cluster.Fields(f.Noun()) {
 		if !inner.Key {
@@ -127,7 +131,8 @@ var (
 	jobType   = reflect.TypeFor[cluster.Job]()
 )
 
-// findRange is where a place of the job was written. A part of a task may have been written around it, and a policy of a group in the job.
+// findRange returns the source range of a path in the job. A task's block can be inherited from its
+// group or job, and a group's policy from the job.
 func (p *parser) findRange(at cluster.Path) (hcl.Range, bool) {
 	if where, ok := p.ranges[at]; ok {
 		return where, true
@@ -155,8 +160,8 @@ func (p *parser) findRange(at cluster.Path) (hcl.Range, bool) {
 	return hcl.Range{}, false
 }
 
-// isPolicy reports whether a step of a path is a block that groups take from the job where they do not write it themselves: both have
-// one, and one only.
+// isPolicy reports whether a path element is a block that groups inherit from the job: one that
+// both can have, at most once.
 func isPolicy(step string) bool {
 	single := func(structType reflect.Type) bool {
 		return slices.ContainsFunc(cluster.Fields(structType), func(f cluster.Field) bool {
@@ -166,7 +171,7 @@ func isPolicy(step string) bool {
 	return single(groupType) && single(jobType)
 }
 
-// isInherited reports whether a step of a path is a block that may be written around a task.
+// isInherited reports whether a path element is a block that tasks can inherit.
 func isInherited(step string) bool {
 	word, _, _ := strings.Cut(step, " ")
 	for _, f := range cluster.Fields(taskType) {

@@ -7,8 +7,8 @@ import (
 	"github.com/zclconf/go-cty/cty"
 )
 
-// yamlCost is at least how long a text in YAML is with its aliases written out: a few lines may unfold into more than any
-// machine has.
+// yamlCost returns an upper bound for the size of a YAML text with its aliases expanded. A few
+// lines could otherwise exhaust the memory of any host.
 func yamlCost(args []cty.Value) int {
 	if args[0].IsNull() || !args[0].IsKnown() || args[0].Type() != cty.String {
 		return 0
@@ -23,17 +23,17 @@ func yamlCost(args []cty.Value) int {
 	return u.total
 }
 
-// aliasSizer reads YAML as far as is needed to know how much the node behind each anchor holds.
+// aliasSizer scans YAML just enough to find the size of each anchored node.
 type aliasSizer struct {
-	total int            // bytes up to here, with aliases unfolded
-	depth int            // of brackets
-	open  []yamlAnchor   // whose nodes have not ended
-	sizes map[string]int // of nodes that have
+	total int            // bytes so far, with aliases expanded
+	depth int            // bracket depth
+	open  []yamlAnchor   // anchors whose nodes are still open
+	sizes map[string]int // sizes of the closed nodes, by anchor
 }
 
 type yamlAnchor struct {
 	name   string
-	start  int  // the total at its beginning
+	start  int  // the total at its start
 	indent int  // of its line
 	dashed bool // its line begins with a dash
 	depth  int
@@ -47,7 +47,7 @@ func (s *aliasSizer) scanLine(line string) {
 	}
 	for i := indent; i < len(line); i++ {
 		s.total = min(s.total+1, math.MaxInt32)
-		atStart := i == indent || strings.IndexByte(" \t[{,:", line[i-1]) >= 0 // a token may begin here
+		atStart := i == indent || strings.IndexByte(" \t[{,:", line[i-1]) >= 0 // a token can start here
 		switch c := line[i]; {
 		case c == '&' && atStart:
 			s.open = append(s.open, yamlAnchor{yamlName(line[i+1:]), s.total, indent, dashed, s.depth})
@@ -69,7 +69,8 @@ func (s *aliasSizer) scanLine(line string) {
 	}
 }
 
-// close ends the nodes of anchors. Those of one name that come later count.
+// close ends the nodes of the anchors that match. A later anchor replaces an earlier one with the
+// same name.
 func (s *aliasSizer) close(ends func(yamlAnchor) bool) {
 	kept := s.open[:0]
 	for _, a := range s.open {

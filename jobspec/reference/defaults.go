@@ -11,7 +11,8 @@ import (
 
 var jobTypes = []string{cluster.JobTypeService, cluster.JobTypeBatch, cluster.JobTypeSystem, cluster.JobTypeSysBatch}
 
-// defaultsFor is what a description of a noun in a job of the type is decoded over, nil if such a job has none.
+// defaultsFor returns the defaults of a block type in a job of the given type, or nil if it has
+// none.
 func defaultsFor(n reflect.Type, jobType string) any {
 	job := cluster.DefaultJob(jobType)
 	group := cluster.DefaultGroup(&job)
@@ -38,7 +39,7 @@ func defaultsFor(n reflect.Type, jobType string) any {
 	return nil
 }
 
-// formatDefault is a field's value where it is not written, by the types of jobs where that makes a difference.
+// formatDefault formats a field's default, per job type if they differ.
 func formatDefault(n reflect.Type, f cluster.Field) string {
 	if f.Kind != cluster.FieldAttribute {
 		return ""

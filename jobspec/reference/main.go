@@ -1,5 +1,5 @@
-// Command reference writes the pages of the manual that follow from the types of the job language: docs/reference/job-specification.md
-// and docs/reference/unsupported.md. Run it by `go generate` in the root of the project.
+// Command reference generates docs/reference/job-specification.md and docs/reference/unsupported.md
+// from the types of the job specification. Run `go generate` in the repository root.
 package main
 
 import (
@@ -23,7 +23,7 @@ func main() {
 	}
 }
 
-// generate makes the pages of the project in the folder, by their paths.
+// generate returns the pages by path, for the repository at root.
 func generate(root string) (map[string][]byte, error) {
 	comments, err := manual.Comments(filepath.Join(root, "cluster"))
 	if err != nil {

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// TestPagesAreCurrent: `go generate` would change nothing.
+// TestPagesAreCurrent checks that `go generate` would change nothing.
 func TestPagesAreCurrent(t *testing.T) {
 	pages, err := generate(filepath.Join("..", ".."))
 	if err != nil {
@@ -21,7 +21,7 @@ func TestPagesAreCurrent(t *testing.T) {
 	}
 }
 
-// TestEveryFieldIsDocumented: a field without a meaning helps nobody.
+// Every field must have a description.
 func TestEveryFieldIsDocumented(t *testing.T) {
 	pages, err := generate(filepath.Join("..", ".."))
 	if err != nil {

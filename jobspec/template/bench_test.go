@@ -8,7 +8,7 @@ import (
 	"unicode/utf8"
 )
 
-// typicalTemplate is the configuration of a program, with the parts that real ones have.
+// typicalTemplate is a realistic configuration file.
 const typicalTemplate = `# made by the cluster
 listen = {{ env "PORT" }}
 {{ with nomadVar "nomad/jobs/web" }}
@@ -31,7 +31,7 @@ func BenchmarkRender(b *testing.B) {
 	}
 }
 
-// TestRenderAllocatesLittle: a node may have as many templates, and renders them when it starts.
+// A node can have a thousand templates, and renders them all when it starts.
 func TestRenderAllocatesLittle(t *testing.T) {
 	environment := shopEnvironment().World()
 	render := func() {
@@ -51,7 +51,8 @@ func TestRenderAllocatesLittle(t *testing.T) {
 	}
 }
 
-// FuzzRender: whatever the text, there is a result or an error soon, no secret in the error, and the same result each time.
+// FuzzRender checks that any text renders or fails quickly and deterministically, with no secret in
+// the error.
 func FuzzRender(f *testing.F) {
 	for _, name := range []string{"functions.txt", "sprig.txt"} {
 		text, err := os.ReadFile("testdata/" + name)
@@ -60,7 +61,7 @@ func FuzzRender(f *testing.F) {
 		}
 		for line := range strings.Lines(string(text)) {
 			source, _, _ := strings.Cut(line, " => ")
-			if !strings.Contains(source, "bcrypt") { // which is slow for a reason
+			if !strings.Contains(source, "bcrypt") { // slow by design
 				f.Add(source, "")
 			}
 		}

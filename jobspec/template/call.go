@@ -1,3 +1,6 @@
+// This file wraps every template function to convert arguments, meter work and keep secrets out of
+// errors.
+
 package template
 
 import (
@@ -9,8 +12,9 @@ import (
 	"strings"
 )
 
-// wrapFunction is the function as templates call it. It fits the arguments to it, counts what it handles and makes, and lets no value into an
-// error. f is any function with one result, or with a result and an error; whole is its name with the prefix that it may have.
+// wrapFunction wraps f for use in templates. The wrapper converts the arguments, charges the budget
+// and keeps values out of errors. f must return one result, or a result and an error. fullName is
+// name with its sprig_ prefix, if it has one.
 func (r *renderer) wrapFunction(name, fullName string, f any) func(args ...any) (any, error) {
 	fn := reflect.ValueOf(f)
 	kind := fn.Type()
@@ -56,7 +60,8 @@ func (r *renderer) wrapFunction(name, fullName string, f any) func(args ...any) 
 	}
 }
 
-// sanitizeError keeps an error that was made for people, and says of any other only where it came from: it may have a secret in it.
+// sanitizeError returns a safeError unchanged. It replaces any other error, which might contain a
+// secret, with one that only names the function.
 func sanitizeError(name string, err error) error {
 	if own := (*safeError)(nil); errors.As(err, &own) {
 		return own
@@ -64,8 +69,9 @@ func sanitizeError(name string, err error) error {
 	return safeErrorf("%s: invalid arguments", name)
 }
 
-// convertArgs makes the arguments those of the function. It is more generous than the language: items of variables are texts, and a number is
-// any kind of number that can hold it.
+// convertArgs converts the arguments to the function's parameter types. It is more lenient than
+// text/template: variable items convert to strings, and a number converts to any numeric type that
+// can hold it.
 func convertArgs(name string, kind reflect.Type, args []any) ([]reflect.Value, error) {
 	fixed := kind.NumIn()
 	if kind.IsVariadic() {
@@ -150,7 +156,7 @@ func convertArg(arg any, want reflect.Type) (reflect.Value, bool) {
 
 func isNumber(v reflect.Value) bool { return v.CanInt() || v.CanUint() || v.CanFloat() }
 
-// unwrapItem is the text of a variable's item, and everything else itself.
+// unwrapItem returns the value of a variable item, and any other value unchanged.
 func unwrapItem(v any) any {
 	if i, ok := v.(item); ok {
 		return i.Value
@@ -158,7 +164,8 @@ func unwrapItem(v any) any {
 	return v
 }
 
-// estimateSize says about how many bytes a value has when it is printed. It refuses one that has itself inside.
+// estimateSize returns the approximate printed size of a value in bytes. It rejects cyclic and
+// deeply nested values.
 func estimateSize(v any) (int, error) {
 	switch v := v.(type) {
 	case nil, bool, int, int64, float64:
@@ -212,7 +219,7 @@ func (s *sizeEstimator) add(v reflect.Value, depth int) {
 			s.add(it.Value(), depth+1)
 		}
 	case reflect.Struct:
-		if v.Type() == reflect.TypeFor[item]() { // its variable is above it, not inside
+		if v.Type() == reflect.TypeFor[item]() { // do not follow the pointer to its variable
 			s.bytes += v.FieldByName("Value").Len()
 			return
 		}

@@ -7,7 +7,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// SecretPath is the path of the variable that stands for what Vault has at a path, for the secret blocks of jobs that were written for Vault.
+// SecretPath returns the variable path that corresponds to a Vault path, for the secret blocks of
+// jobs written for Vault.
 func SecretPath(text string) (string, error) {
 	path, onDemand, err := new(renderer).secretPath(text)
 	if err == nil && onDemand {
@@ -16,7 +17,8 @@ func SecretPath(text string) (string, error) {
 	return path, err
 }
 
-// Check says what is wrong with a template whatever it reads: it does not parse, or calls what there is not.
+// Check returns the errors that do not depend on a template's inputs: syntax errors and calls of
+// unavailable functions.
 func Check(t Template) error {
 	p, err := parseTemplate(t)
 	if err != nil {

@@ -1,3 +1,5 @@
+// This file implements the template functions for lists, maps, scratch storage and arithmetic.
+
 package template
 
 import (
@@ -9,7 +11,7 @@ import (
 	"strings"
 )
 
-// byKey sorts keys by the first part of their names, and then by the rest.
+// byKey groups keys by their first path segment, and then by the rest.
 func byKey(pairs []*pair) map[string]map[string]*pair {
 	sorted := map[string]map[string]*pair{}
 	for _, p := range pairs {
@@ -35,7 +37,7 @@ func byPort(instances []*instance) map[int][]*instance {
 	return sorted
 }
 
-// byTag takes instances or services.
+// byTag groups service instances or services by tag.
 func byTag(list any) (map[string][]any, error) {
 	sorted := map[string][]any{}
 	switch list := list.(type) {
@@ -58,7 +60,8 @@ func byTag(list any) (map[string][]any, error) {
 	return sorted, nil
 }
 
-// in reports whether a list has an element, or a text a part. Numbers of one kind are equal whatever their size, texts and numbers never.
+// in reports whether a list contains an element, or a string a substring. Numbers of the same kind
+// compare equal regardless of their size. A string never equals a number.
 func in(list, v any) bool {
 	v = unwrapItem(v)
 	if text, ok := unwrapItem(list).(string); ok {
@@ -90,7 +93,7 @@ func in(list, v any) bool {
 	return false
 }
 
-// explode makes nested maps of keys with slashes.
+// explode converts keys with slashes to nested maps.
 func explode(pairs []*pair) (map[string]any, error) {
 	m := map[string]any{}
 	for _, p := range pairs {
@@ -131,7 +134,8 @@ func setNested(m map[string]any, key string, value any) error {
 	}
 }
 
-// merge adds to a map what it lacks of another, in all its depth; override prefers what is in the other. Neither is changed.
+// merge returns a deep merge of two maps, without modifying them. Values in to take precedence
+// unless override is set.
 func merge(to, from map[string]any, override bool) map[string]any {
 	merged := maps.Clone(to)
 	if merged == nil {
@@ -162,7 +166,8 @@ func isEmpty(v any) bool {
 	return r.IsZero()
 }
 
-// scratch keeps values under names while a template is rendered. No value of it gets itself inside, for nobody could print or compare it.
+// scratch stores named values during a render. It rejects cyclic values, which could not be printed
+// or compared.
 type scratch struct {
 	values map[string]any
 	spend  func(work int) error
@@ -226,7 +231,7 @@ func (s *scratch) MapValues(name string) []any {
 	return values
 }
 
-// calculate works with whole numbers while both are, and else with fractions.
+// calculate uses integer arithmetic if both operands are integers, and floating point otherwise.
 func calculate(op string, a, b any) (any, error) {
 	x, y := reflect.ValueOf(a), reflect.ValueOf(b)
 	for _, v := range []reflect.Value{x, y} {
@@ -293,7 +298,8 @@ func calculateInts[T int64 | uint64](op string, a, b T) (any, error) {
 	return nil, fmt.Errorf("calculate %s", op)
 }
 
-// calculateFloats gives the smaller or larger number as it was, whole where it was.
+// calculateFloats applies op to x and y. For minimum and maximum it returns the original operand, a
+// or b, so an integer stays an integer.
 func calculateFloats(op string, x, y float64, a, b any) (any, error) {
 	switch op {
 	case "add":

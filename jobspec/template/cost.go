@@ -1,3 +1,5 @@
+// This file estimates the cost and result size of template functions.
+
 package template
 
 import (
@@ -7,7 +9,7 @@ import (
 	"strings"
 )
 
-// callCost is what a call costs besides what it handles, in steps.
+// callCost returns a function's fixed cost in steps, in addition to the cost of its arguments.
 func callCost(name string) int {
 	switch name {
 	case "sprig_bcrypt", "sprig_htpasswd", "sprig_derivePassword":
@@ -21,7 +23,8 @@ func callCost(name string) int {
 	return 0
 }
 
-// maxResultSize says of functions that can make much of little how many bytes that will be at most, before they do.
+// maxResultSize returns an upper bound in bytes for the result of a function that can amplify its
+// input, so that it can be rejected before the call.
 func maxResultSize(name string, args []any) int {
 	switch name {
 	case "indent", "sprig_indent", "sprig_nindent":
@@ -63,7 +66,7 @@ func maxResultSize(name string, args []any) int {
 	return 0
 }
 
-// sequenceSize is about what the numbers between two take.
+// sequenceSize estimates the size of a sequence of numbers.
 func sequenceSize(from, to, by int) int {
 	distance := math.Abs(float64(to) - float64(from))
 	return int(min(2*maxValueBytes, 20*distance/max(1, math.Abs(float64(by)))))
@@ -98,7 +101,8 @@ func lengthAt(args []any, at int) int {
 	return 0
 }
 
-// saturatingMul multiplies what is not negative, up to a number that is always too much.
+// saturatingMul multiplies non-negative numbers. It saturates at a value that always exceeds the
+// budget.
 func saturatingMul(a, b int) int {
 	if a <= 0 || b <= 0 {
 		return 0
@@ -109,7 +113,8 @@ func saturatingMul(a, b int) int {
 	return a * b
 }
 
-// regexReplaceSize is the most that a replacement by a regular expression can make.
+// regexReplaceSize returns an upper bound for the text that a regular expression replacement
+// inserts.
 func regexReplaceSize(expression, by, text string) int {
 	re, err := regexp.Compile(expression)
 	if err != nil {
@@ -122,7 +127,8 @@ func regexReplaceSize(expression, by, text string) int {
 	return min(2*maxValueBytes, saturatingMul(len(matches), len(by))+saturatingMul(strings.Count(by, "$"), matched))
 }
 
-// printfSize is the most that a format can make: of its widths, and of arguments that it has more than once.
+// printfSize returns an upper bound for the output that a format adds through its widths and
+// repeated arguments.
 func printfSize(args []any) int {
 	format := textAt(args, 0)
 	largest := 0

@@ -1,3 +1,5 @@
+// This file turns template errors into messages that contain no secrets.
+
 package template
 
 import (
@@ -12,25 +14,25 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// safeError is an error that was written for people: no value that a template has read is in it.
+// safeError is an error message for users that contains no value that the template has read.
 type safeError struct {
 	text      string
-	permanent bool // whatever is found later, it stays
+	permanent bool // more lookup results cannot fix it
 }
 
 func (e *safeError) Error() string { return e.text }
 
-// safeErrorf is an error that may be gone once more is known.
+// safeErrorf returns an error that may disappear once more lookups are resolved.
 func safeErrorf(format string, args ...any) error {
 	return &safeError{text: fmt.Sprintf(format, args...)}
 }
 
-// permanentErrorf is an error of the template itself.
+// permanentErrorf returns an error in the template itself.
 func permanentErrorf(format string, args ...any) error {
 	return &safeError{text: fmt.Sprintf(format, args...), permanent: true}
 }
 
-// What text/template says, read when something went wrong alone.
+// The formats of text/template's errors. They are compiled only when an error occurs.
 const (
 	parseErrorPattern = `^template: :(\d+)(?::\d+)?: ([\s\S]*)$`
 	execErrorPattern  = `^template: :(\d+):\d+: executing "(?:[^"\\]|\\.)*" at <([\s\S]*?)>: ([\s\S]*)$`
@@ -40,7 +42,8 @@ func match(pattern, text string) []string {
 	return regexp.MustCompile(pattern).FindStringSubmatch(text)
 }
 
-// explainError says where and what. Errors of text/template have values in them, so that of each only what is known to have none is kept.
+// explainError rewrites an error with its line and cause. Errors from text/template can contain
+// values, so it keeps only the parts that are known to be safe.
 func explainError(err error) error {
 	own := (*safeError)(nil)
 	text := err.Error()
@@ -65,7 +68,8 @@ func explainError(err error) error {
 	return cluster.Errorf(cluster.CodeInvalid, "the template cannot be rendered")
 }
 
-// shortExpression is an expression of the template, or its beginning; "" is one that was added to it.
+// shortExpression returns an expression for use in messages, truncated if it is long. It returns ""
+// for an expression that instrumentation added.
 func shortExpression(expression string) string {
 	if expression == functionOut || expression == functionEnter || strings.HasPrefix(expression, functionField) {
 		return ""
@@ -78,7 +82,8 @@ func shortExpression(expression string) string {
 	return text
 }
 
-// explainParsing words what the parser says. It has seen the template's own text alone.
+// explainParsing rewords a parser error. Those are safe, because the parser sees only the
+// template's text.
 func explainParsing(text string) string {
 	if m := match(`^unclosed action started at [^:]*:(\d+)$`, text); m != nil {
 		return "the action on line " + m[1] + " is not closed: }} is missing"
@@ -164,7 +169,7 @@ func ordinal(n int) string {
 	return strconv.Itoa(n) + "th"
 }
 
-// typeName is a type as people call it.
+// typeName returns a type's name for error messages.
 func typeName(t reflect.Type) string {
 	if t == nil {
 		return "nil (does the value exist?)"
@@ -193,7 +198,7 @@ var typeNames = map[string]string{
 	"*template.pair": "a key", "*template.metadata": "a variable", "*template.node": "a node", "*template.variable": "a variable",
 }
 
-// genericTypeName is a type that has no name for people, by the name that the language gives it.
+// genericTypeName describes a type that is not in typeNames, given its Go name.
 func genericTypeName(kind string) string {
 	switch {
 	case strings.HasPrefix(kind, "[]"):
@@ -206,7 +211,7 @@ func genericTypeName(kind string) string {
 	return "this value"
 }
 
-// suggestField names what was meant, or what there is.
+// suggestField suggests a similar field name, or else lists the type's fields.
 func suggestField(kind, name string) string {
 	t := map[string]reflect.Type{
 		"template.item": reflect.TypeFor[item](), "*template.instance": reflect.TypeFor[instance](), "*template.service": reflect.TypeFor[service](),
@@ -228,7 +233,7 @@ func suggestField(kind, name string) string {
 	return "; its fields are " + strings.Join(names, ", ")
 }
 
-// functionNames are those that a misspelt name may mean.
+// functionNames returns the candidates for a misspelled function name.
 func functionNames() []string {
 	return strings.Fields(`add base64Decode base64Encode base64URLDecode base64URLEncode byKey byPort byTag contains containsAll containsAny
 		containsNone containsNotAll datacenters divide env envOrDefault explode explodeMap file hmacSHA256Hex in indent join key keyExists

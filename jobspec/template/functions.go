@@ -1,3 +1,5 @@
+// This file defines the template functions that do not read cluster data.
+
 package template
 
 import (
@@ -25,8 +27,9 @@ var (
 	typeString = reflect.TypeFor[string]()
 )
 
-// lookupFunction is the one that a template calls by a name, nil if there is none or text/template has it. Our own come before sprig's of the same
-// name, as in the ecosystem; sprig's have the prefix sprig_ too, and whole is their name with it.
+// lookupFunction returns the function with the given name, or nil if it is unknown or built into
+// text/template. As in Nomad, this package's functions take precedence over Sprig's. Sprig's are
+// also available with the prefix sprig_, which fullName includes.
 func (r *renderer) lookupFunction(name string) (f any, fullName string) {
 	if f := r.lookupReadFunction(name); f != nil {
 		return f, name
@@ -46,7 +49,7 @@ func (r *renderer) lookupFunction(name string) (f any, fullName string) {
 
 func (r *renderer) helperFunction(name string) any {
 	switch name {
-	// the task's own
+	// the task's environment
 	case "env":
 		return func(name string) string { value, _ := r.environment.Env(name); return value }
 	case "mustEnv":
@@ -62,7 +65,7 @@ func (r *renderer) helperFunction(name string) any {
 	case "sockaddr":
 		return sockaddr
 
-	// text
+	// strings
 	case "print":
 		return fmt.Sprint
 	case "printf":
@@ -104,7 +107,7 @@ func (r *renderer) helperFunction(name string) any {
 	case "trimSpace":
 		return strings.TrimSpace
 
-	// other forms
+	// encodings
 	case "base64Decode":
 		return base64Decoder(base64.StdEncoding)
 	case "base64Encode":
@@ -189,14 +192,14 @@ func (r *renderer) helperFunction(name string) any {
 	return nil
 }
 
-// deniedFunction is a function that is known, and not given.
+// deniedFunction returns a function that always fails with advice.
 func deniedFunction(name, advice string) any {
 	return func(...any) (string, error) {
 		return "", permanentErrorf("%s is not available in templates: %s", name, advice)
 	}
 }
 
-// deniedFunctions are functions that other programs have, and what to do instead.
+// deniedFunctions maps the unsupported functions of consul-template to advice.
 var deniedFunctions = map[string]string{
 	"executeTemplate":  `use {{ template "name" . }}`,
 	"plugin":           "run the command in a prestart task, and read its output with the file function",
@@ -259,7 +262,7 @@ func (r *renderer) timestamp(format ...string) (string, error) {
 	return now.Format(format[0]), nil
 }
 
-// indent puts spaces before each line that is not empty.
+// indent adds spaces before each non-empty line.
 func indent(spaces int, text string) (string, error) {
 	if spaces < 0 {
 		return "", safeErrorf("indent: the number of spaces must not be negative")
@@ -274,7 +277,8 @@ func indent(spaces int, text string) (string, error) {
 	return b.String(), nil
 }
 
-// toTitle makes the first letter of each word large. Signs such as an apostrophe or a dot do not end a word when a letter follows.
+// toTitle capitalizes the first letter of each word. Punctuation such as an apostrophe or a dot
+// does not end a word if a letter follows.
 func toTitle(text string) string {
 	letters := []rune(text)
 	inWord := false
@@ -342,8 +346,9 @@ func hmacSHA256Hex(message, key string) string {
 
 func parseInt(text string) (int64, error) { return strconv.ParseInt(text, 10, 64) }
 
-// parseFunc is a function of strconv for which nothing is zero. Its errors say what the text is instead, not the text.
-func parseFunc[T any](name, advice string, parse func(string) (T, error)) func(string) (T, error) {
+// parseFunc wraps a strconv function so that the empty string parses as zero. Errors describe the
+// input with problem, and never quote it.
+func parseFunc[T any](name, problem string, parse func(string) (T, error)) func(string) (T, error) {
 	return func(text string) (value T, err error) {
 		if text == "" {
 			return value, nil
@@ -352,7 +357,7 @@ func parseFunc[T any](name, advice string, parse func(string) (T, error)) func(s
 		if errors.Is(err, strconv.ErrRange) {
 			return value, safeErrorf("%s: the number is too large", name)
 		} else if err != nil {
-			return value, safeErrorf("%s: the string is %s", name, advice)
+			return value, safeErrorf("%s: the string is %s", name, problem)
 		}
 		return value, nil
 	}
@@ -387,7 +392,7 @@ func toJSON(v any, indent string, escape bool) (string, error) {
 	return strings.TrimSpace(b.String()), nil
 }
 
-// loop counts from 0 to one below the number, or from the first to one below the second.
+// loop returns the integers in [0, n) for one argument, or in [first, end) for two.
 func loop(limits ...any) ([]int64, error) {
 	if len(limits) == 0 || len(limits) > 2 {
 		return nil, safeErrorf("loop takes one or two numbers")

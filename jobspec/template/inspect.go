@@ -1,3 +1,5 @@
+// This file finds the variables that a template might read in branches that did not run.
+
 package template
 
 import (

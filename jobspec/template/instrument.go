@@ -1,3 +1,5 @@
+// This file parses a template and instruments it to count steps and find its lookups.
+
 package template
 
 import (
@@ -8,7 +10,8 @@ import (
 	"text/template/parse"
 )
 
-// The names of what a prepared template has besides its own. Nobody can call a function by such a name, for it is in no table.
+// The names that instrumentation adds to a template. Templates cannot call them, because
+// lookupFunction does not know them.
 const (
 	mainName      = ""
 	functionOut   = "_out"
@@ -18,17 +21,17 @@ const (
 	functionProbe = "_probe"
 )
 
-// parsedTemplate is a template that was read, and that counts its steps.
+// parsedTemplate is a parsed template, instrumented to count its steps.
 type parsedTemplate struct {
 	trees       map[string]*parse.Tree
-	calls       []callSite          // every function that it names, once
-	blockDepth  int                 // how many stand in each other
-	probes      []*parse.PipeNode   // what it reads of the cluster, where that can be known before it runs
-	lineEnds    []int               // where each line ends
-	stepBuffer  []byte              // what the texts of steps are cut from
-	words       map[string]bool     // the fields and texts in its actions
-	gapMessages []string            // the fields that are printed as they are, with their lines
-	fields      map[string][]string // by the text of what is read, such as `secret "shop/db"`: the names that are taken of it
+	calls       []callSite          // every function that it names, once each
+	blockDepth  int                 // maximum depth of nested blocks
+	probes      []*parse.PipeNode   // lookups that can be evaluated without running the template
+	lineEnds    []int               // offset of each newline
+	stepBuffer  []byte              // backing array of the step markers
+	words       map[string]bool     // the field names and string constants in its actions
+	gapMessages []string            // for each directly printed field, the message if it is missing
+	fields      map[string][]string // the items used, by the text of the lookup, such as `secret "shop/db"`
 
 	computed bool // it reads a variable whose path is not a constant
 }
@@ -38,14 +41,14 @@ func (p *parsedTemplate) line(at parse.Pos) int {
 	return 1 + before
 }
 
-// callSite is the first place where a function is called.
+// callSite is the first call of a function.
 type callSite struct {
 	name string
 	line int
 }
 
 func parseTemplate(t Template) (*parsedTemplate, error) {
-	text := strings.TrimPrefix(t.Text, "\ufeff") // an editor's mark, which no program wants at the head of its configuration
+	text := strings.TrimPrefix(t.Text, "\ufeff") // a byte-order mark would break most configuration files
 	left, right := t.Left, t.Right
 	if left == "" {
 		left = "{{"
@@ -63,7 +66,7 @@ func parseTemplate(t Template) (*parsedTemplate, error) {
 	if _, err := tree.Parse(text, left, right, trees); err != nil {
 		return nil, explainError(err)
 	}
-	if trees[mainName] == nil { // it has no text outside of its definitions
+	if trees[mainName] == nil { // it consists only of definitions
 		tree.Root = &parse.ListNode{NodeType: parse.NodeList}
 		trees[mainName] = tree
 	}
@@ -86,7 +89,8 @@ func parseTemplate(t Template) (*parsedTemplate, error) {
 	return p, nil
 }
 
-// checkText refuses what would harm the parser, which goes as deep as blocks do, and says how deep that is.
+// checkText rejects a text that would overload the parser, which recurses for each nested block. It
+// returns the maximum depth.
 func checkText(text, left string) (blocks int, err error) {
 	if strings.HasPrefix(text, "\xff\xfe") || strings.HasPrefix(text, "\xfe\xff") {
 		return 0, permanentErrorf("the template is encoded as UTF-16: save it as UTF-8")
@@ -94,7 +98,7 @@ func checkText(text, left string) (blocks int, err error) {
 	if len(text) > maxText {
 		return 0, permanentErrorf("the template exceeds the limit of %d MB: use an artifact block for larger files", maxText>>20)
 	}
-	var open []int // for each open block, how deep the parser goes for it
+	var open []int // the parser's recursion depth for each open block
 	actions, depth, line := 0, 0, 1
 	for {
 		before, rest, found := strings.Cut(text, left)
@@ -129,7 +133,7 @@ func checkText(text, left string) (blocks int, err error) {
 	}
 }
 
-// firstWord is what an action begins with, and what follows.
+// firstWord splits off the keyword at the start of an action.
 func firstWord(text string) (word, rest string) {
 	text = strings.TrimLeft(strings.TrimPrefix(text, "-"), " \t\r\n")
 	end := strings.IndexFunc(text, func(c rune) bool { return c < 'a' || c > 'z' })
@@ -139,7 +143,7 @@ func firstWord(text string) (word, rest string) {
 	return text[:end], text[end:]
 }
 
-// callAction is an action that calls a function without arguments.
+// callAction returns an action that calls a function without arguments.
 func callAction(name string) *parse.ActionNode {
 	return &parse.ActionNode{NodeType: parse.NodeAction, Pipe: &parse.PipeNode{NodeType: parse.NodePipe, Cmds: []*parse.CommandNode{callCommand(name)}}}
 }
@@ -148,17 +152,19 @@ func callCommand(name string) *parse.CommandNode {
 	return &parse.CommandNode{NodeType: parse.NodeCommand, Args: []parse.Node{parse.NewIdentifier(name)}}
 }
 
-// instrumenter goes through one tree, notes what it calls and reads, and adds what counts its steps.
+// instrumenter walks one parse tree, records its calls and lookups, and inserts step markers.
 type instrumenter struct {
 	*parsedTemplate
 }
 
-// step is an empty text. Its capacity says in which line it is, for an output that has to stop there.
+// step returns a step marker: an empty text node whose capacity encodes its line number, for
+// limitedOutput's errors.
 func (w *instrumenter) step(at parse.Pos) *parse.TextNode {
 	return &parse.TextNode{NodeType: parse.NodeText, Text: w.stepBuffer[:0:w.line(at)]}
 }
 
-// formattingFunctions are functions that give a text another form. Where a field is not there, what they make of it is not what was meant either.
+// formattingFunctions only reformat a value. If their argument is a missing field, their result is
+// wrong too.
 var formattingFunctions = []string{"b64dec", "b64enc", "base64Decode", "base64Encode", "base64URLDecode", "base64URLEncode", "hmacSHA256Hex", "html", "indent", "js", "lower", "md5sum",
 	"nindent", "print", "printf", "println", "quote", "regexReplaceAll", "replaceAll", "sha256Hex", "sha256sum", "squote", "toJSON", "toJSONPretty", "toJson", "toLower",
 	"toString", "toTitle", "toTOML", "toUpper", "toYAML", "trim", "trimPrefix", "trimSpace", "trimSuffix", "upper", "urlquery"}
@@ -178,10 +184,11 @@ func isField(n parse.Node) bool {
 	return false
 }
 
-// instrumentPrint ends a pipeline that prints. Of a field that is printed, be it in another form, it notes when it is not there.
+// instrumentPrint appends the output check to a pipeline that prints. For a printed field, even a
+// reformatted one, it also inserts a check for a missing value.
 func (w *instrumenter) instrumentPrint(pipe *parse.PipeNode) {
 	cmds := pipe.Cmds
-	if first := cmds[0]; len(first.Args) > 1 && isFormatting(first) && isField(first.Args[len(first.Args)-1]) { // toJSON .x is .x | toJSON
+	if first := cmds[0]; len(first.Args) > 1 && isFormatting(first) && isField(first.Args[len(first.Args)-1]) { // rewrite toJSON .x as .x | toJSON
 		last := len(first.Args) - 1
 		field, rest := *first, *first
 		field.Args, rest.Args = first.Args[last:], first.Args[:last:last]
@@ -199,7 +206,8 @@ func (w *instrumenter) instrumentPrint(pipe *parse.PipeNode) {
 	pipe.Cmds = append(slices.Clip(pipe.Cmds), callCommand(functionOut))
 }
 
-// list goes through the parts of a text. What prints is a step for the output; an empty text before everything else makes it one too.
+// list instruments a list of nodes. A node that prints already costs a step; every other node gets
+// a step marker before it.
 func (w *instrumenter) list(l *parse.ListNode) {
 	if l == nil {
 		return
@@ -232,7 +240,7 @@ func (w *instrumenter) list(l *parse.ListNode) {
 		}
 		nodes = append(nodes, n)
 	}
-	if len(nodes) == 0 { // the turns of a range that does nothing
+	if len(nodes) == 0 { // count the iterations of an empty range
 		nodes = append(nodes, w.step(l.Pos))
 	}
 	l.Nodes = nodes
@@ -244,10 +252,11 @@ func (w *instrumenter) branch(b *parse.BranchNode) {
 	w.list(b.ElseList)
 }
 
-// probeDepth is how many parentheses are looked into for probes.
+// probeDepth limits how many levels of parentheses are searched for probes.
 const probeDepth = 10
 
-// pipe notes what a pipeline does. It becomes a probe if it can be one, else what is inside, so many parentheses deep.
+// pipe records a pipeline's calls and lookups. A constant pipeline becomes a probe; otherwise its
+// parts are searched, up to depth levels of parentheses.
 func (w *instrumenter) pipe(p *parse.PipeNode, depth int) {
 	w.computed = w.computed || computesPath(p)
 	if depth > 0 {
@@ -299,7 +308,8 @@ func (w *instrumenter) addWords(names []string) {
 	}
 }
 
-// classifyNode reports whether a node says by itself what it is, whatever stands around it, and whether it reads something of the cluster.
+// classifyNode reports whether a node's value is independent of its context, and whether it reads
+// cluster data.
 func classifyNode(n parse.Node) (constant, reads bool) {
 	constant = true
 	each := func(n parse.Node) {
@@ -326,14 +336,15 @@ func classifyNode(n parse.Node) (constant, reads bool) {
 	return constant, reads
 }
 
-// collectItems notes what is taken of a secret or a variable in the block that it is for, so that people can be told what to put there.
+// collectItems records which items of a secret or variable a with block uses, for the advice on
+// creating it.
 func (w *instrumenter) collectItems(p *parse.PipeNode, in *parse.ListNode) {
 	if len(p.Cmds) != 1 {
 		return
 	}
 	t := itemCollector{read: p.Cmds[0].String(), parsedTemplate: w.parsedTemplate}
 	if chain, ok := p.Cmds[0].Args[0].(*parse.ChainNode); ok && slices.Equal(chain.Field, []string{"Data", "data"}[:min(len(chain.Field), 2)]) {
-		t.read = chain.Node.String() // with (secret "shop/db").Data.data
+		t.read = chain.Node.String() // as in with (secret "shop/db").Data.data
 	}
 	if len(p.Decl) > 0 {
 		t.variable = p.Decl[0].Ident[0]
@@ -341,11 +352,12 @@ func (w *instrumenter) collectItems(p *parse.PipeNode, in *parse.ListNode) {
 	t.list(in)
 }
 
-// itemCollector goes through a block whose dot is what was read, and through what stands in it up to blocks with another dot.
+// itemCollector walks a block whose dot is a lookup's result. It skips nested blocks that change
+// the dot.
 type itemCollector struct {
 	*parsedTemplate
 	read     string
-	variable string // another name of the dot, "" if it has none
+	variable string // a template variable bound to the dot, or ""
 }
 
 func (c itemCollector) list(l *parse.ListNode) {
@@ -383,7 +395,8 @@ func (c itemCollector) pipe(p *parse.PipeNode) {
 	}
 }
 
-// path is what a node takes of the dot, without the steps that only secrets have.
+// path returns the fields that a node selects from the dot, without a secret's Data and data
+// levels.
 func (c itemCollector) path(n parse.Node) []string {
 	var names []string
 	switch n := n.(type) {
@@ -400,7 +413,7 @@ func (c itemCollector) path(n parse.Node) []string {
 	return names
 }
 
-// isDot reports whether the node is what has the items.
+// isDot reports whether the node refers to the value that holds the items.
 func (c itemCollector) isDot(n parse.Node) bool {
 	switch n := n.(type) {
 	case *parse.DotNode:

@@ -1,25 +1,25 @@
 package template
 
-// What a render may use. Real templates stay far below.
+// The limits of one render. Real templates stay far below them.
 const (
-	maxText           = 4 << 20   // bytes of the template itself
-	maxActions        = 100_000   // and the actions in it
-	maxBlocks         = 1_000     // blocks in each other
-	maxStack          = 10_000    // blocks in each other, with those of the templates that use each other; such a use counts as templateCallSteps
-	maxDepth          = 200       // lists and maps in each other
-	maxOutput         = 16 << 20  // bytes of the text that comes out
-	maxValueBytes     = 32 << 20  // bytes of all values that its functions make
-	maxIterations     = 1_000_000 // of one loop
-	maxWork           = 3_000_000 // steps: a piece of text is one, a call callSteps, and what it handles one for each hundred bytes
+	maxText           = 4 << 20   // bytes of template text
+	maxActions        = 100_000   // actions in the template
+	maxBlocks         = 1_000     // depth of nested blocks
+	maxStack          = 10_000    // depth of nested blocks across template calls; each call counts as templateCallSteps
+	maxDepth          = 200       // depth of nested lists and maps
+	maxOutput         = 16 << 20  // bytes of output
+	maxValueBytes     = 32 << 20  // total bytes of the values that functions return
+	maxIterations     = 1_000_000 // per loop
+	maxWork           = 3_000_000 // steps: one per piece of text, callSteps per call, and one per 100 bytes processed
 	maxProbes         = 1_000
 	callSteps         = 5
 	templateCallSteps = 10
 )
 
-// budget is what a render may still use.
+// budget is the remaining allowance of a render.
 type budget struct {
 	work       int // steps
-	valueBytes int // bytes of values
+	valueBytes int
 }
 
 func (r *renderer) spend(work int) error {
@@ -42,11 +42,11 @@ func (r *renderer) allocate(bytes int) error {
 	return nil
 }
 
-// limitedOutput is where the text goes. Each write is a step, so that a loop ends whatever it does.
+// limitedOutput collects the rendered text. Each write costs a step, so that every loop terminates.
 type limitedOutput struct {
 	r    *renderer
 	text []byte
-	line int // of the last step that was added to the template
+	line int // of the last step marker
 }
 
 func (o *limitedOutput) Write(p []byte) (int, error) {

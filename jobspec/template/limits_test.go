@@ -10,7 +10,8 @@ import (
 
 type abuseCase struct{ text, want string }
 
-// budget is a part of what templates have, so that a test that runs into its end does so soon. What is allowed has all.
+// budget returns a fraction of the real budget, so that cases that exhaust it finish quickly. Cases
+// that depend on the real limits get all of it.
 func (h abuseCase) budget() budget {
 	if h.want == "-" || strings.HasPrefix(h.want, "line 2") || strings.HasPrefix(h.want, "output exceeds") {
 		return budget{maxWork, maxValueBytes}
@@ -18,7 +19,8 @@ func (h abuseCase) budget() budget {
 	return budget{maxWork / 30, maxValueBytes / 10}
 }
 
-// TestAbusiveTemplatesAreStopped: what never ends, goes too deep or makes too much is stopped soon, with a reason, and without taking the memory.
+// Endless, deeply nested and memory-hungry templates are stopped quickly, with a reason and with
+// little memory.
 func TestAbusiveTemplatesAreStopped(t *testing.T) {
 	nested := func(n int, open, inside, end string) string {
 		return strings.Repeat(open, n) + inside + strings.Repeat(end, n)

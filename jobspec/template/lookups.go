@@ -1,3 +1,6 @@
+// This file implements the template functions that read variables, secrets, keys, services and
+// nodes.
+
 package template
 
 import (
@@ -11,8 +14,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// lookupReadFunction is the function of that name if it reads something of the cluster, else nil. What does not exist is waited for by key, secret,
-// nomadVar, safeLs, safeTree and nomadVarListSafe alone.
+// lookupReadFunction returns the named function if it reads cluster data, and nil otherwise. Only
+// key, secret, nomadVar, safeLs, safeTree and nomadVarListSafe wait for data that does not exist.
 func (r *renderer) lookupReadFunction(name string) any {
 	switch name {
 	case "nomadVar":
@@ -61,14 +64,14 @@ func (r *renderer) lookupReadFunction(name string) any {
 
 func isReadFunction(name string) bool { return (*renderer)(nil).lookupReadFunction(name) != nil }
 
-// variableState is why there is no variable.
+// variableState is the outcome of looking up a variable.
 type variableState int
 
 const (
-	variableFound     variableState = iota // there is one
-	variableUnknown                        // it is to be looked up
-	variableForbidden                      // the task may not read it
-	variableMissing                        // it does not exist
+	variableFound     variableState = iota
+	variableUnknown                 // not looked up yet
+	variableForbidden               // the task may not read it
+	variableMissing                 // it does not exist
 )
 
 func (r *renderer) variable(l cluster.Lookup) (*cluster.Variable, variableState) {
@@ -88,7 +91,7 @@ func variableLookup(namespace, path string) cluster.Lookup {
 	return cluster.Lookup{Kind: cluster.LookupVariable, Namespace: namespace, Name: path}
 }
 
-// splitVariablePath splits path@namespace.region.
+// splitVariablePath parses path@namespace.region.
 func splitVariablePath(text string) (path, namespace string) {
 	path, rest, _ := strings.Cut(strings.TrimSpace(text), "@")
 	namespace, _, _ = strings.Cut(rest, ".")
@@ -141,7 +144,8 @@ func (r *renderer) nomadVarList(safe bool, prefix []string) ([]*metadata, error)
 	return list, nil
 }
 
-// waitVariable waits for a variable. Where there is none it says so, and how to put it with the items that are taken of it.
+// waitVariable records a forbidden or missing variable. For a missing one, the message includes the
+// command that creates it with the given items.
 func (r *renderer) waitVariable(l cluster.Lookup, why variableState, reason string, items []string) {
 	switch why {
 	case variableForbidden:
@@ -155,7 +159,8 @@ func (r *renderer) putCommand(l cluster.Lookup, items ...string) string {
 	return HowToPut(cmp.Or(l.Namespace, r.environment.Namespace), l.Name, items...)
 }
 
-// HowToPut is the command that stores a variable with those items. The namespace "" is the one that commands look in.
+// HowToPut returns the command line that stores a variable with the given items. An empty namespace
+// means the CLI's current one.
 func HowToPut(namespace, path string, items ...string) string {
 	command := "cluster var put "
 	if namespace != "" && namespace != cluster.DefaultNamespace {
@@ -167,7 +172,8 @@ func HowToPut(namespace, path string, items ...string) string {
 	return command + path + " " + strings.Join(items, "=VALUE ") + "=VALUE"
 }
 
-// secretPath is the path of the variable that stands for what Vault has at a path, and whether Vault would make it on demand.
+// secretPath returns the variable path that corresponds to a Vault path, and whether Vault would
+// generate that secret dynamically.
 func (r *renderer) secretPath(text string) (path string, onDemand bool, err error) {
 	text, query, _ := strings.Cut(strings.Trim(strings.TrimSpace(text), "/"), "?")
 	if values, _ := url.ParseQuery(query); values.Get("version") != "" {
@@ -182,7 +188,7 @@ func (r *renderer) secretPath(text string) (path string, onDemand bool, err erro
 	return cluster.VariablePath(strings.Join(parts, "/")), onDemand, nil
 }
 
-// vaultVariable is the variable that holds what a template reads of Vault.
+// vaultVariable returns the variable that corresponds to a Vault secret.
 func (r *renderer) vaultVariable(function, name string, writes bool, items []string) (*cluster.Variable, error) {
 	path, onDemand, err := r.secretPath(name)
 	if path == "" || err != nil {
@@ -216,7 +222,8 @@ func (r *renderer) secret(args ...string) (any, error) {
 	for key, value := range v.Items {
 		data[key] = value
 	}
-	// Of Vault's two ways to keep secrets one has the items a level deeper. A template that goes there finds them there too.
+	// Vault's KV version 2 nests the items one level deeper. Provide them there too if the template
+	// refers to that level.
 	if _, has := data["data"]; !has && r.parsed.words["data"] {
 		data["data"] = maps.Clone(data)
 	}
@@ -239,7 +246,7 @@ func (r *renderer) pkiCert(args ...string) (any, error) {
 	return &certificate{Cert: v.Items["certificate"], Key: v.Items["private_key"], CA: ca, CAChain: []string{ca}}, nil
 }
 
-// secrets are the names below a path; those that have others below end with a slash.
+// secrets lists the names below a path. Names that have children end with a slash.
 func (r *renderer) secrets(name string) ([]string, error) {
 	name = strings.Trim(strings.TrimSpace(name), "/")
 	if mount, ok := strings.CutSuffix(name, "/metadata"); ok && !strings.Contains(mount, "/") {
@@ -266,7 +273,7 @@ func (r *renderer) secrets(name string) ([]string, error) {
 	return slices.Compact(names), nil
 }
 
-// keyPath splits key?ns=namespace@datacenter. There is one store for all datacenters.
+// keyPath parses key?ns=namespace@datacenter. All datacenters share one store.
 func keyPath(text string) (key, namespace string) {
 	key, rest, _ := strings.Cut(text, "?")
 	query, _, _ := strings.Cut(rest, "@")
@@ -277,8 +284,9 @@ func keyPath(text string) (key, namespace string) {
 	return strings.Trim(key, "/"), namespace
 }
 
-// key is the value of a key: the item C of the variable A/B for A/B/C, else the item value of the variable A/B/C. Both are asked for at
-// once, but the second one counts only where the first one is known.
+// key returns the value of the key A/B/C: item C of variable A/B, or else the item "value" of
+// variable A/B/C. It requests both lookups together, but uses the second only once the first is
+// resolved.
 func (r *renderer) key(text string, wait bool) (value string, exists bool) {
 	key, namespace := keyPath(text)
 	if key == "" {
@@ -322,7 +330,7 @@ func (r *renderer) keyOrWait(name string) string {
 	return value
 }
 
-// keys are those that begin with the prefix; flat leaves out those with a slash after it.
+// keys returns the keys with the prefix. flat omits those with a slash after the prefix.
 func (r *renderer) keys(text string, flat, safe bool) []*pair {
 	prefix, namespace := keyPath(text)
 	if prefix == "" {
@@ -355,7 +363,8 @@ func (r *renderer) keys(text string, flat, safe bool) []*pair {
 	return pairs
 }
 
-// instances are those of tag.name@place~near|statuses. What place means says the caller.
+// instances returns the service instances for tag.name@datacenter~near|statuses. The caller applies
+// the datacenter and the statuses.
 func (r *renderer) instances(text string) (found []*instance, datacenter string, statuses []string, err error) {
 	text, filter, _ := strings.Cut(text, "|")
 	text, _, _ = strings.Cut(text, "~")
@@ -399,7 +408,7 @@ func (r *renderer) instances(text string) (found []*instance, datacenter string,
 	return found, datacenter, statuses, nil
 }
 
-// service gives the instances whose checks pass, unless other statuses are asked for.
+// service returns the instances whose checks pass, unless the query specifies other statuses.
 func (r *renderer) service(args ...string) ([]*instance, error) {
 	if len(args) == 0 || args[0] == "" {
 		return nil, nil
@@ -423,7 +432,7 @@ func (r *renderer) service(args ...string) ([]*instance, error) {
 	return all, nil
 }
 
-// addNodeDetails says of instances on which nodes they are.
+// addNodeDetails fills in the node's name, address and metadata for each instance.
 func (r *renderer) addNodeDetails(all []*instance) error {
 	nodes, err := r.nodes()
 	for _, i := range all {
@@ -434,7 +443,8 @@ func (r *renderer) addNodeDetails(all []*instance) error {
 	return err
 }
 
-// nomadService gives all instances; with a number and a key before the name, as many, and the same ones for the same key.
+// nomadService returns all instances of a service. Given a count and a key before the name, it
+// returns that many, and always the same ones for the same key.
 func (r *renderer) nomadService(args ...any) ([]*instance, error) {
 	if len(args) != 1 && len(args) != 3 {
 		return nil, safeErrorf("nomadService takes a service name, or a count, a key and a service name")
@@ -488,7 +498,7 @@ func (r *renderer) services(...string) []*service {
 	return all
 }
 
-// nodes are all that are ready, or those of "@datacenter".
+// nodes returns the ready nodes, optionally only those in "@datacenter".
 func (r *renderer) nodes(where ...string) ([]*node, error) {
 	_, datacenter, _ := strings.Cut(strings.Join(where, ""), "@")
 	datacenter, _, _ = strings.Cut(datacenter, "~")
@@ -505,7 +515,8 @@ func (r *renderer) nodes(where ...string) ([]*node, error) {
 	return all, nil
 }
 
-// node is the one of that name, or the task's own. Like its origin it gives an empty one where there is none.
+// node returns the named node, or the task's own. As in consul-template, an unknown node yields an
+// empty one.
 func (r *renderer) node(name ...string) (*nodeView, error) {
 	wanted, _, _ := strings.Cut(strings.Join(name, ""), "@")
 	if wanted == "" {
@@ -534,7 +545,7 @@ func forbiddenMessage(l cluster.Lookup, found *cluster.Found) string {
 	return "the task may not read " + describeLookup(l) + ": " + found.Refused
 }
 
-// describeLookup is what a lookup asks for, in words.
+// describeLookup describes a lookup for messages.
 func describeLookup(l cluster.Lookup) string {
 	where := ""
 	if l.Namespace != "" {

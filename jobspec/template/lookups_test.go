@@ -19,7 +19,8 @@ func formatLookups(asked []cluster.Lookup) string {
 	return strings.Join(all, " ")
 }
 
-// TestOnePassRequestsAllLookups: what a template reads is asked for at once, also where it stands inside something that is not known yet.
+// All lookups are requested in one pass, even those inside blocks that depend on unresolved
+// lookups.
 func TestOnePassRequestsAllLookups(t *testing.T) {
 	for text, want := range map[string]string{
 		`{{ with nomadVar "a" }}{{ with secret "kv/data/b" }}{{ .Data.data.x }}{{ end }}{{ range service "c" }}{{ end }}{{ end }}`: "service:c variable:a variable:kv/b",
@@ -39,7 +40,7 @@ func TestOnePassRequestsAllLookups(t *testing.T) {
 	}
 }
 
-// TestOutputDependsOnlyOnExecutedLookups: once there is a text, nothing else is watched for it.
+// Once there is output, only the lookups that were executed are watched.
 func TestOutputDependsOnlyOnExecutedLookups(t *testing.T) {
 	text := `{{ if keyExists "app/config/none" }}{{ key "other" }}{{ end }}{{ key "app/config/port" }}`
 	got, err := Render(t.Context(), Template{Text: text}, shopEnvironment().World())
@@ -48,7 +49,8 @@ func TestOutputDependsOnlyOnExecutedLookups(t *testing.T) {
 	}
 }
 
-// TestMissingValuesAreAwaited, and said with how to put it. Functions that take an answer for "none" do not wait.
+// Missing data is awaited, with the command that creates it. Functions that can report absence do
+// not wait.
 func TestMissingValuesAreAwaited(t *testing.T) {
 	for text, want := range map[string]string{
 		`{{ with nomadVar "nomad/jobs/api" }}{{ .user }}{{ if .tls }}{{ .key | toUpper }}{{ end }}{{ end }}`: `variable "nomad/jobs/api" does not exist: cluster var put nomad/jobs/api user=VALUE tls=VALUE key=VALUE`,
@@ -93,7 +95,7 @@ func TestStrict(t *testing.T) {
 	}
 }
 
-// TestErrorsOmitValues: whatever a template does with a secret, the error does not tell it.
+// No error reveals a secret, whatever the template does with it.
 func TestErrorsOmitValues(t *testing.T) {
 	for _, expression := range []string{
 		`range .`, `parseInt .`, `parseBool .`, `parseFloat .`, `parseJSON .`, `parseYAML .`, `base64Decode .`, `add 1 .`, `index . .`, `index (list 1) .`, `slice . 1 99`,
@@ -137,7 +139,7 @@ func TestErrorMessages(t *testing.T) {
 	}
 }
 
-// TestBOMIsRemovedAndOtherBytesKept: an editor's mark at the head goes, line ends and bytes that are no UTF-8 stay as they are.
+// A leading byte-order mark is removed. Line endings and invalid UTF-8 are preserved.
 func TestBOMIsRemovedAndOtherBytesKept(t *testing.T) {
 	text := "\ufeffa={{ env \"PORT\" }}\r\n{{ if true -}}\r\nb\r\n{{- end }}\r\n\xe4\x00\r\n"
 	got, err := Render(t.Context(), Template{Text: text}, shopEnvironment().World())

@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// TestPatterns renders templates as people write them: for each a name, its text, and what comes out.
+// TestPatterns renders realistic templates. Each case has a name, a template and the expected
+// output.
 func TestPatterns(t *testing.T) {
 	text, err := os.ReadFile("testdata/patterns.txt")
 	if err != nil {

@@ -1,3 +1,5 @@
+// This file implements Render.
+
 package template
 
 import (
@@ -12,37 +14,42 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Template is what is rendered.
+// Template is a template's text and options.
 type Template struct {
 	Text        string
-	Left, Right string // the delimiters, "" for {{ and }}
-	Strict      bool   // a key that is not there is an error, instead of the text "<no value>"
+	Left, Right string // the delimiters; "" means {{ and }}
+	Strict      bool   // a missing key is an error instead of the text "<no value>"
 }
 
-// World is all that a template can see. Render calls its functions one at a time, and keeps none of them.
+// World provides all of a template's inputs. Render calls its functions sequentially and does not
+// retain them.
 type World struct {
-	Env  func(name string) (string, bool)                        // the task's environment, and the node's values such as attr.kernel.name
-	File func(path string) ([]byte, error)                       // files that the task may read
-	Find func(cluster.Lookup) (found *cluster.Found, known bool) // what is known by now; not known is to be looked up. Nothing of it is changed
+	// the task's environment, and node attributes such as attr.kernel.name
+	Env  func(name string) (string, bool)
+	File func(path string) ([]byte, error) // reads a file that the task may access
+	// returns a cached result, which is not modified; known is false if the lookup is still
+	// unresolved
+	Find func(cluster.Lookup) (found *cluster.Found, known bool)
 	Now  time.Time
 
-	Namespace string // of the task: where to put what a template lacks
+	Namespace string // the task's namespace, for advice about missing variables
 	Inspect   bool   // also fill Result.Unreached and Result.Computed
 }
 
-// Result is what became of a render.
+// Result is the outcome of a render.
 type Result struct {
-	// Text is the text, nil while something is not known or missing.
+	// Text is the output. It is nil while a lookup is unresolved or data is missing.
 	Text []byte
-	// Asked are the lookups that the text depends on, each once, known or not. They are there with an error too: it may be gone when one
-	// of them changes. Without a text they are also those that the template may ask for once it knows more.
+	// Asked lists the distinct lookups that the output depends on, resolved or not. It is also set
+	// on error, because a change to one of them may fix the error. If there is no output, it
+	// includes the lookups that the template may need later.
 	Asked []cluster.Lookup
-	// Missing is what has been looked up and is waited for.
+	// Missing lists the resolved lookups whose data the template is waiting for.
 	Missing []Missing
-	// Ahead is the same of what the template may ask for once it has what is missing.
+	// Ahead is like Missing, for lookups that the template may need once the missing data exists.
 	Ahead []Missing
-	// Gaps are the fields that were to be printed and are not there, such as items that a variable does not have, in words. The text has
-	// nothing in their place, or "<no value>".
+	// Gaps describes the printed fields that do not exist, such as items that a variable lacks. The
+	// output has nothing or "<no value>" in their place.
 	Gaps []string
 	// Unreached are constant lookups in parts of the template that did not run. They are not in Asked.
 	Unreached []cluster.Lookup
@@ -50,15 +57,17 @@ type Result struct {
 	Computed bool
 }
 
-// Missing is something that does not exist yet, or that the task may not read.
+// Missing is data that does not exist yet, or that the task may not read.
 type Missing struct {
 	Lookup cluster.Lookup
-	Why    string   // for people, with what to do: `variable "shop/db" does not exist: cluster var put shop/db password=VALUE`
-	Items  []string // what the template takes of a variable, where its text shows that
+	// a message with a remedy: `variable "shop/db" does not exist: cluster var put shop/db
+	// password=VALUE`
+	Why   string
+	Items []string // the variable's items that the template uses, as far as its text shows
 }
 
-// Render makes the text of a template. An error is for people: it has the line and what to do, and no value that the template has read.
-// It ends soon after the context does.
+// Render renders a template. Errors are meant for users: they include the line and a remedy, and
+// never a value that the template has read. Render returns soon after ctx is done.
 func Render(ctx context.Context, t Template, w World) (Result, error) {
 	return renderWithBudget(ctx, budget{work: maxWork, valueBytes: maxValueBytes}, t, w)
 }
@@ -96,25 +105,25 @@ func renderWithBudget(ctx context.Context, b budget, t Template, w World) (Resul
 	return result, nil
 }
 
-// renderer is one render. Nothing of it outlives Render.
+// renderer is the state of one call to Render.
 type renderer struct {
 	ctx         context.Context
 	environment World
 	parsed      *parsedTemplate
 	remaining   budget
-	stack       int // of templates that use templates
+	stack       int // current depth of template calls
 	scratch     scratch
 
 	requested  map[cluster.Lookup]bool
-	lookups    []cluster.Lookup // asked, in the order of the template
-	hasUnknown bool             // one of them is to be looked up
+	lookups    []cluster.Lookup // the requested lookups, in order
+	hasUnknown bool             // a lookup is unresolved
 	missing    []Missing
 	ahead      []Missing
 	gaps       []string
-	probing    bool // what is asked for now may never be: nobody waits for it
+	probing    bool // current lookups are speculative and do not block the output
 }
 
-// lookup is what a lookup has found, nil while that is not known.
+// lookup records a lookup and returns its result, or nil if it is unresolved.
 func (r *renderer) lookup(l cluster.Lookup) *cluster.Found {
 	if !r.requested[l] {
 		r.requested[l] = true
@@ -131,7 +140,7 @@ func (r *renderer) lookup(l cluster.Lookup) *cluster.Found {
 	return found
 }
 
-// lookupOrWait is what a lookup has found, nil while that is not known. Where the task may not read it, that is waited for.
+// lookupOrWait is like lookup, but records a forbidden lookup as missing and returns nil for it.
 func (r *renderer) lookupOrWait(l cluster.Lookup) *cluster.Found {
 	found := r.lookup(l)
 	if found != nil && found.Refused != "" {
@@ -141,7 +150,7 @@ func (r *renderer) lookupOrWait(l cluster.Lookup) *cluster.Found {
 	return found
 }
 
-// addMissing says that there is no text until the lookup finds something else.
+// addMissing records that there is no output until the lookup's result changes.
 func (r *renderer) addMissing(l cluster.Lookup, why string, items ...string) {
 	for _, m := range slices.Concat(r.missing, r.ahead) {
 		if m.Lookup == l && m.Why == why {
@@ -155,7 +164,7 @@ func (r *renderer) addMissing(l cluster.Lookup, why string, items ...string) {
 	*list = append(*list, Missing{Lookup: l, Why: why, Items: items})
 }
 
-// compile gives the program the functions that it calls.
+// compile binds the parsed template to the functions that it calls.
 func (r *renderer) compile(t Template) (*template.Template, error) {
 	functions := template.FuncMap{
 		functionOut:   r.checkOutput,
@@ -187,8 +196,8 @@ func (r *renderer) compile(t Template) (*template.Template, error) {
 	return compiled, nil
 }
 
-// probe evaluates, of all places of the template that read something, those that say by themselves what. So what stands inside a block that
-// waits for something else is asked for together with that.
+// probe evaluates the template's lookups that have constant arguments. That way, lookups inside a
+// block that waits for other data are requested in the same round.
 func (r *renderer) probe(t *template.Template) {
 	r.probing = true
 	for i, pipe := range r.parsed.probes {
@@ -198,12 +207,12 @@ func (r *renderer) probe(t *template.Template) {
 		root := &parse.ListNode{NodeType: parse.NodeList, Nodes: []parse.Node{&parse.ActionNode{NodeType: parse.NodeAction, Pipe: pipe}}}
 		one, err := t.AddParseTree(functionProbe, &parse.Tree{Name: functionProbe, Root: root})
 		if err == nil {
-			_ = one.Execute(io.Discard, nil) // what fails here fails again, and is told, when it is reached
+			_ = one.Execute(io.Discard, nil) // any error recurs, and is reported, when execution reaches this point
 		}
 	}
 }
 
-// enter and leave stand at the ends of templates that others use.
+// enter and leave are called at the start and end of each defined template.
 func (r *renderer) enter() (string, error) {
 	if r.stack += templateCallSteps + r.parsed.blockDepth; r.stack > maxStack {
 		return "", permanentErrorf("templates are nested too deeply: one calls itself endlessly")
@@ -216,7 +225,7 @@ func (r *renderer) leave() string {
 	return ""
 }
 
-// checkField lets a field through that can be printed, and notes one that is not there.
+// checkField is checkOutput for a printed field. It also records a gap if the field does not exist.
 func (r *renderer) checkField(at int, v any) (any, error) {
 	if i, is := v.(item); v == nil || is && i.parent == nil {
 		if message := r.parsed.gapMessages[at]; !slices.Contains(r.gaps, message) && len(r.gaps) < maxGaps {
@@ -226,10 +235,11 @@ func (r *renderer) checkField(at int, v any) (any, error) {
 	return r.checkOutput(v)
 }
 
-// maxGaps is how many fields are named that are not there.
+// maxGaps limits the missing fields that are reported.
 const maxGaps = 10
 
-// checkOutput lets a value through that can be printed.
+// checkOutput charges for a value that is about to be printed, and rejects one that is too large or
+// cyclic.
 func (r *renderer) checkOutput(v any) (any, error) {
 	size, err := estimateSize(v)
 	if err == nil {

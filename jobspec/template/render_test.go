@@ -11,15 +11,15 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// fakeEnvironment is all that a test's templates can see.
+// fakeEnvironment holds the inputs of a test's templates.
 type fakeEnvironment struct {
 	env       map[string]string
 	files     map[string]string
 	variables []*cluster.Variable
 	services  []*cluster.ServiceRegistration
 	nodes     []cluster.FoundNode
-	refused   map[string]string // by the name of what is looked up
-	unknown   bool              // nothing was looked up yet
+	refused   map[string]string // by lookup name
+	unknown   bool              // all lookups are unresolved
 }
 
 func (w *fakeEnvironment) World() World {
@@ -45,7 +45,7 @@ func (w *fakeEnvironment) find(l cluster.Lookup) (*cluster.Found, bool) {
 		return found, true
 	}
 	if l.Namespace == "default" {
-		l.Namespace = "" // where the task is
+		l.Namespace = "" // the task's own namespace
 	}
 	for _, v := range w.variables {
 		if v.Namespace == l.Namespace && (l.Kind == cluster.LookupVariable && v.Path == l.Name ||
@@ -72,7 +72,7 @@ func variableOf(path string, items ...string) *cluster.Variable {
 	return v
 }
 
-// shopEnvironment is what the templates of testdata see.
+// shopEnvironment returns the inputs of the templates in testdata.
 func shopEnvironment() *fakeEnvironment {
 	web := variableOf("nomad/jobs/web", "user", "ann", "password", "geheim")
 	db := variableOf("kv/db", "password", "1234")
@@ -132,7 +132,8 @@ func TestFunctions(t *testing.T) {
 	}
 }
 
-// TestGaps: what is to be printed and is not there is named, and what a template only asks for is not.
+// TestGaps checks that missing fields are reported if they are printed, but not if they are only
+// tested.
 func TestGaps(t *testing.T) {
 	w := &fakeEnvironment{variables: []*cluster.Variable{variableOf("db", "user", "ann", "empty", "")}}
 	for text, want := range map[string]string{

@@ -6,7 +6,8 @@ import (
 	address "github.com/hashicorp/go-sockaddr/template"
 )
 
-// sockaddr asks for the node's addresses, in the language of go-sockaddr: sockaddr "GetPrivateIP".
+// sockaddr evaluates a go-sockaddr expression on the node's addresses, as in sockaddr
+// "GetPrivateIP".
 func sockaddr(words ...string) (string, error) {
 	text, err := address.Parse("{{ " + strings.Join(words, " ") + " }}")
 	if err != nil {

@@ -10,7 +10,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// sprigFunctions are sprig's functions. The table is made when a template first needs one, and never changes.
+// sprigFunctions returns the allowed Sprig functions. The table is built on first use and is
+// read-only.
 var sprigFunctions = sync.OnceValue(func() map[string]any {
 	all := sprig.TxtFuncMap()
 	for name := range deniedSprigFunctions {
@@ -19,7 +20,8 @@ var sprigFunctions = sync.OnceValue(func() map[string]any {
 	return all
 })
 
-// deniedSprigFunctions ask the agent's machine, not the task's, or give something else at each render, so that each would restart the task.
+// deniedSprigFunctions would read the agent's host instead of the task's environment, or would
+// return a different result on every render and so restart the task each time.
 var deniedSprigFunctions = map[string]string{
 	"env":           "use env to read the task's environment",
 	"expandenv":     "use env to read the task's environment",
@@ -34,7 +36,7 @@ var deniedSprigFunctions = map[string]string{
 
 const randomAdvice = "its result would change on every render: store a random value in a variable and read that"
 
-// sprig is the function of that name without its prefix, nil if there is none.
+// sprig returns the Sprig function with the given unprefixed name, or nil.
 func (r *renderer) sprig(name string) any {
 	switch name {
 	case "now":
@@ -62,7 +64,7 @@ func (r *renderer) ago(then any) string {
 	return r.environment.Now.Sub(t).Round(time.Second).String()
 }
 
-// redact takes the values of variables out of a text that a template has a part in, and that people are to read.
+// redact removes variable values from a message that contains text from the template.
 func (r *renderer) redact(text string) string {
 	var values []string
 	for _, l := range r.lookups {

@@ -9,9 +9,11 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// The names of these types' fields and methods are those that templates use.
+// This file defines the values that templates see. Templates use the names of their fields and
+// methods, and errors.go matches the names of the types.
 
-// items are what nomadVar gives: {{ .password }} is the text of one, {{ .Parent }} the variable.
+// items is the result of nomadVar: {{ .password }} is an item's value, and {{ .Parent }} is the
+// variable.
 type items map[string]item
 
 type item struct {
@@ -30,7 +32,7 @@ type metadata struct {
 	CreateTime, ModifyTime   moment
 }
 
-// moment is a time in unix nanoseconds.
+// moment is a time in Unix nanoseconds.
 type moment int64
 
 func (m moment) Time() time.Time { return time.Unix(0, int64(m)).UTC() }
@@ -56,7 +58,7 @@ func (i item) Metadata() metadata           { return i.parent.metadata }
 func (i item) MarshalJSON() ([]byte, error) { return json.Marshal(i.Value) }
 func (i item) MarshalYAML() (any, error)    { return i.Value, nil }
 
-// Keys are the names of the items, in order. Values and Tuples have the same order.
+// Keys returns the sorted item names. Values and Tuples use the same order.
 func (v items) Keys() []string { return slices.Sorted(maps.Keys(v)) }
 
 func (v items) Values() []string {
@@ -99,7 +101,7 @@ func (v items) Metadata() *metadata {
 	return nil
 }
 
-// secret is a variable as templates for Vault see it.
+// secret presents a variable like a Vault secret.
 type secret struct {
 	Data          map[string]any
 	LeaseID       string
@@ -107,16 +109,16 @@ type secret struct {
 	Renewable     bool
 }
 
-// certificate is what pkiCert gives.
+// certificate is the result of pkiCert.
 type certificate struct {
 	Cert, Key, CA string
 	CAChain       []string
 }
 
-// pair is one key of a key-value store.
+// pair is an entry of a Consul-style key-value store.
 type pair struct {
-	Path                     string // the whole key
-	Key                      string // without the beginning that was asked for
+	Path                     string // the full key
+	Key                      string // without the requested prefix
 	Value                    string
 	CreateIndex, ModifyIndex uint64
 }
@@ -125,7 +127,8 @@ type tags []string
 
 func (t tags) Contains(tag string) bool { return slices.Contains(t, tag) }
 
-// instance is one place where a service answers. Node is its node's name for service, and its ID for nomadService, as in their origins.
+// instance is a service instance. As in consul-template, Node is the node's name for service, and
+// its ID for nomadService.
 type instance struct {
 	ID          string
 	Name        string
@@ -143,7 +146,7 @@ type instance struct {
 	AllocID     string
 }
 
-// service is a service by name, with the tags of all its instances.
+// service is a service's name with the tags of all its instances.
 type service struct {
 	Name string
 	Tags tags
@@ -154,5 +157,5 @@ type node struct {
 	Meta                          map[string]string
 }
 
-// nodeView is what the function node gives.
+// nodeView is the result of the node function.
 type nodeView struct{ Node *node }

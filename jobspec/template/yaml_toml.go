@@ -1,3 +1,5 @@
+// This file implements the template functions for YAML and TOML.
+
 package template
 
 import (
@@ -19,10 +21,11 @@ func parseYAML(text string) (any, error) {
 	return withStringKeys(v, 0), nil
 }
 
-// withStringKeys makes maps whose keys are all texts those that JSON and the functions on maps take. The parser has bounded how deep it goes.
+// withStringKeys converts maps whose keys are all strings to map[string]any, which JSON and the map
+// functions require. The parser has already limited the depth.
 func withStringKeys(v any, depth int) any {
 	if depth > maxDepth {
-		return v // weigh refuses it
+		return v // estimateSize rejects it
 	}
 	switch v := v.(type) {
 	case []any:

@@ -1,4 +1,4 @@
-# A file that is made where the task has a volume is not seen by it.
+# A file written under a volume mount is hidden from the task.
 job "db" {
   group "db" {
     volume "data" {

@@ -1,4 +1,4 @@
-# Free-form bodies: what becomes a list, an object, a number, nothing.
+# Free-form bodies: conversion to lists, objects, numbers and null.
 job "config" {
   group "g" {
     task "t" {

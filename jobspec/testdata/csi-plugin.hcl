@@ -1,4 +1,4 @@
-# A CSI plugin is needed for nothing.
+# CSI plugins are not needed.
 job "nfs-plugin" {
   type = "system"
 

@@ -1,4 +1,4 @@
-# Volumes of CSI plugins: each is told with the lines to write instead.
+# Each CSI volume is reported with the lines that replace it.
 job "shop" {
   namespace = "ops"
 

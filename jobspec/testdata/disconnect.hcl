@@ -1,4 +1,4 @@
-# What becomes of instances whose node cannot be reached; the older spellings mean the same.
+# Allocations on a disconnected node. The older spellings are equivalent.
 job "cut" {
   group "patient" {
     disconnect {

@@ -1,4 +1,4 @@
-# What dynamic blocks make is checked block by block, and their type also if they make none.
+# Each generated block is checked, and the type even if none is generated.
 job "wrong" {
   group "main" {
     dynamic "task" {

@@ -1,4 +1,4 @@
-# A local value may refer to another in brackets, whichever comes first.
+# A local value can refer to another with brackets, in either order.
 locals {
   command = local["folder"]
   folder  = "/opt/${local["name"]}"

@@ -1,4 +1,4 @@
-# Variables of a task may name one another, but not for ever.
+# A task's environment variables can refer to each other, but not in a cycle.
 job "circles" {
   group "g" {
     task "t" {

@@ -1,4 +1,4 @@
-# Of some settings single values are not done yet.
+# Some settings have individual values that are not supported.
 job "not-yet-value" {
   type = "sysbatch"
   periodic {

@@ -1,4 +1,4 @@
-# What the language knows and this cluster does not do yet is told by name, unless it asks for what happens anyway.
+# Unsupported settings are reported by name, unless they request the default behavior.
 job "not-yet" {
   all_at_once = true
   multiregion {

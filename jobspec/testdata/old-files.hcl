@@ -1,4 +1,4 @@
-# What old files have that no new one should: it is read, and told.
+# Legacy constructs are accepted with a warning.
 job "old" {
   group "web" {
     network {

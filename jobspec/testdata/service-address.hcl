@@ -1,4 +1,4 @@
-# An address that is no IP address is listed, and no name leads to it.
+# An address that is not an IP address is listed, but gets no DNS record.
 job "address" {
   group "main" {
     service {

@@ -1,4 +1,4 @@
-# A short form wins over what is written beside it, whichever comes first.
+# A short form overrides the other attributes, in either order.
 job "short" {
   constraint {
     attribute = "${attr.a}"

@@ -1,4 +1,4 @@
-# Tasks that stand directly in the job become groups, before the others.
+# Tasks directly in the job block become groups, before the explicit ones.
 job "shorthand" {
   group "third" {
     task "t" {

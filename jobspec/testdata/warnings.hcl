@@ -1,6 +1,6 @@
 # -lenient
 # -var tyop=1
-# What is allowed and probably not meant.
+# Valid settings that are probably mistakes.
 variable "class" {
   default = "large"
 }

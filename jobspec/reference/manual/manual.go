@@ -1,4 +1,5 @@
-// Package manual is what the pages of the manual that are made out of types share: the comments of types, how values are written, cells of tables.
+// Package manual has the helpers that the reference page generators share: reading doc comments,
+// and formatting types, values and table cells.
 package manual
 
 import (
@@ -12,7 +13,8 @@ import (
 	"time"
 )
 
-// Comments are the doc comments of the structs in a folder ("Job") and of their fields ("Job.ID"), each in one line.
+// Comments returns the doc comments of the structs in a directory ("Job") and of their fields
+// ("Job.ID"), each on one line.
 func Comments(dir string) (map[string]string, error) {
 	files, err := filepath.Glob(filepath.Join(dir, "*.go"))
 	if err != nil {
@@ -61,7 +63,7 @@ func collect(comments map[string]string, named *ast.TypeSpec, doc *ast.CommentGr
 
 func oneLine(text string) string { return strings.Join(strings.Fields(text), " ") }
 
-// Kind is a word for what a value of the type is.
+// Kind returns the name of a type as the manual shows it.
 func Kind(t reflect.Type) string {
 	if t == reflect.TypeFor[time.Duration]() {
 		return "duration"
@@ -81,7 +83,8 @@ func Kind(t reflect.Type) string {
 	return "string"
 }
 
-// Value is a value as a file writes it, "" for one that says nothing.
+// Value formats a value as it is written in a file. It returns "" for empty lists and unsupported
+// types.
 func Value(value reflect.Value) string {
 	if duration, ok := value.Interface().(time.Duration); ok {
 		text := duration.String()
@@ -104,7 +107,7 @@ func Value(value reflect.Value) string {
 	return ""
 }
 
-// Cell is a text as it may stand in a table.
+// Cell escapes text for a Markdown table cell.
 func Cell(text string) string {
 	return strings.NewReplacer("|", `\|`, "<", "&lt;").Replace(strings.TrimSpace(text))
 }
