@@ -13,8 +13,8 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// safe keeps secrets in the state so that servers alone can read them. A core is asked at runtime whether it is one.
-type safe interface {
+// sealer keeps secrets in the state so that servers alone can read them. A core is asked at runtime whether it is one.
+type sealer interface {
 	// SealSecret is the secret as the state may have it; purpose says what it is. CodeUnavailable while the server has no key.
 	SealSecret(purpose string, secret []byte) ([]byte, error)
 	// OpenSecret is what SealSecret sealed, on any server.
@@ -23,18 +23,18 @@ type safe interface {
 	Spread(ctx context.Context, index uint64)
 }
 
-// access answers what is about tokens, policies and roles.
-type access struct {
+// aclHandler answers what is about tokens, policies and roles.
+type aclHandler struct {
 	*apiHandler
-	safe safe
+	sealer sealer
 }
 
-func (h *apiHandler) accessEndpoints() map[api.Route]endpoint {
-	safe, able := h.Core.(safe)
-	if !able {
+func (h *apiHandler) aclEndpoints() map[api.Route]endpoint {
+	secrets, ok := h.Core.(sealer)
+	if !ok {
 		return nil
 	}
-	a := access{h, safe}
+	a := aclHandler{h, secrets}
 	return map[api.Route]endpoint{
 		api.ACLPoliciesList: {read: listPolicies},
 		api.ACLPolicySelf:   {read: listOwnPolicies},
@@ -42,8 +42,8 @@ func (h *apiHandler) accessEndpoints() map[api.Route]endpoint {
 		api.ACLPolicyWrite:  {write: a.writePolicy},
 		api.ACLPolicyDelete: {write: a.deletePolicy},
 		api.ACLRolesList:    {read: listRoles},
-		api.ACLRoleRead:     {read: func(r *request, sn *state.Snapshot) (reading, error) { return readRole(r, sn, acl.Role) }},
-		api.ACLRoleByName:   {read: func(r *request, sn *state.Snapshot) (reading, error) { return readRole(r, sn, acl.RoleNamed) }},
+		api.ACLRoleRead:     {read: func(r *request, sn *state.Snapshot) (readResult, error) { return readRole(r, sn, acl.Role) }},
+		api.ACLRoleByName:   {read: func(r *request, sn *state.Snapshot) (readResult, error) { return readRole(r, sn, acl.RoleNamed) }},
 		api.ACLRoleCreate:   {write: a.writeRole},
 		api.ACLRoleWrite:    {write: a.writeRole},
 		api.ACLRoleDelete:   {write: a.deleteRole},
@@ -55,88 +55,88 @@ func (h *apiHandler) accessEndpoints() map[api.Route]endpoint {
 		api.ACLTokenWrite:   {write: a.writeToken},
 		api.ACLTokenDelete:  {write: a.deleteToken},
 
-		api.ACLOneTimeCreate: {write: a.createOneTime},
-		api.ACLOneTimeTrade:  {write: a.tradeOneTime},
+		api.ACLOneTimeCreate: {write: a.createOneTimeToken},
+		api.ACLOneTimeTrade:  {write: a.exchangeOneTimeToken},
 	}
 }
 
-// accessChange is a change of who may what. Both functions get the newest state; decide is called again whenever somebody else was faster.
-type accessChange struct {
-	decide func(*state.Snapshot) ([]state.MetaSwap, error)
-	answer func(*state.Snapshot) (any, error) // what the state has afterwards; nil: the answer says nothing
+// aclChange is a change of who may what. Both functions get the newest state; decide is called again whenever somebody else was faster.
+type aclChange struct {
+	prepare func(*state.Snapshot) ([]state.MetaSwap, error)
+	respond func(*state.Snapshot) (any, error) // what the state has afterwards; nil: the answer says nothing
 }
 
-// change carries it out, once for each request, however often that comes.
-func (a access) change(r *request, c accessChange) (written, error) {
-	done, err := a.whileOvertaken(func(sn *state.Snapshot) (written, error) {
-		if result, before := a.answered(r); before {
-			return written{index: result.Index}, nil
+// applyChange carries it out, once for each request, however often that comes.
+func (a aclHandler) applyChange(r *request, c aclChange) (writeResult, error) {
+	done, err := a.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
+		if result, before := a.cachedResult(r); before {
+			return writeResult{index: result.Index}, nil
 		}
-		swaps, err := c.decide(sn)
+		swaps, err := c.prepare(sn)
 		if err != nil {
-			return written{}, err
+			return writeResult{}, err
 		}
 		result, err := a.Core.Apply(r.Context(), &state.SwapMeta{At: time.Now().UnixNano(), RequestID: r.requestID(), Swaps: swaps})
-		return written{index: result.Index}, err
+		return writeResult{index: result.Index}, err
 	})
 	if err != nil {
 		return done, err
 	}
-	if s, able := a.Core.(safe); able {
+	if s, ok := a.Core.(sealer); ok {
 		s.Spread(r.Context(), done.index) // so that the next request is judged by it, wherever it comes in
 	}
-	if c.answer == nil {
+	if c.respond == nil {
 		return done, nil
 	}
-	done.value, err = c.answer(a.Core.Snapshot())
+	done.value, err = c.respond(a.Core.Snapshot())
 	return done, err
 }
 
-// managesAccess reports whether the caller may see who may what. Others see what they have themselves.
-func (r *request) managesAccess() bool { return r.rights.May(api.ManageAccess, acl.Subject{}) }
+// canManageACL reports whether the caller may see who may what. Others see what they have themselves.
+func (r *request) canManageACL() bool { return r.authorizer.May(api.ManageAccess, acl.Subject{}) }
 
-// policies are the names of the policies that the caller has.
-func (r *request) policies(sn *state.Snapshot) ([]string, error) {
+// callerPolicies are the names of the policies that the caller has.
+func (r *request) callerPolicies(sn *state.Snapshot) ([]string, error) {
 	if r.token == nil {
 		return []string{cluster.AnonymousPolicy}, nil
 	}
 	return acl.PoliciesOf(sn, r.token)
 }
 
-// sift keeps of a kind of facts what passes the test.
-func sift[T any](facts iter.Seq2[*T, error], keep func(*T) bool) ([]*T, error) {
+// collectMatching keeps of a kind of facts what passes the test.
+func collectMatching[T any](objects iter.Seq2[*T, error], keep func(*T) bool) ([]*T, error) {
 	var kept []*T
-	for fact, err := range facts {
+	for object, err := range objects {
 		if err != nil {
 			return nil, err
 		}
-		if keep(fact) {
-			kept = append(kept, fact)
+		if keep(object) {
+			kept = append(kept, object)
 		}
 	}
 	return kept, nil
 }
 
-func listPolicies(r *request, sn *state.Snapshot) (reading, error) {
-	if r.managesAccess() {
-		return policiesThat(r, sn, func(string) bool { return true })
+func listPolicies(r *request, sn *state.Snapshot) (readResult, error) {
+	if r.canManageACL() {
+		return listPoliciesMatching(r, sn, func(string) bool { return true })
 	}
 	return listOwnPolicies(r, sn)
 }
 
-func listOwnPolicies(r *request, sn *state.Snapshot) (reading, error) {
-	own, err := r.policies(sn)
+func listOwnPolicies(r *request, sn *state.Snapshot) (readResult, error) {
+	own, err := r.callerPolicies(sn)
 	if err != nil {
-		return reading{}, err
+		return readResult{}, err
 	}
-	return policiesThat(r, sn, func(name string) bool { return slices.Contains(own, name) })
+	return listPoliciesMatching(r, sn, func(name string) bool { return slices.Contains(own, name) })
 }
 
-func policiesThat(r *request, sn *state.Snapshot, show func(name string) bool) (reading, error) {
-	found, err := sift(acl.Policies(sn), func(p *cluster.ACLPolicy) bool { return r.withPrefix(p.Name) && show(p.Name) })
-	return reading{[]state.Key{acl.Changed()}, func(api.Meta) (any, error) {
+func listPoliciesMatching(r *request, sn *state.Snapshot, show func(name string) bool) (readResult, error) {
+	found, err := collectMatching(acl.Policies(sn), func(p *cluster.ACLPolicy) bool { return r.matchesPrefix(p.Name) && show(p.Name) })
+	return readResult{[]state.Key{acl.Changed()}, func(api.Meta) (any, error) {
 		return lister[cluster.ACLPolicy, *cluster.ACLPolicy]{
-			at: func(p *cluster.ACLPolicy) cursor { return cursor{id: p.Name} },
+			cursor: func(p *cluster.ACLPolicy) cursor { return cursor{id: p.Name} },
 			view: func(p *cluster.ACLPolicy) *cluster.ACLPolicy {
 				stub := *p
 				stub.Rules = ""
@@ -147,47 +147,47 @@ func policiesThat(r *request, sn *state.Snapshot, show func(name string) bool) (
 	}}, err
 }
 
-// notHis says that something is not there, or not for the caller to see.
-func notHis(r *request, what string) (reading, error) {
-	if r.managesAccess() {
-		return missing(what, acl.Changed()), nil
+// notFoundOrHidden says that something is not there, or not for the caller to see.
+func notFoundOrHidden(r *request, what string) (readResult, error) {
+	if r.canManageACL() {
+		return notFoundResult(what, acl.Changed()), nil
 	}
-	return reading{}, cluster.Errorf(cluster.CodeNotFound, "%s not found: only those attached to your token are visible", what)
+	return readResult{}, cluster.Errorf(cluster.CodeNotFound, "%s not found: only those attached to your token are visible", what)
 }
 
-func readPolicy(r *request, sn *state.Snapshot) (reading, error) {
-	own, err := r.policies(sn)
+func readPolicy(r *request, sn *state.Snapshot) (readResult, error) {
+	own, err := r.callerPolicies(sn)
 	if err != nil {
-		return reading{}, err
+		return readResult{}, err
 	}
 	p, err := acl.PolicyNamed(sn, r.arg)
-	if p == nil || !r.managesAccess() && !slices.Contains(own, p.Name) {
-		return notHis(r, "ACL policy")
+	if p == nil || !r.canManageACL() && !slices.Contains(own, p.Name) {
+		return notFoundOrHidden(r, "ACL policy")
 	}
-	return constant(p, acl.Changed()), err
+	return staticResult(p, acl.Changed()), err
 }
 
-// maxDescription and maxAccessName are the longest that a policy or a role may say of itself, and that a token may be called.
+// maxDescription and maxTokenName are the longest that a policy or a role may say of itself, and that a token may be called.
 const (
 	maxDescription = 256
-	maxAccessName  = 256
+	maxTokenName   = 256
 )
 
-func (a access) writePolicy(r *request) (written, error) {
+func (a aclHandler) writePolicy(r *request) (writeResult, error) {
 	var p cluster.ACLPolicy
 	if err := r.decode("policy", &p); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	if p.Name == "" {
 		p.Name = r.arg
 	}
 	if p.Name != r.arg {
-		return written{}, cluster.Errorf(cluster.CodeInvalid, "write policy %.128q: the path has %.128q; use the same name", p.Name, r.arg)
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "write policy %.128q: the path has %.128q; use the same name", p.Name, r.arg)
 	}
 	if err := checkPolicy(&p); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
-	return a.change(r, accessChange{decide: func(sn *state.Snapshot) ([]state.MetaSwap, error) {
+	return a.applyChange(r, aclChange{prepare: func(sn *state.Snapshot) ([]state.MetaSwap, error) {
 		before, err := acl.PolicyNamed(sn, p.Name)
 		if err != nil {
 			return nil, err
@@ -224,8 +224,8 @@ func checkPolicy(p *cluster.ACLPolicy) error {
 	return nil
 }
 
-func (a access) deletePolicy(r *request) (written, error) {
-	return a.change(r, accessChange{decide: func(sn *state.Snapshot) ([]state.MetaSwap, error) {
+func (a aclHandler) deletePolicy(r *request) (writeResult, error) {
+	return a.applyChange(r, aclChange{prepare: func(sn *state.Snapshot) ([]state.MetaSwap, error) {
 		p, err := acl.PolicyNamed(sn, r.arg)
 		if err == nil && p == nil {
 			err = cluster.Errorf(cluster.CodeNotFound, "ACL policy not found")
@@ -234,65 +234,65 @@ func (a access) deletePolicy(r *request) (written, error) {
 	}})
 }
 
-// ofCaller reports whether the caller has the role.
-func (r *request) ofCaller(role *cluster.ACLRole) bool {
+// callerHasRole reports whether the caller has the role.
+func (r *request) callerHasRole(role *cluster.ACLRole) bool {
 	return r.token != nil && slices.ContainsFunc(r.token.Roles, func(link cluster.ACLRoleLink) bool { return link.ID == role.ID })
 }
 
-func listRoles(r *request, sn *state.Snapshot) (reading, error) {
-	found, err := sift(acl.Roles(sn), func(role *cluster.ACLRole) bool {
-		return r.withPrefix(role.ID) && (r.managesAccess() || r.ofCaller(role))
+func listRoles(r *request, sn *state.Snapshot) (readResult, error) {
+	found, err := collectMatching(acl.Roles(sn), func(role *cluster.ACLRole) bool {
+		return r.matchesPrefix(role.ID) && (r.canManageACL() || r.callerHasRole(role))
 	})
-	return reading{[]state.Key{acl.Changed()}, func(api.Meta) (any, error) {
+	return readResult{[]state.Key{acl.Changed()}, func(api.Meta) (any, error) {
 		return lister[cluster.ACLRole, *cluster.ACLRole]{
-			at:     func(role *cluster.ACLRole) cursor { return cursor{id: role.ID} },
+			cursor: func(role *cluster.ACLRole) cursor { return cursor{id: role.ID} },
 			view:   func(role *cluster.ACLRole) *cluster.ACLRole { return role },
 			sorted: true,
 		}.list(r, slices.Values(found))
 	}}, err
 }
 
-func readRole(r *request, sn *state.Snapshot, find func(*state.Snapshot, string) (*cluster.ACLRole, error)) (reading, error) {
+func readRole(r *request, sn *state.Snapshot, find func(*state.Snapshot, string) (*cluster.ACLRole, error)) (readResult, error) {
 	role, err := find(sn, r.arg)
-	if role == nil || !r.managesAccess() && !r.ofCaller(role) {
-		return notHis(r, "ACL role")
+	if role == nil || !r.canManageACL() && !r.callerHasRole(role) {
+		return notFoundOrHidden(r, "ACL role")
 	}
-	return constant(role, acl.Changed()), err
+	return staticResult(role, acl.Changed()), err
 }
 
 // writeRole stores a role: a new one, or in place of the one that the path names.
-func (a access) writeRole(r *request) (written, error) {
+func (a aclHandler) writeRole(r *request) (writeResult, error) {
 	var role cluster.ACLRole
 	if err := r.decode("role", &role); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	if role.ID != "" && role.ID != r.arg {
-		return written{}, cluster.Errorf(cluster.CodeInvalid, "write role %.128q: the path has %.36q: omit the ID for a new role, or use the same ID to update one", role.Name, r.arg)
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "write role %.128q: the path has %.36q: omit the ID for a new role, or use the same ID to update one", role.Name, r.arg)
 	}
 	if err := acl.CheckName(role.Name); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	if len(role.Description) > maxDescription {
-		return written{}, cluster.Errorf(cluster.CodeInvalid, "description longer than %d bytes", maxDescription)
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "description longer than %d bytes", maxDescription)
 	}
 	if len(role.Policies) == 0 {
-		return written{}, cluster.Errorf(cluster.CodeInvalid, "at least one policy should be specified")
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "at least one policy should be specified")
 	}
-	r.about("", role.Name)
-	return a.change(r, accessChange{
-		decide: func(sn *state.Snapshot) ([]state.MetaSwap, error) { return putRole(sn, r.arg, role) },
-		answer: func(sn *state.Snapshot) (any, error) { return acl.RoleNamed(sn, role.Name) },
+	r.auditObject("", role.Name)
+	return a.applyChange(r, aclChange{
+		prepare: func(sn *state.Snapshot) ([]state.MetaSwap, error) { return roleSwaps(sn, r.arg, role) },
+		respond: func(sn *state.Snapshot) (any, error) { return acl.RoleNamed(sn, role.Name) },
 	})
 }
 
-// putRole is the change that stores a role in place of the one with that ID, or, if that is "", as a new one.
-func putRole(sn *state.Snapshot, id string, role cluster.ACLRole) ([]state.MetaSwap, error) {
+// roleSwaps is the change that stores a role in place of the one with that ID, or, if that is "", as a new one.
+func roleSwaps(sn *state.Snapshot, id string, role cluster.ACLRole) ([]state.MetaSwap, error) {
 	for _, link := range role.Policies {
 		if p, err := acl.PolicyNamed(sn, link.Name); err != nil || p == nil {
 			return nil, cmp.Or(err, cluster.Errorf(cluster.CodeInvalid, "cannot find policy %.128s", link.Name))
 		}
 	}
-	role.ID, role.CreateIndex = cluster.IDFrom(dice(), 0).String(), 0
+	role.ID, role.CreateIndex = cluster.IDFrom(randomSeed(), 0).String(), 0
 	if id != "" {
 		before, err := acl.Role(sn, id)
 		if err != nil || before == nil {
@@ -306,13 +306,13 @@ func putRole(sn *state.Snapshot, id string, role cluster.ACLRole) ([]state.MetaS
 	return acl.PutRole(sn, &role)
 }
 
-func (a access) deleteRole(r *request) (written, error) {
-	return a.change(r, accessChange{decide: func(sn *state.Snapshot) ([]state.MetaSwap, error) {
+func (a aclHandler) deleteRole(r *request) (writeResult, error) {
+	return a.applyChange(r, aclChange{prepare: func(sn *state.Snapshot) ([]state.MetaSwap, error) {
 		role, err := acl.Role(sn, r.arg)
 		if err != nil || role == nil {
 			return nil, cmp.Or(err, cluster.Errorf(cluster.CodeNotFound, "ACL role not found"))
 		}
-		r.aboutNamed(role.Name, r.arg)
+		r.auditNamedObject(role.Name, r.arg)
 		return acl.DropRole(sn, role), nil
 	}})
 }

@@ -19,7 +19,7 @@ const grantTimeout = 20 * time.Second
 
 // keepVariableAccess returns the policies to store with the cluster's first token, so that the
 // registered jobs can still read their variables. It returns nothing if there was a token before.
-func (a access) keepVariableAccess(ctx context.Context, sn *state.Snapshot) (*cluster.VariableGrants, []state.MetaSwap, error) {
+func (a aclHandler) keepVariableAccess(ctx context.Context, sn *state.Snapshot) (*cluster.VariableGrants, []state.MetaSwap, error) {
 	if acl.Any(sn) {
 		return nil, nil, nil
 	}
@@ -31,7 +31,7 @@ func (a access) keepVariableAccess(ctx context.Context, sn *state.Snapshot) (*cl
 	for _, key := range slices.SortedFunc(maps.Keys(families), compareJobKeys) {
 		var paths, reasons []string
 		for _, job := range families[key] {
-			f := a.forecast(ctx, acl.Everything(), sn, job)
+			f := a.dryRunTemplates(ctx, acl.Everything(), sn, job)
 			reasons = append(reasons, f.unknown...)
 			for _, use := range f.uses {
 				if use.Namespace == key.Namespace && !acl.ReadsWithoutPolicy(job, use.Group, use.Task, use.Path) {
@@ -86,7 +86,7 @@ func compareJobKeys(a, b cluster.JobKey) int {
 
 // logGrants records the grants, because the first token may come from a sign-in whose response
 // does not list them. grants may be nil.
-func (a access) logGrants(grants *cluster.VariableGrants) {
+func (a aclHandler) logGrants(grants *cluster.VariableGrants) {
 	if grants == nil {
 		return
 	}

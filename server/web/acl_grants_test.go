@@ -12,26 +12,26 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// registerReading registers a job whose task has the template. fields are more members of the job.
-func (w *world) registerReading(id, fields, template string) {
-	w.t.Helper()
-	job := strings.Replace(string(readingJob(template)), `"ID": "shop", "Type": "service"`, `"ID": "`+id+`"`+fields, 1)
-	if got := w.askAs(root, "", "PUT", "/v1/jobs", `{"Job": `+job+`}`); got.Code != http.StatusOK {
-		w.t.Fatal(got.Body)
+// registerWithTemplate registers a job whose task has the template. fields are more members of the job.
+func (a *testAPI) registerWithTemplate(id, fields, template string) {
+	a.t.Helper()
+	job := strings.Replace(string(templateJob(template)), `"ID": "shop", "Type": "service"`, `"ID": "`+id+`"`+fields, 1)
+	if got := a.doAs(root, "", "PUT", "/v1/jobs", `{"Job": `+job+`}`); got.Code != http.StatusOK {
+		a.t.Fatal(got.Body)
 	}
 }
 
-func (w *world) taskMayRead(job, path string) bool {
-	w.t.Helper()
-	sn := w.Snapshot()
-	rights, err := acl.TaskRights(sn, &cluster.Allocation{Job: sn.Job("default", job), TaskGroup: "app"}, "main")
+func (a *testAPI) taskMayRead(job, path string) bool {
+	a.t.Helper()
+	sn := a.Snapshot()
+	authorizer, err := acl.TaskRights(sn, &cluster.Allocation{Job: sn.Job("default", job), TaskGroup: "app"}, "main")
 	if err != nil {
-		w.t.Fatal(err)
+		a.t.Fatal(err)
 	}
-	return rights.Variable(acl.ReadVariable, "default", path)
+	return authorizer.Variable(acl.ReadVariable, "default", path)
 }
 
-func TestFirstTokenKeepsVariablesOfJobs(t *testing.T) {
+func TestFirstTokenPreservesJobVariableAccess(t *testing.T) {
 	const periodic, parameterized = `, "Type": "batch", "Periodic": {"Specs": ["@yearly"]}`, `, "Type": "batch", "ParameterizedJob": {"MetaRequired": ["who"]}`
 	jobs := []struct {
 		id, fields, template string
@@ -54,17 +54,17 @@ func TestFirstTokenKeepsVariablesOfJobs(t *testing.T) {
 		{"/v1/acl/token/11111111-1111-4111-8111-111111111111", `{"Type": "client", "Policies": ["p"], "SecretID": "22222222-2222-4222-8222-222222222222"}`},
 	} {
 		t.Run(route[0], func(t *testing.T) {
-			w := closed(t, nil)
+			w := newACLTestAPI(t, nil)
 			w.populate()
 			w.putVariable("shop/db", map[string]string{"next": "shop/next"})
 			w.putVariable("shop/next", map[string]string{"k": "v"})
 			w.putVariable("by/app", map[string]string{"k": "v"})
 			w.putVariable("other", map[string]string{"k": "v"})
-			w.rule("shadowed", `namespace "*" { policy = "read" }`)
+			w.bindPolicy("shadowed", `namespace "*" { policy = "read" }`)
 			for _, job := range jobs {
-				w.registerReading(job.id, job.fields, job.template)
+				w.registerWithTemplate(job.id, job.fields, job.template)
 			}
-			grants := answerTo[cluster.ACLToken](t, w.askAs(root, "", "PUT", route[0], route[1])).VariableGrants
+			grants := decodeOK[cluster.ACLToken](t, w.doAs(root, "", "PUT", route[0], route[1])).VariableGrants
 			if grants == nil {
 				t.Fatal("the response lists no grants")
 			}
@@ -85,8 +85,8 @@ func TestFirstTokenKeepsVariablesOfJobs(t *testing.T) {
 					}
 				}
 			}
-			w.registerReading("later", "", `{{ nomadVar "shop/db" }}`)
-			second := answerTo[cluster.ACLToken](t, w.askAs(root, "", "PUT", "/v1/acl/token", `{"Type": "management"}`))
+			w.registerWithTemplate("later", "", `{{ nomadVar "shop/db" }}`)
+			second := decodeOK[cluster.ACLToken](t, w.doAs(root, "", "PUT", "/v1/acl/token", `{"Type": "management"}`))
 			if second.VariableGrants != nil || w.taskMayRead("later", "shop/db") {
 				t.Errorf("the second token granted %+v", second.VariableGrants)
 			}
@@ -94,12 +94,12 @@ func TestFirstTokenKeepsVariablesOfJobs(t *testing.T) {
 	}
 }
 
-func TestWhyFlagsJobThatCouldNotStartAgain(t *testing.T) {
+func TestDiagnosisFlagsBlockedRestart(t *testing.T) {
 	const periodic = `, "Type": "batch", "Periodic": {"Specs": ["@yearly"]}`
-	w := newWorld(t)
+	w := newTestAPI(t)
 	w.populate()
 	w.putVariable("shop/db", map[string]string{"k": "v"})
-	w.closeTo("somebody")
+	w.createFirstToken("somebody")
 	for id, test := range map[string]struct{ template, want string }{
 		"denied":   {`{{ nomadVar "shop/db" }}`, "cluster acl policy apply -job denied NAME FILE"},
 		"tests":    {`{{ nomadVarExists "shop/absent" }}`, "cluster acl policy apply -job tests NAME FILE"},
@@ -108,7 +108,7 @@ func TestWhyFlagsJobThatCouldNotStartAgain(t *testing.T) {
 		"mixed":    {`{{ nomadVar (printf "nodes/x%s" (env "node.unique.name")) }}{{ nomadVar "shop/db" }}`, "cluster acl policy apply -job mixed NAME FILE"},
 		"by-node":  {`{{ nomadVar (printf "nodes/x%s" (env "node.unique.name")) }}`, ""},
 	} {
-		w.registerReading(id, periodic, test.template)
+		w.registerWithTemplate(id, periodic, test.template)
 		d, _, err := w.client.JobWhy(t.Context(), id, api.Query{})
 		if err != nil {
 			t.Fatal(err)

@@ -17,8 +17,8 @@ import (
 
 var root = Visitor{Standing: Operator, Name: "root"}
 
-// answerTo is what the request is answered with, which must go well.
-func answerTo[T any](t *testing.T, got *httptest.ResponseRecorder) T {
+// decodeOK is what the request is answered with, which must go well.
+func decodeOK[T any](t *testing.T, got *httptest.ResponseRecorder) T {
 	t.Helper()
 	var value T
 	if got.Code != http.StatusOK {
@@ -30,10 +30,10 @@ func answerTo[T any](t *testing.T, got *httptest.ResponseRecorder) T {
 	return value
 }
 
-// TestWhatNoAccessMayBe: each line is refused with these words, and changes nothing.
-func TestWhatNoAccessMayBe(t *testing.T) {
-	w := closed(t, map[string]string{"reader": `namespace "*" { policy = "read" }`})
-	w.askAs(root, "", "PUT", "/v1/acl/role", `{"Name": "ops", "Policies": [{"Name": "reader"}]}`)
+// TestInvalidACLObjectsAreRejected: each line is refused with these words, and changes nothing.
+func TestInvalidACLObjectsAreRejected(t *testing.T) {
+	w := newACLTestAPI(t, map[string]string{"reader": `namespace "*" { policy = "read" }`})
+	w.doAs(root, "", "PUT", "/v1/acl/role", `{"Name": "ops", "Policies": [{"Name": "reader"}]}`)
 	before := w.Snapshot().Index()
 	for _, c := range []struct {
 		method, path, body string
@@ -70,7 +70,7 @@ func TestWhatNoAccessMayBe(t *testing.T) {
 		{"PUT", "/v1/acl/something", `{}`, 501, `PUT /v1/acl/token creates a token`},
 		{"PUT", "/v1/acl/identity/client-introduction-token", `{}`, 501, "`cluster join-token client`"},
 	} {
-		if got := w.askAs(root, "", c.method, c.path, c.body); got.Code != c.status || !strings.Contains(got.Body.String(), c.want) {
+		if got := w.doAs(root, "", c.method, c.path, c.body); got.Code != c.status || !strings.Contains(got.Body.String(), c.want) {
 			t.Errorf("%s %s %.80s: %d %s, want %d %q", c.method, c.path, c.body, got.Code, got.Body, c.status, c.want)
 		}
 	}
@@ -80,28 +80,28 @@ func TestWhatNoAccessMayBe(t *testing.T) {
 }
 
 func TestBootstrapHappensOnce(t *testing.T) {
-	w := closed(t, nil)
+	w := newACLTestAPI(t, nil)
 	secret := "8d3c1f7a-52be-4e0f-9a55-0c1d2e3f4a5b"
-	if got := w.askAs(Visitor{Standing: User, Name: "bob"}, "", "PUT", "/v1/acl/bootstrap", ""); got.Code != http.StatusForbidden {
+	if got := w.doAs(Visitor{Standing: User, Name: "bob"}, "", "PUT", "/v1/acl/bootstrap", ""); got.Code != http.StatusForbidden {
 		t.Errorf("a user makes himself an operator: %d %s", got.Code, got.Body)
 	}
-	first := answerTo[cluster.ACLToken](t, w.askAs(root, "", "PUT", "/v1/acl/bootstrap", `{"BootstrapSecret": "`+secret+`"}`))
+	first := decodeOK[cluster.ACLToken](t, w.doAs(root, "", "PUT", "/v1/acl/bootstrap", `{"BootstrapSecret": "`+secret+`"}`))
 	if first.SecretID != secret || first.Type != cluster.ACLTokenManagement || first.Name != "Bootstrap Token" || !first.Global || first.CreateIndex == 0 {
 		t.Errorf("the token is %+v", first)
 	}
-	if got := w.askAs(Visitor{Standing: Remote}, secret, "GET", "/v1/acl/tokens", ""); len(answerTo[[]cluster.ACLToken](t, got)) != 1 || strings.Contains(got.Body.String(), "SecretID") {
+	if got := w.doAs(Visitor{Standing: Remote}, secret, "GET", "/v1/acl/tokens", ""); len(decodeOK[[]cluster.ACLToken](t, got)) != 1 || strings.Contains(got.Body.String(), "SecretID") {
 		t.Errorf("by its token: %s", got.Body)
 	}
-	w.askAs(root, "", "DELETE", "/v1/acl/token/"+first.AccessorID, "")
-	if got := w.askAs(root, "", "PUT", "/v1/acl/bootstrap", ""); got.Code != 400 || got.Body.String() != "ACL bootstrap already done (reset index: 12)" {
+	w.doAs(root, "", "DELETE", "/v1/acl/token/"+first.AccessorID, "")
+	if got := w.doAs(root, "", "PUT", "/v1/acl/bootstrap", ""); got.Code != 400 || got.Body.String() != "ACL bootstrap already done (reset index: 12)" {
 		t.Errorf("again: %d %s", got.Code, got.Body)
 	}
 }
 
-// TestTheSecretOfATokenIsInNoRecord: the state, and so each log and snapshot, has a digest of it and a sealed copy.
-func TestTheSecretOfATokenIsInNoRecord(t *testing.T) {
-	w := closed(t, nil)
-	made := answerTo[cluster.ACLToken](t, w.askAs(root, "", "PUT", "/v1/acl/token", `{"Type": "management", "Name": "laptop"}`))
+// TestTokenSecretIsNotStoredInPlaintext: the state, and so each log and snapshot, has a digest of it and a sealed copy.
+func TestTokenSecretIsNotStoredInPlaintext(t *testing.T) {
+	w := newACLTestAPI(t, nil)
+	made := decodeOK[cluster.ACLToken](t, w.doAs(root, "", "PUT", "/v1/acl/token", `{"Type": "management", "Name": "laptop"}`))
 	if made.SecretID == "" || made.SecretID == made.AccessorID {
 		t.Fatalf("the token is %+v", made)
 	}
@@ -111,26 +111,26 @@ func TestTheSecretOfATokenIsInNoRecord(t *testing.T) {
 		}
 	}
 	for _, path := range []string{"/v1/acl/token/" + made.AccessorID, "/v1/acl/token/self"} {
-		if seen := answerTo[cluster.ACLToken](t, w.askAs(Visitor{Standing: Remote}, made.SecretID, "GET", path, "")); seen.SecretID != made.SecretID || seen.AccessorID != made.AccessorID {
+		if seen := decodeOK[cluster.ACLToken](t, w.doAs(Visitor{Standing: Remote}, made.SecretID, "GET", path, "")); seen.SecretID != made.SecretID || seen.AccessorID != made.AccessorID {
 			t.Errorf("%s shows %+v", path, seen)
 		}
 	}
 }
 
-// TestATokensLife: it gives what its role gives, under whatever name, and nothing once it was deleted.
-func TestATokensLife(t *testing.T) {
-	w := closed(t, map[string]string{"reader": `node { policy = "read" }`, "other": `agent { policy = "read" }`})
-	role := answerTo[cluster.ACLRole](t, w.askAs(root, "", "PUT", "/v1/acl/role", `{"Name": "ops", "Policies": [{"Name": "reader"}]}`))
-	token := answerTo[cluster.ACLToken](t, w.askAs(root, "", "PUT", "/v1/acl/token", `{"Type": "client", "Name": "eve", "Roles": [{"Name": "ops"}, {"ID": "`+role.ID+`"}], "ExpirationTTL": 3600000000000}`))
+// TestTokenLifecycle: it gives what its role gives, under whatever name, and nothing once it was deleted.
+func TestTokenLifecycle(t *testing.T) {
+	w := newACLTestAPI(t, map[string]string{"reader": `node { policy = "read" }`, "other": `agent { policy = "read" }`})
+	role := decodeOK[cluster.ACLRole](t, w.doAs(root, "", "PUT", "/v1/acl/role", `{"Name": "ops", "Policies": [{"Name": "reader"}]}`))
+	token := decodeOK[cluster.ACLToken](t, w.doAs(root, "", "PUT", "/v1/acl/token", `{"Type": "client", "Name": "eve", "Roles": [{"Name": "ops"}, {"ID": "`+role.ID+`"}], "ExpirationTTL": 3600000000000}`))
 	if len(token.Roles) != 1 || token.Roles[0].ID != role.ID || time.Duration(token.ExpirationTTL) != time.Hour || token.ExpirationTime.Sub(token.CreateTime) != time.Hour {
 		t.Errorf("the token is %+v", token)
 	}
 	eve := func(method, path, body string) *httptest.ResponseRecorder {
-		return w.askAs(Visitor{Standing: Remote}, token.SecretID, method, path, body)
+		return w.doAs(Visitor{Standing: Remote}, token.SecretID, method, path, body)
 	}
 	names := func(path string) string {
 		var names []string
-		for _, one := range answerTo[[]struct{ Name, Rules string }](t, eve("GET", path, "")) {
+		for _, one := range decodeOK[[]struct{ Name, Rules string }](t, eve("GET", path, "")) {
 			names = append(names, one.Name+one.Rules)
 		}
 		return strings.Join(names, " ")
@@ -146,28 +146,28 @@ func TestATokensLife(t *testing.T) {
 			t.Errorf("%s: %d %s, want %d", path, got.Code, got.Body, want)
 		}
 	}
-	answerTo[cluster.ACLRole](t, w.askAs(root, "", "PUT", "/v1/acl/role/"+role.ID, `{"Name": "seers", "Policies": [{"Name": "other"}]}`))
-	if self := answerTo[cluster.ACLToken](t, eve("GET", "/v1/acl/token/self", "")); self.Roles[0].Name != "seers" || !strings.Contains(eve("GET", "/v1/acl/token/self", "").Body.String(), `"ExpirationTTL":"1h0m0s"`) {
+	decodeOK[cluster.ACLRole](t, w.doAs(root, "", "PUT", "/v1/acl/role/"+role.ID, `{"Name": "seers", "Policies": [{"Name": "other"}]}`))
+	if self := decodeOK[cluster.ACLToken](t, eve("GET", "/v1/acl/token/self", "")); self.Roles[0].Name != "seers" || !strings.Contains(eve("GET", "/v1/acl/token/self", "").Body.String(), `"ExpirationTTL":"1h0m0s"`) {
 		t.Errorf("her token is %+v", self)
 	}
 	if nodes, members := eve("GET", "/v1/nodes", ""), eve("GET", "/v1/agent/members", ""); nodes.Code != http.StatusForbidden || members.Code != http.StatusOK {
 		t.Errorf("once the role has another policy: nodes %d, members %d", nodes.Code, members.Code)
 	}
-	if got := w.askAs(root, "", "GET", "/v1/acl/role/name/ops", ""); got.Code != http.StatusNotFound {
+	if got := w.doAs(root, "", "GET", "/v1/acl/role/name/ops", ""); got.Code != http.StatusNotFound {
 		t.Errorf("the role is there under its old name too: %d", got.Code)
 	}
-	changed := answerTo[cluster.ACLToken](t, w.askAs(root, "", "PUT", "/v1/acl/token/"+token.AccessorID, `{"Type": "client", "Name": "eva", "Policies": ["reader"]}`))
+	changed := decodeOK[cluster.ACLToken](t, w.doAs(root, "", "PUT", "/v1/acl/token/"+token.AccessorID, `{"Type": "client", "Name": "eva", "Policies": ["reader"]}`))
 	if changed.SecretID != token.SecretID || changed.Name != "eva" || len(changed.Roles) != 0 || changed.ExpirationTime == nil || changed.CreateIndex != token.CreateIndex || changed.ModifyIndex <= token.ModifyIndex {
 		t.Errorf("it became %+v", changed)
 	}
-	w.askAs(root, "", "DELETE", "/v1/acl/token/"+token.AccessorID, "")
+	w.doAs(root, "", "DELETE", "/v1/acl/token/"+token.AccessorID, "")
 	if got := eve("GET", "/v1/nodes", ""); got.Code != http.StatusForbidden || !strings.HasPrefix(got.Body.String(), "ACL token not found: it was deleted") {
 		t.Errorf("after it was deleted: %d %s", got.Code, got.Body)
 	}
 }
 
-func TestListsOfAccessArePagedAndFiltered(t *testing.T) {
-	w := closed(t, map[string]string{"a1": "", "a2": "", "b": ""})
+func TestACLListsArePagedAndFiltered(t *testing.T) {
+	w := newACLTestAPI(t, map[string]string{"a1": "", "a2": "", "b": ""})
 	for query, want := range map[string]string{
 		"/v1/acl/policies?prefix=a":                                 "a1 a2",
 		"/v1/acl/policies?per_page=1":                               "a1",
@@ -181,9 +181,9 @@ func TestListsOfAccessArePagedAndFiltered(t *testing.T) {
 		"/v1/acl/tokens?filter=Type+%3D%3D+%22management%22":        "",
 		"/v1/acl/tokens?per_page=2&filter=Type+%3D%3D+%22client%22": "of-a1 of-a2",
 	} {
-		got := w.askAs(root, "", "GET", query, "")
+		got := w.doAs(root, "", "GET", query, "")
 		var names []string
-		for _, one := range answerTo[[]struct{ Name, AccessorID string }](t, got) {
+		for _, one := range decodeOK[[]struct{ Name, AccessorID string }](t, got) {
 			names = append(names, one.Name+one.AccessorID)
 		}
 		if strings.Join(names, " ") != want {
@@ -195,9 +195,9 @@ func TestListsOfAccessArePagedAndFiltered(t *testing.T) {
 	}
 }
 
-// TestAnAnswerThatWasLostIsGivenAgain: who repeats a request gets the token that it made, and no second one.
-func TestAnAnswerThatWasLostIsGivenAgain(t *testing.T) {
-	w := closed(t, map[string]string{"reader": ""})
+// TestRetriedACLWriteReturnsSameResult: who repeats a request gets the token that it made, and no second one.
+func TestRetriedACLWriteReturnsSameResult(t *testing.T) {
+	w := newACLTestAPI(t, map[string]string{"reader": ""})
 	for path, body := range map[string]string{
 		"/v1/acl/bootstrap": "", "/v1/acl/token": `{"Type": "client", "Policies": ["reader"]}`, "/v1/acl/role": `{"Name": "ops", "Policies": [{"Name": "reader"}]}`,
 		"/v1/acl/token/8d3c1f7a-52be-4e0f-9a55-0c1d2e3f4a5b": `{"Type": "client", "Policies": ["reader"], "SecretID": "00000000-0000-4000-8000-000000000001"}`,
@@ -216,38 +216,38 @@ func TestAnAnswerThatWasLostIsGivenAgain(t *testing.T) {
 	}
 }
 
-// TestNobodyOvertakesUnseen: what others change between a decision and its record is looked at again.
-func TestNobodyOvertakesUnseen(t *testing.T) {
-	w := closed(t, map[string]string{"reader": ""})
-	w.overtake = func(c state.Command) {
-		w.overtake = nil
-		answerTo[cluster.ACLRole](t, w.askAs(root, "", "PUT", "/v1/acl/role", `{"Name": "ops", "Description": "first", "Policies": [{"Name": "reader"}]}`))
+// TestConcurrentACLWriteIsRevalidated: what others change between a decision and its record is looked at again.
+func TestConcurrentACLWriteIsRevalidated(t *testing.T) {
+	w := newACLTestAPI(t, map[string]string{"reader": ""})
+	w.beforeApply = func(c state.Command) {
+		w.beforeApply = nil
+		decodeOK[cluster.ACLRole](t, w.doAs(root, "", "PUT", "/v1/acl/role", `{"Name": "ops", "Description": "first", "Policies": [{"Name": "reader"}]}`))
 	}
-	if got := w.askAs(root, "", "PUT", "/v1/acl/role", `{"Name": "ops", "Description": "second", "Policies": [{"Name": "reader"}]}`); got.Code != 400 {
+	if got := w.doAs(root, "", "PUT", "/v1/acl/role", `{"Name": "ops", "Description": "second", "Policies": [{"Name": "reader"}]}`); got.Code != 400 {
 		t.Errorf("two roles have one name: %d %s", got.Code, got.Body)
 	}
 }
 
-// TestTheEndOfAToken: from its end on nobody is let in by it, by the cluster's time and not by that of the machine that is asked.
-func TestTheEndOfAToken(t *testing.T) {
-	w := closed(t, nil)
-	token := answerTo[cluster.ACLToken](t, w.askAs(root, "", "PUT", "/v1/acl/token", `{"Type": "management", "ExpirationTTL": "1h"}`))
+// TestTokenExpiresByClusterTime: from its end on nobody is let in by it, by the cluster's time and not by that of the machine that is asked.
+func TestTokenExpiresByClusterTime(t *testing.T) {
+	w := newACLTestAPI(t, nil)
+	token := decodeOK[cluster.ACLToken](t, w.doAs(root, "", "PUT", "/v1/acl/token", `{"Type": "management", "ExpirationTTL": "1h"}`))
 	for later, want := range map[time.Duration]int{-2 * 365 * 24 * time.Hour: 200, 59 * time.Minute: 200, time.Hour: 403, 2 * 365 * 24 * time.Hour: 403} {
-		w.later = later
-		if got := w.askAs(Visitor{Standing: Remote}, token.SecretID, "GET", "/v1/jobs", ""); got.Code != want {
+		w.clockOffset = later
+		if got := w.doAs(Visitor{Standing: Remote}, token.SecretID, "GET", "/v1/jobs", ""); got.Code != want {
 			t.Errorf("%v later: %d %s", later, got.Code, got.Body)
 		}
 	}
 }
 
-func TestAOneTimeTokenWorksOnce(t *testing.T) {
-	w := closed(t, map[string]string{"reader": ""})
-	if got := w.askAs(root, "", "PUT", "/v1/acl/token/onetime", ""); got.Code != 400 || !strings.Contains(got.Body.String(), "has no ACL token") {
+func TestOneTimeTokenWorksOnce(t *testing.T) {
+	w := newACLTestAPI(t, map[string]string{"reader": ""})
+	if got := w.doAs(root, "", "PUT", "/v1/acl/token/onetime", ""); got.Code != 400 || !strings.Contains(got.Body.String(), "has no ACL token") {
 		t.Errorf("without a token: %d %s", got.Code, got.Body)
 	}
-	token := answerTo[cluster.ACLToken](t, w.askAs(root, "", "PUT", "/v1/acl/token", `{"Type": "client", "Policies": ["reader"]}`))
+	token := decodeOK[cluster.ACLToken](t, w.doAs(root, "", "PUT", "/v1/acl/token", `{"Type": "client", "Policies": ["reader"]}`))
 	once := func() string {
-		made := answerTo[api.OneTimeAnswer](t, w.askAs(Visitor{Standing: Remote}, token.SecretID, "PUT", "/v1/acl/token/onetime", "")).OneTimeToken
+		made := decodeOK[api.OneTimeAnswer](t, w.doAs(Visitor{Standing: Remote}, token.SecretID, "PUT", "/v1/acl/token/onetime", "")).OneTimeToken
 		if made.AccessorID != token.AccessorID || made.OneTimeSecretID == token.SecretID || time.Until(made.ExpiresAt) > 10*time.Minute {
 			t.Errorf("it is %+v", made)
 		}
@@ -263,7 +263,7 @@ func TestAOneTimeTokenWorksOnce(t *testing.T) {
 	}
 	first, late, orphan := once(), once(), once()
 	for range 2 { // the answer to the first may have been lost
-		if got := answerTo[api.TradeAnswer](t, trade(first, "a")).Token; got.SecretID != token.SecretID {
+		if got := decodeOK[api.TradeAnswer](t, trade(first, "a")).Token; got.SecretID != token.SecretID {
 			t.Errorf("it stands for %+v", got)
 		}
 	}
@@ -272,24 +272,24 @@ func TestAOneTimeTokenWorksOnce(t *testing.T) {
 			t.Errorf("%q: %d %s", secret, got.Code, got.Body)
 		}
 	}
-	w.later = 10 * time.Minute
+	w.clockOffset = 10 * time.Minute
 	if got := trade(late, "c"); got.Code != http.StatusForbidden {
 		t.Errorf("after its end: %d %s", got.Code, got.Body)
 	}
-	w.later = 0
-	w.askAs(root, "", "DELETE", "/v1/acl/token/"+token.AccessorID, "")
+	w.clockOffset = 0
+	w.doAs(root, "", "DELETE", "/v1/acl/token/"+token.AccessorID, "")
 	if got := trade(orphan, "d"); got.Code != http.StatusForbidden {
 		t.Errorf("without what it stood for: %d %s", got.Code, got.Body)
 	}
 }
 
-// TestWhatEndedIsForgotten: tokens that ended before a time go, with what finds them and what stood for them.
-func TestWhatEndedIsForgotten(t *testing.T) {
-	w := closed(t, nil)
+// TestExpiredTokensAreCollected: tokens that ended before a time go, with what finds them and what stood for them.
+func TestExpiredTokensAreCollected(t *testing.T) {
+	w := newACLTestAPI(t, nil)
 	var made []cluster.ACLToken
 	for _, ttl := range []string{"1h", "3h", ""} {
-		token := answerTo[cluster.ACLToken](t, w.askAs(root, "", "PUT", "/v1/acl/token", `{"Type": "management", "ExpirationTTL": "`+ttl+`"}`))
-		answerTo[api.OneTimeAnswer](t, w.askAs(root, token.SecretID, "PUT", "/v1/acl/token/onetime", ""))
+		token := decodeOK[cluster.ACLToken](t, w.doAs(root, "", "PUT", "/v1/acl/token", `{"Type": "management", "ExpirationTTL": "`+ttl+`"}`))
+		decodeOK[api.OneTimeAnswer](t, w.doAs(root, token.SecretID, "PUT", "/v1/acl/token/onetime", ""))
 		made = append(made, token)
 	}
 	over, err := acl.Over(w.Snapshot(), time.Now().Add(2*time.Hour))
@@ -297,7 +297,7 @@ func TestWhatEndedIsForgotten(t *testing.T) {
 		t.Fatalf("%d facts go, %v", len(over), err)
 	}
 	w.apply(&state.SwapMeta{At: 1, Swaps: over})
-	left := answerTo[[]cluster.ACLToken](t, w.askAs(root, "", "GET", "/v1/acl/tokens", ""))
+	left := decodeOK[[]cluster.ACLToken](t, w.doAs(root, "", "GET", "/v1/acl/tokens", ""))
 	if len(left) != 2 || left[0].AccessorID != made[1].AccessorID || left[1].AccessorID != made[2].AccessorID {
 		t.Errorf("left are %+v", left)
 	}
@@ -306,18 +306,18 @@ func TestWhatEndedIsForgotten(t *testing.T) {
 	}
 }
 
-// TestATokenThatIsGoneGivesNothing: also in an open cluster, where who shows none may do much, and also the last one.
-func TestATokenThatIsGoneGivesNothing(t *testing.T) {
-	w := newWorld(t)
-	ask := func(token string) int { return w.askAs(Visitor{Standing: User}, token, "GET", "/v1/jobs", "").Code }
+// TestDeletedTokenGrantsNothing: also in an open cluster, where who shows none may do much, and also the last one.
+func TestDeletedTokenGrantsNothing(t *testing.T) {
+	w := newTestAPI(t)
+	ask := func(token string) int { return w.doAs(Visitor{Standing: User}, token, "GET", "/v1/jobs", "").Code }
 	if code := ask("of-another-cluster"); code != http.StatusOK {
 		t.Errorf("before there was any token, one keeps somebody out: %d", code)
 	}
-	token := answerTo[cluster.ACLToken](t, w.askAs(root, "", "PUT", "/v1/acl/token", `{"Type": "management"}`))
+	token := decodeOK[cluster.ACLToken](t, w.doAs(root, "", "PUT", "/v1/acl/token", `{"Type": "management"}`))
 	if code := ask(token.SecretID); code != http.StatusOK {
 		t.Errorf("the token is refused: %d", code)
 	}
-	w.askAs(root, "", "DELETE", "/v1/acl/token/"+token.AccessorID, "")
+	w.doAs(root, "", "DELETE", "/v1/acl/token/"+token.AccessorID, "")
 	if gone, none := ask(token.SecretID), ask(""); gone != http.StatusForbidden || none != http.StatusOK {
 		t.Errorf("once it was deleted: %d with it, %d without", gone, none)
 	}

@@ -12,11 +12,11 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// tokenSecret is what a sealed secret of a token is for.
-const tokenSecret = "secret of an access token"
+// tokenSecretPurpose is what a sealed secret of a token is for.
+const tokenSecretPurpose = "secret of an access token"
 
-// linked is the token with the roles that it has now, by their present names.
-func linked(sn *state.Snapshot, t cluster.ACLToken) (*cluster.ACLToken, error) {
+// withCurrentRoles is the token with the roles that it has now, by their present names.
+func withCurrentRoles(sn *state.Snapshot, t cluster.ACLToken) (*cluster.ACLToken, error) {
 	links := []cluster.ACLRoleLink{}
 	for _, link := range t.Roles {
 		role, err := acl.Role(sn, link.ID)
@@ -31,24 +31,24 @@ func linked(sn *state.Snapshot, t cluster.ACLToken) (*cluster.ACLToken, error) {
 	return &t, nil
 }
 
-func listTokens(r *request, sn *state.Snapshot) (reading, error) {
-	global, err := r.flag("global")
+func listTokens(r *request, sn *state.Snapshot) (readResult, error) {
+	global, err := r.boolParam("global")
 	if err != nil {
-		return reading{}, err
+		return readResult{}, err
 	}
-	records, err := sift(acl.Tokens(sn), func(t *acl.TokenRecord) bool { return r.withPrefix(t.AccessorID) && (t.Global || !global) })
+	records, err := collectMatching(acl.Tokens(sn), func(t *acl.TokenRecord) bool { return r.matchesPrefix(t.AccessorID) && (t.Global || !global) })
 	if err != nil {
-		return reading{}, err
+		return readResult{}, err
 	}
 	found := make([]*cluster.ACLToken, len(records))
 	for i, record := range records {
-		if found[i], err = linked(sn, record.ACLToken); err != nil {
-			return reading{}, err
+		if found[i], err = withCurrentRoles(sn, record.ACLToken); err != nil {
+			return readResult{}, err
 		}
 	}
-	return reading{[]state.Key{acl.Changed()}, func(api.Meta) (any, error) {
+	return readResult{[]state.Key{acl.Changed()}, func(api.Meta) (any, error) {
 		return lister[cluster.ACLToken, *cluster.ACLToken]{
-			at: func(t *cluster.ACLToken) cursor {
+			cursor: func(t *cluster.ACLToken) cursor {
 				if r.list.prefix != "" {
 					return cursor{id: t.AccessorID}
 				}
@@ -60,37 +60,37 @@ func listTokens(r *request, sn *state.Snapshot) (reading, error) {
 }
 
 // readOwnToken shows the caller the token that he shows.
-func readOwnToken(r *request, sn *state.Snapshot) (reading, error) {
+func readOwnToken(r *request, sn *state.Snapshot) (readResult, error) {
 	if r.token == nil {
-		return reading{}, cluster.Errorf(cluster.CodeNotFound, "ACL token not found: the request has no token, or the cluster has none")
+		return readResult{}, cluster.Errorf(cluster.CodeNotFound, "ACL token not found: the request has no token, or the cluster has none")
 	}
-	own, err := linked(sn, *r.token)
+	own, err := withCurrentRoles(sn, *r.token)
 	if err != nil {
-		return reading{}, err
+		return readResult{}, err
 	}
 	own.SecretID = r.caller.Token
-	return constant(own, acl.Changed()), nil
+	return staticResult(own, acl.Changed()), nil
 }
 
-func (a access) readToken(r *request, sn *state.Snapshot) (reading, error) {
+func (a aclHandler) readToken(r *request, sn *state.Snapshot) (readResult, error) {
 	record, err := acl.Token(sn, r.arg)
 	if err != nil {
-		return reading{}, err
+		return readResult{}, err
 	}
 	if record == nil {
-		return missing("ACL token", acl.Changed()), nil
+		return notFoundResult("ACL token", acl.Changed()), nil
 	}
-	whole, err := a.withSecret(sn, record)
-	return constant(whole, acl.Changed()), err
+	full, err := a.withSecret(sn, record)
+	return staticResult(full, acl.Changed()), err
 }
 
 // withSecret is the token as who manages access sees it. Where the secret cannot be opened any more the rest is shown all the same.
-func (a access) withSecret(sn *state.Snapshot, record *acl.TokenRecord) (*cluster.ACLToken, error) {
-	t, err := linked(sn, record.ACLToken)
+func (a aclHandler) withSecret(sn *state.Snapshot, record *acl.TokenRecord) (*cluster.ACLToken, error) {
+	t, err := withCurrentRoles(sn, record.ACLToken)
 	if err != nil {
 		return nil, err
 	}
-	secret, err := a.safe.OpenSecret(tokenSecret, record.Sealed)
+	secret, err := a.sealer.OpenSecret(tokenSecretPurpose, record.Sealed)
 	if cluster.CodeOf(err) == cluster.CodeUnavailable {
 		return nil, err
 	}
@@ -102,17 +102,17 @@ func (a access) withSecret(sn *state.Snapshot, record *acl.TokenRecord) (*cluste
 }
 
 // bootstrap makes the first management token. It does so once.
-func (a access) bootstrap(r *request) (written, error) {
+func (a aclHandler) bootstrap(r *request) (writeResult, error) {
 	var req api.BootstrapRequest
-	if err := r.decodeIfAny("bootstrap request", &req); err != nil {
-		return written{}, err
+	if err := r.decodeOptional("bootstrap request", &req); err != nil {
+		return writeResult{}, err
 	}
 	if req.BootstrapSecret != "" && !isUUID(req.BootstrapSecret) {
-		return written{}, cluster.Errorf(cluster.CodeInvalid, "invalid bootstrap token: expected a UUID, such as the output of `uuidgen`")
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "invalid bootstrap token: expected a UUID, such as the output of `uuidgen`")
 	}
 	t := cluster.ACLToken{Name: "Bootstrap Token", Type: cluster.ACLTokenManagement, Global: true, SecretID: req.BootstrapSecret}
-	return a.store(r, t, func(sn *state.Snapshot, accessor string) ([]state.MetaSwap, error) {
-		if first := acl.First(sn); !a.mayFollow(first) {
+	return a.storeToken(r, t, func(sn *state.Snapshot, accessor string) ([]state.MetaSwap, error) {
+		if first := acl.First(sn); !a.canBootstrap(first) {
 			return nil, cluster.Errorf(cluster.CodeInvalid, "ACL bootstrap already done (reset index: %d)", first)
 		}
 		return []state.MetaSwap{acl.PutFirst(sn, accessor)}, nil
@@ -120,22 +120,22 @@ func (a access) bootstrap(r *request) (written, error) {
 }
 
 // createToken makes a token.
-func (a access) createToken(r *request) (written, error) {
+func (a aclHandler) createToken(r *request) (writeResult, error) {
 	var t cluster.ACLToken
 	if err := r.decode("token", &t); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	if t.AccessorID != "" || t.SecretID != "" {
-		return written{}, cluster.Errorf(cluster.CodeInvalid, "create token: IDs are generated by the server: omit AccessorID and SecretID, or set both and write to %s", api.ACLTokenWrite.URL("ACCESSOR"))
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "create token: IDs are generated by the server: omit AccessorID and SecretID, or set both and write to %s", api.ACLTokenWrite.URL("ACCESSOR"))
 	}
 	if err := checkToken(&t); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
-	return a.store(r, t, nil)
+	return a.storeToken(r, t, nil)
 }
 
-// store makes the token, with IDs and times where it has none. also says what else is to change with it; nil: nothing.
-func (a access) store(r *request, t cluster.ACLToken, also func(sn *state.Snapshot, accessor string) ([]state.MetaSwap, error)) (written, error) {
+// storeToken makes the token, with IDs and times where it has none. also says what else is to change with it; nil: nothing.
+func (a aclHandler) storeToken(r *request, t cluster.ACLToken, extraSwaps func(sn *state.Snapshot, accessor string) ([]state.MetaSwap, error)) (writeResult, error) {
 	now := a.Core.Time()
 	t.AccessorID, t.SecretID = cmp.Or(t.AccessorID, newUUID()), cmp.Or(t.SecretID, newUUID())
 	t.CreateTime, t.CreateIndex, t.VariableGrants = now.UTC(), 0, nil
@@ -143,32 +143,32 @@ func (a access) store(r *request, t cluster.ACLToken, also func(sn *state.Snapsh
 		t.ExpirationTime = new(now.UTC().Add(time.Duration(t.ExpirationTTL)))
 	}
 	if t.ExpirationTime != nil && !t.ExpirationTime.After(now) {
-		return written{}, cluster.Errorf(cluster.CodeInvalid, "create token: its expiration time %s is in the past", t.ExpirationTime.UTC().Format(time.RFC3339))
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "create token: its expiration time %s is in the past", t.ExpirationTime.UTC().Format(time.RFC3339))
 	}
-	sealed, err := a.safe.SealSecret(tokenSecret, []byte(t.SecretID))
+	sealed, err := a.sealer.SealSecret(tokenSecretPurpose, []byte(t.SecretID))
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
-	r.about("", cmp.Or(t.Name, t.AccessorID))
+	r.auditObject("", cmp.Or(t.Name, t.AccessorID))
 	made := r.requestID()
 	var grants *cluster.VariableGrants
-	return a.change(r, accessChange{
-		decide: func(sn *state.Snapshot) (swaps []state.MetaSwap, err error) {
-			if also != nil {
-				if swaps, err = also(sn, t.AccessorID); err != nil {
+	return a.applyChange(r, aclChange{
+		prepare: func(sn *state.Snapshot) (swaps []state.MetaSwap, err error) {
+			if extraSwaps != nil {
+				if swaps, err = extraSwaps(sn, t.AccessorID); err != nil {
 					return nil, err
 				}
 			}
 			bySecret, err := acl.TokenOf(sn, t.SecretID)
-			byAccessor, wrong := acl.Token(sn, t.AccessorID)
-			if err := cmp.Or(err, wrong); err != nil {
+			byAccessor, accessorErr := acl.Token(sn, t.AccessorID)
+			if err := cmp.Or(err, accessorErr); err != nil {
 				return nil, err
 			}
 			if bySecret != nil || byAccessor != nil {
 				return nil, cluster.Errorf(cluster.CodeInvalid, "create token: a token with that ID already exists")
 			}
 			record := acl.TokenRecord{ACLToken: t, Sealed: sealed, Made: made}
-			if record.Roles, err = linkRoles(sn, t.Roles); err != nil {
+			if record.Roles, err = resolveRoleLinks(sn, t.Roles); err != nil {
 				return nil, err
 			}
 			var policies []state.MetaSwap
@@ -178,14 +178,14 @@ func (a access) store(r *request, t cluster.ACLToken, also func(sn *state.Snapsh
 			more, err := acl.PutToken(sn, record, t.SecretID)
 			return slices.Concat(swaps, policies, more), err
 		},
-		answer: func(sn *state.Snapshot) (any, error) {
+		respond: func(sn *state.Snapshot) (any, error) {
 			a.logGrants(grants)
-			record, err := madeBy(sn, t.AccessorID, made)
+			record, err := findCreatedToken(sn, t.AccessorID, made)
 			if err != nil {
 				return nil, err
 			}
 			token, err := a.withSecret(sn, record)
-			if err == nil && (token.Type == cluster.ACLTokenManagement || r.managesAccess()) { // not for everybody who signs in
+			if err == nil && (token.Type == cluster.ACLTokenManagement || r.canManageACL()) { // not for everybody who signs in
 				token.VariableGrants = grants
 			}
 			return token, err
@@ -193,8 +193,8 @@ func (a access) store(r *request, t cluster.ACLToken, also func(sn *state.Snapsh
 	})
 }
 
-// madeBy is the token with that accessor ID, else the one that the request made when it came before.
-func madeBy(sn *state.Snapshot, accessor, request string) (*acl.TokenRecord, error) {
+// findCreatedToken is the token with that accessor ID, else the one that the request made when it came before.
+func findCreatedToken(sn *state.Snapshot, accessor, request string) (*acl.TokenRecord, error) {
 	if record, err := acl.Token(sn, accessor); err != nil || record != nil {
 		return record, err
 	}
@@ -207,41 +207,41 @@ func madeBy(sn *state.Snapshot, accessor, request string) (*acl.TokenRecord, err
 }
 
 // writeToken changes what a token may and is called. One that is not there is made, if both its IDs are given.
-func (a access) writeToken(r *request) (written, error) {
+func (a aclHandler) writeToken(r *request) (writeResult, error) {
 	var t cluster.ACLToken
 	if err := r.decode("token", &t); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	if t.AccessorID != "" && t.AccessorID != r.arg {
-		return written{}, cluster.Errorf(cluster.CodeInvalid, "write token %.36q: the path has %.36q; use the same accessor ID", t.AccessorID, r.arg)
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "write token %.36q: the path has %.36q; use the same accessor ID", t.AccessorID, r.arg)
 	}
 	if err := checkToken(&t); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	t.AccessorID = r.arg
 	if known, err := acl.Token(a.Core.Snapshot(), r.arg); err != nil || known == nil && t.SecretID != "" {
 		if err != nil {
-			return written{}, err
+			return writeResult{}, err
 		}
-		return a.upload(r, t)
+		return a.importToken(r, t)
 	}
-	return a.change(r, accessChange{
-		decide: func(sn *state.Snapshot) ([]state.MetaSwap, error) {
+	return a.applyChange(r, aclChange{
+		prepare: func(sn *state.Snapshot) ([]state.MetaSwap, error) {
 			record, err := acl.Token(sn, r.arg)
 			if err != nil || record == nil {
 				return nil, cmp.Or(err, cluster.Errorf(cluster.CodeNotFound, "cannot find token %.36s", r.arg))
 			}
-			r.aboutNamed(t.Name, r.arg)
-			if err := replace(sn, record, &t); err != nil {
+			r.auditNamedObject(t.Name, r.arg)
+			if err := applyTokenUpdate(sn, record, &t); err != nil {
 				return nil, err
 			}
-			if record.Roles, err = linkRoles(sn, t.Roles); err != nil {
+			if record.Roles, err = resolveRoleLinks(sn, t.Roles); err != nil {
 				return nil, err
 			}
 			return acl.PutToken(sn, *record, "")
 		},
-		answer: func(sn *state.Snapshot) (any, error) {
-			record, err := madeBy(sn, r.arg, "")
+		respond: func(sn *state.Snapshot) (any, error) {
+			record, err := findCreatedToken(sn, r.arg, "")
 			if err != nil {
 				return nil, err
 			}
@@ -250,19 +250,19 @@ func (a access) writeToken(r *request) (written, error) {
 	})
 }
 
-// upload makes a token that has its IDs from elsewhere, so that who uses it need not be told another.
-func (a access) upload(r *request, t cluster.ACLToken) (written, error) {
+// importToken makes a token that has its IDs from elsewhere, so that who uses it need not be told another.
+func (a aclHandler) importToken(r *request, t cluster.ACLToken) (writeResult, error) {
 	if t.Type == cluster.ACLTokenManagement {
-		return written{}, cluster.Errorf(cluster.CodeInvalid, "create token: the secret of a management token is generated by the server: omit both IDs")
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "create token: the secret of a management token is generated by the server: omit both IDs")
 	}
 	if !isUUID(t.AccessorID) || !isUUID(t.SecretID) {
-		return written{}, cluster.Errorf(cluster.CodeInvalid, "create token: its accessor ID and its secret ID must be UUIDs")
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "create token: its accessor ID and its secret ID must be UUIDs")
 	}
-	return a.store(r, t, nil)
+	return a.storeToken(r, t, nil)
 }
 
-// replace gives the token what the new one says, and refuses what cannot change.
-func replace(sn *state.Snapshot, record *acl.TokenRecord, t *cluster.ACLToken) error {
+// applyTokenUpdate gives the token what the new one says, and refuses what cannot change.
+func applyTokenUpdate(sn *state.Snapshot, record *acl.TokenRecord, t *cluster.ACLToken) error {
 	if t.SecretID != "" {
 		if owner, err := acl.TokenOf(sn, t.SecretID); err != nil || owner == nil || owner.AccessorID != record.AccessorID {
 			return cmp.Or(err, cluster.Errorf(cluster.CodeInvalid, "cannot update the secret: create a new token"))
@@ -276,13 +276,13 @@ func replace(sn *state.Snapshot, record *acl.TokenRecord, t *cluster.ACLToken) e
 	return nil
 }
 
-func (a access) deleteToken(r *request) (written, error) {
-	return a.change(r, accessChange{decide: func(sn *state.Snapshot) ([]state.MetaSwap, error) {
+func (a aclHandler) deleteToken(r *request) (writeResult, error) {
+	return a.applyChange(r, aclChange{prepare: func(sn *state.Snapshot) ([]state.MetaSwap, error) {
 		record, err := acl.Token(sn, r.arg)
 		if err != nil || record == nil {
 			return nil, cmp.Or(err, cluster.Errorf(cluster.CodeNotFound, "ACL token not found"))
 		}
-		r.aboutNamed(record.Name, r.arg)
+		r.auditNamedObject(record.Name, r.arg)
 		return acl.DropToken(sn, r.arg), nil
 	}})
 }
@@ -290,8 +290,8 @@ func (a access) deleteToken(r *request) (written, error) {
 // checkToken refuses a token that says nothing that anybody could go by.
 func checkToken(t *cluster.ACLToken) error {
 	switch {
-	case len(t.Name) > maxAccessName:
-		return cluster.Errorf(cluster.CodeInvalid, "token name longer than %d bytes", maxAccessName)
+	case len(t.Name) > maxTokenName:
+		return cluster.Errorf(cluster.CodeInvalid, "token name longer than %d bytes", maxTokenName)
 	case t.Type != cluster.ACLTokenClient && t.Type != cluster.ACLTokenManagement:
 		return cluster.Errorf(cluster.CodeInvalid, "token type must be client or management")
 	case t.Type == cluster.ACLTokenClient && len(t.Policies)+len(t.Roles) == 0:
@@ -309,8 +309,8 @@ func checkToken(t *cluster.ACLToken) error {
 	return nil
 }
 
-// linkRoles finds the roles that are linked by ID or by name; each counts once.
-func linkRoles(sn *state.Snapshot, links []cluster.ACLRoleLink) ([]cluster.ACLRoleLink, error) {
+// resolveRoleLinks finds the roles that are linked by ID or by name; each counts once.
+func resolveRoleLinks(sn *state.Snapshot, links []cluster.ACLRoleLink) ([]cluster.ACLRoleLink, error) {
 	found := []cluster.ACLRoleLink{}
 	for _, link := range links {
 		role, err := acl.Role(sn, link.ID)
@@ -328,7 +328,7 @@ func linkRoles(sn *state.Snapshot, links []cluster.ACLRoleLink) ([]cluster.ACLRo
 }
 
 // newUUID is drawn at random: 122 bits that nobody guesses.
-func newUUID() string { return cluster.IDFrom(dice(), 0).String() }
+func newUUID() string { return cluster.IDFrom(randomSeed(), 0).String() }
 
 // isUUID reports whether the text is one, as newUUID writes it.
 func isUUID(text string) bool {

@@ -13,8 +13,8 @@ func (h *apiHandler) actionEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{api.JobActions: {read: listActions}, api.JobAction: {node: h.nodeOfAction}}
 }
 
-func listActions(r *request, sn *state.Snapshot) (reading, error) {
-	return ofJob(r, sn, func(j *cluster.Job) any {
+func listActions(r *request, sn *state.Snapshot) (readResult, error) {
+	return jobResult(r, sn, func(j *cluster.Job) any {
 		all := []api.JobActionView{}
 		for _, g := range j.TaskGroups {
 			for _, t := range g.Tasks {
@@ -57,7 +57,7 @@ func (h *apiHandler) nodeOfAction(r *request) (cluster.ID, error) {
 	}
 	switch {
 	case best != nil:
-		r.there = api.AllocCommand.URL(best.ID.String())
+		r.nodePath = api.AllocCommand.URL(best.ID.String())
 		return best.NodeID, nil
 	case known:
 		return cluster.ID{}, cluster.Errorf(cluster.CodeRejected, "run action %.128q of job %.128q: no running allocation has this action", name, r.arg)

@@ -27,7 +27,7 @@ func (h *apiHandler) allocEndpoints() map[api.Route]endpoint {
 	return endpoints
 }
 
-func listAllocs(r *request, sn *state.Snapshot) (reading, error) {
+func listAllocs(r *request, sn *state.Snapshot) (readResult, error) {
 	allocs := sn.Allocs()
 	if r.list.prefix != "" {
 		allocs = slices.Values(sn.AllocsByPrefix(r.list.prefix))
@@ -35,30 +35,30 @@ func listAllocs(r *request, sn *state.Snapshot) (reading, error) {
 	if node := r.query.Get("node_id"); node != "" {
 		id, err := cluster.ParseID(node)
 		if err != nil {
-			return reading{}, err
+			return readResult{}, err
 		}
-		allocs = where(sn.AllocsByNode(id), func(a *cluster.Allocation) bool { return strings.HasPrefix(a.ID.String(), r.list.prefix) })
+		allocs = filterSeq(sn.AllocsByNode(id), func(a *cluster.Allocation) bool { return strings.HasPrefix(a.ID.String(), r.list.prefix) })
 	}
-	inNamespace := where(allocs, func(a *cluster.Allocation) bool { return r.shows(subjectOf(a)) })
-	return allocReading(r, inNamespace, state.TableKey(state.Allocs))
+	inNamespace := filterSeq(allocs, func(a *cluster.Allocation) bool { return r.canList(allocResource(a)) })
+	return allocListResult(r, inNamespace, state.TableKey(state.Allocs))
 }
 
-// allocReading is a list of allocations as stubs.
-func allocReading(r *request, allocs iter.Seq[*cluster.Allocation], keys ...state.Key) (reading, error) {
-	resources, err := r.flag("resources")
+// allocListResult is a list of allocations as stubs.
+func allocListResult(r *request, allocs iter.Seq[*cluster.Allocation], keys ...state.Key) (readResult, error) {
+	resources, err := r.boolParam("resources")
 	if err != nil {
-		return reading{}, err
+		return readResult{}, err
 	}
 	tasks := true
 	if r.query.Get("task_states") != "" {
-		if tasks, err = r.flag("task_states"); err != nil {
-			return reading{}, err
+		if tasks, err = r.boolParam("task_states"); err != nil {
+			return readResult{}, err
 		}
 	}
 	stubs := lister[cluster.Allocation, api.AllocListStub]{
-		at: func(a *cluster.Allocation) cursor { return r.byAge(a.CreateIndex, a.ID) },
-		datum: func(a *cluster.Allocation) any {
-			fields := fieldsOf(a.Stub())
+		cursor: func(a *cluster.Allocation) cursor { return r.ageCursor(a.CreateIndex, a.ID) },
+		filterInput: func(a *cluster.Allocation) any {
+			fields := structFields(a.Stub())
 			fields["Job"] = a.Job
 			return fields
 		},
@@ -73,71 +73,71 @@ func allocReading(r *request, allocs iter.Seq[*cluster.Allocation], keys ...stat
 			return stub
 		},
 	}
-	return reading{keys, func(api.Meta) (any, error) { return stubs.list(r, allocs) }}, nil
+	return readResult{keys, func(api.Meta) (any, error) { return stubs.list(r, allocs) }}, nil
 }
 
-// byAge is the cursor of lists that are in order of age, or of IDs where the request has a prefix.
-func (r *request) byAge(createIndex uint64, id cluster.ID) cursor {
+// ageCursor is the cursor of lists that are in order of age, or of IDs where the request has a prefix.
+func (r *request) ageCursor(createIndex uint64, id cluster.ID) cursor {
 	if r.list.prefix != "" {
 		return cursor{id: id.String()}
 	}
 	return cursor{index: createIndex, id: id.String()}
 }
 
-func readAlloc(r *request, sn *state.Snapshot) (reading, error) {
-	id, err := r.id("alloc")
+func readAlloc(r *request, sn *state.Snapshot) (readResult, error) {
+	id, err := r.pathID("alloc")
 	if err != nil {
-		return reading{}, err
+		return readResult{}, err
 	}
 	if alloc := sn.Alloc(id); alloc != nil {
-		return constant(api.WholeOf(alloc, sn.Node(alloc.NodeID)), state.AllocKey(id)), nil
+		return staticResult(api.WholeOf(alloc, sn.Node(alloc.NodeID)), state.AllocKey(id)), nil
 	}
-	return missing("alloc", state.AllocKey(id)), nil
+	return notFoundResult("alloc", state.AllocKey(id)), nil
 }
 
-func listAllocServices(r *request, sn *state.Snapshot) (reading, error) {
-	id, err := r.id("alloc")
+func listAllocServices(r *request, sn *state.Snapshot) (readResult, error) {
+	id, err := r.pathID("alloc")
 	if err != nil {
-		return reading{}, err
+		return readResult{}, err
 	}
 	alloc := sn.Alloc(id)
 	if alloc == nil {
-		return missing("alloc", state.AllocKey(id)), nil
+		return notFoundResult("alloc", state.AllocKey(id)), nil
 	}
-	return constant(orEmpty(cluster.Registrations(alloc, sn.Node(alloc.NodeID))), state.AllocKey(id)), nil
+	return staticResult(orEmpty(cluster.Registrations(alloc, sn.Node(alloc.NodeID))), state.AllocKey(id)), nil
 }
 
 // stopAlloc ends an allocation and has its job planned, which replaces it.
-func (h *apiHandler) stopAlloc(r *request) (written, error) {
-	id, err := r.id("alloc")
+func (h *apiHandler) stopAlloc(r *request) (writeResult, error) {
+	id, err := r.pathID("alloc")
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
-	if err := r.refuseFlags(map[string]string{
+	if err := r.rejectUnsupportedFlags(map[string]string{
 		"no_shutdown_delay": "stopping without the shutdown delay", "reschedule": "forced rescheduling"}); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	alloc := h.Core.Snapshot().Alloc(id)
 	if alloc == nil {
-		return written{}, cluster.Errorf(cluster.CodeNotFound, "alloc not found")
+		return writeResult{}, cluster.Errorf(cluster.CodeNotFound, "alloc not found")
 	}
 	now := time.Now()
-	eval := alloc.Job.NewEval(cluster.IDFrom(dice(), 0), cluster.TriggerAllocStop, now)
+	eval := alloc.Job.NewEval(cluster.IDFrom(randomSeed(), 0), cluster.TriggerAllocStop, now)
 	result, err := h.Core.Apply(r.Context(), &state.StopAllocs{
 		At: now.UnixNano(), RequestID: r.requestID(),
 		Stops: []cluster.Stop{{ID: id, Description: "stopped by a user"}},
 		Evals: []cluster.Evaluation{eval},
 	})
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
-	return written{api.AllocStopResponse{EvalID: result.EvalID, Meta: api.Meta{Index: result.Index, KnownLeader: true}}, result.Index}, nil
+	return writeResult{api.AllocStopResponse{EvalID: result.EvalID, Meta: api.Meta{Index: result.Index, KnownLeader: true}}, result.Index}, nil
 }
 
 // nodeOfAlloc is the node that the allocation of the request lives on.
 func (h *apiHandler) nodeOfAlloc(r *request) (cluster.ID, error) {
 	unknown := cluster.Errorf(cluster.CodeNotFound, "Unknown allocation %.100q", r.arg)
-	id, err := r.id("alloc")
+	id, err := r.pathID("alloc")
 	if err != nil {
 		return cluster.ID{}, unknown
 	}
@@ -146,7 +146,7 @@ func (h *apiHandler) nodeOfAlloc(r *request) (cluster.ID, error) {
 		return cluster.ID{}, unknown
 	}
 	if r.route == api.AllocChecks {
-		r.there = api.AllocNodeChecks.URL(r.arg)
+		r.nodePath = api.AllocNodeChecks.URL(r.arg)
 	}
 	return alloc.NodeID, nil
 }

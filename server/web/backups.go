@@ -14,74 +14,76 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// backuper is what a server does for backups. A core may be one.
-type backuper interface {
+// backupServer is what a server does for backups. A core may be one.
+type backupServer interface {
 	Backup(sn *state.Snapshot, version, passphrase string) ([]byte, error)
 	RestoreArchive(ctx context.Context, request string, archive *backup.Archive, passphrase string) error
 	RestoreArchiveKey(ctx context.Context, archive *backup.Archive, passphrase string) error
 	NoteBackup(context.Context, api.KeptBackup) error
 }
 
-var _ backuper = (*server.Server)(nil)
+var _ backupServer = (*server.Server)(nil)
 
-// noBackuper is what an agent that is no server does for backups.
-type noBackuper struct{}
+// noBackupServer is what an agent that is no server does for backups.
+type noBackupServer struct{}
 
-func (noBackuper) Backup(*state.Snapshot, string, string) ([]byte, error) { return nil, errNoServer }
-func (noBackuper) RestoreArchive(context.Context, string, *backup.Archive, string) error {
+func (noBackupServer) Backup(*state.Snapshot, string, string) ([]byte, error) {
+	return nil, errNoServer
+}
+func (noBackupServer) RestoreArchive(context.Context, string, *backup.Archive, string) error {
 	return errNoServer
 }
-func (noBackuper) RestoreArchiveKey(context.Context, *backup.Archive, string) error {
+func (noBackupServer) RestoreArchiveKey(context.Context, *backup.Archive, string) error {
 	return errNoServer
 }
-func (noBackuper) NoteBackup(context.Context, api.KeptBackup) error { return errNoServer }
+func (noBackupServer) NoteBackup(context.Context, api.KeptBackup) error { return errNoServer }
 
 func (h *apiHandler) backupEndpoints() map[api.Route]endpoint {
-	b, able := h.Core.(backuper)
-	if !able {
-		b = noBackuper{}
+	b, ok := h.Core.(backupServer)
+	if !ok {
+		b = noBackupServer{}
 	}
-	note := endpoint{write: func(r *request) (written, error) {
+	entry := endpoint{write: func(r *request) (writeResult, error) {
 		var kept api.KeptBackup
 		if err := r.decode("backup", &kept); err != nil {
-			return written{}, err
+			return writeResult{}, err
 		}
-		return written{}, b.NoteBackup(r.Context(), api.KeptBackup{At: kept.At, Index: kept.Index})
+		return writeResult{}, b.NoteBackup(r.Context(), api.KeptBackup{At: kept.At, Index: kept.Index})
 	}}
 	return map[api.Route]endpoint{
-		api.SnapshotNote: note, api.SnapshotNoteOwn: note,
-		api.SnapshotKept: {read: func(_ *request, sn *state.Snapshot) (reading, error) {
+		api.SnapshotNote: entry, api.SnapshotNoteOwn: entry,
+		api.SnapshotKept: {read: func(_ *request, sn *state.Snapshot) (readResult, error) {
 			kept, err := server.NewestBackup(sn)
 			if kept == nil { // what is only tried out needs none
 				dev, _ := h.Self().Config["DevMode"].(bool)
 				kept = &api.KeptBackup{Needed: !dev}
 			}
-			return constant(kept, state.TableKey(state.Meta)), err
+			return staticResult(kept, state.TableKey(state.Meta)), err
 		}},
-		api.SnapshotSave: {read: func(r *request, sn *state.Snapshot) (reading, error) {
+		api.SnapshotSave: {read: func(r *request, sn *state.Snapshot) (readResult, error) {
 			passphrase, err := r.passphrase()
-			return reading{nil, func(api.Meta) (any, error) {
+			return readResult{nil, func(api.Meta) (any, error) {
 				text, err := b.Backup(sn, h.Version, passphrase)
-				return file(text), err
+				return fileBody(text), err
 			}}, err
 		}},
-		api.SnapshotRestore: {write: func(r *request) (written, error) {
-			passphrase, archive, err := r.backup()
+		api.SnapshotRestore: {write: func(r *request) (writeResult, error) {
+			passphrase, archive, err := r.readBackup()
 			if err != nil {
-				return written{}, err
+				return writeResult{}, err
 			}
 			before := h.Core.Snapshot()
 			if err = b.RestoreArchive(r.Context(), r.requestID(), archive, passphrase); err == nil {
 				h.dropSuperseded(r.Context(), before)
 			}
-			return written{index: h.Core.Snapshot().Index()}, err
+			return writeResult{index: h.Core.Snapshot().Index()}, err
 		}},
-		api.SnapshotKey: {write: func(r *request) (written, error) {
-			passphrase, archive, err := r.backup()
+		api.SnapshotKey: {write: func(r *request) (writeResult, error) {
+			passphrase, archive, err := r.readBackup()
 			if err != nil {
-				return written{}, err
+				return writeResult{}, err
 			}
-			return written{index: h.Core.Snapshot().Index()}, b.RestoreArchiveKey(r.Context(), archive, passphrase)
+			return writeResult{index: h.Core.Snapshot().Index()}, b.RestoreArchiveKey(r.Context(), archive, passphrase)
 		}},
 	}
 }
@@ -90,13 +92,13 @@ func (h *apiHandler) backupEndpoints() map[api.Route]endpoint {
 // returns rewinds the body. The caller closes r.upload.
 func (r *request) spoolBackup() (rewind func(), err error) {
 	if r.ContentLength > api.MaxBackup {
-		return nil, r.refuseBody("backup", api.MaxBackup)
+		return nil, r.bodyTooLarge("backup", api.MaxBackup)
 	}
 	if r.upload, err = backup.Spool(r.Body, api.MaxBackup); err != nil {
-		io.CopyN(io.Discard, r.Body, drainLimit)
+		io.CopyN(io.Discard, r.Body, maxDrainBytes)
 		return nil, err
 	}
-	r.endBody()
+	r.clearBodyDeadline()
 	r.Request = r.Clone(r.Context())
 	r.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(r.upload.Reader()), nil }
 	return func() {
@@ -106,8 +108,8 @@ func (r *request) spoolBackup() (rewind func(), err error) {
 	}, nil
 }
 
-// backup is the backup that spoolBackup has received, and its passphrase.
-func (r *request) backup() (passphrase string, archive *backup.Archive, err error) {
+// readBackup is the backup that spoolBackup has received, and its passphrase.
+func (r *request) readBackup() (passphrase string, archive *backup.Archive, err error) {
 	if passphrase, err = r.passphrase(); err != nil {
 		return "", nil, err
 	}
@@ -128,21 +130,21 @@ func (r *request) passphrase() (string, error) {
 	return string(text), nil
 }
 
-// file is the value of an answer that is a file, not JSON.
-type file []byte
+// fileBody is the value of an answer that is a file, not JSON.
+type fileBody []byte
 
-// filePiece is how much of a file the caller must take within writePatience.
-const filePiece = 1 << 20
+// fileChunkSize is how much of a file the caller must take within writeTimeout.
+const fileChunkSize = 1 << 20
 
-// file answers with the file as it is, and its sum.
-func (w *reply) file(f file) {
+// writeFile answers with the file as it is, and its sum.
+func (w *responseWriter) writeFile(f fileBody) {
 	w.Header().Set("Content-Type", "application/gzip")
 	w.Header().Set("Content-Length", strconv.Itoa(len(f)))
 	w.Header().Set(api.HeaderDigest, api.Digest(f))
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(http.StatusOK)
 	for len(f) > 0 {
-		n, err := w.Write(f[:min(len(f), filePiece)])
+		n, err := w.Write(f[:min(len(f), fileChunkSize)])
 		if err != nil {
 			return // the caller has gone away
 		}

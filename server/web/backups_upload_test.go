@@ -18,8 +18,8 @@ func (z *countedZeros) Read(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func TestALargeUploadThatIsNotABackupIsRefusedEarly(t *testing.T) {
-	w := newWorld(t)
+func TestLargeInvalidBackupIsRejectedEarly(t *testing.T) {
+	w := newTestAPI(t)
 	zeros, got := new(countedZeros), httptest.NewRecorder()
 	w.handler.ServeHTTP(got, httptest.NewRequestWithContext(t.Context(), "PUT", api.SnapshotRestore.Path, io.LimitReader(zeros, 100<<20)))
 	if got.Code != 400 || !strings.HasPrefix(got.Body.String(), "read backup: ") || zeros.read > 40<<20 {

@@ -26,7 +26,7 @@ func serveAll(b *testing.B, h http.Handler, method, target string, body []byte) 
 
 // BenchmarkAPI measures what the API adds to the state behind it: no Raft, no sockets.
 func BenchmarkAPI(b *testing.B) {
-	w := newWorld(b)
+	w := newTestAPI(b)
 	var jobs []string
 	for i := range 1000 {
 		jobs = append(jobs, "job-"+strconv.Itoa(i))
@@ -41,9 +41,9 @@ func BenchmarkAPI(b *testing.B) {
 	b.Run("list 1000 jobs", func(b *testing.B) { serveAll(b, w.handler, "GET", "/v1/jobs", nil) })
 }
 
-// BenchmarkAccess is the same request where nobody is judged, and in a closed cluster with a token: the difference is what judging costs.
-func BenchmarkAccess(b *testing.B) {
-	w := newWorld(b)
+// BenchmarkAuthorization is the same request where nobody is judged, and in a closed cluster with a token: the difference is what judging costs.
+func BenchmarkAuthorization(b *testing.B) {
+	w := newTestAPI(b)
 	target := "/v1/allocation/" + w.populate("web")[0].ID.String()
 	showing := func(token string) http.HandlerFunc {
 		return func(out http.ResponseWriter, r *http.Request) {
@@ -52,6 +52,6 @@ func BenchmarkAccess(b *testing.B) {
 		}
 	}
 	b.Run("open", func(b *testing.B) { serveAll(b, showing(""), "GET", target, nil) })
-	w.close(map[string]string{"reader": `namespace "default" { policy = "read" }`})
+	w.requireAuth(map[string]string{"reader": `namespace "default" { policy = "read" }`})
 	b.Run("token", func(b *testing.B) { serveAll(b, showing("reader"), "GET", target, nil) })
 }

@@ -12,10 +12,10 @@ import (
 )
 
 const (
-	// readPatience is how long a caller may take to send a body.
-	readPatience = 30 * time.Second
-	// drainLimit is how much of a body that is refused is read all the same, so that the caller sees why.
-	drainLimit = 16 << 20
+	// bodyReadTimeout is how long a caller may take to send a body.
+	bodyReadTimeout = 30 * time.Second
+	// maxDrainBytes is how much of a body that is refused is read all the same, so that the caller sees why.
+	maxDrainBytes = 16 << 20
 )
 
 // decode reads the request's JSON body of at most api.MaxBody bytes into value; what names it in errors.
@@ -25,7 +25,7 @@ func (r *request) decode(what string, value any) error {
 }
 
 func (r *request) decodeUpTo(limit int64, what string, value any) error {
-	text, err := r.body(what, limit)
+	text, err := r.readBody(what, limit)
 	if err != nil {
 		return err
 	}
@@ -35,9 +35,9 @@ func (r *request) decodeUpTo(limit int64, what string, value any) error {
 	return r.decodeBody(what, text, value)
 }
 
-// decodeIfAny is decode for a body that may be missing.
-func (r *request) decodeIfAny(what string, value any) error {
-	text, err := r.body(what, api.MaxBody)
+// decodeOptional is decode for a body that may be missing.
+func (r *request) decodeOptional(what string, value any) error {
+	text, err := r.readBody(what, api.MaxBody)
 	if err != nil || len(text) == 0 {
 		return err
 	}
@@ -57,7 +57,7 @@ func (r *request) decodeBody(what string, text []byte, value any) error {
 	if err != nil {
 		return cluster.Errorf(cluster.CodeInvalid, "read %s: %w", what, err)
 	}
-	r.noteUnknownKeys(unknown)
+	r.warnUnknownKeys(unknown)
 	return nil
 }
 
@@ -72,51 +72,51 @@ func decodeJSON(what string, text []byte, value any) error {
 	return nil
 }
 
-// body is the request's whole body. The time that the caller has for it began with the request; where it was not enough
+// readBody is the request's whole body. The time that the caller has for it began with the request; where it was not enough
 // the connection is of no further use, and its deadline stays as it is.
-func (r *request) body(what string, limit int64) ([]byte, error) {
+func (r *request) readBody(what string, limit int64) ([]byte, error) {
 	if r.ContentLength > limit {
-		return nil, r.refuseBody(what, limit)
+		return nil, r.bodyTooLarge(what, limit)
 	}
 	text, err := io.ReadAll(io.LimitReader(r.Body, limit+1))
 	if err != nil {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "read %s: %w", what, err)
 	}
 	if int64(len(text)) > limit {
-		io.CopyN(io.Discard, r.Body, drainLimit)
+		io.CopyN(io.Discard, r.Body, maxDrainBytes)
 		return nil, cluster.Errorf(cluster.CodeTooLarge, "read %s: it exceeds the limit of %d MB", what, limit>>20)
 	}
-	r.endBody()
+	r.clearBodyDeadline()
 	return text, nil
 }
 
-// refuseBody is the error for a body whose declared length is over the limit.
-func (r *request) refuseBody(what string, limit int64) error {
-	io.CopyN(io.Discard, r.Body, drainLimit)
+// bodyTooLarge is the error for a body whose declared length is over the limit.
+func (r *request) bodyTooLarge(what string, limit int64) error {
+	io.CopyN(io.Discard, r.Body, maxDrainBytes)
 	return cluster.Errorf(cluster.CodeTooLarge, "read %s: %.1f MB exceeds the limit of %d MB", what, float64(r.ContentLength)/(1<<20), limit>>20)
 }
 
-// beginBody gives the caller readPatience to send the body, if there is one. Not every connection has deadlines: one
+// setBodyDeadline gives the caller bodyReadTimeout to send the body, if there is one. Not every connection has deadlines: one
 // within the process has none and needs none.
-func (w *reply) beginBody(hr *http.Request) {
+func (w *responseWriter) setBodyDeadline(hr *http.Request) {
 	if hr.ContentLength == 0 {
 		return
 	}
-	_ = w.control.SetReadDeadline(time.Now().Add(readPatience))
-	if streams(hr) {
-		hr.Body = &patientBody{hr.Body, w}
+	_ = w.control.SetReadDeadline(time.Now().Add(bodyReadTimeout))
+	if hasStreamingBody(hr) {
+		hr.Body = &deadlineBody{hr.Body, w}
 	}
 }
 
-// patientBody gives the caller readPatience for each piece of a body that has any length.
-type patientBody struct {
+// deadlineBody gives the caller bodyReadTimeout for each piece of a body that has any length.
+type deadlineBody struct {
 	io.ReadCloser
-	w *reply
+	w *responseWriter
 }
 
 // Read reads the next piece.
-func (b *patientBody) Read(p []byte) (int, error) {
-	_ = b.w.control.SetReadDeadline(time.Now().Add(readPatience))
+func (b *deadlineBody) Read(p []byte) (int, error) {
+	_ = b.w.control.SetReadDeadline(time.Now().Add(bodyReadTimeout))
 	n, err := b.ReadCloser.Read(p)
 	if err == io.EOF {
 		_ = b.w.control.SetReadDeadline(time.Time{})
@@ -124,8 +124,8 @@ func (b *patientBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// endBody takes the deadline away when the body is there, or it would end the request.
-func (r *request) endBody() {
+// clearBodyDeadline takes the deadline away when the body is there, or it would end the request.
+func (r *request) clearBodyDeadline() {
 	if r.ContentLength != 0 {
 		_ = r.control.SetReadDeadline(time.Time{})
 	}

@@ -20,7 +20,7 @@ var _ follower = (*server.Server)(nil)
 // although the caller did not ask for a stale read. That applies to choosing the node that answers
 // a request, and to local routes within a namespace, such as search and job validation.
 func (r *request) usesLocalState() bool {
-	if r.stale || r.came() != "" || !r.caller.Node.IsZero() {
+	if r.stale || r.forwardMode() != "" || !r.caller.Node.IsZero() {
 		return false
 	}
 	if r.route == api.EventsStream { // a stream that follows delivers the write when it arrives

@@ -13,18 +13,18 @@ import (
 
 // laggingCore is a follower that receives the leader's newest writes only when it catches up.
 type laggingCore struct {
-	*world
+	*testAPI
 	catchUp func() (lagging bool)
 }
 
 func (c laggingCore) CatchUp(context.Context) bool { return c.catchUp() }
 
-func TestFollowersReadTheCallersWrites(t *testing.T) {
+func TestFollowerReadsYourWrites(t *testing.T) {
 	id := cluster.ID{5}
-	pending := func(w *world) {
+	pending := func(w *testAPI) {
 		w.apply(&state.UpsertVolume{Volume: &cluster.Volume{ID: id, Namespace: "default", Name: "data", NodeID: nodeID, State: cluster.VolumePending}})
 	}
-	newest := func(w *world) {
+	newest := func(w *testAPI) {
 		v := *w.Snapshot().Volume(id)
 		v.State = cluster.VolumeReady
 		w.apply(&state.UpsertVolume{Volume: &v, Seen: v.ModifyIndex})
@@ -35,7 +35,7 @@ func TestFollowersReadTheCallersWrites(t *testing.T) {
 		{"PUT", "/v1/search?namespace=shop", `{"Prefix": "sh", "Context": "namespaces"}`, `["shop"]`},
 	} {
 		for _, slow := range []bool{false, true} {
-			_, follower, leader, _ := ring(t)
+			_, follower, leader, _ := newPartitionedServers(t)
 			leader.node = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Write([]byte("restored")) })
 			pending(follower)
 			pending(leader)
@@ -43,22 +43,22 @@ func TestFollowersReadTheCallersWrites(t *testing.T) {
 			follower.handler.(*apiHandler).Core = laggingCore{follower, func() bool {
 				if !slow {
 					newest(follower)
-					follower.carry, follower.node = nil, leader.node
+					follower.forward, follower.node = nil, leader.node
 				}
 				return slow
 			}}
-			if got := follower.call(request.method, request.path, request.body); got.Code != http.StatusOK || !strings.Contains(got.Body.String(), request.want) {
+			if got := follower.serve(request.method, request.path, request.body); got.Code != http.StatusOK || !strings.Contains(got.Body.String(), request.want) {
 				t.Errorf("%s, slow follower %v: %d %s", request.path, slow, got.Code, got.Body)
 			}
 		}
 	}
 }
 
-func TestFollowersCatchUpWithTheLeader(t *testing.T) {
+func TestFollowerCatchesUpWithLeader(t *testing.T) {
 	t.Parallel()
-	c := newTown(t)
-	houses := c.enlarge(c.found())
-	leader, follower := houses[0], houses[1]
+	c := newTestCluster(t)
+	servers := c.growToThree(c.bootstrap())
+	leader, follower := servers[0], servers[1]
 	for _, name := range []string{"a", "b", "c"} {
 		if _, err := leader.Apply(t.Context(), &state.UpsertNamespace{Namespace: &cluster.Namespace{Name: name}}); err != nil {
 			t.Fatal(err)

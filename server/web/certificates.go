@@ -17,8 +17,8 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// metaCertificates is where the state has what ingresses share, by its key: a line of JSON, and then the sealed secret.
-const metaCertificates = "ingress/certificates/"
+// certificateKeyPrefix is where the state has what ingresses share, by its key: a line of JSON, and then the sealed secret.
+const certificateKeyPrefix = "ingress/certificates/"
 
 const (
 	// maxCertificateText and maxCertificateSecret hold a hundred names, and the largest keys that authorities take.
@@ -43,9 +43,9 @@ func (h *apiHandler) certificateEndpoints() map[api.Route]endpoint {
 // certificatePurpose binds a sealed secret to the record that it belongs to.
 func certificatePurpose(key string) string { return "certificate of an ingress: " + key }
 
-// mustBeIngress refuses nodes that have not said that they are an ingress: keys of certificates are on as few machines as can be. Servers can open
+// requireIngress refuses nodes that have not said that they are an ingress: keys of certificates are on as few machines as can be. Servers can open
 // them anyway.
-func mustBeIngress(c Caller, sn *state.Snapshot) error {
+func requireIngress(c Caller, sn *state.Snapshot) error {
 	if n := sn.Node(c.Node); c.Server || n != nil && n.Attributes[cluster.AttributeIngress] != "" {
 		return nil
 	}
@@ -54,23 +54,23 @@ func mustBeIngress(c Caller, sn *state.Snapshot) error {
 
 // certificateRecords goes through what ingresses share, without secrets, which sealed has as the state does.
 func certificateRecords(sn *state.Snapshot) (records []cluster.CertificateRecord, sealed [][]byte) {
-	for key, value := range sn.Metas(metaCertificates) {
+	for key, value := range sn.Metas(certificateKeyPrefix) {
 		text, secret, _ := bytes.Cut(value, []byte("\n"))
-		records = append(records, cluster.CertificateRecord{Key: strings.TrimPrefix(key, metaCertificates), Index: sn.KeyIndex(state.MetaKey(key)), Text: text})
+		records = append(records, cluster.CertificateRecord{Key: strings.TrimPrefix(key, certificateKeyPrefix), Index: sn.KeyIndex(state.MetaKey(key)), Text: text})
 		sealed = append(sealed, secret)
 	}
 	return records, sealed
 }
 
-func (h *apiHandler) readSharedCertificates(r *request, sn *state.Snapshot) (reading, error) {
-	if err := mustBeIngress(r.caller, sn); err != nil {
-		return reading{}, err
+func (h *apiHandler) readSharedCertificates(r *request, sn *state.Snapshot) (readResult, error) {
+	if err := requireIngress(r.caller, sn); err != nil {
+		return readResult{}, err
 	}
 	epoch := h.Core.Leadership().Epoch
-	if theirs := r.query.Get("epoch"); theirs != "" && theirs != strconv.FormatUint(epoch, 10) {
+	if nodeEpoch := r.query.Get("epoch"); nodeEpoch != "" && nodeEpoch != strconv.FormatUint(epoch, 10) {
 		r.index = 0
 	}
-	return reading{[]state.Key{state.MetasKey(metaCertificates)}, func(meta api.Meta) (any, error) {
+	return readResult{[]state.Key{state.MetasKey(certificateKeyPrefix)}, func(meta api.Meta) (any, error) {
 		records, sealed := certificateRecords(sn)
 		for i := range records {
 			record := &records[i]
@@ -95,48 +95,48 @@ func (h *apiHandler) readSharedCertificates(r *request, sn *state.Snapshot) (rea
 }
 
 // shareCertificate writes what an ingress tells the others, unless one of them was first.
-func (h *apiHandler) shareCertificate(r *request) (written, error) {
+func (h *apiHandler) shareCertificate(r *request) (writeResult, error) {
 	var record cluster.CertificateRecord
 	if err := r.decode("certificate", &record); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	if err := checkCertificateRecord(&record); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
-	if err := mustBeIngress(r.caller, h.Core.Snapshot()); err != nil {
-		return written{}, err
+	if err := requireIngress(r.caller, h.Core.Snapshot()); err != nil {
+		return writeResult{}, err
 	}
 	var value []byte
 	if record.Text != nil {
 		var line bytes.Buffer
 		if err := json.Compact(&line, record.Text); err != nil {
-			return written{}, cluster.Errorf(cluster.CodeInvalid, "share certificate %q: invalid JSON: %w", record.Key, err)
+			return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "share certificate %q: invalid JSON: %w", record.Key, err)
 		}
 		value = append(line.Bytes(), '\n')
 		if len(record.Secret) > 0 {
 			sealed, err := h.variables.keys.Safe.SealSecret(certificatePurpose(record.Key), record.Secret)
 			if err != nil {
-				return written{}, err
+				return writeResult{}, err
 			}
 			value = append(value, sealed...)
 		}
 	}
-	if result, again := h.answered(r); again {
-		return written{noBody{}, result.Index}, nil
+	if result, again := h.cachedResult(r); again {
+		return writeResult{noBody{}, result.Index}, nil
 	}
-	sn, key := h.Core.Snapshot(), metaCertificates+record.Key
+	sn, key := h.Core.Snapshot(), certificateKeyPrefix+record.Key
 	before, index := sn.Meta(key), uint64(0)
 	if before != nil {
 		index = sn.KeyIndex(state.MetaKey(key))
 	}
 	if index != record.Index {
-		return written{}, cluster.Errorf(cluster.CodeConflict, "share certificate %q: another ingress modified it concurrently", record.Key)
+		return writeResult{}, cluster.Errorf(cluster.CodeConflict, "share certificate %q: another ingress modified it concurrently", record.Key)
 	}
 	if before == nil && value == nil {
-		return written{value: noBody{}}, nil
+		return writeResult{value: noBody{}}, nil
 	}
 	result, err := h.Core.Apply(r.Context(), &state.SwapMeta{At: time.Now().UnixNano(), RequestID: r.requestID(), Swaps: []state.MetaSwap{{Key: key, Old: before, New: value}}})
-	return written{noBody{}, result.Index}, err
+	return writeResult{noBody{}, result.Index}, err
 }
 
 func checkCertificateRecord(record *cluster.CertificateRecord) error {
@@ -150,8 +150,8 @@ func checkCertificateRecord(record *cluster.CertificateRecord) error {
 }
 
 // listCertificates tells people of what ingresses show, by name.
-func listCertificates(_ *request, sn *state.Snapshot) (reading, error) {
-	return reading{[]state.Key{state.MetasKey(metaCertificates)}, func(api.Meta) (any, error) {
+func listCertificates(_ *request, sn *state.Snapshot) (readResult, error) {
+	return readResult{[]state.Key{state.MetasKey(certificateKeyPrefix)}, func(api.Meta) (any, error) {
 		all := []cluster.CertificateStatus{}
 		records, _ := certificateRecords(sn)
 		for _, record := range records {
@@ -172,13 +172,13 @@ func listCertificates(_ *request, sn *state.Snapshot) (reading, error) {
 		slices.SortStableFunc(all, func(a, b cluster.CertificateStatus) int {
 			return cmp.Or(slices.Compare(a.Names, b.Names), strings.Compare(a.Source, b.Source), strings.Compare(a.Node, b.Node))
 		})
-		return onceEach(all), nil
+		return mergeIdenticalStatuses(all), nil
 	}}, nil
 }
 
-// onceEach has once, and as no node's, what all say alike who speak of a name. Files stay their nodes'. The list is sorted by names.
-func onceEach(all []cluster.CertificateStatus) []cluster.CertificateStatus {
-	told := all[:0]
+// mergeIdenticalStatuses has once, and as no node's, what all say alike who speak of a name. Files stay their nodes'. The list is sorted by names.
+func mergeIdenticalStatuses(all []cluster.CertificateStatus) []cluster.CertificateStatus {
+	merged := all[:0]
 	for len(all) > 0 {
 		first, n, alike := all[0], 0, true
 		for ; n < len(all) && slices.Equal(all[n].Names, first.Names); n++ {
@@ -186,41 +186,41 @@ func onceEach(all []cluster.CertificateStatus) []cluster.CertificateStatus {
 		}
 		if alike && first.Source != route.Given {
 			first.Node = ""
-			told = append(told, first)
+			merged = append(merged, first)
 		} else {
-			told = append(told, all[:n]...)
+			merged = append(merged, all[:n]...)
 		}
 		all = all[n:]
 	}
-	return told
+	return merged
 }
 
 // renewCertificate has the ingresses get the certificate of a name anew, without waiting for its time. What else they know of it stays as it is.
-func (h *apiHandler) renewCertificate(r *request) (written, error) {
+func (h *apiHandler) renewCertificate(r *request) (writeResult, error) {
 	name := strings.ToLower(strings.TrimSuffix(r.arg, "."))
-	r.about("", name)
-	return h.whileOvertaken(func(sn *state.Snapshot) (written, error) {
-		if result, again := h.answered(r); again {
-			return written{noBody{}, result.Index}, nil
+	r.auditObject("", name)
+	return h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
+		if result, again := h.cachedResult(r); again {
+			return writeResult{noBody{}, result.Index}, nil
 		}
-		key := metaCertificates + cluster.CertificateNameKey + name
+		key := certificateKeyPrefix + cluster.CertificateNameKey + name
 		before := sn.Meta(key)
 		if before == nil {
-			return written{}, cluster.Errorf(cluster.CodeNotFound, "renew certificate: no automatically managed certificate for %.253q: `cluster ingress certificate list` shows all certificates", name)
+			return writeResult{}, cluster.Errorf(cluster.CodeNotFound, "renew certificate: no automatically managed certificate for %.253q: `cluster ingress certificate list` shows all certificates", name)
 		}
 		text, secret, _ := bytes.Cut(before, []byte("\n"))
-		next, err := wished(text)
+		next, err := markForRenewal(text)
 		if err != nil {
-			return written{}, fmt.Errorf("renew certificate %q: %w", name, err)
+			return writeResult{}, fmt.Errorf("renew certificate %q: %w", name, err)
 		}
 		next = append(append(next, '\n'), secret...)
 		result, err := h.Core.Apply(r.Context(), &state.SwapMeta{At: time.Now().UnixNano(), RequestID: r.requestID(), Swaps: []state.MetaSwap{{Key: key, Old: before, New: next}}})
-		return written{noBody{}, result.Index}, err
+		return writeResult{noBody{}, result.Index}, err
 	})
 }
 
-// wished is the text of a record with the wish for another certificate.
-func wished(text []byte) ([]byte, error) {
+// markForRenewal is the text of a record with the wish for another certificate.
+func markForRenewal(text []byte) ([]byte, error) {
 	var fact cluster.CertificateFact
 	var all map[string]json.RawMessage // also what a newer version knows
 	if err := errors.Join(json.Unmarshal(text, &fact), json.Unmarshal(text, &all)); err != nil {
@@ -240,9 +240,9 @@ func wished(text []byte) ([]byte, error) {
 	return json.Marshal(all)
 }
 
-func readCertificateAuthority(_ *request, sn *state.Snapshot) (reading, error) {
-	key := metaCertificates + cluster.CertificateAuthorityKey
-	return reading{[]state.Key{state.MetaKey(key)}, func(api.Meta) (any, error) {
+func readCertificateAuthority(_ *request, sn *state.Snapshot) (readResult, error) {
+	key := certificateKeyPrefix + cluster.CertificateAuthorityKey
+	return readResult{[]state.Key{state.MetaKey(key)}, func(api.Meta) (any, error) {
 		text, _, _ := bytes.Cut(sn.Meta(key), []byte("\n"))
 		var fact cluster.CertificateFact
 		if len(text) == 0 {

@@ -15,7 +15,7 @@ import (
 
 // TestIngressesShareCertificates: those that say they are an ingress, each change once, the keys readable for nobody else.
 func TestIngressesShareCertificates(t *testing.T) {
-	w := newWorld(t)
+	w := newTestAPI(t)
 	w.apply(&state.RegisterNode{At: 1, Node: &cluster.Node{ID: nodeID, Name: "in", Attributes: map[string]string{cluster.AttributeIngress: "1"}}})
 	w.apply(&state.RegisterNode{At: 1, Node: &cluster.Node{ID: otherID, Name: "out"}})
 	in, out := w.asNode(nodeID), w.asNode(otherID)
@@ -89,8 +89,8 @@ func TestIngressesShareCertificates(t *testing.T) {
 	}
 }
 
-func TestWhatIngressesShareIsChecked(t *testing.T) {
-	w := newWorld(t)
+func TestInvalidCertificateRecordsAreRejected(t *testing.T) {
+	w := newTestAPI(t)
 	w.apply(&state.RegisterNode{At: 1, Node: &cluster.Node{ID: nodeID, Name: "in", Attributes: map[string]string{cluster.AttributeIngress: "1"}}})
 	in := w.asNode(nodeID)
 	for _, test := range []struct {
@@ -117,9 +117,9 @@ func TestWhatIngressesShareIsChecked(t *testing.T) {
 	}
 }
 
-// TestCertificatesAreNews: people hear of each that is there, is renewed or cannot be had, and of nothing else that ingresses note.
-func TestCertificatesAreNews(t *testing.T) {
-	w := newWorld(t)
+// TestCertificateEvents: people hear of each that is there, is renewed or cannot be had, and of nothing else that ingresses note.
+func TestCertificateEvents(t *testing.T) {
+	w := newTestAPI(t)
 	w.apply(&state.RegisterNode{At: 1, Node: &cluster.Node{ID: nodeID, Name: "in", Attributes: map[string]string{cluster.AttributeIngress: "1"}}})
 	in, index := w.asNode(nodeID), uint64(0)
 	for _, fact := range []cluster.CertificateFact{
@@ -138,7 +138,7 @@ func TestCertificatesAreNews(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	got := w.happened(api.EventsQuery{Topics: []string{"Certificate:a.example.org"}})
+	got := w.eventLines(api.EventsQuery{Topics: []string{"Certificate:a.example.org"}})
 	var kinds []string
 	for line := range strings.Lines(got) {
 		kinds = append(kinds, strings.Fields(line)[2])
@@ -149,8 +149,8 @@ func TestCertificatesAreNews(t *testing.T) {
 }
 
 // What several ingresses say alike of a name is listed once; where they differ each is named.
-func TestCertificatesOfSeveralIngresses(t *testing.T) {
-	w := newWorld(t)
+func TestIdenticalCertificateStatusesAreMerged(t *testing.T) {
+	w := newTestAPI(t)
 	for id, trouble := range map[cluster.ID]string{nodeID: "no acme block", otherID: "not among the domains"} {
 		w.apply(&state.RegisterNode{At: 1, Node: &cluster.Node{ID: id, Name: id.String(), Attributes: map[string]string{cluster.AttributeIngress: "1"}}})
 		text, _ := json.Marshal(cluster.CertificateFact{Status: []cluster.CertificateStatus{

@@ -27,38 +27,38 @@ func deploymentView(d *cluster.Deployment) api.DeploymentView {
 	return api.DeploymentView{Deployment: d}
 }
 
-func listDeployments(r *request, sn *state.Snapshot) (reading, error) {
+func listDeployments(r *request, sn *state.Snapshot) (readResult, error) {
 	deployments := sn.Deployments()
 	if r.list.prefix != "" {
 		deployments = slices.Values(sn.DeploymentsByPrefix(r.list.prefix))
 	}
-	asked := where(deployments, func(d *cluster.Deployment) bool { return r.shows(acl.Subject{Namespace: d.Namespace, Job: d.JobID}) })
+	requested := filterSeq(deployments, func(d *cluster.Deployment) bool { return r.canList(acl.Subject{Namespace: d.Namespace, Job: d.JobID}) })
 	views := lister[cluster.Deployment, api.DeploymentView]{
-		at:   func(d *cluster.Deployment) cursor { return r.byAge(d.CreateIndex, d.ID) },
-		view: deploymentView,
+		cursor: func(d *cluster.Deployment) cursor { return r.ageCursor(d.CreateIndex, d.ID) },
+		view:   deploymentView,
 	}
-	return reading{[]state.Key{state.TableKey(state.Deployments)}, func(api.Meta) (any, error) { return views.list(r, asked) }}, nil
+	return readResult{[]state.Key{state.TableKey(state.Deployments)}, func(api.Meta) (any, error) { return views.list(r, requested) }}, nil
 }
 
-func readDeployment(r *request, sn *state.Snapshot) (reading, error) {
-	id, err := r.id("deployment")
+func readDeployment(r *request, sn *state.Snapshot) (readResult, error) {
+	id, err := r.pathID("deployment")
 	if err != nil {
-		return reading{}, err
+		return readResult{}, err
 	}
 	if d := sn.Deployment(id); d != nil {
-		return constant(deploymentView(d), state.DeploymentKey(id)), nil
+		return staticResult(deploymentView(d), state.DeploymentKey(id)), nil
 	}
-	return missing("deployment", state.DeploymentKey(id)), nil
+	return notFoundResult("deployment", state.DeploymentKey(id)), nil
 }
 
-func listDeploymentAllocs(r *request, sn *state.Snapshot) (reading, error) {
-	id, err := r.id("deployment")
+func listDeploymentAllocs(r *request, sn *state.Snapshot) (readResult, error) {
+	id, err := r.pathID("deployment")
 	if err != nil {
-		return reading{}, err
+		return readResult{}, err
 	}
 	keys := []state.Key{state.DeploymentKey(id)}
 	if d := sn.Deployment(id); d != nil {
 		keys = append(keys, state.JobAllocsKey(d.Namespace, d.JobID))
 	}
-	return allocReading(r, sn.AllocsByDeployment(id), keys...)
+	return allocListResult(r, sn.AllocsByDeployment(id), keys...)
 }

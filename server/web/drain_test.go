@@ -13,8 +13,8 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-func TestDrainsOverTheAPI(t *testing.T) {
-	w := newWorld(t)
+func TestDrainEndpoints(t *testing.T) {
+	w := newTestAPI(t)
 	w.populate("web")
 	ctx := context.Background()
 	path := "/v1/node/" + nodeID.String()
@@ -25,12 +25,12 @@ func TestDrainsOverTheAPI(t *testing.T) {
 	}
 	for _, want := range []string{`"Drain":true`, `"DrainStrategy":{"Deadline":3600000000000,"IgnoreSystemJobs":true,"ForceDeadline":"20`,
 		`"SchedulingEligibility":"ineligible"`, `"Status":"draining"`, `"Meta":{"message":"new disk"}`, `"Message":"Node drain strategy set","Subsystem":"Drain"`} {
-		if got := w.ask("GET", path, "").body; !strings.Contains(got, want) {
+		if got := w.do("GET", path, "").body; !strings.Contains(got, want) {
 			t.Errorf("%s is not in %s", want, got)
 		}
 	}
 	var stubs []api.NodeListStub
-	if err := json.Unmarshal([]byte(w.ask("GET", "/v1/nodes", "").body), &stubs); err != nil || !stubs[0].Drain || stubs[0].LastDrain.Status != cluster.DrainStatusDraining {
+	if err := json.Unmarshal([]byte(w.do("GET", "/v1/nodes", "").body), &stubs); err != nil || !stubs[0].Drain || stubs[0].LastDrain.Status != cluster.DrainStatusDraining {
 		t.Errorf("in the list: %+v, %v", stubs, err)
 	}
 	if _, err := w.client.SetNodeEligibility(ctx, nodeID, true); cluster.CodeOf(err) != cluster.CodeRejected || !strings.Contains(err.Error(), "it is draining") {
@@ -62,15 +62,15 @@ func TestDrainsOverTheAPI(t *testing.T) {
 		{"/v1/node/" + otherID.String() + "/drain", `{}`, http.StatusNotFound},
 		{"/v1/node/nobody/drain", `{}`, http.StatusNotFound},
 	} {
-		if got := w.ask("PUT", c.path, c.body); got.status != c.status {
+		if got := w.do("PUT", c.path, c.body); got.status != c.status {
 			t.Errorf("%s %s: %d %s", c.path, c.body, got.status, got.body)
 		}
 	}
 }
 
 // Who purges a node that lives must not lose its work by that.
-func TestALivingNodeThatIsPurgedBeginsAnew(t *testing.T) {
-	w := newWorld(t)
+func TestPurgedLiveNodeReregisters(t *testing.T) {
+	w := newTestAPI(t)
 	alloc := w.populate("web")[0]
 	w.apply(&state.DrainNode{At: 1, ID: nodeID, Spec: &cluster.DrainSpec{}, Event: &cluster.NodeEvent{Message: "drain"}})
 	before := w.Snapshot().Node(nodeID)
@@ -88,8 +88,8 @@ func TestALivingNodeThatIsPurgedBeginsAnew(t *testing.T) {
 	}
 }
 
-func TestNodesAreEvaluatedAndForgotten(t *testing.T) {
-	w := newWorld(t)
+func TestEvaluateAndPurgeNode(t *testing.T) {
+	w := newTestAPI(t)
 	alloc := w.populate("web")[0]
 	ctx := context.Background()
 	out, err := w.client.EvaluateNode(ctx, nodeID)
@@ -112,9 +112,9 @@ func TestNodesAreEvaluatedAndForgotten(t *testing.T) {
 	}
 }
 
-// TestWhatADrainWouldMove: each instance is said to go elsewhere, or why it cannot, and nothing comes of the question.
-func TestWhatADrainWouldMove(t *testing.T) {
-	w := newWorld(t)
+// TestDrainPreview: each instance is said to go elsewhere, or why it cannot, and nothing comes of the question.
+func TestDrainPreview(t *testing.T) {
+	w := newTestAPI(t)
 	w.populate("web")
 	before := w.Snapshot().Index()
 	moves, err := w.client.LeavingNode(context.Background(), nodeID)
@@ -124,5 +124,5 @@ func TestWhatADrainWouldMove(t *testing.T) {
 	if w.Snapshot().Index() != before || w.Snapshot().Node(nodeID).DrainStrategy != nil {
 		t.Error("the question has changed something")
 	}
-	w.refused("GET", "/v1/node/00000000-0000-4000-8000-0000000000ff/drain", "", 404, "node not found")
+	w.expectError("GET", "/v1/node/00000000-0000-4000-8000-0000000000ff/drain", "", 404, "node not found")
 }

@@ -25,21 +25,21 @@ func evalList(r *request, sn *state.Snapshot) (page, error) {
 		evals = slices.Values(sn.EvalsByPrefix(r.list.prefix))
 	}
 	status, job := r.query.Get("status"), r.query.Get("job")
-	asked := where(evals, func(e *cluster.Evaluation) bool {
-		return r.shows(acl.Subject{Namespace: e.Namespace, Job: e.JobID}) && (status == "" || e.Status == status) && (job == "" || e.JobID == job)
+	requested := filterSeq(evals, func(e *cluster.Evaluation) bool {
+		return r.canList(acl.Subject{Namespace: e.Namespace, Job: e.JobID}) && (status == "" || e.Status == status) && (job == "" || e.JobID == job)
 	})
 	return lister[cluster.Evaluation, *cluster.Evaluation]{
-		at:   func(e *cluster.Evaluation) cursor { return r.byAge(e.CreateIndex, e.ID) },
-		view: func(e *cluster.Evaluation) *cluster.Evaluation { return e },
-	}.list(r, asked)
+		cursor: func(e *cluster.Evaluation) cursor { return r.ageCursor(e.CreateIndex, e.ID) },
+		view:   func(e *cluster.Evaluation) *cluster.Evaluation { return e },
+	}.list(r, requested)
 }
 
-func listEvals(r *request, sn *state.Snapshot) (reading, error) {
-	return reading{[]state.Key{state.TableKey(state.Evals)}, func(api.Meta) (any, error) { return evalList(r, sn) }}, nil
+func listEvals(r *request, sn *state.Snapshot) (readResult, error) {
+	return readResult{[]state.Key{state.TableKey(state.Evals)}, func(api.Meta) (any, error) { return evalList(r, sn) }}, nil
 }
 
-func countEvals(r *request, sn *state.Snapshot) (reading, error) {
-	return reading{[]state.Key{state.TableKey(state.Evals)}, func(meta api.Meta) (any, error) {
+func countEvals(r *request, sn *state.Snapshot) (readResult, error) {
+	return readResult{[]state.Key{state.TableKey(state.Evals)}, func(meta api.Meta) (any, error) {
 		all := *r
 		all.list.perPage, all.list.next = 0, ""
 		found, err := evalList(&all, sn)
@@ -50,37 +50,37 @@ func countEvals(r *request, sn *state.Snapshot) (reading, error) {
 	}}, nil
 }
 
-func readEval(r *request, sn *state.Snapshot) (reading, error) {
-	id, err := r.id("eval")
+func readEval(r *request, sn *state.Snapshot) (readResult, error) {
+	id, err := r.pathID("eval")
 	if err != nil {
-		return reading{}, err
+		return readResult{}, err
 	}
-	related, err := r.flag("related")
+	related, err := r.boolParam("related")
 	if err != nil {
-		return reading{}, err
+		return readResult{}, err
 	}
 	eval := sn.Eval(id)
 	switch {
 	case eval == nil:
-		return missing("eval", state.EvalKey(id)), nil
+		return notFoundResult("eval", state.EvalKey(id)), nil
 	case related:
-		return constant(api.EvaluationView{Evaluation: eval, RelatedEvals: relatives(sn, eval)}, state.EvalKey(id)), nil
+		return staticResult(api.EvaluationView{Evaluation: eval, RelatedEvals: relatedEvals(sn, eval)}, state.EvalKey(id)), nil
 	}
-	return constant(eval, state.EvalKey(id)), nil
+	return staticResult(eval, state.EvalKey(id)), nil
 }
 
-// relatives are the other evaluations of the job that are tied to the one, directly or through others, oldest first.
-func relatives(sn *state.Snapshot, eval *cluster.Evaluation) []*cluster.Evaluation {
+// relatedEvals are the other evaluations of the job that are tied to the one, directly or through others, oldest first.
+func relatedEvals(sn *state.Snapshot, eval *cluster.Evaluation) []*cluster.Evaluation {
 	all := slices.Collect(sn.EvalsByJob(eval.Namespace, eval.JobID))
 	family := map[cluster.ID]bool{eval.ID: true}
 	for grown := true; grown; {
 		grown = false
 		for _, e := range all {
-			kin := []cluster.ID{e.ID, e.NextEval, e.PreviousEval, e.BlockedEval}
-			if !slices.ContainsFunc(kin, func(id cluster.ID) bool { return family[id] }) {
+			linked := []cluster.ID{e.ID, e.NextEval, e.PreviousEval, e.BlockedEval}
+			if !slices.ContainsFunc(linked, func(id cluster.ID) bool { return family[id] }) {
 				continue
 			}
-			for _, id := range kin {
+			for _, id := range linked {
 				if !id.IsZero() && !family[id] {
 					family[id], grown = true, true
 				}
@@ -90,14 +90,14 @@ func relatives(sn *state.Snapshot, eval *cluster.Evaluation) []*cluster.Evaluati
 	return slices.DeleteFunc(all, func(e *cluster.Evaluation) bool { return e.ID == eval.ID || !family[e.ID] })
 }
 
-func listEvalAllocs(r *request, sn *state.Snapshot) (reading, error) {
-	id, err := r.id("eval")
+func listEvalAllocs(r *request, sn *state.Snapshot) (readResult, error) {
+	id, err := r.pathID("eval")
 	if err != nil {
-		return reading{}, err
+		return readResult{}, err
 	}
 	keys := []state.Key{state.EvalKey(id)}
 	if eval := sn.Eval(id); eval != nil {
 		keys = append(keys, state.JobAllocsKey(eval.Namespace, eval.JobID))
 	}
-	return allocReading(r, sn.AllocsByEval(id), keys...)
+	return allocListResult(r, sn.AllocsByEval(id), keys...)
 }

@@ -17,31 +17,31 @@ import (
 )
 
 const (
-	// heartbeat is how long a stream of events says nothing at most: then it says {}.
-	heartbeat = 10 * time.Second
-	// rightsLook is between two looks whether a reader to whom nothing happens may still read.
-	rightsLook = time.Second
-	// recentEvents is how many changes of the state somebody is told who does not say where to begin.
-	recentEvents = 100
-	// aheadPatience is for how long a server that does not know the index yet from which a reader goes on is taken to be behind the others.
-	aheadPatience = 10 * time.Second
-	// fullEvents is how many bytes are written at once.
-	fullEvents = 256 << 10
+	// heartbeatInterval is how long a stream of events says nothing at most: then it says {}.
+	heartbeatInterval = 10 * time.Second
+	// aclRecheckInterval is between two looks whether a reader to whom nothing happens may still read.
+	aclRecheckInterval = time.Second
+	// defaultBacklog is how many changes of the state somebody is told who does not say where to begin.
+	defaultBacklog = 100
+	// catchUpTimeout is for how long a server that does not know the index yet from which a reader goes on is taken to be behind the others.
+	catchUpTimeout = 10 * time.Second
+	// eventFlushBytes is how many bytes are written at once.
+	eventFlushBytes = 256 << 10
 )
 
 func (h *apiHandler) eventEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{api.EventsStream: {raw: h.streamEvents}}
 }
 
-// interest is a topic that a reader asks for; key "*" is any.
-type interest struct{ topic, key string }
+// topicFilter is a topic that a reader asks for; key "*" is any.
+type topicFilter struct{ topic, key string }
 
-// interests reads the parameters topic; none asks for everything.
-func interests(asked []string) ([]interest, error) {
-	var all []interest
-	for _, text := range asked {
+// parseTopicFilters reads the parameters topic; none asks for everything.
+func parseTopicFilters(requested []string) ([]topicFilter, error) {
+	var all []topicFilter
+	for _, text := range requested {
 		name, key, _ := strings.Cut(text, ":")
-		one := interest{topic: name, key: key}
+		one := topicFilter{topic: name, key: key}
 		if key == "" {
 			one.key = "*"
 		}
@@ -61,68 +61,68 @@ func interests(asked []string) ([]interest, error) {
 	return all, nil
 }
 
-func (e *event) wanted(by []interest) bool {
+func (e *event) matches(by []topicFilter) bool {
 	if len(by) == 0 || e.topic == api.TopicStream {
 		return true
 	}
-	return slices.ContainsFunc(by, func(i interest) bool {
-		return (i.topic == "*" || i.topic == e.topic) && (i.key == "*" || i.key == e.key || slices.Contains(e.other, i.key))
+	return slices.ContainsFunc(by, func(i topicFilter) bool {
+		return (i.topic == "*" || i.topic == e.topic) && (i.key == "*" || i.key == e.key || slices.Contains(e.filterKeys, i.key))
 	})
 }
 
-// eventReader is one who reads the stream.
-type eventReader struct {
-	h         *apiHandler
-	r         *request
-	w         *reply
-	interests []interest
-	forgotten bool // say also what is forgotten
-	brief     bool // say when something happened, not what
-	seen      bool // say up to which index all was told, while nothing happens: see KeepEvents
-	from      uint64
-	rights    *acl.Rights
-	index     uint64 // of the facts that the rights were read from
-	lookedAt  time.Time
-	text      []byte // of what is to be written
+// eventSubscriber is one who reads the stream.
+type eventSubscriber struct {
+	h            *apiHandler
+	r            *request
+	w            *responseWriter
+	filters      []topicFilter
+	includeGC    bool // say also what is forgotten
+	brief        bool // say when something happened, not what
+	reportIndex  bool // say up to which index all was told, while nothing happens: see KeepEvents
+	fromIndex    uint64
+	authorizer   *acl.Rights
+	aclIndex     uint64 // of the facts that the rights were read from
+	aclCheckedAt time.Time
+	buf          []byte // of what is to be written
 }
 
 // streamEvents tells what happens until the reader goes, or may not read any more. It answers from this server's copy of the state: each server has the same
 // events under the same indexes, so who loses one goes on at another, with the index after the last that he got.
 func (h *apiHandler) streamEvents(r *request, rw http.ResponseWriter) error {
-	if refusal := h.Core.Leadership().Refusal; refusal != "" {
-		return cluster.Errorf(cluster.CodeUnavailable, "%s", refusal)
+	if denial := h.Core.Leadership().Refusal; denial != "" {
+		return cluster.Errorf(cluster.CodeUnavailable, "%s", denial)
 	}
-	e := &eventReader{h: h, r: r, w: rw.(*reply), from: r.index, rights: r.rights}
+	e := &eventSubscriber{h: h, r: r, w: rw.(*responseWriter), fromIndex: r.index, authorizer: r.authorizer}
 	var err error
-	if e.interests, err = interests(r.query["topic"]); err != nil {
+	if e.filters, err = parseTopicFilters(r.query["topic"]); err != nil {
 		return err
 	}
-	if e.forgotten, err = r.flag("forgotten"); err != nil {
+	if e.includeGC, err = r.boolParam("forgotten"); err != nil {
 		return err
 	}
-	if e.brief, err = r.flag("brief"); err != nil {
+	if e.brief, err = r.boolParam("brief"); err != nil {
 		return err
 	}
-	if e.seen, err = r.flag("seen"); err != nil {
+	if e.reportIndex, err = r.boolParam("seen"); err != nil {
 		return err
 	}
 	follow := true
 	if r.query.Get("follow") != "" {
-		if follow, err = r.flag("follow"); err != nil {
+		if follow, err = r.boolParam("follow"); err != nil {
 			return err
 		}
 	}
-	if err := e.someRight(); err != nil {
+	if err := e.requireAnyTopic(); err != nil {
 		return err
 	}
-	listener, err := e.listen()
+	listener, err := e.subscribe()
 	if err != nil {
 		return err
 	}
 	defer listener.Close()
-	defer h.told.join()()
-	began := time.Now()
-	defer func() { e.w.waited = time.Since(began) }()
+	defer h.events.addSubscriber()()
+	start := time.Now()
+	defer func() { e.w.waited = time.Since(start) }()
 	e.w.Header().Set("Content-Type", "application/json")
 	e.w.Header().Set("Cache-Control", "no-cache")
 	e.w.Header().Set("X-Accel-Buffering", "no") // a proxy between is to pass on each event at once
@@ -130,8 +130,8 @@ func (h *apiHandler) streamEvents(r *request, rw http.ResponseWriter) error {
 	e.w.WriteHeader(http.StatusOK)
 	e.w.Flush()
 	if !follow {
-		for news := listener.Ready(); len(news) > 0; news = listener.Ready() {
-			if !e.tell(news) {
+		for batches := listener.Ready(); len(batches) > 0; batches = listener.Ready() {
+			if !e.send(batches) {
 				break
 			}
 		}
@@ -141,184 +141,184 @@ func (h *apiHandler) streamEvents(r *request, rw http.ResponseWriter) error {
 	return nil
 }
 
-// listen begins where the reader wants to.
-func (e *eventReader) listen() (*state.Listener, error) {
-	store := e.h.Core.Store()
-	if text := e.r.query.Get("since"); text != "" {
+// subscribe begins where the reader wants to.
+func (s *eventSubscriber) subscribe() (*state.Listener, error) {
+	store := s.h.Core.Store()
+	if text := s.r.query.Get("since"); text != "" {
 		ago, err := time.ParseDuration(text)
 		if err != nil || ago < 0 {
 			return nil, cluster.Errorf(cluster.CodeInvalid, "Invalid since %.100q: expected a duration such as 1h", text)
 		}
-		return store.ListenSince(e.h.Core.Time().Add(-ago).UnixNano(), 1<<30), nil
+		return store.ListenSince(s.h.Core.Time().Add(-ago).UnixNano(), 1<<30), nil
 	}
-	if e.from > 0 {
-		return store.Listen(e.from), nil
+	if s.fromIndex > 0 {
+		return store.Listen(s.fromIndex), nil
 	}
-	return store.ListenSince(0, recentEvents), nil
+	return store.ListenSince(0, defaultBacklog), nil
 }
 
 // follow tells what comes.
-func (e *eventReader) follow(ctx context.Context, listener *state.Listener) {
-	began, spoken := time.Now(), time.Now()
+func (s *eventSubscriber) follow(ctx context.Context, listener *state.Listener) {
+	start, lastSent := time.Now(), time.Now()
 	for {
-		wait, cancel := context.WithDeadline(ctx, time.Now().Truncate(rightsLook).Add(rightsLook)) // all readers at once: the machine wakes up once for them
-		news, err := listener.Next(wait)
+		wait, cancel := context.WithDeadline(ctx, time.Now().Truncate(aclRecheckInterval).Add(aclRecheckInterval)) // all readers at once: the machine wakes up once for them
+		batches, err := listener.Next(wait)
 		cancel()
 		if ctx.Err() != nil || err != nil && !errors.Is(err, context.DeadlineExceeded) {
 			return
 		}
-		if refusal := e.h.Core.Leadership().Refusal; refusal != "" {
+		if denial := s.h.Core.Leadership().Refusal; denial != "" {
 			return // another server goes on
 		}
-		if now := e.h.Core.Snapshot().Index(); e.from > now+1 && time.Since(began) > aheadPatience && e.h.knowsLeader() {
-			news = append([]*state.News{{Index: now, Missed: fmt.Sprintf("the state is at index %d, below the requested index %d: it was restored from an older copy", now, e.from)}}, news...)
-			e.from = 0
+		if now := s.h.Core.Snapshot().Index(); s.fromIndex > now+1 && time.Since(start) > catchUpTimeout && s.h.knowsLeader() {
+			batches = append([]*state.News{{Index: now, Missed: fmt.Sprintf("the state is at index %d, below the requested index %d: it was restored from an older copy", now, s.fromIndex)}}, batches...)
+			s.fromIndex = 0
 		}
-		if !e.tell(news) {
+		if !s.send(batches) {
 			return
 		}
-		if len(news) > 0 {
-			spoken = time.Now()
-		} else if time.Since(spoken) >= heartbeat {
-			spoken = time.Now()
-			beat := "{}\n"
-			if index := listener.Index(); e.seen && index >= e.from {
-				beat = fmt.Sprintf("{\"Seen\":%d}\n", index)
+		if len(batches) > 0 {
+			lastSent = time.Now()
+		} else if time.Since(lastSent) >= heartbeatInterval {
+			lastSent = time.Now()
+			heartbeat := "{}\n"
+			if index := listener.Index(); s.reportIndex && index >= s.fromIndex {
+				heartbeat = fmt.Sprintf("{\"Seen\":%d}\n", index)
 			}
-			if !e.write(beat) {
+			if !s.flush(heartbeat) {
 				return
 			}
 		}
 	}
 }
 
-// tell writes what of the news is the reader's. It reports whether he still reads.
-func (e *eventReader) tell(news []*state.News) bool {
-	sn := e.h.Core.Snapshot()
-	if err := e.look(sn); err != nil {
-		e.write("stream closed: " + err.Error() + "\n")
+// send writes what of the news is the reader's. It reports whether he still reads.
+func (s *eventSubscriber) send(batches []*state.News) bool {
+	sn := s.h.Core.Snapshot()
+	if err := s.refreshAuthorizer(sn); err != nil {
+		s.flush("stream closed: " + err.Error() + "\n")
 		return false
 	}
-	for _, n := range news {
-		if n.Index < e.from && n.Missed == "" {
+	for _, batch := range batches {
+		if batch.Index < s.fromIndex && batch.Missed == "" {
 			continue // which he had from another server
 		}
-		if err := e.add(n, sn); err != nil {
-			e.h.Logger.Error("cannot encode an event: this is a bug", "index", n.Index, "err", err)
+		if err := s.appendBatch(batch, sn); err != nil {
+			s.h.Logger.Error("cannot encode an event: this is a bug", "index", batch.Index, "err", err)
 		}
-		if len(e.text) > fullEvents && !e.write("") {
+		if len(s.buf) > eventFlushBytes && !s.flush("") {
 			return false
 		}
 	}
-	return len(e.text) == 0 || e.write("")
+	return len(s.buf) == 0 || s.flush("")
 }
 
-// add puts the line of the news to what is to be written, if something in it is the reader's.
-func (e *eventReader) add(n *state.News, sn *state.Snapshot) error {
-	begin, some := len(e.text), false
-	for _, one := range e.h.told.events(n, sn) {
-		if !e.shows(one) {
+// appendBatch puts the line of the news to what is to be written, if something in it is the reader's.
+func (s *eventSubscriber) appendBatch(batch *state.News, sn *state.Snapshot) error {
+	begin, some := len(s.buf), false
+	for _, one := range s.h.events.events(batch, sn) {
+		if !s.isVisible(one) {
 			continue
 		}
 		var line []byte
-		if !e.brief {
+		if !s.brief {
 			var err error
-			if line, err = one.line(); err != nil {
-				e.text = e.text[:begin]
+			if line, err = one.encode(); err != nil {
+				s.buf = s.buf[:begin]
 				return err
 			}
 		}
 		if some {
-			e.text = append(e.text, ',')
+			s.buf = append(s.buf, ',')
 		} else {
-			e.text = append(e.text, `{"Index":`...)
-			e.text = strconv.AppendUint(e.text, n.Index, 10)
-			if n.At > 0 {
-				e.text = append(e.text, `,"Time":"`...)
-				e.text = time.Unix(0, n.At).UTC().AppendFormat(e.text, time.RFC3339Nano)
-				e.text = append(e.text, '"')
+			s.buf = append(s.buf, `{"Index":`...)
+			s.buf = strconv.AppendUint(s.buf, batch.Index, 10)
+			if batch.At > 0 {
+				s.buf = append(s.buf, `,"Time":"`...)
+				s.buf = time.Unix(0, batch.At).UTC().AppendFormat(s.buf, time.RFC3339Nano)
+				s.buf = append(s.buf, '"')
 			}
-			e.text = append(e.text, `,"Events":[`...)
+			s.buf = append(s.buf, `,"Events":[`...)
 		}
-		e.text, some = append(e.text, line...), true
-		if e.brief {
+		s.buf, some = append(s.buf, line...), true
+		if s.brief {
 			break
 		}
 	}
 	if some {
-		e.text = append(e.text, "]}\n"...)
+		s.buf = append(s.buf, "]}\n"...)
 	}
 	return nil
 }
 
-func (e *eventReader) shows(one *event) bool {
-	return (e.forgotten || !one.forgotten) && (one.everywhere || e.r.inNamespace(one.to.Namespace) || one.topic == api.TopicNamespace) &&
-		one.wanted(e.interests) && e.rights.May(one.needs, one.to)
+func (s *eventSubscriber) isVisible(one *event) bool {
+	return (s.includeGC || !one.collected) && (one.global || s.r.inNamespace(one.resource.Namespace) || one.topic == api.TopicNamespace) &&
+		one.matches(s.filters) && s.authorizer.May(one.capability, one.resource)
 }
 
-// write sends what is to be written, and the text after it.
-func (e *eventReader) write(more string) bool {
-	e.text = append(e.text, more...)
-	_, err := e.w.Write(e.text)
-	if e.text = e.text[:0]; cap(e.text) > 4*fullEvents {
-		e.text = nil
+// flush sends what is to be written, and the text after it.
+func (s *eventSubscriber) flush(more string) bool {
+	s.buf = append(s.buf, more...)
+	_, err := s.w.Write(s.buf)
+	if s.buf = s.buf[:0]; cap(s.buf) > 4*eventFlushBytes {
+		s.buf = nil
 	}
 	if err != nil {
 		return false
 	}
-	return e.w.control.Flush() == nil
+	return s.w.control.Flush() == nil
 }
 
-// look finds out anew what the reader may read, where that may have changed: what he could read he cannot after his token is gone.
-func (e *eventReader) look(sn *state.Snapshot) error {
-	if !e.r.caller.Node.IsZero() {
+// refreshAuthorizer finds out anew what the reader may read, where that may have changed: what he could read he cannot after his token is gone.
+func (s *eventSubscriber) refreshAuthorizer(sn *state.Snapshot) error {
+	if !s.r.caller.Node.IsZero() {
 		return nil
 	}
-	facts := sn.KeyIndex(acl.Changed())
-	if now := time.Now(); facts == e.index && now.Sub(e.lookedAt) < rightsLook {
+	aclIndex := sn.KeyIndex(acl.Changed())
+	if now := time.Now(); aclIndex == s.aclIndex && now.Sub(s.aclCheckedAt) < aclRecheckInterval {
 		return nil
 	} else {
-		e.index, e.lookedAt = facts, now
+		s.aclIndex, s.aclCheckedAt = aclIndex, now
 	}
-	p, err := e.h.personOf(sn, e.r.caller)
+	p, err := s.h.authenticate(sn, s.r.caller)
 	if err != nil {
 		return err
 	}
-	e.rights = p.rights
+	s.authorizer = p.authorizer
 	return nil
 }
 
-// topicNeeds is what a reader must be allowed to do to get events of a topic.
-var topicNeeds = map[string]api.Capability{
+// topicCapabilities is what a reader must be allowed to do to get events of a topic.
+var topicCapabilities = map[string]api.Capability{
 	api.TopicNode: api.ReadNode, api.TopicNodePool: api.ReadNodePool, api.TopicNamespace: api.ReadNamespace, api.TopicVolume: api.ReadVolume, api.TopicVariable: api.ListVariables, api.TopicCertificate: api.ReadNode,
 	api.TopicACLToken: api.ManageAccess, api.TopicACLPolicy: api.ManageAccess, api.TopicACLRole: api.ManageAccess, api.TopicACLMethod: api.ManageAccess, api.TopicBindingRule: api.ManageAccess,
 }
 
-// someRight refuses a reader who may read nothing of what he asks for: he would wait for ever.
-func (e *eventReader) someRight() error {
-	asked := e.interests
-	if len(asked) == 0 || slices.ContainsFunc(asked, func(i interest) bool { return i.topic == "*" }) {
-		asked = nil
+// requireAnyTopic refuses a reader who may read nothing of what he asks for: he would wait for ever.
+func (s *eventSubscriber) requireAnyTopic() error {
+	requested := s.filters
+	if len(requested) == 0 || slices.ContainsFunc(requested, func(i topicFilter) bool { return i.topic == "*" }) {
+		requested = nil
 		for _, topic := range api.Topics {
 			if topic != api.TopicNamespace { // whoever may anything anywhere sees one
-				asked = append(asked, interest{topic: topic})
+				requested = append(requested, topicFilter{topic: topic})
 			}
 		}
 	}
-	for _, i := range asked {
-		if e.rights.Some(needsOf(i.topic), e.r.namespace) {
+	for _, i := range requested {
+		if s.authorizer.Some(topicCapability(i.topic), s.r.namespace) {
 			return nil
 		}
 	}
-	p, err := e.h.personOf(e.h.Core.Snapshot(), e.r.caller)
+	p, err := s.h.authenticate(s.h.Core.Snapshot(), s.r.caller)
 	if err != nil {
 		return err
 	}
-	return refused(p, needsOf(asked[0].topic), acl.Subject{Namespace: e.r.namespace})
+	return permissionDenied(p, topicCapability(requested[0].topic), acl.Subject{Namespace: s.r.namespace})
 }
 
-func needsOf(topic string) api.Capability {
-	if needs, ok := topicNeeds[topic]; ok {
+func topicCapability(topic string) api.Capability {
+	if needs, ok := topicCapabilities[topic]; ok {
 		return needs
 	}
 	return api.ReadJob

@@ -20,11 +20,11 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// happened is what has happened until now, a line for each event.
-func (w *world) happened(q api.EventsQuery) string {
-	w.t.Helper()
+// eventLines is what has happened until now, a line for each event.
+func (a *testAPI) eventLines(q api.EventsQuery) string {
+	a.t.Helper()
 	q.End = true
-	stream, err := w.client.EventStream(w.t.Context(), q)
+	stream, err := a.client.EventStream(a.t.Context(), q)
 	if err != nil {
 		return err.Error()
 	}
@@ -40,17 +40,17 @@ func (w *world) happened(q api.EventsQuery) string {
 		}
 		for _, e := range events.Events {
 			if e.Index != events.Index {
-				w.t.Errorf("an event of %d stands under %d", e.Index, events.Index)
+				a.t.Errorf("an event of %d stands under %d", e.Index, events.Index)
 			}
 			fmt.Fprintf(&b, "%d %s %s\n", e.Index, e.Topic, e.Type)
 		}
 	}
 }
 
-func TestWhatHappensIsTold(t *testing.T) {
-	w := newWorld(t)
+func TestEventStreamReportsChanges(t *testing.T) {
+	w := newTestAPI(t)
 	alloc := w.populate("web")[0]
-	w.apply(reportEnd(alloc))
+	w.apply(reportComplete(alloc))
 	w.apply(&state.DeregisterJob{At: 9, Namespace: "default", ID: "web", Purge: true})
 	want := `11 Node NodeRegistration
 12 Node NodeStreamEvent
@@ -67,7 +67,7 @@ func TestWhatHappensIsTold(t *testing.T) {
 16 Job JobUpdated
 17 Job JobDeregistered
 `
-	if got := w.happened(api.EventsQuery{Index: 1}); got != want {
+	if got := w.eventLines(api.EventsQuery{Index: 1}); got != want {
 		t.Errorf("told is\n%s", got)
 	}
 	id := alloc.ID.String()
@@ -83,20 +83,20 @@ func TestWhatHappensIsTold(t *testing.T) {
 		{[]string{"*:web"}, strings.Join(slices.DeleteFunc(strings.SplitAfter(want, "\n"), func(l string) bool { return strings.Contains(l, "Node") }), "")},
 		{[]string{"Jobs"}, `Invalid topic "Jobs": did you mean Job?`},
 	} {
-		if got := w.happened(api.EventsQuery{Topics: c.topics}); got != c.want {
+		if got := w.eventLines(api.EventsQuery{Topics: c.topics}); got != c.want {
 			t.Errorf("%q: told is\n%s", c.topics, got)
 		}
 	}
-	if got := w.happened(api.EventsQuery{Topics: []string{"Job"}, Index: 15}); got != "16 Job JobUpdated\n17 Job JobDeregistered\n" {
+	if got := w.eventLines(api.EventsQuery{Topics: []string{"Job"}, Index: 15}); got != "16 Job JobUpdated\n17 Job JobDeregistered\n" {
 		t.Errorf("from 15 on:\n%s", got)
 	}
 }
 
-// TestBriefEventsSayWhen: pages are asked for anew when something has happened, whatever it was.
-func TestBriefEventsSayWhen(t *testing.T) {
-	w := newWorld(t)
+// TestBriefEventsOmitPayload: pages are asked for anew when something has happened, whatever it was.
+func TestBriefEventsOmitPayload(t *testing.T) {
+	w := newTestAPI(t)
 	w.populate("web")
-	got := w.ask("GET", "/v1/event/stream?index=1&follow=false&brief=true&topic=Job", "")
+	got := w.do("GET", "/v1/event/stream?index=1&follow=false&brief=true&topic=Job", "")
 	var indexes []uint64
 	for line := range strings.Lines(got.body) {
 		var events api.Events
@@ -110,9 +110,9 @@ func TestBriefEventsSayWhen(t *testing.T) {
 	}
 }
 
-// TestReadersOfEventsGetWhatTheyMayRead has two read the same stream, until one of them may not any more.
-func TestReadersOfEventsGetWhatTheyMayRead(t *testing.T) {
-	w := closed(t, map[string]string{
+// TestEventStreamIsACLFiltered has two read the same stream, until one of them may not any more.
+func TestEventStreamIsACLFiltered(t *testing.T) {
+	w := newACLTestAPI(t, map[string]string{
 		"ops":  `node { policy = "read" }`,
 		"dev":  `namespace "default" { policy = "read" }`,
 		"none": `namespace "other" { policy = "read" }`,
@@ -156,13 +156,13 @@ func TestReadersOfEventsGetWhatTheyMayRead(t *testing.T) {
 	}
 }
 
-// TestSecretsAreNotTold looks at what is said of variables and tokens.
-func TestSecretsAreNotTold(t *testing.T) {
-	w := closed(t, map[string]string{"hidden-secret": `namespace "*" { policy = "write" }`})
+// TestEventsOmitSecrets looks at what is said of variables and tokens.
+func TestEventsOmitSecrets(t *testing.T) {
+	w := newACLTestAPI(t, map[string]string{"hidden-secret": `namespace "*" { policy = "write" }`})
 	if _, err := w.Apply(t.Context(), &state.SetMeta{At: 1, Key: "vars/default/db", Value: []byte("{}\nhidden-value")}); err != nil {
 		t.Fatal(err)
 	}
-	got := w.askAs(Visitor{Standing: Operator, Name: "root"}, "", "GET", "/v1/event/stream?follow=false&index=1&namespace=*", "")
+	got := w.doAs(Visitor{Standing: Operator, Name: "root"}, "", "GET", "/v1/event/stream?follow=false&index=1&namespace=*", "")
 	body := got.Body.String()
 	if strings.Contains(body, "hidden-value") || strings.Contains(body, acl.Digest("hidden-secret")) || strings.Contains(body, "SecretID") {
 		t.Errorf("told is %s", body)
@@ -172,9 +172,9 @@ func TestSecretsAreNotTold(t *testing.T) {
 	}
 }
 
-// TestAReaderWhoIsAheadWaits resumes at a server that is behind: nothing comes twice.
-func TestAReaderWhoIsAheadWaits(t *testing.T) {
-	w := newWorld(t)
+// TestSubscriberAheadOfServerWaits resumes at a server that is behind: nothing comes twice.
+func TestSubscriberAheadOfServerWaits(t *testing.T) {
+	w := newTestAPI(t)
 	stream, err := w.client.EventStream(t.Context(), api.EventsQuery{Index: w.index + 3, Topics: []string{"Namespace"}})
 	if err != nil {
 		t.Fatal(err)
@@ -195,7 +195,7 @@ func TestAReaderWhoIsAheadWaits(t *testing.T) {
 func BenchmarkEvents(b *testing.B) {
 	for _, readers := range []int{0, 1, 10} {
 		b.Run(fmt.Sprintf("readers=%d", readers), func(b *testing.B) {
-			w := newWorld(b)
+			w := newTestAPI(b)
 			alloc := w.populate("web")[0]
 			const atOnce = 500
 			count := make(chan int, 1024)
@@ -219,7 +219,7 @@ func BenchmarkEvents(b *testing.B) {
 				}()
 			}
 			b.ResetTimer()
-			began := time.Now()
+			start := time.Now()
 			entries := make([]state.Entry, 0, atOnce)
 			sent, got := 0, 0
 			for sent < b.N {
@@ -242,14 +242,14 @@ func BenchmarkEvents(b *testing.B) {
 			for got < sent*readers {
 				got += <-count
 			}
-			b.ReportMetric(float64(sent)/time.Since(began).Seconds(), "events/s")
+			b.ReportMetric(float64(sent)/time.Since(start).Seconds(), "events/s")
 		})
 	}
 }
 
-// TestEventsGoOnAtAnotherServer loses the server that tells events, in the middle of a line too: the reader gets each event once.
-func TestEventsGoOnAtAnotherServer(t *testing.T) {
-	w := newWorld(t)
+// TestEventStreamFailsOver loses the server that tells events, in the middle of a line too: the reader gets each event once.
+func TestEventStreamFailsOver(t *testing.T) {
+	w := newTestAPI(t)
 	first := w.index + 1
 	const all = 40
 	go func() {
@@ -263,7 +263,7 @@ func TestEventsGoOnAtAnotherServer(t *testing.T) {
 		if servers++; servers%3 == 2 {
 			return cluster.Errorf(cluster.CodeUnavailable, "it is not there")
 		}
-		w.handler.ServeHTTP(&frail{ResponseWriter: rw, left: 700 + 50*servers}, hr)
+		w.handler.ServeHTTP(&abortingWriter{ResponseWriter: rw, left: 700 + 50*servers}, hr)
 		return nil
 	}
 	front := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, hr *http.Request) {
@@ -292,33 +292,33 @@ func TestEventsGoOnAtAnotherServer(t *testing.T) {
 	}
 }
 
-// TestWhoDoesNotFollowHasAnEnd, however he says that.
-func TestWhoDoesNotFollowHasAnEnd(t *testing.T) {
+// TestEventStreamEndsWithoutFollow, however he says that.
+func TestEventStreamEndsWithoutFollow(t *testing.T) {
 	for _, word := range []string{"false", "0", "F"} {
-		asked := 0
+		requested := 0
 		ask := func(rw http.ResponseWriter, _ *http.Request) error {
-			asked++
+			requested++
 			_, err := io.WriteString(rw, "{}\n")
 			return err
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		err := KeepEvents(httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, "GET", "/v1/event/stream?follow="+word, nil), ask)
-		if err != nil || asked != 1 || ctx.Err() != nil {
-			t.Errorf("follow=%s: the servers were asked %d times, %v", word, asked, err)
+		if err != nil || requested != 1 || ctx.Err() != nil {
+			t.Errorf("follow=%s: the servers were asked %d times, %v", word, requested, err)
 		}
 		cancel()
 	}
 }
 
-// frail is the way to a server that is lost after some bytes.
-type frail struct {
+// abortingWriter is the way to a server that is lost after some bytes.
+type abortingWriter struct {
 	http.ResponseWriter
 	left int
 }
 
-func (f *frail) Unwrap() http.ResponseWriter { return f.ResponseWriter }
+func (f *abortingWriter) Unwrap() http.ResponseWriter { return f.ResponseWriter }
 
-func (f *frail) Write(p []byte) (int, error) {
+func (f *abortingWriter) Write(p []byte) (int, error) {
 	if len(p) > f.left {
 		f.ResponseWriter.Write(p[:f.left])
 		panic(http.ErrAbortHandler)

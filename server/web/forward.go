@@ -19,22 +19,22 @@ import (
 
 // How servers send on a request, in headerForwarded.
 const (
-	forwarded = "1" // to whom it was meant for: it goes no further
-	aside     = "2" // by a server that knows no leader: it goes to the leader, and no further
+	forwardFinal = "1" // to whom it was meant for: it goes no further
+	forwardRelay = "2" // by a server that knows no leader: it goes to the leader, and no further
 )
 
 const (
-	// leaderPatience is how long a request waits for a leader: elections take less.
-	leaderPatience = 5 * time.Second
-	// insistence is for how long a request that does not wait for a change is sent again at all, if each time takes long.
-	insistence = 6 * leaderPatience
-	// firstLook and longestLook are between two looks whether there is one; each is twice the one before.
-	firstLook   = 2 * time.Millisecond
-	longestLook = 50 * time.Millisecond
-	// leaderless is for how long a server has to be without a leader to ask others whether they know one: elections take less.
-	leaderless = 1500 * time.Millisecond
-	// asideRest is between two times that the others are asked.
-	asideRest = 250 * time.Millisecond
+	// leaderTimeout is how long a request waits for a leader: elections take less.
+	leaderTimeout = 5 * time.Second
+	// maxRetryDuration is for how long a request that does not wait for a change is sent again at all, if each time takes long.
+	maxRetryDuration = 6 * leaderTimeout
+	// minPollInterval and maxPollInterval are between two looks whether there is one; each is twice the one before.
+	minPollInterval = 2 * time.Millisecond
+	maxPollInterval = 50 * time.Millisecond
+	// relayThreshold is for how long a server has to be without a leader to ask others whether they know one: elections take less.
+	relayThreshold = 1500 * time.Millisecond
+	// relayInterval is between two times that the others are asked.
+	relayInterval = 250 * time.Millisecond
 )
 
 // Carry takes a request to an agent and brings back the answer. With an error nothing was written yet; with
@@ -49,29 +49,29 @@ func Local(handler http.Handler) Carry {
 	}
 }
 
-// leader waits until there is one, or, for what was forwarded, until it is this server. It returns a Leadership without one if
+// awaitLeader waits until there is one, or, for what was forwarded, until it is this server. It returns a Leadership without one if
 // others should be asked, after so long a wait. Who asks aside waits himself.
-func (h *apiHandler) leader(ctx context.Context, came string, asideAfter time.Duration) (server.Leadership, error) {
-	patience := time.NewTimer(h.patience)
-	defer patience.Stop()
-	began := time.Now()
-	for rest := firstLook; ; rest = min(2*rest, longestLook) {
+func (h *apiHandler) awaitLeader(ctx context.Context, mode string, relayAfter time.Duration) (server.Leadership, error) {
+	timeout := time.NewTimer(h.leaderTimeout)
+	defer timeout.Stop()
+	start := time.Now()
+	for rest := minPollInterval; ; rest = min(2*rest, maxPollInterval) {
 		leader := h.Core.Leadership()
-		if leader.Self || came != forwarded && !leader.ID.IsZero() {
+		if leader.Self || mode != forwardFinal && !leader.ID.IsZero() {
 			return leader, nil
 		}
 		if leader.Refusal != "" {
 			return leader, cluster.Errorf(cluster.CodeUnavailable, "%s", leader.Refusal)
 		}
 		switch {
-		case came == aside:
+		case mode == forwardRelay:
 			return leader, leader.Leaderless()
-		case came == "" && h.Another != nil && leader.LastContact > leaderless && time.Since(began) >= asideAfter:
+		case mode == "" && h.Another != nil && leader.LastContact > relayThreshold && time.Since(start) >= relayAfter:
 			return leader, nil
 		}
 		select {
 		case <-time.After(rest):
-		case <-patience.C:
+		case <-timeout.C:
 			return leader, leader.Leaderless()
 		case <-ctx.Done():
 			return leader, cluster.Errorf(cluster.CodeUnavailable, "No cluster leader: %w", context.Cause(ctx))
@@ -79,15 +79,15 @@ func (h *apiHandler) leader(ctx context.Context, came string, asideAfter time.Du
 	}
 }
 
-// byLeader answers what only the leader can answer: here if this server leads, else there. What fails because leadership
+// serveViaLeader answers what only the leader can answer: here if this server leads, else there. What fails because leadership
 // changed is tried again, with the next leader, for as long as a request waits for one; writes bear an ID that makes the
 // repetition harmless. What was forwarded already goes no further and is not repeated here: the server that sent it does.
-func (h *apiHandler) byLeader(w *reply, r *request, e endpoint) error {
-	came := r.came()
-	r.Request = named(r.Request)
-	receive := r.rewindable
+func (h *apiHandler) serveViaLeader(w *responseWriter, r *request, e endpoint) error {
+	mode := r.forwardMode()
+	r.Request = withRequestID(r.Request)
+	receive := r.bufferBody
 	if r.route == api.SnapshotRestore || r.route == api.SnapshotKey { // nobody else may send so much
-		if err := h.permitSoon(r); err != nil {
+		if err := h.authorizeStale(r); err != nil {
 			return err
 		}
 		receive = r.spoolBackup
@@ -99,54 +99,54 @@ func (h *apiHandler) byLeader(w *reply, r *request, e endpoint) error {
 	if r.upload != nil {
 		defer r.upload.Close()
 	}
-	until, asideAfter := time.Now().Add(h.patience), time.Duration(0)
-	end := time.Now().Add(insistence)
+	until, relayAfter := time.Now().Add(h.leaderTimeout), time.Duration(0)
+	end := time.Now().Add(maxRetryDuration)
 	for {
-		began := time.Now()
+		start := time.Now()
 		body()
-		leader, err := h.leader(r.Context(), came, asideAfter)
+		leader, err := h.awaitLeader(r.Context(), mode, relayAfter)
 		if err != nil {
 			return err
 		}
 		switch {
 		case leader.Self:
-			err = h.here(w, r, e)
+			err = h.serveAsLeader(w, r, e)
 		case leader.ID.IsZero():
-			asideAfter, err = asideRest, h.byOthers(w, r, body)
+			relayAfter, err = relayInterval, h.relayViaPeers(w, r, body)
 		default:
-			err = h.elsewhere(w, r, leader.ID)
+			err = h.forwardToLeader(w, r, leader.ID)
 		}
-		if cluster.CodeOf(err) != cluster.CodeUnavailable || w.status != 0 || came != "" || r.Context().Err() != nil {
+		if cluster.CodeOf(err) != cluster.CodeUnavailable || w.status != 0 || mode != "" || r.Context().Err() != nil {
 			return err
 		}
-		if now := time.Now(); now.Sub(began) > h.patience && (r.index > 0 || now.Before(end)) { // it waited for something else than a leader
-			until = now.Add(h.patience)
+		if now := time.Now(); now.Sub(start) > h.leaderTimeout && (r.index > 0 || now.Before(end)) { // it waited for something else than a leader
+			until = now.Add(h.leaderTimeout)
 		} else if now.After(until) {
 			return err
 		}
-		h.meters.repeated.Add(1)
-		r.rest(longestLook)
+		h.httpMetrics.retries.Add(1)
+		r.sleep(maxPollInterval)
 	}
 }
 
-// byOthers has a server answer that knows a leader, or leads: this one may be cut off from the leader alone. It waits no longer than
+// relayViaPeers has a server answer that knows a leader, or leads: this one may be cut off from the leader alone. It waits no longer than
 // until this one knows the leader again: who was asked may be the next to be lost. What this server asks for itself goes no such way,
 // as another cannot speak for it.
-func (h *apiHandler) byOthers(w *reply, r *request, body func()) error {
+func (h *apiHandler) relayViaPeers(w *responseWriter, r *request, body func()) error {
 	if r.caller.Server {
 		return h.Core.Leadership().Leaderless()
 	}
-	var vain []cluster.ID
-	for id := h.Another(r.Context(), nil); !id.IsZero(); id = h.Another(r.Context(), vain) {
-		vain = append(vain, id)
-		carry, err := h.Reach(id)
+	var tried []cluster.ID
+	for id := h.Another(r.Context(), nil); !id.IsZero(); id = h.Another(r.Context(), tried) {
+		tried = append(tried, id)
+		forward, err := h.Reach(id)
 		if err != nil {
 			continue
 		}
 		body()
-		out := r.spokenFor()
-		out.Header.Set(headerForwarded, aside)
-		if err = carryUntil(carry, w, out, h.knowsLeader); cluster.CodeOf(err) != cluster.CodeUnavailable || w.status != 0 || r.Context().Err() != nil {
+		out := r.forwardedRequest()
+		out.Header.Set(headerForwarded, forwardRelay)
+		if err = forwardUntil(forward, w, out, h.knowsLeader); cluster.CodeOf(err) != cluster.CodeUnavailable || w.status != 0 || r.Context().Err() != nil {
 			return err
 		}
 	}
@@ -159,19 +159,19 @@ func (h *apiHandler) knowsLeader() bool {
 	return now.Self || !now.ID.IsZero()
 }
 
-// came is how another server sent the request, "" if none did.
-func (r *request) came() string {
+// forwardMode is how another server sent the request, "" if none did.
+func (r *request) forwardMode() string {
 	if r.caller.By.IsZero() {
 		return ""
 	}
-	if r.Header.Get(headerForwarded) == aside {
-		return aside
+	if r.Header.Get(headerForwarded) == forwardRelay {
+		return forwardRelay
 	}
-	return forwarded
+	return forwardFinal
 }
 
-// meantFor is the node whose agent is to answer, as another server has found out; zero if none has.
-func (r *request) meantFor() cluster.ID {
+// targetNode is the node whose agent is to answer, as another server has found out; zero if none has.
+func (r *request) targetNode() cluster.ID {
 	if r.caller.By.IsZero() {
 		return cluster.ID{}
 	}
@@ -179,23 +179,25 @@ func (r *request) meantFor() cluster.ID {
 	return id
 }
 
-// order reports whether the request has a node do what, done twice, is another thing. The node remembers its ID.
-func (r *request) order() bool { return r.route == api.AllocRestart || r.route == api.AllocSignal }
+// isNodeAction reports whether the request has a node do what, done twice, is another thing. The node remembers its ID.
+func (r *request) isNodeAction() bool {
+	return r.route == api.AllocRestart || r.route == api.AllocSignal
+}
 
-// here answers as the leader.
-func (h *apiHandler) here(w *reply, r *request, e endpoint) error {
+// serveAsLeader answers as the leader.
+func (h *apiHandler) serveAsLeader(w *responseWriter, r *request, e endpoint) error {
 	if e.node != nil {
 		if err := h.Core.Barrier(r.Context()); err != nil {
 			return err
 		}
-		if err := h.permit(r, h.Core.Snapshot()); err != nil {
+		if err := h.authorize(r, h.Core.Snapshot()); err != nil {
 			return err
 		}
 		id, err := e.node(r)
 		if err != nil {
 			return err
 		}
-		return h.toNode(w, r, id)
+		return h.forwardToNode(w, r, id)
 	}
 	if r.route.Kind == api.Local {
 		return h.serveLocally(w, r, e)
@@ -212,40 +214,40 @@ func (h *apiHandler) here(w *reply, r *request, e endpoint) error {
 		return err
 	}
 	if e.write != nil {
-		return h.write(w, r, e)
+		return h.serveWrite(w, r, e)
 	}
-	return h.read(w, r, e)
+	return h.serveRead(w, r, e)
 }
 
-// elsewhere has the leader answer. It waits no longer when another server leads, or when this one has lost the leader: one that was
+// forwardToLeader has the leader answer. It waits no longer when another server leads, or when this one has lost the leader: one that was
 // cut off says nothing.
-func (h *apiHandler) elsewhere(w *reply, r *request, leader cluster.ID) error {
-	carry, err := h.Reach(leader)
+func (h *apiHandler) forwardToLeader(w *responseWriter, r *request, leader cluster.ID) error {
+	forward, err := h.Reach(leader)
 	if err != nil {
 		return cluster.Errorf(cluster.CodeUnavailable, "reach the leader: %w", err)
 	}
-	return carryUntil(carry, w, r.spokenFor(), func() bool {
+	return forwardUntil(forward, w, r.forwardedRequest(), func() bool {
 		now := h.Core.Leadership()
-		return now.Self || !now.ID.IsZero() && now.ID != leader || now.ID.IsZero() && now.LastContact > leaderless
+		return now.Self || !now.ID.IsZero() && now.ID != leader || now.ID.IsZero() && now.LastContact > relayThreshold
 	})
 }
 
-// wayLook is between two looks whether another server should be asked by now.
-const wayLook = 100 * time.Millisecond
+// abortCheckInterval is between two looks whether another server should be asked by now.
+const abortCheckInterval = 100 * time.Millisecond
 
-// carryUntil carries the request to a server, and waits no longer than until another should be asked.
-func carryUntil(carry Carry, w http.ResponseWriter, request *http.Request, other func() bool) error {
+// forwardUntil carries the request to a server, and waits no longer than until another should be asked.
+func forwardUntil(forward Carry, w http.ResponseWriter, request *http.Request, shouldAbort func() bool) error {
 	ctx, cancel := context.WithCancel(request.Context())
 	watched := make(chan struct{})
 	go func() {
 		defer close(watched)
 		defer cancel()
-		ticker := time.NewTicker(wayLook)
+		ticker := time.NewTicker(abortCheckInterval)
 		defer ticker.Stop()
 		for {
 			select {
 			case <-ticker.C:
-				if other() {
+				if shouldAbort() {
 					return
 				}
 			case <-ctx.Done():
@@ -257,33 +259,33 @@ func carryUntil(carry Carry, w http.ResponseWriter, request *http.Request, other
 		cancel()
 		<-watched
 	}()
-	err := carry(w, request.WithContext(ctx))
+	err := forward(w, request.WithContext(ctx))
 	if err != nil && ctx.Err() != nil && request.Context().Err() == nil {
 		return cluster.Errorf(cluster.CodeUnavailable, "forward request: the node is no longer the leader, is unreachable, or may no longer serve requests")
 	}
 	return err
 }
 
-// spokenFor is the request as this server passes it on for its caller.
-func (r *request) spokenFor() *http.Request {
+// forwardedRequest is the request as this server passes it on for its caller.
+func (r *request) forwardedRequest() *http.Request {
 	out := r.Clone(r.Context())
-	r.caller.forward(out.Header)
+	r.caller.setForwardHeaders(out.Header)
 	return out
 }
 
-// rewindable reads the request's body, if it has one; the function it returns lets it be read from the beginning.
-func (r *request) rewindable() (rewind func(), err error) {
+// bufferBody reads the request's body, if it has one; the function it returns lets it be read from the beginning.
+func (r *request) bufferBody() (rewind func(), err error) {
 	if r.ContentLength == 0 || r.route.Streams() {
 		return func() {}, nil
 	}
 	if r.ContentLength > maxReport {
 		return func() {}, nil // which whoever decodes it refuses
 	}
-	text, err := r.body("request", maxReport)
+	text, err := r.readBody("request", maxReport)
 	if err != nil {
 		return nil, err
 	}
-	r.Request, r.text = r.Clone(r.Context()), text
+	r.Request, r.body = r.Clone(r.Context()), text
 	return func() {
 		r.Body = io.NopCloser(bytes.NewReader(text))
 		r.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(text)), nil }
@@ -295,13 +297,13 @@ func Guard(r *http.Request) error {
 	if len(r.URL.Path)+len(r.URL.RawQuery) > maxURL {
 		return &statusError{http.StatusRequestURITooLong, cluster.Errorf(cluster.CodeTooLarge, "read request: its URL exceeds the limit of 16 KB")}
 	}
-	return guardLoopback(r)
+	return checkLoopbackOrigin(r)
 }
 
 // Rewindable reads the request's body, if it has one, so that the request can be sent several times: each call of the function
 // gives it anew.
 func Rewindable(r *http.Request) (func() *http.Request, error) {
-	if r.ContentLength == 0 || streams(r) {
+	if r.ContentLength == 0 || hasStreamingBody(r) {
 		return func() *http.Request { return r }, nil // which, once it was read from, is refused elsewhere for what is missing
 	}
 	text, err := io.ReadAll(io.LimitReader(r.Body, maxReport+1))
@@ -320,65 +322,65 @@ func Rewindable(r *http.Request) (func() *http.Request, error) {
 	}, nil
 }
 
-// streams reports whether the request's body may have any length.
-func streams(r *http.Request) bool {
-	return slices.ContainsFunc(streaming, func(route api.Route) bool {
+// hasStreamingBody reports whether the request's body may have any length.
+func hasStreamingBody(r *http.Request) bool {
+	return slices.ContainsFunc(streamingRoutes, func(route api.Route) bool {
 		_, fits := route.Match(r.URL.Path)
 		return fits && route.Accepts(r.Method)
 	})
 }
 
-var streaming = slices.DeleteFunc(api.Routes(), func(r api.Route) bool { return !r.Streams() })
+var streamingRoutes = slices.DeleteFunc(api.Routes(), func(r api.Route) bool { return !r.Streams() })
 
-// onNode passes the request to the agent of the node that it is about. A server that does not know of it may have begun a
+// serveViaNode passes the request to the agent of the node that it is about. A server that does not know of it may have begun a
 // moment ago or be behind: it leaves the answer to the leader. Where another server sent it to this node, as the one that it is about,
 // what the server here knows does not matter: that may be less than what runs here.
-func (h *apiHandler) onNode(w *reply, r *request, e endpoint) error {
-	if id := r.meantFor(); !id.IsZero() {
-		return h.toNode(w, r, id)
+func (h *apiHandler) serveViaNode(w *responseWriter, r *request, e endpoint) error {
+	if id := r.targetNode(); !id.IsZero() {
+		return h.forwardToNode(w, r, id)
 	}
 	if err := h.checkNamespace(r); err != nil {
 		return err
 	}
-	refusal := h.permit(r, h.Core.Snapshot())
+	denial := h.authorize(r, h.Core.Snapshot())
 	id, err := e.node(r)
-	if cluster.CodeOf(err) == cluster.CodeNotFound || errors.Is(refusal, errUnknownToken) {
-		return h.byLeader(w, r, e) // which may know more
+	if cluster.CodeOf(err) == cluster.CodeNotFound || errors.Is(denial, errUnknownToken) {
+		return h.serveViaLeader(w, r, e) // which may know more
 	}
-	if err := cmp.Or(refusal, err); err != nil {
+	if err := cmp.Or(denial, err); err != nil {
 		return err
 	}
-	return h.toNode(w, r, id)
+	return h.forwardToNode(w, r, id)
 }
 
-// toNode has the agent of the node answer. What changes something there bears an ID that the agent remembers, so it is
+// forwardToNode has the agent of the node answer. What changes something there bears an ID that the agent remembers, so it is
 // repeated like a write where the answer was lost. An agent of an older version may not remember it, and do twice what
 // is repeated.
-func (h *apiHandler) toNode(w *reply, r *request, id cluster.ID) (err error) {
-	carry, err := h.Reach(id)
+func (h *apiHandler) forwardToNode(w *responseWriter, r *request, id cluster.ID) (err error) {
+	forward, err := h.Reach(id)
 	if err != nil {
 		return &statusError{http.StatusNotFound, err}
 	}
-	r.Request = named(r.Request)
-	rewind, err := r.rewindable()
+	r.Request = withRequestID(r.Request)
+	rewind, err := r.bufferBody()
 	if err != nil {
 		return err
 	}
-	ended := h.noteOrder(w, r)
-	defer func() { ended(err) }()
-	until := time.Now().Add(h.patience)
+	finishAudit := h.auditNodeRequest(w, r)
+	defer func() { finishAudit(err) }()
+	until := time.Now().Add(h.leaderTimeout)
 	for sent := false; ; {
 		rewind()
-		out := r.spokenFor()
+		out := r.forwardedRequest()
 		out.Header.Set(headerNode, id.String())
-		if r.there != "" {
-			out.URL.Path, out.URL.RawPath = r.there, ""
+		if r.nodePath != "" {
+			out.URL.Path, out.URL.RawPath = r.nodePath, ""
 		}
 		var err error
 		if r.Method == http.MethodGet { // what follows a log ends with the right to
-			err = carryUntil(carry, w, out, h.revoked(r))
+			err = forwardUntil(forward, w, out, h.revocationCheck(r))
 		} else {
-			err = carry(w, out)
+			err = forward(w, out)
 		}
 		unsent := errors.Is(err, link.ErrUnsent)
 		switch {
@@ -386,19 +388,19 @@ func (h *apiHandler) toNode(w *reply, r *request, id cluster.ID) (err error) {
 			return err
 		case unsent && !sent:
 			return &statusError{http.StatusNotFound, cluster.Errorf(cluster.CodeUnavailable, "No path to node %s: %w", id, err)}
-		case !r.order():
+		case !r.isNodeAction():
 			return err
 		case time.Now().After(until): // the error has no code that has anybody repeat it
 			return &statusError{http.StatusBadGateway, fmt.Errorf("request to node %s: it may or may not have been applied, so check before retrying: %v", id, err)}
 		}
 		sent = true
-		h.meters.repeated.Add(1)
-		r.rest(longestLook)
+		h.httpMetrics.retries.Add(1)
+		r.sleep(maxPollInterval)
 	}
 }
 
-// rest waits for d, or until nobody waits for the answer any more.
-func (r *request) rest(d time.Duration) {
+// sleep waits for d, or until nobody waits for the answer any more.
+func (r *request) sleep(d time.Duration) {
 	select {
 	case <-time.After(d):
 	case <-r.Context().Done():

@@ -18,8 +18,8 @@ import (
 	"github.com/cluster/cluster/server/vars"
 )
 
-// core is what the HTTP API needs of the server around it. All methods may be called concurrently.
-type core interface {
+// backend is what the HTTP API needs of the server around it. All methods may be called concurrently.
+type backend interface {
 	// Snapshot is the newest state that this server knows.
 	Snapshot() *state.Snapshot
 	// Store is this server's copy of the state, for waiting.
@@ -34,8 +34,8 @@ type core interface {
 	Time() time.Time
 }
 
-// keeper is what the leader does for nodes, its housekeeping, and its planning.
-type keeper interface {
+// leaderOps is what the leader does for nodes, its housekeeping, and its planning.
+type leaderOps interface {
 	// Register stores what a node says of itself and renews its lease.
 	Register(context.Context, *cluster.Node) error
 	// Renew has a node that lives forgotten, and registered anew as it is given.
@@ -53,8 +53,8 @@ type keeper interface {
 // Config is what the API is made of.
 type Config struct {
 	ID     cluster.ID // of this server
-	Core   core
-	Keeper keeper
+	Core   backend
+	Keeper leaderOps
 	// Reach is the way to the API of another server or, for /v1/client/ routes, of a node. Its error is told to the caller as it is.
 	Reach   func(cluster.ID) (Carry, error)
 	Logger  *slog.Logger
@@ -72,7 +72,7 @@ type Config struct {
 	Health func() api.Health // for /v1/agent/health
 	// Another is another server that answers, none of those; zero if there is none. It is asked when this one knows no leader. nil: there
 	// are no others.
-	Another func(ctx context.Context, vain []cluster.ID) cluster.ID
+	Another func(ctx context.Context, tried []cluster.ID) cluster.ID
 	// CheckTasks has the drivers of this version judge a job's tasks; nil: nobody does.
 	CheckTasks func(*cluster.Job) TaskFaults
 	Figures    func() []figure.Figure // of the rest of the agent, for /v1/metrics; called at every reading; nil: none
@@ -81,24 +81,24 @@ type Config struct {
 // apiHandler is the HTTP API. What holds for all routes happens in ServeHTTP and answer, once.
 type apiHandler struct {
 	Config
-	granted    rightsCache
-	told       toldEvents
-	conditions newestConditions
-	turns      turns
-	variables  variables
-	homes      homes
-	announced  announced
-	routes     routeTable
-	meters     meters
-	patience   time.Duration // how long a request waits for a leader
-	refusals   quietness     // about nodes
+	tokens          tokenCache
+	events          eventCache
+	conditions      conditionsCache
+	restarts        restartSlots
+	variables       variableStore
+	volumePlacement volumePlacementLock
+	upstreams       upstreamCache
+	routes          routeTable
+	httpMetrics     httpMetrics
+	leaderTimeout   time.Duration // how long a request waits for a leader
+	denialLog       logLimiter    // about nodes
 }
 
 // NewHandler makes the HTTP API of a server. It may be used by several http.Servers at once; see HTTPServer.
 func NewHandler(c Config) http.Handler { return newAPIHandler(c) }
 
 func newAPIHandler(c Config) *apiHandler {
-	h := &apiHandler{Config: c, patience: leaderPatience}
+	h := &apiHandler{Config: c, leaderTimeout: leaderTimeout}
 	h.variables.keys.Safe, _ = c.Core.(vars.Safe)
 	h.routes = newRouteTable(h.endpoints())
 	return h
@@ -106,8 +106,8 @@ func newAPIHandler(c Config) *apiHandler {
 
 // endpoint is how one route is answered: exactly one of the functions is set, according to the route's kind.
 type endpoint struct {
-	read  func(*request, *state.Snapshot) (reading, error)
-	write func(*request) (written, error)
+	read  func(*request, *state.Snapshot) (readResult, error)
+	write func(*request) (writeResult, error)
 	local func(*request) (any, error)
 	node  func(*request) (cluster.ID, error) // whose agent answers
 	raw   func(*request, http.ResponseWriter) error
@@ -121,25 +121,25 @@ const maxHeaderBytes = 64 << 10
 
 // ServeHTTP answers one request.
 func (h *apiHandler) ServeHTTP(rw http.ResponseWriter, hr *http.Request) {
-	w := &reply{ResponseWriter: rw, control: http.NewResponseController(rw)}
-	began := time.Now()
-	w.beginBody(hr)
+	w := &responseWriter{ResponseWriter: rw, control: http.NewResponseController(rw)}
+	start := time.Now()
+	w.setBodyDeadline(hr)
 	route := "unknown"
 	defer func() {
-		if fault := recover(); fault != nil {
-			if fault == http.ErrAbortHandler {
-				panic(fault)
+		if panicValue := recover(); panicValue != nil {
+			if panicValue == http.ErrAbortHandler {
+				panic(panicValue)
 			}
-			h.Logger.Error("request handler panicked: this is a bug", "method", hr.Method, "path", hr.URL.Path, "err", fault, "stack", string(debug.Stack()))
+			h.Logger.Error("request handler panicked: this is a bug", "method", hr.Method, "path", hr.URL.Path, "err", panicValue, "stack", string(debug.Stack()))
 			if w.status != 0 {
 				panic(http.ErrAbortHandler) // half an answer must not look like a whole one
 			}
-			h.fail(w, hr, cluster.Errorf(cluster.CodeInternal, "serve %s: internal error, which is a bug; see the server's log", hr.URL.Path))
+			h.writeError(w, hr, cluster.Errorf(cluster.CodeInternal, "serve %s: internal error, which is a bug; see the server's log", hr.URL.Path))
 		}
-		h.meters.answered(route, w.code(), time.Since(began)-w.waited)
+		h.httpMetrics.observe(route, w.statusCode(), time.Since(start)-w.waited)
 	}()
 	if err := Guard(hr); err != nil {
-		h.fail(w, hr, err)
+		h.writeError(w, hr, err)
 		return
 	}
 	if hr.URL.Path == "/" {
@@ -148,69 +148,69 @@ func (h *apiHandler) ServeHTTP(rw http.ResponseWriter, hr *http.Request) {
 	}
 	found, err := h.routes.find(hr.Method, hr.URL)
 	if err != nil {
-		h.fail(w, hr, err)
+		h.writeError(w, hr, err)
 		return
 	}
 	route = found.route.Path
 	if err := h.serve(w, hr, found); err != nil {
-		h.fail(w, hr, err)
+		h.writeError(w, hr, err)
 	}
 }
 
 // serve does what all routes have in common and then what the one is for.
-func (h *apiHandler) serve(w *reply, hr *http.Request, found match) error {
+func (h *apiHandler) serve(w *responseWriter, hr *http.Request, found routeMatch) error {
 	r, err := h.newRequest(w, hr, found)
 	if err != nil {
 		return err
 	}
-	if err := h.judge(r); err != nil {
+	if err := h.authorizeCaller(r); err != nil {
 		return err
 	}
 	if r.route.Later != "" {
-		return later(r.route.Later, r.route.Instead)
+		return notSupported(r.route.Later, r.route.Instead)
 	}
-	if err := r.nameNode(); err != nil {
+	if err := r.nodeIDFromBody(); err != nil {
 		return err
 	}
 	if e := found.endpoint; e.write != nil || e.read != nil && !r.stale || h.lagsBehind(r) {
-		return h.byLeader(w, r, e)
+		return h.serveViaLeader(w, r, e)
 	}
 	if e := found.endpoint; e.node != nil {
-		return h.onNode(w, r, e)
+		return h.serveViaNode(w, r, e)
 	}
 	return h.serveLocally(w, r, found.endpoint)
 }
 
 // serveLocally answers a stale read or a local route from this server's own state.
-func (h *apiHandler) serveLocally(w *reply, r *request, e endpoint) error {
+func (h *apiHandler) serveLocally(w *responseWriter, r *request, e endpoint) error {
 	if err := h.checkNamespace(r); err != nil {
 		return err
 	}
 	if e.read == nil {
-		if err := h.permitSoon(r); err != nil {
+		if err := h.authorizeStale(r); err != nil {
 			return err
 		}
 	}
 	switch {
 	case e.read != nil:
-		if refusal := h.Core.Leadership().Refusal; refusal != "" {
-			return cluster.Errorf(cluster.CodeUnavailable, "%s", refusal)
+		if denial := h.Core.Leadership().Refusal; denial != "" {
+			return cluster.Errorf(cluster.CodeUnavailable, "%s", denial)
 		}
-		return h.read(w, r, e)
+		return h.serveRead(w, r, e)
 	case e.local != nil:
 		value, err := e.local(r)
 		if err != nil {
 			return err
 		}
-		return w.json(r, value)
+		return w.writeJSON(r, value)
 	case e.raw != nil:
 		return e.raw(r, w)
 	}
 	return cluster.Errorf(cluster.CodeRejected, "serve %s: this agent is not a server", r.URL.Path)
 }
 
-// written is what came of a write: the answer's body (nil prints null, noBody nothing) and the index of the change.
-type written struct {
+// writeResult is what came of a write: the answer's body (nil prints null, noBody nothing) and the index of the change.
+type writeResult struct {
 	value any
 	index uint64
 }
@@ -218,11 +218,11 @@ type written struct {
 // noBody is the value of an answer that has no body: 204.
 type noBody struct{}
 
-func (h *apiHandler) write(w *reply, r *request, e endpoint) error {
+func (h *apiHandler) serveWrite(w *responseWriter, r *request, e endpoint) error {
 	ctx, committed := server.Watched(r.Context())
 	r.Request = r.WithContext(ctx)
-	done, err := h.change(r, e)
-	if !committed.Load() && cluster.CodeOf(err) != cluster.CodeUnavailable && !resigning[r.route] { // the state alone has decided: it may be that of a server which does not know yet that it leads no more
+	done, err := h.authorizeAndWrite(r, e)
+	if !committed.Load() && cluster.CodeOf(err) != cluster.CodeUnavailable && !leadershipRoutes[r.route] { // the state alone has decided: it may be that of a server which does not know yet that it leads no more
 		if err := h.Core.Barrier(r.Context()); err != nil {
 			return err
 		}
@@ -238,28 +238,28 @@ func (h *apiHandler) write(w *reply, r *request, e endpoint) error {
 		w.WriteHeader(http.StatusNoContent)
 		return nil
 	}
-	return w.json(r, done.value)
+	return w.writeJSON(r, done.value)
 }
 
-// resigning are the changes after which this server may lead no more, by what it was asked for.
-var resigning = map[api.Route]bool{api.RaftTransfer: true, api.RaftPeerRemove: true, api.SnapshotRestore: true, api.SnapshotKey: true}
+// leadershipRoutes are the changes after which this server may lead no more, by what it was asked for.
+var leadershipRoutes = map[api.Route]bool{api.RaftTransfer: true, api.RaftPeerRemove: true, api.SnapshotRestore: true, api.SnapshotKey: true}
 
-// change does what the request asks for, if its caller may.
-func (h *apiHandler) change(r *request, e endpoint) (written, error) {
-	if err := h.permit(r, h.Core.Snapshot()); err != nil {
-		return written{}, err
+// authorizeAndWrite does what the request asks for, if its caller may.
+func (h *apiHandler) authorizeAndWrite(r *request, e endpoint) (writeResult, error) {
+	if err := h.authorize(r, h.Core.Snapshot()); err != nil {
+		return writeResult{}, err
 	}
-	return h.noted(r, e.write)
+	return h.withAudit(r, e.write)
 }
 
-// answered is what came of the request when it came before, if it did. What a change is checked against may be otherwise since
+// cachedResult is what came of the request when it came before, if it did. What a change is checked against may be otherwise since
 // then, by that very change: whoever repeats it for a lost answer is told what came of it, not that it is too late.
-func (h *apiHandler) answered(r *request) (state.Result, bool) {
+func (h *apiHandler) cachedResult(r *request) (state.Result, bool) {
 	return h.Core.Snapshot().Answered(r.requestID(), time.Now().UnixNano())
 }
 
-// match is a route that fits a request, and the value of its {name}.
-type match struct {
+// routeMatch is a route that fits a request, and the value of its {name}.
+type routeMatch struct {
 	route    api.Route
 	endpoint endpoint
 	arg      string
@@ -267,14 +267,14 @@ type match struct {
 
 // routeTable finds routes. Those without a {name} are looked up, the others tried from the most to the least specific.
 type routeTable struct {
-	exact    map[string][]match
-	patterns []match
+	exact    map[string][]routeMatch
+	patterns []routeMatch
 }
 
 func newRouteTable(endpoints map[api.Route]endpoint) routeTable {
-	t := routeTable{exact: map[string][]match{}}
+	t := routeTable{exact: map[string][]routeMatch{}}
 	for _, route := range api.Routes() {
-		m := match{route: route, endpoint: endpoints[route]}
+		m := routeMatch{route: route, endpoint: endpoints[route]}
 		if strings.Contains(route.Path, "{") {
 			t.patterns = append(t.patterns, m)
 		} else {
@@ -287,16 +287,16 @@ func newRouteTable(endpoints map[api.Route]endpoint) routeTable {
 
 // find is the route of a request. The most specific path that fits decides, first of those that fit as it was sent, then of those that do
 // with its escapes resolved; then the method must be one of its own.
-func (t *routeTable) find(method string, target *url.URL) (match, error) {
+func (t *routeTable) find(method string, target *url.URL) (routeMatch, error) {
 	candidates, arg := t.exact[target.Path], ""
 	if len(candidates) == 0 {
-		candidates, arg = t.fitting(target.EscapedPath(), api.Route.MatchSent)
+		candidates, arg = t.matchPatterns(target.EscapedPath(), api.Route.MatchSent)
 	}
 	if len(candidates) == 0 {
-		candidates, arg = t.fitting(target.Path, api.Route.Match)
+		candidates, arg = t.matchPatterns(target.Path, api.Route.Match)
 	}
 	if len(candidates) == 0 {
-		return match{}, &statusError{http.StatusNotFound, nil}
+		return routeMatch{}, &statusError{http.StatusNotFound, nil}
 	}
 	for _, m := range candidates {
 		if m.route.Accepts(method) {
@@ -304,11 +304,11 @@ func (t *routeTable) find(method string, target *url.URL) (match, error) {
 			return m, nil
 		}
 	}
-	return match{}, cluster.Errorf(cluster.CodeMethod, "Invalid method")
+	return routeMatch{}, cluster.Errorf(cluster.CodeMethod, "Invalid method")
 }
 
-// fitting are the routes of the most specific path that fits, and the value of its {name}.
-func (t *routeTable) fitting(path string, fits func(api.Route, string) (string, bool)) (found []match, arg string) {
+// matchPatterns are the routes of the most specific path that fits, and the value of its {name}.
+func (t *routeTable) matchPatterns(path string, fits func(api.Route, string) (string, bool)) (found []routeMatch, arg string) {
 	for i := range t.patterns {
 		if len(found) > 0 && t.patterns[i].route.Path != found[0].route.Path {
 			break
@@ -324,7 +324,7 @@ func (t *routeTable) fitting(path string, fits func(api.Route, string) (string, 
 // with ctx, so that blocking reads do not hold up the shutdown.
 func HTTPServer(ctx context.Context, handler http.Handler, logger *slog.Logger) *http.Server {
 	return &http.Server{
-		Handler:           lingering(handler),
+		Handler:           drainOnError(handler),
 		ReadHeaderTimeout: 10 * time.Second,
 		IdleTimeout:       2 * time.Minute,
 		MaxHeaderBytes:    maxHeaderBytes,

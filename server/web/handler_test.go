@@ -26,17 +26,17 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-func TestEveryRouteIsAnswered(t *testing.T) {
-	able := struct {
-		*world
-		truster // whose routes are not called here
-	}{world: newWorld(t)}
-	endpoints := newAPIHandler(Config{Core: able, Logger: slog.New(slog.DiscardHandler)}).endpoints()
+func TestEveryRouteHasHandler(t *testing.T) {
+	ok := struct {
+		*testAPI
+		membership // whose routes are not called here
+	}{testAPI: newTestAPI(t)}
+	endpoints := newAPIHandler(Config{Core: ok, Logger: slog.New(slog.DiscardHandler)}).endpoints()
 	for _, route := range api.Routes() {
 		e := endpoints[route]
 		set := 0
-		for _, there := range []bool{e.read != nil, e.write != nil, e.local != nil, e.node != nil, e.raw != nil} {
-			if there {
+		for _, available := range []bool{e.read != nil, e.write != nil, e.local != nil, e.node != nil, e.raw != nil} {
+			if available {
 				set++
 			}
 		}
@@ -57,8 +57,8 @@ func TestEveryRouteIsAnswered(t *testing.T) {
 	}
 }
 
-func TestErrorsHaveTheStatusAndTextThatClientsKnow(t *testing.T) {
-	w := newWorld(t)
+func TestErrorsMatchNomadStatusAndText(t *testing.T) {
+	w := newTestAPI(t)
 	w.populate("web")
 	unknown := "/" + otherID.String()
 	for _, c := range []struct {
@@ -131,7 +131,7 @@ func TestErrorsHaveTheStatusAndTextThatClientsKnow(t *testing.T) {
 		{"PUT", "/v1/internal/node" + unknown + "/report", "", 403, "Permission denied: only node " + otherID.String() + " itself may do this"},
 		{"PUT", "/v1/node/" + nodeID.String() + "/eligibility", `{"Eligibility": "x"}`, 400, `read eligibility "x": expected "eligible" or "ineligible"`},
 	} {
-		got := w.ask(c.method, c.path, c.body)
+		got := w.do(c.method, c.path, c.body)
 		exact := !strings.HasSuffix(c.text, ": ")
 		if got.status != c.status || !strings.HasPrefix(got.body, c.text) || exact && got.body != c.text {
 			t.Errorf("%s %.80s: %d %q, want %d %q", c.method, c.path, got.status, got.body, c.status, c.text)
@@ -142,26 +142,26 @@ func TestErrorsHaveTheStatusAndTextThatClientsKnow(t *testing.T) {
 	}
 }
 
-func TestJobsThatAreTooLargeAreRefusedInWords(t *testing.T) {
-	w := newWorld(t)
+func TestOversizedJobsAreRejected(t *testing.T) {
+	w := newTestAPI(t)
 	big := `{"ID": "big", "Meta": {"x": "` + strings.Repeat("x", 1<<20) + `"}}`
-	got := w.ask("PUT", "/v1/jobs", `{"Job": `+big+`}`)
+	got := w.do("PUT", "/v1/jobs", `{"Job": `+big+`}`)
 	if got.status != 413 || !strings.HasPrefix(got.body, "read job: 1.0 MB exceeds the limit of 1 MB") {
 		t.Errorf("job over 1 MB: %d %q", got.status, got.body)
 	}
-	got = w.ask("PUT", "/v1/jobs", strings.Repeat("x", maxRegistration+1))
+	got = w.do("PUT", "/v1/jobs", strings.Repeat("x", maxRegistration+1))
 	if got.status != 413 || got.body != "read job: 4.0 MB exceeds the limit of 4 MB" {
 		t.Errorf("body over 4 MB: %d %q", got.status, got.body)
 	}
-	got = w.ask("PUT", "/v1/namespace", strings.Repeat("x", 1<<20+1), func(r *http.Request) { r.ContentLength = -1 })
+	got = w.do("PUT", "/v1/namespace", strings.Repeat("x", 1<<20+1), func(r *http.Request) { r.ContentLength = -1 })
 	if got.status != 413 || got.body != "read namespace: it exceeds the limit of 1 MB" {
 		t.Errorf("body of unknown length: %d %q", got.status, got.body)
 	}
 }
 
-func TestInvalidJobsAreRefusedWithEveryReason(t *testing.T) {
-	w := newWorld(t)
-	got := w.ask("PUT", "/v1/jobs", `{"Job": {"ID": "a b", "Priority": 1000}}`)
+func TestInvalidJobErrorListsAllProblems(t *testing.T) {
+	w := newTestAPI(t)
+	got := w.do("PUT", "/v1/jobs", `{"Job": {"ID": "a b", "Priority": 1000}}`)
 	if got.status != 500 || !strings.Contains(got.body, "Job ID contains a space") || !strings.Contains(got.body, "Job priority must be between [1, 100]") {
 		t.Errorf("%d %q", got.status, got.body)
 	}
@@ -170,8 +170,8 @@ func TestInvalidJobsAreRefusedWithEveryReason(t *testing.T) {
 	}
 }
 
-func TestPagesOfOtherSitesAreRefused(t *testing.T) {
-	w := newWorld(t)
+func TestCrossOriginRequestsAreRejected(t *testing.T) {
+	w := newTestAPI(t)
 	host := strings.TrimPrefix(w.url, "http://")
 	port := host[strings.LastIndex(host, ":"):]
 	for _, c := range []struct {
@@ -191,7 +191,7 @@ func TestPagesOfOtherSitesAreRefused(t *testing.T) {
 		{host, "http://127.0.0.1:1", 403},
 		{"localhost" + port, "http://" + host, 403},
 	} {
-		got := w.ask("GET", "/v1/jobs", "", func(r *http.Request) {
+		got := w.do("GET", "/v1/jobs", "", func(r *http.Request) {
 			r.Host = c.host
 			if c.host == "" {
 				r.Host = " "
@@ -206,11 +206,11 @@ func TestPagesOfOtherSitesAreRefused(t *testing.T) {
 	}
 }
 
-func TestAnswersAreCompressedAndIndentedOnRequest(t *testing.T) {
-	w := newWorld(t)
+func TestGzipAndPrettyResponses(t *testing.T) {
+	w := newTestAPI(t)
 	w.populate("web", "api", "db")
-	plain := w.ask("GET", "/v1/allocations", "")
-	zipped := w.ask("GET", "/v1/allocations", "", func(r *http.Request) { r.Header.Set("Accept-Encoding", "deflate, gzip;q=0.5") })
+	plain := w.do("GET", "/v1/allocations", "")
+	zipped := w.do("GET", "/v1/allocations", "", func(r *http.Request) { r.Header.Set("Accept-Encoding", "deflate, gzip;q=0.5") })
 	if zipped.header.Get("Content-Encoding") != "gzip" {
 		t.Fatal("not compressed")
 	}
@@ -222,39 +222,39 @@ func TestAnswersAreCompressedAndIndentedOnRequest(t *testing.T) {
 	if err != nil || string(text) != plain.body {
 		t.Errorf("compressed answer differs: %v", err)
 	}
-	if refused := w.ask("GET", "/v1/allocations", "", func(r *http.Request) { r.Header.Set("Accept-Encoding", "gzip;q=0") }); refused.body != plain.body {
+	if refused := w.do("GET", "/v1/allocations", "", func(r *http.Request) { r.Header.Set("Accept-Encoding", "gzip;q=0") }); refused.body != plain.body {
 		t.Error("compressed although refused")
 	}
 	var indented bytes.Buffer
 	if err := json.Indent(&indented, []byte(plain.body), "", "    "); err != nil {
 		t.Fatal(err)
 	}
-	if pretty := w.ask("GET", "/v1/allocations?pretty", ""); pretty.body != indented.String()+"\n" {
+	if pretty := w.do("GET", "/v1/allocations?pretty", ""); pretty.body != indented.String()+"\n" {
 		t.Error("?pretty does not indent by four")
 	}
-	if pretty := w.ask("GET", "/v1/allocations?pretty=0", ""); pretty.body != plain.body {
+	if pretty := w.do("GET", "/v1/allocations?pretty=0", ""); pretty.body != plain.body {
 		t.Error("?pretty=0 indents")
 	}
 }
 
-func TestReadsSayWhatTheyAreMadeFrom(t *testing.T) {
-	w := newWorld(t)
+func TestReadsSetQueryMetaHeaders(t *testing.T) {
+	w := newTestAPI(t)
 	w.populate("web")
-	got := w.ask("GET", "/v1/job/web", "")
+	got := w.do("GET", "/v1/job/web", "")
 	if got.header.Get(api.HeaderIndex) != formatIndex(w.Snapshot().KeyIndex(state.JobKey("default", "web"))) ||
 		got.header.Get(api.HeaderKnownLeader) != "true" || got.header.Get(api.HeaderLastContact) != "0" || got.header.Get("Content-Type") != "application/json" {
 		t.Errorf("headers are %v", got.header)
 	}
-	if got := w.ask("GET", "/v1/status/leader", ""); got.header.Get(api.HeaderIndex) != "" || got.body != `"127.0.0.1:4647"` {
+	if got := w.do("GET", "/v1/status/leader", ""); got.header.Get(api.HeaderIndex) != "" || got.body != `"127.0.0.1:4647"` {
 		t.Errorf("leader is %s with headers %v", got.body, got.header)
 	}
-	if got := newWorld(t).ask("GET", "/v1/evaluations", ""); got.header.Get(api.HeaderIndex) != "1" || got.body != "[]" {
+	if got := newTestAPI(t).do("GET", "/v1/evaluations", ""); got.header.Get(api.HeaderIndex) != "1" || got.body != "[]" {
 		t.Errorf("an empty list is %s with index %s", got.body, got.header.Get(api.HeaderIndex))
 	}
 }
 
-func TestReadsBlockUntilTheirObjectChanges(t *testing.T) {
-	w := newWorld(t)
+func TestBlockingQueryWakesOnChange(t *testing.T) {
+	w := newTestAPI(t)
 	w.populate("web", "other")
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
@@ -272,7 +272,7 @@ func TestReadsBlockUntilTheirObjectChanges(t *testing.T) {
 		job, meta, err := w.client.Job(ctx, "web", api.Query{Index: meta.Index, Wait: time.Minute})
 		done <- result{job, meta, err}
 	}()
-	w.blocked(1)
+	w.awaitBlockedReads(1)
 	w.register("other") // another job's change wakes nobody
 	if _, err := w.client.DeregisterJob(ctx, "web", false, api.Query{}); err != nil {
 		t.Fatal(err)
@@ -283,14 +283,14 @@ func TestReadsBlockUntilTheirObjectChanges(t *testing.T) {
 	}
 }
 
-// blocked waits until n reads wait for a change.
-func (w *world) blocked(n float64) {
-	w.t.Helper()
+// awaitBlockedReads waits until n reads wait for a change.
+func (a *testAPI) awaitBlockedReads(n float64) {
+	a.t.Helper()
 	deadline := time.Now().Add(30 * time.Second)
 	for time.Now().Before(deadline) {
-		metrics, err := w.client.Metrics(context.Background())
+		metrics, err := a.client.Metrics(context.Background())
 		if err != nil {
-			w.t.Fatal(err)
+			a.t.Fatal(err)
 		}
 		for _, gauge := range metrics.Gauges {
 			if gauge.Name == "cluster_http_blocked_reads" && gauge.Value == n {
@@ -298,11 +298,11 @@ func (w *world) blocked(n float64) {
 			}
 		}
 	}
-	w.t.Fatalf("never saw %v blocked reads", n)
+	a.t.Fatalf("never saw %v blocked reads", n)
 }
 
-func TestWhatIsNotThereCanBeWaitedFor(t *testing.T) {
-	w := newWorld(t)
+func TestBlockingQueryOnMissingObject(t *testing.T) {
+	w := newTestAPI(t)
 	w.populate("web")
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
@@ -311,15 +311,15 @@ func TestWhatIsNotThereCanBeWaitedFor(t *testing.T) {
 		job, _, _ := w.client.Job(ctx, "late", api.Query{Index: 1, Wait: time.Minute})
 		done <- job
 	}()
-	w.blocked(1)
+	w.awaitBlockedReads(1)
 	w.register("late")
 	if job := <-done; job == nil || job.ID != "late" {
 		t.Errorf("woken with %v", job)
 	}
 }
 
-func TestReadsGiveUpWaitingAfterTheirTime(t *testing.T) {
-	w := newWorld(t)
+func TestBlockingQueryTimesOut(t *testing.T) {
+	w := newTestAPI(t)
 	w.populate("web")
 	_, meta, err := w.client.Jobs(context.Background(), api.Query{})
 	if err != nil {
@@ -334,8 +334,8 @@ func TestReadsGiveUpWaitingAfterTheirTime(t *testing.T) {
 	}
 }
 
-func TestBlockedReadsEndWithTheServer(t *testing.T) {
-	w := newWorld(t)
+func TestBlockingQueryEndsOnShutdown(t *testing.T) {
+	w := newTestAPI(t)
 	w.populate("web")
 	ctx, stop := context.WithCancel(context.Background())
 	server := httptest.NewUnstartedServer(nil)
@@ -350,7 +350,7 @@ func TestBlockedReadsEndWithTheServer(t *testing.T) {
 		_, _, err := client.Jobs(context.Background(), api.Query{Index: 1 << 60})
 		done <- err
 	}()
-	w.blocked(1)
+	w.awaitBlockedReads(1)
 	stop()
 	if err := <-done; cluster.CodeOf(err) != cluster.CodeUnavailable {
 		t.Errorf("ended with %v", err)
@@ -358,12 +358,12 @@ func TestBlockedReadsEndWithTheServer(t *testing.T) {
 	server.Close()
 }
 
-func TestListsComeInPages(t *testing.T) {
-	w := newWorld(t)
+func TestListPagination(t *testing.T) {
+	w := newTestAPI(t)
 	w.populate("a", "b", "c", "d", "e")
 	for _, path := range []string{"/v1/jobs", "/v1/allocations", "/v1/evaluations", "/v1/deployments", "/v1/allocations?reverse=true", "/v1/service/web"} {
-		var whole, paged []map[string]any
-		if _, err := w.client.Get(context.Background(), path, api.Query{}, &whole); err != nil {
+		var full, paged []map[string]any
+		if _, err := w.client.Get(context.Background(), path, api.Query{}, &full); err != nil {
 			t.Fatal(err)
 		}
 		next, pages := "", 0
@@ -377,7 +377,7 @@ func TestListsComeInPages(t *testing.T) {
 			if next != "" {
 				query += "&next_token=" + next
 			}
-			got := w.ask("GET", path+query, "")
+			got := w.do("GET", path+query, "")
 			if err := json.Unmarshal([]byte(got.body), &page); err != nil {
 				t.Fatal(err)
 			}
@@ -387,16 +387,16 @@ func TestListsComeInPages(t *testing.T) {
 			t.Errorf("%s: %d pages with %d objects", path, pages, len(paged))
 			continue
 		}
-		for i := range whole {
-			if paged[i]["ID"] != whole[i]["ID"] {
-				t.Errorf("%s: object %d is %v in pages and %v in the whole", path, i, paged[i]["ID"], whole[i]["ID"])
+		for i := range full {
+			if paged[i]["ID"] != full[i]["ID"] {
+				t.Errorf("%s: object %d is %v in pages and %v in the whole", path, i, paged[i]["ID"], full[i]["ID"])
 			}
 		}
 	}
 }
 
-func TestFiltersLookAtTheStoredObject(t *testing.T) {
-	w := newWorld(t)
+func TestFiltersUseStoredObject(t *testing.T) {
+	w := newTestAPI(t)
 	allocs := w.populate("a", "b", "c")
 	for _, c := range []struct {
 		path, filter string
@@ -429,9 +429,9 @@ func TestFiltersLookAtTheStoredObject(t *testing.T) {
 	}
 }
 
-func TestFollowersPassOnWhatOnlyTheLeaderKnows(t *testing.T) {
-	leader, follower := newWorld(t), newWorld(t)
-	follower.handler.(*apiHandler).patience = 10 * time.Millisecond
+func TestFollowerForwardsToLeader(t *testing.T) {
+	leader, follower := newTestAPI(t), newTestAPI(t)
+	follower.handler.(*apiHandler).leaderTimeout = 10 * time.Millisecond
 	leader.populate("web")
 	var forwarded http.Header
 	follower.node = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -440,59 +440,59 @@ func TestFollowersPassOnWhatOnlyTheLeaderKnows(t *testing.T) {
 	})
 	follower.leader.Store(&server.Leadership{ID: otherID, Address: "127.0.0.1:1"})
 	claim := func(r *http.Request) { r.Header.Set(headerForwarded, "1") } // which counts from servers alone
-	if got := follower.ask("GET", "/v1/job/web", "", claim); got.status != 200 || forwarded.Get(headerForwarded) == "" {
+	if got := follower.do("GET", "/v1/job/web", "", claim); got.status != 200 || forwarded.Get(headerForwarded) == "" {
 		t.Errorf("a consistent read was not forwarded: %d %q", got.status, got.body)
 	}
 	if _, _, err := follower.client.Job(context.Background(), "web", api.Query{Stale: true}); cluster.CodeOf(err) != cluster.CodeNotFound {
 		t.Errorf("a stale read is answered with %v", err)
 	}
 	again, got := httptest.NewRequest("GET", "/v1/jobs", nil), httptest.NewRecorder()
-	again.TLS = newPassports(t).of(nodeID, pki.RoleServer)
+	again.TLS = newTestCA(t).connState(nodeID, pki.RoleServer)
 	claim(again)
 	if follower.handler.ServeHTTP(got, again); got.Code != 500 || got.Body.String() != "No cluster leader" {
 		t.Errorf("a forwarded request was forwarded again: %d %q", got.Code, got.Body)
 	}
 	follower.leader.Store(&server.Leadership{})
 	for _, method := range []string{"GET", "PUT"} {
-		if got := follower.ask(method, "/v1/jobs", `{}`); got.status != 500 || got.body != "No cluster leader" || got.header.Get(cluster.HeaderError) != "unavailable" {
+		if got := follower.do(method, "/v1/jobs", `{}`); got.status != 500 || got.body != "No cluster leader" || got.header.Get(cluster.HeaderError) != "unavailable" {
 			t.Errorf("without a leader %s is answered with %d %q", method, got.status, got.body)
 		}
 	}
 }
 
-// TestServersThatAreBehindAskTheLeaderForNodes lets a server that has only just begun be asked for what runs on a node.
-func TestServersThatAreBehindAskTheLeaderForNodes(t *testing.T) {
-	leader, follower := newWorld(t), newWorld(t)
-	follower.handler.(*apiHandler).patience = 10 * time.Millisecond
+// TestLaggingServerForwardsNodeRequestsToLeader lets a server that has only just begun be asked for what runs on a node.
+func TestLaggingServerForwardsNodeRequestsToLeader(t *testing.T) {
+	leader, follower := newTestAPI(t), newTestAPI(t)
+	follower.handler.(*apiHandler).leaderTimeout = 10 * time.Millisecond
 	alloc := leader.populate("web")[0]
 	leader.node = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "lines") })
 	follower.node = leader.handler
 	follower.leader.Store(&server.Leadership{ID: otherID, Address: "127.0.0.1:1"})
 	logs := "/v1/client/fs/logs/" + alloc.ID.String()
-	if got := follower.ask("GET", logs, ""); got.status != 200 || got.body != "lines" {
+	if got := follower.do("GET", logs, ""); got.status != 200 || got.body != "lines" {
 		t.Errorf("asked for logs, it answers %d %q", got.status, got.body)
 	}
-	if got := follower.ask("GET", "/v1/client/fs/logs/"+otherID.String(), ""); got.status != 404 || !strings.HasPrefix(got.body, "Unknown allocation") {
+	if got := follower.do("GET", "/v1/client/fs/logs/"+otherID.String(), ""); got.status != 404 || !strings.HasPrefix(got.body, "Unknown allocation") {
 		t.Errorf("asked for logs that nobody knows, it answers %d %q", got.status, got.body)
 	}
 	follower.leader.Store(&server.Leadership{})
-	if got := follower.ask("GET", logs, ""); got.status != 500 || got.body != "No cluster leader" {
+	if got := follower.do("GET", logs, ""); got.status != 500 || got.body != "No cluster leader" {
 		t.Errorf("without a leader it answers %d %q", got.status, got.body)
 	}
 }
 
-// TestANodeAnswersForWhatItRunsBeforeItsServerKnowsOfThat has the node of an allocation be a server that is behind: the leader has sent
+// TestNodeServesAllocUnknownToLocalServer has the node of an allocation be a server that is behind: the leader has sent
 // the allocation to its agent, and what was committed is not in its state yet.
-func TestANodeAnswersForWhatItRunsBeforeItsServerKnowsOfThat(t *testing.T) {
-	leader, behind := newWorld(t), newSilentWorld(t)
+func TestNodeServesAllocUnknownToLocalServer(t *testing.T) {
+	leader, behind := newTestAPI(t), newUnlistenedAPI(t)
 	alloc := leader.populate("web")[0]
 	behind.leader.Store(&server.Leadership{ID: otherID, Address: "127.0.0.1:1"})
-	behind.handler.(*apiHandler).patience = 10 * time.Millisecond
+	behind.handler.(*apiHandler).leaderTimeout = 10 * time.Millisecond
 	behind.node = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, r.Method+" "+r.URL.Path) })
-	passports := newPassports(t)
+	ca := newTestCA(t)
 	leader.node = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r = r.Clone(r.Context())
-		r.TLS = passports.of(otherID, pki.RoleServer)
+		r.TLS = ca.connState(otherID, pki.RoleServer)
 		behind.handler.ServeHTTP(w, r)
 	})
 	for _, c := range []struct{ method, path, want string }{
@@ -501,16 +501,16 @@ func TestANodeAnswersForWhatItRunsBeforeItsServerKnowsOfThat(t *testing.T) {
 		{"GET", "/v1/allocation/" + alloc.ID.String() + "/checks", "/v1/client/allocation/" + alloc.ID.String() + "/checks"},
 		{"GET", "/v1/client/stats", ""},
 	} {
-		if got := leader.ask(c.method, c.path, ""); got.status != 200 || got.body != c.method+" "+cmp.Or(c.want, c.path) {
+		if got := leader.do(c.method, c.path, ""); got.status != 200 || got.body != c.method+" "+cmp.Or(c.want, c.path) {
 			t.Errorf("%s %s: %d %q", c.method, c.path, got.status, got.body)
 		}
 	}
 	behind.leader.Store(&server.Leadership{})
 	forged := httptest.NewRequest("GET", "/v1/client/fs/logs/"+alloc.ID.String(), nil)
 	forged.Header.Set(headerNode, nodeID.String())
-	for name, state := range map[string]*tls.ConnectionState{"a person": nil, "a client's agent": passports.of(cluster.ID{7}, pki.RoleClient)} {
+	for name, state := range map[string]*tls.ConnectionState{"a person": nil, "a client's agent": ca.connState(cluster.ID{7}, pki.RoleClient)} {
 		forged.TLS = state
-		forged.Header.Set(headerPerson, "1")
+		forged.Header.Set(headerUser, "1")
 		got := httptest.NewRecorder()
 		if behind.handler.ServeHTTP(got, forged); got.Code == 200 {
 			t.Errorf("%s says which node answers: %q", name, got.Body)
@@ -518,16 +518,16 @@ func TestANodeAnswersForWhatItRunsBeforeItsServerKnowsOfThat(t *testing.T) {
 	}
 }
 
-// TestWaitingReadsFollowTheLeader shows that a read which waits at a leader goes on with the next one, although the first says
+// TestBlockingQueryFollowsLeaderChange shows that a read which waits at a leader goes on with the next one, although the first says
 // nothing any more.
-func TestWaitingReadsFollowTheLeader(t *testing.T) {
+func TestBlockingQueryFollowsLeaderChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		follower := newSilentWorld(t)
+		follower := newUnlistenedAPI(t)
 		old, next := cluster.ID{1}, cluster.ID{2}
-		asked := make(chan cluster.ID, 10)
-		follower.carry = func(w http.ResponseWriter, r *http.Request) error {
+		requested := make(chan cluster.ID, 10)
+		follower.forward = func(w http.ResponseWriter, r *http.Request) error {
 			id := follower.leader.Load().ID
-			asked <- id
+			requested <- id
 			if id == old {
 				<-r.Context().Done() // it was cut off
 				return cluster.Errorf(cluster.CodeUnavailable, "ask node %s: %w", id, r.Context().Err())
@@ -538,18 +538,18 @@ func TestWaitingReadsFollowTheLeader(t *testing.T) {
 		follower.leader.Store(&server.Leadership{ID: old})
 		time.AfterFunc(10*time.Minute, func() { follower.leader.Store(&server.Leadership{}) })
 		time.AfterFunc(10*time.Minute+2*time.Second, func() { follower.leader.Store(&server.Leadership{ID: next}) })
-		began, got := time.Now(), httptest.NewRecorder()
+		start, got := time.Now(), httptest.NewRecorder()
 		follower.handler.ServeHTTP(got, httptest.NewRequest("GET", "/v1/jobs?index=5&wait=10m", nil))
-		if took := time.Since(began); got.Body.String() != "answer" || <-asked != old || <-asked != next || took > 10*time.Minute+3*time.Second {
+		if took := time.Since(start); got.Body.String() != "answer" || <-requested != old || <-requested != next || took > 10*time.Minute+3*time.Second {
 			t.Errorf("%d %q after %v", got.Code, got.Body, took)
 		}
 	})
 }
 
-func TestReadsThatWaitAtALeaderLeaveItWithItsTerm(t *testing.T) {
+func TestBlockingQueryIsForwardedAfterLostLeadership(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newSilentWorld(t)
-		w.carry = func(w http.ResponseWriter, r *http.Request) error {
+		w := newUnlistenedAPI(t)
+		w.forward = func(w http.ResponseWriter, r *http.Request) error {
 			_, err := io.WriteString(w, "answer")
 			return err
 		}
@@ -559,49 +559,49 @@ func TestReadsThatWaitAtALeaderLeaveItWithItsTerm(t *testing.T) {
 			w.leader.Store(&server.Leadership{ID: otherID})
 			end()
 		})
-		began, got := time.Now(), httptest.NewRecorder()
+		start, got := time.Now(), httptest.NewRecorder()
 		w.handler.ServeHTTP(got, httptest.NewRequest("GET", "/v1/jobs?index=5&wait=10m", nil))
-		if took := time.Since(began); got.Body.String() != "answer" || took > time.Minute+time.Second {
+		if took := time.Since(start); got.Body.String() != "answer" || took > time.Minute+time.Second {
 			t.Errorf("%d %q after %v", got.Code, got.Body, took)
 		}
 	})
 }
 
-func TestRequestsWaitForALeader(t *testing.T) {
-	passports := newPassports(t)
+func TestRequestsWaitForLeader(t *testing.T) {
+	ca := newTestCA(t)
 	for _, c := range []struct {
 		after     time.Duration // until this server leads; 0: never
 		forwarded bool
 		status    int
 	}{{time.Second, false, 200}, {time.Second, true, 200}, {0, false, 500}, {0, true, 500}} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newSilentWorld(t)
+			w := newUnlistenedAPI(t)
 			elected := *w.leader.Load()
 			w.leader.Store(&server.Leadership{})
 			if c.after > 0 {
 				time.AfterFunc(c.after, func() { w.leader.Store(&elected) })
 			}
-			began, got := time.Now(), httptest.NewRecorder()
+			start, got := time.Now(), httptest.NewRecorder()
 			request := httptest.NewRequest("GET", "/v1/jobs", nil)
-			request.TLS = passports.of(otherID, pki.RoleServer)
+			request.TLS = ca.connState(otherID, pki.RoleServer)
 			request.Header.Set(headerForwarded, "1")
 			if !c.forwarded {
 				request.TLS = nil
 			}
 			w.handler.ServeHTTP(got, request)
-			waited := time.Since(began)
-			if got.Code != c.status || waited < c.after || waited > c.after+leaderPatience {
+			waited := time.Since(start)
+			if got.Code != c.status || waited < c.after || waited > c.after+leaderTimeout {
 				t.Errorf("leader after %v, forwarded %v: %d %q after %v", c.after, c.forwarded, got.Code, got.Body, waited)
 			}
 		})
 	}
 }
 
-// TestOrdersToNodesAreRepeatedUnderOneName shows that what a node may have done already is asked of it again as the same request,
+// TestNodeActionsAreRetriedWithSameID shows that what a node may have done already is asked of it again as the same request,
 // by which the node knows it, and that it is said in the end if nobody knows whether it was done.
-func TestOrdersToNodesAreRepeatedUnderOneName(t *testing.T) {
-	w := newWorld(t)
-	w.handler.(*apiHandler).patience = 10 * time.Millisecond
+func TestNodeActionsAreRetriedWithSameID(t *testing.T) {
+	w := newTestAPI(t)
+	w.handler.(*apiHandler).leaderTimeout = 10 * time.Millisecond
 	alloc := w.populate("web")[0]
 	synctest.Test(t, func(t *testing.T) { // in real time, the first attempt alone could exceed the timeout
 		lost := cluster.Errorf(cluster.CodeUnavailable, "ask node %s: connection reset", nodeID)
@@ -623,7 +623,7 @@ func TestOrdersToNodesAreRepeatedUnderOneName(t *testing.T) {
 			{"GET", logs, lost, nil, http.StatusInternalServerError, cluster.CodeUnavailable, false},
 		} {
 			var names, bodies []string
-			w.carry = func(w http.ResponseWriter, r *http.Request) error {
+			w.forward = func(w http.ResponseWriter, r *http.Request) error {
 				body, _ := io.ReadAll(r.Body)
 				names, bodies = append(names, r.Header.Get(api.HeaderRequestID)), append(bodies, string(body))
 				if len(names) == 1 {
@@ -631,7 +631,7 @@ func TestOrdersToNodesAreRepeatedUnderOneName(t *testing.T) {
 				}
 				return c.then
 			}
-			got := w.call(c.method, c.path, `{"AllTasks":true}`)
+			got := w.serve(c.method, c.path, `{"AllTasks":true}`)
 			if got.Code != c.status || got.Header().Get(cluster.HeaderError) != string(c.code) || c.repeated != (len(names) > 1) {
 				t.Errorf("%s %s, %v, then %v: %d %q %q, asked %d times", c.method, c.path, c.first, c.then, got.Code, got.Header().Get(cluster.HeaderError), got.Body, len(names))
 			}
@@ -642,10 +642,10 @@ func TestOrdersToNodesAreRepeatedUnderOneName(t *testing.T) {
 	})
 }
 
-func TestNodesAnswerThroughTheServer(t *testing.T) {
-	w := newWorld(t)
+func TestNodeResponsesAreStreamed(t *testing.T) {
+	w := newTestAPI(t)
 	alloc := w.populate("web")[0]
-	if got := w.ask("GET", "/v1/client/fs/logs/"+alloc.ID.String(), ""); got.status != 404 || !strings.HasPrefix(got.body, "No path to node "+nodeID.String()) {
+	if got := w.do("GET", "/v1/client/fs/logs/"+alloc.ID.String(), ""); got.status != 404 || !strings.HasPrefix(got.body, "No path to node "+nodeID.String()) {
 		t.Errorf("without a path: %d %q", got.status, got.body)
 	}
 	sent := make(chan struct{})
@@ -670,22 +670,22 @@ func TestNodesAnswerThroughTheServer(t *testing.T) {
 		t.Errorf("%+v, %v", second, err)
 	}
 	w.node = http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) { io.WriteString(rw, r.URL.Path) })
-	if got := w.ask("GET", "/v1/allocation/"+alloc.ID.String()+"/checks", ""); got.body != "/v1/client/allocation/"+alloc.ID.String()+"/checks" {
+	if got := w.do("GET", "/v1/allocation/"+alloc.ID.String()+"/checks", ""); got.body != "/v1/client/allocation/"+alloc.ID.String()+"/checks" {
 		t.Errorf("checks are asked for at %q", got.body)
 	}
-	if got := w.ask("GET", "/v1/client/stats", ""); got.body != "/v1/client/stats" {
+	if got := w.do("GET", "/v1/client/stats", ""); got.body != "/v1/client/stats" {
 		t.Errorf("stats of the only node: %d %q", got.status, got.body)
 	}
 	w.node = http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) { io.Copy(rw, r.Body) })
 	for id, want := range map[string]string{nodeID.String(): nodeID.String(), otherID.String(): "Unknown node", "x": "Unknown node"} {
-		if got := w.ask("POST", "/v1/client/metadata", `{"NodeID":"`+id+`","Meta":{"a":"b"}}`); !strings.Contains(got.body, want) {
+		if got := w.do("POST", "/v1/client/metadata", `{"NodeID":"`+id+`","Meta":{"a":"b"}}`); !strings.Contains(got.body, want) {
 			t.Errorf("meta of the node that the body names: %d %q, want %s", got.status, got.body, want)
 		}
 	}
 }
 
-func TestOurOwnFaultsAreAnsweredAndLogged(t *testing.T) {
-	w := newWorld(t)
+func TestPanicIsLoggedAndReturns500(t *testing.T) {
+	w := newTestAPI(t)
 	var log bytes.Buffer
 	h := newAPIHandler(Config{Core: w, Logger: slog.New(slog.NewTextHandler(&log, nil)), Self: func() api.Agent { panic("oh") }})
 	recorder := httptest.NewRecorder()
@@ -695,8 +695,8 @@ func TestOurOwnFaultsAreAnsweredAndLogged(t *testing.T) {
 	}
 }
 
-func TestHalfAnAnswerDoesNotLookLikeAWholeOne(t *testing.T) {
-	w := newWorld(t)
+func TestPanicAbortsPartialResponse(t *testing.T) {
+	w := newTestAPI(t)
 	alloc := w.populate("web")[0]
 	w.node = http.HandlerFunc(func(rw http.ResponseWriter, _ *http.Request) {
 		io.WriteString(rw, "half")
@@ -713,8 +713,8 @@ func TestHalfAnAnswerDoesNotLookLikeAWholeOne(t *testing.T) {
 	}
 }
 
-func TestSmallRoutes(t *testing.T) {
-	w := newWorld(t)
+func TestStatusRoutes(t *testing.T) {
+	w := newTestAPI(t)
 	w.populate("web")
 	for path, want := range map[string]string{
 		"/v1/regions":                              `["global"]`,
@@ -723,23 +723,23 @@ func TestSmallRoutes(t *testing.T) {
 		"/v1/agent/health?type=server":             `{"server":{"ok":true,"message":"ok"}}`,
 		"/v1/job/web/deployment?namespace=default": "",
 	} {
-		got := w.ask("GET", path, "")
+		got := w.do("GET", path, "")
 		if got.status != 200 || want != "" && got.body != want {
 			t.Errorf("%s: %d %s", path, got.status, got.body)
 		}
 	}
 	for _, path := range []string{"/v1/system/gc", "/v1/system/reconcile/summaries"} {
-		if got := w.ask("PUT", path, ""); got.status != 200 || got.body != "null" {
+		if got := w.do("PUT", path, ""); got.status != 200 || got.body != "null" {
 			t.Errorf("%s: %d %q", path, got.status, got.body)
 		}
 	}
-	metrics := "\n" + w.ask("GET", "/v1/metrics?format=prometheus", "").body
+	metrics := "\n" + w.do("GET", "/v1/metrics?format=prometheus", "").body
 	for _, line := range []string{"cluster_state_jobs 1", "cluster_client_lost_total 3", "# TYPE cluster_client_lost_total counter", `cluster_client_busy{task="a"} 1`, `cluster_client_busy{task="b"} 2`} {
 		if !strings.Contains(metrics, "\n"+line+"\n") {
 			t.Errorf("metrics lack %s: %s", line, metrics)
 		}
 	}
-	if got := w.ask("GET", "/", ""); got.status != 307 || got.header.Get("Location") != "/ui/" {
+	if got := w.do("GET", "/", ""); got.status != 307 || got.header.Get("Location") != "/ui/" {
 		t.Errorf("/ is answered with %d to %q", got.status, got.header.Get("Location"))
 	}
 	self, err := w.client.AgentSelf(context.Background())

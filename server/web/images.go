@@ -27,25 +27,25 @@ func (h *apiHandler) imageEndpoints() map[api.Route]endpoint {
 		api.ImagePartRead:  {node: h.nodeOfImagePart},
 		api.NodeImageParts: {node: h.nodeOfQuery},
 		api.SelfImages:     {read: h.readOwnImages},
-		api.SelfImageNote:  {write: h.noteImage},
-		api.SelfImage:      {read: readImageFor},
-		api.SelfImageUse:   {read: readImageUse},
-		api.SelfImageLike:  {read: readImagesLike},
+		api.SelfImageNote:  {write: h.updateImageHolder},
+		api.SelfImage:      {read: resolveImage},
+		api.SelfImageUse:   {read: checkImageAccess},
+		api.SelfImageLike:  {read: listSimilarImages},
 	}
 }
 
-// subjectOfImage is what rights to an image are judged by: who may change one job alone may push the images that are called like it, as registry.example/shop/web:1
+// imageResource is what rights to an image are judged by: who may change one job alone may push the images that are called like it, as registry.example/shop/web:1
 // is like the job "web".
-func subjectOfImage(namespace, name string) acl.Subject {
+func imageResource(namespace, name string) acl.Subject {
 	repository, _, _ := strings.Cut(path.Base(name), ":")
 	return acl.Subject{Namespace: namespace, Job: repository}
 }
 
-func listImages(r *request, sn *state.Snapshot) (reading, error) {
-	return reading{[]state.Key{state.ImagesKey(), state.TableKey(state.Nodes)}, func(api.Meta) (any, error) {
+func listImages(r *request, sn *state.Snapshot) (readResult, error) {
+	return readResult{[]state.Key{state.ImagesKey(), state.TableKey(state.Nodes)}, func(api.Meta) (any, error) {
 		all := []api.ImageListStub{}
 		for image := range sn.Images(r.namespace) {
-			if r.shows(subjectOfImage(image.Namespace, image.Name)) {
+			if r.canList(imageResource(image.Namespace, image.Name)) {
 				all = append(all, api.ImageListStub{PushedImage: *image, DownHolders: downHolders(sn, image)})
 			}
 		}
@@ -54,56 +54,56 @@ func listImages(r *request, sn *state.Snapshot) (reading, error) {
 }
 
 // pushImage keeps an image whose parts a node has, or says what is missing there.
-func (h *apiHandler) pushImage(r *request) (written, error) {
-	var say api.ImagePushRequest
-	if err := r.decode("image", &say); err != nil {
-		return written{}, err
+func (h *apiHandler) pushImage(r *request) (writeResult, error) {
+	var req api.ImagePushRequest
+	if err := r.decode("image", &req); err != nil {
+		return writeResult{}, err
 	}
-	image := say.Image
+	image := req.Image
 	image.Namespace, image.Name, image.Holders = r.namespace, r.arg, nil
 	if r.namespace == cluster.AllNamespaces {
-		return written{}, cluster.Errorf(cluster.CodeInvalid, "push image %q: specify a single namespace", image.Name)
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "push image %q: specify a single namespace", image.Name)
 	}
 	if err := image.Check(); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
-	return h.whileOvertaken(func(sn *state.Snapshot) (written, error) {
+	return h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
 		image.Holders = nil
-		home, have, err := h.homeOfImage(r.Context(), sn, &image, say.NodeID)
+		target, have, err := h.chooseImageNode(r.Context(), sn, &image, req.NodeID)
 		if err != nil {
-			return written{}, err
+			return writeResult{}, err
 		}
-		answer := api.ImagePushResponse{NodeID: home, NodeName: h.nodeName(home), Have: have}
+		answer := api.ImagePushResponse{NodeID: target, NodeName: h.nodeName(target), Have: have}
 		for i, p := range image.Parts {
 			if have != nil && have[i] < p.Size {
-				return written{value: answer}, nil
+				return writeResult{value: answer}, nil
 			}
 		}
 		before, err := sn.Image(image.Namespace, image.Name)
 		if err != nil {
-			return written{}, err
+			return writeResult{}, err
 		}
 		if before == nil || before.ID != image.ID {
-			answer.Older = runsOlder(r, sn, &image)
+			answer.Older = jobsRunningImage(r, sn, &image)
 		}
 		image.PushTime = time.Now().UnixNano()
 		if have != nil {
-			image.Holders = []cluster.ImageHolder{{NodeID: home, Whole: true}}
+			image.Holders = []cluster.ImageHolder{{NodeID: target, Whole: true}}
 		}
 		swap, err := sn.PutImage(&image)
 		if err != nil {
-			return written{}, err
+			return writeResult{}, err
 		}
-		result, err := h.swap(r, swap)
+		result, err := h.applySwap(r, swap)
 		answer.Image = &image
-		return written{answer, result.Index}, err
+		return writeResult{answer, result.Index}, err
 	})
 }
 
-// runsOlder are the jobs that the caller may know of and that have running tasks of the image's name. Those of a batch end by themselves.
-func runsOlder(r *request, sn *state.Snapshot, image *cluster.PushedImage) (jobs []string) {
+// jobsRunningImage are the jobs that the caller may know of and that have running tasks of the image's name. Those of a batch end by themselves.
+func jobsRunningImage(r *request, sn *state.Snapshot, image *cluster.PushedImage) (jobs []string) {
 	for job := range sn.Jobs(image.Namespace, "") {
-		if job.RunsToEnd() || !r.rights.May(api.ReadJob, acl.Subject{Namespace: job.Namespace, Job: job.ID}) {
+		if job.RunsToEnd() || !r.authorizer.May(api.ReadJob, acl.Subject{Namespace: job.Namespace, Job: job.ID}) {
 			continue
 		}
 		for a := range sn.AllocsByJob(job.Namespace, job.ID) {
@@ -116,9 +116,9 @@ func runsOlder(r *request, sn *state.Snapshot, image *cluster.PushedImage) (jobs
 	return jobs
 }
 
-// homeOfImage is the node that takes the parts of an image, and how much it has of each. Where the namespace has the same image under some name, the holders of
+// chooseImageNode is the node that takes the parts of an image, and how much it has of each. Where the namespace has the same image under some name, the holders of
 // that keep this one too, and have is nil.
-func (h *apiHandler) homeOfImage(ctx context.Context, sn *state.Snapshot, image *cluster.PushedImage, before cluster.ID) (home cluster.ID, have []int64, err error) {
+func (h *apiHandler) chooseImageNode(ctx context.Context, sn *state.Snapshot, image *cluster.PushedImage, before cluster.ID) (target cluster.ID, have []int64, err error) {
 	count, known := 0, false
 	for other := range sn.Images(cluster.AllNamespaces) {
 		count++
@@ -128,21 +128,21 @@ func (h *apiHandler) homeOfImage(ctx context.Context, sn *state.Snapshot, image 
 		}
 		for _, holder := range other.Holders {
 			if n := sn.Node(holder.NodeID); n != nil && n.Status == cluster.NodeStatusReady && holder.Whole {
-				home, image.Holders = n.ID, other.Holders
+				target, image.Holders = n.ID, other.Holders
 			}
 		}
 	}
 	if count >= cluster.MaxImages && !known {
-		return home, nil, cluster.Errorf(cluster.CodeRejected, "push image %q: the limit of %d images is reached: remove some with `cluster image remove`", image.Name, count)
+		return target, nil, cluster.Errorf(cluster.CodeRejected, "push image %q: the limit of %d images is reached: remove some with `cluster image remove`", image.Name, count)
 	}
-	if !home.IsZero() {
-		return home, nil, nil
+	if !target.IsZero() {
+		return target, nil, nil
 	}
-	homes := scheduler.ImageHomes(image, slices.Collect(sn.Nodes()))
-	if len(homes) == 0 {
-		return home, nil, cluster.Errorf(cluster.CodeRejected, "push image %q: no node can store it: this requires a client that is ready, not draining, and on this version: see `cluster node status`", image.Name)
+	candidates := scheduler.ImageHomes(image, slices.Collect(sn.Nodes()))
+	if len(candidates) == 0 {
+		return target, nil, cluster.Errorf(cluster.CodeRejected, "push image %q: no node can store it: this requires a client that is ready, not draining, and on this version: see `cluster node status`", image.Name)
 	}
-	slices.SortStableFunc(homes, func(a, b *cluster.Node) int { // who has some of it already goes first
+	slices.SortStableFunc(candidates, func(a, b *cluster.Node) int { // who has some of it already goes first
 		switch before {
 		case a.ID:
 			return -1
@@ -151,21 +151,21 @@ func (h *apiHandler) homeOfImage(ctx context.Context, sn *state.Snapshot, image 
 		}
 		return 0
 	})
-	const most = 3
-	for _, n := range homes[:min(most, len(homes))] {
+	const limit = 3
+	for _, n := range candidates[:min(limit, len(candidates))] {
 		if have, err = h.imageParts(ctx, n.ID, image); err == nil {
 			return n.ID, have, nil
 		}
 	}
-	return home, nil, cluster.Errorf(cluster.CodeUnavailable, "push image %q: no node that can store it is reachable: %w", image.Name, err)
+	return target, nil, cluster.Errorf(cluster.CodeUnavailable, "push image %q: no node that can store it is reachable: %w", image.Name, err)
 }
 
-// partsPatience is how long a node may take to say what it has of an image.
-const partsPatience = 10 * time.Second
+// imagePartsTimeout is how long a node may take to say what it has of an image.
+const imagePartsTimeout = 10 * time.Second
 
 // imageParts asks a node how much it has of each part of an image.
 func (h *apiHandler) imageParts(ctx context.Context, node cluster.ID, image *cluster.PushedImage) (have []int64, err error) {
-	ctx, cancel := context.WithTimeout(ctx, partsPatience)
+	ctx, cancel := context.WithTimeout(ctx, imagePartsTimeout)
 	defer cancel()
 	text, err := json.Marshal(image)
 	if err == nil {
@@ -178,18 +178,18 @@ func (h *apiHandler) imageParts(ctx context.Context, node cluster.ID, image *clu
 }
 
 // deleteImage forgets an image. One that a job names is only forgotten with ?force: the job's next start would find none.
-func (h *apiHandler) deleteImage(r *request) (written, error) {
-	force, err := r.flag("force")
+func (h *apiHandler) deleteImage(r *request) (writeResult, error) {
+	force, err := r.boolParam("force")
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
-	return h.whileOvertaken(func(sn *state.Snapshot) (written, error) {
-		if result, before := h.answered(r); before {
-			return written{index: result.Index}, nil
+	return h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
+		if result, before := h.cachedResult(r); before {
+			return writeResult{index: result.Index}, nil
 		}
 		swap := sn.DropImage(r.namespace, r.arg)
 		if swap.Old == nil {
-			return written{}, cluster.Errorf(cluster.CodeNotFound, "remove image: %.400q was not pushed to namespace %q: `cluster image list` shows the pushed images", r.arg, r.namespace)
+			return writeResult{}, cluster.Errorf(cluster.CodeNotFound, "remove image: %.400q was not pushed to namespace %q: `cluster image list` shows the pushed images", r.arg, r.namespace)
 		}
 		if image, err := sn.Image(r.namespace, r.arg); err == nil && !force {
 			for job := range sn.Jobs(r.namespace, "") {
@@ -197,43 +197,43 @@ func (h *apiHandler) deleteImage(r *request) (written, error) {
 					continue
 				}
 				user := fmt.Sprintf("job %q", job.ID)
-				if !r.rights.May(api.ReadJob, acl.Subject{Namespace: job.Namespace, Job: job.ID}) {
+				if !r.authorizer.May(api.ReadJob, acl.Subject{Namespace: job.Namespace, Job: job.ID}) {
 					user = "a job that you may not read"
 				}
-				return written{}, cluster.Errorf(cluster.CodeRejected, "remove image %q: %s uses it and could not restart without it: stop that job first, or pass -force", r.arg, user)
+				return writeResult{}, cluster.Errorf(cluster.CodeRejected, "remove image %q: %s uses it and could not restart without it: stop that job first, or pass -force", r.arg, user)
 			}
 		}
-		result, err := h.swap(r, swap)
-		return written{index: result.Index}, err
+		result, err := h.applySwap(r, swap)
+		return writeResult{index: result.Index}, err
 	})
 }
 
-// forgetImages forgets those of a namespace that is gone.
-func (h *apiHandler) forgetImages(ctx context.Context, namespace string) error {
-	_, err := h.whileOvertaken(func(sn *state.Snapshot) (written, error) {
+// deleteNamespaceImages forgets those of a namespace that is gone.
+func (h *apiHandler) deleteNamespaceImages(ctx context.Context, namespace string) error {
+	_, err := h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
 		var swaps []state.MetaSwap
 		for image := range sn.Images(namespace) {
 			swaps = append(swaps, sn.DropImage(namespace, image.Name))
 		}
 		if len(swaps) == 0 {
-			return written{}, nil
+			return writeResult{}, nil
 		}
 		_, err := h.Core.Apply(ctx, &state.SwapMeta{At: time.Now().UnixNano(), Swaps: swaps})
-		return written{}, err
+		return writeResult{}, err
 	})
 	return err
 }
 
 // readOwnImages tells a node which images it is to keep.
-func (h *apiHandler) readOwnImages(r *request, sn *state.Snapshot) (reading, error) {
+func (h *apiHandler) readOwnImages(r *request, sn *state.Snapshot) (readResult, error) {
 	epoch := h.Core.Leadership().Epoch
-	if theirs := r.query.Get("epoch"); theirs != "" && theirs != strconv.FormatUint(epoch, 10) {
+	if nodeEpoch := r.query.Get("epoch"); nodeEpoch != "" && nodeEpoch != strconv.FormatUint(epoch, 10) {
 		r.index = 0
 	}
-	return reading{[]state.Key{state.ImagesKey()}, func(meta api.Meta) (any, error) {
+	return readResult{[]state.Key{state.ImagesKey()}, func(meta api.Meta) (any, error) {
 		answer := api.SelfImagesResponse{Epoch: epoch, Index: meta.Index, Images: []cluster.PushedImage{}}
 		for image := range sn.Images(cluster.AllNamespaces) {
-			if holds(image, r.caller.Node) {
+			if isImageHolder(image, r.caller.Node) {
 				answer.Images = append(answer.Images, *image)
 			}
 		}
@@ -241,77 +241,77 @@ func (h *apiHandler) readOwnImages(r *request, sn *state.Snapshot) (reading, err
 	}}, nil
 }
 
-func holds(image *cluster.PushedImage, node cluster.ID) bool {
+func isImageHolder(image *cluster.PushedImage, node cluster.ID) bool {
 	return slices.ContainsFunc(image.Holders, func(h cluster.ImageHolder) bool { return h.NodeID == node })
 }
 
-// noteImage hears from a node that it has an image whole, or that it has not any more.
-func (h *apiHandler) noteImage(r *request) (written, error) {
-	var say api.SelfImageRequest
-	if err := r.decode("image", &say); err != nil {
-		return written{}, err
+// updateImageHolder hears from a node that it has an image whole, or that it has not any more.
+func (h *apiHandler) updateImageHolder(r *request) (writeResult, error) {
+	var req api.SelfImageRequest
+	if err := r.decode("image", &req); err != nil {
+		return writeResult{}, err
 	}
-	return h.whileOvertaken(func(sn *state.Snapshot) (written, error) {
-		image, err := sn.Image(say.Namespace, say.Name)
-		if err != nil || image == nil || image.ID != say.ID {
-			return written{value: noBody{}}, err
+	return h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
+		image, err := sn.Image(req.Namespace, req.Name)
+		if err != nil || image == nil || image.ID != req.ID {
+			return writeResult{value: noBody{}}, err
 		}
 		i := slices.IndexFunc(image.Holders, func(h cluster.ImageHolder) bool { return h.NodeID == r.caller.Node })
-		if i < 0 || image.Holders[i].Whole == say.Whole {
-			return written{value: noBody{}}, nil
+		if i < 0 || image.Holders[i].Whole == req.Whole {
+			return writeResult{value: noBody{}}, nil
 		}
-		image.Holders[i].Whole = say.Whole
+		image.Holders[i].Whole = req.Whole
 		swap, err := sn.PutImage(image)
 		if err != nil {
-			return written{}, err
+			return writeResult{}, err
 		}
-		result, err := h.swap(r, swap)
-		return written{noBody{}, result.Index}, err
+		result, err := h.applySwap(r, swap)
+		return writeResult{noBody{}, result.Index}, err
 	})
 }
 
-// mayHaveImages reports whether a node may have the images of a namespace: something of the namespace is to run there, or it is to keep one of them.
-func mayHaveImages(sn *state.Snapshot, node cluster.ID, namespace string) bool {
+// canReadImages reports whether a node may have the images of a namespace: something of the namespace is to run there, or it is to keep one of them.
+func canReadImages(sn *state.Snapshot, node cluster.ID, namespace string) bool {
 	for a := range sn.AllocsByNode(node) {
 		if a.Namespace() == namespace && a.Occupies() {
 			return true
 		}
 	}
 	for image := range sn.Images(namespace) {
-		if holds(image, node) {
+		if isImageHolder(image, node) {
 			return true
 		}
 	}
 	return false
 }
 
-// readImageFor tells a node what its tasks mean by a name.
-func readImageFor(r *request, sn *state.Snapshot) (reading, error) {
+// resolveImage tells a node what its tasks mean by a name.
+func resolveImage(r *request, sn *state.Snapshot) (readResult, error) {
 	namespace, name := r.query.Get("of"), r.query.Get("image")
 	image, err := sn.Image(namespace, name)
 	if err != nil {
-		return reading{}, err
+		return readResult{}, err
 	}
-	if image != nil && !mayHaveImages(sn, r.caller.Node, namespace) {
-		return reading{}, cluster.Errorf(cluster.CodeForbidden, "Permission denied: no allocation of namespace %.128q runs on node %s, so the node may not read its images", namespace, r.caller.Node)
+	if image != nil && !canReadImages(sn, r.caller.Node, namespace) {
+		return readResult{}, cluster.Errorf(cluster.CodeForbidden, "Permission denied: no allocation of namespace %.128q runs on node %s, so the node may not read its images", namespace, r.caller.Node)
 	}
-	return constant(image, state.ImagesKey()), nil
+	return staticResult(image, state.ImagesKey()), nil
 }
 
-// readImagesLike tells a node which images of the namespace may be meant by a name. One that may have none of it hears of none.
-func readImagesLike(r *request, sn *state.Snapshot) (reading, error) {
+// listSimilarImages tells a node which images of the namespace may be meant by a name. One that may have none of it hears of none.
+func listSimilarImages(r *request, sn *state.Snapshot) (readResult, error) {
 	namespace, names := r.query.Get("of"), []string{}
-	if namespace != cluster.AllNamespaces && mayHaveImages(sn, r.caller.Node, namespace) {
+	if namespace != cluster.AllNamespaces && canReadImages(sn, r.caller.Node, namespace) {
 		names = append(names, cluster.ImagesLike(r.query.Get("image"), sn.Images(namespace))...)
 	}
-	return constant(names, state.ImagesKey()), nil
+	return staticResult(names, state.ImagesKey()), nil
 }
 
-// readImageUse tells a node that keeps images whether another may have those of a namespace.
-func readImageUse(r *request, sn *state.Snapshot) (reading, error) {
+// checkImageAccess tells a node that keeps images whether another may have those of a namespace.
+func checkImageAccess(r *request, sn *state.Snapshot) (readResult, error) {
 	other, err := cluster.ParseID(r.query.Get("for"))
 	if err != nil {
-		return reading{}, err
+		return readResult{}, err
 	}
-	return constant(api.SelfImageUseResponse{May: mayHaveImages(sn, other, r.query.Get("of"))}, state.ImagesKey()), nil
+	return staticResult(api.SelfImageUseResponse{May: canReadImages(sn, other, r.query.Get("of"))}, state.ImagesKey()), nil
 }

@@ -14,18 +14,18 @@ import (
 )
 
 // keeper is a node that has a certain amount of each part.
-type imageKeeper struct {
+type fakeImageNode struct {
 	t    *testing.T
 	have func(i int, p cluster.ImagePart) int64
 }
 
-func (k *imageKeeper) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	var asked cluster.PushedImage
-	if caller := callerOf(r); r.URL.Path != api.NodeImageParts.Path || !caller.Server || json.NewDecoder(r.Body).Decode(&asked) != nil {
+func (k *fakeImageNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	var requested cluster.PushedImage
+	if caller := callerOf(r); r.URL.Path != api.NodeImageParts.Path || !caller.Server || json.NewDecoder(r.Body).Decode(&requested) != nil {
 		k.t.Errorf("%s %s by %+v", r.Method, r.URL, caller)
 	}
 	have := []int64{}
-	for i, p := range asked.Parts {
+	for i, p := range requested.Parts {
 		have = append(have, k.have(i, p))
 	}
 	json.NewEncoder(w).Encode(have)
@@ -33,16 +33,16 @@ func (k *imageKeeper) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func digestNumber(i int) string { return fmt.Sprintf("sha256:%064x", i) }
 
-func someImage(name string, id int) cluster.PushedImage {
+func testImage(name string, id int) cluster.PushedImage {
 	return cluster.PushedImage{Name: name, ID: digestNumber(id), Architecture: "amd64", Parts: []cluster.ImagePart{{Digest: digestNumber(id), Size: 100}, {Digest: digestNumber(7), Size: 1000}}}
 }
 
-// TestAnImageIsPushed: the answer says what is missing until nothing is, and then who keeps it.
-func TestAnImageIsPushed(t *testing.T) {
-	w, ctx := newWorld(t), context.Background()
-	whole := false
-	w.node = &imageKeeper{t, func(i int, p cluster.ImagePart) int64 {
-		if whole || i == 0 {
+// TestImagePush: the answer says what is missing until nothing is, and then who keeps it.
+func TestImagePush(t *testing.T) {
+	w, ctx := newTestAPI(t), context.Background()
+	full := false
+	w.node = &fakeImageNode{t, func(i int, p cluster.ImagePart) int64 {
+		if full || i == 0 {
 			return p.Size
 		}
 		return 10
@@ -50,7 +50,7 @@ func TestAnImageIsPushed(t *testing.T) {
 	push := func(image cluster.PushedImage) (*api.ImagePushResponse, error) {
 		return w.client.PushImage(ctx, "default", api.ImagePushRequest{Image: image})
 	}
-	if _, err := push(someImage("docker.io/library/app:1", 1)); err == nil || !strings.Contains(err.Error(), "no node can store it") {
+	if _, err := push(testImage("docker.io/library/app:1", 1)); err == nil || !strings.Contains(err.Error(), "no node can store it") {
 		t.Errorf("without a node: %v", err)
 	}
 	node := newNode(nodeID, "one")
@@ -58,35 +58,35 @@ func TestAnImageIsPushed(t *testing.T) {
 	if err := w.Register(ctx, node); err != nil {
 		t.Fatal(err)
 	}
-	if answer, err := push(someImage("docker.io/library/app:1", 1)); err != nil || answer.Image != nil || answer.NodeID != nodeID || fmt.Sprint(answer.Have) != "[100 10]" {
+	if answer, err := push(testImage("docker.io/library/app:1", 1)); err != nil || answer.Image != nil || answer.NodeID != nodeID || fmt.Sprint(answer.Have) != "[100 10]" {
 		t.Fatalf("%+v, %v", answer, err)
 	}
-	whole = true
-	answer, err := push(someImage("docker.io/library/app:1", 1))
+	full = true
+	answer, err := push(testImage("docker.io/library/app:1", 1))
 	if err != nil || answer.Image == nil || len(answer.Image.Holders) != 1 || answer.Image.Holders[0] != (cluster.ImageHolder{NodeID: nodeID, Whole: true}) {
 		t.Fatalf("%+v, %v", answer, err)
 	}
-	whole = false
-	if answer, err := push(someImage("docker.io/library/app:latest", 1)); err != nil || answer.Image == nil {
+	full = false
+	if answer, err := push(testImage("docker.io/library/app:latest", 1)); err != nil || answer.Image == nil {
 		t.Errorf("another name for the same: %+v, %v", answer, err)
 	}
-	odd := someImage("docker.io/library/odd:1", 1)
-	odd.Parts[1].Digest = digestNumber(8)
-	if answer, err := push(odd); err != nil || answer.Image != nil {
+	warnings := testImage("docker.io/library/odd:1", 1)
+	warnings.Parts[1].Digest = digestNumber(8)
+	if answer, err := push(warnings); err != nil || answer.Image != nil {
 		t.Errorf("the same configuration with a layer that nobody has: %+v, %v", answer, err)
 	}
-	if answer, err := push(someImage("docker.io/library/app:1", 2)); err != nil || answer.Image != nil {
+	if answer, err := push(testImage("docker.io/library/app:1", 2)); err != nil || answer.Image != nil {
 		t.Errorf("another image under the tag: %+v, %v", answer, err)
 	}
 	if list, _, err := w.client.Images(ctx, api.Query{}); err != nil || len(list) != 2 || list[0].ID != digestNumber(1) {
 		t.Errorf("%+v, %v", list, err)
 	}
-	for _, wrong := range []cluster.PushedImage{someImage("app:1", 1), someImage("docker.io/library/APP:1", 1), {Name: "docker.io/library/app:1"}} {
+	for _, wrong := range []cluster.PushedImage{testImage("app:1", 1), testImage("docker.io/library/APP:1", 1), {Name: "docker.io/library/app:1"}} {
 		if _, err := push(wrong); cluster.CodeOf(err) != cluster.CodeInvalid {
 			t.Errorf("%+v: %v", wrong, err)
 		}
 	}
-	if _, err := w.client.PushImage(ctx, "*", api.ImagePushRequest{Image: someImage("docker.io/library/app:1", 1)}); err == nil {
+	if _, err := w.client.PushImage(ctx, "*", api.ImagePushRequest{Image: testImage("docker.io/library/app:1", 1)}); err == nil {
 		t.Error("pushed for all namespaces")
 	}
 	if err := w.client.DeleteImage(ctx, "default", "docker.io/library/app:1", false); err != nil {
@@ -97,10 +97,10 @@ func TestAnImageIsPushed(t *testing.T) {
 	}
 }
 
-// TestAPushNamesTheJobsThatGoOnWithWhatWasBefore: those that run by that name, and no others; none when the same is pushed again.
-func TestAPushNamesTheJobsThatGoOnWithWhatWasBefore(t *testing.T) {
-	w, ctx := newWorld(t), context.Background()
-	w.node = &imageKeeper{t, func(_ int, p cluster.ImagePart) int64 { return p.Size }}
+// TestImagePushListsJobsOnOldImage: those that run by that name, and no others; none when the same is pushed again.
+func TestImagePushListsJobsOnOldImage(t *testing.T) {
+	w, ctx := newTestAPI(t), context.Background()
+	w.node = &fakeImageNode{t, func(_ int, p cluster.ImagePart) int64 { return p.Size }}
 	w.populate("other")
 	node := newNode(nodeID, "one")
 	node.Attributes[cluster.AttributeImages] = "1"
@@ -115,7 +115,7 @@ func TestAPushNamesTheJobsThatGoOnWithWhatWasBefore(t *testing.T) {
 			t.Fatal(err)
 		}
 		if id != "waits" {
-			w.place(id, response.EvalID)
+			w.placeAlloc(id, response.EvalID)
 		}
 	}
 	run("web", "service")
@@ -126,23 +126,23 @@ func TestAPushNamesTheJobsThatGoOnWithWhatWasBefore(t *testing.T) {
 		name string
 		want string
 	}{{1, "app:1", "[web]"}, {1, "app:1", "[]"}, {2, "app:1", "[web]"}, {3, "app:2", "[]"}} {
-		answer, err := w.client.PushImage(ctx, "default", api.ImagePushRequest{Image: someImage("docker.io/library/"+c.name, c.id)})
+		answer, err := w.client.PushImage(ctx, "default", api.ImagePushRequest{Image: testImage("docker.io/library/"+c.name, c.id)})
 		if err != nil || answer.Image == nil || fmt.Sprint(answer.Older) != c.want {
 			t.Errorf("image %d as %s: %+v, %v", c.id, c.name, answer, err)
 		}
 	}
 }
 
-// TestWhatHasEndedKeepsNoImage: a batch that is over starts no more.
-func TestWhatHasEndedKeepsNoImage(t *testing.T) {
-	w, ctx := newWorld(t), context.Background()
-	w.node = &imageKeeper{t, func(_ int, p cluster.ImagePart) int64 { return p.Size }}
+// TestFinishedBatchJobDoesNotBlockImageDelete: a batch that is over starts no more.
+func TestFinishedBatchJobDoesNotBlockImageDelete(t *testing.T) {
+	w, ctx := newTestAPI(t), context.Background()
+	w.node = &fakeImageNode{t, func(_ int, p cluster.ImagePart) int64 { return p.Size }}
 	node := newNode(nodeID, "one")
 	node.Attributes[cluster.AttributeImages] = "1"
 	if err := w.Register(ctx, node); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := w.client.PushImage(ctx, "default", api.ImagePushRequest{Image: someImage("docker.io/library/app:1", 1)}); err != nil {
+	if _, err := w.client.PushImage(ctx, "default", api.ImagePushRequest{Image: testImage("docker.io/library/app:1", 1)}); err != nil {
 		t.Fatal(err)
 	}
 	text := strings.NewReplacer(`"Driver": "raw_exec", "Config": {"command": "/bin/true"}`, `"Driver": "docker", "Config": {"image": "app:1"}`, `"service"`, `"batch"`).Replace(jobText("sum"))
@@ -150,7 +150,7 @@ func TestWhatHasEndedKeepsNoImage(t *testing.T) {
 	if _, err := w.client.Put(ctx, "/v1/jobs", api.Query{}, json.RawMessage(`{"Job": `+text+`}`), &response); err != nil {
 		t.Fatal(err)
 	}
-	alloc := w.place("sum", response.EvalID)
+	alloc := w.placeAlloc("sum", response.EvalID)
 	remove := func() error { return w.client.DeleteImage(ctx, "default", "docker.io/library/app:1", false) }
 	if err := remove(); err == nil || !strings.Contains(err.Error(), `job "sum" uses it`) {
 		t.Errorf("while it runs: %v", err)
@@ -161,15 +161,15 @@ func TestWhatHasEndedKeepsNoImage(t *testing.T) {
 	}
 }
 
-// TestWhoGetsAPushedImage: nodes on which something of its namespace is to run, and those that keep it. Others hear not even of what it consists.
-func TestWhoGetsAPushedImage(t *testing.T) {
-	w := newWorld(t)
+// TestNodeAccessToPushedImages: nodes on which something of its namespace is to run, and those that keep it. Others hear not even of what it consists.
+func TestNodeAccessToPushedImages(t *testing.T) {
+	w := newTestAPI(t)
 	for id, name := range map[cluster.ID]string{nodeID: "one", otherID: "two"} {
 		if err := w.Register(t.Context(), newNode(id, name)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	image := someImage("docker.io/library/app:1", 1)
+	image := testImage("docker.io/library/app:1", 1)
 	image.Namespace, image.Holders = "default", []cluster.ImageHolder{{NodeID: nodeID, Whole: true}}
 	swap, err := w.Snapshot().PutImage(&image)
 	if err != nil {
@@ -177,7 +177,7 @@ func TestWhoGetsAPushedImage(t *testing.T) {
 	}
 	w.apply(&state.SwapMeta{At: 1, Swaps: []state.MetaSwap{swap}})
 	sn := w.Snapshot()
-	if !mayHaveImages(sn, nodeID, "default") || mayHaveImages(sn, otherID, "default") || mayHaveImages(sn, nodeID, "shop") {
+	if !canReadImages(sn, nodeID, "default") || canReadImages(sn, otherID, "default") || canReadImages(sn, nodeID, "shop") {
 		t.Error("before anything runs those may have it that keep it, and nobody else")
 	}
 	for _, c := range []struct {
@@ -192,11 +192,11 @@ func TestWhoGetsAPushedImage(t *testing.T) {
 }
 
 // Whoever may run jobs in a namespace may give it images, and nobody else.
-func TestImagesNeedRightsInTheirNamespace(t *testing.T) {
-	w := closed(t, map[string]string{"looks": `namespace "shop" { policy = "read" }`, "runs": `namespace "shop" { policy = "write" }`,
+func TestImagesRequireNamespaceCapabilities(t *testing.T) {
+	w := newACLTestAPI(t, map[string]string{"looks": `namespace "shop" { policy = "read" }`, "runs": `namespace "shop" { policy = "write" }`,
 		"web": "namespace \"shop\" {\n job \"web\" { policy = \"write\" }\n}"})
 	w.apply(&state.UpsertNamespace{At: 1, Namespace: &cluster.Namespace{Name: "shop"}})
-	text, _ := json.Marshal(api.ImagePushRequest{Image: someImage("docker.io/library/app:1", 1)})
+	text, _ := json.Marshal(api.ImagePushRequest{Image: testImage("docker.io/library/app:1", 1)})
 	for _, c := range []struct {
 		token, method, namespace string
 		want                     int
@@ -204,28 +204,28 @@ func TestImagesNeedRightsInTheirNamespace(t *testing.T) {
 		{"looks", "PUT", "shop", 403}, {"runs", "PUT", "shop", 500}, {"runs", "PUT", "default", 403}, {"", "PUT", "shop", 403},
 		{"looks", "DELETE", "shop", 403}, {"runs", "DELETE", "shop", 404}, {"web", "DELETE", "shop", 403},
 	} {
-		got := w.askAs(Visitor{Standing: Remote}, c.token, c.method, api.ImagePush.URL("docker.io/library/app:1")+"?namespace="+c.namespace, string(text))
+		got := w.doAs(Visitor{Standing: Remote}, c.token, c.method, api.ImagePush.URL("docker.io/library/app:1")+"?namespace="+c.namespace, string(text))
 		if got.Code != c.want {
 			t.Errorf("%+v: %d %s", c, got.Code, got.Body)
 		}
 	}
-	if got := w.askAs(Visitor{Standing: Remote}, "web", "DELETE", api.ImagePush.URL("registry.example:5000/team/web:1")+"?namespace=shop", ""); got.Code != 404 {
+	if got := w.doAs(Visitor{Standing: Remote}, "web", "DELETE", api.ImagePush.URL("registry.example:5000/team/web:1")+"?namespace=shop", ""); got.Code != 404 {
 		t.Errorf("an image called like the job: %d %s", got.Code, got.Body)
 	}
-	if got := w.askAs(Visitor{Standing: Remote}, "looks", "GET", "/v1/images?namespace=shop", ""); got.Code != 200 || strings.TrimSpace(got.Body.String()) != "[]" {
+	if got := w.doAs(Visitor{Standing: Remote}, "looks", "GET", "/v1/images?namespace=shop", ""); got.Code != 200 || strings.TrimSpace(got.Body.String()) != "[]" {
 		t.Errorf("%d %s", got.Code, got.Body)
 	}
 }
 
 func TestImageContentAndAvailability(t *testing.T) {
-	w, ctx := newWorld(t), t.Context()
-	w.node = &imageKeeper{t, func(_ int, p cluster.ImagePart) int64 { return p.Size }}
+	w, ctx := newTestAPI(t), t.Context()
+	w.node = &fakeImageNode{t, func(_ int, p cluster.ImagePart) int64 { return p.Size }}
 	node := newNode(nodeID, "one")
 	node.Attributes[cluster.AttributeImages] = "1"
 	if err := w.Register(ctx, node); err != nil {
 		t.Fatal(err)
 	}
-	pushed, err := w.client.PushImage(ctx, "default", api.ImagePushRequest{Image: someImage("docker.io/library/app:1", 1)})
+	pushed, err := w.client.PushImage(ctx, "default", api.ImagePushRequest{Image: testImage("docker.io/library/app:1", 1)})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -36,7 +36,7 @@ func (h *apiHandler) jobEndpoints() map[api.Route]endpoint {
 		api.JobDeploysList:   {read: listJobDeployments},
 		api.JobLatestDeploy:  {read: readJobDeployment},
 		api.JobSummaryRead:   {read: readJobSummary},
-		api.JobWhyRead:       {read: h.readJobWhy},
+		api.JobWhyRead:       {read: h.readJobDiagnosis},
 		api.JobsConditions:   {read: h.listJobConditions},
 		api.JobsMoves:        {read: h.listMoves},
 		api.JobRebalance:     {write: h.rebalanceJob},
@@ -47,24 +47,24 @@ func (h *apiHandler) jobEndpoints() map[api.Route]endpoint {
 
 func jobNotFound() error { return cluster.Errorf(cluster.CodeNotFound, "job not found") }
 
-func listJobs(r *request, sn *state.Snapshot) (reading, error) {
-	return listJobsThat(r, sn, func(*cluster.Job) bool { return true })
+func listJobs(r *request, sn *state.Snapshot) (readResult, error) {
+	return listJobsMatching(r, sn, func(*cluster.Job) bool { return true })
 }
 
-func listJobsThat(r *request, sn *state.Snapshot, wanted func(*cluster.Job) bool) (reading, error) {
-	withMeta, err := r.flag("meta")
+func listJobsMatching(r *request, sn *state.Snapshot, want func(*cluster.Job) bool) (readResult, error) {
+	withMeta, err := r.boolParam("meta")
 	if err != nil {
-		return reading{}, err
+		return readResult{}, err
 	}
 	jobs := lister[cluster.Job, api.JobListStub]{
-		at:     func(j *cluster.Job) cursor { return cursor{namespace: j.Namespace, id: j.ID} },
+		cursor: func(j *cluster.Job) cursor { return cursor{namespace: j.Namespace, id: j.ID} },
 		view:   func(j *cluster.Job) api.JobListStub { return jobStub(sn, j, withMeta) },
 		sorted: true,
 	}
 	keys := []state.Key{state.TableKey(state.Jobs), state.TableKey(state.Allocs), state.TableKey(state.Evals)} // the last two count in summaries
-	return reading{keys, func(api.Meta) (any, error) {
-		return jobs.list(r, where(sn.Jobs(r.namespace, r.list.prefix), func(j *cluster.Job) bool {
-			return wanted(j) && r.shows(acl.Subject{Namespace: j.Namespace, Job: j.ID})
+	return readResult{keys, func(api.Meta) (any, error) {
+		return jobs.list(r, filterSeq(sn.Jobs(r.namespace, r.list.prefix), func(j *cluster.Job) bool {
+			return want(j) && r.canList(acl.Subject{Namespace: j.Namespace, Job: j.ID})
 		}))
 	}}, nil
 }
@@ -82,37 +82,37 @@ func jobStub(sn *state.Snapshot, j *cluster.Job, withMeta bool) api.JobListStub 
 	return stub
 }
 
-// ofJob is a reading about one job that is there; what is not there can be waited for.
-func ofJob(r *request, sn *state.Snapshot, value func(*cluster.Job) any, keys ...state.Key) (reading, error) {
+// jobResult is a reading about one job that is there; what is not there can be waited for.
+func jobResult(r *request, sn *state.Snapshot, value func(*cluster.Job) any, keys ...state.Key) (readResult, error) {
 	keys = append(keys, state.JobKey(r.namespace, r.arg))
 	job := sn.Job(r.namespace, r.arg)
 	if job == nil {
-		return missing("job", keys...), nil
+		return notFoundResult("job", keys...), nil
 	}
-	return reading{keys, func(api.Meta) (any, error) { return value(job), nil }}, nil
+	return readResult{keys, func(api.Meta) (any, error) { return value(job), nil }}, nil
 }
 
-func readJob(r *request, sn *state.Snapshot) (reading, error) {
-	ports, err := r.flag("ports")
+func readJob(r *request, sn *state.Snapshot) (readResult, error) {
+	ports, err := r.boolParam("ports")
 	if err != nil {
-		return reading{}, err
+		return readResult{}, err
 	}
 	if ports {
-		return ofJob(r, sn, func(j *cluster.Job) any { return api.JobWithPorts{Job: j, Ports: openPorts(sn, j)} }, state.JobAllocsKey(r.namespace, r.arg))
+		return jobResult(r, sn, func(j *cluster.Job) any { return api.JobWithPorts{Job: j, Ports: openPorts(sn, j)} }, state.JobAllocsKey(r.namespace, r.arg))
 	}
-	return ofJob(r, sn, func(j *cluster.Job) any { return j })
+	return jobResult(r, sn, func(j *cluster.Job) any { return j })
 }
 
-func readJobSummary(r *request, sn *state.Snapshot) (reading, error) {
-	return ofJob(r, sn, func(j *cluster.Job) any {
+func readJobSummary(r *request, sn *state.Snapshot) (readResult, error) {
+	return jobResult(r, sn, func(j *cluster.Job) any {
 		summary := sn.JobSummary(j.Namespace, j.ID)
-		summary.HeldUp = heldUp(sn, j, time.Now())
+		summary.HeldUp = blockedLaunchReason(sn, j, time.Now())
 		return summary
 	}, state.JobAllocsKey(r.namespace, r.arg), state.JobEvalsKey(r.namespace, r.arg))
 }
 
-// heldUp says why a launch of a periodic job waits whose time has come, "" if none does.
-func heldUp(sn *state.Snapshot, job *cluster.Job, now time.Time) string {
+// blockedLaunchReason says why a launch of a periodic job waits whose time has come, "" if none does.
+func blockedLaunchReason(sn *state.Snapshot, job *cluster.Job, now time.Time) string {
 	launches := sn.Launches(job.Namespace, job.ID)
 	if launches == nil || job.Stop || !job.IsPeriodic() || !job.Periodic.Enabled {
 		return ""
@@ -131,32 +131,32 @@ func heldUp(sn *state.Snapshot, job *cluster.Job, now time.Time) string {
 	return ""
 }
 
-func listJobAllocs(r *request, sn *state.Snapshot) (reading, error) {
-	all, err := r.flag("all")
+func listJobAllocs(r *request, sn *state.Snapshot) (readResult, error) {
+	all, err := r.boolParam("all")
 	if err != nil {
-		return reading{}, err
+		return readResult{}, err
 	}
 	job := sn.Job(r.namespace, r.arg)
-	allocs := where(sn.AllocsByJob(r.namespace, r.arg), func(a *cluster.Allocation) bool {
+	allocs := filterSeq(sn.AllocsByJob(r.namespace, r.arg), func(a *cluster.Allocation) bool {
 		return all || job == nil || a.Job.CreateIndex == job.CreateIndex
 	})
-	return allocReading(r, allocs, state.JobAllocsKey(r.namespace, r.arg))
+	return allocListResult(r, allocs, state.JobAllocsKey(r.namespace, r.arg))
 }
 
-func listJobEvals(r *request, sn *state.Snapshot) (reading, error) {
-	return reading{[]state.Key{state.JobEvalsKey(r.namespace, r.arg)}, func(api.Meta) (any, error) {
+func listJobEvals(r *request, sn *state.Snapshot) (readResult, error) {
+	return readResult{[]state.Key{state.JobEvalsKey(r.namespace, r.arg)}, func(api.Meta) (any, error) {
 		evals := slices.Collect(sn.EvalsByJob(r.namespace, r.arg))
 		slices.Reverse(evals)
 		return orEmpty(evals), nil
 	}}, nil
 }
 
-func listJobDeployments(r *request, sn *state.Snapshot) (reading, error) {
-	all, err := r.flag("all")
+func listJobDeployments(r *request, sn *state.Snapshot) (readResult, error) {
+	all, err := r.boolParam("all")
 	if err != nil {
-		return reading{}, err
+		return readResult{}, err
 	}
-	return reading{[]state.Key{state.JobDeploymentsKey(r.namespace, r.arg)}, func(api.Meta) (any, error) {
+	return readResult{[]state.Key{state.JobDeploymentsKey(r.namespace, r.arg)}, func(api.Meta) (any, error) {
 		job := sn.Job(r.namespace, r.arg)
 		views := []api.DeploymentView{}
 		for d := range sn.DeploymentsByJob(r.namespace, r.arg) {
@@ -169,8 +169,8 @@ func listJobDeployments(r *request, sn *state.Snapshot) (reading, error) {
 	}}, nil
 }
 
-func readJobDeployment(r *request, sn *state.Snapshot) (reading, error) {
-	return reading{[]state.Key{state.JobDeploymentsKey(r.namespace, r.arg)}, func(api.Meta) (any, error) {
+func readJobDeployment(r *request, sn *state.Snapshot) (readResult, error) {
+	return readResult{[]state.Key{state.JobDeploymentsKey(r.namespace, r.arg)}, func(api.Meta) (any, error) {
 		if d := sn.LatestDeployment(r.namespace, r.arg); d != nil {
 			return deploymentView(d), nil
 		}
@@ -178,8 +178,8 @@ func readJobDeployment(r *request, sn *state.Snapshot) (reading, error) {
 	}}, nil
 }
 
-func listJobServices(r *request, sn *state.Snapshot) (reading, error) {
-	return ofJob(r, sn, func(j *cluster.Job) any {
+func listJobServices(r *request, sn *state.Snapshot) (readResult, error) {
+	return jobResult(r, sn, func(j *cluster.Job) any {
 		found := []cluster.ServiceRegistration{}
 		for a := range sn.AllocsByJob(j.Namespace, j.ID) {
 			found = append(found, cluster.Registrations(a, sn.Node(a.NodeID))...)
@@ -188,17 +188,17 @@ func listJobServices(r *request, sn *state.Snapshot) (reading, error) {
 	}, state.JobAllocsKey(r.namespace, r.arg))
 }
 
-func readSubmission(r *request, sn *state.Snapshot) (reading, error) {
+func readSubmission(r *request, sn *state.Snapshot) (readResult, error) {
 	version, err := strconv.ParseUint(r.query.Get("version"), 10, 64)
 	if err != nil {
-		return reading{}, cluster.Errorf(cluster.CodeInvalid, "read submission: expected a number in ?version=, got %.100q", r.query.Get("version"))
+		return readResult{}, cluster.Errorf(cluster.CodeInvalid, "read submission: expected a number in ?version=, got %.100q", r.query.Get("version"))
 	}
 	key := state.JobKey(r.namespace, r.arg)
 	source, job := sn.Submission(r.namespace, r.arg, version), sn.JobVersion(r.namespace, r.arg, version)
 	if source == nil || job == nil {
-		return missing("job source", key), nil
+		return notFoundResult("job source", key), nil
 	}
-	return constant(api.JobSubmission{
+	return staticResult(api.JobSubmission{
 		Source: source.Source, Format: source.Format, VariableFlags: source.VariableFlags, Variables: source.Variables,
 		Namespace: job.Namespace, JobID: job.ID, Version: job.Version, JobModifyIndex: job.JobModifyIndex,
 	}, key), nil
@@ -212,24 +212,24 @@ func orEmpty[T any](s []T) []T {
 	return s
 }
 
-// later is the refusal of what this version does not have, with what to do instead.
-func later(what, instead string) error {
+// notSupported is the refusal of what this version does not have, with what to do instead.
+func notSupported(what, instead string) error {
 	return &statusError{http.StatusNotImplemented, cluster.Errorf(cluster.CodeRejected, "%s: not supported in this version; %s", what, instead)}
 }
 
-// refuseFlags refuses what parameters ask for that this version does not have, given by name. Each can be left out.
-func (r *request) refuseFlags(features map[string]string) error {
+// rejectUnsupportedFlags refuses what parameters ask for that this version does not have, given by name. Each can be left out.
+func (r *request) rejectUnsupportedFlags(features map[string]string) error {
 	for name, feature := range features {
-		asked, err := r.flag(name)
+		requested, err := r.boolParam(name)
 		if err != nil {
 			return err
 		}
-		if asked {
-			return later(feature, "omit "+name)
+		if requested {
+			return notSupported(feature, "omit "+name)
 		}
 	}
 	return nil
 }
 
-// withPrefix reports whether a name begins with the request's prefix.
-func (r *request) withPrefix(name string) bool { return strings.HasPrefix(name, r.list.prefix) }
+// matchesPrefix reports whether a name begins with the request's prefix.
+func (r *request) matchesPrefix(name string) bool { return strings.HasPrefix(name, r.list.prefix) }

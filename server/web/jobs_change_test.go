@@ -14,41 +14,41 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// versionsOf registers a job several times, each time another, and gives its newest version.
-func (w *world) versionsOf(id string, n int) *cluster.Job {
-	w.t.Helper()
+// registerVersions registers a job several times, each time another, and gives its newest version.
+func (a *testAPI) registerVersions(id string, n int) *cluster.Job {
+	a.t.Helper()
 	for i := range n {
 		body := fmt.Sprintf(`{"Job": %s, "Submission": {"Source": "source %d", "Format": "hcl2", "VariableFlags": {"a": "%d"}, "Variables": "b = 1"}}`,
 			strings.Replace(jobText(id), `"team": `, fmt.Sprintf(`"release": "%d", "team": `, i), 1), i, i)
-		if got := w.ask("PUT", "/v1/jobs", body); got.status != 200 {
-			w.t.Fatalf("register: %d %s", got.status, got.body)
+		if got := a.do("PUT", "/v1/jobs", body); got.status != 200 {
+			a.t.Fatalf("register: %d %s", got.status, got.body)
 		}
 	}
-	return w.Snapshot().Job("default", id)
+	return a.Snapshot().Job("default", id)
 }
 
-// refused checks that a request is answered with the status and a text.
-func (w *world) refused(method, path, body string, status int, text string) {
-	w.t.Helper()
-	before := w.Snapshot().Index()
-	if got := w.ask(method, path, body); got.status != status || !strings.Contains(got.body, text) {
-		w.t.Errorf("%s %s %s: %d %s, want %d %s", method, path, body, got.status, got.body, status, text)
+// expectError checks that a request is answered with the status and a text.
+func (a *testAPI) expectError(method, path, body string, status int, text string) {
+	a.t.Helper()
+	before := a.Snapshot().Index()
+	if got := a.do(method, path, body); got.status != status || !strings.Contains(got.body, text) {
+		a.t.Errorf("%s %s %s: %d %s, want %d %s", method, path, body, got.status, got.body, status, text)
 	}
-	if job := w.Snapshot().Job("default", "web"); job != nil && job.ModifyIndex > before {
-		w.t.Errorf("%s %s %s: it was refused, but the job changed", method, path, body)
+	if job := a.Snapshot().Job("default", "web"); job != nil && job.ModifyIndex > before {
+		a.t.Errorf("%s %s %s: it was refused, but the job changed", method, path, body)
 	}
 }
 
-func TestRevertingRegistersAnOlderVersionAnew(t *testing.T) {
-	w := newWorld(t)
-	w.versionsOf("web", 3)
+func TestRevertRegistersOldVersion(t *testing.T) {
+	w := newTestAPI(t)
+	w.registerVersions("web", 3)
 	w.apply(&state.MarkVersion{At: 1, Version: state.JobVersion{Namespace: "default", ID: "web", CreateIndex: w.Snapshot().Job("default", "web").CreateIndex},
 		Stable: new(true), Tag: &cluster.JobVersionTag{Name: "first"}})
-	got := w.ask("PUT", "/v1/job/web/revert", `{"JobID": "web", "JobVersion": 0, "EnforcePriorVersion": 2}`)
+	got := w.do("PUT", "/v1/job/web/revert", `{"JobID": "web", "JobVersion": 0, "EnforcePriorVersion": 2}`)
 	if got.status != 200 {
 		t.Fatalf("revert: %d %s", got.status, got.body)
 	}
-	fieldsAre(t, "revert", got.body, "EvalID EvalCreateIndex JobModifyIndex Warnings Index LastContact KnownLeader NextToken")
+	assertFields(t, "revert", got.body, "EvalID EvalCreateIndex JobModifyIndex Warnings Index LastContact KnownLeader NextToken")
 	job := w.Snapshot().Job("default", "web")
 	if job.Version != 3 || job.Meta["release"] != "0" || job.Stable || job.VersionTag != nil {
 		t.Errorf("reverted job: %+v", job)
@@ -63,9 +63,9 @@ func TestRevertingRegistersAnOlderVersionAnew(t *testing.T) {
 	}
 }
 
-func TestRevertsThatAreRefused(t *testing.T) {
-	w := newWorld(t)
-	w.versionsOf("web", 2)
+func TestRevertRejections(t *testing.T) {
+	w := newTestAPI(t)
+	w.registerVersions("web", 2)
 	for _, c := range []struct {
 		job, body string
 		status    int
@@ -78,13 +78,13 @@ func TestRevertsThatAreRefused(t *testing.T) {
 		{"web", `{"JobVersion": 0, "EnforcePriorVersion": 7}`, 500, "Current job has version 1; enforcing version 7"},
 		{"web", ``, 400, "Request body is empty"},
 	} {
-		w.refused("POST", "/v1/job/"+c.job+"/revert", c.body, c.status, c.text)
+		w.expectError("POST", "/v1/job/"+c.job+"/revert", c.body, c.status, c.text)
 	}
 }
 
-func TestVersionsAreComparedOnRequest(t *testing.T) {
-	w := newWorld(t)
-	w.versionsOf("web", 3)
+func TestVersionDiffs(t *testing.T) {
+	w := newTestAPI(t)
+	w.registerVersions("web", 3)
 	ctx := context.Background()
 	if _, err := w.client.TagJob(ctx, "web", "first", api.JobTagRequest{Version: 0}, api.Query{}); err != nil {
 		t.Fatal(err)
@@ -99,7 +99,7 @@ func TestVersionsAreComparedOnRequest(t *testing.T) {
 		{"diff_version=2", []string{"", "2 1", "2 0"}},
 	} {
 		var answer api.JobVersions
-		got := w.ask("GET", "/v1/job/web/versions?diffs=true&"+c.against, "")
+		got := w.do("GET", "/v1/job/web/versions?diffs=true&"+c.against, "")
 		if err := json.Unmarshal([]byte(got.body), &answer); err != nil || len(answer.Versions) != 3 {
 			t.Fatalf("%s: %d %s, %v", c.against, got.status, got.body, err)
 		}
@@ -117,17 +117,17 @@ func TestVersionsAreComparedOnRequest(t *testing.T) {
 			t.Errorf("%s: %q, want %q", c.against, told, c.want)
 		}
 	}
-	if got := w.ask("GET", "/v1/job/web/versions", ""); !strings.Contains(got.body, `"Diffs":null`) {
+	if got := w.do("GET", "/v1/job/web/versions", ""); !strings.Contains(got.body, `"Diffs":null`) {
 		t.Errorf("unasked: %s", got.body)
 	}
-	w.refused("GET", "/v1/job/web/versions?diffs=true&diff_version=9", "", 404, "version \"9\" not found")
-	w.refused("GET", "/v1/job/web/versions?diffs=true&diff_tag=none", "", 404, "version \"none\" not found")
-	w.refused("GET", "/v1/job/web/versions?diffs=true&diff_version=x", "", 400, "expected a number")
+	w.expectError("GET", "/v1/job/web/versions?diffs=true&diff_version=9", "", 404, "version \"9\" not found")
+	w.expectError("GET", "/v1/job/web/versions?diffs=true&diff_tag=none", "", 404, "version \"none\" not found")
+	w.expectError("GET", "/v1/job/web/versions?diffs=true&diff_version=x", "", 400, "expected a number")
 }
 
-func TestTagsOverTheAPI(t *testing.T) {
-	w := newWorld(t)
-	w.versionsOf("team/web", 2)
+func TestVersionTags(t *testing.T) {
+	w := newTestAPI(t)
+	w.registerVersions("team/web", 2)
 	ctx, q := context.Background(), api.Query{}
 	tag, err := w.client.TagJob(ctx, "team/web", "golden", api.JobTagRequest{Version: 0, Description: "as it was"}, q)
 	if err != nil || tag.Name != "golden" || tag.Description != "as it was" || tag.TaggedTime == 0 || tag.Index == 0 {
@@ -159,8 +159,8 @@ func TestTagsOverTheAPI(t *testing.T) {
 	}
 }
 
-func TestScalingOverTheAPI(t *testing.T) {
-	w := newWorld(t)
+func TestScaleJob(t *testing.T) {
+	w := newTestAPI(t)
 	alloc := w.populate("web")[0]
 	if d := w.Snapshot().Deployment(alloc.DeploymentID); !d.Active() { // which does not keep the job from being scaled
 		t.Fatalf("the deployment is %+v", d)
@@ -175,9 +175,9 @@ func TestScalingOverTheAPI(t *testing.T) {
 	if job := w.Snapshot().Job("default", "web"); job.TaskGroups[0].Count != 3 || job.Version != 1 || job.JobModifyIndex != answer.JobModifyIndex {
 		t.Errorf("scaled job: %+v", job)
 	}
-	note, err := w.client.ScaleJob(context.Background(), "web", api.JobScaleRequest{Message: "cannot tell", Error: true, Target: map[string]string{"Group": "app"}}, api.Query{})
-	if err != nil || !note.EvalID.IsZero() || w.Snapshot().Job("default", "web").Version != 1 {
-		t.Errorf("note: %+v, %v", note, err)
+	entry, err := w.client.ScaleJob(context.Background(), "web", api.JobScaleRequest{Message: "cannot tell", Error: true, Target: map[string]string{"Group": "app"}}, api.Query{})
+	if err != nil || !entry.EvalID.IsZero() || w.Snapshot().Job("default", "web").Version != 1 {
+		t.Errorf("note: %+v, %v", entry, err)
 	}
 	scaling, meta, err := w.client.JobScaling(context.Background(), "web", api.Query{})
 	if err != nil || meta.Index == 0 {
@@ -188,13 +188,13 @@ func TestScalingOverTheAPI(t *testing.T) {
 		!g.Events[0].Error || g.Events[1].PreviousCount != 2 || *g.Events[1].Count != 3 || *g.Events[1].EvalID != answer.EvalID || g.Events[1].Meta["by"] != "hand" {
 		t.Errorf("scaling: %+v", scaling)
 	}
-	fieldsAre(t, "scaling", w.ask("GET", "/v1/job/web/scale", "").body, "JobID Namespace JobCreateIndex JobModifyIndex JobStopped TaskGroups")
+	assertFields(t, "scaling", w.do("GET", "/v1/job/web/scale", "").body, "JobID Namespace JobCreateIndex JobModifyIndex JobStopped TaskGroups")
 }
 
-func TestScalingsThatAreRefused(t *testing.T) {
-	w := newWorld(t)
+func TestScaleRejections(t *testing.T) {
+	w := newTestAPI(t)
 	bounded := strings.Replace(jobText("web"), `"Count": 2,`, `"Count": 2, "Scaling": {"Min": 1, "Max": 4},`, 1)
-	if got := w.ask("PUT", "/v1/jobs", `{"Job": `+bounded+`}`); got.status != 200 {
+	if got := w.do("PUT", "/v1/jobs", `{"Job": `+bounded+`}`); got.status != 200 {
 		t.Fatal(got.body)
 	}
 	for _, c := range []struct {
@@ -212,24 +212,24 @@ func TestScalingsThatAreRefused(t *testing.T) {
 		{"web", `{"Count": 3, "JobModifyIndex": 1, "Target": {"Group": "app"}}`, 500, "conflicting job modify index"},
 		{"web", `{"Count": 3, "Target": {"Group": "app", "Job": "other"}}`, 400, "Job ID does not match"},
 	} {
-		w.refused("PUT", "/v1/job/"+c.path+"/scale", c.body, c.status, c.text)
+		w.expectError("PUT", "/v1/job/"+c.path+"/scale", c.body, c.status, c.text)
 	}
-	w.ask("DELETE", "/v1/job/web", "")
-	w.refused("PUT", "/v1/job/web/scale", `{"Count": 3, "Target": {"Group": "app"}}`, 400, "the job is stopped")
+	w.do("DELETE", "/v1/job/web", "")
+	w.expectError("PUT", "/v1/job/web/scale", `{"Count": 3, "Target": {"Group": "app"}}`, 400, "the job is stopped")
 }
 
-func TestChangesThatAreSentTwiceAreMadeOnce(t *testing.T) {
-	w := newWorld(t)
-	w.versionsOf("web", 2)
+func TestRetriedJobChangesApplyOnce(t *testing.T) {
+	w := newTestAPI(t)
+	w.registerVersions("web", 2)
 	for _, c := range []struct{ path, body string }{
 		{"revert", `{"JobVersion": 0}`},
 		{"scale", `{"Count": 4, "Target": {"Group": "app"}}`},
 		{"evaluate", ``},
 	} {
 		named := func(r *http.Request) { r.Header.Set(api.HeaderRequestID, "once "+c.path) }
-		first := w.ask("PUT", "/v1/job/web/"+c.path, c.body, named)
+		first := w.do("PUT", "/v1/job/web/"+c.path, c.body, named)
 		version := w.Snapshot().Job("default", "web").Version
-		again := w.ask("PUT", "/v1/job/web/"+c.path, c.body, named)
+		again := w.do("PUT", "/v1/job/web/"+c.path, c.body, named)
 		var a, b api.JobRegisterResponse
 		if json.Unmarshal([]byte(first.body), &a) != nil || json.Unmarshal([]byte(again.body), &b) != nil || a.EvalID.IsZero() || a.EvalID != b.EvalID {
 			t.Errorf("%s: %s, then %s", c.path, first.body, again.body)
@@ -240,9 +240,9 @@ func TestChangesThatAreSentTwiceAreMadeOnce(t *testing.T) {
 	}
 }
 
-// TestDifferentRequestsOfOneIDAreAllCarriedOut: an ID that a proxy gives to all that follows from one call makes no two of them one.
-func TestDifferentRequestsOfOneIDAreAllCarriedOut(t *testing.T) {
-	w := newWorld(t)
+// TestDifferentRequestsWithSameIDAllApply: an ID that a proxy gives to all that follows from one call makes no two of them one.
+func TestDifferentRequestsWithSameIDAllApply(t *testing.T) {
+	w := newTestAPI(t)
 	named := func(r *http.Request) { r.Header.Set(api.HeaderRequestID, "trace") }
 	for _, c := range []struct {
 		method, path, body string
@@ -255,27 +255,27 @@ func TestDifferentRequestsOfOneIDAreAllCarriedOut(t *testing.T) {
 		{"DELETE", "/v1/job/web", ``, func() bool { return w.Snapshot().Job("default", "web").Stop }},
 		{"DELETE", "/v1/job/web?purge=true", ``, func() bool { return w.Snapshot().Job("default", "web") == nil }},
 	} {
-		if got := w.ask(c.method, c.path, c.body, named); got.status != 200 || !c.done() {
+		if got := w.do(c.method, c.path, c.body, named); got.status != 200 || !c.done() {
 			t.Errorf("%s %s %s: %d %s, and it was not done", c.method, c.path, c.body, got.status, got.body)
 		}
 	}
 	before := w.Snapshot().Job("default", "other").Version
-	if got := w.ask("POST", "/v1/job/other/scale", `{"Count": 4, "Target": {"Group": "app"}}`, named); got.status != 200 || w.Snapshot().Job("default", "other").Version != before {
+	if got := w.do("POST", "/v1/job/other/scale", `{"Count": 4, "Target": {"Group": "app"}}`, named); got.status != 200 || w.Snapshot().Job("default", "other").Version != before {
 		t.Errorf("the same again: %d %s", got.status, got.body)
 	}
 }
 
-// TestWhatWasDoneIsNotRefusedWhenItIsSentAgain repeats changes whose answers were lost, when what they are checked against is not as it
+// TestRetriedRequestsReturnOriginalResult repeats changes whose answers were lost, when what they are checked against is not as it
 // was, mostly because of them.
-func TestWhatWasDoneIsNotRefusedWhenItIsSentAgain(t *testing.T) {
-	w := newWorld(t)
+func TestRetriedRequestsReturnOriginalResult(t *testing.T) {
+	w := newTestAPI(t)
 	alloc := w.populate("web")[0]
-	w.versionsOf("web", 2)
+	w.registerVersions("web", 2)
 	for _, job := range []string{
 		`{"ID": "made", "Type": "batch", "ParameterizedJob": {}, "TaskGroups": [{"Name": "g", "Tasks": [{"Name": "t", "Driver": "raw_exec", "Config": {"command": "/bin/true"}}]}]}`,
 		`{"ID": "timed", "Type": "batch", "Periodic": {"Spec": "0 0 1 1 *"}, "TaskGroups": [{"Name": "g", "Tasks": [{"Name": "t", "Driver": "raw_exec", "Config": {"command": "/bin/true"}}]}]}`,
 	} {
-		if got := w.ask("PUT", "/v1/jobs", `{"Job": `+job+`}`); got.status != 200 {
+		if got := w.do("PUT", "/v1/jobs", `{"Job": `+job+`}`); got.status != 200 {
 			t.Fatal(got.body)
 		}
 	}
@@ -287,11 +287,11 @@ func TestWhatWasDoneIsNotRefusedWhenItIsSentAgain(t *testing.T) {
 		w.apply(&state.UpsertDeployments{At: 1, Deployments: []cluster.Deployment{d}})
 	}
 	for path, body := range map[string]string{"/v1/node/pools": `{"Name": "gpu"}`, "/v1/quota": `{"Name": "ten"}`, "/v1/service-rules": `{"Source": "a", "Destination": "b", "Action": "deny"}`} {
-		if got := w.ask("PUT", path, body); got.status != 200 {
+		if got := w.do("PUT", path, body); got.status != 200 {
 			t.Fatal(path, got.body)
 		}
 	}
-	stop := func(job string) func() { return func() { w.ask("DELETE", "/v1/job/"+job, "") } }
+	stop := func(job string) func() { return func() { w.do("DELETE", "/v1/job/"+job, "") } }
 	nothing := func() {}
 	deployment(cluster.DeploymentSuccessful)
 	w.apply(&state.NodeStatus{At: 1, ID: nodeID, Status: cluster.NodeStatusDown})
@@ -316,10 +316,10 @@ func TestWhatWasDoneIsNotRefusedWhenItIsSentAgain(t *testing.T) {
 	} {
 		name := c.method + c.path
 		named := func(r *http.Request) { r.Header.Set(api.HeaderRequestID, name) }
-		first := w.ask(c.method, c.path, c.body, named)
+		first := w.do(c.method, c.path, c.body, named)
 		c.meanwhile()
 		before := w.Snapshot().Index()
-		again := w.ask(c.method, c.path, c.body, named)
+		again := w.do(c.method, c.path, c.body, named)
 		if first.status != 200 || again.status != 200 {
 			t.Errorf("%s: %d %s, then %d %s", name, first.status, first.body, again.status, again.body)
 			continue
@@ -338,8 +338,8 @@ func TestWhatWasDoneIsNotRefusedWhenItIsSentAgain(t *testing.T) {
 	}
 }
 
-func TestFailedInstancesAreReplacedByForce(t *testing.T) {
-	w := newWorld(t)
+func TestForceRescheduleReplacesFailedAllocs(t *testing.T) {
+	w := newTestAPI(t)
 	alloc := w.populate("web")[0]
 	w.apply(&state.ReportAllocs{At: 2, Updates: []cluster.AllocUpdate{{ID: alloc.ID, ClientStatus: cluster.ClientFailed}}})
 	if _, err := w.client.EvaluateJob(context.Background(), "web", false, api.Query{}); err != nil || w.Snapshot().Alloc(alloc.ID).DesiredStatus != cluster.DesiredRun {
@@ -352,11 +352,11 @@ func TestFailedInstancesAreReplacedByForce(t *testing.T) {
 	if a := w.Snapshot().Alloc(alloc.ID); a.DesiredStatus != cluster.DesiredStop || a.Details().DesiredDescription != "rescheduled by a user" {
 		t.Errorf("the failed instance: %+v", a)
 	}
-	w.refused("PUT", "/v1/job/none/evaluate", "", 500, "not found")
+	w.expectError("PUT", "/v1/job/none/evaluate", "", 500, "not found")
 }
 
-func TestTextsThatAreTooLongAreNotKept(t *testing.T) {
-	w := newSilentWorld(t)
+func TestOversizedJobSourceIsDiscarded(t *testing.T) {
+	w := newUnlistenedAPI(t)
 	h := newAPIHandler(Config{Core: w, MaxSource: 100})
 	for _, c := range []struct {
 		submission *api.JobSubmission

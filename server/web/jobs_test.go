@@ -13,8 +13,8 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// fieldsAre checks that the JSON object has all the fields named, separated by blanks.
-func fieldsAre(t *testing.T, what, text, fields string) {
+// assertFields checks that the JSON object has all the fields named, separated by blanks.
+func assertFields(t *testing.T, what, text, fields string) {
 	t.Helper()
 	var object map[string]json.RawMessage
 	if err := json.Unmarshal([]byte(text), &object); err != nil {
@@ -38,72 +38,72 @@ func firstOf(t *testing.T, list string) string {
 	return string(objects[0])
 }
 
-func TestAnswersHaveTheFieldsThatClientsExpect(t *testing.T) {
-	w := newWorld(t)
+func TestReadResponsesHaveNomadFields(t *testing.T) {
+	w := newTestAPI(t)
 	alloc := w.populate("web")[0]
-	get := func(path string) string { return w.ask("GET", path, "").body }
+	get := func(path string) string { return w.do("GET", path, "").body }
 
-	fieldsAre(t, "job stub", firstOf(t, get("/v1/jobs?meta=true")), `ID ParentID Name Namespace Datacenters NodePool Multiregion Type Priority
+	assertFields(t, "job stub", firstOf(t, get("/v1/jobs?meta=true")), `ID ParentID Name Namespace Datacenters NodePool Multiregion Type Priority
 		Periodic ParameterizedJob Stop Status StatusDescription JobSummary CreateIndex ModifyIndex JobModifyIndex SubmitTime Meta`)
 	summary := get("/v1/job/web/summary")
-	fieldsAre(t, "summary", summary, "JobID Namespace Summary Children CreateIndex ModifyIndex")
+	assertFields(t, "summary", summary, "JobID Namespace Summary Children CreateIndex ModifyIndex")
 	var counts struct{ Summary map[string]json.RawMessage }
 	if err := json.Unmarshal([]byte(summary), &counts); err != nil {
 		t.Fatal(err)
 	}
-	fieldsAre(t, "group summary", string(counts.Summary["app"]), "Queued Complete Failed Running Starting Lost Unknown")
-	fieldsAre(t, "job", get("/v1/job/web"), `ID Name Namespace Region Type Priority Datacenters NodePool Meta Constraints Spreads Update TaskGroups
+	assertFields(t, "group summary", string(counts.Summary["app"]), "Queued Complete Failed Running Starting Lost Unknown")
+	assertFields(t, "job", get("/v1/job/web"), `ID Name Namespace Region Type Priority Datacenters NodePool Meta Constraints Spreads Update TaskGroups
 		Stop Status StatusDescription Stable Version SubmitTime CreateIndex ModifyIndex JobModifyIndex`)
-	fieldsAre(t, "versions", get("/v1/job/web/versions"), "Versions Diffs Index LastContact KnownLeader NextToken")
+	assertFields(t, "versions", get("/v1/job/web/versions"), "Versions Diffs Index LastContact KnownLeader NextToken")
 
 	const stub = `ID EvalID Name Namespace NodeID NodeName JobID JobType JobVersion TaskGroup DesiredStatus DesiredDescription ClientStatus
 		ClientDescription DesiredTransition TaskStates DeploymentStatus FollowupEvalID NextAllocation RescheduleTracker PreemptedAllocations
 		PreemptedByAllocation CreateIndex ModifyIndex CreateTime ModifyTime`
 	for _, path := range []string{"/v1/allocations", "/v1/job/web/allocations", "/v1/evaluation/" + alloc.EvalID.String() + "/allocations",
 		"/v1/deployment/allocations/" + alloc.DeploymentID.String()} {
-		fieldsAre(t, path, firstOf(t, get(path)), stub)
+		assertFields(t, path, firstOf(t, get(path)), stub)
 	}
 	// An allocation leaves out what is empty.
-	const whole = `ID Namespace EvalID Name NodeID NodeName JobID Job TaskGroup AllocatedResources DesiredStatus ClientStatus
+	const full = `ID Namespace EvalID Name NodeID NodeName JobID Job TaskGroup AllocatedResources DesiredStatus ClientStatus
 		Resources SharedResources TaskResources Metrics NetworkStatus DesiredTransition TaskStates DeploymentID CreateIndex ModifyIndex AllocModifyIndex CreateTime ModifyTime`
-	fieldsAre(t, "allocation", get("/v1/allocation/"+alloc.ID.String()), whole)
-	fieldsAre(t, "allocation of a node", firstOf(t, get("/v1/node/"+nodeID.String()+"/allocations")), whole)
+	assertFields(t, "allocation", get("/v1/allocation/"+alloc.ID.String()), full)
+	assertFields(t, "allocation of a node", firstOf(t, get("/v1/node/"+nodeID.String()+"/allocations")), full)
 	// So does an evaluation.
 	const eval = "ID Namespace Priority Type TriggeredBy JobID JobModifyIndex Status CreateIndex ModifyIndex CreateTime ModifyTime"
-	fieldsAre(t, "evaluation", get("/v1/evaluation/"+alloc.EvalID.String()), eval)
-	fieldsAre(t, "evaluation of a job", firstOf(t, get("/v1/job/web/evaluations")), eval)
+	assertFields(t, "evaluation", get("/v1/evaluation/"+alloc.EvalID.String()), eval)
+	assertFields(t, "evaluation of a job", firstOf(t, get("/v1/job/web/evaluations")), eval)
 
 	const deployment = `ID Namespace JobID JobVersion JobModifyIndex JobSpecModifyIndex JobCreateIndex IsMultiregion TaskGroups Status
 		StatusDescription EvalPriority CreateIndex ModifyIndex CreateTime ModifyTime`
-	fieldsAre(t, "deployment", get("/v1/deployment/"+alloc.DeploymentID.String()), deployment)
-	fieldsAre(t, "newest deployment", get("/v1/job/web/deployment"), deployment)
-	fieldsAre(t, "deployment in a list", firstOf(t, get("/v1/deployments")), deployment)
+	assertFields(t, "deployment", get("/v1/deployment/"+alloc.DeploymentID.String()), deployment)
+	assertFields(t, "newest deployment", get("/v1/job/web/deployment"), deployment)
+	assertFields(t, "deployment in a list", firstOf(t, get("/v1/deployments")), deployment)
 	var groups struct{ TaskGroups map[string]json.RawMessage }
 	if err := json.Unmarshal([]byte(get("/v1/job/web/deployment")), &groups); err != nil {
 		t.Fatal(err)
 	}
-	fieldsAre(t, "deployment's group", string(groups.TaskGroups["app"]), `AutoRevert AutoPromote ProgressDeadline RequireProgressBy Promoted
+	assertFields(t, "deployment's group", string(groups.TaskGroups["app"]), `AutoRevert AutoPromote ProgressDeadline RequireProgressBy Promoted
 		PlacedCanaries DesiredCanaries DesiredTotal PlacedAllocs HealthyAllocs UnhealthyAllocs`)
 
-	fieldsAre(t, "node stub", firstOf(t, get("/v1/nodes?resources=true&os=true")), `Address ID Attributes Datacenter Name NodePool NodeClass Version Drain
+	assertFields(t, "node stub", firstOf(t, get("/v1/nodes?resources=true&os=true")), `Address ID Attributes Datacenter Name NodePool NodeClass Version Drain
 		SchedulingEligibility Status StatusDescription Drivers HostVolumes NodeResources ReservedResources LastDrain CreateIndex ModifyIndex`)
-	fieldsAre(t, "node", get("/v1/node/"+nodeID.String()), `ID SecretID Datacenter Name CgroupParent HTTPAddr TLSEnabled Attributes NodeResources
+	assertFields(t, "node", get("/v1/node/"+nodeID.String()), `ID SecretID Datacenter Name CgroupParent HTTPAddr TLSEnabled Attributes NodeResources
 		ReservedResources Links Meta NodeClass NodePool ComputedClass Drain DrainStrategy SchedulingEligibility Status StatusDescription
 		StatusUpdatedAt Events Drivers CSIControllerPlugins CSINodePlugins HostVolumes HostNetworks LastDrain NodeMaxAllocs
 		LastMissedHeartbeatIndex LastAllocUpdateIndex CreateIndex ModifyIndex`)
-	fieldsAre(t, "namespace", get("/v1/namespace/default"), `Name Description Quota Capabilities NodePoolConfiguration VaultConfiguration
+	assertFields(t, "namespace", get("/v1/namespace/default"), `Name Description Quota Capabilities NodePoolConfiguration VaultConfiguration
 		ConsulConfiguration Meta RequiredExtraClaims OptionalExtraClaims CreateIndex ModifyIndex`)
-	fieldsAre(t, "services", firstOf(t, get("/v1/services")), "Namespace Services")
+	assertFields(t, "services", firstOf(t, get("/v1/services")), "Namespace Services")
 	for _, path := range []string{"/v1/service/web", "/v1/job/web/services", "/v1/allocation/" + alloc.ID.String() + "/services"} {
-		fieldsAre(t, path, firstOf(t, get(path)), "ID ServiceName Namespace NodeID Datacenter JobID AllocID Tags Address Port CreateIndex ModifyIndex")
+		assertFields(t, path, firstOf(t, get(path)), "ID ServiceName Namespace NodeID Datacenter JobID AllocID Tags Address Port CreateIndex ModifyIndex")
 	}
-	fieldsAre(t, "members", get("/v1/agent/members"), "ServerName ServerRegion ServerDC Members")
-	fieldsAre(t, "self", get("/v1/agent/self"), "config member stats")
-	fieldsAre(t, "metrics", get("/v1/metrics"), "Timestamp Gauges Points Counters Samples")
+	assertFields(t, "members", get("/v1/agent/members"), "ServerName ServerRegion ServerDC Members")
+	assertFields(t, "self", get("/v1/agent/self"), "config member stats")
+	assertFields(t, "metrics", get("/v1/metrics"), "Timestamp Gauges Points Counters Samples")
 }
 
-func TestWritesAnswerWithTheFieldsThatClientsExpect(t *testing.T) {
-	w := newWorld(t)
+func TestWriteResponsesHaveNomadFields(t *testing.T) {
+	w := newTestAPI(t)
 	alloc := w.populate("web")[0]
 	const meta = " Index LastContact KnownLeader NextToken"
 	for _, c := range []struct{ method, path, body, fields string }{
@@ -116,12 +116,12 @@ func TestWritesAnswerWithTheFieldsThatClientsExpect(t *testing.T) {
 		{"DELETE", "/v1/job/unknown", ``, "EvalID EvalCreateIndex JobModifyIndex VolumeEvalID VolumeEvalIndex" + meta},
 	} {
 		before := w.Snapshot().Index()
-		got := w.ask(c.method, c.path, c.body)
+		got := w.do(c.method, c.path, c.body)
 		if got.status != 200 {
 			t.Errorf("%s %s: %d %s", c.method, c.path, got.status, got.body)
 			continue
 		}
-		fieldsAre(t, c.method+" "+c.path, got.body, c.fields)
+		assertFields(t, c.method+" "+c.path, got.body, c.fields)
 		var index struct{ Index uint64 }
 		if err := json.Unmarshal([]byte(got.body), &index); err != nil || index.Index < before || got.header.Get(api.HeaderIndex) != formatIndex(index.Index) {
 			t.Errorf("%s %s: index %d, header %q, %v", c.method, c.path, index.Index, got.header.Get(api.HeaderIndex), err)
@@ -135,8 +135,8 @@ func TestWritesAnswerWithTheFieldsThatClientsExpect(t *testing.T) {
 	}
 }
 
-func TestAnUnchangedJobIsPlannedAllTheSame(t *testing.T) {
-	w := newWorld(t)
+func TestUnchangedJobStillCreatesEval(t *testing.T) {
+	w := newTestAPI(t)
 	before := w.register("web")
 	after := w.register("web")
 	if after.EvalID.IsZero() || after.EvalID == before.EvalID {
@@ -150,8 +150,8 @@ func TestAnUnchangedJobIsPlannedAllTheSame(t *testing.T) {
 	}
 }
 
-func TestEvaluationsNameTheirRelatives(t *testing.T) {
-	w := newWorld(t)
+func TestRelatedEvals(t *testing.T) {
+	w := newTestAPI(t)
 	w.register("web")
 	stranger := w.register("web").EvalID
 	line := []cluster.Evaluation{
@@ -165,17 +165,17 @@ func TestEvaluationsNameTheirRelatives(t *testing.T) {
 	w.apply(&state.UpsertEvals{At: 1, Evals: line})
 	for i := range line {
 		var eval struct{ RelatedEvals []*cluster.Evaluation }
-		got := w.ask("GET", "/v1/evaluation/"+line[i].ID.String()+"?related=true", "")
+		got := w.do("GET", "/v1/evaluation/"+line[i].ID.String()+"?related=true", "")
 		if err := json.Unmarshal([]byte(got.body), &eval); err != nil || len(eval.RelatedEvals) != 2 || strings.Contains(got.body, stranger.String()) {
 			t.Errorf("evaluation %d: %s, %v", i, got.body, err)
 		}
 	}
-	if got := w.ask("GET", "/v1/evaluation/"+stranger.String()+"?related=true", ""); strings.Contains(got.body, "RelatedEvals") {
+	if got := w.do("GET", "/v1/evaluation/"+stranger.String()+"?related=true", ""); strings.Contains(got.body, "RelatedEvals") {
 		t.Errorf("one without relatives has some: %s", got.body)
 	}
 }
 
-func TestNamespaceOfAJob(t *testing.T) {
+func TestJobNamespacePrecedence(t *testing.T) {
 	for _, c := range []struct{ query, body, job, want string }{
 		{"", "", "", "default"},
 		{"", "", "three", "three"},
@@ -183,24 +183,24 @@ func TestNamespaceOfAJob(t *testing.T) {
 		{"one", "two", "three", "one"},
 		{"one", "", "", "one"},
 	} {
-		w := newWorld(t)
+		w := newTestAPI(t)
 		for _, name := range []string{"one", "two", "three"} {
 			if err := w.client.WriteNamespace(context.Background(), cluster.Namespace{Name: name}); err != nil {
 				t.Fatal(err)
 			}
 		}
-		got := w.ask("PUT", "/v1/jobs?namespace="+c.query, `{"Namespace": "`+c.body+`", "Job": {"Namespace": "`+c.job+`", `+jobText("web")[1:]+`}`)
+		got := w.do("PUT", "/v1/jobs?namespace="+c.query, `{"Namespace": "`+c.body+`", "Job": {"Namespace": "`+c.job+`", `+jobText("web")[1:]+`}`)
 		if got.status != 200 || w.Snapshot().Job(c.want, "web") == nil {
 			t.Errorf("%+v: %d %s", c, got.status, got.body)
 		}
 	}
 }
 
-// TestWhoMayInOneNamespaceNeedNotChooseIt: the job's own is enough, as for programs that were written for Nomad.
-func TestWhoMayInOneNamespaceNeedNotChooseIt(t *testing.T) {
-	w := closed(t, map[string]string{"secret": `namespace "shop" { policy = "write" }`, "blind": `namespace "shop" { capabilities = ["list-jobs"] }`})
+// TestJobNamespaceIsUsedForAuthorization: the job's own is enough, as for programs that were written for Nomad.
+func TestJobNamespaceIsUsedForAuthorization(t *testing.T) {
+	w := newACLTestAPI(t, map[string]string{"secret": `namespace "shop" { policy = "write" }`, "blind": `namespace "shop" { capabilities = ["list-jobs"] }`})
 	for _, name := range []string{"shop", "other"} {
-		if got := w.askAs(root, "", "PUT", "/v1/namespace/"+name, `{"Name": "`+name+`"}`); got.Code != 200 {
+		if got := w.doAs(root, "", "PUT", "/v1/namespace/"+name, `{"Name": "`+name+`"}`); got.Code != 200 {
 			t.Fatal(got.Body)
 		}
 	}
@@ -209,43 +209,43 @@ func TestWhoMayInOneNamespaceNeedNotChooseIt(t *testing.T) {
 			if path == "/v1/validate/job" {
 				want = 200 // which tells nothing of a namespace
 			}
-			if got := w.askAs(Visitor{}, "secret", "PUT", path, `{"Job": {"Namespace": "`+namespace+`", `+jobText("web")[1:]+`}`); got.Code != want {
+			if got := w.doAs(Visitor{}, "secret", "PUT", path, `{"Job": {"Namespace": "`+namespace+`", `+jobText("web")[1:]+`}`); got.Code != want {
 				t.Errorf("%s in %s: %d %s", path, namespace, got.Code, got.Body)
 			}
 		}
-		if got := w.askAs(Visitor{}, "blind", "PUT", path, `{"Job": {"Namespace": "shop", `+jobText("web")[1:]+`}`); got.Code != 403 {
+		if got := w.doAs(Visitor{}, "blind", "PUT", path, `{"Job": {"Namespace": "shop", `+jobText("web")[1:]+`}`); got.Code != 403 {
 			t.Errorf("%s without the right: %d %s", path, got.Code, got.Body)
 		}
 	}
 	for token, want := range map[string]int{"secret": 200, "blind": 403} {
-		if got := w.askAs(Visitor{}, token, "PUT", "/v1/jobs/parse", `{"JobHCL": "job \"web\" {}"}`); got.Code != want {
+		if got := w.doAs(Visitor{}, token, "PUT", "/v1/jobs/parse", `{"JobHCL": "job \"web\" {}"}`); got.Code != want {
 			t.Errorf("parse with %s: %d %s", token, got.Code, got.Body)
 		}
 	}
 }
 
-func TestRegionOfAJob(t *testing.T) {
-	w := newWorld(t)
+func TestJobRegionPrecedence(t *testing.T) {
+	w := newTestAPI(t)
 	for region, want := range map[string]int{"global": 200, "": 200, "mars": 500} {
-		if got := w.ask("PUT", "/v1/jobs", `{"Region": "`+region+`", "Job": `+jobText("web")+`}`); got.status != want {
+		if got := w.do("PUT", "/v1/jobs", `{"Region": "`+region+`", "Job": `+jobText("web")+`}`); got.status != want {
 			t.Errorf("body's region %q: %d %s", region, got.status, got.body)
 		}
-		if got := w.ask("PUT", "/v1/jobs", `{"Job": {"Region": "`+region+`", `+jobText("web")[1:]+`}`); got.status != want {
+		if got := w.do("PUT", "/v1/jobs", `{"Job": {"Region": "`+region+`", `+jobText("web")[1:]+`}`); got.status != want {
 			t.Errorf("job's region %q: %d %s", region, got.status, got.body)
 		}
 	}
-	if got := w.ask("PUT", "/v1/jobs", `{"Region": "global", "Job": {"Region": "mars", `+jobText("web")[1:]+`}`); got.status != 200 {
+	if got := w.do("PUT", "/v1/jobs", `{"Region": "global", "Job": {"Region": "mars", `+jobText("web")[1:]+`}`); got.status != 200 {
 		t.Errorf("the body's region goes before the job's: %d %s", got.status, got.body)
 	}
 }
 
-func TestListsOfAllNamespaces(t *testing.T) {
-	w := newWorld(t)
+func TestWildcardNamespaceLists(t *testing.T) {
+	w := newTestAPI(t)
 	w.populate("web")
 	if err := w.client.WriteNamespace(context.Background(), cluster.Namespace{Name: "team"}); err != nil {
 		t.Fatal(err)
 	}
-	if got := w.ask("PUT", "/v1/jobs?namespace=team", `{"Job": `+jobText("web")+`}`); got.status != 200 {
+	if got := w.do("PUT", "/v1/jobs?namespace=team", `{"Job": `+jobText("web")+`}`); got.status != 200 {
 		t.Fatal(got.body)
 	}
 	for namespace, want := range map[string]int{"": 1, "default": 1, "team": 1, "*": 2} {
@@ -267,8 +267,8 @@ func TestListsOfAllNamespaces(t *testing.T) {
 }
 
 func TestJobIDsMayHaveSlashes(t *testing.T) {
-	w := newWorld(t)
-	if got := w.ask("PUT", "/v1/job/team%2Fweb", `{"Job": `+jobText("team/web")+`}`); got.status != 200 {
+	w := newTestAPI(t)
+	if got := w.do("PUT", "/v1/job/team%2Fweb", `{"Job": `+jobText("team/web")+`}`); got.status != 200 {
 		t.Fatal(got.body)
 	}
 	for _, read := range []func() error{
@@ -293,7 +293,7 @@ func TestJobIDsMayHaveSlashes(t *testing.T) {
 
 // A job whose ID ends like a route can be read, changed and stopped all the same: the escapes of a path say where the ID ends.
 func TestJobIDsMayEndLikeRoutes(t *testing.T) {
-	w := newWorld(t)
+	w := newTestAPI(t)
 	ctx := context.Background()
 	for _, id := range []string{"team/web/plan", "a/allocations", "a/versions/b/tag", "a/versions/x", "b/scale", "plan"} {
 		job, err := cluster.DecodeJob([]byte(jobText(id)))
@@ -316,14 +316,14 @@ func TestJobIDsMayEndLikeRoutes(t *testing.T) {
 			t.Errorf("stop %s: %v", id, err)
 		}
 	}
-	if got := w.ask("GET", "/v1/job/team/web/plan/summary", ""); got.status != 200 {
+	if got := w.do("GET", "/v1/job/team/web/plan/summary", ""); got.status != 200 {
 		t.Errorf("without escapes: %d %s", got.status, got.body)
 	}
 }
 
-// TestAJobIsPurgedAsItWasSeen: whoever looked at it before somebody else changed it is told so.
-func TestAJobIsPurgedAsItWasSeen(t *testing.T) {
-	w := newWorld(t)
+// TestPurgeChecksModifyIndex: whoever looked at it before somebody else changed it is told so.
+func TestPurgeChecksModifyIndex(t *testing.T) {
+	w := newTestAPI(t)
 	ctx := context.Background()
 	w.populate("web")
 	seen := w.Snapshot().Job("default", "web").JobModifyIndex
@@ -342,26 +342,26 @@ func TestAJobIsPurgedAsItWasSeen(t *testing.T) {
 	if _, err := w.client.PurgeJob(ctx, "web", now, api.Query{}); err != nil || w.Snapshot().Job("default", "web") != nil {
 		t.Errorf("purged as it is: %v", err)
 	}
-	if got := w.ask("DELETE", "/v1/job/web?job_modify_index=new", ""); got.status != 400 {
+	if got := w.do("DELETE", "/v1/job/web?job_modify_index=new", ""); got.status != 400 {
 		t.Errorf("an index that is none: %d %s", got.status, got.body)
 	}
 }
 
-func TestRepeatedRequestsDoNoHarm(t *testing.T) {
-	w := newWorld(t)
+func TestRetriedRegistrationIsIdempotent(t *testing.T) {
+	w := newTestAPI(t)
 	name := func(r *http.Request) { r.Header.Set(api.HeaderRequestID, "once") }
-	one := w.ask("PUT", "/v1/jobs", `{"Job": `+jobText("web")+`}`, name)
-	two := w.ask("PUT", "/v1/jobs", `{"Job": `+jobText("web")+`}`, name)
+	one := w.do("PUT", "/v1/jobs", `{"Job": `+jobText("web")+`}`, name)
+	two := w.do("PUT", "/v1/jobs", `{"Job": `+jobText("web")+`}`, name)
 	if one.status != 200 || one.body != two.body {
 		t.Errorf("a repeated request made a difference: %s, then %s", one.body, two.body)
 	}
 }
 
-func TestCountsMayBePreserved(t *testing.T) {
-	w := newWorld(t)
+func TestPreserveCounts(t *testing.T) {
+	w := newTestAPI(t)
 	w.register("web")
 	scaled := strings.Replace(jobText("web"), `"Count": 2`, `"Count": 7`, 1)
-	if got := w.ask("PUT", "/v1/jobs", `{"PreserveCounts": true, "Job": `+scaled+`}`); got.status != 200 {
+	if got := w.do("PUT", "/v1/jobs", `{"PreserveCounts": true, "Job": `+scaled+`}`); got.status != 200 {
 		t.Fatal(got.body)
 	}
 	if count := w.Snapshot().Job("default", "web").TaskGroups[0].Count; count != 2 {
@@ -370,28 +370,28 @@ func TestCountsMayBePreserved(t *testing.T) {
 }
 
 // Nothing is kept that the job itself forbids, or that somebody else has changed meanwhile.
-func TestWhatIsPreservedIsValidAndTheNewest(t *testing.T) {
-	w := newWorld(t)
-	bounded := func(most string) string {
-		return `{"PreserveCounts": true, "Job": ` + strings.Replace(jobText("web"), `"Count": 2,`, `"Count": 1, "Scaling": {"Min": 1, "Max": `+most+`},`, 1) + `}`
+func TestPreservedCountsAreValidAndCurrent(t *testing.T) {
+	w := newTestAPI(t)
+	bounded := func(limit string) string {
+		return `{"PreserveCounts": true, "Job": ` + strings.Replace(jobText("web"), `"Count": 2,`, `"Count": 1, "Scaling": {"Min": 1, "Max": `+limit+`},`, 1) + `}`
 	}
 	scale := func(count int64) {
 		job := w.Snapshot().Job("default", "web")
 		w.apply(&state.ScaleJob{At: 1, Namespace: "default", ID: "web", Group: "app", JobModifyIndex: job.JobModifyIndex, Event: cluster.ScalingEvent{Count: &count}})
 	}
-	if got := w.ask("PUT", "/v1/jobs", bounded("9")); got.status != 200 || w.Snapshot().Job("default", "web").TaskGroups[0].Count != 1 {
+	if got := w.do("PUT", "/v1/jobs", bounded("9")); got.status != 200 || w.Snapshot().Job("default", "web").TaskGroups[0].Count != 1 {
 		t.Fatalf("a new job: %s", got.body)
 	}
 	scale(7)
-	w.refused("PUT", "/v1/jobs", bounded("5"), 500, "preserve counts or resources of version 1: invalid job: 1 problem:")
+	w.expectError("PUT", "/v1/jobs", bounded("5"), 500, "preserve counts or resources of version 1: invalid job: 1 problem:")
 	meanwhile := int64(8)
-	w.overtake = func(state.Command) {
+	w.beforeApply = func(state.Command) {
 		if count := meanwhile; count > 0 {
 			meanwhile = 0
 			scale(count)
 		}
 	}
-	if got := w.ask("PUT", "/v1/jobs", bounded("10")); got.status != 200 {
+	if got := w.do("PUT", "/v1/jobs", bounded("10")); got.status != 200 {
 		t.Fatal(got.body)
 	}
 	if job := w.Snapshot().Job("default", "web"); job.TaskGroups[0].Count != 8 || *job.TaskGroups[0].Scaling.Max != 10 || job.Version != 3 {
@@ -400,18 +400,18 @@ func TestWhatIsPreservedIsValidAndTheNewest(t *testing.T) {
 	meanwhile = 9
 	job := w.Snapshot().Job("default", "web")
 	enforced := strings.Replace(bounded("11"), `{`, fmt.Sprintf(`{"EnforceIndex": true, "JobModifyIndex": %d, `, job.JobModifyIndex), 1)
-	if got := w.ask("PUT", "/v1/jobs", enforced); got.status != 500 || !strings.Contains(got.body, "job exists with conflicting job modify index") {
+	if got := w.do("PUT", "/v1/jobs", enforced); got.status != 500 || !strings.Contains(got.body, "job exists with conflicting job modify index") {
 		t.Errorf("overtaken: %+v", got)
 	}
 }
 
-func TestResourcesMayBePreserved(t *testing.T) {
-	w := newWorld(t)
+func TestPreserveResources(t *testing.T) {
+	w := newTestAPI(t)
 	sized := func(cpu string) string {
 		return strings.Replace(jobText("web"), `"Name": "main"`, `"Name": "main", "Resources": {"CPU": `+cpu+`}`, 1)
 	}
 	for _, body := range []string{`{"Job": ` + sized("300") + `}`, `{"PreserveResources": true, "Job": ` + strings.Replace(sized("50"), `"Count": 2`, `"Count": 7`, 1) + `}`} {
-		if got := w.ask("PUT", "/v1/jobs", body); got.status != 200 {
+		if got := w.do("PUT", "/v1/jobs", body); got.status != 200 {
 			t.Fatal(got.body)
 		}
 	}
@@ -420,9 +420,9 @@ func TestResourcesMayBePreserved(t *testing.T) {
 	}
 }
 
-func TestTheTextOfAJobIsKept(t *testing.T) {
-	w := newWorld(t)
-	got := w.ask("PUT", "/v1/jobs", `{"Job": `+jobText("web")+`, "Submission": {"Source": "job \"web\" {}", "Format": "hcl2", "VariableFlags": {"a": "b"}}}`)
+func TestJobSourceIsStored(t *testing.T) {
+	w := newTestAPI(t)
+	got := w.do("PUT", "/v1/jobs", `{"Job": `+jobText("web")+`, "Submission": {"Source": "job \"web\" {}", "Format": "hcl2", "VariableFlags": {"a": "b"}}}`)
 	if got.status != 200 {
 		t.Fatal(got.body)
 	}
@@ -432,8 +432,8 @@ func TestTheTextOfAJobIsKept(t *testing.T) {
 	}
 }
 
-func TestValidationListsWhatIsWrong(t *testing.T) {
-	w := newWorld(t)
+func TestValidateListsProblems(t *testing.T) {
+	w := newTestAPI(t)
 	for _, c := range []struct {
 		body string
 		want string // "" when the job is good
@@ -443,13 +443,13 @@ func TestValidationListsWhatIsWrong(t *testing.T) {
 		{`{"ID": "web", "Namespace": "nope", ` + jobText("web")[1:], `job "web" is in nonexistent namespace "nope"`},
 		{`{"ID": "web", "TaskGroups": 3}`, "group: expected a list"},
 	} {
-		got := w.ask("PUT", "/v1/validate/job", `{"Job": `+c.body+`}`)
+		got := w.do("PUT", "/v1/validate/job", `{"Job": `+c.body+`}`)
 		var response api.JobValidateResponse
 		if err := json.Unmarshal([]byte(got.body), &response); err != nil || got.status != 200 {
 			t.Errorf("%s: %d %s", c.body, got.status, got.body)
 			continue
 		}
-		fieldsAre(t, "validation", got.body, "DriverConfigValidated ValidationErrors Error Warnings")
+		assertFields(t, "validation", got.body, "DriverConfigValidated ValidationErrors Error Warnings")
 		all := strings.Join(response.ValidationErrors, "\n")
 		if c.want == "" && (all != "" || response.Error != "") || !strings.Contains(all, c.want) {
 			t.Errorf("%s: %s", c.body, got.body)
@@ -458,8 +458,8 @@ func TestValidationListsWhatIsWrong(t *testing.T) {
 }
 
 // What there is not yet is accepted by validation and by parsing, which say it; a job that must not run without it is not registered.
-func TestWhatThereIsNotYetIsToldOrRefused(t *testing.T) {
-	w := newWorld(t)
+func TestUnsupportedSettingsWarnOrFail(t *testing.T) {
+	w := newTestAPI(t)
 	with := func(more string) string { return strings.Replace(jobText("web"), `{`, `{`+more+`, `, 1) }
 	const refused = `multiregion: the \"multiregion\" block is not supported yet`
 	const warned = `all_at_once: \"all_at_once\" is not supported yet`
@@ -474,26 +474,26 @@ func TestWhatThereIsNotYetIsToldOrRefused(t *testing.T) {
 		{"/v1/validate/job", `{"Job": ` + with(`"Multiregion": {"Regions": [{"Name": "x"}]}, "AllAtOnce": true`) + `}`, `\n` + cluster.RefusalNote + `\n` + warned, 200},
 		{"/v1/jobs", `{"Job": ` + with(`"AllAtOnce": true`) + `}`, `"Warnings":"` + warned, 200},
 	} {
-		if got := w.ask("PUT", c.verb, c.body); got.status != c.status || !strings.Contains(got.body, c.want) {
+		if got := w.do("PUT", c.verb, c.body); got.status != c.status || !strings.Contains(got.body, c.want) {
 			t.Errorf("%s %s: %d %s", c.verb, c.body, got.status, got.body)
 		}
 	}
 }
 
 // What is misspelled in a job's JSON has no effect, and whoever submits, plans or checks it is told.
-func TestWhatIsNotReadOfAJobIsTold(t *testing.T) {
-	w := newWorld(t)
+func TestUnknownJobKeysWarn(t *testing.T) {
+	w := newTestAPI(t)
 	body := `{"Job": ` + strings.Replace(jobText("web"), `{`, `{"Prioriti": 60, `, 1) + `}`
 	const want = `"Warnings":"unknown key \"Prioriti\" has no effect; did you mean \"Priority\"?`
 	for _, path := range []string{"/v1/validate/job", "/v1/job/web/plan", "/v1/jobs"} {
-		if got := w.ask("PUT", path, body); got.status != 200 || !strings.Contains(got.body, want) {
+		if got := w.do("PUT", path, body); got.status != 200 || !strings.Contains(got.body, want) {
 			t.Errorf("%s: %d %s", path, got.status, got.body)
 		}
 	}
 }
 
-func TestServersReadJobFiles(t *testing.T) {
-	w := newWorld(t)
+func TestParseJob(t *testing.T) {
+	w := newTestAPI(t)
 	job, err := w.client.ParseJob(context.Background(), api.JobParseRequest{JobHCL: `
 variable "count" { default = 1 }
 job "web" {
@@ -510,7 +510,7 @@ job "web" {
 	}
 	for want, canonicalize := range map[string]bool{`{"ID":"x","Name":"x"}`: false, `"Priority":50`: true} {
 		body := fmt.Sprintf(`{"JobHCL": "job \"x\" {}", "Canonicalize": %v}`, canonicalize)
-		if got := w.ask("PUT", "/v1/jobs/parse", body); got.status != 200 || !strings.Contains(got.body, want) {
+		if got := w.do("PUT", "/v1/jobs/parse", body); got.status != 200 || !strings.Contains(got.body, want) {
 			t.Errorf("complete %v: %d %s", canonicalize, got.status, got.body)
 		}
 	}
@@ -521,7 +521,7 @@ job "web" {
 }
 
 func TestSearchFindsByPrefix(t *testing.T) {
-	w := newWorld(t)
+	w := newTestAPI(t)
 	alloc := w.populate("web", "api")[0]
 	found, err := w.client.Search(context.Background(), api.SearchRequest{Prefix: alloc.ID.Short()}, api.Query{})
 	if err != nil || len(found.Matches["allocs"]) != 1 || found.Matches["allocs"][0] != alloc.ID.String() || len(found.Matches["jobs"]) != 0 {

@@ -10,43 +10,43 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-func listJobVersions(r *request, sn *state.Snapshot) (reading, error) {
-	diffs, err := r.flag("diffs")
+func listJobVersions(r *request, sn *state.Snapshot) (readResult, error) {
+	diffs, err := r.boolParam("diffs")
 	if err != nil {
-		return reading{}, err
+		return readResult{}, err
 	}
 	key := state.JobKey(r.namespace, r.arg)
 	versions := sn.JobVersions(r.namespace, r.arg)
 	if len(versions) == 0 {
-		return missing("job", key), nil
+		return notFoundResult("job", key), nil
 	}
 	if !diffs {
-		return reading{[]state.Key{key}, func(meta api.Meta) (any, error) { return api.JobVersions{Versions: versions, Meta: meta}, nil }}, nil
+		return readResult{[]state.Key{key}, func(meta api.Meta) (any, error) { return api.JobVersions{Versions: versions, Meta: meta}, nil }}, nil
 	}
-	base, err := r.baseline(versions)
+	base, err := r.diffBase(versions)
 	if err != nil {
-		return reading{}, err
+		return readResult{}, err
 	}
-	return reading{[]state.Key{key}, func(meta api.Meta) (any, error) {
+	return readResult{[]state.Key{key}, func(meta api.Meta) (any, error) {
 		return api.JobVersions{Versions: versions, Diffs: versionDiffs(versions, base), Meta: meta}, nil
 	}}, nil
 }
 
-// baseline is the version that all are to be compared with, nil if each is with the one before it.
-func (r *request) baseline(versions []*cluster.Job) (*cluster.Job, error) {
+// diffBase is the version that all are to be compared with, nil if each is with the one before it.
+func (r *request) diffBase(versions []*cluster.Job) (*cluster.Job, error) {
 	tag, number := r.query.Get("diff_tag"), r.query.Get("diff_version")
 	if tag == "" && number == "" {
 		return nil, nil
 	}
-	wanted := func(j *cluster.Job) bool { return j.VersionTag != nil && j.VersionTag.Name == tag }
+	want := func(j *cluster.Job) bool { return j.VersionTag != nil && j.VersionTag.Name == tag }
 	if tag == "" {
 		n, err := strconv.ParseUint(number, 10, 64)
 		if err != nil {
 			return nil, cluster.Errorf(cluster.CodeInvalid, "read diff_version %.100q: expected a number", number)
 		}
-		wanted = func(j *cluster.Job) bool { return j.Version == n }
+		want = func(j *cluster.Job) bool { return j.Version == n }
 	}
-	i := slices.IndexFunc(versions, wanted)
+	i := slices.IndexFunc(versions, want)
 	if i < 0 {
 		return nil, cluster.Errorf(cluster.CodeNotFound, "compare versions of job %.128q: version %.100q not found", r.arg, cmp.Or(tag, number))
 	}

@@ -23,86 +23,86 @@ import (
 const maxRegistration = 4 * api.MaxBody
 
 // registerJob decodes the job over its defaults, finds its namespace, checks it and stores it with a pending evaluation.
-func (h *apiHandler) registerJob(r *request) (written, error) {
+func (h *apiHandler) registerJob(r *request) (writeResult, error) {
 	var req api.JobRegisterRequest
 	if err := r.decodeUpTo(maxRegistration, "job", &req); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	if config, err := h.Core.Snapshot().Autoscaling(); err == nil && !config.Enabled && !req.PreserveCounts && !req.PreserveResources {
 		return h.register(r, h.Core.Snapshot(), &req)
 	}
-	return h.whileOvertaken(func(sn *state.Snapshot) (written, error) { return h.register(r, sn, &req) })
+	return h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) { return h.register(r, sn, &req) })
 }
 
 // register decides a registration on one state. What it keeps of the version before is that of the version which it follows.
-func (h *apiHandler) register(r *request, sn *state.Snapshot, req *api.JobRegisterRequest) (written, error) {
-	job, err := admissible(req.Job)
+func (h *apiHandler) register(r *request, sn *state.Snapshot, req *api.JobRegisterRequest) (writeResult, error) {
+	job, err := decodeJob(req.Job)
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
-	if err := r.place(job, req.Namespace, req.Region); err != nil {
-		return written{}, err
+	if err := r.resolveJobScope(job, req.Namespace, req.Region); err != nil {
+		return writeResult{}, err
 	}
-	r.about(job.Namespace, job.ID)
-	if err := h.may(r, api.SubmitJob, acl.Subject{Namespace: job.Namespace, Job: job.ID}); err != nil {
-		return written{}, err
+	r.auditObject(job.Namespace, job.ID)
+	if err := h.requireCapability(r, api.SubmitJob, acl.Subject{Namespace: job.Namespace, Job: job.ID}); err != nil {
+		return writeResult{}, err
 	}
 	if err := h.admitVolumes(r, job); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
-	settlePool(sn, job, req.Job)
+	applyDefaultPool(sn, job, req.Job)
 	old := sn.Job(job.Namespace, job.ID)
 	job.KeepLaunch(old)
 	var kept cluster.Problems
 	scaled := false
 	if !req.ResetCounts && !req.PreserveCounts {
-		kept, scaled = keepScaled(sn, job, old)
+		kept, scaled = preserveAutoscaledCounts(sn, job, old)
 	}
 	if err := admitJob(job); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	if r.route == api.JobRegister && r.arg != job.ID {
-		return written{}, misnamed(r.arg, job)
+		return writeResult{}, jobIDMismatch(r.arg, job)
 	}
-	odd, err := h.admitTasks(sn, job)
+	warnings, err := h.admitTasks(sn, job)
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	source, warning := h.submission(req.Submission)
 	now := time.Now()
 	command := &state.RegisterJob{At: now.UnixNano(), RequestID: r.requestID(), Job: job,
 		EnforceIndex: req.EnforceIndex, JobModifyIndex: req.JobModifyIndex, Source: source}
 	if req.PreserveCounts || req.PreserveResources {
-		if err := keep(job, old, req); err != nil {
-			return written{}, err
+		if err := preserveFromOld(job, old, req); err != nil {
+			return writeResult{}, err
 		}
 	}
 	if (req.PreserveCounts || req.PreserveResources || scaled) && !req.EnforceIndex {
-		command.EnforceIndex, command.JobModifyIndex = true, modified(old)
+		command.EnforceIndex, command.JobModifyIndex = true, jobModifyIndex(old)
 	}
 	if !job.IsTemplate() { // which runs nothing itself
-		eval := job.NewEval(cluster.IDFrom(dice(), 0), cluster.TriggerJobRegister, now)
-		if err := prioritise(&eval, req.EvalPriority); err != nil {
-			return written{}, err
+		eval := job.NewEval(cluster.IDFrom(randomSeed(), 0), cluster.TriggerJobRegister, now)
+		if err := setEvalPriority(&eval, req.EvalPriority); err != nil {
+			return writeResult{}, err
 		}
 		command.Eval = &eval
 	}
 	result, err := h.Core.Apply(r.Context(), command)
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	answer := registerResponse(result)
-	_, lacks := h.foresee(r, sn, job)
-	answer.Warnings = strings.TrimSpace(slices.Concat(job.Warnings(), kept, odd, lacks, emptyPool(sn, job), cluster.Unread(req.Job)).Lines() + "\n" + warning)
-	return written{answer, result.Index}, nil
+	_, variableWarnings := h.planVariables(r, sn, job)
+	answer.Warnings = strings.TrimSpace(slices.Concat(job.Warnings(), kept, warnings, variableWarnings, emptyPoolWarning(sn, job), cluster.Unread(req.Job)).Lines() + "\n" + warning)
+	return writeResult{answer, result.Index}, nil
 }
 
-func misnamed(path string, job *cluster.Job) error {
+func jobIDMismatch(path string, job *cluster.Job) error {
 	return cluster.Errorf(cluster.CodeInvalid, "Job ID does not match: the path has %.128q, the job %.128q", path, job.ID)
 }
 
-// prioritise gives the evaluation the priority that a user asked for; 0 leaves it the job's.
-func prioritise(eval *cluster.Evaluation, priority int) error {
+// setEvalPriority gives the evaluation the priority that a user asked for; 0 leaves it the job's.
+func setEvalPriority(eval *cluster.Evaluation, priority int) error {
 	if priority < 0 || priority > 100 {
 		return cluster.Errorf(cluster.CodeInvalid, "read evaluation priority: expected 1 to 100, got %d", priority)
 	}
@@ -112,58 +112,58 @@ func prioritise(eval *cluster.Evaluation, priority int) error {
 	return nil
 }
 
-// admissible is the job that the JSON describes, complete. What a job asks for and may not have is refused by a rule;
+// decodeJob is the job that the JSON describes, complete. What a job asks for and may not have is refused by a rule;
 // JSON that is no job at all is bad input.
-func admissible(raw json.RawMessage) (*cluster.Job, error) {
+func decodeJob(raw json.RawMessage) (*cluster.Job, error) {
 	if len(raw) == 0 || bytes.Equal(raw, []byte("null")) {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "Job must be specified")
 	}
 	job, err := cluster.DecodeJob(raw)
 	if problems, ok := errors.AsType[cluster.Problems](err); ok {
-		return nil, refuse(problems)
+		return nil, problemsError(problems)
 	}
 	return job, err
 }
 
 // admitJob refuses a job that is not valid, or that asks for what it must not run without and cannot have.
 func admitJob(job *cluster.Job) error {
-	if err := validJob(job); err != nil {
+	if err := checkJob(job); err != nil {
 		return err
 	}
 	missing, _ := job.Missing()
-	return refuse(missing)
+	return problemsError(missing)
 }
 
-// validJob refuses a job that is not valid.
-func validJob(job *cluster.Job) error {
+// checkJob refuses a job that is not valid.
+func checkJob(job *cluster.Job) error {
 	problems := job.Validate()
 	if len(problems) == 0 && job.IsPeriodic() && job.Periodic.Enabled {
 		if _, err := job.Periodic.Schedule(); err != nil {
 			problems = cluster.Problems{{Path: "periodic", Text: err.Error()}}
 		}
 	}
-	return refuse(problems)
+	return problemsError(problems)
 }
 
-// refuse is nil if there are no problems, else the refusal of the job that has them.
-func refuse(problems cluster.Problems) error {
+// problemsError is nil if there are no problems, else the refusal of the job that has them.
+func problemsError(problems cluster.Problems) error {
 	if len(problems) == 0 {
 		return nil
 	}
 	return cluster.Errorf(cluster.CodeRejected, "%w", problems)
 }
 
-// place settles the job's namespace and region: of the namespaces the query's goes before the body's and that before
+// resolveJobScope settles the job's namespace and region: of the namespaces the query's goes before the body's and that before
 // the job's own, of the regions the body's goes before all.
-func (r *request) place(job *cluster.Job, namespace, region string) error {
+func (r *request) resolveJobScope(job *cluster.Job, namespace, region string) error {
 	if region != "" {
 		if err := checkRegion(region); err != nil {
 			return err
 		}
 		job.Region = cluster.GlobalRegion
 	}
-	if asked := r.query.Get("namespace"); asked != "" {
-		namespace = asked
+	if requested := r.query.Get("namespace"); requested != "" {
+		namespace = requested
 	}
 	if namespace != "" {
 		job.Namespace = namespace
@@ -180,14 +180,14 @@ func (r *request) jobNamespace() string {
 		Namespace string
 		Job       struct{ Namespace string }
 	}
-	if r.query.Get("namespace") != "" || decodeJSON("job", r.text, &body) != nil { // whoever decodes it says what is wrong
+	if r.query.Get("namespace") != "" || decodeJSON("job", r.body, &body) != nil { // whoever decodes it says what is wrong
 		return r.namespace
 	}
 	return cmp.Or(body.Namespace, body.Job.Namespace, r.namespace)
 }
 
-// settlePool gives the job, which came as that JSON, the node pool of its namespace if it names none.
-func settlePool(sn *state.Snapshot, job *cluster.Job, raw json.RawMessage) {
+// applyDefaultPool gives the job, which came as that JSON, the node pool of its namespace if it names none.
+func applyDefaultPool(sn *state.Snapshot, job *cluster.Job, raw json.RawMessage) {
 	var named struct{ NodePool string }
 	ns := sn.Namespace(job.Namespace)
 	if err := json.Unmarshal(raw, &named); err == nil && named.NodePool == "" && ns != nil {
@@ -195,16 +195,16 @@ func settlePool(sn *state.Snapshot, job *cluster.Job, raw json.RawMessage) {
 	}
 }
 
-// keep gives the job what the request keeps of the old version, and refuses the job if it is not valid with that.
-func keep(job, old *cluster.Job, req *api.JobRegisterRequest) error {
+// preserveFromOld gives the job what the request keeps of the old version, and refuses the job if it is not valid with that.
+func preserveFromOld(job, old *cluster.Job, req *api.JobRegisterRequest) error {
 	if old == nil {
 		return nil
 	}
 	if req.PreserveCounts {
-		keepCounts(job, old)
+		preserveCounts(job, old)
 	}
 	if req.PreserveResources {
-		keepResources(job, old)
+		preserveResources(job, old)
 	}
 	if err := admitJob(job); err != nil {
 		return cluster.Errorf(cluster.CodeOf(err), "preserve counts or resources of version %d: %w", old.Version, err)
@@ -212,16 +212,16 @@ func keep(job, old *cluster.Job, req *api.JobRegisterRequest) error {
 	return nil
 }
 
-// modified is the index of the job's last registration, 0 if there is no such job.
-func modified(job *cluster.Job) uint64 {
+// jobModifyIndex is the index of the job's last registration, 0 if there is no such job.
+func jobModifyIndex(job *cluster.Job) uint64 {
 	if job == nil {
 		return 0
 	}
 	return job.JobModifyIndex
 }
 
-// keepCounts gives the job's groups the counts that groups of the same names have in the old version.
-func keepCounts(job, old *cluster.Job) {
+// preserveCounts gives the job's groups the counts that groups of the same names have in the old version.
+func preserveCounts(job, old *cluster.Job) {
 	for i := range job.TaskGroups {
 		if group := old.Group(job.TaskGroups[i].Name); group != nil {
 			job.TaskGroups[i].Count = group.Count
@@ -229,8 +229,8 @@ func keepCounts(job, old *cluster.Job) {
 	}
 }
 
-// keepResources gives the job's tasks the resources that tasks of the same names have in the old version.
-func keepResources(job, old *cluster.Job) {
+// preserveResources gives the job's tasks the resources that tasks of the same names have in the old version.
+func preserveResources(job, old *cluster.Job) {
 	for i := range job.TaskGroups {
 		group := old.Group(job.TaskGroups[i].Name)
 		if group == nil {
@@ -245,63 +245,63 @@ func keepResources(job, old *cluster.Job) {
 }
 
 // deregisterJob stops a job. One that is not there is stopped already. With job_modify_index it is left alone if it has another one.
-func (h *apiHandler) deregisterJob(r *request) (written, error) {
-	purge, err := r.flag("purge")
+func (h *apiHandler) deregisterJob(r *request) (writeResult, error) {
+	purge, err := r.boolParam("purge")
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
-	if err := r.refuseFlags(map[string]string{"no_shutdown_delay": "stopping without the shutdown delay"}); err != nil {
-		return written{}, err
+	if err := r.rejectUnsupportedFlags(map[string]string{"no_shutdown_delay": "stopping without the shutdown delay"}); err != nil {
+		return writeResult{}, err
 	}
 	priority, err := strconv.Atoi(cmp.Or(r.query.Get("eval_priority"), "0"))
 	if err != nil {
-		return written{}, cluster.Errorf(cluster.CodeInvalid, "read eval_priority %.100q: expected a number", r.query.Get("eval_priority"))
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "read eval_priority %.100q: expected a number", r.query.Get("eval_priority"))
 	}
 	asOf, err := strconv.ParseUint(cmp.Or(r.query.Get("job_modify_index"), "0"), 10, 64)
 	if err != nil {
-		return written{}, cluster.Errorf(cluster.CodeInvalid, "read job_modify_index %.100q: expected a number", r.query.Get("job_modify_index"))
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "read job_modify_index %.100q: expected a number", r.query.Get("job_modify_index"))
 	}
-	if result, done := h.answered(r); done {
-		return deregistered(result), nil
+	if result, done := h.cachedResult(r); done {
+		return deregisterResult(result), nil
 	}
 	snapshot := h.Core.Snapshot()
 	job := snapshot.Job(r.namespace, r.arg)
 	if job == nil {
 		index := max(snapshot.Index(), 1)
-		return written{api.JobDeregisterResponse{Meta: api.Meta{Index: index, KnownLeader: true}}, index}, nil
+		return writeResult{api.JobDeregisterResponse{Meta: api.Meta{Index: index, KnownLeader: true}}, index}, nil
 	}
 	now := time.Now()
 	command := &state.DeregisterJob{At: now.UnixNano(), RequestID: r.requestID(), Namespace: job.Namespace, ID: job.ID, Purge: purge}
 	if asOf > 0 {
 		if err := state.ChangedSince(job, asOf); err != nil {
-			return written{}, err
+			return writeResult{}, err
 		}
-		if c, able := h.Core.(interface{ Understood(state.Kind) error }); !able || c.Understood(state.KindDeregisterExact) == nil {
+		if c, ok := h.Core.(interface{ Understood(state.Kind) error }); !ok || c.Understood(state.KindDeregisterExact) == nil {
 			command.JobModifyIndex = asOf
 		} // else somebody may still change it between this look and the entry
 	}
 	if !job.IsTemplate() {
-		eval := job.NewEval(cluster.IDFrom(dice(), 0), cluster.TriggerJobDeregister, now)
-		if err := prioritise(&eval, priority); err != nil {
-			return written{}, err
+		eval := job.NewEval(cluster.IDFrom(randomSeed(), 0), cluster.TriggerJobDeregister, now)
+		if err := setEvalPriority(&eval, priority); err != nil {
+			return writeResult{}, err
 		}
 		command.Eval = &eval
 	}
 	result, err := h.Core.Apply(r.Context(), command)
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
-	return deregistered(result), nil
+	return deregisterResult(result), nil
 }
 
-// deregistered is the answer to the end of a job.
-func deregistered(result state.Result) written {
+// deregisterResult is the answer to the end of a job.
+func deregisterResult(result state.Result) writeResult {
 	response := api.JobDeregisterResponse{EvalID: result.EvalID, JobModifyIndex: result.JobModifyIndex,
 		Meta: api.Meta{Index: result.Index, KnownLeader: true}}
 	if !result.EvalID.IsZero() {
 		response.EvalCreateIndex = result.Index
 	}
-	return written{response, result.Index}
+	return writeResult{response, result.Index}
 }
 
 // validateJob tells what is wrong with a job; that something is wrong is a good answer.
@@ -310,21 +310,21 @@ func (h *apiHandler) validateJob(r *request) (any, error) {
 	if err := r.decodeUpTo(maxRegistration, "job", &req); err != nil {
 		return nil, err
 	}
-	job, err := admissible(req.Job)
+	job, err := decodeJob(req.Job)
 	var problems cluster.Problems
-	var faults TaskFaults
+	var taskProblems TaskFaults
 	if err != nil && !errors.As(err, &problems) {
 		return nil, err
 	}
 	if job != nil {
-		if err := r.place(job, "", ""); err != nil {
+		if err := r.resolveJobScope(job, "", ""); err != nil {
 			return nil, err
 		}
 		sn := h.Core.Snapshot()
-		settlePool(sn, job, req.Job)
+		applyDefaultPool(sn, job, req.Job)
 		problems = append(problems, job.Validate()...)
-		faults = h.faults(sn, job)
-		problems = append(problems, faults.Wrong...)
+		taskProblems = h.checkTasks(sn, job)
+		problems = append(problems, taskProblems.Wrong...)
 		if ns := sn.Namespace(job.Namespace); ns == nil {
 			problems = append(problems, cluster.Problem{Text: fmt.Sprintf("job %q is in nonexistent namespace %q", job.ID, job.Namespace)})
 		} else if err := ns.Allows(job); err != nil {
@@ -339,9 +339,9 @@ func (h *apiHandler) validateJob(r *request) (any, error) {
 		response.Error = problems.Error()
 	} else {
 		missing, _ := job.Missing()
-		missing = append(missing, faults.Later...)
+		missing = append(missing, taskProblems.Later...)
 		response.Refused = len(missing)
-		response.Warnings = distinct(cluster.Refusal(missing), job.Warnings(), faults.Odd, cluster.Unread(req.Job)).Lines()
+		response.Warnings = distinctProblems(cluster.Refusal(missing), job.Warnings(), taskProblems.Odd, cluster.Unread(req.Job)).Lines()
 	}
 	return response, nil
 }

@@ -27,24 +27,24 @@ import (
 )
 
 const (
-	maxJoinRequest = 16 << 10 // bytes of a body
-	joinReadTime   = 5 * time.Second
-	joinWriteTime  = 15 * time.Second
-	joinEnding     = time.Second
-	// maxStrangers and maxStrangersPerHost bound the connections of strangers after their handshakes. What comes beyond
+	maxJoinRequest      = 16 << 10 // bytes of a body
+	joinReadTimeout     = 5 * time.Second
+	joinWriteTimeout    = 15 * time.Second
+	joinShutdownTimeout = time.Second
+	// maxJoinConns and maxJoinConnsPerHost bound the connections of strangers after their handshakes. What comes beyond
 	// is closed at once; who wants to join tries again. Many nodes may stand behind one address.
-	maxStrangers, maxStrangersPerHost = 256, 32
-	refusalInterval                   = time.Minute // between two lines of the log about refusals
+	maxJoinConns, maxJoinConnsPerHost = 256, 32
+	logInterval                       = time.Minute // between two lines of the log about refusals
 )
 
 // JoinPort answers strangers: nodes that want to join, and members whose certificate has expired.
 type JoinPort struct {
 	JoinPortConfig
-	gate     gate
-	crowd    *link.Crowd // who is connected
-	refused  atomic.Uint64
-	admitted atomic.Uint64
-	quiet    quietness
+	limiter   joinLimiter
+	conns     *link.Crowd // who is connected
+	rejected  atomic.Uint64
+	admitted  atomic.Uint64
+	rejectLog logLimiter
 }
 
 // JoinPortConfig is what a JoinPort is made of.
@@ -57,14 +57,14 @@ type JoinPortConfig struct {
 
 // NewJoinPort makes a port that answers nothing before Run.
 func NewJoinPort(c JoinPortConfig) *JoinPort {
-	return &JoinPort{JoinPortConfig: c, crowd: link.NewCrowd(maxStrangers, maxStrangersPerHost)}
+	return &JoinPort{JoinPortConfig: c, conns: link.NewCrowd(maxJoinConns, maxJoinConnsPerHost)}
 }
 
 // Figures are for Config.Figures.
 func (p *JoinPort) Figures() []figure.Figure {
 	return []figure.Figure{
 		{Name: "cluster_join_admitted_total", Help: "Certificates that this server issued to unauthenticated peers: nodes that joined or renewed an expired certificate.", Total: true, Value: float64(p.admitted.Load())},
-		{Name: "cluster_join_refused_total", Help: "Requests from unauthenticated peers that this server rejected: invalid tokens, rate-limited and malformed requests.", Total: true, Value: float64(p.refused.Load())},
+		{Name: "cluster_join_refused_total", Help: "Requests from unauthenticated peers that this server rejected: invalid tokens, rate-limited and malformed requests.", Total: true, Value: float64(p.rejected.Load())},
 	}
 }
 
@@ -74,16 +74,16 @@ func (p *JoinPort) Run(ctx context.Context) error {
 	mux.HandleFunc("POST "+link.PathJoin, p.join)
 	mux.HandleFunc("POST "+link.PathRenew, p.renew)
 	server := &http.Server{
-		Handler: mux, ReadTimeout: joinReadTime, WriteTimeout: joinWriteTime, MaxHeaderBytes: 4 << 10,
+		Handler: mux, ReadTimeout: joinReadTimeout, WriteTimeout: joinWriteTimeout, MaxHeaderBytes: 4 << 10,
 		ErrorLog:    slog.NewLogLogger(p.Logger.Handler(), slog.LevelDebug),
 		BaseContext: baseContext(ctx),
 		ConnContext: func(ctx context.Context, conn net.Conn) context.Context {
-			return context.WithValue(ctx, strangerKey{}, conn)
+			return context.WithValue(ctx, connKey{}, conn)
 		},
 	}
 	server.SetKeepAlivesEnabled(false)
 	served := make(chan error, 1)
-	go func() { served <- server.Serve(strangers{p.Listener, p}) }()
+	go func() { served <- server.Serve(limitListener{p.Listener, p}) }()
 	select {
 	case <-ctx.Done():
 	case err := <-served:
@@ -92,7 +92,7 @@ func (p *JoinPort) Run(ctx context.Context) error {
 		}
 		served <- err
 	}
-	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), joinEnding)
+	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), joinShutdownTimeout)
 	defer cancel()
 	if server.Shutdown(limited) != nil {
 		server.Close()
@@ -101,48 +101,48 @@ func (p *JoinPort) Run(ctx context.Context) error {
 	return nil
 }
 
-// strangers are the port's connections, as many as may be at once. They hide from http.Server that they are TLS: it would look
+// limitListener are the port's connections, as many as may be at once. They hide from http.Server that they are TLS: it would look
 // for its own protocols in them.
-type strangers struct {
+type limitListener struct {
 	net.Listener
 	port *JoinPort
 }
 
 // Accept waits for the next connection for which there is room.
-func (l strangers) Accept() (net.Conn, error) {
+func (l limitListener) Accept() (net.Conn, error) {
 	for {
 		conn, err := l.Listener.Accept()
 		if err != nil {
 			return nil, err
 		}
 		host := link.HostOf(conn.RemoteAddr())
-		if l.port.crowd.Enter(host) {
-			return &plainConn{Conn: conn, leave: func() { l.port.crowd.Leave(host) }}, nil
+		if l.port.conns.Enter(host) {
+			return &limitedConn{Conn: conn, release: func() { l.port.conns.Leave(host) }}, nil
 		}
-		l.port.refused.Add(1)
+		l.port.rejected.Add(1)
 		l.port.Logger.Debug("connection refused: too many join connections", "peer", host.String())
 		conn.Close()
 	}
 }
 
-// plainConn is a stranger's connection.
-type plainConn struct {
+// limitedConn is a stranger's connection.
+type limitedConn struct {
 	net.Conn
-	leave func()
-	once  sync.Once // calls leave
+	release func()
+	once    sync.Once // calls leave
 }
 
 // Close ends the connection and makes room for another.
-func (c *plainConn) Close() error {
-	defer c.once.Do(c.leave)
+func (c *limitedConn) Close() error {
+	defer c.once.Do(c.release)
 	return c.Conn.Close()
 }
 
-type strangerKey struct{}
+type connKey struct{}
 
-// shown is the certificate with which the caller shook hands; its key is the caller's, all else is what it says.
-func shown(r *http.Request) (*x509.Certificate, error) {
-	if conn, ok := r.Context().Value(strangerKey{}).(*plainConn); ok {
+// peerCertificate is the certificate with which the caller shook hands; its key is the caller's, all else is what it says.
+func peerCertificate(r *http.Request) (*x509.Certificate, error) {
+	if conn, ok := r.Context().Value(connKey{}).(*limitedConn); ok {
 		if t, ok := conn.Conn.(*tls.Conn); ok {
 			if chain := t.ConnectionState().PeerCertificates; len(chain) > 0 {
 				return chain[0], nil
@@ -153,42 +153,42 @@ func shown(r *http.Request) (*x509.Certificate, error) {
 }
 
 func (p *JoinPort) join(w http.ResponseWriter, r *http.Request) {
-	p.answer(w, r, func(certificate *x509.Certificate) (*http.Request, error) {
-		asked, err := readJoin(http.MaxBytesReader(w, r.Body, maxJoinRequest))
+	p.serve(w, r, func(certificate *x509.Certificate) (*http.Request, error) {
+		requested, err := decodeJoinRequest(http.MaxBytesReader(w, r.Body, maxJoinRequest))
 		if err != nil {
 			return nil, err
 		}
-		hash := sha256.Sum256(asked.Secret)
-		text, err := json.Marshal(server.Admission{Node: asked.Node, Name: asked.Name, Role: asked.Role, Token: asked.Token, Hash: hash[:], Key: certificate.RawSubjectPublicKeyInfo})
+		hash := sha256.Sum256(requested.Secret)
+		text, err := json.Marshal(server.Admission{Node: requested.Node, Name: requested.Name, Role: requested.Role, Token: requested.Token, Hash: hash[:], Key: certificate.RawSubjectPublicKeyInfo})
 		if err != nil {
 			return nil, err
 		}
-		return http.NewRequestWithContext(asServer(within(r), p.Identity.ID()), http.MethodPut, api.NodeAdmit.Path, bytes.NewReader(text))
+		return http.NewRequestWithContext(asServer(internalContext(r), p.Identity.ID()), http.MethodPut, api.NodeAdmit.Path, bytes.NewReader(text))
 	})
 }
 
-// within is the context of a request that this process makes for the stranger: it came in at no address of people's.
-func within(r *http.Request) context.Context {
+// internalContext is the context of a request that this process makes for the stranger: it came in at no address of people's.
+func internalContext(r *http.Request) context.Context {
 	return context.WithValue(r.Context(), http.LocalAddrContextKey, nil)
 }
 
-// readJoin reads what a stranger sent. Unknown fields are for newer versions.
-func readJoin(body io.Reader) (link.JoinRequest, error) {
-	var asked link.JoinRequest
+// decodeJoinRequest reads what a stranger sent. Unknown fields are for newer versions.
+func decodeJoinRequest(body io.Reader) (link.JoinRequest, error) {
+	var requested link.JoinRequest
 	text, err := io.ReadAll(body)
 	if err == nil {
-		err = json.Unmarshal(text, &asked)
+		err = json.Unmarshal(text, &requested)
 	}
 	if err != nil {
 		return link.JoinRequest{}, cluster.Errorf(cluster.CodeInvalid, "join: malformed request")
 	}
-	return asked, nil
+	return requested, nil
 }
 
 // renew gives a member a certificate in place of one that may have expired: of it only who issued it counts, and that the
 // caller has its key.
 func (p *JoinPort) renew(w http.ResponseWriter, r *http.Request) {
-	p.answer(w, r, func(certificate *x509.Certificate) (*http.Request, error) {
+	p.serve(w, r, func(certificate *x509.Certificate) (*http.Request, error) {
 		node, _, ok := pki.Identity(certificate)
 		if !ok || certificate.CheckSignatureFrom(p.Identity.Authority()) != nil {
 			return nil, cluster.Errorf(cluster.CodeForbidden, "the caller's certificate was not issued by this cluster")
@@ -197,49 +197,49 @@ func (p *JoinPort) renew(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			return nil, err
 		}
-		return http.NewRequestWithContext(AsNode(within(r), node), http.MethodPut, api.SelfRenew.URL(node.String()), bytes.NewReader(text))
+		return http.NewRequestWithContext(AsNode(internalContext(r), node), http.MethodPut, api.SelfRenew.URL(node.String()), bytes.NewReader(text))
 	})
 }
 
-// answer has the leader answer what the stranger's request comes to.
-func (p *JoinPort) answer(w http.ResponseWriter, r *http.Request, translate func(*x509.Certificate) (*http.Request, error)) {
+// serve has the leader answer what the stranger's request comes to.
+func (p *JoinPort) serve(w http.ResponseWriter, r *http.Request, translate func(*x509.Certificate) (*http.Request, error)) {
 	from, _ := netip.ParseAddrPort(r.RemoteAddr)
-	host := hostOf(from.Addr())
-	if wait := p.gate.pass(host, time.Now()); wait > 0 {
-		p.refuse(w, host, cluster.Errorf(cluster.CodeUnavailable, "too many join requests from %s: retry in %s", host, wait.Round(time.Millisecond)))
+	host := hostKey(from.Addr())
+	if wait := p.limiter.reserve(host, time.Now()); wait > 0 {
+		p.reject(w, host, cluster.Errorf(cluster.CodeUnavailable, "too many join requests from %s: retry in %s", host, wait.Round(time.Millisecond)))
 		return
 	}
-	certificate, err := shown(r)
+	certificate, err := peerCertificate(r)
 	if err != nil {
-		p.refuse(w, host, err)
+		p.reject(w, host, err)
 		return
 	}
 	inner, err := translate(certificate)
 	if err != nil {
-		p.refuse(w, host, err)
+		p.reject(w, host, err)
 		return
 	}
-	out := newRecord()
+	out := newRecorder()
 	p.API.ServeHTTP(out, inner)
 	if out.status != http.StatusOK {
 		code := cluster.Code(out.header.Get(cluster.HeaderError))
 		if code == cluster.CodeForbidden {
-			p.gate.wrong(host, time.Now())
+			p.limiter.recordFailure(host, time.Now())
 		}
-		p.refuse(w, host, cluster.Errorf(code, "%s", out.body.String()))
+		p.reject(w, host, cluster.Errorf(code, "%s", out.body.String()))
 		return
 	}
-	p.gate.right(host)
+	p.limiter.recordSuccess(host)
 	p.admitted.Add(1)
 	w.Header().Set("Content-Type", "application/json")
 	w.Write(out.body.Bytes())
 }
 
-// refuse tells the caller why, counts it, and tells the operator, though not too often.
-func (p *JoinPort) refuse(w http.ResponseWriter, host netip.Addr, err error) {
-	p.refused.Add(1)
-	if more, speak := p.quiet.broken(time.Now()); speak {
-		p.Logger.Warn("rejected a join or certificate renewal request", "peer", host.String(), "err", err, "dropped", more)
+// reject tells the caller why, counts it, and tells the operator, though not too often.
+func (p *JoinPort) reject(w http.ResponseWriter, host netip.Addr, err error) {
+	p.rejected.Add(1)
+	if suppressed, shouldLog := p.rejectLog.allow(time.Now()); shouldLog {
+		p.Logger.Warn("rejected a join or certificate renewal request", "peer", host.String(), "err", err, "dropped", suppressed)
 	}
 	code := cluster.CodeOf(err)
 	if code != cluster.CodeInternal {
@@ -249,35 +249,37 @@ func (p *JoinPort) refuse(w http.ResponseWriter, host netip.Addr, err error) {
 	io.WriteString(w, err.Error())
 }
 
-// quietness lets one line through in refusalInterval.
-type quietness struct {
-	mu   sync.Mutex // guards what follows
-	last time.Time
-	more int
+// logLimiter lets one line through in logInterval.
+type logLimiter struct {
+	mu         sync.Mutex // guards what follows
+	last       time.Time
+	suppressed int
 }
 
-// broken counts a line and reports whether it should be said, and how many were not since the last.
-func (s *quietness) broken(now time.Time) (more int, speak bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if !s.last.IsZero() && now.Sub(s.last) < refusalInterval {
-		s.more++
+// allow counts a line and reports whether it should be said, and how many were not since the last.
+func (l *logLimiter) allow(now time.Time) (suppressed int, shouldLog bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.last.IsZero() && now.Sub(l.last) < logInterval {
+		l.suppressed++
 		return 0, false
 	}
-	more, s.more, s.last = s.more, 0, now
-	return more, true
+	suppressed, l.suppressed, l.last = l.suppressed, 0, now
+	return suppressed, true
 }
 
-// record is an answer within the process.
-type record struct {
+// responseRecorder is an answer within the process.
+type responseRecorder struct {
 	header http.Header
 	status int
 	body   bytes.Buffer
 }
 
-func newRecord() *record { return &record{header: http.Header{}, status: http.StatusOK} }
+func newRecorder() *responseRecorder {
+	return &responseRecorder{header: http.Header{}, status: http.StatusOK}
+}
 
-func (r *record) Header() http.Header         { return r.header }
-func (r *record) WriteHeader(status int)      { r.status = status }
-func (r *record) Write(p []byte) (int, error) { return r.body.Write(p) }
-func (r *record) Flush()                      {}
+func (r *responseRecorder) Header() http.Header         { return r.header }
+func (r *responseRecorder) WriteHeader(status int)      { r.status = status }
+func (r *responseRecorder) Write(p []byte) (int, error) { return r.body.Write(p) }
+func (r *responseRecorder) Flush()                      {}

@@ -32,31 +32,33 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// town is a cluster of real servers with real logs and sockets; its list of members plays the gossip.
-type town struct {
+// testCluster is a cluster of real servers with real logs and sockets; its list of members plays the gossip.
+type testCluster struct {
 	t       testing.TB
 	mu      sync.Mutex // guards members and changed
 	members []cluster.Member
 	changed chan struct{}
 }
 
-func newTown(t testing.TB) *town { return &town{t: t, changed: make(chan struct{})} }
+func newTestCluster(t testing.TB) *testCluster {
+	return &testCluster{t: t, changed: make(chan struct{})}
+}
 
-func (c *town) Members() []cluster.Member {
+func (c *testCluster) Members() []cluster.Member {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.members
 }
 
-func (c *town) Changed() <-chan struct{} {
+func (c *testCluster) Changed() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.changed
 }
 
-func (c *town) Understands(cluster.ID) (int, string) { return 0, "" }
+func (c *testCluster) Understands(cluster.ID) (int, string) { return 0, "" }
 
-func (c *town) add(m cluster.Member) {
+func (c *testCluster) add(m cluster.Member) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.members = append(slices.DeleteFunc(slices.Clone(c.members), func(old cluster.Member) bool { return old.Node == m.Node }), m)
@@ -64,7 +66,7 @@ func (c *town) add(m cluster.Member) {
 	c.changed = make(chan struct{})
 }
 
-func (c *town) address(id cluster.ID) (string, bool) {
+func (c *testCluster) address(id cluster.ID) (string, bool) {
 	for _, m := range c.Members() {
 		if m.Node == id {
 			return m.RPC, true
@@ -73,39 +75,39 @@ func (c *town) address(id cluster.ID) (string, bool) {
 	return "", false
 }
 
-// house is one server of a town.
-type house struct {
+// testServer is one server of a town.
+type testServer struct {
 	*server.Server
-	t       testing.TB
-	who     *link.Identity
-	address string
-	log     *logBook
-	port    *JoinPort
-	client  *api.Client // of people on this machine
-	desk    string      // where they ask
-	stop    func() error
+	t        testing.TB
+	identity *link.Identity
+	address  string
+	log      *logBuffer
+	port     *JoinPort
+	client   *api.Client // of people on this machine
+	apiURL   string      // where they ask
+	stop     func() error
 }
 
-// logBook collects what a server logs.
-type logBook struct {
+// logBuffer collects what a server logs.
+type logBuffer struct {
 	mu   sync.Mutex // guards text
 	text strings.Builder
 }
 
-func (l *logBook) Write(p []byte) (int, error) {
+func (l *logBuffer) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.text.Write(p)
 }
 
-func (l *logBook) String() string {
+func (l *logBuffer) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.text.String()
 }
 
-// deadEnd returns the address of a listener that closes every connection without a response.
-func deadEnd(t testing.TB) string {
+// closingAddress returns the address of a listener that closes every connection without a response.
+func closingAddress(t testing.TB) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -130,11 +132,11 @@ func deadEnd(t testing.TB) string {
 
 func newID(t testing.TB) cluster.ID {
 	t.Helper()
-	return cluster.IDFrom(dice(), 0)
+	return cluster.IDFrom(randomSeed(), 0)
 }
 
-// found begins the town's cluster.
-func (c *town) found() *house {
+// bootstrap begins the town's cluster.
+func (c *testCluster) bootstrap() *testServer {
 	c.t.Helper()
 	dir := c.t.TempDir()
 	within := filepath.Join(dir, "identity")
@@ -145,24 +147,24 @@ func (c *town) found() *house {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	h := c.open(dir, who, true)
+	h := c.startServer(dir, who, true)
 	h.eventually("a leader", func() bool { return h.Leadership().Self })
 	return h
 }
 
-// open runs a server on the directory until the test ends.
-func (c *town) open(dir string, who *link.Identity, bootstrap bool) *house {
+// startServer runs a server on the directory until the test ends.
+func (c *testCluster) startServer(dir string, who *link.Identity, bootstrap bool) *testServer {
 	c.t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	h := &house{t: c.t, who: who, address: listener.Addr().String(), log: new(logBook)}
+	h := &testServer{t: c.t, identity: who, address: listener.Addr().String(), log: new(logBuffer)}
 	logger := slog.New(slog.NewTextHandler(h.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
-	wire := link.NewPort(link.PortConfig{Listener: listener, Identity: who, Logger: logger,
+	mux := link.NewPort(link.PortConfig{Listener: listener, Identity: who, Logger: logger,
 		MayRaft: func(id cluster.ID) bool { return h.Server.MayRaft(id) }, Removed: func(id cluster.ID) bool { return h.Server.Removed(id) }})
 	dialer := link.NewDialer(link.DialerConfig{Identity: who, Address: c.address})
-	h.Server, err = server.Open(server.Config{Dir: dir, Identity: who, Name: "n" + who.ID().Short(), Bootstrap: bootstrap, Raft: wire.Raft(), Dialer: dialer,
+	h.Server, err = server.Open(server.Config{Dir: dir, Identity: who, Name: "n" + who.ID().Short(), Bootstrap: bootstrap, Raft: mux.Raft(), Dialer: dialer,
 		Advertise: h.address, Members: c, Logger: logger})
 	if err != nil {
 		listener.Close()
@@ -171,21 +173,21 @@ func (c *town) open(dir string, who *link.Identity, bootstrap bool) *house {
 	handler := NewHandler(Config{Core: h.Server, Keeper: h.Server, Logger: logger, Reach: func(id cluster.ID) (Carry, error) {
 		return func(w http.ResponseWriter, r *http.Request) error { return dialer.Carry(id, w, r) }, nil
 	}})
-	h.port = NewJoinPort(JoinPortConfig{Listener: wire.Join(), Identity: who, API: handler, Logger: logger})
-	desk, err := net.Listen("tcp", "127.0.0.1:0")
+	h.port = NewJoinPort(JoinPortConfig{Listener: mux.Join(), Identity: who, API: handler, Logger: logger})
+	apiListener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	h.desk = "http://" + desk.Addr().String()
-	if h.client, err = api.New(api.Config{Address: h.desk}); err != nil {
+	h.apiURL = "http://" + apiListener.Addr().String()
+	if h.client, err = api.New(api.Config{Address: h.apiURL}); err != nil {
 		c.t.Fatal(err)
 	}
 	c.add(cluster.Member{Record: cluster.Record{Node: who.ID(), Name: "n" + who.ID().Short(), RPC: h.address, Server: true}, State: cluster.MemberAlive})
-	h.run(wire, dialer, desk, handler)
+	h.run(mux, dialer, apiListener, handler)
 	return h
 }
 
-func (h *house) run(wire *link.Port, dialer *link.Dialer, desk net.Listener, handler http.Handler) {
+func (s *testServer) run(mux *link.Port, dialer *link.Dialer, apiListener net.Listener, handler http.Handler) {
 	ctx, cancel := context.WithCancel(context.Background())
 	wired, cut := context.WithCancel(context.Background())
 	var web, all sync.WaitGroup
@@ -196,61 +198,61 @@ func (h *house) run(wire *link.Port, dialer *link.Dialer, desk net.Listener, han
 		}
 	}
 	inner := http.NewServeMux()
-	path, progress := h.ProgressHandler()
+	path, progress := s.ProgressHandler()
 	inner.Handle(path, progress)
 	inner.Handle("/", handler)
-	for listener, handler := range map[net.Listener]http.Handler{wire.HTTP(): inner, desk: handler} {
+	for listener, handler := range map[net.Listener]http.Handler{mux.HTTP(): inner, apiListener: handler} {
 		s := HTTPServer(ctx, handler, slog.New(slog.DiscardHandler))
 		web.Go(func() { s.Serve(listener) })
 		context.AfterFunc(ctx, func() { s.Close() })
 	}
-	all.Go(func() { fail(h.port.Run(ctx)) })
-	all.Go(func() { fail(h.Run(ctx)); cut() })
-	all.Go(func() { fail(wire.Run(wired)) })
-	h.stop = sync.OnceValue(func() error {
+	all.Go(func() { fail(s.port.Run(ctx)) })
+	all.Go(func() { fail(s.Run(ctx)); cut() })
+	all.Go(func() { fail(mux.Run(wired)) })
+	s.stop = sync.OnceValue(func() error {
 		cancel()
 		all.Wait()
 		web.Wait()
 		dialer.Close()
-		h.client.Close()
+		s.client.Close()
 		if err := failed.Load(); err != nil {
 			return *err
 		}
 		return nil
 	})
-	h.t.Cleanup(func() {
-		if err := h.stop(); err != nil {
-			h.t.Errorf("run server: %v", err)
+	s.t.Cleanup(func() {
+		if err := s.stop(); err != nil {
+			s.t.Errorf("run server: %v", err)
 		}
-		if h.t.Failed() {
-			h.t.Logf("the server's log:\n%s", h.log)
+		if s.t.Failed() {
+			s.t.Logf("the server's log:\n%s", s.log)
 		}
 	})
 }
 
-func (h *house) eventually(what string, wanted func() bool) {
-	h.t.Helper()
+func (s *testServer) eventually(what string, want func() bool) {
+	s.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
-	for !wanted() {
+	for !want() {
 		if ctx.Err() != nil {
-			h.t.Fatalf("waited in vain for %s", what)
+			s.t.Fatalf("waited in vain for %s", what)
 		}
-		look, enough := context.WithTimeout(ctx, 20*time.Millisecond)
-		h.Store().Wait(look, h.Snapshot().Index(), state.TableKey(state.Meta))
-		enough()
+		waitCtx, cancelWait := context.WithTimeout(ctx, 20*time.Millisecond)
+		s.Store().Wait(waitCtx, s.Snapshot().Index(), state.TableKey(state.Meta))
+		cancelWait()
 	}
 }
 
-func (h *house) token(r api.JoinTokenRequest) link.Token {
-	h.t.Helper()
-	made, err := h.client.MakeJoinToken(context.Background(), r)
+func (s *testServer) token(r api.JoinTokenRequest) link.Token {
+	s.t.Helper()
+	made, err := s.client.MakeJoinToken(context.Background(), r)
 	if err != nil {
-		h.t.Fatal(err)
+		s.t.Fatal(err)
 	}
 	token, err := link.ParseToken(made.Token)
 	if err != nil {
-		h.t.Fatal(err)
+		s.t.Fatal(err)
 	}
 	return token
 }
@@ -267,30 +269,30 @@ func join(t testing.TB, token link.Token, edit func(*link.JoinConfig)) (*link.Id
 	return link.Join(ctx, c)
 }
 
-func TestServersJoinAndIssueAfterTheFounderIsGone(t *testing.T) {
+func TestJoinedServersIssueCertsAfterFirstStops(t *testing.T) {
 	t.Parallel()
-	c := newTown(t)
-	first := c.found()
+	c := newTestCluster(t)
+	first := c.bootstrap()
 	token := first.token(api.JoinTokenRequest{Role: "server"})
-	houses := []*house{first}
+	houses := []*testServer{first}
 	for range 2 {
 		dir := t.TempDir()
 		who, err := join(t, token, func(j *link.JoinConfig) { j.Dir = filepath.Join(dir, "identity") })
 		if err != nil {
 			t.Fatal(err)
 		}
-		if who.Cluster() != first.who.Cluster() || who.Role() != pki.RoleServer {
+		if who.Cluster() != first.identity.Cluster() || who.Role() != pki.RoleServer {
 			t.Errorf("joined cluster %v as %s", who.Cluster(), who.Role())
 		}
-		houses = append(houses, c.open(dir, who, false))
+		houses = append(houses, c.startServer(dir, who, false))
 	}
 	for _, h := range houses {
-		h.eventually("the authority's key", h.issues)
+		h.eventually("the authority's key", h.canIssue)
 	}
 	for _, h := range houses {
 		h.eventually("three voters", func() bool { return len(h.Leadership().Peers) == 3 && voters(h) == 3 })
 	}
-	servers, err := link.ReadServers(houses[2].who.Dir())
+	servers, err := link.ReadServers(houses[2].identity.Dir())
 	if err != nil || len(servers) != 2 && len(servers) != 1 || servers[0].Address == "" {
 		t.Errorf("the joined server remembers %+v, %v", servers, err)
 	}
@@ -310,16 +312,16 @@ func TestServersJoinAndIssueAfterTheFounderIsGone(t *testing.T) {
 	}
 }
 
-// issues reports whether the server has the authority's key, so that it could issue certificates as the leader.
-func (h *house) issues() bool {
-	key, err := h.who.PublicDER()
+// canIssue reports whether the server has the authority's key, so that it could issue certificates as the leader.
+func (s *testServer) canIssue() bool {
+	key, err := s.identity.PublicDER()
 	if err == nil {
-		_, err = h.Certify(context.Background(), h.who.ID(), &api.SelfRenewRequest{Key: key})
+		_, err = s.Certify(context.Background(), s.identity.ID(), &api.SelfRenewRequest{Key: key})
 	}
 	return err == nil
 }
 
-func voters(h *house) int { return len(h.Progress().Voters) }
+func voters(h *testServer) int { return len(h.Progress().Voters) }
 
 // badJoin is a token of no use: what the node that wants to join does, and what it is told.
 type badJoin struct {
@@ -330,9 +332,9 @@ type badJoin struct {
 	want  string
 }
 
-func TestTokensOfNoUseAreRefusedInWords(t *testing.T) {
+func TestInvalidJoinTokensAreRejected(t *testing.T) {
 	t.Parallel()
-	first, foreign := newTown(t).found(), newTown(t).found()
+	first, foreign := newTestCluster(t).bootstrap(), newTestCluster(t).bootstrap()
 	ctx := context.Background()
 	server := first.token(api.JoinTokenRequest{Role: "server"})
 	first.token(api.JoinTokenRequest{Role: "client"}) // one of the three to be rotated
@@ -341,7 +343,7 @@ func TestTokensOfNoUseAreRefusedInWords(t *testing.T) {
 		t.Fatal(err)
 	}
 	expired := first.token(api.JoinTokenRequest{Role: "client"})
-	first.age(expired)
+	first.expireToken(expired)
 	rotated := first.token(api.JoinTokenRequest{Role: "client"})
 	if made, err := first.client.MakeJoinToken(ctx, api.JoinTokenRequest{Role: "client", Rotate: true}); err != nil || made.Rotated != 3 {
 		t.Errorf("rotated %+v, %v", made, err)
@@ -386,9 +388,9 @@ func TestTokensOfNoUseAreRefusedInWords(t *testing.T) {
 		if got := withoutTimes(err.Error()); got != test.want || cluster.CodeOf(err) != test.code {
 			t.Errorf("%s: %q: %s\nwant %q: %s", test.name, cluster.CodeOf(err), got, test.code, test.want)
 		}
-		first.port.gate.right(hostOf(addressOf(first.address)))
+		first.port.limiter.recordSuccess(hostKey(addressOf(first.address)))
 	}
-	if n := first.port.refused.Load(); n < 6 || strings.Count(first.log.String(), "rejected a join") != 1 {
+	if n := first.port.rejected.Load(); n < 6 || strings.Count(first.log.String(), "rejected a join") != 1 {
 		t.Errorf("%d refused, the log:\n%s", n, first.log)
 	}
 	if strings.Contains(first.log.String(), fmt.Sprintf("%x", client.Secret)) {
@@ -396,9 +398,9 @@ func TestTokensOfNoUseAreRefusedInWords(t *testing.T) {
 	}
 }
 
-func TestExpiredAndUsedUpTokens(t *testing.T) {
+func TestExpiredAndExhaustedJoinTokens(t *testing.T) {
 	t.Parallel()
-	first := newTown(t).found()
+	first := newTestCluster(t).bootstrap()
 	once := first.token(api.JoinTokenRequest{Role: "client", Uses: 1})
 	if _, err := join(t, once, nil); err != nil {
 		t.Fatal(err)
@@ -407,7 +409,7 @@ func TestExpiredAndUsedUpTokens(t *testing.T) {
 		t.Errorf("used up: %v", err)
 	}
 	old := first.token(api.JoinTokenRequest{Role: "server"})
-	first.age(old)
+	first.expireToken(old)
 	if _, err := join(t, old, nil); err == nil || withoutTimes(err.Error()) != "join cluster: the token expired at TIME: create a new one on a server with `cluster join-token server`" {
 		t.Errorf("expired: %v", err)
 	}
@@ -418,27 +420,27 @@ func TestExpiredAndUsedUpTokens(t *testing.T) {
 	}
 }
 
-// age makes a token expire now.
-func (h *house) age(token link.Token) {
-	h.t.Helper()
-	key := stateTokens + token.Name()
-	text, record := h.Snapshot().Meta(key), map[string]json.RawMessage{}
+// expireToken makes a token expire now.
+func (s *testServer) expireToken(token link.Token) {
+	s.t.Helper()
+	key := joinTokenKeyPrefix + token.Name()
+	text, record := s.Snapshot().Meta(key), map[string]json.RawMessage{}
 	if err := json.Unmarshal(text, &record); err != nil || record["Expires"] == nil {
-		h.t.Fatalf("token %s in the state: %s, %v", token.Name(), text, err)
+		s.t.Fatalf("token %s in the state: %s, %v", token.Name(), text, err)
 	}
 	record["Expires"] = json.RawMessage(strconv.FormatInt(time.Now().UnixNano(), 10))
 	next, _ := json.Marshal(record)
-	if _, err := h.Apply(context.Background(), &state.SwapMeta{Swaps: []state.MetaSwap{{Key: key, Old: text, New: next}}}); err != nil {
-		h.t.Fatal(err)
+	if _, err := s.Apply(context.Background(), &state.SwapMeta{Swaps: []state.MetaSwap{{Key: key, Old: text, New: next}}}); err != nil {
+		s.t.Fatal(err)
 	}
 }
 
-// stateTokens begins the keys of tokens in the state.
-const stateTokens = "join-token/"
+// joinTokenKeyPrefix begins the keys of tokens in the state.
+const joinTokenKeyPrefix = "join-token/"
 
-func TestOneUseLetsOneOfTwoIn(t *testing.T) {
+func TestSingleUseTokenAdmitsOneNode(t *testing.T) {
 	t.Parallel()
-	first := newTown(t).found()
+	first := newTestCluster(t).bootstrap()
 	once := first.token(api.JoinTokenRequest{Role: "client", Uses: 1})
 	errs := make(chan error, 8)
 	for range cap(errs) {
@@ -460,9 +462,9 @@ func TestOneUseLetsOneOfTwoIn(t *testing.T) {
 	}
 }
 
-func TestAJoinWhoseAnswerWasLostIsRepeated(t *testing.T) {
+func TestJoinRetriesAfterLostResponse(t *testing.T) {
 	t.Parallel()
-	first := newTown(t).found()
+	first := newTestCluster(t).bootstrap()
 	once := first.token(api.JoinTokenRequest{Role: "client", Uses: 1})
 	dir, id := filepath.Join(t.TempDir(), "identity"), newID(t)
 	cuts := 0
@@ -471,7 +473,7 @@ func TestAJoinWhoseAnswerWasLostIsRepeated(t *testing.T) {
 		c.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 			conn, err := new(net.Dialer).DialContext(ctx, network, address)
 			if cuts++; err == nil && cuts == 1 {
-				return deafConn{conn, func() bool { return first.trusts(id) }}, nil
+				return lossyConn{conn, func() bool { return first.isMember(id) }}, nil
 			}
 			return conn, err
 		}
@@ -486,21 +488,21 @@ func TestAJoinWhoseAnswerWasLostIsRepeated(t *testing.T) {
 	}
 }
 
-// trusts reports whether the node is a member.
-func (h *house) trusts(id cluster.ID) bool {
-	members, err := server.ListTrusted(h.Snapshot())
+// isMember reports whether the node is a member.
+func (s *testServer) isMember(id cluster.ID) bool {
+	members, err := server.ListTrusted(s.Snapshot())
 	return err == nil && slices.ContainsFunc(members, func(m api.Trusted) bool { return m.ID == id })
 }
 
-// deafConn loses the answer: it hears nothing more once the server has decided.
-type deafConn struct {
+// lossyConn loses the answer: it hears nothing more once the server has decided.
+type lossyConn struct {
 	net.Conn
-	deaf func() bool
+	cut func() bool
 }
 
-func (c deafConn) Read(p []byte) (int, error) {
+func (c lossyConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
-	if c.deaf() {
+	if c.cut() {
 		return 0, errors.New("cut off")
 	}
 	return n, err
@@ -508,11 +510,11 @@ func (c deafConn) Read(p []byte) (int, error) {
 
 func TestClustersWithReusedAddressesNeverMix(t *testing.T) {
 	t.Parallel()
-	a, b := newTown(t).found(), newTown(t).found()
+	a, b := newTestCluster(t).bootstrap(), newTestCluster(t).bootstrap()
 	token := a.token(api.JoinTokenRequest{Role: "server"})
 	token.Addresses = []string{b.address, a.address} // the first was a's once
 	who, err := join(t, token, nil)
-	if err != nil || who.Cluster() != a.who.Cluster() {
+	if err != nil || who.Cluster() != a.identity.Cluster() {
 		t.Fatalf("joined %v, %v", who, err)
 	}
 	members, _, err := b.client.TrustedNodes(context.Background(), api.Query{})
@@ -531,9 +533,9 @@ func TestClustersWithReusedAddressesNeverMix(t *testing.T) {
 	}
 }
 
-func TestExpiredCertificatesRenewByTheirKey(t *testing.T) {
+func TestExpiredCertificateRenewsByKey(t *testing.T) {
 	t.Parallel()
-	first := newTown(t).found()
+	first := newTestCluster(t).bootstrap()
 	client := first.token(api.JoinTokenRequest{Role: "client"})
 	who, err := join(t, client, nil)
 	if err != nil {
@@ -547,14 +549,14 @@ func TestExpiredCertificatesRenewByTheirKey(t *testing.T) {
 	if err := who.Install(old); err != nil {
 		t.Fatal(err)
 	}
-	unreachable := deadEnd(t)
+	unreachable := closingAddress(t)
 	renewal := link.Renewal{Identity: who, Addresses: func() []string { return []string{unreachable, first.address} }, Logger: slog.New(slog.DiscardHandler),
 		Ask: func(context.Context, []byte) ([]byte, error) { return nil, errors.New("certificate expired") }}
 	if err := renewal.RenewIfDue(t.Context(), time.Now()); err != nil || time.Until(who.Leaf().NotAfter) < pki.LeafLifetime-time.Hour {
 		t.Fatalf("valid until %v: %v", who.Leaf().NotAfter, err)
 	}
 	// The node's own route, over a connection of members.
-	self, asked := first.asNode(who)
+	self, requested := first.asNode(who)
 	key, err := who.PublicDER()
 	if err != nil {
 		t.Fatal(err)
@@ -562,7 +564,7 @@ func TestExpiredCertificatesRenewByTheirKey(t *testing.T) {
 	if certificate, err := self.RenewSelf(t.Context(), who.ID(), key); err != nil || who.Install(certificate) != nil {
 		t.Errorf("renewed over the node's own route: %v", err)
 	}
-	if _, err := self.RenewSelf(t.Context(), first.who.ID(), key); cluster.CodeOf(err) != cluster.CodeForbidden {
+	if _, err := self.RenewSelf(t.Context(), first.identity.ID(), key); cluster.CodeOf(err) != cluster.CodeForbidden {
 		t.Errorf("renewed another node's certificate: %v", err)
 	}
 	_, other, _ := pki.NewKey()
@@ -575,11 +577,11 @@ func TestExpiredCertificatesRenewByTheirKey(t *testing.T) {
 		t.Errorf("renewed with another key: %v", err)
 	}
 	for what, err := range map[string]error{
-		"made a token":        second(self.MakeJoinToken(t.Context(), api.JoinTokenRequest{Role: "server"})),
-		"removed a member":    self.RemoveTrusted(t.Context(), first.who.ID()),
-		"rotated the keyring": second(self.RotateKeyring(t.Context())),
+		"made a token":        errorOf(self.MakeJoinToken(t.Context(), api.JoinTokenRequest{Role: "server"})),
+		"removed a member":    self.RemoveTrusted(t.Context(), first.identity.ID()),
+		"rotated the keyring": errorOf(self.RotateKeyring(t.Context())),
 		"got the authority":   self.SealFor(t.Context(), who.ID(), make([]byte, 32)),
-		"admitted a node":     second(self.Put(t.Context(), api.NodeAdmit.Path, api.Query{}, server.Admission{}, nil)),
+		"admitted a node":     errorOf(self.Put(t.Context(), api.NodeAdmit.Path, api.Query{}, server.Admission{}, nil)),
 	} {
 		if cluster.CodeOf(err) != cluster.CodeForbidden {
 			t.Errorf("a client %s: %v", what, err)
@@ -597,7 +599,7 @@ func TestExpiredCertificatesRenewByTheirKey(t *testing.T) {
 	if err := renewal.RenewIfDue(t.Context(), time.Now().Add(pki.LeafLifetime)); err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("a removed node renews: %v", err)
 	}
-	conn, err := asked.DialAddress(t.Context(), first.address, link.ProtocolHTTP1)
+	conn, err := requested.DialAddress(t.Context(), first.address, link.ProtocolHTTP1)
 	if err == nil { // the server closes after the handshake
 		conn.SetReadDeadline(time.Now().Add(10 * time.Second))
 		if _, err = conn.Read(make([]byte, 1)); err == nil || errors.Is(err, context.DeadlineExceeded) {
@@ -610,10 +612,10 @@ func TestExpiredCertificatesRenewByTheirKey(t *testing.T) {
 	}
 }
 
-// TestNodesThatABackupDoesNotKnowStay: they joined after it was written, and register with the servers that went on from it.
-func TestNodesThatABackupDoesNotKnowStay(t *testing.T) {
+// TestNodesMissingFromBackupStayMembers: they joined after it was written, and register with the servers that went on from it.
+func TestNodesMissingFromBackupStayMembers(t *testing.T) {
 	t.Parallel()
-	first := newTown(t).found()
+	first := newTestCluster(t).bootstrap()
 	client := first.token(api.JoinTokenRequest{Role: "client"})
 	for _, c := range []struct{ registers, wentOn, removed, old bool }{{registers: true}, {registers: true, wentOn: true}, {wentOn: true}, {registers: true, wentOn: true, removed: true}, {registers: true, wentOn: true, old: true}} {
 		who, err := join(t, client, nil)
@@ -665,11 +667,11 @@ func TestNodesThatABackupDoesNotKnowStay(t *testing.T) {
 	}
 }
 
-// TestAServerThatABackupDoesNotKnowGetsTheKey at once: it may be the next to lead.
-func TestAServerThatABackupDoesNotKnowGetsTheKey(t *testing.T) {
+// TestServerMissingFromBackupGetsCAKey at once: it may be the next to lead.
+func TestServerMissingFromBackupGetsCAKey(t *testing.T) {
 	t.Parallel()
-	c := newTown(t)
-	first, dir := c.found(), t.TempDir()
+	c := newTestCluster(t)
+	first, dir := c.bootstrap(), t.TempDir()
 	who, err := join(t, first.token(api.JoinTokenRequest{Role: "server"}), func(j *link.JoinConfig) { j.Dir = filepath.Join(dir, "identity") })
 	if err != nil {
 		t.Fatal(err)
@@ -679,46 +681,46 @@ func TestAServerThatABackupDoesNotKnowGetsTheKey(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	second := c.open(dir, who, false)
-	second.eventually("the authority's key", second.issues)
+	second := c.startServer(dir, who, false)
+	second.eventually("the authority's key", second.canIssue)
 }
 
 // authority is that of the cluster which the server has founded, from its directory.
-func (h *house) authority() *pki.Authority {
-	h.t.Helper()
-	dir := filepath.Dir(h.who.Dir())
+func (s *testServer) authority() *pki.Authority {
+	s.t.Helper()
+	dir := filepath.Dir(s.identity.Dir())
 	sealed, err := os.ReadFile(filepath.Join(dir, "ca.sealed"))
 	if err != nil {
-		h.t.Fatal(err)
+		s.t.Fatal(err)
 	}
 	seal, err := os.ReadFile(filepath.Join(dir, "seal.key"))
 	if err != nil {
-		h.t.Fatal(err)
+		s.t.Fatal(err)
 	}
-	authority, err := pki.Unseal(pki.PEM(h.who.Authority()), sealed, seal)
+	authority, err := pki.Unseal(pki.PEM(s.identity.Authority()), sealed, seal)
 	if err != nil {
-		h.t.Fatal(err)
+		s.t.Fatal(err)
 	}
 	return authority
 }
 
 // asNode is the API of this server as a node uses it.
-func (h *house) asNode(who *link.Identity) (*api.Client, *link.Dialer) {
-	h.t.Helper()
-	dialer := link.NewDialer(link.DialerConfig{Identity: who, Address: func(cluster.ID) (string, bool) { return h.address, true }})
-	client, err := api.New(api.Config{Address: link.URL(h.who.ID()), HTTP: &http.Client{Transport: dialer.Transport()}})
+func (s *testServer) asNode(who *link.Identity) (*api.Client, *link.Dialer) {
+	s.t.Helper()
+	dialer := link.NewDialer(link.DialerConfig{Identity: who, Address: func(cluster.ID) (string, bool) { return s.address, true }})
+	client, err := api.New(api.Config{Address: link.URL(s.identity.ID()), HTTP: &http.Client{Transport: dialer.Transport()}})
 	if err != nil {
-		h.t.Fatal(err)
+		s.t.Fatal(err)
 	}
-	h.t.Cleanup(func() { client.Close(); dialer.Close() })
+	s.t.Cleanup(func() { client.Close(); dialer.Close() })
 	return client, dialer
 }
 
-func second[T any](_ T, err error) error { return err }
+func errorOf[T any](_ T, err error) error { return err }
 
 func TestForgedCertificatesAreNotRenewed(t *testing.T) {
 	t.Parallel()
-	first, foreign := newTown(t).found(), newTown(t).found()
+	first, foreign := newTestCluster(t).bootstrap(), newTestCluster(t).bootstrap()
 	who, err := join(t, foreign.token(api.JoinTokenRequest{Role: "client"}), nil)
 	if err != nil {
 		t.Fatal(err)
@@ -743,10 +745,10 @@ func TestForgedCertificatesAreNotRenewed(t *testing.T) {
 	}
 }
 
-func TestGossipKeysAreRotatedWithoutAGap(t *testing.T) {
+func TestGossipKeyRotationHasNoGap(t *testing.T) {
 	t.Parallel()
-	c := newTown(t)
-	first := c.found()
+	c := newTestCluster(t)
+	first := c.bootstrap()
 	ctx, cancel := context.WithCancel(t.Context())
 	var nodes sync.WaitGroup
 	defer nodes.Wait()
@@ -796,10 +798,10 @@ func TestGossipKeysAreRotatedWithoutAGap(t *testing.T) {
 	}
 	first.eventually("a rotation that waits for the founder alone", func() bool {
 		view, err := first.client.Keyring(t.Context())
-		return err == nil && slices.Equal(view.Waiting, []cluster.ID{first.who.ID()})
+		return err == nil && slices.Equal(view.Waiting, []cluster.ID{first.identity.ID()})
 	})
-	ask, _ := first.asNode(first.who)
-	keep(first.who, ask)
+	ask, _ := first.asNode(first.identity)
+	keep(first.identity, ask)
 	first.eventually("the end of the rotation", func() bool {
 		view, err := first.client.Keyring(t.Context())
 		return err == nil && !view.Rotating && view.Version == before.Version+3 && view.Keys[0] != before.Keys[0]
@@ -816,53 +818,53 @@ func TestGossipKeysAreRotatedWithoutAGap(t *testing.T) {
 	})
 }
 
-func TestTheGateKeepsAFloodShort(t *testing.T) {
-	var g gate
+func TestJoinLimiterThrottlesFloods(t *testing.T) {
+	var g joinLimiter
 	now := time.Unix(1_800_000_000, 0)
 	a, b := addressOf("10.0.0.1:1"), addressOf("10.0.0.2:1")
 	for range hostBurst {
-		if wait := g.pass(a, now); wait != 0 {
+		if wait := g.reserve(a, now); wait != 0 {
 			t.Fatalf("waits %s within the burst", wait)
 		}
 	}
-	if wait := g.pass(a, now); wait != time.Second/hostRate {
+	if wait := g.reserve(a, now); wait != time.Second/hostRate {
 		t.Errorf("waits %s after the burst", wait)
 	}
-	if g.pass(b, now) != 0 || g.pass(a, now.Add(time.Second/hostRate)) != 0 {
+	if g.reserve(b, now) != 0 || g.reserve(a, now.Add(time.Second/hostRate)) != 0 {
 		t.Error("others wait too, or the wait does not end")
 	}
-	for range freeMistakes {
-		g.wrong(b, now)
+	for range maxFreeFailures {
+		g.recordFailure(b, now)
 	}
-	if g.pass(b, now) != 0 {
+	if g.reserve(b, now) != 0 {
 		t.Error("the first mistakes are not free")
 	}
 	for i := range 20 {
-		g.wrong(b, now)
-		if wait := g.pass(b, now); wait != min(firstWait<<i, longestWait) {
+		g.recordFailure(b, now)
+		if wait := g.reserve(b, now); wait != min(minBackoff<<i, maxBackoff) {
 			t.Errorf("after %d mistakes too many waits %s", i+1, wait)
 		}
 	}
-	g.right(b)
-	if g.pass(b, now) != 0 {
+	g.recordSuccess(b)
+	if g.reserve(b, now) != 0 {
 		t.Error("the right token does not help")
 	}
 	for i := range 2 * maxHosts {
-		g.pass(addressOf(fmt.Sprintf("10.%d.%d.3:1", i/256, i%256)), now)
+		g.reserve(addressOf(fmt.Sprintf("10.%d.%d.3:1", i/256, i%256)), now)
 	}
 	if len(g.hosts) > maxHosts {
 		t.Errorf("%d hosts are remembered", len(g.hosts))
 	}
-	if hostOf(addressOf("[2001:db8::1]:1")) != hostOf(addressOf("[2001:db8::2]:1")) {
+	if hostKey(addressOf("[2001:db8::1]:1")) != hostKey(addressOf("[2001:db8::2]:1")) {
 		t.Error("an IPv6 host is many")
 	}
 }
 
-// TestStrangersAreFew shows that who keeps connections open after the handshake shuts out himself alone, and only for as long.
-func TestStrangersAreFew(t *testing.T) {
-	// Not parallel: the server closes idle connections after joinReadTime, and all of them must be
+// TestJoinConnectionsAreLimitedPerHost shows that who keeps connections open after the handshake shuts out himself alone, and only for as long.
+func TestJoinConnectionsAreLimitedPerHost(t *testing.T) {
+	// Not parallel: the server closes idle connections after joinReadTimeout, and all of them must be
 	// open at once. Other tests that generate keys would slow down the handshakes.
-	first := newTown(t).found()
+	first := newTestCluster(t).bootstrap()
 	key, _, err := pki.NewKey()
 	if err != nil {
 		t.Fatal(err)
@@ -883,15 +885,15 @@ func TestStrangersAreFew(t *testing.T) {
 	}
 	// answered reports whether a request gets an answer, or the connection just ends.
 	answered := func(conn net.Conn) bool {
-		conn.SetDeadline(time.Now().Add(joinWriteTime))
+		conn.SetDeadline(time.Now().Add(joinWriteTimeout))
 		io.WriteString(conn, "GET / HTTP/1.1\r\nHost: cluster\r\n\r\n")
 		_, err := conn.Read(make([]byte, 1))
 		return err == nil
 	}
 	// Of one more than may be kept, one ends at once; which one is chance.
 	var kept []net.Conn
-	ended := make(chan struct{}, maxStrangersPerHost+1)
-	for range maxStrangersPerHost + 1 {
+	ended := make(chan struct{}, maxJoinConnsPerHost+1)
+	for range maxJoinConnsPerHost + 1 {
 		conn := dial("127.0.0.1")
 		kept = append(kept, conn)
 		go func() {
@@ -900,7 +902,7 @@ func TestStrangersAreFew(t *testing.T) {
 		}()
 	}
 	<-ended
-	if refused := first.port.refused.Load(); refused != 1 {
+	if refused := first.port.rejected.Load(); refused != 1 {
 		t.Errorf("%d connections were refused, want the one over the limit per host", refused)
 	}
 	if !answered(dial("127.0.0.2")) {
@@ -909,7 +911,7 @@ func TestStrangersAreFew(t *testing.T) {
 	for _, conn := range kept {
 		conn.Close()
 	}
-	for range maxStrangersPerHost {
+	for range maxJoinConnsPerHost {
 		<-ended
 	}
 	first.eventually("room", func() bool { return answered(dial("127.0.0.1")) })
@@ -921,23 +923,23 @@ func FuzzJoinRequest(f *testing.F) {
 	f.Add([]byte(`{"Node": 3}`))
 	f.Add([]byte(`{"Secret": "!"}`))
 	f.Fuzz(func(t *testing.T, text []byte) {
-		asked, err := readJoin(bytes.NewReader(text))
+		requested, err := decodeJoinRequest(bytes.NewReader(text))
 		if err != nil {
 			return
 		}
-		text, err = json.Marshal(asked)
+		text, err = json.Marshal(requested)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if again, err := readJoin(bytes.NewReader(text)); err != nil || !reflect.DeepEqual(again, asked) {
-			t.Errorf("%+v became %+v, %v", asked, again, err)
+		if again, err := decodeJoinRequest(bytes.NewReader(text)); err != nil || !reflect.DeepEqual(again, requested) {
+			t.Errorf("%+v became %+v, %v", requested, again, err)
 		}
 	})
 }
 
 // FuzzJoinPort sends a server's port whatever comes, after a handshake of a stranger.
 func FuzzJoinPort(f *testing.F) {
-	first := newTown(f).found()
+	first := newTestCluster(f).bootstrap()
 	key, _, err := pki.NewKey()
 	if err != nil {
 		f.Fatal(err)
@@ -958,7 +960,7 @@ func FuzzJoinPort(f *testing.F) {
 		defer conn.Close()
 		conn.Write(text)
 		conn.CloseWrite()
-		conn.SetReadDeadline(time.Now().Add(joinWriteTime))
+		conn.SetReadDeadline(time.Now().Add(joinWriteTimeout))
 		answer, _ := io.ReadAll(conn)
 		if bytes.HasPrefix(answer, []byte("HTTP/1.1 200")) {
 			t.Errorf("%q is answered %q", text, answer)

@@ -56,10 +56,10 @@ func (c cursor) parse(token string) (cursor, error) {
 
 // lister is how objects of one type are listed.
 type lister[T, V any] struct {
-	at     func(*T) cursor
-	datum  func(*T) any // what a filter looks at; nil: the object itself
-	view   func(*T) V   // what the answer shows
-	sorted bool         // the objects come in the order of their cursors
+	cursor      func(*T) cursor
+	filterInput func(*T) any // what a filter looks at; nil: the object itself
+	view        func(*T) V   // what the answer shows
+	sorted      bool         // the objects come in the order of their cursors
 }
 
 // list makes the page that the request asks for.
@@ -81,7 +81,7 @@ func (l lister[T, V]) list(r *request, objects iter.Seq[*T]) (page, error) {
 	views := []V{}
 	for _, object := range found {
 		if matches != nil {
-			ok, err := matches(l.filtered(object))
+			ok, err := matches(l.filterValue(object))
 			if err != nil {
 				return page{}, err
 			}
@@ -90,22 +90,22 @@ func (l lister[T, V]) list(r *request, objects iter.Seq[*T]) (page, error) {
 			}
 		}
 		if r.list.perPage > 0 && len(views) == r.list.perPage {
-			return page{views, l.at(object).token()}, nil
+			return page{views, l.cursor(object).token()}, nil
 		}
 		views = append(views, l.view(object))
 	}
 	return page{items: views}, nil
 }
 
-func (l lister[T, V]) filtered(object *T) any {
-	if l.datum == nil {
+func (l lister[T, V]) filterValue(object *T) any {
+	if l.filterInput == nil {
 		return object
 	}
-	return l.datum(object)
+	return l.filterInput(object)
 }
 
 func (l lister[T, V]) sort(found []*T) {
-	slices.SortFunc(found, func(a, b *T) int { return l.at(a).compare(l.at(b)) })
+	slices.SortFunc(found, func(a, b *T) int { return l.cursor(a).compare(l.cursor(b)) })
 }
 
 // seek drops what came on earlier pages.
@@ -113,15 +113,15 @@ func (l lister[T, V]) seek(r *request, found []*T) ([]*T, error) {
 	if r.list.next == "" || len(found) == 0 {
 		return found, nil
 	}
-	begin, err := l.at(found[0]).parse(r.list.next)
+	begin, err := l.cursor(found[0]).parse(r.list.next)
 	if err != nil {
 		return nil, err
 	}
 	from, _ := slices.BinarySearchFunc(found, begin, func(object *T, begin cursor) int {
 		if r.list.reverse {
-			return begin.compare(l.at(object))
+			return begin.compare(l.cursor(object))
 		}
-		return l.at(object).compare(begin)
+		return l.cursor(object).compare(begin)
 	})
 	return found[from:], nil
 }
@@ -139,15 +139,15 @@ func newFilter(expression string) (func(datum any) (bool, error), error) {
 	if len(expression) > maxFilter {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "failed to read filter expression: it exceeds the limit of 4 KB")
 	}
-	evaluator, err := bexpr.CreateEvaluator(expression, bexpr.WithHookFn(spellOut), bexpr.WithMaxExpressions(maxFilterSteps))
+	evaluator, err := bexpr.CreateEvaluator(expression, bexpr.WithHookFn(textValueHook), bexpr.WithMaxExpressions(maxFilterSteps))
 	if err != nil {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "failed to read filter expression: %w", err)
 	}
 	return func(datum any) (ok bool, err error) {
 		defer func() {
 			// The library compares some mismatched types without looking first.
-			if fault := recover(); fault != nil {
-				err = cluster.Errorf(cluster.CodeInvalid, "failed to read filter expression: %v", fault)
+			if panicValue := recover(); panicValue != nil {
+				err = cluster.Errorf(cluster.CodeInvalid, "failed to read filter expression: %v", panicValue)
 			}
 		}()
 		if ok, err = evaluator.Evaluate(datum); err != nil {
@@ -157,8 +157,8 @@ func newFilter(expression string) (func(datum any) (bool, error), error) {
 	}, nil
 }
 
-// spellOut lets a filter see values that have a text (IDs, statuses, times) as that text.
-func spellOut(v reflect.Value) reflect.Value {
+// textValueHook lets a filter see values that have a text (IDs, statuses, times) as that text.
+func textValueHook(v reflect.Value) reflect.Value {
 	for v.Kind() == reflect.Interface && !v.IsNil() {
 		v = v.Elem()
 	}
@@ -173,8 +173,8 @@ func spellOut(v reflect.Value) reflect.Value {
 	return v
 }
 
-// fieldsOf is the struct as a map, for filters: they do not see the fields of embedded structs.
-func fieldsOf(value any) map[string]any {
+// structFields is the struct as a map, for filters: they do not see the fields of embedded structs.
+func structFields(value any) map[string]any {
 	v := reflect.ValueOf(value)
 	m := make(map[string]any, v.NumField()+4)
 	for i := range v.NumField() {
@@ -183,8 +183,8 @@ func fieldsOf(value any) map[string]any {
 	return m
 }
 
-// where keeps what passes the test.
-func where[T any](objects iter.Seq[*T], keep func(*T) bool) iter.Seq[*T] {
+// filterSeq keeps what passes the test.
+func filterSeq[T any](objects iter.Seq[*T], keep func(*T) bool) iter.Seq[*T] {
 	return func(yield func(*T) bool) {
 		for object := range objects {
 			if keep(object) && !yield(object) {

@@ -15,43 +15,43 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// meters count what the API does.
-type meters struct {
-	waiting  atomic.Int64
-	repeated atomic.Uint64
+// httpMetrics count what the API does.
+type httpMetrics struct {
+	blockedReads atomic.Int64
+	retries      atomic.Uint64
 
 	mu     sync.Mutex // guards what follows
-	routes map[string]*answers
+	routes map[string]*routeMetrics
 }
 
-// answers are those of a route.
-type answers struct {
+// routeMetrics are those of a route.
+type routeMetrics struct {
 	byStatus map[int]uint64
-	took     figure.Histogram // seconds
+	duration figure.Histogram // seconds
 }
 
-// answered counts a request.
-func (m *meters) answered(route string, status int, took time.Duration) {
+// observe counts a request.
+func (m *httpMetrics) observe(route string, status int, took time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	a := m.routes[route]
 	if a == nil {
 		steps := []float64{.001, .005, .025, .1, .5, 2.5, 10, 60}
-		a = &answers{byStatus: map[int]uint64{}, took: figure.Histogram{Steps: steps, Within: make([]uint64, len(steps))}}
+		a = &routeMetrics{byStatus: map[int]uint64{}, duration: figure.Histogram{Steps: steps, Within: make([]uint64, len(steps))}}
 		if m.routes == nil {
-			m.routes = map[string]*answers{}
+			m.routes = map[string]*routeMetrics{}
 		}
 		m.routes[route] = a
 	}
 	a.byStatus[status]++
-	a.took.Add(took.Seconds())
+	a.duration.Add(took.Seconds())
 }
 
-// figures are what was counted.
-func (m *meters) figures() []figure.Figure {
+// collect are what was counted.
+func (m *httpMetrics) collect() []figure.Figure {
 	all := []figure.Figure{
-		{Name: "cluster_http_repeated_total", Help: "Requests retried because leadership changed or the leader was unreachable.", Total: true, Value: float64(m.repeated.Load())},
-		{Name: "cluster_http_blocked_reads", Help: "Blocking queries currently waiting for a change.", Value: float64(m.waiting.Load())},
+		{Name: "cluster_http_repeated_total", Help: "Requests retried because leadership changed or the leader was unreachable.", Total: true, Value: float64(m.retries.Load())},
+		{Name: "cluster_http_blocked_reads", Help: "Blocking queries currently waiting for a change.", Value: float64(m.blockedReads.Load())},
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -62,7 +62,7 @@ func (m *meters) figures() []figure.Figure {
 				Help: "Requests served, by route and status.", Total: true, Value: float64(a.byStatus[status]),
 				Labels: map[string]string{"route": route, "status": strconv.Itoa(status)}})
 		}
-		took := a.took
+		took := a.duration
 		took.Within = slices.Clone(took.Within)
 		all = append(all, figure.Figure{Name: "cluster_http_request_seconds",
 			Help:      "Request duration by route, excluding the wait time of blocking queries.",
@@ -71,19 +71,19 @@ func (m *meters) figures() []figure.Figure {
 	return all
 }
 
-// figures are all that this agent has.
-func (h *apiHandler) figures() []figure.Figure {
-	all := append(h.meters.figures(), figure.Figure{Name: "cluster_build",
+// collectMetrics are all that this agent has.
+func (h *apiHandler) collectMetrics() []figure.Figure {
+	all := append(h.httpMetrics.collect(), figure.Figure{Name: "cluster_build",
 		Help: "Always 1, labelled with the running version.", Value: 1, Labels: map[string]string{"version": h.Version}})
-	all = append(all, stateFigures(h.Core)...)
+	all = append(all, stateMetrics(h.Core)...)
 	if h.Figures != nil {
 		all = append(all, h.Figures()...)
 	}
 	return all
 }
 
-// stateFigures follow from the state.
-func stateFigures(core core) []figure.Figure {
+// stateMetrics follow from the state.
+func stateMetrics(core backend) []figure.Figure {
 	sn := core.Snapshot()
 	var jobs, ready, pending, blocked, leader int
 	for range sn.Jobs(cluster.AllNamespaces, "") {
@@ -115,15 +115,15 @@ func stateFigures(core core) []figure.Figure {
 	}
 }
 
-// metrics answers with all figures, as JSON or in the text format of Prometheus.
-func (h *apiHandler) metrics(r *request, w http.ResponseWriter) error {
+// serveMetrics answers with all figures, as JSON or in the text format of Prometheus.
+func (h *apiHandler) serveMetrics(r *request, w http.ResponseWriter) error {
 	switch format := r.query.Get("format"); format {
 	case "prometheus":
 		w.Header().Set("Content-Type", figure.ContentType)
-		_, err := w.Write(figure.Text(h.figures()))
+		_, err := w.Write(figure.Text(h.collectMetrics()))
 		return err
 	case "":
-		return w.(*reply).json(r, metricsView(h.figures(), time.Now()))
+		return w.(*responseWriter).writeJSON(r, metricsView(h.collectMetrics(), time.Now()))
 	default:
 		return cluster.Errorf(cluster.CodeInvalid, "read format %.100q: expected prometheus, or omit it for JSON", format)
 	}

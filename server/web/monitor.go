@@ -13,7 +13,7 @@ func (h *apiHandler) monitorEndpoints() map[api.Route]endpoint {
 
 // nodeOfMonitor is the node whose agent's log is asked for, this one if none is named.
 func (h *apiHandler) nodeOfMonitor(r *request) (cluster.ID, error) {
-	r.there = api.NodeMonitor.Path
+	r.nodePath = api.NodeMonitor.Path
 	node, server := strings.ToLower(r.query.Get("node_id")), r.query.Get("server_id")
 	switch {
 	case node != "" && server != "":

@@ -22,7 +22,7 @@ func (h *apiHandler) namespaceEndpoints() map[api.Route]endpoint {
 		api.NamespaceCreate: {write: h.writeNamespace},
 		api.NamespaceWrite:  {write: h.writeNamespace},
 		api.NamespaceDelete: {write: h.deleteNamespace},
-		api.NamespaceUse:    {read: readNamespaceUse},
+		api.NamespaceUse:    {read: readNamespaceUsage},
 	}
 }
 
@@ -30,21 +30,21 @@ func namespaceView(n *cluster.Namespace) api.WholeNamespace {
 	return api.WholeNamespace{Namespace: n, Quota: n.Quota, Capabilities: n.Capabilities, NodePoolConfiguration: n.NodePoolConfiguration}
 }
 
-func listNamespaces(r *request, sn *state.Snapshot) (reading, error) {
+func listNamespaces(r *request, sn *state.Snapshot) (readResult, error) {
 	views := lister[cluster.Namespace, api.WholeNamespace]{
-		at:     func(n *cluster.Namespace) cursor { return cursor{id: n.Name} },
+		cursor: func(n *cluster.Namespace) cursor { return cursor{id: n.Name} },
 		view:   namespaceView,
 		sorted: true,
 	}
-	asked := where(sn.Namespaces(), func(n *cluster.Namespace) bool { return r.withPrefix(n.Name) && r.rights.Sees(n.Name) })
-	return reading{[]state.Key{state.TableKey(state.Namespaces)}, func(api.Meta) (any, error) { return views.list(r, asked) }}, nil
+	requested := filterSeq(sn.Namespaces(), func(n *cluster.Namespace) bool { return r.matchesPrefix(n.Name) && r.authorizer.Sees(n.Name) })
+	return readResult{[]state.Key{state.TableKey(state.Namespaces)}, func(api.Meta) (any, error) { return views.list(r, requested) }}, nil
 }
 
-func readNamespace(r *request, sn *state.Snapshot) (reading, error) {
+func readNamespace(r *request, sn *state.Snapshot) (readResult, error) {
 	if n := sn.Namespace(r.arg); n != nil {
-		return constant(namespaceView(n), state.NamespaceKey(r.arg)), nil
+		return staticResult(namespaceView(n), state.NamespaceKey(r.arg)), nil
 	}
-	return missing("Namespace", state.NamespaceKey(r.arg)), nil
+	return notFoundResult("Namespace", state.NamespaceKey(r.arg)), nil
 }
 
 // namespaceRequest is a namespace as existing clients write it, with the rules that they may give it and nobody would enforce.
@@ -54,25 +54,25 @@ type namespaceRequest struct {
 	RequiredExtraClaims, OptionalExtraClaims any
 }
 
-// unenforced is a rule that a caller may write and relies on.
-type unenforced struct {
-	name    string
-	value   any
-	instead string
+// unenforcedSetting is a rule that a caller may write and relies on.
+type unenforcedSetting struct {
+	name   string
+	value  any
+	advice string
 }
 
-// refuseRules refuses the first of the rules that asks for anything.
-func refuseRules(of string, rules []unenforced) error {
+// rejectUnenforced refuses the first of the rules that asks for anything.
+func rejectUnenforced(of string, rules []unenforcedSetting) error {
 	for _, rule := range rules {
-		if path, found := firstSet(rule.name, rule.value); found {
-			return cluster.Errorf(cluster.CodeRejected, "write %s: %.200s would not be enforced: remove it; %s", of, path, rule.instead)
+		if path, found := firstNonZero(rule.name, rule.value); found {
+			return cluster.Errorf(cluster.CodeRejected, "write %s: %.200s would not be enforced: remove it; %s", of, path, rule.advice)
 		}
 	}
 	return nil
 }
 
-// firstSet finds something in a JSON value that asks for anything, and its path. The name "default" asks for nothing.
-func firstSet(path string, value any) (string, bool) {
+// firstNonZero finds something in a JSON value that asks for anything, and its path. The name "default" asks for nothing.
+func firstNonZero(path string, value any) (string, bool) {
 	switch value := value.(type) {
 	case nil:
 		return "", false
@@ -86,7 +86,7 @@ func firstSet(path string, value any) (string, bool) {
 		return path, len(value) > 0
 	case map[string]any:
 		for _, key := range slices.Sorted(maps.Keys(value)) {
-			if at, found := firstSet(path+"."+key, value[key]); found {
+			if at, found := firstNonZero(path+"."+key, value[key]); found {
 				return at, true
 			}
 		}
@@ -94,49 +94,49 @@ func firstSet(path string, value any) (string, bool) {
 	return "", false
 }
 
-func (h *apiHandler) writeNamespace(r *request) (written, error) {
+func (h *apiHandler) writeNamespace(r *request) (writeResult, error) {
 	var req namespaceRequest
 	if err := r.decode("namespace", &req); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	n := req.Namespace
 	if r.arg != "" && n.Name == "" {
 		n.Name = r.arg
 	}
 	if r.arg != "" && n.Name != r.arg {
-		return written{}, cluster.Errorf(cluster.CodeInvalid, "write namespace %.128q: the path has %.128q; use the same name", n.Name, r.arg)
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "write namespace %.128q: the path has %.128q; use the same name", n.Name, r.arg)
 	}
 	if !cluster.IsName(n.Name, "-") {
-		return written{}, cluster.Errorf(cluster.CodeInvalid, "write namespace %.128q: the name must be 1 to 128 letters, digits and dashes", n.Name)
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "write namespace %.128q: the name must be 1 to 128 letters, digits and dashes", n.Name)
 	}
-	r.about("", n.Name)
-	if err := refuseRules(fmt.Sprintf("namespace %q", n.Name), []unenforced{
+	r.auditObject("", n.Name)
+	if err := rejectUnenforced(fmt.Sprintf("namespace %q", n.Name), []unenforcedSetting{
 		{"VaultConfiguration", req.VaultConfiguration, "Vault is not supported"},
 		{"ConsulConfiguration", req.ConsulConfiguration, "service discovery is built in"},
 		{"RequiredExtraClaims", req.RequiredExtraClaims, "extra token claims are not supported"},
 		{"OptionalExtraClaims", req.OptionalExtraClaims, "extra token claims are not supported"},
 	}); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	n.Normalize()
 	if err := n.Validate(); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	if quota, err := h.Core.Snapshot().Quota(n.Quota); n.Quota != "" && (quota == nil || err != nil) {
-		return written{}, cmp.Or(err, cluster.Errorf(cluster.CodeRejected, "write namespace %q: quota %.128q does not exist: create it first; `cluster quota list` shows the quotas", n.Name, n.Quota))
+		return writeResult{}, cmp.Or(err, cluster.Errorf(cluster.CodeRejected, "write namespace %q: quota %.128q does not exist: create it first; `cluster quota list` shows the quotas", n.Name, n.Quota))
 	}
 	result, err := h.Core.Apply(r.Context(), &state.UpsertNamespace{At: time.Now().UnixNano(), RequestID: r.requestID(), Namespace: &n})
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	sn, pools := h.Core.Snapshot(), []string{}
 	for _, p := range nodePools(sn) {
 		pools = append(pools, p.Name)
 	}
-	return ruled(append(n.Doubts(pools), broken(r, sn, n.Name)...), result), nil
+	return resultWithWarnings(append(n.Doubts(pools), namespaceViolations(r, sn, n.Name)...), result), nil
 }
 
-func (h *apiHandler) deleteNamespace(r *request) (written, error) {
+func (h *apiHandler) deleteNamespace(r *request) (writeResult, error) {
 	h.variables.mu.Lock() // so that none is stored meanwhile
 	defer h.variables.mu.Unlock()
 	count, first := 0, ""
@@ -146,17 +146,17 @@ func (h *apiHandler) deleteNamespace(r *request) (written, error) {
 		}
 	}
 	if count > 0 {
-		return written{}, cluster.Errorf(cluster.CodeRejected, "delete namespace %q: it has variables, %q and %d more: purge them first; `cluster var list -namespace %s` shows them",
+		return writeResult{}, cluster.Errorf(cluster.CodeRejected, "delete namespace %q: it has variables, %q and %d more: purge them first; `cluster var list -namespace %s` shows them",
 			r.arg, first, count-1, r.arg)
 	}
 	result, err := h.Core.Apply(r.Context(), &state.DeleteNamespace{At: time.Now().UnixNano(), RequestID: r.requestID(), Name: r.arg})
 	if err == nil {
-		err = h.forgetServiceRules(r.Context(), r.arg)
+		err = h.deleteNamespaceRules(r.Context(), r.arg)
 	}
 	if err == nil {
-		err = h.forgetImages(r.Context(), r.arg)
+		err = h.deleteNamespaceImages(r.Context(), r.arg)
 	}
-	return written{index: result.Index}, err
+	return writeResult{index: result.Index}, err
 }
 
 var searchContexts = []string{"jobs", "allocs", "evals", "deployment", "nodes", "node_pools", "namespaces", "quotas", "vars", "host_volumes"}
@@ -194,14 +194,16 @@ func (r *request) searchIn(sn *state.Snapshot, context, prefix string) []string 
 		}
 		return len(found) <= maxMatches
 	}
-	ofJob := func(c api.Capability, to acl.Subject) bool { return r.inNamespace(to.Namespace) && r.rights.May(c, to) }
+	ofJob := func(c api.Capability, to acl.Subject) bool {
+		return r.inNamespace(to.Namespace) && r.authorizer.May(c, to)
+	}
 	switch context {
 	case "jobs":
 		sn.Jobs(r.namespace, prefix)(func(j *cluster.Job) bool {
 			return add(ofJob(api.ListJobs, acl.Subject{Namespace: j.Namespace, Job: j.ID}), j.ID)
 		})
 	case "allocs":
-		slices.Values(sn.AllocsByPrefix(prefix))(func(a *cluster.Allocation) bool { return add(ofJob(api.ReadJob, subjectOf(a)), a.ID.String()) })
+		slices.Values(sn.AllocsByPrefix(prefix))(func(a *cluster.Allocation) bool { return add(ofJob(api.ReadJob, allocResource(a)), a.ID.String()) })
 	case "evals":
 		slices.Values(sn.EvalsByPrefix(prefix))(func(e *cluster.Evaluation) bool {
 			return add(ofJob(api.ReadJob, acl.Subject{Namespace: e.Namespace, Job: e.JobID}), e.ID.String())
@@ -212,20 +214,20 @@ func (r *request) searchIn(sn *state.Snapshot, context, prefix string) []string 
 		})
 	case "nodes":
 		slices.Values(sn.NodesByPrefix(prefix))(func(n *cluster.Node) bool {
-			return add(r.rights.May(api.ReadNode, acl.Subject{Node: n.ID}), n.ID.String())
+			return add(r.authorizer.May(api.ReadNode, acl.Subject{Node: n.ID}), n.ID.String())
 		})
 	case "node_pools":
 		slices.Values(nodePools(sn))(func(p *cluster.NodePool) bool {
-			return add(strings.HasPrefix(p.Name, prefix) && r.rights.May(api.ReadNodePool, acl.Subject{Pool: p.Name}), p.Name)
+			return add(strings.HasPrefix(p.Name, prefix) && r.authorizer.May(api.ReadNodePool, acl.Subject{Pool: p.Name}), p.Name)
 		})
 	case "quotas":
 		quotas, _ := sn.Quotas() // which a newer server may write otherwise
 		slices.Values(quotas)(func(q *cluster.QuotaSpec) bool {
-			return add(strings.HasPrefix(q.Name, prefix) && r.rights.May(api.ReadQuota, acl.Subject{}), q.Name)
+			return add(strings.HasPrefix(q.Name, prefix) && r.authorizer.May(api.ReadQuota, acl.Subject{}), q.Name)
 		})
 	case "vars":
 		vars.Records(sn, r.namespace, prefix)(func(v *vars.Record, err error) bool {
-			return err != nil || add(r.rights.Variable(acl.ListVariable, v.Namespace, v.Path), v.Path)
+			return err != nil || add(r.authorizer.Variable(acl.ListVariable, v.Namespace, v.Path), v.Path)
 		})
 	case "host_volumes":
 		sn.Volumes(r.namespace)(func(v *cluster.Volume) bool {
@@ -233,7 +235,7 @@ func (r *request) searchIn(sn *state.Snapshot, context, prefix string) []string 
 		})
 	case "namespaces":
 		sn.Namespaces()(func(n *cluster.Namespace) bool {
-			return add(strings.HasPrefix(n.Name, prefix) && r.rights.Sees(n.Name), n.Name)
+			return add(strings.HasPrefix(n.Name, prefix) && r.authorizer.Sees(n.Name), n.Name)
 		})
 	}
 	return found

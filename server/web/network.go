@@ -11,8 +11,8 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// subnetter is a core that gives nodes their parts of the addresses.
-type subnetter interface {
+// subnetAssigner is a core that gives nodes their parts of the addresses.
+type subnetAssigner interface {
 	GiveSubnet(context.Context, cluster.ID, cluster.SubnetAsk) (cluster.Subnet, error)
 }
 
@@ -20,17 +20,17 @@ func (h *apiHandler) networkEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
 		api.NetworkRead:  {read: readNetwork},
 		api.NetworkWrite: {write: h.writeNetwork},
-		api.SelfSubnet:   {write: h.giveSubnet},
+		api.SelfSubnet:   {write: h.assignSubnet},
 		api.NetworkTry:   {node: h.nodeOfQuery},
 	}
 }
 
-func readNetwork(_ *request, sn *state.Snapshot) (reading, error) {
-	view, err := networkOf(sn)
-	return constant(view, state.AddressRangeKey()), err
+func readNetwork(_ *request, sn *state.Snapshot) (readResult, error) {
+	view, err := networkView(sn)
+	return staticResult(view, state.AddressRangeKey()), err
 }
 
-func networkOf(sn *state.Snapshot) (api.NetworkView, error) {
+func networkView(sn *state.Snapshot) (api.NetworkView, error) {
 	view := api.NetworkView{Nodes: []api.NodePart{}, ModifyIndex: sn.KeyIndex(state.AddressRangeKey())}
 	var err error
 	if view.AddressRange, err = sn.AddressRange(); err != nil {
@@ -53,30 +53,30 @@ func networkOf(sn *state.Snapshot) (api.NetworkView, error) {
 	return view, nil
 }
 
-func (h *apiHandler) writeNetwork(r *request) (written, error) {
+func (h *apiHandler) writeNetwork(r *request) (writeResult, error) {
 	var to cluster.AddressRange
 	if err := r.decode("address range", &to); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
-	return h.whileOvertaken(func(sn *state.Snapshot) (written, error) {
+	return h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
 		swaps, err := sn.PutAddressRange(to)
 		if err != nil || len(swaps) == 0 {
-			return written{index: sn.Index()}, err
+			return writeResult{index: sn.Index()}, err
 		}
 		result, err := h.Core.Apply(r.Context(), &state.SwapMeta{At: time.Now().UnixNano(), RequestID: r.requestID(), Swaps: swaps})
-		return written{index: result.Index}, err
+		return writeResult{index: result.Index}, err
 	})
 }
 
-func (h *apiHandler) giveSubnet(r *request) (written, error) {
+func (h *apiHandler) assignSubnet(r *request) (writeResult, error) {
 	var ask cluster.SubnetAsk
 	if err := r.decode("subnet request", &ask); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
-	leader, able := h.Core.(subnetter)
-	if !able {
-		return written{}, cluster.Errorf(cluster.CodeUnavailable, "assign node subnet: not supported by this server")
+	leader, ok := h.Core.(subnetAssigner)
+	if !ok {
+		return writeResult{}, cluster.Errorf(cluster.CodeUnavailable, "assign node subnet: not supported by this server")
 	}
 	given, err := leader.GiveSubnet(r.Context(), r.caller.Node, ask)
-	return written{value: given}, err
+	return writeResult{value: given}, err
 }

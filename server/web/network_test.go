@@ -11,14 +11,14 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-func TestWhichAddressesAllocationsHave(t *testing.T) {
-	w := newWorld(t)
+func TestAddressRangeEndpoints(t *testing.T) {
+	w := newTestAPI(t)
 	alloc := w.populate("web")[0]
 	view, err := w.client.Network(t.Context())
 	if err != nil || view.AddressRange != (cluster.AddressRange{}) || view.Nodes == nil {
 		t.Errorf("at first: %+v, %v", view, err)
 	}
-	w.must("PUT", "/v1/operator/network", `{"IPv4": "10.200.0.0/16"}`)
+	w.mustDo("PUT", "/v1/operator/network", `{"IPv4": "10.200.0.0/16"}`)
 	given, swaps, err := w.Snapshot().GiveSubnet(alloc.NodeID, cluster.SubnetAsk{}, nil, [32]byte{}, 5)
 	if err != nil {
 		t.Fatal(err)
@@ -33,12 +33,12 @@ func TestWhichAddressesAllocationsHave(t *testing.T) {
 		`{"IPv4": "10.200.1.0/16"}`: "host bits set: use 10.200.0.0/16",
 		`{"IPv4": "all"}`:           "read address range",
 	} {
-		if got := w.ask("PUT", "/v1/operator/network", body); got.status < 400 || got.status >= 500 || !strings.Contains(got.body, want) {
+		if got := w.do("PUT", "/v1/operator/network", body); got.status < 400 || got.status >= 500 || !strings.Contains(got.body, want) {
 			t.Errorf("%s: %d %s", body, got.status, got.body)
 		}
 	}
 	// Without an allocation that has a network it can be changed; the nodes ask anew.
-	w.must("PUT", "/v1/operator/network", `{"IPv4": "10.201.0.0/16", "IPv6": "fd12:3456:789a::/48"}`)
+	w.mustDo("PUT", "/v1/operator/network", `{"IPv4": "10.201.0.0/16", "IPv6": "fd12:3456:789a::/48"}`)
 	view, err = w.client.Network(t.Context())
 	if err != nil || len(view.Nodes) != 0 || view.IPv6 != netip.MustParsePrefix("fd12:3456:789a::/48") {
 		t.Errorf("changed: %+v, %v", view, err)
@@ -48,8 +48,8 @@ func TestWhichAddressesAllocationsHave(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.place("apart", registered.EvalID)
-	if got := w.ask("PUT", "/v1/operator/network", `{"IPv4": "10.202.0.0/16"}`); got.status < 400 || !strings.Contains(got.body, "stop all jobs") {
+	w.placeAlloc("apart", registered.EvalID)
+	if got := w.do("PUT", "/v1/operator/network", `{"IPv4": "10.202.0.0/16"}`); got.status < 400 || !strings.Contains(got.body, "stop all jobs") {
 		t.Errorf("while an allocation has an address: %d %s", got.status, got.body)
 	}
 }

@@ -24,13 +24,13 @@ func (h *apiHandler) nodePoolEndpoints() map[api.Route]endpoint {
 	}
 }
 
-// builtIn are the pools that always exist, with what they are.
-var builtIn = map[string]string{cluster.AllNodePool: "Node pool with all nodes in the cluster.", cluster.DefaultNodePool: "Default node pool."}
+// builtinPools are the pools that always exist, with what they are.
+var builtinPools = map[string]string{cluster.AllNodePool: "Node pool with all nodes in the cluster.", cluster.DefaultNodePool: "Default node pool."}
 
 // nodePools are all that exist, by name: those that always do, those that nodes name, and those that people wrote about.
 func nodePools(sn *state.Snapshot) []*cluster.NodePool {
 	all := map[string]*cluster.NodePool{}
-	for name, description := range builtIn {
+	for name, description := range builtinPools {
 		all[name] = &cluster.NodePool{Name: name, Description: description, CreateIndex: 1, ModifyIndex: 1}
 	}
 	for n := range sn.Nodes() {
@@ -58,34 +58,34 @@ var nodePoolKeys = []state.Key{state.TableKey(state.Meta), state.TableKey(state.
 
 func nodePoolView(p *cluster.NodePool) api.NodePoolView { return api.NodePoolView{NodePool: p} }
 
-func listNodePools(r *request, sn *state.Snapshot) (reading, error) {
-	views := lister[cluster.NodePool, api.NodePoolView]{at: func(p *cluster.NodePool) cursor { return cursor{id: p.Name} }, view: nodePoolView, sorted: true}
-	return reading{nodePoolKeys, func(api.Meta) (any, error) {
-		return views.list(r, where(slices.Values(nodePools(sn)), func(p *cluster.NodePool) bool {
-			return r.withPrefix(p.Name) && r.rights.May(api.ReadNodePool, acl.Subject{Pool: p.Name})
+func listNodePools(r *request, sn *state.Snapshot) (readResult, error) {
+	views := lister[cluster.NodePool, api.NodePoolView]{cursor: func(p *cluster.NodePool) cursor { return cursor{id: p.Name} }, view: nodePoolView, sorted: true}
+	return readResult{nodePoolKeys, func(api.Meta) (any, error) {
+		return views.list(r, filterSeq(slices.Values(nodePools(sn)), func(p *cluster.NodePool) bool {
+			return r.matchesPrefix(p.Name) && r.authorizer.May(api.ReadNodePool, acl.Subject{Pool: p.Name})
 		}))
 	}}, nil
 }
 
-func readNodePool(r *request, sn *state.Snapshot) (reading, error) {
+func readNodePool(r *request, sn *state.Snapshot) (readResult, error) {
 	if p := nodePool(sn, r.arg); p != nil {
-		return constant(nodePoolView(p), nodePoolKeys...), nil
+		return staticResult(nodePoolView(p), nodePoolKeys...), nil
 	}
-	return missing("Node pool", nodePoolKeys...), nil
+	return notFoundResult("Node pool", nodePoolKeys...), nil
 }
 
-func listNodePoolJobs(r *request, sn *state.Snapshot) (reading, error) {
+func listNodePoolJobs(r *request, sn *state.Snapshot) (readResult, error) {
 	if nodePool(sn, r.arg) == nil {
-		return missing("Node pool", nodePoolKeys...), nil
+		return notFoundResult("Node pool", nodePoolKeys...), nil
 	}
-	return listJobsThat(r, sn, func(j *cluster.Job) bool { return j.NodePool == r.arg })
+	return listJobsMatching(r, sn, func(j *cluster.Job) bool { return j.NodePool == r.arg })
 }
 
-func listNodePoolNodes(r *request, sn *state.Snapshot) (reading, error) {
+func listNodePoolNodes(r *request, sn *state.Snapshot) (readResult, error) {
 	if nodePool(sn, r.arg) == nil {
-		return missing("Node pool", nodePoolKeys...), nil
+		return notFoundResult("Node pool", nodePoolKeys...), nil
 	}
-	return listNodesThat(r, sn, func(n *cluster.Node) bool { return r.arg == cluster.AllNodePool || n.NodePool == r.arg })
+	return listNodesMatching(r, sn, func(n *cluster.Node) bool { return r.arg == cluster.AllNodePool || n.NodePool == r.arg })
 }
 
 // nodePoolRequest is a node pool as existing clients write it.
@@ -94,83 +94,83 @@ type nodePoolRequest struct {
 	NodeIdentityTTL any
 }
 
-func (h *apiHandler) writeNodePool(r *request) (written, error) {
+func (h *apiHandler) writeNodePool(r *request) (writeResult, error) {
 	var req nodePoolRequest
 	if err := r.decode("node pool", &req); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	p := req.NodePool
 	if p.Name == "" {
 		p.Name = r.arg
 	}
 	if r.arg != "" && p.Name != r.arg {
-		return written{}, cluster.Errorf(cluster.CodeInvalid, "write node pool %.128q: the path has %.128q; use the same name", p.Name, r.arg)
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "write node pool %.128q: the path has %.128q; use the same name", p.Name, r.arg)
 	}
 	if !cluster.IsName(p.Name, "-_") {
-		return written{}, cluster.Errorf(cluster.CodeInvalid, "write node pool %.128q: the name must be 1 to 128 letters, digits, dashes and underscores", p.Name)
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "write node pool %.128q: the name must be 1 to 128 letters, digits, dashes and underscores", p.Name)
 	}
-	if err := h.may(r, api.WriteNodePool, acl.Subject{Pool: p.Name}); err != nil {
-		return written{}, err
+	if err := h.requireCapability(r, api.WriteNodePool, acl.Subject{Pool: p.Name}); err != nil {
+		return writeResult{}, err
 	}
-	r.about("", p.Name)
-	if builtIn[p.Name] != "" {
-		return written{}, cluster.Errorf(cluster.CodeRejected, "write node pool %q: built-in node pools cannot be modified", p.Name)
+	r.auditObject("", p.Name)
+	if builtinPools[p.Name] != "" {
+		return writeResult{}, cluster.Errorf(cluster.CodeRejected, "write node pool %q: built-in node pools cannot be modified", p.Name)
 	}
 	if own := p.SchedulerConfiguration; own.Empty() {
 		p.SchedulerConfiguration = nil
 	} else if err := cluster.CheckAlgorithm(own.SchedulerAlgorithm); err != nil {
-		return written{}, cluster.Errorf(cluster.CodeInvalid, "write node pool %q: %w", p.Name, err)
-	} else if err := h.maySet(own.MemoryOversubscriptionEnabled != nil && *own.MemoryOversubscriptionEnabled); err != nil {
-		return written{}, err
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "write node pool %q: %w", p.Name, err)
+	} else if err := h.checkOversubscription(own.MemoryOversubscriptionEnabled != nil && *own.MemoryOversubscriptionEnabled); err != nil {
+		return writeResult{}, err
 	}
-	if err := refuseRules(fmt.Sprintf("node pool %q", p.Name), []unenforced{
+	if err := rejectUnenforced(fmt.Sprintf("node pool %q", p.Name), []unenforcedSetting{
 		{"NodeIdentityTTL", req.NodeIdentityTTL, "nodes authenticate with certificates"},
 	}); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
-	return h.whileOvertaken(func(sn *state.Snapshot) (written, error) {
+	return h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
 		p.CreateIndex, p.ModifyIndex = 0, 0
 		if old := nodePool(sn, p.Name); old != nil {
 			p.CreateIndex = old.CreateIndex
 		}
 		swap, err := sn.PutNodePool(&p)
 		if err != nil {
-			return written{}, err
+			return writeResult{}, err
 		}
-		result, err := h.swap(r, swap)
-		return written{index: result.Index}, err
+		result, err := h.applySwap(r, swap)
+		return writeResult{index: result.Index}, err
 	})
 }
 
-func (h *apiHandler) deleteNodePool(r *request) (written, error) {
-	return h.whileOvertaken(func(sn *state.Snapshot) (written, error) {
-		if result, before := h.answered(r); before {
-			return written{index: result.Index}, nil
+func (h *apiHandler) deleteNodePool(r *request) (writeResult, error) {
+	return h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
+		if result, before := h.cachedResult(r); before {
+			return writeResult{index: result.Index}, nil
 		}
 		switch {
-		case builtIn[r.arg] != "":
-			return written{}, cluster.Errorf(cluster.CodeRejected, "delete node pool %q: built-in node pools cannot be deleted", r.arg)
+		case builtinPools[r.arg] != "":
+			return writeResult{}, cluster.Errorf(cluster.CodeRejected, "delete node pool %q: built-in node pools cannot be deleted", r.arg)
 		case nodePool(sn, r.arg) == nil:
-			return written{}, cluster.Errorf(cluster.CodeNotFound, "Node pool not found")
+			return writeResult{}, cluster.Errorf(cluster.CodeNotFound, "Node pool not found")
 		}
 		for n := range sn.Nodes() {
 			if n.NodePool == r.arg {
-				return written{}, cluster.Errorf(cluster.CodeRejected, "delete node pool %q: node %s is in it: change node_pool in the node's configuration first", r.arg, n.Name)
+				return writeResult{}, cluster.Errorf(cluster.CodeRejected, "delete node pool %q: node %s is in it: change node_pool in the node's configuration first", r.arg, n.Name)
 			}
 		}
 		for j := range sn.Jobs(cluster.AllNamespaces, "") {
 			if j.NodePool == r.arg && j.Status != cluster.JobStatusDead {
-				return written{}, cluster.Errorf(cluster.CodeRejected, "delete node pool %q: it has jobs: stop them first; `cluster node pool jobs %[1]s` lists them", r.arg)
+				return writeResult{}, cluster.Errorf(cluster.CodeRejected, "delete node pool %q: it has jobs: stop them first; `cluster node pool jobs %[1]s` lists them", r.arg)
 			}
 		}
-		result, err := h.swap(r, sn.DropNodePool(r.arg))
-		return written{index: result.Index}, err
+		result, err := h.applySwap(r, sn.DropNodePool(r.arg))
+		return writeResult{index: result.Index}, err
 	})
 }
 
-// emptyPool warns of a job that looks for nodes in a pool that has none.
-func emptyPool(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
-	if builtIn[job.NodePool] != "" {
+// emptyPoolWarning warns of a job that looks for nodes in a pool that has none.
+func emptyPoolWarning(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
+	if builtinPools[job.NodePool] != "" {
 		return nil
 	}
 	for n := range sn.Nodes() {

@@ -33,34 +33,34 @@ func (h *apiHandler) nodeEndpoints() map[api.Route]endpoint {
 		api.VolumeDataWrite:  {node: h.nodeOfVolume},
 		api.SelfRegister:     {write: h.registerSelf},
 		api.SelfAllocs:       {read: h.readOwnAllocs},
-		api.SelfForebears:    {read: readForebears},
-		api.SelfReport:       {write: h.report},
+		api.SelfForebears:    {read: readPreviousAllocs},
+		api.SelfReport:       {write: h.reportAllocs},
 	}
 }
 
-func listNodes(r *request, sn *state.Snapshot) (reading, error) {
-	return listNodesThat(r, sn, func(*cluster.Node) bool { return true })
+func listNodes(r *request, sn *state.Snapshot) (readResult, error) {
+	return listNodesMatching(r, sn, func(*cluster.Node) bool { return true })
 }
 
-func listNodesThat(r *request, sn *state.Snapshot, wanted func(*cluster.Node) bool) (reading, error) {
-	resources, err := r.flag("resources")
+func listNodesMatching(r *request, sn *state.Snapshot, want func(*cluster.Node) bool) (readResult, error) {
+	resources, err := r.boolParam("resources")
 	if err != nil {
-		return reading{}, err
+		return readResult{}, err
 	}
-	os, err := r.flag("os")
+	os, err := r.boolParam("os")
 	if err != nil {
-		return reading{}, err
+		return readResult{}, err
 	}
 	nodes := sn.Nodes()
 	if r.list.prefix != "" {
 		nodes = slices.Values(sn.NodesByPrefix(r.list.prefix))
 	}
 	stubs := lister[cluster.Node, api.NodeListStub]{
-		at:     func(n *cluster.Node) cursor { return cursor{id: n.ID.String()} },
+		cursor: func(n *cluster.Node) cursor { return cursor{id: n.ID.String()} },
 		view:   func(n *cluster.Node) api.NodeListStub { return nodeStub(n, resources, os) },
 		sorted: true,
 	}
-	return reading{[]state.Key{state.TableKey(state.Nodes)}, func(api.Meta) (any, error) { return stubs.list(r, where(nodes, wanted)) }}, nil
+	return readResult{[]state.Key{state.TableKey(state.Nodes)}, func(api.Meta) (any, error) { return stubs.list(r, filterSeq(nodes, want)) }}, nil
 }
 
 func nodeStub(n *cluster.Node, resources, os bool) api.NodeListStub {
@@ -79,25 +79,25 @@ func nodeStub(n *cluster.Node, resources, os bool) api.NodeListStub {
 	return stub
 }
 
-func readNode(r *request, sn *state.Snapshot) (reading, error) {
-	id, err := r.id("node")
+func readNode(r *request, sn *state.Snapshot) (readResult, error) {
+	id, err := r.pathID("node")
 	if err != nil {
-		return reading{}, err
+		return readResult{}, err
 	}
 	if n := sn.Node(id); n != nil {
-		return constant(withCreatedVolumes(r, sn, api.ViewOf(n)), state.NodeKey(id), state.TableKey(state.Volumes)), nil
+		return staticResult(withCreatedVolumes(r, sn, api.ViewOf(n)), state.NodeKey(id), state.TableKey(state.Volumes)), nil
 	}
-	return missing("node", state.NodeKey(id)), nil
+	return notFoundResult("node", state.NodeKey(id)), nil
 }
 
 // listNodeAllocs lists nothing for a node that nobody knows, as for one that has nothing to do: clients ask about nodes that may be gone.
-func listNodeAllocs(r *request, sn *state.Snapshot) (reading, error) {
-	id, _ := r.id("node")
+func listNodeAllocs(r *request, sn *state.Snapshot) (readResult, error) {
+	id, _ := r.pathID("node")
 	// The key for all of a node's allocations leaves out the node's own reports, which people want to see.
-	return reading{[]state.Key{state.TableKey(state.Allocs)}, func(api.Meta) (any, error) {
+	return readResult{[]state.Key{state.TableKey(state.Allocs)}, func(api.Meta) (any, error) {
 		views := []api.AllocView{}
 		for alloc := range sn.AllocsByNode(id) {
-			if r.rights.May(api.ReadJob, subjectOf(alloc)) {
+			if r.authorizer.May(api.ReadJob, allocResource(alloc)) {
 				views = append(views, api.WholeOf(alloc, sn.Node(id)))
 			}
 		}
@@ -105,22 +105,22 @@ func listNodeAllocs(r *request, sn *state.Snapshot) (reading, error) {
 	}}, nil
 }
 
-func (h *apiHandler) setEligibility(r *request) (written, error) {
+func (h *apiHandler) setEligibility(r *request) (writeResult, error) {
 	var req api.NodeEligibilityRequest
 	if err := r.decode("eligibility", &req); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
-	id, err := r.id("node")
+	id, err := r.pathID("node")
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	if req.Eligibility != cluster.NodeEligible && req.Eligibility != cluster.NodeIneligible {
-		return written{}, cluster.Errorf(cluster.CodeInvalid, "read eligibility %.100q: expected %q or %q", req.Eligibility, cluster.NodeEligible, cluster.NodeIneligible)
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "read eligibility %.100q: expected %q or %q", req.Eligibility, cluster.NodeEligible, cluster.NodeIneligible)
 	}
 	snapshot := h.Core.Snapshot()
 	node := snapshot.Node(id)
 	if node == nil {
-		return written{}, cluster.Errorf(cluster.CodeNotFound, "node not found")
+		return writeResult{}, cluster.Errorf(cluster.CodeNotFound, "node not found")
 	}
 	now := time.Now()
 	command := &state.NodeEligibility{At: now.UnixNano(), RequestID: r.requestID(), ID: id, Eligibility: req.Eligibility,
@@ -128,7 +128,7 @@ func (h *apiHandler) setEligibility(r *request) (written, error) {
 	if req.Eligibility == cluster.NodeEligible {
 		command.Evals = server.EvalsForNode(snapshot, node, now)
 	}
-	return h.writeNode(r, command, command.Evals)
+	return h.applyNodeCommand(r, command, command.Evals)
 }
 
 // nodeOfQuery is the node that ?node_id names; without it, the one node that there is.
@@ -151,7 +151,7 @@ func (h *apiHandler) nodeOfQuery(r *request) (cluster.ID, error) {
 
 // nodeOfVolume is the node that has the volume which the route names.
 func (h *apiHandler) nodeOfVolume(r *request) (cluster.ID, error) {
-	id, err := r.id("volume")
+	id, err := r.pathID("volume")
 	if err != nil {
 		return cluster.ID{}, err
 	}
@@ -168,18 +168,18 @@ func (h *apiHandler) nodeOfVolume(r *request) (cluster.ID, error) {
 	return v.Holder(), nil
 }
 
-// nameNode has the query name the node that the body names, as the ecosystem's clients do it for some routes.
-func (r *request) nameNode() error {
+// nodeIDFromBody has the query name the node that the body names, as the ecosystem's clients do it for some routes.
+func (r *request) nodeIDFromBody() error {
 	if r.route != api.NodeMetaApply || r.query.Get("node_id") != "" {
 		return nil
 	}
-	rewind, err := r.rewindable()
+	rewind, err := r.bufferBody()
 	if err != nil {
 		return err
 	}
 	defer rewind()
 	var named struct{ NodeID string }
-	if decodeJSON("node metadata", r.text, &named) == nil && named.NodeID != "" { // else the node refuses it
+	if decodeJSON("node metadata", r.body, &named) == nil && named.NodeID != "" { // else the node refuses it
 		r.query.Set("node_id", named.NodeID)
 	}
 	return nil
@@ -196,38 +196,38 @@ func memberOfQuery(r *request) (cluster.ID, error) {
 
 // The routes that a node calls for itself; the policy has checked that it is the one in the path.
 
-func (h *apiHandler) registerSelf(r *request) (written, error) {
+func (h *apiHandler) registerSelf(r *request) (writeResult, error) {
 	var req api.SelfRegisterRequest
 	if err := r.decode("node", &req); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	if req.Node == nil || req.Node.ID != r.caller.Node {
-		return written{}, cluster.Errorf(cluster.CodeInvalid, "register node %s: the body describes a different node", r.caller.Node)
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "register node %s: the body describes a different node", r.caller.Node)
 	}
 	if err := h.Keeper.Register(r.Context(), req.Node); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
-	return h.standing(r), nil
+	return h.nodeStatusResult(r), nil
 }
 
-// standing tells the calling node what the servers think of it.
-func (h *apiHandler) standing(r *request) written {
+// nodeStatusResult tells the calling node what the servers think of it.
+func (h *apiHandler) nodeStatusResult(r *request) writeResult {
 	node := h.Core.Snapshot().Node(r.caller.Node)
 	if node == nil {
-		return written{value: api.SelfRegisterResponse{}}
+		return writeResult{value: api.SelfRegisterResponse{}}
 	}
-	return written{api.SelfRegisterResponse{Status: node.Status}, node.ModifyIndex}
+	return writeResult{api.SelfRegisterResponse{Status: node.Status}, node.ModifyIndex}
 }
 
 // readOwnAllocs wakes for changes by the servers alone. The request's index is also what the node knows everything
 // up to: what changed after it is there whole. An index of another epoch says nothing of this state: a stop that was decided since
 // may have a smaller one, and would never be told.
-func (h *apiHandler) readOwnAllocs(r *request, sn *state.Snapshot) (reading, error) {
+func (h *apiHandler) readOwnAllocs(r *request, sn *state.Snapshot) (readResult, error) {
 	epoch := h.Core.Leadership().Epoch
-	if theirs := r.query.Get("epoch"); theirs != "" && theirs != strconv.FormatUint(epoch, 10) {
+	if nodeEpoch := r.query.Get("epoch"); nodeEpoch != "" && nodeEpoch != strconv.FormatUint(epoch, 10) {
 		r.index = 0
 	}
-	return reading{[]state.Key{state.NodeAllocsKey(r.caller.Node)}, func(meta api.Meta) (any, error) {
+	return readResult{[]state.Key{state.NodeAllocsKey(r.caller.Node)}, func(meta api.Meta) (any, error) {
 		response := api.SelfAllocsResponse{Epoch: epoch, Index: meta.Index, IDs: []cluster.ID{}}
 		for alloc := range sn.AllocsByNode(r.caller.Node) {
 			response.IDs = append(response.IDs, alloc.ID)
@@ -242,13 +242,13 @@ func (h *apiHandler) readOwnAllocs(r *request, sn *state.Snapshot) (reading, err
 	}}, nil
 }
 
-func (h *apiHandler) report(r *request) (written, error) {
+func (h *apiHandler) reportAllocs(r *request) (writeResult, error) {
 	var req api.SelfReportRequest
 	if err := r.decodeUpTo(maxReport, "report", &req); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	err := h.Keeper.Report(r.Context(), r.caller.Node, req.Allocs)
-	return written{index: h.Core.Snapshot().Index()}, err
+	return writeResult{index: h.Core.Snapshot().Index()}, err
 }
 
 // maxReport is the largest report: a node with a thousand allocations, each with a full diary.

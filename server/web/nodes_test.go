@@ -17,37 +17,37 @@ import (
 )
 
 // asNode is a client in the server's own process that speaks for the node.
-func (w *world) asNode(id cluster.ID) *api.Client {
-	w.t.Helper()
+func (a *testAPI) asNode(id cluster.ID) *api.Client {
+	a.t.Helper()
 	server := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
-		w.handler.ServeHTTP(rw, r.WithContext(AsNode(r.Context(), id)))
+		a.handler.ServeHTTP(rw, r.WithContext(AsNode(r.Context(), id)))
 	}))
-	w.t.Cleanup(server.Close)
+	a.t.Cleanup(server.Close)
 	client, err := api.New(api.Config{Address: server.URL})
 	if err != nil {
-		w.t.Fatal(err)
+		a.t.Fatal(err)
 	}
-	w.t.Cleanup(client.Close)
+	a.t.Cleanup(client.Close)
 	return client
 }
 
 func TestUnknownNodesHaveNoAllocations(t *testing.T) {
-	w := newWorld(t)
+	w := newTestAPI(t)
 	for _, id := range []string{otherID.String(), "nope"} {
-		if got := w.ask("GET", "/v1/node/"+id+"/allocations", ""); got.status != 200 || got.body != "[]" {
+		if got := w.do("GET", "/v1/node/"+id+"/allocations", ""); got.status != 200 || got.body != "[]" {
 			t.Errorf("%s: %d %s", id, got.status, got.body)
 		}
 	}
 }
 
-func TestNodesLiveTheirLifeOverTheAPI(t *testing.T) {
-	w := newWorld(t)
+func TestNodeLifecycle(t *testing.T) {
+	w := newTestAPI(t)
 	self := w.asNode(nodeID)
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
-	standing, err := self.RegisterSelf(ctx, newNode(nodeID, "one"))
-	if err != nil || standing.Status != cluster.NodeStatusReady {
-		t.Fatalf("%+v, %v", standing, err)
+	role, err := self.RegisterSelf(ctx, newNode(nodeID, "one"))
+	if err != nil || role.Status != cluster.NodeStatusReady {
+		t.Fatalf("%+v, %v", role, err)
 	}
 	want, err := self.OwnAllocations(ctx, nodeID, api.Query{})
 	if err != nil || len(want.IDs) != 0 || want.Index == 0 {
@@ -62,14 +62,14 @@ func TestNodesLiveTheirLifeOverTheAPI(t *testing.T) {
 		woken <- response
 	}
 	go await(want.Index)
-	w.blocked(1)
-	alloc := w.place("web", w.register("web").EvalID) // reports it as running, too
+	w.awaitBlockedReads(1)
+	alloc := w.placeAlloc("web", w.register("web").EvalID) // reports it as running, too
 	first := <-woken
 	if len(first.IDs) != 1 || len(first.Changed) != 1 || first.Changed[0].ID != alloc.ID || first.Changed[0].Job.ID != "web" {
 		t.Fatalf("woken with %+v", first)
 	}
 	go await(first.Index)
-	w.blocked(1)
+	w.awaitBlockedReads(1)
 	update := cluster.AllocUpdate{ID: alloc.ID, ClientStatus: cluster.ClientRunning, TaskStates: []cluster.TaskState{{Name: "main", State: cluster.TaskRunning, Restarts: 1}}}
 	if err := self.Report(ctx, nodeID, []cluster.AllocUpdate{update}); err != nil {
 		t.Fatal(err)
@@ -77,7 +77,7 @@ func TestNodesLiveTheirLifeOverTheAPI(t *testing.T) {
 	if got := w.Snapshot().Alloc(alloc.ID); got.TaskStates[0].Restarts != 1 {
 		t.Errorf("the report is not in the state: %+v", got.TaskStates)
 	}
-	w.blocked(1) // the node's own report does not wake it
+	w.awaitBlockedReads(1) // the node's own report does not wake it
 	if _, err := w.client.StopAllocation(ctx, alloc.ID, api.Query{}); err != nil {
 		t.Fatal(err)
 	}
@@ -91,14 +91,14 @@ func TestNodesLiveTheirLifeOverTheAPI(t *testing.T) {
 	}
 }
 
-// TestANodeIsToldWhatStandsBy: an instance of a newer version starts nothing while the old one is wanted.
-func TestANodeIsToldWhatStandsBy(t *testing.T) {
-	w := newWorld(t)
+// TestNodeReceivesPrestagedAllocs: an instance of a newer version starts nothing while the old one is wanted.
+func TestNodeReceivesPrestagedAllocs(t *testing.T) {
+	w := newTestAPI(t)
 	self := w.asNode(nodeID)
 	if _, err := self.RegisterSelf(t.Context(), newNode(nodeID, "one")); err != nil {
 		t.Fatal(err)
 	}
-	old := w.place("web", w.register("web").EvalID)
+	old := w.placeAlloc("web", w.register("web").EvalID)
 	job := *w.Snapshot().Job("default", "web")
 	job.Meta = map[string]string{"version": "next"}
 	eval := job.NewEval(cluster.ID{7}, cluster.TriggerJobRegister, time.Unix(7, 0))
@@ -130,15 +130,15 @@ func TestANodeIsToldWhatStandsBy(t *testing.T) {
 	}
 }
 
-// TestAnIndexOfAnotherEpochHidesNothing: after the cluster was re-formed from an older copy, what a node heard before has greater indexes
+// TestIndexFromOtherEpochIsIgnored: after the cluster was re-formed from an older copy, what a node heard before has greater indexes
 // than what is decided now.
-func TestAnIndexOfAnotherEpochHidesNothing(t *testing.T) {
-	w := newWorld(t)
+func TestIndexFromOtherEpochIsIgnored(t *testing.T) {
+	w := newTestAPI(t)
 	self := w.asNode(nodeID)
 	if _, err := self.RegisterSelf(t.Context(), newNode(nodeID, "one")); err != nil {
 		t.Fatal(err)
 	}
-	alloc := w.place("web", w.register("web").EvalID)
+	alloc := w.placeAlloc("web", w.register("web").EvalID)
 	if _, err := w.client.StopAllocation(t.Context(), alloc.ID, api.Query{}); err != nil {
 		t.Fatal(err)
 	}
@@ -161,8 +161,8 @@ func TestAnIndexOfAnotherEpochHidesNothing(t *testing.T) {
 	}
 }
 
-func TestNodesSpeakForThemselvesAlone(t *testing.T) {
-	w := newWorld(t)
+func TestNodeCannotActForOtherNodes(t *testing.T) {
+	w := newTestAPI(t)
 	other := w.asNode(otherID)
 	ctx := context.Background()
 	if _, err := other.RegisterSelf(ctx, newNode(nodeID, "one")); cluster.CodeOf(err) != cluster.CodeForbidden {
@@ -191,7 +191,7 @@ func FuzzAPI(f *testing.F) {
 	f.Add("GET", `/v1/allocations?filter=Job.TaskGroups.0.Name+is+empty&prefix=a&reverse=true&pretty`, []byte(nil))
 	f.Add("GET", `/v1/service/web?choose=1|x`, []byte(nil))
 	f.Add("PUT", "/v1/search", []byte(`{"Prefix": "a", "Context": "all"}`))
-	w := newWorld(f)
+	w := newTestAPI(f)
 	w.populate("web")
 	w.node = http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})
 	f.Fuzz(func(t *testing.T, method, target string, body []byte) {

@@ -10,8 +10,8 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// operator is what a server does for those who look after the servers. A core may be one.
-type operator interface {
+// raftOperator is what a server does for those who look after the servers. A core may be one.
+type raftOperator interface {
 	RaftServers() (*api.RaftServers, error)
 	Unseat(context.Context, cluster.ID) error
 	Transfer(cluster.ID) (*api.TransferResponse, error)
@@ -19,18 +19,18 @@ type operator interface {
 }
 
 // A core is asked at runtime whether it is one.
-var _ operator = (*server.Server)(nil)
+var _ raftOperator = (*server.Server)(nil)
 
 // errNoServer answers what only a server can.
 var errNoServer = cluster.Errorf(cluster.CodeRejected, "this agent is not a server: send the request to a server; see `cluster server members`")
 
-// noOperator is what an agent that is no server does for operators.
-type noOperator struct{}
+// noRaftOperator is what an agent that is no server does for operators.
+type noRaftOperator struct{}
 
-func (noOperator) RaftServers() (*api.RaftServers, error)             { return nil, errNoServer }
-func (noOperator) Unseat(context.Context, cluster.ID) error           { return errNoServer }
-func (noOperator) Transfer(cluster.ID) (*api.TransferResponse, error) { return nil, errNoServer }
-func (noOperator) Recover(context.Context, bool) (*api.RecoverResponse, error) {
+func (noRaftOperator) RaftServers() (*api.RaftServers, error)             { return nil, errNoServer }
+func (noRaftOperator) Unseat(context.Context, cluster.ID) error           { return errNoServer }
+func (noRaftOperator) Transfer(cluster.ID) (*api.TransferResponse, error) { return nil, errNoServer }
+func (noRaftOperator) Recover(context.Context, bool) (*api.RecoverResponse, error) {
 	return nil, errNoServer
 }
 
@@ -53,42 +53,42 @@ func (h *apiHandler) operatorEndpoints() map[api.Route]endpoint {
 			return nil, h.Leave(r.Context(), req)
 		}},
 	}
-	o, able := h.Core.(operator)
-	if !able {
-		o = noOperator{}
+	o, ok := h.Core.(raftOperator)
+	if !ok {
+		o = noRaftOperator{}
 	}
-	all[api.RaftConfiguration] = endpoint{read: func(*request, *state.Snapshot) (reading, error) {
-		return reading{nil, func(api.Meta) (any, error) { return o.RaftServers() }}, nil
+	all[api.RaftConfiguration] = endpoint{read: func(*request, *state.Snapshot) (readResult, error) {
+		return readResult{nil, func(api.Meta) (any, error) { return o.RaftServers() }}, nil
 	}}
-	all[api.RaftPeerRemove] = endpoint{write: func(r *request) (written, error) {
+	all[api.RaftPeerRemove] = endpoint{write: func(r *request) (writeResult, error) {
 		if r.query.Has("address") {
-			return written{}, cluster.Errorf(cluster.CodeInvalid, "remove server: specify its id, because addresses can change")
+			return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "remove server: specify its id, because addresses can change")
 		}
 		id, err := cluster.ParseID(r.query.Get("id"))
 		if err != nil {
-			return written{}, cluster.Errorf(cluster.CodeInvalid, "remove server: Must specify ?id with the server's ID: %w", err)
+			return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "remove server: Must specify ?id with the server's ID: %w", err)
 		}
-		return written{}, o.Unseat(r.Context(), id)
+		return writeResult{}, o.Unseat(r.Context(), id)
 	}}
-	all[api.RaftTransfer] = endpoint{write: func(r *request) (written, error) {
+	all[api.RaftTransfer] = endpoint{write: func(r *request) (writeResult, error) {
 		id := cluster.ID{}
 		if text := r.query.Get("id"); text != "" {
 			var err error
 			if id, err = cluster.ParseID(text); err != nil {
-				return written{}, cluster.Errorf(cluster.CodeInvalid, "transfer leadership: %w", err)
+				return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "transfer leadership: %w", err)
 			}
 		} else if r.query.Has("address") {
-			return written{}, cluster.Errorf(cluster.CodeInvalid, "transfer leadership: specify the server's id, because addresses can change")
+			return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "transfer leadership: specify the server's id, because addresses can change")
 		}
-		return wrote(o.Transfer(id))
+		return resultWithoutIndex(o.Transfer(id))
 	}}
-	all[api.RecoverBegin] = endpoint{raw: func(r *request, w http.ResponseWriter) error { return h.recover(o, r, w.(*reply)) }}
+	all[api.RecoverBegin] = endpoint{raw: func(r *request, w http.ResponseWriter) error { return h.recoverCluster(o, r, w.(*responseWriter)) }}
 	return all
 }
 
-// recover is answered by the server whose copy is chosen: the request goes there once.
-func (h *apiHandler) recover(o operator, r *request, w *reply) error {
-	rewind, err := r.rewindable()
+// recoverCluster is answered by the server whose copy is chosen: the request goes there once.
+func (h *apiHandler) recoverCluster(o raftOperator, r *request, w *responseWriter) error {
+	rewind, err := r.bufferBody()
 	if err != nil {
 		return err
 	}
@@ -103,15 +103,15 @@ func (h *apiHandler) recover(o operator, r *request, w *reply) error {
 		if err != nil {
 			return err
 		}
-		return w.json(r, begun)
+		return w.writeJSON(r, begun)
 	}
 	if !r.caller.By.IsZero() {
 		return cluster.Errorf(cluster.CodeInvalid, "recover from server %s: this is server %s", req.Server, self)
 	}
-	carry, err := h.Reach(req.Server)
+	forward, err := h.Reach(req.Server)
 	if err != nil {
 		return err
 	}
 	rewind()
-	return carry(w, r.spokenFor())
+	return forward(w, r.forwardedRequest())
 }

@@ -16,66 +16,66 @@ import (
 
 // planJob tells what a registration of the job would lead to; of a job that is but launched, what a launch would. What is wrong with the job is an error as it is there; what
 // the job asks for and must not run without is a warning: the rest of the answer is worth knowing.
-func (h *apiHandler) planJob(r *request) (written, error) {
+func (h *apiHandler) planJob(r *request) (writeResult, error) {
 	var req api.JobPlanRequest
 	if err := r.decodeUpTo(maxRegistration, "job", &req); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
-	job, err := admissible(req.Job)
+	job, err := decodeJob(req.Job)
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
-	if err := r.place(job, req.Namespace, req.Region); err != nil {
-		return written{}, err
+	if err := r.resolveJobScope(job, req.Namespace, req.Region); err != nil {
+		return writeResult{}, err
 	}
-	if err := h.may(r, api.SubmitJob, acl.Subject{Namespace: job.Namespace, Job: job.ID}); err != nil {
-		return written{}, err
+	if err := h.requireCapability(r, api.SubmitJob, acl.Subject{Namespace: job.Namespace, Job: job.ID}); err != nil {
+		return writeResult{}, err
 	}
 	if err := h.Core.Barrier(r.Context()); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	snapshot := h.Core.Snapshot()
-	settlePool(snapshot, job, req.Job)
+	applyDefaultPool(snapshot, job, req.Job)
 	job.KeepLaunch(snapshot.Job(job.Namespace, job.ID))
-	kept, _ := keepScaled(snapshot, job, snapshot.Job(job.Namespace, job.ID))
-	if err := validJob(job); err != nil {
-		return written{}, err
+	kept, _ := preserveAutoscaledCounts(snapshot, job, snapshot.Job(job.Namespace, job.ID))
+	if err := checkJob(job); err != nil {
+		return writeResult{}, err
 	}
 	if r.arg != job.ID {
-		return written{}, misnamed(r.arg, job)
+		return writeResult{}, jobIDMismatch(r.arg, job)
 	}
 	if err := snapshot.Admits(job); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
-	p := newProposal(snapshot, job)
+	p := newJobPlan(snapshot, job)
 	now := time.Now()
-	eval := p.job.NewEval(cluster.IDFrom(dice(), 0), cluster.TriggerJobRegister, now)
-	p.look = h.Keeper.Preview(snapshot, p.job, &eval)
+	eval := p.job.NewEval(cluster.IDFrom(randomSeed(), 0), cluster.TriggerJobRegister, now)
+	p.preview = h.Keeper.Preview(snapshot, p.job, &eval)
 	response := p.response(now)
 	if req.Diff {
 		response.Diff = p.diff
 	}
 	refused, _ := job.Missing()
-	faults := h.faults(snapshot, job)
-	refused = slices.Concat(refused, faults.Wrong, faults.Later)
+	taskProblems := h.checkTasks(snapshot, job)
+	refused = slices.Concat(refused, taskProblems.Wrong, taskProblems.Later)
 	response.Refused = len(refused)
-	uses, lacks := h.foresee(r, snapshot, job)
+	uses, variableWarnings := h.planVariables(r, snapshot, job)
 	response.Variables = uses
-	response.Warnings = distinct(cluster.Refusal(refused), job.Warnings(), kept, faults.Odd, lacks, emptyPool(snapshot, job), cluster.Unread(req.Job)).Lines()
-	return written{response, snapshot.Index()}, nil
+	response.Warnings = distinctProblems(cluster.Refusal(refused), job.Warnings(), kept, taskProblems.Odd, variableWarnings, emptyPoolWarning(snapshot, job), cluster.Unread(req.Job)).Lines()
+	return writeResult{response, snapshot.Index()}, nil
 }
 
-// proposal is a job that is not registered, beside the state.
-type proposal struct {
+// jobPlan is a job that is not registered, beside the state.
+type jobPlan struct {
 	snapshot *state.Snapshot
 	old      *cluster.Job // nil: it would be new
 	job      *cluster.Job // the version that it would be
 	diff     *cluster.JobDiff
-	look     scheduler.Preview
+	preview  scheduler.Preview
 }
 
-func newProposal(snapshot *state.Snapshot, job *cluster.Job) proposal {
-	p := proposal{snapshot: snapshot, old: snapshot.Job(job.Namespace, job.ID)}
+func newJobPlan(snapshot *state.Snapshot, job *cluster.Job) jobPlan {
+	p := jobPlan{snapshot: snapshot, old: snapshot.Job(job.Namespace, job.ID)}
 	p.diff = cluster.Diff(p.old, job, true)
 	if p.diff.Type == cluster.DiffNone {
 		p.job = p.old
@@ -90,18 +90,18 @@ func newProposal(snapshot *state.Snapshot, job *cluster.Job) proposal {
 	return p
 }
 
-func (p *proposal) response(now time.Time) api.JobPlanResponse {
-	p.diff.Annotate(p.look.Desired)
+func (p *jobPlan) response(now time.Time) api.JobPlanResponse {
+	p.diff.Annotate(p.preview.Desired)
 	response := api.JobPlanResponse{
-		Annotations:    api.PlanAnnotations{DesiredTGUpdates: p.look.Desired, PreemptedAllocs: []api.AllocListStub{}},
-		FailedTGAllocs: p.look.Plan.Eval.FailedTGAllocs,
+		Annotations:    api.PlanAnnotations{DesiredTGUpdates: p.preview.Desired, PreemptedAllocs: []api.AllocListStub{}},
+		FailedTGAllocs: p.preview.Plan.Eval.FailedTGAllocs,
 		Placements:     p.placements(),
 		Ports:          p.ports(),
 		Meta:           api.Meta{Index: p.snapshot.Index(), KnownLeader: true},
 	}
-	response.JobModifyIndex = modified(p.old)
+	response.JobModifyIndex = jobModifyIndex(p.old)
 	if p.job.ByClock() {
-		if schedule, err := p.job.Periodic.Schedule(); err == nil { // validJob has refused others
+		if schedule, err := p.job.Periodic.Schedule(); err == nil { // checkJob has refused others
 			response.NextPeriodicLaunch = schedule.Next(now)
 		}
 	}
@@ -110,26 +110,26 @@ func (p *proposal) response(now time.Time) api.JobPlanResponse {
 }
 
 // evals are the evaluations that would wait for room or for their time. One that waits for room already goes on with what is new.
-func (p *proposal) evals() []cluster.Evaluation {
-	waiting := p.look.Plan.Eval.BlockedEval
-	all, told := []cluster.Evaluation{}, false
-	for _, eval := range p.look.Plan.Evals {
+func (p *jobPlan) evals() []cluster.Evaluation {
+	waiting := p.preview.Plan.Eval.BlockedEval
+	all, included := []cluster.Evaluation{}, false
+	for _, eval := range p.preview.Plan.Evals {
 		if eval.ID == waiting || p.snapshot.Eval(eval.ID) == nil {
-			all, told = append(all, eval), told || eval.ID == waiting
+			all, included = append(all, eval), included || eval.ID == waiting
 		}
 	}
-	if old := p.snapshot.Eval(waiting); old != nil && !told {
+	if old := p.snapshot.Eval(waiting); old != nil && !included {
 		all = append(all, *old)
 	}
 	return all
 }
 
-func (p *proposal) placements() []api.PlanPlacement {
+func (p *jobPlan) placements() []api.PlanPlacement {
 	all := []api.PlanPlacement{}
-	for i, place := range p.look.Plan.Places[:min(len(p.look.Plan.Places), api.MaxPlacements)] {
+	for i, place := range p.preview.Plan.Places[:min(len(p.preview.Plan.Places), api.MaxPlacements)] {
 		one := api.PlanPlacement{
 			Name: p.job.ID + "." + place.TaskGroup + "[" + strconv.Itoa(int(place.Index)) + "]", TaskGroup: place.TaskGroup,
-			NodeID: place.NodeID, Previous: place.Previous, JobVersion: p.job.Version, Score: p.look.Scores[i],
+			NodeID: place.NodeID, Previous: place.Previous, JobVersion: p.job.Version, Score: p.preview.Scores[i],
 			Beside: place.Role.Beside(),
 		}
 		if node := p.snapshot.Node(place.NodeID); node != nil {
@@ -147,24 +147,24 @@ func (p *proposal) placements() []api.PlanPlacement {
 }
 
 // ports are those of the job as it would be, and then those that would close.
-func (p *proposal) ports() []api.PlanPort {
-	before, after := portsOf(p.old), portsOf(p.job)
-	was, is := p.nodes()
+func (p *jobPlan) ports() []api.PlanPort {
+	before, after := jobPorts(p.old), jobPorts(p.job)
+	was, is := p.groupNodes()
 	all := []api.PlanPort{}
 	for _, port := range after {
 		port.Type = cluster.DiffAdded
-		if old := portLike(before, port); old != nil {
+		if old := findPort(before, port); old != nil {
 			port.Type = cluster.DiffNone
 			if old.Value != port.Value || old.To != port.To || old.HostNetwork != port.HostNetwork {
 				port.Type = cluster.DiffEdited
 			}
 		}
-		all = append(all, located(port, p.job, is[port.TaskGroup]))
+		all = append(all, withAddresses(port, p.job, is[port.TaskGroup]))
 	}
 	for _, port := range before {
-		if portLike(after, port) == nil {
+		if findPort(after, port) == nil {
 			port.Type = cluster.DiffDeleted
-			all = append(all, located(port, p.old, was[port.TaskGroup]))
+			all = append(all, withAddresses(port, p.old, was[port.TaskGroup]))
 		}
 	}
 	return all
@@ -179,15 +179,15 @@ func openPorts(sn *state.Snapshot, job *cluster.Job) []api.PlanPort {
 		}
 	}
 	all := []api.PlanPort{}
-	for _, port := range portsOf(job) {
+	for _, port := range jobPorts(job) {
 		port.Type = cluster.DiffNone
-		all = append(all, located(port, job, nodes[port.TaskGroup]))
+		all = append(all, withAddresses(port, job, nodes[port.TaskGroup]))
 	}
 	return all
 }
 
-// located is the port of the job with its addresses on the nodes, and who can reach them.
-func located(port api.PlanPort, job *cluster.Job, nodes map[cluster.ID]*cluster.Node) api.PlanPort {
+// withAddresses is the port of the job with its addresses on the nodes, and who can reach them.
+func withAddresses(port api.PlanPort, job *cluster.Job, nodes map[cluster.ID]*cluster.Node) api.PlanPort {
 	if port.Reach != "" {
 		return port
 	}
@@ -204,8 +204,8 @@ func located(port api.PlanPort, job *cluster.Job, nodes map[cluster.ID]*cluster.
 	return port
 }
 
-// portLike is the port of the same group and label, nil if there is none.
-func portLike(ports []api.PlanPort, like api.PlanPort) *api.PlanPort {
+// findPort is the port of the same group and label, nil if there is none.
+func findPort(ports []api.PlanPort, like api.PlanPort) *api.PlanPort {
 	i := slices.IndexFunc(ports, func(p api.PlanPort) bool { return p.TaskGroup == like.TaskGroup && p.Label == like.Label })
 	if i < 0 {
 		return nil
@@ -213,8 +213,8 @@ func portLike(ports []api.PlanPort, like api.PlanPort) *api.PlanPort {
 	return &ports[i]
 }
 
-// portsOf are the ports that instances of the job take; none if there is no such job, or it is stopped.
-func portsOf(job *cluster.Job) []api.PlanPort {
+// jobPorts are the ports that instances of the job take; none if there is no such job, or it is stopped.
+func jobPorts(job *cluster.Job) []api.PlanPort {
 	if job == nil || job.Stop {
 		return nil
 	}
@@ -233,13 +233,13 @@ func portsOf(job *cluster.Job) []api.PlanPort {
 				all = append(all, one)
 			}
 		}
-		all = append(all, innerPorts(g)...)
+		all = append(all, allocOnlyPorts(g)...)
 	}
 	return all
 }
 
-// innerPorts are those that services of the group name by numbers, in networks of the instances' own: no port of the machine leads there.
-func innerPorts(g *cluster.TaskGroup) []api.PlanPort {
+// allocOnlyPorts are those that services of the group name by numbers, in networks of the instances' own: no port of the machine leads there.
+func allocOnlyPorts(g *cluster.TaskGroup) []api.PlanPort {
 	if !g.OwnNetwork() || g.Networks[0].Mode == cluster.NetworkNone {
 		return nil
 	}
@@ -258,11 +258,11 @@ func innerPorts(g *cluster.TaskGroup) []api.PlanPort {
 	return all
 }
 
-// nodes are those that run each group now, and those that would after the plan.
-func (p *proposal) nodes() (was, is map[string]map[cluster.ID]*cluster.Node) {
+// groupNodes are those that run each group now, and those that would after the plan.
+func (p *jobPlan) groupNodes() (was, is map[string]map[cluster.ID]*cluster.Node) {
 	was, is = map[string]map[cluster.ID]*cluster.Node{}, map[string]map[cluster.ID]*cluster.Node{}
 	stopped := map[cluster.ID]bool{}
-	for _, stop := range p.look.Plan.Stops {
+	for _, stop := range p.preview.Plan.Stops {
 		stopped[stop.ID] = true
 	}
 	for a := range p.snapshot.AllocsByJob(p.job.Namespace, p.job.ID) {
@@ -274,7 +274,7 @@ func (p *proposal) nodes() (was, is map[string]map[cluster.ID]*cluster.Node) {
 			addNode(is, a.TaskGroup, p.snapshot.Node(a.NodeID))
 		}
 	}
-	for _, place := range p.look.Plan.Places {
+	for _, place := range p.preview.Plan.Places {
 		addNode(is, place.TaskGroup, p.snapshot.Node(place.NodeID))
 	}
 	return was, is

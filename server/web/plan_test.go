@@ -14,25 +14,25 @@ import (
 )
 
 // plan asks what the job would lead to, and checks that nothing came of asking.
-func (w *world) plan(text string) *api.JobPlanResponse {
-	w.t.Helper()
+func (a *testAPI) plan(text string) *api.JobPlanResponse {
+	a.t.Helper()
 	job, err := cluster.DecodeJob([]byte(text))
 	if err != nil {
-		w.t.Fatal(err)
+		a.t.Fatal(err)
 	}
-	before := w.Snapshot().Index()
-	answer, err := w.client.PlanJob(context.Background(), job, true)
+	before := a.Snapshot().Index()
+	answer, err := a.client.PlanJob(context.Background(), job, true)
 	if err != nil {
-		w.t.Fatal(err)
+		a.t.Fatal(err)
 	}
-	if after := w.Snapshot().Index(); after != before || answer.Index != before {
-		w.t.Errorf("asking made index %d of %d, the answer says %d", after, before, answer.Index)
+	if after := a.Snapshot().Index(); after != before || answer.Index != before {
+		a.t.Errorf("asking made index %d of %d, the answer says %d", after, before, answer.Index)
 	}
 	return answer
 }
 
-func TestPlanOfANewJob(t *testing.T) {
-	w := newWorld(t)
+func TestPlanNewJob(t *testing.T) {
+	w := newTestAPI(t)
 	w.populate()
 	answer := w.plan(strings.Replace(jobText("web"), `"DynamicPorts": [`, `"DynamicPorts": [{"Label": "fixed", "Value": 8080, "To": 80}, `, 1))
 	if answer.JobModifyIndex != 0 || answer.Diff.Type != cluster.DiffAdded || answer.Diff.ID != "web" {
@@ -53,7 +53,7 @@ func TestPlanOfANewJob(t *testing.T) {
 	}
 	// What waits for room already goes on waiting.
 	full := strings.Replace(jobText("full"), `"Driver": "raw_exec"`, `"Driver": "none"`, 1)
-	if got := w.ask("PUT", "/v1/jobs", `{"Job": `+full+`}`); got.status != 200 {
+	if got := w.do("PUT", "/v1/jobs", `{"Job": `+full+`}`); got.status != 200 {
 		t.Fatalf("register: %s", got.body)
 	}
 	first := w.plan(full).CreatedEvals
@@ -78,8 +78,8 @@ func TestPlanOfANewJob(t *testing.T) {
 	}
 }
 
-func TestPlanOfAChange(t *testing.T) {
-	w := newWorld(t)
+func TestPlanChangedJob(t *testing.T) {
+	w := newTestAPI(t)
 	w.populate("web")
 	same := w.plan(jobText("web"))
 	old := w.Snapshot().Job("default", "web")
@@ -110,8 +110,8 @@ func TestPlanOfAChange(t *testing.T) {
 }
 
 // A launch can be planned from the file of the job that it is a launch of, as it can be run.
-func TestPlanOfALaunchsChange(t *testing.T) {
-	w := newWorld(t)
+func TestPlanChangedChildJob(t *testing.T) {
+	w := newTestAPI(t)
 	w.populate()
 	w.submit(batchText("encode", parameterized))
 	answer, err := w.client.DispatchJob(context.Background(), "encode", api.JobDispatchRequest{Payload: []byte("a"), Meta: map[string]string{"input": "x"}}, "once", api.Query{})
@@ -132,11 +132,11 @@ func TestPlanOfALaunchsChange(t *testing.T) {
 	}
 }
 
-func TestPlanAnswersHaveTheFieldsThatClientsExpect(t *testing.T) {
-	w := newWorld(t)
+func TestPlanResponseHasNomadFields(t *testing.T) {
+	w := newTestAPI(t)
 	w.populate("web")
-	text := w.ask("POST", "/v1/job/web/plan", `{"Job": `+strings.Replace(jobText("web"), `"Count": 2`, `"Count": 3`, 1)+`, "Diff": true}`)
-	fieldsAre(t, "plan", text.body, "Annotations FailedTGAllocs JobModifyIndex CreatedEvals Diff NextPeriodicLaunch Warnings Index")
+	text := w.do("POST", "/v1/job/web/plan", `{"Job": `+strings.Replace(jobText("web"), `"Count": 2`, `"Count": 3`, 1)+`, "Diff": true}`)
+	assertFields(t, "plan", text.body, "Annotations FailedTGAllocs JobModifyIndex CreatedEvals Diff NextPeriodicLaunch Warnings Index")
 	if text.header.Get(api.HeaderIndex) == "" || text.header.Get(api.HeaderKnownLeader) != "" {
 		t.Errorf("headers are %v", text.header)
 	}
@@ -150,27 +150,27 @@ func TestPlanAnswersHaveTheFieldsThatClientsExpect(t *testing.T) {
 	if err := json.Unmarshal([]byte(text.body), &answer); err != nil {
 		t.Fatal(err)
 	}
-	fieldsAre(t, "updates", string(answer.Annotations.DesiredTGUpdates["app"]), `Ignore Place Migrate Stop InPlaceUpdate DestructiveUpdate Canary
+	assertFields(t, "updates", string(answer.Annotations.DesiredTGUpdates["app"]), `Ignore Place Migrate Stop InPlaceUpdate DestructiveUpdate Canary
 		Preemptions Disconnect Reconnect RescheduleNow RescheduleLater`)
-	fieldsAre(t, "diff", string(answer.Diff), "Type ID Fields Objects TaskGroups")
+	assertFields(t, "diff", string(answer.Diff), "Type ID Fields Objects TaskGroups")
 	var diff struct{ TaskGroups []json.RawMessage }
 	if err := json.Unmarshal(answer.Diff, &diff); err != nil {
 		t.Fatal(err)
 	}
-	fieldsAre(t, "group", string(diff.TaskGroups[0]), "Type Name Fields Objects Tasks Updates")
+	assertFields(t, "group", string(diff.TaskGroups[0]), "Type Name Fields Objects Tasks Updates")
 	var group struct{ Fields, Tasks []json.RawMessage }
 	if err := json.Unmarshal(diff.TaskGroups[0], &group); err != nil {
 		t.Fatal(err)
 	}
-	fieldsAre(t, "field", string(group.Fields[0]), "Type Name Old New Annotations")
-	fieldsAre(t, "task", string(group.Tasks[0]), "Type Name Fields Objects Annotations")
-	if got := w.ask("POST", "/v1/job/web/plan", `{"Job": `+jobText("web")+`}`).body; !strings.Contains(got, `"Diff":null`) {
+	assertFields(t, "field", string(group.Fields[0]), "Type Name Old New Annotations")
+	assertFields(t, "task", string(group.Tasks[0]), "Type Name Fields Objects Annotations")
+	if got := w.do("POST", "/v1/job/web/plan", `{"Job": `+jobText("web")+`}`).body; !strings.Contains(got, `"Diff":null`) {
 		t.Errorf("without asking for it: %s", got)
 	}
 }
 
-func TestPlanOfAPeriodicJob(t *testing.T) {
-	w := newWorld(t)
+func TestPlanPeriodicJob(t *testing.T) {
+	w := newTestAPI(t)
 	w.populate()
 	text := strings.Replace(jobText("web"), `"service"`, `"batch", "Periodic": {"Specs": ["0 3 * * *"]}`, 1)
 	answer := w.plan(text)
@@ -182,23 +182,23 @@ func TestPlanOfAPeriodicJob(t *testing.T) {
 	}
 }
 
-func TestPlanWarnsOfWhatARegistrationRefuses(t *testing.T) {
-	w := newWorld(t)
+func TestPlanWarnsWhereRegisterFails(t *testing.T) {
+	w := newTestAPI(t)
 	w.populate()
 	text := strings.Replace(jobText("web"), `"Driver": "raw_exec"`, `"Driver": "raw_exec", "CSIPluginConfig": {"ID": "r", "Type": "node"}`, 1)
 	if answer := w.plan(text); !strings.Contains(answer.Warnings, "csi_plugin") {
 		t.Errorf("warnings are %q", answer.Warnings)
 	}
-	if got := w.ask("PUT", "/v1/jobs", `{"Job": `+text+`}`); got.status != 500 {
+	if got := w.do("PUT", "/v1/jobs", `{"Job": `+text+`}`); got.status != 500 {
 		t.Errorf("registration: %d %s", got.status, got.body)
 	}
-	if got := w.ask("PUT", "/v1/job/web/plan", `{"Job": {"ID": "web"}}`); got.status != 500 || !strings.Contains(got.body, "Missing job task groups") {
+	if got := w.do("PUT", "/v1/job/web/plan", `{"Job": {"ID": "web"}}`); got.status != 500 || !strings.Contains(got.body, "Missing job task groups") {
 		t.Errorf("an invalid job: %d %s", got.status, got.body)
 	}
 }
 
-func TestPlansOfWhatIsNoJobAreErrors(t *testing.T) {
-	w := newWorld(t)
+func TestPlanRejectsInvalidRequests(t *testing.T) {
+	w := newTestAPI(t)
 	w.populate("web")
 	for _, c := range []struct {
 		method, path, body string
@@ -210,7 +210,7 @@ func TestPlansOfWhatIsNoJobAreErrors(t *testing.T) {
 		{"PUT", "/v1/job/web/plan?namespace=nope", `{"Job": ` + jobText("web") + `}`, 500, `job "web" is in nonexistent namespace "nope"`},
 		{"PUT", "/v1/job/web/plan", `{"Job": ` + strings.Replace(jobText("web"), "service", "batch", 1) + `}`, 500, `cannot update job from type "service" to "batch"`},
 	} {
-		if got := w.ask(c.method, c.path, c.body); got.status != c.status || got.body != c.text {
+		if got := w.do(c.method, c.path, c.body); got.status != c.status || got.body != c.text {
 			t.Errorf("%s: %d %q", c.path, got.status, got.body)
 		}
 	}

@@ -22,56 +22,56 @@ func (h *apiHandler) quotaEndpoints() map[api.Route]endpoint {
 		api.QuotasList:      {read: listQuotas},
 		api.QuotaUsagesList: {read: listQuotaUsages},
 		api.QuotaRead:       {read: readQuota},
-		api.QuotaUse:        {read: readQuotaUse},
+		api.QuotaUse:        {read: readQuotaUsage},
 		api.QuotaCreate:     {write: h.writeQuota},
 		api.QuotaWrite:      {write: h.writeQuota},
 		api.QuotaDelete:     {write: h.deleteQuota},
 	}
 }
 
-// claimKeys are what to wait for where what is used is told.
-func claimKeys() []state.Key {
+// usageKeys are what to wait for where what is used is told.
+func usageKeys() []state.Key {
 	return []state.Key{state.TableKey(state.Namespaces), state.TableKey(state.Meta), state.TableKey(state.Jobs), state.TableKey(state.Allocs), state.TableKey(state.Nodes)}
 }
 
-func quotasOf[V any](r *request, sn *state.Snapshot, view func(*cluster.QuotaSpec) V) (any, error) {
+func quotaPage[V any](r *request, sn *state.Snapshot, view func(*cluster.QuotaSpec) V) (any, error) {
 	quotas, err := sn.Quotas()
 	if err != nil {
 		return nil, err
 	}
-	views := lister[cluster.QuotaSpec, V]{at: func(q *cluster.QuotaSpec) cursor { return cursor{id: q.Name} }, view: view, sorted: true}
-	return views.list(r, where(slices.Values(quotas), func(q *cluster.QuotaSpec) bool { return r.withPrefix(q.Name) }))
+	views := lister[cluster.QuotaSpec, V]{cursor: func(q *cluster.QuotaSpec) cursor { return cursor{id: q.Name} }, view: view, sorted: true}
+	return views.list(r, filterSeq(slices.Values(quotas), func(q *cluster.QuotaSpec) bool { return r.matchesPrefix(q.Name) }))
 }
 
-func listQuotas(r *request, sn *state.Snapshot) (reading, error) {
-	return reading{[]state.Key{state.TableKey(state.Meta)}, func(api.Meta) (any, error) {
-		return quotasOf(r, sn, func(q *cluster.QuotaSpec) *cluster.QuotaSpec { return q })
+func listQuotas(r *request, sn *state.Snapshot) (readResult, error) {
+	return readResult{[]state.Key{state.TableKey(state.Meta)}, func(api.Meta) (any, error) {
+		return quotaPage(r, sn, func(q *cluster.QuotaSpec) *cluster.QuotaSpec { return q })
 	}}, nil
 }
 
-func listQuotaUsages(r *request, sn *state.Snapshot) (reading, error) {
-	return reading{claimKeys(), func(api.Meta) (any, error) {
-		return quotasOf(r, sn, func(q *cluster.QuotaSpec) api.QuotaUsage { return quotaUse(sn, q) })
+func listQuotaUsages(r *request, sn *state.Snapshot) (readResult, error) {
+	return readResult{usageKeys(), func(api.Meta) (any, error) {
+		return quotaPage(r, sn, func(q *cluster.QuotaSpec) api.QuotaUsage { return quotaUsage(sn, q) })
 	}}, nil
 }
 
-func readQuota(r *request, sn *state.Snapshot) (reading, error) {
+func readQuota(r *request, sn *state.Snapshot) (readResult, error) {
 	quota, err := sn.Quota(r.arg)
 	if err != nil || quota == nil {
-		return missing("Quota", state.QuotaKey(r.arg)), err
+		return notFoundResult("Quota", state.QuotaKey(r.arg)), err
 	}
-	return constant(quota, state.QuotaKey(r.arg)), nil
+	return staticResult(quota, state.QuotaKey(r.arg)), nil
 }
 
-func readQuotaUse(r *request, sn *state.Snapshot) (reading, error) {
+func readQuotaUsage(r *request, sn *state.Snapshot) (readResult, error) {
 	quota, err := sn.Quota(r.arg)
 	if err != nil || quota == nil {
-		return missing("Quota", state.QuotaKey(r.arg)), err
+		return notFoundResult("Quota", state.QuotaKey(r.arg)), err
 	}
-	return reading{claimKeys(), func(api.Meta) (any, error) { return quotaUse(sn, quota), nil }}, nil
+	return readResult{usageKeys(), func(api.Meta) (any, error) { return quotaUsage(sn, quota), nil }}, nil
 }
 
-func quotaUse(sn *state.Snapshot, quota *cluster.QuotaSpec) api.QuotaUsage {
+func quotaUsage(sn *state.Snapshot, quota *cluster.QuotaSpec) api.QuotaUsage {
 	usage := api.QuotaUsage{Name: quota.Name, Used: map[string]*cluster.QuotaLimit{}, CreateIndex: quota.CreateIndex, ModifyIndex: quota.ModifyIndex}
 	for _, limit := range quota.Limits {
 		usage.Used[base64.StdEncoding.EncodeToString(limit.Hash)] = &cluster.QuotaLimit{Region: limit.Region, Hash: limit.Hash,
@@ -112,14 +112,14 @@ func (q *quotaRequest) spec(name string) (*cluster.QuotaSpec, error) {
 				return nil, err
 			}
 		}
-		rules := []unenforced{{"VariablesLimit", l.VariablesLimit, "variables do not count toward quotas"}}
+		rules := []unenforcedSetting{{"VariablesLimit", l.VariablesLimit, "variables do not count toward quotas"}}
 		for name, value := range rest {
 			if !slices.ContainsFunc([]string{"CPU", "MemoryMB", "DiskMB", "Instances"}, func(known string) bool { return strings.EqualFold(known, name) }) {
-				rules = append(rules, unenforced{"RegionLimit." + name, value, "only CPU, MemoryMB, DiskMB and Instances are supported"})
+				rules = append(rules, unenforcedSetting{"RegionLimit." + name, value, "only CPU, MemoryMB, DiskMB and Instances are supported"})
 			}
 		}
-		slices.SortFunc(rules, func(a, b unenforced) int { return strings.Compare(a.name, b.name) })
-		if err := refuseRules(fmt.Sprintf("quota %q", name), rules); err != nil {
+		slices.SortFunc(rules, func(a, b unenforcedSetting) int { return strings.Compare(a.name, b.name) })
+		if err := rejectUnenforced(fmt.Sprintf("quota %q", name), rules); err != nil {
 			return nil, err
 		}
 		text, err := json.Marshal(limit)
@@ -133,92 +133,92 @@ func (q *quotaRequest) spec(name string) (*cluster.QuotaSpec, error) {
 	return spec, nil
 }
 
-func (h *apiHandler) writeQuota(r *request) (written, error) {
+func (h *apiHandler) writeQuota(r *request) (writeResult, error) {
 	var req quotaRequest
 	if err := r.decode("quota", &req); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	name := req.Name
 	if name == "" {
 		name = r.arg
 	}
 	if r.arg != "" && name != r.arg {
-		return written{}, cluster.Errorf(cluster.CodeInvalid, "write quota %.128q: the path has %.128q; use the same name", name, r.arg)
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "write quota %.128q: the path has %.128q; use the same name", name, r.arg)
 	}
 	if !cluster.IsName(name, "-") {
-		return written{}, cluster.Errorf(cluster.CodeInvalid, "write quota %.128q: the name must be 1 to 128 letters, digits and dashes", name)
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "write quota %.128q: the name must be 1 to 128 letters, digits and dashes", name)
 	}
-	r.about("", name)
+	r.auditObject("", name)
 	spec, err := req.spec(name)
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
-	return h.whileOvertaken(func(sn *state.Snapshot) (written, error) {
+	return h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
 		old, err := sn.Quota(name)
 		if err != nil {
-			return written{}, err
+			return writeResult{}, err
 		}
 		if old != nil {
 			spec.CreateIndex = old.CreateIndex
 		}
 		swap, err := sn.PutQuota(spec)
 		if err != nil {
-			return written{}, err
+			return writeResult{}, err
 		}
-		result, err := h.swap(r, swap)
+		result, err := h.applySwap(r, swap)
 		if err != nil {
-			return written{}, err
+			return writeResult{}, err
 		}
 		sn = h.Core.Snapshot()
 		var warnings []string
 		for _, a := range spec.Exceeded(sn.ClaimedBy(name)) {
-			warnings = append(warnings, beyond(name, a))
+			warnings = append(warnings, quotaExceededWarning(name, a))
 		}
-		return ruled(warnings, result), nil
+		return resultWithWarnings(warnings, result), nil
 	})
 }
 
-func (h *apiHandler) deleteQuota(r *request) (written, error) {
-	return h.whileOvertaken(func(sn *state.Snapshot) (written, error) {
-		if result, before := h.answered(r); before {
-			return written{index: result.Index}, nil
+func (h *apiHandler) deleteQuota(r *request) (writeResult, error) {
+	return h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
+		if result, before := h.cachedResult(r); before {
+			return writeResult{index: result.Index}, nil
 		}
 		quota, err := sn.Quota(r.arg)
 		if err != nil {
-			return written{}, err
+			return writeResult{}, err
 		}
 		if quota == nil {
-			return written{}, cluster.Errorf(cluster.CodeNotFound, "Quota not found")
+			return writeResult{}, cluster.Errorf(cluster.CodeNotFound, "Quota not found")
 		}
 		for ns := range sn.Namespaces() {
 			if ns.Quota == r.arg {
-				return written{}, cluster.Errorf(cluster.CodeRejected, "delete quota %q: namespace %q uses it: change or remove the namespace's quota first", r.arg, ns.Name)
+				return writeResult{}, cluster.Errorf(cluster.CodeRejected, "delete quota %q: namespace %q uses it: change or remove the namespace's quota first", r.arg, ns.Name)
 			}
 		}
-		result, err := h.swap(r, sn.DropQuota(r.arg))
-		return written{index: result.Index}, err
+		result, err := h.applySwap(r, sn.DropQuota(r.arg))
+		return writeResult{index: result.Index}, err
 	})
 }
 
-// swap changes a fact of the state.
-func (h *apiHandler) swap(r *request, swap state.MetaSwap) (state.Result, error) {
+// applySwap changes a fact of the state.
+func (h *apiHandler) applySwap(r *request, swap state.MetaSwap) (state.Result, error) {
 	return h.Core.Apply(r.Context(), &state.SwapMeta{At: time.Now().UnixNano(), RequestID: r.requestID(), Swaps: []state.MetaSwap{swap}})
 }
 
-// ruled is the answer to a change of rules.
-func ruled(warnings []string, result state.Result) written {
+// resultWithWarnings is the answer to a change of rules.
+func resultWithWarnings(warnings []string, result state.Result) writeResult {
 	if len(warnings) == 0 {
-		return written{index: result.Index}
+		return writeResult{index: result.Index}
 	}
-	return written{api.RulesResponse{Warnings: strings.Join(warnings, "\n")}, result.Index}
+	return writeResult{api.RulesResponse{Warnings: strings.Join(warnings, "\n")}, result.Index}
 }
 
-func beyond(quota string, a cluster.Amount) string {
+func quotaExceededWarning(quota string, a cluster.Amount) string {
 	return fmt.Sprintf("quota %q: usage of %s exceeds the limit of %d: running jobs continue, but cannot grow", quota, a, a.Limit)
 }
 
-// broken lists the rules of a namespace that what is there breaks, of jobs that the caller may see.
-func broken(r *request, sn *state.Snapshot, namespace string) []string {
+// namespaceViolations lists the rules of a namespace that what is there breaks, of jobs that the caller may see.
+func namespaceViolations(r *request, sn *state.Snapshot, namespace string) []string {
 	all := []string{}
 	ns := sn.Namespace(namespace)
 	if ns == nil || !ns.HasRules() {
@@ -226,11 +226,11 @@ func broken(r *request, sn *state.Snapshot, namespace string) []string {
 	}
 	if quota, err := sn.Quota(ns.Quota); err == nil && quota != nil {
 		for _, a := range quota.Exceeded(sn.ClaimedBy(ns.Quota)) {
-			all = append(all, beyond(ns.Quota, a))
+			all = append(all, quotaExceededWarning(ns.Quota, a))
 		}
 	}
 	for job := range sn.Jobs(namespace, "") {
-		if job.Stop || job.Status == cluster.JobStatusDead || !r.rights.May(api.ReadJob, acl.Subject{Namespace: namespace, Job: job.ID}) {
+		if job.Stop || job.Status == cluster.JobStatusDead || !r.authorizer.May(api.ReadJob, acl.Subject{Namespace: namespace, Job: job.ID}) {
 			continue
 		}
 		if err := ns.Allows(job); err != nil {
@@ -240,17 +240,17 @@ func broken(r *request, sn *state.Snapshot, namespace string) []string {
 	return all
 }
 
-func readNamespaceUse(r *request, sn *state.Snapshot) (reading, error) {
+func readNamespaceUsage(r *request, sn *state.Snapshot) (readResult, error) {
 	ns := sn.Namespace(r.arg)
 	if ns == nil {
-		return missing("Namespace", state.NamespaceKey(r.arg)), nil
+		return notFoundResult("Namespace", state.NamespaceKey(r.arg)), nil
 	}
-	return reading{claimKeys(), func(api.Meta) (any, error) {
+	return readResult{usageKeys(), func(api.Meta) (any, error) {
 		quota, err := sn.Quota(ns.Quota)
 		if err != nil {
 			return nil, err
 		}
-		usage := api.NamespaceUsage{WholeNamespace: namespaceView(ns), Broken: broken(r, sn, ns.Name)}
+		usage := api.NamespaceUsage{WholeNamespace: namespaceView(ns), Broken: namespaceViolations(r, sn, ns.Name)}
 		here, together := sn.Claimed(ns)
 		for i, total := range together.Against(quota) {
 			share := api.Share{Name: total.Name, Unit: total.Unit, Used: here.Against(quota)[i].Used, Total: total.Used}

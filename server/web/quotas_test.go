@@ -14,13 +14,13 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// TestAQuotaHoldsWithManyAtOnce: of many who register, scale and launch at the same time only as many pass as there is room for.
-func TestAQuotaHoldsWithManyAtOnce(t *testing.T) {
-	w := newWorld(t)
-	w.must("PUT", "/v1/quota", `{"Name": "ten", "Limits": [{"Region": "global", "RegionLimit": {"Instances": 10, "CPU": null}}]}`)
-	w.must("PUT", "/v1/namespace/shop", `{"Quota": "ten"}`)
-	w.must("PUT", "/v1/jobs?namespace=shop", `{"Job": `+jobText("first")+`}`) // two instances
-	w.must("PUT", "/v1/jobs?namespace=shop", `{"Job": {"ID": "sum", "Type": "batch", "ParameterizedJob": {}, "TaskGroups": [{"Name": "app", "Tasks": [{"Name": "main", "Driver": "raw_exec", "Config": {"command": "/bin/true"}}]}]}}`)
+// TestQuotaHoldsUnderConcurrency: of many who register, scale and launch at the same time only as many pass as there is room for.
+func TestQuotaHoldsUnderConcurrency(t *testing.T) {
+	w := newTestAPI(t)
+	w.mustDo("PUT", "/v1/quota", `{"Name": "ten", "Limits": [{"Region": "global", "RegionLimit": {"Instances": 10, "CPU": null}}]}`)
+	w.mustDo("PUT", "/v1/namespace/shop", `{"Quota": "ten"}`)
+	w.mustDo("PUT", "/v1/jobs?namespace=shop", `{"Job": `+jobText("first")+`}`) // two instances
+	w.mustDo("PUT", "/v1/jobs?namespace=shop", `{"Job": {"ID": "sum", "Type": "batch", "ParameterizedJob": {}, "TaskGroups": [{"Name": "app", "Tasks": [{"Name": "main", "Driver": "raw_exec", "Config": {"command": "/bin/true"}}]}]}}`)
 	var passed atomic.Int64
 	var group sync.WaitGroup
 	for i := range 30 {
@@ -52,39 +52,39 @@ func TestAQuotaHoldsWithManyAtOnce(t *testing.T) {
 	}
 }
 
-// TestALaunchThatWaitsForRoomSaysSo where people look at the job.
-func TestALaunchThatWaitsForRoomSaysSo(t *testing.T) {
-	w := newWorld(t)
-	w.must("PUT", "/v1/quota/one", `{"Limits": [{"RegionLimit": {"Instances": 1}}]}`)
-	w.must("PUT", "/v1/namespace/default", `{"Quota": "one"}`)
+// TestLaunchBlockedByQuotaIsReported where people look at the job.
+func TestLaunchBlockedByQuotaIsReported(t *testing.T) {
+	w := newTestAPI(t)
+	w.mustDo("PUT", "/v1/quota/one", `{"Limits": [{"RegionLimit": {"Instances": 1}}]}`)
+	w.mustDo("PUT", "/v1/namespace/default", `{"Quota": "one"}`)
 	w.submit(batchText("nightly", `"Periodic": {"Specs": ["@daily"]}`))
 	job, tomorrow := w.Snapshot().Job("default", "nightly"), time.Now().Add(24*time.Hour)
-	if got := heldUp(w.Snapshot(), job, tomorrow); got != "" {
+	if got := blockedLaunchReason(w.Snapshot(), job, tomorrow); got != "" {
 		t.Errorf("with room: %s", got)
 	}
 	w.submit(batchText("other", `"Priority": 50`))
-	if got := heldUp(w.Snapshot(), job, tomorrow); !strings.Contains(got, `job "nightly/periodic-`) || !strings.Contains(got, `exceeds quota "one": it requests 1 more allocation`) {
+	if got := blockedLaunchReason(w.Snapshot(), job, tomorrow); !strings.Contains(got, `job "nightly/periodic-`) || !strings.Contains(got, `exceeds quota "one": it requests 1 more allocation`) {
 		t.Errorf("without room: %s", got)
 	}
-	if got := heldUp(w.Snapshot(), job, time.Unix(0, job.SubmitTime)); got != "" {
+	if got := blockedLaunchReason(w.Snapshot(), job, time.Unix(0, job.SubmitTime)); got != "" {
 		t.Errorf("before its time: %s", got)
 	}
 }
 
-// TestWhatBreaksARuleIsTold: what is there when a rule is made goes on, and whoever makes the rule hears of it.
-func TestWhatBreaksARuleIsTold(t *testing.T) {
-	w := newWorld(t)
-	w.must("PUT", "/v1/namespace/shop", `{}`)
-	w.must("PUT", "/v1/jobs?namespace=shop", `{"Job": `+jobText("web")+`}`)
-	w.must("PUT", "/v1/quota/one", `{"Limits": [{"RegionLimit": {"Instances": 1}}]}`)
-	got := w.must("PUT", "/v1/namespace/shop", `{"Quota": "one", "Capabilities": {"DisabledTaskDrivers": ["raw_exec"]}}`)
+// TestNamespaceViolationsWarn: what is there when a rule is made goes on, and whoever makes the rule hears of it.
+func TestNamespaceViolationsWarn(t *testing.T) {
+	w := newTestAPI(t)
+	w.mustDo("PUT", "/v1/namespace/shop", `{}`)
+	w.mustDo("PUT", "/v1/jobs?namespace=shop", `{"Job": `+jobText("web")+`}`)
+	w.mustDo("PUT", "/v1/quota/one", `{"Limits": [{"RegionLimit": {"Instances": 1}}]}`)
+	got := w.mustDo("PUT", "/v1/namespace/shop", `{"Quota": "one", "Capabilities": {"DisabledTaskDrivers": ["raw_exec"]}}`)
 	for _, want := range []string{`quota \"one\": usage of 2 allocations exceeds the limit of 1: running jobs continue, but cannot grow`,
 		`job \"web\", group \"app\", task \"main\": namespace \"shop\" does not allow driver \"raw_exec\": use another`} {
 		if !strings.Contains(got, want) {
 			t.Errorf("%s lacks %s", got, want)
 		}
 	}
-	if got := w.must("PUT", "/v1/quota/one", `{"Limits": [{"RegionLimit": {"Instances": 2}}]}`); got != "null" {
+	if got := w.mustDo("PUT", "/v1/quota/one", `{"Limits": [{"RegionLimit": {"Instances": 2}}]}`); got != "null" {
 		t.Errorf("nothing is over, but: %s", got)
 	}
 	for _, c := range []struct{ method, path, body, want string }{
@@ -92,25 +92,25 @@ func TestWhatBreaksARuleIsTold(t *testing.T) {
 		{"PUT", "/v1/job/web/scale?namespace=shop", `{"Count": 3, "Target": {"Group": "app"}}`, `does not allow driver "raw_exec"`},
 		{"DELETE", "/v1/quota/one", "", `delete quota "one": namespace "shop" uses it`},
 	} {
-		if got := w.ask(c.method, c.path, c.body); got.status != 500 || !strings.Contains(got.body, c.want) {
+		if got := w.do(c.method, c.path, c.body); got.status != 500 || !strings.Contains(got.body, c.want) {
 			t.Errorf("%s %s: %d %s", c.method, c.path, got.status, got.body)
 		}
 	}
-	w.must("PUT", "/v1/job/web/scale?namespace=shop", `{"Count": 1, "Target": {"Group": "app"}}`)
-	w.must("PUT", "/v1/namespace/shop", `{"NodePoolConfiguration": {"Default": "gpu", "Allowed": []}}`)
-	w.must("PUT", "/v1/jobs?namespace=shop", `{"Job": `+jobText("other")+`}`)
+	w.mustDo("PUT", "/v1/job/web/scale?namespace=shop", `{"Count": 1, "Target": {"Group": "app"}}`)
+	w.mustDo("PUT", "/v1/namespace/shop", `{"NodePoolConfiguration": {"Default": "gpu", "Allowed": []}}`)
+	w.mustDo("PUT", "/v1/jobs?namespace=shop", `{"Job": `+jobText("other")+`}`)
 	if job := w.Snapshot().Job("shop", "other"); job.NodePool != "gpu" {
 		t.Errorf("a job that names no pool is in %q", job.NodePool)
 	}
-	w.must("DELETE", "/v1/quota/one", "")
+	w.mustDo("DELETE", "/v1/quota/one", "")
 }
 
-// must asks for what must be granted.
-func (w *world) must(method, path, body string) string {
-	w.t.Helper()
-	got := w.ask(method, path, body)
+// mustDo asks for what must be granted.
+func (a *testAPI) mustDo(method, path, body string) string {
+	a.t.Helper()
+	got := a.do(method, path, body)
 	if got.status != 200 {
-		w.t.Fatalf("%s %s: %d %s", method, path, got.status, got.body)
+		a.t.Fatalf("%s %s: %d %s", method, path, got.status, got.body)
 	}
 	return strings.TrimSpace(got.body)
 }

@@ -11,14 +11,14 @@ import (
 )
 
 // listMoves says what a rebalance would move.
-func (h *apiHandler) listMoves(r *request, sn *state.Snapshot) (reading, error) {
+func (h *apiHandler) listMoves(r *request, sn *state.Snapshot) (readResult, error) {
 	keys := []state.Key{state.TableKey(state.Jobs), state.TableKey(state.Allocs), state.TableKey(state.Nodes)}
 	named := r.query["job"]
-	return reading{keys, func(api.Meta) (any, error) {
+	return readResult{keys, func(api.Meta) (any, error) {
 		var jobs []*cluster.Job
 		for job := range sn.Jobs(r.namespace, "") {
 			if job.Type == cluster.JobTypeService && !job.Stop && !job.IsTemplate() && (len(named) == 0 || slices.Contains(named, job.ID)) &&
-				r.rights.May(api.ReadJob, acl.Subject{Namespace: job.Namespace, Job: job.ID}) {
+				r.authorizer.May(api.ReadJob, acl.Subject{Namespace: job.Namespace, Job: job.ID}) {
 				jobs = append(jobs, job)
 			}
 		}
@@ -28,24 +28,24 @@ func (h *apiHandler) listMoves(r *request, sn *state.Snapshot) (reading, error) 
 }
 
 // rebalanceJob begins the moves of a job.
-func (h *apiHandler) rebalanceJob(r *request) (written, error) {
+func (h *apiHandler) rebalanceJob(r *request) (writeResult, error) {
 	sn := h.Core.Snapshot()
 	job := sn.Job(r.namespace, r.arg)
 	switch {
 	case job == nil:
-		return written{}, unknownJob()
+		return writeResult{}, jobNotFound500()
 	case job.Stop:
-		return written{}, cluster.Errorf(cluster.CodeRejected, "rebalance job %q: the job is stopped", job.ID)
+		return writeResult{}, cluster.Errorf(cluster.CodeRejected, "rebalance job %q: the job is stopped", job.ID)
 	case job.Type != cluster.JobTypeService || job.IsTemplate():
-		return written{}, cluster.Errorf(cluster.CodeRejected, "rebalance job %q: only service jobs can be rebalanced", job.ID)
+		return writeResult{}, cluster.Errorf(cluster.CodeRejected, "rebalance job %q: only service jobs can be rebalanced", job.ID)
 	}
 	now := time.Now()
-	eval := job.NewEval(cluster.IDFrom(dice(), 0), cluster.TriggerRebalance, now)
+	eval := job.NewEval(cluster.IDFrom(randomSeed(), 0), cluster.TriggerRebalance, now)
 	eval.NodeModifyIndex = sn.Index()
 	result, err := h.Core.Apply(r.Context(), &state.StopAllocs{At: now.UnixNano(), RequestID: r.requestID(), Evals: []cluster.Evaluation{eval}})
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	result.JobModifyIndex = job.JobModifyIndex
-	return registered(result), nil
+	return registerResult(result), nil
 }

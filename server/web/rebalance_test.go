@@ -10,7 +10,7 @@ import (
 
 // TestRebalance lists the moves of the jobs that are named, and begins those of one.
 func TestRebalance(t *testing.T) {
-	w := newWorld(t)
+	w := newTestAPI(t)
 	w.populate("web", "api")
 	ctx := context.Background()
 	for _, c := range []struct {

@@ -22,29 +22,29 @@ import (
 // request is one call of a route, its common parameters read.
 type request struct {
 	*http.Request
-	control   *http.ResponseController // of the connection
-	route     api.Route
-	arg       string // the value of the route's {name}
-	there     string // the path by which a node's agent knows what is asked of it; "": the request's
-	query     url.Values
-	namespace string // cluster.AllNamespaces only for lists
-	caller    Caller
-	rights    *acl.Rights                  // of the caller, once permit has found them
-	token     *cluster.ACLToken            // as person has it, found with the rights
-	note      *cluster.AccessNote          // of the change that is being made; nil: none is written
-	text      []byte                       // the body, once rewindable has read it
-	upload    *backup.Source               // the body of a restore, once spoolBackup has read it
-	warnings  []string                     // about ignored keys of the body
-	index     uint64                       // of a blocking read; 0: answer at once
-	changedAt func(*state.Snapshot) uint64 // the index of the newest change that matters, where not each of what is read does; else nil
-	wait      time.Duration
-	stale     bool
-	pretty    bool
-	list      listing
+	control    *http.ResponseController // of the connection
+	route      api.Route
+	arg        string // the value of the route's {name}
+	nodePath   string // the path by which a node's agent knows what is asked of it; "": the request's
+	query      url.Values
+	namespace  string // cluster.AllNamespaces only for lists
+	caller     Caller
+	authorizer *acl.Rights                  // of the caller, once permit has found them
+	token      *cluster.ACLToken            // as person has it, found with the rights
+	audit      *cluster.AccessNote          // of the change that is being made; nil: none is written
+	body       []byte                       // the body, once rewindable has read it
+	upload     *backup.Source               // the body of a restore, once spoolBackup has read it
+	warnings   []string                     // about ignored keys of the body
+	index      uint64                       // of a blocking read; 0: answer at once
+	changedAt  func(*state.Snapshot) uint64 // the index of the newest change that matters, where not each of what is read does; else nil
+	wait       time.Duration
+	stale      bool
+	pretty     bool
+	list       listOptions
 }
 
-// listing is what a request wants of a list.
-type listing struct {
+// listOptions is what a request wants of a list.
+type listOptions struct {
 	prefix  string
 	filter  string
 	perPage int // 0: all
@@ -52,7 +52,7 @@ type listing struct {
 	reverse bool
 }
 
-func (h *apiHandler) newRequest(w *reply, hr *http.Request, found match) (*request, error) {
+func (h *apiHandler) newRequest(w *responseWriter, hr *http.Request, found routeMatch) (*request, error) {
 	query, err := url.ParseQuery(hr.URL.RawQuery)
 	if err != nil {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "read query: %w", err)
@@ -62,18 +62,18 @@ func (h *apiHandler) newRequest(w *reply, hr *http.Request, found match) (*reque
 		r.caller.Token = "" // it may be over: that is why he comes
 	}
 	r.namespace = cmp.Or(query.Get("namespace"), cluster.DefaultNamespace)
-	pretty, asked := query["pretty"]
-	r.pretty = asked && pretty[0] != "0"
+	pretty, requested := query["pretty"]
+	r.pretty = requested && pretty[0] != "0"
 	if err := checkRegion(query.Get("region")); err != nil {
 		return nil, err
 	}
-	if r.stale, err = staleness(query); err != nil {
+	if r.stale, err = parseStale(query); err != nil {
 		return nil, err
 	}
-	if err := r.readBlocking(); err != nil {
+	if err := r.parseBlocking(); err != nil {
 		return nil, err
 	}
-	return r, r.readListing()
+	return r, r.parseListOptions()
 }
 
 // checkRegion refuses regions other than the one.
@@ -84,9 +84,9 @@ func checkRegion(name string) error {
 	return cluster.Errorf(cluster.CodeRejected, "No path to region %.100q: the only region is %q", name, cluster.GlobalRegion)
 }
 
-func staleness(query url.Values) (bool, error) {
-	values, asked := query["stale"]
-	if !asked {
+func parseStale(query url.Values) (bool, error) {
+	values, requested := query["stale"]
+	if !requested {
 		return false, nil
 	}
 	switch values[0] {
@@ -98,7 +98,7 @@ func staleness(query url.Values) (bool, error) {
 	return false, cluster.Errorf(cluster.CodeInvalid, "Expect `true` or `false` for \"stale\" query string parameter, got %.100q", values[0])
 }
 
-func (r *request) readBlocking() error {
+func (r *request) parseBlocking() error {
 	r.wait = api.MaxWait
 	if text := r.query.Get("wait"); text != "" {
 		wait, err := time.ParseDuration(text)
@@ -119,8 +119,8 @@ func (r *request) readBlocking() error {
 	return nil
 }
 
-func (r *request) readListing() error {
-	r.list = listing{prefix: r.query.Get("prefix"), filter: r.query.Get("filter"), next: r.query.Get("next_token")}
+func (r *request) parseListOptions() error {
+	r.list = listOptions{prefix: r.query.Get("prefix"), filter: r.query.Get("filter"), next: r.query.Get("next_token")}
 	if text := r.query.Get("per_page"); text != "" {
 		n, err := strconv.ParseInt(text, 10, 32)
 		if err != nil || n < 0 {
@@ -129,12 +129,12 @@ func (r *request) readListing() error {
 		r.list.perPage = int(n)
 	}
 	var err error
-	r.list.reverse, err = r.flag("reverse")
+	r.list.reverse, err = r.boolParam("reverse")
 	return err
 }
 
-// flag is the value of a parameter that is true or false; absent is false.
-func (r *request) flag(name string) (bool, error) {
+// boolParam is the value of a parameter that is true or false; absent is false.
+func (r *request) boolParam(name string) (bool, error) {
 	text := r.query.Get(name)
 	if text == "" {
 		return false, nil
@@ -146,8 +146,8 @@ func (r *request) flag(name string) (bool, error) {
 	return value, nil
 }
 
-// id is the ID that the route names; what says what of.
-func (r *request) id(what string) (cluster.ID, error) {
+// pathID is the ID that the route names; what says what of.
+func (r *request) pathID(what string) (cluster.ID, error) {
 	id, err := cluster.ParseID(strings.ToLower(r.arg))
 	if err != nil || id.IsZero() {
 		return cluster.ID{}, cluster.Errorf(cluster.CodeNotFound, "%s not found", what)
@@ -161,23 +161,23 @@ func (h *apiHandler) checkNamespace(r *request) error {
 	case r.route.Global, r.route == api.JobsRegister, r.route == api.JobRegister, r.route == api.JobValidate, r.route == api.JobPlan:
 		return nil // these look at the namespace themselves, if at all
 	case r.namespace != cluster.AllNamespaces:
-		return knownNamespace(h.Core.Snapshot().Namespace(r.namespace) != nil, r.namespace)
+		return requireNamespace(h.Core.Snapshot().Namespace(r.namespace) != nil, r.namespace)
 	case strings.HasPrefix(r.route.Path, "/v1/job/"), strings.HasPrefix(r.route.Path, "/v1/service/"), strings.HasPrefix(r.route.Path, "/v1/var/"):
 		return cluster.Errorf(cluster.CodeInvalid, "read namespace: the wildcard %q can only be used for lists; specify one namespace", cluster.AllNamespaces)
 	}
 	return nil // lists of everything, and what has an ID of its own
 }
 
-func knownNamespace(known bool, name string) error {
+func requireNamespace(known bool, name string) error {
 	if known {
 		return nil
 	}
 	return cluster.Errorf(cluster.CodeRejected, "nonexistent namespace %.128q: create it first, or choose another with -namespace", name)
 }
 
-// guardLoopback refuses what a web page in a browser of this machine could send to a listener that trusts everybody
+// checkLoopbackOrigin refuses what a web page in a browser of this machine could send to a listener that trusts everybody
 // who can reach it: requests under a foreign name, and requests made by a foreign page.
-func guardLoopback(hr *http.Request) error {
+func checkLoopbackOrigin(hr *http.Request) error {
 	local, ok := hr.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
 	if !ok || hr.TLS != nil || !local.IP.IsLoopback() {
 		return nil
@@ -214,21 +214,21 @@ func baseContext(ctx context.Context) func(net.Listener) context.Context {
 }
 
 // sortBySpecificity puts the routes first that fix more of the path: the longer beginning, then the longer end.
-func sortBySpecificity(routes []match) {
-	parts := func(m match) (before, after int) {
+func sortBySpecificity(routes []routeMatch) {
+	parts := func(m routeMatch) (before, after int) {
 		b, rest, _ := strings.Cut(m.route.Path, "{")
 		_, a, _ := strings.Cut(rest, "}")
 		return len(b), len(a)
 	}
-	slices.SortStableFunc(routes, func(x, y match) int {
+	slices.SortStableFunc(routes, func(x, y routeMatch) int {
 		xb, xa := parts(x)
 		yb, ya := parts(y)
 		return cmp.Or(yb-xb, ya-xa, strings.Compare(x.route.Path, y.route.Path))
 	})
 }
 
-// dice are random bytes for the IDs of what a request makes.
-func dice() (seed [16]byte) {
+// randomSeed are random bytes for the IDs of what a request makes.
+func randomSeed() (seed [16]byte) {
 	rand.Read(seed[:])
 	return seed
 }

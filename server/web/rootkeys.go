@@ -9,9 +9,9 @@ import (
 	"github.com/cluster/cluster/server/vars"
 )
 
-func listRootKeys(_ *request, sn *state.Snapshot) (reading, error) {
+func listRootKeys(_ *request, sn *state.Snapshot) (readResult, error) {
 	keys, err := rootKeys(sn)
-	return constant(keys, vars.KeysKey()), err
+	return staticResult(keys, vars.KeysKey()), err
 }
 
 // rootKeys are the keys that seal variables, the active one first.
@@ -39,26 +39,26 @@ func rootKeys(sn *state.Snapshot) ([]api.RootKey, error) {
 }
 
 // rotateRootKey has another key seal variables. The leader seals by it what there is, in its own time.
-func (h *apiHandler) rotateRootKey(r *request) (written, error) {
+func (h *apiHandler) rotateRootKey(r *request) (writeResult, error) {
 	if algorithm := r.query.Get("algo"); algorithm != "" && algorithm != "aes256-gcm" {
-		return written{}, cluster.Errorf(cluster.CodeInvalid, "rotate key: the only supported algorithm is aes256-gcm")
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "rotate key: the only supported algorithm is aes256-gcm")
 	}
 	if r.query.Get("publish_time") != "" {
-		return written{}, cluster.Errorf(cluster.CodeInvalid, "rotate key: the new key is used immediately: omit publish_time")
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "rotate key: the new key is used immediately: omit publish_time")
 	}
-	done, err := h.whileOvertaken(func(sn *state.Snapshot) (written, error) {
-		if result, again := h.answered(r); again {
-			return written{index: result.Index}, nil
+	done, err := h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
+		if result, again := h.cachedResult(r); again {
+			return writeResult{index: result.Index}, nil
 		}
 		_, swap, err := h.variables.keys.Rotate(sn, time.Now().UnixNano())
 		if err != nil {
-			return written{}, err
+			return writeResult{}, err
 		}
 		result, err := h.Core.Apply(r.Context(), &state.SwapMeta{At: time.Now().UnixNano(), RequestID: r.requestID(), Swaps: []state.MetaSwap{swap}})
-		return written{index: result.Index}, err
+		return writeResult{index: result.Index}, err
 	})
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	keys, err := rootKeys(h.Core.Snapshot())
 	if err == nil {
@@ -68,19 +68,19 @@ func (h *apiHandler) rotateRootKey(r *request) (written, error) {
 }
 
 // deleteRootKey is there for existing clients: a key goes by itself when nothing is sealed by it any more.
-func (h *apiHandler) deleteRootKey(r *request) (written, error) {
+func (h *apiHandler) deleteRootKey(r *request) (writeResult, error) {
 	keys, err := rootKeys(h.Core.Snapshot())
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	for i, key := range keys {
 		switch {
 		case key.KeyID != r.arg:
 		case i == 0:
-			return written{}, cluster.Errorf(cluster.CodeRejected, "delete key %s: it is the active key: rotate it first", key.KeyID)
+			return writeResult{}, cluster.Errorf(cluster.CodeRejected, "delete key %s: it is the active key: rotate it first", key.KeyID)
 		case key.Variables > 0:
-			return written{}, cluster.Errorf(cluster.CodeRejected, "delete key %s: %d variables would be lost: the key is removed automatically once they are re-encrypted with the active key", key.KeyID, key.Variables)
+			return writeResult{}, cluster.Errorf(cluster.CodeRejected, "delete key %s: %d variables would be lost: the key is removed automatically once they are re-encrypted with the active key", key.KeyID, key.Variables)
 		}
 	}
-	return written{}, nil
+	return writeResult{}, nil
 }

@@ -18,7 +18,7 @@ func (h *apiHandler) scalingEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
 		api.ScalingPoliciesList: {read: listScalingPolicies},
 		api.ScalingPolicyRead:   {read: readScalingPolicy},
-		api.ScalingLooksList:    {read: h.listScalingLooks},
+		api.ScalingLooksList:    {read: h.listAutoscalerStatuses},
 		api.AutoscalingRead:     {read: readAutoscaling},
 		api.AutoscalingWrite:    {write: h.writeAutoscaling},
 	}
@@ -26,12 +26,12 @@ func (h *apiHandler) scalingEndpoints() map[api.Route]endpoint {
 
 // listScalingPolicies lists those of all jobs, or of the job and the type that the parameters name. A type may be written as its
 // beginning: "vertical" is both.
-func listScalingPolicies(r *request, sn *state.Snapshot) (reading, error) {
-	return reading{[]state.Key{state.TableKey(state.Jobs)}, func(api.Meta) (any, error) {
+func listScalingPolicies(r *request, sn *state.Snapshot) (readResult, error) {
+	return readResult{[]state.Key{state.TableKey(state.Jobs)}, func(api.Meta) (any, error) {
 		list := []api.ScalingPolicyStub{}
 		for p := range scalingPolicies(sn, r.namespace) {
-			wanted := cmp.Or(r.query.Get("job"), p.Target["Job"]) == p.Target["Job"] && strings.HasPrefix(p.Type, r.query.Get("type"))
-			if wanted && r.withPrefix(p.ID.String()) && r.shows(acl.Subject{Namespace: p.Namespace, Job: p.Target["Job"]}) {
+			want := cmp.Or(r.query.Get("job"), p.Target["Job"]) == p.Target["Job"] && strings.HasPrefix(p.Type, r.query.Get("type"))
+			if want && r.matchesPrefix(p.ID.String()) && r.canList(acl.Subject{Namespace: p.Namespace, Job: p.Target["Job"]}) {
 				list = append(list, p.ScalingPolicyStub)
 			}
 		}
@@ -40,21 +40,21 @@ func listScalingPolicies(r *request, sn *state.Snapshot) (reading, error) {
 	}}, nil
 }
 
-// looker knows what the leader saw of the groups that it scales. A core may be one.
-type looker interface {
+// autoscalerReporter knows what the leader saw of the groups that it scales. A core may be one.
+type autoscalerReporter interface {
 	ScalingLooks() []cluster.ScalingLook
 }
 
 // A core is asked at runtime whether it is one.
-var _ looker = (*server.Server)(nil)
+var _ autoscalerReporter = (*server.Server)(nil)
 
-func (h *apiHandler) listScalingLooks(r *request, _ *state.Snapshot) (reading, error) {
-	return reading{[]state.Key{state.TableKey(state.Jobs)}, func(api.Meta) (any, error) {
+func (h *apiHandler) listAutoscalerStatuses(r *request, _ *state.Snapshot) (readResult, error) {
+	return readResult{[]state.Key{state.TableKey(state.Jobs)}, func(api.Meta) (any, error) {
 		list := []cluster.ScalingLook{}
-		if l, able := h.Core.(looker); able {
-			for _, look := range l.ScalingLooks() {
-				if (r.namespace == cluster.AllNamespaces || r.namespace == look.Namespace) && r.shows(acl.Subject{Namespace: look.Namespace, Job: look.JobID}) {
-					list = append(list, look)
+		if l, ok := h.Core.(autoscalerReporter); ok {
+			for _, status := range l.ScalingLooks() {
+				if (r.namespace == cluster.AllNamespaces || r.namespace == status.Namespace) && r.canList(acl.Subject{Namespace: status.Namespace, Job: status.JobID}) {
+					list = append(list, status)
 				}
 			}
 		}
@@ -65,13 +65,13 @@ func (h *apiHandler) listScalingLooks(r *request, _ *state.Snapshot) (reading, e
 	}}, nil
 }
 
-func readScalingPolicy(r *request, sn *state.Snapshot) (reading, error) {
+func readScalingPolicy(r *request, sn *state.Snapshot) (readResult, error) {
 	for p := range scalingPolicies(sn, r.namespace) {
-		if p.ID.String() == r.arg && r.shows(acl.Subject{Namespace: p.Namespace, Job: p.Target["Job"]}) {
-			return reading{[]state.Key{state.JobKey(p.Namespace, p.Target["Job"])}, func(api.Meta) (any, error) { return p, nil }}, nil
+		if p.ID.String() == r.arg && r.canList(acl.Subject{Namespace: p.Namespace, Job: p.Target["Job"]}) {
+			return readResult{[]state.Key{state.JobKey(p.Namespace, p.Target["Job"])}, func(api.Meta) (any, error) { return p, nil }}, nil
 		}
 	}
-	return missing("policy", state.TableKey(state.Jobs)), nil
+	return notFoundResult("policy", state.TableKey(state.Jobs)), nil
 }
 
 // scalingPolicies are what the jobs of a namespace (* is all) say that autoscalers may do. Stopped jobs are not scaled.

@@ -8,59 +8,59 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-func readAutoscaling(_ *request, sn *state.Snapshot) (reading, error) {
+func readAutoscaling(_ *request, sn *state.Snapshot) (readResult, error) {
 	config, err := sn.Autoscaling()
 	if err != nil {
-		return reading{}, err
+		return readResult{}, err
 	}
-	return constant(config, state.AutoscalingKey()), nil
+	return staticResult(config, state.AutoscalingKey()), nil
 }
 
-func (h *apiHandler) writeAutoscaling(r *request) (written, error) {
+func (h *apiHandler) writeAutoscaling(r *request) (writeResult, error) {
 	var req cluster.AutoscalingConfig
 	if err := r.decode("autoscaling", &req); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	if err := req.Check(); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
-	if c, able := h.Core.(closer); able { // a server of the first release would forget other versions of scaled jobs than the others
+	if c, ok := h.Core.(aclEnforcer); ok { // a server of the first release would forget other versions of scaled jobs than the others
 		if err := c.MayClose(); err != nil {
-			return written{}, cluster.Errorf(cluster.CodeRejected, "update autoscaling configuration: %w", err)
+			return writeResult{}, cluster.Errorf(cluster.CodeRejected, "update autoscaling configuration: %w", err)
 		}
 	}
-	return h.whileOvertaken(func(sn *state.Snapshot) (written, error) {
-		if result, before := h.answered(r); before {
-			return written{index: result.Index}, nil
+	return h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
+		if result, before := h.cachedResult(r); before {
+			return writeResult{index: result.Index}, nil
 		}
 		old, err := sn.Autoscaling()
 		if err != nil {
-			return written{}, err
+			return writeResult{}, err
 		}
 		if check := r.query.Get("cas"); check != "" && check != strconv.FormatUint(old.ModifyIndex, 10) {
-			return written{}, cluster.Errorf(cluster.CodeConflict, "update autoscaling configuration: it was modified concurrently: read it again")
+			return writeResult{}, cluster.Errorf(cluster.CodeConflict, "update autoscaling configuration: it was modified concurrently: read it again")
 		}
 		next := req
 		next.CreateIndex, next.ModifyIndex = old.CreateIndex, 0
 		swap, err := sn.PutAutoscaling(next)
 		if err != nil {
-			return written{}, err
+			return writeResult{}, err
 		}
-		result, err := h.swap(r, swap)
-		return written{index: result.Index}, err
+		result, err := h.applySwap(r, swap)
+		return writeResult{index: result.Index}, err
 	})
 }
 
-// idleScaling warns of policies that have no effect as the cluster is set, each reason once.
-func idleScaling(sn *state.Snapshot, job *cluster.Job) (all cluster.Problems) {
+// ineffectiveScaling warns of policies that have no effect as the cluster is set, each reason once.
+func ineffectiveScaling(sn *state.Snapshot, job *cluster.Job) (all cluster.Problems) {
 	config, err := sn.Autoscaling()
 	if err != nil || job.IsTemplate() {
 		return nil
 	}
-	said := map[string]bool{}
-	say := func(at cluster.Path, text string) {
-		if !said[text] {
-			said[text] = true
+	seen := map[string]bool{}
+	req := func(at cluster.Path, text string) {
+		if !seen[text] {
+			seen[text] = true
 			all = append(all, cluster.Problem{Path: at, Text: text})
 		}
 	}
@@ -72,33 +72,33 @@ func idleScaling(sn *state.Snapshot, job *cluster.Job) (all cluster.Problems) {
 		}
 		at := cluster.Path("").Label("group", g.Name).Field("scaling")
 		if !config.Enabled {
-			say(at, "autoscaling is disabled, so the count will not change: enable it with `cluster operator autoscaling on`")
+			req(at, "autoscaling is disabled, so the count will not change: enable it with `cluster operator autoscaling on`")
 			continue
 		}
 		for k := range rules.Checks {
 			if err := config.May(&rules.Checks[k]); err != nil {
-				say(at.Field("policy").Label("check", rules.Checks[k].Name), err.Error())
+				req(at.Field("policy").Label("check", rules.Checks[k].Name), err.Error())
 			}
 		}
 	}
 	return all
 }
 
-// keepScaled gives the job's groups that the cluster scales the counts that they have in the old version, as far as the new bounds allow, and says
+// preserveAutoscaledCounts gives the job's groups that the cluster scales the counts that they have in the old version, as far as the new bounds allow, and says
 // so: with every change of a job its instances would else be those of a quiet night. any reports whether there are such groups.
-func keepScaled(sn *state.Snapshot, job, old *cluster.Job) (said cluster.Problems, any bool) {
+func preserveAutoscaledCounts(sn *state.Snapshot, job, old *cluster.Job) (warnings cluster.Problems, scaled bool) {
 	if config, err := sn.Autoscaling(); err != nil || !config.Enabled || config.DryRun || old == nil || old.Stop {
 		return nil, false
 	}
 	next := job.KeepingScaled(old)
 	for i := range job.TaskGroups {
 		before, g := &job.TaskGroups[i], &next.TaskGroups[i]
-		any = any || g.Scales()
+		scaled = scaled || g.Scales()
 		if before.Count != g.Count {
-			said = append(said, cluster.Problem{Path: cluster.Path("").Label("group", g.Name).Field("count"),
+			warnings = append(warnings, cluster.Problem{Path: cluster.Path("").Label("group", g.Name).Field("count"),
 				Text: fmt.Sprintf("the count stays at %d, because autoscaling manages it: `cluster job run -preserve-counts=false` resets it to %d", g.Count, before.Count)})
 		}
 	}
 	job.TaskGroups = next.TaskGroups
-	return said, any
+	return warnings, scaled
 }

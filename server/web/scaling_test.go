@@ -9,13 +9,13 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-func TestAutoscalersFindTheirPolicies(t *testing.T) {
-	w := newWorld(t)
+func TestScalingPolicyEndpoints(t *testing.T) {
+	w := newTestAPI(t)
 	submit := func(id, max string) {
 		t.Helper()
 		text := strings.Replace(jobText(id), `"Name": "app",`, `"Name": "app", "Scaling": {"Min": 1, "Max": `+max+`, "Policy": {"cooldown": "1m"}},`, 1)
 		text = strings.Replace(text, `"Name": "main",`, `"Name": "main", "ScalingPolicies": [{"Type": "vertical_cpu", "Max": 500, "Enabled": false}],`, 1)
-		if got := w.ask("PUT", "/v1/jobs", `{"Job": `+text+`}`); got.status != 200 {
+		if got := w.do("PUT", "/v1/jobs", `{"Job": `+text+`}`); got.status != 200 {
 			t.Fatal(got.body)
 		}
 	}
@@ -24,7 +24,7 @@ func TestAutoscalersFindTheirPolicies(t *testing.T) {
 	submit("other", "9")
 	list := func(query string) (found []api.ScalingPolicyStub) {
 		t.Helper()
-		got := w.ask("GET", "/v1/scaling/policies"+query, "")
+		got := w.do("GET", "/v1/scaling/policies"+query, "")
 		if err := json.Unmarshal([]byte(got.body), &found); err != nil || got.header.Get(api.HeaderIndex) == "" {
 			t.Fatalf("%s: %v, index %q", got.body, err, got.header.Get(api.HeaderIndex))
 		}
@@ -35,18 +35,18 @@ func TestAutoscalersFindTheirPolicies(t *testing.T) {
 			t.Errorf("%s: %+v", query, found)
 		}
 	}
-	if empty := w.ask("GET", "/v1/scaling/policies?job=plain", "").body; strings.TrimSpace(empty) != "[]" {
+	if empty := w.do("GET", "/v1/scaling/policies?job=plain", "").body; strings.TrimSpace(empty) != "[]" {
 		t.Errorf("none are %s", empty)
 	}
-	fieldsAre(t, "policies", string(first(t, w.ask("GET", "/v1/scaling/policies", "").body)), "ID Enabled Type Target CreateIndex ModifyIndex")
+	assertFields(t, "policies", string(firstElement(t, w.do("GET", "/v1/scaling/policies", "").body)), "ID Enabled Type Target CreateIndex ModifyIndex")
 
 	group := list("?job=web&type=horizontal")[0]
 	if fmt.Sprint(group.Target) != "map[Group:app Job:web Namespace:default]" || !group.Enabled {
 		t.Errorf("the group's policy is %+v", group)
 	}
 	path := "/v1/scaling/policy/" + group.ID.String()
-	got := w.ask("GET", path, "")
-	fieldsAre(t, "policy", got.body, "ID Namespace Enabled Type Target Policy Min Max CreateIndex ModifyIndex")
+	got := w.do("GET", path, "")
+	assertFields(t, "policy", got.body, "ID Namespace Enabled Type Target Policy Min Max CreateIndex ModifyIndex")
 	if !strings.Contains(got.body, `"Min":1,"Max":5`) || !strings.Contains(got.body, `"Policy":{"cooldown":"1m"}`) {
 		t.Errorf("the policy is %s", got.body)
 	}
@@ -56,11 +56,11 @@ func TestAutoscalersFindTheirPolicies(t *testing.T) {
 	}
 
 	submit("web", "7") // another version: the same policy
-	if again := w.ask("GET", path, ""); !strings.Contains(again.body, `"Max":7`) {
+	if again := w.do("GET", path, ""); !strings.Contains(again.body, `"Max":7`) {
 		t.Errorf("changed it is %s", again.body)
 	}
-	w.ask("DELETE", "/v1/job/web", "") // what is stopped is not scaled
-	if gone := w.ask("GET", path, ""); gone.status != 404 || gone.body != "policy not found" {
+	w.do("DELETE", "/v1/job/web", "") // what is stopped is not scaled
+	if gone := w.do("GET", path, ""); gone.status != 404 || gone.body != "policy not found" {
 		t.Errorf("of a stopped job there is %d %s", gone.status, gone.body)
 	}
 	if found := list("?job=web"); len(found) != 0 {
@@ -68,8 +68,8 @@ func TestAutoscalersFindTheirPolicies(t *testing.T) {
 	}
 }
 
-// first is the first element of a JSON list.
-func first(t *testing.T, text string) json.RawMessage {
+// firstElement is the first element of a JSON list.
+func firstElement(t *testing.T, text string) json.RawMessage {
 	t.Helper()
 	var list []json.RawMessage
 	if err := json.Unmarshal([]byte(text), &list); err != nil || len(list) == 0 {
@@ -78,37 +78,37 @@ func first(t *testing.T, text string) json.RawMessage {
 	return list[0]
 }
 
-// TestScaledCountsStay: with autoscaling, whoever hands a job in again, or goes back to an older version, leaves its count as it is.
-func TestScaledCountsStay(t *testing.T) {
-	w := newWorld(t)
+// TestAutoscaledCountsArePreserved: with autoscaling, whoever hands a job in again, or goes back to an older version, leaves its count as it is.
+func TestAutoscaledCountsArePreserved(t *testing.T) {
+	w := newTestAPI(t)
 	text := func(count, command string) string {
 		policy := `{"check": {"cpu": {"query": "avg_cpu", "strategy": {"target-value": {"target": 70}}}}}`
 		job := strings.Replace(jobText("web"), `"Name": "app",`, `"Name": "app", "Meta": {"v": "`+command+`"}, "Count": `+count+`, "Scaling": {"Min": 1, "Max": 5, "Policy": `+policy+`},`, 1)
 		return `"Job": ` + job
 	}
 	count := func() int { return w.Snapshot().Job("default", "web").TaskGroups[0].Count }
-	if got := w.ask("PUT", "/v1/jobs", `{`+text("1", "a")+`}`); got.status != 200 || !strings.Contains(got.body, "autoscaling is disabled") {
+	if got := w.do("PUT", "/v1/jobs", `{`+text("1", "a")+`}`); got.status != 200 || !strings.Contains(got.body, "autoscaling is disabled") {
 		t.Fatalf("while it is off: %s", got.body)
 	}
-	w.refused("PUT", "/v1/operator/autoscaling", `{"Prometheus": "prometheus"}`, 400, "is not a valid URL")
-	w.must("PUT", "/v1/operator/autoscaling", `{"Enabled": true}`)
-	w.refused("PUT", "/v1/operator/autoscaling?cas=1", `{}`, 500, "it was modified concurrently")
-	w.must("PUT", "/v1/job/web/scale", `{"Count": 4, "Target": {"Group": "app"}}`)
-	if got := w.ask("PUT", "/v1/job/web/plan", `{`+text("2", "b")+`}`); !strings.Contains(got.body, "the count stays at 4, because autoscaling manages it") {
+	w.expectError("PUT", "/v1/operator/autoscaling", `{"Prometheus": "prometheus"}`, 400, "is not a valid URL")
+	w.mustDo("PUT", "/v1/operator/autoscaling", `{"Enabled": true}`)
+	w.expectError("PUT", "/v1/operator/autoscaling?cas=1", `{}`, 500, "it was modified concurrently")
+	w.mustDo("PUT", "/v1/job/web/scale", `{"Count": 4, "Target": {"Group": "app"}}`)
+	if got := w.do("PUT", "/v1/job/web/plan", `{`+text("2", "b")+`}`); !strings.Contains(got.body, "the count stays at 4, because autoscaling manages it") {
 		t.Errorf("the plan says %s", got.body)
 	}
-	if got := w.ask("PUT", "/v1/jobs", `{`+text("2", "b")+`}`); !strings.Contains(got.body, "the count stays at 4") || strings.Contains(got.body, "autoscaling is disabled") || count() != 4 {
+	if got := w.do("PUT", "/v1/jobs", `{`+text("2", "b")+`}`); !strings.Contains(got.body, "the count stays at 4") || strings.Contains(got.body, "autoscaling is disabled") || count() != 4 {
 		t.Errorf("%d instances: %s", count(), got.body)
 	}
-	w.must("PUT", "/v1/job/web/scale", `{"Count": 3, "Target": {"Group": "app"}}`)
-	w.must("PUT", "/v1/job/web/revert", `{"JobVersion": 1}`)
+	w.mustDo("PUT", "/v1/job/web/scale", `{"Count": 3, "Target": {"Group": "app"}}`)
+	w.mustDo("PUT", "/v1/job/web/revert", `{"JobVersion": 1}`)
 	if now := w.Snapshot().Job("default", "web"); count() != 3 || now.TaskGroups[0].Meta["v"] != "a" {
 		t.Errorf("back at version 1 there are %d instances of %v", count(), now.TaskGroups[0].Meta)
 	}
-	if got := w.ask("PUT", "/v1/jobs", `{"ResetCounts": true, `+text("2", "b")+`}`); count() != 2 {
+	if got := w.do("PUT", "/v1/jobs", `{"ResetCounts": true, `+text("2", "b")+`}`); count() != 2 {
 		t.Errorf("%d instances: %s", count(), got.body)
 	}
-	if looks := w.ask("GET", "/v1/scaling/looks", ""); looks.status != 200 || strings.TrimSpace(looks.body) != "[]" {
+	if looks := w.do("GET", "/v1/scaling/looks", ""); looks.status != 200 || strings.TrimSpace(looks.body) != "[]" {
 		t.Errorf("nobody looks, and there is %s", looks.body)
 	}
 }

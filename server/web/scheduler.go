@@ -17,25 +17,25 @@ func (h *apiHandler) schedulerEndpoints() map[api.Route]endpoint {
 	}
 }
 
-func readScheduler(_ *request, sn *state.Snapshot) (reading, error) {
+func readScheduler(_ *request, sn *state.Snapshot) (readResult, error) {
 	config, err := sn.SchedulerConfig()
 	if err != nil {
-		return reading{}, err
+		return readResult{}, err
 	}
 	config.SchedulerAlgorithm = cmp.Or(config.SchedulerAlgorithm, cluster.AlgorithmBinpack)
-	return constant(api.SchedulerResponse{SchedulerConfig: api.SchedulerSettings{SchedulerConfig: config}}, state.SchedulerConfigKey()), nil
+	return staticResult(api.SchedulerResponse{SchedulerConfig: api.SchedulerSettings{SchedulerConfig: config}}, state.SchedulerConfigKey()), nil
 }
 
-func (h *apiHandler) writeScheduler(r *request) (written, error) {
+func (h *apiHandler) writeScheduler(r *request) (writeResult, error) {
 	var req api.SchedulerSettings
 	if err := r.decode("scheduler configuration", &req); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	if err := cluster.CheckAlgorithm(req.SchedulerAlgorithm); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	const noPreemption = "preemption is not supported"
-	if err := refuseRules("scheduler configuration", []unenforced{
+	if err := rejectUnenforced("scheduler configuration", []unenforcedSetting{
 		{"PreemptionConfig.SystemSchedulerEnabled", req.PreemptionConfig.SystemSchedulerEnabled, noPreemption},
 		{"PreemptionConfig.SysBatchSchedulerEnabled", req.PreemptionConfig.SysBatchSchedulerEnabled, noPreemption},
 		{"PreemptionConfig.BatchSchedulerEnabled", req.PreemptionConfig.BatchSchedulerEnabled, noPreemption},
@@ -44,41 +44,41 @@ func (h *apiHandler) writeScheduler(r *request) (written, error) {
 		{"PauseEvalBroker", req.PauseEvalBroker, "`cluster node eligibility -disable` stops new placements on a node"},
 		{"NodeLimitForFeasibilityChecks", req.NodeLimitForFeasibilityChecks != 0, "all nodes are always considered"},
 	}); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
-	if err := h.maySet(req.MemoryOversubscriptionEnabled); err != nil {
-		return written{}, err
+	if err := h.checkOversubscription(req.MemoryOversubscriptionEnabled); err != nil {
+		return writeResult{}, err
 	}
 	check := r.query.Get("cas")
-	wanted, err := strconv.ParseUint(cmp.Or(check, "0"), 10, 64)
+	want, err := strconv.ParseUint(cmp.Or(check, "0"), 10, 64)
 	if err != nil {
-		return written{}, cluster.Errorf(cluster.CodeInvalid, "invalid cas %.40q: expected the configuration's ModifyIndex, or 0 if it has never been changed", check)
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "invalid cas %.40q: expected the configuration's ModifyIndex, or 0 if it has never been changed", check)
 	}
-	return h.whileOvertaken(func(sn *state.Snapshot) (written, error) {
-		if result, before := h.answered(r); before {
-			return written{api.SchedulerUpdate{Updated: true, Index: result.Index}, result.Index}, nil
+	return h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
+		if result, before := h.cachedResult(r); before {
+			return writeResult{api.SchedulerUpdate{Updated: true, Index: result.Index}, result.Index}, nil
 		}
 		old, err := sn.SchedulerConfig()
 		if err != nil {
-			return written{}, err
+			return writeResult{}, err
 		}
-		if check != "" && old.ModifyIndex != wanted {
-			return written{api.SchedulerUpdate{Index: sn.Index()}, sn.Index()}, nil
+		if check != "" && old.ModifyIndex != want {
+			return writeResult{api.SchedulerUpdate{Index: sn.Index()}, sn.Index()}, nil
 		}
 		next := req.SchedulerConfig
 		next.CreateIndex, next.ModifyIndex = old.CreateIndex, 0
 		swap, err := sn.PutSchedulerConfig(next)
 		if err != nil {
-			return written{}, err
+			return writeResult{}, err
 		}
-		result, err := h.swap(r, swap)
-		return written{api.SchedulerUpdate{Updated: err == nil, Index: result.Index}, result.Index}, err
+		result, err := h.applySwap(r, swap)
+		return writeResult{api.SchedulerUpdate{Updated: err == nil, Index: result.Index}, result.Index}, err
 	})
 }
 
-// maySet refuses to let tasks use more memory than they reserve while a server would forget how much that is.
-func (h *apiHandler) maySet(oversubscription bool) error {
-	if c, able := h.Core.(closer); able && oversubscription {
+// checkOversubscription refuses to let tasks use more memory than they reserve while a server would forget how much that is.
+func (h *apiHandler) checkOversubscription(oversubscription bool) error {
+	if c, ok := h.Core.(aclEnforcer); ok && oversubscription {
 		if err := c.MayClose(); err != nil {
 			return cluster.Errorf(cluster.CodeRejected, "enable memory oversubscription: %w", err)
 		}
@@ -86,8 +86,8 @@ func (h *apiHandler) maySet(oversubscription bool) error {
 	return nil
 }
 
-// idleMemoryMax warns of tasks that may use no more memory than they reserve, though their job says so: once, for there may be many.
-func idleMemoryMax(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
+// ineffectiveMemoryMax warns of tasks that may use no more memory than they reserve, though their job says so: once, for there may be many.
+func ineffectiveMemoryMax(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
 	if sn.SchedulerConfigOf(job.NodePool).MemoryOversubscriptionEnabled {
 		return nil
 	}
@@ -97,7 +97,7 @@ func idleMemoryMax(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
 			if t := &g.Tasks[k]; t.Resources.MemoryMaxMB != 0 {
 				at := cluster.Path("").Label("group", g.Name).Label("task", t.Name).Field("resources").Field("memory_max")
 				where := "enable oversubscription with `cluster operator scheduler set-config -memory-oversubscription=true`"
-				if pool := job.NodePool; builtIn[pool] == "" {
+				if pool := job.NodePool; builtinPools[pool] == "" {
 					where += fmt.Sprintf(", or with memory_oversubscription_enabled in the scheduler_config of node pool %q", pool)
 				}
 				return cluster.Problems{{Path: at, Text: "memory_max has no effect, so memory is the limit: " + where}}

@@ -11,9 +11,9 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// TestSearchFindsAnyPart of a name, the best first, and nothing that the caller may not see.
-func TestSearchFindsAnyPart(t *testing.T) {
-	w := newWorld(t)
+// TestFuzzySearchMatchesSubstrings of a name, the best first, and nothing that the caller may not see.
+func TestFuzzySearchMatchesSubstrings(t *testing.T) {
+	w := newTestAPI(t)
 	alloc := w.populate("my-web-shop", "web", "api")[1]
 	find := func(text string) string {
 		t.Helper()
@@ -51,26 +51,26 @@ func TestSearchFindsAnyPart(t *testing.T) {
 	}
 }
 
-// TestSearchShowsWhatOneMaySee has somebody search who may see one job.
-func TestSearchShowsWhatOneMaySee(t *testing.T) {
-	w := closed(t, map[string]string{"one": `{"namespace": {"default": {"job": {"web-1": {"policy": "read"}}}}}`})
+// TestFuzzySearchIsACLFiltered has somebody search who may see one job.
+func TestFuzzySearchIsACLFiltered(t *testing.T) {
+	w := newACLTestAPI(t, map[string]string{"one": `{"namespace": {"default": {"job": {"web-1": {"policy": "read"}}}}}`})
 	for _, id := range []string{"web-1", "web-2"} {
-		if got := w.askAs(root, "", "PUT", "/v1/jobs", `{"Job": `+jobText(id)+`}`); got.Code != http.StatusOK {
+		if got := w.doAs(root, "", "PUT", "/v1/jobs", `{"Job": `+jobText(id)+`}`); got.Code != http.StatusOK {
 			t.Fatal(got.Body)
 		}
 	}
-	got := w.askAs(Visitor{Standing: Remote}, "one", "PUT", api.SearchFuzzy.Path, `{"Text": "web"}`)
+	got := w.doAs(Visitor{Standing: Remote}, "one", "PUT", api.SearchFuzzy.Path, `{"Text": "web"}`)
 	if got.Code != http.StatusOK || !strings.Contains(got.Body.String(), `"web-1"`) || strings.Contains(got.Body.String(), "web-2") {
 		t.Errorf("%d %s", got.Code, got.Body)
 	}
-	if got := w.askAs(Visitor{Standing: Remote}, "", "PUT", api.SearchFuzzy.Path, `{"Text": "web"}`); got.Code != http.StatusForbidden {
+	if got := w.doAs(Visitor{Standing: Remote}, "", "PUT", api.SearchFuzzy.Path, `{"Text": "web"}`); got.Code != http.StatusForbidden {
 		t.Errorf("without a token: %d %s", got.Code, got.Body)
 	}
 }
 
 // BenchmarkSearch looks through 10,000 jobs with an instance each.
 func BenchmarkSearch(b *testing.B) {
-	w := newWorld(b)
+	w := newTestAPI(b)
 	var jobs []string
 	for i := range 10000 {
 		jobs = append(jobs, "job-"+strconv.Itoa(i))

@@ -9,8 +9,8 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-func TestWhoMayCallWhom(t *testing.T) {
-	w := newWorld(t)
+func TestServiceRuleEndpoints(t *testing.T) {
+	w := newTestAPI(t)
 	alloc := w.populate("web")[0]
 	put := func(action, source, destination string) string {
 		t.Helper()
@@ -52,11 +52,11 @@ func TestWhoMayCallWhom(t *testing.T) {
 			t.Errorf("a rule that is gone: %v", err)
 		}
 	}
-	w.must("PUT", "/v1/namespace/old", `{"Name": "old"}`)
+	w.mustDo("PUT", "/v1/namespace/old", `{"Name": "old"}`)
 	if _, err := w.client.PutServiceRule(t.Context(), cluster.ServiceRule{Namespace: "old", Source: "*", Destination: "*", Action: "deny"}); err != nil {
 		t.Fatal(err)
 	}
-	w.must("DELETE", "/v1/namespace/old", "")
+	w.mustDo("DELETE", "/v1/namespace/old", "")
 	if rules, err := w.Snapshot().ServiceRules(); err != nil || len(rules) != 0 {
 		t.Errorf("of a namespace that is gone there are %+v, %v", rules, err)
 	}
@@ -67,15 +67,15 @@ func TestWhoMayCallWhom(t *testing.T) {
 		`{"Source": "web", "SourceNamespace": "gone", "Destination": "db", "Action": "deny"}`: "nonexistent namespace",
 		`{"Source": "web", "Namespace": "other", "Destination": "db", "Action": "deny"}`:      "use the same",
 	} {
-		if got := w.ask("PUT", "/v1/service-rules", body); got.status < 400 || !strings.Contains(got.body, want) {
+		if got := w.do("PUT", "/v1/service-rules", body); got.status < 400 || !strings.Contains(got.body, want) {
 			t.Errorf("%s: %d %s", body, got.status, got.body)
 		}
 	}
 }
 
 // Where something is denied, nodes hear of jobs that announce other calls than before, and of no others.
-func TestRulesWakeNodesForAnnouncedCallsAlone(t *testing.T) {
-	w := newWorld(t)
+func TestOnlyUpstreamChangesWakeRuleWatchers(t *testing.T) {
+	w := newTestAPI(t)
 	alloc := w.populate("web")[0]
 	if _, err := w.client.PutServiceRule(t.Context(), cluster.ServiceRule{Namespace: "default", Source: "*", Destination: "db", Action: "deny"}); err != nil {
 		t.Fatal(err)
@@ -95,7 +95,7 @@ func TestRulesWakeNodesForAnnouncedCallsAlone(t *testing.T) {
 		answer, _ := self.FollowServiceRules(t.Context(), alloc.NodeID, api.Query{Index: first.Index, Wait: time.Minute})
 		woken <- answer
 	}()
-	w.must("PUT", "/v1/jobs", `{"Job": {"ID": "caller", "TaskGroups": [{"Name": "g", "Networks": [{"Mode": "bridge"}], "Tasks": [{"Name": "t", "Driver": "raw_exec", "Config": {"command": "x"}}],
+	w.mustDo("PUT", "/v1/jobs", `{"Job": {"ID": "caller", "TaskGroups": [{"Name": "g", "Networks": [{"Mode": "bridge"}], "Tasks": [{"Name": "t", "Driver": "raw_exec", "Config": {"command": "x"}}],
 		"Services": [{"Name": "caller", "PortLabel": "9000", "Connect": {"SidecarService": {"Proxy": {"Upstreams": [{"DestinationName": "db", "LocalBindPort": 5432}]}}}}]}]}}`)
 	if answer := <-woken; answer == nil || len(answer.Upstreams) != 1 || answer.Index <= first.Index {
 		t.Errorf("after a job that announces a call: %+v", answer)

@@ -23,11 +23,11 @@ func (h *apiHandler) serviceEndpoints() map[api.Route]endpoint {
 	}
 }
 
-func listServices(r *request, sn *state.Snapshot) (reading, error) {
-	return reading{[]state.Key{state.TableKey(state.Services)}, func(api.Meta) (any, error) {
+func listServices(r *request, sn *state.Snapshot) (readResult, error) {
+	return readResult{[]state.Key{state.TableKey(state.Services)}, func(api.Meta) (any, error) {
 		known := map[string]map[string]api.ServiceStub{} // by namespace and name, which nodes have resolved
 		for service := range sn.Services(r.namespace) {
-			for _, e := range r.visible(registrations(sn, service)) {
+			for _, e := range r.filterReadable(registrations(sn, service)) {
 				if known[e.Namespace] == nil {
 					known[e.Namespace] = map[string]api.ServiceStub{}
 				}
@@ -66,27 +66,27 @@ func registrations(sn *state.Snapshot, service *state.Service) []*cluster.Servic
 	return found
 }
 
-// visible are those of the endpoints whose jobs the caller may read.
-func (r *request) visible(all []*cluster.ServiceRegistration) []*cluster.ServiceRegistration {
+// filterReadable are those of the endpoints whose jobs the caller may read.
+func (r *request) filterReadable(all []*cluster.ServiceRegistration) []*cluster.ServiceRegistration {
 	return slices.DeleteFunc(all, func(e *cluster.ServiceRegistration) bool {
-		return !r.rights.May(api.ReadJob, acl.Subject{Namespace: e.Namespace, Job: e.JobID})
+		return !r.authorizer.May(api.ReadJob, acl.Subject{Namespace: e.Namespace, Job: e.JobID})
 	})
 }
 
-func readService(r *request, sn *state.Snapshot) (reading, error) {
-	pick, err := chooser(r.query.Get("choose"))
+func readService(r *request, sn *state.Snapshot) (readResult, error) {
+	pick, err := parseChoose(r.query.Get("choose"))
 	if err != nil {
-		return reading{}, err
+		return readResult{}, err
 	}
 	endpoints := lister[cluster.ServiceRegistration, *cluster.ServiceRegistration]{
-		at:   func(e *cluster.ServiceRegistration) cursor { return cursor{namespace: e.Namespace, id: e.ID} },
-		view: func(e *cluster.ServiceRegistration) *cluster.ServiceRegistration { return e },
+		cursor: func(e *cluster.ServiceRegistration) cursor { return cursor{namespace: e.Namespace, id: e.ID} },
+		view:   func(e *cluster.ServiceRegistration) *cluster.ServiceRegistration { return e },
 	}
 	keys := []state.Key{state.ServiceKey(r.namespace, r.arg), state.UnresolvedServicesKey(r.namespace)}
-	return reading{keys, func(api.Meta) (any, error) {
+	return readResult{keys, func(api.Meta) (any, error) {
 		var called []*cluster.ServiceRegistration
 		for service := range sn.ServicesCalled(r.namespace, r.arg) {
-			for _, e := range r.visible(registrations(sn, service)) {
+			for _, e := range r.filterReadable(registrations(sn, service)) {
 				if e.ServiceName == r.arg {
 					called = append(called, e)
 				}
@@ -102,12 +102,12 @@ func readService(r *request, sn *state.Snapshot) (reading, error) {
 }
 
 // readServiceInstances tells of jobs' present versions, and of what is left of others while it ends.
-func readServiceInstances(r *request, sn *state.Snapshot) (reading, error) {
+func readServiceInstances(r *request, sn *state.Snapshot) (readResult, error) {
 	keys := []state.Key{state.TableKey(state.Allocs), state.TableKey(state.Jobs), state.TableKey(state.Nodes)}
-	return reading{keys, func(api.Meta) (any, error) {
+	return readResult{keys, func(api.Meta) (any, error) {
 		all := []cluster.Offering{}
 		for job := range sn.Jobs(r.namespace, "") {
-			if !job.Offers(r.arg) || !r.rights.May(api.ReadJob, acl.Subject{Namespace: job.Namespace, Job: job.ID}) {
+			if !job.Offers(r.arg) || !r.authorizer.May(api.ReadJob, acl.Subject{Namespace: job.Namespace, Job: job.ID}) {
 				continue
 			}
 			for a := range sn.AllocsByJob(job.Namespace, job.ID) {
@@ -124,9 +124,9 @@ func readServiceInstances(r *request, sn *state.Snapshot) (reading, error) {
 	}}, nil
 }
 
-// chooser reads "n|key": of the endpoints n are picked by rendezvous hashing of the key, so that equal keys get
+// parseChoose reads "n|key": of the endpoints n are picked by rendezvous hashing of the key, so that equal keys get
 // equal endpoints and few of them change when one comes or goes. "" picks all.
-func chooser(text string) (func([]*cluster.ServiceRegistration) []*cluster.ServiceRegistration, error) {
+func parseChoose(text string) (func([]*cluster.ServiceRegistration) []*cluster.ServiceRegistration, error) {
 	if text == "" {
 		return func(all []*cluster.ServiceRegistration) []*cluster.ServiceRegistration { return all }, nil
 	}

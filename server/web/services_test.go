@@ -10,14 +10,14 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-func TestInstancesWhoseChecksFailAreListed(t *testing.T) {
-	w := newWorld(t)
+func TestUnhealthyServiceInstancesAreListed(t *testing.T) {
+	w := newTestAPI(t)
 	alloc := w.populate("web")[0]
 	for _, c := range []struct {
 		passing uint64
 		want    bool
 	}{{1, true}, {0, false}, {1, true}} {
-		w.run(alloc, c.passing)
+		w.reportRunning(alloc, c.passing)
 		list, _, err := w.client.Service(context.Background(), "web", api.Query{})
 		if err != nil || len(list) != 1 || list[0].AllocID != alloc.ID || list[0].Passing != c.want {
 			t.Errorf("passing %v: %+v, %v", c.want, list, err)
@@ -30,15 +30,15 @@ func TestInstancesWhoseChecksFailAreListed(t *testing.T) {
 			t.Errorf("passing %v: of the job there are %+v, %v", c.want, own, err)
 		}
 	}
-	w.apply(reportEnd(alloc))
+	w.apply(reportComplete(alloc))
 	if list, _, err := w.client.Service(context.Background(), "web", api.Query{}); err != nil || len(list) != 0 {
 		t.Errorf("after its end there are %+v, %v", list, err)
 	}
 }
 
-// TestNamesOfServicesAreThoseThatNodesResolve reads services whose names and tags name variables: they are called as DNS has them.
-func TestNamesOfServicesAreThoseThatNodesResolve(t *testing.T) {
-	w := newWorld(t)
+// TestServiceNamesAreInterpolated reads services whose names and tags name variables: they are called as DNS has them.
+func TestServiceNamesAreInterpolated(t *testing.T) {
+	w := newTestAPI(t)
 	w.populate()
 	type found struct {
 		list []cluster.ServiceRegistration
@@ -54,7 +54,7 @@ func TestNamesOfServicesAreThoseThatNodesResolve(t *testing.T) {
 	if _, err := w.client.Put(context.Background(), "/v1/jobs", api.Query{}, api.JobRegisterRequest{Job: []byte(text)}, &registered); err != nil {
 		t.Fatal(err)
 	}
-	alloc := w.place("log", registered.EvalID)
+	alloc := w.placeAlloc("log", registered.EvalID)
 	if got := <-woken; got.err != nil || len(got.list) != 1 || got.list[0].ServiceName != "kafka-0" || got.list[0].AllocID != alloc.ID {
 		t.Errorf("who waited for it read %+v, %v", got.list, got.err)
 	}

@@ -15,8 +15,8 @@ const headerWarning = "X-Cluster-Warning"
 // requestOptions are keys that Nomad's client repeats in many bodies from the query and the headers.
 var requestOptions = []string{"Region", "Namespace", "SecretID", "AuthToken", "Headers", "IdempotencyToken", "CreateIndex", "ModifyIndex", "Hash"}
 
-// noteUnknownKeys keeps warnings for the response. Empty values ask for nothing, and clients send many.
-func (r *request) noteUnknownKeys(keys []cluster.UnknownKey) {
+// warnUnknownKeys keeps warnings for the response. Empty values ask for nothing, and clients send many.
+func (r *request) warnUnknownKeys(keys []cluster.UnknownKey) {
 	r.warnings = nil // the body is decoded again after a change of leader
 	for _, key := range keys {
 		if !key.Empty && !slices.Contains(requestOptions, key.Path) {
@@ -27,7 +27,7 @@ func (r *request) noteUnknownKeys(keys []cluster.UnknownKey) {
 
 // withWarnings adds the request's warnings to the headers, and to the response value if that is null
 // or has a Warnings field.
-func (r *request) withWarnings(w *reply, value any) any {
+func (r *request) withWarnings(w *responseWriter, value any) any {
 	if len(r.warnings) == 0 {
 		return value
 	}

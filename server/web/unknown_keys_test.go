@@ -5,19 +5,19 @@ import (
 	"testing"
 )
 
-func TestUnknownKeysAreAcceptedWithAWarning(t *testing.T) {
-	w := newWorld(t)
+func TestUnknownKeysWarn(t *testing.T) {
+	w := newTestAPI(t)
 	for _, c := range []struct{ path, body, key string }{
 		{"/v1/namespace/shop", `{"capabilities": {"disabled_task_drivers": ["raw_exec"]}}`, "capabilities.disabled_task_drivers"},
 		{"/v1/quota/teams", `{"limit": [{"region": "global"}]}`, "limit"},
 		{"/v1/node/pool/big", `{"scheduler_config": {"scheduler_algorithm": "spread"}}`, "scheduler_config"},
 	} {
-		got := w.ask("PUT", c.path, c.body)
+		got := w.do("PUT", c.path, c.body)
 		if got.status != 200 || !strings.HasPrefix(got.body, `{"Warnings":"ignored unknown key \"`+c.key) || !strings.Contains(got.header.Get(headerWarning), c.key) {
 			t.Errorf("%s: %d %s, header %q", c.path, got.status, got.body, got.header.Get(headerWarning))
 		}
 	}
-	got := w.ask("PUT", "/v1/namespace/quiet", `{"Region": "global", "Future": "", "Meta": {"any": "key"}}`)
+	got := w.do("PUT", "/v1/namespace/quiet", `{"Region": "global", "Future": "", "Meta": {"any": "key"}}`)
 	if got.status != 200 || got.body != "null" || got.header.Get(headerWarning) != "" {
 		t.Errorf("keys that ask for nothing: %d %s", got.status, got.body)
 	}

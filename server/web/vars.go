@@ -17,14 +17,14 @@ import (
 	"github.com/cluster/cluster/server/vars"
 )
 
-// variables is what a server needs to answer for variables.
-type variables struct {
+// variableStore is what a server needs to answer for variables.
+type variableStore struct {
 	keys vars.Keys
 	mu   sync.RWMutex // held for reading while one is stored: its namespace must not go meanwhile
 }
 
-// renewer knows who renews the lock of a variable. A core is asked at runtime whether it is one.
-type renewer interface {
+// lockRenewer knows who renews the lock of a variable. A core is asked at runtime whether it is one.
+type lockRenewer interface {
 	// RenewLock gives the lock its whole time again; false: it is being taken from its holder.
 	RenewLock(id string) bool
 }
@@ -50,21 +50,21 @@ func (r *request) variablePath() string { return strings.Trim(r.arg, "/") }
 // variableNamespace is the one of the query, else the one that the variable itself names.
 func (r *request) variableNamespace() string {
 	var body struct{ Namespace string }
-	if r.query.Get("namespace") == "" && json.Unmarshal(r.text, &body) == nil && body.Namespace != "" { // else whoever decodes it says what is wrong
+	if r.query.Get("namespace") == "" && json.Unmarshal(r.body, &body) == nil && body.Namespace != "" { // else whoever decodes it says what is wrong
 		return body.Namespace
 	}
 	return r.namespace
 }
 
-func listVariables(r *request, sn *state.Snapshot) (reading, error) {
+func listVariables(r *request, sn *state.Snapshot) (readResult, error) {
 	views := lister[cluster.Variable, *cluster.Variable]{
-		at:   func(v *cluster.Variable) cursor { return cursor{namespace: v.Namespace, id: v.Path} },
-		view: func(v *cluster.Variable) *cluster.Variable { return v },
+		cursor: func(v *cluster.Variable) cursor { return cursor{namespace: v.Namespace, id: v.Path} },
+		view:   func(v *cluster.Variable) *cluster.Variable { return v },
 	}
 	prefix := strings.TrimPrefix(r.list.prefix, "/")
-	return reading{[]state.Key{vars.PrefixKey(r.namespace, prefix)}, func(api.Meta) (any, error) {
-		found, err := sift(vars.List(sn, nil, r.namespace, prefix), func(v *cluster.Variable) bool {
-			return r.rights.Variable(acl.ListVariable, v.Namespace, v.Path)
+	return readResult{[]state.Key{vars.PrefixKey(r.namespace, prefix)}, func(api.Meta) (any, error) {
+		found, err := collectMatching(vars.List(sn, nil, r.namespace, prefix), func(v *cluster.Variable) bool {
+			return r.authorizer.Variable(acl.ListVariable, v.Namespace, v.Path)
 		})
 		if err != nil {
 			return nil, err
@@ -73,9 +73,9 @@ func listVariables(r *request, sn *state.Snapshot) (reading, error) {
 	}}, nil
 }
 
-func (h *apiHandler) readVariable(r *request, sn *state.Snapshot) (reading, error) {
+func (h *apiHandler) readVariable(r *request, sn *state.Snapshot) (readResult, error) {
 	key := vars.PathKey(r.namespace, r.variablePath())
-	return reading{[]state.Key{key}, func(api.Meta) (any, error) {
+	return readResult{[]state.Key{key}, func(api.Meta) (any, error) {
 		v, err := vars.Get(sn, h.variables.keys.Open, r.namespace, r.variablePath())
 		if err == nil && v == nil {
 			err = cluster.Errorf(cluster.CodeNotFound, "variable not found")
@@ -86,60 +86,60 @@ func (h *apiHandler) readVariable(r *request, sn *state.Snapshot) (reading, erro
 
 // variableChange is how somebody wants a variable changed.
 type variableChange struct {
-	check *uint64 // the index that it must have; 0: it must not be there; nil: any
-	lock  string  // the ID by which he holds it, "" if he does not
+	casIndex *uint64 // the index that it must have; 0: it must not be there; nil: any
+	lock     string  // the ID by which he holds it, "" if he does not
 	// next is what becomes of it, nil if it goes, and the items in place of those that it has, nil if they stay. before is nil where there is
 	// none.
 	next func(before *vars.Record) (*vars.Record, map[string]string)
 }
 
-// changed is what came of it.
-type changed struct {
-	record *vars.Record // as it stands in the state; nil: it went
-	index  uint64       // of the change; 0: there was nothing to do
-	again  bool         // it was done when the request came before, and the record may have changed since
+// variableResult is what came of it.
+type variableResult struct {
+	record   *vars.Record // as it stands in the state; nil: it went
+	index    uint64       // of the change; 0: there was nothing to do
+	replayed bool         // it was done when the request came before, and the record may have changed since
 }
 
 // changeVariable carries the change out, once for each request. An error may be an *api.VariableConflict.
-func (h *apiHandler) changeVariable(r *request, c variableChange) (did changed, err error) {
+func (h *apiHandler) changeVariable(r *request, c variableChange) (change variableResult, err error) {
 	path := r.variablePath()
 	if err := cluster.CheckVariablePath(path); err != nil {
-		return did, err
+		return change, err
 	}
-	r.about(r.namespace, path)
+	r.auditObject(r.namespace, path)
 	h.variables.mu.RLock()
 	defer h.variables.mu.RUnlock()
 	if err := h.checkNamespace(r); err != nil { // it may have gone since the request was let pass
-		return did, err
+		return change, err
 	}
 	var conflict error
-	done, err := h.whileOvertaken(func(sn *state.Snapshot) (written, error) {
+	done, err := h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
 		before, err := vars.Find(sn, r.namespace, path)
 		if err != nil {
-			return written{}, err
+			return writeResult{}, err
 		}
-		if result, again := h.answered(r); again {
-			did = changed{record: before, again: true}
-			return written{index: result.Index}, nil
+		if result, again := h.cachedResult(r); again {
+			change = variableResult{record: before, replayed: true}
+			return writeResult{index: result.Index}, nil
 		}
-		if conflict = nil; before.Resists(c.check, c.lock) {
+		if conflict = nil; before.Resists(c.casIndex, c.lock) {
 			conflict = h.variableConflict(r, sn, before)
-			return written{}, nil
+			return writeResult{}, nil
 		}
 		next, items := c.next(before)
 		if next == nil && before == nil {
-			return written{}, nil
+			return writeResult{}, nil
 		}
-		did.record = next
+		change.record = next
 		swaps, err := h.variableSwaps(sn, before, next, items)
 		if err != nil {
-			return written{}, err
+			return writeResult{}, err
 		}
 		result, err := h.Core.Apply(r.Context(), &state.SwapMeta{At: time.Now().UnixNano(), RequestID: r.requestID(), Swaps: swaps})
-		return written{index: result.Index}, err
+		return writeResult{index: result.Index}, err
 	})
-	did.index = done.index
-	return did, cmp.Or(err, conflict)
+	change.index = done.index
+	return change, cmp.Or(err, conflict)
 }
 
 // variableSwaps are the changes of the state that put the next record in the place of the one before.
@@ -160,7 +160,7 @@ func (h *apiHandler) variableSwaps(sn *state.Snapshot, before, next *vars.Record
 func (h *apiHandler) variableConflict(r *request, sn *state.Snapshot, before *vars.Record) error {
 	conflict := &api.VariableConflict{Variable: cluster.Variable{Namespace: r.namespace, Path: r.variablePath()}}
 	if before != nil {
-		now, err := before.Variable(sn, h.opensFor(r))
+		now, err := before.Variable(sn, h.decrypterFor(r))
 		if err != nil {
 			return err
 		}
@@ -169,24 +169,24 @@ func (h *apiHandler) variableConflict(r *request, sn *state.Snapshot, before *va
 	return &statusError{http.StatusConflict, cluster.Errorf(cluster.CodeConflict, "%w", conflict)}
 }
 
-// opensFor opens items for those who may read the variable that the request names; nil for others.
-func (h *apiHandler) opensFor(r *request) vars.Open {
-	if !r.rights.Variable(acl.ReadVariable, r.namespace, r.variablePath()) {
+// decrypterFor opens items for those who may read the variable that the request names; nil for others.
+func (h *apiHandler) decrypterFor(r *request) vars.Open {
+	if !r.authorizer.Variable(acl.ReadVariable, r.namespace, r.variablePath()) {
 		return nil
 	}
 	return h.variables.keys.Open
 }
 
 // writeVariable stores a variable, or does something to its lock.
-func (h *apiHandler) writeVariable(r *request) (written, error) {
+func (h *apiHandler) writeVariable(r *request) (writeResult, error) {
 	v := new(cluster.Variable)
 	if err := r.decode("variable", v); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	v.Path = r.variablePath()
-	check, err := r.checkIndex()
+	check, err := r.casIndex()
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	locking := []string{}
 	for _, what := range []string{"lock-acquire", "lock-renew", "lock-release"} {
@@ -195,10 +195,10 @@ func (h *apiHandler) writeVariable(r *request) (written, error) {
 		}
 	}
 	if len(locking) > 1 || len(locking) == 1 && check != nil {
-		return written{}, cluster.Errorf(cluster.CodeInvalid, "write variable: lock-acquire, lock-renew, lock-release and cas are mutually exclusive")
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "write variable: lock-acquire, lock-renew, lock-release and cas are mutually exclusive")
 	}
 	if err := v.CheckItems(); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	if len(locking) == 0 {
 		return h.putVariable(r, v, check)
@@ -215,8 +215,8 @@ func (h *apiHandler) writeVariable(r *request) (written, error) {
 	return h.unlockVariable(r, v.Lock.ID)
 }
 
-// checkIndex is the index that the variable must have, nil if that does not matter.
-func (r *request) checkIndex() (*uint64, error) {
+// casIndex is the index that the variable must have, nil if that does not matter.
+func (r *request) casIndex() (*uint64, error) {
 	text := r.query.Get("cas")
 	if text == "" {
 		return nil, nil
@@ -228,36 +228,36 @@ func (r *request) checkIndex() (*uint64, error) {
 	return &index, nil
 }
 
-func (h *apiHandler) putVariable(r *request, v *cluster.Variable, check *uint64) (written, error) {
+func (h *apiHandler) putVariable(r *request, v *cluster.Variable, check *uint64) (writeResult, error) {
 	if len(v.Items) == 0 {
-		return written{}, cluster.Errorf(cluster.CodeInvalid, "variable missing required Items object")
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "variable missing required Items object")
 	}
 	lock := ""
 	if v.Lock != nil {
 		lock = v.Lock.ID
 	}
-	did, err := h.changeVariable(r, variableChange{check: check, lock: lock, next: func(before *vars.Record) (*vars.Record, map[string]string) {
-		return h.following(r, before, true), v.Items
+	change, err := h.changeVariable(r, variableChange{casIndex: check, lock: lock, next: func(before *vars.Record) (*vars.Record, map[string]string) {
+		return h.nextRecord(r, before, true), v.Items
 	}})
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
-	if did.record == nil { // it came before, and was deleted since
-		did.record = h.following(r, nil, true)
+	if change.record == nil { // it came before, and was deleted since
+		change.record = h.nextRecord(r, nil, true)
 	}
-	answer, err := did.record.Variable(nil, nil)
+	answer, err := change.record.Variable(nil, nil)
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
-	answer.Items, answer.ModifyIndex, answer.CreateIndex = v.Items, did.index, cmp.Or(answer.CreateIndex, did.index)
+	answer.Items, answer.ModifyIndex, answer.CreateIndex = v.Items, change.index, cmp.Or(answer.CreateIndex, change.index)
 	if lock != "" && answer.Lock != nil {
 		answer.Lock.ID = lock
 	}
-	return written{value: answer, index: did.index}, nil
+	return writeResult{value: answer, index: change.index}, nil
 }
 
-// following is the record that takes the place of the one before, which is nil if there is none. fresh says that its items are new.
-func (h *apiHandler) following(r *request, before *vars.Record, fresh bool) *vars.Record {
+// nextRecord is the record that takes the place of the one before, which is nil if there is none. fresh says that its items are new.
+func (h *apiHandler) nextRecord(r *request, before *vars.Record, fresh bool) *vars.Record {
 	now := h.Core.Time().UnixNano()
 	next := &vars.Record{Namespace: r.namespace, Path: r.variablePath(), CreateTime: now, ModifyTime: now}
 	if before != nil {
@@ -270,34 +270,34 @@ func (h *apiHandler) following(r *request, before *vars.Record, fresh bool) *var
 	return next
 }
 
-func (h *apiHandler) deleteVariable(r *request) (written, error) {
-	check, err := r.checkIndex()
+func (h *apiHandler) deleteVariable(r *request) (writeResult, error) {
+	check, err := r.casIndex()
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
-	did, err := h.changeVariable(r, variableChange{check: check, next: func(*vars.Record) (*vars.Record, map[string]string) { return nil, nil }})
-	return written{noBody{}, did.index}, err
+	change, err := h.changeVariable(r, variableChange{casIndex: check, next: func(*vars.Record) (*vars.Record, map[string]string) { return nil, nil }})
+	return writeResult{noBody{}, change.index}, err
 }
 
 // lockVariable has the caller hold the variable. One that is not there is made.
-func (h *apiHandler) lockVariable(r *request, v *cluster.Variable) (written, error) {
+func (h *apiHandler) lockVariable(r *request, v *cluster.Variable) (writeResult, error) {
 	ttl, delay, err := v.Lock.Times()
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
-	r.doing("lock variable")
+	r.auditAction("lock variable")
 	made := r.requestID()
 	lock := vars.Lock{ID: newUUID(), TTL: ttl, Delay: delay, By: made}
 	known, err := vars.Find(h.Core.Snapshot(), r.namespace, v.Path)
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	held := ""
-	if known != nil && known.Lock != nil && known.Lock.ID == v.Lock.ID && h.renews(v.Lock.ID) {
+	if known != nil && known.Lock != nil && known.Lock.ID == v.Lock.ID && h.renewLock(v.Lock.ID) {
 		held, lock.ID = v.Lock.ID, v.Lock.ID // he holds it already
 	}
-	did, err := h.changeVariable(r, variableChange{lock: held, next: func(before *vars.Record) (*vars.Record, map[string]string) {
-		next, items := h.following(r, before, len(v.Items) > 0), v.Items
+	change, err := h.changeVariable(r, variableChange{lock: held, next: func(before *vars.Record) (*vars.Record, map[string]string) {
+		next, items := h.nextRecord(r, before, len(v.Items) > 0), v.Items
 		switch {
 		case before == nil && len(items) == 0:
 			items = map[string]string{}
@@ -308,30 +308,30 @@ func (h *apiHandler) lockVariable(r *request, v *cluster.Variable) (written, err
 		return next, items
 	}})
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	sn := h.Core.Snapshot()
-	if did.again && (did.record == nil || did.record.Lock == nil || did.record.Lock.By != made) { // he has lost it since
-		return written{}, h.variableConflict(r, sn, did.record)
+	if change.replayed && (change.record == nil || change.record.Lock == nil || change.record.Lock.By != made) { // he has lost it since
+		return writeResult{}, h.variableConflict(r, sn, change.record)
 	}
-	return h.answerLocked(r, sn, did, did.record.Lock.ID)
+	return h.lockResult(r, sn, change, change.record.Lock.ID)
 }
 
-// answerLocked shows the variable after a change of its lock, with the lock's ID to its holder.
-func (h *apiHandler) answerLocked(r *request, sn *state.Snapshot, did changed, lock string) (written, error) {
-	answer, err := did.record.Variable(sn, h.opensFor(r))
+// lockResult shows the variable after a change of its lock, with the lock's ID to its holder.
+func (h *apiHandler) lockResult(r *request, sn *state.Snapshot, change variableResult, lock string) (writeResult, error) {
+	answer, err := change.record.Variable(sn, h.decrypterFor(r))
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
-	answer.ModifyIndex, answer.CreateIndex = did.index, cmp.Or(answer.CreateIndex, did.index)
+	answer.ModifyIndex, answer.CreateIndex = change.index, cmp.Or(answer.CreateIndex, change.index)
 	if answer.Lock != nil {
 		answer.Lock.ID = lock
 	}
-	return written{value: answer, index: did.index}, nil
+	return writeResult{value: answer, index: change.index}, nil
 }
 
 // renewVariable gives the caller's lock its whole time again. That stands in no log.
-func (h *apiHandler) renewVariable(r *request, lock string) (written, error) {
+func (h *apiHandler) renewVariable(r *request, lock string) (writeResult, error) {
 	held := func() (*state.Snapshot, *vars.Record, error) {
 		sn := h.Core.Snapshot()
 		v, err := vars.Find(sn, r.namespace, r.variablePath())
@@ -342,47 +342,47 @@ func (h *apiHandler) renewVariable(r *request, lock string) (written, error) {
 	}
 	sn, v, err := held()
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
-	if !h.renews(lock) {
-		return written{}, h.variableConflict(r, sn, v)
+	if !h.renewLock(lock) {
+		return writeResult{}, h.variableConflict(r, sn, v)
 	}
 	if err := h.Core.Barrier(r.Context()); err != nil { // another leader would not know of it
-		return written{}, err
+		return writeResult{}, err
 	}
 	if sn, v, err = held(); err != nil { // it was being taken from its holder when he came
-		return written{}, err
+		return writeResult{}, err
 	}
 	answer, err := v.Variable(sn, nil)
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	answer.Lock.ID = lock
-	return written{value: answer, index: v.ModifyIndex}, nil
+	return writeResult{value: answer, index: v.ModifyIndex}, nil
 }
 
-// renews reports whether the lock, which somebody has, is his for its whole time from now on.
-func (h *apiHandler) renews(lock string) bool {
-	renewer, able := h.Core.(renewer)
-	return able && renewer.RenewLock(lock)
+// renewLock reports whether the lock, which somebody has, is his for its whole time from now on.
+func (h *apiHandler) renewLock(lock string) bool {
+	renewer, ok := h.Core.(lockRenewer)
+	return ok && renewer.RenewLock(lock)
 }
 
-func (h *apiHandler) unlockVariable(r *request, lock string) (written, error) {
-	r.doing("unlock variable")
+func (h *apiHandler) unlockVariable(r *request, lock string) (writeResult, error) {
+	r.auditAction("unlock variable")
 	if lock == "" {
-		return written{}, cluster.Errorf(cluster.CodeInvalid, "unlock variable %q: specify the lock ID that was returned when the lock was acquired", r.variablePath())
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "unlock variable %q: specify the lock ID that was returned when the lock was acquired", r.variablePath())
 	}
-	did, err := h.changeVariable(r, variableChange{lock: lock, next: func(before *vars.Record) (*vars.Record, map[string]string) {
-		next := h.following(r, before, false)
+	change, err := h.changeVariable(r, variableChange{lock: lock, next: func(before *vars.Record) (*vars.Record, map[string]string) {
+		next := h.nextRecord(r, before, false)
 		next.Lock = nil
 		return next, nil
 	}})
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	sn := h.Core.Snapshot()
-	if did.record == nil { // it came before, and was deleted since
-		return written{}, h.variableConflict(r, sn, nil)
+	if change.record == nil { // it came before, and was deleted since
+		return writeResult{}, h.variableConflict(r, sn, nil)
 	}
-	return h.answerLocked(r, sn, did, "")
+	return h.lockResult(r, sn, change, "")
 }

@@ -16,9 +16,9 @@ import (
 	"github.com/cluster/cluster/server/vars"
 )
 
-// TestWhatNoVariableMayBe: each line is refused with these words, and changes nothing.
-func TestWhatNoVariableMayBe(t *testing.T) {
-	w := newWorld(t)
+// TestInvalidVariablesAreRejected: each line is refused with these words, and changes nothing.
+func TestInvalidVariablesAreRejected(t *testing.T) {
+	w := newTestAPI(t)
 	before := w.Snapshot().Index()
 	items := `{"Items": {"a": "hunter2"}}`
 	for _, c := range []struct {
@@ -49,7 +49,7 @@ func TestWhatNoVariableMayBe(t *testing.T) {
 		{"GET", "/v1/var/a", "", 404, "variable not found"},
 		{"DELETE", "/v1/var/a", "", 204, ""},
 	} {
-		got := w.askAs(root, "", c.method, c.path, c.body)
+		got := w.doAs(root, "", c.method, c.path, c.body)
 		if got.Code != c.status || !strings.Contains(got.Body.String(), c.want) || strings.Contains(got.Body.String(), "hunter2") {
 			t.Errorf("%s %.60s %.60s: %d %s", c.method, c.path, c.body, got.Code, got.Body)
 		}
@@ -59,10 +59,10 @@ func TestWhatNoVariableMayBe(t *testing.T) {
 	}
 }
 
-// newRootsWorld is a world whose client is the root of its machine.
-func newRootsWorld(t *testing.T) *world {
+// newRootTestAPI is a world whose client is the root of its machine.
+func newRootTestAPI(t *testing.T) *testAPI {
 	t.Helper()
-	w := newSilentWorld(t)
+	w := newUnlistenedAPI(t)
 	server := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		w.handler.ServeHTTP(rw, r.WithContext(AsVisitor(r.Context(), func() Visitor { return root })))
 	}))
@@ -84,9 +84,9 @@ func conflict(t *testing.T, err error) *cluster.Variable {
 	return &c.Variable
 }
 
-// TestTwoPeopleChangeOneVariable: who does not know of the other's change is told, and nothing is lost.
-func TestTwoPeopleChangeOneVariable(t *testing.T) {
-	w, ctx := newRootsWorld(t), t.Context()
+// TestVariableCheckAndSet: who does not know of the other's change is told, and nothing is lost.
+func TestVariableCheckAndSet(t *testing.T) {
+	w, ctx := newRootTestAPI(t), t.Context()
 	first, err := w.client.PutVariable(ctx, &cluster.Variable{Path: "app/db", Items: map[string]string{"password": "one"}}, new(uint64(0)))
 	if err != nil || first.ModifyIndex == 0 || first.CreateIndex != first.ModifyIndex || first.Items["password"] != "one" || first.Namespace != "default" {
 		t.Fatal(first, err)
@@ -114,9 +114,9 @@ func TestTwoPeopleChangeOneVariable(t *testing.T) {
 	}
 }
 
-// TestOneHoldsAVariable: while somebody does, others neither change nor hold it.
-func TestOneHoldsAVariable(t *testing.T) {
-	w, ctx := newRootsWorld(t), t.Context()
+// TestVariableLockIsExclusive: while somebody does, others neither change nor hold it.
+func TestVariableLockIsExclusive(t *testing.T) {
+	w, ctx := newRootTestAPI(t), t.Context()
 	stored, err := w.client.PutVariable(ctx, &cluster.Variable{Path: "leader", Items: map[string]string{"a": "1"}}, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -153,9 +153,9 @@ func TestOneHoldsAVariable(t *testing.T) {
 	}
 }
 
-// TestALockThatWasLost: nobody has it until its delay is over, its holder of before neither.
-func TestALockThatWasLost(t *testing.T) {
-	w, ctx := newRootsWorld(t), t.Context()
+// TestExpiredLockHonorsDelay: nobody has it until its delay is over, its holder of before neither.
+func TestExpiredLockHonorsDelay(t *testing.T) {
+	w, ctx := newRootTestAPI(t), t.Context()
 	held, err := w.client.LockVariable(ctx, &cluster.Variable{Path: "leader"})
 	if err != nil {
 		t.Fatal(err)
@@ -188,9 +188,9 @@ func TestALockThatWasLost(t *testing.T) {
 	}
 }
 
-// TestAChangeThatComesTwice is done once, and answered alike.
-func TestAChangeThatComesTwice(t *testing.T) {
-	w := newWorld(t)
+// TestRetriedVariableWriteAppliesOnce is done once, and answered alike.
+func TestRetriedVariableWriteAppliesOnce(t *testing.T) {
+	w := newTestAPI(t)
 	twice := func(method, path, body string) (first, second *httptest.ResponseRecorder) {
 		for _, got := range []**httptest.ResponseRecorder{&first, &second} {
 			r := httptest.NewRequestWithContext(AsVisitor(t.Context(), func() Visitor { return root }), method, path, strings.NewReader(body))
@@ -208,14 +208,14 @@ func TestAChangeThatComesTwice(t *testing.T) {
 	}
 }
 
-// TestALockThatIsLostMeanwhileIsNotConfirmed has its holder come when it is taken from him.
-func TestALockThatIsLostMeanwhileIsNotConfirmed(t *testing.T) {
-	w, ctx := newRootsWorld(t), t.Context()
+// TestLockLostDuringRenewalConflicts has its holder come when it is taken from him.
+func TestLockLostDuringRenewalConflicts(t *testing.T) {
+	w, ctx := newRootTestAPI(t), t.Context()
 	held, err := w.client.LockVariable(ctx, &cluster.Variable{Path: "leader"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.asked = func() {
+	w.onBarrier = func() {
 		sn := w.Snapshot()
 		late := new(vars.Renewals)
 		late.Due(vars.Held(sn), time.Now())
@@ -229,8 +229,8 @@ func TestALockThatIsLostMeanwhileIsNotConfirmed(t *testing.T) {
 	conflict(t, w.client.RenewVariableLock(ctx, held))
 }
 
-func TestVariablesAreListed(t *testing.T) {
-	w, ctx := newRootsWorld(t), t.Context()
+func TestListVariables(t *testing.T) {
+	w, ctx := newRootTestAPI(t), t.Context()
 	w.apply(&state.UpsertNamespace{At: 1, Namespace: &cluster.Namespace{Name: "a-b"}})
 	w.apply(&state.UpsertNamespace{At: 1, Namespace: &cluster.Namespace{Name: "a"}})
 	for _, at := range []string{"default app/db", "default app/web", "default other", "a-b x", "a x"} {
@@ -287,9 +287,9 @@ func TestVariablesAreListed(t *testing.T) {
 	}
 }
 
-// TestVariablesAreForWhoMayReadThem asks as people with different rights.
-func TestVariablesAreForWhoMayReadThem(t *testing.T) {
-	w := closed(t, map[string]string{
+// TestVariablesEnforceACL asks as people with different rights.
+func TestVariablesEnforceACL(t *testing.T) {
+	w := newACLTestAPI(t, map[string]string{
 		"app": `namespace "default" {
 			policy = "write"
 			variables {
@@ -301,7 +301,7 @@ func TestVariablesAreForWhoMayReadThem(t *testing.T) {
 		"jobs": `namespace "*" { policy = "write" }`,
 	})
 	for _, path := range []string{"app/db", "app/secret", "drop/a", "other"} {
-		if got := w.askAs(root, "", "PUT", "/v1/var/"+path, `{"Items": {"key": "hunter2"}}`); got.Code != http.StatusOK {
+		if got := w.doAs(root, "", "PUT", "/v1/var/"+path, `{"Items": {"key": "hunter2"}}`); got.Code != http.StatusOK {
 			t.Fatal(got.Code, got.Body)
 		}
 	}
@@ -333,34 +333,34 @@ func TestVariablesAreForWhoMayReadThem(t *testing.T) {
 		if strings.Contains(path, "lock") {
 			body = `{}`
 		}
-		got := w.askAs(Visitor{Standing: Remote}, c.token, method, path, body)
+		got := w.doAs(Visitor{Standing: Remote}, c.token, method, path, body)
 		if got.Code != c.status || strings.Contains(got.Body.String(), "hunter2") != c.shows {
 			t.Errorf("%s as %s: %d %s", c.ask, c.token, got.Code, got.Body)
 		}
 	}
-	listed := answerTo[[]cluster.Variable](t, w.askAs(Visitor{Standing: Remote}, "app", "GET", "/v1/vars", ""))
+	listed := decodeOK[[]cluster.Variable](t, w.doAs(Visitor{Standing: Remote}, "app", "GET", "/v1/vars", ""))
 	if len(listed) != 1 || listed[0].Path != "app/db" {
 		t.Errorf("he sees %+v", listed)
 	}
-	found := answerTo[api.SearchResponse](t, w.askAs(Visitor{Standing: Remote}, "app", "PUT", "/v1/search", `{"Context": "vars"}`))
+	found := decodeOK[api.SearchResponse](t, w.doAs(Visitor{Standing: Remote}, "app", "PUT", "/v1/search", `{"Context": "vars"}`))
 	if !maps.EqualFunc(found.Matches, map[string][]string{"vars": {"app/db"}}, func(a, b []string) bool { return strings.Join(a, " ") == strings.Join(b, " ") }) {
 		t.Errorf("he finds %v", found.Matches)
 	}
 }
 
-// TestOpenClustersKeepVariablesClosed: in a cluster that the first release founded others on the machine could not read any.
-func TestOpenClustersKeepVariablesClosed(t *testing.T) {
-	w := newWorld(t)
-	if got := w.askAs(root, "", "PUT", "/v1/var/a", `{"Items": {"key": "hunter2"}}`); got.Code != http.StatusOK {
+// TestVariablesAreProtectedWithoutEnforcement: in a cluster that the first release founded others on the machine could not read any.
+func TestVariablesAreProtectedWithoutEnforcement(t *testing.T) {
+	w := newTestAPI(t)
+	if got := w.doAs(root, "", "PUT", "/v1/var/a", `{"Items": {"key": "hunter2"}}`); got.Code != http.StatusOK {
 		t.Fatal(got.Code, got.Body)
 	}
 	bob := Visitor{Standing: User, Name: "bob"}
 	for _, path := range []string{"/v1/vars", "/v1/var/a"} {
-		if got := w.askAs(bob, "", "GET", path, ""); got.Code != http.StatusForbidden {
+		if got := w.doAs(bob, "", "GET", path, ""); got.Code != http.StatusForbidden {
 			t.Errorf("%s: %d %s", path, got.Code, got.Body)
 		}
 	}
-	if got := w.askAs(bob, "", "GET", "/v1/jobs", ""); got.Code != http.StatusOK {
+	if got := w.doAs(bob, "", "GET", "/v1/jobs", ""); got.Code != http.StatusOK {
 		t.Errorf("jobs: %d %s", got.Code, got.Body)
 	}
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// homes lets one volume at a time choose its node, so that the next one knows of it.
-type homes struct{ mu sync.Mutex }
+// volumePlacementLock lets one volume at a time choose its node, so that the next one knows of it.
+type volumePlacementLock struct{ mu sync.Mutex }
 
 func (h *apiHandler) volumeEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
@@ -38,9 +38,9 @@ func (h *apiHandler) volumeEndpoints() map[api.Route]endpoint {
 	}
 }
 
-// shownVolume is the volume as the API reports it: unavailable while its node is lost. That state
+// reportedVolume is the volume as the API reports it: unavailable while its node is lost. That state
 // is never stored, so the volume is ready again as soon as the node is.
-func shownVolume(sn *state.Snapshot, v *cluster.Volume) (shown *cluster.Volume, nodeLost bool) {
+func reportedVolume(sn *state.Snapshot, v *cluster.Volume) (shown *cluster.Volume, nodeLost bool) {
 	if !v.Lost(sn.Node(v.Holder())) {
 		return v, false
 	}
@@ -53,51 +53,51 @@ func shownVolume(sn *state.Snapshot, v *cluster.Volume) (shown *cluster.Volume, 
 func withCreatedVolumes(r *request, sn *state.Snapshot, view api.NodeView) api.NodeView {
 	for v := range sn.Volumes(cluster.AllNamespaces) {
 		_, taken := view.Volumes[v.Name]
-		if v.NodeID == view.ID && v.State == cluster.VolumeReady && !taken && r.rights.May(api.ReadVolume, acl.Subject{Namespace: v.Namespace}) {
+		if v.NodeID == view.ID && v.State == cluster.VolumeReady && !taken && r.authorizer.May(api.ReadVolume, acl.Subject{Namespace: v.Namespace}) {
 			view.Volumes[v.Name] = cluster.HostVolume{Name: v.Name, Path: v.HostPath, ID: v.ID.String()}
 		}
 	}
 	return view
 }
 
-func listVolumes(r *request, sn *state.Snapshot) (reading, error) {
+func listVolumes(r *request, sn *state.Snapshot) (readResult, error) {
 	keys := []state.Key{state.TableKey(state.Volumes), state.TableKey(state.Nodes)}
 	switch kind := r.query.Get("type"); kind {
 	case "host":
 	case "", "csi":
-		return constant([]api.VolumeStub{}, keys...), nil // there are no plugins
+		return staticResult([]api.VolumeStub{}, keys...), nil // there are no plugins
 	default:
-		return reading{}, cluster.Errorf(cluster.CodeNotFound, "volume type %.100q is not supported: use host", kind)
+		return readResult{}, cluster.Errorf(cluster.CodeNotFound, "volume type %.100q is not supported: use host", kind)
 	}
 	views := lister[cluster.Volume, api.VolumeStub]{
-		at: func(v *cluster.Volume) cursor { return cursor{namespace: v.Namespace, id: v.ID.String()} },
+		cursor: func(v *cluster.Volume) cursor { return cursor{namespace: v.Namespace, id: v.ID.String()} },
 		view: func(v *cluster.Volume) api.VolumeStub {
-			v, lost := shownVolume(sn, v)
+			v, lost := reportedVolume(sn, v)
 			return api.VolumeStub{Namespace: v.Namespace, ID: v.ID, Name: v.Name, PluginID: v.PluginID, NodePool: v.NodePool, NodeID: v.NodeID, CapacityBytes: v.CapacityBytes, Backup: v.Backup,
 				State: v.State, CreateIndex: v.CreateIndex, CreateTime: v.CreateTime, ModifyIndex: v.ModifyIndex, ModifyTime: v.ModifyTime, NodeLost: lost}
 		},
 	}
 	node, pool := r.query.Get("node_id"), r.query.Get("node_pool")
-	asked := where(sn.Volumes(r.namespace), func(v *cluster.Volume) bool {
-		return r.withPrefix(v.ID.String()) && (node == "" || v.NodeID.String() == node) && (pool == "" || v.NodePool == pool) && r.shows(acl.Subject{Namespace: v.Namespace})
+	requested := filterSeq(sn.Volumes(r.namespace), func(v *cluster.Volume) bool {
+		return r.matchesPrefix(v.ID.String()) && (node == "" || v.NodeID.String() == node) && (pool == "" || v.NodePool == pool) && r.canList(acl.Subject{Namespace: v.Namespace})
 	})
-	return reading{keys, func(api.Meta) (any, error) { return views.list(r, asked) }}, nil
+	return readResult{keys, func(api.Meta) (any, error) { return views.list(r, requested) }}, nil
 }
 
-func readVolume(r *request, sn *state.Snapshot) (reading, error) {
-	id, err := r.id("volume")
+func readVolume(r *request, sn *state.Snapshot) (readResult, error) {
+	id, err := r.pathID("volume")
 	if err != nil {
-		return reading{}, err
+		return readResult{}, err
 	}
 	v := sn.Volume(id)
 	if v == nil {
-		return missing("volume", state.VolumeKey(id)), nil
+		return notFoundResult("volume", state.VolumeKey(id)), nil
 	}
-	return reading{[]state.Key{state.VolumeKey(id), state.NodeKey(v.Holder())}, func(api.Meta) (any, error) {
+	return readResult{[]state.Key{state.VolumeKey(id), state.NodeKey(v.Holder())}, func(api.Meta) (any, error) {
 		view := api.VolumeView{Allocations: []api.AllocListStub{}}
-		view.Volume, view.NodeLost = shownVolume(sn, v)
+		view.Volume, view.NodeLost = reportedVolume(sn, v)
 		for a := range sn.VolumeUsers(v) {
-			if r.rights.May(api.ReadJob, subjectOf(a)) {
+			if r.authorizer.May(api.ReadJob, allocResource(a)) {
 				view.Allocations = append(view.Allocations, api.AllocListStub{AllocFields: api.AllocFields(a.Lean())})
 			}
 		}
@@ -108,14 +108,14 @@ func readVolume(r *request, sn *state.Snapshot) (reading, error) {
 // volumeNamespace is the one of the query, else the one that the volume itself names.
 func (r *request) volumeNamespace() string {
 	var body struct{ Volume struct{ Namespace string } }
-	if r.query.Get("namespace") == "" && json.Unmarshal(r.text, &body) == nil && body.Volume.Namespace != "" { // else whoever decodes it says what is wrong
+	if r.query.Get("namespace") == "" && json.Unmarshal(r.body, &body) == nil && body.Volume.Namespace != "" { // else whoever decodes it says what is wrong
 		return body.Volume.Namespace
 	}
 	return r.namespace
 }
 
-// wantedVolume is the volume that the request asks for.
-func (r *request) wantedVolume() (*cluster.Volume, error) {
+// decodeVolume is the volume that the request asks for.
+func (r *request) decodeVolume() (*cluster.Volume, error) {
 	var req api.VolumeRequest
 	if err := r.decode("volume", &req); err != nil {
 		return nil, err
@@ -125,7 +125,7 @@ func (r *request) wantedVolume() (*cluster.Volume, error) {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "Volume must be specified")
 	}
 	v.Namespace = r.namespace
-	r.about(v.Namespace, v.Name)
+	r.auditObject(v.Namespace, v.Name)
 	for i := range v.Constraints {
 		v.Constraints[i].Operand = cmp.Or(v.Constraints[i].Operand, "=")
 	}
@@ -136,79 +136,79 @@ func (r *request) wantedVolume() (*cluster.Volume, error) {
 	return v, nil
 }
 
-func (h *apiHandler) createVolume(r *request) (written, error) {
-	v, err := r.wantedVolume()
+func (h *apiHandler) createVolume(r *request) (writeResult, error) {
+	v, err := r.decodeVolume()
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	if v.HostPath != "" {
-		return written{}, cluster.Errorf(cluster.CodeInvalid, "create volume %q: the node chooses the path: omit host_path, or register an existing directory", v.Name)
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "create volume %q: the node chooses the path: omit host_path, or register an existing directory", v.Name)
 	}
 	v.PluginID = cluster.VolumeFolder
-	return h.makeVolume(r, v)
+	return h.provisionVolume(r, v)
 }
 
-func (h *apiHandler) registerVolume(r *request) (written, error) {
-	v, err := r.wantedVolume()
+func (h *apiHandler) registerVolume(r *request) (writeResult, error) {
+	v, err := r.decodeVolume()
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	if v.HostPath == "" || v.NodeID.IsZero() {
-		return written{}, cluster.Errorf(cluster.CodeInvalid, "register volume %q: node_id and host_path are required", v.Name)
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "register volume %q: node_id and host_path are required", v.Name)
 	}
-	if err := h.may(r, api.WriteNode, acl.Subject{Node: v.NodeID}); err != nil { // any folder there would be the namespace's
-		return written{}, err
+	if err := h.requireCapability(r, api.WriteNode, acl.Subject{Node: v.NodeID}); err != nil { // any folder there would be the namespace's
+		return writeResult{}, err
 	}
-	return h.makeVolume(r, v)
+	return h.provisionVolume(r, v)
 }
 
-// makeVolume writes down that a node is to have the volume, tells it, and writes down that it has. Whatever ends between two of these, the same request
+// provisionVolume writes down that a node is to have the volume, tells it, and writes down that it has. Whatever ends between two of these, the same request
 // again goes on from there.
-func (h *apiHandler) makeVolume(r *request, wanted *cluster.Volume) (written, error) {
-	v, err := h.placeVolume(r, wanted)
+func (h *apiHandler) provisionVolume(r *request, want *cluster.Volume) (writeResult, error) {
+	v, err := h.placeVolume(r, want)
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	if v.State == cluster.VolumeReady {
-		return h.updateVolume(r, v, wanted)
+		return h.updateVolume(r, v, want)
 	}
-	made, order := new(cluster.Volume), *v
-	order.RequestedCapacityMaxBytes = 0 // see boundless
-	if err := h.tellNode(r.Context(), v.NodeID, http.MethodPut, &order, made); err != nil {
+	made, nodeRequest := new(cluster.Volume), *v
+	nodeRequest.RequestedCapacityMaxBytes = 0 // see boundless
+	if err := h.sendVolumeRequest(r.Context(), v.NodeID, http.MethodPut, &nodeRequest, made); err != nil {
 		switch cluster.CodeOf(err) {
 		case cluster.CodeConflict:
 			err = cmp.Or(h.oldCopyConflict(err, v.NodeID, v), cluster.Errorf(cluster.CodeRejected, "%w: specify that ID to get it back with its data", err))
 			fallthrough
 		case cluster.CodeInvalid, cluster.CodeRejected, cluster.CodeNotFound: // nothing came of it, and nothing will
-			_, forgotten := h.Core.Apply(r.Context(), &state.DeleteVolume{At: time.Now().UnixNano(), ID: v.ID})
-			return written{}, cmp.Or(forgotten, err)
+			_, deleteErr := h.Core.Apply(r.Context(), &state.DeleteVolume{At: time.Now().UnixNano(), ID: v.ID})
+			return writeResult{}, cmp.Or(deleteErr, err)
 		}
-		return written{}, cluster.Errorf(cluster.CodeOf(err), "create volume %q: waiting for its node %s: retry to continue, or delete the volume: %w", v.Name, h.nodeName(v.NodeID), err)
+		return writeResult{}, cluster.Errorf(cluster.CodeOf(err), "create volume %q: waiting for its node %s: retry to continue, or delete the volume: %w", v.Name, h.nodeName(v.NodeID), err)
 	}
 	next := *v
 	next.State, next.HostPath, next.CapacityBytes = cluster.VolumeReady, made.HostPath, made.CapacityBytes
 	result, err := h.Core.Apply(r.Context(), &state.UpsertVolume{At: time.Now().UnixNano(), Volume: &next, Seen: v.ModifyIndex})
 	if err != nil {
 		if now := h.Core.Snapshot().Volume(v.ID); now == nil || now.State != cluster.VolumeReady { // else somebody asked for the same at once
-			return written{}, err
+			return writeResult{}, err
 		}
 	}
-	if now := h.Core.Snapshot().Volume(v.ID); now != nil && !sameSettings(now, updatedVolume(now, wanted)) { // an earlier request left it pending
-		return h.updateVolume(r, now, wanted)
+	if now := h.Core.Snapshot().Volume(v.ID); now != nil && !sameSettings(now, updatedVolume(now, want)) { // an earlier request left it pending
+		return h.updateVolume(r, now, want)
 	}
-	return written{value: api.VolumeResponse{Volume: h.Core.Snapshot().Volume(v.ID), Warnings: strings.Join(slices.Concat(boundless(v), h.namesakes(v)), "\n")}, index: result.Index}, nil
+	return writeResult{value: api.VolumeResponse{Volume: h.Core.Snapshot().Volume(v.ID), Warnings: strings.Join(slices.Concat(capacityWarnings(v), h.duplicateNameWarnings(v)), "\n")}, index: result.Index}, nil
 }
 
-// boundless warns of a volume that is to hold no more than so much: files for other clusters say so, and folders have no bounds.
-func boundless(v *cluster.Volume) []string {
+// capacityWarnings warns of a volume that is to hold no more than so much: files for other clusters say so, and folders have no bounds.
+func capacityWarnings(v *cluster.Volume) []string {
 	if v.RequestedCapacityMaxBytes == 0 {
 		return nil
 	}
 	return []string{fmt.Sprintf("volume %q: capacity_max is not enforced on a directory: to enforce it, mount a file system of that size on the node and register it", v.Name)}
 }
 
-// namesakes warns of other volumes that jobs of the namespace call by the same name: data may be in one, and a job begin on the other.
-func (h *apiHandler) namesakes(v *cluster.Volume) []string {
+// duplicateNameWarnings warns of other volumes that jobs of the namespace call by the same name: data may be in one, and a job begin on the other.
+func (h *apiHandler) duplicateNameWarnings(v *cluster.Volume) []string {
 	if v.HostPath != "" { // a folder may be the same on all of them
 		return nil
 	}
@@ -230,39 +230,39 @@ func (h *apiHandler) namesakes(v *cluster.Volume) []string {
 }
 
 // placeVolume is the volume that is wanted if it is there already, be it half made, else a new one on the node that suits best.
-func (h *apiHandler) placeVolume(r *request, wanted *cluster.Volume) (*cluster.Volume, error) {
-	h.homes.mu.Lock()
-	defer h.homes.mu.Unlock()
+func (h *apiHandler) placeVolume(r *request, want *cluster.Volume) (*cluster.Volume, error) {
+	h.volumePlacement.mu.Lock()
+	defer h.volumePlacement.mu.Unlock()
 	sn := h.Core.Snapshot()
 	all := slices.Collect(sn.Volumes(cluster.AllNamespaces))
-	if v := sn.Volume(wanted.ID); v != nil {
-		if err := checkIdentity(v, wanted); err != nil {
+	if v := sn.Volume(want.ID); v != nil {
+		if err := checkIdentity(v, want); err != nil {
 			return nil, err
 		}
 	}
-	if v := sameVolume(wanted, all); v != nil {
-		return v, suits(v, wanted)
+	if v := findExistingVolume(want, all); v != nil {
+		return v, checkReusable(v, want)
 	}
-	home, err := scheduler.Home(wanted, nodesWithoutCopy(sn, wanted), all)
+	target, err := scheduler.Home(want, nodesWithoutCopy(sn, want), all)
 	if err != nil { // the node decides whether its old copy is an obstacle
-		home, err = scheduler.Home(wanted, slices.Collect(sn.Nodes()), all)
+		target, err = scheduler.Home(want, slices.Collect(sn.Nodes()), all)
 	}
 	if err != nil {
 		return nil, err
 	}
-	v := *wanted
-	v.ID, v.NodeID, v.NodePool = cmp.Or(wanted.ID, cluster.IDFrom(dice(), 0)), home.ID, home.NodePool // a node may have one of that ID, of which the state has forgotten
+	v := *want
+	v.ID, v.NodeID, v.NodePool = cmp.Or(want.ID, cluster.IDFrom(randomSeed(), 0)), target.ID, target.NodePool // a node may have one of that ID, of which the state has forgotten
 	if _, err := h.Core.Apply(r.Context(), &state.UpsertVolume{At: time.Now().UnixNano(), Volume: &v}); err != nil {
 		return nil, err
 	}
 	return h.Core.Snapshot().Volume(v.ID), nil
 }
 
-// sameVolume is the one that was asked for before: by its ID, else by its name and, if one is given, its node. Of several it is one that is ready, if
+// findExistingVolume is the one that was asked for before: by its ID, else by its name and, if one is given, its node. Of several it is one that is ready, if
 // there is one. nil: there is none.
-func sameVolume(wanted *cluster.Volume, all []*cluster.Volume) (same *cluster.Volume) {
+func findExistingVolume(want *cluster.Volume, all []*cluster.Volume) (same *cluster.Volume) {
 	for _, v := range all {
-		if !wanted.ID.IsZero() && v.ID != wanted.ID || v.Namespace != wanted.Namespace || v.Name != wanted.Name || !wanted.NodeID.IsZero() && v.NodeID != wanted.NodeID {
+		if !want.ID.IsZero() && v.ID != want.ID || v.Namespace != want.Namespace || v.Name != want.Name || !want.NodeID.IsZero() && v.NodeID != want.NodeID {
 			continue
 		}
 		if same == nil || same.State != cluster.VolumeReady && v.State == cluster.VolumeReady {
@@ -272,38 +272,38 @@ func sameVolume(wanted *cluster.Volume, all []*cluster.Volume) (same *cluster.Vo
 	return same
 }
 
-// suits refuses to give out a volume that is there for one that is to be otherwise.
-func suits(v, wanted *cluster.Volume) error {
+// checkReusable refuses to give out a volume that is there for one that is to be otherwise.
+func checkReusable(v, want *cluster.Volume) error {
 	switch {
 	case v.State == cluster.VolumeUnavailable:
 		return cluster.Errorf(cluster.CodeRejected, "create volume %q: volume %s has that name and is pending deletion: delete it again first", v.Name, v.ID.Short())
-	case wanted.HostPath != "" && v.HostPath != wanted.HostPath:
+	case want.HostPath != "" && v.HostPath != want.HostPath:
 		return cluster.Errorf(cluster.CodeRejected, "register volume %q: its node already has a volume with that name at %s", v.Name, cmp.Or(v.HostPath, "a path that the node manages"))
 	}
 	return nil
 }
 
-func (h *apiHandler) deleteVolume(r *request) (written, error) {
-	if result, before := h.answered(r); before {
-		return written{value: struct{}{}, index: result.Index}, nil
+func (h *apiHandler) deleteVolume(r *request) (writeResult, error) {
+	if result, before := h.cachedResult(r); before {
+		return writeResult{value: struct{}{}, index: result.Index}, nil
 	}
-	force, err := r.flag("force")
+	force, err := r.boolParam("force")
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
-	id, err := r.id("volume")
+	id, err := r.pathID("volume")
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	sn := h.Core.Snapshot()
 	v := sn.Volume(id)
 	if v == nil {
-		return written{}, cluster.Errorf(cluster.CodeNotFound, "volume not found")
+		return writeResult{}, cluster.Errorf(cluster.CodeNotFound, "volume not found")
 	}
-	r.about(v.Namespace, v.Name)
+	r.auditObject(v.Namespace, v.Name)
 	if force {
-		if err := h.letGo(r.Context(), sn, v); err != nil {
-			return written{}, err
+		if err := h.releaseWaitingAllocs(r.Context(), sn, v); err != nil {
+			return writeResult{}, err
 		}
 		sn = h.Core.Snapshot()
 	}
@@ -312,22 +312,22 @@ func (h *apiHandler) deleteVolume(r *request) (written, error) {
 		if v.Lost(sn.Node(v.Holder())) {
 			advice += "; its node is down, and `cluster volume status " + v.ID.Short() + "` shows how to restore it on another"
 		}
-		return written{}, cluster.Errorf(cluster.CodeRejected, "delete volume %q: allocation %s of job %q uses it: %s", v.Name, a.ID.Short(), a.JobID(), advice)
+		return writeResult{}, cluster.Errorf(cluster.CodeRejected, "delete volume %q: allocation %s of job %q uses it: %s", v.Name, a.ID.Short(), a.JobID(), advice)
 	}
 	if v.Move != nil && !force {
-		return written{}, cluster.Errorf(cluster.CodeRejected, "delete volume %q: it is being moved to node %s: wait until the move is done", v.Name, h.nodeName(v.Move.To))
+		return writeResult{}, cluster.Errorf(cluster.CodeRejected, "delete volume %q: it is being moved to node %s: wait until the move is done", v.Name, h.nodeName(v.Move.To))
 	}
 	if !force {
-		if err := h.emptyVolume(r.Context(), v); err != nil {
-			return written{}, err
+		if err := h.removeVolumeData(r.Context(), v); err != nil {
+			return writeResult{}, err
 		}
 	}
 	result, err := h.Core.Apply(r.Context(), &state.DeleteVolume{At: time.Now().UnixNano(), RequestID: r.requestID(), ID: id})
-	return written{value: struct{}{}, index: result.Index}, err
+	return writeResult{value: struct{}{}, index: result.Index}, err
 }
 
-// letGo gives up the instances that wait for the volume alone, on a node that does not answer: they may begin on other data.
-func (h *apiHandler) letGo(ctx context.Context, sn *state.Snapshot, v *cluster.Volume) error {
+// releaseWaitingAllocs gives up the instances that wait for the volume alone, on a node that does not answer: they may begin on other data.
+func (h *apiHandler) releaseWaitingAllocs(ctx context.Context, sn *state.Snapshot, v *cluster.Volume) error {
 	if n := sn.Node(v.NodeID); n != nil && n.Alive() {
 		return nil
 	}
@@ -336,16 +336,16 @@ func (h *apiHandler) letGo(ctx context.Context, sn *state.Snapshot, v *cluster.V
 			return nil
 		}
 	}
-	return h.loseUsers(ctx, sn, v)
+	return h.markUsersLost(ctx, sn, v)
 }
 
-// loseUsers marks the volume's allocations as lost. Their node stops them when it hears of that.
-func (h *apiHandler) loseUsers(ctx context.Context, sn *state.Snapshot, v *cluster.Volume) error {
+// markUsersLost marks the volume's allocations as lost. Their node stops them when it hears of that.
+func (h *apiHandler) markUsersLost(ctx context.Context, sn *state.Snapshot, v *cluster.Volume) error {
 	now := time.Now()
 	command := &state.StopAllocs{At: now.UnixNano()}
 	for a := range sn.VolumeUsers(v) {
 		command.Stops = append(command.Stops, cluster.Stop{ID: a.ID, Description: "its volume " + v.Name + " was abandoned", Lost: true})
-		command.Evals = append(command.Evals, a.Job.NewEval(cluster.IDFrom(dice(), 0), cluster.TriggerAllocStop, now))
+		command.Evals = append(command.Evals, a.Job.NewEval(cluster.IDFrom(randomSeed(), 0), cluster.TriggerAllocStop, now))
 	}
 	if len(command.Stops) == 0 {
 		return nil
@@ -354,30 +354,30 @@ func (h *apiHandler) loseUsers(ctx context.Context, sn *state.Snapshot, v *clust
 	return err
 }
 
-// emptyVolume has the node remove the volume's data, once nothing new may begin on it.
-func (h *apiHandler) emptyVolume(ctx context.Context, v *cluster.Volume) error {
+// removeVolumeData has the node remove the volume's data, once nothing new may begin on it.
+func (h *apiHandler) removeVolumeData(ctx context.Context, v *cluster.Volume) error {
 	before := v.State
 	if before != cluster.VolumeUnavailable {
 		var err error
-		if v, err = h.markVolume(ctx, v, cluster.VolumeUnavailable); err != nil {
+		if v, err = h.setVolumeState(ctx, v, cluster.VolumeUnavailable); err != nil {
 			return err
 		}
 	}
-	err := h.tellNode(ctx, v.NodeID, http.MethodDelete, v, nil)
+	err := h.sendVolumeRequest(ctx, v.NodeID, http.MethodDelete, v, nil)
 	if err == nil {
 		h.awaitRemoval(ctx, v)
 		return nil
 	}
 	if code := cluster.CodeOf(err); code != cluster.CodeUnavailable && before == cluster.VolumeReady { // it is as it was
-		if _, fault := h.markVolume(ctx, v, before); fault != nil {
-			h.Logger.Warn("volume "+v.Name+" is marked for deletion but was not deleted; delete it again", "err", fault)
+		if _, revertErr := h.setVolumeState(ctx, v, before); revertErr != nil {
+			h.Logger.Warn("volume "+v.Name+" is marked for deletion but was not deleted; delete it again", "err", revertErr)
 		}
 		return err
 	}
 	return cluster.Errorf(cluster.CodeOf(err), "delete volume %q: its node %s must remove the data: retry when the node is reachable, or force the deletion, which leaves the data in place: %w", v.Name, h.nodeName(v.NodeID), err)
 }
 
-func (h *apiHandler) markVolume(ctx context.Context, v *cluster.Volume, as cluster.VolumeState) (*cluster.Volume, error) {
+func (h *apiHandler) setVolumeState(ctx context.Context, v *cluster.Volume, as cluster.VolumeState) (*cluster.Volume, error) {
 	next := *v
 	next.State = as
 	_, err := h.Core.Apply(ctx, &state.UpsertVolume{At: time.Now().UnixNano(), Volume: &next, Seen: v.ModifyIndex})
@@ -398,12 +398,12 @@ func (h *apiHandler) nodeName(id cluster.ID) string {
 	return id.Short()
 }
 
-// tellPatience is how long a node may take to make a folder or to remove one.
-const tellPatience = 2 * time.Minute
+// volumeRequestTimeout is how long a node may take to make a folder or to remove one.
+const volumeRequestTimeout = 2 * time.Minute
 
-// tellNode has a node make or remove a volume, and reads what it answers into out, unless that is nil.
-func (h *apiHandler) tellNode(ctx context.Context, node cluster.ID, method string, v *cluster.Volume, out any) error {
-	ctx, cancel := context.WithTimeout(ctx, tellPatience)
+// sendVolumeRequest has a node make or remove a volume, and reads what it answers into out, unless that is nil.
+func (h *apiHandler) sendVolumeRequest(ctx context.Context, node cluster.ID, method string, v *cluster.Volume, out any) error {
+	ctx, cancel := context.WithTimeout(ctx, volumeRequestTimeout)
 	defer cancel()
 	text, err := json.Marshal(v)
 	if err != nil {
@@ -421,18 +421,18 @@ func volumeClaim(sn *state.Snapshot, id cluster.ID) *cluster.VolumeClaim {
 	return nil
 }
 
-func listVolumeClaims(r *request, sn *state.Snapshot) (reading, error) {
+func listVolumeClaims(r *request, sn *state.Snapshot) (readResult, error) {
 	views := lister[cluster.VolumeClaim, *cluster.VolumeClaim]{
-		at:   func(c *cluster.VolumeClaim) cursor { return cursor{namespace: c.Namespace, id: c.ID.String()} },
-		view: func(c *cluster.VolumeClaim) *cluster.VolumeClaim { return withHolder(sn, c) },
+		cursor: func(c *cluster.VolumeClaim) cursor { return cursor{namespace: c.Namespace, id: c.ID.String()} },
+		view:   func(c *cluster.VolumeClaim) *cluster.VolumeClaim { return withHolder(sn, c) },
 	}
 	is := func(parameter, value string) bool {
 		return r.query.Get(parameter) == "" || r.query.Get(parameter) == value
 	}
-	asked := where(sn.VolumeClaims(), func(c *cluster.VolumeClaim) bool {
-		return r.withPrefix(c.ID.String()) && is("job_id", c.JobID) && is("task_group", c.TaskGroupName) && is("volume_name", c.VolumeName) && r.shows(acl.Subject{Namespace: c.Namespace})
+	requested := filterSeq(sn.VolumeClaims(), func(c *cluster.VolumeClaim) bool {
+		return r.matchesPrefix(c.ID.String()) && is("job_id", c.JobID) && is("task_group", c.TaskGroupName) && is("volume_name", c.VolumeName) && r.canList(acl.Subject{Namespace: c.Namespace})
 	})
-	return reading{[]state.Key{state.TableKey(state.Volumes), state.TableKey(state.Allocs)}, func(api.Meta) (any, error) { return views.list(r, asked) }}, nil
+	return readResult{[]state.Key{state.TableKey(state.Volumes), state.TableKey(state.Allocs)}, func(api.Meta) (any, error) { return views.list(r, requested) }}, nil
 }
 
 // withHolder is the claim with the newest instance that has it.
@@ -446,11 +446,11 @@ func withHolder(sn *state.Snapshot, c *cluster.VolumeClaim) *cluster.VolumeClaim
 	return &next
 }
 
-func (h *apiHandler) deleteVolumeClaim(r *request) (written, error) {
-	id, err := r.id("claim")
+func (h *apiHandler) deleteVolumeClaim(r *request) (writeResult, error) {
+	id, err := r.pathID("claim")
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	result, err := h.Core.Apply(r.Context(), &state.DeleteVolumeClaim{At: time.Now().UnixNano(), RequestID: r.requestID(), ID: id})
-	return written{value: struct{}{}, index: result.Index}, err
+	return writeResult{value: struct{}{}, index: result.Index}, err
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// metaBackupHosts prefixes the keys that record which machine holds a volume's newest backup. They
+// backupHostKeyPrefix prefixes the keys that record which machine holds a volume's newest backup. They
 // are metadata, and not a field of the volume, so that servers of every release can store them.
-const metaBackupHosts = "volume-backup-hosts/"
+const backupHostKeyPrefix = "volume-backup-hosts/"
 
 // maxHostname is the length limit of a DNS name.
 const maxHostname = 253
@@ -24,7 +24,7 @@ func backupHostKey(v *cluster.Volume) string {
 	if v.Backup == nil || v.Backup.At == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%s%s/%s/%d", metaBackupHosts, v.Namespace, v.Name, v.Backup.At)
+	return fmt.Sprintf("%s%s/%s/%d", backupHostKeyPrefix, v.Namespace, v.Name, v.Backup.At)
 }
 
 // backupHosts are the known hosts of the volumes' newest backups, by volume ID.
@@ -40,11 +40,11 @@ func backupHosts(sn *state.Snapshot, volumes []*cluster.Volume) map[cluster.ID]c
 }
 
 // recordBackup stores the result of a backup and, for a new backup file, the machine that holds it.
-func (h *apiHandler) recordBackup(ctx context.Context, v *cluster.Volume, told *cluster.VolumeBackup, host cluster.BackupHost) (written, error) {
+func (h *apiHandler) recordBackup(ctx context.Context, v *cluster.Volume, reported *cluster.VolumeBackup, host cluster.BackupHost) (writeResult, error) {
 	next := *v
-	next.Backup = afterBackup(v.Backup, told)
-	done, err := h.changeVolume(ctx, v, &next)
-	if err != nil || told.At == 0 || host == (cluster.BackupHost{}) || strings.HasPrefix(told.Place, "s3://") {
+	next.Backup = mergeBackupStatus(v.Backup, reported)
+	done, err := h.storeVolume(ctx, v, &next)
+	if err != nil || reported.At == 0 || host == (cluster.BackupHost{}) || strings.HasPrefix(reported.Place, "s3://") {
 		return done, err
 	}
 	if err := h.storeBackupHost(ctx, &next, host); err != nil {
@@ -66,7 +66,7 @@ func (h *apiHandler) storeBackupHost(ctx context.Context, v *cluster.Volume, hos
 	for other := range sn.Volumes(cluster.AllNamespaces) {
 		current[backupHostKey(other)] = true
 	}
-	for key := range sn.Metas(metaBackupHosts) {
+	for key := range sn.Metas(backupHostKeyPrefix) {
 		if current[key] {
 			continue
 		}

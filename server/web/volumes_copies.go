@@ -42,23 +42,23 @@ func nodesWithoutCopy(sn *state.Snapshot, v *cluster.Volume) []*cluster.Node {
 
 // oldCopyConflict explains a node's refusal of v if an old copy is the reason, and is nil otherwise.
 // Only the node can refuse: it accepts v beside the leftover of a finished move.
-func (h *apiHandler) oldCopyConflict(refusal error, node cluster.ID, v *cluster.Volume) error {
+func (h *apiHandler) oldCopyConflict(denial error, node cluster.ID, v *cluster.Volume) error {
 	sn := h.Core.Snapshot()
 	n := sn.Node(node)
 	c, blocked := blockingCopy(sn, n, v)
-	if !blocked || cluster.CodeOf(refusal) != cluster.CodeConflict {
+	if !blocked || cluster.CodeOf(denial) != cluster.CodeConflict {
 		return nil
 	}
 	return cluster.Errorf(cluster.CodeRejected, "node %s has an old copy of volume %q, %s: delete it with `cluster volume delete %[4]s`, or keep it with `cluster volume adopt %[4]s`",
 		n.Name, c.Name, c.ID, c.ID.Short())
 }
 
-func listOldCopies(r *request, sn *state.Snapshot) (reading, error) {
-	return reading{[]state.Key{state.TableKey(state.Volumes), state.TableKey(state.Nodes)}, func(api.Meta) (any, error) {
+func listOldCopies(r *request, sn *state.Snapshot) (readResult, error) {
+	return readResult{[]state.Key{state.TableKey(state.Volumes), state.TableKey(state.Nodes)}, func(api.Meta) (any, error) {
 		list := []cluster.VolumeCopy{}
 		for n := range sn.Nodes() {
 			for _, c := range oldCopies(sn, n) {
-				if n.Alive() && r.shows(acl.Subject{Namespace: c.Namespace}) {
+				if n.Alive() && r.canList(acl.Subject{Namespace: c.Namespace}) {
 					list = append(list, c)
 				}
 			}
@@ -67,10 +67,10 @@ func listOldCopies(r *request, sn *state.Snapshot) (reading, error) {
 	}}, nil
 }
 
-// oldCopyOf is the old copy that the route names, as the volume that its node knows. It must be in
+// requestedOldCopy is the old copy that the route names, as the volume that its node knows. It must be in
 // the request's namespace, for which the caller's rights were checked.
-func (h *apiHandler) oldCopyOf(r *request) (*cluster.Volume, error) {
-	id, err := r.id("old copy")
+func (h *apiHandler) requestedOldCopy(r *request) (*cluster.Volume, error) {
+	id, err := r.pathID("old copy")
 	if err != nil {
 		return nil, err
 	}
@@ -78,7 +78,7 @@ func (h *apiHandler) oldCopyOf(r *request) (*cluster.Volume, error) {
 	for n := range sn.Nodes() {
 		for _, c := range oldCopies(sn, n) {
 			if c.ID == id && c.Namespace == r.namespace && n.Alive() && (node == "" || node == n.ID.String()) {
-				r.about(c.Namespace, fmt.Sprintf("%s (%s)", c.Name, c.ID))
+				r.auditObject(c.Namespace, fmt.Sprintf("%s (%s)", c.Name, c.ID))
 				return &cluster.Volume{ID: c.ID, Namespace: c.Namespace, Name: c.Name, NodeID: n.ID, NodePool: n.NodePool, State: cluster.VolumeReady}, nil
 			}
 		}
@@ -86,21 +86,21 @@ func (h *apiHandler) oldCopyOf(r *request) (*cluster.Volume, error) {
 	return nil, cluster.Errorf(cluster.CodeNotFound, "old copy not found: no live node has one with that ID in namespace %q", r.namespace)
 }
 
-func (h *apiHandler) deleteOldCopy(r *request) (written, error) {
-	if result, before := h.answered(r); before {
-		return written{value: struct{}{}, index: result.Index}, nil
+func (h *apiHandler) deleteOldCopy(r *request) (writeResult, error) {
+	if result, before := h.cachedResult(r); before {
+		return writeResult{value: struct{}{}, index: result.Index}, nil
 	}
-	v, err := h.oldCopyOf(r)
+	v, err := h.requestedOldCopy(r)
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
-	if err := h.tellNode(r.Context(), v.NodeID, http.MethodDelete, v, nil); err != nil {
-		return written{}, cluster.Errorf(cluster.CodeOf(err), "delete the old copy of volume %q on node %s: %w", v.Name, h.nodeName(v.NodeID), err)
+	if err := h.sendVolumeRequest(r.Context(), v.NodeID, http.MethodDelete, v, nil); err != nil {
+		return writeResult{}, cluster.Errorf(cluster.CodeOf(err), "delete the old copy of volume %q on node %s: %w", v.Name, h.nodeName(v.NodeID), err)
 	}
 	h.awaitRemoval(r.Context(), v)
 	// The state has nothing to change. The empty entry records the request ID and the audit note.
 	result, err := h.Core.Apply(r.Context(), &state.SwapMeta{At: time.Now().UnixNano(), RequestID: r.requestID()})
-	return written{value: struct{}{}, index: result.Index}, err
+	return writeResult{value: struct{}{}, index: result.Index}, err
 }
 
 // removalTimeout is how long a deletion waits for the node to report that the data is gone.
@@ -121,37 +121,37 @@ func (h *apiHandler) awaitRemoval(ctx context.Context, v *cluster.Volume) {
 }
 
 // adoptOldCopy makes an old copy a volume again, with the settings that its node has recorded.
-func (h *apiHandler) adoptOldCopy(r *request) (written, error) {
-	if result, before := h.answered(r); before {
-		v, err := h.volumeOf(r)
-		return written{value: api.VolumeResponse{Volume: v}, index: result.Index}, err
+func (h *apiHandler) adoptOldCopy(r *request) (writeResult, error) {
+	if result, before := h.cachedResult(r); before {
+		v, err := h.requestedVolume(r)
+		return writeResult{value: api.VolumeResponse{Volume: v}, index: result.Index}, err
 	}
-	old, err := h.oldCopyOf(r)
+	old, err := h.requestedOldCopy(r)
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	name := cmp.Or(r.query.Get("name"), old.Name)
 	if err := (&cluster.Volume{Name: name}).Validate(); err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	for other := range h.Core.Snapshot().Volumes(old.Namespace) {
 		if other.Name == name {
-			return written{}, cluster.Errorf(cluster.CodeRejected, "adopt old copy %s: volume %q exists on node %s, and jobs could start on either: "+
+			return writeResult{}, cluster.Errorf(cluster.CodeRejected, "adopt old copy %s: volume %q exists on node %s, and jobs could start on either: "+
 				"choose another name with -name, or delete that volume first", old.ID.Short(), name, h.nodeName(other.NodeID))
 		}
 	}
 	v := new(cluster.Volume)
-	err = h.tellNode(r.Context(), old.NodeID, http.MethodPut, old, v) // a ready volume is looked up, never created
+	err = h.sendVolumeRequest(r.Context(), old.NodeID, http.MethodPut, old, v) // a ready volume is looked up, never created
 	v.ID, v.Namespace, v.Name, v.NodeID, v.NodePool, v.State = old.ID, old.Namespace, name, old.NodeID, old.NodePool, cluster.VolumeReady
 	v.Move, v.Backup = nil, nil
 	if err == nil && name != old.Name {
 		err = h.updateOnNode(r.Context(), v)
 	}
 	if err != nil {
-		return written{}, cluster.Errorf(cluster.CodeOf(err), "adopt old copy %s on node %s: %w", old.ID.Short(), h.nodeName(old.NodeID), err)
+		return writeResult{}, cluster.Errorf(cluster.CodeOf(err), "adopt old copy %s on node %s: %w", old.ID.Short(), h.nodeName(old.NodeID), err)
 	}
 	result, err := h.Core.Apply(r.Context(), &state.UpsertVolume{At: time.Now().UnixNano(), RequestID: r.requestID(), Volume: v})
-	return written{value: api.VolumeResponse{Volume: h.Core.Snapshot().Volume(v.ID)}, index: result.Index}, err
+	return writeResult{value: api.VolumeResponse{Volume: h.Core.Snapshot().Volume(v.ID)}, index: result.Index}, err
 }
 
 // dropSuperseded runs after a snapshot restore. The snapshot may bring back a volume that has since
@@ -163,7 +163,7 @@ func (h *apiHandler) dropSuperseded(ctx context.Context, before *state.Snapshot)
 		}) {
 			continue
 		}
-		if err := h.giveUpVolume(acl.WithNote(ctx, nil), v); err != nil {
+		if err := h.abandonVolume(acl.WithNote(ctx, nil), v); err != nil {
 			h.Logger.Warn("the snapshot brought back a replaced volume, and jobs may start on its old data; delete it with `cluster volume delete -force`",
 				"volume", v.Name, "node", v.NodeID.String(), "err", err)
 		}

@@ -15,16 +15,16 @@ import (
 func (h *apiHandler) volumeMoveEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
 		api.VolumeMove:     {write: h.moveVolume},
-		api.VolumeNote:     {write: h.noteBackup},
-		api.VolumeProgress: {node: h.nodeOfProgress},
-		api.VolumeFollow:   {node: h.nodeOfFollowed},
-		api.SelfVolume:     {write: h.selfVolume},
+		api.VolumeNote:     {write: h.reportBackup},
+		api.VolumeProgress: {node: h.nodeOfMoveTarget},
+		api.VolumeFollow:   {node: h.nodeOfMoveSource},
+		api.SelfVolume:     {write: h.handleVolumeReport},
 	}
 }
 
-// volumeOf is the volume that the route names.
-func (h *apiHandler) volumeOf(r *request) (*cluster.Volume, error) {
-	id, err := r.id("volume")
+// requestedVolume is the volume that the route names.
+func (h *apiHandler) requestedVolume(r *request) (*cluster.Volume, error) {
+	id, err := r.pathID("volume")
 	if err != nil {
 		return nil, err
 	}
@@ -36,73 +36,73 @@ func (h *apiHandler) volumeOf(r *request) (*cluster.Volume, error) {
 }
 
 // moveVolume has a volume go to another node, or stay where it is while it is not there.
-func (h *apiHandler) moveVolume(r *request) (written, error) {
-	v, err := h.volumeOf(r)
+func (h *apiHandler) moveVolume(r *request) (writeResult, error) {
+	v, err := h.requestedVolume(r)
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	to, err := cluster.ParseID(r.query.Get("node_id"))
 	if err != nil || to.IsZero() {
-		return written{}, cluster.Errorf(cluster.CodeInvalid, "move volume %q: specify the destination with ?node_id=", v.Name)
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "move volume %q: specify the destination with ?node_id=", v.Name)
 	}
-	r.about(v.Namespace, v.Name)
+	r.auditObject(v.Namespace, v.Name)
 	if v.Move == nil && v.NodeID == to {
-		return written{value: api.VolumeResponse{Volume: v}, index: v.ModifyIndex}, nil
+		return writeResult{value: api.VolumeResponse{Volume: v}, index: v.ModifyIndex}, nil
 	}
 	next, begins := *v, v.Move == nil
 	switch {
 	case v.Move != nil && v.Move.From == to:
 		next.NodeID, next.Move = to, nil
-		done, err := h.changeVolume(r.Context(), v, &next)
+		done, err := h.storeVolume(r.Context(), v, &next)
 		if err == nil && v.NodeID != to {
-			err = h.vacate(r.Context(), v, v.Move.To, to)
+			err = h.stopVolumeUsers(r.Context(), v, v.Move.To, to)
 		}
 		return done, err
 	case v.Move != nil && v.Move.To != to:
-		return written{}, cluster.Errorf(cluster.CodeRejected, "move volume %q: it is already being moved to node %s: wait until the move is done, or cancel it by moving the volume to node %s", v.Name, h.nodeName(v.Move.To), h.nodeName(v.Move.From))
+		return writeResult{}, cluster.Errorf(cluster.CodeRejected, "move volume %q: it is already being moved to node %s: wait until the move is done, or cancel it by moving the volume to node %s", v.Name, h.nodeName(v.Move.To), h.nodeName(v.Move.From))
 	case begins:
-		if err := h.mayMove(v, to); err != nil {
-			return written{}, err
+		if err := h.checkMove(v, to); err != nil {
+			return writeResult{}, err
 		}
 		next.Move = &cluster.VolumeMove{From: v.NodeID, To: to, Since: time.Now().UnixNano()}
-		if _, err := h.changeVolume(r.Context(), v, &next); err != nil {
-			return written{}, err
+		if _, err := h.storeVolume(r.Context(), v, &next); err != nil {
+			return writeResult{}, err
 		}
 		if v = h.Core.Snapshot().Volume(v.ID); v == nil || v.Move == nil {
-			return written{}, cluster.Errorf(cluster.CodeConflict, "move volume: it was modified concurrently")
+			return writeResult{}, cluster.Errorf(cluster.CodeConflict, "move volume: it was modified concurrently")
 		}
 	}
-	order := *v
-	order.HostPath, order.State, order.RequestedCapacityMaxBytes = "", cluster.VolumePending, 0 // see boundless
-	if err := h.tellNode(r.Context(), to, http.MethodPut, &order, nil); err != nil {
+	nodeRequest := *v
+	nodeRequest.HostPath, nodeRequest.State, nodeRequest.RequestedCapacityMaxBytes = "", cluster.VolumePending, 0 // see boundless
+	if err := h.sendVolumeRequest(r.Context(), to, http.MethodPut, &nodeRequest, nil); err != nil {
 		if !begins && cluster.CodeOf(err) == cluster.CodeUnavailable { // it was told before, and goes on when it is back
-			return written{value: api.VolumeResponse{Volume: v}, index: v.ModifyIndex}, nil
+			return writeResult{value: api.VolumeResponse{Volume: v}, index: v.ModifyIndex}, nil
 		}
 		if begins { // it stays
 			back := *v
 			back.Move = nil
-			if _, fault := h.changeVolume(r.Context(), v, &back); fault != nil {
-				h.Logger.Warn("volume "+v.Name+" is marked as moving but is not being moved; move it to its current node to clear this", "err", fault)
+			if _, revertErr := h.storeVolume(r.Context(), v, &back); revertErr != nil {
+				h.Logger.Warn("volume "+v.Name+" is marked as moving but is not being moved; move it to its current node to clear this", "err", revertErr)
 			}
 		}
 		if conflict := h.oldCopyConflict(err, to, v); conflict != nil {
-			return written{}, cluster.Errorf(cluster.CodeRejected, "move volume %q: %w", v.Name, conflict)
+			return writeResult{}, cluster.Errorf(cluster.CodeRejected, "move volume %q: %w", v.Name, conflict)
 		}
-		return written{}, cluster.Errorf(cluster.CodeOf(err), "move volume %q: node %s did not accept it: %w", v.Name, h.nodeName(to), err)
+		return writeResult{}, cluster.Errorf(cluster.CodeOf(err), "move volume %q: node %s did not accept it: %w", v.Name, h.nodeName(to), err)
 	}
-	return written{value: api.VolumeResponse{Volume: v}, index: v.ModifyIndex}, nil
+	return writeResult{value: api.VolumeResponse{Volume: v}, index: v.ModifyIndex}, nil
 }
 
-// mayMove says why the node cannot have the volume, before anything is touched.
-func (h *apiHandler) mayMove(v *cluster.Volume, to cluster.ID) error {
+// checkMove says why the node cannot have the volume, before anything is touched.
+func (h *apiHandler) checkMove(v *cluster.Volume, to cluster.ID) error {
 	sn := h.Core.Snapshot()
 	if v.State != cluster.VolumeReady {
 		return cluster.Errorf(cluster.CodeRejected, "move volume %q: it is %s: `cluster volume status %s` shows details", v.Name, v.State, v.Name)
 	}
-	wanted := *v
-	wanted.NodeID = to
+	want := *v
+	want.NodeID = to
 	others := slices.DeleteFunc(slices.Collect(sn.Volumes(cluster.AllNamespaces)), func(other *cluster.Volume) bool { return other.ID == v.ID })
-	if _, err := scheduler.Home(&wanted, slices.Collect(sn.Nodes()), others); err != nil {
+	if _, err := scheduler.Home(&want, slices.Collect(sn.Nodes()), others); err != nil {
 		return cluster.Errorf(cluster.CodeRejected, "move volume: %w", err)
 	}
 	for _, id := range []cluster.ID{v.NodeID, to} {
@@ -122,47 +122,47 @@ func (h *apiHandler) mayMove(v *cluster.Volume, to cluster.ID) error {
 	return nil
 }
 
-// changeVolume writes down the volume as it is next, unless it has changed meanwhile.
-func (h *apiHandler) changeVolume(ctx context.Context, v, next *cluster.Volume) (written, error) {
+// storeVolume writes down the volume as it is next, unless it has changed meanwhile.
+func (h *apiHandler) storeVolume(ctx context.Context, v, next *cluster.Volume) (writeResult, error) {
 	result, err := h.Core.Apply(ctx, &state.UpsertVolume{At: time.Now().UnixNano(), Volume: next, Seen: v.ModifyIndex})
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
-	return written{value: api.VolumeResponse{Volume: h.Core.Snapshot().Volume(v.ID)}, index: result.Index}, nil
+	return writeResult{value: api.VolumeResponse{Volume: h.Core.Snapshot().Volume(v.ID)}, index: result.Index}, nil
 }
 
-// selfVolume hears from a node how far it is with a volume that goes to it, or what became of a backup.
-func (h *apiHandler) selfVolume(r *request) (written, error) {
-	var say api.SelfVolumeRequest
-	if err := r.decode("volume", &say); err != nil {
-		return written{}, err
+// handleVolumeReport hears from a node how far it is with a volume that goes to it, or what became of a backup.
+func (h *apiHandler) handleVolumeReport(r *request) (writeResult, error) {
+	var req api.SelfVolumeRequest
+	if err := r.decode("volume", &req); err != nil {
+		return writeResult{}, err
 	}
-	v := h.Core.Snapshot().Volume(say.ID)
+	v := h.Core.Snapshot().Volume(req.ID)
 	if v == nil {
-		return written{value: api.VolumeResponse{}}, nil
+		return writeResult{value: api.VolumeResponse{}}, nil
 	}
 	next := *v
 	mine := v.Move != nil && v.Move.To == r.caller.Node
 	switch {
-	case say.Backup != nil && v.NodeID == r.caller.Node:
-		return h.recordBackup(r.Context(), v, say.Backup, cluster.BackupHost{NodeID: v.NodeID})
-	case say.Step == cluster.VolumeTake && mine:
+	case req.Backup != nil && v.NodeID == r.caller.Node:
+		return h.recordBackup(r.Context(), v, req.Backup, cluster.BackupHost{NodeID: v.NodeID})
+	case req.Step == cluster.VolumeTake && mine:
 		if next.NodeID = v.Move.To; v.NodeID != v.Move.To {
-			if _, err := h.changeVolume(r.Context(), v, &next); err != nil {
-				return written{}, err
+			if _, err := h.storeVolume(r.Context(), v, &next); err != nil {
+				return writeResult{}, err
 			}
 		}
-		return written{value: api.VolumeResponse{Volume: h.Core.Snapshot().Volume(v.ID)}}, h.vacate(r.Context(), v, v.Move.From, v.Move.To)
-	case say.Step == cluster.VolumeHave && mine && v.NodeID == v.Move.To:
-		next.Move, next.HostPath = nil, say.HostPath
+		return writeResult{value: api.VolumeResponse{Volume: h.Core.Snapshot().Volume(v.ID)}}, h.stopVolumeUsers(r.Context(), v, v.Move.From, v.Move.To)
+	case req.Step == cluster.VolumeHave && mine && v.NodeID == v.Move.To:
+		next.Move, next.HostPath = nil, req.HostPath
 	default:
-		return written{value: api.VolumeResponse{Volume: v}}, nil
+		return writeResult{value: api.VolumeResponse{Volume: v}}, nil
 	}
-	return h.changeVolume(r.Context(), v, &next)
+	return h.storeVolume(r.Context(), v, &next)
 }
 
-// vacate ends the allocations that have the volume on a node, and has their jobs planned: they begin where it goes.
-func (h *apiHandler) vacate(ctx context.Context, v *cluster.Volume, from, to cluster.ID) error {
+// stopVolumeUsers ends the allocations that have the volume on a node, and has their jobs planned: they begin where it goes.
+func (h *apiHandler) stopVolumeUsers(ctx context.Context, v *cluster.Volume, from, to cluster.ID) error {
 	before := *v
 	before.NodeID = from
 	command, planned, now := &state.StopAllocs{}, map[cluster.JobKey]bool{}, time.Now()
@@ -173,7 +173,7 @@ func (h *apiHandler) vacate(ctx context.Context, v *cluster.Volume, from, to clu
 		command.Stops = append(command.Stops, cluster.Stop{ID: a.ID, Description: "its volume " + v.Name + " is moving to node " + h.nodeName(to)})
 		if key := (cluster.JobKey{Namespace: a.Namespace(), ID: a.JobID()}); !planned[key] {
 			planned[key] = true
-			command.Evals = append(command.Evals, a.Job.NewEval(cluster.IDFrom(dice(), 0), cluster.TriggerAllocStop, now))
+			command.Evals = append(command.Evals, a.Job.NewEval(cluster.IDFrom(randomSeed(), 0), cluster.TriggerAllocStop, now))
 		}
 	}
 	if len(command.Stops) == 0 {
@@ -184,9 +184,9 @@ func (h *apiHandler) vacate(ctx context.Context, v *cluster.Volume, from, to clu
 	return err
 }
 
-// nodeOfProgress is the node that a volume goes to.
-func (h *apiHandler) nodeOfProgress(r *request) (cluster.ID, error) {
-	v, err := h.volumeOf(r)
+// nodeOfMoveTarget is the node that a volume goes to.
+func (h *apiHandler) nodeOfMoveTarget(r *request) (cluster.ID, error) {
+	v, err := h.requestedVolume(r)
 	if err == nil && v.Move == nil {
 		err = cluster.Errorf(cluster.CodeNotFound, "volume %q is not being moved", v.Name)
 	}
@@ -196,8 +196,8 @@ func (h *apiHandler) nodeOfProgress(r *request) (cluster.ID, error) {
 	return v.Move.To, nil
 }
 
-// nodeOfFollowed is the node that a volume comes from, for the one that it goes to. Before tasks are to have ended nobody may read the last.
-func (h *apiHandler) nodeOfFollowed(r *request) (cluster.ID, error) {
+// nodeOfMoveSource is the node that a volume comes from, for the one that it goes to. Before tasks are to have ended nobody may read the last.
+func (h *apiHandler) nodeOfMoveSource(r *request) (cluster.ID, error) {
 	id, err := cluster.ParseID(r.query.Get("volume"))
 	if err != nil {
 		return cluster.ID{}, err
@@ -212,27 +212,27 @@ func (h *apiHandler) nodeOfFollowed(r *request) (cluster.ID, error) {
 	return v.Move.From, nil
 }
 
-// noteBackup hears from a person what became of a backup.
-func (h *apiHandler) noteBackup(r *request) (written, error) {
-	var told cluster.VolumeBackup
-	if err := r.decode("backup", &told); err != nil {
-		return written{}, err
+// reportBackup hears from a person what became of a backup.
+func (h *apiHandler) reportBackup(r *request) (writeResult, error) {
+	var reported cluster.VolumeBackup
+	if err := r.decode("backup", &reported); err != nil {
+		return writeResult{}, err
 	}
-	v, err := h.volumeOf(r)
+	v, err := h.requestedVolume(r)
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
-	r.about(v.Namespace, v.Name)
+	r.auditObject(v.Namespace, v.Name)
 	host := r.query.Get("hostname")
 	if len(host) > maxHostname {
-		return written{}, cluster.Errorf(cluster.CodeInvalid, "record backup of volume %q: hostname is longer than %d bytes: shorten or omit it", v.Name, maxHostname)
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "record backup of volume %q: hostname is longer than %d bytes: shorten or omit it", v.Name, maxHostname)
 	}
-	return h.recordBackup(r.Context(), v, &told, cluster.BackupHost{Hostname: host})
+	return h.recordBackup(r.Context(), v, &reported, cluster.BackupHost{Hostname: host})
 }
 
-// afterBackup is what is known of backups after another attempt: one that failed leaves the last good one.
-func afterBackup(before, told *cluster.VolumeBackup) *cluster.VolumeBackup {
-	next := *told
+// mergeBackupStatus is what is known of backups after another attempt: one that failed leaves the last good one.
+func mergeBackupStatus(before, reported *cluster.VolumeBackup) *cluster.VolumeBackup {
+	next := *reported
 	if next.At == 0 && before != nil {
 		next.At, next.Place, next.Bytes = before.At, before.Place, before.Bytes
 	}

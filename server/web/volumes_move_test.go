@@ -10,16 +10,16 @@ import (
 )
 
 // A volume leaves its node when the other one says that it has nearly all, and can come back until that one has all.
-func TestAVolumeIsMovedStepByStep(t *testing.T) {
-	w, _ := newShelf(t)
+func TestVolumeMoveSteps(t *testing.T) {
+	w, _ := newVolumeTest(t)
 	ctx := t.Context()
-	home := cluster.ID{0x77}
-	n := newNode(home, "home")
+	target := cluster.ID{0x77}
+	n := newNode(target, "home")
 	n.Attributes[cluster.AttributeMadeVolumes] = "1"
 	if err := w.Register(ctx, n); err != nil {
 		t.Fatal(err)
 	}
-	v := &cluster.Volume{ID: cluster.ID{5}, Namespace: "default", Name: "data", NodeID: home, State: cluster.VolumeReady, HostPath: "/old"}
+	v := &cluster.Volume{ID: cluster.ID{5}, Namespace: "default", Name: "data", NodeID: target, State: cluster.VolumeReady, HostPath: "/old"}
 	if _, err := w.Apply(ctx, &state.UpsertVolume{Volume: v}); err != nil {
 		t.Fatal(err)
 	}
@@ -34,14 +34,14 @@ func TestAVolumeIsMovedStepByStep(t *testing.T) {
 			t.Errorf("it is %s, want %s", have, want)
 		}
 	}
-	from, to := home.Short(), nodeID.Short()
+	from, to := target.Short(), nodeID.Short()
 	move := func(to cluster.ID) {
 		t.Helper()
 		if _, err := w.client.MoveVolume(ctx, v.ID, to); err != nil {
 			t.Fatal(err)
 		}
 	}
-	say := func(node cluster.ID, step cluster.VolumeStep) {
+	req := func(node cluster.ID, step cluster.VolumeStep) {
 		t.Helper()
 		if _, err := w.asNode(node).SelfVolume(ctx, node, api.SelfVolumeRequest{ID: v.ID, Step: step, HostPath: "/new"}); err != nil {
 			t.Fatal(err)
@@ -49,36 +49,36 @@ func TestAVolumeIsMovedStepByStep(t *testing.T) {
 	}
 	move(nodeID)
 	at("at " + from + ", from " + from + " to " + to)
-	say(nodeID, cluster.VolumeHave) // too early
-	say(home, cluster.VolumeTake)   // by the wrong one
+	req(nodeID, cluster.VolumeHave) // too early
+	req(target, cluster.VolumeTake) // by the wrong one
 	at("at " + from + ", from " + from + " to " + to)
 	if err := w.client.DeleteVolume(ctx, v.ID, false); err == nil || !strings.Contains(err.Error(), "it is being moved to node one") {
 		t.Errorf("deleted on its way: %v", err)
 	}
-	move(home)
+	move(target)
 	at("at " + from)
 	move(nodeID)
-	say(nodeID, cluster.VolumeTake)
+	req(nodeID, cluster.VolumeTake)
 	at("at " + to + ", from " + from + " to " + to)
-	move(home)
+	move(target)
 	at("at " + from)
-	say(nodeID, cluster.VolumeHave) // too late
+	req(nodeID, cluster.VolumeHave) // too late
 	at("at " + from)
 	move(nodeID)
-	say(nodeID, cluster.VolumeTake)
-	say(nodeID, cluster.VolumeHave)
+	req(nodeID, cluster.VolumeTake)
+	req(nodeID, cluster.VolumeHave)
 	at("at " + to)
 	if now := w.Snapshot().Volume(v.ID); now.HostPath != "/new" {
 		t.Errorf("it is in %s", now.HostPath)
 	}
 }
 
-func TestWhatIsKnownOfBackups(t *testing.T) {
+func TestMergeBackupStatus(t *testing.T) {
 	good, bad := cluster.VolumeBackup{At: 7, Place: "/backup/x", Bytes: 9}, cluster.VolumeBackup{Failed: 8, Fault: "the disk is full"}
-	if now := afterBackup(&good, &bad); now.At != 7 || now.Place != good.Place || now.Failed != 8 || now.Fault != bad.Fault {
+	if now := mergeBackupStatus(&good, &bad); now.At != 7 || now.Place != good.Place || now.Failed != 8 || now.Fault != bad.Fault {
 		t.Errorf("after one that failed: %+v", now)
 	}
-	if now := afterBackup(&bad, &good); *now != good {
+	if now := mergeBackupStatus(&bad, &good); *now != good {
 		t.Errorf("after a good one: %+v", now)
 	}
 }

@@ -15,7 +15,7 @@ import (
 
 // volumeFleet is a cluster whose nodes keep volumes in memory and report them as agents do.
 type volumeFleet struct {
-	*world
+	*testAPI
 	disks    map[cluster.ID]map[cluster.ID]cluster.Volume // by node, then by volume
 	names    map[cluster.ID]string
 	moved    bool // the copies are leftovers of moves, which block nothing
@@ -23,7 +23,7 @@ type volumeFleet struct {
 }
 
 func newVolumeFleet(t *testing.T) *volumeFleet {
-	f := &volumeFleet{world: newWorld(t), disks: map[cluster.ID]map[cluster.ID]cluster.Volume{nodeID: {}, otherID: {}}, names: map[cluster.ID]string{nodeID: "one", otherID: "two"}}
+	f := &volumeFleet{testAPI: newTestAPI(t), disks: map[cluster.ID]map[cluster.ID]cluster.Volume{nodeID: {}, otherID: {}}, names: map[cluster.ID]string{nodeID: "one", otherID: "two"}}
 	f.node = f
 	f.report(nodeID)
 	f.report(otherID)
@@ -56,7 +56,7 @@ func (f *volumeFleet) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
-	if old, there := f.disks[node][v.ID]; there && (f.oldAgent || !r.URL.Query().Has("update")) {
+	if old, available := f.disks[node][v.ID]; available && (f.oldAgent || !r.URL.Query().Has("update")) {
 		v = old
 	}
 	v.HostPath = "/volumes/" + v.ID.String()
@@ -77,7 +77,7 @@ func (f *volumeFleet) database(group string) (*cluster.Volume, *cluster.Allocati
 	if _, err := f.client.Put(f.t.Context(), "/v1/jobs", api.Query{}, json.RawMessage(`{"Job": `+text+`}`), &response); err != nil {
 		f.t.Fatal(err)
 	}
-	return made.Volume, f.place("db", response.EvalID)
+	return made.Volume, f.placeAlloc("db", response.EvalID)
 }
 
 func (f *volumeFleet) setDown(id cluster.ID) {
@@ -116,7 +116,7 @@ func wantRefusal(t *testing.T, err error, text string) {
 	}
 }
 
-func TestOnlyTheHostOfTheNewestBackupIsKept(t *testing.T) {
+func TestOnlyNewestBackupHostIsKept(t *testing.T) {
 	f := newVolumeFleet(t)
 	v, _ := f.database("")
 	for i, host := range []string{"old", "new"} {
@@ -125,7 +125,7 @@ func TestOnlyTheHostOfTheNewestBackupIsKept(t *testing.T) {
 		}
 	}
 	var records []string
-	for _, value := range f.Snapshot().Metas(metaBackupHosts) {
+	for _, value := range f.Snapshot().Metas(backupHostKeyPrefix) {
 		records = append(records, string(value))
 	}
 	if len(records) != 1 || !strings.Contains(records[0], `"new"`) {
@@ -133,7 +133,7 @@ func TestOnlyTheHostOfTheNewestBackupIsKept(t *testing.T) {
 	}
 }
 
-func TestAVolumeIsUnavailableWhileItsNodeIsLost(t *testing.T) {
+func TestVolumeIsUnavailableWhileNodeIsLost(t *testing.T) {
 	f := newVolumeFleet(t)
 	v, _ := f.database("")
 	if err := f.client.NoteVolumeBackupOn(t.Context(), v.ID, cluster.VolumeBackup{At: 5, Place: "/backup/data.tar"}, "nas"); err != nil {
@@ -149,10 +149,10 @@ func TestAVolumeIsUnavailableWhileItsNodeIsLost(t *testing.T) {
 		if view, _, err := f.client.Volume(t.Context(), v.ID, api.Query{}); err != nil || view.State != want || view.NodeLost != lost {
 			t.Errorf("read: %+v, %v, want %s", view, err, want)
 		}
-		if why := f.ask("GET", "/v1/job/db/why", "").body; strings.Contains(why, "/backup/data.tar on host nas") != lost {
+		if why := f.do("GET", "/v1/job/db/why", "").body; strings.Contains(why, "/backup/data.tar on host nas") != lost {
 			t.Errorf("the backup's host in job why: %s", why)
 		}
-		if why := f.ask("GET", "/v1/job/db/why", "").body; strings.Contains(why, "cluster volume restore -lost data /backup/data.tar") != lost {
+		if why := f.do("GET", "/v1/job/db/why", "").body; strings.Contains(why, "cluster volume restore -lost data /backup/data.tar") != lost {
 			t.Errorf("while it is %s: %s", want, why)
 		}
 	}
@@ -164,7 +164,7 @@ func TestAVolumeIsUnavailableWhileItsNodeIsLost(t *testing.T) {
 	check(cluster.VolumeUnavailable)
 }
 
-func TestALostVolumeIsReplaced(t *testing.T) {
+func TestReplaceLostVolume(t *testing.T) {
 	f := newVolumeFleet(t)
 	v, alloc := f.database(`"Disconnect": {"Replace": false},`)
 	replace := func() (*api.VolumeResponse, error) { return f.client.ReplaceVolume(t.Context(), v.ID, cluster.ID{}) }
@@ -174,23 +174,23 @@ func TestALostVolumeIsReplaced(t *testing.T) {
 	f.setDown(otherID)
 	_, err = replace()
 	wantRefusal(t, err, "no other node suits")
-	if f.volumes() != "default/data ready\n" || !f.Snapshot().Alloc(alloc.ID).Occupies() {
-		t.Fatalf("a refused replacement changed something: %s", f.volumes())
+	if f.volumeStates() != "default/data ready\n" || !f.Snapshot().Alloc(alloc.ID).Occupies() {
+		t.Fatalf("a refused replacement changed something: %s", f.volumeStates())
 	}
 	f.report(otherID)
 	answer, err := replace()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if now := answer.Volume; now.ID == v.ID || now.NodeID != otherID || !sameAccess(now, v) || now.Parameters["uid"] != "999" || now.Parameters["content"] != "backup" || f.volumes() != "default/data ready\n" {
-		t.Errorf("the replacement is %+v, of\n%s", now, f.volumes())
+	if now := answer.Volume; now.ID == v.ID || now.NodeID != otherID || !sameAccess(now, v) || now.Parameters["uid"] != "999" || now.Parameters["content"] != "backup" || f.volumeStates() != "default/data ready\n" {
+		t.Errorf("the replacement is %+v, of\n%s", now, f.volumeStates())
 	}
 	if status := f.Snapshot().Alloc(alloc.ID).ClientStatus; status != cluster.ClientLost || !strings.Contains(answer.Warnings, "replace = false") {
 		t.Errorf("the allocation is %v, and the warnings are %q", status, answer.Warnings)
 	}
 }
 
-func TestAVolumeIsNotReplacedBeforeItsTasksAreFenced(t *testing.T) {
+func TestReplaceWaitsForFencing(t *testing.T) {
 	f := newVolumeFleet(t)
 	v, _ := f.database(`"Disconnect": {"StopOnClientAfter": 60000000000},`)
 	f.setDown(nodeID)
@@ -198,7 +198,7 @@ func TestAVolumeIsNotReplacedBeforeItsTasksAreFenced(t *testing.T) {
 	wantRefusal(t, err, "stop_on_client_after")
 }
 
-func TestAnOldCopyBlocksItsNodeUntilItIsDeleted(t *testing.T) {
+func TestOldCopyBlocksNodeUntilDeleted(t *testing.T) {
 	f := newVolumeFleet(t)
 	old, replacement := f.replaced()
 	_, err := f.client.MoveVolume(t.Context(), replacement.ID, nodeID)
@@ -217,7 +217,7 @@ func TestAnOldCopyBlocksItsNodeUntilItIsDeleted(t *testing.T) {
 	}
 }
 
-func TestTheLeftoverOfAMoveBlocksNothing(t *testing.T) {
+func TestMoveLeftoverBlocksNothing(t *testing.T) {
 	f := newVolumeFleet(t)
 	f.replaced()
 	f.moved = true
@@ -226,7 +226,7 @@ func TestTheLeftoverOfAMoveBlocksNothing(t *testing.T) {
 	}
 }
 
-func TestAnOldCopyIsAdopted(t *testing.T) {
+func TestAdoptOldCopy(t *testing.T) {
 	f := newVolumeFleet(t)
 	old, _ := f.replaced()
 	_, err := f.client.AdoptVolumeCopy(t.Context(), old, "")
@@ -242,7 +242,7 @@ func TestAnOldCopyIsAdopted(t *testing.T) {
 	}
 }
 
-func TestASnapshotDoesNotReviveAReplacedVolume(t *testing.T) {
+func TestSnapshotRestoreDoesNotReviveReplacedVolume(t *testing.T) {
 	f := newVolumeFleet(t)
 	old, replacement := f.replaced()
 	before := f.Snapshot()
@@ -251,15 +251,15 @@ func TestASnapshotDoesNotReviveAReplacedVolume(t *testing.T) {
 	}
 	f.handler.(*apiHandler).dropSuperseded(t.Context(), before)
 	if sn := f.Snapshot(); sn.Volume(old.ID) != nil || sn.Volume(replacement.ID) == nil || sn.Volume(cluster.ID{9}) == nil {
-		t.Errorf("there are\n%s", f.volumes())
+		t.Errorf("there are\n%s", f.volumeStates())
 	}
 }
 
-func TestAVolumeUpdateIsAppliedOrRefused(t *testing.T) {
+func TestVolumeUpdateIsAppliedOrRejected(t *testing.T) {
 	f := newVolumeFleet(t)
 	v, alloc := f.database("")
-	update := func(fields string) answer {
-		return f.ask("PUT", "/v1/volume/host/create", `{"Volume": {"ID": "`+v.ID.String()+`", "Name": "data", `+fields+`}}`)
+	update := func(fields string) testResponse {
+		return f.do("PUT", "/v1/volume/host/create", `{"Volume": {"ID": "`+v.ID.String()+`", "Name": "data", `+fields+`}}`)
 	}
 	refused := func(fields, want string) {
 		t.Helper()
@@ -269,7 +269,7 @@ func TestAVolumeUpdateIsAppliedOrRefused(t *testing.T) {
 	}
 	const shared = `"RequestedCapabilities": [{"AccessMode": "single-node-multi-writer"}], "RequestedCapacityMaxBytes": 2048`
 	refused(shared, "stop the job first")
-	f.apply(reportEnd(alloc))
+	f.apply(reportComplete(alloc))
 	refused(`"Name": "other"`, "cannot be renamed")
 	refused(`"NodeID": "`+otherID.String()+`"`, "cluster volume move")
 	refused(`"NodePool": "gpu"`, `not in node pool "gpu"`)
@@ -289,7 +289,7 @@ func TestAVolumeUpdateIsAppliedOrRefused(t *testing.T) {
 	if err != nil || byName.Volume.RequestedCapacityMinBytes != 1024 || byName.Volume.RequestedCapacityMaxBytes != 2048 || !sameAccess(byName.Volume, now) {
 		t.Errorf("by name: %+v, %v", byName.Volume, err)
 	}
-	if node := f.ask("GET", "/v1/node/"+nodeID.String(), "").body; !strings.Contains(node, `"HostVolumes":{"data":{"Name":"data"`) {
+	if node := f.do("GET", "/v1/node/"+nodeID.String(), "").body; !strings.Contains(node, `"HostVolumes":{"data":{"Name":"data"`) {
 		t.Errorf("the node does not list the volume: %s", node)
 	}
 }

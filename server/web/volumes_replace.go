@@ -22,43 +22,43 @@ import (
 // The replacement is created first and stays pending until the lost volume is deleted. So nothing is
 // given up unless a node can take over, and a job never finds the name missing. A repeated request
 // continues with the pending volume.
-func (h *apiHandler) replaceVolume(r *request) (written, error) {
-	lost, err := h.volumeOf(r)
+func (h *apiHandler) replaceVolume(r *request) (writeResult, error) {
+	lost, err := h.requestedVolume(r)
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
-	r.about(lost.Namespace, lost.Name)
+	r.auditObject(lost.Namespace, lost.Name)
 	for _, needs := range []api.Capability{api.CreateVolume, api.WriteVolume} {
-		if err := h.may(r, needs, acl.Subject{Namespace: lost.Namespace}); err != nil {
-			return written{}, err
+		if err := h.requireCapability(r, needs, acl.Subject{Namespace: lost.Namespace}); err != nil {
+			return writeResult{}, err
 		}
 	}
 	var node cluster.ID
 	if text := r.query.Get("node_id"); text != "" {
 		if node, err = cluster.ParseID(text); err != nil {
-			return written{}, err
+			return writeResult{}, err
 		}
 	}
-	warnings := uniqueWarnings(h.Core.Snapshot(), lost)
+	warnings := noReplaceWarnings(h.Core.Snapshot(), lost)
 	v, err := h.createReplacement(r.Context(), lost, node)
 	if err != nil {
-		return written{}, cluster.Errorf(cluster.CodeOf(err), "replace volume %q: %w", lost.Name, err)
+		return writeResult{}, cluster.Errorf(cluster.CodeOf(err), "replace volume %q: %w", lost.Name, err)
 	}
 	if err := checkReplaceable(h.Core.Snapshot(), lost); err != nil { // the node has returned meanwhile
-		return written{}, cluster.Errorf(cluster.CodeRejected, "replace volume %q: %w; `cluster volume delete %s` removes the unused replacement", lost.Name, err, v.ID.Short())
+		return writeResult{}, cluster.Errorf(cluster.CodeRejected, "replace volume %q: %w; `cluster volume delete %s` removes the unused replacement", lost.Name, err, v.ID.Short())
 	}
-	if err := h.giveUpVolume(r.Context(), lost); err != nil {
-		return written{}, err
+	if err := h.abandonVolume(r.Context(), lost); err != nil {
+		return writeResult{}, err
 	}
 	ready := *v
 	ready.State = cluster.VolumeReady
-	done, err := h.changeVolume(r.Context(), v, &ready)
+	done, err := h.storeVolume(r.Context(), v, &ready)
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
 	ready.HostPath = "" // as namesakes expects it of a volume that was not registered
-	warnings = append(warnings, h.namesakes(&ready)...)
-	return written{value: api.VolumeResponse{Volume: h.Core.Snapshot().Volume(v.ID), Warnings: strings.Join(warnings, "\n")}, index: done.index}, nil
+	warnings = append(warnings, h.duplicateNameWarnings(&ready)...)
+	return writeResult{value: api.VolumeResponse{Volume: h.Core.Snapshot().Volume(v.ID), Warnings: strings.Join(warnings, "\n")}, index: done.index}, nil
 }
 
 // checkReplaceable refuses to give up a volume that is available, or whose tasks are being fenced.
@@ -83,12 +83,12 @@ func (h *apiHandler) createReplacement(ctx context.Context, lost *cluster.Volume
 	if err != nil {
 		return nil, err
 	}
-	made, order := new(cluster.Volume), *v
-	order.RequestedCapacityMaxBytes = 0 // see boundless
-	if err := h.tellNode(ctx, v.NodeID, http.MethodPut, &order, made); err != nil {
+	made, nodeRequest := new(cluster.Volume), *v
+	nodeRequest.RequestedCapacityMaxBytes = 0 // see boundless
+	if err := h.sendVolumeRequest(ctx, v.NodeID, http.MethodPut, &nodeRequest, made); err != nil {
 		if cluster.CodeOf(err) != cluster.CodeUnavailable { // else the node may have created it
-			if _, fault := h.Core.Apply(ctx, &state.DeleteVolume{At: time.Now().UnixNano(), ID: v.ID}); fault != nil {
-				return nil, fault
+			if _, deleteErr := h.Core.Apply(ctx, &state.DeleteVolume{At: time.Now().UnixNano(), ID: v.ID}); deleteErr != nil {
+				return nil, deleteErr
 			}
 		}
 		return nil, cmp.Or(h.oldCopyConflict(err, v.NodeID, v), fmt.Errorf("create it on node %s: %w", h.nodeName(v.NodeID), err))
@@ -100,8 +100,8 @@ func (h *apiHandler) createReplacement(ctx context.Context, lost *cluster.Volume
 
 // placeReplacement stores the pending replacement, unless an earlier attempt has left a usable one.
 func (h *apiHandler) placeReplacement(ctx context.Context, lost *cluster.Volume, node cluster.ID) (*cluster.Volume, error) {
-	h.homes.mu.Lock()
-	defer h.homes.mu.Unlock()
+	h.volumePlacement.mu.Lock()
+	defer h.volumePlacement.mu.Unlock()
 	sn := h.Core.Snapshot()
 	if err := checkReplaceable(sn, lost); err != nil {
 		return nil, err
@@ -113,26 +113,26 @@ func (h *apiHandler) placeReplacement(ctx context.Context, lost *cluster.Volume,
 		}
 	}
 	v := *lost
-	v.ID, v.NodeID, v.State, v.PluginID, v.HostPath = cluster.IDFrom(dice(), 0), node, cluster.VolumePending, cluster.VolumeFolder, ""
+	v.ID, v.NodeID, v.State, v.PluginID, v.HostPath = cluster.IDFrom(randomSeed(), 0), node, cluster.VolumePending, cluster.VolumeFolder, ""
 	v.Parameters = map[string]string{contentParameter: contentBackup}
 	maps.Copy(v.Parameters, lost.Parameters)
 	if !node.IsZero() { // the operator's choice overrides rules that may only fit the lost node
 		v.Constraints, v.NodePool = nil, ""
 	}
-	home, err := replacementHome(sn, lost, &v)
+	target, err := replacementNode(sn, lost, &v)
 	if err != nil {
 		return nil, err
 	}
-	v.NodeID, v.NodePool = home.ID, home.NodePool
+	v.NodeID, v.NodePool = target.ID, target.NodePool
 	if _, err := h.Core.Apply(ctx, &state.UpsertVolume{At: time.Now().UnixNano(), Volume: &v}); err != nil {
 		return nil, err
 	}
 	return h.Core.Snapshot().Volume(v.ID), nil
 }
 
-// replacementHome is the node that v names, or else one that can run the allocations of lost. It
+// replacementNode is the node that v names, or else one that can run the allocations of lost. It
 // prefers a node that has their other volumes, which may have been restored a moment ago.
-func replacementHome(sn *state.Snapshot, lost, v *cluster.Volume) (*cluster.Node, error) {
+func replacementNode(sn *state.Snapshot, lost, v *cluster.Volume) (*cluster.Node, error) {
 	volumes := slices.Collect(sn.Volumes(cluster.AllNamespaces))
 	if !v.NodeID.IsZero() {
 		return scheduler.Home(v, slices.Collect(sn.Nodes()), volumes)
@@ -149,14 +149,14 @@ func replacementHome(sn *state.Snapshot, lost, v *cluster.Volume) (*cluster.Node
 			return other.NodeID == n.ID && other.Namespace == v.Namespace && companions[other.Name]
 		})
 	})
-	if home, err := scheduler.Home(v, preferred, volumes); err == nil {
-		return home, nil
+	if target, err := scheduler.Home(v, preferred, volumes); err == nil {
+		return target, nil
 	}
-	home, err := scheduler.Home(v, nodes, volumes)
+	target, err := scheduler.Home(v, nodes, volumes)
 	if err != nil {
 		return nil, cluster.Errorf(cluster.CodeRejected, "no other node suits the volume and its jobs, so nothing was changed: add a node, or choose one with -node (%v)", err)
 	}
-	return home, nil
+	return target, nil
 }
 
 // lastUsers are the allocations that had the volume and have no successor, of jobs that still run.
@@ -171,8 +171,8 @@ func lastUsers(sn *state.Snapshot, v *cluster.Volume) (users []*cluster.Allocati
 	return users
 }
 
-// uniqueWarnings name the jobs that the scheduler does not restart while their node is only down.
-func uniqueWarnings(sn *state.Snapshot, v *cluster.Volume) (warnings []string) {
+// noReplaceWarnings name the jobs that the scheduler does not restart while their node is only down.
+func noReplaceWarnings(sn *state.Snapshot, v *cluster.Volume) (warnings []string) {
 	for _, a := range lastUsers(sn, v) {
 		if n := sn.Node(a.NodeID); n != nil && a.Group().Unique() {
 			warnings = append(warnings, fmt.Sprintf("job %q has disconnect { replace = false }, so it starts only when node %s is back or removed: "+
@@ -182,10 +182,10 @@ func uniqueWarnings(sn *state.Snapshot, v *cluster.Volume) (warnings []string) {
 	return warnings
 }
 
-// giveUpVolume marks the volume's allocations as lost and deletes it from the state. Its node stops
+// abandonVolume marks the volume's allocations as lost and deletes it from the state. Its node stops
 // them when it returns, and keeps the data as an old copy.
-func (h *apiHandler) giveUpVolume(ctx context.Context, v *cluster.Volume) error {
-	if err := h.loseUsers(ctx, h.Core.Snapshot(), v); err != nil {
+func (h *apiHandler) abandonVolume(ctx context.Context, v *cluster.Volume) error {
+	if err := h.markUsersLost(ctx, h.Core.Snapshot(), v); err != nil {
 		return err
 	}
 	_, err := h.Core.Apply(ctx, &state.DeleteVolume{At: time.Now().UnixNano(), ID: v.ID})

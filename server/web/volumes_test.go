@@ -7,14 +7,14 @@ import (
 )
 
 // Who may run jobs may not read what others keep in host volumes, unless a policy says so.
-func TestVolumesNeedAPolicy(t *testing.T) {
+func TestHostVolumesRequirePolicy(t *testing.T) {
 	jobs := `namespace "default" { policy = "write" }`
-	w := closed(t, map[string]string{"runs": jobs, "reads": jobs + "\nhost_volume \"da*\" { policy = \"read\" }", "writes": jobs + "\nhost_volume \"data\" { policy = \"write\" }"})
+	w := newACLTestAPI(t, map[string]string{"runs": jobs, "reads": jobs + "\nhost_volume \"da*\" { policy = \"read\" }", "writes": jobs + "\nhost_volume \"data\" { policy = \"write\" }"})
 	for _, row := range []struct {
 		token, readOnly string
 		allowed         bool
 	}{{"runs", "true", false}, {"runs", "false", false}, {"reads", "true", true}, {"reads", "false", false}, {"writes", "false", true}, {"writes", "true", true}} {
-		got := w.askAs(Visitor{Standing: Remote}, row.token, "PUT", "/v1/jobs", `{"Job": {"ID": "db", "TaskGroups": [{"Name": "db",
+		got := w.doAs(Visitor{Standing: Remote}, row.token, "PUT", "/v1/jobs", `{"Job": {"ID": "db", "TaskGroups": [{"Name": "db",
 			"Volumes": {"v": {"Name": "v", "Type": "host", "Source": "data", "ReadOnly": `+row.readOnly+`}},
 			"Tasks": [{"Name": "db", "Driver": "raw_exec", "Config": {"command": "true"}, "VolumeMounts": [{"Volume": "v", "Destination": "/data"}]}]}]}}`)
 		if want := `which requires a policy with host_volume "data"`; (got.Code == http.StatusOK) != row.allowed || !row.allowed && (got.Code != http.StatusForbidden || !strings.Contains(got.Body.String(), want)) {

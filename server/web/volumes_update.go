@@ -19,22 +19,22 @@ const contentParameter, contentBackup = "content", "backup"
 
 // updatedVolume is v with the settings that a create or register request asks for. A request that
 // has the volume's ID and any setting replaces them all; any other changes only those that it has.
-func updatedVolume(v, wanted *cluster.Volume) *cluster.Volume {
-	parameters := maps.Clone(wanted.Parameters)
+func updatedVolume(v, want *cluster.Volume) *cluster.Volume {
+	parameters := maps.Clone(want.Parameters)
 	delete(parameters, contentParameter)
-	all := !wanted.ID.IsZero() && !sameSettings(wanted, &cluster.Volume{})
+	all := !want.ID.IsZero() && !sameSettings(want, &cluster.Volume{})
 	next := *v
-	if all || len(wanted.RequestedCapabilities) > 0 {
-		next.RequestedCapabilities = wanted.RequestedCapabilities
+	if all || len(want.RequestedCapabilities) > 0 {
+		next.RequestedCapabilities = want.RequestedCapabilities
 	}
-	if all || len(wanted.Constraints) > 0 {
-		next.Constraints = wanted.Constraints
+	if all || len(want.Constraints) > 0 {
+		next.Constraints = want.Constraints
 	}
-	if all || wanted.RequestedCapacityMinBytes > 0 {
-		next.RequestedCapacityMinBytes = wanted.RequestedCapacityMinBytes
+	if all || want.RequestedCapacityMinBytes > 0 {
+		next.RequestedCapacityMinBytes = want.RequestedCapacityMinBytes
 	}
-	if all || wanted.RequestedCapacityMaxBytes > 0 {
-		next.RequestedCapacityMaxBytes = wanted.RequestedCapacityMaxBytes
+	if all || want.RequestedCapacityMaxBytes > 0 {
+		next.RequestedCapacityMaxBytes = want.RequestedCapacityMaxBytes
 	}
 	next.Parameters = map[string]string{}
 	for name, value := range v.Parameters {
@@ -62,21 +62,21 @@ func sameAccess(a, b *cluster.Volume) bool {
 }
 
 // checkIdentity refuses a request that has the ID of v and another name, node or path.
-func checkIdentity(v, wanted *cluster.Volume) error {
+func checkIdentity(v, want *cluster.Volume) error {
 	problem := ""
 	switch {
-	case v.Namespace != wanted.Namespace:
+	case v.Namespace != want.Namespace:
 		problem = "its ID belongs to a volume in another namespace, and a namespace cannot be changed"
-	case v.Name != wanted.Name:
+	case v.Name != want.Name:
 		problem = fmt.Sprintf("its ID belongs to volume %q, which cannot be renamed: restore a backup under the new name", v.Name)
-	case !wanted.NodeID.IsZero() && wanted.NodeID != v.NodeID:
+	case !want.NodeID.IsZero() && want.NodeID != v.NodeID:
 		problem = "an update cannot change its node: use `cluster volume move`"
-	case wanted.HostPath != "" && wanted.HostPath != v.HostPath:
+	case want.HostPath != "" && want.HostPath != v.HostPath:
 		problem = "an update cannot change its path: delete the volume and register the other directory"
 	default:
 		return nil
 	}
-	return cluster.Errorf(cluster.CodeInvalid, "update volume %q: %s", wanted.Name, problem)
+	return cluster.Errorf(cluster.CodeInvalid, "update volume %q: %s", want.Name, problem)
 }
 
 // updateObstacle is why v cannot become next, "" if it can.
@@ -104,19 +104,19 @@ func updateObstacle(sn *state.Snapshot, v, next *cluster.Volume) string {
 }
 
 // updateVolume applies a create or register request to a volume that is ready, or refuses it.
-func (h *apiHandler) updateVolume(r *request, v, wanted *cluster.Volume) (written, error) {
-	refuse := func(problem any) (written, error) {
-		return written{}, cluster.Errorf(cluster.CodeInvalid, "update volume %q: %v", v.Name, problem)
+func (h *apiHandler) updateVolume(r *request, v, want *cluster.Volume) (writeResult, error) {
+	refuse := func(problem any) (writeResult, error) {
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "update volume %q: %v", v.Name, problem)
 	}
-	sn, next := h.Core.Snapshot(), updatedVolume(v, wanted)
-	if pool := wanted.NodePool; pool != "" && pool != cluster.AllNodePool && pool != v.NodePool {
+	sn, next := h.Core.Snapshot(), updatedVolume(v, want)
+	if pool := want.NodePool; pool != "" && pool != cluster.AllNodePool && pool != v.NodePool {
 		if node := sn.Node(v.NodeID); node == nil || node.NodePool != pool {
 			return refuse(fmt.Sprintf("it exists on node %s, which is not in node pool %q: use `cluster volume move`", h.nodeName(v.NodeID), pool))
 		}
 		next.NodePool = pool
 	}
 	if sameSettings(v, next) && v.NodePool == next.NodePool {
-		return written{value: api.VolumeResponse{Volume: v}, index: v.ModifyIndex}, nil
+		return writeResult{value: api.VolumeResponse{Volume: v}, index: v.ModifyIndex}, nil
 	}
 	if problem := updateObstacle(sn, v, next); problem != "" {
 		return refuse(problem)
@@ -126,17 +126,17 @@ func (h *apiHandler) updateVolume(r *request, v, wanted *cluster.Volume) (writte
 			return refuse(err)
 		}
 	}
-	r.doing("update volume")
-	done, err := h.changeVolume(r.Context(), v, next)
+	r.auditAction("update volume")
+	done, err := h.storeVolume(r.Context(), v, next)
 	if err != nil {
-		return written{}, err
+		return writeResult{}, err
 	}
-	return written{value: api.VolumeResponse{Volume: h.Core.Snapshot().Volume(v.ID), Warnings: strings.Join(boundless(next), "\n")}, index: done.index}, nil
+	return writeResult{value: api.VolumeResponse{Volume: h.Core.Snapshot().Volume(v.ID), Warnings: strings.Join(capacityWarnings(next), "\n")}, index: done.index}, nil
 }
 
 // updateOnNode has the volume's node apply its name and settings.
 func (h *apiHandler) updateOnNode(ctx context.Context, v *cluster.Volume) error {
-	ctx, cancel := context.WithTimeout(ctx, tellPatience)
+	ctx, cancel := context.WithTimeout(ctx, volumeRequestTimeout)
 	defer cancel()
 	body, err := json.Marshal(v)
 	if err != nil {

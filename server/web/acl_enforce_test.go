@@ -1,0 +1,166 @@
+package web
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/acl"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/state"
+)
+
+// mixedVersionBackend is a world where one server does not ask who somebody is.
+type mixedVersionBackend struct{ *testAPI }
+
+func (mixedVersionBackend) Established() bool { return true }
+func (mixedVersionBackend) Reset() uint64     { return 12 }
+func (mixedVersionBackend) MayClose() error {
+	return cluster.Errorf(cluster.CodeUnavailable, "server b runs version 0.1.0, which does not support this feature: upgrade it first")
+}
+
+func (e mixedVersionBackend) Understood(state.Kind) error { return e.MayClose() }
+
+// unsyncedBackend is a world whose server has not been told anything yet.
+type unsyncedBackend struct{ *testAPI }
+
+func (unsyncedBackend) Established() bool { return false }
+func (unsyncedBackend) MayClose() error   { return nil }
+func (unsyncedBackend) Reset() uint64     { return 0 }
+
+var bob = Visitor{Standing: User, Name: "bob"}
+
+func TestToggleACLEnforcement(t *testing.T) {
+	w := newUnlistenedAPI(t)
+	path, closing, opening := api.AccessWrite.Path, `{"Closed": true}`, `{"Closed": false}`
+	for _, step := range []struct {
+		who    Visitor
+		body   string
+		status int
+		closed bool
+	}{
+		{bob, closing, http.StatusForbidden, false},
+		{Visitor{}, closing, http.StatusForbidden, false},
+		{root, closing, http.StatusOK, true},
+		{root, closing, http.StatusOK, true},
+		{bob, opening, http.StatusForbidden, true},
+		{root, opening, http.StatusOK, false},
+	} {
+		got := w.doAs(step.who, "", "PUT", path, step.body)
+		if got.Code != step.status || acl.IsClosed(w.Snapshot()) != step.closed {
+			t.Errorf("%s of %s: %d %s, closed %v", step.body, step.who, got.Code, got.Body, acl.IsClosed(w.Snapshot()))
+		}
+		if got := w.doAs(bob, "", "GET", "/v1/jobs", ""); (got.Code == http.StatusForbidden) != step.closed {
+			t.Errorf("bob reads jobs while closed is %v: %d %s", step.closed, got.Code, got.Body)
+		}
+	}
+	c := w.handler.(*apiHandler).Config
+	c.Core = mixedVersionBackend{w}
+	w.handler = NewHandler(c)
+	got := w.doAs(root, "", "PUT", path, closing)
+	if want := "require authentication: server b runs version 0.1.0, which does not support this feature: upgrade it first"; got.Body.String() != want || acl.IsClosed(w.Snapshot()) {
+		t.Errorf("closing beside an older server: %d %s", got.Code, got.Body)
+	}
+	got = w.doAs(root, "", "PUT", "/v1/jobs", `{"Job": {"ID": "db", "TaskGroups": [{"Name": "db", "Volumes": {"v": {"Name": "v", "Type": "host", "Source": "data"}},
+		"Tasks": [{"Name": "db", "Driver": "raw_exec", "Config": {"command": "true"}, "VolumeMounts": [{"Volume": "v", "Destination": "/data"}]}]}]}}`)
+	if got.Code == http.StatusOK || !strings.Contains(got.Body.String(), "its tasks use volumes, which all servers must support: server b runs version 0.1.0") {
+		t.Errorf("a job with a volume beside an older server: %d %s", got.Code, got.Body)
+	}
+}
+
+// TestBootstrapAfterReset is made once somebody with the leader's data directory has said after which.
+func TestBootstrapAfterReset(t *testing.T) {
+	w := newACLTestAPI(t, nil)
+	bootstrap := func(want int) {
+		t.Helper()
+		if got := w.doAs(root, "", "PUT", api.ACLBootstrap.Path, ""); got.Code != want {
+			t.Errorf("%d %s, want %d", got.Code, got.Body, want)
+		}
+	}
+	bootstrap(http.StatusOK)
+	bootstrap(http.StatusBadRequest) // it was done at index 12
+	c := w.handler.(*apiHandler).Config
+	c.Core = mixedVersionBackend{w}
+	w.handler = NewHandler(c)
+	bootstrap(http.StatusOK)
+	bootstrap(http.StatusBadRequest)
+}
+
+// TestUnsyncedServerFailsClosed asks a server that does not know yet whether its cluster is closed.
+func TestUnsyncedServerFailsClosed(t *testing.T) {
+	w := newUnlistenedAPI(t)
+	c := w.handler.(*apiHandler).Config
+	c.Core = unsyncedBackend{w}
+	w.handler = NewHandler(c)
+	for _, ask := range []struct {
+		who    Visitor
+		path   string
+		refuse bool
+	}{
+		{root, api.AgentSelf.Path, false}, {bob, api.AgentSelf.Path, true}, {Visitor{}, api.AgentSelf.Path, true}, {bob, api.StatusLeader.Path, false},
+		{bob, "/v1/jobs?stale", true},
+	} {
+		if got := w.doAs(ask.who, "", "GET", ask.path, ""); (got.Code == http.StatusForbidden) != ask.refuse {
+			t.Errorf("%s of %q: %d %s", ask.path, ask.who, got.Code, got.Body)
+		}
+	}
+}
+
+// TestPermissionCheckViaNode has a node ask what somebody may do there, in a closed cluster and an open one.
+func TestPermissionCheckViaNode(t *testing.T) {
+	w := newACLTestAPI(t, map[string]string{"reader": `agent { policy = "read" }`})
+	for _, c := range []struct {
+		closed    bool
+		who       Visitor
+		token     string
+		may, most api.Capability // "" for none: most is refused
+	}{
+		{true, root, "", api.ReadAgent, api.ManageAccess},
+		{true, root, "", api.WriteNode, api.Trust},
+		{true, bob, "", "", api.ReadAgent},
+		{true, bob, "reader", api.ReadAgent, api.WriteNode},
+		{false, root, "", api.ReadFS, api.ManageAccess},
+		{false, bob, "", api.Trust, api.ManageAccess},
+		{false, Visitor{Standing: Remote}, "", "", api.ReadAgent},
+	} {
+		body := map[bool]string{true: `{"Closed": true}`, false: `{"Closed": false}`}[c.closed]
+		if got := w.doAs(root, "", "PUT", api.AccessWrite.Path, body); got.Code != http.StatusOK {
+			t.Fatal(got.Body)
+		}
+		for capability, refused := range map[api.Capability]bool{c.may: false, c.most: true} {
+			if capability == "" {
+				continue
+			}
+			path := api.AccessMay.URL(string(capability))
+			got := w.doVia(nodeID, c.who, c.token, path)
+			if got.Code != http.StatusOK || strings.Contains(got.Body.String(), "Permission denied: ") != refused {
+				t.Errorf("closed %v, %s with token %q for %s: %d %s", c.closed, c.who, c.token, capability, got.Code, got.Body)
+			}
+		}
+	}
+}
+
+// TestPermissionCheckForVariables asks about one path and about any.
+func TestPermissionCheckForVariables(t *testing.T) {
+	w := newACLTestAPI(t, map[string]string{"shop": "namespace \"default\" {\nvariables {\npath \"shop/*\" {\ncapabilities = [\"list\", \"write\"]\n}\n}\n}"})
+	for _, c := range []struct {
+		needs     api.Capability
+		namespace string
+		path      string
+		may       bool
+	}{
+		{api.WriteVariable, "default", "shop/db", true},
+		{api.WriteVariable, "default", "blog/db", false},
+		{api.WriteVariable, "default", "", true},
+		{api.WriteVariable, cluster.AllNamespaces, "", true},
+		{api.WriteVariable, "other", "", false},
+		{api.ReadVariable, "default", "shop/db", false},
+		{api.ReadVariable, "default", "", false},
+	} {
+		got := w.doAs(Visitor{Standing: Remote}, "shop", "GET", api.AccessMay.URL(string(c.needs))+"?namespace="+c.namespace+"&variable="+c.path, "")
+		if may := got.Code == http.StatusOK && !strings.Contains(got.Body.String(), "Permission denied"); may != c.may {
+			t.Errorf("%s of %q in %s: %d %s", c.needs, c.path, c.namespace, got.Code, got.Body)
+		}
+	}
+}

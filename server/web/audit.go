@@ -1,0 +1,222 @@
+package web
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/acl"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/state"
+)
+
+// auditActions are what changes are called in the log of who did what. Every route by which people change something has a name here, or "" if it
+// changes nothing.
+var auditActions = map[api.Route]string{
+	api.JobsRegister: "register job", api.JobRegister: "register job", api.JobPlan: "", api.JobDeregister: "stop job", api.JobEvaluate: "evaluate job", api.JobRebalance: "rebalance job",
+	api.JobRevert: "revert job", api.JobStable: "mark version of job", api.JobTag: "tag version of job", api.JobUntag: "untag version of job", api.JobScale: "scale job",
+	api.JobDispatch: "dispatch job", api.JobDispatchPayload: "dispatch job", api.JobPeriodicForce: "launch job",
+	api.DeployPromote: "promote deployment", api.DeployFail: "fail deployment", api.DeployPause: "pause deployment", api.DeployUnblock: "unblock deployment",
+	api.DeployHealth: "set health in deployment",
+	api.AllocStop:    "stop allocation", api.AllocRestart: "restart allocation", api.AllocSignal: "signal allocation", api.AllocGC: "forget allocation",
+	api.AllocCommand: "run command in allocation", api.JobAction: "run action of job",
+	api.NodeDrain: "drain node", api.NodeEvaluate: "evaluate node", api.NodePurge: "purge node", api.NodeEligibility: "set eligibility of node", api.NodeGC: "forget allocations of node",
+	api.NodeMetaApply:   "write meta of node",
+	api.NamespaceCreate: "write namespace", api.NamespaceWrite: "write namespace", api.NamespaceDelete: "delete namespace",
+	api.NodePoolCreate: "write node pool", api.NodePoolWrite: "write node pool", api.NodePoolDelete: "delete node pool",
+	api.AutoscalingWrite: "write autoscaling",
+	api.SchedulerWrite:   "write scheduler configuration", api.NetworkWrite: "write address range",
+	api.CertificateRenew: "renew certificate",
+	api.ServiceRuleWrite: "write rule of services", api.ServiceRuleDelete: "delete rule of services",
+	api.VariableWrite: "write variable", api.VariableDelete: "delete variable",
+	api.RootKeyRotate: "rotate key of variables", api.RootKeyDelete: "delete key of variables",
+	api.VolumeCreate: "create volume", api.VolumePut: "create volume", api.VolumeRegister: "register volume", api.VolumeDelete: "delete volume", api.VolumeClaimDelete: "delete claim on volume",
+	api.QuotaCreate: "write quota", api.QuotaWrite: "write quota", api.QuotaDelete: "delete quota",
+	api.SystemRecount: "count summaries anew", api.SystemGC: "collect garbage",
+	api.JoinTokenMake: "make join token", api.TrustedRemove: "remove member", api.KeyringRotate: "rotate gossip key",
+	api.SnapshotRestore: "restore backup", api.SnapshotKey: "restore the authority's key", api.SnapshotNote: "", api.RaftPeerRemove: "remove server", api.RaftTransfer: "transfer leadership",
+	api.ACLBootstrap: "make first token", api.ACLTokenCreate: "make token", api.ACLTokenWrite: "write token", api.ACLTokenDelete: "delete token",
+	api.ACLOneTimeCreate: "make one-time token", api.ACLOneTimeTrade: "use one-time token",
+	api.ACLPolicyWrite: "write policy", api.ACLPolicyDelete: "delete policy", api.ACLRoleCreate: "write role", api.ACLRoleWrite: "write role", api.ACLRoleDelete: "delete role",
+	api.ACLMethodCreate: "write auth method", api.ACLMethodWrite: "write auth method", api.ACLMethodDelete: "delete auth method",
+	api.ACLRuleCreate: "write binding rule", api.ACLRuleWrite: "write binding rule", api.ACLRuleDelete: "delete binding rule",
+	api.ACLLogin: "sign in", api.ACLAuthURL: "", api.ACLCompleteAuth: "sign in",
+	api.AccessWrite:     "make cluster", // closed or open
+	api.VolumeDataWrite: "restore volume", api.VolumeMove: "move volume", api.VolumeNote: "",
+	api.VolumeReplace: "replace lost volume", api.VolumeCopyDelete: "delete old copy of volume", api.VolumeCopyAdopt: "adopt old copy of volume",
+	api.ImagePush: "push image", api.ImageDelete: "remove image", api.ImagePartWrite: "",
+	api.ProgramWrite: "send program to node", api.ProgramInstall: "install program on node",
+}
+
+// newAuditEntry begins the note of what a person changes by the request; nil if there is none to write.
+func (h *apiHandler) newAuditEntry(r *request) *cluster.AccessNote {
+	action := auditActions[r.route]
+	if action == "" || !r.caller.Node.IsZero() {
+		return nil
+	}
+	entry := &cluster.AccessNote{Who: "unknown caller", Action: action, Object: r.arg}
+	if p, err := h.authenticate(h.Core.Snapshot(), r.caller); err == nil {
+		entry.Who = p.name
+		if p.token != nil {
+			entry.Accessor = p.token.AccessorID
+		}
+	}
+	if !r.caller.Via.IsZero() {
+		entry.Through = r.caller.Via.String()
+	} else if r.caller.Visitor.Standing == Remote {
+		entry.Through = r.caller.Visitor.Name
+	}
+	if !r.route.Global {
+		entry.Namespace = r.namespace
+	}
+	if id := r.query.Get("node_id"); entry.Object == "" {
+		entry.Object = id
+	}
+	return entry
+}
+
+// withAudit does the change that the request asks for, with a note of who did it.
+func (h *apiHandler) withAudit(r *request, change func(*request) (writeResult, error)) (writeResult, error) {
+	r.audit = h.newAuditEntry(r)
+	if r.audit == nil {
+		return change(r)
+	}
+	r.Request = r.WithContext(acl.WithNote(r.Context(), r.audit))
+	done, err := change(r)
+	if err != nil && r.audit.Number > 0 { // it was asked for in the log
+		r.audit.Result = firstLine(err.Error())
+		if amended, amendErr := acl.Amend(*r.audit); amendErr == nil {
+			if _, amendErr := h.Core.Apply(acl.WithNote(r.Context(), nil), amended); amendErr != nil {
+				h.Logger.Warn("cannot correct the audit log; it shows a rejected change as successful", "method", r.Method, "path", r.URL.Path, "err", amendErr)
+			}
+		}
+	}
+	return done, err
+}
+
+// maxAuditResult is how much of an error a note keeps.
+const maxAuditResult = 200
+
+func firstLine(text string) string {
+	line, _, _ := strings.Cut(text, "\n")
+	return line[:min(len(line), maxAuditResult)]
+}
+
+// auditObject says what the request is about, where its body does.
+func (r *request) auditObject(namespace, object string) {
+	if r.audit != nil {
+		r.audit.Namespace, r.audit.Object = namespace, object
+	}
+}
+
+// auditAction says what the request does, where its route does not.
+func (r *request) auditAction(action string) {
+	if r.audit != nil {
+		r.audit.Action = action
+	}
+}
+
+// auditNamedObject says what the request is about by its name, where it has one, and its ID.
+func (r *request) auditNamedObject(name, id string) {
+	if name != "" {
+		id = name + " (" + id + ")"
+	}
+	r.auditObject("", id)
+}
+
+// auditTimeout is how long the note of an order may take.
+const auditTimeout = 2 * time.Second
+
+// auditNodeRequest notes what a person has the agent of a node do, while that is done: it is done also where no leader can write that down. The
+// function that it returns waits for it, and adds why the order failed: by the error, or by what the node has answered.
+func (h *apiHandler) auditNodeRequest(w *responseWriter, r *request) (finish func(error)) {
+	entry := h.newAuditEntry(r)
+	if entry == nil || !r.targetNode().IsZero() { // else the server before has done it
+		return func(error) {}
+	}
+	send := func(missing string) {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), auditTimeout)
+		defer cancel()
+		if err := h.sendAuditEntry(ctx, entry); err != nil {
+			h.Logger.Warn("cannot write to the audit log; it is missing "+missing, "method", r.Method, "path", r.URL.Path, "err", err)
+		}
+	}
+	var first sync.WaitGroup
+	first.Go(func() { send("a request to a node") })
+	return func(err error) {
+		first.Wait()
+		switch {
+		case w.status >= http.StatusBadRequest:
+			entry.Result = cmp.Or(firstLine(string(w.errorBody)), http.StatusText(w.status))
+		case err != nil && r.Context().Err() == nil: // who went away has not undone it
+			entry.Result = firstLine(err.Error())
+		}
+		if entry.Result != "" && entry.Number > 0 {
+			send("the failure of a request to a node")
+		}
+	}
+}
+
+// sendAuditEntry has the leader write a note that no change stands beside, which has its number and time then.
+func (h *apiHandler) sendAuditEntry(ctx context.Context, entry *cluster.AccessNote) error {
+	text, err := json.Marshal(entry)
+	if err != nil {
+		return err
+	}
+	own := asServer(context.WithValue(ctx, http.LocalAddrContextKey, nil), h.ID)
+	nodeRequest, err := http.NewRequestWithContext(own, api.NoteWrite.Method, api.NoteWrite.Path, bytes.NewReader(text))
+	if err != nil {
+		return err
+	}
+	got := newRecorder()
+	h.ServeHTTP(got, nodeRequest)
+	if got.status >= http.StatusBadRequest {
+		return fmt.Errorf("%s", got.body.String())
+	}
+	return json.Unmarshal(got.body.Bytes(), entry)
+}
+
+// writeAuditEntry stores a note that another server sends, and answers with it. One that has its number is written once more.
+func (h *apiHandler) writeAuditEntry(r *request) (writeResult, error) {
+	entry := new(cluster.AccessNote)
+	if err := r.decode("note", entry); err != nil {
+		return writeResult{}, err
+	}
+	var command state.Command = &state.SwapMeta{At: time.Now().UnixNano(), RequestID: r.requestID()}
+	if entry.Number > 0 {
+		amended, err := acl.Amend(*entry)
+		if err != nil {
+			return writeResult{}, err
+		}
+		command = amended
+	}
+	result, err := h.Core.Apply(acl.WithNote(r.Context(), entry), command)
+	return writeResult{entry, result.Index}, err
+}
+
+func (h *apiHandler) auditEndpoints() map[api.Route]endpoint {
+	return map[api.Route]endpoint{api.AccessLog: {read: listAuditEntries}, api.NoteWrite: {write: h.writeAuditEntry}}
+}
+
+func listAuditEntries(r *request, sn *state.Snapshot) (readResult, error) {
+	notes := lister[cluster.AccessNote, *cluster.AccessNote]{
+		cursor: func(n *cluster.AccessNote) cursor { return cursor{index: n.Number} },
+		view:   func(n *cluster.AccessNote) *cluster.AccessNote { return n },
+		sorted: true,
+	}
+	return readResult{[]state.Key{acl.Changed()}, func(api.Meta) (any, error) {
+		since := slices.Collect(acl.List(sn))
+		if r.index > 0 { // who follows gets what is new
+			since = slices.DeleteFunc(since, func(n *cluster.AccessNote) bool { return n.Index <= r.index })
+		}
+		return notes.list(r, slices.Values(since))
+	}}, nil
+}

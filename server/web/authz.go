@@ -1,0 +1,294 @@
+package web
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server"
+	"github.com/cluster/cluster/server/acl"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/state"
+)
+
+// restrictedCapabilities are capabilities that the first release had no routes for. Where a cluster is open, whoever is on the machine has the others.
+var restrictedCapabilities = []api.Capability{api.AllocExec, api.ListVariables, api.ReadVariable, api.WriteVariable, api.DestroyVariable, api.ManageAccess}
+
+// tokenCache keeps what tokens give for as long as the facts behind it stay the same.
+type tokenCache struct {
+	mu      sync.Mutex                // guards known
+	entries map[string]*resolvedToken // by the digest of the secret
+}
+
+// resolvedToken is what a token gives.
+type resolvedToken struct {
+	token        *cluster.ACLToken // without its secret
+	authorizer   *acl.Rights
+	dependencies []state.Key
+	index        uint64 // of the newest change of the basis
+}
+
+// maxCachedTokens is how many tokens are kept.
+const maxCachedTokens = 4096
+
+// resolve is what the token with that secret gives, nil if there is none.
+func (c *tokenCache) resolve(sn *state.Snapshot, secret string) (*resolvedToken, error) {
+	digest := acl.Digest(secret)
+	c.mu.Lock()
+	g := c.entries[digest]
+	c.mu.Unlock()
+	if g != nil && maxKeyIndex(sn, g.dependencies) == g.index {
+		return g, nil
+	}
+	token, err := acl.TokenOf(sn, secret)
+	if err != nil || token == nil {
+		return nil, err
+	}
+	g = &resolvedToken{token: &token.ACLToken, dependencies: acl.Basis(sn, &token.ACLToken)}
+	g.index = maxKeyIndex(sn, g.dependencies)
+	if g.authorizer, err = acl.RightsOf(sn, g.token); err != nil {
+		return nil, err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.entries == nil || len(c.entries) >= maxCachedTokens {
+		c.entries = map[string]*resolvedToken{}
+	}
+	c.entries[digest] = g
+	return g, nil
+}
+
+// principal is what a caller who is no node may do, and what to call him.
+type principal struct {
+	authorizer *acl.Rights
+	name       string
+	advice     string            // how he may get more
+	token      *cluster.ACLToken // that he shows, without its secret; nil: none, or none that counts
+}
+
+var errUnknownToken = cluster.Errorf(cluster.CodeForbidden, "ACL token not found: it was deleted, has expired, or belongs to another cluster")
+
+// authenticate decides what the caller may do by the state. A token that is given decides alone. Whether it has ended is judged by the cluster's
+// time, the middle one of its servers' clocks: a server whose own clock is years off keeps nobody out and lets nobody in.
+func (h *apiHandler) authenticate(sn *state.Snapshot, c Caller) (principal, error) {
+	closed := acl.IsClosed(sn)
+	if h.aclStateMissing() && (c.Visitor.Standing != Operator || !c.Via.IsZero()) {
+		return principal{authorizer: acl.Nothing(), name: "the caller", advice: "this server has not loaded the access rules yet: retry shortly, or run the command as root on the server"}, nil
+	}
+	if c.Token != "" && (closed || c.Visitor.Standing == Remote || acl.Any(sn)) {
+		if server.IsTaskToken(c.Token) {
+			return h.authenticateTask(sn, c.Token)
+		}
+		g, err := h.tokens.resolve(sn, c.Token)
+		switch {
+		case err != nil:
+			return principal{}, err
+		case g == nil, acl.Ended(g.token, h.Core.Time()):
+			return principal{}, errUnknownToken
+		}
+		return principal{g.authorizer, fmt.Sprintf("token %q", cmp.Or(g.token.Name, g.token.AccessorID)), "an administrator can grant more with `cluster access`", g.token}, nil
+	}
+	p := principal{name: "user " + c.Visitor.Name, advice: "run the command on a server as root or a member of the group cluster, or `cluster login` with a token"}
+	if c.Visitor.Name == "" || c.Visitor.Standing == Remote {
+		p.name = "anonymous caller"
+	}
+	if c.Visitor.Standing == User && strings.Contains(c.Visitor.Name, " in a ") { // as agents say of tasks and containers
+		p.advice = "workloads need a token, regardless of their user: create one with `cluster acl token create` and set CLUSTER_TOKEN"
+	}
+	switch {
+	case c.Visitor.Standing == Remote:
+		p.authorizer, p.advice = acl.Nothing(), "`cluster login` with a token"
+		return p, nil
+	case c.Visitor.Standing == Operator && c.Via.IsZero():
+		p.authorizer = acl.Everything()
+		return p, nil
+	case !closed && c.Visitor.Standing == Operator: // what he said of access would outlive the closing
+		p.authorizer = acl.Everything(api.ManageAccess)
+		return p, nil
+	case !closed:
+		p.authorizer = acl.Everything(restrictedCapabilities...)
+		return p, nil
+	case c.Visitor.Standing == Operator:
+		p.authorizer = acl.Keeper(c.Via)
+		p.advice = "on a client node, local users may only manage that node: use a server's agent, or `cluster login` with a token"
+		return p, nil
+	}
+	var err error
+	p.authorizer, err = acl.RightsFrom(sn, cluster.AnonymousPolicy)
+	return p, err
+}
+
+// authenticateTask is who shows the token of a task: he may what the task may, as long as that runs.
+func (h *apiHandler) authenticateTask(sn *state.Snapshot, token string) (principal, error) {
+	claims, err := server.VerifyTask(sn, token, h.Core.Time())
+	if err != nil {
+		return principal{}, cluster.Errorf(cluster.CodeForbidden, "workload identity token rejected: %w", err)
+	}
+	id, err := cluster.ParseID(claims.Alloc)
+	alloc := sn.Alloc(id)
+	if err != nil || alloc == nil || !alloc.Occupies() || alloc.Group().Task(claims.Task) == nil {
+		return principal{}, cluster.Errorf(cluster.CodeForbidden, "workload identity token rejected: task %.128q of job %.128q has stopped", claims.Task, claims.JobID)
+	}
+	authorizer, err := acl.TaskRights(sn, alloc, claims.Task)
+	return principal{authorizer: authorizer, name: fmt.Sprintf("task %q of job %q", claims.Task, claims.JobID), advice: "bind a policy that grants it to the job"}, err
+}
+
+// authorize decides by the state whether the caller may do what the request asks. What a list shows is sifted by shows.
+func (h *apiHandler) authorize(r *request, sn *state.Snapshot) error {
+	if !r.caller.Node.IsZero() {
+		r.authorizer = acl.Everything() // authorise has decided
+		return nil
+	}
+	p, err := h.authenticate(sn, r.caller)
+	if err != nil {
+		return err
+	}
+	r.authorizer, r.token = p.authorizer, p.token
+	resource := r.resource(sn)
+	within := resource.Namespace
+	if (r.route == api.JobsParse || r.route == api.JobValidate) && r.query.Get("namespace") == "" { // the job says which it is for
+		within = cluster.AllNamespaces
+	}
+	if p.authorizer.May(r.route.Needs, resource) || r.isACLFiltered() && p.authorizer.Some(r.route.Needs, within) {
+		return nil
+	}
+	return permissionDenied(p, r.route.Needs, resource)
+}
+
+// revocationCheck returns a function that reports whether the caller may not do any more what he could do when it was called before. A server that is behind
+// may not know yet that he can.
+func (h *apiHandler) revocationCheck(r *request) func() bool {
+	probe := *r
+	could := h.authorize(&probe, h.Core.Snapshot()) == nil
+	return func() bool {
+		can := h.authorize(&probe, h.Core.Snapshot()) == nil
+		could = could || can
+		return could && !can
+	}
+}
+
+// tokenWaitTimeout is how long a server waits for a token that it does not know: it may be a moment old.
+const tokenWaitTimeout = 300 * time.Millisecond
+
+// authorizeStale is permit on a server that may be a little behind the leader.
+func (h *apiHandler) authorizeStale(r *request) error {
+	ctx, cancel := context.WithTimeout(r.Context(), tokenWaitTimeout)
+	defer cancel()
+	for {
+		sn := h.Core.Snapshot()
+		err := h.authorize(r, sn)
+		if !errors.Is(err, errUnknownToken) || h.Core.Leadership().Self {
+			return err
+		}
+		if _, waitErr := h.Core.Store().Wait(ctx, sn.KeyIndex(acl.Changed()), acl.Changed()); waitErr != nil {
+			return err
+		}
+	}
+}
+
+// requireCapability refuses what the request turns out to ask for, beyond its route.
+func (h *apiHandler) requireCapability(r *request, c api.Capability, resource acl.Subject) error {
+	if r.authorizer.May(c, resource) {
+		return nil
+	}
+	p, err := h.authenticate(h.Core.Snapshot(), r.caller)
+	if err != nil {
+		return err
+	}
+	return permissionDenied(p, c, resource)
+}
+
+// permissionDenied says which right is missing, and where it comes from.
+func permissionDenied(p principal, c api.Capability, resource acl.Subject) error {
+	about := ""
+	if c == api.ManageAccess && p.token != nil {
+		p.advice = "managing access requires full permissions: use root on a server, or a management token"
+	}
+	switch {
+	case resource.Variable != "":
+		about = fmt.Sprintf(" for variable %.128q in namespace %.128q", resource.Variable, resource.Namespace)
+	case strings.Contains(string(c), ":"), c == api.Trust, c == api.ManageAccess:
+	case resource.Job != "":
+		about = fmt.Sprintf(" for job %.100q in namespace %.128q", resource.Job, resource.Namespace)
+	default:
+		about = fmt.Sprintf(" in namespace %.128q", resource.Namespace)
+	}
+	if !strings.Contains(string(c), ":") && !p.authorizer.Some(c, resource.Namespace) {
+		if other := p.authorizer.Elsewhere(c); other != "" {
+			p.advice = fmt.Sprintf("it has that capability in namespace %q: select it with -namespace %[1]s or CLUSTER_NAMESPACE", other)
+		}
+	}
+	return cluster.Errorf(cluster.CodeForbidden, "Permission denied: %s lacks the capability %q%s: %s", p.name, c, about, p.advice)
+}
+
+// isACLFiltered reports whether the answer is a list that shows only what the caller may see.
+func (r *request) isACLFiltered() bool {
+	return r.route == api.JobsRegister || r.route == api.JobValidate || r.route == api.JobsParse || r.route == api.SearchPrefix || r.route == api.ServiceRead || r.route == api.NodePoolJobs || r.route == api.ImagePartWrite || !strings.Contains(r.route.Path, "{")
+}
+
+// resource is what the request is about: what its path names, as the state knows it.
+func (r *request) resource(sn *state.Snapshot) acl.Subject {
+	resource := acl.Subject{Namespace: r.namespace}
+	_, rest, named := strings.Cut(r.route.Path, "{")
+	if r.route.Kind == api.OnNode && !named { // of all others a caller could say what he likes there
+		resource.Node, _ = cluster.ParseID(strings.ToLower(r.query.Get("node_id")))
+	}
+	kind, _, _ := strings.Cut(rest, "}")
+	switch kind {
+	case "job":
+		resource.Job = r.arg
+		if strings.Count(r.route.Path, "{") > 1 {
+			resource.Job, _ = r.route.Split(r.arg)
+		}
+	case "variable":
+		resource.Variable = r.variablePath()
+	case "image":
+		resource = imageResource(r.namespace, r.arg)
+	case "name", "namespace":
+		resource.Namespace = r.arg
+	case "node", "alloc", "eval", "deployment", "volume", "claim":
+		id, err := cluster.ParseID(strings.ToLower(r.arg))
+		if err != nil {
+			return resource
+		}
+		switch kind {
+		case "node":
+			resource.Node = id
+		case "alloc":
+			if a := sn.Alloc(id); a != nil {
+				resource = allocResource(a)
+			}
+		case "eval":
+			if e := sn.Eval(id); e != nil {
+				resource = acl.Subject{Namespace: e.Namespace, Job: e.JobID}
+			}
+		case "volume":
+			if v := sn.Volume(id); v != nil {
+				resource = acl.Subject{Namespace: v.Namespace}
+			}
+		case "claim":
+			if c := volumeClaim(sn, id); c != nil {
+				resource = acl.Subject{Namespace: c.Namespace}
+			}
+		case "deployment":
+			if d := sn.Deployment(id); d != nil {
+				resource = acl.Subject{Namespace: d.Namespace, Job: d.JobID}
+			}
+		}
+	}
+	return resource
+}
+
+func allocResource(a *cluster.Allocation) acl.Subject {
+	return acl.Subject{Namespace: a.Namespace(), Job: a.Job.ID, Node: a.NodeID}
+}
+
+// canList reports whether a list shows what belongs to the subject: it is in the namespace that was asked for, and the caller may read it.
+func (r *request) canList(resource acl.Subject) bool {
+	return r.inNamespace(resource.Namespace) && r.authorizer.May(r.route.Needs, resource)
+}

@@ -1,0 +1,55 @@
+package web
+
+import (
+	"encoding/json"
+	"net/http"
+	"net/url"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+)
+
+// Deferred has local answer what an agent that is no server answers itself, to those who may ask for it. Who looks after the machine may.
+// Of others, and of tokens, servers judge: ask has one of them answer. While none does, the machine's operators are let in alone.
+func Deferred(local http.Handler, forward Carry) http.Handler {
+	routes := newRouteTable(nil)
+	return http.HandlerFunc(func(w http.ResponseWriter, hr *http.Request) {
+		found, err := routes.find(hr.Method, hr.URL)
+		c := callerOf(hr)
+		if err != nil || found.route.Later != "" || found.route.Needs == api.NeedsNothing || !c.Node.IsZero() || c.Visitor.Standing == Operator && c.Token == "" {
+			local.ServeHTTP(w, hr)
+			return
+		}
+		err = authorizeOnServer(forward, hr, found.route.Needs)
+		if err != nil && (cluster.CodeOf(err) != cluster.CodeUnavailable || c.Visitor.Standing != Operator) {
+			Refuse(w, err)
+			return
+		}
+		operator := Visitor{Standing: Operator, Name: c.Visitor.Name}
+		local.ServeHTTP(w, hr.WithContext(AsVisitor(hr.Context(), func() Visitor { return operator })))
+	})
+}
+
+// authorizeOnServer is nil if a server says that who sent the request may do what needs the capability. CodeUnavailable: none says anything.
+func authorizeOnServer(forward Carry, hr *http.Request, needs api.Capability) error {
+	query := hr.Clone(hr.Context())
+	query.Method, query.URL = http.MethodGet, &url.URL{Path: api.AccessMay.URL(string(needs))}
+	query.Body, query.ContentLength = nil, 0
+	query.Header.Del("Accept-Encoding")
+	got := newRecorder()
+	if err := forward(got, query); err != nil {
+		return cluster.Errorf(cluster.CodeUnavailable, "check permission with a server: %w", err)
+	}
+	var result api.Verdict
+	switch code := cluster.Code(got.header.Get(cluster.HeaderError)); {
+	case got.status == http.StatusNotImplemented && hostIdentityOf(hr).Standing != Remote: // a server of the first release, which asks nobody
+		return nil
+	case got.status != http.StatusOK && code == cluster.CodeForbidden:
+		return cluster.Errorf(code, "%s", got.body.String())
+	case got.status != http.StatusOK || json.Unmarshal(got.body.Bytes(), &result) != nil:
+		return cluster.Errorf(cluster.CodeUnavailable, "check permission with a server: it returned status %d: %.200s", got.status, got.body.String())
+	case result.Refusal != "":
+		return cluster.Errorf(cluster.CodeForbidden, "%s", result.Refusal)
+	}
+	return nil
+}

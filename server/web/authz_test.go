@@ -1,0 +1,305 @@
+package web
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/acl"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/pki"
+	"github.com/cluster/cluster/server/state"
+)
+
+// newACLTestAPI is a world whose cluster judges callers, with tokens by their secrets.
+func newACLTestAPI(t testing.TB, rules map[string]string) *testAPI {
+	t.Helper()
+	return newTestAPI(t).requireAuth(rules)
+}
+
+// requireAuth makes the world such a one.
+func (a *testAPI) requireAuth(rules map[string]string) *testAPI {
+	t := a.t
+	t.Helper()
+	swap, err := acl.Close(a.Snapshot(), true, 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	swaps := []state.MetaSwap{swap}
+	for secret, text := range rules {
+		policy, err := acl.PutPolicy(a.Snapshot(), &cluster.ACLPolicy{Name: secret, Rules: text})
+		if err != nil {
+			t.Fatal(err)
+		}
+		token, err := acl.PutToken(a.Snapshot(), acl.TokenRecord{ACLToken: cluster.ACLToken{AccessorID: "of-" + secret, Type: cluster.ACLTokenClient, Policies: []string{secret}}}, secret)
+		if err != nil {
+			t.Fatal(err)
+		}
+		swaps = append(append(swaps, policy), token...)
+	}
+	a.apply(&state.SwapMeta{At: 1, Swaps: swaps})
+	return a
+}
+
+// doAs has the visitor ask the API.
+func (a *testAPI) doAs(who Visitor, token, method, path, body string) *httptest.ResponseRecorder {
+	r := httptest.NewRequestWithContext(AsVisitor(a.t.Context(), func() Visitor { return who }), method, path, strings.NewReader(body))
+	r.Header.Set(api.HeaderToken, token)
+	got := httptest.NewRecorder()
+	a.handler.ServeHTTP(got, r)
+	return got
+}
+
+// doVia has the visitor of a node that is no server ask for something.
+func (a *testAPI) doVia(node cluster.ID, who Visitor, token, path string) *httptest.ResponseRecorder {
+	ctx := context.WithValue(a.t.Context(), callerKey{}, Caller{Via: node, Visitor: who, Token: token})
+	got := httptest.NewRecorder()
+	a.handler.ServeHTTP(got, httptest.NewRequestWithContext(ctx, "GET", path, nil))
+	return got
+}
+
+// TestEveryRouteRequiresItsCapability goes through the table of routes as everybody who may be there.
+func TestEveryRouteRequiresItsCapability(t *testing.T) {
+	w := newACLTestAPI(t, map[string]string{"reader": `namespace "*" { policy = "read" }`})
+	w.node = http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})
+	for _, route := range api.Routes() {
+		if route.Needs == "" {
+			t.Errorf("%s %s does not say what it needs", route.Method, route.Path)
+		}
+		if route.Needs == api.ActAsNode || route.Needs == api.ActAsServer {
+			continue // TestEveryRouteChecksCallerKind
+		}
+		if route == api.EventsStream {
+			continue // TestEventStreamIsACLFiltered
+		}
+		if route.Later != "" {
+			continue // its answer is the same for everybody
+		}
+		method := strings.Replace(route.Method, api.Any, "GET", 1)
+		for _, c := range []struct {
+			who   Visitor
+			token string
+			may   bool
+		}{
+			{Visitor{Standing: User, Name: "bob"}, "", false},
+			{Visitor{Standing: Remote}, "", false},
+			{Visitor{}, "", false},
+			{Visitor{Standing: Operator, Name: "root"}, "", true},
+			{Visitor{Standing: Operator, Name: "root"}, "wrong", false},
+			{Visitor{Standing: Remote}, "reader", acl.Everything().May(route.Needs, acl.Subject{}) && mayRead(t, route.Needs)},
+		} {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			r := httptest.NewRequestWithContext(AsVisitor(ctx, func() Visitor { return c.who }), method, route.URL("some", "other"), strings.NewReader("{"))
+			r.Header.Set(api.HeaderToken, c.token)
+			got := httptest.NewRecorder()
+			w.handler.ServeHTTP(got, r)
+			cancel()
+			may := c.may || route.Needs == api.NeedsNothing && (c.token != "wrong" || route.SignsIn())
+			if refused := got.Code == http.StatusForbidden; refused == may {
+				t.Errorf("%s %s (%s) as %+v with token %q: %d %s", method, route.Path, route.Needs, c.who, c.token, got.Code, got.Body)
+			}
+		}
+	}
+}
+
+func mayRead(t *testing.T, c api.Capability) bool {
+	p, err := acl.Parse(`namespace "*" { policy = "read" }`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	authorizer, err := acl.Of(p)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return authorizer.May(c, acl.Subject{Namespace: cluster.DefaultNamespace, Job: "some"})
+}
+
+// TestNoRouteLeaksUnauthorizedJobs: of the jobs that a token says nothing of, no answer of any route has a word.
+func TestNoRouteLeaksUnauthorizedJobs(t *testing.T) {
+	w := newACLTestAPI(t, map[string]string{
+		"one":     `{"namespace": {"default": {"job": {"web": {"policy": "write"}}}}, "node": {"policy": "read"}}`,
+		"nothing": `{"node": {"policy": "read"}}`,
+	})
+	register := func(id string) api.JobRegisterResponse {
+		var response api.JobRegisterResponse
+		got := w.doAs(root, "", "PUT", "/v1/jobs", `{"Job": `+jobText(id)+`}`)
+		if err := json.Unmarshal(got.Body.Bytes(), &response); err != nil {
+			t.Fatalf("%d %s", got.Code, got.Body)
+		}
+		return response
+	}
+	if err := w.Register(t.Context(), newNode(nodeID, "one")); err != nil {
+		t.Fatal(err)
+	}
+	evals, allocs := map[string]cluster.ID{}, map[string]cluster.ID{}
+	for _, id := range []string{"web", "hidden"} {
+		evals[id] = register(id).EvalID
+		allocs[id] = w.placeAlloc(id, evals[id]).ID
+	}
+	w.node = http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) { fmt.Fprintf(rw, "output of %s", r.URL.Path) })
+	for _, token := range []string{"one", "nothing"} {
+		for _, route := range api.Routes() {
+			if route.Later != "" || route.Needs == api.ActAsNode || route.Needs == api.ActAsServer {
+				continue
+			}
+			if route == api.ImagePartWrite { // names nothing that is there: who may run jobs sends content, by its digest
+				continue
+			}
+			for _, arg := range []string{"hidden", allocs["hidden"].String(), evals["hidden"].String(), nodeID.String(), "default"} {
+				for _, query := range []string{"", "?namespace=*", "?prefix=", "?prefix=h&namespace=*"} {
+					method := strings.Replace(route.Method, api.Any, "GET", 1)
+					if method == "DELETE" && arg != "hidden" {
+						continue // of what may be his to remove
+					}
+					if route == api.EventsStream {
+						query = "?follow=false&index=1&" + strings.TrimPrefix(query, "?")
+					}
+					got := w.doAs(Visitor{Standing: Remote}, token, method, route.URL(arg, "1")+query, `{"Prefix": "", "Context": "all"}`)
+					if text := got.Body.Bytes(); got.Code == http.StatusOK && (bytes.Contains(text, []byte("hidden")) || bytes.Contains(text, []byte(allocs["hidden"].String()))) {
+						t.Errorf("%s %s%s with token %q: %s", method, route.URL(arg, "1"), query, token, text)
+					}
+				}
+			}
+		}
+		if got := w.doAs(root, "", "GET", "/v1/job/hidden", ""); got.Code != http.StatusOK || strings.Contains(got.Body.String(), `"Stop":true`) {
+			t.Fatalf("the job is not what it was: %d %s", got.Code, got.Body)
+		}
+	}
+	if got := w.doAs(Visitor{Standing: Remote}, "one", "GET", "/v1/jobs", ""); !strings.Contains(got.Body.String(), `"web"`) {
+		t.Errorf("his own job is not in the list: %d %s", got.Code, got.Body)
+	}
+	for path, want := range map[string]string{
+		"/v1/job/hidden": `Permission denied: token "of-one" lacks the capability "read-job" for job "hidden" in namespace "default"`,
+		"/v1/acl/tokens": `Permission denied: token "of-one" lacks the capability "access": managing access requires full permissions`,
+		"/v1/jobs":       "",
+	} {
+		if got := w.doAs(Visitor{Standing: Remote}, "one", "GET", path, ""); want != "" && !strings.HasPrefix(got.Body.String(), want) {
+			t.Errorf("%s: %s", path, got.Body)
+		}
+	}
+	if got := w.doAs(Visitor{Standing: Remote}, "one", "PUT", "/v1/jobs", `{"Job": `+jobText("hidden")+`}`); got.Code != http.StatusForbidden {
+		t.Errorf("he registers another job: %d %s", got.Code, got.Body)
+	}
+}
+
+// TestACLChangesApplyToNextRequest: whatever changes what a token gives, the next request is judged by it.
+func TestACLChangesApplyToNextRequest(t *testing.T) {
+	w := newACLTestAPI(t, map[string]string{"secret": `namespace "default" { policy = "read" }`})
+	may := func(want bool) {
+		t.Helper()
+		for range 2 {
+			if got := w.doAs(Visitor{Standing: Remote}, "secret", "GET", "/v1/jobs", ""); (got.Code == http.StatusOK) != want {
+				t.Errorf("%d %s", got.Code, got.Body)
+			}
+		}
+	}
+	put := func(swap state.MetaSwap, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+		w.apply(&state.SwapMeta{At: 1, Swaps: []state.MetaSwap{swap}})
+	}
+	may(true)
+	put(acl.PutPolicy(w.Snapshot(), &cluster.ACLPolicy{Name: "secret", Rules: `node { policy = "read" }`}))
+	may(false)
+	put(acl.PutPolicy(w.Snapshot(), &cluster.ACLPolicy{Name: "secret", Rules: `namespace "*" { policy = "write" }`}))
+	may(true)
+	put(acl.DropPolicy(w.Snapshot(), "secret"), nil)
+	may(false)
+	put(acl.PutPolicy(w.Snapshot(), &cluster.ACLPolicy{Name: "secret", Rules: `namespace "*" { policy = "write" }`}))
+	may(true)
+	w.apply(&state.SwapMeta{At: 1, Swaps: acl.DropToken(w.Snapshot(), "of-secret")})
+	may(false)
+}
+
+// TestStreamEndsWhenAccessIsRevoked: a log that somebody follows goes on only as long as he may read it.
+func TestStreamEndsWhenAccessIsRevoked(t *testing.T) {
+	w := newACLTestAPI(t, map[string]string{"secret": `namespace "default" { policy = "write" }`})
+	if err := w.Register(t.Context(), newNode(nodeID, "one")); err != nil {
+		t.Fatal(err)
+	}
+	var registered api.JobRegisterResponse
+	got := w.doAs(Visitor{Standing: Operator}, "", "PUT", "/v1/jobs", `{"Job": `+jobText("web")+`}`)
+	if err := json.Unmarshal(got.Body.Bytes(), &registered); err != nil {
+		t.Fatalf("%d %s", got.Code, got.Body)
+	}
+	alloc := w.placeAlloc("web", registered.EvalID)
+	start := make(chan struct{})
+	w.node = http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
+		fmt.Fprint(rw, "output")
+		close(start)
+		<-r.Context().Done()
+	})
+	go func() {
+		<-start
+		w.apply(&state.SwapMeta{At: 1, Swaps: acl.DropToken(w.Snapshot(), "of-secret")})
+	}()
+	defer func() {
+		if fault := recover(); fault != nil && fault != http.ErrAbortHandler { // which ends the connection
+			t.Errorf("the log ended with %v", fault)
+		}
+	}()
+	w.doAs(Visitor{Standing: Remote}, "secret", "GET", api.FSLogs.URL(alloc.ID.String())+"?task=main&type=stdout&follow=true", "")
+}
+
+// TestOtherNamespacesAreHidden: what a namespace may use is for those who may do something there.
+func TestOtherNamespacesAreHidden(t *testing.T) {
+	w := newACLTestAPI(t, map[string]string{"secret": `namespace "default" { policy = "read" }`})
+	w.apply(&state.UpsertNamespace{At: 1, Namespace: &cluster.Namespace{Name: "shop"}})
+	for _, route := range []api.Route{api.NamespaceRead, api.NamespaceUse} {
+		if got := w.doAs(Visitor{Standing: Remote}, "secret", "GET", route.URL("shop"), ""); got.Code != http.StatusForbidden {
+			t.Errorf("%s: %d %s", route.Path, got.Code, got.Body)
+		}
+		if got := w.doAs(Visitor{Standing: Remote}, "secret", "GET", route.URL("default"), ""); got.Code != http.StatusOK {
+			t.Errorf("%s: %d %s", route.Path, got.Code, got.Body)
+		}
+	}
+}
+
+// TestClientOperatorManagesOnlyOwnNode asks every route as root of a machine that is no server, who may say anything in a request. Naming
+// his node gives him nothing that is not that node's.
+func TestClientOperatorManagesOnlyOwnNode(t *testing.T) {
+	w := newACLTestAPI(t, nil)
+	w.node = http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})
+	for _, id := range []cluster.ID{nodeID, otherID} {
+		if err := w.Register(t.Context(), newNode(id, id.Short())); err != nil {
+			t.Fatal(err)
+		}
+	}
+	certificate := newTestCA(t).connState(otherID, pki.RoleClient)
+	sees := []api.Capability{api.NeedsNothing, api.ReadNode, api.ReadAgent, api.ListJobs, api.ReadNamespace, api.ReadNodePool}
+	ask := func(method, target string) *httptest.ResponseRecorder {
+		r := httptest.NewRequest(method, target, strings.NewReader("{"))
+		r.TLS = certificate
+		r.Header.Set(headerUser, "1")
+		r.Header.Set(headerHostIdentity, Visitor{Standing: Operator, Name: "root"}.String())
+		got := httptest.NewRecorder()
+		w.handler.ServeHTTP(got, r)
+		return got
+	}
+	if got := ask("PUT", api.NodeGC.Path+"?node_id="+nodeID.String()); got.Code != http.StatusForbidden {
+		t.Errorf("another node: %d %s", got.Code, got.Body)
+	}
+	for _, route := range api.Routes() {
+		if route.Later != "" || route.Needs == api.ActAsNode || route.Needs == api.ActAsServer || slices.Contains(sees, route.Needs) {
+			continue
+		}
+		for _, arg := range []string{"hidden", nodeID.String()} {
+			got := ask(strings.Replace(route.Method, api.Any, "PUT", 1), route.URL(arg, "1")+"?node_id="+otherID.String())
+			own := route == api.NodeGC || route == api.NodeMetaApply                                                 // of the node that he names
+			listed := route.Needs == api.ReadJob && (!strings.Contains(route.Path, "{") || route == api.ServiceRead) // shows what runs on his node
+			if got.Code != http.StatusForbidden && !own && !listed {
+				t.Errorf("%s %s of %s (%s): %d %s", route.Method, route.Path, arg, route.Needs, got.Code, got.Body)
+			}
+		}
+	}
+}

@@ -1,0 +1,152 @@
+package web
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/scheduler"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/state"
+)
+
+// deploymentUpdate is a deployment, with its job and the job's allocations, that somebody wants something of.
+type deploymentUpdate struct {
+	deployment *cluster.Deployment
+	job        *cluster.Job // nil if it was purged
+	allocs     []*cluster.Allocation
+	state      *state.Snapshot
+	now        time.Time
+}
+
+// updateDeployment has decide say what becomes of the request's deployment, on the newest state, and stores that.
+func (h *apiHandler) updateDeployment(r *request, named string, decide func(deploymentUpdate) (*state.SteerDeployment, error)) (writeResult, error) {
+	id, err := r.pathID("deployment")
+	if err != nil {
+		return writeResult{}, err
+	}
+	if named != "" && !strings.EqualFold(named, r.arg) {
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "Deployment ID does not match: the path has %.128q, the body %.128q", r.arg, named)
+	}
+	if result, done := h.cachedResult(r); done {
+		return deploymentUpdateResult(result, h.Core.Snapshot().Deployment(id)), nil
+	}
+	return h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
+		d := sn.Deployment(id)
+		if d == nil {
+			return writeResult{}, cluster.Errorf(cluster.CodeNotFound, "deployment not found")
+		}
+		r.auditObject(d.Namespace, d.JobID+" ("+id.Short()+")")
+		now := time.Now()
+		command, err := decide(deploymentUpdate{d, sn.Job(d.Namespace, d.JobID), slices.Collect(sn.AllocsByJob(d.Namespace, d.JobID)), sn, now})
+		if err != nil {
+			return writeResult{}, err
+		}
+		command.At, command.RequestID = now.UnixNano(), r.requestID()
+		result, err := h.Core.Apply(r.Context(), command)
+		if err != nil {
+			return writeResult{}, err
+		}
+		return deploymentUpdateResult(result, &command.Deployment), nil
+	})
+}
+
+// deploymentUpdateResult is the answer to who steered the deployment, which is nil if it is forgotten.
+func deploymentUpdateResult(result state.Result, d *cluster.Deployment) writeResult {
+	answer := api.DeploymentUpdateResponse{EvalID: result.EvalID, DeploymentModifyIndex: result.Index, Meta: api.Meta{Index: result.Index, KnownLeader: true}}
+	if !result.EvalID.IsZero() {
+		answer.EvalCreateIndex = result.Index
+	}
+	if d != nil {
+		answer.RevertedJobVersion = d.WentBackTo()
+	}
+	return writeResult{answer, result.Index}
+}
+
+// commandWithEval is the change of the deployment, with an evaluation that carries it out.
+func (u deploymentUpdate) commandWithEval(next *cluster.Deployment) *state.SteerDeployment {
+	command := &state.SteerDeployment{Deployment: *next}
+	if u.job != nil {
+		command.Eval = scheduler.Step(next, u.job, randomSeed())
+	}
+	return command
+}
+
+func (h *apiHandler) promoteDeployment(r *request) (writeResult, error) {
+	var req api.DeploymentPromoteRequest
+	if err := r.decode("promotion", &req); err != nil {
+		return writeResult{}, err
+	}
+	switch {
+	case req.All && len(req.Groups) > 0:
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "promote deployment: All and Groups are mutually exclusive")
+	case !req.All && len(req.Groups) == 0:
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "promote deployment: set All or Groups")
+	}
+	return h.updateDeployment(r, req.DeploymentID, func(s deploymentUpdate) (*state.SteerDeployment, error) {
+		next, err := scheduler.Promote(s.deployment, s.allocs, req.Groups, s.now)
+		if err != nil {
+			return nil, err
+		}
+		return s.commandWithEval(next), nil
+	})
+}
+
+// failDeployment ends the deployment. The evaluation has the leader take the job back to the version that ran well, where it is to.
+func (h *apiHandler) failDeployment(r *request) (writeResult, error) {
+	var req struct{ DeploymentID string }
+	if err := r.decodeOptional("deployment", &req); err != nil {
+		return writeResult{}, err
+	}
+	return h.updateDeployment(r, req.DeploymentID, func(s deploymentUpdate) (*state.SteerDeployment, error) {
+		next, err := scheduler.Fail(s.deployment)
+		if err != nil {
+			return nil, err
+		}
+		_, remark := scheduler.GoesBack(next, s.state.JobVersions(next.Namespace, next.JobID), slices.Collect(s.state.DeploymentsByJob(next.Namespace, next.JobID)), state.SameSpec, s.now)
+		next.StatusDescription += remark
+		return s.commandWithEval(next), nil
+	})
+}
+
+func (h *apiHandler) pauseDeployment(r *request) (writeResult, error) {
+	var req api.DeploymentPauseRequest
+	if err := r.decode("pause", &req); err != nil {
+		return writeResult{}, err
+	}
+	return h.updateDeployment(r, req.DeploymentID, func(s deploymentUpdate) (*state.SteerDeployment, error) {
+		if req.Pause {
+			next, err := scheduler.Pause(s.deployment)
+			if err != nil {
+				return nil, err
+			}
+			return &state.SteerDeployment{Deployment: *next}, nil
+		}
+		next, err := scheduler.Resume(s.deployment, s.now)
+		if err != nil {
+			return nil, err
+		}
+		return s.commandWithEval(next), nil
+	})
+}
+
+func (h *apiHandler) setDeploymentHealth(r *request) (writeResult, error) {
+	var req api.DeploymentHealthRequest
+	if err := r.decode("allocation health", &req); err != nil {
+		return writeResult{}, err
+	}
+	return h.updateDeployment(r, req.DeploymentID, func(s deploymentUpdate) (*state.SteerDeployment, error) {
+		if err := scheduler.Judge(s.deployment, s.allocs, req.HealthyAllocationIDs, req.UnhealthyAllocationIDs); err != nil {
+			return nil, err
+		}
+		command := s.commandWithEval(s.deployment)
+		command.Healthy, command.Unhealthy = req.HealthyAllocationIDs, req.UnhealthyAllocationIDs
+		return command, nil
+	})
+}
+
+// unblockDeployment has nothing to unblock: deployments wait for each other in several regions alone.
+func (h *apiHandler) unblockDeployment(r *request) (writeResult, error) {
+	return writeResult{}, cluster.Errorf(cluster.CodeRejected, "can't unblock deployment: there is only one region, so deployments are never blocked; resume a paused one with `cluster deployment resume %.8s`", r.arg)
+}

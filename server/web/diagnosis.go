@@ -1,0 +1,79 @@
+package web
+
+import (
+	"slices"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/acl"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/state"
+)
+
+// readJobDiagnosis says how a job is, and why.
+func (h *apiHandler) readJobDiagnosis(r *request, sn *state.Snapshot) (readResult, error) {
+	keys := []state.Key{state.JobAllocsKey(r.namespace, r.arg), state.JobEvalsKey(r.namespace, r.arg), state.TableKey(state.Deployments), state.TableKey(state.Nodes)}
+	keys = append(keys, state.TableKey(state.Volumes), state.ImagesKey())
+	return jobResult(r, sn, func(j *cluster.Job) any {
+		d := collectEvidence(sn, j, slices.Collect(sn.Nodes()), time.Now(), func(e *cluster.Evidence) { addStorage(r, sn, e) }).Diagnose()
+		return h.flagBlockedRestart(r, sn, j, d)
+	}, keys...)
+}
+
+// addStorage adds the volumes and pushed images that the caller may read.
+func addStorage(r *request, sn *state.Snapshot, e *cluster.Evidence) {
+	namespace := e.Job.Namespace
+	if r.authorizer.May(api.ReadVolume, acl.Subject{Namespace: namespace}) {
+		e.Volumes, e.Claims = slices.Collect(sn.Volumes(namespace)), slices.Collect(sn.ClaimsOfJob(e.Job))
+		e.BackupHosts = backupHosts(sn, e.Volumes)
+	}
+	for image := range sn.Images(namespace) {
+		if image.UsedBy(e.Job) || r.authorizer.May(api.ImagesList.Needs, imageResource(namespace, image.Name)) {
+			e.Images = append(e.Images, image)
+		}
+	}
+}
+
+// listJobConditions says of each job how it is.
+func (h *apiHandler) listJobConditions(r *request, sn *state.Snapshot) (readResult, error) {
+	jobs := lister[cluster.Job, api.JobCondition]{
+		cursor: func(j *cluster.Job) cursor { return cursor{namespace: j.Namespace, id: j.ID} },
+		view:   h.conditions.forSnapshot(sn).conditionOf,
+		sorted: true,
+	}
+	keys := []state.Key{state.TableKey(state.Jobs), state.TableKey(state.Allocs), state.TableKey(state.Evals), state.TableKey(state.Deployments), state.TableKey(state.Nodes)}
+	return readResult{keys, func(api.Meta) (any, error) {
+		return jobs.list(r, filterSeq(sn.Jobs(r.namespace, r.list.prefix), func(j *cluster.Job) bool { return r.canList(acl.Subject{Namespace: j.Namespace, Job: j.ID}) }))
+	}}, nil
+}
+
+// collectEvidence is all that the state knows of how the job is. The nodes are all there are.
+// extras add what only the full diagnosis needs, also to the evidence of the newest launch.
+func collectEvidence(sn *state.Snapshot, job *cluster.Job, nodes []*cluster.Node, now time.Time, extras ...func(*cluster.Evidence)) *cluster.Evidence {
+	e := &cluster.Evidence{
+		Now: now, Job: job, Versions: sn.JobVersions(job.Namespace, job.ID), Evals: slices.Collect(sn.EvalsByJob(job.Namespace, job.ID)),
+		Deployments: slices.Collect(sn.DeploymentsByJob(job.Namespace, job.ID)), Allocs: slices.Collect(sn.AllocsByJob(job.Namespace, job.ID)),
+		Nodes: nodes, Node: sn.Node, Scaling: sn.ScalingEvents(job.Namespace, job.ID),
+	}
+	e.Evals = slices.DeleteFunc(e.Evals, func(eval *cluster.Evaluation) bool {
+		return eval.JobModifyIndex != 0 && eval.JobModifyIndex < job.CreateIndex
+	}) // of a purged job
+	for _, add := range extras {
+		add(e)
+	}
+	if !job.IsTemplate() {
+		return e
+	}
+	e.Summary = sn.JobSummary(job.Namespace, job.ID)
+	e.Summary.HeldUp = blockedLaunchReason(sn, job, now)
+	var newest *cluster.Job
+	for launch := range sn.Jobs(job.Namespace, job.ID+"/") {
+		if launch.ParentID == job.ID && (newest == nil || launch.CreateIndex > newest.CreateIndex) {
+			newest = launch
+		}
+	}
+	if newest != nil && !newest.IsTemplate() {
+		e.Launch = collectEvidence(sn, newest, nodes, now, extras...).Diagnose()
+	}
+	return e
+}

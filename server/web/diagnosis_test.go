@@ -1,0 +1,70 @@
+package web
+
+import (
+	"context"
+	"runtime"
+	"testing"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/state"
+)
+
+// TestJobDiagnosis asks how a job is while it runs, after its end, and of one that is not there.
+func TestJobDiagnosis(t *testing.T) {
+	w := newTestAPI(t)
+	alloc := w.populate("web")[0]
+	w.reportRunning(alloc, 1)
+	ask := func(id string) (*cluster.Diagnosis, error) {
+		d, _, err := w.client.JobWhy(context.Background(), id, api.Query{})
+		return d, err
+	}
+	if d, err := ask("web"); err != nil || d.Condition != cluster.ConditionChanging || d.Wanted != 2 || d.Running != 1 { // the other is still to be placed
+		t.Errorf("while it runs: %+v, %v", d, err)
+	}
+	w.apply(reportComplete(alloc))
+	if d, err := ask("web"); err != nil || d.Condition == cluster.ConditionWell || d.Running != 0 || len(d.Causes) == 0 {
+		t.Errorf("after its end: %+v, %v", d, err)
+	}
+	if _, err := ask("nothing"); cluster.CodeOf(err) != cluster.CodeNotFound {
+		t.Errorf("of no job: %v", err)
+	}
+}
+
+// TestJobConditionsMatchDiagnosis lists them as TestJobDiagnosis's question says it of one.
+func TestJobConditionsMatchDiagnosis(t *testing.T) {
+	w := newTestAPI(t)
+	w.reportRunning(w.populate("web")[0], 1)
+	one, _, err := w.client.JobWhy(t.Context(), "web", api.Query{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	all, _, err := w.client.JobConditions(t.Context(), api.Query{Filter: `ParentID == ""`})
+	if err != nil || len(all) != 1 || all[0].ID != "web" || all[0].Text != one.Text || all[0].Condition != one.Condition || all[0].Running != 1 || all[0].Wanted != 2 {
+		t.Errorf("%+v, %v, want what is said of the one: %+v", all, err, one)
+	}
+}
+
+// All open pages ask at once when something has happened: each job is looked at once for one state, and everybody sees his own.
+func TestJobConditionsAreCachedPerSnapshot(t *testing.T) {
+	w := newTestAPI(t)
+	w.populate("web", "shop")
+	var all conditionsCache
+	sn := w.store.Snapshot()
+	first := all.forSnapshot(sn)
+	for job := range sn.Jobs(cluster.AllNamespaces, "") {
+		first.conditionOf(job)
+	}
+	if again := all.forSnapshot(sn); again != first || len(again.byJob) != 2 {
+		t.Errorf("the same state is looked at anew: %v", again.byJob)
+	}
+	w.apply(&state.DeregisterJob{At: 9, Namespace: "default", ID: "web"})
+	if after := all.forSnapshot(w.store.Snapshot()); after == first {
+		t.Error("another state is not looked at")
+	}
+	runtime.KeepAlive(first)
+	jobs, _, err := w.client.JobConditions(t.Context(), api.Query{})
+	if err != nil || len(jobs) != 2 || !jobs[1].Stop || jobs[1].Code != cluster.CauseStopped {
+		t.Errorf("%+v, %v", jobs, err)
+	}
+}

@@ -1,0 +1,383 @@
+package web
+
+import (
+	"bytes"
+	"encoding/json"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/acl"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/state"
+	"github.com/cluster/cluster/server/vars"
+)
+
+// event is one event before anybody reads it. All readers share it.
+type event struct {
+	topic, kind, key string
+	filterKeys       []string // keys by which it is found as well
+	resource         acl.Subject
+	capability       api.Capability // to read it
+	global           bool           // it belongs to no namespace
+	collected        bool           // what ended long ago is no more: told to those alone who ask for it
+	index            uint64
+	payload          any // what is in the field of the topic's name, or a func() any that makes it
+	deleted          bool
+
+	once    sync.Once
+	encoded []byte // as the wire has it, once somebody read it
+	err     error
+}
+
+// batchEvents are the events of the news, the last of each object that changed several times. What news does not carry comes from the snapshot, which may be newer.
+func batchEvents(batch *state.News, sn *state.Snapshot) []*event {
+	if batch.Missed != "" {
+		return []*event{{topic: api.TopicStream, kind: "EventsMissing", index: batch.Index, capability: api.NeedsNothing, global: true, payload: api.Missed{Until: batch.Index, Reason: batch.Missed}}}
+	}
+	var all []*event
+	for _, c := range coalesceChanges(batch.Changes) {
+		e := changeEvent(batch, c, sn)
+		if e == nil {
+			continue
+		}
+		e.index = batch.Index
+		all = append(all, e)
+		if a, ok := c.Object.(*cluster.Allocation); ok {
+			all = append(all, serviceEvents(batch, a, c, sn)...)
+		}
+	}
+	return all
+}
+
+// coalesceChanges has one change for each object: how it was left, and what was before all of them.
+func coalesceChanges(changes []state.Change) []state.Change {
+	if len(changes) < 2 {
+		return changes
+	}
+	type key struct {
+		kind byte
+		id   cluster.ID
+		name cluster.JobKey
+	}
+	at := make(map[key]int, len(changes))
+	all := make([]state.Change, 0, len(changes))
+	for _, c := range changes {
+		var k key
+		switch o := c.Object.(type) {
+		case *cluster.Job:
+			k = key{kind: 'j', name: o.Key()}
+		case *cluster.Allocation:
+			k = key{kind: 'a', id: o.ID}
+		case *cluster.Evaluation:
+			k = key{kind: 'e', id: o.ID}
+		case *cluster.Deployment:
+			k = key{kind: 'd', id: o.ID}
+		case *cluster.Node:
+			k = key{kind: 'n', id: o.ID}
+		case *cluster.Volume:
+			k = key{kind: 'v', id: o.ID}
+		case *cluster.Namespace:
+			k = key{kind: 's', name: cluster.JobKey{ID: o.Name}}
+		case state.Fact:
+			k = key{kind: 'f', name: cluster.JobKey{ID: string(o)}}
+		}
+		if i, known := at[k]; known {
+			c.Before = all[i].Before
+			all[i] = c
+			continue
+		}
+		at[k] = len(all)
+		all = append(all, c)
+	}
+	return all
+}
+
+// changeEvent is the event of one change, nil if it is nobody's business.
+func changeEvent(batch *state.News, c state.Change, sn *state.Snapshot) *event {
+	switch o := c.Object.(type) {
+	case *cluster.Job:
+		return jobEvent(batch, c, o)
+	case *cluster.Evaluation:
+		e := &event{topic: api.TopicEvaluation, kind: "EvaluationUpdated", key: o.ID.String(), filterKeys: jobFilterKeys(o.JobID, o.DeploymentID), capability: api.ReadJob,
+			resource: acl.Subject{Namespace: o.Namespace, Job: o.JobID}, payload: o, collected: c.Gone}
+		if c.Gone {
+			e.kind = "EvaluationForgotten"
+		}
+		return e
+	case *cluster.Allocation:
+		e := &event{topic: api.TopicAllocation, kind: allocEventType(c), key: o.ID.String(), filterKeys: jobFilterKeys(o.Job.ID, o.DeploymentID), capability: api.ReadJob, resource: allocResource(o), collected: c.Gone}
+		node := sn.Node(o.NodeID)
+		e.payload = func() any { // most readers want few of them
+			view := api.WholeOf(o, node)
+			view.Job = nil
+			return view
+		}
+		return e
+	case *cluster.Deployment:
+		return &event{topic: api.TopicDeployment, kind: deploymentEventType(c, o), key: o.ID.String(), filterKeys: []string{o.JobID}, capability: api.ReadJob,
+			resource: acl.Subject{Namespace: o.Namespace, Job: o.JobID}, payload: deploymentView(o), collected: c.Gone}
+	case *cluster.Node:
+		return &event{topic: api.TopicNode, kind: nodeEventType(c), key: o.ID.String(), capability: api.ReadNode, resource: acl.Subject{Node: o.ID}, global: true, payload: api.ViewOf(o)}
+	case *cluster.Namespace:
+		return &event{topic: api.TopicNamespace, kind: upsertOrDeleteType("Namespace", c), key: o.Name, capability: api.ReadNamespace, resource: acl.Subject{Namespace: o.Name}, payload: o}
+	case *cluster.Volume:
+		e := &event{topic: api.TopicVolume, kind: "HostVolumeRegistered", key: o.ID.String(), filterKeys: []string{o.Name}, capability: api.ReadVolume, resource: acl.Subject{Namespace: o.Namespace}, payload: o}
+		if c.Gone {
+			e.kind = "HostVolumeDeleted"
+		}
+		return e
+	case state.Fact:
+		return metaEvent(batch, c, o, sn)
+	}
+	return nil
+}
+
+// jobFilterKeys are the keys that say something.
+func jobFilterKeys(job string, deployment cluster.ID) []string {
+	if deployment.IsZero() {
+		return []string{job}
+	}
+	return []string{job, deployment.String()}
+}
+
+func upsertOrDeleteType(what string, c state.Change) string {
+	if c.Gone {
+		return what + "Deleted"
+	}
+	return what + "Upserted"
+}
+
+func jobEvent(batch *state.News, c state.Change, job *cluster.Job) *event {
+	e := &event{topic: api.TopicJob, kind: "JobUpdated", key: job.ID, capability: api.ReadJob, resource: acl.Subject{Namespace: job.Namespace, Job: job.ID}, payload: job, deleted: c.Gone}
+	if job.ParentID != "" {
+		e.filterKeys = []string{job.ParentID}
+	}
+	switch {
+	case c.Gone, job.JobModifyIndex == batch.Index && job.Stop:
+		e.kind = "JobDeregistered"
+	case job.JobModifyIndex == batch.Index:
+		e.kind = "JobRegistered"
+	}
+	return e
+}
+
+func allocEventType(c state.Change) string {
+	switch {
+	case c.Gone:
+		return "AllocationForgotten"
+	case c.By == state.KindCommitPlan:
+		return "PlanResult"
+	case c.By == state.KindReportAllocs:
+		return "AllocationUpdated"
+	}
+	return "AllocationUpdateDesiredStatus"
+}
+
+func deploymentEventType(c state.Change, d *cluster.Deployment) string {
+	switch {
+	case c.Gone:
+		return "DeploymentForgotten"
+	case c.By == state.KindCommitPlan:
+		return "PlanResult"
+	case c.By == state.KindReportAllocs:
+		return "DeploymentAllocHealth"
+	case c.By == state.KindSteerDeployment:
+		for _, g := range d.TaskGroups {
+			if g.Promoted && d.Status == cluster.DeploymentRunning {
+				return "DeploymentPromotion"
+			}
+		}
+	}
+	return "DeploymentStatusUpdate"
+}
+
+func nodeEventType(c state.Change) string {
+	switch {
+	case c.Gone:
+		return "NodeDeregistration"
+	case c.By == state.KindRegisterNode:
+		return "NodeRegistration"
+	case c.By == state.KindDrainNode, c.By == state.KindEndDrain:
+		return "NodeDrain"
+	case c.By == state.KindNodeEligibility:
+		return "NodeEligibility"
+	}
+	return "NodeStreamEvent"
+}
+
+// serviceEvents are what a change of an allocation does to the endpoints of services.
+func serviceEvents(batch *state.News, a *cluster.Allocation, c state.Change, sn *state.Snapshot) []*event {
+	old := c.Before
+	if c.Gone || old == nil && a.Registered() == 0 || old != nil && old.Registered() == a.Registered() && old.Passing == a.Passing && old.Job == a.Job && old.NetworkStatus == a.NetworkStatus {
+		return nil
+	}
+	node := sn.Node(a.NodeID)
+	var before []cluster.ServiceRegistration
+	if old != nil {
+		before = cluster.Registrations(old, node)
+	}
+	after := cluster.Registrations(a, node)
+	same := func(x *cluster.ServiceRegistration) func(cluster.ServiceRegistration) bool {
+		return func(y cluster.ServiceRegistration) bool { return x.ID == y.ID }
+	}
+	var all []*event
+	add := func(kind string, r *cluster.ServiceRegistration) {
+		all = append(all, &event{topic: api.TopicService, kind: kind, key: r.ID, filterKeys: []string{r.JobID, r.ServiceName}, index: batch.Index, capability: api.ReadJob, resource: allocResource(a), payload: r})
+	}
+	for i := range before {
+		if !slices.ContainsFunc(after, same(&before[i])) {
+			add("ServiceDeregistration", &before[i])
+		}
+	}
+	for i := range after {
+		was := slices.IndexFunc(before, same(&after[i]))
+		if was >= 0 && before[was].Passing == after[i].Passing && before[was].Address == after[i].Address && before[was].Port == after[i].Port && slices.Equal(before[was].Tags, after[i].Tags) {
+			continue
+		}
+		add("ServiceRegistration", &after[i])
+	}
+	return all
+}
+
+// metaEvent is about what lies in the state as a fact: it says which one, not what it holds.
+func metaEvent(batch *state.News, c state.Change, metaKey state.Fact, sn *state.Snapshot) *event {
+	if name, ok := metaKey.NodePool(); ok {
+		pool := nodePool(sn, name)
+		if pool == nil {
+			pool = &cluster.NodePool{Name: name, ModifyIndex: batch.Index}
+		}
+		return &event{topic: api.TopicNodePool, kind: upsertOrDeleteType(api.TopicNodePool, c), key: name, capability: api.ReadNodePool, resource: acl.Subject{Pool: name}, global: true, payload: nodePoolView(pool)}
+	}
+	if namespace, path, ok := vars.Named(metaKey); ok {
+		e := &event{topic: api.TopicVariable, kind: "VariableUpdated", key: path, capability: api.ListVariables, resource: acl.Subject{Namespace: namespace, Variable: path},
+			payload: cluster.Variable{Namespace: namespace, Path: path, ModifyIndex: batch.Index, ModifyTime: batch.At}}
+		if c.Gone {
+			e.kind = "VariableDeleted"
+		}
+		return e
+	}
+	if name, ok := strings.CutPrefix(string(metaKey), certificateKeyPrefix+cluster.CertificateNameKey); ok {
+		return certificateEvent(name, c.Values)
+	}
+	kind, id := acl.Named(metaKey)
+	topic := [...]string{acl.ThingToken: api.TopicACLToken, acl.ThingPolicy: api.TopicACLPolicy, acl.ThingRole: api.TopicACLRole, acl.ThingMethod: api.TopicACLMethod, acl.ThingRule: api.TopicBindingRule}[kind]
+	if topic == "" {
+		return nil
+	}
+	field := map[acl.Thing]string{acl.ThingToken: "AccessorID", acl.ThingRole: "ID", acl.ThingRule: "ID"}[kind]
+	if field == "" {
+		field = "Name"
+	}
+	return &event{topic: topic, kind: upsertOrDeleteType(topic, c), key: id, capability: api.ManageAccess, global: true, payload: map[string]any{field: id, "ModifyIndex": batch.Index}}
+}
+
+// certificateEvent says that there is another certificate for a name, or that one could not be had. What else ingresses note about it is nobody's business.
+func certificateEvent(name string, v *state.Values) *event {
+	was, is := certificateStatus(v.Was), certificateStatus(v.Is)
+	e := &event{topic: api.TopicCertificate, key: name, capability: api.ReadNode, global: true, payload: is}
+	switch {
+	case is.Trouble != "" && (is.Trouble != was.Trouble || !is.Next.Equal(was.Next)):
+		e.kind = api.CertificateFailed
+	case is.Ends.IsZero() || is.Ends.Equal(was.Ends):
+		return nil
+	case was.Ends.IsZero():
+		e.kind = api.CertificateIssued
+	default:
+		e.kind = api.CertificateRenewed
+	}
+	return e
+}
+
+// certificateStatus is what people may read of a record about a name, zero if that is nothing.
+func certificateStatus(value []byte) (s cluster.CertificateStatus) {
+	text, _, _ := bytes.Cut(value, []byte("\n"))
+	var fact cluster.CertificateFact
+	if json.Unmarshal(text, &fact) == nil && !fact.Idle && len(fact.Status) > 0 {
+		s = fact.Status[0]
+	}
+	return s
+}
+
+// encode is the event as the wire has it. It is made when the first reader asks for it, and must not be modified.
+func (e *event) encode() ([]byte, error) {
+	e.once.Do(func() {
+		field, object := e.topic, e.payload
+		if e.topic == api.TopicVolume {
+			field = "Volume"
+		}
+		if make, later := object.(func() any); later {
+			object = make()
+		}
+		payload := map[string]any{field: object}
+		if e.deleted {
+			payload["Deleted"] = true
+		}
+		var b bytes.Buffer
+		encoder := json.NewEncoder(&b)
+		encoder.SetEscapeHTML(false)
+		namespace := e.resource.Namespace
+		if e.topic == api.TopicNamespace {
+			namespace = ""
+		}
+		e.err = encoder.Encode(struct {
+			Topic, Type, Key, Namespace string
+			FilterKeys                  []string
+			Index                       uint64
+			Payload                     map[string]any
+		}{e.topic, e.kind, e.key, namespace, e.filterKeys, e.index, payload})
+		e.encoded, e.payload = bytes.TrimSuffix(b.Bytes(), []byte("\n")), nil
+	})
+	return e.encoded, e.err
+}
+
+// eventCache keeps what events were made of the newest news, for readers who come to them at about the same time.
+type eventCache struct {
+	mu          sync.Mutex // guards what follows
+	subscribers int
+	byBatch     map[*state.News][]*event
+	order       []*state.News // of the map, the oldest first
+	size        int           // events in the map
+}
+
+// maxCachedEvents is how many events are kept so.
+const maxCachedEvents = 8192
+
+// events are those of the news.
+func (c *eventCache) events(batch *state.News, sn *state.Snapshot) []*event {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if all, ok := c.byBatch[batch]; ok {
+		return all
+	}
+	all := batchEvents(batch, sn)
+	if c.subscribers < 2 {
+		return all
+	}
+	if c.byBatch == nil {
+		c.byBatch = map[*state.News][]*event{}
+	}
+	c.byBatch[batch] = all
+	c.order, c.size = append(c.order, batch), c.size+len(all)
+	for len(c.order) > 1 && c.size > maxCachedEvents {
+		c.size -= len(c.byBatch[c.order[0]])
+		delete(c.byBatch, c.order[0])
+		c.order = c.order[1:]
+	}
+	return all
+}
+
+// addSubscriber is called by who begins to read; the function it returns, at the end.
+func (c *eventCache) addSubscriber() (leave func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.subscribers++
+	return func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if c.subscribers--; c.subscribers < 2 {
+			c.byBatch, c.order, c.size = nil, nil, 0
+		}
+	}
+}

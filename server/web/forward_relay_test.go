@@ -1,0 +1,200 @@
+package web
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/pki"
+)
+
+// leaderlessFor is what a server knows that has heard of no leader for a while.
+func leaderlessFor(since time.Duration) *server.Leadership {
+	return &server.Leadership{LastContact: since}
+}
+
+// newPartitionedServers is three servers: one that is cut off from the leader, one that reaches both, and the leader.
+func newPartitionedServers(t *testing.T) (cut, between, leader *testAPI, hops func() []string) {
+	cut, between, leader = newUnlistenedAPI(t), newUnlistenedAPI(t), newUnlistenedAPI(t)
+	var all []string
+	connState := newTestCA(t).connState(cluster.ID{7}, pki.RoleServer)
+	to := func(name string, w *testAPI) Carry {
+		return func(rw http.ResponseWriter, r *http.Request) error {
+			all = append(all, name+" "+r.Header.Get(headerForwarded))
+			got, r := httptest.NewRecorder(), r.Clone(r.Context())
+			r.TLS = connState
+			w.handler.ServeHTTP(got, r)
+			if got.Header().Get(cluster.HeaderError) == string(cluster.CodeUnavailable) {
+				return cluster.Errorf(cluster.CodeUnavailable, "%s", got.Body)
+			}
+			rw.WriteHeader(got.Code)
+			_, err := io.Copy(rw, got.Body)
+			return err
+		}
+	}
+	cut.leader.Store(leaderlessFor(time.Minute))
+	between.leader.Store(&server.Leadership{ID: otherID})
+	cut.forward, between.forward = to("between", between), to("leader", leader)
+	for _, w := range []*testAPI{cut, between} {
+		w.handler.(*apiHandler).Another = func(_ context.Context, tried []cluster.ID) cluster.ID {
+			if len(tried) > 0 {
+				return cluster.ID{}
+			}
+			return nodeID
+		}
+	}
+	return cut, between, leader, func() []string { defer func() { all = nil }(); return all }
+}
+
+// serve is one request to a world that has no socket.
+func (a *testAPI) serve(method, path, body string) *httptest.ResponseRecorder {
+	got, r := httptest.NewRecorder(), httptest.NewRequest(method, path, strings.NewReader(body))
+	if body == "" {
+		r = httptest.NewRequest(method, path, nil)
+	}
+	a.handler.ServeHTTP(got, r)
+	return got
+}
+
+// TestLeaderlessServerRelaysViaPeers shows the way of reads and writes past a cut, and that they go no further than that.
+func TestLeaderlessServerRelaysViaPeers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cut, between, leader, hops := newPartitionedServers(t)
+		start := time.Now()
+		got := cut.serve("PUT", "/v1/jobs", `{"Job": `+jobText("web")+`}`)
+		if want := "between 2, leader 1"; got.Code != 200 || strings.Join(hops(), ", ") != want || time.Since(start) > time.Second {
+			t.Errorf("a write: %d %q after %v", got.Code, got.Body, time.Since(start))
+		}
+		if leader.Snapshot().Job("default", "web") == nil {
+			t.Error("the leader has no job")
+		}
+		if got := cut.serve("GET", "/v1/job/web", ""); got.Code != 200 || !strings.Contains(got.Body.String(), "team-web") {
+			t.Errorf("a read: %d %q", got.Code, got.Body)
+		}
+		hops()
+
+		// Both sides of the cut have lost the leader: they ask one another, each once in a while, for as long as a request waits.
+		between.leader.Store(leaderlessFor(time.Minute))
+		start = time.Now()
+		got = cut.serve("GET", "/v1/job/web", "")
+		if got.Code != 500 || got.Body.String() != "No cluster leader" || time.Since(start) > leaderTimeout+time.Second {
+			t.Errorf("without a leader: %d %q after %v", got.Code, got.Body, time.Since(start))
+		}
+		if tried := hops(); len(tried) < 2 || len(tried) > int(leaderTimeout/relayInterval)+1 || strings.Contains(strings.Join(tried, ""), "leader") {
+			t.Errorf("ways tried: %q", tried)
+		}
+
+		// One that is in the middle of an election waits for its end and asks nobody.
+		cut.leader.Store(leaderlessFor(0))
+		time.AfterFunc(time.Second, func() { cut.leader.Store(leader.leader.Load()) })
+		if got := cut.serve("GET", "/v1/jobs", ""); got.Code != 200 || len(hops()) != 0 {
+			t.Errorf("in an election: %d %q", got.Code, got.Body)
+		}
+	})
+}
+
+// TestBlockingQuerySwitchesToRelay has a read wait at the leader while that is cut off from this server alone.
+func TestBlockingQuerySwitchesToRelay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cut, _, leader, _ := newPartitionedServers(t)
+		leader.serve("PUT", "/v1/jobs", `{"Job": `+jobText("web")+`}`)
+		cut.leader.Store(&server.Leadership{ID: otherID})
+		around := cut.forward
+		cut.forward = func(w http.ResponseWriter, r *http.Request) error {
+			if r.Header.Get(headerForwarded) == forwardFinal {
+				<-r.Context().Done()
+				return r.Context().Err()
+			}
+			return around(w, r)
+		}
+		time.AfterFunc(time.Minute, func() { cut.leader.Store(leaderlessFor(time.Second)) })
+		time.AfterFunc(time.Minute+time.Second, func() { cut.leader.Store(leaderlessFor(2 * time.Second)) })
+		start := time.Now()
+		if got := cut.serve("GET", "/v1/jobs?index=5&wait=5m", ""); got.Code != 200 || time.Since(start) > time.Minute+2*time.Second {
+			t.Errorf("%d %q after %v", got.Code, got.Body, time.Since(start))
+		}
+	})
+}
+
+// TestRelayedQueryReturnsToLeader has a read wait at another server, which is lost later: by then it waits at the leader.
+func TestRelayedQueryReturnsToLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cut, between, leader, _ := newPartitionedServers(t)
+		leader.serve("PUT", "/v1/jobs", `{"Job": `+jobText("web")+`}`)
+		cut.forward = func(w http.ResponseWriter, r *http.Request) error {
+			if r.Header.Get(headerForwarded) == forwardRelay {
+				<-r.Context().Done() // nobody says that it is lost
+				return r.Context().Err()
+			}
+			return between.forward(w, r)
+		}
+		time.AfterFunc(time.Minute, func() { cut.leader.Store(&server.Leadership{ID: otherID}) })
+		start := time.Now()
+		if got := cut.serve("GET", "/v1/jobs?index=5&wait=5m", ""); got.Code != 200 || time.Since(start) > time.Minute+time.Second {
+			t.Errorf("%d %q after %v", got.Code, got.Body, time.Since(start))
+		}
+	})
+}
+
+// TestServerRequestsAreNotRelayed: a server's own requests, for which another cannot speak.
+func TestServerRequestsAreNotRelayed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cut, _, _, hops := newPartitionedServers(t)
+		own := httptest.NewRequest("GET", api.SelfAllocs.URL(nodeID.String()), nil).WithContext(asServer(context.Background(), nodeID))
+		got := httptest.NewRecorder()
+		cut.handler.ServeHTTP(got, own)
+		if got.Code != 500 || got.Body.String() != "No cluster leader" || len(hops()) != 0 {
+			t.Errorf("%d %q", got.Code, got.Body)
+		}
+	})
+}
+
+// TestRetriedRelayedWriteAppliesOnce has the answer of one server get lost: the job is registered once.
+func TestRetriedRelayedWriteAppliesOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cut, _, leader, _ := newPartitionedServers(t)
+		around, first := cut.forward, true
+		cut.forward = func(w http.ResponseWriter, r *http.Request) error {
+			if first {
+				first = false
+				around(httptest.NewRecorder(), r)
+				return cluster.Errorf(cluster.CodeUnavailable, "ask node %s: connection reset", nodeID)
+			}
+			return around(w, r)
+		}
+		got := cut.serve("PUT", "/v1/jobs", `{"Job": `+jobText("web")+`}`)
+		if job := leader.Snapshot().Job("default", "web"); got.Code != 200 || job == nil || job.Version != 0 {
+			t.Errorf("%d %q, %+v", got.Code, got.Body, job)
+		}
+	})
+}
+
+// TestRetriesToBusyLeaderAreLimited has a leader answer late, each time, that it is too busy: whoever writes is told that.
+func TestRetriesToBusyLeaderAreLimited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const busy = 10 * time.Second // until the leader says so
+		follower, requested := newUnlistenedAPI(t), 0
+		follower.leader.Store(&server.Leadership{ID: otherID})
+		follower.forward = func(_ http.ResponseWriter, r *http.Request) error {
+			requested++
+			(&request{Request: r}).sleep(busy)
+			return cluster.Errorf(cluster.CodeUnavailable, "the leader is too busy")
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		start, got := time.Now(), httptest.NewRecorder()
+		r := httptest.NewRequestWithContext(ctx, "PUT", "/v1/jobs", strings.NewReader(`{"Job": `+jobText("web")+`}`))
+		follower.handler.ServeHTTP(got, r)
+		if got.Code != 500 || !strings.Contains(got.Body.String(), "too busy") || time.Since(start) > maxRetryDuration+busy || requested > 4 {
+			t.Errorf("%d %q after %v, asked %d times", got.Code, got.Body, time.Since(start), requested)
+		}
+	})
+}

@@ -1,0 +1,45 @@
+package web
+
+import (
+	"encoding/json"
+	"log/slog"
+	"net/http/httptest"
+	"testing"
+
+	"github.com/cluster/cluster/server/api"
+)
+
+func TestJWKSIsEmptyBeforeBootstrap(t *testing.T) {
+	w := newTestAPI(t)
+	if got := w.do("GET", "/.well-known/jwks.json", ""); got.status != 200 || string(got.body) != `{"keys":[]}` || got.header.Get("Cache-Control") != "" {
+		t.Errorf("%d %s %v", got.status, got.body, got.header)
+	}
+	if got := w.do("GET", "/.well-known/openid-configuration", ""); got.status != 404 {
+		t.Errorf("%d %s", got.status, got.body)
+	}
+}
+
+func TestJWKSPublishesSigningKey(t *testing.T) {
+	t.Parallel()
+	h := newTestCluster(t).bootstrap()
+	h.eventually("a key for tokens", func() bool {
+		answer := httptest.NewRecorder()
+		newAPIHandler(Config{Core: h.Server, Logger: slog.New(slog.DiscardHandler)}).ServeHTTP(answer, httptest.NewRequest("GET", "http://127.0.0.1/.well-known/jwks.json", nil))
+		var set api.PublicKeys
+		if err := json.Unmarshal(answer.Body.Bytes(), &set); err != nil {
+			t.Fatalf("%d %s %s: %v", answer.Code, answer.Header(), answer.Body, err)
+		}
+		return len(set.Keys) == 1 && set.Keys[0].Algorithm == "RS256" && answer.Header().Get("Cache-Control") == jwksCacheControl
+	})
+}
+
+func TestOIDCDiscovery(t *testing.T) {
+	w := newTestAPI(t)
+	h := newAPIHandler(Config{Core: w, Logger: slog.New(slog.DiscardHandler), Issuer: "https://cluster.example"})
+	answer := httptest.NewRecorder()
+	h.ServeHTTP(answer, httptest.NewRequest("GET", "http://127.0.0.1/.well-known/openid-configuration", nil))
+	var said map[string]any
+	if err := json.Unmarshal(answer.Body.Bytes(), &said); err != nil || said["issuer"] != "https://cluster.example" || said["jwks_uri"] != "https://cluster.example/.well-known/jwks.json" {
+		t.Errorf("%d %s: %v", answer.Code, answer.Body, err)
+	}
+}

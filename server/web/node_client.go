@@ -1,0 +1,38 @@
+package web
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"net/http"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// AskNode has the agent of a node answer a request of the server self's own, and reads what it answers into out, unless that is nil.
+func AskNode(ctx context.Context, self, node cluster.ID, reach func(cluster.ID) (Carry, error), method, url string, body []byte, out any) error {
+	forward, err := reach(node)
+	if err != nil {
+		return cluster.Errorf(cluster.CodeUnavailable, "reach node: %w", err)
+	}
+	ctx = context.WithValue(ctx, http.LocalAddrContextKey, nil)
+	nodeRequest, err := http.NewRequestWithContext(asServer(ctx, self), method, url, bytes.NewReader(body))
+	if err != nil {
+		return err
+	}
+	Caller{Node: self, Server: true}.setForwardHeaders(nodeRequest.Header)
+	nodeRequest.Header.Set(headerNode, node.String())
+	got := newRecorder()
+	if err := forward(got, nodeRequest); err != nil {
+		return cluster.Errorf(cluster.CodeUnavailable, "reach node: %w", err)
+	}
+	if got.status >= http.StatusBadRequest {
+		code := cluster.Code(got.header.Get(cluster.HeaderError))
+		return cluster.Errorf(cmp.Or(code, cluster.CodeInternal), "%s", bytes.TrimSpace(got.body.Bytes()))
+	}
+	if out == nil {
+		return nil
+	}
+	return json.Unmarshal(got.body.Bytes(), out)
+}

@@ -1,0 +1,186 @@
+package web
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cluster/route"
+	"github.com/cluster/cluster/server/state"
+)
+
+// ingressTagWarnings warns of tags by which the job's services would not be reached as they ask for. No such tag keeps a job from running.
+func ingressTagWarnings(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
+	entries := entryPoints(sn)
+	if entries == nil {
+		return noIngressWarning(job)
+	}
+	age := uint64(math.MaxUint64) // it would be the newest
+	if old := sn.Job(job.Namespace, job.ID); old != nil {
+		age = old.CreateIndex
+	}
+	var warnings cluster.Problems
+	own := taggedServices(job, age)
+	parts := make([]route.Part, len(own))
+	for i, s := range own {
+		part, problems := route.Read(s.Offer)
+		parts[i] = part
+		for _, p := range problems {
+			warnings = s.appendProblem(warnings, p)
+		}
+	}
+	if !slices.ContainsFunc(parts, route.Part.Served) {
+		return warnings
+	}
+	for i := range parts {
+		parts[i] = parts[i].With(own[i].sampleEndpoints(job))
+	}
+	_, problems := route.Join(append(competingRoutes(sn, job, parts), parts...), entries)
+	for _, p := range problems {
+		if i := slices.IndexFunc(own, func(s taggedService) bool { return s.Origin == p.Origin && len(s.Tags) >= p.Tag }); i >= 0 {
+			warnings = own[i].appendProblem(warnings, p)
+		}
+	}
+	return warnings
+}
+
+// entryPoints are those that any ingress has, nil if there is no ingress. Older nodes do not tell theirs.
+func entryPoints(sn *state.Snapshot) (all []string) {
+	for node := range sn.Nodes() {
+		switch attribute := node.Attributes[cluster.AttributeIngress]; attribute {
+		case "":
+		case "true", "1":
+			all = append(all, route.AnyEntry)
+		default:
+			all = append(all, strings.Split(attribute, ",")...)
+		}
+	}
+	return all
+}
+
+// noIngressWarning warns, once, of tags that only an ingress of the cluster reads while there is none. Of others there is nothing to say: who has another proxy knows
+// what that reads.
+func noIngressWarning(job *cluster.Job) cluster.Problems {
+	for _, s := range taggedServices(job, 0) {
+		for i, tag := range s.Tags {
+			if strings.HasPrefix(strings.ToLower(strings.TrimSpace(tag)), "ingress.") {
+				return s.appendProblem(nil, route.Problem{Tag: i + 1, Text: "external clients cannot reach the service, because ingress is not enabled on any node: add `ingress { }` to a node's configuration and restart its agent"})
+			}
+		}
+	}
+	return nil
+}
+
+// taggedService is a service of a job, and where its tags are.
+type taggedService struct {
+	route.Offer
+	at     cluster.Path
+	number int // among all services of the group
+}
+
+// sampleEndpoints is where an instance of the service would take requests. The address is one of those for examples, and ports that a node chooses are such as nobody has.
+func (s *taggedService) sampleEndpoints(job *cluster.Job) []route.Endpoint {
+	const address = "192.0.2.1"
+	a := &cluster.Allocation{Job: job, TaskGroup: s.Group, NetworkStatus: &cluster.AllocNetwork{Address: address}}
+	for i, port := range a.Group().AskedPorts() {
+		value := cmp.Or(port.Value, math.MaxUint16-i)
+		a.Ports = append(a.Ports, cluster.AllocatedPort{Label: port.Label, HostIP: address, Value: int32(value), To: int32(cmp.Or(max(port.To, 0), value))})
+	}
+	for _, e := range cluster.Endpoints(a, &cluster.Node{}, 1<<s.number) {
+		if at, found := route.EndpointOf(&e); found && e.Passing {
+			at.ID = s.Group
+			return []route.Endpoint{at}
+		}
+	}
+	return nil
+}
+
+// taggedServices are the services of the job, with what is known of their variables before there is an instance.
+func taggedServices(job *cluster.Job, age uint64) (all []taggedService) {
+	for i := range job.TaskGroups {
+		g, number := &job.TaskGroups[i], -1
+		alloc := &cluster.Allocation{Job: job, TaskGroup: g.Name}
+		add := func(services []cluster.Service, at cluster.Path, scope func() cluster.Scope) {
+			for k := range services {
+				s := &services[k]
+				number++
+				known := slices.Clone(s.Tags)
+				name := s.Name
+				if strings.Contains(name+strings.Join(known, ""), "${") {
+					scope := scope()
+					name = scope.Interpolate(name)
+					for n := range known {
+						known[n] = scope.Interpolate(known[n])
+					}
+				}
+				o := route.Offer{Origin: route.Origin{Namespace: job.Namespace, Job: job.ID, From: name, Age: age}, Group: g.Name, Tags: known}
+				all = append(all, taggedService{o, at.Index("service", k), number})
+			}
+		}
+		at := cluster.Path("").Label("group", g.Name)
+		add(g.Services, at, func() cluster.Scope { return alloc.GroupScope(nil) })
+		for k := range g.Tasks {
+			t := &g.Tasks[k]
+			add(t.Services, at.Label("task", t.Name), func() cluster.Scope { return alloc.TaskScope(nil, t.Name, cluster.TaskDirs{}) })
+		}
+	}
+	return all
+}
+
+// appendProblem adds what is wrong with a tag, unless it has a variable whose value only a node knows.
+func (s *taggedService) appendProblem(warnings cluster.Problems, p route.Problem) cluster.Problems {
+	if p.Tag == 0 {
+		return append(warnings, cluster.Problem{Path: s.at.Field("tags"), Text: p.Text})
+	}
+	tag := s.Tags[p.Tag-1]
+	if strings.Contains(tag, "${") {
+		return warnings
+	}
+	name, _, _ := strings.Cut(tag, "=")
+	name, _, _ = strings.Cut(strings.TrimSpace(name), " ")
+	return append(warnings, cluster.Problem{Path: s.at.Index("tags", p.Tag-1), Text: fmt.Sprintf("%.100s: %s", name, p.Text)})
+}
+
+// competingRoutes are what services of other jobs ask for that may matter to these. Of other namespaces nobody is told more than that there is one.
+func competingRoutes(sn *state.Snapshot, job *cluster.Job, parts []route.Part) (all []route.Part) {
+	may := route.Rivals(parts)
+	for other := range sn.Jobs(cluster.AllNamespaces, "") {
+		if other.Stop || other.ParentID != "" || other.ID == job.ID && other.Namespace == job.Namespace || !anyService(other, may) {
+			continue
+		}
+		for _, s := range taggedServices(other, cmp.Or(other.CreateIndex, 1)) {
+			if other.Namespace != job.Namespace {
+				s.Job, s.From = "", ""
+			}
+			part, _ := route.Read(s.Offer)
+			all = append(all, part)
+		}
+	}
+	return all
+}
+
+func anyService(job *cluster.Job, is func(name string, tags []string) bool) bool {
+	in := func(services []cluster.Service) bool {
+		for i := range services {
+			if s := &services[i]; len(s.Tags) > 0 && is(s.Name, s.Tags) {
+				return true
+			}
+		}
+		return false
+	}
+	for i := range job.TaskGroups {
+		g := &job.TaskGroups[i]
+		if in(g.Services) {
+			return true
+		}
+		for k := range g.Tasks {
+			if in(g.Tasks[k].Services) {
+				return true
+			}
+		}
+	}
+	return false
+}

@@ -1,0 +1,63 @@
+package web
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state"
+)
+
+// missingNetworks warns of host networks that no node has, and of networks of their own that no node gives instances: groups wait for one that does.
+func missingNetworks(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
+	known, ok := map[string]bool{}, false
+	for node := range sn.Nodes() {
+		for name := range node.HostNetworks() {
+			known[name] = true
+		}
+		ok = ok || node.Attributes[cluster.AttributeNetworks] != ""
+	}
+	var absent cluster.Problems
+	for i := range job.TaskGroups {
+		g := &job.TaskGroups[i]
+		at := cluster.Path("").Label("group", g.Name)
+		if g.OwnNetwork() && !ok {
+			absent = append(absent, cluster.Problem{Path: at.Index("network", 0).Field("mode"),
+				Text: "no node supports bridge networking, so the group will wait for one that does; " + cluster.NetworkAdvice(cluster.NoNetworks)})
+		}
+		for _, port := range g.AskedPorts() {
+			if port.HostNetwork == "" || port.HostNetwork == cluster.DefaultHostNetwork || known[port.HostNetwork] || strings.Contains(port.HostNetwork, "${") {
+				continue
+			}
+			place := at.Index("network", 0)
+			if port.Task != "" {
+				place = at.Label("task", port.Task).Field("resources").Index("network", 0)
+			}
+			absent = append(absent, cluster.Problem{Path: place.Label("port", port.Label).Field("host_network"),
+				Text: fmt.Sprintf("no node has host network %.100q, so the group will wait for one that does; %s", port.HostNetwork, hostNetworkAdvice(port.HostNetwork, slices.Sorted(maps.Keys(known))))})
+			known[port.HostNetwork] = true // told once
+		}
+	}
+	return absent
+}
+
+// hostNetworkAdvice is what may be meant by a name that no host network has.
+func hostNetworkAdvice(name string, known []string) string {
+	advice := cluster.NetworkAdvice(cluster.NoHostNetwork(name))
+	if near := cluster.Nearest(name, known); near != "" {
+		return fmt.Sprintf("did you mean %q? Otherwise %s", near, advice)
+	}
+	if len(known) == 0 {
+		return advice
+	}
+	quoted := make([]string, 0, 10)
+	for _, one := range known[:min(len(known), cap(quoted))] {
+		quoted = append(quoted, fmt.Sprintf("%q", one))
+	}
+	if more := len(known) - len(quoted); more > 0 {
+		quoted = append(quoted, fmt.Sprintf("%d more", more))
+	}
+	return fmt.Sprintf("use one of %s, or %s", strings.Join(quoted, ", "), advice)
+}

@@ -1,0 +1,57 @@
+package web
+
+import (
+	"testing"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state"
+)
+
+// TestRestartSlotsLimitParallelRestarts: of a group's instances that something new is given to, as many are away at a time as in an update, and the next waits
+// until the one before is well again.
+func TestRestartSlotsLimitParallelRestarts(t *testing.T) {
+	w := newTestAPI(t)
+	w.populate()
+	first := w.placeAlloc("web", w.register("web").EvalID)
+	second := *first
+	second.ID = cluster.ID{9}
+	group := first.Group()
+	if group.Update == nil || group.Update.MaxParallel != 1 || group.Update.MinHealthyTime != 10*time.Second {
+		t.Fatalf("the group is updated by %+v", group.Update)
+	}
+	var all restartSlots
+	now := time.Unix(1000, 0)
+	report := func(restarts uint32, phase cluster.TaskPhase, passing uint64) {
+		w.apply(&state.ReportAllocs{At: 9, Updates: []cluster.AllocUpdate{{ID: first.ID, ClientStatus: cluster.ClientRunning, Passing: passing,
+			TaskStates: []cluster.TaskState{{Name: "main", State: phase, StartedAt: 6, Restarts: restarts}}}}})
+	}
+	for _, step := range []struct {
+		what  string
+		do    func()
+		after time.Duration
+		waits bool
+	}{
+		{"it was not started anew yet", func() {}, time.Minute, true},
+		{"it is starting", func() { report(1, cluster.TaskPending, 0) }, time.Second, true},
+		{"its checks do not pass", func() { report(1, cluster.TaskRunning, 0) }, time.Minute, true},
+		{"it is well for a moment", func() { report(1, cluster.TaskRunning, 1) }, time.Second, true},
+		{"it is well for 9 s", func() {}, 9 * time.Second, true},
+		{"it is well for 10 s", func() {}, time.Second, false},
+	} {
+		if step.what == "it was not started anew yet" {
+			if waits := all.acquire(w.Snapshot(), first, now); waits != "" {
+				t.Fatalf("the first one waits for %s", waits)
+			}
+		}
+		step.do()
+		now = now.Add(step.after)
+		if waits := all.acquire(w.Snapshot(), &second, now); (waits != "") != step.waits {
+			t.Errorf("%s: the second one waits for %q", step.what, waits)
+		}
+	}
+	w.apply(reportComplete(first))
+	if waits := all.acquire(w.Snapshot(), w.placeAlloc("api", w.register("api").EvalID), now); waits != "" || len(all.active) != 1 {
+		t.Errorf("another job's waits for %q, and %d groups are remembered", waits, len(all.active))
+	}
+}

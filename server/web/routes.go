@@ -1,0 +1,65 @@
+package web
+
+import (
+	"encoding/json"
+	"maps"
+	"slices"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+)
+
+// endpoints are the answers to all routes.
+func (h *apiHandler) endpoints() map[api.Route]endpoint {
+	all := map[api.Route]endpoint{}
+	for _, some := range []map[api.Route]endpoint{
+		h.jobEndpoints(), h.scalingEndpoints(), h.launchEndpoints(), h.allocEndpoints(), h.nodeEndpoints(), h.drainEndpoints(), h.evalEndpoints(), h.deploymentEndpoints(),
+		h.serviceEndpoints(), h.namespaceEndpoints(), h.quotaEndpoints(), h.nodePoolEndpoints(), h.statusEndpoints(), h.joinEndpoints(), h.operatorEndpoints(), h.schedulerEndpoints(), h.networkEndpoints(), h.backupEndpoints(), h.auditEndpoints(), h.actionEndpoints(), h.aclEndpoints(), h.loginEndpoints(),
+		h.enforcementEndpoints(), h.variableEndpoints(), h.volumeEndpoints(), h.volumeMoveEndpoints(), h.lookupEndpoints(), h.serviceRuleEndpoints(), h.certificateEndpoints(), h.scaleToZeroEndpoints(), h.eventEndpoints(), h.monitorEndpoints(), h.imageEndpoints(),
+	} {
+		maps.Copy(all, some)
+	}
+	return all
+}
+
+func (h *apiHandler) statusEndpoints() map[api.Route]endpoint {
+	return map[api.Route]endpoint{
+		api.RegionsList:  {local: func(*request) (any, error) { return []string{cluster.GlobalRegion}, nil }},
+		api.StatusLeader: {local: func(*request) (any, error) { return h.Core.Leadership().Address, nil }},
+		api.StatusPeers:  {local: func(*request) (any, error) { return orEmpty(h.Core.Leadership().Peers), nil }},
+		api.AgentSelf:    {local: func(*request) (any, error) { return h.Self(), nil }},
+		api.AgentMembers: {local: func(*request) (any, error) { return h.Members(), nil }},
+		api.AgentHealth:  {local: h.health},
+		api.MetricsRead:  {raw: h.serveMetrics},
+		api.SearchPrefix: {local: h.search},
+		api.SearchFuzzy:  {local: h.fuzzySearch},
+		api.TokenKeys:    {raw: h.serveJWKS},
+		api.TokenIssuer:  {local: h.oidcDiscovery},
+		// Summaries are counted with each change of an allocation: there is nothing to put right.
+		api.SystemRecount: {write: func(*request) (writeResult, error) { return writeResult{}, nil }},
+		api.SystemGC:      {write: func(r *request) (writeResult, error) { return writeResult{}, h.Keeper.Collect(r.Context()) }},
+	}
+}
+
+// health answers 200 if the halves of the agent that were asked for are well.
+func (h *apiHandler) health(r *request) (any, error) {
+	health := h.Health()
+	if requested := r.query["type"]; len(requested) > 0 {
+		if !slices.Contains(requested, "server") {
+			health.Server = nil
+		}
+		if !slices.Contains(requested, "client") {
+			health.Client = nil
+		}
+	}
+	for _, half := range []*api.HealthState{health.Server, health.Client} {
+		if half != nil && !half.OK {
+			text, err := json.Marshal(health)
+			if err != nil {
+				return nil, err
+			}
+			return nil, cluster.Errorf(cluster.CodeUnavailable, "%s", text)
+		}
+	}
+	return health, nil
+}

@@ -1,0 +1,115 @@
+package web
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/state"
+)
+
+func (h *apiHandler) scaleToZeroEndpoints() map[api.Route]endpoint {
+	return map[api.Route]endpoint{
+		api.IngressCount: {node: h.nodeOfQuery},
+		api.SelfSleepers: {read: h.readIdleServices},
+		api.SelfWake:     {write: h.wakeGroup},
+	}
+}
+
+// readIdleServices tells an ingress of the services that gossip knows nothing of while their groups have no instance.
+func (h *apiHandler) readIdleServices(r *request, sn *state.Snapshot) (readResult, error) {
+	if err := requireIngress(r.caller, sn); err != nil {
+		return readResult{}, err
+	}
+	epoch := h.Core.Leadership().Epoch
+	if nodeEpoch := r.query.Get("epoch"); nodeEpoch != "" && nodeEpoch != strconv.FormatUint(epoch, 10) {
+		r.index = 0
+	}
+	return readResult{[]state.Key{state.TableKey(state.Jobs), state.AutoscalingKey()}, func(meta api.Meta) (any, error) {
+		config, err := sn.Autoscaling()
+		if err != nil {
+			return nil, err
+		}
+		answer := api.SelfSleepersResponse{Epoch: epoch, Index: meta.Index}
+		for job := range sn.Jobs(cluster.AllNamespaces, "") {
+			if !job.Stop && !job.IsTemplate() {
+				answer.Services = append(answer.Services, idleServices(job, config.Enabled && !config.DryRun)...)
+			}
+		}
+		return answer, nil
+	}}, nil
+}
+
+// lowestPriorityAge is the age of services that are known only so that people are told why nobody answers: whoever has an instance comes first.
+const lowestPriorityAge = 1<<53 - 1
+
+// idleServices are the services of the job's groups that people may ask for, by which an ingress knows those without an instance: they begin when somebody asks
+// for them, or have lost the last one. What depends on the instance's node is left out: nobody knows it yet.
+func idleServices(job *cluster.Job, wakes bool) (all []api.Sleeper) {
+	scalesToZero, usesIngress := map[string]bool{}, false
+	for i := range job.TaskGroups {
+		if g := &job.TaskGroups[i]; g.Outward() {
+			scalesToZero[g.Name], usesIngress = g.Scaling != nil && g.Wakes(), true
+		}
+	}
+	if !usesIngress {
+		return nil
+	}
+	for _, s := range taggedServices(job, job.CreateIndex) {
+		scalesToZero, usesIngress := scalesToZero[s.Group]
+		if !usesIngress || !scalesToZero && job.RunsToEnd() || slices.ContainsFunc(append(s.Tags, s.From), func(text string) bool { return strings.Contains(text, "${") }) {
+			continue
+		}
+		if !scalesToZero {
+			s.Age = lowestPriorityAge
+		}
+		all = append(all, api.Sleeper{Namespace: s.Namespace, Job: s.Job, Group: s.Group, Service: s.From, Tags: s.Tags, Age: s.Age, Wakes: wakes && scalesToZero})
+	}
+	return all
+}
+
+// wakeGroup has a group without an instance begin, as an ingress has a request for it. Of several ingresses the first one does.
+func (h *apiHandler) wakeGroup(r *request) (writeResult, error) {
+	var req api.SelfWakeRequest
+	if err := r.decode("group", &req); err != nil {
+		return writeResult{}, err
+	}
+	return h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
+		if err := requireIngress(r.caller, sn); err != nil {
+			return writeResult{}, err
+		}
+		config, err := sn.Autoscaling()
+		if err != nil {
+			return writeResult{}, err
+		}
+		now, job := time.Now(), sn.Job(req.Namespace, req.Job)
+		if job == nil || job.Stop || job.IsTemplate() || job.Group(req.Group) == nil {
+			return writeResult{}, jobNotFound()
+		}
+		group := job.Group(req.Group)
+		switch {
+		case group.Count > 0: // another ingress was first
+			return writeResult{value: noBody{}}, nil
+		case !config.Enabled || config.DryRun:
+			return writeResult{}, cluster.Errorf(cluster.CodeRejected, "wake group %q: autoscaling is disabled: enable it with `cluster operator autoscaling on`", group.Name)
+		case !group.Wakes() || !group.ScalingRules().AwakeAt(now):
+			return writeResult{}, cluster.Errorf(cluster.CodeRejected, "wake group %q: its scaling policy does not currently allow it", group.Name)
+		}
+		count := int64(1)
+		if err := checkScaling(job, group.Name, count); err != nil {
+			return writeResult{}, err
+		}
+		where := r.caller.Node.Short()
+		if n := sn.Node(r.caller.Node); n != nil && n.Name != "" {
+			where = n.Name
+		}
+		result, err := h.Core.Apply(r.Context(), &state.ScaleJob{At: now.UnixNano(), RequestID: r.requestID(), Namespace: job.Namespace, ID: job.ID, Group: group.Name,
+			JobModifyIndex: job.JobModifyIndex, Eval: newJobEval(job, cluster.TriggerJobScaling, now),
+			Event: cluster.ScalingEvent{Count: &count, Message: fmt.Sprintf("a request arrived at the ingress on node %s while no allocation was running", where)}})
+		return writeResult{noBody{}, result.Index}, err
+	})
+}

@@ -1,0 +1,68 @@
+package web
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/state"
+)
+
+// TestIngressRequestScalesGroupFromZero: once, for ingresses alone, and only where its policy and the cluster's operators let it.
+func TestIngressRequestScalesGroupFromZero(t *testing.T) {
+	w := newTestAPI(t)
+	w.apply(&state.RegisterNode{At: 1, Node: &cluster.Node{ID: nodeID, Name: "in", Attributes: map[string]string{cluster.AttributeIngress: "1"}}})
+	w.apply(&state.RegisterNode{At: 1, Node: &cluster.Node{ID: otherID, Name: "out"}})
+	job := func(id, source string) string {
+		return strings.Replace(taggedJob(id, "default", "ingress.host="+id+".example.org"), `"Name": "web",`, `"Name": "web", "Count": 0, "Scaling": {"Min": 0, "Max": 3, "Policy":
+			{"check": {"people": {"source": "`+source+`", "query": "open", "strategy": {"per-instance": {"target": 5}}}}}},`, 1)
+	}
+	for id, source := range map[string]string{"shop": "ingress", "other": "prometheus"} {
+		if got := w.do("PUT", "/v1/jobs", `{"Job": `+job(id, source)+`}`); got.status != 200 {
+			t.Fatal(got.body)
+		}
+	}
+	told := func() api.Sleeper {
+		t.Helper()
+		answer, err := w.asNode(nodeID).Sleepers(t.Context(), nodeID, api.Query{})
+		if err != nil || len(answer.Services) != 2 {
+			t.Fatalf("%+v: %v", answer, err)
+		}
+		if other := answer.Services[0]; other.Wakes || other.Service != "other" || other.Age != lowestPriorityAge {
+			t.Errorf("a service that nobody wakes: %+v", other)
+		}
+		return answer.Services[1]
+	}
+	wake := func(node cluster.ID, id string) error {
+		return w.asNode(node).Wake(t.Context(), node, api.SelfWakeRequest{Namespace: "default", Job: id, Group: "web"})
+	}
+	count := func() int { return w.store.Snapshot().Job("default", "shop").TaskGroups[0].Count }
+
+	if s := told(); s.Wakes || s.Service != "shop" || s.Tags[0] != "ingress.host=shop.example.org" {
+		t.Errorf("while autoscaling is disabled: %+v", s)
+	}
+	if err := wake(nodeID, "shop"); cluster.CodeOf(err) != cluster.CodeRejected || count() != 0 {
+		t.Errorf("while autoscaling is disabled: %v", err)
+	}
+	if got := w.do("PUT", "/v1/operator/autoscaling", `{"Enabled": true}`); got.status != 200 {
+		t.Fatal(got.body)
+	}
+	if !told().Wakes {
+		t.Error("it does not wake")
+	}
+	if err := wake(otherID, "shop"); cluster.CodeOf(err) != cluster.CodeForbidden || count() != 0 {
+		t.Errorf("a node that is no ingress: %v", err)
+	}
+	if err := wake(nodeID, "other"); cluster.CodeOf(err) != cluster.CodeRejected {
+		t.Errorf("a group whose policy knows nothing of requests: %v", err)
+	}
+	for range 2 {
+		if err := wake(nodeID, "shop"); err != nil || count() != 1 {
+			t.Errorf("%d instances: %v", count(), err)
+		}
+	}
+	if events := w.store.Snapshot().ScalingEvents("default", "shop")["web"]; len(events) != 1 || !strings.Contains(events[0].Message, "a request arrived at the ingress on node in") {
+		t.Errorf("%+v", events)
+	}
+}

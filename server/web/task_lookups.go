@@ -1,0 +1,322 @@
+package web
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server"
+	"github.com/cluster/cluster/server/acl"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/state"
+	"github.com/cluster/cluster/server/vars"
+)
+
+// lookupHandler answers what the tasks of a node read of the cluster: one request of the node for all of them, which waits for the next change.
+type lookupHandler struct {
+	*apiHandler
+	sealer sealer
+	keys   *vars.Keys
+	signer server.TaskSigner
+}
+
+// maxLookups is the largest request: a thousand tasks with a hundred lookups each.
+const maxLookups = 16 * api.MaxBody
+
+func (h *apiHandler) lookupEndpoints() map[api.Route]endpoint {
+	secrets, ok := h.Core.(sealer)
+	if !ok {
+		return nil
+	}
+	l := &lookupHandler{apiHandler: h, sealer: secrets, keys: &h.variables.keys}
+	return map[api.Route]endpoint{api.SelfLookups: {read: l.read}, api.SelfTurn: {read: h.acquireRestartSlot}}
+}
+
+// taskLookup is a task that looks something up.
+type taskLookup struct {
+	cluster.TaskLookups
+	alloc      *cluster.Allocation
+	authorizer *acl.Rights
+	denial     string        // why there is nothing for it
+	aclError   string        // why nobody knows what it may read
+	keys       [][]state.Key // to wait for, by lookup
+}
+
+func (l *lookupHandler) read(r *request, sn *state.Snapshot) (readResult, error) {
+	var req api.SelfLookupsRequest
+	if int64(len(r.body)) > maxLookups {
+		return readResult{}, cluster.Errorf(cluster.CodeTooLarge, "read lookups: %d bytes exceed the limit of %d", len(r.body), maxLookups)
+	}
+	if err := decodeJSON("lookups", r.body, &req); err != nil {
+		return readResult{}, err
+	}
+	epoch := l.Core.Leadership().Epoch
+	nodeEpoch := r.query.Get("epoch")
+	fresh := nodeEpoch != "" && nodeEpoch != strconv.FormatUint(epoch, 10) // what the node knows is of another state
+	var keys []state.Key
+	tasks := make([]taskLookup, len(req.Tasks))
+	for i, requested := range req.Tasks {
+		if fresh {
+			requested.Since = 0
+		}
+		t := newTaskLookup(r.caller.Node, sn, requested)
+		if t.Since == 0 {
+			r.index = 0
+		}
+		tasks[i] = t
+		keys = append(keys, slices.Concat(t.keys...)...)
+	}
+	return readResult{keys, func(api.Meta) (any, error) {
+		response := api.SelfLookupsResponse{Epoch: epoch, Index: sn.Index(), Tasks: make([]cluster.TaskFound, len(tasks))}
+		for i := range tasks {
+			found, err := l.resolveTask(sn, &tasks[i])
+			if err != nil {
+				return nil, err
+			}
+			response.Tasks[i] = found
+		}
+		return response, nil
+	}}, nil
+}
+
+// newTaskLookup is the task with its rights. It must be one that the node runs: a node is told what its tasks may read, and nothing else.
+func newTaskLookup(node cluster.ID, sn *state.Snapshot, requested cluster.TaskLookups) taskLookup {
+	t := taskLookup{TaskLookups: requested, alloc: sn.Alloc(requested.Alloc)}
+	switch {
+	case t.alloc == nil || t.alloc.NodeID != node || t.alloc.Group() == nil || t.alloc.Group().Task(requested.Task) == nil:
+		t.denial = "the task is not on this node"
+	case !t.alloc.Occupies():
+		t.denial = "the task has stopped"
+	}
+	if t.denial != "" {
+		return t
+	}
+	var err error
+	if t.authorizer, err = acl.TaskRights(sn, t.alloc, requested.Task); err != nil { // it keeps no other task from what that reads
+		t.authorizer, t.aclError = acl.Nothing(), fmt.Sprintf("cannot determine the permissions of %s: %v", t.describe(), err)
+	}
+	if t.authorizer.Since() > t.Since { // what was refused may be as old as what the node knows
+		t.Since = 0
+	}
+	for i := range t.Lookups {
+		t.Lookups[i].Namespace = cmp.Or(t.Lookups[i].Namespace, t.alloc.Namespace())
+		t.keys = append(t.keys, t.watchKeys(t.Lookups[i]))
+	}
+	return t
+}
+
+// watchKeys is what changes when the answer to the lookup may.
+func (t *taskLookup) watchKeys(q cluster.Lookup) []state.Key {
+	if t.denialReason(q) != "" {
+		return []state.Key{acl.PoliciesChanged()}
+	}
+	switch q.Kind {
+	case cluster.LookupVariable:
+		return []state.Key{vars.PathKey(q.Namespace, q.Name)}
+	case cluster.LookupVariables, cluster.LookupPaths:
+		return []state.Key{vars.PrefixKey(q.Namespace, q.Name), acl.PoliciesChanged()}
+	case cluster.LookupService:
+		return []state.Key{state.ServiceKey(q.Namespace, q.Name), state.UnresolvedServicesKey(q.Namespace)}
+	case cluster.LookupServices:
+		return []state.Key{state.TableKey(state.Services)}
+	case cluster.LookupNodes:
+		return []state.Key{state.TableKey(state.Nodes)}
+	}
+	return nil
+}
+
+// denialReason says which right the task lacks for the lookup, and how it is given; "" if it has it.
+func (t *taskLookup) denialReason(q cluster.Lookup) string {
+	if t.aclError != "" && q.Kind != cluster.LookupIdentity {
+		return t.aclError
+	}
+	switch q.Kind {
+	case cluster.LookupVariable:
+		if !t.authorizer.Variable(acl.ReadVariable, q.Namespace, q.Name) {
+			return t.readDenial(fmt.Sprintf("variable %q", q.Name), q.Namespace)
+		}
+	case cluster.LookupService, cluster.LookupServices:
+		if q.Namespace != t.alloc.Namespace() && !t.authorizer.May(api.ReadJob, acl.Subject{Namespace: q.Namespace}) {
+			return fmt.Sprintf("%s may not read services in namespace %q: bind a policy that allows it to the job", t.describe(), q.Namespace)
+		}
+	}
+	return ""
+}
+
+func (t *taskLookup) readDenial(what, namespace string) string {
+	return fmt.Sprintf("%s may not read %s in namespace %q: bind a policy that allows it to the job, or store the items in %q, which it may read", t.describe(), what, namespace,
+		acl.OwnPath(t.alloc.Job))
+}
+
+func (t *taskLookup) describe() string {
+	return fmt.Sprintf("task %q of job %q", t.Task, acl.Family(t.alloc.Job))
+}
+
+// resolveTask answers the lookups of a task that may have changed since the node knows them.
+func (l *lookupHandler) resolveTask(sn *state.Snapshot, t *taskLookup) (all cluster.TaskFound, err error) {
+	if t.denial != "" {
+		return cluster.TaskFound{Refused: t.denial}, nil
+	}
+	all.Found = make([]*cluster.Found, len(t.Lookups))
+	for i, q := range t.Lookups {
+		if t.Since > 0 && maxKeyIndex(sn, t.keys[i]) <= t.Since {
+			continue
+		}
+		if refused := t.denialReason(q); refused != "" {
+			all.Found[i] = &cluster.Found{Refused: refused}
+			continue
+		}
+		found, err := l.resolve(sn, t, q)
+		if cluster.CodeOf(err) == cluster.CodeUnavailable {
+			return all, err
+		}
+		if err != nil { // which keeps no other task from what it reads
+			found = &cluster.Found{Refused: err.Error()}
+		}
+		all.Found[i] = found
+	}
+	return all, nil
+}
+
+func (l *lookupHandler) resolve(sn *state.Snapshot, t *taskLookup, q cluster.Lookup) (*cluster.Found, error) {
+	found := new(cluster.Found)
+	switch q.Kind {
+	case cluster.LookupVariable:
+		v, err := vars.Get(sn, l.keys.Open, q.Namespace, q.Name)
+		if v != nil {
+			found.Variables = []*cluster.Variable{v}
+		}
+		return found, err
+	case cluster.LookupVariables, cluster.LookupPaths:
+		var err error
+		if found.Variables, err = variablesUnder(sn, t.authorizer, l.keys, q); err != nil {
+			return nil, err
+		}
+		if len(found.Variables) == 0 && isPrefixDenied(sn, t.authorizer, q) { // which is not the same as that there are none
+			return &cluster.Found{Refused: t.readDenial(fmt.Sprintf("any variable under %q", q.Name), q.Namespace)}, nil
+		}
+	case cluster.LookupService:
+		for service := range sn.ServicesCalled(q.Namespace, q.Name) {
+			for _, e := range registrations(sn, service) {
+				if e.ServiceName == q.Name {
+					found.Services = append(found.Services, e)
+				}
+			}
+		}
+		slices.SortFunc(found.Services, func(a, b *cluster.ServiceRegistration) int { return strings.Compare(a.ID, b.ID) })
+	case cluster.LookupServices:
+		found.Services = distinctServices(sn, q.Namespace)
+	case cluster.LookupNodes:
+		found.Nodes = readyNodes(sn)
+	case cluster.LookupIdentity:
+		token, err := l.signIdentity(sn, t, q.Name)
+		found.Token = token
+		return found, err
+	default:
+		return nil, cluster.Errorf(cluster.CodeInvalid, "look up %.40q: not supported by this server, which is older than the node", q.Kind)
+	}
+	return found, nil
+}
+
+// variablesUnder answers a lookup by prefix with the variables that the rights permit.
+func variablesUnder(sn *state.Snapshot, authorizer *acl.Rights, keys *vars.Keys, q cluster.Lookup) (all []*cluster.Variable, _ error) {
+	capability, open := acl.ReadVariable, keys.Open
+	if q.Kind == cluster.LookupPaths {
+		capability, open = acl.ListVariable, nil
+	}
+	for r, err := range vars.Records(sn, q.Namespace, q.Name) {
+		if err != nil {
+			return nil, err
+		}
+		if !authorizer.Variable(capability, q.Namespace, r.Path) {
+			continue
+		}
+		v, err := r.Variable(sn, open)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, v)
+	}
+	return all, nil
+}
+
+// isPrefixDenied reports whether the lookup is of all in a folder that has variables, and the task may read none of them.
+func isPrefixDenied(sn *state.Snapshot, authorizer *acl.Rights, q cluster.Lookup) bool {
+	some, folder := false, strings.TrimSuffix(q.Name, "/")+"/"
+	if q.Kind != cluster.LookupVariables {
+		return false
+	}
+	for r, err := range vars.Records(sn, q.Namespace, q.Name) {
+		if err == nil && authorizer.Variable(acl.ReadVariable, q.Namespace, r.Path) {
+			return false
+		}
+		some = some || err == nil && strings.HasPrefix(r.Path+"/", folder)
+	}
+	return some
+}
+
+// distinctServices has one endpoint for each service and set of tags, by name.
+func distinctServices(sn *state.Snapshot, namespace string) []*cluster.ServiceRegistration {
+	seen := map[string]bool{}
+	var all []*cluster.ServiceRegistration
+	for service := range sn.Services(namespace) {
+		for _, e := range registrations(sn, service) {
+			if key := e.ServiceName + "\x00" + strings.Join(e.Tags, "\x00"); !seen[key] {
+				seen[key] = true
+				all = append(all, e)
+			}
+		}
+	}
+	slices.SortFunc(all, func(a, b *cluster.ServiceRegistration) int {
+		return cmp.Or(strings.Compare(a.ServiceName, b.ServiceName), slices.Compare(a.Tags, b.Tags))
+	})
+	return all
+}
+
+// readyNodes are the nodes that are ready, by name.
+func readyNodes(sn *state.Snapshot) []cluster.FoundNode {
+	var all []cluster.FoundNode
+	for n := range sn.Nodes() {
+		if n.Status == cluster.NodeStatusReady {
+			all = append(all, cluster.FoundNode{ID: n.ID, Name: n.Name, Datacenter: n.Datacenter, Address: n.Address(), Meta: n.Meta})
+		}
+	}
+	slices.SortFunc(all, func(a, b cluster.FoundNode) int {
+		return cmp.Or(strings.Compare(a.Name, b.Name), a.ID.Compare(b.ID))
+	})
+	return all
+}
+
+// signIdentity is the task's token for the identity of that name.
+func (l *lookupHandler) signIdentity(sn *state.Snapshot, t *taskLookup, name string) (*cluster.TaskToken, error) {
+	identity, err := findIdentity(t.alloc.Group().Task(t.Task), name)
+	if err != nil {
+		return nil, err
+	}
+	claims, renew := server.ClaimsOf(t.alloc, t.Task, identity, l.Issuer, l.Core.Time())
+	text, err := l.signer.Sign(sn, l.sealer.OpenSecret, claims)
+	if err != nil {
+		return nil, err
+	}
+	token := &cluster.TaskToken{Text: text, Renew: renew}
+	if claims.Expiry != nil {
+		token.Expires = claims.Expiry.Time().UnixNano()
+	}
+	return token, nil
+}
+
+// findIdentity is the task's identity of that name, nil for its own where it says nothing of that.
+func findIdentity(t *cluster.Task, name string) (*cluster.WorkloadIdentity, error) {
+	if name == "" || name == cluster.DefaultIdentity {
+		return t.Identity, nil
+	}
+	for i := range slices.Backward(t.Identities) { // of two with one name the later one counts
+		if t.Identities[i].Name == name {
+			return &t.Identities[i], nil
+		}
+	}
+	return nil, cluster.Errorf(cluster.CodeInvalid, "look up identity %.128q: task %q has no identity with that name", name, t.Name)
+}
