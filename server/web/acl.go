@@ -1,3 +1,5 @@
+// This file implements the routes for ACL policies and roles, and the shared steps of ACL writes.
+
 package web
 
 import (
@@ -13,17 +15,20 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// sealer keeps secrets in the state so that servers alone can read them. A core is asked at runtime whether it is one.
+// sealer encrypts secrets for the state so that only servers can read them. A backend may implement
+// it.
 type sealer interface {
-	// SealSecret is the secret as the state may have it; purpose says what it is. CodeUnavailable while the server has no key.
+	// SealSecret encrypts secret for the given purpose. It fails with CodeUnavailable while the
+	// server has no key.
 	SealSecret(purpose string, secret []byte) ([]byte, error)
-	// OpenSecret is what SealSecret sealed, on any server.
+	// OpenSecret decrypts the result of SealSecret, on any server.
 	OpenSecret(purpose string, sealed []byte) ([]byte, error)
-	// Spread returns when all servers that live go by the entry of the log, or soon if one of them does not say so.
+	// Spread waits until all live servers have applied the log entry. It gives up after a short
+	// time if a server does not confirm.
 	Spread(ctx context.Context, index uint64)
 }
 
-// aclHandler answers what is about tokens, policies and roles.
+// aclHandler serves the routes for ACL tokens, policies and roles.
 type aclHandler struct {
 	*apiHandler
 	sealer sealer
@@ -60,13 +65,14 @@ func (h *apiHandler) aclEndpoints() map[api.Route]endpoint {
 	}
 }
 
-// aclChange is a change of who may what. Both functions get the newest state; decide is called again whenever somebody else was faster.
+// aclChange is a write to ACL objects. Both functions receive the latest state, and prepare is
+// called again after a conflict.
 type aclChange struct {
 	prepare func(*state.Snapshot) ([]state.MetaSwap, error)
-	respond func(*state.Snapshot) (any, error) // what the state has afterwards; nil: the answer says nothing
+	respond func(*state.Snapshot) (any, error) // builds the response after the write; nil means no response value
 }
 
-// applyChange carries it out, once for each request, however often that comes.
+// applyChange applies c once per request ID, however often the request is retried.
 func (a aclHandler) applyChange(r *request, c aclChange) (writeResult, error) {
 	done, err := a.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
 		if result, before := a.cachedResult(r); before {
@@ -83,7 +89,7 @@ func (a aclHandler) applyChange(r *request, c aclChange) (writeResult, error) {
 		return done, err
 	}
 	if s, ok := a.Core.(sealer); ok {
-		s.Spread(r.Context(), done.index) // so that the next request is judged by it, wherever it comes in
+		s.Spread(r.Context(), done.index) // so that every server enforces it on the next request
 	}
 	if c.respond == nil {
 		return done, nil
@@ -92,10 +98,11 @@ func (a aclHandler) applyChange(r *request, c aclChange) (writeResult, error) {
 	return done, err
 }
 
-// canManageACL reports whether the caller may see who may what. Others see what they have themselves.
+// canManageACL reports whether the caller may see all ACL objects. Other callers see only their
+// own.
 func (r *request) canManageACL() bool { return r.authorizer.May(api.ManageAccess, acl.Subject{}) }
 
-// callerPolicies are the names of the policies that the caller has.
+// callerPolicies returns the names of the caller's policies.
 func (r *request) callerPolicies(sn *state.Snapshot) ([]string, error) {
 	if r.token == nil {
 		return []string{cluster.AnonymousPolicy}, nil
@@ -103,7 +110,7 @@ func (r *request) callerPolicies(sn *state.Snapshot) ([]string, error) {
 	return acl.PoliciesOf(sn, r.token)
 }
 
-// collectMatching keeps of a kind of facts what passes the test.
+// collectMatching collects the objects for which keep returns true, and stops at the first error.
 func collectMatching[T any](objects iter.Seq2[*T, error], keep func(*T) bool) ([]*T, error) {
 	var kept []*T
 	for object, err := range objects {
@@ -147,7 +154,7 @@ func listPoliciesMatching(r *request, sn *state.Snapshot, show func(name string)
 	}}, err
 }
 
-// notFoundOrHidden says that something is not there, or not for the caller to see.
+// notFoundOrHidden is the result for an object that does not exist or that the caller may not see.
 func notFoundOrHidden(r *request, what string) (readResult, error) {
 	if r.canManageACL() {
 		return notFoundResult(what, acl.Changed()), nil
@@ -167,7 +174,8 @@ func readPolicy(r *request, sn *state.Snapshot) (readResult, error) {
 	return staticResult(p, acl.Changed()), err
 }
 
-// maxDescription and maxTokenName are the longest that a policy or a role may say of itself, and that a token may be called.
+// maxDescription limits the description of a policy or role, and maxTokenName the name of a token,
+// in bytes.
 const (
 	maxDescription = 256
 	maxTokenName   = 256
@@ -201,7 +209,7 @@ func (a aclHandler) writePolicy(r *request) (writeResult, error) {
 	}})
 }
 
-// checkPolicy refuses a policy that says nothing that anybody could go by.
+// checkPolicy validates a policy's name, rules, description and job binding.
 func checkPolicy(p *cluster.ACLPolicy) error {
 	if err := acl.CheckName(p.Name); err != nil {
 		return err
@@ -234,7 +242,6 @@ func (a aclHandler) deletePolicy(r *request) (writeResult, error) {
 	}})
 }
 
-// callerHasRole reports whether the caller has the role.
 func (r *request) callerHasRole(role *cluster.ACLRole) bool {
 	return r.token != nil && slices.ContainsFunc(r.token.Roles, func(link cluster.ACLRoleLink) bool { return link.ID == role.ID })
 }
@@ -260,7 +267,7 @@ func readRole(r *request, sn *state.Snapshot, find func(*state.Snapshot, string)
 	return staticResult(role, acl.Changed()), err
 }
 
-// writeRole stores a role: a new one, or in place of the one that the path names.
+// writeRole creates a role, or replaces the role that the path names.
 func (a aclHandler) writeRole(r *request) (writeResult, error) {
 	var role cluster.ACLRole
 	if err := r.decode("role", &role); err != nil {
@@ -285,7 +292,8 @@ func (a aclHandler) writeRole(r *request) (writeResult, error) {
 	})
 }
 
-// roleSwaps is the change that stores a role in place of the one with that ID, or, if that is "", as a new one.
+// roleSwaps returns the swaps that replace the role with the given ID, or create a role if id is
+// "".
 func roleSwaps(sn *state.Snapshot, id string, role cluster.ACLRole) ([]state.MetaSwap, error) {
 	for _, link := range role.Policies {
 		if p, err := acl.PolicyNamed(sn, link.Name); err != nil || p == nil {

@@ -1,3 +1,5 @@
+// This file implements the routes for auth methods and binding rules.
+
 package web
 
 import (
@@ -14,16 +16,17 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// methodSecrets are what an auth method knows that nobody is shown. They are sealed together.
+// methodSecrets are the secrets of an auth method. They are encrypted together and never returned.
 type methodSecrets struct {
 	Client string // OIDCClientSecret
 	Key    string // PemKey of OIDCClientAssertion
 }
 
-// methodSecretsPurpose is what those are sealed for: they are worth nothing in another method.
+// methodSecretsPurpose binds encrypted secrets to one auth method, so that they are useless in
+// another.
 func methodSecretsPurpose(name string) string { return fmt.Sprintf("secrets of auth method %q", name) }
 
-// assertionKey is the key by which the method proves who it is; nil if there is none.
+// assertionKey returns the private key for OIDC client assertions, or nil.
 func assertionKey(c *cluster.ACLAuthMethodConfig) *cluster.OIDCClientAssertionKey {
 	if c.OIDCClientAssertion == nil {
 		return nil
@@ -31,7 +34,7 @@ func assertionKey(c *cluster.ACLAuthMethodConfig) *cluster.OIDCClientAssertionKe
 	return c.OIDCClientAssertion.PrivateKey
 }
 
-// swapSecrets is the method with other secrets, and those that it had.
+// swapSecrets returns a copy of m with the given secrets, and the secrets that m had.
 func swapSecrets(m cluster.ACLAuthMethod, secrets methodSecrets) (cluster.ACLAuthMethod, methodSecrets) {
 	config := *m.Config
 	m.Config = &config
@@ -45,7 +48,6 @@ func swapSecrets(m cluster.ACLAuthMethod, secrets methodSecrets) (cluster.ACLAut
 	return m, had
 }
 
-// decryptMethodSecrets opens what the record has sealed.
 func (a aclHandler) decryptMethodSecrets(record *acl.MethodRecord) (secrets methodSecrets, err error) {
 	if record.Sealed == nil {
 		return secrets, nil
@@ -81,7 +83,7 @@ func readAuthMethod(r *request, sn *state.Snapshot) (readResult, error) {
 	return staticResult(m.ACLAuthMethod, acl.Changed()), err
 }
 
-// writeAuthMethod stores an auth method. One that is there keeps what the new one does not say.
+// writeAuthMethod stores an auth method. An update keeps the fields that the request leaves empty.
 func (a aclHandler) writeAuthMethod(r *request) (writeResult, error) {
 	var given cluster.ACLAuthMethod
 	if err := r.decode("auth method", &given); err != nil {
@@ -123,7 +125,7 @@ func (a aclHandler) writeAuthMethod(r *request) (writeResult, error) {
 	})
 }
 
-// mergeAuthMethod is the method with what it does not say as it was before.
+// mergeAuthMethod fills the empty fields of m from before, which may be nil.
 func mergeAuthMethod(m cluster.ACLAuthMethod, before *acl.MethodRecord) cluster.ACLAuthMethod {
 	if before != nil {
 		m.Type = cmp.Or(m.Type, before.Type)
@@ -136,8 +138,8 @@ func mergeAuthMethod(m cluster.ACLAuthMethod, before *acl.MethodRecord) cluster.
 	return m
 }
 
-// encryptMethodSecrets checks a method and seals its secrets. Those that it has only as RedactedSecret stay what they were, as long as the same provider
-// gets them.
+// encryptMethodSecrets validates an auth method and encrypts its secrets. A secret given as
+// RedactedSecret keeps its stored value, provided that the provider is unchanged.
 func (a aclHandler) encryptMethodSecrets(record, before *acl.MethodRecord) error {
 	if err := acl.CheckMethod(&record.ACLAuthMethod); err != nil {
 		return err
@@ -181,7 +183,7 @@ func (a aclHandler) encryptMethodSecrets(record, before *acl.MethodRecord) error
 	return err
 }
 
-// checkSingleDefault refuses a second default of one type.
+// checkSingleDefault rejects a second default auth method of the same type.
 func checkSingleDefault(sn *state.Snapshot, m *cluster.ACLAuthMethod) error {
 	other, err := defaultAuthMethod(sn, m.Type)
 	if err != nil || !m.Default || other == nil || other.Name == m.Name {
@@ -229,7 +231,8 @@ func readBindingRule(r *request, sn *state.Snapshot) (readResult, error) {
 	return staticResult(rule, acl.Changed()), err
 }
 
-// writeBindingRule stores a binding rule: a new one, or in place of the one that the path names, which keeps what the new one does not say.
+// writeBindingRule creates a binding rule, or updates the rule that the path names. An update keeps
+// the fields that the request leaves empty.
 func (a aclHandler) writeBindingRule(r *request) (writeResult, error) {
 	var given cluster.ACLBindingRule
 	if err := r.decode("binding rule", &given); err != nil {

@@ -1,3 +1,6 @@
+// This file implements the routes that set whether authentication is required, and that check a
+// permission.
+
 package web
 
 import (
@@ -12,13 +15,14 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// aclEnforcer is what the leader says of closing the cluster. A core may be one.
+// aclEnforcer reports the state of ACL enforcement. A backend may implement it.
 type aclEnforcer interface {
-	// MayClose is nil if all servers ask who somebody is, else it names one that does not.
+	// MayClose returns nil if all servers support authentication, or else an error that names a
+	// server that does not.
 	MayClose() error
-	// Established reports whether the state has come that says who may what.
+	// Established reports whether this server has received the state with the ACL rules.
 	Established() bool
-	// Reset is the index of the first token after which another may be made, 0 for none.
+	// Reset returns the bootstrap index for which a new bootstrap is allowed, or 0.
 	Reset() uint64
 }
 
@@ -34,7 +38,7 @@ func (h *apiHandler) enforcementEndpoints() map[api.Route]endpoint {
 	}
 }
 
-// checkPermission judges for a node's agent, which knows no rights itself.
+// checkPermission authorizes a caller on behalf of a client agent, which has no ACL state.
 func (h *apiHandler) checkPermission(r *request) (any, error) {
 	requested := api.Capability(r.arg)
 	if !slices.ContainsFunc(api.Routes(), func(route api.Route) bool { return route.Needs == requested }) {
@@ -50,19 +54,20 @@ func (h *apiHandler) checkPermission(r *request) (any, error) {
 	return api.Verdict{}, nil
 }
 
-// aclStateMissing reports whether this server has not been told yet who may do what.
+// aclStateMissing reports whether this server has not received the ACL rules yet.
 func (h *apiHandler) aclStateMissing() bool {
 	c, ok := h.Core.(aclEnforcer)
 	return ok && !c.Established()
 }
 
-// canBootstrap reports whether another first token may be made after that of the index.
+// canBootstrap reports whether a bootstrap is allowed. first is the index of the previous one, or
+// 0.
 func (h *apiHandler) canBootstrap(first uint64) bool {
 	c, ok := h.Core.(aclEnforcer)
 	return first == 0 || ok && c.Reset() == first
 }
 
-// setEnforcement closes the cluster or opens it.
+// setEnforcement sets whether the cluster requires authentication.
 func (h *apiHandler) setEnforcement(r *request) (writeResult, error) {
 	var want api.Access
 	if err := r.decode("access", &want); err != nil {

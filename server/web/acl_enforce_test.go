@@ -11,7 +11,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// mixedVersionBackend is a world where one server does not ask who somebody is.
+// mixedVersionBackend simulates a cluster with one server that lacks authentication.
 type mixedVersionBackend struct{ *testAPI }
 
 func (mixedVersionBackend) Established() bool { return true }
@@ -22,7 +22,7 @@ func (mixedVersionBackend) MayClose() error {
 
 func (e mixedVersionBackend) Understood(state.Kind) error { return e.MayClose() }
 
-// unsyncedBackend is a world whose server has not been told anything yet.
+// unsyncedBackend simulates a server that has not received the state yet.
 type unsyncedBackend struct{ *testAPI }
 
 func (unsyncedBackend) Established() bool { return false }
@@ -69,7 +69,6 @@ func TestToggleACLEnforcement(t *testing.T) {
 	}
 }
 
-// TestBootstrapAfterReset is made once somebody with the leader's data directory has said after which.
 func TestBootstrapAfterReset(t *testing.T) {
 	w := newACLTestAPI(t, nil)
 	bootstrap := func(want int) {
@@ -79,7 +78,7 @@ func TestBootstrapAfterReset(t *testing.T) {
 		}
 	}
 	bootstrap(http.StatusOK)
-	bootstrap(http.StatusBadRequest) // it was done at index 12
+	bootstrap(http.StatusBadRequest) // the bootstrap was at index 12
 	c := w.handler.(*apiHandler).Config
 	c.Core = mixedVersionBackend{w}
 	w.handler = NewHandler(c)
@@ -87,7 +86,6 @@ func TestBootstrapAfterReset(t *testing.T) {
 	bootstrap(http.StatusBadRequest)
 }
 
-// TestUnsyncedServerFailsClosed asks a server that does not know yet whether its cluster is closed.
 func TestUnsyncedServerFailsClosed(t *testing.T) {
 	w := newUnlistenedAPI(t)
 	c := w.handler.(*apiHandler).Config
@@ -107,14 +105,14 @@ func TestUnsyncedServerFailsClosed(t *testing.T) {
 	}
 }
 
-// TestPermissionCheckViaNode has a node ask what somebody may do there, in a closed cluster and an open one.
+// TestPermissionCheckViaNode runs with and without required authentication.
 func TestPermissionCheckViaNode(t *testing.T) {
 	w := newACLTestAPI(t, map[string]string{"reader": `agent { policy = "read" }`})
 	for _, c := range []struct {
 		closed    bool
 		who       Visitor
 		token     string
-		may, most api.Capability // "" for none: most is refused
+		may, most api.Capability // may is allowed, unless it is ""; most is denied
 	}{
 		{true, root, "", api.ReadAgent, api.ManageAccess},
 		{true, root, "", api.WriteNode, api.Trust},
@@ -141,7 +139,7 @@ func TestPermissionCheckViaNode(t *testing.T) {
 	}
 }
 
-// TestPermissionCheckForVariables asks about one path and about any.
+// TestPermissionCheckForVariables checks single paths and any path.
 func TestPermissionCheckForVariables(t *testing.T) {
 	w := newACLTestAPI(t, map[string]string{"shop": "namespace \"default\" {\nvariables {\npath \"shop/*\" {\ncapabilities = [\"list\", \"write\"]\n}\n}\n}"})
 	for _, c := range []struct {

@@ -1,3 +1,6 @@
+// This file implements the policies that keep jobs' access to variables when the first ACL token is
+// created.
+
 package web
 
 import (

@@ -12,7 +12,8 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// registerWithTemplate registers a job whose task has the template. fields are more members of the job.
+// registerWithTemplate registers a job whose task has the template. fields are further JSON members
+// of the job.
 func (a *testAPI) registerWithTemplate(id, fields, template string) {
 	a.t.Helper()
 	job := strings.Replace(string(templateJob(template)), `"ID": "shop", "Type": "service"`, `"ID": "`+id+`"`+fields, 1)

@@ -1,3 +1,5 @@
+// This file implements login with an identity provider, by JWT or OIDC.
+
 package web
 
 import (
@@ -22,19 +24,19 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// loginHandler gives tokens to those whom an identity provider knows. The leader alone does it. When a provider's token
-// counts is judged by the cluster's time, as with tokens of the cluster.
+// loginHandler issues ACL tokens to users who authenticate with an identity provider. It runs only
+// on the leader. Like ACL tokens, the provider's tokens expire by the cluster's time.
 type loginHandler struct {
 	aclHandler
-	mu        sync.Mutex // guards known
+	mu        sync.Mutex // guards providers
 	providers map[string]*cachedProvider
 }
 
-// cachedProvider is the provider of a method as it was written at the index.
+// cachedProvider is the provider of an auth method as of the method's modify index.
 type cachedProvider struct {
 	*signin.Provider
 	index uint64
-	slots chan struct{} // one is taken by each who waits for the provider
+	slots chan struct{} // holds one element per pending call
 }
 
 func (h *apiHandler) loginEndpoints() map[api.Route]endpoint {
@@ -61,12 +63,12 @@ func (h *apiHandler) loginEndpoints() map[api.Route]endpoint {
 	}
 }
 
-// providerTimeout is how long a provider may hold up who signs in, and maxPendingLogins how many of a method it may at once: more come together
-// only where it does not answer.
+// providerTimeout limits a call to an identity provider. maxPendingLogins limits concurrent calls
+// per auth method, which pile up only if the provider does not respond.
 const providerTimeout, maxPendingLogins = 20 * time.Second, 256
 
-// call has the provider asked for who sent the request. What fails is not tried again as a leader that is gone is: that would take as
-// long once more.
+// call runs a query against the provider on behalf of r. An unavailable provider becomes a 502
+// without an error code, so that the request is not retried like one that lost its leader.
 func (p *cachedProvider) call(r *request, query func(context.Context) error) error {
 	select {
 	case p.slots <- struct{}{}:
@@ -84,7 +86,8 @@ func (p *cachedProvider) call(r *request, query func(context.Context) error) err
 	return err
 }
 
-// findMethod is the auth method of that name and type, "" for the default one, and its provider.
+// findMethod returns the auth method with the given name and type, and its provider. An empty name
+// selects the default method.
 func (l *loginHandler) findMethod(name, kind string) (*cluster.ACLAuthMethod, *cachedProvider, error) {
 	sn := l.Core.Snapshot()
 	record, err := acl.Method(sn, name)
@@ -124,7 +127,7 @@ func (l *loginHandler) provider(record *acl.MethodRecord) (*cachedProvider, erro
 	return l.providers[record.Name], nil
 }
 
-// login trades a provider's token for one of the cluster.
+// login exchanges a provider's JWT for an ACL token.
 func (l *loginHandler) login(r *request) (writeResult, error) {
 	var req api.LoginRequest
 	if err := r.decode("login", &req); err != nil {
@@ -148,7 +151,8 @@ func (l *loginHandler) login(r *request) (writeResult, error) {
 	return l.issueToken(r, m, claims, nil)
 }
 
-// issueToken gives a token to whom the provider has signed the claims for. also is as store has it.
+// issueToken creates an ACL token for claims that the provider has signed. See storeToken for
+// extraSwaps.
 func (l *loginHandler) issueToken(r *request, m *cluster.ACLAuthMethod, claims acl.Claims, extraSwaps func(*state.Snapshot, string) ([]state.MetaSwap, error)) (writeResult, error) {
 	refuse := func(err error) (writeResult, error) {
 		return writeResult{}, cluster.Errorf(cluster.CodeOf(err), "log in with auth method %q: %w", m.Name, err)
@@ -174,13 +178,14 @@ func (l *loginHandler) issueToken(r *request, m *cluster.ACLAuthMethod, claims a
 	return l.storeToken(r, t, extraSwaps)
 }
 
-// oidcLoginTimeout is how long a person may take to sign in with his browser.
+// oidcLoginTimeout is how long a user may take to log in with a browser.
 const oidcLoginTimeout = 10 * time.Minute
 
-// oidcStateSize is for when an attempt ends, and for what only the servers know of it.
+// oidcStateSize covers the login's expiry time and a random secret that only servers can read.
 const oidcStateSize = 8 + 16
 
-// oidcStatePurpose is what the state of an attempt is sealed for: it is worth nothing to whoever did not begin it, or at another address.
+// oidcStatePurpose binds an encrypted OIDC state to the method, redirect URI and nonce that started
+// the login.
 func oidcStatePurpose(m *cluster.ACLAuthMethod, redirect, nonce string) string {
 	return fmt.Sprintf("sign in with auth method %q, back to %q, nonce %q", m.Name, redirect, nonce)
 }
@@ -190,8 +195,8 @@ func (l *loginHandler) newAttempt(redirect, nonce, sealed string, plain []byte) 
 	return signin.Attempt{At: l.Core.Time(), RedirectURI: redirect, Nonce: nonce, State: sealed, Verifier: base64.RawURLEncoding.EncodeToString(verifier[:])}
 }
 
-// authURL begins the signing in of a person. No server remembers it: all that is to be known of it is sealed in its state, so any leader can
-// complete it.
+// authURL starts an OIDC login. Servers store nothing: everything is encrypted in the state
+// parameter, so any leader can complete the login.
 func (l *loginHandler) authURL(r *request) (writeResult, error) {
 	var req api.AuthURLRequest
 	if err := r.decode("request", &req); err != nil {
@@ -222,7 +227,8 @@ func (l *loginHandler) authURL(r *request) (writeResult, error) {
 	return writeResult{value: answer}, err
 }
 
-// redirectAllowed reports whether one address allows the other. On loopback it does whatever the port is (RFC 8252): programs take one that is free.
+// redirectAllowed reports whether the allowed URI permits the requested one. Loopback URIs match on
+// any port (RFC 8252), because clients pick a free one.
 func redirectAllowed(allowed, requested string) bool {
 	a, err := url.Parse(allowed)
 	b, askedErr := url.Parse(requested)
@@ -233,7 +239,7 @@ func redirectAllowed(allowed, requested string) bool {
 	return a.String() == b.String()
 }
 
-// completeAuth gives a token to the person whom the provider has sent back, once.
+// completeAuth finishes an OIDC login and issues a token. Each login can be completed once.
 func (l *loginHandler) completeAuth(r *request) (writeResult, error) {
 	var req api.CompleteAuthRequest
 	if err := r.decode("request", &req); err != nil {
@@ -242,7 +248,7 @@ func (l *loginHandler) completeAuth(r *request) (writeResult, error) {
 	if req.State == "" || req.Code == "" || req.ClientNonce == "" || req.RedirectURI == "" {
 		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "missing state, code, client nonce or redirect URI")
 	}
-	if _, before := l.cachedResult(r); before { // the provider takes no code twice
+	if _, before := l.cachedResult(r); before { // the provider accepts a code only once
 		return l.storeToken(r, cluster.ACLToken{}, nil)
 	}
 	m, provider, err := l.findMethod(req.AuthMethodName, cluster.ACLMethodOIDC)
@@ -275,7 +281,7 @@ func (l *loginHandler) completeAuth(r *request) (writeResult, error) {
 	return l.issueToken(r, m, claims, once)
 }
 
-// decryptState is what authURL has sealed, and when it ends.
+// decryptState returns the state that authURL encrypted, and its expiry time.
 func (l *loginHandler) decryptState(m *cluster.ACLAuthMethod, req *api.CompleteAuthRequest, now time.Time) (plain []byte, until time.Time, err error) {
 	sealed, err := base64.RawURLEncoding.DecodeString(req.State)
 	if err == nil {

@@ -16,7 +16,7 @@ import (
 	"github.com/cluster/cluster/server/signin/signintest"
 )
 
-// putAsRoot has root write something, which must go well.
+// putAsRoot sends a write as root, which must succeed.
 func (a *testAPI) putAsRoot(path string, value any) *httptest.ResponseRecorder {
 	a.t.Helper()
 	text, err := json.Marshal(value)
@@ -30,7 +30,7 @@ func (a *testAPI) putAsRoot(path string, value any) *httptest.ResponseRecorder {
 	return got
 }
 
-// newJWTLoginTest has a method "ci" that takes tokens of the provider, and lets the project shop/web change the job web.
+// newJWTLoginTest sets up an auth method "ci" that lets the project shop/web change the job web.
 func newJWTLoginTest(t *testing.T) (*testAPI, *signintest.Provider) {
 	t.Helper()
 	w, from := newACLTestAPI(t, map[string]string{"deploy-web": `{"namespace": {"default": {"job": {"web": {"policy": "write"}}}}}`}), signintest.New(t)
@@ -46,7 +46,6 @@ func (a *testAPI) login(token string) *httptest.ResponseRecorder {
 	return a.doAs(remoteCaller, "over long ago", "PUT", "/v1/acl/login", fmt.Sprintf(`{"AuthMethodName": "ci", "LoginToken": %q}`, token))
 }
 
-// TestJWTLoginGrantsJobAccess with nothing but the token that its CI gives it.
 func TestJWTLoginGrantsJobAccess(t *testing.T) {
 	w, from := newJWTLoginTest(t)
 	got := decodeOK[cluster.ACLToken](t, w.login(from.Token(map[string]any{"project_path": "shop/web"})))
@@ -64,7 +63,7 @@ func TestJWTLoginGrantsJobAccess(t *testing.T) {
 	}
 }
 
-// TestJWTLoginRejections and why, and that nothing is written for him.
+// TestJWTLoginRejections checks each error, and that a rejected login writes nothing.
 func TestJWTLoginRejections(t *testing.T) {
 	w, from := newJWTLoginTest(t)
 	before := w.Snapshot().Index()
@@ -112,7 +111,6 @@ func TestJWTLoginRejections(t *testing.T) {
 	}
 }
 
-// TestHungProviderLimitsPendingLogins: who comes when as many wait as may is told so at once.
 func TestHungProviderLimitsPendingLogins(t *testing.T) {
 	w, from := newJWTLoginTest(t)
 	from.Hang = make(chan struct{})
@@ -142,7 +140,6 @@ func oidcMethod(from *signintest.Provider) cluster.ACLAuthMethod {
 		ListClaimMappings: map[string]string{"groups": "groups"}}}
 }
 
-// TestOIDCLoginCompletesOnce with a browser, once for each time that he begins.
 func TestOIDCLoginCompletesOnce(t *testing.T) {
 	w, from := newACLTestAPI(t, map[string]string{"reader": `namespace "*" { policy = "read" }`}), signintest.New(t)
 	from.UserInfo = map[string]any{"groups": []string{"admins", "staff"}}
@@ -150,7 +147,7 @@ func TestOIDCLoginCompletesOnce(t *testing.T) {
 	w.putAsRoot("/v1/acl/role", cluster.ACLRole{Name: "readers", Policies: []cluster.ACLPolicyLink{{Name: "reader"}}})
 	w.putAsRoot("/v1/acl/binding-rule", cluster.ACLBindingRule{AuthMethod: "sso", Selector: `"staff" in list.groups`, BindType: "role", BindName: "readers"})
 
-	redirect := strings.Replace(callback, "4649", "54321", 1) // on loopback each port is as good
+	redirect := strings.Replace(callback, "4649", "54321", 1) // any port is allowed on loopback
 	ask := func(path string, body any) *httptest.ResponseRecorder {
 		text, err := json.Marshal(body)
 		if err != nil {
@@ -200,7 +197,7 @@ func TestOIDCLoginCompletesOnce(t *testing.T) {
 	}
 }
 
-// TestAuthMethodSecretIsRedacted, and stays when a method is written as it was read.
+// TestAuthMethodSecretIsRedacted also checks that writing back a redacted method keeps the secret.
 func TestAuthMethodSecretIsRedacted(t *testing.T) {
 	w, from := newACLTestAPI(t, nil), signintest.New(t)
 	made := w.putAsRoot("/v1/acl/auth-method", oidcMethod(from))
@@ -221,7 +218,7 @@ func TestAuthMethodSecretIsRedacted(t *testing.T) {
 	if list := w.doAs(remoteCaller, "", "GET", "/v1/acl/auth-methods", "").Body.String(); !strings.HasPrefix(list, `[{"Name":"sso","Type":"OIDC","Default":true,`) || strings.Contains(list, "Config") {
 		t.Errorf("everybody sees %s", list)
 	}
-	// The provider still takes the secret, so it was kept.
+	// The provider still accepts the secret, so it was kept.
 	address := decodeOK[api.AuthURLResponse](t, w.doAs(remoteCaller, "", "PUT", "/v1/acl/oidc/auth-url", `{"RedirectURI": "`+callback+`", "ClientNonce": "some"}`)).AuthURL
 	got, err := (&http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}).Get(address)
 	if err != nil {
@@ -243,7 +240,6 @@ func TestAuthMethodSecretIsRedacted(t *testing.T) {
 	}
 }
 
-// TestInvalidAuthMethodsAreRejected: each line is refused with these words, and changes nothing.
 func TestInvalidAuthMethodsAreRejected(t *testing.T) {
 	w, _ := newJWTLoginTest(t)
 	before := w.Snapshot().Index()

@@ -1,3 +1,5 @@
+// This file implements one-time tokens.
+
 package web
 
 import (
@@ -10,11 +12,12 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// oneTimeTTL is how long a one-time token waits for its use.
+// oneTimeTTL is how long a one-time token stays valid.
 const oneTimeTTL = 10 * time.Minute
 
-// createOneTimeToken makes a token that stands for the caller's own, once: to open a page with, without the token itself in its address. Whoever
-// repeats the request gets another; what nobody heard of ends by itself.
+// createOneTimeToken creates a single-use substitute for the caller's token, so that the web UI can
+// be opened without the real token in the URL. A retry creates another token, and the unused one
+// expires.
 func (a aclHandler) createOneTimeToken(r *request) (writeResult, error) {
 	if r.token == nil {
 		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "create one-time token: the request has no ACL token")
@@ -30,7 +33,7 @@ func (a aclHandler) createOneTimeToken(r *request) (writeResult, error) {
 	}}, result.Index}, err
 }
 
-// exchangeOneTimeToken answers with the token that a one-time token stands for.
+// exchangeOneTimeToken returns the ACL token for which a one-time token was created.
 func (a aclHandler) exchangeOneTimeToken(r *request) (writeResult, error) {
 	var req api.TradeRequest
 	if err := r.decode("one-time token", &req); err != nil {

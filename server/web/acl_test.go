@@ -17,7 +17,7 @@ import (
 
 var root = Visitor{Standing: Operator, Name: "root"}
 
-// decodeOK is what the request is answered with, which must go well.
+// decodeOK decodes a response, which must have status 200.
 func decodeOK[T any](t *testing.T, got *httptest.ResponseRecorder) T {
 	t.Helper()
 	var value T
@@ -30,7 +30,6 @@ func decodeOK[T any](t *testing.T, got *httptest.ResponseRecorder) T {
 	return value
 }
 
-// TestInvalidACLObjectsAreRejected: each line is refused with these words, and changes nothing.
 func TestInvalidACLObjectsAreRejected(t *testing.T) {
 	w := newACLTestAPI(t, map[string]string{"reader": `namespace "*" { policy = "read" }`})
 	w.doAs(root, "", "PUT", "/v1/acl/role", `{"Name": "ops", "Policies": [{"Name": "reader"}]}`)
@@ -98,7 +97,8 @@ func TestBootstrapHappensOnce(t *testing.T) {
 	}
 }
 
-// TestTokenSecretIsNotStoredInPlaintext: the state, and so each log and snapshot, has a digest of it and a sealed copy.
+// TestTokenSecretIsNotStoredInPlaintext checks that the state has only a digest and an encrypted
+// copy.
 func TestTokenSecretIsNotStoredInPlaintext(t *testing.T) {
 	w := newACLTestAPI(t, nil)
 	made := decodeOK[cluster.ACLToken](t, w.doAs(root, "", "PUT", "/v1/acl/token", `{"Type": "management", "Name": "laptop"}`))
@@ -117,7 +117,8 @@ func TestTokenSecretIsNotStoredInPlaintext(t *testing.T) {
 	}
 }
 
-// TestTokenLifecycle: it gives what its role gives, under whatever name, and nothing once it was deleted.
+// TestTokenLifecycle checks that a token follows its role through a rename, and grants nothing once
+// deleted.
 func TestTokenLifecycle(t *testing.T) {
 	w := newACLTestAPI(t, map[string]string{"reader": `node { policy = "read" }`, "other": `agent { policy = "read" }`})
 	role := decodeOK[cluster.ACLRole](t, w.doAs(root, "", "PUT", "/v1/acl/role", `{"Name": "ops", "Policies": [{"Name": "reader"}]}`))
@@ -195,7 +196,6 @@ func TestACLListsArePagedAndFiltered(t *testing.T) {
 	}
 }
 
-// TestRetriedACLWriteReturnsSameResult: who repeats a request gets the token that it made, and no second one.
 func TestRetriedACLWriteReturnsSameResult(t *testing.T) {
 	w := newACLTestAPI(t, map[string]string{"reader": ""})
 	for path, body := range map[string]string{
@@ -216,7 +216,6 @@ func TestRetriedACLWriteReturnsSameResult(t *testing.T) {
 	}
 }
 
-// TestConcurrentACLWriteIsRevalidated: what others change between a decision and its record is looked at again.
 func TestConcurrentACLWriteIsRevalidated(t *testing.T) {
 	w := newACLTestAPI(t, map[string]string{"reader": ""})
 	w.beforeApply = func(c state.Command) {
@@ -228,7 +227,6 @@ func TestConcurrentACLWriteIsRevalidated(t *testing.T) {
 	}
 }
 
-// TestTokenExpiresByClusterTime: from its end on nobody is let in by it, by the cluster's time and not by that of the machine that is asked.
 func TestTokenExpiresByClusterTime(t *testing.T) {
 	w := newACLTestAPI(t, nil)
 	token := decodeOK[cluster.ACLToken](t, w.doAs(root, "", "PUT", "/v1/acl/token", `{"Type": "management", "ExpirationTTL": "1h"}`))
@@ -262,7 +260,7 @@ func TestOneTimeTokenWorksOnce(t *testing.T) {
 		return got
 	}
 	first, late, orphan := once(), once(), once()
-	for range 2 { // the answer to the first may have been lost
+	for range 2 { // the first response may have been lost
 		if got := decodeOK[api.TradeAnswer](t, trade(first, "a")).Token; got.SecretID != token.SecretID {
 			t.Errorf("it stands for %+v", got)
 		}
@@ -283,7 +281,7 @@ func TestOneTimeTokenWorksOnce(t *testing.T) {
 	}
 }
 
-// TestExpiredTokensAreCollected: tokens that ended before a time go, with what finds them and what stood for them.
+// TestExpiredTokensAreCollected also checks their lookup keys and one-time tokens.
 func TestExpiredTokensAreCollected(t *testing.T) {
 	w := newACLTestAPI(t, nil)
 	var made []cluster.ACLToken
@@ -306,7 +304,8 @@ func TestExpiredTokensAreCollected(t *testing.T) {
 	}
 }
 
-// TestDeletedTokenGrantsNothing: also in an open cluster, where who shows none may do much, and also the last one.
+// TestDeletedTokenGrantsNothing uses the last token of a cluster that does not require
+// authentication.
 func TestDeletedTokenGrantsNothing(t *testing.T) {
 	w := newTestAPI(t)
 	ask := func(token string) int { return w.doAs(Visitor{Standing: User}, token, "GET", "/v1/jobs", "").Code }

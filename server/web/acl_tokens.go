@@ -1,3 +1,5 @@
+// This file implements the routes for ACL tokens and the ACL bootstrap.
+
 package web
 
 import (
@@ -12,10 +14,10 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// tokenSecretPurpose is what a sealed secret of a token is for.
+// tokenSecretPurpose is the encryption purpose of ACL token secrets.
 const tokenSecretPurpose = "secret of an access token"
 
-// withCurrentRoles is the token with the roles that it has now, by their present names.
+// withCurrentRoles returns the token with the current names of its roles, without deleted roles.
 func withCurrentRoles(sn *state.Snapshot, t cluster.ACLToken) (*cluster.ACLToken, error) {
 	links := []cluster.ACLRoleLink{}
 	for _, link := range t.Roles {
@@ -59,7 +61,7 @@ func listTokens(r *request, sn *state.Snapshot) (readResult, error) {
 	}}, nil
 }
 
-// readOwnToken shows the caller the token that he shows.
+// readOwnToken returns the token that the request carries.
 func readOwnToken(r *request, sn *state.Snapshot) (readResult, error) {
 	if r.token == nil {
 		return readResult{}, cluster.Errorf(cluster.CodeNotFound, "ACL token not found: the request has no token, or the cluster has none")
@@ -84,7 +86,8 @@ func (a aclHandler) readToken(r *request, sn *state.Snapshot) (readResult, error
 	return staticResult(full, acl.Changed()), err
 }
 
-// withSecret is the token as who manages access sees it. Where the secret cannot be opened any more the rest is shown all the same.
+// withSecret returns the token with its decrypted secret. If the secret can no longer be decrypted,
+// the token is returned without it.
 func (a aclHandler) withSecret(sn *state.Snapshot, record *acl.TokenRecord) (*cluster.ACLToken, error) {
 	t, err := withCurrentRoles(sn, record.ACLToken)
 	if err != nil {
@@ -101,7 +104,8 @@ func (a aclHandler) withSecret(sn *state.Snapshot, record *acl.TokenRecord) (*cl
 	return t, nil
 }
 
-// bootstrap makes the first management token. It does so once.
+// bootstrap creates the first management token. It succeeds only once, unless the bootstrap is
+// reset.
 func (a aclHandler) bootstrap(r *request) (writeResult, error) {
 	var req api.BootstrapRequest
 	if err := r.decodeOptional("bootstrap request", &req); err != nil {
@@ -119,7 +123,6 @@ func (a aclHandler) bootstrap(r *request) (writeResult, error) {
 	})
 }
 
-// createToken makes a token.
 func (a aclHandler) createToken(r *request) (writeResult, error) {
 	var t cluster.ACLToken
 	if err := r.decode("token", &t); err != nil {
@@ -134,7 +137,8 @@ func (a aclHandler) createToken(r *request) (writeResult, error) {
 	return a.storeToken(r, t, nil)
 }
 
-// storeToken makes the token, with IDs and times where it has none. also says what else is to change with it; nil: nothing.
+// storeToken creates the token, and generates its missing IDs and times. extraSwaps, if not nil,
+// returns further changes to commit with it.
 func (a aclHandler) storeToken(r *request, t cluster.ACLToken, extraSwaps func(sn *state.Snapshot, accessor string) ([]state.MetaSwap, error)) (writeResult, error) {
 	now := a.Core.Time()
 	t.AccessorID, t.SecretID = cmp.Or(t.AccessorID, newUUID()), cmp.Or(t.SecretID, newUUID())
@@ -185,7 +189,7 @@ func (a aclHandler) storeToken(r *request, t cluster.ACLToken, extraSwaps func(s
 				return nil, err
 			}
 			token, err := a.withSecret(sn, record)
-			if err == nil && (token.Type == cluster.ACLTokenManagement || r.canManageACL()) { // not for everybody who signs in
+			if err == nil && (token.Type == cluster.ACLTokenManagement || r.canManageACL()) { // not for every user who logs in
 				token.VariableGrants = grants
 			}
 			return token, err
@@ -193,7 +197,8 @@ func (a aclHandler) storeToken(r *request, t cluster.ACLToken, extraSwaps func(s
 	})
 }
 
-// findCreatedToken is the token with that accessor ID, else the one that the request made when it came before.
+// findCreatedToken returns the token with the given accessor ID, or else the token that an earlier
+// attempt of the request created.
 func findCreatedToken(sn *state.Snapshot, accessor, request string) (*acl.TokenRecord, error) {
 	if record, err := acl.Token(sn, accessor); err != nil || record != nil {
 		return record, err
@@ -206,7 +211,8 @@ func findCreatedToken(sn *state.Snapshot, accessor, request string) (*acl.TokenR
 	return nil, cluster.Errorf(cluster.CodeNotFound, "ACL token not found: it was deleted right after it was created")
 }
 
-// writeToken changes what a token may and is called. One that is not there is made, if both its IDs are given.
+// writeToken updates a token's name and permissions. It creates a missing token if both IDs are
+// given.
 func (a aclHandler) writeToken(r *request) (writeResult, error) {
 	var t cluster.ACLToken
 	if err := r.decode("token", &t); err != nil {
@@ -250,7 +256,7 @@ func (a aclHandler) writeToken(r *request) (writeResult, error) {
 	})
 }
 
-// importToken makes a token that has its IDs from elsewhere, so that who uses it need not be told another.
+// importToken creates a token with IDs from elsewhere, so that its users can keep their secret.
 func (a aclHandler) importToken(r *request, t cluster.ACLToken) (writeResult, error) {
 	if t.Type == cluster.ACLTokenManagement {
 		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "create token: the secret of a management token is generated by the server: omit both IDs")
@@ -261,7 +267,7 @@ func (a aclHandler) importToken(r *request, t cluster.ACLToken) (writeResult, er
 	return a.storeToken(r, t, nil)
 }
 
-// applyTokenUpdate gives the token what the new one says, and refuses what cannot change.
+// applyTokenUpdate copies the mutable fields of t to record, and rejects changes to the others.
 func applyTokenUpdate(sn *state.Snapshot, record *acl.TokenRecord, t *cluster.ACLToken) error {
 	if t.SecretID != "" {
 		if owner, err := acl.TokenOf(sn, t.SecretID); err != nil || owner == nil || owner.AccessorID != record.AccessorID {
@@ -287,7 +293,7 @@ func (a aclHandler) deleteToken(r *request) (writeResult, error) {
 	}})
 }
 
-// checkToken refuses a token that says nothing that anybody could go by.
+// checkToken validates a token's name, type, policies and TTL.
 func checkToken(t *cluster.ACLToken) error {
 	switch {
 	case len(t.Name) > maxTokenName:
@@ -309,7 +315,7 @@ func checkToken(t *cluster.ACLToken) error {
 	return nil
 }
 
-// resolveRoleLinks finds the roles that are linked by ID or by name; each counts once.
+// resolveRoleLinks resolves links by ID or name, and removes duplicates.
 func resolveRoleLinks(sn *state.Snapshot, links []cluster.ACLRoleLink) ([]cluster.ACLRoleLink, error) {
 	found := []cluster.ACLRoleLink{}
 	for _, link := range links {
@@ -327,10 +333,10 @@ func resolveRoleLinks(sn *state.Snapshot, links []cluster.ACLRoleLink) ([]cluste
 	return found, nil
 }
 
-// newUUID is drawn at random: 122 bits that nobody guesses.
+// newUUID returns a UUID with 122 random bits.
 func newUUID() string { return cluster.IDFrom(randomSeed(), 0).String() }
 
-// isUUID reports whether the text is one, as newUUID writes it.
+// isUUID reports whether text is a UUID in the format of newUUID.
 func isUUID(text string) bool {
 	id, err := cluster.ParseID(text)
 	return err == nil && !id.IsZero() && id.String() == strings.ToLower(text)

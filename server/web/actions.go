@@ -1,3 +1,5 @@
+// This file implements the routes for job actions.
+
 package web
 
 import (
@@ -27,7 +29,8 @@ func listActions(r *request, sn *state.Snapshot) (readResult, error) {
 	})
 }
 
-// nodeOfAction is the node of an allocation that can do what the request asks for: the one named, else the newest that runs.
+// nodeOfAction returns the node of an allocation that can run the requested action: the named
+// allocation, or else the newest running one.
 func (h *apiHandler) nodeOfAction(r *request) (cluster.ID, error) {
 	name, task, group := r.query.Get("action"), r.query.Get("task"), r.query.Get("group")
 	if name == "" {

@@ -1,3 +1,5 @@
+// This file implements the allocation routes.
+
 package web
 
 import (
@@ -43,7 +45,7 @@ func listAllocs(r *request, sn *state.Snapshot) (readResult, error) {
 	return allocListResult(r, inNamespace, state.TableKey(state.Allocs))
 }
 
-// allocListResult is a list of allocations as stubs.
+// allocListResult lists allocations as stubs.
 func allocListResult(r *request, allocs iter.Seq[*cluster.Allocation], keys ...state.Key) (readResult, error) {
 	resources, err := r.boolParam("resources")
 	if err != nil {
@@ -76,7 +78,8 @@ func allocListResult(r *request, allocs iter.Seq[*cluster.Allocation], keys ...s
 	return readResult{keys, func(api.Meta) (any, error) { return stubs.list(r, allocs) }}, nil
 }
 
-// ageCursor is the cursor of lists that are in order of age, or of IDs where the request has a prefix.
+// ageCursor returns the cursor for lists that are ordered by age, or by ID if the request has a
+// prefix.
 func (r *request) ageCursor(createIndex uint64, id cluster.ID) cursor {
 	if r.list.prefix != "" {
 		return cursor{id: id.String()}
@@ -107,7 +110,7 @@ func listAllocServices(r *request, sn *state.Snapshot) (readResult, error) {
 	return staticResult(orEmpty(cluster.Registrations(alloc, sn.Node(alloc.NodeID))), state.AllocKey(id)), nil
 }
 
-// stopAlloc ends an allocation and has its job planned, which replaces it.
+// stopAlloc stops an allocation and creates an evaluation that replaces it.
 func (h *apiHandler) stopAlloc(r *request) (writeResult, error) {
 	id, err := r.pathID("alloc")
 	if err != nil {
@@ -134,7 +137,7 @@ func (h *apiHandler) stopAlloc(r *request) (writeResult, error) {
 	return writeResult{api.AllocStopResponse{EvalID: result.EvalID, Meta: api.Meta{Index: result.Index, KnownLeader: true}}, result.Index}, nil
 }
 
-// nodeOfAlloc is the node that the allocation of the request lives on.
+// nodeOfAlloc returns the node of the allocation that the path names.
 func (h *apiHandler) nodeOfAlloc(r *request) (cluster.ID, error) {
 	unknown := cluster.Errorf(cluster.CodeNotFound, "Unknown allocation %.100q", r.arg)
 	id, err := r.pathID("alloc")

@@ -1,3 +1,5 @@
+// This file implements the lookup of previous allocations, for ephemeral disk migration.
+
 package web
 
 import (
@@ -8,7 +10,8 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// readPreviousAllocs tells the calling node whose data one of its instances may begin with.
+// readPreviousAllocs returns the previous allocations whose data an allocation of the calling node
+// may start with.
 func readPreviousAllocs(r *request, sn *state.Snapshot) (readResult, error) {
 	var req api.SelfForebearsRequest
 	if err := decodeJSON("forebears", r.body, &req); err != nil {
@@ -23,8 +26,8 @@ func readPreviousAllocs(r *request, sn *state.Snapshot) (readResult, error) {
 	}}, nil
 }
 
-// migratesDataFrom reports whether an instance of the node is to begin with what that allocation left. No node reads what others' tasks have written
-// but for that.
+// migratesDataFrom reports whether an allocation on the node migrates its ephemeral disk from the
+// allocation left. That is the only case in which a node may read the files of other nodes' tasks.
 func migratesDataFrom(sn *state.Snapshot, node cluster.ID, left string) bool {
 	id, err := cluster.ParseID(left)
 	if err != nil {

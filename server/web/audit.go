@@ -1,3 +1,5 @@
+// This file implements the audit log of users' writes.
+
 package web
 
 import (
@@ -18,8 +20,8 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// auditActions are what changes are called in the log of who did what. Every route by which people change something has a name here, or "" if it
-// changes nothing.
+// auditActions names each write in the audit log. Every write route for users must be listed; ""
+// means that it is not audited.
 var auditActions = map[api.Route]string{
 	api.JobsRegister: "register job", api.JobRegister: "register job", api.JobPlan: "", api.JobDeregister: "stop job", api.JobEvaluate: "evaluate job", api.JobRebalance: "rebalance job",
 	api.JobRevert: "revert job", api.JobStable: "mark version of job", api.JobTag: "tag version of job", api.JobUntag: "untag version of job", api.JobScale: "scale job",
@@ -49,14 +51,14 @@ var auditActions = map[api.Route]string{
 	api.ACLMethodCreate: "write auth method", api.ACLMethodWrite: "write auth method", api.ACLMethodDelete: "delete auth method",
 	api.ACLRuleCreate: "write binding rule", api.ACLRuleWrite: "write binding rule", api.ACLRuleDelete: "delete binding rule",
 	api.ACLLogin: "sign in", api.ACLAuthURL: "", api.ACLCompleteAuth: "sign in",
-	api.AccessWrite:     "make cluster", // closed or open
+	api.AccessWrite:     "make cluster", // the object is "closed" or "open"
 	api.VolumeDataWrite: "restore volume", api.VolumeMove: "move volume", api.VolumeNote: "",
 	api.VolumeReplace: "replace lost volume", api.VolumeCopyDelete: "delete old copy of volume", api.VolumeCopyAdopt: "adopt old copy of volume",
 	api.ImagePush: "push image", api.ImageDelete: "remove image", api.ImagePartWrite: "",
 	api.ProgramWrite: "send program to node", api.ProgramInstall: "install program on node",
 }
 
-// newAuditEntry begins the note of what a person changes by the request; nil if there is none to write.
+// newAuditEntry returns the audit entry for a user's request, or nil if the request is not audited.
 func (h *apiHandler) newAuditEntry(r *request) *cluster.AccessNote {
 	action := auditActions[r.route]
 	if action == "" || !r.caller.Node.IsZero() {
@@ -83,7 +85,8 @@ func (h *apiHandler) newAuditEntry(r *request) *cluster.AccessNote {
 	return entry
 }
 
-// withAudit does the change that the request asks for, with a note of who did it.
+// withAudit runs a write with an audit entry. If the write fails after the entry was committed, it
+// adds the error to the entry.
 func (h *apiHandler) withAudit(r *request, change func(*request) (writeResult, error)) (writeResult, error) {
 	r.audit = h.newAuditEntry(r)
 	if r.audit == nil {
@@ -91,7 +94,7 @@ func (h *apiHandler) withAudit(r *request, change func(*request) (writeResult, e
 	}
 	r.Request = r.WithContext(acl.WithNote(r.Context(), r.audit))
 	done, err := change(r)
-	if err != nil && r.audit.Number > 0 { // it was asked for in the log
+	if err != nil && r.audit.Number > 0 { // the entry is in the Raft log
 		r.audit.Result = firstLine(err.Error())
 		if amended, amendErr := acl.Amend(*r.audit); amendErr == nil {
 			if _, amendErr := h.Core.Apply(acl.WithNote(r.Context(), nil), amended); amendErr != nil {
@@ -102,7 +105,7 @@ func (h *apiHandler) withAudit(r *request, change func(*request) (writeResult, e
 	return done, err
 }
 
-// maxAuditResult is how much of an error a note keeps.
+// maxAuditResult limits the error text in an audit entry, in bytes.
 const maxAuditResult = 200
 
 func firstLine(text string) string {
@@ -110,21 +113,21 @@ func firstLine(text string) string {
 	return line[:min(len(line), maxAuditResult)]
 }
 
-// auditObject says what the request is about, where its body does.
+// auditObject sets the audit entry's object, for requests that name it in the body.
 func (r *request) auditObject(namespace, object string) {
 	if r.audit != nil {
 		r.audit.Namespace, r.audit.Object = namespace, object
 	}
 }
 
-// auditAction says what the request does, where its route does not.
+// auditAction overrides the route's action in the audit entry.
 func (r *request) auditAction(action string) {
 	if r.audit != nil {
 		r.audit.Action = action
 	}
 }
 
-// auditNamedObject says what the request is about by its name, where it has one, and its ID.
+// auditNamedObject sets the audit entry's object to an ID and, if not empty, a name.
 func (r *request) auditNamedObject(name, id string) {
 	if name != "" {
 		id = name + " (" + id + ")"
@@ -132,14 +135,15 @@ func (r *request) auditNamedObject(name, id string) {
 	r.auditObject("", id)
 }
 
-// auditTimeout is how long the note of an order may take.
+// auditTimeout limits writing the audit entry of a node request.
 const auditTimeout = 2 * time.Second
 
-// auditNodeRequest notes what a person has the agent of a node do, while that is done: it is done also where no leader can write that down. The
-// function that it returns waits for it, and adds why the order failed: by the error, or by what the node has answered.
+// auditNodeRequest audits a user's request to a node's agent. It writes the entry concurrently, so
+// that the request also works without a leader. The returned function waits for that write, and
+// adds the failure, if any, from its argument or from the node's response.
 func (h *apiHandler) auditNodeRequest(w *responseWriter, r *request) (finish func(error)) {
 	entry := h.newAuditEntry(r)
-	if entry == nil || !r.targetNode().IsZero() { // else the server before has done it
+	if entry == nil || !r.targetNode().IsZero() { // the forwarding server has audited it
 		return func(error) {}
 	}
 	send := func(missing string) {
@@ -156,7 +160,7 @@ func (h *apiHandler) auditNodeRequest(w *responseWriter, r *request) (finish fun
 		switch {
 		case w.status >= http.StatusBadRequest:
 			entry.Result = cmp.Or(firstLine(string(w.errorBody)), http.StatusText(w.status))
-		case err != nil && r.Context().Err() == nil: // who went away has not undone it
+		case err != nil && r.Context().Err() == nil: // a disconnect does not undo the action
 			entry.Result = firstLine(err.Error())
 		}
 		if entry.Result != "" && entry.Number > 0 {
@@ -165,7 +169,8 @@ func (h *apiHandler) auditNodeRequest(w *responseWriter, r *request) (finish fun
 	}
 }
 
-// sendAuditEntry has the leader write a note that no change stands beside, which has its number and time then.
+// sendAuditEntry has the leader commit a standalone audit entry, and fills in the entry's number
+// and time.
 func (h *apiHandler) sendAuditEntry(ctx context.Context, entry *cluster.AccessNote) error {
 	text, err := json.Marshal(entry)
 	if err != nil {
@@ -184,7 +189,8 @@ func (h *apiHandler) sendAuditEntry(ctx context.Context, entry *cluster.AccessNo
 	return json.Unmarshal(got.body.Bytes(), entry)
 }
 
-// writeAuditEntry stores a note that another server sends, and answers with it. One that has its number is written once more.
+// writeAuditEntry stores and returns an audit entry from another server. An entry that has a number
+// replaces the stored one.
 func (h *apiHandler) writeAuditEntry(r *request) (writeResult, error) {
 	entry := new(cluster.AccessNote)
 	if err := r.decode("note", entry); err != nil {
@@ -214,7 +220,7 @@ func listAuditEntries(r *request, sn *state.Snapshot) (readResult, error) {
 	}
 	return readResult{[]state.Key{acl.Changed()}, func(api.Meta) (any, error) {
 		since := slices.Collect(acl.List(sn))
-		if r.index > 0 { // who follows gets what is new
+		if r.index > 0 { // a blocking query returns only new entries
 			since = slices.DeleteFunc(since, func(n *cluster.AccessNote) bool { return n.Index <= r.index })
 		}
 		return notes.list(r, slices.Values(since))

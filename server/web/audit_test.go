@@ -14,7 +14,6 @@ import (
 	"github.com/cluster/cluster/server/link"
 )
 
-// TestEveryWriteRouteHasAuditAction: what the log of who did what does not call by a name is not in it.
 func TestEveryWriteRouteHasAuditAction(t *testing.T) {
 	for _, route := range api.Routes() {
 		changes := route.Kind == api.Write || route.Kind == api.OnNode && route.Method != "GET"
@@ -24,7 +23,6 @@ func TestEveryWriteRouteHasAuditAction(t *testing.T) {
 	}
 }
 
-// TestWritesAreAudited makes some changes and reads who made them.
 func TestWritesAreAudited(t *testing.T) {
 	w := newACLTestAPI(t, map[string]string{"deployer": `namespace "default" { policy = "write" }`})
 	root := Visitor{Standing: Operator, Name: "root"}
@@ -41,7 +39,7 @@ func TestWritesAreAudited(t *testing.T) {
 	w.node = http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})
 	w.doAs(root, "", "PUT", "/v1/jobs", `{"Job": `+jobText("web")+`}`)
 	remote("PUT", "/v1/jobs", `{"Job": `+jobText("shop")+`, "EnforceIndex": true, "JobModifyIndex": 7}`)
-	remote("PUT", "/v1/node/"+nodeID.String()+"/drain", `{}`) // which he may not
+	remote("PUT", "/v1/node/"+nodeID.String()+"/drain", `{}`) // denied
 	remote("DELETE", "/v1/job/web", "")
 	w.doAs(root, "", "GET", "/v1/jobs", "")
 	w.doAs(root, "", "PUT", "/v1/acl/token/of-deployer", `{"Name": "deputy", "Type": "client", "Policies": ["deployer"]}`)
@@ -70,7 +68,8 @@ user root () by : delete token /deputy (of-deployer):
 	}
 }
 
-// TestNodeRequestsAreAuditedWithResult, once each, by the server that sends them to the node.
+// TestNodeRequestsAreAuditedWithResult expects one entry each, from the server that forwards to the
+// node.
 func TestNodeRequestsAreAuditedWithResult(t *testing.T) {
 	w := newTestAPI(t)
 	at := "/v1/client/allocation/" + w.populate("web")[0].ID.String()
@@ -84,7 +83,7 @@ func TestNodeRequestsAreAuditedWithResult(t *testing.T) {
 	w.doAs(root, "", "PUT", at+"/restart", "{}")
 	w.doAs(root, "", "PUT", at+"/signal", `{"Signal": "SIGHUP"}`)
 	w.doAs(root, "", "GET", at+"/exec", "")
-	for _, node := range []string{"", nodeID.String()} { // from a server that left it to the leader, and from one that found the node
+	for _, node := range []string{"", nodeID.String()} { // from a server that deferred to the leader, and from one that chose the node
 		r := httptest.NewRequestWithContext(context.WithValue(t.Context(), callerKey{}, Caller{By: otherID, Visitor: root}), "PUT", at+"/restart", nil)
 		r.Header.Set(headerNode, node)
 		w.handler.ServeHTTP(httptest.NewRecorder(), r)
@@ -107,7 +106,7 @@ restart allocation: No path to node aa010203
 	}
 }
 
-// TestAuditLogIsBounded: the newest take the places of the oldest, also of another leader's.
+// TestAuditLogIsBounded checks that new entries replace the oldest, also across a leader change.
 func TestAuditLogIsBounded(t *testing.T) {
 	w := newACLTestAPI(t, nil)
 	root := Visitor{Standing: Operator, Name: "root"}

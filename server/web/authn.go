@@ -1,3 +1,6 @@
+// This file implements authentication: it identifies the caller from its certificate, token and
+// headers.
+
 package web
 
 import (
@@ -12,46 +15,52 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// Headers between nodes. They mean something from a certificate of the cluster alone, and whoever passes a request on writes them
-// anew: what a person outside sets is never passed on.
+// Internal headers between nodes. They are trusted only with a cluster certificate. Every node that
+// forwards a request rewrites them, so values that a user sets are never forwarded.
 const (
-	internalHeaderPrefix = "X-Cluster-"          // begins all of them
-	headerForwarded      = "X-Cluster-Forwarded" // by servers: how the request came, forwarded or aside
-	headerCaller         = "X-Cluster-Caller"    // by servers: the node that asks, or through which a person does; absent for people at a server
-	headerUser           = "X-Cluster-Person"    // a person asks, not the node that passes it on
-	headerHostIdentity   = "X-Cluster-Visitor"   // who the person is to the machine whose agent was asked
-	headerNode           = "X-Cluster-Node"      // by servers: the node whose agent is to answer, which runs what the request is about
+	internalHeaderPrefix = "X-Cluster-"          // common to all of them
+	headerForwarded      = "X-Cluster-Forwarded" // set by servers: forwardFinal or forwardRelay
+	// set by servers: the calling node, or the client that a user called; absent for users at a
+	// server
+	headerCaller       = "X-Cluster-Caller"
+	headerUser         = "X-Cluster-Person"  // the caller is a user, not the forwarding node
+	headerHostIdentity = "X-Cluster-Visitor" // the user's identity on the host of the first agent
+	headerNode         = "X-Cluster-Node"    // set by servers: the node whose agent must handle the request
 )
 
-// Caller is who sent a request: a node for itself, or a person.
+// Caller identifies the sender of a request: a node acting for itself, or a user.
 //
-// A certificate speaks for its node and no person. So a request on port 4647 is the node's own, or bears the mark that
-// a person asks, and then may do what people may and nothing that is a node's. The mark gives less, never more: who
-// forges it gains nothing. Whether a request was forwarded already counts from servers' certificates alone.
+// A certificate authenticates a node, never a user. A request on port 4647 is therefore the node's
+// own, unless a header marks it as a user's. It then has the user's permissions and none of the
+// node's. The mark only removes privileges, so forging it gains nothing. Only a server's
+// certificate can mark a request as already forwarded.
 type Caller struct {
-	Node   cluster.ID // that asks for itself, by its certificate or from within its process; zero: a person asks
+	Node   cluster.ID // the calling node, by certificate or in-process; zero for a user
 	Server bool       // Node is a server
-	Via    cluster.ID // the client whose agent passes on what the person asks; zero: the person asks at a server
-	By     cluster.ID // the server that sent the request on; zero: nobody did
-	Token  string     // of a person
-	// Visitor is the person as the machine that was asked sees him: this one, that of Via, or that of a server before By.
+	Via    cluster.ID // the client whose agent forwarded a user's request; zero if the user called a server
+	By     cluster.ID // the server that forwarded the request; zero if none did
+	Token  string     // the user's token
+	// Visitor is the user's identity on the host that first received the request: this host, that
+	// of Via, or that of a server before By.
 	Visitor Visitor
 }
 
 type callerKey struct{}
 
-// AsNode makes requests with this context come from the node: for an agent in the server's own process.
+// AsNode returns a context whose requests are authenticated as the node. It is for an agent in the
+// server's own process.
 func AsNode(ctx context.Context, node cluster.ID) context.Context {
 	return context.WithValue(ctx, callerKey{}, Caller{Node: node})
 }
 
-// asServer makes requests with this context come from the server: for its own work in this process.
+// asServer returns a context whose in-process requests are authenticated as the server.
 func asServer(ctx context.Context, id cluster.ID) context.Context {
 	return context.WithValue(ctx, callerKey{}, Caller{Node: id, Server: true})
 }
 
-// callerOf is who sent the request. A certificate speaks for its own node, or for a person, if it says so: that gives the request
-// less, never more. A server's speaks also for those whose requests it forwards.
+// callerOf identifies the sender of a request. A certificate authenticates its own node, or a user
+// if the request is marked so, which never adds privileges. A server's certificate also vouches for
+// the callers whose requests it forwards.
 func callerOf(hr *http.Request) Caller {
 	if caller, ok := hr.Context().Value(callerKey{}).(Caller); ok {
 		return caller
@@ -69,7 +78,7 @@ func callerOf(hr *http.Request) Caller {
 	if server && hr.Header.Get(headerForwarded) != "" {
 		caller.By = id
 		id, _ = cluster.ParseID(hr.Header.Get(headerCaller))
-		server = id == caller.By // it speaks for itself
+		server = id == caller.By // the forwarding server is itself the caller
 	}
 	if id.IsZero() || hr.Header.Get(headerUser) != "" {
 		caller.Via, caller.Visitor = id, parseHostIdentity(hr.Header.Get(headerHostIdentity))
@@ -86,10 +95,11 @@ func tokenFromHeader(header http.Header) string {
 	return strings.TrimSpace(bearer)
 }
 
-// originNode is the node that asks, or through which a person does; zero for people at a server.
+// originNode returns the calling node, or the client that a user called. It is zero for users at a
+// server.
 func (c Caller) originNode() cluster.ID { return cmp.Or(c.Node, c.Via) }
 
-// setForwardHeaders writes into the header of a request that a server forwards who asks.
+// setForwardHeaders records the caller in the headers of a request that a server forwards.
 func (c Caller) setForwardHeaders(header http.Header) {
 	stripInternalHeaders(header)
 	header.Set(headerForwarded, forwardFinal)
@@ -102,7 +112,8 @@ func (c Caller) setForwardHeaders(header http.Header) {
 	}
 }
 
-// stripInternalHeaders removes what means something between nodes alone. The passphrase of a backup is called like that, and is the caller's.
+// stripInternalHeaders removes the headers between nodes. It keeps the backup passphrase, which has
+// the same prefix but comes from the caller.
 func stripInternalHeaders(header http.Header) {
 	for name := range header {
 		if strings.HasPrefix(name, internalHeaderPrefix) && name != api.HeaderPassphrase {
@@ -111,11 +122,12 @@ func stripInternalHeaders(header http.Header) {
 	}
 }
 
-// internalPathPrefix begins the paths that are for nodes and servers alone.
+// internalPathPrefix starts the paths that only nodes and servers may call.
 const internalPathPrefix = "/v1/internal/"
 
-// PassOn is the request as an agent that is no server sends it to one, with its certificate. What a person asks is marked as that,
-// so that it is not the node that asks; and what is for nodes alone is refused, because anybody on the machine can reach the agent.
+// PassOn returns the request that a client agent forwards to a server with its certificate. A
+// user's request is marked, so that it does not get the node's privileges. Users are denied
+// internal paths, because every process on the host can reach the agent.
 func PassOn(hr *http.Request) (*http.Request, error) {
 	person := callerOf(hr).Node.IsZero()
 	if person && strings.HasPrefix(hr.URL.Path, internalPathPrefix) {
@@ -130,10 +142,11 @@ func PassOn(hr *http.Request) (*http.Request, error) {
 	return withRequestID(out), nil
 }
 
-// maxRequestID is the length of the longest ID of a request that is kept.
+// maxRequestID is the maximum length of a request ID. Longer IDs are not used.
 const maxRequestID = 128
 
-// withRequestID is the request with an ID of its own, if it may change something: then repeating it does no harm.
+// withRequestID adds a request ID to a write that has no usable one, so that retries are
+// idempotent.
 func withRequestID(hr *http.Request) *http.Request {
 	if id := hr.Header.Get(api.HeaderRequestID); hr.Method == http.MethodGet || id != "" && len(id) <= maxRequestID {
 		return hr

@@ -1,3 +1,5 @@
+// This file implements the authentication of callers by their account on the host.
+
 package web
 
 import (
@@ -8,26 +10,27 @@ import (
 	"sync"
 )
 
-// Visitor is who asks the agent of a machine without a token, as that agent sees it.
+// Visitor is a caller's identity on the host whose agent it called, independent of any token.
 type Visitor struct {
 	Standing Standing
-	Name     string // of the user on that machine, or the address of one who is Remote; "" if nobody knows
+	Name     string // the local user name, or the address of a Remote caller; "" if unknown
 }
 
-// Standing is what a visitor is to the machine.
+// Standing is a caller's role on the host whose agent it called.
 type Standing byte
 
-// The standings. Nobody looked at who came before there was access control, and in tests.
+// The roles. Callers are [Unseen], that is unidentified, on agents that predate access control and
+// in tests.
 const (
 	Unseen   Standing = iota
-	Operator          // looks after the machine
-	User              // has an account there, or is a task's process
-	Remote            // asks from another machine
+	Operator          // administers the host
+	User              // another local account, or a task's process
+	Remote            // calls from another host
 )
 
 var hostRoleNames = []string{"", "operator", "user", "remote"}
 
-// RemoteVisitor is who asks from another machine, at host:port.
+// RemoteVisitor returns the identity of a remote caller at host:port.
 func RemoteVisitor(address string) Visitor {
 	host, _, _ := net.SplitHostPort(address)
 	return Visitor{Standing: Remote, Name: host}
@@ -35,12 +38,13 @@ func RemoteVisitor(address string) Visitor {
 
 type hostIdentityKey struct{}
 
-// AsVisitor makes requests with this context come from the visitor. who is called once, and only if a request asks.
+// AsVisitor returns a context whose requests have the host identity that identify returns. identify
+// is called at most once, and only when needed.
 func AsVisitor(ctx context.Context, identify func() Visitor) context.Context {
 	return context.WithValue(ctx, hostIdentityKey{}, sync.OnceValue(identify))
 }
 
-// hostIdentityOf is who sent a request that no node passed on.
+// hostIdentityOf returns the host identity of a request that no node forwarded.
 func hostIdentityOf(hr *http.Request) Visitor {
 	if identify, ok := hr.Context().Value(hostIdentityKey{}).(func() Visitor); ok {
 		return identify()
@@ -48,17 +52,17 @@ func hostIdentityOf(hr *http.Request) Visitor {
 	return Visitor{}
 }
 
-// String is the visitor as a header says it.
+// String returns the identity in its header format.
 func (v Visitor) String() string { return strings.TrimSpace(hostRoleNames[v.Standing] + " " + v.Name) }
 
-// setHeader says in a request that is passed on who the visitor is.
+// setHeader records the identity in a forwarded request.
 func (v Visitor) setHeader(header http.Header) {
 	if v.Standing != Unseen {
 		header.Set(headerHostIdentity, v.String())
 	}
 }
 
-// parseHostIdentity reads what String has written.
+// parseHostIdentity parses the output of Visitor.String.
 func parseHostIdentity(text string) Visitor {
 	role, name, _ := strings.Cut(text, " ")
 	for i, word := range hostRoleNames {
@@ -66,5 +70,5 @@ func parseHostIdentity(text string) Visitor {
 			return Visitor{Standing: Standing(i), Name: name}
 		}
 	}
-	return Visitor{Standing: Remote} // a newer node's word for somebody: less cannot be wrong
+	return Visitor{Standing: Remote} // a role from a newer node: assume the least privilege
 }

@@ -1,3 +1,5 @@
+// This file implements the token authentication of remote callers.
+
 package web
 
 import (
@@ -9,18 +11,19 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// isPublicRoute reports whether the route needs no token from another machine: it says no more than how the agent is, is how one signs in, or has
-// the public keys by which others verify tokens of tasks.
-// The others need one even where they tell no more than an address.
+// isPublicRoute reports whether remote callers may use the route without a token: the health check,
+// login, and the public keys for workload identity tokens. All other routes need a token, even if
+// they reveal only an address.
 func isPublicRoute(r api.Route) bool {
 	return r == api.AgentHealth || r == api.TokenKeys || r == api.TokenIssuer || r == api.ACLOneTimeTrade || r == api.ACLMethodsList || r.SignsIn()
 }
 
-// greeting answers who opens the address of the API to see what is there.
+// greeting is the response to the root path.
 const greeting = "This is a cluster API. Requests require an ACL token.\n" +
 	"An administrator can create one: `cluster access add NAME` prints a login token for `cluster login`.\n"
 
-// Outside has next answer people of other machines, who say who they are by a token alone: no certificate that they show counts.
+// Outside wraps next for remote users, who authenticate by token only. Their client certificates
+// are ignored.
 func Outside(next http.Handler) http.Handler {
 	open := slices.DeleteFunc(api.Routes(), func(r api.Route) bool { return !isPublicRoute(r) })
 	return http.HandlerFunc(func(w http.ResponseWriter, hr *http.Request) {
@@ -44,7 +47,7 @@ func Outside(next http.Handler) http.Handler {
 	})
 }
 
-// Refuse answers with the error as the API does.
+// Refuse writes an error response in the API's format.
 func Refuse(w http.ResponseWriter, err error) {
 	code := cluster.CodeOf(err)
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")

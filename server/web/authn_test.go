@@ -18,7 +18,7 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// testCA are connections with certificates of one authority.
+// testCA creates TLS connection states with certificates from one CA.
 type testCA struct {
 	t         testing.TB
 	authority *pki.Authority
@@ -50,18 +50,17 @@ func (p testCA) connState(id cluster.ID, role pki.Role) *tls.ConnectionState {
 	return &tls.ConnectionState{PeerCertificates: []*x509.Certificate{leaf}}
 }
 
-// forwardHeaders are what a caller says by headers.
+// forwardHeaders are the internal headers that a caller sends.
 type forwardHeaders struct{ forwarded, caller, user string }
 
-// privileges is what a caller may use.
+// privileges are the kinds of routes that a caller may use.
 type privileges struct {
-	userRoutes bool       // what is for people
-	membership bool       // what says who belongs to the cluster
-	self       cluster.ID // whose own routes
-	server     bool       // what is for servers
+	userRoutes bool
+	membership bool
+	self       cluster.ID // the node whose own routes are allowed
+	server     bool       // server-only routes
 }
 
-// TestEveryRouteChecksCallerKind goes through the table of routes with every kind of caller.
 func TestEveryRouteChecksCallerKind(t *testing.T) {
 	client, server, other := cluster.ID{1}, cluster.ID{2}, cluster.ID{3}
 	p := newTestCA(t)
@@ -122,8 +121,8 @@ func TestEveryRouteChecksCallerKind(t *testing.T) {
 	}
 }
 
-// TestForwardingPreservesCaller shows that a request means to the server that it is forwarded to what it meant to the one before,
-// whatever its header said.
+// TestForwardingPreservesCaller checks that both servers see the same caller, whatever headers it
+// sent.
 func TestForwardingPreservesCaller(t *testing.T) {
 	server := cluster.ID{2}
 	connState := newTestCA(t).connState(server, pki.RoleServer)
@@ -164,13 +163,13 @@ func TestForgedInternalHeadersAreStripped(t *testing.T) {
 	if err != nil || len(internalHeaders(out.Header)) != 0 {
 		t.Errorf("the agent's own request has %v, %v", out.Header, err)
 	}
-	// Not all of the agent's own is in the table of routes: what another node answers by its certificate alone is behind this prefix.
+	// The prefix also covers node-to-node paths that are not in the route table.
 	if _, err = ask(t.Context(), "GET", api.SelfKeyring.URL(nodeID.String())); cluster.CodeOf(err) != cluster.CodeForbidden {
 		t.Errorf("somebody on the machine gets the gossip keys: %v", err)
 	}
 	for _, route := range api.Routes() {
 		own := route.Needs == api.ActAsNode || route.Needs == api.ActAsServer
-		if own && route.Kind == api.OnNode { // what servers have a node do: no agent asks itself, and servers refuse whom it passes on
+		if own && route.Kind == api.OnNode { // only servers send these to nodes, and servers deny them if an agent forwards them
 			if err := authorizeCallerKind(Caller{Via: nodeID}, route, ""); cluster.CodeOf(err) != cluster.CodeForbidden {
 				t.Errorf("%s %s: people may: %v", route.Method, route.Path, err)
 			}
@@ -182,7 +181,7 @@ func TestForgedInternalHeadersAreStripped(t *testing.T) {
 	}
 }
 
-// TestPassphraseIsForwardedToLeader from a node that is no server, by way of a server that does not lead.
+// TestPassphraseIsForwardedToLeader sends it from a client through a follower.
 func TestPassphraseIsForwardedToLeader(t *testing.T) {
 	r := httptest.NewRequest("GET", api.SnapshotSave.Path, nil)
 	r.Header.Set(api.HeaderPassphrase, "d29yZHM=")
@@ -217,7 +216,7 @@ func TestTokenIsAcceptedInEitherHeader(t *testing.T) {
 	}
 }
 
-// TestNodeCertificateGrantsNoUserRoutes asks a real server over port 4647 with a client's certificate.
+// TestNodeCertificateGrantsNoUserRoutes calls a real server's RPC port with a client's certificate.
 func TestNodeCertificateGrantsNoUserRoutes(t *testing.T) {
 	t.Parallel()
 	first := newTestCluster(t).bootstrap()

@@ -1,3 +1,5 @@
+// This file implements the WebSocket handshake by which browsers authenticate.
+
 package web
 
 import (
@@ -19,22 +21,23 @@ import (
 )
 
 const (
-	// handshakeTimeout is how long somebody who has opened a WebSocket may take to say who he is.
+	// handshakeTimeout is how long a WebSocket client may take to send its token.
 	handshakeTimeout = 10 * time.Second
-	// maxHandshakeSize is the length of the longest message that says so.
+	// maxHandshakeSize limits the handshake message, in bytes.
 	maxHandshakeSize = 32 << 10
 )
 
-// What RFC 6455 calls things.
+// Constants from RFC 6455.
 const (
 	acceptGUID                                 = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"
-	frameText, frameClose                      = 0x81, 0x88 // whole messages
+	frameText, frameClose                      = 0x81, 0x88 // with the FIN bit set
 	closePolicy, closeInternal, maxCloseReason = 1008, 1011, 123
 )
 
-// Introduced has next answer requests that carry their token where it looks for it. A page in a browser can give a WebSocket no header:
-// with ?ws_handshake=true it says its token in the first message, {"version":1,"auth_token":"…"}, before anybody has looked at what it
-// asks for. So the WebSocket begins here, and what next answers to the same request is heard in it.
+// Introduced authenticates WebSockets from browsers, which cannot set headers. With
+// ?ws_handshake=true, the token is in the first message, {"version":1,"auth_token":"…"}, and must
+// be read before the request is authorized. So this handler accepts the WebSocket, moves the token
+// to the header, and connects the response of next to the open WebSocket.
 func Introduced(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, hr *http.Request) {
 		key := hr.Header.Get("Sec-WebSocket-Key")
@@ -63,7 +66,7 @@ func Introduced(next http.Handler) http.Handler {
 		} else {
 			conn.SetDeadline(time.Time{})
 			hr = hr.Clone(hr.Context())
-			hr.Header.Del("Sec-WebSocket-Extensions") // none was agreed on
+			hr.Header.Del("Sec-WebSocket-Extensions") // none was negotiated
 			hr.Header.Del("Sec-WebSocket-Protocol")
 			if token != "" {
 				hr.Header.Set(api.HeaderToken, token)
@@ -74,7 +77,7 @@ func Introduced(next http.Handler) http.Handler {
 	})
 }
 
-// readHandshakeToken reads the message that says who has opened the WebSocket.
+// readHandshakeToken reads the first WebSocket message and returns its token.
 func readHandshakeToken(from io.Reader) (token string, err error) {
 	invalid := func(why string) error {
 		return cluster.Errorf(cluster.CodeInvalid, `with ws_handshake=true the first message must be {"version":1,"auth_token":"…"}: %s`, why)
@@ -92,7 +95,7 @@ func readHandshakeToken(from io.Reader) (token string, err error) {
 	case length == 127:
 		more = 8
 	}
-	rest := make([]byte, more+4) // the length, and what the text is masked with
+	rest := make([]byte, more+4) // the extended length and the masking key
 	if _, err := io.ReadFull(from, rest); err != nil {
 		return "", invalid("it is truncated")
 	}
@@ -125,27 +128,28 @@ func readHandshakeToken(from io.Reader) (token string, err error) {
 	return message.Token, nil
 }
 
-// upgradedResponse is the answer to a request whose WebSocket has begun before: what it says of that is left out, and a refusal ends the WebSocket.
+// upgradedResponse is the response writer for a WebSocket that is already open. It drops the
+// handler's own upgrade response, and turns an error response into a close frame.
 type upgradedResponse struct {
 	conn      net.Conn
 	buffered  *bufio.ReadWriter
 	header    http.Header
 	status    int
 	errorBody bytes.Buffer
-	hijacked  bool // by who speaks in the WebSocket
+	hijacked  bool // the handler has taken over the connection
 }
 
-// Header is that of an answer which nobody gets.
+// Header returns headers that are never sent.
 func (u *upgradedResponse) Header() http.Header { return u.header }
 
-// WriteHeader begins the answer.
+// WriteHeader records the status.
 func (u *upgradedResponse) WriteHeader(status int) {
 	if u.status == 0 {
 		u.status = status
 	}
 }
 
-// Write takes the words of a refusal.
+// Write buffers the start of an error response as the close reason.
 func (u *upgradedResponse) Write(p []byte) (int, error) {
 	u.WriteHeader(http.StatusOK)
 	if room := maxCloseReason - u.errorBody.Len(); room > 0 {
@@ -154,10 +158,11 @@ func (u *upgradedResponse) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Flush does nothing: a refusal is said when it is whole.
+// Flush does nothing; finish sends the error.
 func (u *upgradedResponse) Flush() {}
 
-// Hijack hands over the WebSocket. Who has not begun the answer writes its head into it.
+// Hijack hands over the WebSocket. A handler that has not called WriteHeader writes its own
+// response headers to the connection, and they are stripped.
 func (u *upgradedResponse) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	u.hijacked = true
 	if u.status == http.StatusSwitchingProtocols {
@@ -166,7 +171,7 @@ func (u *upgradedResponse) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	return u.conn, bufio.NewReadWriter(u.buffered.Reader, bufio.NewWriter(&headerStripper{dst: u.conn})), nil
 }
 
-// finish says why nobody speaks in the WebSocket, if that is so.
+// finish closes the WebSocket with the error, unless the handler has taken it over.
 func (u *upgradedResponse) finish() {
 	if u.hijacked {
 		return
@@ -181,17 +186,17 @@ func (u *upgradedResponse) finish() {
 	if _, err := u.conn.Write(append(frame, reason...)); err != nil {
 		return
 	}
-	io.Copy(io.Discard, io.LimitReader(u.buffered, maxHandshakeSize)) // until the other end has heard it, and closes
+	io.Copy(io.Discard, io.LimitReader(u.buffered, maxHandshakeSize)) // until the client has read the frame and closes
 }
 
-// headerStripper passes on what is written behind the head of an answer.
+// headerStripper discards HTTP response headers and forwards what follows.
 type headerStripper struct {
 	dst    io.Writer
-	header []byte // nil when it has ended
+	header []byte // nil once the headers have ended
 	done   bool
 }
 
-// Write writes what does not belong to the head.
+// Write forwards the part of p that follows the headers.
 func (h *headerStripper) Write(p []byte) (int, error) {
 	if h.done {
 		return h.dst.Write(p)

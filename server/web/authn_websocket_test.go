@@ -15,7 +15,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// dialWebSocket opens a WebSocket as a page in a browser does it, and says the text in a first message.
+// dialWebSocket opens a WebSocket like a browser, and sends text as the first message.
 func dialWebSocket(t *testing.T, address, text string) *bufio.Reader {
 	t.Helper()
 	conn, err := net.Dial("tcp", address)
@@ -39,7 +39,7 @@ func dialWebSocket(t *testing.T, address, text string) *bufio.Reader {
 	return read
 }
 
-// TestWebSocketHandshakeCarriesToken: the token reaches who judges, and what was said behind it who answers.
+// TestWebSocketHandshakeCarriesToken also checks that later messages reach the handler.
 func TestWebSocketHandshakeCarriesToken(t *testing.T) {
 	server := httptest.NewServer(Introduced(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		token := r.Header.Get(api.HeaderToken)
@@ -47,7 +47,7 @@ func TestWebSocketHandshakeCarriesToken(t *testing.T) {
 			Refuse(w, cluster.Errorf(cluster.CodeForbidden, "Permission denied"))
 			return
 		}
-		if token == "early" { // as who answers himself does it; others carry the head of an answer from elsewhere
+		if token == "early" { // a local handler calls WriteHeader; a forwarder writes the raw headers
 			w.WriteHeader(http.StatusSwitchingProtocols)
 		}
 		conn, both, err := http.NewResponseController(w).Hijack()

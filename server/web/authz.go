@@ -1,3 +1,5 @@
+// This file implements authorization of users and tasks by their ACL permissions.
+
 package web
 
 import (
@@ -16,27 +18,28 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// restrictedCapabilities are capabilities that the first release had no routes for. Where a cluster is open, whoever is on the machine has the others.
+// restrictedCapabilities are the capabilities that the first release had no routes for. If
+// authentication is not required, every local user has all other capabilities.
 var restrictedCapabilities = []api.Capability{api.AllocExec, api.ListVariables, api.ReadVariable, api.WriteVariable, api.DestroyVariable, api.ManageAccess}
 
-// tokenCache keeps what tokens give for as long as the facts behind it stay the same.
+// tokenCache caches resolved ACL tokens until a state key that they depend on changes.
 type tokenCache struct {
-	mu      sync.Mutex                // guards known
+	mu      sync.Mutex                // guards entries
 	entries map[string]*resolvedToken // by the digest of the secret
 }
 
-// resolvedToken is what a token gives.
+// resolvedToken is an ACL token with its compiled permissions.
 type resolvedToken struct {
 	token        *cluster.ACLToken // without its secret
 	authorizer   *acl.Rights
 	dependencies []state.Key
-	index        uint64 // of the newest change of the basis
+	index        uint64 // of the latest change to dependencies
 }
 
-// maxCachedTokens is how many tokens are kept.
+// maxCachedTokens is the size at which the cache is cleared.
 const maxCachedTokens = 4096
 
-// resolve is what the token with that secret gives, nil if there is none.
+// resolve returns the token with the given secret, or nil.
 func (c *tokenCache) resolve(sn *state.Snapshot, secret string) (*resolvedToken, error) {
 	digest := acl.Digest(secret)
 	c.mu.Lock()
@@ -63,18 +66,19 @@ func (c *tokenCache) resolve(sn *state.Snapshot, secret string) (*resolvedToken,
 	return g, nil
 }
 
-// principal is what a caller who is no node may do, and what to call him.
+// principal is an authenticated user or task, with its permissions and its name in messages.
 type principal struct {
 	authorizer *acl.Rights
 	name       string
-	advice     string            // how he may get more
-	token      *cluster.ACLToken // that he shows, without its secret; nil: none, or none that counts
+	advice     string            // how to get more permissions
+	token      *cluster.ACLToken // without its secret; nil if no ACL token was given or it was ignored
 }
 
 var errUnknownToken = cluster.Errorf(cluster.CodeForbidden, "ACL token not found: it was deleted, has expired, or belongs to another cluster")
 
-// authenticate decides what the caller may do by the state. A token that is given decides alone. Whether it has ended is judged by the cluster's
-// time, the middle one of its servers' clocks: a server whose own clock is years off keeps nobody out and lets nobody in.
+// authenticate resolves the caller's permissions from the state. If a token is given, it alone
+// decides. Tokens expire by the cluster's time, the median of the servers' clocks, so one server's
+// wrong clock neither denies nor grants access.
 func (h *apiHandler) authenticate(sn *state.Snapshot, c Caller) (principal, error) {
 	closed := acl.IsClosed(sn)
 	if h.aclStateMissing() && (c.Visitor.Standing != Operator || !c.Via.IsZero()) {
@@ -97,7 +101,7 @@ func (h *apiHandler) authenticate(sn *state.Snapshot, c Caller) (principal, erro
 	if c.Visitor.Name == "" || c.Visitor.Standing == Remote {
 		p.name = "anonymous caller"
 	}
-	if c.Visitor.Standing == User && strings.Contains(c.Visitor.Name, " in a ") { // as agents say of tasks and containers
+	if c.Visitor.Standing == User && strings.Contains(c.Visitor.Name, " in a ") { // how agents name tasks and containers
 		p.advice = "workloads need a token, regardless of their user: create one with `cluster acl token create` and set CLUSTER_TOKEN"
 	}
 	switch {
@@ -107,7 +111,7 @@ func (h *apiHandler) authenticate(sn *state.Snapshot, c Caller) (principal, erro
 	case c.Visitor.Standing == Operator && c.Via.IsZero():
 		p.authorizer = acl.Everything()
 		return p, nil
-	case !closed && c.Visitor.Standing == Operator: // what he said of access would outlive the closing
+	case !closed && c.Visitor.Standing == Operator: // ACL changes would still apply once authentication is required
 		p.authorizer = acl.Everything(api.ManageAccess)
 		return p, nil
 	case !closed:
@@ -123,7 +127,8 @@ func (h *apiHandler) authenticate(sn *state.Snapshot, c Caller) (principal, erro
 	return p, err
 }
 
-// authenticateTask is who shows the token of a task: he may what the task may, as long as that runs.
+// authenticateTask resolves a workload identity token. It grants the task's permissions while the
+// task runs.
 func (h *apiHandler) authenticateTask(sn *state.Snapshot, token string) (principal, error) {
 	claims, err := server.VerifyTask(sn, token, h.Core.Time())
 	if err != nil {
@@ -138,10 +143,11 @@ func (h *apiHandler) authenticateTask(sn *state.Snapshot, token string) (princip
 	return principal{authorizer: authorizer, name: fmt.Sprintf("task %q of job %q", claims.Task, claims.JobID), advice: "bind a policy that grants it to the job"}, err
 }
 
-// authorize decides by the state whether the caller may do what the request asks. What a list shows is sifted by shows.
+// authorize checks the route's capability against the ACL state. Lists are filtered afterwards by
+// canList.
 func (h *apiHandler) authorize(r *request, sn *state.Snapshot) error {
 	if !r.caller.Node.IsZero() {
-		r.authorizer = acl.Everything() // authorise has decided
+		r.authorizer = acl.Everything() // authorizeCallerKind has checked the route
 		return nil
 	}
 	p, err := h.authenticate(sn, r.caller)
@@ -151,7 +157,7 @@ func (h *apiHandler) authorize(r *request, sn *state.Snapshot) error {
 	r.authorizer, r.token = p.authorizer, p.token
 	resource := r.resource(sn)
 	within := resource.Namespace
-	if (r.route == api.JobsParse || r.route == api.JobValidate) && r.query.Get("namespace") == "" { // the job says which it is for
+	if (r.route == api.JobsParse || r.route == api.JobValidate) && r.query.Get("namespace") == "" { // the job names its namespace
 		within = cluster.AllNamespaces
 	}
 	if p.authorizer.May(r.route.Needs, resource) || r.isACLFiltered() && p.authorizer.Some(r.route.Needs, within) {
@@ -160,8 +166,9 @@ func (h *apiHandler) authorize(r *request, sn *state.Snapshot) error {
 	return permissionDenied(p, r.route.Needs, resource)
 }
 
-// revocationCheck returns a function that reports whether the caller may not do any more what he could do when it was called before. A server that is behind
-// may not know yet that he can.
+// revocationCheck returns a function that reports whether the caller has lost access to the
+// request. Access counts as lost only after it was seen once, because a lagging server may not know
+// of it yet.
 func (h *apiHandler) revocationCheck(r *request) func() bool {
 	probe := *r
 	could := h.authorize(&probe, h.Core.Snapshot()) == nil
@@ -172,10 +179,11 @@ func (h *apiHandler) revocationCheck(r *request) func() bool {
 	}
 }
 
-// tokenWaitTimeout is how long a server waits for a token that it does not know: it may be a moment old.
+// tokenWaitTimeout is how long a follower waits for an unknown token, which may have just been
+// created.
 const tokenWaitTimeout = 300 * time.Millisecond
 
-// authorizeStale is permit on a server that may be a little behind the leader.
+// authorizeStale is like authorize, for a server that may lag slightly behind the leader.
 func (h *apiHandler) authorizeStale(r *request) error {
 	ctx, cancel := context.WithTimeout(r.Context(), tokenWaitTimeout)
 	defer cancel()
@@ -191,7 +199,7 @@ func (h *apiHandler) authorizeStale(r *request) error {
 	}
 }
 
-// requireCapability refuses what the request turns out to ask for, beyond its route.
+// requireCapability checks a capability that the request needs in addition to its route's.
 func (h *apiHandler) requireCapability(r *request, c api.Capability, resource acl.Subject) error {
 	if r.authorizer.May(c, resource) {
 		return nil
@@ -203,7 +211,7 @@ func (h *apiHandler) requireCapability(r *request, c api.Capability, resource ac
 	return permissionDenied(p, c, resource)
 }
 
-// permissionDenied says which right is missing, and where it comes from.
+// permissionDenied returns an error that names the missing capability and how to get it.
 func permissionDenied(p principal, c api.Capability, resource acl.Subject) error {
 	about := ""
 	if c == api.ManageAccess && p.token != nil {
@@ -226,16 +234,17 @@ func permissionDenied(p principal, c api.Capability, resource acl.Subject) error
 	return cluster.Errorf(cluster.CodeForbidden, "Permission denied: %s lacks the capability %q%s: %s", p.name, c, about, p.advice)
 }
 
-// isACLFiltered reports whether the answer is a list that shows only what the caller may see.
+// isACLFiltered reports whether the handler filters by ACL itself, so that the capability on any
+// resource is enough to call it.
 func (r *request) isACLFiltered() bool {
 	return r.route == api.JobsRegister || r.route == api.JobValidate || r.route == api.JobsParse || r.route == api.SearchPrefix || r.route == api.ServiceRead || r.route == api.NodePoolJobs || r.route == api.ImagePartWrite || !strings.Contains(r.route.Path, "{")
 }
 
-// resource is what the request is about: what its path names, as the state knows it.
+// resource returns the ACL resource that the request's path names, resolved through the state.
 func (r *request) resource(sn *state.Snapshot) acl.Subject {
 	resource := acl.Subject{Namespace: r.namespace}
 	_, rest, named := strings.Cut(r.route.Path, "{")
-	if r.route.Kind == api.OnNode && !named { // of all others a caller could say what he likes there
+	if r.route.Kind == api.OnNode && !named { // on other routes node_id is not used for routing, so a caller could name any node
 		resource.Node, _ = cluster.ParseID(strings.ToLower(r.query.Get("node_id")))
 	}
 	kind, _, _ := strings.Cut(rest, "}")
@@ -288,7 +297,8 @@ func allocResource(a *cluster.Allocation) acl.Subject {
 	return acl.Subject{Namespace: a.Namespace(), Job: a.Job.ID, Node: a.NodeID}
 }
 
-// canList reports whether a list shows what belongs to the subject: it is in the namespace that was asked for, and the caller may read it.
+// canList reports whether a list includes the resource: it is in the requested namespace, and the
+// caller may read it.
 func (r *request) canList(resource acl.Subject) bool {
 	return r.inNamespace(resource.Namespace) && r.authorizer.May(r.route.Needs, resource)
 }

@@ -1,3 +1,5 @@
+// This file implements authorization on client agents, which delegate it to a server.
+
 package web
 
 import (
@@ -9,8 +11,9 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// Deferred has local answer what an agent that is no server answers itself, to those who may ask for it. Who looks after the machine may.
-// Of others, and of tokens, servers judge: ask has one of them answer. While none does, the machine's operators are let in alone.
+// Deferred authorizes the requests that a client agent serves itself with local. The host's
+// operators are allowed without a token. For other callers and for tokens, it asks a server through
+// forward. While no server responds, only the host's operators are allowed.
 func Deferred(local http.Handler, forward Carry) http.Handler {
 	routes := newRouteTable(nil)
 	return http.HandlerFunc(func(w http.ResponseWriter, hr *http.Request) {
@@ -30,7 +33,8 @@ func Deferred(local http.Handler, forward Carry) http.Handler {
 	})
 }
 
-// authorizeOnServer is nil if a server says that who sent the request may do what needs the capability. CodeUnavailable: none says anything.
+// authorizeOnServer returns nil if a server confirms that the caller has the capability. It fails
+// with CodeUnavailable if no server responds.
 func authorizeOnServer(forward Carry, hr *http.Request, needs api.Capability) error {
 	query := hr.Clone(hr.Context())
 	query.Method, query.URL = http.MethodGet, &url.URL{Path: api.AccessMay.URL(string(needs))}
@@ -42,7 +46,7 @@ func authorizeOnServer(forward Carry, hr *http.Request, needs api.Capability) er
 	}
 	var result api.Verdict
 	switch code := cluster.Code(got.header.Get(cluster.HeaderError)); {
-	case got.status == http.StatusNotImplemented && hostIdentityOf(hr).Standing != Remote: // a server of the first release, which asks nobody
+	case got.status == http.StatusNotImplemented && hostIdentityOf(hr).Standing != Remote: // a server of the first release, which has no authentication
 		return nil
 	case got.status != http.StatusOK && code == cluster.CodeForbidden:
 		return cluster.Errorf(code, "%s", got.body.String())

@@ -11,7 +11,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// TestClientAgentDelegatesAuthorization asks one for what it answers itself, while servers answer, are of the first release, or are gone.
+// TestClientAgentDelegatesAuthorization covers current, first-release and unreachable servers.
 func TestClientAgentDelegatesAuthorization(t *testing.T) {
 	w := newACLTestAPI(t, map[string]string{"reader": `agent { policy = "read" }`})
 	judge := func(rw http.ResponseWriter, r *http.Request) error {

@@ -1,3 +1,5 @@
+// This file implements authorization by the kind of caller (node, server or user), and request IDs.
+
 package web
 
 import (
@@ -11,8 +13,9 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// requestID names a write so that a repetition does no harm; "" where the caller gave none or one too long to keep. What is asked
-// belongs to the name: proxies give one ID to all that follows from one call, and of two different requests none is a repetition.
+// requestID returns the idempotency key of a write, or "" if the caller gave no ID or an overlong
+// one. The key includes a digest of the request, because proxies may give one ID to several
+// different requests.
 func (r *request) requestID() string {
 	id := r.Header.Get(api.HeaderRequestID)
 	if id == "" || len(id) > maxRequestID {
@@ -21,7 +24,8 @@ func (r *request) requestID() string {
 	return id + "/" + r.digest()
 }
 
-// digest is a digest of what a request that goes to the leader asks for, the same wherever it is carried.
+// digest hashes the request's method, URL and body. It is the same on every server that handles the
+// request.
 func (r *request) digest() string {
 	digest := sha256.New()
 	fmt.Fprintf(digest, "%s %q?%q\n", r.route.Method, r.URL.Path, r.URL.RawQuery)
@@ -29,13 +33,14 @@ func (r *request) digest() string {
 	return hex.EncodeToString(digest.Sum(nil)[:8])
 }
 
-// authorizeCallerKind decides for all routes whether a caller of that kind may use this one: a node what is its own and nothing else, not
-// even reading; people all else, as far as they may: see permit. Nobody says through a client who belongs to the cluster, even while
-// there is no access control.
+// authorizeCallerKind checks whether this kind of caller may use the route. A node may use only its
+// own routes, not even read others. Users may use all other routes, subject to authorize. Cluster
+// membership cannot be changed through a client, even without access control.
 //
-// Agents of older clients pass on what people ask without the mark of it, and are refused: to let them pass would let
-// any stolen certificate pass. What such a node does itself goes on. So servers and clients can be upgraded in any
-// order (an older server does not look at the mark), and servers first costs people the least: they ask there meanwhile.
+// Older client agents forward users' requests without marking them, and these are denied: allowing
+// them would also allow any stolen certificate. Such a node's own requests still work, and older
+// servers ignore the mark. Servers and clients can therefore be upgraded in any order. Upgrading
+// servers first is least disruptive, because users can call them directly in the meantime.
 func authorizeCallerKind(c Caller, route api.Route, arg string) error {
 	switch {
 	case route.Needs == api.ActAsServer:
@@ -57,8 +62,9 @@ func authorizeCallerKind(c Caller, route api.Route, arg string) error {
 	return nil
 }
 
-// authorizeCaller lets the request pass or says why not. What a node is refused its operator should know: it is of another version, or in
-// wrong hands.
+// authorizeCaller checks that the nodes involved are still members and that the kind of caller may
+// use the route. It logs denied node requests, because the node either runs another version or is
+// compromised.
 func (h *apiHandler) authorizeCaller(r *request) error {
 	sn, c := h.Core.Snapshot(), r.caller
 	for _, node := range []cluster.ID{c.Node, c.Via, c.By} {

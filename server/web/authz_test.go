@@ -19,13 +19,14 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// newACLTestAPI is a world whose cluster judges callers, with tokens by their secrets.
+// newACLTestAPI returns a testAPI that requires authentication. rules maps token secrets to
+// policies.
 func newACLTestAPI(t testing.TB, rules map[string]string) *testAPI {
 	t.Helper()
 	return newTestAPI(t).requireAuth(rules)
 }
 
-// requireAuth makes the world such a one.
+// requireAuth turns on authentication and creates the tokens of newACLTestAPI.
 func (a *testAPI) requireAuth(rules map[string]string) *testAPI {
 	t := a.t
 	t.Helper()
@@ -49,7 +50,7 @@ func (a *testAPI) requireAuth(rules map[string]string) *testAPI {
 	return a
 }
 
-// doAs has the visitor ask the API.
+// doAs sends a request with a host identity and a token.
 func (a *testAPI) doAs(who Visitor, token, method, path, body string) *httptest.ResponseRecorder {
 	r := httptest.NewRequestWithContext(AsVisitor(a.t.Context(), func() Visitor { return who }), method, path, strings.NewReader(body))
 	r.Header.Set(api.HeaderToken, token)
@@ -58,7 +59,7 @@ func (a *testAPI) doAs(who Visitor, token, method, path, body string) *httptest.
 	return got
 }
 
-// doVia has the visitor of a node that is no server ask for something.
+// doVia sends a GET request as if a client agent had forwarded it.
 func (a *testAPI) doVia(node cluster.ID, who Visitor, token, path string) *httptest.ResponseRecorder {
 	ctx := context.WithValue(a.t.Context(), callerKey{}, Caller{Via: node, Visitor: who, Token: token})
 	got := httptest.NewRecorder()
@@ -66,7 +67,6 @@ func (a *testAPI) doVia(node cluster.ID, who Visitor, token, path string) *httpt
 	return got
 }
 
-// TestEveryRouteRequiresItsCapability goes through the table of routes as everybody who may be there.
 func TestEveryRouteRequiresItsCapability(t *testing.T) {
 	w := newACLTestAPI(t, map[string]string{"reader": `namespace "*" { policy = "read" }`})
 	w.node = http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})
@@ -75,13 +75,13 @@ func TestEveryRouteRequiresItsCapability(t *testing.T) {
 			t.Errorf("%s %s does not say what it needs", route.Method, route.Path)
 		}
 		if route.Needs == api.ActAsNode || route.Needs == api.ActAsServer {
-			continue // TestEveryRouteChecksCallerKind
+			continue // see TestEveryRouteChecksCallerKind
 		}
 		if route == api.EventsStream {
-			continue // TestEventStreamIsACLFiltered
+			continue // see TestEventStreamIsACLFiltered
 		}
 		if route.Later != "" {
-			continue // its answer is the same for everybody
+			continue // the response is the same for every caller
 		}
 		method := strings.Replace(route.Method, api.Any, "GET", 1)
 		for _, c := range []struct {
@@ -122,7 +122,6 @@ func mayRead(t *testing.T, c api.Capability) bool {
 	return authorizer.May(c, acl.Subject{Namespace: cluster.DefaultNamespace, Job: "some"})
 }
 
-// TestNoRouteLeaksUnauthorizedJobs: of the jobs that a token says nothing of, no answer of any route has a word.
 func TestNoRouteLeaksUnauthorizedJobs(t *testing.T) {
 	w := newACLTestAPI(t, map[string]string{
 		"one":     `{"namespace": {"default": {"job": {"web": {"policy": "write"}}}}, "node": {"policy": "read"}}`,
@@ -150,14 +149,14 @@ func TestNoRouteLeaksUnauthorizedJobs(t *testing.T) {
 			if route.Later != "" || route.Needs == api.ActAsNode || route.Needs == api.ActAsServer {
 				continue
 			}
-			if route == api.ImagePartWrite { // names nothing that is there: who may run jobs sends content, by its digest
+			if route == api.ImagePartWrite { // names no existing object: submitters upload content by digest
 				continue
 			}
 			for _, arg := range []string{"hidden", allocs["hidden"].String(), evals["hidden"].String(), nodeID.String(), "default"} {
 				for _, query := range []string{"", "?namespace=*", "?prefix=", "?prefix=h&namespace=*"} {
 					method := strings.Replace(route.Method, api.Any, "GET", 1)
 					if method == "DELETE" && arg != "hidden" {
-						continue // of what may be his to remove
+						continue // the caller may be allowed to delete it
 					}
 					if route == api.EventsStream {
 						query = "?follow=false&index=1&" + strings.TrimPrefix(query, "?")
@@ -190,7 +189,6 @@ func TestNoRouteLeaksUnauthorizedJobs(t *testing.T) {
 	}
 }
 
-// TestACLChangesApplyToNextRequest: whatever changes what a token gives, the next request is judged by it.
 func TestACLChangesApplyToNextRequest(t *testing.T) {
 	w := newACLTestAPI(t, map[string]string{"secret": `namespace "default" { policy = "read" }`})
 	may := func(want bool) {
@@ -221,7 +219,6 @@ func TestACLChangesApplyToNextRequest(t *testing.T) {
 	may(false)
 }
 
-// TestStreamEndsWhenAccessIsRevoked: a log that somebody follows goes on only as long as he may read it.
 func TestStreamEndsWhenAccessIsRevoked(t *testing.T) {
 	w := newACLTestAPI(t, map[string]string{"secret": `namespace "default" { policy = "write" }`})
 	if err := w.Register(t.Context(), newNode(nodeID, "one")); err != nil {
@@ -244,14 +241,13 @@ func TestStreamEndsWhenAccessIsRevoked(t *testing.T) {
 		w.apply(&state.SwapMeta{At: 1, Swaps: acl.DropToken(w.Snapshot(), "of-secret")})
 	}()
 	defer func() {
-		if fault := recover(); fault != nil && fault != http.ErrAbortHandler { // which ends the connection
+		if fault := recover(); fault != nil && fault != http.ErrAbortHandler { // aborts the connection
 			t.Errorf("the log ended with %v", fault)
 		}
 	}()
 	w.doAs(Visitor{Standing: Remote}, "secret", "GET", api.FSLogs.URL(alloc.ID.String())+"?task=main&type=stdout&follow=true", "")
 }
 
-// TestOtherNamespacesAreHidden: what a namespace may use is for those who may do something there.
 func TestOtherNamespacesAreHidden(t *testing.T) {
 	w := newACLTestAPI(t, map[string]string{"secret": `namespace "default" { policy = "read" }`})
 	w.apply(&state.UpsertNamespace{At: 1, Namespace: &cluster.Namespace{Name: "shop"}})
@@ -265,8 +261,8 @@ func TestOtherNamespacesAreHidden(t *testing.T) {
 	}
 }
 
-// TestClientOperatorManagesOnlyOwnNode asks every route as root of a machine that is no server, who may say anything in a request. Naming
-// his node gives him nothing that is not that node's.
+// TestClientOperatorManagesOnlyOwnNode calls every route as root on a client, who can forge any
+// parameter.
 func TestClientOperatorManagesOnlyOwnNode(t *testing.T) {
 	w := newACLTestAPI(t, nil)
 	w.node = http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})
@@ -295,8 +291,8 @@ func TestClientOperatorManagesOnlyOwnNode(t *testing.T) {
 		}
 		for _, arg := range []string{"hidden", nodeID.String()} {
 			got := ask(strings.Replace(route.Method, api.Any, "PUT", 1), route.URL(arg, "1")+"?node_id="+otherID.String())
-			own := route == api.NodeGC || route == api.NodeMetaApply                                                 // of the node that he names
-			listed := route.Needs == api.ReadJob && (!strings.Contains(route.Path, "{") || route == api.ServiceRead) // shows what runs on his node
+			own := route == api.NodeGC || route == api.NodeMetaApply                                                 // on the named node
+			listed := route.Needs == api.ReadJob && (!strings.Contains(route.Path, "{") || route == api.ServiceRead) // lists what runs on the caller's node
 			if got.Code != http.StatusForbidden && !own && !listed {
 				t.Errorf("%s %s of %s (%s): %d %s", route.Method, route.Path, arg, route.Needs, got.Code, got.Body)
 			}

@@ -1,3 +1,5 @@
+// This file implements the routes that save and restore snapshots.
+
 package web
 
 import (
@@ -14,7 +16,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// backupServer is what a server does for backups. A core may be one.
+// backupServer saves and restores snapshots. A backend may implement it.
 type backupServer interface {
 	Backup(sn *state.Snapshot, version, passphrase string) ([]byte, error)
 	RestoreArchive(ctx context.Context, request string, archive *backup.Archive, passphrase string) error
@@ -24,7 +26,7 @@ type backupServer interface {
 
 var _ backupServer = (*server.Server)(nil)
 
-// noBackupServer is what an agent that is no server does for backups.
+// noBackupServer rejects every call. It stands in on agents that are not servers.
 type noBackupServer struct{}
 
 func (noBackupServer) Backup(*state.Snapshot, string, string) ([]byte, error) {
@@ -54,7 +56,7 @@ func (h *apiHandler) backupEndpoints() map[api.Route]endpoint {
 		api.SnapshotNote: entry, api.SnapshotNoteOwn: entry,
 		api.SnapshotKept: {read: func(_ *request, sn *state.Snapshot) (readResult, error) {
 			kept, err := server.NewestBackup(sn)
-			if kept == nil { // what is only tried out needs none
+			if kept == nil { // dev mode needs no backup
 				dev, _ := h.Self().Config["DevMode"].(bool)
 				kept = &api.KeptBackup{Needed: !dev}
 			}
@@ -108,7 +110,7 @@ func (r *request) spoolBackup() (rewind func(), err error) {
 	}, nil
 }
 
-// readBackup is the backup that spoolBackup has received, and its passphrase.
+// readBackup returns the backup that spoolBackup received, and its passphrase.
 func (r *request) readBackup() (passphrase string, archive *backup.Archive, err error) {
 	if passphrase, err = r.passphrase(); err != nil {
 		return "", nil, err
@@ -121,7 +123,7 @@ func (r *request) readBackup() (passphrase string, archive *backup.Archive, err 
 	return passphrase, archive, err
 }
 
-// passphrase is that of the backup that the request is about, "" if it has none.
+// passphrase returns the backup passphrase from the request's header, or "".
 func (r *request) passphrase() (string, error) {
 	text, err := base64.StdEncoding.DecodeString(r.Header.Get(api.HeaderPassphrase))
 	if err != nil {
@@ -130,13 +132,13 @@ func (r *request) passphrase() (string, error) {
 	return string(text), nil
 }
 
-// fileBody is the value of an answer that is a file, not JSON.
+// fileBody is a response value that is sent as a file instead of JSON.
 type fileBody []byte
 
-// fileChunkSize is how much of a file the caller must take within writeTimeout.
+// fileChunkSize is how much of a file the caller must read within writeTimeout.
 const fileChunkSize = 1 << 20
 
-// writeFile answers with the file as it is, and its sum.
+// writeFile sends the file unchanged, with its checksum in a header.
 func (w *responseWriter) writeFile(f fileBody) {
 	w.Header().Set("Content-Type", "application/gzip")
 	w.Header().Set("Content-Length", strconv.Itoa(len(f)))
@@ -146,7 +148,7 @@ func (w *responseWriter) writeFile(f fileBody) {
 	for len(f) > 0 {
 		n, err := w.Write(f[:min(len(f), fileChunkSize)])
 		if err != nil {
-			return // the caller has gone away
+			return // the caller has disconnected
 		}
 		f = f[n:]
 	}

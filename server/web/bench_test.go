@@ -10,7 +10,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// serveAll answers the same request again and again, without a network.
+// serveAll serves the same request repeatedly, without a network.
 func serveAll(b *testing.B, h http.Handler, method, target string, body []byte) {
 	b.Helper()
 	b.ReportAllocs()
@@ -24,7 +24,7 @@ func serveAll(b *testing.B, h http.Handler, method, target string, body []byte) 
 	}
 }
 
-// BenchmarkAPI measures what the API adds to the state behind it: no Raft, no sockets.
+// BenchmarkAPI measures the API's overhead over the state, without Raft or sockets.
 func BenchmarkAPI(b *testing.B) {
 	w := newTestAPI(b)
 	var jobs []string
@@ -41,7 +41,7 @@ func BenchmarkAPI(b *testing.B) {
 	b.Run("list 1000 jobs", func(b *testing.B) { serveAll(b, w.handler, "GET", "/v1/jobs", nil) })
 }
 
-// BenchmarkAuthorization is the same request where nobody is judged, and in a closed cluster with a token: the difference is what judging costs.
+// BenchmarkAuthorization compares a request without authentication to one with a token.
 func BenchmarkAuthorization(b *testing.B) {
 	w := newTestAPI(b)
 	target := "/v1/allocation/" + w.populate("web")[0].ID.String()

@@ -1,3 +1,5 @@
+// This file implements reading and decoding request bodies, with size limits and timeouts.
+
 package web
 
 import (
@@ -14,12 +16,13 @@ import (
 const (
 	// bodyReadTimeout is how long a caller may take to send a body.
 	bodyReadTimeout = 30 * time.Second
-	// maxDrainBytes is how much of a body that is refused is read all the same, so that the caller sees why.
+	// maxDrainBytes is how much of a rejected body is read anyway, so that the caller sees the
+	// error.
 	maxDrainBytes = 16 << 20
 )
 
-// decode reads the request's JSON body of at most api.MaxBody bytes into value; what names it in errors.
-// An empty body has CodeInvalid.
+// decode decodes a JSON body of at most api.MaxBody bytes into value. Errors call the body what. An
+// empty body fails with CodeInvalid.
 func (r *request) decode(what string, value any) error {
 	return r.decodeUpTo(api.MaxBody, what, value)
 }
@@ -35,7 +38,7 @@ func (r *request) decodeUpTo(limit int64, what string, value any) error {
 	return r.decodeBody(what, text, value)
 }
 
-// decodeOptional is decode for a body that may be missing.
+// decodeOptional is like decode, but accepts an empty body.
 func (r *request) decodeOptional(what string, value any) error {
 	text, err := r.readBody(what, api.MaxBody)
 	if err != nil || len(text) == 0 {
@@ -44,7 +47,8 @@ func (r *request) decodeOptional(what string, value any) error {
 	return r.decodeBody(what, text, value)
 }
 
-// decodeBody is decodeJSON that warns of unknown keys, except in the frequent requests between nodes.
+// decodeBody is like decodeJSON, but warns of unknown keys, except in the frequent requests between
+// nodes.
 func (r *request) decodeBody(what string, text []byte, value any) error {
 	if strings.HasPrefix(r.route.Path, "/v1/internal/") {
 		return decodeJSON(what, text, value)
@@ -72,8 +76,8 @@ func decodeJSON(what string, text []byte, value any) error {
 	return nil
 }
 
-// readBody is the request's whole body. The time that the caller has for it began with the request; where it was not enough
-// the connection is of no further use, and its deadline stays as it is.
+// readBody reads the whole body. The read deadline was set when the request started. After a
+// timeout the connection is unusable, so the deadline is left in place.
 func (r *request) readBody(what string, limit int64) ([]byte, error) {
 	if r.ContentLength > limit {
 		return nil, r.bodyTooLarge(what, limit)
@@ -90,14 +94,14 @@ func (r *request) readBody(what string, limit int64) ([]byte, error) {
 	return text, nil
 }
 
-// bodyTooLarge is the error for a body whose declared length is over the limit.
+// bodyTooLarge drains the body and returns the error for a Content-Length over the limit.
 func (r *request) bodyTooLarge(what string, limit int64) error {
 	io.CopyN(io.Discard, r.Body, maxDrainBytes)
 	return cluster.Errorf(cluster.CodeTooLarge, "read %s: %.1f MB exceeds the limit of %d MB", what, float64(r.ContentLength)/(1<<20), limit>>20)
 }
 
-// setBodyDeadline gives the caller bodyReadTimeout to send the body, if there is one. Not every connection has deadlines: one
-// within the process has none and needs none.
+// setBodyDeadline gives the caller bodyReadTimeout to send the body, if there is one. In-process
+// connections have no deadlines and need none.
 func (w *responseWriter) setBodyDeadline(hr *http.Request) {
 	if hr.ContentLength == 0 {
 		return
@@ -108,13 +112,13 @@ func (w *responseWriter) setBodyDeadline(hr *http.Request) {
 	}
 }
 
-// deadlineBody gives the caller bodyReadTimeout for each piece of a body that has any length.
+// deadlineBody applies bodyReadTimeout to each read of a streaming body.
 type deadlineBody struct {
 	io.ReadCloser
 	w *responseWriter
 }
 
-// Read reads the next piece.
+// Read renews the deadline and reads. It clears the deadline at the end of the body.
 func (b *deadlineBody) Read(p []byte) (int, error) {
 	_ = b.w.control.SetReadDeadline(time.Now().Add(bodyReadTimeout))
 	n, err := b.ReadCloser.Read(p)
@@ -124,7 +128,8 @@ func (b *deadlineBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// clearBodyDeadline takes the deadline away when the body is there, or it would end the request.
+// clearBodyDeadline removes the read deadline once the body is read. Otherwise it would cancel the
+// request.
 func (r *request) clearBodyDeadline() {
 	if r.ContentLength != 0 {
 		_ = r.control.SetReadDeadline(time.Time{})

@@ -1,3 +1,5 @@
+// This file implements draining the body of a failed streaming upload.
+
 package web
 
 import (
@@ -8,17 +10,19 @@ import (
 	"time"
 )
 
-// drainOnError has who sends a body of any length hear why it is refused, be that at its beginning or in its middle. A connection that is closed while
-// more comes is reset, and the sender's next write fails, often before he has read the answer. So the refusal is sent whole, and what still comes
-// is thrown away until he hangs up, for bodyReadTimeout at most. Each agent on a request's way does that for the one before it.
+// drainOnError makes sure that a client with a streaming body receives an error response, whether
+// the request fails at the start or midway. Closing a connection with unread data resets it, and
+// the client's next write often fails before it has read the response. So the complete response is
+// sent first, and the rest of the body is discarded until the client disconnects, for at most
+// bodyReadTimeout. Each agent on the request's path does this for the previous hop.
 func drainOnError(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, hr *http.Request) {
-		if hr.ProtoMajor != 1 || hr.ContentLength == 0 || !hasStreamingBody(hr) { // HTTP/2 ends a request and keeps the connection
+		if hr.ProtoMajor != 1 || hr.ContentLength == 0 || !hasStreamingBody(hr) { // HTTP/2 can end a request without closing the connection
 			next.ServeHTTP(w, hr)
 			return
 		}
 		inner := hr.WithContext(hr.Context())
-		inner.Body = io.NopCloser(hr.Body) // who passes it on closes it
+		inner.Body = io.NopCloser(hr.Body) // a forwarder would close it
 		answer := &bufferedResponse{responseRecorder: &responseRecorder{header: w.Header(), status: http.StatusOK}, dst: w}
 		next.ServeHTTP(answer, inner)
 
@@ -26,7 +30,7 @@ func drainOnError(next http.Handler) http.Handler {
 		if refused {
 			w.Header().Set("Connection", "close")
 		}
-		w.Header().Set("Content-Length", strconv.Itoa(answer.body.Len())) // by which he knows that he has all of it
+		w.Header().Set("Content-Length", strconv.Itoa(answer.body.Len())) // tells the client that the response is complete
 		w.WriteHeader(answer.status)
 		if _, err := answer.body.WriteTo(w); err == nil && refused {
 			drainBody(hr.Context(), http.NewResponseController(w), hr.Body)
@@ -34,16 +38,17 @@ func drainOnError(next http.Handler) http.Handler {
 	})
 }
 
-// drainBody sends what was written, and reads the body until it ends, the time is over or ctx has ended.
+// drainBody flushes the response and discards the body until it ends, the timeout passes or ctx is
+// canceled.
 func drainBody(ctx context.Context, control *http.ResponseController, body io.Reader) {
 	if control.EnableFullDuplex() != nil || control.Flush() != nil || control.SetReadDeadline(time.Now().Add(bodyReadTimeout)) != nil {
 		return
 	}
 	defer context.AfterFunc(ctx, func() { _ = control.SetReadDeadline(time.Now()) })()
-	_, _ = io.Copy(io.Discard, body) // he has been told
+	_, _ = io.Copy(io.Discard, body) // the response is already sent
 }
 
-// bufferedResponse is an answer that is kept until it is whole.
+// bufferedResponse buffers a response until it is complete.
 type bufferedResponse struct {
 	*responseRecorder
 	dst http.ResponseWriter

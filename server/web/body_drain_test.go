@@ -18,12 +18,13 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// endlessReader is a backup that never ends.
+// endlessReader is a body that never ends.
 type endlessReader struct{}
 
 func (endlessReader) Read(p []byte) (int, error) { return len(p), nil }
 
-// TestStreamingUploadReceivesError: at once or after a part of it, from the node's own agent or through another.
+// TestStreamingUploadReceivesError fails the upload at once or midway, directly or through another
+// agent.
 func TestStreamingUploadReceivesError(t *testing.T) {
 	const why = `volume "data" is in use: stop the job first`
 	listen := func(handler http.Handler) *url.URL {
@@ -58,7 +59,7 @@ func TestStreamingUploadReceivesError(t *testing.T) {
 	}
 }
 
-// sendAllFirst sends more than the buffers of a connection hold, and only then reads the answer.
+// sendAllFirst sends more than the connection can buffer before it reads the response.
 func sendAllFirst(address, path string) (string, error) {
 	const size = 32 << 20
 	conn, err := net.Dial("tcp", address)

@@ -1,3 +1,5 @@
+// This file implements read-your-writes consistency on followers.
+
 package web
 
 import (
@@ -8,7 +10,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// follower is a core whose state can lag behind the leader's.
+// follower is a backend whose state can lag behind the leader's.
 type follower interface {
 	// CatchUp waits briefly for the leader's writes, and reports whether some are still missing.
 	CatchUp(context.Context) (lagging bool)

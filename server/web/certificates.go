@@ -1,3 +1,5 @@
+// This file implements the routes for the TLS certificates that ingresses share.
+
 package web
 
 import (
@@ -17,11 +19,13 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// certificateKeyPrefix is where the state has what ingresses share, by its key: a line of JSON, and then the sealed secret.
+// certificateKeyPrefix prefixes the state keys of the certificate records that ingresses share. A
+// value is a line of JSON followed by the encrypted secret.
 const certificateKeyPrefix = "ingress/certificates/"
 
 const (
-	// maxCertificateText and maxCertificateSecret hold a hundred names, and the largest keys that authorities take.
+	// maxCertificateText and maxCertificateSecret fit a hundred names and the largest keys that CAs
+	// accept.
 	maxCertificateText, maxCertificateSecret = 64 << 10, 32 << 10
 	maxCertificateKey                        = 300
 )
@@ -40,11 +44,11 @@ func (h *apiHandler) certificateEndpoints() map[api.Route]endpoint {
 	}
 }
 
-// certificatePurpose binds a sealed secret to the record that it belongs to.
+// certificatePurpose binds an encrypted secret to its record.
 func certificatePurpose(key string) string { return "certificate of an ingress: " + key }
 
-// requireIngress refuses nodes that have not said that they are an ingress: keys of certificates are on as few machines as can be. Servers can open
-// them anyway.
+// requireIngress denies nodes that do not advertise an ingress, to keep private keys on as few
+// nodes as possible. Servers are allowed, because they can decrypt the keys anyway.
 func requireIngress(c Caller, sn *state.Snapshot) error {
 	if n := sn.Node(c.Node); c.Server || n != nil && n.Attributes[cluster.AttributeIngress] != "" {
 		return nil
@@ -52,7 +56,7 @@ func requireIngress(c Caller, sn *state.Snapshot) error {
 	return cluster.Errorf(cluster.CodeForbidden, "Permission denied: ingress is not enabled on node %s: only nodes with an ingress { } block may access certificates and their keys", c.Node)
 }
 
-// certificateRecords goes through what ingresses share, without secrets, which sealed has as the state does.
+// certificateRecords returns the shared records without secrets, and the encrypted secret of each.
 func certificateRecords(sn *state.Snapshot) (records []cluster.CertificateRecord, sealed [][]byte) {
 	for key, value := range sn.Metas(certificateKeyPrefix) {
 		text, secret, _ := bytes.Cut(value, []byte("\n"))
@@ -85,7 +89,7 @@ func (h *apiHandler) readSharedCertificates(r *request, sn *state.Snapshot) (rea
 			if cluster.CodeOf(err) == cluster.CodeUnavailable {
 				return nil, err
 			}
-			if err != nil { // the ingresses make another, as for one that was never there
+			if err != nil { // the ingresses request a new certificate, as if it were missing
 				h.Logger.Warn("cannot decrypt a certificate's private key", "err", fmt.Errorf("%s: %w", record.Key, err))
 			}
 			record.Secret = secret
@@ -94,7 +98,7 @@ func (h *apiHandler) readSharedCertificates(r *request, sn *state.Snapshot) (rea
 	}}, nil
 }
 
-// shareCertificate writes what an ingress tells the others, unless one of them was first.
+// shareCertificate stores a record from an ingress, unless another ingress has changed it first.
 func (h *apiHandler) shareCertificate(r *request) (writeResult, error) {
 	var record cluster.CertificateRecord
 	if err := r.decode("certificate", &record); err != nil {
@@ -149,7 +153,7 @@ func checkCertificateRecord(record *cluster.CertificateRecord) error {
 	return nil
 }
 
-// listCertificates tells people of what ingresses show, by name.
+// listCertificates lists the status of the ingresses' certificates, sorted by name.
 func listCertificates(_ *request, sn *state.Snapshot) (readResult, error) {
 	return readResult{[]state.Key{state.MetasKey(certificateKeyPrefix)}, func(api.Meta) (any, error) {
 		all := []cluster.CertificateStatus{}
@@ -176,7 +180,8 @@ func listCertificates(_ *request, sn *state.Snapshot) (readResult, error) {
 	}}, nil
 }
 
-// mergeIdenticalStatuses has once, and as no node's, what all say alike who speak of a name. Files stay their nodes'. The list is sorted by names.
+// mergeIdenticalStatuses merges the statuses of a name into one without a node if all ingresses
+// agree. Certificates from files stay listed per node. The input must be sorted by names.
 func mergeIdenticalStatuses(all []cluster.CertificateStatus) []cluster.CertificateStatus {
 	merged := all[:0]
 	for len(all) > 0 {
@@ -195,7 +200,8 @@ func mergeIdenticalStatuses(all []cluster.CertificateStatus) []cluster.Certifica
 	return merged
 }
 
-// renewCertificate has the ingresses get the certificate of a name anew, without waiting for its time. What else they know of it stays as it is.
+// renewCertificate asks the ingresses to renew a name's certificate now. The rest of the record is
+// unchanged.
 func (h *apiHandler) renewCertificate(r *request) (writeResult, error) {
 	name := strings.ToLower(strings.TrimSuffix(r.arg, "."))
 	r.auditObject("", name)
@@ -219,10 +225,10 @@ func (h *apiHandler) renewCertificate(r *request) (writeResult, error) {
 	})
 }
 
-// markForRenewal is the text of a record with the wish for another certificate.
+// markForRenewal returns the record's JSON with a renewal requested.
 func markForRenewal(text []byte) ([]byte, error) {
 	var fact cluster.CertificateFact
-	var all map[string]json.RawMessage // also what a newer version knows
+	var all map[string]json.RawMessage // preserves fields of newer versions
 	if err := errors.Join(json.Unmarshal(text, &fact), json.Unmarshal(text, &all)); err != nil {
 		return nil, err
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// TestIngressesShareCertificates: those that say they are an ingress, each change once, the keys readable for nobody else.
+// TestIngressesShareCertificates checks that only ingresses may write records and read keys.
 func TestIngressesShareCertificates(t *testing.T) {
 	w := newTestAPI(t)
 	w.apply(&state.RegisterNode{At: 1, Node: &cluster.Node{ID: nodeID, Name: "in", Attributes: map[string]string{cluster.AttributeIngress: "1"}}})
@@ -117,7 +117,7 @@ func TestInvalidCertificateRecordsAreRejected(t *testing.T) {
 	}
 }
 
-// TestCertificateEvents: people hear of each that is there, is renewed or cannot be had, and of nothing else that ingresses note.
+// TestCertificateEvents checks that only issuing, renewal and failure produce events.
 func TestCertificateEvents(t *testing.T) {
 	w := newTestAPI(t)
 	w.apply(&state.RegisterNode{At: 1, Node: &cluster.Node{ID: nodeID, Name: "in", Attributes: map[string]string{cluster.AttributeIngress: "1"}}})
@@ -148,7 +148,6 @@ func TestCertificateEvents(t *testing.T) {
 	}
 }
 
-// What several ingresses say alike of a name is listed once; where they differ each is named.
 func TestIdenticalCertificateStatusesAreMerged(t *testing.T) {
 	w := newTestAPI(t)
 	for id, trouble := range map[cluster.ID]string{nodeID: "no acme block", otherID: "not among the domains"} {

@@ -1,3 +1,5 @@
+// This file implements the routes that read deployments.
+
 package web
 
 import (
@@ -22,7 +24,6 @@ func (h *apiHandler) deploymentEndpoints() map[api.Route]endpoint {
 	}
 }
 
-// deploymentView is the deployment as the wire shows it.
 func deploymentView(d *cluster.Deployment) api.DeploymentView {
 	return api.DeploymentView{Deployment: d}
 }

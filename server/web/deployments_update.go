@@ -1,3 +1,5 @@
+// This file implements the routes that promote, fail, pause and resume deployments.
+
 package web
 
 import (
@@ -11,7 +13,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// deploymentUpdate is a deployment, with its job and the job's allocations, that somebody wants something of.
+// deploymentUpdate is the input of a user's change to a deployment.
 type deploymentUpdate struct {
 	deployment *cluster.Deployment
 	job        *cluster.Job // nil if it was purged
@@ -20,7 +22,8 @@ type deploymentUpdate struct {
 	now        time.Time
 }
 
-// updateDeployment has decide say what becomes of the request's deployment, on the newest state, and stores that.
+// updateDeployment calls decide on the latest state of the requested deployment, and commits the
+// result.
 func (h *apiHandler) updateDeployment(r *request, named string, decide func(deploymentUpdate) (*state.SteerDeployment, error)) (writeResult, error) {
 	id, err := r.pathID("deployment")
 	if err != nil {
@@ -52,7 +55,8 @@ func (h *apiHandler) updateDeployment(r *request, named string, decide func(depl
 	})
 }
 
-// deploymentUpdateResult is the answer to who steered the deployment, which is nil if it is forgotten.
+// deploymentUpdateResult builds the response to a deployment update. d is nil if the deployment was
+// garbage collected.
 func deploymentUpdateResult(result state.Result, d *cluster.Deployment) writeResult {
 	answer := api.DeploymentUpdateResponse{EvalID: result.EvalID, DeploymentModifyIndex: result.Index, Meta: api.Meta{Index: result.Index, KnownLeader: true}}
 	if !result.EvalID.IsZero() {
@@ -64,7 +68,7 @@ func deploymentUpdateResult(result state.Result, d *cluster.Deployment) writeRes
 	return writeResult{answer, result.Index}
 }
 
-// commandWithEval is the change of the deployment, with an evaluation that carries it out.
+// commandWithEval returns the command that stores next, with an evaluation for its next step.
 func (u deploymentUpdate) commandWithEval(next *cluster.Deployment) *state.SteerDeployment {
 	command := &state.SteerDeployment{Deployment: *next}
 	if u.job != nil {
@@ -93,7 +97,8 @@ func (h *apiHandler) promoteDeployment(r *request) (writeResult, error) {
 	})
 }
 
-// failDeployment ends the deployment. The evaluation has the leader take the job back to the version that ran well, where it is to.
+// failDeployment fails the deployment. Its evaluation makes the leader roll back to the last stable
+// version if auto-revert applies.
 func (h *apiHandler) failDeployment(r *request) (writeResult, error) {
 	var req struct{ DeploymentID string }
 	if err := r.decodeOptional("deployment", &req); err != nil {
@@ -146,7 +151,7 @@ func (h *apiHandler) setDeploymentHealth(r *request) (writeResult, error) {
 	})
 }
 
-// unblockDeployment has nothing to unblock: deployments wait for each other in several regions alone.
+// unblockDeployment always fails, because only multi-region deployments can be blocked.
 func (h *apiHandler) unblockDeployment(r *request) (writeResult, error) {
 	return writeResult{}, cluster.Errorf(cluster.CodeRejected, "can't unblock deployment: there is only one region, so deployments are never blocked; resume a paused one with `cluster deployment resume %.8s`", r.arg)
 }

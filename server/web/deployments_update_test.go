@@ -8,7 +8,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// newCanaryDeployment is a deployment of the job web, which goes back if it fails, with one canary that runs.
+// newCanaryDeployment creates an auto-reverting deployment of the job web with one running canary.
 func newCanaryDeployment(t *testing.T) (*testAPI, *cluster.Allocation) {
 	w := newTestAPI(t)
 	w.registerVersions("web", 1)
@@ -51,7 +51,6 @@ func TestDeploymentUpdates(t *testing.T) {
 	w.expectError("PUT", "/v1/deployment/fail/"+id.String(), "", 500, "can't fail terminal deployment")
 }
 
-// Somebody else's word, or an instance's health, may come in between: it is decided anew on what is there then.
 func TestDeploymentUpdateRetriesOnConflict(t *testing.T) {
 	w, a := newCanaryDeployment(t)
 	w.beforeApply = func(c state.Command) {

@@ -1,3 +1,5 @@
+// This file implements the job diagnosis routes behind `job why`.
+
 package web
 
 import (
@@ -10,7 +12,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// readJobDiagnosis says how a job is, and why.
+// readJobDiagnosis returns a job's condition and its causes, for `job why`.
 func (h *apiHandler) readJobDiagnosis(r *request, sn *state.Snapshot) (readResult, error) {
 	keys := []state.Key{state.JobAllocsKey(r.namespace, r.arg), state.JobEvalsKey(r.namespace, r.arg), state.TableKey(state.Deployments), state.TableKey(state.Nodes)}
 	keys = append(keys, state.TableKey(state.Volumes), state.ImagesKey())
@@ -34,7 +36,7 @@ func addStorage(r *request, sn *state.Snapshot, e *cluster.Evidence) {
 	}
 }
 
-// listJobConditions says of each job how it is.
+// listJobConditions returns the condition of each job.
 func (h *apiHandler) listJobConditions(r *request, sn *state.Snapshot) (readResult, error) {
 	jobs := lister[cluster.Job, api.JobCondition]{
 		cursor: func(j *cluster.Job) cursor { return cursor{namespace: j.Namespace, id: j.ID} },
@@ -47,8 +49,8 @@ func (h *apiHandler) listJobConditions(r *request, sn *state.Snapshot) (readResu
 	}}, nil
 }
 
-// collectEvidence is all that the state knows of how the job is. The nodes are all there are.
-// extras add what only the full diagnosis needs, also to the evidence of the newest launch.
+// collectEvidence gathers the state that a job's diagnosis needs. nodes must be all nodes. extras
+// add data that only the full diagnosis needs, also for the newest child job.
 func collectEvidence(sn *state.Snapshot, job *cluster.Job, nodes []*cluster.Node, now time.Time, extras ...func(*cluster.Evidence)) *cluster.Evidence {
 	e := &cluster.Evidence{
 		Now: now, Job: job, Versions: sn.JobVersions(job.Namespace, job.ID), Evals: slices.Collect(sn.EvalsByJob(job.Namespace, job.ID)),

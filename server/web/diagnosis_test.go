@@ -10,7 +10,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// TestJobDiagnosis asks how a job is while it runs, after its end, and of one that is not there.
+// TestJobDiagnosis covers a running, a finished and a missing job.
 func TestJobDiagnosis(t *testing.T) {
 	w := newTestAPI(t)
 	alloc := w.populate("web")[0]
@@ -19,7 +19,7 @@ func TestJobDiagnosis(t *testing.T) {
 		d, _, err := w.client.JobWhy(context.Background(), id, api.Query{})
 		return d, err
 	}
-	if d, err := ask("web"); err != nil || d.Condition != cluster.ConditionChanging || d.Wanted != 2 || d.Running != 1 { // the other is still to be placed
+	if d, err := ask("web"); err != nil || d.Condition != cluster.ConditionChanging || d.Wanted != 2 || d.Running != 1 { // the other is not placed yet
 		t.Errorf("while it runs: %+v, %v", d, err)
 	}
 	w.apply(reportComplete(alloc))
@@ -31,7 +31,6 @@ func TestJobDiagnosis(t *testing.T) {
 	}
 }
 
-// TestJobConditionsMatchDiagnosis lists them as TestJobDiagnosis's question says it of one.
 func TestJobConditionsMatchDiagnosis(t *testing.T) {
 	w := newTestAPI(t)
 	w.reportRunning(w.populate("web")[0], 1)
@@ -45,7 +44,6 @@ func TestJobConditionsMatchDiagnosis(t *testing.T) {
 	}
 }
 
-// All open pages ask at once when something has happened: each job is looked at once for one state, and everybody sees his own.
 func TestJobConditionsAreCachedPerSnapshot(t *testing.T) {
 	w := newTestAPI(t)
 	w.populate("web", "shop")

@@ -1,3 +1,5 @@
+// This file implements the diagnosis of missing or unreadable variables.
+
 package web
 
 import (

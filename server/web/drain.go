@@ -1,3 +1,5 @@
+// This file implements the routes that drain, evaluate and purge nodes.
+
 package web
 
 import (
@@ -32,7 +34,7 @@ func readOwnDrain(r *request, sn *state.Snapshot) (readResult, error) {
 	return staticResult(drained, state.NodeKey(r.caller.Node)), nil
 }
 
-// requestedNode is the node that a write is about, and the state that it is in.
+// requestedNode returns the node that the path names, and the snapshot that it came from.
 func (h *apiHandler) requestedNode(r *request) (*cluster.Node, *state.Snapshot, error) {
 	id, err := r.pathID("node")
 	if err != nil {
@@ -46,7 +48,7 @@ func (h *apiHandler) requestedNode(r *request) (*cluster.Node, *state.Snapshot, 
 	return node, snapshot, nil
 }
 
-// applyNodeCommand applies a command about a node and answers with the evaluations that it brought.
+// applyNodeCommand commits a node command and responds with the IDs of evals.
 func (h *apiHandler) applyNodeCommand(r *request, command state.Command, evals []cluster.Evaluation) (writeResult, error) {
 	result, err := h.Core.Apply(r.Context(), command)
 	if err != nil {
@@ -55,7 +57,6 @@ func (h *apiHandler) applyNodeCommand(r *request, command state.Command, evals [
 	return nodeUpdateResult(result, evals), nil
 }
 
-// nodeUpdateResult is the answer to a change of a node that brought those evaluations.
 func nodeUpdateResult(result state.Result, evals []cluster.Evaluation) writeResult {
 	response := api.NodeUpdateResponse{NodeModifyIndex: result.Index, Meta: api.Meta{Index: result.Index, KnownLeader: true}}
 	for _, eval := range evals {
@@ -64,7 +65,8 @@ func nodeUpdateResult(result state.Result, evals []cluster.Evaluation) writeResu
 	return writeResult{response, result.Index}
 }
 
-// previewDrain says what would leave the node if it was drained, and for where. Each job is planned by itself: where room is scarce, some find none in the end.
+// previewDrain lists the allocations that a drain would move, and their destinations. Each job is
+// planned separately, so some may not fit in a real drain if capacity is tight.
 func (h *apiHandler) previewDrain(r *request, sn *state.Snapshot) (readResult, error) {
 	id, err := r.pathID("node")
 	if err != nil {
@@ -85,7 +87,7 @@ func (h *apiHandler) previewDrain(r *request, sn *state.Snapshot) (readResult, e
 			}
 			preview, known := plans[job.Key()]
 			if !known {
-				if err := r.Context().Err(); err != nil { // there may be many jobs, and nobody waits any more
+				if err := r.Context().Err(); err != nil { // there may be many jobs, and the caller is gone
 					return nil, err
 				}
 				eval := job.NewEval(cluster.IDFrom(randomSeed(), 0), cluster.TriggerNodeDrain, time.Now())
@@ -102,7 +104,8 @@ func (h *apiHandler) previewDrain(r *request, sn *state.Snapshot) (readResult, e
 	}}, nil
 }
 
-// plannedMove is where the plan has an allocation go that leaves its node, or why nowhere.
+// plannedMove returns where the plan puts an allocation that leaves its node, or why it has no
+// destination.
 func plannedMove(sn *state.Snapshot, a *cluster.Allocation, from *cluster.Node, preview *scheduler.Preview) cluster.Move {
 	move := cluster.Move{Namespace: a.Namespace(), JobID: a.JobID(), TaskGroup: a.TaskGroup, Name: a.Name(), AllocID: a.ID, FromID: from.ID, From: from.Name}
 	for i := range preview.Plan.Places {
@@ -120,7 +123,7 @@ func plannedMove(sn *state.Snapshot, a *cluster.Allocation, from *cluster.Node, 
 		move.Why = "it runs on every node"
 	case none:
 		move.Stays, move.Why = true, "it cannot be placed on another node: "+strings.Join(lacking.Reasons(a.Namespace()), ", ")
-		if lacking.NodesEvaluated == 0 && lacking.NodesInPool == 0 { // it counts those that the node could be left for
+		if lacking.NodesEvaluated == 0 && lacking.NodesInPool == 0 { // the counts exclude the drained node
 			move.Why = noOtherNodeReason(sn, a.Job.NodePool, from)
 		}
 	default:
@@ -129,7 +132,7 @@ func plannedMove(sn *state.Snapshot, a *cluster.Allocation, from *cluster.Node, 
 	return move
 }
 
-// noOtherNodeReason says why no other node than that one is looked at for a job of the pool.
+// noOtherNodeReason explains why no other node was considered for a job in the pool.
 func noOtherNodeReason(sn *state.Snapshot, pool string, than *cluster.Node) string {
 	for n := range sn.Nodes() {
 		if n.ID != than.ID && (pool == cluster.AllNodePool || n.NodePool == pool) {
@@ -142,7 +145,7 @@ func noOtherNodeReason(sn *state.Snapshot, pool string, than *cluster.Node) stri
 	return fmt.Sprintf("there is no other node in node pool %q", pool)
 }
 
-// drainNode begins, changes or ends a drain. What it moves is planned by the leader's own loop.
+// drainNode starts, updates or cancels a drain. The leader's drain loop plans the migrations.
 func (h *apiHandler) drainNode(r *request) (writeResult, error) {
 	var req api.NodeDrainRequest
 	if err := r.decode("drain", &req); err != nil {
@@ -170,12 +173,12 @@ func (h *apiHandler) drainNode(r *request) (writeResult, error) {
 	return h.applyNodeCommand(r, command, command.Evals)
 }
 
-// drainEvent is a line for the diary of a node that is drained.
 func drainEvent(message string, now time.Time) *cluster.NodeEvent {
 	return &cluster.NodeEvent{Message: message, Subsystem: "Drain", Timestamp: now.UTC().Format(time.RFC3339)}
 }
 
-// evaluateNode has the jobs that have work on the node, and all system jobs, planned anew.
+// evaluateNode creates evaluations for the jobs with allocations on the node, and for all system
+// jobs.
 func (h *apiHandler) evaluateNode(r *request) (writeResult, error) {
 	node, snapshot, err := h.requestedNode(r)
 	if err != nil {
@@ -189,8 +192,8 @@ func (h *apiHandler) evaluateNode(r *request) (writeResult, error) {
 	return h.applyNodeCommand(r, command, command.Evals)
 }
 
-// purgeNode forgets a node. One that lives is there again at once, as if it had just come: its drain, its eligibility and its diary are gone, its work
-// goes on.
+// purgeNode removes a node from the state. A live node is registered again at once: it loses its
+// drain, eligibility and events, but its allocations keep running.
 func (h *apiHandler) purgeNode(r *request) (writeResult, error) {
 	if result, done := h.cachedResult(r); done {
 		return nodeUpdateResult(result, nil), nil
@@ -212,7 +215,7 @@ func (h *apiHandler) purgeNode(r *request) (writeResult, error) {
 	return nodeUpdateResult(result, nil), nil
 }
 
-// withoutServerFields is the node as it describes itself, without what servers noted.
+// withoutServerFields returns a copy of the node without the fields that servers set.
 func withoutServerFields(node *cluster.Node) *cluster.Node {
 	next := *node
 	next.Status, next.StatusDescription, next.StatusUpdatedAt = "", "", 0

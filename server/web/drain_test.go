@@ -68,7 +68,7 @@ func TestDrainEndpoints(t *testing.T) {
 	}
 }
 
-// Who purges a node that lives must not lose its work by that.
+// Purging a live node must not stop its allocations.
 func TestPurgedLiveNodeReregisters(t *testing.T) {
 	w := newTestAPI(t)
 	alloc := w.populate("web")[0]
@@ -112,7 +112,7 @@ func TestEvaluateAndPurgeNode(t *testing.T) {
 	}
 }
 
-// TestDrainPreview: each instance is said to go elsewhere, or why it cannot, and nothing comes of the question.
+// TestDrainPreview checks the reported moves, and that the preview changes nothing.
 func TestDrainPreview(t *testing.T) {
 	w := newTestAPI(t)
 	w.populate("web")

@@ -1,3 +1,5 @@
+// This file implements the evaluation routes.
+
 package web
 
 import (
@@ -18,7 +20,7 @@ func (h *apiHandler) evalEndpoints() map[api.Route]endpoint {
 	}
 }
 
-// evalList lists the evaluations that the request asks for.
+// evalList returns the requested page of evaluations.
 func evalList(r *request, sn *state.Snapshot) (page, error) {
 	evals := sn.Evals()
 	if r.list.prefix != "" {
@@ -69,7 +71,8 @@ func readEval(r *request, sn *state.Snapshot) (readResult, error) {
 	return staticResult(eval, state.EvalKey(id)), nil
 }
 
-// relatedEvals are the other evaluations of the job that are tied to the one, directly or through others, oldest first.
+// relatedEvals returns the job's other evaluations that are linked to eval, directly or indirectly,
+// oldest first.
 func relatedEvals(sn *state.Snapshot, eval *cluster.Evaluation) []*cluster.Evaluation {
 	all := slices.Collect(sn.EvalsByJob(eval.Namespace, eval.JobID))
 	family := map[cluster.ID]bool{eval.ID: true}

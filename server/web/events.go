@@ -1,3 +1,5 @@
+// This file implements the event stream route.
+
 package web
 
 import (
@@ -17,15 +19,17 @@ import (
 )
 
 const (
-	// heartbeatInterval is how long a stream of events says nothing at most: then it says {}.
+	// heartbeatInterval is how long an event stream may be idle before it sends {}.
 	heartbeatInterval = 10 * time.Second
-	// aclRecheckInterval is between two looks whether a reader to whom nothing happens may still read.
+	// aclRecheckInterval is how often an idle subscriber's permissions are checked again.
 	aclRecheckInterval = time.Second
-	// defaultBacklog is how many changes of the state somebody is told who does not say where to begin.
+	// defaultBacklog is how many past state changes a subscriber gets if it gives no starting
+	// point.
 	defaultBacklog = 100
-	// catchUpTimeout is for how long a server that does not know the index yet from which a reader goes on is taken to be behind the others.
+	// catchUpTimeout is how long a server assumes that it is lagging when a subscriber resumes at
+	// an index that it has not reached.
 	catchUpTimeout = 10 * time.Second
-	// eventFlushBytes is how many bytes are written at once.
+	// eventFlushBytes is the buffer size above which events are flushed.
 	eventFlushBytes = 256 << 10
 )
 
@@ -33,10 +37,10 @@ func (h *apiHandler) eventEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{api.EventsStream: {raw: h.streamEvents}}
 }
 
-// topicFilter is a topic that a reader asks for; key "*" is any.
+// topicFilter selects events by topic and key. "*" matches any.
 type topicFilter struct{ topic, key string }
 
-// parseTopicFilters reads the parameters topic; none asks for everything.
+// parseTopicFilters parses the values of the topic parameter. No values select all events.
 func parseTopicFilters(requested []string) ([]topicFilter, error) {
 	var all []topicFilter
 	for _, text := range requested {
@@ -70,24 +74,25 @@ func (e *event) matches(by []topicFilter) bool {
 	})
 }
 
-// eventSubscriber is one who reads the stream.
+// eventSubscriber is one client of the event stream.
 type eventSubscriber struct {
 	h            *apiHandler
 	r            *request
 	w            *responseWriter
 	filters      []topicFilter
-	includeGC    bool // say also what is forgotten
-	brief        bool // say when something happened, not what
-	reportIndex  bool // say up to which index all was told, while nothing happens: see KeepEvents
+	includeGC    bool // also send garbage collection events
+	brief        bool // send only the index and time of changes
+	reportIndex  bool // heartbeats carry the index sent so far; see [KeepEvents]
 	fromIndex    uint64
 	authorizer   *acl.Rights
-	aclIndex     uint64 // of the facts that the rights were read from
+	aclIndex     uint64 // index of the ACL state that authorizer reflects
 	aclCheckedAt time.Time
-	buf          []byte // of what is to be written
+	buf          []byte // pending output
 }
 
-// streamEvents tells what happens until the reader goes, or may not read any more. It answers from this server's copy of the state: each server has the same
-// events under the same indexes, so who loses one goes on at another, with the index after the last that he got.
+// streamEvents streams events until the subscriber disconnects or loses access. It reads this
+// server's copy of the state. All servers have the same events at the same indexes, so a subscriber
+// can resume on another server at the index after the last one it received.
 func (h *apiHandler) streamEvents(r *request, rw http.ResponseWriter) error {
 	if denial := h.Core.Leadership().Refusal; denial != "" {
 		return cluster.Errorf(cluster.CodeUnavailable, "%s", denial)
@@ -125,7 +130,7 @@ func (h *apiHandler) streamEvents(r *request, rw http.ResponseWriter) error {
 	defer func() { e.w.waited = time.Since(start) }()
 	e.w.Header().Set("Content-Type", "application/json")
 	e.w.Header().Set("Cache-Control", "no-cache")
-	e.w.Header().Set("X-Accel-Buffering", "no") // a proxy between is to pass on each event at once
+	e.w.Header().Set("X-Accel-Buffering", "no") // tells proxies to forward each event immediately
 	e.w.Header().Set(api.HeaderIndex, formatIndex(h.Core.Snapshot().Index()))
 	e.w.WriteHeader(http.StatusOK)
 	e.w.Flush()
@@ -141,7 +146,7 @@ func (h *apiHandler) streamEvents(r *request, rw http.ResponseWriter) error {
 	return nil
 }
 
-// subscribe begins where the reader wants to.
+// subscribe subscribes at the requested starting point.
 func (s *eventSubscriber) subscribe() (*state.Listener, error) {
 	store := s.h.Core.Store()
 	if text := s.r.query.Get("since"); text != "" {
@@ -157,18 +162,18 @@ func (s *eventSubscriber) subscribe() (*state.Listener, error) {
 	return store.ListenSince(0, defaultBacklog), nil
 }
 
-// follow tells what comes.
+// follow streams new events and heartbeats.
 func (s *eventSubscriber) follow(ctx context.Context, listener *state.Listener) {
 	start, lastSent := time.Now(), time.Now()
 	for {
-		wait, cancel := context.WithDeadline(ctx, time.Now().Truncate(aclRecheckInterval).Add(aclRecheckInterval)) // all readers at once: the machine wakes up once for them
+		wait, cancel := context.WithDeadline(ctx, time.Now().Truncate(aclRecheckInterval).Add(aclRecheckInterval)) // aligned, so that the process wakes once for all subscribers
 		batches, err := listener.Next(wait)
 		cancel()
 		if ctx.Err() != nil || err != nil && !errors.Is(err, context.DeadlineExceeded) {
 			return
 		}
 		if denial := s.h.Core.Leadership().Refusal; denial != "" {
-			return // another server goes on
+			return // the subscriber resumes on another server
 		}
 		if now := s.h.Core.Snapshot().Index(); s.fromIndex > now+1 && time.Since(start) > catchUpTimeout && s.h.knowsLeader() {
 			batches = append([]*state.News{{Index: now, Missed: fmt.Sprintf("the state is at index %d, below the requested index %d: it was restored from an older copy", now, s.fromIndex)}}, batches...)
@@ -192,7 +197,8 @@ func (s *eventSubscriber) follow(ctx context.Context, listener *state.Listener) 
 	}
 }
 
-// send writes what of the news is the reader's. It reports whether he still reads.
+// send writes the events that the subscriber selected and may read. It reports whether the stream
+// should continue.
 func (s *eventSubscriber) send(batches []*state.News) bool {
 	sn := s.h.Core.Snapshot()
 	if err := s.refreshAuthorizer(sn); err != nil {
@@ -201,7 +207,7 @@ func (s *eventSubscriber) send(batches []*state.News) bool {
 	}
 	for _, batch := range batches {
 		if batch.Index < s.fromIndex && batch.Missed == "" {
-			continue // which he had from another server
+			continue // already received from another server
 		}
 		if err := s.appendBatch(batch, sn); err != nil {
 			s.h.Logger.Error("cannot encode an event: this is a bug", "index", batch.Index, "err", err)
@@ -213,7 +219,7 @@ func (s *eventSubscriber) send(batches []*state.News) bool {
 	return len(s.buf) == 0 || s.flush("")
 }
 
-// appendBatch puts the line of the news to what is to be written, if something in it is the reader's.
+// appendBatch buffers one line for the batch, unless none of its events is visible.
 func (s *eventSubscriber) appendBatch(batch *state.News, sn *state.Snapshot) error {
 	begin, some := len(s.buf), false
 	for _, one := range s.h.events.events(batch, sn) {
@@ -256,7 +262,7 @@ func (s *eventSubscriber) isVisible(one *event) bool {
 		one.matches(s.filters) && s.authorizer.May(one.capability, one.resource)
 }
 
-// flush sends what is to be written, and the text after it.
+// flush sends the buffer followed by more, and reports whether that succeeded.
 func (s *eventSubscriber) flush(more string) bool {
 	s.buf = append(s.buf, more...)
 	_, err := s.w.Write(s.buf)
@@ -269,7 +275,8 @@ func (s *eventSubscriber) flush(more string) bool {
 	return s.w.control.Flush() == nil
 }
 
-// refreshAuthorizer finds out anew what the reader may read, where that may have changed: what he could read he cannot after his token is gone.
+// refreshAuthorizer authenticates the subscriber again if its permissions may have changed, so that
+// a deleted token stops working.
 func (s *eventSubscriber) refreshAuthorizer(sn *state.Snapshot) error {
 	if !s.r.caller.Node.IsZero() {
 		return nil
@@ -288,19 +295,21 @@ func (s *eventSubscriber) refreshAuthorizer(sn *state.Snapshot) error {
 	return nil
 }
 
-// topicCapabilities is what a reader must be allowed to do to get events of a topic.
+// topicCapabilities lists the capability that each topic requires. Other topics require
+// api.ReadJob.
 var topicCapabilities = map[string]api.Capability{
 	api.TopicNode: api.ReadNode, api.TopicNodePool: api.ReadNodePool, api.TopicNamespace: api.ReadNamespace, api.TopicVolume: api.ReadVolume, api.TopicVariable: api.ListVariables, api.TopicCertificate: api.ReadNode,
 	api.TopicACLToken: api.ManageAccess, api.TopicACLPolicy: api.ManageAccess, api.TopicACLRole: api.ManageAccess, api.TopicACLMethod: api.ManageAccess, api.TopicBindingRule: api.ManageAccess,
 }
 
-// requireAnyTopic refuses a reader who may read nothing of what he asks for: he would wait for ever.
+// requireAnyTopic denies a subscriber that may read none of the requested topics, because it would
+// wait forever.
 func (s *eventSubscriber) requireAnyTopic() error {
 	requested := s.filters
 	if len(requested) == 0 || slices.ContainsFunc(requested, func(i topicFilter) bool { return i.topic == "*" }) {
 		requested = nil
 		for _, topic := range api.Topics {
-			if topic != api.TopicNamespace { // whoever may anything anywhere sees one
+			if topic != api.TopicNamespace { // any capability makes some namespace visible
 				requested = append(requested, topicFilter{topic: topic})
 			}
 		}

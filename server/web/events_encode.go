@@ -1,3 +1,5 @@
+// This file implements converting state changes to events, and encoding them.
+
 package web
 
 import (
@@ -14,24 +16,25 @@ import (
 	"github.com/cluster/cluster/server/vars"
 )
 
-// event is one event before anybody reads it. All readers share it.
+// event is one event, shared by all subscribers and encoded on first use.
 type event struct {
 	topic, kind, key string
-	filterKeys       []string // keys by which it is found as well
+	filterKeys       []string // further keys that filters match
 	resource         acl.Subject
-	capability       api.Capability // to read it
-	global           bool           // it belongs to no namespace
-	collected        bool           // what ended long ago is no more: told to those alone who ask for it
+	capability       api.Capability // required to read it
+	global           bool           // belongs to no namespace
+	collected        bool           // reports garbage collection; sent only on request
 	index            uint64
-	payload          any // what is in the field of the topic's name, or a func() any that makes it
+	payload          any // the value of the payload's topic field, or a func() any that builds it
 	deleted          bool
 
 	once    sync.Once
-	encoded []byte // as the wire has it, once somebody read it
+	encoded []byte // set by encode
 	err     error
 }
 
-// batchEvents are the events of the news, the last of each object that changed several times. What news does not carry comes from the snapshot, which may be newer.
+// batchEvents returns the events of a batch, one per changed object. Data that the batch lacks
+// comes from the snapshot, which may be newer.
 func batchEvents(batch *state.News, sn *state.Snapshot) []*event {
 	if batch.Missed != "" {
 		return []*event{{topic: api.TopicStream, kind: "EventsMissing", index: batch.Index, capability: api.NeedsNothing, global: true, payload: api.Missed{Until: batch.Index, Reason: batch.Missed}}}
@@ -51,7 +54,8 @@ func batchEvents(batch *state.News, sn *state.Snapshot) []*event {
 	return all
 }
 
-// coalesceChanges has one change for each object: how it was left, and what was before all of them.
+// coalesceChanges keeps one change per object, with its final value and its value before the first
+// change.
 func coalesceChanges(changes []state.Change) []state.Change {
 	if len(changes) < 2 {
 		return changes
@@ -94,7 +98,7 @@ func coalesceChanges(changes []state.Change) []state.Change {
 	return all
 }
 
-// changeEvent is the event of one change, nil if it is nobody's business.
+// changeEvent returns the event for a change, or nil if the change is not published.
 func changeEvent(batch *state.News, c state.Change, sn *state.Snapshot) *event {
 	switch o := c.Object.(type) {
 	case *cluster.Job:
@@ -109,7 +113,7 @@ func changeEvent(batch *state.News, c state.Change, sn *state.Snapshot) *event {
 	case *cluster.Allocation:
 		e := &event{topic: api.TopicAllocation, kind: allocEventType(c), key: o.ID.String(), filterKeys: jobFilterKeys(o.Job.ID, o.DeploymentID), capability: api.ReadJob, resource: allocResource(o), collected: c.Gone}
 		node := sn.Node(o.NodeID)
-		e.payload = func() any { // most readers want few of them
+		e.payload = func() any { // lazily, because most subscribers filter out most allocations
 			view := api.WholeOf(o, node)
 			view.Job = nil
 			return view
@@ -134,7 +138,7 @@ func changeEvent(batch *state.News, c state.Change, sn *state.Snapshot) *event {
 	return nil
 }
 
-// jobFilterKeys are the keys that say something.
+// jobFilterKeys returns the job ID, and the deployment ID if there is one.
 func jobFilterKeys(job string, deployment cluster.ID) []string {
 	if deployment.IsZero() {
 		return []string{job}
@@ -207,7 +211,7 @@ func nodeEventType(c state.Change) string {
 	return "NodeStreamEvent"
 }
 
-// serviceEvents are what a change of an allocation does to the endpoints of services.
+// serviceEvents returns the service registration events that an allocation change causes.
 func serviceEvents(batch *state.News, a *cluster.Allocation, c state.Change, sn *state.Snapshot) []*event {
 	old := c.Before
 	if c.Gone || old == nil && a.Registered() == 0 || old != nil && old.Registered() == a.Registered() && old.Passing == a.Passing && old.Job == a.Job && old.NetworkStatus == a.NetworkStatus {
@@ -241,7 +245,8 @@ func serviceEvents(batch *state.News, a *cluster.Allocation, c state.Change, sn 
 	return all
 }
 
-// metaEvent is about what lies in the state as a fact: it says which one, not what it holds.
+// metaEvent returns the event for an object stored under a metadata key, or nil. Events for
+// variables and ACL objects identify the object but omit its content.
 func metaEvent(batch *state.News, c state.Change, metaKey state.Fact, sn *state.Snapshot) *event {
 	if name, ok := metaKey.NodePool(); ok {
 		pool := nodePool(sn, name)
@@ -273,7 +278,8 @@ func metaEvent(batch *state.News, c state.Change, metaKey state.Fact, sn *state.
 	return &event{topic: topic, kind: upsertOrDeleteType(topic, c), key: id, capability: api.ManageAccess, global: true, payload: map[string]any{field: id, "ModifyIndex": batch.Index}}
 }
 
-// certificateEvent says that there is another certificate for a name, or that one could not be had. What else ingresses note about it is nobody's business.
+// certificateEvent returns the event for an issued, renewed or failed certificate. Other changes to
+// the record return nil.
 func certificateEvent(name string, v *state.Values) *event {
 	was, is := certificateStatus(v.Was), certificateStatus(v.Is)
 	e := &event{topic: api.TopicCertificate, key: name, capability: api.ReadNode, global: true, payload: is}
@@ -290,7 +296,7 @@ func certificateEvent(name string, v *state.Values) *event {
 	return e
 }
 
-// certificateStatus is what people may read of a record about a name, zero if that is nothing.
+// certificateStatus returns the public status in a certificate record, or the zero value.
 func certificateStatus(value []byte) (s cluster.CertificateStatus) {
 	text, _, _ := bytes.Cut(value, []byte("\n"))
 	var fact cluster.CertificateFact
@@ -300,7 +306,7 @@ func certificateStatus(value []byte) (s cluster.CertificateStatus) {
 	return s
 }
 
-// encode is the event as the wire has it. It is made when the first reader asks for it, and must not be modified.
+// encode returns the event as JSON. The result is cached and must not be modified.
 func (e *event) encode() ([]byte, error) {
 	e.once.Do(func() {
 		field, object := e.topic, e.payload
@@ -332,19 +338,20 @@ func (e *event) encode() ([]byte, error) {
 	return e.encoded, e.err
 }
 
-// eventCache keeps what events were made of the newest news, for readers who come to them at about the same time.
+// eventCache caches the events of recent batches, so that concurrent subscribers share their
+// encoding.
 type eventCache struct {
 	mu          sync.Mutex // guards what follows
 	subscribers int
 	byBatch     map[*state.News][]*event
-	order       []*state.News // of the map, the oldest first
-	size        int           // events in the map
+	order       []*state.News // keys of byBatch, oldest first
+	size        int           // number of events in byBatch
 }
 
-// maxCachedEvents is how many events are kept so.
+// maxCachedEvents limits the size of the cache.
 const maxCachedEvents = 8192
 
-// events are those of the news.
+// events returns the events of a batch. They are cached only if there are several subscribers.
 func (c *eventCache) events(batch *state.News, sn *state.Snapshot) []*event {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -368,7 +375,7 @@ func (c *eventCache) events(batch *state.News, sn *state.Snapshot) []*event {
 	return all
 }
 
-// addSubscriber is called by who begins to read; the function it returns, at the end.
+// addSubscriber counts a subscriber until leave is called.
 func (c *eventCache) addSubscriber() (leave func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

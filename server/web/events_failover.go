@@ -1,3 +1,5 @@
+// This file implements event stream failover between servers.
+
 package web
 
 import (
@@ -9,11 +11,12 @@ import (
 	"time"
 )
 
-// failoverTimeout is how long a reader of events waits for another server, when the one that told them is lost.
+// failoverTimeout is how long a stream waits for another server after losing one.
 const failoverTimeout = time.Minute
 
-// KeepEvents has servers tell events to a reader, one after the other: where one is lost, the next goes on after the last event that the reader has got.
-// ask has any server answer a request. Some existing clients never ask again once their stream has ended.
+// KeepEvents streams events to a client with failover: if a server is lost, the next one resumes
+// after the last event that the client received. forward sends a request to any server. Failover is
+// needed because some existing clients never reconnect after their stream ends.
 func KeepEvents(w http.ResponseWriter, hr *http.Request, forward Carry) error {
 	k := &resumingStream{ResponseWriter: w, header: w.Header()}
 	query := hr.URL.Query()
@@ -49,26 +52,26 @@ func KeepEvents(w http.ResponseWriter, hr *http.Request, forward Carry) error {
 	}
 }
 
-// resumingStream passes on the whole lines of what several servers answer, as one answer.
+// resumingStream joins the responses of several servers into one. It forwards only complete lines.
 type resumingStream struct {
 	http.ResponseWriter
-	header      http.Header // of the server that answers now
-	started     bool        // the reader has got the beginning of an answer
-	finished    bool        // he has got all of it
-	interrupted bool        // the server that answered last was lost in the middle
-	received    bool        // it said something
-	unsupported bool        // it knows no events
-	failed      bool        // it answers with an error, after others told events
-	wantsSeen   bool        // the reader wants to know what Seen says
-	lastIndex   uint64      // the index up to which he has got everything
-	partial     []byte      // of a line that has not ended
+	header      http.Header // of the current server's response
+	started     bool        // the client has received the response headers
+	finished    bool        // the response is complete
+	interrupted bool        // the current server was lost mid-response
+	received    bool        // the current server has sent data
+	unsupported bool        // the current server has no event stream
+	failed      bool        // the current server returned an error after the stream had started
+	wantsSeen   bool        // the client asked for Seen heartbeats
+	lastIndex   uint64      // the client has all events up to this index
+	partial     []byte      // an incomplete line
 }
 
-// streamOnce has one server tell events for as long as it does.
+// streamOnce streams from one server until its response ends.
 func (s *resumingStream) streamOnce(forward Carry, hr *http.Request) (err error) {
 	s.interrupted, s.received, s.failed, s.unsupported, s.partial = false, false, false, false, s.partial[:0]
 	defer func() {
-		if panicValue := recover(); panicValue == http.ErrAbortHandler { // as the way to a node says that it was lost
+		if panicValue := recover(); panicValue == http.ErrAbortHandler { // how a forwarder reports a lost connection
 			s.interrupted = true
 		} else if panicValue != nil {
 			panic(panicValue)
@@ -81,13 +84,14 @@ func (s *resumingStream) streamOnce(forward Carry, hr *http.Request) (err error)
 	return forward(s, hr)
 }
 
-// Header is the header of the first answer; of later ones nothing is passed on.
+// Header returns the client's headers for the first response. Later responses' headers are
+// discarded.
 func (s *resumingStream) Header() http.Header { return s.header }
 
 // Unwrap lets http.ResponseController find Flush.
 func (s *resumingStream) Unwrap() http.ResponseWriter { return s.ResponseWriter }
 
-// WriteHeader begins the answer of a server.
+// WriteHeader forwards the first server's status, and records that of later servers.
 func (s *resumingStream) WriteHeader(status int) {
 	if !s.started {
 		s.started, s.finished, s.header = true, status != http.StatusOK, http.Header{}
@@ -96,14 +100,14 @@ func (s *resumingStream) WriteHeader(status int) {
 	}
 	switch status {
 	case http.StatusOK:
-	case http.StatusNotFound, http.StatusNotImplemented: // a server of an older version, which has no such stream: the next one may
+	case http.StatusNotFound, http.StatusNotImplemented: // an older server without event streams; try the next
 		s.unsupported = true
 	default:
 		s.failed = true
 	}
 }
 
-// Write passes on the lines that have ended.
+// Write forwards complete lines and buffers the rest.
 func (s *resumingStream) Write(p []byte) (int, error) {
 	if !s.started {
 		s.WriteHeader(http.StatusOK)
@@ -127,7 +131,7 @@ func (s *resumingStream) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// trackIndex notes how far the reader is after these lines, and returns them as he gets them.
+// trackIndex records the last index in lines, and returns the lines to send to the client.
 func (s *resumingStream) trackIndex(lines []byte) []byte {
 	last := lines[:len(lines)-1]
 	last = last[bytes.LastIndexByte(last, '\n')+1:]
@@ -148,6 +152,6 @@ func (s *resumingStream) trackIndex(lines []byte) []byte {
 		}
 		return lines
 	}
-	s.finished = len(last) > 0 && last[0] != '{' // what ends the stream is said in words
+	s.finished = len(last) > 0 && last[0] != '{' // a plain text line ends the stream
 	return lines
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// eventLines is what has happened until now, a line for each event.
+// eventLines returns the past events, one per line.
 func (a *testAPI) eventLines(q api.EventsQuery) string {
 	a.t.Helper()
 	q.End = true
@@ -92,7 +92,6 @@ func TestEventStreamReportsChanges(t *testing.T) {
 	}
 }
 
-// TestBriefEventsOmitPayload: pages are asked for anew when something has happened, whatever it was.
 func TestBriefEventsOmitPayload(t *testing.T) {
 	w := newTestAPI(t)
 	w.populate("web")
@@ -110,7 +109,7 @@ func TestBriefEventsOmitPayload(t *testing.T) {
 	}
 }
 
-// TestEventStreamIsACLFiltered has two read the same stream, until one of them may not any more.
+// TestEventStreamIsACLFiltered has two subscribers, and revokes the access of one.
 func TestEventStreamIsACLFiltered(t *testing.T) {
 	w := newACLTestAPI(t, map[string]string{
 		"ops":  `node { policy = "read" }`,
@@ -156,7 +155,6 @@ func TestEventStreamIsACLFiltered(t *testing.T) {
 	}
 }
 
-// TestEventsOmitSecrets looks at what is said of variables and tokens.
 func TestEventsOmitSecrets(t *testing.T) {
 	w := newACLTestAPI(t, map[string]string{"hidden-secret": `namespace "*" { policy = "write" }`})
 	if _, err := w.Apply(t.Context(), &state.SetMeta{At: 1, Key: "vars/default/db", Value: []byte("{}\nhidden-value")}); err != nil {
@@ -172,7 +170,7 @@ func TestEventsOmitSecrets(t *testing.T) {
 	}
 }
 
-// TestSubscriberAheadOfServerWaits resumes at a server that is behind: nothing comes twice.
+// TestSubscriberAheadOfServerWaits resumes on a lagging server and expects no duplicates.
 func TestSubscriberAheadOfServerWaits(t *testing.T) {
 	w := newTestAPI(t)
 	stream, err := w.client.EventStream(t.Context(), api.EventsQuery{Index: w.index + 3, Topics: []string{"Namespace"}})
@@ -188,7 +186,7 @@ func TestSubscriberAheadOfServerWaits(t *testing.T) {
 	}
 }
 
-// BenchmarkEvents has readers follow all that happens to instances. One operation is one event at one reader.
+// BenchmarkEvents streams allocation events. One operation is one event at one subscriber.
 //
 // CPU limits the rate: a quarter is the kernel's sockets at both ends, a quarter the JSON encoding,
 // which all subscribers share, and 15 % allocation for it.
@@ -235,7 +233,7 @@ func BenchmarkEvents(b *testing.B) {
 					entries = append(entries, state.Entry{Index: w.index, Command: text})
 				}
 				w.store.ApplyBatch(entries)
-				for got < (sent-10*atOnce)*readers { // in step, as a server's log is with what its clients do
+				for got < (sent-10*atOnce)*readers { // apply backpressure, as a server's log does
 					got += <-count
 				}
 			}
@@ -247,7 +245,7 @@ func BenchmarkEvents(b *testing.B) {
 	}
 }
 
-// TestEventStreamFailsOver loses the server that tells events, in the middle of a line too: the reader gets each event once.
+// TestEventStreamFailsOver loses servers, also mid-line, and expects each event once.
 func TestEventStreamFailsOver(t *testing.T) {
 	w := newTestAPI(t)
 	first := w.index + 1
@@ -292,7 +290,6 @@ func TestEventStreamFailsOver(t *testing.T) {
 	}
 }
 
-// TestEventStreamEndsWithoutFollow, however he says that.
 func TestEventStreamEndsWithoutFollow(t *testing.T) {
 	for _, word := range []string{"false", "0", "F"} {
 		requested := 0
@@ -310,7 +307,7 @@ func TestEventStreamEndsWithoutFollow(t *testing.T) {
 	}
 }
 
-// abortingWriter is the way to a server that is lost after some bytes.
+// abortingWriter simulates a connection that is lost after some bytes.
 type abortingWriter struct {
 	http.ResponseWriter
 	left int

@@ -1,3 +1,5 @@
+// This file implements forwarding requests to the leader or to a node, with retries.
+
 package web
 
 import (
@@ -17,31 +19,32 @@ import (
 	"github.com/cluster/cluster/server/link"
 )
 
-// How servers send on a request, in headerForwarded.
+// Forwarding modes, the values of headerForwarded.
 const (
-	forwardFinal = "1" // to whom it was meant for: it goes no further
-	forwardRelay = "2" // by a server that knows no leader: it goes to the leader, and no further
+	forwardFinal = "1" // to the final recipient, which must not forward it
+	forwardRelay = "2" // from a server that knows no leader; the recipient forwards it to the leader only
 )
 
 const (
-	// leaderTimeout is how long a request waits for a leader: elections take less.
+	// leaderTimeout is how long a request waits for a leader. Elections take less.
 	leaderTimeout = 5 * time.Second
-	// maxRetryDuration is for how long a request that does not wait for a change is sent again at all, if each time takes long.
+	// maxRetryDuration limits the retries of a non-blocking request whose attempts are slow.
 	maxRetryDuration = 6 * leaderTimeout
-	// minPollInterval and maxPollInterval are between two looks whether there is one; each is twice the one before.
+	// minPollInterval and maxPollInterval bound the exponential backoff of polling for a leader.
 	minPollInterval = 2 * time.Millisecond
 	maxPollInterval = 50 * time.Millisecond
-	// relayThreshold is for how long a server has to be without a leader to ask others whether they know one: elections take less.
+	// relayThreshold is how long a server must be without a leader before it relays requests
+	// through other servers. Elections take less.
 	relayThreshold = 1500 * time.Millisecond
-	// relayInterval is between two times that the others are asked.
+	// relayInterval is the delay between rounds of relaying.
 	relayInterval = 250 * time.Millisecond
 )
 
-// Carry takes a request to an agent and brings back the answer. With an error nothing was written yet; with
-// errors.Is(err, link.ErrUnsent) nothing was sent either.
+// Carry forwards a request to an agent and writes its response. If it returns an error, it has
+// written nothing. If the error is link.ErrUnsent, the request was not sent either.
 type Carry func(http.ResponseWriter, *http.Request) error
 
-// Local carries requests to a handler in this process.
+// Local returns a [Carry] that calls a handler in this process.
 func Local(handler http.Handler) Carry {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		handler.ServeHTTP(w, r)
@@ -49,8 +52,9 @@ func Local(handler http.Handler) Carry {
 	}
 }
 
-// awaitLeader waits until there is one, or, for what was forwarded, until it is this server. It returns a Leadership without one if
-// others should be asked, after so long a wait. Who asks aside waits himself.
+// awaitLeader waits for a leader, or in mode forwardFinal until this server is the leader. After
+// relayAfter it may return a Leadership without a leader, which means that the request should be
+// relayed. A relayed request does not wait, because its sender does.
 func (h *apiHandler) awaitLeader(ctx context.Context, mode string, relayAfter time.Duration) (server.Leadership, error) {
 	timeout := time.NewTimer(h.leaderTimeout)
 	defer timeout.Stop()
@@ -79,14 +83,15 @@ func (h *apiHandler) awaitLeader(ctx context.Context, mode string, relayAfter ti
 	}
 }
 
-// serveViaLeader answers what only the leader can answer: here if this server leads, else there. What fails because leadership
-// changed is tried again, with the next leader, for as long as a request waits for one; writes bear an ID that makes the
-// repetition harmless. What was forwarded already goes no further and is not repeated here: the server that sent it does.
+// serveViaLeader handles a request that needs the leader, locally or by forwarding. If leadership
+// changes, it retries with the next leader within the leader timeout; request IDs make retried
+// writes idempotent. A forwarded request is not retried here, because the sending server retries
+// it.
 func (h *apiHandler) serveViaLeader(w *responseWriter, r *request, e endpoint) error {
 	mode := r.forwardMode()
 	r.Request = withRequestID(r.Request)
 	receive := r.bufferBody
-	if r.route == api.SnapshotRestore || r.route == api.SnapshotKey { // nobody else may send so much
+	if r.route == api.SnapshotRestore || r.route == api.SnapshotKey { // only authorized callers may upload this much
 		if err := h.authorizeStale(r); err != nil {
 			return err
 		}
@@ -119,7 +124,7 @@ func (h *apiHandler) serveViaLeader(w *responseWriter, r *request, e endpoint) e
 		if cluster.CodeOf(err) != cluster.CodeUnavailable || w.status != 0 || mode != "" || r.Context().Err() != nil {
 			return err
 		}
-		if now := time.Now(); now.Sub(start) > h.leaderTimeout && (r.index > 0 || now.Before(end)) { // it waited for something else than a leader
+		if now := time.Now(); now.Sub(start) > h.leaderTimeout && (r.index > 0 || now.Before(end)) { // the time was not spent waiting for a leader
 			until = now.Add(h.leaderTimeout)
 		} else if now.After(until) {
 			return err
@@ -129,9 +134,10 @@ func (h *apiHandler) serveViaLeader(w *responseWriter, r *request, e endpoint) e
 	}
 }
 
-// relayViaPeers has a server answer that knows a leader, or leads: this one may be cut off from the leader alone. It waits no longer than
-// until this one knows the leader again: who was asked may be the next to be lost. What this server asks for itself goes no such way,
-// as another cannot speak for it.
+// relayViaPeers sends the request through another server, because this one may be partitioned from
+// the leader only. It cancels the request once this server knows a leader again, since the relay
+// could fail next. A server's own requests are not relayed, because another server cannot vouch for
+// it.
 func (h *apiHandler) relayViaPeers(w *responseWriter, r *request, body func()) error {
 	if r.caller.Server {
 		return h.Core.Leadership().Leaderless()
@@ -153,13 +159,12 @@ func (h *apiHandler) relayViaPeers(w *responseWriter, r *request, body func()) e
 	return h.Core.Leadership().Leaderless()
 }
 
-// knowsLeader reports whether this server leads, or knows who does.
 func (h *apiHandler) knowsLeader() bool {
 	now := h.Core.Leadership()
 	return now.Self || !now.ID.IsZero()
 }
 
-// forwardMode is how another server sent the request, "" if none did.
+// forwardMode returns the mode in which another server forwarded the request, or "".
 func (r *request) forwardMode() string {
 	if r.caller.By.IsZero() {
 		return ""
@@ -170,7 +175,7 @@ func (r *request) forwardMode() string {
 	return forwardFinal
 }
 
-// targetNode is the node whose agent is to answer, as another server has found out; zero if none has.
+// targetNode returns the node that another server chose to handle the request, or zero.
 func (r *request) targetNode() cluster.ID {
 	if r.caller.By.IsZero() {
 		return cluster.ID{}
@@ -179,12 +184,12 @@ func (r *request) targetNode() cluster.ID {
 	return id
 }
 
-// isNodeAction reports whether the request has a node do what, done twice, is another thing. The node remembers its ID.
+// isNodeAction reports whether the request is a node action that is not idempotent by itself. The
+// node deduplicates these by request ID.
 func (r *request) isNodeAction() bool {
 	return r.route == api.AllocRestart || r.route == api.AllocSignal
 }
 
-// serveAsLeader answers as the leader.
 func (h *apiHandler) serveAsLeader(w *responseWriter, r *request, e endpoint) error {
 	if e.node != nil {
 		if err := h.Core.Barrier(r.Context()); err != nil {
@@ -219,8 +224,8 @@ func (h *apiHandler) serveAsLeader(w *responseWriter, r *request, e endpoint) er
 	return h.serveRead(w, r, e)
 }
 
-// forwardToLeader has the leader answer. It waits no longer when another server leads, or when this one has lost the leader: one that was
-// cut off says nothing.
+// forwardToLeader forwards the request to the leader. It cancels the request if leadership changes
+// or this server loses contact, because a partitioned leader never responds.
 func (h *apiHandler) forwardToLeader(w *responseWriter, r *request, leader cluster.ID) error {
 	forward, err := h.Reach(leader)
 	if err != nil {
@@ -232,10 +237,10 @@ func (h *apiHandler) forwardToLeader(w *responseWriter, r *request, leader clust
 	})
 }
 
-// abortCheckInterval is between two looks whether another server should be asked by now.
+// abortCheckInterval is how often forwardUntil calls shouldAbort.
 const abortCheckInterval = 100 * time.Millisecond
 
-// forwardUntil carries the request to a server, and waits no longer than until another should be asked.
+// forwardUntil forwards the request, and cancels it when shouldAbort returns true.
 func forwardUntil(forward Carry, w http.ResponseWriter, request *http.Request, shouldAbort func() bool) error {
 	ctx, cancel := context.WithCancel(request.Context())
 	watched := make(chan struct{})
@@ -266,20 +271,20 @@ func forwardUntil(forward Carry, w http.ResponseWriter, request *http.Request, s
 	return err
 }
 
-// forwardedRequest is the request as this server passes it on for its caller.
+// forwardedRequest returns a copy of the request with headers that identify its caller.
 func (r *request) forwardedRequest() *http.Request {
 	out := r.Clone(r.Context())
 	r.caller.setForwardHeaders(out.Header)
 	return out
 }
 
-// bufferBody reads the request's body, if it has one; the function it returns lets it be read from the beginning.
+// bufferBody reads the body, if any, into memory. The returned function rewinds it.
 func (r *request) bufferBody() (rewind func(), err error) {
 	if r.ContentLength == 0 || r.route.Streams() {
 		return func() {}, nil
 	}
 	if r.ContentLength > maxReport {
-		return func() {}, nil // which whoever decodes it refuses
+		return func() {}, nil // the handler rejects it as too large
 	}
 	text, err := r.readBody("request", maxReport)
 	if err != nil {
@@ -292,7 +297,8 @@ func (r *request) bufferBody() (rewind func(), err error) {
 	}, nil
 }
 
-// Guard refuses what an API looks at no further, be it a server's or that of an agent which passes requests on.
+// Guard rejects requests with an overlong URL, and cross-origin requests to a loopback listener.
+// Both servers and forwarding agents call it first.
 func Guard(r *http.Request) error {
 	if len(r.URL.Path)+len(r.URL.RawQuery) > maxURL {
 		return &statusError{http.StatusRequestURITooLong, cluster.Errorf(cluster.CodeTooLarge, "read request: its URL exceeds the limit of 16 KB")}
@@ -300,11 +306,11 @@ func Guard(r *http.Request) error {
 	return checkLoopbackOrigin(r)
 }
 
-// Rewindable reads the request's body, if it has one, so that the request can be sent several times: each call of the function
-// gives it anew.
+// Rewindable buffers the request's body, if any, so that the request can be retried. Each call of
+// the returned function yields the request with a fresh body. Streaming bodies are not buffered.
 func Rewindable(r *http.Request) (func() *http.Request, error) {
 	if r.ContentLength == 0 || hasStreamingBody(r) {
-		return func() *http.Request { return r }, nil // which, once it was read from, is refused elsewhere for what is missing
+		return func() *http.Request { return r }, nil // if it is resent after a partial read, the recipient rejects the truncated body
 	}
 	text, err := io.ReadAll(io.LimitReader(r.Body, maxReport+1))
 	if err != nil {
@@ -322,7 +328,7 @@ func Rewindable(r *http.Request) (func() *http.Request, error) {
 	}, nil
 }
 
-// hasStreamingBody reports whether the request's body may have any length.
+// hasStreamingBody reports whether the request's route accepts a body of unlimited length.
 func hasStreamingBody(r *http.Request) bool {
 	return slices.ContainsFunc(streamingRoutes, func(route api.Route) bool {
 		_, fits := route.Match(r.URL.Path)
@@ -332,9 +338,9 @@ func hasStreamingBody(r *http.Request) bool {
 
 var streamingRoutes = slices.DeleteFunc(api.Routes(), func(r api.Route) bool { return !r.Streams() })
 
-// serveViaNode passes the request to the agent of the node that it is about. A server that does not know of it may have begun a
-// moment ago or be behind: it leaves the answer to the leader. Where another server sent it to this node, as the one that it is about,
-// what the server here knows does not matter: that may be less than what runs here.
+// serveViaNode forwards the request to the agent of the node that it concerns. If this server does
+// not know the object, it may be lagging, so the leader decides. If another server has already
+// chosen the node, the local state is ignored, because it may not yet show what runs on this node.
 func (h *apiHandler) serveViaNode(w *responseWriter, r *request, e endpoint) error {
 	if id := r.targetNode(); !id.IsZero() {
 		return h.forwardToNode(w, r, id)
@@ -345,7 +351,7 @@ func (h *apiHandler) serveViaNode(w *responseWriter, r *request, e endpoint) err
 	denial := h.authorize(r, h.Core.Snapshot())
 	id, err := e.node(r)
 	if cluster.CodeOf(err) == cluster.CodeNotFound || errors.Is(denial, errUnknownToken) {
-		return h.serveViaLeader(w, r, e) // which may know more
+		return h.serveViaLeader(w, r, e) // the leader's state may be newer
 	}
 	if err := cmp.Or(denial, err); err != nil {
 		return err
@@ -353,9 +359,9 @@ func (h *apiHandler) serveViaNode(w *responseWriter, r *request, e endpoint) err
 	return h.forwardToNode(w, r, id)
 }
 
-// forwardToNode has the agent of the node answer. What changes something there bears an ID that the agent remembers, so it is
-// repeated like a write where the answer was lost. An agent of an older version may not remember it, and do twice what
-// is repeated.
+// forwardToNode forwards the request to a node's agent. Node actions carry an ID that the agent
+// remembers, so they are retried like writes if the response is lost. An older agent may not
+// remember the ID and run the action twice.
 func (h *apiHandler) forwardToNode(w *responseWriter, r *request, id cluster.ID) (err error) {
 	forward, err := h.Reach(id)
 	if err != nil {
@@ -377,7 +383,7 @@ func (h *apiHandler) forwardToNode(w *responseWriter, r *request, id cluster.ID)
 			out.URL.Path, out.URL.RawPath = r.nodePath, ""
 		}
 		var err error
-		if r.Method == http.MethodGet { // what follows a log ends with the right to
+		if r.Method == http.MethodGet { // a log stream ends when access is revoked
 			err = forwardUntil(forward, w, out, h.revocationCheck(r))
 		} else {
 			err = forward(w, out)
@@ -390,7 +396,7 @@ func (h *apiHandler) forwardToNode(w *responseWriter, r *request, id cluster.ID)
 			return &statusError{http.StatusNotFound, cluster.Errorf(cluster.CodeUnavailable, "No path to node %s: %w", id, err)}
 		case !r.isNodeAction():
 			return err
-		case time.Now().After(until): // the error has no code that has anybody repeat it
+		case time.Now().After(until): // without an error code, so that it is not retried
 			return &statusError{http.StatusBadGateway, fmt.Errorf("request to node %s: it may or may not have been applied, so check before retrying: %v", id, err)}
 		}
 		sent = true
@@ -399,7 +405,7 @@ func (h *apiHandler) forwardToNode(w *responseWriter, r *request, id cluster.ID)
 	}
 }
 
-// sleep waits for d, or until nobody waits for the answer any more.
+// sleep waits for d, or until the request is canceled.
 func (r *request) sleep(d time.Duration) {
 	select {
 	case <-time.After(d):

@@ -16,12 +16,13 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// leaderlessFor is what a server knows that has heard of no leader for a while.
+// leaderlessFor returns the view of a server that has had no leader for a while.
 func leaderlessFor(since time.Duration) *server.Leadership {
 	return &server.Leadership{LastContact: since}
 }
 
-// newPartitionedServers is three servers: one that is cut off from the leader, one that reaches both, and the leader.
+// newPartitionedServers returns a server that is cut off from the leader, one that reaches both,
+// and the leader.
 func newPartitionedServers(t *testing.T) (cut, between, leader *testAPI, hops func() []string) {
 	cut, between, leader = newUnlistenedAPI(t), newUnlistenedAPI(t), newUnlistenedAPI(t)
 	var all []string
@@ -54,7 +55,7 @@ func newPartitionedServers(t *testing.T) (cut, between, leader *testAPI, hops fu
 	return cut, between, leader, func() []string { defer func() { all = nil }(); return all }
 }
 
-// serve is one request to a world that has no socket.
+// serve calls the handler directly, without a socket.
 func (a *testAPI) serve(method, path, body string) *httptest.ResponseRecorder {
 	got, r := httptest.NewRecorder(), httptest.NewRequest(method, path, strings.NewReader(body))
 	if body == "" {
@@ -64,7 +65,7 @@ func (a *testAPI) serve(method, path, body string) *httptest.ResponseRecorder {
 	return got
 }
 
-// TestLeaderlessServerRelaysViaPeers shows the way of reads and writes past a cut, and that they go no further than that.
+// TestLeaderlessServerRelaysViaPeers checks the hops of reads and writes around a partition.
 func TestLeaderlessServerRelaysViaPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cut, between, leader, hops := newPartitionedServers(t)
@@ -81,7 +82,7 @@ func TestLeaderlessServerRelaysViaPeers(t *testing.T) {
 		}
 		hops()
 
-		// Both sides of the cut have lost the leader: they ask one another, each once in a while, for as long as a request waits.
+		// Both servers have lost the leader. They poll each other until the request times out.
 		between.leader.Store(leaderlessFor(time.Minute))
 		start = time.Now()
 		got = cut.serve("GET", "/v1/job/web", "")
@@ -92,7 +93,7 @@ func TestLeaderlessServerRelaysViaPeers(t *testing.T) {
 			t.Errorf("ways tried: %q", tried)
 		}
 
-		// One that is in the middle of an election waits for its end and asks nobody.
+		// During an election a server waits instead of relaying.
 		cut.leader.Store(leaderlessFor(0))
 		time.AfterFunc(time.Second, func() { cut.leader.Store(leader.leader.Load()) })
 		if got := cut.serve("GET", "/v1/jobs", ""); got.Code != 200 || len(hops()) != 0 {
@@ -101,7 +102,7 @@ func TestLeaderlessServerRelaysViaPeers(t *testing.T) {
 	})
 }
 
-// TestBlockingQuerySwitchesToRelay has a read wait at the leader while that is cut off from this server alone.
+// TestBlockingQuerySwitchesToRelay partitions the leader from this server while a query blocks.
 func TestBlockingQuerySwitchesToRelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cut, _, leader, _ := newPartitionedServers(t)
@@ -124,14 +125,15 @@ func TestBlockingQuerySwitchesToRelay(t *testing.T) {
 	})
 }
 
-// TestRelayedQueryReturnsToLeader has a read wait at another server, which is lost later: by then it waits at the leader.
+// TestRelayedQueryReturnsToLeader checks that a relayed query does not keep waiting on a relay that
+// fails.
 func TestRelayedQueryReturnsToLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cut, between, leader, _ := newPartitionedServers(t)
 		leader.serve("PUT", "/v1/jobs", `{"Job": `+jobText("web")+`}`)
 		cut.forward = func(w http.ResponseWriter, r *http.Request) error {
 			if r.Header.Get(headerForwarded) == forwardRelay {
-				<-r.Context().Done() // nobody says that it is lost
+				<-r.Context().Done() // the relay fails silently
 				return r.Context().Err()
 			}
 			return between.forward(w, r)
@@ -144,7 +146,6 @@ func TestRelayedQueryReturnsToLeader(t *testing.T) {
 	})
 }
 
-// TestServerRequestsAreNotRelayed: a server's own requests, for which another cannot speak.
 func TestServerRequestsAreNotRelayed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cut, _, _, hops := newPartitionedServers(t)
@@ -157,7 +158,6 @@ func TestServerRequestsAreNotRelayed(t *testing.T) {
 	})
 }
 
-// TestRetriedRelayedWriteAppliesOnce has the answer of one server get lost: the job is registered once.
 func TestRetriedRelayedWriteAppliesOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cut, _, leader, _ := newPartitionedServers(t)
@@ -177,10 +177,9 @@ func TestRetriedRelayedWriteAppliesOnce(t *testing.T) {
 	})
 }
 
-// TestRetriesToBusyLeaderAreLimited has a leader answer late, each time, that it is too busy: whoever writes is told that.
 func TestRetriesToBusyLeaderAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const busy = 10 * time.Second // until the leader says so
+		const busy = 10 * time.Second // until the leader responds
 		follower, requested := newUnlistenedAPI(t), 0
 		follower.leader.Store(&server.Leadership{ID: otherID})
 		follower.forward = func(_ http.ResponseWriter, r *http.Request) error {

@@ -1,3 +1,5 @@
+// This file implements the API handler: its configuration, routing and dispatch.
+
 package web
 
 import (
@@ -18,67 +20,72 @@ import (
 	"github.com/cluster/cluster/server/vars"
 )
 
-// backend is what the HTTP API needs of the server around it. All methods may be called concurrently.
+// backend is the server as the HTTP API uses it. All methods are safe for concurrent use.
 type backend interface {
-	// Snapshot is the newest state that this server knows.
+	// Snapshot returns the latest state that this server has applied.
 	Snapshot() *state.Snapshot
-	// Store is this server's copy of the state, for waiting.
+	// Store returns this server's state store, for blocking queries.
 	Store() *state.Store
-	// Apply commits a command and returns what came of it, with the error that refused it.
+	// Apply commits a command and returns its result, or the error that rejected it.
 	Apply(context.Context, state.Command) (state.Result, error)
 	// Barrier returns when Snapshot shows everything that was committed before the call.
 	Barrier(context.Context) error
-	// Leadership is who leads, as far as this server knows.
+	// Leadership returns this server's view of the current leader.
 	Leadership() server.Leadership
-	// Time is the time by which the cluster says that something has ended, also where this machine's clock is years off.
+	// Time returns the cluster's time, which decides expiry even if this host's clock is years off.
 	Time() time.Time
 }
 
-// leaderOps is what the leader does for nodes, its housekeeping, and its planning.
+// leaderOps is the leader's node management, garbage collection and planning.
 type leaderOps interface {
-	// Register stores what a node says of itself and renews its lease.
+	// Register stores a node's registration and renews its lease.
 	Register(context.Context, *cluster.Node) error
-	// Renew has a node that lives forgotten, and registered anew as it is given.
+	// Renew purges a live node and registers it again as given.
 	Renew(context.Context, *state.DeleteNode, *cluster.Node) (state.Result, error)
-	// Report takes in what a node found its allocations to be.
+	// Report stores a node's allocation updates.
 	Report(ctx context.Context, node cluster.ID, updates []cluster.AllocUpdate) error
-	// Collect forgets what is over, however young.
+	// Collect garbage collects all terminal objects, regardless of age.
 	Collect(context.Context) error
 	// Preview plans the evaluation of a job that is not registered.
 	Preview(*state.Snapshot, *cluster.Job, *cluster.Evaluation) scheduler.Preview
-	// Moves are the moves that would spread the instances of the jobs more evenly, and which groups keep their nodes.
+	// Moves returns the moves that would spread the jobs' allocations more evenly, and the groups
+	// that are skipped.
 	Moves(*state.Snapshot, []*cluster.Job) ([]cluster.Move, []cluster.Stay)
 }
 
-// Config is what the API is made of.
+// Config configures the HTTP API.
 type Config struct {
 	ID     cluster.ID // of this server
 	Core   backend
 	Keeper leaderOps
-	// Reach is the way to the API of another server or, for /v1/client/ routes, of a node. Its error is told to the caller as it is.
+	// Reach returns a forwarder to another server or, for /v1/client/ routes, to a node. Its error
+	// is returned to the caller unchanged.
 	Reach   func(cluster.ID) (Carry, error)
 	Logger  *slog.Logger
 	Version string
-	// MaxSource is how many bytes the text of a job may have to be kept with it; 0: as many as a job may, less than 0: none is kept.
+	// MaxSource is the largest job source that is stored with a job, in bytes. Zero means the
+	// maximum job size; a negative value stores none.
 	MaxSource int
-	// Issuer is the address that tokens of tasks name, at which others find this API; "": they name none.
+	// Issuer is the issuer URL in workload identity tokens, under which others reach this API. If
+	// it is empty, tokens name no issuer.
 	Issuer  string
 	Self    func() api.Agent   // for /v1/agent/self
 	Members func() api.Members // for /v1/agent/members
 	// Cluster is for /v1/agent/cluster.
 	Cluster func(context.Context) api.ClusterView
-	// Leave is for /v1/agent/leave: it returns before the agent ends. nil: this agent cannot leave.
+	// Leave serves /v1/agent/leave and returns before the agent exits. If it is nil, the agent
+	// cannot leave.
 	Leave  func(context.Context, api.LeaveRequest) error
 	Health func() api.Health // for /v1/agent/health
-	// Another is another server that answers, none of those; zero if there is none. It is asked when this one knows no leader. nil: there
-	// are no others.
+	// Another returns a reachable server that is not in tried, or zero. It is called when this
+	// server knows no leader. If it is nil, there are no other servers.
 	Another func(ctx context.Context, tried []cluster.ID) cluster.ID
-	// CheckTasks has the drivers of this version judge a job's tasks; nil: nobody does.
+	// CheckTasks validates a job's tasks with the drivers of this version. It may be nil.
 	CheckTasks func(*cluster.Job) TaskFaults
-	Figures    func() []figure.Figure // of the rest of the agent, for /v1/metrics; called at every reading; nil: none
+	Figures    func() []figure.Figure // the rest of the agent's metrics, called on every scrape; may be nil
 }
 
-// apiHandler is the HTTP API. What holds for all routes happens in ServeHTTP and answer, once.
+// apiHandler is the HTTP API. ServeHTTP and serve implement the steps that all routes share.
 type apiHandler struct {
 	Config
 	tokens          tokenCache
@@ -91,10 +98,11 @@ type apiHandler struct {
 	routes          routeTable
 	httpMetrics     httpMetrics
 	leaderTimeout   time.Duration // how long a request waits for a leader
-	denialLog       logLimiter    // about nodes
+	denialLog       logLimiter    // limits warnings about denied node requests
 }
 
-// NewHandler makes the HTTP API of a server. It may be used by several http.Servers at once; see HTTPServer.
+// NewHandler returns the HTTP API of a server. Several http.Servers may use it at once; see
+// HTTPServer.
 func NewHandler(c Config) http.Handler { return newAPIHandler(c) }
 
 func newAPIHandler(c Config) *apiHandler {
@@ -104,22 +112,22 @@ func newAPIHandler(c Config) *apiHandler {
 	return h
 }
 
-// endpoint is how one route is answered: exactly one of the functions is set, according to the route's kind.
+// endpoint is the handler of one route. Exactly one function is set, according to the route's kind.
 type endpoint struct {
 	read  func(*request, *state.Snapshot) (readResult, error)
 	write func(*request) (writeResult, error)
 	local func(*request) (any, error)
-	node  func(*request) (cluster.ID, error) // whose agent answers
+	node  func(*request) (cluster.ID, error) // returns the node to forward to
 	raw   func(*request, http.ResponseWriter) error
 }
 
-// maxURL is the longest path and query that is looked at.
+// maxURL limits the path and query together, in bytes.
 const maxURL = 16 << 10
 
 // maxHeaderBytes limits the request line and headers together.
 const maxHeaderBytes = 64 << 10
 
-// ServeHTTP answers one request.
+// ServeHTTP routes and serves a request, records its metrics, and recovers from panics.
 func (h *apiHandler) ServeHTTP(rw http.ResponseWriter, hr *http.Request) {
 	w := &responseWriter{ResponseWriter: rw, control: http.NewResponseController(rw)}
 	start := time.Now()
@@ -132,7 +140,7 @@ func (h *apiHandler) ServeHTTP(rw http.ResponseWriter, hr *http.Request) {
 			}
 			h.Logger.Error("request handler panicked: this is a bug", "method", hr.Method, "path", hr.URL.Path, "err", panicValue, "stack", string(debug.Stack()))
 			if w.status != 0 {
-				panic(http.ErrAbortHandler) // half an answer must not look like a whole one
+				panic(http.ErrAbortHandler) // a partial response must not look complete
 			}
 			h.writeError(w, hr, cluster.Errorf(cluster.CodeInternal, "serve %s: internal error, which is a bug; see the server's log", hr.URL.Path))
 		}
@@ -157,7 +165,8 @@ func (h *apiHandler) ServeHTTP(rw http.ResponseWriter, hr *http.Request) {
 	}
 }
 
-// serve does what all routes have in common and then what the one is for.
+// serve authorizes the kind of caller, and dispatches the request to the leader, a node or a local
+// handler.
 func (h *apiHandler) serve(w *responseWriter, hr *http.Request, found routeMatch) error {
 	r, err := h.newRequest(w, hr, found)
 	if err != nil {
@@ -181,7 +190,7 @@ func (h *apiHandler) serve(w *responseWriter, hr *http.Request, found routeMatch
 	return h.serveLocally(w, r, found.endpoint)
 }
 
-// serveLocally answers a stale read or a local route from this server's own state.
+// serveLocally serves a stale read or a local route from this server's own state.
 func (h *apiHandler) serveLocally(w *responseWriter, r *request, e endpoint) error {
 	if err := h.checkNamespace(r); err != nil {
 		return err
@@ -209,20 +218,21 @@ func (h *apiHandler) serveLocally(w *responseWriter, r *request, e endpoint) err
 	return cluster.Errorf(cluster.CodeRejected, "serve %s: this agent is not a server", r.URL.Path)
 }
 
-// writeResult is what came of a write: the answer's body (nil prints null, noBody nothing) and the index of the change.
+// writeResult is the response value of a write and the index of its change. A nil value is encoded
+// as null.
 type writeResult struct {
 	value any
 	index uint64
 }
 
-// noBody is the value of an answer that has no body: 204.
+// noBody is the response value for 204 No Content.
 type noBody struct{}
 
 func (h *apiHandler) serveWrite(w *responseWriter, r *request, e endpoint) error {
 	ctx, committed := server.Watched(r.Context())
 	r.Request = r.WithContext(ctx)
 	done, err := h.authorizeAndWrite(r, e)
-	if !committed.Load() && cluster.CodeOf(err) != cluster.CodeUnavailable && !leadershipRoutes[r.route] { // the state alone has decided: it may be that of a server which does not know yet that it leads no more
+	if !committed.Load() && cluster.CodeOf(err) != cluster.CodeUnavailable && !leadershipRoutes[r.route] { // the result came from local state alone, which is stale if this server has lost leadership without noticing
 		if err := h.Core.Barrier(r.Context()); err != nil {
 			return err
 		}
@@ -241,10 +251,10 @@ func (h *apiHandler) serveWrite(w *responseWriter, r *request, e endpoint) error
 	return w.writeJSON(r, done.value)
 }
 
-// leadershipRoutes are the changes after which this server may lead no more, by what it was asked for.
+// leadershipRoutes are the writes that can make this server give up leadership.
 var leadershipRoutes = map[api.Route]bool{api.RaftTransfer: true, api.RaftPeerRemove: true, api.SnapshotRestore: true, api.SnapshotKey: true}
 
-// authorizeAndWrite does what the request asks for, if its caller may.
+// authorizeAndWrite authorizes the caller and runs the write with an audit entry.
 func (h *apiHandler) authorizeAndWrite(r *request, e endpoint) (writeResult, error) {
 	if err := h.authorize(r, h.Core.Snapshot()); err != nil {
 		return writeResult{}, err
@@ -252,20 +262,22 @@ func (h *apiHandler) authorizeAndWrite(r *request, e endpoint) (writeResult, err
 	return h.withAudit(r, e.write)
 }
 
-// cachedResult is what came of the request when it came before, if it did. What a change is checked against may be otherwise since
-// then, by that very change: whoever repeats it for a lost answer is told what came of it, not that it is too late.
+// cachedResult returns the result of an earlier attempt of the request, if there was one. Handlers
+// check it before validating, because the first attempt may itself have changed the state so that a
+// retry would fail.
 func (h *apiHandler) cachedResult(r *request) (state.Result, bool) {
 	return h.Core.Snapshot().Answered(r.requestID(), time.Now().UnixNano())
 }
 
-// routeMatch is a route that fits a request, and the value of its {name}.
+// routeMatch is a route that matches a request, and the value of its path parameter.
 type routeMatch struct {
 	route    api.Route
 	endpoint endpoint
 	arg      string
 }
 
-// routeTable finds routes. Those without a {name} are looked up, the others tried from the most to the least specific.
+// routeTable finds routes. Paths without a parameter are looked up; the others are tried from most
+// to least specific.
 type routeTable struct {
 	exact    map[string][]routeMatch
 	patterns []routeMatch
@@ -285,8 +297,8 @@ func newRouteTable(endpoints map[api.Route]endpoint) routeTable {
 	return t
 }
 
-// find is the route of a request. The most specific path that fits decides, first of those that fit as it was sent, then of those that do
-// with its escapes resolved; then the method must be one of its own.
+// find returns the route of a request. The most specific matching path wins: first by the escaped
+// path, then by the unescaped one. That path must then accept the method.
 func (t *routeTable) find(method string, target *url.URL) (routeMatch, error) {
 	candidates, arg := t.exact[target.Path], ""
 	if len(candidates) == 0 {
@@ -307,7 +319,8 @@ func (t *routeTable) find(method string, target *url.URL) (routeMatch, error) {
 	return routeMatch{}, cluster.Errorf(cluster.CodeMethod, "Invalid method")
 }
 
-// matchPatterns are the routes of the most specific path that fits, and the value of its {name}.
+// matchPatterns returns the routes of the most specific matching path, and the value of its
+// parameter.
 func (t *routeTable) matchPatterns(path string, fits func(api.Route, string) (string, bool)) (found []routeMatch, arg string) {
 	for i := range t.patterns {
 		if len(found) > 0 && t.patterns[i].route.Path != found[0].route.Path {
@@ -320,8 +333,8 @@ func (t *routeTable) matchPatterns(path string, fits func(api.Route, string) (st
 	return found, arg
 }
 
-// HTTPServer is an http.Server for the handler with limits for callers that are slow or say nothing. Requests end
-// with ctx, so that blocking reads do not hold up the shutdown.
+// HTTPServer returns an http.Server for the handler, with timeouts for slow and idle clients.
+// Requests are canceled with ctx, so that blocking queries do not delay shutdown.
 func HTTPServer(ctx context.Context, handler http.Handler, logger *slog.Logger) *http.Server {
 	return &http.Server{
 		Handler:           drainOnError(handler),

@@ -29,7 +29,7 @@ import (
 func TestEveryRouteHasHandler(t *testing.T) {
 	ok := struct {
 		*testAPI
-		membership // whose routes are not called here
+		membership // its routes are not called here
 	}{testAPI: newTestAPI(t)}
 	endpoints := newAPIHandler(Config{Core: ok, Logger: slog.New(slog.DiscardHandler)}).endpoints()
 	for _, route := range api.Routes() {
@@ -273,7 +273,7 @@ func TestBlockingQueryWakesOnChange(t *testing.T) {
 		done <- result{job, meta, err}
 	}()
 	w.awaitBlockedReads(1)
-	w.register("other") // another job's change wakes nobody
+	w.register("other") // a change to another job must not wake it
 	if _, err := w.client.DeregisterJob(ctx, "web", false, api.Query{}); err != nil {
 		t.Fatal(err)
 	}
@@ -283,7 +283,7 @@ func TestBlockingQueryWakesOnChange(t *testing.T) {
 	}
 }
 
-// awaitBlockedReads waits until n reads wait for a change.
+// awaitBlockedReads waits until n blocking queries are waiting.
 func (a *testAPI) awaitBlockedReads(n float64) {
 	a.t.Helper()
 	deadline := time.Now().Add(30 * time.Second)
@@ -439,7 +439,7 @@ func TestFollowerForwardsToLeader(t *testing.T) {
 		leader.handler.ServeHTTP(w, r)
 	})
 	follower.leader.Store(&server.Leadership{ID: otherID, Address: "127.0.0.1:1"})
-	claim := func(r *http.Request) { r.Header.Set(headerForwarded, "1") } // which counts from servers alone
+	claim := func(r *http.Request) { r.Header.Set(headerForwarded, "1") } // trusted only from servers
 	if got := follower.do("GET", "/v1/job/web", "", claim); got.status != 200 || forwarded.Get(headerForwarded) == "" {
 		t.Errorf("a consistent read was not forwarded: %d %q", got.status, got.body)
 	}
@@ -460,7 +460,6 @@ func TestFollowerForwardsToLeader(t *testing.T) {
 	}
 }
 
-// TestLaggingServerForwardsNodeRequestsToLeader lets a server that has only just begun be asked for what runs on a node.
 func TestLaggingServerForwardsNodeRequestsToLeader(t *testing.T) {
 	leader, follower := newTestAPI(t), newTestAPI(t)
 	follower.handler.(*apiHandler).leaderTimeout = 10 * time.Millisecond
@@ -481,8 +480,8 @@ func TestLaggingServerForwardsNodeRequestsToLeader(t *testing.T) {
 	}
 }
 
-// TestNodeServesAllocUnknownToLocalServer has the node of an allocation be a server that is behind: the leader has sent
-// the allocation to its agent, and what was committed is not in its state yet.
+// TestNodeServesAllocUnknownToLocalServer runs the allocation on a lagging server, whose agent has
+// it before its state does.
 func TestNodeServesAllocUnknownToLocalServer(t *testing.T) {
 	leader, behind := newTestAPI(t), newUnlistenedAPI(t)
 	alloc := leader.populate("web")[0]
@@ -518,8 +517,7 @@ func TestNodeServesAllocUnknownToLocalServer(t *testing.T) {
 	}
 }
 
-// TestBlockingQueryFollowsLeaderChange shows that a read which waits at a leader goes on with the next one, although the first says
-// nothing any more.
+// TestBlockingQueryFollowsLeaderChange partitions the old leader, which never responds.
 func TestBlockingQueryFollowsLeaderChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		follower := newUnlistenedAPI(t)
@@ -529,7 +527,7 @@ func TestBlockingQueryFollowsLeaderChange(t *testing.T) {
 			id := follower.leader.Load().ID
 			requested <- id
 			if id == old {
-				<-r.Context().Done() // it was cut off
+				<-r.Context().Done() // partitioned
 				return cluster.Errorf(cluster.CodeUnavailable, "ask node %s: %w", id, r.Context().Err())
 			}
 			_, err := io.WriteString(w, "answer")
@@ -570,7 +568,7 @@ func TestBlockingQueryIsForwardedAfterLostLeadership(t *testing.T) {
 func TestRequestsWaitForLeader(t *testing.T) {
 	ca := newTestCA(t)
 	for _, c := range []struct {
-		after     time.Duration // until this server leads; 0: never
+		after     time.Duration // until this server is the leader; 0 means never
 		forwarded bool
 		status    int
 	}{{time.Second, false, 200}, {time.Second, true, 200}, {0, false, 500}, {0, true, 500}} {
@@ -597,8 +595,7 @@ func TestRequestsWaitForLeader(t *testing.T) {
 	}
 }
 
-// TestNodeActionsAreRetriedWithSameID shows that what a node may have done already is asked of it again as the same request,
-// by which the node knows it, and that it is said in the end if nobody knows whether it was done.
+// TestNodeActionsAreRetriedWithSameID also checks the error for an unknown outcome.
 func TestNodeActionsAreRetriedWithSameID(t *testing.T) {
 	w := newTestAPI(t)
 	w.handler.(*apiHandler).leaderTimeout = 10 * time.Millisecond
@@ -610,7 +607,7 @@ func TestNodeActionsAreRetriedWithSameID(t *testing.T) {
 		for _, c := range []struct {
 			method, path string
 			first        error
-			then         error // ever after; nil: it answers
+			then         error // for all later attempts; nil means success
 			status       int
 			code         cluster.Code
 			repeated     bool

@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// pipeListener is a listener whose connections exist in memory alone, so that their deadlines run in fake time.
+// pipeListener accepts in-memory connections, whose deadlines use fake time.
 type pipeListener struct {
 	conns  chan net.Conn
 	closed chan struct{}
@@ -35,7 +35,7 @@ func (p *pipeListener) Close() error {
 
 func (p *pipeListener) Addr() net.Addr { return &net.UnixAddr{Name: "pipe", Net: "unix"} }
 
-// dial is a new connection to a server that answers as the world does. It ends with the test.
+// dial returns a connection to a new HTTP server for the API. Both are closed with the test.
 func (a *testAPI) dial(t *testing.T) net.Conn {
 	listener := &pipeListener{make(chan net.Conn), make(chan struct{})}
 	server := HTTPServer(context.Background(), a.handler, slog.New(slog.DiscardHandler))
@@ -82,7 +82,7 @@ func TestSlowClientsAreDisconnected(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			conn := newUnlistenedAPI(t).dial(t)
 			start := time.Now()
-			io.WriteString(conn, "GET "+path+" HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n\r\n{") // nobody reads it
+			io.WriteString(conn, "GET "+path+" HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n\r\n{") // no handler reads it
 			if _, err := io.ReadAll(conn); err != nil {
 				t.Fatal(err)
 			}

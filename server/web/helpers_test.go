@@ -26,27 +26,26 @@ import (
 	"github.com/cluster/cluster/server/vars"
 )
 
-// testAPI is a whole little cluster without Raft: a real state, a log of one writer, a node's handler, and the real API
-// on a real socket.
+// testAPI is the real API with a real state store and a fake node, without Raft.
 type testAPI struct {
 	t           testing.TB
 	store       *state.Store
 	mu          sync.Mutex // guards index and the order of commands
 	index       uint64
 	leader      atomic.Pointer[server.Leadership]
-	node        http.Handler // what Reach gives; nil: no path
-	forward     Carry        // … instead of it, if not nil
+	node        http.Handler // what Reach forwards to; nil means unreachable
+	forward     Carry        // overrides node if not nil
 	client      *api.Client
 	url         string
 	handler     http.Handler
 	reports     chan []cluster.AllocUpdate
-	beforeApply func(state.Command) // does something before the command is applied; nil: nothing
-	onBarrier   func()              // what happens while the other servers are asked who leads; nil: nothing
+	beforeApply func(state.Command) // called before a command is applied, if not nil
+	onBarrier   func()              // called during Barrier, if not nil
 	auditLog    acl.Notes
 	renewals    vars.Renewals
 
 	authority   func() *pki.Authority
-	clockOffset time.Duration // than this machine's clock the cluster's time is
+	clockOffset time.Duration // of the cluster's time from the local clock
 }
 
 var (
@@ -54,7 +53,7 @@ var (
 	otherID = cluster.ID{0xbb, 1, 2, 3, 4, 5, 0x46, 7, 0x88}
 )
 
-// newTestAPI is a world whose API answers on a real socket.
+// newTestAPI returns a testAPI that listens on a real socket.
 func newTestAPI(t testing.TB) *testAPI {
 	t.Helper()
 	w := newUnlistenedAPI(t)
@@ -70,7 +69,7 @@ func newTestAPI(t testing.TB) *testAPI {
 	return w
 }
 
-// newUnlistenedAPI is a world that nobody can call but through its handler.
+// newUnlistenedAPI returns a testAPI that is reachable only through its handler.
 func newUnlistenedAPI(t testing.TB) *testAPI {
 	t.Helper()
 	w := &testAPI{t: t, store: state.New(), index: 10, reports: make(chan []cluster.AllocUpdate, 10)}
@@ -112,15 +111,15 @@ func (a *testAPI) Barrier(context.Context) error {
 }
 func (a *testAPI) Leadership() server.Leadership { return *a.leader.Load() }
 
-// SealSecret and OpenSecret keep secrets as a server does.
+// SealSecret and OpenSecret encrypt as a server does.
 func (a *testAPI) SealSecret(purpose string, secret []byte) ([]byte, error) {
 	return a.authority().SealSecret(purpose, secret)
 }
 
-// RenewLock remembers as a leader does; nobody takes a lock away here but the test.
+// RenewLock records renewals as a leader does. Only tests revoke locks.
 func (a *testAPI) RenewLock(id string) bool { return a.renewals.Renew(id, time.Now()) }
 
-// Spread has nobody to wait for.
+// Spread has no other servers to wait for.
 func (a *testAPI) Spread(context.Context, uint64) {}
 
 func (a *testAPI) OpenSecret(purpose string, sealed []byte) ([]byte, error) {
@@ -130,7 +129,7 @@ func (a *testAPI) OpenSecret(purpose string, sealed []byte) ([]byte, error) {
 func (a *testAPI) Time() time.Time               { return time.Now().Add(a.clockOffset) }
 func (a *testAPI) Collect(context.Context) error { return nil }
 
-// Preview plans on the state as it is, with nothing under way.
+// Preview plans on the current state, with no plans in flight.
 func (a *testAPI) Preview(sn *state.Snapshot, job *cluster.Job, eval *cluster.Evaluation) scheduler.Preview {
 	in := scheduler.Input{Now: time.Unix(100, 0), Eval: eval, Job: job, Allocs: slices.Collect(sn.AllocsByJob(job.Namespace, job.ID)),
 		Deployment: sn.LatestDeployment(job.Namespace, job.ID), SnapshotIndex: sn.Index()}
@@ -143,7 +142,7 @@ func (a *testAPI) Preview(sn *state.Snapshot, job *cluster.Job, eval *cluster.Ev
 	return scheduler.Look(in)
 }
 
-// Moves has each instance go to the node where it is.
+// Moves moves each allocation to its own node.
 func (a *testAPI) Moves(sn *state.Snapshot, jobs []*cluster.Job) (moves []cluster.Move, _ []cluster.Stay) {
 	for _, job := range jobs {
 		for a := range sn.AllocsByJob(job.Namespace, job.ID) {
@@ -175,7 +174,7 @@ func (a *testAPI) Apply(ctx context.Context, command state.Command) (state.Resul
 	return results[0], results[0].Err
 }
 
-// apply applies a command that must be good.
+// apply applies a command that must succeed.
 func (a *testAPI) apply(command state.Command) state.Result {
 	a.t.Helper()
 	result, err := a.Apply(context.Background(), command)
@@ -217,7 +216,7 @@ func (a *testAPI) Report(ctx context.Context, _ cluster.ID, updates []cluster.Al
 	return err
 }
 
-// newNode is a node that may run work.
+// newNode returns a schedulable node.
 func newNode(id cluster.ID, name string) *cluster.Node {
 	n := &cluster.Node{ID: id, Name: name, Datacenter: "dc1", NodePool: "default", HTTPAddr: "127.0.0.1:4646",
 		Attributes: map[string]string{"os.name": "linux"}, SchedulingEligibility: cluster.NodeEligible,
@@ -228,7 +227,7 @@ func newNode(id cluster.ID, name string) *cluster.Node {
 	return n
 }
 
-// jobText is the JSON of a small job.
+// jobText returns the JSON of a small job.
 func jobText(id string) string {
 	return fmt.Sprintf(`{"ID": %q, "Type": "service", "Meta": {"team": %q}, "TaskGroups": [{"Name": "app", "Count": 2,
 		"Networks": [{"DynamicPorts": [{"Label": "http"}]}],
@@ -236,7 +235,8 @@ func jobText(id string) string {
 		"Tasks": [{"Name": "main", "Driver": "raw_exec", "Config": {"command": "/bin/true"}}]}]}`, id, "team-"+id)
 }
 
-// populate registers a node and, in the default namespace, a job with a running allocation whose service passes.
+// populate registers a node and, in the default namespace, a job with a running allocation whose
+// service passes.
 func (a *testAPI) populate(jobs ...string) []*cluster.Allocation {
 	a.t.Helper()
 	if err := a.Register(context.Background(), newNode(nodeID, "one")); err != nil {
@@ -260,7 +260,7 @@ func (a *testAPI) register(id string) api.JobRegisterResponse {
 	return response
 }
 
-// placeAlloc runs one instance of the job as a plan would, and reports it as running.
+// placeAlloc places one allocation of the job as a plan would, and reports it as running.
 func (a *testAPI) placeAlloc(jobID string, evalID cluster.ID) *cluster.Allocation {
 	a.t.Helper()
 	sn := a.Snapshot()
@@ -284,27 +284,27 @@ func (a *testAPI) placeAlloc(jobID string, evalID cluster.ID) *cluster.Allocatio
 	return nil
 }
 
-// reportRunning reports the allocation as running, its services passing by the bits.
+// reportRunning reports the allocation as running. passing is the bit mask of its healthy services.
 func (a *testAPI) reportRunning(alloc *cluster.Allocation, passing uint64) {
 	a.t.Helper()
 	a.apply(&state.ReportAllocs{At: 6, Updates: []cluster.AllocUpdate{{ID: alloc.ID, ClientStatus: cluster.ClientRunning, Passing: passing,
 		TaskStates: []cluster.TaskState{{Name: "main", State: cluster.TaskRunning, StartedAt: 6, Events: []cluster.TaskEvent{{Type: cluster.EventStarted, Time: 6}}}}}}})
 }
 
-// reportComplete says that the allocation has ended well.
+// reportComplete returns the command that reports the allocation as complete.
 func reportComplete(alloc *cluster.Allocation) state.Command {
 	return &state.ReportAllocs{At: 7, Updates: []cluster.AllocUpdate{{ID: alloc.ID, ClientStatus: cluster.ClientComplete,
 		TaskStates: []cluster.TaskState{{Name: "main", State: cluster.TaskDead, StartedAt: 6, FinishedAt: 7}}}}}
 }
 
-// testResponse is what a raw request came back with.
+// testResponse is the response to a raw request.
 type testResponse struct {
 	status int
 	header http.Header
 	body   string
 }
 
-// do sends a raw request. Edits change it before it is sent.
+// do sends a raw request, after applying edits to it.
 func (a *testAPI) do(method, path, body string, edits ...func(*http.Request)) testResponse {
 	a.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)

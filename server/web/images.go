@@ -1,3 +1,5 @@
+// This file implements the routes for pushed images.
+
 package web
 
 import (
@@ -34,8 +36,8 @@ func (h *apiHandler) imageEndpoints() map[api.Route]endpoint {
 	}
 }
 
-// imageResource is what rights to an image are judged by: who may change one job alone may push the images that are called like it, as registry.example/shop/web:1
-// is like the job "web".
+// imageResource returns the ACL resource of an image. A token limited to one job may push images
+// named after it: registry.example/shop/web:1 belongs to the job "web".
 func imageResource(namespace, name string) acl.Subject {
 	repository, _, _ := strings.Cut(path.Base(name), ":")
 	return acl.Subject{Namespace: namespace, Job: repository}
@@ -53,7 +55,8 @@ func listImages(r *request, sn *state.Snapshot) (readResult, error) {
 	}}, nil
 }
 
-// pushImage keeps an image whose parts a node has, or says what is missing there.
+// pushImage records an image once a node has all its parts. Until then it reports how much the node
+// has.
 func (h *apiHandler) pushImage(r *request) (writeResult, error) {
 	var req api.ImagePushRequest
 	if err := r.decode("image", &req); err != nil {
@@ -100,7 +103,8 @@ func (h *apiHandler) pushImage(r *request) (writeResult, error) {
 	})
 }
 
-// jobsRunningImage are the jobs that the caller may know of and that have running tasks of the image's name. Those of a batch end by themselves.
+// jobsRunningImage returns the jobs that the caller may read and that run tasks with the image's
+// name. Batch jobs are left out, because they finish by themselves.
 func jobsRunningImage(r *request, sn *state.Snapshot, image *cluster.PushedImage) (jobs []string) {
 	for job := range sn.Jobs(image.Namespace, "") {
 		if job.RunsToEnd() || !r.authorizer.May(api.ReadJob, acl.Subject{Namespace: job.Namespace, Job: job.ID}) {
@@ -116,8 +120,9 @@ func jobsRunningImage(r *request, sn *state.Snapshot, image *cluster.PushedImage
 	return jobs
 }
 
-// chooseImageNode is the node that takes the parts of an image, and how much it has of each. Where the namespace has the same image under some name, the holders of
-// that keep this one too, and have is nil.
+// chooseImageNode returns the node that receives an image's parts, and how many bytes of each it
+// has. If the namespace already has the same image under any name, its holders are reused and have
+// is nil.
 func (h *apiHandler) chooseImageNode(ctx context.Context, sn *state.Snapshot, image *cluster.PushedImage, before cluster.ID) (target cluster.ID, have []int64, err error) {
 	count, known := 0, false
 	for other := range sn.Images(cluster.AllNamespaces) {
@@ -142,7 +147,7 @@ func (h *apiHandler) chooseImageNode(ctx context.Context, sn *state.Snapshot, im
 	if len(candidates) == 0 {
 		return target, nil, cluster.Errorf(cluster.CodeRejected, "push image %q: no node can store it: this requires a client that is ready, not draining, and on this version: see `cluster node status`", image.Name)
 	}
-	slices.SortStableFunc(candidates, func(a, b *cluster.Node) int { // who has some of it already goes first
+	slices.SortStableFunc(candidates, func(a, b *cluster.Node) int { // prefer the node that already has some parts
 		switch before {
 		case a.ID:
 			return -1
@@ -160,7 +165,7 @@ func (h *apiHandler) chooseImageNode(ctx context.Context, sn *state.Snapshot, im
 	return target, nil, cluster.Errorf(cluster.CodeUnavailable, "push image %q: no node that can store it is reachable: %w", image.Name, err)
 }
 
-// imagePartsTimeout is how long a node may take to say what it has of an image.
+// imagePartsTimeout limits the request of imageParts.
 const imagePartsTimeout = 10 * time.Second
 
 // imageParts asks a node how much it has of each part of an image.
@@ -177,7 +182,8 @@ func (h *apiHandler) imageParts(ctx context.Context, node cluster.ID, image *clu
 	return have, err
 }
 
-// deleteImage forgets an image. One that a job names is only forgotten with ?force: the job's next start would find none.
+// deleteImage removes an image. An image that a job uses requires ?force, because the job could not
+// restart.
 func (h *apiHandler) deleteImage(r *request) (writeResult, error) {
 	force, err := r.boolParam("force")
 	if err != nil {
@@ -193,7 +199,7 @@ func (h *apiHandler) deleteImage(r *request) (writeResult, error) {
 		}
 		if image, err := sn.Image(r.namespace, r.arg); err == nil && !force {
 			for job := range sn.Jobs(r.namespace, "") {
-				if !image.UsedBy(job) || job.RunsToEnd() && job.Status == cluster.JobStatusDead { // which starts no more
+				if !image.UsedBy(job) || job.RunsToEnd() && job.Status == cluster.JobStatusDead { // it will not start again
 					continue
 				}
 				user := fmt.Sprintf("job %q", job.ID)
@@ -208,7 +214,7 @@ func (h *apiHandler) deleteImage(r *request) (writeResult, error) {
 	})
 }
 
-// deleteNamespaceImages forgets those of a namespace that is gone.
+// deleteNamespaceImages removes the images of a deleted namespace.
 func (h *apiHandler) deleteNamespaceImages(ctx context.Context, namespace string) error {
 	_, err := h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
 		var swaps []state.MetaSwap
@@ -224,7 +230,7 @@ func (h *apiHandler) deleteNamespaceImages(ctx context.Context, namespace string
 	return err
 }
 
-// readOwnImages tells a node which images it is to keep.
+// readOwnImages returns the images that the calling node must store.
 func (h *apiHandler) readOwnImages(r *request, sn *state.Snapshot) (readResult, error) {
 	epoch := h.Core.Leadership().Epoch
 	if nodeEpoch := r.query.Get("epoch"); nodeEpoch != "" && nodeEpoch != strconv.FormatUint(epoch, 10) {
@@ -245,7 +251,7 @@ func isImageHolder(image *cluster.PushedImage, node cluster.ID) bool {
 	return slices.ContainsFunc(image.Holders, func(h cluster.ImageHolder) bool { return h.NodeID == node })
 }
 
-// updateImageHolder hears from a node that it has an image whole, or that it has not any more.
+// updateImageHolder records whether the calling node has a complete copy of an image.
 func (h *apiHandler) updateImageHolder(r *request) (writeResult, error) {
 	var req api.SelfImageRequest
 	if err := r.decode("image", &req); err != nil {
@@ -270,7 +276,8 @@ func (h *apiHandler) updateImageHolder(r *request) (writeResult, error) {
 	})
 }
 
-// canReadImages reports whether a node may have the images of a namespace: something of the namespace is to run there, or it is to keep one of them.
+// canReadImages reports whether a node may read a namespace's images: it has an allocation of the
+// namespace, or holds one of its images.
 func canReadImages(sn *state.Snapshot, node cluster.ID, namespace string) bool {
 	for a := range sn.AllocsByNode(node) {
 		if a.Namespace() == namespace && a.Occupies() {
@@ -285,7 +292,7 @@ func canReadImages(sn *state.Snapshot, node cluster.ID, namespace string) bool {
 	return false
 }
 
-// resolveImage tells a node what its tasks mean by a name.
+// resolveImage returns the pushed image that a name refers to, for a node's tasks.
 func resolveImage(r *request, sn *state.Snapshot) (readResult, error) {
 	namespace, name := r.query.Get("of"), r.query.Get("image")
 	image, err := sn.Image(namespace, name)
@@ -298,7 +305,8 @@ func resolveImage(r *request, sn *state.Snapshot) (readResult, error) {
 	return staticResult(image, state.ImagesKey()), nil
 }
 
-// listSimilarImages tells a node which images of the namespace may be meant by a name. One that may have none of it hears of none.
+// listSimilarImages returns the namespace's images with similar names. The list is empty for a node
+// that may not read them.
 func listSimilarImages(r *request, sn *state.Snapshot) (readResult, error) {
 	namespace, names := r.query.Get("of"), []string{}
 	if namespace != cluster.AllNamespaces && canReadImages(sn, r.caller.Node, namespace) {
@@ -307,7 +315,7 @@ func listSimilarImages(r *request, sn *state.Snapshot) (readResult, error) {
 	return staticResult(names, state.ImagesKey()), nil
 }
 
-// checkImageAccess tells a node that keeps images whether another may have those of a namespace.
+// checkImageAccess tells an image holder whether another node may read a namespace's images.
 func checkImageAccess(r *request, sn *state.Snapshot) (readResult, error) {
 	other, err := cluster.ParseID(r.query.Get("for"))
 	if err != nil {

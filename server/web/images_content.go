@@ -1,3 +1,5 @@
+// This file implements reading the content of pushed images from their holders.
+
 package web
 
 import (

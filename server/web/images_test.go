@@ -13,7 +13,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// keeper is a node that has a certain amount of each part.
+// fakeImageNode is a node that has a given number of bytes of each part.
 type fakeImageNode struct {
 	t    *testing.T
 	have func(i int, p cluster.ImagePart) int64
@@ -37,7 +37,7 @@ func testImage(name string, id int) cluster.PushedImage {
 	return cluster.PushedImage{Name: name, ID: digestNumber(id), Architecture: "amd64", Parts: []cluster.ImagePart{{Digest: digestNumber(id), Size: 100}, {Digest: digestNumber(7), Size: 1000}}}
 }
 
-// TestImagePush: the answer says what is missing until nothing is, and then who keeps it.
+// TestImagePush checks that responses report missing parts, and finally the holder.
 func TestImagePush(t *testing.T) {
 	w, ctx := newTestAPI(t), context.Background()
 	full := false
@@ -97,7 +97,6 @@ func TestImagePush(t *testing.T) {
 	}
 }
 
-// TestImagePushListsJobsOnOldImage: those that run by that name, and no others; none when the same is pushed again.
 func TestImagePushListsJobsOnOldImage(t *testing.T) {
 	w, ctx := newTestAPI(t), context.Background()
 	w.node = &fakeImageNode{t, func(_ int, p cluster.ImagePart) int64 { return p.Size }}
@@ -133,7 +132,6 @@ func TestImagePushListsJobsOnOldImage(t *testing.T) {
 	}
 }
 
-// TestFinishedBatchJobDoesNotBlockImageDelete: a batch that is over starts no more.
 func TestFinishedBatchJobDoesNotBlockImageDelete(t *testing.T) {
 	w, ctx := newTestAPI(t), context.Background()
 	w.node = &fakeImageNode{t, func(_ int, p cluster.ImagePart) int64 { return p.Size }}
@@ -161,7 +159,7 @@ func TestFinishedBatchJobDoesNotBlockImageDelete(t *testing.T) {
 	}
 }
 
-// TestNodeAccessToPushedImages: nodes on which something of its namespace is to run, and those that keep it. Others hear not even of what it consists.
+// TestNodeAccessToPushedImages allows only holders and nodes with allocations of the namespace.
 func TestNodeAccessToPushedImages(t *testing.T) {
 	w := newTestAPI(t)
 	for id, name := range map[cluster.ID]string{nodeID: "one", otherID: "two"} {
@@ -191,7 +189,6 @@ func TestNodeAccessToPushedImages(t *testing.T) {
 	}
 }
 
-// Whoever may run jobs in a namespace may give it images, and nobody else.
 func TestImagesRequireNamespaceCapabilities(t *testing.T) {
 	w := newACLTestAPI(t, map[string]string{"looks": `namespace "shop" { policy = "read" }`, "runs": `namespace "shop" { policy = "write" }`,
 		"web": "namespace \"shop\" {\n job \"web\" { policy = \"write\" }\n}"})

@@ -1,3 +1,5 @@
+// This file implements the routes that read jobs.
+
 package web
 
 import (
@@ -61,7 +63,7 @@ func listJobsMatching(r *request, sn *state.Snapshot, want func(*cluster.Job) bo
 		view:   func(j *cluster.Job) api.JobListStub { return jobStub(sn, j, withMeta) },
 		sorted: true,
 	}
-	keys := []state.Key{state.TableKey(state.Jobs), state.TableKey(state.Allocs), state.TableKey(state.Evals)} // the last two count in summaries
+	keys := []state.Key{state.TableKey(state.Jobs), state.TableKey(state.Allocs), state.TableKey(state.Evals)} // job summaries depend on the last two
 	return readResult{keys, func(api.Meta) (any, error) {
 		return jobs.list(r, filterSeq(sn.Jobs(r.namespace, r.list.prefix), func(j *cluster.Job) bool {
 			return want(j) && r.canList(acl.Subject{Namespace: j.Namespace, Job: j.ID})
@@ -82,7 +84,8 @@ func jobStub(sn *state.Snapshot, j *cluster.Job, withMeta bool) api.JobListStub 
 	return stub
 }
 
-// jobResult is a reading about one job that is there; what is not there can be waited for.
+// jobResult returns a read result computed from the requested job. A blocking query can wait for a
+// missing job.
 func jobResult(r *request, sn *state.Snapshot, value func(*cluster.Job) any, keys ...state.Key) (readResult, error) {
 	keys = append(keys, state.JobKey(r.namespace, r.arg))
 	job := sn.Job(r.namespace, r.arg)
@@ -111,7 +114,7 @@ func readJobSummary(r *request, sn *state.Snapshot) (readResult, error) {
 	}, state.JobAllocsKey(r.namespace, r.arg), state.JobEvalsKey(r.namespace, r.arg))
 }
 
-// blockedLaunchReason says why a launch of a periodic job waits whose time has come, "" if none does.
+// blockedLaunchReason returns why a due launch of a periodic job is blocked, or "".
 func blockedLaunchReason(sn *state.Snapshot, job *cluster.Job, now time.Time) string {
 	launches := sn.Launches(job.Namespace, job.ID)
 	if launches == nil || job.Stop || !job.IsPeriodic() || !job.Periodic.Enabled {
@@ -204,7 +207,7 @@ func readSubmission(r *request, sn *state.Snapshot) (readResult, error) {
 	}, key), nil
 }
 
-// orEmpty is the slice, printed as [] where it has nothing.
+// orEmpty replaces a nil slice with an empty one, which is encoded as [].
 func orEmpty[T any](s []T) []T {
 	if s == nil {
 		return []T{}
@@ -212,12 +215,13 @@ func orEmpty[T any](s []T) []T {
 	return s
 }
 
-// notSupported is the refusal of what this version does not have, with what to do instead.
+// notSupported returns the 501 error for an unsupported feature, with an alternative.
 func notSupported(what, instead string) error {
 	return &statusError{http.StatusNotImplemented, cluster.Errorf(cluster.CodeRejected, "%s: not supported in this version; %s", what, instead)}
 }
 
-// rejectUnsupportedFlags refuses what parameters ask for that this version does not have, given by name. Each can be left out.
+// rejectUnsupportedFlags rejects boolean parameters that enable unsupported features. features maps
+// each parameter to a description.
 func (r *request) rejectUnsupportedFlags(features map[string]string) error {
 	for name, feature := range features {
 		requested, err := r.boolParam(name)
@@ -231,5 +235,5 @@ func (r *request) rejectUnsupportedFlags(features map[string]string) error {
 	return nil
 }
 
-// matchesPrefix reports whether a name begins with the request's prefix.
+// matchesPrefix reports whether name starts with the request's prefix parameter.
 func (r *request) matchesPrefix(name string) bool { return strings.HasPrefix(name, r.list.prefix) }

@@ -1,3 +1,5 @@
+// This file implements the admission checks of a job's tasks, drivers and volumes.
+
 package web
 
 import (
@@ -12,17 +14,17 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// TaskFaults is what drivers make of a job's tasks before a node has them.
+// TaskFaults are the problems that drivers find in a job's tasks before they are placed.
 type TaskFaults struct {
-	Wrong cluster.Problems // for which no node of this version starts a task
-	Later cluster.Problems // the same, for what drivers do not have yet
-	Odd   cluster.Problems // what starts, and is probably not meant
+	Wrong cluster.Problems // errors: no node of this version can start the task
+	Later cluster.Problems // errors: features that the drivers do not support yet
+	Odd   cluster.Problems // warnings: the task starts, but probably not as intended
 }
 
-// All are the faults, the gravest first.
+// All returns all problems, the most severe first.
 func (f TaskFaults) All() cluster.Problems { return slices.Concat(f.Wrong, f.Later, f.Odd) }
 
-// distinctProblems are the problems, each once.
+// distinctProblems concatenates the problems and removes duplicates.
 func distinctProblems(all ...cluster.Problems) cluster.Problems {
 	var list cluster.Problems
 	for _, problem := range slices.Concat(all...) {
@@ -33,9 +35,10 @@ func distinctProblems(all ...cluster.Problems) cluster.Problems {
 	return list
 }
 
-// checkTasks is what the drivers make of the job's tasks, and signals that there are not. A task that cannot start is refused before its job's
-// instances are touched: those that run would be stopped for it. Where a node of a newer version may know what this server's drivers do
-// not, all is a warning.
+// checkTasks validates the job's driver configuration, signals and templates, and collects
+// warnings. A task that cannot start must be rejected before the job's running allocations are
+// stopped for it. If a node runs a newer version, whose drivers may support more, all errors become
+// warnings.
 func (h *apiHandler) checkTasks(sn *state.Snapshot, job *cluster.Job) TaskFaults {
 	var found TaskFaults
 	if h.CheckTasks != nil {
@@ -59,7 +62,8 @@ func (h *apiHandler) checkTasks(sn *state.Snapshot, job *cluster.Job) TaskFaults
 	return found
 }
 
-// ineffectiveCanaries warns of canaries that a new version of the job will not have, since a server of an older version takes part.
+// ineffectiveCanaries warns that a new job version will have no canaries while an older server is
+// in the cluster.
 func (h *apiHandler) ineffectiveCanaries(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
 	c, ok := h.Core.(interface{ Understood(state.Kind) error })
 	if old := sn.Job(job.Namespace, job.ID); !ok || old == nil || old.Stop {
@@ -78,10 +82,10 @@ func (h *apiHandler) ineffectiveCanaries(sn *state.Snapshot, job *cluster.Job) c
 	return nil
 }
 
-// admitTasks refuses a job of which a task could not start.
+// admitTasks rejects a job with a task that could not start, and returns the warnings.
 func (h *apiHandler) admitTasks(sn *state.Snapshot, job *cluster.Job) (warnings cluster.Problems, err error) {
 	if c, ok := h.Core.(aclEnforcer); ok && newerFeature(job) != "" {
-		if err := c.MayClose(); err != nil { // a server of the first release would place it where nobody gives its tasks that
+		if err := c.MayClose(); err != nil { // a server of the first release would place it on nodes without that feature
 			return nil, cluster.Errorf(cluster.CodeRejected, "register job %q: its tasks use %s, which all servers must support: %w", job.ID, newerFeature(job), err)
 		}
 	}
@@ -89,7 +93,7 @@ func (h *apiHandler) admitTasks(sn *state.Snapshot, job *cluster.Job) (warnings 
 	return found.Odd, problemsError(slices.Concat(found.Wrong, found.Later))
 }
 
-// newerFeature says what tasks of the job need that the first release refused; "" is nothing.
+// newerFeature names a feature of the job that the first release rejected, or returns "".
 func newerFeature(job *cluster.Job) string {
 	for i := range job.TaskGroups {
 		g := &job.TaskGroups[i]
@@ -115,8 +119,8 @@ func newerFeature(job *cluster.Job) string {
 	return ""
 }
 
-// admitVolumes refuses a job with host volumes that who asks may not use: what is in them belongs to others. What the cluster made for the job's
-// namespace alone is that namespace's.
+// admitVolumes denies a job with host volumes that the caller may not use, because they hold
+// others' data. Dynamic volumes of the job's namespace need no host_volume policy.
 func (h *apiHandler) admitVolumes(r *request, job *cluster.Job) error {
 	sn := h.Core.Snapshot()
 	for i := range job.TaskGroups {
@@ -139,8 +143,8 @@ func (h *apiHandler) admitVolumes(r *request, job *cluster.Job) error {
 	return nil
 }
 
-// canUseDynamicVolume reports whether the name is that of a volume which was made for the namespace, and of no folder in a node's configuration, and whether who
-// asks may use it so.
+// canUseDynamicVolume reports whether name is a dynamic volume of the namespace, no node configures
+// a host volume with that name, and the caller has the required access.
 func canUseDynamicVolume(r *request, sn *state.Snapshot, namespace, name string, write bool) bool {
 	needs := api.ReadVolume
 	if write {
@@ -162,7 +166,7 @@ func canUseDynamicVolume(r *request, sn *state.Snapshot, namespace, name string,
 	return false
 }
 
-// missingVolumes warns of volumes that no node has: groups wait for one that does.
+// missingVolumes warns of volumes that no node has. Such groups stay unplaced until a node does.
 func missingVolumes(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
 	known := map[string]bool{}
 	for v := range sn.Volumes(job.Namespace) {
@@ -200,7 +204,7 @@ func missingVolumes(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
 	return absent
 }
 
-// missingDrivers warns of drivers that no node has: tasks wait for one that does.
+// missingDrivers warns of drivers that no node has. Such tasks stay unplaced until a node does.
 func missingDrivers(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
 	known := map[string]bool{}
 	for node := range sn.Nodes() {
@@ -210,7 +214,7 @@ func missingDrivers(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
 	}
 	available := slices.Sorted(maps.Keys(known))
 	available = slices.DeleteFunc(available, func(name string) bool { return !known[name] })
-	if len(available) == 0 { // nodes are still to come
+	if len(available) == 0 { // no client has joined yet
 		return nil
 	}
 	var absent cluster.Problems

@@ -9,7 +9,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// checkFakeTasks finds the options "wrong", "later" and "odd" of the first task.
+// checkFakeTasks reports the options "wrong", "later" and "odd" of the first task as problems.
 func checkFakeTasks(job *cluster.Job) TaskFaults {
 	var all TaskFaults
 	if len(job.TaskGroups) == 0 || len(job.TaskGroups[0].Tasks) == 0 {
@@ -24,7 +24,7 @@ func checkFakeTasks(job *cluster.Job) TaskFaults {
 	return all
 }
 
-// What no node could start is refused before anything of the job is touched, whichever way it comes; what a newer node may know is not.
+// Every route rejects a task that no node could start, unless a newer node might support it.
 func TestUnstartableTasksAreRejected(t *testing.T) {
 	w := newTestAPI(t)
 	w.populate("web")
@@ -51,7 +51,7 @@ func TestUnstartableTasksAreRejected(t *testing.T) {
 		}
 	}
 
-	// A version from before the rule is not gone back to.
+	// Reverting to a version from before the check also fails.
 	text := strings.Replace(jobText("old"), `"command": "/bin/true"`, `"wrong": 1`, 1)
 	for _, text := range []string{text, jobText("old")} {
 		job, err := cluster.DecodeJob([]byte(text))
@@ -88,7 +88,7 @@ func TestMissingDriversWarn(t *testing.T) {
 	}
 }
 
-// What the first release refused is taken when the last of its servers is gone: one of them would place it anywhere.
+// A first-release server would place such a job on any node.
 func TestNewFeaturesRequireUpgradedServers(t *testing.T) {
 	w := newUnlistenedAPI(t)
 	for demand, named := range map[string]string{

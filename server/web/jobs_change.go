@@ -13,16 +13,19 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// Nothing about a job is ever set back: to revert it and to scale it register its next version. The leader decides on
-// what it sees and names the job's index that it decided on; the state compares.
+// This file implements changes to a registered job: revert, tag, scale and evaluate. A job's
+// version never decreases: reverting and scaling register a new version. The leader passes the
+// job's modify index with its decision, and the state store rejects the command if the job has
+// changed.
 //
-// The next version bears a text too: after a revert the older version's, after a change of a count that of the version
-// before, in which the count is another. `job run -preserve-counts` runs that again without changing the count.
+// The new version also has a job source: after a revert, that of the older version; after scaling,
+// that of the previous version, with the old count. `job run -preserve-counts` runs that source
+// again without changing the count.
 
-// maxConflictAttempts is how often a change is decided anew because somebody else changed the job meanwhile.
+// maxConflictAttempts is how often a write is attempted if concurrent changes conflict with it.
 const maxConflictAttempts = 5
 
-// retryOnConflict decides a change of the job on the newest state, again if that was overtaken before the change was stored.
+// retryOnConflict calls decide on the latest state, and again if it fails with CodeConflict.
 func (h *apiHandler) retryOnConflict(decide func(*state.Snapshot) (writeResult, error)) (done writeResult, err error) {
 	for range maxConflictAttempts {
 		if done, err = decide(h.Core.Snapshot()); cluster.CodeOf(err) != cluster.CodeConflict {
@@ -32,7 +35,7 @@ func (h *apiHandler) retryOnConflict(decide func(*state.Snapshot) (writeResult, 
 	return done, err
 }
 
-// checkJobID refuses a body that names another job than the path.
+// checkJobID rejects a body that names a different job than the path.
 func (r *request) checkJobID(named string) error {
 	if named != "" && named != r.arg {
 		return cluster.Errorf(cluster.CodeInvalid, "Job ID does not match: the path has %.128q, the body %.128q", r.arg, named)
@@ -40,7 +43,6 @@ func (r *request) checkJobID(named string) error {
 	return nil
 }
 
-// registerResult is the answer to a change of a job that is planned.
 func registerResult(result state.Result) writeResult {
 	return writeResult{registerResponse(result), result.Index}
 }
@@ -54,10 +56,10 @@ func registerResponse(result state.Result) api.JobRegisterResponse {
 	return answer
 }
 
-// jobNotFound500 is jobNotFound with the status that existing clients know of changes of a job.
+// jobNotFound500 is jobNotFound with the status that existing clients expect from job updates.
 func jobNotFound500() error { return &statusError{http.StatusInternalServerError, jobNotFound()} }
 
-// revertJob registers an older version of a job as its next one.
+// revertJob registers an older version of a job as its next version.
 func (h *apiHandler) revertJob(r *request) (writeResult, error) {
 	var req api.JobRevertRequest
 	if err := r.decode("revert", &req); err != nil {
@@ -88,7 +90,8 @@ func (h *apiHandler) revertJob(r *request) (writeResult, error) {
 	})
 }
 
-// registerVersion registers a version of a job anew, with its text, unless the job has changed since it was read.
+// registerVersion registers an old version again with its source, unless the job has changed since
+// it was read.
 func (h *apiHandler) registerVersion(r *request, job, version *cluster.Job, source *state.Submission) (writeResult, error) {
 	next := *version
 	next.Status, next.StatusDescription, next.Stable, next.VersionTag = "", "", false, nil
@@ -113,7 +116,7 @@ func (h *apiHandler) registerVersion(r *request, job, version *cluster.Job, sour
 	return registerResult(result), nil
 }
 
-// newJobEval is an evaluation of a job's change; a job that is only a template for others has none.
+// newJobEval returns an evaluation for a job change, or nil for a periodic or parameterized job.
 func newJobEval(job *cluster.Job, trigger string, now time.Time) *cluster.Evaluation {
 	if job.IsTemplate() {
 		return nil
@@ -121,7 +124,7 @@ func newJobEval(job *cluster.Job, trigger string, now time.Time) *cluster.Evalua
 	return new(job.NewEval(cluster.IDFrom(randomSeed(), 0), trigger, now))
 }
 
-// jobVersion is the version of the request's job that the number names, or, with latest, the newest.
+// jobVersion identifies the given version of a job, or its newest version if latest is set.
 func (r *request) jobVersion(sn *state.Snapshot, id string, number uint64, latest bool) (state.JobVersion, error) {
 	job := sn.Job(r.namespace, id)
 	if job == nil {
@@ -133,7 +136,7 @@ func (r *request) jobVersion(sn *state.Snapshot, id string, number uint64, lates
 	return state.JobVersion{Namespace: job.Namespace, ID: job.ID, CreateIndex: job.CreateIndex, Version: number}, nil
 }
 
-// markStable says whether a version of a job proved good.
+// markStable sets whether a job version is stable.
 func (h *apiHandler) markStable(r *request) (writeResult, error) {
 	var req api.JobStableRequest
 	if err := r.decode("stability", &req); err != nil {
@@ -153,13 +156,12 @@ func (h *apiHandler) markStable(r *request) (writeResult, error) {
 	return writeResult{api.IndexResponse{Meta: api.Meta{Index: result.Index, KnownLeader: true}}, result.Index}, nil
 }
 
-// maxTag bounds the name of a version, maxTagDescription what is said of it.
+// maxTag and maxTagDescription limit a version tag's name and description, in bytes.
 const (
 	maxTag            = 64
 	maxTagDescription = 1000
 )
 
-// tagJob gives a version of a job a name.
 func (h *apiHandler) tagJob(r *request) (writeResult, error) {
 	var req api.JobTagRequest
 	if err := r.decode("tag", &req); err != nil {
@@ -177,7 +179,6 @@ func (h *apiHandler) tagJob(r *request) (writeResult, error) {
 	return h.markVersion(r, &state.MarkVersion{Version: version, Tag: &cluster.JobVersionTag{Name: name, Description: req.Description}})
 }
 
-// untagJob takes the name from the version of a job that has it.
 func (h *apiHandler) untagJob(r *request) (writeResult, error) {
 	if result, done := h.cachedResult(r); done {
 		return writeResult{api.JobTagResponse{Meta: api.Meta{Index: result.Index, KnownLeader: true}}, result.Index}, nil
@@ -196,7 +197,7 @@ func (h *apiHandler) untagJob(r *request) (writeResult, error) {
 	return writeResult{}, cluster.Errorf(cluster.CodeNotFound, "tag %.128q not found on job %.128q: `cluster job history %[2]s` lists the tags", name, id)
 }
 
-// markVersion carries out what is said of a version and answers with the name that it has.
+// markVersion commits the command and responds with the version's tag.
 func (h *apiHandler) markVersion(r *request, command *state.MarkVersion) (writeResult, error) {
 	command.At, command.RequestID = time.Now().UnixNano(), r.requestID()
 	result, err := h.Core.Apply(r.Context(), command)
@@ -210,7 +211,7 @@ func (h *apiHandler) markVersion(r *request, command *state.MarkVersion) (writeR
 	return writeResult{answer, result.Index}, nil
 }
 
-// scaleJob changes how many instances of a group are wanted, or notes something about that.
+// scaleJob changes a group's count, or only records a scaling event.
 func (h *apiHandler) scaleJob(r *request) (writeResult, error) {
 	var req api.JobScaleRequest
 	if err := r.decode("scaling", &req); err != nil {
@@ -235,7 +236,7 @@ func (h *apiHandler) scaleJob(r *request) (writeResult, error) {
 	return h.retryOnConflict(change)
 }
 
-// scale decides a scaling on one state.
+// scale makes one attempt of scaleJob against sn.
 func (h *apiHandler) scale(r *request, sn *state.Snapshot, req *api.JobScaleRequest) (writeResult, error) {
 	job := sn.Job(r.namespace, r.arg)
 	if job == nil {
@@ -266,7 +267,7 @@ func (h *apiHandler) scale(r *request, sn *state.Snapshot, req *api.JobScaleRequ
 	return registerResult(result), nil
 }
 
-// checkScaling says why a group's count may not become another one now, nil if it may.
+// checkScaling returns an error if the group cannot be scaled to count now.
 func checkScaling(job *cluster.Job, name string, count int64) error {
 	group := job.Group(name)
 	if err := group.CheckCount(count); err != nil {
@@ -281,7 +282,7 @@ func checkScaling(job *cluster.Job, name string, count int64) error {
 	return admitJob(&next)
 }
 
-// readJobScaling counts the instances of a job's groups.
+// readJobScaling returns the allocation counts and scaling events of a job's groups.
 func readJobScaling(r *request, sn *state.Snapshot) (readResult, error) {
 	return jobResult(r, sn, func(job *cluster.Job) any {
 		scaling := api.JobScaling{JobID: job.ID, Namespace: job.Namespace, JobCreateIndex: job.CreateIndex, JobModifyIndex: job.JobModifyIndex,
@@ -312,8 +313,8 @@ func readJobScaling(r *request, sn *state.Snapshot) (readResult, error) {
 	}, state.JobAllocsKey(r.namespace, r.arg))
 }
 
-// evaluateJob plans a job again. By force its failed instances give up their places, whatever their policy says: the
-// plan fills what is empty.
+// evaluateJob creates an evaluation for a job. ForceReschedule also stops its failed allocations,
+// so that they are replaced regardless of their reschedule policy.
 func (h *apiHandler) evaluateJob(r *request) (writeResult, error) {
 	var req api.JobEvaluateRequest
 	if err := r.decodeOptional("evaluation", &req); err != nil {
@@ -348,8 +349,8 @@ func (h *apiHandler) evaluateJob(r *request) (writeResult, error) {
 	return registerResult(result), nil
 }
 
-// submission is the text of a job to be kept, nil if there is none or it is too long, and in the second case what to tell the
-// caller.
+// submission returns the job source to store. It returns nil if there is none, and nil with a
+// warning if it is too large.
 func (h *apiHandler) submission(s *api.JobSubmission) (kept *state.Submission, warning string) {
 	if s == nil || s.Source == "" {
 		return nil, ""
@@ -364,7 +365,7 @@ func (h *apiHandler) submission(s *api.JobSubmission) (kept *state.Submission, w
 	return &state.Submission{Source: s.Source, Format: s.Format, VariableFlags: maps.Clone(s.VariableFlags), Variables: s.Variables}, ""
 }
 
-// formatBytes is a size for people.
+// formatBytes formats a size for messages.
 func formatBytes(n int) string {
 	switch {
 	case n >= 1<<20:

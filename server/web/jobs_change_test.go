@@ -14,7 +14,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// registerVersions registers a job several times, each time another, and gives its newest version.
+// registerVersions registers n different versions of a job and returns the newest.
 func (a *testAPI) registerVersions(id string, n int) *cluster.Job {
 	a.t.Helper()
 	for i := range n {
@@ -27,7 +27,7 @@ func (a *testAPI) registerVersions(id string, n int) *cluster.Job {
 	return a.Snapshot().Job("default", id)
 }
 
-// expectError checks that a request is answered with the status and a text.
+// expectError checks the status and text of a failing request.
 func (a *testAPI) expectError(method, path, body string, status int, text string) {
 	a.t.Helper()
 	before := a.Snapshot().Index()
@@ -91,7 +91,7 @@ func TestVersionDiffs(t *testing.T) {
 	}
 	for _, c := range []struct {
 		against string
-		want    []string // the old and the new release of each difference
+		want    []string // the old and new release of each diff
 	}{
 		{"", []string{"1 2", "0 1"}},
 		{"diff_version=0", []string{"0 2", "0 1", ""}},
@@ -162,7 +162,7 @@ func TestVersionTags(t *testing.T) {
 func TestScaleJob(t *testing.T) {
 	w := newTestAPI(t)
 	alloc := w.populate("web")[0]
-	if d := w.Snapshot().Deployment(alloc.DeploymentID); !d.Active() { // which does not keep the job from being scaled
+	if d := w.Snapshot().Deployment(alloc.DeploymentID); !d.Active() { // an active deployment does not block scaling
 		t.Fatalf("the deployment is %+v", d)
 	}
 	w.apply(&state.ReportAllocs{At: 2, Updates: []cluster.AllocUpdate{{ID: alloc.ID, ClientStatus: cluster.ClientRunning, Health: cluster.HealthHealthy, HealthTime: 2}}})
@@ -240,7 +240,7 @@ func TestRetriedJobChangesApplyOnce(t *testing.T) {
 	}
 }
 
-// TestDifferentRequestsWithSameIDAllApply: an ID that a proxy gives to all that follows from one call makes no two of them one.
+// TestDifferentRequestsWithSameIDAllApply simulates a proxy that gives several requests one ID.
 func TestDifferentRequestsWithSameIDAllApply(t *testing.T) {
 	w := newTestAPI(t)
 	named := func(r *http.Request) { r.Header.Set(api.HeaderRequestID, "trace") }
@@ -265,8 +265,8 @@ func TestDifferentRequestsWithSameIDAllApply(t *testing.T) {
 	}
 }
 
-// TestRetriedRequestsReturnOriginalResult repeats changes whose answers were lost, when what they are checked against is not as it
-// was, mostly because of them.
+// TestRetriedRequestsReturnOriginalResult retries writes that their own first attempt has made
+// invalid.
 func TestRetriedRequestsReturnOriginalResult(t *testing.T) {
 	w := newTestAPI(t)
 	alloc := w.populate("web")[0]
@@ -281,7 +281,7 @@ func TestRetriedRequestsReturnOriginalResult(t *testing.T) {
 	}
 	deployment := func(status string) {
 		d := *w.Snapshot().Deployment(alloc.DeploymentID)
-		d.ID[15]++ // a final one stays as it is
+		d.ID[15]++ // a terminal deployment cannot be changed
 		d.Status, d.JobVersion = status, w.Snapshot().Job("default", "web").Version
 		alloc.DeploymentID = d.ID
 		w.apply(&state.UpsertDeployments{At: 1, Deployments: []cluster.Deployment{d}})

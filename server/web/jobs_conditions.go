@@ -1,3 +1,5 @@
+// This file implements the cache of job conditions.
+
 package web
 
 import (
@@ -11,27 +13,30 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// conditionsTTL is for how long an answer about one state counts: some causes are seen by the time that has passed.
+// conditionsTTL is how long conditions are cached for one snapshot. Some causes depend on elapsed
+// time.
 const conditionsTTL = time.Second
 
-// jobConditions are how the jobs are by one state, whoever asks: when something happens, all open pages ask at once. What is shown to whom is decided elsewhere.
+// jobConditions caches the conditions of jobs for one snapshot, because all open UI pages request
+// them at once after a change. The cache is shared by all callers; ACL filtering happens elsewhere.
 type jobConditions struct {
 	snapshot *state.Snapshot
 	now      time.Time
 
 	mu        sync.Mutex      // guards what follows
-	nodes     []*cluster.Node // of the state, once a job was looked at
+	nodes     []*cluster.Node // loaded on first use
 	nodesByID map[cluster.ID]*cluster.Node
 	byJob     map[*cluster.Job]api.JobCondition
 }
 
-// conditionsCache has those that were asked for last, for as long as somebody uses them or memory is not needed: a node that nobody looks at keeps none.
+// conditionsCache holds the latest jobConditions by a weak pointer, so that an idle server keeps
+// none.
 type conditionsCache struct {
-	mu     sync.Mutex // guards at
+	mu     sync.Mutex // guards latest
 	latest weak.Pointer[jobConditions]
 }
 
-// forSnapshot are the conditions by this state.
+// forSnapshot returns the conditions for sn, from the cache if they are fresh.
 func (c *conditionsCache) forSnapshot(sn *state.Snapshot) *jobConditions {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -43,7 +48,7 @@ func (c *conditionsCache) forSnapshot(sn *state.Snapshot) *jobConditions {
 	return conditions
 }
 
-// conditionOf is how the job of that state is.
+// conditionOf returns the condition of a job of the snapshot.
 func (c *jobConditions) conditionOf(j *cluster.Job) api.JobCondition {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -58,7 +63,7 @@ func (c *jobConditions) conditionOf(j *cluster.Job) api.JobCondition {
 		}
 	}
 	e := collectEvidence(c.snapshot, j, c.nodes, c.now)
-	e.Node = func(id cluster.ID) *cluster.Node { return c.nodesByID[id] } // each instance asks for its own
+	e.Node = func(id cluster.ID) *cluster.Node { return c.nodesByID[id] } // called once per allocation
 	d := e.Diagnose()
 	found := api.JobCondition{
 		ID: j.ID, Namespace: j.Namespace, Name: j.Name, ParentID: j.ParentID, Type: j.Type, Status: j.Status, Version: j.Version, SubmitTime: j.SubmitTime,

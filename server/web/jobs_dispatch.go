@@ -1,3 +1,5 @@
+// This file implements dispatching parameterized jobs and forcing periodic ones.
+
 package web
 
 import (
@@ -9,7 +11,8 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// maxDispatch is the largest body of a dispatch: what is too long by a little is told apart from what is not read at all.
+// maxDispatch limits a raw dispatch payload. It exceeds cluster.MaxPayload, so that a slightly
+// oversized payload is still read and gets a precise error.
 const maxDispatch = 4 * cluster.MaxPayload
 
 func (h *apiHandler) launchEndpoints() map[api.Route]endpoint {
@@ -20,7 +23,7 @@ func (h *apiHandler) launchEndpoints() map[api.Route]endpoint {
 	}
 }
 
-// dispatchJob launches a parameterized job.
+// dispatchJob dispatches a parameterized job.
 func (h *apiHandler) dispatchJob(r *request) (writeResult, error) {
 	var req api.JobDispatchRequest
 	if err := r.decodeOptional("dispatch", &req); err != nil {
@@ -32,7 +35,7 @@ func (h *apiHandler) dispatchJob(r *request) (writeResult, error) {
 	return h.dispatch(r, cluster.Dispatch{Payload: req.Payload, Meta: req.Meta, Prefix: req.IdPrefixTemplate, Priority: req.Priority})
 }
 
-// dispatchPayload is dispatchJob with the payload as it is.
+// dispatchPayload is like dispatchJob, but the body is the raw payload.
 func (h *apiHandler) dispatchPayload(r *request) (writeResult, error) {
 	payload, err := r.readBody("payload", maxDispatch)
 	if cluster.CodeOf(err) == cluster.CodeTooLarge {
@@ -71,7 +74,6 @@ func (h *apiHandler) dispatch(r *request, d cluster.Dispatch) (writeResult, erro
 	return dispatchResult(result), nil
 }
 
-// dispatchResult is the answer to a launch of a parameterized job.
 func dispatchResult(result state.Result) writeResult {
 	answer := api.JobDispatchResponse{DispatchedJobID: result.LaunchID, EvalID: result.EvalID, JobCreateIndex: result.JobModifyIndex,
 		Meta: api.Meta{Index: result.Index, KnownLeader: true}}
@@ -81,7 +83,7 @@ func dispatchResult(result state.Result) writeResult {
 	return writeResult{answer, result.Index}
 }
 
-// forceJob launches a periodic job now, beside its schedule.
+// forceJob launches a periodic job now, outside its schedule.
 func (h *apiHandler) forceJob(r *request) (writeResult, error) {
 	if result, done := h.cachedResult(r); done {
 		return forceResult(result), nil
@@ -89,7 +91,7 @@ func (h *apiHandler) forceJob(r *request) (writeResult, error) {
 	return h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) { return h.force(r, sn) })
 }
 
-// force decides a launch beside the schedule on one state.
+// force makes one attempt of forceJob against the snapshot.
 func (h *apiHandler) force(r *request, snapshot *state.Snapshot) (writeResult, error) {
 	now, job := time.Now(), snapshot.Job(r.namespace, r.arg)
 	if job == nil {
@@ -103,7 +105,7 @@ func (h *apiHandler) force(r *request, snapshot *state.Snapshot) (writeResult, e
 	command := &state.LaunchJob{At: now.UnixNano(), RequestID: r.requestID(), Namespace: job.Namespace, ParentID: job.ID,
 		CreateIndex: job.CreateIndex, Job: launch, Eval: &eval}
 	if job.Periodic.ProhibitOverlap {
-		command.Launches = snapshot.Launches(job.Namespace, job.ID) // a slot that is being launched is decided anew, and left out
+		command.Launches = snapshot.Launches(job.Namespace, job.ID) // a concurrent scheduled launch then conflicts, and is skipped on its retry
 	}
 	result, err := h.Core.Apply(r.Context(), command)
 	if err != nil {
@@ -112,14 +114,13 @@ func (h *apiHandler) force(r *request, snapshot *state.Snapshot) (writeResult, e
 	return forceResult(result), nil
 }
 
-// forceResult is the answer to a launch of a periodic job beside its schedule.
 func forceResult(result state.Result) writeResult {
 	return writeResult{api.PeriodicForceResponse{EvalID: result.EvalID, EvalCreateIndex: result.Index, LaunchedJobID: result.LaunchID,
 		Meta: api.Meta{Index: result.Index, KnownLeader: true}}, result.Index}
 }
 
-// forcedLaunch is the launch of a periodic job beside its schedule. It has the name of the next second that is no slot and
-// has no launch, so that the schedule goes on as if nothing had been.
+// forcedLaunch returns the child job for a forced launch. It is named after the next second that
+// has neither a scheduled nor an existing launch, so that the schedule is unaffected.
 func forcedLaunch(snapshot *state.Snapshot, job *cluster.Job, now time.Time) (*cluster.Job, error) {
 	switch {
 	case !job.IsPeriodic():
@@ -129,7 +130,7 @@ func forcedLaunch(snapshot *state.Snapshot, job *cluster.Job, now time.Time) (*c
 	case job.Stop:
 		return nil, cluster.Errorf(cluster.CodeRejected, "launch job %q: the job is stopped; submit it again with \"job run\"", job.ID)
 	}
-	slot := func(int64) bool { return false } // a schedule that rests has none, and may be wrong
+	slot := func(int64) bool { return false } // a disabled schedule has no launch times, and may be invalid
 	if job.Periodic.Enabled {
 		slots, err := job.Periodic.Schedule()
 		if err != nil {

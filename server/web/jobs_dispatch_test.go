@@ -16,7 +16,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// batchText is the JSON of a batch job with further settings.
+// batchText returns the JSON of a batch job with further settings.
 func batchText(id, more string) string {
 	return fmt.Sprintf(`{"Job": {"ID": %q, "Type": "batch", "Meta": {"team": "blue", "size": "1"}, %s, "TaskGroups": [{"Name": "app",
 		"Tasks": [{"Name": "main", "Driver": "raw_exec", "Config": {"command": "/bin/true"}}]}]}}`, id, more)
@@ -74,7 +74,7 @@ func TestDispatchParameterizedJob(t *testing.T) {
 		t.Errorf("a repeated request made a difference: %s, then %s", raw.body, repeated.body)
 	}
 
-	// The parent tells of its launches.
+	// The parent's summary counts its children.
 	list, _, err := w.client.Jobs(ctx, api.Query{})
 	if err != nil || len(list) != 4 || !list[0].ParameterizedJob || list[0].Periodic || list[0].JobSummary.Children != (cluster.ChildrenSummary{Pending: 3}) ||
 		list[0].Status != "running" || list[1].ParameterizedJob || list[1].ParentID != "encode" {
@@ -83,7 +83,7 @@ func TestDispatchParameterizedJob(t *testing.T) {
 	if summary, _, err := w.client.JobSummary(ctx, "encode", api.Query{}); err != nil || summary.Children.Pending != 3 || summary.Launches != nil {
 		t.Errorf("summary: %+v, %v", summary, err)
 	}
-	// To stop the parent is no work for anybody, and leaves its launches alone.
+	// Stopping the parent creates no evaluation and leaves its children running.
 	stopped, err := w.client.DeregisterJob(ctx, "encode", false, api.Query{})
 	if err != nil || !stopped.EvalID.IsZero() || w.Snapshot().Job("default", "encode").Status != "dead" || w.Snapshot().Job("default", launch.ID).Stop {
 		t.Errorf("stopped: %+v, %v", stopped, err)
@@ -146,7 +146,7 @@ func TestForcePeriodicJob(t *testing.T) {
 	w := newTestAPI(t)
 	w.submit(batchText("nightly", `"Periodic": {"Specs": ["@daily"]}`))
 	ids := map[string]bool{}
-	for range 3 { // within one second: each has a name of its own
+	for range 3 { // launches within one second get distinct names
 		answer, err := w.client.ForceJob(context.Background(), "nightly", api.Query{})
 		if err != nil || answer.EvalID.IsZero() || answer.EvalCreateIndex != answer.Index || !strings.HasPrefix(answer.LaunchedJobID, "nightly/periodic-") {
 			t.Fatalf("%+v, %v", answer, err)
@@ -179,7 +179,7 @@ func TestSubmittedJobCannotClaimParent(t *testing.T) {
 	}
 }
 
-// The ID of a launch may be longer than a user's: it can be changed like any job.
+// A child job's ID may exceed the limit for user-chosen IDs.
 func TestChildJobWithLongIDCanBeUpdated(t *testing.T) {
 	w := newTestAPI(t)
 	id := strings.Repeat("e", cluster.MaxNameLength)
@@ -202,7 +202,7 @@ func TestChildJobWithLongIDCanBeUpdated(t *testing.T) {
 	w.expectError("PUT", "/v1/jobs", batchText(launch+"x", `"ParentID": "`+id+`"`), 500, "the limit is 128")
 }
 
-// A slot whose turn was decided before a launch by hand came is not launched beside that.
+// A scheduled launch that was decided before a forced one must not overlap it.
 func TestForcedLaunchPreemptsScheduledLaunch(t *testing.T) {
 	w := newTestAPI(t)
 	w.submit(batchText("nightly", `"Periodic": {"Specs": ["@daily"], "ProhibitOverlap": true}`))
@@ -227,7 +227,7 @@ func TestForcedLaunchPreemptsScheduledLaunch(t *testing.T) {
 	}
 }
 
-// A schedule that rests may be wrong, and takes no second of a launch by hand.
+// A disabled schedule may be invalid, and reserves no launch times.
 func TestForceLaunchWithDisabledSchedule(t *testing.T) {
 	w := newTestAPI(t)
 	for id, periodic := range map[string]string{"none": `{"Enabled": false}`, "wrong": `{"Enabled": false, "Specs": ["30-10 * * * *"], "TimeZone": "Nowhere"}`,

@@ -13,7 +13,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// assertFields checks that the JSON object has all the fields named, separated by blanks.
+// assertFields checks that the JSON object has all the space-separated fields.
 func assertFields(t *testing.T, what, text, fields string) {
 	t.Helper()
 	var object map[string]json.RawMessage
@@ -28,7 +28,7 @@ func assertFields(t *testing.T, what, text, fields string) {
 	}
 }
 
-// first is the first object of a list.
+// firstOf returns the first object of a JSON list.
 func firstOf(t *testing.T, list string) string {
 	t.Helper()
 	var objects []json.RawMessage
@@ -63,7 +63,7 @@ func TestReadResponsesHaveNomadFields(t *testing.T) {
 		"/v1/deployment/allocations/" + alloc.DeploymentID.String()} {
 		assertFields(t, path, firstOf(t, get(path)), stub)
 	}
-	// An allocation leaves out what is empty.
+	// An allocation omits empty fields.
 	const full = `ID Namespace EvalID Name NodeID NodeName JobID Job TaskGroup AllocatedResources DesiredStatus ClientStatus
 		Resources SharedResources TaskResources Metrics NetworkStatus DesiredTransition TaskStates DeploymentID CreateIndex ModifyIndex AllocModifyIndex CreateTime ModifyTime`
 	assertFields(t, "allocation", get("/v1/allocation/"+alloc.ID.String()), full)
@@ -196,7 +196,7 @@ func TestJobNamespacePrecedence(t *testing.T) {
 	}
 }
 
-// TestJobNamespaceIsUsedForAuthorization: the job's own is enough, as for programs that were written for Nomad.
+// TestJobNamespaceIsUsedForAuthorization omits the namespace parameter, as Nomad clients may.
 func TestJobNamespaceIsUsedForAuthorization(t *testing.T) {
 	w := newACLTestAPI(t, map[string]string{"secret": `namespace "shop" { policy = "write" }`, "blind": `namespace "shop" { capabilities = ["list-jobs"] }`})
 	for _, name := range []string{"shop", "other"} {
@@ -207,7 +207,7 @@ func TestJobNamespaceIsUsedForAuthorization(t *testing.T) {
 	for _, path := range []string{"/v1/jobs", "/v1/job/web", "/v1/job/web/plan", "/v1/validate/job"} {
 		for namespace, want := range map[string]int{"shop": 200, "other": 403} {
 			if path == "/v1/validate/job" {
-				want = 200 // which tells nothing of a namespace
+				want = 200 // validation reveals nothing about a namespace
 			}
 			if got := w.doAs(Visitor{}, "secret", "PUT", path, `{"Job": {"Namespace": "`+namespace+`", `+jobText("web")[1:]+`}`); got.Code != want {
 				t.Errorf("%s in %s: %d %s", path, namespace, got.Code, got.Body)
@@ -291,7 +291,7 @@ func TestJobIDsMayHaveSlashes(t *testing.T) {
 	}
 }
 
-// A job whose ID ends like a route can be read, changed and stopped all the same: the escapes of a path say where the ID ends.
+// Path escaping shows where a job ID ends, even if it ends like a route.
 func TestJobIDsMayEndLikeRoutes(t *testing.T) {
 	w := newTestAPI(t)
 	ctx := context.Background()
@@ -321,7 +321,6 @@ func TestJobIDsMayEndLikeRoutes(t *testing.T) {
 	}
 }
 
-// TestPurgeChecksModifyIndex: whoever looked at it before somebody else changed it is told so.
 func TestPurgeChecksModifyIndex(t *testing.T) {
 	w := newTestAPI(t)
 	ctx := context.Background()
@@ -334,7 +333,7 @@ func TestPurgeChecksModifyIndex(t *testing.T) {
 	if cluster.CodeOf(err) != cluster.CodeConflict || !strings.Contains(err.Error(), "review it and try again") || w.Snapshot().Job("default", "web") == nil {
 		t.Errorf("purged as it was before its stop: %v", err)
 	}
-	// Between the server's look and the entry, too.
+	// A change between the server's check and the commit also conflicts.
 	now := w.Snapshot().Job("default", "web").JobModifyIndex
 	if _, err := w.Apply(ctx, &state.DeregisterJob{At: 1, Namespace: "default", ID: "web", Purge: true, JobModifyIndex: seen}); cluster.CodeOf(err) != cluster.CodeConflict {
 		t.Errorf("applied as it was before its stop: %v", err)
@@ -369,7 +368,6 @@ func TestPreserveCounts(t *testing.T) {
 	}
 }
 
-// Nothing is kept that the job itself forbids, or that somebody else has changed meanwhile.
 func TestPreservedCountsAreValidAndCurrent(t *testing.T) {
 	w := newTestAPI(t)
 	bounded := func(limit string) string {
@@ -436,7 +434,7 @@ func TestValidateListsProblems(t *testing.T) {
 	w := newTestAPI(t)
 	for _, c := range []struct {
 		body string
-		want string // "" when the job is good
+		want string // "" for a valid job
 	}{
 		{jobText("web"), ""},
 		{`{"ID": "a b"}`, "Job ID contains a space"},
@@ -457,7 +455,8 @@ func TestValidateListsProblems(t *testing.T) {
 	}
 }
 
-// What there is not yet is accepted by validation and by parsing, which say it; a job that must not run without it is not registered.
+// Validation and parsing accept unsupported settings with a warning. Registration fails if the job
+// requires them.
 func TestUnsupportedSettingsWarnOrFail(t *testing.T) {
 	w := newTestAPI(t)
 	with := func(more string) string { return strings.Replace(jobText("web"), `{`, `{`+more+`, `, 1) }
@@ -480,7 +479,6 @@ func TestUnsupportedSettingsWarnOrFail(t *testing.T) {
 	}
 }
 
-// What is misspelled in a job's JSON has no effect, and whoever submits, plans or checks it is told.
 func TestUnknownJobKeysWarn(t *testing.T) {
 	w := newTestAPI(t)
 	body := `{"Job": ` + strings.Replace(jobText("web"), `{`, `{"Prioriti": 60, `, 1) + `}`

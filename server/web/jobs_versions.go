@@ -1,3 +1,5 @@
+// This file implements the job version history and its diffs.
+
 package web
 
 import (
@@ -32,7 +34,8 @@ func listJobVersions(r *request, sn *state.Snapshot) (readResult, error) {
 	}}, nil
 }
 
-// diffBase is the version that all are to be compared with, nil if each is with the one before it.
+// diffBase returns the version to compare all others with, or nil to compare each with its
+// predecessor.
 func (r *request) diffBase(versions []*cluster.Job) (*cluster.Job, error) {
 	tag, number := r.query.Get("diff_tag"), r.query.Get("diff_version")
 	if tag == "" && number == "" {
@@ -53,7 +56,7 @@ func (r *request) diffBase(versions []*cluster.Job) (*cluster.Job, error) {
 	return versions[i], nil
 }
 
-// versionDiffs compares versions, which come the newest first.
+// versionDiffs compares the versions, which must be sorted newest first.
 func versionDiffs(versions []*cluster.Job, base *cluster.Job) []*cluster.JobDiff {
 	diffs := []*cluster.JobDiff{}
 	for i, version := range versions {

@@ -1,3 +1,5 @@
+// This file implements registering, stopping, validating and parsing jobs.
+
 package web
 
 import (
@@ -18,11 +20,12 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// maxRegistration is the largest body of a registration: a job and the text that it was made from, each of which has
-// its own limit, with room for escapes.
+// maxRegistration limits the body of a registration: a job and its source, each with its own limit,
+// plus room for escaping.
 const maxRegistration = 4 * api.MaxBody
 
-// registerJob decodes the job over its defaults, finds its namespace, checks it and stores it with a pending evaluation.
+// registerJob decodes the job with defaults, resolves its namespace, validates it, and stores it
+// with a pending evaluation.
 func (h *apiHandler) registerJob(r *request) (writeResult, error) {
 	var req api.JobRegisterRequest
 	if err := r.decodeUpTo(maxRegistration, "job", &req); err != nil {
@@ -34,7 +37,8 @@ func (h *apiHandler) registerJob(r *request) (writeResult, error) {
 	return h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) { return h.register(r, sn, &req) })
 }
 
-// register decides a registration on one state. What it keeps of the version before is that of the version which it follows.
+// register makes one attempt of registerJob against sn. Preserved counts and resources come from
+// the version that the new one directly follows.
 func (h *apiHandler) register(r *request, sn *state.Snapshot, req *api.JobRegisterRequest) (writeResult, error) {
 	job, err := decodeJob(req.Job)
 	if err != nil {
@@ -80,7 +84,7 @@ func (h *apiHandler) register(r *request, sn *state.Snapshot, req *api.JobRegist
 	if (req.PreserveCounts || req.PreserveResources || scaled) && !req.EnforceIndex {
 		command.EnforceIndex, command.JobModifyIndex = true, jobModifyIndex(old)
 	}
-	if !job.IsTemplate() { // which runs nothing itself
+	if !job.IsTemplate() { // periodic and parameterized jobs have no allocations
 		eval := job.NewEval(cluster.IDFrom(randomSeed(), 0), cluster.TriggerJobRegister, now)
 		if err := setEvalPriority(&eval, req.EvalPriority); err != nil {
 			return writeResult{}, err
@@ -101,7 +105,7 @@ func jobIDMismatch(path string, job *cluster.Job) error {
 	return cluster.Errorf(cluster.CodeInvalid, "Job ID does not match: the path has %.128q, the job %.128q", path, job.ID)
 }
 
-// setEvalPriority gives the evaluation the priority that a user asked for; 0 leaves it the job's.
+// setEvalPriority sets the evaluation's priority. Zero keeps the job's priority.
 func setEvalPriority(eval *cluster.Evaluation, priority int) error {
 	if priority < 0 || priority > 100 {
 		return cluster.Errorf(cluster.CodeInvalid, "read evaluation priority: expected 1 to 100, got %d", priority)
@@ -112,8 +116,8 @@ func setEvalPriority(eval *cluster.Evaluation, priority int) error {
 	return nil
 }
 
-// decodeJob is the job that the JSON describes, complete. What a job asks for and may not have is refused by a rule;
-// JSON that is no job at all is bad input.
+// decodeJob decodes a job and applies defaults. Problems in the job fail with CodeRejected; JSON
+// that is not a job is invalid input.
 func decodeJob(raw json.RawMessage) (*cluster.Job, error) {
 	if len(raw) == 0 || bytes.Equal(raw, []byte("null")) {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "Job must be specified")
@@ -125,7 +129,7 @@ func decodeJob(raw json.RawMessage) (*cluster.Job, error) {
 	return job, err
 }
 
-// admitJob refuses a job that is not valid, or that asks for what it must not run without and cannot have.
+// admitJob rejects a job that is invalid or that requires an unsupported feature.
 func admitJob(job *cluster.Job) error {
 	if err := checkJob(job); err != nil {
 		return err
@@ -134,7 +138,7 @@ func admitJob(job *cluster.Job) error {
 	return problemsError(missing)
 }
 
-// checkJob refuses a job that is not valid.
+// checkJob rejects an invalid job.
 func checkJob(job *cluster.Job) error {
 	problems := job.Validate()
 	if len(problems) == 0 && job.IsPeriodic() && job.Periodic.Enabled {
@@ -145,7 +149,7 @@ func checkJob(job *cluster.Job) error {
 	return problemsError(problems)
 }
 
-// problemsError is nil if there are no problems, else the refusal of the job that has them.
+// problemsError returns the problems as a CodeRejected error, or nil if there are none.
 func problemsError(problems cluster.Problems) error {
 	if len(problems) == 0 {
 		return nil
@@ -153,8 +157,8 @@ func problemsError(problems cluster.Problems) error {
 	return cluster.Errorf(cluster.CodeRejected, "%w", problems)
 }
 
-// resolveJobScope settles the job's namespace and region: of the namespaces the query's goes before the body's and that before
-// the job's own, of the regions the body's goes before all.
+// resolveJobScope sets the job's namespace and region. The namespace in the query overrides that in
+// the body, which overrides the job's. The region in the body overrides the job's.
 func (r *request) resolveJobScope(job *cluster.Job, namespace, region string) error {
 	if region != "" {
 		if err := checkRegion(region); err != nil {
@@ -174,19 +178,20 @@ func (r *request) resolveJobScope(job *cluster.Job, namespace, region string) er
 	return nil
 }
 
-// jobNamespace is the one that place will choose, for what is judged before the job is read.
+// jobNamespace returns the namespace that resolveJobScope will choose, for authorization before the
+// job is decoded.
 func (r *request) jobNamespace() string {
 	var body struct {
 		Namespace string
 		Job       struct{ Namespace string }
 	}
-	if r.query.Get("namespace") != "" || decodeJSON("job", r.body, &body) != nil { // whoever decodes it says what is wrong
+	if r.query.Get("namespace") != "" || decodeJSON("job", r.body, &body) != nil { // the handler reports decoding errors
 		return r.namespace
 	}
 	return cmp.Or(body.Namespace, body.Job.Namespace, r.namespace)
 }
 
-// applyDefaultPool gives the job, which came as that JSON, the node pool of its namespace if it names none.
+// applyDefaultPool gives the job its namespace's default node pool if its JSON, raw, names none.
 func applyDefaultPool(sn *state.Snapshot, job *cluster.Job, raw json.RawMessage) {
 	var named struct{ NodePool string }
 	ns := sn.Namespace(job.Namespace)
@@ -195,7 +200,8 @@ func applyDefaultPool(sn *state.Snapshot, job *cluster.Job, raw json.RawMessage)
 	}
 }
 
-// preserveFromOld gives the job what the request keeps of the old version, and refuses the job if it is not valid with that.
+// preserveFromOld copies the counts and resources that the request preserves from the old version,
+// and validates the job again.
 func preserveFromOld(job, old *cluster.Job, req *api.JobRegisterRequest) error {
 	if old == nil {
 		return nil
@@ -212,7 +218,7 @@ func preserveFromOld(job, old *cluster.Job, req *api.JobRegisterRequest) error {
 	return nil
 }
 
-// jobModifyIndex is the index of the job's last registration, 0 if there is no such job.
+// jobModifyIndex returns the index of the job's last registration, or 0 for a nil job.
 func jobModifyIndex(job *cluster.Job) uint64 {
 	if job == nil {
 		return 0
@@ -220,7 +226,7 @@ func jobModifyIndex(job *cluster.Job) uint64 {
 	return job.JobModifyIndex
 }
 
-// preserveCounts gives the job's groups the counts that groups of the same names have in the old version.
+// preserveCounts copies the counts of the old version's groups, matched by name.
 func preserveCounts(job, old *cluster.Job) {
 	for i := range job.TaskGroups {
 		if group := old.Group(job.TaskGroups[i].Name); group != nil {
@@ -229,7 +235,7 @@ func preserveCounts(job, old *cluster.Job) {
 	}
 }
 
-// preserveResources gives the job's tasks the resources that tasks of the same names have in the old version.
+// preserveResources copies the resources of the old version's tasks, matched by name.
 func preserveResources(job, old *cluster.Job) {
 	for i := range job.TaskGroups {
 		group := old.Group(job.TaskGroups[i].Name)
@@ -244,7 +250,8 @@ func preserveResources(job, old *cluster.Job) {
 	}
 }
 
-// deregisterJob stops a job. One that is not there is stopped already. With job_modify_index it is left alone if it has another one.
+// deregisterJob stops a job. A missing job counts as stopped. With job_modify_index, it fails if
+// the job has changed since.
 func (h *apiHandler) deregisterJob(r *request) (writeResult, error) {
 	purge, err := r.boolParam("purge")
 	if err != nil {
@@ -278,7 +285,7 @@ func (h *apiHandler) deregisterJob(r *request) (writeResult, error) {
 		}
 		if c, ok := h.Core.(interface{ Understood(state.Kind) error }); !ok || c.Understood(state.KindDeregisterExact) == nil {
 			command.JobModifyIndex = asOf
-		} // else somebody may still change it between this look and the entry
+		} // otherwise the job can still change between this check and the commit
 	}
 	if !job.IsTemplate() {
 		eval := job.NewEval(cluster.IDFrom(randomSeed(), 0), cluster.TriggerJobDeregister, now)
@@ -294,7 +301,6 @@ func (h *apiHandler) deregisterJob(r *request) (writeResult, error) {
 	return deregisterResult(result), nil
 }
 
-// deregisterResult is the answer to the end of a job.
 func deregisterResult(result state.Result) writeResult {
 	response := api.JobDeregisterResponse{EvalID: result.EvalID, JobModifyIndex: result.JobModifyIndex,
 		Meta: api.Meta{Index: result.Index, KnownLeader: true}}
@@ -304,7 +310,7 @@ func deregisterResult(result state.Result) writeResult {
 	return writeResult{response, result.Index}
 }
 
-// validateJob tells what is wrong with a job; that something is wrong is a good answer.
+// validateJob returns a job's problems. An invalid job is still a successful response.
 func (h *apiHandler) validateJob(r *request) (any, error) {
 	var req api.JobValidateRequest
 	if err := r.decodeUpTo(maxRegistration, "job", &req); err != nil {
@@ -346,7 +352,8 @@ func (h *apiHandler) validateJob(r *request) (any, error) {
 	return response, nil
 }
 
-// parseJob reads a job file: as it is written, or, with Canonicalize, complete. Whether the job is valid is another route's matter.
+// parseJob converts a job file to JSON, with defaults if Canonicalize is set. It does not validate
+// the job.
 func parseJob(r *request) (any, error) {
 	var req api.JobParseRequest
 	if err := r.decodeUpTo(maxRegistration, "job", &req); err != nil {

@@ -1,3 +1,6 @@
+// This file implements the routes for cluster membership, join tokens, node certificates and gossip
+// keys.
+
 package web
 
 import (
@@ -12,7 +15,8 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// membership is what the leader does about who belongs to the cluster. A core may be one.
+// membership manages cluster members, their certificates and join tokens on the leader. A backend
+// may implement it.
 type membership interface {
 	Admit(context.Context, *server.Admission) (*link.JoinAnswer, error)
 	MakeToken(ctx context.Context, request string, r api.JoinTokenRequest) (*api.JoinToken, error)
@@ -23,14 +27,14 @@ type membership interface {
 	keyringManager
 }
 
-// A core is asked at runtime whether it is one.
+// The backend is type-asserted at run time, so check the server's methods here.
 var _ membership = (*server.Server)(nil)
 
-// keyringManager is what the leader does about the keys of the gossip.
+// keyringManager manages the gossip encryption keys on the leader.
 type keyringManager interface {
 	RotateKeyring(ctx context.Context, request string) (*api.KeyringView, error)
 	KeyringView() (*api.KeyringView, error)
-	// Holds is told which keyring a node says that it has.
+	// Holds records the keyring version that a node reports.
 	Holds(node cluster.ID, version uint64)
 }
 
@@ -95,12 +99,12 @@ func (h *apiHandler) joinEndpoints() map[api.Route]endpoint {
 	}
 }
 
-// resultWithoutIndex is the answer of a write whose index nobody needs.
 func resultWithoutIndex[T any](value *T, err error) (writeResult, error) {
 	return writeResult{value: value}, err
 }
 
-// readOwnKeyring also hears which keyring the node has.
+// readOwnKeyring returns the keyring for the calling node, and records the version that the node
+// holds.
 func readOwnKeyring(k keyringManager, r *request, sn *state.Snapshot) (readResult, error) {
 	if text := r.query.Get("held"); text != "" {
 		held, err := strconv.ParseUint(text, 10, 64)

@@ -14,7 +14,7 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// listen answers on port 4647 for the node, at a free port of the address, until the test ends.
+// listen serves the node's RPC port on a free port of the address until the test ends.
 func listen(t *testing.T, who *link.Identity, address string) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", address+":0")
@@ -28,8 +28,8 @@ func listen(t *testing.T, who *link.Identity, address string) string {
 	return listener.Addr().String()
 }
 
-// TestAPICertificateCoversOnlyVerifiedAddress and for nothing else, whatever it says of itself: people who trust the authority would take it for
-// a server.
+// TestAPICertificateCoversOnlyVerifiedAddress checks that a node cannot get a certificate to
+// impersonate a server.
 func TestAPICertificateCoversOnlyVerifiedAddress(t *testing.T) {
 	t.Parallel()
 	c := newTestCluster(t)

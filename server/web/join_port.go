@@ -1,3 +1,5 @@
+// This file implements the port on which nodes join and renew expired certificates.
+
 package web
 
 import (
@@ -31,36 +33,38 @@ const (
 	joinReadTimeout     = 5 * time.Second
 	joinWriteTimeout    = 15 * time.Second
 	joinShutdownTimeout = time.Second
-	// maxJoinConns and maxJoinConnsPerHost bound the connections of strangers after their handshakes. What comes beyond
-	// is closed at once; who wants to join tries again. Many nodes may stand behind one address.
+	// maxJoinConns and maxJoinConnsPerHost limit unauthenticated connections after the TLS
+	// handshake. Excess connections are closed immediately, and joining nodes retry. Many nodes may
+	// share one address behind NAT.
 	maxJoinConns, maxJoinConnsPerHost = 256, 32
-	logInterval                       = time.Minute // between two lines of the log about refusals
+	logInterval                       = time.Minute // between log lines about rejected requests
 )
 
-// JoinPort answers strangers: nodes that want to join, and members whose certificate has expired.
+// JoinPort serves unauthenticated peers: nodes that want to join, and members whose certificate has
+// expired.
 type JoinPort struct {
 	JoinPortConfig
 	limiter   joinLimiter
-	conns     *link.Crowd // who is connected
+	conns     *link.Crowd // open connections
 	rejected  atomic.Uint64
 	admitted  atomic.Uint64
 	rejectLog logLimiter
 }
 
-// JoinPortConfig is what a JoinPort is made of.
+// JoinPortConfig configures a JoinPort.
 type JoinPortConfig struct {
 	Listener net.Listener // link.Port.Join
 	Identity *link.Identity
-	API      http.Handler // NewHandler's: it finds the leader
+	API      http.Handler // from NewHandler; forwards to the leader
 	Logger   *slog.Logger
 }
 
-// NewJoinPort makes a port that answers nothing before Run.
+// NewJoinPort returns a JoinPort. It accepts connections once Run is called.
 func NewJoinPort(c JoinPortConfig) *JoinPort {
 	return &JoinPort{JoinPortConfig: c, conns: link.NewCrowd(maxJoinConns, maxJoinConnsPerHost)}
 }
 
-// Figures are for Config.Figures.
+// Figures returns the port's metrics, for Config.Figures.
 func (p *JoinPort) Figures() []figure.Figure {
 	return []figure.Figure{
 		{Name: "cluster_join_admitted_total", Help: "Certificates that this server issued to unauthenticated peers: nodes that joined or renewed an expired certificate.", Total: true, Value: float64(p.admitted.Load())},
@@ -68,7 +72,7 @@ func (p *JoinPort) Figures() []figure.Figure {
 	}
 }
 
-// Run answers until ctx ends, and returns when the last answer has ended.
+// Run serves requests until ctx is canceled, and returns when the last one has finished.
 func (p *JoinPort) Run(ctx context.Context) error {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST "+link.PathJoin, p.join)
@@ -101,14 +105,14 @@ func (p *JoinPort) Run(ctx context.Context) error {
 	return nil
 }
 
-// limitListener are the port's connections, as many as may be at once. They hide from http.Server that they are TLS: it would look
-// for its own protocols in them.
+// limitListener limits the number of open connections. It also hides from http.Server that they use
+// TLS, because the server would expect its own ALPN protocols.
 type limitListener struct {
 	net.Listener
 	port *JoinPort
 }
 
-// Accept waits for the next connection for which there is room.
+// Accept returns the next connection that is within the limits.
 func (l limitListener) Accept() (net.Conn, error) {
 	for {
 		conn, err := l.Listener.Accept()
@@ -125,14 +129,14 @@ func (l limitListener) Accept() (net.Conn, error) {
 	}
 }
 
-// limitedConn is a stranger's connection.
+// limitedConn is a connection that counts against the limits.
 type limitedConn struct {
 	net.Conn
 	release func()
-	once    sync.Once // calls leave
+	once    sync.Once // calls release
 }
 
-// Close ends the connection and makes room for another.
+// Close closes the connection and frees its slot.
 func (c *limitedConn) Close() error {
 	defer c.once.Do(c.release)
 	return c.Conn.Close()
@@ -140,7 +144,8 @@ func (c *limitedConn) Close() error {
 
 type connKey struct{}
 
-// peerCertificate is the certificate with which the caller shook hands; its key is the caller's, all else is what it says.
+// peerCertificate returns the caller's TLS certificate. The handshake proves only that the caller
+// has its key; all other fields are unverified.
 func peerCertificate(r *http.Request) (*x509.Certificate, error) {
 	if conn, ok := r.Context().Value(connKey{}).(*limitedConn); ok {
 		if t, ok := conn.Conn.(*tls.Conn); ok {
@@ -167,12 +172,14 @@ func (p *JoinPort) join(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// internalContext is the context of a request that this process makes for the stranger: it came in at no address of people's.
+// internalContext returns the context for an in-process request on behalf of the peer. It has no
+// local address, so the loopback checks do not apply.
 func internalContext(r *http.Request) context.Context {
 	return context.WithValue(r.Context(), http.LocalAddrContextKey, nil)
 }
 
-// decodeJoinRequest reads what a stranger sent. Unknown fields are for newer versions.
+// decodeJoinRequest decodes a join request. It ignores unknown fields, which newer versions may
+// send.
 func decodeJoinRequest(body io.Reader) (link.JoinRequest, error) {
 	var requested link.JoinRequest
 	text, err := io.ReadAll(body)
@@ -185,8 +192,8 @@ func decodeJoinRequest(body io.Reader) (link.JoinRequest, error) {
 	return requested, nil
 }
 
-// renew gives a member a certificate in place of one that may have expired: of it only who issued it counts, and that the
-// caller has its key.
+// renew replaces a member's certificate, which may have expired. It checks only the issuer, and
+// that the caller has the key.
 func (p *JoinPort) renew(w http.ResponseWriter, r *http.Request) {
 	p.serve(w, r, func(certificate *x509.Certificate) (*http.Request, error) {
 		node, _, ok := pki.Identity(certificate)
@@ -201,7 +208,8 @@ func (p *JoinPort) renew(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// serve has the leader answer what the stranger's request comes to.
+// serve applies the rate limit, translates the peer's request to an API request, and returns the
+// leader's response.
 func (p *JoinPort) serve(w http.ResponseWriter, r *http.Request, translate func(*x509.Certificate) (*http.Request, error)) {
 	from, _ := netip.ParseAddrPort(r.RemoteAddr)
 	host := hostKey(from.Addr())
@@ -235,7 +243,7 @@ func (p *JoinPort) serve(w http.ResponseWriter, r *http.Request, translate func(
 	w.Write(out.body.Bytes())
 }
 
-// reject tells the caller why, counts it, and tells the operator, though not too often.
+// reject sends the error to the caller, counts it, and logs it at a limited rate.
 func (p *JoinPort) reject(w http.ResponseWriter, host netip.Addr, err error) {
 	p.rejected.Add(1)
 	if suppressed, shouldLog := p.rejectLog.allow(time.Now()); shouldLog {
@@ -249,14 +257,15 @@ func (p *JoinPort) reject(w http.ResponseWriter, host netip.Addr, err error) {
 	io.WriteString(w, err.Error())
 }
 
-// logLimiter lets one line through in logInterval.
+// logLimiter allows one log line per logInterval.
 type logLimiter struct {
 	mu         sync.Mutex // guards what follows
 	last       time.Time
 	suppressed int
 }
 
-// allow counts a line and reports whether it should be said, and how many were not since the last.
+// allow reports whether a line should be logged, and if so how many were suppressed since the last
+// one.
 func (l *logLimiter) allow(now time.Time) (suppressed int, shouldLog bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -268,7 +277,7 @@ func (l *logLimiter) allow(now time.Time) (suppressed int, shouldLog bool) {
 	return suppressed, true
 }
 
-// responseRecorder is an answer within the process.
+// responseRecorder buffers the response to an in-process request.
 type responseRecorder struct {
 	header http.Header
 	status int

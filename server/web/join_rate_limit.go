@@ -1,3 +1,5 @@
+// This file implements the rate limit for join requests.
+
 package web
 
 import (
@@ -7,38 +9,38 @@ import (
 )
 
 const (
-	// A host may ask hostBurst times at once, then hostRate times a second; all together totalBurst and totalRate. Many nodes
-	// may stand behind one address.
+	// Each host may send hostBurst requests at once and hostRate per second after that; totalBurst
+	// and totalRate limit all hosts together. Many nodes may share one address behind NAT.
 	hostBurst, hostRate   = 32, 4
 	totalBurst, totalRate = 128, 32
-	// After so many wrong tokens in a row a host waits, each time twice as long.
+	// After maxFreeFailures invalid tokens in a row, a host backs off exponentially.
 	maxFreeFailures = 3
 	minBackoff      = 250 * time.Millisecond
 	maxBackoff      = 5 * time.Second
-	maxHosts        = 4096 // that are remembered
+	maxHosts        = 4096 // hosts tracked at once
 )
 
-// joinLimiter limits how often strangers may ask. A token's secret cannot be guessed; what is kept short is the work of a flood.
+// joinLimiter limits the request rate of unauthenticated peers. Token secrets cannot be guessed;
+// the limit bounds the work that a flood causes.
 type joinLimiter struct {
 	mu    sync.Mutex // guards what follows
 	hosts map[netip.Addr]*hostState
 	total tokenBucket
 }
 
-// hostState is one host.
+// hostState is the rate limit state of one host.
 type hostState struct {
 	tokenBucket
 	failures     int
-	blockedUntil time.Time // it must wait until then
+	blockedUntil time.Time
 }
 
-// tokenBucket holds the requests that are still free; it fills with time.
 type tokenBucket struct {
 	tokens  float64
 	updated time.Time
 }
 
-// take uses one up, or says how long until there is one.
+// take removes a token and returns 0, or returns how long until a token is available.
 func (b *tokenBucket) take(now time.Time, burst, rate float64) time.Duration {
 	if b.updated.IsZero() {
 		b.tokens, b.updated = burst, now
@@ -53,7 +55,7 @@ func (b *tokenBucket) take(now time.Time, burst, rate float64) time.Duration {
 	return 0
 }
 
-// reserve reports how long the host must wait; 0: it may go on.
+// reserve counts a request and returns 0, or returns how long the host must wait.
 func (l *joinLimiter) reserve(host netip.Addr, now time.Time) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -67,7 +69,8 @@ func (l *joinLimiter) reserve(host netip.Addr, now time.Time) time.Duration {
 	return l.total.take(now, totalBurst, totalRate)
 }
 
-// hostLocked is the host's. When there are too many, those go that would be as if new.
+// hostLocked returns the host's state. If there are too many hosts, it evicts those whose buckets
+// are full again.
 func (l *joinLimiter) hostLocked(host netip.Addr, now time.Time) *hostState {
 	if l.hosts == nil {
 		l.hosts = map[netip.Addr]*hostState{}
@@ -82,7 +85,7 @@ func (l *joinLimiter) hostLocked(host netip.Addr, now time.Time) *hostState {
 			}
 		}
 		if len(l.hosts) >= maxHosts {
-			clear(l.hosts) // the total still holds
+			clear(l.hosts) // the total limit still applies
 		}
 		v = &hostState{}
 		l.hosts[host] = v
@@ -90,7 +93,7 @@ func (l *joinLimiter) hostLocked(host netip.Addr, now time.Time) *hostState {
 	return v
 }
 
-// recordFailure notes a wrong token of the host.
+// recordFailure records an invalid token from the host.
 func (l *joinLimiter) recordFailure(host netip.Addr, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -101,7 +104,7 @@ func (l *joinLimiter) recordFailure(host netip.Addr, now time.Time) {
 	}
 }
 
-// recordSuccess forgets the host's wrong tokens.
+// recordSuccess resets the host's failures.
 func (l *joinLimiter) recordSuccess(host netip.Addr) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -110,7 +113,8 @@ func (l *joinLimiter) recordSuccess(host netip.Addr) {
 	}
 }
 
-// hostKey is one host: of IPv6 it is the network, which is what one host has.
+// hostKey returns the address that identifies a host: for IPv6 its /64, which one host usually
+// owns.
 func hostKey(address netip.Addr) netip.Addr {
 	address = address.Unmap().WithZone("")
 	if prefix, err := address.Prefix(64); address.Is6() && err == nil {

@@ -17,7 +17,7 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// doWithID asks a server's own door under the request's ID.
+// doWithID sends a request with the given ID to the server's API.
 func (s *testServer) doWithID(id, method, path, body string, into any) (int, string) {
 	s.t.Helper()
 	r, err := http.NewRequestWithContext(s.t.Context(), method, s.apiURL+path, strings.NewReader(body))
@@ -42,7 +42,7 @@ func (s *testServer) doWithID(id, method, path, body string, into any) (int, str
 	return answer.StatusCode, string(text)
 }
 
-// growToThree adds servers until there are three, which can all issue.
+// growToThree adds servers until there are three with the CA key.
 func (c *testCluster) growToThree(first *testServer) []*testServer {
 	c.t.Helper()
 	token, servers := first.token(api.JoinTokenRequest{Role: "server"}), []*testServer{first}
@@ -60,7 +60,7 @@ func (c *testCluster) growToThree(first *testServer) []*testServer {
 	return servers
 }
 
-// TestRetriedMembershipChangesApplyOnce repeats requests whose answers were lost, at the same leader and at the next.
+// TestRetriedMembershipChangesApplyOnce retries on the same leader and on the next.
 func TestRetriedMembershipChangesApplyOnce(t *testing.T) {
 	t.Parallel()
 	c := newTestCluster(t)
@@ -120,7 +120,7 @@ func TestRetriedMembershipChangesApplyOnce(t *testing.T) {
 	}
 }
 
-// assertSecretNotStored looks for the token's secret in the state.
+// assertSecretNotStored checks that the token's secret is not in the state.
 func assertSecretNotStored(t *testing.T, h *testServer, text string) {
 	t.Helper()
 	token, err := link.ParseToken(text)

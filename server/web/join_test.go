@@ -32,7 +32,8 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// testCluster is a cluster of real servers with real logs and sockets; its list of members plays the gossip.
+// testCluster is a cluster of real servers with Raft logs and sockets. Its member list replaces
+// gossip.
 type testCluster struct {
 	t       testing.TB
 	mu      sync.Mutex // guards members and changed
@@ -75,7 +76,7 @@ func (c *testCluster) address(id cluster.ID) (string, bool) {
 	return "", false
 }
 
-// testServer is one server of a town.
+// testServer is one server of a testCluster.
 type testServer struct {
 	*server.Server
 	t        testing.TB
@@ -83,12 +84,12 @@ type testServer struct {
 	address  string
 	log      *logBuffer
 	port     *JoinPort
-	client   *api.Client // of people on this machine
-	apiURL   string      // where they ask
+	client   *api.Client // for local users
+	apiURL   string
 	stop     func() error
 }
 
-// logBuffer collects what a server logs.
+// logBuffer collects a server's log.
 type logBuffer struct {
 	mu   sync.Mutex // guards text
 	text strings.Builder
@@ -135,7 +136,7 @@ func newID(t testing.TB) cluster.ID {
 	return cluster.IDFrom(randomSeed(), 0)
 }
 
-// bootstrap begins the town's cluster.
+// bootstrap starts the first server.
 func (c *testCluster) bootstrap() *testServer {
 	c.t.Helper()
 	dir := c.t.TempDir()
@@ -257,7 +258,7 @@ func (s *testServer) token(r api.JoinTokenRequest) link.Token {
 	return token
 }
 
-// join is a node that joins by the token.
+// join joins a new node with the token.
 func join(t testing.TB, token link.Token, edit func(*link.JoinConfig)) (*link.Identity, error) {
 	t.Helper()
 	c := link.JoinConfig{Token: token, Node: newID(t), Name: "new", Role: token.Role, Dir: filepath.Join(t.TempDir(), "identity"), Logger: slog.New(slog.DiscardHandler)}
@@ -312,7 +313,7 @@ func TestJoinedServersIssueCertsAfterFirstStops(t *testing.T) {
 	}
 }
 
-// canIssue reports whether the server has the authority's key, so that it could issue certificates as the leader.
+// canIssue reports whether the server has the CA key.
 func (s *testServer) canIssue() bool {
 	key, err := s.identity.PublicDER()
 	if err == nil {
@@ -323,7 +324,7 @@ func (s *testServer) canIssue() bool {
 
 func voters(h *testServer) int { return len(h.Progress().Voters) }
 
-// badJoin is a token of no use: what the node that wants to join does, and what it is told.
+// badJoin is a failing join and its expected error.
 type badJoin struct {
 	name  string
 	token link.Token
@@ -435,7 +436,7 @@ func (s *testServer) expireToken(token link.Token) {
 	}
 }
 
-// joinTokenKeyPrefix begins the keys of tokens in the state.
+// joinTokenKeyPrefix prefixes the state keys of join tokens.
 const joinTokenKeyPrefix = "join-token/"
 
 func TestSingleUseTokenAdmitsOneNode(t *testing.T) {
@@ -488,13 +489,12 @@ func TestJoinRetriesAfterLostResponse(t *testing.T) {
 	}
 }
 
-// isMember reports whether the node is a member.
 func (s *testServer) isMember(id cluster.ID) bool {
 	members, err := server.ListTrusted(s.Snapshot())
 	return err == nil && slices.ContainsFunc(members, func(m api.Trusted) bool { return m.ID == id })
 }
 
-// lossyConn loses the answer: it hears nothing more once the server has decided.
+// lossyConn loses the response: reads fail once cut returns true.
 type lossyConn struct {
 	net.Conn
 	cut func() bool
@@ -512,7 +512,7 @@ func TestClustersWithReusedAddressesNeverMix(t *testing.T) {
 	t.Parallel()
 	a, b := newTestCluster(t).bootstrap(), newTestCluster(t).bootstrap()
 	token := a.token(api.JoinTokenRequest{Role: "server"})
-	token.Addresses = []string{b.address, a.address} // the first was a's once
+	token.Addresses = []string{b.address, a.address} // the first address used to be a's
 	who, err := join(t, token, nil)
 	if err != nil || who.Cluster() != a.identity.Cluster() {
 		t.Fatalf("joined %v, %v", who, err)
@@ -521,7 +521,7 @@ func TestClustersWithReusedAddressesNeverMix(t *testing.T) {
 	if err != nil || len(members) != 1 {
 		t.Errorf("the other cluster has the members %+v, %v", members, err)
 	}
-	// A member of a that dials what is b's now.
+	// A member of a dials an address that now belongs to b.
 	dialer := link.NewDialer(link.DialerConfig{Identity: who, Address: func(cluster.ID) (string, bool) { return b.address, true }})
 	if conn, err := dialer.DialAddress(t.Context(), b.address, link.ProtocolHTTP1); err == nil {
 		conn.Close()
@@ -555,7 +555,7 @@ func TestExpiredCertificateRenewsByKey(t *testing.T) {
 	if err := renewal.RenewIfDue(t.Context(), time.Now()); err != nil || time.Until(who.Leaf().NotAfter) < pki.LeafLifetime-time.Hour {
 		t.Fatalf("valid until %v: %v", who.Leaf().NotAfter, err)
 	}
-	// The node's own route, over a connection of members.
+	// Renew through the node's own route, over a member connection.
 	self, requested := first.asNode(who)
 	key, err := who.PublicDER()
 	if err != nil {
@@ -612,7 +612,8 @@ func TestExpiredCertificateRenewsByKey(t *testing.T) {
 	}
 }
 
-// TestNodesMissingFromBackupStayMembers: they joined after it was written, and register with the servers that went on from it.
+// TestNodesMissingFromBackupStayMembers covers nodes that joined after the restored backup was
+// made.
 func TestNodesMissingFromBackupStayMembers(t *testing.T) {
 	t.Parallel()
 	first := newTestCluster(t).bootstrap()
@@ -629,7 +630,7 @@ func TestNodesMissingFromBackupStayMembers(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if c.wentOn { // the cluster, from a backup
+		if c.wentOn { // the cluster was restored from a backup
 			if _, err := first.Apply(t.Context(), &state.SetMeta{At: 1, Key: "began", Value: fmt.Appendf(nil, `{"Epoch": 1, "At": %d}`, time.Now().UnixNano())}); err != nil {
 				t.Fatal(err)
 			}
@@ -667,7 +668,6 @@ func TestNodesMissingFromBackupStayMembers(t *testing.T) {
 	}
 }
 
-// TestServerMissingFromBackupGetsCAKey at once: it may be the next to lead.
 func TestServerMissingFromBackupGetsCAKey(t *testing.T) {
 	t.Parallel()
 	c := newTestCluster(t)
@@ -685,7 +685,7 @@ func TestServerMissingFromBackupGetsCAKey(t *testing.T) {
 	second.eventually("the authority's key", second.canIssue)
 }
 
-// authority is that of the cluster which the server has founded, from its directory.
+// authority loads the CA from the directory of the server that bootstrapped the cluster.
 func (s *testServer) authority() *pki.Authority {
 	s.t.Helper()
 	dir := filepath.Dir(s.identity.Dir())
@@ -704,7 +704,7 @@ func (s *testServer) authority() *pki.Authority {
 	return authority
 }
 
-// asNode is the API of this server as a node uses it.
+// asNode returns a client that calls this server with a node's certificate.
 func (s *testServer) asNode(who *link.Identity) (*api.Client, *link.Dialer) {
 	s.t.Helper()
 	dialer := link.NewDialer(link.DialerConfig{Identity: who, Address: func(cluster.ID) (string, bool) { return s.address, true }})
@@ -725,7 +725,7 @@ func TestForgedCertificatesAreNotRenewed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// It believes in the first cluster's authority and shows a certificate of its own.
+	// The node accepts the first cluster's server, but presents a foreign certificate.
 	text, err := json.Marshal(struct{}{})
 	if err != nil {
 		t.Fatal(err)
@@ -792,7 +792,7 @@ func TestGossipKeyRotationHasNoGap(t *testing.T) {
 	if _, err := first.client.RotateKeyring(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	// The founder itself has not said that it holds the new keyring: the rotation waits for it.
+	// The first server has not confirmed the new keyring, so the rotation waits.
 	if _, err := first.client.RotateKeyring(t.Context()); cluster.CodeOf(err) != cluster.CodeRejected {
 		t.Errorf("a second rotation: %v", err)
 	}
@@ -860,7 +860,8 @@ func TestJoinLimiterThrottlesFloods(t *testing.T) {
 	}
 }
 
-// TestJoinConnectionsAreLimitedPerHost shows that who keeps connections open after the handshake shuts out himself alone, and only for as long.
+// TestJoinConnectionsAreLimitedPerHost checks that a host with many idle connections blocks only
+// itself, temporarily.
 func TestJoinConnectionsAreLimitedPerHost(t *testing.T) {
 	// Not parallel: the server closes idle connections after joinReadTimeout, and all of them must be
 	// open at once. Other tests that generate keys would slow down the handshakes.
@@ -883,14 +884,14 @@ func TestJoinConnectionsAreLimitedPerHost(t *testing.T) {
 		t.Cleanup(func() { conn.Close() })
 		return conn
 	}
-	// answered reports whether a request gets an answer, or the connection just ends.
+	// answered reports whether a request gets a response before the connection closes.
 	answered := func(conn net.Conn) bool {
 		conn.SetDeadline(time.Now().Add(joinWriteTimeout))
 		io.WriteString(conn, "GET / HTTP/1.1\r\nHost: cluster\r\n\r\n")
 		_, err := conn.Read(make([]byte, 1))
 		return err == nil
 	}
-	// Of one more than may be kept, one ends at once; which one is chance.
+	// With one connection over the limit, an arbitrary one is closed at once.
 	var kept []net.Conn
 	ended := make(chan struct{}, maxJoinConnsPerHost+1)
 	for range maxJoinConnsPerHost + 1 {
@@ -937,7 +938,7 @@ func FuzzJoinRequest(f *testing.F) {
 	})
 }
 
-// FuzzJoinPort sends a server's port whatever comes, after a handshake of a stranger.
+// FuzzJoinPort sends arbitrary bytes after an unauthenticated handshake.
 func FuzzJoinPort(f *testing.F) {
 	first := newTestCluster(f).bootstrap()
 	key, _, err := pki.NewKey()

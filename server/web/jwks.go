@@ -1,3 +1,5 @@
+// This file implements the JWKS and OIDC discovery routes for workload identity tokens.
+
 package web
 
 import (
@@ -8,7 +10,8 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// oidcDiscovery answers who asks where the keys are, as consumers of OIDC tokens do, if the servers' settings say which address others know the cluster by.
+// oidcDiscovery serves the OIDC discovery document, if the servers are configured with an issuer
+// URL.
 func (h *apiHandler) oidcDiscovery(*request) (any, error) {
 	if h.Issuer == "" {
 		return nil, cluster.Errorf(cluster.CodeNotFound, "OIDC discovery is not enabled: set oidc_issuer in the server block of each server, or point the consumer directly at the keys, %s", api.TokenKeys.Path)
@@ -16,10 +19,11 @@ func (h *apiHandler) oidcDiscovery(*request) (any, error) {
 	return api.Issuer{Issuer: h.Issuer, Keys: h.Issuer + api.TokenKeys.Path, Responses: []string{"code"}, Subjects: []string{"public"}, Algorithms: []string{"RS256"}}, nil
 }
 
-// jwksCacheControl is how long others may remember the published keys.
+// jwksCacheControl is how long others may cache the public keys.
 const jwksCacheControl = "max-age=300"
 
-// serveJWKS answers with the keys by which tokens of tasks are verified. There are none only while a cluster begins.
+// serveJWKS serves the public keys that verify workload identity tokens. The set is empty only
+// during bootstrap.
 func (h *apiHandler) serveJWKS(r *request, w http.ResponseWriter) error {
 	keys, err := server.PublicKeys(h.Core.Snapshot())
 	if err != nil {

@@ -1,3 +1,5 @@
+// This file implements sorting, filtering and pagination of lists.
+
 package web
 
 import (
@@ -15,8 +17,9 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// cursor is the place of an object in its list: the older first, then by namespace and ID. Lists that are not
-// ordered by age leave the index 0, lists of one namespace or none leave the namespace out.
+// cursor is an object's position in a list, ordered by index, namespace and ID. The index is 0 in
+// lists that are not ordered by age, and the namespace is empty in lists that do not span
+// namespaces.
 type cursor struct {
 	index     uint64
 	namespace string
@@ -27,7 +30,7 @@ func (c cursor) compare(d cursor) int {
 	return cmp.Or(cmp.Compare(c.index, d.index), strings.Compare(c.namespace, d.namespace), strings.Compare(c.id, d.id))
 }
 
-// token is the cursor as callers hand it back.
+// token encodes the cursor as a pagination token.
 func (c cursor) token() string {
 	switch {
 	case c.index > 0:
@@ -38,7 +41,7 @@ func (c cursor) token() string {
 	return c.id
 }
 
-// parse reads a token of the kind that sample's would be.
+// parse decodes a token that has the same format as the token of c.
 func (c cursor) parse(token string) (cursor, error) {
 	if c.index == 0 && c.namespace == "" {
 		return cursor{id: token}, nil
@@ -54,15 +57,15 @@ func (c cursor) parse(token string) (cursor, error) {
 	return cursor{index: index, id: id}, nil
 }
 
-// lister is how objects of one type are listed.
+// lister sorts, filters and paginates objects of type T, and returns them as V.
 type lister[T, V any] struct {
 	cursor      func(*T) cursor
-	filterInput func(*T) any // what a filter looks at; nil: the object itself
-	view        func(*T) V   // what the answer shows
-	sorted      bool         // the objects come in the order of their cursors
+	filterInput func(*T) any // the value that filters see; if nil, the object itself
+	view        func(*T) V   // the value in the response
+	sorted      bool         // the objects are already in cursor order
 }
 
-// list makes the page that the request asks for.
+// list returns the requested page.
 func (l lister[T, V]) list(r *request, objects iter.Seq[*T]) (page, error) {
 	matches, err := newFilter(r.list.filter)
 	if err != nil {
@@ -108,7 +111,7 @@ func (l lister[T, V]) sort(found []*T) {
 	slices.SortFunc(found, func(a, b *T) int { return l.cursor(a).compare(l.cursor(b)) })
 }
 
-// seek drops what came on earlier pages.
+// seek skips the objects of earlier pages.
 func (l lister[T, V]) seek(r *request, found []*T) ([]*T, error) {
 	if r.list.next == "" || len(found) == 0 {
 		return found, nil
@@ -131,7 +134,8 @@ const (
 	maxFilterSteps = 50_000  // of the parser
 )
 
-// newFilter is the test that an expression describes, nil for the empty one. It is for one goroutine.
+// newFilter compiles a filter expression, or returns nil for an empty one. The result is not safe
+// for concurrent use.
 func newFilter(expression string) (func(datum any) (bool, error), error) {
 	if expression == "" {
 		return nil, nil
@@ -145,7 +149,7 @@ func newFilter(expression string) (func(datum any) (bool, error), error) {
 	}
 	return func(datum any) (ok bool, err error) {
 		defer func() {
-			// The library compares some mismatched types without looking first.
+			// The library panics on some mismatched types.
 			if panicValue := recover(); panicValue != nil {
 				err = cluster.Errorf(cluster.CodeInvalid, "failed to read filter expression: %v", panicValue)
 			}
@@ -157,7 +161,7 @@ func newFilter(expression string) (func(datum any) (bool, error), error) {
 	}, nil
 }
 
-// textValueHook lets a filter see values that have a text (IDs, statuses, times) as that text.
+// textValueHook presents text marshalers, such as IDs, statuses and times, to filters as strings.
 func textValueHook(v reflect.Value) reflect.Value {
 	for v.Kind() == reflect.Interface && !v.IsNil() {
 		v = v.Elem()
@@ -173,7 +177,8 @@ func textValueHook(v reflect.Value) reflect.Value {
 	return v
 }
 
-// structFields is the struct as a map, for filters: they do not see the fields of embedded structs.
+// structFields converts a struct to a map for filters, which cannot see the fields of embedded
+// structs.
 func structFields(value any) map[string]any {
 	v := reflect.ValueOf(value)
 	m := make(map[string]any, v.NumField()+4)
@@ -183,7 +188,7 @@ func structFields(value any) map[string]any {
 	return m
 }
 
-// filterSeq keeps what passes the test.
+// filterSeq yields the objects for which keep returns true.
 func filterSeq[T any](objects iter.Seq[*T], keep func(*T) bool) iter.Seq[*T] {
 	return func(yield func(*T) bool) {
 		for object := range objects {
@@ -194,7 +199,7 @@ func filterSeq[T any](objects iter.Seq[*T], keep func(*T) bool) iter.Seq[*T] {
 	}
 }
 
-// inNamespace reports whether an object of the namespace belongs into the request's list.
+// inNamespace reports whether the request's namespace parameter selects namespace.
 func (r *request) inNamespace(namespace string) bool {
 	return r.namespace == cluster.AllNamespaces || r.namespace == namespace
 }

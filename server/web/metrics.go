@@ -1,3 +1,5 @@
+// This file implements the metrics route and the HTTP request metrics.
+
 package web
 
 import (
@@ -15,7 +17,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// httpMetrics count what the API does.
+// httpMetrics records the API's request metrics.
 type httpMetrics struct {
 	blockedReads atomic.Int64
 	retries      atomic.Uint64
@@ -24,13 +26,13 @@ type httpMetrics struct {
 	routes map[string]*routeMetrics
 }
 
-// routeMetrics are those of a route.
+// routeMetrics are the metrics of one route.
 type routeMetrics struct {
 	byStatus map[int]uint64
 	duration figure.Histogram // seconds
 }
 
-// observe counts a request.
+// observe records a finished request.
 func (m *httpMetrics) observe(route string, status int, took time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -47,7 +49,7 @@ func (m *httpMetrics) observe(route string, status int, took time.Duration) {
 	a.duration.Add(took.Seconds())
 }
 
-// collect are what was counted.
+// collect returns the current metrics.
 func (m *httpMetrics) collect() []figure.Figure {
 	all := []figure.Figure{
 		{Name: "cluster_http_repeated_total", Help: "Requests retried because leadership changed or the leader was unreachable.", Total: true, Value: float64(m.retries.Load())},
@@ -71,7 +73,7 @@ func (m *httpMetrics) collect() []figure.Figure {
 	return all
 }
 
-// collectMetrics are all that this agent has.
+// collectMetrics returns all metrics of this agent.
 func (h *apiHandler) collectMetrics() []figure.Figure {
 	all := append(h.httpMetrics.collect(), figure.Figure{Name: "cluster_build",
 		Help: "Always 1, labelled with the running version.", Value: 1, Labels: map[string]string{"version": h.Version}})
@@ -82,7 +84,7 @@ func (h *apiHandler) collectMetrics() []figure.Figure {
 	return all
 }
 
-// stateMetrics follow from the state.
+// stateMetrics returns the metrics that are derived from the state.
 func stateMetrics(core backend) []figure.Figure {
 	sn := core.Snapshot()
 	var jobs, ready, pending, blocked, leader int
@@ -115,7 +117,7 @@ func stateMetrics(core backend) []figure.Figure {
 	}
 }
 
-// serveMetrics answers with all figures, as JSON or in the text format of Prometheus.
+// serveMetrics responds with all metrics, as JSON or in the Prometheus text format.
 func (h *apiHandler) serveMetrics(r *request, w http.ResponseWriter) error {
 	switch format := r.query.Get("format"); format {
 	case "prometheus":
@@ -129,7 +131,7 @@ func (h *apiHandler) serveMetrics(r *request, w http.ResponseWriter) error {
 	}
 }
 
-// metricsView is all figures as JSON has them.
+// metricsView converts metrics to the JSON response.
 func metricsView(all []figure.Figure, now time.Time) api.Metrics {
 	figure.Sort(all)
 	out := api.Metrics{Timestamp: now.UTC().Format("2006-01-02 15:04:05 +0000 UTC"),

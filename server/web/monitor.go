@@ -1,3 +1,5 @@
+// This file implements the route that streams an agent's log.
+
 package web
 
 import (
@@ -11,7 +13,7 @@ func (h *apiHandler) monitorEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{api.AgentMonitor: {node: h.nodeOfMonitor}, api.NodeMonitor: {node: memberOfQuery}}
 }
 
-// nodeOfMonitor is the node whose agent's log is asked for, this one if none is named.
+// nodeOfMonitor returns the node whose agent log is requested, by default this one.
 func (h *apiHandler) nodeOfMonitor(r *request) (cluster.ID, error) {
 	r.nodePath = api.NodeMonitor.Path
 	node, server := strings.ToLower(r.query.Get("node_id")), r.query.Get("server_id")

@@ -1,3 +1,5 @@
+// This file implements the namespace routes and the prefix search.
+
 package web
 
 import (
@@ -47,21 +49,22 @@ func readNamespace(r *request, sn *state.Snapshot) (readResult, error) {
 	return notFoundResult("Namespace", state.NamespaceKey(r.arg)), nil
 }
 
-// namespaceRequest is a namespace as existing clients write it, with the rules that they may give it and nobody would enforce.
+// namespaceRequest is a namespace as Nomad clients send it, including settings that are not
+// enforced here.
 type namespaceRequest struct {
 	cluster.Namespace
 	VaultConfiguration, ConsulConfiguration  any
 	RequiredExtraClaims, OptionalExtraClaims any
 }
 
-// unenforcedSetting is a rule that a caller may write and relies on.
+// unenforcedSetting is a setting that callers would rely on but that is not implemented.
 type unenforcedSetting struct {
 	name   string
 	value  any
 	advice string
 }
 
-// rejectUnenforced refuses the first of the rules that asks for anything.
+// rejectUnenforced returns an error for the first setting that has a value.
 func rejectUnenforced(of string, rules []unenforcedSetting) error {
 	for _, rule := range rules {
 		if path, found := firstNonZero(rule.name, rule.value); found {
@@ -71,7 +74,8 @@ func rejectUnenforced(of string, rules []unenforcedSetting) error {
 	return nil
 }
 
-// firstNonZero finds something in a JSON value that asks for anything, and its path. The name "default" asks for nothing.
+// firstNonZero returns the path of the first non-zero value within a JSON value. The string
+// "default" counts as zero.
 func firstNonZero(path string, value any) (string, bool) {
 	switch value := value.(type) {
 	case nil:
@@ -137,7 +141,7 @@ func (h *apiHandler) writeNamespace(r *request) (writeResult, error) {
 }
 
 func (h *apiHandler) deleteNamespace(r *request) (writeResult, error) {
-	h.variables.mu.Lock() // so that none is stored meanwhile
+	h.variables.mu.Lock() // blocks variable writes meanwhile
 	defer h.variables.mu.Unlock()
 	count, first := 0, ""
 	for v := range vars.Records(h.Core.Snapshot(), r.arg, "") {
@@ -161,10 +165,10 @@ func (h *apiHandler) deleteNamespace(r *request) (writeResult, error) {
 
 var searchContexts = []string{"jobs", "allocs", "evals", "deployment", "nodes", "node_pools", "namespaces", "quotas", "vars", "host_volumes"}
 
-// maxMatches is how many IDs a search names in each context.
+// maxMatches limits the search results per context.
 const maxMatches = 20
 
-// search finds what begins with a prefix.
+// search serves the prefix search.
 func (h *apiHandler) search(r *request) (any, error) {
 	var req api.SearchRequest
 	if err := r.decode("search", &req); err != nil {
@@ -185,7 +189,8 @@ func (h *apiHandler) search(r *request) (any, error) {
 	return response, nil
 }
 
-// searchIn lists what the context has with the prefix: one more than is shown where there are more.
+// searchIn returns a context's matches for the prefix, up to maxMatches+1 so that truncation can be
+// detected.
 func (r *request) searchIn(sn *state.Snapshot, context, prefix string) []string {
 	found := []string{}
 	add := func(may bool, id string) bool {
@@ -221,7 +226,7 @@ func (r *request) searchIn(sn *state.Snapshot, context, prefix string) []string 
 			return add(strings.HasPrefix(p.Name, prefix) && r.authorizer.May(api.ReadNodePool, acl.Subject{Pool: p.Name}), p.Name)
 		})
 	case "quotas":
-		quotas, _ := sn.Quotas() // which a newer server may write otherwise
+		quotas, _ := sn.Quotas() // a newer server may use another format
 		slices.Values(quotas)(func(q *cluster.QuotaSpec) bool {
 			return add(strings.HasPrefix(q.Name, prefix) && r.authorizer.May(api.ReadQuota, acl.Subject{}), q.Name)
 		})

@@ -1,3 +1,5 @@
+// This file implements the routes for the cluster's address range and node subnets.
+
 package web
 
 import (
@@ -11,7 +13,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// subnetAssigner is a core that gives nodes their parts of the addresses.
+// subnetAssigner assigns subnets to nodes. A backend may implement it.
 type subnetAssigner interface {
 	GiveSubnet(context.Context, cluster.ID, cluster.SubnetAsk) (cluster.Subnet, error)
 }

@@ -37,7 +37,8 @@ func TestAddressRangeEndpoints(t *testing.T) {
 			t.Errorf("%s: %d %s", body, got.status, got.body)
 		}
 	}
-	// Without an allocation that has a network it can be changed; the nodes ask anew.
+	// The range can change while no allocation has a bridge network. Nodes then request new
+	// subnets.
 	w.mustDo("PUT", "/v1/operator/network", `{"IPv4": "10.201.0.0/16", "IPv6": "fd12:3456:789a::/48"}`)
 	view, err = w.client.Network(t.Context())
 	if err != nil || len(view.Nodes) != 0 || view.IPv6 != netip.MustParsePrefix("fd12:3456:789a::/48") {

@@ -1,3 +1,5 @@
+// This file implements requests from a server to a node's agent.
+
 package web
 
 import (
@@ -10,7 +12,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// AskNode has the agent of a node answer a request of the server self's own, and reads what it answers into out, unless that is nil.
+// AskNode sends a request to a node's agent with the identity of the server self. It decodes the
+// JSON response into out, unless out is nil.
 func AskNode(ctx context.Context, self, node cluster.ID, reach func(cluster.ID) (Carry, error), method, url string, body []byte, out any) error {
 	forward, err := reach(node)
 	if err != nil {

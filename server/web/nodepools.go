@@ -1,3 +1,5 @@
+// This file implements the node pool routes.
+
 package web
 
 import (
@@ -24,10 +26,11 @@ func (h *apiHandler) nodePoolEndpoints() map[api.Route]endpoint {
 	}
 }
 
-// builtinPools are the pools that always exist, with what they are.
+// builtinPools maps the node pools that always exist to their descriptions.
 var builtinPools = map[string]string{cluster.AllNodePool: "Node pool with all nodes in the cluster.", cluster.DefaultNodePool: "Default node pool."}
 
-// nodePools are all that exist, by name: those that always do, those that nodes name, and those that people wrote about.
+// nodePools returns all node pools sorted by name: the built-in ones, those that nodes name, and
+// those that users created.
 func nodePools(sn *state.Snapshot) []*cluster.NodePool {
 	all := map[string]*cluster.NodePool{}
 	for name, description := range builtinPools {
@@ -38,7 +41,7 @@ func nodePools(sn *state.Snapshot) []*cluster.NodePool {
 			all[n.NodePool] = &cluster.NodePool{Name: n.NodePool, CreateIndex: n.CreateIndex, ModifyIndex: n.CreateIndex}
 		}
 	}
-	written, _ := sn.NodePools() // which a newer server may write otherwise
+	written, _ := sn.NodePools() // a newer server may use another format
 	for _, p := range written {
 		all[p.Name] = p
 	}
@@ -53,7 +56,7 @@ func nodePool(sn *state.Snapshot, name string) *cluster.NodePool {
 	return nil
 }
 
-// nodePoolKeys are what to wait for where pools are told.
+// nodePoolKeys are the watch keys of node pool reads.
 var nodePoolKeys = []state.Key{state.TableKey(state.Meta), state.TableKey(state.Nodes)}
 
 func nodePoolView(p *cluster.NodePool) api.NodePoolView { return api.NodePoolView{NodePool: p} }
@@ -88,7 +91,7 @@ func listNodePoolNodes(r *request, sn *state.Snapshot) (readResult, error) {
 	return listNodesMatching(r, sn, func(n *cluster.Node) bool { return r.arg == cluster.AllNodePool || n.NodePool == r.arg })
 }
 
-// nodePoolRequest is a node pool as existing clients write it.
+// nodePoolRequest is a node pool as Nomad clients send it.
 type nodePoolRequest struct {
 	cluster.NodePool
 	NodeIdentityTTL any
@@ -168,7 +171,7 @@ func (h *apiHandler) deleteNodePool(r *request) (writeResult, error) {
 	})
 }
 
-// emptyPoolWarning warns of a job that looks for nodes in a pool that has none.
+// emptyPoolWarning warns if the job's node pool has no nodes.
 func emptyPoolWarning(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
 	if builtinPools[job.NodePool] != "" {
 		return nil

@@ -1,3 +1,5 @@
+// This file implements the node routes, including those that a node calls for itself.
+
 package web
 
 import (
@@ -90,10 +92,11 @@ func readNode(r *request, sn *state.Snapshot) (readResult, error) {
 	return notFoundResult("node", state.NodeKey(id)), nil
 }
 
-// listNodeAllocs lists nothing for a node that nobody knows, as for one that has nothing to do: clients ask about nodes that may be gone.
+// listNodeAllocs returns an empty list for an unknown node, because clients query nodes that may be
+// gone.
 func listNodeAllocs(r *request, sn *state.Snapshot) (readResult, error) {
 	id, _ := r.pathID("node")
-	// The key for all of a node's allocations leaves out the node's own reports, which people want to see.
+	// The per-node key ignores the node's own status updates, which users want to see.
 	return readResult{[]state.Key{state.TableKey(state.Allocs)}, func(api.Meta) (any, error) {
 		views := []api.AllocView{}
 		for alloc := range sn.AllocsByNode(id) {
@@ -131,7 +134,7 @@ func (h *apiHandler) setEligibility(r *request) (writeResult, error) {
 	return h.applyNodeCommand(r, command, command.Evals)
 }
 
-// nodeOfQuery is the node that ?node_id names; without it, the one node that there is.
+// nodeOfQuery returns the node that ?node_id names. A cluster with one node needs no parameter.
 func (h *apiHandler) nodeOfQuery(r *request) (cluster.ID, error) {
 	sn := h.Core.Snapshot()
 	text := r.query.Get("node_id")
@@ -149,7 +152,7 @@ func (h *apiHandler) nodeOfQuery(r *request) (cluster.ID, error) {
 	return id, nil
 }
 
-// nodeOfVolume is the node that has the volume which the route names.
+// nodeOfVolume returns the node that holds the data of the requested volume.
 func (h *apiHandler) nodeOfVolume(r *request) (cluster.ID, error) {
 	id, err := r.pathID("volume")
 	if err != nil {
@@ -168,7 +171,8 @@ func (h *apiHandler) nodeOfVolume(r *request) (cluster.ID, error) {
 	return v.Holder(), nil
 }
 
-// nodeIDFromBody has the query name the node that the body names, as the ecosystem's clients do it for some routes.
+// nodeIDFromBody copies the body's NodeID to the query, because Nomad clients send it there on some
+// routes.
 func (r *request) nodeIDFromBody() error {
 	if r.route != api.NodeMetaApply || r.query.Get("node_id") != "" {
 		return nil
@@ -179,13 +183,14 @@ func (r *request) nodeIDFromBody() error {
 	}
 	defer rewind()
 	var named struct{ NodeID string }
-	if decodeJSON("node metadata", r.body, &named) == nil && named.NodeID != "" { // else the node refuses it
+	if decodeJSON("node metadata", r.body, &named) == nil && named.NodeID != "" { // otherwise the node rejects the body
 		r.query.Set("node_id", named.NodeID)
 	}
 	return nil
 }
 
-// memberOfQuery is the node that ?node_id names, be it a server alone, of which the state does not know.
+// memberOfQuery returns the member that ?node_id names. It may be a server-only node, which the
+// state does not list.
 func memberOfQuery(r *request) (cluster.ID, error) {
 	id, err := cluster.ParseID(r.query.Get("node_id"))
 	if err != nil || id.IsZero() {
@@ -194,7 +199,8 @@ func memberOfQuery(r *request) (cluster.ID, error) {
 	return id, nil
 }
 
-// The routes that a node calls for itself; the policy has checked that it is the one in the path.
+// The following routes are called by a node for itself. authorizeCallerKind has checked that the
+// caller is the node in the path.
 
 func (h *apiHandler) registerSelf(r *request) (writeResult, error) {
 	var req api.SelfRegisterRequest
@@ -210,7 +216,7 @@ func (h *apiHandler) registerSelf(r *request) (writeResult, error) {
 	return h.nodeStatusResult(r), nil
 }
 
-// nodeStatusResult tells the calling node what the servers think of it.
+// nodeStatusResult responds with the calling node's status in the state.
 func (h *apiHandler) nodeStatusResult(r *request) writeResult {
 	node := h.Core.Snapshot().Node(r.caller.Node)
 	if node == nil {
@@ -219,9 +225,9 @@ func (h *apiHandler) nodeStatusResult(r *request) writeResult {
 	return writeResult{api.SelfRegisterResponse{Status: node.Status}, node.ModifyIndex}
 }
 
-// readOwnAllocs wakes for changes by the servers alone. The request's index is also what the node knows everything
-// up to: what changed after it is there whole. An index of another epoch says nothing of this state: a stop that was decided since
-// may have a smaller one, and would never be told.
+// readOwnAllocs returns the calling node's allocations, and wakes only for changes made by servers.
+// The node is up to date as of the request's index, so only later changes are sent in full. An
+// index from another epoch is ignored: a newer stop may have a lower index and would never be sent.
 func (h *apiHandler) readOwnAllocs(r *request, sn *state.Snapshot) (readResult, error) {
 	epoch := h.Core.Leadership().Epoch
 	if nodeEpoch := r.query.Get("epoch"); nodeEpoch != "" && nodeEpoch != strconv.FormatUint(epoch, 10) {
@@ -251,5 +257,6 @@ func (h *apiHandler) reportAllocs(r *request) (writeResult, error) {
 	return writeResult{index: h.Core.Snapshot().Index()}, err
 }
 
-// maxReport is the largest report: a node with a thousand allocations, each with a full diary.
+// maxReport limits an allocation report, in bytes. It fits a thousand allocations with full event
+// histories.
 const maxReport = 16 * api.MaxBody

@@ -1,3 +1,5 @@
+// This file implements the summary of each node's load.
+
 package web
 
 import (
@@ -11,7 +13,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// listLoads says what each node runs.
+// listLoads returns each node's allocation counts and reserved resources.
 func listLoads(r *request, sn *state.Snapshot) (readResult, error) {
 	limit := 0
 	if text := r.query.Get("jobs"); text != "" {

@@ -16,7 +16,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// asNode is a client in the server's own process that speaks for the node.
+// asNode returns an in-process client that is authenticated as the node.
 func (a *testAPI) asNode(id cluster.ID) *api.Client {
 	a.t.Helper()
 	server := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
@@ -91,7 +91,8 @@ func TestNodeLifecycle(t *testing.T) {
 	}
 }
 
-// TestNodeReceivesPrestagedAllocs: an instance of a newer version starts nothing while the old one is wanted.
+// TestNodeReceivesPrestagedAllocs checks that a new version's allocation waits while the old one
+// should run.
 func TestNodeReceivesPrestagedAllocs(t *testing.T) {
 	w := newTestAPI(t)
 	self := w.asNode(nodeID)
@@ -130,8 +131,8 @@ func TestNodeReceivesPrestagedAllocs(t *testing.T) {
 	}
 }
 
-// TestIndexFromOtherEpochIsIgnored: after the cluster was re-formed from an older copy, what a node heard before has greater indexes
-// than what is decided now.
+// TestIndexFromOtherEpochIsIgnored simulates a recovery from older state, after which a node's
+// index is too high.
 func TestIndexFromOtherEpochIsIgnored(t *testing.T) {
 	w := newTestAPI(t)
 	self := w.asNode(nodeID)
@@ -181,7 +182,8 @@ func TestNodeCannotActForOtherNodes(t *testing.T) {
 	}
 }
 
-// FuzzAPI sends any body to any path: nothing may crash, and only what is known to be answered with 500 may be.
+// FuzzAPI sends arbitrary bodies to arbitrary paths. Nothing may panic, and only known errors may
+// return 500.
 func FuzzAPI(f *testing.F) {
 	for _, route := range api.Routes() {
 		f.Add(route.Method, route.URL("web")+"?namespace=default", []byte(`{}`))
@@ -199,7 +201,7 @@ func FuzzAPI(f *testing.F) {
 		defer cancel()
 		r, err := http.NewRequestWithContext(ctx, method, target, bytes.NewReader(body))
 		if err != nil {
-			return // not a request that anybody could send
+			return // not a valid HTTP request
 		}
 		recorder := httptest.NewRecorder()
 		w.handler.ServeHTTP(recorder, r)

@@ -1,3 +1,5 @@
+// This file implements the operator routes for Raft peers, recovery and leaving the cluster.
+
 package web
 
 import (
@@ -10,7 +12,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// raftOperator is what a server does for those who look after the servers. A core may be one.
+// raftOperator manages the Raft peers. A backend may implement it.
 type raftOperator interface {
 	RaftServers() (*api.RaftServers, error)
 	Unseat(context.Context, cluster.ID) error
@@ -18,13 +20,13 @@ type raftOperator interface {
 	Recover(ctx context.Context, older bool) (*api.RecoverResponse, error)
 }
 
-// A core is asked at runtime whether it is one.
+// The backend is type-asserted at run time, so check the server's methods here.
 var _ raftOperator = (*server.Server)(nil)
 
-// errNoServer answers what only a server can.
+// errNoServer rejects server-only requests on other agents.
 var errNoServer = cluster.Errorf(cluster.CodeRejected, "this agent is not a server: send the request to a server; see `cluster server members`")
 
-// noRaftOperator is what an agent that is no server does for operators.
+// noRaftOperator rejects every call. It stands in on agents that are not servers.
 type noRaftOperator struct{}
 
 func (noRaftOperator) RaftServers() (*api.RaftServers, error)             { return nil, errNoServer }
@@ -86,7 +88,8 @@ func (h *apiHandler) operatorEndpoints() map[api.Route]endpoint {
 	return all
 }
 
-// recoverCluster is answered by the server whose copy is chosen: the request goes there once.
+// recoverCluster runs on the server whose state is chosen for the recovery. The request is
+// forwarded there at most once.
 func (h *apiHandler) recoverCluster(o raftOperator, r *request, w *responseWriter) error {
 	rewind, err := r.bufferBody()
 	if err != nil {

@@ -1,3 +1,5 @@
+// This file implements the job plan route.
+
 package web
 
 import (
@@ -14,8 +16,9 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// planJob tells what a registration of the job would lead to; of a job that is but launched, what a launch would. What is wrong with the job is an error as it is there; what
-// the job asks for and must not run without is a warning: the rest of the answer is worth knowing.
+// planJob reports what registering the job would do, or for a periodic or parameterized job, what a
+// launch would do. An invalid job is an error, as in a registration. Unsupported features that
+// would fail a registration are only warnings, because the rest of the plan is still useful.
 func (h *apiHandler) planJob(r *request) (writeResult, error) {
 	var req api.JobPlanRequest
 	if err := r.decodeUpTo(maxRegistration, "job", &req); err != nil {
@@ -65,11 +68,11 @@ func (h *apiHandler) planJob(r *request) (writeResult, error) {
 	return writeResult{response, snapshot.Index()}, nil
 }
 
-// jobPlan is a job that is not registered, beside the state.
+// jobPlan is the dry run of a job that is not registered.
 type jobPlan struct {
 	snapshot *state.Snapshot
-	old      *cluster.Job // nil: it would be new
-	job      *cluster.Job // the version that it would be
+	old      *cluster.Job // nil for a new job
+	job      *cluster.Job // the version that would be registered
 	diff     *cluster.JobDiff
 	preview  scheduler.Preview
 }
@@ -101,7 +104,7 @@ func (p *jobPlan) response(now time.Time) api.JobPlanResponse {
 	}
 	response.JobModifyIndex = jobModifyIndex(p.old)
 	if p.job.ByClock() {
-		if schedule, err := p.job.Periodic.Schedule(); err == nil { // checkJob has refused others
+		if schedule, err := p.job.Periodic.Schedule(); err == nil { // checkJob has rejected invalid schedules
 			response.NextPeriodicLaunch = schedule.Next(now)
 		}
 	}
@@ -109,7 +112,8 @@ func (p *jobPlan) response(now time.Time) api.JobPlanResponse {
 	return response
 }
 
-// evals are the evaluations that would wait for room or for their time. One that waits for room already goes on with what is new.
+// evals returns the blocked and delayed evaluations that the plan would leave. An existing blocked
+// evaluation is reused.
 func (p *jobPlan) evals() []cluster.Evaluation {
 	waiting := p.preview.Plan.Eval.BlockedEval
 	all, included := []cluster.Evaluation{}, false
@@ -146,7 +150,7 @@ func (p *jobPlan) placements() []api.PlanPlacement {
 	return all
 }
 
-// ports are those of the job as it would be, and then those that would close.
+// ports returns the ports of the planned job, followed by those that would close.
 func (p *jobPlan) ports() []api.PlanPort {
 	before, after := jobPorts(p.old), jobPorts(p.job)
 	was, is := p.groupNodes()
@@ -170,7 +174,7 @@ func (p *jobPlan) ports() []api.PlanPort {
 	return all
 }
 
-// openPorts are the ports of the job's instances that are there.
+// openPorts returns the ports of the job, with the addresses of its live allocations.
 func openPorts(sn *state.Snapshot, job *cluster.Job) []api.PlanPort {
 	nodes := map[string]map[cluster.ID]*cluster.Node{}
 	for a := range sn.AllocsByJob(job.Namespace, job.ID) {
@@ -186,7 +190,7 @@ func openPorts(sn *state.Snapshot, job *cluster.Job) []api.PlanPort {
 	return all
 }
 
-// withAddresses is the port of the job with its addresses on the nodes, and who can reach them.
+// withAddresses adds the port's addresses on the nodes, and their exposure.
 func withAddresses(port api.PlanPort, job *cluster.Job, nodes map[cluster.ID]*cluster.Node) api.PlanPort {
 	if port.Reach != "" {
 		return port
@@ -204,7 +208,7 @@ func withAddresses(port api.PlanPort, job *cluster.Job, nodes map[cluster.ID]*cl
 	return port
 }
 
-// findPort is the port of the same group and label, nil if there is none.
+// findPort returns the port with the same group and label, or nil.
 func findPort(ports []api.PlanPort, like api.PlanPort) *api.PlanPort {
 	i := slices.IndexFunc(ports, func(p api.PlanPort) bool { return p.TaskGroup == like.TaskGroup && p.Label == like.Label })
 	if i < 0 {
@@ -213,7 +217,7 @@ func findPort(ports []api.PlanPort, like api.PlanPort) *api.PlanPort {
 	return &ports[i]
 }
 
-// jobPorts are the ports that instances of the job take; none if there is no such job, or it is stopped.
+// jobPorts returns the ports that the job's allocations use. A nil or stopped job has none.
 func jobPorts(job *cluster.Job) []api.PlanPort {
 	if job == nil || job.Stop {
 		return nil
@@ -238,7 +242,8 @@ func jobPorts(job *cluster.Job) []api.PlanPort {
 	return all
 }
 
-// allocOnlyPorts are those that services of the group name by numbers, in networks of the instances' own: no port of the machine leads there.
+// allocOnlyPorts returns the ports that services name by number inside a bridge network. No host
+// port maps to them.
 func allocOnlyPorts(g *cluster.TaskGroup) []api.PlanPort {
 	if !g.OwnNetwork() || g.Networks[0].Mode == cluster.NetworkNone {
 		return nil
@@ -258,7 +263,7 @@ func allocOnlyPorts(g *cluster.TaskGroup) []api.PlanPort {
 	return all
 }
 
-// groupNodes are those that run each group now, and those that would after the plan.
+// groupNodes returns the nodes that run each group now, and those that would after the plan.
 func (p *jobPlan) groupNodes() (was, is map[string]map[cluster.ID]*cluster.Node) {
 	was, is = map[string]map[cluster.ID]*cluster.Node{}, map[string]map[cluster.ID]*cluster.Node{}
 	stopped := map[cluster.ID]bool{}
@@ -280,7 +285,7 @@ func (p *jobPlan) groupNodes() (was, is map[string]map[cluster.ID]*cluster.Node)
 	return was, is
 }
 
-// addNode adds a node, which may be nil, to those of a group.
+// addNode adds a node to a group's set, unless it is nil.
 func addNode(nodes map[string]map[cluster.ID]*cluster.Node, group string, node *cluster.Node) {
 	if node == nil {
 		return

@@ -1,3 +1,5 @@
+// This file implements the warnings about a job's ingress tags.
+
 package web
 
 import (
@@ -12,13 +14,14 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// ingressTagWarnings warns of tags by which the job's services would not be reached as they ask for. No such tag keeps a job from running.
+// ingressTagWarnings warns of ingress tags that would not route as intended. Such tags never
+// prevent a job from running.
 func ingressTagWarnings(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
 	entries := entryPoints(sn)
 	if entries == nil {
 		return noIngressWarning(job)
 	}
-	age := uint64(math.MaxUint64) // it would be the newest
+	age := uint64(math.MaxUint64) // a new job has the lowest priority
 	if old := sn.Job(job.Namespace, job.ID); old != nil {
 		age = old.CreateIndex
 	}
@@ -47,7 +50,8 @@ func ingressTagWarnings(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
 	return warnings
 }
 
-// entryPoints are those that any ingress has, nil if there is no ingress. Older nodes do not tell theirs.
+// entryPoints returns the entry points of all ingresses, or nil if there is no ingress. Older nodes
+// do not report theirs.
 func entryPoints(sn *state.Snapshot) (all []string) {
 	for node := range sn.Nodes() {
 		switch attribute := node.Attributes[cluster.AttributeIngress]; attribute {
@@ -61,8 +65,8 @@ func entryPoints(sn *state.Snapshot) (all []string) {
 	return all
 }
 
-// noIngressWarning warns, once, of tags that only an ingress of the cluster reads while there is none. Of others there is nothing to say: who has another proxy knows
-// what that reads.
+// noIngressWarning warns once of "ingress." tags in a cluster without an ingress. Other tags may be
+// meant for an external proxy.
 func noIngressWarning(job *cluster.Job) cluster.Problems {
 	for _, s := range taggedServices(job, 0) {
 		for i, tag := range s.Tags {
@@ -74,14 +78,15 @@ func noIngressWarning(job *cluster.Job) cluster.Problems {
 	return nil
 }
 
-// taggedService is a service of a job, and where its tags are.
+// taggedService is a service of a job, with its path in the job for warnings.
 type taggedService struct {
 	route.Offer
 	at     cluster.Path
-	number int // among all services of the group
+	number int // index among all services of the group
 }
 
-// sampleEndpoints is where an instance of the service would take requests. The address is one of those for examples, and ports that a node chooses are such as nobody has.
+// sampleEndpoints returns the endpoints that an instance of the service would have. It uses a
+// documentation address, and otherwise unused numbers for dynamic ports.
 func (s *taggedService) sampleEndpoints(job *cluster.Job) []route.Endpoint {
 	const address = "192.0.2.1"
 	a := &cluster.Allocation{Job: job, TaskGroup: s.Group, NetworkStatus: &cluster.AllocNetwork{Address: address}}
@@ -98,7 +103,7 @@ func (s *taggedService) sampleEndpoints(job *cluster.Job) []route.Endpoint {
 	return nil
 }
 
-// taggedServices are the services of the job, with what is known of their variables before there is an instance.
+// taggedServices returns the job's services, interpolated as far as possible without an allocation.
 func taggedServices(job *cluster.Job, age uint64) (all []taggedService) {
 	for i := range job.TaskGroups {
 		g, number := &job.TaskGroups[i], -1
@@ -130,7 +135,8 @@ func taggedServices(job *cluster.Job, age uint64) (all []taggedService) {
 	return all
 }
 
-// appendProblem adds what is wrong with a tag, unless it has a variable whose value only a node knows.
+// appendProblem appends a warning about a tag, unless the tag depends on a value that only a node
+// knows.
 func (s *taggedService) appendProblem(warnings cluster.Problems, p route.Problem) cluster.Problems {
 	if p.Tag == 0 {
 		return append(warnings, cluster.Problem{Path: s.at.Field("tags"), Text: p.Text})
@@ -144,7 +150,8 @@ func (s *taggedService) appendProblem(warnings cluster.Problems, p route.Problem
 	return append(warnings, cluster.Problem{Path: s.at.Index("tags", p.Tag-1), Text: fmt.Sprintf("%.100s: %s", name, p.Text)})
 }
 
-// competingRoutes are what services of other jobs ask for that may matter to these. Of other namespaces nobody is told more than that there is one.
+// competingRoutes returns other jobs' routes that may conflict with parts. Job and service names of
+// other namespaces are hidden.
 func competingRoutes(sn *state.Snapshot, job *cluster.Job, parts []route.Part) (all []route.Part) {
 	may := route.Rivals(parts)
 	for other := range sn.Jobs(cluster.AllNamespaces, "") {

@@ -8,7 +8,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// taggedJob is a job with a service that has the tags.
+// taggedJob returns a job with a service that has the tags.
 func taggedJob(id, namespace string, tags ...string) string {
 	return `{"ID": "` + id + `", "Namespace": "` + namespace + `", "TaskGroups": [{"Name": "web", "Tasks": [{"Name": "t", "Driver": "raw_exec", "Config": {"command": "/bin/true"}}],
 		"Services": [{"Name": "` + id + `", "Provider": "nomad", "Tags": ["` + strings.Join(tags, `", "`) + `"]}]}]}`
@@ -46,7 +46,8 @@ func TestInvalidIngressTagsWarn(t *testing.T) {
 	}
 }
 
-// TestIngressTagsAreCheckedAgainstCluster: what depends on entry points of nodes and on ports of instances is told before a job runs, not after.
+// TestIngressTagsAreCheckedAgainstCluster covers warnings that depend on entry points and
+// allocation ports.
 func TestIngressTagsAreCheckedAgainstCluster(t *testing.T) {
 	w := newTestAPI(t)
 	w.populate()
@@ -65,7 +66,7 @@ func TestIngressTagsAreCheckedAgainstCluster(t *testing.T) {
 		{"http,https,pg:5432", "ingress.port=5432", ""},
 		{"http,https", "traefik.tcp.routers.a.rule=HostSNI(`*`)\", \"traefik.tcp.routers.a.entrypoints=pg", `no entry point "pg"`},
 		{"none", "ingress.host=a.example.org\", \"ingress.port=9999", "tags[1]: ingress.port: the route is not served: the ingress has no entry point \"9999\"; add `entry \"shop\" { port = 9999 }`"},
-		{"true", "ingress.port=9999", ""}, // an older node does not say
+		{"true", "ingress.port=9999", ""}, // an older node does not report its entry points
 		{"http", "traefik.enable=true\", \"traefik.http.services.shop.loadbalancer.server.port=8000", ""},
 		{"http", "traefik.enable=true\", \"traefik.http.services.shop.loadbalancer.server.port=9000", ""},
 		{"http", "traefik.enable=true\", \"traefik.http.services.shop.loadbalancer.server.port=8080", "registers port 8080"},
@@ -77,7 +78,7 @@ func TestIngressTagsAreCheckedAgainstCluster(t *testing.T) {
 		}
 		for _, mode := range []string{"bridge", "host"} {
 			if mode == "host" && strings.HasSuffix(test.tags, "port=9000") {
-				continue // no ingress knows the port inside of a service that has no tag for it
+				continue // without a tag, the ingress does not know the service's inner port
 			}
 			got := w.plan(job(mode, test.tags)).Warnings
 			if test.told == "" && (strings.Contains(got, "entry point") || strings.Contains(got, "registers port")) || !strings.Contains(got, test.told) {

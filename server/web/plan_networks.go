@@ -1,3 +1,5 @@
+// This file implements the warnings about networks that no node has.
+
 package web
 
 import (
@@ -10,7 +12,8 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// missingNetworks warns of host networks that no node has, and of networks of their own that no node gives instances: groups wait for one that does.
+// missingNetworks warns of host networks that no node has, and of bridge networks if no node
+// supports them. Such groups stay unplaced until a node does.
 func missingNetworks(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
 	known, ok := map[string]bool{}, false
 	for node := range sn.Nodes() {
@@ -37,13 +40,13 @@ func missingNetworks(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
 			}
 			absent = append(absent, cluster.Problem{Path: place.Label("port", port.Label).Field("host_network"),
 				Text: fmt.Sprintf("no node has host network %.100q, so the group will wait for one that does; %s", port.HostNetwork, hostNetworkAdvice(port.HostNetwork, slices.Sorted(maps.Keys(known))))})
-			known[port.HostNetwork] = true // told once
+			known[port.HostNetwork] = true // warn only once
 		}
 	}
 	return absent
 }
 
-// hostNetworkAdvice is what may be meant by a name that no host network has.
+// hostNetworkAdvice suggests alternatives to an unknown host network name.
 func hostNetworkAdvice(name string, known []string) string {
 	advice := cluster.NetworkAdvice(cluster.NoHostNetwork(name))
 	if near := cluster.Nearest(name, known); near != "" {

@@ -11,7 +11,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// withNetwork is the job with more in its network, and in its port "http".
+// withNetwork returns a job with further settings in its network and its port "http".
 func withNetwork(id, network, port string) string {
 	return strings.NewReplacer(`"DynamicPorts": [`, network+`"DynamicPorts": [`, `"Label": "http"`, `"Label": "http"`+port).Replace(jobText(id))
 }
@@ -70,7 +70,7 @@ func TestNetworkFeaturesRequireUpgradedServers(t *testing.T) {
 	}
 }
 
-// A program of the machine chooses where it listens; a container's port is where the node opens it.
+// A host process chooses its listen address, whereas the node publishes a container's port.
 func TestHostProcessPortExposureIsUpperBound(t *testing.T) {
 	for _, c := range []struct {
 		driver, address string
@@ -103,7 +103,7 @@ func TestJobPorts(t *testing.T) {
 	if plain := w.do("GET", "/v1/job/web", "").body; strings.Contains(plain, `"Reach"`) {
 		t.Errorf("nobody asked for ports: %s", plain)
 	}
-	// What a service names by its number is behind no port of the machine.
+	// A port that a service names by number has no host port.
 	inner := strings.Replace(withNetwork("new", `"Mode": "bridge", `, ""), `"PortLabel": "http"`, `"PortLabel": "9090"`, 1)
 	ports := w.plan(inner).Ports
 	if len(ports) != 2 || ports[1].Reach != cluster.ReachCluster || ports[1].To != 9090 || ports[1].Label != "9090" {

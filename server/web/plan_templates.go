@@ -17,13 +17,13 @@ import (
 	"github.com/cluster/cluster/server/vars"
 )
 
-// What tasks will read of the cluster is found by making their templates before there is a task, with what is there now. What depends on the
-// node, or on files that artifacts bring, is not foreseen.
+// This file finds the variables that a job's tasks will read, with a dry run of their templates
+// against the current state. It cannot predict reads that depend on the node or on artifacts.
 
-// dryRunTimeout is for how long a job's templates are made to see what they read.
+// dryRunTimeout limits the dry run of one job's templates.
 const dryRunTimeout = time.Second
 
-// invalidTemplates are templates that no node could make a file of, as far as their text stands in the job.
+// invalidTemplates returns a problem for each inline template that no node could render.
 func invalidTemplates(job *cluster.Job) (all cluster.Problems) {
 	for i := range job.TaskGroups {
 		g := &job.TaskGroups[i]
@@ -40,7 +40,7 @@ func invalidTemplates(job *cluster.Job) (all cluster.Problems) {
 	return all
 }
 
-// variableReport is what the tasks of a job will read.
+// variableReport lists the variables that a job's tasks will read.
 type variableReport struct {
 	uses          []api.VariableUse // each variable once per task, by path
 	certain       []api.VariableUse // those whose path does not depend on the allocation or its node
@@ -48,7 +48,8 @@ type variableReport struct {
 	unknown       []string          // why uses may be incomplete
 }
 
-// planVariables returns the variables that the job's tasks read, and warnings about what they will lack.
+// planVariables returns the variables that the job's tasks read, and warnings about missing or
+// denied ones.
 func (h *apiHandler) planVariables(r *request, sn *state.Snapshot, job *cluster.Job) (uses []api.VariableUse, lacks cluster.Problems) {
 	f := h.dryRunTemplates(r.Context(), r.authorizer, sn, job)
 	return f.uses, slices.Concat(variableWarnings(f.uses), f.missingFields)
@@ -81,7 +82,7 @@ func (h *apiHandler) dryRunTemplates(ctx context.Context, caller *acl.Rights, sn
 	return all
 }
 
-// taskDryRun adds what one task reads to a forecast.
+// taskDryRun adds the reads of one task to a variableReport.
 type taskDryRun struct {
 	*variableReport
 	h          *apiHandler
@@ -93,10 +94,10 @@ type taskDryRun struct {
 	recorded   map[[2]string]bool // by namespace and path: whether the use is optional
 }
 
-// renderResult is one template, rendered before there is an allocation.
+// renderResult is the result of rendering one template without an allocation.
 type renderResult struct {
 	template.Result
-	blocking         []template.Missing // what it waits for when refusals count too
+	blocking         []template.Missing // what the template waits for when denied reads count too
 	runtimeDependent []cluster.Lookup   // those whose path was computed from a value that is only known at run time
 }
 
@@ -175,7 +176,8 @@ func (d *taskDryRun) render(ctx context.Context, at cluster.Path, it *cluster.Te
 	return t
 }
 
-// runtimeDependentLookups returns the lookups of a render that change with other run-time values in the environment.
+// runtimeDependentLookups returns the lookups of a render that change with other run-time values in
+// the environment.
 func (d *taskDryRun) runtimeDependentLookups(ctx context.Context, text template.Template, world template.World, first template.Result) []cluster.Lookup {
 	env := world.Env
 	world.Env = func(name string) (string, bool) {
@@ -190,7 +192,8 @@ func (d *taskDryRun) runtimeDependentLookups(ctx context.Context, text template.
 	return slices.DeleteFunc(slices.Concat(first.Asked, first.Unreached), func(q cluster.Lookup) bool { return slices.Contains(stable, q) })
 }
 
-// isConstantEnv reports whether an environment variable has the same value in every allocation of the job.
+// isConstantEnv reports whether an environment variable has the same value in every allocation of
+// the job.
 func (d *taskDryRun) isConstantEnv(name string) bool {
 	if value, own := d.task.Env[name]; own {
 		return !strings.Contains(value, "${")
@@ -214,8 +217,8 @@ func (d *taskDryRun) isDenied(q cluster.Lookup) bool {
 	return q.Kind == cluster.LookupVariable && !d.authorizer.Variable(acl.ReadVariable, d.namespaceOf(q), q.Name)
 }
 
-// lookup answers a lookup with the variables that the task may read, so that the template goes on to
-// what depends on them. All other answers are empty.
+// lookup resolves a lookup with the variables that the task may read, so that the template
+// continues to the reads that depend on them. All other lookups return an empty result.
 func (d *taskDryRun) lookup(q cluster.Lookup) *cluster.Found {
 	found, keys := new(cluster.Found), &d.h.variables.keys
 	q.Namespace = d.namespaceOf(q)
@@ -295,7 +298,7 @@ func (d *taskDryRun) addUse(use api.VariableUse, guessed bool) {
 	}
 }
 
-// secretLookups are the variables that a task's secret blocks name.
+// secretLookups returns the lookups for a task's secret blocks.
 func secretLookups(t *cluster.Task, namespace string) (all []cluster.Lookup) {
 	for _, s := range t.Secrets {
 		q := cluster.Lookup{Kind: cluster.LookupVariable, Namespace: namespace, Name: s.Path}

@@ -8,14 +8,14 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// templateJob is a job whose task has the template.
+// templateJob returns a job whose task has the template.
 func templateJob(text string) json.RawMessage {
 	data, _ := json.Marshal(text)
 	return json.RawMessage(`{"ID": "shop", "Type": "service", "TaskGroups": [{"Name": "app", "Tasks": [{"Name": "main", "Driver": "raw_exec",
 		"Config": {"command": "/bin/true"}, "Templates": [{"DestPath": "local/a", "EmbeddedTmpl": ` + string(data) + `}]}]}]}`)
 }
 
-// TestPlanListsVariableUses: which variables, also those that a variable leads to, and which of them are missing.
+// TestPlanListsVariableUses includes missing variables and those that another variable names.
 func TestPlanListsVariableUses(t *testing.T) {
 	w := newTestAPI(t)
 	w.populate()
@@ -47,7 +47,6 @@ func TestPlanListsVariableUses(t *testing.T) {
 	}
 }
 
-// TestPlanWarnsOnlyOfRequiredValues is no warning, and what it would leave out is one.
 func TestPlanWarnsOnlyOfRequiredValues(t *testing.T) {
 	w := newTestAPI(t)
 	w.populate()
@@ -69,7 +68,6 @@ func TestPlanWarnsOnlyOfRequiredValues(t *testing.T) {
 	}
 }
 
-// TestPlanWarnsOfDeniedVariables, also where a template reads all of a folder.
 func TestPlanWarnsOfDeniedVariables(t *testing.T) {
 	w := newTestAPI(t)
 	w.populate()
@@ -88,7 +86,6 @@ func TestPlanWarnsOfDeniedVariables(t *testing.T) {
 	}
 }
 
-// TestPlanReportsMissingVariableOnlyToListers, to who may see that: with the right alone the task would go on waiting.
 func TestPlanReportsMissingVariableOnlyToListers(t *testing.T) {
 	w := newACLTestAPI(t, map[string]string{
 		"lister": `namespace "default" {
@@ -119,7 +116,6 @@ func TestPlanReportsMissingVariableOnlyToListers(t *testing.T) {
 	expect("", false)
 }
 
-// TestInvalidTemplateIsRejected before its job's instances are touched.
 func TestInvalidTemplateIsRejected(t *testing.T) {
 	w := newTestAPI(t)
 	w.populate()

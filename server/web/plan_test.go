@@ -13,7 +13,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// plan asks what the job would lead to, and checks that nothing came of asking.
+// plan plans the job and checks that the state is unchanged.
 func (a *testAPI) plan(text string) *api.JobPlanResponse {
 	a.t.Helper()
 	job, err := cluster.DecodeJob([]byte(text))
@@ -38,7 +38,7 @@ func TestPlanNewJob(t *testing.T) {
 	if answer.JobModifyIndex != 0 || answer.Diff.Type != cluster.DiffAdded || answer.Diff.ID != "web" {
 		t.Errorf("answer is %+v", answer)
 	}
-	// The static port is there once: of two instances one has no place.
+	// The static port fits only one of the two allocations.
 	if got := answer.Annotations.DesiredTGUpdates["app"]; got != (cluster.DesiredUpdates{Place: 2}) {
 		t.Errorf("counted are %+v", got)
 	}
@@ -51,7 +51,7 @@ func TestPlanNewJob(t *testing.T) {
 	if len(answer.Placements) != 1 {
 		t.Fatalf("placements are %+v", answer.Placements)
 	}
-	// What waits for room already goes on waiting.
+	// An existing blocked evaluation is reused.
 	full := strings.Replace(jobText("full"), `"Driver": "raw_exec"`, `"Driver": "none"`, 1)
 	if got := w.do("PUT", "/v1/jobs", `{"Job": `+full+`}`); got.status != 200 {
 		t.Fatalf("register: %s", got.body)
@@ -109,7 +109,7 @@ func TestPlanChangedJob(t *testing.T) {
 	}
 }
 
-// A launch can be planned from the file of the job that it is a launch of, as it can be run.
+// A child job can be planned from its parent's job file, just as it can be run.
 func TestPlanChangedChildJob(t *testing.T) {
 	w := newTestAPI(t)
 	w.populate()

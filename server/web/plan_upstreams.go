@@ -1,3 +1,5 @@
+// This file implements the warnings about upstreams that no job provides.
+
 package web
 
 import (
@@ -11,8 +13,8 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// missingUpstreams warns of services of its own namespace that the job calls by connect and no job offers: calls are refused until one does. What there is in
-// other namespaces may not be its author's to know.
+// missingUpstreams warns of Connect upstreams in the job's namespace that no job provides. Other
+// namespaces are not checked, because the submitter may not be allowed to read them.
 func missingUpstreams(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
 	if !slices.ContainsFunc(job.TaskGroups, func(g cluster.TaskGroup) bool { return len(g.Upstreams()) > 0 }) {
 		return nil

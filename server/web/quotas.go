@@ -15,7 +15,8 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// What namespaces allow is decided where changes are applied: see state.Ruled. Here rules are written and read.
+// This file implements the quota routes. Quotas and namespace restrictions are enforced when
+// commands are applied; see state.Ruled.
 
 func (h *apiHandler) quotaEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
@@ -29,7 +30,7 @@ func (h *apiHandler) quotaEndpoints() map[api.Route]endpoint {
 	}
 }
 
-// usageKeys are what to wait for where what is used is told.
+// usageKeys returns the watch keys of usage reads.
 func usageKeys() []state.Key {
 	return []state.Key{state.TableKey(state.Namespaces), state.TableKey(state.Meta), state.TableKey(state.Jobs), state.TableKey(state.Allocs), state.TableKey(state.Nodes)}
 }
@@ -80,7 +81,7 @@ func quotaUsage(sn *state.Snapshot, quota *cluster.QuotaSpec) api.QuotaUsage {
 	return usage
 }
 
-// quotaRequest is a quota as existing clients write it. Of its limits rest is what nobody would enforce.
+// quotaRequest is a quota as Nomad clients send it, including limits that are not enforced here.
 type quotaRequest struct {
 	cluster.QuotaSpec
 	Limits []struct {
@@ -90,7 +91,7 @@ type quotaRequest struct {
 	}
 }
 
-// spec is the quota that the request describes.
+// spec validates the request and converts it to a quota.
 func (q *quotaRequest) spec(name string) (*cluster.QuotaSpec, error) {
 	spec := &cluster.QuotaSpec{Name: name, Description: q.Description, Limits: []cluster.QuotaLimit{}}
 	if len(q.Limits) > 1 {
@@ -200,12 +201,12 @@ func (h *apiHandler) deleteQuota(r *request) (writeResult, error) {
 	})
 }
 
-// applySwap changes a fact of the state.
+// applySwap commits one metadata swap.
 func (h *apiHandler) applySwap(r *request, swap state.MetaSwap) (state.Result, error) {
 	return h.Core.Apply(r.Context(), &state.SwapMeta{At: time.Now().UnixNano(), RequestID: r.requestID(), Swaps: []state.MetaSwap{swap}})
 }
 
-// resultWithWarnings is the answer to a change of rules.
+// resultWithWarnings returns a write result whose body has the warnings, if any.
 func resultWithWarnings(warnings []string, result state.Result) writeResult {
 	if len(warnings) == 0 {
 		return writeResult{index: result.Index}
@@ -217,7 +218,8 @@ func quotaExceededWarning(quota string, a cluster.Amount) string {
 	return fmt.Sprintf("quota %q: usage of %s exceeds the limit of %d: running jobs continue, but cannot grow", quota, a, a.Limit)
 }
 
-// namespaceViolations lists the rules of a namespace that what is there breaks, of jobs that the caller may see.
+// namespaceViolations lists how current usage and jobs violate the namespace's rules. It covers
+// only jobs that the caller may read.
 func namespaceViolations(r *request, sn *state.Snapshot, namespace string) []string {
 	all := []string{}
 	ns := sn.Namespace(namespace)

@@ -14,12 +14,11 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// TestQuotaHoldsUnderConcurrency: of many who register, scale and launch at the same time only as many pass as there is room for.
 func TestQuotaHoldsUnderConcurrency(t *testing.T) {
 	w := newTestAPI(t)
 	w.mustDo("PUT", "/v1/quota", `{"Name": "ten", "Limits": [{"Region": "global", "RegionLimit": {"Instances": 10, "CPU": null}}]}`)
 	w.mustDo("PUT", "/v1/namespace/shop", `{"Quota": "ten"}`)
-	w.mustDo("PUT", "/v1/jobs?namespace=shop", `{"Job": `+jobText("first")+`}`) // two instances
+	w.mustDo("PUT", "/v1/jobs?namespace=shop", `{"Job": `+jobText("first")+`}`) // two allocations
 	w.mustDo("PUT", "/v1/jobs?namespace=shop", `{"Job": {"ID": "sum", "Type": "batch", "ParameterizedJob": {}, "TaskGroups": [{"Name": "app", "Tasks": [{"Name": "main", "Driver": "raw_exec", "Config": {"command": "/bin/true"}}]}]}}`)
 	var passed atomic.Int64
 	var group sync.WaitGroup
@@ -52,7 +51,6 @@ func TestQuotaHoldsUnderConcurrency(t *testing.T) {
 	}
 }
 
-// TestLaunchBlockedByQuotaIsReported where people look at the job.
 func TestLaunchBlockedByQuotaIsReported(t *testing.T) {
 	w := newTestAPI(t)
 	w.mustDo("PUT", "/v1/quota/one", `{"Limits": [{"RegionLimit": {"Instances": 1}}]}`)
@@ -71,7 +69,8 @@ func TestLaunchBlockedByQuotaIsReported(t *testing.T) {
 	}
 }
 
-// TestNamespaceViolationsWarn: what is there when a rule is made goes on, and whoever makes the rule hears of it.
+// TestNamespaceViolationsWarn checks that existing jobs keep running under a new rule, with a
+// warning.
 func TestNamespaceViolationsWarn(t *testing.T) {
 	w := newTestAPI(t)
 	w.mustDo("PUT", "/v1/namespace/shop", `{}`)
@@ -105,7 +104,7 @@ func TestNamespaceViolationsWarn(t *testing.T) {
 	w.mustDo("DELETE", "/v1/quota/one", "")
 }
 
-// mustDo asks for what must be granted.
+// mustDo sends a request that must succeed.
 func (a *testAPI) mustDo(method, path, body string) string {
 	a.t.Helper()
 	got := a.do(method, path, body)

@@ -1,3 +1,5 @@
+// This file implements reads and blocking queries.
+
 package web
 
 import (
@@ -11,30 +13,32 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// readResult is what a read found: what to wait for, and how to make the answer (given what its headers will say). The
-// keys come first because a read that blocks makes no answer before they change.
+// readResult is the result of a read handler: the keys to watch, and a function that builds the
+// response value from the query metadata. The value is lazy, because a blocking query needs it only
+// after a key changes.
 type readResult struct {
 	keys  []state.Key
 	value func(api.Meta) (any, error)
 }
 
-// page is a piece of a list.
+// page is one page of a list.
 type page struct {
 	items any
 	next  string // token of the next page, "" after the last
 }
 
-// staticResult is a reading of a value that is there already.
+// staticResult returns a result with an already computed value.
 func staticResult(value any, keys ...state.Key) readResult {
 	return readResult{keys, func(api.Meta) (any, error) { return value, nil }}
 }
 
-// notFoundResult is a reading of what is not there. It can be waited for.
+// notFoundResult returns the result for a missing object. A blocking query can wait for it to
+// appear.
 func notFoundResult(what string, keys ...state.Key) readResult {
 	return readResult{keys, func(api.Meta) (any, error) { return nil, cluster.Errorf(cluster.CodeNotFound, "%s not found", what) }}
 }
 
-// serveRead answers a read from the state, after waiting for a change if that is what the caller wants.
+// serveRead serves a read from the state. A blocking query first waits for a change.
 func (h *apiHandler) serveRead(w *responseWriter, r *request, e endpoint) error {
 	if !r.stale {
 		if err := h.Core.Barrier(r.Context()); err != nil {
@@ -83,7 +87,8 @@ func (h *apiHandler) serveRead(w *responseWriter, r *request, e endpoint) error 
 	return w.writeJSON(r, value)
 }
 
-// maxKeyIndex is the index of the newest change of the keys, at least 1: clients take 0 for "never wait".
+// maxKeyIndex returns the index of the latest change to the keys. It is at least 1, because clients
+// treat 0 as non-blocking.
 func maxKeyIndex(snapshot *state.Snapshot, keys []state.Key) uint64 {
 	index := uint64(1)
 	for _, key := range keys {
@@ -92,7 +97,7 @@ func maxKeyIndex(snapshot *state.Snapshot, keys []state.Key) uint64 {
 	return index
 }
 
-// changeIndex is the index of the newest change of what the answer is about.
+// changeIndex returns the index of the latest change that affects the response.
 func (r *request) changeIndex(snapshot *state.Snapshot, keys []state.Key) uint64 {
 	if r.changedAt != nil {
 		return r.changedAt(snapshot)
@@ -100,15 +105,15 @@ func (r *request) changeIndex(snapshot *state.Snapshot, keys []state.Key) uint64
 	return maxKeyIndex(snapshot, keys)
 }
 
-// waitForChange waits until one of the keys changes after the request's index or the request's time is over. Some chance is
-// added to the time, so that callers who began together do not come back together.
+// waitForChange blocks until a key changes after the request's index, or its wait time passes. The
+// wait time has jitter, so that callers that started together do not return together.
 func (h *apiHandler) waitForChange(w *responseWriter, r *request, keys []state.Key) (*state.Snapshot, error) {
 	wait := r.wait + rand.N(r.wait/16+1)
 	ctx, cancel := context.WithTimeout(r.Context(), wait)
 	defer cancel()
 	leader := h.Core.Leadership()
 	lost := func() bool { return !r.stale && (!leader.Self || leader.Term != nil && leader.Term.Err() != nil) }
-	if leader.Term != nil && !r.stale { // what is committed after it comes here late, or never if the disk is full
+	if leader.Term != nil && !r.stale { // later commits arrive here late, or never if the disk is full
 		defer context.AfterFunc(leader.Term, cancel)()
 	}
 	if lost() {
@@ -118,7 +123,7 @@ func (h *apiHandler) waitForChange(w *responseWriter, r *request, keys []state.K
 	defer h.httpMetrics.blockedReads.Add(-1)
 	defer func(start time.Time) { w.waited += time.Since(start) }(time.Now())
 	snapshot, err := h.Core.Store().Wait(ctx, r.index, keys...)
-	for err == nil && r.changeIndex(snapshot, keys) <= r.index { // what changed is not what the answer is about
+	for err == nil && r.changeIndex(snapshot, keys) <= r.index { // the change does not affect the response
 		snapshot, err = h.Core.Store().Wait(ctx, maxKeyIndex(snapshot, keys), keys...)
 	}
 	if err != nil && lost() {

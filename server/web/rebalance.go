@@ -1,3 +1,5 @@
+// This file implements the routes that rebalance jobs.
+
 package web
 
 import (
@@ -10,7 +12,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// listMoves says what a rebalance would move.
+// listMoves returns the moves that a rebalance would make.
 func (h *apiHandler) listMoves(r *request, sn *state.Snapshot) (readResult, error) {
 	keys := []state.Key{state.TableKey(state.Jobs), state.TableKey(state.Allocs), state.TableKey(state.Nodes)}
 	named := r.query["job"]
@@ -27,7 +29,7 @@ func (h *apiHandler) listMoves(r *request, sn *state.Snapshot) (readResult, erro
 	}}, nil
 }
 
-// rebalanceJob begins the moves of a job.
+// rebalanceJob creates an evaluation that rebalances a job.
 func (h *apiHandler) rebalanceJob(r *request) (writeResult, error) {
 	sn := h.Core.Snapshot()
 	job := sn.Job(r.namespace, r.arg)

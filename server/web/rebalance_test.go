@@ -8,7 +8,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// TestRebalance lists the moves of the jobs that are named, and begins those of one.
+// TestRebalance lists the moves of the named jobs, and rebalances one.
 func TestRebalance(t *testing.T) {
 	w := newTestAPI(t)
 	w.populate("web", "api")

@@ -1,3 +1,5 @@
+// This file implements parsing the parameters that all requests share.
+
 package web
 
 import (
@@ -19,35 +21,35 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// request is one call of a route, its common parameters read.
+// request is an API request with its common parameters parsed.
 type request struct {
 	*http.Request
 	control    *http.ResponseController // of the connection
 	route      api.Route
-	arg        string // the value of the route's {name}
-	nodePath   string // the path by which a node's agent knows what is asked of it; "": the request's
+	arg        string // the route's path parameter
+	nodePath   string // the path to request from the node's agent; if empty, the original path
 	query      url.Values
 	namespace  string // cluster.AllNamespaces only for lists
 	caller     Caller
-	authorizer *acl.Rights                  // of the caller, once permit has found them
-	token      *cluster.ACLToken            // as person has it, found with the rights
-	audit      *cluster.AccessNote          // of the change that is being made; nil: none is written
-	body       []byte                       // the body, once rewindable has read it
+	authorizer *acl.Rights                  // the caller's permissions, set by authorize
+	token      *cluster.ACLToken            // principal.token, set by authorize
+	audit      *cluster.AccessNote          // the audit entry of this write, or nil
+	body       []byte                       // set by bufferBody
 	upload     *backup.Source               // the body of a restore, once spoolBackup has read it
 	warnings   []string                     // about ignored keys of the body
-	index      uint64                       // of a blocking read; 0: answer at once
-	changedAt  func(*state.Snapshot) uint64 // the index of the newest change that matters, where not each of what is read does; else nil
+	index      uint64                       // of a blocking query; 0 responds immediately
+	changedAt  func(*state.Snapshot) uint64 // if not nil, overrides the index of the latest relevant change
 	wait       time.Duration
 	stale      bool
 	pretty     bool
 	list       listOptions
 }
 
-// listOptions is what a request wants of a list.
+// listOptions are the filter and pagination parameters of a request.
 type listOptions struct {
 	prefix  string
 	filter  string
-	perPage int // 0: all
+	perPage int // 0 means all
 	next    string
 	reverse bool
 }
@@ -59,7 +61,7 @@ func (h *apiHandler) newRequest(w *responseWriter, hr *http.Request, found route
 	}
 	r := &request{Request: hr, control: w.control, route: found.route, arg: found.arg, query: query, caller: callerOf(hr)}
 	if r.route.SignsIn() {
-		r.caller.Token = "" // it may be over: that is why he comes
+		r.caller.Token = "" // users log in because their token may have expired
 	}
 	r.namespace = cmp.Or(query.Get("namespace"), cluster.DefaultNamespace)
 	pretty, requested := query["pretty"]
@@ -76,7 +78,7 @@ func (h *apiHandler) newRequest(w *responseWriter, hr *http.Request, found route
 	return r, r.parseListOptions()
 }
 
-// checkRegion refuses regions other than the one.
+// checkRegion rejects all regions but the global one.
 func checkRegion(name string) error {
 	if name == "" || name == cluster.GlobalRegion {
 		return nil
@@ -133,7 +135,7 @@ func (r *request) parseListOptions() error {
 	return err
 }
 
-// boolParam is the value of a parameter that is true or false; absent is false.
+// boolParam returns the value of a boolean query parameter, which defaults to false.
 func (r *request) boolParam(name string) (bool, error) {
 	text := r.query.Get(name)
 	if text == "" {
@@ -146,7 +148,7 @@ func (r *request) boolParam(name string) (bool, error) {
 	return value, nil
 }
 
-// pathID is the ID that the route names; what says what of.
+// pathID parses the path parameter as an ID. Errors call the object what.
 func (r *request) pathID(what string) (cluster.ID, error) {
 	id, err := cluster.ParseID(strings.ToLower(r.arg))
 	if err != nil || id.IsZero() {
@@ -155,17 +157,18 @@ func (r *request) pathID(what string) (cluster.ID, error) {
 	return id, nil
 }
 
-// checkNamespace refuses names that are no namespace, and "all" where one is meant.
+// checkNamespace rejects unknown namespaces, and the wildcard on routes that need a single
+// namespace.
 func (h *apiHandler) checkNamespace(r *request) error {
 	switch {
 	case r.route.Global, r.route == api.JobsRegister, r.route == api.JobRegister, r.route == api.JobValidate, r.route == api.JobPlan:
-		return nil // these look at the namespace themselves, if at all
+		return nil // these handlers check the namespace themselves, if they use it
 	case r.namespace != cluster.AllNamespaces:
 		return requireNamespace(h.Core.Snapshot().Namespace(r.namespace) != nil, r.namespace)
 	case strings.HasPrefix(r.route.Path, "/v1/job/"), strings.HasPrefix(r.route.Path, "/v1/service/"), strings.HasPrefix(r.route.Path, "/v1/var/"):
 		return cluster.Errorf(cluster.CodeInvalid, "read namespace: the wildcard %q can only be used for lists; specify one namespace", cluster.AllNamespaces)
 	}
-	return nil // lists of everything, and what has an ID of its own
+	return nil // lists, and objects with globally unique IDs
 }
 
 func requireNamespace(known bool, name string) error {
@@ -175,8 +178,8 @@ func requireNamespace(known bool, name string) error {
 	return cluster.Errorf(cluster.CodeRejected, "nonexistent namespace %.128q: create it first, or choose another with -namespace", name)
 }
 
-// checkLoopbackOrigin refuses what a web page in a browser of this machine could send to a listener that trusts everybody
-// who can reach it: requests under a foreign name, and requests made by a foreign page.
+// checkLoopbackOrigin protects a plain HTTP loopback listener from web pages in a local browser. It
+// rejects foreign Host headers (DNS rebinding) and cross-origin requests.
 func checkLoopbackOrigin(hr *http.Request) error {
 	local, ok := hr.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
 	if !ok || hr.TLS != nil || !local.IP.IsLoopback() {
@@ -194,7 +197,7 @@ func checkLoopbackOrigin(hr *http.Request) error {
 	return nil
 }
 
-// isLoopbackHost reports whether the Host header names this machine's loopback address.
+// isLoopbackHost reports whether a Host header names a loopback address.
 func isLoopbackHost(host string) bool {
 	name := host
 	if h, _, err := net.SplitHostPort(host); err == nil {
@@ -213,7 +216,8 @@ func baseContext(ctx context.Context) func(net.Listener) context.Context {
 	return func(net.Listener) context.Context { return ctx }
 }
 
-// sortBySpecificity puts the routes first that fix more of the path: the longer beginning, then the longer end.
+// sortBySpecificity sorts routes by the length of the path before the parameter, then after it,
+// longest first.
 func sortBySpecificity(routes []routeMatch) {
 	parts := func(m routeMatch) (before, after int) {
 		b, rest, _ := strings.Cut(m.route.Path, "{")
@@ -227,7 +231,7 @@ func sortBySpecificity(routes []routeMatch) {
 	})
 }
 
-// randomSeed are random bytes for the IDs of what a request makes.
+// randomSeed returns random bytes for new IDs.
 func randomSeed() (seed [16]byte) {
 	rand.Read(seed[:])
 	return seed

@@ -1,3 +1,5 @@
+// This file implements writing JSON and error responses.
+
 package web
 
 import (
@@ -18,22 +20,22 @@ import (
 )
 
 const (
-	// writeTimeout is how long a caller may take for the next piece of an answer.
+	// writeTimeout is how long a caller may take to read each part of a response.
 	writeTimeout = time.Minute
-	// minGzipSize is the size of an answer in bytes from which compressing it is worth the work.
+	// minGzipSize is the smallest response that is compressed, in bytes.
 	minGzipSize = 1024
 )
 
-// responseWriter is an answer under way. It remembers whether it has begun, and gives up on callers that do not read.
+// responseWriter records the status of a response, and times out callers that do not read.
 type responseWriter struct {
 	http.ResponseWriter
 	control   *http.ResponseController
-	status    int           // 0 before the answer has begun
-	waited    time.Duration // for a change, before the answer
-	errorBody []byte        // the first maxAuditResult bytes of an answer whose status is that of an error
+	status    int           // 0 until the response has started
+	waited    time.Duration // time spent blocking
+	errorBody []byte        // the first maxAuditResult bytes of an error response
 }
 
-// WriteHeader begins the answer.
+// WriteHeader records and sends the status.
 func (w *responseWriter) WriteHeader(status int) {
 	if w.status == 0 && status >= http.StatusOK {
 		w.status = status
@@ -42,7 +44,7 @@ func (w *responseWriter) WriteHeader(status int) {
 	w.ResponseWriter.WriteHeader(status)
 }
 
-// Write writes a piece of the answer.
+// Write extends the write deadline and sends p.
 func (w *responseWriter) Write(p []byte) (int, error) {
 	if w.status == 0 {
 		w.status = http.StatusOK
@@ -60,12 +62,12 @@ func (w *responseWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter 
 // Flush sends what has been written.
 func (w *responseWriter) Flush() { _ = w.control.Flush() }
 
-// extendDeadline renews the time that the caller has to take what is written. Not every writer can do that.
+// extendDeadline renews the write deadline, if the underlying writer supports one.
 func (w *responseWriter) extendDeadline() {
 	_ = w.control.SetWriteDeadline(time.Now().Add(writeTimeout))
 }
 
-// statusCode is the status that was answered.
+// statusCode returns the response's status.
 func (w *responseWriter) statusCode() int {
 	if w.status == 0 {
 		return http.StatusOK
@@ -75,10 +77,10 @@ func (w *responseWriter) statusCode() int {
 
 var bufferPool = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 
-// maxPooledBuffer is the largest buffer that is kept for the next answer.
+// maxPooledBuffer is the largest buffer that is returned to the pool.
 const maxPooledBuffer = 1 << 20
 
-// writeJSON answers 200 with the value. An error means that nothing has been written yet.
+// writeJSON sends value with status 200. If it returns an error, nothing has been written.
 func (w *responseWriter) writeJSON(r *request, value any) error {
 	buffer := bufferPool.Get().(*bytes.Buffer)
 	buffer.Reset()
@@ -104,8 +106,8 @@ func (w *responseWriter) writeJSON(r *request, value any) error {
 	return nil
 }
 
-// writeBody writes the answer, compressed where the caller can read that and it is worth it. That the caller has gone
-// away meanwhile is no error of anybody's.
+// writeBody sends the body, compressed if it is large and the caller accepts gzip. Write errors
+// mean that the caller has disconnected, and are ignored.
 func (w *responseWriter) writeBody(hr *http.Request, text []byte) {
 	w.Header().Add("Vary", "Accept-Encoding")
 	if len(text) < minGzipSize || !acceptsGzip(hr.Header.Get("Accept-Encoding")) {
@@ -139,7 +141,8 @@ func acceptsGzip(header string) bool {
 	return false
 }
 
-// statusError is an error that is answered with a status other than its code's. A nil err has no text.
+// statusError overrides the HTTP status that the error's code implies. A nil err gives an empty
+// body.
 type statusError struct {
 	status int
 	err    error
@@ -154,10 +157,10 @@ func (e *statusError) Error() string {
 
 func (e *statusError) Unwrap() error { return e.err }
 
-// writeError answers with an error: its text alone, in the status and the header of its code.
+// writeError sends the error's text, with the status and header of its code.
 func (h *apiHandler) writeError(w *responseWriter, hr *http.Request, err error) {
 	if w.status != 0 {
-		panic(http.ErrAbortHandler) // half an answer must not look like a whole one
+		panic(http.ErrAbortHandler) // a partial response must not look complete
 	}
 	code := cluster.CodeOf(err)
 	status := code.Status()
@@ -168,7 +171,7 @@ func (h *apiHandler) writeError(w *responseWriter, hr *http.Request, err error) 
 	}
 	text, kind := err.Error(), "text/plain; charset=utf-8"
 	if conflict, ok := errors.AsType[*api.VariableConflict](err); ok {
-		shown, _ := json.Marshal(conflict.Variable) // of strings and numbers
+		shown, _ := json.Marshal(conflict.Variable) // cannot fail: only strings and numbers
 		text, kind = string(shown), "application/json"
 		w.Header().Set(api.HeaderIndex, formatIndex(conflict.Variable.ModifyIndex))
 	}

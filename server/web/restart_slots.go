@@ -1,3 +1,5 @@
+// This file implements rolling restarts after template and secret changes.
+
 package web
 
 import (
@@ -12,22 +14,23 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// restartSlots are the instances that are being started anew because something changed that they were given. When a variable changes that five hundred
-// tasks read, each of them asks for its turn: no more are away at a time than an update of their group may have. It is only the leader's memory.
-// Another leader lets the next ones begin beside those that are under way.
+// restartSlots limits concurrent restarts caused by changed templates or secrets. If five hundred
+// tasks read a variable that changes, each allocation requests a slot, and at most the group's
+// max_parallel restart at once. The slots exist only in the leader's memory, so a new leader grants
+// slots regardless of restarts in progress.
 type restartSlots struct {
-	mu     sync.Mutex                        // guards under
+	mu     sync.Mutex                        // guards active
 	active map[cluster.JobKey][]*restartSlot // by namespace and "job/group"
 }
 
-// restartSlot is one such instance.
+// restartSlot is held by one restarting allocation.
 type restartSlot struct {
 	alloc        cluster.ID
-	restarts     uint32    // that it had before
-	healthySince time.Time // since when it is well again; zero: it is not
+	restarts     uint32    // its restart count when it took the slot
+	healthySince time.Time // zero while it is not healthy
 }
 
-// acquire gives the instance its turn, or says for whom it waits.
+// acquire gives the allocation a slot and returns "", or describes what it must wait for.
 func (s *restartSlots) acquire(sn *state.Snapshot, alloc *cluster.Allocation, now time.Time) (waitsFor string) {
 	group := alloc.Group()
 	if group == nil || group.Update == nil || group.Update.MaxParallel <= 0 {
@@ -35,7 +38,7 @@ func (s *restartSlots) acquire(sn *state.Snapshot, alloc *cluster.Allocation, no
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	maps.DeleteFunc(s.active, func(_ cluster.JobKey, all []*restartSlot) bool { // of jobs that have ended
+	maps.DeleteFunc(s.active, func(_ cluster.JobKey, all []*restartSlot) bool { // drop groups whose slot holders have all stopped
 		return !slices.ContainsFunc(all, func(one *restartSlot) bool { a := sn.Alloc(one.alloc); return a != nil && !a.Terminal() })
 	})
 	key := cluster.JobKey{Namespace: alloc.Namespace(), ID: alloc.JobID() + "/" + alloc.TaskGroup}
@@ -53,7 +56,8 @@ func (s *restartSlots) acquire(sn *state.Snapshot, alloc *cluster.Allocation, no
 	return ""
 }
 
-// isDone reports whether the instance was started anew and is well since then for long enough, or runs no more.
+// isDone reports whether the allocation has restarted and been healthy for long enough, or has
+// stopped.
 func (s *restartSlot) isDone(alloc *cluster.Allocation, minHealthyTime time.Duration, now time.Time) bool {
 	if alloc == nil || alloc.Terminal() {
 		return true
@@ -80,7 +84,8 @@ func restartCount(alloc *cluster.Allocation) (n uint32) {
 	return n
 }
 
-// acquireRestartSlot answers an instance of the calling node that is to be started anew. It waits with ?index as other reads do.
+// acquireRestartSlot requests a slot for an allocation of the calling node. It supports blocking
+// queries.
 func (h *apiHandler) acquireRestartSlot(r *request, sn *state.Snapshot) (readResult, error) {
 	var req api.SelfTurnRequest
 	if err := decodeJSON("turn", r.body, &req); err != nil {

@@ -8,8 +8,6 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// TestRestartSlotsLimitParallelRestarts: of a group's instances that something new is given to, as many are away at a time as in an update, and the next waits
-// until the one before is well again.
 func TestRestartSlotsLimitParallelRestarts(t *testing.T) {
 	w := newTestAPI(t)
 	w.populate()

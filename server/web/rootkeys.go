@@ -1,3 +1,5 @@
+// This file implements the routes for the keys that encrypt variables.
+
 package web
 
 import (
@@ -14,7 +16,7 @@ func listRootKeys(_ *request, sn *state.Snapshot) (readResult, error) {
 	return staticResult(keys, vars.KeysKey()), err
 }
 
-// rootKeys are the keys that seal variables, the active one first.
+// rootKeys returns the keys that encrypt variables, the active one first.
 func rootKeys(sn *state.Snapshot) ([]api.RootKey, error) {
 	keys, _, err := vars.DataKeys(sn)
 	if err != nil {
@@ -38,7 +40,8 @@ func rootKeys(sn *state.Snapshot) ([]api.RootKey, error) {
 	return views, nil
 }
 
-// rotateRootKey has another key seal variables. The leader seals by it what there is, in its own time.
+// rotateRootKey activates a new key for variables. The leader re-encrypts existing variables in the
+// background.
 func (h *apiHandler) rotateRootKey(r *request) (writeResult, error) {
 	if algorithm := r.query.Get("algo"); algorithm != "" && algorithm != "aes256-gcm" {
 		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "rotate key: the only supported algorithm is aes256-gcm")
@@ -67,7 +70,8 @@ func (h *apiHandler) rotateRootKey(r *request) (writeResult, error) {
 	return done, err
 }
 
-// deleteRootKey is there for existing clients: a key goes by itself when nothing is sealed by it any more.
+// deleteRootKey exists for Nomad clients and changes nothing: a key is removed automatically once
+// no variable uses it.
 func (h *apiHandler) deleteRootKey(r *request) (writeResult, error) {
 	keys, err := rootKeys(h.Core.Snapshot())
 	if err != nil {

@@ -1,3 +1,5 @@
+// This file implements the table of all route handlers, and the status routes.
+
 package web
 
 import (
@@ -9,7 +11,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// endpoints are the answers to all routes.
+// endpoints returns the handlers of all routes.
 func (h *apiHandler) endpoints() map[api.Route]endpoint {
 	all := map[api.Route]endpoint{}
 	for _, some := range []map[api.Route]endpoint{
@@ -35,13 +37,13 @@ func (h *apiHandler) statusEndpoints() map[api.Route]endpoint {
 		api.SearchFuzzy:  {local: h.fuzzySearch},
 		api.TokenKeys:    {raw: h.serveJWKS},
 		api.TokenIssuer:  {local: h.oidcDiscovery},
-		// Summaries are counted with each change of an allocation: there is nothing to put right.
+		// Summaries are updated with every allocation change, so there is nothing to reconcile.
 		api.SystemRecount: {write: func(*request) (writeResult, error) { return writeResult{}, nil }},
 		api.SystemGC:      {write: func(r *request) (writeResult, error) { return writeResult{}, h.Keeper.Collect(r.Context()) }},
 	}
 }
 
-// health answers 200 if the halves of the agent that were asked for are well.
+// health responds with 200 if the requested parts of the agent, server or client, are healthy.
 func (h *apiHandler) health(r *request) (any, error) {
 	health := h.Health()
 	if requested := r.query["type"]; len(requested) > 0 {

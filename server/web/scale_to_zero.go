@@ -1,3 +1,5 @@
+// This file implements the routes that scale a group up from zero on an ingress request.
+
 package web
 
 import (
@@ -20,7 +22,8 @@ func (h *apiHandler) scaleToZeroEndpoints() map[api.Route]endpoint {
 	}
 }
 
-// readIdleServices tells an ingress of the services that gossip knows nothing of while their groups have no instance.
+// readIdleServices tells an ingress about services that gossip does not carry while their groups
+// have no allocations.
 func (h *apiHandler) readIdleServices(r *request, sn *state.Snapshot) (readResult, error) {
 	if err := requireIngress(r.caller, sn); err != nil {
 		return readResult{}, err
@@ -44,11 +47,13 @@ func (h *apiHandler) readIdleServices(r *request, sn *state.Snapshot) (readResul
 	}}, nil
 }
 
-// lowestPriorityAge is the age of services that are known only so that people are told why nobody answers: whoever has an instance comes first.
+// lowestPriorityAge is the age of services that are listed only so that the ingress can explain why
+// they are down. Any service with instances takes precedence.
 const lowestPriorityAge = 1<<53 - 1
 
-// idleServices are the services of the job's groups that people may ask for, by which an ingress knows those without an instance: they begin when somebody asks
-// for them, or have lost the last one. What depends on the instance's node is left out: nobody knows it yet.
+// idleServices returns the job's ingress services, so that an ingress knows them without instances:
+// they are scaled to zero or have lost their last allocation. Services whose names or tags depend
+// on the node are left out.
 func idleServices(job *cluster.Job, wakes bool) (all []api.Sleeper) {
 	scalesToZero, usesIngress := map[string]bool{}, false
 	for i := range job.TaskGroups {
@@ -72,7 +77,7 @@ func idleServices(job *cluster.Job, wakes bool) (all []api.Sleeper) {
 	return all
 }
 
-// wakeGroup has a group without an instance begin, as an ingress has a request for it. Of several ingresses the first one does.
+// wakeGroup scales a group from zero to one when an ingress receives a request for it.
 func (h *apiHandler) wakeGroup(r *request) (writeResult, error) {
 	var req api.SelfWakeRequest
 	if err := r.decode("group", &req); err != nil {

@@ -9,7 +9,8 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// TestIngressRequestScalesGroupFromZero: once, for ingresses alone, and only where its policy and the cluster's operators let it.
+// TestIngressRequestScalesGroupFromZero checks that it happens once, only for ingresses, and only
+// if the policy and configuration allow it.
 func TestIngressRequestScalesGroupFromZero(t *testing.T) {
 	w := newTestAPI(t)
 	w.apply(&state.RegisterNode{At: 1, Node: &cluster.Node{ID: nodeID, Name: "in", Attributes: map[string]string{cluster.AttributeIngress: "1"}}})

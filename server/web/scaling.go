@@ -1,3 +1,5 @@
+// This file implements the scaling policy routes.
+
 package web
 
 import (
@@ -24,8 +26,8 @@ func (h *apiHandler) scalingEndpoints() map[api.Route]endpoint {
 	}
 }
 
-// listScalingPolicies lists those of all jobs, or of the job and the type that the parameters name. A type may be written as its
-// beginning: "vertical" is both.
+// listScalingPolicies lists scaling policies, optionally of one job and type. The type matches by
+// prefix, so "vertical" selects both vertical types.
 func listScalingPolicies(r *request, sn *state.Snapshot) (readResult, error) {
 	return readResult{[]state.Key{state.TableKey(state.Jobs)}, func(api.Meta) (any, error) {
 		list := []api.ScalingPolicyStub{}
@@ -40,12 +42,13 @@ func listScalingPolicies(r *request, sn *state.Snapshot) (readResult, error) {
 	}}, nil
 }
 
-// autoscalerReporter knows what the leader saw of the groups that it scales. A core may be one.
+// autoscalerReporter returns the autoscaler's latest view of each group. A backend may implement
+// it.
 type autoscalerReporter interface {
 	ScalingLooks() []cluster.ScalingLook
 }
 
-// A core is asked at runtime whether it is one.
+// The backend is type-asserted at run time, so check the server's methods here.
 var _ autoscalerReporter = (*server.Server)(nil)
 
 func (h *apiHandler) listAutoscalerStatuses(r *request, _ *state.Snapshot) (readResult, error) {
@@ -74,7 +77,8 @@ func readScalingPolicy(r *request, sn *state.Snapshot) (readResult, error) {
 	return notFoundResult("policy", state.TableKey(state.Jobs)), nil
 }
 
-// scalingPolicies are what the jobs of a namespace (* is all) say that autoscalers may do. Stopped jobs are not scaled.
+// scalingPolicies yields the scaling policies of a namespace's jobs ("*" for all), except stopped
+// jobs.
 func scalingPolicies(sn *state.Snapshot, namespace string) iter.Seq[api.ScalingPolicy] {
 	return func(yield func(api.ScalingPolicy) bool) {
 		for job := range sn.Jobs(namespace, "") {
@@ -92,7 +96,7 @@ func scalingPolicies(sn *state.Snapshot, namespace string) iter.Seq[api.ScalingP
 	}
 }
 
-// groupPolicies are those of a group and of its tasks.
+// groupPolicies returns the scaling policies of a group and its tasks.
 func groupPolicies(job *cluster.Job, g *cluster.TaskGroup) []api.ScalingPolicy {
 	var all []api.ScalingPolicy
 	add := func(task, kind string, enabled bool, p api.ScalingPolicy) {
@@ -116,7 +120,8 @@ func groupPolicies(job *cluster.Job, g *cluster.TaskGroup) []api.ScalingPolicy {
 	return all
 }
 
-// policyID follows from what the policy is for, so that it is the same on every server and for every version of the job.
+// policyID derives an ID from the policy's target, so that it is the same on every server and for
+// every job version.
 func policyID(job cluster.JobKey, parts ...string) cluster.ID {
 	sum := sha256.Sum256([]byte(strings.Join(append([]string{job.Namespace, job.ID}, parts...), "\x00")))
 	return cluster.IDFrom([16]byte(sum[:16]), 0)

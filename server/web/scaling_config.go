@@ -1,3 +1,5 @@
+// This file implements the autoscaling configuration and its effect on job updates.
+
 package web
 
 import (
@@ -24,7 +26,7 @@ func (h *apiHandler) writeAutoscaling(r *request) (writeResult, error) {
 	if err := req.Check(); err != nil {
 		return writeResult{}, err
 	}
-	if c, ok := h.Core.(aclEnforcer); ok { // a server of the first release would forget other versions of scaled jobs than the others
+	if c, ok := h.Core.(aclEnforcer); ok { // a server of the first release would discard different versions of scaled jobs than the others
 		if err := c.MayClose(); err != nil {
 			return writeResult{}, cluster.Errorf(cluster.CodeRejected, "update autoscaling configuration: %w", err)
 		}
@@ -51,7 +53,8 @@ func (h *apiHandler) writeAutoscaling(r *request) (writeResult, error) {
 	})
 }
 
-// ineffectiveScaling warns of policies that have no effect as the cluster is set, each reason once.
+// ineffectiveScaling warns of scaling policies that have no effect under the cluster's
+// configuration, once per reason.
 func ineffectiveScaling(sn *state.Snapshot, job *cluster.Job) (all cluster.Problems) {
 	config, err := sn.Autoscaling()
 	if err != nil || job.IsTemplate() {
@@ -84,8 +87,9 @@ func ineffectiveScaling(sn *state.Snapshot, job *cluster.Job) (all cluster.Probl
 	return all
 }
 
-// preserveAutoscaledCounts gives the job's groups that the cluster scales the counts that they have in the old version, as far as the new bounds allow, and says
-// so: with every change of a job its instances would else be those of a quiet night. any reports whether there are such groups.
+// preserveAutoscaledCounts gives autoscaled groups their counts from the old version, within the
+// new limits, and warns of each changed count. Otherwise every job update would reset them to the
+// count in the job file. scaled reports whether the job has such groups.
 func preserveAutoscaledCounts(sn *state.Snapshot, job, old *cluster.Job) (warnings cluster.Problems, scaled bool) {
 	if config, err := sn.Autoscaling(); err != nil || !config.Enabled || config.DryRun || old == nil || old.Stop {
 		return nil, false

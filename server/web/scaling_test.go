@@ -55,11 +55,11 @@ func TestScalingPolicyEndpoints(t *testing.T) {
 		t.Errorf("the task's policy is %+v", task)
 	}
 
-	submit("web", "7") // another version: the same policy
+	submit("web", "7") // a new version keeps the policy ID
 	if again := w.do("GET", path, ""); !strings.Contains(again.body, `"Max":7`) {
 		t.Errorf("changed it is %s", again.body)
 	}
-	w.do("DELETE", "/v1/job/web", "") // what is stopped is not scaled
+	w.do("DELETE", "/v1/job/web", "") // stopped jobs have no policies
 	if gone := w.do("GET", path, ""); gone.status != 404 || gone.body != "policy not found" {
 		t.Errorf("of a stopped job there is %d %s", gone.status, gone.body)
 	}
@@ -68,7 +68,7 @@ func TestScalingPolicyEndpoints(t *testing.T) {
 	}
 }
 
-// firstElement is the first element of a JSON list.
+// firstElement returns the first element of a JSON list.
 func firstElement(t *testing.T, text string) json.RawMessage {
 	t.Helper()
 	var list []json.RawMessage
@@ -78,7 +78,7 @@ func firstElement(t *testing.T, text string) json.RawMessage {
 	return list[0]
 }
 
-// TestAutoscaledCountsArePreserved: with autoscaling, whoever hands a job in again, or goes back to an older version, leaves its count as it is.
+// TestAutoscaledCountsArePreserved resubmits and reverts an autoscaled job.
 func TestAutoscaledCountsArePreserved(t *testing.T) {
 	w := newTestAPI(t)
 	text := func(count, command string) string {

@@ -1,3 +1,5 @@
+// This file implements the scheduler configuration routes.
+
 package web
 
 import (
@@ -76,7 +78,8 @@ func (h *apiHandler) writeScheduler(r *request) (writeResult, error) {
 	})
 }
 
-// checkOversubscription refuses to let tasks use more memory than they reserve while a server would forget how much that is.
+// checkOversubscription rejects enabling memory oversubscription while an older server would
+// discard the tasks' memory limits.
 func (h *apiHandler) checkOversubscription(oversubscription bool) error {
 	if c, ok := h.Core.(aclEnforcer); ok && oversubscription {
 		if err := c.MayClose(); err != nil {
@@ -86,7 +89,8 @@ func (h *apiHandler) checkOversubscription(oversubscription bool) error {
 	return nil
 }
 
-// ineffectiveMemoryMax warns of tasks that may use no more memory than they reserve, though their job says so: once, for there may be many.
+// ineffectiveMemoryMax warns if memory_max is set while oversubscription is disabled. It reports
+// only the first task, because there may be many.
 func ineffectiveMemoryMax(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
 	if sn.SchedulerConfigOf(job.NodePool).MemoryOversubscriptionEnabled {
 		return nil

@@ -1,3 +1,5 @@
+// This file implements the fuzzy search.
+
 package web
 
 import (
@@ -12,34 +14,35 @@ import (
 	"github.com/cluster/cluster/server/vars"
 )
 
-// fuzzySearcher collects what has a text in its name.
+// fuzzySearcher collects the best names that contain a text.
 type fuzzySearcher struct {
-	text      string                   // in small letters
-	context   string                   // the context that was asked for, "" for all
-	found     map[string][]rankedMatch // by context, the best first
-	truncated map[string]bool          // there are more than maxMatches
+	text      string                   // lowercase
+	context   string                   // the requested context, or "" for all
+	found     map[string][]rankedMatch // by context, best first
+	truncated map[string]bool          // contexts with more than maxMatches
 }
 
-// rankedMatch is a match, and how good it is: the earlier the text stands in a name, and the less there is besides, the better.
+// rankedMatch is a match with its rank. An earlier offset ranks higher, then a shorter name.
 type rankedMatch struct {
 	api.FuzzyMatch
-	offset   int  // -1: it was found by its ID
-	terminal bool // it is an allocation that has ended
+	offset   int  // -1 if it matched by ID
+	terminal bool // a terminal allocation
 }
 
 func (m rankedMatch) compare(t rankedMatch) int {
-	if m.terminal != t.terminal && m.ID == t.ID && m.offset == t.offset { // of several instances of a name, those that live come first
+	if m.terminal != t.terminal && m.ID == t.ID && m.offset == t.offset { // among allocations with one name, live ones come first
 		return map[bool]int{true: 1, false: -1}[m.terminal]
 	}
 	return cmp.Or(m.offset-t.offset, len(m.ID)-len(t.ID), strings.Compare(m.ID, t.ID), slices.Compare(m.Scope, t.Scope))
 }
 
-// matches reports whether the name has the text. Most have not, and cost no more than that.
+// matches reports whether name contains the text. It is the only cost for most names.
 func (s *fuzzySearcher) matches(name string) bool {
 	return strings.Contains(strings.ToLower(name), s.text)
 }
 
-// cannotRank reports whether a match cannot be among the best any more: the text stands at that place of its name, which is at least that long.
+// cannotRank reports whether a name with the given match offset and minimum length would rank below
+// all kept matches. If so, it marks the context as truncated.
 func (s *fuzzySearcher) cannotRank(context string, at, length int) bool {
 	list := s.found[context]
 	if len(list) < maxMatches || cmp.Or(at-list[len(list)-1].offset, length-len(list[len(list)-1].ID)) <= 0 {
@@ -49,7 +52,7 @@ func (s *fuzzySearcher) cannotRank(context string, at, length int) bool {
 	return true
 }
 
-// add notes a name that has the text.
+// add records a matching name.
 func (s *fuzzySearcher) add(context, name string, scope ...string) {
 	s.insert(context, rankedMatch{FuzzyMatch: api.FuzzyMatch{ID: name, Scope: scope}})
 }
@@ -71,7 +74,7 @@ func (s *fuzzySearcher) insert(context string, one rankedMatch) {
 	}
 }
 
-// fuzzySearch finds what has a text anywhere in its name. It goes through the names of all things once.
+// fuzzySearch finds objects whose names contain a text, in one pass over all names.
 func (h *apiHandler) fuzzySearch(r *request) (any, error) {
 	var req api.SearchRequest
 	if err := r.decode("search", &req); err != nil {
@@ -119,7 +122,7 @@ func (h *apiHandler) fuzzySearch(r *request) (any, error) {
 	}
 	if requested("vars") {
 		for v, err := range vars.Records(sn, r.namespace, "") {
-			if err == nil && s.matches(v.Path) && r.authorizer.Variable(acl.ListVariable, v.Namespace, v.Path) { // one that cannot be read keeps nobody from others
+			if err == nil && s.matches(v.Path) && r.authorizer.Variable(acl.ListVariable, v.Namespace, v.Path) { // an unreadable variable must not hide the others
 				s.add("vars", v.Path, v.Namespace, v.Path)
 			}
 		}
@@ -136,7 +139,7 @@ func (h *apiHandler) fuzzySearch(r *request) (any, error) {
 	return response, nil
 }
 
-// searchJob looks into a job: for its name, and those of what is in it.
+// searchJob searches the names of a job and of its groups, tasks, services, images and commands.
 func (s *fuzzySearcher) searchJob(j *cluster.Job) {
 	if s.matches(j.ID) || s.matches(j.Name) {
 		s.add("jobs", cmp.Or(j.Name, j.ID), j.Namespace, j.ID)
@@ -169,7 +172,8 @@ func (s *fuzzySearcher) searchJob(j *cluster.Job) {
 	}
 }
 
-// searchAllocs finds allocations by their names, and by how their IDs begin. A name is made of others: most need not be made to see that it has not the text.
+// searchAllocs matches allocations by name and ID prefix. It checks the parts of a name first, to
+// avoid building most names.
 func (r *request) searchAllocs(sn *state.Snapshot, s *fuzzySearcher) {
 	see := func(a *cluster.Allocation) {
 		if !r.inNamespace(a.Namespace()) || !r.authorizer.May(api.ReadJob, allocResource(a)) {

@@ -11,7 +11,6 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// TestFuzzySearchMatchesSubstrings of a name, the best first, and nothing that the caller may not see.
 func TestFuzzySearchMatchesSubstrings(t *testing.T) {
 	w := newTestAPI(t)
 	alloc := w.populate("my-web-shop", "web", "api")[1]
@@ -51,7 +50,6 @@ func TestFuzzySearchMatchesSubstrings(t *testing.T) {
 	}
 }
 
-// TestFuzzySearchIsACLFiltered has somebody search who may see one job.
 func TestFuzzySearchIsACLFiltered(t *testing.T) {
 	w := newACLTestAPI(t, map[string]string{"one": `{"namespace": {"default": {"job": {"web-1": {"policy": "read"}}}}}`})
 	for _, id := range []string{"web-1", "web-2"} {
@@ -68,7 +66,7 @@ func TestFuzzySearchIsACLFiltered(t *testing.T) {
 	}
 }
 
-// BenchmarkSearch looks through 10,000 jobs with an instance each.
+// BenchmarkSearch searches 10,000 jobs with one allocation each.
 func BenchmarkSearch(b *testing.B) {
 	w := newTestAPI(b)
 	var jobs []string

@@ -1,3 +1,5 @@
+// This file implements the routes for service rules, the cluster's network policy.
+
 package web
 
 import (
@@ -33,16 +35,17 @@ func listServiceRules(r *request, sn *state.Snapshot) (readResult, error) {
 	}}, nil
 }
 
-// upstreamCache are the calls that all jobs announce, found once for each change of jobs.
+// upstreamCache caches the service rules implied by all jobs' upstreams. It is recomputed when jobs
+// change.
 type upstreamCache struct {
 	mu      sync.Mutex      // guards what follows
-	term    context.Context // of this server as the leader: what another told meanwhile is not known here
-	index   uint64          // of the jobs
-	changed uint64          // the index at which the calls were seen to be others
+	term    context.Context // this server's leadership term; another leader may have served other rules
+	index   uint64          // of the jobs table
+	changed uint64          // the index at which the rules were last seen to change
 	rules   []cluster.ServiceRule
 }
 
-// get are the calls, and the index at which they became so, or later.
+// get returns the rules, and an index at or after their last change.
 func (c *upstreamCache) get(sn *state.Snapshot, term context.Context) (calls []cluster.ServiceRule, changed uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -55,7 +58,7 @@ func (c *upstreamCache) get(sn *state.Snapshot, term context.Context) (calls []c
 			calls = append(calls, job.Announced()...)
 		}
 	}
-	if index < c.index { // somebody was slower than others
+	if index < c.index { // the caller has an older snapshot than the cache
 		return calls, index
 	}
 	if c.term != term || !slices.Equal(calls, c.rules) {
@@ -65,7 +68,8 @@ func (c *upstreamCache) get(sn *state.Snapshot, term context.Context) (calls []c
 	return c.rules, c.changed
 }
 
-// readOwnServiceRules tells a node what to follow. What jobs announce matters, and wakes it, only where something is denied.
+// readOwnServiceRules returns the network policy for the calling node. Job upstreams are included,
+// and wake the query, only if a rule denies something.
 func (h *apiHandler) readOwnServiceRules(r *request, sn *state.Snapshot) (readResult, error) {
 	epoch := h.Core.Leadership().Epoch
 	if nodeEpoch := r.query.Get("epoch"); nodeEpoch != "" && nodeEpoch != strconv.FormatUint(epoch, 10) {
@@ -91,7 +95,8 @@ func (h *apiHandler) readOwnServiceRules(r *request, sn *state.Snapshot) (readRe
 	}}, nil
 }
 
-// prepareServiceRule takes note of the rule that is changed, and refuses who may change only some jobs of the namespace.
+// prepareServiceRule fills in the rule's namespaces and audit entry. It denies callers that may
+// change only some jobs of the namespace.
 func (h *apiHandler) prepareServiceRule(r *request, rule *cluster.ServiceRule) error {
 	if r.namespace == cluster.AllNamespaces {
 		return cluster.Errorf(cluster.CodeInvalid, "write service rule: specify a single namespace")
@@ -106,7 +111,7 @@ func (h *apiHandler) prepareServiceRule(r *request, rule *cluster.ServiceRule) e
 	return h.requireCapability(r, api.SubmitJob, acl.Subject{Namespace: r.namespace})
 }
 
-// describeRule says whom the rule is about.
+// describeRule returns the rule's source and destination, joined by verb.
 func describeRule(rule *cluster.ServiceRule, verb string) string {
 	source, destination := rule.Source, rule.Destination
 	if rule.Source == cluster.AnyService {
@@ -183,7 +188,8 @@ func (h *apiHandler) deleteServiceRule(r *request) (writeResult, error) {
 	})
 }
 
-// deleteNamespaceRules forgets those of a namespace that is gone, so that they do not hold for another of that name.
+// deleteNamespaceRules removes the service rules of a deleted namespace, so that they do not apply
+// to a new one with the same name.
 func (h *apiHandler) deleteNamespaceRules(ctx context.Context, namespace string) error {
 	_, err := h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
 		rules, err := sn.ServiceRules()
@@ -202,7 +208,7 @@ func (h *apiHandler) deleteNamespaceRules(ctx context.Context, namespace string)
 	return err
 }
 
-// serviceRuleWarnings is what people may not expect of a rule that was written beside others.
+// serviceRuleWarnings warns of surprising effects of a new rule, given the other rules.
 func (h *apiHandler) serviceRuleWarnings(r *request, sn *state.Snapshot, rule *cluster.ServiceRule, others []cluster.ServiceRule) (warnings []string) {
 	for _, s := range []cluster.ServiceName{{Namespace: rule.SourceNamespace, Service: rule.Source}, {Namespace: rule.Namespace, Service: rule.Destination}} {
 		if s.Service == cluster.AnyService || !r.authorizer.May(api.ReadJob, acl.Subject{Namespace: s.Namespace}) {
@@ -251,7 +257,7 @@ func serviceNames(sn *state.Snapshot, namespace string) (all []string) {
 	return slices.Compact(all)
 }
 
-// usesHostNetwork reports whether an instance of the service has no network of its own.
+// usesHostNetwork reports whether an instance of the service uses the host network.
 func usesHostNetwork(sn *state.Snapshot, namespace, name string) bool {
 	for service := range sn.ServicesCalled(namespace, name) {
 		for alloc := range service.Endpoints() {

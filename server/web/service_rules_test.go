@@ -73,7 +73,6 @@ func TestServiceRuleEndpoints(t *testing.T) {
 	}
 }
 
-// Where something is denied, nodes hear of jobs that announce other calls than before, and of no others.
 func TestOnlyUpstreamChangesWakeRuleWatchers(t *testing.T) {
 	w := newTestAPI(t)
 	alloc := w.populate("web")[0]

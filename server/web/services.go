@@ -1,3 +1,5 @@
+// This file implements the service discovery routes.
+
 package web
 
 import (
@@ -25,7 +27,7 @@ func (h *apiHandler) serviceEndpoints() map[api.Route]endpoint {
 
 func listServices(r *request, sn *state.Snapshot) (readResult, error) {
 	return readResult{[]state.Key{state.TableKey(state.Services)}, func(api.Meta) (any, error) {
-		known := map[string]map[string]api.ServiceStub{} // by namespace and name, which nodes have resolved
+		known := map[string]map[string]api.ServiceStub{} // by namespace and interpolated name
 		for service := range sn.Services(r.namespace) {
 			for _, e := range r.filterReadable(registrations(sn, service)) {
 				if known[e.Namespace] == nil {
@@ -55,7 +57,8 @@ func listServices(r *request, sn *state.Snapshot) (readResult, error) {
 	}}, nil
 }
 
-// registrations are the endpoints of the service as their nodes have them. Where only the nodes resolve its name they may have several.
+// registrations returns the service's instances. Their names can differ if the name is interpolated
+// per node.
 func registrations(sn *state.Snapshot, service *state.Service) []*cluster.ServiceRegistration {
 	var found []*cluster.ServiceRegistration
 	for alloc, number := range service.Endpoints() {
@@ -66,7 +69,7 @@ func registrations(sn *state.Snapshot, service *state.Service) []*cluster.Servic
 	return found
 }
 
-// filterReadable are those of the endpoints whose jobs the caller may read.
+// filterReadable removes the registrations of jobs that the caller may not read.
 func (r *request) filterReadable(all []*cluster.ServiceRegistration) []*cluster.ServiceRegistration {
 	return slices.DeleteFunc(all, func(e *cluster.ServiceRegistration) bool {
 		return !r.authorizer.May(api.ReadJob, acl.Subject{Namespace: e.Namespace, Job: e.JobID})
@@ -101,7 +104,8 @@ func readService(r *request, sn *state.Snapshot) (readResult, error) {
 	}}, nil
 }
 
-// readServiceInstances tells of jobs' present versions, and of what is left of others while it ends.
+// readServiceInstances lists the service's instances in current job versions, and those of older
+// versions that are still stopping.
 func readServiceInstances(r *request, sn *state.Snapshot) (readResult, error) {
 	keys := []state.Key{state.TableKey(state.Allocs), state.TableKey(state.Jobs), state.TableKey(state.Nodes)}
 	return readResult{keys, func(api.Meta) (any, error) {
@@ -124,8 +128,9 @@ func readServiceInstances(r *request, sn *state.Snapshot) (readResult, error) {
 	}}, nil
 }
 
-// parseChoose reads "n|key": of the endpoints n are picked by rendezvous hashing of the key, so that equal keys get
-// equal endpoints and few of them change when one comes or goes. "" picks all.
+// parseChoose parses "n|key" into a function that picks n instances by rendezvous hashing. Equal
+// keys get equal instances, and few picks change when an instance is added or removed. "" picks
+// all.
 func parseChoose(text string) (func([]*cluster.ServiceRegistration) []*cluster.ServiceRegistration, error) {
 	if text == "" {
 		return func(all []*cluster.ServiceRegistration) []*cluster.ServiceRegistration { return all }, nil
@@ -140,7 +145,8 @@ func parseChoose(text string) (func([]*cluster.ServiceRegistration) []*cluster.S
 	}, nil
 }
 
-// nodeOfService is the node whose instances call the service. The service is one of one namespace.
+// nodeOfService returns the node whose view of the service is requested. It requires a single
+// namespace.
 func (h *apiHandler) nodeOfService(r *request) (cluster.ID, error) {
 	if r.namespace == "*" {
 		return cluster.ID{}, cluster.Errorf(cluster.CodeInvalid, "find service: specify a namespace with ?namespace=")

@@ -36,7 +36,7 @@ func TestUnhealthyServiceInstancesAreListed(t *testing.T) {
 	}
 }
 
-// TestServiceNamesAreInterpolated reads services whose names and tags name variables: they are called as DNS has them.
+// TestServiceNamesAreInterpolated checks that the API uses the same names as DNS.
 func TestServiceNamesAreInterpolated(t *testing.T) {
 	w := newTestAPI(t)
 	w.populate()

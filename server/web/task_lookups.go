@@ -1,3 +1,5 @@
+// This file implements the lookups of variables, services and identities for tasks.
+
 package web
 
 import (
@@ -15,7 +17,8 @@ import (
 	"github.com/cluster/cluster/server/vars"
 )
 
-// lookupHandler answers what the tasks of a node read of the cluster: one request of the node for all of them, which waits for the next change.
+// lookupHandler serves the variables, services and identity tokens that a node's tasks read. A node
+// sends one blocking query for all its tasks.
 type lookupHandler struct {
 	*apiHandler
 	sealer sealer
@@ -23,7 +26,8 @@ type lookupHandler struct {
 	signer server.TaskSigner
 }
 
-// maxLookups is the largest request: a thousand tasks with a hundred lookups each.
+// maxLookups limits the request body, in bytes. It fits a thousand tasks with a hundred lookups
+// each.
 const maxLookups = 16 * api.MaxBody
 
 func (h *apiHandler) lookupEndpoints() map[api.Route]endpoint {
@@ -35,14 +39,14 @@ func (h *apiHandler) lookupEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{api.SelfLookups: {read: l.read}, api.SelfTurn: {read: h.acquireRestartSlot}}
 }
 
-// taskLookup is a task that looks something up.
+// taskLookup is one task's part of a lookup request.
 type taskLookup struct {
 	cluster.TaskLookups
 	alloc      *cluster.Allocation
 	authorizer *acl.Rights
-	denial     string        // why there is nothing for it
-	aclError   string        // why nobody knows what it may read
-	keys       [][]state.Key // to wait for, by lookup
+	denial     string        // why the task gets no results at all
+	aclError   string        // why its permissions cannot be determined
+	keys       [][]state.Key // watch keys, per lookup
 }
 
 func (l *lookupHandler) read(r *request, sn *state.Snapshot) (readResult, error) {
@@ -55,7 +59,7 @@ func (l *lookupHandler) read(r *request, sn *state.Snapshot) (readResult, error)
 	}
 	epoch := l.Core.Leadership().Epoch
 	nodeEpoch := r.query.Get("epoch")
-	fresh := nodeEpoch != "" && nodeEpoch != strconv.FormatUint(epoch, 10) // what the node knows is of another state
+	fresh := nodeEpoch != "" && nodeEpoch != strconv.FormatUint(epoch, 10) // the node's indexes are from another epoch
 	var keys []state.Key
 	tasks := make([]taskLookup, len(req.Tasks))
 	for i, requested := range req.Tasks {
@@ -82,7 +86,8 @@ func (l *lookupHandler) read(r *request, sn *state.Snapshot) (readResult, error)
 	}}, nil
 }
 
-// newTaskLookup is the task with its rights. It must be one that the node runs: a node is told what its tasks may read, and nothing else.
+// newTaskLookup resolves a task's permissions. The task must run on the calling node, so that a
+// node learns only what its own tasks may read.
 func newTaskLookup(node cluster.ID, sn *state.Snapshot, requested cluster.TaskLookups) taskLookup {
 	t := taskLookup{TaskLookups: requested, alloc: sn.Alloc(requested.Alloc)}
 	switch {
@@ -95,10 +100,10 @@ func newTaskLookup(node cluster.ID, sn *state.Snapshot, requested cluster.TaskLo
 		return t
 	}
 	var err error
-	if t.authorizer, err = acl.TaskRights(sn, t.alloc, requested.Task); err != nil { // it keeps no other task from what that reads
+	if t.authorizer, err = acl.TaskRights(sn, t.alloc, requested.Task); err != nil { // must not block other tasks' lookups
 		t.authorizer, t.aclError = acl.Nothing(), fmt.Sprintf("cannot determine the permissions of %s: %v", t.describe(), err)
 	}
-	if t.authorizer.Since() > t.Since { // what was refused may be as old as what the node knows
+	if t.authorizer.Since() > t.Since { // a previously denied object may not have changed itself
 		t.Since = 0
 	}
 	for i := range t.Lookups {
@@ -108,7 +113,7 @@ func newTaskLookup(node cluster.ID, sn *state.Snapshot, requested cluster.TaskLo
 	return t
 }
 
-// watchKeys is what changes when the answer to the lookup may.
+// watchKeys returns the state keys whose change can affect the lookup's result.
 func (t *taskLookup) watchKeys(q cluster.Lookup) []state.Key {
 	if t.denialReason(q) != "" {
 		return []state.Key{acl.PoliciesChanged()}
@@ -128,7 +133,8 @@ func (t *taskLookup) watchKeys(q cluster.Lookup) []state.Key {
 	return nil
 }
 
-// denialReason says which right the task lacks for the lookup, and how it is given; "" if it has it.
+// denialReason returns the permission that the task lacks for the lookup and how to grant it, or
+// "".
 func (t *taskLookup) denialReason(q cluster.Lookup) string {
 	if t.aclError != "" && q.Kind != cluster.LookupIdentity {
 		return t.aclError
@@ -155,7 +161,7 @@ func (t *taskLookup) describe() string {
 	return fmt.Sprintf("task %q of job %q", t.Task, acl.Family(t.alloc.Job))
 }
 
-// resolveTask answers the lookups of a task that may have changed since the node knows them.
+// resolveTask resolves those lookups of a task that may have changed since the node last saw them.
 func (l *lookupHandler) resolveTask(sn *state.Snapshot, t *taskLookup) (all cluster.TaskFound, err error) {
 	if t.denial != "" {
 		return cluster.TaskFound{Refused: t.denial}, nil
@@ -173,7 +179,7 @@ func (l *lookupHandler) resolveTask(sn *state.Snapshot, t *taskLookup) (all clus
 		if cluster.CodeOf(err) == cluster.CodeUnavailable {
 			return all, err
 		}
-		if err != nil { // which keeps no other task from what it reads
+		if err != nil { // must not block other tasks' lookups
 			found = &cluster.Found{Refused: err.Error()}
 		}
 		all.Found[i] = found
@@ -195,7 +201,7 @@ func (l *lookupHandler) resolve(sn *state.Snapshot, t *taskLookup, q cluster.Loo
 		if found.Variables, err = variablesUnder(sn, t.authorizer, l.keys, q); err != nil {
 			return nil, err
 		}
-		if len(found.Variables) == 0 && isPrefixDenied(sn, t.authorizer, q) { // which is not the same as that there are none
+		if len(found.Variables) == 0 && isPrefixDenied(sn, t.authorizer, q) { // a denial differs from an empty result
 			return &cluster.Found{Refused: t.readDenial(fmt.Sprintf("any variable under %q", q.Name), q.Namespace)}, nil
 		}
 	case cluster.LookupService:
@@ -221,7 +227,7 @@ func (l *lookupHandler) resolve(sn *state.Snapshot, t *taskLookup, q cluster.Loo
 	return found, nil
 }
 
-// variablesUnder answers a lookup by prefix with the variables that the rights permit.
+// variablesUnder resolves a prefix lookup to the variables that the authorizer allows.
 func variablesUnder(sn *state.Snapshot, authorizer *acl.Rights, keys *vars.Keys, q cluster.Lookup) (all []*cluster.Variable, _ error) {
 	capability, open := acl.ReadVariable, keys.Open
 	if q.Kind == cluster.LookupPaths {
@@ -243,7 +249,8 @@ func variablesUnder(sn *state.Snapshot, authorizer *acl.Rights, keys *vars.Keys,
 	return all, nil
 }
 
-// isPrefixDenied reports whether the lookup is of all in a folder that has variables, and the task may read none of them.
+// isPrefixDenied reports whether the lookup reads a directory that has variables, none of which the
+// task may read.
 func isPrefixDenied(sn *state.Snapshot, authorizer *acl.Rights, q cluster.Lookup) bool {
 	some, folder := false, strings.TrimSuffix(q.Name, "/")+"/"
 	if q.Kind != cluster.LookupVariables {
@@ -258,7 +265,7 @@ func isPrefixDenied(sn *state.Snapshot, authorizer *acl.Rights, q cluster.Lookup
 	return some
 }
 
-// distinctServices has one endpoint for each service and set of tags, by name.
+// distinctServices returns one registration per service name and tag set, sorted by name.
 func distinctServices(sn *state.Snapshot, namespace string) []*cluster.ServiceRegistration {
 	seen := map[string]bool{}
 	var all []*cluster.ServiceRegistration
@@ -276,7 +283,7 @@ func distinctServices(sn *state.Snapshot, namespace string) []*cluster.ServiceRe
 	return all
 }
 
-// readyNodes are the nodes that are ready, by name.
+// readyNodes returns the ready nodes, sorted by name.
 func readyNodes(sn *state.Snapshot) []cluster.FoundNode {
 	var all []cluster.FoundNode
 	for n := range sn.Nodes() {
@@ -290,7 +297,7 @@ func readyNodes(sn *state.Snapshot) []cluster.FoundNode {
 	return all
 }
 
-// signIdentity is the task's token for the identity of that name.
+// signIdentity signs a token for the task's workload identity with the given name.
 func (l *lookupHandler) signIdentity(sn *state.Snapshot, t *taskLookup, name string) (*cluster.TaskToken, error) {
 	identity, err := findIdentity(t.alloc.Group().Task(t.Task), name)
 	if err != nil {
@@ -308,12 +315,13 @@ func (l *lookupHandler) signIdentity(sn *state.Snapshot, t *taskLookup, name str
 	return token, nil
 }
 
-// findIdentity is the task's identity of that name, nil for its own where it says nothing of that.
+// findIdentity returns the task's identity with the given name. The default identity is nil if the
+// task does not configure it.
 func findIdentity(t *cluster.Task, name string) (*cluster.WorkloadIdentity, error) {
 	if name == "" || name == cluster.DefaultIdentity {
 		return t.Identity, nil
 	}
-	for i := range slices.Backward(t.Identities) { // of two with one name the later one counts
+	for i := range slices.Backward(t.Identities) { // the last of several with one name wins
 		if t.Identities[i].Name == name {
 			return &t.Identities[i], nil
 		}

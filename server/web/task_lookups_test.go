@@ -14,7 +14,7 @@ import (
 	"github.com/cluster/cluster/server/vars"
 )
 
-// putVariable stores a variable as people do.
+// putVariable stores a variable.
 func (a *testAPI) putVariable(path string, items map[string]string) {
 	a.t.Helper()
 	sn, keys := a.Snapshot(), &vars.Keys{Safe: a}
@@ -30,7 +30,7 @@ func (a *testAPI) putVariable(path string, items map[string]string) {
 	a.apply(&state.SwapMeta{At: 7, Swaps: append(swaps, swap)})
 }
 
-// createFirstToken gives somebody a token: from then on tasks read what they may.
+// createFirstToken creates an ACL token, which turns on ACL checks for tasks.
 func (a *testAPI) createFirstToken(name string) {
 	a.t.Helper()
 	swaps, err := acl.PutToken(a.Snapshot(), acl.TokenRecord{ACLToken: cluster.ACLToken{AccessorID: name, Name: name}}, "secret of "+name)
@@ -40,7 +40,7 @@ func (a *testAPI) createFirstToken(name string) {
 	a.apply(&state.SwapMeta{At: 8, Swaps: swaps})
 }
 
-// bindCapability lets the tasks of the job do that to variables below shop/.
+// bindCapability grants the job's tasks a capability on variables under shop/.
 func (a *testAPI) bindCapability(job, capability string) {
 	a.t.Helper()
 	a.bindPolicy(job, `{"namespace": {"default": {"variables": {"path": {"shop/*": {"capabilities": ["`+capability+`"]}}}}}}`)
@@ -56,7 +56,7 @@ func (a *testAPI) bindPolicy(job, rules string) {
 	a.apply(&state.SwapMeta{At: 9, Swaps: []state.MetaSwap{swap}})
 }
 
-// lookUp asks for the first task of the allocation.
+// lookUp runs lookups for the allocation's task.
 func lookUp(t *testing.T, self *api.Client, alloc cluster.ID, since uint64, lookups ...cluster.Lookup) (*api.SelfLookupsResponse, []*cluster.Found) {
 	t.Helper()
 	got, err := self.Lookups(t.Context(), nodeID, api.Query{Index: since, Wait: time.Minute},
@@ -67,7 +67,7 @@ func lookUp(t *testing.T, self *api.Client, alloc cluster.ID, since uint64, look
 	return got, got.Tasks[0].Found
 }
 
-// TestTaskLookups asks for each kind of thing, and waits for one to change.
+// TestTaskLookups runs each kind of lookup, and blocks until one changes.
 func TestTaskLookups(t *testing.T) {
 	w := newTestAPI(t)
 	alloc := w.populate("web")[0]
@@ -106,7 +106,7 @@ func TestTaskLookups(t *testing.T) {
 	}
 }
 
-// TestTaskLookupsEnforceACL: once people have access of their own, a task reads the variables of its job, and others by a policy.
+// TestTaskLookupsEnforceACL checks that a task needs a policy for all but its job's variables.
 func TestTaskLookupsEnforceACL(t *testing.T) {
 	w := newTestAPI(t)
 	alloc := w.populate("web")[0]
@@ -134,7 +134,6 @@ func TestTaskLookupsEnforceACL(t *testing.T) {
 	}
 }
 
-// TestJobVariablePathEscapesJobID, also one whose name has characters that their paths may not have.
 func TestJobVariablePathEscapesJobID(t *testing.T) {
 	w := newTestAPI(t)
 	alloc := w.populate("my.app")[0]
@@ -146,7 +145,6 @@ func TestJobVariablePathEscapesJobID(t *testing.T) {
 	}
 }
 
-// TestPolicyChangeWakesTaskLookups: whoever waits for a policy is told what that lets it read, which has not changed itself.
 func TestPolicyChangeWakesTaskLookups(t *testing.T) {
 	w := newTestAPI(t)
 	alloc := w.populate("web")[0]
@@ -164,7 +162,7 @@ func TestPolicyChangeWakesTaskLookups(t *testing.T) {
 		heard <- found
 	}()
 	w.bindCapability("web", "read")
-	_, late := lookUp(t, self, alloc.ID, got.Index, both...) // by who asks only now
+	_, late := lookUp(t, self, alloc.ID, got.Index, both...) // a query that starts after the change
 	for _, found := range [][]*cluster.Found{<-heard, late} {
 		if found[0] == nil || len(found[0].Variables) != 1 || found[1] == nil || len(found[1].Variables) != 1 {
 			t.Errorf("with a policy there are %+v", found)
@@ -172,7 +170,7 @@ func TestPolicyChangeWakesTaskLookups(t *testing.T) {
 	}
 }
 
-// TestUnparsablePolicyAffectsOnlyItsJob, such as one of newer servers, keeps other tasks from nothing, and its own from what it may read only until it is mended.
+// TestUnparsablePolicyAffectsOnlyItsJob uses a policy such as a newer server might store.
 func TestUnparsablePolicyAffectsOnlyItsJob(t *testing.T) {
 	w := newTestAPI(t)
 	allocs := w.populate("web", "api")
@@ -200,7 +198,6 @@ func TestUnparsablePolicyAffectsOnlyItsJob(t *testing.T) {
 	}
 }
 
-// TestNodeCannotLookUpForOtherNodes: it runs the task that it asks for, and no other one.
 func TestNodeCannotLookUpForOtherNodes(t *testing.T) {
 	w := newTestAPI(t)
 	alloc := w.populate("web")[0]
@@ -216,7 +213,7 @@ func TestNodeCannotLookUpForOtherNodes(t *testing.T) {
 	}
 }
 
-// TestWorkloadIdentityTokens: they say who it is, end when the job says so, and only the cluster's keys make them.
+// TestWorkloadIdentityTokens checks their claims, expiry and signature.
 func TestWorkloadIdentityTokens(t *testing.T) {
 	w := newTestAPI(t)
 	alloc := w.populate("web")[0]
@@ -263,7 +260,7 @@ func TestWorkloadIdentityTokens(t *testing.T) {
 	if left := one.Expiry.Time().Sub(now); left < 30*time.Minute || left > time.Hour || renew <= now.UnixNano() || renew >= one.Expiry.Time().UnixNano() {
 		t.Errorf("it ends in %s, the next one is due at %s", left, time.Unix(0, renew))
 	}
-	hourly.TTL = 1 // as jobs may say
+	hourly.TTL = 1 // jobs may set such a TTL
 	if one, _ := server.ClaimsOf(alloc, "main", hourly, "", now); one.Expiry.Time().After(now) {
 		t.Errorf("after a nanosecond it holds until %s", one.Expiry.Time())
 	}

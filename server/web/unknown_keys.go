@@ -1,3 +1,5 @@
+// This file implements warnings about unknown keys in request bodies.
+
 package web
 
 import (

@@ -1,3 +1,5 @@
+// This file implements the routes for variables and their locks.
+
 package web
 
 import (
@@ -17,15 +19,15 @@ import (
 	"github.com/cluster/cluster/server/vars"
 )
 
-// variableStore is what a server needs to answer for variables.
+// variableStore holds the keys and the lock for the variable routes.
 type variableStore struct {
 	keys vars.Keys
-	mu   sync.RWMutex // held for reading while one is stored: its namespace must not go meanwhile
+	mu   sync.RWMutex // read-locked during a write, so that its namespace cannot be deleted
 }
 
-// lockRenewer knows who renews the lock of a variable. A core is asked at runtime whether it is one.
+// lockRenewer tracks the TTLs of variable locks. A backend may implement it.
 type lockRenewer interface {
-	// RenewLock gives the lock its whole time again; false: it is being taken from its holder.
+	// RenewLock restarts the lock's TTL. It returns false if the lock is already being revoked.
 	RenewLock(id string) bool
 }
 
@@ -44,13 +46,13 @@ func (h *apiHandler) variableEndpoints() map[api.Route]endpoint {
 	}
 }
 
-// variablePath is the path that the request is about. Slashes around it mean nothing.
+// variablePath returns the requested path without leading and trailing slashes.
 func (r *request) variablePath() string { return strings.Trim(r.arg, "/") }
 
-// variableNamespace is the one of the query, else the one that the variable itself names.
+// variableNamespace returns the namespace in the query, or else the one in the body.
 func (r *request) variableNamespace() string {
 	var body struct{ Namespace string }
-	if r.query.Get("namespace") == "" && json.Unmarshal(r.body, &body) == nil && body.Namespace != "" { // else whoever decodes it says what is wrong
+	if r.query.Get("namespace") == "" && json.Unmarshal(r.body, &body) == nil && body.Namespace != "" { // the handler reports decoding errors
 		return body.Namespace
 	}
 	return r.namespace
@@ -84,23 +86,23 @@ func (h *apiHandler) readVariable(r *request, sn *state.Snapshot) (readResult, e
 	}}, nil
 }
 
-// variableChange is how somebody wants a variable changed.
+// variableChange is a requested change to a variable.
 type variableChange struct {
-	casIndex *uint64 // the index that it must have; 0: it must not be there; nil: any
-	lock     string  // the ID by which he holds it, "" if he does not
-	// next is what becomes of it, nil if it goes, and the items in place of those that it has, nil if they stay. before is nil where there is
-	// none.
+	casIndex *uint64 // the required modify index; 0 means that it must not exist, nil means any
+	lock     string  // the caller's lock ID, or ""
+	// next returns the new record, or nil to delete it, and the new items, or nil to keep them.
+	// before is nil if the variable does not exist.
 	next func(before *vars.Record) (*vars.Record, map[string]string)
 }
 
-// variableResult is what came of it.
+// variableResult is the result of a variableChange.
 type variableResult struct {
-	record   *vars.Record // as it stands in the state; nil: it went
-	index    uint64       // of the change; 0: there was nothing to do
-	replayed bool         // it was done when the request came before, and the record may have changed since
+	record   *vars.Record // as stored; nil if deleted
+	index    uint64       // of the change; 0 if nothing changed
+	replayed bool         // an earlier attempt applied it, and the record may have changed since
 }
 
-// changeVariable carries the change out, once for each request. An error may be an *api.VariableConflict.
+// changeVariable applies the change once per request ID. The error may be an *api.VariableConflict.
 func (h *apiHandler) changeVariable(r *request, c variableChange) (change variableResult, err error) {
 	path := r.variablePath()
 	if err := cluster.CheckVariablePath(path); err != nil {
@@ -109,7 +111,7 @@ func (h *apiHandler) changeVariable(r *request, c variableChange) (change variab
 	r.auditObject(r.namespace, path)
 	h.variables.mu.RLock()
 	defer h.variables.mu.RUnlock()
-	if err := h.checkNamespace(r); err != nil { // it may have gone since the request was let pass
+	if err := h.checkNamespace(r); err != nil { // it may have been deleted since the first check
 		return change, err
 	}
 	var conflict error
@@ -142,7 +144,7 @@ func (h *apiHandler) changeVariable(r *request, c variableChange) (change variab
 	return change, cmp.Or(err, conflict)
 }
 
-// variableSwaps are the changes of the state that put the next record in the place of the one before.
+// variableSwaps returns the swaps that replace before with next.
 func (h *apiHandler) variableSwaps(sn *state.Snapshot, before, next *vars.Record, items map[string]string) (swaps []state.MetaSwap, err error) {
 	if next == nil {
 		return []state.MetaSwap{vars.Drop(sn, before.Namespace, before.Path)}, nil
@@ -156,7 +158,8 @@ func (h *apiHandler) variableSwaps(sn *state.Snapshot, before, next *vars.Record
 	return append(swaps, swap), err
 }
 
-// variableConflict shows the caller how the variable is; before is nil if it is not there.
+// variableConflict returns a conflict error with the variable's current value. before is nil if it
+// does not exist.
 func (h *apiHandler) variableConflict(r *request, sn *state.Snapshot, before *vars.Record) error {
 	conflict := &api.VariableConflict{Variable: cluster.Variable{Namespace: r.namespace, Path: r.variablePath()}}
 	if before != nil {
@@ -169,7 +172,8 @@ func (h *apiHandler) variableConflict(r *request, sn *state.Snapshot, before *va
 	return &statusError{http.StatusConflict, cluster.Errorf(cluster.CodeConflict, "%w", conflict)}
 }
 
-// decrypterFor opens items for those who may read the variable that the request names; nil for others.
+// decrypterFor returns the function that decrypts items if the caller may read the requested
+// variable, or else nil.
 func (h *apiHandler) decrypterFor(r *request) vars.Open {
 	if !r.authorizer.Variable(acl.ReadVariable, r.namespace, r.variablePath()) {
 		return nil
@@ -177,7 +181,7 @@ func (h *apiHandler) decrypterFor(r *request) vars.Open {
 	return h.variables.keys.Open
 }
 
-// writeVariable stores a variable, or does something to its lock.
+// writeVariable stores a variable, or acquires, renews or releases its lock.
 func (h *apiHandler) writeVariable(r *request) (writeResult, error) {
 	v := new(cluster.Variable)
 	if err := r.decode("variable", v); err != nil {
@@ -215,7 +219,7 @@ func (h *apiHandler) writeVariable(r *request) (writeResult, error) {
 	return h.unlockVariable(r, v.Lock.ID)
 }
 
-// casIndex is the index that the variable must have, nil if that does not matter.
+// casIndex returns the check-and-set index, or nil if the request has none.
 func (r *request) casIndex() (*uint64, error) {
 	text := r.query.Get("cas")
 	if text == "" {
@@ -242,7 +246,7 @@ func (h *apiHandler) putVariable(r *request, v *cluster.Variable, check *uint64)
 	if err != nil {
 		return writeResult{}, err
 	}
-	if change.record == nil { // it came before, and was deleted since
+	if change.record == nil { // a retry, and the variable has since been deleted
 		change.record = h.nextRecord(r, nil, true)
 	}
 	answer, err := change.record.Variable(nil, nil)
@@ -256,7 +260,8 @@ func (h *apiHandler) putVariable(r *request, v *cluster.Variable, check *uint64)
 	return writeResult{value: answer, index: change.index}, nil
 }
 
-// nextRecord is the record that takes the place of the one before, which is nil if there is none. fresh says that its items are new.
+// nextRecord returns the successor of before, which is nil for a new variable. fresh means that the
+// items change.
 func (h *apiHandler) nextRecord(r *request, before *vars.Record, fresh bool) *vars.Record {
 	now := h.Core.Time().UnixNano()
 	next := &vars.Record{Namespace: r.namespace, Path: r.variablePath(), CreateTime: now, ModifyTime: now}
@@ -279,7 +284,7 @@ func (h *apiHandler) deleteVariable(r *request) (writeResult, error) {
 	return writeResult{noBody{}, change.index}, err
 }
 
-// lockVariable has the caller hold the variable. One that is not there is made.
+// lockVariable acquires the variable's lock, and creates the variable if needed.
 func (h *apiHandler) lockVariable(r *request, v *cluster.Variable) (writeResult, error) {
 	ttl, delay, err := v.Lock.Times()
 	if err != nil {
@@ -294,7 +299,7 @@ func (h *apiHandler) lockVariable(r *request, v *cluster.Variable) (writeResult,
 	}
 	held := ""
 	if known != nil && known.Lock != nil && known.Lock.ID == v.Lock.ID && h.renewLock(v.Lock.ID) {
-		held, lock.ID = v.Lock.ID, v.Lock.ID // he holds it already
+		held, lock.ID = v.Lock.ID, v.Lock.ID // the caller already holds it
 	}
 	change, err := h.changeVariable(r, variableChange{lock: held, next: func(before *vars.Record) (*vars.Record, map[string]string) {
 		next, items := h.nextRecord(r, before, len(v.Items) > 0), v.Items
@@ -311,13 +316,13 @@ func (h *apiHandler) lockVariable(r *request, v *cluster.Variable) (writeResult,
 		return writeResult{}, err
 	}
 	sn := h.Core.Snapshot()
-	if change.replayed && (change.record == nil || change.record.Lock == nil || change.record.Lock.By != made) { // he has lost it since
+	if change.replayed && (change.record == nil || change.record.Lock == nil || change.record.Lock.By != made) { // the caller has lost it since the first attempt
 		return writeResult{}, h.variableConflict(r, sn, change.record)
 	}
 	return h.lockResult(r, sn, change, change.record.Lock.ID)
 }
 
-// lockResult shows the variable after a change of its lock, with the lock's ID to its holder.
+// lockResult returns the variable after a lock operation, with the given lock ID.
 func (h *apiHandler) lockResult(r *request, sn *state.Snapshot, change variableResult, lock string) (writeResult, error) {
 	answer, err := change.record.Variable(sn, h.decrypterFor(r))
 	if err != nil {
@@ -330,7 +335,7 @@ func (h *apiHandler) lockResult(r *request, sn *state.Snapshot, change variableR
 	return writeResult{value: answer, index: change.index}, nil
 }
 
-// renewVariable gives the caller's lock its whole time again. That stands in no log.
+// renewVariable restarts the TTL of the caller's lock. Renewals are not written to the Raft log.
 func (h *apiHandler) renewVariable(r *request, lock string) (writeResult, error) {
 	held := func() (*state.Snapshot, *vars.Record, error) {
 		sn := h.Core.Snapshot()
@@ -347,10 +352,10 @@ func (h *apiHandler) renewVariable(r *request, lock string) (writeResult, error)
 	if !h.renewLock(lock) {
 		return writeResult{}, h.variableConflict(r, sn, v)
 	}
-	if err := h.Core.Barrier(r.Context()); err != nil { // another leader would not know of it
+	if err := h.Core.Barrier(r.Context()); err != nil { // a new leader would not know of the renewal
 		return writeResult{}, err
 	}
-	if sn, v, err = held(); err != nil { // it was being taken from its holder when he came
+	if sn, v, err = held(); err != nil { // it was already being revoked
 		return writeResult{}, err
 	}
 	answer, err := v.Variable(sn, nil)
@@ -361,7 +366,7 @@ func (h *apiHandler) renewVariable(r *request, lock string) (writeResult, error)
 	return writeResult{value: answer, index: v.ModifyIndex}, nil
 }
 
-// renewLock reports whether the lock, which somebody has, is his for its whole time from now on.
+// renewLock restarts the TTL of a held lock, and reports whether that succeeded.
 func (h *apiHandler) renewLock(lock string) bool {
 	renewer, ok := h.Core.(lockRenewer)
 	return ok && renewer.RenewLock(lock)
@@ -381,7 +386,7 @@ func (h *apiHandler) unlockVariable(r *request, lock string) (writeResult, error
 		return writeResult{}, err
 	}
 	sn := h.Core.Snapshot()
-	if change.record == nil { // it came before, and was deleted since
+	if change.record == nil { // a retry, and the variable has since been deleted
 		return writeResult{}, h.variableConflict(r, sn, nil)
 	}
 	return h.lockResult(r, sn, change, "")

@@ -16,7 +16,6 @@ import (
 	"github.com/cluster/cluster/server/vars"
 )
 
-// TestInvalidVariablesAreRejected: each line is refused with these words, and changes nothing.
 func TestInvalidVariablesAreRejected(t *testing.T) {
 	w := newTestAPI(t)
 	before := w.Snapshot().Index()
@@ -59,7 +58,7 @@ func TestInvalidVariablesAreRejected(t *testing.T) {
 	}
 }
 
-// newRootTestAPI is a world whose client is the root of its machine.
+// newRootTestAPI returns a testAPI whose client is root on its host.
 func newRootTestAPI(t *testing.T) *testAPI {
 	t.Helper()
 	w := newUnlistenedAPI(t)
@@ -84,7 +83,6 @@ func conflict(t *testing.T, err error) *cluster.Variable {
 	return &c.Variable
 }
 
-// TestVariableCheckAndSet: who does not know of the other's change is told, and nothing is lost.
 func TestVariableCheckAndSet(t *testing.T) {
 	w, ctx := newRootTestAPI(t), t.Context()
 	first, err := w.client.PutVariable(ctx, &cluster.Variable{Path: "app/db", Items: map[string]string{"password": "one"}}, new(uint64(0)))
@@ -114,7 +112,6 @@ func TestVariableCheckAndSet(t *testing.T) {
 	}
 }
 
-// TestVariableLockIsExclusive: while somebody does, others neither change nor hold it.
 func TestVariableLockIsExclusive(t *testing.T) {
 	w, ctx := newRootTestAPI(t), t.Context()
 	stored, err := w.client.PutVariable(ctx, &cluster.Variable{Path: "leader", Items: map[string]string{"a": "1"}}, nil)
@@ -146,14 +143,14 @@ func TestVariableLockIsExclusive(t *testing.T) {
 	if err := w.client.UnlockVariable(ctx, held); err != nil {
 		t.Error(err)
 	}
-	_, err = w.client.PutVariable(ctx, held, nil) // he believes that he holds it
+	_, err = w.client.PutVariable(ctx, held, nil) // with the stale lock ID
 	conflict(t, err)
 	if read, _, err := w.client.Variable(ctx, "leader", api.Query{}); err != nil || read.Lock != nil || read.Items["a"] != "3" {
 		t.Error(read, err)
 	}
 }
 
-// TestExpiredLockHonorsDelay: nobody has it until its delay is over, its holder of before neither.
+// TestExpiredLockHonorsDelay checks that not even the last holder can acquire it during the delay.
 func TestExpiredLockHonorsDelay(t *testing.T) {
 	w, ctx := newRootTestAPI(t), t.Context()
 	held, err := w.client.LockVariable(ctx, &cluster.Variable{Path: "leader"})
@@ -188,7 +185,6 @@ func TestExpiredLockHonorsDelay(t *testing.T) {
 	}
 }
 
-// TestRetriedVariableWriteAppliesOnce is done once, and answered alike.
 func TestRetriedVariableWriteAppliesOnce(t *testing.T) {
 	w := newTestAPI(t)
 	twice := func(method, path, body string) (first, second *httptest.ResponseRecorder) {
@@ -208,7 +204,6 @@ func TestRetriedVariableWriteAppliesOnce(t *testing.T) {
 	}
 }
 
-// TestLockLostDuringRenewalConflicts has its holder come when it is taken from him.
 func TestLockLostDuringRenewalConflicts(t *testing.T) {
 	w, ctx := newRootTestAPI(t), t.Context()
 	held, err := w.client.LockVariable(ctx, &cluster.Variable{Path: "leader"})
@@ -280,14 +275,13 @@ func TestListVariables(t *testing.T) {
 	if err := w.client.DeleteNamespace(ctx, "a"); err != nil {
 		t.Error(err)
 	}
-	for key, text := range w.Snapshot().Metas("") { // the log of who did what among them
+	for key, text := range w.Snapshot().Metas("") { // including the audit log
 		if bytes.Contains(text, []byte("hunter2")) {
 			t.Errorf("%s: %s", key, text)
 		}
 	}
 }
 
-// TestVariablesEnforceACL asks as people with different rights.
 func TestVariablesEnforceACL(t *testing.T) {
 	w := newACLTestAPI(t, map[string]string{
 		"app": `namespace "default" {
@@ -313,7 +307,7 @@ func TestVariablesEnforceACL(t *testing.T) {
 		{"app", "GET /v1/var/app/db", 200, true},
 		{"app", "GET /v1/var/app%2Fdb", 200, true},
 		{"app", "GET /v1/var/app/secret", 403, false},
-		{"app", "GET /v1/var//app/secret", 403, false}, // slashes around a path mean nothing
+		{"app", "GET /v1/var//app/secret", 403, false}, // surrounding slashes are ignored
 		{"app", "GET /v1/var/%2Fapp%2Fsecret", 403, false},
 		{"app", "GET /v1/var/app/secret/", 403, false},
 		{"app", "PUT /v1/var//app/secret", 403, false},
@@ -348,7 +342,8 @@ func TestVariablesEnforceACL(t *testing.T) {
 	}
 }
 
-// TestVariablesAreProtectedWithoutEnforcement: in a cluster that the first release founded others on the machine could not read any.
+// TestVariablesAreProtectedWithoutEnforcement checks that other local users cannot read variables
+// even if authentication is not required.
 func TestVariablesAreProtectedWithoutEnforcement(t *testing.T) {
 	w := newTestAPI(t)
 	if got := w.doAs(root, "", "PUT", "/v1/var/a", `{"Items": {"key": "hunter2"}}`); got.Code != http.StatusOK {

@@ -1,3 +1,5 @@
+// This file implements the routes that create, list and delete volumes and their claims.
+
 package web
 
 import (
@@ -18,7 +20,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// volumePlacementLock lets one volume at a time choose its node, so that the next one knows of it.
+// volumePlacementLock serializes volume placement, so that each decision sees the previous ones.
 type volumePlacementLock struct{ mu sync.Mutex }
 
 func (h *apiHandler) volumeEndpoints() map[api.Route]endpoint {
@@ -49,7 +51,8 @@ func reportedVolume(sn *state.Snapshot, v *cluster.Volume) (shown *cluster.Volum
 	return &unavailable, true
 }
 
-// withCreatedVolumes adds the node's dynamic volumes that the caller may read to those of its configuration.
+// withCreatedVolumes adds the node's dynamic volumes that the caller may read to those of its
+// configuration.
 func withCreatedVolumes(r *request, sn *state.Snapshot, view api.NodeView) api.NodeView {
 	for v := range sn.Volumes(cluster.AllNamespaces) {
 		_, taken := view.Volumes[v.Name]
@@ -65,7 +68,7 @@ func listVolumes(r *request, sn *state.Snapshot) (readResult, error) {
 	switch kind := r.query.Get("type"); kind {
 	case "host":
 	case "", "csi":
-		return staticResult([]api.VolumeStub{}, keys...), nil // there are no plugins
+		return staticResult([]api.VolumeStub{}, keys...), nil // CSI plugins are not supported
 	default:
 		return readResult{}, cluster.Errorf(cluster.CodeNotFound, "volume type %.100q is not supported: use host", kind)
 	}
@@ -105,16 +108,16 @@ func readVolume(r *request, sn *state.Snapshot) (readResult, error) {
 	}}, nil
 }
 
-// volumeNamespace is the one of the query, else the one that the volume itself names.
+// volumeNamespace returns the namespace in the query, or else the one in the body.
 func (r *request) volumeNamespace() string {
 	var body struct{ Volume struct{ Namespace string } }
-	if r.query.Get("namespace") == "" && json.Unmarshal(r.body, &body) == nil && body.Volume.Namespace != "" { // else whoever decodes it says what is wrong
+	if r.query.Get("namespace") == "" && json.Unmarshal(r.body, &body) == nil && body.Volume.Namespace != "" { // the handler reports decoding errors
 		return body.Volume.Namespace
 	}
 	return r.namespace
 }
 
-// decodeVolume is the volume that the request asks for.
+// decodeVolume decodes and validates the volume in the request body.
 func (r *request) decodeVolume() (*cluster.Volume, error) {
 	var req api.VolumeRequest
 	if err := r.decode("volume", &req); err != nil {
@@ -156,14 +159,14 @@ func (h *apiHandler) registerVolume(r *request) (writeResult, error) {
 	if v.HostPath == "" || v.NodeID.IsZero() {
 		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "register volume %q: node_id and host_path are required", v.Name)
 	}
-	if err := h.requireCapability(r, api.WriteNode, acl.Subject{Node: v.NodeID}); err != nil { // any folder there would be the namespace's
+	if err := h.requireCapability(r, api.WriteNode, acl.Subject{Node: v.NodeID}); err != nil { // it could expose any directory of the node to the namespace
 		return writeResult{}, err
 	}
 	return h.provisionVolume(r, v)
 }
 
-// provisionVolume writes down that a node is to have the volume, tells it, and writes down that it has. Whatever ends between two of these, the same request
-// again goes on from there.
+// provisionVolume stores the volume as pending, has its node create it, and marks it ready. If it
+// is interrupted between steps, repeating the request continues from there.
 func (h *apiHandler) provisionVolume(r *request, want *cluster.Volume) (writeResult, error) {
 	v, err := h.placeVolume(r, want)
 	if err != nil {
@@ -179,7 +182,7 @@ func (h *apiHandler) provisionVolume(r *request, want *cluster.Volume) (writeRes
 		case cluster.CodeConflict:
 			err = cmp.Or(h.oldCopyConflict(err, v.NodeID, v), cluster.Errorf(cluster.CodeRejected, "%w: specify that ID to get it back with its data", err))
 			fallthrough
-		case cluster.CodeInvalid, cluster.CodeRejected, cluster.CodeNotFound: // nothing came of it, and nothing will
+		case cluster.CodeInvalid, cluster.CodeRejected, cluster.CodeNotFound: // the node did not create it, and a retry would fail too
 			_, deleteErr := h.Core.Apply(r.Context(), &state.DeleteVolume{At: time.Now().UnixNano(), ID: v.ID})
 			return writeResult{}, cmp.Or(deleteErr, err)
 		}
@@ -189,7 +192,7 @@ func (h *apiHandler) provisionVolume(r *request, want *cluster.Volume) (writeRes
 	next.State, next.HostPath, next.CapacityBytes = cluster.VolumeReady, made.HostPath, made.CapacityBytes
 	result, err := h.Core.Apply(r.Context(), &state.UpsertVolume{At: time.Now().UnixNano(), Volume: &next, Seen: v.ModifyIndex})
 	if err != nil {
-		if now := h.Core.Snapshot().Volume(v.ID); now == nil || now.State != cluster.VolumeReady { // else somebody asked for the same at once
+		if now := h.Core.Snapshot().Volume(v.ID); now == nil || now.State != cluster.VolumeReady { // otherwise a concurrent request has completed it
 			return writeResult{}, err
 		}
 	}
@@ -199,7 +202,8 @@ func (h *apiHandler) provisionVolume(r *request, want *cluster.Volume) (writeRes
 	return writeResult{value: api.VolumeResponse{Volume: h.Core.Snapshot().Volume(v.ID), Warnings: strings.Join(slices.Concat(capacityWarnings(v), h.duplicateNameWarnings(v)), "\n")}, index: result.Index}, nil
 }
 
-// capacityWarnings warns of a volume that is to hold no more than so much: files for other clusters say so, and folders have no bounds.
+// capacityWarnings warns of capacity_max, which volume files for Nomad often set but a directory
+// cannot enforce.
 func capacityWarnings(v *cluster.Volume) []string {
 	if v.RequestedCapacityMaxBytes == 0 {
 		return nil
@@ -207,9 +211,10 @@ func capacityWarnings(v *cluster.Volume) []string {
 	return []string{fmt.Sprintf("volume %q: capacity_max is not enforced on a directory: to enforce it, mount a file system of that size on the node and register it", v.Name)}
 }
 
-// duplicateNameWarnings warns of other volumes that jobs of the namespace call by the same name: data may be in one, and a job begin on the other.
+// duplicateNameWarnings warns of volumes with the same name on other nodes, because a job could
+// start on the one without its data.
 func (h *apiHandler) duplicateNameWarnings(v *cluster.Volume) []string {
-	if v.HostPath != "" { // a folder may be the same on all of them
+	if v.HostPath != "" { // a registered directory may be shared by all nodes
 		return nil
 	}
 	sn, on := h.Core.Snapshot(), map[cluster.ID]bool{}
@@ -229,7 +234,8 @@ func (h *apiHandler) duplicateNameWarnings(v *cluster.Volume) []string {
 	return []string{fmt.Sprintf("volume %q: another volume with that name and different data exists on %s: a job that has not used either can start on any of them", v.Name, strings.Join(names, ", "))}
 }
 
-// placeVolume is the volume that is wanted if it is there already, be it half made, else a new one on the node that suits best.
+// placeVolume returns the requested volume if it exists, even as pending. Otherwise it stores a new
+// one on the best node.
 func (h *apiHandler) placeVolume(r *request, want *cluster.Volume) (*cluster.Volume, error) {
 	h.volumePlacement.mu.Lock()
 	defer h.volumePlacement.mu.Unlock()
@@ -251,15 +257,15 @@ func (h *apiHandler) placeVolume(r *request, want *cluster.Volume) (*cluster.Vol
 		return nil, err
 	}
 	v := *want
-	v.ID, v.NodeID, v.NodePool = cmp.Or(want.ID, cluster.IDFrom(randomSeed(), 0)), target.ID, target.NodePool // a node may have one of that ID, of which the state has forgotten
+	v.ID, v.NodeID, v.NodePool = cmp.Or(want.ID, cluster.IDFrom(randomSeed(), 0)), target.ID, target.NodePool // a given ID can reclaim data that the state no longer lists
 	if _, err := h.Core.Apply(r.Context(), &state.UpsertVolume{At: time.Now().UnixNano(), Volume: &v}); err != nil {
 		return nil, err
 	}
 	return h.Core.Snapshot().Volume(v.ID), nil
 }
 
-// findExistingVolume is the one that was asked for before: by its ID, else by its name and, if one is given, its node. Of several it is one that is ready, if
-// there is one. nil: there is none.
+// findExistingVolume returns the volume with the request's namespace and name, and its ID and node
+// if given. It prefers a ready volume, and returns nil if there is none.
 func findExistingVolume(want *cluster.Volume, all []*cluster.Volume) (same *cluster.Volume) {
 	for _, v := range all {
 		if !want.ID.IsZero() && v.ID != want.ID || v.Namespace != want.Namespace || v.Name != want.Name || !want.NodeID.IsZero() && v.NodeID != want.NodeID {
@@ -272,7 +278,7 @@ func findExistingVolume(want *cluster.Volume, all []*cluster.Volume) (same *clus
 	return same
 }
 
-// checkReusable refuses to give out a volume that is there for one that is to be otherwise.
+// checkReusable returns an error if the existing volume v cannot satisfy the request.
 func checkReusable(v, want *cluster.Volume) error {
 	switch {
 	case v.State == cluster.VolumeUnavailable:
@@ -326,20 +332,22 @@ func (h *apiHandler) deleteVolume(r *request) (writeResult, error) {
 	return writeResult{value: struct{}{}, index: result.Index}, err
 }
 
-// releaseWaitingAllocs gives up the instances that wait for the volume alone, on a node that does not answer: they may begin on other data.
+// releaseWaitingAllocs marks a volume's allocations as lost if its node is down and they all wait
+// only for the volume. They can then start on other data.
 func (h *apiHandler) releaseWaitingAllocs(ctx context.Context, sn *state.Snapshot, v *cluster.Volume) error {
 	if n := sn.Node(v.NodeID); n != nil && n.Alive() {
 		return nil
 	}
 	for a := range sn.VolumeUsers(v) {
-		if !a.Tied() { // for its sake the volume stays
+		if !a.Tied() { // this allocation keeps the volume in use
 			return nil
 		}
 	}
 	return h.markUsersLost(ctx, sn, v)
 }
 
-// markUsersLost marks the volume's allocations as lost. Their node stops them when it hears of that.
+// markUsersLost marks the volume's allocations as lost. Their node stops them when it learns of
+// that.
 func (h *apiHandler) markUsersLost(ctx context.Context, sn *state.Snapshot, v *cluster.Volume) error {
 	now := time.Now()
 	command := &state.StopAllocs{At: now.UnixNano()}
@@ -354,7 +362,8 @@ func (h *apiHandler) markUsersLost(ctx context.Context, sn *state.Snapshot, v *c
 	return err
 }
 
-// removeVolumeData has the node remove the volume's data, once nothing new may begin on it.
+// removeVolumeData marks the volume unavailable, so that nothing new starts on it, and has the node
+// delete its data.
 func (h *apiHandler) removeVolumeData(ctx context.Context, v *cluster.Volume) error {
 	before := v.State
 	if before != cluster.VolumeUnavailable {
@@ -368,7 +377,7 @@ func (h *apiHandler) removeVolumeData(ctx context.Context, v *cluster.Volume) er
 		h.awaitRemoval(ctx, v)
 		return nil
 	}
-	if code := cluster.CodeOf(err); code != cluster.CodeUnavailable && before == cluster.VolumeReady { // it is as it was
+	if code := cluster.CodeOf(err); code != cluster.CodeUnavailable && before == cluster.VolumeReady { // the data is intact
 		if _, revertErr := h.setVolumeState(ctx, v, before); revertErr != nil {
 			h.Logger.Warn("volume "+v.Name+" is marked for deletion but was not deleted; delete it again", "err", revertErr)
 		}
@@ -390,7 +399,7 @@ func (h *apiHandler) setVolumeState(ctx context.Context, v *cluster.Volume, as c
 	return nil, cluster.Errorf(cluster.CodeNotFound, "volume not found")
 }
 
-// nodeName is what people call a node.
+// nodeName returns the node's name, or else its short ID.
 func (h *apiHandler) nodeName(id cluster.ID) string {
 	if n := h.Core.Snapshot().Node(id); n != nil && n.Name != "" {
 		return n.Name
@@ -398,10 +407,11 @@ func (h *apiHandler) nodeName(id cluster.ID) string {
 	return id.Short()
 }
 
-// volumeRequestTimeout is how long a node may take to make a folder or to remove one.
+// volumeRequestTimeout is how long a node may take to create or delete a volume.
 const volumeRequestTimeout = 2 * time.Minute
 
-// sendVolumeRequest has a node make or remove a volume, and reads what it answers into out, unless that is nil.
+// sendVolumeRequest has a node create or delete a volume. It decodes the response into out, unless
+// out is nil.
 func (h *apiHandler) sendVolumeRequest(ctx context.Context, node cluster.ID, method string, v *cluster.Volume, out any) error {
 	ctx, cancel := context.WithTimeout(ctx, volumeRequestTimeout)
 	defer cancel()
@@ -435,7 +445,7 @@ func listVolumeClaims(r *request, sn *state.Snapshot) (readResult, error) {
 	return readResult{[]state.Key{state.TableKey(state.Volumes), state.TableKey(state.Allocs)}, func(api.Meta) (any, error) { return views.list(r, requested) }}, nil
 }
 
-// withHolder is the claim with the newest instance that has it.
+// withHolder returns a copy of the claim with the ID of the newest allocation that holds it.
 func withHolder(sn *state.Snapshot, c *cluster.VolumeClaim) *cluster.VolumeClaim {
 	next, newest := *c, uint64(0)
 	for a := range sn.AllocsByJob(c.Namespace, c.JobID) {

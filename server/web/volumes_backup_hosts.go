@@ -1,3 +1,5 @@
+// This file implements the record of which host holds a volume's backup.
+
 package web
 
 import (

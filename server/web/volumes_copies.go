@@ -1,3 +1,5 @@
+// This file implements the routes for old copies of volumes.
+
 package web
 
 import (
@@ -67,8 +69,8 @@ func listOldCopies(r *request, sn *state.Snapshot) (readResult, error) {
 	}}, nil
 }
 
-// requestedOldCopy is the old copy that the route names, as the volume that its node knows. It must be in
-// the request's namespace, for which the caller's rights were checked.
+// requestedOldCopy is the old copy that the route names, as the volume that its node knows. It must
+// be in the request's namespace, for which the caller's rights were checked.
 func (h *apiHandler) requestedOldCopy(r *request) (*cluster.Volume, error) {
 	id, err := r.pathID("old copy")
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 type fakeVolumeNode struct {
 	t        *testing.T
 	volumes  map[cluster.ID]cluster.Volume
-	err      error // of everything
+	err      error // returned for every request
 	requests int
 }
 
@@ -149,7 +149,7 @@ func TestForceDeleteOnLostNodeReleasesAllocs(t *testing.T) {
 	}
 }
 
-// Whatever is cut off in between, the same command again heals it.
+// Repeating the request recovers from an interruption at any step.
 func TestInterruptedVolumeCreateResumes(t *testing.T) {
 	t.Parallel()
 	w, node := newVolumeTest(t)
@@ -240,7 +240,6 @@ func TestDuplicateVolumeNameWarns(t *testing.T) {
 	}
 }
 
-// Volumes are their namespace's, and so are the rights to them.
 func TestVolumesRequireNamespaceCapabilities(t *testing.T) {
 	w := newACLTestAPI(t, map[string]string{"looks": `namespace "shop" { policy = "read" }`, "makes": `namespace "shop" { capabilities = ["host-volume-create", "host-volume-delete", "host-volume-read"] }`})
 	node := newNode(nodeID, "one")
@@ -274,7 +273,7 @@ func TestVolumesRequireNamespaceCapabilities(t *testing.T) {
 	}
 }
 
-// A folder that a node has belongs to whoever looks after the node: a namespace's policy gives none away.
+// A namespace's policy must not give access to arbitrary directories of a node.
 func TestRegisterVolumeRequiresNodeWrite(t *testing.T) {
 	runs := `namespace "default" { policy = "write" }`
 	w := newACLTestAPI(t, map[string]string{"runs": runs, "keeps": runs + "\n" + `node { policy = "write" }`, "nodes": `node { policy = "write" }`})
@@ -296,7 +295,7 @@ func TestRegisterVolumeRequiresNodeWrite(t *testing.T) {
 	}
 }
 
-// Who may run jobs in a namespace may use the volumes that were made for it, and no folder that a node has of its own.
+// Job submitters may use their namespace's dynamic volumes, but no configured host volume.
 func TestDynamicVolumesNeedNoVolumePolicy(t *testing.T) {
 	w := newACLTestAPI(t, map[string]string{"runs": `namespace "default" { policy = "write" }`})
 	if err := w.Register(t.Context(), newNode(nodeID, "one")); err != nil {

@@ -1,3 +1,5 @@
+// This file implements moving volumes between nodes, and recording their backups.
+
 package web
 
 import (
@@ -22,7 +24,7 @@ func (h *apiHandler) volumeMoveEndpoints() map[api.Route]endpoint {
 	}
 }
 
-// requestedVolume is the volume that the route names.
+// requestedVolume returns the volume that the path names.
 func (h *apiHandler) requestedVolume(r *request) (*cluster.Volume, error) {
 	id, err := r.pathID("volume")
 	if err != nil {
@@ -35,7 +37,8 @@ func (h *apiHandler) requestedVolume(r *request) (*cluster.Volume, error) {
 	return v, nil
 }
 
-// moveVolume has a volume go to another node, or stay where it is while it is not there.
+// moveVolume starts moving a volume to another node. Naming the source node cancels a move in
+// progress.
 func (h *apiHandler) moveVolume(r *request) (writeResult, error) {
 	v, err := h.requestedVolume(r)
 	if err != nil {
@@ -75,10 +78,10 @@ func (h *apiHandler) moveVolume(r *request) (writeResult, error) {
 	nodeRequest := *v
 	nodeRequest.HostPath, nodeRequest.State, nodeRequest.RequestedCapacityMaxBytes = "", cluster.VolumePending, 0 // see boundless
 	if err := h.sendVolumeRequest(r.Context(), to, http.MethodPut, &nodeRequest, nil); err != nil {
-		if !begins && cluster.CodeOf(err) == cluster.CodeUnavailable { // it was told before, and goes on when it is back
+		if !begins && cluster.CodeOf(err) == cluster.CodeUnavailable { // the node already has the request, and resumes when it is back
 			return writeResult{value: api.VolumeResponse{Volume: v}, index: v.ModifyIndex}, nil
 		}
-		if begins { // it stays
+		if begins { // undo the move
 			back := *v
 			back.Move = nil
 			if _, revertErr := h.storeVolume(r.Context(), v, &back); revertErr != nil {
@@ -93,7 +96,7 @@ func (h *apiHandler) moveVolume(r *request) (writeResult, error) {
 	return writeResult{value: api.VolumeResponse{Volume: v}, index: v.ModifyIndex}, nil
 }
 
-// checkMove says why the node cannot have the volume, before anything is touched.
+// checkMove returns an error if the volume cannot move to the node. It changes nothing.
 func (h *apiHandler) checkMove(v *cluster.Volume, to cluster.ID) error {
 	sn := h.Core.Snapshot()
 	if v.State != cluster.VolumeReady {
@@ -122,7 +125,7 @@ func (h *apiHandler) checkMove(v *cluster.Volume, to cluster.ID) error {
 	return nil
 }
 
-// storeVolume writes down the volume as it is next, unless it has changed meanwhile.
+// storeVolume replaces v with next, unless the volume has changed meanwhile.
 func (h *apiHandler) storeVolume(ctx context.Context, v, next *cluster.Volume) (writeResult, error) {
 	result, err := h.Core.Apply(ctx, &state.UpsertVolume{At: time.Now().UnixNano(), Volume: next, Seen: v.ModifyIndex})
 	if err != nil {
@@ -131,7 +134,7 @@ func (h *apiHandler) storeVolume(ctx context.Context, v, next *cluster.Volume) (
 	return writeResult{value: api.VolumeResponse{Volume: h.Core.Snapshot().Volume(v.ID)}, index: result.Index}, nil
 }
 
-// handleVolumeReport hears from a node how far it is with a volume that goes to it, or what became of a backup.
+// handleVolumeReport handles a node's report of a move step or a backup result.
 func (h *apiHandler) handleVolumeReport(r *request) (writeResult, error) {
 	var req api.SelfVolumeRequest
 	if err := r.decode("volume", &req); err != nil {
@@ -161,7 +164,8 @@ func (h *apiHandler) handleVolumeReport(r *request) (writeResult, error) {
 	return h.storeVolume(r.Context(), v, &next)
 }
 
-// stopVolumeUsers ends the allocations that have the volume on a node, and has their jobs planned: they begin where it goes.
+// stopVolumeUsers stops the allocations that use the volume on node from, and creates evaluations
+// that restart them on node to.
 func (h *apiHandler) stopVolumeUsers(ctx context.Context, v *cluster.Volume, from, to cluster.ID) error {
 	before := *v
 	before.NodeID = from
@@ -184,7 +188,7 @@ func (h *apiHandler) stopVolumeUsers(ctx context.Context, v *cluster.Volume, fro
 	return err
 }
 
-// nodeOfMoveTarget is the node that a volume goes to.
+// nodeOfMoveTarget returns the node that the requested volume is moving to.
 func (h *apiHandler) nodeOfMoveTarget(r *request) (cluster.ID, error) {
 	v, err := h.requestedVolume(r)
 	if err == nil && v.Move == nil {
@@ -196,7 +200,8 @@ func (h *apiHandler) nodeOfMoveTarget(r *request) (cluster.ID, error) {
 	return v.Move.To, nil
 }
 
-// nodeOfMoveSource is the node that a volume comes from, for the one that it goes to. Before tasks are to have ended nobody may read the last.
+// nodeOfMoveSource returns the node that a volume is moving from. Only the destination may call it,
+// and may request the final pass only after the tasks were told to stop.
 func (h *apiHandler) nodeOfMoveSource(r *request) (cluster.ID, error) {
 	id, err := cluster.ParseID(r.query.Get("volume"))
 	if err != nil {
@@ -207,12 +212,12 @@ func (h *apiHandler) nodeOfMoveSource(r *request) (cluster.ID, error) {
 		return cluster.ID{}, cluster.Errorf(cluster.CodeNotFound, "volume not found")
 	}
 	if v.Move == nil || v.Move.To != r.caller.Node || r.query.Get("last") != "" && v.NodeID != v.Move.To {
-		return cluster.ID{}, cluster.Errorf(cluster.CodeNotFound, "volume %q is not being moved to this node", v.Name) // the leader may know more
+		return cluster.ID{}, cluster.Errorf(cluster.CodeNotFound, "volume %q is not being moved to this node", v.Name) // the leader's state may be newer
 	}
 	return v.Move.From, nil
 }
 
-// reportBackup hears from a person what became of a backup.
+// reportBackup records the result of a backup that a user made.
 func (h *apiHandler) reportBackup(r *request) (writeResult, error) {
 	var reported cluster.VolumeBackup
 	if err := r.decode("backup", &reported); err != nil {
@@ -230,7 +235,8 @@ func (h *apiHandler) reportBackup(r *request) (writeResult, error) {
 	return h.recordBackup(r.Context(), v, &reported, cluster.BackupHost{Hostname: host})
 }
 
-// mergeBackupStatus is what is known of backups after another attempt: one that failed leaves the last good one.
+// mergeBackupStatus returns the backup status after another attempt. A failure keeps the last
+// successful backup.
 func mergeBackupStatus(before, reported *cluster.VolumeBackup) *cluster.VolumeBackup {
 	next := *reported
 	if next.At == 0 && before != nil {

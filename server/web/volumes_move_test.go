@@ -9,7 +9,8 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// A volume leaves its node when the other one says that it has nearly all, and can come back until that one has all.
+// The volume switches nodes when the destination has nearly all data. The move can be canceled
+// until it has all.
 func TestVolumeMoveSteps(t *testing.T) {
 	w, _ := newVolumeTest(t)
 	ctx := t.Context()
@@ -50,7 +51,7 @@ func TestVolumeMoveSteps(t *testing.T) {
 	move(nodeID)
 	at("at " + from + ", from " + from + " to " + to)
 	req(nodeID, cluster.VolumeHave) // too early
-	req(target, cluster.VolumeTake) // by the wrong one
+	req(target, cluster.VolumeTake) // from the wrong node
 	at("at " + from + ", from " + from + " to " + to)
 	if err := w.client.DeleteVolume(ctx, v.ID, false); err == nil || !strings.Contains(err.Error(), "it is being moved to node one") {
 		t.Errorf("deleted on its way: %v", err)

@@ -1,3 +1,5 @@
+// This file implements replacing a volume whose node is lost.
+
 package web
 
 import (

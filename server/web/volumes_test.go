@@ -6,7 +6,6 @@ import (
 	"testing"
 )
 
-// Who may run jobs may not read what others keep in host volumes, unless a policy says so.
 func TestHostVolumesRequirePolicy(t *testing.T) {
 	jobs := `namespace "default" { policy = "write" }`
 	w := newACLTestAPI(t, map[string]string{"runs": jobs, "reads": jobs + "\nhost_volume \"da*\" { policy = \"read\" }", "writes": jobs + "\nhost_volume \"data\" { policy = \"write\" }"})

@@ -1,3 +1,5 @@
+// This file implements updating a volume's settings.
+
 package web
 
 import (
