@@ -155,12 +155,12 @@ func put[T any](ctx context.Context, c *Client, path string, in any) (*T, error)
 
 // MakeOneTime makes a token that can be traded once, within ten minutes, for the caller's own.
 func (c *Client) MakeOneTime(ctx context.Context) (*OneTimeToken, error) {
-	answer, err := put[OneTimeAnswer](ctx, c, ACLOneTimeCreate.Path, nil)
-	return &answer.OneTimeToken, err
+	response, err := put[OneTimeAnswer](ctx, c, ACLOneTimeCreate.Path, nil)
+	return &response.OneTimeToken, err
 }
 
 // TradeOneTime is the token that the one with that secret stands for.
 func (c *Client) TradeOneTime(ctx context.Context, secret string) (*cluster.ACLToken, error) {
-	answer, err := put[TradeAnswer](ctx, c, ACLOneTimeTrade.Path, TradeRequest{secret})
-	return answer.Token, err
+	response, err := put[TradeAnswer](ctx, c, ACLOneTimeTrade.Path, TradeRequest{secret})
+	return response.Token, err
 }

@@ -71,7 +71,7 @@ func (c *Client) SaveSnapshot(ctx context.Context, passphrase string, q Query) (
 // DownloadSnapshot is SaveSnapshot as a stream, which the caller closes. If the digest does not match,
 // the stream ends with an error instead of io.EOF.
 func (c *Client) DownloadSnapshot(ctx context.Context, passphrase string, q Query) (io.ReadCloser, error) {
-	resp, err := c.sendWith(ctx, http.MethodGet, SnapshotSave.Path, q, nil, sealing(passphrase))
+	resp, err := c.sendWith(ctx, http.MethodGet, SnapshotSave.Path, q, nil, passphraseHeader(passphrase))
 	if err != nil {
 		return nil, err
 	}
@@ -108,7 +108,7 @@ func (c *Client) RestoreKey(ctx context.Context, file []byte, passphrase string)
 
 // UploadSnapshot streams a backup to the route SnapshotRestore or SnapshotKey.
 func (c *Client) UploadSnapshot(ctx context.Context, to Route, file io.Reader, passphrase string) error {
-	resp, err := c.sendWith(ctx, to.Method, to.Path, Query{}, file, sealing(passphrase))
+	resp, err := c.sendWith(ctx, to.Method, to.Path, Query{}, file, passphraseHeader(passphrase))
 	if err != nil {
 		return err
 	}
@@ -131,7 +131,7 @@ func (c *Client) NoteBackup(ctx context.Context, kept KeptBackup, own bool) erro
 	return err
 }
 
-func sealing(passphrase string) http.Header {
+func passphraseHeader(passphrase string) http.Header {
 	if passphrase == "" {
 		return nil
 	}

@@ -56,7 +56,7 @@ func New(c Config) (*Client, error) {
 		base.Path = strings.TrimSuffix(base.Path, "/")
 		if client.http == nil {
 			client.http = &http.Client{Transport: &http.Transport{Proxy: http.ProxyFromEnvironment,
-				DialContext: dialer.DialContext, TLSClientConfig: c.TLS, ForceAttemptHTTP2: true, MaxIdleConnsPerHost: 8, IdleConnTimeout: idle}}
+				DialContext: dialer.DialContext, TLSClientConfig: c.TLS, ForceAttemptHTTP2: true, MaxIdleConnsPerHost: 8, IdleConnTimeout: idleConnTimeout}}
 		}
 	default:
 		return nil, cluster.Errorf(cluster.CodeInvalid,
@@ -65,13 +65,13 @@ func New(c Config) (*Client, error) {
 	return client, nil
 }
 
-// idle is how long a connection that nobody uses is kept.
-const idle = 90 * time.Second
+// idleConnTimeout is how long a connection that nobody uses is kept.
+const idleConnTimeout = 90 * time.Second
 
 var dialer = &net.Dialer{Timeout: 10 * time.Second}
 
 func unixTransport(path string) *http.Transport {
-	return &http.Transport{MaxIdleConnsPerHost: 8, IdleConnTimeout: idle,
+	return &http.Transport{MaxIdleConnsPerHost: 8, IdleConnTimeout: idleConnTimeout,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return dialer.DialContext(ctx, "unix", path) }}
 }
 
@@ -83,17 +83,17 @@ func (c *Client) ShowsToken() bool { return c.config.Token != "" }
 
 // Get reads path (escaped, beginning with /v1/) and decodes the answer into out, unless out is nil.
 func (c *Client) Get(ctx context.Context, path string, q Query, out any) (Meta, error) {
-	return c.exchange(ctx, http.MethodGet, path, q, nil, out)
+	return c.do(ctx, http.MethodGet, path, q, nil, out)
 }
 
 // Put writes in (nil: no body) to path and decodes the answer into out, unless out is nil.
 func (c *Client) Put(ctx context.Context, path string, q Query, in, out any) (Meta, error) {
-	return c.exchange(ctx, http.MethodPut, path, q, in, out)
+	return c.do(ctx, http.MethodPut, path, q, in, out)
 }
 
 // Delete deletes path and decodes the answer into out, unless out is nil.
 func (c *Client) Delete(ctx context.Context, path string, q Query, out any) (Meta, error) {
-	return c.exchange(ctx, http.MethodDelete, path, q, nil, out)
+	return c.do(ctx, http.MethodDelete, path, q, nil, out)
 }
 
 // Stream reads path as it comes. The caller closes the body; cancelling ctx ends it too.
@@ -105,8 +105,8 @@ func (c *Client) Stream(ctx context.Context, path string, q Query) (io.ReadClose
 	return resp.Body, nil
 }
 
-// exchange sends in as JSON, or as it is where it is an io.Reader, and decodes the answer.
-func (c *Client) exchange(ctx context.Context, method, path string, q Query, in, out any) (Meta, error) {
+// do sends in as JSON, or as it is where it is an io.Reader, and decodes the answer.
+func (c *Client) do(ctx context.Context, method, path string, q Query, in, out any) (Meta, error) {
 	var body io.Reader
 	switch in := in.(type) {
 	case nil:
@@ -143,7 +143,7 @@ func (c *Client) send(ctx context.Context, method, path string, q Query, body io
 
 // sendWith is send with headers of one route alone.
 func (c *Client) sendWith(ctx context.Context, method, path string, q Query, body io.Reader, headers http.Header) (*http.Response, error) {
-	req, err := http.NewRequestWithContext(ctx, method, c.target(path, q), body)
+	req, err := http.NewRequestWithContext(ctx, method, c.requestURL(path, q), body)
 	if err != nil {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "build request %s %s: %w", method, path, err)
 	}
@@ -156,17 +156,17 @@ func (c *Client) sendWith(ctx context.Context, method, path string, q Query, bod
 	}
 	resp, err := c.http.Do(req)
 	if err != nil {
-		return nil, c.unreached(ctx, err)
+		return nil, c.connectionError(ctx, err)
 	}
 	if resp.StatusCode >= 200 && resp.StatusCode < 300 {
 		return resp, nil
 	}
 	defer resp.Body.Close()
-	return nil, answeredError(resp)
+	return nil, responseError(resp)
 }
 
-// target is the URL of a request.
-func (c *Client) target(path string, q Query) string {
+// requestURL is the URL of a request.
+func (c *Client) requestURL(path string, q Query) string {
 	if q.Namespace == "" {
 		q.Namespace = c.config.Namespace
 	}
@@ -181,8 +181,8 @@ func (c *Client) target(path string, q Query) string {
 	return target
 }
 
-// unreached explains why there was no answer at all.
-func (c *Client) unreached(ctx context.Context, err error) error {
+// connectionError explains why there was no answer at all.
+func (c *Client) connectionError(ctx context.Context, err error) error {
 	if cause := context.Cause(ctx); cause != nil {
 		return cause
 	}
@@ -193,8 +193,8 @@ func (c *Client) unreached(ctx context.Context, err error) error {
 		c.config.Address, err)
 }
 
-// answeredError is the error that the server raised.
-func answeredError(resp *http.Response) error {
+// responseError is the error that the server raised.
+func responseError(resp *http.Response) error {
 	text, err := io.ReadAll(io.LimitReader(resp.Body, MaxBody))
 	message := strings.TrimSpace(string(text))
 	if err != nil || message == "" {

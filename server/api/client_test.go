@@ -17,8 +17,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// serve is a client of a server that answers with the handler.
-func serve(t *testing.T, c Config, handler http.HandlerFunc) *Client {
+// newTestClient is a client of a server that answers with the handler.
+func newTestClient(t *testing.T, c Config, handler http.HandlerFunc) *Client {
 	t.Helper()
 	server := httptest.NewServer(handler)
 	t.Cleanup(server.Close)
@@ -31,11 +31,11 @@ func serve(t *testing.T, c Config, handler http.HandlerFunc) *Client {
 	return client
 }
 
-func TestErrorsComeBackAsTheyWereRaised(t *testing.T) {
+func TestErrorsKeepCodeAndText(t *testing.T) {
 	for _, code := range []cluster.Code{cluster.CodeInternal, cluster.CodeInvalid, cluster.CodeRejected, cluster.CodeNotFound,
 		cluster.CodeForbidden, cluster.CodeConflict, cluster.CodeUnavailable, cluster.CodeTooLarge, cluster.CodeMethod} {
 		const text = "place group \"web\": no node has room\n * 3 lack cpu"
-		client := serve(t, Config{}, func(w http.ResponseWriter, _ *http.Request) {
+		client := newTestClient(t, Config{}, func(w http.ResponseWriter, _ *http.Request) {
 			if code != cluster.CodeInternal {
 				w.Header().Set(cluster.HeaderError, string(code))
 			}
@@ -49,11 +49,11 @@ func TestErrorsComeBackAsTheyWereRaised(t *testing.T) {
 	}
 }
 
-func TestErrorsOfOtherServersGetACodeByStatus(t *testing.T) {
+func TestErrorCodeFallsBackToStatus(t *testing.T) {
 	for status, want := range map[int]cluster.Code{400: cluster.CodeInvalid, 401: cluster.CodeForbidden, 403: cluster.CodeForbidden,
 		404: cluster.CodeNotFound, 405: cluster.CodeMethod, 409: cluster.CodeConflict, 413: cluster.CodeTooLarge,
 		429: cluster.CodeUnavailable, 500: cluster.CodeInternal, 502: cluster.CodeUnavailable} {
-		client := serve(t, Config{}, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) })
+		client := newTestClient(t, Config{}, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) })
 		_, _, err := client.Jobs(context.Background(), Query{})
 		if cluster.CodeOf(err) != want || !strings.Contains(err.Error(), http.StatusText(status)) {
 			t.Errorf("status %d: code %q, text %v", status, cluster.CodeOf(err), err)
@@ -61,9 +61,9 @@ func TestErrorsOfOtherServersGetACodeByStatus(t *testing.T) {
 	}
 }
 
-func TestRequestsCarryWhatTheQueryAsks(t *testing.T) {
+func TestQueryIsEncoded(t *testing.T) {
 	var seen *http.Request
-	client := serve(t, Config{Token: "secret", Namespace: "team", Region: "global"}, func(w http.ResponseWriter, r *http.Request) {
+	client := newTestClient(t, Config{Token: "secret", Namespace: "team", Region: "global"}, func(w http.ResponseWriter, r *http.Request) {
 		seen = r
 		Meta{Index: 7, LastContact: 3 * time.Millisecond, KnownLeader: true, NextToken: "next"}.Write(w.Header())
 		io.WriteString(w, "[]")
@@ -104,7 +104,7 @@ func TestUnixSockets(t *testing.T) {
 	}
 }
 
-func TestAddressesThatAreNone(t *testing.T) {
+func TestInvalidAddressesAreRejected(t *testing.T) {
 	for _, address := range []string{"127.0.0.1:4646", "ftp://x", "http://", "unix://", "http://[::1", "://"} {
 		if _, err := New(Config{Address: address}); cluster.CodeOf(err) != cluster.CodeInvalid {
 			t.Errorf("address %q: %v", address, err)
@@ -112,7 +112,7 @@ func TestAddressesThatAreNone(t *testing.T) {
 	}
 }
 
-func TestNobodyAnswers(t *testing.T) {
+func TestUnreachableAgentError(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -50,30 +50,30 @@ type DeploymentUpdateResponse struct {
 
 // PromoteDeployment accepts the canaries of the groups, of all that have some if none is named.
 func (c *Client) PromoteDeployment(ctx context.Context, id cluster.ID, groups []string, q Query) (*DeploymentUpdateResponse, error) {
-	return c.steer(ctx, DeployPromote, id, q, DeploymentPromoteRequest{DeploymentID: id.String(), All: len(groups) == 0, Groups: groups})
+	return c.updateDeployment(ctx, DeployPromote, id, q, DeploymentPromoteRequest{DeploymentID: id.String(), All: len(groups) == 0, Groups: groups})
 }
 
 // FailDeployment ends a deployment as failed.
 func (c *Client) FailDeployment(ctx context.Context, id cluster.ID, q Query) (*DeploymentUpdateResponse, error) {
-	return c.steer(ctx, DeployFail, id, q, struct{ DeploymentID string }{id.String()})
+	return c.updateDeployment(ctx, DeployFail, id, q, struct{ DeploymentID string }{id.String()})
 }
 
 // PauseDeployment has a deployment begin no new step or, without pause, go on.
 func (c *Client) PauseDeployment(ctx context.Context, id cluster.ID, pause bool, q Query) (*DeploymentUpdateResponse, error) {
-	return c.steer(ctx, DeployPause, id, q, DeploymentPauseRequest{DeploymentID: id.String(), Pause: pause})
+	return c.updateDeployment(ctx, DeployPause, id, q, DeploymentPauseRequest{DeploymentID: id.String(), Pause: pause})
 }
 
 // UnblockDeployment is for clusters of several regions.
 func (c *Client) UnblockDeployment(ctx context.Context, id cluster.ID, q Query) (*DeploymentUpdateResponse, error) {
-	return c.steer(ctx, DeployUnblock, id, q, struct{ DeploymentID string }{id.String()})
+	return c.updateDeployment(ctx, DeployUnblock, id, q, struct{ DeploymentID string }{id.String()})
 }
 
 // SetDeploymentHealth says of instances of a deployment whether they are healthy.
 func (c *Client) SetDeploymentHealth(ctx context.Context, id cluster.ID, healthy, unhealthy []cluster.ID, q Query) (*DeploymentUpdateResponse, error) {
-	return c.steer(ctx, DeployHealth, id, q, DeploymentHealthRequest{DeploymentID: id.String(), HealthyAllocationIDs: healthy, UnhealthyAllocationIDs: unhealthy})
+	return c.updateDeployment(ctx, DeployHealth, id, q, DeploymentHealthRequest{DeploymentID: id.String(), HealthyAllocationIDs: healthy, UnhealthyAllocationIDs: unhealthy})
 }
 
-func (c *Client) steer(ctx context.Context, route Route, id cluster.ID, q Query, body any) (*DeploymentUpdateResponse, error) {
+func (c *Client) updateDeployment(ctx context.Context, route Route, id cluster.ID, q Query, body any) (*DeploymentUpdateResponse, error) {
 	var out DeploymentUpdateResponse
 	_, err := c.Put(ctx, route.URL(id.String()), q, body, &out)
 	return &out, err

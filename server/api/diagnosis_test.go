@@ -8,9 +8,9 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// serversFrom reads servers from words such as "a:V b:- c:old": V votes and answers, - is a voter that does not answer, old answers with a
+// parseServers reads servers from words such as "a:V b:- c:old": V votes and answers, - is a voter that does not answer, old answers with a
 // copy of an older epoch than it knows of, n has no vote, full cannot write. The newest epoch is given.
-func serversFrom(text string, epoch uint64, leader string) *ClusterView {
+func parseServers(text string, epoch uint64, leader string) *ClusterView {
 	view := &ClusterView{Epoch: epoch}
 	var voters []cluster.ID
 	for i, word := range strings.Fields(text) {
@@ -68,7 +68,7 @@ func TestDiagnosis(t *testing.T) {
 		{"a:full", 0, "", false, "No leader: 0 of 1 voters can write"},
 		{"a:V b:n", 0, "a", true, ""},
 	} {
-		lines, healthy := serversFrom(c.servers, c.epoch, c.leader).Diagnose()
+		lines, healthy := parseServers(c.servers, c.epoch, c.leader).Diagnose()
 		text := strings.Join(lines, "\n")
 		if healthy != c.healthy || !strings.Contains(text, c.want) || c.want == "" && text != "" {
 			t.Errorf("%s, led by %q: healthy %t\n%s\nwant %q", c.servers, c.leader, healthy, text, c.want)

@@ -90,8 +90,8 @@ type EventsQuery struct {
 
 // EventStream reads events. It is for one goroutine.
 type EventStream struct {
-	body io.ReadCloser
-	from *bufio.Reader
+	body   io.ReadCloser
+	reader *bufio.Reader
 }
 
 // EventStream begins to read events. The caller closes the stream; cancelling ctx ends it too.
@@ -115,14 +115,14 @@ func (c *Client) EventStream(ctx context.Context, q EventsQuery) (*EventStream, 
 
 // NewEventStream reads events from body, which Close closes.
 func NewEventStream(body io.ReadCloser) *EventStream {
-	return &EventStream{body: body, from: bufio.NewReaderSize(body, 64<<10)}
+	return &EventStream{body: body, reader: bufio.NewReaderSize(body, 64<<10)}
 }
 
 // Next waits for events. At the end it returns io.EOF, or what the server says of why it ended the stream. CodeUnavailable: the way to the server
 // broke, and another can go on.
 func (s *EventStream) Next() (*Events, error) {
 	for {
-		line, err := s.from.ReadBytes('\n')
+		line, err := s.reader.ReadBytes('\n')
 		line = bytes.TrimSpace(line)
 		switch {
 		case errors.Is(err, io.EOF) && len(line) == 0:

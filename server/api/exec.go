@@ -47,10 +47,10 @@ type Exec struct {
 }
 
 const (
-	// beat is between two signs that somebody is still there.
-	beat = 10 * time.Second
-	// longestOutput is the length of the longest message of a command.
-	longestOutput = 16 << 20
+	// execHeartbeatInterval is between two signs that somebody is still there.
+	execHeartbeatInterval = 10 * time.Second
+	// maxExecMessage is the length of the longest message of a command.
+	maxExecMessage = 16 << 20
 )
 
 // Exec runs a command in a task and returns the status that it ended with, for a signal 128 and its number. It ends with ctx.
@@ -69,16 +69,16 @@ func (c *Client) Exec(ctx context.Context, e Exec, q Query) (status int, err err
 		}
 		q = q.with("command", string(command))
 	}
-	conn, err := c.socket(ctx, path, q)
+	conn, err := c.dialWebSocket(ctx, path, q)
 	if err != nil {
 		return 0, err
 	}
 	defer conn.CloseNow()
 	ctx, cancel := context.WithCancel(ctx)
-	var beside sync.WaitGroup
-	defer beside.Wait()
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	defer cancel()
-	tell := func(in cluster.ExecInput) error {
+	send := func(in cluster.ExecInput) error {
 		text, err := json.Marshal(in)
 		if err != nil {
 			return err
@@ -88,49 +88,49 @@ func (c *Client) Exec(ctx context.Context, e Exec, q Query) (status int, err err
 	if e.Terminal != nil { // the first size before anything else
 		select {
 		case size := <-e.Terminal:
-			tell(cluster.ExecInput{TTYSize: &size})
+			send(cluster.ExecInput{TTYSize: &size})
 		default:
 		}
 	}
-	beside.Go(func() {
-		ticker := time.NewTicker(beat)
+	wg.Go(func() {
+		ticker := time.NewTicker(execHeartbeatInterval)
 		defer ticker.Stop()
 		for {
 			select {
 			case size := <-e.Terminal:
-				tell(cluster.ExecInput{TTYSize: &size})
+				send(cluster.ExecInput{TTYSize: &size})
 			case <-ticker.C:
-				tell(cluster.ExecInput{})
+				send(cluster.ExecInput{})
 			case <-ctx.Done():
 				return
 			}
 		}
 	})
 	if e.Stdin == nil {
-		tell(cluster.ExecInput{Stdin: &cluster.ExecBytes{Close: true}})
+		send(cluster.ExecInput{Stdin: &cluster.ExecBytes{Close: true}})
 	} else {
-		go say(e.Stdin, tell) // until the connection has ended and something was read
+		go sendStdin(e.Stdin, send) // until the connection has ended and something was read
 	}
-	return hear(ctx, conn, e)
+	return copyOutput(ctx, conn, e)
 }
 
-// say sends all that is read.
-func say(from io.Reader, tell func(cluster.ExecInput) error) {
+// sendStdin sends all that is read.
+func sendStdin(from io.Reader, send func(cluster.ExecInput) error) {
 	buffer := make([]byte, 32<<10)
 	for {
 		n, err := from.Read(buffer)
-		if n > 0 && tell(cluster.ExecInput{Stdin: &cluster.ExecBytes{Data: buffer[:n]}}) != nil {
+		if n > 0 && send(cluster.ExecInput{Stdin: &cluster.ExecBytes{Data: buffer[:n]}}) != nil {
 			return
 		}
 		if err != nil {
 			break
 		}
 	}
-	tell(cluster.ExecInput{Stdin: &cluster.ExecBytes{Close: true}})
+	send(cluster.ExecInput{Stdin: &cluster.ExecBytes{Close: true}})
 }
 
-// hear writes what the command does, until its end.
-func hear(ctx context.Context, conn *websocket.Conn, e Exec) (status int, err error) {
+// copyOutput writes what the command does, until its end.
+func copyOutput(ctx context.Context, conn *websocket.Conn, e Exec) (status int, err error) {
 	for {
 		_, text, err := conn.Read(ctx)
 		var out cluster.ExecOutput
@@ -163,21 +163,21 @@ func hear(ctx context.Context, conn *websocket.Conn, e Exec) (status int, err er
 	}
 }
 
-// socket opens a WebSocket.
-func (c *Client) socket(ctx context.Context, path string, q Query) (*websocket.Conn, error) {
-	target, headers := c.target(path, q), http.Header{}
+// dialWebSocket opens a WebSocket.
+func (c *Client) dialWebSocket(ctx context.Context, path string, q Query) (*websocket.Conn, error) {
+	target, headers := c.requestURL(path, q), http.Header{}
 	if c.config.Token != "" {
 		headers.Set(HeaderToken, c.config.Token)
 	}
-	conn, answer, err := websocket.Dial(ctx, target, &websocket.DialOptions{HTTPClient: c.http, HTTPHeader: headers})
+	conn, response, err := websocket.Dial(ctx, target, &websocket.DialOptions{HTTPClient: c.http, HTTPHeader: headers})
 	switch {
 	case err == nil:
-		conn.SetReadLimit(longestOutput)
+		conn.SetReadLimit(maxExecMessage)
 		return conn, nil
-	case answer != nil && answer.StatusCode != http.StatusSwitchingProtocols:
-		return nil, answeredError(answer)
+	case response != nil && response.StatusCode != http.StatusSwitchingProtocols:
+		return nil, responseError(response)
 	}
-	return nil, c.unreached(ctx, err)
+	return nil, c.connectionError(ctx, err)
 }
 
 // Actions are those of a job's tasks.

@@ -17,20 +17,20 @@ import (
 // It is for one goroutine.
 type Frames struct {
 	body   io.ReadCloser
-	from   *bufio.Reader
+	reader *bufio.Reader
 	object []byte // the last frame as it came
-	rest   []byte // of the last frame, not yet read
+	unread []byte // of the last frame, not yet read
 }
 
 // NewFrames reads frames from body, which Close closes.
 func NewFrames(body io.ReadCloser) *Frames {
-	return &Frames{body: body, from: bufio.NewReaderSize(body, 2*cluster.MaxFrameData)}
+	return &Frames{body: body, reader: bufio.NewReaderSize(body, 2*cluster.MaxFrameData)}
 }
 
 // Next is the next frame that is not a heartbeat, io.EOF at the end.
 func (f *Frames) Next() (cluster.FileFrame, error) {
 	for {
-		err := f.next()
+		err := f.readObject()
 		if errors.Is(err, io.ErrUnexpectedEOF) {
 			err = cluster.Errorf(cluster.CodeUnavailable, "read log stream: connection interrupted: %w", err)
 		}
@@ -44,14 +44,14 @@ func (f *Frames) Next() (cluster.FileFrame, error) {
 	}
 }
 
-// next reads one object, in which no other is, into f.object.
-func (f *Frames) next() error {
+// readObject reads one object, in which no other is, into f.object.
+func (f *Frames) readObject() error {
 	f.object = f.object[:0]
 	for {
-		b, err := f.from.ReadByte()
+		b, err := f.reader.ReadByte()
 		switch {
 		case err != nil && len(f.object) > 0:
-			return cmp.Or(broken(err), err)
+			return cmp.Or(unexpectedEOF(err), err)
 		case err != nil:
 			return err
 		case len(f.object) == 0 && bytes.IndexByte([]byte(" \t\r\n"), b) >= 0:
@@ -64,18 +64,18 @@ func (f *Frames) next() error {
 			return nil
 		}
 		if b == '"' {
-			if err := f.text(); err != nil {
-				return cmp.Or(broken(err), err)
+			if err := f.readString(); err != nil {
+				return cmp.Or(unexpectedEOF(err), err)
 			}
 		}
 	}
 }
 
-// text reads the rest of a text with the mark that ends it. Nearly all of a stream is in such.
-func (f *Frames) text() error {
+// readString reads the rest of a text with the mark that ends it. Nearly all of a stream is in such.
+func (f *Frames) readString() error {
 	begin := len(f.object)
 	for {
-		part, err := f.from.ReadSlice('"')
+		part, err := f.reader.ReadSlice('"')
 		f.object = append(f.object, part...)
 		if err != nil && !errors.Is(err, bufio.ErrBufferFull) {
 			return err
@@ -90,8 +90,8 @@ func (f *Frames) text() error {
 	}
 }
 
-// broken is what an end means in the middle of a frame.
-func broken(err error) error {
+// unexpectedEOF is what an end means in the middle of a frame.
+func unexpectedEOF(err error) error {
 	if errors.Is(err, io.EOF) {
 		return io.ErrUnexpectedEOF
 	}
@@ -125,15 +125,15 @@ func decodeFrame(object []byte) (frame cluster.FileFrame, err error) {
 
 // Read reads the data of the frames, one after another.
 func (f *Frames) Read(p []byte) (int, error) {
-	for len(f.rest) == 0 {
+	for len(f.unread) == 0 {
 		frame, err := f.Next()
 		if err != nil {
 			return 0, err
 		}
-		f.rest = frame.Data
+		f.unread = frame.Data
 	}
-	n := copy(p, f.rest)
-	f.rest = f.rest[n:]
+	n := copy(p, f.unread)
+	f.unread = f.unread[n:]
 	return n, nil
 }
 

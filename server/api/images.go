@@ -98,9 +98,9 @@ func (c *Client) ReadImagePart(ctx context.Context, image *cluster.PushedImage, 
 }
 
 // PushImage gives the cluster an image, or learns what is missing of it: send that with PushImagePart, and call it again.
-func (c *Client) PushImage(ctx context.Context, namespace string, say ImagePushRequest) (*ImagePushResponse, error) {
+func (c *Client) PushImage(ctx context.Context, namespace string, req ImagePushRequest) (*ImagePushResponse, error) {
 	var out ImagePushResponse
-	_, err := c.Put(ctx, ImagePush.URL(say.Image.Name), Query{Namespace: namespace}, say, &out)
+	_, err := c.Put(ctx, ImagePush.URL(req.Image.Name), Query{Namespace: namespace}, req, &out)
 	return &out, err
 }
 
@@ -128,8 +128,8 @@ func (c *Client) OwnImages(ctx context.Context, node cluster.ID, q Query) (*Self
 }
 
 // NoteImage says for the calling node what it has of an image.
-func (c *Client) NoteImage(ctx context.Context, node cluster.ID, say SelfImageRequest) error {
-	_, err := c.Put(ctx, SelfImageNote.URL(node.String()), Query{}, say, nil)
+func (c *Client) NoteImage(ctx context.Context, node cluster.ID, req SelfImageRequest) error {
+	_, err := c.Put(ctx, SelfImageNote.URL(node.String()), Query{}, req, nil)
 	return err
 }
 

@@ -42,7 +42,7 @@ func (c *Client) SetNetwork(ctx context.Context, to cluster.AddressRange) error 
 }
 
 // Subnet is the part of the cluster's addresses that the calling node gives to its allocations. The same question again changes nothing.
-func (c *Client) Subnet(ctx context.Context, node cluster.ID, ask cluster.SubnetAsk) (given cluster.Subnet, err error) {
-	_, err = c.Put(ctx, SelfSubnet.URL(node.String()), Query{}, ask, &given)
-	return given, err
+func (c *Client) Subnet(ctx context.Context, node cluster.ID, req cluster.SubnetAsk) (subnet cluster.Subnet, err error) {
+	_, err = c.Put(ctx, SelfSubnet.URL(node.String()), Query{}, req, &subnet)
+	return subnet, err
 }

@@ -21,8 +21,8 @@ type Restart struct {
 	Reschedule bool     // stop the instances, and let others take their places
 }
 
-// restartWatch is the length of one blocking read.
-const restartWatch = time.Minute
+// restartWaitTime is the length of one blocking read.
+const restartWaitTime = time.Minute
 
 // Choose are the allocations to be restarted, those of a group together and the oldest first.
 func (r *Restart) Choose(stubs []AllocListStub) []AllocListStub {
@@ -58,11 +58,11 @@ func (r *Restart) TasksOf(a AllocListStub) []string {
 func (c *Client) Restart(ctx context.Context, r Restart, a AllocListStub) error {
 	q := Query{Namespace: a.Namespace}
 	if r.Reschedule {
-		answer, err := c.StopAllocation(ctx, a.ID, q)
+		response, err := c.StopAllocation(ctx, a.ID, q)
 		if err != nil {
 			return err
 		}
-		return c.awaitReplacement(ctx, a, answer.EvalID)
+		return c.awaitReplacement(ctx, a, response.EvalID)
 	}
 	names := r.TasksOf(a)
 	for _, name := range names {
@@ -78,7 +78,7 @@ func (c *Client) Restart(ctx context.Context, r Restart, a AllocListStub) error 
 		}
 	}
 	return c.awaitAllocation(ctx, a.ID, func(now *cluster.Allocation) bool {
-		return !slices.ContainsFunc(names, func(name string) bool { return !startedAnew(lastStart(a.TaskStates[name].Events), now, name) })
+		return !slices.ContainsFunc(names, func(name string) bool { return !restartedSince(lastStart(a.TaskStates[name].Events), now, name) })
 	})
 }
 
@@ -92,8 +92,8 @@ func lastStart(events []cluster.TaskEventView) int64 {
 	return 0
 }
 
-// startedAnew reports whether a task was started later than at the given time, and did not fail.
-func startedAnew(before int64, a *cluster.Allocation, task string) bool {
+// restartedSince reports whether a task was started later than at the given time, and did not fail.
+func restartedSince(before int64, a *cluster.Allocation, task string) bool {
 	for i := range a.TaskStates {
 		if t := &a.TaskStates[i]; t.Name == task && !t.Failed && t.State != cluster.TaskPending {
 			return slices.ContainsFunc(t.Events, func(e cluster.TaskEvent) bool { return e.Type == cluster.EventStarted && e.Time > before })
@@ -103,14 +103,14 @@ func startedAnew(before int64, a *cluster.Allocation, task string) bool {
 }
 
 // awaitAllocation waits until an allocation is as it should be. One that ends instead is an error.
-func (c *Client) awaitAllocation(ctx context.Context, id cluster.ID, there func(*cluster.Allocation) bool) error {
-	q := Query{Namespace: cluster.AllNamespaces, Wait: restartWatch}
+func (c *Client) awaitAllocation(ctx context.Context, id cluster.ID, done func(*cluster.Allocation) bool) error {
+	q := Query{Namespace: cluster.AllNamespaces, Wait: restartWaitTime}
 	for {
 		a, meta, err := c.Allocation(ctx, id, q)
 		switch {
 		case err != nil:
 			return err
-		case there(a):
+		case done(a):
 			return nil
 		case a.ClientStatus.Terminal() || a.ServerTerminal():
 			if why := a.Details().ClientDescription; why != "" {
@@ -124,7 +124,7 @@ func (c *Client) awaitAllocation(ctx context.Context, id cluster.ID, there func(
 
 // awaitReplacement waits until another allocation runs in the place of one that was stopped.
 func (c *Client) awaitReplacement(ctx context.Context, old AllocListStub, eval cluster.ID) error {
-	q := Query{Namespace: old.Namespace, Wait: restartWatch}
+	q := Query{Namespace: old.Namespace, Wait: restartWaitTime}
 	for {
 		e, meta, err := c.Evaluation(ctx, eval, q)
 		if err != nil {

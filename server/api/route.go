@@ -121,8 +121,8 @@ func (r Route) MatchSent(path string) (arg string, ok bool) {
 	}
 	between := arg[len(first) : len(arg)-len(second)]
 	one, err := url.PathUnescape(first)
-	two, bad := url.PathUnescape(second)
-	if err != nil || bad != nil || strings.Contains(first+second, "/") {
+	two, secondErr := url.PathUnescape(second)
+	if err != nil || secondErr != nil || strings.Contains(first+second, "/") {
 		return "", false
 	}
 	return one + between + two, true

@@ -4,13 +4,13 @@ import "slices"
 
 // Routes is the table: every route that is known, also those that this version has only a refusal for.
 func Routes() []Route {
-	return slices.Concat(laterRoutes(), joinRoutes(), operatorRoutes(), schedulerRoutes(), networkRoutes(), programRoutes(), jobChangeRoutes(), scalingRoutes(), jobRoutes(), launchRoutes(),
-		allocRoutes(), nodeRoutes(), drainRoutes(), evalRoutes(), deployRoutes(), serviceRoutes(), namespaceRoutes(), nodePoolRoutes(), agentRoutes(), tokenRoutes(), accessRoutes(), aclRoutes(), signInRoutes(),
-		closingRoutes(), variableRoutes(), volumeRoutes(), actionRoutes(), backupRoutes(), nodeVolumeRoutes(), serviceRuleRoutes(), certificateRoutes(), wakeRoutes(), eventRoutes(), monitorRoutes(), imageRoutes())
+	return slices.Concat(unsupportedRoutes(), joinRoutes(), operatorRoutes(), schedulerRoutes(), networkRoutes(), upgradeRoutes(), jobChangeRoutes(), scalingRoutes(), jobRoutes(), dispatchRoutes(),
+		allocRoutes(), nodeRoutes(), drainRoutes(), evalRoutes(), deployRoutes(), serviceRoutes(), namespaceRoutes(), nodePoolRoutes(), agentRoutes(), jwksRoutes(), auditRoutes(), aclRoutes(), loginRoutes(),
+		enforcementRoutes(), variableRoutes(), volumeRoutes(), actionRoutes(), backupRoutes(), nodeVolumeRoutes(), serviceRuleRoutes(), certificateRoutes(), scaleToZeroRoutes(), eventRoutes(), monitorRoutes(), imageRoutes())
 }
 
-// laterRoutes are routes that existing clients know and this version does not have.
-func laterRoutes() []Route {
+// unsupportedRoutes are routes that existing clients know and this version does not have.
+func unsupportedRoutes() []Route {
 	var routes []Route
 	for _, group := range []struct {
 		what    string

@@ -43,8 +43,8 @@ type SchedulerUpdate struct {
 
 // SchedulerSettings reads how jobs are placed.
 func (c *Client) SchedulerSettings(ctx context.Context) (SchedulerSettings, error) {
-	answer, _, err := read[SchedulerResponse](ctx, c, SchedulerRead.Path, Query{})
-	return answer.SchedulerConfig, err
+	response, _, err := read[SchedulerResponse](ctx, c, SchedulerRead.Path, Query{})
+	return response.SchedulerConfig, err
 }
 
 // PutSchedulerSettings changes how jobs are placed and reports whether it has. Unless check is nil that happens only if the settings still have this
@@ -54,7 +54,7 @@ func (c *Client) PutSchedulerSettings(ctx context.Context, settings SchedulerSet
 	if check != nil {
 		q.Params = map[string][]string{"cas": {strconv.FormatUint(*check, 10)}}
 	}
-	var answer SchedulerUpdate
-	_, err := c.Put(ctx, SchedulerWrite.Path, q, settings, &answer)
-	return answer.Updated, err
+	var response SchedulerUpdate
+	_, err := c.Put(ctx, SchedulerWrite.Path, q, settings, &response)
+	return response.Updated, err
 }

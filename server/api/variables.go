@@ -80,7 +80,7 @@ func (c *Client) Variable(ctx context.Context, path string, q Query) (*cluster.V
 // PutVariable stores the variable, in the namespace that it names, if it does. check is the index that the one before must have, 0: there must be
 // none, nil: whatever there is is replaced. Who holds the variable gives the ID of his lock with it. An error may be a *VariableConflict.
 func (c *Client) PutVariable(ctx context.Context, v *cluster.Variable, check *uint64) (*cluster.Variable, error) {
-	return c.writeVariable(ctx, v, checked(check))
+	return c.writeVariable(ctx, v, casParams(check))
 }
 
 // LockVariable has the caller hold the variable, which is made if it is not there: the answer has the ID of his lock. Items replace those that
@@ -103,9 +103,9 @@ func (c *Client) UnlockVariable(ctx context.Context, v *cluster.Variable) error 
 
 // DeleteVariable forgets the variable; check is as for PutVariable. That it is not there is no error.
 func (c *Client) DeleteVariable(ctx context.Context, namespace, path string, check *uint64) error {
-	resp, err := c.send(ctx, VariableDelete.Method, VariableDelete.URL(path), Query{Namespace: namespace, Params: checked(check)}, nil)
+	resp, err := c.send(ctx, VariableDelete.Method, VariableDelete.URL(path), Query{Namespace: namespace, Params: casParams(check)}, nil)
 	if err != nil {
-		return conflictOf(err)
+		return asVariableConflict(err)
 	}
 	return resp.Body.Close()
 }
@@ -113,20 +113,20 @@ func (c *Client) DeleteVariable(ctx context.Context, namespace, path string, che
 func (c *Client) writeVariable(ctx context.Context, v *cluster.Variable, params url.Values) (*cluster.Variable, error) {
 	var out *cluster.Variable
 	if _, err := c.Put(ctx, VariableWrite.URL(v.Path), Query{Namespace: v.Namespace, Params: params}, v, &out); err != nil {
-		return nil, conflictOf(err)
+		return nil, asVariableConflict(err)
 	}
 	return out, nil
 }
 
-func checked(index *uint64) url.Values {
+func casParams(index *uint64) url.Values {
 	if index == nil {
 		return nil
 	}
 	return url.Values{"cas": {strconv.FormatUint(*index, 10)}}
 }
 
-// conflictOf is the conflict that a server answered with, or the error as it is.
-func conflictOf(err error) error {
+// asVariableConflict is the conflict that a server answered with, or the error as it is.
+func asVariableConflict(err error) error {
 	conflict := new(VariableConflict)
 	if cluster.CodeOf(err) == cluster.CodeConflict && json.Unmarshal([]byte(err.Error()), &conflict.Variable) == nil {
 		return conflict

@@ -57,9 +57,9 @@ func (c *Client) NoteVolumeBackupOn(ctx context.Context, id cluster.ID, b cluste
 }
 
 // SelfVolume says for the calling node what it does with a volume, and returns how that stands; nil if there is none.
-func (c *Client) SelfVolume(ctx context.Context, node cluster.ID, say SelfVolumeRequest) (*cluster.Volume, error) {
+func (c *Client) SelfVolume(ctx context.Context, node cluster.ID, req SelfVolumeRequest) (*cluster.Volume, error) {
 	var out VolumeResponse
-	_, err := c.Put(ctx, SelfVolume.URL(node.String()), Query{}, say, &out)
+	_, err := c.Put(ctx, SelfVolume.URL(node.String()), Query{}, req, &out)
 	return out.Volume, err
 }
 

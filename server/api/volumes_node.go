@@ -40,33 +40,33 @@ func (c *Client) FillVolume(ctx context.Context, id cluster.ID, from io.Reader, 
 	if replace {
 		q = q.with("replace", "true")
 	}
-	body := &lent{from: from}
-	defer body.takeBack()
+	body := &detachableReader{reader: from}
+	defer body.detach()
 	_, err := c.Put(ctx, VolumeDataWrite.URL(id.String()), q, body, nil)
 	return err
 }
 
-// lent is a caller's reader in the hands of a transport, which goes on sending when the answer has come early.
-type lent struct {
-	mu   sync.Mutex // guards from, and is held while that is read
-	from io.Reader  // nil: it was taken back
+// detachableReader is a caller's reader in the hands of a transport, which goes on sending when the answer has come early.
+type detachableReader struct {
+	mu     sync.Mutex // guards from, and is held while that is read
+	reader io.Reader  // nil: it was taken back
 }
 
 // Read reads the next piece.
-func (l *lent) Read(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.from == nil {
+func (d *detachableReader) Read(p []byte) (int, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.reader == nil {
 		return 0, io.ErrClosedPipe
 	}
-	return l.from.Read(p)
+	return d.reader.Read(p)
 }
 
-// takeBack waits for a read that is under way, and allows no other.
-func (l *lent) takeBack() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.from = nil
+// detach waits for a read that is under way, and allows no other.
+func (d *detachableReader) detach() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.reader = nil
 }
 
 // MakeVolume has the node make a volume, or take the folder at its HostPath, and returns it as it is there, with HostPath and CapacityBytes. The same ID

@@ -9,17 +9,17 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// early is a transport that has the answer before it has sent the body.
-type early struct{ unsent io.Reader }
+// earlyResponseTransport is a transport that has the answer before it has sent the body.
+type earlyResponseTransport struct{ unsent io.Reader }
 
-func (e *early) RoundTrip(r *http.Request) (*http.Response, error) {
+func (e *earlyResponseTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	e.unsent = r.Body
 	return &http.Response{StatusCode: http.StatusBadRequest, Body: io.NopCloser(strings.NewReader("in use"))}, nil
 }
 
-// TestARefusedBackupIsReadNoMore: the caller closes it, and a decoder that is read then crashes.
-func TestARefusedBackupIsReadNoMore(t *testing.T) {
-	transport := &early{}
+// TestRejectedUploadStopsReadingBody: the caller closes it, and a decoder that is read then crashes.
+func TestRejectedUploadStopsReadingBody(t *testing.T) {
+	transport := &earlyResponseTransport{}
 	client, err := New(Config{HTTP: &http.Client{Transport: transport}})
 	if err != nil {
 		t.Fatal(err)

@@ -12,7 +12,7 @@ var (
 	NoteWrite = Route{Method: "PUT", Path: "/v1/internal/note", Needs: ActAsServer, Kind: Write, Global: true}
 )
 
-func accessRoutes() []Route { return []Route{AccessLog, NoteWrite} }
+func auditRoutes() []Route { return []Route{AccessLog, NoteWrite} }
 
 // AccessLog lists the newest changes with who made them, the oldest first.
 func (c *Client) AccessLog(ctx context.Context, q Query) ([]cluster.AccessNote, Meta, error) {

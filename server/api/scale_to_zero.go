@@ -16,7 +16,7 @@ var (
 	SelfWake = Route{Method: "PUT", Path: "/v1/internal/node/{node}/wake", Needs: ActAsNode, Kind: Write, Global: true}
 )
 
-func wakeRoutes() []Route { return []Route{IngressCount, SelfSleepers, SelfWake} }
+func scaleToZeroRoutes() []Route { return []Route{IngressCount, SelfSleepers, SelfWake} }
 
 // Sleeper is a service that people may ask for while it has no instance.
 type Sleeper struct {

@@ -23,7 +23,7 @@ var (
 	ACLCompleteAuth = Route{Method: "PUT", Path: "/v1/acl/oidc/complete-auth", Needs: NeedsNothing, Kind: Write, Global: true}
 )
 
-func signInRoutes() []Route {
+func loginRoutes() []Route {
 	return []Route{ACLMethodsList, ACLMethodCreate, ACLMethodRead, ACLMethodWrite, ACLMethodDelete,
 		ACLRulesList, ACLRuleCreate, ACLRuleRead, ACLRuleWrite, ACLRuleDelete, ACLLogin, ACLAuthURL, ACLCompleteAuth}
 }

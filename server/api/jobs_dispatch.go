@@ -13,7 +13,7 @@ var (
 	JobPeriodicForce   = Route{Method: "PUT", Path: "/v1/job/{job}/periodic/force", Needs: SubmitJob, Kind: Write}
 )
 
-func launchRoutes() []Route {
+func dispatchRoutes() []Route {
 	return []Route{JobDispatch, JobDispatchPayload, JobPeriodicForce}
 }
 

@@ -16,7 +16,7 @@ var (
 	ProgramInstall = Route{Method: "PUT", Path: "/v1/client/program/install", Needs: Trust, Kind: OnNode, Global: true}
 )
 
-func programRoutes() []Route { return []Route{ProgramRead, ProgramWrite, ProgramInstall} }
+func upgradeRoutes() []Route { return []Route{ProgramRead, ProgramWrite, ProgramInstall} }
 
 // Program is what a node runs, and what became of the newest attempt to replace it.
 type Program struct {

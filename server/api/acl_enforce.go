@@ -11,7 +11,7 @@ var (
 	AccessMay = Route{Method: "GET", Path: "/v1/operator/access/may/{capability}", Needs: NeedsNothing, Kind: Local, Global: true}
 )
 
-func closingRoutes() []Route { return []Route{AccessRead, AccessWrite, AccessMay} }
+func enforcementRoutes() []Route { return []Route{AccessRead, AccessWrite, AccessMay} }
 
 // Access is whether a cluster is closed.
 type Access struct {

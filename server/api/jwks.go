@@ -6,7 +6,7 @@ var (
 	TokenIssuer = Route{Method: "GET", Path: "/.well-known/openid-configuration", Needs: NeedsNothing, Kind: Local, Global: true}
 )
 
-func tokenRoutes() []Route {
+func jwksRoutes() []Route {
 	return []Route{TokenKeys, TokenIssuer}
 }
 

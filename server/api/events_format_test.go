@@ -7,14 +7,14 @@ import (
 	"testing"
 )
 
-// TestEventsInWords tells what happens to an instance, and what repeats itself once.
-func TestEventsInWords(t *testing.T) {
+// TestEventFormatting tells what happens to an instance, and what repeats itself once.
+func TestEventFormatting(t *testing.T) {
 	const alloc = `{"Allocation": {"ID": "8d3c1f7a-0000-4000-8000-000000000001", "Name": "web.app[0]", "NodeName": "n1", "DesiredStatus": %q, "ClientStatus": %q, "DesiredDescription": %q,
 		"CreateIndex": 5, "ModifyIndex": %d, "DeploymentStatus": %s, "TaskStates": {"main": {"State": "running", "Events": [{"Type": "x", "Time": %d, "DisplayMessage": %q}]}}}}`
 	instance := func(index int, desired, client, why, health, task string) string {
 		return fmt.Sprintf(alloc, desired, client, why, index, health, index, task)
 	}
-	var teller Teller
+	var formatter Teller
 	for _, c := range []struct{ topic, kind, payload, want string }{
 		{"Job", "JobRegistered", `{"Job": {"ID": "web", "Version": 0}}`, "job web was registered"},
 		{"Job", "JobRegistered", `{"Job": {"ID": "web", "Version": 2}}`, "job web was updated to version 2"},
@@ -42,19 +42,19 @@ func TestEventsInWords(t *testing.T) {
 		{"Stream", "EventsMissing", `{"Stream": {"Until": 4, "Reason": "so long ago"}}`, "some events are missing here: so long ago"},
 		{"Moon", "MoonRose", `{"Moon": {}}`, "Moon k: MoonRose"},
 	} {
-		if got := teller.Tell(&Event{Topic: c.topic, Type: c.kind, Key: "k", Index: 1, Payload: json.RawMessage(c.payload)}).Text; got != c.want {
+		if got := formatter.Tell(&Event{Topic: c.topic, Type: c.kind, Key: "k", Index: 1, Payload: json.RawMessage(c.payload)}).Text; got != c.want {
 			t.Errorf("%s: %q, want %q", c.payload, got, c.want)
 		}
 	}
 }
 
-// TestTellersForget: who follows the events of a busy cluster for months needs no more memory for that.
-func TestTellersForget(t *testing.T) {
-	var teller Teller
-	for i := range mostSaid + 10 {
-		teller.Tell(&Event{Topic: "Job", Type: "JobRegistered", Key: strconv.Itoa(i), Payload: json.RawMessage(`{"Job":{"ID":"web"}}`)})
+// TestEventFormatterMemoryIsBounded: who follows the events of a busy cluster for months needs no more memory for that.
+func TestEventFormatterMemoryIsBounded(t *testing.T) {
+	var formatter Teller
+	for i := range maxRemembered + 10 {
+		formatter.Tell(&Event{Topic: "Job", Type: "JobRegistered", Key: strconv.Itoa(i), Payload: json.RawMessage(`{"Job":{"ID":"web"}}`)})
 	}
-	if n := len(teller.said); n > 10 {
+	if n := len(formatter.lastText); n > 10 {
 		t.Errorf("it remembers %d things", n)
 	}
 }
