@@ -7,12 +7,13 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// The routes of access control. Who may what is said by those who look after the cluster; everybody may ask what is his.
+// The ACL routes. Writes require ManageAccess; every caller may read its own token, policies and
+// roles.
 var (
 	ACLBootstrap     = Route{Method: "PUT", Path: "/v1/acl/bootstrap", Needs: ManageAccess, Kind: Write, Global: true}
-	ACLPoliciesList  = Route{Method: "GET", Path: "/v1/acl/policies", Needs: NeedsNothing, Global: true} // shows those of the caller to who does not manage access
+	ACLPoliciesList  = Route{Method: "GET", Path: "/v1/acl/policies", Needs: NeedsNothing, Global: true} // without ManageAccess, only the caller's
 	ACLPolicySelf    = Route{Method: "GET", Path: "/v1/acl/policy/self", Needs: NeedsNothing, Global: true}
-	ACLPolicyRead    = Route{Method: "GET", Path: "/v1/acl/policy/{policy}", Needs: NeedsNothing, Global: true} // as the list
+	ACLPolicyRead    = Route{Method: "GET", Path: "/v1/acl/policy/{policy}", Needs: NeedsNothing, Global: true} // likewise
 	ACLPolicyWrite   = Route{Method: "PUT", Path: "/v1/acl/policy/{policy}", Needs: ManageAccess, Kind: Write, Global: true}
 	ACLPolicyDelete  = Route{Method: "DELETE", Path: "/v1/acl/policy/{policy}", Needs: ManageAccess, Kind: Write, Global: true}
 	ACLTokensList    = Route{Method: "GET", Path: "/v1/acl/tokens", Needs: ManageAccess, Global: true}
@@ -23,7 +24,7 @@ var (
 	ACLTokenDelete   = Route{Method: "DELETE", Path: "/v1/acl/token/{token}", Needs: ManageAccess, Kind: Write, Global: true}
 	ACLOneTimeCreate = Route{Method: "PUT", Path: "/v1/acl/token/onetime", Needs: NeedsNothing, Kind: Write, Global: true} // for the caller's own token
 	ACLOneTimeTrade  = Route{Method: "PUT", Path: "/v1/acl/token/onetime/exchange", Needs: NeedsNothing, Kind: Write, Global: true}
-	ACLRolesList     = Route{Method: "GET", Path: "/v1/acl/roles", Needs: NeedsNothing, Global: true} // as policies
+	ACLRolesList     = Route{Method: "GET", Path: "/v1/acl/roles", Needs: NeedsNothing, Global: true} // without ManageAccess, only the caller's
 	ACLRoleCreate    = Route{Method: "PUT", Path: "/v1/acl/role", Needs: ManageAccess, Kind: Write, Global: true}
 	ACLRoleRead      = Route{Method: "GET", Path: "/v1/acl/role/{role}", Needs: NeedsNothing, Global: true}
 	ACLRoleByName    = Route{Method: "GET", Path: "/v1/acl/role/name/{role}", Needs: NeedsNothing, Global: true}
@@ -37,10 +38,10 @@ func aclRoutes() []Route {
 		ACLRolesList, ACLRoleCreate, ACLRoleRead, ACLRoleByName, ACLRoleWrite, ACLRoleDelete}
 }
 
-// BootstrapRequest makes the first management token, with a secret of the caller's own if he gives one.
+// BootstrapRequest creates the first management token, optionally with a given secret.
 type BootstrapRequest struct{ BootstrapSecret string }
 
-// OneTimeToken stands for the token of who made it, once.
+// OneTimeToken can be exchanged once for its creator's ACL token.
 type OneTimeToken struct {
 	OneTimeSecretID string
 	AccessorID      string
@@ -49,16 +50,16 @@ type OneTimeToken struct {
 	ModifyIndex     uint64
 }
 
-// OneTimeAnswer has a token that was made for one use.
+// OneTimeAnswer is the response of ACLOneTimeCreate.
 type OneTimeAnswer struct{ OneTimeToken OneTimeToken }
 
-// TradeRequest asks for the token that a one-time token stands for.
+// TradeRequest exchanges a one-time token for an ACL token.
 type TradeRequest struct{ OneTimeSecretID string }
 
-// TradeAnswer is that token, with its secret.
+// TradeAnswer is the ACL token for a one-time token, with its secret.
 type TradeAnswer struct{ Token *cluster.ACLToken }
 
-// BootstrapAccess makes the first management token; secret is "" or a UUID of the caller's own.
+// BootstrapAccess creates the first management token. secret is a UUID, or "" to generate one.
 func (c *Client) BootstrapAccess(ctx context.Context, secret string) (*cluster.ACLToken, error) {
 	return put[cluster.ACLToken](ctx, c, ACLBootstrap.Path, BootstrapRequest{secret})
 }
@@ -68,23 +69,23 @@ func (c *Client) Policies(ctx context.Context, q Query) ([]*cluster.ACLPolicy, M
 	return read[[]*cluster.ACLPolicy](ctx, c, ACLPoliciesList.Path, q)
 }
 
-// OwnPolicies lists those that the caller has, without their rules.
+// OwnPolicies lists the caller's policies, without their rules.
 func (c *Client) OwnPolicies(ctx context.Context, q Query) ([]*cluster.ACLPolicy, Meta, error) {
 	return read[[]*cluster.ACLPolicy](ctx, c, ACLPolicySelf.Path, q)
 }
 
-// Policy reads the policy of that name.
+// Policy reads a policy by name.
 func (c *Client) Policy(ctx context.Context, name string, q Query) (*cluster.ACLPolicy, Meta, error) {
 	return read[*cluster.ACLPolicy](ctx, c, ACLPolicyRead.URL(name), q)
 }
 
-// WritePolicy stores a policy in place of the one of its name, if there is any.
+// WritePolicy creates or replaces a policy.
 func (c *Client) WritePolicy(ctx context.Context, p *cluster.ACLPolicy) error {
 	_, err := c.Put(ctx, ACLPolicyWrite.URL(p.Name), Query{}, p, nil)
 	return err
 }
 
-// DeletePolicy forgets a policy: who has it loses what it gave.
+// DeletePolicy deletes a policy. Its tokens lose its permissions.
 func (c *Client) DeletePolicy(ctx context.Context, name string) error {
 	_, err := c.Delete(ctx, ACLPolicyDelete.URL(name), Query{}, nil)
 	return err
@@ -100,17 +101,17 @@ func (c *Client) Token(ctx context.Context, accessor string, q Query) (*cluster.
 	return read[*cluster.ACLToken](ctx, c, ACLTokenRead.URL(accessor), q)
 }
 
-// CreateToken makes a token, which comes back with its secret.
+// CreateToken creates a token and returns it with its secret.
 func (c *Client) CreateToken(ctx context.Context, t *cluster.ACLToken) (*cluster.ACLToken, error) {
 	return put[cluster.ACLToken](ctx, c, ACLTokenCreate.Path, t)
 }
 
-// WriteToken replaces what a token may and is called.
+// WriteToken updates a token's name and permissions.
 func (c *Client) WriteToken(ctx context.Context, t *cluster.ACLToken) (*cluster.ACLToken, error) {
 	return put[cluster.ACLToken](ctx, c, ACLTokenWrite.URL(t.AccessorID), t)
 }
 
-// DeleteToken forgets a token: the next request with it is refused.
+// DeleteToken revokes a token, effective from the next request.
 func (c *Client) DeleteToken(ctx context.Context, accessor string) error {
 	_, err := c.Delete(ctx, ACLTokenDelete.URL(accessor), Query{}, nil)
 	return err
@@ -131,7 +132,7 @@ func (c *Client) RoleNamed(ctx context.Context, name string, q Query) (*cluster.
 	return read[*cluster.ACLRole](ctx, c, ACLRoleByName.URL(name), q)
 }
 
-// WriteRole stores a role: a new one if it has no ID.
+// WriteRole updates a role, or creates it if it has no ID.
 func (c *Client) WriteRole(ctx context.Context, r *cluster.ACLRole) (*cluster.ACLRole, error) {
 	path := ACLRoleCreate.Path
 	if r.ID != "" {
@@ -140,26 +141,27 @@ func (c *Client) WriteRole(ctx context.Context, r *cluster.ACLRole) (*cluster.AC
 	return put[cluster.ACLRole](ctx, c, path, r)
 }
 
-// DeleteRole forgets a role: tokens that have it lose what it gave.
+// DeleteRole deletes a role. Its tokens lose its permissions.
 func (c *Client) DeleteRole(ctx context.Context, id string) error {
 	_, err := c.Delete(ctx, ACLRoleDelete.URL(id), Query{}, nil)
 	return err
 }
 
-// put writes and reads what came of it.
+// put sends a write and decodes the response.
 func put[T any](ctx context.Context, c *Client, path string, in any) (*T, error) {
 	out := new(T)
 	_, err := c.Put(ctx, path, Query{}, in, out)
 	return out, err
 }
 
-// MakeOneTime makes a token that can be traded once, within ten minutes, for the caller's own.
+// MakeOneTime creates a token that can be exchanged once, within ten minutes, for the caller's
+// token.
 func (c *Client) MakeOneTime(ctx context.Context) (*OneTimeToken, error) {
 	response, err := put[OneTimeAnswer](ctx, c, ACLOneTimeCreate.Path, nil)
 	return &response.OneTimeToken, err
 }
 
-// TradeOneTime is the token that the one with that secret stands for.
+// TradeOneTime exchanges a one-time secret for the ACL token.
 func (c *Client) TradeOneTime(ctx context.Context, secret string) (*cluster.ACLToken, error) {
 	response, err := put[TradeAnswer](ctx, c, ACLOneTimeTrade.Path, TradeRequest{secret})
 	return response.Token, err

@@ -6,9 +6,9 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// The routes by which people and programs sign in with an identity provider, and those that say with which and what that gives.
+// The routes for login with an identity provider, and for its auth methods and binding rules.
 var (
-	ACLMethodsList  = Route{Method: "GET", Path: "/v1/acl/auth-methods", Needs: NeedsNothing, Global: true} // for who is about to sign in
+	ACLMethodsList  = Route{Method: "GET", Path: "/v1/acl/auth-methods", Needs: NeedsNothing, Global: true} // needed before login
 	ACLMethodCreate = Route{Method: "PUT", Path: "/v1/acl/auth-method", Needs: ManageAccess, Kind: Write, Global: true}
 	ACLMethodRead   = Route{Method: "GET", Path: "/v1/acl/auth-method/{method}", Needs: ManageAccess, Global: true}
 	ACLMethodWrite  = Route{Method: "PUT", Path: "/v1/acl/auth-method/{method}", Needs: ManageAccess, Kind: Write, Global: true}
@@ -28,12 +28,12 @@ func loginRoutes() []Route {
 		ACLRulesList, ACLRuleCreate, ACLRuleRead, ACLRuleWrite, ACLRuleDelete, ACLLogin, ACLAuthURL, ACLCompleteAuth}
 }
 
-// SignsIn reports whether the route is for those who want a token: one that they have already means nothing there.
+// SignsIn reports whether the route is part of login. Such routes ignore the request's token.
 func (r Route) SignsIn() bool {
 	return r == ACLMethodsList || r == ACLLogin || r == ACLAuthURL || r == ACLCompleteAuth
 }
 
-// AuthMethodStub is what everybody may know of an auth method.
+// AuthMethodStub is the public part of an auth method.
 type AuthMethodStub struct {
 	Name        string
 	Type        string
@@ -51,23 +51,24 @@ type BindingRuleStub struct {
 	ModifyIndex uint64
 }
 
-// LoginRequest asks for a token of the cluster for one of a provider. Without a name the default method of its kind is meant, here and below.
+// LoginRequest exchanges a provider's JWT for an ACL token. Here and in the OIDC requests, an empty
+// method name selects the default method of the type.
 type LoginRequest struct {
 	AuthMethodName string
 	LoginToken     string
 }
 
-// AuthURLRequest asks where a person signs in.
+// AuthURLRequest starts an OIDC login.
 type AuthURLRequest struct {
 	AuthMethodName string
-	RedirectURI    string // where he is sent back to
-	ClientNonce    string // drawn at random; the same completes it
+	RedirectURI    string // where the provider redirects the user
+	ClientNonce    string // random; also required to complete the login
 }
 
-// AuthURLResponse is that address.
+// AuthURLResponse has the provider's login URL.
 type AuthURLResponse struct{ AuthURL string }
 
-// CompleteAuthRequest has what the provider sent the person back with.
+// CompleteAuthRequest has the parameters of the provider's redirect.
 type CompleteAuthRequest struct {
 	AuthMethodName string
 	ClientNonce    string
@@ -77,7 +78,7 @@ type CompleteAuthRequest struct {
 	RedirectURI    string
 }
 
-// AuthMethods lists the ways to sign in.
+// AuthMethods lists the auth methods.
 func (c *Client) AuthMethods(ctx context.Context, q Query) ([]AuthMethodStub, Meta, error) {
 	return read[[]AuthMethodStub](ctx, c, ACLMethodsList.Path, q)
 }
@@ -87,12 +88,12 @@ func (c *Client) AuthMethod(ctx context.Context, name string, q Query) (*cluster
 	return read[*cluster.ACLAuthMethod](ctx, c, ACLMethodRead.URL(name), q)
 }
 
-// WriteAuthMethod stores an auth method in place of the one of its name, if there is any.
+// WriteAuthMethod creates or replaces an auth method.
 func (c *Client) WriteAuthMethod(ctx context.Context, m *cluster.ACLAuthMethod) (*cluster.ACLAuthMethod, error) {
 	return put[cluster.ACLAuthMethod](ctx, c, ACLMethodCreate.Path, m)
 }
 
-// DeleteAuthMethod forgets an auth method and its binding rules. Tokens that it gave live on.
+// DeleteAuthMethod deletes an auth method and its binding rules. Tokens that it issued stay valid.
 func (c *Client) DeleteAuthMethod(ctx context.Context, name string) error {
 	_, err := c.Delete(ctx, ACLMethodDelete.URL(name), Query{}, nil)
 	return err
@@ -108,7 +109,7 @@ func (c *Client) BindingRule(ctx context.Context, id string, q Query) (*cluster.
 	return read[*cluster.ACLBindingRule](ctx, c, ACLRuleRead.URL(id), q)
 }
 
-// WriteBindingRule stores a binding rule: a new one if it has no ID.
+// WriteBindingRule updates a binding rule, or creates it if it has no ID.
 func (c *Client) WriteBindingRule(ctx context.Context, r *cluster.ACLBindingRule) (*cluster.ACLBindingRule, error) {
 	path := ACLRuleCreate.Path
 	if r.ID != "" {
@@ -117,23 +118,23 @@ func (c *Client) WriteBindingRule(ctx context.Context, r *cluster.ACLBindingRule
 	return put[cluster.ACLBindingRule](ctx, c, path, r)
 }
 
-// DeleteBindingRule forgets a binding rule.
+// DeleteBindingRule deletes a binding rule.
 func (c *Client) DeleteBindingRule(ctx context.Context, id string) error {
 	_, err := c.Delete(ctx, ACLRuleDelete.URL(id), Query{}, nil)
 	return err
 }
 
-// Login trades a provider's token for one of the cluster.
+// Login exchanges a provider's JWT for an ACL token.
 func (c *Client) Login(ctx context.Context, request LoginRequest) (*cluster.ACLToken, error) {
 	return put[cluster.ACLToken](ctx, c, ACLLogin.Path, request)
 }
 
-// AuthURL is where a person signs in.
+// AuthURL starts an OIDC login and returns the provider's URL.
 func (c *Client) AuthURL(ctx context.Context, request AuthURLRequest) (*AuthURLResponse, error) {
 	return put[AuthURLResponse](ctx, c, ACLAuthURL.Path, request)
 }
 
-// CompleteAuth is the token of a person who has signed in.
+// CompleteAuth finishes an OIDC login and returns the ACL token.
 func (c *Client) CompleteAuth(ctx context.Context, request CompleteAuthRequest) (*cluster.ACLToken, error) {
 	return put[cluster.ACLToken](ctx, c, ACLCompleteAuth.Path, request)
 }

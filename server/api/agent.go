@@ -5,7 +5,7 @@ import (
 	"io"
 )
 
-// The routes of the servers and agents themselves.
+// The routes for the status of agents and servers.
 var (
 	RegionsList   = Route{Method: "GET", Path: "/v1/regions", Needs: NeedsNothing, Kind: Local, Global: true}
 	StatusLeader  = Route{Method: "GET", Path: "/v1/status/leader", Needs: NeedsNothing, Kind: Local, Global: true}
@@ -22,14 +22,15 @@ func agentRoutes() []Route {
 	return []Route{RegionsList, StatusLeader, StatusPeers, AgentSelf, AgentHealth, AgentMembers, MetricsRead, SystemRecount, SystemGC}
 }
 
-// Agent is what an agent says of itself. The outer names are in lower case on the wire.
+// Agent describes an agent. The top-level JSON names are lowercase.
 type Agent struct {
-	Config map[string]any               `json:"config"` // Region, Datacenter, Name, Version{Version,…}, AdvertiseAddrs{HTTP}, …
+	// Region, Datacenter, Name, Version{Version,…}, AdvertiseAddrs{HTTP}, …
+	Config map[string]any               `json:"config"`
 	Member Member                       `json:"member"`
 	Stats  map[string]map[string]string `json:"stats"` // by section: nomad, client, raft, runtime
 }
 
-// Member is an agent as the others see it.
+// Member is an agent as gossip reports it.
 type Member struct {
 	Name        string
 	Addr        string
@@ -52,19 +53,20 @@ type Members struct {
 	Members      []Member
 }
 
-// Health is how an agent's halves are; nil where it does not have that half (or was not asked for it).
+// Health is the health of an agent's server and client. A part is nil if the agent lacks it or it
+// was not requested.
 type Health struct {
 	Server *HealthState `json:"server,omitempty"`
 	Client *HealthState `json:"client,omitempty"`
 }
 
-// HealthState is how one half of an agent is.
+// HealthState is the health of one part of an agent.
 type HealthState struct {
 	OK      bool   `json:"ok"`
 	Message string `json:"message"`
 }
 
-// Metrics are the figures of an agent.
+// Metrics are an agent's metrics.
 type Metrics struct {
 	Timestamp string
 	Gauges    []Gauge
@@ -73,14 +75,14 @@ type Metrics struct {
 	Samples   []Sample
 }
 
-// Gauge is a figure that goes up and down.
+// Gauge is a metric that can go up and down.
 type Gauge struct {
 	Name   string
 	Value  float64
 	Labels map[string]string
 }
 
-// Sample sums up what was measured several times.
+// Sample summarizes repeated measurements.
 type Sample struct {
 	Name                              string
 	Count                             uint64
@@ -88,13 +90,13 @@ type Sample struct {
 	Labels                            map[string]string
 }
 
-// Leader is the address of the leading server, "" if there is none.
+// Leader returns the leader's address, or "" if there is none.
 func (c *Client) Leader(ctx context.Context) (string, error) {
 	out, _, err := read[string](ctx, c, StatusLeader.Path, Query{})
 	return out, err
 }
 
-// Peers are the addresses of the servers.
+// Peers returns the addresses of the servers.
 func (c *Client) Peers(ctx context.Context) ([]string, error) {
 	out, _, err := read[[]string](ctx, c, StatusPeers.Path, Query{})
 	return out, err
@@ -106,7 +108,7 @@ func (c *Client) Regions(ctx context.Context) ([]string, error) {
 	return out, err
 }
 
-// AgentSelf is what the agent says of itself.
+// AgentSelf returns the agent's configuration and statistics.
 func (c *Client) AgentSelf(ctx context.Context) (*Agent, error) {
 	out, _, err := read[*Agent](ctx, c, AgentSelf.Path, Query{})
 	return out, err
@@ -118,24 +120,26 @@ func (c *Client) Members(ctx context.Context) (*Members, error) {
 	return out, err
 }
 
-// Health is how the agent is. An agent that is not well answers with an error whose text says what is wrong.
+// Health returns the agent's health. An unhealthy agent returns an error that describes the
+// problem.
 func (c *Client) Health(ctx context.Context) (*Health, error) {
 	out, _, err := read[*Health](ctx, c, AgentHealth.Path, Query{})
 	return out, err
 }
 
-// Metrics are the agent's figures.
+// Metrics returns the agent's metrics.
 func (c *Client) Metrics(ctx context.Context) (*Metrics, error) {
 	out, _, err := read[*Metrics](ctx, c, MetricsRead.Path, Query{})
 	return out, err
 }
 
-// MetricsText is the agent's figures in the text format of Prometheus. The caller closes the body.
+// MetricsText returns the agent's metrics in the Prometheus text format. The caller closes the
+// body.
 func (c *Client) MetricsText(ctx context.Context) (io.ReadCloser, error) {
 	return c.Stream(ctx, MetricsRead.Path, Query{}.with("format", "prometheus"))
 }
 
-// CollectGarbage forgets what has ended, without waiting for its time.
+// CollectGarbage garbage collects all terminal objects now.
 func (c *Client) CollectGarbage(ctx context.Context) error {
 	_, err := c.Put(ctx, SystemGC.Path, Query{}, nil, nil)
 	return err

@@ -22,7 +22,8 @@ var (
 	AllocSignal       = Route{Method: "PUT", Path: "/v1/client/allocation/{alloc}/signal", Needs: AllocLifecycle, Kind: OnNode}
 	AllocGC           = Route{Method: Any, Path: "/v1/client/allocation/{alloc}/gc", Needs: SubmitJob, Kind: OnNode}
 	AllocCommand      = Route{Method: "GET", Path: "/v1/client/allocation/{alloc}/exec", Needs: AllocExec, Kind: OnNode} // a WebSocket
-	// AllocSnapshot is a tar file of what an allocation that has ended leaves to the next one. Nodes ask for it that run that one.
+	// AllocSnapshot returns a tar file of the data that a stopped allocation leaves to its
+	// replacement, for the replacement's node.
 	AllocSnapshot = Route{Method: "GET", Path: "/v1/client/allocation/{alloc}/snapshot", Needs: ReadFS, Kind: OnNode}
 	FSList        = Route{Method: "GET", Path: "/v1/client/fs/ls/{alloc}", Needs: ReadFS, Kind: OnNode}
 	FSStat        = Route{Method: "GET", Path: "/v1/client/fs/stat/{alloc}", Needs: ReadFS, Kind: OnNode}
@@ -39,7 +40,8 @@ func allocRoutes() []Route {
 	}
 }
 
-// AllocListStub is an allocation in a list: what cluster.Allocation.Stub says, but with every field printed.
+// AllocListStub is an allocation in a list. It matches cluster.Allocation.Stub, but encodes every
+// field.
 type AllocListStub struct {
 	AllocFields
 	DesiredTransition     DesiredTransition
@@ -47,7 +49,8 @@ type AllocListStub struct {
 	PreemptedByAllocation cluster.ID
 }
 
-// AllocFields is cluster.AllocationStub without its rule to leave out empty fields; the compiler keeps the two alike.
+// AllocFields is cluster.AllocationStub without omitted empty fields. A type conversion keeps the
+// two in sync.
 type AllocFields struct {
 	ID                 cluster.ID
 	EvalID             cluster.ID
@@ -77,7 +80,8 @@ type AllocFields struct {
 	ModifyTime         int64
 }
 
-// DesiredTransition are wishes that no allocation carries: what leaves a drained node follows from the node. Existing clients expect the object.
+// DesiredTransition exists for Nomad clients and is always empty: migrations are derived from the
+// node's drain.
 type DesiredTransition struct {
 	Migrate         *bool
 	Reschedule      *bool
@@ -87,23 +91,23 @@ type DesiredTransition struct {
 	MigrateDisablePlacement *bool
 }
 
-// StubOf is the allocation as lists show it.
+// StubOf returns the list form of an allocation.
 func StubOf(a *cluster.Allocation) AllocListStub {
 	return AllocListStub{AllocFields: AllocFields(a.Stub())}
 }
 
-// AllocView is an allocation as the wire shows it whole.
+// AllocView is the full API form of an allocation.
 type AllocView struct {
 	cluster.AllocationView
 	DesiredTransition DesiredTransition
 }
 
-// WholeOf is the allocation as the wire shows it whole. A nil node is one that is not known (any more).
+// WholeOf returns the full API form of an allocation. n is nil if the node is unknown.
 func WholeOf(a *cluster.Allocation, n *cluster.Node) AllocView {
 	return AllocView{AllocationView: a.View(n)}
 }
 
-// AllocStopResponse tells the evaluation that replaces a stopped allocation.
+// AllocStopResponse names the evaluation that replaces a stopped allocation.
 type AllocStopResponse struct {
 	EvalID cluster.ID
 	Meta
@@ -119,14 +123,14 @@ func (c *Client) Allocation(ctx context.Context, id cluster.ID, q Query) (*clust
 	return read[*cluster.Allocation](ctx, c, AllocRead.URL(id.String()), q)
 }
 
-// StopAllocation ends an allocation; its job's plan replaces it.
+// StopAllocation stops an allocation. The scheduler then replaces it.
 func (c *Client) StopAllocation(ctx context.Context, id cluster.ID, q Query) (*AllocStopResponse, error) {
 	var out AllocStopResponse
 	_, err := c.Put(ctx, AllocStop.URL(id.String()), q, nil, &out)
 	return &out, err
 }
 
-// RestartAllocation starts an allocation's tasks anew where they are.
+// RestartAllocation restarts an allocation's tasks in place.
 func (c *Client) RestartAllocation(ctx context.Context, id cluster.ID, req cluster.AllocRestartRequest, q Query) error {
 	_, err := c.Put(ctx, AllocRestart.URL(id.String()), q, req, nil)
 	return err
@@ -138,34 +142,34 @@ func (c *Client) SignalAllocation(ctx context.Context, id cluster.ID, req cluste
 	return err
 }
 
-// AllocationServices lists the endpoints that an allocation offers.
+// AllocationServices lists an allocation's service registrations.
 func (c *Client) AllocationServices(ctx context.Context, id cluster.ID, q Query) ([]cluster.ServiceRegistration, Meta, error) {
 	return read[[]cluster.ServiceRegistration](ctx, c, AllocServicesList.URL(id.String()), q)
 }
 
-// AllocationChecks are the last results of an allocation's checks, by check ID.
+// AllocationChecks returns the latest results of an allocation's health checks, by check ID.
 func (c *Client) AllocationChecks(ctx context.Context, id cluster.ID, q Query) (map[string]cluster.CheckStatus, error) {
 	out, _, err := read[map[string]cluster.CheckStatus](ctx, c, AllocNodeChecks.URL(id.String()), q)
 	return out, err
 }
 
-// AllocationStats is what an allocation uses now.
+// AllocationStats returns an allocation's current resource usage.
 func (c *Client) AllocationStats(ctx context.Context, id cluster.ID, q Query) (*cluster.AllocResourceUsage, error) {
 	out, _, err := read[*cluster.AllocResourceUsage](ctx, c, AllocStats.URL(id.String()), q)
 	return out, err
 }
 
-// AllocationHistory is what an allocation used in the last hours.
+// AllocationHistory returns an allocation's resource usage over the last hours.
 func (c *Client) AllocationHistory(ctx context.Context, id cluster.ID, q Query) (*cluster.History, error) {
 	out, _, err := read[*cluster.History](ctx, c, AllocHistory.URL(id.String()), q)
 	return out, err
 }
 
-// LogOptions say what of a task's output to read.
+// LogOptions selects the part of a task's log to read.
 type LogOptions struct {
 	Task   string
 	Type   string // stdout (also "") or stderr
-	Origin string // "start" (also "") or "end": what Offset counts from
+	Origin string // "start" (also "") or "end", from which Offset counts
 	Offset int64  // bytes
 	Follow bool   // wait for more
 }
@@ -199,8 +203,9 @@ func (c *Client) StatFile(ctx context.Context, id cluster.ID, path string, q Que
 	return out, err
 }
 
-// Follow reads a file of an allocation from offset bytes after its start, or before its end if origin is "end"; with follow it waits for more.
-// The caller closes the Frames; cancelling ctx ends them too.
+// Follow reads a file of an allocation from offset bytes after its start, or before its end if
+// origin is "end"; with follow it waits for more. The caller closes the Frames; cancelling ctx ends
+// them too.
 func (c *Client) Follow(ctx context.Context, id cluster.ID, path, origin string, offset int64, follow bool, q Query) (*Frames, error) {
 	q = q.with("path", path).with("origin", origin).with("offset", strconv.FormatInt(offset, 10)).with("follow", strconv.FormatBool(follow))
 	body, err := c.Stream(ctx, FSStream.URL(id.String()), q)
@@ -210,7 +215,7 @@ func (c *Client) Follow(ctx context.Context, id cluster.ID, path, origin string,
 	return NewFrames(body), nil
 }
 
-// ReadFile is the content of a file of an allocation. The caller closes the body.
+// ReadFile returns the content of an allocation's file. The caller closes the body.
 func (c *Client) ReadFile(ctx context.Context, id cluster.ID, path string, q Query) (io.ReadCloser, error) {
 	return c.Stream(ctx, FSCat.URL(id.String()), q.with("path", path))
 }

@@ -6,15 +6,15 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// The routes of the log of who did what.
+// The routes of the audit log.
 var (
-	AccessLog = Route{Method: "GET", Path: "/v1/access/log", Needs: ManageAccess, Global: true} // with ?index= only what is newer
+	AccessLog = Route{Method: "GET", Path: "/v1/access/log", Needs: ManageAccess, Global: true} // ?index= returns only newer entries
 	NoteWrite = Route{Method: "PUT", Path: "/v1/internal/note", Needs: ActAsServer, Kind: Write, Global: true}
 )
 
 func auditRoutes() []Route { return []Route{AccessLog, NoteWrite} }
 
-// AccessLog lists the newest changes with who made them, the oldest first.
+// AccessLog lists the recent audit log entries, oldest first.
 func (c *Client) AccessLog(ctx context.Context, q Query) ([]cluster.AccessNote, Meta, error) {
 	return read[[]cluster.AccessNote](ctx, c, AccessLog.Path, q)
 }

@@ -14,15 +14,15 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// The routes of backups. Whoever has one that he can open has the cluster with all its secrets.
+// The routes of backups. A backup that can be decrypted gives access to all the cluster's secrets.
 var (
 	SnapshotSave    = Route{Method: "GET", Path: "/v1/operator/snapshot", Needs: Trust, Global: true}
 	SnapshotRestore = Route{Method: "PUT", Path: "/v1/operator/snapshot", Needs: Trust, Kind: Write, Global: true}
-	// SnapshotKey takes the key of the cluster's authority out of a backup, for a server that has lost it, and nothing else.
+	// SnapshotKey restores only the CA key from a backup, for a server that has lost it.
 	SnapshotKey  = Route{Method: "PUT", Path: "/v1/operator/snapshot/key", Needs: Trust, Kind: Write, Global: true}
 	SnapshotKept = Route{Method: "GET", Path: "/v1/operator/snapshot/kept", Needs: ReadAgent, Global: true}
 	SnapshotNote = Route{Method: "PUT", Path: "/v1/operator/snapshot/kept", Needs: Trust, Kind: Write, Global: true}
-	// SnapshotNoteOwn is SnapshotNote for a server that writes backups by itself.
+	// SnapshotNoteOwn is SnapshotNote for a server's automatic backups.
 	SnapshotNoteOwn = Route{Method: "PUT", Path: "/v1/internal/backup", Needs: ActAsServer, Kind: Write, Global: true}
 )
 
@@ -30,23 +30,24 @@ func backupRoutes() []Route {
 	return []Route{SnapshotSave, SnapshotRestore, SnapshotKey, SnapshotKept, SnapshotNote, SnapshotNoteOwn}
 }
 
-// KeptBackup is a backup that was read back after it was written.
+// KeptBackup describes a backup that was verified after it was written.
 type KeptBackup struct {
 	At     time.Time // when it was written
 	Index  uint64    // of the state
-	Needed bool      `json:",omitempty"` // there is none, and somebody should write one
+	Needed bool      `json:",omitempty"` // there is no backup, and one should be made
 }
 
 const (
-	// HeaderPassphrase has what a backup is sealed with, or opened: in standard base64. Without it a backup opens for its own cluster alone.
+	// HeaderPassphrase carries a backup's passphrase in standard base64. A backup without a
+	// passphrase can be decrypted only by its own cluster.
 	HeaderPassphrase = "X-Cluster-Passphrase"
-	// HeaderDigest has the sum of a backup: "sha-256=" and standard base64.
+	// HeaderDigest carries a backup's checksum: "sha-256=" and standard base64.
 	HeaderDigest = "Digest"
-	// MaxBackup is the largest backup in bytes that a cluster goes back to.
+	// MaxBackup is the largest backup that can be restored, in bytes.
 	MaxBackup = 1 << 30
 )
 
-// Digest is what stands in HeaderDigest for a file.
+// Digest returns the HeaderDigest value for a file.
 func Digest(file []byte) string {
 	sum := sha256.Sum256(file)
 	return formatDigest(sum[:])
@@ -54,7 +55,8 @@ func Digest(file []byte) string {
 
 func formatDigest(sum []byte) string { return "sha-256=" + base64.StdEncoding.EncodeToString(sum) }
 
-// SaveSnapshot is a backup of the cluster, sealed with the passphrase; "": only this cluster can open it. What was changed on the way is refused.
+// SaveSnapshot returns a backup of the cluster, encrypted with the passphrase. With "", only this
+// cluster can decrypt it. A checksum mismatch is an error.
 func (c *Client) SaveSnapshot(ctx context.Context, passphrase string, q Query) ([]byte, error) {
 	stream, err := c.DownloadSnapshot(ctx, passphrase, q)
 	if err != nil {
@@ -96,12 +98,12 @@ func (r *digestReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// RestoreSnapshot has the cluster go back to a backup. Its own ones need no passphrase.
+// RestoreSnapshot restores the cluster from a backup. Its own backups need no passphrase.
 func (c *Client) RestoreSnapshot(ctx context.Context, file []byte, passphrase string) error {
 	return c.UploadSnapshot(ctx, SnapshotRestore, bytes.NewReader(file), passphrase)
 }
 
-// RestoreKey gives the leader back the key of the cluster's authority, out of a backup, if it has lost it.
+// RestoreKey restores the CA key from a backup if the leader has lost it.
 func (c *Client) RestoreKey(ctx context.Context, file []byte, passphrase string) error {
 	return c.UploadSnapshot(ctx, SnapshotKey, bytes.NewReader(file), passphrase)
 }
@@ -115,13 +117,14 @@ func (c *Client) UploadSnapshot(ctx context.Context, to Route, file io.Reader, p
 	return resp.Body.Close()
 }
 
-// KeptBackup is the newest backup that was read back.
+// KeptBackup returns the newest verified backup.
 func (c *Client) KeptBackup(ctx context.Context) (*KeptBackup, error) {
 	out, _, err := read[*KeptBackup](ctx, c, SnapshotKept.Path, Query{})
 	return out, err
 }
 
-// NoteBackup says that a backup was written and read back; a server says it of its own.
+// NoteBackup records that a backup was written and verified. Servers set own for their automatic
+// backups.
 func (c *Client) NoteBackup(ctx context.Context, kept KeptBackup, own bool) error {
 	path := SnapshotNote.Path
 	if own {

@@ -1,3 +1,5 @@
+// This file implements the HTTP client and its error handling.
+
 package api
 
 import (
@@ -17,28 +19,29 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// DefaultAddress is where an agent of this machine listens.
+// DefaultAddress is the address of the local agent.
 const DefaultAddress = "http://127.0.0.1:4646"
 
-// Config says which agent a Client talks to, and as whom.
+// Config configures a Client's address and credentials.
 type Config struct {
 	Address   string       // http://host:port, https://host:port or unix:///path; "" is DefaultAddress
 	Token     string       // sent with every request if not empty
-	Namespace string       // of requests that name none; "" leaves it to the server (default)
-	Region    string       // "" leaves it to the server
-	HTTP      *http.Client // nil: one of our own, without a deadline. Not used for unix addresses
-	TLS       *tls.Config  // of our own client, for https; nil: the machine's authorities decide
+	Namespace string       // default for requests; "" uses the server's default
+	Region    string       // "" uses the server's default
+	HTTP      *http.Client // nil creates a client without a timeout; ignored for unix addresses
+	TLS       *tls.Config  // for https if HTTP is nil; nil uses the system's CAs
 }
 
-// Client talks to the API of one agent. It may be used concurrently. No method has a deadline of its own: give the
-// context one. An error that the server raised comes back as the *cluster.Error that it was, its text unchanged.
+// Client calls the API of one agent. It is safe for concurrent use. Methods have no timeout of
+// their own, so set one on the context. Server errors are returned as *cluster.Error with their
+// original code and text.
 type Client struct {
 	config Config
 	base   *url.URL
 	http   *http.Client
 }
 
-// New makes a client; it does not connect.
+// New returns a client. It does not connect.
 func New(c Config) (*Client, error) {
 	if c.Address == "" {
 		c.Address = DefaultAddress
@@ -65,7 +68,6 @@ func New(c Config) (*Client, error) {
 	return client, nil
 }
 
-// idleConnTimeout is how long a connection that nobody uses is kept.
 const idleConnTimeout = 90 * time.Second
 
 var dialer = &net.Dialer{Timeout: 10 * time.Second}
@@ -75,28 +77,30 @@ func unixTransport(path string) *http.Transport {
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return dialer.DialContext(ctx, "unix", path) }}
 }
 
-// Close ends connections that nobody uses.
+// Close closes idle connections.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
-// ShowsToken reports whether the requests bear a token.
+// ShowsToken reports whether the client sends a token.
 func (c *Client) ShowsToken() bool { return c.config.Token != "" }
 
-// Get reads path (escaped, beginning with /v1/) and decodes the answer into out, unless out is nil.
+// Get reads path, which must be escaped and start with /v1/. It decodes the response into out,
+// unless out is nil.
 func (c *Client) Get(ctx context.Context, path string, q Query, out any) (Meta, error) {
 	return c.do(ctx, http.MethodGet, path, q, nil, out)
 }
 
-// Put writes in (nil: no body) to path and decodes the answer into out, unless out is nil.
+// Put sends in to path, or no body if in is nil. It decodes the response into out, unless out is
+// nil.
 func (c *Client) Put(ctx context.Context, path string, q Query, in, out any) (Meta, error) {
 	return c.do(ctx, http.MethodPut, path, q, in, out)
 }
 
-// Delete deletes path and decodes the answer into out, unless out is nil.
+// Delete deletes path. It decodes the response into out, unless out is nil.
 func (c *Client) Delete(ctx context.Context, path string, q Query, out any) (Meta, error) {
 	return c.do(ctx, http.MethodDelete, path, q, nil, out)
 }
 
-// Stream reads path as it comes. The caller closes the body; cancelling ctx ends it too.
+// Stream returns the response body of path. The caller closes it; canceling ctx also ends it.
 func (c *Client) Stream(ctx context.Context, path string, q Query) (io.ReadCloser, error) {
 	resp, err := c.send(ctx, http.MethodGet, path, q, nil)
 	if err != nil {
@@ -105,7 +109,7 @@ func (c *Client) Stream(ctx context.Context, path string, q Query) (io.ReadClose
 	return resp.Body, nil
 }
 
-// do sends in as JSON, or as it is where it is an io.Reader, and decodes the answer.
+// do sends in as JSON, or unchanged if it is an io.Reader, and decodes the response.
 func (c *Client) do(ctx context.Context, method, path string, q Query, in, out any) (Meta, error) {
 	var body io.Reader
 	switch in := in.(type) {
@@ -136,12 +140,12 @@ func (c *Client) do(ctx context.Context, method, path string, q Query, in, out a
 	return meta, nil
 }
 
-// send returns an answer of status 2xx; the caller closes its body.
+// send returns a 2xx response, whose body the caller closes, or an error.
 func (c *Client) send(ctx context.Context, method, path string, q Query, body io.Reader) (*http.Response, error) {
 	return c.sendWith(ctx, method, path, q, body, nil)
 }
 
-// sendWith is send with headers of one route alone.
+// sendWith is like send, with additional headers.
 func (c *Client) sendWith(ctx context.Context, method, path string, q Query, body io.Reader, headers http.Header) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, method, c.requestURL(path, q), body)
 	if err != nil {
@@ -165,7 +169,6 @@ func (c *Client) sendWith(ctx context.Context, method, path string, q Query, bod
 	return nil, responseError(resp)
 }
 
-// requestURL is the URL of a request.
 func (c *Client) requestURL(path string, q Query) string {
 	if q.Namespace == "" {
 		q.Namespace = c.config.Namespace
@@ -181,19 +184,19 @@ func (c *Client) requestURL(path string, q Query) string {
 	return target
 }
 
-// connectionError explains why there was no answer at all.
+// connectionError explains why a request got no response.
 func (c *Client) connectionError(ctx context.Context, err error) error {
 	if cause := context.Cause(ctx); cause != nil {
 		return cause
 	}
 	if u, ok := err.(*url.Error); ok {
-		err = u.Err // without the URL, which the address says better
+		err = u.Err // drop the URL; the message names the address
 	}
 	return cluster.Errorf(cluster.CodeUnavailable, "reach agent at %s: %w (is it running? set CLUSTER_ADDR or -address)",
 		c.config.Address, err)
 }
 
-// responseError is the error that the server raised.
+// responseError converts an error response to a *cluster.Error.
 func responseError(resp *http.Response) error {
 	text, err := io.ReadAll(io.LimitReader(resp.Body, MaxBody))
 	message := strings.TrimSpace(string(text))
@@ -203,7 +206,7 @@ func responseError(resp *http.Response) error {
 	return cluster.Errorf(codeOf(resp.StatusCode, resp.Header), "%s", message)
 }
 
-// read gets one value.
+// read sends a GET request and decodes the response.
 func read[T any](ctx context.Context, c *Client, path string, q Query) (T, Meta, error) {
 	var out T
 	meta, err := c.Get(ctx, path, q, &out)

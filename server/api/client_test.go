@@ -17,7 +17,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// newTestClient is a client of a server that answers with the handler.
+// newTestClient returns a client of a test server with the handler.
 func newTestClient(t *testing.T, c Config, handler http.HandlerFunc) *Client {
 	t.Helper()
 	server := httptest.NewServer(handler)

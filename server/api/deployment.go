@@ -6,7 +6,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// The routes by which people steer a deployment.
+// The routes that update a deployment.
 var (
 	DeployPromote = Route{Method: "PUT", Path: "/v1/deployment/promote/{deployment}", Needs: SubmitJob, Kind: Write}
 	DeployFail    = Route{Method: "PUT", Path: "/v1/deployment/fail/{deployment}", Needs: SubmitJob, Kind: Write}
@@ -19,56 +19,56 @@ func deployRoutes() []Route {
 	return []Route{DeployPromote, DeployFail, DeployPause, DeployUnblock, DeployHealth}
 }
 
-// DeploymentPromoteRequest accepts the canaries of groups.
+// DeploymentPromoteRequest promotes canaries.
 type DeploymentPromoteRequest struct {
 	DeploymentID string
-	All          bool     // of all groups that have some
-	Groups       []string // else of these
+	All          bool     // of all groups that have canaries
+	Groups       []string // or of these groups
 }
 
-// DeploymentPauseRequest has a deployment wait, or go on.
+// DeploymentPauseRequest pauses or resumes a deployment.
 type DeploymentPauseRequest struct {
 	DeploymentID string
 	Pause        bool
 }
 
-// DeploymentHealthRequest says of instances of a deployment whether they are healthy.
+// DeploymentHealthRequest sets the health of a deployment's allocations.
 type DeploymentHealthRequest struct {
 	DeploymentID           string
 	HealthyAllocationIDs   []cluster.ID
 	UnhealthyAllocationIDs []cluster.ID
 }
 
-// DeploymentUpdateResponse tells what came of steering a deployment.
+// DeploymentUpdateResponse is the result of a deployment update.
 type DeploymentUpdateResponse struct {
-	EvalID                cluster.ID // zero: there is nothing to plan
+	EvalID                cluster.ID // zero if there is nothing to schedule
 	EvalCreateIndex       uint64
 	DeploymentModifyIndex uint64
-	RevertedJobVersion    *uint64 // to which the job goes back by itself; nil: it stays
+	RevertedJobVersion    *uint64 // the target of the automatic rollback, or nil
 	Meta
 }
 
-// PromoteDeployment accepts the canaries of the groups, of all that have some if none is named.
+// PromoteDeployment promotes the canaries of the groups, or of all groups if none is named.
 func (c *Client) PromoteDeployment(ctx context.Context, id cluster.ID, groups []string, q Query) (*DeploymentUpdateResponse, error) {
 	return c.updateDeployment(ctx, DeployPromote, id, q, DeploymentPromoteRequest{DeploymentID: id.String(), All: len(groups) == 0, Groups: groups})
 }
 
-// FailDeployment ends a deployment as failed.
+// FailDeployment marks a deployment as failed.
 func (c *Client) FailDeployment(ctx context.Context, id cluster.ID, q Query) (*DeploymentUpdateResponse, error) {
 	return c.updateDeployment(ctx, DeployFail, id, q, struct{ DeploymentID string }{id.String()})
 }
 
-// PauseDeployment has a deployment begin no new step or, without pause, go on.
+// PauseDeployment pauses a deployment, or resumes it if pause is false.
 func (c *Client) PauseDeployment(ctx context.Context, id cluster.ID, pause bool, q Query) (*DeploymentUpdateResponse, error) {
 	return c.updateDeployment(ctx, DeployPause, id, q, DeploymentPauseRequest{DeploymentID: id.String(), Pause: pause})
 }
 
-// UnblockDeployment is for clusters of several regions.
+// UnblockDeployment unblocks a multi-region deployment. Servers always reject it.
 func (c *Client) UnblockDeployment(ctx context.Context, id cluster.ID, q Query) (*DeploymentUpdateResponse, error) {
 	return c.updateDeployment(ctx, DeployUnblock, id, q, struct{ DeploymentID string }{id.String()})
 }
 
-// SetDeploymentHealth says of instances of a deployment whether they are healthy.
+// SetDeploymentHealth sets the health of a deployment's allocations.
 func (c *Client) SetDeploymentHealth(ctx context.Context, id cluster.ID, healthy, unhealthy []cluster.ID, q Query) (*DeploymentUpdateResponse, error) {
 	return c.updateDeployment(ctx, DeployHealth, id, q, DeploymentHealthRequest{DeploymentID: id.String(), HealthyAllocationIDs: healthy, UnhealthyAllocationIDs: unhealthy})
 }

@@ -1,3 +1,5 @@
+// This file implements the diagnosis of server health and quorum.
+
 package api
 
 import (
@@ -9,7 +11,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Newest is the server that answers with the newest copy, nil if none answers.
+// Newest returns the reachable server with the newest state, or nil if none is reachable.
 func (v *ClusterView) Newest() *ServerView {
 	var newest *ServerView
 	for i := range v.Servers {
@@ -20,7 +22,7 @@ func (v *ClusterView) Newest() *ServerView {
 	return newest
 }
 
-// Voters are the servers that vote, as far as somebody who answers knows; nil if nobody does.
+// Voters returns the voters according to the Newest server, or nil if they are unknown.
 func (v *ClusterView) Voters() map[cluster.ID]bool {
 	newest := v.Newest()
 	if newest == nil || len(newest.Copy.Voters) == 0 {
@@ -33,7 +35,7 @@ func (v *ClusterView) Voters() map[cluster.ID]bool {
 	return voters
 }
 
-// Title is what to call a server: its name and where it is.
+// Title returns the server's name and address for messages.
 func (s *ServerView) Title() string {
 	name := s.Name
 	if name == "" {
@@ -45,7 +47,8 @@ func (s *ServerView) Title() string {
 	return name + " (" + s.Address + ")"
 }
 
-// Diagnose says how the servers are and, if something is missing, what to do, in lines for people. healthy: somebody leads.
+// Diagnose describes the servers' problems and their remedies, as lines for users. healthy reports
+// whether there is a leader.
 func (v *ClusterView) Diagnose() (lines []string, healthy bool) {
 	newest, voters := v.Newest(), v.Voters()
 	var missing, behind []string
@@ -99,7 +102,7 @@ func (v *ClusterView) Diagnose() (lines []string, healthy bool) {
 		"If no leader is elected, check the server logs."), false
 }
 
-// Oddities are what is wrong with who and what the nodes are, and whether they reach one another: lines for people.
+// Oddities describes problems with node identities and connectivity, as lines for users.
 func (v *ClusterView) Oddities() []string {
 	var lines []string
 	for _, text := range v.Conflicts {

@@ -8,8 +8,9 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// parseServers reads servers from words such as "a:V b:- c:old": V votes and answers, - is a voter that does not answer, old answers with a
-// copy of an older epoch than it knows of, n has no vote, full cannot write. The newest epoch is given.
+// parseServers builds a view from words such as "a:V b:- c:old". V is a reachable voter, - an
+// unreachable one, old has an outdated epoch, n is a non-voter, and full cannot write. epoch is the
+// newest epoch.
 func parseServers(text string, epoch uint64, leader string) *ClusterView {
 	view := &ClusterView{Epoch: epoch}
 	var voters []cluster.ID

@@ -1,5 +1,5 @@
-// Package api is the wire between the servers and everybody who talks to them: the table of routes, the shapes
-// of requests and answers that are not nouns of package cluster already, and the client made from both.
+// Package api defines the HTTP API and its Go client: the route table, and the request and response
+// types that are not in package cluster.
 //
-// Paths, field names and messages are those that existing clients of this ecosystem know.
+// Paths, field names and error messages are compatible with Nomad clients.
 package api

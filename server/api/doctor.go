@@ -1,3 +1,5 @@
+// This file implements the types and client of the network test.
+
 package api
 
 import (
@@ -6,36 +8,37 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// NetworkTry has a node try the way that packets take from and to instances with networks of their own. Nothing of it stays.
+// NetworkTry tests a node's packet path to and from bridge networks. It leaves no changes behind.
 var NetworkTry = Route{Method: "GET", Path: "/v1/client/network", Needs: ReadNode, Kind: OnNode, Global: true}
 
-// What came of a step.
+// The results of a NetworkStep.
 const (
 	StepWorks   = "works"
 	StepFails   = "fails"
-	StepUntried = "untried" // there is nothing to try, or an earlier step must work before
+	StepUntried = "untried" // not applicable, or an earlier step failed
 )
 
-// NetworkReport is what a node found.
+// NetworkReport is the result of a node's network test.
 type NetworkReport struct {
 	NodeID   cluster.ID
 	NodeName string
-	// Wanted is whether instances of the node have such networks. If none has, the steps were tried where they disturb nothing, and tell what the node could do.
+	// Wanted is whether allocations on the node use bridge networks. If not, the steps ran in
+	// isolation and show what the node would support.
 	Wanted bool
-	Works  bool          // no step fails that something needs
-	Steps  []NetworkStep // in the order in which a packet meets them
+	Works  bool          // no required step failed
+	Steps  []NetworkStep // in the order of a packet's path
 }
 
-// NetworkStep is a part of the way.
+// NetworkStep is the test of one part of the packet path.
 type NetworkStep struct {
 	Name   string
 	Result string // StepWorks, StepFails or StepUntried
-	Found  string // what was seen; if it fails, why
-	Advice string `json:",omitempty"` // what to do, if it fails
-	Note   bool   `json:",omitempty"` // it works in another way than usual: people should know
+	Found  string // the observation, or the cause of a failure
+	Advice string `json:",omitempty"` // the remedy for a failure
+	Note   bool   `json:",omitempty"` // it works, but in an unusual way that users should know of
 }
 
-// TryNetwork has the node try the way of packets, which takes some seconds where something fails.
+// TryNetwork runs the network test on a node. Failing steps take a few seconds.
 func (c *Client) TryNetwork(ctx context.Context, node cluster.ID) (*NetworkReport, error) {
 	out, _, err := read[*NetworkReport](ctx, c, NetworkTry.Path, Query{}.with("node_id", node.String()))
 	return out, err

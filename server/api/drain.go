@@ -6,9 +6,9 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// The routes that empty a node and forget it.
+// The routes that drain and purge nodes.
 var (
-	// NodeLeaving lists what would leave a node that was drained, and for where.
+	// NodeLeaving lists the allocations that a drain would move, and their destinations.
 	NodeLeaving  = Route{Method: "GET", Path: "/v1/node/{node}/drain", Needs: ReadNode, Global: true}
 	NodeDrain    = Route{Method: "PUT", Path: "/v1/node/{node}/drain", Needs: WriteNode, Kind: Write, Global: true}
 	NodeEvaluate = Route{Method: "PUT", Path: "/v1/node/{node}/evaluate", Needs: WriteNode, Kind: Write, Global: true}
@@ -21,15 +21,15 @@ func drainRoutes() []Route {
 	return []Route{NodeLeaving, NodeDrain, NodeEvaluate, NodePurge, SelfDrained}
 }
 
-// NodeDrainRequest says how a node is to be drained; without a DrainSpec, that it is not to be any more.
+// NodeDrainRequest starts or updates a drain, or cancels it if DrainSpec is nil.
 type NodeDrainRequest struct {
 	NodeID       cluster.ID
 	DrainSpec    *cluster.DrainSpec
-	MarkEligible bool // without a DrainSpec: new work may be placed on the node
+	MarkEligible bool // when canceling, also mark the node eligible
 	Meta         map[string]string
 }
 
-// DrainNode begins or changes the drain of a node, or ends it.
+// DrainNode starts, updates or cancels a node's drain.
 func (c *Client) DrainNode(ctx context.Context, id cluster.ID, req NodeDrainRequest) (*NodeUpdateResponse, error) {
 	req.NodeID = id
 	var out NodeUpdateResponse
@@ -37,20 +37,21 @@ func (c *Client) DrainNode(ctx context.Context, id cluster.ID, req NodeDrainRequ
 	return &out, err
 }
 
-// LeavingNode lists what would leave a node if it was drained, and for where: a move without a ToID says why there is none.
+// LeavingNode lists the moves that a drain would cause. A move without a ToID has the reason
+// instead.
 func (c *Client) LeavingNode(ctx context.Context, id cluster.ID) ([]cluster.Move, error) {
 	out, _, err := read[[]cluster.Move](ctx, c, NodeLeaving.URL(id.String()), Query{})
 	return out, err
 }
 
-// EvaluateNode has the jobs that a node concerns planned anew.
+// EvaluateNode creates evaluations for the jobs that affect a node.
 func (c *Client) EvaluateNode(ctx context.Context, id cluster.ID) (*NodeUpdateResponse, error) {
 	var out NodeUpdateResponse
 	_, err := c.Put(ctx, NodeEvaluate.URL(id.String()), Query{}, nil, &out)
 	return &out, err
 }
 
-// PurgeNode forgets a node that is down.
+// PurgeNode removes a node that is down from the state.
 func (c *Client) PurgeNode(ctx context.Context, id cluster.ID) (*NodeUpdateResponse, error) {
 	var out NodeUpdateResponse
 	_, err := c.Put(ctx, NodePurge.URL(id.String()), Query{}, nil, &out)

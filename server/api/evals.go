@@ -23,19 +23,19 @@ func evalRoutes() []Route {
 	return []Route{EvalsList, EvalsCount, EvalRead, EvalAllocsList, DeploysList, DeployRead, DeployAllocsList}
 }
 
-// CountResponse is a number of things.
+// CountResponse is the response of a count.
 type CountResponse struct {
 	Count int
 	Meta
 }
 
-// EvaluationView is an evaluation with those that led to it or came of it, for ?related=true.
+// EvaluationView is an evaluation with its related evaluations, for ?related=true.
 type EvaluationView struct {
 	*cluster.Evaluation
 	RelatedEvals []*cluster.Evaluation
 }
 
-// MarshalJSON writes the evaluation as it writes itself, with one field more.
+// MarshalJSON adds RelatedEvals to the evaluation's own encoding.
 func (v EvaluationView) MarshalJSON() ([]byte, error) {
 	text, err := json.Marshal(v.Evaluation)
 	if err != nil || len(v.RelatedEvals) == 0 {
@@ -48,7 +48,7 @@ func (v EvaluationView) MarshalJSON() ([]byte, error) {
 	return slices.Concat(text[:len(text)-1], []byte(`,"RelatedEvals":`), related, []byte("}")), nil
 }
 
-// DeploymentView is a deployment as the wire shows it: cluster.Deployment, and fields that existing clients expect.
+// DeploymentView is a cluster.Deployment with the extra fields that Nomad clients expect.
 type DeploymentView struct {
 	*cluster.Deployment
 	IsMultiregion bool

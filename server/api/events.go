@@ -1,3 +1,5 @@
+// This file implements the event stream's types and client.
+
 package api
 
 import (
@@ -14,8 +16,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// EventsStream tells what happens, as it happens: a line of JSON for each change of the state that has something for the reader. Any server answers. Rights are looked at
-// for each event, by its topic.
+// EventsStream streams events: one line of JSON per state change that has events for the
+// subscriber. Any server serves it. Each event is authorized by its topic.
 var EventsStream = Route{Method: "GET", Path: "/v1/event/stream", Needs: NeedsNothing, Kind: Local}
 
 func eventRoutes() []Route { return []Route{EventsStream} }
@@ -38,38 +40,38 @@ const (
 	TopicACLRole     = "ACLRole"
 	TopicACLMethod   = "ACLAuthMethod"
 	TopicBindingRule = "ACLBindingRule"
-	// TopicStream is about the stream itself: an event of it, which nobody has to ask for, says that others are missing. Who keeps a picture
-	// of the state reads it anew then.
+	// TopicStream events report that other events are missing, and are sent regardless of filters.
+	// A subscriber that caches state should then reload it.
 	TopicStream = "Stream"
 )
 
-// Topics are those that can be asked for. The last three never have events here; existing clients ask for them.
+// Topics lists the valid topics. The last three never have events, but Nomad clients request them.
 var Topics = []string{TopicJob, TopicEvaluation, TopicAllocation, TopicDeployment, TopicNode, TopicNodePool, TopicService, TopicNamespace, TopicVolume,
 	TopicVariable, TopicCertificate, TopicACLToken, TopicACLPolicy, TopicACLRole, TopicACLMethod, TopicBindingRule, "CSIVolume", "CSIPlugin", "Operator"}
 
-// Events are what one change of the state has for a reader. Index is where to go on after them: ask for Index+1.
+// Events are the events of one state change. To resume after them, request Index+1.
 type Events struct {
 	Index  uint64
 	Time   time.Time // when the change was made
 	Events []Event
 }
 
-// Event is one object as a change left it.
+// Event is the state of one object after a change.
 type Event struct {
 	Topic      string
 	Type       string
 	Key        string // the ID or name of the object
 	Namespace  string
-	FilterKeys []string // other keys by which it is asked for: its job's ID, its service's name
+	FilterKeys []string // other keys that filters match, such as the job ID or service name
 	Index      uint64
-	Payload    json.RawMessage // an object with one field, which has the topic's name, and the object in it
+	Payload    json.RawMessage // an object whose field with the topic's name holds the changed object
 }
 
 // The types of events of TopicCertificate.
 const (
 	CertificateIssued  = "CertificateIssued"
 	CertificateRenewed = "CertificateRenewed"
-	CertificateFailed  = "CertificateFailed" // no authority has given one this time: the payload says why, and when the next try is
+	CertificateFailed  = "CertificateFailed" // the payload has the reason and the time of the next attempt
 )
 
 // Missed is the payload of an event of TopicStream.
@@ -78,23 +80,23 @@ type Missed struct {
 	Reason string
 }
 
-// EventsQuery says which events are wanted.
+// EventsQuery selects events.
 type EventsQuery struct {
 	Topics    []string      // such as Job, Job:web or *; none: all
 	Namespace string        // "" is the client's; cluster.AllNamespaces for all
-	Index     uint64        // of the first events; 0: some of the newest, and what comes
-	Since     time.Duration // instead: from how long ago on
-	End       bool          // end after what has happened, without waiting for more
-	Forgotten bool          // also say when what has ended long ago is forgotten
+	Index     uint64        // of the first events; 0 starts with some recent ones
+	Since     time.Duration // alternatively, how far back to start
+	End       bool          // end after the past events instead of following
+	Forgotten bool          // include garbage collection events
 }
 
-// EventStream reads events. It is for one goroutine.
+// EventStream reads events. It is not safe for concurrent use.
 type EventStream struct {
 	body   io.ReadCloser
 	reader *bufio.Reader
 }
 
-// EventStream begins to read events. The caller closes the stream; cancelling ctx ends it too.
+// EventStream opens the event stream. The caller closes it; canceling ctx also ends it.
 func (c *Client) EventStream(ctx context.Context, q EventsQuery) (*EventStream, error) {
 	params := url.Values{"topic": q.Topics}
 	if q.Since > 0 {
@@ -118,8 +120,9 @@ func NewEventStream(body io.ReadCloser) *EventStream {
 	return &EventStream{body: body, reader: bufio.NewReaderSize(body, 64<<10)}
 }
 
-// Next waits for events. At the end it returns io.EOF, or what the server says of why it ended the stream. CodeUnavailable: the way to the server
-// broke, and another can go on.
+// Next waits for events. At the end it returns io.EOF, or the server's reason for closing the
+// stream. CodeUnavailable means that the connection broke, and the stream can be resumed on another
+// server.
 func (s *EventStream) Next() (*Events, error) {
 	for {
 		line, err := s.reader.ReadBytes('\n')

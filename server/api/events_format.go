@@ -1,3 +1,5 @@
+// This file implements formatting events as sentences.
+
 package api
 
 import (
@@ -12,36 +14,37 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Teller puts events into words. It remembers what it said of each thing: an event that says nothing else is passed over. The zero value is ready
-// to use, by one goroutine at a time.
+// Teller formats events as sentences. It remembers its last text per object, and skips events that
+// would repeat it. The zero value is ready to use. It is not safe for concurrent use.
 type Teller struct {
-	Namespace     string               // that is shown; what is in others bears its name
+	Namespace     string               // objects in other namespaces get their namespace as a prefix
 	lastText      map[string]string    // by topic and key
-	lastTaskEvent map[cluster.ID]int64 // the newest event of an allocation's tasks that was told
+	lastTaskEvent map[cluster.ID]int64 // time of the last reported task event, by allocation
 }
 
-// maxRemembered is of how many things a Teller remembers what it said. Then it begins anew, and may say something twice: who follows events may do so for months.
+// maxRemembered limits the objects that a [Teller] remembers, because a stream may run for months.
+// At the limit it starts over, and may repeat a text.
 const maxRemembered = 100_000
 
-// Told is an event in words.
+// Told is a formatted event.
 type Told struct {
-	Text      string // a sentence, "" if there is nothing to say
-	Subject   string // with which it begins: the thing that it is about; "" if it is about none
+	Text      string // a sentence, or "" if the event is skipped
+	Subject   string // the object's name, with which Text starts; may be ""
 	Condition cluster.Condition
-	Notable   bool // worth telling to somebody who looks now and then
+	Notable   bool // belongs in a summary of recent events
 }
 
 func describe(subject, rest string) Told {
 	return Told{Text: subject + rest, Subject: subject, Condition: cluster.ConditionWell}
 }
 
-// notable is the same, worth to be told, and good news or bad.
+// notable returns t marked as notable, with the given condition.
 func (t Told) notable(c cluster.Condition) Told {
 	t.Condition, t.Notable = c, true
 	return t
 }
 
-// eventPayload is the payload of any event, as far as words are made of it.
+// eventPayload has the payload fields that are needed for formatting.
 type eventPayload struct {
 	Job        *cluster.Job
 	Deleted    bool
@@ -56,14 +59,14 @@ type eventPayload struct {
 	Certificate *cluster.CertificateStatus
 }
 
-// Tell says what happened.
+// Tell formats an event.
 func (t *Teller) Tell(e *Event) Told {
 	if t.lastText == nil || len(t.lastText) > maxRemembered {
 		t.lastText, t.lastTaskEvent = map[string]string{}, map[cluster.ID]int64{}
 	}
 	var p eventPayload
 	if err := json.Unmarshal(e.Payload, &p); err != nil {
-		return describe(e.Topic+" "+e.Key, ": "+e.Type) // a newer server's
+		return describe(e.Topic+" "+e.Key, ": "+e.Type) // from a newer server
 	}
 	var formatted Told
 	switch {
@@ -97,7 +100,8 @@ func (t *Teller) Tell(e *Event) Told {
 	return t.addNamespace(e, formatted)
 }
 
-// addNamespace adds the namespace, where things of several are told.
+// addNamespace prefixes the text with the event's namespace, unless that is the formatter's or the
+// default.
 func (t *Teller) addNamespace(e *Event, formatted Told) Told {
 	if formatted.Text == "" || e.Namespace == "" || e.Namespace == t.Namespace || e.Namespace == cluster.DefaultNamespace {
 		return formatted
@@ -122,7 +126,7 @@ func formatJob(e *Event, p *eventPayload) Told {
 	case j.Status == cluster.JobStatusDead:
 		return describe(subject, " has finished")
 	}
-	return Told{} // its instances say it
+	return Told{} // allocation events cover it
 }
 
 func formatEval(e *cluster.Evaluation) Told {
@@ -136,7 +140,7 @@ func formatEval(e *cluster.Evaluation) Told {
 	return describe("job "+e.JobID, fmt.Sprintf(": cannot place %s: see `cluster job why %s`", strings.Join(groups, ", "), e.JobID)).notable(cluster.ConditionIll)
 }
 
-// formatAlloc say what of an allocation is otherwise than when it was told of last.
+// formatAlloc describes what changed since the allocation's last event.
 func (t *Teller) formatAlloc(a *AllocFields) Told {
 	subject := fmt.Sprintf("%s on %s", a.Name, cmp.Or(a.NodeName, a.NodeID.Short()))
 	key := "alloc" + a.ID.String()
@@ -196,7 +200,7 @@ func allocState(a *AllocFields, state string, last cluster.TaskEventView) string
 	return because("is "+state, a.ClientDescription)
 }
 
-// newestTaskEvent is the last that its node said of the allocation's tasks, and of which.
+// newestTaskEvent returns the allocation's latest task event and the task's name.
 func newestTaskEvent(a *AllocFields) (last cluster.TaskEventView, task string) {
 	for _, name := range slices.Sorted(maps.Keys(a.TaskStates)) {
 		if events := a.TaskStates[name].Events; len(events) > 0 && events[len(events)-1].Time > last.Time {
@@ -226,7 +230,7 @@ func formatDeployment(e *Event, d *cluster.Deployment) Told {
 	return describe(subject, fmt.Sprintf("%sis %s", version, d.Status))
 }
 
-// formatNode say what stands newly in a node's diary, or how the node is.
+// formatNode describes a node's new event or changed status.
 func (t *Teller) formatNode(e *Event, n *cluster.Node) Told {
 	key, subject := "node"+n.ID.String(), "node "+cmp.Or(n.Name, n.ID.Short())
 	was := t.lastText[key]
@@ -291,10 +295,10 @@ func formatCertificate(e *Event, c *cluster.CertificateStatus) Told {
 		}
 		return describe(subject, text).notable(cluster.ConditionIll)
 	}
-	return describe(subject, ": "+e.Type) // a newer server's
+	return describe(subject, ": "+e.Type) // from a newer server
 }
 
-// formatOther are about things that come, change and go.
+// formatOther describes objects that are only written and deleted.
 func formatOther(e *Event) Told {
 	what, ok := map[string]string{TopicNamespace: "namespace", TopicNodePool: "node pool", TopicVariable: "variable", TopicACLToken: "token", TopicACLPolicy: "policy",
 		TopicACLRole: "role", TopicACLMethod: "auth method", TopicBindingRule: "binding rule"}[e.Topic]

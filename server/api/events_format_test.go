@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// TestEventFormatting tells what happens to an instance, and what repeats itself once.
+// TestEventFormatting formats an allocation's events and skips repeats.
 func TestEventFormatting(t *testing.T) {
 	const alloc = `{"Allocation": {"ID": "8d3c1f7a-0000-4000-8000-000000000001", "Name": "web.app[0]", "NodeName": "n1", "DesiredStatus": %q, "ClientStatus": %q, "DesiredDescription": %q,
 		"CreateIndex": 5, "ModifyIndex": %d, "DeploymentStatus": %s, "TaskStates": {"main": {"State": "running", "Events": [{"Type": "x", "Time": %d, "DisplayMessage": %q}]}}}}`
@@ -48,7 +48,6 @@ func TestEventFormatting(t *testing.T) {
 	}
 }
 
-// TestEventFormatterMemoryIsBounded: who follows the events of a busy cluster for months needs no more memory for that.
 func TestEventFormatterMemoryIsBounded(t *testing.T) {
 	var formatter Teller
 	for i := range maxRemembered + 10 {

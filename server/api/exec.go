@@ -1,3 +1,5 @@
+// This file implements running commands and actions in tasks over a WebSocket.
+
 package api
 
 import (
@@ -32,28 +34,29 @@ type JobActionView struct {
 	TaskGroupName string
 }
 
-// Exec is a command to run in a running task: one that is given, or an action of the task.
+// Exec describes a command or action to run in a running task.
 type Exec struct {
 	Alloc   cluster.ID
-	Task    string // "" where there is only one that could be meant
+	Task    string // may be "" if it is unambiguous
 	Command []string
-	Job     string // with Action: the job that has it; a zero Alloc is any that runs it
+	Job     string // required with Action; a zero Alloc selects any running allocation
 	Action  string
 
-	Stdin          io.Reader // nil: there is none. When the command has ended, a Read going on is not waited for
+	Stdin          io.Reader // may be nil; a Read in progress is not awaited when the command exits
 	Stdout, Stderr io.Writer
-	// Terminal gives the command a terminal, of the sizes that come; its output is Stdout's. Nil: it has none.
+	// Terminal, if not nil, gives the command a TTY and delivers its sizes. All output then goes to
+	// Stdout.
 	Terminal <-chan cluster.TerminalSize
 }
 
 const (
-	// execHeartbeatInterval is between two signs that somebody is still there.
 	execHeartbeatInterval = 10 * time.Second
-	// maxExecMessage is the length of the longest message of a command.
+	// maxExecMessage limits one output message, in bytes.
 	maxExecMessage = 16 << 20
 )
 
-// Exec runs a command in a task and returns the status that it ended with, for a signal 128 and its number. It ends with ctx.
+// Exec runs a command in a task and returns its exit status, which is 128 plus the signal number if
+// it was killed. Canceling ctx stops it.
 func (c *Client) Exec(ctx context.Context, e Exec, q Query) (status int, err error) {
 	q = q.with("task", e.Task).with("tty", strconv.FormatBool(e.Terminal != nil))
 	path := AllocCommand.URL(e.Alloc.String())
@@ -85,7 +88,7 @@ func (c *Client) Exec(ctx context.Context, e Exec, q Query) (status int, err err
 		}
 		return conn.Write(ctx, websocket.MessageText, text)
 	}
-	if e.Terminal != nil { // the first size before anything else
+	if e.Terminal != nil { // send the initial size first
 		select {
 		case size := <-e.Terminal:
 			send(cluster.ExecInput{TTYSize: &size})
@@ -109,12 +112,12 @@ func (c *Client) Exec(ctx context.Context, e Exec, q Query) (status int, err err
 	if e.Stdin == nil {
 		send(cluster.ExecInput{Stdin: &cluster.ExecBytes{Close: true}})
 	} else {
-		go sendStdin(e.Stdin, send) // until the connection has ended and something was read
+		go sendStdin(e.Stdin, send) // exits at the first read after the connection closes
 	}
 	return copyOutput(ctx, conn, e)
 }
 
-// sendStdin sends all that is read.
+// sendStdin forwards the input until it ends.
 func sendStdin(from io.Reader, send func(cluster.ExecInput) error) {
 	buffer := make([]byte, 32<<10)
 	for {
@@ -129,7 +132,7 @@ func sendStdin(from io.Reader, send func(cluster.ExecInput) error) {
 	send(cluster.ExecInput{Stdin: &cluster.ExecBytes{Close: true}})
 }
 
-// copyOutput writes what the command does, until its end.
+// copyOutput writes the command's output until it exits.
 func copyOutput(ctx context.Context, conn *websocket.Conn, e Exec) (status int, err error) {
 	for {
 		_, text, err := conn.Read(ctx)
@@ -163,7 +166,6 @@ func copyOutput(ctx context.Context, conn *websocket.Conn, e Exec) (status int, 
 	}
 }
 
-// dialWebSocket opens a WebSocket.
 func (c *Client) dialWebSocket(ctx context.Context, path string, q Query) (*websocket.Conn, error) {
 	target, headers := c.requestURL(path, q), http.Header{}
 	if c.config.Token != "" {
@@ -180,7 +182,7 @@ func (c *Client) dialWebSocket(ctx context.Context, path string, q Query) (*webs
 	return nil, c.connectionError(ctx, err)
 }
 
-// Actions are those of a job's tasks.
+// Actions lists the actions of a job's tasks.
 func (c *Client) Actions(ctx context.Context, job string, q Query) ([]JobActionView, error) {
 	out, _, err := read[[]JobActionView](ctx, c, JobActions.URL(job), q)
 	return out, err

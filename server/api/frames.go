@@ -1,3 +1,5 @@
+// This file implements the decoder for log and file streams.
+
 package api
 
 import (
@@ -13,13 +15,13 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Frames is a stream of frames, read either frame by frame or, as an io.Reader, as the bytes in them.
-// It is for one goroutine.
+// Frames reads a log or file stream, either by frame or as an io.Reader of the frames' data. It is
+// not safe for concurrent use.
 type Frames struct {
 	body   io.ReadCloser
 	reader *bufio.Reader
-	object []byte // the last frame as it came
-	unread []byte // of the last frame, not yet read
+	object []byte // the last frame's JSON
+	unread []byte // the rest of the last frame's data
 }
 
 // NewFrames reads frames from body, which Close closes.
@@ -27,7 +29,7 @@ func NewFrames(body io.ReadCloser) *Frames {
 	return &Frames{body: body, reader: bufio.NewReaderSize(body, 2*cluster.MaxFrameData)}
 }
 
-// Next is the next frame that is not a heartbeat, io.EOF at the end.
+// Next returns the next frame that is not a heartbeat, or io.EOF at the end.
 func (f *Frames) Next() (cluster.FileFrame, error) {
 	for {
 		err := f.readObject()
@@ -44,7 +46,7 @@ func (f *Frames) Next() (cluster.FileFrame, error) {
 	}
 }
 
-// readObject reads one object, in which no other is, into f.object.
+// readObject reads one JSON object without nested objects into f.object.
 func (f *Frames) readObject() error {
 	f.object = f.object[:0]
 	for {
@@ -71,7 +73,8 @@ func (f *Frames) readObject() error {
 	}
 }
 
-// readString reads the rest of a text with the mark that ends it. Nearly all of a stream is in such.
+// readString reads the rest of a JSON string, including the closing quote. Strings make up most of
+// a stream.
 func (f *Frames) readString() error {
 	begin := len(f.object)
 	for {
@@ -84,13 +87,13 @@ func (f *Frames) readString() error {
 			continue
 		}
 		written := f.object[begin : len(f.object)-1]
-		if (len(written)-len(bytes.TrimRight(written, `\`)))%2 == 0 { // else the mark is a part of the text
+		if (len(written)-len(bytes.TrimRight(written, `\`)))%2 == 0 { // otherwise the quote is escaped
 			return nil
 		}
 	}
 }
 
-// unexpectedEOF is what an end means in the middle of a frame.
+// unexpectedEOF returns io.ErrUnexpectedEOF for io.EOF, and nil for other errors.
 func unexpectedEOF(err error) error {
 	if errors.Is(err, io.EOF) {
 		return io.ErrUnexpectedEOF
@@ -98,7 +101,8 @@ func unexpectedEOF(err error) error {
 	return nil
 }
 
-// decodeFrame reads a frame. The data, as agents write them, are taken out first: a decoder of JSON would look at each byte several times.
+// decodeFrame decodes a frame. It extracts the base64 data first, because the JSON decoder would
+// scan each byte several times.
 func decodeFrame(object []byte) (frame cluster.FileFrame, err error) {
 	const data = `"Data":"`
 	begin := bytes.Index(object, []byte(data)) + len(data)
@@ -123,7 +127,7 @@ func decodeFrame(object []byte) (frame cluster.FileFrame, err error) {
 	return frame, nil
 }
 
-// Read reads the data of the frames, one after another.
+// Read reads the concatenated data of the frames.
 func (f *Frames) Read(p []byte) (int, error) {
 	for len(f.unread) == 0 {
 		frame, err := f.Next()

@@ -45,7 +45,7 @@ type JobListStub struct {
 	Namespace         string
 	Datacenters       []string
 	NodePool          string
-	Multiregion       *struct{} // no job has one
+	Multiregion       *struct{} // always nil
 	Type              string
 	Priority          int
 	Periodic          bool
@@ -61,21 +61,22 @@ type JobListStub struct {
 	Meta              map[string]string `json:",omitempty"` // with ?meta=true
 }
 
-// JobRegisterRequest submits a job. A job that changes nothing is planned all the same.
+// JobRegisterRequest submits a job. An unchanged job still gets an evaluation.
 type JobRegisterRequest struct {
-	Job               json.RawMessage // a cluster.Job, or as little of one as the user cares to say
-	Submission        *JobSubmission  `json:",omitempty"`
-	EnforceIndex      bool            `json:",omitempty"` // refuse unless the job's JobModifyIndex is the one given (0: no such job)
-	JobModifyIndex    uint64          `json:",omitempty"`
-	PreserveCounts    bool            `json:",omitempty"` // groups that exist keep their counts
-	ResetCounts       bool            `json:",omitempty"` // groups get the counts of the job, also those that autoscaling looks after
-	PreserveResources bool            `json:",omitempty"` // tasks that exist keep their resources
-	EvalPriority      int             `json:",omitempty"` // 1..100; 0 is the job's
-	Namespace         string          `json:",omitempty"`
-	Region            string          `json:",omitempty"`
+	Job        json.RawMessage // a cluster.Job; omitted fields get defaults
+	Submission *JobSubmission  `json:",omitempty"`
+	// fail unless JobModifyIndex matches; 0 means that the job must not exist
+	EnforceIndex      bool   `json:",omitempty"`
+	JobModifyIndex    uint64 `json:",omitempty"`
+	PreserveCounts    bool   `json:",omitempty"` // existing groups keep their counts
+	ResetCounts       bool   `json:",omitempty"` // use the job's counts even for autoscaled groups
+	PreserveResources bool   `json:",omitempty"` // existing tasks keep their resources
+	EvalPriority      int    `json:",omitempty"` // 1..100; 0 is the job's
+	Namespace         string `json:",omitempty"`
+	Region            string `json:",omitempty"`
 }
 
-// JobSubmission is the text that a job was made from.
+// JobSubmission is the source of a job.
 type JobSubmission struct {
 	Source         string
 	Format         string // hcl2 or json
@@ -87,7 +88,7 @@ type JobSubmission struct {
 	JobModifyIndex uint64
 }
 
-// JobRegisterResponse tells the evaluation that plans the job.
+// JobRegisterResponse names the evaluation that schedules the job.
 type JobRegisterResponse struct {
 	EvalID          cluster.ID
 	EvalCreateIndex uint64
@@ -96,7 +97,8 @@ type JobRegisterResponse struct {
 	Meta
 }
 
-// JobDeregisterResponse tells the evaluation that ends the job; EvalID is zero if there was no such job.
+// JobDeregisterResponse names the evaluation that stops the job. EvalID is zero if the job did not
+// exist.
 type JobDeregisterResponse struct {
 	EvalID          cluster.ID
 	EvalCreateIndex uint64
@@ -109,35 +111,35 @@ type JobDeregisterResponse struct {
 // JobValidateRequest asks whether a job would be accepted.
 type JobValidateRequest struct{ Job json.RawMessage }
 
-// JobValidateResponse lists what is wrong with a job, ValidationErrors being nil when nothing is.
+// JobValidateResponse lists a job's problems. ValidationErrors is nil for a valid job.
 type JobValidateResponse struct {
 	DriverConfigValidated bool
 	ValidationErrors      []string
 	Error                 string
 	Warnings              string
-	Refused               int `json:",omitempty"` // how many of the warnings, the first, are why a registration refuses the job
+	Refused               int `json:",omitempty"` // the number of leading warnings that would fail a registration
 }
 
-// JobParseRequest asks for the job that a text describes.
+// JobParseRequest converts a job file to JSON.
 type JobParseRequest struct {
 	JobHCL       string
 	Variables    string // of a variable file
 	Canonicalize bool
 }
 
-// JobVersions are the versions of a job that are still known, newest first.
+// JobVersions lists the stored versions of a job, newest first.
 type JobVersions struct {
 	Versions []*cluster.Job
-	// Diffs are what differs between each version and the one before it, so one less than there are versions; with another to compare
-	// with, between that and each version. nil if it was not asked for.
+	// Diffs compares each version with its predecessor, so it has one element fewer than Versions.
+	// With a base version, it compares that with each version. It is nil unless requested.
 	Diffs []*cluster.JobDiff
 	Meta
 }
 
-// RegisterOptions are the rare wishes of a registration.
+// RegisterOptions are the optional settings of RegisterJob.
 type RegisterOptions struct {
 	Submission        *JobSubmission
-	CheckIndex        *uint64 // refuse unless the job's JobModifyIndex is this; 0: there must be no such job
+	CheckIndex        *uint64 // the required JobModifyIndex; 0 means that the job must not exist
 	PreserveCounts    bool
 	ResetCounts       bool
 	PreserveResources bool
@@ -154,16 +156,17 @@ func (c *Client) Job(ctx context.Context, id string, q Query) (*cluster.Job, Met
 	return read[*cluster.Job](ctx, c, JobRead.URL(id), q)
 }
 
-// JobPorts are the ports of the job's instances that are there, and who can reach them. Servers of the first release know none.
+// JobPorts returns the ports of a job's live allocations and their exposure. Servers of the first
+// release return none.
 func (c *Client) JobPorts(ctx context.Context, id string, q Query) ([]PlanPort, error) {
 	out, _, err := read[struct{ Ports []PlanPort }](ctx, c, JobRead.URL(id), q.WithPorts())
 	return out.Ports, err
 }
 
-// WithPorts has JobRead tell of the ports, too.
+// WithPorts makes JobRead include the job's ports.
 func (q Query) WithPorts() Query { return q.with("ports", "true") }
 
-// JobWithPorts is the answer then.
+// JobWithPorts is the response of JobRead with Query.WithPorts.
 type JobWithPorts struct {
 	*cluster.Job
 	Ports []PlanPort
@@ -184,19 +187,21 @@ func (c *Client) RegisterJob(ctx context.Context, job *cluster.Job, o RegisterOp
 	return &out, err
 }
 
-// DeregisterJob stops a job; with purge it is forgotten as soon as it has ended.
+// DeregisterJob stops a job. With purge, it is removed once it has stopped.
 func (c *Client) DeregisterJob(ctx context.Context, id string, purge bool, q Query) (*JobDeregisterResponse, error) {
 	var out JobDeregisterResponse
 	_, err := c.Delete(ctx, JobDeregister.URL(id), q.with("purge", strconv.FormatBool(purge)), &out)
 	return &out, err
 }
 
-// PurgeJob has a job forgotten as soon as it has ended, if its JobModifyIndex is still that one. Else it is left alone, with a CodeConflict.
+// PurgeJob stops and removes a job if its JobModifyIndex equals index. Otherwise it fails with
+// CodeConflict.
 func (c *Client) PurgeJob(ctx context.Context, id string, index uint64, q Query) (*JobDeregisterResponse, error) {
 	return c.DeregisterJob(ctx, id, true, q.with("job_modify_index", strconv.FormatUint(index, 10)))
 }
 
-// ValidateJob asks whether a job would be accepted; an answer that lists errors is not an error here.
+// ValidateJob checks whether a job would be accepted. Validation errors are in the response, not in
+// the error.
 func (c *Client) ValidateJob(ctx context.Context, job *cluster.Job) (*JobValidateResponse, error) {
 	text, err := json.Marshal(job)
 	if err != nil {
@@ -207,15 +212,15 @@ func (c *Client) ValidateJob(ctx context.Context, job *cluster.Job) (*JobValidat
 	return &out, err
 }
 
-// ParseJob lets the server read a job file. Functions that read files are not available there.
+// ParseJob parses a job file on the server, where functions that read files are not available.
 func (c *Client) ParseJob(ctx context.Context, req JobParseRequest) (*cluster.Job, error) {
 	var out cluster.Job
 	_, err := c.Put(ctx, JobsParse.Path, Query{}, req, &out)
 	return &out, err
 }
 
-// JobDiffs are the known versions of a job, newest first, with what differs between each and the one before it, or, where against
-// is a version, between that one and each.
+// JobDiffs returns a job's versions, newest first, with the diff of each from its predecessor, or
+// from against if that is not nil.
 func (c *Client) JobDiffs(ctx context.Context, id string, against *cluster.Job, q Query) (JobVersions, error) {
 	q = q.with("diffs", "true")
 	if against != nil {
@@ -231,7 +236,8 @@ func (c *Client) JobVersions(ctx context.Context, id string, q Query) ([]*cluste
 	return out.Versions, meta, err
 }
 
-// JobAllocations lists the allocations of a job; with all also those of an earlier job of the same ID.
+// JobAllocations lists a job's allocations. With all, it includes those of an earlier job with the
+// same ID.
 func (c *Client) JobAllocations(ctx context.Context, id string, all bool, q Query) ([]AllocListStub, Meta, error) {
 	return read[[]AllocListStub](ctx, c, JobAllocsList.URL(id), q.with("all", strconv.FormatBool(all)))
 }
@@ -246,22 +252,22 @@ func (c *Client) JobDeployments(ctx context.Context, id string, q Query) ([]*clu
 	return read[[]*cluster.Deployment](ctx, c, JobDeploysList.URL(id), q)
 }
 
-// JobDeployment is the newest deployment of a job, nil if it has none.
+// JobDeployment returns a job's latest deployment, or nil.
 func (c *Client) JobDeployment(ctx context.Context, id string, q Query) (*cluster.Deployment, Meta, error) {
 	return read[*cluster.Deployment](ctx, c, JobLatestDeploy.URL(id), q)
 }
 
-// JobSummary counts the instances of a job.
+// JobSummary returns a job's allocation counts.
 func (c *Client) JobSummary(ctx context.Context, id string, q Query) (*cluster.JobSummary, Meta, error) {
 	return read[*cluster.JobSummary](ctx, c, JobSummaryRead.URL(id), q)
 }
 
-// JobServices lists the endpoints that a job's instances offer.
+// JobServices lists a job's service registrations.
 func (c *Client) JobServices(ctx context.Context, id string, q Query) ([]cluster.ServiceRegistration, Meta, error) {
 	return read[[]cluster.ServiceRegistration](ctx, c, JobServicesList.URL(id), q)
 }
 
-// JobSubmission is the text that a version of a job was made from.
+// JobSubmission returns the source of a job version.
 func (c *Client) JobSubmission(ctx context.Context, id string, version uint64, q Query) (*JobSubmission, Meta, error) {
 	return read[*JobSubmission](ctx, c, JobSubmissionGet.URL(id), q.with("version", strconv.FormatUint(version, 10)))
 }

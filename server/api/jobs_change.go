@@ -6,7 +6,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// The routes that change a job otherwise than by registering it.
+// The routes that revert, tag and scale a job.
 var (
 	JobRevert     = Route{Method: "PUT", Path: "/v1/job/{job}/revert", Needs: SubmitJob, Kind: Write}
 	JobStable     = Route{Method: "PUT", Path: "/v1/job/{job}/stable", Needs: SubmitJob, Kind: Write}
@@ -20,48 +20,48 @@ func jobChangeRoutes() []Route {
 	return []Route{JobRevert, JobStable, JobTag, JobUntag, JobScale, JobScaleState}
 }
 
-// JobRevertRequest asks for an older version of a job as its newest one.
+// JobRevertRequest reverts a job to an older version.
 type JobRevertRequest struct {
 	JobID               string
 	JobVersion          uint64
-	EnforcePriorVersion *uint64 `json:",omitempty"` // refuse unless the job's newest version is this one
+	EnforcePriorVersion *uint64 `json:",omitempty"` // fail unless this is the current version
 }
 
-// JobStableRequest says whether a version of a job proved good.
+// JobStableRequest sets whether a job version is stable.
 type JobStableRequest struct {
 	JobID      string
 	JobVersion uint64
 	Stable     bool
 }
 
-// IndexResponse is the answer of a write that has nothing else to say.
+// IndexResponse is the response of a write that returns only its index.
 type IndexResponse struct{ Meta }
 
-// JobTagRequest gives a version of a job a name; the name is in the path.
+// JobTagRequest tags a job version. The tag's name is in the path.
 type JobTagRequest struct {
 	Version     uint64
-	Latest      bool   `json:",omitempty"` // the newest version, whatever Version says
+	Latest      bool   `json:",omitempty"` // tag the newest version and ignore Version
 	Description string `json:",omitempty"`
 }
 
-// JobTagResponse is the name that a version has.
+// JobTagResponse is a version's tag.
 type JobTagResponse struct {
 	cluster.JobVersionTag
 	Meta
 }
 
-// JobScaleRequest asks for a number of instances of a group, or only notes something about that.
+// JobScaleRequest sets a group's count, or only records a scaling event.
 type JobScaleRequest struct {
-	Count          *int64            // nil: only the event
-	Target         map[string]string // "Group", and, where tools say more, "Job" and "Namespace"
+	Count          *int64            // nil only records the event
+	Target         map[string]string // "Group", and optionally "Job" and "Namespace"
 	Message        string
-	Error          bool           // the event tells of a failure; there is no Count
+	Error          bool           // the event reports a failure; Count must be nil
 	Meta           map[string]any `json:",omitempty"`
-	PolicyOverride bool           `json:",omitempty"` // accepted: there are no such policies
-	JobModifyIndex uint64         `json:",omitempty"` // refuse unless the job's is this one; 0: any
+	PolicyOverride bool           `json:",omitempty"` // accepted and ignored
+	JobModifyIndex uint64         `json:",omitempty"` // the required index; 0 means any
 }
 
-// JobScaling tells how many instances of a job's groups are wanted and there.
+// JobScaling is the scaling status of a job's groups.
 type JobScaling struct {
 	JobID          string
 	Namespace      string
@@ -71,7 +71,7 @@ type JobScaling struct {
 	TaskGroups     map[string]GroupScaling
 }
 
-// GroupScaling tells how many instances of a group are wanted and there, and what happened to that number.
+// GroupScaling has a group's allocation counts and scaling events.
 type GroupScaling struct {
 	Desired   int
 	Placed    int
@@ -81,51 +81,52 @@ type GroupScaling struct {
 	Events    []cluster.ScalingEvent // the newest first
 }
 
-// JobEvaluateRequest asks for a job to be planned anew.
+// JobEvaluateRequest creates an evaluation for a job.
 type JobEvaluateRequest struct {
 	JobID       string
 	EvalOptions struct{ ForceReschedule bool }
 }
 
-// RevertJob makes an older version of a job its newest one.
+// RevertJob registers an older version of a job as its newest.
 func (c *Client) RevertJob(ctx context.Context, req JobRevertRequest, q Query) (*JobRegisterResponse, error) {
 	var out JobRegisterResponse
 	_, err := c.Put(ctx, JobRevert.URL(req.JobID), q, req, &out)
 	return &out, err
 }
 
-// MarkStable says whether a version of a job proved good.
+// MarkStable sets whether a job version is stable.
 func (c *Client) MarkStable(ctx context.Context, req JobStableRequest, q Query) error {
 	_, err := c.Put(ctx, JobStable.URL(req.JobID), q, req, nil)
 	return err
 }
 
-// TagJob gives a version of a job a name, under which it is kept for good.
+// TagJob tags a job version, which exempts it from garbage collection.
 func (c *Client) TagJob(ctx context.Context, id, name string, req JobTagRequest, q Query) (*JobTagResponse, error) {
 	var out JobTagResponse
 	_, err := c.Put(ctx, JobTag.URL(id, name), q, req, &out)
 	return &out, err
 }
 
-// UntagJob takes the name from the version of a job that has it.
+// UntagJob removes a version tag.
 func (c *Client) UntagJob(ctx context.Context, id, name string, q Query) error {
 	_, err := c.Delete(ctx, JobUntag.URL(id, name), q, nil)
 	return err
 }
 
-// ScaleJob changes how many instances of a group are wanted.
+// ScaleJob changes a group's count.
 func (c *Client) ScaleJob(ctx context.Context, id string, req JobScaleRequest, q Query) (*JobRegisterResponse, error) {
 	var out JobRegisterResponse
 	_, err := c.Put(ctx, JobScale.URL(id), q, req, &out)
 	return &out, err
 }
 
-// JobScaling tells how many instances of a job's groups are wanted and there.
+// JobScaling returns the scaling status of a job's groups.
 func (c *Client) JobScaling(ctx context.Context, id string, q Query) (*JobScaling, Meta, error) {
 	return read[*JobScaling](ctx, c, JobScaleState.URL(id), q)
 }
 
-// EvaluateJob plans a job again, as it is; with force its failed instances are replaced whatever their policy says.
+// EvaluateJob creates an evaluation for a job. With force, failed allocations are replaced
+// regardless of their reschedule policy.
 func (c *Client) EvaluateJob(ctx context.Context, id string, force bool, q Query) (*JobRegisterResponse, error) {
 	req := JobEvaluateRequest{JobID: id}
 	req.EvalOptions.ForceReschedule = force

@@ -6,15 +6,15 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// The routes of how jobs are.
+// The routes of job diagnosis.
 var (
-	// JobWhyRead is how a job is, and why: a cluster.Diagnosis.
+	// JobWhyRead returns a job's cluster.Diagnosis.
 	JobWhyRead = Route{Method: "GET", Path: "/v1/job/{job}/why", Needs: ReadJob}
-	// JobsConditions is how each job is, in short: JobConditions.
+	// JobsConditions lists the JobCondition of each job.
 	JobsConditions = Route{Method: "GET", Path: "/v1/jobs/why", Needs: ReadJob}
 )
 
-// JobCondition is a job in a list of how the jobs are: what cluster.Diagnosis says first.
+// JobCondition is a job with the summary of its cluster.Diagnosis.
 type JobCondition struct {
 	ID, Namespace, Name, ParentID string
 	Type, Status                  string
@@ -24,16 +24,17 @@ type JobCondition struct {
 	Condition                     cluster.Condition
 	Code                          cluster.CauseCode
 	Text                          string
-	Since                         int64 // unix nanoseconds; 0: nobody knows
-	Wanted, Running               int   // instances
+	Since                         int64 // unix nanoseconds; 0 if unknown
+	Wanted, Running               int   // allocations
 }
 
-// JobConditions lists how the jobs are.
+// JobConditions lists the condition of each job.
 func (c *Client) JobConditions(ctx context.Context, q Query) ([]JobCondition, Meta, error) {
 	return read[[]JobCondition](ctx, c, JobsConditions.Path, q)
 }
 
-// JobWhy says how a job is, and why. What tasks wrote and checks were answered only their nodes know: it is not in it.
+// JobWhy returns a job's condition and its causes. It omits task logs and health check output,
+// which only nodes have.
 func (c *Client) JobWhy(ctx context.Context, id string, q Query) (*cluster.Diagnosis, Meta, error) {
 	return read[*cluster.Diagnosis](ctx, c, JobWhyRead.URL(id), q)
 }

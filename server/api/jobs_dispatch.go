@@ -17,16 +17,17 @@ func dispatchRoutes() []Route {
 	return []Route{JobDispatch, JobDispatchPayload, JobPeriodicForce}
 }
 
-// JobDispatchRequest launches a parameterized job.
+// JobDispatchRequest dispatches a parameterized job.
 type JobDispatchRequest struct {
-	JobID            string            `json:",omitempty"` // the path's, if it is said
+	JobID            string            `json:",omitempty"` // optional; must match the path
 	Payload          []byte            `json:",omitempty"` // base64, at most cluster.MaxPayload bytes
 	Meta             map[string]string `json:",omitempty"`
-	IdPrefixTemplate string            `json:",omitempty"` // comes before the time in the launch's ID
+	IdPrefixTemplate string            `json:",omitempty"` // precedes the time in the child job's ID
 	Priority         int               `json:",omitempty"` // 1..100; 0 is the job's
 }
 
-// JobDispatchResponse names the launch. Where an earlier dispatch had the same token it is that one's, and EvalID is zero.
+// JobDispatchResponse names the child job. If an earlier dispatch had the same idempotency token,
+// it names that job and EvalID is zero.
 type JobDispatchResponse struct {
 	DispatchedJobID string
 	EvalID          cluster.ID
@@ -35,7 +36,7 @@ type JobDispatchResponse struct {
 	Meta
 }
 
-// PeriodicForceResponse tells the evaluation that plans the launch.
+// PeriodicForceResponse names the child job and its evaluation.
 type PeriodicForceResponse struct {
 	EvalID          cluster.ID
 	EvalCreateIndex uint64
@@ -43,7 +44,8 @@ type PeriodicForceResponse struct {
 	Meta
 }
 
-// DispatchJob launches a parameterized job. Dispatches with the same token, unless it is empty, are one launch.
+// DispatchJob dispatches a parameterized job. Dispatches with the same non-empty token create only
+// one child job.
 func (c *Client) DispatchJob(ctx context.Context, id string, req JobDispatchRequest, token string, q Query) (*JobDispatchResponse, error) {
 	if token != "" {
 		q = q.with("idempotency_token", token)

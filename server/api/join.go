@@ -26,48 +26,48 @@ func joinRoutes() []Route {
 	return []Route{JoinTokenMake, TrustedList, TrustedRemove, KeyringRead, KeyringRotate, NodeAdmit, SelfRenew, SelfSite, SelfSeal, SelfKeyring}
 }
 
-// RoleAll stands for tokens of all roles where they are made invalid.
+// RoleAll selects all roles when join tokens are revoked.
 const RoleAll = "all"
 
-// JoinTokenRequest asks for a token by which nodes may join, or that tokens are valid no more.
+// JoinTokenRequest creates a join token, or revokes earlier ones.
 type JoinTokenRequest struct {
-	Role   string        // "server" or "client"; RoleAll only with Rotate, and then no token is made
-	TTL    time.Duration // how long it is valid; 0: an hour
-	Uses   int           // how many nodes may join by it; 0: any number
-	Rotate bool          // make all earlier tokens of the role invalid
+	Role   string        // "server" or "client"; RoleAll requires Rotate and creates no token
+	TTL    time.Duration // 0 means one hour
+	Uses   int           // how many nodes may join with it; 0 means unlimited
+	Rotate bool          // revoke all earlier tokens of the role
 }
 
-// JoinToken is a token and what is known of it.
+// JoinToken is a join token and its limits.
 type JoinToken struct {
-	Token   string // secret; "" if none was to be made
+	Token   string // secret; "" if no token was created
 	ID      string
 	Role    string
 	Expires time.Time
-	Uses    int // 0: any number
-	Rotated int // how many earlier tokens have become invalid
+	Uses    int // 0 means unlimited
+	Rotated int // the number of revoked tokens
 }
 
-// Trusted is a node that the cluster trusts.
+// Trusted is a member of the cluster.
 type Trusted struct {
 	ID     cluster.ID
-	Name   string // as it called itself when it joined
+	Name   string // at the time that it joined
 	Role   string // "server" or "client"
 	Key    string // SHA-256 of its public key, hex
 	Joined time.Time
 }
 
-// KeyringView is the gossip's keyring without its secrets.
+// KeyringView is the gossip keyring without its secrets.
 type KeyringView struct {
 	Version  uint64
 	Keys     []string     // names of the keys; the first encrypts, all decrypt
-	Rotating bool         // a rotation is under way
-	Waiting  []cluster.ID // living nodes that the leader does not yet know to hold this version
+	Rotating bool         // a rotation is in progress
+	Waiting  []cluster.ID // live nodes that have not confirmed this version
 }
 
-// SelfRenewRequest asks for a new certificate for the key with which the calling node joined.
+// SelfRenewRequest requests a new certificate for the key with which the calling node joined.
 type SelfRenewRequest struct {
 	Key []byte // the public key, DER
-	// Certificate is the one that the node has, DER; nil if who asks does not say.
+	// Certificate is the node's current certificate in DER. It is optional.
 	Certificate []byte `json:",omitempty"`
 }
 
@@ -77,53 +77,56 @@ type SelfRenewResponse struct {
 	Time        int64  // the server's clock, unix nanoseconds
 }
 
-// SelfSiteRequest asks for a certificate with which the calling node offers its API to other machines.
+// SelfSiteRequest requests a certificate for the calling node's HTTPS API.
 type SelfSiteRequest struct {
 	Key []byte // the public key, DER
 }
 
-// SelfSiteResponse is the certificate, which is for where the leader reaches the node, and for the node's own machine.
+// SelfSiteResponse is a certificate for the address at which the leader reaches the node, and for
+// localhost.
 type SelfSiteResponse struct {
 	Certificate []byte // DER
 }
 
-// SelfSealRequest gives the leader the key that the calling server seals with, so that it seals the authority's key with it.
+// SelfSealRequest sends the calling server's encryption key, with which the leader encrypts the CA
+// key for it.
 type SelfSealRequest struct {
 	Key []byte // 32 bytes, secret
 }
 
-// SelfKeyringResponse is the gossip's keyring, and what else each node should know of the cluster.
+// SelfKeyringResponse has the gossip keyring and the other cluster-wide settings that every node
+// needs.
 type SelfKeyringResponse struct {
 	Keyring cluster.Keyring
 	Removed []cluster.ID // nodes that were removed from the cluster, ascending
-	Closed  bool         // see Access; false also from servers that know no access control
+	Closed  bool         // see Access; false from servers without access control
 }
 
-// MakeJoinToken makes a token by which nodes may join.
+// MakeJoinToken creates a join token.
 func (c *Client) MakeJoinToken(ctx context.Context, req JoinTokenRequest) (*JoinToken, error) {
 	var out JoinToken
 	_, err := c.Put(ctx, JoinTokenMake.Path, Query{}, req, &out)
 	return &out, err
 }
 
-// TrustedNodes lists the nodes that the cluster trusts.
+// TrustedNodes lists the cluster's members.
 func (c *Client) TrustedNodes(ctx context.Context, q Query) ([]Trusted, Meta, error) {
 	return read[[]Trusted](ctx, c, TrustedList.Path, q)
 }
 
-// RemoveTrusted takes the cluster's trust from a node: it can neither connect nor renew its certificate any more.
+// RemoveTrusted removes a member. It can no longer connect or renew its certificate.
 func (c *Client) RemoveTrusted(ctx context.Context, node cluster.ID) error {
 	_, err := c.Delete(ctx, TrustedRemove.URL(node.String()), Query{}, nil)
 	return err
 }
 
-// Keyring shows the gossip's keyring.
+// Keyring returns the gossip keyring without its secrets.
 func (c *Client) Keyring(ctx context.Context) (*KeyringView, error) {
 	out, _, err := read[*KeyringView](ctx, c, KeyringRead.Path, Query{})
 	return out, err
 }
 
-// RotateKeyring begins to replace the key of the gossip.
+// RotateKeyring starts a rotation of the gossip key.
 func (c *Client) RotateKeyring(ctx context.Context) (*KeyringView, error) {
 	var out KeyringView
 	_, err := c.Put(ctx, KeyringRotate.Path, Query{}, nil, &out)
@@ -144,14 +147,14 @@ func (c *Client) SiteFor(ctx context.Context, node cluster.ID, key []byte) ([]by
 	return out.Certificate, err
 }
 
-// SealFor has the leader seal the authority's key for the calling server.
+// SealFor has the leader encrypt the CA key for the calling server.
 func (c *Client) SealFor(ctx context.Context, node cluster.ID, key []byte) error {
 	_, err := c.Put(ctx, SelfSeal.URL(node.String()), Query{}, SelfSealRequest{Key: key}, nil)
 	return err
 }
 
-// OwnKeyring is the gossip's keyring as the calling node should have it; held is the version that it has. It blocks like
-// every read with an Index.
+// OwnKeyring returns the gossip keyring for the calling node, which has version held. It supports
+// blocking queries.
 func (c *Client) OwnKeyring(ctx context.Context, node cluster.ID, held uint64, q Query) (*SelfKeyringResponse, Meta, error) {
 	return read[*SelfKeyringResponse](ctx, c, SelfKeyring.URL(node.String()), q.with("held", strconv.FormatUint(held, 10)))
 }

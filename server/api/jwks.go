@@ -1,6 +1,6 @@
 package api
 
-// The routes by which others verify tokens of tasks.
+// The routes for verifying workload identity tokens.
 var (
 	TokenKeys   = Route{Method: "GET", Path: "/.well-known/jwks.json", Needs: NeedsNothing, Kind: Local, Global: true}
 	TokenIssuer = Route{Method: "GET", Path: "/.well-known/openid-configuration", Needs: NeedsNothing, Kind: Local, Global: true}
@@ -10,7 +10,7 @@ func jwksRoutes() []Route {
 	return []Route{TokenKeys, TokenIssuer}
 }
 
-// Issuer says where the keys are by which tokens of tasks are verified, as OpenID Connect Discovery wants it.
+// Issuer is the OpenID Connect discovery document.
 type Issuer struct {
 	Issuer     string   `json:"issuer"`
 	Keys       string   `json:"jwks_uri"`
@@ -19,12 +19,12 @@ type Issuer struct {
 	Algorithms []string `json:"id_token_signing_alg_values_supported"`
 }
 
-// PublicKeys are the keys by which others verify tokens of tasks: a JWK set (RFC 7517).
+// PublicKeys is the JWK set (RFC 7517) that verifies workload identity tokens.
 type PublicKeys struct {
 	Keys []PublicKey `json:"keys"`
 }
 
-// PublicKey is one of them, an RSA key. A token names it by its ID.
+// PublicKey is an RSA key of the set. Tokens refer to it by ID.
 type PublicKey struct {
 	Use       string `json:"use"` // sig
 	Type      string `json:"kty"` // RSA

@@ -6,7 +6,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// The routes of namespaces and of the quotas that bound them.
+// The routes of namespaces and quotas.
 var (
 	NamespacesList  = Route{Method: "GET", Path: "/v1/namespaces", Needs: ReadNamespace, Global: true}
 	NamespaceCreate = Route{Method: "PUT", Path: "/v1/namespace", Needs: WriteNamespace, Kind: Write, Global: true}
@@ -28,7 +28,8 @@ func namespaceRoutes() []Route {
 		QuotasList, QuotaUsagesList, QuotaCreate, QuotaRead, QuotaUse, QuotaWrite, QuotaDelete}
 }
 
-// NamespaceView is a namespace as the first release showed it, for programs that name the type. WholeNamespace has its rules, too.
+// NamespaceView is the first release's form of a namespace, kept for source compatibility.
+// [WholeNamespace] also has its restrictions.
 type NamespaceView struct {
 	*cluster.Namespace
 	Quota                                                                        string
@@ -36,7 +37,7 @@ type NamespaceView struct {
 	RequiredExtraClaims, OptionalExtraClaims                                     []string
 }
 
-// WholeNamespace is a namespace as the wire shows it: cluster.Namespace, and fields that existing clients expect.
+// WholeNamespace is a cluster.Namespace with the extra fields that Nomad clients expect.
 type WholeNamespace struct {
 	*cluster.Namespace
 	Quota                                    string
@@ -46,27 +47,28 @@ type WholeNamespace struct {
 	RequiredExtraClaims, OptionalExtraClaims []string
 }
 
-// RulesResponse answers a change of the rules of namespaces. What breaks them already goes on: it stands in Warnings, a line each.
+// RulesResponse is the response of a rule change. Warnings has one line per existing violation,
+// which is tolerated.
 type RulesResponse struct{ Warnings string }
 
-// NamespaceUsage is a namespace with what its jobs take and may take.
+// NamespaceUsage is a namespace with its resource usage and limits.
 type NamespaceUsage struct {
 	WholeNamespace
 	Resources []Share
-	Broken    []string // rules that what is there breaks: it goes on, and may not grow
+	Broken    []string // existing violations, which may continue but not grow
 }
 
-// Share is how much there is of a resource.
+// Share is the usage of one resource.
 type Share struct {
 	Name  string // cpu, memory, disk or instances
 	Unit  string // MHz, MB or ""
 	Used  int    // by the namespace
 	Total int    // by all namespaces with the quota
-	Limit *int   // nil: there is none
-	Left  *int   // of the limit, nil if there is none
+	Limit *int   // nil if unlimited
+	Left  *int   // remaining; nil if unlimited
 }
 
-// QuotaUsage is what is used of a quota, by the hash of the limit that it is used of, in base64.
+// QuotaUsage is the usage of a quota, keyed by the base64 hash of each limit.
 type QuotaUsage struct {
 	Name        string
 	Used        map[string]*cluster.QuotaLimit
@@ -84,7 +86,7 @@ func (c *Client) Namespace(ctx context.Context, name string, q Query) (*cluster.
 	return read[*cluster.Namespace](ctx, c, NamespaceRead.URL(name), q)
 }
 
-// NamespaceUsage reads what the jobs of a namespace take.
+// NamespaceUsage reads a namespace's resource usage.
 func (c *Client) NamespaceUsage(ctx context.Context, name string, q Query) (*NamespaceUsage, Meta, error) {
 	return read[*NamespaceUsage](ctx, c, NamespaceUse.URL(name), q)
 }
@@ -95,7 +97,8 @@ func (c *Client) WriteNamespace(ctx context.Context, n cluster.Namespace) error 
 	return err
 }
 
-// PutNamespace is WriteNamespace for a cluster.Namespace or JSON of one, and tells what breaks the namespace's rules already.
+// PutNamespace is like WriteNamespace, for a cluster.Namespace or its JSON. It returns warnings
+// about existing violations.
 func (c *Client) PutNamespace(ctx context.Context, name string, spec any) (warnings string, err error) {
 	return c.putRules(ctx, NamespaceWrite.URL(name), spec)
 }
@@ -108,7 +111,7 @@ func (c *Client) putRules(ctx context.Context, path string, spec any) (warnings 
 	return out.Warnings, nil
 }
 
-// DeleteNamespace deletes a namespace in which nothing is left.
+// DeleteNamespace deletes an empty namespace.
 func (c *Client) DeleteNamespace(ctx context.Context, name string) error {
 	_, err := c.Delete(ctx, NamespaceDelete.URL(name), Query{}, nil)
 	return err
@@ -124,17 +127,18 @@ func (c *Client) Quota(ctx context.Context, name string, q Query) (*cluster.Quot
 	return read[*cluster.QuotaSpec](ctx, c, QuotaRead.URL(name), q)
 }
 
-// QuotaUsage reads what is used of a quota.
+// QuotaUsage reads a quota's usage.
 func (c *Client) QuotaUsage(ctx context.Context, name string, q Query) (*QuotaUsage, Meta, error) {
 	return read[*QuotaUsage](ctx, c, QuotaUse.URL(name), q)
 }
 
-// PutQuota creates or changes a quota, a cluster.QuotaSpec or JSON of one, and tells what is beyond it already.
+// PutQuota creates or updates a quota from a cluster.QuotaSpec or its JSON. It returns warnings if
+// usage already exceeds it.
 func (c *Client) PutQuota(ctx context.Context, name string, spec any) (warnings string, err error) {
 	return c.putRules(ctx, QuotaWrite.URL(name), spec)
 }
 
-// DeleteQuota deletes a quota that no namespace has.
+// DeleteQuota deletes a quota that no namespace uses.
 func (c *Client) DeleteQuota(ctx context.Context, name string) error {
 	_, err := c.Delete(ctx, QuotaDelete.URL(name), Query{}, nil)
 	return err

@@ -6,7 +6,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// The routes of the addresses that allocations with a network of their own have.
+// The routes of the address range for bridge networks.
 var (
 	NetworkRead  = Route{Method: "GET", Path: "/v1/operator/network", Needs: ReadAgent, Global: true}
 	NetworkWrite = Route{Method: "PUT", Path: "/v1/operator/network", Needs: WriteOperator, Kind: Write, Global: true}
@@ -15,33 +15,33 @@ var (
 
 func networkRoutes() []Route { return []Route{NetworkRead, NetworkWrite, SelfSubnet, NetworkTry} }
 
-// NetworkView is which addresses allocations have.
+// NetworkView is the cluster's address range and its node subnets.
 type NetworkView struct {
-	cluster.AddressRange            // nothing until the first network is wanted, or somebody says it
-	Nodes                []NodePart // those that have a part of it, by their addresses
+	cluster.AddressRange            // zero until it is set or first needed
+	Nodes                []NodePart // sorted by address
 	ModifyIndex          uint64
 }
 
-// NodePart is the part of the addresses that a node gives to its allocations.
+// NodePart is a node's subnet.
 type NodePart struct {
 	NodeID   cluster.ID
-	NodeName string // "" for a node that is gone; its part is free
+	NodeName string // "" if the node is gone, which frees its subnet
 	cluster.AddressRange
 }
 
-// Network reads which addresses allocations have.
+// Network reads the address range and the node subnets.
 func (c *Client) Network(ctx context.Context) (NetworkView, error) {
 	view, _, err := read[NetworkView](ctx, c, NetworkRead.Path, Query{})
 	return view, err
 }
 
-// SetNetwork gives allocations other addresses. It is refused while one has a network of its own.
+// SetNetwork changes the address range. It fails while any allocation has a bridge network.
 func (c *Client) SetNetwork(ctx context.Context, to cluster.AddressRange) error {
 	_, err := c.Put(ctx, NetworkWrite.Path, Query{}, to, nil)
 	return err
 }
 
-// Subnet is the part of the cluster's addresses that the calling node gives to its allocations. The same question again changes nothing.
+// Subnet returns the calling node's subnet, and assigns one if needed. It is idempotent.
 func (c *Client) Subnet(ctx context.Context, node cluster.ID, req cluster.SubnetAsk) (subnet cluster.Subnet, err error) {
 	_, err = c.Put(ctx, SelfSubnet.URL(node.String()), Query{}, req, &subnet)
 	return subnet, err

@@ -21,7 +21,7 @@ func nodePoolRoutes() []Route {
 	return []Route{NodePoolsList, NodePoolCreate, NodePoolRead, NodePoolWrite, NodePoolDelete, NodePoolJobs, NodePoolNodes}
 }
 
-// NodePoolView is a node pool as the wire shows it: cluster.NodePool, and fields that existing clients expect.
+// NodePoolView is a cluster.NodePool with the extra fields that Nomad clients expect.
 type NodePoolView struct {
 	*cluster.NodePool
 	NodeIdentityTTL string
@@ -43,7 +43,7 @@ func (c *Client) PutNodePool(ctx context.Context, name string, spec any) error {
 	return err
 }
 
-// DeleteNodePool deletes a node pool that nothing is in.
+// DeleteNodePool deletes an empty node pool.
 func (c *Client) DeleteNodePool(ctx context.Context, name string) error {
 	_, err := c.Delete(ctx, NodePoolDelete.URL(name), Query{}, nil)
 	return err

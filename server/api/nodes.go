@@ -46,7 +46,7 @@ type NodeListStub struct {
 	StatusDescription     string
 	Impediment            string
 	Drivers               map[string]cluster.DriverState
-	HostVolumes           map[string]struct{}           `json:"-"` // nil; programs written for the first release name it
+	HostVolumes           map[string]struct{}           `json:"-"` // always nil; kept for source compatibility
 	Volumes               map[string]cluster.HostVolume `json:"HostVolumes"`
 	NodeResources         *cluster.NodeResources        `json:",omitempty"` // with ?resources=true
 	ReservedResources     *cluster.NodeReserved         `json:",omitempty"` // with ?resources=true
@@ -55,14 +55,14 @@ type NodeListStub struct {
 	ModifyIndex           uint64
 }
 
-// NodeView is a node as the wire shows it: cluster.Node, and fields that existing clients expect.
+// NodeView is a cluster.Node with the extra fields that Nomad clients expect.
 type NodeView struct {
 	*cluster.Node
 	SecretID                             string
 	CgroupParent                         string
 	Links                                map[string]string
 	Drain                                bool
-	HostVolumes                          *struct{}                     `json:"-"` // nil; programs written for the first release name it
+	HostVolumes                          *struct{}                     `json:"-"` // always nil; kept for source compatibility
 	Volumes                              map[string]cluster.HostVolume `json:"HostVolumes"`
 	CSIControllerPlugins, CSINodePlugins *struct{}
 	HostNetworks                         *struct{}                      `json:"-"` // nil, likewise
@@ -72,13 +72,13 @@ type NodeView struct {
 	LastAllocUpdateIndex                 uint64
 }
 
-// NodeEligibilityRequest says whether new work may be placed on a node.
+// NodeEligibilityRequest sets whether a node is eligible for scheduling.
 type NodeEligibilityRequest struct {
 	NodeID      cluster.ID
 	Eligibility string // cluster.NodeEligible or cluster.NodeIneligible
 }
 
-// NodeUpdateResponse is the answer of writes to a node.
+// NodeUpdateResponse is the response of a node update.
 type NodeUpdateResponse struct {
 	NodeModifyIndex uint64
 	EvalIDs         []cluster.ID
@@ -91,7 +91,7 @@ func (c *Client) Nodes(ctx context.Context, q Query) ([]NodeListStub, Meta, erro
 	return read[[]NodeListStub](ctx, c, NodesList.Path, q)
 }
 
-// ViewOf is the node as the wire shows it.
+// ViewOf returns the API form of a node.
 func ViewOf(n *cluster.Node) NodeView {
 	if devices := n.Devices(); len(devices) > 0 {
 		shown := *n
@@ -106,12 +106,12 @@ func (c *Client) Node(ctx context.Context, id cluster.ID, q Query) (*cluster.Nod
 	return read[*cluster.Node](ctx, c, NodeRead.URL(id.String()), q)
 }
 
-// NodeAllocations lists the allocations of a node, whole.
+// NodeAllocations lists a node's allocations in full.
 func (c *Client) NodeAllocations(ctx context.Context, id cluster.ID, q Query) ([]*cluster.Allocation, Meta, error) {
 	return read[[]*cluster.Allocation](ctx, c, NodeAllocsList.URL(id.String()), q)
 }
 
-// SetNodeEligibility says whether new work may be placed on a node.
+// SetNodeEligibility sets whether a node is eligible for scheduling.
 func (c *Client) SetNodeEligibility(ctx context.Context, id cluster.ID, eligible bool) (*NodeUpdateResponse, error) {
 	req := NodeEligibilityRequest{NodeID: id, Eligibility: cluster.NodeIneligible}
 	if eligible {
@@ -122,67 +122,68 @@ func (c *Client) SetNodeEligibility(ctx context.Context, id cluster.ID, eligible
 	return &out, err
 }
 
-// NodeStats is what a node's machine has and uses.
+// NodeStats returns a node's current resource usage.
 func (c *Client) NodeStats(ctx context.Context, id cluster.ID) (*cluster.HostStats, error) {
 	out, _, err := read[*cluster.HostStats](ctx, c, NodeStats.Path, Query{}.with("node_id", id.String()))
 	return out, err
 }
 
-// NodeHistory is what a node's machine used in the last hours.
+// NodeHistory returns a node's resource usage over the last hours.
 func (c *Client) NodeHistory(ctx context.Context, id cluster.ID) (*cluster.History, error) {
 	out, _, err := read[*cluster.History](ctx, c, NodeHistory.Path, Query{}.with("node_id", id.String()))
 	return out, err
 }
 
-// NodeMeta is what was written about the node.
+// NodeMeta returns a node's metadata.
 func (c *Client) NodeMeta(ctx context.Context, id cluster.ID) (*cluster.NodeMeta, error) {
 	out, _, err := read[*cluster.NodeMeta](ctx, c, NodeMetaRead.Path, Query{}.with("node_id", id.String()))
 	return out, err
 }
 
-// ApplyNodeMeta writes about the node, and returns what holds then. A value that is nil takes its key away.
+// ApplyNodeMeta updates a node's metadata and returns the result. A nil value deletes its key.
 func (c *Client) ApplyNodeMeta(ctx context.Context, id cluster.ID, change map[string]*string) (*cluster.NodeMeta, error) {
 	var out cluster.NodeMeta
 	_, err := c.Put(ctx, NodeMetaApply.Path, Query{}.with("node_id", id.String()), cluster.NodeMetaRequest{NodeID: id.String(), Meta: change}, &out)
 	return &out, err
 }
 
-// SelfRegisterRequest is what a node says of itself when it starts and when that changes.
+// SelfRegisterRequest registers a node, at its start and whenever its description changes.
 type SelfRegisterRequest struct{ Node *cluster.Node }
 
-// SelfRegisterResponse tells a node what the servers think of it.
+// SelfRegisterResponse has the node's status on the servers.
 type SelfRegisterResponse struct{ Status string }
 
-// SelfAllocsResponse is what a node should run: every allocation of the node that is not forgotten, of which
-// those that the servers changed after the index of the request are there whole.
+// SelfAllocsResponse lists the IDs of all of a node's allocations, and in full those that servers
+// changed after the request's index.
 type SelfAllocsResponse struct {
-	Epoch   uint64 `json:",omitzero"` // of the state: indexes of two epochs cannot be compared
+	Epoch   uint64 `json:",omitzero"` // indexes of different epochs are not comparable
 	Index   uint64
 	IDs     []cluster.ID
 	Changed []*cluster.Allocation
-	Standby []cluster.ID `json:",omitempty"` // those of Changed that are to make ready and start nothing, see cluster.Allocation.StandsBy
+	// those of Changed that are prepared but not started; see cluster.Allocation.StandsBy
+	Standby []cluster.ID `json:",omitempty"`
 }
 
-// SelfReportRequest is what a node found its allocations to be.
+// SelfReportRequest has a node's allocation updates.
 type SelfReportRequest struct{ Allocs []cluster.AllocUpdate }
 
-// RegisterSelf says what the calling node is.
+// RegisterSelf registers the calling node.
 func (c *Client) RegisterSelf(ctx context.Context, node *cluster.Node) (*SelfRegisterResponse, error) {
 	var out SelfRegisterResponse
 	_, err := c.Put(ctx, SelfRegister.URL(node.ID.String()), Query{}, SelfRegisterRequest{Node: node}, &out)
 	return &out, err
 }
 
-// OwnAllocations is what the calling node should run. It blocks until the servers change something for this node
-// after q.Index, which is also the index that the node knows everything up to; 0 asks for everything at once.
-// The node's own reports do not wake it. The parameter epoch is that of the answer which q.Index is from: a state of another answers
-// with everything, at once.
+// OwnAllocations returns the calling node's allocations. It blocks until servers change one after
+// q.Index, up to which the node must be up to date; 0 returns everything at once. The node's own
+// reports do not wake it. Pass that index's epoch in the epoch parameter: if the epoch has changed,
+// everything is returned at once.
 func (c *Client) OwnAllocations(ctx context.Context, node cluster.ID, q Query) (*SelfAllocsResponse, error) {
 	out, _, err := read[*SelfAllocsResponse](ctx, c, SelfAllocs.URL(node.String()), q)
 	return out, err
 }
 
-// Report says what the calling node found its allocations to be. It returns when that is in the state.
+// Report sends the calling node's allocation updates. It returns once they are committed.
 func (c *Client) Report(ctx context.Context, node cluster.ID, updates []cluster.AllocUpdate) error {
 	_, err := c.Put(ctx, SelfReport.URL(node.String()), Query{}, SelfReportRequest{Allocs: updates}, nil)
 	return err

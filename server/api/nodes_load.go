@@ -7,25 +7,25 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// NodesLoads is what each node runs, in a few words: a list of all allocations would be a hundred times as long.
+// NodesLoads summarizes each node's allocations, in a small fraction of the size of the full list.
 var NodesLoads = Route{Method: "GET", Path: "/v1/nodes/loads", Needs: ReadJob}
 
-// NodeLoad is what a node runs, or is to run, so far as the caller may see it.
+// NodeLoad summarizes the running and pending allocations on a node that the caller may read.
 type NodeLoad struct {
 	NodeID             cluster.ID
 	Instances, Running int
-	CPU, MemoryMB      int       // that these instances have as their own
+	CPU, MemoryMB      int       // reserved by these allocations
 	Jobs               []JobLoad // by ID; at most ?jobs=N
-	MoreJobs           int       // that are not in Jobs
+	MoreJobs           int       // omitted from Jobs
 }
 
-// JobLoad is what a node runs of a job.
+// JobLoad counts one job's allocations on a node.
 type JobLoad struct {
 	Namespace, JobID   string
 	Instances, Running int
 }
 
-// NodeLoads is what each node runs, with at most so many jobs of each; 0: with all.
+// NodeLoads returns each node's load, with at most the given number of jobs each, or all for 0.
 func (c *Client) NodeLoads(ctx context.Context, jobs int, q Query) ([]NodeLoad, Meta, error) {
 	return read[[]NodeLoad](ctx, c, NodesLoads.Path, q.with("jobs", strconv.Itoa(jobs)))
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// The routes of operating the servers themselves.
+// The routes for operating the servers.
 var (
 	RaftConfiguration = Route{Method: "GET", Path: "/v1/operator/raft/configuration", Needs: ReadAgent, Global: true}
 	RaftPeerRemove    = Route{Method: "DELETE", Path: "/v1/operator/raft/peer", Needs: Trust, Kind: Write, Global: true}
@@ -22,13 +22,13 @@ func operatorRoutes() []Route {
 	return []Route{RaftConfiguration, RaftPeerRemove, RaftTransfer, RecoverBegin, AgentCluster, AgentLeave}
 }
 
-// RaftServers are the servers that have the log.
+// RaftServers is the Raft configuration.
 type RaftServers struct {
 	Servers []RaftServer
-	Index   uint64 // of the change that made it so
+	Index   uint64 // of the last configuration change
 }
 
-// RaftServer is a server that has the log.
+// RaftServer is a Raft peer.
 type RaftServer struct {
 	ID           cluster.ID
 	Node         string // its name
@@ -38,99 +38,100 @@ type RaftServer struct {
 	RaftProtocol string
 }
 
-// TransferResponse says who gave leadership to whom.
+// TransferResponse names the old and the new leader.
 type TransferResponse struct {
 	From RaftTarget
 	To   RaftTarget
-	Noop bool // it leads already
+	Noop bool // the target is already the leader
 	Err  *string
 }
 
-// RaftTarget is a server as Raft has it.
+// RaftTarget identifies a Raft peer.
 type RaftTarget struct{ ID, Address string }
 
-// ClusterView is the cluster as one agent sees it, also with no leader and no server: what gossip says, and what the servers
-// that it reaches say themselves.
+// ClusterView is one agent's view of the cluster, from gossip and from the servers that it reaches.
+// It needs neither a leader nor a server.
 type ClusterView struct {
-	Node       cluster.ID // of the agent that answers
+	Node       cluster.ID // of the responding agent
 	Name       string
-	Server     bool // it is one
+	Server     bool // the agent is a server
 	Leader     cluster.ID
 	Epoch      uint64       // the newest that is known
-	Servers    []ServerView // in the order of their names
-	Nodes      int          // that gossip knows, but for those that left
+	Servers    []ServerView // sorted by name
+	Nodes      int          // known to gossip, except those that left
 	NodesAlive int
-	Conflicts  []string // claims of one node ID by two machines that were seen since the agent's start, in words
-	Namesakes  []string // nodes that live under one name, in words
-	Unreached  []string `json:",omitempty"` // nodes that others do not reach, or whose packets do not pass, in words
-	Unfit      []string `json:",omitempty"` // servers that the cluster does not take in, or that have lost what they need, in words
-	Waiting    []string `json:",omitempty"` // tasks of the agent's node that cannot start without a server, one sentence each
-	Authority  []byte   `json:",omitempty"` // SHA-256 of the public key of the cluster's authority, by which its servers are recognised
+	Conflicts  []string // messages about node IDs that two hosts claimed since the agent started
+	Namesakes  []string // messages about live nodes with the same name
+	Unreached  []string `json:",omitempty"` // messages about unreachable nodes and blocked packets
+	Unfit      []string `json:",omitempty"` // messages about servers that cannot join or have lost required data
+	// tasks of the agent's node that cannot start without a server, one sentence each
+	Waiting   []string `json:",omitempty"`
+	Authority []byte   `json:",omitempty"` // SHA-256 of the CA's public key, which identifies the cluster's servers
 }
 
 // ServerView is a server as an agent sees it.
 type ServerView struct {
 	ID       cluster.ID
 	Name     string
-	Address  string // of port 4647, now or last
-	HTTPS    string `json:",omitempty"` // host:port at which the API answers other machines; "" if it does not
-	Status   string // alive, failed or left, by gossip; unknown if that has not met it
+	Address  string // the last known RPC address
+	HTTPS    string `json:",omitempty"` // host:port of the API for remote callers, or ""
+	Status   string // alive, failed or left; unknown if gossip has not seen it
 	Since    time.Time
 	Version  string
-	Restarts bool  // it said that it would be back soon
-	Copy     *Copy // its copy of the state; nil if it does not answer
+	Restarts bool  // it announced a restart
+	Copy     *Copy // the status of its state; nil if it is unreachable
 	Err      string
 }
 
-// Copy is one server's copy of the state.
+// Copy is the status of one server's replica of the state.
 type Copy struct {
 	Epoch     uint64
-	LastIndex uint64    // of its newest entry
-	LastTerm  uint64    // in which that was written
-	LastAt    time.Time // when; zero if that is not known
-	Heard     time.Time // when it heard of a leader last; zero: not since its start
+	LastIndex uint64    // of its last log entry
+	LastTerm  uint64    // of that entry
+	LastAt    time.Time // the time of that entry; zero if unknown
+	Heard     time.Time // the last contact with a leader; zero if none since its start
 	Leader    cluster.ID
 	Voters    []cluster.ID
-	Outdated  bool   // it knows of a newer epoch and answers nothing
+	Outdated  bool   // it knows of a newer epoch and rejects all requests
 	Disk      string `json:",omitempty"` // why it cannot write its Raft log; "" if it can
 }
 
-// Compare orders copies by what they hold: negative if k is older than o.
+// Compare orders replicas by recency. It is negative if k is older than o.
 func (k *Copy) Compare(o *Copy) int {
 	return cmp.Or(cmp.Compare(k.Epoch, o.Epoch), cmp.Compare(k.LastTerm, o.LastTerm), cmp.Compare(k.LastIndex, o.LastIndex))
 }
 
-// RecoverRequest asks to re-form the cluster from the copy of one server.
+// RecoverRequest recovers the cluster from one server's state.
 type RecoverRequest struct {
-	Server cluster.ID // whose copy: it alone decides afterwards
-	Older  bool       // though there is a newer copy
+	Server cluster.ID // becomes the only voter
+	Older  bool       // proceed even if another server has newer state
 }
 
-// RecoverResponse says what was begun.
+// RecoverResponse identifies the started recovery.
 type RecoverResponse struct {
 	Server cluster.ID
 	Epoch  uint64
 }
 
-// LeaveRequest asks an agent to leave the cluster for good.
+// LeaveRequest asks an agent to leave the cluster permanently.
 type LeaveRequest struct {
-	Check bool // only say whether it may
-	Force bool // though it is the last server, or nobody takes note of it
+	Check bool // only check whether it may leave
+	Force bool // even if it is the last server, or no server confirms it
 }
 
-// RaftConfiguration lists the servers that have the log.
+// RaftConfiguration lists the Raft peers.
 func (c *Client) RaftConfiguration(ctx context.Context, q Query) (*RaftServers, error) {
 	out, _, err := read[*RaftServers](ctx, c, RaftConfiguration.Path, q)
 	return out, err
 }
 
-// RemoveRaftPeer takes its seat from a server.
+// RemoveRaftPeer removes a server from the Raft configuration.
 func (c *Client) RemoveRaftPeer(ctx context.Context, id cluster.ID) error {
 	_, err := c.Delete(ctx, RaftPeerRemove.Path, Query{}.with("id", id.String()), nil)
 	return err
 }
 
-// TransferLeadership has another server lead; "" leaves the choice to the leader.
+// TransferLeadership makes another server the leader. If id is "", the leader chooses.
 func (c *Client) TransferLeadership(ctx context.Context, id string) (*TransferResponse, error) {
 	q := Query{}
 	if id != "" {
@@ -141,20 +142,20 @@ func (c *Client) TransferLeadership(ctx context.Context, id string) (*TransferRe
 	return &out, err
 }
 
-// ClusterView is the cluster as the agent sees it. It needs no server.
+// ClusterView returns the agent's view of the cluster. It needs no server.
 func (c *Client) ClusterView(ctx context.Context) (*ClusterView, error) {
 	out, _, err := read[*ClusterView](ctx, c, AgentCluster.Path, Query{})
 	return out, err
 }
 
-// Recover re-forms the cluster from the copy of one server. That one begins anew; the answer comes before.
+// Recover recovers the cluster from one server's state. That server restarts after it responds.
 func (c *Client) Recover(ctx context.Context, req RecoverRequest) (*RecoverResponse, error) {
 	var out RecoverResponse
 	_, err := c.Put(ctx, RecoverBegin.Path, Query{}, req, &out)
 	return &out, err
 }
 
-// Leave has the agent leave the cluster for good. The answer comes when that is decided and before the agent ends.
+// Leave makes the agent leave the cluster permanently. It returns before the agent exits.
 func (c *Client) Leave(ctx context.Context, req LeaveRequest) error {
 	_, err := c.Put(ctx, AgentLeave.Path, Query{}, req, nil)
 	return err

@@ -1,3 +1,5 @@
+// This file implements the types and client of job plan.
+
 package api
 
 import (
@@ -8,28 +10,32 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// JobPlanRequest asks what a registration of the job would lead to. Nothing is stored.
+// JobPlanRequest requests a dry run of a job registration.
 type JobPlanRequest struct {
 	Job            json.RawMessage
-	Diff           bool   // also what differs from the job that is there
-	PolicyOverride bool   `json:",omitempty"` // nothing to override: there are no such policies
+	Diff           bool   // include the diff from the registered job
+	PolicyOverride bool   `json:",omitempty"` // accepted and ignored
 	Namespace      string `json:",omitempty"`
 	Region         string `json:",omitempty"`
 }
 
-// JobPlanResponse is what a registration of the job would lead to, now.
+// JobPlanResponse describes what registering the job would do now.
 type JobPlanResponse struct {
-	Annotations        PlanAnnotations
-	FailedTGAllocs     map[string]cluster.AllocMetric // why something of a group would have no place
-	JobModifyIndex     uint64                         // of the job that is there, 0 if there is none: see JobRegisterRequest.EnforceIndex
-	CreatedEvals       []cluster.Evaluation           // that would wait for room or for their time; the ID of one that does not yet means nothing
-	Diff               *cluster.JobDiff               // nil if it was not asked for
-	NextPeriodicLaunch time.Time                      // zero if the job is not periodic
-	Warnings           string                         // "" for none, else one per line; what a registration refuses is among them
-	Refused            int                            `json:",omitempty"` // how many of the warnings, the first, are why a registration refuses the job
-	Placements         []PlanPlacement                // where instances would begin, at most MaxPlacements of them
-	Ports              []PlanPort                     // of machines that the job's groups take
-	Variables          []VariableUse                  `json:",omitempty"` // that tasks of the job read, as far as that is known before they start
+	Annotations    PlanAnnotations
+	FailedTGAllocs map[string]cluster.AllocMetric // placement failures, by group
+	// of the registered job, or 0; see JobRegisterRequest.EnforceIndex
+	JobModifyIndex uint64
+	// blocked and delayed evaluations; the IDs of new ones are meaningless
+	CreatedEvals       []cluster.Evaluation
+	Diff               *cluster.JobDiff // nil unless requested
+	NextPeriodicLaunch time.Time        // zero if the job is not periodic
+	Warnings           string           // one per line, including problems that would fail a registration
+	// the number of leading warnings that would fail a registration
+	Refused    int             `json:",omitempty"`
+	Placements []PlanPlacement // at most MaxPlacements
+	Ports      []PlanPort      // the ports that the job's groups use
+	// the variables that tasks read, as far as they can be predicted
+	Variables []VariableUse `json:",omitempty"`
 	Meta
 }
 
@@ -37,51 +43,56 @@ type JobPlanResponse struct {
 type VariableUse struct {
 	Group, Task     string
 	Namespace, Path string
-	Missing         bool     `json:",omitempty"` // there is none: the task waits for it. Of a refused one that is said to who may list it
-	Refused         bool     `json:",omitempty"` // the task may not read it
-	Optional        bool     `json:",omitempty"` // the task starts without it: its template has a fallback, or reads it only under a condition
-	Items           []string `json:",omitempty"` // of a missing one, what is taken of it, as far as that is known
+	// the task waits for it to exist; if Refused, reported only to callers that may list it
+	Missing bool `json:",omitempty"`
+	Refused bool `json:",omitempty"` // the task may not read it
+	// the task starts without it: its template has a fallback, or reads it only under a condition
+	Optional bool     `json:",omitempty"`
+	Items    []string `json:",omitempty"` // of a missing variable, the items that are known to be read
 }
 
 // MaxPlacements is how many placements a JobPlanResponse lists.
 const MaxPlacements = 1000
 
-// PlanAnnotations count what would be done with the instances of each group.
+// PlanAnnotations counts the planned changes of each group.
 type PlanAnnotations struct {
 	DesiredTGUpdates map[string]cluster.DesiredUpdates
-	PreemptedAllocs  []AllocListStub // none: nothing is preempted
+	PreemptedAllocs  []AllocListStub // always empty: there is no preemption
 }
 
-// PlanPlacement is an instance that would begin. With step-by-step updates these are the first ones.
+// PlanPlacement is an allocation that would be placed. For a rolling update, only the first step is
+// listed.
 type PlanPlacement struct {
 	Name       string // web.app[0]
 	TaskGroup  string
 	NodeID     cluster.ID
 	NodeName   string
-	Previous   cluster.ID // the instance that it replaces, zero if none
+	Previous   cluster.ID // the allocation that it replaces, or zero
 	JobVersion uint64
-	Score      float64 // how well the node suits, 1 at best
-	// Beside says that it begins while the one that it replaces runs on.
+	Score      float64 // the node's score, at most 1
+	// Beside means that it starts while the allocation that it replaces still runs.
 	Beside bool `json:",omitempty"`
 }
 
-// PlanPort is a port of the machines that a group's instances run on: whoever reaches the machine reaches it.
+// PlanPort is a port that a group's allocations use on their nodes. A host port is open to everyone
+// who can reach the host.
 type PlanPort struct {
-	Type        string // what becomes of it: a DiffAdded one opens, a DiffDeleted one closes
+	Type        string // DiffAdded if it opens, DiffDeleted if it closes
 	TaskGroup   string
 	Label       string
-	Value       int // of the machine; 0 is any of its range for dynamic ports
-	To          int // that the task listens on; 0 is the same
+	Value       int // the host port; 0 means a dynamic port
+	To          int // the port that the task listens on; 0 means the same
 	HostNetwork string
-	Services    []string // that tell of it
-	Addresses   []string // at which it would be, as far as instances have a place
-	// Reach is who can reach it, the most of all instances; "" while none has a place. For the cluster alone there is no port of the machine, but To of each instance.
+	Services    []string // the services that advertise it
+	Addresses   []string // the host addresses of the placed allocations
+	// Reach is the widest exposure among the allocations, or "" if none is placed. A port that only
+	// the cluster can reach has no host port, only To.
 	Reach cluster.Reach
-	// AtMost says that the program itself chooses at which addresses it listens: Reach is then who can reach it if it is at all that it may have.
+	// AtMost means that the task chooses its own listen addresses, so Reach is an upper bound.
 	AtMost bool `json:",omitempty"`
 }
 
-// PlanJob asks what a registration of the job would lead to.
+// PlanJob runs a dry run of a job registration.
 func (c *Client) PlanJob(ctx context.Context, job *cluster.Job, diff bool) (*JobPlanResponse, error) {
 	text, err := json.Marshal(job)
 	if err != nil {

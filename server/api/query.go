@@ -1,3 +1,5 @@
+// This file implements query parameters, blocking query metadata and error codes.
+
 package api
 
 import (
@@ -19,35 +21,36 @@ const (
 	HeaderRequestID   = cluster.HeaderRequestID
 )
 
-// MaxWait is the longest that a read may block, and what it blocks for when it does not say.
+// MaxWait is the maximum and default wait time of a blocking query.
 const MaxWait = 5 * time.Minute
 
-// MaxBody is the largest request body in bytes; a job may be no larger either.
+// MaxBody limits a request body, and also a job, in bytes.
 const MaxBody = 1 << 20
 
-// Query is what a request asks beyond its path. The zero value asks for everything, consistently and at once.
+// Query holds the query parameters of a request. The zero value requests all objects with a
+// consistent, non-blocking read.
 type Query struct {
-	Index     uint64        // with a value the read blocks until the answer is newer than this
-	Wait      time.Duration // how long it blocks at most; 0 is MaxWait
-	Stale     bool          // any server may answer from what it has
+	Index     uint64        // if not 0, block until the result is newer than this
+	Wait      time.Duration // the maximum blocking time; 0 means MaxWait
+	Stale     bool          // any server may respond from its local state
 	Prefix    string        // of the ID (or name)
 	Filter    string        // an expression on the stored object
-	PerPage   int           // 0: everything in one answer
-	NextToken string        // Meta.NextToken of the page before
+	PerPage   int           // 0 disables pagination
+	NextToken string        // Meta.NextToken of the previous page
 	Namespace string        // "" is the client's; cluster.AllNamespaces for lists
 	Reverse   bool          // newest first
-	Params    url.Values    // what one route alone knows
+	Params    url.Values    // route-specific parameters
 }
 
-// Meta is what an answer says of the state that it was made from.
+// Meta describes the state from which a response was made.
 type Meta struct {
 	Index       uint64        // pass it as Query.Index to wait for the next change
-	LastContact time.Duration // how long ago the answering server heard of its leader
+	LastContact time.Duration // time since the responding server last heard from the leader
 	KnownLeader bool
 	NextToken   string // "" after the last page
 }
 
-// values is the query as a URL has it.
+// values encodes the query as URL parameters.
 func (q Query) values() url.Values {
 	v := url.Values{}
 	for key, values := range q.Params {
@@ -80,7 +83,7 @@ func (q Query) values() url.Values {
 	return v
 }
 
-// with is the query with one more parameter, unless the value is empty.
+// with returns a copy of the query with one more parameter, unless the value is empty.
 func (q Query) with(key, value string) Query {
 	if value == "" {
 		return q
@@ -94,7 +97,7 @@ func (q Query) with(key, value string) Query {
 	return q
 }
 
-// readMeta is the Meta of an answer's headers; what is missing or malformed stays zero.
+// readMeta parses response headers. Missing or malformed values stay zero.
 func readMeta(h http.Header) Meta {
 	var m Meta
 	m.Index, _ = strconv.ParseUint(h.Get(HeaderIndex), 10, 64)
@@ -106,7 +109,7 @@ func readMeta(h http.Header) Meta {
 	return m
 }
 
-// Write puts the Meta into the headers of an answer.
+// Write sets the response headers for m.
 func (m Meta) Write(h http.Header) {
 	h.Set(HeaderIndex, strconv.FormatUint(m.Index, 10))
 	h.Set(HeaderLastContact, strconv.FormatInt(m.LastContact.Milliseconds(), 10))
@@ -116,7 +119,7 @@ func (m Meta) Write(h http.Header) {
 	}
 }
 
-// codeOf is the code of an answer that is an error.
+// codeOf returns the error code of a response.
 func codeOf(status int, h http.Header) cluster.Code {
 	switch code := cluster.Code(h.Get(cluster.HeaderError)); code {
 	case cluster.CodeInvalid, cluster.CodeRejected, cluster.CodeNotFound, cluster.CodeForbidden, cluster.CodeConflict,

@@ -6,21 +6,22 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// The routes of spreading instances more evenly.
+// The routes that rebalance allocations across nodes.
 var (
-	// JobsMoves lists what would be moved, of all jobs or of those that ?job= names, which may be there several times.
+	// JobsMoves lists the moves of a rebalance, for all jobs or those in the repeatable ?job=
+	// parameter.
 	JobsMoves = Route{Method: "GET", Path: "/v1/jobs/rebalance", Needs: ReadJob}
-	// JobRebalance begins the moves of a job. The leader goes on with them by itself.
+	// JobRebalance starts rebalancing a job. The leader continues it in the background.
 	JobRebalance = Route{Method: "PUT", Path: "/v1/job/{job}/rebalance", Needs: SubmitJob, Kind: Write}
 )
 
-// Rebalancing is what would be moved, in this order, and what keeps its nodes.
+// Rebalancing lists the planned moves in order, and the groups that are skipped.
 type Rebalancing struct {
 	Moves []cluster.Move
 	Stays []cluster.Stay
 }
 
-// Moves lists what would be moved of the jobs, of all if none is named.
+// Moves lists the moves of a rebalance for the jobs, or for all jobs if none is named.
 func (c *Client) Moves(ctx context.Context, jobs []string, q Query) (*Rebalancing, error) {
 	if len(jobs) > 0 {
 		params := map[string][]string{"job": jobs}
@@ -33,7 +34,7 @@ func (c *Client) Moves(ctx context.Context, jobs []string, q Query) (*Rebalancin
 	return out, err
 }
 
-// RebalanceJob begins to spread the instances of a job more evenly, and names the first evaluation of that.
+// RebalanceJob starts rebalancing a job, and returns its first evaluation.
 func (c *Client) RebalanceJob(ctx context.Context, id string, q Query) (*JobRegisterResponse, error) {
 	var out JobRegisterResponse
 	_, err := c.Put(ctx, JobRebalance.URL(id), q, nil, &out)

@@ -1,3 +1,5 @@
+// This file implements restarting a job's allocations from the client.
+
 package api
 
 import (
@@ -12,19 +14,19 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Restart is how instances of a job are restarted. Who asks for it does the work: the client asks the node of each, and waits until all tasks were
-// started later than before.
+// Restart selects how a job's allocations are restarted. The client drives the restart: it calls
+// each allocation's node and waits until the tasks have started again.
 type Restart struct {
-	Groups     []string // empty: all
-	Tasks      []string // empty: those that run
-	All        bool     // also tasks that have ended
-	Reschedule bool     // stop the instances, and let others take their places
+	Groups     []string // empty means all
+	Tasks      []string // empty means the running tasks
+	All        bool     // include tasks that have exited
+	Reschedule bool     // stop and replace the allocations instead
 }
 
-// restartWaitTime is the length of one blocking read.
+// restartWaitTime is the wait time of one blocking query.
 const restartWaitTime = time.Minute
 
-// Choose are the allocations to be restarted, those of a group together and the oldest first.
+// Choose returns the allocations to restart, sorted by group and then by age.
 func (r *Restart) Choose(stubs []AllocListStub) []AllocListStub {
 	var list []AllocListStub
 	for _, a := range stubs {
@@ -42,7 +44,7 @@ func (r *Restart) Choose(stubs []AllocListStub) []AllocListStub {
 	return list
 }
 
-// TasksOf are the tasks of an allocation that will be restarted.
+// TasksOf returns the tasks of an allocation that will be restarted.
 func (r *Restart) TasksOf(a AllocListStub) []string {
 	var names []string
 	for _, name := range slices.Sorted(maps.Keys(a.TaskStates)) {
@@ -54,7 +56,7 @@ func (r *Restart) TasksOf(a AllocListStub) []string {
 	return names
 }
 
-// Restart restarts an allocation and returns when it runs again, or when another runs in its place.
+// Restart restarts an allocation, and returns when it or its replacement is running.
 func (c *Client) Restart(ctx context.Context, r Restart, a AllocListStub) error {
 	q := Query{Namespace: a.Namespace}
 	if r.Reschedule {
@@ -74,7 +76,7 @@ func (c *Client) Restart(ctx context.Context, r Restart, a AllocListStub) error 
 			return err
 		}
 		if len(r.Tasks) == 0 {
-			break // that was all of them
+			break // one request restarts all tasks
 		}
 	}
 	return c.awaitAllocation(ctx, a.ID, func(now *cluster.Allocation) bool {
@@ -82,7 +84,7 @@ func (c *Client) Restart(ctx context.Context, r Restart, a AllocListStub) error 
 	})
 }
 
-// lastStart is when a task was started last, as far as is remembered, in unix nanoseconds.
+// lastStart returns the time of a task's last recorded start, in Unix nanoseconds.
 func lastStart(events []cluster.TaskEventView) int64 {
 	for _, e := range slices.Backward(events) {
 		if cluster.ParseEventType(e.Type) == cluster.EventStarted {
@@ -92,7 +94,7 @@ func lastStart(events []cluster.TaskEventView) int64 {
 	return 0
 }
 
-// restartedSince reports whether a task was started later than at the given time, and did not fail.
+// restartedSince reports whether a task started after the given time and has not failed.
 func restartedSince(before int64, a *cluster.Allocation, task string) bool {
 	for i := range a.TaskStates {
 		if t := &a.TaskStates[i]; t.Name == task && !t.Failed && t.State != cluster.TaskPending {
@@ -102,7 +104,7 @@ func restartedSince(before int64, a *cluster.Allocation, task string) bool {
 	return false
 }
 
-// awaitAllocation waits until an allocation is as it should be. One that ends instead is an error.
+// awaitAllocation waits until done reports true. It fails if the allocation stops first.
 func (c *Client) awaitAllocation(ctx context.Context, id cluster.ID, done func(*cluster.Allocation) bool) error {
 	q := Query{Namespace: cluster.AllNamespaces, Wait: restartWaitTime}
 	for {
@@ -122,7 +124,7 @@ func (c *Client) awaitAllocation(ctx context.Context, id cluster.ID, done func(*
 	}
 }
 
-// awaitReplacement waits until another allocation runs in the place of one that was stopped.
+// awaitReplacement waits until the replacement of a stopped allocation is running.
 func (c *Client) awaitReplacement(ctx context.Context, old AllocListStub, eval cluster.ID) error {
 	q := Query{Namespace: old.Namespace, Wait: restartWaitTime}
 	for {
@@ -151,7 +153,7 @@ func (c *Client) awaitReplacement(ctx context.Context, old AllocListStub, eval c
 		if next := a.Details().NextAllocation; !next.IsZero() {
 			return c.awaitAllocation(ctx, next, func(a *cluster.Allocation) bool { return a.ClientStatus == cluster.ClientRunning })
 		}
-		if !slices.ContainsFunc(evals, func(e *cluster.Evaluation) bool { return !e.Done() }) { // its node takes nothing new, or fewer are wanted by now
+		if !slices.ContainsFunc(evals, func(e *cluster.Evaluation) bool { return !e.Done() }) { // its node is ineligible, or the count was lowered
 			return errors.New("no replacement is scheduled: see `cluster job why`")
 		}
 		q.Index = meta.Index

@@ -1,3 +1,5 @@
+// This file implements the Route type, capabilities and path matching.
+
 package api
 
 import (
@@ -5,12 +7,12 @@ import (
 	"strings"
 )
 
-// Capability is what a caller must be allowed to do to use a route.
+// Capability is the permission that a route requires.
 type Capability string
 
-// The capabilities. Those of a namespace are asked for in the namespace of the request.
+// The capabilities. Namespaced capabilities are checked in the request's namespace.
 const (
-	NeedsNothing    Capability = "nothing" // anybody who can connect
+	NeedsNothing    Capability = "nothing" // any caller that can connect
 	ListJobs        Capability = "list-jobs"
 	ReadJob         Capability = "read-job"
 	SubmitJob       Capability = "submit-job"
@@ -33,7 +35,7 @@ const (
 	ReadQuota       Capability = "quota:read"
 	WriteQuota      Capability = "quota:write"
 	WriteOperator   Capability = "operator:write"
-	ListVariables   Capability = "variables:list" // the four are asked for by path
+	ListVariables   Capability = "variables:list" // these four are checked per path
 	ReadVariable    Capability = "variables:read"
 	WriteVariable   Capability = "variables:write"
 	DestroyVariable Capability = "variables:destroy"
@@ -44,8 +46,8 @@ const (
 	DeleteVolume    Capability = "host-volume-delete"
 	ActAsNode       Capability = "node:self"   // only the node that the request is about
 	ActAsServer     Capability = "server:self" // only servers, for themselves
-	Trust           Capability = "trust"       // says who belongs to the cluster: people and servers, no other node
-	ManageAccess    Capability = "access"      // says who may what
+	Trust           Capability = "trust"       // changes cluster membership; for users and servers, not client nodes
+	ManageAccess    Capability = "access"      // manages ACLs
 )
 
 // Kind is how the server treats a route.
@@ -53,24 +55,26 @@ type Kind uint8
 
 // The kinds of routes.
 const (
-	Read   Kind = iota // answered from the state; consistent by default, blocks with ?index, ?stale answers locally
-	Write              // changes the state; goes to the leader
-	Local              // answered by the server that was asked, without the state's headers
-	OnNode             // answered by a node's agent; a server passes it on
+	Read   Kind = iota // served from the state; consistent unless ?stale; blocks with ?index
+	Write              // changes the state; forwarded to the leader
+	Local              // served by the called server, without query metadata headers
+	OnNode             // forwarded to a node's agent
 )
 
-// Route is one operation of the API. Routes are comparable values; the server keys its handlers by them.
+// Route is one operation of the API. Routes are comparable values; the server keys its handlers by
+// them.
 type Route struct {
 	Method string // GET, PUT (POST is the same), DELETE, or ANY
 	Path   string // {name} stands for one segment or more; a literal that follows is matched from the end
 	Needs  Capability
 	Kind   Kind
-	Global bool // the namespace of a request means nothing
-	// Later is what this version lacks to answer it, "" for all that it can do, and Instead what to do here.
+	Global bool // the request's namespace is ignored
+	// Later names the feature of an unsupported route, and Instead its alternative. Both are "" for
+	// supported routes.
 	Later, Instead string
 }
 
-// URL is the route's path with its {names} replaced in order, each escaped.
+// URL returns the route's path with its parameters replaced by the escaped args.
 func (r Route) URL(args ...string) string {
 	var b strings.Builder
 	rest := r.Path
@@ -86,8 +90,9 @@ func (r Route) URL(args ...string) string {
 	return b.String() + rest
 }
 
-// Match reports whether the decoded path is one of the route's, and the value of its {name}, "" if it has none. Of a route with
-// two names it is both with what stands between them; see Split.
+// Match reports whether the unescaped path matches the route, and returns the value of its
+// parameter, if any. For a route with two parameters, arg spans both and the text between them; see
+// Split.
 func (r Route) Match(path string) (arg string, ok bool) {
 	before, after, variable := strings.Cut(r.Path, "{")
 	if !variable {
@@ -109,8 +114,8 @@ func (r Route) Match(path string) (arg string, ok bool) {
 	return arg, first != "" && second != ""
 }
 
-// MatchSent is Match for a path as it was sent, whose escapes say where a {name} ends: each is one segment, as URL writes it. So a job
-// whose ID ends like a route, "team/plan", is not mistaken for that route's.
+// MatchSent is like Match for an escaped path, in which each parameter is one segment, as URL
+// writes it. A job ID such as "team/plan" is therefore not mistaken for another route.
 func (r Route) MatchSent(path string) (arg string, ok bool) {
 	if arg, ok = r.Match(path); !ok {
 		return "", false
@@ -128,7 +133,8 @@ func (r Route) MatchSent(path string) (arg string, ok bool) {
 	return one + between + two, true
 }
 
-// Split is what Match found for a route with two names, apart. The first may hold what stands between them.
+// Split separates the two parameters in the result of Match. The first may itself contain the
+// separator.
 func (r Route) Split(arg string) (first, second string) {
 	parts := strings.FieldsFunc(r.Path, func(c rune) bool { return c == '{' || c == '}' })
 	i := strings.LastIndex(arg, parts[2])
@@ -138,10 +144,10 @@ func (r Route) Split(arg string) (first, second string) {
 	return arg[:i], arg[i+len(parts[2]):]
 }
 
-// Any is the Method of routes that do not care about it.
+// Any is the Method of routes that accept every method.
 const Any = "ANY"
 
-// Accepts reports whether the route is for the method.
+// Accepts reports whether the route accepts the method.
 func (r Route) Accepts(method string) bool {
 	return method == r.Method || r.Method == Any || method == "POST" && r.Method == "PUT"
 }

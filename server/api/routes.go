@@ -1,15 +1,17 @@
+// This file implements the table of all routes.
+
 package api
 
 import "slices"
 
-// Routes is the table: every route that is known, also those that this version has only a refusal for.
+// Routes returns all routes, including unsupported ones that only return an error.
 func Routes() []Route {
 	return slices.Concat(unsupportedRoutes(), joinRoutes(), operatorRoutes(), schedulerRoutes(), networkRoutes(), upgradeRoutes(), jobChangeRoutes(), scalingRoutes(), jobRoutes(), dispatchRoutes(),
 		allocRoutes(), nodeRoutes(), drainRoutes(), evalRoutes(), deployRoutes(), serviceRoutes(), namespaceRoutes(), nodePoolRoutes(), agentRoutes(), jwksRoutes(), auditRoutes(), aclRoutes(), loginRoutes(),
 		enforcementRoutes(), variableRoutes(), volumeRoutes(), actionRoutes(), backupRoutes(), nodeVolumeRoutes(), serviceRuleRoutes(), certificateRoutes(), scaleToZeroRoutes(), eventRoutes(), monitorRoutes(), imageRoutes())
 }
 
-// unsupportedRoutes are routes that existing clients know and this version does not have.
+// unsupportedRoutes returns the Nomad routes that this version does not implement.
 func unsupportedRoutes() []Route {
 	var routes []Route
 	for _, group := range []struct {
@@ -42,7 +44,7 @@ func unsupportedRoutes() []Route {
 			routes = append(routes, Route{Method: Any, Path: path, Needs: group.needs, Kind: Local, Global: true, Later: group.what, Instead: group.instead})
 		}
 	}
-	// Only listing evaluations is here; deleting them shares the path.
+	// These share their paths with supported reads.
 	return append(routes,
 		Route{Method: "DELETE", Path: EvalsList.Path, Needs: WriteOperator, Kind: Local, Global: true, Later: "deleting evaluations", Instead: "PUT /v1/system/gc removes finished evaluations"},
 		Route{Method: "DELETE", Path: "/v1/service/{service}", Needs: SubmitJob, Kind: Local, Global: true, Later: "deleting a service registration manually", Instead: "it is removed with its allocation: PUT /v1/allocation/ALLOC/stop"})

@@ -7,14 +7,14 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// The routes that autoscalers ask what they may do. They are made from the scaling blocks of jobs.
+// The routes of scaling policies, which come from jobs' scaling blocks.
 var (
 	ScalingPoliciesList = Route{Method: "GET", Path: "/v1/scaling/policies", Needs: ReadJobScaling}
 	ScalingPolicyRead   = Route{Method: "GET", Path: "/v1/scaling/policy/{policy}", Needs: ReadJobScaling}
 	ScalingLooksList    = Route{Method: "GET", Path: "/v1/scaling/looks", Needs: ReadJobScaling}
 )
 
-// The routes of whether the cluster scales groups by itself.
+// The routes of the autoscaling configuration.
 var (
 	AutoscalingRead  = Route{Method: "GET", Path: "/v1/operator/autoscaling", Needs: ReadAgent, Global: true}
 	AutoscalingWrite = Route{Method: "PUT", Path: "/v1/operator/autoscaling", Needs: WriteOperator, Kind: Write, Global: true}
@@ -24,20 +24,21 @@ func scalingRoutes() []Route {
 	return []Route{ScalingPoliciesList, ScalingPolicyRead, ScalingLooksList, AutoscalingRead, AutoscalingWrite}
 }
 
-// Autoscaling reads whether the cluster scales groups by itself.
+// Autoscaling reads the autoscaling configuration.
 func (c *Client) Autoscaling(ctx context.Context) (cluster.AutoscalingConfig, error) {
 	config, _, err := read[cluster.AutoscalingConfig](ctx, c, AutoscalingRead.Path, Query{})
 	return config, err
 }
 
-// PutAutoscaling says whether it does, unless somebody else has since the configuration was read, whose ModifyIndex says when: CodeConflict.
+// PutAutoscaling writes the autoscaling configuration. It fails with CodeConflict if
+// config.ModifyIndex is outdated.
 func (c *Client) PutAutoscaling(ctx context.Context, config cluster.AutoscalingConfig) error {
 	q := Query{Params: map[string][]string{"cas": {strconv.FormatUint(config.ModifyIndex, 10)}}}
 	_, err := c.Put(ctx, AutoscalingWrite.Path, q, config, nil)
 	return err
 }
 
-// ScalingLooks lists what the leader last saw of the groups that it scales, in a namespace or, with *, in all.
+// ScalingLooks lists the autoscaler's latest status of each group, in one namespace or all ("*").
 func (c *Client) ScalingLooks(ctx context.Context, q Query) ([]cluster.ScalingLook, error) {
 	all, _, err := read[[]cluster.ScalingLook](ctx, c, ScalingLooksList.Path, q)
 	return all, err
@@ -48,15 +49,15 @@ type ScalingPolicyStub struct {
 	ID          cluster.ID // the same for all versions of the job
 	Enabled     bool
 	Type        string            // horizontal, vertical_cpu or vertical_mem
-	Target      map[string]string // Namespace, Job, Group, and Task if it is a task's
+	Target      map[string]string // Namespace, Job, Group, and Task for a task's policy
 	CreateIndex uint64            // of the job
 	ModifyIndex uint64            // of the job's newest version
 }
 
-// ScalingPolicy is what an autoscaler may do to a group or task.
+// ScalingPolicy is the scaling policy of a group or task.
 type ScalingPolicy struct {
 	ScalingPolicyStub
 	Namespace string
-	Policy    map[string]any // the autoscaler's own
-	Min, Max  *int64         // nil: there is no bound
+	Policy    map[string]any // autoscaler-specific settings
+	Min, Max  *int64         // nil means no limit
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// The routes of how jobs are placed.
+// The routes of the scheduler configuration.
 var (
 	SchedulerRead  = Route{Method: "GET", Path: "/v1/operator/scheduler/configuration", Needs: ReadAgent, Global: true}
 	SchedulerWrite = Route{Method: "PUT", Path: "/v1/operator/scheduler/configuration", Needs: WriteOperator, Kind: Write, Global: true}
@@ -15,7 +15,8 @@ var (
 
 func schedulerRoutes() []Route { return []Route{SchedulerRead, SchedulerWrite} }
 
-// SchedulerSettings are a cluster.SchedulerConfig and what existing clients read and write beside it. Of that servers take what asks for nothing alone.
+// SchedulerSettings is a cluster.SchedulerConfig with Nomad's additional settings, for which
+// servers accept only zero values.
 type SchedulerSettings struct {
 	cluster.SchedulerConfig
 	PreemptionConfig              PreemptionSettings
@@ -24,7 +25,7 @@ type SchedulerSettings struct {
 	NodeLimitForFeasibilityChecks int
 }
 
-// PreemptionSettings say for which jobs others are stopped; there are none.
+// PreemptionSettings exist for Nomad clients. Preemption is not supported.
 type PreemptionSettings struct {
 	SystemSchedulerEnabled   bool
 	SysBatchSchedulerEnabled bool
@@ -32,23 +33,23 @@ type PreemptionSettings struct {
 	ServiceSchedulerEnabled  bool
 }
 
-// SchedulerResponse is what is asked for by SchedulerRead.
+// SchedulerResponse is the response of SchedulerRead.
 type SchedulerResponse struct{ SchedulerConfig SchedulerSettings }
 
-// SchedulerUpdate is the answer to SchedulerWrite.
+// SchedulerUpdate is the response of SchedulerWrite.
 type SchedulerUpdate struct {
-	Updated bool // false if a ?cas= had another index than the settings have
+	Updated bool // false if ?cas= did not match
 	Index   uint64
 }
 
-// SchedulerSettings reads how jobs are placed.
+// SchedulerSettings reads the scheduler configuration.
 func (c *Client) SchedulerSettings(ctx context.Context) (SchedulerSettings, error) {
 	response, _, err := read[SchedulerResponse](ctx, c, SchedulerRead.Path, Query{})
 	return response.SchedulerConfig, err
 }
 
-// PutSchedulerSettings changes how jobs are placed and reports whether it has. Unless check is nil that happens only if the settings still have this
-// ModifyIndex.
+// PutSchedulerSettings writes the scheduler configuration and reports whether it did. If check is
+// not nil, it must equal the current ModifyIndex.
 func (c *Client) PutSchedulerSettings(ctx context.Context, settings SchedulerSettings, check *uint64) (bool, error) {
 	q := Query{}
 	if check != nil {

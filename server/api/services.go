@@ -11,12 +11,12 @@ import (
 var (
 	ServicesList = Route{Method: "GET", Path: "/v1/services", Needs: ReadJob}
 	ServiceRead  = Route{Method: "GET", Path: "/v1/service/{service}", Needs: ReadJob}
-	// ServiceInstancesRead tells of all instances, those too that are not behind the service.
+	// ServiceInstancesRead lists all instances, including those that receive no traffic.
 	ServiceInstancesRead = Route{Method: "GET", Path: "/v1/service/{service}/instances", Needs: ReadJob}
-	// ServiceWithinRead is where instances of a node with networks of their own find the service.
+	// ServiceWithinRead returns the service's virtual IP for a node's bridge networks.
 	ServiceWithinRead = Route{Method: "GET", Path: "/v1/client/service/{service}", Needs: ReadJob, Kind: OnNode}
 	SearchPrefix      = Route{Method: "PUT", Path: "/v1/search", Needs: ListJobs, Kind: Local}
-	// SearchFuzzy finds by any part of a name.
+	// SearchFuzzy searches names by substring.
 	SearchFuzzy = Route{Method: "PUT", Path: "/v1/search/fuzzy", Needs: ListJobs, Kind: Local}
 )
 
@@ -24,21 +24,21 @@ func serviceRoutes() []Route {
 	return []Route{ServicesList, ServiceRead, ServiceInstancesRead, ServiceWithinRead, SearchPrefix, SearchFuzzy}
 }
 
-// ServiceList is the services of one namespace.
+// ServiceList lists the services of one namespace.
 type ServiceList struct {
 	Namespace string
 	Services  []ServiceStub
 }
 
-// ServiceStub is a service in a list, with the tags of all its endpoints.
+// ServiceStub is a service in a list, with the tags of all its instances.
 type ServiceStub struct {
 	ServiceName string
 	Tags        []string
-	Endpoints   int // of which Passing pass their checks, or have none
+	Endpoints   int // the number of instances, of which Passing are healthy or have no checks
 	Passing     int
 }
 
-// SearchRequest asks for everything whose ID begins with Prefix or, by the route SearchFuzzy, whose name has Text in it.
+// SearchRequest searches IDs by Prefix, or with SearchFuzzy, names by Text.
 type SearchRequest struct {
 	Prefix  string `json:",omitempty"`
 	Text    string `json:",omitempty"`
@@ -52,19 +52,20 @@ type SearchResponse struct {
 	Meta
 }
 
-// FuzzySearchResponse lists what has the text in its name by context, at most 20 each, the best first.
+// FuzzySearchResponse lists the matches by context, at most 20 each, best first.
 type FuzzySearchResponse struct {
 	Matches     map[string][]FuzzyMatch
 	Truncations map[string]bool
 	Meta
 }
 
-// FuzzyMatch is a thing that was found, and where it is: of a job its namespace and ID, of an allocation and a variable likewise, of a node its ID, of what
-// is in a job that job's and then its group's and its task's.
+// FuzzyMatch is a search result. Scope locates it: the namespace and ID of a job, allocation or
+// variable; the ID of a node; and for a part of a job, the job's scope followed by its group and
+// task.
 type FuzzyMatch struct {
 	ID     string
 	Scope  []string `json:",omitempty"`
-	Status string   `json:",omitempty"` // ClientStatus of an allocation; older servers do not tell it
+	Status string   `json:",omitempty"` // ClientStatus of an allocation; older servers omit it
 }
 
 // Services lists the services of a namespace, or of all of them.
@@ -72,37 +73,39 @@ func (c *Client) Services(ctx context.Context, q Query) ([]ServiceList, Meta, er
 	return read[[]ServiceList](ctx, c, ServicesList.Path, q)
 }
 
-// Service lists the endpoints of a service, those too whose checks do not pass; there are none also where nobody knows the name.
+// Service lists a service's instances, including unhealthy ones. An unknown name returns an empty
+// list.
 func (c *Client) Service(ctx context.Context, name string, q Query) ([]cluster.ServiceRegistration, Meta, error) {
 	return read[[]cluster.ServiceRegistration](ctx, c, ServiceRead.URL(name), q)
 }
 
-// ServiceInstances lists all instances that offer a service or are to, and why some are not behind it.
+// ServiceInstances lists a service's current and pending instances, with the reason why any
+// receives no traffic.
 func (c *Client) ServiceInstances(ctx context.Context, name string, q Query) ([]cluster.Offering, Meta, error) {
 	return read[[]cluster.Offering](ctx, c, ServiceInstancesRead.URL(name), q)
 }
 
-// ServiceWithin is where instances of a node find a service: at an address of its own, which leads to others.
+// ServiceWithin is a service's virtual IP on a node.
 type ServiceWithin struct {
 	Address   netip.Addr
-	Ports     []uint16         // of the address
-	Instances []netip.AddrPort // that it leads to
+	Ports     []uint16         // of the virtual IP
+	Instances []netip.AddrPort // the backends
 }
 
-// ServiceWithin is where instances of the node with networks of their own find the service.
+// ServiceWithin returns the service's virtual IP for the node's bridge networks.
 func (c *Client) ServiceWithin(ctx context.Context, node cluster.ID, namespace, name string) (*ServiceWithin, error) {
 	out, _, err := read[*ServiceWithin](ctx, c, ServiceWithinRead.URL(name), Query{Namespace: namespace}.with("node_id", node.String()))
 	return out, err
 }
 
-// Search finds what begins with a prefix.
+// Search finds objects by ID prefix.
 func (c *Client) Search(ctx context.Context, req SearchRequest, q Query) (*SearchResponse, error) {
 	var out SearchResponse
 	_, err := c.Put(ctx, SearchPrefix.Path, q, req, &out)
 	return &out, err
 }
 
-// SearchFuzzy finds what has a text in its name.
+// SearchFuzzy finds objects whose names contain text.
 func (c *Client) SearchFuzzy(ctx context.Context, text string, q Query) (*FuzzySearchResponse, error) {
 	var out FuzzySearchResponse
 	_, err := c.Put(ctx, SearchFuzzy.Path, q, SearchRequest{Text: text}, &out)

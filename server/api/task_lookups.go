@@ -6,40 +6,42 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// SelfLookups is what the tasks of the calling node read of the cluster. Nothing is changed by it.
+// SelfLookups resolves the variables, services and identities that the calling node's tasks read.
+// It is a read despite its method.
 var SelfLookups = Route{Method: "PUT", Path: "/v1/internal/node/{node}/lookups", Needs: ActAsNode, Global: true}
 
-// SelfLookupsRequest is all that the tasks of a node look up.
+// SelfLookupsRequest has the lookups of all tasks on a node.
 type SelfLookupsRequest struct{ Tasks []cluster.TaskLookups }
 
-// SelfLookupsResponse is what was found.
+// SelfLookupsResponse has the results of the lookups.
 type SelfLookupsResponse struct {
-	Epoch uint64 `json:",omitzero"` // of the state: indexes of two epochs cannot be compared
+	Epoch uint64 `json:",omitzero"` // indexes of different epochs are not comparable
 	Index uint64
 	Tasks []cluster.TaskFound // in the order of the request
 }
 
-// Lookups is what the calling node's tasks look up. It blocks until something changes after q.Index that they look up, if the node knows
-// something for each of them. The parameter epoch is that of the answer which q.Index is from.
+// Lookups resolves the lookups of the calling node's tasks. If every task has earlier results, it
+// blocks until one changes after q.Index. Pass that index's epoch in the epoch parameter.
 func (c *Client) Lookups(ctx context.Context, node cluster.ID, q Query, tasks []cluster.TaskLookups) (*SelfLookupsResponse, error) {
 	out := new(SelfLookupsResponse)
 	_, err := c.Put(ctx, SelfLookups.URL(node.String()), q, SelfLookupsRequest{Tasks: tasks}, out)
 	return out, err
 }
 
-// SelfTurn gives an instance of the calling node its turn to be started anew.
+// SelfTurn grants a restart slot to an allocation of the calling node.
 var SelfTurn = Route{Method: "PUT", Path: "/v1/internal/node/{node}/turn", Needs: ActAsNode, Global: true}
 
-// SelfTurnRequest names an instance that is to be started anew, as something changed that it was given.
+// SelfTurnRequest names an allocation that must restart because its templates or secrets changed.
 type SelfTurnRequest struct{ Alloc cluster.ID }
 
-// SelfTurnResponse gives it its turn, or says what it waits for.
+// SelfTurnResponse grants the slot, or says what the allocation must wait for.
 type SelfTurnResponse struct {
 	Index    uint64
-	WaitsFor string `json:",omitempty"` // "": it may be started anew now
+	WaitsFor string `json:",omitempty"` // "" if it may restart now
 }
 
-// Turn asks for the turn of an instance of the calling node. It blocks until something changes about its job's instances after q.Index.
+// Turn requests a restart slot for an allocation of the calling node. It blocks until the job's
+// allocations change after q.Index.
 func (c *Client) Turn(ctx context.Context, node, alloc cluster.ID, q Query) (*SelfTurnResponse, error) {
 	out := new(SelfTurnResponse)
 	_, err := c.Put(ctx, SelfTurn.URL(node.String()), q, SelfTurnRequest{Alloc: alloc}, out)

@@ -1,3 +1,5 @@
+// This file implements the paths of web UI pages.
+
 package api
 
 import (
@@ -7,13 +9,13 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// JobPage is the address of a job's page in the web interface, below that of the agent, as tools of the ecosystem have it.
+// JobPage returns the path of a job's page in the web UI. The paths match Nomad's.
 func JobPage(job cluster.JobKey) string {
 	return "/ui/jobs/" + url.PathEscape(job.ID+"@"+cmp.Or(job.Namespace, cluster.DefaultNamespace))
 }
 
-// AllocationPage is that of an allocation.
+// AllocationPage returns the path of an allocation's page in the web UI.
 func AllocationPage(id cluster.ID) string { return "/ui/allocations/" + id.String() }
 
-// NodePage is that of a node.
+// NodePage returns the path of a node's page in the web UI.
 func NodePage(id cluster.ID) string { return "/ui/clients/" + id.String() }

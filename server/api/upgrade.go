@@ -9,7 +9,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// The routes by which a node gets another version of the program that it runs.
+// The routes that upgrade a node's binary.
 var (
 	ProgramRead    = Route{Method: "GET", Path: "/v1/client/program", Needs: ReadAgent, Kind: OnNode, Global: true}
 	ProgramWrite   = Route{Method: "PUT", Path: "/v1/client/program", Needs: Trust, Kind: OnNode, Global: true}
@@ -18,51 +18,51 @@ var (
 
 func upgradeRoutes() []Route { return []Route{ProgramRead, ProgramWrite, ProgramInstall} }
 
-// Program is what a node runs, and what became of the newest attempt to replace it.
+// Program describes a node's binary and its last upgrade attempt.
 type Program struct {
 	Version string
 	OS      string
-	Arch    string // as Go calls it; arm is version 7
+	Arch    string // GOARCH; arm means ARMv7
 	Path    string
-	SHA256  string // of the program that runs, in hex
-	Refusal string // why it cannot be replaced, "" if it can
+	SHA256  string // of the running binary, in hex
+	Refusal string // why it cannot be upgraded, or ""
 	Last    *ProgramChange
 }
 
-// ProgramChange is an attempt to replace a node's program.
+// ProgramChange is an attempt to upgrade a node's binary.
 type ProgramChange struct {
-	From   string // the version before
+	From   string // the previous version
 	To     string
-	SHA256 string // of the new program
+	SHA256 string // of the new binary
 	At     time.Time
 	State  string // one of the constants below
-	Why    string // it was taken back
+	Why    string // the reason for a rollback
 }
 
 // The states of a ProgramChange.
 const (
-	ProgramTried = "tried" // it is being watched whether the node comes up with it
+	ProgramTried = "tried" // waiting for the node to start with the new binary
 	ProgramKept  = "kept"
-	ProgramBack  = "back" // the node did not come up, and runs the one before
+	ProgramBack  = "back" // the node did not start, and was rolled back
 )
 
-// ProgramPart is the answer to a part of a program.
-type ProgramPart struct{ Size int64 } // of the program up to the part's end
+// ProgramPart is the response to an uploaded chunk of a binary.
+type ProgramPart struct{ Size int64 } // bytes received up to the end of the chunk
 
-// ProgramInstallRequest has a node run the program that has come.
+// ProgramInstallRequest makes a node run the uploaded binary.
 type ProgramInstallRequest struct {
-	SHA256   string        // of the whole program, in hex
-	Patience time.Duration // how long the node may take to come up, before it runs the program of before again; 0: a minute
+	SHA256   string        // of the whole binary, in hex
+	Patience time.Duration // how long the node may take to start before it rolls back; 0 means one minute
 }
 
-// Program is what the node runs.
+// Program returns information about a node's binary.
 func (c *Client) Program(ctx context.Context, node cluster.ID) (*Program, error) {
 	out, _, err := read[*Program](ctx, c, ProgramRead.Path, Query{}.with("node_id", node.String()))
 	return out, err
 }
 
-// SendProgram brings the node the next part of a program of which it has the bytes before from, and returns where the part ends. One that
-// got no answer may be sent again.
+// SendProgram uploads the chunk of a binary that starts at from, and returns the offset of its end.
+// A chunk may be resent if it got no response.
 func (c *Client) SendProgram(ctx context.Context, node cluster.ID, program []byte, from int) (int, error) {
 	until := min(from+MaxBody, len(program))
 	q := Query{}.with("node_id", node.String()).with("offset", strconv.Itoa(from))
@@ -72,7 +72,7 @@ func (c *Client) SendProgram(ctx context.Context, node cluster.ID, program []byt
 	return until, nil
 }
 
-// InstallProgram has the node run what was sent. It returns before the node has begun to.
+// InstallProgram makes the node run the uploaded binary. It returns before the node restarts.
 func (c *Client) InstallProgram(ctx context.Context, node cluster.ID, req ProgramInstallRequest) error {
 	_, err := c.Put(ctx, ProgramInstall.Path, Query{}.with("node_id", node.String()), req, nil)
 	return err

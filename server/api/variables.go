@@ -9,7 +9,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// The routes of variables, and of the keys that seal them.
+// The routes of variables and their encryption keys.
 var (
 	VariablesList  = Route{Method: "GET", Path: "/v1/vars", Needs: ListVariables}
 	VariableRead   = Route{Method: "GET", Path: "/v1/var/{variable}", Needs: ReadVariable}
@@ -24,37 +24,40 @@ func variableRoutes() []Route {
 	return []Route{VariablesList, VariableRead, VariableWrite, VariableDelete, RootKeysList, RootKeyRotate, RootKeyDelete}
 }
 
-// RootKey is a key that seals variables, without its secret.
+// RootKey describes a key that encrypts variables, without its secret.
 type RootKey struct {
 	KeyID       string
 	Algorithm   string
-	State       string // active: it seals; rekeying: what it has sealed is being sealed by the active one
-	Variables   int    // that it has sealed
+	State       string // "active", or "rekeying" while its variables are re-encrypted
+	Variables   int    // the number encrypted with it
 	CreateTime  int64  // unix nanoseconds
 	PublishTime int64
 	CreateIndex uint64
 	ModifyIndex uint64
 }
 
-// RootKeyResponse answers a rotation.
+// RootKeyResponse has the new key after a rotation.
 type RootKeyResponse struct{ Key *RootKey }
 
-// RootKeys lists the keys that seal variables.
+// RootKeys lists the keys that encrypt variables.
 func (c *Client) RootKeys(ctx context.Context) ([]RootKey, error) {
 	out, _, err := read[[]RootKey](ctx, c, RootKeysList.Path, Query{})
 	return out, err
 }
 
-// RotateRootKey has another key seal variables, also those that there are.
+// RotateRootKey activates a new key, with which existing variables are also re-encrypted.
 func (c *Client) RotateRootKey(ctx context.Context) (*RootKey, error) {
 	var out RootKeyResponse
 	_, err := c.Put(ctx, RootKeyRotate.Path, Query{}, nil, &out)
 	return out.Key, err
 }
 
-// VariableConflict is the error of a change for which the variable is not as its caller believes, or somebody else holds it.
+// VariableConflict is the error for a failed check-and-set, or for a variable that another caller
+// has locked.
 type VariableConflict struct {
-	Variable cluster.Variable // as it is: without items for those who may not read it, of ModifyIndex 0 if it is not there
+	// the current value; without items if the caller may not read it, and with ModifyIndex 0 if it
+	// does not exist
+	Variable cluster.Variable
 }
 
 func (e *VariableConflict) Error() string {
@@ -77,31 +80,33 @@ func (c *Client) Variable(ctx context.Context, path string, q Query) (*cluster.V
 	return read[*cluster.Variable](ctx, c, VariableRead.URL(path), q)
 }
 
-// PutVariable stores the variable, in the namespace that it names, if it does. check is the index that the one before must have, 0: there must be
-// none, nil: whatever there is is replaced. Who holds the variable gives the ID of his lock with it. An error may be a *VariableConflict.
+// PutVariable stores the variable, in v.Namespace if that is set. check is the required current
+// index: 0 means that it must not exist, and nil means any. The holder of a lock must set its ID in
+// v. The error may be a *VariableConflict.
 func (c *Client) PutVariable(ctx context.Context, v *cluster.Variable, check *uint64) (*cluster.Variable, error) {
 	return c.writeVariable(ctx, v, casParams(check))
 }
 
-// LockVariable has the caller hold the variable, which is made if it is not there: the answer has the ID of his lock. Items replace those that
-// it has, nil leaves them. An error may be a *VariableConflict.
+// LockVariable acquires the variable's lock, and creates the variable if needed. The result has the
+// lock's ID. Non-nil Items replace the existing ones. The error may be a *VariableConflict.
 func (c *Client) LockVariable(ctx context.Context, v *cluster.Variable) (*cluster.Variable, error) {
 	return c.writeVariable(ctx, v, url.Values{"lock-acquire": {""}})
 }
 
-// RenewVariableLock has the caller hold the variable for its whole time again.
+// RenewVariableLock restarts the TTL of the caller's lock.
 func (c *Client) RenewVariableLock(ctx context.Context, v *cluster.Variable) error {
 	_, err := c.writeVariable(ctx, &cluster.Variable{Namespace: v.Namespace, Path: v.Path, Lock: v.Lock}, url.Values{"lock-renew": {""}})
 	return err
 }
 
-// UnlockVariable lets go of the variable.
+// UnlockVariable releases the caller's lock.
 func (c *Client) UnlockVariable(ctx context.Context, v *cluster.Variable) error {
 	_, err := c.writeVariable(ctx, &cluster.Variable{Namespace: v.Namespace, Path: v.Path, Lock: v.Lock}, url.Values{"lock-release": {""}})
 	return err
 }
 
-// DeleteVariable forgets the variable; check is as for PutVariable. That it is not there is no error.
+// DeleteVariable deletes the variable; see PutVariable for check. A missing variable is not an
+// error.
 func (c *Client) DeleteVariable(ctx context.Context, namespace, path string, check *uint64) error {
 	resp, err := c.send(ctx, VariableDelete.Method, VariableDelete.URL(path), Query{Namespace: namespace, Params: casParams(check)}, nil)
 	if err != nil {
@@ -125,7 +130,8 @@ func casParams(index *uint64) url.Values {
 	return url.Values{"cas": {strconv.FormatUint(*index, 10)}}
 }
 
-// asVariableConflict is the conflict that a server answered with, or the error as it is.
+// asVariableConflict converts a conflict response to a *VariableConflict, and returns other errors
+// unchanged.
 func asVariableConflict(err error) error {
 	conflict := new(VariableConflict)
 	if cluster.CodeOf(err) == cluster.CodeConflict && json.Unmarshal([]byte(err.Error()), &conflict.Variable) == nil {

@@ -6,11 +6,11 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// The routes of volumes that the cluster makes on nodes, and of the claims that instances have on volumes.
+// The routes of dynamic host volumes and their claims.
 var (
 	VolumesList       = Route{Method: "GET", Path: "/v1/volumes", Needs: ReadVolume}
 	VolumeCreate      = Route{Method: "PUT", Path: "/v1/volume/host/create", Needs: CreateVolume, Kind: Write}
-	VolumePut         = Route{Method: "PUT", Path: "/v1/volume/host", Needs: CreateVolume, Kind: Write} // the same, as some clients ask
+	VolumePut         = Route{Method: "PUT", Path: "/v1/volume/host", Needs: CreateVolume, Kind: Write} // an alias that some clients use
 	VolumeRegister    = Route{Method: "PUT", Path: "/v1/volume/host/register", Needs: RegisterVolume, Kind: Write}
 	VolumeRead        = Route{Method: "GET", Path: "/v1/volume/host/{volume}", Needs: ReadVolume}
 	VolumeDelete      = Route{Method: "DELETE", Path: "/v1/volume/host/{volume}", Needs: DeleteVolume, Kind: Write}
@@ -23,7 +23,7 @@ func volumeRoutes() []Route {
 		VolumeReplace, VolumeCopiesList, VolumeCopyDelete, VolumeCopyAdopt}
 }
 
-// VolumeStub is a volume as lists show it.
+// VolumeStub is a volume in a list.
 type VolumeStub struct {
 	Namespace     string
 	ID            cluster.ID
@@ -41,26 +41,26 @@ type VolumeStub struct {
 	NodeLost      bool `json:",omitempty"` // State is unavailable because the node is down or was removed
 }
 
-// VolumeView is a volume with the allocations that have it.
+// VolumeView is a volume with the allocations that use it.
 type VolumeView struct {
 	*cluster.Volume
 	Allocations []AllocListStub
 	NodeLost    bool `json:",omitempty"` // State is unavailable because the node is down or was removed
 }
 
-// VolumeRequest asks for a volume.
+// VolumeRequest creates or registers a volume.
 type VolumeRequest struct {
 	Volume         *cluster.Volume
-	PolicyOverride bool // means nothing here; clients send it
+	PolicyOverride bool // accepted and ignored
 }
 
-// VolumeResponse has the volume as it is now, and what is to be said of it.
+// VolumeResponse has the current volume and any warnings.
 type VolumeResponse struct {
 	Volume   *cluster.Volume
 	Warnings string
 }
 
-// Volumes lists the volumes that the cluster made or was told of.
+// Volumes lists the created and registered volumes.
 func (c *Client) Volumes(ctx context.Context, q Query) ([]VolumeStub, Meta, error) {
 	return read[[]VolumeStub](ctx, c, VolumesList.Path, q.with("type", "host"))
 }
@@ -70,13 +70,14 @@ func (c *Client) Volume(ctx context.Context, id cluster.ID, q Query) (*VolumeVie
 	return read[*VolumeView](ctx, c, VolumeRead.URL(id.String()), q)
 }
 
-// CreateVolume has a node make a volume. One that is there already, by its name and, if it is given, its node, is no error: what was left half done is
-// done, and settings that differ are updated or refused with CodeInvalid.
+// CreateVolume creates a volume on a node. An existing volume with the same name, and node if one
+// is given, is not an error: an interrupted creation is completed, and changed settings are applied
+// or rejected with CodeInvalid.
 func (c *Client) CreateVolume(ctx context.Context, v *cluster.Volume) (*VolumeResponse, error) {
 	return c.putVolume(ctx, VolumeCreate, v)
 }
 
-// RegisterVolume makes a volume of the folder HostPath, which is on the node already.
+// RegisterVolume registers the node's existing directory v.HostPath as a volume.
 func (c *Client) RegisterVolume(ctx context.Context, v *cluster.Volume) (*VolumeResponse, error) {
 	return c.putVolume(ctx, VolumeRegister, v)
 }
@@ -87,7 +88,8 @@ func (c *Client) putVolume(ctx context.Context, route Route, v *cluster.Volume) 
 	return out, err
 }
 
-// DeleteVolume removes a volume with its data. With force it is forgotten though its node does not answer: what is there stays.
+// DeleteVolume deletes a volume and its data. With force, it is removed from the state without
+// contacting its node, and the data stays.
 func (c *Client) DeleteVolume(ctx context.Context, id cluster.ID, force bool) error {
 	q := Query{}
 	if force {
@@ -97,12 +99,13 @@ func (c *Client) DeleteVolume(ctx context.Context, id cluster.ID, force bool) er
 	return err
 }
 
-// VolumeClaims lists which instances are bound to which data.
+// VolumeClaims lists the claims that bind allocations to volumes.
 func (c *Client) VolumeClaims(ctx context.Context, q Query) ([]cluster.VolumeClaim, Meta, error) {
 	return read[[]cluster.VolumeClaim](ctx, c, VolumeClaimsList.Path, q)
 }
 
-// DeleteVolumeClaim frees an instance from the data that it is bound to: the next one may begin on any of that name.
+// DeleteVolumeClaim releases a claim, so that the next allocation may use any volume with that
+// name.
 func (c *Client) DeleteVolumeClaim(ctx context.Context, id cluster.ID) error {
 	_, err := c.Delete(ctx, VolumeClaimDelete.URL(id.String()), Query{}, nil)
 	return err

@@ -9,7 +9,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// earlyResponseTransport is a transport that has the answer before it has sent the body.
+// earlyResponseTransport responds before it has sent the body.
 type earlyResponseTransport struct{ unsent io.Reader }
 
 func (e *earlyResponseTransport) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -17,7 +17,8 @@ func (e *earlyResponseTransport) RoundTrip(r *http.Request) (*http.Response, err
 	return &http.Response{StatusCode: http.StatusBadRequest, Body: io.NopCloser(strings.NewReader("in use"))}, nil
 }
 
-// TestRejectedUploadStopsReadingBody: the caller closes it, and a decoder that is read then crashes.
+// TestRejectedUploadStopsReadingBody guards against reading a decoder that the caller has closed,
+// which would crash.
 func TestRejectedUploadStopsReadingBody(t *testing.T) {
 	transport := &earlyResponseTransport{}
 	client, err := New(Config{HTTP: &http.Client{Transport: transport}})
