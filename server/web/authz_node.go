@@ -79,7 +79,7 @@ func (h *apiHandler) authorizeCaller(r *request) error {
 	if err == nil || c.originNode().IsZero() {
 		return err
 	}
-	if suppressed, shouldLog := h.denialLog.allow(time.Now()); shouldLog {
+	if suppressed, shouldLog := h.denialLog.Allow(time.Now()); shouldLog {
 		h.Logger.Warn("denied a request from a node", "node", c.originNode(), "method", r.Method, "path", r.URL.Path, "err", err, "dropped", suppressed)
 	}
 	return err

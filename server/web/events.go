@@ -9,13 +9,13 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
+	"github.com/cluster/cluster/server/web/internal/events"
 )
 
 const (
@@ -37,49 +37,12 @@ func (h *apiHandler) eventEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{api.EventsStream: {raw: h.streamEvents}}
 }
 
-// topicFilter selects events by topic and key. "*" matches any.
-type topicFilter struct{ topic, key string }
-
-// parseTopicFilters parses the values of the topic parameter. No values select all events.
-func parseTopicFilters(requested []string) ([]topicFilter, error) {
-	var all []topicFilter
-	for _, text := range requested {
-		name, key, _ := strings.Cut(text, ":")
-		one := topicFilter{topic: name, key: key}
-		if key == "" {
-			one.key = "*"
-		}
-		if name != "*" {
-			i := slices.IndexFunc(api.Topics, func(t string) bool { return strings.EqualFold(t, name) })
-			if i < 0 {
-				hint := "valid topics are " + strings.Join(api.Topics, ", ")
-				if near := cluster.Nearest(name, api.Topics); near != "" {
-					hint = fmt.Sprintf("did you mean %s?", near)
-				}
-				return nil, cluster.Errorf(cluster.CodeInvalid, "Invalid topic %.100q: %s", name, hint)
-			}
-			one.topic = api.Topics[i]
-		}
-		all = append(all, one)
-	}
-	return all, nil
-}
-
-func (e *event) matches(by []topicFilter) bool {
-	if len(by) == 0 || e.topic == api.TopicStream {
-		return true
-	}
-	return slices.ContainsFunc(by, func(i topicFilter) bool {
-		return (i.topic == "*" || i.topic == e.topic) && (i.key == "*" || i.key == e.key || slices.Contains(e.filterKeys, i.key))
-	})
-}
-
 // eventSubscriber is one client of the event stream.
 type eventSubscriber struct {
 	h            *apiHandler
 	r            *request
 	w            *responseWriter
-	filters      []topicFilter
+	filters      []events.Filter
 	includeGC    bool // also send garbage collection events
 	brief        bool // send only the index and time of changes
 	reportIndex  bool // heartbeats carry the index sent so far; see [KeepEvents]
@@ -99,7 +62,7 @@ func (h *apiHandler) streamEvents(r *request, rw http.ResponseWriter) error {
 	}
 	e := &eventSubscriber{h: h, r: r, w: rw.(*responseWriter), fromIndex: r.index, authorizer: r.authorizer}
 	var err error
-	if e.filters, err = parseTopicFilters(r.query["topic"]); err != nil {
+	if e.filters, err = events.ParseFilters(r.query["topic"]); err != nil {
 		return err
 	}
 	if e.includeGC, err = r.boolParam("forgotten"); err != nil {
@@ -125,7 +88,7 @@ func (h *apiHandler) streamEvents(r *request, rw http.ResponseWriter) error {
 		return err
 	}
 	defer listener.Close()
-	defer h.events.addSubscriber()()
+	defer h.events.AddSubscriber()()
 	start := time.Now()
 	defer func() { e.w.waited = time.Since(start) }()
 	e.w.Header().Set("Content-Type", "application/json")
@@ -222,14 +185,14 @@ func (s *eventSubscriber) send(batches []*state.News) bool {
 // appendBatch buffers one line for the batch, unless none of its events is visible.
 func (s *eventSubscriber) appendBatch(batch *state.News, sn *state.Snapshot) error {
 	begin, some := len(s.buf), false
-	for _, one := range s.h.events.events(batch, sn) {
+	for _, one := range s.h.events.Events(batch, sn) {
 		if !s.isVisible(one) {
 			continue
 		}
 		var line []byte
 		if !s.brief {
 			var err error
-			if line, err = one.encode(); err != nil {
+			if line, err = one.Encode(); err != nil {
 				s.buf = s.buf[:begin]
 				return err
 			}
@@ -257,9 +220,9 @@ func (s *eventSubscriber) appendBatch(batch *state.News, sn *state.Snapshot) err
 	return nil
 }
 
-func (s *eventSubscriber) isVisible(one *event) bool {
-	return (s.includeGC || !one.collected) && (one.global || s.r.inNamespace(one.resource.Namespace) || one.topic == api.TopicNamespace) &&
-		one.matches(s.filters) && s.authorizer.May(one.capability, one.resource)
+func (s *eventSubscriber) isVisible(one *events.Event) bool {
+	return (s.includeGC || !one.Collected) && (one.Global || s.r.inNamespace(one.Resource.Namespace) || one.Topic == api.TopicNamespace) &&
+		one.Matches(s.filters) && s.authorizer.May(one.Capability, one.Resource)
 }
 
 // flush sends the buffer followed by more, and reports whether that succeeded.
@@ -306,16 +269,16 @@ var topicCapabilities = map[string]api.Capability{
 // wait forever.
 func (s *eventSubscriber) requireAnyTopic() error {
 	requested := s.filters
-	if len(requested) == 0 || slices.ContainsFunc(requested, func(i topicFilter) bool { return i.topic == "*" }) {
+	if len(requested) == 0 || slices.ContainsFunc(requested, func(i events.Filter) bool { return i.Topic == "*" }) {
 		requested = nil
 		for _, topic := range api.Topics {
 			if topic != api.TopicNamespace { // any capability makes some namespace visible
-				requested = append(requested, topicFilter{topic: topic})
+				requested = append(requested, events.Filter{Topic: topic})
 			}
 		}
 	}
 	for _, i := range requested {
-		if s.authorizer.Some(topicCapability(i.topic), s.r.namespace) {
+		if s.authorizer.Some(topicCapability(i.Topic), s.r.namespace) {
 			return nil
 		}
 	}
@@ -323,7 +286,7 @@ func (s *eventSubscriber) requireAnyTopic() error {
 	if err != nil {
 		return err
 	}
-	return permissionDenied(p, topicCapability(requested[0].topic), acl.Subject{Namespace: s.r.namespace})
+	return permissionDenied(p, topicCapability(requested[0].Topic), acl.Subject{Namespace: s.r.namespace})
 }
 
 func topicCapability(topic string) api.Capability {
@@ -331,4 +294,10 @@ func topicCapability(topic string) api.Capability {
 		return needs
 	}
 	return api.ReadJob
+}
+
+// KeepEvents streams events to a client with failover: if a server is lost, the next one resumes
+// after the last event that the client received. forward sends a request to any server.
+func KeepEvents(w http.ResponseWriter, hr *http.Request, forward Carry) error {
+	return events.StreamWithFailover(w, hr, forward)
 }

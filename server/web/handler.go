@@ -18,6 +18,8 @@ import (
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
 	"github.com/cluster/cluster/server/vars"
+	"github.com/cluster/cluster/server/web/internal/events"
+	"github.com/cluster/cluster/server/web/internal/ratelimit"
 )
 
 // backend is the server as the HTTP API uses it. All methods are safe for concurrent use.
@@ -89,7 +91,7 @@ type Config struct {
 type apiHandler struct {
 	Config
 	tokens          tokenCache
-	events          eventCache
+	events          events.Cache
 	conditions      conditionsCache
 	restarts        restartSlots
 	variables       variableStore
@@ -97,8 +99,8 @@ type apiHandler struct {
 	upstreams       upstreamCache
 	routes          routeTable
 	httpMetrics     httpMetrics
-	leaderTimeout   time.Duration // how long a request waits for a leader
-	denialLog       logLimiter    // limits warnings about denied node requests
+	leaderTimeout   time.Duration        // how long a request waits for a leader
+	denialLog       ratelimit.LogLimiter // limits warnings about denied node requests
 }
 
 // NewHandler returns the HTTP API of a server. Several http.Servers may use it at once; see
@@ -108,6 +110,7 @@ func NewHandler(c Config) http.Handler { return newAPIHandler(c) }
 func newAPIHandler(c Config) *apiHandler {
 	h := &apiHandler{Config: c, leaderTimeout: leaderTimeout}
 	h.variables.keys.Safe, _ = c.Core.(vars.Safe)
+	h.events.Lookup = events.Lookup{NodePool: nodePool, CertificateKeyPrefix: certificateKeyPrefix}
 	h.routes = newRouteTable(h.endpoints())
 	return h
 }

@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
+	"github.com/cluster/cluster/server/web/internal/joblint"
 )
 
 // TaskFaults are the problems that drivers find in a job's tasks before they are placed.
@@ -44,8 +44,8 @@ func (h *apiHandler) checkTasks(sn *state.Snapshot, job *cluster.Job) TaskFaults
 	if h.CheckTasks != nil {
 		found = h.CheckTasks(job)
 	}
-	found.Wrong = slices.Concat(job.UnknownSignals(), found.Wrong, invalidTemplates(job))
-	found.Odd = slices.Concat(found.Odd, missingDrivers(sn, job), missingVolumes(sn, job), missingNetworks(sn, job), missingUpstreams(sn, job), ineffectiveMemoryMax(sn, job), ineffectiveScaling(sn, job), h.ineffectiveCanaries(sn, job), ingressTagWarnings(sn, job))
+	found.Wrong = slices.Concat(job.UnknownSignals(), found.Wrong, joblint.InvalidTemplates(job))
+	found.Odd = slices.Concat(found.Odd, joblint.MissingDrivers(sn, job), joblint.MissingVolumes(sn, job), joblint.MissingNetworks(sn, job), joblint.MissingUpstreams(sn, job), joblint.IneffectiveMemoryMax(sn, job), joblint.IneffectiveScaling(sn, job), h.ineffectiveCanaries(sn, job), joblint.IngressTags(sn, job))
 	if len(found.Wrong)+len(found.Later) == 0 {
 		return found
 	}
@@ -164,74 +164,4 @@ func canUseDynamicVolume(r *request, sn *state.Snapshot, namespace, name string,
 		}
 	}
 	return false
-}
-
-// missingVolumes warns of volumes that no node has. Such groups stay unplaced until a node does.
-func missingVolumes(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
-	known := map[string]bool{}
-	for v := range sn.Volumes(job.Namespace) {
-		known[v.Name] = true
-	}
-	for node := range sn.Nodes() {
-		for name := range node.HostVolumes() {
-			known[name] = true
-		}
-	}
-	var absent cluster.Problems
-	for i := range job.TaskGroups {
-		g := &job.TaskGroups[i]
-		for _, name := range slices.Sorted(maps.Keys(g.Volumes)) {
-			for index := range max(1, g.Count) {
-				source := g.Volumes[name].Of(index)
-				if known[source] && g.Volumes[name].PerAlloc {
-					continue
-				}
-				if known[source] {
-					break
-				}
-				advice := cluster.VolumeAdvice(cluster.NoVolume(source), job.Namespace)
-				if slices.ContainsFunc(slices.Collect(sn.Nodes()), func(n *cluster.Node) bool { return n.HasVolumeCopy(job.Namespace, source) }) {
-					advice = cluster.VolumeAdvice(cluster.DeletedVolume(source), job.Namespace)
-				} else if near := cluster.Nearest(source, slices.Sorted(maps.Keys(known))); near != "" {
-					advice = fmt.Sprintf("did you mean %q? Otherwise %s", near, advice)
-				}
-				absent = append(absent, cluster.Problem{Path: cluster.Path("").Label("group", g.Name).Label("volume", name).Field("source"),
-					Text: fmt.Sprintf("no node has host volume %.100q, so the group will wait for one that does; %s", source, advice)})
-				break
-			}
-		}
-	}
-	return absent
-}
-
-// missingDrivers warns of drivers that no node has. Such tasks stay unplaced until a node does.
-func missingDrivers(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
-	known := map[string]bool{}
-	for node := range sn.Nodes() {
-		for name, driver := range node.Drivers {
-			known[name] = known[name] || driver.Detected
-		}
-	}
-	available := slices.Sorted(maps.Keys(known))
-	available = slices.DeleteFunc(available, func(name string) bool { return !known[name] })
-	if len(available) == 0 { // no client has joined yet
-		return nil
-	}
-	var absent cluster.Problems
-	for i := range job.TaskGroups {
-		g := &job.TaskGroups[i]
-		for k := range g.Tasks {
-			t := &g.Tasks[k]
-			if known[t.Driver] || t.Driver == "" {
-				continue
-			}
-			hint := "available drivers: " + strings.Join(available, ", ")
-			if near := cluster.Nearest(t.Driver, available); near != "" {
-				hint = fmt.Sprintf("did you mean %q?", near)
-			}
-			absent = append(absent, cluster.Problem{Path: cluster.Path("").Label("group", g.Name).Label("task", t.Name).Field("driver"),
-				Text: fmt.Sprintf("no node has driver %.100q, so the task will wait for one that does; %s", t.Driver, hint)})
-		}
-	}
-	return absent
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
+	"github.com/cluster/cluster/server/web/internal/joblint"
 )
 
 // maxRegistration limits the body of a registration: a job and its source, each with its own limit,
@@ -97,7 +98,7 @@ func (h *apiHandler) register(r *request, sn *state.Snapshot, req *api.JobRegist
 	}
 	answer := registerResponse(result)
 	_, variableWarnings := h.planVariables(r, sn, job)
-	answer.Warnings = strings.TrimSpace(slices.Concat(job.Warnings(), kept, warnings, variableWarnings, emptyPoolWarning(sn, job), cluster.Unread(req.Job)).Lines() + "\n" + warning)
+	answer.Warnings = strings.TrimSpace(slices.Concat(job.Warnings(), kept, warnings, variableWarnings, joblint.EmptyPool(sn, job), cluster.Unread(req.Job)).Lines() + "\n" + warning)
 	return writeResult{answer, result.Index}, nil
 }
 

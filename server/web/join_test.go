@@ -14,7 +14,6 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"reflect"
 	"regexp"
 	"slices"
 	"strconv"
@@ -25,11 +24,14 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cluster/figure"
 	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/pki"
 	"github.com/cluster/cluster/server/state"
+	"github.com/cluster/cluster/server/web/internal/joinport"
+	"github.com/cluster/cluster/server/web/internal/ratelimit"
 )
 
 // testCluster is a cluster of real servers with Raft logs and sockets. Its member list replaces
@@ -389,9 +391,9 @@ func TestInvalidJoinTokensAreRejected(t *testing.T) {
 		if got := withoutTimes(err.Error()); got != test.want || cluster.CodeOf(err) != test.code {
 			t.Errorf("%s: %q: %s\nwant %q: %s", test.name, cluster.CodeOf(err), got, test.code, test.want)
 		}
-		first.port.limiter.recordSuccess(hostKey(addressOf(first.address)))
+		first.port.server.Limiter.RecordSuccess(ratelimit.HostKey(netip.MustParseAddrPort(first.address).Addr()))
 	}
-	if n := first.port.rejected.Load(); n < 6 || strings.Count(first.log.String(), "rejected a join") != 1 {
+	if n := first.rejectedJoins(); n < 6 || strings.Count(first.log.String(), "rejected a join") != 1 {
 		t.Errorf("%d refused, the log:\n%s", n, first.log)
 	}
 	if strings.Contains(first.log.String(), fmt.Sprintf("%x", client.Secret)) {
@@ -818,52 +820,10 @@ func TestGossipKeyRotationHasNoGap(t *testing.T) {
 	})
 }
 
-func TestJoinLimiterThrottlesFloods(t *testing.T) {
-	var g joinLimiter
-	now := time.Unix(1_800_000_000, 0)
-	a, b := addressOf("10.0.0.1:1"), addressOf("10.0.0.2:1")
-	for range hostBurst {
-		if wait := g.reserve(a, now); wait != 0 {
-			t.Fatalf("waits %s within the burst", wait)
-		}
-	}
-	if wait := g.reserve(a, now); wait != time.Second/hostRate {
-		t.Errorf("waits %s after the burst", wait)
-	}
-	if g.reserve(b, now) != 0 || g.reserve(a, now.Add(time.Second/hostRate)) != 0 {
-		t.Error("others wait too, or the wait does not end")
-	}
-	for range maxFreeFailures {
-		g.recordFailure(b, now)
-	}
-	if g.reserve(b, now) != 0 {
-		t.Error("the first mistakes are not free")
-	}
-	for i := range 20 {
-		g.recordFailure(b, now)
-		if wait := g.reserve(b, now); wait != min(minBackoff<<i, maxBackoff) {
-			t.Errorf("after %d mistakes too many waits %s", i+1, wait)
-		}
-	}
-	g.recordSuccess(b)
-	if g.reserve(b, now) != 0 {
-		t.Error("the right token does not help")
-	}
-	for i := range 2 * maxHosts {
-		g.reserve(addressOf(fmt.Sprintf("10.%d.%d.3:1", i/256, i%256)), now)
-	}
-	if len(g.hosts) > maxHosts {
-		t.Errorf("%d hosts are remembered", len(g.hosts))
-	}
-	if hostKey(addressOf("[2001:db8::1]:1")) != hostKey(addressOf("[2001:db8::2]:1")) {
-		t.Error("an IPv6 host is many")
-	}
-}
-
 // TestJoinConnectionsAreLimitedPerHost checks that a host with many idle connections blocks only
 // itself, temporarily.
 func TestJoinConnectionsAreLimitedPerHost(t *testing.T) {
-	// Not parallel: the server closes idle connections after joinReadTimeout, and all of them must be
+	// Not parallel: the server closes idle connections after its read timeout, and all of them must be
 	// open at once. Other tests that generate keys would slow down the handshakes.
 	first := newTestCluster(t).bootstrap()
 	key, _, err := pki.NewKey()
@@ -886,15 +846,15 @@ func TestJoinConnectionsAreLimitedPerHost(t *testing.T) {
 	}
 	// answered reports whether a request gets a response before the connection closes.
 	answered := func(conn net.Conn) bool {
-		conn.SetDeadline(time.Now().Add(joinWriteTimeout))
+		conn.SetDeadline(time.Now().Add(joinport.WriteTimeout))
 		io.WriteString(conn, "GET / HTTP/1.1\r\nHost: cluster\r\n\r\n")
 		_, err := conn.Read(make([]byte, 1))
 		return err == nil
 	}
 	// With one connection over the limit, an arbitrary one is closed at once.
 	var kept []net.Conn
-	ended := make(chan struct{}, maxJoinConnsPerHost+1)
-	for range maxJoinConnsPerHost + 1 {
+	ended := make(chan struct{}, joinport.MaxConnsPerHost+1)
+	for range joinport.MaxConnsPerHost + 1 {
 		conn := dial("127.0.0.1")
 		kept = append(kept, conn)
 		go func() {
@@ -903,7 +863,7 @@ func TestJoinConnectionsAreLimitedPerHost(t *testing.T) {
 		}()
 	}
 	<-ended
-	if refused := first.port.rejected.Load(); refused != 1 {
+	if refused := first.rejectedJoins(); refused != 1 {
 		t.Errorf("%d connections were refused, want the one over the limit per host", refused)
 	}
 	if !answered(dial("127.0.0.2")) {
@@ -912,30 +872,10 @@ func TestJoinConnectionsAreLimitedPerHost(t *testing.T) {
 	for _, conn := range kept {
 		conn.Close()
 	}
-	for range maxJoinConnsPerHost {
+	for range joinport.MaxConnsPerHost {
 		<-ended
 	}
 	first.eventually("room", func() bool { return answered(dial("127.0.0.1")) })
-}
-
-func FuzzJoinRequest(f *testing.F) {
-	good, _ := json.Marshal(link.JoinRequest{Node: cluster.ID{1}, Name: "n", Role: pki.RoleClient, Token: "0102", Secret: []byte{1}})
-	f.Add(good)
-	f.Add([]byte(`{"Node": 3}`))
-	f.Add([]byte(`{"Secret": "!"}`))
-	f.Fuzz(func(t *testing.T, text []byte) {
-		requested, err := decodeJoinRequest(bytes.NewReader(text))
-		if err != nil {
-			return
-		}
-		text, err = json.Marshal(requested)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if again, err := decodeJoinRequest(bytes.NewReader(text)); err != nil || !reflect.DeepEqual(again, requested) {
-			t.Errorf("%+v became %+v, %v", requested, again, err)
-		}
-	})
 }
 
 // FuzzJoinPort sends arbitrary bytes after an unauthenticated handshake.
@@ -961,7 +901,7 @@ func FuzzJoinPort(f *testing.F) {
 		defer conn.Close()
 		conn.Write(text)
 		conn.CloseWrite()
-		conn.SetReadDeadline(time.Now().Add(joinWriteTimeout))
+		conn.SetReadDeadline(time.Now().Add(joinport.WriteTimeout))
 		answer, _ := io.ReadAll(conn)
 		if bytes.HasPrefix(answer, []byte("HTTP/1.1 200")) {
 			t.Errorf("%q is answered %q", text, answer)
@@ -969,8 +909,13 @@ func FuzzJoinPort(f *testing.F) {
 	})
 }
 
-func addressOf(hostPort string) netip.Addr { return netip.MustParseAddrPort(hostPort).Addr() }
-
 var timeText = regexp.MustCompile(`\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ`)
 
 func withoutTimes(text string) string { return timeText.ReplaceAllString(text, "TIME") }
+
+// rejectedJoins returns the join port's count of rejected requests.
+func (s *testServer) rejectedJoins() int {
+	metrics := s.port.Figures()
+	i := slices.IndexFunc(metrics, func(m figure.Figure) bool { return m.Name == "cluster_join_refused_total" })
+	return int(metrics[i].Value)
+}

@@ -170,16 +170,3 @@ func (h *apiHandler) deleteNodePool(r *request) (writeResult, error) {
 		return writeResult{index: result.Index}, err
 	})
 }
-
-// emptyPoolWarning warns if the job's node pool has no nodes.
-func emptyPoolWarning(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
-	if builtinPools[job.NodePool] != "" {
-		return nil
-	}
-	for n := range sn.Nodes() {
-		if n.NodePool == job.NodePool {
-			return nil
-		}
-	}
-	return cluster.Problems{{Path: "node_pool", Text: fmt.Sprintf("node pool %q has no nodes, so the job will wait for one; `cluster node pool list` shows the pools", job.NodePool)}}
-}

@@ -14,6 +14,7 @@ import (
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
+	"github.com/cluster/cluster/server/web/internal/joblint"
 )
 
 // planJob reports what registering the job would do, or for a periodic or parameterized job, what a
@@ -64,7 +65,7 @@ func (h *apiHandler) planJob(r *request) (writeResult, error) {
 	response.Refused = len(refused)
 	uses, variableWarnings := h.planVariables(r, snapshot, job)
 	response.Variables = uses
-	response.Warnings = distinctProblems(cluster.Refusal(refused), job.Warnings(), kept, taskProblems.Odd, variableWarnings, emptyPoolWarning(snapshot, job), cluster.Unread(req.Job)).Lines()
+	response.Warnings = distinctProblems(cluster.Refusal(refused), job.Warnings(), kept, taskProblems.Odd, variableWarnings, joblint.EmptyPool(snapshot, job), cluster.Unread(req.Job)).Lines()
 	return writeResult{response, snapshot.Index()}, nil
 }
 

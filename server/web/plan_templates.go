@@ -23,23 +23,6 @@ import (
 // dryRunTimeout limits the dry run of one job's templates.
 const dryRunTimeout = time.Second
 
-// invalidTemplates returns a problem for each inline template that no node could render.
-func invalidTemplates(job *cluster.Job) (all cluster.Problems) {
-	for i := range job.TaskGroups {
-		g := &job.TaskGroups[i]
-		for k := range g.Tasks {
-			for n, it := range g.Tasks[k].Templates {
-				err := template.Check(template.Template{Text: it.EmbeddedTmpl, Left: it.LeftDelim, Right: it.RightDelim, Strict: it.ErrMissingKey})
-				if err != nil {
-					at := cluster.Path("").Label("group", g.Name).Label("task", g.Tasks[k].Name).Index("template", n)
-					all = append(all, cluster.Problem{Path: at, Text: err.Error()})
-				}
-			}
-		}
-	}
-	return all
-}
-
 // variableReport lists the variables that a job's tasks will read.
 type variableReport struct {
 	uses          []api.VariableUse // each variable once per task, by path
@@ -56,7 +39,7 @@ func (h *apiHandler) planVariables(r *request, sn *state.Snapshot, job *cluster.
 }
 
 // dryRunTemplates renders the job's templates against the current variables. If a task may not read a
-// variable, only a caller who may list it learns that it is missing.
+// variable, only a caller that may list it learns that it is missing.
 func (h *apiHandler) dryRunTemplates(ctx context.Context, caller *acl.Rights, sn *state.Snapshot, job *cluster.Job) *variableReport {
 	ctx, cancel := context.WithTimeout(ctx, dryRunTimeout)
 	defer cancel()

@@ -12,6 +12,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
+	"github.com/cluster/cluster/server/web/internal/joblint"
 )
 
 func (h *apiHandler) scaleToZeroEndpoints() map[api.Route]endpoint {
@@ -64,7 +65,7 @@ func idleServices(job *cluster.Job, wakes bool) (all []api.Sleeper) {
 	if !usesIngress {
 		return nil
 	}
-	for _, s := range taggedServices(job, job.CreateIndex) {
+	for _, s := range joblint.ServiceOffers(job) {
 		scalesToZero, usesIngress := scalesToZero[s.Group]
 		if !usesIngress || !scalesToZero && job.RunsToEnd() || slices.ContainsFunc(append(s.Tags, s.From), func(text string) bool { return strings.Contains(text, "${") }) {
 			continue

@@ -53,40 +53,6 @@ func (h *apiHandler) writeAutoscaling(r *request) (writeResult, error) {
 	})
 }
 
-// ineffectiveScaling warns of scaling policies that have no effect under the cluster's
-// configuration, once per reason.
-func ineffectiveScaling(sn *state.Snapshot, job *cluster.Job) (all cluster.Problems) {
-	config, err := sn.Autoscaling()
-	if err != nil || job.IsTemplate() {
-		return nil
-	}
-	seen := map[string]bool{}
-	req := func(at cluster.Path, text string) {
-		if !seen[text] {
-			seen[text] = true
-			all = append(all, cluster.Problem{Path: at, Text: text})
-		}
-	}
-	for i := range job.TaskGroups {
-		g := &job.TaskGroups[i]
-		rules := g.ScalingRules()
-		if rules == nil {
-			continue
-		}
-		at := cluster.Path("").Label("group", g.Name).Field("scaling")
-		if !config.Enabled {
-			req(at, "autoscaling is disabled, so the count will not change: enable it with `cluster operator autoscaling on`")
-			continue
-		}
-		for k := range rules.Checks {
-			if err := config.May(&rules.Checks[k]); err != nil {
-				req(at.Field("policy").Label("check", rules.Checks[k].Name), err.Error())
-			}
-		}
-	}
-	return all
-}
-
 // preserveAutoscaledCounts gives autoscaled groups their counts from the old version, within the
 // new limits, and warns of each changed count. Otherwise every job update would reset them to the
 // count in the job file. scaled reports whether the job has such groups.

@@ -4,7 +4,6 @@ package web
 
 import (
 	"cmp"
-	"fmt"
 	"strconv"
 
 	"github.com/cluster/cluster/cluster"
@@ -84,28 +83,6 @@ func (h *apiHandler) checkOversubscription(oversubscription bool) error {
 	if c, ok := h.Core.(aclEnforcer); ok && oversubscription {
 		if err := c.MayClose(); err != nil {
 			return cluster.Errorf(cluster.CodeRejected, "enable memory oversubscription: %w", err)
-		}
-	}
-	return nil
-}
-
-// ineffectiveMemoryMax warns if memory_max is set while oversubscription is disabled. It reports
-// only the first task, because there may be many.
-func ineffectiveMemoryMax(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
-	if sn.SchedulerConfigOf(job.NodePool).MemoryOversubscriptionEnabled {
-		return nil
-	}
-	for i := range job.TaskGroups {
-		g := &job.TaskGroups[i]
-		for k := range g.Tasks {
-			if t := &g.Tasks[k]; t.Resources.MemoryMaxMB != 0 {
-				at := cluster.Path("").Label("group", g.Name).Label("task", t.Name).Field("resources").Field("memory_max")
-				where := "enable oversubscription with `cluster operator scheduler set-config -memory-oversubscription=true`"
-				if pool := job.NodePool; builtinPools[pool] == "" {
-					where += fmt.Sprintf(", or with memory_oversubscription_enabled in the scheduler_config of node pool %q", pool)
-				}
-				return cluster.Problems{{Path: at, Text: "memory_max has no effect, so memory is the limit: " + where}}
-			}
 		}
 	}
 	return nil

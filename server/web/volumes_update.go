@@ -16,7 +16,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// A volume with this parameter was created for a restore. Updates keep it as it is.
+// contentParameter set to contentBackup marks a volume created for a restore. Updates keep it.
 const contentParameter, contentBackup = "content", "backup"
 
 // updatedVolume is v with the settings that a create or register request asks for. A request that

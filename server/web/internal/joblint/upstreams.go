@@ -1,6 +1,6 @@
 // This file implements the warnings about upstreams that no job provides.
 
-package web
+package joblint
 
 import (
 	"cmp"
@@ -13,9 +13,9 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// missingUpstreams warns of Connect upstreams in the job's namespace that no job provides. Other
+// MissingUpstreams warns of Connect upstreams in the job's namespace that no job provides. Other
 // namespaces are not checked, because the submitter may not be allowed to read them.
-func missingUpstreams(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
+func MissingUpstreams(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
 	if !slices.ContainsFunc(job.TaskGroups, func(g cluster.TaskGroup) bool { return len(g.Upstreams()) > 0 }) {
 		return nil
 	}

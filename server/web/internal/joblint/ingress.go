@@ -1,6 +1,6 @@
 // This file implements the warnings about a job's ingress tags.
 
-package web
+package joblint
 
 import (
 	"cmp"
@@ -14,9 +14,9 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// ingressTagWarnings warns of ingress tags that would not route as intended. Such tags never
+// IngressTags warns of ingress tags that would not route as intended. Such tags never
 // prevent a job from running.
-func ingressTagWarnings(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
+func IngressTags(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
 	entries := entryPoints(sn)
 	if entries == nil {
 		return noIngressWarning(job)
@@ -190,4 +190,13 @@ func anyService(job *cluster.Job, is func(name string, tags []string) bool) bool
 		}
 	}
 	return false
+}
+
+// ServiceOffers returns the job's services as the ingress would see them, interpolated as far as
+// possible without an allocation.
+func ServiceOffers(job *cluster.Job) (offers []route.Offer) {
+	for _, s := range taggedServices(job, job.CreateIndex) {
+		offers = append(offers, s.Offer)
+	}
+	return offers
 }

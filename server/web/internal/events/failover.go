@@ -1,6 +1,6 @@
 // This file implements event stream failover between servers.
 
-package web
+package events
 
 import (
 	"bytes"
@@ -14,13 +14,16 @@ import (
 // failoverTimeout is how long a stream waits for another server after losing one.
 const failoverTimeout = time.Minute
 
-// KeepEvents streams events to a client with failover: if a server is lost, the next one resumes
-// after the last event that the client received. forward sends a request to any server. Failover is
-// needed because some existing clients never reconnect after their stream ends.
-func KeepEvents(w http.ResponseWriter, hr *http.Request, forward Carry) error {
-	k := &resumingStream{ResponseWriter: w, header: w.Header()}
+// retryDelay is the delay before the next server is tried.
+const retryDelay = 50 * time.Millisecond
+
+// StreamWithFailover streams events to a client with failover: if a server is lost, the next one
+// resumes after the last event that the client received. forward sends a request to any server.
+// Failover is needed because some existing clients never reconnect after their stream ends.
+func StreamWithFailover(w http.ResponseWriter, hr *http.Request, forward func(http.ResponseWriter, *http.Request) error) error {
+	s := &resumingStream{ResponseWriter: w, header: w.Header()}
 	query := hr.URL.Query()
-	k.wantsSeen = query.Get("seen") != ""
+	s.wantsSeen = query.Get("seen") != ""
 	query.Set("seen", "true")
 	follow, parseErr := strconv.ParseBool(query.Get("follow"))
 	once := !follow && parseErr == nil
@@ -28,24 +31,24 @@ func KeepEvents(w http.ResponseWriter, hr *http.Request, forward Carry) error {
 	for {
 		next := hr.Clone(hr.Context())
 		next.URL.RawQuery = query.Encode()
-		err := k.streamOnce(forward, next)
+		err := s.streamOnce(forward, next)
 		switch {
-		case !k.started, hr.Context().Err() != nil:
+		case !s.started, hr.Context().Err() != nil:
 			return err
-		case k.finished, once && err == nil && !k.interrupted:
+		case s.finished, once && err == nil && !s.interrupted:
 			return nil
-		case k.received:
+		case s.received:
 			lastContact = time.Now()
 		case time.Since(lastContact) > failoverTimeout:
 			fmt.Fprintf(w, "stream closed: no server is reachable: %v\n", err)
 			return nil
 		}
-		if k.lastIndex > 0 {
+		if s.lastIndex > 0 {
 			query.Del("since")
-			query.Set("index", formatIndex(k.lastIndex+1))
+			query.Set("index", strconv.FormatUint(s.lastIndex+1, 10))
 		}
 		select {
-		case <-time.After(maxPollInterval):
+		case <-time.After(retryDelay):
 		case <-hr.Context().Done():
 			return nil
 		}
@@ -68,7 +71,7 @@ type resumingStream struct {
 }
 
 // streamOnce streams from one server until its response ends.
-func (s *resumingStream) streamOnce(forward Carry, hr *http.Request) (err error) {
+func (s *resumingStream) streamOnce(forward func(http.ResponseWriter, *http.Request) error, hr *http.Request) (err error) {
 	s.interrupted, s.received, s.failed, s.unsupported, s.partial = false, false, false, false, s.partial[:0]
 	defer func() {
 		if panicValue := recover(); panicValue == http.ErrAbortHandler { // how a forwarder reports a lost connection

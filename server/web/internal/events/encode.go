@@ -1,6 +1,6 @@
-// This file implements converting state changes to events, and encoding them.
-
-package web
+// Package events implements the event stream apart from its HTTP handler: it converts state changes
+// to events, filters and encodes them, and resumes a stream on another server after a failure.
+package events
 
 import (
 	"bytes"
@@ -16,32 +16,42 @@ import (
 	"github.com/cluster/cluster/server/vars"
 )
 
-// event is one event, shared by all subscribers and encoded on first use.
-type event struct {
-	topic, kind, key string
-	filterKeys       []string // further keys that filters match
-	resource         acl.Subject
-	capability       api.Capability // required to read it
-	global           bool           // belongs to no namespace
-	collected        bool           // reports garbage collection; sent only on request
-	index            uint64
-	payload          any // the value of the payload's topic field, or a func() any that builds it
-	deleted          bool
+// Event is one event, shared by all subscribers and encoded on first use. It must not be modified.
+type Event struct {
+	Topic      string
+	Resource   acl.Subject    // what the event is about
+	Capability api.Capability // required on Resource to read the event
+	Global     bool           // belongs to no namespace
+	Collected  bool           // reports garbage collection; sent only on request
+
+	kind, key  string
+	filterKeys []string // further keys that filters match
+	index      uint64
+	payload    any // the value of the payload's topic field, or a func() any that builds it
+	deleted    bool
 
 	once    sync.Once
-	encoded []byte // set by encode
+	encoded []byte // set by Encode
 	err     error
+}
+
+// Lookup locates the objects whose representation in the state is defined by package web.
+type Lookup struct {
+	// NodePool returns the node pool with the given name, or nil.
+	NodePool func(sn *state.Snapshot, name string) *cluster.NodePool
+	// CertificateKeyPrefix prefixes the state keys of ingress certificate records.
+	CertificateKeyPrefix string
 }
 
 // batchEvents returns the events of a batch, one per changed object. Data that the batch lacks
 // comes from the snapshot, which may be newer.
-func batchEvents(batch *state.News, sn *state.Snapshot) []*event {
+func (l Lookup) batchEvents(batch *state.News, sn *state.Snapshot) []*Event {
 	if batch.Missed != "" {
-		return []*event{{topic: api.TopicStream, kind: "EventsMissing", index: batch.Index, capability: api.NeedsNothing, global: true, payload: api.Missed{Until: batch.Index, Reason: batch.Missed}}}
+		return []*Event{{Topic: api.TopicStream, kind: "EventsMissing", index: batch.Index, Capability: api.NeedsNothing, Global: true, payload: api.Missed{Until: batch.Index, Reason: batch.Missed}}}
 	}
-	var all []*event
+	var all []*Event
 	for _, c := range coalesceChanges(batch.Changes) {
-		e := changeEvent(batch, c, sn)
+		e := l.changeEvent(batch, c, sn)
 		if e == nil {
 			continue
 		}
@@ -99,19 +109,19 @@ func coalesceChanges(changes []state.Change) []state.Change {
 }
 
 // changeEvent returns the event for a change, or nil if the change is not published.
-func changeEvent(batch *state.News, c state.Change, sn *state.Snapshot) *event {
+func (l Lookup) changeEvent(batch *state.News, c state.Change, sn *state.Snapshot) *Event {
 	switch o := c.Object.(type) {
 	case *cluster.Job:
 		return jobEvent(batch, c, o)
 	case *cluster.Evaluation:
-		e := &event{topic: api.TopicEvaluation, kind: "EvaluationUpdated", key: o.ID.String(), filterKeys: jobFilterKeys(o.JobID, o.DeploymentID), capability: api.ReadJob,
-			resource: acl.Subject{Namespace: o.Namespace, Job: o.JobID}, payload: o, collected: c.Gone}
+		e := &Event{Topic: api.TopicEvaluation, kind: "EvaluationUpdated", key: o.ID.String(), filterKeys: jobFilterKeys(o.JobID, o.DeploymentID), Capability: api.ReadJob,
+			Resource: acl.Subject{Namespace: o.Namespace, Job: o.JobID}, payload: o, Collected: c.Gone}
 		if c.Gone {
 			e.kind = "EvaluationForgotten"
 		}
 		return e
 	case *cluster.Allocation:
-		e := &event{topic: api.TopicAllocation, kind: allocEventType(c), key: o.ID.String(), filterKeys: jobFilterKeys(o.Job.ID, o.DeploymentID), capability: api.ReadJob, resource: allocResource(o), collected: c.Gone}
+		e := &Event{Topic: api.TopicAllocation, kind: allocEventType(c), key: o.ID.String(), filterKeys: jobFilterKeys(o.Job.ID, o.DeploymentID), Capability: api.ReadJob, Resource: allocResource(o), Collected: c.Gone}
 		node := sn.Node(o.NodeID)
 		e.payload = func() any { // lazily, because most subscribers filter out most allocations
 			view := api.WholeOf(o, node)
@@ -120,20 +130,20 @@ func changeEvent(batch *state.News, c state.Change, sn *state.Snapshot) *event {
 		}
 		return e
 	case *cluster.Deployment:
-		return &event{topic: api.TopicDeployment, kind: deploymentEventType(c, o), key: o.ID.String(), filterKeys: []string{o.JobID}, capability: api.ReadJob,
-			resource: acl.Subject{Namespace: o.Namespace, Job: o.JobID}, payload: deploymentView(o), collected: c.Gone}
+		return &Event{Topic: api.TopicDeployment, kind: deploymentEventType(c, o), key: o.ID.String(), filterKeys: []string{o.JobID}, Capability: api.ReadJob,
+			Resource: acl.Subject{Namespace: o.Namespace, Job: o.JobID}, payload: api.DeploymentView{Deployment: o}, Collected: c.Gone}
 	case *cluster.Node:
-		return &event{topic: api.TopicNode, kind: nodeEventType(c), key: o.ID.String(), capability: api.ReadNode, resource: acl.Subject{Node: o.ID}, global: true, payload: api.ViewOf(o)}
+		return &Event{Topic: api.TopicNode, kind: nodeEventType(c), key: o.ID.String(), Capability: api.ReadNode, Resource: acl.Subject{Node: o.ID}, Global: true, payload: api.ViewOf(o)}
 	case *cluster.Namespace:
-		return &event{topic: api.TopicNamespace, kind: upsertOrDeleteType("Namespace", c), key: o.Name, capability: api.ReadNamespace, resource: acl.Subject{Namespace: o.Name}, payload: o}
+		return &Event{Topic: api.TopicNamespace, kind: upsertOrDeleteType("Namespace", c), key: o.Name, Capability: api.ReadNamespace, Resource: acl.Subject{Namespace: o.Name}, payload: o}
 	case *cluster.Volume:
-		e := &event{topic: api.TopicVolume, kind: "HostVolumeRegistered", key: o.ID.String(), filterKeys: []string{o.Name}, capability: api.ReadVolume, resource: acl.Subject{Namespace: o.Namespace}, payload: o}
+		e := &Event{Topic: api.TopicVolume, kind: "HostVolumeRegistered", key: o.ID.String(), filterKeys: []string{o.Name}, Capability: api.ReadVolume, Resource: acl.Subject{Namespace: o.Namespace}, payload: o}
 		if c.Gone {
 			e.kind = "HostVolumeDeleted"
 		}
 		return e
 	case state.Fact:
-		return metaEvent(batch, c, o, sn)
+		return l.metaEvent(batch, c, o, sn)
 	}
 	return nil
 }
@@ -153,8 +163,8 @@ func upsertOrDeleteType(what string, c state.Change) string {
 	return what + "Upserted"
 }
 
-func jobEvent(batch *state.News, c state.Change, job *cluster.Job) *event {
-	e := &event{topic: api.TopicJob, kind: "JobUpdated", key: job.ID, capability: api.ReadJob, resource: acl.Subject{Namespace: job.Namespace, Job: job.ID}, payload: job, deleted: c.Gone}
+func jobEvent(batch *state.News, c state.Change, job *cluster.Job) *Event {
+	e := &Event{Topic: api.TopicJob, kind: "JobUpdated", key: job.ID, Capability: api.ReadJob, Resource: acl.Subject{Namespace: job.Namespace, Job: job.ID}, payload: job, deleted: c.Gone}
 	if job.ParentID != "" {
 		e.filterKeys = []string{job.ParentID}
 	}
@@ -212,7 +222,7 @@ func nodeEventType(c state.Change) string {
 }
 
 // serviceEvents returns the service registration events that an allocation change causes.
-func serviceEvents(batch *state.News, a *cluster.Allocation, c state.Change, sn *state.Snapshot) []*event {
+func serviceEvents(batch *state.News, a *cluster.Allocation, c state.Change, sn *state.Snapshot) []*Event {
 	old := c.Before
 	if c.Gone || old == nil && a.Registered() == 0 || old != nil && old.Registered() == a.Registered() && old.Passing == a.Passing && old.Job == a.Job && old.NetworkStatus == a.NetworkStatus {
 		return nil
@@ -226,9 +236,9 @@ func serviceEvents(batch *state.News, a *cluster.Allocation, c state.Change, sn 
 	same := func(x *cluster.ServiceRegistration) func(cluster.ServiceRegistration) bool {
 		return func(y cluster.ServiceRegistration) bool { return x.ID == y.ID }
 	}
-	var all []*event
+	var all []*Event
 	add := func(kind string, r *cluster.ServiceRegistration) {
-		all = append(all, &event{topic: api.TopicService, kind: kind, key: r.ID, filterKeys: []string{r.JobID, r.ServiceName}, index: batch.Index, capability: api.ReadJob, resource: allocResource(a), payload: r})
+		all = append(all, &Event{Topic: api.TopicService, kind: kind, key: r.ID, filterKeys: []string{r.JobID, r.ServiceName}, index: batch.Index, Capability: api.ReadJob, Resource: allocResource(a), payload: r})
 	}
 	for i := range before {
 		if !slices.ContainsFunc(after, same(&before[i])) {
@@ -247,23 +257,23 @@ func serviceEvents(batch *state.News, a *cluster.Allocation, c state.Change, sn 
 
 // metaEvent returns the event for an object stored under a metadata key, or nil. Events for
 // variables and ACL objects identify the object but omit its content.
-func metaEvent(batch *state.News, c state.Change, metaKey state.Fact, sn *state.Snapshot) *event {
+func (l Lookup) metaEvent(batch *state.News, c state.Change, metaKey state.Fact, sn *state.Snapshot) *Event {
 	if name, ok := metaKey.NodePool(); ok {
-		pool := nodePool(sn, name)
+		pool := l.NodePool(sn, name)
 		if pool == nil {
 			pool = &cluster.NodePool{Name: name, ModifyIndex: batch.Index}
 		}
-		return &event{topic: api.TopicNodePool, kind: upsertOrDeleteType(api.TopicNodePool, c), key: name, capability: api.ReadNodePool, resource: acl.Subject{Pool: name}, global: true, payload: nodePoolView(pool)}
+		return &Event{Topic: api.TopicNodePool, kind: upsertOrDeleteType(api.TopicNodePool, c), key: name, Capability: api.ReadNodePool, Resource: acl.Subject{Pool: name}, Global: true, payload: api.NodePoolView{NodePool: pool}}
 	}
 	if namespace, path, ok := vars.Named(metaKey); ok {
-		e := &event{topic: api.TopicVariable, kind: "VariableUpdated", key: path, capability: api.ListVariables, resource: acl.Subject{Namespace: namespace, Variable: path},
+		e := &Event{Topic: api.TopicVariable, kind: "VariableUpdated", key: path, Capability: api.ListVariables, Resource: acl.Subject{Namespace: namespace, Variable: path},
 			payload: cluster.Variable{Namespace: namespace, Path: path, ModifyIndex: batch.Index, ModifyTime: batch.At}}
 		if c.Gone {
 			e.kind = "VariableDeleted"
 		}
 		return e
 	}
-	if name, ok := strings.CutPrefix(string(metaKey), certificateKeyPrefix+cluster.CertificateNameKey); ok {
+	if name, ok := strings.CutPrefix(string(metaKey), l.CertificateKeyPrefix+cluster.CertificateNameKey); ok {
 		return certificateEvent(name, c.Values)
 	}
 	kind, id := acl.Named(metaKey)
@@ -275,14 +285,14 @@ func metaEvent(batch *state.News, c state.Change, metaKey state.Fact, sn *state.
 	if field == "" {
 		field = "Name"
 	}
-	return &event{topic: topic, kind: upsertOrDeleteType(topic, c), key: id, capability: api.ManageAccess, global: true, payload: map[string]any{field: id, "ModifyIndex": batch.Index}}
+	return &Event{Topic: topic, kind: upsertOrDeleteType(topic, c), key: id, Capability: api.ManageAccess, Global: true, payload: map[string]any{field: id, "ModifyIndex": batch.Index}}
 }
 
 // certificateEvent returns the event for an issued, renewed or failed certificate. Other changes to
 // the record return nil.
-func certificateEvent(name string, v *state.Values) *event {
+func certificateEvent(name string, v *state.Values) *Event {
 	was, is := certificateStatus(v.Was), certificateStatus(v.Is)
-	e := &event{topic: api.TopicCertificate, key: name, capability: api.ReadNode, global: true, payload: is}
+	e := &Event{Topic: api.TopicCertificate, key: name, Capability: api.ReadNode, Global: true, payload: is}
 	switch {
 	case is.Trouble != "" && (is.Trouble != was.Trouble || !is.Next.Equal(was.Next)):
 		e.kind = api.CertificateFailed
@@ -306,11 +316,11 @@ func certificateStatus(value []byte) (s cluster.CertificateStatus) {
 	return s
 }
 
-// encode returns the event as JSON. The result is cached and must not be modified.
-func (e *event) encode() ([]byte, error) {
+// Encode returns the event as JSON. The result is cached and must not be modified.
+func (e *Event) Encode() ([]byte, error) {
 	e.once.Do(func() {
-		field, object := e.topic, e.payload
-		if e.topic == api.TopicVolume {
+		field, object := e.Topic, e.payload
+		if e.Topic == api.TopicVolume {
 			field = "Volume"
 		}
 		if make, later := object.(func() any); later {
@@ -323,8 +333,8 @@ func (e *event) encode() ([]byte, error) {
 		var b bytes.Buffer
 		encoder := json.NewEncoder(&b)
 		encoder.SetEscapeHTML(false)
-		namespace := e.resource.Namespace
-		if e.topic == api.TopicNamespace {
+		namespace := e.Resource.Namespace
+		if e.Topic == api.TopicNamespace {
 			namespace = ""
 		}
 		e.err = encoder.Encode(struct {
@@ -332,59 +342,12 @@ func (e *event) encode() ([]byte, error) {
 			FilterKeys                  []string
 			Index                       uint64
 			Payload                     map[string]any
-		}{e.topic, e.kind, e.key, namespace, e.filterKeys, e.index, payload})
+		}{e.Topic, e.kind, e.key, namespace, e.filterKeys, e.index, payload})
 		e.encoded, e.payload = bytes.TrimSuffix(b.Bytes(), []byte("\n")), nil
 	})
 	return e.encoded, e.err
 }
 
-// eventCache caches the events of recent batches, so that concurrent subscribers share their
-// encoding.
-type eventCache struct {
-	mu          sync.Mutex // guards what follows
-	subscribers int
-	byBatch     map[*state.News][]*event
-	order       []*state.News // keys of byBatch, oldest first
-	size        int           // number of events in byBatch
-}
-
-// maxCachedEvents limits the size of the cache.
-const maxCachedEvents = 8192
-
-// events returns the events of a batch. They are cached only if there are several subscribers.
-func (c *eventCache) events(batch *state.News, sn *state.Snapshot) []*event {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if all, ok := c.byBatch[batch]; ok {
-		return all
-	}
-	all := batchEvents(batch, sn)
-	if c.subscribers < 2 {
-		return all
-	}
-	if c.byBatch == nil {
-		c.byBatch = map[*state.News][]*event{}
-	}
-	c.byBatch[batch] = all
-	c.order, c.size = append(c.order, batch), c.size+len(all)
-	for len(c.order) > 1 && c.size > maxCachedEvents {
-		c.size -= len(c.byBatch[c.order[0]])
-		delete(c.byBatch, c.order[0])
-		c.order = c.order[1:]
-	}
-	return all
-}
-
-// addSubscriber counts a subscriber until leave is called.
-func (c *eventCache) addSubscriber() (leave func()) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.subscribers++
-	return func() {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		if c.subscribers--; c.subscribers < 2 {
-			c.byBatch, c.order, c.size = nil, nil, 0
-		}
-	}
+func allocResource(a *cluster.Allocation) acl.Subject {
+	return acl.Subject{Namespace: a.Namespace(), Job: a.Job.ID, Node: a.NodeID}
 }

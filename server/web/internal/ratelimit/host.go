@@ -1,6 +1,6 @@
-// This file implements the rate limit for join requests.
-
-package web
+// Package ratelimit limits the rate of join requests per host, and of the log lines that remote
+// peers can cause.
+package ratelimit
 
 import (
 	"net/netip"
@@ -20,9 +20,9 @@ const (
 	maxHosts        = 4096 // hosts tracked at once
 )
 
-// joinLimiter limits the request rate of unauthenticated peers. Token secrets cannot be guessed;
-// the limit bounds the work that a flood causes.
-type joinLimiter struct {
+// HostLimiter limits the request rate of unauthenticated peers. Token secrets cannot be guessed;
+// the limit bounds the work that a flood causes. The zero value is ready for concurrent use.
+type HostLimiter struct {
 	mu    sync.Mutex // guards what follows
 	hosts map[netip.Addr]*hostState
 	total tokenBucket
@@ -55,8 +55,8 @@ func (b *tokenBucket) take(now time.Time, burst, rate float64) time.Duration {
 	return 0
 }
 
-// reserve counts a request and returns 0, or returns how long the host must wait.
-func (l *joinLimiter) reserve(host netip.Addr, now time.Time) time.Duration {
+// Reserve counts a request and returns 0, or returns how long the host must wait.
+func (l *HostLimiter) Reserve(host netip.Addr, now time.Time) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	v := l.hostLocked(host, now)
@@ -71,7 +71,7 @@ func (l *joinLimiter) reserve(host netip.Addr, now time.Time) time.Duration {
 
 // hostLocked returns the host's state. If there are too many hosts, it evicts those whose buckets
 // are full again.
-func (l *joinLimiter) hostLocked(host netip.Addr, now time.Time) *hostState {
+func (l *HostLimiter) hostLocked(host netip.Addr, now time.Time) *hostState {
 	if l.hosts == nil {
 		l.hosts = map[netip.Addr]*hostState{}
 	}
@@ -93,8 +93,8 @@ func (l *joinLimiter) hostLocked(host netip.Addr, now time.Time) *hostState {
 	return v
 }
 
-// recordFailure records an invalid token from the host.
-func (l *joinLimiter) recordFailure(host netip.Addr, now time.Time) {
+// RecordFailure records an invalid token from the host.
+func (l *HostLimiter) RecordFailure(host netip.Addr, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	v := l.hostLocked(host, now)
@@ -104,8 +104,8 @@ func (l *joinLimiter) recordFailure(host netip.Addr, now time.Time) {
 	}
 }
 
-// recordSuccess resets the host's failures.
-func (l *joinLimiter) recordSuccess(host netip.Addr) {
+// RecordSuccess resets the host's failures.
+func (l *HostLimiter) RecordSuccess(host netip.Addr) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if v := l.hosts[host]; v != nil {
@@ -113,9 +113,9 @@ func (l *joinLimiter) recordSuccess(host netip.Addr) {
 	}
 }
 
-// hostKey returns the address that identifies a host: for IPv6 its /64, which one host usually
+// HostKey returns the address that identifies a host: for IPv6 its /64, which one host usually
 // owns.
-func hostKey(address netip.Addr) netip.Addr {
+func HostKey(address netip.Addr) netip.Addr {
 	address = address.Unmap().WithZone("")
 	if prefix, err := address.Prefix(64); address.Is6() && err == nil {
 		return prefix.Addr()

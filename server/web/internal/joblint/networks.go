@@ -1,6 +1,6 @@
 // This file implements the warnings about networks that no node has.
 
-package web
+package joblint
 
 import (
 	"fmt"
@@ -12,9 +12,9 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// missingNetworks warns of host networks that no node has, and of bridge networks if no node
+// MissingNetworks warns of host networks that no node has, and of bridge networks if no node
 // supports them. Such groups stay unplaced until a node does.
-func missingNetworks(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
+func MissingNetworks(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
 	known, ok := map[string]bool{}, false
 	for node := range sn.Nodes() {
 		for name := range node.HostNetworks() {

@@ -1,0 +1,52 @@
+package ratelimit
+
+import (
+	"fmt"
+	"net/netip"
+	"testing"
+	"time"
+)
+
+func TestJoinLimiterThrottlesFloods(t *testing.T) {
+	var g HostLimiter
+	now := time.Unix(1_800_000_000, 0)
+	a, b := addressOf("10.0.0.1:1"), addressOf("10.0.0.2:1")
+	for range hostBurst {
+		if wait := g.Reserve(a, now); wait != 0 {
+			t.Fatalf("waits %s within the burst", wait)
+		}
+	}
+	if wait := g.Reserve(a, now); wait != time.Second/hostRate {
+		t.Errorf("waits %s after the burst", wait)
+	}
+	if g.Reserve(b, now) != 0 || g.Reserve(a, now.Add(time.Second/hostRate)) != 0 {
+		t.Error("others wait too, or the wait does not end")
+	}
+	for range maxFreeFailures {
+		g.RecordFailure(b, now)
+	}
+	if g.Reserve(b, now) != 0 {
+		t.Error("the first mistakes are not free")
+	}
+	for i := range 20 {
+		g.RecordFailure(b, now)
+		if wait := g.Reserve(b, now); wait != min(minBackoff<<i, maxBackoff) {
+			t.Errorf("after %d mistakes too many waits %s", i+1, wait)
+		}
+	}
+	g.RecordSuccess(b)
+	if g.Reserve(b, now) != 0 {
+		t.Error("the right token does not help")
+	}
+	for i := range 2 * maxHosts {
+		g.Reserve(addressOf(fmt.Sprintf("10.%d.%d.3:1", i/256, i%256)), now)
+	}
+	if len(g.hosts) > maxHosts {
+		t.Errorf("%d hosts are remembered", len(g.hosts))
+	}
+	if HostKey(addressOf("[2001:db8::1]:1")) != HostKey(addressOf("[2001:db8::2]:1")) {
+		t.Error("an IPv6 host is many")
+	}
+}
+
+func addressOf(hostPort string) netip.Addr { return netip.MustParseAddrPort(hostPort).Addr() }
