@@ -18,8 +18,8 @@ func mustParse(t *testing.T, rules string) *Policy {
 	return p
 }
 
-// TestRights asks what some policies give together.
-func TestRights(t *testing.T) {
+// TestPolicyEvaluation asks what some policies give together.
+func TestPolicyEvaluation(t *testing.T) {
 	node := cluster.ID{7}
 	for _, test := range []struct {
 		name     string
@@ -77,8 +77,8 @@ func TestRights(t *testing.T) {
 	}
 }
 
-// TestPools: what a policy says of node pools counts by name; who sees nodes sees the names of their pools.
-func TestPools(t *testing.T) {
+// TestNodePoolRules: what a policy says of node pools counts by name; who sees nodes sees the names of their pools.
+func TestNodePoolRules(t *testing.T) {
 	for _, c := range []struct {
 		rules string
 		pool  string
@@ -103,7 +103,7 @@ func TestPools(t *testing.T) {
 	}
 }
 
-func TestRulesAreRefusedByName(t *testing.T) {
+func TestInvalidRulesAreRejected(t *testing.T) {
 	for rules, want := range map[string]string{
 		`namespace "shop" { policy = "admin" }`:                                           `unknown policy "admin": expected one of deny, read, scale, write`,
 		`namespace "shop" { capabilities = ["read-jobs"] }`:                               `unknown capability "read-jobs"`,
@@ -120,8 +120,8 @@ func TestRulesAreRefusedByName(t *testing.T) {
 	}
 }
 
-// TestWords: what the words say is a policy that gives it, and no more.
-func TestWords(t *testing.T) {
+// TestPermissionAliases: what the words say is a policy that gives it, and no more.
+func TestPermissionAliases(t *testing.T) {
 	for words, want := range map[string]string{
 		"read logs, restart web": `namespace "shop" {
   capabilities = ["list-jobs", "read-job", "read-job-scaling", "read-logs"]

@@ -21,7 +21,7 @@ const (
 
 // Named is what a fact of the state is to access control, and its ID or name. Of tokens that is no secret.
 func Named(fact state.Fact) (Thing, string) {
-	for thing, prefix := range [...]string{ThingToken: metaToken, ThingPolicy: metaPolicy, ThingRole: metaRole, ThingMethod: metaMethod, ThingRule: metaRule} {
+	for thing, prefix := range [...]string{ThingToken: tokenKeyPrefix, ThingPolicy: policyKeyPrefix, ThingRole: roleKeyPrefix, ThingMethod: methodKeyPrefix, ThingRule: bindingRuleKeyPrefix} {
 		if id, ok := strings.CutPrefix(string(fact), prefix); ok && prefix != "" {
 			return Thing(thing), id
 		}

@@ -26,7 +26,7 @@ func JobGrants(sn *state.Snapshot, job cluster.JobKey, paths []string) []cluster
 	serial := 0
 	for part := range slices.Chunk(slices.Compact(paths), pathsPerGrant) {
 		name := ""
-		for ; name == "" || sn.Meta(metaPolicy+name) != nil; serial++ {
+		for ; name == "" || sn.Meta(policyKeyPrefix+name) != nil; serial++ {
 			name = grantName(job, serial)
 		}
 		grants = append(grants, cluster.VariableGrant{Namespace: job.Namespace, JobID: job.ID, Policy: name, Paths: part})
@@ -62,11 +62,11 @@ func GrantPolicy(g cluster.VariableGrant) *cluster.ACLPolicy {
 // rule that names the namespace, as a grant has, takes precedence over those.
 func OverriddenByGrant(sn *state.Snapshot, job cluster.JobKey) (names []string) {
 	for policy, err := range Policies(sn) {
-		if err != nil || policy.JobACL == nil || !boundTo(policy.JobACL, job.Namespace, job.ID, policy.JobACL.Group, policy.JobACL.Task) {
+		if err != nil || policy.JobACL == nil || !isBoundTo(policy.JobACL, job.Namespace, job.ID, policy.JobACL.Group, policy.JobACL.Task) {
 			continue
 		}
 		rules, err := parseStored(policy.Rules)
-		if err == nil && slices.ContainsFunc(rules.Namespaces, func(r NamespaceRule) bool { return matches(r.Name, job.Namespace) }) &&
+		if err == nil && slices.ContainsFunc(rules.Namespaces, func(r NamespaceRule) bool { return globMatch(r.Name, job.Namespace) }) &&
 			!slices.ContainsFunc(rules.Namespaces, func(r NamespaceRule) bool { return r.Name == job.Namespace }) {
 			names = append(names, policy.Name)
 		}

@@ -43,7 +43,7 @@ func TestPoliciesAreParsedInBoundedMemory(t *testing.T) {
 	}
 }
 
-func TestStoredPoliciesLoadBeyondTheLimits(t *testing.T) {
+func TestStoredPoliciesIgnoreParseLimits(t *testing.T) {
 	rules := `node { policy = ` + strings.Repeat("(", 200) + `"read"` + strings.Repeat(")", 200) + " }"
 	if _, err := Parse(rules); err == nil {
 		t.Fatal("the rules are within the limits")

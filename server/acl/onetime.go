@@ -15,17 +15,17 @@ type OneTime struct {
 	Traded   string // the request that did; "": none has
 }
 
-const metaOneTime = "access/once/" // and the digest of a secret: OneTime
+const oneTimeKeyPrefix = "access/once/" // and the digest of a secret: OneTime
 
 // OneTimeOf is what the secret is of, nil if it is of nothing.
 func OneTimeOf(sn *state.Snapshot, secret string) (*OneTime, error) {
 	var index uint64
-	return fact(sn, metaOneTime+Digest(secret), func(*OneTime) (*uint64, *uint64) { return &index, &index })
+	return readObject(sn, oneTimeKeyPrefix+Digest(secret), func(*OneTime) (*uint64, *uint64) { return &index, &index })
 }
 
 // PutOneTime is the change that stores it.
 func PutOneTime(sn *state.Snapshot, o *OneTime, secret string) (state.MetaSwap, error) {
-	return put(sn, metaOneTime+Digest(secret), o)
+	return putObject(sn, oneTimeKeyPrefix+Digest(secret), o)
 }
 
 // Ended reports whether the token has ended at that time. Nobody may use it from then on.
@@ -43,25 +43,25 @@ func Over(sn *state.Snapshot, before time.Time) ([]state.MetaSwap, error) {
 		if Ended(&t.ACLToken, before) {
 			swaps = append(swaps, DropToken(sn, t.AccessorID)...)
 		}
-		if len(swaps) >= fewTokens {
+		if len(swaps) >= maxGCSwaps {
 			return swaps, nil
 		}
 	}
-	for key, text := range sn.Metas(metaOneTime) {
+	for key, text := range sn.Metas(oneTimeKeyPrefix) {
 		var index uint64
-		o, err := fact(sn, key, func(*OneTime) (*uint64, *uint64) { return &index, &index })
+		o, err := readObject(sn, key, func(*OneTime) (*uint64, *uint64) { return &index, &index })
 		if err != nil {
 			return nil, err
 		}
 		if o.Ends.Before(before) {
 			swaps = append(swaps, state.MetaSwap{Key: key, Old: text})
 		}
-		if len(swaps) >= fewTokens {
+		if len(swaps) >= maxGCSwaps {
 			break
 		}
 	}
 	return swaps, nil
 }
 
-// fewTokens keep the log's entries small.
-const fewTokens = 500
+// maxGCSwaps keep the log's entries small.
+const maxGCSwaps = 500

@@ -69,28 +69,28 @@ const deny = "deny"
 
 // reading and writing are what the policies "read" and "write" of a namespace stand for.
 var (
-	scaling = []api.Capability{api.ReadJobScaling, api.ScaleJob, "list-scaling-policies", "read-scaling-policy"}
-	reading = []api.Capability{api.ListJobs, api.ParseJob, api.ReadJob, api.ReadJobScaling, "list-scaling-policies", "read-scaling-policy",
+	scaleCapabilities = []api.Capability{api.ReadJobScaling, api.ScaleJob, "list-scaling-policies", "read-scaling-policy"}
+	readCapabilities  = []api.Capability{api.ListJobs, api.ParseJob, api.ReadJob, api.ReadJobScaling, "list-scaling-policies", "read-scaling-policy",
 		"csi-list-volume", "csi-read-volume", api.ReadVolume}
-	writing = append([]api.Capability{api.ScaleJob, api.SubmitJob, api.DispatchJob, api.ReadLogs, api.ReadFS, api.AllocExec, api.AllocLifecycle,
-		"csi-write-volume", "csi-mount-volume", "submit-recommendation", api.CreateVolume, api.RegisterVolume, api.WriteVolume, api.DeleteVolume}, reading...)
-	rare = []api.Capability{"alloc-node-exec", "csi-register-plugin", "sentinel-override", deny}
+	writeCapabilities = append([]api.Capability{api.ScaleJob, api.SubmitJob, api.DispatchJob, api.ReadLogs, api.ReadFS, api.AllocExec, api.AllocLifecycle,
+		"csi-write-volume", "csi-mount-volume", "submit-recommendation", api.CreateVolume, api.RegisterVolume, api.WriteVolume, api.DeleteVolume}, readCapabilities...)
+	explicitCapabilities = []api.Capability{"alloc-node-exec", "csi-register-plugin", "sentinel-override", deny}
 
-	ofNamespaces = given{"capability", map[string][]api.Capability{"read": reading, "write": writing, "scale": scaling, deny: {deny}}, set(writing, scaling, rare)}
-	ofPools      = given{"capability", map[string][]api.Capability{"read": {"read"}, "write": {"read", "write", "delete"}, deny: {deny}}, set([]api.Capability{"read", "write", "delete", deny})}
-	ofVolumes    = given{"capability", map[string][]api.Capability{"read": {"mount-readonly"}, "write": {"mount-readonly", "mount-readwrite"}, deny: {deny}},
-		set([]api.Capability{"mount-readonly", "mount-readwrite", deny})}
-	ofVariables = given{"capability", nil, set([]api.Capability{"list", "read", "write", "destroy", deny})}
+	namespaceRules = ruleKind{"capability", map[string][]api.Capability{"read": readCapabilities, "write": writeCapabilities, "scale": scaleCapabilities, deny: {deny}}, capabilitySet(writeCapabilities, scaleCapabilities, explicitCapabilities)}
+	poolRules      = ruleKind{"capability", map[string][]api.Capability{"read": {"read"}, "write": {"read", "write", "delete"}, deny: {deny}}, capabilitySet([]api.Capability{"read", "write", "delete", deny})}
+	volumeRules    = ruleKind{"capability", map[string][]api.Capability{"read": {"mount-readonly"}, "write": {"mount-readonly", "mount-readwrite"}, deny: {deny}},
+		capabilitySet([]api.Capability{"mount-readonly", "mount-readwrite", deny})}
+	variableRules = ruleKind{"capability", nil, capabilitySet([]api.Capability{"list", "read", "write", "destroy", deny})}
 )
 
-// given is what rules of a kind may give: by a word for several, and each by itself.
-type given struct {
-	what  string
-	words map[string][]api.Capability
-	known map[api.Capability]bool
+// ruleKind is what rules of a kind may give: by a word for several, and each by itself.
+type ruleKind struct {
+	noun     string
+	policies map[string][]api.Capability
+	known    map[api.Capability]bool
 }
 
-func set(lists ...[]api.Capability) map[api.Capability]bool {
+func capabilitySet(lists ...[]api.Capability) map[api.Capability]bool {
 	all := map[api.Capability]bool{}
 	for _, list := range lists {
 		for _, c := range list {
@@ -100,13 +100,13 @@ func set(lists ...[]api.Capability) map[api.Capability]bool {
 	return all
 }
 
-// of are the capabilities that a rule gives.
-func (g given) of(word string, capabilities []string) (map[api.Capability]bool, error) {
+// expand are the capabilities that a rule gives.
+func (k ruleKind) expand(word string, capabilities []string) (map[api.Capability]bool, error) {
 	all := map[api.Capability]bool{}
 	if word != "" {
-		several, ok := g.words[word]
+		several, ok := k.policies[word]
 		if !ok {
-			return nil, fmt.Errorf("unknown policy %q: expected one of %s", word, strings.Join(slices.Sorted(maps.Keys(g.words)), ", "))
+			return nil, fmt.Errorf("unknown policy %q: expected one of %s", word, strings.Join(slices.Sorted(maps.Keys(k.policies)), ", "))
 		}
 		for _, c := range several {
 			all[c] = true
@@ -114,15 +114,15 @@ func (g given) of(word string, capabilities []string) (map[api.Capability]bool, 
 	}
 	for _, name := range capabilities {
 		c := api.Capability(name)
-		if !g.known[c] {
-			return nil, fmt.Errorf("unknown %s %q: expected one of %s", g.what, name, strings.Join(texts(slices.Sorted(maps.Keys(g.known))), ", "))
+		if !k.known[c] {
+			return nil, fmt.Errorf("unknown %s %q: expected one of %s", k.noun, name, strings.Join(capabilityNames(slices.Sorted(maps.Keys(k.known))), ", "))
 		}
 		all[c] = true
 	}
 	return all, nil
 }
 
-func texts(capabilities []api.Capability) []string {
+func capabilityNames(capabilities []api.Capability) []string {
 	var all []string
 	for _, c := range capabilities {
 		all = append(all, string(c))
@@ -148,20 +148,20 @@ func parseStored(rules string) (*Policy, error) {
 	if strings.HasPrefix(strings.TrimSpace(rules), "{") {
 		parse = parser.ParseJSON
 	}
-	file, faults := parse([]byte(rules), "rules")
-	if faults.HasErrors() {
-		return decodePolicy(nil, faults)
+	file, diags := parse([]byte(rules), "rules")
+	if diags.HasErrors() {
+		return decodePolicy(nil, diags)
 	}
 	return decodePolicy(file.Body, nil)
 }
 
-func decodePolicy(body hcl.Body, faults hcl.Diagnostics) (*Policy, error) {
+func decodePolicy(body hcl.Body, diags hcl.Diagnostics) (*Policy, error) {
 	p := new(Policy)
-	if !faults.HasErrors() {
-		faults = gohcl.DecodeBody(body, nil, p)
+	if !diags.HasErrors() {
+		diags = gohcl.DecodeBody(body, nil, p)
 	}
-	if faults.HasErrors() {
-		return nil, cluster.Errorf(cluster.CodeInvalid, "read rules: %w", firstOf(faults))
+	if diags.HasErrors() {
+		return nil, cluster.Errorf(cluster.CodeInvalid, "read rules: %w", firstDiagnostic(diags))
 	}
 	if _, err := compile([]*Policy{p}); err != nil {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "read rules: %w", err)
@@ -169,15 +169,15 @@ func decodePolicy(body hcl.Body, faults hcl.Diagnostics) (*Policy, error) {
 	return p, nil
 }
 
-// firstOf is the first error, which most others follow from.
-func firstOf(faults hcl.Diagnostics) error {
-	for _, fault := range faults {
-		if fault.Severity == hcl.DiagError {
+// firstDiagnostic is the first error, which most others follow from.
+func firstDiagnostic(diags hcl.Diagnostics) error {
+	for _, diag := range diags {
+		if diag.Severity == hcl.DiagError {
 			line := 0
-			if fault.Subject != nil {
-				line = fault.Subject.Start.Line
+			if diag.Subject != nil {
+				line = diag.Subject.Start.Line
 			}
-			return fmt.Errorf("line %d: %s", line, cmp.Or(fault.Detail, fault.Summary))
+			return fmt.Errorf("line %d: %s", line, cmp.Or(diag.Detail, diag.Summary))
 		}
 	}
 	return nil

@@ -43,7 +43,7 @@ func TaskRights(sn *state.Snapshot, alloc *cluster.Allocation, task string) (*Ri
 		if err != nil {
 			return nil, err
 		}
-		if !boundTo(policy.JobACL, namespace, job, alloc.TaskGroup, task) {
+		if !isBoundTo(policy.JobACL, namespace, job, alloc.TaskGroup, task) {
 			continue
 		}
 		since = max(since, policy.ModifyIndex)
@@ -72,9 +72,9 @@ func taskPaths(job *cluster.Job, group, task string) []string {
 func (r *Rights) Since() uint64 { return r.since }
 
 // PoliciesChanged is what to wait for: it changes when a task may be given more.
-func PoliciesChanged() state.Key { return state.MetasKey(metaPolicy) }
+func PoliciesChanged() state.Key { return state.MetasKey(policyKeyPrefix) }
 
-func boundTo(to *cluster.JobACL, namespace, job, group, task string) bool {
+func isBoundTo(to *cluster.JobACL, namespace, job, group, task string) bool {
 	return to != nil && cmp.Or(to.Namespace, cluster.DefaultNamespace) == namespace && (to.JobID == "" || to.JobID == job) &&
 		(to.Group == "" || to.Group == group) && (to.Task == "" || to.Task == task)
 }

@@ -21,8 +21,8 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// format is the newest version of the file that this program reads, and the one that it writes.
-const format = 1
+// formatVersion is the newest version of the file that this program reads, and the one that it writes.
+const formatVersion = 1
 
 // The members of the archive, in their order.
 const (
@@ -38,10 +38,10 @@ const (
 	keySize  = 32 // AES-256
 	saltSize = 16
 	// The work that one guess of a passphrase costs: 64 MB and a quarter of a second.
-	work      = 1 << 16
-	blockSize = 8
-	// mostWork is what a file may ask of who opens it.
-	mostWork = 1 << 17
+	scryptWork      = 1 << 16
+	scryptBlockSize = 8
+	// maxScryptWork is what a file may ask of who opens it.
+	maxScryptWork = 1 << 17
 	// maxAbout bounds the plain part.
 	maxAbout = 1 << 20
 	// maxPadding bounds what follows the last member.
@@ -103,7 +103,7 @@ type Place struct {
 func Write(about About, authority *pki.Authority, passphrase string, places []Place, persist func(io.Writer) error) ([]byte, error) {
 	key := make([]byte, keySize)
 	rand.Read(key)
-	about.Format, about.Authority = format, string(authority.PEM())
+	about.Format, about.Authority = formatVersion, string(authority.PEM())
 	var err error
 	if about.Sealed, err = authority.Seal(key); err != nil {
 		return nil, fmt.Errorf("write backup: %w", err)
@@ -149,9 +149,9 @@ func pack(at time.Time, about, state []byte) ([]byte, error) {
 	for _, member := range []struct {
 		name string
 		text []byte
-	}{{memberAbout, about}, {memberState, state}, {memberSums, sums(about, sha256.Sum256(state))}} {
-		head := &tar.Header{Name: member.name, Mode: 0o600, Size: int64(len(member.text)), ModTime: at.Truncate(time.Second), Typeflag: tar.TypeReg}
-		if err := archive.WriteHeader(head); err != nil {
+	}{{memberAbout, about}, {memberState, state}, {memberSums, checksumFile(about, sha256.Sum256(state))}} {
+		header := &tar.Header{Name: member.name, Mode: 0o600, Size: int64(len(member.text)), ModTime: at.Truncate(time.Second), Typeflag: tar.TypeReg}
+		if err := archive.WriteHeader(header); err != nil {
 			return nil, fmt.Errorf("write backup: %w", err)
 		}
 		if _, err := archive.Write(member.text); err != nil {
@@ -164,7 +164,7 @@ func pack(at time.Time, about, state []byte) ([]byte, error) {
 	return out.Bytes(), nil
 }
 
-func sums(about []byte, stateSum [sha256.Size]byte) []byte {
+func checksumFile(about []byte, stateSum [sha256.Size]byte) []byte {
 	return fmt.Appendf(nil, "%x  %s\n%x  %s\n", sha256.Sum256(about), memberAbout, stateSum, memberState)
 }
 
@@ -174,16 +174,16 @@ func (a *About) Recognised() []byte {
 	if err != nil {
 		return nil
 	}
-	print := pki.Fingerprint(certificate)
-	return print[:]
+	fingerprint := pki.Fingerprint(certificate)
+	return fingerprint[:]
 }
 
 var (
-	errForeign   = cluster.Errorf(cluster.CodeInvalid, "read backup: not a cluster backup written by `cluster operator snapshot save`")
-	errDamaged   = cluster.Errorf(cluster.CodeInvalid, "read backup: the file is corrupt or truncated: use another copy, or an older backup")
-	errNoLock    = cluster.Errorf(cluster.CodeRejected, "open backup: it was saved without a passphrase, so only servers of its own cluster can decrypt it")
-	errWrongLock = cluster.Errorf(cluster.CodeRejected, "open backup: the passphrase is wrong")
-	errNoWord    = cluster.Errorf(cluster.CodeRejected, "open backup: it belongs to another cluster and requires the passphrase that it was saved with: pass -passphrase-file")
+	errNotBackup          = cluster.Errorf(cluster.CodeInvalid, "read backup: not a cluster backup written by `cluster operator snapshot save`")
+	errCorrupt            = cluster.Errorf(cluster.CodeInvalid, "read backup: the file is corrupt or truncated: use another copy, or an older backup")
+	errNoPassphraseLock   = cluster.Errorf(cluster.CodeRejected, "open backup: it was saved without a passphrase, so only servers of its own cluster can decrypt it")
+	errWrongPassphrase    = cluster.Errorf(cluster.CodeRejected, "open backup: the passphrase is wrong")
+	errPassphraseRequired = cluster.Errorf(cluster.CodeRejected, "open backup: it belongs to another cluster and requires the passphrase that it was saved with: pass -passphrase-file")
 )
 
 // Read is ReadSection for a file in memory.
@@ -200,18 +200,18 @@ func ReadSection(file *io.SectionReader) (*Archive, error) {
 	}
 	a := &Archive{about: about, file: file}
 	if err := json.Unmarshal(a.about, &a.About); err != nil {
-		return nil, errDamaged
+		return nil, errCorrupt
 	}
-	if a.Format > format { // what follows may be otherwise
+	if a.Format > formatVersion { // what follows may be otherwise
 		return nil, cluster.Errorf(cluster.CodeRejected, "read backup: it was written by version %s in format %d, but this binary supports up to format %d: use that version or a later one",
-			a.Version, a.Format, format)
+			a.Version, a.Format, formatVersion)
 	}
 	if err := r.next(memberState, file.Size()); err != nil {
 		return nil, err
 	}
 	sum := sha256.New()
 	if a.stateSize, err = io.Copy(sum, r); err != nil {
-		return nil, errDamaged
+		return nil, errCorrupt
 	}
 	a.stateSum = [sha256.Size]byte(sum.Sum(nil))
 	written, err := r.readMember(memberSums)
@@ -219,10 +219,10 @@ func ReadSection(file *io.SectionReader) (*Archive, error) {
 		return nil, err
 	}
 	if _, err := io.CopyN(io.Discard, r.gzip, maxPadding); err != io.EOF { // to the checksum of the whole
-		return nil, errDamaged
+		return nil, errCorrupt
 	}
-	if !bytes.Equal(written, sums(a.about, a.stateSum)) {
-		return nil, errDamaged
+	if !bytes.Equal(written, checksumFile(a.about, a.stateSum)) {
+		return nil, errCorrupt
 	}
 	return a, nil
 }
@@ -237,7 +237,7 @@ type memberReader struct {
 func readAbout(file io.Reader) (*memberReader, []byte, error) {
 	z, err := gzip.NewReader(file)
 	if err != nil {
-		return nil, nil, errForeign
+		return nil, nil, errNotBackup
 	}
 	r := &memberReader{tar.NewReader(z), z}
 	about, err := r.readMember(memberAbout)
@@ -246,12 +246,12 @@ func readAbout(file io.Reader) (*memberReader, []byte, error) {
 
 // next advances to the next member, which must have that name and at most limit bytes.
 func (r *memberReader) next(name string, limit int64) error {
-	head, err := r.Next()
+	header, err := r.Next()
 	switch {
-	case err == nil && head.Name != name && name == memberAbout, errors.Is(err, tar.ErrHeader) && name == memberAbout:
-		return errForeign
-	case err != nil, head.Name != name, head.Size > limit:
-		return errDamaged
+	case err == nil && header.Name != name && name == memberAbout, errors.Is(err, tar.ErrHeader) && name == memberAbout:
+		return errNotBackup
+	case err != nil, header.Name != name, header.Size > limit:
+		return errCorrupt
 	}
 	return nil
 }
@@ -263,7 +263,7 @@ func (r *memberReader) readMember(name string) ([]byte, error) {
 	}
 	text, err := io.ReadAll(r)
 	if err != nil {
-		return nil, errDamaged
+		return nil, errCorrupt
 	}
 	return text, nil
 }
@@ -285,7 +285,7 @@ func (a *Archive) Verify(passphrase string) error {
 		return err
 	}
 	if _, err := pki.Unseal([]byte(a.Authority), a.Sealed, key); err != nil {
-		return errDamaged
+		return errCorrupt
 	}
 	if a.stateSize > maxVerified {
 		return nil
@@ -298,9 +298,9 @@ func (a *Archive) Verify(passphrase string) error {
 func (a *Archive) unlock(passphrase string) ([]byte, error) {
 	switch {
 	case a.Lock == nil:
-		return nil, errNoLock
+		return nil, errNoPassphraseLock
 	case passphrase == "":
-		return nil, errNoWord
+		return nil, errPassphraseRequired
 	}
 	return a.Lock.open(passphrase)
 }
@@ -309,20 +309,20 @@ func (a *Archive) unlock(passphrase string) ([]byte, error) {
 func (a *Archive) decryptState(key []byte) ([]byte, error) {
 	r, _, err := readAbout(io.NewSectionReader(a.file, 0, a.file.Size()))
 	if err != nil || r.next(memberState, a.stateSize) != nil {
-		return nil, errDamaged
+		return nil, errCorrupt
 	}
 	aead, err := newAEAD(key)
 	if err != nil || a.stateSize < int64(aead.NonceSize()) {
-		return nil, errDamaged
+		return nil, errCorrupt
 	}
 	state := make([]byte, a.stateSize)
 	if _, err := io.ReadFull(r, state); err != nil {
-		return nil, errDamaged
+		return nil, errCorrupt
 	}
 	nonce, sealed := state[:aead.NonceSize()], state[aead.NonceSize():]
 	packed, err := aead.Open(sealed[:0], nonce, sealed, a.about)
 	if err != nil {
-		return nil, errDamaged
+		return nil, errCorrupt
 	}
 	return packed, nil
 }
@@ -340,7 +340,7 @@ func (a *Archive) OpenOwn(authority *pki.Authority) (*Contents, error) {
 func (a *Archive) open(key []byte) (*Contents, error) {
 	authority, err := pki.Unseal([]byte(a.Authority), a.Sealed, key)
 	if err != nil {
-		return nil, errDamaged
+		return nil, errCorrupt
 	}
 	packed, err := a.decryptState(key)
 	if err != nil {
@@ -348,24 +348,24 @@ func (a *Archive) open(key []byte) (*Contents, error) {
 	}
 	z, err := gzip.NewReader(bytes.NewReader(packed))
 	if err != nil {
-		return nil, errDamaged
+		return nil, errCorrupt
 	}
 	text, err := io.ReadAll(z)
 	if err != nil {
-		return nil, errDamaged
+		return nil, errCorrupt
 	}
 	line, state, _ := bytes.Cut(text, []byte("\n"))
 	found := &Contents{Authority: authority, State: state}
 	if err := json.Unmarshal(line, &found.Places); err != nil {
-		return nil, errDamaged
+		return nil, errCorrupt
 	}
 	return found, nil
 }
 
 func newLock(passphrase string, key []byte) (*Lock, error) {
-	l := &Lock{Salt: make([]byte, saltSize), Work: work}
+	l := &Lock{Salt: make([]byte, saltSize), Work: scryptWork}
 	rand.Read(l.Salt)
-	derived, err := scrypt.Key([]byte(passphrase), l.Salt, l.Work, blockSize, 1, keySize)
+	derived, err := scrypt.Key([]byte(passphrase), l.Salt, l.Work, scryptBlockSize, 1, keySize)
 	if err != nil {
 		return nil, err
 	}
@@ -374,32 +374,32 @@ func newLock(passphrase string, key []byte) (*Lock, error) {
 }
 
 func (l *Lock) open(passphrase string) ([]byte, error) {
-	if l.Work > mostWork {
-		return nil, errDamaged
+	if l.Work > maxScryptWork {
+		return nil, errCorrupt
 	}
-	derived, err := scrypt.Key([]byte(passphrase), l.Salt, l.Work, blockSize, 1, keySize)
+	derived, err := scrypt.Key([]byte(passphrase), l.Salt, l.Work, scryptBlockSize, 1, keySize)
 	if err != nil {
-		return nil, errDamaged
+		return nil, errCorrupt
 	}
 	key, err := unseal(derived, l.Sealed)
 	if err != nil && passphrase != strings.TrimSpace(passphrase) {
-		return nil, cluster.Errorf(cluster.CodeRejected, "%w: it starts or ends with a space, which counts as part of it", errWrongLock)
+		return nil, cluster.Errorf(cluster.CodeRejected, "%w: it starts or ends with a space, which counts as part of it", errWrongPassphrase)
 	}
 	if err != nil {
-		return nil, errWrongLock
+		return nil, errWrongPassphrase
 	}
 	return key, nil
 }
 
 // seal encrypts (AES-256-GCM); what belongs to it must be the same when it is opened.
-func seal(key, plain, belongs []byte) ([]byte, error) {
+func seal(key, plain, additionalData []byte) ([]byte, error) {
 	aead, err := newAEAD(key)
 	if err != nil {
 		return nil, err
 	}
 	nonce := make([]byte, aead.NonceSize(), aead.NonceSize()+len(plain)+aead.Overhead())
 	rand.Read(nonce)
-	return aead.Seal(nonce, nonce, plain, belongs), nil
+	return aead.Seal(nonce, nonce, plain, additionalData), nil
 }
 
 func unseal(key, sealed []byte) ([]byte, error) {
@@ -408,7 +408,7 @@ func unseal(key, sealed []byte) ([]byte, error) {
 		return nil, err
 	}
 	if len(sealed) < aead.NonceSize() {
-		return nil, errDamaged
+		return nil, errCorrupt
 	}
 	return aead.Open(nil, sealed[:aead.NonceSize()], sealed[aead.NonceSize():], nil)
 }

@@ -13,7 +13,7 @@ import (
 
 const content = "the state, with a job called payroll"
 
-func written(t *testing.T, passphrase string) (*pki.Authority, []byte) {
+func writeTestBackup(t *testing.T, passphrase string) (*pki.Authority, []byte) {
 	t.Helper()
 	authority, err := pki.NewAuthority(cluster.ID{1})
 	if err != nil {
@@ -30,7 +30,7 @@ func written(t *testing.T, passphrase string) (*pki.Authority, []byte) {
 	return authority, file
 }
 
-func read(t *testing.T, file []byte) *Archive {
+func mustRead(t *testing.T, file []byte) *Archive {
 	t.Helper()
 	archive, err := Read(file)
 	if err != nil {
@@ -39,9 +39,9 @@ func read(t *testing.T, file []byte) *Archive {
 	return archive
 }
 
-func TestABackupOpensWithItsPassphraseAndForItsOwnCluster(t *testing.T) {
-	authority, file := written(t, "correct horse")
-	archive := read(t, file)
+func TestOpenWithPassphraseOrOwnCA(t *testing.T) {
+	authority, file := writeTestBackup(t, "correct horse")
+	archive := mustRead(t, file)
 	if archive.Version != "9.8.7" || archive.Index != 42 || archive.Jobs != 3 {
 		t.Errorf("without being opened it says %+v", archive.About)
 	}
@@ -64,21 +64,21 @@ func TestABackupOpensWithItsPassphraseAndForItsOwnCluster(t *testing.T) {
 	}
 }
 
-func TestNobodyElseOpensABackup(t *testing.T) {
-	_, file := written(t, "correct horse")
-	archive := read(t, file)
+func TestOpenFailsWithoutValidKey(t *testing.T) {
+	_, file := writeTestBackup(t, "correct horse")
+	archive := mustRead(t, file)
 	if _, err := archive.Open("battery staple"); err == nil || err.Error() != "open backup: the passphrase is wrong" {
 		t.Errorf("another passphrase: %v", err)
 	}
 	if _, err := archive.Open(""); err == nil || !strings.Contains(err.Error(), "requires the passphrase") {
 		t.Errorf("no passphrase: %v", err)
 	}
-	other, _ := written(t, "")
+	other, _ := writeTestBackup(t, "")
 	if _, err := archive.OpenOwn(other); err == nil {
 		t.Error("another cluster opens it")
 	}
-	_, file = written(t, "")
-	if _, err := read(t, file).Open("any"); err == nil || !strings.Contains(err.Error(), "saved without a passphrase") {
+	_, file = writeTestBackup(t, "")
+	if _, err := mustRead(t, file).Open("any"); err == nil || !strings.Contains(err.Error(), "saved without a passphrase") {
 		t.Errorf("one without a passphrase: %v", err)
 	}
 	for _, secret := range []string{"payroll", "PRIVATE KEY", "correct horse"} {
@@ -88,17 +88,17 @@ func TestNobodyElseOpensABackup(t *testing.T) {
 	}
 }
 
-func TestADamagedFileIsRefusedWhole(t *testing.T) {
-	_, file := written(t, "")
+func TestCorruptFileIsRejected(t *testing.T) {
+	_, file := writeTestBackup(t, "")
 	for cut := range len(file) {
 		if _, err := Read(file[:cut]); err == nil {
 			t.Fatalf("the first %d bytes of %d are taken for the whole", cut, len(file))
 		}
 	}
-	if _, err := Read(file[:len(file)/2]); err != errDamaged {
+	if _, err := Read(file[:len(file)/2]); err != errCorrupt {
 		t.Errorf("half of it: %v", err)
 	}
-	whole := read(t, file)
+	whole := mustRead(t, file)
 	for i := range file {
 		damaged := bytes.Clone(file)
 		damaged[i] ^= 0x10
@@ -107,12 +107,12 @@ func TestADamagedFileIsRefusedWhole(t *testing.T) {
 			t.Fatalf("damage in byte %d of %d goes unnoticed", i, len(file))
 		}
 	}
-	if _, err := Read([]byte("PK garbage")); err != errForeign {
+	if _, err := Read([]byte("PK garbage")); err != errNotBackup {
 		t.Errorf("another file: %v", err)
 	}
 }
 
-func TestANewerFileIsRefusedInWords(t *testing.T) {
+func TestNewerFormatIsRejected(t *testing.T) {
 	file, err := pack(time.Unix(1e9, 0), []byte(`{"Format": 2, "Version": "12.0.0"}`), nil)
 	if err != nil {
 		t.Fatal(err)

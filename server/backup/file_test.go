@@ -8,15 +8,15 @@ import (
 	"testing"
 )
 
-// TestABackupHasItsNameWhenItIsWhole: one that does not open is not there, and leaves the one before as it was.
-func TestABackupHasItsNameWhenItIsWhole(t *testing.T) {
+// TestSaveIsAtomic: one that does not open is not there, and leaves the one before as it was.
+func TestSaveIsAtomic(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "cluster.snap")
-	_, file := written(t, "correct horse")
+	_, file := writeTestBackup(t, "correct horse")
 	if archive, err := Save(path, file, "correct horse"); err != nil || archive.Index != 42 {
 		t.Fatal(archive, err)
 	}
-	_, other := written(t, "battery staple")
+	_, other := writeTestBackup(t, "battery staple")
 	for name, broken := range map[string][]byte{"cut off": file[:len(file)/2], "of another passphrase": other} {
 		if _, err := Save(path, broken, "correct horse"); err == nil {
 			t.Errorf("%s: it was saved", name)
@@ -30,7 +30,7 @@ func TestABackupHasItsNameWhenItIsWhole(t *testing.T) {
 	}
 }
 
-func TestAPassphraseIsTheSameHoweverItWasSaved(t *testing.T) {
+func TestPassphraseIgnoresFileEncoding(t *testing.T) {
 	utf16 := "\xff\xfe"
 	for _, c := range "geheim\r\n" {
 		utf16 += string([]byte{byte(c), 0})

@@ -47,16 +47,16 @@ func OpenSource(path string, limit int64) (*Source, error) {
 // temporary file. It stops early if a large stream does not start like a backup.
 func Spool(from io.Reader, limit int64) (*Source, error) {
 	from = io.LimitReader(from, limit+1)
-	head, err := io.ReadAll(io.LimitReader(from, maxBuffered+1))
+	header, err := io.ReadAll(io.LimitReader(from, maxBuffered+1))
 	if err != nil {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "read backup: %w", err)
 	}
-	source := &Source{bytes.NewReader(head), int64(len(head))}
-	if len(head) > maxBuffered {
-		if _, _, err := readAbout(bytes.NewReader(head)); err != nil {
+	source := &Source{bytes.NewReader(header), int64(len(header))}
+	if len(header) > maxBuffered {
+		if _, _, err := readAbout(bytes.NewReader(header)); err != nil {
 			return nil, err
 		}
-		if source, err = spoolToFile(io.MultiReader(bytes.NewReader(head), from)); err != nil {
+		if source, err = spoolToFile(io.MultiReader(bytes.NewReader(header), from)); err != nil {
 			return nil, fmt.Errorf("copy backup to a temporary file: %w: check that TMPDIR (%s) has free space", err, os.TempDir())
 		}
 	}

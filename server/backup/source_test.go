@@ -14,8 +14,8 @@ import (
 
 func TestLargeFilesAreCheckedInBoundedMemory(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
-	_, small := written(t, "")
-	large, err := pack(time.Time{}, read(t, small).about, make([]byte, 160<<20))
+	_, small := writeTestBackup(t, "")
+	large, err := pack(time.Time{}, mustRead(t, small).about, make([]byte, 160<<20))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -30,10 +30,10 @@ func TestLargeFilesAreCheckedInBoundedMemory(t *testing.T) {
 		open func() (*Source, error)
 		want error
 	}{
-		"another file":   {func() (*Source, error) { return OpenSource(junk, 1<<30) }, errForeign},
-		"endless device": {func() (*Source, error) { return OpenSource("/dev/zero", 1<<30) }, errForeign},
+		"another file":   {func() (*Source, error) { return OpenSource(junk, 1<<30) }, errNotBackup},
+		"endless device": {func() (*Source, error) { return OpenSource("/dev/zero", 1<<30) }, errNotBackup},
 		"stream":         {func() (*Source, error) { return Spool(bytes.NewReader(large), 1<<30) }, nil},
-		"cut stream":     {func() (*Source, error) { return Spool(bytes.NewReader(large[:150<<20]), 1<<30) }, errDamaged},
+		"cut stream":     {func() (*Source, error) { return Spool(bytes.NewReader(large[:150<<20]), 1<<30) }, errCorrupt},
 	} {
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
@@ -55,14 +55,14 @@ func TestLargeFilesAreCheckedInBoundedMemory(t *testing.T) {
 	}
 }
 
-func TestVerifyDetectsAReplacedState(t *testing.T) {
-	_, file := written(t, "correct horse")
-	archive := read(t, file)
+func TestVerifyDetectsReplacedState(t *testing.T) {
+	_, file := writeTestBackup(t, "correct horse")
+	archive := mustRead(t, file)
 	forged, err := pack(time.Time{}, archive.about, make([]byte, 100))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := read(t, forged).Verify("correct horse"); err != errDamaged {
+	if err := mustRead(t, forged).Verify("correct horse"); err != errCorrupt {
 		t.Error(err)
 	}
 }

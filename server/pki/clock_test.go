@@ -10,11 +10,11 @@ import (
 
 const day = 24 * time.Hour
 
-// TestWrongClocksShutNobodyOutWhoBelongs counts time from when the cluster was founded.
-func TestWrongClocksShutNobodyOutWhoBelongs(t *testing.T) {
+// TestHandshakeToleratesWrongClocks counts time from when the cluster was founded.
+func TestHandshakeToleratesWrongClocks(t *testing.T) {
 	begin := time.Date(2026, 3, 1, 0, 0, 0, 0, time.UTC)
 	const years = 2 * 365 * day
-	ours := authority(t)
+	ca := newTestCA(t)
 	type side struct {
 		issued time.Duration // when its certificate was, by the clock of the issuer
 		clock  time.Duration // what it says
@@ -39,7 +39,7 @@ func TestWrongClocksShutNobodyOutWhoBelongs(t *testing.T) {
 		"away so long that all others renewed":   {side{40 * day, 41 * day}, side{0, 41 * day}, false},
 	} {
 		config := func(id byte, s side) *tls.Config {
-			return TLS(ours.Certificate, leaf(t, ours, cluster.ID{id}, RoleServer, begin.Add(s.issued)), func() time.Time { return begin.Add(s.clock) }, "raft/1")
+			return TLS(ca.Certificate, issueLeaf(t, ca, cluster.ID{id}, RoleServer, begin.Add(s.issued)), func() time.Time { return begin.Add(s.clock) }, "raft/1")
 		}
 		for _, pair := range [][2]side{{test.one, test.other}, {test.other, test.one}} {
 			serverErr, clientErr := handshake(config(1, pair[0]), config(2, pair[1]))
@@ -50,12 +50,12 @@ func TestWrongClocksShutNobodyOutWhoBelongs(t *testing.T) {
 	}
 }
 
-func TestAClockThatJumpsCutsNothing(t *testing.T) {
+func TestHandshakeSurvivesClockJumps(t *testing.T) {
 	begin := time.Date(2026, 3, 1, 0, 0, 0, 0, time.UTC)
-	ours := authority(t)
+	ca := newTestCA(t)
 	now := begin
-	server := TLS(ours.Certificate, leaf(t, ours, cluster.ID{1}, RoleServer, begin), func() time.Time { return begin.Add(day) }, "raft/1")
-	client := TLS(ours.Certificate, leaf(t, ours, cluster.ID{2}, RoleServer, begin), func() time.Time { return now }, "raft/1")
+	server := TLS(ca.Certificate, issueLeaf(t, ca, cluster.ID{1}, RoleServer, begin), func() time.Time { return begin.Add(day) }, "raft/1")
+	client := TLS(ca.Certificate, issueLeaf(t, ca, cluster.ID{2}, RoleServer, begin), func() time.Time { return now }, "raft/1")
 	for _, jump := range []time.Duration{day, 730 * day, -730 * day, 40 * day, -day, 3 * time.Hour, 100 * 365 * day} {
 		now = begin.Add(jump)
 		if serverErr, clientErr := handshake(server, client); serverErr != nil || clientErr != nil {

@@ -47,9 +47,9 @@ type Authority struct {
 	key         *ecdsa.PrivateKey
 }
 
-// endOfTime is how RFC 5280 (4.1.2.5) writes that a certificate does not expire. The authority is the cluster's
+// noExpiry is how RFC 5280 (4.1.2.5) writes that a certificate does not expire. The authority is the cluster's
 // identity, and it must not matter what the clock of the machine that made it said: some wake up in 1970.
-var endOfTime = time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)
+var noExpiry = time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)
 
 // NewAuthority makes an authority for the cluster of that ID.
 func NewAuthority(clusterID cluster.ID) (*Authority, error) {
@@ -61,7 +61,7 @@ func NewAuthority(clusterID cluster.ID) (*Authority, error) {
 		SerialNumber:          big.NewInt(1),
 		Subject:               pkix.Name{CommonName: "cluster " + clusterID.String()},
 		NotBefore:             time.Unix(0, 0),
-		NotAfter:              endOfTime,
+		NotAfter:              noExpiry,
 		IsCA:                  true,
 		BasicConstraintsValid: true,
 		MaxPathLenZero:        true,
@@ -120,7 +120,7 @@ func SelfSigned(keyPEM []byte) (tls.Certificate, error) {
 	if !ok {
 		return tls.Certificate{}, fmt.Errorf("read node key: unexpected key type %T", private)
 	}
-	template := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "stranger"}, NotBefore: time.Unix(0, 0), NotAfter: endOfTime}
+	template := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "stranger"}, NotBefore: time.Unix(0, 0), NotAfter: noExpiry}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, &key.PublicKey, key)
 	if err != nil {
 		return tls.Certificate{}, fmt.Errorf("self-sign node certificate: %w", err)
@@ -286,7 +286,7 @@ func TLS(authority *x509.Certificate, own func() *tls.Certificate, now func() ti
 			if len(s.PeerCertificates) == 0 {
 				return fmt.Errorf("verify peer: no certificate presented")
 			}
-			at := judgedAt(now(), own(), s.PeerCertificates[0])
+			at := verificationTime(now(), own(), s.PeerCertificates[0])
 			options := x509.VerifyOptions{Roots: pool, CurrentTime: at, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}
 			if _, err := s.PeerCertificates[0].Verify(options); err != nil {
 				return fmt.Errorf("verify peer: %w", err)
@@ -302,13 +302,13 @@ func TLS(authority *x509.Certificate, own func() *tls.Certificate, now func() ti
 	}
 }
 
-// judgedAt is the time by which a peer's certificate is judged: now, unless our own certificate, which the cluster keeps
+// verificationTime is the time by which a peer's certificate is judged: now, unless our own certificate, which the cluster keeps
 // fresh, says that a clock is wrong, this machine's or its issuer's. Then a peer is believed also whose certificate is valid
 // at some moment of ours. A certificate of a time to come is judged at its beginning: it tells of a wrong clock where it was
 // issued, or here, and nobody gains by showing one early.
-func judgedAt(now time.Time, own *tls.Certificate, peer *x509.Certificate) time.Time {
+func verificationTime(now time.Time, own *tls.Certificate, peer *x509.Certificate) time.Time {
 	at := now
-	if own != nil && own.Leaf != nil && !valid(peer, now) && !valid(own.Leaf, now) && !peer.NotBefore.After(own.Leaf.NotAfter) {
+	if own != nil && own.Leaf != nil && !isValidAt(peer, now) && !isValidAt(own.Leaf, now) && !peer.NotBefore.After(own.Leaf.NotAfter) {
 		at = own.Leaf.NotBefore
 	}
 	if at.Before(peer.NotBefore) {
@@ -317,7 +317,7 @@ func judgedAt(now time.Time, own *tls.Certificate, peer *x509.Certificate) time.
 	return at
 }
 
-// valid reports whether the certificate is, as far as time goes.
-func valid(c *x509.Certificate, now time.Time) bool {
+// isValidAt reports whether the certificate is, as far as time goes.
+func isValidAt(c *x509.Certificate, now time.Time) bool {
 	return !now.Before(c.NotBefore) && !now.After(c.NotAfter)
 }

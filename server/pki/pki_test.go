@@ -10,7 +10,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-func leaf(t *testing.T, a *Authority, node cluster.ID, role Role, now time.Time) func() *tls.Certificate {
+func issueLeaf(t *testing.T, a *Authority, node cluster.ID, role Role, now time.Time) func() *tls.Certificate {
 	t.Helper()
 	key, public, err := NewKey()
 	if err != nil {
@@ -27,7 +27,7 @@ func leaf(t *testing.T, a *Authority, node cluster.ID, role Role, now time.Time)
 	return func() *tls.Certificate { return &pair }
 }
 
-func authority(t *testing.T) *Authority {
+func newTestCA(t *testing.T) *Authority {
 	t.Helper()
 	a, err := NewAuthority(cluster.ID{1})
 	if err != nil {
@@ -36,8 +36,8 @@ func authority(t *testing.T) *Authority {
 	return a
 }
 
-// connected are the two ends of a connection. It has buffers: who refuses a certificate says so while the other still writes.
-func connected() (a, b net.Conn, err error) {
+// connPair are the two ends of a connection. It has buffers: who refuses a certificate says so while the other still writes.
+func connPair() (a, b net.Conn, err error) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return nil, nil, err
@@ -51,7 +51,7 @@ func connected() (a, b net.Conn, err error) {
 
 // handshake is what each side says of a connection between the two.
 func handshake(server, client *tls.Config) (serverErr, clientErr error) {
-	a, b, err := connected()
+	a, b, err := connPair()
 	if err != nil {
 		return err, err
 	}
@@ -74,20 +74,20 @@ func handshake(server, client *tls.Config) (serverErr, clientErr error) {
 	return serverErr, clientErr
 }
 
-func TestOnlyOurOwnCertificatesShakeHands(t *testing.T) {
+func TestHandshakeRequiresOwnCA(t *testing.T) {
 	now := time.Date(2026, 3, 1, 0, 0, 0, 0, time.UTC)
 	clock := func() time.Time { return now }
-	ours, theirs := authority(t), authority(t)
-	server := TLS(ours.Certificate, leaf(t, ours, cluster.ID{1}, RoleServer, now), clock, "raft/1")
+	ca, otherCA := newTestCA(t), newTestCA(t)
+	server := TLS(ca.Certificate, issueLeaf(t, ca, cluster.ID{1}, RoleServer, now), clock, "raft/1")
 	for _, test := range []struct {
 		name   string
 		client *tls.Config
 		ok     bool
 	}{
-		{"our own", TLS(ours.Certificate, leaf(t, ours, cluster.ID{2}, RoleServer, now), clock, "raft/1"), true},
-		{"foreign authority", TLS(ours.Certificate, leaf(t, theirs, cluster.ID{2}, RoleServer, now), clock, "raft/1"), false},
-		{"expired", TLS(ours.Certificate, leaf(t, ours, cluster.ID{2}, RoleServer, now.Add(-2*LeafLifetime)), clock, "raft/1"), false},
-		{"other protocol version", TLS(ours.Certificate, leaf(t, ours, cluster.ID{2}, RoleServer, now), clock, "raft/2"), false},
+		{"our own", TLS(ca.Certificate, issueLeaf(t, ca, cluster.ID{2}, RoleServer, now), clock, "raft/1"), true},
+		{"foreign authority", TLS(ca.Certificate, issueLeaf(t, otherCA, cluster.ID{2}, RoleServer, now), clock, "raft/1"), false},
+		{"expired", TLS(ca.Certificate, issueLeaf(t, ca, cluster.ID{2}, RoleServer, now.Add(-2*LeafLifetime)), clock, "raft/1"), false},
+		{"other protocol version", TLS(ca.Certificate, issueLeaf(t, ca, cluster.ID{2}, RoleServer, now), clock, "raft/2"), false},
 		{"no certificate", &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"raft/1"}}, false},
 	} {
 		serverErr, clientErr := handshake(server, test.client)
@@ -97,22 +97,22 @@ func TestOnlyOurOwnCertificatesShakeHands(t *testing.T) {
 	}
 }
 
-func TestTheAuthorityKnowsNoTime(t *testing.T) {
-	ours := authority(t)
+func TestCAIsValidAtAnyTime(t *testing.T) {
+	ca := newTestCA(t)
 	for _, year := range []int{1970, 2026, 9998} {
 		now := time.Date(year, 1, 2, 0, 0, 0, 0, time.UTC)
 		clock := func() time.Time { return now }
-		server := TLS(ours.Certificate, leaf(t, ours, cluster.ID{1}, RoleServer, now), clock, "raft/1")
-		client := TLS(ours.Certificate, leaf(t, ours, cluster.ID{2}, RoleServer, now), clock, "raft/1")
+		server := TLS(ca.Certificate, issueLeaf(t, ca, cluster.ID{1}, RoleServer, now), clock, "raft/1")
+		client := TLS(ca.Certificate, issueLeaf(t, ca, cluster.ID{2}, RoleServer, now), clock, "raft/1")
 		if serverErr, clientErr := handshake(server, client); serverErr != nil || clientErr != nil {
 			t.Errorf("in %d: server says %v, client says %v", year, serverErr, clientErr)
 		}
 	}
 }
 
-func TestSealedKeyOpensWithItsKeyAlone(t *testing.T) {
+func TestSealedKeyRequiresItsKey(t *testing.T) {
 	now := time.Date(2026, 3, 1, 0, 0, 0, 0, time.UTC)
-	a := authority(t)
+	a := newTestCA(t)
 	key, other := make([]byte, 32), append(make([]byte, 31), 1)
 	sealed, err := a.Seal(key)
 	if err != nil {
@@ -125,7 +125,7 @@ func TestSealedKeyOpensWithItsKeyAlone(t *testing.T) {
 	if !back.Certificate.Equal(a.Certificate) {
 		t.Error("another authority came back")
 	}
-	leaf(t, back, cluster.ID{3}, RoleClient, now)
+	issueLeaf(t, back, cluster.ID{3}, RoleClient, now)
 	if _, err := Unseal(a.PEM(), sealed, other); err == nil {
 		t.Error("a foreign key opens the seal")
 	}
@@ -134,8 +134,8 @@ func TestSealedKeyOpensWithItsKeyAlone(t *testing.T) {
 	}
 }
 
-func TestWhatIsDerivedFollowsFromKeyAndPurpose(t *testing.T) {
-	a, b := authority(t), authority(t)
+func TestDeriveDependsOnKeyAndPurpose(t *testing.T) {
+	a, b := newTestCA(t), newTestCA(t)
 	derive := func(a *Authority, purpose string) string {
 		t.Helper()
 		secret, err := a.Derive(purpose, 16)
@@ -160,15 +160,15 @@ func TestWhatIsDerivedFollowsFromKeyAndPurpose(t *testing.T) {
 
 func TestIdentityIsReadBack(t *testing.T) {
 	now := time.Date(2026, 3, 1, 0, 0, 0, 0, time.UTC)
-	pair := leaf(t, authority(t), cluster.ID{7, 15: 1}, RoleClient, now)
+	pair := issueLeaf(t, newTestCA(t), cluster.ID{7, 15: 1}, RoleClient, now)
 	node, role, ok := Identity(pair().Leaf)
 	if !ok || node != (cluster.ID{7, 15: 1}) || role != RoleClient {
 		t.Errorf("Identity = %v, %v, %v", node, role, ok)
 	}
 }
 
-func TestASecretOpensForItsAuthorityAndPurpose(t *testing.T) {
-	a, b := authority(t), authority(t)
+func TestSecretIsBoundToCAAndPurpose(t *testing.T) {
+	a, b := newTestCA(t), newTestCA(t)
 	sealed, err := a.SealSecret("password", []byte("hunter2"))
 	if err != nil || strings.Contains(string(sealed), "hunter2") {
 		t.Fatalf("%q, %v", sealed, err)

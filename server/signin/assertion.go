@@ -20,27 +20,27 @@ import (
 
 // Where the key of an assertion comes from.
 const (
-	ofPrivateKey   = "private_key"
-	ofClientSecret = "client_secret"
+	keySourcePrivateKey   = "private_key"
+	keySourceClientSecret = "client_secret"
 )
 
-// lifeOfAssertion is how long the provider may take it for true. Its clock and the server's may be off by as much.
-const lifeOfAssertion = 5 * time.Minute
+// assertionTTL is how long the provider may take it for true. Its clock and the server's may be off by as much.
+const assertionTTL = 5 * time.Minute
 
 func checkAssertion(c *cluster.ACLAuthMethodConfig) error {
 	a := c.OIDCClientAssertion
 	if a == nil {
 		return nil
 	}
-	_, err := signer(c)
+	_, err := newSigner(c)
 	if err != nil {
 		return fmt.Errorf("OIDCClientAssertion: %w", err)
 	}
 	return nil
 }
 
-// signer signs assertions as the method says.
-func signer(c *cluster.ACLAuthMethodConfig) (jose.Signer, error) {
+// newSigner signs assertions as the method says.
+func newSigner(c *cluster.ACLAuthMethodConfig) (jose.Signer, error) {
 	a, options := c.OIDCClientAssertion, (&jose.SignerOptions{}).WithType("JWT")
 	for name, value := range a.ExtraHeaders {
 		if name == "kid" {
@@ -51,22 +51,22 @@ func signer(c *cluster.ACLAuthMethodConfig) (jose.Signer, error) {
 	algorithm, known := jose.SignatureAlgorithm(a.KeyAlgorithm), []jose.SignatureAlgorithm{jose.HS256, jose.HS384, jose.HS512}
 	var key any
 	switch a.KeySource {
-	case ofClientSecret:
+	case keySourceClientSecret:
 		if c.OIDCClientSecret == "" {
 			return nil, errors.New("OIDCClientSecret is required to sign the assertion")
 		}
 		key = []byte(c.OIDCClientSecret)
-	case ofPrivateKey:
+	case keySourcePrivateKey:
 		known = []jose.SignatureAlgorithm{jose.RS256, jose.RS384, jose.RS512}
-		private, err := readPrivate(a.PrivateKey, options)
+		private, err := parsePrivateKey(a.PrivateKey, options)
 		if err != nil {
 			return nil, err
 		}
 		key = private
 	case "nomad":
-		return nil, fmt.Errorf("KeySource nomad is not supported, because this cluster does not sign assertions with its own key: use %s, with the PemKey and KeyID of a key whose public key you give to the provider", ofPrivateKey)
+		return nil, fmt.Errorf("KeySource nomad is not supported, because this cluster does not sign assertions with its own key: use %s, with the PemKey and KeyID of a key whose public key you give to the provider", keySourcePrivateKey)
 	default:
-		return nil, fmt.Errorf("KeySource is %.20q: expected %s or %s", a.KeySource, ofPrivateKey, ofClientSecret)
+		return nil, fmt.Errorf("KeySource is %.20q: expected %s or %s", a.KeySource, keySourcePrivateKey, keySourceClientSecret)
 	}
 	if algorithm == "" {
 		algorithm = known[0]
@@ -77,8 +77,8 @@ func signer(c *cluster.ACLAuthMethodConfig) (jose.Signer, error) {
 	return jose.NewSigner(jose.SigningKey{Algorithm: algorithm, Key: key}, options)
 }
 
-// readPrivate is the key, and names it in the options as the provider knows it.
-func readPrivate(k *cluster.OIDCClientAssertionKey, options *jose.SignerOptions) (any, error) {
+// parsePrivateKey is the key, and names it in the options as the provider knows it.
+func parsePrivateKey(k *cluster.OIDCClientAssertionKey, options *jose.SignerOptions) (any, error) {
 	switch {
 	case k == nil || k.PemKey == "":
 		return nil, errors.New("PemKey is required in PrivateKey: it is the key itself, and is stored encrypted with the auth method")
@@ -122,13 +122,13 @@ func readPrivate(k *cluster.OIDCClientAssertionKey, options *jose.SignerOptions)
 	return key, nil
 }
 
-// assert is what proves to the provider who asks it, nil where the client's secret does.
-func (p *Provider) assert(now time.Time) ([]oauth2.AuthCodeOption, error) {
+// clientAssertion is what proves to the provider who asks it, nil where the client's secret does.
+func (p *Provider) clientAssertion(now time.Time) ([]oauth2.AuthCodeOption, error) {
 	c := p.method.Config
 	if c.OIDCClientAssertion == nil {
 		return nil, nil
 	}
-	signer, err := signer(c)
+	signer, err := newSigner(c)
 	if err != nil {
 		return nil, err
 	}
@@ -137,7 +137,7 @@ func (p *Provider) assert(now time.Time) ([]oauth2.AuthCodeOption, error) {
 		audience = []string{c.OIDCDiscoveryURL}
 	}
 	text, err := jwt.Signed(signer).Claims(jwt.Claims{Issuer: c.OIDCClientID, Subject: c.OIDCClientID, Audience: audience, ID: oauth2.GenerateVerifier(),
-		IssuedAt: jwt.NewNumericDate(now), NotBefore: jwt.NewNumericDate(now.Add(-lifeOfAssertion)), Expiry: jwt.NewNumericDate(now.Add(lifeOfAssertion))}).Serialize()
+		IssuedAt: jwt.NewNumericDate(now), NotBefore: jwt.NewNumericDate(now.Add(-assertionTTL)), Expiry: jwt.NewNumericDate(now.Add(assertionTTL))}).Serialize()
 	if err != nil {
 		return nil, fmt.Errorf("sign client assertion: %w", err)
 	}

@@ -17,7 +17,7 @@ func FuzzToken(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	p, err := New(methodOf(cluster.ACLMethodJWT, cluster.ACLAuthMethodConfig{JWTValidationPubKeys: []string{string(pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: text}))}}))
+	p, err := New(testMethod(cluster.ACLMethodJWT, cluster.ACLAuthMethodConfig{JWTValidationPubKeys: []string{string(pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: text}))}}))
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -41,7 +41,7 @@ func FuzzMethod(f *testing.F) {
 		if json.Unmarshal(text, &c) != nil {
 			return
 		}
-		if _, err := New(methodOf(kind, c)); err != nil && cluster.CodeOf(err) != cluster.CodeInvalid {
+		if _, err := New(testMethod(kind, c)); err != nil && cluster.CodeOf(err) != cluster.CodeInvalid {
 			t.Errorf("%s: %v", text, err)
 		}
 	})

@@ -34,25 +34,25 @@ type Provider struct {
 	client *http.Client
 	keys   oidc.KeySet // nil: those that the provider names itself
 
-	asking chan struct{} // holds one while the provider is asked what it is
+	discovering chan struct{} // holds one while the provider is asked what it is
 
-	mu    sync.Mutex // guards what follows
-	found *discovered
-	vain  error // why it was not found the last time, and until when that was tried
-	tried time.Time
+	mu        sync.Mutex // guards what follows
+	metadata  *providerMetadata
+	lastErr   error // why it was not found the last time, and until when that was tried
+	lastErrAt time.Time
 }
 
-// discovered is what a provider says of itself.
-type discovered struct {
+// providerMetadata is what a provider says of itself.
+type providerMetadata struct {
 	*oidc.Provider
 	keys        oidc.KeySet
-	challenges  []string // by which it can tell that the code comes from who asked for it (PKCE)
-	namesItself bool     // where it sends people back
-	at          time.Time
+	pkceMethods []string // by which it can tell that the code comes from who asked for it (PKCE)
+	sendsIssuer bool     // where it sends people back
+	fetchedAt   time.Time
 }
 
-// memory is how long a provider's description of itself is taken for true.
-const memory = time.Hour
+// discoveryTTL is how long a provider's description of itself is taken for true.
+const discoveryTTL = time.Hour
 
 // New is the provider of the method, which has its secrets. It asks nobody; its error says what the method lacks.
 func New(m *cluster.ACLAuthMethod) (*Provider, error) {
@@ -84,15 +84,15 @@ func newProvider(m *cluster.ACLAuthMethod) (*Provider, error) {
 	if sources != 1 {
 		return nil, errors.New("exactly one of JWTValidationPubKeys, JWKSURL and OIDCDiscoveryURL is required to verify signatures")
 	}
-	authorities := c.DiscoveryCaPem
+	caPEMs := c.DiscoveryCaPem
 	if c.JWKSURL != "" && c.JWKSCACert != "" {
-		authorities = []string{c.JWKSCACert}
+		caPEMs = []string{c.JWKSCACert}
 	}
-	client, err := newClient(authorities)
+	client, err := newClient(caPEMs)
 	if err != nil {
 		return nil, err
 	}
-	p := &Provider{method: m, client: client, asking: make(chan struct{}, 1)}
+	p := &Provider{method: m, client: client, discovering: make(chan struct{}, 1)}
 	switch {
 	case len(c.JWTValidationPubKeys) > 0:
 		p.keys, err = readKeys(c.JWTValidationPubKeys)
@@ -151,78 +151,78 @@ func readKey(text string) (crypto.PublicKey, error) {
 
 // discover is what the provider says that it is. One caller asks, and those who come meanwhile get the same answer: else many who wait for
 // a provider that hangs would each ask it in turn, long after they have gone.
-func (p *Provider) discover(ctx context.Context) (*discovered, error) {
-	came := time.Now()
-	if found, _ := p.remembered(came); found != nil {
-		return found, nil
+func (p *Provider) discover(ctx context.Context) (*providerMetadata, error) {
+	start := time.Now()
+	if metadata, _ := p.cachedMetadata(start); metadata != nil {
+		return metadata, nil
 	}
 	select {
-	case p.asking <- struct{}{}:
-		defer func() { <-p.asking }()
+	case p.discovering <- struct{}{}:
+		defer func() { <-p.discovering }()
 	case <-ctx.Done():
-		return nil, p.unreached(ctx.Err())
+		return nil, p.unavailableError(ctx.Err())
 	}
-	if found, vain := p.remembered(came); found != nil || vain != nil {
-		return found, vain
+	if metadata, lastErr := p.cachedMetadata(start); metadata != nil || lastErr != nil {
+		return metadata, lastErr
 	}
-	found, err := p.describe(ctx)
+	metadata, err := p.fetchMetadata(ctx)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch {
 	case err == nil:
-		p.found = found
+		p.metadata = metadata
 	case ctx.Err() == nil: // else the caller had enough, and that says nothing to others
-		p.vain, p.tried = err, time.Now()
+		p.lastErr, p.lastErrAt = err, time.Now()
 	}
-	return found, err
+	return metadata, err
 }
 
-// remembered is what the provider has said of itself lately, or why it did not to somebody who asked while the caller was here already.
-func (p *Provider) remembered(came time.Time) (*discovered, error) {
+// cachedMetadata is what the provider has said of itself lately, or why it did not to somebody who asked while the caller was here already.
+func (p *Provider) cachedMetadata(start time.Time) (*providerMetadata, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch {
-	case p.found != nil && time.Since(p.found.at) < memory:
-		return p.found, nil
-	case p.tried.After(came):
-		return nil, p.vain
+	case p.metadata != nil && time.Since(p.metadata.fetchedAt) < discoveryTTL:
+		return p.metadata, nil
+	case p.lastErrAt.After(start):
+		return nil, p.lastErr
 	}
 	return nil, nil
 }
 
-// describe asks the provider what it is.
-func (p *Provider) describe(ctx context.Context) (*discovered, error) {
+// fetchMetadata asks the provider what it is.
+func (p *Provider) fetchMetadata(ctx context.Context) (*providerMetadata, error) {
 	ctx = oidc.ClientContext(ctx, p.client)
 	provider, err := oidc.NewProvider(ctx, p.method.Config.OIDCDiscoveryURL)
 	if err != nil {
-		return nil, p.unreached(err)
+		return nil, p.unavailableError(err)
 	}
-	var says struct {
+	var fields struct {
 		Keys        string   `json:"jwks_uri"`
 		Challenges  []string `json:"code_challenge_methods_supported"`
 		NamesItself bool     `json:"authorization_response_iss_parameter_supported"`
 	}
-	if err := provider.Claims(&says); err != nil {
-		return nil, p.unreached(err)
+	if err := provider.Claims(&fields); err != nil {
+		return nil, p.unavailableError(err)
 	}
-	return &discovered{provider, oidc.NewRemoteKeySet(ctx, says.Keys), says.Challenges, says.NamesItself, time.Now()}, nil
+	return &providerMetadata{provider, oidc.NewRemoteKeySet(ctx, fields.Keys), fields.Challenges, fields.NamesItself, time.Now()}, nil
 }
 
-// unreached says that the provider did not help.
-func (p *Provider) unreached(err error) error {
+// unavailableError says that the provider did not help.
+func (p *Provider) unavailableError(err error) error {
 	return cluster.Errorf(cluster.CodeUnavailable, "contact the provider of auth method %q: %.300v", p.method.Name, err)
 }
 
-// signatures are keys that remember why they verified nothing: the library flattens that.
-type signatures struct {
+// recordingKeySet are keys that remember why they verified nothing: the library flattens that.
+type recordingKeySet struct {
 	oidc.KeySet
-	fault error
+	err error
 }
 
 // VerifySignature is the keys' own.
-func (s *signatures) VerifySignature(ctx context.Context, token string) (payload []byte, err error) {
-	payload, s.fault = s.KeySet.VerifySignature(ctx, token)
-	return payload, s.fault
+func (s *recordingKeySet) VerifySignature(ctx context.Context, token string) (payload []byte, err error) {
+	payload, s.err = s.KeySet.VerifySignature(ctx, token)
+	return payload, s.err
 }
 
 // Verify is what the token says, if the provider has signed it. Whom it is for and when it counts is not looked at.
@@ -230,13 +230,13 @@ func (p *Provider) Verify(ctx context.Context, token string) (map[string]any, er
 	if len(token) > MaxToken {
 		return nil, cluster.Errorf(cluster.CodeTooLarge, "read token: %d bytes exceed the limit of %d", len(token), MaxToken)
 	}
-	keys := &signatures{KeySet: p.keys}
+	keys := &recordingKeySet{KeySet: p.keys}
 	if p.keys == nil {
-		found, err := p.discover(ctx)
+		metadata, err := p.discover(ctx)
 		if err != nil {
 			return nil, err
 		}
-		keys.KeySet = found.keys
+		keys.KeySet = metadata.keys
 	}
 	signed := p.method.Config.SigningAlgs
 	if len(signed) == 0 {
@@ -244,8 +244,8 @@ func (p *Provider) Verify(ctx context.Context, token string) (map[string]any, er
 	}
 	verifier := oidc.NewVerifier("", keys, &oidc.Config{SkipClientIDCheck: true, SkipExpiryCheck: true, SkipIssuerCheck: true, SupportedSigningAlgs: signed})
 	verified, err := verifier.Verify(ctx, token)
-	if unreached := new(url.Error); errors.As(keys.fault, &unreached) || keys.fault != nil && ctx.Err() != nil {
-		return nil, p.unreached(keys.fault)
+	if unreached := new(url.Error); errors.As(keys.err, &unreached) || keys.err != nil && ctx.Err() != nil {
+		return nil, p.unavailableError(keys.err)
 	}
 	if err != nil {
 		return nil, cluster.Errorf(cluster.CodeForbidden, "verify token: %.300v", err)
@@ -276,10 +276,10 @@ type Attempt struct {
 	Verifier    string // nobody but the servers know it: the code is worth nothing without it (PKCE)
 }
 
-// oauth is how the provider is asked for this attempt.
-func (p *Provider) oauth(found *discovered, a Attempt) *oauth2.Config {
+// oauthConfig is how the provider is asked for this attempt.
+func (p *Provider) oauthConfig(metadata *providerMetadata, a Attempt) *oauth2.Config {
 	c := p.method.Config
-	config := &oauth2.Config{ClientID: c.OIDCClientID, ClientSecret: c.OIDCClientSecret, Endpoint: found.Endpoint(), RedirectURL: a.RedirectURI, Scopes: []string{oidc.ScopeOpenID}}
+	config := &oauth2.Config{ClientID: c.OIDCClientID, ClientSecret: c.OIDCClientSecret, Endpoint: metadata.Endpoint(), RedirectURL: a.RedirectURI, Scopes: []string{oidc.ScopeOpenID}}
 	for _, scope := range c.OIDCScopes {
 		if !slices.Contains(config.Scopes, scope) {
 			config.Scopes = append(config.Scopes, scope)
@@ -288,42 +288,42 @@ func (p *Provider) oauth(found *discovered, a Attempt) *oauth2.Config {
 	return config
 }
 
-// challenges reports whether the provider is told a digest of the verifier when it is asked for the code, and the verifier with the code.
-func (p *Provider) challenges(found *discovered) bool {
-	return p.method.Config.OIDCEnablePKCE || slices.Contains(found.challenges, "S256")
+// usesPKCE reports whether the provider is told a digest of the verifier when it is asked for the code, and the verifier with the code.
+func (p *Provider) usesPKCE(metadata *providerMetadata) bool {
+	return p.method.Config.OIDCEnablePKCE || slices.Contains(metadata.pkceMethods, "S256")
 }
 
 // Address is where the person signs in.
 func (p *Provider) Address(ctx context.Context, a Attempt) (string, error) {
-	found, err := p.discover(ctx)
+	metadata, err := p.discover(ctx)
 	if err != nil {
 		return "", err
 	}
 	options := []oauth2.AuthCodeOption{oidc.Nonce(a.Nonce)}
-	if p.challenges(found) {
+	if p.usesPKCE(metadata) {
 		options = append(options, oauth2.S256ChallengeOption(a.Verifier))
 	}
-	return p.oauth(found, a).AuthCodeURL(a.State, options...), nil
+	return p.oauthConfig(metadata, a).AuthCodeURL(a.State, options...), nil
 }
 
 // Complete is what the provider says of the person who came back with the code. issuer is who sent him back, "" if that was not said.
 func (p *Provider) Complete(ctx context.Context, a Attempt, code, issuer string) (map[string]any, error) {
-	found, err := p.discover(ctx)
+	metadata, err := p.discover(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if want := p.method.Config.OIDCDiscoveryURL; issuer != "" && issuer != want || issuer == "" && found.namesItself {
+	if want := p.method.Config.OIDCDiscoveryURL; issuer != "" && issuer != want || issuer == "" && metadata.sendsIssuer {
 		return nil, cluster.Errorf(cluster.CodeForbidden, "the callback came from a different issuer: %.200q, not %q", issuer, want)
 	}
 	options := []oauth2.AuthCodeOption{}
-	if p.challenges(found) {
+	if p.usesPKCE(metadata) {
 		options = append(options, oauth2.VerifierOption(a.Verifier))
 	}
-	asserted, err := p.assert(a.At)
+	asserted, err := p.clientAssertion(a.At)
 	if err != nil {
 		return nil, err
 	}
-	config := p.oauth(found, a)
+	config := p.oauthConfig(metadata, a)
 	if asserted != nil {
 		config.ClientSecret, config.Endpoint.AuthStyle = "", oauth2.AuthStyleInParams
 	}
@@ -333,7 +333,7 @@ func (p *Provider) Complete(ctx context.Context, a Attempt, code, issuer string)
 		return nil, cluster.Errorf(cluster.CodeForbidden, "the provider rejected the authorization code: %.300s %.300s", refusal.ErrorCode, refusal.ErrorDescription)
 	}
 	if err != nil {
-		return nil, p.unreached(err)
+		return nil, p.unavailableError(err)
 	}
 	token, _ := tokens.Extra("id_token").(string)
 	claims, err := p.Verify(ctx, token)
@@ -343,24 +343,24 @@ func (p *Provider) Complete(ctx context.Context, a Attempt, code, issuer string)
 	if nonce, _ := claims["nonce"].(string); nonce != a.Nonce {
 		return nil, cluster.Errorf(cluster.CodeForbidden, "the provider's token is for a different login: the nonce does not match")
 	}
-	return claims, p.addUserInfo(ctx, found, tokens, claims)
+	return claims, p.addUserInfo(ctx, metadata, tokens, claims)
 }
 
 // addUserInfo adds what the provider says of the person beyond his token, if it does.
-func (p *Provider) addUserInfo(ctx context.Context, found *discovered, tokens *oauth2.Token, claims map[string]any) error {
-	if p.method.Config.OIDCDisableUserInfo || found.UserInfoEndpoint() == "" {
+func (p *Provider) addUserInfo(ctx context.Context, metadata *providerMetadata, tokens *oauth2.Token, claims map[string]any) error {
+	if p.method.Config.OIDCDisableUserInfo || metadata.UserInfoEndpoint() == "" {
 		return nil
 	}
-	who, err := found.UserInfo(ctx, oauth2.StaticTokenSource(tokens))
+	userInfo, err := metadata.UserInfo(ctx, oauth2.StaticTokenSource(tokens))
 	if err != nil {
-		return p.unreached(fmt.Errorf("read user info: %w: set OIDCDisableUserInfo to skip it", err))
+		return p.unavailableError(fmt.Errorf("read user info: %w: set OIDCDisableUserInfo to skip it", err))
 	}
-	if who.Subject != claims["sub"] {
+	if userInfo.Subject != claims["sub"] {
 		return cluster.Errorf(cluster.CodeForbidden, "the provider's user info and token have different subjects")
 	}
 	var text json.RawMessage
-	if err := who.Claims(&text); err != nil {
-		return p.unreached(err)
+	if err := userInfo.Claims(&text); err != nil {
+		return p.unavailableError(err)
 	}
 	more, err := readClaims(text)
 	if err != nil {

@@ -21,11 +21,11 @@ import (
 	"github.com/cluster/cluster/server/signin/signintest"
 )
 
-func methodOf(kind string, c cluster.ACLAuthMethodConfig) *cluster.ACLAuthMethod {
+func testMethod(kind string, c cluster.ACLAuthMethodConfig) *cluster.ACLAuthMethod {
 	return &cluster.ACLAuthMethod{Name: "some", Type: kind, Config: &c}
 }
 
-func open(t *testing.T, m *cluster.ACLAuthMethod) *Provider {
+func mustNew(t *testing.T, m *cluster.ACLAuthMethod) *Provider {
 	t.Helper()
 	p, err := New(m)
 	if err != nil {
@@ -34,11 +34,11 @@ func open(t *testing.T, m *cluster.ACLAuthMethod) *Provider {
 	return p
 }
 
-// TestTokensAreVerified by each of the ways to know a provider's keys, also when those change.
-func TestTokensAreVerified(t *testing.T) {
+// TestVerifyWithRemoteKeys by each of the ways to know a provider's keys, also when those change.
+func TestVerifyWithRemoteKeys(t *testing.T) {
 	from := signintest.New(t)
 	for name, config := range map[string]cluster.ACLAuthMethodConfig{"JWKSURL": {JWKSURL: from.URL + "/keys"}, "OIDCDiscoveryURL": {OIDCDiscoveryURL: from.URL}} {
-		p := open(t, methodOf(cluster.ACLMethodJWT, config))
+		p := mustNew(t, testMethod(cluster.ACLMethodJWT, config))
 		for range 2 {
 			claims, err := p.Verify(t.Context(), from.Token(map[string]any{"project": "shop/web"}))
 			if err != nil || claims["project"] != "shop/web" {
@@ -52,7 +52,7 @@ func TestTokensAreVerified(t *testing.T) {
 	}
 }
 
-func TestTokensAreVerifiedByGivenKeys(t *testing.T) {
+func TestVerifyWithStaticKeys(t *testing.T) {
 	private, err := rsa.GenerateKey(rand.Reader, 2048)
 	if err != nil {
 		t.Fatal(err)
@@ -62,7 +62,7 @@ func TestTokensAreVerifiedByGivenKeys(t *testing.T) {
 		t.Fatal(err)
 	}
 	text := string(pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: public}))
-	p := open(t, methodOf(cluster.ACLMethodJWT, cluster.ACLAuthMethodConfig{JWTValidationPubKeys: []string{text}}))
+	p := mustNew(t, testMethod(cluster.ACLMethodJWT, cluster.ACLAuthMethodConfig{JWTValidationPubKeys: []string{text}}))
 	sign := func(algorithm jose.SignatureAlgorithm, key any) string {
 		signer, err := jose.NewSigner(jose.SigningKey{Algorithm: algorithm, Key: key}, nil)
 		if err != nil {
@@ -87,8 +87,8 @@ func TestTokensAreVerifiedByGivenKeys(t *testing.T) {
 	}
 }
 
-// TestAProviderThatHangsIsLeft when the caller's time is over, and the caller is told whose fault it is.
-func TestAProviderThatHangsIsLeft(t *testing.T) {
+// TestHungProviderHonorsContext when the caller's time is over, and the caller is told whose fault it is.
+func TestHungProviderHonorsContext(t *testing.T) {
 	from := signintest.New(t)
 	token := from.Token(nil)
 	from.Hang = make(chan struct{})
@@ -101,17 +101,17 @@ func TestAProviderThatHangsIsLeft(t *testing.T) {
 			<-asked
 			cancel(nil)
 		}()
-		_, err := open(t, methodOf(cluster.ACLMethodJWT, config)).Verify(ctx, token)
+		_, err := mustNew(t, testMethod(cluster.ACLMethodJWT, config)).Verify(ctx, token)
 		if cluster.CodeOf(err) != cluster.CodeUnavailable {
 			t.Errorf("%+v: %v", config, err)
 		}
 	}
 }
 
-// TestWhoHasGoneHoldsUpNobody: those who gave up on a provider leave no turns behind that the next would have to wait for.
-func TestWhoHasGoneHoldsUpNobody(t *testing.T) {
+// TestCanceledCallersDoNotDelayOthers: those who gave up on a provider leave no turns behind that the next would have to wait for.
+func TestCanceledCallersDoNotDelayOthers(t *testing.T) {
 	from := signintest.New(t)
-	p := open(t, methodOf(cluster.ACLMethodJWT, cluster.ACLAuthMethodConfig{OIDCDiscoveryURL: from.URL}))
+	p := mustNew(t, testMethod(cluster.ACLMethodJWT, cluster.ACLAuthMethodConfig{OIDCDiscoveryURL: from.URL}))
 	gone, leave := context.WithCancel(t.Context())
 	leave()
 	for range 30 {
@@ -119,15 +119,15 @@ func TestWhoHasGoneHoldsUpNobody(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), requestTimeout)
 	defer cancel()
 	if _, err := p.Verify(ctx, from.Token(nil)); err != nil {
 		t.Error(err)
 	}
 }
 
-// TestAProviderIsAskedWithinBounds: it cannot send the server elsewhere, nor fill its memory.
-func TestAProviderIsAskedWithinBounds(t *testing.T) {
+// TestProviderRedirectsAndSizeAreLimited: it cannot send the server elsewhere, nor fill its memory.
+func TestProviderRedirectsAndSizeAreLimited(t *testing.T) {
 	var elsewhere atomic.Bool
 	other := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { elsewhere.Store(true) }))
 	defer other.Close()
@@ -139,7 +139,7 @@ func TestAProviderIsAskedWithinBounds(t *testing.T) {
 			http.Redirect(w, r, "/around?"+r.URL.RawQuery+"x", http.StatusFound)
 		case "/long":
 			line := []byte(strings.Repeat(" ", 1<<16))
-			for range 2 * maxAnswer >> 16 {
+			for range 2 * maxResponseSize >> 16 {
 				if _, err := w.Write(line); err != nil {
 					return
 				}
@@ -151,7 +151,7 @@ func TestAProviderIsAskedWithinBounds(t *testing.T) {
 	defer from.Close()
 	token := signintest.New(t).Token(nil)
 	for path, want := range map[string]string{"/away": "other hosts are not followed", "/around": "too many redirects", "/long": "exceeds the limit", "/none": "404"} {
-		_, err := open(t, methodOf(cluster.ACLMethodJWT, cluster.ACLAuthMethodConfig{JWKSURL: from.URL + path})).Verify(t.Context(), token)
+		_, err := mustNew(t, testMethod(cluster.ACLMethodJWT, cluster.ACLAuthMethodConfig{JWKSURL: from.URL + path})).Verify(t.Context(), token)
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", path, err)
 		}
@@ -161,8 +161,8 @@ func TestAProviderIsAskedWithinBounds(t *testing.T) {
 	}
 }
 
-// begin has a person sign in with a browser, and gives what comes back.
-func begin(t *testing.T, p *Provider, a Attempt) url.Values {
+// startLogin has a person sign in with a browser, and gives what comes back.
+func startLogin(t *testing.T, p *Provider, a Attempt) url.Values {
 	t.Helper()
 	address, err := p.Address(t.Context(), a)
 	if err != nil {
@@ -181,15 +181,15 @@ func begin(t *testing.T, p *Provider, a Attempt) url.Values {
 	return back.Query()
 }
 
-func TestAPersonSignsIn(t *testing.T) {
+func TestOIDCLogin(t *testing.T) {
 	from := signintest.New(t)
 	from.UserInfo = map[string]any{"groups": []string{"admins"}, "iss": "not for it to say"}
 	config := cluster.ACLAuthMethodConfig{OIDCDiscoveryURL: from.URL, OIDCClientID: signintest.ClientID, OIDCClientSecret: signintest.ClientSecret,
 		AllowedRedirectURIs: []string{"http://localhost:4649/oidc/callback"}}
-	p := open(t, methodOf(cluster.ACLMethodOIDC, config))
+	p := mustNew(t, testMethod(cluster.ACLMethodOIDC, config))
 	a := Attempt{At: time.Now(), RedirectURI: config.AllowedRedirectURIs[0], Nonce: "nonce", State: "state", Verifier: strings.Repeat("v", 43)}
 
-	back := begin(t, p, a)
+	back := startLogin(t, p, a)
 	if back.Get("state") != a.State {
 		t.Errorf("%v", back)
 	}
@@ -206,7 +206,7 @@ func TestAPersonSignsIn(t *testing.T) {
 		"issuer":   func(_ *Attempt, issuer *string) { *issuer = "https://another.example" },
 		"silence":  func(_ *Attempt, issuer *string) { *issuer = "" },
 	} {
-		back, other := begin(t, p, a), a
+		back, other := startLogin(t, p, a), a
 		issuer := back.Get("iss")
 		change(&other, &issuer)
 		if claims, err := p.Complete(t.Context(), other, back.Get("code"), issuer); cluster.CodeOf(err) != cluster.CodeForbidden {
@@ -215,8 +215,8 @@ func TestAPersonSignsIn(t *testing.T) {
 	}
 }
 
-// TestTheClusterProvesWhoItIs by a signature instead of its secret.
-func TestTheClusterProvesWhoItIs(t *testing.T) {
+// TestClientAssertion by a signature instead of its secret.
+func TestClientAssertion(t *testing.T) {
 	private, err := rsa.GenerateKey(rand.Reader, 2048)
 	if err != nil {
 		t.Fatal(err)
@@ -242,27 +242,27 @@ func TestTheClusterProvesWhoItIs(t *testing.T) {
 			}
 			return claims.Validate(jwt.Expected{Issuer: signintest.ClientID, Subject: signintest.ClientID, AnyAudience: jwt.Audience{from.URL}})
 		}
-		p := open(t, methodOf(cluster.ACLMethodOIDC, cluster.ACLAuthMethodConfig{OIDCDiscoveryURL: from.URL, OIDCClientID: signintest.ClientID,
+		p := mustNew(t, testMethod(cluster.ACLMethodOIDC, cluster.ACLAuthMethodConfig{OIDCDiscoveryURL: from.URL, OIDCClientID: signintest.ClientID,
 			OIDCClientSecret: signintest.ClientSecret + signintest.ClientSecret, OIDCClientAssertion: &c.assertion, AllowedRedirectURIs: []string{"http://localhost:4649/oidc/callback"}}))
 		a := Attempt{At: time.Now(), RedirectURI: "http://localhost:4649/oidc/callback", Nonce: "nonce", State: "state", Verifier: strings.Repeat("v", 43)}
-		back := begin(t, p, a)
+		back := startLogin(t, p, a)
 		if _, err := p.Complete(t.Context(), a, back.Get("code"), back.Get("iss")); err != nil {
 			t.Errorf("%s: %v", c.assertion.KeySource, err)
 		}
 	}
 }
 
-// TestWhatNoProviderCanBeIsRefused before anybody signs in.
-func TestWhatNoProviderCanBeIsRefused(t *testing.T) {
+// TestInvalidConfigIsRejected before anybody signs in.
+func TestInvalidConfigIsRejected(t *testing.T) {
 	back := []string{"http://localhost:4649/oidc/callback"}
 	for want, m := range map[string]*cluster.ACLAuthMethod{
-		"exactly one of JWTValidationPubKeys": methodOf(cluster.ACLMethodJWT, cluster.ACLAuthMethodConfig{}),
-		"not encrypted":                       methodOf(cluster.ACLMethodJWT, cluster.ACLAuthMethodConfig{JWKSURL: "http://ci.example/keys"}),
-		"not a valid URL":                     methodOf(cluster.ACLMethodJWT, cluster.ACLAuthMethodConfig{JWKSURL: "ci.example/keys"}),
-		"expected PEM":                        methodOf(cluster.ACLMethodJWT, cluster.ACLAuthMethodConfig{JWTValidationPubKeys: []string{"key"}}),
-		"SigningAlgs":                         methodOf(cluster.ACLMethodJWT, cluster.ACLAuthMethodConfig{JWKSURL: "https://ci.example", SigningAlgs: []string{"none"}}),
-		"OIDCClientID is required":            methodOf(cluster.ACLMethodOIDC, cluster.ACLAuthMethodConfig{OIDCDiscoveryURL: "https://ci.example", AllowedRedirectURIs: back}),
-		"use private_key": methodOf(cluster.ACLMethodOIDC, cluster.ACLAuthMethodConfig{OIDCDiscoveryURL: "https://ci.example", AllowedRedirectURIs: back, OIDCClientID: "x",
+		"exactly one of JWTValidationPubKeys": testMethod(cluster.ACLMethodJWT, cluster.ACLAuthMethodConfig{}),
+		"not encrypted":                       testMethod(cluster.ACLMethodJWT, cluster.ACLAuthMethodConfig{JWKSURL: "http://ci.example/keys"}),
+		"not a valid URL":                     testMethod(cluster.ACLMethodJWT, cluster.ACLAuthMethodConfig{JWKSURL: "ci.example/keys"}),
+		"expected PEM":                        testMethod(cluster.ACLMethodJWT, cluster.ACLAuthMethodConfig{JWTValidationPubKeys: []string{"key"}}),
+		"SigningAlgs":                         testMethod(cluster.ACLMethodJWT, cluster.ACLAuthMethodConfig{JWKSURL: "https://ci.example", SigningAlgs: []string{"none"}}),
+		"OIDCClientID is required":            testMethod(cluster.ACLMethodOIDC, cluster.ACLAuthMethodConfig{OIDCDiscoveryURL: "https://ci.example", AllowedRedirectURIs: back}),
+		"use private_key": testMethod(cluster.ACLMethodOIDC, cluster.ACLAuthMethodConfig{OIDCDiscoveryURL: "https://ci.example", AllowedRedirectURIs: back, OIDCClientID: "x",
 			OIDCClientAssertion: &cluster.OIDCClientAssertion{KeySource: "nomad"}}),
 	} {
 		if _, err := New(m); cluster.CodeOf(err) != cluster.CodeInvalid || !strings.Contains(err.Error(), want) {

@@ -8,7 +8,7 @@ import (
 
 // Named is the variable that a fact of the state is, false if it is none.
 func Named(fact state.Fact) (namespace, path string, ok bool) {
-	rest, ok := strings.CutPrefix(string(fact), metaVariable)
+	rest, ok := strings.CutPrefix(string(fact), variableKeyPrefix)
 	if !ok {
 		return "", "", false
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// metaKeys is where the state has the data keys: []DataKey. The first seals; the others are there as long as something is sealed by them.
-const metaKeys = "data-keys"
+// dataKeysKey is where the state has the data keys: []DataKey. The first seals; the others are there as long as something is sealed by them.
+const dataKeysKey = "data-keys"
 
 // DataKey is a key that items of variables are sealed with.
 type DataKey struct {
@@ -38,14 +38,14 @@ type Safe interface {
 
 // Keys opens and seals items. Its methods may be called concurrently.
 type Keys struct {
-	Safe   Safe
-	mu     sync.Mutex             // guards opened
-	opened map[string]cipher.AEAD // by the key's ID
+	Safe    Safe
+	mu      sync.Mutex             // guards opened
+	ciphers map[string]cipher.AEAD // by the key's ID
 }
 
 // DataKeys are the keys of the state, the one that seals first, and the fact as it stands there.
 func DataKeys(sn *state.Snapshot) (keys []DataKey, text []byte, err error) {
-	if text = sn.Meta(metaKeys); text == nil {
+	if text = sn.Meta(dataKeysKey); text == nil {
 		return nil, nil, nil
 	}
 	if err := json.Unmarshal(text, &keys); err != nil {
@@ -64,7 +64,7 @@ func (k *Keys) Open(sn *state.Snapshot, r *Record) (map[string]string, error) {
 		if keys[i].ID != r.Key {
 			continue
 		}
-		aead, err := k.open(&keys[i])
+		aead, err := k.cipherFor(&keys[i])
 		if err != nil {
 			return nil, cluster.Errorf(cluster.CodeOf(err), "decrypt variable %q: %w", r.Path, err)
 		}
@@ -77,7 +77,7 @@ func openItems(aead cipher.AEAD, r *Record) (items map[string]string, err error)
 	if len(r.Sealed) < aead.NonceSize() {
 		return nil, fmt.Errorf("decrypt variable %q: ciphertext is too short (%d bytes)", r.Path, len(r.Sealed))
 	}
-	text, err := aead.Open(nil, r.Sealed[:aead.NonceSize()], r.Sealed[aead.NonceSize():], bound(r))
+	text, err := aead.Open(nil, r.Sealed[:aead.NonceSize()], r.Sealed[aead.NonceSize():], additionalData(r))
 	if err != nil {
 		return nil, fmt.Errorf("decrypt variable %q: it was encrypted with another key or for another path: %w", r.Path, err)
 	}
@@ -87,17 +87,17 @@ func openItems(aead cipher.AEAD, r *Record) (items map[string]string, err error)
 	return items, nil
 }
 
-// bound is what sealed items belong to: put elsewhere they do not open.
-func bound(r *Record) []byte { return []byte(r.Namespace + "/" + r.Path) }
+// additionalData is what sealed items belong to: put elsewhere they do not open.
+func additionalData(r *Record) []byte { return []byte(r.Namespace + "/" + r.Path) }
 
 // Seal gives the record these items, and returns what must stand with it in one change: the first variable brings the first key, and no other is
 // stored with a key that is no longer the one.
 func (k *Keys) Seal(sn *state.Snapshot, r *Record, items map[string]string, now int64) ([]state.MetaSwap, error) {
-	key, swaps, err := k.sealing(sn, now)
+	key, swaps, err := k.activeKey(sn, now)
 	if err != nil {
 		return nil, err
 	}
-	aead, err := k.open(key)
+	aead, err := k.cipherFor(key)
 	if err != nil {
 		return nil, err
 	}
@@ -107,20 +107,20 @@ func (k *Keys) Seal(sn *state.Snapshot, r *Record, items map[string]string, now 
 	}
 	nonce := make([]byte, aead.NonceSize(), aead.NonceSize()+len(text)+aead.Overhead())
 	rand.Read(nonce)
-	r.Key, r.Sealed = key.ID, aead.Seal(nonce, nonce, text, bound(r))
+	r.Key, r.Sealed = key.ID, aead.Seal(nonce, nonce, text, additionalData(r))
 	return swaps, nil
 }
 
-// sealing is the key that seals now, and the change that holds only while it does. Where there is none, or this cluster cannot open it any more,
+// activeKey is the key that seals now, and the change that holds only while it does. Where there is none, or this cluster cannot open it any more,
 // it is a new one, which the change stores.
-func (k *Keys) sealing(sn *state.Snapshot, now int64) (*DataKey, []state.MetaSwap, error) {
+func (k *Keys) activeKey(sn *state.Snapshot, now int64) (*DataKey, []state.MetaSwap, error) {
 	keys, text, err := DataKeys(sn)
 	if err != nil {
 		return nil, nil, err
 	}
 	if len(keys) > 0 {
-		if _, err := k.open(&keys[0]); err == nil || cluster.CodeOf(err) == cluster.CodeUnavailable {
-			return &keys[0], []state.MetaSwap{{Key: metaKeys, Old: text, New: text}}, err
+		if _, err := k.cipherFor(&keys[0]); err == nil || cluster.CodeOf(err) == cluster.CodeUnavailable {
+			return &keys[0], []state.MetaSwap{{Key: dataKeysKey, Old: text, New: text}}, err
 		}
 	}
 	key, swap, err := k.Rotate(sn, now)
@@ -142,11 +142,11 @@ func (k *Keys) Rotate(sn *state.Snapshot, now int64) (*DataKey, state.MetaSwap, 
 		return nil, state.MetaSwap{}, err
 	}
 	text, err := json.Marshal(append([]DataKey{key}, keys...))
-	return &key, state.MetaSwap{Key: metaKeys, Old: old, New: text}, err
+	return &key, state.MetaSwap{Key: dataKeysKey, Old: old, New: text}, err
 }
 
 // KeysKey is what to wait for: it changes when another key seals.
-func KeysKey() state.Key { return state.MetaKey(metaKeys) }
+func KeysKey() state.Key { return state.MetaKey(dataKeysKey) }
 
 // Old are the records that another key than the first has sealed.
 func Old(sn *state.Snapshot) (old []*Record, err error) {
@@ -200,13 +200,13 @@ func Retire(sn *state.Snapshot) (swap state.MetaSwap, ok bool, err error) {
 		return swap, false, nil
 	}
 	next, err := json.Marshal(stay)
-	return state.MetaSwap{Key: metaKeys, Old: text, New: next}, true, err
+	return state.MetaSwap{Key: dataKeysKey, Old: text, New: next}, true, err
 }
 
-// open is the key ready for use.
-func (k *Keys) open(key *DataKey) (cipher.AEAD, error) {
+// cipherFor is the key ready for use.
+func (k *Keys) cipherFor(key *DataKey) (cipher.AEAD, error) {
 	k.mu.Lock()
-	aead := k.opened[key.ID]
+	aead := k.ciphers[key.ID]
 	k.mu.Unlock()
 	if aead != nil {
 		return aead, nil
@@ -224,9 +224,9 @@ func (k *Keys) open(key *DataKey) (cipher.AEAD, error) {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.opened == nil {
-		k.opened = map[string]cipher.AEAD{}
+	if k.ciphers == nil {
+		k.ciphers = map[string]cipher.AEAD{}
 	}
-	k.opened[key.ID] = aead
+	k.ciphers[key.ID] = aead
 	return aead, nil
 }

@@ -29,11 +29,11 @@ func (r *Record) Resists(check *uint64, lock string) bool {
 
 // Held are the variables that somebody holds or has just lost.
 func Held(sn *state.Snapshot) (held []*Record) {
-	for key, text := range sn.Metas(metaVariable) {
+	for key, text := range sn.Metas(variableKeyPrefix) {
 		if !bytes.HasPrefix(text, []byte(`{"Lock":`)) {
 			continue
 		}
-		if r, err := read(sn, key, text); err == nil { // else a newer server's
+		if r, err := decodeRecord(sn, key, text); err == nil { // else a newer server's
 			held = append(held, r)
 		}
 	}
@@ -43,12 +43,12 @@ func Held(sn *state.Snapshot) (held []*Record) {
 // Renewals remembers when the holders of variables renewed their locks. It is the leader's memory alone: what it does not know was renewed when
 // it first sees it, so a new leader has nothing to restore. Its zero value is ready, its methods may be called concurrently.
 type Renewals struct {
-	mu   sync.Mutex // guards seen
-	seen map[phase]*time.Time
+	mu    sync.Mutex // guards seen
+	since map[lockPhase]*time.Time
 }
 
-// phase is a part of a lock's life, and has its own time: being held, or being lost.
-type phase struct {
+// lockPhase is a part of a lock's life, and has its own time: being held, or being lost.
+type lockPhase struct {
 	id   string
 	lost bool
 }
@@ -57,25 +57,25 @@ type phase struct {
 func (r *Renewals) Renew(id string, now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if at, known := r.seen[phase{id, false}]; known && at == nil {
+	if at, known := r.since[lockPhase{id, false}]; known && at == nil {
 		return false
 	}
-	r.note(phase{id, false}, now)
+	r.startPhase(lockPhase{id, false}, now)
 	return true
 }
 
-func (r *Renewals) note(p phase, now time.Time) {
-	if r.seen == nil {
-		r.seen = map[phase]*time.Time{}
+func (r *Renewals) startPhase(p lockPhase, now time.Time) {
+	if r.since == nil {
+		r.since = map[lockPhase]*time.Time{}
 	}
-	r.seen[p] = &now
+	r.since[p] = &now
 }
 
 // Forget has all locks count from now on as if they had just been renewed: another server led before, or this one stood still.
 func (r *Renewals) Forget() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.seen = nil
+	r.since = nil
 }
 
 // Due are those of the held variables whose time is over, with what becomes of their locks: nobody renews them from now on. next is when to
@@ -83,10 +83,10 @@ func (r *Renewals) Forget() {
 func (r *Renewals) Due(held []*Record, now time.Time) (due []*Record, next time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	before := r.seen
-	r.seen = map[phase]*time.Time{}
+	before := r.since
+	r.since = map[lockPhase]*time.Time{}
 	for _, record := range held {
-		p, lasts := phase{record.Lock.ID, record.Lock.Lost}, record.Lock.TTL
+		p, lasts := lockPhase{record.Lock.ID, record.Lock.Lost}, record.Lock.TTL
 		if p.lost {
 			lasts = record.Lock.Delay
 		}
@@ -95,11 +95,11 @@ func (r *Renewals) Due(held []*Record, now time.Time) (due []*Record, next time.
 			at = &now
 		}
 		if at == nil || !now.Before(at.Add(lasts)) {
-			r.seen[p] = nil
-			due = append(due, record.next())
+			r.since[p] = nil
+			due = append(due, record.nextLockPhase())
 			continue
 		}
-		r.seen[p] = at
+		r.since[p] = at
 		if end := at.Add(lasts); next.IsZero() || end.Before(next) {
 			next = end
 		}
@@ -107,8 +107,8 @@ func (r *Renewals) Due(held []*Record, now time.Time) (due []*Record, next time.
 	return due, next
 }
 
-// next is the variable when the present part of its lock's life is over.
-func (r *Record) next() *Record {
+// nextLockPhase is the variable when the present part of its lock's life is over.
+func (r *Record) nextLockPhase() *Record {
 	after := *r
 	after.ModifyIndex, after.Lock = 0, nil
 	if !r.Lock.Lost {

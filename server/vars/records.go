@@ -11,7 +11,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-const metaVariable = "vars/" // and its namespace, a slash and its path: a Record
+const variableKeyPrefix = "vars/" // and its namespace, a slash and its path: a Record
 
 // Record is a variable as the state has it: a line of JSON, and then the sealed items.
 type Record struct {
@@ -31,16 +31,16 @@ type Open func(*state.Snapshot, *Record) (map[string]string, error)
 
 // PathKey is what to wait for: it changes when the variable does, also by coming and going.
 func PathKey(namespace, path string) state.Key {
-	return state.MetaKey(metaVariable + namespace + "/" + path)
+	return state.MetaKey(variableKeyPrefix + namespace + "/" + path)
 }
 
 // PrefixKey is what to wait for: it changes whenever a variable does whose path begins so, and when others in the same folder do.
 // cluster.AllNamespaces stands for all.
 func PrefixKey(namespace, prefix string) state.Key {
 	if namespace == cluster.AllNamespaces {
-		return state.MetasKey(metaVariable)
+		return state.MetasKey(variableKeyPrefix)
 	}
-	return state.MetasKey(metaVariable + namespace + "/" + prefix[:strings.LastIndex(prefix, "/")+1])
+	return state.MetasKey(variableKeyPrefix + namespace + "/" + prefix[:strings.LastIndex(prefix, "/")+1])
 }
 
 // Get is the variable with its items, nil if there is none.
@@ -70,23 +70,23 @@ func List(sn *state.Snapshot, open Open, namespace, prefix string) iter.Seq2[*cl
 
 // Find is the record of the variable, nil if there is none.
 func Find(sn *state.Snapshot, namespace, path string) (*Record, error) {
-	key := metaVariable + namespace + "/" + path
+	key := variableKeyPrefix + namespace + "/" + path
 	text := sn.Meta(key)
 	if text == nil {
 		return nil, nil
 	}
-	return read(sn, key, text)
+	return decodeRecord(sn, key, text)
 }
 
 // Records goes through the records whose paths begin with the prefix. cluster.AllNamespaces stands for all.
 func Records(sn *state.Snapshot, namespace, prefix string) iter.Seq2[*Record, error] {
-	from := metaVariable
+	from := variableKeyPrefix
 	if namespace != cluster.AllNamespaces {
 		from += namespace + "/" + prefix
 	}
 	return func(yield func(*Record, error) bool) {
 		for key, text := range sn.Metas(from) {
-			r, err := read(sn, key, text)
+			r, err := decodeRecord(sn, key, text)
 			if err == nil && !strings.HasPrefix(r.Path, prefix) {
 				continue
 			}
@@ -97,9 +97,9 @@ func Records(sn *state.Snapshot, namespace, prefix string) iter.Seq2[*Record, er
 	}
 }
 
-func read(sn *state.Snapshot, key string, text []byte) (*Record, error) {
+func decodeRecord(sn *state.Snapshot, key string, text []byte) (*Record, error) {
 	r := new(Record)
-	r.Namespace, r.Path, _ = strings.Cut(strings.TrimPrefix(key, metaVariable), "/")
+	r.Namespace, r.Path, _ = strings.Cut(strings.TrimPrefix(key, variableKeyPrefix), "/")
 	head, sealed, _ := bytes.Cut(text, []byte("\n"))
 	if err := json.Unmarshal(head, r); err != nil {
 		return nil, fmt.Errorf("read variable %q from the state: %w", r.Path, err)
@@ -129,12 +129,12 @@ func (r *Record) Variable(sn *state.Snapshot, open Open) (v *cluster.Variable, e
 // Put is the change that stores the record in place of what the snapshot has.
 func Put(sn *state.Snapshot, r *Record) (state.MetaSwap, error) {
 	head, err := json.Marshal(r)
-	key := metaVariable + r.Namespace + "/" + r.Path
+	key := variableKeyPrefix + r.Namespace + "/" + r.Path
 	return state.MetaSwap{Key: key, Old: sn.Meta(key), New: append(append(head, '\n'), r.Sealed...)}, err
 }
 
 // Drop is the change that forgets the variable.
 func Drop(sn *state.Snapshot, namespace, path string) state.MetaSwap {
-	key := metaVariable + namespace + "/" + path
+	key := variableKeyPrefix + namespace + "/" + path
 	return state.MetaSwap{Key: key, Old: sn.Meta(key)}
 }

@@ -13,10 +13,10 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// safe is an authority's key that a test can lose.
-type safe struct{ key byte }
+// fakeSealer is an authority's key that a test can lose.
+type fakeSealer struct{ key byte }
 
-func (s *safe) SealSecret(purpose string, secret []byte) ([]byte, error) {
+func (s *fakeSealer) SealSecret(purpose string, secret []byte) ([]byte, error) {
 	if s.key == 0 {
 		return nil, cluster.Errorf(cluster.CodeUnavailable, "no key yet")
 	}
@@ -27,7 +27,7 @@ func (s *safe) SealSecret(purpose string, secret []byte) ([]byte, error) {
 	return sealed, nil
 }
 
-func (s *safe) OpenSecret(purpose string, sealed []byte) ([]byte, error) {
+func (s *fakeSealer) OpenSecret(purpose string, sealed []byte) ([]byte, error) {
 	if s.key == 0 {
 		return nil, cluster.Errorf(cluster.CodeUnavailable, "no key yet")
 	}
@@ -42,25 +42,25 @@ func (s *safe) OpenSecret(purpose string, sealed []byte) ([]byte, error) {
 	return secret, nil
 }
 
-// world is a state with the keys of one server.
-type world struct {
-	t     *testing.T
-	store *state.Store
-	index uint64
-	safe  *safe
-	keys  *Keys
+// testStore is a state with the keys of one server.
+type testStore struct {
+	t      *testing.T
+	store  *state.Store
+	index  uint64
+	sealer *fakeSealer
+	keys   *Keys
 }
 
-func newWorld(t *testing.T) *world {
-	w := &world{t: t, store: state.New(), index: 10, safe: &safe{7}}
+func newTestStore(t *testing.T) *testStore {
+	w := &testStore{t: t, store: state.New(), index: 10, sealer: &fakeSealer{7}}
 	w.restart()
 	return w
 }
 
 // restart forgets what was opened.
-func (w *world) restart() { w.keys = &Keys{Safe: w.safe} }
+func (w *testStore) restart() { w.keys = &Keys{Safe: w.sealer} }
 
-func (w *world) apply(swaps ...state.MetaSwap) {
+func (w *testStore) apply(swaps ...state.MetaSwap) {
 	w.t.Helper()
 	text, err := state.Encode(&state.SwapMeta{At: 1, Swaps: swaps})
 	if err != nil {
@@ -72,7 +72,7 @@ func (w *world) apply(swaps ...state.MetaSwap) {
 	}
 }
 
-func (w *world) put(namespace, path string, items map[string]string) {
+func (w *testStore) put(namespace, path string, items map[string]string) {
 	w.t.Helper()
 	sn := w.store.Snapshot()
 	r := &Record{Namespace: namespace, Path: path}
@@ -87,7 +87,7 @@ func (w *world) put(namespace, path string, items map[string]string) {
 	w.apply(append(swaps, swap)...)
 }
 
-func (w *world) get(path string) (map[string]string, error) {
+func (w *testStore) get(path string) (map[string]string, error) {
 	v, err := Get(w.store.Snapshot(), w.keys.Open, "default", path)
 	if v == nil {
 		return nil, err
@@ -95,8 +95,8 @@ func (w *world) get(path string) (map[string]string, error) {
 	return v.Items, err
 }
 
-func TestWhatIsStoredIsReadAndStandsNowhere(t *testing.T) {
-	w := newWorld(t)
+func TestItemsAreEncryptedAtRest(t *testing.T) {
+	w := newTestStore(t)
 	items := map[string]string{"password": "hunter2 \n\x00\"", "empty": ""}
 	w.put("default", "app/db", items)
 	w.restart()
@@ -113,8 +113,8 @@ func TestWhatIsStoredIsReadAndStandsNowhere(t *testing.T) {
 	}
 }
 
-func TestItemsOpenAtTheirPlaceAlone(t *testing.T) {
-	w := newWorld(t)
+func TestItemsAreBoundToPath(t *testing.T) {
+	w := newTestStore(t)
 	w.put("default", "a", map[string]string{"x": "secret of a"})
 	r, _ := Find(w.store.Snapshot(), "default", "a")
 	r.Path = "b"
@@ -125,10 +125,10 @@ func TestItemsOpenAtTheirPlaceAlone(t *testing.T) {
 	}
 }
 
-func TestKeysThatAreMissing(t *testing.T) {
-	w := newWorld(t)
+func TestMissingCAKey(t *testing.T) {
+	w := newTestStore(t)
 	w.put("default", "a", map[string]string{"x": "1"})
-	w.safe.key = 0
+	w.sealer.key = 0
 	w.restart()
 	if _, err := w.get("a"); cluster.CodeOf(err) != cluster.CodeUnavailable {
 		t.Errorf("without the authority's key: %v", err)
@@ -136,7 +136,7 @@ func TestKeysThatAreMissing(t *testing.T) {
 	if _, err := w.keys.Seal(w.store.Snapshot(), &Record{}, nil, 5); cluster.CodeOf(err) != cluster.CodeUnavailable {
 		t.Errorf("sealing without the authority's key: %v", err)
 	}
-	w.safe.key = 9 // another authority: what was sealed is lost, and what is new is not
+	w.sealer.key = 9 // another authority: what was sealed is lost, and what is new is not
 	if _, err := w.get("a"); err == nil {
 		t.Error("another authority opens it")
 	}
@@ -146,8 +146,8 @@ func TestKeysThatAreMissing(t *testing.T) {
 	}
 }
 
-func TestListsAndWhatTheyWaitFor(t *testing.T) {
-	w := newWorld(t)
+func TestListsAndWatchKeys(t *testing.T) {
+	w := newTestStore(t)
 	for _, path := range []string{"app/db", "app/db/replica", "app-2/db", "web"} {
 		w.put("default", path, map[string]string{"at": path})
 	}
@@ -184,8 +184,8 @@ func TestListsAndWhatTheyWaitFor(t *testing.T) {
 	}
 }
 
-// TestLocksEndUnlessTheyAreRenewed follows two locks by the seconds of a leader's clock.
-func TestLocksEndUnlessTheyAreRenewed(t *testing.T) {
+// TestLocksExpireUnlessRenewed follows two locks by the seconds of a leader's clock.
+func TestLocksExpireUnlessRenewed(t *testing.T) {
 	var r Renewals
 	lock := func(id string, lost bool) *Record {
 		return &Record{Path: id, Lock: &Lock{ID: id, TTL: 10 * time.Second, Delay: 5 * time.Second, Lost: lost}}

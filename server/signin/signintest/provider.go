@@ -50,11 +50,11 @@ func New(t testing.TB) *Provider {
 	p := &Provider{t: t, Person: map[string]any{"sub": "ada"}, codes: map[string]url.Values{}}
 	p.Rotate()
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /.well-known/openid-configuration", p.describe)
-	mux.HandleFunc("GET /keys", p.publish)
+	mux.HandleFunc("GET /.well-known/openid-configuration", p.serveDiscovery)
+	mux.HandleFunc("GET /keys", p.serveKeys)
 	mux.HandleFunc("GET /authorize", p.authorize)
-	mux.HandleFunc("POST /token", p.trade)
-	mux.HandleFunc("GET /userinfo", p.tell)
+	mux.HandleFunc("POST /token", p.serveToken)
+	mux.HandleFunc("GET /userinfo", p.serveUserInfo)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if p.Asked != nil {
 			p.Asked(r)
@@ -103,71 +103,71 @@ func (p *Provider) Token(claims map[string]any) string {
 	return text
 }
 
-func answer(w http.ResponseWriter, status int, value any) {
+func writeJSON(w http.ResponseWriter, status int, value any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
 	_ = json.NewEncoder(w).Encode(value)
 }
 
-func (p *Provider) describe(w http.ResponseWriter, _ *http.Request) {
-	answer(w, http.StatusOK, map[string]any{"issuer": p.URL, "jwks_uri": p.URL + "/keys", "authorization_endpoint": p.URL + "/authorize", "token_endpoint": p.URL + "/token",
+func (p *Provider) serveDiscovery(w http.ResponseWriter, _ *http.Request) {
+	writeJSON(w, http.StatusOK, map[string]any{"issuer": p.URL, "jwks_uri": p.URL + "/keys", "authorization_endpoint": p.URL + "/authorize", "token_endpoint": p.URL + "/token",
 		"userinfo_endpoint": p.URL + "/userinfo", "code_challenge_methods_supported": []string{"S256"}, "id_token_signing_alg_values_supported": []string{"RS256"},
 		"authorization_response_iss_parameter_supported": true})
 }
 
-func (p *Provider) publish(w http.ResponseWriter, _ *http.Request) {
+func (p *Provider) serveKeys(w http.ResponseWriter, _ *http.Request) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	answer(w, http.StatusOK, p.keys)
+	writeJSON(w, http.StatusOK, p.keys)
 }
 
 // authorize sends the person back: he has signed in, or does not want to.
 func (p *Provider) authorize(w http.ResponseWriter, r *http.Request) {
-	asked := r.URL.Query()
-	back, err := url.Parse(asked.Get("redirect_uri"))
-	if err != nil || asked.Get("client_id") != ClientID || asked.Get("response_type") != "code" {
-		answer(w, http.StatusBadRequest, "what does this client want?")
+	params := r.URL.Query()
+	back, err := url.Parse(params.Get("redirect_uri"))
+	if err != nil || params.Get("client_id") != ClientID || params.Get("response_type") != "code" {
+		writeJSON(w, http.StatusBadRequest, "what does this client want?")
 		return
 	}
 	code := rand.Text()
 	p.mu.Lock()
-	p.codes[code] = asked
+	p.codes[code] = params
 	p.mu.Unlock()
-	back.RawQuery = url.Values{"code": {code}, "state": {asked.Get("state")}, "iss": {p.URL}}.Encode()
+	back.RawQuery = url.Values{"code": {code}, "state": {params.Get("state")}, "iss": {p.URL}}.Encode()
 	if !p.Asks {
 		http.Redirect(w, r, back.String(), http.StatusFound)
 		return
 	}
 	refusal := *back
-	refusal.RawQuery = url.Values{"error": {"access_denied"}, "error_description": {"You have cancelled."}, "state": {asked.Get("state")}, "iss": {p.URL}}.Encode()
+	refusal.RawQuery = url.Values{"error": {"access_denied"}, "error_description": {"You have cancelled."}, "state": {params.Get("state")}, "iss": {p.URL}}.Encode()
 	w.Header().Set("Content-Type", "text/html")
 	fmt.Fprintf(w, `<!doctype html><title>Who are you?</title><main id="main"><a href="%s">I am %v</a> <a href="%s">Cancel</a></main>`,
 		html.EscapeString(back.String()), p.Person["sub"], html.EscapeString(refusal.String()))
 }
 
-// trade gives tokens for a code, once.
-func (p *Provider) trade(w http.ResponseWriter, r *http.Request) {
+// serveToken gives tokens for a code, once.
+func (p *Provider) serveToken(w http.ResponseWriter, r *http.Request) {
 	code := r.PostFormValue("code")
 	p.mu.Lock()
-	asked, ok := p.codes[code]
+	params, ok := p.codes[code]
 	delete(p.codes, code)
 	p.mu.Unlock()
-	if err := p.admit(r, asked); !ok || err != nil {
-		answer(w, http.StatusBadRequest, map[string]string{"error": "invalid_grant", "error_description": fmt.Sprint(err)})
+	if err := p.checkTokenRequest(r, params); !ok || err != nil {
+		writeJSON(w, http.StatusBadRequest, map[string]string{"error": "invalid_grant", "error_description": fmt.Sprint(err)})
 		return
 	}
 	claims := maps.Clone(p.Person)
-	claims["nonce"] = asked.Get("nonce")
-	answer(w, http.StatusOK, map[string]any{"id_token": p.Token(claims), "access_token": "of " + ClientID, "token_type": "Bearer", "expires_in": 60})
+	claims["nonce"] = params.Get("nonce")
+	writeJSON(w, http.StatusOK, map[string]any{"id_token": p.Token(claims), "access_token": "of " + ClientID, "token_type": "Bearer", "expires_in": 60})
 }
 
-// admit refuses whoever did not ask for the code.
-func (p *Provider) admit(r *http.Request, asked url.Values) error {
+// checkTokenRequest refuses whoever did not ask for the code.
+func (p *Provider) checkTokenRequest(r *http.Request, params url.Values) error {
 	digest := sha256.Sum256([]byte(r.PostFormValue("code_verifier")))
-	if base64.RawURLEncoding.EncodeToString(digest[:]) != asked.Get("code_challenge") {
+	if base64.RawURLEncoding.EncodeToString(digest[:]) != params.Get("code_challenge") {
 		return fmt.Errorf("the verifier is another")
 	}
-	if r.PostFormValue("redirect_uri") != asked.Get("redirect_uri") {
+	if r.PostFormValue("redirect_uri") != params.Get("redirect_uri") {
 		return fmt.Errorf("the redirect URI is another")
 	}
 	if p.Assertion != nil {
@@ -186,12 +186,12 @@ func (p *Provider) admit(r *http.Request, asked url.Values) error {
 	return nil
 }
 
-func (p *Provider) tell(w http.ResponseWriter, r *http.Request) {
+func (p *Provider) serveUserInfo(w http.ResponseWriter, r *http.Request) {
 	if r.Header.Get("Authorization") != "Bearer of "+ClientID {
-		answer(w, http.StatusUnauthorized, "who are you?")
+		writeJSON(w, http.StatusUnauthorized, "who are you?")
 		return
 	}
 	all := map[string]any{"sub": p.Person["sub"]}
 	maps.Copy(all, p.UserInfo)
-	answer(w, http.StatusOK, all)
+	writeJSON(w, http.StatusOK, all)
 }

@@ -28,8 +28,8 @@ type Claims map[string]any
 
 // The leeways of methods that say none.
 const (
-	defaultSkew = time.Minute
-	defaultLife = 150 * time.Second // of a token that does not say when it ends, or begins
+	defaultSkew     = time.Minute
+	defaultValidity = 150 * time.Second // of a token that does not say when it ends, or begins
 )
 
 // CheckClaims refuses a token that is not for this method, or not now. Its signature must have been verified.
@@ -46,7 +46,7 @@ func CheckClaims(m *cluster.ACLAuthMethod, claims Claims, now time.Time) error {
 	if len(issuers) > 0 && !slices.Contains(issuers, issuer) {
 		return cluster.Errorf(cluster.CodeForbidden, "its issuer is %.200q, but the auth method accepts only %q", issuer, issuers)
 	}
-	has, err := listOf(claims["aud"])
+	has, err := claimList(claims["aud"])
 	if err != nil {
 		return cluster.Errorf(cluster.CodeForbidden, "its audience is not a string: %w", err)
 	}
@@ -69,22 +69,22 @@ func checkTimes(c *cluster.ACLAuthMethodConfig, claims Claims, now time.Time) er
 		}
 		times[i] = at
 	}
-	issued, begins, ends := times[0], times[1], times[2]
-	if issued.IsZero() && begins.IsZero() && ends.IsZero() {
+	issued, notBefore, expiry := times[0], times[1], times[2]
+	if issued.IsZero() && notBefore.IsZero() && expiry.IsZero() {
 		return cluster.Errorf(cluster.CodeForbidden, "it has no expiration time (exp)")
 	}
-	if ends.IsZero() {
-		ends = latest(issued, begins).Add(leeway(c.ExpirationLeeway, defaultLife))
+	if expiry.IsZero() {
+		expiry = latest(issued, notBefore).Add(leeway(c.ExpirationLeeway, defaultValidity))
 	}
-	if begins.IsZero() && issued.IsZero() {
-		begins = ends.Add(-leeway(c.NotBeforeLeeway, defaultLife))
+	if notBefore.IsZero() && issued.IsZero() {
+		notBefore = expiry.Add(-leeway(c.NotBeforeLeeway, defaultValidity))
 	}
 	skew := leeway(c.ClockSkewLeeway, defaultSkew)
-	if begin := latest(issued, begins); now.Add(skew).Before(begin) {
-		return cluster.Errorf(cluster.CodeForbidden, "it is not valid before %s, and the servers' time is %s: check the clocks of the servers and the provider", spell(begin), spell(now))
+	if begin := latest(issued, notBefore); now.Add(skew).Before(begin) {
+		return cluster.Errorf(cluster.CodeForbidden, "it is not valid before %s, and the servers' time is %s: check the clocks of the servers and the provider", formatTime(begin), formatTime(now))
 	}
-	if !now.Add(-skew).Before(ends) {
-		return cluster.Errorf(cluster.CodeForbidden, "it expired at %s, and the servers' time is %s", spell(ends), spell(now))
+	if !now.Add(-skew).Before(expiry) {
+		return cluster.Errorf(cluster.CodeForbidden, "it expired at %s, and the servers' time is %s", formatTime(expiry), formatTime(now))
 	}
 	return nil
 }
@@ -96,12 +96,12 @@ func latest(a, b time.Time) time.Time {
 	return b
 }
 
-func spell(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
 // leeway is the setting; 0 stands for the usual, less for none.
-func leeway(setting cluster.Lifetime, usual time.Duration) time.Duration {
+func leeway(setting cluster.Lifetime, fallback time.Duration) time.Duration {
 	if setting == 0 {
-		return usual
+		return fallback
 	}
 	return max(0, time.Duration(setting))
 }
@@ -125,34 +125,34 @@ func (claims Claims) time(name string) (time.Time, error) {
 
 // Identify gives the claims the names that the method has for them. A claim that is missing has none.
 func Identify(c *cluster.ACLAuthMethodConfig, claims Claims) (Identity, error) {
-	who := Identity{Values: map[string]string{}, Lists: map[string][]string{}}
+	identity := Identity{Values: map[string]string{}, Lists: map[string][]string{}}
 	for _, from := range slices.Sorted(maps.Keys(c.ClaimMappings)) {
-		value := claims.at(from)
+		value := claims.lookup(from)
 		if value == nil {
 			continue
 		}
-		text, err := textOf(value)
+		text, err := claimString(value)
 		if err != nil {
-			return who, cluster.Errorf(cluster.CodeForbidden, "its claim %q has the wrong type for ClaimMappings: %w", from, err)
+			return identity, cluster.Errorf(cluster.CodeForbidden, "its claim %q has the wrong type for ClaimMappings: %w", from, err)
 		}
-		who.Values[c.ClaimMappings[from]] = text
+		identity.Values[c.ClaimMappings[from]] = text
 	}
 	for _, from := range slices.Sorted(maps.Keys(c.ListClaimMappings)) {
-		value := claims.at(from)
+		value := claims.lookup(from)
 		if value == nil {
 			continue
 		}
-		list, err := listOf(value)
+		list, err := claimList(value)
 		if err != nil {
-			return who, cluster.Errorf(cluster.CodeForbidden, "its claim %q has the wrong type for ListClaimMappings: %w", from, err)
+			return identity, cluster.Errorf(cluster.CodeForbidden, "its claim %q has the wrong type for ListClaimMappings: %w", from, err)
 		}
-		who.Lists[c.ListClaimMappings[from]] = list
+		identity.Lists[c.ListClaimMappings[from]] = list
 	}
-	return who, nil
+	return identity, nil
 }
 
-// at is a claim by its name, or by a JSON pointer such as "/resource_access/cluster/roles"; nil if there is none.
-func (claims Claims) at(name string) any {
+// lookup is a claim by its name, or by a JSON pointer such as "/resource_access/cluster/roles"; nil if there is none.
+func (claims Claims) lookup(name string) any {
 	if value, ok := claims[name]; ok || !strings.HasPrefix(name, "/") {
 		return value
 	}
@@ -167,7 +167,7 @@ func (claims Claims) at(name string) any {
 	return value
 }
 
-func textOf(value any) (string, error) {
+func claimString(value any) (string, error) {
 	switch value := value.(type) {
 	case string:
 		return value, nil
@@ -177,15 +177,15 @@ func textOf(value any) (string, error) {
 	return "", errors.New("expected a string, a number or a boolean")
 }
 
-// listOf is a claim as a list; one text is a list of it.
-func listOf(value any) ([]string, error) {
+// claimList is a claim as a list; one text is a list of it.
+func claimList(value any) ([]string, error) {
 	several, ok := value.([]any)
 	if value != nil && !ok {
 		several = []any{value}
 	}
 	list := []string{}
 	for _, one := range several {
-		text, err := textOf(one)
+		text, err := claimString(one)
 		if err != nil {
 			return nil, err
 		}
@@ -201,7 +201,7 @@ const (
 )
 
 // selects reports whether the selector is true of who signs in.
-func (who Identity) selects(selector string) (is bool, err error) {
+func (identity Identity) selects(selector string) (is bool, err error) {
 	if strings.TrimSpace(selector) == "" {
 		return true, nil
 	}
@@ -209,15 +209,15 @@ func (who Identity) selects(selector string) (is bool, err error) {
 		return false, fmt.Errorf("%d bytes exceed the limit of %d", len(selector), maxSelector)
 	}
 	defer func() {
-		if fault := recover(); fault != nil { // the library compares some mismatched types without looking first
-			is, err = false, fmt.Errorf("%v", fault)
+		if panicValue := recover(); panicValue != nil { // the library compares some mismatched types without looking first
+			is, err = false, fmt.Errorf("%v", panicValue)
 		}
 	}()
 	evaluator, err := bexpr.CreateEvaluator(selector, bexpr.WithMaxExpressions(maxSelectorSteps))
 	if err != nil {
 		return false, err
 	}
-	return evaluator.Evaluate(map[string]any{"value": who.Values, "list": who.Lists})
+	return evaluator.Evaluate(map[string]any{"value": identity.Values, "list": identity.Lists})
 }
 
 var (
@@ -225,39 +225,39 @@ var (
 	valueName   = regexp.MustCompile(`^\$\{\s*value\.([^\s}]+)\s*\}$`)
 )
 
-// fill writes values where the format names them: ${value.NAME}, and what else has a name.
-func fill(format string, who Identity, also map[string]string) (string, error) {
-	var wrong error
+// interpolate writes values where the format names them: ${value.NAME}, and what else has a name.
+func interpolate(format string, identity Identity, extra map[string]string) (string, error) {
+	var lastErr error
 	text := placeholder.ReplaceAllStringFunc(format, func(found string) string {
-		if value, ok := also[strings.Trim(found, "${ }")]; ok {
+		if value, ok := extra[strings.Trim(found, "${ }")]; ok {
 			return value
 		}
 		name := valueName.FindStringSubmatch(found)
 		if name == nil {
-			wrong = fmt.Errorf("%s is unknown: expected ${value.NAME}", found)
+			lastErr = fmt.Errorf("%s is unknown: expected ${value.NAME}", found)
 			return ""
 		}
-		value, ok := who.Values[name[1]]
+		value, ok := identity.Values[name[1]]
 		if !ok {
-			wrong = cluster.Errorf(cluster.CodeNotFound, "value %s not found", name[1])
+			lastErr = cluster.Errorf(cluster.CodeNotFound, "value %s not found", name[1])
 		}
 		return value
 	})
-	return text, wrong
+	return text, lastErr
 }
 
-// usualTokenName is what tokens of a method are called that does not say it.
-const usualTokenName = "${auth_method_type}-${auth_method_name}"
+// defaultTokenName is what tokens of a method are called that does not say it.
+const defaultTokenName = "${auth_method_type}-${auth_method_name}"
 
 // Bind is the token that who signs in gets: with what the method's rules bind to him. Where they bind nothing it says why.
-func Bind(sn *state.Snapshot, m *cluster.ACLAuthMethod, who Identity) (cluster.ACLToken, error) {
+func Bind(sn *state.Snapshot, m *cluster.ACLAuthMethod, identity Identity) (cluster.ACLToken, error) {
 	t := cluster.ACLToken{Type: cluster.ACLTokenClient, Global: m.TokenLocality == "global", ExpirationTTL: m.MaxTokenTTL}
 	var err error
-	t.Name, err = fill(cmp.Or(m.TokenNameFormat, usualTokenName), who, map[string]string{"auth_method_type": m.Type, "auth_method_name": m.Name})
+	t.Name, err = interpolate(cmp.Or(m.TokenNameFormat, defaultTokenName), identity, map[string]string{"auth_method_type": m.Type, "auth_method_name": m.Name})
 	if err != nil && cluster.CodeOf(err) != cluster.CodeNotFound {
 		return t, fmt.Errorf("format token name: %w", err)
 	}
-	vain := []string{}
+	failures := []string{}
 	for rule, err := range BindingRules(sn) {
 		if err != nil {
 			return t, err
@@ -265,30 +265,30 @@ func Bind(sn *state.Snapshot, m *cluster.ACLAuthMethod, who Identity) (cluster.A
 		if rule.AuthMethod != m.Name {
 			continue
 		}
-		selected, err := who.selects(rule.Selector)
+		selected, err := identity.selects(rule.Selector)
 		if err == nil && selected {
-			err = bind(sn, &t, rule, who)
+			err = applyBindingRule(sn, &t, rule, identity)
 		}
 		if err != nil {
-			vain = append(vain, fmt.Sprintf("rule %s: %s", rule.ID, err))
+			failures = append(failures, fmt.Sprintf("rule %s: %s", rule.ID, err))
 		}
 	}
 	switch {
 	case t.Type == cluster.ACLTokenManagement:
 		t.Policies, t.Roles = nil, nil
 	case len(t.Policies)+len(t.Roles) > 0:
-	case len(vain) > 0:
-		return t, cluster.Errorf(cluster.CodeForbidden, "no role or policy bindings matched: %s", strings.Join(vain, "; "))
+	case len(failures) > 0:
+		return t, cluster.Errorf(cluster.CodeForbidden, "no role or policy bindings matched: %s", strings.Join(failures, "; "))
 	default:
 		return t, cluster.Errorf(cluster.CodeForbidden, "no role or policy bindings matched: no binding rule of method %q selects the values %s",
-			m.Name, who)
+			m.Name, identity)
 	}
 	return t, nil
 }
 
-// bind gives the token what the rule says.
-func bind(sn *state.Snapshot, t *cluster.ACLToken, rule *cluster.ACLBindingRule, who Identity) error {
-	name, err := fill(rule.BindName, who, nil)
+// applyBindingRule gives the token what the rule says.
+func applyBindingRule(sn *state.Snapshot, t *cluster.ACLToken, rule *cluster.ACLBindingRule, identity Identity) error {
+	name, err := interpolate(rule.BindName, identity, nil)
 	if err != nil {
 		return err
 	}
@@ -325,8 +325,8 @@ func bind(sn *state.Snapshot, t *cluster.ACLToken, rule *cluster.ACLBindingRule,
 }
 
 // String is what the identity knows, as an error says it.
-func (who Identity) String() string {
-	text, err := json.Marshal(map[string]any{"value": who.Values, "list": who.Lists})
+func (identity Identity) String() string {
+	text, err := json.Marshal(map[string]any{"value": identity.Values, "list": identity.Lists})
 	if err != nil {
 		return err.Error()
 	}
@@ -374,12 +374,12 @@ func CheckRule(rule *cluster.ACLBindingRule) error {
 }
 
 // checkFormat refuses a text that names what fill would not know.
-func checkFormat(format, field string, also ...string) error {
+func checkFormat(format, field string, extra ...string) error {
 	names := map[string]string{}
-	for _, name := range also {
+	for _, name := range extra {
 		names[name] = name
 	}
-	if _, err := fill(format, Identity{}, names); err != nil && cluster.CodeOf(err) != cluster.CodeNotFound {
+	if _, err := interpolate(format, Identity{}, names); err != nil && cluster.CodeOf(err) != cluster.CodeNotFound {
 		return cluster.Errorf(cluster.CodeInvalid, "read %s: %w", field, err)
 	}
 	return nil

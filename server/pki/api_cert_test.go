@@ -11,9 +11,9 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestNobodyTakesTheAPIForANode, nor a node for the API.
-func TestNobodyTakesTheAPIForANode(t *testing.T) {
-	ours, theirs, now := authority(t), authority(t), time.Now()
+// TestAPIAndNodeCertificatesAreDistinct, nor a node for the API.
+func TestAPIAndNodeCertificatesAreDistinct(t *testing.T) {
+	ca, otherCA, now := newTestCA(t), newTestCA(t), time.Now()
 	site := func(a *Authority) *tls.Certificate {
 		made, err := a.Site([]string{"localhost", ServerName}, []net.IP{{192, 0, 2, 7}}, now.Add(-3*365*day)) // years off
 		if err != nil {
@@ -21,7 +21,7 @@ func TestNobodyTakesTheAPIForANode(t *testing.T) {
 		}
 		return made
 	}
-	if _, _, isNode := Identity(site(ours).Leaf); isNode {
+	if _, _, isNode := Identity(site(ca).Leaf); isNode {
 		t.Error("it names a node")
 	}
 	withAuthority := func(leaf *tls.Certificate, a *Authority) *tls.Certificate {
@@ -29,30 +29,30 @@ func TestNobodyTakesTheAPIForANode(t *testing.T) {
 		chain.Certificate = [][]byte{leaf.Leaf.Raw, a.Certificate.Raw}
 		return &chain
 	}
-	node := leaf(t, ours, cluster.ID{1}, RoleServer, now)
-	if _, err := handshake(&tls.Config{Certificates: []tls.Certificate{*site(ours)}}, SiteTLS(Fingerprint(ours.Certificate))); err != nil {
+	node := issueLeaf(t, ca, cluster.ID{1}, RoleServer, now)
+	if _, err := handshake(&tls.Config{Certificates: []tls.Certificate{*site(ca)}}, SiteTLS(Fingerprint(ca.Certificate))); err != nil {
 		t.Errorf("the API is not believed: %v", err)
 	}
 	for name, shown := range map[string]*tls.Certificate{
-		"a node's":                            withAuthority(node(), ours),
-		"another cluster's":                   site(theirs),
-		"another's, with our authority's":     withAuthority(site(theirs), ours),
+		"a node's":                            withAuthority(node(), ca),
+		"another cluster's":                   site(otherCA),
+		"another's, with our authority's":     withAuthority(site(otherCA), ca),
 		"one without the authority behind it": nil,
 	} {
 		if name == "one without the authority behind it" {
-			whole := site(ours)
+			whole := site(ca)
 			shown = &tls.Certificate{Certificate: whole.Certificate[:1], PrivateKey: whole.PrivateKey}
 		}
-		if _, err := handshake(&tls.Config{Certificates: []tls.Certificate{*shown}}, SiteTLS(Fingerprint(ours.Certificate))); err == nil {
+		if _, err := handshake(&tls.Config{Certificates: []tls.Certificate{*shown}}, SiteTLS(Fingerprint(ca.Certificate))); err == nil {
 			t.Errorf("%s certificate passes for the API", name)
 		} else if name == "another cluster's" && !errors.Is(err, ErrForeign) {
 			t.Errorf("%s certificate: %v", name, err)
 		}
 	}
 	clock := func() time.Time { return now }
-	nodes := TLS(ours.Certificate, node, clock, "raft/1")
-	shown := site(ours)
-	asNode := TLS(ours.Certificate, func() *tls.Certificate { return shown }, clock, "raft/1")
+	nodes := TLS(ca.Certificate, node, clock, "raft/1")
+	shown := site(ca)
+	asNode := TLS(ca.Certificate, func() *tls.Certificate { return shown }, clock, "raft/1")
 	if _, err := handshake(asNode, nodes); err == nil {
 		t.Error("a node takes the API's certificate for a node's that it asked")
 	}
@@ -61,15 +61,15 @@ func TestNobodyTakesTheAPIForANode(t *testing.T) {
 	}
 }
 
-// TestOtherToolsBelieveTheAPI: by the authority's certificate, names and times, as they do.
-func TestOtherToolsBelieveTheAPI(t *testing.T) {
-	ours, now := authority(t), time.Now()
-	made, err := ours.Site([]string{"localhost", ServerName}, []net.IP{{192, 0, 2, 7}, net.IPv6loopback}, now)
+// TestAPICertificatePassesStandardVerification: by the authority's certificate, names and times, as they do.
+func TestAPICertificatePassesStandardVerification(t *testing.T) {
+	ca, now := newTestCA(t), time.Now()
+	made, err := ca.Site([]string{"localhost", ServerName}, []net.IP{{192, 0, 2, 7}, net.IPv6loopback}, now)
 	if err != nil {
 		t.Fatal(err)
 	}
 	roots := x509.NewCertPool()
-	roots.AddCert(ours.Certificate)
+	roots.AddCert(ca.Certificate)
 	for name, ok := range map[string]bool{"localhost": true, ServerName: true, "192.0.2.7": true, "::1": true, "192.0.2.8": false, "other": false} {
 		if _, err := made.Leaf.Verify(x509.VerifyOptions{Roots: roots, DNSName: name}); (err == nil) != ok {
 			t.Errorf("%s: %v", name, err)

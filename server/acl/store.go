@@ -14,14 +14,14 @@ import (
 // Who may what stands in the state as small facts, each with its indexes. A token is found by a digest of its secret; the secret itself
 // is there only sealed by the authority's key, for those who may see tokens.
 const (
-	metaClosed = "access"         // Closed
-	metaPolicy = "access/policy/" // and its name
-	metaRole   = "access/role/"   // and its ID
-	metaNamed  = "access/named/"  // and the name of a role: its ID
-	metaToken  = "access/token/"  // and its accessor ID: TokenRecord
-	metaSecret = "access/secret/" // and the digest of a secret: the accessor ID
-	metaUsed   = "access/used"    // there: a token was made once
-	metaFirst  = "access/first"   // the accessor ID of the token that `acl bootstrap` made
+	enforcementKey    = "access"         // Closed
+	policyKeyPrefix   = "access/policy/" // and its name
+	roleKeyPrefix     = "access/role/"   // and its ID
+	roleNameKeyPrefix = "access/named/"  // and the name of a role: its ID
+	tokenKeyPrefix    = "access/token/"  // and its accessor ID: TokenRecord
+	secretKeyPrefix   = "access/secret/" // and the digest of a secret: the accessor ID
+	tokenCreatedKey   = "access/used"    // there: a token was made once
+	bootstrapKey      = "access/first"   // the accessor ID of the token that `acl bootstrap` made
 )
 
 // Closed is the fact that callers are judged by who they are. Clusters of the first release do not have it: there everybody who reaches the
@@ -31,14 +31,14 @@ type Closed struct {
 }
 
 // IsClosed reports whether callers without a token are judged by who they are.
-func IsClosed(sn *state.Snapshot) bool { return sn.Meta(metaClosed) != nil }
+func IsClosed(sn *state.Snapshot) bool { return sn.Meta(enforcementKey) != nil }
 
 // ClosedKey is what to wait for: it changes when the cluster is closed or opened.
-func ClosedKey() state.Key { return state.MetaKey(metaClosed) }
+func ClosedKey() state.Key { return state.MetaKey(enforcementKey) }
 
 // Close is the change that closes the cluster, or opens it on loopback.
 func Close(sn *state.Snapshot, closed bool, now int64) (state.MetaSwap, error) {
-	swap := state.MetaSwap{Key: metaClosed, Old: sn.Meta(metaClosed)}
+	swap := state.MetaSwap{Key: enforcementKey, Old: sn.Meta(enforcementKey)}
 	if !closed {
 		return swap, nil
 	}
@@ -61,8 +61,8 @@ func Digest(secret string) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// fact reads a fact with its indexes: index sets them. It is nil if there is none.
-func fact[T any](sn *state.Snapshot, key string, indexes func(*T) (created, modified *uint64)) (*T, error) {
+// readObject reads a fact with its indexes: index sets them. It is nil if there is none.
+func readObject[T any](sn *state.Snapshot, key string, indexes func(*T) (created, modified *uint64)) (*T, error) {
 	text := sn.Meta(key)
 	if text == nil {
 		return nil, nil
@@ -79,10 +79,10 @@ func fact[T any](sn *state.Snapshot, key string, indexes func(*T) (created, modi
 	return value, nil
 }
 
-func all[T any](sn *state.Snapshot, prefix string, indexes func(*T) (created, modified *uint64)) iter.Seq2[*T, error] {
+func listObjects[T any](sn *state.Snapshot, prefix string, indexes func(*T) (created, modified *uint64)) iter.Seq2[*T, error] {
 	return func(yield func(*T, error) bool) {
 		for key := range sn.Metas(prefix) {
-			if !yield(fact(sn, key, indexes)) {
+			if !yield(readObject(sn, key, indexes)) {
 				return
 			}
 		}
@@ -95,37 +95,37 @@ func roleIndexes(r *cluster.ACLRole) (*uint64, *uint64)     { return &r.CreateIn
 
 // Tokens goes through all tokens by their accessor IDs.
 func Tokens(sn *state.Snapshot) iter.Seq2[*TokenRecord, error] {
-	return all(sn, metaToken, tokenIndexes)
+	return listObjects(sn, tokenKeyPrefix, tokenIndexes)
 }
 
 // Policies goes through all policies by name.
 func Policies(sn *state.Snapshot) iter.Seq2[*cluster.ACLPolicy, error] {
-	return all(sn, metaPolicy, policyIndexes)
+	return listObjects(sn, policyKeyPrefix, policyIndexes)
 }
 
 // Roles goes through all roles by their IDs.
 func Roles(sn *state.Snapshot) iter.Seq2[*cluster.ACLRole, error] {
-	return all(sn, metaRole, roleIndexes)
+	return listObjects(sn, roleKeyPrefix, roleIndexes)
 }
 
 // Token is the token with that accessor ID, nil if there is none.
 func Token(sn *state.Snapshot, accessor string) (*TokenRecord, error) {
-	return fact(sn, metaToken+accessor, tokenIndexes)
+	return readObject(sn, tokenKeyPrefix+accessor, tokenIndexes)
 }
 
 // PolicyNamed is the policy of that name, nil if there is none.
 func PolicyNamed(sn *state.Snapshot, name string) (*cluster.ACLPolicy, error) {
-	return fact(sn, metaPolicy+name, policyIndexes)
+	return readObject(sn, policyKeyPrefix+name, policyIndexes)
 }
 
 // Role is the role with that ID, nil if there is none.
 func Role(sn *state.Snapshot, id string) (*cluster.ACLRole, error) {
-	return fact(sn, metaRole+id, roleIndexes)
+	return readObject(sn, roleKeyPrefix+id, roleIndexes)
 }
 
 // RoleNamed is the role of that name, nil if there is none.
 func RoleNamed(sn *state.Snapshot, name string) (*cluster.ACLRole, error) {
-	id := sn.Meta(metaNamed + name)
+	id := sn.Meta(roleNameKeyPrefix + name)
 	if id == nil {
 		return nil, nil
 	}
@@ -134,20 +134,20 @@ func RoleNamed(sn *state.Snapshot, name string) (*cluster.ACLRole, error) {
 
 // First is the index at which the first token was made, 0 if it was not.
 func First(sn *state.Snapshot) uint64 {
-	if sn.Meta(metaFirst) == nil {
+	if sn.Meta(bootstrapKey) == nil {
 		return 0
 	}
-	return sn.KeyIndex(state.MetaKey(metaFirst))
+	return sn.KeyIndex(state.MetaKey(bootstrapKey))
 }
 
 // PutFirst is the change that notes that the first token was made.
 func PutFirst(sn *state.Snapshot, accessor string) state.MetaSwap {
-	return state.MetaSwap{Key: metaFirst, Old: sn.Meta(metaFirst), New: []byte(accessor)}
+	return state.MetaSwap{Key: bootstrapKey, Old: sn.Meta(bootstrapKey), New: []byte(accessor)}
 }
 
 // TokenOf is the token whose secret that is, nil if there is none.
 func TokenOf(sn *state.Snapshot, secret string) (*TokenRecord, error) {
-	accessor := sn.Meta(metaSecret + Digest(secret))
+	accessor := sn.Meta(secretKeyPrefix + Digest(secret))
 	if accessor == nil {
 		return nil, nil
 	}
@@ -156,17 +156,17 @@ func TokenOf(sn *state.Snapshot, secret string) (*TokenRecord, error) {
 
 // Any reports whether there was ever a token. Before, tokens that somebody's tools show mean nothing; afterwards one that was deleted gives
 // nothing, and not what could be done without it.
-func Any(sn *state.Snapshot) bool { return sn.Meta(metaUsed) != nil }
+func Any(sn *state.Snapshot) bool { return sn.Meta(tokenCreatedKey) != nil }
 
 // Basis are the facts that a token's rights come from: as long as none of them changes, the rights are the same.
 func Basis(sn *state.Snapshot, t *cluster.ACLToken) []state.Key {
-	keys := []state.Key{state.MetaKey(metaToken + t.AccessorID)}
+	keys := []state.Key{state.MetaKey(tokenKeyPrefix + t.AccessorID)}
 	for _, link := range t.Roles {
-		keys = append(keys, state.MetaKey(metaRole+link.ID))
+		keys = append(keys, state.MetaKey(roleKeyPrefix+link.ID))
 	}
 	policies, _ := PoliciesOf(sn, t) // a role that cannot be read is no basis of rights
 	for _, name := range policies {
-		keys = append(keys, state.MetaKey(metaPolicy+name))
+		keys = append(keys, state.MetaKey(policyKeyPrefix+name))
 	}
 	return keys
 }
@@ -228,19 +228,19 @@ func PutToken(sn *state.Snapshot, t TokenRecord, secret string) ([]state.MetaSwa
 	var swaps []state.MetaSwap
 	if secret != "" {
 		t.Secret = Digest(secret)
-		swaps = append(swaps, state.MetaSwap{Key: metaSecret + t.Secret, New: []byte(t.AccessorID)})
+		swaps = append(swaps, state.MetaSwap{Key: secretKeyPrefix + t.Secret, New: []byte(t.AccessorID)})
 		if !Any(sn) {
-			swaps = append(swaps, state.MetaSwap{Key: metaUsed, New: []byte("1")})
+			swaps = append(swaps, state.MetaSwap{Key: tokenCreatedKey, New: []byte("1")})
 		}
 	}
 	t.SecretID = ""
-	swap, err := put(sn, metaToken+t.AccessorID, &t)
+	swap, err := putObject(sn, tokenKeyPrefix+t.AccessorID, &t)
 	return append(swaps, swap), err
 }
 
 // PutPolicy is the change that stores a policy.
 func PutPolicy(sn *state.Snapshot, p *cluster.ACLPolicy) (state.MetaSwap, error) {
-	return put(sn, metaPolicy+p.Name, p)
+	return putObject(sn, policyKeyPrefix+p.Name, p)
 }
 
 // PutRole is the change that stores a role. It fails where another has its name.
@@ -249,18 +249,18 @@ func PutRole(sn *state.Snapshot, r *cluster.ACLRole) ([]state.MetaSwap, error) {
 	if err != nil {
 		return nil, err
 	}
-	swap, err := put(sn, metaRole+r.ID, r)
+	swap, err := putObject(sn, roleKeyPrefix+r.ID, r)
 	swaps := []state.MetaSwap{swap}
 	if before != nil && before.Name == r.Name {
 		return swaps, err
 	}
 	if before != nil {
-		swaps = append(swaps, state.MetaSwap{Key: metaNamed + before.Name, Old: []byte(r.ID)})
+		swaps = append(swaps, state.MetaSwap{Key: roleNameKeyPrefix + before.Name, Old: []byte(r.ID)})
 	}
-	return append(swaps, state.MetaSwap{Key: metaNamed + r.Name, New: []byte(r.ID)}), err
+	return append(swaps, state.MetaSwap{Key: roleNameKeyPrefix + r.Name, New: []byte(r.ID)}), err
 }
 
-func put(sn *state.Snapshot, key string, value any) (state.MetaSwap, error) {
+func putObject(sn *state.Snapshot, key string, value any) (state.MetaSwap, error) {
 	text, err := json.Marshal(value)
 	return state.MetaSwap{Key: key, Old: sn.Meta(key), New: text}, err
 }
@@ -271,15 +271,15 @@ func DropToken(sn *state.Snapshot, accessor string) []state.MetaSwap {
 	if t == nil || err != nil {
 		return nil
 	}
-	return []state.MetaSwap{{Key: metaToken + accessor, Old: sn.Meta(metaToken + accessor)}, {Key: metaSecret + t.Secret, Old: []byte(accessor)}}
+	return []state.MetaSwap{{Key: tokenKeyPrefix + accessor, Old: sn.Meta(tokenKeyPrefix + accessor)}, {Key: secretKeyPrefix + t.Secret, Old: []byte(accessor)}}
 }
 
 // DropPolicy is the change that forgets a policy. Tokens that name it lose what it gave.
 func DropPolicy(sn *state.Snapshot, name string) state.MetaSwap {
-	return state.MetaSwap{Key: metaPolicy + name, Old: sn.Meta(metaPolicy + name)}
+	return state.MetaSwap{Key: policyKeyPrefix + name, Old: sn.Meta(policyKeyPrefix + name)}
 }
 
 // DropRole is the change that forgets a role. Tokens that have it lose what it gave.
 func DropRole(sn *state.Snapshot, r *cluster.ACLRole) []state.MetaSwap {
-	return []state.MetaSwap{{Key: metaRole + r.ID, Old: sn.Meta(metaRole + r.ID)}, {Key: metaNamed + r.Name, Old: []byte(r.ID)}}
+	return []state.MetaSwap{{Key: roleKeyPrefix + r.ID, Old: sn.Meta(roleKeyPrefix + r.ID)}, {Key: roleNameKeyPrefix + r.Name, Old: []byte(r.ID)}}
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-func claimsOf(t testing.TB, text string) Claims {
+func parseClaims(t testing.TB, text string) Claims {
 	t.Helper()
 	claims := Claims{}
 	decoder := json.NewDecoder(strings.NewReader(text))
@@ -23,8 +23,8 @@ func claimsOf(t testing.TB, text string) Claims {
 	return claims
 }
 
-// TestWhenATokenCounts by the leeways of the method. The time is 1000 seconds after 1970.
-func TestWhenATokenCounts(t *testing.T) {
+// TestClaimTimesAndLeeways by the leeways of the method. The time is 1000 seconds after 1970.
+func TestClaimTimesAndLeeways(t *testing.T) {
 	none := cluster.Lifetime(-1)
 	for _, c := range []struct {
 		claims string
@@ -48,22 +48,22 @@ func TestWhenATokenCounts(t *testing.T) {
 		{`{"exp": "1001"}`, cluster.ACLAuthMethodConfig{}, "its exp is not a valid time"},
 		{`{"exp": 1e300}`, cluster.ACLAuthMethodConfig{}, "its exp is not a valid time"},
 	} {
-		err := CheckClaims(&cluster.ACLAuthMethod{Type: cluster.ACLMethodJWT, Config: &c.config}, claimsOf(t, c.claims), time.Unix(1000, 0))
+		err := CheckClaims(&cluster.ACLAuthMethod{Type: cluster.ACLMethodJWT, Config: &c.config}, parseClaims(t, c.claims), time.Unix(1000, 0))
 		if (c.want == "") != (err == nil) || err != nil && !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s with %+v: %v, want %q", c.claims, c.config, err, c.want)
 		}
 	}
 }
 
-const badge = `{"sub": "ada", "admin": true, "number": 12345678901234567, "groups": ["staff", 7], "group": "staff",
+const sampleClaims = `{"sub": "ada", "admin": true, "number": 12345678901234567, "groups": ["staff", 7], "group": "staff",
 	"resource_access": {"cluster": {"roles": ["admin"]}}, "https://ci/claim": "slashes"}`
 
 // TestSelectors: of whom each is true, on the same person.
 func TestSelectors(t *testing.T) {
-	who, err := Identify(&cluster.ACLAuthMethodConfig{
+	identity, err := Identify(&cluster.ACLAuthMethodConfig{
 		ClaimMappings:     map[string]string{"sub": "user", "admin": "admin", "number": "number", "https://ci/claim": "url", "missing": "missing"},
 		ListClaimMappings: map[string]string{"groups": "groups", "group": "one", "/resource_access/cluster/roles": "roles", "/sub/roles": "none"},
-	}, claimsOf(t, badge))
+	}, parseClaims(t, sampleClaims))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -82,14 +82,14 @@ func TestSelectors(t *testing.T) {
 		`"admin" in list.none`:              false,
 		`value.user matches "^a" and not ("guests" in list.groups)`: true,
 	} {
-		if is, err := who.selects(selector); is != want || err != nil {
+		if is, err := identity.selects(selector); is != want || err != nil {
 			t.Errorf("%s: %v, %v", selector, is, err)
 		}
 	}
 }
 
-// TestWhatRulesBind: several rules add up, management is all, and names come from the provider.
-func TestWhatRulesBind(t *testing.T) {
+// TestBindingRules: several rules add up, management is all, and names come from the provider.
+func TestBindingRules(t *testing.T) {
 	store, index := state.New(), uint64(10)
 	apply := func(swaps []state.MetaSwap, err error) {
 		t.Helper()
@@ -133,9 +133,9 @@ func TestWhatRulesBind(t *testing.T) {
 	}
 }
 
-// FuzzSigningIn: whatever a provider says and a rule asks, the answer is yes or no.
-func FuzzSigningIn(f *testing.F) {
-	f.Add([]byte(badge), `value.user == "ada"`, "team-${value.user}", "/resource_access/cluster/roles")
+// FuzzClaimsAndSelectors: whatever a provider says and a rule asks, the answer is yes or no.
+func FuzzClaimsAndSelectors(f *testing.F) {
+	f.Add([]byte(sampleClaims), `value.user == "ada"`, "team-${value.user}", "/resource_access/cluster/roles")
 	f.Add([]byte(`{"aud": [1], "exp": 1e9}`), `"a" in list.list`, "${value.", "/~1~0/")
 	f.Fuzz(func(t *testing.T, text []byte, selector, format, claim string) {
 		claims, decoder := Claims{}, json.NewDecoder(bytes.NewReader(text))
@@ -145,7 +145,7 @@ func FuzzSigningIn(f *testing.F) {
 		}
 		config := &cluster.ACLAuthMethodConfig{ClaimMappings: map[string]string{"sub": "user", claim: "claim"}, ListClaimMappings: map[string]string{claim: "list"}}
 		_ = CheckClaims(&cluster.ACLAuthMethod{Config: config}, claims, time.Unix(1000, 0))
-		who, err := Identify(config, claims)
+		identity, err := Identify(config, claims)
 		if err != nil {
 			return
 		}
@@ -153,9 +153,9 @@ func FuzzSigningIn(f *testing.F) {
 		if CheckRule(rule) != nil {
 			return
 		}
-		if _, err := fill(format, who, nil); err != nil && cluster.CodeOf(err) != cluster.CodeNotFound {
+		if _, err := interpolate(format, identity, nil); err != nil && cluster.CodeOf(err) != cluster.CodeNotFound {
 			t.Errorf("the rule was taken, and its name %q is not: %v", format, err)
 		}
-		_, _ = who.selects(selector)
+		_, _ = identity.selects(selector)
 	})
 }

@@ -21,21 +21,21 @@ type Subject struct {
 
 // Rights are what a caller may do. They do not change.
 type Rights struct {
-	all        bool
-	except     map[api.Capability]bool // of all
-	namespaces []scope
-	levels     map[string]string // by kind: node, agent, …
-	pools      []scope
-	volumes    []scope
-	keeps      cluster.ID // the node that the caller looks after
-	task       ownPaths   // of the task that the caller is
-	since      uint64     // of that task: see Since
+	all          bool
+	except       map[api.Capability]bool // of all
+	namespaces   []scope
+	levels       map[string]string // by kind: node, agent, …
+	pools        []scope
+	volumes      []scope
+	operatedNode cluster.ID // the node that the caller looks after
+	task         ownPaths   // of the task that the caller is
+	since        uint64     // of that task: see Since
 }
 
 // scope is what rules give where a name matches.
 type scope struct {
 	pattern string
-	gives   map[api.Capability]bool
+	grants  map[api.Capability]bool
 	paths   []scope // of variables
 	jobs    []scope // more for some
 }
@@ -44,16 +44,18 @@ type scope struct {
 func Nothing() *Rights { return &Rights{} }
 
 // Everything are the rights of who looks after the cluster, but for some capabilities.
-func Everything(except ...api.Capability) *Rights { return &Rights{all: true, except: set(except)} }
+func Everything(except ...api.Capability) *Rights {
+	return &Rights{all: true, except: capabilitySet(except)}
+}
 
 // Keeper are the rights of who looks after one node and asks its agent: to see how the cluster is, and to do to that node and to what runs there
 // what could be done on its machine anyway.
 func Keeper(node cluster.ID) *Rights {
-	return &Rights{keeps: node, levels: map[string]string{"node": "read", "agent": "read"}, namespaces: []scope{{pattern: "*", gives: set([]api.Capability{api.ListJobs})}}}
+	return &Rights{operatedNode: node, levels: map[string]string{"node": "read", "agent": "read"}, namespaces: []scope{{pattern: "*", grants: capabilitySet([]api.Capability{api.ListJobs})}}}
 }
 
-// keeping is what the keeper of a node may do there.
-var keeping = []api.Capability{api.ReadNode, api.WriteNode, api.ReadAgent, api.ReadJob, api.ReadLogs, api.ReadFS, api.AllocLifecycle, api.AllocExec}
+// nodeOperatorCapabilities is what the keeper of a node may do there.
+var nodeOperatorCapabilities = []api.Capability{api.ReadNode, api.WriteNode, api.ReadAgent, api.ReadJob, api.ReadLogs, api.ReadFS, api.AllocLifecycle, api.AllocExec}
 
 // Of are the rights that the policies give together.
 func Of(policies ...*Policy) (*Rights, error) { return compile(policies) }
@@ -67,12 +69,12 @@ func compile(policies []*Policy) (*Rights, error) {
 			}
 		}
 		for _, rule := range p.NodePools {
-			if err := add(&r.pools, ofPools, rule); err != nil {
+			if err := addRule(&r.pools, poolRules, rule); err != nil {
 				return nil, fmt.Errorf("node_pool %q: %w", rule.Name, err)
 			}
 		}
 		for _, rule := range p.HostVolumes {
-			if err := add(&r.volumes, ofVolumes, rule); err != nil {
+			if err := addRule(&r.volumes, volumeRules, rule); err != nil {
 				return nil, fmt.Errorf("host_volume %q: %w", rule.Name, err)
 			}
 		}
@@ -96,17 +98,17 @@ func compile(policies []*Policy) (*Rights, error) {
 }
 
 func (r *Rights) addNamespace(rule NamespaceRule) error {
-	gives, err := ofNamespaces.of(rule.Policy, rule.Capabilities)
+	grants, err := namespaceRules.expand(rule.Policy, rule.Capabilities)
 	if err != nil {
 		return err
 	}
-	s, err := place(&r.namespaces, rule.Name)
+	s, err := findOrAddScope(&r.namespaces, rule.Name)
 	if err != nil {
 		return err
 	}
-	s.give(gives)
+	s.grant(grants)
 	for _, job := range rule.Jobs {
-		if err := add(&s.jobs, ofNamespaces, job); err != nil {
+		if err := addRule(&s.jobs, namespaceRules, job); err != nil {
 			return fmt.Errorf("job %q: %w", job.Name, err)
 		}
 	}
@@ -114,27 +116,27 @@ func (r *Rights) addNamespace(rule NamespaceRule) error {
 		return nil
 	}
 	for _, variables := range rule.Variables.Paths {
-		if err := add(&s.paths, ofVariables, NamedRule{Name: variables.Path, Capabilities: variables.Capabilities}); err != nil {
+		if err := addRule(&s.paths, variableRules, NamedRule{Name: variables.Path, Capabilities: variables.Capabilities}); err != nil {
 			return fmt.Errorf("variables %q: %w", variables.Path, err)
 		}
 	}
 	return nil
 }
 
-func add(to *[]scope, kind given, rule NamedRule) error {
-	gives, err := kind.of(rule.Policy, rule.Capabilities)
+func addRule(to *[]scope, kind ruleKind, rule NamedRule) error {
+	grants, err := kind.expand(rule.Policy, rule.Capabilities)
 	if err != nil {
 		return err
 	}
-	s, err := place(to, rule.Name)
+	s, err := findOrAddScope(to, rule.Name)
 	if err == nil {
-		s.give(gives)
+		s.grant(grants)
 	}
 	return err
 }
 
-// place is the scope of that pattern in the list, made if there is none.
-func place(list *[]scope, pattern string) (*scope, error) {
+// findOrAddScope is the scope of that pattern in the list, made if there is none.
+func findOrAddScope(list *[]scope, pattern string) (*scope, error) {
 	if pattern == "" {
 		return nil, fmt.Errorf("the name is empty: use a name, or a pattern such as \"web-*\"")
 	}
@@ -143,21 +145,21 @@ func place(list *[]scope, pattern string) (*scope, error) {
 			return &(*list)[i], nil
 		}
 	}
-	*list = append(*list, scope{pattern: pattern, gives: map[api.Capability]bool{}})
+	*list = append(*list, scope{pattern: pattern, grants: map[api.Capability]bool{}})
 	return &(*list)[len(*list)-1], nil
 }
 
-func (s *scope) give(capabilities map[api.Capability]bool) {
+func (s *scope) grant(capabilities map[api.Capability]bool) {
 	for c := range capabilities {
-		s.gives[c] = true
+		s.grants[c] = true
 	}
 }
 
-// may reports whether the scope gives the capability, and does not deny.
-func (s *scope) may(c api.Capability) bool { return s.gives[c] && !s.gives[deny] }
+// allows reports whether the scope gives the capability, and does not deny.
+func (s *scope) allows(c api.Capability) bool { return s.grants[c] && !s.grants[deny] }
 
-// matches reports whether a name fits a pattern, in which * stands for any text, also an empty one.
-func matches(pattern, name string) bool {
+// globMatch reports whether a name fits a pattern, in which * stands for any text, also an empty one.
+func globMatch(pattern, name string) bool {
 	parts := strings.Split(pattern, "*")
 	if len(parts) == 1 {
 		return pattern == name
@@ -177,8 +179,8 @@ func matches(pattern, name string) bool {
 	return true
 }
 
-// closest is the scope whose pattern says most of the name, nil if none fits.
-func closest(list []scope, name string) *scope {
+// bestMatch is the scope whose pattern says most of the name, nil if none fits.
+func bestMatch(list []scope, name string) *scope {
 	var best *scope
 	weight := func(pattern string) int {
 		if !strings.Contains(pattern, "*") {
@@ -187,15 +189,15 @@ func closest(list []scope, name string) *scope {
 		return len(pattern) - strings.Count(pattern, "*")
 	}
 	for i := range list {
-		if s := &list[i]; matches(s.pattern, name) && (best == nil || weight(s.pattern) > weight(best.pattern)) {
+		if s := &list[i]; globMatch(s.pattern, name) && (best == nil || weight(s.pattern) > weight(best.pattern)) {
 			best = s
 		}
 	}
 	return best
 }
 
-// family is the job whose launch the ID is, else the ID itself: who may do something to a job may do it to its launches.
-func family(id string) string {
+// parentJobID is the job whose launch the ID is, else the ID itself: who may do something to a job may do it to its launches.
+func parentJobID(id string) string {
 	for _, mark := range []string{"/dispatch-", "/periodic-"} {
 		if i := strings.LastIndex(id, mark); i > 0 {
 			return id[:i]
@@ -205,43 +207,43 @@ func family(id string) string {
 }
 
 // May reports whether the caller may do that to the subject.
-func (r *Rights) May(c api.Capability, to Subject) bool {
+func (r *Rights) May(c api.Capability, resource Subject) bool {
 	switch {
 	case c == api.NeedsNothing:
 		return true
 	case r.all:
 		return !r.except[c]
-	case !r.keeps.IsZero() && to.Node == r.keeps && slices.Contains(keeping, c):
+	case !r.operatedNode.IsZero() && resource.Node == r.operatedNode && slices.Contains(nodeOperatorCapabilities, c):
 		return true
 	}
 	if kind, level, ok := strings.Cut(string(c), ":"); ok {
 		if kind == "variables" {
-			return r.Variable(api.Capability(level), to.Namespace, to.Variable)
+			return r.Variable(api.Capability(level), resource.Namespace, resource.Variable)
 		}
 		if kind == "namespace" {
-			return level == "read" && r.Sees(to.Namespace)
+			return level == "read" && r.Sees(resource.Namespace)
 		}
 		if kind == "node_pool" {
-			s := closest(r.pools, to.Pool)
-			return s != nil && s.may(api.Capability(level)) || s == nil && level == "read" && r.May(api.ReadNode, to) // which tells the names of pools
+			s := bestMatch(r.pools, resource.Pool)
+			return s != nil && s.allows(api.Capability(level)) || s == nil && level == "read" && r.May(api.ReadNode, resource) // which tells the names of pools
 		}
 		has := r.levels[kind]
 		return has != deny && has != "" && slices.Index(levels, has) >= slices.Index(levels, level)
 	}
-	if to.Namespace == cluster.AllNamespaces {
-		return r.Some(c, to.Namespace)
+	if resource.Namespace == cluster.AllNamespaces {
+		return r.Some(c, resource.Namespace)
 	}
-	s := closest(r.namespaces, to.Namespace)
-	if s == nil || s.gives[deny] {
+	s := bestMatch(r.namespaces, resource.Namespace)
+	if s == nil || s.grants[deny] {
 		return false
 	}
-	has := s.gives[c]
+	has := s.grants[c]
 	for i := range s.jobs {
-		if job := &s.jobs[i]; to.Job != "" && (matches(job.pattern, to.Job) || matches(job.pattern, family(to.Job))) {
-			if job.gives[deny] {
+		if job := &s.jobs[i]; resource.Job != "" && (globMatch(job.pattern, resource.Job) || globMatch(job.pattern, parentJobID(resource.Job))) {
+			if job.grants[deny] {
 				return false
 			}
-			has = has || job.gives[c]
+			has = has || job.grants[c]
 		}
 	}
 	return has
@@ -259,20 +261,20 @@ func (r *Rights) Some(c api.Capability, namespace string) bool {
 		if kind == "variables" {
 			return r.someVariable(api.Capability(level), namespace)
 		}
-		some := func(s scope) bool { return s.may(api.Capability(level)) }
+		some := func(s scope) bool { return s.allows(api.Capability(level)) }
 		return r.May(c, Subject{Namespace: namespace}) || kind == "node_pool" && slices.ContainsFunc(r.pools, some)
 	}
-	if !r.keeps.IsZero() && c == api.ReadJob {
+	if !r.operatedNode.IsZero() && c == api.ReadJob {
 		return true // of what runs on the node
 	}
-	gives := func(s *scope) bool {
-		return !s.gives[deny] && (s.gives[c] || slices.ContainsFunc(s.jobs, func(job scope) bool { return job.may(c) }))
+	grants := func(s *scope) bool {
+		return !s.grants[deny] && (s.grants[c] || slices.ContainsFunc(s.jobs, func(job scope) bool { return job.allows(c) }))
 	}
 	if namespace == cluster.AllNamespaces {
-		return slices.ContainsFunc(r.namespaces, func(s scope) bool { return gives(&s) })
+		return slices.ContainsFunc(r.namespaces, func(s scope) bool { return grants(&s) })
 	}
-	s := closest(r.namespaces, namespace)
-	return s != nil && gives(s)
+	s := bestMatch(r.namespaces, namespace)
+	return s != nil && grants(s)
 }
 
 // Elsewhere is a namespace that rules name in which the caller may do something, "" if there is none.
@@ -290,8 +292,8 @@ func (r *Rights) Sees(namespace string) bool {
 	if r.all {
 		return true
 	}
-	s := closest(r.namespaces, namespace)
-	return s != nil && !s.gives[deny] && (len(s.gives) > 0 || len(s.jobs) > 0 || len(s.paths) > 0)
+	s := bestMatch(r.namespaces, namespace)
+	return s != nil && !s.grants[deny] && (len(s.grants) > 0 || len(s.jobs) > 0 || len(s.paths) > 0)
 }
 
 // All reports whether the caller looks after the whole cluster.
@@ -305,12 +307,12 @@ func (r *Rights) Variable(c api.Capability, namespace, at string) bool {
 	if r.task.has(c, namespace, path.Clean(at)) {
 		return true
 	}
-	s := closest(r.namespaces, namespace)
-	if s == nil || s.gives[deny] || at == "" {
+	s := bestMatch(r.namespaces, namespace)
+	if s == nil || s.grants[deny] || at == "" {
 		return false
 	}
-	found := closest(s.paths, path.Clean(at))
-	return found != nil && (found.may(c) || c == ListVariable && found.may(ReadVariable))
+	found := bestMatch(s.paths, path.Clean(at))
+	return found != nil && (found.allows(c) || c == ListVariable && found.allows(ReadVariable))
 }
 
 // Volume reports whether jobs of the caller may read the nodes' host volumes of that name or, with write, also write to them.
@@ -318,8 +320,8 @@ func (r *Rights) Volume(name string, write bool) bool {
 	if r.all {
 		return true
 	}
-	s := closest(r.volumes, name)
-	return s != nil && (s.may("mount-readwrite") || !write && s.may("mount-readonly"))
+	s := bestMatch(r.volumes, name)
+	return s != nil && (s.allows("mount-readwrite") || !write && s.allows("mount-readonly"))
 }
 
 // someVariable reports whether there are variables of the namespace to which the caller may do that.
@@ -328,11 +330,11 @@ func (r *Rights) someVariable(c api.Capability, namespace string) bool {
 		return true
 	}
 	some := func(s *scope) bool {
-		return !s.gives[deny] && slices.ContainsFunc(s.paths, func(at scope) bool { return at.may(c) || c == ListVariable && at.may(ReadVariable) })
+		return !s.grants[deny] && slices.ContainsFunc(s.paths, func(at scope) bool { return at.allows(c) || c == ListVariable && at.allows(ReadVariable) })
 	}
 	if namespace == cluster.AllNamespaces {
 		return slices.ContainsFunc(r.namespaces, func(s scope) bool { return some(&s) })
 	}
-	s := closest(r.namespaces, namespace)
+	s := bestMatch(r.namespaces, namespace)
 	return s != nil && some(s)
 }

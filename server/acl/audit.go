@@ -19,13 +19,13 @@ import (
 // MaxNotes is how many changes are remembered. Each takes the place of the one so many before it.
 const MaxNotes = 4096
 
-const metaNote = "access/log/" // and its place among MaxNotes
+const auditKeyPrefix = "access/log/" // and its place among MaxNotes
 
-type noteKey struct{}
+type auditEntryKey struct{}
 
 // WithNote has the first command that is applied with this context stand in the log beside the note.
-func WithNote(ctx context.Context, note *cluster.AccessNote) context.Context {
-	return context.WithValue(ctx, noteKey{}, note)
+func WithNote(ctx context.Context, entry *cluster.AccessNote) context.Context {
+	return context.WithValue(ctx, auditEntryKey{}, entry)
 }
 
 // Notes numbers notes. Its zero value is ready; only a leader may use it.
@@ -43,22 +43,22 @@ func (n *Notes) Forget() {
 
 // Beside are the commands that stand in the log for the one: itself, and the note that its context has.
 func (n *Notes) Beside(ctx context.Context, sn *state.Snapshot, command state.Command, now int64) ([]state.Command, error) {
-	note, _ := ctx.Value(noteKey{}).(*cluster.AccessNote)
-	if note == nil || note.Number > 0 {
+	entry, _ := ctx.Value(auditEntryKey{}).(*cluster.AccessNote)
+	if entry == nil || entry.Number > 0 {
 		return []state.Command{command}, nil
 	}
-	note.Number, note.Time = n.number(sn), now
-	written, err := Amend(*note)
+	entry.Number, entry.Time = n.nextNumber(sn), now
+	written, err := Amend(*entry)
 	return []state.Command{command, written}, err
 }
 
-func (n *Notes) number(sn *state.Snapshot) uint64 {
+func (n *Notes) nextNumber(sn *state.Snapshot) uint64 {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.next == 0 {
 		n.next = 1
-		for note := range List(sn) {
-			n.next = max(n.next, note.Number+1)
+		for entry := range List(sn) {
+			n.next = max(n.next, entry.Number+1)
 		}
 	}
 	n.next++
@@ -66,19 +66,19 @@ func (n *Notes) number(sn *state.Snapshot) uint64 {
 }
 
 // Amend is the command that writes a note which has its number.
-func Amend(note cluster.AccessNote) (*state.SetMeta, error) {
-	text, err := json.Marshal(note)
-	return &state.SetMeta{At: note.Time, Key: fmt.Sprintf("%s%03x", metaNote, note.Number%MaxNotes), Value: text}, err
+func Amend(entry cluster.AccessNote) (*state.SetMeta, error) {
+	text, err := json.Marshal(entry)
+	return &state.SetMeta{At: entry.Time, Key: fmt.Sprintf("%s%03x", auditKeyPrefix, entry.Number%MaxNotes), Value: text}, err
 }
 
 // List goes through the notes, the oldest first. Their indexes are those of their changes.
 func List(sn *state.Snapshot) iter.Seq[*cluster.AccessNote] {
 	var all []*cluster.AccessNote
-	for key, text := range sn.Metas(metaNote) {
-		note := new(cluster.AccessNote)
-		if json.Unmarshal(text, note) == nil { // else a newer server's
-			note.Index = sn.KeyIndex(state.MetaKey(key))
-			all = append(all, note)
+	for key, text := range sn.Metas(auditKeyPrefix) {
+		entry := new(cluster.AccessNote)
+		if json.Unmarshal(text, entry) == nil { // else a newer server's
+			entry.Index = sn.KeyIndex(state.MetaKey(key))
+			all = append(all, entry)
 		}
 	}
 	slices.SortFunc(all, func(a, b *cluster.AccessNote) int { return int(int64(a.Number) - int64(b.Number)) })

@@ -16,18 +16,18 @@ import (
 
 // What a provider may take of the server that asks it.
 const (
-	patience     = 10 * time.Second // for one answer
-	maxAnswer    = 1 << 20          // bytes
-	maxRedirects = 3
-	pause        = time.Second // between two questions for the same keys, however many unknown ones tokens name
+	requestTimeout  = 10 * time.Second // for one answer
+	maxResponseSize = 1 << 20          // bytes
+	maxRedirects    = 3
+	refetchInterval = time.Second // between two questions for the same keys, however many unknown ones tokens name
 )
 
 // newClient asks a provider whose certificate one of the authorities vouches for; none: whom the machine trusts.
-func newClient(authorities []string) (*http.Client, error) {
+func newClient(caPEMs []string) (*http.Client, error) {
 	transport := http.DefaultTransport.(*http.Transport).Clone()
-	if len(authorities) > 0 {
+	if len(caPEMs) > 0 {
 		pool := x509.NewCertPool()
-		for _, text := range authorities {
+		for _, text := range caPEMs {
 			if !pool.AppendCertsFromPEM([]byte(text)) {
 				return nil, errors.New("a CA certificate is not valid PEM")
 			}
@@ -35,8 +35,8 @@ func newClient(authorities []string) (*http.Client, error) {
 		transport.TLSClientConfig = &tls.Config{RootCAs: pool, MinVersion: tls.VersionTLS12}
 	}
 	return &http.Client{
-		Timeout:   patience,
-		Transport: &bounds{next: transport, asked: map[string]time.Time{}},
+		Timeout:   requestTimeout,
+		Transport: &limitedTransport{next: transport, lastFetch: map[string]time.Time{}},
 		CheckRedirect: func(to *http.Request, before []*http.Request) error {
 			if first := before[0].URL; to.URL.Host != first.Host || to.URL.Scheme != first.Scheme {
 				return fmt.Errorf("it redirects to %s://%s, and redirects to other hosts are not followed", to.URL.Scheme, to.URL.Host)
@@ -73,21 +73,21 @@ func isLoopback(host string) bool {
 	return strings.EqualFold(host, "localhost") || ip != nil && ip.IsLoopback()
 }
 
-// bounds is a transport that asks only where it may, and not too much.
-type bounds struct {
+// limitedTransport is a transport that asks only where it may, and not too much.
+type limitedTransport struct {
 	next http.RoundTripper
 
-	mu    sync.Mutex // guards asked
-	asked map[string]time.Time
+	mu        sync.Mutex // guards asked
+	lastFetch map[string]time.Time
 }
 
 // RoundTrip asks for keys and the like, which anybody may have, at most once in a while: who comes too early waits.
-func (b *bounds) RoundTrip(r *http.Request) (*http.Response, error) {
+func (t *limitedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err := checkURL(r.URL); err != nil {
 		return nil, err
 	}
 	public := r.Method == http.MethodGet && r.Header.Get("Authorization") == ""
-	for wait := b.turn(r, public); wait > 0; wait = b.turn(r, public) {
+	for wait := t.reserve(r, public); wait > 0; wait = t.reserve(r, public) {
 		timer := time.NewTimer(wait)
 		select {
 		case <-timer.C:
@@ -96,7 +96,7 @@ func (b *bounds) RoundTrip(r *http.Request) (*http.Response, error) {
 			return nil, r.Context().Err()
 		}
 	}
-	response, err := b.next.RoundTrip(r)
+	response, err := t.next.RoundTrip(r)
 	if err != nil {
 		return nil, err
 	}
@@ -104,37 +104,37 @@ func (b *bounds) RoundTrip(r *http.Request) (*http.Response, error) {
 		response.Body.Close()
 		return nil, fmt.Errorf("it returned %s", response.Status)
 	}
-	response.Body = &bounded{ReadCloser: response.Body, left: maxAnswer}
+	response.Body = &limitedBody{ReadCloser: response.Body, left: maxResponseSize}
 	return response, nil
 }
 
-// turn is how long to wait before trying again to ask for what is public; 0: it is this request's turn. None is kept for who waits, as he may
+// reserve is how long to wait before trying again to ask for what is public; 0: it is this request's turn. None is kept for who waits, as he may
 // have gone by then.
-func (b *bounds) turn(r *http.Request, public bool) time.Duration {
+func (t *limitedTransport) reserve(r *http.Request, public bool) time.Duration {
 	if !public {
 		return 0
 	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	address, now := r.URL.String(), time.Now()
-	if last, ok := b.asked[address]; ok && last.Add(pause).After(now) {
-		return last.Add(pause).Sub(now)
+	if last, ok := t.lastFetch[address]; ok && last.Add(refetchInterval).After(now) {
+		return last.Add(refetchInterval).Sub(now)
 	}
-	b.asked[address] = now
+	t.lastFetch[address] = now
 	return 0
 }
 
-// bounded is the body of an answer that may have so many bytes.
-type bounded struct {
+// limitedBody is the body of an answer that may have so many bytes.
+type limitedBody struct {
 	io.ReadCloser
 	left int
 }
 
 // Read fails where the answer is longer.
-func (b *bounded) Read(to []byte) (int, error) {
+func (b *limitedBody) Read(to []byte) (int, error) {
 	n, err := b.ReadCloser.Read(to)
 	if b.left -= n; b.left < 0 {
-		return 0, fmt.Errorf("the response exceeds the limit of %d bytes", maxAnswer)
+		return 0, fmt.Errorf("the response exceeds the limit of %d bytes", maxResponseSize)
 	}
 	return n, err
 }

@@ -9,8 +9,8 @@ import (
 
 // The facts by which people and programs sign in.
 const (
-	metaMethod = "access/method/" // and its name: MethodRecord
-	metaRule   = "access/rule/"   // and its ID
+	methodKeyPrefix      = "access/method/" // and its name: MethodRecord
+	bindingRuleKeyPrefix = "access/rule/"   // and its ID
 )
 
 // MethodRecord is an auth method as it stands in the state: without its secrets.
@@ -24,37 +24,37 @@ func ruleIndexes(r *cluster.ACLBindingRule) (*uint64, *uint64) { return &r.Creat
 
 // Methods goes through all auth methods by name.
 func Methods(sn *state.Snapshot) iter.Seq2[*MethodRecord, error] {
-	return all(sn, metaMethod, methodIndexes)
+	return listObjects(sn, methodKeyPrefix, methodIndexes)
 }
 
 // Method is the auth method of that name, nil if there is none.
 func Method(sn *state.Snapshot, name string) (*MethodRecord, error) {
-	return fact(sn, metaMethod+name, methodIndexes)
+	return readObject(sn, methodKeyPrefix+name, methodIndexes)
 }
 
 // BindingRules goes through all binding rules by their IDs.
 func BindingRules(sn *state.Snapshot) iter.Seq2[*cluster.ACLBindingRule, error] {
-	return all(sn, metaRule, ruleIndexes)
+	return listObjects(sn, bindingRuleKeyPrefix, ruleIndexes)
 }
 
 // BindingRule is the rule with that ID, nil if there is none.
 func BindingRule(sn *state.Snapshot, id string) (*cluster.ACLBindingRule, error) {
-	return fact(sn, metaRule+id, ruleIndexes)
+	return readObject(sn, bindingRuleKeyPrefix+id, ruleIndexes)
 }
 
 // PutMethod is the change that stores an auth method.
 func PutMethod(sn *state.Snapshot, m *MethodRecord) (state.MetaSwap, error) {
-	return put(sn, metaMethod+m.Name, m)
+	return putObject(sn, methodKeyPrefix+m.Name, m)
 }
 
 // PutRule is the change that stores a binding rule.
 func PutRule(sn *state.Snapshot, r *cluster.ACLBindingRule) (state.MetaSwap, error) {
-	return put(sn, metaRule+r.ID, r)
+	return putObject(sn, bindingRuleKeyPrefix+r.ID, r)
 }
 
 // DropMethod is the change that forgets an auth method and its rules: another of its name begins without any.
 func DropMethod(sn *state.Snapshot, name string) ([]state.MetaSwap, error) {
-	swaps := []state.MetaSwap{{Key: metaMethod + name, Old: sn.Meta(metaMethod + name)}}
+	swaps := []state.MetaSwap{{Key: methodKeyPrefix + name, Old: sn.Meta(methodKeyPrefix + name)}}
 	for rule, err := range BindingRules(sn) {
 		if err != nil {
 			return nil, err
@@ -68,5 +68,5 @@ func DropMethod(sn *state.Snapshot, name string) ([]state.MetaSwap, error) {
 
 // DropRule is the change that forgets a binding rule.
 func DropRule(sn *state.Snapshot, id string) state.MetaSwap {
-	return state.MetaSwap{Key: metaRule + id, Old: sn.Meta(metaRule + id)}
+	return state.MetaSwap{Key: bindingRuleKeyPrefix + id, Old: sn.Meta(bindingRuleKeyPrefix + id)}
 }
