@@ -18,13 +18,12 @@ func mustParse(t *testing.T, rules string) *Policy {
 	return p
 }
 
-// TestPolicyEvaluation asks what some policies give together.
 func TestPolicyEvaluation(t *testing.T) {
 	node := cluster.ID{7}
 	for _, test := range []struct {
 		name     string
 		policies []string
-		may      string // CAPABILITY NAMESPACE JOB, a line each
+		may      string // CAPABILITY NAMESPACE JOB, one per line
 		mayNot   string
 	}{
 		{"nothing", nil, "", "list-jobs default web\nnode:read - -\ntrust - -\naccess - -"},
@@ -77,7 +76,7 @@ func TestPolicyEvaluation(t *testing.T) {
 	}
 }
 
-// TestNodePoolRules: what a policy says of node pools counts by name; who sees nodes sees the names of their pools.
+// TestNodePoolRules also checks that reading nodes implies reading their pools.
 func TestNodePoolRules(t *testing.T) {
 	for _, c := range []struct {
 		rules string
@@ -120,7 +119,6 @@ func TestInvalidRulesAreRejected(t *testing.T) {
 	}
 }
 
-// TestPermissionAliases: what the words say is a policy that gives it, and no more.
 func TestPermissionAliases(t *testing.T) {
 	for words, want := range map[string]string{
 		"read logs, restart web": `namespace "shop" {

@@ -1,3 +1,5 @@
+// This file implements permission aliases such as "read logs", and their conversion to policies.
+
 package acl
 
 import (
@@ -9,13 +11,13 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// Everything is the word for all there is: a management token, and no rules.
+// everything is the permission that stands for a management token instead of rules.
 const everything = "everything"
 
-// permissionAlias is what people call some capabilities.
+// permissionAlias is a short name for a set of capabilities.
 type permissionAlias struct {
 	name         string
-	kind         string // "job": of all jobs, or of one that is named behind it; else a kind of which it gives the level
+	kind         string // "job" for all jobs or the one named after it; otherwise the kind that level applies to
 	capabilities []api.Capability
 	level        string
 	Means        string
@@ -23,7 +25,8 @@ type permissionAlias struct {
 
 var viewCapabilities = []api.Capability{api.ListJobs, api.ReadJob, api.ReadJobScaling}
 
-// permissionAliases are all that Rules reads. Of two that begin alike the longer stands first.
+// permissionAliases are the aliases that Rules accepts. An alias must precede any that is its
+// prefix.
 var permissionAliases = []permissionAlias{
 	{name: "read logs", kind: "job", capabilities: append([]api.Capability{api.ReadLogs}, viewCapabilities...), Means: "view jobs and their task logs"},
 	{name: "read files", kind: "job", capabilities: append([]api.Capability{api.ReadFS, api.ReadLogs}, viewCapabilities...), Means: "view jobs and their task files"},
@@ -39,7 +42,7 @@ var permissionAliases = []permissionAlias{
 	{name: "drain nodes", kind: "node", level: "write", Means: "drain nodes and make them eligible again"},
 }
 
-// Phrases are what Rules reads and what is of use, each with what it means: first those about jobs.
+// Phrases returns the permissions that Rules accepts with their descriptions, those for jobs first.
 func Phrases() [][2]string {
 	jobs, others := [][2]string{}, [][2]string{}
 	for _, p := range permissionAliases {
@@ -53,8 +56,8 @@ func Phrases() [][2]string {
 	return append(append(jobs, others...), [2]string{everything, "all permissions, in all namespaces"})
 }
 
-// Rules are the rules of a policy that gives in the namespace what the words say: phrases between commas, such as "read logs,restart web".
-// all is true for "everything", which needs no policy.
+// Rules converts comma-separated permissions, such as "read logs,restart web", to the rules of a
+// policy for the namespace. all is true for "everything", which needs no policy.
 func Rules(words, namespace string) (rules string, all bool, err error) {
 	ofAll, levels := []string{}, map[string]string{}
 	ofJobs, jobs := map[string][]string{}, []string{}
@@ -105,13 +108,13 @@ func Rules(words, namespace string) (rules string, all bool, err error) {
 	return b.String(), false, nil
 }
 
-// JobOf is the job that a phrase of the words names, "" if it names none.
+// JobOf returns the job that one permission names, or "".
 func JobOf(entry string) string {
 	_, name, _ := parsePermission(strings.Join(strings.Fields(entry), " "))
 	return name
 }
 
-// parsePermission is the phrase that the words begin with, and the job behind it.
+// parsePermission returns the alias that words starts with, and the job name that follows it.
 func parsePermission(words string) (permissionAlias, string, error) {
 	for _, p := range permissionAliases {
 		begin := words[:min(len(words), len(p.name))]
@@ -143,7 +146,7 @@ func parsePermission(words string) (permissionAlias, string, error) {
 	return permissionAlias{}, "", cluster.Errorf(cluster.CodeInvalid, "invalid permission %q: expected one of %s, %s", words, strings.Join(known, ", "), everything)
 }
 
-// isJobName reports whether the word may be the name of one job: "all jobs" are all.
+// isJobName reports whether word can be a job name, unlike the words of "all jobs".
 func isJobName(word string) bool {
 	return !slices.Contains([]string{"all", "any", "every", "jobs", everything}, word)
 }

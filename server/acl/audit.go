@@ -12,36 +12,40 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// The newest changes are in the state with who made them. A note goes into the log in one entry with its change, so that neither is there
-// without the other and the change takes no longer. What came of it is known only afterwards: the note of a change that the state refused is
-// written once more.
+// This file implements the audit log, which keeps the most recent writes in the state. An audit
+// entry is committed in the same Raft entry as its write, so neither exists without the other and
+// there is no extra latency. The outcome is known only afterwards, so the entry of a rejected write
+// is written again.
 
-// MaxNotes is how many changes are remembered. Each takes the place of the one so many before it.
+// MaxNotes is the size of the audit log, a ring buffer.
 const MaxNotes = 4096
 
-const auditKeyPrefix = "access/log/" // and its place among MaxNotes
+const auditKeyPrefix = "access/log/" // followed by the position in the ring
 
 type auditEntryKey struct{}
 
-// WithNote has the first command that is applied with this context stand in the log beside the note.
+// WithNote returns a context whose first applied command is committed together with the audit
+// entry.
 func WithNote(ctx context.Context, entry *cluster.AccessNote) context.Context {
 	return context.WithValue(ctx, auditEntryKey{}, entry)
 }
 
-// Notes numbers notes. Its zero value is ready; only a leader may use it.
+// Notes numbers audit log entries. The zero value is ready to use. Only the leader may use it.
 type Notes struct {
 	mu   sync.Mutex // guards next
-	next uint64     // 0: not known
+	next uint64     // 0 if unknown
 }
 
-// Forget has the next number read from the state: another server may have led meanwhile.
+// Forget makes n read the next number from the state, because another server may have been the
+// leader.
 func (n *Notes) Forget() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.next = 0
 }
 
-// Beside are the commands that stand in the log for the one: itself, and the note that its context has.
+// Beside returns the commands to commit for command: itself, and the context's audit entry if it is
+// not written yet.
 func (n *Notes) Beside(ctx context.Context, sn *state.Snapshot, command state.Command, now int64) ([]state.Command, error) {
 	entry, _ := ctx.Value(auditEntryKey{}).(*cluster.AccessNote)
 	if entry == nil || entry.Number > 0 {
@@ -65,18 +69,18 @@ func (n *Notes) nextNumber(sn *state.Snapshot) uint64 {
 	return n.next - 1
 }
 
-// Amend is the command that writes a note which has its number.
+// Amend returns the command that writes an audit entry that already has its number.
 func Amend(entry cluster.AccessNote) (*state.SetMeta, error) {
 	text, err := json.Marshal(entry)
 	return &state.SetMeta{At: entry.Time, Key: fmt.Sprintf("%s%03x", auditKeyPrefix, entry.Number%MaxNotes), Value: text}, err
 }
 
-// List goes through the notes, the oldest first. Their indexes are those of their changes.
+// List yields the audit log, oldest first. Each entry has the index of its write.
 func List(sn *state.Snapshot) iter.Seq[*cluster.AccessNote] {
 	var all []*cluster.AccessNote
 	for key, text := range sn.Metas(auditKeyPrefix) {
 		entry := new(cluster.AccessNote)
-		if json.Unmarshal(text, entry) == nil { // else a newer server's
+		if json.Unmarshal(text, entry) == nil { // otherwise from a newer server
 			entry.Index = sn.KeyIndex(state.MetaKey(key))
 			all = append(all, entry)
 		}

@@ -1,3 +1,5 @@
+// This file implements compiling policies and checking permissions.
+
 package acl
 
 import (
@@ -10,54 +12,54 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// Subject is what a request is about, as far as it is about something.
+// Subject is the resource of a request. Fields that do not apply are zero.
 type Subject struct {
-	Namespace string     // cluster.AllNamespaces: of any
-	Job       string     // ID; "": none, or any
-	Node      cluster.ID // that it is about, or where it happens
-	Pool      string     // of nodes
-	Variable  string     // its path
+	Namespace string     // cluster.AllNamespaces means any
+	Job       string     // the ID; "" means none or any
+	Node      cluster.ID // the node itself, or the node of an allocation
+	Pool      string     // a node pool
+	Variable  string     // a variable's path
 }
 
-// Rights are what a caller may do. They do not change.
+// Rights is a caller's compiled permissions. It is immutable.
 type Rights struct {
 	all          bool
-	except       map[api.Capability]bool // of all
+	except       map[api.Capability]bool // exceptions to all
 	namespaces   []scope
 	levels       map[string]string // by kind: node, agent, …
 	pools        []scope
 	volumes      []scope
-	operatedNode cluster.ID // the node that the caller looks after
-	task         ownPaths   // of the task that the caller is
-	since        uint64     // of that task: see Since
+	operatedNode cluster.ID // the node that the caller operates
+	task         ownPaths   // if the caller is a task
+	since        uint64     // see Since
 }
 
-// scope is what rules give where a name matches.
+// scope holds the capabilities for the names that match a pattern.
 type scope struct {
 	pattern string
 	grants  map[api.Capability]bool
 	paths   []scope // of variables
-	jobs    []scope // more for some
+	jobs    []scope // additional rules by job
 }
 
-// Nothing are the rights of those whom nobody knows.
+// Nothing returns permissions that allow nothing.
 func Nothing() *Rights { return &Rights{} }
 
-// Everything are the rights of who looks after the cluster, but for some capabilities.
+// Everything returns management permissions, without the given capabilities.
 func Everything(except ...api.Capability) *Rights {
 	return &Rights{all: true, except: capabilitySet(except)}
 }
 
-// Keeper are the rights of who looks after one node and asks its agent: to see how the cluster is, and to do to that node and to what runs there
-// what could be done on its machine anyway.
+// Keeper returns the permissions of a node's local operator: to view the cluster's status, and to
+// manage that node and its allocations, as they could on the host anyway.
 func Keeper(node cluster.ID) *Rights {
 	return &Rights{operatedNode: node, levels: map[string]string{"node": "read", "agent": "read"}, namespaces: []scope{{pattern: "*", grants: capabilitySet([]api.Capability{api.ListJobs})}}}
 }
 
-// nodeOperatorCapabilities is what the keeper of a node may do there.
+// nodeOperatorCapabilities are what a node's operator may do on that node.
 var nodeOperatorCapabilities = []api.Capability{api.ReadNode, api.WriteNode, api.ReadAgent, api.ReadJob, api.ReadLogs, api.ReadFS, api.AllocLifecycle, api.AllocExec}
 
-// Of are the rights that the policies give together.
+// Of returns the combined permissions of the policies.
 func Of(policies ...*Policy) (*Rights, error) { return compile(policies) }
 
 func compile(policies []*Policy) (*Rights, error) {
@@ -135,7 +137,7 @@ func addRule(to *[]scope, kind ruleKind, rule NamedRule) error {
 	return err
 }
 
-// findOrAddScope is the scope of that pattern in the list, made if there is none.
+// findOrAddScope returns the list's scope with the pattern, and adds it if needed.
 func findOrAddScope(list *[]scope, pattern string) (*scope, error) {
 	if pattern == "" {
 		return nil, fmt.Errorf("the name is empty: use a name, or a pattern such as \"web-*\"")
@@ -155,10 +157,10 @@ func (s *scope) grant(capabilities map[api.Capability]bool) {
 	}
 }
 
-// allows reports whether the scope gives the capability, and does not deny.
+// allows reports whether the scope grants the capability and has no deny.
 func (s *scope) allows(c api.Capability) bool { return s.grants[c] && !s.grants[deny] }
 
-// globMatch reports whether a name fits a pattern, in which * stands for any text, also an empty one.
+// globMatch reports whether name matches pattern, in which * matches any text, including none.
 func globMatch(pattern, name string) bool {
 	parts := strings.Split(pattern, "*")
 	if len(parts) == 1 {
@@ -179,7 +181,7 @@ func globMatch(pattern, name string) bool {
 	return true
 }
 
-// bestMatch is the scope whose pattern says most of the name, nil if none fits.
+// bestMatch returns the scope with the most specific matching pattern, or nil.
 func bestMatch(list []scope, name string) *scope {
 	var best *scope
 	weight := func(pattern string) int {
@@ -196,7 +198,8 @@ func bestMatch(list []scope, name string) *scope {
 	return best
 }
 
-// parentJobID is the job whose launch the ID is, else the ID itself: who may do something to a job may do it to its launches.
+// parentJobID returns the parent's ID for a child job, and otherwise id. Permissions on a job
+// extend to its children.
 func parentJobID(id string) string {
 	for _, mark := range []string{"/dispatch-", "/periodic-"} {
 		if i := strings.LastIndex(id, mark); i > 0 {
@@ -206,7 +209,7 @@ func parentJobID(id string) string {
 	return id
 }
 
-// May reports whether the caller may do that to the subject.
+// May reports whether the caller has the capability on the resource.
 func (r *Rights) May(c api.Capability, resource Subject) bool {
 	switch {
 	case c == api.NeedsNothing:
@@ -225,7 +228,7 @@ func (r *Rights) May(c api.Capability, resource Subject) bool {
 		}
 		if kind == "node_pool" {
 			s := bestMatch(r.pools, resource.Pool)
-			return s != nil && s.allows(api.Capability(level)) || s == nil && level == "read" && r.May(api.ReadNode, resource) // which tells the names of pools
+			return s != nil && s.allows(api.Capability(level)) || s == nil && level == "read" && r.May(api.ReadNode, resource) // reading nodes reveals pool names anyway
 		}
 		has := r.levels[kind]
 		return has != deny && has != "" && slices.Index(levels, has) >= slices.Index(levels, level)
@@ -249,7 +252,8 @@ func (r *Rights) May(c api.Capability, resource Subject) bool {
 	return has
 }
 
-// Some reports whether the caller may do that to something of the namespace: then a list of it may be asked for, and shows that.
+// Some reports whether the caller has the capability on anything in the namespace. Such a caller
+// may request a filtered list.
 func (r *Rights) Some(c api.Capability, namespace string) bool {
 	if r.all {
 		return !r.except[c]
@@ -265,7 +269,7 @@ func (r *Rights) Some(c api.Capability, namespace string) bool {
 		return r.May(c, Subject{Namespace: namespace}) || kind == "node_pool" && slices.ContainsFunc(r.pools, some)
 	}
 	if !r.operatedNode.IsZero() && c == api.ReadJob {
-		return true // of what runs on the node
+		return true // for the node's allocations
 	}
 	grants := func(s *scope) bool {
 		return !s.grants[deny] && (s.grants[c] || slices.ContainsFunc(s.jobs, func(job scope) bool { return job.allows(c) }))
@@ -277,7 +281,7 @@ func (r *Rights) Some(c api.Capability, namespace string) bool {
 	return s != nil && grants(s)
 }
 
-// Elsewhere is a namespace that rules name in which the caller may do something, "" if there is none.
+// Elsewhere returns an explicitly named namespace in which the caller has the capability, or "".
 func (r *Rights) Elsewhere(c api.Capability) string {
 	for _, s := range r.namespaces {
 		if !strings.ContainsAny(s.pattern, "*?[") && r.Some(c, s.pattern) {
@@ -287,7 +291,8 @@ func (r *Rights) Elsewhere(c api.Capability) string {
 	return ""
 }
 
-// Sees reports whether the caller may do anything in the namespace, and so know that it is there.
+// Sees reports whether the caller has any permission in the namespace, and so may know that it
+// exists.
 func (r *Rights) Sees(namespace string) bool {
 	if r.all {
 		return true
@@ -296,10 +301,11 @@ func (r *Rights) Sees(namespace string) bool {
 	return s != nil && !s.grants[deny] && (len(s.grants) > 0 || len(s.jobs) > 0 || len(s.paths) > 0)
 }
 
-// All reports whether the caller looks after the whole cluster.
+// All reports whether the caller has full management permissions.
 func (r *Rights) All() bool { return r.all && len(r.except) == 0 }
 
-// Variable reports whether the caller may list, read, write or destroy the variable at the path. Who may read it may list it.
+// Variable reports whether the caller may list, read, write or destroy the variable at the path.
+// Read implies list.
 func (r *Rights) Variable(c api.Capability, namespace, at string) bool {
 	if r.all {
 		return !r.except["variables:"+c]
@@ -315,7 +321,7 @@ func (r *Rights) Variable(c api.Capability, namespace, at string) bool {
 	return found != nil && (found.allows(c) || c == ListVariable && found.allows(ReadVariable))
 }
 
-// Volume reports whether jobs of the caller may read the nodes' host volumes of that name or, with write, also write to them.
+// Volume reports whether the caller's jobs may mount the named host volume, read-only or writable.
 func (r *Rights) Volume(name string, write bool) bool {
 	if r.all {
 		return true
@@ -324,7 +330,7 @@ func (r *Rights) Volume(name string, write bool) bool {
 	return s != nil && (s.allows("mount-readwrite") || !write && s.allows("mount-readonly"))
 }
 
-// someVariable reports whether there are variables of the namespace to which the caller may do that.
+// someVariable reports whether the caller has the capability on any variable of the namespace.
 func (r *Rights) someVariable(c api.Capability, namespace string) bool {
 	if own := r.task.namespace; own != "" && (namespace == own || namespace == cluster.AllNamespaces) && (c == ListVariable || c == ReadVariable) {
 		return true

@@ -1,3 +1,5 @@
+// This file implements the mapping from metadata keys to ACL objects, for the event stream.
+
 package acl
 
 import (
@@ -6,10 +8,10 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// Thing is a kind of what access control is made of.
+// Thing is a kind of ACL object.
 type Thing uint8
 
-// The things whose coming and going is told. NoThing is a fact that is none of them.
+// The kinds of ACL objects that have events. [NoThing] stands for any other metadata key.
 const (
 	NoThing Thing = iota
 	ThingToken
@@ -19,7 +21,8 @@ const (
 	ThingRule
 )
 
-// Named is what a fact of the state is to access control, and its ID or name. Of tokens that is no secret.
+// Named returns the kind and the ID or name of the ACL object under a metadata key. For a token
+// that is its accessor ID.
 func Named(fact state.Fact) (Thing, string) {
 	for thing, prefix := range [...]string{ThingToken: tokenKeyPrefix, ThingPolicy: policyKeyPrefix, ThingRole: roleKeyPrefix, ThingMethod: methodKeyPrefix, ThingRule: bindingRuleKeyPrefix} {
 		if id, ok := strings.CutPrefix(string(fact), prefix); ok && prefix != "" {

@@ -1,3 +1,5 @@
+// This file implements the generated policies that preserve jobs' access to variables.
+
 package acl
 
 import (

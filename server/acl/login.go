@@ -1,3 +1,5 @@
+// This file implements claim validation, claim mappings and binding rules.
+
 package acl
 
 import (
@@ -17,22 +19,23 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// Identity is what an auth method has learnt of who signs in, by the names that its mappings give.
+// Identity is a user's claims, under the names that the auth method maps them to.
 type Identity struct {
 	Values map[string]string
 	Lists  map[string][]string
 }
 
-// Claims are what a provider says of somebody, as JSON has it; numbers are json.Number.
+// Claims are a provider's claims as decoded JSON. Numbers are json.Number.
 type Claims map[string]any
 
-// The leeways of methods that say none.
+// The default leeways.
 const (
 	defaultSkew     = time.Minute
-	defaultValidity = 150 * time.Second // of a token that does not say when it ends, or begins
+	defaultValidity = 150 * time.Second // of a token without an expiry or a start time
 )
 
-// CheckClaims refuses a token that is not for this method, or not now. Its signature must have been verified.
+// CheckClaims checks a token's issuer, audience and validity period. The caller must have verified
+// its signature.
 func CheckClaims(m *cluster.ACLAuthMethod, claims Claims, now time.Time) error {
 	c := m.Config
 	issuers, audiences := c.BoundIssuer, c.BoundAudiences
@@ -59,7 +62,7 @@ func CheckClaims(m *cluster.ACLAuthMethod, claims Claims, now time.Time) error {
 	return checkTimes(c, claims, now)
 }
 
-// checkTimes refuses a token that is over or has not begun.
+// checkTimes rejects a token that has expired or is not valid yet.
 func checkTimes(c *cluster.ACLAuthMethodConfig, claims Claims, now time.Time) error {
 	var times [3]time.Time
 	for i, name := range []string{"iat", "nbf", "exp"} {
@@ -98,7 +101,7 @@ func latest(a, b time.Time) time.Time {
 
 func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
-// leeway is the setting; 0 stands for the usual, less for none.
+// leeway returns the setting, or fallback if it is 0. A negative setting means no leeway.
 func leeway(setting cluster.Lifetime, fallback time.Duration) time.Duration {
 	if setting == 0 {
 		return fallback
@@ -106,7 +109,7 @@ func leeway(setting cluster.Lifetime, fallback time.Duration) time.Duration {
 	return max(0, time.Duration(setting))
 }
 
-// time is a claim that has seconds since 1970; zero if it is missing.
+// time returns a claim in Unix seconds as a time, or the zero time if it is missing.
 func (claims Claims) time(name string) (time.Time, error) {
 	value, ok := claims[name]
 	if !ok || value == nil {
@@ -123,7 +126,7 @@ func (claims Claims) time(name string) (time.Time, error) {
 	return time.Unix(int64(seconds), 0), nil
 }
 
-// Identify gives the claims the names that the method has for them. A claim that is missing has none.
+// Identify applies the auth method's claim mappings. Missing claims are skipped.
 func Identify(c *cluster.ACLAuthMethodConfig, claims Claims) (Identity, error) {
 	identity := Identity{Values: map[string]string{}, Lists: map[string][]string{}}
 	for _, from := range slices.Sorted(maps.Keys(c.ClaimMappings)) {
@@ -151,7 +154,8 @@ func Identify(c *cluster.ACLAuthMethodConfig, claims Claims) (Identity, error) {
 	return identity, nil
 }
 
-// lookup is a claim by its name, or by a JSON pointer such as "/resource_access/cluster/roles"; nil if there is none.
+// lookup returns a claim by name, or by a JSON pointer such as "/resource_access/cluster/roles". It
+// returns nil for a missing claim.
 func (claims Claims) lookup(name string) any {
 	if value, ok := claims[name]; ok || !strings.HasPrefix(name, "/") {
 		return value
@@ -177,7 +181,7 @@ func claimString(value any) (string, error) {
 	return "", errors.New("expected a string, a number or a boolean")
 }
 
-// claimList is a claim as a list; one text is a list of it.
+// claimList returns a claim as a list. A single value becomes a list of one.
 func claimList(value any) ([]string, error) {
 	several, ok := value.([]any)
 	if value != nil && !ok {
@@ -194,13 +198,13 @@ func claimList(value any) ([]string, error) {
 	return list, nil
 }
 
-// maxSelector is the longest expression of a rule, and maxSelectorSteps how long reading it may take.
+// maxSelector limits a selector in bytes, and maxSelectorSteps the work of parsing it.
 const (
 	maxSelector      = 4 << 10
 	maxSelectorSteps = 50_000
 )
 
-// selects reports whether the selector is true of who signs in.
+// selects reports whether the selector matches the identity.
 func (identity Identity) selects(selector string) (is bool, err error) {
 	if strings.TrimSpace(selector) == "" {
 		return true, nil
@@ -209,7 +213,7 @@ func (identity Identity) selects(selector string) (is bool, err error) {
 		return false, fmt.Errorf("%d bytes exceed the limit of %d", len(selector), maxSelector)
 	}
 	defer func() {
-		if panicValue := recover(); panicValue != nil { // the library compares some mismatched types without looking first
+		if panicValue := recover(); panicValue != nil { // the library panics on some mismatched types
 			is, err = false, fmt.Errorf("%v", panicValue)
 		}
 	}()
@@ -225,7 +229,7 @@ var (
 	valueName   = regexp.MustCompile(`^\$\{\s*value\.([^\s}]+)\s*\}$`)
 )
 
-// interpolate writes values where the format names them: ${value.NAME}, and what else has a name.
+// interpolate replaces ${value.NAME}, and the names in extra, in format.
 func interpolate(format string, identity Identity, extra map[string]string) (string, error) {
 	var lastErr error
 	text := placeholder.ReplaceAllStringFunc(format, func(found string) string {
@@ -246,10 +250,10 @@ func interpolate(format string, identity Identity, extra map[string]string) (str
 	return text, lastErr
 }
 
-// defaultTokenName is what tokens of a method are called that does not say it.
 const defaultTokenName = "${auth_method_type}-${auth_method_name}"
 
-// Bind is the token that who signs in gets: with what the method's rules bind to him. Where they bind nothing it says why.
+// Bind returns the token for an identity, with the roles and policies of the matching binding
+// rules. If none binds anything, the error says why.
 func Bind(sn *state.Snapshot, m *cluster.ACLAuthMethod, identity Identity) (cluster.ACLToken, error) {
 	t := cluster.ACLToken{Type: cluster.ACLTokenClient, Global: m.TokenLocality == "global", ExpirationTTL: m.MaxTokenTTL}
 	var err error
@@ -286,7 +290,7 @@ func Bind(sn *state.Snapshot, m *cluster.ACLAuthMethod, identity Identity) (clus
 	return t, nil
 }
 
-// applyBindingRule gives the token what the rule says.
+// applyBindingRule adds the rule's role, policy or management type to the token.
 func applyBindingRule(sn *state.Snapshot, t *cluster.ACLToken, rule *cluster.ACLBindingRule, identity Identity) error {
 	name, err := interpolate(rule.BindName, identity, nil)
 	if err != nil {
@@ -324,7 +328,7 @@ func applyBindingRule(sn *state.Snapshot, t *cluster.ACLToken, rule *cluster.ACL
 	return nil
 }
 
-// String is what the identity knows, as an error says it.
+// String formats the identity for error messages.
 func (identity Identity) String() string {
 	text, err := json.Marshal(map[string]any{"value": identity.Values, "list": identity.Lists})
 	if err != nil {
@@ -333,7 +337,7 @@ func (identity Identity) String() string {
 	return string(text[:min(len(text), 1000)])
 }
 
-// CheckMethod refuses a method whose words nobody could go by. What it says of its provider is for the package signin.
+// CheckMethod validates an auth method. Package signin validates its provider settings.
 func CheckMethod(m *cluster.ACLAuthMethod) error {
 	if !cluster.IsName(m.Name, "-") {
 		return cluster.Errorf(cluster.CodeInvalid, "invalid name %.130q: an auth method name must be 1 to 128 letters, digits and dashes", m.Name)
@@ -353,7 +357,7 @@ func CheckMethod(m *cluster.ACLAuthMethod) error {
 	return checkFormat(m.TokenNameFormat, "TokenNameFormat", "auth_method_type", "auth_method_name")
 }
 
-// CheckRule refuses a rule that could never bind anything.
+// CheckRule validates a binding rule.
 func CheckRule(rule *cluster.ACLBindingRule) error {
 	if _, err := (Identity{}).selects(rule.Selector); err != nil {
 		return cluster.Errorf(cluster.CodeInvalid, "read selector %.200q: %w: expected an expression such as value.project == \"shop/web\" or \"admins\" in list.groups", rule.Selector, err)
@@ -373,7 +377,7 @@ func CheckRule(rule *cluster.ACLBindingRule) error {
 	return cluster.Errorf(cluster.CodeInvalid, "invalid BindType %.40q: expected role, policy or management", rule.BindType)
 }
 
-// checkFormat refuses a text that names what fill would not know.
+// checkFormat rejects a format with placeholders that interpolate does not know.
 func checkFormat(format, field string, extra ...string) error {
 	names := map[string]string{}
 	for _, name := range extra {

@@ -1,3 +1,5 @@
+// This file implements the storage of auth methods and binding rules.
+
 package acl
 
 import (
@@ -7,52 +9,53 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// The facts by which people and programs sign in.
+// The metadata keys of auth methods and binding rules.
 const (
-	methodKeyPrefix      = "access/method/" // and its name: MethodRecord
-	bindingRuleKeyPrefix = "access/rule/"   // and its ID
+	methodKeyPrefix      = "access/method/" // followed by the name; holds a MethodRecord
+	bindingRuleKeyPrefix = "access/rule/"   // followed by the ID
 )
 
-// MethodRecord is an auth method as it stands in the state: without its secrets.
+// MethodRecord is a stored auth method, without its plaintext secrets.
 type MethodRecord struct {
 	cluster.ACLAuthMethod
-	Sealed []byte // the secrets, sealed by the authority's key; nil: it has none
+	Sealed []byte // the secrets, encrypted with the CA key; nil if there are none
 }
 
 func methodIndexes(m *MethodRecord) (*uint64, *uint64)         { return &m.CreateIndex, &m.ModifyIndex }
 func ruleIndexes(r *cluster.ACLBindingRule) (*uint64, *uint64) { return &r.CreateIndex, &r.ModifyIndex }
 
-// Methods goes through all auth methods by name.
+// Methods yields all auth methods, ordered by name.
 func Methods(sn *state.Snapshot) iter.Seq2[*MethodRecord, error] {
 	return listObjects(sn, methodKeyPrefix, methodIndexes)
 }
 
-// Method is the auth method of that name, nil if there is none.
+// Method returns the auth method with the name, or nil.
 func Method(sn *state.Snapshot, name string) (*MethodRecord, error) {
 	return readObject(sn, methodKeyPrefix+name, methodIndexes)
 }
 
-// BindingRules goes through all binding rules by their IDs.
+// BindingRules yields all binding rules, ordered by ID.
 func BindingRules(sn *state.Snapshot) iter.Seq2[*cluster.ACLBindingRule, error] {
 	return listObjects(sn, bindingRuleKeyPrefix, ruleIndexes)
 }
 
-// BindingRule is the rule with that ID, nil if there is none.
+// BindingRule returns the binding rule with the ID, or nil.
 func BindingRule(sn *state.Snapshot, id string) (*cluster.ACLBindingRule, error) {
 	return readObject(sn, bindingRuleKeyPrefix+id, ruleIndexes)
 }
 
-// PutMethod is the change that stores an auth method.
+// PutMethod returns the swap that stores an auth method.
 func PutMethod(sn *state.Snapshot, m *MethodRecord) (state.MetaSwap, error) {
 	return putObject(sn, methodKeyPrefix+m.Name, m)
 }
 
-// PutRule is the change that stores a binding rule.
+// PutRule returns the swap that stores a binding rule.
 func PutRule(sn *state.Snapshot, r *cluster.ACLBindingRule) (state.MetaSwap, error) {
 	return putObject(sn, bindingRuleKeyPrefix+r.ID, r)
 }
 
-// DropMethod is the change that forgets an auth method and its rules: another of its name begins without any.
+// DropMethod returns the swaps that delete an auth method and its binding rules, so that a new
+// method with its name starts without any.
 func DropMethod(sn *state.Snapshot, name string) ([]state.MetaSwap, error) {
 	swaps := []state.MetaSwap{{Key: methodKeyPrefix + name, Old: sn.Meta(methodKeyPrefix + name)}}
 	for rule, err := range BindingRules(sn) {
@@ -66,7 +69,7 @@ func DropMethod(sn *state.Snapshot, name string) ([]state.MetaSwap, error) {
 	return swaps, nil
 }
 
-// DropRule is the change that forgets a binding rule.
+// DropRule returns the swap that deletes a binding rule.
 func DropRule(sn *state.Snapshot, id string) state.MetaSwap {
 	return state.MetaSwap{Key: bindingRuleKeyPrefix + id, Old: sn.Meta(bindingRuleKeyPrefix + id)}
 }

@@ -23,13 +23,13 @@ func parseClaims(t testing.TB, text string) Claims {
 	return claims
 }
 
-// TestClaimTimesAndLeeways by the leeways of the method. The time is 1000 seconds after 1970.
+// TestClaimTimesAndLeeways runs at Unix time 1000.
 func TestClaimTimesAndLeeways(t *testing.T) {
 	none := cluster.Lifetime(-1)
 	for _, c := range []struct {
 		claims string
 		config cluster.ACLAuthMethodConfig
-		want   string // "": it counts
+		want   string // "" if it is valid
 	}{
 		{`{"exp": 1001}`, cluster.ACLAuthMethodConfig{}, ""},
 		{`{"exp": 941}`, cluster.ACLAuthMethodConfig{}, ""},
@@ -58,7 +58,7 @@ func TestClaimTimesAndLeeways(t *testing.T) {
 const sampleClaims = `{"sub": "ada", "admin": true, "number": 12345678901234567, "groups": ["staff", 7], "group": "staff",
 	"resource_access": {"cluster": {"roles": ["admin"]}}, "https://ci/claim": "slashes"}`
 
-// TestSelectors: of whom each is true, on the same person.
+// TestSelectors evaluates selectors against one identity.
 func TestSelectors(t *testing.T) {
 	identity, err := Identify(&cluster.ACLAuthMethodConfig{
 		ClaimMappings:     map[string]string{"sub": "user", "admin": "admin", "number": "number", "https://ci/claim": "url", "missing": "missing"},
@@ -88,7 +88,7 @@ func TestSelectors(t *testing.T) {
 	}
 }
 
-// TestBindingRules: several rules add up, management is all, and names come from the provider.
+// TestBindingRules covers combined rules, management rules and interpolated names.
 func TestBindingRules(t *testing.T) {
 	store, index := state.New(), uint64(10)
 	apply := func(swaps []state.MetaSwap, err error) {
@@ -133,7 +133,7 @@ func TestBindingRules(t *testing.T) {
 	}
 }
 
-// FuzzClaimsAndSelectors: whatever a provider says and a rule asks, the answer is yes or no.
+// FuzzClaimsAndSelectors checks that no claims or selector cause a panic.
 func FuzzClaimsAndSelectors(f *testing.F) {
 	f.Add([]byte(sampleClaims), `value.user == "ada"`, "team-${value.user}", "/resource_access/cluster/roles")
 	f.Add([]byte(`{"aud": [1], "exp": 1e9}`), `"a" in list.list`, "${value.", "/~1~0/")

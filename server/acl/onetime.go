@@ -1,3 +1,5 @@
+// This file implements one-time tokens, and the garbage collection of expired tokens.
+
 package acl
 
 import (
@@ -7,33 +9,34 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// OneTime stands for a token until it is traded for it, or ends. The state finds it by a digest of its secret. It stays until its end:
-// whoever trades it and does not hear the answer may ask again.
+// OneTime is a stored one-time token, keyed by the digest of its secret. It is kept until it
+// expires, even after its exchange, so that the exchange can be retried.
 type OneTime struct {
-	Accessor string // of the token
+	Accessor string // of the ACL token
 	Ends     time.Time
-	Traded   string // the request that did; "": none has
+	Traded   string // the ID of the request that exchanged it, or ""
 }
 
-const oneTimeKeyPrefix = "access/once/" // and the digest of a secret: OneTime
+const oneTimeKeyPrefix = "access/once/" // followed by the secret's digest
 
-// OneTimeOf is what the secret is of, nil if it is of nothing.
+// OneTimeOf returns the one-time token with the secret, or nil.
 func OneTimeOf(sn *state.Snapshot, secret string) (*OneTime, error) {
 	var index uint64
 	return readObject(sn, oneTimeKeyPrefix+Digest(secret), func(*OneTime) (*uint64, *uint64) { return &index, &index })
 }
 
-// PutOneTime is the change that stores it.
+// PutOneTime returns the swap that stores a one-time token.
 func PutOneTime(sn *state.Snapshot, o *OneTime, secret string) (state.MetaSwap, error) {
 	return putObject(sn, oneTimeKeyPrefix+Digest(secret), o)
 }
 
-// Ended reports whether the token has ended at that time. Nobody may use it from then on.
+// Ended reports whether the token has expired at the given time.
 func Ended(t *cluster.ACLToken, now time.Time) bool {
 	return t.ExpirationTime != nil && !now.Before(*t.ExpirationTime)
 }
 
-// Over is the change that forgets a few of the tokens that ended before that time, and of what stood for them; nothing, if there are none.
+// Over returns the swaps that garbage collect a batch of the tokens and one-time tokens that
+// expired before the given time.
 func Over(sn *state.Snapshot, before time.Time) ([]state.MetaSwap, error) {
 	var swaps []state.MetaSwap
 	for t, err := range Tokens(sn) {
@@ -63,5 +66,5 @@ func Over(sn *state.Snapshot, before time.Time) ([]state.MetaSwap, error) {
 	return swaps, nil
 }
 
-// maxGCSwaps keep the log's entries small.
+// maxGCSwaps keeps Raft entries small.
 const maxGCSwaps = 500

@@ -1,3 +1,5 @@
+// This file implements the policy language and its parser.
+
 package acl
 
 import (
@@ -16,10 +18,10 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// MaxRules is the longest text of rules that is read.
+// MaxRules limits a policy's rules, in bytes.
 const MaxRules = 64 << 10
 
-// Policy is what the rules of a policy say.
+// Policy is the parsed rules of an ACL policy.
 type Policy struct {
 	Namespaces  []NamespaceRule `hcl:"namespace,block"`
 	NodePools   []NamedRule     `hcl:"node_pool,block"`
@@ -32,42 +34,42 @@ type Policy struct {
 	Sentinel    *LevelRule      `hcl:"sentinel,block"`
 }
 
-// NamespaceRule is about the namespaces whose names match the pattern.
+// NamespaceRule applies to the namespaces that match the pattern Name.
 type NamespaceRule struct {
 	Name         string         `hcl:"name,label"`
 	Policy       string         `hcl:"policy,optional"`
 	Capabilities []string       `hcl:"capabilities,optional"`
 	Variables    *VariablesRule `hcl:"variables,block"`
-	Jobs         []NamedRule    `hcl:"job,block"` // more for the jobs whose IDs match
+	Jobs         []NamedRule    `hcl:"job,block"` // additional rules for matching job IDs
 }
 
-// VariablesRule is about variables by their paths.
+// VariablesRule holds the rules for variables, by path.
 type VariablesRule struct {
 	Paths []PathRule `hcl:"path,block"`
 }
 
-// PathRule is about the variables whose paths match the pattern.
+// PathRule applies to the variables that match the pattern Path.
 type PathRule struct {
 	Path         string   `hcl:"path,label"`
 	Capabilities []string `hcl:"capabilities"`
 }
 
-// NamedRule is about everything of a kind whose name matches the pattern.
+// NamedRule applies to the objects of one kind that match the pattern Name.
 type NamedRule struct {
 	Name         string   `hcl:"name,label"`
 	Policy       string   `hcl:"policy,optional"`
 	Capabilities []string `hcl:"capabilities,optional"`
 }
 
-// LevelRule is about all of a kind.
+// LevelRule applies to all objects of one kind.
 type LevelRule struct {
 	Policy string `hcl:"policy"`
 }
 
-// deny takes away what other policies give.
+// deny overrides the grants of other policies.
 const deny = "deny"
 
-// reading and writing are what the policies "read" and "write" of a namespace stand for.
+// The capabilities that the shorthand policies expand to, and the vocabulary of each kind of rule.
 var (
 	scaleCapabilities = []api.Capability{api.ReadJobScaling, api.ScaleJob, "list-scaling-policies", "read-scaling-policy"}
 	readCapabilities  = []api.Capability{api.ListJobs, api.ParseJob, api.ReadJob, api.ReadJobScaling, "list-scaling-policies", "read-scaling-policy",
@@ -83,7 +85,8 @@ var (
 	variableRules = ruleKind{"capability", nil, capabilitySet([]api.Capability{"list", "read", "write", "destroy", deny})}
 )
 
-// ruleKind is what rules of a kind may give: by a word for several, and each by itself.
+// ruleKind is the vocabulary of one kind of rule: its shorthand policies and its valid
+// capabilities.
 type ruleKind struct {
 	noun     string
 	policies map[string][]api.Capability
@@ -100,7 +103,7 @@ func capabilitySet(lists ...[]api.Capability) map[api.Capability]bool {
 	return all
 }
 
-// expand are the capabilities that a rule gives.
+// expand returns the capabilities that a rule grants.
 func (k ruleKind) expand(word string, capabilities []string) (map[api.Capability]bool, error) {
 	all := map[api.Capability]bool{}
 	if word != "" {
@@ -130,7 +133,7 @@ func capabilityNames(capabilities []api.Capability) []string {
 	return all
 }
 
-// levels are the words of a LevelRule, the strongest last.
+// levels are the policies of a LevelRule, the strongest last.
 var levels = []string{"list", "read", "write", deny}
 
 // Parse reads the rules of a new policy, in HCL or JSON. It limits their size, nesting and expansion.
@@ -169,7 +172,7 @@ func decodePolicy(body hcl.Body, diags hcl.Diagnostics) (*Policy, error) {
 	return p, nil
 }
 
-// firstDiagnostic is the first error, which most others follow from.
+// firstDiagnostic returns the first error, from which the others usually follow.
 func firstDiagnostic(diags hcl.Diagnostics) error {
 	for _, diag := range diags {
 		if diag.Severity == hcl.DiagError {
@@ -183,7 +186,7 @@ func firstDiagnostic(diags hcl.Diagnostics) error {
 	return nil
 }
 
-// CheckName refuses what no policy and no role may be called.
+// CheckName validates the name of a policy or role.
 func CheckName(name string) error {
 	if !cluster.IsName(name, "-") {
 		return cluster.Errorf(cluster.CodeInvalid, "invalid name %.130q: expected 1 to 128 letters, digits and dashes", name)

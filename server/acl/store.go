@@ -1,3 +1,5 @@
+// This file implements the storage of tokens, policies and roles.
+
 package acl
 
 import (
@@ -11,32 +13,32 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// Who may what stands in the state as small facts, each with its indexes. A token is found by a digest of its secret; the secret itself
-// is there only sealed by the authority's key, for those who may see tokens.
+// ACL objects are stored under metadata keys. A token is found by the digest of its secret. The
+// secret itself is stored only encrypted with the CA key, for callers that may read tokens.
 const (
-	enforcementKey    = "access"         // Closed
-	policyKeyPrefix   = "access/policy/" // and its name
-	roleKeyPrefix     = "access/role/"   // and its ID
-	roleNameKeyPrefix = "access/named/"  // and the name of a role: its ID
-	tokenKeyPrefix    = "access/token/"  // and its accessor ID: TokenRecord
-	secretKeyPrefix   = "access/secret/" // and the digest of a secret: the accessor ID
-	tokenCreatedKey   = "access/used"    // there: a token was made once
-	bootstrapKey      = "access/first"   // the accessor ID of the token that `acl bootstrap` made
+	enforcementKey    = "access"         // holds [Closed]
+	policyKeyPrefix   = "access/policy/" // followed by the name
+	roleKeyPrefix     = "access/role/"   // followed by the ID
+	roleNameKeyPrefix = "access/named/"  // followed by a role's name; holds its ID
+	tokenKeyPrefix    = "access/token/"  // followed by the accessor ID; holds a TokenRecord
+	secretKeyPrefix   = "access/secret/" // followed by a secret's digest; holds the accessor ID
+	tokenCreatedKey   = "access/used"    // exists once any token has been created
+	bootstrapKey      = "access/first"   // holds the accessor ID of the bootstrap token
 )
 
-// Closed is the fact that callers are judged by who they are. Clusters of the first release do not have it: there everybody who reaches the
-// API on loopback may do what could be done then.
+// Closed records that the cluster requires authentication. Clusters of the first release lack it,
+// and every loopback caller has that release's capabilities.
 type Closed struct {
 	Since int64 // unix nanoseconds
 }
 
-// IsClosed reports whether callers without a token are judged by who they are.
+// IsClosed reports whether the cluster requires authentication.
 func IsClosed(sn *state.Snapshot) bool { return sn.Meta(enforcementKey) != nil }
 
-// ClosedKey is what to wait for: it changes when the cluster is closed or opened.
+// ClosedKey returns the watch key of [IsClosed].
 func ClosedKey() state.Key { return state.MetaKey(enforcementKey) }
 
-// Close is the change that closes the cluster, or opens it on loopback.
+// Close returns the swap that sets whether the cluster requires authentication.
 func Close(sn *state.Snapshot, closed bool, now int64) (state.MetaSwap, error) {
 	swap := state.MetaSwap{Key: enforcementKey, Old: sn.Meta(enforcementKey)}
 	if !closed {
@@ -47,21 +49,22 @@ func Close(sn *state.Snapshot, closed bool, now int64) (state.MetaSwap, error) {
 	return swap, err
 }
 
-// TokenRecord is a token as it stands in the state: without its secret.
+// TokenRecord is a stored ACL token, without its plaintext secret.
 type TokenRecord struct {
 	cluster.ACLToken
-	Sealed []byte // the secret, sealed by the authority's key
-	Secret string // its digest
-	Made   string // the request that made it: who repeats that gets the same
+	Sealed []byte // the secret, encrypted with the CA key
+	Secret string // the secret's digest
+	Made   string // the ID of the creating request, so that a retry returns the same token
 }
 
-// Digest is what the state knows a secret by.
+// Digest returns the hash under which the state indexes a secret.
 func Digest(secret string) string {
 	sum := sha256.Sum256([]byte(secret))
 	return hex.EncodeToString(sum[:])
 }
 
-// readObject reads a fact with its indexes: index sets them. It is nil if there is none.
+// readObject decodes the object under key and sets the index fields that indexes points to. It
+// returns nil if the key does not exist.
 func readObject[T any](sn *state.Snapshot, key string, indexes func(*T) (created, modified *uint64)) (*T, error) {
 	text := sn.Meta(key)
 	if text == nil {
@@ -93,37 +96,37 @@ func tokenIndexes(t *TokenRecord) (*uint64, *uint64)        { return &t.CreateIn
 func policyIndexes(p *cluster.ACLPolicy) (*uint64, *uint64) { return &p.CreateIndex, &p.ModifyIndex }
 func roleIndexes(r *cluster.ACLRole) (*uint64, *uint64)     { return &r.CreateIndex, &r.ModifyIndex }
 
-// Tokens goes through all tokens by their accessor IDs.
+// Tokens yields all tokens, ordered by accessor ID.
 func Tokens(sn *state.Snapshot) iter.Seq2[*TokenRecord, error] {
 	return listObjects(sn, tokenKeyPrefix, tokenIndexes)
 }
 
-// Policies goes through all policies by name.
+// Policies yields all policies, ordered by name.
 func Policies(sn *state.Snapshot) iter.Seq2[*cluster.ACLPolicy, error] {
 	return listObjects(sn, policyKeyPrefix, policyIndexes)
 }
 
-// Roles goes through all roles by their IDs.
+// Roles yields all roles, ordered by ID.
 func Roles(sn *state.Snapshot) iter.Seq2[*cluster.ACLRole, error] {
 	return listObjects(sn, roleKeyPrefix, roleIndexes)
 }
 
-// Token is the token with that accessor ID, nil if there is none.
+// Token returns the token with the accessor ID, or nil.
 func Token(sn *state.Snapshot, accessor string) (*TokenRecord, error) {
 	return readObject(sn, tokenKeyPrefix+accessor, tokenIndexes)
 }
 
-// PolicyNamed is the policy of that name, nil if there is none.
+// PolicyNamed returns the policy with the name, or nil.
 func PolicyNamed(sn *state.Snapshot, name string) (*cluster.ACLPolicy, error) {
 	return readObject(sn, policyKeyPrefix+name, policyIndexes)
 }
 
-// Role is the role with that ID, nil if there is none.
+// Role returns the role with the ID, or nil.
 func Role(sn *state.Snapshot, id string) (*cluster.ACLRole, error) {
 	return readObject(sn, roleKeyPrefix+id, roleIndexes)
 }
 
-// RoleNamed is the role of that name, nil if there is none.
+// RoleNamed returns the role with the name, or nil.
 func RoleNamed(sn *state.Snapshot, name string) (*cluster.ACLRole, error) {
 	id := sn.Meta(roleNameKeyPrefix + name)
 	if id == nil {
@@ -132,7 +135,7 @@ func RoleNamed(sn *state.Snapshot, name string) (*cluster.ACLRole, error) {
 	return Role(sn, string(id))
 }
 
-// First is the index at which the first token was made, 0 if it was not.
+// First returns the index of the ACL bootstrap, or 0 if there was none.
 func First(sn *state.Snapshot) uint64 {
 	if sn.Meta(bootstrapKey) == nil {
 		return 0
@@ -140,12 +143,12 @@ func First(sn *state.Snapshot) uint64 {
 	return sn.KeyIndex(state.MetaKey(bootstrapKey))
 }
 
-// PutFirst is the change that notes that the first token was made.
+// PutFirst returns the swap that records the ACL bootstrap.
 func PutFirst(sn *state.Snapshot, accessor string) state.MetaSwap {
 	return state.MetaSwap{Key: bootstrapKey, Old: sn.Meta(bootstrapKey), New: []byte(accessor)}
 }
 
-// TokenOf is the token whose secret that is, nil if there is none.
+// TokenOf returns the token with the secret, or nil.
 func TokenOf(sn *state.Snapshot, secret string) (*TokenRecord, error) {
 	accessor := sn.Meta(secretKeyPrefix + Digest(secret))
 	if accessor == nil {
@@ -154,27 +157,27 @@ func TokenOf(sn *state.Snapshot, secret string) (*TokenRecord, error) {
 	return Token(sn, string(accessor))
 }
 
-// Any reports whether there was ever a token. Before, tokens that somebody's tools show mean nothing; afterwards one that was deleted gives
-// nothing, and not what could be done without it.
+// Any reports whether a token was ever created. Until then, tokens in requests are ignored.
+// Afterwards, an unknown token grants nothing, not even anonymous permissions.
 func Any(sn *state.Snapshot) bool { return sn.Meta(tokenCreatedKey) != nil }
 
-// Basis are the facts that a token's rights come from: as long as none of them changes, the rights are the same.
+// Basis returns the state keys on which a token's permissions depend.
 func Basis(sn *state.Snapshot, t *cluster.ACLToken) []state.Key {
 	keys := []state.Key{state.MetaKey(tokenKeyPrefix + t.AccessorID)}
 	for _, link := range t.Roles {
 		keys = append(keys, state.MetaKey(roleKeyPrefix+link.ID))
 	}
-	policies, _ := PoliciesOf(sn, t) // a role that cannot be read is no basis of rights
+	policies, _ := PoliciesOf(sn, t) // an unreadable role grants nothing
 	for _, name := range policies {
 		keys = append(keys, state.MetaKey(policyKeyPrefix+name))
 	}
 	return keys
 }
 
-// Changed is what to wait for: it changes whenever somebody's rights may have.
+// Changed returns a watch key that changes whenever any permissions may have.
 func Changed() state.Key { return state.TableKey(state.Meta) }
 
-// RightsOf are what the token gives now. What it names and is not there gives nothing.
+// RightsOf returns a token's current permissions. Missing policies and roles grant nothing.
 func RightsOf(sn *state.Snapshot, t *cluster.ACLToken) (*Rights, error) {
 	if t.Type == cluster.ACLTokenManagement {
 		return Everything(), nil
@@ -186,7 +189,7 @@ func RightsOf(sn *state.Snapshot, t *cluster.ACLToken) (*Rights, error) {
 	return RightsFrom(sn, names...)
 }
 
-// PoliciesOf are the names of the token's policies, also of those that it has by its roles.
+// PoliciesOf returns the names of a token's policies, including those of its roles.
 func PoliciesOf(sn *state.Snapshot, t *cluster.ACLToken) ([]string, error) {
 	names := append([]string{}, t.Policies...)
 	for _, link := range t.Roles {
@@ -203,7 +206,7 @@ func PoliciesOf(sn *state.Snapshot, t *cluster.ACLToken) ([]string, error) {
 	return names, nil
 }
 
-// RightsFrom are what the policies of those names give together.
+// RightsFrom returns the combined permissions of the named policies.
 func RightsFrom(sn *state.Snapshot, names ...string) (*Rights, error) {
 	var policies []*Policy
 	for _, name := range names {
@@ -223,7 +226,7 @@ func RightsFrom(sn *state.Snapshot, names ...string) (*Rights, error) {
 	return Of(policies...)
 }
 
-// PutToken is the change that stores a token, whose secret is given where it is new.
+// PutToken returns the swaps that store a token. secret is set only for a new token.
 func PutToken(sn *state.Snapshot, t TokenRecord, secret string) ([]state.MetaSwap, error) {
 	var swaps []state.MetaSwap
 	if secret != "" {
@@ -238,12 +241,12 @@ func PutToken(sn *state.Snapshot, t TokenRecord, secret string) ([]state.MetaSwa
 	return append(swaps, swap), err
 }
 
-// PutPolicy is the change that stores a policy.
+// PutPolicy returns the swap that stores a policy.
 func PutPolicy(sn *state.Snapshot, p *cluster.ACLPolicy) (state.MetaSwap, error) {
 	return putObject(sn, policyKeyPrefix+p.Name, p)
 }
 
-// PutRole is the change that stores a role. It fails where another has its name.
+// PutRole returns the swaps that store a role. They fail if another role has its name.
 func PutRole(sn *state.Snapshot, r *cluster.ACLRole) ([]state.MetaSwap, error) {
 	before, err := Role(sn, r.ID)
 	if err != nil {
@@ -265,7 +268,7 @@ func putObject(sn *state.Snapshot, key string, value any) (state.MetaSwap, error
 	return state.MetaSwap{Key: key, Old: sn.Meta(key), New: text}, err
 }
 
-// DropToken is the change that forgets a token; nothing, if there is none.
+// DropToken returns the swaps that delete a token, or nil if it does not exist.
 func DropToken(sn *state.Snapshot, accessor string) []state.MetaSwap {
 	t, err := Token(sn, accessor)
 	if t == nil || err != nil {
@@ -274,12 +277,12 @@ func DropToken(sn *state.Snapshot, accessor string) []state.MetaSwap {
 	return []state.MetaSwap{{Key: tokenKeyPrefix + accessor, Old: sn.Meta(tokenKeyPrefix + accessor)}, {Key: secretKeyPrefix + t.Secret, Old: []byte(accessor)}}
 }
 
-// DropPolicy is the change that forgets a policy. Tokens that name it lose what it gave.
+// DropPolicy returns the swap that deletes a policy. Its tokens lose its permissions.
 func DropPolicy(sn *state.Snapshot, name string) state.MetaSwap {
 	return state.MetaSwap{Key: policyKeyPrefix + name, Old: sn.Meta(policyKeyPrefix + name)}
 }
 
-// DropRole is the change that forgets a role. Tokens that have it lose what it gave.
+// DropRole returns the swaps that delete a role. Its tokens lose its permissions.
 func DropRole(sn *state.Snapshot, r *cluster.ACLRole) []state.MetaSwap {
 	return []state.MetaSwap{{Key: roleKeyPrefix + r.ID, Old: sn.Meta(roleKeyPrefix + r.ID)}, {Key: roleNameKeyPrefix + r.Name, Old: []byte(r.ID)}}
 }

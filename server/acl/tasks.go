@@ -1,3 +1,5 @@
+// This file implements the permissions of tasks.
+
 package acl
 
 import (
@@ -10,7 +12,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// Capabilities for variables, which policies give by path.
+// Capabilities for variables, which policies grant by path.
 const (
 	ListVariable api.Capability = "list"
 	ReadVariable api.Capability = "read"
@@ -27,14 +29,17 @@ func (o ownPaths) has(c api.Capability, namespace, path string) bool {
 	return (c == ReadVariable || c == ListVariable) && o.namespace != "" && namespace == o.namespace && (o.all || slices.Contains(o.paths, path))
 }
 
-// Family is the job that counts for what may be read: for a launch of a periodic or parameterized job, that one.
+// Family returns the job ID that policies bind to: the parent's for a child job, otherwise the
+// job's own.
 func Family(job *cluster.Job) string { return cmp.Or(job.ParentID, job.ID) }
 
-// OwnPath is the variable that all tasks of the job may read. Names have characters that paths may not have.
+// OwnPath returns the path of the variable that all tasks of the job may read. Characters that
+// paths cannot contain are escaped.
 func OwnPath(job *cluster.Job) string { return cluster.VariablePath("nomad/jobs/" + Family(job)) }
 
-// TaskRights are what a task of the allocation may do: what policies give that are bound to it, and to read the variables of its job, group
-// and itself. While nobody has set up access control it may read all variables of its namespace: nobody is kept from them then.
+// TaskRights returns a task's permissions: those of its bound policies, and read access to the
+// variables of its job, group and task. Until the first token is created, it may read all variables
+// of its namespace.
 func TaskRights(sn *state.Snapshot, alloc *cluster.Allocation, task string) (*Rights, error) {
 	namespace, job := alloc.Namespace(), Family(alloc.Job)
 	var policies []*Policy
@@ -62,16 +67,16 @@ func TaskRights(sn *state.Snapshot, alloc *cluster.Allocation, task string) (*Ri
 	return rights, nil
 }
 
-// taskPaths are the variables that a task may always read.
+// taskPaths returns the variables that a task may always read.
 func taskPaths(job *cluster.Job, group, task string) []string {
 	own := OwnPath(job)
 	return []string{"nomad/jobs", own, own + cluster.VariablePath("/"+group), own + cluster.VariablePath("/"+group+"/"+task)}
 }
 
-// Since is the index at which the policies of a task last changed, 0 if there are none.
+// Since returns the index at which a task's policies last changed, or 0 if it has none.
 func (r *Rights) Since() uint64 { return r.since }
 
-// PoliciesChanged is what to wait for: it changes when a task may be given more.
+// PoliciesChanged returns the watch key for changes to any policy.
 func PoliciesChanged() state.Key { return state.MetasKey(policyKeyPrefix) }
 
 func isBoundTo(to *cluster.JobACL, namespace, job, group, task string) bool {

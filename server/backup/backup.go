@@ -1,3 +1,5 @@
+// This file implements writing, verifying and decrypting the snapshot format.
+
 package backup
 
 import (
@@ -21,7 +23,7 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// formatVersion is the newest version of the file that this program reads, and the one that it writes.
+// formatVersion is the file format that this binary writes, and the newest that it reads.
 const formatVersion = 1
 
 // The members of the archive, in their order.
@@ -31,75 +33,77 @@ const (
 	memberSums  = "SHA256SUMS"
 )
 
-// Purpose is what the key of a file is to the authority that seals it: see pki.Authority.SealSecret.
+// Purpose is the purpose with which the CA encrypts a backup's key; see pki.Authority.SealSecret.
 const Purpose = "key of a backup"
 
 const (
 	keySize  = 32 // AES-256
 	saltSize = 16
-	// The work that one guess of a passphrase costs: 64 MB and a quarter of a second.
+	// One passphrase guess costs 64 MB and about a quarter of a second.
 	scryptWork      = 1 << 16
 	scryptBlockSize = 8
-	// maxScryptWork is what a file may ask of who opens it.
+	// maxScryptWork limits the cost that a file can impose on its reader.
 	maxScryptWork = 1 << 17
-	// maxAbout bounds the plain part.
+	// maxAbout limits the plaintext members, in bytes.
 	maxAbout = 1 << 20
-	// maxPadding bounds what follows the last member.
+	// maxPadding limits the bytes after the last member.
 	maxPadding = 16 << 20
-	// maxVerified is the largest encrypted state that Verify decrypts. AES-GCM needs all of it in memory.
+	// maxVerified is the largest encrypted state that Verify decrypts. AES-GCM needs all of it in
+	// memory.
 	maxVerified = 64 << 20
 )
 
-// About is what a backup says of itself without being opened. It holds no secret.
+// About is a backup's plaintext metadata. It holds no secrets.
 type About struct {
 	Format    int
 	At        time.Time
 	Cluster   cluster.ID
-	Version   string // of the program that wrote it
+	Version   string // of the binary that wrote it
 	Epoch     uint64 // of the state: see cluster.NextEpoch
 	Index     uint64 // of the state
 	Jobs      int
-	Allocs    int // all that the state knows, also those that have ended
+	Allocs    int // including terminal ones
 	Nodes     int
 	Variables int
-	Authority string // its certificate, PEM
-	Sealed    []byte // the authority's key, sealed by the file's
-	Own       []byte // the file's key, sealed by the authority's
-	Lock      *Lock  `json:",omitempty"` // nil: it opens for its own cluster alone
+	Authority string // the CA certificate, PEM
+	Sealed    []byte // the CA key, encrypted with the file's key
+	Own       []byte // the file's key, encrypted with the CA key
+	Lock      *Lock  `json:",omitempty"` // nil if only its own cluster can decrypt it
 }
 
-// Lock is the file's key as a passphrase opens it.
+// Lock is the file's key, encrypted with a passphrase.
 type Lock struct {
 	Salt   []byte
 	Work   int    // scrypt's N; its r is 8 and its p is 1
 	Sealed []byte // the key (AES-256-GCM)
 }
 
-// Archive is a backup that was read and found whole.
+// Archive is a backup whose checksums have been verified.
 type Archive struct {
 	About
-	about     []byte // as it stands in the file
+	about     []byte // the raw about.json
 	file      *io.SectionReader
-	stateSize int64 // of the sealed state
+	stateSize int64 // of the encrypted state
 	stateSum  [sha256.Size]byte
 }
 
-// Contents is a backup that was opened.
+// Contents is a decrypted backup.
 type Contents struct {
 	Authority *pki.Authority // of the cluster
-	Places    []Place        // where its nodes were
+	Places    []Place        // the addresses of its nodes
 	State     []byte         // as state.Snapshot.Persist wrote it
 }
 
-// Place is where a node was when the backup was written: so that nodes which live find a cluster again whose servers are all gone.
+// Place is a node's addresses at the time of the backup. It reconnects surviving nodes to a cluster
+// that has lost all servers.
 type Place struct {
 	Node   cluster.ID
 	RPC    string // host:port
-	Gossip string // host:port, "" if that was not known
+	Gossip string // host:port, or "" if unknown
 }
 
-// Write is the file with the state that persist writes. The passphrase may be empty: then only the cluster itself opens it. Of about the fields
-// down to Variables are the caller's.
+// Write returns a backup file with the state that persist writes. With an empty passphrase, only
+// the cluster itself can decrypt it. The caller sets the fields of about from At to Variables.
 func Write(about About, authority *pki.Authority, passphrase string, places []Place, persist func(io.Writer) error) ([]byte, error) {
 	key := make([]byte, keySize)
 	rand.Read(key)
@@ -127,7 +131,8 @@ func Write(about About, authority *pki.Authority, passphrase string, places []Pl
 	return pack(about.At, text, state)
 }
 
-// sealState is the places in a line of JSON and the state, compressed and sealed together with what stands in plain text before it: neither can be exchanged.
+// sealState compresses and encrypts a JSON line with the node addresses, followed by the state.
+// about is authenticated with it, so neither can be swapped.
 func sealState(key, about []byte, places []Place, persist func(io.Writer) error) ([]byte, error) {
 	var packed bytes.Buffer
 	z := gzip.NewWriter(&packed)
@@ -137,11 +142,11 @@ func sealState(key, about []byte, places []Place, persist func(io.Writer) error)
 	return seal(key, packed.Bytes(), about)
 }
 
-// pack makes the archive.
+// pack builds the archive.
 func pack(at time.Time, about, state []byte) ([]byte, error) {
 	var out bytes.Buffer
 	out.Grow(len(state) + len(state)/1000 + len(about) + 8<<10) // with headers and padding
-	z, err := gzip.NewWriterLevel(&out, gzip.NoCompression)     // what is sealed cannot be compressed
+	z, err := gzip.NewWriterLevel(&out, gzip.NoCompression)     // ciphertext does not compress
 	if err != nil {
 		return nil, fmt.Errorf("write backup: %w", err)
 	}
@@ -168,7 +173,8 @@ func checksumFile(about []byte, stateSum [sha256.Size]byte) []byte {
 	return fmt.Appendf(nil, "%x  %s\n%x  %s\n", sha256.Sum256(about), memberAbout, stateSum, memberState)
 }
 
-// Recognised is the SHA-256 of the public key of the cluster's authority, nil if that cannot be read.
+// Recognised returns the SHA-256 of the CA's public key, or nil if its certificate cannot be
+// parsed.
 func (a *About) Recognised() []byte {
 	certificate, err := pki.ParseCertificate([]byte(a.Authority))
 	if err != nil {
@@ -202,7 +208,7 @@ func ReadSection(file *io.SectionReader) (*Archive, error) {
 	if err := json.Unmarshal(a.about, &a.About); err != nil {
 		return nil, errCorrupt
 	}
-	if a.Format > formatVersion { // what follows may be otherwise
+	if a.Format > formatVersion { // the rest may have another layout
 		return nil, cluster.Errorf(cluster.CodeRejected, "read backup: it was written by version %s in format %d, but this binary supports up to format %d: use that version or a later one",
 			a.Version, a.Format, formatVersion)
 	}
@@ -218,7 +224,7 @@ func ReadSection(file *io.SectionReader) (*Archive, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := io.CopyN(io.Discard, r.gzip, maxPadding); err != io.EOF { // to the checksum of the whole
+	if _, err := io.CopyN(io.Discard, r.gzip, maxPadding); err != io.EOF { // read up to the gzip checksum
 		return nil, errCorrupt
 	}
 	if !bytes.Equal(written, checksumFile(a.about, a.stateSum)) {
@@ -268,7 +274,7 @@ func (r *memberReader) readMember(name string) ([]byte, error) {
 	return text, nil
 }
 
-// Open opens the backup with its passphrase.
+// Open decrypts the backup with its passphrase.
 func (a *Archive) Open(passphrase string) (*Contents, error) {
 	key, err := a.unlock(passphrase)
 	if err != nil {
@@ -327,7 +333,7 @@ func (a *Archive) decryptState(key []byte) ([]byte, error) {
 	return packed, nil
 }
 
-// OpenOwn opens a backup of the authority's own cluster.
+// OpenOwn decrypts a backup with the CA of the cluster that made it.
 func (a *Archive) OpenOwn(authority *pki.Authority) (*Contents, error) {
 	key, err := authority.OpenSecret(Purpose, a.Own)
 	if err != nil {
@@ -336,7 +342,7 @@ func (a *Archive) OpenOwn(authority *pki.Authority) (*Contents, error) {
 	return a.open(key)
 }
 
-// open opens the rest with the file's key.
+// open decrypts the backup with the file's key.
 func (a *Archive) open(key []byte) (*Contents, error) {
 	authority, err := pki.Unseal([]byte(a.Authority), a.Sealed, key)
 	if err != nil {
@@ -391,7 +397,7 @@ func (l *Lock) open(passphrase string) ([]byte, error) {
 	return key, nil
 }
 
-// seal encrypts (AES-256-GCM); what belongs to it must be the same when it is opened.
+// seal encrypts with AES-256-GCM. Decryption needs the same additionalData.
 func seal(key, plain, additionalData []byte) ([]byte, error) {
 	aead, err := newAEAD(key)
 	if err != nil {

@@ -102,7 +102,7 @@ func TestCorruptFileIsRejected(t *testing.T) {
 	for i := range file {
 		damaged := bytes.Clone(file)
 		damaged[i] ^= 0x10
-		found, err := Read(damaged) // gzip has bits that mean nothing
+		found, err := Read(damaged) // gzip has unused bits
 		if err == nil && (!bytes.Equal(found.about, whole.about) || found.stateSum != whole.stateSum) {
 			t.Fatalf("damage in byte %d of %d goes unnoticed", i, len(file))
 		}

@@ -1,12 +1,16 @@
-// Package backup is the file that holds the whole state of a cluster, for people to keep elsewhere.
+// Package backup implements the snapshot file, which holds the whole state of a cluster.
 //
-// The file is a tar archive in gzip with three members. about.json says in plain text what it is: see [About]. state.sealed is the state
-// and where the nodes were, compressed and encrypted with a key that was drawn for this file. SHA256SUMS has the sums of the two, as sha256sum writes them, so that
-// anybody can tell whether the file is whole.
+// The file is a gzipped tar archive with three members. about.json has plaintext metadata; see
+// [About]. state.sealed has the state and the nodes' addresses, compressed and encrypted with a
+// random key for this file. SHA256SUMS has the checksums of both in the format of sha256sum, so
+// that anyone can verify the file.
 //
-// The file's key stands in about.json, locked twice: by the operator's passphrase, and by the authority's key, which the cluster's own servers have.
-// So the cluster goes back to a backup of its own without the passphrase, and nobody else opens it without.
+// about.json has the file's key, encrypted once with the operator's passphrase and once with the CA
+// key. A cluster can therefore restore its own backups without the passphrase, and everyone else
+// needs it.
 //
-// The state has its secrets sealed, all by keys that follow from the authority's key (see pki.Authority.SealSecret). That key is in the file too,
-// locked by the file's key. So whatever is sealed now or by a later version opens wherever the backup does, and nothing has to be sealed anew.
+// All secrets in the state are encrypted with keys derived from the CA key (see
+// pki.Authority.SealSecret). The file includes the CA key, encrypted with the file's key. So every
+// secret, including those of later versions, is readable after a restore without being
+// re-encrypted.
 package backup

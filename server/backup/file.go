@@ -1,3 +1,5 @@
+// This file implements saving a backup atomically, and reading passphrase files.
+
 package backup
 
 import (
@@ -12,8 +14,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Save gives a backup its name when it is whole: it was written, read back, and opens with the passphrase, unless that is empty. Else
-// nothing is there, or what was there before. Its mode is 0600.
+// Save writes a backup atomically with mode 0600. The file replaces path only after it has been
+// read back and, unless the passphrase is empty, verified with it.
 func Save(path string, text []byte, passphrase string) (*Archive, error) {
 	if _, err := SaveStream(path, bytes.NewReader(text), passphrase); err != nil {
 		return nil, err
@@ -27,7 +29,7 @@ func SaveStream(path string, from io.Reader, passphrase string) (*About, error) 
 	if err != nil {
 		return nil, fmt.Errorf("write backup: %w", err)
 	}
-	defer os.Remove(file.Name()) // fails once the file has its name
+	defer os.Remove(file.Name()) // fails after the rename
 	size, err := io.Copy(file, from)
 	if err = errors.Join(err, file.Sync(), file.Close()); err != nil {
 		return nil, fmt.Errorf("write backup: %w", err)
@@ -58,11 +60,11 @@ func readBack(path string, size int64, passphrase string) (*About, error) {
 	return &archive.About, nil
 }
 
-// maxPassphrase bounds a passphrase in bytes: a file whose first line is longer is another one.
+// maxPassphrase limits a passphrase, in bytes. A longer first line suggests the wrong file.
 const maxPassphrase = 4096
 
-// Passphrase is the one that stands on the first line of a file. It is the same one in whichever Unicode an editor has saved it, so that it
-// can be typed as well.
+// Passphrase returns the first line of a file. It normalizes the Unicode encoding, so that the
+// passphrase can also be typed.
 func Passphrase(file []byte) (string, error) {
 	if text, err := cluster.DecodeText(file); err == nil {
 		file = text

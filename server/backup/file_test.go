@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// TestSaveIsAtomic: one that does not open is not there, and leaves the one before as it was.
+// TestSaveIsAtomic checks that an invalid backup leaves the previous file in place.
 func TestSaveIsAtomic(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "cluster.snap")

@@ -1,3 +1,5 @@
+// This file implements spooling a backup, so that it can be read several times.
+
 package backup
 
 import (

@@ -1,3 +1,5 @@
+// This file implements the certificates of the HTTPS API.
+
 package pki
 
 import (
@@ -15,15 +17,16 @@ import (
 	"time"
 )
 
-// ServerName is what tools of the ecosystem call any server of a cluster. Who asks for it in a handshake gets a certificate of the
-// cluster's authority, also from a server that has one of its operator's own.
+// ServerName is the TLS server name that Nomad tools use for any server. A client that requests it
+// gets a certificate from the cluster's CA, even if the operator has configured another.
 const ServerName = "server.global.nomad"
 
-// ErrForeign says that a server of another cluster answers, or none.
+// ErrForeign means that the peer is not a server of the expected cluster.
 var ErrForeign = errors.New("it does not belong to the expected cluster")
 
-// Site makes a key and a certificate for offering the API to people at the names and addresses. It names no node, so that no node takes
-// it for one's. The key is in this process alone: whoever has the disk of a server cannot pass for its API.
+// Site creates a key and a certificate for the HTTPS API at the given names and addresses. It has
+// no node ID, so nodes do not accept it from a peer. The key exists only in memory, so a server's
+// disk is not enough to impersonate its API.
 func (a *Authority) Site(names []string, addresses []net.IP, now time.Time) (*tls.Certificate, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -36,7 +39,7 @@ func (a *Authority) Site(names []string, addresses []net.IP, now time.Time) (*tl
 	return SiteOf(der, a.Certificate, key)
 }
 
-// SiteFor is the certificate (DER) of Site for a key that another machine has made.
+// SiteFor is like [Authority.Site] for another host's key. It returns the certificate in DER.
 func (a *Authority) SiteFor(public *ecdsa.PublicKey, names []string, addresses []net.IP, now time.Time) ([]byte, error) {
 	der, err := a.sign(&x509.Certificate{
 		Subject:     pkix.Name{CommonName: "API of " + a.Certificate.Subject.CommonName},
@@ -49,7 +52,7 @@ func (a *Authority) SiteFor(public *ecdsa.PublicKey, names []string, addresses [
 	return der, nil
 }
 
-// SiteOf is what is shown with the key for which SiteFor has made the certificate.
+// SiteOf combines a certificate from [Authority.SiteFor] with its key and the CA certificate.
 func SiteOf(der []byte, authority *x509.Certificate, key *ecdsa.PrivateKey) (*tls.Certificate, error) {
 	leaf, err := x509.ParseCertificate(der)
 	if err != nil {
@@ -61,9 +64,10 @@ func SiteOf(der []byte, authority *x509.Certificate, key *ecdsa.PrivateKey) (*tl
 	return &tls.Certificate{Certificate: [][]byte{der, authority.Raw}, PrivateKey: key, Leaf: leaf}, nil
 }
 
-// SiteTLS is the configuration of who asks the API of servers and knows nothing but the authority's fingerprint. Neither names nor times
-// play a part: a server is reached at addresses that it does not know itself, as behind a router, and clocks may be years off. Only servers
-// have such certificates, and none keeps the key.
+// SiteTLS returns the configuration for an API client that knows only the CA's fingerprint. It
+// checks neither addresses nor validity times, because a server behind NAT does not know its own
+// address, and clocks may be years off. Only servers have such certificates, and none stores the
+// key.
 func SiteTLS(authority [sha256.Size]byte) *tls.Config {
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS13,

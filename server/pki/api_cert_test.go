@@ -11,7 +11,6 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestAPIAndNodeCertificatesAreDistinct, nor a node for the API.
 func TestAPIAndNodeCertificatesAreDistinct(t *testing.T) {
 	ca, otherCA, now := newTestCA(t), newTestCA(t), time.Now()
 	site := func(a *Authority) *tls.Certificate {
@@ -61,7 +60,6 @@ func TestAPIAndNodeCertificatesAreDistinct(t *testing.T) {
 	}
 }
 
-// TestAPICertificatePassesStandardVerification: by the authority's certificate, names and times, as they do.
 func TestAPICertificatePassesStandardVerification(t *testing.T) {
 	ca, now := newTestCA(t), time.Now()
 	made, err := ca.Site([]string{"localhost", ServerName}, []net.IP{{192, 0, 2, 7}, net.IPv6loopback}, now)

@@ -10,14 +10,14 @@ import (
 
 const day = 24 * time.Hour
 
-// TestHandshakeToleratesWrongClocks counts time from when the cluster was founded.
+// TestHandshakeToleratesWrongClocks measures times from the cluster's bootstrap.
 func TestHandshakeToleratesWrongClocks(t *testing.T) {
 	begin := time.Date(2026, 3, 1, 0, 0, 0, 0, time.UTC)
 	const years = 2 * 365 * day
 	ca := newTestCA(t)
 	type side struct {
-		issued time.Duration // when its certificate was, by the clock of the issuer
-		clock  time.Duration // what it says
+		issued time.Duration // by the issuer's clock
+		clock  time.Duration // the node's own time
 	}
 	right := side{10 * day, 12 * day}
 	for name, test := range map[string]struct {

@@ -1,7 +1,8 @@
-// Package pki is the cluster's own certificate authority: it makes the authority, issues the certificates of nodes,
-// and seals the authority's key for the replicated state.
+// Package pki implements the cluster's certificate authority (CA). It creates the CA, issues node
+// certificates, and encrypts the CA key and other secrets for the replicated state.
 //
-// Where time matters it is an argument; functions are pure but for the random numbers that keys need.
+// The current time is always an argument. Apart from generating random numbers, the functions are
+// pure.
 package pki
 
 import (
@@ -26,18 +27,18 @@ import (
 )
 
 const (
-	// LeafLifetime is how long a node's certificate is valid. It is renewed at half of it.
+	// LeafLifetime is how long a node certificate is valid. It is renewed halfway through.
 	LeafLifetime = 30 * 24 * time.Hour
-	// clockTolerance is how far back a certificate's validity begins, for nodes whose clocks are behind.
+	// clockTolerance backdates certificates, for nodes whose clocks are behind.
 	clockTolerance = time.Hour
 )
 
-// Role is what a node's certificate lets it do.
+// Role is the role in a node's certificate.
 type Role string
 
 // The roles.
 const (
-	RoleServer Role = "server" // may speak Raft, if its ID is a member
+	RoleServer Role = "server" // may use Raft if its ID is a member
 	RoleClient Role = "client" // may use its own node's routes
 )
 
@@ -47,11 +48,12 @@ type Authority struct {
 	key         *ecdsa.PrivateKey
 }
 
-// noExpiry is how RFC 5280 (4.1.2.5) writes that a certificate does not expire. The authority is the cluster's
-// identity, and it must not matter what the clock of the machine that made it said: some wake up in 1970.
+// noExpiry is the value for a certificate that never expires (RFC 5280, 4.1.2.5). The CA is the
+// cluster's identity and must not depend on the clock of the host that created it, which may be at
+// 1970.
 var noExpiry = time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)
 
-// NewAuthority makes an authority for the cluster of that ID.
+// NewAuthority creates a CA for the cluster with the given ID.
 func NewAuthority(clusterID cluster.ID) (*Authority, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -78,7 +80,7 @@ func NewAuthority(clusterID cluster.ID) (*Authority, error) {
 	return &Authority{certificate, key}, nil
 }
 
-// ClusterID is the ID of the cluster whose authority's certificate this is, zero if it is none.
+// ClusterID returns the cluster ID in a CA certificate, or zero for other certificates.
 func ClusterID(authority *x509.Certificate) cluster.ID {
 	name, _ := strings.CutPrefix(authority.Subject.CommonName, "cluster ")
 	id, err := cluster.ParseID(name)
@@ -88,12 +90,13 @@ func ClusterID(authority *x509.Certificate) cluster.ID {
 	return id
 }
 
-// Fingerprint is the SHA-256 of a certificate's public key. That of an authority names a cluster beyond doubt.
+// Fingerprint returns the SHA-256 of a certificate's public key. A CA's fingerprint uniquely
+// identifies its cluster.
 func Fingerprint(certificate *x509.Certificate) [sha256.Size]byte {
 	return sha256.Sum256(certificate.RawSubjectPublicKeyInfo)
 }
 
-// ParsePublic reads a node's public key (DER), which must be of the kind that NewKey makes.
+// ParsePublic parses a node's public key (DER), which must be of the type that NewKey creates.
 func ParsePublic(der []byte) (*ecdsa.PublicKey, error) {
 	key, err := x509.ParsePKIXPublicKey(der)
 	if err != nil {
@@ -106,7 +109,8 @@ func ParsePublic(der []byte) (*ecdsa.PublicKey, error) {
 	return public, nil
 }
 
-// SelfSigned is a certificate that says nothing but which key (PEM) its holder has. Who shakes hands with it proves that.
+// SelfSigned returns a self-signed certificate for the key (PEM). A handshake with it proves only
+// possession of the key.
 func SelfSigned(keyPEM []byte) (tls.Certificate, error) {
 	block, _ := pem.Decode(keyPEM)
 	if block == nil {
@@ -132,16 +136,16 @@ func SelfSigned(keyPEM []byte) (tls.Certificate, error) {
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key, Leaf: leaf}, nil
 }
 
-// PEM is the authority's certificate, which is no secret.
+// PEM returns the CA certificate, which is public.
 func (a *Authority) PEM() []byte { return PEM(a.Certificate) }
 
-// PEM is a certificate as text.
+// PEM encodes a certificate.
 func PEM(certificate *x509.Certificate) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate.Raw})
 }
 
-// Issue makes a certificate for a node's public key. The node's ID and role stand in a URI
-// (cluster://<role>/<node ID>), which is what peers check; names and addresses play no part.
+// Issue returns a certificate for a node's public key. Peers check only its URI,
+// cluster://<role>/<node ID>, not names or addresses.
 func (a *Authority) Issue(node cluster.ID, role Role, public *ecdsa.PublicKey, now time.Time) ([]byte, error) {
 	der, err := a.sign(&x509.Certificate{
 		Subject:     pkix.Name{CommonName: node.String()},
@@ -154,7 +158,7 @@ func (a *Authority) Issue(node cluster.ID, role Role, public *ecdsa.PublicKey, n
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), nil
 }
 
-// sign makes a certificate that begins now.
+// sign signs a certificate that is valid from now.
 func (a *Authority) sign(template *x509.Certificate, public *ecdsa.PublicKey, now time.Time) ([]byte, error) {
 	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 120))
 	if err != nil {
@@ -166,12 +170,14 @@ func (a *Authority) sign(template *x509.Certificate, public *ecdsa.PublicKey, no
 	return x509.CreateCertificate(rand.Reader, template, a.Certificate, public, a.key)
 }
 
-// Due reports whether a certificate of the authority should be renewed: half of its life is over, or it is of a time to come.
+// Due reports whether a certificate should be renewed: half of its lifetime has passed, or it is
+// not valid yet.
 func Due(leaf *x509.Certificate, now time.Time) bool {
 	return !now.Before(leaf.NotAfter.Add(-LeafLifetime/2)) || now.Before(leaf.NotBefore)
 }
 
-// Identity is what a verified certificate says of its node. ok is false for a certificate of another kind.
+// Identity returns the node ID and role in a verified certificate. ok is false if it is not a node
+// certificate.
 func Identity(leaf *x509.Certificate) (node cluster.ID, role Role, ok bool) {
 	if len(leaf.URIs) != 1 || leaf.URIs[0].Scheme != "cluster" || len(leaf.URIs[0].Path) < 2 {
 		return cluster.ID{}, "", false
@@ -184,7 +190,7 @@ func Identity(leaf *x509.Certificate) (node cluster.ID, role Role, ok bool) {
 	return node, role, role == RoleServer || role == RoleClient
 }
 
-// NewKey makes a node's key, in PEM.
+// NewKey generates a node's private key in PEM.
 func NewKey() ([]byte, *ecdsa.PublicKey, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -197,8 +203,7 @@ func NewKey() ([]byte, *ecdsa.PublicKey, error) {
 	return pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), &key.PublicKey, nil
 }
 
-// Derive is so many secret bytes that follow from the authority's key and the purpose: the same for whoever has the key, and for
-// nobody else.
+// Derive derives a secret of the given length from the CA key and the purpose, with HKDF.
 func (a *Authority) Derive(purpose string, length int) ([]byte, error) {
 	secret, err := a.key.Bytes()
 	if err != nil {
@@ -207,7 +212,7 @@ func (a *Authority) Derive(purpose string, length int) ([]byte, error) {
 	return hkdf.Key(sha256.New, secret, nil, purpose, length)
 }
 
-// Seal encrypts the authority's key with a server's own 32-byte key (AES-256-GCM), for the replicated state.
+// Seal encrypts the CA key with a server's own 32-byte key (AES-256-GCM), for the replicated state.
 func (a *Authority) Seal(key []byte) ([]byte, error) {
 	plain, err := x509.MarshalPKCS8PrivateKey(a.key)
 	if err != nil {
@@ -222,7 +227,7 @@ func (a *Authority) Seal(key []byte) ([]byte, error) {
 	return aead.Seal(nonce, nonce, plain, a.Certificate.Raw), nil
 }
 
-// Unseal is the authority whose certificate (PEM) and sealed key these are.
+// Unseal restores a CA from its certificate (PEM) and the result of Seal.
 func Unseal(certificatePEM, sealed, key []byte) (*Authority, error) {
 	certificate, err := ParseCertificate(certificatePEM)
 	if err != nil {
@@ -267,10 +272,10 @@ func ParseCertificate(text []byte) (*x509.Certificate, error) {
 	return x509.ParseCertificate(block.Bytes)
 }
 
-// TLS is the configuration of a node on port 4647, both as server and as client: TLS 1.3, both sides show a
-// certificate of the authority. Own is asked for the node's certificate at each handshake. Protocols are the ALPN names
-// offered or accepted. A peer that shakes hands has shown a certificate that Identity understands; what its identity
-// may do is for the caller to check: host names mean nothing here.
+// TLS returns the mutual TLS 1.3 configuration of a node's RPC port, for both server and client.
+// own returns the node's certificate at each handshake, and protocols are the ALPN names. A
+// successful handshake guarantees a peer certificate from the CA that Identity can parse. Host
+// names are not checked, and the caller must authorize the peer's identity.
 func TLS(authority *x509.Certificate, own func() *tls.Certificate, now func() time.Time, protocols ...string) *tls.Config {
 	pool := x509.NewCertPool()
 	pool.AddCert(authority)
@@ -302,10 +307,11 @@ func TLS(authority *x509.Certificate, own func() *tls.Certificate, now func() ti
 	}
 }
 
-// verificationTime is the time by which a peer's certificate is judged: now, unless our own certificate, which the cluster keeps
-// fresh, says that a clock is wrong, this machine's or its issuer's. Then a peer is believed also whose certificate is valid
-// at some moment of ours. A certificate of a time to come is judged at its beginning: it tells of a wrong clock where it was
-// issued, or here, and nobody gains by showing one early.
+// verificationTime returns the time at which a peer's certificate is verified. Normally that is
+// now. The cluster keeps this node's certificate fresh, so if that appears invalid too, the local
+// or the issuer's clock is wrong; a peer is then accepted if its validity overlaps this node's. A
+// certificate that is not valid yet is verified at its start, because that only indicates a wrong
+// clock and an attacker gains nothing by using it early.
 func verificationTime(now time.Time, own *tls.Certificate, peer *x509.Certificate) time.Time {
 	at := now
 	if own != nil && own.Leaf != nil && !isValidAt(peer, now) && !isValidAt(own.Leaf, now) && !peer.NotBefore.After(own.Leaf.NotAfter) {
@@ -317,7 +323,6 @@ func verificationTime(now time.Time, own *tls.Certificate, peer *x509.Certificat
 	return at
 }
 
-// isValidAt reports whether the certificate is, as far as time goes.
 func isValidAt(c *x509.Certificate, now time.Time) bool {
 	return !now.Before(c.NotBefore) && !now.After(c.NotAfter)
 }

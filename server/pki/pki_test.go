@@ -36,7 +36,8 @@ func newTestCA(t *testing.T) *Authority {
 	return a
 }
 
-// connPair are the two ends of a connection. It has buffers: who refuses a certificate says so while the other still writes.
+// connPair returns both ends of a buffered connection, so that one side can reject a certificate
+// while the other still writes.
 func connPair() (a, b net.Conn, err error) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -49,7 +50,7 @@ func connPair() (a, b net.Conn, err error) {
 	return a, b, err
 }
 
-// handshake is what each side says of a connection between the two.
+// handshake returns the handshake error of each side.
 func handshake(server, client *tls.Config) (serverErr, clientErr error) {
 	a, b, err := connPair()
 	if err != nil {

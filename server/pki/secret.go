@@ -1,3 +1,5 @@
+// This file implements the encryption of secrets with keys derived from the CA key.
+
 package pki
 
 import (
@@ -5,8 +7,8 @@ import (
 	"fmt"
 )
 
-// SealSecret encrypts a secret of the cluster for the replicated state: whoever has the authority's key can open it, and nobody else.
-// The purpose says what it is; OpenSecret must be given the same.
+// SealSecret encrypts a secret for the replicated state, with a key derived from the CA key and the
+// purpose. OpenSecret needs the same purpose.
 func (a *Authority) SealSecret(purpose string, secret []byte) ([]byte, error) {
 	key, err := a.Derive(purpose, secretKeySize)
 	if err != nil {
@@ -24,7 +26,7 @@ func (a *Authority) SealSecret(purpose string, secret []byte) ([]byte, error) {
 // secretKeySize is for AES-256.
 const secretKeySize = 32
 
-// OpenSecret is what SealSecret sealed.
+// OpenSecret decrypts the result of SealSecret.
 func (a *Authority) OpenSecret(purpose string, sealed []byte) ([]byte, error) {
 	key, err := a.Derive(purpose, secretKeySize)
 	if err != nil {

@@ -1,3 +1,5 @@
+// This file implements signed client assertions (private_key_jwt).
+
 package signin
 
 import (
@@ -18,13 +20,13 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Where the key of an assertion comes from.
+// The key sources of a client assertion.
 const (
 	keySourcePrivateKey   = "private_key"
 	keySourceClientSecret = "client_secret"
 )
 
-// assertionTTL is how long the provider may take it for true. Its clock and the server's may be off by as much.
+// assertionTTL is how long an assertion is valid, and also the tolerated clock skew.
 const assertionTTL = 5 * time.Minute
 
 func checkAssertion(c *cluster.ACLAuthMethodConfig) error {
@@ -39,7 +41,7 @@ func checkAssertion(c *cluster.ACLAuthMethodConfig) error {
 	return nil
 }
 
-// newSigner signs assertions as the method says.
+// newSigner returns the signer for the auth method's client assertions.
 func newSigner(c *cluster.ACLAuthMethodConfig) (jose.Signer, error) {
 	a, options := c.OIDCClientAssertion, (&jose.SignerOptions{}).WithType("JWT")
 	for name, value := range a.ExtraHeaders {
@@ -77,7 +79,7 @@ func newSigner(c *cluster.ACLAuthMethodConfig) (jose.Signer, error) {
 	return jose.NewSigner(jose.SigningKey{Algorithm: algorithm, Key: key}, options)
 }
 
-// parsePrivateKey is the key, and names it in the options as the provider knows it.
+// parsePrivateKey parses the key, and adds the header that identifies it to options.
 func parsePrivateKey(k *cluster.OIDCClientAssertionKey, options *jose.SignerOptions) (any, error) {
 	switch {
 	case k == nil || k.PemKey == "":
@@ -122,7 +124,8 @@ func parsePrivateKey(k *cluster.OIDCClientAssertionKey, options *jose.SignerOpti
 	return key, nil
 }
 
-// clientAssertion is what proves to the provider who asks it, nil where the client's secret does.
+// clientAssertion returns the options that authenticate the cluster with a signed JWT, or nil if
+// the client secret is used instead.
 func (p *Provider) clientAssertion(now time.Time) ([]oauth2.AuthCodeOption, error) {
 	c := p.method.Config
 	if c.OIDCClientAssertion == nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// FuzzToken: a token that nobody has signed is refused, whatever it looks like. The provider has one key and is never asked.
+// FuzzToken checks that unsigned tokens are rejected. It uses a static key and no network.
 func FuzzToken(f *testing.F) {
 	public := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)).Public()
 	text, err := x509.MarshalPKIXPublicKey(public)
@@ -31,7 +31,7 @@ func FuzzToken(f *testing.F) {
 	})
 }
 
-// FuzzMethod: a method is taken or refused with a reason, and asks nobody for that.
+// FuzzMethod checks that New succeeds or fails with CodeInvalid.
 func FuzzMethod(f *testing.F) {
 	f.Add("JWT", []byte(`{"JWKSURL": "https://ci.example", "SigningAlgs": ["RS256"], "JWKSCACert": "-----BEGIN"}`))
 	f.Add("OIDC", []byte(`{"OIDCDiscoveryURL": "https://sso.example", "OIDCClientID": "x", "AllowedRedirectURIs": [""],

@@ -1,3 +1,5 @@
+// This file implements OIDC discovery, token verification and the authorization code flow.
+
 package signin
 
 import (
@@ -21,40 +23,41 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// algorithms are those by which tokens may be signed: all with a public key that everybody may have.
+// algorithms are the accepted signature algorithms. All are asymmetric.
 var algorithms = []string{oidc.RS256, oidc.RS384, oidc.RS512, oidc.ES256, oidc.ES384, oidc.ES512, oidc.PS256, oidc.PS384, oidc.PS512, oidc.EdDSA}
 
-// MaxToken is the longest token that is read.
+// MaxToken limits a token, in bytes.
 const MaxToken = 64 << 10
 
-// Provider is the identity provider of an auth method. It may be used concurrently. It is asked when there is something to know, and what it
-// says of itself is remembered for a while.
+// Provider is the identity provider of an auth method. It is safe for concurrent use. It contacts
+// the provider on demand, and caches its discovery document.
 type Provider struct {
 	method *cluster.ACLAuthMethod
 	client *http.Client
-	keys   oidc.KeySet // nil: those that the provider names itself
+	keys   oidc.KeySet // nil if the keys come from discovery
 
-	discovering chan struct{} // holds one while the provider is asked what it is
+	discovering chan struct{} // holds one element during discovery
 
 	mu        sync.Mutex // guards what follows
 	metadata  *providerMetadata
-	lastErr   error // why it was not found the last time, and until when that was tried
+	lastErr   error // the last discovery failure, at lastErrAt
 	lastErrAt time.Time
 }
 
-// providerMetadata is what a provider says of itself.
+// providerMetadata is a provider's discovery document.
 type providerMetadata struct {
 	*oidc.Provider
 	keys        oidc.KeySet
-	pkceMethods []string // by which it can tell that the code comes from who asked for it (PKCE)
-	sendsIssuer bool     // where it sends people back
+	pkceMethods []string // the supported PKCE challenge methods
+	sendsIssuer bool     // its redirects have an iss parameter
 	fetchedAt   time.Time
 }
 
-// discoveryTTL is how long a provider's description of itself is taken for true.
+// discoveryTTL is how long a discovery document is cached.
 const discoveryTTL = time.Hour
 
-// New is the provider of the method, which has its secrets. It asks nobody; its error says what the method lacks.
+// New returns the provider of an auth method, which must include its secrets. It validates the
+// configuration without any network request.
 func New(m *cluster.ACLAuthMethod) (*Provider, error) {
 	p, err := newProvider(m)
 	if err != nil {
@@ -105,7 +108,7 @@ func newProvider(m *cluster.ACLAuthMethod) (*Provider, error) {
 	return p, err
 }
 
-// checkOIDC refuses what cannot send a person to the provider and back.
+// checkOIDC validates the settings for browser login.
 func checkOIDC(c *cluster.ACLAuthMethodConfig) error {
 	switch {
 	case c.OIDCDiscoveryURL == "":
@@ -149,8 +152,8 @@ func readKey(text string) (crypto.PublicKey, error) {
 	return x509.ParsePKIXPublicKey(block.Bytes)
 }
 
-// discover is what the provider says that it is. One caller asks, and those who come meanwhile get the same answer: else many who wait for
-// a provider that hangs would each ask it in turn, long after they have gone.
+// discover returns the provider's metadata. Concurrent callers share one request and its result.
+// Otherwise each would query a hung provider in turn, long after its user had left.
 func (p *Provider) discover(ctx context.Context) (*providerMetadata, error) {
 	start := time.Now()
 	if metadata, _ := p.cachedMetadata(start); metadata != nil {
@@ -171,13 +174,14 @@ func (p *Provider) discover(ctx context.Context) (*providerMetadata, error) {
 	switch {
 	case err == nil:
 		p.metadata = metadata
-	case ctx.Err() == nil: // else the caller had enough, and that says nothing to others
+	case ctx.Err() == nil: // a canceled caller's error does not apply to others
 		p.lastErr, p.lastErrAt = err, time.Now()
 	}
 	return metadata, err
 }
 
-// cachedMetadata is what the provider has said of itself lately, or why it did not to somebody who asked while the caller was here already.
+// cachedMetadata returns fresh cached metadata, or the error of a discovery that failed after
+// start.
 func (p *Provider) cachedMetadata(start time.Time) (*providerMetadata, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -190,7 +194,6 @@ func (p *Provider) cachedMetadata(start time.Time) (*providerMetadata, error) {
 	return nil, nil
 }
 
-// fetchMetadata asks the provider what it is.
 func (p *Provider) fetchMetadata(ctx context.Context) (*providerMetadata, error) {
 	ctx = oidc.ClientContext(ctx, p.client)
 	provider, err := oidc.NewProvider(ctx, p.method.Config.OIDCDiscoveryURL)
@@ -208,24 +211,24 @@ func (p *Provider) fetchMetadata(ctx context.Context) (*providerMetadata, error)
 	return &providerMetadata{provider, oidc.NewRemoteKeySet(ctx, fields.Keys), fields.Challenges, fields.NamesItself, time.Now()}, nil
 }
 
-// unavailableError says that the provider did not help.
 func (p *Provider) unavailableError(err error) error {
 	return cluster.Errorf(cluster.CodeUnavailable, "contact the provider of auth method %q: %.300v", p.method.Name, err)
 }
 
-// recordingKeySet are keys that remember why they verified nothing: the library flattens that.
+// recordingKeySet records the verification error, whose type the library discards.
 type recordingKeySet struct {
 	oidc.KeySet
 	err error
 }
 
-// VerifySignature is the keys' own.
+// VerifySignature calls the underlying key set and records its error.
 func (s *recordingKeySet) VerifySignature(ctx context.Context, token string) (payload []byte, err error) {
 	payload, s.err = s.KeySet.VerifySignature(ctx, token)
 	return payload, s.err
 }
 
-// Verify is what the token says, if the provider has signed it. Whom it is for and when it counts is not looked at.
+// Verify checks a token's signature and returns its claims. It does not check the issuer, audience
+// or validity period.
 func (p *Provider) Verify(ctx context.Context, token string) (map[string]any, error) {
 	if len(token) > MaxToken {
 		return nil, cluster.Errorf(cluster.CodeTooLarge, "read token: %d bytes exceed the limit of %d", len(token), MaxToken)
@@ -257,7 +260,7 @@ func (p *Provider) Verify(ctx context.Context, token string) (map[string]any, er
 	return readClaims(text)
 }
 
-// readClaims keeps numbers as they are written: IDs of people may be long.
+// readClaims decodes numbers as json.Number, because user IDs may be too long for a float.
 func readClaims(text []byte) (map[string]any, error) {
 	claims, decoder := map[string]any{}, json.NewDecoder(bytes.NewReader(text))
 	decoder.UseNumber()
@@ -267,16 +270,15 @@ func readClaims(text []byte) (map[string]any, error) {
 	return claims, nil
 }
 
-// Attempt is one signing in of a person with a browser.
+// Attempt is one browser login.
 type Attempt struct {
 	At          time.Time
-	RedirectURI string // where the provider sends the person back to
-	Nonce       string // of whom the person began with
-	State       string // names the attempt
-	Verifier    string // nobody but the servers know it: the code is worth nothing without it (PKCE)
+	RedirectURI string // where the provider redirects the user
+	Nonce       string // from the client that started the login
+	State       string // identifies the attempt
+	Verifier    string // the PKCE code verifier, known only to the servers
 }
 
-// oauthConfig is how the provider is asked for this attempt.
 func (p *Provider) oauthConfig(metadata *providerMetadata, a Attempt) *oauth2.Config {
 	c := p.method.Config
 	config := &oauth2.Config{ClientID: c.OIDCClientID, ClientSecret: c.OIDCClientSecret, Endpoint: metadata.Endpoint(), RedirectURL: a.RedirectURI, Scopes: []string{oidc.ScopeOpenID}}
@@ -288,12 +290,11 @@ func (p *Provider) oauthConfig(metadata *providerMetadata, a Attempt) *oauth2.Co
 	return config
 }
 
-// usesPKCE reports whether the provider is told a digest of the verifier when it is asked for the code, and the verifier with the code.
 func (p *Provider) usesPKCE(metadata *providerMetadata) bool {
 	return p.method.Config.OIDCEnablePKCE || slices.Contains(metadata.pkceMethods, "S256")
 }
 
-// Address is where the person signs in.
+// Address returns the provider's login URL for the attempt.
 func (p *Provider) Address(ctx context.Context, a Attempt) (string, error) {
 	metadata, err := p.discover(ctx)
 	if err != nil {
@@ -306,7 +307,8 @@ func (p *Provider) Address(ctx context.Context, a Attempt) (string, error) {
 	return p.oauthConfig(metadata, a).AuthCodeURL(a.State, options...), nil
 }
 
-// Complete is what the provider says of the person who came back with the code. issuer is who sent him back, "" if that was not said.
+// Complete exchanges the authorization code and returns the user's claims. issuer is the redirect's
+// iss parameter, or "".
 func (p *Provider) Complete(ctx context.Context, a Attempt, code, issuer string) (map[string]any, error) {
 	metadata, err := p.discover(ctx)
 	if err != nil {
@@ -346,7 +348,8 @@ func (p *Provider) Complete(ctx context.Context, a Attempt, code, issuer string)
 	return claims, p.addUserInfo(ctx, metadata, tokens, claims)
 }
 
-// addUserInfo adds what the provider says of the person beyond his token, if it does.
+// addUserInfo adds the claims from the provider's UserInfo endpoint, if it has one. Signed claims
+// take precedence.
 func (p *Provider) addUserInfo(ctx context.Context, metadata *providerMetadata, tokens *oauth2.Token, claims map[string]any) error {
 	if p.method.Config.OIDCDisableUserInfo || metadata.UserInfoEndpoint() == "" {
 		return nil

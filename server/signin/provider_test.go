@@ -34,7 +34,7 @@ func mustNew(t *testing.T, m *cluster.ACLAuthMethod) *Provider {
 	return p
 }
 
-// TestVerifyWithRemoteKeys by each of the ways to know a provider's keys, also when those change.
+// TestVerifyWithRemoteKeys covers JWKS and discovery, with key rotation.
 func TestVerifyWithRemoteKeys(t *testing.T) {
 	from := signintest.New(t)
 	for name, config := range map[string]cluster.ACLAuthMethodConfig{"JWKSURL": {JWKSURL: from.URL + "/keys"}, "OIDCDiscoveryURL": {OIDCDiscoveryURL: from.URL}} {
@@ -78,7 +78,7 @@ func TestVerifyWithStaticKeys(t *testing.T) {
 	if err != nil || claims["sub"] != "me" {
 		t.Errorf("%v, %v", claims, err)
 	}
-	// Everybody has the public key: signing with it proves nothing.
+	// An HMAC with the public key must not be accepted.
 	if claims, err := p.Verify(t.Context(), sign(jose.HS256, []byte(text))); err == nil {
 		t.Errorf("signed by what is public: %v", claims)
 	}
@@ -87,7 +87,6 @@ func TestVerifyWithStaticKeys(t *testing.T) {
 	}
 }
 
-// TestHungProviderHonorsContext when the caller's time is over, and the caller is told whose fault it is.
 func TestHungProviderHonorsContext(t *testing.T) {
 	from := signintest.New(t)
 	token := from.Token(nil)
@@ -108,7 +107,6 @@ func TestHungProviderHonorsContext(t *testing.T) {
 	}
 }
 
-// TestCanceledCallersDoNotDelayOthers: those who gave up on a provider leave no turns behind that the next would have to wait for.
 func TestCanceledCallersDoNotDelayOthers(t *testing.T) {
 	from := signintest.New(t)
 	p := mustNew(t, testMethod(cluster.ACLMethodJWT, cluster.ACLAuthMethodConfig{OIDCDiscoveryURL: from.URL}))
@@ -126,7 +124,6 @@ func TestCanceledCallersDoNotDelayOthers(t *testing.T) {
 	}
 }
 
-// TestProviderRedirectsAndSizeAreLimited: it cannot send the server elsewhere, nor fill its memory.
 func TestProviderRedirectsAndSizeAreLimited(t *testing.T) {
 	var elsewhere atomic.Bool
 	other := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { elsewhere.Store(true) }))
@@ -161,7 +158,7 @@ func TestProviderRedirectsAndSizeAreLimited(t *testing.T) {
 	}
 }
 
-// startLogin has a person sign in with a browser, and gives what comes back.
+// startLogin logs in like a browser and returns the parameters of the redirect.
 func startLogin(t *testing.T, p *Provider, a Attempt) url.Values {
 	t.Helper()
 	address, err := p.Address(t.Context(), a)
@@ -215,7 +212,6 @@ func TestOIDCLogin(t *testing.T) {
 	}
 }
 
-// TestClientAssertion by a signature instead of its secret.
 func TestClientAssertion(t *testing.T) {
 	private, err := rsa.GenerateKey(rand.Reader, 2048)
 	if err != nil {
@@ -252,7 +248,6 @@ func TestClientAssertion(t *testing.T) {
 	}
 }
 
-// TestInvalidConfigIsRejected before anybody signs in.
 func TestInvalidConfigIsRejected(t *testing.T) {
 	back := []string{"http://localhost:4649/oidc/callback"}
 	for want, m := range map[string]*cluster.ACLAuthMethod{

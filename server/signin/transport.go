@@ -1,3 +1,5 @@
+// This file implements the HTTP client for providers, with its limits.
+
 package signin
 
 import (
@@ -14,15 +16,15 @@ import (
 	"time"
 )
 
-// What a provider may take of the server that asks it.
+// Limits on requests to a provider.
 const (
-	requestTimeout  = 10 * time.Second // for one answer
+	requestTimeout  = 10 * time.Second // per request
 	maxResponseSize = 1 << 20          // bytes
 	maxRedirects    = 3
-	refetchInterval = time.Second // between two questions for the same keys, however many unknown ones tokens name
+	refetchInterval = time.Second // between fetches of the same keys, however many unknown key IDs tokens name
 )
 
-// newClient asks a provider whose certificate one of the authorities vouches for; none: whom the machine trusts.
+// newClient returns an HTTP client that trusts the given CAs, or the system's if there are none.
 func newClient(caPEMs []string) (*http.Client, error) {
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	if len(caPEMs) > 0 {
@@ -49,7 +51,7 @@ func newClient(caPEMs []string) (*http.Client, error) {
 	}, nil
 }
 
-// CheckURL refuses an address that says nothing, or where anybody on the way could answer.
+// CheckURL rejects an invalid URL, and plain HTTP except on loopback.
 func CheckURL(text string) error {
 	u, err := url.Parse(text)
 	if err != nil {
@@ -73,15 +75,16 @@ func isLoopback(host string) bool {
 	return strings.EqualFold(host, "localhost") || ip != nil && ip.IsLoopback()
 }
 
-// limitedTransport is a transport that asks only where it may, and not too much.
+// limitedTransport restricts the URLs, rate and response size of requests to a provider.
 type limitedTransport struct {
 	next http.RoundTripper
 
-	mu        sync.Mutex // guards asked
+	mu        sync.Mutex // guards lastFetch
 	lastFetch map[string]time.Time
 }
 
-// RoundTrip asks for keys and the like, which anybody may have, at most once in a while: who comes too early waits.
+// RoundTrip delays unauthenticated GET requests, such as for keys, to one per URL and
+// refetchInterval.
 func (t *limitedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err := checkURL(r.URL); err != nil {
 		return nil, err
@@ -108,8 +111,8 @@ func (t *limitedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return response, nil
 }
 
-// reserve is how long to wait before trying again to ask for what is public; 0: it is this request's turn. None is kept for who waits, as he may
-// have gone by then.
+// reserve returns 0 if the request may be sent now, or else how long to wait before trying again.
+// Waiters hold no slot, because they may be canceled.
 func (t *limitedTransport) reserve(r *http.Request, public bool) time.Duration {
 	if !public {
 		return 0
@@ -124,13 +127,13 @@ func (t *limitedTransport) reserve(r *http.Request, public bool) time.Duration {
 	return 0
 }
 
-// limitedBody is the body of an answer that may have so many bytes.
+// limitedBody is a response body with a size limit.
 type limitedBody struct {
 	io.ReadCloser
 	left int
 }
 
-// Read fails where the answer is longer.
+// Read fails once the limit is exceeded.
 func (b *limitedBody) Read(to []byte) (int, error) {
 	n, err := b.ReadCloser.Read(to)
 	if b.left -= n; b.left < 0 {

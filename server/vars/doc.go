@@ -1,9 +1,6 @@
-// Package vars keeps variables in the state: what people store under a path, secrets and settings.
+// Package vars stores variables in the state, encrypted at rest, and implements their locks.
 //
-//	records   a variable as the state has it, and the changes that people make
-//	locks     who holds a variable, and for how long
-//	keys      what seals the items, and is itself in the state only sealed
-//
-// The items of a variable are sealed before they enter the log. Their data key is sealed by the cluster's authority, so that a server can open
-// them and nobody who finds its disk, a snapshot or a copy of the log. Both are facts of the state, which servers of every release keep.
+// Items are encrypted with a data key before they enter the Raft log, and the data key is encrypted
+// with the cluster's CA key. A server can therefore read them, but a copy of its disk, a snapshot
+// or the log cannot. Both are stored under metadata keys, which servers of every release preserve.
 package vars

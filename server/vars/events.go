@@ -1,3 +1,5 @@
+// This file implements the mapping from metadata keys to variables, for the event stream.
+
 package vars
 
 import (
@@ -6,7 +8,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// Named is the variable that a fact of the state is, false if it is none.
+// Named returns the variable that is stored under a metadata key. ok is false for other keys.
 func Named(fact state.Fact) (namespace, path string, ok bool) {
 	rest, ok := strings.CutPrefix(string(fact), variableKeyPrefix)
 	if !ok {

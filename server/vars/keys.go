@@ -1,3 +1,5 @@
+// This file implements the data keys that encrypt variables, and their rotation.
+
 package vars
 
 import (
@@ -13,13 +15,14 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// dataKeysKey is where the state has the data keys: []DataKey. The first seals; the others are there as long as something is sealed by them.
+// dataKeysKey holds the []DataKey. The first is active; the others are kept while variables still
+// use them.
 const dataKeysKey = "data-keys"
 
-// DataKey is a key that items of variables are sealed with.
+// DataKey is a key that encrypts variables.
 type DataKey struct {
 	ID      string
-	Sealed  []byte // its 32 bytes, by Safe
+	Sealed  []byte // the 32-byte key, encrypted by [Safe]
 	Created int64  // unix nanoseconds
 }
 
@@ -28,22 +31,23 @@ const (
 	keySize    = 32 // AES-256
 )
 
-// Safe keeps the data keys. Its methods may be called concurrently.
+// Safe encrypts the data keys. Its methods must be safe for concurrent use.
 type Safe interface {
-	// SealSecret is the secret as the state may have it; purpose says what it is. CodeUnavailable while the server has no key.
+	// SealSecret encrypts secret for the given purpose. It fails with CodeUnavailable while the
+	// server has no key.
 	SealSecret(purpose string, secret []byte) ([]byte, error)
-	// OpenSecret is what SealSecret sealed, on any server.
+	// OpenSecret decrypts the result of SealSecret, on any server.
 	OpenSecret(purpose string, sealed []byte) ([]byte, error)
 }
 
-// Keys opens and seals items. Its methods may be called concurrently.
+// Keys encrypts and decrypts items. It is safe for concurrent use.
 type Keys struct {
 	Safe    Safe
-	mu      sync.Mutex             // guards opened
+	mu      sync.Mutex             // guards ciphers
 	ciphers map[string]cipher.AEAD // by the key's ID
 }
 
-// DataKeys are the keys of the state, the one that seals first, and the fact as it stands there.
+// DataKeys returns the data keys, the active one first, and their raw stored value.
 func DataKeys(sn *state.Snapshot) (keys []DataKey, text []byte, err error) {
 	if text = sn.Meta(dataKeysKey); text == nil {
 		return nil, nil, nil
@@ -54,7 +58,7 @@ func DataKeys(sn *state.Snapshot) (keys []DataKey, text []byte, err error) {
 	return keys, text, nil
 }
 
-// Open is the items of a record that is in the snapshot.
+// Open decrypts the items of a record from the snapshot.
 func (k *Keys) Open(sn *state.Snapshot, r *Record) (map[string]string, error) {
 	keys, _, err := DataKeys(sn)
 	if err != nil {
@@ -81,17 +85,17 @@ func openItems(aead cipher.AEAD, r *Record) (items map[string]string, err error)
 	if err != nil {
 		return nil, fmt.Errorf("decrypt variable %q: it was encrypted with another key or for another path: %w", r.Path, err)
 	}
-	if json.Unmarshal(text, &items) != nil { // whose error would show a part of it
+	if json.Unmarshal(text, &items) != nil { // its error would leak part of the plaintext
 		return nil, fmt.Errorf("decrypt variable %q: its content is not a list of items", r.Path)
 	}
 	return items, nil
 }
 
-// additionalData is what sealed items belong to: put elsewhere they do not open.
+// additionalData binds encrypted items to their namespace and path.
 func additionalData(r *Record) []byte { return []byte(r.Namespace + "/" + r.Path) }
 
-// Seal gives the record these items, and returns what must stand with it in one change: the first variable brings the first key, and no other is
-// stored with a key that is no longer the one.
+// Seal encrypts the items into r, and returns swaps that must be committed with it. They store the
+// first data key if needed, and fail if the active key has changed.
 func (k *Keys) Seal(sn *state.Snapshot, r *Record, items map[string]string, now int64) ([]state.MetaSwap, error) {
 	key, swaps, err := k.activeKey(sn, now)
 	if err != nil {
@@ -111,8 +115,8 @@ func (k *Keys) Seal(sn *state.Snapshot, r *Record, items map[string]string, now 
 	return swaps, nil
 }
 
-// activeKey is the key that seals now, and the change that holds only while it does. Where there is none, or this cluster cannot open it any more,
-// it is a new one, which the change stores.
+// activeKey returns the active key, and a swap that succeeds only while it is active. If there is
+// no key, or the cluster can no longer decrypt it, the swap stores a new one.
 func (k *Keys) activeKey(sn *state.Snapshot, now int64) (*DataKey, []state.MetaSwap, error) {
 	keys, text, err := DataKeys(sn)
 	if err != nil {
@@ -127,7 +131,7 @@ func (k *Keys) activeKey(sn *state.Snapshot, now int64) (*DataKey, []state.MetaS
 	return key, []state.MetaSwap{swap}, err
 }
 
-// Rotate is the change that has another key seal from now on.
+// Rotate returns a new data key and the swap that activates it.
 func (k *Keys) Rotate(sn *state.Snapshot, now int64) (*DataKey, state.MetaSwap, error) {
 	keys, old, err := DataKeys(sn)
 	if err != nil {
@@ -145,10 +149,10 @@ func (k *Keys) Rotate(sn *state.Snapshot, now int64) (*DataKey, state.MetaSwap, 
 	return &key, state.MetaSwap{Key: dataKeysKey, Old: old, New: text}, err
 }
 
-// KeysKey is what to wait for: it changes when another key seals.
+// KeysKey returns the watch key of the data keys.
 func KeysKey() state.Key { return state.MetaKey(dataKeysKey) }
 
-// Old are the records that another key than the first has sealed.
+// Old returns the records that are not encrypted with the active key.
 func Old(sn *state.Snapshot) (old []*Record, err error) {
 	keys, _, err := DataKeys(sn)
 	if err != nil || len(keys) < 2 {
@@ -165,7 +169,7 @@ func Old(sn *state.Snapshot) (old []*Record, err error) {
 	return old, nil
 }
 
-// Renew is the change that seals a record of the snapshot by the first key. For people the variable stays as it was.
+// Renew returns the swaps that re-encrypt a record with the active key. Users see no change.
 func (k *Keys) Renew(sn *state.Snapshot, r *Record, now int64) ([]state.MetaSwap, error) {
 	items, err := k.Open(sn, r)
 	if err != nil {
@@ -180,7 +184,7 @@ func (k *Keys) Renew(sn *state.Snapshot, r *Record, now int64) ([]state.MetaSwap
 	return append(swaps, swap), err
 }
 
-// Retire is the change that forgets the keys by which nothing is sealed; ok is false if there are none.
+// Retire returns the swap that deletes unused inactive keys. ok is false if there are none.
 func Retire(sn *state.Snapshot) (swap state.MetaSwap, ok bool, err error) {
 	keys, text, err := DataKeys(sn)
 	if err != nil {
@@ -203,7 +207,7 @@ func Retire(sn *state.Snapshot) (swap state.MetaSwap, ok bool, err error) {
 	return state.MetaSwap{Key: dataKeysKey, Old: text, New: next}, true, err
 }
 
-// cipherFor is the key ready for use.
+// cipherFor decrypts a data key and caches its cipher.
 func (k *Keys) cipherFor(key *DataKey) (cipher.AEAD, error) {
 	k.mu.Lock()
 	aead := k.ciphers[key.ID]

@@ -1,3 +1,5 @@
+// This file implements variable locks and their expiry.
+
 package vars
 
 import (
@@ -8,17 +10,19 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// Lock says that somebody holds a variable, or lost it a moment ago: then nobody holds it yet.
+// Lock is a variable's lock. After its holder has lost it, it cannot be acquired until Delay has
+// passed.
 type Lock struct {
 	ID    string
 	TTL   time.Duration
 	Delay time.Duration
 	Lost  bool   `json:",omitempty"`
-	By    string `json:",omitempty"` // the request that made it: who repeats that is told the same ID
+	By    string `json:",omitempty"` // the ID of the acquiring request, so that a retry returns the same lock ID
 }
 
-// Resists reports whether the variable (nil: there is none) is not as who wants to change it believes: check is the index that it must have
-// (nil: any, 0: it must not be there), lock the ID by which he holds it, "" if he does not.
+// Resists reports whether a change conflicts with the variable, which is nil if it does not exist.
+// check is the required index: nil means any, and 0 means that it must not exist. lock is the
+// caller's lock ID, or "".
 func (r *Record) Resists(check *uint64, lock string) bool {
 	if r == nil {
 		return lock != "" || check != nil && *check != 0
@@ -27,33 +31,34 @@ func (r *Record) Resists(check *uint64, lock string) bool {
 	return held || r.Lock == nil && lock != "" || check != nil && *check != r.ModifyIndex
 }
 
-// Held are the variables that somebody holds or has just lost.
+// Held returns the variables that are locked or in their lock delay.
 func Held(sn *state.Snapshot) (held []*Record) {
 	for key, text := range sn.Metas(variableKeyPrefix) {
 		if !bytes.HasPrefix(text, []byte(`{"Lock":`)) {
 			continue
 		}
-		if r, err := decodeRecord(sn, key, text); err == nil { // else a newer server's
+		if r, err := decodeRecord(sn, key, text); err == nil { // otherwise from a newer server
 			held = append(held, r)
 		}
 	}
 	return held
 }
 
-// Renewals remembers when the holders of variables renewed their locks. It is the leader's memory alone: what it does not know was renewed when
-// it first sees it, so a new leader has nothing to restore. Its zero value is ready, its methods may be called concurrently.
+// Renewals tracks the TTLs and delays of locks in the leader's memory. An unknown lock counts as
+// renewed when it is first seen, so a new leader has nothing to restore. The zero value is ready
+// for concurrent use.
 type Renewals struct {
-	mu    sync.Mutex // guards seen
+	mu    sync.Mutex // guards since
 	since map[lockPhase]*time.Time
 }
 
-// lockPhase is a part of a lock's life, and has its own time: being held, or being lost.
+// lockPhase identifies a lock that is held, or lost and in its delay. Each phase has its own timer.
 type lockPhase struct {
 	id   string
 	lost bool
 }
 
-// Renew gives the lock its whole time from now on, unless it is being taken from its holder.
+// Renew restarts a lock's TTL. It returns false if the lock is already being revoked.
 func (r *Renewals) Renew(id string, now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -71,15 +76,15 @@ func (r *Renewals) startPhase(p lockPhase, now time.Time) {
 	r.since[p] = &now
 }
 
-// Forget has all locks count from now on as if they had just been renewed: another server led before, or this one stood still.
+// Forget restarts all timers. It is called after a leadership change or a pause of this server.
 func (r *Renewals) Forget() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.since = nil
 }
 
-// Due are those of the held variables whose time is over, with what becomes of their locks: nobody renews them from now on. next is when to
-// look again, zero if nothing is held.
+// Due returns the variables whose lock phase has expired, with the lock in its next phase. Those
+// locks can no longer be renewed. next is the time of the next expiry, or zero.
 func (r *Renewals) Due(held []*Record, now time.Time) (due []*Record, next time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -107,7 +112,8 @@ func (r *Renewals) Due(held []*Record, now time.Time) (due []*Record, next time.
 	return due, next
 }
 
-// nextLockPhase is the variable when the present part of its lock's life is over.
+// nextLockPhase returns a copy of the record with a held lock marked as lost, or a lost lock
+// removed.
 func (r *Record) nextLockPhase() *Record {
 	after := *r
 	after.ModifyIndex, after.Lock = 0, nil

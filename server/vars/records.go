@@ -1,3 +1,5 @@
+// This file implements the storage of variables.
+
 package vars
 
 import (
@@ -11,31 +13,31 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-const variableKeyPrefix = "vars/" // and its namespace, a slash and its path: a Record
+const variableKeyPrefix = "vars/" // followed by namespace/path; holds a Record
 
-// Record is a variable as the state has it: a line of JSON, and then the sealed items.
+// Record is a stored variable: a line of JSON followed by the encrypted items.
 type Record struct {
-	Lock        *Lock  `json:",omitempty"` // nil: whoever wants may hold it. It stands first, so that Held finds it fast
+	Lock        *Lock  `json:",omitempty"` // nil if unlocked; must be first, so that Held finds it by prefix
 	Namespace   string `json:"-"`
 	Path        string `json:"-"`
-	CreateIndex uint64 `json:",omitempty"` // in the state 0: its newest change made it
-	ModifyIndex uint64 `json:",omitempty"` // in the state 0: its newest change is what people made; else it was sealed anew since
+	CreateIndex uint64 `json:",omitempty"` // stored as 0 if the last write created it
+	ModifyIndex uint64 `json:",omitempty"` // stored as 0 unless it was re-encrypted after the last user write
 	CreateTime  int64  // unix nanoseconds
 	ModifyTime  int64  // unix nanoseconds
 	Key         string // the ID of the data key
 	Sealed      []byte `json:"-"`
 }
 
-// Open opens the items of a record that is in the snapshot; Keys.Open does.
+// Open decrypts the items of a record from the snapshot. Keys.Open implements it.
 type Open func(*state.Snapshot, *Record) (map[string]string, error)
 
-// PathKey is what to wait for: it changes when the variable does, also by coming and going.
+// PathKey returns the watch key of a variable, which covers its creation and deletion.
 func PathKey(namespace, path string) state.Key {
 	return state.MetaKey(variableKeyPrefix + namespace + "/" + path)
 }
 
-// PrefixKey is what to wait for: it changes whenever a variable does whose path begins so, and when others in the same folder do.
-// cluster.AllNamespaces stands for all.
+// PrefixKey returns a watch key for the variables under a prefix. It also fires for others in the
+// same directory. The namespace may be cluster.AllNamespaces.
 func PrefixKey(namespace, prefix string) state.Key {
 	if namespace == cluster.AllNamespaces {
 		return state.MetasKey(variableKeyPrefix)
@@ -43,7 +45,7 @@ func PrefixKey(namespace, prefix string) state.Key {
 	return state.MetasKey(variableKeyPrefix + namespace + "/" + prefix[:strings.LastIndex(prefix, "/")+1])
 }
 
-// Get is the variable with its items, nil if there is none.
+// Get returns a variable with its items, or nil.
 func Get(sn *state.Snapshot, open Open, namespace, path string) (*cluster.Variable, error) {
 	r, err := Find(sn, namespace, path)
 	if err != nil || r == nil {
@@ -52,8 +54,8 @@ func Get(sn *state.Snapshot, open Open, namespace, path string) (*cluster.Variab
 	return r.Variable(sn, open)
 }
 
-// List goes through the variables whose paths begin with the prefix, by path; a nil open leaves out their items.
-// cluster.AllNamespaces stands for all.
+// List yields the variables under the prefix, ordered by path. A nil open omits their items. The
+// namespace may be cluster.AllNamespaces.
 func List(sn *state.Snapshot, open Open, namespace, prefix string) iter.Seq2[*cluster.Variable, error] {
 	return func(yield func(*cluster.Variable, error) bool) {
 		for r, err := range Records(sn, namespace, prefix) {
@@ -68,7 +70,7 @@ func List(sn *state.Snapshot, open Open, namespace, prefix string) iter.Seq2[*cl
 	}
 }
 
-// Find is the record of the variable, nil if there is none.
+// Find returns a variable's record, or nil.
 func Find(sn *state.Snapshot, namespace, path string) (*Record, error) {
 	key := variableKeyPrefix + namespace + "/" + path
 	text := sn.Meta(key)
@@ -78,7 +80,7 @@ func Find(sn *state.Snapshot, namespace, path string) (*Record, error) {
 	return decodeRecord(sn, key, text)
 }
 
-// Records goes through the records whose paths begin with the prefix. cluster.AllNamespaces stands for all.
+// Records yields the records under the prefix. The namespace may be cluster.AllNamespaces.
 func Records(sn *state.Snapshot, namespace, prefix string) iter.Seq2[*Record, error] {
 	from := variableKeyPrefix
 	if namespace != cluster.AllNamespaces {
@@ -114,7 +116,8 @@ func decodeRecord(sn *state.Snapshot, key string, text []byte) (*Record, error) 
 	return r, nil
 }
 
-// Variable is the record as people see it; a nil open leaves out the items. It does not tell the ID of the lock, which is the holder's alone.
+// Variable returns the record's API form. A nil open omits the items. The lock ID is omitted,
+// because only its holder may know it.
 func (r *Record) Variable(sn *state.Snapshot, open Open) (v *cluster.Variable, err error) {
 	v = &cluster.Variable{Namespace: r.Namespace, Path: r.Path, CreateIndex: r.CreateIndex, ModifyIndex: r.ModifyIndex, CreateTime: r.CreateTime, ModifyTime: r.ModifyTime}
 	if r.Lock != nil {
@@ -126,14 +129,14 @@ func (r *Record) Variable(sn *state.Snapshot, open Open) (v *cluster.Variable, e
 	return v, err
 }
 
-// Put is the change that stores the record in place of what the snapshot has.
+// Put returns the swap that stores the record.
 func Put(sn *state.Snapshot, r *Record) (state.MetaSwap, error) {
 	head, err := json.Marshal(r)
 	key := variableKeyPrefix + r.Namespace + "/" + r.Path
 	return state.MetaSwap{Key: key, Old: sn.Meta(key), New: append(append(head, '\n'), r.Sealed...)}, err
 }
 
-// Drop is the change that forgets the variable.
+// Drop returns the swap that deletes the variable.
 func Drop(sn *state.Snapshot, namespace, path string) state.MetaSwap {
 	key := variableKeyPrefix + namespace + "/" + path
 	return state.MetaSwap{Key: key, Old: sn.Meta(key)}

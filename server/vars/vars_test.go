@@ -13,7 +13,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// fakeSealer is an authority's key that a test can lose.
+// fakeSealer stands in for a CA key that a test can remove or replace.
 type fakeSealer struct{ key byte }
 
 func (s *fakeSealer) SealSecret(purpose string, secret []byte) ([]byte, error) {
@@ -42,7 +42,7 @@ func (s *fakeSealer) OpenSecret(purpose string, sealed []byte) ([]byte, error) {
 	return secret, nil
 }
 
-// testStore is a state with the keys of one server.
+// testStore is a state store with one server's keys.
 type testStore struct {
 	t      *testing.T
 	store  *state.Store
@@ -57,7 +57,7 @@ func newTestStore(t *testing.T) *testStore {
 	return w
 }
 
-// restart forgets what was opened.
+// restart clears the cached keys.
 func (w *testStore) restart() { w.keys = &Keys{Safe: w.sealer} }
 
 func (w *testStore) apply(swaps ...state.MetaSwap) {
@@ -136,7 +136,7 @@ func TestMissingCAKey(t *testing.T) {
 	if _, err := w.keys.Seal(w.store.Snapshot(), &Record{}, nil, 5); cluster.CodeOf(err) != cluster.CodeUnavailable {
 		t.Errorf("sealing without the authority's key: %v", err)
 	}
-	w.sealer.key = 9 // another authority: what was sealed is lost, and what is new is not
+	w.sealer.key = 9 // with another CA, old variables are lost but new ones work
 	if _, err := w.get("a"); err == nil {
 		t.Error("another authority opens it")
 	}
@@ -184,7 +184,7 @@ func TestListsAndWatchKeys(t *testing.T) {
 	}
 }
 
-// TestLocksExpireUnlessRenewed follows two locks by the seconds of a leader's clock.
+// TestLocksExpireUnlessRenewed steps two locks through time.
 func TestLocksExpireUnlessRenewed(t *testing.T) {
 	var r Renewals
 	lock := func(id string, lost bool) *Record {
@@ -203,7 +203,7 @@ func TestLocksExpireUnlessRenewed(t *testing.T) {
 		}
 	}
 	both := []*Record{lock("a", false), lock("b", false)}
-	step(100, both, "", 110) // however long a leader before had them
+	step(100, both, "", 110) // regardless of their age under an earlier leader
 	if !r.Renew("b", at(108)) {
 		t.Error("b is not renewed")
 	}
@@ -211,7 +211,7 @@ func TestLocksExpireUnlessRenewed(t *testing.T) {
 	if r.Renew("a", at(110)) {
 		t.Error("a is renewed while it is being taken away")
 	}
-	step(111, both, "a lost=true", 118) // that did not reach the log
+	step(111, both, "a lost=true", 118) // the previous revocation was not committed
 	both[0] = lock("a", true)
 	step(112, both, "", 117)
 	step(117, both, "a lost=false", 118)

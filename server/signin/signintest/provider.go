@@ -1,4 +1,4 @@
-// Package signintest has an identity provider on loopback, for tests.
+// Package signintest provides a fake OIDC identity provider on loopback, for tests.
 package signintest
 
 import (
@@ -21,30 +21,31 @@ import (
 	"github.com/go-jose/go-jose/v4/jwt"
 )
 
-// The cluster as the provider knows it.
+// The cluster's client credentials at the provider.
 const (
 	ClientID     = "cluster"
 	ClientSecret = "the client's secret"
 )
 
-// Provider is an identity provider. Whoever comes to sign in is Person. Its fields are set before it is asked.
+// Provider is a fake identity provider that logs in every user as Person. Set its fields before the
+// first request.
 type Provider struct {
 	URL       string
-	Person    map[string]any // claims of the token; UserInfo has those of the other answer, besides sub
+	Person    map[string]any // the ID token's claims; UserInfo has those of the UserInfo endpoint, besides sub
 	UserInfo  map[string]any
-	Hang      chan struct{} // not nil: no answer comes before it is closed
+	Hang      chan struct{} // if not nil, requests block until it is closed
 	Asked     func(*http.Request)
-	Assertion func(text string) error // not nil: judges what the cluster proves itself by instead of its secret
-	Asks      bool                    // whoever comes with a browser sees a page, and chooses there whether he signs in
+	Assertion func(text string) error // if not nil, verifies a client assertion instead of the secret
+	Asks      bool                    // show a consent page instead of redirecting at once
 
 	t      testing.TB
 	mu     sync.Mutex // guards all below
 	signer jose.Signer
 	keys   jose.JSONWebKeySet
-	codes  map[string]url.Values // what was asked for with each
+	codes  map[string]url.Values // the authorization request of each code
 }
 
-// New is a provider that lives as long as the test.
+// New starts a provider that runs until the test ends.
 func New(t testing.TB) *Provider {
 	t.Helper()
 	p := &Provider{t: t, Person: map[string]any{"sub": "ada"}, codes: map[string]url.Values{}}
@@ -73,7 +74,7 @@ func New(t testing.TB) *Provider {
 	return p
 }
 
-// Rotate has the provider sign with another key. The one before is no longer published.
+// Rotate replaces the signing key. The old key is no longer published.
 func (p *Provider) Rotate() {
 	private, err := rsa.GenerateKey(rand.Reader, 2048)
 	if err != nil {
@@ -89,7 +90,8 @@ func (p *Provider) Rotate() {
 	p.signer, p.keys = signer, jose.JSONWebKeySet{Keys: []jose.JSONWebKey{key.Public()}}
 }
 
-// Token is signed by the provider and has the claims besides the usual: for the cluster, now, for an hour. nil takes one of those away.
+// Token returns a signed token with the claims. By default it is for the cluster and valid for an
+// hour; a nil value removes a default claim.
 func (p *Provider) Token(claims map[string]any) string {
 	all := map[string]any{"iss": p.URL, "aud": ClientID, "iat": time.Now().Unix(), "exp": time.Now().Add(time.Hour).Unix()}
 	maps.Copy(all, claims)
@@ -121,7 +123,7 @@ func (p *Provider) serveKeys(w http.ResponseWriter, _ *http.Request) {
 	writeJSON(w, http.StatusOK, p.keys)
 }
 
-// authorize sends the person back: he has signed in, or does not want to.
+// authorize redirects the user back with a code, or shows the consent page.
 func (p *Provider) authorize(w http.ResponseWriter, r *http.Request) {
 	params := r.URL.Query()
 	back, err := url.Parse(params.Get("redirect_uri"))
@@ -145,7 +147,7 @@ func (p *Provider) authorize(w http.ResponseWriter, r *http.Request) {
 		html.EscapeString(back.String()), p.Person["sub"], html.EscapeString(refusal.String()))
 }
 
-// serveToken gives tokens for a code, once.
+// serveToken exchanges a code for tokens, once.
 func (p *Provider) serveToken(w http.ResponseWriter, r *http.Request) {
 	code := r.PostFormValue("code")
 	p.mu.Lock()
@@ -161,7 +163,7 @@ func (p *Provider) serveToken(w http.ResponseWriter, r *http.Request) {
 	writeJSON(w, http.StatusOK, map[string]any{"id_token": p.Token(claims), "access_token": "of " + ClientID, "token_type": "Bearer", "expires_in": 60})
 }
 
-// checkTokenRequest refuses whoever did not ask for the code.
+// checkTokenRequest checks the PKCE verifier, the redirect URI and the client's credentials.
 func (p *Provider) checkTokenRequest(r *http.Request, params url.Values) error {
 	digest := sha256.Sum256([]byte(r.PostFormValue("code_verifier")))
 	if base64.RawURLEncoding.EncodeToString(digest[:]) != params.Get("code_challenge") {
