@@ -14,56 +14,56 @@ import (
 
 // accessPage is the page about who may do what.
 type accessPage struct {
-	You          *cluster.ACLToken // without its secret; nil: the person is known by his connection, or not at all
+	Self         *cluster.ACLToken // without its secret; nil: the person is known by his connection, or not at all
 	May          []string          // what he may do, in words
 	MayNot       []string
 	Manages      bool // he says who may what, and so sees the others
-	Holders      []holder
+	Tokens       []tokenRow
 	All          int // before the search
 	Find         string
-	Before       string // address of the page before, "" if there is none
+	Prev         string // address of the page before, "" if there is none
 	Next         string
-	Policies     []policyLine
+	Policies     []policyRow
 	MorePolicies int // that are not listed
 	Roles        []*cluster.ACLRole
-	Methods      []methodLine
-	Said         string
+	Methods      []authMethodRow
+	Notice       string
 }
 
-// holder is somebody who has a token.
-type holder struct {
-	ID, Name string
-	May      string // in words
-	Ends     int64  // unix nanoseconds; 0: never
-	Since    int64
-	Own      bool // it is the token of who looks
-	Like     bool // others are called so, too
+// tokenRow is somebody who has a token.
+type tokenRow struct {
+	ID, Name   string
+	May        string // in words
+	Ends       int64  // unix nanoseconds; 0: never
+	Since      int64
+	Own        bool // it is the token of who looks
+	SharedName bool // others are called so, too
 }
 
 // Short tells the token from others of its name.
-func (h holder) Short() string { return h.ID[:min(8, len(h.ID))] }
+func (t tokenRow) Short() string { return t.ID[:min(8, len(t.ID))] }
 
-// policyLine is a policy in the list.
-type policyLine struct {
+// policyRow is a policy in the list.
+type policyRow struct {
 	*cluster.ACLPolicy
-	Holders int // tokens that have it, by themselves or by a role
+	Tokens int // tokens that have it, by themselves or by a role
 }
 
-// methodLine is a way to sign in, and what it gives to whom.
-type methodLine struct {
+// authMethodRow is a way to sign in, and what it gives to whom.
+type authMethodRow struct {
 	api.AuthMethodStub
 	Rules []*cluster.ACLBindingRule
 	More  int // rules that are not listed
 }
 
 const (
-	holdersOnPage = 50
-	mostPolicies  = 200
-	mostRules     = 50 // of a way to sign in: each is asked for by itself
+	tokensPerPage   = 50
+	maxPolicies     = 200
+	maxBindingRules = 50 // of a way to sign in: each is asked for by itself
 )
 
-// rights are what people may do, by what that needs.
-var rights = []struct {
+// capabilityLabels are what people may do, by what that needs.
+var capabilityLabels = []struct {
 	needs api.Capability
 	words string
 }{
@@ -73,36 +73,36 @@ var rights = []struct {
 	{api.WriteOperator, "Change the cluster configuration"}, {api.ManageAccess, "Manage access control (ACL)"},
 }
 
-func showAccess(v *visit) error {
-	ctx, cancel := v.short()
+func showAccess(v *pageRequest) error {
+	ctx, cancel := v.withTimeout()
 	defer cancel()
-	p := accessPage{Find: v.searched()}
+	p := accessPage{Find: v.filterText()}
 	if v.URL.Query().Get("done") == "removed" {
-		p.Said = "The token was revoked."
+		p.Notice = "The token was revoked."
 	}
-	may := make([]bool, len(rights))
-	var asked sync.WaitGroup
-	for i := range rights {
-		asked.Go(func() { may[i], _ = v.May(ctx, rights[i].needs, cluster.AllNamespaces, "") })
+	may := make([]bool, len(capabilityLabels))
+	var wg sync.WaitGroup
+	for i := range capabilityLabels {
+		wg.Go(func() { may[i], _ = v.May(ctx, capabilityLabels[i].needs, cluster.AllNamespaces, "") })
 	}
 	var policies []*cluster.ACLPolicy
 	var meta api.Meta
 	var err error
-	asked.Go(func() { policies, meta, err = v.Policies(ctx, api.Query{Stale: true}) })
-	asked.Go(func() { p.Roles, _, _ = v.Roles(ctx, api.Query{Stale: true}) }) // without them the page says less, as below
+	wg.Go(func() { policies, meta, err = v.Policies(ctx, api.Query{Stale: true}) })
+	wg.Go(func() { p.Roles, _, _ = v.Roles(ctx, api.Query{Stale: true}) }) // without them the page says less, as below
 	if v.token != "" {
-		asked.Go(func() {
+		wg.Go(func() {
 			if own, _, err := v.Token(ctx, "self", api.Query{Stale: true}); err == nil {
-				p.You = own
-				p.You.SecretID = ""
+				p.Self = own
+				p.Self.SecretID = ""
 			}
 		})
 	}
-	asked.Wait()
+	wg.Wait()
 	if err != nil {
 		return err
 	}
-	for i, one := range rights {
+	for i, one := range capabilityLabels {
 		if may[i] {
 			p.May = append(p.May, one.words)
 			p.Manages = p.Manages || one.needs == api.ManageAccess
@@ -111,12 +111,12 @@ func showAccess(v *visit) error {
 		}
 	}
 	slices.SortFunc(policies, func(a, b *cluster.ACLPolicy) int { return strings.Compare(a.Name, b.Name) })
-	policies, p.MorePolicies = least(policies, mostPolicies)
+	policies, p.MorePolicies = truncate(policies, maxPolicies)
 	for _, one := range policies {
-		p.Policies = append(p.Policies, policyLine{ACLPolicy: one})
+		p.Policies = append(p.Policies, policyRow{ACLPolicy: one})
 	}
 	if p.Manages {
-		if err := v.addHolders(ctx, &p); err != nil {
+		if err := v.addTokens(ctx, &p); err != nil {
 			return err
 		}
 	}
@@ -124,11 +124,11 @@ func showAccess(v *visit) error {
 	if p.Manages {
 		topics = []string{api.TopicACLToken, api.TopicACLPolicy, api.TopicACLRole, api.TopicACLMethod, api.TopicBindingRule}
 	}
-	return v.show("access", look{title: "Access", section: "access", topics: topics, index: meta.Index}, p)
+	return v.render("access", pageInfo{title: "Access", section: "access", topics: topics, index: meta.Index}, p)
 }
 
-// addHolders adds what those see who say who may what.
-func (v *visit) addHolders(ctx context.Context, p *accessPage) error {
+// addTokens adds what those see who say who may what.
+func (v *pageRequest) addTokens(ctx context.Context, p *accessPage) error {
 	tokens, _, err := v.Tokens(ctx, api.Query{Stale: true})
 	if err != nil {
 		return err
@@ -147,7 +147,7 @@ func (v *visit) addHolders(ctx context.Context, p *accessPage) error {
 		called[t.Name]++
 	}
 	for _, t := range tokens {
-		h := holder{ID: t.AccessorID, Name: cmp.Or(t.Name, "token "+t.AccessorID[:min(8, len(t.AccessorID))]), May: "all (management token)", Since: t.CreateTime.UnixNano(), Own: p.You != nil && p.You.AccessorID == t.AccessorID, Like: t.Name != "" && called[t.Name] > 1}
+		h := tokenRow{ID: t.AccessorID, Name: cmp.Or(t.Name, "token "+t.AccessorID[:min(8, len(t.AccessorID))]), May: "all (management token)", Since: t.CreateTime.UnixNano(), Own: p.Self != nil && p.Self.AccessorID == t.AccessorID, SharedName: t.Name != "" && called[t.Name] > 1}
 		if t.ExpirationTime != nil {
 			h.Ends = t.ExpirationTime.UnixNano()
 		}
@@ -169,23 +169,23 @@ func (v *visit) addHolders(ctx context.Context, p *accessPage) error {
 			h.May = cmp.Or(strings.Join(gives, "; "), "none")
 		}
 		if hasText(p.Find, h.Name, h.May, h.ID) {
-			p.Holders = append(p.Holders, h)
+			p.Tokens = append(p.Tokens, h)
 		}
 	}
 	for i := range p.Policies {
-		p.Policies[i].Holders = number[p.Policies[i].Name]
+		p.Policies[i].Tokens = number[p.Policies[i].Name]
 	}
-	sort.Slice(p.Holders, func(i, j int) bool {
-		a, b := p.Holders[i], p.Holders[j]
+	sort.Slice(p.Tokens, func(i, j int) bool {
+		a, b := p.Tokens[i], p.Tokens[j]
 		return a.Name < b.Name || a.Name == b.Name && a.ID < b.ID
 	})
-	p.Holders, p.Before, p.Next = paged(p.Holders, holdersOnPage, pageOf(v.URL.Query().Get("page")), v.URL)
-	p.Methods, err = v.methods(ctx)
+	p.Tokens, p.Prev, p.Next = paginate(p.Tokens, tokensPerPage, parsePageNumber(v.URL.Query().Get("page")), v.URL)
+	p.Methods, err = v.authMethodRows(ctx)
 	return err
 }
 
-// methods are the ways to sign in, with what they give.
-func (v *visit) methods(ctx context.Context) (all []methodLine, err error) {
+// authMethodRows are the ways to sign in, with what they give.
+func (v *pageRequest) authMethodRows(ctx context.Context) (all []authMethodRow, err error) {
 	stubs, _, err := v.AuthMethods(ctx, api.Query{})
 	if err != nil {
 		return nil, err
@@ -195,9 +195,9 @@ func (v *visit) methods(ctx context.Context) (all []methodLine, err error) {
 		return nil, err
 	}
 	for _, stub := range stubs {
-		line := methodLine{AuthMethodStub: stub}
+		line := authMethodRow{AuthMethodStub: stub}
 		own := slices.DeleteFunc(slices.Clone(rules), func(one api.BindingRuleStub) bool { return one.AuthMethod != stub.Name })
-		own, line.More = least(own, mostRules)
+		own, line.More = truncate(own, maxBindingRules)
 		for _, one := range own {
 			if rule, _, err := v.BindingRule(ctx, one.ID, api.Query{Stale: true}); err == nil { // else it is gone meanwhile
 				line.Rules = append(line.Rules, rule)
@@ -214,8 +214,8 @@ type policyPage struct {
 	Roles []string // that have it
 }
 
-func showPolicy(v *visit) error {
-	ctx, cancel := v.short()
+func showPolicy(v *pageRequest) error {
+	ctx, cancel := v.withTimeout()
 	defer cancel()
 	name := v.PathValue("policy")
 	policy, _, err := v.Policy(ctx, name, api.Query{Stale: true})
@@ -232,12 +232,12 @@ func showPolicy(v *visit) error {
 			p.Roles = append(p.Roles, role.Name)
 		}
 	}
-	return v.show("policy", look{title: policy.Name, section: "access"}, p)
+	return v.render("policy", pageInfo{title: policy.Name, section: "access"}, p)
 }
 
-// removeToken takes somebody's token back.
-func removeToken(v *visit) error {
-	ctx, cancel := v.short()
+// revokeToken takes somebody's token back.
+func revokeToken(v *pageRequest) error {
+	ctx, cancel := v.withTimeout()
 	defer cancel()
 	if err := v.DeleteToken(ctx, v.PostFormValue("token")); err != nil {
 		return err
@@ -247,7 +247,7 @@ func removeToken(v *visit) error {
 
 // accessRoutes are the pages about who may do what.
 func (h *handler) accessRoutes() {
-	h.pages.Handle("GET /ui/access", h.visited(showAccess))
-	h.pages.Handle("GET /ui/access/policies/{policy}", h.visited(showPolicy))
-	h.pages.Handle("POST /ui/access/remove", h.visited(removeToken))
+	h.pages.Handle("GET /ui/access", h.pageHandler(showAccess))
+	h.pages.Handle("GET /ui/access/policies/{policy}", h.pageHandler(showPolicy))
+	h.pages.Handle("POST /ui/access/remove", h.pageHandler(revokeToken))
 }

@@ -13,19 +13,19 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// TestWhoMayWhat shows to each what is his to know, and never the secret of a token.
-func TestWhoMayWhat(t *testing.T) {
-	w := newWorld(t)
+// TestAccessPageRespectsPermissions shows to each what is his to know, and never the secret of a token.
+func TestAccessPageRespectsPermissions(t *testing.T) {
+	w := newTestUI(t)
 	ends := time.Now().Add(90 * time.Minute)
 	deputy := &cluster.ACLToken{AccessorID: "id-of-deputy", SecretID: "s3cret", Name: "deputy", Type: cluster.ACLTokenClient, Policies: []string{"logs"}, Roles: []cluster.ACLRoleLink{{ID: "r", Name: "ops"}}, ExpirationTime: &ends}
-	w.answers["GET /v1/acl/token/self"] = deputy
-	w.answers["GET "+api.ACLPoliciesList.Path] = []*cluster.ACLPolicy{{Name: "logs", Description: "read logs"}, {Name: "all"}}
-	w.answers["GET "+api.ACLRolesList.Path] = []*cluster.ACLRole{{ID: "r", Name: "ops", Policies: []cluster.ACLPolicyLink{{Name: "all"}, {Name: "logs"}}}}
-	w.answers["GET "+api.ACLTokensList.Path] = []*cluster.ACLToken{deputy, {AccessorID: "id-of-root", SecretID: "s3cret", Type: cluster.ACLTokenManagement}}
-	w.answers["GET "+api.ACLMethodsList.Path], w.answers["GET "+api.ACLRulesList.Path] = []api.AuthMethodStub{}, []api.BindingRuleStub{}
-	w.answers["GET "+api.AccessMay.URL(string(api.ReadLogs))] = api.Verdict{}
+	w.responses["GET /v1/acl/token/self"] = deputy
+	w.responses["GET "+api.ACLPoliciesList.Path] = []*cluster.ACLPolicy{{Name: "logs", Description: "read logs"}, {Name: "all"}}
+	w.responses["GET "+api.ACLRolesList.Path] = []*cluster.ACLRole{{ID: "r", Name: "ops", Policies: []cluster.ACLPolicyLink{{Name: "all"}, {Name: "logs"}}}}
+	w.responses["GET "+api.ACLTokensList.Path] = []*cluster.ACLToken{deputy, {AccessorID: "id-of-root", SecretID: "s3cret", Type: cluster.ACLTokenManagement}}
+	w.responses["GET "+api.ACLMethodsList.Path], w.responses["GET "+api.ACLRulesList.Path] = []api.AuthMethodStub{}, []api.BindingRuleStub{}
+	w.responses["GET "+api.AccessMay.URL(string(api.ReadLogs))] = api.Verdict{}
 	for _, c := range []struct{ refusal, words string }{{"no", "You are not signed in"}, {"", "permissions of your local user"}} {
-		w.answers["GET "+api.AccessMay.URL(string(api.ReadLogs))] = api.Verdict{Refusal: c.refusal}
+		w.responses["GET "+api.AccessMay.URL(string(api.ReadLogs))] = api.Verdict{Refusal: c.refusal}
 		if text := w.get("/ui/access").Body.String(); !strings.Contains(text, c.words) {
 			t.Errorf("who shows no token is not told %q:\n%s", c.words, text)
 		}
@@ -37,10 +37,10 @@ func TestWhoMayWhat(t *testing.T) {
 			t.Errorf("%q is not in\n%s", want, got)
 		}
 	}
-	if strings.Contains(got, "ACL tokens") || w.wasAsked("GET "+api.ACLTokensList.Path+" s3cret") || strings.Contains(got, "s3cret") {
+	if strings.Contains(got, "ACL tokens") || w.wasRequested("GET "+api.ACLTokensList.Path+" s3cret") || strings.Contains(got, "s3cret") {
 		t.Errorf("who does not say who may what sees\n%s", got)
 	}
-	w.answers["GET "+api.AccessMay.URL(string(api.ManageAccess))] = api.Verdict{}
+	w.responses["GET "+api.AccessMay.URL(string(api.ManageAccess))] = api.Verdict{}
 	got = page()
 	for _, want := range []string{"read logs; role ops", "all (management token)", "token id-of-ro", "You are signed in with this token.", ">1 token<"} {
 		if !strings.Contains(got, want) {
@@ -50,15 +50,15 @@ func TestWhoMayWhat(t *testing.T) {
 	if strings.Contains(got, "s3cret") {
 		t.Errorf("a secret is in\n%s", got)
 	}
-	w.answers["DELETE "+api.ACLTokenDelete.URL("id-of-deputy")] = ""
-	if got := w.post("/ui/access/remove", url.Values{"token": {"id-of-deputy"}}, here...); got.Code != http.StatusSeeOther || !w.wasAsked("DELETE "+api.ACLTokenDelete.URL("id-of-deputy")) {
+	w.responses["DELETE "+api.ACLTokenDelete.URL("id-of-deputy")] = ""
+	if got := w.post("/ui/access/remove", url.Values{"token": {"id-of-deputy"}}, sameOriginHeaders...); got.Code != http.StatusSeeOther || !w.wasRequested("DELETE "+api.ACLTokenDelete.URL("id-of-deputy")) {
 		t.Errorf("%d\n%s", got.Code, got.Body)
 	}
 }
 
 // populateAccess has the API answer with wild text about services, variables and access as well.
-func (w *world) populateAccess() {
-	maps.Copy(w.answers, map[string]any{
+func (w *testUI) populateAccess() {
+	maps.Copy(w.responses, map[string]any{
 		"GET " + api.ServicesList.Path:                       filled[[]api.ServiceList](),
 		"GET " + api.ServiceInstancesRead.URL("x"):           filled[[]cluster.Offering](),
 		"GET " + api.ServiceRead.URL("x"):                    filled[[]cluster.ServiceRegistration](),
@@ -70,10 +70,10 @@ func (w *world) populateAccess() {
 		"GET " + api.ACLPolicyRead.URL("x"):                  filled[cluster.ACLPolicy](),
 		"GET " + api.ACLRolesList.Path:                       filled[[]*cluster.ACLRole](),
 		"GET " + api.ACLTokensList.Path:                      filled[[]*cluster.ACLToken](),
-		"GET " + api.ACLRulesList.Path:                       []api.BindingRuleStub{{ID: "x", AuthMethod: wild}},
+		"GET " + api.ACLRulesList.Path:                       []api.BindingRuleStub{{ID: "x", AuthMethod: hostileText}},
 		"GET " + api.ACLRuleRead.URL("x"):                    filled[cluster.ACLBindingRule](),
 		"GET " + api.AccessMay.URL(string(api.ManageAccess)): api.Verdict{},
 		"GET " + api.AccessMay.URL(string(api.ReadVariable)): api.Verdict{},
-		"PUT " + api.SearchFuzzy.Path:                        api.FuzzySearchResponse{Matches: map[string][]api.FuzzyMatch{"jobs": {{ID: wild, Scope: []string{wild, wild}}}}},
+		"PUT " + api.SearchFuzzy.Path:                        api.FuzzySearchResponse{Matches: map[string][]api.FuzzyMatch{"jobs": {{ID: hostileText, Scope: []string{hostileText, hostileText}}}}},
 	})
 }

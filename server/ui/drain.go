@@ -19,20 +19,20 @@ type drainPage struct {
 	More          int
 	Stuck         int  // moves that find no place
 	Unknown       bool // an older server answered, which does not know the question
-	Deadlines     []deadline
+	Deadlines     []deadlineOption
 }
 
-// deadline is how long what runs on a machine may take to leave it.
-type deadline struct{ Value, Text string }
+// deadlineOption is how long what runs on a machine may take to leave it.
+type deadlineOption struct{ Value, Text string }
 
-var deadlines = []deadline{
+var deadlineOptions = []deadlineOption{
 	{"1h", "1 hour"}, {"10m", "10 minutes"}, {"24h", "24 hours"}, {"none", "No deadline"}, {"now", "Force: stop all allocations immediately"},
 }
 
-func showDrain(v *visit) error {
-	ctx, cancel := v.short()
+func showDrain(v *pageRequest) error {
+	ctx, cancel := v.withTimeout()
 	defer cancel()
-	id, err := v.nodeOf()
+	id, err := v.nodeID()
 	if err != nil {
 		return err
 	}
@@ -45,7 +45,7 @@ func showDrain(v *visit) error {
 	} else if !may {
 		return cluster.Errorf(cluster.CodeForbidden, "Draining a node requires the node:write capability.")
 	}
-	p := drainPage{Name: node.Name, Address: api.NodePage(id), Deadlines: deadlines}
+	p := drainPage{Name: node.Name, Address: api.NodePage(id), Deadlines: deadlineOptions}
 	p.Moves, err = v.LeavingNode(ctx, id)
 	if code := cluster.CodeOf(err); code == cluster.CodeForbidden || code == cluster.CodeUnavailable {
 		return err
@@ -56,14 +56,14 @@ func showDrain(v *visit) error {
 			p.Stuck++
 		}
 	}
-	if n := len(p.Moves); n > 2*mostInstances {
-		p.Moves, p.More = p.Moves[:2*mostInstances], n-2*mostInstances
+	if n := len(p.Moves); n > 2*maxAllocs {
+		p.Moves, p.More = p.Moves[:2*maxAllocs], n-2*maxAllocs
 	}
-	return v.show("drain", look{title: "Drain " + node.Name, section: "cluster"}, p)
+	return v.render("drain", pageInfo{title: "Drain " + node.Name, section: "cluster"}, p)
 }
 
 // drain begins to empty a machine, or ends that.
-func (v *visit) drain(ctx context.Context, id cluster.ID) (done string, err error) {
+func (v *pageRequest) drain(ctx context.Context, id cluster.ID) (done string, err error) {
 	var req api.NodeDrainRequest
 	if v.PostFormValue("do") == "end" {
 		req.MarkEligible = v.PostFormValue("eligible") == "true"
@@ -87,44 +87,44 @@ func (v *visit) drain(ctx context.Context, id cluster.ID) (done string, err erro
 	return "drained", err
 }
 
-// departure is an instance that has left a machine, or is about to, and where another took its place.
-type departure struct {
-	instance
+// migrationRow is an instance that has left a machine, or is about to, and where another took its place.
+type migrationRow struct {
+	allocRow
 	To   string
 	ToID cluster.ID // zero if there is none
 }
 
-// departures are the instances of a machine that have left it since its drain began, the newest first.
-func (v *visit) departures(ctx context.Context, since time.Time, all []api.AllocListStub) []departure {
-	var left []departure
+// migrations are the instances of a machine that have left it since its drain began, the newest first.
+func (v *pageRequest) migrations(ctx context.Context, since time.Time, all []api.AllocListStub) []migrationRow {
+	var left []migrationRow
 	next := map[cluster.ID]cluster.ID{}
 	for i := range all {
 		a := &all[i]
 		if a.DesiredStatus == cluster.DesiredRun || a.ModifyTime < since.UnixNano() {
 			continue
 		}
-		left = append(left, departure{instance: instanceOf(a)})
+		left = append(left, migrationRow{allocRow: newAllocRow(a)})
 		next[a.ID] = a.NextAllocation
 	}
-	slices.SortFunc(left, func(a, b departure) int {
+	slices.SortFunc(left, func(a, b migrationRow) int {
 		return cmp.Or(cmp.Compare(b.Since, a.Since), strings.Compare(a.Name, b.Name))
 	})
-	left, _ = least(left, mostInstances)
-	free := make(chan struct{}, asksAtOnce)
-	var asked sync.WaitGroup
+	left, _ = truncate(left, maxAllocs)
+	slots := make(chan struct{}, maxConcurrentRequests)
+	var wg sync.WaitGroup
 	for i := range left {
 		d := &left[i]
 		if next[d.ID].IsZero() {
 			continue
 		}
-		asked.Go(func() {
-			free <- struct{}{}
-			defer func() { <-free }()
+		wg.Go(func() {
+			slots <- struct{}{}
+			defer func() { <-slots }()
 			if a, _, err := v.Allocation(ctx, next[d.ID], api.Query{Stale: true}); err == nil { // else it is over and forgotten
 				d.To, d.ToID = a.NodeName, a.NodeID
 			}
 		})
 	}
-	asked.Wait()
+	wg.Wait()
 	return left
 }

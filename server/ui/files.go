@@ -20,41 +20,41 @@ import (
 
 // filesPage is a folder of an instance.
 type filesPage struct {
-	instance
-	Address      string
-	Path         string
-	Above        string // "" at the top
-	Entries      []fileLine
-	All          int
-	Before, Next string // addresses of the pages around this one
+	allocRow
+	Address    string
+	Path       string
+	Parent     string // "" at the top
+	Entries    []fileRow
+	All        int
+	Prev, Next string // addresses of the pages around this one
 }
 
-type fileLine struct {
+type fileRow struct {
 	cluster.FileEntry
 	Address, Size string
 }
 
 // filePage is a piece of a file, as text.
 type filePage struct {
-	instance
+	allocRow
 	Address  string
 	Path     string
-	Above    string // its folder
+	Parent   string // its folder
 	Download string
 	Size     string
 	Text     string
 	Binary   bool   // it is no text
 	Piece    string // which bytes are shown, "" if all are
-	Before   string // addresses of the pieces around this one, "" where there is none
+	Prev     string // addresses of the pieces around this one, "" where there is none
 	Next     string
 	End      string // of the last piece
 }
 
-// filesOnPage is how many files a page lists, filePiece how many bytes of one it shows.
-const filesOnPage, filePiece = 500, 64 << 10
+// filesPerPage is how many files a page lists, fileChunkSize how many bytes of one it shows.
+const filesPerPage, fileChunkSize = 500, 64 << 10
 
-// fileAt is the address of a page about a file of the instance.
-func fileAt(a *cluster.Allocation, page, name string, more ...string) string {
+// fileURL is the address of a page about a file of the instance.
+func fileURL(a *cluster.Allocation, page, name string, more ...string) string {
 	q := url.Values{"path": {name}}
 	for i := 0; i+1 < len(more); i += 2 {
 		q.Set(more[i], more[i+1])
@@ -62,23 +62,23 @@ func fileAt(a *cluster.Allocation, page, name string, more ...string) string {
 	return api.AllocationPage(a.ID) + "/" + page + "?" + q.Encode()
 }
 
-func sizeOf(n int64) string { return scaled(float64(n), 1024, "B", "KB", "MB", "GB", "TB") }
+func formatSize(n int64) string { return formatUnits(float64(n), 1024, "B", "KB", "MB", "GB", "TB") }
 
-func showFiles(v *visit) error {
-	ctx, cancel := v.short()
+func showFiles(v *pageRequest) error {
+	ctx, cancel := v.withTimeout()
 	defer cancel()
 	a, _, err := v.allocation(ctx)
 	if err != nil {
 		return err
 	}
 	stub := api.StubOf(a)
-	p := filesPage{instance: instanceOf(&stub), Address: api.AllocationPage(a.ID), Path: path.Clean("/" + v.URL.Query().Get("path"))}
+	p := filesPage{allocRow: newAllocRow(&stub), Address: api.AllocationPage(a.ID), Path: path.Clean("/" + v.URL.Query().Get("path"))}
 	entries, err := v.ListFiles(ctx, a.ID, p.Path, api.Query{Namespace: a.Namespace()})
 	if err != nil {
-		return v.closed(ctx, a, p.Path, err)
+		return v.fileError(ctx, a, p.Path, err)
 	}
 	if p.Path != "/" {
-		p.Above = fileAt(a, "files", path.Dir(p.Path))
+		p.Parent = fileURL(a, "files", path.Dir(p.Path))
 	}
 	slices.SortStableFunc(entries, func(a, b cluster.FileEntry) int {
 		if a.IsDir != b.IsDir {
@@ -90,19 +90,19 @@ func showFiles(v *visit) error {
 		return strings.Compare(a.Name, b.Name)
 	})
 	p.All = len(entries)
-	entries, p.Before, p.Next = paged(entries, filesOnPage, pageOf(v.URL.Query().Get("page")), v.URL)
+	entries, p.Prev, p.Next = paginate(entries, filesPerPage, parsePageNumber(v.URL.Query().Get("page")), v.URL)
 	for _, e := range entries {
-		line := fileLine{FileEntry: e, Address: fileAt(a, "file", path.Join(p.Path, e.Name)), Size: sizeOf(e.Size)}
+		line := fileRow{FileEntry: e, Address: fileURL(a, "file", path.Join(p.Path, e.Name)), Size: formatSize(e.Size)}
 		if e.IsDir {
-			line.Address, line.Size = fileAt(a, "files", path.Join(p.Path, e.Name)), ""
+			line.Address, line.Size = fileURL(a, "files", path.Join(p.Path, e.Name)), ""
 		}
 		p.Entries = append(p.Entries, line)
 	}
-	return v.show("files", look{title: p.Path + " in " + a.Name(), section: "jobs"}, p)
+	return v.render("files", pageInfo{title: p.Path + " in " + a.Name(), section: "jobs"}, p)
 }
 
-// closed answers for a file that cannot be read: who may read those of the instance is not asked who he is where nobody may.
-func (v *visit) closed(ctx context.Context, a *cluster.Allocation, name string, err error) error {
+// fileError answers for a file that cannot be read: who may read those of the instance is not asked who he is where nobody may.
+func (v *pageRequest) fileError(ctx context.Context, a *cluster.Allocation, name string, err error) error {
 	if cluster.CodeOf(err) != cluster.CodeForbidden {
 		return err
 	}
@@ -110,13 +110,13 @@ func (v *visit) closed(ctx context.Context, a *cluster.Allocation, name string, 
 		return err
 	}
 	const title = "Private to the task"
-	v.showAs(http.StatusForbidden, "failure", title, failure{Title: title, Text: fmt.Sprintf("Only the task can read %s.", name), Back: fileAt(a, "files", path.Dir(name))})
+	v.renderStatic(http.StatusForbidden, "error", title, errorPage{Title: title, Text: fmt.Sprintf("Only the task can read %s.", name), Back: fileURL(a, "files", path.Dir(name))})
 	return nil
 }
 
 // showFile shows a piece of a file, if that is text.
-func showFile(v *visit) error {
-	ctx, cancel := v.short()
+func showFile(v *pageRequest) error {
+	ctx, cancel := v.withTimeout()
 	defer cancel()
 	a, _, err := v.allocation(ctx)
 	if err != nil {
@@ -125,45 +125,45 @@ func showFile(v *visit) error {
 	name := path.Clean("/" + v.URL.Query().Get("path"))
 	file, err := v.StatFile(ctx, a.ID, name, api.Query{Namespace: a.Namespace()})
 	if err != nil {
-		return v.closed(ctx, a, name, err)
+		return v.fileError(ctx, a, name, err)
 	}
 	if file.IsDir {
-		return v.redirect(fileAt(a, "files", name))
+		return v.redirect(fileURL(a, "files", name))
 	}
 	from, err := strconv.ParseInt(v.URL.Query().Get("from"), 10, 64)
 	if err != nil || from < 0 || from >= file.Size {
 		from = 0
 	}
 	stub := api.StubOf(a)
-	p := filePage{instance: instanceOf(&stub), Address: api.AllocationPage(a.ID), Path: name, Above: fileAt(a, "files", path.Dir(name)), Download: fileAt(a, "download", name), Size: sizeOf(file.Size)}
+	p := filePage{allocRow: newAllocRow(&stub), Address: api.AllocationPage(a.ID), Path: name, Parent: fileURL(a, "files", path.Dir(name)), Download: fileURL(a, "download", name), Size: formatSize(file.Size)}
 	if file.Size > 0 {
-		q := withParams(api.Query{Namespace: a.Namespace()}, "path", name, "offset", strconv.FormatInt(from, 10), "limit", strconv.Itoa(filePiece))
+		q := withParams(api.Query{Namespace: a.Namespace()}, "path", name, "offset", strconv.FormatInt(from, 10), "limit", strconv.Itoa(fileChunkSize))
 		body, err := v.Stream(ctx, api.FSReadAt.URL(a.ID.String()), q)
 		if err != nil {
 			return err
 		}
 		defer body.Close()
-		piece, err := io.ReadAll(io.LimitReader(body, filePiece))
+		piece, err := io.ReadAll(io.LimitReader(body, fileChunkSize))
 		if err != nil {
 			return err
 		}
-		p.Text, p.Binary = textOf(piece)
+		p.Text, p.Binary = decodeText(piece)
 	}
-	if file.Size > filePiece && !p.Binary {
-		at := func(from int64) string { return fileAt(a, "file", name, "from", strconv.FormatInt(from, 10)) }
-		p.Piece = fmt.Sprintf("%s at offset %s", sizeOf(min(filePiece, file.Size-from)), sizeOf(from))
+	if file.Size > fileChunkSize && !p.Binary {
+		at := func(from int64) string { return fileURL(a, "file", name, "from", strconv.FormatInt(from, 10)) }
+		p.Piece = fmt.Sprintf("%s at offset %s", formatSize(min(fileChunkSize, file.Size-from)), formatSize(from))
 		if from > 0 {
-			p.Before = at(max(0, from-filePiece))
+			p.Prev = at(max(0, from-fileChunkSize))
 		}
-		if from+filePiece < file.Size {
-			p.Next, p.End = at(from+filePiece), at(file.Size-filePiece)
+		if from+fileChunkSize < file.Size {
+			p.Next, p.End = at(from+fileChunkSize), at(file.Size-fileChunkSize)
 		}
 	}
-	return v.show("file", look{title: name + " in " + a.Name(), section: "jobs"}, p)
+	return v.render("file", pageInfo{title: name + " in " + a.Name(), section: "jobs"}, p)
 }
 
-// textOf is a piece of a file as text, without the halves of characters at its ends; it reports whether it is something else.
-func textOf(piece []byte) (text string, binary bool) {
+// decodeText is a piece of a file as text, without the halves of characters at its ends; it reports whether it is something else.
+func decodeText(piece []byte) (text string, binary bool) {
 	for i := 0; i < utf8.UTFMax && len(piece) > 0 && !utf8.RuneStart(piece[0]); i++ {
 		piece = piece[1:]
 	}
@@ -185,45 +185,45 @@ func textOf(piece []byte) (text string, binary bool) {
 }
 
 // download has the browser keep a file of an instance, of any size. It is nothing that a browser shows or runs, whatever is in it.
-func download(v *visit) error {
-	id, err := v.allocOf()
+func download(v *pageRequest) error {
+	id, err := v.allocID()
 	if err != nil {
 		return err
 	}
-	asked := v.URL.Query()
-	v.stream(v.Context(), &kept{ResponseWriter: v.w, name: path.Base(asked.Get("path"))}, api.FSCat.URL(id.String()), url.Values{"path": asked["path"], "namespace": {cluster.AllNamespaces}})
+	query := v.URL.Query()
+	v.stream(v.Context(), &downloadWriter{ResponseWriter: v.w, name: path.Base(query.Get("path"))}, api.FSCat.URL(id.String()), url.Values{"path": query["path"], "namespace": {cluster.AllNamespaces}})
 	return nil
 }
 
-// kept is an answer that browsers keep as a file.
-type kept struct {
+// downloadWriter is an answer that browsers keep as a file.
+type downloadWriter struct {
 	http.ResponseWriter
-	name  string
-	begun bool
+	name    string
+	started bool
 }
 
 // Unwrap has flushes find the connection.
-func (k *kept) Unwrap() http.ResponseWriter { return k.ResponseWriter }
+func (d *downloadWriter) Unwrap() http.ResponseWriter { return d.ResponseWriter }
 
-func (k *kept) WriteHeader(status int) {
-	if !k.begun && status == http.StatusOK {
-		k.Header().Set("Content-Type", "application/octet-stream")
-		k.Header().Set("Content-Disposition", mime.FormatMediaType("attachment", map[string]string{"filename": k.name}))
+func (d *downloadWriter) WriteHeader(status int) {
+	if !d.started && status == http.StatusOK {
+		d.Header().Set("Content-Type", "application/octet-stream")
+		d.Header().Set("Content-Disposition", mime.FormatMediaType("attachment", map[string]string{"filename": d.name}))
 	}
-	k.begun = true
-	k.ResponseWriter.WriteHeader(status)
+	d.started = true
+	d.ResponseWriter.WriteHeader(status)
 }
 
-func (k *kept) Write(p []byte) (int, error) {
-	if !k.begun {
-		k.WriteHeader(http.StatusOK)
+func (d *downloadWriter) Write(p []byte) (int, error) {
+	if !d.started {
+		d.WriteHeader(http.StatusOK)
 	}
-	return k.ResponseWriter.Write(p)
+	return d.ResponseWriter.Write(p)
 }
 
 // fileRoutes are the pages of an instance's files.
 func (h *handler) fileRoutes() {
-	h.pages.Handle("GET /ui/allocations/{alloc}/files", h.visited(showFiles))
-	h.pages.Handle("GET /ui/allocations/{alloc}/file", h.visited(showFile))
-	h.pages.Handle("GET /ui/allocations/{alloc}/download", h.visited(download))
+	h.pages.Handle("GET /ui/allocations/{alloc}/files", h.pageHandler(showFiles))
+	h.pages.Handle("GET /ui/allocations/{alloc}/file", h.pageHandler(showFile))
+	h.pages.Handle("GET /ui/allocations/{alloc}/download", h.pageHandler(download))
 }

@@ -23,44 +23,44 @@ type Config struct {
 
 type handler struct {
 	Config
-	pages    *http.ServeMux
-	together together
+	pages   *http.ServeMux
+	renders renderGroup
 }
 
 // New is the API with the interface below /ui/. It may be used concurrently.
 func New(c Config) http.Handler {
-	h := &handler{Config: c, pages: http.NewServeMux(), together: together{newest: map[[sha256.Size]byte]*joint{}}}
-	page := func(path string, show func(*visit) error) { h.pages.Handle("GET /ui/"+path, h.visited(show)) }
-	act := func(path string, do func(*visit) error) { h.pages.Handle("POST /ui/"+path, h.visited(do)) }
+	h := &handler{Config: c, pages: http.NewServeMux(), renders: renderGroup{pending: map[[sha256.Size]byte]*sharedRender{}}}
+	page := func(path string, show func(*pageRequest) error) { h.pages.Handle("GET /ui/"+path, h.pageHandler(show)) }
+	act := func(path string, do func(*pageRequest) error) { h.pages.Handle("POST /ui/"+path, h.pageHandler(do)) }
 
-	h.pages.Handle("GET /ui/{$}", h.among(showCluster))
-	h.pages.Handle("GET /ui/jobs", h.among(showJobs))
+	h.pages.Handle("GET /ui/{$}", h.sharedPageHandler(showCluster))
+	h.pages.Handle("GET /ui/jobs", h.sharedPageHandler(showJobs))
 	page("jobs/run", showRun)
 	act("jobs/run", planOrRun)
-	h.pages.Handle("GET /ui/clients/{node}", h.among(showNode))
-	page("clients/{node}/curves", showNodeCurves)
+	h.pages.Handle("GET /ui/clients/{node}", h.sharedPageHandler(showNode))
+	page("clients/{node}/curves", showNodeCharts)
 	act("clients/{node}", changeNode)
 	page("clients/{node}/drain", showDrain)
 	h.jobRoutes()
-	h.instanceRoutes()
+	h.allocRoutes()
 	h.serviceRoutes()
 	h.variableRoutes()
 	h.accessRoutes()
-	page("search", showFindings)
+	page("search", showSearch)
 	for path, to := range map[string]string{ // as tools of the ecosystem have them
 		"topology": "/ui/", "clients": "/ui/#nodes", "servers": "/ui/#servers", "servers/{server}": "/ui/#servers", "evaluations": "/ui/#events",
 		"variables/path/{path...}": "/ui/variables",
 	} {
-		page(path, func(v *visit) error { return v.redirect(to) })
+		page(path, func(v *pageRequest) error { return v.redirect(to) })
 	}
 	page("changes", streamChanges)
 
 	page("sign-in", showSignIn)
 	act("sign-in", signIn)
 	act("sign-out", signOut)
-	page("sign-in/provider", askProvider)
-	page(strings.TrimPrefix(providerReturns, "/ui/"), completeSignIn)
-	page("", func(*visit) error {
+	page("sign-in/provider", startOIDCSignIn)
+	page(strings.TrimPrefix(oidcCallbackPath, "/ui/"), completeSignIn)
+	page("", func(*pageRequest) error {
 		return cluster.Errorf(cluster.CodeNotFound, "This page does not exist. It may have moved, or the URL is incomplete.")
 	})
 	return h
@@ -77,11 +77,11 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, hr *http.Request) {
 		h.API.ServeHTTP(w, hr)
 		return
 	}
-	if strings.HasPrefix(hr.URL.Path, assetsAt) {
+	if strings.HasPrefix(hr.URL.Path, assetPrefix) {
 		serveAsset(w, hr)
 		return
 	}
-	secure(w.Header())
+	setSecurityHeaders(w.Header())
 	if hr.Method == http.MethodHead {
 		hr = hr.Clone(hr.Context())
 		hr.Method = http.MethodGet // net/http leaves out the body
@@ -89,10 +89,10 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, hr *http.Request) {
 	h.pages.ServeHTTP(w, hr)
 }
 
-// secure has browsers keep other sites out of a page, and the page to itself: nothing is loaded from elsewhere, no script stands in a page, and nobody
+// setSecurityHeaders has browsers keep other sites out of a page, and the page to itself: nothing is loaded from elsewhere, no script stands in a page, and nobody
 // shows it within his own.
-func secure(header http.Header) {
-	header.Set("Content-Security-Policy", "default-src 'none'; script-src 'self'; style-src 'self' "+styled()+"; img-src 'self'; connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'")
+func setSecurityHeaders(header http.Header) {
+	header.Set("Content-Security-Policy", "default-src 'none'; script-src 'self'; style-src 'self' "+styleHash()+"; img-src 'self'; connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'")
 	header.Set("X-Frame-Options", "DENY")
 	header.Set("X-Content-Type-Options", "nosniff")
 	header.Set("Referrer-Policy", "same-origin")
@@ -101,9 +101,9 @@ func secure(header http.Header) {
 	header.Set("Cache-Control", "no-store")
 }
 
-// visit is one request for a page: who looks, and where to write.
-type visit struct {
-	*person
+// pageRequest is one request for a page: who looks, and where to write.
+type pageRequest struct {
+	*localClient
 	w http.ResponseWriter
 	*http.Request
 	now time.Time
@@ -112,20 +112,20 @@ type visit struct {
 // pageTimeout is how long a page may take.
 const pageTimeout = 20 * time.Second
 
-// visited has do answer, and says in a page of its own what went wrong.
-func (h *handler) visited(do func(*visit) error) http.Handler {
+// pageHandler has do answer, and says in a page of its own what went wrong.
+func (h *handler) pageHandler(do func(*pageRequest) error) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, hr *http.Request) {
-		who, err := newPerson(h.API, hr, cookieOf(hr))
-		v := &visit{person: who, w: w, Request: hr, now: time.Now()}
+		client, err := newLocalClient(h.API, hr, tokenFromCookie(hr))
+		v := &pageRequest{localClient: client, w: w, Request: hr, now: time.Now()}
 		if err == nil && hr.Method == http.MethodPost {
-			err = fromHere(hr)
+			err = checkSameOrigin(hr)
 			hr.Body = http.MaxBytesReader(w, hr.Body, maxForm)
 		}
 		if err == nil {
 			err = do(v)
 		}
 		if err != nil && hr.Context().Err() == nil {
-			h.fail(v, err)
+			h.showError(v, err)
 		}
 	})
 }
@@ -133,9 +133,9 @@ func (h *handler) visited(do func(*visit) error) http.Handler {
 // maxForm is the length of the longest form: a job's text, escaped.
 const maxForm = 4 << 20
 
-// fromHere refuses what pages of other sites send. Every browser says where a form comes from, by one of two headers; what says nothing is no browser, and
+// checkSameOrigin refuses what pages of other sites send. Every browser says where a form comes from, by one of two headers; what says nothing is no browser, and
 // has the API.
-func fromHere(hr *http.Request) error {
+func checkSameOrigin(hr *http.Request) error {
 	site, origin := hr.Header.Get("Sec-Fetch-Site"), hr.Header.Get("Origin")
 	if site == "same-origin" {
 		return nil
@@ -146,34 +146,34 @@ func fromHere(hr *http.Request) error {
 	return cluster.Errorf(cluster.CodeForbidden, "Cross-origin request rejected. Open the web UI and repeat the action there.")
 }
 
-// short is the context of a page that reads.
-func (v *visit) short() (context.Context, context.CancelFunc) {
+// withTimeout is the context of a page that reads.
+func (v *pageRequest) withTimeout() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(v.Context(), pageTimeout)
 }
 
 // redirect has the browser go on at an address of this interface.
-func (v *visit) redirect(to string) error {
+func (v *pageRequest) redirect(to string) error {
 	http.Redirect(v.w, v.Request, to, http.StatusSeeOther)
 	return nil
 }
 
-// fail says what went wrong, and what to do. Who may not see the page is asked who he is.
-func (h *handler) fail(v *visit, err error) {
+// showError says what went wrong, and what to do. Who may not see the page is asked who he is.
+func (h *handler) showError(v *pageRequest, err error) {
 	code := cluster.CodeOf(err)
-	if code == cluster.CodeForbidden && v.Method == http.MethodGet && v.person != nil {
-		if v.arrives() {
+	if code == cluster.CodeForbidden && v.Method == http.MethodGet && v.localClient != nil {
+		if v.reloadIfCrossSite() {
 			return
 		}
 		if v.token == "" {
-			v.signInAt(v.URL.RequestURI(), http.StatusForbidden, "")
+			v.showSignInFor(v.URL.RequestURI(), http.StatusForbidden, "")
 			return
 		}
-		ctx, cancel := v.short()
+		ctx, cancel := v.withTimeout()
 		defer cancel()
 		if _, _, unknown := v.Token(ctx, "self", api.Query{}); cluster.CodeOf(unknown) == cluster.CodeForbidden {
 			v.setCookie("")
 			v.token = ""
-			v.signInAt(v.URL.RequestURI(), http.StatusForbidden, "Your token has expired or was revoked. Sign in again.")
+			v.showSignInFor(v.URL.RequestURI(), http.StatusForbidden, "Your token has expired or was revoked. Sign in again.")
 			return
 		}
 	}
@@ -183,9 +183,9 @@ func (h *handler) fail(v *visit, err error) {
 		status, text = http.StatusGatewayTimeout, "The request to the servers timed out. Try again in a moment."
 	}
 	h.Logger.Debug("web UI request failed", "path", v.URL.Path, "err", err)
-	f := failure{Title: failureTitles[code], Text: text, Back: cmp.Or(sameSite(v.Header.Get("Referer"), v.Host), "/ui/"), Posted: v.Method == http.MethodPost}
+	f := errorPage{Title: errorTitles[code], Text: text, Back: cmp.Or(localPath(v.Header.Get("Referer"), v.Host), "/ui/"), Posted: v.Method == http.MethodPost}
 	f.Title = cmp.Or(f.Title, "Request failed")
-	v.showAs(status, "failure", f.Title, f)
+	v.renderStatic(status, "error", f.Title, f)
 }
 
 // statusOf is the HTTP status of a page that says why something did not work. Clients of the API know some of these as 500, which reads to people and
@@ -203,20 +203,20 @@ func statusOf(err error) int {
 	}
 }
 
-// failure is the page about something that did not work.
-type failure struct {
+// errorPage is the page about something that did not work.
+type errorPage struct {
 	Title, Text string
 	Back        string // where the person came from
 	Posted      bool   // he wanted to change something
 }
 
-var failureTitles = map[cluster.Code]string{
+var errorTitles = map[cluster.Code]string{
 	cluster.CodeNotFound: "Not found", cluster.CodeForbidden: "Permission denied", cluster.CodeUnavailable: "Servers unavailable",
 	cluster.CodeConflict: "Conflict", cluster.CodeRejected: "Request rejected", cluster.CodeInvalid: "Invalid request",
 }
 
-// sameSite is the path of an address of this interface, "" if it is another's.
-func sameSite(address, host string) string {
+// localPath is the path of an address of this interface, "" if it is another's.
+func localPath(address, host string) string {
 	u, err := url.Parse(address)
 	if err != nil || address == "" || u.Host != "" && u.Host != host || !strings.HasPrefix(u.Path, "/ui/") {
 		return ""

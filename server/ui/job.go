@@ -22,47 +22,47 @@ type jobPage struct {
 	Address    string // of the page
 	Job        *cluster.Job
 	Why        *cluster.Diagnosis
-	Said       string // what came of the button that was pressed last
-	Deployment *rollout
-	Groups     []groupPart
+	Notice     string // what came of the button that was pressed last
+	Deployment *deploymentSection
+	Groups     []groupSection
 	Alive      int        // instances of all groups
-	Ended      []instance // the newest that are over
+	Ended      []allocRow // the newest that are over
 	MoreEnded  int
-	Services   []endpoints
-	Versions   []version
+	Services   []serviceEndpoints
+	Versions   []versionRow
 	Source     string // the text of the job, "" if it is not known
 	Launches   []api.JobCondition
-	May        may
+	May        jobPermissions
 }
 
-// may is what the person may do to the job: there is no button that would be refused.
-type may struct{ Change, Scale, Restart bool }
+// jobPermissions is what the person may do to the job: there is no button that would be refused.
+type jobPermissions struct{ Change, Scale, Restart bool }
 
-// rollout is a deployment on its way, or one that has failed.
-type rollout struct {
+// deploymentSection is a deployment on its way, or one that has failed.
+type deploymentSection struct {
 	*cluster.Deployment
 	Title     string
 	Condition cluster.Condition
-	Groups    []rolloutGroup
+	Groups    []deploymentGroupRow
 }
 
-type rolloutGroup struct {
+type deploymentGroupRow struct {
 	Name      string
-	Healthy   share
+	Healthy   usageBar
 	Unhealthy int
 }
 
-// groupPart is a group of the job, with its instances.
-type groupPart struct {
-	Name      string
-	Count     int
-	Scales    bool // its count can be changed by hand
-	Instances []instance
-	More      int
+// groupSection is a group of the job, with its instances.
+type groupSection struct {
+	Name   string
+	Count  int
+	Scales bool // its count can be changed by hand
+	Allocs []allocRow
+	More   int
 }
 
-// instance is an allocation in a list.
-type instance struct {
+// allocRow is an allocation in a list.
+type allocRow struct {
 	ID        cluster.ID
 	Name      string
 	JobID     string
@@ -76,8 +76,8 @@ type instance struct {
 	Restarts  int
 }
 
-// endpoints are where a service answers.
-type endpoints struct {
+// serviceEndpoints are where a service answers.
+type serviceEndpoints struct {
 	Name      string
 	Addresses []endpoint
 	More      int
@@ -89,13 +89,13 @@ type endpoint struct {
 	Passing bool
 }
 
-// otherPorts are those at which something else than a web server answers by habit.
-var otherPorts = map[int]bool{21: true, 22: true, 25: true, 53: true, 69: true, 110: true, 123: true, 143: true, 161: true, 162: true, 389: true, 445: true, 465: true, 514: true,
+// nonHTTPPorts are those at which something else than a web server answers by habit.
+var nonHTTPPorts = map[int]bool{21: true, 22: true, 25: true, 53: true, 69: true, 110: true, 123: true, 143: true, 161: true, 162: true, 389: true, 445: true, 465: true, 514: true,
 	587: true, 636: true, 993: true, 995: true, 1194: true, 1812: true, 1813: true, 1883: true, 3306: true, 3478: true, 5060: true, 5353: true, 5432: true, 5672: true, 6379: true, 8883: true,
 	9092: true, 11211: true, 19132: true, 27015: true, 27017: true, 51820: true}
 
-// speaks is what those outside speak with a service whose tags ask for a way in: route.HTTP, route.TCP or route.UDP, "" if they do not say it.
-func speaks(s *cluster.Service) (protocol string) {
+// ingressProtocol is what those outside speak with a service whose tags ask for a way in: route.HTTP, route.TCP or route.UDP, "" if they do not say it.
+func ingressProtocol(s *cluster.Service) (protocol string) {
 	if !cluster.AsksOutside(s.Tags) {
 		return ""
 	}
@@ -109,10 +109,10 @@ func speaks(s *cluster.Service) (protocol string) {
 	return protocol
 }
 
-// webAddress is where a browser opens what the job offers there, "" if it cannot, or if something else than a web server answers.
-func webAddress(job *cluster.Job, r *cluster.ServiceRegistration) string {
-	scheme, asked := "http", false
-	other := otherPorts[r.Port]
+// browserURL is where a browser opens what the job offers there, "" if it cannot, or if something else than a web server answers.
+func browserURL(job *cluster.Job, r *cluster.ServiceRegistration) string {
+	scheme, isHTTP := "http", false
+	other := nonHTTPPorts[r.Port]
 	for i := range job.TaskGroups {
 		g := &job.TaskGroups[i]
 		for _, s := range g.AllServices() {
@@ -123,13 +123,13 @@ func webAddress(job *cluster.Job, r *cluster.ServiceRegistration) string {
 				return ""
 			}
 			for _, port := range g.AskedPorts() {
-				other = other || port.Label == s.PortLabel && otherPorts[port.To]
+				other = other || port.Label == s.PortLabel && nonHTTPPorts[port.To]
 			}
-			protocol := speaks(s)
-			asked = asked || protocol == route.HTTP
+			protocol := ingressProtocol(s)
+			isHTTP = isHTTP || protocol == route.HTTP
 			other = other || protocol != "" || strings.Contains(strings.ToLower(s.PortLabel), "udp")
 			for _, check := range s.Checks {
-				asked = asked || check.Type == cluster.CheckHTTP
+				isHTTP = isHTTP || check.Type == cluster.CheckHTTP
 				other = other || check.Type == cluster.CheckGRPC
 				if check.Protocol == "https" {
 					scheme = "https"
@@ -137,51 +137,51 @@ func webAddress(job *cluster.Job, r *cluster.ServiceRegistration) string {
 			}
 		}
 	}
-	if ip := net.ParseIP(r.Address); r.Address == "" || r.Port == 0 || ip != nil && (ip.IsUnspecified() || ip.IsLinkLocalUnicast()) || other && !asked {
+	if ip := net.ParseIP(r.Address); r.Address == "" || r.Port == 0 || ip != nil && (ip.IsUnspecified() || ip.IsLinkLocalUnicast()) || other && !isHTTP {
 		return ""
 	}
 	return scheme + "://" + net.JoinHostPort(r.Address, strconv.Itoa(r.Port)) + "/"
 }
 
-func endpointsOf(job *cluster.Job, registered []cluster.ServiceRegistration) (all []endpoints) {
+func endpointsOf(job *cluster.Job, registered []cluster.ServiceRegistration) (all []serviceEndpoints) {
 	slices.SortFunc(registered, func(a, b cluster.ServiceRegistration) int {
 		return cmp.Or(strings.Compare(a.ServiceName, b.ServiceName), strings.Compare(a.Address, b.Address), a.Port-b.Port)
 	})
 	for _, r := range registered {
 		if len(all) == 0 || all[len(all)-1].Name != r.ServiceName {
-			all = append(all, endpoints{Name: r.ServiceName})
+			all = append(all, serviceEndpoints{Name: r.ServiceName})
 		}
 		last := &all[len(all)-1]
-		if len(last.Addresses) == mostOnNode {
+		if len(last.Addresses) == maxJobsPerNode {
 			last.More++
 			continue
 		}
-		last.Addresses = append(last.Addresses, endpoint{Text: net.JoinHostPort(r.Address, strconv.Itoa(r.Port)), Web: webAddress(job, &r), Passing: r.Passing})
+		last.Addresses = append(last.Addresses, endpoint{Text: net.JoinHostPort(r.Address, strconv.Itoa(r.Port)), Web: browserURL(job, &r), Passing: r.Passing})
 	}
 	return all
 }
 
-// version is a version of the job, and what came with it.
-type version struct {
+// versionRow is a version of the job, and what came with it.
+type versionRow struct {
 	Number  uint64
 	At      int64
 	Tag     string
-	Proved  bool
+	Stable  bool
 	Newest  bool
-	Changes []change
-	Back    []change // what going back to it would change
+	Changes []diffRow
+	Back    []diffRow // what going back to it would change
 }
 
-// change is one value that differs between two versions.
-type change struct {
+// diffRow is one value that differs between two versions.
+type diffRow struct {
 	Place    string // such as group web, task server, Env[LEVEL]
 	Old, New string
 }
 
-const mostInstances, mostEnded, mostChanges = 50, 10, 60
+const maxAllocs, maxStoppedAllocs, maxDiffRows = 50, 10, 60
 
-// keyOf is the job that an address of a page names: ID@NAMESPACE.
-func keyOf(name string) cluster.JobKey {
+// parseJobKey is the job that an address of a page names: ID@NAMESPACE.
+func parseJobKey(name string) cluster.JobKey {
 	at := strings.LastIndex(name, "@")
 	if at < 0 {
 		return cluster.JobKey{Namespace: cluster.DefaultNamespace, ID: name}
@@ -189,12 +189,12 @@ func keyOf(name string) cluster.JobKey {
 	return cluster.JobKey{Namespace: name[at+1:], ID: name[:at]}
 }
 
-func showJob(v *visit) error {
-	ctx, cancel := v.short()
+func showJob(v *pageRequest) error {
+	ctx, cancel := v.withTimeout()
 	defer cancel()
-	key := keyOf(v.PathValue("job"))
+	key := parseJobKey(v.PathValue("job"))
 	q := api.Query{Stale: true, Namespace: key.Namespace}
-	p := jobPage{Address: jobURL(key.Namespace, key.ID), Said: said[v.URL.Query().Get("done")]}
+	p := jobPage{Address: jobURL(key.Namespace, key.ID), Notice: actionNotices[v.URL.Query().Get("done")]}
 	var allocs []api.AllocListStub
 	var versions, back api.JobVersions // back: what differs from the newest
 	var deployment *cluster.Deployment
@@ -202,17 +202,17 @@ func showJob(v *visit) error {
 	var source *api.JobSubmission
 	var meta api.Meta
 	var err, whyErr error
-	var asked sync.WaitGroup
-	asked.Go(func() { p.Job, _, err = v.Job(ctx, key.ID, q) })
-	asked.Go(func() { p.Why, meta, whyErr = v.JobWhy(ctx, key.ID, q) })
-	asked.Go(func() { allocs, _, _ = v.JobAllocations(ctx, key.ID, false, q) }) // without these the page says less
-	asked.Go(func() { versions, _ = v.JobDiffs(ctx, key.ID, nil, q) })
-	asked.Go(func() { deployment, _, _ = v.JobDeployment(ctx, key.ID, q) })
-	asked.Go(func() { registered, _, _ = v.JobServices(ctx, key.ID, q) })
-	asked.Go(func() { p.May.Change, _ = v.May(ctx, api.SubmitJob, key.Namespace, key.ID) })
-	asked.Go(func() { p.May.Restart, _ = v.May(ctx, api.AllocLifecycle, key.Namespace, key.ID) })
-	asked.Go(func() { p.May.Scale, _ = v.May(ctx, api.ScaleJob, key.Namespace, key.ID) })
-	asked.Wait()
+	var wg sync.WaitGroup
+	wg.Go(func() { p.Job, _, err = v.Job(ctx, key.ID, q) })
+	wg.Go(func() { p.Why, meta, whyErr = v.JobWhy(ctx, key.ID, q) })
+	wg.Go(func() { allocs, _, _ = v.JobAllocations(ctx, key.ID, false, q) }) // without these the page says less
+	wg.Go(func() { versions, _ = v.JobDiffs(ctx, key.ID, nil, q) })
+	wg.Go(func() { deployment, _, _ = v.JobDeployment(ctx, key.ID, q) })
+	wg.Go(func() { registered, _, _ = v.JobServices(ctx, key.ID, q) })
+	wg.Go(func() { p.May.Change, _ = v.May(ctx, api.SubmitJob, key.Namespace, key.ID) })
+	wg.Go(func() { p.May.Restart, _ = v.May(ctx, api.AllocLifecycle, key.Namespace, key.ID) })
+	wg.Go(func() { p.May.Scale, _ = v.May(ctx, api.ScaleJob, key.Namespace, key.ID) })
+	wg.Wait()
 	if cluster.CodeOf(err) == cluster.CodeNotFound {
 		return cluster.Errorf(cluster.CodeNotFound, "Job %q does not exist in namespace %q. It may have been purged or garbage collected.", key.ID, key.Namespace)
 	}
@@ -228,27 +228,27 @@ func showJob(v *visit) error {
 		p.Launches, _, _ = v.JobConditions(ctx, launches)
 		p.Launches = slices.DeleteFunc(p.Launches, func(j api.JobCondition) bool { return j.ParentID != key.ID }) // a name may have slashes
 		sort.Slice(p.Launches, func(i, j int) bool { return p.Launches[i].SubmitTime > p.Launches[j].SubmitTime })
-		p.Launches = p.Launches[:min(len(p.Launches), mostInstances)]
+		p.Launches = p.Launches[:min(len(p.Launches), maxAllocs)]
 	}
 	if p.May.Change && len(versions.Versions) > 1 {
 		back, _ = v.JobDiffs(ctx, key.ID, p.Job, q)
 	}
 	if done := v.URL.Query().Get("done"); p.Why.Condition == cluster.ConditionIll && (done == "submitted" || done == "started") {
-		p.Said = "" // what is wrong with it says more
+		p.Notice = "" // what is wrong with it says more
 	}
 	p.Services = endpointsOf(p.Job, registered)
-	p.addInstances(allocs)
+	p.addAllocs(allocs)
 	p.addVersions(versions, back)
 	if deployment != nil && deployment.JobVersion == p.Job.Version {
-		p.Deployment = rolloutOf(deployment)
+		p.Deployment = newDeploymentSection(deployment)
 	}
 	topics := []string{api.TopicJob + ":" + key.ID, api.TopicAllocation + ":" + key.ID, api.TopicDeployment + ":" + key.ID, api.TopicEvaluation + ":" + key.ID}
-	return v.show("job", look{title: key.ID, section: "jobs", topics: topics, namespace: key.Namespace, index: meta.Index}, p)
+	return v.render("job", pageInfo{title: key.ID, section: "jobs", topics: topics, namespace: key.Namespace, index: meta.Index}, p)
 }
 
-// instanceOf is the allocation as people see it.
-func instanceOf(a *api.AllocListStub) instance {
-	i := instance{ID: a.ID, Name: a.Name, JobID: a.JobID, Namespace: a.Namespace, Node: a.NodeName, NodeID: a.NodeID, Version: a.JobVersion, Since: a.CreateTime, Condition: cluster.ConditionWell}
+// newAllocRow is the allocation as people see it.
+func newAllocRow(a *api.AllocListStub) allocRow {
+	i := allocRow{ID: a.ID, Name: a.Name, JobID: a.JobID, Namespace: a.Namespace, Node: a.NodeName, NodeID: a.NodeID, Version: a.JobVersion, Since: a.CreateTime, Condition: cluster.ConditionWell}
 	for _, t := range a.TaskStates {
 		i.Restarts += int(t.Restarts)
 		if !t.StartedAt.IsZero() {
@@ -304,53 +304,53 @@ func awaitsRestart(tasks map[string]cluster.TaskStateView) (waits bool) {
 	return waits
 }
 
-func (p *jobPage) addInstances(allocs []api.AllocListStub) {
+func (p *jobPage) addAllocs(allocs []api.AllocListStub) {
 	slices.SortFunc(allocs, func(a, b api.AllocListStub) int {
 		return cmp.Or(len(a.Name)-len(b.Name), strings.Compare(a.Name, b.Name), cmp.Compare(b.CreateIndex, a.CreateIndex))
 	})
 	for _, g := range p.Job.TaskGroups {
-		part := groupPart{Name: g.Name, Count: g.Count, Scales: p.Job.Type == cluster.JobTypeService || p.Job.Type == cluster.JobTypeBatch}
+		part := groupSection{Name: g.Name, Count: g.Count, Scales: p.Job.Type == cluster.JobTypeService || p.Job.Type == cluster.JobTypeBatch}
 		for i := range allocs {
 			if a := &allocs[i]; a.TaskGroup == g.Name && !a.ClientStatus.Terminal() {
-				part.Instances = append(part.Instances, instanceOf(a))
+				part.Allocs = append(part.Allocs, newAllocRow(a))
 			}
 		}
-		p.Alive += len(part.Instances)
-		if n := len(part.Instances); n > mostInstances {
-			part.Instances, part.More = part.Instances[:mostInstances], n-mostInstances
+		p.Alive += len(part.Allocs)
+		if n := len(part.Allocs); n > maxAllocs {
+			part.Allocs, part.More = part.Allocs[:maxAllocs], n-maxAllocs
 		}
 		p.Groups = append(p.Groups, part)
 	}
 	for i := range allocs {
 		if allocs[i].ClientStatus.Terminal() {
-			p.Ended = append(p.Ended, instanceOf(&allocs[i]))
+			p.Ended = append(p.Ended, newAllocRow(&allocs[i]))
 		}
 	}
 	sort.SliceStable(p.Ended, func(i, j int) bool { return p.Ended[i].Since > p.Ended[j].Since })
-	if n := len(p.Ended); n > mostEnded {
-		p.Ended, p.MoreEnded = p.Ended[:mostEnded], n-mostEnded
+	if n := len(p.Ended); n > maxStoppedAllocs {
+		p.Ended, p.MoreEnded = p.Ended[:maxStoppedAllocs], n-maxStoppedAllocs
 	}
 }
 
 func (p *jobPage) addVersions(known, back api.JobVersions) {
 	for i, j := range known.Versions {
-		one := version{Number: j.Version, At: j.SubmitTime, Proved: j.Stable, Newest: i == 0}
+		one := versionRow{Number: j.Version, At: j.SubmitTime, Stable: j.Stable, Newest: i == 0}
 		if j.VersionTag != nil {
 			one.Tag = j.VersionTag.Name
 		}
 		if i < len(known.Diffs) && known.Diffs[i] != nil {
-			one.Changes = changesOf(known.Diffs[i])
+			one.Changes = diffRows(known.Diffs[i])
 		}
 		if i < len(back.Versions) && i < len(back.Diffs) && back.Versions[i].Version == j.Version && back.Diffs[i] != nil {
-			one.Back = changesOf(back.Diffs[i])
+			one.Back = diffRows(back.Diffs[i])
 		}
 		p.Versions = append(p.Versions, one)
 	}
 }
 
-// changesOf lists the values that differ.
-func changesOf(d *cluster.JobDiff) []change {
-	var all []change
+// diffRows lists the values that differ.
+func diffRows(d *cluster.JobDiff) []diffRow {
+	var all []diffRow
 	var fields func(place []string, list []cluster.FieldDiff, objects []cluster.ObjectDiff)
 	fields = func(place []string, list []cluster.FieldDiff, objects []cluster.ObjectDiff) {
 		for _, f := range list {
@@ -358,8 +358,8 @@ func changesOf(d *cluster.JobDiff) []change {
 			if f.Type == cluster.DiffNone || f.Type != cluster.DiffEdited && (value == "" || value == "0" || value == "false" || value == "0s") { // which is as good as not there
 				continue
 			}
-			if len(all) < mostChanges {
-				all = append(all, change{Place: strings.Join(append(slices.Clone(place), f.Name), " › "), Old: f.Old, New: f.New})
+			if len(all) < maxDiffRows {
+				all = append(all, diffRow{Place: strings.Join(append(slices.Clone(place), f.Name), " › "), Old: f.Old, New: f.New})
 			}
 		}
 		for _, o := range objects {
@@ -376,8 +376,8 @@ func changesOf(d *cluster.JobDiff) []change {
 	return all
 }
 
-func rolloutOf(d *cluster.Deployment) *rollout {
-	r := &rollout{Deployment: d, Condition: cluster.ConditionChanging}
+func newDeploymentSection(d *cluster.Deployment) *deploymentSection {
+	r := &deploymentSection{Deployment: d, Condition: cluster.ConditionChanging}
 	switch {
 	case d.Status == cluster.DeploymentFailed:
 		r.Title, r.Condition = fmt.Sprintf("Deployment of version %d failed", d.JobVersion), cluster.ConditionIll
@@ -391,15 +391,15 @@ func rolloutOf(d *cluster.Deployment) *rollout {
 		return nil
 	}
 	for name, g := range d.TaskGroups {
-		part := rolloutGroup{Name: name, Healthy: shareOf(g.HealthyAllocs, g.DesiredTotal, fmt.Sprintf("%d of %d healthy", g.HealthyAllocs, g.DesiredTotal)), Unhealthy: g.UnhealthyAllocs}
+		part := deploymentGroupRow{Name: name, Healthy: newUsageBar(g.HealthyAllocs, g.DesiredTotal, fmt.Sprintf("%d of %d healthy", g.HealthyAllocs, g.DesiredTotal)), Unhealthy: g.UnhealthyAllocs}
 		r.Groups = append(r.Groups, part)
 	}
 	sort.Slice(r.Groups, func(i, j int) bool { return r.Groups[i].Name < r.Groups[j].Name })
 	return r
 }
 
-// said are the words about a button that was pressed, by what the address of the page has then.
-var said = map[string]string{
+// actionNotices are the words about a button that was pressed, by what the address of the page has then.
+var actionNotices = map[string]string{
 	"scaled": "Scaling the group.", "stopped": "Stopping the job.", "started": "Starting the job.",
 	"reverted": "Reverting to the earlier version.", "promoted": "The canaries were promoted.", "failed": "The deployment was marked as failed.",
 	"submitted": "The job was submitted.", "restarted": "Restarting the tasks.", "replaced": "Rescheduling the allocation.", "signalled": "The signal was sent.",
@@ -408,29 +408,29 @@ var said = map[string]string{
 }
 
 // changeJob does what a button of the page says.
-func changeJob(v *visit) error {
-	ctx, cancel := v.short()
+func changeJob(v *pageRequest) error {
+	ctx, cancel := v.withTimeout()
 	defer cancel()
-	key := keyOf(v.PathValue("job"))
+	key := parseJobKey(v.PathValue("job"))
 	q := api.Query{Namespace: key.Namespace}
 	done, err := "", error(nil)
 	switch act := v.PathValue("act"); act {
 	case "scale":
-		done, err = "scaled", v.scale(ctx, key, q)
+		done, err = "scaled", v.scaleJob(ctx, key, q)
 	case "stop":
 		done = "stopped"
 		_, err = v.DeregisterJob(ctx, key.ID, false, q)
 	case "remove":
-		if err = v.remove(ctx, key, q); err == nil {
+		if err = v.purgeJob(ctx, key, q); err == nil {
 			return v.redirect("/ui/jobs?done=removed")
 		}
 	case "start":
-		done, err = "started", v.start(ctx, key, q)
+		done, err = "started", v.startJob(ctx, key, q)
 	case "revert":
 		done = "reverted"
 		var to, newest uint64
-		if to, err = v.number("version"); err == nil {
-			if newest, err = v.number("newest"); err == nil {
+		if to, err = v.formNumber("version"); err == nil {
+			if newest, err = v.formNumber("newest"); err == nil {
 				_, err = v.RevertJob(ctx, api.JobRevertRequest{JobID: key.ID, JobVersion: to, EnforcePriorVersion: &newest}, q)
 			}
 		}
@@ -454,8 +454,8 @@ func changeJob(v *visit) error {
 	return v.redirect(jobURL(key.Namespace, key.ID) + "?done=" + done)
 }
 
-// number is a number of the form.
-func (v *visit) number(name string) (uint64, error) {
+// formNumber is a number of the form.
+func (v *pageRequest) formNumber(name string) (uint64, error) {
 	n, err := strconv.ParseUint(strings.TrimSpace(v.PostFormValue(name)), 10, 63)
 	if err != nil {
 		return 0, cluster.Errorf(cluster.CodeInvalid, "%q is not a valid number. Enter a whole number such as 3.", v.PostFormValue(name))
@@ -463,8 +463,8 @@ func (v *visit) number(name string) (uint64, error) {
 	return n, nil
 }
 
-func (v *visit) scale(ctx context.Context, key cluster.JobKey, q api.Query) error {
-	n, err := v.number("count")
+func (v *pageRequest) scaleJob(ctx context.Context, key cluster.JobKey, q api.Query) error {
+	n, err := v.formNumber("count")
 	if err != nil {
 		return err
 	}
@@ -473,8 +473,8 @@ func (v *visit) scale(ctx context.Context, key cluster.JobKey, q api.Query) erro
 	return err
 }
 
-// remove has the cluster forget a job that is stopped. One that somebody has started again since the page was made goes on.
-func (v *visit) remove(ctx context.Context, key cluster.JobKey, q api.Query) error {
+// purgeJob has the cluster forget a job that is stopped. One that somebody has started again since the page was made goes on.
+func (v *pageRequest) purgeJob(ctx context.Context, key cluster.JobKey, q api.Query) error {
 	job, _, err := v.Job(ctx, key.ID, q)
 	if err != nil {
 		return err
@@ -486,8 +486,8 @@ func (v *visit) remove(ctx context.Context, key cluster.JobKey, q api.Query) err
 	return err
 }
 
-// start runs a job again that was stopped, as it was.
-func (v *visit) start(ctx context.Context, key cluster.JobKey, q api.Query) error {
+// startJob runs a job again that was stopped, as it was.
+func (v *pageRequest) startJob(ctx context.Context, key cluster.JobKey, q api.Query) error {
 	job, _, err := v.Job(ctx, key.ID, q)
 	if err != nil {
 		return err
@@ -507,11 +507,11 @@ func (v *visit) start(ctx context.Context, key cluster.JobKey, q api.Query) erro
 
 // jobRoutes are the pages of a job.
 func (h *handler) jobRoutes() {
-	h.pages.Handle("GET /ui/jobs/{job}", h.among(showJob))
-	h.pages.Handle("POST /ui/jobs/{job}/{act}", h.visited(changeJob))
-	h.pages.Handle("POST /ui/jobs/{job}/restart", h.visited(restartJob))
+	h.pages.Handle("GET /ui/jobs/{job}", h.sharedPageHandler(showJob))
+	h.pages.Handle("POST /ui/jobs/{job}/{act}", h.pageHandler(changeJob))
+	h.pages.Handle("POST /ui/jobs/{job}/restart", h.pageHandler(restartJob))
 	h.pages.Handle("GET /ui/jobs/{job}/{tab}", http.HandlerFunc(func(w http.ResponseWriter, hr *http.Request) { // as tools of the ecosystem have them
-		key := keyOf(hr.PathValue("job"))
+		key := parseJobKey(hr.PathValue("job"))
 		http.Redirect(w, hr, jobURL(key.Namespace, key.ID), http.StatusSeeOther)
 	}))
 }

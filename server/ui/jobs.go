@@ -9,32 +9,32 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// jobList is the page with all jobs.
-type jobList struct {
-	Jobs       []jobLine
+// jobListPage is the page with all jobs.
+type jobListPage struct {
+	Jobs       []jobRow
 	All        int    // before the search
 	Find       string // what was searched for
 	Show       string // "", ill, running or stopped
 	Counts     map[string]int
-	Before     string // address of the page before, "" if there is none
+	Prev       string // address of the page before, "" if there is none
 	Next       string
 	Namespaces bool // there are several
 	MayRun     bool
-	Said       string
+	Notice     string
 }
 
-// jobLine is a job in the list.
-type jobLine struct {
+// jobRow is a job in the list.
+type jobRow struct {
 	api.JobCondition
 	State string // in a few words
 	Kind  string
 }
 
-// jobsOnPage is how many jobs a page lists.
-const jobsOnPage = 100
+// jobsPerPage is how many jobs a page lists.
+const jobsPerPage = 100
 
-func showJobs(v *visit) error {
-	ctx, cancel := v.short()
+func showJobs(v *pageRequest) error {
+	ctx, cancel := v.withTimeout()
 	defer cancel()
 	all, meta, err := v.JobConditions(ctx, api.Query{Stale: true, Namespace: cluster.AllNamespaces, Filter: `ParentID == ""`})
 	if err != nil {
@@ -45,14 +45,14 @@ func showJobs(v *visit) error {
 	}
 	q := v.URL.Query()
 	may, _ := v.May(ctx, api.SubmitJob, cluster.AllNamespaces, "")
-	p := jobList{MayRun: may, All: len(all), Find: strings.TrimSpace(q.Get("find")), Show: q.Get("show"), Counts: map[string]int{}, Said: said[q.Get("done")]}
+	p := jobListPage{MayRun: may, All: len(all), Find: strings.TrimSpace(q.Get("find")), Show: q.Get("show"), Counts: map[string]int{}, Notice: actionNotices[q.Get("done")]}
 	for _, j := range all {
 		p.Namespaces = p.Namespaces || j.Namespace != all[0].Namespace
 		if p.Find != "" && !strings.Contains(strings.ToLower(j.ID+"@"+j.Namespace+" "+j.Name), strings.ToLower(p.Find)) {
 			continue
 		}
-		line := jobLine{JobCondition: j, State: stateOf(&j), Kind: kindOf(&j)}
-		group := groupOf(&j)
+		line := jobRow{JobCondition: j, State: jobStatusText(&j), Kind: jobKind(&j)}
+		group := jobCategory(&j)
 		p.Counts[group]++
 		p.Counts[""]++
 		if p.Show == "" || p.Show == group {
@@ -60,16 +60,16 @@ func showJobs(v *visit) error {
 		}
 	}
 	rank := map[string]int{"ill": 0, "running": 1, "stopped": 2}
-	slices.SortStableFunc(p.Jobs, func(a, b jobLine) int {
-		return cmp.Or(rank[groupOf(&a.JobCondition)]-rank[groupOf(&b.JobCondition)], strings.Compare(a.ID, b.ID), strings.Compare(a.Namespace, b.Namespace))
+	slices.SortStableFunc(p.Jobs, func(a, b jobRow) int {
+		return cmp.Or(rank[jobCategory(&a.JobCondition)]-rank[jobCategory(&b.JobCondition)], strings.Compare(a.ID, b.ID), strings.Compare(a.Namespace, b.Namespace))
 	})
-	at := pageOf(q.Get("page"))
-	p.Jobs, p.Before, p.Next = paged(p.Jobs, jobsOnPage, at, v.URL)
-	return v.show("jobs", look{title: "Jobs", section: "jobs", topics: []string{api.TopicJob, api.TopicAllocation, api.TopicDeployment}, index: meta.Index}, p)
+	at := parsePageNumber(q.Get("page"))
+	p.Jobs, p.Prev, p.Next = paginate(p.Jobs, jobsPerPage, at, v.URL)
+	return v.render("jobs", pageInfo{title: "Jobs", section: "jobs", topics: []string{api.TopicJob, api.TopicAllocation, api.TopicDeployment}, index: meta.Index}, p)
 }
 
-// groupOf is where in the list a job is found.
-func groupOf(j *api.JobCondition) string {
+// jobCategory is where in the list a job is found.
+func jobCategory(j *api.JobCondition) string {
 	switch {
 	case j.Condition == cluster.ConditionIll:
 		return "ill"
@@ -79,13 +79,13 @@ func groupOf(j *api.JobCondition) string {
 	return "running"
 }
 
-// stateOf says in a few words how a job is: what the cluster says of it, without the name.
-func stateOf(j *api.JobCondition) string {
-	return capital(strings.TrimPrefix(after(j.Text, j.ID), "is "))
+// jobStatusText says in a few words how a job is: what the cluster says of it, without the name.
+func jobStatusText(j *api.JobCondition) string {
+	return capitalize(strings.TrimPrefix(trimName(j.Text, j.ID), "is "))
 }
 
-// kindOf is what kind of job it is, "" for the most frequent one.
-func kindOf(j *api.JobCondition) string {
+// jobKind is what kind of job it is, "" for the most frequent one.
+func jobKind(j *api.JobCondition) string {
 	switch {
 	case j.Periodic:
 		return "periodic"

@@ -18,30 +18,30 @@ type nodePage struct {
 	Version   string
 	System    string
 	Pool      string
-	Trouble   string
-	Drivers   []driverLine
-	Curves    *curves
-	Running   []instance
+	Error     string
+	Drivers   []driverRow
+	Charts    *chartSet
+	Running   []allocRow
 	MoreRuns  int
 	Events    []cluster.NodeEvent
 	Eligible  bool
 	Drain     *cluster.DrainStrategy // nil: it is not being emptied
-	Emptied   bool                   // by the newest drain, and no work came since
-	Left      []departure            // by that
+	Drained   bool                   // by the newest drain, and no work came since
+	Left      []migrationRow         // by that
 	Stay      int                    // instances that should leave, and find no other place
 	Reason    string                 // for the newest drain, as somebody has noted it
-	Said      string
+	Notice    string
 	MayChange bool
 }
 
-type driverLine struct {
+type driverRow struct {
 	Name    string
 	Healthy bool
 	Text    string
 }
 
-// nodeOf is the machine that the page's address names.
-func (v *visit) nodeOf() (cluster.ID, error) {
+// nodeID is the machine that the page's address names.
+func (v *pageRequest) nodeID() (cluster.ID, error) {
 	id, err := cluster.ParseID(v.PathValue("node"))
 	if err != nil {
 		return id, cluster.Errorf(cluster.CodeNotFound, "The URL does not contain a valid node ID.")
@@ -49,10 +49,10 @@ func (v *visit) nodeOf() (cluster.ID, error) {
 	return id, nil
 }
 
-func showNode(v *visit) error {
-	ctx, cancel := v.short()
+func showNode(v *pageRequest) error {
+	ctx, cancel := v.withTimeout()
 	defer cancel()
-	id, err := v.nodeOf()
+	id, err := v.nodeID()
 	if err != nil {
 		return err
 	}
@@ -61,18 +61,18 @@ func showNode(v *visit) error {
 		return err
 	}
 	var allocs []api.AllocListStub
-	p := nodePage{Address: node.Address(), Version: node.Version(), Pool: node.NodePool, Trouble: node.Impediment, Events: node.Events, Eligible: node.SchedulingEligibility == cluster.NodeEligible,
-		Drain: node.DrainStrategy, Said: said[v.URL.Query().Get("done")]}
+	p := nodePage{Address: node.Address(), Version: node.Version(), Pool: node.NodePool, Error: node.Impediment, Events: node.Events, Eligible: node.SchedulingEligibility == cluster.NodeEligible,
+		Drain: node.DrainStrategy, Notice: actionNotices[v.URL.Query().Get("done")]}
 	if last := node.LastDrain; last != nil && !p.Eligible {
-		p.Emptied = last.Status == cluster.DrainStatusComplete
+		p.Drained = last.Status == cluster.DrainStatusComplete
 		p.Reason = last.Meta["message"]
 	}
-	var asked sync.WaitGroup
-	asked.Go(func() {
+	var wg sync.WaitGroup
+	wg.Go(func() {
 		q := withParams(api.Query{Stale: true, Namespace: cluster.AllNamespaces}, "resources", "true", "task_states", "false", "node_id", id.String())
 		all, _, _ := v.Allocations(ctx, q)
-		if node.LastDrain != nil && (p.Drain != nil || p.Emptied) {
-			p.Left = v.departures(ctx, node.LastDrain.StartedAt, all)
+		if node.LastDrain != nil && (p.Drain != nil || p.Drained) {
+			p.Left = v.migrations(ctx, node.LastDrain.StartedAt, all)
 		}
 		allocs = slices.DeleteFunc(all, func(a api.AllocListStub) bool { return a.ClientStatus.Terminal() })
 		if p.Drain != nil && slices.ContainsFunc(allocs, func(a api.AllocListStub) bool { return a.DesiredStatus == cluster.DesiredRun }) {
@@ -84,42 +84,42 @@ func showNode(v *visit) error {
 			}
 		}
 	})
-	asked.Go(func() {
-		past, _ := v.NodeHistory(ctx, id)
-		p.Curves = curvesOfNode(node, past)
+	wg.Go(func() {
+		history, _ := v.NodeHistory(ctx, id)
+		p.Charts = nodeCharts(node, history)
 	})
-	asked.Go(func() { p.MayChange, _ = v.May(ctx, api.WriteNode, "", "") })
-	asked.Wait()
+	wg.Go(func() { p.MayChange, _ = v.May(ctx, api.WriteNode, "", "") })
+	wg.Wait()
 	load := api.NodeLoad{Instances: len(allocs)}
 	for i := range allocs {
-		p.Running = append(p.Running, instanceOf(&allocs[i]))
+		p.Running = append(p.Running, newAllocRow(&allocs[i]))
 		if r := allocs[i].AllocatedResources; r != nil {
 			for _, t := range r.Tasks {
 				load.CPU, load.MemoryMB = load.CPU+t.Cpu.CpuShares, load.MemoryMB+t.Memory.MemoryMB
 			}
 		}
 	}
-	slices.SortFunc(p.Running, func(a, b instance) int { return cmp.Or(strings.Compare(a.Name, b.Name), a.ID.Compare(b.ID)) })
-	if n := len(p.Running); n > 2*mostInstances {
-		p.Running, p.MoreRuns = p.Running[:2*mostInstances], n-2*mostInstances
+	slices.SortFunc(p.Running, func(a, b allocRow) int { return cmp.Or(strings.Compare(a.Name, b.Name), a.ID.Compare(b.ID)) })
+	if n := len(p.Running); n > 2*maxAllocs {
+		p.Running, p.MoreRuns = p.Running[:2*maxAllocs], n-2*maxAllocs
 	}
-	p.nodeCard = cardOf(&api.NodeListStub{ID: node.ID, Name: node.Name, Status: node.Status, Drain: node.DrainStrategy != nil, SchedulingEligibility: node.SchedulingEligibility,
+	p.nodeCard = newNodeCard(&api.NodeListStub{ID: node.ID, Name: node.Name, Status: node.Status, Drain: node.DrainStrategy != nil, SchedulingEligibility: node.SchedulingEligibility,
 		Impediment: node.Impediment, NodeResources: &node.NodeResources, ReservedResources: &node.ReservedResources}, &load)
 	p.System = strings.TrimSpace(node.Attributes["os.name"] + " " + node.Attributes["os.version"])
 	for name, d := range node.Drivers {
 		if d.Detected {
-			p.Drivers = append(p.Drivers, driverLine{Name: name, Healthy: d.Healthy, Text: d.HealthDescription})
+			p.Drivers = append(p.Drivers, driverRow{Name: name, Healthy: d.Healthy, Text: d.HealthDescription})
 		}
 	}
 	sort.Slice(p.Drivers, func(i, j int) bool { return p.Drivers[i].Name < p.Drivers[j].Name })
-	return v.show("node", look{title: node.Name, section: "cluster", topics: []string{api.TopicNode + ":" + id.String(), api.TopicAllocation}, index: meta.Index}, p)
+	return v.render("node", pageInfo{title: node.Name, section: "cluster", topics: []string{api.TopicNode + ":" + id.String(), api.TopicAllocation}, index: meta.Index}, p)
 }
 
 // changeNode says whether new work may come to a machine, and whether it is to be emptied.
-func changeNode(v *visit) error {
-	ctx, cancel := v.short()
+func changeNode(v *pageRequest) error {
+	ctx, cancel := v.withTimeout()
 	defer cancel()
-	id, err := v.nodeOf()
+	id, err := v.nodeID()
 	if err != nil {
 		return err
 	}

@@ -12,27 +12,27 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// overview is the page that one sees first: is all well, and if not, why and what to do.
-type overview struct {
-	Condition cluster.Condition
-	Verdict   string
-	Troubles  []trouble // what somebody should look at, the worst first
-	More      int       // troubles that are not listed
-	Notes     []trouble // what is well now, and could be better
-	Whole     bool      // the person may see the machines, not his jobs alone
-	Blind     bool      // there are jobs, and the person may see of none how it is
-	Nodes     []nodeCard
-	MoreNodes int
-	Ready     int // nodes that take work
-	AllNodes  int
-	Servers   []serverCard
-	Jobs      int // that are to run
-	Instances int // that run
-	Events    []happening
+// overviewPage is the page that one sees first: is all well, and if not, why and what to do.
+type overviewPage struct {
+	Condition    cluster.Condition
+	Headline     string
+	Issues       []issue // what somebody should look at, the worst first
+	More         int     // troubles that are not listed
+	Notes        []issue // what is well now, and could be better
+	NodesVisible bool    // the person may see the machines, not his jobs alone
+	JobsHidden   bool    // there are jobs, and the person may see of none how it is
+	Nodes        []nodeCard
+	MoreNodes    int
+	Ready        int // nodes that take work
+	AllNodes     int
+	Servers      []serverCard
+	Jobs         int // that are to run
+	Allocs       int // that run
+	Events       []eventRow
 }
 
-// trouble is something to look at.
-type trouble struct {
+// issue is something to look at.
+type issue struct {
 	Title   string
 	Text    string
 	Link    string // of the page that says more, "" if there is none
@@ -46,11 +46,11 @@ type nodeCard struct {
 	Name      string
 	State     string // in a word or two
 	Condition cluster.Condition
-	CPU       share
-	Memory    share
+	CPU       usageBar
+	Memory    usageBar
 	Jobs      []jobOnNode
 	More      int // jobs that are not listed
-	Instances int
+	Allocs    int
 }
 
 // jobOnNode is what a node runs of a job.
@@ -69,13 +69,13 @@ type serverCard struct {
 }
 
 const (
-	mostTroubles = 8
-	mostNodes    = 60
-	mostOnNode   = 6
+	maxIssues      = 8
+	maxNodes       = 60
+	maxJobsPerNode = 6
 )
 
-func showCluster(v *visit) error {
-	ctx, cancel := v.short()
+func showCluster(v *pageRequest) error {
+	ctx, cancel := v.withTimeout()
 	defer cancel()
 	var view *api.ClusterView
 	var nodes []api.NodeListStub
@@ -83,47 +83,47 @@ func showCluster(v *visit) error {
 	var jobs []api.JobCondition
 	var access *api.Access
 	var backup *api.KeptBackup
-	var events []happening
+	var events []eventRow
 	var meta api.Meta
 	var viewErr, nodesErr, jobsErr error
 	everywhere := api.Query{Stale: true, Namespace: cluster.AllNamespaces}
-	var asked sync.WaitGroup
-	asked.Go(func() { view, viewErr = v.ClusterView(ctx) })
-	asked.Go(func() { nodes, _, nodesErr = v.Nodes(ctx, withParams(everywhere, "resources", "true")) })
-	asked.Go(func() {
-		loads, _, _ = v.NodeLoads(ctx, mostOnNode+1, everywhere) // without them the picture says less
+	var wg sync.WaitGroup
+	wg.Go(func() { view, viewErr = v.ClusterView(ctx) })
+	wg.Go(func() { nodes, _, nodesErr = v.Nodes(ctx, withParams(everywhere, "resources", "true")) })
+	wg.Go(func() {
+		loads, _, _ = v.NodeLoads(ctx, maxJobsPerNode+1, everywhere) // without them the picture says less
 	})
-	asked.Go(func() {
+	wg.Go(func() {
 		q := everywhere
 		q.Filter = `ParentID == ""`
 		jobs, meta, jobsErr = v.JobConditions(ctx, q)
 	})
-	asked.Go(func() { access, _ = v.Access(ctx) })     // older servers do not know the question
-	asked.Go(func() { backup, _ = v.KeptBackup(ctx) }) // likewise
-	asked.Go(func() { events = v.happened(ctx, "", 12) })
-	asked.Wait()
+	wg.Go(func() { access, _ = v.Access(ctx) })     // older servers do not know the question
+	wg.Go(func() { backup, _ = v.KeptBackup(ctx) }) // likewise
+	wg.Go(func() { events = v.recentEvents(ctx, "", 12) })
+	wg.Wait()
 	if viewErr != nil && jobsErr != nil {
 		return cmp.Or(jobsErr, viewErr)
 	}
 
-	p := overview{Whole: viewErr == nil && nodesErr == nil, Events: events}
+	p := overviewPage{NodesVisible: viewErr == nil && nodesErr == nil, Events: events}
 	if viewErr == nil {
 		p.addServers(view)
 	}
 	p.addNodes(nodes, loads)
 	p.addJobs(jobs)
 	if access != nil && !access.Closed {
-		p.Notes = append(p.Notes, trouble{Title: "Authentication is not required", Text: "Every local user and task on a cluster node has nearly full access to the API. To require authentication:", Command: "cluster access close"})
+		p.Notes = append(p.Notes, issue{Title: "Authentication is not required", Text: "Every local user and task on a cluster node has nearly full access to the API. To require authentication:", Command: "cluster access close"})
 	}
 	if backup != nil && backup.Needed {
-		p.Notes = append(p.Notes, trouble{Title: "The cluster state is not backed up", Text: "No snapshot has been saved. To save one to a file:", Command: "cluster operator snapshot save FILE"})
+		p.Notes = append(p.Notes, issue{Title: "The cluster state is not backed up", Text: "No snapshot has been saved. To save one to a file:", Command: "cluster operator snapshot save FILE"})
 	}
-	p.judge()
+	p.summarize()
 	if cluster.CodeOf(jobsErr) == cluster.CodeForbidden || len(jobs) == 0 && v.hasJobs(ctx) {
-		p.blind()
+		p.markJobsHidden()
 	}
 	topics := []string{api.TopicJob, api.TopicAllocation, api.TopicDeployment, api.TopicNode}
-	return v.show("cluster", look{title: "Cluster", section: "cluster", topics: topics, index: meta.Index}, p)
+	return v.render("cluster", pageInfo{title: "Cluster", section: "cluster", topics: topics, index: meta.Index}, p)
 }
 
 // withParams is the query with parameters that one route knows: names and values by turns.
@@ -135,9 +135,9 @@ func withParams(q api.Query, pairs ...string) api.Query {
 	return q
 }
 
-// judge says in a sentence how all is.
-func (p *overview) judge() {
-	slices.SortStableFunc(p.Troubles, func(a, b trouble) int {
+// summarize says in a sentence how all is.
+func (p *overviewPage) summarize() {
+	slices.SortStableFunc(p.Issues, func(a, b issue) int {
 		switch {
 		case a.Severe == b.Severe:
 			return 0
@@ -146,35 +146,35 @@ func (p *overview) judge() {
 		}
 		return 1
 	})
-	n := len(p.Troubles)
+	n := len(p.Issues)
 	switch {
 	case n == 0:
-		p.Condition, p.Verdict = cluster.ConditionWell, "Cluster is healthy"
-	case p.Troubles[0].Severe:
-		p.Condition, p.Verdict = cluster.ConditionIll, count(n, "issue", "issues")
+		p.Condition, p.Headline = cluster.ConditionWell, "Cluster is healthy"
+	case p.Issues[0].Severe:
+		p.Condition, p.Headline = cluster.ConditionIll, pluralize(n, "issue", "issues")
 	default:
-		p.Condition, p.Verdict = cluster.ConditionChanging, count(n, "warning", "warnings")
+		p.Condition, p.Headline = cluster.ConditionChanging, pluralize(n, "warning", "warnings")
 	}
-	if n > mostTroubles {
-		p.Troubles, p.More = p.Troubles[:mostTroubles], n-mostTroubles
+	if n > maxIssues {
+		p.Issues, p.More = p.Issues[:maxIssues], n-maxIssues
 	}
 }
 
-// blind takes back that all is well: nothing is known of the jobs.
-func (p *overview) blind() {
-	p.Blind = true
-	if len(p.Troubles) == 0 {
-		p.Condition, p.Verdict = cluster.ConditionChanging, "Only node status is visible"
+// markJobsHidden takes back that all is well: nothing is known of the jobs.
+func (p *overviewPage) markJobsHidden() {
+	p.JobsHidden = true
+	if len(p.Issues) == 0 {
+		p.Condition, p.Headline = cluster.ConditionChanging, "Only node status is visible"
 	}
 }
 
 // hasJobs reports whether the person may know that there are jobs. Who looks after one node may that, and no more.
-func (v *visit) hasJobs(ctx context.Context) bool {
+func (v *pageRequest) hasJobs(ctx context.Context) bool {
 	some, _, _ := v.Jobs(ctx, api.Query{Stale: true, Namespace: cluster.AllNamespaces, PerPage: 1})
 	return len(some) > 0
 }
 
-func (p *overview) addServers(view *api.ClusterView) {
+func (p *overviewPage) addServers(view *api.ClusterView) {
 	voters := view.Voters()
 	for i := range view.Servers {
 		s := &view.Servers[i]
@@ -194,14 +194,14 @@ func (p *overview) addServers(view *api.ClusterView) {
 	}
 	lines, healthy := view.Diagnose()
 	if len(lines) > 0 {
-		t := trouble{Title: "A server is unavailable", Text: strings.Join(lines, " "), Severe: true}
+		t := issue{Title: "A server is unavailable", Text: strings.Join(lines, " "), Severe: true}
 		if !healthy {
 			t.Title = "No cluster leader: allocations keep running, but no changes are possible"
 		}
-		p.Troubles = append(p.Troubles, t)
+		p.Issues = append(p.Issues, t)
 	}
 	for _, line := range view.Oddities() {
-		p.Troubles = append(p.Troubles, trouble{Title: "Cluster configuration issue", Text: line})
+		p.Issues = append(p.Issues, issue{Title: "Cluster configuration issue", Text: line})
 	}
 }
 
@@ -222,67 +222,67 @@ func nodeState(n *api.NodeListStub) (string, cluster.Condition) {
 	return "ready", cluster.ConditionWell
 }
 
-func (p *overview) addNodes(nodes []api.NodeListStub, loads []api.NodeLoad) {
+func (p *overviewPage) addNodes(nodes []api.NodeListStub, loads []api.NodeLoad) {
 	held := make(map[cluster.ID]*api.NodeLoad, len(loads))
 	for i := range loads {
 		held[loads[i].NodeID] = &loads[i]
-		p.Instances += loads[i].Running
+		p.Allocs += loads[i].Running
 	}
 	p.AllNodes = len(nodes)
 	for i := range nodes {
 		n := &nodes[i]
-		card := cardOf(n, held[n.ID])
+		card := newNodeCard(n, held[n.ID])
 		if card.Condition == cluster.ConditionWell {
 			p.Ready++
 		}
 		if card.Condition == cluster.ConditionIll {
-			t := trouble{Title: "Node " + n.Name + " is " + card.State, Text: cmp.Or(n.Impediment, n.StatusDescription), Link: api.NodePage(n.ID), Severe: true}
+			t := issue{Title: "Node " + n.Name + " is " + card.State, Text: cmp.Or(n.Impediment, n.StatusDescription), Link: api.NodePage(n.ID), Severe: true}
 			if n.Status == cluster.NodeStatusDown || n.Status == cluster.NodeStatusDisconnected {
 				t.Text = "The host is down, the network is disconnected, or the agent has stopped. Its allocations are rescheduled on other nodes where possible."
 			}
-			p.Troubles = append(p.Troubles, t)
+			p.Issues = append(p.Issues, t)
 		}
 		p.Nodes = append(p.Nodes, card)
 	}
 	rank := map[cluster.Condition]int{cluster.ConditionIll: 0, cluster.ConditionChanging: 1, cluster.ConditionWell: 2}
 	slices.SortStableFunc(p.Nodes, func(a, b nodeCard) int {
 		worse := 0
-		if len(p.Nodes) > mostNodes { // else each has its place
+		if len(p.Nodes) > maxNodes { // else each has its place
 			worse = rank[a.Condition] - rank[b.Condition]
 		}
 		return cmp.Or(worse, strings.Compare(a.Name, b.Name), a.ID.Compare(b.ID))
 	})
-	if len(p.Nodes) > mostNodes {
-		p.Nodes, p.MoreNodes = p.Nodes[:mostNodes], len(p.Nodes)-mostNodes
+	if len(p.Nodes) > maxNodes {
+		p.Nodes, p.MoreNodes = p.Nodes[:maxNodes], len(p.Nodes)-maxNodes
 	}
 }
 
-// cardOf is a node in the picture, with what it runs; nil: nobody knows.
-func cardOf(n *api.NodeListStub, load *api.NodeLoad) nodeCard {
+// newNodeCard is a node in the picture, with what it runs; nil: nobody knows.
+func newNodeCard(n *api.NodeListStub, load *api.NodeLoad) nodeCard {
 	card := nodeCard{ID: n.ID, Name: n.Name}
 	card.State, card.Condition = nodeState(n)
 	if load == nil {
 		load = &api.NodeLoad{}
 	}
-	card.Instances, card.More = load.Instances, load.MoreJobs
+	card.Allocs, card.More = load.Instances, load.MoreJobs
 	for _, j := range load.Jobs {
 		card.Jobs = append(card.Jobs, jobOnNode{Namespace: j.Namespace, ID: j.JobID, Running: j.Running, Starting: j.Instances - j.Running})
 	}
-	if len(card.Jobs) > mostOnNode && card.More > 0 {
-		card.Jobs, card.More = card.Jobs[:mostOnNode], card.More+len(card.Jobs)-mostOnNode
+	if len(card.Jobs) > maxJobsPerNode && card.More > 0 {
+		card.Jobs, card.More = card.Jobs[:maxJobsPerNode], card.More+len(card.Jobs)-maxJobsPerNode
 	}
 	if n.NodeResources != nil {
 		has := cluster.Capacity{CPU: n.NodeResources.Cpu.CpuShares, MemoryMB: n.NodeResources.Memory.MemoryMB}
 		if r := n.ReservedResources; r != nil {
 			has = has.Minus(cluster.Capacity{CPU: r.Cpu.CpuShares, MemoryMB: r.Memory.MemoryMB})
 		}
-		card.CPU = shareOf(load.CPU, has.CPU, fmt.Sprintf("%s of %s", megahertz(load.CPU), megahertz(has.CPU)))
-		card.Memory = shareOf(load.MemoryMB, has.MemoryMB, fmt.Sprintf("%s of %s", megabytes(load.MemoryMB), megabytes(has.MemoryMB)))
+		card.CPU = newUsageBar(load.CPU, has.CPU, fmt.Sprintf("%s of %s", megahertz(load.CPU), megahertz(has.CPU)))
+		card.Memory = newUsageBar(load.MemoryMB, has.MemoryMB, fmt.Sprintf("%s of %s", megabytes(load.MemoryMB), megabytes(has.MemoryMB)))
 	}
 	return card
 }
 
-func (p *overview) addJobs(jobs []api.JobCondition) {
+func (p *overviewPage) addJobs(jobs []api.JobCondition) {
 	for _, j := range jobs {
 		if !j.Stop {
 			p.Jobs++
@@ -290,6 +290,6 @@ func (p *overview) addJobs(jobs []api.JobCondition) {
 		if j.Condition != cluster.ConditionIll {
 			continue
 		}
-		p.Troubles = append(p.Troubles, trouble{Title: "Job " + j.ID, Text: stateOf(&j), Link: jobURL(j.Namespace, j.ID), Severe: j.Running < j.Wanted})
+		p.Issues = append(p.Issues, issue{Title: "Job " + j.ID, Text: jobStatusText(&j), Link: jobURL(j.Namespace, j.ID), Severe: j.Running < j.Wanted})
 	}
 }

@@ -15,13 +15,13 @@ import (
 // restartPage tells how the instances of a job are restarted, as it happens: it is written on until the last one runs again.
 type restartPage struct {
 	ID, Address string
-	Instances   int
+	Allocs      int
 	AtOnce      int
 	Here        string // stands where the steps are to be written
 }
 
-// step is a line of it.
-type step struct {
+// restartStep is a line of it.
+type restartStep struct {
 	Condition cluster.Condition
 	Name      string
 	ID        cluster.ID
@@ -29,9 +29,9 @@ type step struct {
 }
 
 // restartJob restarts the instances that run, some at a time, as `cluster job restart` does. It ends with the page: what is not restarted then stays as it is.
-func restartJob(v *visit) error {
-	key := keyOf(v.PathValue("job"))
-	atOnce, err := v.number("batch")
+func restartJob(v *pageRequest) error {
+	key := parseJobKey(v.PathValue("job"))
+	atOnce, err := v.formNumber("batch")
 	if err != nil {
 		return err
 	}
@@ -44,54 +44,54 @@ func restartJob(v *visit) error {
 	if len(all) == 0 {
 		return cluster.Errorf(cluster.CodeConflict, "Job %s has no running allocations to restart.", key.ID)
 	}
-	p := restartPage{ID: key.ID, Address: jobURL(key.Namespace, key.ID), Instances: len(all), AtOnce: max(1, int(atOnce)), Here: rand.Text()}
-	f := frame{Title: "Restart " + key.ID, Section: "jobs", Here: p.Address, Page: p}
+	p := restartPage{ID: key.ID, Address: jobURL(key.Namespace, key.ID), Allocs: len(all), AtOnce: max(1, int(atOnce)), Here: rand.Text()}
+	f := layout{Title: "Restart " + key.ID, Section: "jobs", Here: p.Address, Page: p}
 	if v.token != "" {
-		f.Who = "Signed in"
+		f.User = "Signed in"
 	}
 	var whole bytes.Buffer
 	if err := templates()["restart"].Execute(&whole, f); err != nil {
 		return err
 	}
-	before, after, _ := strings.Cut(string(straight(whole.Bytes())), p.Here)
+	before, after, _ := strings.Cut(string(stripControlChars(whole.Bytes())), p.Here)
 	v.w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	v.w.Write([]byte(before))
 	control := http.NewResponseController(v.w)
 	var writing sync.Mutex // guards v.w
-	tell := func(s step) {
+	report := func(s restartStep) {
 		var line bytes.Buffer
 		if templates()["restart"].ExecuteTemplate(&line, "step", s) != nil {
 			return
 		}
 		writing.Lock()
 		defer writing.Unlock()
-		v.w.Write(straight(line.Bytes()))
+		v.w.Write(stripControlChars(line.Bytes()))
 		control.Flush()
 	}
-	last := step{Condition: cluster.ConditionWell, Text: "All allocations restarted"}
+	last := restartStep{Condition: cluster.ConditionWell, Text: "All allocations restarted"}
 	for batch := range slices.Chunk(all, p.AtOnce) {
-		if !v.restartBatch(how, batch, tell) {
-			last = step{Condition: cluster.ConditionIll, Text: "Restart aborted: the remaining allocations were not restarted"}
+		if !v.restartBatch(how, batch, report) {
+			last = restartStep{Condition: cluster.ConditionIll, Text: "Restart aborted: the remaining allocations were not restarted"}
 			break
 		}
 	}
-	tell(last)
+	report(last)
 	v.w.Write([]byte(after))
 	return nil
 }
 
 // restartBatch restarts instances at the same time, and reports whether all run again.
-func (v *visit) restartBatch(how api.Restart, batch []api.AllocListStub, tell func(step)) bool {
+func (v *pageRequest) restartBatch(how api.Restart, batch []api.AllocListStub, report func(restartStep)) bool {
 	problems := make([]error, len(batch))
 	var group sync.WaitGroup
 	for i, a := range batch {
-		tell(step{Condition: cluster.ConditionChanging, Name: a.Name, ID: a.ID, Text: "restarting on " + a.NodeName})
+		report(restartStep{Condition: cluster.ConditionChanging, Name: a.Name, ID: a.ID, Text: "restarting on " + a.NodeName})
 		group.Go(func() {
-			s := step{Condition: cluster.ConditionWell, Name: a.Name, ID: a.ID, Text: "is running again"}
+			s := restartStep{Condition: cluster.ConditionWell, Name: a.Name, ID: a.ID, Text: "is running again"}
 			if problems[i] = v.Restart(v.Context(), how, a); problems[i] != nil {
 				s.Condition, s.Text = cluster.ConditionIll, "failed to restart: "+problems[i].Error()
 			}
-			tell(s)
+			report(s)
 		})
 	}
 	group.Wait()

@@ -19,29 +19,29 @@ import (
 type runPage struct {
 	Source    string
 	Variables string
-	Namespace string   // of the job that is changed, where its text names none
-	JSON      bool     // the text is the API's JSON, and not HCL
-	Trouble   []string // why it cannot be run as it is
-	Meanwhile bool     // somebody has changed the job since the person saw what it does
-	Plan      *plan    // nil before somebody asked for it
+	Namespace string       // of the job that is changed, where its text names none
+	JSON      bool         // the text is the API's JSON, and not HCL
+	Error     []string     // why it cannot be run as it is
+	Conflict  bool         // somebody has changed the job since the person saw what it does
+	Plan      *planSection // nil before somebody asked for it
 }
 
-// plan is what running the job would do.
-type plan struct {
+// planSection is what running the job would do.
+type planSection struct {
 	ID, Namespace string
 	New           bool
 	Index         uint64 // of the job that was compared with
 	Refused       bool
 	Warnings      []string
 	Groups        []plannedGroup
-	Changes       []change
+	Changes       []diffRow
 }
 
 type plannedGroup struct {
 	Name    string
-	Does    []string // in words
+	Actions []string // in words
 	Nodes   []string // where instances would begin
-	Trouble string   // why some would have no place
+	Error   string   // why some would have no place
 }
 
 // The formats of the texts that jobs are made from.
@@ -50,7 +50,7 @@ const (
 	formatJSON = "json"
 )
 
-const firstJob = `job "web" {
+const exampleJob = `job "web" {
   group "web" {
     count = 2
 
@@ -77,12 +77,12 @@ const firstJob = `job "web" {
 }
 `
 
-func showRun(v *visit) error {
-	p := runPage{Source: firstJob}
+func showRun(v *pageRequest) error {
+	p := runPage{Source: exampleJob}
 	if from := v.URL.Query().Get("from"); from != "" {
-		ctx, cancel := v.short()
+		ctx, cancel := v.withTimeout()
 		defer cancel()
-		key := keyOf(from)
+		key := parseJobKey(from)
 		q := api.Query{Namespace: key.Namespace, Stale: true}
 		job, _, err := v.Job(ctx, key.ID, q)
 		if err != nil {
@@ -92,18 +92,18 @@ func showRun(v *visit) error {
 		if err != nil {
 			return err
 		}
-		p.Source, p.Variables, p.Namespace, p.JSON = source.Source, variablesOf(source), key.Namespace, source.Format == formatJSON
+		p.Source, p.Variables, p.Namespace, p.JSON = source.Source, variableFile(source), key.Namespace, source.Format == formatJSON
 	}
-	return v.show("run", look{title: "Run a job", section: "jobs"}, p)
+	return v.render("run", pageInfo{title: "Run a job", section: "jobs"}, p)
 }
 
-// variablesOf are the variables of a submission as a file has them: flags come last, as they win.
-func variablesOf(s *api.JobSubmission) string {
+// variableFile are the variables of a submission as a file has them: flags come last, as they win.
+func variableFile(s *api.JobSubmission) string {
 	text := s.Variables
 	for _, name := range slices.Sorted(maps.Keys(s.VariableFlags)) {
 		value := s.VariableFlags[name]
-		if !expression.MatchString(value) {
-			value = quoted(value)
+		if !unquotedValue.MatchString(value) {
+			value = quoteHCL(value)
 		}
 		text = strings.TrimSuffix(text, "\n")
 		if text != "" {
@@ -116,44 +116,44 @@ func variablesOf(s *api.JobSubmission) string {
 
 // expression begins what variable files have without quotes, bare matches a line whose value may lack them.
 var (
-	expression = regexp.MustCompile(`^([\[{]|(-?[0-9]+(\.[0-9]+)?([eE][-+]?[0-9]+)?|true|false|null)$)`)
-	bare       = regexp.MustCompile(`^\s*([\pL_][\pL\pN_-]*)\s*=\s*([^\s"(].*?)\s*$`)
+	unquotedValue  = regexp.MustCompile(`^([\[{]|(-?[0-9]+(\.[0-9]+)?([eE][-+]?[0-9]+)?|true|false|null)$)`)
+	bareAssignment = regexp.MustCompile(`^\s*([\pL_][\pL\pN_-]*)\s*=\s*([^\s"(].*?)\s*$`)
 )
 
-// quoted is a text as files of variables have it.
-func quoted(text string) string {
+// quoteHCL is a text as files of variables have it.
+func quoteHCL(text string) string {
 	return strings.NewReplacer("${", "$${", "%{", "%%{").Replace(strconv.Quote(text))
 }
 
-// withQuotes has values in quotes that are no expressions, as far as each has a line of its own.
-func withQuotes(variables string) string {
+// quoteBareValues has values in quotes that are no expressions, as far as each has a line of its own.
+func quoteBareValues(variables string) string {
 	if strings.Contains(variables, "<<") {
 		return variables
 	}
 	lines := strings.Split(variables, "\n")
 	for i, line := range lines {
-		if found := bare.FindStringSubmatch(line); found != nil && !expression.MatchString(found[2]) {
-			lines[i] = found[1] + " = " + quoted(found[2])
+		if found := bareAssignment.FindStringSubmatch(line); found != nil && !unquotedValue.MatchString(found[2]) {
+			lines[i] = found[1] + " = " + quoteHCL(found[2])
 		}
 	}
 	return strings.Join(lines, "\n")
 }
 
-// parse reads the job. It is in the page's namespace, unless its text names one.
-func (v *visit) parse(ctx context.Context, p *runPage) (job *cluster.Job, err error) {
+// parseJobSource reads the job. It is in the page's namespace, unless its text names one.
+func (v *pageRequest) parseJobSource(ctx context.Context, p *runPage) (job *cluster.Job, err error) {
 	if p.JSON {
 		job, err = parseJSON(p.Source)
 	} else {
 		job, err = v.parseHCL(ctx, p)
 	}
-	if err == nil && p.Namespace != "" && job.Namespace == cluster.DefaultNamespace && !v.placed(ctx, p) {
+	if err == nil && p.Namespace != "" && job.Namespace == cluster.DefaultNamespace && !v.namesNamespace(ctx, p) {
 		job.Namespace = p.Namespace
 	}
 	return job, err
 }
 
-// placed reports whether the text, which can be read, names the namespace.
-func (v *visit) placed(ctx context.Context, p *runPage) bool {
+// namesNamespace reports whether the text, which can be read, names the namespace.
+func (v *pageRequest) namesNamespace(ctx context.Context, p *runPage) bool {
 	if p.JSON {
 		var written struct {
 			Namespace string
@@ -176,9 +176,9 @@ func parseJSON(text string) (*cluster.Job, error) {
 }
 
 // parseHCL has the cluster read the job. Values of variables may lack their quotes, as on a command line: they get them.
-func (v *visit) parseHCL(ctx context.Context, p *runPage) (*cluster.Job, error) {
+func (v *pageRequest) parseHCL(ctx context.Context, p *runPage) (*cluster.Job, error) {
 	job, err := v.ParseJob(ctx, api.JobParseRequest{JobHCL: p.Source, Variables: p.Variables, Canonicalize: true})
-	text := withQuotes(p.Variables)
+	text := quoteBareValues(p.Variables)
 	if err == nil || text == p.Variables {
 		return job, err
 	}
@@ -191,15 +191,15 @@ func (v *visit) parseHCL(ctx context.Context, p *runPage) (*cluster.Job, error) 
 }
 
 // planOrRun reads the text that was pasted, and says what it would do or, by the other button, does it.
-func planOrRun(v *visit) error {
-	ctx, cancel := v.short()
+func planOrRun(v *pageRequest) error {
+	ctx, cancel := v.withTimeout()
 	defer cancel()
-	p := runPage{Source: unix.Replace(v.PostFormValue("source")), Variables: unix.Replace(v.PostFormValue("variables")), Namespace: v.PostFormValue("namespace"),
+	p := runPage{Source: unixNewlines.Replace(v.PostFormValue("source")), Variables: unixNewlines.Replace(v.PostFormValue("variables")), Namespace: v.PostFormValue("namespace"),
 		JSON: v.PostFormValue("format") == formatJSON}
-	job, err := v.parse(ctx, &p)
+	job, err := v.parseJobSource(ctx, &p)
 	switch {
 	case err == nil && v.PostFormValue("do") == "run":
-		err = v.run(ctx, job, &p)
+		err = v.runJob(ctx, job, &p)
 		if err == nil {
 			return v.redirect(jobURL(job.Namespace, job.ID) + "?done=submitted")
 		}
@@ -207,25 +207,25 @@ func planOrRun(v *visit) error {
 			break
 		}
 		if answer, failed := v.PlanJob(ctx, job, true); failed == nil && strconv.FormatUint(answer.JobModifyIndex, 10) != v.PostFormValue("index") {
-			p.Plan, p.Meanwhile, err = planOf(job, answer), true, nil
+			p.Plan, p.Conflict, err = newPlanSection(job, answer), true, nil
 		}
 	case err == nil:
 		var answer *api.JobPlanResponse
 		if answer, err = v.PlanJob(ctx, job, true); err == nil {
-			p.Plan = planOf(job, answer)
+			p.Plan = newPlanSection(job, answer)
 		}
 	}
 	if code := cluster.CodeOf(err); err != nil && (code == cluster.CodeUnavailable || code == cluster.CodeInternal) {
 		return err
 	}
 	if err != nil {
-		p.Trouble = strings.Split(strings.TrimSpace(err.Error()), "\n")
+		p.Error = strings.Split(strings.TrimSpace(err.Error()), "\n")
 	}
-	return v.show("run", look{title: "Run a job", section: "jobs"}, p)
+	return v.render("run", pageInfo{title: "Run a job", section: "jobs"}, p)
 }
 
-// run submits the job, unless it is another by now than the one that the plan was about.
-func (v *visit) run(ctx context.Context, job *cluster.Job, p *runPage) error {
+// runJob submits the job, unless it is another by now than the one that the plan was about.
+func (v *pageRequest) runJob(ctx context.Context, job *cluster.Job, p *runPage) error {
 	index, err := strconv.ParseUint(v.PostFormValue("index"), 10, 64)
 	if err != nil {
 		return cluster.Errorf(cluster.CodeInvalid, "Plan the job before you run it.")
@@ -238,8 +238,8 @@ func (v *visit) run(ctx context.Context, job *cluster.Job, p *runPage) error {
 	return err
 }
 
-func planOf(job *cluster.Job, answer *api.JobPlanResponse) *plan {
-	p := &plan{ID: job.ID, Namespace: job.Namespace, New: answer.JobModifyIndex == 0, Index: answer.JobModifyIndex, Refused: answer.Refused > 0}
+func newPlanSection(job *cluster.Job, answer *api.JobPlanResponse) *planSection {
+	p := &planSection{ID: job.ID, Namespace: job.Namespace, New: answer.JobModifyIndex == 0, Index: answer.JobModifyIndex, Refused: answer.Refused > 0}
 	for _, line := range strings.Split(answer.Warnings, "\n") {
 		if line = strings.TrimSpace(line); line != "" {
 			p.Warnings = append(p.Warnings, line)
@@ -254,7 +254,7 @@ func planOf(job *cluster.Job, answer *api.JobPlanResponse) *plan {
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(answer.Annotations.DesiredTGUpdates)) {
-		g := plannedGroup{Name: name, Does: inWordsOf(answer.Annotations.DesiredTGUpdates[name])}
+		g := plannedGroup{Name: name, Actions: describeUpdates(answer.Annotations.DesiredTGUpdates[name])}
 		nodes := map[string]int{}
 		for _, placed := range answer.Placements {
 			if placed.TaskGroup == name {
@@ -265,18 +265,18 @@ func planOf(job *cluster.Job, answer *api.JobPlanResponse) *plan {
 			g.Nodes = append(g.Nodes, fmt.Sprintf("%d on %s", nodes[node], node))
 		}
 		if metric, failed := answer.FailedTGAllocs[name]; failed {
-			g.Trouble = whyNot(&metric)
+			g.Error = placementFailure(&metric)
 		}
 		p.Groups = append(p.Groups, g)
 	}
 	if answer.Diff != nil && !p.New {
-		p.Changes = changesOf(answer.Diff)
+		p.Changes = diffRows(answer.Diff)
 	}
 	return p
 }
 
-// inWordsOf says what becomes of a group's instances.
-func inWordsOf(u cluster.DesiredUpdates) (does []string) {
+// describeUpdates says what becomes of a group's instances.
+func describeUpdates(u cluster.DesiredUpdates) (does []string) {
 	for _, one := range []struct {
 		n      uint64
 		action string
@@ -285,7 +285,7 @@ func inWordsOf(u cluster.DesiredUpdates) (does []string) {
 		{u.InPlaceUpdate, "to update in place"}, {u.Migrate, "to migrate"}, {u.Stop, "to stop"}, {u.Ignore, "unchanged"},
 	} {
 		if one.n > 0 {
-			does = append(does, count(int(one.n), "allocation", "allocations")+" "+one.action)
+			does = append(does, pluralize(int(one.n), "allocation", "allocations")+" "+one.action)
 		}
 	}
 	if len(does) == 0 {
@@ -294,14 +294,14 @@ func inWordsOf(u cluster.DesiredUpdates) (does []string) {
 	return does
 }
 
-// whyNot says why nodes do not take an instance.
-func whyNot(m *cluster.AllocMetric) string {
+// placementFailure says why nodes do not take an instance.
+func placementFailure(m *cluster.AllocMetric) string {
 	var reasons []string
 	for what, n := range m.DimensionExhausted {
-		reasons = append(reasons, fmt.Sprintf("%s exhausted on %s", what, count(n, "node", "nodes")))
+		reasons = append(reasons, fmt.Sprintf("%s exhausted on %s", what, pluralize(n, "node", "nodes")))
 	}
 	for what, n := range m.ConstraintFiltered {
-		reasons = append(reasons, fmt.Sprintf("constraint %q excluded %s", cluster.DisplayReason(what), count(n, "node", "nodes")))
+		reasons = append(reasons, fmt.Sprintf("constraint %q excluded %s", cluster.DisplayReason(what), pluralize(n, "node", "nodes")))
 	}
 	slices.Sort(reasons)
 	return "Some allocations cannot be placed: " + cmp.Or(strings.Join(reasons, "; "), "no eligible nodes")

@@ -11,106 +11,106 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// TestAPlanIsShownAgain: what somebody else has changed meanwhile is not written over, and the next button is about the job as it is.
-func TestAPlanIsShownAgain(t *testing.T) {
-	w := newWorld(t)
-	w.answers["PUT "+api.JobsParse.Path] = &cluster.Job{ID: "x", Namespace: "default"}
-	w.answers["PUT /v1/job/x/plan"] = api.JobPlanResponse{JobModifyIndex: 9}
-	w.answers["PUT "+api.JobsRegister.Path] = cluster.Errorf(cluster.CodeConflict, "Enforcing job modify index 7: job exists with conflicting job modify index: 9")
-	got := w.post("/ui/jobs/run", url.Values{"do": {"run"}, "index": {"7"}, "source": {"job"}}, here...).Body.String()
+// TestConflictingRunShowsNewPlan: what somebody else has changed meanwhile is not written over, and the next button is about the job as it is.
+func TestConflictingRunShowsNewPlan(t *testing.T) {
+	w := newTestUI(t)
+	w.responses["PUT "+api.JobsParse.Path] = &cluster.Job{ID: "x", Namespace: "default"}
+	w.responses["PUT /v1/job/x/plan"] = api.JobPlanResponse{JobModifyIndex: 9}
+	w.responses["PUT "+api.JobsRegister.Path] = cluster.Errorf(cluster.CodeConflict, "Enforcing job modify index 7: job exists with conflicting job modify index: 9")
+	got := w.post("/ui/jobs/run", url.Values{"do": {"run"}, "index": {"7"}, "source": {"job"}}, sameOriginHeaders...).Body.String()
 	if !strings.Contains(got, "The job has changed since you planned it") || !strings.Contains(got, `name="index" value="9"`) || strings.Contains(got, "Enforcing") {
 		t.Errorf("changed meanwhile:\n%s", got)
 	}
 }
 
-// TestAChangeStaysWhereTheJobIs: in its namespace, which the text need not name, and in the language that it was written in.
-func TestAChangeStaysWhereTheJobIs(t *testing.T) {
+// TestEditKeepsNamespaceAndFormat: in its namespace, which the text need not name, and in the language that it was written in.
+func TestEditKeepsNamespaceAndFormat(t *testing.T) {
 	const text = `{"Job": {"ID": "x", "Type": "batch", "TaskGroups": [{"Name": "g", "Tasks": [{"Name": "t", "Driver": "raw_exec", "Config": {"command": "/bin/true"}}]}]}}`
 	for format, source := range map[string]string{"hcl2": "job", "json": text} {
-		w := newWorld(t)
-		w.answers["GET /v1/job/x"] = &cluster.Job{ID: "x", Namespace: "shop", Version: 3}
-		w.answers["GET /v1/job/x/submission"] = api.JobSubmission{Source: source, Format: format}
-		w.answers["PUT "+api.JobsParse.Path] = func(body string) any { // as it is written, or complete
+		w := newTestUI(t)
+		w.responses["GET /v1/job/x"] = &cluster.Job{ID: "x", Namespace: "shop", Version: 3}
+		w.responses["GET /v1/job/x/submission"] = api.JobSubmission{Source: source, Format: format}
+		w.responses["PUT "+api.JobsParse.Path] = func(body string) any { // as it is written, or complete
 			if strings.Contains(body, `"Canonicalize":true`) || strings.Contains(body, "namespace") {
 				return &cluster.Job{ID: "x", Namespace: "default"}
 			}
 			return &cluster.Job{ID: "x"}
 		}
-		w.answers["PUT /v1/job/x/plan"] = api.JobPlanResponse{JobModifyIndex: 9}
-		w.answers["PUT "+api.JobsRegister.Path] = api.JobRegisterResponse{}
+		w.responses["PUT /v1/job/x/plan"] = api.JobPlanResponse{JobModifyIndex: 9}
+		w.responses["PUT "+api.JobsRegister.Path] = api.JobRegisterResponse{}
 		form := url.Values{"do": {"run"}, "index": {"9"}, "source": {source}}
 		page := w.get("/ui/jobs/run?from=x@shop").Body.String()
 		for _, field := range regexp.MustCompile(`type="hidden" name="(\w+)" value="(\w+)"`).FindAllStringSubmatch(page, -1) {
 			form.Set(field[1], field[2])
 		}
-		if got := w.post("/ui/jobs/run", form, here...); got.Code != http.StatusSeeOther || !strings.HasSuffix(got.Header().Get("Location"), "x@shop?done=submitted") {
+		if got := w.post("/ui/jobs/run", form, sameOriginHeaders...); got.Code != http.StatusSeeOther || !strings.HasSuffix(got.Header().Get("Location"), "x@shop?done=submitted") {
 			t.Errorf("%s: %d %s\n%s", format, got.Code, got.Header().Get("Location"), got.Body)
 		}
 		if sent := w.sent["PUT "+api.JobsRegister.Path]; !strings.Contains(sent, `"Namespace":"shop"`) || !strings.Contains(sent, `"Format":"`+format+`"`) {
 			t.Errorf("%s: %s", format, sent)
 		}
 		form.Set("do", "plan")
-		if got := w.post("/ui/jobs/run", form, here...).Body.String(); !strings.Contains(got, "Plan: update x") || !strings.Contains(got, `name="namespace" value="shop"`) {
+		if got := w.post("/ui/jobs/run", form, sameOriginHeaders...).Body.String(); !strings.Contains(got, "Plan: update x") || !strings.Contains(got, `name="namespace" value="shop"`) {
 			t.Errorf("%s: %s", format, got)
 		}
 		form.Set("source", map[string]string{"hcl2": "job in namespace", "json": strings.Replace(text, `"ID"`, `"Namespace": "default", "ID"`, 1)}[format])
-		if got := w.post("/ui/jobs/run", form, here...).Body.String(); strings.Contains(got, "in shop</span>") {
+		if got := w.post("/ui/jobs/run", form, sameOriginHeaders...).Body.String(); strings.Contains(got, "in shop</span>") {
 			t.Errorf("%s: it names the default namespace, and would run in another: %s", format, got)
 		}
 	}
 }
 
-// TestVariablesAsOnACommandLine get the quotes that files of variables have.
-func TestVariablesAsOnACommandLine(t *testing.T) {
+// TestBareVariableValuesAreQuoted get the quotes that files of variables have.
+func TestBareVariableValuesAreQuoted(t *testing.T) {
 	for line, want := range map[string]string{
 		"program=/a/path": `program = "/a/path"`, "name = web ": `name = "web"`, "price=${5}": `price = "$${5}"`,
 		"count=3": "count=3", `name = "web"`: `name = "web"`, `all = ["a"]`: `all = ["a"]`, "on = true": "on = true",
 	} {
-		if got := withQuotes(line); got != want {
+		if got := quoteBareValues(line); got != want {
 			t.Errorf("%s became %s, not %s", line, got, want)
 		}
 	}
 }
 
-// TestWhereABrowserLeads: addresses of web servers are links, and those of others are not.
-func TestWhereABrowserLeads(t *testing.T) {
+// TestOnlyHTTPEndpointsAreLinked: addresses of web servers are links, and those of others are not.
+func TestOnlyHTTPEndpointsAreLinked(t *testing.T) {
 	job := &cluster.Job{TaskGroups: []cluster.TaskGroup{{Networks: []cluster.Network{{DynamicPorts: []cluster.Port{{Label: "sql", To: 5432}}}}, Services: []cluster.Service{
 		{Name: "web"}, {Name: "safe", Checks: []cluster.Check{{Type: cluster.CheckHTTP, Protocol: "https"}}}, {Name: "db", PortLabel: "sql"}, {Name: "own", AddressMode: "alloc"}, {Name: "rpc", Checks: []cluster.Check{{Type: cluster.CheckGRPC}}},
 		{Name: "syslog", PortLabel: "udp"}, {Name: "names", Tags: []string{"ingress.port=5353/udp"}}, {Name: "game", Tags: []string{"traefik.udp.routers.game.entrypoints=game"}},
 		{Name: "shop", PortLabel: "sql", Tags: []string{"ingress.host=shop.example.org"}}}}}}
 	for name, want := range map[string]string{"web": "http://192.0.2.7:20001/", "safe": "https://192.0.2.7:20001/", "db": "", "own": "", "rpc": "", "syslog": "", "names": "", "game": "", "shop": "http://192.0.2.7:20001/"} {
-		if got := webAddress(job, &cluster.ServiceRegistration{ServiceName: name, Address: "192.0.2.7", Port: 20001}); got != want {
+		if got := browserURL(job, &cluster.ServiceRegistration{ServiceName: name, Address: "192.0.2.7", Port: 20001}); got != want {
 			t.Errorf("%s: %q, not %q", name, got, want)
 		}
 	}
 }
 
-// TestSecretsAskNobodyWhoHeIs: who may read the files of an instance is told that some are for its tasks alone.
-func TestSecretsAskNobodyWhoHeIs(t *testing.T) {
-	w := newWorld(t)
+// TestSecretsDirDoesNotPromptSignIn: who may read the files of an instance is told that some are for its tasks alone.
+func TestSecretsDirDoesNotPromptSignIn(t *testing.T) {
+	w := newTestUI(t)
 	w.populate()
 	id := cluster.ID{7}.String()
-	w.answers["GET /v1/client/fs/ls/"+id] = cluster.Errorf(cluster.CodeForbidden, "the secrets of tasks cannot be read")
-	w.mayVariables(api.ReadFS)
+	w.responses["GET /v1/client/fs/ls/"+id] = cluster.Errorf(cluster.CodeForbidden, "the secrets of tasks cannot be read")
+	w.allow(api.ReadFS)
 	if got := w.get("/ui/allocations/" + id + "/files?path=/web/secrets"); got.Code != http.StatusForbidden || !strings.Contains(got.Body.String(), "Only the task can read") || strings.Contains(got.Body.String(), `name="token"`) {
 		t.Errorf("%d\n%s", got.Code, got.Body)
 	}
 }
 
-// TestPagesAreNoTerminals: what has terminals show colours is left out, but in what people edit.
-func TestPagesAreNoTerminals(t *testing.T) {
+// TestControlCharsAreStripped: what has terminals show colours is left out, but in what people edit.
+func TestControlCharsAreStripped(t *testing.T) {
 	const page = "<a title=\"\x1b[1mbold\u202e\" href=\"\u202e\">" + "<pre>\x1b[31mred\x1b[0m \x1b]0;title\x07and\x1b(B plain</pre><textarea>\x1b[1m</textarea>"
-	if got := string(straight([]byte(page))); got != "<a title=\"bold\" href=\"\u202e\"><pre>red and plain</pre><textarea>\x1b[1m</textarea>" {
+	if got := string(stripControlChars([]byte(page))); got != "<a title=\"bold\" href=\"\u202e\"><pre>red and plain</pre><textarea>\x1b[1m</textarea>" {
 		t.Errorf("%q", got)
 	}
 }
 
-// TestWaitingIsNotRunning: an instance whose only task is to be started again says so.
-func TestWaitingIsNotRunning(t *testing.T) {
+// TestRestartingAllocIsNotShownAsRunning: an instance whose only task is to be started again says so.
+func TestRestartingAllocIsNotShownAsRunning(t *testing.T) {
 	a := &api.AllocListStub{}
 	a.ClientStatus = cluster.ClientRunning
 	a.TaskStates = map[string]cluster.TaskStateView{"web": {State: cluster.TaskPending, Restarts: 2}}
-	if got := instanceOf(a); got.State != "waiting to restart" || got.Condition != cluster.ConditionChanging {
+	if got := newAllocRow(a); got.State != "waiting to restart" || got.Condition != cluster.ConditionChanging {
 		t.Errorf("%+v", got)
 	}
 }

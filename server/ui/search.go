@@ -9,43 +9,43 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// findings is the page with what a search has found. The script shows the same below the field as one types.
-type findings struct {
+// searchPage is the page with what a search has found. The script shows the same below the field as one types.
+type searchPage struct {
 	Find  string
-	Kinds []findingsOf
+	Kinds []searchGroup
 	All   int
 }
 
-// findingsOf are things of a kind.
-type findingsOf struct {
+// searchGroup are things of a kind.
+type searchGroup struct {
 	Title string
-	Found []finding
+	Found []searchResult
 	More  bool // there are others, too
 }
 
-// finding is a thing that was found.
-type finding struct {
+// searchResult is a thing that was found.
+type searchResult struct {
 	Name, Link string
 	Where      string // what tells it from others of the name
 }
 
-// longestSearch is how much of a text is searched for.
-const longestSearch = 200
+// maxSearchLength is how much of a text is searched for.
+const maxSearchLength = 200
 
-func showFindings(v *visit) error {
-	ctx, cancel := v.short()
+func showSearch(v *pageRequest) error {
+	ctx, cancel := v.withTimeout()
 	defer cancel()
-	p := findings{Find: strings.TrimSpace(v.URL.Query().Get("q"))}
-	for len(p.Find) > longestSearch || !utf8.ValidString(p.Find) {
-		p.Find = strings.ToValidUTF8(p.Find[:min(len(p.Find), longestSearch)], "")
+	p := searchPage{Find: strings.TrimSpace(v.URL.Query().Get("q"))}
+	for len(p.Find) > maxSearchLength || !utf8.ValidString(p.Find) {
+		p.Find = strings.ToValidUTF8(p.Find[:min(len(p.Find), maxSearchLength)], "")
 	}
 	if p.Find != "" {
 		all, err := v.SearchFuzzy(ctx, p.Find, api.Query{Stale: true, Namespace: cluster.AllNamespaces})
 		if err != nil {
 			return err
 		}
-		for _, kind := range kindsOfFindings {
-			one := findingsOf{Title: kind.title, More: all.Truncations[kind.context]}
+		for _, kind := range searchContexts {
+			one := searchGroup{Title: kind.title, More: all.Truncations[kind.context]}
 			known := map[string]bool{}
 			for _, match := range all.Matches[kind.context] {
 				if found := kind.of(match); found.Link != "" && !known[found.Link] {
@@ -58,54 +58,54 @@ func showFindings(v *visit) error {
 			}
 		}
 	}
-	return v.show("search", look{title: "Search"}, p)
+	return v.render("search", pageInfo{title: "Search"}, p)
 }
 
-// kindsOfFindings are what the search finds, in the order of the page, and where that leads.
-var kindsOfFindings = []struct {
+// searchContexts are what the search finds, in the order of the page, and where that leads.
+var searchContexts = []struct {
 	context, title string
-	of             func(api.FuzzyMatch) finding
+	of             func(api.FuzzyMatch) searchResult
 }{
-	{"jobs", "Jobs", inNamespaceOf(jobURL)},
-	{"services", "Services", func(m api.FuzzyMatch) finding {
+	{"jobs", "Jobs", namespacedResult(jobURL)},
+	{"services", "Services", func(m api.FuzzyMatch) searchResult {
 		if len(m.Scope) < 2 || strings.Contains(m.ID, "${") { // only its nodes know how it is called
-			return finding{}
+			return searchResult{}
 		}
-		return finding{Name: m.ID, Link: serviceURL(m.Scope[0], m.ID), Where: "in job " + m.Scope[1]}
+		return searchResult{Name: m.ID, Link: serviceURL(m.Scope[0], m.ID), Where: "in job " + m.Scope[1]}
 	}},
-	{"nodes", "Nodes", func(m api.FuzzyMatch) finding {
+	{"nodes", "Nodes", func(m api.FuzzyMatch) searchResult {
 		if len(m.Scope) < 1 {
-			return finding{}
+			return searchResult{}
 		}
-		return finding{Name: m.ID, Link: "/ui/clients/" + m.Scope[0], Where: m.Scope[0][:min(8, len(m.Scope[0]))]}
+		return searchResult{Name: m.ID, Link: "/ui/clients/" + m.Scope[0], Where: m.Scope[0][:min(8, len(m.Scope[0]))]}
 	}},
-	{"vars", "Variables", inNamespaceOf(variableURL)},
-	{"allocs", "Allocations", func(m api.FuzzyMatch) finding {
+	{"vars", "Variables", namespacedResult(variableURL)},
+	{"allocs", "Allocations", func(m api.FuzzyMatch) searchResult {
 		if len(m.Scope) < 2 {
-			return finding{}
+			return searchResult{}
 		}
 		words := map[string]string{"pending": "starting"}
 		where := []string{m.Scope[1][:min(8, len(m.Scope[1]))]}
 		if state := cmp.Or(words[m.Status], m.Status); state != "" {
 			where = append(where, state)
 		}
-		return finding{Name: m.ID, Link: "/ui/allocations/" + m.Scope[1], Where: strings.Join(where, ", ")}
+		return searchResult{Name: m.ID, Link: "/ui/allocations/" + m.Scope[1], Where: strings.Join(where, ", ")}
 	}},
-	{"images", "Images", func(m api.FuzzyMatch) finding {
+	{"images", "Images", func(m api.FuzzyMatch) searchResult {
 		if len(m.Scope) < 2 {
-			return finding{}
+			return searchResult{}
 		}
-		return finding{Name: m.ID, Link: jobURL(m.Scope[0], m.Scope[1]), Where: "in job " + m.Scope[1]}
+		return searchResult{Name: m.ID, Link: jobURL(m.Scope[0], m.Scope[1]), Where: "in job " + m.Scope[1]}
 	}},
 }
 
-// inNamespaceOf is for things that a namespace and an ID name.
-func inNamespaceOf(at func(namespace, id string) string) func(api.FuzzyMatch) finding {
-	return func(m api.FuzzyMatch) finding {
+// namespacedResult is for things that a namespace and an ID name.
+func namespacedResult(at func(namespace, id string) string) func(api.FuzzyMatch) searchResult {
+	return func(m api.FuzzyMatch) searchResult {
 		if len(m.Scope) < 2 {
-			return finding{}
+			return searchResult{}
 		}
-		found := finding{Name: m.ID, Link: at(m.Scope[0], m.Scope[1])}
+		found := searchResult{Name: m.ID, Link: at(m.Scope[0], m.Scope[1])}
 		if m.Scope[0] != cluster.DefaultNamespace {
 			found.Where = "in " + m.Scope[0]
 		}

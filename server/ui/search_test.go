@@ -8,10 +8,10 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// TestSearchLeadsToPages of everything, once each.
-func TestSearchLeadsToPages(t *testing.T) {
-	w := newWorld(t)
-	w.answers["PUT "+api.SearchFuzzy.Path] = api.FuzzySearchResponse{Truncations: map[string]bool{"jobs": true}, Matches: map[string][]api.FuzzyMatch{
+// TestSearchResultsLinkToPages of everything, once each.
+func TestSearchResultsLinkToPages(t *testing.T) {
+	w := newTestUI(t)
+	w.responses["PUT "+api.SearchFuzzy.Path] = api.FuzzySearchResponse{Truncations: map[string]bool{"jobs": true}, Matches: map[string][]api.FuzzyMatch{
 		"jobs":     {{ID: "Web", Scope: []string{"shop", "web"}}},
 		"services": {{ID: "web", Scope: []string{"shop", "web", "a"}}, {ID: "web", Scope: []string{"shop", "web", "b"}}, {ID: "web-${NOMAD_ALLOC_INDEX}", Scope: []string{"shop", "web"}}},
 		"nodes":    {{ID: "web1", Scope: []string{"0123456789"}}},

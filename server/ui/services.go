@@ -16,19 +16,19 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// serviceList is the page with all services.
-type serviceList struct {
-	Services   []serviceLine
+// serviceListPage is the page with all services.
+type serviceListPage struct {
+	Services   []serviceRow
 	All        int // before the search
 	Find       string
-	Before     string // address of the page before, "" if there is none
+	Prev       string // address of the page before, "" if there is none
 	Next       string
 	Namespaces bool // there are several
-	MayGates   bool // the person may see the ways in and their certificates
+	MayIngress bool // the person may see the ways in and their certificates
 }
 
-// serviceLine is a service in the list.
-type serviceLine struct {
+// serviceRow is a service in the list.
+type serviceRow struct {
 	api.ServiceStub
 	Namespace string
 	MoreTags  int // that are not listed
@@ -37,8 +37,8 @@ type serviceLine struct {
 }
 
 const (
-	servicesOnPage = 100
-	mostTags       = 4
+	servicesPerPage = 100
+	maxTags         = 4
 )
 
 // serviceURL is the address of a service's page.
@@ -46,8 +46,8 @@ func serviceURL(namespace, name string) string {
 	return "/ui/services/" + url.PathEscape(name+"@"+cmp.Or(namespace, cluster.DefaultNamespace))
 }
 
-// searched is what somebody looks for in a list.
-func (v *visit) searched() string { return strings.TrimSpace(v.URL.Query().Get("find")) }
+// filterText is what somebody looks for in a list.
+func (v *pageRequest) filterText() string { return strings.TrimSpace(v.URL.Query().Get("find")) }
 
 // hasText reports whether one of the texts has the wanted one in it.
 func hasText(wanted string, texts ...string) bool {
@@ -55,48 +55,48 @@ func hasText(wanted string, texts ...string) bool {
 	return slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(strings.ToLower(text), wanted) })
 }
 
-func showServices(v *visit) error {
-	ctx, cancel := v.short()
+func showServices(v *pageRequest) error {
+	ctx, cancel := v.withTimeout()
 	defer cancel()
 	lists, meta, err := v.Services(ctx, api.Query{Stale: true, Namespace: cluster.AllNamespaces})
 	if err != nil {
 		return err
 	}
-	p := serviceList{Find: v.searched(), Namespaces: len(lists) > 1}
-	p.MayGates, _ = v.May(ctx, api.ReadNode, "", "")
+	p := serviceListPage{Find: v.filterText(), Namespaces: len(lists) > 1}
+	p.MayIngress, _ = v.May(ctx, api.ReadNode, "", "")
 	for _, list := range lists {
 		p.All += len(list.Services)
 		for _, s := range list.Services {
 			if hasText(p.Find, append(s.Tags, s.ServiceName+"@"+list.Namespace)...) {
-				p.Services = append(p.Services, serviceLineOf(list.Namespace, s))
+				p.Services = append(p.Services, newServiceRow(list.Namespace, s))
 			}
 		}
 	}
 	sort.SliceStable(p.Services, func(i, j int) bool { return p.Services[i].ServiceName < p.Services[j].ServiceName })
-	p.Services, p.Before, p.Next = paged(p.Services, servicesOnPage, pageOf(v.URL.Query().Get("page")), v.URL)
-	return v.show("services", look{title: "Services", section: "services", topics: []string{api.TopicService, api.TopicAllocation}, index: meta.Index}, p)
+	p.Services, p.Prev, p.Next = paginate(p.Services, servicesPerPage, parsePageNumber(v.URL.Query().Get("page")), v.URL)
+	return v.render("services", pageInfo{title: "Services", section: "services", topics: []string{api.TopicService, api.TopicAllocation}, index: meta.Index}, p)
 }
 
-func serviceLineOf(namespace string, s api.ServiceStub) serviceLine {
-	line := serviceLine{ServiceStub: s, Namespace: namespace, Condition: cluster.ConditionWell}
-	line.State, line.Condition = answering(s.Passing, s.Endpoints)
-	if n := len(s.Tags); n > mostTags {
-		line.Tags, line.MoreTags = s.Tags[:mostTags], n-mostTags
+func newServiceRow(namespace string, s api.ServiceStub) serviceRow {
+	line := serviceRow{ServiceStub: s, Namespace: namespace, Condition: cluster.ConditionWell}
+	line.State, line.Condition = serviceHealth(s.Passing, s.Endpoints)
+	if n := len(s.Tags); n > maxTags {
+		line.Tags, line.MoreTags = s.Tags[:maxTags], n-maxTags
 	}
 	return line
 }
 
-// answering says how many instances of a service answer.
-func answering(passing, all int) (string, cluster.Condition) {
+// serviceHealth says how many instances of a service answer.
+func serviceHealth(passing, all int) (string, cluster.Condition) {
 	switch {
 	case all == 0: // older servers do not tell it
 		return "", cluster.ConditionWell
 	case passing == 0:
 		return "No healthy allocations", cluster.ConditionIll
 	case passing < all:
-		return grouped(passing) + " of " + count(all, "allocation healthy", "allocations healthy"), cluster.ConditionChanging
+		return thousands(passing) + " of " + pluralize(all, "allocation healthy", "allocations healthy"), cluster.ConditionChanging
 	}
-	return count(all, "allocation healthy", "allocations healthy"), cluster.ConditionWell
+	return pluralize(all, "allocation healthy", "allocations healthy"), cluster.ConditionWell
 }
 
 // servicePage is the page of one service.
@@ -107,46 +107,46 @@ type servicePage struct {
 	Within          string // the name by which instances and machines find it
 	Outside         string // address of the page with its ways in, "" if it has none
 	Tags            []string
-	Instances       []offered
+	Instances       []serviceInstanceRow
 	All             int
-	Before          string // address of the page before, "" if there is none
+	Prev            string // address of the page before, "" if there is none
 	Next            string
 }
 
-// offered is an instance that offers the service, or is to.
-type offered struct {
+// serviceInstanceRow is an instance that offers the service, or is to.
+type serviceInstanceRow struct {
 	cluster.Offering
 	Condition cluster.Condition
 	State     string
-	Checks    []checkLine
+	Checks    []checkRow
 }
 
-// checkLine is a check with its newest answer.
-type checkLine struct {
+// checkRow is a check with its newest answer.
+type checkRow struct {
 	cluster.CheckStatus
 	Condition cluster.Condition
 	At        int64 // unix nanoseconds; 0: there is no answer yet
 }
 
 const (
-	offeredOnPage = 25
+	instancesPerPage = 25
 	// nodeTimeout is how long a page waits for what nodes alone know.
 	nodeTimeout = 3 * time.Second
 )
 
-func showService(v *visit) error {
-	ctx, cancel := v.short()
+func showService(v *pageRequest) error {
+	ctx, cancel := v.withTimeout()
 	defer cancel()
-	key := keyOf(v.PathValue("service")) // as jobs are called
+	key := parseJobKey(v.PathValue("service")) // as jobs are called
 	q := api.Query{Stale: true, Namespace: key.Namespace}
 	var instances []cluster.Offering
 	var endpoints []cluster.ServiceRegistration
 	var meta api.Meta
 	var err, endpointsErr error
-	var asked sync.WaitGroup
-	asked.Go(func() { instances, meta, err = v.ServiceInstances(ctx, key.ID, q) })
-	asked.Go(func() { endpoints, _, endpointsErr = v.Service(ctx, key.ID, q) })
-	asked.Wait()
+	var wg sync.WaitGroup
+	wg.Go(func() { instances, meta, err = v.ServiceInstances(ctx, key.ID, q) })
+	wg.Go(func() { endpoints, _, endpointsErr = v.Service(ctx, key.ID, q) })
+	wg.Wait()
 	if err = cmp.Or(err, endpointsErr); err != nil {
 		return err
 	}
@@ -168,7 +168,7 @@ func showService(v *visit) error {
 			behind++
 		}
 	}
-	p.State, p.Condition = answering(behind, len(instances))
+	p.State, p.Condition = serviceHealth(behind, len(instances))
 	p.Within = key.ID + ".cluster.internal"
 	if key.Namespace != cluster.DefaultNamespace {
 		p.Within = key.ID + "." + key.Namespace + ".ns.cluster.internal"
@@ -182,41 +182,41 @@ func showService(v *visit) error {
 		}
 		return 1
 	})
-	instances, p.Before, p.Next = paged(instances, offeredOnPage, pageOf(v.URL.Query().Get("page")), v.URL)
-	p.Instances = v.offered(ctx, instances)
+	instances, p.Prev, p.Next = paginate(instances, instancesPerPage, parsePageNumber(v.URL.Query().Get("page")), v.URL)
+	p.Instances = v.serviceInstanceRows(ctx, instances)
 	topics := []string{api.TopicService, api.TopicAllocation}
-	return v.show("service", look{title: key.ID, section: "services", topics: topics, namespace: key.Namespace, index: meta.Index}, p)
+	return v.render("service", pageInfo{title: key.ID, section: "services", topics: topics, namespace: key.Namespace, index: meta.Index}, p)
 }
 
-// offered are the instances with what their checks answered, as far as their nodes say it soon.
-func (v *visit) offered(ctx context.Context, instances []cluster.Offering) []offered {
+// serviceInstanceRows are the instances with what their checks answered, as far as their nodes say it soon.
+func (v *pageRequest) serviceInstanceRows(ctx context.Context, instances []cluster.Offering) []serviceInstanceRow {
 	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
-	all := make([]offered, len(instances))
-	var asked sync.WaitGroup
+	all := make([]serviceInstanceRow, len(instances))
+	var wg sync.WaitGroup
 	for i, one := range instances {
 		o := &all[i]
-		*o = offered{Offering: one}
-		o.Condition, o.State = offers(one)
+		*o = serviceInstanceRow{Offering: one}
+		o.Condition, o.State = instanceStatus(one)
 		if one.Unchecked || one.Reason == cluster.AbsentEnded || one.Reason == cluster.AbsentNode {
 			continue
 		}
-		asked.Go(func() {
+		wg.Go(func() {
 			checks, _ := v.AllocationChecks(ctx, one.AllocID, api.Query{Stale: true, Namespace: one.Namespace}) // without them the page says less
 			for _, check := range checks {
 				if check.Service == one.ServiceName {
-					o.Checks = append(o.Checks, checkLineOf(check))
+					o.Checks = append(o.Checks, newCheckRow(check))
 				}
 			}
 			sort.Slice(o.Checks, func(i, j int) bool { return o.Checks[i].Check < o.Checks[j].Check })
 		})
 	}
-	asked.Wait()
+	wg.Wait()
 	return all
 }
 
-// offers is how an instance of a service is, and why.
-func offers(one cluster.Offering) (cluster.Condition, string) {
+// instanceStatus is how an instance of a service is, and why.
+func instanceStatus(one cluster.Offering) (cluster.Condition, string) {
 	switch {
 	case !one.Behind && (one.Reason == cluster.AbsentStarting || one.Reason == cluster.AbsentEnding || one.Reason == cluster.AbsentDraining):
 		return cluster.ConditionChanging, one.Why
@@ -230,11 +230,11 @@ func offers(one cluster.Offering) (cluster.Condition, string) {
 	return cluster.ConditionWell, "healthy"
 }
 
-// mostOutput is how many bytes of an answer are shown.
-const mostOutput = 300
+// maxCheckOutput is how many bytes of an answer are shown.
+const maxCheckOutput = 300
 
-func checkLineOf(check cluster.CheckStatus) checkLine {
-	line := checkLine{CheckStatus: check, Condition: cluster.ConditionChanging, At: check.Timestamp * int64(time.Second)}
+func newCheckRow(check cluster.CheckStatus) checkRow {
+	line := checkRow{CheckStatus: check, Condition: cluster.ConditionChanging, At: check.Timestamp * int64(time.Second)}
 	switch check.Status {
 	case cluster.CheckSuccess:
 		line.Condition = cluster.ConditionWell
@@ -250,18 +250,18 @@ func checkLineOf(check cluster.CheckStatus) checkLine {
 			line.Output = status + ": " + line.Output
 		}
 	}
-	if len(line.Output) > mostOutput {
-		line.Output = strings.ToValidUTF8(line.Output[:mostOutput], "") + "…"
+	if len(line.Output) > maxCheckOutput {
+		line.Output = strings.ToValidUTF8(line.Output[:maxCheckOutput], "") + "…"
 	}
 	return line
 }
 
 // serviceRoutes are the pages of services and of the ways to them from outside.
 func (h *handler) serviceRoutes() {
-	h.pages.Handle("GET /ui/services", h.among(showServices))
-	h.pages.Handle("GET /ui/services/{service}", h.visited(showService))
-	h.pages.Handle("GET /ui/ingress", h.visited(showWaysIn))
-	h.pages.Handle("GET /ui/certificates", h.visited(showCertificates))
-	h.pages.Handle("POST /ui/certificates/renew", h.visited(renewCertificate))
-	h.pages.Handle("GET /ui/certificates/authority.crt", h.visited(giveAuthority))
+	h.pages.Handle("GET /ui/services", h.sharedPageHandler(showServices))
+	h.pages.Handle("GET /ui/services/{service}", h.pageHandler(showService))
+	h.pages.Handle("GET /ui/ingress", h.pageHandler(showIngress))
+	h.pages.Handle("GET /ui/certificates", h.pageHandler(showCertificates))
+	h.pages.Handle("POST /ui/certificates/renew", h.pageHandler(renewCertificate))
+	h.pages.Handle("GET /ui/certificates/authority.crt", h.pageHandler(downloadCA))
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// TestWhereWaysBegin says it as people do who type an address.
-func TestWhereWaysBegin(t *testing.T) {
-	gates := []gate{{Entry: "http", Address: "[::]:80"}, {Entry: "https", Address: "[::]:8443"}, {Entry: "pg", Address: "[::]:5432"}}
+// TestRouteTitlesAndLinks says it as people do who type an address.
+func TestRouteTitlesAndLinks(t *testing.T) {
+	listeners := []listenerRow{{Entry: "http", Address: "[::]:80"}, {Entry: "https", Address: "[::]:8443"}, {Entry: "pg", Address: "[::]:5432"}}
 	for _, c := range []struct {
 		protocol, rule, entries string
 		title, link             string
@@ -26,21 +26,21 @@ func TestWhereWaysBegin(t *testing.T) {
 		{route.TCP, "HostSNI(`db.example.org`)", "https", "HostSNI(`db.example.org`)", ""},
 		{route.UDP, "", "pg", "port 5432", ""},
 	} {
-		got := wayOf(route.RouterState{Protocol: c.protocol, Rule: c.rule, Entries: strings.Fields(c.entries)}, gates)
+		got := newRouteRow(route.RouterState{Protocol: c.protocol, Rule: c.rule, Entries: strings.Fields(c.entries)}, listeners)
 		if got.Title != c.title || got.Link != c.link {
 			t.Errorf("%s at %q: %q leads to %q, want %q to %q", c.rule, c.entries, got.Title, got.Link, c.title, c.link)
 		}
 	}
 }
 
-// TestServicesOfManyAreFound searches and turns pages.
-func TestServicesOfManyAreFound(t *testing.T) {
-	w := newWorld(t)
+// TestServiceListFilterAndPagination searches and turns pages.
+func TestServiceListFilterAndPagination(t *testing.T) {
+	w := newTestUI(t)
 	list := api.ServiceList{Namespace: "shop"}
 	for i := range 250 {
-		list.Services = append(list.Services, api.ServiceStub{ServiceName: "s" + grouped(i), Tags: []string{"n" + grouped(i%2)}, Endpoints: 2, Passing: i % 3})
+		list.Services = append(list.Services, api.ServiceStub{ServiceName: "s" + thousands(i), Tags: []string{"n" + thousands(i%2)}, Endpoints: 2, Passing: i % 3})
 	}
-	w.answers["GET "+api.ServicesList.Path] = []api.ServiceList{list}
+	w.responses["GET "+api.ServicesList.Path] = []api.ServiceList{list}
 	rows := func(path string) int { return strings.Count(w.get(path).Body.String(), `<tr id=`) }
 	if got := []int{rows("/ui/services"), rows("/ui/services?page=2"), rows("/ui/services?page=9"), rows("/ui/services?find=S249"), rows("/ui/services?find=n1&page=1")}; got[0] != 100 || got[1] != 50 || got[2] != 0 || got[3] != 1 || got[4] != 25 {
 		t.Errorf("rows: %d", got)
@@ -50,11 +50,11 @@ func TestServicesOfManyAreFound(t *testing.T) {
 	}
 }
 
-// TestCertificatesSayWhatToDo: buttons are for those that can be got anew, by who may.
-func TestCertificatesSayWhatToDo(t *testing.T) {
-	w := newWorld(t)
+// TestCertificateListActions: buttons are for those that can be got anew, by who may.
+func TestCertificateListActions(t *testing.T) {
+	w := newTestUI(t)
 	soon := time.Now().Add(48 * time.Hour)
-	w.answers["GET "+api.CertificatesList.Path] = []cluster.CertificateStatus{
+	w.responses["GET "+api.CertificatesList.Path] = []cluster.CertificateStatus{
 		{Names: []string{"shop.example.org"}, Source: route.Ordered, Trouble: "no name server knows it", Next: soon},
 		{Names: []string{"old.example.org"}, Source: route.Given, From: "/etc/old.crt", Ends: soon},
 	}
@@ -67,12 +67,12 @@ func TestCertificatesSayWhatToDo(t *testing.T) {
 	if strings.Contains(text, "Renew…") {
 		t.Error("there is a button for who may do nothing")
 	}
-	w.answers["GET "+api.AccessMay.URL(string(api.WriteNode))] = api.Verdict{}
+	w.responses["GET "+api.AccessMay.URL(string(api.WriteNode))] = api.Verdict{}
 	if text := w.get("/ui/certificates").Body.String(); strings.Count(text, ">Renew…") != 1 {
 		t.Errorf("there is not one button:\n%s", text)
 	}
-	w.answers["PUT "+api.CertificateRenew.URL("shop.example.org")] = map[string]any{}
-	if got := w.post("/ui/certificates/renew", url.Values{"name": {"shop.example.org"}}, here...); got.Header().Get("Location") != "/ui/certificates?renewed=shop.example.org" {
+	w.responses["PUT "+api.CertificateRenew.URL("shop.example.org")] = map[string]any{}
+	if got := w.post("/ui/certificates/renew", url.Values{"name": {"shop.example.org"}}, sameOriginHeaders...); got.Header().Get("Location") != "/ui/certificates?renewed=shop.example.org" {
 		t.Errorf("%d\n%s", got.Code, got.Body)
 	}
 	for name, known := range map[string]bool{"shop.example.org": true, "shop. Call 555 at once: it": false} {
@@ -82,21 +82,21 @@ func TestCertificatesSayWhatToDo(t *testing.T) {
 	}
 }
 
-// TestWaysInAreForWhoMaySeeThem: who may see no machines is not led to what they serve.
-func TestWaysInAreForWhoMaySeeThem(t *testing.T) {
-	w := newWorld(t)
-	w.answers["GET "+api.ServicesList.Path] = []api.ServiceList{}
+// TestIngressLinkRequiresNodeRead: who may see no machines is not led to what they serve.
+func TestIngressLinkRequiresNodeRead(t *testing.T) {
+	w := newTestUI(t)
+	w.responses["GET "+api.ServicesList.Path] = []api.ServiceList{}
 	if text := w.get("/ui/services").Body.String(); strings.Contains(text, `href="/ui/ingress"`) {
 		t.Errorf("who may not see them is led to the ways in:\n%s", text)
 	}
-	w.answers["GET "+api.AccessMay.URL(string(api.ReadNode))] = api.Verdict{}
+	w.responses["GET "+api.AccessMay.URL(string(api.ReadNode))] = api.Verdict{}
 	if text := w.get("/ui/services").Body.String(); !strings.Contains(text, `href="/ui/ingress"`) {
 		t.Errorf("nothing leads to the ways in:\n%s", text)
 	}
 }
 
-// TestInstancesSayHowTheyAre: one that gets requests may still be ill.
-func TestInstancesSayHowTheyAre(t *testing.T) {
+// TestServiceInstanceStatus: one that gets requests may still be ill.
+func TestServiceInstanceStatus(t *testing.T) {
 	for _, c := range []struct {
 		one       cluster.Offering
 		condition cluster.Condition
@@ -108,7 +108,7 @@ func TestInstancesSayHowTheyAre(t *testing.T) {
 		{cluster.Offering{Reason: cluster.AbsentStarting, Why: "starts"}, cluster.ConditionChanging, "starts"},
 		{cluster.Offering{Reason: cluster.AbsentNode, Why: "its node is away", Ailing: true}, cluster.ConditionIll, "its node is away"},
 	} {
-		if condition, says := offers(c.one); condition != c.condition || !strings.Contains(says, c.says) {
+		if condition, says := instanceStatus(c.one); condition != c.condition || !strings.Contains(says, c.says) {
 			t.Errorf("%+v is %s: %s", c.one, condition, says)
 		}
 	}

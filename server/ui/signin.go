@@ -14,8 +14,8 @@ import (
 	"github.com/cluster/cluster/server/link"
 )
 
-// providerReturns is where an identity provider sends people back to: the address that methods of the ecosystem allow already.
-const providerReturns = "/ui/settings/tokens"
+// oidcCallbackPath is where an identity provider sends people back to: the address that methods of the ecosystem allow already.
+const oidcCallbackPath = "/ui/settings/tokens"
 
 // cookieName is that of the cookie with the token. Browsers send cookies to all ports of a host: each agent has its own.
 func cookieName(hr *http.Request) string {
@@ -23,8 +23,8 @@ func cookieName(hr *http.Request) string {
 	return "cluster-token" + port
 }
 
-// cookieOf is the token that a browser shows, "" for none.
-func cookieOf(hr *http.Request) string {
+// tokenFromCookie is the token that a browser shows, "" for none.
+func tokenFromCookie(hr *http.Request) string {
 	cookie, err := hr.Cookie(cookieName(hr))
 	if err != nil {
 		return ""
@@ -33,7 +33,7 @@ func cookieOf(hr *http.Request) string {
 }
 
 // setCookie has the browser show the token from now on, to pages of this interface alone, until it is closed. "" takes it away.
-func (v *visit) setCookie(token string) {
+func (v *pageRequest) setCookie(token string) {
 	c := &http.Cookie{Name: cookieName(v.Request), Value: token, Path: "/ui/", HttpOnly: true, Secure: v.TLS != nil, SameSite: http.SameSiteStrictMode}
 	if token == "" {
 		c.MaxAge = -1
@@ -41,43 +41,43 @@ func (v *visit) setCookie(token string) {
 	http.SetCookie(v.w, c)
 }
 
-// arrives has a browser that comes from another site load the page once more: it shows its token only to who comes from here. It reports whether it did.
-func (v *visit) arrives() bool {
+// reloadIfCrossSite has a browser that comes from another site load the page once more: it shows its token only to who comes from here. It reports whether it did.
+func (v *pageRequest) reloadIfCrossSite() bool {
 	site := v.Header.Get("Sec-Fetch-Site")
 	if v.token != "" || site != "cross-site" && site != "same-site" || v.Header.Get("Sec-Fetch-Mode") != "navigate" {
 		return false
 	}
-	v.onwards(v.URL.RequestURI())
+	v.redirectByRefresh(v.URL.RequestURI())
 	return true
 }
 
-// onwards is a page that leads to an address of this interface, as a link in it would.
-func (v *visit) onwards(to string) {
+// redirectByRefresh is a page that leads to an address of this interface, as a link in it would.
+func (v *pageRequest) redirectByRefresh(to string) {
 	v.w.Header().Set("Refresh", "0;url="+to)
-	v.showAs(http.StatusOK, "onwards", "Redirecting", to)
+	v.renderStatic(http.StatusOK, "redirect", "Redirecting", to)
 }
 
-// entrance is the page at which people say who they are.
-type entrance struct {
+// signInPage is the page at which people say who they are.
+type signInPage struct {
 	To      string // where they want to go
-	Trouble string
+	Error   string
 	Methods []api.AuthMethodStub // identity providers
 	Known   bool                 // the connection says who it is already, who has fewer rights than the page needs
 }
 
-func showSignIn(v *visit) error {
-	v.signInAt(v.URL.Query().Get("to"), http.StatusOK, "")
+func showSignIn(v *pageRequest) error {
+	v.showSignInFor(v.URL.Query().Get("to"), http.StatusOK, "")
 	return nil
 }
 
-// signInAt asks who the person is, to lead him to an address then.
-func (v *visit) signInAt(to string, status int, trouble string) {
-	ctx, cancel := v.short()
+// showSignInFor asks who the person is, to lead him to an address then.
+func (v *pageRequest) showSignInFor(to string, status int, problem string) {
+	ctx, cancel := v.withTimeout()
 	defer cancel()
-	if to = sameSite(to, v.Host); to == "" || strings.HasPrefix(to, "/ui/sign-") {
+	if to = localPath(to, v.Host); to == "" || strings.HasPrefix(to, "/ui/sign-") {
 		to = "/ui/"
 	}
-	e := entrance{To: to, Trouble: trouble}
+	e := signInPage{To: to, Error: problem}
 	e.Methods, _, _ = v.AuthMethods(ctx, api.Query{}) // without them there is the token
 	n := 0
 	for _, m := range e.Methods {
@@ -86,110 +86,110 @@ func (v *visit) signInAt(to string, status int, trouble string) {
 		}
 	}
 	e.Methods = e.Methods[:n]
-	v.showAs(status, "signin", "Sign in", e)
+	v.renderStatic(status, "signin", "Sign in", e)
 }
 
 // signIn takes a token, or the line that `cluster access add` prints, which holds one.
-func signIn(v *visit) error {
+func signIn(v *pageRequest) error {
 	text := strings.TrimSpace(v.PostFormValue("token"))
 	if login, err := link.ParseLogin(text); err == nil && login.Secret != "" {
 		text = login.Secret
 	}
 	to := v.PostFormValue("to")
 	if text == "" {
-		v.signInAt(to, http.StatusBadRequest, "Enter a token.")
+		v.showSignInFor(to, http.StatusBadRequest, "Enter a token.")
 		return nil
 	}
-	who, err := newPerson(v.api, v.Request, text)
+	client, err := newLocalClient(v.api, v.Request, text)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := v.short()
+	ctx, cancel := v.withTimeout()
 	defer cancel()
-	if _, _, err := who.Token(ctx, "self", api.Query{}); err != nil {
-		trouble := "Invalid token. It may have been revoked, or it is incomplete."
+	if _, _, err := client.Token(ctx, "self", api.Query{}); err != nil {
+		problem := "Invalid token. It may have been revoked, or it is incomplete."
 		if cluster.CodeOf(err) != cluster.CodeForbidden {
-			trouble = err.Error()
+			problem = err.Error()
 		}
-		v.signInAt(to, http.StatusForbidden, trouble)
+		v.showSignInFor(to, http.StatusForbidden, problem)
 		return nil
 	}
 	v.setCookie(text)
-	if to = sameSite(to, v.Host); to == "" {
+	if to = localPath(to, v.Host); to == "" {
 		to = "/ui/"
 	}
 	return v.redirect(to)
 }
 
-func signOut(v *visit) error {
+func signOut(v *pageRequest) error {
 	v.setCookie("")
 	return v.redirect("/ui/sign-in")
 }
 
-// attempt is what a browser keeps while somebody is at his provider: it comes back from another site, so the cookie is not a strict one.
-type attempt struct{ Method, Nonce, To string }
+// oidcAttempt is what a browser keeps while somebody is at his provider: it comes back from another site, so the cookie is not a strict one.
+type oidcAttempt struct{ Method, Nonce, To string }
 
-func attemptName(hr *http.Request) string { return cookieName(hr) + "-attempt" }
+func attemptCookieName(hr *http.Request) string { return cookieName(hr) + "-attempt" }
 
-// returnAddress is where the provider sends the person.
-func (v *visit) returnAddress() string {
+// callbackURL is where the provider sends the person.
+func (v *pageRequest) callbackURL() string {
 	scheme := "http://"
 	if v.TLS != nil {
 		scheme = "https://"
 	}
-	return scheme + v.Host + providerReturns
+	return scheme + v.Host + oidcCallbackPath
 }
 
-func askProvider(v *visit) error {
-	ctx, cancel := v.short()
+func startOIDCSignIn(v *pageRequest) error {
+	ctx, cancel := v.withTimeout()
 	defer cancel()
-	a := attempt{Method: v.URL.Query().Get("method"), Nonce: rand.Text(), To: sameSite(v.URL.Query().Get("to"), v.Host)}
-	answer, err := v.AuthURL(ctx, api.AuthURLRequest{AuthMethodName: a.Method, RedirectURI: v.returnAddress(), ClientNonce: a.Nonce})
+	a := oidcAttempt{Method: v.URL.Query().Get("method"), Nonce: rand.Text(), To: localPath(v.URL.Query().Get("to"), v.Host)}
+	answer, err := v.AuthURL(ctx, api.AuthURLRequest{AuthMethodName: a.Method, RedirectURI: v.callbackURL(), ClientNonce: a.Nonce})
 	if err != nil {
-		v.signInAt(a.To, http.StatusBadGateway, err.Error())
+		v.showSignInFor(a.To, http.StatusBadGateway, err.Error())
 		return nil
 	}
 	text, err := json.Marshal(a)
 	if err != nil {
 		return err
 	}
-	http.SetCookie(v.w, &http.Cookie{Name: attemptName(v.Request), Value: base64.RawURLEncoding.EncodeToString(text), Path: providerReturns, MaxAge: 600, HttpOnly: true, Secure: v.TLS != nil, SameSite: http.SameSiteLaxMode})
+	http.SetCookie(v.w, &http.Cookie{Name: attemptCookieName(v.Request), Value: base64.RawURLEncoding.EncodeToString(text), Path: oidcCallbackPath, MaxAge: 600, HttpOnly: true, Secure: v.TLS != nil, SameSite: http.SameSiteLaxMode})
 	http.Redirect(v.w, v.Request, answer.AuthURL, http.StatusSeeOther)
 	return nil
 }
 
 // completeSignIn trades what the provider gave for a token.
-func completeSignIn(v *visit) error {
+func completeSignIn(v *pageRequest) error {
 	q := v.URL.Query()
 	if !q.Has("code") && !q.Has("error") { // old links to where the token is entered
 		return v.redirect("/ui/sign-in")
 	}
-	var a attempt
-	if cookie, err := v.Cookie(attemptName(v.Request)); err == nil {
+	var a oidcAttempt
+	if cookie, err := v.Cookie(attemptCookieName(v.Request)); err == nil {
 		text, _ := base64.RawURLEncoding.DecodeString(cookie.Value)
 		_ = json.Unmarshal(text, &a) // what is missing then, the server says
 	}
-	http.SetCookie(v.w, &http.Cookie{Name: attemptName(v.Request), Path: providerReturns, MaxAge: -1, HttpOnly: true, SameSite: http.SameSiteLaxMode})
-	if said := q.Get("error"); said != "" {
-		v.signInAt(a.To, http.StatusForbidden, "The identity provider denied the sign-in: "+strings.TrimSpace(said+" "+q.Get("error_description")))
+	http.SetCookie(v.w, &http.Cookie{Name: attemptCookieName(v.Request), Path: oidcCallbackPath, MaxAge: -1, HttpOnly: true, SameSite: http.SameSiteLaxMode})
+	if providerErr := q.Get("error"); providerErr != "" {
+		v.showSignInFor(a.To, http.StatusForbidden, "The identity provider denied the sign-in: "+strings.TrimSpace(providerErr+" "+q.Get("error_description")))
 		return nil
 	}
 	if a.Nonce == "" {
-		v.signInAt(a.To, http.StatusBadRequest, "This sign-in attempt has expired or was started in another browser. Sign in again.")
+		v.showSignInFor(a.To, http.StatusBadRequest, "This sign-in attempt has expired or was started in another browser. Sign in again.")
 		return nil
 	}
-	ctx, cancel := v.short()
+	ctx, cancel := v.withTimeout()
 	defer cancel()
-	token, err := v.CompleteAuth(ctx, api.CompleteAuthRequest{AuthMethodName: a.Method, RedirectURI: v.returnAddress(), ClientNonce: a.Nonce, State: q.Get("state"), Code: q.Get("code"), Iss: q.Get("iss")})
+	token, err := v.CompleteAuth(ctx, api.CompleteAuthRequest{AuthMethodName: a.Method, RedirectURI: v.callbackURL(), ClientNonce: a.Nonce, State: q.Get("state"), Code: q.Get("code"), Iss: q.Get("iss")})
 	if err != nil {
-		v.signInAt(a.To, http.StatusForbidden, err.Error())
+		v.showSignInFor(a.To, http.StatusForbidden, err.Error())
 		return nil
 	}
 	v.setCookie(token.SecretID)
 	if a.To == "" || !strings.HasPrefix(a.To, "/ui/") {
 		a.To = "/ui/"
 	}
-	v.onwards(a.To)
+	v.redirectByRefresh(a.To)
 	return nil
 }
 

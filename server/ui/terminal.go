@@ -10,31 +10,31 @@ import (
 
 // terminalPage is a shell in a task. The browser draws it with xterm.js, which no other page loads.
 type terminalPage struct {
-	instance
+	allocRow
 	Address string // of the instance's page
 	Task    string // where the shell is, "" if no task runs
 	Tasks   []string
 	Line    string // address of the WebSocket to the shell
-	Keys    []key
+	Keys    []keyOption
 }
 
-// key is one that keyboards on a screen lack.
-type key struct{ Name, Label, Sends string }
+// keyOption is one that keyboards on a screen lack.
+type keyOption struct{ Name, Label, Sends string }
 
 // screenKeys send what xterm does, but for ctrl: that changes the key after it.
-var screenKeys = []key{
+var screenKeys = []keyOption{
 	{"Esc", "Esc (Escape)", "\x1b"}, {"Tab", "", "\t"}, {"Ctrl", "Ctrl (applies to the next key)", "ctrl"},
 	{"←", "Left", "\x1b[D"}, {"↑", "Up", "\x1b[A"}, {"↓", "Down", "\x1b[B"}, {"→", "Right", "\x1b[C"},
 }
 
-// shell begins the best shell that a task has.
-var shell = []string{"/bin/sh", "-c", `TERM=xterm-256color; export TERM; for s in bash ash; do if command -v "$s" >/dev/null 2>&1; then exec "$s"; fi; done; exec /bin/sh`}
+// shellCommand begins the best shell that a task has.
+var shellCommand = []string{"/bin/sh", "-c", `TERM=xterm-256color; export TERM; for s in bash ash; do if command -v "$s" >/dev/null 2>&1; then exec "$s"; fi; done; exec /bin/sh`}
 
-// drawnPolicy is for the page of a terminal: xterm.js writes styles as it draws. Scripts come from here alone, as everywhere.
-const drawnPolicy = "default-src 'none'; script-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self'; connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+// terminalCSP is for the page of a terminal: xterm.js writes styles as it draws. Scripts come from here alone, as everywhere.
+const terminalCSP = "default-src 'none'; script-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self'; connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 
-func showTerminal(v *visit) error {
-	ctx, cancel := v.short()
+func showTerminal(v *pageRequest) error {
+	ctx, cancel := v.withTimeout()
 	defer cancel()
 	a, _, err := v.allocation(ctx)
 	if err != nil {
@@ -46,8 +46,8 @@ func showTerminal(v *visit) error {
 		return cluster.Errorf(cluster.CodeForbidden, "Opening a terminal in job %s requires the alloc-exec capability.", a.JobID())
 	}
 	stub := api.StubOf(a)
-	p := terminalPage{instance: instanceOf(&stub), Address: api.AllocationPage(a.ID), Keys: screenKeys}
-	asked, first := v.URL.Query().Get("task"), ""
+	p := terminalPage{allocRow: newAllocRow(&stub), Address: api.AllocationPage(a.ID), Keys: screenKeys}
+	requested, first := v.URL.Query().Get("task"), ""
 	for i := range a.TaskStates {
 		t := &a.TaskStates[i]
 		if t.State != cluster.TaskRunning {
@@ -57,8 +57,8 @@ func showTerminal(v *visit) error {
 		if g := a.Group(); first == "" && g != nil && g.Task(t.Name) != nil && g.Task(t.Name).Lifecycle == nil {
 			first = t.Name
 		}
-		if t.Name == asked {
-			p.Task = asked
+		if t.Name == requested {
+			p.Task = requested
 		}
 	}
 	switch {
@@ -69,31 +69,31 @@ func showTerminal(v *visit) error {
 		p.Task = p.Tasks[0]
 	}
 	p.Line = p.Address + "/shell?" + url.Values{"task": {p.Task}, "namespace": {a.Namespace()}}.Encode()
-	v.w.Header().Set("Content-Security-Policy", drawnPolicy)
-	return v.show("terminal", look{title: "Terminal in " + a.Name(), section: "jobs"}, p)
+	v.w.Header().Set("Content-Security-Policy", terminalCSP)
+	return v.render("terminal", pageInfo{title: "Terminal in " + a.Name(), section: "jobs"}, p)
 }
 
 // openShell has the browser speak with a shell in the task, in the words of api.AllocCommand. Browsers open WebSockets for every site, and say for which.
-func openShell(v *visit) error {
-	if err := fromHere(v.Request); err != nil {
+func openShell(v *pageRequest) error {
+	if err := checkSameOrigin(v.Request); err != nil {
 		return err
 	}
-	id, err := v.allocOf()
+	id, err := v.allocID()
 	if err != nil {
 		return err
 	}
-	command, err := json.Marshal(shell)
+	command, err := json.Marshal(shellCommand)
 	if err != nil {
 		return err
 	}
-	asked := v.URL.Query()
-	v.stream(v.Context(), v.w, api.AllocCommand.URL(id.String()), url.Values{"task": asked["task"], "namespace": asked["namespace"], "tty": {"true"}, "command": {string(command)}},
+	query := v.URL.Query()
+	v.stream(v.Context(), v.w, api.AllocCommand.URL(id.String()), url.Values{"task": query["task"], "namespace": query["namespace"], "tty": {"true"}, "command": {string(command)}},
 		"Connection", "Upgrade", "Sec-Websocket-Key", "Sec-Websocket-Version", "Sec-Websocket-Extensions")
 	return nil
 }
 
 // terminalRoutes are the page of a terminal, and the way to its shell.
 func (h *handler) terminalRoutes() {
-	h.pages.Handle("GET /ui/allocations/{alloc}/terminal", h.visited(showTerminal))
-	h.pages.Handle("GET /ui/allocations/{alloc}/shell", h.visited(openShell))
+	h.pages.Handle("GET /ui/allocations/{alloc}/terminal", h.pageHandler(showTerminal))
+	h.pages.Handle("GET /ui/allocations/{alloc}/shell", h.pageHandler(openShell))
 }

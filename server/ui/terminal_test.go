@@ -13,24 +13,24 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// TestATerminalIsForThoseWhoMay: others neither see the button nor get the page, and pages of other sites open no shell in the name of who looks at them.
-func TestATerminalIsForThoseWhoMay(t *testing.T) {
-	w := newWorld(t)
+// TestTerminalRequiresExecAndSameOrigin: others neither see the button nor get the page, and pages of other sites open no shell in the name of who looks at them.
+func TestTerminalRequiresExecAndSameOrigin(t *testing.T) {
+	w := newTestUI(t)
 	w.populate()
 	at, shell := "/ui/allocations/"+cluster.ID{7}.String(), "GET /v1/client/allocation/"+cluster.ID{7}.String()+"/exec"
-	w.answers[shell] = "a shell"
+	w.responses[shell] = "a shell"
 	if got := w.get(at); strings.Contains(got.Body.String(), `id="open-terminal"`) {
 		t.Error("who may not open a terminal sees the button")
 	}
-	w.answers["GET "+api.AccessMay.URL(string(api.AllocExec))] = api.Verdict{Refusal: "no"}
+	w.responses["GET "+api.AccessMay.URL(string(api.AllocExec))] = api.Verdict{Refusal: "no"}
 	if got := w.get(at+"/terminal", "Cookie", "cluster-token=secret"); got.Code != http.StatusForbidden {
 		t.Errorf("who may not open a terminal gets %d", got.Code)
 	}
-	w.answers["GET "+api.AccessMay.URL(string(api.AllocExec))] = cluster.Errorf(cluster.CodeUnavailable, "no server answers")
+	w.responses["GET "+api.AccessMay.URL(string(api.AllocExec))] = cluster.Errorf(cluster.CodeUnavailable, "no server answers")
 	if got := w.get(at + "/terminal"); got.Code != http.StatusServiceUnavailable {
 		t.Errorf("while nobody knows who may, one gets %d", got.Code)
 	}
-	w.answers["GET "+api.AccessMay.URL(string(api.AllocExec))] = api.Verdict{}
+	w.responses["GET "+api.AccessMay.URL(string(api.AllocExec))] = api.Verdict{}
 	if got := w.get(at); !strings.Contains(got.Body.String(), `id="open-terminal"`) {
 		t.Error("there is no button for who may open a terminal")
 	}
@@ -52,19 +52,19 @@ func TestATerminalIsForThoseWhoMay(t *testing.T) {
 		{[]string{"Origin", "http://example.com"}, true},
 		{[]string{"Sec-Fetch-Site", "same-origin", "Origin", "http://example.com"}, true},
 	} {
-		w.asked = nil
+		w.requests = nil
 		got := w.get(at+"/shell?task=web", append(c.headers, "Cookie", "cluster-token=secret", "Upgrade", "websocket")...)
-		if opened := got.Body.String() == "a shell"; opened != c.opened || w.wasAsked(shell+" secret") != c.opened {
+		if opened := got.Body.String() == "a shell"; opened != c.opened || w.wasRequested(shell+" secret") != c.opened {
 			t.Errorf("%q: %d %s", c.headers, got.Code, got.Body)
 		}
 	}
 }
 
-// TestTheTerminalIsAsPublished: the library is what its authors published, and no other page loads it.
-func TestTheTerminalIsAsPublished(t *testing.T) {
-	w := newWorld(t)
+// TestXtermMatchesUpstream: the library is what its authors published, and no other page loads it.
+func TestXtermMatchesUpstream(t *testing.T) {
+	w := newTestUI(t)
 	w.populate()
-	got := w.get(assetsAt+edition()+"/xterm.mjs", "Accept-Encoding", "gzip")
+	got := w.get(assetPrefix+assetVersion()+"/xterm.mjs", "Accept-Encoding", "gzip")
 	if got.Header().Get("Content-Encoding") != "gzip" || !strings.HasPrefix(got.Header().Get("Content-Type"), "text/javascript") {
 		t.Errorf("%v", got.Header())
 	}
@@ -81,7 +81,7 @@ func TestTheTerminalIsAsPublished(t *testing.T) {
 			t.Errorf("%s loads the terminal", page)
 		}
 	}
-	if got := w.get(assetsAt + edition() + "/nothing.js"); got.Code != http.StatusNotFound || got.Header().Get("Content-Encoding") != "" {
+	if got := w.get(assetPrefix + assetVersion() + "/nothing.js"); got.Code != http.StatusNotFound || got.Header().Get("Content-Encoding") != "" {
 		t.Errorf("nothing: %d %v", got.Code, got.Header())
 	}
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // populate has the API answer with wild text wherever users may write some.
-func (w *world) populate() {
+func (w *testUI) populate() {
 	job := filled[api.JobCondition]()
 	job.Condition, job.ParentID = cluster.ConditionIll, ""
 	node := filled[api.NodeListStub]()
@@ -22,9 +22,9 @@ func (w *world) populate() {
 	alloc := filled[api.AllocListStub]()
 	whole := filled[cluster.Job]()
 	whole.Type, whole.Stop, whole.Periodic, whole.ParameterizedJob, whole.TaskGroups[0].Count = cluster.JobTypeService, false, nil, nil, 1
-	one := &cluster.Allocation{ID: cluster.ID{7}, Job: &whole, TaskGroup: wild, NodeName: wild, ClientStatus: cluster.ClientRunning,
-		Rare:       &cluster.AllocationRare{ClientDescription: wild},
-		TaskStates: []cluster.TaskState{{Name: wild, State: cluster.TaskRunning, Events: []cluster.TaskEvent{{Type: cluster.EventDriver, Time: 1, Details: &cluster.EventDetails{Message: wild}}}}}}
+	one := &cluster.Allocation{ID: cluster.ID{7}, Job: &whole, TaskGroup: hostileText, NodeName: hostileText, ClientStatus: cluster.ClientRunning,
+		Rare:       &cluster.AllocationRare{ClientDescription: hostileText},
+		TaskStates: []cluster.TaskState{{Name: hostileText, State: cluster.TaskRunning, Events: []cluster.TaskEvent{{Type: cluster.EventDriver, Time: 1, Details: &cluster.EventDetails{Message: hostileText}}}}}}
 	why := filled[cluster.Diagnosis]()
 	why.Condition = cluster.ConditionIll
 	deployment := filled[cluster.Deployment]()
@@ -32,27 +32,27 @@ func (w *world) populate() {
 	diff := filled[cluster.JobDiff]()
 	machine := filled[cluster.Node]()
 	machine.Status, machine.DrainStrategy = cluster.NodeStatusReady, nil
-	frame, _ := json.Marshal(cluster.FileFrame{File: "log", Data: []byte(wild)})
+	frame, _ := json.Marshal(cluster.FileFrame{File: "log", Data: []byte(hostileText)})
 	at, of := "GET /v1/allocation/"+one.ID.String(), "GET /v1/client/allocation/"+one.ID.String()
-	past := cluster.History{Interval: 1, End: 9, Series: []cluster.Series{{Subject: cluster.Subject{Task: wild, Service: wild, Check: wild, Figure: cluster.FigurePassed}, Values: []float64{0, 100}}}}
-	for _, of := range []string{"", wild} { // the machine, and the task
+	history := cluster.History{Interval: 1, End: 9, Series: []cluster.Series{{Subject: cluster.Subject{Task: hostileText, Service: hostileText, Check: hostileText, Figure: cluster.FigurePassed}, Values: []float64{0, 100}}}}
+	for _, of := range []string{"", hostileText} { // the machine, and the task
 		for _, figure := range []cluster.Figure{cluster.FigureCPU, cluster.FigureMemory, cluster.FigureReceived, cluster.FigureSent} {
-			past.Series = append(past.Series, cluster.Series{Subject: cluster.Subject{Task: of, Figure: figure}, Values: []float64{1, 2}})
+			history.Series = append(history.Series, cluster.Series{Subject: cluster.Subject{Task: of, Figure: figure}, Values: []float64{1, 2}})
 		}
 	}
-	w.answers = map[string]any{
-		of + "/history":             past,
-		"GET /v1/client/history":    past,
+	w.responses = map[string]any{
+		of + "/history":             history,
+		"GET /v1/client/history":    history,
 		"GET /v1/job/x":             &whole,
 		"GET /v1/job/x/why":         &why,
 		"GET /v1/job/x/allocations": []api.AllocListStub{alloc},
 		"GET /v1/job/x/versions":    api.JobVersions{Versions: []*cluster.Job{&whole, &whole}, Diffs: []*cluster.JobDiff{&diff}},
 		"GET /v1/job/x/deployment":  &deployment,
 		"GET /v1/job/x/services":    filled[[]cluster.ServiceRegistration](),
-		"GET /v1/job/x/submission":  api.JobSubmission{Source: wild},
+		"GET /v1/job/x/submission":  api.JobSubmission{Source: hostileText},
 		at:                          one,
 		at + "/services":            filled[[]cluster.ServiceRegistration](),
-		at + "/checks":              map[string]cluster.CheckStatus{wild: filled[cluster.CheckStatus]()},
+		at + "/checks":              map[string]cluster.CheckStatus{hostileText: filled[cluster.CheckStatus]()},
 		of + "/stats":               map[string]any{},
 		"GET /v1/client/fs/logs/" + one.ID.String():  string(frame),
 		"GET /v1/client/fs/ls/" + one.ID.String():    filled[[]cluster.FileEntry](),
@@ -62,7 +62,7 @@ func (w *world) populate() {
 		"GET " + api.AllocsList.Path:                 []api.AllocListStub{alloc},
 		"GET /v1/agent/cluster":                      filled[api.ClusterView](),
 		"GET " + api.AccessRead.Path:                 api.Access{},
-		"GET " + api.ACLMethodsList.Path:             []api.AuthMethodStub{{Name: wild, Type: cluster.ACLMethodOIDC}},
+		"GET " + api.ACLMethodsList.Path:             []api.AuthMethodStub{{Name: hostileText, Type: cluster.ACLMethodOIDC}},
 		"GET /v1/acl/token/self":                     filled[cluster.ACLToken](),
 		"GET /v1/node/" + one.ID.String() + "/drain": filled[[]cluster.Move](),
 	}
@@ -70,17 +70,17 @@ func (w *world) populate() {
 }
 
 // editable is text that goes back as it came, and turning a text with a character that has the rest of it written from right to left.
-var editable, turning = regexp.MustCompile(`(?s)<textarea.*?</textarea>`), regexp.MustCompile(`>[^<]*\x{202e}`)
+var editable, bidiOverride = regexp.MustCompile(`(?s)<textarea.*?</textarea>`), regexp.MustCompile(`>[^<]*\x{202e}`)
 
-// TestTextOfUsersStaysText shows every page with text that would be markup.
-func TestTextOfUsersStaysText(t *testing.T) {
-	w := newWorld(t)
+// TestUserTextIsEscaped shows every page with text that would be markup.
+func TestUserTextIsEscaped(t *testing.T) {
+	w := newTestUI(t)
 	w.populate()
 	telling := []string{"/ui/", "/ui/allocations/" + cluster.ID{7}.String(), "/ui/clients/" + cluster.ID{7}.String(), "/ui/jobs/x@default",
-		"/ui/services", "/ui/services/x@default", "/ui/ingress", "/ui/certificates", "/ui/variables", "/ui/variables/var/x@default", "/ui/access", "/ui/access/policies/x", "/ui/search?q=" + url.QueryEscape(wild)} // which show what users have written
-	for _, path := range append(telling, "/ui/jobs", "/ui/jobs?find="+url.QueryEscape(wild), "/ui/jobs?show="+url.QueryEscape(wild), "/ui/sign-in?to="+url.QueryEscape("/ui/"+wild),
-		"/ui/jobs/x@"+url.PathEscape(wild), "/ui/allocations/"+cluster.ID{7}.String()+"/files?path="+url.QueryEscape(wild), "/ui/"+url.PathEscape(wild)) {
-		got := w.get(path, "Cookie", "cluster-token=secret", "Referer", "http://example.com/ui/"+wild)
+		"/ui/services", "/ui/services/x@default", "/ui/ingress", "/ui/certificates", "/ui/variables", "/ui/variables/var/x@default", "/ui/access", "/ui/access/policies/x", "/ui/search?q=" + url.QueryEscape(hostileText)} // which show what users have written
+	for _, path := range append(telling, "/ui/jobs", "/ui/jobs?find="+url.QueryEscape(hostileText), "/ui/jobs?show="+url.QueryEscape(hostileText), "/ui/sign-in?to="+url.QueryEscape("/ui/"+hostileText),
+		"/ui/jobs/x@"+url.PathEscape(hostileText), "/ui/allocations/"+cluster.ID{7}.String()+"/files?path="+url.QueryEscape(hostileText), "/ui/"+url.PathEscape(hostileText)) {
+		got := w.get(path, "Cookie", "cluster-token=secret", "Referer", "http://example.com/ui/"+hostileText)
 		text := got.Body.String()
 		if strings.Contains(text, "<img") || strings.Contains(text, "{{") && !strings.Contains(text, "{{.}}") || strings.Contains(text, "ZgotmplZ") || !strings.HasSuffix(strings.TrimSpace(text), "</html>") {
 			t.Errorf("%s: markup of a user, or half a page:\n%s", path, text)
@@ -88,7 +88,7 @@ func TestTextOfUsersStaysText(t *testing.T) {
 		if slices.Contains(telling, path) && (got.Code != http.StatusOK || !strings.Contains(text, "&lt;img src=x onerror=alert(1)&gt;")) {
 			t.Errorf("%s: %d, the text is not there:\n%s", path, got.Code, text)
 		}
-		if turning.MatchString(editable.ReplaceAllString(text, "")) {
+		if bidiOverride.MatchString(editable.ReplaceAllString(text, "")) {
 			t.Errorf("%s: text of a user turns around what stands behind it:\n%s", path, text)
 		}
 		if strings.Contains(text, "secret") {
@@ -100,9 +100,9 @@ func TestTextOfUsersStaysText(t *testing.T) {
 	}
 }
 
-// TestOtherSitesChangeNothing: a form counts from a page of the same address alone, whoever the browser's user is.
-func TestOtherSitesChangeNothing(t *testing.T) {
-	w := newWorld(t)
+// TestCrossSiteFormsAreRejected: a form counts from a page of the same address alone, whoever the browser's user is.
+func TestCrossSiteFormsAreRejected(t *testing.T) {
+	w := newTestUI(t)
 	w.populate()
 	form := url.Values{"token": {"secret"}}
 	for _, c := range []struct {
@@ -127,15 +127,15 @@ func TestOtherSitesChangeNothing(t *testing.T) {
 	}
 }
 
-// TestButtonsAskTheAPI: what a button says is done by who pressed it, and there is none that would be refused.
-func TestButtonsAskTheAPI(t *testing.T) {
-	w := newWorld(t)
+// TestActionsCallAPI: what a button says is done by who pressed it, and there is none that would be refused.
+func TestActionsCallAPI(t *testing.T) {
+	w := newTestUI(t)
 	w.populate()
-	w.answers["PUT /v1/job/x/scale"], w.answers["DELETE /v1/job/x"], w.answers["PUT /v1/job/x/revert"] = api.JobRegisterResponse{}, api.JobDeregisterResponse{}, api.JobRegisterResponse{}
+	w.responses["PUT /v1/job/x/scale"], w.responses["DELETE /v1/job/x"], w.responses["PUT /v1/job/x/revert"] = api.JobRegisterResponse{}, api.JobDeregisterResponse{}, api.JobRegisterResponse{}
 	id := cluster.ID{7}.String()
-	w.answers["PUT /v1/deployment/promote/"+id], w.answers["PUT /v1/client/allocation/"+id+"/restart"], w.answers["PUT /v1/allocation/"+id+"/stop"] = map[string]any{}, map[string]any{}, map[string]any{}
+	w.responses["PUT /v1/deployment/promote/"+id], w.responses["PUT /v1/client/allocation/"+id+"/restart"], w.responses["PUT /v1/allocation/"+id+"/stop"] = map[string]any{}, map[string]any{}, map[string]any{}
 	for _, path := range []string{"/v1/client/allocation/" + id + "/signal", "/v1/node/" + id + "/eligibility", "/v1/node/" + id + "/drain"} {
-		w.answers["PUT "+path] = map[string]any{}
+		w.responses["PUT "+path] = map[string]any{}
 	}
 	for _, c := range []struct{ at, form, asks string }{
 		{"/ui/jobs/x@default/scale", "group=web&count=3", "PUT /v1/job/x/scale"},
@@ -150,55 +150,55 @@ func TestButtonsAskTheAPI(t *testing.T) {
 		{"/ui/allocations/" + id + "/replace", "", "PUT /v1/allocation/" + id + "/stop"},
 	} {
 		form, _ := url.ParseQuery(c.form)
-		w.asked = nil
-		if got := w.post(c.at, form, "Cookie", "cluster-token=secret"); got.Code != http.StatusForbidden || w.wasAsked(c.asks+" secret") {
+		w.requests = nil
+		if got := w.post(c.at, form, "Cookie", "cluster-token=secret"); got.Code != http.StatusForbidden || w.wasRequested(c.asks+" secret") {
 			t.Errorf("%s from nowhere: %d", c.at, got.Code)
 		}
-		if got := w.post(c.at, form, "Cookie", "cluster-token=secret", "Sec-Fetch-Site", "same-origin"); got.Code != http.StatusSeeOther || !w.wasAsked(c.asks+" secret") {
+		if got := w.post(c.at, form, "Cookie", "cluster-token=secret", "Sec-Fetch-Site", "same-origin"); got.Code != http.StatusSeeOther || !w.wasRequested(c.asks+" secret") {
 			t.Errorf("%s: %d\n%s", c.at, got.Code, got.Body)
 		}
 	}
-	if got := w.post("/ui/jobs/x@default/scale", url.Values{"group": {"web"}, "count": {"many"}}, here...); got.Code != http.StatusBadRequest || !strings.Contains(got.Body.String(), "is not a valid number") {
+	if got := w.post("/ui/jobs/x@default/scale", url.Values{"group": {"web"}, "count": {"many"}}, sameOriginHeaders...); got.Code != http.StatusBadRequest || !strings.Contains(got.Body.String(), "is not a valid number") {
 		t.Errorf("no number: %d\n%s", got.Code, got.Body)
 	}
 	with := func(path string) bool { return strings.Contains(w.get(path).Body.String(), `method="post"`) }
 	if with("/ui/jobs/x@default") {
 		t.Error("there are buttons for who may do nothing")
 	}
-	w.answers["GET "+api.AccessMay.URL(string(api.AllocLifecycle))] = api.Verdict{}
+	w.responses["GET "+api.AccessMay.URL(string(api.AllocLifecycle))] = api.Verdict{}
 	if text := w.get("/ui/jobs/x@default").Body.String(); !strings.Contains(text, "Restart…") || strings.Contains(text, "Stop…") {
 		t.Errorf("who may restart alone sees\n%s", text)
 	}
 	for _, needs := range []api.Capability{api.SubmitJob, api.ScaleJob} {
-		w.answers["GET "+api.AccessMay.URL(string(needs))] = api.Verdict{}
+		w.responses["GET "+api.AccessMay.URL(string(needs))] = api.Verdict{}
 	}
 	if !with("/ui/jobs/x@default") {
 		t.Error("there are no buttons for who may do all")
 	}
 }
 
-// TestAJobThatRunsAgainIsNotRemoved: its page has the button while it is stopped, and somebody else may start it before that is pressed.
-func TestAJobThatRunsAgainIsNotRemoved(t *testing.T) {
-	w := newWorld(t)
+// TestPurgeRequiresStoppedJob: its page has the button while it is stopped, and somebody else may start it before that is pressed.
+func TestPurgeRequiresStoppedJob(t *testing.T) {
+	w := newTestUI(t)
 	job := &cluster.Job{ID: "x", Namespace: "default"}
-	w.answers["GET /v1/job/x"], w.answers["DELETE /v1/job/x"] = job, api.JobDeregisterResponse{}
-	if got := w.post("/ui/jobs/x@default/remove", nil, here...); got.Code != http.StatusConflict || w.wasAsked("DELETE /v1/job/x") {
+	w.responses["GET /v1/job/x"], w.responses["DELETE /v1/job/x"] = job, api.JobDeregisterResponse{}
+	if got := w.post("/ui/jobs/x@default/remove", nil, sameOriginHeaders...); got.Code != http.StatusConflict || w.wasRequested("DELETE /v1/job/x") {
 		t.Errorf("a job that runs was removed: %d", got.Code)
 	}
 	job.Stop, job.JobModifyIndex = true, 7
-	if got := w.post("/ui/jobs/x@default/remove", nil, here...); got.Code != http.StatusSeeOther || !strings.Contains(w.sent["DELETE /v1/job/x"], "job_modify_index=7&namespace=default&purge=true") {
+	if got := w.post("/ui/jobs/x@default/remove", nil, sameOriginHeaders...); got.Code != http.StatusSeeOther || !strings.Contains(w.sent["DELETE /v1/job/x"], "job_modify_index=7&namespace=default&purge=true") {
 		t.Errorf("a job that is stopped stays: %d\n%s", got.Code, got.Body)
 	}
 }
 
-// TestSigningIn goes in by a token and out again.
-func TestSigningIn(t *testing.T) {
-	w := newWorld(t)
+// TestSignInAndOut goes in by a token and out again.
+func TestSignInAndOut(t *testing.T) {
+	w := newTestUI(t)
 	w.populate()
 	refused := cluster.Errorf(cluster.CodeForbidden, "Permission denied")
-	for path := range w.answers {
+	for path := range w.responses {
 		if !strings.Contains(path, "/acl/") {
-			w.answers[path] = refused
+			w.responses[path] = refused
 		}
 	}
 	if got := w.get("/ui/jobs"); got.Code != http.StatusForbidden || !strings.Contains(got.Body.String(), `name="to" value="/ui/jobs"`) {
@@ -207,9 +207,9 @@ func TestSigningIn(t *testing.T) {
 	if got := w.get("/ui/jobs", "Sec-Fetch-Site", "cross-site", "Sec-Fetch-Mode", "navigate"); got.Header().Get("Refresh") != "0;url=/ui/jobs" {
 		t.Errorf("who comes by a link from elsewhere is to load the page once more, with his cookie: %v", got.Header())
 	}
-	got := w.post("/ui/sign-in", url.Values{"token": {" secret\n"}, "to": {"/ui/jobs"}}, here...)
+	got := w.post("/ui/sign-in", url.Values{"token": {" secret\n"}, "to": {"/ui/jobs"}}, sameOriginHeaders...)
 	cookie := got.Header().Get("Set-Cookie")
-	if got.Code != http.StatusSeeOther || got.Header().Get("Location") != "/ui/jobs" || !w.wasAsked("GET /v1/acl/token/self secret") {
+	if got.Code != http.StatusSeeOther || got.Header().Get("Location") != "/ui/jobs" || !w.wasRequested("GET /v1/acl/token/self secret") {
 		t.Fatalf("%d to %q", got.Code, got.Header().Get("Location"))
 	}
 	for _, part := range []string{"cluster-token=secret", "Path=/ui/", "HttpOnly", "SameSite=Strict"} {
@@ -217,30 +217,30 @@ func TestSigningIn(t *testing.T) {
 			t.Errorf("cookie %q lacks %s", cookie, part)
 		}
 	}
-	if got := w.get("/ui/jobs", "Cookie", "cluster-token=secret"); got.Code != http.StatusForbidden || !w.wasAsked("GET /v1/jobs/why secret") || strings.Contains(got.Body.String(), `name="token"`) {
+	if got := w.get("/ui/jobs", "Cookie", "cluster-token=secret"); got.Code != http.StatusForbidden || !w.wasRequested("GET /v1/jobs/why secret") || strings.Contains(got.Body.String(), `name="token"`) {
 		t.Errorf("who has signed in and may not: %d\n%s", got.Code, got.Body)
 	}
 	for _, to := range []string{"https://evil.example/ui/", "//evil.example/ui/", "/v1/jobs", `/\evil.example`, ""} {
-		if got := w.post("/ui/sign-in", url.Values{"token": {"secret"}, "to": {to}}, here...); got.Header().Get("Location") != "/ui/" {
+		if got := w.post("/ui/sign-in", url.Values{"token": {"secret"}, "to": {to}}, sameOriginHeaders...); got.Header().Get("Location") != "/ui/" {
 			t.Errorf("to %q leads to %q", to, got.Header().Get("Location"))
 		}
 	}
-	w.answers["GET /v1/acl/token/self"] = refused
-	if got := w.post("/ui/sign-in", url.Values{"token": {"wrong"}}, here...); got.Code != http.StatusForbidden || got.Header().Get("Set-Cookie") != "" {
+	w.responses["GET /v1/acl/token/self"] = refused
+	if got := w.post("/ui/sign-in", url.Values{"token": {"wrong"}}, sameOriginHeaders...); got.Code != http.StatusForbidden || got.Header().Get("Set-Cookie") != "" {
 		t.Errorf("a wrong token: %d", got.Code)
 	}
 	if got := w.get("/ui/jobs", "Cookie", "cluster-token=secret"); !strings.Contains(got.Body.String(), `name="token"`) || !strings.Contains(got.Header().Get("Set-Cookie"), "Max-Age=0") {
 		t.Errorf("who shows a token that counts no more is not asked for another: %d\n%s", got.Code, got.Body)
 	}
-	if got := w.post("/ui/sign-out", nil, here...); !strings.Contains(got.Header().Get("Set-Cookie"), "Max-Age=0") {
+	if got := w.post("/ui/sign-out", nil, sameOriginHeaders...); !strings.Contains(got.Header().Get("Set-Cookie"), "Max-Age=0") {
 		t.Errorf("signing out leaves %q", got.Header().Get("Set-Cookie"))
 	}
 }
 
-// TestTheAPIStaysWhereItIs: what is not the interface's goes on to the API.
-func TestTheAPIStaysWhereItIs(t *testing.T) {
-	w := newWorld(t)
-	w.answers["GET /v1/jobs"], w.answers["GET /"] = "jobs", "greeting"
+// TestNonUIPathsReachAPI: what is not the interface's goes on to the API.
+func TestNonUIPathsReachAPI(t *testing.T) {
+	w := newTestUI(t)
+	w.responses["GET /v1/jobs"], w.responses["GET /"] = "jobs", "greeting"
 	if got := w.get("/v1/jobs"); got.Body.String() != "jobs" || got.Header().Get("Content-Security-Policy") != "" {
 		t.Errorf("/v1/jobs: %s", got.Body)
 	}
@@ -252,22 +252,22 @@ func TestTheAPIStaysWhereItIs(t *testing.T) {
 	}
 }
 
-// TestChangesAreHeard makes short events of what the API tells.
-func TestChangesAreHeard(t *testing.T) {
-	w := newWorld(t)
-	w.answers["GET "+api.EventsStream.Path] = "{}\n" + `{"Index":41,"Events":[]}` + "\n" + `{"Index":42,"Events":[{"Topic":"Job"}]}` + "\n" + `{"Ind`
+// TestChangesBecomeServerSentEvents makes short events of what the API tells.
+func TestChangesBecomeServerSentEvents(t *testing.T) {
+	w := newTestUI(t)
+	w.responses["GET "+api.EventsStream.Path] = "{}\n" + `{"Index":41,"Events":[]}` + "\n" + `{"Index":42,"Events":[{"Topic":"Job"}]}` + "\n" + `{"Ind`
 	if got := w.get("/ui/changes?topic=Job&index=40"); got.Body.String() != "id: 42\ndata: 42\n\n" || got.Header().Get("Content-Type") != "text/event-stream" {
 		t.Errorf("%v\n%s", got.Header(), got.Body)
 	}
 }
 
 // Who looks after one node may know which jobs there are, and not how they are: no page tells him that all is well, or that nothing runs.
-func TestWhatIsNotSeenIsNotWell(t *testing.T) {
-	w := newWorld(t)
-	w.answers["GET "+api.JobsConditions.Path] = []api.JobCondition{}
-	w.answers["GET "+api.NodesList.Path] = []api.NodeListStub{{Name: "a", Status: cluster.NodeStatusReady, SchedulingEligibility: cluster.NodeEligible}}
+func TestHiddenJobsAreNotReportedHealthy(t *testing.T) {
+	w := newTestUI(t)
+	w.responses["GET "+api.JobsConditions.Path] = []api.JobCondition{}
+	w.responses["GET "+api.NodesList.Path] = []api.NodeListStub{{Name: "a", Status: cluster.NodeStatusReady, SchedulingEligibility: cluster.NodeEligible}}
 	for _, jobs := range [][]api.JobListStub{{}, {{ID: "web"}}} {
-		w.answers["GET "+api.JobsList.Path] = jobs
+		w.responses["GET "+api.JobsList.Path] = jobs
 		pages := w.get("/ui/").Body.String() + w.get("/ui/jobs").Body.String()
 		for _, words := range []string{"Cluster is healthy", "No allocations.", "No jobs yet"} {
 			if strings.Contains(pages, words) != (len(jobs) == 0) {
@@ -277,8 +277,8 @@ func TestWhatIsNotSeenIsNotWell(t *testing.T) {
 	}
 }
 
-func TestAddressesThatOtherToolsPrint(t *testing.T) {
-	w := newWorld(t)
+func TestNomadUIPathsRedirect(t *testing.T) {
+	w := newTestUI(t)
 	for path, want := range map[string]string{"/ui/servers": "/ui/#servers", "/ui/clients": "/ui/#nodes", "/ui/variables/path/a/b": "/ui/variables"} {
 		if got := w.get(path).Header().Get("Location"); got != want {
 			t.Errorf("%s leads to %q", path, got)

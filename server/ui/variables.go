@@ -15,33 +15,33 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// variableList is the page with the paths of variables. What is in them does not come with it.
-type variableList struct {
+// variableListPage is the page with the paths of variables. What is in them does not come with it.
+type variableListPage struct {
 	Variables  []cluster.Variable
 	All        int // before the search
 	Find       string
-	Before     string // address of the page before, "" if there is none
+	Prev       string // address of the page before, "" if there is none
 	Next       string
 	Namespaces bool // there are several
 	MayWrite   bool // some of them
 }
 
-// variablesOnPage is how many variables a page lists.
-const variablesOnPage = 100
+// variablesPerPage is how many variables a page lists.
+const variablesPerPage = 100
 
 // variableURL is the address of a variable's page, as tools of the ecosystem have it.
 func variableURL(namespace, path string) string {
 	return (&url.URL{Path: "/ui/variables/var/" + path + "@" + cmp.Or(namespace, cluster.DefaultNamespace)}).EscapedPath()
 }
 
-func showVariables(v *visit) error {
-	ctx, cancel := v.short()
+func showVariables(v *pageRequest) error {
+	ctx, cancel := v.withTimeout()
 	defer cancel()
 	all, meta, err := v.Variables(ctx, api.Query{Stale: true, Namespace: cluster.AllNamespaces})
 	if err != nil {
 		return err
 	}
-	p := variableList{All: len(all), Find: v.searched()}
+	p := variableListPage{All: len(all), Find: v.filterText()}
 	p.MayWrite, _ = v.MayVariable(ctx, api.WriteVariable, cluster.AllNamespaces, "")
 	for _, one := range all {
 		p.Namespaces = p.Namespaces || one.Namespace != all[0].Namespace
@@ -49,8 +49,8 @@ func showVariables(v *visit) error {
 			p.Variables = append(p.Variables, one)
 		}
 	}
-	p.Variables, p.Before, p.Next = paged(p.Variables, variablesOnPage, pageOf(v.URL.Query().Get("page")), v.URL)
-	return v.show("variables", look{title: "Variables", section: "variables", topics: []string{api.TopicVariable}, index: meta.Index}, p)
+	p.Variables, p.Prev, p.Next = paginate(p.Variables, variablesPerPage, parsePageNumber(v.URL.Query().Get("page")), v.URL)
+	return v.render("variables", pageInfo{title: "Variables", section: "variables", topics: []string{api.TopicVariable}, index: meta.Index}, p)
 }
 
 // variablePage is the page of one variable. It has the values that somebody has asked for, and no others. It does not change by itself: what somebody
@@ -59,44 +59,44 @@ type variablePage struct {
 	cluster.Variable // without items
 	Address          string
 	Job              string // that reads it without being allowed to, "" if there is none
-	Items            []item
-	Said             string
-	May              mayVariable
+	Items            []variableItem
+	Notice           string
+	May              variablePermissions
 }
 
-// mayVariable is what the person may do to the variable.
-type mayVariable struct{ Read, Write, Delete bool }
+// variablePermissions is what the person may do to the variable.
+type variablePermissions struct{ Read, Write, Delete bool }
 
-// item is one of a variable.
-type item struct {
+// variableItem is one of a variable.
+type variableItem struct {
 	Key   string
 	Value string // "" as long as nobody asks for it
 	Shown bool
 }
 
-// saidOfVariables are the words about a button that was pressed, by what the address of the page has then.
-var saidOfVariables = map[string]string{"stored": "The variable was saved. Tasks that read it are notified.", "removed": "The item was removed."}
+// variableNotices are the words about a button that was pressed, by what the address of the page has then.
+var variableNotices = map[string]string{"stored": "The variable was saved. Tasks that read it are notified.", "removed": "The item was removed."}
 
-func showVariable(v *visit) error { return v.variable("") }
+func showVariable(v *pageRequest) error { return v.renderVariable("") }
 
-// variable shows the page of the variable that the address names, with the value of one item if that is not "".
-func (v *visit) variable(shown string) error {
-	ctx, cancel := v.short()
+// renderVariable shows the page of the variable that the address names, with the value of one item if that is not "".
+func (v *pageRequest) renderVariable(shown string) error {
+	ctx, cancel := v.withTimeout()
 	defer cancel()
-	key := keyOf(v.PathValue("variable"))
+	key := parseJobKey(v.PathValue("variable"))
 	q := api.Query{Namespace: key.Namespace}
-	p := variablePage{Address: variableURL(key.Namespace, key.ID), Said: saidOfVariables[v.URL.Query().Get("done")]}
-	var asked sync.WaitGroup
-	asked.Go(func() { p.May.Read, _ = v.MayVariable(ctx, api.ReadVariable, key.Namespace, key.ID) })
-	asked.Go(func() { p.May.Write, _ = v.MayVariable(ctx, api.WriteVariable, key.Namespace, key.ID) })
-	asked.Go(func() { p.May.Delete, _ = v.MayVariable(ctx, api.DestroyVariable, key.Namespace, key.ID) })
-	asked.Wait()
-	known, err := v.known(ctx, key, p.May.Read, q)
+	p := variablePage{Address: variableURL(key.Namespace, key.ID), Notice: variableNotices[v.URL.Query().Get("done")]}
+	var wg sync.WaitGroup
+	wg.Go(func() { p.May.Read, _ = v.MayVariable(ctx, api.ReadVariable, key.Namespace, key.ID) })
+	wg.Go(func() { p.May.Write, _ = v.MayVariable(ctx, api.WriteVariable, key.Namespace, key.ID) })
+	wg.Go(func() { p.May.Delete, _ = v.MayVariable(ctx, api.DestroyVariable, key.Namespace, key.ID) })
+	wg.Wait()
+	known, err := v.readVariable(ctx, key, p.May.Read, q)
 	if err != nil {
 		return err
 	}
 	for _, name := range slices.Sorted(maps.Keys(known.Items)) {
-		one := item{Key: name}
+		one := variableItem{Key: name}
 		if shown != "" && name == shown {
 			one.Value, one.Shown = known.Items[name], true
 		}
@@ -108,11 +108,11 @@ func (v *visit) variable(shown string) error {
 		job, _, _ = strings.Cut(job, "/")
 		p.Job = cluster.VariableText(job)
 	}
-	return v.show("variable", look{title: key.ID, section: "variables"}, p)
+	return v.render("variable", pageInfo{title: key.ID, section: "variables"}, p)
 }
 
-// known is the variable as far as the person may know it.
-func (v *visit) known(ctx context.Context, key cluster.JobKey, mayRead bool, q api.Query) (*cluster.Variable, error) {
+// readVariable is the variable as far as the person may know it.
+func (v *pageRequest) readVariable(ctx context.Context, key cluster.JobKey, mayRead bool, q api.Query) (*cluster.Variable, error) {
 	missing := cluster.Errorf(cluster.CodeNotFound, "Variable %q does not exist in namespace %q, or you do not have permission to see it.", key.ID, key.Namespace)
 	if mayRead {
 		one, _, err := v.Variable(ctx, key.ID, q)
@@ -135,27 +135,27 @@ func (v *visit) known(ctx context.Context, key cluster.JobKey, mayRead bool, q a
 }
 
 // changeVariable does what a button of the page says. What was changed meanwhile is not written over.
-func changeVariable(v *visit) error {
-	ctx, cancel := v.short()
+func changeVariable(v *pageRequest) error {
+	ctx, cancel := v.withTimeout()
 	defer cancel()
-	key := keyOf(v.PathValue("variable"))
+	key := parseJobKey(v.PathValue("variable"))
 	name, act := v.PostFormValue("key"), v.PostFormValue("do")
 	if act == "show" {
-		return v.variable(name)
+		return v.renderVariable(name)
 	}
-	index, err := v.number("index")
+	index, err := v.formNumber("index")
 	if err != nil {
 		return err
 	}
 	if act == "delete" {
 		if err := v.DeleteVariable(ctx, key.Namespace, key.ID, &index); err != nil {
-			return changedMeanwhile(err)
+			return explainConflict(err)
 		}
 		return v.redirect("/ui/variables")
 	}
 	next := &cluster.Variable{Namespace: key.Namespace, Path: key.ID}
 	if act == "replace" {
-		if next.Items, err = itemsOf(unix.Replace(v.PostFormValue("items"))); err != nil {
+		if next.Items, err = parseItems(unixNewlines.Replace(v.PostFormValue("items"))); err != nil {
 			return err
 		}
 	} else {
@@ -177,7 +177,7 @@ func changeVariable(v *visit) error {
 		if next.Items == nil {
 			next.Items = map[string]string{}
 		}
-		next.Items[name] = unix.Replace(v.PostFormValue("value"))
+		next.Items[name] = unixNewlines.Replace(v.PostFormValue("value"))
 	case "remove":
 		if delete(next.Items, name); len(next.Items) == 0 {
 			return cluster.Errorf(cluster.CodeInvalid, "%s is the only item, and a variable must have at least one. Delete the variable, or edit the item.", name)
@@ -188,16 +188,16 @@ func changeVariable(v *visit) error {
 		return cluster.Errorf(cluster.CodeNotFound, "Unknown action.")
 	}
 	if _, err := v.PutVariable(ctx, next, &index); err != nil {
-		return changedMeanwhile(err)
+		return explainConflict(err)
 	}
 	return v.redirect(variableURL(key.Namespace, key.ID) + "?done=" + done)
 }
 
-// unix has lines end as files of the cluster have them. Browsers send them otherwise.
-var unix = strings.NewReplacer("\r\n", "\n", "\r", "\n")
+// unixNewlines has lines end as files of the cluster have them. Browsers send them otherwise.
+var unixNewlines = strings.NewReplacer("\r\n", "\n", "\r", "\n")
 
-// changedMeanwhile says what to do about a variable that is not as somebody saw it.
-func changedMeanwhile(err error) error {
+// explainConflict says what to do about a variable that is not as somebody saw it.
+func explainConflict(err error) error {
 	var conflict *api.VariableConflict
 	switch {
 	case !errors.As(err, &conflict):
@@ -210,8 +210,8 @@ func changedMeanwhile(err error) error {
 	return cluster.Errorf(cluster.CodeConflict, "This variable was modified after you opened the page. Reload it and make your change again.")
 }
 
-// itemsOf reads items from lines of KEY=VALUE. Blanks around the sign are no part of either.
-func itemsOf(text string) (map[string]string, error) {
+// parseItems reads items from lines of KEY=VALUE. Blanks around the sign are no part of either.
+func parseItems(text string) (map[string]string, error) {
 	items := map[string]string{}
 	for i, line := range strings.Split(text, "\n") {
 		if strings.TrimSpace(line) == "" {
@@ -232,35 +232,35 @@ func itemsOf(text string) (map[string]string, error) {
 	return items, nil
 }
 
-// newVariable is the page on which a variable is written.
-type newVariable struct {
+// newVariablePage is the page on which a variable is written.
+type newVariablePage struct {
 	Namespace, Path, Items string
 	Namespaces             []string
-	Trouble                string
+	Error                  string
 }
 
-func showNewVariable(v *visit) error {
+func showNewVariable(v *pageRequest) error {
 	q := v.URL.Query()
-	return v.askForVariable(http.StatusOK, newVariable{Namespace: cmp.Or(q.Get("namespace"), cluster.DefaultNamespace), Path: q.Get("path")})
+	return v.renderNewVariable(http.StatusOK, newVariablePage{Namespace: cmp.Or(q.Get("namespace"), cluster.DefaultNamespace), Path: q.Get("path")})
 }
 
-func (v *visit) askForVariable(status int, p newVariable) error {
-	ctx, cancel := v.short()
+func (v *pageRequest) renderNewVariable(status int, p newVariablePage) error {
+	ctx, cancel := v.withTimeout()
 	defer cancel()
 	spaces, _, _ := v.Namespaces(ctx, api.Query{Stale: true}) // without them one types the name
-	for _, one := range spaces[:min(len(spaces), variablesOnPage)] {
+	for _, one := range spaces[:min(len(spaces), variablesPerPage)] {
 		p.Namespaces = append(p.Namespaces, one.Name)
 	}
-	v.showAs(status, "variable_new", "Create a variable", p)
+	v.renderStatic(status, "variable_new", "Create a variable", p)
 	return nil
 }
 
 // writeVariable stores a new variable. One that is there already stays as it is. What was typed stays on the page until it is stored.
-func writeVariable(v *visit) error {
-	ctx, cancel := v.short()
+func writeVariable(v *pageRequest) error {
+	ctx, cancel := v.withTimeout()
 	defer cancel()
-	p := newVariable{Namespace: strings.TrimSpace(v.PostFormValue("namespace")), Path: strings.Trim(strings.TrimSpace(v.PostFormValue("path")), "/"), Items: unix.Replace(v.PostFormValue("items"))}
-	items, err := itemsOf(p.Items)
+	p := newVariablePage{Namespace: strings.TrimSpace(v.PostFormValue("namespace")), Path: strings.Trim(strings.TrimSpace(v.PostFormValue("path")), "/"), Items: unixNewlines.Replace(v.PostFormValue("items"))}
+	items, err := parseItems(p.Items)
 	if err == nil {
 		_, err = v.PutVariable(ctx, &cluster.Variable{Namespace: p.Namespace, Path: p.Path, Items: items}, new(uint64))
 	}
@@ -269,17 +269,17 @@ func writeVariable(v *visit) error {
 		err = cluster.Errorf(cluster.CodeConflict, "A variable already exists at this path. Edit it on its page, or choose another path.")
 	}
 	if err != nil {
-		p.Trouble = err.Error()
-		return v.askForVariable(statusOf(err), p)
+		p.Error = err.Error()
+		return v.renderNewVariable(statusOf(err), p)
 	}
 	return v.redirect(variableURL(p.Namespace, p.Path) + "?done=stored")
 }
 
 // variableRoutes are the pages of variables.
 func (h *handler) variableRoutes() {
-	h.pages.Handle("GET /ui/variables", h.visited(showVariables))
-	h.pages.Handle("GET /ui/variables/new", h.visited(showNewVariable))
-	h.pages.Handle("POST /ui/variables/new", h.visited(writeVariable))
-	h.pages.Handle("GET /ui/variables/var/{variable...}", h.visited(showVariable))
-	h.pages.Handle("POST /ui/variables/var/{variable...}", h.visited(changeVariable))
+	h.pages.Handle("GET /ui/variables", h.pageHandler(showVariables))
+	h.pages.Handle("GET /ui/variables/new", h.pageHandler(showNewVariable))
+	h.pages.Handle("POST /ui/variables/new", h.pageHandler(writeVariable))
+	h.pages.Handle("GET /ui/variables/var/{variable...}", h.pageHandler(showVariable))
+	h.pages.Handle("POST /ui/variables/var/{variable...}", h.pageHandler(changeVariable))
 }

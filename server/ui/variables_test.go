@@ -10,23 +10,23 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// mayVariables has who looks do all that to variables.
-func (w *world) mayVariables(needs ...api.Capability) {
+// allow has who looks do all that to variables.
+func (w *testUI) allow(needs ...api.Capability) {
 	for _, one := range needs {
-		w.answers["GET "+api.AccessMay.URL(string(one))] = api.Verdict{}
+		w.responses["GET "+api.AccessMay.URL(string(one))] = api.Verdict{}
 	}
 }
 
-// TestValuesAreHiddenUntilAskedFor: a value is in the page that its own button asks for, and in no other.
-func TestValuesAreHiddenUntilAskedFor(t *testing.T) {
-	w := newWorld(t)
+// TestVariableValuesAreHiddenUntilRequested: a value is in the page that its own button asks for, and in no other.
+func TestVariableValuesAreHiddenUntilRequested(t *testing.T) {
+	w := newTestUI(t)
 	at, page := "/v1/var/shop/db", "/ui/variables/var/shop/db@default"
-	w.answers["GET "+at] = cluster.Variable{Namespace: "default", Path: "shop/db", ModifyIndex: 7, Items: map[string]string{"password": "s3cret", "user": "appuser"}}
-	w.answers["GET "+api.VariablesList.Path] = []cluster.Variable{{Namespace: "default", Path: "shop/db", ModifyIndex: 7}}
-	if got := w.get(page).Body.String(); strings.Contains(got, "password") || strings.Contains(got, "<form method=\"post\"") || !strings.Contains(got, "but not to read it") || w.wasAsked("GET "+at) {
+	w.responses["GET "+at] = cluster.Variable{Namespace: "default", Path: "shop/db", ModifyIndex: 7, Items: map[string]string{"password": "s3cret", "user": "appuser"}}
+	w.responses["GET "+api.VariablesList.Path] = []cluster.Variable{{Namespace: "default", Path: "shop/db", ModifyIndex: 7}}
+	if got := w.get(page).Body.String(); strings.Contains(got, "password") || strings.Contains(got, "<form method=\"post\"") || !strings.Contains(got, "but not to read it") || w.wasRequested("GET "+at) {
 		t.Errorf("who may only know of it sees\n%s", got)
 	}
-	w.mayVariables(api.ReadVariable)
+	w.allow(api.ReadVariable)
 	got := w.get(page).Body.String()
 	if !strings.Contains(got, "password") || strings.Contains(got, "s3cret") || strings.Contains(got, "appuser") || strings.Contains(got, "Remove") || strings.Contains(got, "Delete") {
 		t.Errorf("who may read it sees\n%s", got)
@@ -35,21 +35,21 @@ func TestValuesAreHiddenUntilAskedFor(t *testing.T) {
 	if got := w.post(page, show); got.Code != http.StatusForbidden || strings.Contains(got.Body.String(), "s3cret") {
 		t.Errorf("another site is told %d\n%s", got.Code, got.Body)
 	}
-	if got := w.post(page, show, here...).Body.String(); !strings.Contains(got, "s3cret") || strings.Contains(got, "appuser") {
+	if got := w.post(page, show, sameOriginHeaders...).Body.String(); !strings.Contains(got, "s3cret") || strings.Contains(got, "appuser") {
 		t.Errorf("who has asked for one value sees\n%s", got)
 	}
-	w.mayVariables(api.WriteVariable, api.DestroyVariable)
+	w.allow(api.WriteVariable, api.DestroyVariable)
 	if got := w.get(page).Body.String(); !strings.Contains(got, "Remove password") || !strings.Contains(got, "Delete shop/db") || strings.Contains(got, "s3cret") {
 		t.Errorf("who may change it sees\n%s", got)
 	}
 }
 
-// TestVariablesAreChangedAsOneSawThem: other items stay, and nothing is written over that came meanwhile.
-func TestVariablesAreChangedAsOneSawThem(t *testing.T) {
-	w := newWorld(t)
+// TestVariableEditsUseCheckAndSet: other items stay, and nothing is written over that came meanwhile.
+func TestVariableEditsUseCheckAndSet(t *testing.T) {
+	w := newTestUI(t)
 	at, page := api.VariableRead.URL("db"), "/ui/variables/var/db@shop"
-	w.answers["GET "+at] = cluster.Variable{Namespace: "shop", Path: "db", ModifyIndex: 9, Items: map[string]string{"a": "1", "b": "2"}}
-	w.answers["PUT "+at], w.answers["DELETE "+at] = cluster.Variable{}, ""
+	w.responses["GET "+at] = cluster.Variable{Namespace: "shop", Path: "db", ModifyIndex: 9, Items: map[string]string{"a": "1", "b": "2"}}
+	w.responses["PUT "+at], w.responses["DELETE "+at] = cluster.Variable{}, ""
 	for _, c := range []struct{ form, sent string }{
 		{"do=put&index=7&key=b&value=x%0D%0Ay", `cas=7&namespace=shop {"Namespace":"shop","Path":"db","CreateIndex":0,"ModifyIndex":0,"CreateTime":0,"ModifyTime":0,"Items":{"a":"1","b":"x\ny"}}`},
 		{"do=add&index=7&key=+c+&value=3", `"Items":{"a":"1","b":"2","c":"3"}}`},
@@ -58,42 +58,42 @@ func TestVariablesAreChangedAsOneSawThem(t *testing.T) {
 		{"do=replace&index=7&items=c+%3D+3+%3D+4+", `"Items":{"c":"3 = 4 "}}`},
 	} {
 		form, _ := url.ParseQuery(c.form)
-		if got := w.post(page, form, here...); got.Code != http.StatusSeeOther || !strings.Contains(strings.TrimSpace(w.sent["PUT "+at]), c.sent) {
+		if got := w.post(page, form, sameOriginHeaders...); got.Code != http.StatusSeeOther || !strings.Contains(strings.TrimSpace(w.sent["PUT "+at]), c.sent) {
 			t.Errorf("%s: %d, sent %s\n%s", c.form, got.Code, w.sent["PUT "+at], got.Body)
 		}
 	}
-	w.asked = nil
-	w.answers["GET "+at] = cluster.Variable{Namespace: "shop", Path: "db", ModifyIndex: 9, Items: map[string]string{"a": "1"}}
-	if got := w.post(page, url.Values{"do": {"remove"}, "index": {"9"}, "key": {"a"}}, here...); !strings.Contains(got.Body.String(), "a is the only item") || w.wasAsked("PUT "+at) {
+	w.requests = nil
+	w.responses["GET "+at] = cluster.Variable{Namespace: "shop", Path: "db", ModifyIndex: 9, Items: map[string]string{"a": "1"}}
+	if got := w.post(page, url.Values{"do": {"remove"}, "index": {"9"}, "key": {"a"}}, sameOriginHeaders...); !strings.Contains(got.Body.String(), "a is the only item") || w.wasRequested("PUT "+at) {
 		t.Errorf("the last item: %d\n%s", got.Code, got.Body)
 	}
-	if got := w.post(page, url.Values{"do": {"add"}, "index": {"7"}, "key": {"a "}, "value": {"5"}}, here...); got.Code != http.StatusConflict || w.wasAsked("PUT "+at) {
+	if got := w.post(page, url.Values{"do": {"add"}, "index": {"7"}, "key": {"a "}, "value": {"5"}}, sameOriginHeaders...); got.Code != http.StatusConflict || w.wasRequested("PUT "+at) {
 		t.Errorf("an item that is there was added: %d\n%s", got.Code, got.Body)
 	}
-	if got := w.post(page, url.Values{"do": {"delete"}, "index": {"7000000000"}}, here...); got.Code != http.StatusSeeOther || !strings.HasPrefix(w.sent["DELETE "+at], "cas=7000000000&") {
+	if got := w.post(page, url.Values{"do": {"delete"}, "index": {"7000000000"}}, sameOriginHeaders...); got.Code != http.StatusSeeOther || !strings.HasPrefix(w.sent["DELETE "+at], "cas=7000000000&") {
 		t.Errorf("delete: %d, sent %s", got.Code, w.sent["DELETE "+at])
 	}
-	w.answers["PUT "+at] = cluster.Errorf(cluster.CodeConflict, `{"Namespace":"shop","Path":"db","ModifyIndex":9,"Items":{"a":"1"}}`)
-	if got := w.post(page, url.Values{"do": {"put"}, "index": {"7"}, "key": {"a"}, "value": {"5"}}, here...); got.Code != http.StatusConflict || !strings.Contains(got.Body.String(), "This variable was modified") {
+	w.responses["PUT "+at] = cluster.Errorf(cluster.CodeConflict, `{"Namespace":"shop","Path":"db","ModifyIndex":9,"Items":{"a":"1"}}`)
+	if got := w.post(page, url.Values{"do": {"put"}, "index": {"7"}, "key": {"a"}, "value": {"5"}}, sameOriginHeaders...); got.Code != http.StatusConflict || !strings.Contains(got.Body.String(), "This variable was modified") {
 		t.Errorf("changed meanwhile: %d\n%s", got.Code, got.Body)
 	}
 }
 
-// TestNewVariables keeps what was typed until it is stored.
-func TestNewVariables(t *testing.T) {
-	w := newWorld(t)
+// TestNewVariableFormKeepsInput keeps what was typed until it is stored.
+func TestNewVariableFormKeepsInput(t *testing.T) {
+	w := newTestUI(t)
 	put := "PUT /v1/var/nomad/jobs/web"
 	form := url.Values{"path": {"/nomad/jobs/web"}, "namespace": {"default"}, "items": {"user=app\r\nnonsense"}}
-	if got := w.post("/ui/variables/new", form, here...); got.Code != http.StatusBadRequest || !strings.Contains(got.Body.String(), "Line 2 is invalid") || !strings.Contains(got.Body.String(), "user=app\nnonsense") {
+	if got := w.post("/ui/variables/new", form, sameOriginHeaders...); got.Code != http.StatusBadRequest || !strings.Contains(got.Body.String(), "Line 2 is invalid") || !strings.Contains(got.Body.String(), "user=app\nnonsense") {
 		t.Errorf("%d\n%s", got.Code, got.Body)
 	}
 	form.Set("items", "user=app")
-	w.answers[put] = cluster.Errorf(cluster.CodeConflict, `{"Namespace":"default","Path":"nomad/jobs/web","ModifyIndex":9}`)
-	if got := w.post("/ui/variables/new", form, here...); got.Code != http.StatusConflict || !strings.Contains(got.Body.String(), "A variable already exists at this path") || !strings.HasPrefix(w.sent[put], "cas=0&") {
+	w.responses[put] = cluster.Errorf(cluster.CodeConflict, `{"Namespace":"default","Path":"nomad/jobs/web","ModifyIndex":9}`)
+	if got := w.post("/ui/variables/new", form, sameOriginHeaders...); got.Code != http.StatusConflict || !strings.Contains(got.Body.String(), "A variable already exists at this path") || !strings.HasPrefix(w.sent[put], "cas=0&") {
 		t.Errorf("%d, sent %s\n%s", got.Code, w.sent[put], got.Body)
 	}
-	w.answers[put] = cluster.Variable{}
-	if got := w.post("/ui/variables/new", form, here...); got.Header().Get("Location") != "/ui/variables/var/nomad/jobs/web@default?done=stored" {
+	w.responses[put] = cluster.Variable{}
+	if got := w.post("/ui/variables/new", form, sameOriginHeaders...); got.Header().Get("Location") != "/ui/variables/var/nomad/jobs/web@default?done=stored" {
 		t.Errorf("%d to %q\n%s", got.Code, got.Header().Get("Location"), got.Body)
 	}
 }

@@ -15,33 +15,33 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// instancePage is the page of one instance of a job.
-type instancePage struct {
-	instance
+// allocPage is the page of one instance of a job.
+type allocPage struct {
+	allocRow
 	Address  string
 	JobID    string
 	Why      string // it is in that state, "" if nobody says
-	Said     string
+	Notice   string
 	Stopped  bool
 	Runs     bool
-	Tasks    []taskPart
+	Tasks    []taskSection
 	Services []cluster.ServiceRegistration
 	Checks   []cluster.CheckStatus
 	Next     cluster.ID // that took its place, zero if none did
-	Curves   *curves
-	Log      logPart
+	Charts   *chartSet
+	Log      logSection
 	MayAct   bool
 	MayFiles bool
 	MayExec  bool
 }
 
-// taskPart is a task, what it uses now, and what happened to it.
-type taskPart struct {
+// taskSection is a task, what it uses now, and what happened to it.
+type taskSection struct {
 	Name      string
 	State     string
 	Condition cluster.Condition
-	CPU       share
-	Memory    share
+	CPU       usageBar
+	Memory    usageBar
 	Measured  bool
 	Events    []taskEvent // the newest first
 }
@@ -53,13 +53,13 @@ type taskEvent struct {
 	Condition cluster.Condition
 }
 
-// logPart is the end of what a task wrote.
-type logPart struct {
+// logSection is the end of what a task wrote.
+type logSection struct {
 	Streams []logStream
 	Text    string
 	Follow  string // where the script reads on, "" if nothing more will come
-	Whole   string // address of all of it
-	Trouble string
+	FullURL string // address of all of it
+	Error   string
 }
 
 type logStream struct {
@@ -67,11 +67,11 @@ type logStream struct {
 	Chosen        bool
 }
 
-// logEnd is how many bytes of a log a page begins with.
-const logEnd = 64 << 10
+// logTailBytes is how many bytes of a log a page begins with.
+const logTailBytes = 64 << 10
 
-// allocOf is the allocation that the page's address names.
-func (v *visit) allocOf() (cluster.ID, error) {
+// allocID is the allocation that the page's address names.
+func (v *pageRequest) allocID() (cluster.ID, error) {
 	id, err := cluster.ParseID(v.PathValue("alloc"))
 	if err != nil {
 		return id, cluster.Errorf(cluster.CodeNotFound, "The URL does not contain a valid allocation ID.")
@@ -80,14 +80,14 @@ func (v *visit) allocOf() (cluster.ID, error) {
 }
 
 // signals are those that people send, with what programs take them for.
-func (instancePage) Signals() []key {
-	return []key{{"SIGHUP", "reload configuration", ""}, {"SIGUSR1", "application-defined", ""}, {"SIGUSR2", "application-defined", ""},
+func (allocPage) Signals() []keyOption {
+	return []keyOption{{"SIGHUP", "reload configuration", ""}, {"SIGUSR1", "application-defined", ""}, {"SIGUSR2", "application-defined", ""},
 		{"SIGINT", "interrupt (Ctrl+C)", ""}, {"SIGTERM", "terminate", ""}, {"SIGQUIT", "quit with a stack or core dump", ""}, {"SIGKILL", "kill immediately", ""}}
 }
 
 // allocation is what that allocation is now.
-func (v *visit) allocation(ctx context.Context) (*cluster.Allocation, api.Meta, error) {
-	id, err := v.allocOf()
+func (v *pageRequest) allocation(ctx context.Context) (*cluster.Allocation, api.Meta, error) {
+	id, err := v.allocID()
 	if err != nil {
 		return nil, api.Meta{}, err
 	}
@@ -98,8 +98,8 @@ func (v *visit) allocation(ctx context.Context) (*cluster.Allocation, api.Meta, 
 	return a, meta, err
 }
 
-func showInstance(v *visit) error {
-	ctx, cancel := v.short()
+func showAlloc(v *pageRequest) error {
+	ctx, cancel := v.withTimeout()
 	defer cancel()
 	a, meta, err := v.allocation(ctx)
 	if err != nil {
@@ -107,27 +107,27 @@ func showInstance(v *visit) error {
 	}
 	id := a.ID
 	stub := api.StubOf(a)
-	p := instancePage{instance: instanceOf(&stub), JobID: a.JobID(), Address: api.AllocationPage(id), Said: said[v.URL.Query().Get("done")], Stopped: a.Terminal(), Runs: a.ClientStatus == cluster.ClientRunning, Next: stub.NextAllocation}
+	p := allocPage{allocRow: newAllocRow(&stub), JobID: a.JobID(), Address: api.AllocationPage(id), Notice: actionNotices[v.URL.Query().Get("done")], Stopped: a.Terminal(), Runs: a.ClientStatus == cluster.ClientRunning, Next: stub.NextAllocation}
 	if p.Why = cmp.Or(stub.ClientDescription, stub.DesiredDescription); p.Runs && p.Condition == cluster.ConditionWell {
 		p.Why = "" // it says the same
 	}
 	q := api.Query{Stale: true, Namespace: a.Namespace()}
 	var usage *cluster.AllocResourceUsage
 	var checks map[string]cluster.CheckStatus
-	var past *cluster.History
-	var asked sync.WaitGroup
+	var history *cluster.History
+	var wg sync.WaitGroup
 	if a.ClientStatus == cluster.ClientRunning {
-		asked.Go(func() { usage, _ = v.AllocationStats(ctx, id, q) }) // what only the node knows is left out where it does not answer
-		asked.Go(func() { checks, _ = v.AllocationChecks(ctx, id, q) })
-		asked.Go(func() { p.Services, _, _ = v.AllocationServices(ctx, id, q) })
+		wg.Go(func() { usage, _ = v.AllocationStats(ctx, id, q) }) // what only the node knows is left out where it does not answer
+		wg.Go(func() { checks, _ = v.AllocationChecks(ctx, id, q) })
+		wg.Go(func() { p.Services, _, _ = v.AllocationServices(ctx, id, q) })
 	}
-	asked.Go(func() { past, _ = v.AllocationHistory(ctx, id, q) })
-	asked.Go(func() { p.MayAct, _ = v.May(ctx, api.AllocLifecycle, a.Namespace(), a.JobID()) })
-	asked.Go(func() { p.MayExec, _ = v.May(ctx, api.AllocExec, a.Namespace(), a.JobID()) })
-	asked.Go(func() { p.MayFiles, _ = v.May(ctx, api.ReadFS, a.Namespace(), a.JobID()) })
-	asked.Go(func() { p.Log = v.logOf(a, q) })
-	asked.Wait()
-	p.Curves = curvesOf(a, past)
+	wg.Go(func() { history, _ = v.AllocationHistory(ctx, id, q) })
+	wg.Go(func() { p.MayAct, _ = v.May(ctx, api.AllocLifecycle, a.Namespace(), a.JobID()) })
+	wg.Go(func() { p.MayExec, _ = v.May(ctx, api.AllocExec, a.Namespace(), a.JobID()) })
+	wg.Go(func() { p.MayFiles, _ = v.May(ctx, api.ReadFS, a.Namespace(), a.JobID()) })
+	wg.Go(func() { p.Log = v.logTail(a, q) })
+	wg.Wait()
+	p.Charts = allocCharts(a, history)
 	for _, check := range checks {
 		p.Checks = append(p.Checks, check)
 	}
@@ -135,13 +135,13 @@ func showInstance(v *visit) error {
 		return cmp.Or(strings.Compare(a.Service, b.Service), strings.Compare(a.Check, b.Check))
 	})
 	for i := range a.TaskStates {
-		p.Tasks = append(p.Tasks, taskOf(a, &a.TaskStates[i], usage))
+		p.Tasks = append(p.Tasks, newTaskSection(a, &a.TaskStates[i], usage))
 	}
-	return v.show("instance", look{title: a.Name(), section: "jobs", topics: []string{api.TopicAllocation + ":" + id.String()}, namespace: a.Namespace(), index: meta.Index}, p)
+	return v.render("alloc", pageInfo{title: a.Name(), section: "jobs", topics: []string{api.TopicAllocation + ":" + id.String()}, namespace: a.Namespace(), index: meta.Index}, p)
 }
 
-func taskOf(a *cluster.Allocation, t *cluster.TaskState, usage *cluster.AllocResourceUsage) taskPart {
-	part := taskPart{Name: t.Name, State: "running", Condition: cluster.ConditionWell}
+func newTaskSection(a *cluster.Allocation, t *cluster.TaskState, usage *cluster.AllocResourceUsage) taskSection {
+	part := taskSection{Name: t.Name, State: "running", Condition: cluster.ConditionWell}
 	switch {
 	case t.Failed:
 		part.State, part.Condition = "failed", cluster.ConditionIll
@@ -153,7 +153,7 @@ func taskOf(a *cluster.Allocation, t *cluster.TaskState, usage *cluster.AllocRes
 		part.State = "exited"
 	}
 	for _, e := range slices.Backward(t.Events) {
-		part.Events = append(part.Events, taskEvent{At: e.Time, Title: e.Type.String(), Text: e.DisplayMessage(), Condition: conditionOf(e)})
+		part.Events = append(part.Events, taskEvent{At: e.Time, Title: e.Type.String(), Text: e.DisplayMessage(), Condition: eventCondition(e)})
 	}
 	g := a.Group()
 	if usage == nil || g == nil {
@@ -164,15 +164,15 @@ func taskOf(a *cluster.Allocation, t *cluster.TaskState, usage *cluster.AllocRes
 		if r := g.Tasks[i].Resources; measured && g.Tasks[i].Name == t.Name {
 			memory, cpu := int(max(used.ResourceUsage.MemoryStats.RSS, used.ResourceUsage.MemoryStats.Usage)>>20), int(used.ResourceUsage.CpuStats.TotalTicks)
 			part.Measured = true
-			part.CPU = shareOf(cpu, r.CPU, fmt.Sprintf("%s used, %s reserved", megahertz(cpu), megahertz(r.CPU)))
-			part.Memory = shareOf(memory, r.MemoryMB, fmt.Sprintf("%s of %s", megabytes(memory), megabytes(r.MemoryMB)))
+			part.CPU = newUsageBar(cpu, r.CPU, fmt.Sprintf("%s used, %s reserved", megahertz(cpu), megahertz(r.CPU)))
+			part.Memory = newUsageBar(memory, r.MemoryMB, fmt.Sprintf("%s of %s", megabytes(memory), megabytes(r.MemoryMB)))
 		}
 	}
 	return part
 }
 
-// conditionOf is whether an event is good news.
-func conditionOf(e cluster.TaskEvent) cluster.Condition {
+// eventCondition is whether an event is good news.
+func eventCondition(e cluster.TaskEvent) cluster.Condition {
 	switch e.Type {
 	case cluster.EventDriverFailure, cluster.EventSetupFailure, cluster.EventFailedValidation, cluster.EventNotRestarting, cluster.EventSiblingFailed, cluster.EventFailedRestoring:
 		return cluster.ConditionIll
@@ -186,12 +186,12 @@ func conditionOf(e cluster.TaskEvent) cluster.Condition {
 	return cluster.ConditionChanging
 }
 
-// logOf is the end of what the chosen task wrote: the first one to stderr where it said something there, unless the address says otherwise.
-func (v *visit) logOf(a *cluster.Allocation, q api.Query) (part logPart) {
-	ctx, cancel := v.short()
+// logTail is the end of what the chosen task wrote: the first one to stderr where it said something there, unless the address says otherwise.
+func (v *pageRequest) logTail(a *cluster.Allocation, q api.Query) (part logSection) {
+	ctx, cancel := v.withTimeout()
 	defer cancel()
-	asked := v.URL.Query()
-	task, kind := asked.Get("task"), asked.Get("type")
+	query := v.URL.Query()
+	task, kind := query.Get("task"), query.Get("type")
 	if len(a.TaskStates) == 0 {
 		return part
 	}
@@ -204,7 +204,7 @@ func (v *visit) logOf(a *cluster.Allocation, q api.Query) (part logPart) {
 		}
 	}
 	read := func(kind string) (string, error) {
-		frames, err := v.Logs(ctx, a.ID, api.LogOptions{Task: task, Type: kind, Origin: "end", Offset: logEnd}, q)
+		frames, err := v.Logs(ctx, a.ID, api.LogOptions{Task: task, Type: kind, Origin: "end", Offset: logTailBytes}, q)
 		if err != nil {
 			return "", err
 		}
@@ -224,10 +224,10 @@ func (v *visit) logOf(a *cluster.Allocation, q api.Query) (part logPart) {
 		part.Text, err = read(kind)
 	}
 	if cluster.CodeOf(err) == cluster.CodeForbidden {
-		return logPart{}
+		return logSection{}
 	}
 	if err != nil {
-		part.Trouble = err.Error()
+		part.Error = err.Error()
 	}
 	at := api.AllocationPage(a.ID)
 	for _, t := range a.TaskStates {
@@ -240,7 +240,7 @@ func (v *visit) logOf(a *cluster.Allocation, q api.Query) (part logPart) {
 		}
 	}
 	from := url.Values{"task": {task}, "type": {kind}, "namespace": {a.Namespace()}}
-	part.Whole = at + "/log?" + from.Encode()
+	part.FullURL = at + "/log?" + from.Encode()
 	if !a.ClientStatus.Terminal() {
 		from.Set("follow", "true")
 		part.Follow = at + "/log?" + from.Encode()
@@ -249,27 +249,27 @@ func (v *visit) logOf(a *cluster.Allocation, q api.Query) (part logPart) {
 }
 
 // streamLog is what a task wrote, as text: all of it, or its end and what comes.
-func streamLog(v *visit) error {
-	id, err := v.allocOf()
+func streamLog(v *pageRequest) error {
+	id, err := v.allocID()
 	if err != nil {
 		return err
 	}
-	asked := v.URL.Query()
-	q := url.Values{"task": asked["task"], "type": asked["type"], "namespace": asked["namespace"], "plain": {"true"}, "follow": {"false"}, "origin": {"start"}}
-	if asked.Get("follow") == "true" {
+	query := v.URL.Query()
+	q := url.Values{"task": query["task"], "type": query["type"], "namespace": query["namespace"], "plain": {"true"}, "follow": {"false"}, "origin": {"start"}}
+	if query.Get("follow") == "true" {
 		q.Set("follow", "true")
 		q.Set("origin", "end")
-		q.Set("offset", strconv.Itoa(logEnd))
+		q.Set("offset", strconv.Itoa(logTailBytes))
 	}
 	v.stream(v.Context(), v.w, api.FSLogs.URL(id.String()), q)
 	return nil
 }
 
-// changeInstance does what a button of the page says.
-func changeInstance(v *visit) error {
-	ctx, cancel := v.short()
+// changeAlloc does what a button of the page says.
+func changeAlloc(v *pageRequest) error {
+	ctx, cancel := v.withTimeout()
 	defer cancel()
-	id, err := v.allocOf()
+	id, err := v.allocID()
 	if err != nil {
 		return err
 	}
@@ -295,12 +295,12 @@ func changeInstance(v *visit) error {
 	return v.redirect(api.AllocationPage(id) + "?done=" + done)
 }
 
-// instanceRoutes are the pages of an instance.
-func (h *handler) instanceRoutes() {
+// allocRoutes are the pages of an instance.
+func (h *handler) allocRoutes() {
 	h.terminalRoutes()
-	h.pages.Handle("GET /ui/allocations/{alloc}", h.visited(showInstance))
-	h.pages.Handle("GET /ui/allocations/{alloc}/log", h.visited(streamLog))
-	h.pages.Handle("GET /ui/allocations/{alloc}/curves", h.visited(showCurves))
+	h.pages.Handle("GET /ui/allocations/{alloc}", h.pageHandler(showAlloc))
+	h.pages.Handle("GET /ui/allocations/{alloc}/log", h.pageHandler(streamLog))
+	h.pages.Handle("GET /ui/allocations/{alloc}/curves", h.pageHandler(showAllocCharts))
 	h.fileRoutes()
-	h.pages.Handle("POST /ui/allocations/{alloc}/{act}", h.visited(changeInstance))
+	h.pages.Handle("POST /ui/allocations/{alloc}/{act}", h.pageHandler(changeAlloc))
 }

@@ -10,10 +10,10 @@ import (
 	"time"
 )
 
-// TestOpenPagesAreMadeTogether: of a hundred who ask while a page is being made all get the next one, and one of another token gets his own.
-func TestOpenPagesAreMadeTogether(t *testing.T) {
+// TestConcurrentRendersAreCoalesced: of a hundred who ask while a page is being made all get the next one, and one of another token gets his own.
+func TestConcurrentRendersAreCoalesced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		all := together{newest: map[[32]byte]*joint{}}
+		all := renderGroup{pending: map[[32]byte]*sharedRender{}}
 		var made atomic.Int64
 		page := http.HandlerFunc(func(w http.ResponseWriter, hr *http.Request) {
 			number := made.Add(1)
@@ -21,7 +21,7 @@ func TestOpenPagesAreMadeTogether(t *testing.T) {
 			w.Header().Set("Number", string('0'+rune(number)))
 			w.Write([]byte(hr.Header.Get("Cookie")))
 		})
-		ask := func(token string) *httptest.ResponseRecorder {
+		req := func(token string) *httptest.ResponseRecorder {
 			rw, hr := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/ui/jobs", nil)
 			hr.Header.Set("Cookie", token)
 			all.serve(rw, hr, token, page)
@@ -29,27 +29,27 @@ func TestOpenPagesAreMadeTogether(t *testing.T) {
 		}
 		var asked sync.WaitGroup
 		asked.Go(func() {
-			if got := ask("a"); got.Header().Get("Number") != "1" {
+			if got := req("a"); got.Header().Get("Number") != "1" {
 				t.Errorf("the first gets page %s", got.Header().Get("Number"))
 			}
 		})
 		synctest.Wait()
 		for range 100 {
 			asked.Go(func() {
-				if got := ask("a"); got.Header().Get("Number") != "3" || got.Body.String() != "a" {
+				if got := req("a"); got.Header().Get("Number") != "3" || got.Body.String() != "a" {
 					t.Errorf("who asks while it is made gets page %s: %s", got.Header().Get("Number"), got.Body)
 				}
 			})
 		}
 		synctest.Wait()
 		asked.Go(func() {
-			if got := ask("b"); got.Header().Get("Number") != "2" || got.Body.String() != "b" {
+			if got := req("b"); got.Header().Get("Number") != "2" || got.Body.String() != "b" {
 				t.Errorf("who has another token gets page %s: %s", got.Header().Get("Number"), got.Body)
 			}
 		})
 		asked.Wait()
-		if made.Load() != 3 || len(all.newest) != 0 {
-			t.Errorf("%d pages were made, %d are kept", made.Load(), len(all.newest))
+		if made.Load() != 3 || len(all.pending) != 0 {
+			t.Errorf("%d pages were made, %d are kept", made.Load(), len(all.pending))
 		}
 	})
 }

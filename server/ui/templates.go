@@ -22,10 +22,10 @@ import (
 //go:embed files
 var files embed.FS
 
-// assetsAt begins the addresses of what pages load. The next segment changes with the files, so browsers keep them for good.
-const assetsAt = "/ui/-/"
+// assetPrefix begins the addresses of what pages load. The next segment changes with the files, so browsers keep them for good.
+const assetPrefix = "/ui/-/"
 
-var edition = sync.OnceValue(func() string {
+var assetVersion = sync.OnceValue(func() string {
 	sum := sha256.New()
 	entries, err := fs.ReadDir(files, "files")
 	for _, entry := range entries {
@@ -51,8 +51,8 @@ var style = sync.OnceValue(func() string {
 	return string(text)
 })
 
-// styled is by what browsers know that the style is ours.
-var styled = sync.OnceValue(func() string {
+// styleHash is by what browsers know that the style is ours.
+var styleHash = sync.OnceValue(func() string {
 	sum := sha256.Sum256([]byte(style()))
 	return "'sha256-" + base64.StdEncoding.EncodeToString(sum[:]) + "'"
 })
@@ -72,12 +72,12 @@ func serveAsset(w http.ResponseWriter, hr *http.Request) {
 	w.Header().Set("Content-Type", mime.TypeByExtension(path.Ext(name)))
 	w.Header().Set("Cache-Control", "public, max-age=31536000, immutable")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
-	_ = write(w, hr, http.StatusOK, func() ([]byte, error) { return text, nil })
+	_ = writeCompressed(w, hr, http.StatusOK, func() ([]byte, error) { return text, nil })
 }
 
 // templates are the pages by name, each within the frame. They are read when somebody opens the first page: an agent whose pages nobody wants has none.
 var templates = sync.OnceValue(func() map[string]*template.Template {
-	frame := template.Must(template.New("frame.html").Funcs(functions).ParseFS(files, "files/frame.html", "files/parts.html"))
+	root := template.Must(template.New("layout.html").Funcs(templateFuncs).ParseFS(files, "files/layout.html", "files/partials.html"))
 	all := map[string]*template.Template{}
 	names, err := fs.Glob(files, "files/*.html")
 	if err != nil {
@@ -85,98 +85,98 @@ var templates = sync.OnceValue(func() map[string]*template.Template {
 	}
 	for _, name := range names {
 		base := strings.TrimSuffix(path.Base(name), ".html")
-		if base == "frame" || base == "parts" {
+		if base == "layout" || base == "partials" {
 			continue
 		}
-		all[base] = template.Must(template.Must(frame.Clone()).ParseFS(files, name))
+		all[base] = template.Must(template.Must(root.Clone()).ParseFS(files, name))
 	}
 	return all
 })
 
-// frame is what every page has around its own content.
-type frame struct {
-	Title   string
-	Section string // of the navigation that the page belongs to
-	Who     string // as whom the person has signed in, "" if he has not
-	Here    string // the page's own address
-	Changes string // what the page is about, for the stream of changes; "": it stays as it is
-	Index   uint64 // of the state that the page shows
-	Again   bool   // a page that is open asks for what has changed, and looks already as it should
-	Page    any
+// layout is what every page has around its own content.
+type layout struct {
+	Title     string
+	Section   string // of the navigation that the page belongs to
+	User      string // as whom the person has signed in, "" if he has not
+	Here      string // the page's own address
+	Changes   string // what the page is about, for the stream of changes; "": it stays as it is
+	Index     uint64 // of the state that the page shows
+	IsRefresh bool   // a page that is open asks for what has changed, and looks already as it should
+	Page      any
 }
 
-// look is what a page says of itself to the frame.
-type look struct {
+// pageInfo is what a page says of itself to the frame.
+type pageInfo struct {
 	title, section string
 	topics         []string // of the events after which it looks otherwise, as api.EventsQuery has them
 	namespace      string   // of these
 	index          uint64
 }
 
-// show answers with a page.
-func (v *visit) show(name string, l look, page any) error {
-	f := frame{Title: l.title, Section: l.section, Here: v.URL.RequestURI(), Index: l.index, Page: page}
+// render answers with a page.
+func (v *pageRequest) render(name string, l pageInfo, page any) error {
+	f := layout{Title: l.title, Section: l.section, Here: v.URL.RequestURI(), Index: l.index, Page: page}
 	if len(l.topics) > 0 {
 		f.Changes = changesURL(l)
 	}
 	if v.token != "" {
-		ctx, cancel := v.short()
+		ctx, cancel := v.withTimeout()
 		defer cancel()
 		if token, _, err := v.Token(ctx, "self", api.Query{Stale: true}); err == nil {
-			f.Who = token.Name
+			f.User = token.Name
 		}
-		if f.Who == "" {
-			f.Who = "Signed in"
+		if f.User == "" {
+			f.User = "Signed in"
 		}
 	}
 	v.write(http.StatusOK, name, f)
 	return nil
 }
 
-// showAs answers with a page that asks nothing.
-func (v *visit) showAs(status int, name, title string, page any) {
-	f := frame{Title: title, Here: v.URL.RequestURI(), Page: page}
-	if v.person != nil && v.token != "" {
-		f.Who = "Signed in"
+// renderStatic answers with a page that asks nothing.
+func (v *pageRequest) renderStatic(status int, name, title string, page any) {
+	f := layout{Title: title, Here: v.URL.RequestURI(), Page: page}
+	if v.localClient != nil && v.token != "" {
+		f.User = "Signed in"
 	}
 	v.write(status, name, f)
 }
 
-func (v *visit) write(status int, name string, f frame) {
+func (v *pageRequest) write(status int, name string, f layout) {
 	v.w.Header().Set("Content-Type", "text/html; charset=utf-8")
-	f.Again = v.Header.Get("Sec-Fetch-Dest") == "empty"
-	err := write(v.w, v.Request, status, func() ([]byte, error) {
+	f.IsRefresh = v.Header.Get("Sec-Fetch-Dest") == "empty"
+	err := writeCompressed(v.w, v.Request, status, func() ([]byte, error) {
 		var text bytes.Buffer
 		err := templates()[name].Execute(&text, f)
-		return straight(text.Bytes()), err
+		return stripControlChars(text.Bytes()), err
 	})
 	if err != nil {
 		http.Error(v.w, "Cannot render this page (this is a bug): "+err.Error(), http.StatusInternalServerError)
 	}
 }
 
-// commands are what programs write to have a terminal show colours, or do other things.
-var commands = regexp.MustCompile(`\x1b(\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(\x07|\x1b\\)|[()][0-9A-B]|[=>78DEHMc])?`)
+// ansiEscapes are what programs write to have a terminal show colours, or do other things.
+var ansiEscapes = regexp.MustCompile(`\x1b(\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(\x07|\x1b\\)|[()][0-9A-B]|[=>78DEHMc])?`)
 
-// told are the attributes of a tag that people hear or read, and nothing else does.
-var told = regexp.MustCompile(` (aria-label|title|placeholder)="[^"]*"`)
+// textAttributes are the attributes of a tag that people hear or read, and nothing else does.
+var textAttributes = regexp.MustCompile(` (aria-label|title|placeholder)="[^"]*"`)
 
-// straight takes characters out of the text of a page that turn around what stands behind them, and what is for terminals alone or cannot be seen. What people edit stays as
+// stripControlChars takes characters out of the text of a page that turn around what stands behind them, and what is for terminals alone or cannot be seen. What people edit stays as
 // it is, and so do addresses: it comes back.
-func straight(page []byte) []byte {
-	turns := func(r rune) bool {
+func stripControlChars(page []byte) []byte {
+	isUnsafe := func(r rune) bool {
 		return unicode.Is(unicode.Bidi_Control, r) || unicode.IsControl(r) && !strings.ContainsRune("\n\t\r", r)
 	}
-	if !bytes.ContainsFunc(page, turns) {
+	if !bytes.ContainsFunc(page, isUnsafe) {
 		return page
 	}
 	plain := func(text []byte) []byte {
 		return bytes.Map(func(r rune) rune {
-			if turns(r) {
+			if isUnsafe(r) {
 				return -1
 			}
 			return r
-		}, commands.ReplaceAll(text, nil))
+		}, ansiEscapes.ReplaceAll(text, nil))
 	}
 	var all []byte
 	for _, part := range bytes.SplitAfter(page, []byte("<")) { // which text of users has as &lt;
@@ -185,7 +185,7 @@ func straight(page []byte) []byte {
 			all = append(all, part...)
 			continue
 		}
-		all = append(append(all, told.ReplaceAllFunc(tag, plain)...), '>')
+		all = append(append(all, textAttributes.ReplaceAllFunc(tag, plain)...), '>')
 		all = append(all, plain(text)...)
 	}
 	return all

@@ -17,32 +17,32 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// world is an API that answers what a test says, and the interface before it.
-type world struct {
-	t       *testing.T
-	page    http.Handler
-	answers map[string]any // by method and path; a string is written as it is, an error refuses, a function is told the body
+// testUI is an API that answers what a test says, and the interface before it.
+type testUI struct {
+	t         *testing.T
+	page      http.Handler
+	responses map[string]any // by method and path; a string is written as it is, an error refuses, a function is told the body
 
-	mu    sync.Mutex
-	asked []string          // method, path and token of what was asked
-	sent  map[string]string // by method and path: the newest question and body
+	mu       sync.Mutex
+	requests []string          // method, path and token of what was asked
+	sent     map[string]string // by method and path: the newest question and body
 }
 
-func newWorld(t *testing.T) *world {
-	w := &world{t: t, answers: map[string]any{}, sent: map[string]string{}}
+func newTestUI(t *testing.T) *testUI {
+	w := &testUI{t: t, responses: map[string]any{}, sent: map[string]string{}}
 	w.page = New(Config{API: w, Logger: slog.New(slog.DiscardHandler)})
 	return w
 }
 
 // ServeHTTP is the API.
-func (w *world) ServeHTTP(rw http.ResponseWriter, hr *http.Request) {
+func (w *testUI) ServeHTTP(rw http.ResponseWriter, hr *http.Request) {
 	token := hr.Header.Get(api.HeaderToken)
 	body, _ := io.ReadAll(hr.Body)
 	w.mu.Lock()
 	w.sent[hr.Method+" "+hr.URL.Path] = hr.URL.RawQuery + " " + string(body)
-	w.asked = append(w.asked, strings.TrimSpace(hr.Method+" "+hr.URL.Path+" "+token))
+	w.requests = append(w.requests, strings.TrimSpace(hr.Method+" "+hr.URL.Path+" "+token))
 	w.mu.Unlock()
-	answer, known := w.answers[hr.Method+" "+hr.URL.Path]
+	answer, known := w.responses[hr.Method+" "+hr.URL.Path]
 	if !known {
 		answer = cluster.Errorf(cluster.CodeNotFound, "nothing here")
 	}
@@ -60,10 +60,10 @@ func (w *world) ServeHTTP(rw http.ResponseWriter, hr *http.Request) {
 	}
 }
 
-func (w *world) wasAsked(what string) bool {
+func (w *testUI) wasRequested(what string) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for _, asked := range w.asked {
+	for _, asked := range w.requests {
 		if asked == what {
 			return true
 		}
@@ -72,18 +72,18 @@ func (w *world) wasAsked(what string) bool {
 }
 
 // get is the page at an address.
-func (w *world) get(path string, headers ...string) *httptest.ResponseRecorder {
+func (w *testUI) get(path string, headers ...string) *httptest.ResponseRecorder {
 	return w.send(httptest.NewRequest(http.MethodGet, path, nil), headers)
 }
 
 // post is what comes of a form that a page of the interface sends.
-func (w *world) post(path string, form url.Values, headers ...string) *httptest.ResponseRecorder {
+func (w *testUI) post(path string, form url.Values, headers ...string) *httptest.ResponseRecorder {
 	hr := httptest.NewRequest(http.MethodPost, path, strings.NewReader(form.Encode()))
 	hr.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	return w.send(hr, headers)
 }
 
-func (w *world) send(hr *http.Request, headers []string) *httptest.ResponseRecorder {
+func (w *testUI) send(hr *http.Request, headers []string) *httptest.ResponseRecorder {
 	for i := 0; i < len(headers); i += 2 {
 		hr.Header.Set(headers[i], headers[i+1])
 	}
@@ -92,11 +92,11 @@ func (w *world) send(hr *http.Request, headers []string) *httptest.ResponseRecor
 	return rw
 }
 
-// here are the headers of a browser that is on a page of the interface.
-var here = []string{"Sec-Fetch-Site", "same-origin"}
+// sameOriginHeaders are the headers of a browser that is on a page of the interface.
+var sameOriginHeaders = []string{"Sec-Fetch-Site", "same-origin"}
 
-// wild is text that would be markup if it were not escaped, and means something to every language of a page.
-const wild = `"'></title></script><img src=x onerror=alert(1)>{{.}}` + "\u202e`&amp;"
+// hostileText is text that would be markup if it were not escaped, and means something to every language of a page.
+const hostileText = `"'></title></script><img src=x onerror=alert(1)>{{.}}` + "\u202e`&amp;"
 
 // filled has the wild text in each text of the value, so far as that may be any, and one element in each list.
 func filled[T any]() T {
@@ -111,7 +111,7 @@ func fill(v reflect.Value, depth int) {
 	}
 	switch v.Kind() {
 	case reflect.String:
-		v.SetString(wild)
+		v.SetString(hostileText)
 	case reflect.Pointer:
 		v.Set(reflect.New(v.Type().Elem()))
 		fill(v.Elem(), depth+1)
@@ -128,14 +128,14 @@ func fill(v reflect.Value, depth int) {
 		v.SetMapIndex(key, value)
 	case reflect.Struct:
 		for i := range v.NumField() {
-			if within(v.Type().Field(i)) {
+			if visibleToTemplates(v.Type().Field(i)) {
 				fill(v.Field(i), depth+1)
 			}
 		}
 	}
 }
 
-// within reports whether templates see the field, or what is embedded by it.
-func within(f reflect.StructField) bool {
+// visibleToTemplates reports whether templates see the field, or what is embedded by it.
+func visibleToTemplates(f reflect.StructField) bool {
 	return f.IsExported() || f.Anonymous && f.Type.Kind() == reflect.Struct
 }

@@ -12,20 +12,20 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// certificateList is the page with the certificates that ingresses show.
-type certificateList struct {
-	Certificates []certificateLine
+// certificateListPage is the page with the certificates that ingresses show.
+type certificateListPage struct {
+	Certificates []certificateRow
 	All          int // before the search
 	Find         string
-	Before       string // address of the page before, "" if there is none
+	Prev         string // address of the page before, "" if there is none
 	Next         string
 	Inside       bool // some are of the cluster's own authority
 	MayRenew     bool
-	Said         string // what came of the button that was pressed last
+	Notice       string // what came of the button that was pressed last
 }
 
-// certificateLine is a certificate in the list.
-type certificateLine struct {
+// certificateRow is a certificate in the list.
+type certificateRow struct {
 	cluster.CertificateStatus
 	Condition cluster.Condition
 	By        string // who has signed, or is to
@@ -33,39 +33,39 @@ type certificateLine struct {
 }
 
 const (
-	certificatesOnPage = 50
-	endsSoon           = 14 * 24 * time.Hour
+	certificatesPerPage = 50
+	expiryWarningPeriod = 14 * 24 * time.Hour
 )
 
-func showCertificates(v *visit) error {
-	ctx, cancel := v.short()
+func showCertificates(v *pageRequest) error {
+	ctx, cancel := v.withTimeout()
 	defer cancel()
 	all, meta, err := v.Certificates(ctx, api.Query{Stale: true})
 	if err != nil {
 		return err
 	}
-	p := certificateList{Find: v.searched(), All: len(all)}
+	p := certificateListPage{Find: v.filterText(), All: len(all)}
 	p.MayRenew, _ = v.May(ctx, api.WriteNode, "", "")
 	renewed := v.URL.Query().Get("renewed")
 	for _, c := range all {
 		if slices.Contains(c.Names, renewed) { // a link from elsewhere may say anything
-			p.Said = "Renewing the certificate for " + renewed + "."
+			p.Notice = "Renewing the certificate for " + renewed + "."
 		}
 		p.Inside = p.Inside || c.Source == route.Inside
 		if hasText(p.Find, append(slices.Clone(c.Names), c.From)...) {
-			p.Certificates = append(p.Certificates, certificateLineOf(c, v.now))
+			p.Certificates = append(p.Certificates, newCertificateRow(c, v.now))
 		}
 	}
 	rank := map[cluster.Condition]int{cluster.ConditionIll: 0, cluster.ConditionChanging: 1, cluster.ConditionWell: 2}
-	slices.SortStableFunc(p.Certificates, func(a, b certificateLine) int {
+	slices.SortStableFunc(p.Certificates, func(a, b certificateRow) int {
 		return cmp.Or(rank[a.Condition]-rank[b.Condition], slices.Compare(a.Names, b.Names))
 	})
-	p.Certificates, p.Before, p.Next = paged(p.Certificates, certificatesOnPage, pageOf(v.URL.Query().Get("page")), v.URL)
-	return v.show("certificates", look{title: "Certificates", section: "services", topics: []string{api.TopicService}, index: meta.Index}, p)
+	p.Certificates, p.Prev, p.Next = paginate(p.Certificates, certificatesPerPage, parsePageNumber(v.URL.Query().Get("page")), v.URL)
+	return v.render("certificates", pageInfo{title: "Certificates", section: "services", topics: []string{api.TopicService}, index: meta.Index}, p)
 }
 
-func certificateLineOf(c cluster.CertificateStatus, now time.Time) certificateLine {
-	line := certificateLine{CertificateStatus: c, Condition: cluster.ConditionWell, By: c.From}
+func newCertificateRow(c cluster.CertificateStatus, now time.Time) certificateRow {
+	line := certificateRow{CertificateStatus: c, Condition: cluster.ConditionWell, By: c.From}
 	switch c.Source {
 	case route.Given:
 		line.By = "file " + c.From
@@ -79,7 +79,7 @@ func certificateLineOf(c cluster.CertificateStatus, now time.Time) certificateLi
 		line.Condition = cluster.ConditionIll
 	case c.Trouble != "":
 		line.Condition = cluster.ConditionChanging
-	case c.Source == route.Given && c.Ends.Before(now.Add(endsSoon)):
+	case c.Source == route.Given && c.Ends.Before(now.Add(expiryWarningPeriod)):
 		line.Condition, line.Trouble = cluster.ConditionChanging, "this certificate is not renewed automatically: replace its files before it expires"
 	}
 	if c.Source != route.Given && c.Node == "" && len(c.Names) > 0 {
@@ -89,8 +89,8 @@ func certificateLineOf(c cluster.CertificateStatus, now time.Time) certificateLi
 }
 
 // renewCertificate has the certificate of a name be got anew now.
-func renewCertificate(v *visit) error {
-	ctx, cancel := v.short()
+func renewCertificate(v *pageRequest) error {
+	ctx, cancel := v.withTimeout()
 	defer cancel()
 	name := v.PostFormValue("name")
 	if _, err := v.RenewCertificate(ctx, name); err != nil {
@@ -99,9 +99,9 @@ func renewCertificate(v *visit) error {
 	return v.redirect("/ui/certificates?renewed=" + url.QueryEscape(name))
 }
 
-// giveAuthority is the certificate of the authority for names inside, for browsers to trust.
-func giveAuthority(v *visit) error {
-	ctx, cancel := v.short()
+// downloadCA is the certificate of the authority for names inside, for browsers to trust.
+func downloadCA(v *pageRequest) error {
+	ctx, cancel := v.withTimeout()
 	defer cancel()
 	authority, err := v.CertificateAuthority(ctx, api.Query{Stale: true})
 	if err != nil {

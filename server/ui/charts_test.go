@@ -1,0 +1,64 @@
+package ui
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+func TestChartPathsAndSummaries(t *testing.T) {
+	const minute = int64(60e9)
+	h := &cluster.History{Interval: minute, End: 100 * minute}
+	series := func(values ...float64) cluster.Series { return cluster.Series{Values: values} }
+	for _, c := range []struct {
+		name string
+		plot chartSpec
+		told string // of the lines, "" where nothing is drawn
+		path string // of the first
+		mark int    // the first
+	}{
+		{"a line", chartSpec{series: []cluster.Series{series(0, 100, 50)}, format: formatPercent, minScale: 1}, "now 50\u00a0%, min 0\u00a0%, max 100\u00a0%", "M0 100L300 5L600 52", 0},
+		{"a gap", chartSpec{series: []cluster.Series{series(1, 1, -1, 1, 1)}, format: formatPercent, minScale: 1}, "now 1\u00a0%, min 1\u00a0%, max 1\u00a0%", "M0 5L150 5M450 5L600 5", 0},
+		{"one that has ended", chartSpec{series: []cluster.Series{series(1, 2, -1)}, format: formatPercent, minScale: 1}, "no current value, min 1\u00a0%, max 2\u00a0%", "M0 52L300 5", 0},
+		{"two of which one began later", chartSpec{series: []cluster.Series{series(0, 0, 0), series(9, 9)}, names: []string{"in", "out"}, format: formatRate, minScale: 1},
+			"now 0\u00a0B/s, min 0\u00a0B/s, max 0\u00a0B/s; now 9\u00a0B/s, min 9\u00a0B/s, max 9\u00a0B/s", "M0 100L300 100L600 100", 0},
+		{"a new start", chartSpec{series: []cluster.Series{series(0, 0, 0)}, format: formatPercent, minScale: 1, starts: []int64{1, 99 * minute}}, "now 0\u00a0%, min 0\u00a0%, max 0\u00a0%", "M0 100L300 100L600 100", 300},
+		{"a single value", chartSpec{series: []cluster.Series{series(-1, 5)}, format: formatPercent, minScale: 1}, "", "", 0},
+		{"nothing", chartSpec{format: formatPercent, minScale: 1}, "", "", 0},
+	} {
+		got, drawn := drawChart(h, c.plot)
+		var format []string
+		for _, line := range got.Lines {
+			format = append(format, line.Summary)
+		}
+		if drawn != (c.told != "") || strings.Join(format, "; ") != c.told || drawn && got.Lines[0].Path != c.path || c.mark > 0 && (len(got.Marks) != 1 || got.Marks[0] != c.mark) {
+			t.Errorf("%s: %+v", c.name, got)
+		}
+	}
+	long := make([]float64, 720)
+	long[300] = 7
+	if got, _ := drawChart(h, chartSpec{series: []cluster.Series{series(long...)}, format: formatPercent, minScale: 1}); strings.Count(got.Lines[0].Path, "L") > maxChartPoints || !strings.Contains(got.Lines[0].Path, " 5L") {
+		t.Errorf("six hours with a moment's peak: %s", got.Lines[0].Path)
+	}
+}
+
+func TestPagesHaveCharts(t *testing.T) {
+	w := newTestUI(t)
+	w.populate()
+	node, alloc := cluster.ID{7}, cluster.ID{7}
+	for path, wants := range map[string][]string{
+		"/ui/clients/" + node.String():                  {"<figcaption>CPU", "Network", "Received"},
+		"/ui/clients/" + node.String() + "/curves":      {"<figcaption>CPU", `data-again="/ui/clients/`},
+		"/ui/allocations/" + alloc.String():             {"<figcaption>CPU", "Memory"},
+		"/ui/allocations/" + alloc.String() + "/curves": {"Memory", `data-again="/ui/allocations/`},
+	} {
+		got := w.get(path)
+		for _, want := range append(wants, `id="curves"`, ", min ", `class="line" d="M`) {
+			if got.Code != http.StatusOK || !strings.Contains(got.Body.String(), want) {
+				t.Errorf("%s: %d, without %q", path, got.Code, want)
+			}
+		}
+	}
+}

@@ -1,0 +1,175 @@
+package ui
+
+import (
+	"fmt"
+	"html/template"
+	"math"
+	"net/url"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+)
+
+// templateFuncs are what templates can call.
+var templateFuncs = template.FuncMap{
+	"asset":         func(name string) string { return assetPrefix + assetVersion() + "/" + name },
+	"style":         func() template.HTML { return template.HTML("<style>" + style() + "</style>") },
+	"ago":           func(at int64) template.HTML { return ago(at, time.Now()) },
+	"agoRFC3339":    agoRFC3339,
+	"relativeTimes": func(text string) template.HTML { return relativeTimes(text, time.Now()) },
+	"pluralize":     pluralize,
+	"capitalize":    capitalize,
+	"trimName":      trimName,
+	"jobURL":        jobURL,
+	"jobState":      func(j api.JobCondition) string { return jobStatusText(&j) },
+	"dict":          dict,
+	"thousands":     thousands,
+	"toInt":         func(n uint64) int { return int(min(n, math.MaxInt)) },
+	"variableURL":   variableURL,
+	"serviceURL":    serviceURL,
+	"allocURL":      api.AllocationPage,
+	"nodeURL":       api.NodePage,
+	"signIn":        signInLink,
+	"isWebURL": func(address string) bool {
+		u, err := url.Parse(address)
+		return err == nil && (u.Scheme == "https" || u.Scheme == "http") && u.Host != ""
+	},
+	"add": func(a, b int) int { return a + b },
+}
+
+// ago is a moment as people say it; its title is exact. The script keeps it true.
+func ago(at int64, now time.Time) template.HTML {
+	if at <= 0 {
+		return ""
+	}
+	t := time.Unix(0, at).UTC()
+	return template.HTML(fmt.Sprintf(`<time datetime="%s" title="%s">%s</time>`, t.Format(time.RFC3339), t.Format("2 Jan 2006 15:04:05 UTC"), relativeTime(now.Sub(t))))
+}
+
+// agoRFC3339 is ago of a time as text.
+func agoRFC3339(text string) template.HTML {
+	t, err := time.Parse(time.RFC3339, text)
+	if err != nil {
+		return ""
+	}
+	return ago(t.UnixNano(), time.Now())
+}
+
+// timestampPattern is a moment as the API writes it into a text.
+var timestampPattern = regexp.MustCompile(`(\bat )?\b\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?Z`)
+
+// relativeTimes is a text whose moments are as people say them.
+func relativeTimes(text string, now time.Time) template.HTML {
+	var all strings.Builder
+	done := 0
+	for _, found := range timestampPattern.FindAllStringIndex(text, -1) {
+		at, err := time.Parse(time.RFC3339, strings.TrimPrefix(text[found[0]:found[1]], "at "))
+		if err != nil {
+			continue
+		}
+		all.WriteString(template.HTMLEscapeString(text[done:found[0]]) + string(ago(at.UnixNano(), now)))
+		done = found[1]
+	}
+	return template.HTML(all.String() + template.HTMLEscapeString(text[done:]))
+}
+
+// relativeTime says how long ago something was, or when it will be. The script does the same.
+func relativeTime(d time.Duration) string {
+	switch {
+	case d <= -10*time.Second:
+		return "in " + formatDuration(-d)
+	case d < 10*time.Second:
+		return "just now"
+	}
+	return formatDuration(d) + " ago"
+}
+
+func formatDuration(d time.Duration) string {
+	switch {
+	case d < time.Minute:
+		return fmt.Sprintf("%d s", d/time.Second)
+	case d < time.Hour:
+		return fmt.Sprintf("%d min", d/time.Minute)
+	case d < 48*time.Hour:
+		return fmt.Sprintf("%d h", d/time.Hour)
+	}
+	return fmt.Sprintf("%d days", d/(24*time.Hour))
+}
+
+// dict is what a part of a page needs of several things: names and values by turns.
+func dict(pairs ...any) map[string]any {
+	all := map[string]any{}
+	for i := 0; i+1 < len(pairs); i += 2 {
+		all[fmt.Sprint(pairs[i])] = pairs[i+1]
+	}
+	return all
+}
+
+// pluralize is a number with its noun.
+func pluralize(n int, one, many string) string {
+	if n == 1 {
+		return "1 " + one
+	}
+	return thousands(n) + " " + many
+}
+
+// thousands is a number whose thousands are apart.
+func thousands(n int) string {
+	text := strconv.Itoa(n)
+	for at := len(text) - 3; at > 0 && text[at-1] != '-'; at -= 3 {
+		text = text[:at] + "\u202f" + text[at:]
+	}
+	return text
+}
+
+// capitalize is the text as the beginning of a sentence.
+func capitalize(text string) string {
+	if text == "" {
+		return ""
+	}
+	return strings.ToUpper(text[:1]) + text[1:]
+}
+
+// trimName is the text without the name that it begins with, which the page says already.
+func trimName(text, name string) string { return strings.TrimSpace(strings.TrimPrefix(text, name+" ")) }
+
+// formatUnits is an amount with as many digits as say something.
+func formatUnits(n, step float64, units ...string) string {
+	for len(units) > 1 && n >= step {
+		n, units = n/step, units[1:]
+	}
+	if n < 10 && n != float64(int(n)) {
+		return strconv.FormatFloat(n, 'f', 1, 64) + "\u00a0" + units[0]
+	}
+	return strconv.FormatFloat(n, 'f', 0, 64) + "\u00a0" + units[0]
+}
+
+func megabytes(n int) string { return formatUnits(float64(n), 1024, "MB", "GB", "TB", "PB") }
+
+func megahertz(n int) string { return formatUnits(float64(n), 1000, "MHz", "GHz", "THz") }
+
+// jobURL is the address of a job's page.
+func jobURL(namespace, id string) string {
+	return api.JobPage(cluster.JobKey{Namespace: namespace, ID: id})
+}
+
+// usageBar is a part of something, for a bar.
+type usageBar struct {
+	Percent int
+	Text    string
+}
+
+func newUsageBar(part, whole int, text string) usageBar {
+	s := usageBar{Text: text}
+	if whole > 0 {
+		s.Percent = min(100, max(0, part*100/whole))
+	}
+	if s.Percent == 0 && part > 0 {
+		s.Percent = 1
+	}
+	return s
+}

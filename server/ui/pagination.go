@@ -1,0 +1,34 @@
+package ui
+
+import (
+	"net/url"
+	"strconv"
+)
+
+// parsePageNumber is the number of a page of a long list, 0 for the first.
+func parsePageNumber(text string) int {
+	n, err := strconv.Atoi(text)
+	if err != nil || n < 0 || n > 1<<20 {
+		return 0
+	}
+	return n
+}
+
+// paginate is a page of the list, and the addresses of those around it, "" where there is none.
+func paginate[T any](list []T, size, at int, here *url.URL) (page []T, before, next string) {
+	begin := min(at*size, len(list))
+	end := min(begin+size, len(list))
+	if at > 0 {
+		before = pageURL(here, at-1)
+	}
+	if end < len(list) {
+		next = pageURL(here, at+1)
+	}
+	return list[begin:end], before, next
+}
+
+func pageURL(here *url.URL, page int) string {
+	q := here.Query()
+	q.Set("page", strconv.Itoa(page))
+	return here.Path + "?" + q.Encode()
+}

@@ -1,0 +1,72 @@
+package ui
+
+import (
+	"html/template"
+	"reflect"
+	"strings"
+	"testing"
+)
+
+// pageData is what each page is made of. A page that is not here fails the test below.
+var pageData = map[string]any{
+	"access": &accessPage{}, "certificates": &certificateListPage{}, "cluster": &overviewPage{}, "charts": &chartsPage{}, "drain": &drainPage{}, "error": &errorPage{},
+	"file": &filePage{}, "files": &filesPage{}, "ingress": &ingressPage{}, "alloc": &allocPage{}, "job": &jobPage{}, "jobs": &jobListPage{}, "node": &nodePage{},
+	"redirect": new(string), "policy": &policyPage{}, "restart": &restartPage{}, "run": &runPage{}, "search": &searchPage{}, "service": &servicePage{}, "services": &serviceListPage{},
+	"signin": &signInPage{}, "terminal": &terminalPage{}, "variable": &variablePage{}, "variable_new": &newVariablePage{}, "variables": &variableListPage{},
+}
+
+// TestEveryTemplateFieldIsEscaped makes each page with wild text in all that it is made of, be that what people write or not: a new field is held as well.
+func TestEveryTemplateFieldIsEscaped(t *testing.T) {
+	for name, page := range templates() {
+		if pageData[name] == nil {
+			t.Errorf("page %s: say in this file what it is made of", name)
+			continue
+		}
+		for _, yes := range []bool{false, true} {
+			value := reflect.New(reflect.TypeOf(pageData[name]).Elem()).Elem()
+			fill(value, 0)
+			setScalars(value, yes)
+			var text strings.Builder
+			if err := page.Execute(&text, layout{Title: hostileText, Section: hostileText, User: hostileText, Here: hostileText, Changes: hostileText, Page: value.Interface()}); err != nil {
+				t.Errorf("%s: %v", name, err)
+			}
+			got := string(stripControlChars([]byte(text.String())))
+			if at := strings.Index(got, "<img"); at >= 0 || strings.Contains(got, "ZgotmplZ") {
+				t.Errorf("%s: text has become markup:\n%s", name, got[max(0, at-200):])
+			}
+			if bidiOverride.MatchString(editable.ReplaceAllString(got, "")) {
+				t.Errorf("%s: text turns around what stands behind it:\n%s", name, got)
+			}
+		}
+	}
+}
+
+// setScalars answers each question with yes or no, and counts at least to one. What is markup on purpose is made of text by the pages themselves.
+func setScalars(v reflect.Value, yes bool) {
+	switch v.Kind() {
+	case reflect.Bool:
+		v.SetBool(yes)
+	case reflect.Int, reflect.Int64:
+		v.SetInt(1)
+	case reflect.Uint64:
+		v.SetUint(1)
+	case reflect.String:
+		if v.Type() == reflect.TypeFor[template.HTML]() {
+			v.SetString("")
+		}
+	case reflect.Pointer:
+		if !v.IsNil() {
+			setScalars(v.Elem(), yes)
+		}
+	case reflect.Slice:
+		for i := range v.Len() {
+			setScalars(v.Index(i), yes)
+		}
+	case reflect.Struct:
+		for i := range v.NumField() {
+			if visibleToTemplates(v.Type().Field(i)) {
+				setScalars(v.Field(i), yes)
+			}
+		}
+	}
+}
