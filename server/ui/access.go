@@ -1,3 +1,5 @@
+// This file implements the ACL pages.
+
 package ui
 
 import (
@@ -12,16 +14,16 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// accessPage is the page about who may do what.
+// accessPage is the ACL page.
 type accessPage struct {
-	Self         *cluster.ACLToken // without its secret; nil: the person is known by his connection, or not at all
-	May          []string          // what he may do, in words
+	Self         *cluster.ACLToken // without its secret; nil if the user has no token
+	May          []string          // labels of the user's capabilities
 	MayNot       []string
-	Manages      bool // he says who may what, and so sees the others
+	Manages      bool // the user manages ACLs, and so sees all tokens
 	Tokens       []tokenRow
-	All          int // before the search
+	All          int // before filtering
 	Find         string
-	Prev         string // address of the page before, "" if there is none
+	Prev         string // URL of the previous page, or ""
 	Next         string
 	Policies     []policyRow
 	MorePolicies int // that are not listed
@@ -30,26 +32,24 @@ type accessPage struct {
 	Notice       string
 }
 
-// tokenRow is somebody who has a token.
 type tokenRow struct {
 	ID, Name   string
-	May        string // in words
+	May        string // a description of its permissions
 	Ends       int64  // unix nanoseconds; 0: never
 	Since      int64
-	Own        bool // it is the token of who looks
-	SharedName bool // others are called so, too
+	Own        bool // the current user's token
+	SharedName bool // another token has the same name
 }
 
-// Short tells the token from others of its name.
+// Short returns an ID prefix that distinguishes tokens with the same name.
 func (t tokenRow) Short() string { return t.ID[:min(8, len(t.ID))] }
 
-// policyRow is a policy in the list.
 type policyRow struct {
 	*cluster.ACLPolicy
-	Tokens int // tokens that have it, by themselves or by a role
+	Tokens int // tokens that have it, directly or through a role
 }
 
-// authMethodRow is a way to sign in, and what it gives to whom.
+// authMethodRow is an auth method with its binding rules.
 type authMethodRow struct {
 	api.AuthMethodStub
 	Rules []*cluster.ACLBindingRule
@@ -59,10 +59,10 @@ type authMethodRow struct {
 const (
 	tokensPerPage   = 50
 	maxPolicies     = 200
-	maxBindingRules = 50 // of a way to sign in: each is asked for by itself
+	maxBindingRules = 50 // per auth method; each takes a request
 )
 
-// capabilityLabels are what people may do, by what that needs.
+// capabilityLabels describes the capabilities that the page lists.
 var capabilityLabels = []struct {
 	needs api.Capability
 	words string
@@ -89,7 +89,7 @@ func showAccess(v *pageRequest) error {
 	var meta api.Meta
 	var err error
 	wg.Go(func() { policies, meta, err = v.Policies(ctx, api.Query{Stale: true}) })
-	wg.Go(func() { p.Roles, _, _ = v.Roles(ctx, api.Query{Stale: true}) }) // without them the page says less, as below
+	wg.Go(func() { p.Roles, _, _ = v.Roles(ctx, api.Query{Stale: true}) }) // optional, as is the next request
 	if v.token != "" {
 		wg.Go(func() {
 			if own, _, err := v.Token(ctx, "self", api.Query{Stale: true}); err == nil {
@@ -127,7 +127,7 @@ func showAccess(v *pageRequest) error {
 	return v.render("access", pageInfo{title: "Access", section: "access", topics: topics, index: meta.Index}, p)
 }
 
-// addTokens adds what those see who say who may what.
+// addTokens adds the tokens and auth methods, which only ACL managers see.
 func (v *pageRequest) addTokens(ctx context.Context, p *accessPage) error {
 	tokens, _, err := v.Tokens(ctx, api.Query{Stale: true})
 	if err != nil {
@@ -184,7 +184,6 @@ func (v *pageRequest) addTokens(ctx context.Context, p *accessPage) error {
 	return err
 }
 
-// authMethodRows are the ways to sign in, with what they give.
 func (v *pageRequest) authMethodRows(ctx context.Context) (all []authMethodRow, err error) {
 	stubs, _, err := v.AuthMethods(ctx, api.Query{})
 	if err != nil {
@@ -199,7 +198,7 @@ func (v *pageRequest) authMethodRows(ctx context.Context) (all []authMethodRow, 
 		own := slices.DeleteFunc(slices.Clone(rules), func(one api.BindingRuleStub) bool { return one.AuthMethod != stub.Name })
 		own, line.More = truncate(own, maxBindingRules)
 		for _, one := range own {
-			if rule, _, err := v.BindingRule(ctx, one.ID, api.Query{Stale: true}); err == nil { // else it is gone meanwhile
+			if rule, _, err := v.BindingRule(ctx, one.ID, api.Query{Stale: true}); err == nil { // otherwise it was just deleted
 				line.Rules = append(line.Rules, rule)
 			}
 		}
@@ -208,7 +207,6 @@ func (v *pageRequest) authMethodRows(ctx context.Context) (all []authMethodRow, 
 	return all, nil
 }
 
-// policyPage is the page of one policy.
 type policyPage struct {
 	*cluster.ACLPolicy
 	Roles []string // that have it
@@ -226,7 +224,7 @@ func showPolicy(v *pageRequest) error {
 		return err
 	}
 	p := policyPage{ACLPolicy: policy}
-	roles, _, _ := v.Roles(ctx, api.Query{Stale: true}) // without them the page says less
+	roles, _, _ := v.Roles(ctx, api.Query{Stale: true}) // optional
 	for _, role := range roles {
 		if slices.Contains(role.Policies, cluster.ACLPolicyLink{Name: policy.Name}) {
 			p.Roles = append(p.Roles, role.Name)
@@ -235,7 +233,6 @@ func showPolicy(v *pageRequest) error {
 	return v.render("policy", pageInfo{title: policy.Name, section: "access"}, p)
 }
 
-// revokeToken takes somebody's token back.
 func revokeToken(v *pageRequest) error {
 	ctx, cancel := v.withTimeout()
 	defer cancel()
@@ -245,7 +242,6 @@ func revokeToken(v *pageRequest) error {
 	return v.redirect("/ui/access?done=removed")
 }
 
-// accessRoutes are the pages about who may do what.
 func (h *handler) accessRoutes() {
 	h.pages.Handle("GET /ui/access", h.pageHandler(showAccess))
 	h.pages.Handle("GET /ui/access/policies/{policy}", h.pageHandler(showPolicy))

@@ -13,7 +13,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// TestAccessPageRespectsPermissions shows to each what is his to know, and never the secret of a token.
+// TestAccessPageRespectsPermissions also checks that no token secret is shown.
 func TestAccessPageRespectsPermissions(t *testing.T) {
 	w := newTestUI(t)
 	ends := time.Now().Add(90 * time.Minute)
@@ -56,7 +56,7 @@ func TestAccessPageRespectsPermissions(t *testing.T) {
 	}
 }
 
-// populateAccess has the API answer with wild text about services, variables and access as well.
+// populateAccess adds hostile text to the responses for services, variables and ACLs.
 func (w *testUI) populateAccess() {
 	maps.Copy(w.responses, map[string]any{
 		"GET " + api.ServicesList.Path:                       filled[[]api.ServiceList](),

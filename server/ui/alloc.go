@@ -1,3 +1,5 @@
+// This file implements the allocation page, with its logs and actions.
+
 package ui
 
 import (
@@ -15,19 +17,19 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// allocPage is the page of one instance of a job.
+// allocPage is the page of one allocation.
 type allocPage struct {
 	allocRow
 	Address  string
 	JobID    string
-	Why      string // it is in that state, "" if nobody says
+	Why      string // the reason for its status, or ""
 	Notice   string
 	Stopped  bool
 	Runs     bool
 	Tasks    []taskSection
 	Services []cluster.ServiceRegistration
 	Checks   []cluster.CheckStatus
-	Next     cluster.ID // that took its place, zero if none did
+	Next     cluster.ID // its replacement, or zero
 	Charts   *chartSet
 	Log      logSection
 	MayAct   bool
@@ -35,7 +37,7 @@ type allocPage struct {
 	MayExec  bool
 }
 
-// taskSection is a task, what it uses now, and what happened to it.
+// taskSection is a task with its current usage and its events.
 type taskSection struct {
 	Name      string
 	State     string
@@ -53,12 +55,12 @@ type taskEvent struct {
 	Condition cluster.Condition
 }
 
-// logSection is the end of what a task wrote.
+// logSection is the tail of a task's log.
 type logSection struct {
 	Streams []logStream
 	Text    string
-	Follow  string // where the script reads on, "" if nothing more will come
-	FullURL string // address of all of it
+	Follow  string // the URL that the script follows, or "" if the log is complete
+	FullURL string // the URL of the whole log
 	Error   string
 }
 
@@ -67,10 +69,10 @@ type logStream struct {
 	Chosen        bool
 }
 
-// logTailBytes is how many bytes of a log a page begins with.
+// logTailBytes is how much of a log a page shows initially.
 const logTailBytes = 64 << 10
 
-// allocID is the allocation that the page's address names.
+// allocID parses the allocation ID in the path.
 func (v *pageRequest) allocID() (cluster.ID, error) {
 	id, err := cluster.ParseID(v.PathValue("alloc"))
 	if err != nil {
@@ -79,13 +81,13 @@ func (v *pageRequest) allocID() (cluster.ID, error) {
 	return id, nil
 }
 
-// signals are those that people send, with what programs take them for.
+// Signals returns the signals that the page offers, with their usual meanings.
 func (allocPage) Signals() []keyOption {
 	return []keyOption{{"SIGHUP", "reload configuration", ""}, {"SIGUSR1", "application-defined", ""}, {"SIGUSR2", "application-defined", ""},
 		{"SIGINT", "interrupt (Ctrl+C)", ""}, {"SIGTERM", "terminate", ""}, {"SIGQUIT", "quit with a stack or core dump", ""}, {"SIGKILL", "kill immediately", ""}}
 }
 
-// allocation is what that allocation is now.
+// allocation reads the allocation in the path.
 func (v *pageRequest) allocation(ctx context.Context) (*cluster.Allocation, api.Meta, error) {
 	id, err := v.allocID()
 	if err != nil {
@@ -109,7 +111,7 @@ func showAlloc(v *pageRequest) error {
 	stub := api.StubOf(a)
 	p := allocPage{allocRow: newAllocRow(&stub), JobID: a.JobID(), Address: api.AllocationPage(id), Notice: actionNotices[v.URL.Query().Get("done")], Stopped: a.Terminal(), Runs: a.ClientStatus == cluster.ClientRunning, Next: stub.NextAllocation}
 	if p.Why = cmp.Or(stub.ClientDescription, stub.DesiredDescription); p.Runs && p.Condition == cluster.ConditionWell {
-		p.Why = "" // it says the same
+		p.Why = "" // it would repeat the status
 	}
 	q := api.Query{Stale: true, Namespace: a.Namespace()}
 	var usage *cluster.AllocResourceUsage
@@ -117,7 +119,7 @@ func showAlloc(v *pageRequest) error {
 	var history *cluster.History
 	var wg sync.WaitGroup
 	if a.ClientStatus == cluster.ClientRunning {
-		wg.Go(func() { usage, _ = v.AllocationStats(ctx, id, q) }) // what only the node knows is left out where it does not answer
+		wg.Go(func() { usage, _ = v.AllocationStats(ctx, id, q) }) // left out if the node does not respond
 		wg.Go(func() { checks, _ = v.AllocationChecks(ctx, id, q) })
 		wg.Go(func() { p.Services, _, _ = v.AllocationServices(ctx, id, q) })
 	}
@@ -171,7 +173,7 @@ func newTaskSection(a *cluster.Allocation, t *cluster.TaskState, usage *cluster.
 	return part
 }
 
-// eventCondition is whether an event is good news.
+// eventCondition classifies a task event as healthy, unhealthy or in progress.
 func eventCondition(e cluster.TaskEvent) cluster.Condition {
 	switch e.Type {
 	case cluster.EventDriverFailure, cluster.EventSetupFailure, cluster.EventFailedValidation, cluster.EventNotRestarting, cluster.EventSiblingFailed, cluster.EventFailedRestoring:
@@ -186,7 +188,8 @@ func eventCondition(e cluster.TaskEvent) cluster.Condition {
 	return cluster.ConditionChanging
 }
 
-// logTail is the end of what the chosen task wrote: the first one to stderr where it said something there, unless the address says otherwise.
+// logTail returns the end of the selected log. It defaults to a failed task or else the first, and
+// to stdout unless that is empty or the allocation failed and stderr has output.
 func (v *pageRequest) logTail(a *cluster.Allocation, q api.Query) (part logSection) {
 	ctx, cancel := v.withTimeout()
 	defer cancel()
@@ -248,7 +251,7 @@ func (v *pageRequest) logTail(a *cluster.Allocation, q api.Query) (part logSecti
 	return part
 }
 
-// streamLog is what a task wrote, as text: all of it, or its end and what comes.
+// streamLog sends a task's log as text: all of it, or its tail followed by new output.
 func streamLog(v *pageRequest) error {
 	id, err := v.allocID()
 	if err != nil {
@@ -265,7 +268,7 @@ func streamLog(v *pageRequest) error {
 	return nil
 }
 
-// changeAlloc does what a button of the page says.
+// changeAlloc handles the page's actions.
 func changeAlloc(v *pageRequest) error {
 	ctx, cancel := v.withTimeout()
 	defer cancel()
@@ -295,7 +298,6 @@ func changeAlloc(v *pageRequest) error {
 	return v.redirect(api.AllocationPage(id) + "?done=" + done)
 }
 
-// allocRoutes are the pages of an instance.
 func (h *handler) allocRoutes() {
 	h.terminalRoutes()
 	h.pages.Handle("GET /ui/allocations/{alloc}", h.pageHandler(showAlloc))

@@ -1,3 +1,5 @@
+// This file implements the page of ingress certificates.
+
 package ui
 
 import (
@@ -12,24 +14,23 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// certificateListPage is the page with the certificates that ingresses show.
+// certificateListPage lists the ingress certificates.
 type certificateListPage struct {
 	Certificates []certificateRow
-	All          int // before the search
+	All          int // before filtering
 	Find         string
-	Prev         string // address of the page before, "" if there is none
+	Prev         string // URL of the previous page, or ""
 	Next         string
-	Inside       bool // some are of the cluster's own authority
+	Inside       bool // some are from the internal CA
 	MayRenew     bool
-	Notice       string // what came of the button that was pressed last
+	Notice       string // the result of the last action
 }
 
-// certificateRow is a certificate in the list.
 type certificateRow struct {
 	cluster.CertificateStatus
 	Condition cluster.Condition
-	By        string // who has signed, or is to
-	Renews    string // the name by which it can be got anew, "" if it cannot
+	By        string // the issuer
+	Renews    string // the name to renew it by, or "" if it cannot be renewed
 }
 
 const (
@@ -48,7 +49,7 @@ func showCertificates(v *pageRequest) error {
 	p.MayRenew, _ = v.May(ctx, api.WriteNode, "", "")
 	renewed := v.URL.Query().Get("renewed")
 	for _, c := range all {
-		if slices.Contains(c.Names, renewed) { // a link from elsewhere may say anything
+		if slices.Contains(c.Names, renewed) { // the parameter is untrusted, so show only known names
 			p.Notice = "Renewing the certificate for " + renewed + "."
 		}
 		p.Inside = p.Inside || c.Source == route.Inside
@@ -88,7 +89,7 @@ func newCertificateRow(c cluster.CertificateStatus, now time.Time) certificateRo
 	return line
 }
 
-// renewCertificate has the certificate of a name be got anew now.
+// renewCertificate requests an immediate renewal.
 func renewCertificate(v *pageRequest) error {
 	ctx, cancel := v.withTimeout()
 	defer cancel()
@@ -99,7 +100,7 @@ func renewCertificate(v *pageRequest) error {
 	return v.redirect("/ui/certificates?renewed=" + url.QueryEscape(name))
 }
 
-// downloadCA is the certificate of the authority for names inside, for browsers to trust.
+// downloadCA sends the internal CA's certificate, for browsers to trust.
 func downloadCA(v *pageRequest) error {
 	ctx, cancel := v.withTimeout()
 	defer cancel()

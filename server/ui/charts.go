@@ -1,3 +1,5 @@
+// This file implements the SVG charts of node and allocation metrics.
+
 package ui
 
 import (
@@ -10,50 +12,50 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// chartSet are what was measured in the last hours.
+// chartSet holds the charts of recent metrics.
 type chartSet struct {
-	Address string // where the script asks for them again, "" if nothing more will come
+	Address string // the URL that the script polls, or "" if no more data will come
 	Items   []chart
-	Since   int64 // when the first begins, in unix nanoseconds
-	Until   int64 // when all end
+	Since   int64 // the start of the earliest chart, in Unix nanoseconds
+	Until   int64 // the end of all charts
 }
 
-// chart is one picture: a line for each of its series, on one scale.
+// chart has one line per series, on a common scale.
 type chart struct {
 	Title   string
 	Lines   []chartLine
-	Marks   []int // where something started anew, from 0 to chartWidth
-	Limit   int   // height of a line that is not to be reached, 0 if there is none
+	Marks   []int // x positions of restarts, from 0 to chartWidth
+	Limit   int   // y position of the limit line, or 0
 	Summary string
 }
 
-// chartLine is a series as a path, and in words for those who do not see it.
+// chartLine is a series as an SVG path, with a text summary for accessibility.
 type chartLine struct {
-	Name    string // "" of the only one
+	Name    string // "" if it is the only line
 	Path    string
-	Area    string // below it, "" if there are others
+	Area    string // the fill below the line; "" if there are several lines
 	Summary string
 }
 
 const (
 	chartWidth, chartHeight = 600, 100
-	maxChartPoints          = 150 // that a line has at most: each is the highest of some values
+	maxChartPoints          = 150 // each point is the maximum of several samples
 )
 
-// chartSpec is what a curve is made of.
+// chartSpec is the input of drawChart.
 type chartSpec struct {
 	title    string
-	format   func(float64) string // an amount in words
-	minScale float64              // that the scale reaches
-	limit    float64              // 0: there is none
+	format   func(float64) string // formats a value
+	minScale float64              // the lowest top of the scale
+	limit    float64              // 0 means none
 	series   []cluster.Series
 	names    []string // of the series
-	starts   []int64  // when what it is about started anew, so far as that is remembered
+	starts   []int64  // the recorded restart times
 
-	restarts int // how often it did
+	restarts int // the total number of restarts
 }
 
-// drawChart makes a picture, unless less than two values are known.
+// drawChart returns a chart, unless fewer than two values are known.
 func drawChart(h *cluster.History, p chartSpec) (c chart, drawn bool) {
 	c.Title = p.title
 	length, top := 0, p.minScale
@@ -92,7 +94,8 @@ func drawChart(h *cluster.History, p chartSpec) (c chart, drawn bool) {
 	return c, drawn
 }
 
-// summarizeSeries says what a line shows, "" if it shows nothing.
+// summarizeSeries returns the current, minimum and maximum values as text, or "" for fewer than two
+// values.
 func summarizeSeries(values []float64, format func(float64) string) string {
 	lowest, highest, known := 0.0, 0.0, 0
 	for _, v := range values {
@@ -117,7 +120,8 @@ func summarizeSeries(values []float64, format func(float64) string) string {
 
 func heightOf(value, top float64) int { return chartHeight - int(value/top*chartHeight+.5) }
 
-// svgPaths is a line through the values, the last of which is at the right end, and the area below it. It is broken where a value is not known.
+// svgPaths returns the paths of a line and the area below it. The last value is at the right edge,
+// and missing values leave gaps.
 func svgPaths(values []float64, length int, top float64) (line, area string) {
 	values = append(slices.Repeat([]float64{cluster.NotMeasured}, length-len(values)), values...)
 	step := (length + maxChartPoints - 1) / maxChartPoints
@@ -148,12 +152,12 @@ func svgPaths(values []float64, length int, top float64) (line, area string) {
 	return along.String(), below.String()
 }
 
-// The figures in words.
+// Formatters for chart values.
 func formatCores(percent float64) string { return formatUnits(percent, 1e9, "% of a core") }
 func formatBytes(n float64) string       { return formatUnits(n, 1024, "B", "KB", "MB", "GB", "TB") }
 func formatRate(n float64) string        { return formatUnits(n, 1000, "B/s", "kB/s", "MB/s", "GB/s") }
 
-// findSeries are the series of a task with the figures, in their order; nil where one is missing.
+// findSeries returns a task's series for the given metrics in order, or nil if any is missing.
 func findSeries(h *cluster.History, task string, figures ...cluster.Figure) (found []cluster.Series) {
 	for _, figure := range figures {
 		at := slices.IndexFunc(h.Series, func(s cluster.Series) bool { return s.Task == task && s.Check == "" && s.Figure == figure })
@@ -165,7 +169,7 @@ func findSeries(h *cluster.History, task string, figures ...cluster.Figure) (fou
 	return found
 }
 
-// allocCharts are the curves of an instance, nil if its node did not say.
+// allocCharts returns an allocation's charts, or nil without a history.
 func allocCharts(a *cluster.Allocation, h *cluster.History) *chartSet {
 	if h == nil {
 		return nil
@@ -187,7 +191,7 @@ func allocCharts(a *cluster.Allocation, h *cluster.History) *chartSet {
 				starts = append(starts, e.Time)
 			}
 		}
-		if len(starts) > 0 && int(t.Restarts) < len(starts) { // the first start is not one anew
+		if len(starts) > 0 && int(t.Restarts) < len(starts) { // the first start is not a restart
 			starts = starts[1:]
 		}
 		limit := 0.0
@@ -209,7 +213,7 @@ func allocCharts(a *cluster.Allocation, h *cluster.History) *chartSet {
 
 func formatPercent(n float64) string { return formatUnits(n, 1e9, "%") }
 
-// nodeCharts are the curves of a machine, nil if it did not say.
+// nodeCharts returns a node's charts, or nil without a history.
 func nodeCharts(n *cluster.Node, h *cluster.History) *chartSet {
 	if h == nil {
 		return nil
@@ -238,7 +242,7 @@ func (c *chartSet) add(h *cluster.History, p chartSpec) {
 	}
 }
 
-// chartsPage has the curves alone. The script takes them from here.
+// chartsPage has only the charts. The script polls it.
 type chartsPage struct {
 	Name, Back string
 	Charts     *chartSet

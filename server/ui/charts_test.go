@@ -15,7 +15,7 @@ func TestChartPathsAndSummaries(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		plot chartSpec
-		told string // of the lines, "" where nothing is drawn
+		told string // the lines' summaries, or "" if nothing is drawn
 		path string // of the first
 		mark int    // the first
 	}{

@@ -1,3 +1,5 @@
+// This file implements coalescing concurrent refreshes of a page.
+
 package ui
 
 import (
@@ -11,26 +13,26 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// renderGroup makes a page once for all who have it open with the same token: when something has happened, they ask for it at the same time. Nobody gets a
-// page that was begun before he asked.
+// renderGroup coalesces concurrent renders of one page for one token, like singleflight. Open pages
+// all refresh at once after a change. No request gets a render that started before it arrived.
 type renderGroup struct {
 	mu      sync.Mutex
-	pending map[[sha256.Size]byte]*sharedRender // by token and address: those that are being made, or are about to be
+	pending map[[sha256.Size]byte]*sharedRender // the latest running or queued render, by token and URL
 }
 
-// sharedRender is one making of a page.
+// sharedRender is one render and its response.
 type sharedRender struct {
-	started  bool          // who asks now gets the next one; together.mu guards it
-	done     chan struct{} // closed when answer is whole
+	started  bool          // later requests must join the next render; guarded by renderGroup.mu
+	done     chan struct{} // closed when response is complete
 	response responseBuffer
 }
 
-// sharedPageHandler is h.visited for pages that many have open.
+// sharedPageHandler is like pageHandler, but coalesces refreshes.
 func (h *handler) sharedPageHandler(show func(*pageRequest) error) http.Handler {
 	alone := h.pageHandler(show)
 	return http.HandlerFunc(func(w http.ResponseWriter, hr *http.Request) {
 		token := tokenFromCookie(hr)
-		if token == "" || hr.Header.Get("Sec-Fetch-Dest") != "empty" || !h.isValidToken(hr, token) { // what others may see is told by who they are, which no key has
+		if token == "" || hr.Header.Get("Sec-Fetch-Dest") != "empty" || !h.isValidToken(hr, token) { // without a valid token, permissions depend on the connection, which the key does not cover
 			alone.ServeHTTP(w, hr)
 			return
 		}
@@ -38,7 +40,8 @@ func (h *handler) sharedPageHandler(show func(*pageRequest) error) http.Handler 
 	})
 }
 
-// isValidToken reports whether the token is one of the cluster's: then it alone says what may be seen.
+// isValidToken reports whether the token belongs to the cluster, and so alone determines the
+// permissions.
 func (h *handler) isValidToken(hr *http.Request, token string) bool {
 	client, err := newLocalClient(h.API, hr, token)
 	if err == nil {
@@ -67,16 +70,17 @@ func (g *renderGroup) serve(w http.ResponseWriter, hr *http.Request, token strin
 	case <-hr.Context().Done():
 		return
 	}
-	if j.response.status == 0 { // it broke off
+	if j.response.status == 0 { // the render was aborted
 		http.Error(w, renderFailedText, http.StatusInternalServerError)
 		return
 	}
 	maps.Copy(w.Header(), j.response.header)
 	w.WriteHeader(j.response.status)
-	_, _ = bytes.NewReader(j.response.body.Bytes()).WriteTo(w) // the browser has gone if this fails
+	_, _ = bytes.NewReader(j.response.body.Bytes()).WriteTo(w) // fails only if the browser has disconnected
 }
 
-// render makes the page once the one before is whole. It goes on if who asked first leaves: others wait for it.
+// render renders the page once the previous render is done. It continues if the first requester
+// leaves, because others may be waiting.
 func (g *renderGroup) render(key [sha256.Size]byte, j, before *sharedRender, hr *http.Request, page http.Handler) {
 	defer func() {
 		g.mu.Lock()
@@ -87,7 +91,7 @@ func (g *renderGroup) render(key [sha256.Size]byte, j, before *sharedRender, hr 
 		close(j.done)
 	}()
 	if before != nil {
-		<-before.done // which takes no longer than pageTimeout
+		<-before.done // takes at most pageTimeout
 	}
 	g.mu.Lock()
 	j.started = true

@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// TestConcurrentRendersAreCoalesced: of a hundred who ask while a page is being made all get the next one, and one of another token gets his own.
+// TestConcurrentRendersAreCoalesced checks that requests during a render share the next one, per
+// token.
 func TestConcurrentRendersAreCoalesced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		all := renderGroup{pending: map[[32]byte]*sharedRender{}}

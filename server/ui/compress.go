@@ -1,3 +1,5 @@
+// This file implements response compression, and the limit on concurrent rendering.
+
 package ui
 
 import (
@@ -9,20 +11,21 @@ import (
 	"sync"
 )
 
-// minGzipSize is how long a text is at least for which compression is worth it.
+// minGzipSize is the smallest response that is compressed, in bytes.
 const minGzipSize = 1400
 
 var gzipPool = sync.Pool{New: func() any {
-	w, _ := gzip.NewWriterLevel(nil, gzip.BestSpeed) // which is a level
+	w, _ := gzip.NewWriterLevel(nil, gzip.BestSpeed) // the level is valid
 	return w
 }}
 
-// renderSlots has room for those who make a text now. All open pages are asked for at once when something has happened, and each that is being made takes
-// a megabyte, most of it to compress. More at a time than there are CPUs would be no quicker.
+// renderSlots limits concurrent rendering to the number of CPUs. All open pages refresh at once
+// after a change, and each render takes a megabyte, mostly for compression.
 var renderSlots = make(chan struct{}, runtime.GOMAXPROCS(0))
 
-// writeCompressed sends the text that compose makes. It is compressed if who asked takes that: a page is a fifth as long then. Nobody can guess at what stands in
-// a page from its length: pages of other sites cannot have it asked for in a person's name. Nothing is sent when compose fails.
+// writeCompressed sends the result of compose, gzipped to about a fifth if the client accepts that.
+// Compression is safe from length attacks, because other sites cannot request pages with the user's
+// credentials. Nothing is sent if compose fails.
 func writeCompressed(w http.ResponseWriter, hr *http.Request, status int, compose func() ([]byte, error)) error {
 	text, zipped, err := renderAndCompress(strings.Contains(hr.Header.Get("Accept-Encoding"), "gzip") && w.Header().Get("Content-Encoding") == "", compose)
 	if err != nil {
@@ -33,11 +36,12 @@ func writeCompressed(w http.ResponseWriter, hr *http.Request, status int, compos
 		w.Header().Set("Content-Encoding", "gzip")
 	}
 	w.WriteHeader(status)
-	w.Write(text) // the browser has gone if this fails
+	w.Write(text) // fails only if the browser has disconnected
 	return nil
 }
 
-// renderAndCompress is the text, and whether it is compressed. Whoever waits to get his does not keep others waiting.
+// renderAndCompress returns the body and whether it is compressed. It frees its slot before the
+// body is sent, so that slow clients do not block others.
 func renderAndCompress(zip bool, compose func() ([]byte, error)) (text []byte, zipped bool, err error) {
 	renderSlots <- struct{}{}
 	defer func() { <-renderSlots }()
@@ -48,7 +52,7 @@ func renderAndCompress(zip bool, compose func() ([]byte, error)) (text []byte, z
 	defer gzipPool.Put(z)
 	var small bytes.Buffer
 	z.Reset(&small)
-	z.Write(text) // a buffer takes all
+	z.Write(text) // writes to a buffer cannot fail
 	z.Close()
 	return small.Bytes(), true, nil
 }

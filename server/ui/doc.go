@@ -1,9 +1,10 @@
-// Package ui is the web interface, below /ui/ of every agent: pages for people who look before they read.
+// Package ui implements the web UI, which every agent serves under /ui/.
 //
-// It is a client of the agent's own API and knows nothing else. Each page asks that API in the name of the person who looks (see person), so rights
-// are judged where they are judged for everybody, and any agent serves every page. Pages are whole without the script, which only
-// replaces the parts that have changed. Text of users gets into a page by html/template alone.
+// It is only a client of the agent's own API. Each page calls the API with the user's credentials
+// (see localClient), so authorization happens in one place and any agent can serve every page.
+// Pages work without JavaScript; the script only replaces the parts that have changed. User text
+// enters a page only through html/template.
 //
-// A file has one page: what it asks, and what its template in files/ needs of that. Addresses are those that tools of the ecosystem print: /ui/jobs/NAME@NAMESPACE,
-// /ui/allocations/ID, /ui/clients/ID.
+// Each page has a Go file with its requests and template data, and a template in files/. URLs match
+// those that Nomad tools print: /ui/jobs/NAME@NAMESPACE, /ui/allocations/ID, /ui/clients/ID.
 package ui

@@ -1,3 +1,5 @@
+// This file implements the node drain page.
+
 package ui
 
 import (
@@ -12,17 +14,16 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// drainPage says what leaves a machine that is to be emptied, before it is.
+// drainPage previews and confirms a node drain.
 type drainPage struct {
 	Name, Address string
 	Moves         []cluster.Move
 	More          int
-	Stuck         int  // moves that find no place
-	Unknown       bool // an older server answered, which does not know the question
+	Stuck         int  // moves without a destination
+	Unknown       bool // an older server cannot preview drains
 	Deadlines     []deadlineOption
 }
 
-// deadlineOption is how long what runs on a machine may take to leave it.
 type deadlineOption struct{ Value, Text string }
 
 var deadlineOptions = []deadlineOption{
@@ -62,7 +63,7 @@ func showDrain(v *pageRequest) error {
 	return v.render("drain", pageInfo{title: "Drain " + node.Name, section: "cluster"}, p)
 }
 
-// drain begins to empty a machine, or ends that.
+// drain starts or cancels a node drain.
 func (v *pageRequest) drain(ctx context.Context, id cluster.ID) (done string, err error) {
 	var req api.NodeDrainRequest
 	if v.PostFormValue("do") == "end" {
@@ -87,14 +88,14 @@ func (v *pageRequest) drain(ctx context.Context, id cluster.ID) (done string, er
 	return "drained", err
 }
 
-// migrationRow is an instance that has left a machine, or is about to, and where another took its place.
+// migrationRow is an allocation that is leaving a node, with its replacement's node.
 type migrationRow struct {
 	allocRow
 	To   string
-	ToID cluster.ID // zero if there is none
+	ToID cluster.ID // zero without a replacement
 }
 
-// migrations are the instances of a machine that have left it since its drain began, the newest first.
+// migrations returns the allocations that have left a node since its drain started, newest first.
 func (v *pageRequest) migrations(ctx context.Context, since time.Time, all []api.AllocListStub) []migrationRow {
 	var left []migrationRow
 	next := map[cluster.ID]cluster.ID{}
@@ -120,7 +121,7 @@ func (v *pageRequest) migrations(ctx context.Context, since time.Time, all []api
 		wg.Go(func() {
 			slots <- struct{}{}
 			defer func() { <-slots }()
-			if a, _, err := v.Allocation(ctx, next[d.ID], api.Query{Stale: true}); err == nil { // else it is over and forgotten
+			if a, _, err := v.Allocation(ctx, next[d.ID], api.Query{Stale: true}); err == nil { // otherwise it was garbage collected
 				d.To, d.ToID = a.NodeName, a.NodeID
 			}
 		})

@@ -1,3 +1,5 @@
+// This file implements the list of recent events.
+
 package ui
 
 import (
@@ -10,7 +12,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// eventRow is an event in words.
+// eventRow is a formatted event.
 type eventRow struct {
 	At        int64 // unix nanoseconds
 	Subject   string
@@ -19,13 +21,14 @@ type eventRow struct {
 	Condition cluster.Condition
 }
 
-// maxEventAge is how far back events are told.
+// maxEventAge is how far back events are shown.
 const maxEventAge = 24 * time.Hour
 
-// recentEventAge is how far back a cluster is looked at first in which much happens.
+// recentEventAge is the period that is tried first, which is enough in a busy cluster.
 const recentEventAge = 10 * time.Minute
 
-// recentEvents are the newest events that people want to know of, the newest first: of all jobs and nodes, or of one job.
+// recentEvents returns the latest notable events, newest first, of one job or of all jobs and
+// nodes.
 func (v *pageRequest) recentEvents(ctx context.Context, job string, limit int) []eventRow {
 	if all := v.eventsSince(ctx, job, limit, recentEventAge); len(all) == limit {
 		return all
@@ -40,7 +43,7 @@ func (v *pageRequest) eventsSince(ctx context.Context, job string, limit int, si
 	}
 	stream, err := v.EventStream(ctx, q)
 	if err != nil {
-		return nil // older servers have none
+		return nil // older servers have no event stream
 	}
 	defer stream.Close()
 	var all []eventRow
@@ -67,7 +70,7 @@ func (v *pageRequest) eventsSince(ctx context.Context, job string, limit int, si
 	return all[:min(limit, len(all))]
 }
 
-// eventURL is the page about what an event is about, "" if there is none.
+// eventURL returns the page of the event's object, or "".
 func eventURL(e *api.Event) string {
 	switch {
 	case e.Topic == api.TopicJob:

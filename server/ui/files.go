@@ -1,3 +1,5 @@
+// This file implements browsing and downloading an allocation's files.
+
 package ui
 
 import (
@@ -18,15 +20,15 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// filesPage is a folder of an instance.
+// filesPage lists a directory of an allocation.
 type filesPage struct {
 	allocRow
 	Address    string
 	Path       string
-	Parent     string // "" at the top
+	Parent     string // "" at the root
 	Entries    []fileRow
 	All        int
-	Prev, Next string // addresses of the pages around this one
+	Prev, Next string // URLs of the adjacent pages
 }
 
 type fileRow struct {
@@ -34,26 +36,26 @@ type fileRow struct {
 	Address, Size string
 }
 
-// filePage is a piece of a file, as text.
+// filePage shows a chunk of a text file.
 type filePage struct {
 	allocRow
 	Address  string
 	Path     string
-	Parent   string // its folder
+	Parent   string // URL of its directory
 	Download string
 	Size     string
 	Text     string
-	Binary   bool   // it is no text
-	Piece    string // which bytes are shown, "" if all are
-	Prev     string // addresses of the pieces around this one, "" where there is none
+	Binary   bool
+	Piece    string // the byte range shown, or "" for the whole file
+	Prev     string // URLs of the adjacent chunks, or ""
 	Next     string
-	End      string // of the last piece
+	End      string // URL of the last chunk
 }
 
-// filesPerPage is how many files a page lists, fileChunkSize how many bytes of one it shows.
+// A page lists at most filesPerPage files, or shows fileChunkSize bytes of one.
 const filesPerPage, fileChunkSize = 500, 64 << 10
 
-// fileURL is the address of a page about a file of the instance.
+// fileURL returns the URL of a page about an allocation's file.
 func fileURL(a *cluster.Allocation, page, name string, more ...string) string {
 	q := url.Values{"path": {name}}
 	for i := 0; i+1 < len(more); i += 2 {
@@ -101,7 +103,8 @@ func showFiles(v *pageRequest) error {
 	return v.render("files", pageInfo{title: p.Path + " in " + a.Name(), section: "jobs"}, p)
 }
 
-// fileError answers for a file that cannot be read: who may read those of the instance is not asked who he is where nobody may.
+// fileError handles a failed file read. If the user may read the allocation's files, a denial means
+// that the file is private to the task, and must not lead to the sign-in page.
 func (v *pageRequest) fileError(ctx context.Context, a *cluster.Allocation, name string, err error) error {
 	if cluster.CodeOf(err) != cluster.CodeForbidden {
 		return err
@@ -114,7 +117,7 @@ func (v *pageRequest) fileError(ctx context.Context, a *cluster.Allocation, name
 	return nil
 }
 
-// showFile shows a piece of a file, if that is text.
+// showFile shows a chunk of a text file.
 func showFile(v *pageRequest) error {
 	ctx, cancel := v.withTimeout()
 	defer cancel()
@@ -162,7 +165,8 @@ func showFile(v *pageRequest) error {
 	return v.render("file", pageInfo{title: name + " in " + a.Name(), section: "jobs"}, p)
 }
 
-// decodeText is a piece of a file as text, without the halves of characters at its ends; it reports whether it is something else.
+// decodeText returns a chunk as text, without partial characters at its ends, or reports that it is
+// binary.
 func decodeText(piece []byte) (text string, binary bool) {
 	for i := 0; i < utf8.UTFMax && len(piece) > 0 && !utf8.RuneStart(piece[0]); i++ {
 		piece = piece[1:]
@@ -184,7 +188,8 @@ func decodeText(piece []byte) (text string, binary bool) {
 	return strings.ToValidUTF8(string(piece), "\ufffd"), false
 }
 
-// download has the browser keep a file of an instance, of any size. It is nothing that a browser shows or runs, whatever is in it.
+// download sends an allocation's file of any size as an attachment, so that the browser never
+// renders or runs it.
 func download(v *pageRequest) error {
 	id, err := v.allocID()
 	if err != nil {
@@ -195,14 +200,14 @@ func download(v *pageRequest) error {
 	return nil
 }
 
-// downloadWriter is an answer that browsers keep as a file.
+// downloadWriter marks a successful response as an attachment.
 type downloadWriter struct {
 	http.ResponseWriter
 	name    string
 	started bool
 }
 
-// Unwrap has flushes find the connection.
+// Unwrap lets http.ResponseController find Flush.
 func (d *downloadWriter) Unwrap() http.ResponseWriter { return d.ResponseWriter }
 
 func (d *downloadWriter) WriteHeader(status int) {
@@ -221,7 +226,6 @@ func (d *downloadWriter) Write(p []byte) (int, error) {
 	return d.ResponseWriter.Write(p)
 }
 
-// fileRoutes are the pages of an instance's files.
 func (h *handler) fileRoutes() {
 	h.pages.Handle("GET /ui/allocations/{alloc}/files", h.pageHandler(showFiles))
 	h.pages.Handle("GET /ui/allocations/{alloc}/file", h.pageHandler(showFile))

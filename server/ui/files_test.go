@@ -8,7 +8,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestFileViewAndDownload: text piece by piece, anything else as a file to keep, which no browser takes for a page.
+// TestFileViewAndDownload checks that text is shown in chunks, and that downloads are never
+// rendered.
 func TestFileViewAndDownload(t *testing.T) {
 	w := newTestUI(t)
 	w.populate()

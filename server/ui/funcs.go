@@ -1,3 +1,5 @@
+// This file implements the template functions and number formatting.
+
 package ui
 
 import (
@@ -14,7 +16,6 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// templateFuncs are what templates can call.
 var templateFuncs = template.FuncMap{
 	"asset":         func(name string) string { return assetPrefix + assetVersion() + "/" + name },
 	"style":         func() template.HTML { return template.HTML("<style>" + style() + "</style>") },
@@ -41,7 +42,8 @@ var templateFuncs = template.FuncMap{
 	"add": func(a, b int) int { return a + b },
 }
 
-// ago is a moment as people say it; its title is exact. The script keeps it true.
+// ago returns a <time> element with a relative time, and the exact time as its title. The script
+// keeps it current.
 func ago(at int64, now time.Time) template.HTML {
 	if at <= 0 {
 		return ""
@@ -50,7 +52,7 @@ func ago(at int64, now time.Time) template.HTML {
 	return template.HTML(fmt.Sprintf(`<time datetime="%s" title="%s">%s</time>`, t.Format(time.RFC3339), t.Format("2 Jan 2006 15:04:05 UTC"), relativeTime(now.Sub(t))))
 }
 
-// agoRFC3339 is ago of a time as text.
+// agoRFC3339 is like ago, for an RFC 3339 string.
 func agoRFC3339(text string) template.HTML {
 	t, err := time.Parse(time.RFC3339, text)
 	if err != nil {
@@ -59,10 +61,10 @@ func agoRFC3339(text string) template.HTML {
 	return ago(t.UnixNano(), time.Now())
 }
 
-// timestampPattern is a moment as the API writes it into a text.
+// timestampPattern matches the timestamps in API messages.
 var timestampPattern = regexp.MustCompile(`(\bat )?\b\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?Z`)
 
-// relativeTimes is a text whose moments are as people say them.
+// relativeTimes escapes text and replaces its timestamps with relative times.
 func relativeTimes(text string, now time.Time) template.HTML {
 	var all strings.Builder
 	done := 0
@@ -77,7 +79,7 @@ func relativeTimes(text string, now time.Time) template.HTML {
 	return template.HTML(all.String() + template.HTMLEscapeString(text[done:]))
 }
 
-// relativeTime says how long ago something was, or when it will be. The script does the same.
+// relativeTime formats a duration as past or future. script.js has the same logic.
 func relativeTime(d time.Duration) string {
 	switch {
 	case d <= -10*time.Second:
@@ -100,7 +102,7 @@ func formatDuration(d time.Duration) string {
 	return fmt.Sprintf("%d days", d/(24*time.Hour))
 }
 
-// dict is what a part of a page needs of several things: names and values by turns.
+// dict builds a map from alternating keys and values, to pass several values to a template.
 func dict(pairs ...any) map[string]any {
 	all := map[string]any{}
 	for i := 0; i+1 < len(pairs); i += 2 {
@@ -109,7 +111,7 @@ func dict(pairs ...any) map[string]any {
 	return all
 }
 
-// pluralize is a number with its noun.
+// pluralize returns n with the singular or plural noun.
 func pluralize(n int, one, many string) string {
 	if n == 1 {
 		return "1 " + one
@@ -117,7 +119,7 @@ func pluralize(n int, one, many string) string {
 	return thousands(n) + " " + many
 }
 
-// thousands is a number whose thousands are apart.
+// thousands formats n with thousands separators.
 func thousands(n int) string {
 	text := strconv.Itoa(n)
 	for at := len(text) - 3; at > 0 && text[at-1] != '-'; at -= 3 {
@@ -126,7 +128,6 @@ func thousands(n int) string {
 	return text
 }
 
-// capitalize is the text as the beginning of a sentence.
 func capitalize(text string) string {
 	if text == "" {
 		return ""
@@ -134,10 +135,10 @@ func capitalize(text string) string {
 	return strings.ToUpper(text[:1]) + text[1:]
 }
 
-// trimName is the text without the name that it begins with, which the page says already.
+// trimName removes a leading name that the page already shows.
 func trimName(text, name string) string { return strings.TrimSpace(strings.TrimPrefix(text, name+" ")) }
 
-// formatUnits is an amount with as many digits as say something.
+// formatUnits formats n in the largest fitting unit, with one decimal below 10.
 func formatUnits(n, step float64, units ...string) string {
 	for len(units) > 1 && n >= step {
 		n, units = n/step, units[1:]
@@ -152,12 +153,12 @@ func megabytes(n int) string { return formatUnits(float64(n), 1024, "MB", "GB", 
 
 func megahertz(n int) string { return formatUnits(float64(n), 1000, "MHz", "GHz", "THz") }
 
-// jobURL is the address of a job's page.
+// jobURL returns the URL of a job's page.
 func jobURL(namespace, id string) string {
 	return api.JobPage(cluster.JobKey{Namespace: namespace, ID: id})
 }
 
-// usageBar is a part of something, for a bar.
+// usageBar is a percentage with its label.
 type usageBar struct {
 	Percent int
 	Text    string

@@ -1,3 +1,5 @@
+// This file implements routing, security headers, CSRF protection and error pages.
+
 package ui
 
 import (
@@ -15,9 +17,9 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// Config is what the interface is made of.
+// Config configures the web UI.
 type Config struct {
-	API    http.Handler // of the agent: what is not below /ui/ goes there, and what pages ask
+	API    http.Handler // the agent's API; serves the pages' requests and all paths outside /ui/
 	Logger *slog.Logger
 }
 
@@ -27,7 +29,8 @@ type handler struct {
 	renders renderGroup
 }
 
-// New is the API with the interface below /ui/. It may be used concurrently.
+// New returns a handler that serves the UI under /ui/ and the API elsewhere. It is safe for
+// concurrent use.
 func New(c Config) http.Handler {
 	h := &handler{Config: c, pages: http.NewServeMux(), renders: renderGroup{pending: map[[sha256.Size]byte]*sharedRender{}}}
 	page := func(path string, show func(*pageRequest) error) { h.pages.Handle("GET /ui/"+path, h.pageHandler(show)) }
@@ -47,7 +50,7 @@ func New(c Config) http.Handler {
 	h.variableRoutes()
 	h.accessRoutes()
 	page("search", showSearch)
-	for path, to := range map[string]string{ // as tools of the ecosystem have them
+	for path, to := range map[string]string{ // Nomad's UI paths
 		"topology": "/ui/", "clients": "/ui/#nodes", "servers": "/ui/#servers", "servers/{server}": "/ui/#servers", "evaluations": "/ui/#events",
 		"variables/path/{path...}": "/ui/variables",
 	} {
@@ -66,7 +69,7 @@ func New(c Config) http.Handler {
 	return h
 }
 
-// ServeHTTP answers one request.
+// ServeHTTP serves a page or an asset, or passes the request to the API.
 func (h *handler) ServeHTTP(w http.ResponseWriter, hr *http.Request) {
 	switch {
 	case strings.HasPrefix(hr.URL.Path, "/ui/"):
@@ -89,8 +92,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, hr *http.Request) {
 	h.pages.ServeHTTP(w, hr)
 }
 
-// setSecurityHeaders has browsers keep other sites out of a page, and the page to itself: nothing is loaded from elsewhere, no script stands in a page, and nobody
-// shows it within his own.
+// setSecurityHeaders forbids external resources, inline scripts, framing and caching.
 func setSecurityHeaders(header http.Header) {
 	header.Set("Content-Security-Policy", "default-src 'none'; script-src 'self'; style-src 'self' "+styleHash()+"; img-src 'self'; connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'")
 	header.Set("X-Frame-Options", "DENY")
@@ -101,7 +103,7 @@ func setSecurityHeaders(header http.Header) {
 	header.Set("Cache-Control", "no-store")
 }
 
-// pageRequest is one request for a page: who looks, and where to write.
+// pageRequest is a request for a page, with an API client for its user.
 type pageRequest struct {
 	*localClient
 	w http.ResponseWriter
@@ -112,7 +114,8 @@ type pageRequest struct {
 // pageTimeout is how long a page may take.
 const pageTimeout = 20 * time.Second
 
-// pageHandler has do answer, and says in a page of its own what went wrong.
+// pageHandler adapts do to an http.Handler. It checks the origin of forms and renders errors as
+// pages.
 func (h *handler) pageHandler(do func(*pageRequest) error) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, hr *http.Request) {
 		client, err := newLocalClient(h.API, hr, tokenFromCookie(hr))
@@ -130,11 +133,11 @@ func (h *handler) pageHandler(do func(*pageRequest) error) http.Handler {
 	})
 }
 
-// maxForm is the length of the longest form: a job's text, escaped.
+// maxForm limits a form, in bytes. It fits an escaped job file.
 const maxForm = 4 << 20
 
-// checkSameOrigin refuses what pages of other sites send. Every browser says where a form comes from, by one of two headers; what says nothing is no browser, and
-// has the API.
+// checkSameOrigin prevents cross-site request forgery. Every browser sends Sec-Fetch-Site or
+// Origin; other clients should use the API.
 func checkSameOrigin(hr *http.Request) error {
 	site, origin := hr.Header.Get("Sec-Fetch-Site"), hr.Header.Get("Origin")
 	if site == "same-origin" {
@@ -146,18 +149,18 @@ func checkSameOrigin(hr *http.Request) error {
 	return cluster.Errorf(cluster.CodeForbidden, "Cross-origin request rejected. Open the web UI and repeat the action there.")
 }
 
-// withTimeout is the context of a page that reads.
+// withTimeout returns the request's context, limited to pageTimeout.
 func (v *pageRequest) withTimeout() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(v.Context(), pageTimeout)
 }
 
-// redirect has the browser go on at an address of this interface.
+// redirect redirects to a path of the UI.
 func (v *pageRequest) redirect(to string) error {
 	http.Redirect(v.w, v.Request, to, http.StatusSeeOther)
 	return nil
 }
 
-// showError says what went wrong, and what to do. Who may not see the page is asked who he is.
+// showError renders an error page, or the sign-in page if the user lacks a valid token.
 func (h *handler) showError(v *pageRequest, err error) {
 	code := cluster.CodeOf(err)
 	if code == cluster.CodeForbidden && v.Method == http.MethodGet && v.localClient != nil {
@@ -188,8 +191,8 @@ func (h *handler) showError(v *pageRequest, err error) {
 	v.renderStatic(status, "error", f.Title, f)
 }
 
-// statusOf is the HTTP status of a page that says why something did not work. Clients of the API know some of these as 500, which reads to people and
-// their tools as a fault of the cluster.
+// statusOf returns the HTTP status of an error page. The API returns 500 for some of these codes
+// for compatibility, which would suggest a server fault.
 func statusOf(err error) int {
 	switch code := cluster.CodeOf(err); code {
 	case cluster.CodeConflict:
@@ -203,11 +206,10 @@ func statusOf(err error) int {
 	}
 }
 
-// errorPage is the page about something that did not work.
 type errorPage struct {
 	Title, Text string
-	Back        string // where the person came from
-	Posted      bool   // he wanted to change something
+	Back        string // the referring page
+	Posted      bool   // the request was a form submission
 }
 
 var errorTitles = map[cluster.Code]string{
@@ -215,7 +217,7 @@ var errorTitles = map[cluster.Code]string{
 	cluster.CodeConflict: "Conflict", cluster.CodeRejected: "Request rejected", cluster.CodeInvalid: "Invalid request",
 }
 
-// localPath is the path of an address of this interface, "" if it is another's.
+// localPath returns the path and query of a URL of this UI, or "" for any other URL.
 func localPath(address, host string) string {
 	u, err := url.Parse(address)
 	if err != nil || address == "" || u.Host != "" && u.Host != host || !strings.HasPrefix(u.Path, "/ui/") {

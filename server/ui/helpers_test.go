@@ -17,15 +17,15 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// testUI is an API that answers what a test says, and the interface before it.
+// testUI is the UI in front of a fake API.
 type testUI struct {
 	t         *testing.T
 	page      http.Handler
-	responses map[string]any // by method and path; a string is written as it is, an error refuses, a function is told the body
+	responses map[string]any // by method and path; a string is sent as is, an error fails, a function gets the body
 
 	mu       sync.Mutex
-	requests []string          // method, path and token of what was asked
-	sent     map[string]string // by method and path: the newest question and body
+	requests []string          // method, path and token of each request
+	sent     map[string]string // the latest query and body, by method and path
 }
 
 func newTestUI(t *testing.T) *testUI {
@@ -34,7 +34,7 @@ func newTestUI(t *testing.T) *testUI {
 	return w
 }
 
-// ServeHTTP is the API.
+// ServeHTTP implements the fake API.
 func (w *testUI) ServeHTTP(rw http.ResponseWriter, hr *http.Request) {
 	token := hr.Header.Get(api.HeaderToken)
 	body, _ := io.ReadAll(hr.Body)
@@ -71,12 +71,12 @@ func (w *testUI) wasRequested(what string) bool {
 	return false
 }
 
-// get is the page at an address.
+// get requests a page.
 func (w *testUI) get(path string, headers ...string) *httptest.ResponseRecorder {
 	return w.send(httptest.NewRequest(http.MethodGet, path, nil), headers)
 }
 
-// post is what comes of a form that a page of the interface sends.
+// post submits a form.
 func (w *testUI) post(path string, form url.Values, headers ...string) *httptest.ResponseRecorder {
 	hr := httptest.NewRequest(http.MethodPost, path, strings.NewReader(form.Encode()))
 	hr.Header.Set("Content-Type", "application/x-www-form-urlencoded")
@@ -92,13 +92,12 @@ func (w *testUI) send(hr *http.Request, headers []string) *httptest.ResponseReco
 	return rw
 }
 
-// sameOriginHeaders are the headers of a browser that is on a page of the interface.
 var sameOriginHeaders = []string{"Sec-Fetch-Site", "same-origin"}
 
-// hostileText is text that would be markup if it were not escaped, and means something to every language of a page.
+// hostileText would be markup, script or template syntax if it were not escaped.
 const hostileText = `"'></title></script><img src=x onerror=alert(1)>{{.}}` + "\u202e`&amp;"
 
-// filled has the wild text in each text of the value, so far as that may be any, and one element in each list.
+// filled returns a T with hostileText in each free-form string and one element in each list.
 func filled[T any]() T {
 	var value T
 	fill(reflect.ValueOf(&value).Elem(), 0)
@@ -135,7 +134,7 @@ func fill(v reflect.Value, depth int) {
 	}
 }
 
-// visibleToTemplates reports whether templates see the field, or what is embedded by it.
+// visibleToTemplates reports whether templates can see the field or its embedded fields.
 func visibleToTemplates(f reflect.StructField) bool {
 	return f.IsExported() || f.Anonymous && f.Type.Kind() == reflect.Struct
 }

@@ -1,3 +1,5 @@
+// This file implements the page of ingress listeners and routes.
+
 package ui
 
 import (
@@ -15,20 +17,20 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// ingressPage is the page about how people outside reach services.
+// ingressPage lists the ingress listeners and routes.
 type ingressPage struct {
-	Listeners     []listenerRow // ports of the nodes that serve them
+	Listeners     []listenerRow // of all ingress nodes
 	MoreListeners int
-	Problems      []route.Problem // of what services ask for
+	Problems      []route.Problem // in the services' tags
 	MoreProblems  int             // problems that are not listed
 	Routes        []routeRow
-	All           int // before the search
+	All           int // before filtering
 	Find          string
-	Prev          string // address of the page before, "" if there is none
+	Prev          string // URL of the previous page, or ""
 	Next          string
 }
 
-// listenerRow is a port at which people outside are served.
+// listenerRow is an entry point of one ingress node.
 type listenerRow struct {
 	NodeID  cluster.ID
 	Node    string
@@ -38,11 +40,11 @@ type listenerRow struct {
 	Error   string
 }
 
-// routeRow leads from what people ask for to a service.
+// routeRow is a route to a service.
 type routeRow struct {
 	route.RouterState
-	Title     string // where it begins, in words
-	Link      string // for a browser, "" if it is not for one or nobody can tell
+	Title     string // its host and path, rule or port
+	Link      string // a URL for browsers, or ""
 	Entries   []string
 	Changes   []string // names of middlewares
 	Condition cluster.Condition
@@ -53,8 +55,8 @@ const (
 	routesPerPage = 50
 	maxListeners  = 30
 	maxProblems   = 20
-	maxBackends   = 20 // endpoints of a way
-	// maxConcurrentRequests is how many nodes are asked at the same time.
+	maxBackends   = 20 // per route
+	// maxConcurrentRequests limits a page's parallel requests.
 	maxConcurrentRequests = 16
 )
 
@@ -89,7 +91,7 @@ func showIngress(v *pageRequest) error {
 	return v.render("ingress", pageInfo{title: "Ingress", section: "services", topics: []string{api.TopicService, api.TopicNode}, index: meta.Index}, p)
 }
 
-// truncate is the beginning of a list, and how many more there are.
+// truncate returns the first limit elements, and how many were dropped.
 func truncate[T any](list []T, limit int) ([]T, int) {
 	if len(list) <= limit {
 		return list, 0
@@ -97,7 +99,7 @@ func truncate[T any](list []T, limit int) ([]T, int) {
 	return list[:limit], len(list) - limit
 }
 
-// ingressStates is what these nodes say they serve, or why they say nothing.
+// ingressStates returns each node's ingress state or error.
 func (v *pageRequest) ingressStates(ctx context.Context, nodes []api.NodeListStub) ([]route.IngressState, []error) {
 	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
@@ -134,12 +136,12 @@ func listenerRows(n *api.NodeListStub, s *route.IngressState, requestErr error) 
 	return listeners
 }
 
-// plainRule is a rule that names one host, and perhaps what its paths begin with.
+// plainRule matches a rule with one host and an optional path prefix.
 var plainRule = regexp.MustCompile("^Host\\(`([a-zA-Z0-9.-]+)`\\)(?: && PathPrefix\\(`([^`]+)`\\))?$")
 
 func newRouteRow(r route.RouterState, listeners []listenerRow) routeRow {
 	w := routeRow{RouterState: r, Title: cmp.Or(r.Rule, r.Protocol), Entries: r.Entries, Condition: cluster.ConditionWell}
-	if len(w.Entries) == 0 { // as route.Router says
+	if len(w.Entries) == 0 { // the defaults of route.Router
 		w.Entries = map[string][]string{route.HTTP: {route.EntryHTTP, route.EntryHTTPS}, route.TCP: {route.EntryHTTPS}}[r.Protocol]
 	}
 	for _, name := range r.Middlewares {

@@ -1,3 +1,5 @@
+// This file implements the job page and its actions.
+
 package ui
 
 import (
@@ -19,26 +21,26 @@ import (
 
 // jobPage is the page of one job.
 type jobPage struct {
-	Address    string // of the page
+	Address    string // URL of the page
 	Job        *cluster.Job
 	Why        *cluster.Diagnosis
-	Notice     string // what came of the button that was pressed last
+	Notice     string // the result of the last action
 	Deployment *deploymentSection
 	Groups     []groupSection
-	Alive      int        // instances of all groups
-	Ended      []allocRow // the newest that are over
+	Alive      int        // live allocations of all groups
+	Ended      []allocRow // the newest terminal allocations
 	MoreEnded  int
 	Services   []serviceEndpoints
 	Versions   []versionRow
-	Source     string // the text of the job, "" if it is not known
+	Source     string // the job's source, or "" if it was not stored
 	Launches   []api.JobCondition
 	May        jobPermissions
 }
 
-// jobPermissions is what the person may do to the job: there is no button that would be refused.
+// jobPermissions decides which buttons the page shows.
 type jobPermissions struct{ Change, Scale, Restart bool }
 
-// deploymentSection is a deployment on its way, or one that has failed.
+// deploymentSection is an active or failed deployment.
 type deploymentSection struct {
 	*cluster.Deployment
 	Title     string
@@ -52,16 +54,15 @@ type deploymentGroupRow struct {
 	Unhealthy int
 }
 
-// groupSection is a group of the job, with its instances.
+// groupSection is a task group with its allocations.
 type groupSection struct {
 	Name   string
 	Count  int
-	Scales bool // its count can be changed by hand
+	Scales bool // it can be scaled manually
 	Allocs []allocRow
 	More   int
 }
 
-// allocRow is an allocation in a list.
 type allocRow struct {
 	ID        cluster.ID
 	Name      string
@@ -76,7 +77,7 @@ type allocRow struct {
 	Restarts  int
 }
 
-// serviceEndpoints are where a service answers.
+// serviceEndpoints lists the addresses of one service.
 type serviceEndpoints struct {
 	Name      string
 	Addresses []endpoint
@@ -85,16 +86,17 @@ type serviceEndpoints struct {
 
 type endpoint struct {
 	Text    string
-	Web     string // where a browser opens it, "" if it is not for browsers
+	Web     string // a URL for browsers, or ""
 	Passing bool
 }
 
-// nonHTTPPorts are those at which something else than a web server answers by habit.
+// nonHTTPPorts are well-known ports of other protocols.
 var nonHTTPPorts = map[int]bool{21: true, 22: true, 25: true, 53: true, 69: true, 110: true, 123: true, 143: true, 161: true, 162: true, 389: true, 445: true, 465: true, 514: true,
 	587: true, 636: true, 993: true, 995: true, 1194: true, 1812: true, 1813: true, 1883: true, 3306: true, 3478: true, 5060: true, 5353: true, 5432: true, 5672: true, 6379: true, 8883: true,
 	9092: true, 11211: true, 19132: true, 27015: true, 27017: true, 51820: true}
 
-// ingressProtocol is what those outside speak with a service whose tags ask for a way in: route.HTTP, route.TCP or route.UDP, "" if they do not say it.
+// ingressProtocol returns the protocol of a service's ingress routes: route.HTTP, route.TCP,
+// route.UDP, or "" if it has none.
 func ingressProtocol(s *cluster.Service) (protocol string) {
 	if !cluster.AsksOutside(s.Tags) {
 		return ""
@@ -109,7 +111,8 @@ func ingressProtocol(s *cluster.Service) (protocol string) {
 	return protocol
 }
 
-// browserURL is where a browser opens what the job offers there, "" if it cannot, or if something else than a web server answers.
+// browserURL returns a link to a service instance, or "" if it is unreachable for a browser or
+// probably not HTTP.
 func browserURL(job *cluster.Job, r *cluster.ServiceRegistration) string {
 	scheme, isHTTP := "http", false
 	other := nonHTTPPorts[r.Port]
@@ -119,7 +122,7 @@ func browserURL(job *cluster.Job, r *cluster.ServiceRegistration) string {
 			if s.Name != r.ServiceName {
 				continue
 			}
-			if s.AddressMode != "" && s.AddressMode != "auto" && s.AddressMode != "host" { // the instance's own, which its machine alone reaches
+			if s.AddressMode != "" && s.AddressMode != "auto" && s.AddressMode != "host" { // the allocation's own address, reachable only from its host
 				return ""
 			}
 			for _, port := range g.AskedPorts() {
@@ -161,7 +164,7 @@ func endpointsOf(job *cluster.Job, registered []cluster.ServiceRegistration) (al
 	return all
 }
 
-// versionRow is a version of the job, and what came with it.
+// versionRow is a job version with its changes.
 type versionRow struct {
 	Number  uint64
 	At      int64
@@ -169,7 +172,7 @@ type versionRow struct {
 	Stable  bool
 	Newest  bool
 	Changes []diffRow
-	Back    []diffRow // what going back to it would change
+	Back    []diffRow // what reverting to it would change
 }
 
 // diffRow is one value that differs between two versions.
@@ -180,7 +183,7 @@ type diffRow struct {
 
 const maxAllocs, maxStoppedAllocs, maxDiffRows = 50, 10, 60
 
-// parseJobKey is the job that an address of a page names: ID@NAMESPACE.
+// parseJobKey parses ID@NAMESPACE.
 func parseJobKey(name string) cluster.JobKey {
 	at := strings.LastIndex(name, "@")
 	if at < 0 {
@@ -196,7 +199,7 @@ func showJob(v *pageRequest) error {
 	q := api.Query{Stale: true, Namespace: key.Namespace}
 	p := jobPage{Address: jobURL(key.Namespace, key.ID), Notice: actionNotices[v.URL.Query().Get("done")]}
 	var allocs []api.AllocListStub
-	var versions, back api.JobVersions // back: what differs from the newest
+	var versions, back api.JobVersions // back has the diffs from the newest version
 	var deployment *cluster.Deployment
 	var registered []cluster.ServiceRegistration
 	var source *api.JobSubmission
@@ -205,7 +208,7 @@ func showJob(v *pageRequest) error {
 	var wg sync.WaitGroup
 	wg.Go(func() { p.Job, _, err = v.Job(ctx, key.ID, q) })
 	wg.Go(func() { p.Why, meta, whyErr = v.JobWhy(ctx, key.ID, q) })
-	wg.Go(func() { allocs, _, _ = v.JobAllocations(ctx, key.ID, false, q) }) // without these the page says less
+	wg.Go(func() { allocs, _, _ = v.JobAllocations(ctx, key.ID, false, q) }) // these requests are optional
 	wg.Go(func() { versions, _ = v.JobDiffs(ctx, key.ID, nil, q) })
 	wg.Go(func() { deployment, _, _ = v.JobDeployment(ctx, key.ID, q) })
 	wg.Go(func() { registered, _, _ = v.JobServices(ctx, key.ID, q) })
@@ -226,7 +229,7 @@ func showJob(v *pageRequest) error {
 		launches := q
 		launches.Prefix = key.ID + "/"
 		p.Launches, _, _ = v.JobConditions(ctx, launches)
-		p.Launches = slices.DeleteFunc(p.Launches, func(j api.JobCondition) bool { return j.ParentID != key.ID }) // a name may have slashes
+		p.Launches = slices.DeleteFunc(p.Launches, func(j api.JobCondition) bool { return j.ParentID != key.ID }) // other job IDs may share the prefix
 		sort.Slice(p.Launches, func(i, j int) bool { return p.Launches[i].SubmitTime > p.Launches[j].SubmitTime })
 		p.Launches = p.Launches[:min(len(p.Launches), maxAllocs)]
 	}
@@ -234,7 +237,7 @@ func showJob(v *pageRequest) error {
 		back, _ = v.JobDiffs(ctx, key.ID, p.Job, q)
 	}
 	if done := v.URL.Query().Get("done"); p.Why.Condition == cluster.ConditionIll && (done == "submitted" || done == "started") {
-		p.Notice = "" // what is wrong with it says more
+		p.Notice = "" // the diagnosis is more informative
 	}
 	p.Services = endpointsOf(p.Job, registered)
 	p.addAllocs(allocs)
@@ -246,7 +249,6 @@ func showJob(v *pageRequest) error {
 	return v.render("job", pageInfo{title: key.ID, section: "jobs", topics: topics, namespace: key.Namespace, index: meta.Index}, p)
 }
 
-// newAllocRow is the allocation as people see it.
 func newAllocRow(a *api.AllocListStub) allocRow {
 	i := allocRow{ID: a.ID, Name: a.Name, JobID: a.JobID, Namespace: a.Namespace, Node: a.NodeName, NodeID: a.NodeID, Version: a.JobVersion, Since: a.CreateTime, Condition: cluster.ConditionWell}
 	for _, t := range a.TaskStates {
@@ -293,7 +295,7 @@ func newAllocRow(a *api.AllocListStub) allocRow {
 	return i
 }
 
-// awaitsRestart reports whether no task runs, as the next one waits until it is started again.
+// awaitsRestart reports whether no task is running and one is waiting to restart.
 func awaitsRestart(tasks map[string]cluster.TaskStateView) (waits bool) {
 	for _, t := range tasks {
 		if t.State == cluster.TaskRunning {
@@ -348,14 +350,14 @@ func (p *jobPage) addVersions(known, back api.JobVersions) {
 	}
 }
 
-// diffRows lists the values that differ.
+// diffRows flattens a job diff.
 func diffRows(d *cluster.JobDiff) []diffRow {
 	var all []diffRow
 	var fields func(place []string, list []cluster.FieldDiff, objects []cluster.ObjectDiff)
 	fields = func(place []string, list []cluster.FieldDiff, objects []cluster.ObjectDiff) {
 		for _, f := range list {
 			value := f.Old + f.New
-			if f.Type == cluster.DiffNone || f.Type != cluster.DiffEdited && (value == "" || value == "0" || value == "false" || value == "0s") { // which is as good as not there
+			if f.Type == cluster.DiffNone || f.Type != cluster.DiffEdited && (value == "" || value == "0" || value == "false" || value == "0s") { // equivalent to unset
 				continue
 			}
 			if len(all) < maxDiffRows {
@@ -398,7 +400,7 @@ func newDeploymentSection(d *cluster.Deployment) *deploymentSection {
 	return r
 }
 
-// actionNotices are the words about a button that was pressed, by what the address of the page has then.
+// actionNotices maps the done parameter to the notice shown after an action.
 var actionNotices = map[string]string{
 	"scaled": "Scaling the group.", "stopped": "Stopping the job.", "started": "Starting the job.",
 	"reverted": "Reverting to the earlier version.", "promoted": "The canaries were promoted.", "failed": "The deployment was marked as failed.",
@@ -407,7 +409,7 @@ var actionNotices = map[string]string{
 	"eligible": "The node is eligible for scheduling.", "ineligible": "The node is ineligible for scheduling.",
 }
 
-// changeJob does what a button of the page says.
+// changeJob handles the page's actions.
 func changeJob(v *pageRequest) error {
 	ctx, cancel := v.withTimeout()
 	defer cancel()
@@ -454,7 +456,7 @@ func changeJob(v *pageRequest) error {
 	return v.redirect(jobURL(key.Namespace, key.ID) + "?done=" + done)
 }
 
-// formNumber is a number of the form.
+// formNumber parses a form field as a non-negative integer.
 func (v *pageRequest) formNumber(name string) (uint64, error) {
 	n, err := strconv.ParseUint(strings.TrimSpace(v.PostFormValue(name)), 10, 63)
 	if err != nil {
@@ -473,7 +475,8 @@ func (v *pageRequest) scaleJob(ctx context.Context, key cluster.JobKey, q api.Qu
 	return err
 }
 
-// purgeJob has the cluster forget a job that is stopped. One that somebody has started again since the page was made goes on.
+// purgeJob purges a stopped job. It fails if the job has been started again since the page was
+// rendered.
 func (v *pageRequest) purgeJob(ctx context.Context, key cluster.JobKey, q api.Query) error {
 	job, _, err := v.Job(ctx, key.ID, q)
 	if err != nil {
@@ -486,7 +489,7 @@ func (v *pageRequest) purgeJob(ctx context.Context, key cluster.JobKey, q api.Qu
 	return err
 }
 
-// startJob runs a job again that was stopped, as it was.
+// startJob starts a stopped job unchanged.
 func (v *pageRequest) startJob(ctx context.Context, key cluster.JobKey, q api.Query) error {
 	job, _, err := v.Job(ctx, key.ID, q)
 	if err != nil {
@@ -505,12 +508,11 @@ func (v *pageRequest) startJob(ctx context.Context, key cluster.JobKey, q api.Qu
 	return err
 }
 
-// jobRoutes are the pages of a job.
 func (h *handler) jobRoutes() {
 	h.pages.Handle("GET /ui/jobs/{job}", h.sharedPageHandler(showJob))
 	h.pages.Handle("POST /ui/jobs/{job}/{act}", h.pageHandler(changeJob))
 	h.pages.Handle("POST /ui/jobs/{job}/restart", h.pageHandler(restartJob))
-	h.pages.Handle("GET /ui/jobs/{job}/{tab}", http.HandlerFunc(func(w http.ResponseWriter, hr *http.Request) { // as tools of the ecosystem have them
+	h.pages.Handle("GET /ui/jobs/{job}/{tab}", http.HandlerFunc(func(w http.ResponseWriter, hr *http.Request) { // Nomad's UI paths
 		key := parseJobKey(hr.PathValue("job"))
 		http.Redirect(w, hr, jobURL(key.Namespace, key.ID), http.StatusSeeOther)
 	}))

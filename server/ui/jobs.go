@@ -1,3 +1,5 @@
+// This file implements the job list.
+
 package ui
 
 import (
@@ -9,28 +11,25 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// jobListPage is the page with all jobs.
 type jobListPage struct {
 	Jobs       []jobRow
-	All        int    // before the search
-	Find       string // what was searched for
+	All        int    // before filtering
+	Find       string // the filter text
 	Show       string // "", ill, running or stopped
 	Counts     map[string]int
-	Prev       string // address of the page before, "" if there is none
+	Prev       string // URL of the previous page, or ""
 	Next       string
-	Namespaces bool // there are several
+	Namespaces bool // there are several namespaces
 	MayRun     bool
 	Notice     string
 }
 
-// jobRow is a job in the list.
 type jobRow struct {
 	api.JobCondition
-	State string // in a few words
+	State string // a short status
 	Kind  string
 }
 
-// jobsPerPage is how many jobs a page lists.
 const jobsPerPage = 100
 
 func showJobs(v *pageRequest) error {
@@ -68,7 +67,7 @@ func showJobs(v *pageRequest) error {
 	return v.render("jobs", pageInfo{title: "Jobs", section: "jobs", topics: []string{api.TopicJob, api.TopicAllocation, api.TopicDeployment}, index: meta.Index}, p)
 }
 
-// jobCategory is where in the list a job is found.
+// jobCategory returns the list filter that the job belongs to.
 func jobCategory(j *api.JobCondition) string {
 	switch {
 	case j.Condition == cluster.ConditionIll:
@@ -79,12 +78,12 @@ func jobCategory(j *api.JobCondition) string {
 	return "running"
 }
 
-// jobStatusText says in a few words how a job is: what the cluster says of it, without the name.
+// jobStatusText returns the job's condition text without its name.
 func jobStatusText(j *api.JobCondition) string {
 	return capitalize(strings.TrimPrefix(trimName(j.Text, j.ID), "is "))
 }
 
-// jobKind is what kind of job it is, "" for the most frequent one.
+// jobKind returns the job's type label, or "" for a service job.
 func jobKind(j *api.JobCondition) string {
 	switch {
 	case j.Periodic:

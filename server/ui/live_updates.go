@@ -1,3 +1,5 @@
+// This file implements live updates by server-sent events.
+
 package ui
 
 import (
@@ -10,7 +12,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// changesURL is where the script hears that a page looks otherwise now.
+// changesURL returns the URL of the event stream that signals changes to a page.
 func changesURL(l pageInfo) string {
 	q := url.Values{"topic": l.topics}
 	if l.namespace != "" {
@@ -19,7 +21,8 @@ func changesURL(l pageInfo) string {
 	return "/ui/changes?" + q.Encode()
 }
 
-// streamChanges says each time when something happened that the page is about: nothing but that, since the page is made anew then.
+// streamChanges sends a server-sent event whenever a page's objects change. The events carry only
+// an index, because the script reloads the page.
 func streamChanges(v *pageRequest) error {
 	query := v.URL.Query()
 	q := url.Values{"topic": query["topic"], "namespace": {cluster.AllNamespaces}, "brief": {"true"}}
@@ -37,21 +40,22 @@ func streamChanges(v *pageRequest) error {
 	return nil
 }
 
-// sseWriter makes server-sent events of a stream of events: one for what comes at once, with the index of the last.
+// sseWriter converts the API's event stream to server-sent events: one per write, with the last
+// index.
 type sseWriter struct {
 	dst     http.ResponseWriter
 	control *http.ResponseController
 	started bool
 	failed  bool
-	line    []byte // the beginning of one, as far as it matters
+	line    []byte // the start of the current line
 }
 
-// indexPrefix begins each line of the stream: see api.Events.
+// indexPrefix starts each line of events; see api.Events.
 var indexPrefix = []byte(`{"Index":`)
 
 func (w *sseWriter) Header() http.Header { return w.dst.Header() }
 
-// Unwrap has deadlines and flushes find the connection.
+// Unwrap lets http.ResponseController find Flush and the deadlines.
 func (w *sseWriter) Unwrap() http.ResponseWriter { return w.dst }
 
 func (w *sseWriter) WriteHeader(status int) {

@@ -1,3 +1,5 @@
+// This file implements the in-process API client.
+
 package ui
 
 import (
@@ -12,12 +14,12 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// localClient is who looks at a page: his requests to the API are made in his name, without leaving the process. It is for one request.
+// localClient calls the API in-process with the credentials of one browser request.
 type localClient struct {
 	*api.Client
 	api            http.Handler
-	browserRequest *http.Request // that the browser has sent
-	token          string        // "": he is known by his connection, or nobody knows him
+	browserRequest *http.Request
+	token          string // "" if the user is anonymous or identified by the connection
 }
 
 func newLocalClient(handler http.Handler, from *http.Request, token string) (*localClient, error) {
@@ -27,10 +29,10 @@ func newLocalClient(handler http.Handler, from *http.Request, token string) (*lo
 	return p, err
 }
 
-// RoundTrip answers a request by the API, whole.
+// RoundTrip serves a request with the API handler and buffers the response.
 func (c *localClient) RoundTrip(req *http.Request) (_ *http.Response, err error) {
 	answer := &responseBuffer{header: http.Header{}}
-	defer func() { // several requests of a page are made at once, and http.Server looks after one alone
+	defer func() { // a page makes requests on other goroutines, where http.Server does not recover panics
 		if fault := recover(); fault != nil {
 			err = fmt.Errorf("request %s: the API handler aborted the response", req.URL.Path)
 		}
@@ -46,7 +48,8 @@ func (c *localClient) RoundTrip(req *http.Request) (_ *http.Response, err error)
 		Body: io.NopCloser(&answer.body), ContentLength: int64(answer.body.Len()), Request: req}, nil
 }
 
-// stream has the API answer a GET to w, as it comes, until ctx ends. The named headers are those of the browser.
+// stream streams a GET response from the API to w until ctx is canceled. The named headers are
+// copied from the browser's request.
 func (c *localClient) stream(ctx context.Context, w http.ResponseWriter, path string, q url.Values, headers ...string) {
 	req := &http.Request{Method: http.MethodGet, URL: &url.URL{Path: path, RawQuery: q.Encode()}, Header: http.Header{}}
 	for _, name := range headers {
@@ -60,7 +63,7 @@ func (c *localClient) stream(ctx context.Context, w http.ResponseWriter, path st
 	c.serve(ctx, w, req)
 }
 
-// serve has the API answer as if the browser had asked it: over the same connection, from the same place, with what the request says itself.
+// serve calls the API handler with req, as if it had arrived on the browser's connection.
 func (c *localClient) serve(ctx context.Context, w http.ResponseWriter, req *http.Request) {
 	inner := &http.Request{Method: req.Method, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, Header: maps.Clone(req.Header), Body: req.Body, ContentLength: req.ContentLength,
 		Host: c.browserRequest.Host, RemoteAddr: c.browserRequest.RemoteAddr, TLS: c.browserRequest.TLS}
@@ -72,7 +75,7 @@ func (c *localClient) serve(ctx context.Context, w http.ResponseWriter, req *htt
 	c.api.ServeHTTP(w, inner.WithContext(ctx))
 }
 
-// responseBuffer keeps what the API says.
+// responseBuffer buffers an in-process response.
 type responseBuffer struct {
 	header http.Header
 	status int
@@ -92,5 +95,5 @@ func (b *responseBuffer) Write(p []byte) (int, error) {
 	return b.body.Write(p)
 }
 
-// Flush does nothing: the answer is read when it is whole.
+// Flush does nothing, because the response is read only when it is complete.
 func (b *responseBuffer) Flush() {}

@@ -1,3 +1,5 @@
+// This file implements the node page and its actions.
+
 package ui
 
 import (
@@ -11,7 +13,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// nodePage is the page of a machine.
+// nodePage is the page of one node.
 type nodePage struct {
 	nodeCard
 	Address   string
@@ -25,11 +27,11 @@ type nodePage struct {
 	MoreRuns  int
 	Events    []cluster.NodeEvent
 	Eligible  bool
-	Drain     *cluster.DrainStrategy // nil: it is not being emptied
-	Drained   bool                   // by the newest drain, and no work came since
-	Left      []migrationRow         // by that
-	Stay      int                    // instances that should leave, and find no other place
-	Reason    string                 // for the newest drain, as somebody has noted it
+	Drain     *cluster.DrainStrategy // nil if it is not draining
+	Drained   bool                   // the last drain completed, and the node is still ineligible
+	Left      []migrationRow         // by that drain
+	Stay      int                    // allocations that cannot be placed elsewhere
+	Reason    string                 // the message of the last drain
 	Notice    string
 	MayChange bool
 }
@@ -40,7 +42,7 @@ type driverRow struct {
 	Text    string
 }
 
-// nodeID is the machine that the page's address names.
+// nodeID parses the node ID in the path.
 func (v *pageRequest) nodeID() (cluster.ID, error) {
 	id, err := cluster.ParseID(v.PathValue("node"))
 	if err != nil {
@@ -76,7 +78,7 @@ func showNode(v *pageRequest) error {
 		}
 		allocs = slices.DeleteFunc(all, func(a api.AllocListStub) bool { return a.ClientStatus.Terminal() })
 		if p.Drain != nil && slices.ContainsFunc(allocs, func(a api.AllocListStub) bool { return a.DesiredStatus == cluster.DesiredRun }) {
-			moves, _ := v.LeavingNode(ctx, id) // without them the page says less
+			moves, _ := v.LeavingNode(ctx, id) // optional
 			for _, move := range moves {
 				if move.Stays {
 					p.Stay++
@@ -115,7 +117,7 @@ func showNode(v *pageRequest) error {
 	return v.render("node", pageInfo{title: node.Name, section: "cluster", topics: []string{api.TopicNode + ":" + id.String(), api.TopicAllocation}, index: meta.Index}, p)
 }
 
-// changeNode says whether new work may come to a machine, and whether it is to be emptied.
+// changeNode sets a node's eligibility, or starts or cancels its drain.
 func changeNode(v *pageRequest) error {
 	ctx, cancel := v.withTimeout()
 	defer cancel()

@@ -1,3 +1,5 @@
+// This file implements the cluster overview page.
+
 package ui
 
 import (
@@ -12,39 +14,39 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// overviewPage is the page that one sees first: is all well, and if not, why and what to do.
+// overviewPage is the start page, with the cluster's health and its issues.
 type overviewPage struct {
 	Condition    cluster.Condition
 	Headline     string
-	Issues       []issue // what somebody should look at, the worst first
-	More         int     // troubles that are not listed
-	Notes        []issue // what is well now, and could be better
-	NodesVisible bool    // the person may see the machines, not his jobs alone
-	JobsHidden   bool    // there are jobs, and the person may see of none how it is
+	Issues       []issue // severe ones first
+	More         int     // issues that are not listed
+	Notes        []issue // recommendations
+	NodesVisible bool    // the user may read nodes, not only jobs
+	JobsHidden   bool    // there are jobs, but the user may not read their status
 	Nodes        []nodeCard
 	MoreNodes    int
-	Ready        int // nodes that take work
+	Ready        int // ready and eligible nodes
 	AllNodes     int
 	Servers      []serverCard
-	Jobs         int // that are to run
-	Allocs       int // that run
+	Jobs         int // that are not stopped
+	Allocs       int // running
 	Events       []eventRow
 }
 
-// issue is something to look at.
+// issue is a problem or recommendation on the overview.
 type issue struct {
 	Title   string
 	Text    string
-	Link    string // of the page that says more, "" if there is none
-	Command string // to type, "" if there is none
+	Link    string // a page with details, or ""
+	Command string // a suggested command, or ""
 	Severe  bool
 }
 
-// nodeCard is a machine in the picture.
+// nodeCard is a node on the overview.
 type nodeCard struct {
 	ID        cluster.ID
 	Name      string
-	State     string // in a word or two
+	State     string // a short status
 	Condition cluster.Condition
 	CPU       usageBar
 	Memory    usageBar
@@ -53,14 +55,14 @@ type nodeCard struct {
 	Allocs    int
 }
 
-// jobOnNode is what a node runs of a job.
+// jobOnNode counts a job's allocations on a node.
 type jobOnNode struct {
 	Namespace, ID string
 	Running       int
-	Starting      int // on their way, or not heard of
+	Starting      int // pending or unknown
 }
 
-// serverCard is a server: one of the machines that decide together.
+// serverCard is a server on the overview.
 type serverCard struct {
 	Name, Address string
 	State         string
@@ -91,14 +93,14 @@ func showCluster(v *pageRequest) error {
 	wg.Go(func() { view, viewErr = v.ClusterView(ctx) })
 	wg.Go(func() { nodes, _, nodesErr = v.Nodes(ctx, withParams(everywhere, "resources", "true")) })
 	wg.Go(func() {
-		loads, _, _ = v.NodeLoads(ctx, maxJobsPerNode+1, everywhere) // without them the picture says less
+		loads, _, _ = v.NodeLoads(ctx, maxJobsPerNode+1, everywhere) // optional
 	})
 	wg.Go(func() {
 		q := everywhere
 		q.Filter = `ParentID == ""`
 		jobs, meta, jobsErr = v.JobConditions(ctx, q)
 	})
-	wg.Go(func() { access, _ = v.Access(ctx) })     // older servers do not know the question
+	wg.Go(func() { access, _ = v.Access(ctx) })     // older servers lack this route
 	wg.Go(func() { backup, _ = v.KeptBackup(ctx) }) // likewise
 	wg.Go(func() { events = v.recentEvents(ctx, "", 12) })
 	wg.Wait()
@@ -126,7 +128,7 @@ func showCluster(v *pageRequest) error {
 	return v.render("cluster", pageInfo{title: "Cluster", section: "cluster", topics: topics, index: meta.Index}, p)
 }
 
-// withParams is the query with parameters that one route knows: names and values by turns.
+// withParams replaces the query's route-specific parameters with alternating names and values.
 func withParams(q api.Query, pairs ...string) api.Query {
 	q.Params = map[string][]string{}
 	for i := 0; i+1 < len(pairs); i += 2 {
@@ -135,7 +137,7 @@ func withParams(q api.Query, pairs ...string) api.Query {
 	return q
 }
 
-// summarize says in a sentence how all is.
+// summarize sorts the issues and sets the headline.
 func (p *overviewPage) summarize() {
 	slices.SortStableFunc(p.Issues, func(a, b issue) int {
 		switch {
@@ -160,7 +162,7 @@ func (p *overviewPage) summarize() {
 	}
 }
 
-// markJobsHidden takes back that all is well: nothing is known of the jobs.
+// markJobsHidden withdraws a healthy headline, because the jobs' status is unknown.
 func (p *overviewPage) markJobsHidden() {
 	p.JobsHidden = true
 	if len(p.Issues) == 0 {
@@ -168,7 +170,8 @@ func (p *overviewPage) markJobsHidden() {
 	}
 }
 
-// hasJobs reports whether the person may know that there are jobs. Who looks after one node may that, and no more.
+// hasJobs reports whether the user can list any job. A node's operator can list jobs but not read
+// them.
 func (v *pageRequest) hasJobs(ctx context.Context) bool {
 	some, _, _ := v.Jobs(ctx, api.Query{Stale: true, Namespace: cluster.AllNamespaces, PerPage: 1})
 	return len(some) > 0
@@ -205,7 +208,7 @@ func (p *overviewPage) addServers(view *api.ClusterView) {
 	}
 }
 
-// nodeState says how a node is.
+// nodeState returns a node's status label and condition.
 func nodeState(n *api.NodeListStub) (string, cluster.Condition) {
 	switch {
 	case n.Status == cluster.NodeStatusDown, n.Status == cluster.NodeStatusDisconnected:
@@ -247,7 +250,7 @@ func (p *overviewPage) addNodes(nodes []api.NodeListStub, loads []api.NodeLoad) 
 	rank := map[cluster.Condition]int{cluster.ConditionIll: 0, cluster.ConditionChanging: 1, cluster.ConditionWell: 2}
 	slices.SortStableFunc(p.Nodes, func(a, b nodeCard) int {
 		worse := 0
-		if len(p.Nodes) > maxNodes { // else each has its place
+		if len(p.Nodes) > maxNodes { // otherwise keep a stable order
 			worse = rank[a.Condition] - rank[b.Condition]
 		}
 		return cmp.Or(worse, strings.Compare(a.Name, b.Name), a.ID.Compare(b.ID))
@@ -257,7 +260,7 @@ func (p *overviewPage) addNodes(nodes []api.NodeListStub, loads []api.NodeLoad) 
 	}
 }
 
-// newNodeCard is a node in the picture, with what it runs; nil: nobody knows.
+// newNodeCard returns a node's card. load may be nil.
 func newNodeCard(n *api.NodeListStub, load *api.NodeLoad) nodeCard {
 	card := nodeCard{ID: n.ID, Name: n.Name}
 	card.State, card.Condition = nodeState(n)

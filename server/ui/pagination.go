@@ -1,3 +1,5 @@
+// This file implements the pagination of lists.
+
 package ui
 
 import (
@@ -5,7 +7,7 @@ import (
 	"strconv"
 )
 
-// parsePageNumber is the number of a page of a long list, 0 for the first.
+// parsePageNumber parses a zero-based page number, and returns 0 if it is invalid.
 func parsePageNumber(text string) int {
 	n, err := strconv.Atoi(text)
 	if err != nil || n < 0 || n > 1<<20 {
@@ -14,7 +16,7 @@ func parsePageNumber(text string) int {
 	return n
 }
 
-// paginate is a page of the list, and the addresses of those around it, "" where there is none.
+// paginate returns one page of the list, and the URLs of the adjacent pages or "".
 func paginate[T any](list []T, size, at int, here *url.URL) (page []T, before, next string) {
 	begin := min(at*size, len(list))
 	end := min(begin+size, len(list))

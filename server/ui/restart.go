@@ -1,3 +1,5 @@
+// This file implements the page that restarts a job.
+
 package ui
 
 import (
@@ -12,15 +14,15 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// restartPage tells how the instances of a job are restarted, as it happens: it is written on until the last one runs again.
+// restartPage streams the progress of a job's restart until the last allocation is running again.
 type restartPage struct {
 	ID, Address string
 	Allocs      int
 	AtOnce      int
-	Here        string // stands where the steps are to be written
+	Here        string // a placeholder that marks where the steps are written
 }
 
-// restartStep is a line of it.
+// restartStep is one line of progress.
 type restartStep struct {
 	Condition cluster.Condition
 	Name      string
@@ -28,7 +30,8 @@ type restartStep struct {
 	Text      string
 }
 
-// restartJob restarts the instances that run, some at a time, as `cluster job restart` does. It ends with the page: what is not restarted then stays as it is.
+// restartJob restarts the running allocations in batches, like `cluster job restart`. Closing the
+// page stops it and leaves the remaining allocations alone.
 func restartJob(v *pageRequest) error {
 	key := parseJobKey(v.PathValue("job"))
 	atOnce, err := v.formNumber("batch")
@@ -80,7 +83,7 @@ func restartJob(v *pageRequest) error {
 	return nil
 }
 
-// restartBatch restarts instances at the same time, and reports whether all run again.
+// restartBatch restarts allocations concurrently, and reports whether all are running again.
 func (v *pageRequest) restartBatch(how api.Restart, batch []api.AllocListStub, report func(restartStep)) bool {
 	problems := make([]error, len(batch))
 	var group sync.WaitGroup

@@ -9,7 +9,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// TestRestartStreamsProgress: one instance runs again, the next does not come back, and the last is left alone.
+// TestRestartStreamsProgress restarts one allocation, fails on the next, and skips the last.
 func TestRestartStreamsProgress(t *testing.T) {
 	w := newTestUI(t)
 	var stubs []api.AllocListStub

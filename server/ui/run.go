@@ -1,3 +1,5 @@
+// This file implements the page that plans and runs a job file.
+
 package ui
 
 import (
@@ -15,22 +17,22 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// runPage is where the text of a job is pasted, and run after one has seen what that does.
+// runPage is the form that plans and runs a job file.
 type runPage struct {
 	Source    string
 	Variables string
-	Namespace string       // of the job that is changed, where its text names none
-	JSON      bool         // the text is the API's JSON, and not HCL
-	Error     []string     // why it cannot be run as it is
-	Conflict  bool         // somebody has changed the job since the person saw what it does
-	Plan      *planSection // nil before somebody asked for it
+	Namespace string       // of the edited job, used if the source names none
+	JSON      bool         // the source is API JSON instead of HCL
+	Error     []string     // why it cannot be run
+	Conflict  bool         // the job has changed since it was planned
+	Plan      *planSection // nil until a plan is requested
 }
 
-// planSection is what running the job would do.
+// planSection shows what running the job would do.
 type planSection struct {
 	ID, Namespace string
 	New           bool
-	Index         uint64 // of the job that was compared with
+	Index         uint64 // the modify index of the job that was compared
 	Refused       bool
 	Warnings      []string
 	Groups        []plannedGroup
@@ -39,12 +41,12 @@ type planSection struct {
 
 type plannedGroup struct {
 	Name    string
-	Actions []string // in words
-	Nodes   []string // where instances would begin
-	Error   string   // why some would have no place
+	Actions []string // the planned changes
+	Nodes   []string // where allocations would be placed
+	Error   string   // why some cannot be placed
 }
 
-// The formats of the texts that jobs are made from.
+// The formats of job sources.
 const (
 	formatHCL  = "hcl2"
 	formatJSON = "json"
@@ -97,7 +99,8 @@ func showRun(v *pageRequest) error {
 	return v.render("run", pageInfo{title: "Run a job", section: "jobs"}, p)
 }
 
-// variableFile are the variables of a submission as a file has them: flags come last, as they win.
+// variableFile returns a submission's variables as a variable file. Flags come last, because they
+// take precedence.
 func variableFile(s *api.JobSubmission) string {
 	text := s.Variables
 	for _, name := range slices.Sorted(maps.Keys(s.VariableFlags)) {
@@ -114,18 +117,19 @@ func variableFile(s *api.JobSubmission) string {
 	return text
 }
 
-// expression begins what variable files have without quotes, bare matches a line whose value may lack them.
+// unquotedValue matches values that need no quotes in a variable file. bareAssignment matches a
+// line whose value may be missing them.
 var (
 	unquotedValue  = regexp.MustCompile(`^([\[{]|(-?[0-9]+(\.[0-9]+)?([eE][-+]?[0-9]+)?|true|false|null)$)`)
 	bareAssignment = regexp.MustCompile(`^\s*([\pL_][\pL\pN_-]*)\s*=\s*([^\s"(].*?)\s*$`)
 )
 
-// quoteHCL is a text as files of variables have it.
+// quoteHCL returns text as an HCL string literal.
 func quoteHCL(text string) string {
 	return strings.NewReplacer("${", "$${", "%{", "%%{").Replace(strconv.Quote(text))
 }
 
-// quoteBareValues has values in quotes that are no expressions, as far as each has a line of its own.
+// quoteBareValues quotes single-line values that are not expressions.
 func quoteBareValues(variables string) string {
 	if strings.Contains(variables, "<<") {
 		return variables
@@ -139,7 +143,7 @@ func quoteBareValues(variables string) string {
 	return strings.Join(lines, "\n")
 }
 
-// parseJobSource reads the job. It is in the page's namespace, unless its text names one.
+// parseJobSource parses the job. It uses the page's namespace, unless the source names one.
 func (v *pageRequest) parseJobSource(ctx context.Context, p *runPage) (job *cluster.Job, err error) {
 	if p.JSON {
 		job, err = parseJSON(p.Source)
@@ -152,21 +156,21 @@ func (v *pageRequest) parseJobSource(ctx context.Context, p *runPage) (job *clus
 	return job, err
 }
 
-// namesNamespace reports whether the text, which can be read, names the namespace.
+// namesNamespace reports whether the source, which must be valid, sets a namespace.
 func (v *pageRequest) namesNamespace(ctx context.Context, p *runPage) bool {
 	if p.JSON {
 		var written struct {
 			Namespace string
 			Job       struct{ Namespace string }
 		}
-		_ = json.Unmarshal([]byte(p.Source), &written) // it was read
+		_ = json.Unmarshal([]byte(p.Source), &written) // already parsed once
 		return written.Namespace+written.Job.Namespace != ""
 	}
 	written, err := v.ParseJob(ctx, api.JobParseRequest{JobHCL: p.Source, Variables: p.Variables})
 	return err == nil && written.Namespace != ""
 }
 
-// parseJSON reads a job, or an object that holds one as the API's do.
+// parseJSON parses a job, optionally wrapped in {"Job": …}.
 func parseJSON(text string) (*cluster.Job, error) {
 	var wrapper struct{ Job json.RawMessage }
 	if err := json.Unmarshal([]byte(text), &wrapper); err == nil && len(wrapper.Job) > 0 {
@@ -175,7 +179,8 @@ func parseJSON(text string) (*cluster.Job, error) {
 	return cluster.DecodeDraft([]byte(text))
 }
 
-// parseHCL has the cluster read the job. Values of variables may lack their quotes, as on a command line: they get them.
+// parseHCL parses the job on the server. As on a command line, variable values may omit their
+// quotes, which are then added.
 func (v *pageRequest) parseHCL(ctx context.Context, p *runPage) (*cluster.Job, error) {
 	job, err := v.ParseJob(ctx, api.JobParseRequest{JobHCL: p.Source, Variables: p.Variables, Canonicalize: true})
 	text := quoteBareValues(p.Variables)
@@ -190,7 +195,7 @@ func (v *pageRequest) parseHCL(ctx context.Context, p *runPage) (*cluster.Job, e
 	return again, nil
 }
 
-// planOrRun reads the text that was pasted, and says what it would do or, by the other button, does it.
+// planOrRun plans or runs the submitted job, depending on the button.
 func planOrRun(v *pageRequest) error {
 	ctx, cancel := v.withTimeout()
 	defer cancel()
@@ -224,7 +229,7 @@ func planOrRun(v *pageRequest) error {
 	return v.render("run", pageInfo{title: "Run a job", section: "jobs"}, p)
 }
 
-// runJob submits the job, unless it is another by now than the one that the plan was about.
+// runJob registers the job, unless it has changed since it was planned.
 func (v *pageRequest) runJob(ctx context.Context, job *cluster.Job, p *runPage) error {
 	index, err := strconv.ParseUint(v.PostFormValue("index"), 10, 64)
 	if err != nil {
@@ -275,7 +280,7 @@ func newPlanSection(job *cluster.Job, answer *api.JobPlanResponse) *planSection 
 	return p
 }
 
-// describeUpdates says what becomes of a group's instances.
+// describeUpdates describes the planned changes to a group's allocations.
 func describeUpdates(u cluster.DesiredUpdates) (does []string) {
 	for _, one := range []struct {
 		n      uint64
@@ -294,7 +299,7 @@ func describeUpdates(u cluster.DesiredUpdates) (does []string) {
 	return does
 }
 
-// placementFailure says why nodes do not take an instance.
+// placementFailure explains why allocations cannot be placed.
 func placementFailure(m *cluster.AllocMetric) string {
 	var reasons []string
 	for what, n := range m.DimensionExhausted {

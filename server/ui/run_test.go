@@ -11,7 +11,6 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// TestConflictingRunShowsNewPlan: what somebody else has changed meanwhile is not written over, and the next button is about the job as it is.
 func TestConflictingRunShowsNewPlan(t *testing.T) {
 	w := newTestUI(t)
 	w.responses["PUT "+api.JobsParse.Path] = &cluster.Job{ID: "x", Namespace: "default"}
@@ -23,14 +22,13 @@ func TestConflictingRunShowsNewPlan(t *testing.T) {
 	}
 }
 
-// TestEditKeepsNamespaceAndFormat: in its namespace, which the text need not name, and in the language that it was written in.
 func TestEditKeepsNamespaceAndFormat(t *testing.T) {
 	const text = `{"Job": {"ID": "x", "Type": "batch", "TaskGroups": [{"Name": "g", "Tasks": [{"Name": "t", "Driver": "raw_exec", "Config": {"command": "/bin/true"}}]}]}}`
 	for format, source := range map[string]string{"hcl2": "job", "json": text} {
 		w := newTestUI(t)
 		w.responses["GET /v1/job/x"] = &cluster.Job{ID: "x", Namespace: "shop", Version: 3}
 		w.responses["GET /v1/job/x/submission"] = api.JobSubmission{Source: source, Format: format}
-		w.responses["PUT "+api.JobsParse.Path] = func(body string) any { // as it is written, or complete
+		w.responses["PUT "+api.JobsParse.Path] = func(body string) any { // with or without defaults
 			if strings.Contains(body, `"Canonicalize":true`) || strings.Contains(body, "namespace") {
 				return &cluster.Job{ID: "x", Namespace: "default"}
 			}
@@ -60,7 +58,6 @@ func TestEditKeepsNamespaceAndFormat(t *testing.T) {
 	}
 }
 
-// TestBareVariableValuesAreQuoted get the quotes that files of variables have.
 func TestBareVariableValuesAreQuoted(t *testing.T) {
 	for line, want := range map[string]string{
 		"program=/a/path": `program = "/a/path"`, "name = web ": `name = "web"`, "price=${5}": `price = "$${5}"`,
@@ -72,7 +69,6 @@ func TestBareVariableValuesAreQuoted(t *testing.T) {
 	}
 }
 
-// TestOnlyHTTPEndpointsAreLinked: addresses of web servers are links, and those of others are not.
 func TestOnlyHTTPEndpointsAreLinked(t *testing.T) {
 	job := &cluster.Job{TaskGroups: []cluster.TaskGroup{{Networks: []cluster.Network{{DynamicPorts: []cluster.Port{{Label: "sql", To: 5432}}}}, Services: []cluster.Service{
 		{Name: "web"}, {Name: "safe", Checks: []cluster.Check{{Type: cluster.CheckHTTP, Protocol: "https"}}}, {Name: "db", PortLabel: "sql"}, {Name: "own", AddressMode: "alloc"}, {Name: "rpc", Checks: []cluster.Check{{Type: cluster.CheckGRPC}}},
@@ -85,7 +81,6 @@ func TestOnlyHTTPEndpointsAreLinked(t *testing.T) {
 	}
 }
 
-// TestSecretsDirDoesNotPromptSignIn: who may read the files of an instance is told that some are for its tasks alone.
 func TestSecretsDirDoesNotPromptSignIn(t *testing.T) {
 	w := newTestUI(t)
 	w.populate()
@@ -97,7 +92,7 @@ func TestSecretsDirDoesNotPromptSignIn(t *testing.T) {
 	}
 }
 
-// TestControlCharsAreStripped: what has terminals show colours is left out, but in what people edit.
+// TestControlCharsAreStripped also checks that editable text is unchanged.
 func TestControlCharsAreStripped(t *testing.T) {
 	const page = "<a title=\"\x1b[1mbold\u202e\" href=\"\u202e\">" + "<pre>\x1b[31mred\x1b[0m \x1b]0;title\x07and\x1b(B plain</pre><textarea>\x1b[1m</textarea>"
 	if got := string(stripControlChars([]byte(page))); got != "<a title=\"bold\" href=\"\u202e\"><pre>red and plain</pre><textarea>\x1b[1m</textarea>" {
@@ -105,7 +100,6 @@ func TestControlCharsAreStripped(t *testing.T) {
 	}
 }
 
-// TestRestartingAllocIsNotShownAsRunning: an instance whose only task is to be started again says so.
 func TestRestartingAllocIsNotShownAsRunning(t *testing.T) {
 	a := &api.AllocListStub{}
 	a.ClientStatus = cluster.ClientRunning

@@ -1,3 +1,5 @@
+// This file implements the search page.
+
 package ui
 
 import (
@@ -9,27 +11,26 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// searchPage is the page with what a search has found. The script shows the same below the field as one types.
+// searchPage lists search results. The script also shows them below the search field.
 type searchPage struct {
 	Find  string
 	Kinds []searchGroup
 	All   int
 }
 
-// searchGroup are things of a kind.
+// searchGroup has the results of one kind.
 type searchGroup struct {
 	Title string
 	Found []searchResult
-	More  bool // there are others, too
+	More  bool // the results are truncated
 }
 
-// searchResult is a thing that was found.
 type searchResult struct {
 	Name, Link string
-	Where      string // what tells it from others of the name
+	Where      string // distinguishes results with the same name
 }
 
-// maxSearchLength is how much of a text is searched for.
+// maxSearchLength limits the search text, in bytes.
 const maxSearchLength = 200
 
 func showSearch(v *pageRequest) error {
@@ -61,14 +62,14 @@ func showSearch(v *pageRequest) error {
 	return v.render("search", pageInfo{title: "Search"}, p)
 }
 
-// searchContexts are what the search finds, in the order of the page, and where that leads.
+// searchContexts lists the kinds of results in page order, and how each is linked.
 var searchContexts = []struct {
 	context, title string
 	of             func(api.FuzzyMatch) searchResult
 }{
 	{"jobs", "Jobs", namespacedResult(jobURL)},
 	{"services", "Services", func(m api.FuzzyMatch) searchResult {
-		if len(m.Scope) < 2 || strings.Contains(m.ID, "${") { // only its nodes know how it is called
+		if len(m.Scope) < 2 || strings.Contains(m.ID, "${") { // only nodes can resolve the name
 			return searchResult{}
 		}
 		return searchResult{Name: m.ID, Link: serviceURL(m.Scope[0], m.ID), Where: "in job " + m.Scope[1]}
@@ -99,7 +100,7 @@ var searchContexts = []struct {
 	}},
 }
 
-// namespacedResult is for things that a namespace and an ID name.
+// namespacedResult links matches that a namespace and an ID identify.
 func namespacedResult(at func(namespace, id string) string) func(api.FuzzyMatch) searchResult {
 	return func(m api.FuzzyMatch) searchResult {
 		if len(m.Scope) < 2 {

@@ -8,7 +8,6 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// TestSearchResultsLinkToPages of everything, once each.
 func TestSearchResultsLinkToPages(t *testing.T) {
 	w := newTestUI(t)
 	w.responses["PUT "+api.SearchFuzzy.Path] = api.FuzzySearchResponse{Truncations: map[string]bool{"jobs": true}, Matches: map[string][]api.FuzzyMatch{

@@ -1,3 +1,5 @@
+// This file implements the service list and the service page.
+
 package ui
 
 import (
@@ -16,18 +18,16 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// serviceListPage is the page with all services.
 type serviceListPage struct {
 	Services   []serviceRow
-	All        int // before the search
+	All        int // before filtering
 	Find       string
-	Prev       string // address of the page before, "" if there is none
+	Prev       string // URL of the previous page, or ""
 	Next       string
-	Namespaces bool // there are several
-	MayIngress bool // the person may see the ways in and their certificates
+	Namespaces bool // there are several namespaces
+	MayIngress bool // the user may see the ingress and certificate pages
 }
 
-// serviceRow is a service in the list.
 type serviceRow struct {
 	api.ServiceStub
 	Namespace string
@@ -41,15 +41,15 @@ const (
 	maxTags         = 4
 )
 
-// serviceURL is the address of a service's page.
+// serviceURL returns the URL of a service's page.
 func serviceURL(namespace, name string) string {
 	return "/ui/services/" + url.PathEscape(name+"@"+cmp.Or(namespace, cluster.DefaultNamespace))
 }
 
-// filterText is what somebody looks for in a list.
+// filterText returns the text of a list's filter field.
 func (v *pageRequest) filterText() string { return strings.TrimSpace(v.URL.Query().Get("find")) }
 
-// hasText reports whether one of the texts has the wanted one in it.
+// hasText reports whether any of the texts contains wanted, ignoring case.
 func hasText(wanted string, texts ...string) bool {
 	wanted = strings.ToLower(wanted)
 	return slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(strings.ToLower(text), wanted) })
@@ -86,10 +86,10 @@ func newServiceRow(namespace string, s api.ServiceStub) serviceRow {
 	return line
 }
 
-// serviceHealth says how many instances of a service answer.
+// serviceHealth describes how many instances of a service are healthy.
 func serviceHealth(passing, all int) (string, cluster.Condition) {
 	switch {
-	case all == 0: // older servers do not tell it
+	case all == 0: // older servers report no counts
 		return "", cluster.ConditionWell
 	case passing == 0:
 		return "No healthy allocations", cluster.ConditionIll
@@ -104,16 +104,16 @@ type servicePage struct {
 	Namespace, Name string
 	State           string
 	Condition       cluster.Condition
-	Within          string // the name by which instances and machines find it
-	Outside         string // address of the page with its ways in, "" if it has none
+	Within          string // its DNS name
+	Outside         string // the URL of its ingress routes, or ""
 	Tags            []string
 	Instances       []serviceInstanceRow
 	All             int
-	Prev            string // address of the page before, "" if there is none
+	Prev            string // URL of the previous page, or ""
 	Next            string
 }
 
-// serviceInstanceRow is an instance that offers the service, or is to.
+// serviceInstanceRow is a current or pending instance of the service.
 type serviceInstanceRow struct {
 	cluster.Offering
 	Condition cluster.Condition
@@ -121,23 +121,23 @@ type serviceInstanceRow struct {
 	Checks    []checkRow
 }
 
-// checkRow is a check with its newest answer.
+// checkRow is a health check with its latest result.
 type checkRow struct {
 	cluster.CheckStatus
 	Condition cluster.Condition
-	At        int64 // unix nanoseconds; 0: there is no answer yet
+	At        int64 // unix nanoseconds; 0 if there is no result yet
 }
 
 const (
 	instancesPerPage = 25
-	// nodeTimeout is how long a page waits for what nodes alone know.
+	// nodeTimeout is how long a page waits for data from nodes.
 	nodeTimeout = 3 * time.Second
 )
 
 func showService(v *pageRequest) error {
 	ctx, cancel := v.withTimeout()
 	defer cancel()
-	key := parseJobKey(v.PathValue("service")) // as jobs are called
+	key := parseJobKey(v.PathValue("service")) // same format as for jobs
 	q := api.Query{Stale: true, Namespace: key.Namespace}
 	var instances []cluster.Offering
 	var endpoints []cluster.ServiceRegistration
@@ -173,7 +173,7 @@ func showService(v *pageRequest) error {
 	if key.Namespace != cluster.DefaultNamespace {
 		p.Within = key.ID + "." + key.Namespace + ".ns.cluster.internal"
 	}
-	slices.SortStableFunc(instances, func(a, b cluster.Offering) int { // those first that keep somebody from the service
+	slices.SortStableFunc(instances, func(a, b cluster.Offering) int { // those that receive no traffic first
 		switch {
 		case a.Behind == b.Behind:
 			return 0
@@ -188,7 +188,8 @@ func showService(v *pageRequest) error {
 	return v.render("service", pageInfo{title: key.ID, section: "services", topics: topics, namespace: key.Namespace, index: meta.Index}, p)
 }
 
-// serviceInstanceRows are the instances with what their checks answered, as far as their nodes say it soon.
+// serviceInstanceRows returns the instances with the check results that their nodes report within
+// nodeTimeout.
 func (v *pageRequest) serviceInstanceRows(ctx context.Context, instances []cluster.Offering) []serviceInstanceRow {
 	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
@@ -202,7 +203,7 @@ func (v *pageRequest) serviceInstanceRows(ctx context.Context, instances []clust
 			continue
 		}
 		wg.Go(func() {
-			checks, _ := v.AllocationChecks(ctx, one.AllocID, api.Query{Stale: true, Namespace: one.Namespace}) // without them the page says less
+			checks, _ := v.AllocationChecks(ctx, one.AllocID, api.Query{Stale: true, Namespace: one.Namespace}) // optional
 			for _, check := range checks {
 				if check.Service == one.ServiceName {
 					o.Checks = append(o.Checks, newCheckRow(check))
@@ -215,7 +216,7 @@ func (v *pageRequest) serviceInstanceRows(ctx context.Context, instances []clust
 	return all
 }
 
-// instanceStatus is how an instance of a service is, and why.
+// instanceStatus returns a service instance's condition and its reason.
 func instanceStatus(one cluster.Offering) (cluster.Condition, string) {
 	switch {
 	case !one.Behind && (one.Reason == cluster.AbsentStarting || one.Reason == cluster.AbsentEnding || one.Reason == cluster.AbsentDraining):
@@ -230,7 +231,7 @@ func instanceStatus(one cluster.Offering) (cluster.Condition, string) {
 	return cluster.ConditionWell, "healthy"
 }
 
-// maxCheckOutput is how many bytes of an answer are shown.
+// maxCheckOutput limits the check output that is shown, in bytes.
 const maxCheckOutput = 300
 
 func newCheckRow(check cluster.CheckStatus) checkRow {
@@ -244,7 +245,7 @@ func newCheckRow(check cluster.CheckStatus) checkRow {
 	line.Output = strings.TrimSpace(strings.TrimPrefix(line.Output, "nomad: "))
 	if check.StatusCode != 0 {
 		status := strings.TrimSpace(fmt.Sprintf("%d %s", check.StatusCode, http.StatusText(check.StatusCode)))
-		if line.Output == "" || line.Output[0] == '<' { // a page says no more than its status
+		if line.Output == "" || line.Output[0] == '<' { // an HTML body adds nothing to the status
 			line.Output = status
 		} else {
 			line.Output = status + ": " + line.Output
@@ -256,7 +257,7 @@ func newCheckRow(check cluster.CheckStatus) checkRow {
 	return line
 }
 
-// serviceRoutes are the pages of services and of the ways to them from outside.
+// serviceRoutes registers the service, ingress and certificate pages.
 func (h *handler) serviceRoutes() {
 	h.pages.Handle("GET /ui/services", h.sharedPageHandler(showServices))
 	h.pages.Handle("GET /ui/services/{service}", h.pageHandler(showService))

@@ -11,7 +11,6 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// TestRouteTitlesAndLinks says it as people do who type an address.
 func TestRouteTitlesAndLinks(t *testing.T) {
 	listeners := []listenerRow{{Entry: "http", Address: "[::]:80"}, {Entry: "https", Address: "[::]:8443"}, {Entry: "pg", Address: "[::]:5432"}}
 	for _, c := range []struct {
@@ -33,7 +32,6 @@ func TestRouteTitlesAndLinks(t *testing.T) {
 	}
 }
 
-// TestServiceListFilterAndPagination searches and turns pages.
 func TestServiceListFilterAndPagination(t *testing.T) {
 	w := newTestUI(t)
 	list := api.ServiceList{Namespace: "shop"}
@@ -50,7 +48,8 @@ func TestServiceListFilterAndPagination(t *testing.T) {
 	}
 }
 
-// TestCertificateListActions: buttons are for those that can be got anew, by who may.
+// TestCertificateListActions checks that Renew appears only for renewable certificates and
+// permitted users.
 func TestCertificateListActions(t *testing.T) {
 	w := newTestUI(t)
 	soon := time.Now().Add(48 * time.Hour)
@@ -82,7 +81,6 @@ func TestCertificateListActions(t *testing.T) {
 	}
 }
 
-// TestIngressLinkRequiresNodeRead: who may see no machines is not led to what they serve.
 func TestIngressLinkRequiresNodeRead(t *testing.T) {
 	w := newTestUI(t)
 	w.responses["GET "+api.ServicesList.Path] = []api.ServiceList{}
@@ -95,7 +93,7 @@ func TestIngressLinkRequiresNodeRead(t *testing.T) {
 	}
 }
 
-// TestServiceInstanceStatus: one that gets requests may still be ill.
+// TestServiceInstanceStatus includes an instance that is unhealthy but receives traffic.
 func TestServiceInstanceStatus(t *testing.T) {
 	for _, c := range []struct {
 		one       cluster.Offering

@@ -1,3 +1,5 @@
+// This file implements signing in with a token or OIDC.
+
 package ui
 
 import (
@@ -14,16 +16,18 @@ import (
 	"github.com/cluster/cluster/server/link"
 )
 
-// oidcCallbackPath is where an identity provider sends people back to: the address that methods of the ecosystem allow already.
+// oidcCallbackPath is where an identity provider redirects users. Auth methods written for Nomad
+// already allow it.
 const oidcCallbackPath = "/ui/settings/tokens"
 
-// cookieName is that of the cookie with the token. Browsers send cookies to all ports of a host: each agent has its own.
+// cookieName returns the name of the token cookie. It includes the port, because browsers share
+// cookies among all ports of a host.
 func cookieName(hr *http.Request) string {
 	_, port, _ := net.SplitHostPort(hr.Host)
 	return "cluster-token" + port
 }
 
-// tokenFromCookie is the token that a browser shows, "" for none.
+// tokenFromCookie returns the browser's token, or "".
 func tokenFromCookie(hr *http.Request) string {
 	cookie, err := hr.Cookie(cookieName(hr))
 	if err != nil {
@@ -32,7 +36,7 @@ func tokenFromCookie(hr *http.Request) string {
 	return cookie.Value
 }
 
-// setCookie has the browser show the token from now on, to pages of this interface alone, until it is closed. "" takes it away.
+// setCookie stores the token in a session cookie for the UI's paths. "" deletes it.
 func (v *pageRequest) setCookie(token string) {
 	c := &http.Cookie{Name: cookieName(v.Request), Value: token, Path: "/ui/", HttpOnly: true, Secure: v.TLS != nil, SameSite: http.SameSiteStrictMode}
 	if token == "" {
@@ -41,7 +45,8 @@ func (v *pageRequest) setCookie(token string) {
 	http.SetCookie(v.w, c)
 }
 
-// reloadIfCrossSite has a browser that comes from another site load the page once more: it shows its token only to who comes from here. It reports whether it did.
+// reloadIfCrossSite makes a browser that followed a link from another site reload the page, because
+// it sends the strict cookie only on same-site navigation. It reports whether it did.
 func (v *pageRequest) reloadIfCrossSite() bool {
 	site := v.Header.Get("Sec-Fetch-Site")
 	if v.token != "" || site != "cross-site" && site != "same-site" || v.Header.Get("Sec-Fetch-Mode") != "navigate" {
@@ -51,18 +56,17 @@ func (v *pageRequest) reloadIfCrossSite() bool {
 	return true
 }
 
-// redirectByRefresh is a page that leads to an address of this interface, as a link in it would.
+// redirectByRefresh redirects from a page of the UI, so that the navigation counts as same-site.
 func (v *pageRequest) redirectByRefresh(to string) {
 	v.w.Header().Set("Refresh", "0;url="+to)
 	v.renderStatic(http.StatusOK, "redirect", "Redirecting", to)
 }
 
-// signInPage is the page at which people say who they are.
 type signInPage struct {
-	To      string // where they want to go
+	To      string // the page to return to
 	Error   string
 	Methods []api.AuthMethodStub // identity providers
-	Known   bool                 // the connection says who it is already, who has fewer rights than the page needs
+	Known   bool                 // the connection identifies the user, who lacks the page's permissions
 }
 
 func showSignIn(v *pageRequest) error {
@@ -70,7 +74,7 @@ func showSignIn(v *pageRequest) error {
 	return nil
 }
 
-// showSignInFor asks who the person is, to lead him to an address then.
+// showSignInFor renders the sign-in page, which then returns to the given path.
 func (v *pageRequest) showSignInFor(to string, status int, problem string) {
 	ctx, cancel := v.withTimeout()
 	defer cancel()
@@ -78,7 +82,7 @@ func (v *pageRequest) showSignInFor(to string, status int, problem string) {
 		to = "/ui/"
 	}
 	e := signInPage{To: to, Error: problem}
-	e.Methods, _, _ = v.AuthMethods(ctx, api.Query{}) // without them there is the token
+	e.Methods, _, _ = v.AuthMethods(ctx, api.Query{}) // token sign-in works without them
 	n := 0
 	for _, m := range e.Methods {
 		if m.Type == cluster.ACLMethodOIDC {
@@ -89,7 +93,7 @@ func (v *pageRequest) showSignInFor(to string, status int, problem string) {
 	v.renderStatic(status, "signin", "Sign in", e)
 }
 
-// signIn takes a token, or the line that `cluster access add` prints, which holds one.
+// signIn accepts an ACL token, or the login token that `cluster access add` prints.
 func signIn(v *pageRequest) error {
 	text := strings.TrimSpace(v.PostFormValue("token"))
 	if login, err := link.ParseLogin(text); err == nil && login.Secret != "" {
@@ -126,12 +130,12 @@ func signOut(v *pageRequest) error {
 	return v.redirect("/ui/sign-in")
 }
 
-// oidcAttempt is what a browser keeps while somebody is at his provider: it comes back from another site, so the cookie is not a strict one.
+// oidcAttempt is stored in a cookie during an OIDC sign-in. The cookie is not strict, because the
+// browser returns from another site.
 type oidcAttempt struct{ Method, Nonce, To string }
 
 func attemptCookieName(hr *http.Request) string { return cookieName(hr) + "-attempt" }
 
-// callbackURL is where the provider sends the person.
 func (v *pageRequest) callbackURL() string {
 	scheme := "http://"
 	if v.TLS != nil {
@@ -158,16 +162,16 @@ func startOIDCSignIn(v *pageRequest) error {
 	return nil
 }
 
-// completeSignIn trades what the provider gave for a token.
+// completeSignIn exchanges the provider's code for a token.
 func completeSignIn(v *pageRequest) error {
 	q := v.URL.Query()
-	if !q.Has("code") && !q.Has("error") { // old links to where the token is entered
+	if !q.Has("code") && !q.Has("error") { // an old link to the token page
 		return v.redirect("/ui/sign-in")
 	}
 	var a oidcAttempt
 	if cookie, err := v.Cookie(attemptCookieName(v.Request)); err == nil {
 		text, _ := base64.RawURLEncoding.DecodeString(cookie.Value)
-		_ = json.Unmarshal(text, &a) // what is missing then, the server says
+		_ = json.Unmarshal(text, &a) // missing fields are rejected later
 	}
 	http.SetCookie(v.w, &http.Cookie{Name: attemptCookieName(v.Request), Path: oidcCallbackPath, MaxAge: -1, HttpOnly: true, SameSite: http.SameSiteLaxMode})
 	if providerErr := q.Get("error"); providerErr != "" {
@@ -193,5 +197,5 @@ func completeSignIn(v *pageRequest) error {
 	return nil
 }
 
-// signInLink leads to the entrance, and back to the page.
+// signInLink returns the URL of the sign-in page that returns to page.
 func signInLink(page string) string { return "/ui/sign-in?to=" + url.QueryEscape(page) }

@@ -1,3 +1,5 @@
+// This file implements template rendering and static assets.
+
 package ui
 
 import (
@@ -22,7 +24,8 @@ import (
 //go:embed files
 var files embed.FS
 
-// assetPrefix begins the addresses of what pages load. The next segment changes with the files, so browsers keep them for good.
+// assetPrefix starts the URLs of static assets. The next segment is a content hash, so browsers can
+// cache them indefinitely.
 const assetPrefix = "/ui/-/"
 
 var assetVersion = sync.OnceValue(func() string {
@@ -36,22 +39,22 @@ var assetVersion = sync.OnceValue(func() string {
 		sum.Write(text)
 	}
 	if err != nil {
-		panic(err) // they are in the program
+		panic(err) // the files are embedded
 	}
 	return hex.EncodeToString(sum.Sum(nil)[:6])
 })
 
-// style is how all pages look. It stands in each, as a browser shows nothing before it has it: over a slow line another question and answer would
-// take longer than these few kilobytes.
+// style is the style sheet. It is inlined in every page, because it blocks rendering, and on a slow
+// link another round trip costs more than its few kilobytes.
 var style = sync.OnceValue(func() string {
 	text, err := files.ReadFile("files/style.css")
 	if err != nil {
-		panic(err) // it is in the program
+		panic(err) // the file is embedded
 	}
 	return string(text)
 })
 
-// styleHash is by what browsers know that the style is ours.
+// styleHash allows the inline style sheet in the Content-Security-Policy.
 var styleHash = sync.OnceValue(func() string {
 	sum := sha256.Sum256([]byte(style()))
 	return "'sha256-" + base64.StdEncoding.EncodeToString(sum[:]) + "'"
@@ -60,7 +63,7 @@ var styleHash = sync.OnceValue(func() string {
 func serveAsset(w http.ResponseWriter, hr *http.Request) {
 	name := path.Base(hr.URL.Path)
 	text, err := files.ReadFile("files/" + name)
-	if err != nil { // it may be kept compressed, as every browser takes it
+	if err != nil { // it may be stored gzipped, which every browser accepts
 		text, err = files.ReadFile("files/" + name + ".gz")
 		w.Header().Set("Content-Encoding", "gzip")
 	}
@@ -75,7 +78,8 @@ func serveAsset(w http.ResponseWriter, hr *http.Request) {
 	_ = writeCompressed(w, hr, http.StatusOK, func() ([]byte, error) { return text, nil })
 }
 
-// templates are the pages by name, each within the frame. They are read when somebody opens the first page: an agent whose pages nobody wants has none.
+// templates returns the page templates by name, each within the layout. They are parsed on first
+// use, so an agent whose UI is unused does not hold them.
 var templates = sync.OnceValue(func() map[string]*template.Template {
 	root := template.Must(template.New("layout.html").Funcs(templateFuncs).ParseFS(files, "files/layout.html", "files/partials.html"))
 	all := map[string]*template.Template{}
@@ -93,27 +97,27 @@ var templates = sync.OnceValue(func() map[string]*template.Template {
 	return all
 })
 
-// layout is what every page has around its own content.
+// layout is the data of the layout that surrounds every page.
 type layout struct {
 	Title     string
-	Section   string // of the navigation that the page belongs to
-	User      string // as whom the person has signed in, "" if he has not
-	Here      string // the page's own address
-	Changes   string // what the page is about, for the stream of changes; "": it stays as it is
+	Section   string // the active navigation entry
+	User      string // the signed-in user, or ""
+	Here      string // the page's own URL
+	Changes   string // the URL of its change stream, or "" for a static page
 	Index     uint64 // of the state that the page shows
-	IsRefresh bool   // a page that is open asks for what has changed, and looks already as it should
+	IsRefresh bool   // the script is refreshing an open page, which needs no style sheet
 	Page      any
 }
 
-// pageInfo is what a page says of itself to the frame.
+// pageInfo is a page's title, navigation entry and change subscription.
 type pageInfo struct {
 	title, section string
-	topics         []string // of the events after which it looks otherwise, as api.EventsQuery has them
-	namespace      string   // of these
+	topics         []string // the event topics that change it; see api.EventsQuery
+	namespace      string   // of those events
 	index          uint64
 }
 
-// render answers with a page.
+// render renders a page with the user's name and live updates.
 func (v *pageRequest) render(name string, l pageInfo, page any) error {
 	f := layout{Title: l.title, Section: l.section, Here: v.URL.RequestURI(), Index: l.index, Page: page}
 	if len(l.topics) > 0 {
@@ -133,7 +137,7 @@ func (v *pageRequest) render(name string, l pageInfo, page any) error {
 	return nil
 }
 
-// renderStatic answers with a page that asks nothing.
+// renderStatic renders a page without any API request.
 func (v *pageRequest) renderStatic(status int, name, title string, page any) {
 	f := layout{Title: title, Here: v.URL.RequestURI(), Page: page}
 	if v.localClient != nil && v.token != "" {
@@ -155,14 +159,14 @@ func (v *pageRequest) write(status int, name string, f layout) {
 	}
 }
 
-// ansiEscapes are what programs write to have a terminal show colours, or do other things.
+// ansiEscapes matches terminal escape sequences.
 var ansiEscapes = regexp.MustCompile(`\x1b(\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(\x07|\x1b\\)|[()][0-9A-B]|[=>78DEHMc])?`)
 
-// textAttributes are the attributes of a tag that people hear or read, and nothing else does.
+// textAttributes matches the attributes whose values are only displayed or read aloud.
 var textAttributes = regexp.MustCompile(` (aria-label|title|placeholder)="[^"]*"`)
 
-// stripControlChars takes characters out of the text of a page that turn around what stands behind them, and what is for terminals alone or cannot be seen. What people edit stays as
-// it is, and so do addresses: it comes back.
+// stripControlChars removes bidirectional overrides, control characters and terminal escapes from a
+// page's visible text. Editable text and URLs are unchanged, because the browser sends them back.
 func stripControlChars(page []byte) []byte {
 	isUnsafe := func(r rune) bool {
 		return unicode.Is(unicode.Bidi_Control, r) || unicode.IsControl(r) && !strings.ContainsRune("\n\t\r", r)
@@ -179,7 +183,7 @@ func stripControlChars(page []byte) []byte {
 		}, ansiEscapes.ReplaceAll(text, nil))
 	}
 	var all []byte
-	for _, part := range bytes.SplitAfter(page, []byte("<")) { // which text of users has as &lt;
+	for _, part := range bytes.SplitAfter(page, []byte("<")) { // user text has it escaped as &lt;
 		tag, text, whole := bytes.Cut(part, []byte(">"))
 		if !whole || bytes.HasPrefix(tag, []byte("textarea")) {
 			all = append(all, part...)

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// pageData is what each page is made of. A page that is not here fails the test below.
+// pageData maps each template to its data type. A missing page fails the test below.
 var pageData = map[string]any{
 	"access": &accessPage{}, "certificates": &certificateListPage{}, "cluster": &overviewPage{}, "charts": &chartsPage{}, "drain": &drainPage{}, "error": &errorPage{},
 	"file": &filePage{}, "files": &filesPage{}, "ingress": &ingressPage{}, "alloc": &allocPage{}, "job": &jobPage{}, "jobs": &jobListPage{}, "node": &nodePage{},
@@ -15,7 +15,8 @@ var pageData = map[string]any{
 	"signin": &signInPage{}, "terminal": &terminalPage{}, "variable": &variablePage{}, "variable_new": &newVariablePage{}, "variables": &variableListPage{},
 }
 
-// TestEveryTemplateFieldIsEscaped makes each page with wild text in all that it is made of, be that what people write or not: a new field is held as well.
+// TestEveryTemplateFieldIsEscaped fills every field of every page with hostile text, which also
+// covers future fields.
 func TestEveryTemplateFieldIsEscaped(t *testing.T) {
 	for name, page := range templates() {
 		if pageData[name] == nil {
@@ -41,7 +42,8 @@ func TestEveryTemplateFieldIsEscaped(t *testing.T) {
 	}
 }
 
-// setScalars answers each question with yes or no, and counts at least to one. What is markup on purpose is made of text by the pages themselves.
+// setScalars sets all booleans to yes and all numbers to 1. Pages build intentional markup from
+// escaped text themselves.
 func setScalars(v reflect.Value, yes bool) {
 	switch v.Kind() {
 	case reflect.Bool:

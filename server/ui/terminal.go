@@ -1,3 +1,5 @@
+// This file implements the web terminal.
+
 package ui
 
 import (
@@ -8,29 +10,31 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// terminalPage is a shell in a task. The browser draws it with xterm.js, which no other page loads.
+// terminalPage is a shell in a task. It uses xterm.js, which no other page loads.
 type terminalPage struct {
 	allocRow
-	Address string // of the instance's page
-	Task    string // where the shell is, "" if no task runs
+	Address string // URL of the allocation's page
+	Task    string // the shell's task, or "" if none is running
 	Tasks   []string
-	Line    string // address of the WebSocket to the shell
+	Line    string // URL of the shell's WebSocket
 	Keys    []keyOption
 }
 
-// keyOption is one that keyboards on a screen lack.
+// keyOption is an on-screen key or a signal that the user can send.
 type keyOption struct{ Name, Label, Sends string }
 
-// screenKeys send what xterm does, but for ctrl: that changes the key after it.
+// screenKeys are the keys that touch keyboards lack. They send xterm's sequences, except Ctrl,
+// which modifies the next key.
 var screenKeys = []keyOption{
 	{"Esc", "Esc (Escape)", "\x1b"}, {"Tab", "", "\t"}, {"Ctrl", "Ctrl (applies to the next key)", "ctrl"},
 	{"←", "Left", "\x1b[D"}, {"↑", "Up", "\x1b[A"}, {"↓", "Down", "\x1b[B"}, {"→", "Right", "\x1b[C"},
 }
 
-// shellCommand begins the best shell that a task has.
+// shellCommand starts the best shell that a task has.
 var shellCommand = []string{"/bin/sh", "-c", `TERM=xterm-256color; export TERM; for s in bash ash; do if command -v "$s" >/dev/null 2>&1; then exec "$s"; fi; done; exec /bin/sh`}
 
-// terminalCSP is for the page of a terminal: xterm.js writes styles as it draws. Scripts come from here alone, as everywhere.
+// terminalCSP also allows inline styles, which xterm.js writes. Scripts stay limited to this
+// origin.
 const terminalCSP = "default-src 'none'; script-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self'; connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 
 func showTerminal(v *pageRequest) error {
@@ -73,7 +77,8 @@ func showTerminal(v *pageRequest) error {
 	return v.render("terminal", pageInfo{title: "Terminal in " + a.Name(), section: "jobs"}, p)
 }
 
-// openShell has the browser speak with a shell in the task, in the words of api.AllocCommand. Browsers open WebSockets for every site, and say for which.
+// openShell connects the browser's WebSocket to api.AllocCommand. It checks the origin, because any
+// site can open a WebSocket.
 func openShell(v *pageRequest) error {
 	if err := checkSameOrigin(v.Request); err != nil {
 		return err
@@ -92,7 +97,6 @@ func openShell(v *pageRequest) error {
 	return nil
 }
 
-// terminalRoutes are the page of a terminal, and the way to its shell.
 func (h *handler) terminalRoutes() {
 	h.pages.Handle("GET /ui/allocations/{alloc}/terminal", h.pageHandler(showTerminal))
 	h.pages.Handle("GET /ui/allocations/{alloc}/shell", h.pageHandler(openShell))

@@ -13,7 +13,6 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// TestTerminalRequiresExecAndSameOrigin: others neither see the button nor get the page, and pages of other sites open no shell in the name of who looks at them.
 func TestTerminalRequiresExecAndSameOrigin(t *testing.T) {
 	w := newTestUI(t)
 	w.populate()
@@ -60,7 +59,7 @@ func TestTerminalRequiresExecAndSameOrigin(t *testing.T) {
 	}
 }
 
-// TestXtermMatchesUpstream: the library is what its authors published, and no other page loads it.
+// TestXtermMatchesUpstream also checks that no other page loads it.
 func TestXtermMatchesUpstream(t *testing.T) {
 	w := newTestUI(t)
 	w.populate()

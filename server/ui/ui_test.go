@@ -13,7 +13,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// populate has the API answer with wild text wherever users may write some.
+// populate sets responses with hostile text in every user-controlled field.
 func (w *testUI) populate() {
 	job := filled[api.JobCondition]()
 	job.Condition, job.ParentID = cluster.ConditionIll, ""
@@ -35,7 +35,7 @@ func (w *testUI) populate() {
 	frame, _ := json.Marshal(cluster.FileFrame{File: "log", Data: []byte(hostileText)})
 	at, of := "GET /v1/allocation/"+one.ID.String(), "GET /v1/client/allocation/"+one.ID.String()
 	history := cluster.History{Interval: 1, End: 9, Series: []cluster.Series{{Subject: cluster.Subject{Task: hostileText, Service: hostileText, Check: hostileText, Figure: cluster.FigurePassed}, Values: []float64{0, 100}}}}
-	for _, of := range []string{"", hostileText} { // the machine, and the task
+	for _, of := range []string{"", hostileText} { // the node and the task
 		for _, figure := range []cluster.Figure{cluster.FigureCPU, cluster.FigureMemory, cluster.FigureReceived, cluster.FigureSent} {
 			history.Series = append(history.Series, cluster.Series{Subject: cluster.Subject{Task: of, Figure: figure}, Values: []float64{1, 2}})
 		}
@@ -69,15 +69,15 @@ func (w *testUI) populate() {
 	w.populateAccess()
 }
 
-// editable is text that goes back as it came, and turning a text with a character that has the rest of it written from right to left.
+// editable matches text that the browser sends back. bidiOverride matches visible text with a
+// right-to-left override.
 var editable, bidiOverride = regexp.MustCompile(`(?s)<textarea.*?</textarea>`), regexp.MustCompile(`>[^<]*\x{202e}`)
 
-// TestUserTextIsEscaped shows every page with text that would be markup.
 func TestUserTextIsEscaped(t *testing.T) {
 	w := newTestUI(t)
 	w.populate()
 	telling := []string{"/ui/", "/ui/allocations/" + cluster.ID{7}.String(), "/ui/clients/" + cluster.ID{7}.String(), "/ui/jobs/x@default",
-		"/ui/services", "/ui/services/x@default", "/ui/ingress", "/ui/certificates", "/ui/variables", "/ui/variables/var/x@default", "/ui/access", "/ui/access/policies/x", "/ui/search?q=" + url.QueryEscape(hostileText)} // which show what users have written
+		"/ui/services", "/ui/services/x@default", "/ui/ingress", "/ui/certificates", "/ui/variables", "/ui/variables/var/x@default", "/ui/access", "/ui/access/policies/x", "/ui/search?q=" + url.QueryEscape(hostileText)} // these show user text
 	for _, path := range append(telling, "/ui/jobs", "/ui/jobs?find="+url.QueryEscape(hostileText), "/ui/jobs?show="+url.QueryEscape(hostileText), "/ui/sign-in?to="+url.QueryEscape("/ui/"+hostileText),
 		"/ui/jobs/x@"+url.PathEscape(hostileText), "/ui/allocations/"+cluster.ID{7}.String()+"/files?path="+url.QueryEscape(hostileText), "/ui/"+url.PathEscape(hostileText)) {
 		got := w.get(path, "Cookie", "cluster-token=secret", "Referer", "http://example.com/ui/"+hostileText)
@@ -100,7 +100,6 @@ func TestUserTextIsEscaped(t *testing.T) {
 	}
 }
 
-// TestCrossSiteFormsAreRejected: a form counts from a page of the same address alone, whoever the browser's user is.
 func TestCrossSiteFormsAreRejected(t *testing.T) {
 	w := newTestUI(t)
 	w.populate()
@@ -114,7 +113,7 @@ func TestCrossSiteFormsAreRejected(t *testing.T) {
 		{[]string{"Sec-Fetch-Site", "same-site"}, false},
 		{[]string{"Sec-Fetch-Site", "none"}, false},
 		{[]string{"Sec-Fetch-Site", "cross-site", "Origin", "http://example.com"}, false},
-		{[]string{"Origin", "http://example.com"}, true}, // which is where the request goes
+		{[]string{"Origin", "http://example.com"}, true}, // the request's own host
 		{[]string{"Origin", "http://example.com:8080"}, false},
 		{[]string{"Origin", "http://evil.example"}, false},
 		{[]string{"Origin", "null"}, false},
@@ -127,7 +126,7 @@ func TestCrossSiteFormsAreRejected(t *testing.T) {
 	}
 }
 
-// TestActionsCallAPI: what a button says is done by who pressed it, and there is none that would be refused.
+// TestActionsCallAPI checks that actions use the user's token, and that denied ones have no button.
 func TestActionsCallAPI(t *testing.T) {
 	w := newTestUI(t)
 	w.populate()
@@ -177,7 +176,6 @@ func TestActionsCallAPI(t *testing.T) {
 	}
 }
 
-// TestPurgeRequiresStoppedJob: its page has the button while it is stopped, and somebody else may start it before that is pressed.
 func TestPurgeRequiresStoppedJob(t *testing.T) {
 	w := newTestUI(t)
 	job := &cluster.Job{ID: "x", Namespace: "default"}
@@ -191,7 +189,6 @@ func TestPurgeRequiresStoppedJob(t *testing.T) {
 	}
 }
 
-// TestSignInAndOut goes in by a token and out again.
 func TestSignInAndOut(t *testing.T) {
 	w := newTestUI(t)
 	w.populate()
@@ -237,7 +234,6 @@ func TestSignInAndOut(t *testing.T) {
 	}
 }
 
-// TestNonUIPathsReachAPI: what is not the interface's goes on to the API.
 func TestNonUIPathsReachAPI(t *testing.T) {
 	w := newTestUI(t)
 	w.responses["GET /v1/jobs"], w.responses["GET /"] = "jobs", "greeting"
@@ -252,7 +248,6 @@ func TestNonUIPathsReachAPI(t *testing.T) {
 	}
 }
 
-// TestChangesBecomeServerSentEvents makes short events of what the API tells.
 func TestChangesBecomeServerSentEvents(t *testing.T) {
 	w := newTestUI(t)
 	w.responses["GET "+api.EventsStream.Path] = "{}\n" + `{"Index":41,"Events":[]}` + "\n" + `{"Index":42,"Events":[{"Topic":"Job"}]}` + "\n" + `{"Ind`
@@ -261,7 +256,8 @@ func TestChangesBecomeServerSentEvents(t *testing.T) {
 	}
 }
 
-// Who looks after one node may know which jobs there are, and not how they are: no page tells him that all is well, or that nothing runs.
+// A node's operator can list jobs but not read their status. No page may claim that they are
+// healthy or absent.
 func TestHiddenJobsAreNotReportedHealthy(t *testing.T) {
 	w := newTestUI(t)
 	w.responses["GET "+api.JobsConditions.Path] = []api.JobCondition{}

@@ -1,3 +1,5 @@
+// This file implements the variable pages.
+
 package ui
 
 import (
@@ -15,21 +17,20 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// variableListPage is the page with the paths of variables. What is in them does not come with it.
+// variableListPage lists the paths of variables, without their items.
 type variableListPage struct {
 	Variables  []cluster.Variable
-	All        int // before the search
+	All        int // before filtering
 	Find       string
-	Prev       string // address of the page before, "" if there is none
+	Prev       string // URL of the previous page, or ""
 	Next       string
-	Namespaces bool // there are several
-	MayWrite   bool // some of them
+	Namespaces bool // there are several namespaces
+	MayWrite   bool // at least some of them
 }
 
-// variablesPerPage is how many variables a page lists.
 const variablesPerPage = 100
 
-// variableURL is the address of a variable's page, as tools of the ecosystem have it.
+// variableURL returns the URL of a variable's page, in Nomad's format.
 func variableURL(namespace, path string) string {
 	return (&url.URL{Path: "/ui/variables/var/" + path + "@" + cmp.Or(namespace, cluster.DefaultNamespace)}).EscapedPath()
 }
@@ -53,33 +54,31 @@ func showVariables(v *pageRequest) error {
 	return v.render("variables", pageInfo{title: "Variables", section: "variables", topics: []string{api.TopicVariable}, index: meta.Index}, p)
 }
 
-// variablePage is the page of one variable. It has the values that somebody has asked for, and no others. It does not change by itself: what somebody
-// types is about the variable as he saw it.
+// variablePage is the page of one variable. It contains only the value that the user asked to see.
+// It does not refresh, so that an edit applies to the version that the user saw.
 type variablePage struct {
 	cluster.Variable // without items
 	Address          string
-	Job              string // that reads it without being allowed to, "" if there is none
+	Job              string // the job that may read it without a policy, or ""
 	Items            []variableItem
 	Notice           string
 	May              variablePermissions
 }
 
-// variablePermissions is what the person may do to the variable.
 type variablePermissions struct{ Read, Write, Delete bool }
 
-// variableItem is one of a variable.
 type variableItem struct {
 	Key   string
-	Value string // "" as long as nobody asks for it
+	Value string // "" unless Shown
 	Shown bool
 }
 
-// variableNotices are the words about a button that was pressed, by what the address of the page has then.
+// variableNotices maps the done parameter to the notice shown after an action.
 var variableNotices = map[string]string{"stored": "The variable was saved. Tasks that read it are notified.", "removed": "The item was removed."}
 
 func showVariable(v *pageRequest) error { return v.renderVariable("") }
 
-// renderVariable shows the page of the variable that the address names, with the value of one item if that is not "".
+// renderVariable renders the variable in the path, with the value of the item shown, if any.
 func (v *pageRequest) renderVariable(shown string) error {
 	ctx, cancel := v.withTimeout()
 	defer cancel()
@@ -111,7 +110,7 @@ func (v *pageRequest) renderVariable(shown string) error {
 	return v.render("variable", pageInfo{title: key.ID, section: "variables"}, p)
 }
 
-// readVariable is the variable as far as the person may know it.
+// readVariable returns the variable, without items if the user may only list it.
 func (v *pageRequest) readVariable(ctx context.Context, key cluster.JobKey, mayRead bool, q api.Query) (*cluster.Variable, error) {
 	missing := cluster.Errorf(cluster.CodeNotFound, "Variable %q does not exist in namespace %q, or you do not have permission to see it.", key.ID, key.Namespace)
 	if mayRead {
@@ -134,7 +133,7 @@ func (v *pageRequest) readVariable(ctx context.Context, key cluster.JobKey, mayR
 	return nil, missing
 }
 
-// changeVariable does what a button of the page says. What was changed meanwhile is not written over.
+// changeVariable handles the page's actions, with check-and-set.
 func changeVariable(v *pageRequest) error {
 	ctx, cancel := v.withTimeout()
 	defer cancel()
@@ -193,10 +192,10 @@ func changeVariable(v *pageRequest) error {
 	return v.redirect(variableURL(key.Namespace, key.ID) + "?done=" + done)
 }
 
-// unixNewlines has lines end as files of the cluster have them. Browsers send them otherwise.
+// unixNewlines normalizes the line endings that browsers send.
 var unixNewlines = strings.NewReplacer("\r\n", "\n", "\r", "\n")
 
-// explainConflict says what to do about a variable that is not as somebody saw it.
+// explainConflict replaces a variable conflict with advice for the user.
 func explainConflict(err error) error {
 	var conflict *api.VariableConflict
 	switch {
@@ -210,7 +209,7 @@ func explainConflict(err error) error {
 	return cluster.Errorf(cluster.CodeConflict, "This variable was modified after you opened the page. Reload it and make your change again.")
 }
 
-// parseItems reads items from lines of KEY=VALUE. Blanks around the sign are no part of either.
+// parseItems parses KEY=VALUE lines. Spaces around the equals sign are ignored.
 func parseItems(text string) (map[string]string, error) {
 	items := map[string]string{}
 	for i, line := range strings.Split(text, "\n") {
@@ -232,7 +231,7 @@ func parseItems(text string) (map[string]string, error) {
 	return items, nil
 }
 
-// newVariablePage is the page on which a variable is written.
+// newVariablePage is the form that creates a variable.
 type newVariablePage struct {
 	Namespace, Path, Items string
 	Namespaces             []string
@@ -247,7 +246,7 @@ func showNewVariable(v *pageRequest) error {
 func (v *pageRequest) renderNewVariable(status int, p newVariablePage) error {
 	ctx, cancel := v.withTimeout()
 	defer cancel()
-	spaces, _, _ := v.Namespaces(ctx, api.Query{Stale: true}) // without them one types the name
+	spaces, _, _ := v.Namespaces(ctx, api.Query{Stale: true}) // without them the user types the name
 	for _, one := range spaces[:min(len(spaces), variablesPerPage)] {
 		p.Namespaces = append(p.Namespaces, one.Name)
 	}
@@ -255,7 +254,8 @@ func (v *pageRequest) renderNewVariable(status int, p newVariablePage) error {
 	return nil
 }
 
-// writeVariable stores a new variable. One that is there already stays as it is. What was typed stays on the page until it is stored.
+// writeVariable creates a variable, and fails if it exists. After an error the form keeps its
+// input.
 func writeVariable(v *pageRequest) error {
 	ctx, cancel := v.withTimeout()
 	defer cancel()
@@ -275,7 +275,6 @@ func writeVariable(v *pageRequest) error {
 	return v.redirect(variableURL(p.Namespace, p.Path) + "?done=stored")
 }
 
-// variableRoutes are the pages of variables.
 func (h *handler) variableRoutes() {
 	h.pages.Handle("GET /ui/variables", h.pageHandler(showVariables))
 	h.pages.Handle("GET /ui/variables/new", h.pageHandler(showNewVariable))

@@ -10,14 +10,13 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// allow has who looks do all that to variables.
+// allow grants the user the capabilities.
 func (w *testUI) allow(needs ...api.Capability) {
 	for _, one := range needs {
 		w.responses["GET "+api.AccessMay.URL(string(one))] = api.Verdict{}
 	}
 }
 
-// TestVariableValuesAreHiddenUntilRequested: a value is in the page that its own button asks for, and in no other.
 func TestVariableValuesAreHiddenUntilRequested(t *testing.T) {
 	w := newTestUI(t)
 	at, page := "/v1/var/shop/db", "/ui/variables/var/shop/db@default"
@@ -44,7 +43,6 @@ func TestVariableValuesAreHiddenUntilRequested(t *testing.T) {
 	}
 }
 
-// TestVariableEditsUseCheckAndSet: other items stay, and nothing is written over that came meanwhile.
 func TestVariableEditsUseCheckAndSet(t *testing.T) {
 	w := newTestUI(t)
 	at, page := api.VariableRead.URL("db"), "/ui/variables/var/db@shop"
@@ -79,7 +77,6 @@ func TestVariableEditsUseCheckAndSet(t *testing.T) {
 	}
 }
 
-// TestNewVariableFormKeepsInput keeps what was typed until it is stored.
 func TestNewVariableFormKeepsInput(t *testing.T) {
 	w := newTestUI(t)
 	put := "PUT /v1/var/nomad/jobs/web"

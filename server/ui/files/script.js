@@ -1,46 +1,47 @@
-// Pages are whole without this. It keeps them true: when something has happened that a page is about, the page is asked for anew, and the parts that
-// differ take the place of the old ones.
+// Live updates for the web UI. Pages work without this script. When the objects on a page change, it
+// fetches the page again and patches only the parts that differ.
 "use strict";
 (() => {
   const body = document.body;
   const live = document.getElementById("live");
   let source = null, index = body.dataset.index;
   let busy = false, again = false;
-  let late = false; // a part of the page stays as it was while somebody answers its question
+  let late = false; // an update was skipped because the user is editing a dialog
 
-  // asks is what a button with an ellipsis asks about, "" of all else.
-  function asks(node) {
+  // dialogContent identifies what a confirmation dialog does. It returns "" for other nodes.
+  function dialogContent(node) {
     if (!node.matches?.("details.act")) return "";
     return [...node.querySelectorAll("summary, button, input[type=hidden]")].map(part => part.value || part.textContent).join("\n");
   }
 
-  // answering reports whether a node has a question that somebody is about to answer: the cursor is in it, or something was typed.
-  const questions = "details.act[open]", fields = "input:not([type=hidden]), textarea, select";
-  function answered(field) {
+  // isEditing reports whether a node contains an open dialog that has the focus or changed input.
+  const openDialogs = "details.act[open]", fields = "input:not([type=hidden]), textarea, select";
+  function isEdited(field) {
     if (field === document.activeElement) return true;
     if (field.matches("select")) return field.selectedIndex !== Math.max(0, [...field.options].findIndex(one => one.defaultSelected));
     return field.value !== field.defaultValue || field.checked !== field.defaultChecked;
   }
-  function answering(node) {
+  function isEditing(node) {
     if (node.nodeType !== Node.ELEMENT_NODE) return false;
-    return [...node.querySelectorAll(questions), ...node.matches(questions) ? [node] : []].some(one => [...one.querySelectorAll(fields)].some(answered));
+    return [...node.querySelectorAll(openDialogs), ...node.matches(openDialogs) ? [node] : []].some(one => [...one.querySelectorAll(fields)].some(isEdited));
   }
 
-  // known is what tells a node from those beside it, "" if nothing does.
-  function known(node) {
+  // nodeKey returns the key that distinguishes a node from its siblings, or "".
+  function nodeKey(node) {
     if (node.id) return node.id;
     if (node.nodeName === "SECTION") return node.getAttribute("aria-labelledby") || node.getAttribute("aria-label") || "";
     return node.matches?.("details.act") ? node.querySelector("summary").textContent : "";
   }
 
-  // become makes a node like another, and touches nothing that is alike: what is open, typed or selected stays. An open question never becomes another
-  // one below somebody's finger, and one that somebody is about to answer stays as it is.
-  function become(old, next) {
-    if (old.nodeType === Node.ELEMENT_NODE && old.matches(questions) && answering(old)) {
+  // morph updates a node to match another and leaves equal parts alone, so that open, typed and
+  // selected state survives. An open dialog never turns into a different one, and one that is being
+  // edited is not updated.
+  function morph(old, next) {
+    if (old.nodeType === Node.ELEMENT_NODE && old.matches(openDialogs) && isEditing(old)) {
       late = true;
       return;
     }
-    if (old.nodeType !== next.nodeType || old.nodeName !== next.nodeName || known(old) !== known(next) || asks(old) !== asks(next)) {
+    if (old.nodeType !== next.nodeType || old.nodeName !== next.nodeName || nodeKey(old) !== nodeKey(next) || dialogContent(old) !== dialogContent(next)) {
       old.replaceWith(next);
       return;
     }
@@ -49,7 +50,7 @@
       return;
     }
     if (old.hasAttribute("data-keep")) {
-      // A log goes on by itself. One that has shown nothing yet gives way to what somebody would see who comes now.
+      // A log updates itself. Replace it only while it has shown nothing.
       if (old.querySelector("[data-silent]") && old.textContent !== next.textContent) old.replaceWith(next);
       return;
     }
@@ -59,38 +60,38 @@
     for (const { name } of [...old.attributes]) {
       if (!next.hasAttribute(name) && name !== "open") old.removeAttribute(name);
     }
-    const wanted = new Set([...next.children].map(known));
+    const wanted = new Set([...next.children].map(nodeKey));
     const named = new Map();
     for (const child of [...old.children]) {
-      const name = known(child);
-      if (name && !wanted.has(name)) leave(child);
+      const name = nodeKey(child);
+      if (name && !wanted.has(name)) removeNode(child);
       else if (name && !named.has(name)) named.set(name, child);
     }
     let at = old.firstChild;
     for (const child of [...next.childNodes]) {
-      const name = known(child), same = name && named.get(name);
+      const name = nodeKey(child), same = name && named.get(name);
       if (same) {
         named.delete(name);
-        // What stands before it goes, rather than that it moves: a node that moves loses the cursor.
-        while (at && at !== same && !known(at)) at = leave(at);
+        // Remove what precedes it instead of moving it, because a moved node loses the focus.
+        while (at && at !== same && !nodeKey(at)) at = removeNode(at);
         if (same === at) at = at.nextSibling;
         else old.insertBefore(same, at);
-        become(same, child);
-      } else if (at && !known(at) && !name && at.nodeName === child.nodeName) {
+        morph(same, child);
+      } else if (at && !nodeKey(at) && !name && at.nodeName === child.nodeName) {
         const here = at;
         at = at.nextSibling;
-        become(here, child);
+        morph(here, child);
       } else {
         old.insertBefore(child, at);
       }
     }
-    while (at) at = leave(at);
+    while (at) at = removeNode(at);
   }
 
-  // leave takes a node away that the page has no more, unless somebody is about to answer a question in it. It returns the one behind.
-  function leave(node) {
+  // removeNode removes a node, unless it is being edited, and returns its next sibling.
+  function removeNode(node) {
     const behind = node.nextSibling;
-    if (answering(node)) late = true;
+    if (isEditing(node)) late = true;
     else node.remove();
     return behind;
   }
@@ -107,18 +108,18 @@
       const answer = await fetch(location.href, { credentials: "same-origin" });
       const page = new DOMParser().parseFromString(await answer.text(), "text/html");
       const main = page.getElementById("main");
-      if (main && answer.status === 403) { // whoever looks may not any more: the page that says so takes the place of all he saw
-        become(body, page.body);
+      if (main && answer.status === 403) { // access was revoked: replace the whole page
+        morph(body, page.body);
         document.title = page.title;
         if (source) source.close();
         source = null;
       } else if (main && (answer.ok || answer.status === 404)) {
-        become(document.getElementById("main"), main);
+        morph(document.getElementById("main"), main);
         document.title = page.title;
         followLogs();
       }
-    } catch { /* the stream tells when the agent is there again */ }
-    // A page that is dear to make is made less often.
+    } catch { /* the event stream signals when the agent is back */ }
+    // Refresh slow pages less often.
     setTimeout(() => {
       busy = false;
       if (again) {
@@ -139,7 +140,7 @@
     live.textContent = words;
   }
 
-  // Browsers have few connections to one agent: pages that nobody sees hold none.
+  // Browsers limit connections per host, so hidden pages hold none.
   function listen() {
     if (!body.dataset.changes || source || document.hidden) return;
     source = new EventSource(body.dataset.changes + "&index=" + index);
@@ -152,7 +153,7 @@
       state("off", "reconnecting");
       if (source.readyState === EventSource.CLOSED) {
         source = null;
-        refresh(); // which says so if somebody may not look any more
+        refresh(); // shows the error if access was revoked
         setTimeout(listen, 3000);
       }
     };
@@ -167,8 +168,8 @@
   });
   listen();
 
-  // A log goes on by itself, can be held, and shows the lines that one looks for.
-  const followed = new Map(); // what ends the reading of those that are read on, by their places on the page
+  // Logs follow new output, and can be paused and filtered.
+  const followed = new Map(); // the AbortController of each followed log element
   function followLogs() {
     for (const [box, reading] of followed) {
       if (box.isConnected) continue;
@@ -181,20 +182,20 @@
     }
   }
   document.addEventListener("visibilitychange", () => {
-    if (document.hidden) for (const reading of followed.values()) reading.abort(); // as there are few connections
+    if (document.hidden) for (const reading of followed.values()) reading.abort(); // frees the connections
   });
-  // visible waits until somebody sees the page, and so long at least.
+  // visible waits at least atLeast milliseconds, and until the page is visible.
   async function visible(atLeast) {
     await new Promise(go => setTimeout(go, atLeast));
     while (document.hidden) await new Promise(go => document.addEventListener("visibilitychange", go, { once: true }));
   }
-  // commands are what programs write to have a terminal show colours, or do other things.
-  const commands = /\x1b(\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(\x07|\x1b\\)|[()][0-9A-B]|[=>78DEHMc])/g;
+  // ansiEscapes matches terminal escape sequences.
+  const ansiEscapes = /\x1b(\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(\x07|\x1b\\)|[()][0-9A-B]|[=>78DEHMc])/g;
   async function follow(box) {
     const view = box.querySelector("pre"), tools = box.querySelector(".tools");
     const search = tools.querySelector("input"), hold = tools.querySelector("button");
-    const most = 5000;
-    let lines = view.textContent.split("\n"), held = null, due = false; // held: the lines as they were when somebody paused
+    const maxLines = 5000;
+    let lines = view.textContent.split("\n"), held = null, due = false; // held: the lines when the user paused
     tools.hidden = false;
     const draw = () => {
       due = false;
@@ -229,7 +230,7 @@
       pause = Math.min(15000, 1000 + 2 * pause);
       try {
         const answer = await fetch(box.dataset.follow, { credentials: "same-origin", signal: reading.signal });
-        if (answer.status === 404 || answer.status >= 500) continue; // the task has not started yet, or its machine is away
+        if (answer.status === 404 || answer.status >= 500) continue; // the task has not started, or its node is unreachable
         if (!answer.ok) return;
         const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
         let begun = false;
@@ -241,17 +242,17 @@
           pause = 0;
           delete box.dataset.silent;
           const more = value.replace(/\p{Bidi_Control}/gu, "").split("\n");
-          more[0] = lines.pop() + more[0]; // which may end within a command
-          lines.push(...more.map(line => line.replace(commands, "")));
-          if (lines.length > most) lines = lines.slice(-most);
+          more[0] = lines.pop() + more[0]; // the last line may end within an escape sequence
+          lines.push(...more.map(line => line.replace(ansiEscapes, "")));
+          if (lines.length > maxLines) lines = lines.slice(-maxLines);
           soon();
         }
-      } catch { /* the connection ended, or nobody sees the page: it goes on with the end of the log */ }
+      } catch { /* disconnected or hidden: resume at the end of the log */ }
     }
   }
   followLogs();
 
-  // Forms that only show more of a page do so in their place.
+  // Forms that only reveal more of a page update it in place.
   document.addEventListener("submit", async event => {
     const form = event.target;
     if (!form.matches("form[data-here]")) return;
@@ -261,14 +262,15 @@
       const answer = await fetch(form.action, { method: "POST", body: new URLSearchParams(new FormData(form)), credentials: "same-origin" });
       const main = new DOMParser().parseFromString(await answer.text(), "text/html").getElementById("main");
       if (!main) throw new Error("no page");
-      become(document.getElementById("main"), main);
+      morph(document.getElementById("main"), main);
       document.getElementById(at)?.querySelector("[tabindex], a, button")?.focus();
     } catch {
       form.submit();
     }
   });
 
-  // The search shows what it finds as one types. The key / leads to it, arrows to what was found, Escape back.
+  // Search as you type. "/" focuses the field, the arrow keys move through the results, and Escape
+  // closes them.
   const search = document.getElementById("search"), found = document.getElementById("found"), told = document.getElementById("told");
   const links = () => [...found.querySelectorAll("a")];
   let asked = 0, soon = 0;
@@ -288,7 +290,7 @@
       found.replaceChildren(...page.childNodes);
       found.hidden = false;
       told.textContent = links().length + (links().length === 1 ? " result" : " results");
-    } catch { /* Enter still leads to the page */ }
+    } catch { /* Enter still opens the search page */ }
   }
   search.addEventListener("input", () => {
     clearTimeout(soon);
@@ -304,7 +306,7 @@
       close();
       search.focus();
     } else if (event.key === "Escape" && !event.isComposing && !event.defaultPrevented) {
-      const open = event.target === body ? document.querySelector(questions) : event.target.closest(questions);
+      const open = event.target === body ? document.querySelector(openDialogs) : event.target.closest(openDialogs);
       if (!open) return;
       event.preventDefault();
       open.open = false;
@@ -322,7 +324,7 @@
     if (!search.form.contains(event.target)) close();
   });
 
-  // What came of a button is said for a while, and not again to who comes back to the page.
+  // Show the result of an action briefly, and not again when the user returns to the page.
   const here = new URL(location.href);
   if (here.searchParams.has("done") || here.searchParams.has("renewed")) {
     setTimeout(() => {
@@ -333,18 +335,18 @@
     }, 10000);
   }
 
-  // Curves grow also where nothing happens.
+  // Charts change without events, so poll them.
   setInterval(async () => {
     const old = document.getElementById("curves");
     if (!old || !old.dataset.again || document.hidden) return;
     try {
       const answer = await fetch(old.dataset.again, { credentials: "same-origin" });
       const next = new DOMParser().parseFromString(await answer.text(), "text/html").getElementById("curves");
-      if (next) become(old, next);
-    } catch { /* the next time */ }
+      if (next) morph(old, next);
+    } catch { /* retry at the next interval */ }
   }, 30000);
 
-  // Times go on without the server.
+  // Update relative times locally.
   function span(seconds) {
     if (seconds < 60) return Math.floor(seconds) + " s";
     if (seconds < 3600) return Math.floor(seconds / 60) + " min";

@@ -1,4 +1,4 @@
-// A shell in a task: keys go there over a WebSocket, and what comes back is drawn by xterm.js.
+// The web terminal: sends keys to a shell in a task over a WebSocket, and renders it with xterm.js.
 import { Terminal } from "./xterm.mjs";
 
 const box = document.getElementById("terminal");
@@ -7,7 +7,7 @@ const again = document.getElementById("terminal-again");
 const keys = document.getElementById("terminal-keys");
 const dark = matchMedia("(prefers-color-scheme: dark)");
 const aloud = document.getElementById("terminal-aloud");
-const most = 4 << 20; // bytes that wait to be drawn: a command that writes faster is cut
+const maxPending = 4 << 20; // bytes waiting to be drawn; faster output is truncated
 
 function theme() {
   const style = getComputedStyle(box);
@@ -36,11 +36,11 @@ function begin() {
   place.protocol = place.protocol === "https:" ? "wss:" : "ws:";
   const line = new WebSocket(place);
   const open = () => line.readyState === WebSocket.OPEN;
-  const tell = message => { if (open()) line.send(JSON.stringify(message)); };
-  const type = text => tell({ stdin: { data: btoa(text) } });
+  const send = message => { if (open()) line.send(JSON.stringify(message)); };
+  const type = text => send({ stdin: { data: btoa(text) } });
   const utf8 = text => String.fromCharCode(...new TextEncoder().encode(text));
 
-  // As many characters as there is room for.
+  // Resize the terminal to fill its container.
   const fit = () => {
     const screen = box.querySelector(".xterm-screen"), style = getComputedStyle(box);
     const wide = box.clientWidth - parseFloat(style.paddingLeft) - parseFloat(style.paddingRight) - 14;
@@ -48,7 +48,7 @@ function begin() {
     const columns = Math.floor(wide / (screen.clientWidth / term.cols)), rows = Math.floor(high / (screen.clientHeight / term.rows));
     if (columns > 1 && rows > 1 && (columns !== term.cols || rows !== term.rows)) term.resize(columns, rows);
   };
-  const size = () => tell({ tty_size: { height: term.rows, width: term.cols } });
+  const size = () => send({ tty_size: { height: term.rows, width: term.cols } });
   fit();
   const room = new ResizeObserver(fit);
   room.observe(box);
@@ -75,15 +75,15 @@ function begin() {
     term.focus();
   };
   term.attachCustomKeyEventHandler(event => {
-    if (event.key === "Tab" && event.shiftKey) return false; // the browser leaves the terminal
-    if (event.ctrlKey && !event.shiftKey && event.key === "c" && term.hasSelection()) return false; // it copies
+    if (event.key === "Tab" && event.shiftKey) return false; // moves the focus out of the terminal
+    if (event.ctrlKey && !event.shiftKey && event.key === "c" && term.hasSelection()) return false; // copies the selection
     return true;
   });
 
   let waiting = 0, cut = false;
   const write = data => {
     const bytes = Uint8Array.from(atob(data), c => c.charCodeAt(0));
-    if (waiting > most) {
+    if (waiting > maxPending) {
       cut = true;
       return;
     }
@@ -94,7 +94,7 @@ function begin() {
   };
 
   let ended = "";
-  const beat = setInterval(() => tell({}), 10000);
+  const beat = setInterval(() => send({}), 10000);
   const away = event => { if (term.buffer.active.type === "alternate") event.preventDefault(); }; // an editor may have unsaved text
   addEventListener("beforeunload", away);
   line.onopen = () => {
@@ -127,5 +127,5 @@ function begin() {
 }
 
 keys.hidden = !matchMedia("(pointer: coarse)").matches;
-aloud.checked = !!localStorage.getItem("terminal-aloud"); // not always: with it, xterm.js takes no characters that are put in whole, such as emoji
+aloud.checked = !!localStorage.getItem("terminal-aloud"); // opt-in: in this mode xterm.js drops composed characters such as emoji
 begin();
