@@ -166,6 +166,6 @@ func TestLogsFollowEndsForLostNode(t *testing.T) {
 	var notes bytes.Buffer
 	l := &logReader{client: client, alloc: a, task: "server", stream: "stdout", to: io.Discard, notes: &notes, tail: -1, bytes: -1, lostNodeTimeout: time.Millisecond}
 	if err := l.follow(t.Context()); err != nil || !strings.Contains(notes.String(), "its node is unreachable") {
-		t.Errorf("%v, said %q", err, notes.String())
+		t.Errorf("%v, printed %q", err, notes.String())
 	}
 }

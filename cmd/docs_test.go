@@ -87,7 +87,7 @@ func TestDocs(t *testing.T) {
 				checkShell(t, block.at, block.text)
 			case "go":
 				if !strings.Contains(exampleDriver, block.text) {
-					t.Errorf("%s: examples/script has it otherwise", block.at)
+					t.Errorf("%s: differs from examples/script", block.at)
 				}
 			}
 		}

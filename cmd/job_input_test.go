@@ -36,12 +36,12 @@ func TestFilterVersion(t *testing.T) {
 	all := api.JobVersions{Versions: []*cluster.Job{{Version: 7}, {Version: 3}, {Version: 2}}, Diffs: []*cluster.JobDiff{{ID: "3 to 7"}, {ID: "2 to 3"}}}
 	for version, want := range map[uint64]string{7: "3 to 7", 3: "2 to 3", 2: "", 5: ""} {
 		got := filterVersion(all, &cluster.Job{Version: version})
-		reported := ""
+		ids := ""
 		for _, d := range got.Diffs {
-			reported += d.ID
+			ids += d.ID
 		}
-		if reported != want || len(got.Versions) > 1 || len(got.Versions) == 1 && got.Versions[0].Version != version || len(got.Versions) == 0 && version != 5 {
-			t.Errorf("version %d: %+v, %q", version, got.Versions, reported)
+		if ids != want || len(got.Versions) > 1 || len(got.Versions) == 1 && got.Versions[0].Version != version || len(got.Versions) == 0 && version != 5 {
+			t.Errorf("version %d: %+v, %q", version, got.Versions, ids)
 		}
 	}
 	if got := filterVersion(all, nil); len(got.Versions) != 3 || len(got.Diffs) != 2 {

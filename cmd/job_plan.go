@@ -180,13 +180,13 @@ func describeUpdate(g *cluster.TaskGroup, updates cluster.DesiredUpdates, placem
 		text += fmt.Sprintf(", %d at a time", g.Update.MaxParallel)
 	}
 	why := g.Overlap()
-	colocated := slices.ContainsFunc(placements, func(p api.PlanPlacement) bool { return p.TaskGroup == g.Name && p.Beside })
+	overlaps := slices.ContainsFunc(placements, func(p api.PlanPlacement) bool { return p.TaskGroup == g.Name && p.Beside })
 	switch {
 	case updates.Canary > 0 && g.Update.AutoPromote:
 		return fmt.Sprintf("%s, once %s healthy alongside the old allocations.", text, canaries)
 	case updates.Canary > 0:
 		return fmt.Sprintf("%s, once %s healthy alongside the old allocations and you promote the deployment.", text, canaries)
-	case colocated:
+	case overlaps:
 		return text + ". Each old allocation stops after its replacement is healthy."
 	case why == "":
 		return text + ". Each old allocation stops first, because there is no capacity for both."

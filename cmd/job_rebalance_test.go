@@ -14,7 +14,7 @@ func TestRebalanceCountsUnmovedGroups(t *testing.T) {
 		var out strings.Builder
 		(&output{termfmt.Printer{Out: &out}}).moves(&api.Rebalancing{Stays: make([]cluster.Stay, n)}, false)
 		if !strings.Contains(out.String(), want) {
-			t.Errorf("of %d it says\n%s", n, &out)
+			t.Errorf("%d groups: got\n%s", n, &out)
 		}
 	}
 }

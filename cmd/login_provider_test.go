@@ -62,7 +62,7 @@ func TestOIDCCallback(t *testing.T) {
 	} {
 		s := newSession(t)
 		s.run("acl", "auth-method", "create", "-name", "sso", "-type", "OIDC")
-		reported, errors := io.Pipe()
+		stderr, errors := io.Pipe()
 		var out bytes.Buffer
 		done := make(chan int, 1)
 		go func() {
@@ -70,7 +70,7 @@ func TestOIDCCallback(t *testing.T) {
 			errors.Close()
 			done <- status
 		}()
-		lines := bufio.NewScanner(reported)
+		lines := bufio.NewScanner(stderr)
 		for lines.Scan() && !strings.HasPrefix(lines.Text(), "https://") {
 		}
 		at, err := url.Parse(lines.Text())
@@ -79,7 +79,7 @@ func TestOIDCCallback(t *testing.T) {
 		}
 		rest := make(chan string, 1)
 		go func() {
-			text, _ := io.ReadAll(reported)
+			text, _ := io.ReadAll(stderr)
 			rest <- string(text)
 		}()
 		back := at.Query().Get("redirect_uri")

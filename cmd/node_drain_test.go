@@ -169,7 +169,7 @@ func TestDrainReportsLateBlockedEvaluation(t *testing.T) {
 		c := &cmdContext{Context: cli.NewContext(nil, nil, &cli.Context{Context: ctx}), app: p, out: p.newOutput(true)}
 		_ = c.monitorDrain(client, node.ID) // runs until the timeout
 		if !strings.Contains(out.String(), `Job "web" is waiting for capacity`) {
-			t.Errorf("it says %s", &out)
+			t.Errorf("got %s", &out)
 		}
 	})
 }
@@ -194,7 +194,7 @@ func TestDrainMonitorInterruptLeavesDrainRunning(t *testing.T) {
 	s.fake.mu.Unlock()
 	cancel()
 	if out := <-done; !strings.Contains(out, "Monitoring stopped; the drain continues") {
-		t.Errorf("it says %s", out)
+		t.Errorf("got %s", out)
 	}
 	if s.fake.nodes[0].DrainStrategy == nil {
 		t.Error("the drain has ended")

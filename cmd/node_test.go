@@ -32,7 +32,7 @@ func TestNodeStatusReportsDuplicateNames(t *testing.T) {
 		}
 	}
 	if out, status := s.run("node", "status", "400002"); status != exitcode.OK || strings.Contains(out, "same name") {
-		t.Errorf("of a node with a name of its own is said:\n%s", out)
+		t.Errorf("node with a unique name:\n%s", out)
 	}
 	if out, status := s.run("node", "drain", "-enable", "-yes", "n1"); status != exitcode.Error || !strings.Contains(out, `find node "n1": the name has 2 matches; use an ID instead`) {
 		t.Errorf("a name of two nodes is taken for one of them, status %d:\n%s", status, out)

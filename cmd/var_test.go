@@ -277,7 +277,7 @@ func FuzzForeignFile(f *testing.F) {
 			found, err = parseImportFile([]byte(text), "a/b")
 		}
 		if err == nil && len(found.variables)+len(found.notes)+len(found.problems) == 0 && strings.Trim(text, " \t\r\n[]") != "" {
-			t.Errorf("%q: nothing is said of it", text)
+			t.Errorf("%q: no variable, note or problem", text)
 		}
 		for _, v := range found.variables {
 			if cluster.CheckVariablePath(v.Path) != nil || v.CheckItems() != nil {

@@ -75,7 +75,7 @@ func FuzzRender(f *testing.F) {
 			t.Errorf("%q gives %q and %v", text, got.Text, err)
 		}
 		if err != nil && utf8.ValidString(text) && !utf8.ValidString(err.Error()) {
-			t.Errorf("%q says %q", text, err)
+			t.Errorf("%q: error %q", text, err)
 		}
 		w := shopEnvironment()
 		w.unknown = true

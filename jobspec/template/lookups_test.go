@@ -134,7 +134,7 @@ func TestErrorMessages(t *testing.T) {
 		"{{ define \"a\" }}\n{{ nothing }}{{ end }}":                                        `line 2: unknown function "nothing"`,
 	} {
 		if _, err := Render(t.Context(), Template{Text: text}, shopEnvironment().World()); err == nil || err.Error() != want {
-			t.Errorf("%s\n says %v\n want %s", text, err, want)
+			t.Errorf("%s\n got %v\n want %s", text, err, want)
 		}
 	}
 }
@@ -155,7 +155,7 @@ func TestCanceledContextStopsRender(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := Render(ctx, Template{Text: `{{ range 1000000 }}{{ end }}`}, shopEnvironment().World()); err == nil || !strings.Contains(err.Error(), "took too long") {
-		t.Errorf("says %v", err)
+		t.Errorf("got %v", err)
 	}
 }
 
