@@ -42,21 +42,21 @@ func (w *testUI) ServeHTTP(rw http.ResponseWriter, hr *http.Request) {
 	w.sent[hr.Method+" "+hr.URL.Path] = hr.URL.RawQuery + " " + string(body)
 	w.requests = append(w.requests, strings.TrimSpace(hr.Method+" "+hr.URL.Path+" "+token))
 	w.mu.Unlock()
-	answer, known := w.responses[hr.Method+" "+hr.URL.Path]
+	response, known := w.responses[hr.Method+" "+hr.URL.Path]
 	if !known {
-		answer = cluster.Errorf(cluster.CodeNotFound, "nothing here")
+		response = cluster.Errorf(cluster.CodeNotFound, "nothing here")
 	}
-	switch answer := answer.(type) {
+	switch response := response.(type) {
 	case error:
-		rw.Header().Set(cluster.HeaderError, string(cluster.CodeOf(answer)))
-		rw.WriteHeader(cluster.CodeOf(answer).Status())
-		io.WriteString(rw, answer.Error())
+		rw.Header().Set(cluster.HeaderError, string(cluster.CodeOf(response)))
+		rw.WriteHeader(cluster.CodeOf(response).Status())
+		io.WriteString(rw, response.Error())
 	case string:
-		io.WriteString(rw, answer)
+		io.WriteString(rw, response)
 	case func(string) any:
-		json.NewEncoder(rw).Encode(answer(string(body)))
+		json.NewEncoder(rw).Encode(response(string(body)))
 	default:
-		json.NewEncoder(rw).Encode(answer)
+		json.NewEncoder(rw).Encode(response)
 	}
 }
 

@@ -31,21 +31,21 @@ func newLocalClient(handler http.Handler, from *http.Request, token string) (*lo
 
 // RoundTrip serves a request with the API handler and buffers the response.
 func (c *localClient) RoundTrip(req *http.Request) (_ *http.Response, err error) {
-	answer := &responseBuffer{header: http.Header{}}
+	response := &responseBuffer{header: http.Header{}}
 	defer func() { // a page makes requests on other goroutines, where http.Server does not recover panics
 		if fault := recover(); fault != nil {
 			err = fmt.Errorf("request %s: the API handler aborted the response", req.URL.Path)
 		}
 	}()
-	c.serve(req.Context(), answer, req)
+	c.serve(req.Context(), response, req)
 	if err := req.Context().Err(); err != nil {
 		return nil, err
 	}
-	if answer.status == 0 {
-		answer.status = http.StatusOK
+	if response.status == 0 {
+		response.status = http.StatusOK
 	}
-	return &http.Response{StatusCode: answer.status, Status: http.StatusText(answer.status), Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, Header: answer.header,
-		Body: io.NopCloser(&answer.body), ContentLength: int64(answer.body.Len()), Request: req}, nil
+	return &http.Response{StatusCode: response.status, Status: http.StatusText(response.status), Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, Header: response.header,
+		Body: io.NopCloser(&response.body), ContentLength: int64(response.body.Len()), Request: req}, nil
 }
 
 // stream streams a GET response from the API to w until ctx is canceled. The named headers are

@@ -211,13 +211,13 @@ func planOrRun(v *pageRequest) error {
 		if cluster.CodeOf(err) != cluster.CodeConflict {
 			break
 		}
-		if answer, failed := v.PlanJob(ctx, job, true); failed == nil && strconv.FormatUint(answer.JobModifyIndex, 10) != v.PostFormValue("index") {
-			p.Plan, p.Conflict, err = newPlanSection(job, answer), true, nil
+		if response, failed := v.PlanJob(ctx, job, true); failed == nil && strconv.FormatUint(response.JobModifyIndex, 10) != v.PostFormValue("index") {
+			p.Plan, p.Conflict, err = newPlanSection(job, response), true, nil
 		}
 	case err == nil:
-		var answer *api.JobPlanResponse
-		if answer, err = v.PlanJob(ctx, job, true); err == nil {
-			p.Plan = newPlanSection(job, answer)
+		var response *api.JobPlanResponse
+		if response, err = v.PlanJob(ctx, job, true); err == nil {
+			p.Plan = newPlanSection(job, response)
 		}
 	}
 	if code := cluster.CodeOf(err); err != nil && (code == cluster.CodeUnavailable || code == cluster.CodeInternal) {
@@ -243,14 +243,14 @@ func (v *pageRequest) runJob(ctx context.Context, job *cluster.Job, p *runPage) 
 	return err
 }
 
-func newPlanSection(job *cluster.Job, answer *api.JobPlanResponse) *planSection {
-	p := &planSection{ID: job.ID, Namespace: job.Namespace, New: answer.JobModifyIndex == 0, Index: answer.JobModifyIndex, Refused: answer.Refused > 0}
-	for _, line := range strings.Split(answer.Warnings, "\n") {
+func newPlanSection(job *cluster.Job, response *api.JobPlanResponse) *planSection {
+	p := &planSection{ID: job.ID, Namespace: job.Namespace, New: response.JobModifyIndex == 0, Index: response.JobModifyIndex, Refused: response.Refused > 0}
+	for _, line := range strings.Split(response.Warnings, "\n") {
 		if line = strings.TrimSpace(line); line != "" {
 			p.Warnings = append(p.Warnings, line)
 		}
 	}
-	for _, u := range answer.Variables {
+	for _, u := range response.Variables {
 		switch {
 		case u.Missing:
 			p.Warnings = append(p.Warnings, fmt.Sprintf("task %q will not start until variable %q exists", u.Task, u.Path))
@@ -258,10 +258,10 @@ func newPlanSection(job *cluster.Job, answer *api.JobPlanResponse) *planSection 
 			p.Warnings = append(p.Warnings, fmt.Sprintf("task %q does not have permission to read variable %q", u.Task, u.Path))
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(answer.Annotations.DesiredTGUpdates)) {
-		g := plannedGroup{Name: name, Actions: describeUpdates(answer.Annotations.DesiredTGUpdates[name])}
+	for _, name := range slices.Sorted(maps.Keys(response.Annotations.DesiredTGUpdates)) {
+		g := plannedGroup{Name: name, Actions: describeUpdates(response.Annotations.DesiredTGUpdates[name])}
 		nodes := map[string]int{}
-		for _, placed := range answer.Placements {
+		for _, placed := range response.Placements {
 			if placed.TaskGroup == name {
 				nodes[placed.NodeName]++
 			}
@@ -269,13 +269,13 @@ func newPlanSection(job *cluster.Job, answer *api.JobPlanResponse) *planSection 
 		for _, node := range slices.Sorted(maps.Keys(nodes)) {
 			g.Nodes = append(g.Nodes, fmt.Sprintf("%d on %s", nodes[node], node))
 		}
-		if metric, failed := answer.FailedTGAllocs[name]; failed {
+		if metric, failed := response.FailedTGAllocs[name]; failed {
 			g.Error = placementFailure(&metric)
 		}
 		p.Groups = append(p.Groups, g)
 	}
-	if answer.Diff != nil && !p.New {
-		p.Changes = diffRows(answer.Diff)
+	if response.Diff != nil && !p.New {
+		p.Changes = diffRows(response.Diff)
 	}
 	return p
 }

@@ -148,7 +148,7 @@ func startOIDCSignIn(v *pageRequest) error {
 	ctx, cancel := v.withTimeout()
 	defer cancel()
 	a := oidcAttempt{Method: v.URL.Query().Get("method"), Nonce: rand.Text(), To: localPath(v.URL.Query().Get("to"), v.Host)}
-	answer, err := v.AuthURL(ctx, api.AuthURLRequest{AuthMethodName: a.Method, RedirectURI: v.callbackURL(), ClientNonce: a.Nonce})
+	response, err := v.AuthURL(ctx, api.AuthURLRequest{AuthMethodName: a.Method, RedirectURI: v.callbackURL(), ClientNonce: a.Nonce})
 	if err != nil {
 		v.showSignInFor(a.To, http.StatusBadGateway, err.Error())
 		return nil
@@ -158,7 +158,7 @@ func startOIDCSignIn(v *pageRequest) error {
 		return err
 	}
 	http.SetCookie(v.w, &http.Cookie{Name: attemptCookieName(v.Request), Value: base64.RawURLEncoding.EncodeToString(text), Path: oidcCallbackPath, MaxAge: 600, HttpOnly: true, Secure: v.TLS != nil, SameSite: http.SameSiteLaxMode})
-	http.Redirect(v.w, v.Request, answer.AuthURL, http.StatusSeeOther)
+	http.Redirect(v.w, v.Request, response.AuthURL, http.StatusSeeOther)
 	return nil
 }
 

@@ -219,12 +219,12 @@ func (l *loginHandler) authURL(r *request) (writeResult, error) {
 	if err != nil {
 		return writeResult{}, err
 	}
-	var answer api.AuthURLResponse
+	var response api.AuthURLResponse
 	err = provider.call(r, func(ctx context.Context) (err error) {
-		answer.AuthURL, err = provider.Address(ctx, l.newAttempt(req.RedirectURI, req.ClientNonce, base64.RawURLEncoding.EncodeToString(sealed), plain))
+		response.AuthURL, err = provider.Address(ctx, l.newAttempt(req.RedirectURI, req.ClientNonce, base64.RawURLEncoding.EncodeToString(sealed), plain))
 		return err
 	})
-	return writeResult{value: answer}, err
+	return writeResult{value: response}, err
 }
 
 // redirectAllowed reports whether the allowed URI permits the requested one. Loopback URIs match on

@@ -53,8 +53,8 @@ func TestJWTLoginGrantsJobAccess(t *testing.T) {
 		t.Errorf("the token is %+v", got)
 	}
 	for job, want := range map[string]int{"web": http.StatusOK, "other": http.StatusForbidden} {
-		if answer := w.doAs(remoteCaller, got.SecretID, "PUT", "/v1/jobs", `{"Job": `+jobText(job)+`}`); answer.Code != want {
-			t.Errorf("register %s: %d %s", job, answer.Code, answer.Body)
+		if response := w.doAs(remoteCaller, got.SecretID, "PUT", "/v1/jobs", `{"Job": `+jobText(job)+`}`); response.Code != want {
+			t.Errorf("register %s: %d %s", job, response.Code, response.Body)
 		}
 	}
 	log := w.doAs(root, "", "GET", "/v1/access/log", "").Body.String()

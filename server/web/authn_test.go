@@ -238,16 +238,16 @@ func TestNodeCertificateGrantsNoUserRoutes(t *testing.T) {
 				r.Header.Set(name, value)
 			}
 		}
-		answer, err := transport.RoundTrip(r)
+		response, err := transport.RoundTrip(r)
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer answer.Body.Close()
-		text, err := io.ReadAll(answer.Body)
+		defer response.Body.Close()
+		text, err := io.ReadAll(response.Body)
 		if err != nil {
 			t.Fatal(err)
 		}
-		return answer.StatusCode, string(text)
+		return response.StatusCode, string(text)
 	}
 	job := `{"Job": ` + jobText("web") + `}`
 	for _, c := range []struct {

@@ -26,9 +26,9 @@ func dialWebSocket(t *testing.T, address, text string) *bufio.Reader {
 	fmt.Fprintf(conn, "GET /echo?ws_handshake=true HTTP/1.1\r\nHost: %s\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n"+
 		"Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n", address)
 	read := bufio.NewReader(conn)
-	answer, err := http.ReadResponse(read, nil)
-	if err != nil || answer.StatusCode != http.StatusSwitchingProtocols || answer.Header.Get("Sec-WebSocket-Accept") != "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=" {
-		t.Fatalf("open a WebSocket: %+v, %v", answer, err)
+	response, err := http.ReadResponse(read, nil)
+	if err != nil || response.StatusCode != http.StatusSwitchingProtocols || response.Header.Get("Sec-WebSocket-Accept") != "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=" {
+		t.Fatalf("open a WebSocket: %+v, %v", response, err)
 	}
 	mask := []byte{1, 2, 3, 4}
 	frame := append(binary.BigEndian.AppendUint16([]byte{frameText, 0x80 | 126}, uint16(len(text))), mask...)

@@ -17,12 +17,12 @@ func TestClientAgentDelegatesAuthorization(t *testing.T) {
 	judge := func(rw http.ResponseWriter, r *http.Request) error {
 		caller := callerOf(r)
 		caller.Via = nodeID
-		answer := w.doVia(nodeID, caller.Visitor, caller.Token, r.URL.Path)
-		for name, values := range answer.Header() {
+		response := w.doVia(nodeID, caller.Visitor, caller.Token, r.URL.Path)
+		for name, values := range response.Header() {
 			rw.Header()[name] = values
 		}
-		rw.WriteHeader(answer.Code)
-		_, err := rw.Write(answer.Body.Bytes())
+		rw.WriteHeader(response.Code)
+		_, err := rw.Write(response.Body.Bytes())
 		return err
 	}
 	older := func(rw http.ResponseWriter, _ *http.Request) error {

@@ -23,16 +23,16 @@ func drainOnError(next http.Handler) http.Handler {
 		}
 		inner := hr.WithContext(hr.Context())
 		inner.Body = io.NopCloser(hr.Body) // a forwarder would close it
-		answer := &bufferedResponse{responseRecorder: &responseRecorder{header: w.Header(), status: http.StatusOK}, dst: w}
-		next.ServeHTTP(answer, inner)
+		response := &bufferedResponse{responseRecorder: &responseRecorder{header: w.Header(), status: http.StatusOK}, dst: w}
+		next.ServeHTTP(response, inner)
 
-		refused := answer.status >= http.StatusBadRequest
+		refused := response.status >= http.StatusBadRequest
 		if refused {
 			w.Header().Set("Connection", "close")
 		}
-		w.Header().Set("Content-Length", strconv.Itoa(answer.body.Len())) // tells the client that the response is complete
-		w.WriteHeader(answer.status)
-		if _, err := answer.body.WriteTo(w); err == nil && refused {
+		w.Header().Set("Content-Length", strconv.Itoa(response.body.Len())) // tells the client that the response is complete
+		w.WriteHeader(response.status)
+		if _, err := response.body.WriteTo(w); err == nil && refused {
 			drainBody(hr.Context(), http.NewResponseController(w), hr.Body)
 		}
 	})

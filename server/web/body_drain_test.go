@@ -71,10 +71,10 @@ func sendAllFirst(address, path string) (string, error) {
 	if _, err := io.Copy(conn, io.MultiReader(strings.NewReader(head), io.LimitReader(endlessReader{}, size))); err != nil {
 		return "", err
 	}
-	answer, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	response, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil {
 		return "", err
 	}
-	text, err := io.ReadAll(answer.Body)
+	text, err := io.ReadAll(response.Body)
 	return string(text), err
 }

@@ -58,14 +58,14 @@ func (h *apiHandler) updateDeployment(r *request, named string, decide func(depl
 // deploymentUpdateResult builds the response to a deployment update. d is nil if the deployment was
 // garbage collected.
 func deploymentUpdateResult(result state.Result, d *cluster.Deployment) writeResult {
-	answer := api.DeploymentUpdateResponse{EvalID: result.EvalID, DeploymentModifyIndex: result.Index, Meta: api.Meta{Index: result.Index, KnownLeader: true}}
+	response := api.DeploymentUpdateResponse{EvalID: result.EvalID, DeploymentModifyIndex: result.Index, Meta: api.Meta{Index: result.Index, KnownLeader: true}}
 	if !result.EvalID.IsZero() {
-		answer.EvalCreateIndex = result.Index
+		response.EvalCreateIndex = result.Index
 	}
 	if d != nil {
-		answer.RevertedJobVersion = d.WentBackTo()
+		response.RevertedJobVersion = d.WentBackTo()
 	}
-	return writeResult{answer, result.Index}
+	return writeResult{response, result.Index}
 }
 
 // commandWithEval returns the command that stores next, with an evaluation for its next step.

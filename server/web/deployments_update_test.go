@@ -24,13 +24,13 @@ func TestDeploymentUpdates(t *testing.T) {
 	w, a := newCanaryDeployment(t)
 	id, q := a.DeploymentID, api.Query{}
 	read := func() *cluster.Deployment { return w.Snapshot().Deployment(id) }
-	answer, err := w.client.PauseDeployment(t.Context(), id, true, q)
-	if err != nil || read().Status != cluster.DeploymentPaused || !answer.EvalID.IsZero() || answer.DeploymentModifyIndex != read().ModifyIndex {
-		t.Fatalf("pause: %+v, %v", answer, err)
+	response, err := w.client.PauseDeployment(t.Context(), id, true, q)
+	if err != nil || read().Status != cluster.DeploymentPaused || !response.EvalID.IsZero() || response.DeploymentModifyIndex != read().ModifyIndex {
+		t.Fatalf("pause: %+v, %v", response, err)
 	}
-	answer, err = w.client.PauseDeployment(t.Context(), id, false, q)
-	if err != nil || read().Status != cluster.DeploymentRunning || w.Snapshot().Eval(answer.EvalID).DeploymentID != id {
-		t.Fatalf("resume: %+v, %v", answer, err)
+	response, err = w.client.PauseDeployment(t.Context(), id, false, q)
+	if err != nil || read().Status != cluster.DeploymentRunning || w.Snapshot().Eval(response.EvalID).DeploymentID != id {
+		t.Fatalf("resume: %+v, %v", response, err)
 	}
 	path := "/v1/deployment/promote/" + id.String()
 	w.expectError("PUT", path, `{"All": true}`, 500, `Task group "app" has 0/1 healthy allocations`)
@@ -43,10 +43,10 @@ func TestDeploymentUpdates(t *testing.T) {
 	if _, err = w.client.SetDeploymentHealth(t.Context(), id, []cluster.ID{a.ID}, nil, q); err != nil || w.Snapshot().Alloc(a.ID).Health != cluster.HealthHealthy {
 		t.Fatalf("health: %v", err)
 	}
-	answer, err = w.client.FailDeployment(t.Context(), id, q)
-	if err != nil || read().Status != cluster.DeploymentFailed || answer.RevertedJobVersion == nil || *answer.RevertedJobVersion != 0 ||
-		read().StatusDescription != "Deployment marked as failed - rolling back to job version 0" || answer.EvalID.IsZero() {
-		t.Errorf("fail: %+v, %v: %+v", answer, err, read())
+	response, err = w.client.FailDeployment(t.Context(), id, q)
+	if err != nil || read().Status != cluster.DeploymentFailed || response.RevertedJobVersion == nil || *response.RevertedJobVersion != 0 ||
+		read().StatusDescription != "Deployment marked as failed - rolling back to job version 0" || response.EvalID.IsZero() {
+		t.Errorf("fail: %+v, %v: %+v", response, err, read())
 	}
 	w.expectError("PUT", "/v1/deployment/fail/"+id.String(), "", 500, "can't fail terminal deployment")
 }

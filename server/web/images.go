@@ -76,10 +76,10 @@ func (h *apiHandler) pushImage(r *request) (writeResult, error) {
 		if err != nil {
 			return writeResult{}, err
 		}
-		answer := api.ImagePushResponse{NodeID: target, NodeName: h.nodeName(target), Have: have}
+		response := api.ImagePushResponse{NodeID: target, NodeName: h.nodeName(target), Have: have}
 		for i, p := range image.Parts {
 			if have != nil && have[i] < p.Size {
-				return writeResult{value: answer}, nil
+				return writeResult{value: response}, nil
 			}
 		}
 		before, err := sn.Image(image.Namespace, image.Name)
@@ -87,7 +87,7 @@ func (h *apiHandler) pushImage(r *request) (writeResult, error) {
 			return writeResult{}, err
 		}
 		if before == nil || before.ID != image.ID {
-			answer.Older = jobsRunningImage(r, sn, &image)
+			response.Older = jobsRunningImage(r, sn, &image)
 		}
 		image.PushTime = time.Now().UnixNano()
 		if have != nil {
@@ -98,8 +98,8 @@ func (h *apiHandler) pushImage(r *request) (writeResult, error) {
 			return writeResult{}, err
 		}
 		result, err := h.applySwap(r, swap)
-		answer.Image = &image
-		return writeResult{answer, result.Index}, err
+		response.Image = &image
+		return writeResult{response, result.Index}, err
 	})
 }
 
@@ -237,13 +237,13 @@ func (h *apiHandler) readOwnImages(r *request, sn *state.Snapshot) (readResult, 
 		r.index = 0
 	}
 	return readResult{[]state.Key{state.ImagesKey()}, func(meta api.Meta) (any, error) {
-		answer := api.SelfImagesResponse{Epoch: epoch, Index: meta.Index, Images: []cluster.PushedImage{}}
+		response := api.SelfImagesResponse{Epoch: epoch, Index: meta.Index, Images: []cluster.PushedImage{}}
 		for image := range sn.Images(cluster.AllNamespaces) {
 			if isImageHolder(image, r.caller.Node) {
-				answer.Images = append(answer.Images, *image)
+				response.Images = append(response.Images, *image)
 			}
 		}
-		return answer, nil
+		return response, nil
 	}}, nil
 }
 

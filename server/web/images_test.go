@@ -58,25 +58,25 @@ func TestImagePush(t *testing.T) {
 	if err := w.Register(ctx, node); err != nil {
 		t.Fatal(err)
 	}
-	if answer, err := push(testImage("docker.io/library/app:1", 1)); err != nil || answer.Image != nil || answer.NodeID != nodeID || fmt.Sprint(answer.Have) != "[100 10]" {
-		t.Fatalf("%+v, %v", answer, err)
+	if response, err := push(testImage("docker.io/library/app:1", 1)); err != nil || response.Image != nil || response.NodeID != nodeID || fmt.Sprint(response.Have) != "[100 10]" {
+		t.Fatalf("%+v, %v", response, err)
 	}
 	full = true
-	answer, err := push(testImage("docker.io/library/app:1", 1))
-	if err != nil || answer.Image == nil || len(answer.Image.Holders) != 1 || answer.Image.Holders[0] != (cluster.ImageHolder{NodeID: nodeID, Whole: true}) {
-		t.Fatalf("%+v, %v", answer, err)
+	response, err := push(testImage("docker.io/library/app:1", 1))
+	if err != nil || response.Image == nil || len(response.Image.Holders) != 1 || response.Image.Holders[0] != (cluster.ImageHolder{NodeID: nodeID, Whole: true}) {
+		t.Fatalf("%+v, %v", response, err)
 	}
 	full = false
-	if answer, err := push(testImage("docker.io/library/app:latest", 1)); err != nil || answer.Image == nil {
-		t.Errorf("another name for the same: %+v, %v", answer, err)
+	if response, err := push(testImage("docker.io/library/app:latest", 1)); err != nil || response.Image == nil {
+		t.Errorf("another name for the same: %+v, %v", response, err)
 	}
 	warnings := testImage("docker.io/library/odd:1", 1)
 	warnings.Parts[1].Digest = digestNumber(8)
-	if answer, err := push(warnings); err != nil || answer.Image != nil {
-		t.Errorf("the same configuration with a layer that nobody has: %+v, %v", answer, err)
+	if response, err := push(warnings); err != nil || response.Image != nil {
+		t.Errorf("the same configuration with a layer that nobody has: %+v, %v", response, err)
 	}
-	if answer, err := push(testImage("docker.io/library/app:1", 2)); err != nil || answer.Image != nil {
-		t.Errorf("another image under the tag: %+v, %v", answer, err)
+	if response, err := push(testImage("docker.io/library/app:1", 2)); err != nil || response.Image != nil {
+		t.Errorf("another image under the tag: %+v, %v", response, err)
 	}
 	if list, _, err := w.client.Images(ctx, api.Query{}); err != nil || len(list) != 2 || list[0].ID != digestNumber(1) {
 		t.Errorf("%+v, %v", list, err)
@@ -125,9 +125,9 @@ func TestImagePushListsJobsOnOldImage(t *testing.T) {
 		name string
 		want string
 	}{{1, "app:1", "[web]"}, {1, "app:1", "[]"}, {2, "app:1", "[web]"}, {3, "app:2", "[]"}} {
-		answer, err := w.client.PushImage(ctx, "default", api.ImagePushRequest{Image: testImage("docker.io/library/"+c.name, c.id)})
-		if err != nil || answer.Image == nil || fmt.Sprint(answer.Older) != c.want {
-			t.Errorf("image %d as %s: %+v, %v", c.id, c.name, answer, err)
+		response, err := w.client.PushImage(ctx, "default", api.ImagePushRequest{Image: testImage("docker.io/library/"+c.name, c.id)})
+		if err != nil || response.Image == nil || fmt.Sprint(response.Older) != c.want {
+			t.Errorf("image %d as %s: %+v, %v", c.id, c.name, response, err)
 		}
 	}
 }

@@ -48,12 +48,12 @@ func registerResult(result state.Result) writeResult {
 }
 
 func registerResponse(result state.Result) api.JobRegisterResponse {
-	answer := api.JobRegisterResponse{EvalID: result.EvalID, JobModifyIndex: result.JobModifyIndex,
+	response := api.JobRegisterResponse{EvalID: result.EvalID, JobModifyIndex: result.JobModifyIndex,
 		Meta: api.Meta{Index: result.Index, KnownLeader: true}}
 	if !result.EvalID.IsZero() {
-		answer.EvalCreateIndex = result.Index
+		response.EvalCreateIndex = result.Index
 	}
-	return answer
+	return response
 }
 
 // jobNotFound500 is jobNotFound with the status that existing clients expect from job updates.
@@ -204,11 +204,11 @@ func (h *apiHandler) markVersion(r *request, command *state.MarkVersion) (writeR
 	if err != nil {
 		return writeResult{}, err
 	}
-	answer := api.JobTagResponse{Meta: api.Meta{Index: result.Index, KnownLeader: true}}
+	response := api.JobTagResponse{Meta: api.Meta{Index: result.Index, KnownLeader: true}}
 	if v := h.Core.Snapshot().JobVersion(command.Version.Namespace, command.Version.ID, command.Version.Version); v != nil && v.VersionTag != nil {
-		answer.JobVersionTag = *v.VersionTag
+		response.JobVersionTag = *v.VersionTag
 	}
-	return writeResult{answer, result.Index}, nil
+	return writeResult{response, result.Index}, nil
 }
 
 // scaleJob changes a group's count, or only records a scaling event.

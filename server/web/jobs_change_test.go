@@ -57,9 +57,9 @@ func TestRevertRegistersOldVersion(t *testing.T) {
 	if err != nil || source.Source != "source 0" || source.VariableFlags["a"] != "0" || source.Variables != "b = 1" || source.Version != 3 {
 		t.Errorf("its text: %+v, %v", source, err)
 	}
-	var answer api.JobRegisterResponse
-	if err := json.Unmarshal([]byte(got.body), &answer); err != nil || w.Snapshot().Eval(answer.EvalID).TriggeredBy != cluster.TriggerJobRegister {
-		t.Errorf("answer: %+v, %v", answer, err)
+	var response api.JobRegisterResponse
+	if err := json.Unmarshal([]byte(got.body), &response); err != nil || w.Snapshot().Eval(response.EvalID).TriggeredBy != cluster.TriggerJobRegister {
+		t.Errorf("answer: %+v, %v", response, err)
 	}
 }
 
@@ -98,13 +98,13 @@ func TestVersionDiffs(t *testing.T) {
 		{"diff_tag=first", []string{"0 2", "0 1", ""}},
 		{"diff_version=2", []string{"", "2 1", "2 0"}},
 	} {
-		var answer api.JobVersions
+		var response api.JobVersions
 		got := w.do("GET", "/v1/job/web/versions?diffs=true&"+c.against, "")
-		if err := json.Unmarshal([]byte(got.body), &answer); err != nil || len(answer.Versions) != 3 {
+		if err := json.Unmarshal([]byte(got.body), &response); err != nil || len(response.Versions) != 3 {
 			t.Fatalf("%s: %d %s, %v", c.against, got.status, got.body, err)
 		}
 		var told []string
-		for _, d := range answer.Diffs {
+		for _, d := range response.Diffs {
 			text := ""
 			for _, f := range d.Fields {
 				if f.Name == "Meta[release]" && f.Type == cluster.DiffEdited {
@@ -167,12 +167,12 @@ func TestScaleJob(t *testing.T) {
 	}
 	w.apply(&state.ReportAllocs{At: 2, Updates: []cluster.AllocUpdate{{ID: alloc.ID, ClientStatus: cluster.ClientRunning, Health: cluster.HealthHealthy, HealthTime: 2}}})
 
-	answer, err := w.client.ScaleJob(context.Background(), "web", api.JobScaleRequest{Count: new(int64(3)), Message: "busy",
+	response, err := w.client.ScaleJob(context.Background(), "web", api.JobScaleRequest{Count: new(int64(3)), Message: "busy",
 		Target: map[string]string{"Group": "app", "Job": "web"}, Meta: map[string]any{"by": "hand"}}, api.Query{})
-	if err != nil || w.Snapshot().Eval(answer.EvalID).TriggeredBy != cluster.TriggerJobScaling {
-		t.Fatalf("scale: %+v, %v", answer, err)
+	if err != nil || w.Snapshot().Eval(response.EvalID).TriggeredBy != cluster.TriggerJobScaling {
+		t.Fatalf("scale: %+v, %v", response, err)
 	}
-	if job := w.Snapshot().Job("default", "web"); job.TaskGroups[0].Count != 3 || job.Version != 1 || job.JobModifyIndex != answer.JobModifyIndex {
+	if job := w.Snapshot().Job("default", "web"); job.TaskGroups[0].Count != 3 || job.Version != 1 || job.JobModifyIndex != response.JobModifyIndex {
 		t.Errorf("scaled job: %+v", job)
 	}
 	entry, err := w.client.ScaleJob(context.Background(), "web", api.JobScaleRequest{Message: "cannot tell", Error: true, Target: map[string]string{"Group": "app"}}, api.Query{})
@@ -185,7 +185,7 @@ func TestScaleJob(t *testing.T) {
 	}
 	g := scaling.TaskGroups["app"]
 	if scaling.JobID != "web" || g.Desired != 3 || g.Placed != 1 || g.Running != 1 || g.Healthy != 1 || g.Unhealthy != 0 || len(g.Events) != 2 ||
-		!g.Events[0].Error || g.Events[1].PreviousCount != 2 || *g.Events[1].Count != 3 || *g.Events[1].EvalID != answer.EvalID || g.Events[1].Meta["by"] != "hand" {
+		!g.Events[0].Error || g.Events[1].PreviousCount != 2 || *g.Events[1].Count != 3 || *g.Events[1].EvalID != response.EvalID || g.Events[1].Meta["by"] != "hand" {
 		t.Errorf("scaling: %+v", scaling)
 	}
 	assertFields(t, "scaling", w.do("GET", "/v1/job/web/scale", "").body, "JobID Namespace JobCreateIndex JobModifyIndex JobStopped TaskGroups")
@@ -345,9 +345,9 @@ func TestForceRescheduleReplacesFailedAllocs(t *testing.T) {
 	if _, err := w.client.EvaluateJob(context.Background(), "web", false, api.Query{}); err != nil || w.Snapshot().Alloc(alloc.ID).DesiredStatus != cluster.DesiredRun {
 		t.Fatalf("without force: %v", err)
 	}
-	answer, err := w.client.EvaluateJob(context.Background(), "web", true, api.Query{})
-	if err != nil || w.Snapshot().Eval(answer.EvalID) == nil {
-		t.Fatalf("by force: %+v, %v", answer, err)
+	response, err := w.client.EvaluateJob(context.Background(), "web", true, api.Query{})
+	if err != nil || w.Snapshot().Eval(response.EvalID) == nil {
+		t.Fatalf("by force: %+v, %v", response, err)
 	}
 	if a := w.Snapshot().Alloc(alloc.ID); a.DesiredStatus != cluster.DesiredStop || a.Details().DesiredDescription != "rescheduled by a user" {
 		t.Errorf("the failed instance: %+v", a)

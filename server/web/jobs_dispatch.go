@@ -75,12 +75,12 @@ func (h *apiHandler) dispatch(r *request, d cluster.Dispatch) (writeResult, erro
 }
 
 func dispatchResult(result state.Result) writeResult {
-	answer := api.JobDispatchResponse{DispatchedJobID: result.LaunchID, EvalID: result.EvalID, JobCreateIndex: result.JobModifyIndex,
+	response := api.JobDispatchResponse{DispatchedJobID: result.LaunchID, EvalID: result.EvalID, JobCreateIndex: result.JobModifyIndex,
 		Meta: api.Meta{Index: result.Index, KnownLeader: true}}
 	if !result.EvalID.IsZero() {
-		answer.EvalCreateIndex = result.Index
+		response.EvalCreateIndex = result.Index
 	}
-	return writeResult{answer, result.Index}
+	return writeResult{response, result.Index}
 }
 
 // forceJob launches a periodic job now, outside its schedule.

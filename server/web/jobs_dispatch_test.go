@@ -40,33 +40,33 @@ func TestDispatchParameterizedJob(t *testing.T) {
 		t.Errorf("its registration made an evaluation: %+v", response)
 	}
 	ctx := context.Background()
-	answer, err := w.client.DispatchJob(ctx, "encode", api.JobDispatchRequest{Payload: []byte("a\x00b"), Meta: map[string]string{"input": "x", "size": "2"},
+	response, err := w.client.DispatchJob(ctx, "encode", api.JobDispatchRequest{Payload: []byte("a\x00b"), Meta: map[string]string{"input": "x", "size": "2"},
 		IdPrefixTemplate: "night", Priority: 70}, "once", api.Query{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !regexp.MustCompile(`^encode/dispatch-night-\d{10}-[0-9a-f]{8}$`).MatchString(answer.DispatchedJobID) || answer.EvalID.IsZero() ||
-		answer.EvalCreateIndex != answer.Index || answer.JobCreateIndex != answer.Index {
-		t.Errorf("answer: %+v", answer)
+	if !regexp.MustCompile(`^encode/dispatch-night-\d{10}-[0-9a-f]{8}$`).MatchString(response.DispatchedJobID) || response.EvalID.IsZero() ||
+		response.EvalCreateIndex != response.Index || response.JobCreateIndex != response.Index {
+		t.Errorf("answer: %+v", response)
 	}
-	launch := w.Snapshot().Job("default", answer.DispatchedJobID)
+	launch := w.Snapshot().Job("default", response.DispatchedJobID)
 	if !launch.Dispatched || launch.ParentID != "encode" || launch.Name != launch.ID || string(launch.Payload) != "a\x00b" || launch.Priority != 70 ||
 		launch.DispatchIdempotencyToken != "once" || launch.ParameterizedJob == nil ||
 		!maps.Equal(launch.Meta, map[string]string{"team": "blue", "size": "2", "input": "x"}) {
 		t.Errorf("launch: %+v", launch)
 	}
-	if eval := w.Snapshot().Eval(answer.EvalID); eval.JobID != launch.ID || eval.Priority != 70 || eval.TriggeredBy != cluster.TriggerJobRegister {
+	if eval := w.Snapshot().Eval(response.EvalID); eval.JobID != launch.ID || eval.Priority != 70 || eval.TriggeredBy != cluster.TriggerJobRegister {
 		t.Errorf("evaluation: %+v", eval)
 	}
 	if meta := w.Snapshot().Job("default", "encode").Meta; len(meta) != 2 || meta["size"] != "1" {
 		t.Errorf("the parent's meta: %v", meta)
 	}
 	again, err := w.client.DispatchJob(ctx, "encode", api.JobDispatchRequest{Meta: map[string]string{"input": "y"}}, "once", api.Query{})
-	if err != nil || again.DispatchedJobID != answer.DispatchedJobID || !again.EvalID.IsZero() || again.JobCreateIndex != answer.JobCreateIndex {
+	if err != nil || again.DispatchedJobID != response.DispatchedJobID || !again.EvalID.IsZero() || again.JobCreateIndex != response.JobCreateIndex {
 		t.Errorf("the same token: %+v, %v", again, err)
 	}
 	other, err := w.client.DispatchJob(ctx, "encode", api.JobDispatchRequest{Meta: map[string]string{"input": "y"}}, "", api.Query{})
-	if err != nil || other.DispatchedJobID == answer.DispatchedJobID {
+	if err != nil || other.DispatchedJobID == response.DispatchedJobID {
 		t.Errorf("without a token: %+v, %v", other, err)
 	}
 	raw := w.do("PUT", "/v1/job/encode/dispatch", `{"Meta": {"input": "z"}}`, func(r *http.Request) { r.Header.Set(api.HeaderRequestID, "r") })
@@ -147,13 +147,13 @@ func TestForcePeriodicJob(t *testing.T) {
 	w.submit(batchText("nightly", `"Periodic": {"Specs": ["@daily"]}`))
 	ids := map[string]bool{}
 	for range 3 { // launches within one second get distinct names
-		answer, err := w.client.ForceJob(context.Background(), "nightly", api.Query{})
-		if err != nil || answer.EvalID.IsZero() || answer.EvalCreateIndex != answer.Index || !strings.HasPrefix(answer.LaunchedJobID, "nightly/periodic-") {
-			t.Fatalf("%+v, %v", answer, err)
+		response, err := w.client.ForceJob(context.Background(), "nightly", api.Query{})
+		if err != nil || response.EvalID.IsZero() || response.EvalCreateIndex != response.Index || !strings.HasPrefix(response.LaunchedJobID, "nightly/periodic-") {
+			t.Fatalf("%+v, %v", response, err)
 		}
-		ids[answer.LaunchedJobID] = true
-		launch := w.Snapshot().Job("default", answer.LaunchedJobID)
-		if launch.Periodic != nil || launch.ParentID != "nightly" || w.Snapshot().Eval(answer.EvalID).TriggeredBy != cluster.TriggerPeriodicJob {
+		ids[response.LaunchedJobID] = true
+		launch := w.Snapshot().Job("default", response.LaunchedJobID)
+		if launch.Periodic != nil || launch.ParentID != "nightly" || w.Snapshot().Eval(response.EvalID).TriggeredBy != cluster.TriggerPeriodicJob {
 			t.Errorf("%+v", launch)
 		}
 	}
@@ -169,12 +169,12 @@ func TestSubmittedJobCannotClaimParent(t *testing.T) {
 		t.Errorf("%+v", job)
 	}
 	w.submit(batchText("encode", parameterized))
-	answer, err := w.client.DispatchJob(context.Background(), "encode", api.JobDispatchRequest{Payload: []byte("a"), Meta: map[string]string{"input": "x"}}, "once", api.Query{})
+	response, err := w.client.DispatchJob(context.Background(), "encode", api.JobDispatchRequest{Payload: []byte("a"), Meta: map[string]string{"input": "x"}}, "once", api.Query{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.submit(batchText(answer.DispatchedJobID, `"Priority": 51`))
-	if job := w.Snapshot().Job("default", answer.DispatchedJobID); job.Version != 1 || job.ParentID != "encode" || !job.Dispatched || string(job.Payload) != "a" {
+	w.submit(batchText(response.DispatchedJobID, `"Priority": 51`))
+	if job := w.Snapshot().Job("default", response.DispatchedJobID); job.Version != 1 || job.ParentID != "encode" || !job.Dispatched || string(job.Payload) != "a" {
 		t.Errorf("changed: %+v", job)
 	}
 }
@@ -184,11 +184,11 @@ func TestChildJobWithLongIDCanBeUpdated(t *testing.T) {
 	w := newTestAPI(t)
 	id := strings.Repeat("e", cluster.MaxNameLength)
 	w.submit(batchText(id, parameterized))
-	answer, err := w.client.DispatchJob(context.Background(), id, api.JobDispatchRequest{IdPrefixTemplate: strings.Repeat("p", 128), Meta: map[string]string{"input": "x"}}, "", api.Query{})
+	response, err := w.client.DispatchJob(context.Background(), id, api.JobDispatchRequest{IdPrefixTemplate: strings.Repeat("p", 128), Meta: map[string]string{"input": "x"}}, "", api.Query{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	launch := answer.DispatchedJobID
+	launch := response.DispatchedJobID
 	w.submit(batchText(launch, `"Priority": 51`))
 	if _, err := w.client.ScaleJob(context.Background(), launch, api.JobScaleRequest{Count: new(int64(2)), Target: map[string]string{"Group": "app"}}, api.Query{}); err != nil {
 		t.Error(err)
@@ -216,8 +216,8 @@ func TestForcedLaunchPreemptsScheduledLaunch(t *testing.T) {
 			w.do("PUT", "/v1/job/nightly/periodic/force", "")
 		}
 	}
-	if answer, err := w.client.ForceJob(context.Background(), "nightly", api.Query{}); err != nil || answer.LaunchedJobID == "" {
-		t.Errorf("two by hand at once: %+v, %v", answer, err)
+	if response, err := w.client.ForceJob(context.Background(), "nightly", api.Query{}); err != nil || response.LaunchedJobID == "" {
+		t.Errorf("two by hand at once: %+v, %v", response, err)
 	}
 	if _, err := w.Apply(context.Background(), slot); cluster.CodeOf(err) != cluster.CodeConflict {
 		t.Errorf("the slot: %v", err)

@@ -96,10 +96,10 @@ func (h *apiHandler) register(r *request, sn *state.Snapshot, req *api.JobRegist
 	if err != nil {
 		return writeResult{}, err
 	}
-	answer := registerResponse(result)
+	response := registerResponse(result)
 	_, variableWarnings := h.planVariables(r, sn, job)
-	answer.Warnings = strings.TrimSpace(slices.Concat(job.Warnings(), kept, warnings, variableWarnings, joblint.EmptyPool(sn, job), cluster.Unread(req.Job)).Lines() + "\n" + warning)
-	return writeResult{answer, result.Index}, nil
+	response.Warnings = strings.TrimSpace(slices.Concat(job.Warnings(), kept, warnings, variableWarnings, joblint.EmptyPool(sn, job), cluster.Unread(req.Job)).Lines() + "\n" + warning)
+	return writeResult{response, result.Index}, nil
 }
 
 func jobIDMismatch(path string, job *cluster.Job) error {

@@ -25,21 +25,21 @@ func (s *testServer) doWithID(id, method, path, body string, into any) (int, str
 		s.t.Fatal(err)
 	}
 	r.Header.Set(api.HeaderRequestID, id)
-	answer, err := http.DefaultClient.Do(r)
+	response, err := http.DefaultClient.Do(r)
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	defer answer.Body.Close()
-	text, err := io.ReadAll(answer.Body)
+	defer response.Body.Close()
+	text, err := io.ReadAll(response.Body)
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	if answer.StatusCode == http.StatusOK && into != nil {
+	if response.StatusCode == http.StatusOK && into != nil {
 		if err := json.Unmarshal(text, into); err != nil {
 			s.t.Fatal(err)
 		}
 	}
-	return answer.StatusCode, string(text)
+	return response.StatusCode, string(text)
 }
 
 // growToThree adds servers until there are three with the CA key.

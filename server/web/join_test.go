@@ -277,7 +277,7 @@ func TestJoinedServersIssueCertsAfterFirstStops(t *testing.T) {
 	c := newTestCluster(t)
 	first := c.bootstrap()
 	token := first.token(api.JoinTokenRequest{Role: "server"})
-	houses := []*testServer{first}
+	testServers := []*testServer{first}
 	for range 2 {
 		dir := t.TempDir()
 		who, err := join(t, token, func(j *link.JoinConfig) { j.Dir = filepath.Join(dir, "identity") })
@@ -287,19 +287,19 @@ func TestJoinedServersIssueCertsAfterFirstStops(t *testing.T) {
 		if who.Cluster() != first.identity.Cluster() || who.Role() != pki.RoleServer {
 			t.Errorf("joined cluster %v as %s", who.Cluster(), who.Role())
 		}
-		houses = append(houses, c.startServer(dir, who, false))
+		testServers = append(testServers, c.startServer(dir, who, false))
 	}
-	for _, h := range houses {
+	for _, h := range testServers {
 		h.eventually("the authority's key", h.canIssue)
 	}
-	for _, h := range houses {
+	for _, h := range testServers {
 		h.eventually("three voters", func() bool { return len(h.Leadership().Peers) == 3 && voters(h) == 3 })
 	}
-	servers, err := link.ReadServers(houses[2].identity.Dir())
+	servers, err := link.ReadServers(testServers[2].identity.Dir())
 	if err != nil || len(servers) != 2 && len(servers) != 1 || servers[0].Address == "" {
 		t.Errorf("the joined server remembers %+v, %v", servers, err)
 	}
-	last := houses[1].token(api.JoinTokenRequest{Role: "client"}) // forwarded to the leader
+	last := testServers[1].token(api.JoinTokenRequest{Role: "client"}) // forwarded to the leader
 	m := c.Members()[0]
 	m.State = cluster.MemberDead
 	c.add(m)
@@ -741,9 +741,9 @@ func TestForgedCertificatesAreNotRenewed(t *testing.T) {
 	defer conn.Close()
 	request, _ := http.NewRequest(http.MethodPost, "https://cluster"+link.PathRenew, bytes.NewReader(text))
 	request.Write(conn)
-	answer, _ := io.ReadAll(conn)
-	if !bytes.Contains(answer, []byte("403")) || !bytes.Contains(answer, []byte("not issued by this cluster")) {
-		t.Errorf("answered %s", answer)
+	response, _ := io.ReadAll(conn)
+	if !bytes.Contains(response, []byte("403")) || !bytes.Contains(response, []byte("not issued by this cluster")) {
+		t.Errorf("answered %s", response)
 	}
 }
 
@@ -902,9 +902,9 @@ func FuzzJoinPort(f *testing.F) {
 		conn.Write(text)
 		conn.CloseWrite()
 		conn.SetReadDeadline(time.Now().Add(joinport.WriteTimeout))
-		answer, _ := io.ReadAll(conn)
-		if bytes.HasPrefix(answer, []byte("HTTP/1.1 200")) {
-			t.Errorf("%q is answered %q", text, answer)
+		response, _ := io.ReadAll(conn)
+		if bytes.HasPrefix(response, []byte("HTTP/1.1 200")) {
+			t.Errorf("%q is answered %q", text, response)
 		}
 	})
 }

@@ -23,23 +23,23 @@ func TestJWKSPublishesSigningKey(t *testing.T) {
 	t.Parallel()
 	h := newTestCluster(t).bootstrap()
 	h.eventually("a key for tokens", func() bool {
-		answer := httptest.NewRecorder()
-		newAPIHandler(Config{Core: h.Server, Logger: slog.New(slog.DiscardHandler)}).ServeHTTP(answer, httptest.NewRequest("GET", "http://127.0.0.1/.well-known/jwks.json", nil))
+		response := httptest.NewRecorder()
+		newAPIHandler(Config{Core: h.Server, Logger: slog.New(slog.DiscardHandler)}).ServeHTTP(response, httptest.NewRequest("GET", "http://127.0.0.1/.well-known/jwks.json", nil))
 		var set api.PublicKeys
-		if err := json.Unmarshal(answer.Body.Bytes(), &set); err != nil {
-			t.Fatalf("%d %s %s: %v", answer.Code, answer.Header(), answer.Body, err)
+		if err := json.Unmarshal(response.Body.Bytes(), &set); err != nil {
+			t.Fatalf("%d %s %s: %v", response.Code, response.Header(), response.Body, err)
 		}
-		return len(set.Keys) == 1 && set.Keys[0].Algorithm == "RS256" && answer.Header().Get("Cache-Control") == jwksCacheControl
+		return len(set.Keys) == 1 && set.Keys[0].Algorithm == "RS256" && response.Header().Get("Cache-Control") == jwksCacheControl
 	})
 }
 
 func TestOIDCDiscovery(t *testing.T) {
 	w := newTestAPI(t)
 	h := newAPIHandler(Config{Core: w, Logger: slog.New(slog.DiscardHandler), Issuer: "https://cluster.example"})
-	answer := httptest.NewRecorder()
-	h.ServeHTTP(answer, httptest.NewRequest("GET", "http://127.0.0.1/.well-known/openid-configuration", nil))
+	response := httptest.NewRecorder()
+	h.ServeHTTP(response, httptest.NewRequest("GET", "http://127.0.0.1/.well-known/openid-configuration", nil))
 	var said map[string]any
-	if err := json.Unmarshal(answer.Body.Bytes(), &said); err != nil || said["issuer"] != "https://cluster.example" || said["jwks_uri"] != "https://cluster.example/.well-known/jwks.json" {
-		t.Errorf("%d %s: %v", answer.Code, answer.Body, err)
+	if err := json.Unmarshal(response.Body.Bytes(), &said); err != nil || said["issuer"] != "https://cluster.example" || said["jwks_uri"] != "https://cluster.example/.well-known/jwks.json" {
+		t.Errorf("%d %s: %v", response.Code, response.Body, err)
 	}
 }

@@ -89,16 +89,16 @@ func TestHostProcessPortExposureIsUpperBound(t *testing.T) {
 func TestJobPorts(t *testing.T) {
 	w := newTestAPI(t)
 	w.populate("web")
-	var answer struct {
+	var response struct {
 		ID    string
 		Ports []api.PlanPort
 	}
-	if err := json.Unmarshal([]byte(w.do("GET", "/v1/job/web?ports=true", "").body), &answer); err != nil {
+	if err := json.Unmarshal([]byte(w.do("GET", "/v1/job/web?ports=true", "").body), &response); err != nil {
 		t.Fatal(err)
 	}
 	want := []api.PlanPort{{Type: cluster.DiffNone, TaskGroup: "app", Label: "http", HostNetwork: "default", Services: []string{"web"}, Addresses: []string{"127.0.0.1"}, Reach: cluster.ReachMachine}}
-	if answer.ID != "web" || !reflect.DeepEqual(answer.Ports, want) {
-		t.Errorf("%+v", answer)
+	if response.ID != "web" || !reflect.DeepEqual(response.Ports, want) {
+		t.Errorf("%+v", response)
 	}
 	if plain := w.do("GET", "/v1/job/web", "").body; strings.Contains(plain, `"Reach"`) {
 		t.Errorf("nobody asked for ports: %s", plain)

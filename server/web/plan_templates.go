@@ -33,7 +33,7 @@ type variableReport struct {
 
 // planVariables returns the variables that the job's tasks read, and warnings about missing or
 // denied ones.
-func (h *apiHandler) planVariables(r *request, sn *state.Snapshot, job *cluster.Job) (uses []api.VariableUse, lacks cluster.Problems) {
+func (h *apiHandler) planVariables(r *request, sn *state.Snapshot, job *cluster.Job) (uses []api.VariableUse, warnings cluster.Problems) {
 	f := h.dryRunTemplates(r.Context(), r.authorizer, sn, job)
 	return f.uses, slices.Concat(variableWarnings(f.uses), f.missingFields)
 }

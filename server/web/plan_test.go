@@ -21,35 +21,35 @@ func (a *testAPI) plan(text string) *api.JobPlanResponse {
 		a.t.Fatal(err)
 	}
 	before := a.Snapshot().Index()
-	answer, err := a.client.PlanJob(context.Background(), job, true)
+	response, err := a.client.PlanJob(context.Background(), job, true)
 	if err != nil {
 		a.t.Fatal(err)
 	}
-	if after := a.Snapshot().Index(); after != before || answer.Index != before {
-		a.t.Errorf("asking made index %d of %d, the answer says %d", after, before, answer.Index)
+	if after := a.Snapshot().Index(); after != before || response.Index != before {
+		a.t.Errorf("asking made index %d of %d, the answer says %d", after, before, response.Index)
 	}
-	return answer
+	return response
 }
 
 func TestPlanNewJob(t *testing.T) {
 	w := newTestAPI(t)
 	w.populate()
-	answer := w.plan(strings.Replace(jobText("web"), `"DynamicPorts": [`, `"DynamicPorts": [{"Label": "fixed", "Value": 8080, "To": 80}, `, 1))
-	if answer.JobModifyIndex != 0 || answer.Diff.Type != cluster.DiffAdded || answer.Diff.ID != "web" {
-		t.Errorf("answer is %+v", answer)
+	response := w.plan(strings.Replace(jobText("web"), `"DynamicPorts": [`, `"DynamicPorts": [{"Label": "fixed", "Value": 8080, "To": 80}, `, 1))
+	if response.JobModifyIndex != 0 || response.Diff.Type != cluster.DiffAdded || response.Diff.ID != "web" {
+		t.Errorf("answer is %+v", response)
 	}
 	// The static port fits only one of the two allocations.
-	if got := answer.Annotations.DesiredTGUpdates["app"]; got != (cluster.DesiredUpdates{Place: 2}) {
+	if got := response.Annotations.DesiredTGUpdates["app"]; got != (cluster.DesiredUpdates{Place: 2}) {
 		t.Errorf("counted are %+v", got)
 	}
-	if group := answer.Diff.TaskGroups[0]; group.Updates["create"] != 2 || group.Tasks[0].Annotations[0] != cluster.ForcesCreate {
+	if group := response.Diff.TaskGroups[0]; group.Updates["create"] != 2 || group.Tasks[0].Annotations[0] != cluster.ForcesCreate {
 		t.Errorf("group is %+v", group)
 	}
-	if failed := answer.FailedTGAllocs["app"]; failed.DimensionExhausted["network: reserved port collision fixed=8080"] != 1 || len(answer.CreatedEvals) != 1 {
-		t.Errorf("failures are %+v, evaluations %+v", failed, answer.CreatedEvals)
+	if failed := response.FailedTGAllocs["app"]; failed.DimensionExhausted["network: reserved port collision fixed=8080"] != 1 || len(response.CreatedEvals) != 1 {
+		t.Errorf("failures are %+v, evaluations %+v", failed, response.CreatedEvals)
 	}
-	if len(answer.Placements) != 1 {
-		t.Fatalf("placements are %+v", answer.Placements)
+	if len(response.Placements) != 1 {
+		t.Fatalf("placements are %+v", response.Placements)
 	}
 	// An existing blocked evaluation is reused.
 	full := strings.Replace(jobText("full"), `"Driver": "raw_exec"`, `"Driver": "none"`, 1)
@@ -64,14 +64,14 @@ func TestPlanNewJob(t *testing.T) {
 	if again := w.plan(full).CreatedEvals; len(again) != 1 || again[0].ID != first[0].ID || again[0].Status != cluster.EvalBlocked {
 		t.Errorf("with one that waits the evaluations are %+v", again)
 	}
-	if p := answer.Placements[0]; p.Name != "web.app[0]" || p.NodeName != "one" || p.NodeID != nodeID || p.JobVersion != 0 || p.Score <= 0 {
+	if p := response.Placements[0]; p.Name != "web.app[0]" || p.NodeName != "one" || p.NodeID != nodeID || p.JobVersion != 0 || p.Score <= 0 {
 		t.Errorf("placement is %+v", p)
 	}
 	want := []api.PlanPort{
 		{Type: cluster.DiffAdded, TaskGroup: "app", Label: "fixed", Value: 8080, To: 80, HostNetwork: "default", Addresses: []string{"127.0.0.1"}, Reach: cluster.ReachMachine},
 		{Type: cluster.DiffAdded, TaskGroup: "app", Label: "http", HostNetwork: "default", Services: []string{"web"}, Addresses: []string{"127.0.0.1"}, Reach: cluster.ReachMachine}}
-	if !reflect.DeepEqual(answer.Ports, want) {
-		t.Errorf("ports are %+v", answer.Ports)
+	if !reflect.DeepEqual(response.Ports, want) {
+		t.Errorf("ports are %+v", response.Ports)
 	}
 	if w.Snapshot().Job("default", "web") != nil {
 		t.Error("the job was registered")
@@ -114,12 +114,12 @@ func TestPlanChangedChildJob(t *testing.T) {
 	w := newTestAPI(t)
 	w.populate()
 	w.submit(batchText("encode", parameterized))
-	answer, err := w.client.DispatchJob(context.Background(), "encode", api.JobDispatchRequest{Payload: []byte("a"), Meta: map[string]string{"input": "x"}}, "once", api.Query{})
+	response, err := w.client.DispatchJob(context.Background(), "encode", api.JobDispatchRequest{Payload: []byte("a"), Meta: map[string]string{"input": "x"}}, "once", api.Query{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	var changed struct{ Job json.RawMessage }
-	if err := json.Unmarshal([]byte(batchText(answer.DispatchedJobID, parameterized+`, "Priority": 70`)), &changed); err != nil {
+	if err := json.Unmarshal([]byte(batchText(response.DispatchedJobID, parameterized+`, "Priority": 70`)), &changed); err != nil {
 		t.Fatal(err)
 	}
 	plan := w.plan(string(changed.Job))
@@ -140,21 +140,21 @@ func TestPlanResponseHasNomadFields(t *testing.T) {
 	if text.header.Get(api.HeaderIndex) == "" || text.header.Get(api.HeaderKnownLeader) != "" {
 		t.Errorf("headers are %v", text.header)
 	}
-	var answer struct {
+	var response struct {
 		Annotations struct {
 			DesiredTGUpdates map[string]json.RawMessage
 			PreemptedAllocs  []json.RawMessage
 		}
 		Diff json.RawMessage
 	}
-	if err := json.Unmarshal([]byte(text.body), &answer); err != nil {
+	if err := json.Unmarshal([]byte(text.body), &response); err != nil {
 		t.Fatal(err)
 	}
-	assertFields(t, "updates", string(answer.Annotations.DesiredTGUpdates["app"]), `Ignore Place Migrate Stop InPlaceUpdate DestructiveUpdate Canary
+	assertFields(t, "updates", string(response.Annotations.DesiredTGUpdates["app"]), `Ignore Place Migrate Stop InPlaceUpdate DestructiveUpdate Canary
 		Preemptions Disconnect Reconnect RescheduleNow RescheduleLater`)
-	assertFields(t, "diff", string(answer.Diff), "Type ID Fields Objects TaskGroups")
+	assertFields(t, "diff", string(response.Diff), "Type ID Fields Objects TaskGroups")
 	var diff struct{ TaskGroups []json.RawMessage }
-	if err := json.Unmarshal(answer.Diff, &diff); err != nil {
+	if err := json.Unmarshal(response.Diff, &diff); err != nil {
 		t.Fatal(err)
 	}
 	assertFields(t, "group", string(diff.TaskGroups[0]), "Type Name Fields Objects Tasks Updates")
@@ -173,9 +173,9 @@ func TestPlanPeriodicJob(t *testing.T) {
 	w := newTestAPI(t)
 	w.populate()
 	text := strings.Replace(jobText("web"), `"service"`, `"batch", "Periodic": {"Specs": ["0 3 * * *"]}`, 1)
-	answer := w.plan(text)
-	if next := answer.NextPeriodicLaunch; next.Before(time.Now()) || next.Hour() != 3 || answer.Annotations.DesiredTGUpdates["app"].Place != 2 {
-		t.Errorf("next launch at %s, counted are %+v", next, answer.Annotations.DesiredTGUpdates)
+	response := w.plan(text)
+	if next := response.NextPeriodicLaunch; next.Before(time.Now()) || next.Hour() != 3 || response.Annotations.DesiredTGUpdates["app"].Place != 2 {
+		t.Errorf("next launch at %s, counted are %+v", next, response.Annotations.DesiredTGUpdates)
 	}
 	if resting := w.plan(strings.Replace(text, `"Specs"`, `"Enabled": false, "Specs"`, 1)); !resting.NextPeriodicLaunch.IsZero() {
 		t.Errorf("one that rests is launched at %s", resting.NextPeriodicLaunch)
@@ -186,8 +186,8 @@ func TestPlanWarnsWhereRegisterFails(t *testing.T) {
 	w := newTestAPI(t)
 	w.populate()
 	text := strings.Replace(jobText("web"), `"Driver": "raw_exec"`, `"Driver": "raw_exec", "CSIPluginConfig": {"ID": "r", "Type": "node"}`, 1)
-	if answer := w.plan(text); !strings.Contains(answer.Warnings, "csi_plugin") {
-		t.Errorf("warnings are %q", answer.Warnings)
+	if response := w.plan(text); !strings.Contains(response.Warnings, "csi_plugin") {
+		t.Errorf("warnings are %q", response.Warnings)
 	}
 	if got := w.do("PUT", "/v1/jobs", `{"Job": `+text+`}`); got.status != 500 {
 		t.Errorf("registration: %d %s", got.status, got.body)

@@ -22,11 +22,11 @@ func TestRebalance(t *testing.T) {
 		}
 	}
 	before := w.Snapshot().Index()
-	answer, err := w.client.RebalanceJob(ctx, "web", api.Query{})
+	response, err := w.client.RebalanceJob(ctx, "web", api.Query{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	eval := w.Snapshot().Eval(answer.EvalID)
+	eval := w.Snapshot().Eval(response.EvalID)
 	if eval == nil || eval.TriggeredBy != cluster.TriggerRebalance || eval.NodeModifyIndex != before || eval.JobID != "web" {
 		t.Errorf("it begins with %+v", eval)
 	}

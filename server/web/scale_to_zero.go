@@ -38,13 +38,13 @@ func (h *apiHandler) readIdleServices(r *request, sn *state.Snapshot) (readResul
 		if err != nil {
 			return nil, err
 		}
-		answer := api.SelfSleepersResponse{Epoch: epoch, Index: meta.Index}
+		response := api.SelfSleepersResponse{Epoch: epoch, Index: meta.Index}
 		for job := range sn.Jobs(cluster.AllNamespaces, "") {
 			if !job.Stop && !job.IsTemplate() {
-				answer.Services = append(answer.Services, idleServices(job, config.Enabled && !config.DryRun)...)
+				response.Services = append(response.Services, idleServices(job, config.Enabled && !config.DryRun)...)
 			}
 		}
-		return answer, nil
+		return response, nil
 	}}, nil
 }
 

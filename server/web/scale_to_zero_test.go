@@ -26,14 +26,14 @@ func TestIngressRequestScalesGroupFromZero(t *testing.T) {
 	}
 	told := func() api.Sleeper {
 		t.Helper()
-		answer, err := w.asNode(nodeID).Sleepers(t.Context(), nodeID, api.Query{})
-		if err != nil || len(answer.Services) != 2 {
-			t.Fatalf("%+v: %v", answer, err)
+		response, err := w.asNode(nodeID).Sleepers(t.Context(), nodeID, api.Query{})
+		if err != nil || len(response.Services) != 2 {
+			t.Fatalf("%+v: %v", response, err)
 		}
-		if other := answer.Services[0]; other.Wakes || other.Service != "other" || other.Age != lowestPriorityAge {
+		if other := response.Services[0]; other.Wakes || other.Service != "other" || other.Age != lowestPriorityAge {
 			t.Errorf("a service that nobody wakes: %+v", other)
 		}
-		return answer.Services[1]
+		return response.Services[1]
 	}
 	wake := func(node cluster.ID, id string) error {
 		return w.asNode(node).Wake(t.Context(), node, api.SelfWakeRequest{Namespace: "default", Job: id, Group: "web"})

@@ -27,14 +27,14 @@ func TestServiceRuleEndpoints(t *testing.T) {
 	}
 	woken := make(chan *api.SelfServiceRulesResponse, 1)
 	go func() {
-		answer, _ := self.FollowServiceRules(t.Context(), alloc.NodeID, api.Query{Index: first.Index, Wait: time.Minute})
-		woken <- answer
+		response, _ := self.FollowServiceRules(t.Context(), alloc.NodeID, api.Query{Index: first.Index, Wait: time.Minute})
+		woken <- response
 	}()
 	if got := put("deny", "nobody", "nothing"); !strings.Contains(got, `no service "nobody" is currently registered`) {
 		t.Errorf("a service that is not there: %q", got)
 	}
-	if answer := <-woken; answer == nil || len(answer.Rules) != 1 || answer.Rules[0].SourceNamespace != "default" {
-		t.Errorf("a node that follows the rules hears %+v", answer)
+	if response := <-woken; response == nil || len(response.Rules) != 1 || response.Rules[0].SourceNamespace != "default" {
+		t.Errorf("a node that follows the rules hears %+v", response)
 	}
 	put("allow", "nobody", "db")
 	if got := put("deny", "*", "db"); !strings.Contains(got, "the LAN can still connect") || !strings.Contains(got, "nobody may still call db") {
@@ -91,12 +91,12 @@ func TestOnlyUpstreamChangesWakeRuleWatchers(t *testing.T) {
 	}
 	woken := make(chan *api.SelfServiceRulesResponse, 1)
 	go func() {
-		answer, _ := self.FollowServiceRules(t.Context(), alloc.NodeID, api.Query{Index: first.Index, Wait: time.Minute})
-		woken <- answer
+		response, _ := self.FollowServiceRules(t.Context(), alloc.NodeID, api.Query{Index: first.Index, Wait: time.Minute})
+		woken <- response
 	}()
 	w.mustDo("PUT", "/v1/jobs", `{"Job": {"ID": "caller", "TaskGroups": [{"Name": "g", "Networks": [{"Mode": "bridge"}], "Tasks": [{"Name": "t", "Driver": "raw_exec", "Config": {"command": "x"}}],
 		"Services": [{"Name": "caller", "PortLabel": "9000", "Connect": {"SidecarService": {"Proxy": {"Upstreams": [{"DestinationName": "db", "LocalBindPort": 5432}]}}}}]}]}}`)
-	if answer := <-woken; answer == nil || len(answer.Upstreams) != 1 || answer.Index <= first.Index {
-		t.Errorf("after a job that announces a call: %+v", answer)
+	if response := <-woken; response == nil || len(response.Upstreams) != 1 || response.Index <= first.Index {
+		t.Errorf("after a job that announces a call: %+v", response)
 	}
 }

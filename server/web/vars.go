@@ -249,15 +249,15 @@ func (h *apiHandler) putVariable(r *request, v *cluster.Variable, check *uint64)
 	if change.record == nil { // a retry, and the variable has since been deleted
 		change.record = h.nextRecord(r, nil, true)
 	}
-	answer, err := change.record.Variable(nil, nil)
+	response, err := change.record.Variable(nil, nil)
 	if err != nil {
 		return writeResult{}, err
 	}
-	answer.Items, answer.ModifyIndex, answer.CreateIndex = v.Items, change.index, cmp.Or(answer.CreateIndex, change.index)
-	if lock != "" && answer.Lock != nil {
-		answer.Lock.ID = lock
+	response.Items, response.ModifyIndex, response.CreateIndex = v.Items, change.index, cmp.Or(response.CreateIndex, change.index)
+	if lock != "" && response.Lock != nil {
+		response.Lock.ID = lock
 	}
-	return writeResult{value: answer, index: change.index}, nil
+	return writeResult{value: response, index: change.index}, nil
 }
 
 // nextRecord returns the successor of before, which is nil for a new variable. fresh means that the
@@ -324,15 +324,15 @@ func (h *apiHandler) lockVariable(r *request, v *cluster.Variable) (writeResult,
 
 // lockResult returns the variable after a lock operation, with the given lock ID.
 func (h *apiHandler) lockResult(r *request, sn *state.Snapshot, change variableResult, lock string) (writeResult, error) {
-	answer, err := change.record.Variable(sn, h.decrypterFor(r))
+	response, err := change.record.Variable(sn, h.decrypterFor(r))
 	if err != nil {
 		return writeResult{}, err
 	}
-	answer.ModifyIndex, answer.CreateIndex = change.index, cmp.Or(answer.CreateIndex, change.index)
-	if answer.Lock != nil {
-		answer.Lock.ID = lock
+	response.ModifyIndex, response.CreateIndex = change.index, cmp.Or(response.CreateIndex, change.index)
+	if response.Lock != nil {
+		response.Lock.ID = lock
 	}
-	return writeResult{value: answer, index: change.index}, nil
+	return writeResult{value: response, index: change.index}, nil
 }
 
 // renewVariable restarts the TTL of the caller's lock. Renewals are not written to the Raft log.
@@ -358,12 +358,12 @@ func (h *apiHandler) renewVariable(r *request, lock string) (writeResult, error)
 	if sn, v, err = held(); err != nil { // it was already being revoked
 		return writeResult{}, err
 	}
-	answer, err := v.Variable(sn, nil)
+	response, err := v.Variable(sn, nil)
 	if err != nil {
 		return writeResult{}, err
 	}
-	answer.Lock.ID = lock
-	return writeResult{value: answer, index: v.ModifyIndex}, nil
+	response.Lock.ID = lock
+	return writeResult{value: response, index: v.ModifyIndex}, nil
 }
 
 // renewLock restarts the TTL of a held lock, and reports whether that succeeded.

@@ -89,7 +89,7 @@ func (f *volumeFleet) replaced() (old cluster.VolumeCopy, replacement *cluster.V
 	f.t.Helper()
 	v, _ := f.database("")
 	f.setDown(nodeID)
-	answer, err := f.client.ReplaceVolume(f.t.Context(), v.ID, cluster.ID{})
+	response, err := f.client.ReplaceVolume(f.t.Context(), v.ID, cluster.ID{})
 	if err != nil || len(f.copies()) > 0 {
 		f.t.Fatalf("%v; old copies while the node is down: %v", err, f.copies())
 	}
@@ -97,7 +97,7 @@ func (f *volumeFleet) replaced() (old cluster.VolumeCopy, replacement *cluster.V
 	if copies := f.copies(); len(copies) != 1 || copies[0].ID != v.ID || copies[0].NodeID != nodeID || copies[0].HostPath != v.HostPath {
 		f.t.Fatalf("old copies: %+v", copies)
 	}
-	return f.copies()[0], answer.Volume
+	return f.copies()[0], response.Volume
 }
 
 func (f *volumeFleet) copies() []cluster.VolumeCopy {
@@ -178,15 +178,15 @@ func TestReplaceLostVolume(t *testing.T) {
 		t.Fatalf("a refused replacement changed something: %s", f.volumeStates())
 	}
 	f.report(otherID)
-	answer, err := replace()
+	response, err := replace()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if now := answer.Volume; now.ID == v.ID || now.NodeID != otherID || !sameAccess(now, v) || now.Parameters["uid"] != "999" || now.Parameters["content"] != "backup" || f.volumeStates() != "default/data ready\n" {
+	if now := response.Volume; now.ID == v.ID || now.NodeID != otherID || !sameAccess(now, v) || now.Parameters["uid"] != "999" || now.Parameters["content"] != "backup" || f.volumeStates() != "default/data ready\n" {
 		t.Errorf("the replacement is %+v, of\n%s", now, f.volumeStates())
 	}
-	if status := f.Snapshot().Alloc(alloc.ID).ClientStatus; status != cluster.ClientLost || !strings.Contains(answer.Warnings, "replace = false") {
-		t.Errorf("the allocation is %v, and the warnings are %q", status, answer.Warnings)
+	if status := f.Snapshot().Alloc(alloc.ID).ClientStatus; status != cluster.ClientLost || !strings.Contains(response.Warnings, "replace = false") {
+		t.Errorf("the allocation is %v, and the warnings are %q", status, response.Warnings)
 	}
 }
 
@@ -233,11 +233,11 @@ func TestAdoptOldCopy(t *testing.T) {
 	wantRefusal(t, err, "choose another name")
 	_, err = f.client.AdoptVolumeCopy(t.Context(), old, "a b")
 	wantRefusal(t, err, "a volume name must be")
-	answer, err := f.client.AdoptVolumeCopy(t.Context(), old, "salvage")
+	response, err := f.client.AdoptVolumeCopy(t.Context(), old, "salvage")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if v := answer.Volume; v.ID != old.ID || v.State != cluster.VolumeReady || v.HostPath != old.HostPath || !v.Alone() || f.disks[nodeID][old.ID].Name != "salvage" || len(f.copies()) > 0 {
+	if v := response.Volume; v.ID != old.ID || v.State != cluster.VolumeReady || v.HostPath != old.HostPath || !v.Alone() || f.disks[nodeID][old.ID].Name != "salvage" || len(f.copies()) > 0 {
 		t.Errorf("adopted %+v; the node has %+v", v, f.disks[nodeID])
 	}
 }

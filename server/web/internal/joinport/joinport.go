@@ -40,7 +40,7 @@ const (
 	MaxConnsPerHost, maxConns = 32, 256
 )
 
-// Backend passes verified requests to the leader. Its methods return the leader's JSON response.
+// Backend passes the requests to the leader. Its methods return the leader's JSON response.
 type Backend interface {
 	// Admit requests a certificate for a new node.
 	Admit(ctx context.Context, admission server.Admission) ([]byte, error)
