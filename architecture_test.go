@@ -56,7 +56,7 @@ var allowedImports = map[string][]string{
 	"cluster/route":      {"jobspec", "cluster/storytest"}, // tests only
 	"scheduler":          {"cluster/storytest"},            // tests only
 	"scheduler/scaling":  {"jobspec", "cluster/storytest"}, // tests only
-	"server":             {"scheduler", "server/acl", "server/api", "server/backup", "server/state", "server/pki", "server/link", "server/planner", "server/vars"},
+	"server":             {"cluster/figure", "scheduler", "server/acl", "server/api", "server/backup", "server/state", "server/pki", "server/link", "server/planner", "server/vars"},
 	"server/link":        {"server/pki"},
 	"server/planner":     {"scheduler", "scheduler/scaling", "server/state"},
 	"server/ui":          {"cluster/route", "jobspec", "server/api", "server/link"},
