@@ -16,21 +16,21 @@ import (
 // BenchmarkJoinLeave is the whole life of a network with two ports, besides twenty others. It waits between two of them until the kernel has removed the
 // last one; p50 is the median of what a caller waits.
 func BenchmarkJoinLeave(b *testing.B) {
-	w := newWorld(b)
-	w.config.MTU, w.config.Services = 1280, netip.MustParsePrefix("169.254.64.0/18") // as an agent has it
-	w.open()
-	w.run()
+	host := newTestHost(b)
+	host.config.MTU, host.config.Services = 1280, netip.MustParsePrefix("169.254.64.0/18") // as an agent has it
+	host.reopen()
+	host.run()
 	for range 20 {
-		w.join(Port{Port: 9000 + uint16(w.next), To: 80})
+		host.join(Port{Port: 9000 + uint16(host.next), To: 80})
 	}
 	var joins, both []time.Duration
 	for b.Loop() {
-		began := time.Now()
-		id, _ := w.join(Port{Port: 8080, To: 80}, Port{Port: 8443, To: 443})
-		joined := time.Since(began)
-		check(b, w.Leave(b.Context(), id))
-		joins, both = append(joins, joined), append(both, time.Since(began))
-		w.eventually("the interface is gone", func() bool { return read("ipv4/conf/"+linkName("cl-", id)+"/forwarding") == "" })
+		start := time.Now()
+		id, _ := host.join(Port{Port: 8080, To: 80}, Port{Port: 8443, To: 443})
+		joined := time.Since(start)
+		check(b, host.Leave(b.Context(), id))
+		joins, both = append(joins, joined), append(both, time.Since(start))
+		host.eventually("the interface is gone", func() bool { return readSysctl("ipv4/conf/"+linkName("cl-", id)+"/forwarding") == "" })
 	}
 	slices.Sort(joins)
 	slices.Sort(both)
@@ -43,8 +43,8 @@ func BenchmarkJoinLeave(b *testing.B) {
 // A quarter of the time compares the services with the kernel's state, a third finds the 130
 // entries that differ, and the rest sends them to the kernel.
 func BenchmarkServe(b *testing.B) {
-	w := newWorld(b)
-	w.join()
+	host := newTestHost(b)
+	host.join()
 	round := 0
 	services := func() []Virtual {
 		all := make([]Virtual, 1000)
@@ -57,17 +57,17 @@ func BenchmarkServe(b *testing.B) {
 		}
 		return all
 	}
-	w.Serve(services())
-	if !w.services.whole() {
+	host.Serve(services())
+	if !host.services.isIntact() {
 		b.Fatal("the rules are not there")
 	}
 	var all []time.Duration
 	for b.Loop() {
 		round++
 		next := services()
-		began := time.Now()
-		w.Serve(next)
-		all = append(all, time.Since(began))
+		start := time.Now()
+		host.Serve(next)
+		all = append(all, time.Since(start))
 		<-time.After(20 * time.Millisecond) // the kernel tidies up behind each
 	}
 	slices.Sort(all)
@@ -77,37 +77,37 @@ func BenchmarkServe(b *testing.B) {
 // BenchmarkPort asks a server from another machine, by 16 connections that stay: one on the machine itself, one in an allocation by a port, and others in
 // networks of the CNI plugins and of Docker.
 func BenchmarkPort(b *testing.B) {
-	w := newWorld(b)
-	_, made := w.join(Port{Port: 8080, To: 80})
+	host := newTestHost(b)
+	_, made := host.join(Port{Port: 8080, To: 80})
 	for _, c := range []struct {
 		name   string
 		server func(testing.TB) string // its namespace
 		listen uint16
 		port   uint16
 	}{
-		{"direct", func(testing.TB) string { return here }, 81, 81},
+		{"direct", func(testing.TB) string { return hostNamespace }, 81, 81},
 		{"mapped", func(testing.TB) string { return made.Namespace }, 80, 8080},
 		{"cni", func(t testing.TB) string {
-			c := newCNI(&world{TB: t})
+			c := newCNI(&testHost{TB: t})
 			namespace := filepath.Join(t.TempDir(), "namespace")
-			check(t, makeNamespace(namespace, nil))
+			check(t, ensureNamespace(namespace, nil))
 			c.join(namespace, Port{Port: 8081, To: 80})
 			t.Cleanup(func() {
 				c.leave(namespace)
-				check(t, dropNamespace(namespace))
-				w.command("ip", "link", "del", "cni0")
+				check(t, removeNamespace(namespace))
+				host.command("ip", "link", "del", "cni0")
 			})
 			return namespace
 		}, 80, 8081},
 		{"docker", func(t testing.TB) string {
-			_, namespace := newDocker(&world{TB: t}).container("-p", "8082:80")
+			_, namespace := newDocker(&testHost{TB: t}).container("-p", "8082:80")
 			return namespace
 		}, 80, 8082},
 	} {
 		b.Run(c.name, func(b *testing.B) {
 			server := c.server(b)
 			var listener net.Listener
-			check(b, inside(server, func() (err error) { listener, err = net.Listen("tcp", fmt.Sprintf(":%d", c.listen)); return err }))
+			check(b, inNamespace(server, func() (err error) { listener, err = net.Listen("tcp", fmt.Sprintf(":%d", c.listen)); return err }))
 			defer listener.Close()
 			go func() {
 				for {
@@ -120,7 +120,7 @@ func BenchmarkPort(b *testing.B) {
 			}()
 			var conns []net.Conn
 			for range 16 {
-				conn := w.dial(w.client, "tcp", node4, c.port)
+				conn := host.dial(host.client, "tcp", node4, c.port)
 				if conn == nil {
 					b.Fatal("no connection")
 				}
@@ -134,7 +134,7 @@ func BenchmarkPort(b *testing.B) {
 			var took []time.Duration
 			for b.Loop() {
 				left.Store(requests)
-				began := time.Now()
+				start := time.Now()
 				for _, conn := range conns {
 					all.Go(func() {
 						buffer := make([]byte, 200)
@@ -149,7 +149,7 @@ func BenchmarkPort(b *testing.B) {
 					})
 				}
 				all.Wait()
-				took = append(took, time.Since(began))
+				took = append(took, time.Since(start))
 			}
 			slices.Sort(took)
 			b.ReportMetric(requests/took[len(took)/2].Seconds(), "p50-answers/s")

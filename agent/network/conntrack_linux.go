@@ -10,29 +10,29 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// selection restricts what the kernel tells of the connections that it remembers, which may be hundreds of thousands: to a family, and there by one thing
+// conntrackFilter restricts what the kernel tells of the connections that it remembers, which may be hundreds of thousands: to a family, and there by one thing
 // at most. Old kernels tell the whole family whatever is asked. By addresses of IPv6 it cannot be asked: many kernels then tell all but those.
-type selection struct {
-	family        uint8
-	from, answers netip.Addr // of IPv4: who sent the first packet; who answers it
-	port          uint16     // to which datagrams went
+type conntrackFilter struct {
+	family            uint8
+	origSrc, replySrc netip.Addr // of IPv4: who sent the first packet; who answers it
+	udpDstPort        uint16     // to which datagrams went
 }
 
 // Attributes of messages about connections, and of their filter.
 const (
-	ctaFilter, ctaFilterOrig, ctaFilterReply   = 25, 1, 2
-	filterSource, filterProtocol, filterToward = 1 << 0, 1 << 3, 1 << 5
+	ctaFilter, ctaFilterOrig, ctaFilterReply    = 25, 1, 2
+	filterSource, filterProtocol, filterDstPort = 1 << 0, 1 << 3, 1 << 5
 )
 
-// remembered is a connection, or datagrams between two ports, as the kernel remembers it.
-type remembered struct {
-	flowing
-	open bool   // a connection that was accepted, and not closed: what is closed may begin anew, and goes the old way then
-	name []byte // attributes by which the kernel finds it
+// conntrackEntry is a connection, or datagrams between two ports, as the kernel remembers it.
+type conntrackEntry struct {
+	conntrackFlow
+	established bool   // a connection that was accepted, and not closed: what is closed may begin anew, and goes the old way then
+	keyAttrs    []byte // attributes by which the kernel finds it
 }
 
-// connections calls f for all that are selected.
-func connections(s selection, f func(remembered)) error {
+// dumpConntrack calls f for all that are selected.
+func dumpConntrack(s conntrackFilter, fn func(conntrackEntry)) error {
 	request := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_CTNETLINK<<8|nl.IPCTNL_MSG_CT_GET, unix.NLM_F_DUMP)
 	request.AddData(&nl.Nfgenmsg{NfgenFamily: s.family, Version: nl.NFNETLINK_V0})
 	filter, err := s.encode()
@@ -40,34 +40,34 @@ func connections(s selection, f func(remembered)) error {
 		return err
 	}
 	request.AddRawData(filter)
-	var broken error
+	var parseErr error
 	err = request.ExecuteIter(unix.NETLINK_NETFILTER, 0, func(message []byte) bool {
-		one, err := recall(message)
+		entry, err := parseConntrackEntry(message)
 		if err != nil {
-			broken = err
+			parseErr = err
 			return false
 		}
-		f(one)
+		fn(entry)
 		return true
 	})
 	if err == nil {
-		err = broken
+		err = parseErr
 	}
 	return err
 }
 
-// forget has the kernel forget one. One that has gone by itself is no error.
-func (r remembered) forget(family uint8) error {
+// delete has the kernel forget one. One that has gone by itself is no error.
+func (e conntrackEntry) delete(family uint8) error {
 	request := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_CTNETLINK<<8|nl.IPCTNL_MSG_CT_DELETE, unix.NLM_F_ACK)
 	request.AddData(&nl.Nfgenmsg{NfgenFamily: family, Version: nl.NFNETLINK_V0})
-	request.AddRawData(r.name)
+	request.AddRawData(e.keyAttrs)
 	if _, err := request.Execute(unix.NETLINK_NETFILTER, 0); err != nil && err != unix.ENOENT {
 		return err
 	}
 	return nil
 }
 
-func (s selection) encode() ([]byte, error) {
+func (f conntrackFilter) encode() ([]byte, error) {
 	e := netlink.NewAttributeEncoder()
 	e.ByteOrder = binary.BigEndian
 	source := func(a netip.Addr) func(*netlink.AttributeEncoder) error {
@@ -78,21 +78,21 @@ func (s selection) encode() ([]byte, error) {
 	}
 	orig, reply := uint32(0), uint32(0)
 	switch {
-	case s.from.IsValid():
+	case f.origSrc.IsValid():
 		orig = filterSource
-		e.Nested(nl.CTA_TUPLE_ORIG, source(s.from))
-	case s.answers.IsValid():
+		e.Nested(nl.CTA_TUPLE_ORIG, source(f.origSrc))
+	case f.replySrc.IsValid():
 		reply = filterSource
-		e.Nested(nl.CTA_TUPLE_REPLY, source(s.answers))
-	case s.port == 0:
+		e.Nested(nl.CTA_TUPLE_REPLY, source(f.replySrc))
+	case f.udpDstPort == 0:
 		return nil, nil
 	default:
-		orig = filterProtocol | filterToward
+		orig = filterProtocol | filterDstPort
 		e.Nested(nl.CTA_TUPLE_ORIG, func(e *netlink.AttributeEncoder) error {
 			e.Nested(nl.CTA_TUPLE_PROTO, func(e *netlink.AttributeEncoder) error {
 				e.ByteOrder = binary.BigEndian
 				e.Uint8(nl.CTA_PROTO_NUM, unix.IPPROTO_UDP)
-				e.Uint16(nl.CTA_PROTO_DST_PORT, s.port)
+				e.Uint16(nl.CTA_PROTO_DST_PORT, f.udpDstPort)
 				return nil
 			})
 			return nil
@@ -107,8 +107,8 @@ func (s selection) encode() ([]byte, error) {
 	return e.Encode()
 }
 
-// recall reads a message of the kernel about a connection.
-func recall(message []byte) (r remembered, err error) {
+// parseConntrackEntry reads a message of the kernel about a connection.
+func parseConntrackEntry(message []byte) (r conntrackEntry, err error) {
 	if len(message) < 4 {
 		return r, fmt.Errorf("read conntrack entry: %d bytes", len(message))
 	}
@@ -120,37 +120,37 @@ func recall(message []byte) (r remembered, err error) {
 	for _, a := range all {
 		switch a.Type &^ (unix.NLA_F_NESTED | unix.NLA_F_NET_BYTEORDER) {
 		case nl.CTA_TUPLE_ORIG:
-			r.protocol, r.from, r.to, err = ends(a.Data)
+			r.protocol, r.from, r.to, err = parseTuple(a.Data)
 		case nl.CTA_TUPLE_REPLY:
 			// It is named by who answers. When a caller uses the same port again, the new connection has the old one's first packet, and often its ID,
 			// which is made of that and of a place in memory.
-			_, r.answers, _, err = ends(a.Data)
+			_, r.replySrc, _, err = parseTuple(a.Data)
 			names = append(names, a)
 		case nl.CTA_ID, nl.CTA_ZONE:
 			names = append(names, a)
 		case nl.CTA_PROTOINFO: // of TCP: the state is the first of its attributes
 			if len(a.Data) > 8 {
-				r.open = a.Data[8] >= nl.TCP_CONNTRACK_SYN_RECV && a.Data[8] <= nl.TCP_CONNTRACK_LAST_ACK
+				r.established = a.Data[8] >= nl.TCP_CONNTRACK_SYN_RECV && a.Data[8] <= nl.TCP_CONNTRACK_LAST_ACK
 			}
 		}
 		if err != nil {
 			return r, fmt.Errorf("read conntrack entry: %w", err)
 		}
 	}
-	r.name, err = netlink.MarshalAttributes(names)
+	r.keyAttrs, err = netlink.MarshalAttributes(names)
 	return r, err
 }
 
-// ends are the two of a connection in one direction.
-func ends(tuple []byte) (protocol uint8, from, to netip.AddrPort, err error) {
+// parseTuple are the two of a connection in one direction.
+func parseTuple(tuple []byte) (protocol uint8, from, to netip.AddrPort, err error) {
 	var addresses [2]netip.Addr
 	var ports [2]uint16
 	parts, err := netlink.UnmarshalAttributes(tuple)
 	for _, part := range parts {
 		kind := part.Type &^ unix.NLA_F_NESTED
-		inner, wrong := netlink.UnmarshalAttributes(part.Data)
-		if wrong != nil {
-			return 0, from, to, wrong
+		inner, parseErr := netlink.UnmarshalAttributes(part.Data)
+		if parseErr != nil {
+			return 0, from, to, parseErr
 		}
 		for _, a := range inner {
 			switch {

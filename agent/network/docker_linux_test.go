@@ -9,19 +9,19 @@ import (
 	"time"
 )
 
-// TestBesideDocker: a real engine comes after the first network, drops what it does not know, is restarted, and stays when the last network goes.
-func TestBesideDocker(t *testing.T) {
+// TestCoexistsWithDocker: a real engine comes after the first network, drops what it does not know, is restarted, and stays when the last network goes.
+func TestCoexistsWithDocker(t *testing.T) {
 	needsRoot(t)
 	for _, program := range []string{"dockerd", "iptables"} {
 		if _, err := exec.LookPath(program); err != nil {
 			t.Skip(err)
 		}
 	}
-	w := newWorld(t)
-	w.run()
-	id, made := w.join(Port{Port: 8080, To: 80})
-	w.answer(made.Namespace, "web", 80)
-	w.answer(w.client, "server", 80)
+	host := newTestHost(t)
+	host.run()
+	id, made := host.join(Port{Port: 8080, To: 80})
+	host.serveName(made.Namespace, "web", 80)
+	host.serveName(host.client, "server", 80)
 	dir := t.TempDir()
 	socket := "unix://" + filepath.Join(dir, "docker.sock")
 	for range 2 {
@@ -33,20 +33,20 @@ func TestBesideDocker(t *testing.T) {
 				t.Fatal("the engine does not start")
 			}
 		}
-		if rules := w.command("iptables", "-S"); !strings.Contains(rules, "-P FORWARD DROP") {
+		if rules := host.command("iptables", "-S"); !strings.Contains(rules, "-P FORWARD DROP") {
 			t.Fatalf("the engine drops nothing:\n%s", rules)
 		}
-		w.eventually("the port answers", func() bool { return w.ask(w.client, "tcp", node4, 8080) != "" })
-		w.expect(w.client, node4, 8080, "web 192.0.2.2")
-		w.expect(w.client, node6, 8080, "web 2001:db8::2")
-		w.expect(made.Namespace, client4, 80, "server 192.0.2.1")
+		host.eventually("the port answers", func() bool { return host.tryQuery(host.client, "tcp", node4, 8080) != "" })
+		host.expect(host.client, node4, 8080, "web 192.0.2.2")
+		host.expect(host.client, node6, 8080, "web 2001:db8::2")
+		host.expect(made.Namespace, client4, 80, "server 192.0.2.1")
 		check(t, engine.Process.Signal(syscall.SIGTERM))
 		_ = engine.Wait()
 	}
-	check(t, w.Leave(t.Context(), id))
-	if rules := w.command("iptables", "-S"); strings.Contains(rules, "cl-") || read(everywhere4) != "1" || read("ipv4/conf/lan0/forwarding") != "1" {
+	check(t, host.Leave(t.Context(), id))
+	if rules := host.command("iptables", "-S"); strings.Contains(rules, "cl-") || readSysctl(ipv4ForwardAll) != "1" || readSysctl("ipv4/conf/lan0/forwarding") != "1" {
 		t.Errorf("the engine has lost its forwarding, or rules are left:\n%s", rules)
 	}
-	w.flush()
-	w.command("ip", "link", "del", "docker0")
+	host.flushRules()
+	host.command("ip", "link", "del", "docker0")
 }

@@ -9,14 +9,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// link is what the kernel tells of an interface.
-func link(kind netlink.HeaderType, change uint32, name string) netlink.Message {
+// linkMessage is what the kernel tells of an interface.
+func linkMessage(kind netlink.HeaderType, change uint32, name string) netlink.Message {
 	data := binary.NativeEndian.AppendUint32(make([]byte, 12), change)
 	attributes, _ := netlink.MarshalAttributes([]netlink.Attribute{{Type: unix.IFLA_IFNAME, Data: []byte(name + "\x00")}})
 	return netlink.Message{Header: netlink.Header{Type: kind}, Data: append(data, attributes...)}
 }
 
-func TestWhatConcerns(t *testing.T) {
+func TestNeedsReconcile(t *testing.T) {
 	const created = 1<<32 - 1
 	for _, c := range []struct {
 		what   string
@@ -24,23 +24,23 @@ func TestWhatConcerns(t *testing.T) {
 		m      netlink.Message
 		want   bool
 	}{
-		{"a new interface", unix.NETLINK_ROUTE, link(unix.RTM_NEWLINK, created, "eth1"), true},
-		{"one that changed", unix.NETLINK_ROUTE, link(unix.RTM_NEWLINK, 1, "eth1"), false},
-		{"a new one of ours", unix.NETLINK_ROUTE, link(unix.RTM_NEWLINK, created, "cl-1"), false},
-		{"one of ours that went", unix.NETLINK_ROUTE, link(unix.RTM_DELLINK, 0, "cl-1"), true},
-		{"another that went", unix.NETLINK_ROUTE, link(unix.RTM_DELLINK, 0, "eth1"), false},
+		{"a new interface", unix.NETLINK_ROUTE, linkMessage(unix.RTM_NEWLINK, created, "eth1"), true},
+		{"one that changed", unix.NETLINK_ROUTE, linkMessage(unix.RTM_NEWLINK, 1, "eth1"), false},
+		{"a new one of ours", unix.NETLINK_ROUTE, linkMessage(unix.RTM_NEWLINK, created, "cl-1"), false},
+		{"one of ours that went", unix.NETLINK_ROUTE, linkMessage(unix.RTM_DELLINK, 0, "cl-1"), true},
+		{"another that went", unix.NETLINK_ROUTE, linkMessage(unix.RTM_DELLINK, 0, "eth1"), false},
 		{"a table that went", unix.NETLINK_NETFILTER, netlink.Message{Header: netlink.Header{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_DELTABLE}}, true},
 		{"a new element", unix.NETLINK_NETFILTER, netlink.Message{Header: netlink.Header{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_NEWSETELEM}}, false},
 	} {
-		if got := concerns(c.family, c.m, "cl-"); got != c.want {
+		if got := needsReconcile(c.family, c.m, "cl-"); got != c.want {
 			t.Errorf("%s: %v", c.what, got)
 		}
 	}
 }
 
-// FuzzMessages: nothing that the kernel may tell, or a datagram bring along, ends the agent.
-func FuzzMessages(f *testing.F) {
-	for _, m := range []netlink.Message{link(unix.RTM_NEWLINK, 1<<32-1, "eth0"), link(unix.RTM_DELLINK, 0, "cl-1")} {
+// FuzzKernelMessages: nothing that the kernel may tell, or a datagram bring along, ends the agent.
+func FuzzKernelMessages(f *testing.F) {
+	for _, m := range []netlink.Message{linkMessage(unix.RTM_NEWLINK, 1<<32-1, "eth0"), linkMessage(unix.RTM_DELLINK, 0, "cl-1")} {
 		f.Add(uint16(m.Header.Type), m.Data)
 	}
 	f.Add(uint16(unix.RTM_NEWNETCONF), []byte{2, 0, 0, 0, 8, 0, 1, 0, 255, 255, 255, 255})
@@ -48,18 +48,18 @@ func FuzzMessages(f *testing.F) {
 	f.Add(uint16(0), unix.PktInfo6(&unix.Inet6Pktinfo{Ifindex: 7, Addr: [16]byte{15: 1}}))
 	f.Fuzz(func(t *testing.T, kind uint16, data []byte) {
 		m := netlink.Message{Header: netlink.Header{Type: netlink.HeaderType(kind)}, Data: data}
-		concerns(unix.NETLINK_ROUTE, m, "cl-")
-		concerns(unix.NETLINK_NETFILTER, m, "cl-")
-		if once := via(slices.Clone(data)); via([]byte(once)) != once {
+		needsReconcile(unix.NETLINK_ROUTE, m, "cl-")
+		needsReconcile(unix.NETLINK_NETFILTER, m, "cl-")
+		if once := replyPktInfo(slices.Clone(data)); replyPktInfo([]byte(once)) != once {
 			t.Errorf("%x is not what an answer needs", once)
 		}
 	})
 }
 
-func FuzzLegacyDoors(f *testing.F) {
+func FuzzLegacyCommands(f *testing.F) {
 	f.Add("-P INPUT DROP\n-P FORWARD DROP\n-N DOCKER-USER\n-A DOCKER-USER -i cl-+ -j ACCEPT\n-A INPUT -i cl-+ -j ACCEPT")
 	f.Fuzz(func(t *testing.T, rules string) {
-		for _, args := range legacyDoors(rules, "cl-", "clt") {
+		for _, args := range legacyCommands(rules, "cl-", "clt") {
 			if len(args) < 3 || args[0] != "-D" && args[0] != "-I" {
 				t.Errorf("iptables is called with %q", args)
 			}

@@ -11,9 +11,9 @@ import (
 	"github.com/cluster/cluster/driver/container"
 )
 
-// makeNamespace makes a network namespace that stays while its file is mounted, or finds it. It may be one that was made before, else spare is nil.
-func makeNamespace(path string, spare *os.File) error {
-	if mounted(path) {
+// ensureNamespace makes a network namespace that stays while its file is mounted, or finds it. It may be one that was made before, else spare is nil.
+func ensureNamespace(path string, spare *os.File) error {
+	if isNamespaceMount(path) {
 		return nil
 	}
 	file, err := os.OpenFile(path, os.O_CREATE|os.O_RDONLY, 0o444)
@@ -48,8 +48,8 @@ func newNamespace() (made *os.File, err error) {
 	return made, err
 }
 
-// spareNamespace makes the next network's namespace before somebody waits for it, while there are others. It is for Run alone.
-func (n *Networks) spareNamespace() error {
+// prepareSpareNamespace makes the next network's namespace before somebody waits for it, while there are others. It is for Run alone.
+func (n *Networks) prepareSpareNamespace() error {
 	if n.spare.Load() != nil || !n.Any() {
 		return nil
 	}
@@ -59,21 +59,21 @@ func (n *Networks) spareNamespace() error {
 	}
 	n.spare.Store(made)
 	if !n.Any() { // the last one went meanwhile
-		n.dropSpare()
+		n.closeSpareNamespace()
 	}
 	return nil
 }
 
-// dropSpare lets it go.
-func (n *Networks) dropSpare() {
+// closeSpareNamespace lets it go.
+func (n *Networks) closeSpareNamespace() {
 	if spare := n.spare.Swap(nil); spare != nil {
 		spare.Close()
 	}
 }
 
-// dropNamespace lets a namespace go, with its interfaces, as soon as nothing runs there. One that is not there is no error.
-func dropNamespace(path string) error {
-	for mounted(path) {
+// removeNamespace lets a namespace go, with its interfaces, as soon as nothing runs there. One that is not there is no error.
+func removeNamespace(path string) error {
+	for isNamespaceMount(path) {
 		if err := unix.Unmount(path, unix.MNT_DETACH); err != nil {
 			return fmt.Errorf("unmount %s: %w", path, err)
 		}
@@ -84,8 +84,8 @@ func dropNamespace(path string) error {
 	return nil
 }
 
-// mounted reports whether the file is a namespace.
-func mounted(path string) bool {
+// isNamespaceMount reports whether the file is a namespace.
+func isNamespaceMount(path string) bool {
 	var s unix.Statfs_t
 	return unix.Statfs(path, &s) == nil && s.Type == unix.NSFS_MAGIC
 }

@@ -24,9 +24,9 @@ import (
 )
 
 // Able says why this machine cannot have such networks, nil if it can. It is asked once.
-func Able() error { return able() }
+func Able() error { return checkSupport() }
 
-var able = sync.OnceValue(func() (err error) {
+var checkSupport = sync.OnceValue(func() (err error) {
 	container.Apart(func() { err = unix.Unshare(unix.CLONE_NEWNET) })
 	if err != nil {
 		return fmt.Errorf("bridge networking is unavailable: the agent may not create network namespaces: run it as root and not in a container: %w", err)
@@ -39,44 +39,44 @@ type Networks struct {
 	config   Config
 	assigned chan struct{} // closed once there are prefixes
 
-	mu         sync.Mutex // guards what follows, and is held while something changes on the machine
-	prefixes   []netip.Prefix
-	within     cluster.AddressRange // of the cluster
-	last       uint32               // the number that an allocation got
-	records    map[cluster.ID]record
-	touched    bool // the machine's own settings or rules may be others than without networks: settingsFile is there
-	ready      bool // the machine forwards
-	changed    []setting
-	witness    string            // a setting by which an interface forwards IPv6, and which is lost with all others of its kind; "": there is none
-	separate   map[place]element // interfaces between which nothing passes, for the table
-	table      table
-	noTable    error    // why this kernel has none
-	misled     []record // networks that came or went: the kernel may remember another way for what is sent to them
-	forwarders map[netip.AddrPort]*forwarder
-	serving    map[*forwarder]bool // of all kinds, also those whose port was given back and whose connections go on
-	vacant     bool                // a forwarder is missing: its port is taken
-	ended      bool                // nobody serves forwarders any more: none are opened
-	exposers   map[exposure]*exposer
-	covered    map[exposure]bool // whose port is taken, and that was told
-	relays     map[relayed]*forwarder
-	kernel     *netlink.Handle // nil before the first use
+	mu              sync.Mutex // guards what follows, and is held while something changes on the machine
+	prefixes        []netip.Prefix
+	clusterRange    cluster.AddressRange // of the cluster
+	lastHostNumber  uint32               // the number that an allocation got
+	records         map[cluster.ID]networkRecord
+	hostModified    bool // the machine's own settings or rules may be others than without networks: sysctlsFile is there
+	forwardingReady bool // the machine forwards
+	changedSysctls  []sysctl
+	sentinelSysctl  string                      // a setting by which an interface forwards IPv6, and which is lost with all others of its kind; "": there is none
+	isolatedLinks   map[elementKey]elementValue // interfaces between which nothing passes, for the table
+	nat             natTable
+	nftablesErr     error           // why this kernel has none
+	pendingFlush    []networkRecord // networks that came or went: the kernel may remember another way for what is sent to them
+	portProxies     map[netip.AddrPort]*portProxy
+	runningProxies  map[*portProxy]bool // of all kinds, also those whose port was given back and whose connections go on
+	listenPending   bool                // a forwarder is missing: its port is taken
+	stopped         bool                // nobody serves forwarders any more: none are opened
+	exposeServers   map[exposedPort]*exposeServer
+	exposeWarned    map[exposedPort]bool // whose port is taken, and that was told
+	upstreamProxies map[upstreamKey]*portProxy
+	handle          *netlink.Handle // nil before the first use
 
-	services  services
-	wanted    []Virtual // the services; nil: nobody has said
-	carrier   carrier   // of services, without a table
-	access    access
-	calls     *cluster.Calls // that are refused
-	guarded   bool           // somebody has said which
-	unguarded bool           // that the kernel cannot refuse them was said
+	services       serviceTable
+	wantedServices []Virtual      // the services; nil: nobody has said
+	serviceProxy   userspaceProxy // of services, without a table
+	policy         policyTable
+	wantedPolicy   *cluster.Calls // that are refused
+	policyKnown    bool           // somebody has said which
+	policyWarned   bool           // that the kernel cannot refuse them was said
 
-	left    map[instance]time.Time // of services, and since when: the kernel may still send there what had begun
-	told    map[chain]bool         // what was said of others' firewalls
-	orphans map[string]bool        // interfaces of no network, which were there the last time, too
+	removedBackends map[serviceBackend]time.Time // of services, and since when: the kernel may still send there what had begun
+	firewallWarned  map[foreignChain]bool        // what was said of others' firewalls
+	orphans         map[string]bool              // interfaces of no network, which were there the last time, too
 
 	spare atomic.Pointer[os.File] // a namespace for the next network
 
-	woken chan struct{} // there is something to serve or to forget
-	dirty chan struct{} // there may be something to mend
+	wakeCh      chan struct{} // there is something to serve or to forget
+	reconcileCh chan struct{} // there may be something to mend
 }
 
 // Open finds what earlier processes made. It changes nothing.
@@ -92,47 +92,47 @@ func Open(config Config) (*Networks, error) {
 	}
 	n := &Networks{
 		config: config, assigned: make(chan struct{}),
-		table:    table{ruleset: ruleset{name: config.Prefix + "networks"}, links: config.Prefix, tunnel: config.Tunnel},
-		services: services{ruleset: ruleset{name: config.Prefix + "services"}, links: config.Prefix}, left: map[instance]time.Time{},
-		access:     access{ruleset: ruleset{name: config.Prefix + "access"}, links: config.Prefix},
-		forwarders: map[netip.AddrPort]*forwarder{}, serving: map[*forwarder]bool{}, exposers: map[exposure]*exposer{}, covered: map[exposure]bool{}, relays: map[relayed]*forwarder{},
-		woken: make(chan struct{}, 1), dirty: make(chan struct{}, 1),
+		nat:      natTable{nftTable: nftTable{name: config.Prefix + "networks"}, linkPrefix: config.Prefix, tunnel: config.Tunnel},
+		services: serviceTable{nftTable: nftTable{name: config.Prefix + "services"}, linkPrefix: config.Prefix}, removedBackends: map[serviceBackend]time.Time{},
+		policy:      policyTable{nftTable: nftTable{name: config.Prefix + "access"}, linkPrefix: config.Prefix},
+		portProxies: map[netip.AddrPort]*portProxy{}, runningProxies: map[*portProxy]bool{}, exposeServers: map[exposedPort]*exposeServer{}, exposeWarned: map[exposedPort]bool{}, upstreamProxies: map[upstreamKey]*portProxy{},
+		wakeCh: make(chan struct{}, 1), reconcileCh: make(chan struct{}, 1),
 	}
 	var err error
 	if n.records, err = loadRecords(config.Dir); err != nil {
 		return nil, fmt.Errorf("open networks: %w", err)
 	}
 	for id, r := range n.records {
-		if !mounted(n.namespace(r)) { // the machine was turned off, or a driver's namespace went
+		if !isNamespaceMount(n.namespacePath(r)) { // the machine was turned off, or a driver's namespace went
 			delete(n.records, id)
-			err = errors.Join(err, dropNamespace(n.file(id.String())), os.Remove(n.file(id.String()+".json")))
+			err = errors.Join(err, removeNamespace(n.statePath(id.String())), os.Remove(n.statePath(id.String()+".json")))
 		}
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open networks: %w", err)
 	}
-	switch err := load(n.file(settingsFile), &n.changed); {
+	switch err := loadJSON(n.statePath(sysctlsFile), &n.changedSysctls); {
 	case err == nil:
-		n.touched = true
+		n.hostModified = true
 	case !errors.Is(err, fs.ErrNotExist):
-		n.touched = true
+		n.hostModified = true
 		config.Log.Warn("cannot read which host network settings were changed; they will not be restored", "err", err)
 	}
-	if n.touched || len(n.records) > 0 {
+	if n.hostModified || len(n.records) > 0 {
 		n.wake()
 	}
 	return n, nil
 }
 
-func (n *Networks) file(name string) string { return filepath.Join(n.config.Dir, name) }
+func (n *Networks) statePath(name string) string { return filepath.Join(n.config.Dir, name) }
 
-// namespace is the file of a network's namespace.
-func (n *Networks) namespace(r record) string { return n.file(r.Alloc.String()) }
+// namespacePath is the file of a network's namespace.
+func (n *Networks) namespacePath(r networkRecord) string { return n.statePath(r.Alloc.String()) }
 
 // wake tells Run that something came or went.
-func (n *Networks) wake() { signal(n.woken) }
+func (n *Networks) wake() { notify(n.wakeCh) }
 
-func signal(c chan struct{}) {
+func notify(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
 	default:
@@ -148,7 +148,7 @@ func (n *Networks) Assign(subnet cluster.Subnet) {
 		close(n.assigned)
 	}
 	if len(prefixes) > 0 {
-		n.prefixes, n.within = prefixes, subnet.Range
+		n.prefixes, n.clusterRange = prefixes, subnet.Range
 	}
 }
 
@@ -172,24 +172,24 @@ func (n *Networks) join(ctx context.Context, s Spec) (Made, error) {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	r, err := n.recordLocked(s)
+	r, err := n.saveRecordLocked(s)
 	if err != nil {
 		return Made{}, err
 	}
-	if err := n.makeLocked(r); err != nil {
+	if err := n.createLocked(r); err != nil {
 		return Made{}, err
 	}
 	if !s.Closed {
-		if err := n.openLocked(r); err != nil {
+		if err := n.activateLocked(r); err != nil {
 			return Made{}, err
 		}
 		n.wake()
 	}
-	return Made{n.namespace(r), r.Addresses}, nil
+	return Made{n.namespacePath(r), r.Addresses}, nil
 }
 
-// recordLocked notes what is wanted, before anything is made.
-func (n *Networks) recordLocked(s Spec) (record, error) {
+// saveRecordLocked notes what is wanted, before anything is made.
+func (n *Networks) saveRecordLocked(s Spec) (networkRecord, error) {
 	s.Ports = slices.Clone(s.Ports)
 	for i, p := range s.Ports {
 		if p.Address = p.Address.Unmap(); p.Address.IsValid() && p.Address.IsUnspecified() {
@@ -198,7 +198,7 @@ func (n *Networks) recordLocked(s Spec) (record, error) {
 		s.Ports[i] = p
 	}
 	old, known := n.records[s.Alloc]
-	r := record{Spec: s, Since: old.Since, Addresses: old.Addresses}
+	r := networkRecord{Spec: s, Since: old.Since, Addresses: old.Addresses}
 	if r.Since == 0 {
 		r.Since = time.Now().UnixNano()
 	}
@@ -207,7 +207,7 @@ func (n *Networks) recordLocked(s Spec) (record, error) {
 		r.Addresses = nil
 	case len(r.Addresses) == 0:
 		var err error
-		if r.Addresses, n.last, err = draw(n.familiesLocked(), n.last, n.usedLocked); err != nil {
+		if r.Addresses, n.lastHostNumber, err = allocateAddrs(n.usablePrefixesLocked(), n.lastHostNumber, n.isAddrUsedLocked); err != nil {
 			return r, err
 		}
 	}
@@ -215,60 +215,60 @@ func (n *Networks) recordLocked(s Spec) (record, error) {
 		return r, nil
 	}
 	if !known {
-		if err := n.untakenLocked(r); err != nil {
+		if err := n.checkPortsFreeLocked(r); err != nil {
 			return r, err
 		}
 	}
 	if err := os.MkdirAll(n.config.Dir, 0o700); err != nil {
 		return r, err
 	}
-	if err := save(n.file(s.Alloc.String()+".json"), r); err != nil {
+	if err := saveJSON(n.statePath(s.Alloc.String()+".json"), r); err != nil {
 		return r, err
 	}
 	n.records[s.Alloc] = r
-	err := n.listenLocked(s.Alloc)
+	err := n.syncPortProxiesLocked(s.Alloc)
 	if err != nil && !known { // another program has the port, and is to keep it
 		return r, errors.Join(err, n.leaveLocked(r))
 	}
-	if n.vacant { // an agent that is about to end may have it
-		signal(n.dirty)
+	if n.listenPending { // an agent that is about to end may have it
+		notify(n.reconcileCh)
 	}
 	return r, nil
 }
 
-// untakenLocked fails if a program listens at just that address of the node from which the table is about to lead to the allocation: nothing would reach it
+// checkPortsFreeLocked fails if a program listens at just that address of the node from which the table is about to lead to the allocation: nothing would reach it
 // any more.
 // Where a forwarder listens that finds out by itself.
-func (n *Networks) untakenLocked(r record) error {
-	if n.noTable != nil || r.Closed {
+func (n *Networks) checkPortsFreeLocked(r networkRecord) error {
+	if n.nftablesErr != nil || r.Closed {
 		return nil
 	}
 	for _, p := range r.Ports {
-		if !p.Address.IsValid() || len(listened(p.Address, r.Addresses, true)) > 0 {
+		if !p.Address.IsValid() || len(proxyListenAddrs(p.Address, r.Addresses, true)) > 0 {
 			continue
 		}
 		at := netip.AddrPortFrom(p.Address.Unmap(), p.Port)
-		if there, err := taken(at); err != nil || there {
+		if inUse, err := isPortInUse(at); err != nil || inUse {
 			return cmp.Or(err, fmt.Errorf("listen on %s: %w", at, unix.EADDRINUSE))
 		}
 	}
 	return nil
 }
 
-func equalRecords(a, b record) bool {
+func equalRecords(a, b networkRecord) bool {
 	return a.Closed == b.Closed && a.Since == b.Since && slices.Equal(a.Ports, b.Ports) && slices.Equal(a.Addresses, b.Addresses) &&
 		slices.Equal(a.Upstreams, b.Upstreams) && slices.Equal(a.Proxied, b.Proxied) && slices.Equal(a.Exposed, b.Exposed)
 }
 
-// familiesLocked are the prefixes that this machine can use: a kernel may have no IPv6.
-func (n *Networks) familiesLocked() []netip.Prefix {
-	if read("ipv6/conf/all/disable_ipv6") == "0" {
+// usablePrefixesLocked are the prefixes that this machine can use: a kernel may have no IPv6.
+func (n *Networks) usablePrefixesLocked() []netip.Prefix {
+	if readSysctl("ipv6/conf/all/disable_ipv6") == "0" {
 		return n.prefixes
 	}
 	return slices.DeleteFunc(slices.Clone(n.prefixes), func(p netip.Prefix) bool { return p.Addr().Is6() })
 }
 
-func (n *Networks) usedLocked(a netip.Addr) bool {
+func (n *Networks) isAddrUsedLocked(a netip.Addr) bool {
 	for _, r := range n.records {
 		if slices.Contains(r.Addresses, a) {
 			return true
@@ -277,39 +277,39 @@ func (n *Networks) usedLocked(a netip.Addr) bool {
 	return false
 }
 
-// makeLocked makes the namespace, and the interfaces that lead there.
-func (n *Networks) makeLocked(r record) error {
+// createLocked makes the namespace, and the interfaces that lead there.
+func (n *Networks) createLocked(r networkRecord) error {
 	var spare *os.File
-	if !mounted(n.namespace(r)) {
+	if !isNamespaceMount(n.namespacePath(r)) {
 		if spare = n.spare.Swap(nil); spare != nil {
 			defer spare.Close()
 		}
 	}
-	if err := makeNamespace(n.namespace(r), spare); err != nil {
+	if err := ensureNamespace(n.namespacePath(r), spare); err != nil {
 		return err
 	}
 	if r.Closed {
-		h, err := kernelOf(n.namespace(r))
+		h, err := netlinkHandleAt(n.namespacePath(r))
 		if err != nil {
 			return err
 		}
 		defer h.Close()
 		return loopbackUp(h)
 	}
-	h, err := n.kernelLocked()
+	h, err := n.handleLocked()
 	if err != nil {
 		return err
 	}
-	if err := connect(h, linkName(n.config.Prefix, r.Alloc), n.namespace(r), r, n.tunneledLocked()); err != nil {
+	if err := setupVeth(h, linkName(n.config.Prefix, r.Alloc), n.namespacePath(r), r, n.tunnelMTUsLocked()); err != nil {
 		return err
 	}
-	return guideInside(n.namespace(r), r.Spec)
+	return writeUpstreamRules(n.namespacePath(r), r.Spec)
 }
 
-// tunneledLocked are the addresses that may be behind the tunnel, with its MTU. An allocation that does not know it loses the first large datagram to each.
-func (n *Networks) tunneledLocked() map[netip.Prefix]int {
+// tunnelMTUsLocked are the addresses that may be behind the tunnel, with its MTU. An allocation that does not know it loses the first large datagram to each.
+func (n *Networks) tunnelMTUsLocked() map[netip.Prefix]int {
 	all := map[netip.Prefix]int{}
-	for _, p := range append(n.within.Prefixes(), n.config.Services) {
+	for _, p := range append(n.clusterRange.Prefixes(), n.config.Services) {
 		if p.IsValid() && n.config.MTU > 0 {
 			all[p] = n.config.MTU
 		}
@@ -317,35 +317,35 @@ func (n *Networks) tunneledLocked() map[netip.Prefix]int {
 	return all
 }
 
-func (n *Networks) kernelLocked() (*netlink.Handle, error) {
-	if n.kernel == nil {
+func (n *Networks) handleLocked() (*netlink.Handle, error) {
+	if n.handle == nil {
 		h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 		if err != nil {
 			return nil, fmt.Errorf("open netlink socket: %w", err)
 		}
-		n.kernel = h
+		n.handle = h
 	}
-	return n.kernel, nil
+	return n.handle, nil
 }
 
-// openLocked lets the network be reached and reach others.
-func (n *Networks) openLocked(r record) error {
-	if !n.ready {
-		links, err := n.linksLocked()
+// activateLocked lets the network be reached and reach others.
+func (n *Networks) activateLocked(r networkRecord) error {
+	if !n.forwardingReady {
+		links, err := n.listLinksLocked()
 		if err == nil {
-			err = n.forwardLocked(links)
+			err = n.enableForwardingLocked(links)
 		}
 		if err != nil {
 			return err
 		}
-		n.ready = true
+		n.forwardingReady = true
 	}
-	n.misled = append(n.misled, r)
-	err := errors.Join(n.rulesLocked(), n.accessLocked(), n.servicesLocked())
-	n.exposeLocked()
-	if err := n.relayLocked(); err != nil { // an agent that is about to end may have the port
+	n.pendingFlush = append(n.pendingFlush, r)
+	err := errors.Join(n.syncNATLocked(), n.syncPolicyLocked(), n.syncServicesLocked())
+	n.syncExposedLocked()
+	if err := n.syncUpstreamProxiesLocked(); err != nil { // an agent that is about to end may have the port
 		n.config.Log.Warn("upstreams are not reachable yet", "alloc", r.Alloc, "err", err)
-		signal(n.dirty)
+		notify(n.reconcileCh)
 	}
 	return err
 }
@@ -364,13 +364,13 @@ func (n *Networks) Leave(ctx context.Context, alloc cluster.ID) error {
 	return nil
 }
 
-func (n *Networks) leaveLocked(r record) error {
+func (n *Networks) leaveLocked(r networkRecord) error {
 	others := maps.Clone(n.records)
 	delete(others, r.Alloc)
 	n.records = others
-	err := n.closeLocked(r)
+	err := n.teardownLocked(r)
 	if err == nil {
-		err = os.Remove(n.file(r.Alloc.String() + ".json"))
+		err = os.Remove(n.statePath(r.Alloc.String() + ".json"))
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		n.records[r.Alloc] = r // Leave may be called again
@@ -380,17 +380,17 @@ func (n *Networks) leaveLocked(r record) error {
 	return nil
 }
 
-// closeLocked takes away what was made for a network, the record excepted, which is no longer among those that are wanted.
-func (n *Networks) closeLocked(r record) error {
-	errs := []error{n.rulesLocked(), n.listenLocked(cluster.ID{}), n.relayLocked()}
-	n.exposeLocked()
-	for _, f := range n.forwarders {
-		f.hangUp(r.Alloc)
+// teardownLocked takes away what was made for a network, the record excepted, which is no longer among those that are wanted.
+func (n *Networks) teardownLocked(r networkRecord) error {
+	errs := []error{n.syncNATLocked(), n.syncPortProxiesLocked(cluster.ID{}), n.syncUpstreamProxiesLocked()}
+	n.syncExposedLocked()
+	for _, f := range n.portProxies {
+		f.closeConns(r.Alloc)
 	}
 	if !r.Closed {
-		n.misled = append(n.misled, r)
+		n.pendingFlush = append(n.pendingFlush, r)
 	}
-	return errors.Join(append(errs, dropNamespace(n.namespace(r)))...)
+	return errors.Join(append(errs, removeNamespace(n.namespacePath(r)))...)
 }
 
 // Any reports whether an allocation has a network, or is about to get one.

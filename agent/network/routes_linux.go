@@ -16,7 +16,7 @@ func Routes() ([]netip.Prefix, error) {
 		return nil, fmt.Errorf("read routes: %w", err)
 	}
 	defer h.Close()
-	routes, err := whole(func() ([]netlink.Route, error) { return h.RouteList(nil, netlink.FAMILY_ALL) })
+	routes, err := retryDump(func() ([]netlink.Route, error) { return h.RouteList(nil, netlink.FAMILY_ALL) })
 	if err != nil {
 		return nil, fmt.Errorf("read routes: %w", err)
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-func addrs(text string) []netip.Addr {
+func parseAddrs(text string) []netip.Addr {
 	var all []netip.Addr
 	for _, a := range strings.Fields(text) {
 		all = append(all, netip.MustParseAddr(a))
@@ -19,8 +19,8 @@ func addrs(text string) []netip.Addr {
 	return all
 }
 
-// ports are written as address:port>inside, the address in brackets or left out.
-func ports(text string) []Port {
+// parsePorts are written as address:port>inside, the address in brackets or left out.
+func parsePorts(text string) []Port {
 	var all []Port
 	for _, p := range strings.Fields(text) {
 		from, inside, _ := strings.Cut(p, ">")
@@ -36,35 +36,35 @@ func ports(text string) []Port {
 	return all
 }
 
-// networks are records in the order of their coming, each as addresses and ports.
-func networks(of ...[2]string) map[cluster.ID]record {
-	all := map[cluster.ID]record{}
+// testRecords are records in the order of their coming, each as addresses and ports.
+func testRecords(of ...[2]string) map[cluster.ID]networkRecord {
+	all := map[cluster.ID]networkRecord{}
 	for i, r := range of {
 		id := cluster.ID{0: byte(len(of) - i)} // in the other order
-		all[id] = record{Spec: Spec{Alloc: id, Ports: ports(r[1])}, Since: int64(i + 1), Addresses: addrs(r[0])}
+		all[id] = networkRecord{Spec: Spec{Alloc: id, Ports: parsePorts(r[1])}, Since: int64(i + 1), Addresses: parseAddrs(r[0])}
 	}
 	return all
 }
 
-func TestWhereAPortIsServed(t *testing.T) {
+func TestProxyTargets(t *testing.T) {
 	both := "10.0.0.2 fd00::2"
 	for _, c := range []struct {
 		name        string
-		records     map[cluster.ID]record
+		records     map[cluster.ID]networkRecord
 		table, none string // forwarders, with and without a table
 	}{
-		{"everywhere", networks([2]string{both, ":80>8080"}),
+		{"everywhere", testRecords([2]string{both, ":80>8080"}),
 			"127.0.0.1:80>10.0.0.2:8080 [::1]:80>[fd00::2]:8080", "0.0.0.0:80>10.0.0.2:8080 [::]:80>[fd00::2]:8080"},
-		{"one address", networks([2]string{both, "192.0.2.1:80>8080"}), "", "192.0.2.1:80>10.0.0.2:8080"},
-		{"loopback alone", networks([2]string{both, "127.0.0.1:80>8080"}), "127.0.0.1:80>10.0.0.2:8080", "127.0.0.1:80>10.0.0.2:8080"},
-		{"no IPv6 inside", networks([2]string{"10.0.0.2", ":80>8080 [2001:db8::1]:81>81"}),
+		{"one address", testRecords([2]string{both, "192.0.2.1:80>8080"}), "", "192.0.2.1:80>10.0.0.2:8080"},
+		{"loopback alone", testRecords([2]string{both, "127.0.0.1:80>8080"}), "127.0.0.1:80>10.0.0.2:8080", "127.0.0.1:80>10.0.0.2:8080"},
+		{"no IPv6 inside", testRecords([2]string{"10.0.0.2", ":80>8080 [2001:db8::1]:81>81"}),
 			"127.0.0.1:80>10.0.0.2:8080 [2001:db8::1]:81>10.0.0.2:81 [::]:80>10.0.0.2:8080", "0.0.0.0:80>10.0.0.2:8080 [2001:db8::1]:81>10.0.0.2:81 [::]:80>10.0.0.2:8080"},
-		{"the later one has it", networks([2]string{"10.0.0.2", "127.0.0.1:80>1"}, [2]string{"10.0.0.3", "127.0.0.1:80>2"}), "127.0.0.1:80>10.0.0.3:2", "127.0.0.1:80>10.0.0.3:2"},
-		{"closed", networks([2]string{"", ":80>8080"}), "", ""},
+		{"the later one has it", testRecords([2]string{"10.0.0.2", "127.0.0.1:80>1"}, [2]string{"10.0.0.3", "127.0.0.1:80>2"}), "127.0.0.1:80>10.0.0.3:2", "127.0.0.1:80>10.0.0.3:2"},
+		{"closed", testRecords([2]string{"", ":80>8080"}), "", ""},
 	} {
 		for table, want := range map[bool]string{true: c.table, false: c.none} {
 			var got []string
-			for at, to := range forwards(c.records, table) {
+			for at, to := range proxyTargets(c.records, table) {
 				got = append(got, at.String()+">"+to.To.String())
 			}
 			slices.Sort(got)
@@ -75,11 +75,11 @@ func TestWhereAPortIsServed(t *testing.T) {
 	}
 }
 
-func TestElements(t *testing.T) {
-	all := elements(networks([2]string{"10.0.0.2", ":80>8080 192.0.2.1:81>1"}, [2]string{"10.0.0.3 fd00::3", ":80>8080 127.0.0.1:82>2"}))
+func TestNATElements(t *testing.T) {
+	all := natElements(testRecords([2]string{"10.0.0.2", ":80>8080 192.0.2.1:81>1"}, [2]string{"10.0.0.3 fd00::3", ":80>8080 127.0.0.1:82>2"}))
 	var got []string
-	for _, at := range missing(all, nil) {
-		got = append(got, fmt.Sprintf("%s %x %x %.2s", at.set, at.key, all[at].value, all[at].owner))
+	for _, at := range diffKeys(all, nil) {
+		got = append(got, fmt.Sprintf("%s %x %x %.2s", at.set, at.key, all[at].value, all[at].comment))
 	}
 	want := []string{
 		"addresses4 0a000002  02", "addresses4 0a000003  01",
@@ -94,21 +94,21 @@ func TestElements(t *testing.T) {
 		t.Errorf("got\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
 	changed := maps.Clone(all)
-	at := place{"everywhere4", "\x00\x50"}
-	changed[at] = element{"another", ""}
-	if gone, added := missing(all, changed), missing(changed, all); !slices.Equal(gone, []place{at}) || !slices.Equal(added, gone) {
+	at := elementKey{"everywhere4", "\x00\x50"}
+	changed[at] = elementValue{"another", ""}
+	if gone, added := diffKeys(all, changed), diffKeys(changed, all); !slices.Equal(gone, []elementKey{at}) || !slices.Equal(added, gone) {
 		t.Errorf("what changed is taken away at %q and added at %q", gone, added)
 	}
 }
 
-func TestDraw(t *testing.T) {
+func TestAllocateAddrs(t *testing.T) {
 	used := map[netip.Addr]bool{}
 	is := func(a netip.Addr) bool { return used[a] }
 	prefixes := []netip.Prefix{netip.MustParsePrefix("10.1.2.248/29"), netip.MustParsePrefix("fd00:1::/64")}
 	var last uint32
 	var got []string
 	take := func() {
-		all, number, err := draw(prefixes, last, is)
+		all, number, err := allocateAddrs(prefixes, last, is)
 		if err != nil {
 			got = append(got, err.Error())
 			return
@@ -132,17 +132,17 @@ func TestDraw(t *testing.T) {
 		t.Errorf("got\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
 	for _, p := range []string{"10.0.0.0/31", "10.0.0.1/32", "fd00::/127"} {
-		if _, _, err := draw([]netip.Prefix{netip.MustParsePrefix(p)}, 0, is); err == nil {
+		if _, _, err := allocateAddrs([]netip.Prefix{netip.MustParsePrefix(p)}, 0, is); err == nil {
 			t.Errorf("%s has room", p)
 		}
 	}
-	if all, _, err := draw([]netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}, 1<<16-3, is); err != nil || all[0].String() != "10.0.255.254" {
+	if all, _, err := allocateAddrs([]netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}, 1<<16-3, is); err != nil || all[0].String() != "10.0.255.254" {
 		t.Errorf("the last address is %v, %v", all, err)
 	}
 }
 
-func TestForwarding(t *testing.T) {
-	devices := []device{{"eth0", false}, {"eth1", false}, {"br0", true}}
+func TestForwardingSysctls(t *testing.T) {
+	devices := []hostLink{{"eth0", false}, {"eth1", false}, {"br0", true}}
 	for _, c := range []struct {
 		name, machine, want, apart string
 	}{
@@ -161,7 +161,7 @@ func TestForwarding(t *testing.T) {
 			machine[path] = value
 		}
 		read := func(path string) string { return machine[path] }
-		changed := forwarding(devices, true, read)
+		changed := forwardingSysctls(devices, true, read)
 		var got []string
 		for _, s := range changed {
 			got = append(got, s.Path+"="+s.After)
@@ -170,18 +170,18 @@ func TestForwarding(t *testing.T) {
 		if text := strings.Join(got, " "); text != c.want {
 			t.Errorf("%s:\ngot  %s\nwant %s", c.name, text, c.want)
 		}
-		if more := forwarding(devices, true, read); len(more) > 0 {
+		if more := forwardingSysctls(devices, true, read); len(more) > 0 {
 			t.Errorf("%s: it does not end: %v", c.name, more)
 		}
 		got = nil
-		for _, at := range missing(separate(devices, changed, read), nil) {
+		for _, at := range diffKeys(isolationElements(devices, changed, read), nil) {
 			got = append(got, at.set+" "+strings.TrimRight(at.key, "\x00"))
 		}
 		if text := strings.Join(got, ", "); text != c.apart {
 			t.Errorf("%s: apart are %s, want %s", c.name, text, c.apart)
 		}
 		machine["ipv4/ip_forward"] = "1" // Docker came meanwhile
-		for _, s := range back(changed, read) {
+		for _, s := range sysctlsToRestore(changed, read) {
 			if !strings.HasSuffix(s.Path, "force_forwarding") {
 				t.Errorf("%s: %s goes back under Docker's feet", c.name, s.Path)
 			}
@@ -189,27 +189,27 @@ func TestForwarding(t *testing.T) {
 	}
 }
 
-func TestDoors(t *testing.T) {
-	docker := chain{Family: "ip", Table: "filter", Name: "DOCKER-USER"}
-	forward := chain{Family: "ip", Table: "filter", Name: "FORWARD", Hook: "forward", Drops: true}
-	input := chain{Family: "ip6", Table: "filter", Name: "INPUT", Hook: "input", Drops: true}
-	polite := chain{Family: "ip6", Table: "filter", Name: "FORWARD", Hook: "forward"}
-	firewalld := chain{Family: "inet", Table: "firewalld", Name: "filter_FORWARD", Hook: "forward"}
-	own := chain{Family: "inet", Table: "filter", Name: "forward", Hook: "forward", Drops: true}
+func TestPlanAcceptRules(t *testing.T) {
+	docker := foreignChain{Family: "ip", Table: "filter", Name: "DOCKER-USER"}
+	forward := foreignChain{Family: "ip", Table: "filter", Name: "FORWARD", Hook: "forward", DefaultDrop: true}
+	input := foreignChain{Family: "ip6", Table: "filter", Name: "INPUT", Hook: "input", DefaultDrop: true}
+	accepting := foreignChain{Family: "ip6", Table: "filter", Name: "FORWARD", Hook: "forward"}
+	firewalld := foreignChain{Family: "inet", Table: "firewalld", Name: "filter_FORWARD", Hook: "forward"}
+	own := foreignChain{Family: "inet", Table: "filter", Name: "forward", Hook: "forward", DefaultDrop: true}
 	for _, c := range []struct {
 		name    string
-		all     []chain
-		open    []chain
-		blocked []chain
+		all     []foreignChain
+		open    []foreignChain
+		blocked []foreignChain
 	}{
 		{"nothing", nil, nil, nil},
-		{"Docker drops", []chain{docker, forward}, []chain{docker}, nil},
-		{"Docker does not", []chain{docker, polite}, nil, nil},
-		{"ufw", []chain{forward, input, polite}, []chain{forward, input}, nil},
-		{"firewalld", []chain{firewalld}, []chain{firewalld}, nil},
-		{"a person", []chain{own}, nil, []chain{own}},
+		{"Docker drops", []foreignChain{docker, forward}, []foreignChain{docker}, nil},
+		{"Docker does not", []foreignChain{docker, accepting}, nil, nil},
+		{"ufw", []foreignChain{forward, input, accepting}, []foreignChain{forward, input}, nil},
+		{"firewalld", []foreignChain{firewalld}, []foreignChain{firewalld}, nil},
+		{"a person", []foreignChain{own}, nil, []foreignChain{own}},
 	} {
-		open, blocked := doors(c.all, "cl-", "clt0")
+		open, blocked := planAcceptRules(c.all, "cl-", "clt0")
 		for _, at := range c.open {
 			if len(open[at]) == 0 {
 				t.Errorf("%s: no door in %v", c.name, at)

@@ -14,7 +14,7 @@ func endpoints(from, n int) []netip.AddrPort {
 	return all
 }
 
-func counted(all [shares]netip.AddrPort) map[netip.AddrPort]int {
+func countSlots(all [numSlots]netip.AddrPort) map[netip.AddrPort]int {
 	n := map[netip.AddrPort]int{}
 	for _, e := range all {
 		n[e]++
@@ -22,39 +22,39 @@ func counted(all [shares]netip.AddrPort) map[netip.AddrPort]int {
 	return n
 }
 
-func TestDivide(t *testing.T) {
+func TestAssignSlots(t *testing.T) {
 	for n := 1; n <= 100; n++ {
-		counts := counted(divide(endpoints(1, n), "a"))
-		if len(counts) != min(n, shares) {
+		counts := countSlots(assignSlots(endpoints(1, n), "a"))
+		if len(counts) != min(n, numSlots) {
 			t.Errorf("%d of %d get something", len(counts), n)
 		}
 		for e, got := range counts {
-			if !e.IsValid() || got < shares/n || got > shares/n+1 {
+			if !e.IsValid() || got < numSlots/n || got > numSlots/n+1 {
 				t.Errorf("of %d endpoints %s gets %d shares", n, e, got)
 			}
 		}
 	}
-	if divide(nil, "a") != [shares]netip.AddrPort{} {
+	if assignSlots(nil, "a") != [numSlots]netip.AddrPort{} {
 		t.Error("nobody gets something")
 	}
 	all := endpoints(1, 10)
 	turned := append(all[5:len(all):len(all)], all[:5]...)
-	before := divide(all, "a")
-	if divide(turned, "a") != before {
+	before := assignSlots(all, "a")
+	if assignSlots(turned, "a") != before {
 		t.Error("the order matters")
 	}
 	moved := 0
-	for i, e := range divide(all[1:], "a") {
+	for i, e := range assignSlots(all[1:], "a") {
 		if e != before[i] {
 			moved++
 		}
 	}
 	if moved > 25 {
-		t.Errorf("when one of ten goes %d of %d shares move", moved, shares)
+		t.Errorf("when one of ten goes %d of %d shares move", moved, numSlots)
 	}
 	seen := map[netip.AddrPort]bool{} // more than one node can use
 	for node := range 20 {
-		for e := range counted(divide(endpoints(1, 100), fmt.Sprint(node))) {
+		for e := range countSlots(assignSlots(endpoints(1, 100), fmt.Sprint(node))) {
 			seen[e] = true
 		}
 	}
@@ -63,14 +63,14 @@ func TestDivide(t *testing.T) {
 	}
 }
 
-func TestFewSharesMove(t *testing.T) {
-	shared := divide(endpoints(0, 10), "a")
+func TestRebalanceMovesFewSlots(t *testing.T) {
+	shared := assignSlots(endpoints(0, 10), "a")
 	for round := 1; round < 500; round++ { // they come and go
 		all := endpoints(round, 1+round*7%100)
-		next := divideAnew(&shared, all, "a")
-		counts, before, moved, least := counted(next), counted(shared), 0, 0
+		next := rebalanceSlots(&shared, all, "a")
+		counts, before, moved, least := countSlots(next), countSlots(shared), 0, 0
 		for e, got := range counts {
-			if !e.IsValid() || got < shares/len(all) || got > shares/len(all)+1 {
+			if !e.IsValid() || got < numSlots/len(all) || got > numSlots/len(all)+1 {
 				t.Fatalf("round %d: of %d endpoints %s gets %d shares", round, len(all), e, got)
 			}
 			least += max(0, got-before[e])
@@ -80,26 +80,26 @@ func TestFewSharesMove(t *testing.T) {
 				moved++
 			}
 		}
-		if len(counts) != min(len(all), shares) || moved != least {
+		if len(counts) != min(len(all), numSlots) || moved != least {
 			t.Fatalf("round %d: %d of %d get something, and %d shares move instead of %d", round, len(counts), len(all), moved, least)
 		}
 		shared = next
 	}
 }
 
-func TestChanges(t *testing.T) {
+func TestDiffServices(t *testing.T) {
 	service := func(last byte, from, n int) Virtual {
 		return Virtual{Address: netip.AddrFrom4([4]byte{10, 99, 0, last}), Ports: []uint16{80}, Endpoints: endpoints(from, n)}
 	}
 	have := map[netip.Addr]Virtual{}
-	change(have, changes(nil, []Virtual{service(1, 1, 3), service(2, 1, 3), service(3, 7, 1)}))
+	applyChanges(have, diffServices(nil, []Virtual{service(1, 1, 3), service(2, 1, 3), service(3, 7, 1)}))
 	want := []Virtual{service(1, 1, 3), service(2, 2, 3), service(4, 7, 1)}
-	changed := changes(have, want)
+	changed := diffServices(have, want)
 	if len(changed) != 3 {
 		t.Errorf("changes are %v", changed)
 	}
-	gone := left(changed)
-	for _, i := range []instance{{netip.MustParseAddr("10.99.0.2"), endpoints(1, 1)[0]}, {netip.MustParseAddr("10.99.0.3"), endpoints(7, 1)[0]}} {
+	gone := removedBackends(changed)
+	for _, i := range []serviceBackend{{netip.MustParseAddr("10.99.0.2"), endpoints(1, 1)[0]}, {netip.MustParseAddr("10.99.0.3"), endpoints(7, 1)[0]}} {
 		if !gone[i] {
 			t.Errorf("%v has not left", i)
 		}
@@ -107,29 +107,29 @@ func TestChanges(t *testing.T) {
 	if len(gone) != 2 {
 		t.Errorf("%v have left", gone)
 	}
-	change(have, changed)
-	if changed := changes(have, want); len(changed) > 0 {
+	applyChanges(have, changed)
+	if changed := diffServices(have, want); len(changed) > 0 {
 		t.Errorf("nothing changes %v", changed)
 	}
 }
 
-// TestInstancesTakeTurns: of a service that grew one by one, ten connections go to several instances, whatever other calls take turns between.
-func TestInstancesTakeTurns(t *testing.T) {
-	shared := divide(endpoints(0, 1), "a")
+// TestConsecutiveConnectionsSpreadAcrossBackends: of a service that grew one by one, ten connections go to several instances, whatever other calls take turns between.
+func TestConsecutiveConnectionsSpreadAcrossBackends(t *testing.T) {
+	shared := assignSlots(endpoints(0, 1), "a")
 	for n := 2; n <= 5; n++ {
-		shared = divideAnew(&shared, endpoints(0, n), "a")
-		var turns [shares]netip.AddrPort
-		for share, to := range shared {
-			turns[turnOf(share)] = to
+		shared = rebalanceSlots(&shared, endpoints(0, n), "a")
+		var turns [numSlots]netip.AddrPort
+		for slot, to := range shared {
+			turns[turnOfSlot(slot)] = to
 		}
-		if fmt.Sprint(counted(turns)) != fmt.Sprint(counted(shared)) {
+		if fmt.Sprint(countSlots(turns)) != fmt.Sprint(countSlots(shared)) {
 			t.Fatalf("of %d instances some have other turns than shares: %v", n, turns)
 		}
 		for every := 1; every <= 3; every++ {
-			for first := range shares {
+			for first := range numSlots {
 				got := map[netip.AddrPort]int{}
 				for i := range 10 {
-					at := turns[(first+i*every)%shares]
+					at := turns[(first+i*every)%numSlots]
 					if got[at]++; got[at] > 7 {
 						t.Fatalf("one of %d instances gets most of ten connections from turn %d on, with every %d", n, first, every)
 					}
@@ -144,25 +144,25 @@ func TestPortsHaveTheirOwnEndpoints(t *testing.T) {
 	before := Virtual{Address: netip.MustParseAddr("10.99.0.1"), Ports: []uint16{80, 9000}, Endpoints: public, ByPort: map[uint16][]netip.AddrPort{9000: admin}}
 	after := before
 	after.ByPort = map[uint16][]netip.AddrPort{9000: next}
-	targets := func(elements map[place]element, to []netip.AddrPort) (n int) {
+	targets := func(elements map[elementKey]elementValue, to []netip.AddrPort) (n int) {
 		for _, e := range elements {
-			if e.value == raw(to[0].Addr())+number(to[0].Port())+padding {
+			if e.value == addrBytes(to[0].Addr())+portBytes(to[0].Port())+padding {
 				n++
 			}
 		}
 		return n
 	}
 	served := map[netip.Addr]Virtual{}
-	first := changes(served, []Virtual{before})
-	if _, want := differ(first, ""); targets(want, public) != shares || targets(want, admin) != shares {
+	first := diffServices(served, []Virtual{before})
+	if _, want := diffElements(first, ""); targets(want, public) != numSlots || targets(want, admin) != numSlots {
 		t.Errorf("%d rules lead to the public port and %d to the admin port", targets(want, public), targets(want, admin))
 	}
-	change(served, first)
-	second := changes(served, []Virtual{after})
-	if have, want := differ(second, ""); targets(have, admin) != shares || targets(want, next) != shares || targets(want, public) != 0 {
+	applyChanges(served, first)
+	second := diffServices(served, []Virtual{after})
+	if have, want := diffElements(second, ""); targets(have, admin) != numSlots || targets(want, next) != numSlots || targets(want, public) != 0 {
 		t.Errorf("a change of one port replaces %v by %v", have, want)
 	}
-	if gone := left(second); len(gone) != 1 || !gone[instance{before.Address, admin[0]}] {
+	if gone := removedBackends(second); len(gone) != 1 || !gone[serviceBackend{before.Address, admin[0]}] {
 		t.Errorf("removed endpoints: %v", gone)
 	}
 }

@@ -33,7 +33,7 @@ func Sockets(network string) (all []Socket, err error) {
 			if len(f) < 10 || f[3] != waits {
 				continue
 			}
-			if at, ok := localAddress(f[1]); ok {
+			if at, ok := parseProcAddress(f[1]); ok {
 				all = append(all, Socket{at, f[9]})
 			}
 		}
@@ -41,12 +41,12 @@ func Sockets(network string) (all []Socket, err error) {
 	return all, nil
 }
 
-// localAddress reads an address as the kernel's tables have it: words of 4 bytes in the order of this machine, and the port.
-func localAddress(text string) (netip.AddrPort, bool) {
+// parseProcAddress reads an address as the kernel's tables have it: words of 4 bytes in the order of this machine, and the port.
+func parseProcAddress(text string) (netip.AddrPort, bool) {
 	host, port, _ := strings.Cut(text, ":")
 	b, err := hex.DecodeString(host)
-	number, wrong := strconv.ParseUint(port, 16, 16)
-	if err != nil || wrong != nil {
+	number, parseErr := strconv.ParseUint(port, 16, 16)
+	if err != nil || parseErr != nil {
 		return netip.AddrPort{}, false
 	}
 	for i := 0; i+4 <= len(b); i += 4 {
@@ -56,8 +56,8 @@ func localAddress(text string) (netip.AddrPort, bool) {
 	return netip.AddrPortFrom(at.Unmap(), uint16(number)), ok
 }
 
-// ours reports whether a process has the socket that runs this program, of whatever version.
-func ours(s Socket) bool {
+// isOwnSocket reports whether a process has the socket that runs this program, of whatever version.
+func isOwnSocket(s Socket) bool {
 	program := func(process string) string {
 		path, _ := os.Readlink(filepath.Join(process, "exe"))
 		return filepath.Base(strings.TrimSuffix(path, " (deleted)"))
@@ -76,16 +76,16 @@ func ours(s Socket) bool {
 	})
 }
 
-// taken reports whether a program waits at just that address and port. One that waits at all addresses keeps the others, unless it is one of this node's
+// isPortInUse reports whether a program waits at just that address and port. One that waits at all addresses keeps the others, unless it is one of this node's
 // own, such as its ingress: others would not reach it any more.
-func taken(at netip.AddrPort) (bool, error) {
+func isPortInUse(at netip.AddrPort) (bool, error) {
 	for _, network := range []string{"tcp", "udp"} {
 		sockets, err := Sockets(network)
 		if err != nil {
 			return false, err
 		}
 		if slices.ContainsFunc(sockets, func(s Socket) bool {
-			return s.At == at || s.At.Port() == at.Port() && s.At.Addr().IsUnspecified() && ours(s)
+			return s.At == at || s.At.Port() == at.Port() && s.At.Addr().IsUnspecified() && isOwnSocket(s)
 		}) {
 			return true, nil
 		}

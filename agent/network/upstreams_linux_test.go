@@ -16,11 +16,11 @@ import (
 )
 
 // joinWith makes a network with more than ports.
-func (w *world) joinWith(s Spec) (cluster.ID, Made) {
-	w.Helper()
-	s.Alloc = w.alloc()
-	made, err := w.Join(context.Background(), s)
-	check(w, err)
+func (h *testHost) joinWith(s Spec) (cluster.ID, Made) {
+	h.Helper()
+	s.Alloc = h.nextAllocID()
+	made, err := h.Join(context.Background(), s)
+	check(h, err)
 	return s.Alloc, made
 }
 
@@ -29,96 +29,96 @@ func upstream(at, to string) Upstream {
 }
 
 func TestUpstreams(t *testing.T) {
-	w := newWorld(t)
-	stop := w.run()
+	host := newTestHost(t)
+	stop := host.run()
 	service := netip.MustParseAddr("169.254.64.7")
-	_, a := w.join()
-	_, b := w.join()
-	w.answer(a.Namespace, "a", 9001)
-	w.answer(b.Namespace, "b", 9001)
+	_, a := host.join()
+	_, b := host.join()
+	host.serveName(a.Namespace, "a", 9001)
+	host.serveName(b.Namespace, "b", 9001)
 	serve := func(of ...Made) {
 		v := Virtual{Address: service, Name: "api", Ports: []uint16{80}}
 		for _, made := range of {
-			v.Endpoints = append(v.Endpoints, at(made.Addresses[0], 9001))
+			v.Endpoints = append(v.Endpoints, addrPort(made.Addresses[0], 9001))
 		}
-		w.Serve([]Virtual{v})
+		host.Serve([]Virtual{v})
 	}
 	serve(a)
-	_, caller := w.joinWith(Spec{Upstreams: []Upstream{upstream("127.0.0.1:8080", "169.254.64.7:80"), upstream("127.0.0.2:5432", "169.254.64.7:80"), upstream("0.0.0.0:8081", "169.254.64.7:80")}})
+	_, caller := host.joinWith(Spec{Upstreams: []Upstream{upstream("127.0.0.1:8080", "169.254.64.7:80"), upstream("127.0.0.2:5432", "169.254.64.7:80"), upstream("0.0.0.0:8081", "169.254.64.7:80")}})
 	own := caller.Addresses[0]
-	for _, to := range []netip.AddrPort{at(netip.MustParseAddr("127.0.0.1"), 8080), at(netip.MustParseAddr("127.0.0.2"), 5432), at(netip.MustParseAddr("127.0.0.1"), 8081)} {
-		w.expect(caller.Namespace, to.Addr(), to.Port(), "a "+own.String())
+	for _, to := range []netip.AddrPort{addrPort(netip.MustParseAddr("127.0.0.1"), 8080), addrPort(netip.MustParseAddr("127.0.0.2"), 5432), addrPort(netip.MustParseAddr("127.0.0.1"), 8081)} {
+		host.expect(caller.Namespace, to.Addr(), to.Port(), "a "+own.String())
 	}
-	w.expect(caller.Namespace, netip.MustParseAddr("127.0.0.1"), 5432, "")
-	w.expect(a.Namespace, own, 8081, "a "+own.String()) // which is open to others
-	w.expect(a.Namespace, own, 8080, "")
+	host.expect(caller.Namespace, netip.MustParseAddr("127.0.0.1"), 5432, "")
+	host.expect(a.Namespace, own, 8081, "a "+own.String()) // which is open to others
+	host.expect(a.Namespace, own, 8080, "")
 
-	open := w.dial(caller.Namespace, "udp", netip.MustParseAddr("127.0.0.1"), 8080)
+	open := host.dial(caller.Namespace, "udp", netip.MustParseAddr("127.0.0.1"), 8080)
 	defer open.Close()
 	serve(b)
-	w.eventually("who goes on sending comes to the new instance", func() bool { return strings.HasPrefix(told(open), "b ") })
-	w.expect(caller.Namespace, netip.MustParseAddr("127.0.0.1"), 8080, "b "+own.String())
+	host.eventually("who goes on sending comes to the new instance", func() bool { return strings.HasPrefix(tryResponse(open), "b ") })
+	host.expect(caller.Namespace, netip.MustParseAddr("127.0.0.1"), 8080, "b "+own.String())
 	stop()
-	w.expect(caller.Namespace, netip.MustParseAddr("127.0.0.1"), 8080, "b "+own.String())
-	w.open() // an agent that does not know the services yet
-	w.expect(caller.Namespace, netip.MustParseAddr("127.0.0.1"), 8080, "b "+own.String())
-	if got := w.Upstreams(); len(got) != 3 {
+	host.expect(caller.Namespace, netip.MustParseAddr("127.0.0.1"), 8080, "b "+own.String())
+	host.reopen() // an agent that does not know the services yet
+	host.expect(caller.Namespace, netip.MustParseAddr("127.0.0.1"), 8080, "b "+own.String())
+	if got := host.Upstreams(); len(got) != 3 {
 		t.Errorf("a new agent knows %d upstreams", len(got))
 	}
-	w.mended()
+	host.mustReconcile()
 	serve()
-	if c := w.dial(caller.Namespace, "tcp", netip.MustParseAddr("127.0.0.1"), 8080); c != nil {
+	if c := host.dial(caller.Namespace, "tcp", netip.MustParseAddr("127.0.0.1"), 8080); c != nil {
 		t.Error("a service without instances accepts")
 	}
 }
 
 // A kernel without nftables leads to upstreams, too, as long as an agent runs.
-func TestUpstreamsWithoutPacketRules(t *testing.T) {
-	w := newWorld(t)
-	w.config.Services = netip.MustParsePrefix("169.254.64.0/18")
-	w.open()
-	w.noTable = unix.EOPNOTSUPP
-	stop := w.run()
-	_, a := w.join()
-	w.answer(a.Namespace, "a", 9001)
-	w.Serve([]Virtual{{Address: netip.MustParseAddr("169.254.64.7"), Name: "api", Ports: []uint16{80}, Endpoints: []netip.AddrPort{at(a.Addresses[0], 9001)}}})
-	id, caller := w.joinWith(Spec{Upstreams: []Upstream{upstream("127.0.0.1:8080", "169.254.64.7:80")}})
+func TestUpstreamsWorkWithoutNftables(t *testing.T) {
+	host := newTestHost(t)
+	host.config.Services = netip.MustParsePrefix("169.254.64.0/18")
+	host.reopen()
+	host.nftablesErr = unix.EOPNOTSUPP
+	stop := host.run()
+	_, a := host.join()
+	host.serveName(a.Namespace, "a", 9001)
+	host.Serve([]Virtual{{Address: netip.MustParseAddr("169.254.64.7"), Name: "api", Ports: []uint16{80}, Endpoints: []netip.AddrPort{addrPort(a.Addresses[0], 9001)}}})
+	id, caller := host.joinWith(Spec{Upstreams: []Upstream{upstream("127.0.0.1:8080", "169.254.64.7:80")}})
 	check(t, Inside(caller.Namespace, func() error { // what a kernel without them has not
-		r := ruleset{name: innerTable}
+		r := nftTable{name: upstreamTableName}
 		return r.remove()
 	}))
 	to := netip.MustParseAddr("127.0.0.1")
 	for _, protocol := range []string{"tcp", "udp"} {
-		if got := w.query(caller.Namespace, protocol, to, 8080); !strings.HasPrefix(got, "a ") {
+		if got := host.query(caller.Namespace, protocol, to, 8080); !strings.HasPrefix(got, "a ") {
 			t.Errorf("by %s: %q", protocol, got)
 		}
 	}
-	check(t, w.Leave(context.Background(), id))
-	if len(w.relays) > 0 {
+	check(t, host.Leave(context.Background(), id))
+	if len(host.upstreamProxies) > 0 {
 		t.Error("a relay is left of a network that is gone")
 	}
 	stop()
 }
 
-// local answers at loopback alone.
-func (w *world) local(namespace string, port uint16, serve func(net.Listener)) {
-	w.Helper()
+// serveLoopback answers at loopback alone.
+func (h *testHost) serveLoopback(namespace string, port uint16, serve func(net.Listener)) {
+	h.Helper()
 	var l net.Listener
-	check(w, Inside(namespace, func() (err error) {
+	check(h, Inside(namespace, func() (err error) {
 		l, err = net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
 		return err
 	}))
-	w.Cleanup(func() { l.Close() })
+	h.Cleanup(func() { l.Close() })
 	go serve(l)
 }
 
-func TestServicesAtLoopbackAreReached(t *testing.T) {
-	w := newWorld(t)
-	w.run()
-	_, caller := w.join()
+func TestLoopbackServicesAreReachable(t *testing.T) {
+	host := newTestHost(t)
+	host.run()
+	_, caller := host.join()
 	to := netip.MustParseAddr("127.0.0.1")
-	_, made := w.joinWith(Spec{Ports: []Port{{Port: 7000, To: 9001}}, Proxied: []cluster.Proxied{{Port: 9001, To: at(to, 9001)}, {Port: 80, To: at(to, 9001)}}})
-	w.local(made.Namespace, 9001, func(l net.Listener) {
+	_, made := host.joinWith(Spec{Ports: []Port{{Port: 7000, To: 9001}}, Proxied: []cluster.Proxied{{Port: 9001, To: addrPort(to, 9001)}, {Port: 80, To: addrPort(to, 9001)}}})
+	host.serveLoopback(made.Namespace, 9001, func(l net.Listener) {
 		for {
 			c, err := l.Accept()
 			if err != nil {
@@ -130,37 +130,37 @@ func TestServicesAtLoopbackAreReached(t *testing.T) {
 	})
 	own, from := made.Addresses[0], caller.Addresses[0]
 	for _, port := range []uint16{9001, 80} {
-		if got := w.query(caller.Namespace, "tcp", own, port); got != "local "+from.String() {
+		if got := host.query(caller.Namespace, "tcp", own, port); got != "local "+from.String() {
 			t.Errorf("port %d: %q", port, got)
 		}
 	}
-	if got := w.query(w.client, "tcp", node4, 7000); got != "local "+client4.String() {
+	if got := host.query(host.client, "tcp", node4, 7000); got != "local "+client4.String() {
 		t.Errorf("by the node's port: %q", got)
 	}
 }
 
 func TestExposedPaths(t *testing.T) {
-	w := newWorld(t)
-	stop := w.run()
+	host := newTestHost(t)
+	stop := host.run()
 	defer func() { stop() }()
-	_, caller := w.join()
-	id, made := w.joinWith(Spec{Exposed: []cluster.ExposedPath{{Port: 9102, Path: "/metrics", To: 8080}, {Port: 9102, Path: "/rpc", To: 8081, HTTP2: true}}})
-	w.local(made.Namespace, 8080, func(l net.Listener) {
-		_ = http.Serve(l, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			fmt.Fprint(w, r.URL, " for ", r.Header.Get("X-Forwarded-For"))
+	_, caller := host.join()
+	id, made := host.joinWith(Spec{Exposed: []cluster.ExposedPath{{Port: 9102, Path: "/metrics", To: 8080}, {Port: 9102, Path: "/rpc", To: 8081, HTTP2: true}}})
+	host.serveLoopback(made.Namespace, 8080, func(l net.Listener) {
+		_ = http.Serve(l, http.HandlerFunc(func(host http.ResponseWriter, r *http.Request) {
+			fmt.Fprint(host, r.URL, " for ", r.Header.Get("X-Forwarded-For"))
 		}))
 	})
-	w.local(made.Namespace, 8081, func(l net.Listener) {
-		s := http.Server{Protocols: protocols(false, true), Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Proto) })}
+	host.serveLoopback(made.Namespace, 8081, func(l net.Listener) {
+		s := http.Server{Protocols: httpProtocols(false, true), Handler: http.HandlerFunc(func(host http.ResponseWriter, r *http.Request) { fmt.Fprint(host, r.Proto) })}
 		_ = s.Serve(l)
 	})
 	get := func(path string) string {
 		client := http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, protocol, address string) (c net.Conn, err error) {
-			failed := Inside(caller.Namespace, func() error { c, err = (&net.Dialer{}).DialContext(ctx, protocol, address); return nil })
-			check(t, failed)
+			opErr := Inside(caller.Namespace, func() error { c, err = (&net.Dialer{}).DialContext(ctx, protocol, address); return nil })
+			check(t, opErr)
 			return c, err
 		}}}
-		r, err := client.Get("http://" + at(made.Addresses[0], 9102).String() + path)
+		r, err := client.Get("http://" + addrPort(made.Addresses[0], 9102).String() + path)
 		if err != nil {
 			return err.Error()
 		}
@@ -179,7 +179,7 @@ func TestExposedPaths(t *testing.T) {
 			t.Errorf("%s: %q, want %q", path, got, want)
 		}
 	}
-	_, err := w.Join(t.Context(), Spec{Alloc: id, Exposed: []cluster.ExposedPath{{Port: 9102, Path: "/healthy", To: 8080}, {Port: 9102, Path: "/metrics", To: 8080}}})
+	_, err := host.Join(t.Context(), Spec{Alloc: id, Exposed: []cluster.ExposedPath{{Port: 9102, Path: "/healthy", To: 8080}, {Port: 9102, Path: "/metrics", To: 8080}}})
 	check(t, err)
 	for path, want := range map[string]string{"/healthy": "200 ", "/metrics": "200 ", "/rpc": "404 "} {
 		if got := get(path); !strings.HasPrefix(got, want) {
@@ -190,7 +190,7 @@ func TestExposedPaths(t *testing.T) {
 	if got := get("/metrics"); !strings.Contains(got, "refused") {
 		t.Errorf("without an agent: %q", got)
 	}
-	w.open()
-	stop = w.run()
-	w.eventually("another agent serves it", func() bool { return strings.HasPrefix(get("/metrics"), "200 ") })
+	host.reopen()
+	stop = host.run()
+	host.eventually("another agent serves it", func() bool { return strings.HasPrefix(get("/metrics"), "200 ") })
 }

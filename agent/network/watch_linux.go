@@ -10,9 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// concerns reports whether a message of the kernel about interfaces or packet rules tells of something that may have to be mended: interfaces that came,
+// needsReconcile reports whether a message of the kernel about interfaces or packet rules tells of something that may have to be mended: interfaces that came,
 // or were ours and went, forwarding that was turned on or off for the whole machine or off for an interface, and rules that went.
-func concerns(family int, m netlink.Message, links string) bool {
+func needsReconcile(family int, m netlink.Message, links string) bool {
 	if family == unix.NETLINK_NETFILTER {
 		switch m.Header.Type & 0xff {
 		case unix.NFT_MSG_NEWTABLE, unix.NFT_MSG_DELTABLE, unix.NFT_MSG_NEWCHAIN, unix.NFT_MSG_DELCHAIN, unix.NFT_MSG_DELRULE, unix.NFT_MSG_DELSET:
@@ -23,9 +23,9 @@ func concerns(family int, m netlink.Message, links string) bool {
 	switch m.Header.Type {
 	case unix.RTM_NEWLINK:
 		const created = 1<<32 - 1 // all of its flags have changed
-		return len(m.Data) >= unix.SizeofIfInfomsg && binary.NativeEndian.Uint32(m.Data[12:]) == created && !strings.HasPrefix(nameIn(m), links)
+		return len(m.Data) >= unix.SizeofIfInfomsg && binary.NativeEndian.Uint32(m.Data[12:]) == created && !strings.HasPrefix(linkNameOf(m), links)
 	case unix.RTM_DELLINK:
-		return strings.HasPrefix(nameIn(m), links)
+		return strings.HasPrefix(linkNameOf(m), links)
 	case unix.RTM_NEWNETCONF:
 		const device, all = 1, -1 // which interface it is about
 		const forwards = 2
@@ -45,8 +45,8 @@ func concerns(family int, m netlink.Message, links string) bool {
 	return false
 }
 
-// nameIn is the name of the interface that a message is about.
-func nameIn(m netlink.Message) string {
+// linkNameOf is the name of the interface that a message is about.
+func linkNameOf(m netlink.Message) string {
 	if len(m.Data) < unix.SizeofIfInfomsg {
 		return ""
 	}
@@ -59,8 +59,8 @@ func nameIn(m netlink.Message) string {
 	return ""
 }
 
-// listenTo opens a connection on which the kernel tells of changes.
-func listenTo(family int, groups ...uint32) (*netlink.Conn, error) {
+// subscribeNetlink opens a connection on which the kernel tells of changes.
+func subscribeNetlink(family int, groups ...uint32) (*netlink.Conn, error) {
 	c, err := netlink.Dial(family, nil)
 	if err != nil {
 		return nil, err

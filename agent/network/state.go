@@ -11,12 +11,12 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// settingsFile holds what was changed on the machine itself.
-const settingsFile = "settings.json"
+// sysctlsFile holds what was changed on the machine itself.
+const sysctlsFile = "settings.json"
 
 // loadRecords reads what earlier processes kept. A file that cannot be read is of a machine that lost its power, and its networks with it.
-func loadRecords(dir string) (map[cluster.ID]record, error) {
-	all := map[cluster.ID]record{}
+func loadRecords(dir string) (map[cluster.ID]networkRecord, error) {
+	all := map[cluster.ID]networkRecord{}
 	entries, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
@@ -27,9 +27,9 @@ func loadRecords(dir string) (map[cluster.ID]record, error) {
 		if !is || err != nil || id.IsZero() {
 			continue
 		}
-		r := record{}
-		if load(filepath.Join(dir, entry.Name()), &r) != nil {
-			r = record{}
+		r := networkRecord{}
+		if loadJSON(filepath.Join(dir, entry.Name()), &r) != nil {
+			r = networkRecord{}
 		}
 		r.Alloc = id
 		all[id] = r
@@ -37,7 +37,7 @@ func loadRecords(dir string) (map[cluster.ID]record, error) {
 	return all, nil
 }
 
-func load(path string, into any) error {
+func loadJSON(path string, into any) error {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return err
@@ -45,8 +45,8 @@ func load(path string, into any) error {
 	return json.Unmarshal(text, into)
 }
 
-// save replaces a file as a whole. It is not forced to the disk: what it speaks of does not outlive the machine either.
-func save(path string, value any) error {
+// saveJSON replaces a file as a whole. It is not forced to the disk: what it speaks of does not outlive the machine either.
+func saveJSON(path string, value any) error {
 	text, err := json.Marshal(value)
 	if err != nil {
 		return err

@@ -33,7 +33,7 @@ func Inside(namespace string, f func() error) error {
 // Rehearse has f make networks and use them without a trace on this machine: they are on one that is there for f alone, a namespace with that address.
 // Dir is for that alone, too, and goes. Nothing keeps the networks meanwhile: what f should not have done by Run.
 func Rehearse(dir string, own netip.Addr, f func(*Networks) error) (err error) {
-	if err := forgetRehearsal(dir); err != nil {
+	if err := cleanUpDryRun(dir); err != nil {
 		return err
 	}
 	container.Apart(func() {
@@ -41,12 +41,12 @@ func Rehearse(dir string, own netip.Addr, f func(*Networks) error) (err error) {
 			err = fmt.Errorf("create network namespace: %w", err)
 			return
 		}
-		err = rehearse(dir, own, f)
+		err = dryRun(dir, own, f)
 	})
-	return errors.Join(err, forgetRehearsal(dir))
+	return errors.Join(err, cleanUpDryRun(dir))
 }
 
-func rehearse(dir string, own netip.Addr, f func(*Networks) error) error {
+func dryRun(dir string, own netip.Addr, f func(*Networks) error) error {
 	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {
 		return fmt.Errorf("open netlink socket: %w", err)
@@ -54,7 +54,7 @@ func rehearse(dir string, own netip.Addr, f func(*Networks) error) error {
 	defer h.Close()
 	lo, err := h.LinkByName("lo")
 	if err == nil {
-		err = errors.Join(h.LinkSetUp(lo), address(h, lo, own, own.BitLen(), netlink.SCOPE_UNIVERSE))
+		err = errors.Join(h.LinkSetUp(lo), addAddress(h, lo, own, own.BitLen(), netlink.SCOPE_UNIVERSE))
 	}
 	if err != nil {
 		return fmt.Errorf("set up test namespace: %w", err)
@@ -63,21 +63,21 @@ func rehearse(dir string, own netip.Addr, f func(*Networks) error) error {
 	if err != nil {
 		return err
 	}
-	defer n.release()
+	defer n.closeSockets()
 	defer n.Known(func(cluster.ID) bool { return false })
 	n.Assign(cluster.Subnet{AddressRange: cluster.AddressRange{IPv4: netip.MustParsePrefix("10.128.0.0/24")}})
 	return f(n)
 }
 
-// forgetRehearsal removes what a rehearsal has left that was killed.
-func forgetRehearsal(dir string) error {
+// cleanUpDryRun removes what a rehearsal has left that was killed.
+func cleanUpDryRun(dir string) error {
 	left, err := os.ReadDir(dir)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
 	for _, entry := range left {
-		if path := dir + "/" + entry.Name(); mounted(path) {
-			err = errors.Join(err, dropNamespace(path))
+		if path := dir + "/" + entry.Name(); isNamespaceMount(path) {
+			err = errors.Join(err, removeNamespace(path))
 		}
 	}
 	return errors.Join(err, os.RemoveAll(dir))
@@ -87,5 +87,5 @@ func forgetRehearsal(dir string) error {
 func (n *Networks) Lacks() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.noTable
+	return n.nftablesErr
 }

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestLegacyDoors(t *testing.T) {
+func TestLegacyCommands(t *testing.T) {
 	for _, c := range []struct{ name, rules, want string }{
 		{"nobody drops", "-P INPUT ACCEPT\n-P FORWARD ACCEPT\n-N DOCKER-USER\n", ""},
 		{"Docker", "-P INPUT ACCEPT\n-P FORWARD DROP\n-N DOCKER-USER\n-A DOCKER-USER -j RETURN",
@@ -27,7 +27,7 @@ func TestLegacyDoors(t *testing.T) {
 		{"nothing", "", ""},
 	} {
 		var got []string
-		for _, args := range legacyDoors(c.rules, "cl-", "clt0") {
+		for _, args := range legacyCommands(c.rules, "cl-", "clt0") {
 			got = append(got, strings.Join(args, " "))
 		}
 		if text := strings.Join(got, "\n"); text != c.want {

@@ -5,12 +5,12 @@ import (
 	"net/netip"
 )
 
-// firstNumber is the lowest that an allocation gets: 0 is the network itself, 1 the node.
-const firstNumber = 2
+// firstHostNumber is the lowest that an allocation gets: 0 is the network itself, 1 the node.
+const firstHostNumber = 2
 
-// draw picks one address of each prefix, with the same number in all of them. It goes on behind the last number that was drawn, so that an address rests
+// allocateAddrs picks one address of each prefix, with the same number in all of them. It goes on behind the last number that was drawn, so that an address rests
 // as long as possible before another allocation has it.
-func draw(prefixes []netip.Prefix, last uint32, used func(netip.Addr) bool) ([]netip.Addr, uint32, error) {
+func allocateAddrs(prefixes []netip.Prefix, last uint32, used func(netip.Addr) bool) ([]netip.Addr, uint32, error) {
 	if len(prefixes) == 0 {
 		return nil, 0, errors.New("this node has no subnet yet")
 	}
@@ -20,15 +20,15 @@ func draw(prefixes []netip.Prefix, last uint32, used func(netip.Addr) bool) ([]n
 			end = min(end, 1<<free)
 		}
 	}
-	if end--; end <= firstNumber { // the last is for broadcasts
+	if end--; end <= firstHostNumber { // the last is for broadcasts
 		return nil, 0, errors.New("this node's subnet is too small")
 	}
-	size := end - firstNumber
+	size := end - firstHostNumber
 	for i := range size {
-		number := firstNumber + (max(last, firstNumber-1)-firstNumber+1+i)%size
+		number := firstHostNumber + (max(last, firstHostNumber-1)-firstHostNumber+1+i)%size
 		all, free := make([]netip.Addr, 0, len(prefixes)), true
 		for _, p := range prefixes {
-			a := numbered(p, number)
+			a := nthAddr(p, number)
 			all, free = append(all, a), free && !used(a)
 		}
 		if free {
@@ -38,8 +38,8 @@ func draw(prefixes []netip.Prefix, last uint32, used func(netip.Addr) bool) ([]n
 	return nil, 0, errors.New("all addresses in this node's subnet are in use")
 }
 
-// numbered is an address of a prefix. The number has 16 bits.
-func numbered(p netip.Prefix, number uint32) netip.Addr {
+// nthAddr is an address of a prefix. The number has 16 bits.
+func nthAddr(p netip.Prefix, number uint32) netip.Addr {
 	b := p.Masked().Addr().AsSlice()
 	b[len(b)-1] |= byte(number)
 	b[len(b)-2] |= byte(number >> 8)

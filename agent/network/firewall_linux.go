@@ -15,55 +15,55 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// families are the tables' that others drop packets in.
-var families = map[nftables.TableFamily]string{nftables.TableFamilyIPv4: "ip", nftables.TableFamilyIPv6: "ip6", nftables.TableFamilyINet: "inet"}
+// familyNames are the tables' that others drop packets in.
+var familyNames = map[nftables.TableFamily]string{nftables.TableFamilyIPv4: "ip", nftables.TableFamilyIPv6: "ip6", nftables.TableFamilyINet: "inet"}
 
-// doorsLocked opens doors in others' chains that would drop what allocations send or get. With shut, ours are taken away.
-func (n *Networks) doorsLocked(shut bool) error {
-	n.legacyLocked(shut)
-	if n.noTable != nil {
+// syncFirewallLocked opens doors in others' chains that would drop what allocations send or get. With shut, ours are taken away.
+func (n *Networks) syncFirewallLocked(remove bool) error {
+	n.syncLegacyFirewallLocked(remove)
+	if n.nftablesErr != nil {
 		return nil
 	}
 	conn, err := nftables.New()
 	if err != nil {
 		return err
 	}
-	all, byName, err := n.chains(conn)
+	all, byName, err := n.listForeignChains(conn)
 	if err != nil {
 		return err
 	}
-	open, blocked := doors(all, n.config.Prefix, n.config.Tunnel)
-	if shut {
+	open, blocked := planAcceptRules(all, n.config.Prefix, n.config.Tunnel)
+	if remove {
 		open, blocked = nil, nil
 	}
 	for it, c := range byName { // where there may be one, also of earlier times
-		may := own(it, n.config.Prefix, n.config.Tunnel)
-		if may == nil {
+		allowed := acceptRulesFor(it, n.config.Prefix, n.config.Tunnel)
+		if allowed == nil {
 			continue
 		}
-		if err := n.open(conn, c, may, open[it]); err != nil {
-			n.blockedLocked(it, err)
+		if err := n.syncChain(conn, c, allowed, open[it]); err != nil {
+			n.warnBlockedLocked(it, err)
 		}
 	}
 	for _, it := range blocked {
-		n.blockedLocked(it, nil)
+		n.warnBlockedLocked(it, nil)
 	}
 	return nil
 }
 
-// chains are those of others, none where the kernel has no nftables, which the table will meet as well.
-func (n *Networks) chains(conn *nftables.Conn) (all []chain, byName map[chain]*nftables.Chain, err error) {
+// listForeignChains are those of others, none where the kernel has no nftables, which the table will meet as well.
+func (n *Networks) listForeignChains(conn *nftables.Conn) (all []foreignChain, byName map[foreignChain]*nftables.Chain, err error) {
 	found, err := conn.ListChains()
-	if errors.Is(err, unix.EINVAL) || lacks(err) {
+	if errors.Is(err, unix.EINVAL) || isUnsupported(err) {
 		return nil, nil, nil
 	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("list firewall rules: %w", err)
 	}
-	byName = map[chain]*nftables.Chain{}
+	byName = map[foreignChain]*nftables.Chain{}
 	for _, c := range found {
-		if family, ok := families[c.Table.Family]; ok && c.Table.Name != n.table.name {
-			it := described(c, family)
+		if family, ok := familyNames[c.Table.Family]; ok && c.Table.Name != n.nat.name {
+			it := describeChain(c, family)
 			all, byName[it] = append(all, it), c
 		}
 	}
@@ -77,19 +77,19 @@ func (n *Networks) Obstacles() (all []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	found, _, err := n.chains(conn)
+	found, _, err := n.listForeignChains(conn)
 	if err != nil {
 		return nil, err
 	}
-	_, blocked := doors(found, n.config.Prefix, n.config.Tunnel)
+	_, blocked := planAcceptRules(found, n.config.Prefix, n.config.Tunnel)
 	for _, c := range blocked {
-		all = append(all, fmt.Sprintf("%s drops packets by default: %s", c.where(), n.remedy(c)))
+		all = append(all, fmt.Sprintf("%s drops packets by default: %s", c.displayName(), n.remedy(c)))
 	}
 	return all, nil
 }
 
-// legacyLocked does it in tables of the old kind, if somebody uses them.
-func (n *Networks) legacyLocked(shut bool) {
+// syncLegacyFirewallLocked does it in tables of the old kind, if somebody uses them.
+func (n *Networks) syncLegacyFirewallLocked(remove bool) {
 	for names, programs := range map[string][]string{
 		"/proc/net/ip_tables_names":  {"iptables-legacy", "iptables"},
 		"/proc/net/ip6_tables_names": {"ip6tables-legacy", "ip6tables"},
@@ -104,9 +104,9 @@ func (n *Networks) legacyLocked(shut bool) {
 		}
 		rules, err := exec.Command(programs[i], "-w", "5", "-S").Output()
 		links, tunnel := n.config.Prefix, n.config.Tunnel
-		commands := legacyDoors(string(rules), links, tunnel)
-		if shut {
-			commands = legacyDoors(strings.ReplaceAll(string(rules), " DROP\n", " ACCEPT\n"), links, tunnel) // then none are needed
+		commands := legacyCommands(string(rules), links, tunnel)
+		if remove {
+			commands = legacyCommands(strings.ReplaceAll(string(rules), " DROP\n", " ACCEPT\n"), links, tunnel) // then none are needed
 		}
 		for _, args := range commands {
 			if err == nil {
@@ -114,21 +114,21 @@ func (n *Networks) legacyLocked(shut bool) {
 			}
 		}
 		if err != nil {
-			n.blockedLocked(chain{Family: "ip", Table: "filter", Name: "FORWARD", Hook: "forward"}, fmt.Errorf("%s: %w", programs[i], err))
+			n.warnBlockedLocked(foreignChain{Family: "ip", Table: "filter", Name: "FORWARD", Hook: "forward"}, fmt.Errorf("%s: %w", programs[i], err))
 		}
 	}
 }
 
-// blockedLocked tells once what people must do themselves.
-func (n *Networks) blockedLocked(c chain, err error) {
-	if n.told[c] {
+// warnBlockedLocked tells once what people must do themselves.
+func (n *Networks) warnBlockedLocked(c foreignChain, err error) {
+	if n.firewallWarned[c] {
 		return
 	}
-	if n.told == nil {
-		n.told = map[chain]bool{}
+	if n.firewallWarned == nil {
+		n.firewallWarned = map[foreignChain]bool{}
 	}
-	n.told[c] = true
-	log := n.config.Log.With("why", c.where())
+	n.firewallWarned[c] = true
+	log := n.config.Log.With("why", c.displayName())
 	if err != nil {
 		log = log.With("err", err)
 	}
@@ -142,13 +142,13 @@ func (n *Networks) blockedLocked(c chain, err error) {
 	}
 }
 
-// where names the chain to people.
-func (c chain) where() string {
+// displayName names the chain to people.
+func (c foreignChain) displayName() string {
 	return fmt.Sprintf("chain %s of table %s %s", c.Name, c.Family, c.Table)
 }
 
 // remedy is what people do so that the chain lets allocations pass.
-func (n *Networks) remedy(c chain) string {
+func (n *Networks) remedy(c foreignChain) string {
 	rule := fmt.Sprintf("run nft insert rule %s %s %s", c.Family, c.Table, c.Name)
 	switch {
 	case c.Table == "firewalld":
@@ -159,8 +159,8 @@ func (n *Networks) remedy(c chain) string {
 	return fmt.Sprintf("%s iifname '\"%s*\"' accept, and the same with oifname", rule, n.config.Prefix)
 }
 
-func described(c *nftables.Chain, family string) chain {
-	it := chain{Family: family, Table: c.Table.Name, Name: c.Name, Drops: c.Policy != nil && *c.Policy == nftables.ChainPolicyDrop}
+func describeChain(c *nftables.Chain, family string) foreignChain {
+	it := foreignChain{Family: family, Table: c.Table.Name, Name: c.Name, DefaultDrop: c.Policy != nil && *c.Policy == nftables.ChainPolicyDrop}
 	if c.Hooknum != nil && c.Type == nftables.ChainTypeFilter {
 		switch *c.Hooknum {
 		case *nftables.ChainHookForward:
@@ -172,82 +172,82 @@ func described(c *nftables.Chain, family string) chain {
 	return it
 }
 
-// open makes these our only rules in a chain, of those that we may have there. They go first, but for what people say of the same interfaces.
-func (n *Networks) open(conn *nftables.Conn, c *nftables.Chain, may, doors []door) error {
+// syncChain makes these our only rules in a chain, of those that we may have there. They go first, but for what people say of the same interfaces.
+func (n *Networks) syncChain(conn *nftables.Conn, c *nftables.Chain, allowed, wanted []acceptRule) error {
 	rules, err := conn.GetRules(c.Table, c)
 	if err != nil {
 		return err
 	}
-	known, want := expressions(may), expressions(doors)
-	var ours []*nftables.Rule
-	var said uint64
-	over, late := false, false // no packet comes further; one of ours stands behind that
+	known, want := ruleExpressions(allowed), ruleExpressions(wanted)
+	var ownRules []*nftables.Rule
+	var insertAfter uint64
+	terminated, shadowed := false, false // no packet comes further; one of ours stands behind that
 	for _, r := range rules {
 		if slices.ContainsFunc(known, func(e []expr.Any) bool { return sameRule(r, e) }) {
-			ours, late = append(ours, r), late || over
-		} else if over = over || final(r); !over && concernsUs(r, n.config.Prefix, n.config.Tunnel) {
-			said = r.Handle
+			ownRules, shadowed = append(ownRules, r), shadowed || terminated
+		} else if terminated = terminated || isTerminalRule(r); !terminated && matchesOwnLinks(r, n.config.Prefix, n.config.Tunnel) {
+			insertAfter = r.Handle
 		}
 	}
-	if !late && slices.EqualFunc(ours, want, sameRule) {
+	if !shadowed && slices.EqualFunc(ownRules, want, sameRule) {
 		return nil
 	}
-	for _, r := range ours {
+	for _, r := range ownRules {
 		if err := conn.DelRule(r); err != nil {
 			return err
 		}
 	}
 	for _, e := range slices.Backward(want) {
-		if said == 0 {
+		if insertAfter == 0 {
 			conn.InsertRule(&nftables.Rule{Table: c.Table, Chain: c, Exprs: e})
 		} else {
-			conn.AddRule(&nftables.Rule{Table: c.Table, Chain: c, Exprs: e, Position: said}) // behind that one
+			conn.AddRule(&nftables.Rule{Table: c.Table, Chain: c, Exprs: e, Position: insertAfter}) // behind that one
 		}
 	}
 	return conn.Flush()
 }
 
-func expressions(doors []door) (all [][]expr.Any) {
-	for _, d := range doors {
+func ruleExpressions(wanted []acceptRule) (all [][]expr.Any) {
+	for _, d := range wanted {
 		all = append(all, d.expressions()...)
 	}
 	return all
 }
 
 // expressions are the door as rules, written as iptables does.
-func (d door) expressions() [][]expr.Any {
+func (a acceptRule) expressions() [][]expr.Any {
 	var head []expr.Any
-	if d.In != "" {
-		head = append(head, named(expr.CmpOpEq, expr.MetaKeyIIFNAME, d.In+"*")...)
+	if a.In != "" {
+		head = append(head, matchIfname(expr.CmpOpEq, expr.MetaKeyIIFNAME, a.In+"*")...)
 	}
-	if d.Out != "" {
-		head = append(head, named(expr.CmpOpEq, expr.MetaKeyOIFNAME, d.Out+"*")...)
+	if a.Out != "" {
+		head = append(head, matchIfname(expr.CmpOpEq, expr.MetaKeyOIFNAME, a.Out+"*")...)
 	}
 	kind := expr.VerdictAccept
-	if d.Back {
+	if a.Return {
 		kind = expr.VerdictReturn
 	}
-	tail := append(one(&expr.Counter{}), verdict(kind, "")...)
-	if !d.DNS {
+	tail := append(exprList(&expr.Counter{}), verdictExpr(kind, "")...)
+	if !a.DNS {
 		return [][]expr.Any{slices.Concat(head, tail)}
 	}
 	var all [][]expr.Any
 	for _, protocol := range []byte{unix.IPPROTO_UDP, unix.IPPROTO_TCP} {
-		all = append(all, slices.Concat(head, l4(protocol), port(first), equal(0, 53), tail))
+		all = append(all, slices.Concat(head, matchL4Proto(protocol), loadDstPort(reg1), matchEqual(0, 53), tail))
 	}
 	return all
 }
 
-// concernsUs reports whether a rule names our interfaces.
-func concernsUs(r *nftables.Rule, links, tunnel string) bool {
+// matchesOwnLinks reports whether a rule names our interfaces.
+func matchesOwnLinks(r *nftables.Rule, links, tunnel string) bool {
 	return slices.ContainsFunc(r.Exprs, func(e expr.Any) bool {
 		c, is := e.(*expr.Cmp)
 		return is && (bytes.HasPrefix(c.Data, []byte(links)) || tunnel != "" && bytes.HasPrefix(c.Data, []byte(tunnel)))
 	})
 }
 
-// final reports whether a rule decides about every packet.
-func final(r *nftables.Rule) bool {
+// isTerminalRule reports whether a rule decides about every packet.
+func isTerminalRule(r *nftables.Rule) bool {
 	decides := false
 	for _, e := range r.Exprs {
 		switch e := e.(type) {
@@ -265,8 +265,8 @@ func final(r *nftables.Rule) bool {
 	return decides
 }
 
-// plain are expressions in the words that ours have: what saves and restores rules may write them otherwise.
-func plain(written []expr.Any) (all []expr.Any) {
+// normalizeExprs are expressions in the words that ours have: what saves and restores rules may write them otherwise.
+func normalizeExprs(written []expr.Any) (all []expr.Any) {
 	for _, e := range written {
 		switch e := e.(type) {
 		case *expr.Payload: // the protocol, as iptables writes it since 1.8.10
@@ -275,8 +275,8 @@ func plain(written []expr.Any) (all []expr.Any) {
 				continue
 			}
 		case *expr.Match: // the port, as it did up to 1.8.7
-			if to, only := portOf(e.Info); only {
-				all = append(all, slices.Concat(port(first), equal(byte(to>>8), byte(to)))...)
+			if to, only := matchedDstPort(e.Info); only {
+				all = append(all, slices.Concat(loadDstPort(reg1), matchEqual(byte(to>>8), byte(to)))...)
 				continue
 			}
 		}
@@ -285,8 +285,8 @@ func plain(written []expr.Any) (all []expr.Any) {
 	return all
 }
 
-// portOf is the port to which packets go that fit, if nothing else is asked of them.
-func portOf(info xt.InfoAny) (uint16, bool) {
+// matchedDstPort is the port to which packets go that fit, if nothing else is asked of them.
+func matchedDstPort(info xt.InfoAny) (uint16, bool) {
 	any := [2]uint16{0, 65535}
 	switch m := info.(type) {
 	case *xt.Udp:
@@ -299,7 +299,7 @@ func portOf(info xt.InfoAny) (uint16, bool) {
 
 // sameRule compares what a rule says, not what it has counted.
 func sameRule(r *nftables.Rule, want []expr.Any) bool {
-	return slices.EqualFunc(plain(r.Exprs), want, func(a, b expr.Any) bool {
+	return slices.EqualFunc(normalizeExprs(r.Exprs), want, func(a, b expr.Any) bool {
 		if _, is := a.(*expr.Counter); is {
 			_, is = b.(*expr.Counter)
 			return is

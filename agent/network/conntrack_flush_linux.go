@@ -13,14 +13,14 @@ import (
 // is sent on one comes to another instance, which does not know it and says so at once. Else who asked would wait until he gives up.
 func (n *Networks) Lose(addresses []netip.Prefix) error {
 	for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {
-		var all []remembered
-		err := connections(selection{family: family}, func(r remembered) {
-			if r.to != r.answers && slices.ContainsFunc(addresses, func(p netip.Prefix) bool { return p.Contains(r.answers.Addr()) }) {
+		var all []conntrackEntry
+		err := dumpConntrack(conntrackFilter{family: family}, func(r conntrackEntry) {
+			if r.to != r.replySrc && slices.ContainsFunc(addresses, func(p netip.Prefix) bool { return p.Contains(r.replySrc.Addr()) }) {
 				all = append(all, r)
 			}
 		})
 		for _, r := range all {
-			err = errors.Join(err, r.forget(family))
+			err = errors.Join(err, r.delete(family))
 		}
 		if err != nil && !errors.Is(err, unix.EOPNOTSUPP) && !errors.Is(err, unix.EINVAL) { // a kernel that does not tell
 			return fmt.Errorf("delete conntrack entries for lost nodes: %w", err)

@@ -21,31 +21,31 @@ import (
 // gateway6 is the node as an allocation sees it by IPv6. It is the same at every allocation's interface.
 var gateway6 = netip.MustParseAddr("fe80::1")
 
-// errOtherEnd says that an interface of the node does not lead to the namespace.
-var errOtherEnd = errors.New("the interface has an unexpected peer")
+// errWrongPeer says that an interface of the node does not lead to the namespace.
+var errWrongPeer = errors.New("the interface has an unexpected peer")
 
 // linkName is the name of the node's interface to an allocation: as much of the ID as fits.
 func linkName(prefix string, id cluster.ID) string {
 	return prefix + hex.EncodeToString(id[:])[:min(12, unix.IFNAMSIZ-1-len(prefix))]
 }
 
-// connect makes the pair of interfaces between the node and the allocation's namespace, or completes it. Narrow are the addresses to which packets are to be
+// setupVeth makes the pair of interfaces between the node and the allocation's namespace, or completes it. Narrow are the addresses to which packets are to be
 // smaller, with their MTU.
-func connect(h *netlink.Handle, name, namespace string, r record, narrow map[netip.Prefix]int) error {
-	err := connectOnce(h, name, namespace, r, narrow)
-	if errors.Is(err, errOtherEnd) || errors.Is(err, unix.ENODEV) { // the namespace that it led to was replaced, or is just going, and the interface with it
+func setupVeth(h *netlink.Handle, name, namespace string, r networkRecord, routeMTUs map[netip.Prefix]int) error {
+	err := trySetupVeth(h, name, namespace, r, routeMTUs)
+	if errors.Is(err, errWrongPeer) || errors.Is(err, unix.ENODEV) { // the namespace that it led to was replaced, or is just going, and the interface with it
 		if err := removeLink(h, name); err != nil {
 			return err
 		}
-		err = connectOnce(h, name, namespace, r, narrow)
+		err = trySetupVeth(h, name, namespace, r, routeMTUs)
 	}
 	return err
 }
 
-func connectOnce(h *netlink.Handle, name, namespace string, r record, narrow map[netip.Prefix]int) error {
+func trySetupVeth(h *netlink.Handle, name, namespace string, r networkRecord, routeMTUs map[netip.Prefix]int) error {
 	link, err := h.LinkByName(name)
 	if errors.As(err, &netlink.LinkNotFoundError{}) {
-		link, err = makePair(h, name, namespace)
+		link, err = createVeth(h, name, namespace)
 	}
 	if err != nil {
 		return fmt.Errorf("create interface %s: %w", name, err)
@@ -55,21 +55,21 @@ func connectOnce(h *netlink.Handle, name, namespace string, r record, narrow map
 			return fmt.Errorf("name interface %s: %w", name, err)
 		}
 	}
-	if err := lead(h, link, r.Addresses); err != nil {
+	if err := configureHostEnd(h, link, r.Addresses); err != nil {
 		return fmt.Errorf("set up interface %s: %w", name, err)
 	}
-	if err := furnish(namespace, link.Attrs(), r.Addresses, narrow); err != nil {
+	if err := configureAllocEnd(namespace, link.Attrs(), r.Addresses, routeMTUs); err != nil {
 		return fmt.Errorf("set up interface %s in %s: %w", Interface, namespace, err)
 	}
-	if err := carries(h, link); err != nil || !hasIPv6(r.Addresses) {
+	if err := waitLinkUp(h, link); err != nil || !hasIPv6(r.Addresses) {
 		return err
 	}
-	return answers(h, link, gateway6)
+	return waitAddrReady(h, link, gateway6)
 }
 
-// carries waits until the end that was turned on first sends: it learns later that the other one is on, and drops what it should send meanwhile, so that
+// waitLinkUp waits until the end that was turned on first sends: it learns later that the other one is on, and drops what it should send meanwhile, so that
 // whoever is first to ask would wait a second.
-func carries(h *netlink.Handle, link netlink.Link) error {
+func waitLinkUp(h *netlink.Handle, link netlink.Link) error {
 	err := poll(func() (bool, error) {
 		l, err := h.LinkByIndex(link.Attrs().Index)
 		return err == nil && l.Attrs().OperState == netlink.OperUp, err
@@ -80,8 +80,8 @@ func carries(h *netlink.Handle, link netlink.Link) error {
 	return nil
 }
 
-// answers waits until an IPv6 address of this side can be found by the other one: the kernel gives them to interfaces some time after it was told to.
-func answers(h *netlink.Handle, link netlink.Link, a netip.Addr) error {
+// waitAddrReady waits until an IPv6 address of this side can be found by the other one: the kernel gives them to interfaces some time after it was told to.
+func waitAddrReady(h *netlink.Handle, link netlink.Link, a netip.Addr) error {
 	err := poll(func() (bool, error) {
 		routes, err := h.RouteGetWithOptions(a.AsSlice(), &netlink.RouteGetOptions{OifIndex: link.Attrs().Index})
 		return err == nil && len(routes) > 0 && routes[0].Type == unix.RTN_LOCAL, nil
@@ -103,13 +103,13 @@ func poll(f func() (bool, error)) error {
 	return nil
 }
 
-func makePair(h *netlink.Handle, name, namespace string) (netlink.Link, error) {
-	there, err := os.Open(namespace)
+func createVeth(h *netlink.Handle, name, namespace string) (netlink.Link, error) {
+	nsFile, err := os.Open(namespace)
 	if err != nil {
 		return nil, err
 	}
-	defer there.Close()
-	pair := &netlink.Veth{LinkAttrs: netlink.NewLinkAttrs(), PeerName: Interface, PeerNamespace: netlink.NsFd(there.Fd())}
+	defer nsFile.Close()
+	pair := &netlink.Veth{LinkAttrs: netlink.NewLinkAttrs(), PeerName: Interface, PeerNamespace: netlink.NsFd(nsFile.Fd())}
 	pair.Name = name
 	if err := h.LinkAdd(pair); err != nil {
 		return nil, err
@@ -117,39 +117,39 @@ func makePair(h *netlink.Handle, name, namespace string) (netlink.Link, error) {
 	return h.LinkByName(name)
 }
 
-// settle gives the node's end of a pair the settings that it lacks, and reports whether there were any.
-func settle(name string) (lacked bool, err error) {
-	settings := []setting{
+// applyVethSysctls gives the node's end of a pair the settings that it lacks, and reports whether there were any.
+func applyVethSysctls(name string) (changed bool, err error) {
+	settings := []sysctl{
 		{Path: "ipv4/conf/" + name + "/forwarding", After: "1"},
 		{Path: "ipv4/conf/" + name + "/rp_filter", After: "1"}, // nobody sends in another's name
 		{Path: "ipv6/conf/" + name + "/accept_ra", After: "0"}, // an allocation is no router of ours
 	}
-	if read(everywhere6) != "1" {
-		settings = append(settings, setting{Path: "ipv6/conf/" + name + "/force_forwarding", After: "1"}) // kernels without it forward for all interfaces or none
+	if readSysctl(ipv6ForwardAll) != "1" {
+		settings = append(settings, sysctl{Path: "ipv6/conf/" + name + "/force_forwarding", After: "1"}) // kernels without it forward for all interfaces or none
 	}
 	for _, s := range settings {
-		if read(s.Path) == s.After {
+		if readSysctl(s.Path) == s.After {
 			continue
 		}
-		if err := set(s.Path, s.After); !errors.Is(err, os.ErrNotExist) {
-			if lacked = true; err != nil {
+		if err := writeSysctl(s.Path, s.After); !errors.Is(err, os.ErrNotExist) {
+			if changed = true; err != nil {
 				return true, err
 			}
 		}
 	}
-	return lacked, nil
+	return changed, nil
 }
 
-// lead makes the node's end of a pair the way to these addresses.
-func lead(h *netlink.Handle, link netlink.Link, to []netip.Addr) error {
-	if _, err := settle(link.Attrs().Name); err != nil {
+// configureHostEnd makes the node's end of a pair the way to these addresses.
+func configureHostEnd(h *netlink.Handle, link netlink.Link, to []netip.Addr) error {
+	if _, err := applyVethSysctls(link.Attrs().Name); err != nil {
 		return err
 	}
-	if err := address(h, link, gateway, 32, netlink.SCOPE_LINK); err != nil {
+	if err := addAddress(h, link, gateway, 32, netlink.SCOPE_LINK); err != nil {
 		return err
 	}
 	if hasIPv6(to) {
-		if err := address(h, link, gateway6, 64, netlink.SCOPE_LINK); err != nil {
+		if err := addAddress(h, link, gateway6, 64, netlink.SCOPE_LINK); err != nil {
 			return err
 		}
 	}
@@ -157,16 +157,16 @@ func lead(h *netlink.Handle, link netlink.Link, to []netip.Addr) error {
 		return err
 	}
 	for _, a := range to {
-		if err := h.RouteReplace(&netlink.Route{LinkIndex: link.Attrs().Index, Scope: netlink.SCOPE_LINK, Dst: host(a)}); err != nil {
+		if err := h.RouteReplace(&netlink.Route{LinkIndex: link.Attrs().Index, Scope: netlink.SCOPE_LINK, Dst: hostIPNet(a)}); err != nil {
 			return fmt.Errorf("add route to %s: %w", a, err)
 		}
 	}
 	return nil
 }
 
-// furnish sets up the allocation's end.
-func furnish(namespace string, outer *netlink.LinkAttrs, own []netip.Addr, narrow map[netip.Prefix]int) error {
-	h, err := kernelOf(namespace)
+// configureAllocEnd sets up the allocation's end.
+func configureAllocEnd(namespace string, outer *netlink.LinkAttrs, own []netip.Addr, routeMTUs map[netip.Prefix]int) error {
+	h, err := netlinkHandleAt(namespace)
 	if err != nil {
 		return err
 	}
@@ -176,13 +176,13 @@ func furnish(namespace string, outer *netlink.LinkAttrs, own []netip.Addr, narro
 	}
 	link, err := h.LinkByName(Interface)
 	if errors.As(err, &netlink.LinkNotFoundError{}) || err == nil && (link.Attrs().ParentIndex != outer.Index || outer.ParentIndex != link.Attrs().Index) {
-		return errOtherEnd
+		return errWrongPeer
 	}
 	if err != nil {
 		return err
 	}
 	for _, a := range own {
-		if err := address(h, link, a, a.BitLen(), netlink.SCOPE_UNIVERSE); err != nil {
+		if err := addAddress(h, link, a, a.BitLen(), netlink.SCOPE_UNIVERSE); err != nil {
 			return err
 		}
 	}
@@ -190,25 +190,25 @@ func furnish(namespace string, outer *netlink.LinkAttrs, own []netip.Addr, narro
 		return err
 	}
 	for _, a := range own {
-		way, all := gateway, netip.PrefixFrom(netip.IPv4Unspecified(), 0)
+		nextHop, all := gateway, netip.PrefixFrom(netip.IPv4Unspecified(), 0)
 		if a.Is6() {
-			way, all = gateway6, netip.PrefixFrom(netip.IPv6Unspecified(), 0)
+			nextHop, all = gateway6, netip.PrefixFrom(netip.IPv6Unspecified(), 0)
 		}
-		route := &netlink.Route{LinkIndex: link.Attrs().Index, Gw: way.AsSlice(), Flags: int(netlink.FLAG_ONLINK), Dst: network(all), Src: a.AsSlice()}
+		route := &netlink.Route{LinkIndex: link.Attrs().Index, Gw: nextHop.AsSlice(), Flags: int(netlink.FLAG_ONLINK), Dst: toIPNet(all), Src: a.AsSlice()}
 		if err := h.RouteReplace(route); err != nil {
-			return fmt.Errorf("add route via %s: %w", way, err)
+			return fmt.Errorf("add route via %s: %w", nextHop, err)
 		}
-		for to, mtu := range narrow {
+		for to, mtu := range routeMTUs {
 			if to.Addr().Is6() != a.Is6() {
 				continue
 			}
-			route.Dst, route.MTU = network(to), mtu
+			route.Dst, route.MTU = toIPNet(to), mtu
 			if err := h.RouteReplace(route); err != nil {
 				return fmt.Errorf("add route to %s: %w", to, err)
 			}
 		}
 		if a.Is6() {
-			if err := answers(h, link, a); err != nil {
+			if err := waitAddrReady(h, link, a); err != nil {
 				return err
 			}
 		}
@@ -216,8 +216,8 @@ func furnish(namespace string, outer *netlink.LinkAttrs, own []netip.Addr, narro
 	return nil
 }
 
-// kernelOf speaks to the kernel about another namespace.
-func kernelOf(namespace string) (*netlink.Handle, error) {
+// netlinkHandleAt speaks to the kernel about another namespace.
+func netlinkHandleAt(namespace string) (*netlink.Handle, error) {
 	file, err := os.Open(namespace)
 	if err != nil {
 		return nil, err
@@ -237,9 +237,9 @@ func loopbackUp(h *netlink.Handle) error {
 	return h.LinkSetUp(lo)
 }
 
-// address gives the interface an address that is usable at once.
-func address(h *netlink.Handle, link netlink.Link, a netip.Addr, bits int, scope netlink.Scope) error {
-	full := &netlink.Addr{IPNet: network(netip.PrefixFrom(a, bits)), Scope: int(scope)}
+// addAddress gives the interface an address that is usable at once.
+func addAddress(h *netlink.Handle, link netlink.Link, a netip.Addr, bits int, scope netlink.Scope) error {
+	full := &netlink.Addr{IPNet: toIPNet(netip.PrefixFrom(a, bits)), Scope: int(scope)}
 	if a.Is6() {
 		full.Flags = unix.IFA_F_NODAD
 	}
@@ -261,19 +261,19 @@ func removeLink(h *netlink.Handle, name string) error {
 	return nil
 }
 
-func network(p netip.Prefix) *net.IPNet {
+func toIPNet(p netip.Prefix) *net.IPNet {
 	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
 }
 
-func host(a netip.Addr) *net.IPNet { return network(netip.PrefixFrom(a, a.BitLen())) }
+func hostIPNet(a netip.Addr) *net.IPNet { return toIPNet(netip.PrefixFrom(a, a.BitLen())) }
 
 func hasIPv6(all []netip.Addr) bool { return slices.ContainsFunc(all, netip.Addr.Is6) }
 
-// set writes a setting of the thread's network namespace. Where it is so already it need not be allowed to.
-func set(path, value string) error {
+// writeSysctl writes a setting of the thread's network namespace. Where it is so already it need not be allowed to.
+func writeSysctl(path, value string) error {
 	err := os.WriteFile("/proc/sys/net/"+path, []byte(value), 0o644)
 	switch {
-	case err != nil && read(path) == value:
+	case err != nil && readSysctl(path) == value:
 		return nil
 	case errors.Is(err, unix.EROFS), errors.Is(err, os.ErrPermission):
 		return fmt.Errorf("%w: the agent needs write access to /proc/sys/net: run it outside a container and without systemd's ProtectKernelTunables", err)
@@ -281,8 +281,8 @@ func set(path, value string) error {
 	return err
 }
 
-// read reads one; "" if there is none.
-func read(path string) string {
+// readSysctl reads one; "" if there is none.
+func readSysctl(path string) string {
 	text, _ := os.ReadFile("/proc/sys/net/" + path)
 	return strings.TrimSpace(string(text))
 }

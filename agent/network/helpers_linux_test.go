@@ -76,8 +76,8 @@ var (
 	client4, client6 = netip.MustParseAddr("192.0.2.2"), netip.MustParseAddr("2001:db8::2")
 )
 
-// world is a machine on a LAN, with a client there.
-type world struct {
+// testHost is a machine on a LAN, with a client there.
+type testHost struct {
 	testing.TB
 	*Networks
 	config Config
@@ -85,13 +85,13 @@ type world struct {
 	next   byte   // the ID of an allocation
 }
 
-// newWorld makes one whose interfaces and settings are those of a machine that has never had networks. Prefixes are assigned.
-func newWorld(t testing.TB) *world {
+// newTestHost makes one whose interfaces and settings are those of a machine that has never had networks. Prefixes are assigned.
+func newTestHost(t testing.TB) *testHost {
 	t.Helper()
 	needsRoot(t)
-	w := &world{TB: t, config: Config{Dir: filepath.Join(t.TempDir(), "networks"), Tunnel: "cl-tunnel"}}
+	host := &testHost{TB: t, config: Config{Dir: filepath.Join(t.TempDir(), "networks"), Tunnel: "cl-tunnel"}}
 	if testing.Verbose() {
-		w.config.Log = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug}))
+		host.config.Log = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug}))
 	}
 	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	check(t, err)
@@ -105,46 +105,46 @@ func newWorld(t testing.TB) *world {
 		}
 		<-time.After(time.Millisecond)
 	}
-	w.flush()
+	host.flushRules()
 	for path, value := range map[string]string{"ipv4/ip_forward": "0", "ipv6/conf/all/forwarding": "0", "ipv4/conf/all/rp_filter": "1"} {
-		check(t, set(path, value))
+		check(t, writeSysctl(path, value))
 	}
-	w.client = filepath.Join(t.TempDir(), "client")
-	check(t, makeNamespace(w.client, nil))
-	t.Cleanup(func() { check(t, dropNamespace(w.client)) })
-	w.cable(h, "lan0", w.client, Interface, []netip.Prefix{netip.PrefixFrom(node4, 24), netip.PrefixFrom(node6, 64)},
+	host.client = filepath.Join(t.TempDir(), "client")
+	check(t, ensureNamespace(host.client, nil))
+	t.Cleanup(func() { check(t, removeNamespace(host.client)) })
+	host.addVeth(h, "lan0", host.client, Interface, []netip.Prefix{netip.PrefixFrom(node4, 24), netip.PrefixFrom(node6, 64)},
 		[]netip.Prefix{netip.PrefixFrom(client4, 24), netip.PrefixFrom(client6, 64)})
-	w.open()
-	t.Cleanup(func() { w.Known(func(cluster.ID) bool { return false }) })
-	return w
+	host.reopen()
+	t.Cleanup(func() { host.Known(func(cluster.ID) bool { return false }) })
+	return host
 }
 
-// cable connects the machine with another.
-func (w *world) cable(h *netlink.Handle, name, to, there string, own, others []netip.Prefix) {
-	w.Helper()
+// addVeth connects the machine with another.
+func (h *testHost) addVeth(handle *netlink.Handle, name, to, there string, own, others []netip.Prefix) {
+	h.Helper()
 	file, err := os.Open(to)
-	check(w, err)
+	check(h, err)
 	defer file.Close()
 	pair := &netlink.Veth{LinkAttrs: netlink.NewLinkAttrs(), PeerName: there, PeerNamespace: netlink.NsFd(file.Fd())}
 	pair.Name = name
-	check(w, h.LinkAdd(pair))
-	w.Cleanup(func() { check(w, removeLink(h, name)) })
-	link, err := h.LinkByName(name)
-	check(w, err)
-	check(w, errors.Join(h.LinkSetIP6AddrGenMode(link, nl.IN6_ADDR_GEN_MODE_NONE), h.LinkSetUp(link)))
-	check(w, inside(to, func() error {
-		h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
+	check(h, handle.LinkAdd(pair))
+	h.Cleanup(func() { check(h, removeLink(handle, name)) })
+	link, err := handle.LinkByName(name)
+	check(h, err)
+	check(h, errors.Join(handle.LinkSetIP6AddrGenMode(link, nl.IN6_ADDR_GEN_MODE_NONE), handle.LinkSetUp(link)))
+	check(h, inNamespace(to, func() error {
+		handle, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 		if err != nil {
 			return err
 		}
-		defer h.Close()
-		return errors.Join(loopbackUp(h), plug(h, there, others))
+		defer handle.Close()
+		return errors.Join(loopbackUp(handle), configureLink(handle, there, others))
 	}))
-	check(w, carries(h, link))
-	check(w, plug(h, name, own))
+	check(h, waitLinkUp(handle, link))
+	check(h, configureLink(handle, name, own))
 }
 
-func plug(h *netlink.Handle, name string, own []netip.Prefix) error {
+func configureLink(h *netlink.Handle, name string, own []netip.Prefix) error {
 	link, err := h.LinkByName(name)
 	if err != nil {
 		return err
@@ -152,13 +152,13 @@ func plug(h *netlink.Handle, name string, own []netip.Prefix) error {
 	if err := errors.Join(h.LinkSetIP6AddrGenMode(link, nl.IN6_ADDR_GEN_MODE_NONE), h.LinkSetUp(link)); err != nil {
 		return err
 	}
-	neighbour := netip.PrefixFrom(numbered(netip.MustParsePrefix("fe80::/64"), uint32(own[0].Addr().As16()[15])), 64)
+	neighbour := netip.PrefixFrom(nthAddr(netip.MustParsePrefix("fe80::/64"), uint32(own[0].Addr().As16()[15])), 64)
 	for _, p := range append(own, neighbour) { // IPv6 does not work without the latter
-		if err := address(h, link, p.Addr(), p.Bits(), netlink.SCOPE_UNIVERSE); err != nil {
+		if err := addAddress(h, link, p.Addr(), p.Bits(), netlink.SCOPE_UNIVERSE); err != nil {
 			return err
 		}
 		if p.Addr().Is6() {
-			if err := answers(h, link, p.Addr()); err != nil {
+			if err := waitAddrReady(h, link, p.Addr()); err != nil {
 				return err
 			}
 		}
@@ -166,79 +166,79 @@ func plug(h *netlink.Handle, name string, own []netip.Prefix) error {
 	return nil
 }
 
-// open begins anew, as an agent that was restarted.
-func (w *world) open() {
-	w.Helper()
-	if w.Networks != nil {
-		w.release()
+// reopen begins anew, as an agent that was restarted.
+func (h *testHost) reopen() {
+	h.Helper()
+	if h.Networks != nil {
+		h.closeSockets()
 	}
-	n, err := Open(w.config)
-	check(w, err)
+	n, err := Open(h.config)
+	check(h, err)
 	n.Assign(subnet)
-	w.Networks = n
+	h.Networks = n
 }
 
 // run runs the networks until the returned function is called, or the test ends.
-func (w *world) run() (stop func()) {
+func (h *testHost) run() (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
-	go func(n *Networks) { done <- n.Run(ctx) }(w.Networks)
+	go func(n *Networks) { done <- n.Run(ctx) }(h.Networks)
 	stopped := false
 	stop = func() {
 		if !stopped {
 			stopped = true
 			cancel()
-			check(w, <-done)
+			check(h, <-done)
 		}
 	}
-	w.Cleanup(stop)
+	h.Cleanup(stop)
 	return stop
 }
 
-// mended repairs once, as Run does.
-func (w *world) mended() {
-	w.Helper()
-	_, err := w.mend()
-	check(w, err)
+// mustReconcile repairs once, as Run does.
+func (h *testHost) mustReconcile() {
+	h.Helper()
+	_, err := h.reconcile()
+	check(h, err)
 }
 
 // eventually waits for what Run does by itself.
-func (w *world) eventually(what string, f func() bool) {
-	w.Helper()
+func (h *testHost) eventually(what string, f func() bool) {
+	h.Helper()
 	for deadline := time.Now().Add(waitTimeout); !f(); <-time.After(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			w.Fatalf("never: %s", what)
+			h.Fatalf("never: %s", what)
 		}
 	}
 }
 
-// alloc is the ID of another allocation.
-func (w *world) alloc() cluster.ID {
-	w.next++
-	return cluster.ID{0: w.next, 15: 0xff}
+// nextAllocID is the ID of another allocation.
+func (h *testHost) nextAllocID() cluster.ID {
+	h.next++
+	return cluster.ID{0: h.next, 15: 0xff}
 }
 
 // join makes a network for a new allocation.
-func (w *world) join(ports ...Port) (cluster.ID, Made) {
-	w.Helper()
-	id := w.alloc()
-	made, err := w.Join(context.Background(), Spec{Alloc: id, Ports: ports})
-	check(w, err)
+func (h *testHost) join(ports ...Port) (cluster.ID, Made) {
+	h.Helper()
+	id := h.nextAllocID()
+	made, err := h.Join(context.Background(), Spec{Alloc: id, Ports: ports})
+	check(h, err)
 	return id, made
 }
 
-// answer serves a port inside until the test ends: who connects, or sends something, is told the name and its own address as it is seen there.
-func (w *world) answer(namespace, name string, port uint16) {
-	w.Helper()
+// serveName serves a port inside until the test ends: who connects, or sends something, is told the name and its own address as it is seen there.
+func (h *testHost) serveName(namespace, name string, port uint16) {
+	h.Helper()
 	var tcp net.Listener
 	var udp net.PacketConn
-	check(w, inside(namespace, func() (err error) {
+	check(h, inNamespace(namespace, func() (err error) {
 		if tcp, err = net.Listen("tcp", fmt.Sprintf(":%d", port)); err == nil {
 			udp, err = net.ListenPacket("udp", fmt.Sprintf(":%d", port))
 		}
 		return err
 	}))
-	w.Cleanup(func() { tcp.Close(); udp.Close() })
+	h.Cleanup(func() { tcp.Close(); udp.Close() })
 	go func() {
 		for {
 			c, err := tcp.Accept()
@@ -265,8 +265,8 @@ func (w *world) answer(namespace, name string, port uint16) {
 
 func addrOf(a net.Addr) netip.Addr { return netip.MustParseAddrPort(a.String()).Addr().Unmap() }
 
-// here is the machine's own namespace.
-const here = "/proc/self/ns/net"
+// hostNamespace is the machine's own namespace.
+const hostNamespace = "/proc/self/ns/net"
 
 const (
 	// waitTimeout limits the wait for something that must happen. It is generous because the host
@@ -276,57 +276,57 @@ const (
 	pollTimeout = 300 * time.Millisecond
 )
 
-// ask returns the port's response to a client in the namespace, or "" if none arrives within
+// tryQuery returns the port's response to a client in the namespace, or "" if none arrives within
 // pollTimeout. Use query where a response is required.
-func (w *world) ask(namespace, protocol string, address netip.Addr, port uint16) string {
-	w.Helper()
-	c := w.dial(namespace, protocol, address, port)
+func (h *testHost) tryQuery(namespace, protocol string, address netip.Addr, port uint16) string {
+	h.Helper()
+	c := h.dial(namespace, protocol, address, port)
 	if c == nil {
 		return ""
 	}
 	defer c.Close()
-	return told(c)
+	return tryResponse(c)
 }
 
 // query is ask for a port that must respond to the first attempt, however long that takes.
-func (w *world) query(namespace, protocol string, address netip.Addr, port uint16) string {
-	w.Helper()
-	c := w.mustDial(namespace, protocol, address, port)
+func (h *testHost) query(namespace, protocol string, address netip.Addr, port uint16) string {
+	h.Helper()
+	c := h.mustDial(namespace, protocol, address, port)
 	defer c.Close()
 	return awaitResponse(c)
 }
 
 // connect is dial for what must be there.
-func (w *world) connect(namespace, protocol string, address netip.Addr, port uint16) (c net.Conn) {
-	w.Helper()
-	w.eventually("a connection", func() bool { c = w.dial(namespace, protocol, address, port); return c != nil })
+func (h *testHost) connect(namespace, protocol string, address netip.Addr, port uint16) (c net.Conn) {
+	h.Helper()
+	h.eventually("a connection", func() bool { c = h.dial(namespace, protocol, address, port); return c != nil })
 	return c
 }
 
 // dial returns nil if no connection is established within pollTimeout.
-func (w *world) dial(namespace, protocol string, address netip.Addr, port uint16) net.Conn {
+func (h *testHost) dial(namespace, protocol string, address netip.Addr, port uint16) net.Conn {
 	c, _ := dialWithin(namespace, protocol, netip.AddrPortFrom(address, port), pollTimeout)
 	return c
 }
 
 // mustDial is dial for a port that must accept the first attempt.
-func (w *world) mustDial(namespace, protocol string, address netip.Addr, port uint16) net.Conn {
-	w.Helper()
+func (h *testHost) mustDial(namespace, protocol string, address netip.Addr, port uint16) net.Conn {
+	h.Helper()
 	c, err := dialWithin(namespace, protocol, netip.AddrPortFrom(address, port), waitTimeout)
-	check(w, err)
+	check(h, err)
 	return c
 }
 
 func dialWithin(namespace, protocol string, to netip.AddrPort, timeout time.Duration) (c net.Conn, err error) {
-	err = inside(namespace, func() (err error) {
+	err = inNamespace(namespace, func() (err error) {
 		c, err = (&net.Dialer{Timeout: timeout, FallbackDelay: -1}).Dial(protocol, to.String())
 		return err
 	})
 	return c, err
 }
 
-// told returns the peer's response, or "" if none arrives within pollTimeout.
-func told(c net.Conn) string { return responseWithin(c, pollTimeout) }
+// tryResponse returns the peer's response, or "" if none arrives within pollTimeout.
+func tryResponse(c net.Conn) string { return responseWithin(c, pollTimeout) }
 
 // awaitResponse is told for a peer that must respond.
 func awaitResponse(c net.Conn) string { return responseWithin(c, waitTimeout) }
@@ -344,61 +344,61 @@ func responseWithin(c net.Conn, timeout time.Duration) string {
 }
 
 // expect asks by TCP and UDP.
-func (w *world) expect(from string, address netip.Addr, port uint16, want string) {
-	w.Helper()
+func (h *testHost) expect(from string, address netip.Addr, port uint16, want string) {
+	h.Helper()
 	for _, protocol := range []string{"tcp", "udp"} {
-		got := w.ask(from, protocol, address, port)
+		got := h.tryQuery(from, protocol, address, port)
 		for end := time.Now().Add(waitTimeout); got == "" && want != "" && time.Now().Before(end); { // on a busy machine the first packet may find no link yet
-			got = w.ask(from, protocol, address, port)
+			got = h.tryQuery(from, protocol, address, port)
 		}
 		if got != want {
-			w.Errorf("%s:%d by %s answers %q, want %q", address, port, protocol, got, want)
+			h.Errorf("%s:%d by %s answers %q, want %q", address, port, protocol, got, want)
 		}
 	}
 }
 
-// rules are all packet rules of the machine: their tables, chains, and what stands there.
-func (w *world) rules() string {
-	w.Helper()
+// dumpRules are all packet rules of the machine: their tables, chains, and what stands there.
+func (h *testHost) dumpRules() string {
+	h.Helper()
 	conn, err := nftables.New()
-	check(w, err)
+	check(h, err)
 	chains, err := conn.ListChains()
-	check(w, err)
+	check(h, err)
 	var all []string
 	for _, c := range chains {
 		rules, err := conn.GetRules(c.Table, c)
-		check(w, err)
+		check(h, err)
 		all = append(all, fmt.Sprintf("table %s chain %s: %d rules", c.Table.Name, c.Name, len(rules)))
 	}
 	tables, err := conn.ListTables()
-	check(w, err)
+	check(h, err)
 	for _, t := range tables {
 		sets, err := conn.GetSets(t)
-		check(w, err)
+		check(h, err)
 		all = append(all, fmt.Sprintf("table %s: %d sets", t.Name, len(sets)))
 	}
 	slices.Sort(all)
 	return strings.Join(append(all, ""), "\n")
 }
 
-// flush removes all packet rules, as some firewalls do at their start.
-func (w *world) flush() {
-	w.Helper()
+// flushRules removes all packet rules, as some firewalls do at their start.
+func (h *testHost) flushRules() {
+	h.Helper()
 	conn, err := nftables.New()
-	check(w, err)
+	check(h, err)
 	conn.FlushRuleset()
-	check(w, conn.Flush())
+	check(h, conn.Flush())
 }
 
 // command is the output of a program on the machine.
-func (w *world) command(program string, args ...string) string {
-	w.Helper()
+func (h *testHost) command(program string, args ...string) string {
+	h.Helper()
 	out, err := exec.Command(program, args...).CombinedOutput()
 	if err != nil {
-		w.Fatalf("%s %s: %v\n%s", program, strings.Join(args, " "), err, out)
+		h.Fatalf("%s %s: %v\n%s", program, strings.Join(args, " "), err, out)
 	}
 	return string(out)
 }
 
-// inside runs f on a thread in the namespace.
-var inside = Inside
+// inNamespace runs f on a thread in the namespace.
+var inNamespace = Inside

@@ -18,26 +18,26 @@ import (
 	"time"
 )
 
-// peer is another program that gives containers networks, on the machine of the world.
-type peer interface {
+// networkProvider is another program that gives containers networks, on the machine of the world.
+type networkProvider interface {
 	join(namespace string, port Port) // makes a network, with a port of the machine unless that is zero
 	leave(namespace string)
 }
 
 // cni are the plugins bridge, host-local and portmap, in the folder that CNI_PATH names.
 type cni struct {
-	*world
+	*testHost
 	path string
 	data string
 	last map[string]json.RawMessage // what bridge answered, by namespace
 }
 
-func newCNI(w *world) peer {
+func newCNI(host *testHost) networkProvider {
 	path := os.Getenv("CNI_PATH")
 	if path == "" {
-		w.Skip("CNI_PATH names no folder with the plugins")
+		host.Skip("CNI_PATH names no folder with the plugins")
 	}
-	return &cni{w, path, w.TempDir(), map[string]json.RawMessage{}}
+	return &cni{host, path, host.TempDir(), map[string]json.RawMessage{}}
 }
 
 func (c *cni) join(namespace string, port Port) {
@@ -77,39 +77,39 @@ func (c *cni) plugin(command, namespace, name string, previous json.RawMessage, 
 
 // docker is an engine of its own on the machine, and a container.
 type docker struct {
-	*world
+	*testHost
 	http.Client
 }
 
-func newDocker(w *world) *docker {
+func newDocker(host *testHost) *docker {
 	if testing.Short() {
-		w.Skip("needs root")
+		host.Skip("needs root")
 	}
 	for _, program := range []string{"dockerd", "docker", "containerd", "iptables"} {
 		if _, err := exec.LookPath(program); err != nil {
-			w.Skip(err)
+			host.Skip(err)
 		}
 	}
 	dir, err := os.MkdirTemp("", "d") // a socket's path is short
-	check(w, err)
-	w.Cleanup(func() { os.RemoveAll(dir) })
+	check(host, err)
+	host.Cleanup(func() { os.RemoveAll(dir) })
 	socket := filepath.Join(dir, "s")
 	engine := exec.Command("dockerd", "--data-root", dir+"/data", "--exec-root", dir+"/run", "--pidfile", dir+"/pid", "--host", "unix://"+socket, "--userland-proxy=false")
-	check(w, engine.Start())
-	w.Cleanup(func() {
-		check(w, errors.Join(engine.Process.Signal(os.Interrupt), engine.Wait()))
-		w.command("ip", "link", "del", "docker0")
+	check(host, engine.Start())
+	host.Cleanup(func() {
+		check(host, errors.Join(engine.Process.Signal(os.Interrupt), engine.Wait()))
+		host.command("ip", "link", "del", "docker0")
 	})
-	w.Setenv("DOCKER_HOST", "unix://"+socket)
-	d := &docker{world: w, Client: http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+	host.Setenv("DOCKER_HOST", "unix://"+socket)
+	d := &docker{testHost: host, Client: http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return (&net.Dialer{}).DialContext(ctx, "unix", socket)
 	}}}}
 	for deadline := time.Now().Add(time.Minute); exec.Command("docker", "version").Run() != nil; <-time.After(50 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			w.Fatal("the engine does not start")
+			host.Fatal("the engine does not start")
 		}
 	}
-	w.command("sh", "-c", `tar -ch $(ldd /bin/sleep | grep -o '/[^ :]*' | sort -u) /bin/sleep 2>/dev/null | docker import - bench`)
+	host.command("sh", "-c", `tar -ch $(ldd /bin/sleep | grep -o '/[^ :]*' | sort -u) /bin/sleep 2>/dev/null | docker import - bench`)
 	return d
 }
 
@@ -121,29 +121,29 @@ func (d *docker) container(flags ...string) (id, namespace string) {
 	return id, fmt.Sprintf("/proc/%s/ns/net", strings.TrimSpace(d.command("docker", "inspect", "-f", "{{.State.Pid}}", id)))
 }
 
-func (d *docker) ask(path string, body any) {
+func (d *docker) post(path string, body any) {
 	d.Helper()
 	text, err := json.Marshal(body)
 	check(d, err)
 	answer, err := d.Post("http://engine"+path, "application/json", bytes.NewReader(text))
 	check(d, err)
 	defer answer.Body.Close()
-	if said, _ := io.ReadAll(answer.Body); answer.StatusCode >= 300 {
-		d.Fatalf("%s: %s", path, said)
+	if response, _ := io.ReadAll(answer.Body); answer.StatusCode >= 300 {
+		d.Fatalf("%s: %s", path, response)
 	}
 }
 
-// BenchmarkPeers is the life of a network with one port by the CNI plugins, and one without a port by Docker, which gives a container that runs no new port.
+// BenchmarkCNIAndDocker is the life of a network with one port by the CNI plugins, and one without a port by Docker, which gives a container that runs no new port.
 // BenchmarkJoinLeave is ours.
-func BenchmarkPeers(b *testing.B) {
+func BenchmarkCNIAndDocker(b *testing.B) {
 	measure := func(b *testing.B, join, leave func()) {
 		var joins, both []time.Duration
 		for b.Loop() {
-			began := time.Now()
+			start := time.Now()
 			join()
-			joins = append(joins, time.Since(began))
+			joins = append(joins, time.Since(start))
 			leave()
-			both = append(both, time.Since(began))
+			both = append(both, time.Since(start))
 		}
 		slices.Sort(joins)
 		slices.Sort(both)
@@ -151,23 +151,23 @@ func BenchmarkPeers(b *testing.B) {
 		b.ReportMetric(both[len(both)/2].Seconds()*1000, "p50-ms")
 	}
 	b.Run("cni", func(b *testing.B) {
-		w := newWorld(b)
-		c := newCNI(w)
+		host := newTestHost(b)
+		c := newCNI(host)
 		namespace := filepath.Join(b.TempDir(), "namespace")
 		measure(b, func() {
-			check(b, makeNamespace(namespace, nil))
+			check(b, ensureNamespace(namespace, nil))
 			c.join(namespace, Port{Port: 8080, To: 80})
 		}, func() {
 			c.leave(namespace)
-			check(b, dropNamespace(namespace))
+			check(b, removeNamespace(namespace))
 		})
-		w.command("ip", "link", "del", "cni0")
+		host.command("ip", "link", "del", "cni0")
 	})
 	b.Run("docker", func(b *testing.B) {
-		d := newDocker(newWorld(b))
+		d := newDocker(newTestHost(b))
 		id, _ := d.container("--network", "none")
-		d.ask("/networks/none/disconnect", map[string]any{"Container": id})
-		measure(b, func() { d.ask("/networks/bridge/connect", map[string]any{"Container": id}) },
-			func() { d.ask("/networks/bridge/disconnect", map[string]any{"Container": id}) })
+		d.post("/networks/none/disconnect", map[string]any{"Container": id})
+		measure(b, func() { d.post("/networks/bridge/connect", map[string]any{"Container": id}) },
+			func() { d.post("/networks/bridge/disconnect", map[string]any{"Container": id}) })
 	})
 }

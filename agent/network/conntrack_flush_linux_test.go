@@ -1,0 +1,57 @@
+package network
+
+import (
+	"errors"
+	"net"
+	"net/netip"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+)
+
+// Whoever has a connection to an instance on a lost machine is told soon, and not when he gives up.
+func TestConnectionsToLostNodesAreReset(t *testing.T) {
+	host := newTestHost(t)
+	host.run()
+	service := netip.MustParseAddr("10.99.0.1")
+	_, lost := host.join()
+	_, other := host.join()
+	_, caller := host.join()
+	host.serveName(other.Namespace, "other", 80)
+	var listener net.Listener
+	check(t, inNamespace(lost.Namespace, func() (err error) { listener, err = net.Listen("tcp", ":80"); return err }))
+	defer listener.Close()
+	serve := func(by Made) {
+		host.Serve([]Virtual{{Address: service, Name: "api", Ports: []uint16{80}, Endpoints: []netip.AddrPort{addrPort(by.Addresses[0], 80)}}})
+	}
+	serve(lost)
+	c := host.mustDial(caller.Namespace, "tcp", service, 80)
+	if c == nil {
+		t.Fatal("no connection")
+	}
+	defer c.Close()
+	check(t, inNamespace(lost.Namespace, func() error { // it hears, and cannot answer
+		h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
+		if err != nil {
+			return err
+		}
+		defer h.Close()
+		return h.RouteDel(&netlink.Route{Dst: toIPNet(netip.MustParsePrefix("0.0.0.0/0"))})
+	}))
+	open := false
+	check(t, dumpConntrack(conntrackFilter{family: unix.AF_INET, replySrc: lost.Addresses[0]}, func(r conntrackEntry) { open = open || r.to == addrPort(service, 80) && r.established }))
+	if !open {
+		t.Error("the connection does not count as open: it would not live through a change")
+	}
+	_, err := c.Write([]byte("?"))
+	check(t, err)
+	serve(other)
+	host.Lose([]netip.Prefix{netip.PrefixFrom(lost.Addresses[0], 32)})
+	check(t, c.SetDeadline(time.Now().Add(waitTimeout)))
+	if _, err := c.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
+		t.Errorf("the connection ends with %v", err)
+	}
+}

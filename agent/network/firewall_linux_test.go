@@ -1,0 +1,39 @@
+package network
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"github.com/google/nftables/xt"
+	"golang.org/x/sys/unix"
+)
+
+// TestAcceptRuleMatchesIptablesEncodings: iptables-save and iptables-restore leave what a rule says, and not how.
+func TestAcceptRuleMatchesIptablesEncodings(t *testing.T) {
+	ownRules := acceptRule{In: "cl-", DNS: true}.expressions()[0] // to UDP's port 53
+	head, tail := ownRules[:2], ownRules[len(ownRules)-2:]
+	payload := &expr.Payload{OperationType: expr.PayloadLoad, DestRegister: reg1, Base: expr.PayloadBaseNetworkHeader, Offset: 9, Len: 1}
+	match := func(to ...uint16) []expr.Any {
+		return exprList(&expr.Match{Name: "udp", Info: &xt.Udp{SrcPorts: [2]uint16{0, 65535}, DstPorts: [2]uint16{to[0], to[1]}}})
+	}
+	for name, c := range map[string]struct {
+		rule []expr.Any
+		same bool
+	}{
+		"as we write it":  {ownRules, true},
+		"as newer ones":   {slices.Concat(head, exprList(payload), matchEqual(unix.IPPROTO_UDP), loadDstPort(reg1), matchEqual(0, 53), tail), true},
+		"as older ones":   {slices.Concat(head, matchL4Proto(unix.IPPROTO_UDP), match(53, 53), tail), true},
+		"several ports":   {slices.Concat(head, matchL4Proto(unix.IPPROTO_UDP), match(53, 54), tail), false},
+		"another port":    {slices.Concat(head, exprList(payload), matchEqual(unix.IPPROTO_UDP), loadDstPort(reg1), matchEqual(0, 54), tail), false},
+		"somebody's more": {slices.Concat(head, tail), false},
+	} {
+		if got := sameRule(&nftables.Rule{Exprs: c.rule}, ownRules); got != c.same {
+			t.Errorf("%s: the same: %v", name, got)
+		}
+	}
+	if drop := append(exprList(&expr.Counter{}), verdictExpr(expr.VerdictDrop, "")...); !isTerminalRule(&nftables.Rule{Exprs: drop}) || isTerminalRule(&nftables.Rule{Exprs: ownRules}) || isTerminalRule(&nftables.Rule{Exprs: exprList(&expr.Counter{})}) {
+		t.Error("what decides about every packet is taken for another rule, or the other way round")
+	}
+}

@@ -1,0 +1,204 @@
+package network
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// listLinksLocked are all interfaces.
+func (n *Networks) listLinksLocked() ([]netlink.Link, error) {
+	h, err := n.handleLocked()
+	if err != nil {
+		return nil, err
+	}
+	links, err := retryDump(h.LinkList)
+	if err != nil {
+		return nil, fmt.Errorf("list interfaces: %w", err)
+	}
+	return links, nil
+}
+
+// retryDump has the kernel tell a list again that changed while it was told, as happens where others make interfaces just now.
+func retryDump[T any](list func() ([]T, error)) (all []T, err error) {
+	for range 20 {
+		if all, err = list(); !errors.Is(err, netlink.ErrDumpInterrupted) {
+			break
+		}
+	}
+	return all, err
+}
+
+// enableForwardingLocked has the machine forward what arrives for allocations, and others' rules let it pass. What it changes is noted before.
+func (n *Networks) enableForwardingLocked(links []netlink.Link) error {
+	var devices []hostLink
+	for _, l := range links { // those by which others may reach the machine
+		a := l.Attrs()
+		if a.Flags&net.FlagLoopback == 0 && a.MasterIndex == 0 && (!strings.HasPrefix(a.Name, n.config.Prefix) || a.Name == n.config.Tunnel) {
+			devices = append(devices, hostLink{a.Name, l.Type() == "bridge"})
+		}
+	}
+	missing := forwardingSysctls(devices, slices.ContainsFunc(n.prefixes, func(p netip.Prefix) bool { return p.Addr().Is6() }), readSysctl)
+	unsaved := slices.DeleteFunc(slices.Clone(missing), func(s sysctl) bool { return slices.Contains(n.changedSysctls, s) })
+	if len(unsaved) > 0 || !n.hostModified {
+		changed := append(slices.Clip(n.changedSysctls), unsaved...)
+		if err := saveJSON(n.statePath(sysctlsFile), changed); err != nil {
+			return err
+		}
+		n.changedSysctls, n.hostModified = changed, true
+	}
+	for _, s := range missing {
+		if err := writeSysctl(s.Path, s.After); err != nil && !errors.Is(err, fs.ErrNotExist) { // the interface went
+			return fmt.Errorf("enable IP forwarding for allocations: %w", err)
+		}
+	}
+	restored, err := n.restoreVethSysctlsLocked(links)
+	if err != nil {
+		return fmt.Errorf("enable IP forwarding for allocations: %w", err)
+	}
+	if restored || len(unsaved) < len(missing) {
+		n.config.Log.Info("IP forwarding for allocations was disabled; enabled it again")
+	}
+	n.sentinelSysctl = ""
+	for _, l := range links {
+		if path := "ipv6/conf/" + l.Attrs().Name + "/force_forwarding"; readSysctl(path) == "1" {
+			n.sentinelSysctl = path
+			break
+		}
+	}
+	n.isolatedLinks = isolationElements(devices, n.changedSysctls, readSysctl)
+	return n.syncFirewallLocked(false)
+}
+
+// restoreVethSysctlsLocked gives our own among the interfaces their settings again, and reports whether one had lost any: what is written for the whole machine is
+// written for each of them.
+func (n *Networks) restoreVethSysctlsLocked(links []netlink.Link) (restored bool, err error) {
+	own := map[string]bool{n.serviceProxyLink(): true}
+	for id := range n.records {
+		own[linkName(n.config.Prefix, id)] = true
+	}
+	for _, l := range links {
+		if own[l.Attrs().Name] {
+			changed, opErr := applyVethSysctls(l.Attrs().Name)
+			restored, err = restored || changed, cmp.Or(err, opErr)
+		}
+	}
+	return restored, err
+}
+
+// sentinelPollInterval is how often the witness is read.
+const sentinelPollInterval = 2 * time.Second
+
+// checkSentinel has all be mended if forwarding of IPv6 has ended, and reports whether that is to be asked again. A 0 that is written for the whole machine,
+// as `sysctl --system` may, ends it at each interface, and where there was a 0 before the kernel tells nobody.
+func (n *Networks) checkSentinel() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.sentinelSysctl != "" && readSysctl(n.sentinelSysctl) != "1" {
+		n.sentinelSysctl = ""
+		notify(n.reconcileCh)
+	}
+	return n.sentinelSysctl != ""
+}
+
+// syncNATLocked brings the table to what the records want. Without networks there is none.
+func (n *Networks) syncNATLocked() error {
+	want := natElements(n.records)
+	if len(want) == 0 {
+		return n.restoreHostLocked()
+	}
+	if n.nftablesErr != nil {
+		return nil
+	}
+	for at, e := range n.isolatedLinks {
+		want[at] = e
+	}
+	err := n.nat.apply(want)
+	if isUnsupported(err) {
+		n.nftablesErr = err
+		n.config.Log.Warn("this kernel lacks nftables with NAT; published ports are proxied by the agent and stop with it, and allocations in bridge mode cannot reach the internet", "err", err)
+		return n.syncPortProxiesLocked(cluster.ID{})
+	}
+	return err
+}
+
+// isUnsupported reports whether the kernel does not know what the table needs.
+func isUnsupported(err error) bool {
+	return slices.ContainsFunc([]error{unix.EOPNOTSUPP, unix.EPROTONOSUPPORT, unix.EAFNOSUPPORT, unix.ENOENT}, func(e error) bool { return errors.Is(err, e) })
+}
+
+// restoreHostLocked leaves the machine as it was before the first network.
+func (n *Networks) restoreHostLocked() error {
+	if !n.hostModified {
+		return nil
+	}
+	n.forwardingReady, n.sentinelSysctl, n.isolatedLinks, n.nat.written = false, "", nil, nil
+	n.closeSpareNamespace()
+	var errs []error
+	errs = append(errs, n.closeServiceProxyLocked(), n.syncFirewallLocked(true))
+	if n.nftablesErr == nil {
+		errs = append(errs, n.nat.remove(), n.services.clear(), n.policy.clear())
+	}
+	for _, s := range sysctlsToRestore(n.changedSysctls, readSysctl) {
+		if err := writeSysctl(s.Path, s.After); !errors.Is(err, fs.ErrNotExist) {
+			errs = append(errs, err)
+		}
+	}
+	if err := errors.Join(errs...); err != nil {
+		return fmt.Errorf("restore the host's network settings: %w", err)
+	}
+	n.changedSysctls, n.hostModified = nil, false
+	if err := os.Remove(n.statePath(sysctlsFile)); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+// syncPortProxiesLocked brings the forwarders to what the records want. It fails if a port of this allocation is taken; Run tries again for the others.
+func (n *Networks) syncPortProxiesLocked(alloc cluster.ID) error {
+	want := proxyTargets(n.records, n.nftablesErr == nil)
+	for at, f := range n.portProxies {
+		if _, ok := want[at]; !ok {
+			f.closeListeners()
+			f.closeConns(cluster.ID{})
+			delete(n.portProxies, at)
+		}
+	}
+	var errs []error
+	n.listenPending = false
+	if n.stopped { // the next agent finds out
+		return nil
+	}
+	for at, to := range want {
+		if f := n.portProxies[at]; f != nil {
+			f.to.Store(&to)
+			continue
+		}
+		f, err := newPortProxy(at, to)
+		if errors.Is(err, unix.EAFNOSUPPORT) || errors.Is(err, unix.EADDRNOTAVAIL) { // no IPv6, or the address is yet to come
+			n.listenPending = n.listenPending || errors.Is(err, unix.EADDRNOTAVAIL)
+			continue
+		}
+		if err != nil {
+			n.listenPending = true
+			if to.Alloc == alloc {
+				errs = append(errs, err)
+			}
+			continue
+		}
+		n.portProxies[at] = f
+	}
+	return errors.Join(errs...)
+}

@@ -1,0 +1,124 @@
+package network
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/binaryutil"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+)
+
+// natTable has the rules of allocations' networks. Whoever calls it holds the lock of Networks.
+type natTable struct {
+	nftTable
+	linkPrefix, tunnel string                      // the beginning of allocations' interfaces, and the one that leads to other nodes
+	written            map[elementKey]elementValue // what the kernel holds; nil: not known
+}
+
+// apply brings the table to these elements. A table that somebody removed meanwhile is written as a whole.
+func (t *natTable) apply(want map[elementKey]elementValue) error {
+	if t.written == nil || t.update(t.written, want) != nil {
+		if err := t.write(want); err != nil {
+			return err
+		}
+	}
+	t.written = maps.Clone(want)
+	return nil
+}
+
+func (t *natTable) write(want map[elementKey]elementValue) error {
+	t.written = nil
+	conn, err := t.replace(len(want))
+	if err != nil {
+		return err
+	}
+	if err := t.addSets(conn); err != nil {
+		return err
+	}
+	t.addRules(conn)
+	if err := t.forEachBatch(diffKeys(want, nil), want, conn.SetAddElements); err != nil {
+		return err
+	}
+	if err := conn.Flush(); err != nil {
+		return fmt.Errorf("write firewall rules: %w", err)
+	}
+	return nil
+}
+
+func (t *natTable) addSets(conn *nftables.Conn) error {
+	port := nftables.TypeInetService
+	for _, v := range []addrFamily{v4, v6} {
+		both := nftables.MustConcatSetType(v.addrType, port)
+		for _, s := range []nftables.Set{
+			{Name: setAllocAddrs, KeyType: v.addrType},
+			{Name: setHairpin, KeyType: nftables.MustConcatSetType(v.addrType, v.addrType), Concatenation: true},
+			{Name: mapPorts, KeyType: both, DataType: both, IsMap: true, Concatenation: true},
+			{Name: mapWildcardPorts, KeyType: port, DataType: both, IsMap: true},
+			{Name: setIsolated, KeyType: nftables.TypeIFName, KeyByteOrder: binaryutil.NativeEndian},
+		} {
+			s.Name += v.suffix
+			if err := t.addSet(conn, s); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// allocLinkPattern are the interfaces that lead to allocations, those of other agents on this machine among them.
+func allocLinkPattern(links string) string { return links[:min(2, len(links))] + "*" }
+
+// addRules writes what never changes. It reads like the output of `nft list`.
+func (t *natTable) addRules(conn *nftables.Conn) {
+	rule := func(c *nftables.Chain, parts ...[]expr.Any) { t.addRule(conn, c, parts...) }
+	ports, enter := t.addChain(conn, "ports", "", nil, nil), t.addChain(conn, "enter", "", nil, nil)
+	prerouting := t.addChain(conn, "prerouting", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, nftables.ChainPriorityNATDest)
+	output := t.addChain(conn, "output", nftables.ChainTypeNAT, nftables.ChainHookOutput, nftables.ChainPriorityNATDest)
+	postrouting := t.addChain(conn, "postrouting", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, nftables.ChainPriorityNATSource)
+	forward := t.addChain(conn, "forward", nftables.ChainTypeFilter, nftables.ChainHookForward, nftables.ChainPriorityFilter)
+
+	// What is sent to an address of the node.
+	for _, c := range []*nftables.Chain{prerouting, output} {
+		for _, protocol := range []byte{unix.IPPROTO_TCP, unix.IPPROTO_UDP} {
+			rule(c, matchLocalDst(), matchL4Proto(protocol), verdictExpr(expr.VerdictJump, ports.Name))
+		}
+	}
+	rule(ports, v4.match(), v4.destination(reg1), applyMask(255, 0, 0, 0), matchEqual(127, 0, 0, 0), verdictExpr(expr.VerdictReturn, "")) // forwarders do it
+	rule(ports, v6.match(), v6.destination(reg1), matchEqual(netip.IPv6Loopback().AsSlice()...), verdictExpr(expr.VerdictReturn, ""))
+	rule(ports, v4.match(), v4.destination(reg1), matchEqual(gateway.AsSlice()...), loadDstPort(reg1), matchEqual(0, 53), verdictExpr(expr.VerdictReturn, "")) // DNS
+	for _, v := range []addrFamily{v4, v6} {
+		inside := exprList(&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(v.protocol), RegAddrMin: reg1, RegProtoMin: v.portReg})
+		rule(ports, v.match(), v.destination(reg1), loadDstPort(v.portReg), t.lookup(mapPorts, v), inside)
+		rule(ports, v.match(), loadDstPort(reg1), t.lookup(mapWildcardPorts, v), inside)
+	}
+
+	// What leaves an allocation.
+	for _, v := range []addrFamily{v4, v6} {
+		rule(postrouting, v.match(), v.source(reg1), v.destination(v.portReg), t.lookup(setHairpin, v), exprList(&expr.Masq{}))
+	}
+	for _, v := range []addrFamily{v4, v6} {
+		rule(postrouting, v.match(), v.source(reg1), t.lookup(setAllocAddrs, v), matchIfname(expr.CmpOpNeq, expr.MetaKeyOIFNAME, allocLinkPattern(t.linkPrefix)), exprList(&expr.Masq{}))
+	}
+
+	// What passes the node. Other nodes may have no way to each other but this one.
+	if t.tunnel != "" {
+		rule(forward, matchIfname(expr.CmpOpEq, expr.MetaKeyIIFNAME, t.tunnel), matchIfname(expr.CmpOpEq, expr.MetaKeyOIFNAME, t.tunnel), verdictExpr(expr.VerdictAccept, ""))
+	}
+	for _, key := range []expr.MetaKey{expr.MetaKeyIIFNAME, expr.MetaKeyOIFNAME} {
+		rule(forward, matchIfname(expr.CmpOpEq, key, t.linkPrefix+"*"), matchL4Proto(unix.IPPROTO_TCP), clampMSS())
+	}
+	rule(forward, matchEstablished(), verdictExpr(expr.VerdictAccept, "")) // what follows is asked once for each connection
+	for _, v := range []addrFamily{v4, v6} {
+		rule(forward, v.match(), loadMeta(expr.MetaKeyIIFNAME), t.lookup(setIsolated, v), loadMeta(expr.MetaKeyOIFNAME), t.lookup(setIsolated, v), verdictExpr(expr.VerdictDrop, ""))
+	}
+	rule(forward, matchIfname(expr.CmpOpEq, expr.MetaKeyOIFNAME, t.linkPrefix+"*"), verdictExpr(expr.VerdictJump, enter.Name))
+
+	// What enters an allocation: all that comes from networks of this machine and from other nodes, else what came to a port of the node.
+	for _, name := range []string{allocLinkPattern(t.linkPrefix), "docker*", "br-*"} {
+		rule(enter, matchIfname(expr.CmpOpEq, expr.MetaKeyIIFNAME, name), verdictExpr(expr.VerdictReturn, ""))
+	}
+	rule(enter, matchNewWithoutDNAT(), verdictExpr(expr.VerdictDrop, ""))
+}

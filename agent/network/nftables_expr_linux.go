@@ -1,0 +1,120 @@
+package network
+
+import (
+	"strings"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/binaryutil"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+)
+
+// Registers of the kernel, in which a rule collects what it looks up. An address fills as many as it needs.
+const (
+	reg1         = unix.NFT_REG_1
+	regAfterIPv4 = unix.NFT_REG32_01
+	regAfterIPv6 = unix.NFT_REG32_04
+)
+
+// addrFamily is what differs between the two families of addresses.
+type addrFamily struct {
+	suffix                       string // at the end of a set's
+	addrType                     nftables.SetDatatype
+	protocol                     byte
+	srcOffset, dstOffset, length uint32 // in a packet's header
+	portReg, thirdReg            uint32 // the registers behind an address
+}
+
+var (
+	v4 = addrFamily{"4", nftables.TypeIPAddr, unix.NFPROTO_IPV4, 12, 16, 4, regAfterIPv4, regAfterIPv4 + 1}
+	v6 = addrFamily{"6", nftables.TypeIP6Addr, unix.NFPROTO_IPV6, 8, 24, 16, regAfterIPv6, regAfterIPv6 + 1}
+)
+
+func exprList(e expr.Any) []expr.Any { return []expr.Any{e} }
+
+// match lets only packets of this family go on.
+func (a addrFamily) match() []expr.Any {
+	return append(loadMeta(expr.MetaKeyNFPROTO), matchEqual(a.protocol)...)
+}
+
+func (a addrFamily) source(register uint32) []expr.Any      { return a.load(a.srcOffset, register) }
+func (a addrFamily) destination(register uint32) []expr.Any { return a.load(a.dstOffset, register) }
+
+func (a addrFamily) load(offset, register uint32) []expr.Any {
+	return exprList(&expr.Payload{DestRegister: register, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: a.length})
+}
+
+// loadDstPort loads the port that a packet is sent to.
+func loadDstPort(register uint32) []expr.Any {
+	return exprList(&expr.Payload{DestRegister: register, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2})
+}
+
+func loadMeta(key expr.MetaKey) []expr.Any { return exprList(&expr.Meta{Key: key, Register: reg1}) }
+
+func matchEqual(data ...byte) []expr.Any {
+	return exprList(&expr.Cmp{Op: expr.CmpOpEq, Register: reg1, Data: data})
+}
+
+func applyMask(mask ...byte) []expr.Any {
+	return exprList(&expr.Bitwise{SourceRegister: reg1, DestRegister: reg1, Len: uint32(len(mask)), Mask: mask, Xor: make([]byte, len(mask))})
+}
+
+func verdictExpr(kind expr.VerdictKind, chain string) []expr.Any {
+	return exprList(&expr.Verdict{Kind: kind, Chain: chain})
+}
+
+// matchL4Proto lets only packets of a protocol go on.
+func matchL4Proto(protocol byte) []expr.Any {
+	return append(loadMeta(expr.MetaKeyL4PROTO), matchEqual(protocol)...)
+}
+
+// matchIfname compares an interface's name, or its beginning if the name ends in *.
+func matchIfname(op expr.CmpOp, key expr.MetaKey, name string) []expr.Any {
+	data, open := strings.CutSuffix(name, "*")
+	if !open {
+		data = ifname(name)
+	}
+	return append(loadMeta(key), &expr.Cmp{Op: op, Register: reg1, Data: []byte(data)})
+}
+
+// matchLocalDst lets only packets go on that are sent to an address of this machine.
+func matchLocalDst() []expr.Any {
+	return []expr.Any{
+		&expr.Fib{Register: reg1, FlagDADDR: true, ResultADDRTYPE: true},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: reg1, Data: binaryutil.NativeEndian.PutUint32(unix.RTN_LOCAL)},
+	}
+}
+
+// matchCtBit compares a bit of what the kernel knows of the packet's connection: equal means that it is not set.
+func matchCtBit(key expr.CtKey, bit uint32, op expr.CmpOp) []expr.Any {
+	return []expr.Any{
+		&expr.Ct{Key: key, Register: reg1},
+		&expr.Bitwise{SourceRegister: reg1, DestRegister: reg1, Len: 4, Mask: binaryutil.NativeEndian.PutUint32(bit), Xor: make([]byte, 4)},
+		&expr.Cmp{Op: op, Register: reg1, Data: make([]byte, 4)},
+	}
+}
+
+// matchEstablished lets only packets of connections go on that were let pass before.
+func matchEstablished() []expr.Any {
+	const established = 2
+	return matchCtBit(expr.CtKeySTATE, established, expr.CmpOpNeq)
+}
+
+// matchNewWithoutDNAT lets only the first packets of connections go on that were not sent to a port of the node.
+func matchNewWithoutDNAT() []expr.Any {
+	const fresh, isMapped = 8, 32
+	return append(matchCtBit(expr.CtKeySTATE, fresh, expr.CmpOpNeq), matchCtBit(expr.CtKeySTATUS, isMapped, expr.CmpOpEq)...)
+}
+
+// clampMSS tells both ends of a new connection what fits through the way that this node knows, as not every path reports what is too large.
+func clampMSS() []expr.Any {
+	const flags, syn, option, size = 13, 2, 2, 2 // where the flags of TCP are, the one of a beginning, the option for the greatest segment
+	return []expr.Any{
+		&expr.Payload{DestRegister: reg1, Base: expr.PayloadBaseTransportHeader, Offset: flags, Len: 1},
+		&expr.Bitwise{SourceRegister: reg1, DestRegister: reg1, Len: 1, Mask: []byte{syn}, Xor: []byte{0}},
+		&expr.Cmp{Op: expr.CmpOpNeq, Register: reg1, Data: []byte{0}},
+		&expr.Rt{Register: reg1, Key: expr.RtTCPMSS},
+		&expr.Byteorder{SourceRegister: reg1, DestRegister: reg1, Op: expr.ByteorderHton, Len: 2, Size: 2},
+		&expr.Exthdr{SourceRegister: reg1, Type: option, Offset: size, Len: 2, Op: expr.ExthdrOpTcpopt},
+	}
+}

@@ -1,0 +1,155 @@
+package network
+
+import (
+	"fmt"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// policyTable has the rules that refuse calls between instances. It is a table apart, which is there only while something is refused, and goes on while no agent
+// runs. It is asked where packets leave for an instance or a program of this machine, and on the way to others: so a call is refused on both sides, and
+// whatever address it was made by.
+type policyTable struct {
+	nftTable
+	linkPrefix string                      // the beginning of allocations' interfaces
+	written    map[elementKey]elementValue // what the kernel holds; nil: not known, or there is no table
+	source     *cluster.Calls              // which calls that refuses
+	absent     bool                        // there is none
+}
+
+// Guard makes these, and no others, the calls between instances that this node refuses, open connections too; nil: none. It keeps what it is given, which must not change any more.
+func (n *Networks) Guard(calls *cluster.Calls) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.wantedPolicy, n.policyKnown = calls, true
+	if err := n.syncPolicyLocked(); err != nil {
+		n.config.Log.Warn("cannot update network policy; the previous rules stay in effect", "err", err)
+		notify(n.reconcileCh)
+	}
+}
+
+// syncPolicyLocked brings the kernel to what is wanted. Before somebody has said that, what an earlier process wrote holds.
+func (n *Networks) syncPolicyLocked() error {
+	a := &n.policy
+	switch {
+	case !n.policyKnown || !n.forwardingReady:
+		return nil
+	case n.nftablesErr != nil:
+		if n.wantedPolicy != nil && !n.policyWarned {
+			n.policyWarned = true
+			n.config.Log.Warn("this kernel lacks nftables; network policy is enforced for service virtual IPs, but not for allocation and node addresses")
+		}
+		return n.syncServicesLocked()
+	case n.wantedPolicy == nil:
+		return a.clear()
+	case a.written != nil && a.source == n.wantedPolicy:
+		return nil
+	}
+	want := policyElements(n.wantedPolicy)
+	if a.written == nil || a.update(a.written, want) != nil {
+		a.written = nil
+		if err := a.write(want); err != nil {
+			return fmt.Errorf("write network policy rules: %w", err)
+		}
+	}
+	a.written, a.source, a.absent = want, n.wantedPolicy, false
+	return nil
+}
+
+// clear removes the table.
+func (p *policyTable) clear() error {
+	if p.written == nil && p.absent {
+		return nil
+	}
+	p.written = nil
+	err := p.remove()
+	p.absent = err == nil
+	return err
+}
+
+func (p *policyTable) write(want map[elementKey]elementValue) error {
+	conn, err := p.replace(len(want))
+	if err != nil {
+		return err
+	}
+	port, group := nftables.TypeInetService, nftables.TypeMark
+	for _, v := range []addrFamily{v4, v6} {
+		for _, set := range []nftables.Set{
+			{Name: setNodes, KeyType: v.addrType},
+			{Name: mapCallers, KeyType: v.addrType, DataType: group, IsMap: true},
+			{Name: setServed, KeyType: nftables.MustConcatSetType(v.addrType, port), Concatenation: true},
+			{Name: setClosed, KeyType: nftables.MustConcatSetType(v.addrType, port), Concatenation: true},
+			{Name: setAllowed, KeyType: nftables.MustConcatSetType(v.addrType, port, group), Concatenation: true},
+			{Name: setDenied, KeyType: nftables.MustConcatSetType(v.addrType, port, group), Concatenation: true},
+		} {
+			set.Name += v.suffix
+			if err := p.addSet(conn, set); err != nil {
+				return err
+			}
+		}
+	}
+	p.addRules(conn)
+	if err := p.forEachBatch(diffKeys(want, nil), want, conn.SetAddElements); err != nil {
+		return err
+	}
+	return conn.Flush()
+}
+
+func (p *policyTable) addRules(conn *nftables.Conn) {
+	rule := func(c *nftables.Chain, parts ...[]expr.Any) { p.addRule(conn, c, parts...) }
+	refuse, calls := p.addChain(conn, "refuse", "", nil, nil), p.addChain(conn, "calls", "", nil, nil)
+	toService, toOther := p.addChain(conn, "service", "", nil, nil), p.addChain(conn, "other", "", nil, nil)
+
+	// Before the other tables of ours, and before firewalls that would drop in silence. What answers a call is not asked.
+	early := nftables.ChainPriorityRef(*nftables.ChainPriorityFilter - 20)
+	forward := p.addChain(conn, "forward", nftables.ChainTypeFilter, nftables.ChainHookForward, early)
+	input := p.addChain(conn, "input", nftables.ChainTypeFilter, nftables.ChainHookInput, early)
+	for _, c := range []*nftables.Chain{forward, input} {
+		for _, protocol := range []byte{unix.IPPROTO_TCP, unix.IPPROTO_UDP} {
+			rule(c, matchIfname(expr.CmpOpEq, expr.MetaKeyIIFNAME, allocLinkPattern(p.linkPrefix)), matchOriginalDir(), matchL4Proto(protocol), verdictExpr(expr.VerdictJump, calls.Name))
+		}
+	}
+
+	rule(calls, matchL4Proto(unix.IPPROTO_TCP), matchTCPReset(), verdictExpr(expr.VerdictReturn, "")) // so that who was called hears that it is over
+	for _, v := range []addrFamily{v4, v6} {
+		rule(calls, v.match(), v.source(reg1), p.lookup(setNodes, v), verdictExpr(expr.VerdictReturn, ""))
+		rule(calls, v.match(), v.destination(reg1), loadDstPort(v.portReg), p.lookup(setServed, v), verdictExpr(expr.VerdictGoto, toService.Name))
+	}
+	rule(calls, verdictExpr(expr.VerdictGoto, toOther.Name))
+
+	for _, v := range []addrFamily{v4, v6} {
+		group := p.sets[mapCallers+v.suffix]
+		caller := append(v.source(reg1), &expr.Lookup{SourceRegister: reg1, DestRegister: v.thirdReg, IsDestRegSet: true, SetName: group.Name, SetID: group.ID})
+		for _, c := range []*nftables.Chain{toService, toOther} {
+			to := append(v.destination(reg1), loadDstPort(v.portReg)...)
+			if c == toOther {
+				to = append(v.destination(reg1), &expr.Immediate{Register: v.portReg, Data: make([]byte, 4)})
+			}
+			rule(c, v.match(), caller, to, p.lookup(setDenied, v), verdictExpr(expr.VerdictGoto, refuse.Name))
+			rule(c, v.match(), caller, to, p.lookup(setAllowed, v), verdictExpr(expr.VerdictReturn, ""))
+			rule(c, v.match(), to, p.lookup(setClosed, v), verdictExpr(expr.VerdictGoto, refuse.Name))
+		}
+	}
+	rule(refuse, matchL4Proto(unix.IPPROTO_TCP), exprList(&expr.Reject{Type: unix.NFT_REJECT_TCP_RST}))
+	rule(refuse, exprList(&expr.Reject{Type: unix.NFT_REJECT_ICMPX_UNREACH, Code: unix.NFT_REJECT_ICMPX_PORT_UNREACH}))
+}
+
+// matchOriginalDir lets only packets go on from who began the connection.
+func matchOriginalDir() []expr.Any {
+	const original = 0
+	return append(exprList(&expr.Ct{Key: expr.CtKeyDIRECTION, Register: reg1}), matchEqual(original)...)
+}
+
+// matchTCPReset lets only packets go on that end a connection at once.
+func matchTCPReset() []expr.Any {
+	const flags, reset = 13, 4 // where the flags of TCP are
+	return []expr.Any{
+		&expr.Payload{DestRegister: reg1, Base: expr.PayloadBaseTransportHeader, Offset: flags, Len: 1},
+		&expr.Bitwise{SourceRegister: reg1, DestRegister: reg1, Len: 1, Mask: []byte{reset}, Xor: []byte{0}},
+		&expr.Cmp{Op: expr.CmpOpNeq, Register: reg1, Data: []byte{0}},
+	}
+}

@@ -1,0 +1,163 @@
+package network
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// instanceOf offers a service at port 80 of both addresses.
+func instanceOf(service string, made Made, more ...netip.AddrPort) cluster.ServiceInstance {
+	o := cluster.ServiceOffer{ServiceName: cluster.ServiceName{Namespace: cluster.DefaultNamespace, Service: service}, At: more}
+	for _, a := range made.Addresses {
+		o.At = append(o.At, addrPort(a, 80))
+	}
+	return cluster.ServiceInstance{Addresses: made.Addresses, Offers: []cluster.ServiceOffer{o}}
+}
+
+// policyRule is one about services of the default namespace.
+func policyRule(action, source, destination string) cluster.ServiceRule {
+	r := cluster.ServiceRule{Namespace: cluster.DefaultNamespace, SourceNamespace: cluster.DefaultNamespace, Source: source, Destination: destination, Action: action}
+	if source == cluster.AnyService {
+		r.SourceNamespace = ""
+	}
+	return r
+}
+
+// call connects from the namespace and returns nil if the peer responds. A UDP peer that is silent
+// for udpTimeout counts as refusing.
+func (h *testHost) call(namespace string, protocol string, to netip.AddrPort, udpTimeout time.Duration) error {
+	h.Helper()
+	return Inside(namespace, func() error {
+		c, err := net.DialTimeout(protocol, to.String(), waitTimeout)
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		if protocol == "udp" && responseWithin(c, udpTimeout) == "" { // the kernel says only now and then that nobody is there
+			return unix.ECONNREFUSED
+		}
+		return nil
+	})
+}
+
+func (h *testHost) refuses(namespace string, protocol string, to netip.AddrPort, udpTimeout time.Duration) bool {
+	h.Helper()
+	start, err := time.Now(), h.call(namespace, protocol, to, udpTimeout)
+	if err != nil && !errors.Is(err, unix.ECONNREFUSED) {
+		h.Errorf("%s %s: %v after %s, want a refusal at once", protocol, to, err, time.Since(start))
+	}
+	return err != nil
+}
+
+func TestPolicyRejectsDeniedConnections(t *testing.T) {
+	host := newTestHost(t)
+	host.run()
+	_, web := host.join()
+	_, job := host.join()
+	_, api := host.join(Port{Port: 20000, To: 80})
+	service := netip.MustParseAddr("10.99.0.1")
+	host.serveName(api.Namespace, "api", 80)
+	host.serveName(api.Namespace, "debug", 81)
+	host.serveName(hostNamespace, "host", 5432)
+	host.Serve([]Virtual{{Address: service, Name: "api", Ports: []uint16{80}, Endpoints: []netip.AddrPort{addrPort(api.Addresses[0], 80)}}})
+	instances := []cluster.ServiceInstance{instanceOf("web", web), instanceOf("job", job), instanceOf("api", api, addrPort(node4, 20000)),
+		{Offers: []cluster.ServiceOffer{{ServiceName: cluster.ServiceName{Namespace: cluster.DefaultNamespace, Service: "db"}, At: []netip.AddrPort{addrPort(node4, 5432)}}}}}
+	slots := map[string]netip.AddrPort{"service": addrPort(service, 80), "instance": addrPort(api.Addresses[0], 80), "instance by IPv6": addrPort(api.Addresses[1], 80),
+		"port of the node": addrPort(node4, 20000), "another port": addrPort(api.Addresses[0], 81), "program of the machine": addrPort(node4, 5432)}
+	look := func(rules []cluster.ServiceRule, refused map[string]string) {
+		t.Helper()
+		all := cluster.ServiceRules{Rules: rules}
+		host.Guard(all.Calls(instances, nil))
+		for name, caller := range map[string]Made{"web": web, "job": job} {
+			for what, to := range slots {
+				for _, protocol := range []string{"tcp", "udp"} {
+					if protocol == "udp" && to.Port() == 5432 { // it answers from another address
+						continue
+					}
+					want, udpTimeout := strings.Contains(refused[name], what+","), waitTimeout
+					if want {
+						udpTimeout = pollTimeout
+					}
+					if got := host.refuses(caller.Namespace, protocol, to, udpTimeout); got != want {
+						t.Errorf("with %v %s calls %s by %s: refused %t", rules, name, what, protocol, got)
+					}
+				}
+			}
+		}
+	}
+	without := host.dumpRules()
+	const all = "service,instance,instance by IPv6,port of the node,another port,"
+	look([]cluster.ServiceRule{policyRule("deny", "web", "api")}, map[string]string{"web": all})
+	look([]cluster.ServiceRule{policyRule("deny", "*", "api"), policyRule("allow", "job", "api")}, map[string]string{"web": all})
+	look([]cluster.ServiceRule{policyRule("deny", "*", "*"), policyRule("allow", "job", "*"), policyRule("deny", "job", "db")}, map[string]string{"web": all + "program of the machine,", "job": "program of the machine,"})
+	host.expect(host.client, node4, 20000, "api "+client4.String()) // the LAN may
+	if got := host.query(hostNamespace, "tcp", api.Addresses[0], 80); !strings.HasPrefix(got, "api") {
+		t.Errorf("the machine itself is refused: %q", got)
+	}
+	host.flushRules()
+	host.eventually("the rules are there again", func() bool { // which may end a call that has just begun
+		return errors.Is(host.call(web.Namespace, "tcp", slots["instance"], pollTimeout), unix.ECONNREFUSED)
+	})
+	host.Guard(nil)
+	host.eventually("nothing is left", func() bool { return host.dumpRules() == without })
+	look(nil, nil)
+}
+
+// Who may not call any more loses the connections that he has, and who was called hears of it.
+func TestPolicyResetsOpenConnections(t *testing.T) {
+	host := newTestHost(t)
+	host.run()
+	_, web := host.join()
+	_, api := host.join()
+	var listener net.Listener
+	check(t, Inside(api.Namespace, func() (err error) { listener, err = net.Listen("tcp", ":80"); return err }))
+	defer listener.Close()
+	caller := host.mustDial(web.Namespace, "tcp", api.Addresses[0], 80)
+	defer caller.Close()
+	called, err := listener.Accept()
+	check(t, err)
+	defer called.Close()
+	rules := cluster.ServiceRules{Rules: []cluster.ServiceRule{policyRule("deny", "web", "api")}}
+	host.Guard(rules.Calls([]cluster.ServiceInstance{instanceOf("web", web), instanceOf("api", api)}, nil))
+	for _, c := range []net.Conn{caller, called} {
+		_ = c.SetDeadline(time.Now().Add(waitTimeout))
+		_, _ = c.Write([]byte("still there?"))
+		if _, err := c.Read(make([]byte, 1)); !errors.Is(err, unix.ECONNRESET) {
+			t.Errorf("the connection goes on: %v", err)
+		}
+	}
+}
+
+// BenchmarkGuard is what a change of ten instances among 10,000 costs a node while nobody may call but who is named: 1,000 services, each of which may call another.
+func BenchmarkGuard(b *testing.B) {
+	host := newTestHost(b)
+	host.run()
+	host.join()
+	rules := cluster.ServiceRules{Rules: []cluster.ServiceRule{policyRule("deny", "*", "*")}}
+	instances := func(moved int) (all []cluster.ServiceInstance) {
+		for i := range 10000 {
+			a := netip.AddrFrom4([4]byte{10, 65, byte(i >> 8), byte(i)})
+			if i < 10 {
+				a = netip.AddrFrom4([4]byte{10, 66, byte(moved), byte(i)})
+			}
+			all = append(all, instanceOf(fmt.Sprint("s", i%1000), Made{Addresses: []netip.Addr{a}}))
+		}
+		return all
+	}
+	for i := range 1000 {
+		rules.Rules = append(rules.Rules, policyRule("allow", fmt.Sprint("s", i), fmt.Sprint("s", (i+1)%1000)))
+	}
+	host.Guard(rules.Calls(instances(0), nil))
+	for i := 0; b.Loop(); i++ {
+		host.Guard(rules.Calls(instances(i%2), nil))
+	}
+}

@@ -1,0 +1,255 @@
+package network
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/mdlayher/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// Run carries what the kernel does not, and makes again what others removed. Before there is a network it only waits. It returns when ctx ends, and the
+// networks go on without it, but for the ports at loopback addresses. It may run once at a time.
+func (n *Networks) Run(ctx context.Context) error {
+	select {
+	case <-ctx.Done():
+		return nil
+	case <-n.wakeCh:
+	}
+	n.mu.Lock()
+	n.stopped = false
+	n.mu.Unlock()
+	rules, err := subscribeNetlink(unix.NETLINK_NETFILTER, unix.NFNLGRP_NFTABLES)
+	if err != nil {
+		n.config.Log.Warn("cannot watch firewall rules; they will not be restored after a flush", "err", err)
+	}
+	links, err := subscribeNetlink(unix.NETLINK_ROUTE, unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_NETCONF, unix.RTNLGRP_IPV6_NETCONF)
+	if err != nil {
+		return errors.Join(fmt.Errorf("watch interfaces: %w", err), closeAll(rules))
+	}
+
+	var all sync.WaitGroup
+	all.Go(func() { n.reconcileLoop(ctx) })
+	all.Go(func() { n.watch(links, unix.NETLINK_ROUTE) })
+	if rules != nil {
+		all.Go(func() { n.watch(rules, unix.NETLINK_NETFILTER) })
+	}
+	for {
+		n.startProxies(&all)
+		retryAfter, err := n.flushStaleFlows()
+		if err != nil {
+			n.config.Log.Warn("cannot delete stale conntrack entries; continuous UDP flows may still go to a port's previous destination", "err", err)
+		}
+		if err := n.prepareSpareNamespace(); err != nil {
+			n.config.Log.Debug("cannot create a spare network namespace; the next allocation will wait for one", "err", err)
+		}
+		if n.checkSentinel() && (retryAfter == 0 || retryAfter > sentinelPollInterval) {
+			retryAfter = sentinelPollInterval
+		}
+		if waitOrWake(ctx, retryAfter, n.wakeCh); ctx.Err() == nil {
+			continue
+		}
+		err = closeAll(links, rules)
+		n.closeSockets()
+		n.closeSpareNamespace()
+		all.Wait()
+		return err
+	}
+}
+
+func closeAll(conns ...*netlink.Conn) error {
+	var errs []error
+	for _, c := range conns {
+		if c != nil {
+			errs = append(errs, c.Close())
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// startProxies starts the forwarders that wait for it.
+func (n *Networks) startProxies(all *sync.WaitGroup) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	start := func(f *portProxy) {
+		if f.started {
+			return
+		}
+		f.started, n.runningProxies[f] = true, true
+		all.Go(func() {
+			f.serve()
+			n.mu.Lock()
+			defer n.mu.Unlock()
+			delete(n.runningProxies, f)
+		})
+	}
+	for _, f := range n.portProxies {
+		start(f)
+	}
+	for _, f := range n.serviceProxy.ports {
+		start(f)
+	}
+	for _, f := range n.upstreamProxies {
+		start(f)
+	}
+	for _, e := range n.exposeServers {
+		if !e.started {
+			e.started = true
+			all.Go(e.serve)
+		}
+	}
+}
+
+// closeSockets ends all forwarders, and those that a network which comes or goes now would have.
+func (n *Networks) closeSockets() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.stopped = true
+	for f := range n.runningProxies {
+		f.closeConns(cluster.ID{})
+	}
+	for at, f := range n.portProxies {
+		f.closeListeners()
+		delete(n.portProxies, at)
+	}
+	if err := n.closeServiceProxyLocked(); err != nil {
+		n.config.Log.Warn("cannot remove the service proxy", "err", err)
+	}
+	for at, f := range n.upstreamProxies {
+		f.closeListeners()
+		delete(n.upstreamProxies, at)
+	}
+	for at, e := range n.exposeServers {
+		e.close()
+		delete(n.exposeServers, at)
+	}
+	n.nat.closeConn()
+	n.services.closeConn()
+	n.policy.closeConn()
+	if n.handle != nil {
+		n.handle.Close()
+		n.handle = nil
+	}
+}
+
+// watch notes what the kernel tells until the connection is closed.
+func (n *Networks) watch(c *netlink.Conn, family int) {
+	for {
+		messages, err := c.Receive()
+		if err != nil && !errors.Is(err, unix.ENOBUFS) { // more happened than was told
+			return
+		}
+		for _, m := range messages {
+			if needsReconcile(family, m, n.config.Prefix) {
+				err = unix.ENOBUFS
+			}
+		}
+		if err != nil {
+			notify(n.reconcileCh)
+		}
+	}
+}
+
+const (
+	minReconcileInterval = 200 * time.Millisecond // at least, between two looks at everything: others change rules in bursts
+	maxRetryDelay        = 30 * time.Second       // between two tries at what did not succeed
+)
+
+// reconcileLoop mends at once, and then whenever something may be broken. What remains to be done is tried again.
+func (n *Networks) reconcileLoop(ctx context.Context) {
+	wait := minReconcileInterval
+	for {
+		done, err := n.reconcile()
+		if err != nil {
+			n.config.Log.Warn("cannot repair allocation networks", "err", err)
+		}
+		waitOrWake(ctx, minReconcileInterval, nil)
+		if done {
+			wait = minReconcileInterval
+			waitOrWake(ctx, 0, n.reconcileCh)
+		} else {
+			wait = min(2*wait, maxRetryDelay)
+			waitOrWake(ctx, wait, n.reconcileCh)
+		}
+		if ctx.Err() != nil {
+			return
+		}
+	}
+}
+
+// waitOrWake waits so long, for ever if it is 0, but no longer than until something is sent or ctx ends.
+func waitOrWake(ctx context.Context, timeout time.Duration, wake <-chan struct{}) {
+	var expired <-chan time.Time
+	if timeout > 0 {
+		timer := time.NewTimer(timeout)
+		defer timer.Stop()
+		expired = timer.C
+	}
+	select {
+	case <-ctx.Done():
+	case <-wake:
+	case <-expired:
+	}
+}
+
+// reconcile makes again what others removed, and removes what nobody needs. It reports whether nothing remains to be done.
+func (n *Networks) reconcile() (done bool, err error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	links, err := n.listLinksLocked()
+	if err != nil {
+		return false, err
+	}
+	present, orphans := map[string]bool{}, map[string]bool{}
+	for _, l := range links {
+		present[l.Attrs().Name] = true
+		if strings.HasPrefix(l.Attrs().Name, n.config.Prefix) {
+			orphans[l.Attrs().Name] = true
+		}
+	}
+	var errs []error
+	open := false
+	for id, r := range n.records {
+		name := linkName(n.config.Prefix, id)
+		delete(orphans, name)
+		open = open || !r.Closed
+		if !r.Closed && !present[name] && isNamespaceMount(n.namespacePath(r)) {
+			n.config.Log.Info("recreated the missing interface of an allocation", "alloc", id)
+			errs = append(errs, n.createLocked(r))
+		}
+	}
+	for name := range orphans {
+		if n.orphans[name] && name != n.config.Tunnel && name != n.serviceProxyLink() { // it does not go by itself: a process that outlived its allocation holds it
+			errs = append(errs, removeLink(n.handle, name))
+			delete(orphans, name)
+		}
+	}
+	n.orphans = orphans
+	if open {
+		errs = append(errs, n.enableForwardingLocked(links))
+		if n.nat.written != nil && !n.nat.isIntact() {
+			n.config.Log.Info("restored the missing firewall rules of allocations")
+			n.nat.written = nil
+		}
+		if n.services.written != nil && !n.services.isIntact() {
+			n.services.written = nil
+		}
+		if n.policy.written != nil && !n.policy.isIntact() {
+			n.policy.written = nil
+		}
+	}
+	errs = append(errs, n.syncNATLocked())
+	n.forwardingReady = open
+	errs = append(errs, n.syncPolicyLocked(), n.syncServicesLocked(), n.syncPortProxiesLocked(cluster.ID{}))
+	n.syncExposedLocked()
+	errs = append(errs, n.syncUpstreamProxiesLocked())
+	n.wake()
+	err = errors.Join(errs...)
+	return err == nil && len(orphans) == 0 && !n.listenPending, err
+}
