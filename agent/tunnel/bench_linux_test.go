@@ -21,8 +21,8 @@ import (
 // sender and receiver 7 %. A CPU is idle for 24 %, because each packet passes between goroutines.
 // More than its 128 MB of memory does not help.
 func BenchmarkBetweenNodes(b *testing.B) {
-	w := newWorld(b)
-	from, to := w.add("a"), w.add("b") // they meet when the cable is there: peers stay with the way by which they have heard each other
+	tc := newTestCluster(b)
+	from, to := tc.add("a"), tc.add("b") // they meet when the cable is there: peers stay with the way by which they have heard each other
 	for i, args := range []string{"link add cable type veth peer name cable netns " + strconv.Itoa(to.Processes()[0]), "addr add 192.0.2.1/24 dev cable", "link set cable up",
 		"addr add 192.0.2.2/24 dev cable", "link set cable up"} {
 		n := from
@@ -34,10 +34,10 @@ func BenchmarkBetweenNodes(b *testing.B) {
 		}
 	}
 	from.at, to.at = netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2")
-	w.meet()
-	inside := to.allocation(5, false)
+	tc.publishMembers()
+	inside := to.addAllocation(5, false)
 	eventually(b, "an answer", 10*time.Second, func() bool { _, err := from.reaches(inside, "hello"); return err == nil })
-	if at := from.tell("state").Peers[0].Endpoint; at.Addr() != to.at {
+	if at := from.command("state").Peers[0].Endpoint; at.Addr() != to.at {
 		b.Fatalf("packets go to %s, and not by the cable", at)
 	}
 	for _, c := range []struct{ name, address string }{{"tunnel", strings.TrimSuffix(inside, ":80")}, {"plain", to.at.String()}} {
@@ -66,26 +66,26 @@ func BenchmarkBetweenNodes(b *testing.B) {
 			defer conn.Close()
 			piece := make([]byte, 1<<20)
 			var all []time.Duration
-			before := used(from) + used(to)
+			before := cpuTime(from) + cpuTime(to)
 			for b.Loop() {
-				began := time.Now()
+				start := time.Now()
 				for range size / len(piece) {
 					_, err := conn.Write(piece)
 					check(b, err)
 				}
 				_, err := io.ReadFull(conn, make([]byte, 1))
 				check(b, err)
-				all = append(all, time.Since(began))
+				all = append(all, time.Since(start))
 			}
-			b.ReportMetric((used(from)+used(to)-before).Seconds()/float64(len(all))/(size*8/1e9), "core-s/Gbit")
+			b.ReportMetric((cpuTime(from)+cpuTime(to)-before).Seconds()/float64(len(all))/(size*8/1e9), "core-s/Gbit")
 			slices.Sort(all)
 			b.ReportMetric(size*8/1e9/all[len(all)/2].Seconds(), "p50-Gbit/s")
 		})
 	}
 }
 
-// used is what the processes of a machine have had of the cores.
-func used(n *node) (all time.Duration) {
+// cpuTime is what the processes of a machine have had of the cores.
+func cpuTime(n *node) (all time.Duration) {
 	for _, pid := range n.Processes() {
 		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 		_, rest, _ := strings.Cut(string(text), ") ")

@@ -10,22 +10,22 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// kernel is a device of the kernel's WireGuard.
-type kernel struct{ link string }
+// kernelDevice is a device of the kernel's WireGuard.
+type kernelDevice struct{ link string }
 
-func (k kernel) read() (device, error) {
+func (k kernelDevice) read() (deviceState, error) {
 	client, err := wgctrl.New()
 	if err != nil {
-		return device{}, err
+		return deviceState{}, err
 	}
 	defer client.Close()
 	have, err := client.Device(k.link)
 	if err != nil {
-		return device{}, err
+		return deviceState{}, err
 	}
-	d := device{key: cluster.TunnelKey(have.PrivateKey), port: uint16(have.ListenPort), peers: map[cluster.TunnelKey]contact{}}
+	d := deviceState{key: cluster.TunnelKey(have.PrivateKey), port: uint16(have.ListenPort), peers: map[cluster.TunnelKey]peerStatus{}}
 	for _, p := range have.Peers {
-		c := contact{keepalive: p.PersistentKeepaliveInterval, heard: p.LastHandshakeTime, sent: uint64(p.TransmitBytes), received: uint64(p.ReceiveBytes)}
+		c := peerStatus{keepalive: p.PersistentKeepaliveInterval, lastHandshake: p.LastHandshakeTime, sent: uint64(p.TransmitBytes), received: uint64(p.ReceiveBytes)}
 		if p.Endpoint != nil {
 			c.endpoint = p.Endpoint.AddrPort()
 		}
@@ -37,22 +37,22 @@ func (k kernel) read() (device, error) {
 	return d, nil
 }
 
-func (k kernel) change(c change) error {
+func (k kernelDevice) apply(c deviceChange) error {
 	client, err := wgctrl.New()
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	if err := client.ConfigureDevice(k.link, configOf(c)); err != nil {
+	if err := client.ConfigureDevice(k.link, wgConfig(c)); err != nil {
 		return fmt.Errorf("set up kernel WireGuard: %w", err)
 	}
 	return nil
 }
 
-func (kernel) close() {}
+func (kernelDevice) close() {}
 
-// configOf is the change in the kernel's words.
-func configOf(c change) wgtypes.Config {
+// wgConfig is the change in the kernel's words.
+func wgConfig(c deviceChange) wgtypes.Config {
 	var config wgtypes.Config
 	if !c.key.IsZero() {
 		key := wgtypes.Key(c.key)

@@ -9,42 +9,42 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// silence is after which time a peer counts as silent: two that speak agree on new keys every two minutes.
-const silence = 150 * time.Second
+// handshakeTimeout is after which time a peer counts as silent: two that speak agree on new keys every two minutes.
+const handshakeTimeout = 150 * time.Second
 
-// silent reports whether a peer is that was heard then. Devices say that by the clock of the wall: a time far ahead is from before it was set back, and
+// isSilent reports whether a peer is that was heard then. Devices say that by the clock of the wall: a time far ahead is from before it was set back, and
 // may be long ago.
-func silent(heard, now time.Time) bool { return now.Sub(heard).Abs() > silence }
+func isSilent(heard, now time.Time) bool { return now.Sub(heard).Abs() > handshakeTimeout }
 
-// keepalive is how often peers say something, so that routers on the way go on letting them through.
-const keepalive = 25 * time.Second
+// keepaliveInterval is how often peers say something, so that routers on the way go on letting them through.
+const keepaliveInterval = 25 * time.Second
 
-// keepaliveHidden is that of two nodes to which nobody connects: what they hear of each other decides on their way.
-const keepaliveHidden = 10 * time.Second
+// natKeepaliveInterval is that of two nodes to which nobody connects: what they hear of each other decides on their way.
+const natKeepaliveInterval = 10 * time.Second
 
 // peer is another node as it says that it is reached.
 type peer struct {
-	node     cluster.ID
-	name     string
-	key      cluster.TunnelKey
-	subnet   cluster.AddressRange
-	endpoint netip.AddrPort // zero if it does not say an address
-	alive    bool
-	behind   netip.Addr // valid: nobody connects to it
-	seen     netip.AddrPort
-	heard    []string
+	node         cluster.ID
+	name         string
+	key          cluster.TunnelKey
+	subnet       cluster.AddressRange
+	endpoint     netip.AddrPort // zero if it does not say an address
+	alive        bool
+	natAddr      netip.Addr // valid: nobody connects to it
+	observedAddr netip.AddrPort
+	reachable    []string
 
 	// These are seen from this node; see spread.
 	allowed   []netip.Prefix // to which it carries packets, and from which
 	keepalive time.Duration
-	carrier   cluster.TunnelKey // of the node to which the device sends what is for this one
+	nextHop   cluster.TunnelKey // of the node to which the device sends what is for this one
 	via       string            // the name of the node that carries what is for this one; "": itself
 }
 
 // peerOf is a member that has a tunnel.
 func peerOf(m cluster.Member) peer {
 	return peer{node: m.Node, name: m.Name, key: m.Tunnel.Key, subnet: m.Tunnel.Subnet.AddressRange, endpoint: endpointOf(m.Record),
-		alive: m.State == cluster.MemberAlive, behind: m.Behind, seen: m.Tunnel.Seen, heard: m.Tunnel.Heard}
+		alive: m.State == cluster.MemberAlive, natAddr: m.Behind, observedAddr: m.Tunnel.Seen, reachable: m.Tunnel.Heard}
 }
 
 // peersOf are the other nodes whose allocations have networks, by name. Of two with one subnet it is the older one, until the leader has given the other
@@ -79,24 +79,24 @@ func endpointOf(r cluster.Record) netip.AddrPort {
 	return netip.AddrPortFrom(address.Unmap(), r.Tunnel.Port)
 }
 
-// device is WireGuard on this machine as it is.
-type device struct {
+// deviceState is WireGuard on this machine as it is.
+type deviceState struct {
 	key   cluster.TunnelKey // the private one
 	port  uint16
-	peers map[cluster.TunnelKey]contact
+	peers map[cluster.TunnelKey]peerStatus
 }
 
-// contact is what a device knows of a peer.
-type contact struct {
+// peerStatus is what a device knows of a peer.
+type peerStatus struct {
 	endpoint       netip.AddrPort
 	allowed        []netip.Prefix
 	keepalive      time.Duration
-	heard          time.Time
+	lastHandshake  time.Time
 	sent, received uint64
 }
 
-// change is what is to become otherwise on a device. What is zero stays as it is.
-type change struct {
+// deviceChange is what is to become otherwise on a device. What is zero stays as it is.
+type deviceChange struct {
 	key   cluster.TunnelKey
 	port  uint16
 	peers []peerChange
@@ -111,11 +111,11 @@ type peerChange struct {
 	keepalive time.Duration  // 0: it stays
 }
 
-func (c change) empty() bool { return c.key.IsZero() && c.port == 0 && len(c.peers) == 0 }
+func (c deviceChange) isEmpty() bool { return c.key.IsZero() && c.port == 0 && len(c.peers) == 0 }
 
-// changeOf is what makes the device one with these peers. Where a peer that speaks is, the device knows better than its record, as for one behind a router;
+// diffDevice is what makes the device one with these peers. Where a peer that speaks is, the device knows better than its record, as for one behind a router;
 // a silent one is looked for where it says that it is.
-func changeOf(have device, key cluster.TunnelKey, port uint16, want []peer, now time.Time) (c change) {
+func diffDevice(have deviceState, key cluster.TunnelKey, port uint16, want []peer, now time.Time) (c deviceChange) {
 	if have.key != key {
 		c.key = key
 	}
@@ -125,12 +125,12 @@ func changeOf(have device, key cluster.TunnelKey, port uint16, want []peer, now 
 	wanted := map[cluster.TunnelKey]bool{}
 	for _, p := range want {
 		wanted[p.key] = true
-		known, there := have.peers[p.key]
+		known, exists := have.peers[p.key]
 		next := peerChange{key: p.key}
-		if !there || !slices.Equal(sorted(known.allowed), sorted(p.allowed)) {
+		if !exists || !slices.Equal(sortedPrefixes(known.allowed), sortedPrefixes(p.allowed)) {
 			next.allowed = p.allowed
 		}
-		if p.endpoint.IsValid() && p.endpoint != known.endpoint && silent(known.heard, now) {
+		if p.endpoint.IsValid() && p.endpoint != known.endpoint && isSilent(known.lastHandshake, now) {
 			next.endpoint = p.endpoint
 		}
 		if known.keepalive != p.keepalive {
@@ -151,7 +151,7 @@ func changeOf(have device, key cluster.TunnelKey, port uint16, want []peer, now 
 	return c
 }
 
-func sorted(all []netip.Prefix) []netip.Prefix {
+func sortedPrefixes(all []netip.Prefix) []netip.Prefix {
 	return slices.SortedFunc(slices.Values(all), func(a, b netip.Prefix) int {
 		return cmp.Or(a.Addr().Compare(b.Addr()), cmp.Compare(a.Bits(), b.Bits()))
 	})

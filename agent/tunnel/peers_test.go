@@ -16,8 +16,8 @@ import (
 
 var now = time.Unix(2_000_000_000, 0)
 
-// says is a member with a tunnel.
-func says(number byte, name, v4 string, given int64, change func(*cluster.Member)) cluster.Member {
+// testMember is a member with a tunnel.
+func testMember(number byte, name, v4 string, given int64, change func(*cluster.Member)) cluster.Member {
 	within := cluster.AddressRange{IPv4: netip.MustParsePrefix("10.130.0.0/16")}
 	m := cluster.Member{State: cluster.MemberAlive, Record: cluster.Record{Node: cluster.ID{number}, Name: name, Address: netip.AddrFrom4([4]byte{192, 0, 2, number}), Tunnel: &cluster.Tunnel{
 		Key: cluster.TunnelKey{number}, Port: 4649, Subnet: cluster.Subnet{AddressRange: cluster.AddressRange{IPv4: netip.MustParsePrefix(v4)}, Range: within, Given: given}}}}
@@ -27,25 +27,25 @@ func says(number byte, name, v4 string, given int64, change func(*cluster.Member
 	return m
 }
 
-func TestWhoIsAPeer(t *testing.T) {
-	self := says(1, "self", "10.130.0.0/24", 1, nil)
+func TestPeerSelection(t *testing.T) {
+	self := testMember(1, "self", "10.130.0.0/24", 1, nil)
 	for _, c := range []struct {
 		what    string
 		members []cluster.Member
 		want    string
 	}{
 		{"this node alone", []cluster.Member{self}, ""},
-		{"others, by name", []cluster.Member{self, says(3, "c", "10.130.3.0/24", 3, nil), says(2, "b", "10.130.2.0/24", 2, nil)}, "b 192.0.2.2:4649, c 192.0.2.3:4649"},
-		{"one that does not answer", []cluster.Member{says(2, "b", "10.130.2.0/24", 2, func(m *cluster.Member) { m.State = cluster.MemberDead })}, "b 192.0.2.2:4649"},
-		{"one that left", []cluster.Member{says(2, "b", "10.130.2.0/24", 2, func(m *cluster.Member) { m.State = cluster.MemberLeft })}, ""},
-		{"one without allocations that have networks", []cluster.Member{says(2, "b", "10.130.2.0/24", 2, func(m *cluster.Member) { m.Tunnel = nil })}, ""},
-		{"one that others reach elsewhere", []cluster.Member{says(2, "b", "10.130.2.0/24", 2, func(m *cluster.Member) { m.RPC = "198.51.100.7:4647" })}, "b 198.51.100.7:4649"},
-		{"one that is reached by name", []cluster.Member{says(2, "b", "10.130.2.0/24", 2, func(m *cluster.Member) { m.RPC = "b.example.com:4647" })}, "b 192.0.2.2:4649"},
-		{"two with one subnet", []cluster.Member{says(2, "b", "10.130.2.0/24", 9, nil), says(3, "c", "10.130.2.128/25", 3, nil)}, "c 192.0.2.3:4649"},
-		{"one with this node's", []cluster.Member{says(2, "b", "10.130.0.0/24", 0, nil)}, ""},
-		{"one that wants everything", []cluster.Member{says(2, "b", "0.0.0.0/0", 2, nil)}, ""},
-		{"one that wants the whole range", []cluster.Member{says(2, "b", "10.130.0.0/16", 2, nil)}, ""},
-		{"one of another range", []cluster.Member{says(2, "b", "10.131.0.0/24", 2, func(m *cluster.Member) { m.Tunnel.Subnet.Range.IPv4 = netip.MustParsePrefix("10.131.0.0/16") })}, ""},
+		{"others, by name", []cluster.Member{self, testMember(3, "c", "10.130.3.0/24", 3, nil), testMember(2, "b", "10.130.2.0/24", 2, nil)}, "b 192.0.2.2:4649, c 192.0.2.3:4649"},
+		{"one that does not answer", []cluster.Member{testMember(2, "b", "10.130.2.0/24", 2, func(m *cluster.Member) { m.State = cluster.MemberDead })}, "b 192.0.2.2:4649"},
+		{"one that left", []cluster.Member{testMember(2, "b", "10.130.2.0/24", 2, func(m *cluster.Member) { m.State = cluster.MemberLeft })}, ""},
+		{"one without allocations that have networks", []cluster.Member{testMember(2, "b", "10.130.2.0/24", 2, func(m *cluster.Member) { m.Tunnel = nil })}, ""},
+		{"one that others reach elsewhere", []cluster.Member{testMember(2, "b", "10.130.2.0/24", 2, func(m *cluster.Member) { m.RPC = "198.51.100.7:4647" })}, "b 198.51.100.7:4649"},
+		{"one that is reached by name", []cluster.Member{testMember(2, "b", "10.130.2.0/24", 2, func(m *cluster.Member) { m.RPC = "b.example.com:4647" })}, "b 192.0.2.2:4649"},
+		{"two with one subnet", []cluster.Member{testMember(2, "b", "10.130.2.0/24", 9, nil), testMember(3, "c", "10.130.2.128/25", 3, nil)}, "c 192.0.2.3:4649"},
+		{"one with this node's", []cluster.Member{testMember(2, "b", "10.130.0.0/24", 0, nil)}, ""},
+		{"one that wants everything", []cluster.Member{testMember(2, "b", "0.0.0.0/0", 2, nil)}, ""},
+		{"one that wants the whole range", []cluster.Member{testMember(2, "b", "10.130.0.0/16", 2, nil)}, ""},
+		{"one of another range", []cluster.Member{testMember(2, "b", "10.131.0.0/24", 2, func(m *cluster.Member) { m.Tunnel.Subnet.Range.IPv4 = netip.MustParsePrefix("10.131.0.0/16") })}, ""},
 	} {
 		var got []string
 		for _, p := range peersOf(self.Node, self.Tunnel.Subnet, c.members) {
@@ -57,44 +57,44 @@ func TestWhoIsAPeer(t *testing.T) {
 	}
 }
 
-func TestADeviceIsChangedWhereItMust(t *testing.T) {
+func TestDiffDevice(t *testing.T) {
 	key := cluster.TunnelKey{9}
-	b := peer{key: cluster.TunnelKey{2}, subnet: cluster.AddressRange{IPv4: netip.MustParsePrefix("10.130.2.0/24")}, endpoint: netip.MustParseAddrPort("192.0.2.2:4649"), keepalive: keepalive}
+	b := peer{key: cluster.TunnelKey{2}, subnet: cluster.AddressRange{IPv4: netip.MustParsePrefix("10.130.2.0/24")}, endpoint: netip.MustParseAddrPort("192.0.2.2:4649"), keepalive: keepaliveInterval}
 	b.allowed = b.subnet.Prefixes()
 	behind := netip.MustParseAddrPort("203.0.113.5:31000")
-	is := func(endpoint netip.AddrPort, silent time.Duration) device {
-		return device{key: key, port: 4649, peers: map[cluster.TunnelKey]contact{b.key: {endpoint: endpoint, allowed: b.subnet.Prefixes(), keepalive: keepalive, heard: now.Add(-silent)}}}
+	is := func(endpoint netip.AddrPort, silent time.Duration) deviceState {
+		return deviceState{key: key, port: 4649, peers: map[cluster.TunnelKey]peerStatus{b.key: {endpoint: endpoint, allowed: b.subnet.Prefixes(), keepalive: keepaliveInterval, lastHandshake: now.Add(-silent)}}}
 	}
-	whole := peerChange{key: b.key, endpoint: b.endpoint, allowed: b.subnet.Prefixes(), keepalive: keepalive}
+	full := peerChange{key: b.key, endpoint: b.endpoint, allowed: b.subnet.Prefixes(), keepalive: keepaliveInterval}
 	for _, c := range []struct {
 		what string
-		have device
+		have deviceState
 		want []peer
-		then change
+		then deviceChange
 	}{
-		{"a new one", device{}, []peer{b}, change{key: key, port: 4649, peers: []peerChange{whole}}},
-		{"nothing", is(b.endpoint, time.Minute), []peer{b}, change{}},
-		{"it speaks from elsewhere", is(behind, time.Minute), []peer{b}, change{}},
-		{"it spoke from elsewhere", is(behind, time.Hour), []peer{b}, change{peers: []peerChange{{key: b.key, endpoint: b.endpoint}}}},
-		{"the clock jumps ahead", is(b.endpoint, 24*time.Hour), []peer{b}, change{}},
-		{"the clock jumps back", is(b.endpoint, -24*time.Hour), []peer{b}, change{}},
-		{"it spoke from elsewhere before the clock jumped back", is(behind, -24*time.Hour), []peer{b}, change{peers: []peerChange{{key: b.key, endpoint: b.endpoint}}}},
-		{"it is gone", is(b.endpoint, 0), nil, change{peers: []peerChange{{key: b.key, remove: true}}}},
+		{"a new one", deviceState{}, []peer{b}, deviceChange{key: key, port: 4649, peers: []peerChange{full}}},
+		{"nothing", is(b.endpoint, time.Minute), []peer{b}, deviceChange{}},
+		{"it speaks from elsewhere", is(behind, time.Minute), []peer{b}, deviceChange{}},
+		{"it spoke from elsewhere", is(behind, time.Hour), []peer{b}, deviceChange{peers: []peerChange{{key: b.key, endpoint: b.endpoint}}}},
+		{"the clock jumps ahead", is(b.endpoint, 24*time.Hour), []peer{b}, deviceChange{}},
+		{"the clock jumps back", is(b.endpoint, -24*time.Hour), []peer{b}, deviceChange{}},
+		{"it spoke from elsewhere before the clock jumped back", is(behind, -24*time.Hour), []peer{b}, deviceChange{peers: []peerChange{{key: b.key, endpoint: b.endpoint}}}},
+		{"it is gone", is(b.endpoint, 0), nil, deviceChange{peers: []peerChange{{key: b.key, remove: true}}}},
 	} {
-		if got := changeOf(c.have, key, 4649, c.want, now); !reflect.DeepEqual(got, c.then) && !(got.empty() && c.then.empty()) {
+		if got := diffDevice(c.have, key, 4649, c.want, now); !reflect.DeepEqual(got, c.then) && !(got.isEmpty() && c.then.isEmpty()) {
 			t.Errorf("%s: %+v, want %+v", c.what, got, c.then)
 		}
 	}
 }
 
-func TestWhatAProcessAnswers(t *testing.T) {
+func TestReadDevice(t *testing.T) {
 	answer := strings.Join([]string{"private_key=" + strings.Repeat("01", 32), "listen_port=4649", "public_key=" + strings.Repeat("02", 32), "preshared_key=" + strings.Repeat("00", 32),
 		"endpoint=[2001:db8::1]:4649", "last_handshake_time_sec=7", "last_handshake_time_nsec=5", "tx_bytes=10", "rx_bytes=20", "persistent_keepalive_interval=25",
 		"allowed_ip=10.130.2.0/24", "allowed_ip=fd01:0:0:2::/64", "public_key=" + strings.Repeat("03", 32), "rx_bytes=1", "errno=0", "", "rest"}, "\n")
 	in := bufio.NewReader(strings.NewReader(answer))
 	d, err := readDevice(in)
 	first := d.peers[cluster.TunnelKey(bytes.Repeat([]byte{2}, 32))]
-	if err != nil || d.port != 4649 || len(d.peers) != 2 || first.received != 20 || first.sent != 10 || !first.heard.Equal(time.Unix(7, 5)) || len(first.allowed) != 2 || first.keepalive != keepalive {
+	if err != nil || d.port != 4649 || len(d.peers) != 2 || first.received != 20 || first.sent != 10 || !first.lastHandshake.Equal(time.Unix(7, 5)) || len(first.allowed) != 2 || first.keepalive != keepaliveInterval {
 		t.Errorf("%+v, %v", d, err)
 	}
 	if rest, _ := in.Peek(4); string(rest) != "rest" {
@@ -108,7 +108,7 @@ func TestWhatAProcessAnswers(t *testing.T) {
 	}
 }
 
-func FuzzWhatAProcessAnswers(f *testing.F) {
+func FuzzReadDevice(f *testing.F) {
 	f.Add([]byte("listen_port=4649\npublic_key=" + strings.Repeat("02", 32) + "\nallowed_ip=10.0.0.0/8\nerrno=0\n\n"))
 	f.Add([]byte("errno=-9223372036854775808\n\n"))
 	f.Fuzz(func(_ *testing.T, text []byte) {

@@ -39,17 +39,17 @@ type Config struct {
 
 // Tunnel leads to the allocations of other nodes. All methods may be called concurrently.
 type Tunnel struct {
-	config  Config
-	keyLife time.Duration // shorter in tests
+	config          Config
+	sessionLifetime time.Duration // shorter in tests
 
-	mu     sync.Mutex
-	subnet cluster.Subnet    // of this node; zero: none of its allocations has a network
-	record *cluster.Tunnel   // nil: as long as there was none
-	key    cluster.TunnelKey // the private one, once it was needed
-	news   chan struct{}     // closed when subnet or record change
-	fault  error             // of the last try to have all as it should be
-	routes []netip.Prefix    // of the machine that are in the way
-	unkept int               // the table of routes of which it was told that its number cannot be written down; Run's
+	mu          sync.Mutex
+	subnet      cluster.Subnet    // of this node; zero: none of its allocations has a network
+	record      *cluster.Tunnel   // nil: as long as there was none
+	key         cluster.TunnelKey // the private one, once it was needed
+	changed     chan struct{}     // closed when subnet or record change
+	lastErr     error             // of the last try to have all as it should be
+	overlaps    []netip.Prefix    // of the machine that are in the way
+	warnedTable int               // the table of routes of which it was told that its number cannot be written down; Run's
 }
 
 // New is a tunnel that does nothing before Use and Run.
@@ -60,7 +60,7 @@ func New(config Config) *Tunnel {
 	if config.Log == nil {
 		config.Log = slog.New(slog.DiscardHandler)
 	}
-	return &Tunnel{config: config, keyLife: keyLife, news: make(chan struct{})}
+	return &Tunnel{config: config, sessionLifetime: sessionLifetime, changed: make(chan struct{})}
 }
 
 // Use says which addresses the allocations of this node have; the zero Subnet: none has a network any more. The same again changes nothing. An error
@@ -73,29 +73,29 @@ func (t *Tunnel) Use(subnet cluster.Subnet) error {
 	}
 	if subnet != (cluster.Subnet{}) {
 		if t.key.IsZero() {
-			key, err := openKey(t.config.Dir)
+			key, err := loadOrCreateKey(t.config.Dir)
 			if err != nil {
 				return err
 			}
 			t.key = key
 		}
 		if t.config.Port == 0 {
-			port, err := openPort(t.config.Dir)
+			port, err := loadOrPickPort(t.config.Dir)
 			if err != nil {
 				return err
 			}
 			t.config.Port = port // Run looks at it after this alone
 		}
-		next := cluster.Tunnel{Subnet: subnet, Key: public(t.key), Port: t.config.Port}
+		next := cluster.Tunnel{Subnet: subnet, Key: publicKey(t.key), Port: t.config.Port}
 		if t.record == nil {
-			next.Seen, next.Heard = openWays(t.config.Dir)
+			next.Seen, next.Heard = loadNATState(t.config.Dir)
 		} else {
 			next.Seen, next.Heard = t.record.Seen, t.record.Heard
 		}
 		t.record = &next
 	}
 	t.subnet = subnet
-	t.changeLocked()
+	t.notifyLocked()
 	return nil
 }
 
@@ -110,14 +110,14 @@ func (t *Tunnel) Record() *cluster.Tunnel {
 func (t *Tunnel) Changed() <-chan struct{} {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.news
+	return t.changed
 }
 
 // Seen takes in where others see this node's packets come from.
-func (t *Tunnel) Seen(at netip.AddrPort) { t.say(func(r *cluster.Tunnel) { r.Seen = at }) }
+func (t *Tunnel) Seen(at netip.AddrPort) { t.updateRecord(func(r *cluster.Tunnel) { r.Seen = at }) }
 
-// say changes what others are told.
-func (t *Tunnel) say(change func(*cluster.Tunnel)) {
+// updateRecord changes what others are told.
+func (t *Tunnel) updateRecord(change func(*cluster.Tunnel)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.record == nil {
@@ -129,15 +129,15 @@ func (t *Tunnel) say(change func(*cluster.Tunnel)) {
 		return
 	}
 	t.record = &next
-	t.changeLocked()
-	if err := keepWays(t.config.Dir, next.Seen, next.Heard); err != nil { // the next agent finds out again
+	t.notifyLocked()
+	if err := saveNATState(t.config.Dir, next.Seen, next.Heard); err != nil { // the next agent finds out again
 		t.config.Log.Debug("cannot save the list of reachable peers", "err", err)
 	}
 }
 
-func (t *Tunnel) changeLocked() {
-	close(t.news)
-	t.news = make(chan struct{})
+func (t *Tunnel) notifyLocked() {
+	close(t.changed)
+	t.changed = make(chan struct{})
 }
 
 // State is how a tunnel is at one moment.
@@ -176,7 +176,7 @@ func addressOf(subnet cluster.AddressRange) netip.Addr {
 	if len(all) == 0 {
 		return netip.Addr{}
 	}
-	return firstOf(all[0])
+	return firstAddr(all[0])
 }
 
 // Overhead is how much larger packets are on their way to the peer than in the tunnel, in bytes.
@@ -187,8 +187,8 @@ func (p Peer) Overhead() int {
 	return 80
 }
 
-// firstOf is a node's own address in its subnet, which no allocation has.
-func firstOf(p netip.Prefix) netip.Addr { return p.Masked().Addr().Next() }
+// firstAddr is a node's own address in its subnet, which no allocation has.
+func firstAddr(p netip.Prefix) netip.Addr { return p.Masked().Addr().Next() }
 
 // Alive reports whether the peer was heard of lately.
-func (p Peer) Alive(now time.Time) bool { return !silent(p.Heard, now) }
+func (p Peer) Alive(now time.Time) bool { return !isSilent(p.Heard, now) }

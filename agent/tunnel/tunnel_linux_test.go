@@ -19,12 +19,12 @@ import (
 	"github.com/cluster/cluster/e2e/lan"
 )
 
-func TestAllocationsOfDifferentMachinesReachEachOther(t *testing.T) {
+func TestAllocationsConnectAcrossNodes(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, "a", "b", "c")
-	a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
+	tc := newTestCluster(t, "a", "b", "c")
+	a, b, c := tc.nodes[0], tc.nodes[1], tc.nodes[2]
 	for _, v6 := range []bool{false, true} {
-		at := b.allocation(5, v6)
+		at := b.addAllocation(5, v6)
 		took := eventually(t, "an answer from "+at, time.Minute, func() bool { _, err := a.reaches(at, "hello"); return err == nil })
 		t.Logf("the first answer from %s after %v", at, took)
 		var from netip.Addr
@@ -33,19 +33,19 @@ func TestAllocationsOfDifferentMachinesReachEachOther(t *testing.T) {
 			from, err = c.reaches(at, "hello")
 			return err == nil
 		})
-		if !c.orders.Subnet.IPv4.Contains(from) && !c.orders.Subnet.IPv6.Contains(from) {
+		if !c.config.Subnet.IPv4.Contains(from) && !c.config.Subnet.IPv6.Contains(from) {
 			t.Errorf("the third is seen as %v", from)
 		}
 	}
 	for _, pid := range a.Processes() {
 		environ, _ := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid))
 		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-		if _, rest, found := strings.Cut(string(status), "VmRSS:"); err == nil && found && bytes.Contains(environ, []byte(role+"=serve")) {
+		if _, rest, found := strings.Cut(string(status), "VmRSS:"); err == nil && found && bytes.Contains(environ, []byte(roleEnv+"=serve")) {
 			line, _, _ := strings.Cut(rest, "\n")
 			t.Logf("the process that encrypts has %s of memory", strings.TrimSpace(line))
 		}
 	}
-	state := a.tell("state")
+	state := a.command("state")
 	if !state.There || state.Problem != "" || len(state.Peers) != 2 || state.Peers[0].Name != "b" || !state.Peers[0].Alive(time.Now()) || state.Peers[0].Received == 0 {
 		t.Errorf("its state: %+v", state)
 	}
@@ -60,10 +60,10 @@ func TestAllocationsOfDifferentMachinesReachEachOther(t *testing.T) {
 			t.Fatalf("%s to an address that no node has: %v", protocol, err)
 		}
 	}
-	if state = a.tell("unused"); state.Subnet != (cluster.Subnet{}) {
+	if state = a.command("unused"); state.Subnet != (cluster.Subnet{}) {
 		t.Errorf("unused: %+v", state)
 	}
-	eventually(t, "the end of the tunnel", time.Minute, func() bool { return !a.tell("state").There })
+	eventually(t, "the end of the tunnel", time.Minute, func() bool { return !a.command("state").There })
 	for _, args := range []string{"rule", "-6 rule", "route show table all", "-6 route show table all", "link"} {
 		out, err := a.Command(t.Context(), "ip", strings.Fields(args)...).Output()
 		if err != nil || strings.Contains(string(out), "4649") || strings.Contains(string(out), "tunnel0") || strings.Contains(string(out), "10.130.") || strings.Contains(string(out), "fd01:") {
@@ -72,11 +72,11 @@ func TestAllocationsOfDifferentMachinesReachEachOther(t *testing.T) {
 	}
 }
 
-func TestNothingReadablePassesBetweenMachines(t *testing.T) {
+func TestTrafficBetweenNodesIsEncrypted(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, "a", "b")
-	a, b := w.nodes[0], w.nodes[1]
-	at := b.allocation(5, false)
+	tc := newTestCluster(t, "a", "b")
+	a, b := tc.nodes[0], tc.nodes[1]
+	at := b.addAllocation(5, false)
 	// Until the agent has set up the tunnel, the address is routed to the LAN, and a connection
 	// attempt would put it into an ARP request. Connecting a UDP socket sends nothing.
 	eventually(t, "a route through the tunnel", time.Minute, func() bool {
@@ -85,7 +85,7 @@ func TestNothingReadablePassesBetweenMachines(t *testing.T) {
 			return false
 		}
 		defer conn.Close()
-		return a.orders.Subnet.IPv4.Contains(conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap())
+		return a.config.Subnet.IPv4.Contains(conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap())
 	})
 	frames := a.capture()
 	const text = "a secret that nobody may read"
@@ -105,66 +105,66 @@ func TestNothingReadablePassesBetweenMachines(t *testing.T) {
 	}
 }
 
-// TestTheTunnelSurvivesWhatIsKilled shows an open connection that notices neither the agent's end nor, but for a moment, that of the process that encrypts.
-func TestTheTunnelSurvivesWhatIsKilled(t *testing.T) {
+// TestTunnelSurvivesAgentAndProcessKill shows an open connection that notices neither the agent's end nor, but for a moment, that of the process that encrypts.
+func TestTunnelSurvivesAgentAndProcessKill(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, "a", "b")
-	a, b := w.nodes[0], w.nodes[1]
-	at := b.allocation(5, false)
+	tc := newTestCluster(t, "a", "b")
+	a, b := tc.nodes[0], tc.nodes[1]
+	at := b.addAllocation(5, false)
 	eventually(t, "an answer", time.Minute, func() bool { _, err := a.reaches(at, "hello"); return err == nil })
 	conn, err := a.DialContext(t.Context(), "tcp", at)
 	check(t, err)
 	defer conn.Close()
-	check(t, echoes(conn, "before", time.Minute))
+	check(t, checkEcho(conn, "before", time.Minute))
 
 	a.kill()
-	check(t, echoes(conn, "without an agent", time.Minute))
+	check(t, checkEcho(conn, "without an agent", time.Minute))
 	a.start()
-	w.meet()
-	check(t, echoes(conn, "with the next agent", time.Minute))
-	if state := a.tell("state"); len(state.Peers) != 1 || state.Peers[0].Heard.IsZero() {
+	tc.publishMembers()
+	check(t, checkEcho(conn, "with the next agent", time.Minute))
+	if state := a.command("state"); len(state.Peers) != 1 || state.Peers[0].Heard.IsZero() {
 		t.Errorf("the next agent sees %+v", state)
 	}
 
-	if os.Getenv("CLUSTER_TEST_KERNEL_ENCRYPTS") != "" && !a.tell("state").Kernel {
+	if os.Getenv("CLUSTER_TEST_KERNEL_ENCRYPTS") != "" && !a.command("state").Kernel {
 		t.Fatal("a process encrypts, though the kernel has WireGuard")
 	}
-	if a.tell("state").Kernel {
+	if a.command("state").Kernel {
 		return // no process encrypts
 	}
 	killed := 0
 	for _, pid := range a.Processes() {
 		line, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid))
-		if err == nil && bytes.Contains(line, []byte(role+"=serve")) {
+		if err == nil && bytes.Contains(line, []byte(roleEnv+"=serve")) {
 			check(t, syscall.Kill(pid, syscall.SIGKILL))
 			killed++
 		}
 	}
-	began := time.Now()
+	start := time.Now()
 	if killed != 1 {
 		t.Fatalf("%d processes encrypt", killed)
 	}
-	check(t, echoes(conn, "with the next process", time.Minute))
-	t.Logf("the connection stood still for %v", time.Since(began))
+	check(t, checkEcho(conn, "with the next process", time.Minute))
+	t.Logf("the connection stood still for %v", time.Since(start))
 }
 
-// TestAnotherPort: what an agent made with the port that it had before is not in the way of nodes that come later, nor left in the end.
-func TestAnotherPort(t *testing.T) {
+// TestPortChangeRemovesOldRouting: what an agent made with the port that it had before is not in the way of nodes that come later, nor left in the end.
+func TestPortChangeRemovesOldRouting(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, "a", "b")
-	a, b := w.nodes[0], w.nodes[1]
-	at := b.allocation(5, false)
+	tc := newTestCluster(t, "a", "b")
+	a, b := tc.nodes[0], tc.nodes[1]
+	at := b.addAllocation(5, false)
 	eventually(t, "an answer", time.Minute, func() bool { _, err := a.reaches(at, "hello"); return err == nil })
 	a.kill()
-	a.orders.Port = 5649
+	a.config.Port = 5649
 	a.start()
-	later := w.add("c").allocation(5, false)
-	w.meet()
+	later := tc.add("c").addAllocation(5, false)
+	tc.publishMembers()
 	for _, at := range []string{at, later} {
 		eventually(t, "an answer from "+at, time.Minute, func() bool { _, err := a.reaches(at, "hello"); return err == nil })
 	}
-	a.tell("unused")
-	eventually(t, "the end of the tunnel", time.Minute, func() bool { return !a.tell("state").There })
+	a.command("unused")
+	eventually(t, "the end of the tunnel", time.Minute, func() bool { return !a.command("state").There })
 	for _, args := range []string{"rule", "-6 rule", "route show table all", "-6 route show table all"} {
 		out, err := a.Command(t.Context(), "ip", strings.Fields(args)...).Output()
 		if err != nil || strings.Contains(string(out), "10.130.") || strings.Contains(string(out), "fd01:") {
@@ -173,19 +173,19 @@ func TestAnotherPort(t *testing.T) {
 	}
 }
 
-// TestAFullDiskIsNotInTheWay: the number of the table is for later.
-func TestAFullDiskIsNotInTheWay(t *testing.T) {
+// TestFullDiskDoesNotBlockRouting: the number of the table is for later.
+func TestFullDiskDoesNotBlockRouting(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	check(t, os.MkdirAll(filepath.Join(dir, tableFile+".new", "full"), 0o700))
 	tunnel := New(Config{Dir: dir, Port: 4649})
-	check(t, tunnel.forsake())
-	if openTable(dir) != 0 {
+	check(t, tunnel.removeOldTable())
+	if loadTableNumber(dir) != 0 {
 		t.Error("it could be written: the test sees nothing")
 	}
 }
 
-func TestAProcessThatCannotBeStartedIsTriedAgain(t *testing.T) {
+func TestFailedProcessStartIsRetried(t *testing.T) {
 	t.Parallel()
 	machine, err := lan.New(t, lan.Config{}).Machine("a")
 	check(t, err)
@@ -224,15 +224,15 @@ func TestAProcessThatCannotBeStartedIsTriedAgain(t *testing.T) {
 	check(t, <-ended)
 }
 
-// TestANetworkOfTheMachineGoesFirst shows a LAN with addresses that another node's allocations have too. A VPN that takes everything, in halves, does not.
-func TestANetworkOfTheMachineGoesFirst(t *testing.T) {
+// TestHostNetworkTakesPrecedence shows a LAN with addresses that another node's allocations have too. A VPN that takes everything, in halves, does not.
+func TestHostNetworkTakesPrecedence(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, "a", "b", "c")
-	a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
+	tc := newTestCluster(t, "a", "b", "c")
+	a, b, c := tc.nodes[0], tc.nodes[1], tc.nodes[2]
 	if out, err := a.Command(t.Context(), "ip", "route", "add", "0.0.0.0/1", "dev", "eth0").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	inB, inC := b.allocation(5, false), c.allocation(5, false)
+	inB, inC := b.addAllocation(5, false), c.addAllocation(5, false)
 	for _, at := range []string{inB, inC} {
 		eventually(t, "an answer", time.Minute, func() bool { _, err := a.reaches(at, "hello"); return err == nil })
 	}
@@ -241,16 +241,16 @@ func TestANetworkOfTheMachineGoesFirst(t *testing.T) {
 			t.Fatalf("%v: %s", err, out)
 		}
 	}
-	neighbour := c.answer(netip.MustParseAddr("10.130.2.78"))
-	w.meet() // has them look again
+	neighbour := c.serveEcho(netip.MustParseAddr("10.130.2.78"))
+	tc.publishMembers() // has them look again
 	eventually(t, "word of it", time.Minute, func() bool {
-		state := a.tell("state")
+		state := a.command("state")
 		return slices.Equal(state.InTheWay, []netip.Prefix{netip.MustParsePrefix("10.130.2.0/24")}) && state.Problem == ""
 	})
 	if from, err := a.reachesWithin(neighbour, "hello", time.Minute); err != nil || from != netip.MustParseAddr("10.130.2.77") {
 		t.Errorf("the neighbour on the LAN is reached from %v, %v", from, err)
 	}
-	if from, err := a.reachesWithin(inC, "hello", time.Minute); err != nil || !a.orders.Subnet.IPv4.Contains(from) {
+	if from, err := a.reachesWithin(inC, "hello", time.Minute); err != nil || !a.config.Subnet.IPv4.Contains(from) {
 		t.Errorf("an allocation whose address the LAN does not have is reached from %v, %v", from, err)
 	}
 }

@@ -13,19 +13,19 @@ func (r *runner) nextRound() <-chan time.Time {
 	return time.After(time.Until(r.roundAt))
 }
 
-// round takes the searches of paths one round further, and reports whether the MTU of one has changed, which the next step gives to its route.
-func (r *runner) round() bool {
+// probeRound takes the searches of paths one round further, and reports whether the MTU of one has changed, which the next step gives to its route.
+func (r *runner) probeRound() bool {
 	now := time.Now()
-	r.roundAt = now.Add(glance)
+	r.roundAt = now.Add(pmtuCheckInterval)
 	have, err := r.device.read()
 	if err != nil {
 		return false // the next step finds that, too, and mends it
 	}
-	var returned []probe
+	var replies []probe
 	if r.prober != nil {
-		returned = r.prober.returned()
+		replies = r.prober.readReplies()
 	}
-	send, changed := r.paths.advance(have, r.peers, returned, now)
+	send, changed := r.paths.advance(have, r.peers, replies, now)
 	for _, p := range changed {
 		if mtu := r.paths[p.key].mtu; mtu < MTU {
 			r.config.Log.Info(fmt.Sprintf("the path to a node drops large packets; lowered the MTU for allocations to %d", mtu), "peer", p.name)
@@ -35,21 +35,21 @@ func (r *runner) round() bool {
 	}
 	if len(send) == 0 {
 		r.closeProber()
-	} else if r.send(send) {
-		r.roundAt = time.Now().Add(round)
+	} else if r.sendProbes(send) {
+		r.roundAt = time.Now().Add(probeInterval)
 	}
 	return len(changed) > 0
 }
 
-// send reports whether the probes could be sent. The tunnel works without, on nearly every path.
-func (r *runner) send(probes []probe) bool {
+// sendProbes reports whether the probes could be sent. The tunnel works without, on nearly every path.
+func (r *runner) sendProbes(probes []probe) bool {
 	if r.prober == nil {
 		var err error
 		if r.prober, err = openProber(r.config.Link, probes[0].peer); err != nil {
-			if !r.unprobed {
+			if !r.probeWarned {
 				r.config.Log.Warn("cannot detect a low path MTU to other nodes; give the agent CAP_NET_RAW", "err", err)
 			}
-			r.unprobed = true
+			r.probeWarned = true
 			return false
 		}
 	}

@@ -16,44 +16,44 @@ import (
 type prober struct {
 	socket int
 	id     int // tells its echoes from those of others
-	echoing
+	icmpFamily
 }
 
-// echoing is what differs between the two families of addresses.
-type echoing struct {
+// icmpFamily is what differs between the two families of addresses.
+type icmpFamily struct {
 	family, protocol int
 	request, reply   icmp.Type
-	head             int    // bytes before the message
-	whole            option // has packets leave in one piece, whatever their route takes
+	headerLen        int     // bytes before the message
+	noFragment       sockopt // has packets leave in one piece, whatever their route takes
 }
 
-// option is one of a socket.
-type option struct{ level, name, value int }
+// sockopt is one of a socket.
+type sockopt struct{ level, name, value int }
 
 var (
-	echoing4 = echoing{unix.AF_INET, unix.IPPROTO_ICMP, ipv4.ICMPTypeEcho, ipv4.ICMPTypeEchoReply, ipv4.HeaderLen,
-		option{unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_PROBE}}
-	echoing6 = echoing{unix.AF_INET6, unix.IPPROTO_ICMPV6, ipv6.ICMPTypeEchoRequest, ipv6.ICMPTypeEchoReply, ipv6.HeaderLen,
-		option{unix.IPPROTO_IPV6, unix.IPV6_MTU_DISCOVER, unix.IPV6_PMTUDISC_PROBE}}
+	icmpV4 = icmpFamily{unix.AF_INET, unix.IPPROTO_ICMP, ipv4.ICMPTypeEcho, ipv4.ICMPTypeEchoReply, ipv4.HeaderLen,
+		sockopt{unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_PROBE}}
+	icmpV6 = icmpFamily{unix.AF_INET6, unix.IPPROTO_ICMPV6, ipv6.ICMPTypeEchoRequest, ipv6.ICMPTypeEchoReply, ipv6.HeaderLen,
+		sockopt{unix.IPPROTO_IPV6, unix.IPV6_MTU_DISCOVER, unix.IPV6_PMTUDISC_PROBE}}
 )
 
 const (
-	echoHead = 8 // bytes of a message before its data
-	// mostReturned bounds the packets that are read in one round: many times what is sent in one.
-	mostReturned = 1024
+	echoHeaderLen = 8 // bytes of a message before its data
+	// maxRepliesPerRound bounds the packets that are read in one round: many times what is sent in one.
+	maxRepliesPerRound = 1024
 )
 
 // openProber is one for addresses like this one. What it sends goes by the interface, also where a network of the machine has the same addresses.
-func openProber(link string, like netip.Addr) (*prober, error) {
-	p := &prober{id: rand.N(1 << 16), echoing: echoing4}
-	if like.Is6() {
-		p.echoing = echoing6
+func openProber(link string, sample netip.Addr) (*prober, error) {
+	p := &prober{id: rand.N(1 << 16), icmpFamily: icmpV4}
+	if sample.Is6() {
+		p.icmpFamily = icmpV6
 	}
 	var err error
 	if p.socket, err = unix.Socket(p.family, unix.SOCK_RAW|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, p.protocol); err != nil {
 		return nil, fmt.Errorf("open ICMP socket: %w", err)
 	}
-	if err := errors.Join(unix.BindToDevice(p.socket, link), unix.SetsockoptInt(p.socket, p.whole.level, p.whole.name, p.whole.value)); err != nil {
+	if err := errors.Join(unix.BindToDevice(p.socket, link), unix.SetsockoptInt(p.socket, p.noFragment.level, p.noFragment.name, p.noFragment.value)); err != nil {
 		p.close()
 		return nil, fmt.Errorf("set up ICMP socket: %w", err)
 	}
@@ -66,7 +66,7 @@ func openProber(link string, like netip.Addr) (*prober, error) {
 // send sends the probes. One that cannot leave is one that does not return.
 func (p *prober) send(all []probe) {
 	for _, one := range all {
-		message := icmp.Message{Type: p.request, Body: &icmp.Echo{ID: p.id, Seq: one.size, Data: make([]byte, one.size-p.head-echoHead)}}
+		message := icmp.Message{Type: p.request, Body: &icmp.Echo{ID: p.id, Seq: one.size, Data: make([]byte, one.size-p.headerLen-echoHeaderLen)}}
 		var to unix.Sockaddr = &unix.SockaddrInet6{Addr: one.peer.As16()}
 		if one.peer.Is4() {
 			to = &unix.SockaddrInet4{Addr: one.peer.As4()}
@@ -77,10 +77,10 @@ func (p *prober) send(all []probe) {
 	}
 }
 
-// returned are the probes that have come back since the last call.
-func (p *prober) returned() (all []probe) {
+// readReplies are the probes that have come back since the last call.
+func (p *prober) readReplies() (all []probe) {
 	buffer := make([]byte, 2*MTU)
-	for range mostReturned {
+	for range maxRepliesPerRound {
 		n, from, err := unix.Recvfrom(p.socket, buffer, 0)
 		if err != nil {
 			break
@@ -88,26 +88,26 @@ func (p *prober) returned() (all []probe) {
 		packet, peer := buffer[:n], netip.Addr{}
 		switch from := from.(type) {
 		case *unix.SockaddrInet4: // comes with its head
-			packet, peer = packet[min(n, p.head):], netip.AddrFrom4(from.Addr)
+			packet, peer = packet[min(n, p.headerLen):], netip.AddrFrom4(from.Addr)
 		case *unix.SockaddrInet6:
 			peer = netip.AddrFrom16(from.Addr)
 		}
-		if size, is := p.sizeOf(packet); is {
+		if size, is := p.parseReply(packet); is {
 			all = append(all, probe{peer, size})
 		}
 	}
 	return all
 }
 
-// sizeOf is that of the probe which the message answers; false: it answers none of this prober's.
-func (p *prober) sizeOf(packet []byte) (size int, is bool) {
+// parseReply is that of the probe which the message answers; false: it answers none of this prober's.
+func (p *prober) parseReply(packet []byte) (size int, is bool) {
 	message, err := icmp.ParseMessage(p.protocol, packet)
 	if err != nil || message.Type != p.reply {
 		return 0, false
 	}
-	size = p.head + len(packet)
+	size = p.headerLen + len(packet)
 	echo, is := message.Body.(*icmp.Echo)
-	return size, is && echo.ID == p.id && echo.Seq == size && LeastMTU <= size && size <= MTU && size%grain == 0
+	return size, is && echo.ID == p.id && echo.Seq == size && LeastMTU <= size && size <= MTU && size%fineStep == 0
 }
 
 func (p *prober) close() { unix.Close(p.socket) }

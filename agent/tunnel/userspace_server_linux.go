@@ -18,8 +18,8 @@ import (
 	"golang.zx2c4.com/wireguard/tun"
 )
 
-// memory is what the process tries to stay below: with half of it it is half as fast.
-const memory = 128 << 20
+// memoryLimit is what the process tries to stay below: with half of it it is half as fast.
+const memoryLimit = 128 << 20
 
 // Serve is the process that encrypts for kernels that do not. It serves the interface, and whoever asks on the socket in the folder, until the interface
 // is removed or ctx ends.
@@ -27,13 +27,13 @@ func Serve(ctx context.Context, link, dir string) error {
 	err := serve(ctx, link, dir)
 	if err != nil {
 		err = fmt.Errorf("serve interface %s: %w", link, err)
-		os.WriteFile(filepath.Join(dir, failureName), []byte(err.Error()+"\n"), 0o600) // else it is said here alone
+		os.WriteFile(filepath.Join(dir, failureFile), []byte(err.Error()+"\n"), 0o600) // else it is said here alone
 	}
 	return err
 }
 
 func serve(ctx context.Context, link, dir string) error {
-	debug.SetMemoryLimit(memory)
+	debug.SetMemoryLimit(memoryLimit)
 	if _, err := net.InterfaceByName(link); err != nil { // else it would be made, and vanish with this process
 		return err
 	}
@@ -42,51 +42,51 @@ func serve(ctx context.Context, link, dir string) error {
 		return err
 	}
 	logger := wireguard.NewLogger(wireguard.LogLevelError, "tunnel: ")
-	d := wireguard.NewDevice(packets, fragmenting{conn.NewDefaultBind()}, logger)
+	d := wireguard.NewDevice(packets, fragmentingBind{conn.NewDefaultBind()}, logger)
 	defer d.Close()
 	listener, err := listen(dir)
 	if err != nil {
 		return err
 	}
-	ctx, end := context.WithCancel(ctx)
-	var parts sync.WaitGroup
-	defer parts.Wait()
-	defer end()
-	parts.Go(func() {
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	wg.Go(func() {
 		select {
 		case <-d.Wait():
 		case <-ctx.Done():
 		}
-		end()
+		cancel()
 		listener.Close()
 	})
-	parts.Go(func() { rest(ctx, link) })
+	wg.Go(func() { freeMemoryWhenIdle(ctx, link) })
 	for {
-		asked, err := listener.Accept()
+		client, err := listener.Accept()
 		if ctx.Err() != nil {
 			return nil
 		}
 		if err != nil {
 			return err
 		}
-		parts.Go(func() {
-			defer context.AfterFunc(ctx, func() { asked.Close() })()
-			d.IpcHandle(asked)
+		wg.Go(func() {
+			defer context.AfterFunc(ctx, func() { client.Close() })()
+			d.IpcHandle(client)
 		})
 	}
 }
 
 // listen takes the place of a process that is gone.
 func listen(dir string) (net.Listener, error) {
-	folder, err := os.Open(dir)
+	dirFile, err := os.Open(dir)
 	if err != nil {
 		return nil, err
 	}
-	defer folder.Close()
+	defer dirFile.Close()
 	if err := os.Remove(filepath.Join(dir, socketName)); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
-	listener, err := net.Listen("unix", short(folder))
+	listener, err := net.Listen("unix", shortSocketPath(dirFile))
 	if err != nil {
 		return nil, err
 	}
@@ -94,30 +94,30 @@ func listen(dir string) (net.Listener, error) {
 	return listener, nil
 }
 
-// rest gives memory back after much has passed: WireGuard keeps all buffers that it needed at its busiest.
-func rest(ctx context.Context, link string) {
+// freeMemoryWhenIdle gives memory back after much has passed: WireGuard keeps all buffers that it needed at its busiest.
+func freeMemoryWhenIdle(ctx context.Context, link string) {
 	const interval = 30 * time.Second
 	const busy = 10 << 20 // bytes in an interval
-	look := time.NewTicker(interval)
-	defer look.Stop()
-	last, worked := received(link), false
+	ticker := time.NewTicker(interval)
+	defer ticker.Stop()
+	last, wasBusy := receivedBytes(link), false
 	for {
 		select {
-		case <-look.C:
+		case <-ticker.C:
 		case <-ctx.Done():
 			return
 		}
-		now := received(link)
-		calm := now-last < busy
-		if last = now; calm && worked {
+		now := receivedBytes(link)
+		idle := now-last < busy
+		if last = now; idle && wasBusy {
 			debug.FreeOSMemory()
 		}
-		worked = !calm
+		wasBusy = !idle
 	}
 }
 
-// received is how many bytes came out of the tunnel, 0 if the kernel does not say.
-func received(link string) uint64 {
+// receivedBytes is how many bytes came out of the tunnel, 0 if the kernel does not say.
+func receivedBytes(link string) uint64 {
 	text, _ := os.ReadFile("/sys/class/net/" + link + "/statistics/rx_bytes")
 	n, _ := strconv.ParseUint(strings.TrimSpace(string(text)), 10, 64)
 	return n

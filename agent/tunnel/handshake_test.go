@@ -9,7 +9,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-func TestWithWhomADeviceBeginsAnew(t *testing.T) {
+func TestHandshakeWatchdogResets(t *testing.T) {
 	const between = 15 * time.Second // two looks at the device
 	at := netip.MustParseAddrPort("192.0.2.2:4649")
 	once := func(time.Duration) time.Time { return now }
@@ -23,15 +23,15 @@ func TestWithWhomADeviceBeginsAnew(t *testing.T) {
 		{"never heard, and it comes by itself", peer{alive: true}, func(time.Duration) time.Time { return time.Time{} }, nil},
 		{"new keys in time", peer{endpoint: at, alive: true}, func(d time.Duration) time.Time { return now.Add(d.Truncate(165 * time.Second)) }, nil},
 		{"new keys while this clock goes back", peer{endpoint: at, alive: true}, func(d time.Duration) time.Time { return now.Add(-30 * d.Truncate(2*time.Minute)) }, nil},
-		{"no new keys", peer{endpoint: at, alive: true}, once, []time.Duration{keyLife}},
-		{"no new keys, and it comes by itself", peer{alive: true}, once, []time.Duration{keyLife}},
+		{"no new keys", peer{endpoint: at, alive: true}, once, []time.Duration{sessionLifetime}},
+		{"no new keys, and it comes by itself", peer{alive: true}, once, []time.Duration{sessionLifetime}},
 		{"no new keys, and no gossip", peer{endpoint: at}, once, nil},
 	} {
-		g := greeter{}
+		g := handshakeWatchdog{}
 		var got []time.Duration
-		for after := time.Duration(0); after <= keyLife; after += between {
-			have := device{peers: map[cluster.TunnelKey]contact{c.peer.key: {endpoint: at, heard: c.heard(after)}}}
-			changes := g.again(have, []peer{c.peer}, keyLife, now.Add(after))
+		for after := time.Duration(0); after <= sessionLifetime; after += between {
+			have := deviceState{peers: map[cluster.TunnelKey]peerStatus{c.peer.key: {endpoint: at, lastHandshake: c.heard(after)}}}
+			changes := g.resets(have, []peer{c.peer}, sessionLifetime, now.Add(after))
 			if len(changes) == 0 {
 				continue
 			}

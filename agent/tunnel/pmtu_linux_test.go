@@ -14,8 +14,8 @@ import (
 	"github.com/cluster/cluster/e2e/lan"
 )
 
-// downloads sends a megabyte, which must come back.
-func downloads(t *testing.T, conn net.Conn) {
+// echoMegabyte sends a megabyte, which must come back.
+func echoMegabyte(t *testing.T, conn net.Conn) {
 	t.Helper()
 	sent := make([]byte, 1<<20)
 	rand.Read(sent)
@@ -29,17 +29,17 @@ func downloads(t *testing.T, conn net.Conn) {
 	}
 }
 
-// finds waits until packets to the node's only peer have that size.
-func (n *node) finds(mtu int) {
+// waitForMTU waits until packets to the node's only peer have that size.
+func (n *node) waitForMTU(mtu int) {
 	n.t.Helper()
 	eventually(n.t, "the MTU of "+n.Name, time.Minute, func() bool {
-		peers := n.tell("state").Peers
+		peers := n.command("state").Peers
 		return len(peers) == 1 && peers[0].MTU == mtu
 	})
 }
 
-// TestANarrowPathIsNoBlackHole: the way between two machines takes less than a full packet of the tunnel, and a download passes all the same.
-func TestANarrowPathIsNoBlackHole(t *testing.T) {
+// TestLowMTUPathIsNotBlackHole: the way between two machines takes less than a full packet of the tunnel, and a download passes all the same.
+func TestLowMTUPathIsNotBlackHole(t *testing.T) {
 	t.Parallel()
 	const narrow = "ip route add $a dev eth0 mtu lock 1200; ip route add $b dev eth0 mtu lock 1200"
 	for name, c := range map[string]struct {
@@ -59,10 +59,10 @@ func TestANarrowPathIsNoBlackHole(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t)
-			a, b := w.add("a"), w.add("b")
+			tc := newTestCluster(t)
+			a, b := tc.add("a"), tc.add("b")
 			if c.router != "" {
-				m, err := w.lan.Machine("router")
+				m, err := tc.lan.Machine("router")
 				check(t, err)
 				names := strings.NewReplacer("$a", a.Address().String(), "$b", b.Address().String(), "$r", m.Address().String())
 				(&node{Machine: m, t: t}).run(names.Replace(`cd /proc/sys/net/ipv4; echo 1 >ip_forward; for x in all eth0; do echo 0 >conf/$x/send_redirects; done; ` + c.router))
@@ -70,65 +70,65 @@ func TestANarrowPathIsNoBlackHole(t *testing.T) {
 				b.run(names.Replace("ip route add $a via $r"))
 			}
 			b.LimitMTU(c.silent)
-			for i, n := range w.nodes {
+			for i, n := range tc.nodes {
 				if c.v6 {
 					n.at = netip.AddrFrom16([16]byte{0xfd, 0x02, 15: byte(i + 1)})
 					n.run("ip addr add " + n.at.String() + "/64 dev eth0 nodad")
 				}
 				if c.inside6 {
-					n.restart(func(o *orders) { o.Subnet.IPv4, o.Subnet.Range.IPv4 = netip.Prefix{}, netip.Prefix{} })
+					n.restart(func(o *agentConfig) { o.Subnet.IPv4, o.Subnet.Range.IPv4 = netip.Prefix{}, netip.Prefix{} })
 				}
 				n.run(c.ends)
 			}
-			w.meet()
-			downloads(t, a.connect(b.allocation(5, c.inside6)))
-			a.finds(c.mtu)
-			b.finds(c.mtu)
+			tc.publishMembers()
+			echoMegabyte(t, a.connect(b.addAllocation(5, c.inside6)))
+			a.waitForMTU(c.mtu)
+			b.waitForMTU(c.mtu)
 		})
 	}
 }
 
-// TestAPathThatChanges under an open connection, in one direction: it goes on, the next agent knows what was found, and a path that is wide again is used so.
-func TestAPathThatChanges(t *testing.T) {
+// TestMTUFollowsPathChanges under an open connection, in one direction: it goes on, the next agent knows what was found, and a path that is wide again is used so.
+func TestMTUFollowsPathChanges(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, "a", "b")
-	a, b := w.nodes[0], w.nodes[1]
-	conn := a.connect(b.allocation(5, false))
-	downloads(t, conn)
+	tc := newTestCluster(t, "a", "b")
+	a, b := tc.nodes[0], tc.nodes[1]
+	conn := a.connect(b.addAllocation(5, false))
+	echoMegabyte(t, conn)
 	a.Out(func(c *lan.Condition) { c.Largest = 1000 })
-	began := time.Now()
-	downloads(t, conn)
-	t.Logf("the connection stood still for %v", time.Since(began))
-	a.finds(928)
+	start := time.Now()
+	echoMegabyte(t, conn)
+	t.Logf("the connection stood still for %v", time.Since(start))
+	a.waitForMTU(928)
 
 	a.kill()
 	a.run("echo 1 >/proc/sys/net/ipv4/icmp_echo_ignore_all")
 	b.run("echo 1 >/proc/sys/net/ipv4/icmp_echo_ignore_all") // so that it cannot be found anew
 	a.start()
-	w.meet()
-	downloads(t, a.connect(b.allocation(6, true)))
-	if peers := a.tell("state").Peers; len(peers) != 1 || peers[0].MTU != 928 {
+	tc.publishMembers()
+	echoMegabyte(t, a.connect(b.addAllocation(6, true)))
+	if peers := a.command("state").Peers; len(peers) != 1 || peers[0].MTU != 928 {
 		t.Errorf("the next agent has %+v", peers)
 	}
 
 	a.Heal()
-	for _, n := range w.nodes {
+	for _, n := range tc.nodes {
 		n.run("echo 0 >/proc/sys/net/ipv4/icmp_echo_ignore_all")
 	}
 	eventually(t, "the whole MTU", time.Minute, func() bool {
-		downloads(t, conn)
-		return a.tell("members").Peers[0].MTU == MTU
+		echoMegabyte(t, conn)
+		return a.command("members").Peers[0].MTU == MTU
 	})
 }
 
-func FuzzWhatReturnsToAProber(f *testing.F) {
+func FuzzProbeReply(f *testing.F) {
 	f.Add(append([]byte{0, 0, 0, 0, 0, 7, 2, 0}, make([]byte, 484)...))
 	f.Add([]byte{3, 4, 0, 0, 0, 0, 4, 0, 0x45})
 	f.Add([]byte{129, 0, 0, 0, 0, 7})
 	f.Fuzz(func(t *testing.T, packet []byte) {
-		for _, family := range []echoing{echoing4, echoing6} {
-			p := prober{id: 7, echoing: family}
-			if size, is := p.sizeOf(packet); is && (size != len(packet)+p.head || size < LeastMTU || size > MTU) {
+		for _, family := range []icmpFamily{icmpV4, icmpV6} {
+			p := prober{id: 7, icmpFamily: family}
+			if size, is := p.parseReply(packet); is && (size != len(packet)+p.headerLen || size < LeastMTU || size > MTU) {
 				t.Errorf("%d bytes show that %d pass", len(packet), size)
 			}
 		}

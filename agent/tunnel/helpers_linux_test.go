@@ -25,13 +25,13 @@ import (
 	"github.com/cluster/cluster/e2e/lan"
 )
 
-// role is what the test's program is when it is started again: an agent with a tunnel, or the tunnel's process.
-const role = "CLUSTER_TUNNEL_TEST"
+// roleEnv is what the test's program is when it is started again: an agent with a tunnel, or the tunnel's process.
+const roleEnv = "CLUSTER_TUNNEL_TEST"
 
 func TestMain(m *testing.M) {
-	switch os.Getenv(role) {
+	switch os.Getenv(roleEnv) {
 	case "agent":
-		if err := beAgent(os.Args[1]); err != nil {
+		if err := runTestAgent(os.Args[1]); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
@@ -45,8 +45,8 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// orders are what an agent of a test is told by files in a folder: who it is, and who else there is.
-type orders struct {
+// agentConfig are what an agent of a test is told by files in a folder: who it is, and who else there is.
+type agentConfig struct {
 	Self    cluster.ID
 	Dir     string
 	Subnet  cluster.Subnet
@@ -55,9 +55,9 @@ type orders struct {
 	KeyLife time.Duration // 0: the true one
 }
 
-// beAgent runs a tunnel as an agent does. It says its record and then its states, one in a line each time that it reads one.
-func beAgent(text string) error {
-	var o orders
+// runTestAgent runs a tunnel as an agent does. It says its record and then its states, one in a line each time that it reads one.
+func runTestAgent(text string) error {
+	var o agentConfig
 	if err := json.Unmarshal([]byte(text), &o); err != nil {
 		return err
 	}
@@ -66,7 +66,7 @@ func beAgent(text string) error {
 	var mu sync.Mutex // guards what follows
 	var members []cluster.Member
 	known, changed := "", make(chan struct{})
-	look := func() {
+	ticker := func() {
 		if text, err := os.ReadFile(o.Members); err == nil && string(text) != known {
 			all := map[cluster.ID]cluster.Member{} // a record does not say whose it is
 			if err := json.Unmarshal(text, &all); err != nil {
@@ -83,7 +83,7 @@ func beAgent(text string) error {
 		Members: func() []cluster.Member {
 			mu.Lock()
 			defer mu.Unlock()
-			look()
+			ticker()
 			return members
 		},
 		Changed: func() <-chan struct{} {
@@ -94,12 +94,12 @@ func beAgent(text string) error {
 		Linger: time.Millisecond,
 		Start: func(_ context.Context, arguments []string) error {
 			serve := exec.Command("/proc/self/exe", arguments...)
-			serve.Env = append(os.Environ(), role+"=serve")
+			serve.Env = append(os.Environ(), roleEnv+"=serve")
 			serve.Stderr = os.Stderr
 			serve.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 			return serve.Start()
 		}})
-	t.keyLife = cmp.Or(o.KeyLife, t.keyLife)
+	t.sessionLifetime = cmp.Or(o.KeyLife, t.sessionLifetime)
 	if err := t.Use(o.Subnet); err != nil {
 		return err
 	}
@@ -148,18 +148,18 @@ func beAgent(text string) error {
 // node is a machine with an agent that has a tunnel.
 type node struct {
 	*lan.Machine
-	t      testing.TB
-	at     netip.Addr // where others reach it, if not by the LAN
-	behind netip.Addr // valid: nobody connects to it
-	orders orders
-	said   cluster.Tunnel
-	agent  *exec.Cmd
-	in     io.Writer
-	out    *json.Decoder
+	t       testing.TB
+	at      netip.Addr // where others reach it, if not by the LAN
+	natAddr netip.Addr // valid: nobody connects to it
+	config  agentConfig
+	record  cluster.Tunnel
+	agent   *exec.Cmd
+	in      io.Writer
+	out     *json.Decoder
 }
 
-// world is nodes on one LAN.
-type world struct {
+// testCluster is nodes on one LAN.
+type testCluster struct {
 	t       testing.TB
 	lan     *lan.LAN
 	members string
@@ -173,27 +173,27 @@ func check(t testing.TB, err error) {
 	}
 }
 
-func newWorld(t testing.TB, names ...string) *world {
+func newTestCluster(t testing.TB, names ...string) *testCluster {
 	t.Helper()
-	w := &world{t: t, lan: lan.New(t, lan.Config{}), members: filepath.Join(t.TempDir(), "members")}
+	tc := &testCluster{t: t, lan: lan.New(t, lan.Config{}), members: filepath.Join(t.TempDir(), "members")}
 	for _, name := range names {
-		w.add(name)
+		tc.add(name)
 	}
-	w.meet()
-	return w
+	tc.publishMembers()
+	return tc
 }
 
 // add starts another node, which the others do not know yet.
-func (w *world) add(name string) *node {
-	w.t.Helper()
-	m, err := w.lan.Machine(name)
-	check(w.t, err)
-	i := len(w.nodes) + 1
+func (c *testCluster) add(name string) *node {
+	c.t.Helper()
+	m, err := c.lan.Machine(name)
+	check(c.t, err)
+	i := len(c.nodes) + 1
 	number := strconv.Itoa(i)
 	subnet := cluster.Subnet{AddressRange: rangeOf("10.130."+number+".0/24", "fd01:0:0:"+number+"::/64"), Range: rangeOf("10.130.0.0/16", "fd01::/48"), Given: int64(i)}
-	n := &node{Machine: m, t: w.t, orders: orders{Self: cluster.ID{byte(i)}, Dir: filepath.Join(w.t.TempDir(), "tunnel"), Subnet: subnet, Port: 4649, Members: w.members}}
+	n := &node{Machine: m, t: c.t, config: agentConfig{Self: cluster.ID{byte(i)}, Dir: filepath.Join(c.t.TempDir(), "tunnel"), Subnet: subnet, Port: 4649, Members: c.members}}
 	n.start()
-	w.nodes = append(w.nodes, n)
+	c.nodes = append(c.nodes, n)
 	return n
 }
 
@@ -204,12 +204,12 @@ func rangeOf(v4, v6 string) cluster.AddressRange {
 // start starts the node's agent.
 func (n *node) start() {
 	n.t.Helper()
-	text, err := json.Marshal(n.orders)
+	text, err := json.Marshal(n.config)
 	check(n.t, err)
 	self, err := os.Executable()
 	check(n.t, err)
 	n.agent = n.Command(context.Background(), self, string(text))
-	n.agent.Env = append(os.Environ(), role+"=agent")
+	n.agent.Env = append(os.Environ(), roleEnv+"=agent")
 	n.agent.Stderr = os.Stderr // which the process of the tunnel has too, and no pipe
 	n.in, err = n.agent.StdinPipe()
 	check(n.t, err)
@@ -217,15 +217,15 @@ func (n *node) start() {
 	check(n.t, err)
 	check(n.t, n.agent.Start())
 	n.t.Cleanup(n.kill)
-	n.out, n.said = json.NewDecoder(out), cluster.Tunnel{}
-	check(n.t, n.out.Decode(&n.said))
+	n.out, n.record = json.NewDecoder(out), cluster.Tunnel{}
+	check(n.t, n.out.Decode(&n.record))
 }
 
 // restart gives the node another agent, with other orders.
-func (n *node) restart(change func(*orders)) {
+func (n *node) restart(change func(*agentConfig)) {
 	n.t.Helper()
 	n.kill()
-	change(&n.orders)
+	change(&n.config)
 	n.start()
 }
 
@@ -237,30 +237,30 @@ func (n *node) kill() {
 	}
 }
 
-// meet tells all agents of each other.
-func (w *world) meet() {
-	w.t.Helper()
+// publishMembers tells all agents of each other.
+func (c *testCluster) publishMembers() {
+	c.t.Helper()
 	members := map[cluster.ID]cluster.Member{}
-	for _, n := range w.nodes {
+	for _, n := range c.nodes {
 		at := n.at
 		if !at.IsValid() {
 			at = n.Address()
 		}
-		members[n.orders.Self] = cluster.Member{State: cluster.MemberAlive, Record: cluster.Record{Name: n.Name, Address: at, Behind: n.behind, Tunnel: &n.said}}
+		members[n.config.Self] = cluster.Member{State: cluster.MemberAlive, Record: cluster.Record{Name: n.Name, Address: at, Behind: n.natAddr, Tunnel: &n.record}}
 	}
 	text, err := json.Marshal(members)
-	check(w.t, err)
-	check(w.t, os.WriteFile(w.members+".new", text, 0o600)) // an agent that reads it meanwhile would lose all peers
-	check(w.t, os.Rename(w.members+".new", w.members))
-	for _, n := range w.nodes {
-		n.tell("members")
+	check(c.t, err)
+	check(c.t, os.WriteFile(c.members+".new", text, 0o600)) // an agent that reads it meanwhile would lose all peers
+	check(c.t, os.Rename(c.members+".new", c.members))
+	for _, n := range c.nodes {
+		n.command("members")
 	}
 }
 
-// tell gives the agent a word and returns its tunnel's state then.
-func (n *node) tell(word string) (s State) {
+// command gives the agent a word and returns its tunnel's state then.
+func (n *node) command(command string) (s State) {
 	n.t.Helper()
-	_, err := fmt.Fprintln(n.in, word)
+	_, err := fmt.Fprintln(n.in, command)
 	check(n.t, err)
 	check(n.t, n.out.Decode(&s))
 	return s
@@ -269,24 +269,24 @@ func (n *node) tell(word string) (s State) {
 // eventually waits for what should become true soon.
 func eventually(t testing.TB, what string, within time.Duration, is func() bool) time.Duration {
 	t.Helper()
-	began := time.Now()
-	look := time.NewTicker(10 * time.Millisecond)
-	defer look.Stop()
+	start := time.Now()
+	ticker := time.NewTicker(10 * time.Millisecond)
+	defer ticker.Stop()
 	for !is() {
-		if time.Since(began) > within {
+		if time.Since(start) > within {
 			t.Fatalf("%s: not within %v", what, within)
 		}
-		<-look.C
+		<-ticker.C
 	}
-	return time.Since(began)
+	return time.Since(start)
 }
 
-// allocation is an address of the node's subnet, at which it sends back what it gets.
-func (n *node) allocation(number byte, v6 bool) string {
+// addAllocation is an address of the node's subnet, at which it sends back what it gets.
+func (n *node) addAllocation(number byte, v6 bool) string {
 	n.t.Helper()
-	prefix := n.orders.Subnet.IPv4
+	prefix := n.config.Subnet.IPv4
 	if v6 {
-		prefix = n.orders.Subnet.IPv6
+		prefix = n.config.Subnet.IPv6
 	}
 	bytes := prefix.Addr().AsSlice()
 	bytes[len(bytes)-1] = number
@@ -302,11 +302,11 @@ func (n *node) allocation(number byte, v6 bool) string {
 	if err != nil {
 		n.t.Fatalf("%v: %s", err, out)
 	}
-	return n.answer(address)
+	return n.serveEcho(address)
 }
 
-// answer sends back what arrives at an address of the machine.
-func (n *node) answer(address netip.Addr) string {
+// serveEcho sends back what arrives at an address of the machine.
+func (n *node) serveEcho(address netip.Addr) string {
 	n.t.Helper()
 	listener, err := n.Listen(n.t.Context(), "tcp", netip.AddrPortFrom(address, 80).String())
 	check(n.t, err)
@@ -340,11 +340,11 @@ func (n *node) reachesWithin(address, text string, timeout time.Duration) (netip
 		return netip.Addr{}, err
 	}
 	defer conn.Close()
-	return conn.LocalAddr().(*net.TCPAddr).AddrPort().Addr(), echoes(conn, text, timeout)
+	return conn.LocalAddr().(*net.TCPAddr).AddrPort().Addr(), checkEcho(conn, text, timeout)
 }
 
-// echoes sends a text and waits for it to come back.
-func echoes(conn net.Conn, text string, within time.Duration) error {
+// checkEcho sends a text and waits for it to come back.
+func checkEcho(conn net.Conn, text string, within time.Duration) error {
 	if err := conn.SetDeadline(time.Now().Add(within)); err != nil {
 		return err
 	}

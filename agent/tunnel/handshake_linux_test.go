@@ -14,10 +14,10 @@ import (
 	"golang.zx2c4.com/wireguard/tun/tuntest"
 )
 
-// greetingAhead is the first word that a node would say to another while its clock is a day ahead.
-func greetingAhead(t *testing.T, from, to *node) []byte {
+// futureHandshake is the first word that a node would say to another while its clock is a day ahead.
+func futureHandshake(t *testing.T, from, to *node) []byte {
 	t.Helper()
-	key, err := openKey(from.orders.Dir)
+	key, err := loadOrCreateKey(from.config.Dir)
 	check(t, err)
 	ahead := time.Now().Add(24 * time.Hour)
 	var packet bytes.Buffer
@@ -25,50 +25,50 @@ func greetingAhead(t *testing.T, from, to *node) []byte {
 		<-time.After(time.Until(ahead))
 		d := wireguard.NewDevice(tuntest.NewChannelTUN().TUN(), bindtest.NewChannelBinds()[0], wireguard.NewLogger(wireguard.LogLevelSilent, ""))
 		defer d.Close()
-		check(t, d.IpcSet(fmt.Sprintf("private_key=%x\npublic_key=%x\n", key[:], to.said.Key[:])))
-		message, err := d.CreateMessageInitiation(d.LookupPeer(wireguard.NoisePublicKey(to.said.Key)))
+		check(t, d.IpcSet(fmt.Sprintf("private_key=%x\npublic_key=%x\n", key[:], to.record.Key[:])))
+		message, err := d.CreateMessageInitiation(d.LookupPeer(wireguard.NoisePublicKey(to.record.Key)))
 		check(t, err)
 		check(t, binary.Write(&packet, binary.LittleEndian, message))
 	})
 	var seal wireguard.CookieGenerator
-	seal.Init(wireguard.NoisePublicKey(to.said.Key))
+	seal.Init(wireguard.NoisePublicKey(to.record.Key))
 	seal.AddMacs(packet.Bytes())
 	return packet.Bytes()
 }
 
-// TestAClockThatIsSetBack: a node to which nobody connects comes back from another port, with a clock that is a day earlier than when it last greeted.
-func TestAClockThatIsSetBack(t *testing.T) {
+// TestPeerRecoversAfterClockStepsBack: a node to which nobody connects comes back from another port, with a clock that is a day earlier than when it last greeted.
+func TestPeerRecoversAfterClockStepsBack(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	a, b := w.add("a"), w.add("b")
-	a.behind = a.Address()
-	w.meet()
-	at := b.allocation(5, false)
+	tc := newTestCluster(t)
+	a, b := tc.add("a"), tc.add("b")
+	a.natAddr = a.Address()
+	tc.publishMembers()
+	at := b.addAllocation(5, false)
 	a.connect(at)
 	a.kill()
 	a.run("ip link delete tunnel0")
 
-	old, err := a.DialContext(t.Context(), "udp", netip.AddrPortFrom(b.Address(), b.orders.Port).String())
+	old, err := a.DialContext(t.Context(), "udp", netip.AddrPortFrom(b.Address(), b.config.Port).String())
 	check(t, err)
 	defer old.Close()
-	word := greetingAhead(t, a, b)
+	initiation := futureHandshake(t, a, b)
 	eventually(t, "an answer to the greeting", time.Minute, func() bool { // one that follows another at once is ignored
 		check(t, old.SetDeadline(time.Now().Add(time.Second)))
-		_, err := old.Write(word)
+		_, err := old.Write(initiation)
 		check(t, err)
 		_, err = old.Read(make([]byte, MTU))
 		return err == nil
 	})
 	a.start()
-	w.meet()
-	eventually(t, "its greeting", time.Minute, func() bool { peers := a.tell("state").Peers; return len(peers) == 1 && peers[0].Sent > 0 })
+	tc.publishMembers()
+	eventually(t, "its greeting", time.Minute, func() bool { peers := a.command("state").Peers; return len(peers) == 1 && peers[0].Sent > 0 })
 	if _, err := a.reaches(at, "hello"); err == nil {
 		t.Fatal("it is not ignored: the test sees nothing")
 	}
 
-	b.restart(func(o *orders) { o.KeyLife = 3 * time.Second }) // the device stays
+	b.restart(func(o *agentConfig) { o.KeyLife = 3 * time.Second }) // the device stays
 	eventually(t, "an answer", time.Minute, func() bool {
-		b.tell("members") // has it look
+		b.command("members") // has it look
 		_, err := a.reaches(at, "hello")
 		return err == nil
 	})

@@ -15,7 +15,7 @@ import (
 )
 
 // writeChange writes the change in WireGuard's own words for such, as its process understands them.
-func writeChange(w io.Writer, c change) error {
+func writeChange(w io.Writer, c deviceChange) error {
 	b := bufio.NewWriter(w)
 	fmt.Fprint(b, "set=1\n")
 	if !c.key.IsZero() {
@@ -48,11 +48,11 @@ func writeChange(w io.Writer, c change) error {
 }
 
 // readDevice reads an answer, up to the empty line at its end. That to a change has nothing but an error.
-func readDevice(r *bufio.Reader) (device, error) {
-	d := device{peers: map[cluster.TunnelKey]contact{}}
+func readDevice(r *bufio.Reader) (deviceState, error) {
+	d := deviceState{peers: map[cluster.TunnelKey]peerStatus{}}
 	var key cluster.TunnelKey // of the peer that is read
 	var seconds, nanoseconds int64
-	var fault error
+	var responseErr error
 	for {
 		line, err := r.ReadString('\n')
 		if err != nil {
@@ -60,7 +60,7 @@ func readDevice(r *bufio.Reader) (device, error) {
 		}
 		name, value, _ := strings.Cut(strings.TrimSuffix(line, "\n"), "=")
 		if name == "" {
-			return d, fault
+			return d, responseErr
 		}
 		c := d.peers[key]
 		switch name {
@@ -72,7 +72,7 @@ func readDevice(r *bufio.Reader) (device, error) {
 			d.port = uint16(port)
 		case "public_key":
 			key, err = readKey(value)
-			c, seconds, nanoseconds = contact{}, 0, 0
+			c, seconds, nanoseconds = peerStatus{}, 0, 0
 		case "endpoint":
 			c.endpoint, err = netip.ParseAddrPort(value)
 		case "allowed_ip":
@@ -94,7 +94,7 @@ func readDevice(r *bufio.Reader) (device, error) {
 		case "errno":
 			var number int
 			if number, err = strconv.Atoi(value); number != 0 {
-				fault = syscall.Errno(max(number, -number))
+				responseErr = syscall.Errno(max(number, -number))
 			}
 		}
 		if err != nil {
@@ -104,7 +104,7 @@ func readDevice(r *bufio.Reader) (device, error) {
 			continue
 		}
 		if seconds > 0 || nanoseconds > 0 {
-			c.heard = time.Unix(seconds, nanoseconds)
+			c.lastHandshake = time.Unix(seconds, nanoseconds)
 		}
 		d.peers[key] = c
 	}

@@ -17,15 +17,15 @@ import (
 
 // The order in which the kernel asks our rules, before all usual ones.
 const (
-	machineFirst = 5300 // the main table, but for what leads everywhere
-	thenTunnel   = 5301
+	mainRulePriority   = 5300 // the main table, but for what leads everywhere
+	tunnelRulePriority = 5301
 )
 
-// everywhere is the longest prefix of routes that lead everywhere, as default routes do, and their parts as VPNs write them: see cluster.LeadsEverywhere.
-const everywhere = 6
+// maxDefaultRouteBits is the longest prefix of routes that lead everywhere, as default routes do, and their parts as VPNs write them: see cluster.LeadsEverywhere.
+const maxDefaultRouteBits = 6
 
-// link is the interface, nil if there is none.
-func (t *Tunnel) link() (netlink.Link, error) {
+// findLink is the interface, nil if there is none.
+func (t *Tunnel) findLink() (netlink.Link, error) {
 	found, err := netlink.LinkByName(t.config.Link)
 	if errors.As(err, new(netlink.LinkNotFoundError)) {
 		return nil, nil
@@ -33,29 +33,29 @@ func (t *Tunnel) link() (netlink.Link, error) {
 	return found, err
 }
 
-// isKernels reports whether the kernel encrypts what the interface carries.
-func isKernels(link netlink.Link) bool { return link.Type() == "wireguard" }
+// isKernelWireGuard reports whether the kernel encrypts what the interface carries.
+func isKernelWireGuard(link netlink.Link) bool { return link.Type() == "wireguard" }
 
-// makeLink makes the interface: the kernel's WireGuard, else one that a process serves.
-func (t *Tunnel) makeLink() (netlink.Link, error) {
-	about := netlink.NewLinkAttrs()
-	about.Name, about.MTU = t.config.Link, MTU
-	err := netlink.LinkAdd(&netlink.Wireguard{LinkAttrs: about})
+// createLink makes the interface: the kernel's WireGuard, else one that a process serves.
+func (t *Tunnel) createLink() (netlink.Link, error) {
+	attrs := netlink.NewLinkAttrs()
+	attrs.Name, attrs.MTU = t.config.Link, MTU
+	err := netlink.LinkAdd(&netlink.Wireguard{LinkAttrs: attrs})
 	if err != nil { // the kernel says in several ways that it has none
 		flags := netlink.TUNTAP_NO_PI | netlink.TUNTAP_VNET_HDR
-		if second := netlink.LinkAdd(&netlink.Tuntap{LinkAttrs: about, Mode: netlink.TUNTAP_MODE_TUN, Flags: flags}); second != nil {
-			return nil, fmt.Errorf("create interface %s: the kernel has neither WireGuard (%w) nor TUN (%w): load the wireguard or tun module", t.config.Link, err, second)
+		if otherErr := netlink.LinkAdd(&netlink.Tuntap{LinkAttrs: attrs, Mode: netlink.TUNTAP_MODE_TUN, Flags: flags}); otherErr != nil {
+			return nil, fmt.Errorf("create interface %s: the kernel has neither WireGuard (%w) nor TUN (%w): load the wireguard or tun module", t.config.Link, err, otherErr)
 		}
 	}
-	made, err := t.link()
+	made, err := t.findLink()
 	if made == nil && err == nil {
 		err = fmt.Errorf("create interface %s: it disappeared immediately", t.config.Link)
 	}
 	return made, err
 }
 
-// dress gives the interface its size and the node's addresses, and has it carry packets.
-func (t *Tunnel) dress(link netlink.Link, own cluster.AddressRange) error {
+// configureLink gives the interface its size and the node's addresses, and has it carry packets.
+func (t *Tunnel) configureLink(link netlink.Link, own cluster.AddressRange) error {
 	if link.Attrs().MTU != MTU {
 		if err := netlink.LinkSetMTU(link, MTU); err != nil {
 			return fmt.Errorf("set MTU of %s: %w", t.config.Link, err)
@@ -72,7 +72,7 @@ func (t *Tunnel) dress(link netlink.Link, own cluster.AddressRange) error {
 	}
 	var want []netip.Prefix
 	for _, p := range own.Prefixes() {
-		want = append(want, netip.PrefixFrom(firstOf(p), p.Addr().BitLen()))
+		want = append(want, netip.PrefixFrom(firstAddr(p), p.Addr().BitLen()))
 	}
 	for _, a := range have {
 		if p := prefixOf(a.IPNet); slices.Contains(want, p) {
@@ -95,8 +95,8 @@ func (t *Tunnel) dress(link netlink.Link, own cluster.AddressRange) error {
 	return nil
 }
 
-// families are the parts of a range that this machine can have: one without IPv6 has none of that.
-func (t *Tunnel) families(r cluster.AddressRange) cluster.AddressRange {
+// usableRange are the parts of a range that this machine can have: one without IPv6 has none of that.
+func (t *Tunnel) usableRange(r cluster.AddressRange) cluster.AddressRange {
 	off, err := os.ReadFile("/proc/sys/net/ipv6/conf/" + t.config.Link + "/disable_ipv6")
 	if err != nil || strings.TrimSpace(string(off)) != "0" {
 		r.IPv6 = netip.Prefix{}
@@ -104,47 +104,47 @@ func (t *Tunnel) families(r cluster.AddressRange) cluster.AddressRange {
 	return r
 }
 
-// lead has packets for the peers go through the tunnel, and those for nobody come back at once. It returns the networks of this machine that are
+// syncRouting has packets for the peers go through the tunnel, and those for nobody come back at once. It returns the networks of this machine that are
 // in the way.
-func (t *Tunnel) lead(link netlink.Link, within, own cluster.AddressRange, peers []peer, known paths) (inTheWay []netip.Prefix, err error) {
-	for _, whole := range within.Prefixes() {
-		family := familyOf(whole)
+func (t *Tunnel) syncRouting(link netlink.Link, within, own cluster.AddressRange, peers []peer, known pathTable) (overlaps []netip.Prefix, err error) {
+	for _, clusterRange := range within.Prefixes() {
+		family := familyOf(clusterRange)
 		source := own.IPv4
 		if family == netlink.FAMILY_V6 {
 			source = own.IPv6
 		}
-		want := map[netip.Prefix]netlink.Route{whole: {Table: t.table(), Dst: ipNet(whole), Type: unix.RTN_UNREACHABLE, Priority: 1 << 20}}
+		want := map[netip.Prefix]netlink.Route{clusterRange: {Table: t.tableNumber(), Dst: ipNet(clusterRange), Type: unix.RTN_UNREACHABLE, Priority: 1 << 20}}
 		for _, p := range peers {
 			for _, prefix := range p.subnet.Prefixes() {
 				if familyOf(prefix) != family {
 					continue
 				}
-				route := netlink.Route{Table: t.table(), Dst: ipNet(prefix), LinkIndex: link.Attrs().Index, Src: firstOf(source).AsSlice(), Scope: netlink.SCOPE_LINK}
+				route := netlink.Route{Table: t.tableNumber(), Dst: ipNet(prefix), LinkIndex: link.Attrs().Index, Src: firstAddr(source).AsSlice(), Scope: netlink.SCOPE_LINK}
 				if mtu := known[p.key].mtu; mtu < MTU {
 					route.MTU, route.MTULock = mtu, true // older kernels heed no other for what they forward
 				}
 				want[prefix] = route
 			}
 		}
-		if err := t.route(family, t.table(), want); err != nil {
+		if err := t.syncRoutes(family, t.tableNumber(), want); err != nil {
 			return nil, err
 		}
-		if err := t.rule(family, whole); err != nil {
+		if err := t.ensureRules(family, clusterRange); err != nil {
 			return nil, err
 		}
-		some, err := t.obstacles(family, whole, own)
+		some, err := t.overlappingRoutes(family, clusterRange, own)
 		if err != nil {
 			return nil, err
 		}
-		inTheWay = append(inTheWay, some...)
+		overlaps = append(overlaps, some...)
 	}
-	return inTheWay, nil
+	return overlaps, nil
 }
 
-func (t *Tunnel) table() int { return int(t.config.Port) }
+func (t *Tunnel) tableNumber() int { return int(t.config.Port) }
 
-// route makes the routes of a table those wanted.
-func (t *Tunnel) route(family, table int, want map[netip.Prefix]netlink.Route) error {
+// syncRoutes makes the routes of a table those wanted.
+func (t *Tunnel) syncRoutes(family, table int, want map[netip.Prefix]netlink.Route) error {
 	have, err := netlink.RouteListFiltered(family, &netlink.Route{Table: table}, netlink.RT_FILTER_TABLE)
 	if err != nil {
 		return fmt.Errorf("read tunnel routes: %w", err)
@@ -173,7 +173,7 @@ func (t *Tunnel) route(family, table int, want map[netip.Prefix]netlink.Route) e
 
 // routedMTUs are those of our routes that have one.
 func (t *Tunnel) routedMTUs() (map[netip.Prefix]int, error) {
-	have, err := netlink.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{Table: t.table()}, netlink.RT_FILTER_TABLE)
+	have, err := netlink.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{Table: t.tableNumber()}, netlink.RT_FILTER_TABLE)
 	if err != nil {
 		return nil, fmt.Errorf("read tunnel routes: %w", err)
 	}
@@ -186,21 +186,21 @@ func (t *Tunnel) routedMTUs() (map[netip.Prefix]int, error) {
 	return all, nil
 }
 
-// rules are those that lead to our table, for a range.
-func (t *Tunnel) rules(family int, to netip.Prefix) []*netlink.Rule {
-	machine, tunnel := netlink.NewRule(), netlink.NewRule()
-	machine.Family, machine.Priority, machine.Table, machine.SuppressPrefixlen, machine.Dst = family, machineFirst, unix.RT_TABLE_MAIN, everywhere, ipNet(to)
-	tunnel.Family, tunnel.Priority, tunnel.Table, tunnel.Dst = family, thenTunnel, t.table(), ipNet(to)
-	return []*netlink.Rule{machine, tunnel}
+// routingRules are those that lead to our table, for a range.
+func (t *Tunnel) routingRules(family int, to netip.Prefix) []*netlink.Rule {
+	mainRule, tunnel := netlink.NewRule(), netlink.NewRule()
+	mainRule.Family, mainRule.Priority, mainRule.Table, mainRule.SuppressPrefixlen, mainRule.Dst = family, mainRulePriority, unix.RT_TABLE_MAIN, maxDefaultRouteBits, ipNet(to)
+	tunnel.Family, tunnel.Priority, tunnel.Table, tunnel.Dst = family, tunnelRulePriority, t.tableNumber(), ipNet(to)
+	return []*netlink.Rule{mainRule, tunnel}
 }
 
-func (t *Tunnel) rule(family int, to netip.Prefix) error {
+func (t *Tunnel) ensureRules(family int, to netip.Prefix) error {
 	have, err := netlink.RuleList(family)
 	if err != nil {
 		return fmt.Errorf("read routing rules: %w", err)
 	}
-	for _, want := range t.rules(family, to) {
-		if slices.ContainsFunc(have, func(r netlink.Rule) bool { return same(r, *want) }) {
+	for _, want := range t.routingRules(family, to) {
+		if slices.ContainsFunc(have, func(r netlink.Rule) bool { return sameRule(r, *want) }) {
 			continue
 		}
 		if err := netlink.RuleAdd(want); err != nil && !errors.Is(err, unix.EEXIST) {
@@ -210,12 +210,12 @@ func (t *Tunnel) rule(family int, to netip.Prefix) error {
 	return nil
 }
 
-func same(a, b netlink.Rule) bool {
+func sameRule(a, b netlink.Rule) bool {
 	return a.Priority == b.Priority && a.Table == b.Table && a.Dst != nil && b.Dst != nil && prefixOf(a.Dst) == prefixOf(b.Dst)
 }
 
-// obstacles are other networks of the machine with addresses of the range.
-func (t *Tunnel) obstacles(family int, whole netip.Prefix, own cluster.AddressRange) (all []netip.Prefix, err error) {
+// overlappingRoutes are other networks of the machine with addresses of the range.
+func (t *Tunnel) overlappingRoutes(family int, clusterRange netip.Prefix, own cluster.AddressRange) (all []netip.Prefix, err error) {
 	routes, err := netlink.RouteListFiltered(family, &netlink.Route{Table: unix.RT_TABLE_MAIN}, netlink.RT_FILTER_TABLE)
 	if err != nil {
 		return nil, fmt.Errorf("read routes: %w", err)
@@ -226,7 +226,7 @@ func (t *Tunnel) obstacles(family int, whole netip.Prefix, own cluster.AddressRa
 		}
 		p := prefixOf(r.Dst)
 		ours := p.Bits() > 0 && slices.ContainsFunc(own.Prefixes(), func(own netip.Prefix) bool { return own.Bits() <= p.Bits() && own.Contains(p.Addr()) })
-		if !cluster.LeadsEverywhere(p) && !ours && p.Overlaps(whole) && !slices.Contains(all, p) {
+		if !cluster.LeadsEverywhere(p) && !ours && p.Overlaps(clusterRange) && !slices.Contains(all, p) {
 			all = append(all, p)
 		}
 	}
@@ -235,51 +235,51 @@ func (t *Tunnel) obstacles(family int, whole netip.Prefix, own cluster.AddressRa
 
 // Remove takes away all that the tunnel has on the machine, be it from this process or an earlier one. The key stays. What is not there is no error.
 func (t *Tunnel) Remove() error {
-	err := t.mislead(t.table())
-	if before := openTable(t.config.Dir); before != 0 && before != t.table() {
-		err = errors.Join(err, t.mislead(before))
+	err := t.removeRouting(t.tableNumber())
+	if before := loadTableNumber(t.config.Dir); before != 0 && before != t.tableNumber() {
+		err = errors.Join(err, t.removeRouting(before))
 	}
-	link, second := t.link()
+	link, otherErr := t.findLink()
 	if link != nil {
-		second = netlink.LinkDel(link) // which ends its process
+		otherErr = netlink.LinkDel(link) // which ends its process
 	}
-	if err := errors.Join(err, second); err != nil {
+	if err := errors.Join(err, otherErr); err != nil {
 		return fmt.Errorf("remove the tunnel: %w", err)
 	}
-	return forgetTable(t.config.Dir) // another agent on this machine may take that number
+	return removeTableNumber(t.config.Dir) // another agent on this machine may take that number
 }
 
-// forsake has packets follow our table and none of another number, which stands in its way: the port was another one before this agent.
-func (t *Tunnel) forsake() error {
-	before := openTable(t.config.Dir)
-	if before == t.table() {
+// removeOldTable has packets follow our table and none of another number, which stands in its way: the port was another one before this agent.
+func (t *Tunnel) removeOldTable() error {
+	before := loadTableNumber(t.config.Dir)
+	if before == t.tableNumber() {
 		return nil
 	}
 	if before != 0 {
-		if err := t.mislead(before); err != nil {
+		if err := t.removeRouting(before); err != nil {
 			return fmt.Errorf("clean up the old routing table: %w", err)
 		}
 	}
-	if err := keepTable(t.config.Dir, t.table()); err != nil && t.unkept != t.table() { // it is for the day on which the port changes: packets find their way without
+	if err := saveTableNumber(t.config.Dir, t.tableNumber()); err != nil && t.warnedTable != t.tableNumber() { // it is for the day on which the port changes: packets find their way without
 		t.config.Log.Warn("cannot save the routing table number; if the tunnel port changes first, other nodes may be unreachable until this node restarts", "err", err)
-		t.unkept = t.table()
+		t.warnedTable = t.tableNumber()
 	}
 	return nil
 }
 
-// mislead has no packets go through the tunnel any more that follow this table.
-func (t *Tunnel) mislead(table int) error {
+// removeRouting has no packets go through the tunnel any more that follow this table.
+func (t *Tunnel) removeRouting(table int) error {
 	var all []error
 	for _, family := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
 		have, err := netlink.RuleList(family)
 		all = append(all, err)
 		for _, r := range have {
-			if r.Priority == thenTunnel && r.Table == table {
+			if r.Priority == tunnelRulePriority && r.Table == table {
 				first := slices.IndexFunc(have, func(o netlink.Rule) bool {
-					return o.Priority == machineFirst && o.Dst != nil && r.Dst != nil && prefixOf(o.Dst) == prefixOf(r.Dst)
+					return o.Priority == mainRulePriority && o.Dst != nil && r.Dst != nil && prefixOf(o.Dst) == prefixOf(r.Dst)
 				})
 				others := slices.ContainsFunc(have, func(o netlink.Rule) bool { // another agent on this machine
-					return o.Priority == thenTunnel && o.Table != r.Table && o.Dst != nil && r.Dst != nil && prefixOf(o.Dst) == prefixOf(r.Dst)
+					return o.Priority == tunnelRulePriority && o.Table != r.Table && o.Dst != nil && r.Dst != nil && prefixOf(o.Dst) == prefixOf(r.Dst)
 				})
 				if first >= 0 && !others {
 					all = append(all, netlink.RuleDel(&have[first]))
@@ -287,7 +287,7 @@ func (t *Tunnel) mislead(table int) error {
 				all = append(all, netlink.RuleDel(&r))
 			}
 		}
-		all = append(all, t.route(family, table, nil))
+		all = append(all, t.syncRoutes(family, table, nil))
 	}
 	return errors.Join(all...)
 }

@@ -10,12 +10,12 @@ import (
 	"golang.zx2c4.com/wireguard/conn"
 )
 
-// fragmenting are the sockets of the process. Where a path takes less than a packet of the tunnel, that goes in fragments, as it does by the kernel's
+// fragmentingBind are the sockets of the process. Where a path takes less than a packet of the tunnel, that goes in fragments, as it does by the kernel's
 // WireGuard: the library's own sockets lose it.
-type fragmenting struct{ conn.Bind }
+type fragmentingBind struct{ conn.Bind }
 
 // Open lets routers cut packets of IPv4, too: their word that one is too large is often dropped.
-func (f fragmenting) Open(port uint16) ([]conn.ReceiveFunc, uint16, error) {
+func (f fragmentingBind) Open(port uint16) ([]conn.ReceiveFunc, uint16, error) {
 	receive, port, err := f.Bind.Open(port)
 	if err != nil {
 		return nil, 0, err
@@ -40,7 +40,7 @@ func allowFragments(port uint16) error {
 }
 
 // Send sends packets one by one that the kernel refuses together: it fragments none of a batch. Those that had left already are dropped by the peer.
-func (f fragmenting) Send(packets [][]byte, to conn.Endpoint) error {
+func (f fragmentingBind) Send(packets [][]byte, to conn.Endpoint) error {
 	err := f.Bind.Send(packets, to)
 	if len(packets) == 1 || !errors.Is(err, unix.EMSGSIZE) && !errors.Is(err, unix.EINVAL) { // as older kernels say it
 		return err

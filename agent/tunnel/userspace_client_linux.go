@@ -16,23 +16,23 @@ import (
 
 const (
 	socketName  = "tunnel.sock"
-	failureName = "failure" // why a process ended, for the next agent that finds none
+	failureFile = "failure" // why a process ended, for the next agent that finds none
 
-	// patience is how long the process may take for an answer, and to be there after it was started.
-	patience = 5 * time.Second
+	// processTimeout is how long the process may take for an answer, and to be there after it was started.
+	processTimeout = 5 * time.Second
 )
 
-// process is a device that another process serves.
-type process struct {
-	mu   sync.Mutex // held while something is asked
-	conn net.Conn
-	in   *bufio.Reader
-	gone chan struct{} // closed when the process has ended
-	end  func()        // closes both connections and waits
+// userspaceDevice is a device that another process serves.
+type userspaceDevice struct {
+	mu         sync.Mutex // held while something is asked
+	conn       net.Conn
+	in         *bufio.Reader
+	exited     chan struct{} // closed when the process has ended
+	disconnect func()        // closes both connections and waits
 }
 
 // dialProcess finds the process; the error is that of the socket if there is none.
-func dialProcess(dir string) (*process, error) {
+func dialProcess(dir string) (*userspaceDevice, error) {
 	conn, err := dial(dir)
 	if err != nil {
 		return nil, err
@@ -42,13 +42,13 @@ func dialProcess(dir string) (*process, error) {
 		conn.Close()
 		return nil, err
 	}
-	p := &process{conn: conn, in: bufio.NewReader(conn), gone: make(chan struct{})}
+	p := &userspaceDevice{conn: conn, in: bufio.NewReader(conn), exited: make(chan struct{})}
 	var watch sync.WaitGroup
 	watch.Go(func() {
-		defer close(p.gone)
+		defer close(p.exited)
 		idle.Read(make([]byte, 1))
 	})
-	p.end = func() {
+	p.disconnect = func() {
 		conn.Close()
 		idle.Close()
 		watch.Wait()
@@ -58,35 +58,35 @@ func dialProcess(dir string) (*process, error) {
 
 // dial connects to the socket in the folder, however long its path is.
 func dial(dir string) (net.Conn, error) {
-	folder, err := os.Open(dir)
+	dirFile, err := os.Open(dir)
 	if err != nil {
 		return nil, err
 	}
-	defer folder.Close()
-	return net.DialTimeout("unix", short(folder), patience)
+	defer dirFile.Close()
+	return net.DialTimeout("unix", shortSocketPath(dirFile), processTimeout)
 }
 
-// short is a path to the socket in an open folder that fits into the address of a socket.
-func short(folder *os.File) string {
-	return fmt.Sprintf("/proc/self/fd/%d/%s", folder.Fd(), socketName)
+// shortSocketPath is a path to the socket in an open folder that fits into the address of a socket.
+func shortSocketPath(dirFile *os.File) string {
+	return fmt.Sprintf("/proc/self/fd/%d/%s", dirFile.Fd(), socketName)
 }
 
-// process is the one that serves the interface, started if there is none.
-func (t *Tunnel) process(ctx context.Context) (*process, error) {
+// ensureProcess is the one that serves the interface, started if there is none.
+func (t *Tunnel) ensureProcess(ctx context.Context) (*userspaceDevice, error) {
 	if p, err := dialProcess(t.config.Dir); err == nil {
 		return p, nil
 	}
-	failure := filepath.Join(t.config.Dir, failureName)
+	failure := filepath.Join(t.config.Dir, failureFile)
 	if err := os.Remove(failure); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, fmt.Errorf("start userspace WireGuard: %w", err)
 	}
 	if err := t.config.Start(ctx, []string{t.config.Link, t.config.Dir}); err != nil {
 		return nil, fmt.Errorf("start userspace WireGuard: %w", err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, processTimeout)
 	defer cancel()
-	look := time.NewTicker(10 * time.Millisecond)
-	defer look.Stop()
+	ticker := time.NewTicker(10 * time.Millisecond)
+	defer ticker.Stop()
 	for {
 		p, err := dialProcess(t.config.Dir)
 		if err == nil {
@@ -96,26 +96,26 @@ func (t *Tunnel) process(ctx context.Context) (*process, error) {
 			return nil, fmt.Errorf("start userspace WireGuard: %s", strings.TrimSpace(string(text)))
 		}
 		select {
-		case <-look.C:
+		case <-ticker.C:
 		case <-ctx.Done():
 			return nil, fmt.Errorf("start userspace WireGuard: no response: %w", err)
 		}
 	}
 }
 
-func (p *process) read() (device, error) {
-	return p.ask(func() error { _, err := p.conn.Write([]byte("get=1\n\n")); return err })
+func (p *userspaceDevice) read() (deviceState, error) {
+	return p.roundTrip(func() error { _, err := p.conn.Write([]byte("get=1\n\n")); return err })
 }
 
-func (p *process) change(c change) error {
-	_, err := p.ask(func() error { return writeChange(p.conn, c) })
+func (p *userspaceDevice) apply(c deviceChange) error {
+	_, err := p.roundTrip(func() error { return writeChange(p.conn, c) })
 	return err
 }
 
-func (p *process) ask(write func() error) (d device, err error) {
+func (p *userspaceDevice) roundTrip(write func() error) (d deviceState, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	err = p.conn.SetDeadline(time.Now().Add(patience))
+	err = p.conn.SetDeadline(time.Now().Add(processTimeout))
 	if err == nil {
 		err = write()
 	}
@@ -131,4 +131,4 @@ func (p *process) ask(write func() error) (d device, err error) {
 	return d, nil
 }
 
-func (p *process) close() { p.end() }
+func (p *userspaceDevice) close() { p.disconnect() }

@@ -13,11 +13,11 @@ import (
 // process.
 func Rehearse() (kernel bool, err error) {
 	t := New(Config{Link: "clt"})
-	link, err := t.makeLink()
+	link, err := t.createLink()
 	if err != nil {
 		return false, err
 	}
-	return isKernels(link), netlink.LinkDel(link)
+	return isKernelWireGuard(link), netlink.LinkDel(link)
 }
 
 // Free reports whether the port could be taken for a tunnel: an error says that another program has it.

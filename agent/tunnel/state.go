@@ -16,8 +16,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// openKey reads the node's private key, or makes it.
-func openKey(dir string) (key cluster.TunnelKey, err error) {
+// loadOrCreateKey reads the node's private key, or makes it.
+func loadOrCreateKey(dir string) (key cluster.TunnelKey, err error) {
 	file := filepath.Join(dir, "key")
 	text, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -38,14 +38,14 @@ func newKey(file string) (key cluster.TunnelKey, err error) {
 		return key, fmt.Errorf("generate WireGuard key: %w", err)
 	}
 	copy(key[:], made.Bytes())
-	if err := keep(file, key.String()); err != nil {
+	if err := writeStateFile(file, key.String()); err != nil {
 		return key, fmt.Errorf("save WireGuard key: %w", err)
 	}
 	return key, nil
 }
 
-// keep writes a line to a file in the tunnel's folder.
-func keep(file, text string) error {
+// writeStateFile writes a line to a file in the tunnel's folder.
+func writeStateFile(file, text string) error {
 	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 		return err
 	}
@@ -60,8 +60,8 @@ func keep(file, text string) error {
 	return os.Rename(file+".new", file)
 }
 
-// openPort is the port that the node took when it was told to take a free one.
-func openPort(dir string) (uint16, error) {
+// loadOrPickPort is the port that the node took when it was told to take a free one.
+func loadOrPickPort(dir string) (uint16, error) {
 	file := filepath.Join(dir, "port")
 	text, err := os.ReadFile(file)
 	if err == nil {
@@ -74,7 +74,7 @@ func openPort(dir string) (uint16, error) {
 		return 0, fmt.Errorf("find a port for the tunnel: %w", err)
 	}
 	port := free.LocalAddr().(*net.UDPAddr).AddrPort().Port()
-	if err := errors.Join(free.Close(), keep(file, strconv.Itoa(int(port)))); err != nil {
+	if err := errors.Join(free.Close(), writeStateFile(file, strconv.Itoa(int(port)))); err != nil {
 		return 0, fmt.Errorf("save the tunnel port: %w", err)
 	}
 	return port, nil
@@ -83,59 +83,59 @@ func openPort(dir string) (uint16, error) {
 // tableFile holds the number of the table of routes that an agent made last.
 const tableFile = "table"
 
-// openTable is that number, 0 if there is none. One that cannot be read is none: earlier versions kept none.
-func openTable(dir string) int {
+// loadTableNumber is that number, 0 if there is none. One that cannot be read is none: earlier versions kept none.
+func loadTableNumber(dir string) int {
 	text, _ := os.ReadFile(filepath.Join(dir, tableFile))
 	number, _ := strconv.Atoi(strings.TrimSpace(string(text)))
 	return number
 }
 
-func keepTable(dir string, number int) error {
-	if err := keep(filepath.Join(dir, tableFile), strconv.Itoa(number)); err != nil {
+func saveTableNumber(dir string, number int) error {
+	if err := writeStateFile(filepath.Join(dir, tableFile), strconv.Itoa(number)); err != nil {
 		return fmt.Errorf("save the routing table number: %w", err)
 	}
 	return nil
 }
 
-func forgetTable(dir string) error {
+func removeTableNumber(dir string) error {
 	if err := os.Remove(filepath.Join(dir, tableFile)); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return nil
 }
 
-// waysFile holds what an earlier agent said of the ways to this node: where others see it, and whom it hears.
-const waysFile = "ways"
+// natStateFile holds what an earlier agent said of the ways to this node: where others see it, and whom it hears.
+const natStateFile = "ways"
 
-// unseen stands there for an address that is not known. It was two words once.
-const unseen, unseenOnce = "-", "invalid AddrPort"
+// unknownAddr stands there for an address that is not known. It was two words once.
+const unknownAddr, legacyUnknownAddr = "-", "invalid AddrPort"
 
-// openWays is what it said, nothing if that cannot be read: it is found out again.
-func openWays(dir string) (seen netip.AddrPort, heard []string) {
-	text, err := os.ReadFile(filepath.Join(dir, waysFile))
+// loadNATState is what it said, nothing if that cannot be read: it is found out again.
+func loadNATState(dir string) (seen netip.AddrPort, heard []string) {
+	text, err := os.ReadFile(filepath.Join(dir, natStateFile))
 	if err != nil {
 		return seen, nil
 	}
-	for i, word := range strings.Fields(strings.Replace(string(text), unseenOnce, unseen, 1)) {
+	for i, field := range strings.Fields(strings.Replace(string(text), legacyUnknownAddr, unknownAddr, 1)) {
 		if i == 0 {
-			seen, _ = netip.ParseAddrPort(word)
+			seen, _ = netip.ParseAddrPort(field)
 		} else {
-			heard = append(heard, word)
+			heard = append(heard, field)
 		}
 	}
 	return seen, heard
 }
 
-func keepWays(dir string, seen netip.AddrPort, heard []string) error {
-	at := unseen
+func saveNATState(dir string, seen netip.AddrPort, heard []string) error {
+	at := unknownAddr
 	if seen.IsValid() {
 		at = seen.String()
 	}
-	return keep(filepath.Join(dir, waysFile), at+" "+strings.Join(heard, " "))
+	return writeStateFile(filepath.Join(dir, natStateFile), at+" "+strings.Join(heard, " "))
 }
 
-// public is the key that others know.
-func public(private cluster.TunnelKey) (key cluster.TunnelKey) {
+// publicKey is the key that others know.
+func publicKey(private cluster.TunnelKey) (key cluster.TunnelKey) {
 	if k, err := ecdh.X25519().NewPrivateKey(private[:]); err == nil { // any 32 bytes are one
 		copy(key[:], k.PublicKey().Bytes())
 	}

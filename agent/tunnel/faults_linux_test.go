@@ -26,16 +26,16 @@ func (n *node) connect(address string) net.Conn {
 	return conn
 }
 
-// TestAFloodOfJunk at the tunnel's port, of which most begins as its own messages do, ends no connection and keeps no new node out.
-func TestAFloodOfJunk(t *testing.T) {
+// TestJunkFloodDoesNotDisruptTunnel at the tunnel's port, of which most begins as its own messages do, ends no connection and keeps no new node out.
+func TestJunkFloodDoesNotDisruptTunnel(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, "a", "b")
-	a, b := w.nodes[0], w.nodes[1]
-	at := b.allocation(5, false)
+	tc := newTestCluster(t, "a", "b")
+	a, b := tc.nodes[0], tc.nodes[1]
+	at := b.addAllocation(5, false)
 	conn := a.connect(at)
-	stranger, err := w.lan.Machine("stranger")
+	outsider, err := tc.lan.Machine("stranger")
 	check(t, err)
-	junk, err := stranger.DialContext(t.Context(), "udp", netip.AddrPortFrom(b.Address(), b.orders.Port).String())
+	junk, err := outsider.DialContext(t.Context(), "udp", netip.AddrPortFrom(b.Address(), b.config.Port).String())
 	check(t, err)
 	defer junk.Close()
 	sizes := []int{1400, 148, 92, 64, 1312, 3} // by the number of the kind: none, the two of a handshake, a cookie, data, and none
@@ -49,13 +49,13 @@ func TestAFloodOfJunk(t *testing.T) {
 			check(t, err)
 		}
 		if round%10 == 0 {
-			check(t, echoes(conn, "in the flood", time.Minute))
+			check(t, checkEcho(conn, "in the flood", time.Minute))
 		}
 	}
-	later := w.add("c")
-	w.meet()
+	later := tc.add("c")
+	tc.publishMembers()
 	later.connect(at)
-	if state := b.tell("state"); state.Problem != "" || len(state.Peers) != 2 || state.Peers[0].Endpoint.Addr() != a.Address() {
+	if state := b.command("state"); state.Problem != "" || len(state.Peers) != 2 || state.Peers[0].Endpoint.Addr() != a.Address() {
 		t.Errorf("afterwards its state is %+v", state)
 	}
 }
