@@ -13,24 +13,24 @@ import (
 type delegate struct{ g *Gossip }
 
 func (d delegate) NodeMeta(int) []byte {
-	return version{d.g.config.Registration, d.g.start}.meta(d.g.config.Hint)
+	return version{d.g.config.Registration, d.g.startCount}.encodeMeta(d.g.config.Hint)
 }
 
-func (d delegate) NotifyMsg(b []byte) { d.g.hear(b) }
+func (d delegate) NotifyMsg(b []byte) { d.g.handleMessage(b) }
 
 func (d delegate) GetBroadcasts(overhead, limit int) [][]byte {
 	return d.g.queue.GetBroadcasts(overhead, limit)
 }
 
-func (d delegate) LocalState(bool) []byte { return d.g.summary().encode() }
+func (d delegate) LocalState(bool) []byte { return d.g.localSummary().encode() }
 
-func (d delegate) MergeRemoteState(b []byte, _ bool) { d.g.compare(b) }
+func (d delegate) MergeRemoteState(b []byte, _ bool) { d.g.mergeSummary(b) }
 
-func (d delegate) NotifyJoin(n *memberlist.Node) { d.g.moved(n.Name, n.Meta, true) }
+func (d delegate) NotifyJoin(n *memberlist.Node) { d.g.handleNodeEvent(n.Name, n.Meta, true) }
 
-func (d delegate) NotifyLeave(n *memberlist.Node) { d.g.moved(n.Name, n.Meta, false) }
+func (d delegate) NotifyLeave(n *memberlist.Node) { d.g.handleNodeEvent(n.Name, n.Meta, false) }
 
-func (d delegate) NotifyUpdate(n *memberlist.Node) { d.g.moved(n.Name, n.Meta, true) }
+func (d delegate) NotifyUpdate(n *memberlist.Node) { d.g.handleNodeEvent(n.Name, n.Meta, true) }
 
 // NotifyAlive refuses names that are not an ID and the very address that is said to be alive, and too many of them.
 func (d delegate) NotifyAlive(n *memberlist.Node) error {
@@ -44,14 +44,14 @@ func (d delegate) NotifyAlive(n *memberlist.Node) error {
 	}
 	d.g.mu.Lock()
 	defer d.g.mu.Unlock()
-	if e, known := d.g.members[id]; known && len(e.places) > maxPlaces || !known && d.g.alive.Load() >= maxMembers {
+	if e, known := d.g.members[id]; known && len(e.addrs) > maxAddrsPerMember || !known && d.g.alive.Load() >= maxMembers {
 		d.g.stats.Dropped++
 		return fmt.Errorf("too many members")
 	}
 	return nil
 }
 
-// maxPlaces bounds the addresses at which one ID is said to be alive.
-const maxPlaces = 16
+// maxAddrsPerMember bounds the addresses at which one ID is said to be alive.
+const maxAddrsPerMember = 16
 
 func udpAddress(at netip.AddrPort) net.Addr { return net.UDPAddrFromAddrPort(at) }

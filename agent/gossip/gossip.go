@@ -61,18 +61,18 @@ type Config struct {
 // idle node sends: every 300 ms, with a suspicion as long, cost half as much again and found a crash no sooner, since fewer
 // words of others are waited for below suspicionMult 3.
 const (
-	probeInterval  = 500 * time.Millisecond
-	probeTimeout   = 150 * time.Millisecond
-	gossipInterval = 100 * time.Millisecond
-	pushPull       = 30 * time.Second
-	streamTimeout  = 2 * time.Second
-	retransmit     = 8 // with gossipNodes, what lets refutations through loss
-	gossipNodes    = 4
+	probeInterval    = 500 * time.Millisecond
+	probeTimeout     = 150 * time.Millisecond
+	gossipInterval   = 100 * time.Millisecond
+	pushPullInterval = 30 * time.Second
+	streamTimeout    = 2 * time.Second
+	retransmitMult   = 8 // with gossipNodes, what lets refutations through loss
+	gossipNodes      = 4
 	// A failed probe makes a node doubt itself and probe more slowly, up to so many times. With two or three nodes nobody can tell
 	// it that the other one is at fault, so it doubts itself after each crash and finds the next one late: 8 allows 3.5 s
 	// and more, 2 bounds it at a second per probe. It can be set at creation only, when nobody knows how many members there
 	// will be; larger clusters showed no more false alarms with 2 or 3.
-	awareness = 2
+	awarenessMaxMult = 2
 	// Suspicion lasts suspicionMult × probeInterval × log10(nodes), at least 1: a second, and 2 s in a cluster of 100.
 	suspicionMult    = 2
 	suspicionMaxMult = 4
@@ -83,45 +83,45 @@ const (
 
 // Gossip is a node's part in the gossip. Its methods may be called concurrently, before, during and after Run.
 type Gossip struct {
-	config Config
-	log    *slog.Logger
-	name   string // in memberlist
-	at     netip.AddrPort
-	door   *door
-	ml     *memberlist.Memberlist
-	ring   *memberlist.Keyring
-	rekey  sync.Mutex // serialises Rekey
-	queue  *memberlist.TransmitLimitedQueue
-	start  uint64        // how many times this node was opened before
-	alive  atomic.Int64  // members alive, for the queue
-	poke   chan struct{} // somebody is missing or something is needed: for fetching
-	dirty  chan struct{} // addresses changed: for the disk
-	disk   disk
-	ending sync.RWMutex // held to read while memberlist must not be shut down
-	over   bool         // under ending: memberlist was or is being shut down
+	config     Config
+	log        *slog.Logger
+	name       string // in memberlist
+	addr       netip.AddrPort
+	transport  *transportShim
+	ml         *memberlist.Memberlist
+	keyring    *memberlist.Keyring
+	rekeyMu    sync.Mutex // serialises Rekey
+	queue      *memberlist.TransmitLimitedQueue
+	startCount uint64        // how many times this node was opened before
+	alive      atomic.Int64  // members alive, for the queue
+	fetchCh    chan struct{} // somebody is missing or something is needed: for fetching
+	saveCh     chan struct{} // addresses changed: for the disk
+	stateFile  stateFile
+	shutdownMu sync.RWMutex // held to read while memberlist must not be shut down
+	stopped    bool         // under ending: memberlist was or is being shut down
 
-	anew chan struct{} // everything must be published again
+	republishCh chan struct{} // everything must be published again
 
-	publish sync.Mutex // serialises publications; taken before mu
-	left    bool       // under publish: the goodbye was said
+	publishMu sync.Mutex // serialises publications; taken before mu
+	left      bool       // under publish: the goodbye was said
 
-	mu         sync.Mutex   // taken after memberlist's own: never call it with mu held
-	closed     bool         // delegates do nothing any more
-	edition    uint64       // of the newest publication of this node, or one that was heard of
-	unsent     []*broadcast // of the newest publication
-	members    map[cluster.ID]*member
-	tombs      map[cluster.ID]tomb
-	remembered map[cluster.ID]netip.AddrPort // from the disk
-	needs      map[cluster.ID]*need
-	tried      map[netip.AddrPort]time.Time // when it was last tried to join there
-	troubles   map[netip.AddrPort]string    // why it did not work
-	conflicts  map[string]bool              // in words
-	untold     []string                     // of these, what the log does not say yet
-	refused    map[cluster.ID]bool          // in whose name forged parts came
-	stats      Stats
-	version    uint64 // of the view
-	view       *View  // nil: must be made
-	changed    chan struct{}
+	mu                sync.Mutex   // taken after memberlist's own: never call it with mu held
+	closed            bool         // delegates do nothing any more
+	edition           uint64       // of the newest publication of this node, or one that was heard of
+	unsent            []*broadcast // of the newest publication
+	members           map[cluster.ID]*memberState
+	tombstones        map[cluster.ID]tombstone
+	savedAddrs        map[cluster.ID]netip.AddrPort // from the disk
+	pending           map[cluster.ID]*pendingFetch
+	lastJoinAttempt   map[netip.AddrPort]time.Time // when it was last tried to join there
+	joinErrors        map[netip.AddrPort]string    // why it did not work
+	conflicts         map[string]bool              // in words
+	unloggedConflicts []string                     // of these, what the log does not say yet
+	rejectWarned      map[cluster.ID]bool          // in whose name forged parts came
+	stats             Stats
+	viewVersion       uint64 // of the view
+	view              *View  // nil: must be made
+	changed           chan struct{}
 }
 
 // Stats counts what went wrong and was not simply ignored.
@@ -143,22 +143,22 @@ type Stats struct {
 // Open takes the sockets and joins memberlist; nobody is contacted before Run. Run must follow, if only with a context that
 // has ended, to release them.
 func Open(config Config) (*Gossip, error) {
-	if err := config.check(); err != nil {
+	if err := config.validate(); err != nil {
 		return nil, err
 	}
 	g := &Gossip{
 		config: config, log: cmp.Or(config.Logger, slog.New(slog.DiscardHandler)),
-		poke: make(chan struct{}, 1), dirty: make(chan struct{}, 1), anew: make(chan struct{}, 1), changed: make(chan struct{}),
-		members: map[cluster.ID]*member{}, tombs: map[cluster.ID]tomb{}, needs: map[cluster.ID]*need{},
-		tried: map[netip.AddrPort]time.Time{}, troubles: map[netip.AddrPort]string{},
-		conflicts: map[string]bool{}, refused: map[cluster.ID]bool{},
+		fetchCh: make(chan struct{}, 1), saveCh: make(chan struct{}, 1), republishCh: make(chan struct{}, 1), changed: make(chan struct{}),
+		members: map[cluster.ID]*memberState{}, tombstones: map[cluster.ID]tombstone{}, pending: map[cluster.ID]*pendingFetch{},
+		lastJoinAttempt: map[netip.AddrPort]time.Time{}, joinErrors: map[netip.AddrPort]string{},
+		conflicts: map[string]bool{}, rejectWarned: map[cluster.ID]bool{},
 	}
-	g.remember()
+	g.loadState()
 	ring, err := memberlist.NewKeyring(nil, config.Keys[0])
 	if err != nil {
 		return nil, err
 	}
-	g.ring = ring
+	g.keyring = ring
 	if err := setKeys(ring, config.Keys); err != nil {
 		return nil, err
 	}
@@ -168,20 +168,20 @@ func Open(config Config) (*Gossip, error) {
 			return nil, err
 		}
 	}
-	g.queue = &memberlist.TransmitLimitedQueue{NumNodes: func() int { return int(g.alive.Load()) }, RetransmitMult: retransmit}
-	ways := newPassages(ring, config.Near, inner.WriteTo, g.turnedHidden)
-	if err := g.place(inner); err != nil {
+	g.queue = &memberlist.TransmitLimitedQueue{NumNodes: func() int { return int(g.alive.Load()) }, RetransmitMult: retransmitMult}
+	nat := newNATRoutes(ring, config.Near, inner.WriteTo, g.natChanged)
+	if err := g.resolveAdvertiseAddr(inner); err != nil {
 		return nil, errors.Join(err, inner.Shutdown())
 	}
-	ways.at, ways.name = g.at, g.name
-	g.door = newDoor(inner, ways)
-	if err := g.create(); err != nil {
-		return nil, errors.Join(err, g.door.Shutdown())
+	nat.addr, nat.name = g.addr, g.name
+	g.transport = newTransportShim(inner, nat)
+	if err := g.createMemberlist(); err != nil {
+		return nil, errors.Join(err, g.transport.Shutdown())
 	}
 	return g, nil
 }
 
-func (c Config) check() error {
+func (c Config) validate() error {
 	switch {
 	case c.ID.IsZero():
 		return errors.New("open gossip: no node ID")
@@ -196,27 +196,27 @@ func (c Config) check() error {
 	return checkKeys(c.Keys)
 }
 
-// remember reads the disk, and writes there that the node has started once more.
-func (g *Gossip) remember() {
+// loadState reads the disk, and writes there that the node has started once more.
+func (g *Gossip) loadState() {
 	if g.config.Dir != "" {
-		g.disk.path = filepath.Join(g.config.Dir, fileName)
+		g.stateFile.path = filepath.Join(g.config.Dir, stateFileName)
 	}
-	m, err := g.disk.load()
+	m, err := g.stateFile.load()
 	if err != nil {
-		g.log.Warn("cannot read cached member addresses; discarding them", "file", g.disk.path, "err", err)
+		g.log.Warn("cannot read cached member addresses; discarding them", "file", g.stateFile.path, "err", err)
 	}
-	g.start, g.remembered = m.Starts&0x7fffffff, m.Members
-	delete(g.remembered, g.config.ID)
-	g.edition = g.start << 32
-	if err := g.disk.save(memory{Starts: g.start + 1, Members: g.remembered}); err != nil {
+	g.startCount, g.savedAddrs = m.Starts&0x7fffffff, m.Members
+	delete(g.savedAddrs, g.config.ID)
+	g.edition = g.startCount << 32
+	if err := g.stateFile.save(savedState{Starts: g.startCount + 1, Members: g.savedAddrs}); err != nil {
 		// The next start has the same number. It begins below what this one says, and goes above that when it hears of it.
 		g.edition += 1 << 31
-		g.log.Warn("cannot cache member addresses; free up disk space or make the disk writable", "file", g.disk.path, "err", err)
+		g.log.Warn("cannot cache member addresses; free up disk space or make the disk writable", "file", g.stateFile.path, "err", err)
 	}
 }
 
-// place finds out where others reach this node, and its name in memberlist.
-func (g *Gossip) place(inner Transport) error {
+// resolveAdvertiseAddr finds out where others reach this node, and its name in memberlist.
+func (g *Gossip) resolveAdvertiseAddr(inner Transport) error {
 	host, port, err := splitHostPort(g.config.Advertise)
 	if err != nil {
 		return fmt.Errorf("advertise gossip: %q is not IP:port: %w", g.config.Advertise, err)
@@ -229,23 +229,23 @@ func (g *Gossip) place(inner Transport) error {
 	if !ok || port <= 0 || port > 0xffff {
 		return fmt.Errorf("advertise gossip: %v:%d is not a valid address", ip, port)
 	}
-	g.at = netip.AddrPortFrom(addr.Unmap(), uint16(port))
-	g.name = nameOf(g.config.ID, g.at)
+	g.addr = netip.AddrPortFrom(addr.Unmap(), uint16(port))
+	g.name = nameOf(g.config.ID, g.addr)
 	return nil
 }
 
-// create makes memberlist.
-func (g *Gossip) create() (err error) {
+// createMemberlist makes memberlist.
+func (g *Gossip) createMemberlist() (err error) {
 	c := memberlist.DefaultLANConfig()
-	c.Name, c.Label, c.Keyring = g.name, labelOf(g.config.Cluster), g.ring
-	c.AdvertiseAddr, c.AdvertisePort = g.at.Addr().String(), int(g.at.Port())
+	c.Name, c.Label, c.Keyring = g.name, labelOf(g.config.Cluster), g.keyring
+	c.AdvertiseAddr, c.AdvertisePort = g.addr.Addr().String(), int(g.addr.Port())
 	c.BindAddr, c.BindPort = c.AdvertiseAddr, c.AdvertisePort
-	c.ProbeInterval, c.ProbeTimeout, c.GossipInterval, c.PushPullInterval = probeInterval, probeTimeout, gossipInterval, pushPull
-	c.IndirectChecks, c.RetransmitMult, c.GossipNodes = 3, retransmit, gossipNodes
-	c.SuspicionMult, c.SuspicionMaxTimeoutMult, c.AwarenessMaxMultiplier = suspicionMult, suspicionMaxMult, awareness
+	c.ProbeInterval, c.ProbeTimeout, c.GossipInterval, c.PushPullInterval = probeInterval, probeTimeout, gossipInterval, pushPullInterval
+	c.IndirectChecks, c.RetransmitMult, c.GossipNodes = 3, retransmitMult, gossipNodes
+	c.SuspicionMult, c.SuspicionMaxTimeoutMult, c.AwarenessMaxMultiplier = suspicionMult, suspicionMaxMult, awarenessMaxMult
 	c.TCPTimeout, c.UDPBufferSize, c.EnableCompression = streamTimeout, packetSize, false
-	c.LogOutput, c.Logger = nil, libraryLogger(g.log)
-	c.Transport = g.door
+	c.LogOutput, c.Logger = nil, memberlistLogger(g.log)
+	c.Transport = g.transport
 	c.Delegate, c.Events, c.Alive, c.Ping = delegate{g}, delegate{g}, delegate{g}, delegate{g}
 	g.ml, err = memberlist.Create(c)
 	return err
@@ -258,17 +258,17 @@ func labelOf(cluster string) string {
 }
 
 // Address is where others reach this node.
-func (g *Gossip) Address() netip.AddrPort { return g.at }
+func (g *Gossip) Address() netip.AddrPort { return g.addr }
 
 // Run takes part until ctx ends, and returns when nothing of it is running any more.
 func (g *Gossip) Run(ctx context.Context) error {
 	group, inner := errgroup.WithContext(ctx)
-	group.Go(func() error { g.rejoin(inner); return nil })
-	group.Go(func() error { g.fetch(inner); return nil })
-	group.Go(func() error { g.inquire(inner); return nil })
-	group.Go(func() error { g.door.ways.run(inner); return nil })
-	group.Go(func() error { g.keep(inner); return nil })
-	group.Go(func() error { g.tend(inner); return nil })
+	group.Go(func() error { g.rejoinLoop(inner); return nil })
+	group.Go(func() error { g.fetchLoop(inner); return nil })
+	group.Go(func() error { g.pollWithoutUDP(inner); return nil })
+	group.Go(func() error { g.transport.nat.run(inner); return nil })
+	group.Go(func() error { g.saveLoop(inner); return nil })
+	group.Go(func() error { g.maintain(inner); return nil })
 	group.Go(func() error {
 		<-inner.Done()
 		return g.shutdown() // while others may still dial: it ends that
@@ -279,48 +279,48 @@ func (g *Gossip) Run(ctx context.Context) error {
 // shutdown ends memberlist and waits for it. Its own Shutdown does not wait for a probe under way, which lasts for the probe
 // interval times its doubt of itself, at most; streams and dialling have ended with the door.
 func (g *Gossip) shutdown() error {
-	g.ending.Lock()
-	defer g.ending.Unlock()
-	g.over = true
+	g.shutdownMu.Lock()
+	defer g.shutdownMu.Unlock()
+	g.stopped = true
 	g.mu.Lock()
 	g.closed = true
 	g.mu.Unlock()
-	rest := probeInterval*time.Duration(min(g.ml.GetHealthScore()+2, awareness)) + probeTimeout/2
+	probeWait := probeInterval*time.Duration(min(g.ml.GetHealthScore()+2, awarenessMaxMult)) + probeTimeout/2
 	err := g.ml.Shutdown()
-	<-time.After(rest)
+	<-time.After(probeWait)
 	return err
 }
 
-// keep writes the addresses of members to disk when they change, at most every other second.
-func (g *Gossip) keep(ctx context.Context) {
+// saveLoop writes the addresses of members to disk when they change, at most every other second.
+func (g *Gossip) saveLoop(ctx context.Context) {
 	for ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
-		case <-g.dirty:
+		case <-g.saveCh:
 			select {
 			case <-ctx.Done(): // the last change is written too
 			case <-time.After(2 * time.Second):
 			}
-			if err := g.disk.save(g.memory()); err != nil {
+			if err := g.stateFile.save(g.stateToSave()); err != nil {
 				g.count(func(s *Stats) { s.Unsaved++ })
-				g.log.Warn("cannot cache member addresses; retrying at the next change", "file", g.disk.path, "err", err)
+				g.log.Warn("cannot cache member addresses; retrying at the next change", "file", g.stateFile.path, "err", err)
 			}
 		}
 	}
 }
 
-// memory is what the disk should say now: every member that has not left.
-func (g *Gossip) memory() memory {
+// stateToSave is what the disk should say now: every member that has not left.
+func (g *Gossip) stateToSave() savedState {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	m := memory{Starts: g.start + 1, Members: map[cluster.ID]netip.AddrPort{}}
-	for id, at := range g.remembered {
+	m := savedState{Starts: g.startCount + 1, Members: map[cluster.ID]netip.AddrPort{}}
+	for id, at := range g.savedAddrs {
 		if e, known := g.members[id]; !known || e.state != cluster.MemberLeft && !e.address().IsValid() {
 			m.Members[id] = at
 		}
 	}
 	for id, e := range g.members {
-		if at := e.address(); id != g.config.ID && e.state != cluster.MemberLeft && at.IsValid() && len(m.Members) < maxAddresses {
+		if at := e.address(); id != g.config.ID && e.state != cluster.MemberLeft && at.IsValid() && len(m.Members) < maxSavedAddrs {
 			m.Members[id] = at
 		}
 	}
@@ -331,13 +331,13 @@ func (g *Gossip) memory() memory {
 func (g *Gossip) Stats() Stats {
 	health := g.ml.GetHealthScore()
 	queued := g.queue.NumQueued()
-	g.door.mu.Lock()
-	streams := g.door.refused
-	g.door.mu.Unlock()
+	g.transport.mu.Lock()
+	streams := g.transport.refused
+	g.transport.mu.Unlock()
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	s := g.stats
-	s.Streams, s.Queued, s.Needed, s.HealthLoss = streams, queued, len(g.needs), health
+	s.Streams, s.Queued, s.Needed, s.HealthLoss = streams, queued, len(g.pending), health
 	return s
 }
 
@@ -359,8 +359,8 @@ func (g *Gossip) count(add func(*Stats)) {
 	add(&g.stats)
 }
 
-// knock wakes whoever waits on the channel, which has room for one knock.
-func knock(c chan struct{}) {
+// notify wakes whoever waits on the channel, which has room for one knock.
+func notify(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
 	default:

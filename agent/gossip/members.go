@@ -34,25 +34,25 @@ type View struct {
 }
 
 const (
-	leftFor      = 24 * time.Hour // how long a goodbye is kept for those who missed it
-	tombFor      = 24 * time.Hour // how long what was forgotten is not learned again
-	maxTombs     = 4096
-	conflictTime = 15 * time.Second // for two addresses of one ID to be alive; a dead one is found earlier
-	maxConflicts = 64
+	leftRetention = 24 * time.Hour // how long a goodbye is kept for those who missed it
+	tombstoneTTL  = 24 * time.Hour // how long what was forgotten is not learned again
+	maxTombstones = 4096
+	conflictDelay = 15 * time.Second // for two addresses of one ID to be alive; a dead one is found earlier
+	maxConflicts  = 64
 )
 
-// member is what is known of one node. It is modified, under Gossip.mu.
-type member struct {
-	id       cluster.ID
-	rec      record
-	places   []place // where it is or was, by what memberlist says; the best first
-	state    cluster.MemberState
-	since    time.Time
-	answered time.Time // when a packet to it last came back as one
+// memberState is what is known of one node. It is modified, under Gossip.mu.
+type memberState struct {
+	id      cluster.ID
+	rec     nodeRecord
+	addrs   []memberAddr // where it is or was, by what memberlist says; the best first
+	state   cluster.MemberState
+	since   time.Time
+	lastAck time.Time // when a packet to it last came back as one
 }
 
-// place is one name in memberlist: a node at an address.
-type place struct {
+// memberAddr is one name in memberlist: a node at an address.
+type memberAddr struct {
 	at    netip.AddrPort
 	run   version // the registration and start that it says it is
 	hint  string
@@ -60,21 +60,21 @@ type place struct {
 	since time.Time
 }
 
-func (e *member) address() netip.AddrPort {
-	if len(e.places) == 0 {
+func (e *memberState) address() netip.AddrPort {
+	if len(e.addrs) == 0 {
 		return netip.AddrPort{}
 	}
-	return e.places[0].at
+	return e.addrs[0].at
 }
 
-func (e *member) alive() bool { return len(e.places) > 0 && e.places[0].alive }
+func (e *memberState) isAlive() bool { return len(e.addrs) > 0 && e.addrs[0].alive }
 
-// move takes in what memberlist says of a place: the alive ones come first, of these the one of the newest run, then the
+// updateAddr takes in what memberlist says of a place: the alive ones come first, of these the one of the newest run, then the
 // newest. Of dead places only one is kept, if none is alive.
-func (e *member) move(p place) {
-	e.places = slices.DeleteFunc(e.places, func(old place) bool { return old.at == p.at })
-	e.places = append(e.places, p)
-	slices.SortStableFunc(e.places, func(a, b place) int {
+func (e *memberState) updateAddr(p memberAddr) {
+	e.addrs = slices.DeleteFunc(e.addrs, func(old memberAddr) bool { return old.at == p.at })
+	e.addrs = append(e.addrs, p)
+	slices.SortStableFunc(e.addrs, func(a, b memberAddr) int {
 		if order := compareBool(b.alive, a.alive); order != 0 {
 			return order
 		}
@@ -84,10 +84,10 @@ func (e *member) move(p place) {
 		return b.since.Compare(a.since)
 	})
 	keep := 1
-	for keep < len(e.places) && e.places[keep].alive {
+	for keep < len(e.addrs) && e.addrs[keep].alive {
 		keep++
 	}
-	e.places = e.places[:keep]
+	e.addrs = e.addrs[:keep]
 }
 
 // nameOf is the name in memberlist of a node at an address. Each probe carries two of them, so it is short: the bytes of
@@ -113,7 +113,7 @@ func parseName(name string) (cluster.ID, netip.AddrPort, error) {
 }
 
 // A run travels with memberlist's word that a node is alive, and so does its hint.
-func (v version) meta(hint string) []byte {
+func (v version) encodeMeta(hint string) []byte {
 	return append(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, v.registration), v.edition), hint...)
 }
 
@@ -135,10 +135,10 @@ func (g *Gossip) View() *View {
 }
 
 // Wait returns a view newer than the version as soon as there is one, or the context's error.
-func (g *Gossip) Wait(ctx context.Context, than uint64) (*View, error) {
+func (g *Gossip) Wait(ctx context.Context, after uint64) (*View, error) {
 	for {
 		g.mu.Lock()
-		if g.version > than {
+		if g.viewVersion > after {
 			defer g.mu.Unlock()
 			return g.viewLocked(), nil
 		}
@@ -156,11 +156,11 @@ func (g *Gossip) viewLocked() *View {
 	if g.view != nil {
 		return g.view
 	}
-	v := &View{Version: g.version, Members: make([]Member, 0, len(g.members))}
+	v := &View{Version: g.viewVersion, Members: make([]Member, 0, len(g.members))}
 	for _, e := range g.members {
 		m := Member{ID: e.id, Address: e.address(), State: e.state, Since: e.since}
-		if len(e.places) > 0 {
-			m.Hint = e.places[0].hint
+		if len(e.addrs) > 0 {
+			m.Hint = e.addrs[0].hint
 		}
 		if head, ok := e.rec.head(); ok {
 			m.Registration, m.Edition, m.Parts = head.version.registration, head.version.edition, e.rec.bodies()
@@ -172,21 +172,21 @@ func (g *Gossip) viewLocked() *View {
 	return v
 }
 
-// changeLocked makes waiters look again.
-func (g *Gossip) changeLocked() {
-	g.version++
+// notifyViewLocked makes waiters look again.
+func (g *Gossip) notifyViewLocked() {
+	g.viewVersion++
 	g.view = nil
 	close(g.changed)
 	g.changed = make(chan struct{})
 }
 
-// memberLocked is the member, a new one if need be; nil if there are too many, none of them dead.
-func (g *Gossip) memberLocked(id cluster.ID) *member {
+// ensureMemberLocked is the member, a new one if need be; nil if there are too many, none of them dead.
+func (g *Gossip) ensureMemberLocked(id cluster.ID) *memberState {
 	if e, ok := g.members[id]; ok {
 		return e
 	}
 	if len(g.members) >= maxMembers {
-		var oldest *member
+		var oldest *memberState
 		for _, e := range g.members {
 			if e.state != cluster.MemberAlive && (oldest == nil || e.since.Before(oldest.since)) {
 				oldest = e
@@ -198,17 +198,17 @@ func (g *Gossip) memberLocked(id cluster.ID) *member {
 		}
 		g.dropLocked(oldest)
 	}
-	e := &member{id: id}
+	e := &memberState{id: id}
 	g.members[id] = e
 	return e
 }
 
-// judgeLocked updates the member's state, and reports whether it is another.
-func (g *Gossip) judgeLocked(e *member) bool {
+// updateStateLocked updates the member's state, and reports whether it is another.
+func (g *Gossip) updateStateLocked(e *memberState) bool {
 	state := cluster.MemberDead
 	if head, ok := e.rec.head(); ok && head.left {
 		state = cluster.MemberLeft
-	} else if e.alive() {
+	} else if e.isAlive() {
 		state = cluster.MemberAlive
 	}
 	if state == e.state {
@@ -224,8 +224,8 @@ func (g *Gossip) judgeLocked(e *member) bool {
 	return true
 }
 
-// tellState writes a change of state into the log.
-func (g *Gossip) tellState(id cluster.ID, state cluster.MemberState) {
+// logState writes a change of state into the log.
+func (g *Gossip) logState(id cluster.ID, state cluster.MemberState) {
 	if id == g.config.ID {
 		return
 	}
@@ -239,8 +239,8 @@ func (g *Gossip) tellState(id cluster.ID, state cluster.MemberState) {
 	}
 }
 
-// moved takes in that memberlist sees a node at an address, or does not any more.
-func (g *Gossip) moved(name string, meta []byte, alive bool) {
+// handleNodeEvent takes in that memberlist sees a node at an address, or does not any more.
+func (g *Gossip) handleNodeEvent(name string, meta []byte, alive bool) {
 	id, at, err := parseName(name)
 	if err != nil {
 		return // heard allows no such name
@@ -250,35 +250,35 @@ func (g *Gossip) moved(name string, meta []byte, alive bool) {
 		g.mu.Unlock()
 		return
 	}
-	e := g.memberLocked(id)
+	e := g.ensureMemberLocked(id)
 	if e == nil {
 		g.mu.Unlock()
 		return
 	}
 	run, hint := parseMeta(meta)
-	g.door.ways.met(name, at, run, alive)
+	g.transport.nat.updatePeer(name, at, run, alive)
 	if alive {
-		delete(g.tombs, id)
-		delete(g.troubles, at)
+		delete(g.tombstones, id)
+		delete(g.joinErrors, at)
 	}
 	before := e.address()
 	since := time.Now()
-	if i := slices.IndexFunc(e.places, func(p place) bool { return p.at == at && p.alive == alive }); i >= 0 {
-		since = e.places[i].since
+	if i := slices.IndexFunc(e.addrs, func(p memberAddr) bool { return p.at == at && p.alive == alive }); i >= 0 {
+		since = e.addrs[i].since
 	}
-	e.move(place{at, run, hint, alive, since})
-	turned := g.judgeLocked(e)
-	twin := id == g.config.ID && at != g.at // Twins may be others now
-	if turned || twin || e.address() != before {
-		g.changeLocked()
-		knock(g.dirty)
+	e.updateAddr(memberAddr{at, run, hint, alive, since})
+	stateChanged := g.updateStateLocked(e)
+	duplicate := id == g.config.ID && at != g.addr // Twins may be others now
+	if stateChanged || duplicate || e.address() != before {
+		g.notifyViewLocked()
+		notify(g.saveCh)
 	}
 	state := e.state
 	g.mu.Unlock()
-	if turned {
-		g.tellState(id, state)
+	if stateChanged {
+		g.logState(id, state)
 	}
-	knock(g.poke) // somebody to ask, or one fewer
+	notify(g.fetchCh) // somebody to ask, or one fewer
 }
 
 // Twins are the hints of nodes that gossip sees alive under this node's own ID, at other addresses than this one's: those of
@@ -288,8 +288,8 @@ func (g *Gossip) Twins() []string {
 	defer g.mu.Unlock()
 	var hints []string
 	if e := g.members[g.config.ID]; e != nil {
-		for _, p := range e.places {
-			if p.alive && p.at != g.at && p.hint != "" && p.hint != g.config.Hint {
+		for _, p := range e.addrs {
+			if p.alive && p.at != g.addr && p.hint != "" && p.hint != g.config.Hint {
 				hints = append(hints, p.hint)
 			}
 		}
@@ -297,10 +297,10 @@ func (g *Gossip) Twins() []string {
 	return hints
 }
 
-// tomb is what was forgotten: nothing up to the version is learned again.
-type tomb struct {
+// tombstone is what was forgotten: nothing up to the version is learned again.
+type tombstone struct {
 	version version
-	until   time.Time
+	expires time.Time
 }
 
 // Forget drops a member that is dead or left, with all that it said; for a day, others who still know it cannot bring it
@@ -309,93 +309,93 @@ func (g *Gossip) Forget(id cluster.ID) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	e, ok := g.members[id]
-	if ok && (e.alive() && e.state == cluster.MemberAlive || id == g.config.ID) {
+	if ok && (e.isAlive() && e.state == cluster.MemberAlive || id == g.config.ID) {
 		return false
 	}
-	delete(g.remembered, id)
+	delete(g.savedAddrs, id)
 	if ok {
 		g.dropLocked(e)
-		g.changeLocked()
+		g.notifyViewLocked()
 	}
-	knock(g.dirty)
+	notify(g.saveCh)
 	return true
 }
 
-func (g *Gossip) dropLocked(e *member) {
-	if head, ok := e.rec.rumour(); ok {
-		if len(g.tombs) >= maxTombs {
-			for id := range g.tombs {
-				delete(g.tombs, id) // any one
+func (g *Gossip) dropLocked(e *memberState) {
+	if head, ok := e.rec.newestKnown(); ok {
+		if len(g.tombstones) >= maxTombstones {
+			for id := range g.tombstones {
+				delete(g.tombstones, id) // any one
 				break
 			}
 		}
-		g.tombs[e.id] = tomb{head.version, time.Now().Add(tombFor)}
+		g.tombstones[e.id] = tombstone{head.version, time.Now().Add(tombstoneTTL)}
 	}
 	if e.state == cluster.MemberAlive {
 		g.alive.Add(-1)
 	}
 	delete(g.members, e.id)
-	delete(g.needs, e.id)
+	delete(g.pending, e.id)
 }
 
-// buriedLocked reports whether this was forgotten.
-func (g *Gossip) buriedLocked(id cluster.ID, v version) bool {
-	t, ok := g.tombs[id]
-	return ok && v.compare(t.version) <= 0 && time.Now().Before(t.until)
+// isTombstonedLocked reports whether this was forgotten.
+func (g *Gossip) isTombstonedLocked(id cluster.ID, v version) bool {
+	t, ok := g.tombstones[id]
+	return ok && v.compare(t.version) <= 0 && time.Now().Before(t.expires)
 }
 
-// tend looks after what changes with time alone: the certificate, claims of one ID by two, and goodbyes that all have heard.
-func (g *Gossip) tend(ctx context.Context) {
-	tick := time.NewTicker(rejoinEvery)
+// maintain looks after what changes with time alone: the certificate, claims of one ID by two, and goodbyes that all have heard.
+func (g *Gossip) maintain(ctx context.Context) {
+	tick := time.NewTicker(rejoinInterval)
 	defer tick.Stop()
-	again := false
+	force := false
 	var last time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-g.anew:
-			again = true
+		case <-g.republishCh:
+			force = true
 		case <-tick.C:
 		}
 		// Two machines with one ID outdo one another for ever: not faster than this.
-		if now := time.Now(); !again || now.Sub(last) >= rejoinEvery {
-			if again {
+		if now := time.Now(); !force || now.Sub(last) >= rejoinInterval {
+			if force {
 				last = now
 			}
-			if err := g.renew(again); err != nil {
+			if err := g.republish(force); err != nil {
 				g.log.Warn("cannot republish the gossip record; retrying in 10s", "err", err)
 			} else {
-				again = false
+				force = false
 			}
 		}
-		g.age(time.Now())
-		g.tellConflicts()
+		g.reap(time.Now())
+		g.logConflicts()
 	}
 }
 
-// age forgets those who left long ago, and finds IDs with two addresses.
-func (g *Gossip) age(now time.Time) {
+// reap forgets those who left long ago, and finds IDs with two addresses.
+func (g *Gossip) reap(now time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	maps.DeleteFunc(g.tombs, func(_ cluster.ID, t tomb) bool { return now.After(t.until) })
+	maps.DeleteFunc(g.tombstones, func(_ cluster.ID, t tombstone) bool { return now.After(t.expires) })
 	for id, e := range g.members {
-		if e.state == cluster.MemberLeft && now.Sub(e.since) > leftFor && id != g.config.ID {
-			delete(g.remembered, id)
+		if e.state == cluster.MemberLeft && now.Sub(e.since) > leftRetention && id != g.config.ID {
+			delete(g.savedAddrs, id)
 			g.dropLocked(e)
-			g.changeLocked()
-			knock(g.dirty)
+			g.notifyViewLocked()
+			notify(g.saveCh)
 			continue
 		}
-		if len(e.places) > 1 && e.places[1].alive && now.Sub(e.places[0].since) > conflictTime && now.Sub(e.places[1].since) > conflictTime {
-			a, b := e.places[0].at.String(), e.places[1].at.String()
-			g.conflictLocked(fmt.Sprintf("node %s is alive at two addresses, %s and %s: two hosts use the same data directory, or copies of it", id, min(a, b), max(a, b)))
+		if len(e.addrs) > 1 && e.addrs[1].alive && now.Sub(e.addrs[0].since) > conflictDelay && now.Sub(e.addrs[1].since) > conflictDelay {
+			a, b := e.addrs[0].at.String(), e.addrs[1].at.String()
+			g.addConflictLocked(fmt.Sprintf("node %s is alive at two addresses, %s and %s: two hosts use the same data directory, or copies of it", id, min(a, b), max(a, b)))
 		}
 	}
 }
 
-// conflictLocked counts a conflict, and tells of it if it is new.
-func (g *Gossip) conflictLocked(text string) {
+// addConflictLocked counts a conflict, and tells of it if it is new.
+func (g *Gossip) addConflictLocked(text string) {
 	if g.conflicts[text] {
 		return
 	}
@@ -407,16 +407,16 @@ func (g *Gossip) conflictLocked(text string) {
 		}
 	}
 	g.conflicts[text] = true
-	g.untold = append(g.untold, text)
+	g.unloggedConflicts = append(g.unloggedConflicts, text)
 }
 
-// tellConflicts writes new conflicts into the log.
-func (g *Gossip) tellConflicts() {
+// logConflicts writes new conflicts into the log.
+func (g *Gossip) logConflicts() {
 	g.mu.Lock()
-	untold := g.untold
-	g.untold = nil
+	unlogged := g.unloggedConflicts
+	g.unloggedConflicts = nil
 	g.mu.Unlock()
-	for _, text := range untold {
+	for _, text := range unlogged {
 		g.log.Error(text)
 	}
 }
@@ -434,17 +434,17 @@ func (g *Gossip) Ping(id cluster.ID) (time.Duration, error) {
 	if !at.IsValid() {
 		return 0, fmt.Errorf("ping node %s: no address known", id)
 	}
-	g.ending.RLock()
-	defer g.ending.RUnlock()
-	if g.over {
+	g.shutdownMu.RLock()
+	defer g.shutdownMu.RUnlock()
+	if g.stopped {
 		return 0, fmt.Errorf("ping node %s: gossip has stopped", id)
 	}
 	var last error
 	for range 3 {
-		began := time.Now()
+		start := time.Now()
 		_, err := g.ml.Ping(nameOf(id, at), udpAddress(at))
 		if err == nil {
-			return time.Since(began), nil
+			return time.Since(start), nil
 		}
 		last = err
 	}

@@ -15,14 +15,14 @@ const Inline = 1000
 
 // What a record may be at most, ours and those of others.
 const (
-	maxParts      = 1 << 14
-	maxBody       = 64 << 10
-	maxRecord     = 4 << 20 // bytes of all parts
-	maxSignature  = 160
-	maxPacket     = 1200 // a message in a packet of memberlist
-	fixedHeader   = 16 + 8 + 8 + 2 + 2 + 1 + 32 + 8 + 1
-	goodbyeFlag   = 1
-	signingPrefix = "cluster gossip part 1\x00"
+	maxParts        = 1 << 14
+	maxBody         = 64 << 10
+	maxRecord       = 4 << 20 // bytes of all parts
+	maxSignature    = 160
+	maxPacket       = 1200 // a message in a packet of memberlist
+	fixedHeaderSize = 16 + 8 + 8 + 2 + 2 + 1 + 32 + 8 + 1
+	leftFlag        = 1
+	signingPrefix   = "cluster gossip part 1\x00"
 )
 
 // version says which of two parts is newer.
@@ -35,8 +35,8 @@ func (v version) compare(o version) int {
 	return cmp.Or(cmp.Compare(v.registration, o.registration), cmp.Compare(v.edition, o.edition))
 }
 
-// part is one part of a node's record with its header. It is never modified.
-type part struct {
+// recordPart is one part of a node's record with its header. It is never modified.
+type recordPart struct {
 	node        cluster.ID
 	version     version
 	index       uint16
@@ -51,7 +51,7 @@ type part struct {
 
 // compare is a total order; parts that differ only in having their body are equal.
 // Version and vector come first: they identify the publication.
-func (p part) compare(o part) int {
+func (p recordPart) compare(o recordPart) int {
 	return cmp.Or(
 		p.version.compare(o.version),
 		bytes.Compare(p.vector[:], o.vector[:]),
@@ -74,17 +74,17 @@ func compareBool(a, b bool) int {
 }
 
 // digest is what the node signs.
-func (p part) digest(label string) [32]byte {
+func (p recordPart) digest(label string) [32]byte {
 	h := sha256.New()
 	h.Write([]byte(signingPrefix))
 	h.Write(binary.BigEndian.AppendUint16(nil, uint16(len(label))))
 	h.Write([]byte(label))
-	h.Write(p.appendFacts(nil))
+	h.Write(p.appendSignedFields(nil))
 	h.Write(p.hash[:])
 	return [32]byte(h.Sum(nil))
 }
 
-func (p part) appendFacts(b []byte) []byte {
+func (p recordPart) appendSignedFields(b []byte) []byte {
 	b = append(b, p.node[:]...)
 	b = binary.BigEndian.AppendUint64(b, p.version.registration)
 	b = binary.BigEndian.AppendUint64(b, p.version.edition)
@@ -92,15 +92,15 @@ func (p part) appendFacts(b []byte) []byte {
 	b = binary.BigEndian.AppendUint16(b, p.count)
 	flags := byte(0)
 	if p.left {
-		flags = goodbyeFlag
+		flags = leftFlag
 	}
 	b = append(b, flags)
 	b = append(b, p.vector[:]...)
 	return append(b, p.certificate[:]...)
 }
 
-func (p part) appendHeader(b []byte) []byte {
-	b = p.appendFacts(b)
+func (p recordPart) appendHeader(b []byte) []byte {
+	b = p.appendSignedFields(b)
 	b = append(b, byte(len(p.signature)))
 	return append(b, p.signature...)
 }
@@ -112,7 +112,7 @@ func fingerprint(certificate []byte) [8]byte {
 }
 
 // vectorOf is the hash over the editions and hashes of all parts of a record.
-func vectorOf(parts []part) [32]byte {
+func vectorOf(parts []recordPart) [32]byte {
 	h := sha256.New()
 	line := make([]byte, 0, 40)
 	for _, p := range parts {
@@ -130,19 +130,19 @@ const (
 
 // message is what travels in a packet: a part, or word of one that teller has.
 type message struct {
-	part   part
-	teller cluster.ID // zero: the body is here
+	part      recordPart
+	announcer cluster.ID // zero: the body is here
 }
 
-func encodePart(p part) []byte {
-	b := make([]byte, 0, 1+fixedHeader+len(p.signature)+len(p.body))
+func encodePart(p recordPart) []byte {
+	b := make([]byte, 0, 1+fixedHeaderSize+len(p.signature)+len(p.body))
 	return append(p.appendHeader(append(b, kindPart)), p.body...)
 }
 
-func encodeAnnounce(p part, teller cluster.ID) []byte {
-	b := make([]byte, 0, 1+16+32+fixedHeader+len(p.signature))
+func encodeAnnounce(p recordPart, announcer cluster.ID) []byte {
+	b := make([]byte, 0, 1+16+32+fixedHeaderSize+len(p.signature))
 	b = append(b, kindAnnounce)
-	b = append(b, teller[:]...)
+	b = append(b, announcer[:]...)
 	b = append(b, p.hash[:]...)
 	return p.appendHeader(b)
 }
@@ -172,9 +172,9 @@ func decodeMessage(b []byte) (message, error) {
 		if err != nil || len(rest) != 0 {
 			return message{}, errMalformed
 		}
-		copy(m.teller[:], b[1:17])
+		copy(m.announcer[:], b[1:17])
 		copy(p.hash[:], b[17:49])
-		if m.teller.IsZero() {
+		if m.announcer.IsZero() {
 			return message{}, errMalformed
 		}
 		m.part = p
@@ -185,25 +185,25 @@ func decodeMessage(b []byte) (message, error) {
 }
 
 // decodeHeader reads a header that makes sense; hash and body are the caller's.
-func decodeHeader(b []byte) (part, []byte, error) {
-	if len(b) < fixedHeader {
-		return part{}, nil, errMalformed
+func decodeHeader(b []byte) (recordPart, []byte, error) {
+	if len(b) < fixedHeaderSize {
+		return recordPart{}, nil, errMalformed
 	}
-	var p part
+	var p recordPart
 	copy(p.node[:], b)
 	p.version.registration = binary.BigEndian.Uint64(b[16:])
 	p.version.edition = binary.BigEndian.Uint64(b[24:])
 	p.index = binary.BigEndian.Uint16(b[32:])
 	p.count = binary.BigEndian.Uint16(b[34:])
 	flags := b[36]
-	p.left = flags == goodbyeFlag
+	p.left = flags == leftFlag
 	copy(p.vector[:], b[37:69])
 	copy(p.certificate[:], b[69:77])
 	size := int(b[77])
-	b = b[fixedHeader:]
-	ok := flags <= goodbyeFlag && p.count > 0 && p.count <= maxParts && p.index < p.count && !p.node.IsZero() && p.version.edition > 0
+	b = b[fixedHeaderSize:]
+	ok := flags <= leftFlag && p.count > 0 && p.count <= maxParts && p.index < p.count && !p.node.IsZero() && p.version.edition > 0
 	if !ok || size > maxSignature || len(b) < size {
-		return part{}, nil, errMalformed
+		return recordPart{}, nil, errMalformed
 	}
 	p.signature = append([]byte{}, b[:size]...)
 	return p, b[size:], nil

@@ -19,7 +19,7 @@ const maxBroadcasts = 16
 type broadcast struct {
 	name string // a newer one of the same name takes its place
 	body []byte
-	sent chan struct{} // closed when it is finished, sent or replaced
+	done chan struct{} // closed when it is finished, sent or replaced
 }
 
 func (b *broadcast) Invalidates(other memberlist.Broadcast) bool {
@@ -28,12 +28,12 @@ func (b *broadcast) Invalidates(other memberlist.Broadcast) bool {
 }
 func (b *broadcast) Name() string    { return b.name }
 func (b *broadcast) Message() []byte { return b.body }
-func (b *broadcast) Finished()       { close(b.sent) }
+func (b *broadcast) Finished()       { close(b.done) }
 
-// send queues a part as a broadcast, or word of it if it is too large or brief is set.
-func (g *Gossip) send(p part, brief bool) *broadcast {
-	b := &broadcast{sent: make(chan struct{})}
-	if !brief && p.body != nil {
+// queuePart queues a part as a broadcast, or word of it if it is too large or brief is set.
+func (g *Gossip) queuePart(p recordPart, announceOnly bool) *broadcast {
+	b := &broadcast{done: make(chan struct{})}
+	if !announceOnly && p.body != nil {
 		b.body = encodePart(p)
 	}
 	b.name = string(p.node[:]) + string([]byte{byte(p.index >> 8), byte(p.index)})
@@ -63,21 +63,21 @@ func (g *Gossip) Publish(parts [][]byte) error {
 	if size > maxRecord {
 		return fmt.Errorf("publish record: %d bytes, at most %d are allowed", size, maxRecord)
 	}
-	g.publish.Lock()
-	defer g.publish.Unlock()
+	g.publishMu.Lock()
+	defer g.publishMu.Unlock()
 	if g.left {
 		return errors.New("publish record: this node has left")
 	}
-	return g.say(publication{bodies: parts}, false)
+	return g.publishLocked(publication{bodies: parts}, false)
 }
 
-// renew publishes the last publication again if the certificate changed, or with again all of it under a new version.
-func (g *Gossip) renew(again bool) error {
-	g.publish.Lock()
-	defer g.publish.Unlock()
+// republish publishes the last publication again if the certificate changed, or with again all of it under a new version.
+func (g *Gossip) republish(force bool) error {
+	g.publishMu.Lock()
+	defer g.publishMu.Unlock()
 	g.mu.Lock()
 	e := g.members[g.config.ID]
-	var last record
+	var last nodeRecord
 	if e != nil {
 		last = e.rec
 	}
@@ -86,28 +86,28 @@ func (g *Gossip) renew(again bool) error {
 	if !ok {
 		return nil
 	}
-	return g.say(publication{bodies: last.bodies(), left: head.left}, again)
+	return g.publishLocked(publication{bodies: last.bodies(), left: head.left}, force)
 }
 
-// say publishes. The publish lock is held.
-func (g *Gossip) say(p publication, again bool) error {
+// publishLocked publishes. The publish lock is held.
+func (g *Gossip) publishLocked(p publication, force bool) error {
 	p.certificate = g.config.Certificate()
 	if len(p.certificate) == 0 || len(p.certificate) > maxBody {
 		return fmt.Errorf("publish record: the certificate has %d bytes", len(p.certificate))
 	}
 	for {
 		g.mu.Lock()
-		var old []part
+		var old []recordPart
 		if e := g.members[g.config.ID]; e != nil {
 			old = e.rec.base
 		}
 		edition := g.edition + 1
 		g.mu.Unlock()
 		was := old
-		if again {
+		if force {
 			was = nil
 		}
-		all := p.next(was, part{node: g.config.ID, version: version{g.config.Registration, edition}})
+		all := p.nextParts(was, recordPart{node: g.config.ID, version: version{g.config.Registration, edition}})
 		if all == nil {
 			return nil
 		}
@@ -124,7 +124,7 @@ func (g *Gossip) say(p publication, again bool) error {
 }
 
 // sign signs the parts that are new, and gives their indexes.
-func (g *Gossip) sign(all []part) ([]int, error) {
+func (g *Gossip) sign(all []recordPart) ([]int, error) {
 	var fresh []int
 	for i := range all {
 		if all[i].signature != nil {
@@ -145,7 +145,7 @@ func (g *Gossip) sign(all []part) ([]int, error) {
 }
 
 // install makes the parts this node's record, if the edition is still the next one.
-func (g *Gossip) install(all []part, edition uint64) bool {
+func (g *Gossip) install(all []recordPart, edition uint64) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.edition+1 != edition {
@@ -156,20 +156,20 @@ func (g *Gossip) install(all []part, edition uint64) bool {
 	if e == nil {
 		return true // only after the end: memberlist's first word is of this node
 	}
-	e.rec = record{base: all}
-	g.judgeLocked(e)
-	g.changeLocked()
+	e.rec = nodeRecord{base: all}
+	g.updateStateLocked(e)
+	g.notifyViewLocked()
 	return true
 }
 
 // broadcast tells what is new.
-func (g *Gossip) broadcast(all []part, fresh []int) {
+func (g *Gossip) broadcast(all []recordPart, fresh []int) {
 	var unsent []*broadcast
 	if len(fresh) > maxBroadcasts {
-		unsent = append(unsent, g.send(all[fresh[0]], true))
+		unsent = append(unsent, g.queuePart(all[fresh[0]], true))
 	} else {
 		for _, i := range fresh {
-			unsent = append(unsent, g.send(all[i], false))
+			unsent = append(unsent, g.queuePart(all[i], false))
 		}
 	}
 	g.mu.Lock()
@@ -184,11 +184,11 @@ func (g *Gossip) Flush(ctx context.Context) error {
 	unsent := g.unsent
 	g.mu.Unlock()
 	for _, b := range unsent {
-		if g.othersGone() {
+		if g.isAlone() {
 			return nil
 		}
 		select {
-		case <-b.sent:
+		case <-b.done:
 		case <-ctx.Done():
 			return fmt.Errorf("send record: %w", ctx.Err())
 		}
@@ -196,8 +196,8 @@ func (g *Gossip) Flush(ctx context.Context) error {
 	return nil
 }
 
-// othersGone reports whether no other member is alive.
-func (g *Gossip) othersGone() bool {
+// isAlone reports whether no other member is alive.
+func (g *Gossip) isAlone() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for id, e := range g.members {
@@ -208,26 +208,26 @@ func (g *Gossip) othersGone() bool {
 	return true
 }
 
-// leaveTime bounds how long a goodbye is told.
-const leaveTime = 3 * time.Second
+// leaveTimeout bounds how long a goodbye is told.
+const leaveTimeout = 3 * time.Second
 
 // Leave says goodbye for good: others see this node as left, do not try to reach it and forget it after a day. It
 // returns when they were told, after 4 s at most; afterwards Run should end, and nothing can be published.
 func (g *Gossip) Leave(ctx context.Context) error {
-	g.publish.Lock()
-	err := g.say(publication{left: true}, false)
+	g.publishMu.Lock()
+	err := g.publishLocked(publication{left: true}, false)
 	g.left = err == nil
-	g.publish.Unlock()
+	g.publishMu.Unlock()
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, leaveTime)
+	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
 	defer cancel()
-	told := g.Flush(ctx)
-	g.ending.RLock()
-	defer g.ending.RUnlock()
-	if g.over {
+	flushErr := g.Flush(ctx)
+	g.shutdownMu.RLock()
+	defer g.shutdownMu.RUnlock()
+	if g.stopped {
 		return errors.New("leave gossip: already stopped")
 	}
-	return errors.Join(told, g.ml.Leave(time.Second))
+	return errors.Join(flushErr, g.ml.Leave(time.Second))
 }

@@ -8,29 +8,29 @@ import (
 	"slices"
 )
 
-// record is what is known of one node's parts: the newest complete publication, and parts of newer ones. The zero value
+// nodeRecord is what is known of one node's parts: the newest complete publication, and parts of newer ones. The zero value
 // knows nothing. It is a value: with and settled return another and leave this one as it is. All parts are verified
 // before they come here.
-type record struct {
-	base []part          // complete, by index; nil: none
-	news map[uint16]part // newer than base; of each index the newest
+type nodeRecord struct {
+	base    []recordPart          // complete, by index; nil: none
+	partial map[uint16]recordPart // newer than base; of each index the newest
 }
 
-// key identifies a publication.
-type key struct {
+// publicationKey identifies a publication.
+type publicationKey struct {
 	version version
 	vector  [32]byte
 }
 
-func (k key) compare(o key) int {
+func (k publicationKey) compare(o publicationKey) int {
 	return cmp.Or(k.version.compare(o.version), bytes.Compare(k.vector[:], o.vector[:]))
 }
 
-func (p part) key() key { return key{p.version, p.vector} }
+func (p recordPart) key() publicationKey { return publicationKey{p.version, p.vector} }
 
-// newest is the part of the newest publication among them.
-func newest(parts func(yield func(part) bool)) (part, bool) {
-	var best part
+// newestPart is the part of the newest publication among them.
+func newestPart(parts func(yield func(recordPart) bool)) (recordPart, bool) {
+	var best recordPart
 	found := false
 	for p := range parts {
 		if !found || p.compare(best) > 0 {
@@ -41,39 +41,39 @@ func newest(parts func(yield func(part) bool)) (part, bool) {
 }
 
 // head is the header of the complete publication.
-func (r record) head() (part, bool) { return newest(slices.Values(r.base)) }
+func (r nodeRecord) head() (recordPart, bool) { return newestPart(slices.Values(r.base)) }
 
-// rumour is the header of the newest publication of which anything is known, complete or not.
-func (r record) rumour() (part, bool) {
-	if p, ok := newest(maps.Values(r.news)); ok {
+// newestKnown is the header of the newest publication of which anything is known, complete or not.
+func (r nodeRecord) newestKnown() (recordPart, bool) {
+	if p, ok := newestPart(maps.Values(r.partial)); ok {
 		return p, true
 	}
 	return r.head()
 }
 
 // certificate is the certificate with the fingerprint, nil if it is not here.
-func (r record) certificate(print [8]byte) []byte {
-	for _, p := range []part{r.news[0], r.first()} {
-		if p.body != nil && fingerprint(p.body) == print {
+func (r nodeRecord) certificate(certID [8]byte) []byte {
+	for _, p := range []recordPart{r.partial[0], r.first()} {
+		if p.body != nil && fingerprint(p.body) == certID {
 			return p.body
 		}
 	}
 	return nil
 }
 
-func (r record) first() part {
+func (r nodeRecord) first() recordPart {
 	if len(r.base) == 0 {
-		return part{}
+		return recordPart{}
 	}
 	return r.base[0]
 }
 
 // knows reports whether the part would change nothing.
-func (r record) knows(p part) bool {
+func (r nodeRecord) knows(p recordPart) bool {
 	if head, ok := r.head(); ok && p.key().compare(head.key()) <= 0 {
 		return true
 	}
-	old, ok := r.news[p.index]
+	old, ok := r.partial[p.index]
 	if !ok {
 		return false
 	}
@@ -81,15 +81,15 @@ func (r record) knows(p part) bool {
 	return order < 0 || order == 0 && (p.body == nil || old.body != nil)
 }
 
-// disputes reports whether the part says something else under a version that is known, which no honest node does.
-func (r record) disputes(p part) bool {
-	differs := func(old part) bool {
+// conflictsWith reports whether the part says something else under a version that is known, which no honest node does.
+func (r nodeRecord) conflictsWith(p recordPart) bool {
+	differs := func(old recordPart) bool {
 		return old.version == p.version && (old.vector != p.vector || old.index == p.index && old.hash != p.hash)
 	}
 	if head, ok := r.head(); ok && differs(head) {
 		return true
 	}
-	for _, old := range r.news {
+	for _, old := range r.partial {
 		if differs(old) {
 			return true
 		}
@@ -97,10 +97,10 @@ func (r record) disputes(p part) bool {
 	return false
 }
 
-// with is the record that knows these parts too. Order and repetition of parts make no difference.
-func (r record) with(parts ...part) record {
+// merge is the record that knows these parts too. Order and repetition of parts make no difference.
+func (r nodeRecord) merge(parts ...recordPart) nodeRecord {
 	head, complete := r.head()
-	news := maps.Clone(r.news)
+	news := maps.Clone(r.partial)
 	for _, p := range parts {
 		if complete && p.key().compare(head.key()) <= 0 {
 			continue
@@ -110,24 +110,24 @@ func (r record) with(parts ...part) record {
 			continue
 		}
 		if news == nil {
-			news = map[uint16]part{}
+			news = map[uint16]recordPart{}
 		}
 		news[p.index] = p
 	}
-	return record{r.base, news}
+	return nodeRecord{r.base, news}
 }
 
-// settled is the record with the newest publication that its parts complete as its base. Only the newest one that is
+// promote is the record with the newest publication that its parts complete as its base. Only the newest one that is
 // known of can be; it is the one that everybody will have.
-func (r record) settled() record {
-	head, ok := newest(maps.Values(r.news))
-	if !ok || len(r.news)+len(r.base) < int(head.count) {
+func (r nodeRecord) promote() nodeRecord {
+	head, ok := newestPart(maps.Values(r.partial))
+	if !ok || len(r.partial)+len(r.base) < int(head.count) {
 		return r
 	}
-	base := make([]part, head.count)
+	base := make([]recordPart, head.count)
 	size := 0
 	for i := range base {
-		p, ok := r.news[uint16(i)]
+		p, ok := r.partial[uint16(i)]
 		if !ok && i < len(r.base) {
 			p, ok = r.base[i], true
 		}
@@ -139,20 +139,20 @@ func (r record) settled() record {
 	if vectorOf(base) != head.vector {
 		return r
 	}
-	return record{base: base}
+	return nodeRecord{base: base}
 }
 
-// weight is how many bytes the parts that wait for others have.
-func (r record) weight() int {
+// partialSize is how many bytes the parts that wait for others have.
+func (r nodeRecord) partialSize() int {
 	sum := 0
-	for _, p := range r.news {
+	for _, p := range r.partial {
 		sum += len(p.body)
 	}
 	return sum
 }
 
 // bodies are the parts that the node's user published.
-func (r record) bodies() [][]byte {
+func (r nodeRecord) bodies() [][]byte {
 	if len(r.base) < 2 {
 		return nil
 	}
@@ -163,13 +163,13 @@ func (r record) bodies() [][]byte {
 	return all
 }
 
-// since are the parts of the complete record that somebody lacks who has the version, in the order of their indexes.
-func (r record) since(have version) []part {
+// partsSince are the parts of the complete record that somebody lacks who has the version, in the order of their indexes.
+func (r nodeRecord) partsSince(have version) []recordPart {
 	head, ok := r.head()
 	if !ok {
 		return nil
 	}
-	all := make([]part, 0, len(r.base))
+	all := make([]recordPart, 0, len(r.base))
 	for _, p := range r.base {
 		if have.registration != head.version.registration || p.version.edition > have.edition {
 			all = append(all, p)
@@ -185,11 +185,11 @@ type publication struct {
 	left        bool
 }
 
-// next are the parts of a record that says this after the old one, unsigned where they changed (signature is nil).
+// nextParts are the parts of a record that says this after the old one, unsigned where they changed (signature is nil).
 // Everything changes with the certificate, because each part is signed for one, and with a goodbye. Nothing changed: nil.
-func (p publication) next(old []part, template part) []part {
+func (p publication) nextParts(old []recordPart, template recordPart) []recordPart {
 	bodies := append([][]byte{p.certificate}, p.bodies...)
-	all := make([]part, 0, len(bodies))
+	all := make([]recordPart, 0, len(bodies))
 	changed := len(bodies) != len(old)
 	renewed := len(old) == 0 || !bytes.Equal(old[0].body, p.certificate) || old[0].left != p.left
 	for i, body := range bodies {
@@ -198,25 +198,25 @@ func (p publication) next(old []part, template part) []part {
 			continue
 		}
 		changed = true
-		all = append(all, template.at(i, body))
+		all = append(all, template.withBody(i, body))
 	}
 	if !changed {
 		return nil
 	}
-	if !slices.ContainsFunc(all, func(p part) bool { return p.version == template.version }) {
-		all[0] = template.at(0, p.certificate) // fewer parts than before: somebody has to say so
+	if !slices.ContainsFunc(all, func(p recordPart) bool { return p.version == template.version }) {
+		all[0] = template.withBody(0, p.certificate) // fewer parts than before: somebody has to say so
 	}
-	vector, print := vectorOf(all), fingerprint(p.certificate)
+	vector, certID := vectorOf(all), fingerprint(p.certificate)
 	for i := range all {
 		if all[i].version == template.version {
-			all[i].count, all[i].vector, all[i].certificate, all[i].left = uint16(len(all)), vector, print, p.left
+			all[i].count, all[i].vector, all[i].certificate, all[i].left = uint16(len(all)), vector, certID, p.left
 		}
 	}
 	return all
 }
 
-// at is a part of the template's node and version with its own index and body.
-func (p part) at(index int, body []byte) part {
+// withBody is a part of the template's node and version with its own index and body.
+func (p recordPart) withBody(index int, body []byte) recordPart {
 	p.index, p.body, p.hash, p.signature = uint16(index), append([]byte{}, body...), sha256.Sum256(body), nil
 	return p
 }

@@ -12,16 +12,16 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-var someNode = cluster.ID{7}
+var testNodeID = cluster.ID{7}
 
-// anyPart is a part as an enemy might sign it: versions, vectors and bodies contradict one another.
-func anyPart(t *rapid.T) part {
-	p := part{
-		node: someNode, count: 4, left: rapid.Bool().Draw(t, "left"),
+// drawPart is a part as an enemy might sign it: versions, vectors and bodies contradict one another.
+func drawPart(t *rapid.T) recordPart {
+	p := recordPart{
+		node: testNodeID, count: 4, left: rapid.Bool().Draw(t, "left"),
 		version: version{rapid.Uint64Range(1, 2).Draw(t, "registration"), rapid.Uint64Range(1, 4).Draw(t, "edition")},
 		vector:  [32]byte{rapid.Byte().Draw(t, "vector") % 3},
 	}
-	p = p.at(rapid.IntRange(0, 3).Draw(t, "index"), []byte{rapid.Byte().Draw(t, "body") % 3})
+	p = p.withBody(rapid.IntRange(0, 3).Draw(t, "index"), []byte{rapid.Byte().Draw(t, "body") % 3})
 	p.signature = []byte{1}
 	if rapid.Bool().Draw(t, "header only") {
 		p.body = nil
@@ -29,7 +29,7 @@ func anyPart(t *rapid.T) part {
 	return p
 }
 
-func shuffled(t *rapid.T, parts []part) []part {
+func shuffled(t *rapid.T, parts []recordPart) []recordPart {
 	all := slices.Clone(parts)
 	for range rapid.IntRange(0, 5).Draw(t, "repeated") {
 		if len(parts) > 0 {
@@ -42,20 +42,20 @@ func shuffled(t *rapid.T, parts []part) []part {
 }
 
 // Merging is commutative, associative and idempotent, whatever is merged: order, grouping and repetition change nothing.
-func TestMergingIsASetUnion(t *testing.T) {
+func TestMergeIsSetUnion(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		parts := rapid.SliceOfN(rapid.Custom(anyPart), 0, 12).Draw(t, "parts")
-		base := record{base: publication{certificate: []byte("c"), bodies: [][]byte{{1}}}.next(nil, part{node: someNode, version: version{1, 2}})}
-		for _, start := range []record{{}, base} {
-			want := start.with(parts...)
+		parts := rapid.SliceOfN(rapid.Custom(drawPart), 0, 12).Draw(t, "parts")
+		base := nodeRecord{base: publication{certificate: []byte("c"), bodies: [][]byte{{1}}}.nextParts(nil, recordPart{node: testNodeID, version: version{1, 2}})}
+		for _, start := range []nodeRecord{{}, base} {
+			want := start.merge(parts...)
 			one := start
 			for _, p := range shuffled(t, parts) {
-				one = one.with(p)
+				one = one.merge(p)
 			}
 			cut := rapid.IntRange(0, len(parts)).Draw(t, "cut")
-			two := start.with(parts[cut:]...).with(parts[:cut]...)
-			for _, got := range []record{one, two} {
-				if len(got.news)+len(want.news) > 0 && !reflect.DeepEqual(got, want) {
+			two := start.merge(parts[cut:]...).merge(parts[:cut]...)
+			for _, got := range []nodeRecord{one, two} {
+				if len(got.partial)+len(want.partial) > 0 && !reflect.DeepEqual(got, want) {
 					t.Fatalf("got  %v\nwant %v", got, want)
 				}
 			}
@@ -63,10 +63,10 @@ func TestMergingIsASetUnion(t *testing.T) {
 	})
 }
 
-// history is what a node publishes, one record after another, and all parts that it ever sent.
-func history(t *rapid.T) (records [][]part, sent []part) {
+// drawHistory is what a node publishes, one record after another, and all parts that it ever sent.
+func drawHistory(t *rapid.T) (records [][]recordPart, sent []recordPart) {
 	certificate := []byte("certificate 1")
-	var last []part
+	var last []recordPart
 	registration, edition := uint64(1), uint64(0)
 	for range rapid.IntRange(1, 8).Draw(t, "publications") {
 		bodies := make([][]byte, rapid.IntRange(0, 5).Draw(t, "parts"))
@@ -86,7 +86,7 @@ func history(t *rapid.T) (records [][]part, sent []part) {
 		if left {
 			bodies = nil
 		}
-		next := publication{certificate, bodies, left}.next(last, part{node: someNode, version: version{registration, edition}})
+		next := publication{certificate, bodies, left}.nextParts(last, recordPart{node: testNodeID, version: version{registration, edition}})
 		if next == nil {
 			continue
 		}
@@ -104,49 +104,49 @@ func history(t *rapid.T) (records [][]part, sent []part) {
 
 // Whatever is lost of what came before, who has all parts of the last publication shows exactly that; and who does not
 // shows one that was published, whole.
-func TestEverybodyEndsWithTheLastPublication(t *testing.T) {
+func TestRecordConvergesToLastPublication(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		records, sent := history(t)
+		records, sent := drawHistory(t)
 		last := records[len(records)-1]
-		var got []part
+		var got []recordPart
 		for _, p := range sent {
 			if rapid.Bool().Draw(t, "arrives") {
 				got = append(got, p)
 			}
 		}
-		var r record
+		var r nodeRecord
 		for _, p := range shuffled(t, got) {
-			r = r.with(p).settled()
-			if r.base != nil && !slices.ContainsFunc(records, func(was []part) bool { return reflect.DeepEqual(was, r.base) }) {
+			r = r.merge(p).promote()
+			if r.base != nil && !slices.ContainsFunc(records, func(was []recordPart) bool { return reflect.DeepEqual(was, r.base) }) {
 				t.Fatalf("shows what was never published: %v", r.base)
 			}
 		}
 		for _, p := range shuffled(t, last) {
-			r = r.with(p).settled()
+			r = r.merge(p).promote()
 		}
-		if !reflect.DeepEqual(r.base, last) || len(r.news) > 0 {
+		if !reflect.DeepEqual(r.base, last) || len(r.partial) > 0 {
 			t.Fatalf("got  %v\nwant %v", r.base, last)
 		}
 	})
 }
 
 // A delta from any earlier complete record leads to the last one.
-func TestDeltaIsEnough(t *testing.T) {
+func TestDeltaCompletesRecord(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		records, _ := history(t)
-		have := record{base: records[rapid.IntRange(0, len(records)-1).Draw(t, "have")]}
-		last := record{base: records[len(records)-1]}
+		records, _ := drawHistory(t)
+		have := nodeRecord{base: records[rapid.IntRange(0, len(records)-1).Draw(t, "have")]}
+		last := nodeRecord{base: records[len(records)-1]}
 		head, _ := have.head()
-		delta := last.since(head.version)
-		if got := have.with(delta...).settled(); !reflect.DeepEqual(got.base, last.base) {
+		delta := last.partsSince(head.version)
+		if got := have.merge(delta...).promote(); !reflect.DeepEqual(got.base, last.base) {
 			t.Fatalf("got  %v\nwant %v", got.base, last.base)
 		}
 	})
 }
 
-func TestAnswersAreContinued(t *testing.T) {
-	records := map[cluster.ID]record{}
-	var items []item
+func TestLargeResponsesArePaginated(t *testing.T) {
+	records := map[cluster.ID]nodeRecord{}
+	var items []fetchItem
 	want := 0
 	for i := range 5 {
 		id := cluster.ID{byte(i + 1)}
@@ -154,18 +154,18 @@ func TestAnswersAreContinued(t *testing.T) {
 		for j := range 40 {
 			bodies = append(bodies, bytes.Repeat([]byte{byte(j)}, maxBody-j))
 		}
-		all := publication{certificate: []byte("c"), bodies: bodies}.next(nil, part{node: id, version: version{1, 1}})
-		records[id] = record{base: all}
-		items = append(items, item{node: id})
+		all := publication{certificate: []byte("c"), bodies: bodies}.nextParts(nil, recordPart{node: id, version: version{1, 1}})
+		records[id] = nodeRecord{base: all}
+		items = append(items, fetchItem{node: id})
 		want += len(all)
 	}
 	got, rounds := 0, 0
 	for items != nil {
-		b := answerTo(items, func(id cluster.ID) record { return records[id] }).encode()
+		b := buildResponse(items, func(id cluster.ID) nodeRecord { return records[id] }).encode()
 		if len(b) > MaxAnswer {
 			t.Fatalf("an answer of %d bytes", len(b))
 		}
-		a, err := decodeAnswer(b)
+		a, err := decodeResponse(b)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -179,8 +179,8 @@ func TestAnswersAreContinued(t *testing.T) {
 }
 
 // The largest part that is promised to travel in one packet does.
-func TestInlineFits(t *testing.T) {
-	p := part{node: someNode, count: 1, version: version{1, 1}, signature: make([]byte, 72)}.at(0, make([]byte, Inline))
+func TestInlinePartFitsInPacket(t *testing.T) {
+	p := recordPart{node: testNodeID, count: 1, version: version{1, 1}, signature: make([]byte, 72)}.withBody(0, make([]byte, Inline))
 	if n := len(encodePart(p)); n > maxPacket {
 		t.Errorf("%d bytes, a packet has %d", n, maxPacket)
 	}
@@ -191,7 +191,7 @@ func TestInlineFits(t *testing.T) {
 }
 
 func FuzzMessage(f *testing.F) {
-	p := part{node: someNode, count: 2, version: version{3, 4}, signature: []byte("signed")}.at(1, []byte("body"))
+	p := recordPart{node: testNodeID, count: 2, version: version{3, 4}, signature: []byte("signed")}.withBody(1, []byte("body"))
 	f.Add(encodePart(p))
 	f.Add(encodeAnnounce(p, cluster.ID{9}))
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -200,20 +200,20 @@ func FuzzMessage(f *testing.F) {
 			return
 		}
 		again := encodePart(m.part)
-		if !m.teller.IsZero() {
-			again = encodeAnnounce(m.part, m.teller)
+		if !m.announcer.IsZero() {
+			again = encodeAnnounce(m.part, m.announcer)
 		}
 		if !bytes.Equal(again, b) {
 			t.Errorf("%x became %x", b, again)
 		}
-		r := record{}.with(m.part).settled()
+		r := nodeRecord{}.merge(m.part).promote()
 		r.knows(m.part)
-		r.disputes(m.part)
+		r.conflictsWith(m.part)
 	})
 }
 
 func FuzzSummary(f *testing.F) {
-	f.Add(summary{someNode, []digest{{node: someNode, version: version{1, 2}}}}.encode())
+	f.Add(summary{testNodeID, []recordDigest{{node: testNodeID, version: version{1, 2}}}}.encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if s, err := decodeSummary(b); err == nil && !bytes.Equal(s.encode(), b) {
 			t.Errorf("%x became %x", b, s.encode())
@@ -222,7 +222,7 @@ func FuzzSummary(f *testing.F) {
 }
 
 func FuzzRequest(f *testing.F) {
-	f.Add(encodeRequest([]item{{someNode, version{1, 2}, 3}}))
+	f.Add(encodeRequest([]fetchItem{{testNodeID, version{1, 2}, 3}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		items, err := decodeRequest(b)
 		if err != nil {
@@ -231,24 +231,24 @@ func FuzzRequest(f *testing.F) {
 		if !bytes.Equal(encodeRequest(items), b) {
 			t.Errorf("%x became %x", b, encodeRequest(items))
 		}
-		all := publication{certificate: []byte("c"), bodies: [][]byte{{1}, {2}}}.next(nil, part{node: someNode, version: version{1, 1}})
-		answerTo(items, func(cluster.ID) record { return record{base: all} })
+		all := publication{certificate: []byte("c"), bodies: [][]byte{{1}, {2}}}.nextParts(nil, recordPart{node: testNodeID, version: version{1, 1}})
+		buildResponse(items, func(cluster.ID) nodeRecord { return nodeRecord{base: all} })
 	})
 }
 
-func FuzzAnswer(f *testing.F) {
-	all := publication{certificate: []byte("c"), bodies: [][]byte{{1}, {2}}}.next(nil, part{node: someNode, version: version{1, 1}})
-	f.Add(answer{parts: all, more: true, next: 1, from: 2}.encode())
+func FuzzResponse(f *testing.F) {
+	all := publication{certificate: []byte("c"), bodies: [][]byte{{1}, {2}}}.nextParts(nil, recordPart{node: testNodeID, version: version{1, 1}})
+	f.Add(fetchResponse{parts: all, more: true, next: 1, from: 2}.encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
-		a, err := decodeAnswer(b)
+		a, err := decodeResponse(b)
 		if err != nil {
 			return
 		}
 		if !bytes.Equal(a.encode(), b) {
 			t.Errorf("%x became %x", b, a.encode())
 		}
-		a.remaining([]item{{}, {}})
-		record{}.with(a.parts...).settled()
+		a.remaining([]fetchItem{{}, {}})
+		nodeRecord{}.merge(a.parts...).promote()
 	})
 }
 

@@ -14,23 +14,23 @@ import (
 )
 
 const (
-	rejoinEvery = 10 * time.Second
-	rejoinBatch = 4  // addresses tried in one round, at the same time
-	rejoinNodes = 10 // so many nodes of the cluster try in one round; in a larger one, each does not every time
-	maxPeers    = 64
+	rejoinInterval = 10 * time.Second
+	rejoinBatch    = 4  // addresses tried in one round, at the same time
+	rejoinNodes    = 10 // so many nodes of the cluster try in one round; in a larger one, each does not every time
+	maxPeers       = 64
 )
 
-// rejoin tries for ever to reach who is missing. A node that is alone begins eagerly.
-func (g *Gossip) rejoin(ctx context.Context) {
+// rejoinLoop tries for ever to reach who is missing. A node that is alone begins eagerly.
+func (g *Gossip) rejoinLoop(ctx context.Context) {
 	pause := time.Second
 	for ctx.Err() == nil {
-		alone := g.othersGone()
+		alone := g.isAlone()
 		if others := float64(g.alive.Load()); alone || rand.Float64()*others < rejoinNodes {
-			g.tryMissing(ctx, g.missing(time.Now()))
+			g.joinAll(ctx, g.rejoinCandidates(time.Now()))
 		}
-		wait := rejoinEvery
-		if alone && g.othersGone() {
-			wait, pause = pause, min(2*pause, rejoinEvery)
+		wait := rejoinInterval
+		if alone && g.isAlone() {
+			wait, pause = pause, min(2*pause, rejoinInterval)
 		} else {
 			pause = time.Second
 		}
@@ -43,8 +43,8 @@ func (g *Gossip) rejoin(ctx context.Context) {
 	}
 }
 
-// missing are addresses where somebody may be who is not alive here: those that were not tried for longest.
-func (g *Gossip) missing(now time.Time) []netip.AddrPort {
+// rejoinCandidates are addresses where somebody may be who is not alive here: those that were not tried for longest.
+func (g *Gossip) rejoinCandidates(now time.Time) []netip.AddrPort {
 	var peers []string
 	if g.config.Peers != nil {
 		peers = g.config.Peers()
@@ -52,7 +52,7 @@ func (g *Gossip) missing(now time.Time) []netip.AddrPort {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	candidates := map[netip.AddrPort]bool{}
-	for id, at := range g.remembered {
+	for id, at := range g.savedAddrs {
 		if e, known := g.members[id]; !known || e.state == cluster.MemberDead && !e.address().IsValid() { // nobody, or somebody whom others told of
 			candidates[at] = true
 		}
@@ -70,32 +70,32 @@ func (g *Gossip) missing(now time.Time) []netip.AddrPort {
 	}
 	for _, e := range g.members {
 		if e.state != cluster.MemberDead {
-			for _, p := range e.places {
+			for _, p := range e.addrs {
 				delete(candidates, p.at) // alive, or left for good
 			}
 		}
 	}
-	delete(candidates, g.at)
+	delete(candidates, g.addr)
 	all := make([]netip.AddrPort, 0, len(candidates))
 	for at := range candidates { // in random order
 		all = append(all, at)
 	}
-	slices.SortStableFunc(all, func(a, b netip.AddrPort) int { return g.tried[a].Compare(g.tried[b]) })
+	slices.SortStableFunc(all, func(a, b netip.AddrPort) int { return g.lastJoinAttempt[a].Compare(g.lastJoinAttempt[b]) })
 	all = all[:min(len(all), rejoinBatch)]
-	for at := range g.tried {
+	for at := range g.lastJoinAttempt {
 		if !candidates[at] {
-			delete(g.tried, at)
-			delete(g.troubles, at)
+			delete(g.lastJoinAttempt, at)
+			delete(g.joinErrors, at)
 		}
 	}
 	for _, at := range all {
-		g.tried[at] = now
+		g.lastJoinAttempt[at] = now
 	}
 	return all
 }
 
-// tryMissing joins each address. A silent one takes memberlist its timeout.
-func (g *Gossip) tryMissing(ctx context.Context, addresses []netip.AddrPort) {
+// joinAll joins each address. A silent one takes memberlist its timeout.
+func (g *Gossip) joinAll(ctx context.Context, addresses []netip.AddrPort) {
 	var group errgroup.Group
 	for _, at := range addresses {
 		group.Go(func() error {
@@ -104,7 +104,7 @@ func (g *Gossip) tryMissing(ctx context.Context, addresses []netip.AddrPort) {
 				err = inner // of the list that memberlist makes, the only one
 			}
 			if err != nil && ctx.Err() == nil {
-				g.unjoined(at, err)
+				g.logJoinFailure(at, err)
 			}
 			return nil
 		})
@@ -112,13 +112,13 @@ func (g *Gossip) tryMissing(ctx context.Context, addresses []netip.AddrPort) {
 	group.Wait()
 }
 
-// unjoined tells once that an address does not answer, and again when the reason changes.
-func (g *Gossip) unjoined(at netip.AddrPort, err error) {
+// logJoinFailure tells once that an address does not answer, and again when the reason changes.
+func (g *Gossip) logJoinFailure(at netip.AddrPort, err error) {
 	text := err.Error()
 	g.mu.Lock()
 	g.stats.Unjoined++
-	old := g.troubles[at]
-	g.troubles[at] = text
+	old := g.joinErrors[at]
+	g.joinErrors[at] = text
 	g.mu.Unlock()
 	if old != text {
 		g.log.Info("cannot reach a missing member; retrying indefinitely", "peer", at, "err", err)

@@ -15,10 +15,10 @@ import (
 
 // Real sockets on 127.0.0.1: join, tell, ping, crash.
 func TestRealSockets(t *testing.T) {
-	w := newWorld(t, 1)
+	tc := newTestCluster(t, 1)
 	var nodes []*node
 	for i := range 3 {
-		c := w.config(i)
+		c := tc.config(i)
 		c.Bind = "127.0.0.1:0"
 		if i == 1 {
 			c.Bind, c.Advertise = "0.0.0.0:0", "127.0.0.1"
@@ -29,9 +29,9 @@ func TestRealSockets(t *testing.T) {
 			c.Peers = func() []string { return peers }
 		}
 		c.Fetch = func(_ context.Context, from cluster.ID, request []byte) ([]byte, error) {
-			w.mu.Lock()
-			n := w.nodes[from]
-			w.mu.Unlock()
+			tc.mu.Lock()
+			n := tc.nodes[from]
+			tc.mu.Unlock()
 			if n == nil {
 				return nil, errors.New("nobody there")
 			}
@@ -41,10 +41,10 @@ func TestRealSockets(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		nodes = append(nodes, w.run(g, c.ID, g.Address()))
-		say(t, nodes[i], fmt.Sprintf("I am %d", i), "and more")
+		nodes = append(nodes, tc.run(g, c.ID, g.Address()))
+		publishParts(t, nodes[i], fmt.Sprintf("I am %d", i), "and more")
 	}
-	defer w.end()
+	defer tc.stopAll()
 	await(t, nodes, "all know all", func() bool {
 		return agree(nodes, func(i int) []string { return []string{fmt.Sprintf("I am %d", i), "and more"} })
 	})
@@ -53,18 +53,18 @@ func TestRealSockets(t *testing.T) {
 	} else {
 		t.Logf("ping: %v", took)
 	}
-	began := time.Now()
-	nodes[2].stop(w)
+	start := time.Now()
+	nodes[2].stop(tc)
 	rest := nodes[:2]
-	await(t, rest, "dead", func() bool { return see(rest, idOf(2), cluster.MemberDead) })
-	t.Logf("dead everywhere %v after the end began", time.Since(began))
-	if since := nodes[0].see(idOf(2)).Since; !strings.Contains(since.String(), " m=") {
+	await(t, rest, "dead", func() bool { return allSeeState(rest, idOf(2), cluster.MemberDead) })
+	t.Logf("dead everywhere %v after the end began", time.Since(start))
+	if since := nodes[0].member(idOf(2)).Since; !strings.Contains(since.String(), " m=") {
 		t.Errorf("it is dead since %v: how long that is depends on whether the clock is set", since)
 	}
 	if _, err := nodes[0].Ping(idOf(2)); err == nil {
 		t.Error("a dead node answers")
 	}
-	if got := words(nodes[0].see(idOf(2))); !slices.Equal(got, []string{"I am 2", "and more"}) {
+	if got := partStrings(nodes[0].member(idOf(2))); !slices.Equal(got, []string{"I am 2", "and more"}) {
 		t.Errorf("the dead node says %q", got)
 	}
 }

@@ -20,50 +20,50 @@ type Transport = memberlist.Transport
 type Packet = memberlist.Packet
 
 const (
-	maxStreams    = 128     // from others at the same time
-	maxStreamRead = 8 << 20 // bytes of one stream: push/pull of some ten thousand nodes
-	streamLife    = 10 * time.Second
+	maxStreams     = 128     // from others at the same time
+	maxStreamRead  = 8 << 20 // bytes of one stream: push/pull of some ten thousand nodes
+	streamLifetime = 10 * time.Second
 )
 
-// door stands between memberlist and the transport. It bounds what others can make us hold, and at Shutdown it ends all
+// transportShim stands between memberlist and the transport. It bounds what others can make us hold, and at Shutdown it ends all
 // streams and waits for what it started, which memberlist does not.
-type door struct {
+type transportShim struct {
 	inner   Transport
-	ways    *passages // to and from hidden nodes
+	nat     *natRoutes // to and from hidden nodes
 	packets chan *Packet
 	streams chan net.Conn
 	ctx     context.Context
 	cancel  context.CancelFunc
-	wait    sync.WaitGroup
+	wg      sync.WaitGroup
 
 	mu      sync.Mutex
-	open    map[*stream]bool
+	open    map[*limitedConn]bool
 	inbound int
 	refused uint64
 	closed  bool
 }
 
-func newDoor(inner Transport, ways *passages) *door {
+func newTransportShim(inner Transport, nat *natRoutes) *transportShim {
 	ctx, cancel := context.WithCancel(context.Background())
-	d := &door{inner: inner, ways: ways, packets: make(chan *Packet), streams: make(chan net.Conn), ctx: ctx, cancel: cancel, open: map[*stream]bool{}}
-	d.wait.Go(d.admit)
-	d.wait.Go(d.sort)
+	d := &transportShim{inner: inner, nat: nat, packets: make(chan *Packet), streams: make(chan net.Conn), ctx: ctx, cancel: cancel, open: map[*limitedConn]bool{}}
+	d.wg.Go(d.acceptStreams)
+	d.wg.Go(d.routePackets)
 	return d
 }
 
-// sort hands memberlist its packets.
-func (d *door) sort() {
+// routePackets hands memberlist its packets.
+func (t *transportShim) routePackets() {
 	for {
 		select {
-		case <-d.ctx.Done():
+		case <-t.ctx.Done():
 			return
-		case packet := <-d.inner.PacketCh():
-			if d.ways.hear(packet.Buf, addressOf(packet.From)) {
+		case packet := <-t.inner.PacketCh():
+			if t.nat.handlePacket(packet.Buf, addressOf(packet.From)) {
 				continue
 			}
 			select {
-			case d.packets <- packet:
-			case <-d.ctx.Done():
+			case t.packets <- packet:
+			case <-t.ctx.Done():
 				return
 			}
 		}
@@ -80,20 +80,20 @@ func addressOf(from net.Addr) netip.AddrPort {
 	return netip.AddrPortFrom(at.Addr().Unmap(), at.Port())
 }
 
-// admit hands streams of others to memberlist, or closes them if there are too many.
-func (d *door) admit() {
+// acceptStreams hands streams of others to memberlist, or closes them if there are too many.
+func (t *transportShim) acceptStreams() {
 	for {
 		select {
-		case <-d.ctx.Done():
+		case <-t.ctx.Done():
 			return
-		case conn := <-d.inner.StreamCh():
-			s := d.track(conn, true)
+		case conn := <-t.inner.StreamCh():
+			s := t.track(conn, true)
 			if s == nil {
 				continue
 			}
 			select {
-			case d.streams <- s:
-			case <-d.ctx.Done():
+			case t.streams <- s:
+			case <-t.ctx.Done():
 				s.Close()
 			}
 		}
@@ -101,47 +101,49 @@ func (d *door) admit() {
 }
 
 // track makes a stream of the connection; nil, with the connection closed, if there may be no other.
-func (d *door) track(conn net.Conn, inbound bool) *stream {
-	d.mu.Lock()
-	if d.closed || inbound && d.inbound >= maxStreams {
-		d.refused++
-		d.mu.Unlock()
+func (t *transportShim) track(conn net.Conn, inbound bool) *limitedConn {
+	t.mu.Lock()
+	if t.closed || inbound && t.inbound >= maxStreams {
+		t.refused++
+		t.mu.Unlock()
 		conn.Close()
 		return nil
 	}
-	s := &stream{Conn: conn, door: d, inbound: inbound, left: maxStreamRead}
-	d.open[s] = true
+	s := &limitedConn{Conn: conn, shim: t, inbound: inbound, readBudget: maxStreamRead}
+	t.open[s] = true
 	if inbound {
-		d.inbound++
+		t.inbound++
 	}
-	s.end = time.AfterFunc(streamLife, func() { s.Close() })
-	d.mu.Unlock()
+	s.expiry = time.AfterFunc(streamLifetime, func() { s.Close() })
+	t.mu.Unlock()
 	return s
 }
 
 // FinalAdvertiseAddr and WriteTo are the transport's.
-func (d *door) FinalAdvertiseAddr(ip string, port int) (net.IP, int, error) {
-	return d.inner.FinalAdvertiseAddr(ip, port)
+func (t *transportShim) FinalAdvertiseAddr(ip string, port int) (net.IP, int, error) {
+	return t.inner.FinalAdvertiseAddr(ip, port)
 }
 
-func (d *door) WriteTo(b []byte, addr string) (time.Time, error) { return d.inner.WriteTo(b, addr) }
+func (t *transportShim) WriteTo(b []byte, addr string) (time.Time, error) {
+	return t.inner.WriteTo(b, addr)
+}
 
 // WriteToAddress sends a packet to a member, wherever that is.
-func (d *door) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
-	return d.ways.write(b, a.Name, a.Addr)
+func (t *transportShim) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
+	return t.nat.write(b, a.Name, a.Addr)
 }
 
 // PacketCh is where memberlist's packets arrive.
-func (d *door) PacketCh() <-chan *Packet { return d.packets }
+func (t *transportShim) PacketCh() <-chan *Packet { return t.packets }
 
-func (d *door) StreamCh() <-chan net.Conn { return d.streams }
+func (t *transportShim) StreamCh() <-chan net.Conn { return t.streams }
 
-func (d *door) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
-	conn, err := d.inner.DialTimeout(addr, timeout)
+func (t *transportShim) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
+	conn, err := t.inner.DialTimeout(addr, timeout)
 	if err != nil {
 		return nil, err
 	}
-	s := d.track(conn, false)
+	s := t.track(conn, false)
 	if s == nil {
 		return nil, net.ErrClosed
 	}
@@ -151,85 +153,85 @@ func (d *door) DialTimeout(addr string, timeout time.Duration) (net.Conn, error)
 }
 
 // DialAddressTimeout connects to a member; it does not try where that is in vain.
-func (d *door) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
-	if d.ways.unreachable(a.Name) {
-		return nil, errHidden
+func (t *transportShim) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
+	if t.nat.isBehindNAT(a.Name) {
+		return nil, errBehindNAT
 	}
-	return d.DialTimeout(a.Addr, timeout)
+	return t.DialTimeout(a.Addr, timeout)
 }
 
-// errHidden says that a member connects to others, and they not to it.
-var errHidden = errors.New("the node is behind NAT and accepts no inbound connections")
+// errBehindNAT says that a member connects to others, and they not to it.
+var errBehindNAT = errors.New("the node is behind NAT and accepts no inbound connections")
 
 // Shutdown ends the transport and every stream.
-func (d *door) Shutdown() error {
-	d.mu.Lock()
-	d.closed = true
-	open := make([]*stream, 0, len(d.open))
-	for s := range d.open {
+func (t *transportShim) Shutdown() error {
+	t.mu.Lock()
+	t.closed = true
+	open := make([]*limitedConn, 0, len(t.open))
+	for s := range t.open {
 		open = append(open, s)
 	}
-	d.mu.Unlock()
+	t.mu.Unlock()
 	for _, s := range open {
 		s.Close()
 	}
-	err := d.inner.Shutdown()
-	d.cancel()
-	d.wait.Wait()
+	err := t.inner.Shutdown()
+	t.cancel()
+	t.wg.Wait()
 	return err
 }
 
-// stream is one connection with a bounded life and a bounded amount to read.
-type stream struct {
+// limitedConn is one connection with a bounded life and a bounded amount to read.
+type limitedConn struct {
 	net.Conn
-	door    *door
-	inbound bool
-	left    int
-	end     *time.Timer
+	shim       *transportShim
+	inbound    bool
+	readBudget int
+	expiry     *time.Timer
 }
 
-func (s *stream) Read(b []byte) (int, error) {
-	if s.left <= 0 {
-		return 0, fmt.Errorf("read stream of %s: over %d bytes", s.RemoteAddr(), maxStreamRead)
+func (c *limitedConn) Read(b []byte) (int, error) {
+	if c.readBudget <= 0 {
+		return 0, fmt.Errorf("read stream of %s: over %d bytes", c.RemoteAddr(), maxStreamRead)
 	}
-	n, err := s.Conn.Read(b[:min(len(b), s.left)])
-	s.left -= n
+	n, err := c.Conn.Read(b[:min(len(b), c.readBudget)])
+	c.readBudget -= n
 	return n, err
 }
 
-func (s *stream) Close() error {
-	s.door.mu.Lock()
-	if s.door.open[s] {
-		delete(s.door.open, s)
-		if s.inbound {
-			s.door.inbound--
+func (c *limitedConn) Close() error {
+	c.shim.mu.Lock()
+	if c.shim.open[c] {
+		delete(c.shim.open, c)
+		if c.inbound {
+			c.shim.inbound--
 		}
 	}
-	s.door.mu.Unlock()
-	s.end.Stop()
-	return s.Conn.Close()
+	c.shim.mu.Unlock()
+	c.expiry.Stop()
+	return c.Conn.Close()
 }
 
-// sockets is the transport of a real network: TCP and UDP on one port.
-type sockets struct {
+// netTransport is the transport of a real network: TCP and UDP on one port.
+type netTransport struct {
 	tcp     *net.TCPListener
 	udp     *net.UDPConn
 	packets chan *Packet
 	streams chan net.Conn
 	ctx     context.Context
 	cancel  context.CancelFunc
-	wait    sync.WaitGroup
+	wg      sync.WaitGroup
 }
 
 const (
 	receiveBuffer = 1 << 20
-	bindTries     = 10 // for port 0: a port free for TCP may be taken for UDP
+	maxBindTries  = 10 // for port 0: a port free for TCP may be taken for UDP
 )
 
 // listen opens both sockets. Port 0 is one port that is free for both.
-func listen(bind string) (*sockets, error) {
+func listen(bind string) (*netTransport, error) {
 	var last error
-	for range bindTries {
+	for range maxBindTries {
 		tcp, err := net.Listen("tcp", bind)
 		if err != nil {
 			return nil, fmt.Errorf("listen for gossip: %w", err)
@@ -242,39 +244,39 @@ func listen(bind string) (*sockets, error) {
 			continue
 		}
 		udp.SetReadBuffer(receiveBuffer) // as much as the system allows; less is no error
-		s := &sockets{tcp: tcp.(*net.TCPListener), udp: udp, packets: make(chan *Packet, 256), streams: make(chan net.Conn)}
+		s := &netTransport{tcp: tcp.(*net.TCPListener), udp: udp, packets: make(chan *Packet, 256), streams: make(chan net.Conn)}
 		s.ctx, s.cancel = context.WithCancel(context.Background())
-		s.wait.Go(s.accept)
-		s.wait.Go(s.receive)
+		s.wg.Go(s.accept)
+		s.wg.Go(s.receive)
 		return s, nil
 	}
 	return nil, fmt.Errorf("listen for gossip: %w", last)
 }
 
-func (s *sockets) accept() {
+func (t *netTransport) accept() {
 	for {
-		conn, err := s.tcp.Accept()
+		conn, err := t.tcp.Accept()
 		if err != nil {
-			if s.pause() {
+			if t.backOff() {
 				continue
 			}
 			return
 		}
 		select {
-		case s.streams <- conn:
-		case <-s.ctx.Done():
+		case t.streams <- conn:
+		case <-t.ctx.Done():
 			conn.Close()
 			return
 		}
 	}
 }
 
-func (s *sockets) receive() {
+func (t *netTransport) receive() {
 	buffer := make([]byte, 64<<10)
 	for {
-		n, from, err := s.udp.ReadFromUDPAddrPort(buffer)
+		n, from, err := t.udp.ReadFromUDPAddrPort(buffer)
 		if err != nil {
-			if s.pause() {
+			if t.backOff() {
 				continue
 			}
 			return
@@ -284,17 +286,17 @@ func (s *sockets) receive() {
 		}
 		packet := &Packet{Buf: append([]byte{}, buffer[:n]...), From: net.UDPAddrFromAddrPort(from), Timestamp: time.Now()}
 		select {
-		case s.packets <- packet:
-		case <-s.ctx.Done():
+		case t.packets <- packet:
+		case <-t.ctx.Done():
 			return
 		}
 	}
 }
 
-// pause waits a little after an error of a socket, such as too many open files, and reports whether to go on.
-func (s *sockets) pause() bool {
+// backOff waits a little after an error of a socket, such as too many open files, and reports whether to go on.
+func (t *netTransport) backOff() bool {
 	select {
-	case <-s.ctx.Done():
+	case <-t.ctx.Done():
 		return false
 	case <-time.After(50 * time.Millisecond):
 		return true
@@ -302,8 +304,8 @@ func (s *sockets) pause() bool {
 }
 
 // FinalAdvertiseAddr is the given address, else the one that the sockets are bound to. The port 0 is the bound one.
-func (s *sockets) FinalAdvertiseAddr(ip string, port int) (net.IP, int, error) {
-	bound := s.tcp.Addr().(*net.TCPAddr)
+func (t *netTransport) FinalAdvertiseAddr(ip string, port int) (net.IP, int, error) {
+	bound := t.tcp.Addr().(*net.TCPAddr)
 	if port == 0 {
 		port = bound.Port
 	}
@@ -320,30 +322,30 @@ func (s *sockets) FinalAdvertiseAddr(ip string, port int) (net.IP, int, error) {
 	return net.IP(addr.Unmap().AsSlice()), port, nil
 }
 
-func (s *sockets) WriteTo(b []byte, addr string) (time.Time, error) {
+func (t *netTransport) WriteTo(b []byte, addr string) (time.Time, error) {
 	to, err := netip.ParseAddrPort(addr)
 	if err != nil {
 		return time.Time{}, err
 	}
-	_, err = s.udp.WriteToUDPAddrPort(b, netip.AddrPortFrom(to.Addr().Unmap(), to.Port()))
+	_, err = t.udp.WriteToUDPAddrPort(b, netip.AddrPortFrom(to.Addr().Unmap(), to.Port()))
 	return time.Now(), err
 }
 
-func (s *sockets) PacketCh() <-chan *Packet { return s.packets }
+func (t *netTransport) PacketCh() <-chan *Packet { return t.packets }
 
-func (s *sockets) StreamCh() <-chan net.Conn { return s.streams }
+func (t *netTransport) StreamCh() <-chan net.Conn { return t.streams }
 
-func (s *sockets) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
+func (t *netTransport) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
 	dialer := net.Dialer{Timeout: timeout}
-	return dialer.DialContext(s.ctx, "tcp", addr)
+	return dialer.DialContext(t.ctx, "tcp", addr)
 }
 
 // Shutdown closes the sockets and waits for their readers.
-func (s *sockets) Shutdown() error {
-	s.cancel()
-	s.tcp.Close()
-	s.udp.Close()
-	s.wait.Wait()
+func (t *netTransport) Shutdown() error {
+	t.cancel()
+	t.tcp.Close()
+	t.udp.Close()
+	t.wg.Wait()
 	return nil
 }
 

@@ -12,16 +12,16 @@ import (
 )
 
 var (
-	here  = netip.MustParseAddrPort("10.0.0.1:4648")
-	there = netip.MustParseAddrPort("10.0.0.2:4648")
+	localAddr  = netip.MustParseAddrPort("10.0.0.1:4648")
+	remoteAddr = netip.MustParseAddrPort("10.0.0.2:4648")
 )
 
 // Others can open so many streams, of so many bytes and for so long, and no more.
-func TestStreamsAreBounded(t *testing.T) {
+func TestInboundStreamsAreLimited(t *testing.T) {
 	gossiptest.Bubble(t, func(t *testing.T) {
 		n := gossiptest.New(1)
-		other := n.Open(there)
-		d := newDoor(n.Open(here), nobodyHidden(t))
+		other := n.Open(remoteAddr)
+		d := newTransportShim(n.Open(localAddr), newTestNATRoutes(t))
 		defer d.Shutdown()
 		go func() {
 			for range d.StreamCh() {
@@ -29,7 +29,7 @@ func TestStreamsAreBounded(t *testing.T) {
 		}()
 		var open []net.Conn
 		for range maxStreams + 20 {
-			conn, err := other.DialTimeout(here.String(), time.Second)
+			conn, err := other.DialTimeout(localAddr.String(), time.Second)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -42,7 +42,7 @@ func TestStreamsAreBounded(t *testing.T) {
 		if inbound != maxStreams || refused != 20 {
 			t.Errorf("%d streams are open, %d refused", inbound, refused)
 		}
-		time.Sleep(streamLife + time.Second)
+		time.Sleep(streamLifetime + time.Second)
 		d.mu.Lock()
 		inbound = d.inbound
 		d.mu.Unlock()
@@ -56,12 +56,12 @@ func TestStreamsAreBounded(t *testing.T) {
 	})
 }
 
-func TestStreamsReadSoMuchAndNoMore(t *testing.T) {
+func TestStreamReadIsLimited(t *testing.T) {
 	gossiptest.Bubble(t, func(t *testing.T) {
 		n := gossiptest.New(1)
-		other := n.Open(there)
-		d := newDoor(n.Open(here), nobodyHidden(t))
-		conn, err := other.DialTimeout(here.String(), time.Second)
+		other := n.Open(remoteAddr)
+		d := newTransportShim(n.Open(localAddr), newTestNATRoutes(t))
+		conn, err := other.DialTimeout(localAddr.String(), time.Second)
 		if err != nil {
 			t.Fatal(err)
 		}

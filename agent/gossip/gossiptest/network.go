@@ -18,22 +18,22 @@ import (
 // Network connects the transports that were opened on it. Its methods may be called at any time, concurrently. Without
 // faults everything arrives, at once.
 type Network struct {
-	mu     sync.Mutex
-	random *rand.Rand
-	loss   float64
-	delay  time.Duration
-	jitter time.Duration
-	nodes  map[netip.AddrPort]*Transport
-	cut    map[pair]bool
-	held   map[netip.AddrPort]bool
-	mute   map[netip.AddrPort]bool
-	routed map[netip.AddrPort]netip.AddrPort // what a router makes of packets' addresses, of those behind one
-	asked  map[pair]time.Time                // when something behind a router last sent there
-	sent   uint64
-	bytes  uint64
+	mu           sync.Mutex
+	random       *rand.Rand
+	loss         float64
+	delay        time.Duration
+	jitter       time.Duration
+	nodes        map[netip.AddrPort]*Transport
+	cut          map[addrPair]bool
+	suspended    map[netip.AddrPort]bool
+	udpBlocked   map[netip.AddrPort]bool
+	natAddrs     map[netip.AddrPort]netip.AddrPort // what a router makes of packets' addresses, of those behind one
+	lastOutbound map[addrPair]time.Time            // when something behind a router last sent there
+	sent         uint64
+	bytes        uint64
 }
 
-type pair struct{ from, to netip.AddrPort }
+type addrPair struct{ from, to netip.AddrPort }
 
 const (
 	packetBuffer = 1024
@@ -45,8 +45,8 @@ const (
 func New(seed uint64) *Network {
 	return &Network{
 		random: rand.New(rand.NewPCG(seed, 1)),
-		nodes:  map[netip.AddrPort]*Transport{}, cut: map[pair]bool{}, held: map[netip.AddrPort]bool{}, mute: map[netip.AddrPort]bool{},
-		routed: map[netip.AddrPort]netip.AddrPort{}, asked: map[pair]time.Time{},
+		nodes:  map[netip.AddrPort]*Transport{}, cut: map[addrPair]bool{}, suspended: map[netip.AddrPort]bool{}, udpBlocked: map[netip.AddrPort]bool{},
+		natAddrs: map[netip.AddrPort]netip.AddrPort{}, lastOutbound: map[addrPair]time.Time{},
 	}
 }
 
@@ -69,14 +69,14 @@ func (n *Network) Delay(delay, jitter time.Duration) {
 func (n *Network) Cut(a, b netip.AddrPort) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.cut[pair{a, b}], n.cut[pair{b, a}] = true, true
+	n.cut[addrPair{a, b}], n.cut[addrPair{b, a}] = true, true
 }
 
 // CutOneWay makes nothing come from one address to the other any more; what the other sends still arrives.
 func (n *Network) CutOneWay(from, to netip.AddrPort) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.cut[pair{from, to}] = true
+	n.cut[addrPair{from, to}] = true
 }
 
 // Isolate cuts the address off from everybody who is there now.
@@ -107,27 +107,27 @@ func (n *Network) Split(one, other []netip.AddrPort) {
 func (n *Network) Mute(a netip.AddrPort) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.mute[a] = true
+	n.udpBlocked[a] = true
 }
 
-// routerMemory is how long a router lets answers in.
-const routerMemory = 30 * time.Second
+// natMappingTTL is how long a router lets answers in.
+const natMappingTTL = 30 * time.Second
 
 // Hide puts the address behind a router: its packets come from another one, and only who was sent some lately reaches it, there. Nobody dials it.
 func (n *Network) Hide(a, seen netip.AddrPort) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.routed[a] = seen
+	n.natAddrs[a] = seen
 }
 
-// insideLocked is who gets a packet to the address: somebody behind a router, if that lets it in; nobody if it does not.
-func (n *Network) insideLocked(from, to netip.AddrPort) (netip.AddrPort, bool) {
-	if _, hidden := n.routed[to]; hidden {
+// translateLocked is who gets a packet to the address: somebody behind a router, if that lets it in; nobody if it does not.
+func (n *Network) translateLocked(from, to netip.AddrPort) (netip.AddrPort, bool) {
+	if _, behindNAT := n.natAddrs[to]; behindNAT {
 		return to, false
 	}
-	for a, seen := range n.routed {
+	for a, seen := range n.natAddrs {
 		if seen == to {
-			return a, time.Since(n.asked[pair{a, from}]) < routerMemory
+			return a, time.Since(n.lastOutbound[addrPair{a, from}]) < natMappingTTL
 		}
 	}
 	return to, true
@@ -138,7 +138,7 @@ func (n *Network) Heal() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	clear(n.cut)
-	clear(n.mute)
+	clear(n.udpBlocked)
 }
 
 // Suspend makes the address neither send nor hear, like a process that was stopped: what others send waits, as far as
@@ -146,14 +146,14 @@ func (n *Network) Heal() {
 func (n *Network) Suspend(a netip.AddrPort) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.held[a] = true
+	n.suspended[a] = true
 }
 
 // Resume ends Suspend; what waited arrives.
 func (n *Network) Resume(a netip.AddrPort) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	delete(n.held, a)
+	delete(n.suspended, a)
 	if t := n.nodes[a]; t != nil {
 		for _, p := range t.waiting {
 			t.deliver(p)
@@ -174,7 +174,7 @@ func (n *Network) Sent() (packets, bytes uint64) {
 func (n *Network) Connected(a, b netip.AddrPort) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return !n.cut[pair{a, b}] && !n.held[a] && !n.held[b] && n.nodes[a] != nil && n.nodes[b] != nil
+	return !n.cut[addrPair{a, b}] && !n.suspended[a] && !n.suspended[b] && n.nodes[a] != nil && n.nodes[b] != nil
 }
 
 // Open is a new transport at the address, in place of one that is there.
@@ -217,25 +217,25 @@ func (t *Transport) WriteTo(b []byte, addr string) (time.Time, error) {
 	if n.nodes[t.at] != t {
 		return now, net.ErrClosed
 	}
-	if n.cut[pair{t.at, to}] || n.mute[t.at] || n.mute[to] || n.held[t.at] || n.random.Float64() < n.loss {
+	if n.cut[addrPair{t.at, to}] || n.udpBlocked[t.at] || n.udpBlocked[to] || n.suspended[t.at] || n.random.Float64() < n.loss {
 		return now, nil
 	}
 	from := t.at
-	if seen, hidden := n.routed[t.at]; hidden {
+	if seen, behindNAT := n.natAddrs[t.at]; behindNAT {
 		from = seen
-		n.asked[pair{t.at, to}] = now
+		n.lastOutbound[addrPair{t.at, to}] = now
 	}
-	to, passes := n.insideLocked(from, to)
+	to, passes := n.translateLocked(from, to)
 	if !passes {
 		return now, nil
 	}
 	packet := &memberlist.Packet{Buf: append([]byte{}, b...), From: net.UDPAddrFromAddrPort(from)}
-	late := n.latencyLocked()
-	if late == 0 {
+	latency := n.latencyLocked()
+	if latency == 0 {
 		n.arriveLocked(packet, to)
 		return now, nil
 	}
-	time.AfterFunc(late, func() {
+	time.AfterFunc(latency, func() {
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		n.arriveLocked(packet, to)
@@ -254,7 +254,7 @@ func (n *Network) arriveLocked(p *memberlist.Packet, to netip.AddrPort) {
 	t := n.nodes[to]
 	switch {
 	case t == nil:
-	case n.held[to]:
+	case n.suspended[to]:
 		if len(t.waiting) < packetBuffer {
 			t.waiting = append(t.waiting, p)
 		}
@@ -286,19 +286,19 @@ func (t *Transport) DialTimeout(addr string, timeout time.Duration) (net.Conn, e
 	}
 	n := t.network
 	n.mu.Lock()
-	late := 2 * n.latencyLocked()
-	for again := synTimeout; n.random.Float64() < n.loss*(2-n.loss) && late < timeout; again *= 2 {
-		late += again
+	latency := 2 * n.latencyLocked()
+	for backoff := synTimeout; n.random.Float64() < n.loss*(2-n.loss) && latency < timeout; backoff *= 2 {
+		latency += backoff
 	}
-	_, hidden := n.routed[to]
-	silent := hidden || n.cut[pair{t.at, to}] || n.cut[pair{to, t.at}] || n.held[t.at] || n.held[to]
+	_, behindNAT := n.natAddrs[to]
+	unreachable := behindNAT || n.cut[addrPair{t.at, to}] || n.cut[addrPair{to, t.at}] || n.suspended[t.at] || n.suspended[to]
 	n.mu.Unlock()
-	if silent || late >= timeout {
+	if unreachable || latency >= timeout {
 		<-time.After(timeout)
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: os.ErrDeadlineExceeded}
 	}
-	if late > 0 {
-		<-time.After(late)
+	if latency > 0 {
+		<-time.After(latency)
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -306,11 +306,11 @@ func (t *Transport) DialTimeout(addr string, timeout time.Duration) (net.Conn, e
 	if other == nil || n.nodes[t.at] != t {
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: errRefused}
 	}
-	here, there := net.Pipe()
-	line := pair{t.at, to}
+	local, remote := net.Pipe()
+	ends := addrPair{t.at, to}
 	select {
-	case other.streams <- &stream{there, n, line}:
-		return &stream{here, n, line}, nil
+	case other.streams <- &stream{remote, n, ends}:
+		return &stream{local, n, ends}, nil
 	default:
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: fmt.Errorf("the queue of %s is full", to)}
 	}
@@ -339,12 +339,12 @@ func (t *Transport) Shutdown() error {
 type stream struct {
 	net.Conn
 	network *Network
-	line    pair
+	ends    addrPair
 }
 
 func (s *stream) Write(b []byte) (int, error) {
 	s.network.mu.Lock()
-	broken := s.network.cut[s.line] || s.network.held[s.line.from] || s.network.held[s.line.to]
+	broken := s.network.cut[s.ends] || s.network.suspended[s.ends.from] || s.network.suspended[s.ends.to]
 	s.network.mu.Unlock()
 	if broken {
 		s.Close()

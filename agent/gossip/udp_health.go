@@ -14,63 +14,63 @@ import (
 // and news come with the next push/pull alone. So a node to and from which no packets come asks for news itself.
 
 const (
-	listenEvery = time.Second
-	// hush is how long nobody's answer by packet may fail to come: one is asked every half second, every second in doubt.
-	hush = 3 * time.Second
-	// missedRounds is how many questions to one member may be lost, of those that it is asked in turn with the others.
-	missedRounds = 8
-	// unheardTime is how long hush lasts before people are told.
-	unheardTime = 20 * time.Second
-	// curious is how many nodes at a time ask one that is not heard for its news.
-	curious = 3
+	udpCheckInterval = time.Second
+	// udpSilenceTimeout is how long nobody's answer by packet may fail to come: one is asked every half second, every second in doubt.
+	udpSilenceTimeout = 3 * time.Second
+	// maxMissedProbes is how many questions to one member may be lost, of those that it is asked in turn with the others.
+	maxMissedProbes = 8
+	// udpBlockedDelay is how long hush lasts before people are told.
+	udpBlockedDelay = 20 * time.Second
+	// pollersPerNode is how many nodes at a time ask one that is not heard for its news.
+	pollersPerNode = 3
 )
 
-// line is what is known of the packets between this node and another that lives.
-type line struct {
-	id    cluster.ID
-	since time.Time // of the newest packet that came back, or of its life
+// udpHealth is what is known of the packets between this node and another that lives.
+type udpHealth struct {
+	id      cluster.ID
+	lastAck time.Time // of the newest packet that came back, or of its life
 }
 
-// mute decides between which nodes no packets pass: all means this one and everybody else, some are those who are not heard
+// findUDPBlocked decides between which nodes no packets pass: all means this one and everybody else, some are those who are not heard
 // though others are.
-func mute(lines []line, now time.Time) (all bool, some []cluster.ID) {
-	all = len(lines) > 0
-	for _, l := range lines {
-		all = all && now.Sub(l.since) > hush
-		if now.Sub(l.since) > hush+time.Duration(missedRounds*len(lines))*probeInterval {
+func findUDPBlocked(peers []udpHealth, now time.Time) (all bool, some []cluster.ID) {
+	all = len(peers) > 0
+	for _, l := range peers {
+		all = all && now.Sub(l.lastAck) > udpSilenceTimeout
+		if now.Sub(l.lastAck) > udpSilenceTimeout+time.Duration(maxMissedProbes*len(peers))*probeInterval {
 			some = append(some, l.id)
 		}
 	}
 	return all, some
 }
 
-// lines are those to all other members that live.
-func (g *Gossip) lines() []line {
+// peerUDPHealth are those to all other members that live.
+func (g *Gossip) peerUDPHealth() []udpHealth {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	var all []line
+	var all []udpHealth
 	for id, e := range g.members {
 		if id == g.config.ID || e.state != cluster.MemberAlive {
 			continue
 		}
-		since := e.answered
+		since := e.lastAck
 		if since.Before(e.since) {
 			since = e.since
 		}
-		all = append(all, line{id, since})
+		all = append(all, udpHealth{id, since})
 	}
 	return all
 }
 
 // Unheard reports whether other nodes live, and no packet has passed between them and this one for a while, though streams do.
 func (g *Gossip) Unheard() bool {
-	lines := g.lines()
-	for _, l := range lines {
-		if time.Since(l.since) < unheardTime {
+	peers := g.peerUDPHealth()
+	for _, l := range peers {
+		if time.Since(l.lastAck) < udpBlockedDelay {
 			return false
 		}
 	}
-	return len(lines) > 0
+	return len(peers) > 0
 }
 
 // AckPayload is nothing: answers carry no more than that they are.
@@ -85,16 +85,16 @@ func (d delegate) NotifyPingComplete(n *memberlist.Node, _ time.Duration, _ []by
 	d.g.mu.Lock()
 	defer d.g.mu.Unlock()
 	if e := d.g.members[id]; e != nil {
-		e.answered = time.Now()
+		e.lastAck = time.Now()
 	}
 }
 
-// inquire asks for news where packets do not bring them, until ctx ends.
-func (g *Gossip) inquire(ctx context.Context) {
+// pollWithoutUDP asks for news where packets do not bring them, until ctx ends.
+func (g *Gossip) pollWithoutUDP(ctx context.Context) {
 	if g.config.Fetch == nil {
 		return
 	}
-	tick := time.NewTicker(listenEvery)
+	tick := time.NewTicker(udpCheckInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -102,22 +102,22 @@ func (g *Gossip) inquire(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		lines := g.lines()
-		all, some := mute(lines, time.Now())
+		peers := g.peerUDPHealth()
+		all, some := findUDPBlocked(peers, time.Now())
 		if all {
-			g.catchUp(ctx, lines[rand.N(len(lines))].id, g.known())
+			g.catchUp(ctx, peers[rand.N(len(peers))].id, g.sampleMembers())
 			continue
 		}
 		for _, id := range some {
-			if rand.Float64()*float64(len(lines)) < curious {
+			if rand.Float64()*float64(len(peers)) < pollersPerNode {
 				g.catchUp(ctx, id, []cluster.ID{id})
 			}
 		}
 	}
 }
 
-// known are members, at most as many as one request may have.
-func (g *Gossip) known() []cluster.ID {
+// sampleMembers are members, at most as many as one request may have.
+func (g *Gossip) sampleMembers() []cluster.ID {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	var all []cluster.ID
@@ -132,29 +132,29 @@ func (g *Gossip) known() []cluster.ID {
 // catchUp asks a node for what is newer than the records that are here, and tells others that it can be had here if that is
 // its own.
 func (g *Gossip) catchUp(ctx context.Context, source cluster.ID, about []cluster.ID) {
-	items := make([]item, len(about))
+	items := make([]fetchItem, len(about))
 	for i, id := range about {
-		items[i] = item{node: id, have: g.headOf(id).version}
+		items[i] = fetchItem{node: id, have: g.headOf(id).version}
 	}
 	before := g.headOf(source)
-	ctx, cancel := context.WithTimeout(ctx, 2*listenEvery)
+	ctx, cancel := context.WithTimeout(ctx, 2*udpCheckInterval)
 	defer cancel()
-	if err := g.askAll(ctx, source, items); err != nil {
+	if err := g.fetchAll(ctx, source, items); err != nil {
 		g.log.Debug("request updates", "peer", source, "err", err)
 		return
 	}
 	if now := g.headOf(source); len(about) == 1 && now.key().compare(before.key()) > 0 {
-		g.send(now, true)
+		g.queuePart(now, true)
 	}
 }
 
 // headOf is the head of the member's complete record, zero without one.
-func (g *Gossip) headOf(id cluster.ID) part {
+func (g *Gossip) headOf(id cluster.ID) recordPart {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if e := g.members[id]; e != nil {
 		head, _ := e.rec.head()
 		return head
 	}
-	return part{}
+	return recordPart{}
 }

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestWhoIsNotHeard(t *testing.T) {
+func TestFindUDPBlocked(t *testing.T) {
 	now := time.Now()
 	for _, c := range []struct {
 		silent []int // for how many seconds each of the others is
@@ -20,11 +20,11 @@ func TestWhoIsNotHeard(t *testing.T) {
 		{[]int{2, 5, 9}, false, 0},
 		{[]int{20, 20, 20}, true, 3},
 	} {
-		var lines []line
+		var peers []udpHealth
 		for _, seconds := range c.silent {
-			lines = append(lines, line{since: now.Add(-time.Duration(seconds) * time.Second)})
+			peers = append(peers, udpHealth{lastAck: now.Add(-time.Duration(seconds) * time.Second)})
 		}
-		if all, some := mute(lines, now); all != c.all || len(some) != c.some {
+		if all, some := findUDPBlocked(peers, now); all != c.all || len(some) != c.some {
 			t.Errorf("%v: all %t, %d of them", c.silent, all, len(some))
 		}
 	}

@@ -13,48 +13,48 @@ import (
 )
 
 const (
-	fileName     = "gossip.json"
-	maxFile      = 4 << 20
-	maxAddresses = 4096 // remembered
+	stateFileName    = "gossip.json"
+	maxStateFileSize = 4 << 20
+	maxSavedAddrs    = 4096 // remembered
 )
 
-// memory is what a node remembers on disk.
-type memory struct {
+// savedState is what a node remembers on disk.
+type savedState struct {
 	Starts  uint64                        // how often gossip was opened here
 	Members map[cluster.ID]netip.AddrPort // where members were last
 }
 
-// disk keeps the memory in one file, which is written only when it changes.
-type disk struct {
+// stateFile keeps the memory in one file, which is written only when it changes.
+type stateFile struct {
 	path string // "": nothing is remembered
 	last []byte // as on disk
 }
 
 // load is what the file says. A file that is not there is an empty memory; one that cannot be understood is too, with an
 // error that says so.
-func (d *disk) load() (memory, error) {
-	m := memory{Members: map[cluster.ID]netip.AddrPort{}}
-	if d.path == "" {
+func (f *stateFile) load() (savedState, error) {
+	m := savedState{Members: map[cluster.ID]netip.AddrPort{}}
+	if f.path == "" {
 		return m, nil
 	}
-	text, err := os.ReadFile(d.path)
+	text, err := os.ReadFile(f.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return m, nil
 	}
 	if err != nil {
 		return m, err
 	}
-	if len(text) > maxFile {
+	if len(text) > maxStateFileSize {
 		return m, errors.New("the file is too large")
 	}
-	d.last = text
-	var read memory
+	f.last = text
+	var read savedState
 	if err := json.Unmarshal(text, &read); err != nil {
 		return m, err
 	}
 	m.Starts = read.Starts
 	for id, at := range read.Members {
-		if at.IsValid() && len(m.Members) < maxAddresses {
+		if at.IsValid() && len(m.Members) < maxSavedAddrs {
 			m.Members[id] = at
 		}
 	}
@@ -62,23 +62,23 @@ func (d *disk) load() (memory, error) {
 }
 
 // save writes the memory if the file says something else. The file is whole at any time.
-func (d *disk) save(m memory) error {
-	if d.path == "" {
+func (f *stateFile) save(m savedState) error {
+	if f.path == "" {
 		return nil
 	}
 	text, err := json.Marshal(m)
-	if err != nil || bytes.Equal(text, d.last) {
+	if err != nil || bytes.Equal(text, f.last) {
 		return err
 	}
-	temporary := d.path + ".new"
+	temporary := f.path + ".new"
 	if err := writeSynced(temporary, text); err != nil {
 		return errors.Join(err, os.Remove(temporary))
 	}
-	if err := os.Rename(temporary, d.path); err != nil {
+	if err := os.Rename(temporary, f.path); err != nil {
 		return err
 	}
-	d.last = text
-	dir, err := os.Open(filepath.Dir(d.path))
+	f.last = text
+	dir, err := os.Open(filepath.Dir(f.path))
 	if err != nil {
 		return err
 	}

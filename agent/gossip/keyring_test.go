@@ -10,7 +10,7 @@ import (
 )
 
 // Others read the keys while they change; the race detector looks on.
-func TestRekeyGivesExactlyTheKeys(t *testing.T) {
+func TestSetKeysLeavesExactKeyring(t *testing.T) {
 	all := [][]byte{}
 	for i := range 5 {
 		all = append(all, bytes.Repeat([]byte{byte(i)}, keySize))

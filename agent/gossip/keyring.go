@@ -32,9 +32,9 @@ func (g *Gossip) Rekey(keys [][]byte) error {
 	if err := checkKeys(keys); err != nil {
 		return err
 	}
-	g.rekey.Lock()
-	defer g.rekey.Unlock()
-	return setKeys(g.ring, keys)
+	g.rekeyMu.Lock()
+	defer g.rekeyMu.Unlock()
+	return setKeys(g.keyring, keys)
 }
 
 // setKeys makes the ring hold exactly these keys. The ring removes a key by moving those behind it within a slice that

@@ -1,0 +1,47 @@
+package gossip_test
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// TestNodesBehindNATStayAlive has two nodes behind routers, each of which says the same address, as in two homes, and three that all reach.
+func TestNodesBehindNATStayAlive(t *testing.T) {
+	runSimulated(t, 1, func(t *testing.T, tc *testCluster) {
+		nodes := tc.startAll(3)
+		for i := 3; i < 5; i++ {
+			c := tc.config(i)
+			c.Near = func(netip.Addr) bool { return false }
+			tc.net.Hide(addrOf(i), netip.AddrPortFrom(netip.AddrFrom4([4]byte{203, 0, 113, byte(i)}), 4000))
+			nodes = append(nodes, tc.startAt(addrOf(i), c))
+			publishParts(t, nodes[i], fmt.Sprintf("I am %d", i))
+		}
+		want := func(i int) []string { return []string{fmt.Sprintf("I am %d", i)} }
+		tc.eventually(5*time.Second, "all know all", func() bool { return agree(nodes, want) })
+		if at, behindNAT := nodes[3].Hidden(); !behindNAT || at.String() != "203.0.113.3:4000" {
+			t.Errorf("a hidden node is seen at %v, %v", at, behindNAT)
+		}
+		if _, behindNAT := nodes[0].Hidden(); behindNAT {
+			t.Error("a node that all reach counts as hidden")
+		}
+		for range 600 {
+			tc.advance(time.Second)
+			if !agree(nodes, want) {
+				t.Fatal("somebody is taken for dead")
+			}
+		}
+		publishParts(t, nodes[3], "news")
+		took := tc.eventually(2*time.Second, "news everywhere", func() bool {
+			return !slices.ContainsFunc(nodes, func(n *node) bool { return partStrings(n.member(idOf(3)))[0] != "news" })
+		})
+		t.Logf("what a hidden node says is everywhere after %v", took)
+		tc.net.Isolate(addrOf(4))
+		tc.net.Isolate(netip.MustParseAddrPort("203.0.113.4:4000"))
+		tc.eventually(6*time.Second, "dead everywhere", func() bool { return allSeeState(nodes[:4], idOf(4), cluster.MemberDead) })
+	})
+}

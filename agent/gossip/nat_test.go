@@ -1,0 +1,123 @@
+package gossip
+
+import (
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// newTestNATRoutes are ways for doors that lead to nobody behind a router.
+func newTestNATRoutes(t *testing.T) *natRoutes {
+	t.Helper()
+	ring, err := memberlist.NewKeyring(nil, make([]byte, keySize))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return newNATRoutes(ring, nil, func([]byte, string) (time.Time, error) { return time.Now(), nil }, func() {})
+}
+
+func FuzzNATPacket(f *testing.F) {
+	const self = "me"
+	key := make([]byte, keySize)
+	name := nameOf(cluster.ID{1}, netip.MustParseAddrPort("192.168.1.2:4648"))
+	for _, n := range []natPacket{
+		{kind: kindKeepalive, name: name, cookie: [cookieSize]byte{1}},
+		{kind: kindObserved, name: name, observed: netip.MustParseAddrPort("[fd77::1]:4648"), to: self},
+		{kind: kindRelay, name: name, body: []byte("anything")},
+	} {
+		b := n.encode(key)
+		f.Add(b[:len(b)-macSize])
+	}
+	f.Fuzz(func(t *testing.T, text []byte) {
+		if _, ok := decodeNATPacket(text, self, [][]byte{key}); ok {
+			t.Fatal("what nobody has signed is taken")
+		}
+		to := ""
+		if len(text) > 1 && text[1] == kindObserved {
+			to = self
+		}
+		n, ok := decodeNATPacket(append(append([]byte{}, text...), macOf(key, text, to)...), self, [][]byte{key})
+		if !ok {
+			return
+		}
+		again, ok := decodeNATPacket(n.encode(key), self, [][]byte{key})
+		if !ok || again.kind != n.kind || again.name != n.name || again.cookie != n.cookie || again.observed != n.observed || string(again.body) != string(n.body) {
+			t.Fatalf("%+v is read again as %+v", n, again)
+		}
+	})
+}
+
+// An old greeting that somebody sends again from elsewhere leads nobody astray.
+func TestReplayedKeepaliveIsIgnored(t *testing.T) {
+	p := newTestNATRoutes(t)
+	name := nameOf(cluster.ID{1}, netip.MustParseAddrPort("192.168.1.2:4648"))
+	var answer natPacket
+	p.send = func(b []byte, _ string) (time.Time, error) {
+		answer, _ = decodeNATPacket(b, name, p.keyring.GetKeys())
+		return time.Now(), nil
+	}
+	home, elsewhere := netip.MustParseAddrPort("203.0.113.1:4648"), netip.MustParseAddrPort("203.0.113.9:9")
+	greet := func(cookie [cookieSize]byte, from netip.AddrPort) {
+		p.handlePacket(natPacket{kind: kindKeepalive, name: name, cookie: cookie}.encode(p.keyring.GetPrimaryKey()), from)
+	}
+	goes := func() string { direct, _ := p.routeTo(name, "192.168.1.2:4648"); return direct }
+	greet([cookieSize]byte{}, home)
+	if answer.observed != home || goes() != "192.168.1.2:4648" {
+		t.Fatalf("the first greeting is answered by %+v, and packets go to %s", answer, goes())
+	}
+	cookie := answer.cookie
+	greet(cookie, home)
+	greet(cookie, elsewhere)
+	if goes() != home.String() {
+		t.Errorf("packets go to %s", goes())
+	}
+}
+
+// A machine that speaks from another of its own addresses, or whose router passes on what comes to a port, is not hidden.
+func TestNATDetection(t *testing.T) {
+	for seen, want := range map[string]bool{
+		"203.0.113.1:4648":  true,
+		"192.168.1.2:31000": false, // the same, from another port
+		"192.168.7.2:4648":  false, // this machine's, too
+	} {
+		p := newTestNATRoutes(t)
+		p.addr = netip.MustParseAddrPort("192.168.1.2:4648")
+		p.isLocal = func(a netip.Addr) bool { return netip.MustParsePrefix("192.168.0.0/16").Contains(a) }
+		other := netip.MustParseAddrPort("198.51.100.1:4648")
+		name := nameOf(cluster.ID{1}, other)
+		p.updatePeer(name, other, version{}, true)
+		p.handlePacket(natPacket{kind: kindObserved, name: name, observed: netip.MustParseAddrPort(seen)}.encode(p.keyring.GetPrimaryKey()), other)
+		if _, behindNAT := p.observedAddrLocked(); behindNAT != want {
+			t.Errorf("seen as %s: hidden is %v", seen, behindNAT)
+		}
+	}
+}
+
+// What a member says to a hidden node makes no other one hidden that gets the same packet.
+func TestObservedAddrIsBoundToRecipient(t *testing.T) {
+	other, home := netip.MustParseAddrPort("198.51.100.1:4648"), netip.MustParseAddrPort("203.0.113.1:4648")
+	node := func(id byte, at netip.AddrPort) *natRoutes {
+		p := newTestNATRoutes(t)
+		p.addr, p.name, p.isLocal = at, nameOf(cluster.ID{id}, at), func(netip.Addr) bool { return false }
+		p.updatePeer(nameOf(cluster.ID{1}, other), other, version{}, true)
+		return p
+	}
+	member := node(1, other)
+	sender, third := node(2, netip.MustParseAddrPort("192.168.1.2:4648")), node(3, netip.MustParseAddrPort("198.51.100.3:4648"))
+	member.send = func(b []byte, _ string) (time.Time, error) {
+		sender.handlePacket(b, other)
+		third.handlePacket(b, other)
+		return time.Now(), nil
+	}
+	member.handlePacket(natPacket{kind: kindKeepalive, name: sender.name}.encode(member.keyring.GetPrimaryKey()), home)
+	if at, behindNAT := sender.observedAddrLocked(); !behindNAT || at != home {
+		t.Errorf("who greeted is seen at %v, %v", at, behindNAT)
+	}
+	if at, behindNAT := third.observedAddrLocked(); behindNAT {
+		t.Errorf("another counts as hidden, seen at %v", at)
+	}
+}
