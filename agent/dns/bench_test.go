@@ -52,16 +52,16 @@ func BenchmarkAnswer(b *testing.B) {
 			if err != nil {
 				b.Fatal(err)
 			}
-			a := newAnswerer(z, &counts{}, (&machine{}).near)
-			a.use(catalogs[0])
+			a := newResponder(z, &atomicCounters{}, (&hostInfo{}).isLocalClient)
+			a.setCatalog(catalogs[0])
 			client := netip.MustParseAddr("127.0.0.1")
-			out := make([]byte, 0, packetSize)
+			out := make([]byte, 0, maxUDPSize)
 			b.ReportAllocs()
 			for i := 0; b.Loop(); i++ {
 				if bench.changing {
-					a.use(catalogs[i&1])
+					a.setCatalog(catalogs[i&1])
 				}
-				if reply, _, what := a.reply(out, packet, client, 0); what != verdictReply || len(reply) < 50 {
+				if reply, _, what := a.reply(out, packet, client, 0); what != actionReply || len(reply) < 50 {
 					b.Fatal("no answer")
 				}
 			}
@@ -69,8 +69,8 @@ func BenchmarkAnswer(b *testing.B) {
 	}
 }
 
-// TestAnAnswerCostsNoMemory: what was asked for before is answered without an allocation.
-func TestAnAnswerCostsNoMemory(t *testing.T) {
+// TestCachedAnswerDoesNotAllocate: what was asked for before is answered without an allocation.
+func TestCachedAnswerDoesNotAllocate(t *testing.T) {
 	z, err := newZone(Zone, cluster.ID{1}, 1)
 	if err != nil {
 		t.Fatal(err)
@@ -78,9 +78,9 @@ func TestAnAnswerCostsNoMemory(t *testing.T) {
 	m := &dns.Msg{}
 	m.SetQuestion("Service7.cluster.internal.", dns.TypeA)
 	packet, _ := m.Pack()
-	a := newAnswerer(z, &counts{}, (&machine{}).near)
-	a.use(manyServices(10))
-	out := make([]byte, 0, packetSize)
+	a := newResponder(z, &atomicCounters{}, (&hostInfo{}).isLocalClient)
+	a.setCatalog(manyServices(10))
+	out := make([]byte, 0, maxUDPSize)
 	if n := testing.AllocsPerRun(100, func() { a.reply(out, packet, netip.IPv6Loopback(), 0) }); n != 0 {
 		t.Errorf("%v allocations", n)
 	}
@@ -95,7 +95,7 @@ func FuzzAnswer(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	f.Fuzz(func(t *testing.T, part []byte, name string, kind, size uint16) {
+	f.Fuzz(func(t *testing.T, part []byte, name string, qtype, size uint16) {
 		r, err := cluster.DecodeRecord(cluster.ID{1}, [][]byte{[]byte(`{"n":"a node!","a":"10.0.0.1"}`), part})
 		if err != nil {
 			return
@@ -104,12 +104,12 @@ func FuzzAnswer(f *testing.F) {
 		if !ok {
 			return
 		}
-		packet := append([]byte{1, 2, 1, 0, 0, 1, 0, 0, 0, 0, 0, 1}, append(wire, 0, byte(kind>>8), byte(kind), 0, 1)...)
+		packet := append([]byte{1, 2, 1, 0, 0, 1, 0, 0, 0, 0, 0, 1}, append(wire, 0, byte(qtype>>8), byte(qtype), 0, 1)...)
 		packet = append(packet, 0, 0, 41, byte(size>>8), byte(size), 0, 0, 0, 0, 0, 0)
-		a := newAnswerer(z, &counts{}, (&machine{}).near)
-		a.use(cluster.NewCatalog([]cluster.Member{{Record: r, State: cluster.MemberAlive}}))
+		a := newResponder(z, &atomicCounters{}, (&hostInfo{}).isLocalClient)
+		a.setCatalog(cluster.NewCatalog([]cluster.Member{{Record: r, State: cluster.MemberAlive}}))
 		reply, _, what := a.reply(nil, packet, netip.IPv6Loopback(), 0)
-		if what != verdictReply || len(reply) > min(max(dns.MinMsgSize, int(size)), packetSize) {
+		if what != actionReply || len(reply) > min(max(dns.MinMsgSize, int(size)), maxUDPSize) {
 			t.Fatalf("%d, %d bytes", what, len(reply))
 		}
 		if err := new(dns.Msg).Unpack(reply); err != nil {

@@ -9,60 +9,62 @@ import (
 
 // The limits of what is remembered of the answers of others.
 const (
-	maxCached      = 4096
-	maxCachedBytes = 8 << 20
-	maxKept        = time.Hour
-	maxKeptNothing = 5 * time.Minute // that there is no such name, or nothing of the kind
+	maxCached           = 4096
+	maxCachedBytes      = 8 << 20
+	maxCacheTTL         = time.Hour
+	maxNegativeCacheTTL = 5 * time.Minute // that there is no such name, or nothing of the kind
 )
 
-// cache keeps answers of others as long as they say, those that were asked for last. It is guarded by who has it.
-type cache struct {
-	entries map[foreign]*list.Element
+// responseCache keeps answers of others as long as they say, those that were asked for last. It is guarded by who has it.
+type responseCache struct {
+	entries map[cacheKey]*list.Element
 	order   *list.List // of *entry, the last used first
 	bytes   int
 }
 
-type entry struct {
-	key    foreign
-	answer *dns.Msg
-	size   int
-	since  time.Time
-	until  time.Time
+type cacheEntry struct {
+	key      cacheKey
+	response *dns.Msg
+	size     int
+	storedAt time.Time
+	expires  time.Time
 }
 
-func newCache() *cache { return &cache{entries: map[foreign]*list.Element{}, order: list.New()} }
+func newCache() *responseCache {
+	return &responseCache{entries: map[cacheKey]*list.Element{}, order: list.New()}
+}
 
-// find is the answer and how many seconds it is old.
-func (c *cache) find(key foreign, now time.Time) (*dns.Msg, uint32, bool) {
+// get is the answer and how many seconds it is old.
+func (c *responseCache) get(key cacheKey, now time.Time) (*dns.Msg, uint32, bool) {
 	at, ok := c.entries[key]
 	if !ok {
 		return nil, 0, false
 	}
-	e := at.Value.(*entry)
-	if !now.Before(e.until) {
+	e := at.Value.(*cacheEntry)
+	if !now.Before(e.expires) {
 		c.remove(at)
 		return nil, 0, false
 	}
 	c.order.MoveToFront(at)
-	return e.answer, uint32(max(now.Sub(e.since), 0) / time.Second), true
+	return e.response, uint32(max(now.Sub(e.storedAt), 0) / time.Second), true
 }
 
-func (c *cache) remove(at *list.Element) {
-	e := c.order.Remove(at).(*entry)
+func (c *responseCache) remove(at *list.Element) {
+	e := c.order.Remove(at).(*cacheEntry)
 	delete(c.entries, e.key)
 	c.bytes -= e.size
 }
 
 // add keeps the answer, which is not modified any more, unless it does not want to be kept.
-func (c *cache) add(key foreign, answer *dns.Msg, now time.Time) {
-	keep := lifetime(answer)
-	if keep <= 0 {
+func (c *responseCache) add(key cacheKey, answer *dns.Msg, now time.Time) {
+	ttl := cacheTTL(answer)
+	if ttl <= 0 {
 		return
 	}
 	if at, ok := c.entries[key]; ok {
 		c.remove(at)
 	}
-	e := &entry{key, answer, 8*answer.Len() + 512, now, now.Add(keep)} // unpacked, records are several times as large
+	e := &cacheEntry{key, answer, 8*answer.Len() + 512, now, now.Add(ttl)} // unpacked, records are several times as large
 	c.entries[key] = c.order.PushFront(e)
 	c.bytes += e.size
 	for c.order.Len() > maxCached || c.bytes > maxCachedBytes && c.order.Len() > 1 {
@@ -70,36 +72,36 @@ func (c *cache) add(key foreign, answer *dns.Msg, now time.Time) {
 	}
 }
 
-// lifetime is how long an answer may be kept. That there is nothing is kept as long as the zone says (RFC 2308), and not
+// cacheTTL is how long an answer may be kept. That there is nothing is kept as long as the zone says (RFC 2308), and not
 // at all if it does not say.
-func lifetime(m *dns.Msg) time.Duration {
+func cacheTTL(m *dns.Msg) time.Duration {
 	if m.Truncated {
 		return 0
 	}
-	if m.Rcode == dns.RcodeNameError || len(m.Answer) == 0 || !answersKind(m) {
+	if m.Rcode == dns.RcodeNameError || len(m.Answer) == 0 || !hasRequestedType(m) {
 		for _, r := range m.Ns {
 			if soa, ok := r.(*dns.SOA); ok {
-				return min(time.Duration(min(soa.Hdr.Ttl, soa.Minttl))*time.Second, shortest(m.Answer, maxKeptNothing))
+				return min(time.Duration(min(soa.Hdr.Ttl, soa.Minttl))*time.Second, minTTL(m.Answer, maxNegativeCacheTTL))
 			}
 		}
 		return 0
 	}
-	return shortest(m.Ns, shortest(m.Answer, maxKept))
+	return minTTL(m.Ns, minTTL(m.Answer, maxCacheTTL))
 }
 
-// answersKind reports whether the answer holds what was asked for, and not only where to look next.
-func answersKind(m *dns.Msg) bool {
-	kind := m.Question[0].Qtype
+// hasRequestedType reports whether the answer holds what was asked for, and not only where to look next.
+func hasRequestedType(m *dns.Msg) bool {
+	qtype := m.Question[0].Qtype
 	for _, r := range m.Answer {
-		if r.Header().Rrtype == kind || kind == dns.TypeANY {
+		if r.Header().Rrtype == qtype || qtype == dns.TypeANY {
 			return true
 		}
 	}
 	return false
 }
 
-// shortest is the shortest time of the records, but no more than a limit.
-func shortest(records []dns.RR, limit time.Duration) time.Duration {
+// minTTL is the shortest time of the records, but no more than a limit.
+func minTTL(records []dns.RR, limit time.Duration) time.Duration {
 	for _, r := range records {
 		limit = min(limit, time.Duration(r.Header().Ttl)*time.Second)
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestCanariesHaveNamesOfTheirOwn: they answer for the service like the others, and alone by a tag until they are promoted.
-func TestCanariesHaveNamesOfTheirOwn(t *testing.T) {
+// TestCanariesResolveByTag: they answer for the service like the others, and alone by a tag until they are promoted.
+func TestCanariesResolveByTag(t *testing.T) {
 	const old, canary, both, none = "NOERROR A 10.0.0.1", "NOERROR A 10.0.0.2", "NOERROR A 10.0.0.1 A 10.0.0.2", "NXDOMAIN /SOA"
 	for _, c := range []struct {
 		name       string
@@ -31,9 +31,9 @@ func TestCanariesHaveNamesOfTheirOwn(t *testing.T) {
 			a := &cluster.Allocation{Job: job, TaskGroup: "web", Role: role, ClientStatus: cluster.ClientRunning}
 			members = append(members, member(i+1, cluster.Endpoints(a, &cluster.Node{}, 1)...))
 		}
-		w := start(t, nil, members...)
+		srv := startServer(t, nil, members...)
 		for tag, want := range c.want {
-			if got := text(w.ask(t, "tcp", tag+"web.cluster.internal.", upstream.TypeA)); got != want {
+			if got := formatResponse(srv.query(t, "tcp", tag+"web.cluster.internal.", upstream.TypeA)); got != want {
 				t.Errorf("%s: %sweb is %s, want %s", c.name, tag, got, want)
 			}
 		}

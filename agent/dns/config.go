@@ -45,14 +45,14 @@ type Config struct {
 
 // The limits of a server.
 const (
-	maxTTL       = 5 * time.Second
-	maxForwards  = 512 // questions of others under way
-	maxConns     = 512 // TCP connections
-	maxPerHost   = 64  // of those, of one address
-	maxAnswers   = 4096
-	idleTimeout  = 10 * time.Second // of a TCP connection between two questions
-	writeTimeout = 5 * time.Second
-	maxQuestion  = 4096 // bytes of a question, over TCP or UDP
+	maxTTL           = 5 * time.Second
+	maxForwards      = 512 // questions of others under way
+	maxConns         = 512 // TCP connections
+	maxConnsPerHost  = 64  // of those, of one address
+	maxPackedAnswers = 4096
+	idleTimeout      = 10 * time.Second // of a TCP connection between two questions
+	writeTimeout     = 5 * time.Second
+	maxQuerySize     = 4096 // bytes of a question, over TCP or UDP
 )
 
 func (c *Config) setDefaults() {

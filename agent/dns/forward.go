@@ -14,39 +14,39 @@ import (
 )
 
 const (
-	attemptTimeout = 1500 * time.Millisecond // of one question to one resolver
-	restTime       = 10 * time.Second        // for which a resolver that does not answer is asked last
-	maxUpstreams   = 4
+	attemptTimeout  = 1500 * time.Millisecond // of one question to one resolver
+	upstreamBackoff = 10 * time.Second        // for which a resolver that does not answer is asked last
+	maxUpstreams    = 4
 )
 
 // forwarder asks other resolvers, each question once at a time, and remembers their answers.
 type forwarder struct {
 	upstreams func() []string
-	isOurs    func(netip.AddrPort) bool
-	counts    *counts
+	isOwnAddr func(netip.AddrPort) bool
+	counts    *atomicCounters
 
-	mu      sync.Mutex
-	cache   *cache
-	flights map[foreign]*flight
-	resting map[string]time.Time // until when, of resolvers that did not answer
+	mu           sync.Mutex
+	cache        *responseCache
+	inFlight     map[cacheKey]*pendingQuery
+	backoffUntil map[string]time.Time // until when, of resolvers that did not answer
 }
 
-// foreign is what an answer of others depends on.
-type foreign struct {
-	name     string // in lower case, as text
-	kind     uint16
-	dnssec   bool
-	checking bool // disabled
+// cacheKey is what an answer of others depends on.
+type cacheKey struct {
+	name             string // in lower case, as text
+	qtype            uint16
+	dnssec           bool
+	checkingDisabled bool // disabled
 }
 
-// flight is a question under way. The answer is there when done is closed, nil if there is none.
-type flight struct {
+// pendingQuery is a question under way. The answer is there when done is closed, nil if there is none.
+type pendingQuery struct {
 	done   chan struct{}
 	answer *dns.Msg
 }
 
-func newForwarder(upstreams func() []string, isOurs func(netip.AddrPort) bool, c *counts) *forwarder {
-	return &forwarder{upstreams: upstreams, isOurs: isOurs, counts: c, cache: newCache(), flights: map[foreign]*flight{}, resting: map[string]time.Time{}}
+func newForwarder(upstreams func() []string, isOwnAddr func(netip.AddrPort) bool, c *atomicCounters) *forwarder {
+	return &forwarder{upstreams: upstreams, isOwnAddr: isOwnAddr, counts: c, cache: newCache(), inFlight: map[cacheKey]*pendingQuery{}, backoffUntil: map[string]time.Time{}}
 }
 
 // answer is the packet that answers the question, of at most limit bytes. It says what went wrong, if it did.
@@ -55,14 +55,14 @@ func (f *forwarder) answer(ctx context.Context, q *query, limit int) []byte {
 	if err != nil {
 		return appendError(nil, q, dns.RcodeFormatError)
 	}
-	if q.flags&bitDesired == 0 { // who does not want us to ask others gets nothing from our memory either
+	if q.flags&bitRecursionDesired == 0 { // who does not want us to ask others gets nothing from our memory either
 		f.counts.refused.Add(1)
 		return appendError(nil, q, dns.RcodeRefused)
 	}
-	key := foreign{dns.CanonicalName(name), q.kind, q.dnssec, q.flags&bitChecking != 0}
-	found, age, err := f.find(ctx, key)
+	key := cacheKey{dns.CanonicalName(name), q.qtype, q.dnssec, q.flags&bitCheckingDisabled != 0}
+	found, age, err := f.resolve(ctx, key)
 	switch {
-	case errors.Is(err, errNobody):
+	case errors.Is(err, errNoUpstream):
 		f.counts.refused.Add(1)
 		return appendError(nil, q, dns.RcodeRefused)
 	case err != nil:
@@ -81,20 +81,20 @@ func (f *forwarder) answer(ctx context.Context, q *query, limit int) []byte {
 func (q *query) pack(found *dns.Msg, name string, age uint32, limit int) ([]byte, error) {
 	m := &dns.Msg{MsgHdr: dns.MsgHdr{
 		Id: q.id, Response: true, RecursionDesired: true, RecursionAvailable: true, Rcode: found.Rcode,
-		AuthenticatedData: found.AuthenticatedData, CheckingDisabled: q.flags&bitChecking != 0,
+		AuthenticatedData: found.AuthenticatedData, CheckingDisabled: q.flags&bitCheckingDisabled != 0,
 	}}
-	m.Question = []dns.Question{{Name: name, Qtype: q.kind, Qclass: q.class}}
-	m.Answer, m.Ns, m.Extra = aged(found.Answer, name, age), aged(found.Ns, name, age), aged(found.Extra, name, age)
+	m.Question = []dns.Question{{Name: name, Qtype: q.qtype, Qclass: q.class}}
+	m.Answer, m.Ns, m.Extra = withReducedTTL(found.Answer, name, age), withReducedTTL(found.Ns, name, age), withReducedTTL(found.Extra, name, age)
 	if q.edns {
-		m.SetEdns0(packetSize, q.dnssec)
+		m.SetEdns0(maxUDPSize, q.dnssec)
 	}
 	m.Compress = true
 	m.Truncate(limit)
 	return m.Pack()
 }
 
-// aged copies the records, but for OPT, with what is left of their time. The name asked for is written as it was asked.
-func aged(records []dns.RR, name string, age uint32) []dns.RR {
+// withReducedTTL copies the records, but for OPT, with what is left of their time. The name asked for is written as it was asked.
+func withReducedTTL(records []dns.RR, name string, age uint32) []dns.RR {
 	var all []dns.RR
 	for _, r := range records {
 		header := r.Header()
@@ -112,58 +112,58 @@ func aged(records []dns.RR, name string, age uint32) []dns.RR {
 	return all
 }
 
-// errNobody says that there is no resolver to ask.
-var errNobody = errors.New("forward DNS query: this host has no upstream resolver")
+// errNoUpstream says that there is no resolver to ask.
+var errNoUpstream = errors.New("forward DNS query: this host has no upstream resolver")
 
-// find gives the answer from memory, or from whoever is asked, and how many seconds it is old.
-func (f *forwarder) find(ctx context.Context, key foreign) (*dns.Msg, uint32, error) {
+// resolve gives the answer from memory, or from whoever is asked, and how many seconds it is old.
+func (f *forwarder) resolve(ctx context.Context, key cacheKey) (*dns.Msg, uint32, error) {
 	f.mu.Lock()
-	if found, age, ok := f.cache.find(key, time.Now()); ok {
+	if found, age, ok := f.cache.get(key, time.Now()); ok {
 		f.mu.Unlock()
 		f.counts.cached.Add(1)
 		return found, age, nil
 	}
-	under, ok := f.flights[key]
+	pending, ok := f.inFlight[key]
 	if !ok {
-		under = &flight{done: make(chan struct{})}
-		f.flights[key] = under
+		pending = &pendingQuery{done: make(chan struct{})}
+		f.inFlight[key] = pending
 	}
 	f.mu.Unlock()
 	if ok {
 		select {
-		case <-under.done:
+		case <-pending.done:
 		case <-ctx.Done():
 			return nil, 0, ctx.Err()
 		}
-		if under.answer == nil {
+		if pending.answer == nil {
 			return nil, 0, errors.New("forward DNS query: the same query failed recently")
 		}
-		return under.answer, 0, nil
+		return pending.answer, 0, nil
 	}
-	answer, err := f.ask(ctx, key)
+	answer, err := f.queryUpstreams(ctx, key)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	under.answer = answer
-	delete(f.flights, key)
-	close(under.done)
+	pending.answer = answer
+	delete(f.inFlight, key)
+	close(pending.done)
 	if err == nil {
 		f.cache.add(key, answer, time.Now())
 	}
 	return answer, 0, err
 }
 
-// ask puts the question to one resolver after another, twice, until one has an answer.
-func (f *forwarder) ask(ctx context.Context, key foreign) (*dns.Msg, error) {
-	all := f.order(time.Now())
+// queryUpstreams puts the question to one resolver after another, twice, until one has an answer.
+func (f *forwarder) queryUpstreams(ctx context.Context, key cacheKey) (*dns.Msg, error) {
+	all := f.orderedUpstreams(time.Now())
 	if len(all) == 0 {
-		return nil, errNobody
+		return nil, errNoUpstream
 	}
 	f.counts.forwarded.Add(1)
 	var last error
 	for range 2 {
 		for _, upstream := range all {
 			m, err := exchange(ctx, key, upstream)
-			f.note(upstream, err, time.Now())
+			f.recordResult(upstream, err, time.Now())
 			if err == nil {
 				return m, nil
 			}
@@ -175,52 +175,52 @@ func (f *forwarder) ask(ctx context.Context, key foreign) (*dns.Msg, error) {
 	return nil, last
 }
 
-// order lists the resolvers to ask: never ourselves, and those that did not answer lately at the end.
-func (f *forwarder) order(now time.Time) []string {
-	var ready, resting []string
+// orderedUpstreams lists the resolvers to ask: never ourselves, and those that did not answer lately at the end.
+func (f *forwarder) orderedUpstreams(now time.Time) []string {
+	var ready, backedOff []string
 	configured := f.upstreams()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, upstream := range configured {
 		at, err := netip.ParseAddrPort(upstream)
 		switch {
-		case err != nil || f.isOurs(at):
-		case now.Before(f.resting[upstream]):
-			resting = append(resting, upstream)
+		case err != nil || f.isOwnAddr(at):
+		case now.Before(f.backoffUntil[upstream]):
+			backedOff = append(backedOff, upstream)
 		default:
 			ready = append(ready, upstream)
 		}
 	}
-	all := append(ready, resting...)
+	all := append(ready, backedOff...)
 	return all[:min(len(all), maxUpstreams)]
 }
 
-// note remembers whether a resolver answers.
-func (f *forwarder) note(upstream string, err error, now time.Time) {
+// recordResult remembers whether a resolver answers.
+func (f *forwarder) recordResult(upstream string, err error, now time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	var timeout net.Error
 	if errors.As(err, &timeout) { // it did not answer; a refusal is about the name
-		f.resting[upstream] = now.Add(restTime)
-		for other, until := range f.resting {
+		f.backoffUntil[upstream] = now.Add(upstreamBackoff)
+		for other, until := range f.backoffUntil {
 			if now.After(until) {
-				delete(f.resting, other)
+				delete(f.backoffUntil, other)
 			}
 		}
 	} else {
-		delete(f.resting, upstream)
+		delete(f.backoffUntil, upstream)
 	}
 }
 
 // exchange asks one resolver: by UDP from a port that nobody knows and with an ID that nobody knows, again by TCP if the
 // answer is cut short, and again without EDNS if that is what the resolver does not understand.
-func exchange(ctx context.Context, key foreign, upstream string) (*dns.Msg, error) {
+func exchange(ctx context.Context, key cacheKey, upstream string) (*dns.Msg, error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
 	m := &dns.Msg{}
-	m.SetQuestion(key.name, key.kind)
-	m.CheckingDisabled = key.checking
-	m.SetEdns0(packetSize, key.dnssec)
+	m.SetQuestion(key.name, key.qtype)
+	m.CheckingDisabled = key.checkingDisabled
+	m.SetEdns0(maxUDPSize, key.dnssec)
 	r, err := send(ctx, m, "udp", upstream)
 	if err == nil && (r.Rcode == dns.RcodeFormatError || r.Rcode == dns.RcodeBadVers) {
 		m.Extra = nil
@@ -241,7 +241,7 @@ func exchange(ctx context.Context, key foreign, upstream string) (*dns.Msg, erro
 
 // send sends the question once. An answer with another ID is waited past, one to another question is none.
 func send(ctx context.Context, m *dns.Msg, network, upstream string) (*dns.Msg, error) {
-	client := dns.Client{Net: network, UDPSize: packetSize, Timeout: attemptTimeout}
+	client := dns.Client{Net: network, UDPSize: maxUDPSize, Timeout: attemptTimeout}
 	r, _, err := client.ExchangeContext(ctx, m, upstream)
 	if err != nil && !(r != nil && r.Truncated && network == "udp") { // a record may be cut in its middle
 		return nil, fmt.Errorf("query %s for %s: %w", upstream, m.Question[0].Name, err)

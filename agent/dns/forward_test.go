@@ -14,17 +14,17 @@ import (
 	"github.com/cluster/cluster/agent/dns"
 )
 
-// resolver is another resolver on loopback, by UDP and TCP.
-type resolver struct {
+// fakeResolver is another resolver on loopback, by UDP and TCP.
+type fakeResolver struct {
 	address string
-	asked   atomic.Int64
+	queries atomic.Int64
 }
 
-// resolve starts one that answers with what the function makes of a question. Nil is no answer.
-func resolve(t testing.TB, answer func(network string, m *upstream.Msg) *upstream.Msg) *resolver {
+// startResolver starts one that answers with what the function makes of a question. Nil is no answer.
+func startResolver(t testing.TB, answer func(network string, m *upstream.Msg) *upstream.Msg) *fakeResolver {
 	t.Helper()
-	packets, stream := bothPorts(t)
-	r := &resolver{address: packets.LocalAddr().String()}
+	packets, stream := listenUDPAndTCP(t)
+	r := &fakeResolver{address: packets.LocalAddr().String()}
 	var group sync.WaitGroup
 	t.Cleanup(group.Wait) // after the servers are shut down
 	for _, server := range []*upstream.Server{{PacketConn: packets}, {Listener: stream}} {
@@ -33,7 +33,7 @@ func resolve(t testing.TB, answer func(network string, m *upstream.Msg) *upstrea
 			network = "tcp"
 		}
 		server.Handler = upstream.HandlerFunc(func(w upstream.ResponseWriter, m *upstream.Msg) {
-			r.asked.Add(1)
+			r.queries.Add(1)
 			if reply := answer(network, m); reply != nil {
 				w.WriteMsg(reply)
 			}
@@ -47,8 +47,8 @@ func resolve(t testing.TB, answer func(network string, m *upstream.Msg) *upstrea
 	return r
 }
 
-// bothPorts listens on a port of loopback that is free for UDP and for TCP.
-func bothPorts(t testing.TB) (net.PacketConn, net.Listener) {
+// listenUDPAndTCP listens on a port of loopback that is free for UDP and for TCP.
+func listenUDPAndTCP(t testing.TB) (net.PacketConn, net.Listener) {
 	t.Helper()
 	for range 100 {
 		packets, err := net.ListenPacket("udp", "127.0.0.1:0")
@@ -65,8 +65,8 @@ func bothPorts(t testing.TB) (net.PacketConn, net.Listener) {
 	return nil, nil
 }
 
-// says answers each question with the given records, whose owner "@" is the name asked for.
-func says(rcode int, records ...string) func(string, *upstream.Msg) *upstream.Msg {
+// respondWith answers each question with the given records, whose owner "@" is the name asked for.
+func respondWith(rcode int, records ...string) func(string, *upstream.Msg) *upstream.Msg {
 	return func(_ string, m *upstream.Msg) *upstream.Msg {
 		reply := (&upstream.Msg{}).SetRcode(m, rcode)
 		for _, text := range records {
@@ -87,7 +87,7 @@ func says(rcode int, records ...string) func(string, *upstream.Msg) *upstream.Ms
 	}
 }
 
-func asking(servers ...*resolver) func(*dns.Config) {
+func withUpstreams(servers ...*fakeResolver) func(*dns.Config) {
 	return func(c *dns.Config) {
 		c.Upstreams = func() []string {
 			var all []string
@@ -99,31 +99,31 @@ func asking(servers ...*resolver) func(*dns.Config) {
 	}
 }
 
-func TestOtherNamesAreAskedOfOthersOnce(t *testing.T) {
-	r := resolve(t, says(upstream.RcodeSuccess, "@ 300 IN A 192.0.2.1"))
-	w := start(t, asking(r), demo()...)
+func TestForwardedResponsesAreCached(t *testing.T) {
+	r := startResolver(t, respondWith(upstream.RcodeSuccess, "@ 300 IN A 192.0.2.1"))
+	srv := startServer(t, withUpstreams(r), demoMembers()...)
 	for _, network := range []string{"udp", "tcp", "udp"} {
-		m := w.ask(t, network, "wWw.Example.com.", upstream.TypeA)
-		if got := text(m); got != "NOERROR A 192.0.2.1" || !m.RecursionAvailable || m.Authoritative || m.Answer[0].Header().Name != "wWw.Example.com." {
+		m := srv.query(t, network, "wWw.Example.com.", upstream.TypeA)
+		if got := formatResponse(m); got != "NOERROR A 192.0.2.1" || !m.RecursionAvailable || m.Authoritative || m.Answer[0].Header().Name != "wWw.Example.com." {
 			t.Errorf("%s: %v", network, m)
 		}
 	}
-	w.ask(t, "udp", "www.example.com.", upstream.TypeA)
-	if n := r.asked.Load(); n != 1 {
+	srv.query(t, "udp", "www.example.com.", upstream.TypeA)
+	if n := r.queries.Load(); n != 1 {
 		t.Errorf("it was asked %d times", n)
 	}
-	if c := w.server.Counters(); c.Forwarded != 1 || c.Cached != 3 || c.Queries != 4 {
+	if c := srv.server.Counters(); c.Forwarded != 1 || c.Cached != 3 || c.Queries != 4 {
 		t.Errorf("%+v", c)
 	}
 	m := &upstream.Msg{}
 	m.SetQuestion("www.example.com.", upstream.TypeA)
 	m.RecursionDesired = false
-	if got := text(w.exchange(t, "udp", m)); got != "REFUSED" {
+	if got := formatResponse(srv.exchange(t, "udp", m)); got != "REFUSED" {
 		t.Errorf("who does not want others to be asked: %s", got)
 	}
 }
 
-func TestThatThereIsNothingIsRememberedAsLongAsTheZoneSays(t *testing.T) {
+func TestNegativeCachingFollowsSOA(t *testing.T) {
 	for _, test := range []struct {
 		records []string
 		asked   int64
@@ -132,58 +132,58 @@ func TestThatThereIsNothingIsRememberedAsLongAsTheZoneSays(t *testing.T) {
 		{[]string{"example.com. 300 IN SOA a. b. 1 2 3 4 0"}, 2},
 		{nil, 2},
 	} {
-		r := resolve(t, says(upstream.RcodeNameError, test.records...))
-		w := start(t, asking(r))
+		r := startResolver(t, respondWith(upstream.RcodeNameError, test.records...))
+		srv := startServer(t, withUpstreams(r))
 		for range 2 {
-			if m := w.ask(t, "udp", "no.example.com.", upstream.TypeA); m.Rcode != upstream.RcodeNameError {
+			if m := srv.query(t, "udp", "no.example.com.", upstream.TypeA); m.Rcode != upstream.RcodeNameError {
 				t.Errorf("%v", m)
 			}
 		}
-		if n := r.asked.Load(); n != test.asked {
+		if n := r.queries.Load(); n != test.asked {
 			t.Errorf("%v: asked %d times, want %d", test.records, n, test.asked)
 		}
 	}
 }
 
-func TestAResolverThatFailsIsPassedOver(t *testing.T) {
-	good := resolve(t, says(upstream.RcodeSuccess, "@ 0 IN A 192.0.2.1"))
+func TestFailingUpstreamIsSkipped(t *testing.T) {
+	good := startResolver(t, respondWith(upstream.RcodeSuccess, "@ 0 IN A 192.0.2.1"))
 	for name, bad := range map[string]func(string, *upstream.Msg) *upstream.Msg{
-		"fails":    says(upstream.RcodeServerFailure),
-		"refuses":  says(upstream.RcodeRefused),
+		"fails":    respondWith(upstream.RcodeServerFailure),
+		"refuses":  respondWith(upstream.RcodeRefused),
 		"is quiet": func(string, *upstream.Msg) *upstream.Msg { return nil },
 		"answers another question": func(_ string, m *upstream.Msg) *upstream.Msg {
 			m.Question[0].Name = "evil.example.com."
-			return says(upstream.RcodeSuccess, "@ 300 IN A 203.0.113.1")("", m)
+			return respondWith(upstream.RcodeSuccess, "@ 300 IN A 203.0.113.1")("", m)
 		},
 		"answers with another ID": func(_ string, m *upstream.Msg) *upstream.Msg {
 			m.Id++
-			return says(upstream.RcodeSuccess, "@ 300 IN A 203.0.113.1")("", m)
+			return respondWith(upstream.RcodeSuccess, "@ 300 IN A 203.0.113.1")("", m)
 		},
 		"asks": func(_ string, m *upstream.Msg) *upstream.Msg { return m },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			first := resolve(t, bad)
-			w := start(t, asking(first, good))
+			first := startResolver(t, bad)
+			srv := startServer(t, withUpstreams(first, good))
 			for range 2 {
-				if got := text(w.ask(t, "udp", "www.example.com.", upstream.TypeA)); got != "NOERROR A 192.0.2.1" {
+				if got := formatResponse(srv.query(t, "udp", "www.example.com.", upstream.TypeA)); got != "NOERROR A 192.0.2.1" {
 					t.Error(got)
 				}
 			}
-			if n := first.asked.Load(); name == "is quiet" && n != 1 {
+			if n := first.queries.Load(); name == "is quiet" && n != 1 {
 				t.Errorf("who does not answer was asked %d times", n)
 			}
 		})
 	}
 }
 
-func TestWithNobodyToAskOrWithoutAnAnswerThereIsAWord(t *testing.T) {
-	w := start(t, nil)
-	if got := text(w.ask(t, "udp", "example.com.", upstream.TypeA)); got != "REFUSED" {
+func TestForwardingFailureReturnsErrorCode(t *testing.T) {
+	srv := startServer(t, nil)
+	if got := formatResponse(srv.query(t, "udp", "example.com.", upstream.TypeA)); got != "REFUSED" {
 		t.Errorf("nobody to ask: %s", got)
 	}
-	failing := start(t, asking(resolve(t, says(upstream.RcodeServerFailure))))
-	if got := text(failing.ask(t, "udp", "example.com.", upstream.TypeA)); got != "SERVFAIL" {
+	failing := startServer(t, withUpstreams(startResolver(t, respondWith(upstream.RcodeServerFailure))))
+	if got := formatResponse(failing.query(t, "udp", "example.com.", upstream.TypeA)); got != "SERVFAIL" {
 		t.Errorf("nobody answers: %s", got)
 	}
 	if c := failing.server.Counters(); c.Failed != 1 {
@@ -191,115 +191,115 @@ func TestWithNobodyToAskOrWithoutAnAnswerThereIsAWord(t *testing.T) {
 	}
 }
 
-func TestALongAnswerIsFetchedByTCP(t *testing.T) {
-	r := resolve(t, func(network string, m *upstream.Msg) *upstream.Msg {
+func TestTruncatedUpstreamResponseIsRetriedOverTCP(t *testing.T) {
+	r := startResolver(t, func(network string, m *upstream.Msg) *upstream.Msg {
 		var records []string
 		for n := range 200 {
 			records = append(records, fmt.Sprintf("@ 300 IN A 192.0.2.%d", n))
 		}
-		reply := says(upstream.RcodeSuccess, records...)(network, m)
+		reply := respondWith(upstream.RcodeSuccess, records...)(network, m)
 		if network == "udp" {
 			reply.Truncate(512)
 		}
 		return reply
 	})
-	w := start(t, asking(r))
-	if m := w.ask(t, "tcp", "long.example.com.", upstream.TypeA); m.Truncated || len(m.Answer) != 200 {
+	srv := startServer(t, withUpstreams(r))
+	if m := srv.query(t, "tcp", "long.example.com.", upstream.TypeA); m.Truncated || len(m.Answer) != 200 {
 		t.Errorf("by TCP: truncated %v with %d answers", m.Truncated, len(m.Answer))
 	}
-	if m := w.ask(t, "udp", "long.example.com.", upstream.TypeA); !m.Truncated {
+	if m := srv.query(t, "udp", "long.example.com.", upstream.TypeA); !m.Truncated {
 		t.Errorf("by UDP: not truncated with %d answers", len(m.Answer))
 	}
 }
 
-func TestAResolverWithoutEDNSIsAskedWithout(t *testing.T) {
-	r := resolve(t, func(network string, m *upstream.Msg) *upstream.Msg {
+func TestUpstreamWithoutEDNSIsRetried(t *testing.T) {
+	r := startResolver(t, func(network string, m *upstream.Msg) *upstream.Msg {
 		if m.IsEdns0() != nil {
 			return (&upstream.Msg{}).SetRcodeFormatError(m)
 		}
-		return says(upstream.RcodeSuccess, "@ 300 IN A 192.0.2.1")(network, m)
+		return respondWith(upstream.RcodeSuccess, "@ 300 IN A 192.0.2.1")(network, m)
 	})
-	w := start(t, asking(r))
-	if got := text(w.ask(t, "udp", "www.example.com.", upstream.TypeA)); got != "NOERROR A 192.0.2.1" {
+	srv := startServer(t, withUpstreams(r))
+	if got := formatResponse(srv.query(t, "udp", "www.example.com.", upstream.TypeA)); got != "NOERROR A 192.0.2.1" {
 		t.Error(got)
 	}
 }
 
-// TestManyWhoAskTheSameMakeOneQuestion: only one is under way at a time.
-func TestManyWhoAskTheSameMakeOneQuestion(t *testing.T) {
+// TestConcurrentQueriesAreCoalesced: only one is under way at a time.
+func TestConcurrentQueriesAreCoalesced(t *testing.T) {
 	open := make(chan struct{})
-	r := resolve(t, func(network string, m *upstream.Msg) *upstream.Msg {
+	r := startResolver(t, func(network string, m *upstream.Msg) *upstream.Msg {
 		<-open
-		return says(upstream.RcodeSuccess, "@ 300 IN A 192.0.2.1")(network, m)
+		return respondWith(upstream.RcodeSuccess, "@ 300 IN A 192.0.2.1")(network, m)
 	})
-	w := start(t, asking(r))
+	srv := startServer(t, withUpstreams(r))
 	var group sync.WaitGroup
 	for range 20 {
 		group.Go(func() {
-			if got := text(w.ask(t, "udp", "www.example.com.", upstream.TypeA)); got != "NOERROR A 192.0.2.1" {
+			if got := formatResponse(srv.query(t, "udp", "www.example.com.", upstream.TypeA)); got != "NOERROR A 192.0.2.1" {
 				t.Error(got)
 			}
 		})
 	}
-	waitFor(t, "all have asked", func() bool { return w.server.Counters().Queries == 20 })
+	waitFor(t, "all have asked", func() bool { return srv.server.Counters().Queries == 20 })
 	close(open)
 	group.Wait()
-	if n := r.asked.Load(); n != 1 {
+	if n := r.queries.Load(); n != 1 {
 		t.Errorf("it was asked %d times", n)
 	}
 }
 
-// TestWeAreNotAskedByOurselves: a resolver that is this server is passed over; one that asks us back ends in a failure,
+// TestForwardingLoopsAreAvoided: a resolver that is this server is passed over; one that asks us back ends in a failure,
 // not in a storm.
-func TestWeAreNotAskedByOurselves(t *testing.T) {
+func TestForwardingLoopsAreAvoided(t *testing.T) {
 	t.Parallel()
 	var us atomic.Pointer[string]
-	w := start(t, func(c *dns.Config) {
+	srv := startServer(t, func(c *dns.Config) {
 		c.Listen = []string{"0.0.0.0:0"}
 		c.Upstreams = func() []string {
 			return []string{net.JoinHostPort("127.0.0.1", *us.Load()), net.JoinHostPort("127.7.7.7", *us.Load())}
 		}
 	})
-	_, port, _ := net.SplitHostPort(w.address)
+	_, port, _ := net.SplitHostPort(srv.address)
 	us.Store(&port)
-	w.address = net.JoinHostPort("127.0.0.1", port)
-	if got := text(w.ask(t, "udp", "example.com.", upstream.TypeA)); got != "REFUSED" {
+	srv.address = net.JoinHostPort("127.0.0.1", port)
+	if got := formatResponse(srv.query(t, "udp", "example.com.", upstream.TypeA)); got != "REFUSED" {
 		t.Errorf("only ourselves to ask: %s", got)
 	}
 
-	back := resolve(t, func(_ string, m *upstream.Msg) *upstream.Msg {
+	back := startResolver(t, func(_ string, m *upstream.Msg) *upstream.Msg {
 		r, _, err := (&upstream.Client{Timeout: 10 * time.Second}).Exchange(m, *us.Load())
 		if err != nil {
 			return nil
 		}
 		return r
 	})
-	loop := start(t, asking(back))
+	loop := startServer(t, withUpstreams(back))
 	us.Store(&loop.address)
-	if got := text(loop.ask(t, "udp", "example.com.", upstream.TypeA)); got != "SERVFAIL" {
+	if got := formatResponse(loop.query(t, "udp", "example.com.", upstream.TypeA)); got != "SERVFAIL" {
 		t.Errorf("a loop: %s", got)
 	}
-	if n := back.asked.Load(); n > 10 {
+	if n := back.queries.Load(); n > 10 {
 		t.Errorf("the loop went round %d times", n)
 	}
 }
 
-func TestOnlyWhoIsNearMayAskForOtherNames(t *testing.T) {
-	r := resolve(t, says(upstream.RcodeSuccess, "@ 300 IN A 192.0.2.1"))
-	w := start(t, func(c *dns.Config) {
-		asking(r)(c)
+func TestOnlyLocalClientsMayRecurse(t *testing.T) {
+	r := startResolver(t, respondWith(upstream.RcodeSuccess, "@ 300 IN A 192.0.2.1"))
+	srv := startServer(t, func(c *dns.Config) {
+		withUpstreams(r)(c)
 		c.Near = func(client netip.Addr) bool { return client != netip.MustParseAddr("127.0.0.1") }
-	}, demo()...)
+	}, demoMembers()...)
 	for _, network := range []string{"udp", "tcp"} {
-		m := w.ask(t, network, "www.example.com.", upstream.TypeA)
+		m := srv.query(t, network, "www.example.com.", upstream.TypeA)
 		if m.Rcode != upstream.RcodeRefused || m.RecursionAvailable {
 			t.Errorf("%s: %v", network, m)
 		}
-		if m := w.ask(t, network, "node1.node.cluster.internal.", upstream.TypeA); len(m.Answer) != 1 || m.RecursionAvailable {
+		if m := srv.query(t, network, "node1.node.cluster.internal.", upstream.TypeA); len(m.Answer) != 1 || m.RecursionAvailable {
 			t.Errorf("%s: %v", network, m)
 		}
 	}
-	if r.asked.Load() != 0 || w.server.Counters().Refused != 2 {
-		t.Errorf("asked %d, %+v", r.asked.Load(), w.server.Counters())
+	if r.queries.Load() != 0 || srv.server.Counters().Refused != 2 {
+		t.Errorf("asked %d, %+v", r.queries.Load(), srv.server.Counters())
 	}
 }

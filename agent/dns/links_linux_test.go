@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestContainersOfThisMachineAreNear makes a bridge with one end of a pair, as engines do.
-func TestContainersOfThisMachineAreNear(t *testing.T) {
+// TestLocalContainersAreLocalClients makes a bridge with one end of a pair, as engines do.
+func TestLocalContainersAreLocalClients(t *testing.T) {
 	if testing.Short() || os.Geteuid() != 0 {
 		t.Skip("needs root")
 	}
@@ -25,12 +25,12 @@ func TestContainersOfThisMachineAreNear(t *testing.T) {
 	ip("addr", "add", "198.18.77.1/24", "dev", "cluster-near0")
 	ip("link", "add", "cluster-near1", "type", "veth", "peer", "name", "cluster-near2")
 	ip("link", "set", "cluster-near1", "master", "cluster-near0")
-	m := &machine{}
-	if !m.near(netip.MustParseAddr("198.18.77.9")) || m.near(netip.MustParseAddr("198.18.78.9")) {
-		t.Errorf("networks of containers: %v", m.look().networks)
+	m := &hostInfo{}
+	if !m.isLocalClient(netip.MustParseAddr("198.18.77.9")) || m.isLocalClient(netip.MustParseAddr("198.18.78.9")) {
+		t.Errorf("networks of containers: %v", m.addrs().networks)
 	}
 	kinds := map[string]bool{}
-	all, err := links()
+	all, err := listLinks()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -46,7 +46,7 @@ func FuzzLinkKind(f *testing.F) {
 	f.Add([]byte("\x0b\x00\x01\x00bridge\x00\x00"))
 	f.Add([]byte("\x05\x00\x02\x00x\x00\x00\x00\x09\x00\x01\x00veth\x00"))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		if kind := kindOf(data); len(kind) > len(data) {
+		if kind := parseLinkKind(data); len(kind) > len(data) {
 			t.Errorf("%q of %q", kind, data)
 		}
 	})

@@ -2,5 +2,5 @@
 
 package dns
 
-// links knows none: only Linux has containers.
-func links() ([]link, error) { return nil, nil }
+// listLinks knows none: only Linux has containers.
+func listLinks() ([]linkInfo, error) { return nil, nil }

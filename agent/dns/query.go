@@ -11,18 +11,18 @@ const (
 	maxName    = 255 // of a name on the wire (RFC 1035)
 	maxLabel   = 63
 
-	bitResponse  = 1 << 15
-	bitAuthority = 1 << 10
-	bitTruncated = 1 << 9
-	bitDesired   = 1 << 8 // recursion
-	bitAvailable = 1 << 7 // recursion
-	bitChecking  = 1 << 4 // disabled
-	opcodeMask   = 0xf << 11
+	bitResponse           = 1 << 15
+	bitAuthoritative      = 1 << 10
+	bitTruncated          = 1 << 9
+	bitRecursionDesired   = 1 << 8 // recursion
+	bitRecursionAvailable = 1 << 7 // recursion
+	bitCheckingDisabled   = 1 << 4 // disabled
+	opcodeMask            = 0xf << 11
 
 	bitDNSSEC = 1 << 15 // in the TTL of an OPT record
 
-	// maxRecords is how many records after the question are looked at.
-	maxRecords = 8
+	// maxAdditionalRecords is how many records after the question are looked at.
+	maxAdditionalRecords = 8
 )
 
 // query is a packet that asks one question.
@@ -30,7 +30,7 @@ type query struct {
 	id      uint16
 	flags   uint16 // as they came
 	name    []byte // as it was asked, with the zero at its end; part of the packet
-	kind    uint16 // of the records asked for
+	qtype   uint16 // of the records asked for
 	class   uint16
 	edns    bool
 	dnssec  bool
@@ -38,9 +38,9 @@ type query struct {
 	size    uint16 // of the packets that the client takes; 512 without EDNS
 }
 
-// parse reads a packet. If rcode is not 0, the packet is answered with it alone; ok is false if it is not answered at
+// parseQuery reads a packet. If rcode is not 0, the packet is answered with it alone; ok is false if it is not answered at
 // all: it is no query, and whoever sent it might answer the answer.
-func parse(packet []byte) (q query, rcode int, ok bool) {
+func parseQuery(packet []byte) (q query, rcode int, ok bool) {
 	if len(packet) < headerSize {
 		return q, 0, false
 	}
@@ -54,27 +54,27 @@ func parse(packet []byte) (q query, rcode int, ok bool) {
 		return q, dns.RcodeNotImplemented, true
 	}
 	answers, authority, extra := binary.BigEndian.Uint16(packet[6:]), binary.BigEndian.Uint16(packet[8:]), binary.BigEndian.Uint16(packet[10:])
-	if binary.BigEndian.Uint16(packet[4:]) != 1 || answers != 0 || authority != 0 || extra > maxRecords {
+	if binary.BigEndian.Uint16(packet[4:]) != 1 || answers != 0 || authority != 0 || extra > maxAdditionalRecords {
 		return q, dns.RcodeFormatError, true
 	}
-	end := plainName(packet, headerSize)
+	end := nameEnd(packet, headerSize)
 	if end < 0 || len(packet) < end+4 {
 		return q, dns.RcodeFormatError, true
 	}
 	q.name = packet[headerSize:end]
-	q.kind = binary.BigEndian.Uint16(packet[end:])
+	q.qtype = binary.BigEndian.Uint16(packet[end:])
 	q.class = binary.BigEndian.Uint16(packet[end+2:])
 	rest := packet[end+4:]
 	for range extra {
-		if rest = q.record(rest); rest == nil {
+		if rest = q.parseAdditional(rest); rest == nil {
 			return q, dns.RcodeFormatError, true
 		}
 	}
 	return q, 0, true
 }
 
-// plainName is where the name that begins at a position ends, negative if it is none. Questions have no pointers.
-func plainName(packet []byte, at int) int {
+// nameEnd is where the name that begins at a position ends, negative if it is none. Questions have no pointers.
+func nameEnd(packet []byte, at int) int {
 	from := at
 	for at < len(packet) && at-from < maxName {
 		n := int(packet[at])
@@ -90,12 +90,12 @@ func plainName(packet []byte, at int) int {
 	return -1
 }
 
-// record reads one additional record and returns what follows, nil if it is none or a second OPT.
-func (q *query) record(data []byte) []byte {
+// parseAdditional reads one additional record and returns what follows, nil if it is none or a second OPT.
+func (q *query) parseAdditional(data []byte) []byte {
 	at := 0
 	if len(data) > 1 && data[0]&0xc0 == 0xc0 {
 		at = 2
-	} else if at = plainName(data, 0); at < 0 {
+	} else if at = nameEnd(data, 0); at < 0 {
 		return nil
 	}
 	if len(data) < at+10 {
@@ -128,8 +128,8 @@ func appendLower(to, name []byte) []byte {
 	return to
 }
 
-// labels cuts a name in wire form, which is valid, into its labels.
-func labels(name []byte) []string {
+// splitLabels cuts a name in wire form, which is valid, into its labels.
+func splitLabels(name []byte) []string {
 	var all []string
 	for len(name) > 0 && name[0] != 0 {
 		n := int(name[0])

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// stubs are the files in which those who put a resolver of their own on 127.x say whom it asks.
-var stubs = []string{"/run/systemd/resolve/resolv.conf", "/run/NetworkManager/no-stub-resolv.conf"}
+// stubUpstreamFiles are the files in which those who put a resolver of their own on 127.x say whom it asks.
+var stubUpstreamFiles = []string{"/run/systemd/resolve/resolv.conf", "/run/NetworkManager/no-stub-resolv.conf"}
 
 // maxResolvConf is how much of such a file is read.
 const maxResolvConf = 64 << 10
@@ -21,7 +21,7 @@ const maxResolvConf = 64 << 10
 // itself, such as systemd's, those that this one asks are given instead, as far as they can be found out: it might be
 // told to ask us. The file is read again when it has changed. Without a file there is no resolver.
 func Upstreams(path string) func() []string {
-	r := &resolvConf{path: path, stubs: stubs}
+	r := &resolvConf{path: path, stubs: stubUpstreamFiles}
 	return r.servers
 }
 
@@ -30,19 +30,19 @@ type resolvConf struct {
 	path  string
 	stubs []string
 
-	mu     sync.Mutex
-	looked time.Time
-	state  string // of the files, as last read
-	last   []string
+	mu          sync.Mutex
+	checkedAt   time.Time
+	fingerprint string // of the files, as last read
+	last        []string
 }
 
 func (r *resolvConf) servers() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if now := time.Now(); now.Sub(r.looked) >= time.Second || now.Before(r.looked) {
-		r.looked = now
-		if state := r.stat(); state != r.state || r.last == nil {
-			r.state, r.last = state, readServers(r.path, r.stubs)
+	if now := time.Now(); now.Sub(r.checkedAt) >= time.Second || now.Before(r.checkedAt) {
+		r.checkedAt = now
+		if state := r.stat(); state != r.fingerprint || r.last == nil {
+			r.fingerprint, r.last = state, readServers(r.path, r.stubs)
 		}
 	}
 	return r.last
@@ -66,8 +66,8 @@ func readServers(path string, stubs []string) []string {
 		return servers
 	}
 	for _, stub := range stubs {
-		if behind := readResolvConf(stub); len(behind) > 0 && !onlyLoopback(behind) {
-			return behind
+		if upstreams := readResolvConf(stub); len(upstreams) > 0 && !onlyLoopback(upstreams) {
+			return upstreams
 		}
 	}
 	return servers

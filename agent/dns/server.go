@@ -18,29 +18,29 @@ import (
 // Server answers on some addresses. Open makes one, Run answers, and both ends of its life are in the hands of who has
 // opened it.
 type Server struct {
-	config  Config
-	zone    *zone
-	forward *forwarder
-	near    func(netip.Addr) bool
-	slow    counts // of all but the goroutines that read packets
+	config       Config
+	zone         *zone
+	forwarder    *forwarder
+	mayRecurse   func(netip.Addr) bool
+	sharedCounts atomicCounters // of all but the goroutines that read packets
 
-	open    sync.Mutex // guards what is listened on
-	packets []*packetConn
-	streams []net.Listener
-	asked   map[string][]syscall.Conn           // what Listen opened, by its address
-	answer  func([]*packetConn, []net.Listener) // has them answered, while Run does; else nil
-	closed  bool
+	listenMu      sync.Mutex // guards what is listened on
+	packets       []*packetConn
+	streams       []net.Listener
+	socketsByAddr map[string][]syscall.Conn           // what Listen opened, by its address
+	serveSockets  func([]*packetConn, []net.Listener) // has them answered, while Run does; else nil
+	closed        bool
 
-	mu    sync.Mutex
-	conns map[netip.Addr]int // TCP connections of each client
-	total int                // of them
+	mu         sync.Mutex
+	conns      map[netip.Addr]int // TCP connections of each client
+	totalConns int                // of them
 }
 
 // packetConn is a UDP socket and what its reader counts.
 type packetConn struct {
 	batchConn
 	local  net.Addr
-	counts counts
+	counts atomicCounters
 }
 
 // Open listens. The server must be run, or closed.
@@ -50,10 +50,10 @@ func Open(config Config) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Server{config: config, zone: zone, conns: map[netip.Addr]int{}, asked: map[string][]syscall.Conn{}}
-	machine := &machine{}
-	if s.near = config.Near; s.near == nil {
-		s.near = machine.near
+	s := &Server{config: config, zone: zone, conns: map[netip.Addr]int{}, socketsByAddr: map[string][]syscall.Conn{}}
+	host := &hostInfo{}
+	if s.mayRecurse = config.Near; s.mayRecurse == nil {
+		s.mayRecurse = host.isLocalClient
 	}
 	for _, conn := range config.Packets {
 		s.packets = append(s.packets, &packetConn{batchConn: newBatchConn(conn), local: conn.LocalAddr()})
@@ -65,7 +65,7 @@ func Open(config Config) (*Server, error) {
 			return nil, err
 		}
 	}
-	s.forward = newForwarder(config.Upstreams, s.isOurs(machine), &s.slow)
+	s.forwarder = newForwarder(config.Upstreams, s.ownAddrFunc(host), &s.sharedCounts)
 	return s, nil
 }
 
@@ -85,8 +85,8 @@ func (s *Server) Listen(address string) error {
 }
 
 func (s *Server) listen(address string) error {
-	s.open.Lock()
-	defer s.open.Unlock()
+	s.listenMu.Lock()
+	defer s.listenMu.Unlock()
 	packets, streams := len(s.packets), len(s.streams)
 	err := net.ErrClosed
 	if !s.closed {
@@ -95,18 +95,18 @@ func (s *Server) listen(address string) error {
 	if err != nil {
 		return fmt.Errorf("listen for DNS on %s: %w", address, err)
 	}
-	if s.answer != nil {
-		s.answer(s.packets[packets:], s.streams[streams:])
+	if s.serveSockets != nil {
+		s.serveSockets(s.packets[packets:], s.streams[streams:])
 	}
 	return nil
 }
 
 // Sockets are all that is listened on, by the addresses that were asked for, TCP before UDP.
 func (s *Server) Sockets() map[string][]syscall.Conn {
-	s.open.Lock()
-	defer s.open.Unlock()
-	all := make(map[string][]syscall.Conn, len(s.asked))
-	for address, sockets := range s.asked {
+	s.listenMu.Lock()
+	defer s.listenMu.Unlock()
+	all := make(map[string][]syscall.Conn, len(s.socketsByAddr))
+	for address, sockets := range s.socketsByAddr {
 		all[address] = slices.Clone(sockets)
 	}
 	return all
@@ -141,7 +141,7 @@ func (s *Server) listenLocked(address string) (err error) {
 			sockets = append(sockets, conn)
 		}
 	}
-	s.asked[address] = sockets
+	s.socketsByAddr[address] = sockets
 	return nil
 }
 
@@ -153,12 +153,12 @@ func closeAll(packets []net.PacketConn) error {
 	return errors.Join(errs...)
 }
 
-// isOurs reports whether a resolver's address is one that we answer on ourselves.
-func (s *Server) isOurs(machine *machine) func(netip.AddrPort) bool {
+// ownAddrFunc reports whether a resolver's address is one that we answer on ourselves.
+func (s *Server) ownAddrFunc(host *hostInfo) func(netip.AddrPort) bool {
 	return func(upstream netip.AddrPort) bool {
 		to := upstream.Addr().Unmap()
-		for _, at := range s.listening() {
-			if at.Port() == upstream.Port() && (at.Addr() == to || at.Addr().IsUnspecified() && (to.IsUnspecified() || machine.isOwn(to))) {
+		for _, at := range s.listenAddrs() {
+			if at.Port() == upstream.Port() && (at.Addr() == to || at.Addr().IsUnspecified() && (to.IsUnspecified() || host.isOwn(to))) {
 				return true
 			}
 		}
@@ -166,28 +166,28 @@ func (s *Server) isOurs(machine *machine) func(netip.AddrPort) bool {
 	}
 }
 
-// listening are the addresses of all sockets.
-func (s *Server) listening() []netip.AddrPort {
-	s.open.Lock()
-	defer s.open.Unlock()
-	var ours []netip.AddrPort
+// listenAddrs are the addresses of all sockets.
+func (s *Server) listenAddrs() []netip.AddrPort {
+	s.listenMu.Lock()
+	defer s.listenMu.Unlock()
+	var addrs []netip.AddrPort
 	for _, stream := range s.streams {
 		if at, ok := stream.Addr().(*net.TCPAddr); ok {
-			ours = append(ours, netip.AddrPortFrom(at.AddrPort().Addr().Unmap(), uint16(at.Port)))
+			addrs = append(addrs, netip.AddrPortFrom(at.AddrPort().Addr().Unmap(), uint16(at.Port)))
 		}
 	}
 	for _, conn := range s.packets {
 		if at, ok := conn.local.(*net.UDPAddr); ok {
-			ours = append(ours, netip.AddrPortFrom(at.AddrPort().Addr().Unmap(), uint16(at.Port)))
+			addrs = append(addrs, netip.AddrPortFrom(at.AddrPort().Addr().Unmap(), uint16(at.Port)))
 		}
 	}
-	return ours
+	return addrs
 }
 
 // Addresses are those that are listened on by TCP, UDP being the same, in the order of the configuration.
 func (s *Server) Addresses() []net.Addr {
-	s.open.Lock()
-	defer s.open.Unlock()
+	s.listenMu.Lock()
+	defer s.listenMu.Unlock()
 	all := make([]net.Addr, len(s.streams))
 	for i, stream := range s.streams {
 		all[i] = stream.Addr()
@@ -198,9 +198,9 @@ func (s *Server) Addresses() []net.Addr {
 // Counters says what was done so far.
 func (s *Server) Counters() Counters {
 	var sum Counters
-	s.slow.addTo(&sum)
-	s.open.Lock()
-	defer s.open.Unlock()
+	s.sharedCounts.addTo(&sum)
+	s.listenMu.Lock()
+	defer s.listenMu.Unlock()
 	for _, conn := range s.packets {
 		conn.counts.addTo(&sum)
 	}
@@ -209,8 +209,8 @@ func (s *Server) Counters() Counters {
 
 // Close ends a server that is not run.
 func (s *Server) Close() error {
-	s.open.Lock()
-	defer s.open.Unlock()
+	s.listenMu.Lock()
+	defer s.listenMu.Unlock()
 	s.closed = true
 	var errs []error
 	for _, conn := range s.packets {
@@ -228,10 +228,10 @@ func (s *Server) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	var forwards errgroup.Group
 	forwards.SetLimit(maxForwards)
-	answer := func(packets []*packetConn, streams []net.Listener) {
+	serveSockets := func(packets []*packetConn, streams []net.Listener) {
 		for _, conn := range packets {
 			group.Go(func() error {
-				if err := s.answerPackets(ctx, conn, &forwards); err != nil {
+				if err := s.serveUDP(ctx, conn, &forwards); err != nil {
 					return fmt.Errorf("serve DNS on %s: %w", conn.local, err)
 				}
 				return nil
@@ -246,15 +246,15 @@ func (s *Server) Run(ctx context.Context) error {
 			})
 		}
 	}
-	s.open.Lock()
-	s.answer = answer
-	answer(s.packets, s.streams)
-	s.open.Unlock()
+	s.listenMu.Lock()
+	s.serveSockets = serveSockets
+	serveSockets(s.packets, s.streams)
+	s.listenMu.Unlock()
 	group.Go(func() error { // as long as others may be added, so that nobody adds to a group that has ended
 		<-ctx.Done()
-		s.open.Lock()
-		defer s.open.Unlock()
-		s.answer = nil
+		s.listenMu.Lock()
+		defer s.listenMu.Unlock()
+		s.serveSockets = nil
 		return nil
 	})
 	stop := context.AfterFunc(ctx, func() { s.Close() })
@@ -266,7 +266,7 @@ func (s *Server) Run(ctx context.Context) error {
 }
 
 // refuse appends the answer to a question for a name that is not ours, from a client that may not ask it here.
-func (s *Server) refuse(out []byte, q *query, c *counts) []byte {
+func (s *Server) refuse(out []byte, q *query, c *atomicCounters) []byte {
 	c.refused.Add(1)
 	return appendError(out, q, dns.RcodeRefused)
 }

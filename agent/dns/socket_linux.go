@@ -83,9 +83,9 @@ func newBatchConn(conn net.PacketConn) batchConn {
 	return batchUDP{udp, c}
 }
 
-// sourceOf turns what came with a packet, in place, into what has its answer sent from the address to which it came. The
+// replyControlMessage turns what came with a packet, in place, into what has its answer sent from the address to which it came. The
 // way that the answer takes is left to the routes, except between addresses that mean something on one link only.
-func sourceOf(oob []byte) []byte {
+func replyControlMessage(oob []byte) []byte {
 	data := unix.CmsgLen(0)
 	if len(oob) < data {
 		return nil

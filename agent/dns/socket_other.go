@@ -14,4 +14,4 @@ func listenPackets(address string, _ int) ([]net.PacketConn, error) {
 
 func newBatchConn(conn net.PacketConn) batchConn { return plainConn{conn} }
 
-func sourceOf([]byte) []byte { return nil }
+func replyControlMessage([]byte) []byte { return nil }

@@ -33,58 +33,58 @@ func (s *Server) accept(ctx context.Context, listener net.Listener) error {
 			if failures++; failures > maxFailures {
 				return err
 			}
-			rest(ctx, time.Duration(failures)*10*time.Millisecond)
+			sleep(ctx, time.Duration(failures)*10*time.Millisecond)
 			continue
 		}
 		failures = 0
 		client := addressOf(conn.RemoteAddr())
-		if !s.enter(client) {
-			s.slow.dropped.Add(1)
+		if !s.acquireConn(client) {
+			s.sharedCounts.dropped.Add(1)
 			conn.Close()
 			continue
 		}
 		group.Go(func() error {
-			defer s.leave(client)
-			s.serve(ctx, conn, client)
+			defer s.releaseConn(client)
+			s.serveTCP(ctx, conn, client)
 			return nil
 		})
 	}
 }
 
-// rest waits for a while, or for the end of the context.
-func rest(ctx context.Context, d time.Duration) {
+// sleep waits for a while, or for the end of the context.
+func sleep(ctx context.Context, d time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
 	<-ctx.Done()
 }
 
-// enter counts a connection of the client, unless there are enough.
-func (s *Server) enter(client netip.Addr) bool {
+// acquireConn counts a connection of the client, unless there are enough.
+func (s *Server) acquireConn(client netip.Addr) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.total >= maxConns || s.conns[client] >= maxPerHost {
+	if s.totalConns >= maxConns || s.conns[client] >= maxConnsPerHost {
 		return false
 	}
-	s.total++
+	s.totalConns++
 	s.conns[client]++
 	return true
 }
 
-func (s *Server) leave(client netip.Addr) {
+func (s *Server) releaseConn(client netip.Addr) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.total--
+	s.totalConns--
 	if s.conns[client]--; s.conns[client] == 0 {
 		delete(s.conns, client)
 	}
 }
 
-// serve answers the questions of a connection one after another. A client that is slow to ask or to read is left.
-func (s *Server) serve(ctx context.Context, conn net.Conn, client netip.Addr) {
+// serveTCP answers the questions of a connection one after another. A client that is slow to ask or to read is left.
+func (s *Server) serveTCP(ctx context.Context, conn net.Conn, client netip.Addr) {
 	defer conn.Close()
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()
-	a := newAnswerer(s.zone, &s.slow, s.near)
+	a := newResponder(s.zone, &s.sharedCounts, s.mayRecurse)
 	in := bufio.NewReader(conn)
 	var packet, out []byte
 	for {
@@ -96,23 +96,23 @@ func (s *Server) serve(ctx context.Context, conn net.Conn, client netip.Addr) {
 			return
 		}
 		n := int(binary.BigEndian.Uint16(size[:]))
-		if n > maxQuestion {
-			s.slow.malformed.Add(1)
+		if n > maxQuerySize {
+			s.sharedCounts.malformed.Add(1)
 			return
 		}
 		packet = append(packet[:0], make([]byte, n)...)
 		if _, err := io.ReadFull(in, packet); err != nil {
 			return
 		}
-		a.use(s.config.Catalog())
+		a.setCatalog(s.config.Catalog())
 		out = append(out[:0], 0, 0)
-		reply, q, what := a.reply(out, packet, client, dns.MaxMsgSize)
+		reply, q, action := a.reply(out, packet, client, dns.MaxMsgSize)
 		switch {
-		case what == verdictDrop:
+		case action == actionDrop:
 			return
-		case what == verdictForward && s.near(client):
-			reply = append(out, s.forwardNow(ctx, &q)...)
-		case what == verdictForward:
+		case action == actionForward && s.mayRecurse(client):
+			reply = append(out, s.forwardTCP(ctx, &q)...)
+		case action == actionForward:
 			reply = s.refuse(out, &q, a.counts)
 		}
 		out = reply
@@ -126,8 +126,8 @@ func (s *Server) serve(ctx context.Context, conn net.Conn, client netip.Addr) {
 	}
 }
 
-func (s *Server) forwardNow(ctx context.Context, q *query) []byte {
+func (s *Server) forwardTCP(ctx context.Context, q *query) []byte {
 	ctx, cancel := context.WithTimeout(ctx, forwardTimeout)
 	defer cancel()
-	return s.forward.answer(ctx, q, dns.MaxMsgSize)
+	return s.forwarder.answer(ctx, q, dns.MaxMsgSize)
 }

@@ -59,16 +59,16 @@ type batch struct {
 func newBatch() *batch {
 	b := &batch{make([]message, batchSize), make([]message, batchSize)}
 	for i := range batchSize {
-		b.in[i].Buffers = [][]byte{make([]byte, maxQuestion)}
+		b.in[i].Buffers = [][]byte{make([]byte, maxQuerySize)}
 		b.in[i].OOB = make([]byte, oobSize)
-		b.out[i].Buffers = [][]byte{make([]byte, 0, packetSize)}
+		b.out[i].Buffers = [][]byte{make([]byte, 0, maxUDPSize)}
 	}
 	return b
 }
 
-// answerPackets reads and answers until the context ends.
-func (s *Server) answerPackets(ctx context.Context, conn *packetConn, forwards *errgroup.Group) error {
-	a := newAnswerer(s.zone, &conn.counts, s.near)
+// serveUDP reads and answers until the context ends.
+func (s *Server) serveUDP(ctx context.Context, conn *packetConn, forwards *errgroup.Group) error {
+	a := newResponder(s.zone, &conn.counts, s.mayRecurse)
 	b := newBatch()
 	failures := 0
 	for {
@@ -81,14 +81,14 @@ func (s *Server) answerPackets(ctx context.Context, conn *packetConn, forwards *
 			if failures++; failures > maxFailures {
 				return err
 			}
-			rest(ctx, time.Duration(failures)*time.Millisecond)
+			sleep(ctx, time.Duration(failures)*time.Millisecond)
 			continue
 		}
 		failures = 0
-		a.use(s.config.Catalog())
+		a.setCatalog(s.config.Catalog())
 		written := 0
 		for i := range n {
-			if s.answerPacket(ctx, a, conn, &b.in[i], &b.out[written], forwards) {
+			if s.handlePacket(ctx, a, conn, &b.in[i], &b.out[written], forwards) {
 				written++
 			}
 		}
@@ -103,17 +103,17 @@ func (s *Server) answerPackets(ctx context.Context, conn *packetConn, forwards *
 	}
 }
 
-// answerPacket reports whether there is something to send. What has to wait is done by a goroutine of the group.
-func (s *Server) answerPacket(ctx context.Context, a *answerer, conn *packetConn, in, out *message, forwards *errgroup.Group) bool {
+// handlePacket reports whether there is something to send. What has to wait is done by a goroutine of the group.
+func (s *Server) handlePacket(ctx context.Context, a *responder, conn *packetConn, in, out *message, forwards *errgroup.Group) bool {
 	packet := in.Buffers[0][:in.N]
 	client := addressOf(in.Addr)
-	reply, q, what := a.reply(out.Buffers[0][:0], packet, client, 0)
-	out.Addr, out.OOB = in.Addr, sourceOf(in.OOB[:in.NN])
-	switch what {
-	case verdictDrop:
+	reply, q, action := a.reply(out.Buffers[0][:0], packet, client, 0)
+	out.Addr, out.OOB = in.Addr, replyControlMessage(in.OOB[:in.NN])
+	switch action {
+	case actionDrop:
 		return false
-	case verdictForward:
-		if !s.near(client) {
+	case actionForward:
+		if !s.mayRecurse(client) {
 			reply = s.refuse(reply, &q, a.counts)
 			break
 		}
@@ -133,13 +133,13 @@ func (s *Server) forwardPacket(ctx context.Context, conn *packetConn, q query, o
 	return forwards.TryGo(func() error {
 		ctx, cancel := context.WithTimeout(ctx, forwardTimeout)
 		defer cancel()
-		reply := s.forward.answer(ctx, &q, min(int(q.size), packetSize))
+		reply := s.forwarder.answer(ctx, &q, min(int(q.size), maxUDPSize))
 		out.Buffers = [][]byte{reply}
 		if ctx.Err() != nil && context.Cause(ctx) != context.DeadlineExceeded {
 			return nil // the server ends
 		}
 		if err := conn.writeOne(out); err != nil {
-			s.slow.dropped.Add(1)
+			s.sharedCounts.dropped.Add(1)
 		}
 		return nil
 	})

@@ -21,8 +21,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// crowd is a service on so many nodes.
-func crowd(n int) []cluster.Member {
+// manyMembers is a service on so many nodes.
+func manyMembers(n int) []cluster.Member {
 	var members []cluster.Member
 	for i := range n {
 		members = append(members, member(i+1, cluster.Endpoint{Service: "web", Port: 80}))
@@ -30,8 +30,8 @@ func crowd(n int) []cluster.Member {
 	return members
 }
 
-func TestWhatDoesNotFitIsCutAndAskedForByTCP(t *testing.T) {
-	w := start(t, nil, crowd(300)...)
+func TestLargeResponseIsTruncatedOverUDP(t *testing.T) {
+	srv := startServer(t, nil, manyMembers(300)...)
 	for _, test := range []struct {
 		kind uint16
 		size uint16 // 0 is no EDNS
@@ -42,7 +42,7 @@ func TestWhatDoesNotFitIsCutAndAskedForByTCP(t *testing.T) {
 		if test.size > 0 {
 			m.SetEdns0(test.size, true)
 		}
-		r := w.exchange(t, "udp", m)
+		r := srv.exchange(t, "udp", m)
 		r.Compress = true
 		if !r.Truncated || len(r.Answer) == 0 || r.Len() > test.most {
 			t.Errorf("size %d: truncated %v with %d answers", test.size, r.Truncated, len(r.Answer))
@@ -50,27 +50,27 @@ func TestWhatDoesNotFitIsCutAndAskedForByTCP(t *testing.T) {
 		if opt := r.IsEdns0(); (opt != nil) != (test.size > 0) || opt != nil && !opt.Do() {
 			t.Errorf("size %d: EDNS is %v", test.size, opt)
 		}
-		if r := w.exchange(t, "tcp", m); r.Truncated || len(r.Answer) != 300 {
+		if r := srv.exchange(t, "tcp", m); r.Truncated || len(r.Answer) != 300 {
 			t.Errorf("by TCP: truncated %v with %d answers", r.Truncated, len(r.Answer))
 		}
 	}
-	if got := w.server.Counters().Truncated; got != 5 {
+	if got := srv.server.Counters().Truncated; got != 5 {
 		t.Errorf("%d answers are counted as cut", got)
 	}
 }
 
-func TestAFewEndpointsFitWithoutEDNS(t *testing.T) {
-	w := start(t, nil, crowd(20)...)
-	m := w.ask(t, "udp", "web.cluster.internal.", upstream.TypeA)
+func TestSmallResponseFitsWithoutEDNS(t *testing.T) {
+	srv := startServer(t, nil, manyMembers(20)...)
+	m := srv.query(t, "udp", "web.cluster.internal.", upstream.TypeA)
 	if m.Truncated || len(m.Answer) != 20 {
 		t.Errorf("truncated %v with %d answers", m.Truncated, len(m.Answer))
 	}
 }
 
-// raw sends bytes and gives what comes back, nil if nothing does before the answer to a question that is sent after it.
-func (w *world) raw(t testing.TB, packet []byte) []byte {
+// sendRaw sends bytes and gives what comes back, nil if nothing does before the answer to a question that is sent after it.
+func (s *testServer) sendRaw(t testing.TB, packet []byte) []byte {
 	t.Helper()
-	conn, err := net.Dial("udp", w.address)
+	conn, err := net.Dial("udp", s.address)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -93,8 +93,8 @@ func (w *world) raw(t testing.TB, packet []byte) []byte {
 	return answer[:n]
 }
 
-func TestPacketsThatAreNoQuestions(t *testing.T) {
-	w := start(t, nil, demo()...)
+func TestMalformedQueries(t *testing.T) {
+	srv := startServer(t, nil, demoMembers()...)
 	question := func(change func(*upstream.Msg)) []byte {
 		m := &upstream.Msg{}
 		m.SetQuestion("web.cluster.internal.", upstream.TypeA)
@@ -124,7 +124,7 @@ func TestPacketsThatAreNoQuestions(t *testing.T) {
 		{"garbage behind a question", append(question(func(*upstream.Msg) {}), 1, 2, 3), upstream.RcodeSuccess},
 		{"another EDNS", question(func(m *upstream.Msg) { m.SetEdns0(1232, false); m.IsEdns0().SetVersion(1) }), upstream.RcodeBadVers},
 	} {
-		answer := w.raw(t, test.packet)
+		answer := srv.sendRaw(t, test.packet)
 		if answer == nil {
 			if test.rcode != none {
 				t.Errorf("%s: no answer", test.name)
@@ -138,9 +138,9 @@ func TestPacketsThatAreNoQuestions(t *testing.T) {
 	}
 }
 
-func TestOneConnectionAsksOften(t *testing.T) {
-	w := start(t, nil, demo()...)
-	conn, err := upstream.Dial("tcp", w.address)
+func TestTCPPipelining(t *testing.T) {
+	srv := startServer(t, nil, demoMembers()...)
+	conn, err := upstream.Dial("tcp", srv.address)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -162,33 +162,33 @@ func TestOneConnectionAsksOften(t *testing.T) {
 	}
 }
 
-func TestTooManyConnectionsOfOneClientAreClosed(t *testing.T) {
-	w := start(t, nil, demo()...)
+func TestPerHostConnectionLimit(t *testing.T) {
+	srv := startServer(t, nil, demoMembers()...)
 	var open []net.Conn
 	for range 100 {
-		conn, err := net.Dial("tcp", w.address)
+		conn, err := net.Dial("tcp", srv.address)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer conn.Close()
 		open = append(open, conn)
 	}
-	waitFor(t, "some are closed", func() bool { return w.server.Counters().Dropped == 36 })
+	waitFor(t, "some are closed", func() bool { return srv.server.Counters().Dropped == 36 })
 	for _, conn := range open {
 		conn.Close()
 	}
 	waitFor(t, "there is room again", func() bool {
 		m := &upstream.Msg{}
 		m.SetQuestion("web.cluster.internal.", upstream.TypeA)
-		r, _, err := (&upstream.Client{Net: "tcp"}).Exchange(m, w.address)
+		r, _, err := (&upstream.Client{Net: "tcp"}).Exchange(m, srv.address)
 		return err == nil && len(r.Answer) == 2
 	})
 }
 
-func TestGarbageOnAConnectionEndsIt(t *testing.T) {
-	w := start(t, nil, demo()...)
+func TestGarbageClosesTCPConnection(t *testing.T) {
+	srv := startServer(t, nil, demoMembers()...)
 	for _, garbage := range []string{"\xff\xff", "\x00\x00", "\x00\x05hello", "GET / HTTP/1.1\r\n\r\n"} {
-		conn, err := net.Dial("tcp", w.address)
+		conn, err := net.Dial("tcp", srv.address)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -201,35 +201,35 @@ func TestGarbageOnAConnectionEndsIt(t *testing.T) {
 	}
 }
 
-// TestAllAddressesAnswerFromTheOneAsked: a client that asked one address takes no answer from another.
-func TestAllAddressesAnswerFromTheOneAsked(t *testing.T) {
+// TestWildcardListenerRepliesFromQueriedAddress: a client that asked one address takes no answer from another.
+func TestWildcardListenerRepliesFromQueriedAddress(t *testing.T) {
 	for _, listen := range []string{"0.0.0.0:0", "[::]:0"} {
-		w := start(t, func(c *dns.Config) { c.Listen = []string{listen} }, demo()...)
-		_, port, _ := net.SplitHostPort(w.address)
+		srv := startServer(t, func(c *dns.Config) { c.Listen = []string{listen} }, demoMembers()...)
+		_, port, _ := net.SplitHostPort(srv.address)
 		hosts := []string{"127.0.0.1", "127.0.0.9"}
 		if listen == "[::]:0" {
 			hosts = append(hosts, "::1")
 		}
 		for _, host := range hosts {
-			w.address = net.JoinHostPort(host, port)
-			if got := text(w.ask(t, "udp", "node1.node.cluster.internal.", upstream.TypeA)); got != "NOERROR A 10.0.0.1" {
-				t.Errorf("%s: %s", w.address, got)
+			srv.address = net.JoinHostPort(host, port)
+			if got := formatResponse(srv.query(t, "udp", "node1.node.cluster.internal.", upstream.TypeA)); got != "NOERROR A 10.0.0.1" {
+				t.Errorf("%s: %s", srv.address, got)
 			}
 		}
 	}
 }
 
-func TestAPortInUseIsSaid(t *testing.T) {
-	w := start(t, nil, demo()...)
-	if _, err := dns.Open(dns.Config{Listen: []string{w.address}, Catalog: w.catalog.Load}); err == nil || !strings.Contains(err.Error(), "address already in use") {
+func TestOpenFailsIfPortInUse(t *testing.T) {
+	srv := startServer(t, nil, demoMembers()...)
+	if _, err := dns.Open(dns.Config{Listen: []string{srv.address}, Catalog: srv.catalog.Load}); err == nil || !strings.Contains(err.Error(), "address already in use") {
 		t.Errorf("a second server: %v", err)
 	}
 }
 
-// TestFurtherAddresses listens before and while the server runs, and not any more when it has ended.
-func TestFurtherAddresses(t *testing.T) {
-	w := start(t, nil, demo()...)
-	server, err := dns.Open(dns.Config{Listen: []string{"127.0.0.1:0"}, Catalog: w.catalog.Load})
+// TestListenAddsAddresses listens before and while the server runs, and not any more when it has ended.
+func TestListenAddsAddresses(t *testing.T) {
+	srv := startServer(t, nil, demoMembers()...)
+	server, err := dns.Open(dns.Config{Listen: []string{"127.0.0.1:0"}, Catalog: srv.catalog.Load})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -249,7 +249,7 @@ func TestFurtherAddresses(t *testing.T) {
 		})
 	}
 	many.Wait()
-	if err := server.Listen(w.address); !errors.Is(err, syscall.EADDRINUSE) {
+	if err := server.Listen(srv.address); !errors.Is(err, syscall.EADDRINUSE) {
 		t.Errorf("an address that others have: %v", err)
 	}
 	all := server.Addresses()
@@ -257,9 +257,9 @@ func TestFurtherAddresses(t *testing.T) {
 		t.Errorf("it listens on %v", all)
 	}
 	for _, at := range all {
-		w.address = at.String()
+		srv.address = at.String()
 		for _, network := range []string{"udp", "tcp"} {
-			if got := text(w.ask(t, network, "node1.node.cluster.internal.", upstream.TypeA)); got != "NOERROR A 10.0.0.1" {
+			if got := formatResponse(srv.query(t, network, "node1.node.cluster.internal.", upstream.TypeA)); got != "NOERROR A 10.0.0.1" {
 				t.Errorf("%s on %s: %s", at, network, got)
 			}
 		}
@@ -273,22 +273,22 @@ func TestFurtherAddresses(t *testing.T) {
 	}
 }
 
-func TestGivenSocketsAreAnswered(t *testing.T) {
+func TestProvidedSocketsAreServed(t *testing.T) {
 	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	// Hidden behind another type it is read packet by packet, as what is no socket would be.
-	w := start(t, func(c *dns.Config) { c.Listen, c.Packets = nil, []net.PacketConn{struct{ net.PacketConn }{conn}} }, demo()...)
-	w.address = conn.LocalAddr().String()
-	if got := text(w.ask(t, "udp", "node1.node.cluster.internal.", upstream.TypeA)); got != "NOERROR A 10.0.0.1" {
+	srv := startServer(t, func(c *dns.Config) { c.Listen, c.Packets = nil, []net.PacketConn{struct{ net.PacketConn }{conn}} }, demoMembers()...)
+	srv.address = conn.LocalAddr().String()
+	if got := formatResponse(srv.query(t, "udp", "node1.node.cluster.internal.", upstream.TypeA)); got != "NOERROR A 10.0.0.1" {
 		t.Error(got)
 	}
 }
 
 // FuzzPacket sends packets to a server. It must live, and answer only what other implementations understand.
 func FuzzPacket(f *testing.F) {
-	w := start(f, func(c *dns.Config) { c.Near = func(netip.Addr) bool { return false } }, demo()...)
+	srv := startServer(f, func(c *dns.Config) { c.Near = func(netip.Addr) bool { return false } }, demoMembers()...)
 	for name := range strings.FieldsSeq("web.cluster.internal. _web._tcp.cluster.internal. v1.tag.web.team.ns.cluster.internal. 1.0.0.10.in-addr.arpa. . example.com.") {
 		m := &upstream.Msg{}
 		m.SetQuestion(name, upstream.TypeSRV)
@@ -302,7 +302,7 @@ func FuzzPacket(f *testing.F) {
 		if len(packet) > 1<<15 || len(packet) > 1 && packet[0] == 0xbe && packet[1] == 0xef {
 			return
 		}
-		answer := w.raw(t, packet)
+		answer := srv.sendRaw(t, packet)
 		if answer == nil {
 			return
 		}

@@ -49,27 +49,27 @@ func (z *zone) contains(name []byte) bool {
 // question is what an answer is packed for.
 type question struct {
 	name   []byte // in wire form and lower case
-	kind   uint16
+	qtype  uint16
 	serial uint32
 }
 
 // answer packs what the catalog has. It is nil if the name is not one of ours.
-func (z *zone) answer(c *cluster.Catalog, q question) *answer {
-	all := labels(q.name)
+func (z *zone) answer(c *cluster.Catalog, q question) *packedAnswer {
+	all := splitLabels(q.name)
 	if !z.contains(q.name) {
-		return z.reverse(c, all, q)
+		return z.reverseAnswer(c, all, q)
 	}
-	a := &answer{}
+	a := &packedAnswer{}
 	known := z.fill(a, c, all[:len(all)-len(z.labels)], q)
 	switch {
 	case !known:
 		a.rcode = dns.RcodeNameError
-	case q.kind == dns.TypeANY && len(a.answers.ends) == 0:
+	case q.qtype == dns.TypeANY && len(a.answers.ends) == 0:
 		a.answers.add(dns.TypeHINFO, z.ttl, []byte("\x07RFC8482\x00")...)
 	}
 	if len(a.answers.ends) == 0 {
 		a.authority.data = pointerToZone(a.authority.data, q, z)
-		a.authority.addOwned(dns.TypeSOA, negativeTTL, z.soa(q.serial))
+		a.authority.addAfterOwner(dns.TypeSOA, negativeTTL, z.soa(q.serial))
 	}
 	return a
 }
@@ -80,7 +80,7 @@ func pointerToZone(to []byte, q question, z *zone) []byte {
 }
 
 func (z *zone) soa(serial uint32) []byte {
-	content := z.nameServer()
+	content := z.nsName()
 	content, _ = appendName(content, "hostmaster")
 	content = append(content, z.wire...)
 	for _, n := range []uint32{serial, 60, 10, 3600, negativeTTL} {
@@ -89,8 +89,8 @@ func (z *zone) soa(serial uint32) []byte {
 	return content
 }
 
-// nameServer is the name of the zone's name server: this node.
-func (z *zone) nameServer() []byte {
+// nsName is the name of the zone's name server: this node.
+func (z *zone) nsName() []byte {
 	name, _ := appendName(nil, z.self.String(), "node")
 	return append(name, z.wire...)
 }
@@ -100,17 +100,17 @@ const ingressLabel = "ingress"
 
 // fill puts the records of a name, given by its labels before the zone's, into the answer, and reports whether there
 // is such a name. A name is also known if only longer ones exist (RFC 8020).
-func (z *zone) fill(a *answer, c *cluster.Catalog, name []string, q question) bool {
+func (z *zone) fill(a *packedAnswer, c *cluster.Catalog, name []string, q question) bool {
 	if len(name) == 0 {
-		z.apex(a, c, q)
+		z.addApex(a, c, q)
 		return true
 	}
 	last := len(name) - 1
 	if name[last] == "node" {
-		return last == 0 || z.node(a, c, name[:last], q)
+		return last == 0 || z.addNode(a, c, name[:last], q)
 	}
-	namespace, within := cluster.DefaultNamespace, name[last] == "ns"
-	if within {
+	namespace, hasNamespace := cluster.DefaultNamespace, name[last] == "ns"
+	if hasNamespace {
 		if last == 0 {
 			return true
 		}
@@ -120,9 +120,9 @@ func (z *zone) fill(a *answer, c *cluster.Catalog, name []string, q question) bo
 		}
 		last = len(name) - 1
 	}
-	wanted, proto := service(name)
-	if at := c.Ingresses(); last > 0 && wanted.Service == "" && !proto && name[last] == ingressLabel && len(at) > 0 && !within {
-		z.addresses(a, at, q)
+	wanted, proto := parseServiceName(name)
+	if at := c.Ingresses(); last > 0 && wanted.Service == "" && !proto && name[last] == ingressLabel && len(at) > 0 && !hasNamespace {
+		z.addAddresses(a, at, q)
 		return true
 	}
 	if wanted.Service == "" {
@@ -130,22 +130,22 @@ func (z *zone) fill(a *answer, c *cluster.Catalog, name []string, q question) bo
 	}
 	wanted.Namespace = namespace
 	endpoints, known := c.Service(wanted)
-	if at := c.Ingresses(); last == 0 && name[0] == ingressLabel && len(at) > 0 && !known && !within {
-		z.addresses(a, at, q)
+	if at := c.Ingresses(); last == 0 && name[0] == ingressLabel && len(at) > 0 && !known && !hasNamespace {
+		z.addAddresses(a, at, q)
 		return true
 	}
-	if proto && q.kind != dns.TypeSRV {
+	if proto && q.qtype != dns.TypeSRV {
 		return known
 	}
 	if last > 0 && name[0] == "tag" && wanted.Tag == "" {
 		return known // tag.<service>: tags are below
 	}
-	z.endpoints(a, c, endpoints, q)
+	z.addEndpoints(a, c, endpoints, q)
 	return known
 }
 
-// service reads what stands before the namespace. Proto says that it is, or ends, the form of RFC 2782.
-func service(name []string) (s cluster.ServiceName, proto bool) {
+// parseServiceName reads what stands before the namespace. Proto says that it is, or ends, the form of RFC 2782.
+func parseServiceName(name []string) (s cluster.ServiceName, proto bool) {
 	last := len(name) - 1
 	if name[last] == "_tcp" || name[last] == "_udp" {
 		if last == 1 && len(name[0]) > 1 && name[0][0] == '_' {
@@ -162,27 +162,27 @@ func service(name []string) (s cluster.ServiceName, proto bool) {
 	return s, false
 }
 
-func (z *zone) apex(a *answer, c *cluster.Catalog, q question) {
-	switch q.kind {
+func (z *zone) addApex(a *packedAnswer, c *cluster.Catalog, q question) {
+	switch q.qtype {
 	case dns.TypeSOA:
 		a.answers.add(dns.TypeSOA, z.ttl, z.soa(q.serial)...)
 	case dns.TypeNS:
-		a.answers.add(dns.TypeNS, z.ttl, z.nameServer()...)
+		a.answers.add(dns.TypeNS, z.ttl, z.nsName()...)
 		addresses, _ := c.Node(z.self.String())
 		for _, address := range addresses {
-			z.glue(a, q, address, z.self.String(), "node")
+			z.addGlue(a, q, address, z.self.String(), "node")
 		}
 	}
 }
 
-// glue puts an address into the additional section, under a name in the zone.
-func (z *zone) glue(a *answer, q question, address netip.Addr, name ...string) {
+// addGlue puts an address into the additional section, under a name in the zone.
+func (z *zone) addGlue(a *packedAnswer, q question, address netip.Addr, name ...string) {
 	a.extra.data, _ = appendName(a.extra.data, name...)
 	a.extra.data = pointerToZone(a.extra.data, q, z)
-	a.extra.addOwned(addressKind(address), z.ttl, address.AsSlice())
+	a.extra.addAfterOwner(addressType(address), z.ttl, address.AsSlice())
 }
 
-func (z *zone) node(a *answer, c *cluster.Catalog, name []string, q question) bool {
+func (z *zone) addNode(a *packedAnswer, c *cluster.Catalog, name []string, q question) bool {
 	addresses, known := c.Node(strings.Join(name, "."))
 	if !known && name[len(name)-1] == "addr" {
 		if len(name) == 1 {
@@ -199,46 +199,46 @@ func (z *zone) node(a *answer, c *cluster.Catalog, name []string, q question) bo
 	if !known {
 		return false
 	}
-	z.addresses(a, addresses, q)
+	z.addAddresses(a, addresses, q)
 	return true
 }
 
-// addresses puts in those of the kind that is asked for.
-func (z *zone) addresses(a *answer, all []netip.Addr, q question) {
+// addAddresses puts in those of the kind that is asked for.
+func (z *zone) addAddresses(a *packedAnswer, all []netip.Addr, q question) {
 	for _, address := range all {
-		if q.kind == addressKind(address) {
-			a.answers.add(q.kind, z.ttl, address.AsSlice()...)
+		if q.qtype == addressType(address) {
+			a.answers.add(q.qtype, z.ttl, address.AsSlice()...)
 		}
 	}
 }
 
-// endpoints puts in those of the own node first.
-func (z *zone) endpoints(a *answer, c *cluster.Catalog, endpoints []*cluster.CatalogEndpoint, q question) {
-	if q.kind != dns.TypeA && q.kind != dns.TypeAAAA && q.kind != dns.TypeSRV {
+// addEndpoints puts in those of the own node first.
+func (z *zone) addEndpoints(a *packedAnswer, c *cluster.Catalog, endpoints []*cluster.CatalogEndpoint, q question) {
+	if q.qtype != dns.TypeA && q.qtype != dns.TypeAAAA && q.qtype != dns.TypeSRV {
 		return
 	}
 	seen := make(map[netip.AddrPort]bool, len(endpoints))
 	glued := map[netip.Addr]bool{}
 	add := func(e *cluster.CatalogEndpoint) {
 		at := netip.AddrPortFrom(e.Address, e.Port)
-		if q.kind != dns.TypeSRV {
+		if q.qtype != dns.TypeSRV {
 			at = netip.AddrPortFrom(e.Address, 0)
 		}
-		if seen[at] || (q.kind != dns.TypeSRV && q.kind != addressKind(e.Address)) {
+		if seen[at] || (q.qtype != dns.TypeSRV && q.qtype != addressType(e.Address)) {
 			return
 		}
 		seen[at] = true
-		if q.kind != dns.TypeSRV {
-			a.answers.add(q.kind, z.ttl, e.Address.AsSlice()...)
+		if q.qtype != dns.TypeSRV {
+			a.answers.add(q.qtype, z.ttl, e.Address.AsSlice()...)
 			return
 		}
-		target := z.target(c, e)
+		target := z.srvTarget(c, e)
 		content := binary.BigEndian.AppendUint16([]byte{0, 1, 0, 1}, e.Port) // priority, weight, port
 		content, _ = appendName(content, target...)
 		a.answers.add(dns.TypeSRV, z.ttl, append(content, z.wire...)...)
 		if !glued[e.Address] {
 			glued[e.Address] = true
-			z.glue(a, q, e.Address, target...)
+			z.addGlue(a, q, e.Address, target...)
 		}
 	}
 	for _, e := range endpoints {
@@ -246,14 +246,14 @@ func (z *zone) endpoints(a *answer, c *cluster.Catalog, endpoints []*cluster.Cat
 			add(e)
 		}
 	}
-	a.own = len(a.answers.ends)
+	a.numLocal = len(a.answers.ends)
 	for _, e := range endpoints {
 		add(e)
 	}
 }
 
-// target is the name, in the zone, of the address that an endpoint has: its node's, if that leads there and only there.
-func (z *zone) target(c *cluster.Catalog, e *cluster.CatalogEndpoint) []string {
+// srvTarget is the name, in the zone, of the address that an endpoint has: its node's, if that leads there and only there.
+func (z *zone) srvTarget(c *cluster.Catalog, e *cluster.CatalogEndpoint) []string {
 	name := append(strings.Split(e.NodeName, "."), "node")
 	addresses, _ := c.Node(e.NodeName)
 	if _, ok := appendName(slices.Clone(z.wire), name...); ok && len(e.NodeName) < maxName/3 && len(addresses) == 1 && addresses[0] == e.Address {
@@ -262,11 +262,11 @@ func (z *zone) target(c *cluster.Catalog, e *cluster.CatalogEndpoint) []string {
 	return []string{hex.EncodeToString(e.Address.AsSlice()), "addr", "node"}
 }
 
-// maxNames is how many nodes an address is said to belong to at most.
-const maxNames = 8
+// maxPTRNodes is how many nodes an address is said to belong to at most.
+const maxPTRNodes = 8
 
-// reverse answers for an address of the cluster, and is nil for any other name.
-func (z *zone) reverse(c *cluster.Catalog, name []string, q question) *answer {
+// reverseAnswer answers for an address of the cluster, and is nil for any other name.
+func (z *zone) reverseAnswer(c *cluster.Catalog, name []string, q question) *packedAnswer {
 	address, ok := reverseAddress(name)
 	if !ok {
 		return nil
@@ -275,27 +275,27 @@ func (z *zone) reverse(c *cluster.Catalog, name []string, q question) *answer {
 	if !known {
 		return nil
 	}
-	a := &answer{}
-	if q.kind != dns.TypePTR {
-		a.authority.owner()
-		a.authority.addOwned(dns.TypeSOA, negativeTTL, z.soa(q.serial))
+	a := &packedAnswer{}
+	if q.qtype != dns.TypePTR {
+		a.authority.appendOwner()
+		a.authority.addAfterOwner(dns.TypeSOA, negativeTTL, z.soa(q.serial))
 		return a
 	}
-	for _, node := range nodes[:min(len(nodes), maxNames)] {
-		z.pointer(a, append(strings.Split(node, "."), "node"))
+	for _, node := range nodes[:min(len(nodes), maxPTRNodes)] {
+		z.addPTR(a, append(strings.Split(node, "."), "node"))
 	}
 	for _, s := range services {
 		if s.Namespace == cluster.DefaultNamespace {
-			z.pointer(a, []string{s.Service})
+			z.addPTR(a, []string{s.Service})
 		} else {
-			z.pointer(a, []string{s.Service, s.Namespace, "ns"})
+			z.addPTR(a, []string{s.Service, s.Namespace, "ns"})
 		}
 	}
 	return a
 }
 
-// pointer adds a PTR record, unless the name cannot be written.
-func (z *zone) pointer(a *answer, name []string) {
+// addPTR adds a PTR record, unless the name cannot be written.
+func (z *zone) addPTR(a *packedAnswer, name []string) {
 	content, ok := appendName(nil, name...)
 	if ok && len(content)+len(z.wire) <= maxName {
 		a.answers.add(dns.TypePTR, z.ttl, append(content, z.wire...)...)

@@ -11,8 +11,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// demo is two nodes with web, one with db in a container and over IPv6, and a job of a team.
-func demo() []cluster.Member {
+// demoMembers is two nodes with web, one with db in a container and over IPv6, and a job of a team.
+func demoMembers() []cluster.Member {
 	failing := member(4, cluster.Endpoint{Service: "ill", Port: 1})
 	failing.Endpoints[0].Passing = false
 	return []cluster.Member{
@@ -78,14 +78,14 @@ A    internal.                                REFUSED
 AXFR cluster.internal.                        REFUSED
 `
 
-func TestNames(t *testing.T) {
-	w := start(t, nil, demo()...)
+func TestZoneRecords(t *testing.T) {
+	srv := startServer(t, nil, demoMembers()...)
 	for line := range strings.Lines(strings.TrimSpace(nameTable)) {
 		fields := strings.Fields(line)
 		name, want := fields[1], strings.Join(fields[2:], " ")
 		for _, network := range []string{"udp", "tcp"} {
-			m := w.ask(t, network, name, upstream.StringToType[fields[0]])
-			if got := text(m); got != want {
+			m := srv.query(t, network, name, upstream.StringToType[fields[0]])
+			if got := formatResponse(m); got != want {
 				t.Errorf("%s %s by %s:\n got %s\nwant %s", fields[0], name, network, got, want)
 			}
 			if m.Question[0].Name != name {
@@ -96,39 +96,39 @@ func TestNames(t *testing.T) {
 					t.Errorf("asked for %s, answered %s", name, r)
 				}
 			}
-			if ours := m.Rcode != upstream.RcodeRefused; m.Authoritative != ours {
+			if addrs := m.Rcode != upstream.RcodeRefused; m.Authoritative != addrs {
 				t.Errorf("%s: authoritative is %v", name, m.Authoritative)
 			}
 		}
 	}
 }
 
-func TestTimesToLive(t *testing.T) {
-	w := start(t, func(c *dns.Config) { c.TTL = 3e9 }, demo()...)
-	if got := w.ask(t, "udp", "web.cluster.internal.", upstream.TypeA).Answer[0].Header().Ttl; got != 3 {
+func TestTTLs(t *testing.T) {
+	srv := startServer(t, func(c *dns.Config) { c.TTL = 3e9 }, demoMembers()...)
+	if got := srv.query(t, "udp", "web.cluster.internal.", upstream.TypeA).Answer[0].Header().Ttl; got != 3 {
 		t.Errorf("an address lives for %d s", got)
 	}
 	for name := range strings.FieldsSeq("no.cluster.internal. ill.cluster.internal.") {
-		soa := w.ask(t, "udp", name, upstream.TypeA).Ns[0].(*upstream.SOA)
+		soa := srv.query(t, "udp", name, upstream.TypeA).Ns[0].(*upstream.SOA)
 		if soa.Hdr.Ttl != 1 || soa.Minttl != 1 || soa.Hdr.Name != "cluster.internal." {
 			t.Errorf("%s: %v", name, soa)
 		}
 	}
-	none := start(t, func(c *dns.Config) { c.TTL = -1 }, demo()...)
-	if got := none.ask(t, "udp", "web.cluster.internal.", upstream.TypeA).Answer[0].Header().Ttl; got != 0 {
+	none := startServer(t, func(c *dns.Config) { c.TTL = -1 }, demoMembers()...)
+	if got := none.query(t, "udp", "web.cluster.internal.", upstream.TypeA).Answer[0].Header().Ttl; got != 0 {
 		t.Errorf("an address lives for %d s", got)
 	}
 }
 
-func TestOwnEndpointsComeFirstAndTheOthersTakeTurns(t *testing.T) {
+func TestLocalEndpointsComeFirstAndOthersRotate(t *testing.T) {
 	var members []cluster.Member
 	for n := 1; n <= 5; n++ {
 		members = append(members, member(n, cluster.Endpoint{Service: "web", Port: 80}))
 	}
-	w := start(t, nil, members...)
+	srv := startServer(t, nil, members...)
 	second := map[string]bool{}
 	for range 100 {
-		answer := w.ask(t, "udp", "web.cluster.internal.", upstream.TypeA).Answer
+		answer := srv.query(t, "udp", "web.cluster.internal.", upstream.TypeA).Answer
 		if len(answer) != 5 || answer[0].(*upstream.A).A.String() != "10.0.0.1" {
 			t.Fatalf("the first is not ours: %v", answer)
 		}
@@ -139,27 +139,27 @@ func TestOwnEndpointsComeFirstAndTheOthersTakeTurns(t *testing.T) {
 	}
 }
 
-func TestANewCatalogIsAnsweredAtOnce(t *testing.T) {
-	w := start(t, nil, demo()...)
+func TestCatalogChangeTakesEffectImmediately(t *testing.T) {
+	srv := startServer(t, nil, demoMembers()...)
 	for n := range 50 {
-		w.catalog.Store(cluster.NewCatalog([]cluster.Member{member(n+1, cluster.Endpoint{Service: "web", Port: 80})}))
+		srv.catalog.Store(cluster.NewCatalog([]cluster.Member{member(n+1, cluster.Endpoint{Service: "web", Port: 80})}))
 		want := "NOERROR A " + netip.AddrFrom4([4]byte{10, 0, 0, byte(n + 1)}).String()
-		if got := text(w.ask(t, "udp", "web.cluster.internal.", upstream.TypeA)); got != want {
+		if got := formatResponse(srv.query(t, "udp", "web.cluster.internal.", upstream.TypeA)); got != want {
 			t.Fatalf("got %s, want %s", got, want)
 		}
 	}
-	w.catalog.Store(nil)
-	if got := text(w.ask(t, "udp", "web.cluster.internal.", upstream.TypeA)); got != "NXDOMAIN /SOA" {
+	srv.catalog.Store(nil)
+	if got := formatResponse(srv.query(t, "udp", "web.cluster.internal.", upstream.TypeA)); got != "NXDOMAIN /SOA" {
 		t.Errorf("without a catalog: %s", got)
 	}
 }
 
-func TestAnotherZone(t *testing.T) {
-	w := start(t, func(c *dns.Config) { c.Zone = "Corp.Example." }, demo()...)
-	if got := text(w.ask(t, "udp", "web.corp.example.", upstream.TypeA)); got != "NOERROR A 10.0.0.1 A 10.0.0.2" {
+func TestCustomZone(t *testing.T) {
+	srv := startServer(t, func(c *dns.Config) { c.Zone = "Corp.Example." }, demoMembers()...)
+	if got := formatResponse(srv.query(t, "udp", "web.corp.example.", upstream.TypeA)); got != "NOERROR A 10.0.0.1 A 10.0.0.2" {
 		t.Error(got)
 	}
-	if got := text(w.ask(t, "udp", "web.cluster.internal.", upstream.TypeA)); got != "REFUSED" {
+	if got := formatResponse(srv.query(t, "udp", "web.cluster.internal.", upstream.TypeA)); got != "REFUSED" {
 		t.Error(got)
 	}
 	for _, zone := range []string{".", "a..b", strings.Repeat("a", 64)} {

@@ -17,19 +17,19 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// world is a server on loopback, the catalog that it answers from, and what it may ask.
-type world struct {
+// testServer is a server on loopback, the catalog that it answers from, and what it may ask.
+type testServer struct {
 	server  *dns.Server
 	address string
 	catalog atomic.Pointer[cluster.Catalog]
 }
 
-// start opens and runs a server until the test ends. Change may be nil.
-func start(t testing.TB, change func(*dns.Config), members ...cluster.Member) *world {
+// startServer opens and runs a server until the test ends. Change may be nil.
+func startServer(t testing.TB, change func(*dns.Config), members ...cluster.Member) *testServer {
 	t.Helper()
-	w := &world{}
-	w.catalog.Store(cluster.NewCatalog(members))
-	config := dns.Config{Listen: []string{"127.0.0.1:0"}, Node: id(1), Catalog: w.catalog.Load}
+	srv := &testServer{}
+	srv.catalog.Store(cluster.NewCatalog(members))
+	config := dns.Config{Listen: []string{"127.0.0.1:0"}, Node: id(1), Catalog: srv.catalog.Load}
 	if change != nil {
 		change(&config)
 	}
@@ -37,9 +37,9 @@ func start(t testing.TB, change func(*dns.Config), members ...cluster.Member) *w
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.server = server
+	srv.server = server
 	if all := server.Addresses(); len(all) > 0 {
-		w.address = all[0].String()
+		srv.address = all[0].String()
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
@@ -55,7 +55,7 @@ func start(t testing.TB, change func(*dns.Config), members ...cluster.Member) *w
 			t.Error("the server does not end")
 		}
 	})
-	return w
+	return srv
 }
 
 func id(n int) cluster.ID { return cluster.ID{byte(n >> 8), byte(n), 0x42} }
@@ -76,26 +76,26 @@ func member(n int, endpoints ...cluster.Endpoint) cluster.Member {
 	return cluster.Member{State: cluster.MemberAlive, Record: cluster.Record{Node: id(n), Name: fmt.Sprintf("node%d", n), Address: address, Endpoints: endpoints}}
 }
 
-// ask sends the question and gives the answer.
-func (w *world) ask(t testing.TB, network, name string, kind uint16) *upstream.Msg {
+// query sends the question and gives the answer.
+func (s *testServer) query(t testing.TB, network, name string, qtype uint16) *upstream.Msg {
 	t.Helper()
 	m := &upstream.Msg{}
-	m.SetQuestion(name, kind)
-	return w.exchange(t, network, m)
+	m.SetQuestion(name, qtype)
+	return s.exchange(t, network, m)
 }
 
-func (w *world) exchange(t testing.TB, network string, m *upstream.Msg) *upstream.Msg {
+func (s *testServer) exchange(t testing.TB, network string, m *upstream.Msg) *upstream.Msg {
 	t.Helper()
 	client := upstream.Client{Net: network, Timeout: 10 * time.Second, UDPSize: 4096}
-	r, _, err := client.Exchange(m, w.address)
+	r, _, err := client.Exchange(m, s.address)
 	if err != nil {
 		t.Fatalf("ask for %s: %v", m.Question[0].Name, err)
 	}
 	return r
 }
 
-// text is an answer in a line: rcode, then each section's records without owner and class.
-func text(m *upstream.Msg) string {
+// formatResponse is an answer in a line: rcode, then each section's records without owner and class.
+func formatResponse(m *upstream.Msg) string {
 	var b strings.Builder
 	b.WriteString(upstream.RcodeToString[m.Rcode])
 	if m.Truncated {

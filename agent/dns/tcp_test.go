@@ -14,13 +14,13 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// pipes is a listener whose connections are pipes in memory.
-type pipes struct {
+// pipeListener is a listener whose connections are pipes in memory.
+type pipeListener struct {
 	conns  chan net.Conn
 	closed chan struct{}
 }
 
-func (p *pipes) Accept() (net.Conn, error) {
+func (p *pipeListener) Accept() (net.Conn, error) {
 	select {
 	case conn := <-p.conns:
 		return conn, nil
@@ -29,11 +29,11 @@ func (p *pipes) Accept() (net.Conn, error) {
 	}
 }
 
-func (p *pipes) Close() error   { close(p.closed); return nil }
-func (p *pipes) Addr() net.Addr { return &net.UnixAddr{} }
+func (p *pipeListener) Close() error   { close(p.closed); return nil }
+func (p *pipeListener) Addr() net.Addr { return &net.UnixAddr{} }
 
-// TestSlowClientsAreLeft: one that says nothing, one that stops in the middle of a question, and one that does not read.
-func TestSlowClientsAreLeft(t *testing.T) {
+// TestSlowClientsAreDisconnected: one that says nothing, one that stops in the middle of a question, and one that does not read.
+func TestSlowClientsAreDisconnected(t *testing.T) {
 	question := &upstream.Msg{}
 	question.SetQuestion("web.cluster.internal.", upstream.TypeA)
 	packet, err := question.Pack()
@@ -54,8 +54,8 @@ func TestSlowClientsAreLeft(t *testing.T) {
 		{"a question, and does not read", whole, false, 5 * time.Second},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			listener := &pipes{make(chan net.Conn), make(chan struct{})}
-			catalog := cluster.NewCatalog(demo())
+			listener := &pipeListener{make(chan net.Conn), make(chan struct{})}
+			catalog := cluster.NewCatalog(demoMembers())
 			server, err := dns.Open(dns.Config{Streams: []net.Listener{listener}, Catalog: func() *cluster.Catalog { return catalog }})
 			if err != nil {
 				t.Fatal(err)
@@ -63,16 +63,16 @@ func TestSlowClientsAreLeft(t *testing.T) {
 			ctx, stop := context.WithCancel(t.Context())
 			ended := make(chan error)
 			go func() { ended <- server.Run(ctx) }()
-			ours, theirs := net.Pipe()
+			addrs, theirs := net.Pipe()
 			listener.conns <- theirs
-			begin := time.Now()
-			ours.Write(test.says)
+			start := time.Now()
+			addrs.Write(test.says)
 			if !test.reads {
 				time.Sleep(6 * time.Second)
-				begin = begin.Add(time.Second)
+				start = start.Add(time.Second)
 			}
-			io.Copy(io.Discard, ours)
-			if took := time.Since(begin); took != test.after {
+			io.Copy(io.Discard, addrs)
+			if took := time.Since(start); took != test.after {
 				t.Errorf("%s: left after %v, want %v", test.name, took, test.after)
 			}
 			stop()
@@ -83,13 +83,13 @@ func TestSlowClientsAreLeft(t *testing.T) {
 	}
 }
 
-// TestTheEndOfTheServerEndsItsConnections: Run returns while clients hold connections open, and while an answer of
+// TestShutdownClosesConnections: Run returns while clients hold connections open, and while an answer of
 // others is awaited.
-func TestTheEndOfTheServerEndsItsConnections(t *testing.T) {
+func TestShutdownClosesConnections(t *testing.T) {
 	t.Parallel()
-	quiet := resolve(t, func(string, *upstream.Msg) *upstream.Msg { return nil })
-	w := start(t, asking(quiet), demo()...)
-	conn, err := net.Dial("tcp", w.address)
+	quiet := startResolver(t, func(string, *upstream.Msg) *upstream.Msg { return nil })
+	srv := startServer(t, withUpstreams(quiet), demoMembers()...)
+	conn, err := net.Dial("tcp", srv.address)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -97,13 +97,13 @@ func TestTheEndOfTheServerEndsItsConnections(t *testing.T) {
 	m := &upstream.Msg{}
 	m.SetQuestion("example.com.", upstream.TypeA)
 	packet, _ := m.Pack()
-	udp, err := net.Dial("udp", w.address)
+	udp, err := net.Dial("udp", srv.address)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { udp.Close() })
 	udp.Write(packet)
-	waitFor(t, "the question is under way", func() bool { return quiet.asked.Load() > 0 })
+	waitFor(t, "the question is under way", func() bool { return quiet.queries.Load() > 0 })
 }
 
 func TestIPv6(t *testing.T) {
@@ -112,16 +112,16 @@ func TestIPv6(t *testing.T) {
 	} else {
 		l.Close()
 	}
-	r := resolve(t, says(upstream.RcodeSuccess, "@ 300 IN AAAA 2001:db8::1"))
-	w := start(t, func(c *dns.Config) {
+	r := startResolver(t, respondWith(upstream.RcodeSuccess, "@ 300 IN AAAA 2001:db8::1"))
+	srv := startServer(t, func(c *dns.Config) {
 		c.Listen = []string{"[::1]:0"}
-		asking(r)(c)
-	}, demo()...)
+		withUpstreams(r)(c)
+	}, demoMembers()...)
 	for _, network := range []string{"udp", "tcp"} {
-		if got := text(w.ask(t, network, "db.cluster.internal.", upstream.TypeAAAA)); got != "NOERROR AAAA fd00::5" {
+		if got := formatResponse(srv.query(t, network, "db.cluster.internal.", upstream.TypeAAAA)); got != "NOERROR AAAA fd00::5" {
 			t.Errorf("%s: %s", network, got)
 		}
-		if got := text(w.ask(t, network, "example.com.", upstream.TypeAAAA)); got != "NOERROR AAAA 2001:db8::1" {
+		if got := formatResponse(srv.query(t, network, "example.com.", upstream.TypeAAAA)); got != "NOERROR AAAA 2001:db8::1" {
 			t.Errorf("%s: %s", network, got)
 		}
 	}
