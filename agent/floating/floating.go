@@ -47,20 +47,20 @@ func (c *Config) rank() int {
 	if c.Peers == nil {
 		return 0
 	}
-	turn, drained, drainedPeers := 0, c.drained(), c.drainedPeers()
+	rank, drained, drainedPeers := 0, c.isDrained(), c.drainedPeers()
 	for _, p := range c.Peers() {
-		_, yields := drainedPeers[p.ID]
-		if p.ID != c.Self && (drained && !yields || drained == yields && p.ID.Compare(c.Self) < 0) {
-			turn++
+		_, peerDrained := drainedPeers[p.ID]
+		if p.ID != c.Self && (drained && !peerDrained || drained == peerDrained && p.ID.Compare(c.Self) < 0) {
+			rank++
 		}
 	}
-	return min(turn, lastTurn)
+	return min(rank, maxRank)
 }
 
-func (c *Config) drained() bool { return c.Drained != nil && c.Drained() }
+func (c *Config) isDrained() bool { return c.Drained != nil && c.Drained() }
 
-// yields reports whether the MAC address belongs to a drained peer.
-func (c *Config) yields(other hardware) bool {
+// isDrainedPeer reports whether the MAC address belongs to a drained peer.
+func (c *Config) isDrainedPeer(other macAddr) bool {
 	return slices.Contains(slices.Collect(maps.Values(c.drainedPeers())), other.String())
 }
 
@@ -71,20 +71,20 @@ func (c *Config) drainedPeers() map[cluster.ID]string {
 	return c.DrainedPeers()
 }
 
-// alone reports whether no other node has the address in its settings: whoever answers to it then is none.
-func (c *Config) alone() bool {
+// isAlone reports whether no other node has the address in its settings: whoever answers to it then is none.
+func (c *Config) isAlone() bool {
 	return c.Peers == nil || !slices.ContainsFunc(c.Peers(), func(p Peer) bool { return p.ID != c.Self })
 }
 
-// hardware is the address of a network card, zero for none.
-type hardware [6]byte
+// macAddr is the address of a network card, zero for none.
+type macAddr [6]byte
 
-func (h hardware) compare(other hardware) int { return bytes.Compare(h[:], other[:]) }
+func (m macAddr) compare(other macAddr) int { return bytes.Compare(m[:], other[:]) }
 
 // String is the address as people write it, "" for none.
-func (h hardware) String() string {
-	if h == (hardware{}) {
+func (m macAddr) String() string {
+	if m == (macAddr{}) {
 		return ""
 	}
-	return net.HardwareAddr(h[:]).String()
+	return net.HardwareAddr(m[:]).String()
 }

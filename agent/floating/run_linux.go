@@ -16,14 +16,14 @@ import (
 )
 
 const (
-	// lease is for how many seconds the interface gets the address each time, renewal how often it does.
-	lease, renewal = 6, 2 * time.Second
-	// wide is how many looks a holder lets pass between two questions to everybody, whether somebody else has the address, too.
-	wide = 4
-	// strange is for how many looks in a row somebody must have the address who is no node, as nobody may have told of a new one yet.
-	strange = 20
-	// mending is the pause after a fault of the interface.
-	mending = 2 * time.Second
+	// leaseSeconds is for how many seconds the interface gets the address each time, renewal how often it does.
+	leaseSeconds, renewInterval = 6, 2 * time.Second
+	// holderProbeTicks is how many looks a holder lets pass between two questions to everybody, whether somebody else has the address, too.
+	holderProbeTicks = 4
+	// foreignHolderTicks is for how many looks in a row somebody must have the address who is no node, as nobody may have told of a new one yet.
+	foreignHolderTicks = 20
+	// retryDelay is the pause after a fault of the interface.
+	retryDelay = 2 * time.Second
 )
 
 // Address is one address on its way between nodes. State may be called at any time.
@@ -49,28 +49,28 @@ func (a *Address) State() State { return *a.state.Load() }
 // means that the address can never be shared here.
 func (a *Address) Run(ctx context.Context) error {
 	for {
-		err := a.work(ctx)
+		err := a.runElection(ctx)
 		if ctx.Err() != nil {
 			return nil
 		}
 		if cluster.CodeOf(err) == cluster.CodeRejected {
-			a.tellState(func(s *State) { s.Problem = err.Error() })
+			a.updateState(func(s *State) { s.Problem = err.Error() })
 			return err
 		}
 		if before := a.State().Problem; before != err.Error() {
 			a.config.Log.Warn("cannot manage the virtual IP", "name", a.config.Address, "err", err)
 		}
-		a.tellState(func(s *State) { s.Holds, s.Holder, s.Problem = false, "", err.Error() })
+		a.updateState(func(s *State) { s.Holds, s.Holder, s.Problem = false, "", err.Error() })
 		select {
-		case <-time.After(mending):
+		case <-time.After(retryDelay):
 		case <-ctx.Done():
 			return nil
 		}
 	}
 }
 
-// tellState changes what State says.
-func (a *Address) tellState(edit func(*State)) {
+// updateState changes what State says.
+func (a *Address) updateState(edit func(*State)) {
 	next := a.State()
 	held := next.Holds
 	edit(&next)
@@ -80,43 +80,43 @@ func (a *Address) tellState(edit func(*State)) {
 	a.state.Store(&next)
 }
 
-// work looks after the address on its interface until something fails.
-func (a *Address) work(ctx context.Context) error {
-	link, err := a.link()
+// runElection looks after the address on its interface until something fails.
+func (a *Address) runElection(ctx context.Context) error {
+	link, err := a.findLink()
 	if err != nil {
 		return err
 	}
-	w := &wire{address: a.config.Address, link: link}
-	copy(w.own[:], link.Attrs().HardwareAddr)
-	k := keeper{}
-	there, lent, err := w.there()
+	vip := &vipLink{address: a.config.Address, link: link}
+	copy(vip.ownMAC[:], link.Attrs().HardwareAddr)
+	e := election{}
+	present, leased, err := vip.findAddress()
 	switch {
 	case err != nil:
 		return err
-	case there && !lent:
+	case present && !leased:
 		return cluster.Errorf(cluster.CodeRejected, "configure virtual IP %s: it is this host's own address on %s: choose an unused address", a.config.Address, link.Attrs().Name)
-	case there:
-		k = resume()
+	case present:
+		e = resumedElection()
 	}
-	if err := w.open(); err != nil {
+	if err := vip.open(); err != nil {
 		return err
 	}
-	defer w.close()
-	a.tellState(func(s *State) {
-		s.Interface, s.Hardware, s.Problem, s.Holds = link.Attrs().Name, w.own.String(), "", k.holds
+	defer vip.close()
+	a.updateState(func(s *State) {
+		s.Interface, s.Hardware, s.Problem, s.Holds = link.Attrs().Name, vip.ownMAC.String(), "", e.holds
 	})
-	ticker := time.NewTicker(step)
+	ticker := time.NewTicker(tickInterval)
 	defer ticker.Stop()
 	var renewed time.Time
-	var holder hardware
-	strangers := 0 // looks in a row
-	for looks := 0; ; looks++ {
+	var holder macAddr
+	foreignTicks := 0 // looks in a row
+	for ticks := 0; ; ticks++ {
 		to := holder
-		if k.silent > 1 {
-			to = hardware{}
+		if e.silent > 1 {
+			to = macAddr{}
 		}
-		if !k.holds || k.doubt > 0 || looks%wide == 0 {
-			if err := w.send(ask(w.address.Addr(), w.own, to)); err != nil {
+		if !e.holds || e.probation > 0 || ticks%holderProbeTicks == 0 {
+			if err := vip.send(probeFrame(vip.address.Addr(), vip.ownMAC, to)); err != nil {
 				return err
 			}
 		}
@@ -125,60 +125,60 @@ func (a *Address) work(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
-		other, err := w.heard()
+		other, err := vip.readClaims()
 		if err != nil {
 			return err
 		}
 		now := sinceBoot()
-		held := k.holds
-		did := k.next(look{now: now, ready: a.config.Ready == nil || a.config.Ready(), rank: a.config.rank(), own: w.own, other: other,
-			drained: a.config.drained(), otherDrained: a.config.yields(other)})
-		if other != (hardware{}) || k.holds {
+		held := e.holds
+		action := e.next(observation{now: now, ready: a.config.Ready == nil || a.config.Ready(), rank: a.config.rank(), ownMAC: vip.ownMAC, otherMAC: other,
+			drained: a.config.isDrained(), otherDrained: a.config.isDrainedPeer(other)})
+		if other != (macAddr{}) || e.holds {
 			holder = other
 		}
-		if err := a.act(w, did, other); err != nil {
+		if err := a.applyAction(vip, action, other); err != nil {
 			return err
 		}
-		if k.holds && k.doubt == 0 && now.Sub(renewed) >= renewal || did == take { // another may have it, while this node doubts
-			if err := w.lend(); err != nil {
+		if e.holds && e.probation == 0 && now.Sub(renewed) >= renewInterval || action == actionAcquire { // another may have it, while this node doubts
+			if err := vip.renewAddress(); err != nil {
 				return err
 			}
 			renewed = now
 		}
-		if did == take || did == tell {
-			if err := w.send(announce(w.address.Addr(), w.own)); err != nil {
+		if action == actionAcquire || action == actionAnnounce {
+			if err := vip.send(announceFrame(vip.address.Addr(), vip.ownMAC)); err != nil {
 				return err
 			}
 		}
-		if strangers++; holder == (hardware{}) || !a.config.alone() {
-			strangers = 0
+		if foreignTicks++; holder == (macAddr{}) || !a.config.isAlone() {
+			foreignTicks = 0
 		}
 		problem := ""
-		if strangers >= strange {
+		if foreignTicks >= foreignHolderTicks {
 			problem = fmt.Sprintf("%s is in use by %s, which is not a node of this cluster: choose another address, or release it there", a.config.Address.Addr(), holder)
 		}
-		if s := a.State(); held != k.holds || s.Holder != holder.String() || s.Problem != problem {
+		if s := a.State(); held != e.holds || s.Holder != holder.String() || s.Problem != problem {
 			if problem != "" && s.Problem == "" {
 				a.config.Log.Warn("the virtual IP is in use by another device", "name", a.config.Address, "peer", holder)
 			}
-			a.tellState(func(s *State) { s.Holds, s.Holder, s.Problem = k.holds, holder.String(), problem })
+			a.updateState(func(s *State) { s.Holds, s.Holder, s.Problem = e.holds, holder.String(), problem })
 		}
 	}
 }
 
-func (a *Address) act(w *wire, did move, other hardware) error {
-	switch did {
-	case take:
+func (a *Address) applyAction(vip *vipLink, action vipAction, other macAddr) error {
+	switch action {
+	case actionAcquire:
 		a.config.Log.Info("acquiring the virtual IP", "name", a.config.Address)
-	case leave:
+	case actionRelease:
 		a.config.Log.Info("releasing the virtual IP", "name", a.config.Address, "peer", other)
-		return w.withdraw()
+		return vip.removeAddress()
 	}
 	return nil
 }
 
-// link is the interface that the settings name, else the one that has an address of the same network.
-func (a *Address) link() (netlink.Link, error) {
+// findLink is the interface that the settings name, else the one that has an address of the same network.
+func (a *Address) findLink() (netlink.Link, error) {
 	if a.config.Interface != "" {
 		link, err := netlink.LinkByName(a.config.Interface)
 		if err != nil {
@@ -192,7 +192,7 @@ func (a *Address) link() (netlink.Link, error) {
 	}
 	for _, link := range all {
 		addresses, err := netlink.AddrList(link, netlink.FAMILY_ALL)
-		if err != nil || len(link.Attrs().HardwareAddr) != len(hardware{}) {
+		if err != nil || len(link.Attrs().HardwareAddr) != len(macAddr{}) {
 			continue
 		}
 		for _, one := range addresses {
@@ -213,18 +213,18 @@ func sinceBoot() time.Time {
 	return time.Unix(t.Unix())
 }
 
-// wire is the network that the address is in, seen from one interface.
-type wire struct {
+// vipLink is the network that the address is in, seen from one interface.
+type vipLink struct {
 	address netip.Prefix
 	link    netlink.Link
-	own     hardware
+	ownMAC  macAddr
 	socket  int
 	frame   [256]byte
 }
 
-func (w *wire) open() error {
+func (v *vipLink) open() error {
 	kind := uint16(etherARP)
-	if w.address.Addr().Is6() {
+	if v.address.Addr().Is6() {
 		kind = etherIPv6
 	}
 	network := kind<<8 | kind>>8
@@ -232,88 +232,88 @@ func (w *wire) open() error {
 	if err != nil {
 		return fmt.Errorf("listen for neighbor announcements: %w", err)
 	}
-	w.socket = socket
+	v.socket = socket
 	if kind == etherIPv6 { // or all that the machine does would come by here
-		const load, jump, give = unix.BPF_LD | unix.BPF_B | unix.BPF_ABS, unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, unix.BPF_RET | unix.BPF_K
+		const load, jump, ret = unix.BPF_LD | unix.BPF_B | unix.BPF_ABS, unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, unix.BPF_RET | unix.BPF_K
 		filter := []unix.SockFilter{
-			{Code: load, K: headerEther + 6}, {Code: jump, Jf: 4, K: icmp6},
-			{Code: load, K: headerEther + headerIPv6}, {Code: jump, Jt: 1, K: advertised}, {Code: jump, Jf: 1, K: solicitation},
-			{Code: give, K: 256}, {Code: give},
+			{Code: load, K: etherHeaderLen + 6}, {Code: jump, Jf: 4, K: icmp6},
+			{Code: load, K: etherHeaderLen + ipv6HeaderLen}, {Code: jump, Jt: 1, K: advertisement}, {Code: jump, Jf: 1, K: solicitation},
+			{Code: ret, K: 256}, {Code: ret},
 		}
 		if err := unix.SetsockoptSockFprog(socket, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}); err != nil {
 			return errors.Join(fmt.Errorf("listen for neighbor announcements: %w", err), unix.Close(socket))
 		}
 	}
-	if err := unix.Bind(socket, &unix.SockaddrLinklayer{Protocol: network, Ifindex: w.link.Attrs().Index}); err != nil {
-		return errors.Join(fmt.Errorf("listen for neighbor announcements on %s: %w", w.link.Attrs().Name, err), unix.Close(socket))
+	if err := unix.Bind(socket, &unix.SockaddrLinklayer{Protocol: network, Ifindex: v.link.Attrs().Index}); err != nil {
+		return errors.Join(fmt.Errorf("listen for neighbor announcements on %s: %w", v.link.Attrs().Name, err), unix.Close(socket))
 	}
 	return nil
 }
 
-func (w *wire) close() { unix.Close(w.socket) }
+func (v *vipLink) close() { unix.Close(v.socket) }
 
-func (w *wire) send(frame []byte) error {
-	to := &unix.SockaddrLinklayer{Ifindex: w.link.Attrs().Index, Halen: 6}
+func (v *vipLink) send(frame []byte) error {
+	to := &unix.SockaddrLinklayer{Ifindex: v.link.Attrs().Index, Halen: 6}
 	copy(to.Addr[:], frame[:6])
-	if err := unix.Sendto(w.socket, frame, 0, to); err != nil && !errors.Is(err, unix.EAGAIN) && !errors.Is(err, unix.ENOBUFS) {
-		return fmt.Errorf("probe neighbors on %s: %w", w.link.Attrs().Name, err)
+	if err := unix.Sendto(v.socket, frame, 0, to); err != nil && !errors.Is(err, unix.EAGAIN) && !errors.Is(err, unix.ENOBUFS) {
+		return fmt.Errorf("probe neighbors on %s: %w", v.link.Attrs().Name, err)
 	}
 	return nil
 }
 
-// heard is who else has the address, by all that came since the last call; the lowest of several.
-func (w *wire) heard() (other hardware, err error) {
+// readClaims is who else has the address, by all that came since the last call; the lowest of several.
+func (v *vipLink) readClaims() (other macAddr, err error) {
 	for {
-		n, _, err := unix.Recvfrom(w.socket, w.frame[:], 0)
+		n, _, err := unix.Recvfrom(v.socket, v.frame[:], 0)
 		switch {
 		case errors.Is(err, unix.EAGAIN):
 			return other, nil
 		case errors.Is(err, unix.EINTR):
 			continue
 		case err != nil:
-			return other, fmt.Errorf("listen for neighbor announcements on %s: %w", w.link.Attrs().Name, err)
+			return other, fmt.Errorf("listen for neighbor announcements on %s: %w", v.link.Attrs().Name, err)
 		}
-		from := claims(w.frame[:n], w.address.Addr())
-		if from != (hardware{}) && from != w.own && (other == (hardware{}) || from.compare(other) < 0) {
+		from := parseClaim(v.frame[:n], v.address.Addr())
+		if from != (macAddr{}) && from != v.ownMAC && (other == (macAddr{}) || from.compare(other) < 0) {
 			other = from
 		}
 	}
 }
 
-// there reports whether the interface has the address, and whether an agent lent it: else it is not ours to move.
-func (w *wire) there() (there, lent bool, err error) {
-	all, err := netlink.AddrList(w.link, netlink.FAMILY_ALL)
+// findAddress reports whether the interface has the address, and whether an agent lent it: else it is not ours to move.
+func (v *vipLink) findAddress() (present, leased bool, err error) {
+	all, err := netlink.AddrList(v.link, netlink.FAMILY_ALL)
 	if err != nil {
-		return false, false, fmt.Errorf("list addresses of %s: %w", w.link.Attrs().Name, err)
+		return false, false, fmt.Errorf("list addresses of %s: %w", v.link.Attrs().Name, err)
 	}
 	for _, one := range all {
-		if ip, ok := netip.AddrFromSlice(one.IP); ok && ip.Unmap() == w.address.Addr() {
-			return true, one.PreferedLft == 0 && uint32(one.ValidLft) <= lease, nil
+		if ip, ok := netip.AddrFromSlice(one.IP); ok && ip.Unmap() == v.address.Addr() {
+			return true, one.PreferedLft == 0 && uint32(one.ValidLft) <= leaseSeconds, nil
 		}
 	}
 	return false, false, nil
 }
 
-func (w *wire) entry() *netlink.Addr {
-	ip := w.address.Addr()
-	return &netlink.Addr{IPNet: &net.IPNet{IP: ip.AsSlice(), Mask: net.CIDRMask(w.address.Bits(), ip.BitLen())}}
+func (v *vipLink) netlinkAddr() *netlink.Addr {
+	ip := v.address.Addr()
+	return &netlink.Addr{IPNet: &net.IPNet{IP: ip.AsSlice(), Mask: net.CIDRMask(v.address.Bits(), ip.BitLen())}}
 }
 
-// lend gives the interface the address for some seconds more. What the machine sends bears its own address all the same.
-func (w *wire) lend() error {
-	entry := w.entry()
-	entry.ValidLft, entry.PreferedLft = lease, 0
+// renewAddress gives the interface the address for some seconds more. What the machine sends bears its own address all the same.
+func (v *vipLink) renewAddress() error {
+	entry := v.netlinkAddr()
+	entry.ValidLft, entry.PreferedLft = leaseSeconds, 0
 	entry.Flags = unix.IFA_F_NODAD | unix.IFA_F_NOPREFIXROUTE
-	if err := netlink.AddrReplace(w.link, entry); err != nil {
-		return fmt.Errorf("configure %s with address %s: %w", w.link.Attrs().Name, w.address, err)
+	if err := netlink.AddrReplace(v.link, entry); err != nil {
+		return fmt.Errorf("configure %s with address %s: %w", v.link.Attrs().Name, v.address, err)
 	}
 	return nil
 }
 
-// withdraw takes the address from the interface, if it is there.
-func (w *wire) withdraw() error {
-	if err := netlink.AddrDel(w.link, w.entry()); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
-		return fmt.Errorf("remove address %s from %s: %w", w.address, w.link.Attrs().Name, err)
+// removeAddress takes the address from the interface, if it is there.
+func (v *vipLink) removeAddress() error {
+	if err := netlink.AddrDel(v.link, v.netlinkAddr()); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
+		return fmt.Errorf("remove address %s from %s: %w", v.address, v.link.Attrs().Name, err)
 	}
 	return nil
 }

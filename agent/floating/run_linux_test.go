@@ -23,11 +23,11 @@ type node struct {
 	*lan.Machine
 	address *Address
 	serves  atomic.Bool
-	end     func() // of its agent, and waits for that
+	stop    func() // of its agent, and waits for that
 }
 
-// begin starts the node's agent, and its service unless that runs already.
-func (n *node) begin(t *testing.T, shared netip.Prefix, peers []Peer, self cluster.ID) {
+// start starts the node's agent, and its service unless that runs already.
+func (n *node) start(t *testing.T, shared netip.Prefix, peers []Peer, self cluster.ID) {
 	t.Helper()
 	address, err := New(Config{Address: shared, Self: self, Peers: func() []Peer { return peers }, Ready: n.serves.Load, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
@@ -39,7 +39,7 @@ func (n *node) begin(t *testing.T, shared netip.Prefix, peers []Peer, self clust
 		defer close(done)
 		n.Do(func() error { return address.Run(ctx) })
 	}()
-	n.address, n.end = address, func() { cancel(); <-done }
+	n.address, n.stop = address, func() { cancel(); <-done }
 }
 
 func (n *node) listen(t *testing.T) {
@@ -61,8 +61,8 @@ func (n *node) listen(t *testing.T) {
 	}()
 }
 
-// who is the name of the machine that answers at the address, "" if none does soon.
-func who(from *lan.Machine, address netip.Addr) string {
+// respondingNode is the name of the machine that answers at the address, "" if none does soon.
+func respondingNode(from *lan.Machine, address netip.Addr) string {
 	ctx, cancel := context.WithTimeout(context.Background(), 200*time.Millisecond)
 	defer cancel()
 	conn, err := from.DialContext(ctx, "tcp", net.JoinHostPort(address.String(), "80"))
@@ -75,20 +75,20 @@ func who(from *lan.Machine, address netip.Addr) string {
 	return string(name)
 }
 
-// await waits until another than the given one answers, and returns who, and after how long.
-func await(t *testing.T, from *lan.Machine, address netip.Addr, not string) (string, time.Duration) {
+// awaitNewHolder waits until another than the given one answers, and returns who, and after how long.
+func awaitNewHolder(t *testing.T, from *lan.Machine, address netip.Addr, not string) (string, time.Duration) {
 	t.Helper()
-	for began := time.Now(); time.Since(began) < waitTimeout; {
-		if name := who(from, address); name != "" && name != not {
-			return name, time.Since(began)
+	for start := time.Now(); time.Since(start) < waitTimeout; {
+		if name := respondingNode(from, address); name != "" && name != not {
+			return name, time.Since(start)
 		}
 	}
 	t.Fatalf("nobody but %q answers at %s", not, address)
 	return "", 0
 }
 
-// TestTheAddressMoves loses its holder in all the ways there are.
-func TestTheAddressMoves(t *testing.T) {
+// TestVirtualIPFailsOver loses its holder in all the ways there are.
+func TestVirtualIPFailsOver(t *testing.T) {
 	t.Parallel()
 	for _, shared := range []netip.Prefix{netip.MustParsePrefix("10.77.0.200/24"), netip.MustParsePrefix("fd77::200/64")} {
 		t.Run(shared.Addr().String(), func(t *testing.T) {
@@ -109,41 +109,41 @@ func TestTheAddressMoves(t *testing.T) {
 				n.serves.Store(true)
 				nodes[name] = n
 				n.listen(t)
-				n.begin(t, shared, peers, peers[i].ID)
-				defer func() { n.end() }()
+				n.start(t, shared, peers, peers[i].ID)
+				defer func() { n.stop() }()
 			}
 			client, err := l.Machine("client")
 			if err != nil {
 				t.Fatal(err)
 			}
 			at := shared.Addr()
-			first, took := await(t, client, at, "")
+			first, took := awaitNewHolder(t, client, at, "")
 			t.Logf("%s has it after %s", first, took)
 
 			if err := nodes[first].Kill(); err != nil {
 				t.Fatal(err)
 			}
-			second, took := await(t, client, at, first)
+			second, took := awaitNewHolder(t, client, at, first)
 			t.Logf("%s was turned off: %s has it after %s", first, second, took)
 
-			nodes[first].end()
+			nodes[first].stop()
 			if err := nodes[first].Boot(); err != nil {
 				t.Fatal(err)
 			}
 			nodes[first].listen(t)
-			nodes[first].begin(t, shared, peers, cluster.ID{})
+			nodes[first].start(t, shared, peers, cluster.ID{})
 			<-time.After(3 * time.Second) // in which it could take it back
-			if now, _ := await(t, client, at, ""); now != second {
+			if now, _ := awaitNewHolder(t, client, at, ""); now != second {
 				t.Errorf("after %s came back %q has the address, not %s", first, now, second)
 			}
 
 			nodes[second].serves.Store(false)
-			third, took := await(t, client, at, second)
+			third, took := awaitNewHolder(t, client, at, second)
 			t.Logf("%s serves no more: %s has it after %s", second, third, took)
 			nodes[second].serves.Store(true)
 
 			nodes[third].CutOff()
-			fourth, took := await(t, client, at, third)
+			fourth, took := awaitNewHolder(t, client, at, third)
 			t.Logf("%s is cut off: %s has it after %s", third, fourth, took)
 			if !nodes[third].address.State().Holds {
 				t.Errorf("%s gave the address up on its side", third)
@@ -157,16 +157,16 @@ func TestTheAddressMoves(t *testing.T) {
 				}
 				return holders
 			}
-			began := time.Now()
+			start := time.Now()
 			holders := alone()
-			for ; holders != 1 && time.Since(began) < waitTimeout; holders = alone() {
-				<-time.After(step)
+			for ; holders != 1 && time.Since(start) < waitTimeout; holders = alone() {
+				<-time.After(tickInterval)
 			}
-			t.Logf("after %s one of the two has it", time.Since(began))
+			t.Logf("after %s one of the two has it", time.Since(start))
 			if holders != 1 {
 				t.Errorf("%d nodes have the address", holders)
 			}
-			holder, _ := await(t, client, at, "")
+			holder, _ := awaitNewHolder(t, client, at, "")
 			if !nodes[holder].address.State().Holds {
 				t.Errorf("%s answers and does not hold the address", holder)
 			}
@@ -174,8 +174,8 @@ func TestTheAddressMoves(t *testing.T) {
 	}
 }
 
-// TestAnAddressOfSomebodyElse has a printer at the address: it is left alone. A machine's own address is refused.
-func TestAnAddressOfSomebodyElse(t *testing.T) {
+// TestForeignAddressIsNotTaken has a printer at the address: it is left alone. A machine's own address is refused.
+func TestForeignAddressIsNotTaken(t *testing.T) {
 	t.Parallel()
 	l := lan.New(t, lan.Config{})
 	printer, err := l.Machine("printer")
@@ -188,15 +188,15 @@ func TestAnAddressOfSomebodyElse(t *testing.T) {
 	}
 	n := &node{Machine: machine}
 	n.serves.Store(true)
-	n.begin(t, netip.PrefixFrom(printer.Address(), 24), nil, cluster.ID{1})
-	for began := time.Now(); n.address.State().Problem == "" && time.Since(began) < waitTimeout; {
-		<-time.After(step)
+	n.start(t, netip.PrefixFrom(printer.Address(), 24), nil, cluster.ID{1})
+	for start := time.Now(); n.address.State().Problem == "" && time.Since(start) < waitTimeout; {
+		<-time.After(tickInterval)
 	}
 	<-time.After(2 * time.Second) // longer than it waits for a silent one
 	if s := n.address.State(); s.Holds || s.Problem == "" || s.Holder == "" {
 		t.Errorf("at the address of a printer: %+v", s)
 	}
-	n.end()
+	n.stop()
 	leased := netip.MustParsePrefix("10.77.0.77/24") // as DHCP gives it
 	ip := func(args ...string) string {
 		t.Helper()
@@ -223,8 +223,8 @@ func TestAnAddressOfSomebodyElse(t *testing.T) {
 	}
 }
 
-// TestANodeThatIsNotKnownYet has the address: that is wrong only until others tell that it is one.
-func TestANodeThatIsNotKnownYet(t *testing.T) {
+// TestConflictClearsOnceHolderIsKnownPeer has the address: that is wrong only until others tell that it is one.
+func TestConflictClearsOnceHolderIsKnownPeer(t *testing.T) {
 	t.Parallel()
 	l := lan.New(t, lan.Config{})
 	other, err := l.Machine("other")
@@ -249,8 +249,8 @@ func TestANodeThatIsNotKnownYet(t *testing.T) {
 	done := make(chan error, 1)
 	go func() { done <- machine.Do(func() error { return address.Run(ctx) }) }()
 	for _, wrong := range []bool{true, false} {
-		for began := time.Now(); (address.State().Problem != "") != wrong; <-time.After(step / 10) {
-			if time.Since(began) > waitTimeout {
+		for start := time.Now(); (address.State().Problem != "") != wrong; <-time.After(tickInterval / 10) {
+			if time.Since(start) > waitTimeout {
 				t.Fatalf("the node sees %+v", address.State())
 			}
 		}
@@ -262,8 +262,8 @@ func TestANodeThatIsNotKnownYet(t *testing.T) {
 	}
 }
 
-// TestAnotherAgentGoesOn: after a restart the address that the last one lent is not taken for the machine's own.
-func TestAnotherAgentGoesOn(t *testing.T) {
+// TestRestartedAgentKeepsVirtualIP: after a restart the address that the last one lent is not taken for the machine's own.
+func TestRestartedAgentKeepsVirtualIP(t *testing.T) {
 	t.Parallel()
 	machine, err := lan.New(t, lan.Config{}).Machine("a")
 	if err != nil {
@@ -272,12 +272,12 @@ func TestAnotherAgentGoesOn(t *testing.T) {
 	n := &node{Machine: machine}
 	n.serves.Store(true)
 	for range 2 {
-		n.begin(t, netip.MustParsePrefix("10.77.0.200/24"), nil, cluster.ID{1})
-		for began := time.Now(); !n.address.State().Holds; <-time.After(step / 10) {
-			if time.Since(began) > waitTimeout {
+		n.start(t, netip.MustParsePrefix("10.77.0.200/24"), nil, cluster.ID{1})
+		for start := time.Now(); !n.address.State().Holds; <-time.After(tickInterval / 10) {
+			if time.Since(start) > waitTimeout {
 				t.Fatalf("the node has not got the address: %+v", n.address.State())
 			}
 		}
-		n.end()
+		n.stop()
 	}
 }

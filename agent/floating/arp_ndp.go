@@ -1,0 +1,94 @@
+package floating
+
+import (
+	"encoding/binary"
+	"net/netip"
+)
+
+// Ethernet, ARP (RFC 826) and neighbour discovery (RFC 4861) as far as they are about one address.
+const (
+	etherARP, etherIPv6           = 0x0806, 0x86dd
+	arpRequest, arpReply          = 1, 2
+	icmp6                         = 58
+	solicitation, advertisement   = 135, 136
+	etherHeaderLen, ipv6HeaderLen = 14, 40
+)
+
+var broadcastMAC = macAddr{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
+
+// probeFrame is the question who has the address, as who has none yet asks it: nobody learns anything from it about the asker. Of IPv4 it goes to one machine alone, if that is not zero.
+func probeFrame(address netip.Addr, own, to macAddr) []byte {
+	if address.Is4() {
+		if to == (macAddr{}) {
+			to = broadcastMAC
+		}
+		return arpFrame(arpRequest, to, own, netip.IPv4Unspecified(), macAddr{}, address)
+	}
+	target := address.As16()
+	group := netip.AddrFrom16([16]byte{0xff, 0x02, 11: 1, 12: 0xff, 13: target[13], 14: target[14], 15: target[15]})
+	return ndpFrame(own, netip.IPv6Unspecified(), group, append([]byte{solicitation, 0, 0, 0, 0, 0, 0, 0}, target[:]...))
+}
+
+// announceFrame tells everybody that the address is at the hardware address.
+func announceFrame(address netip.Addr, own macAddr) []byte {
+	if address.Is4() {
+		return arpFrame(arpRequest, broadcastMAC, own, address, macAddr{}, address)
+	}
+	target := address.As16()
+	body := append([]byte{advertisement, 0, 0, 0, 0x20, 0, 0, 0}, target[:]...) // 0x20: forget what you knew
+	body = append(append(body, 2, 1), own[:]...)
+	return ndpFrame(own, address, netip.IPv6LinkLocalAllNodes(), body)
+}
+
+func arpFrame(operation uint16, to, from macAddr, sender netip.Addr, target macAddr, asked netip.Addr) []byte {
+	b := append(append(make([]byte, 0, 60), to[:]...), from[:]...)
+	b = binary.BigEndian.AppendUint16(b, etherARP)
+	b = append(b, 0, 1, 8, 0, 6, 4)
+	b = binary.BigEndian.AppendUint16(b, operation)
+	b = append(append(b, from[:]...), sender.AsSlice()...)
+	b = append(append(b, target[:]...), asked.AsSlice()...)
+	return b[:60] // as short as a frame may be
+}
+
+func ndpFrame(own macAddr, from, to netip.Addr, body []byte) []byte {
+	group := to.As16()
+	b := append(append(make([]byte, 0, 90), 0x33, 0x33), group[12:]...)
+	b = append(b, own[:]...)
+	b = binary.BigEndian.AppendUint16(b, etherIPv6)
+	b = append(b, 0x60, 0, 0, 0)
+	b = binary.BigEndian.AppendUint16(b, uint16(len(body)))
+	b = append(b, icmp6, 255)
+	b = append(append(b, from.AsSlice()...), to.AsSlice()...)
+	b = append(b, body...)
+	sum := uint32(len(body)) + icmp6
+	for i := etherHeaderLen + 8; i < len(b); i += 2 {
+		sum += uint32(binary.BigEndian.Uint16(b[i:]))
+	}
+	for sum>>16 > 0 {
+		sum = sum&0xffff + sum>>16
+	}
+	binary.BigEndian.PutUint16(b[etherHeaderLen+ipv6HeaderLen+2:], ^uint16(sum))
+	return b
+}
+
+// parseClaim is the hardware address at which a frame says that the address is, zero if it says nothing of that.
+func parseClaim(frame []byte, address netip.Addr) (from macAddr) {
+	if len(frame) < etherHeaderLen+28 {
+		return macAddr{}
+	}
+	kind, rest := binary.BigEndian.Uint16(frame[12:]), frame[etherHeaderLen:]
+	if address.Is4() {
+		if kind == etherARP && binary.BigEndian.Uint16(rest) == 1 && binary.BigEndian.Uint16(rest[2:]) == 0x0800 && netip.AddrFrom4([4]byte(rest[14:])) == address {
+			return macAddr(rest[8:])
+		}
+		return macAddr{}
+	}
+	if kind != etherIPv6 || len(rest) < ipv6HeaderLen+24 || rest[6] != icmp6 || rest[7] != 255 {
+		return macAddr{}
+	}
+	body := rest[ipv6HeaderLen:]
+	if body[0] == advertisement && netip.AddrFrom16([16]byte(body[8:])) == address || body[0] == solicitation && netip.AddrFrom16([16]byte(rest[8:])) == address {
+		return macAddr(frame[6:])
+	}
+	return macAddr{}
+}

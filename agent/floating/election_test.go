@@ -1,0 +1,155 @@
+package floating
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"testing"
+	"time"
+)
+
+// TestElectionActions plays looks of one node, a letter each: what it sees and what it does.
+func TestElectionActions(t *testing.T) {
+	low, own, high := macAddr{1}, macAddr{2}, macAddr{3}
+	for _, c := range []struct {
+		name       string
+		begin      election
+		rank       int
+		see, wants string
+	}{
+		// . silence, < and > somebody with a lower or higher hardware address, x the node does not serve, z it slept before this look
+		{"nobody answers", election{}, 0, "..........", "-----Tttt-"},
+		{"the next one waits longer", election{}, 2, "..........", "-------Ttt"},
+		{"somebody has it", election{}, 0, "...>..>...", "----------"},
+		{"it does not serve", election{}, 0, "xxxxxxxxxx", "----------"},
+		{"it serves no more", election{holds: true}, 0, "..xx.", "---L-"},
+		{"it stumbles", election{holds: true}, 0, "..x..", "-----"},
+		{"two parts of a network meet: the lower one keeps it", election{holds: true}, 0, ".<", "-L"},
+		{"… and says so to the higher one", election{holds: true}, 0, ".>....", "-t----"},
+		{"somebody does not listen", election{holds: true}, 0, ">>>>>>", "tttL--"},
+		{"it slept, and another has taken it", election{holds: true}, 0, ".z>...", "--L---"},
+		{"it slept, and nobody has", election{holds: true}, 0, ".z......", "----t---"},
+		// d a drained node answers, D this node is drained and hears a higher address, E both are drained, n a drained node answers and this one does not serve
+		{"it takes over from a drained node", election{}, 0, "<ddd....", "-Tttttt-"},
+		{"the next one leaves that to the first", election{}, 1, "dd<<ddddd", "--------T"},
+		{"it does not take over unless it serves", election{}, 0, "nnnn", "----"},
+		{"a drained node gives way", election{holds: true}, 0, ".D", "-L"},
+		{"a drained node does not take over from another", election{}, 0, "EEEE", "----"},
+		{"another agent began with it", resumedElection(), 0, "......", "---t--"},
+	} {
+		k, now, action := c.begin, time.Unix(1000, 0), ""
+		for _, what := range c.see {
+			now = now.Add(tickInterval)
+			l := observation{ready: what != 'x' && what != 'n', rank: c.rank, ownMAC: own}
+			switch what {
+			case '<':
+				l.otherMAC = low
+			case '>':
+				l.otherMAC = high
+			case 'd', 'n', 'E':
+				l.otherMAC, l.otherDrained, l.drained = low, true, what == 'E'
+			case 'D':
+				l.otherMAC, l.drained = high, true
+			case 'z':
+				now = now.Add(time.Minute)
+			}
+			l.now = now
+			action += map[vipAction]string{actionNone: "-", actionAcquire: "T", actionAnnounce: "t", actionRelease: "L"}[k.next(l)]
+		}
+		if action != c.wants {
+			t.Errorf("%s: %s, want %s", c.name, action, c.wants)
+		}
+	}
+}
+
+// TestLowestRankAcquiresWithinThreeSeconds: whichever node is left takes the address within three seconds.
+func TestLowestRankAcquiresWithinThreeSeconds(t *testing.T) {
+	var k election
+	for ticks := 1; ; ticks++ {
+		if k.next(observation{now: time.Unix(1000, 0).Add(time.Duration(ticks) * tickInterval), ready: true, rank: maxRank, ownMAC: macAddr{2}}) == actionAcquire {
+			if took := time.Duration(ticks) * tickInterval; took > 3*time.Second-tickInterval {
+				t.Errorf("it takes %s", took)
+			}
+			return
+		}
+	}
+}
+
+// TestElectionConvergesToOneHolder lets nodes lose and hear each other, sleep and stop serving at random. Once all is well for a while one has the address, and it stays there.
+func TestElectionConvergesToOneHolder(t *testing.T) {
+	for seed := range uint64(300) {
+		rng := rand.New(rand.NewPCG(seed, 1))
+		n := 2 + rng.IntN(4)
+		nodes := make([]election, n)
+		part, ready, sleeps := make([]int, n), make([]bool, n), make([]int, n)
+		now := time.Unix(1000, 0)
+		round := func() (holders []int) {
+			now = now.Add(tickInterval)
+			had := make([]bool, n)
+			for i := range nodes {
+				had[i] = nodes[i].holds
+			}
+			for i := range nodes {
+				if sleeps[i] > 0 { // its kernel answers nobody
+					sleeps[i]--
+					continue
+				}
+				l := observation{now: now, ready: ready[i], rank: i, ownMAC: macAddr{byte(i + 1)}}
+				for j := range nodes {
+					if j != i && had[j] && part[i] == part[j] && sleeps[j] == 0 && l.otherMAC == (macAddr{}) {
+						l.otherMAC = macAddr{byte(j + 1)}
+					}
+				}
+				nodes[i].next(l)
+			}
+			for i := range nodes {
+				if nodes[i].holds {
+					holders = append(holders, i)
+				}
+			}
+			return holders
+		}
+		for range 200 {
+			switch i := rng.IntN(n); rng.IntN(12) {
+			case 0:
+				part[i] = rng.IntN(2)
+			case 1:
+				ready[i] = rng.IntN(3) > 0
+			case 2:
+				sleeps[i] = rng.IntN(30)
+			}
+			round()
+		}
+		for i := range nodes {
+			part[i], ready[i], sleeps[i] = 0, true, 0
+		}
+		for range int(3 * time.Second / tickInterval) {
+			round()
+		}
+		first := fmt.Sprint(round())
+		for range 100 {
+			if holders := round(); len(holders) != 1 || fmt.Sprint(holders) != first {
+				t.Fatalf("seed %d: holders are %v, were %s", seed, holders, first)
+			}
+		}
+	}
+}
+
+// FuzzParseClaim reads any frame; those made here are understood.
+func FuzzParseClaim(f *testing.F) {
+	v4, v6, own := netip.MustParseAddr("192.0.2.9"), netip.MustParseAddr("2001:db8::9"), macAddr{2, 1, 1, 1, 1, 1}
+	for _, address := range []netip.Addr{v4, v6} {
+		if got := parseClaim(announceFrame(address, own), address); got != own {
+			f.Errorf("%s is announced by %v", address, got)
+		}
+		if got := parseClaim(probeFrame(address, own, macAddr{}), address); got != (macAddr{}) {
+			f.Errorf("who asks for %s has it: %v", address, got)
+		}
+		f.Add(announceFrame(address, own))
+		f.Add(probeFrame(address, own, macAddr{}))
+	}
+	f.Fuzz(func(t *testing.T, frame []byte) {
+		parseClaim(frame, v4)
+		parseClaim(frame, v6)
+	})
+}
