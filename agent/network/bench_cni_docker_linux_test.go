@@ -18,18 +18,18 @@ import (
 	"time"
 )
 
-// networkProvider is another program that gives containers networks, on the machine of the world.
+// networkProvider is another program that creates container networks on the test host.
 type networkProvider interface {
-	join(namespace string, port Port) // makes a network, with a port of the machine unless that is zero
+	join(namespace string, port Port) // creates a network, and publishes port unless it is zero
 	leave(namespace string)
 }
 
-// cni are the plugins bridge, host-local and portmap, in the folder that CNI_PATH names.
+// cni runs the bridge, host-local and portmap plugins from CNI_PATH.
 type cni struct {
 	*testHost
 	path string
 	data string
-	last map[string]json.RawMessage // what bridge answered, by namespace
+	last map[string]json.RawMessage // the bridge plugin's result, by namespace
 }
 
 func newCNI(host *testHost) networkProvider {
@@ -75,7 +75,7 @@ func (c *cni) plugin(command, namespace, name string, previous json.RawMessage, 
 	return out
 }
 
-// docker is an engine of its own on the machine, and a container.
+// docker is a private Docker Engine on the test host.
 type docker struct {
 	*testHost
 	http.Client
@@ -90,7 +90,7 @@ func newDocker(host *testHost) *docker {
 			host.Skip(err)
 		}
 	}
-	dir, err := os.MkdirTemp("", "d") // a socket's path is short
+	dir, err := os.MkdirTemp("", "d") // socket paths must be short
 	check(host, err)
 	host.Cleanup(func() { os.RemoveAll(dir) })
 	socket := filepath.Join(dir, "s")
@@ -113,7 +113,7 @@ func newDocker(host *testHost) *docker {
 	return d
 }
 
-// container starts one and returns its ID and its namespace.
+// container starts a container and returns its ID and network namespace.
 func (d *docker) container(flags ...string) (id, namespace string) {
 	d.Helper()
 	id = strings.TrimSpace(d.command("docker", slices.Concat([]string{"run", "-d"}, flags, []string{"bench", "/bin/sleep", "1000"})...))
@@ -133,8 +133,9 @@ func (d *docker) post(path string, body any) {
 	}
 }
 
-// BenchmarkCNIAndDocker is the life of a network with one port by the CNI plugins, and one without a port by Docker, which gives a container that runs no new port.
-// BenchmarkJoinLeave is ours.
+// BenchmarkCNIAndDocker measures a network's lifecycle for comparison with BenchmarkJoinLeave. The
+// CNI network has one port. The Docker network has none, because Docker cannot add ports to a
+// running container.
 func BenchmarkCNIAndDocker(b *testing.B) {
 	measure := func(b *testing.B, join, leave func()) {
 		var joins, both []time.Duration

@@ -13,11 +13,12 @@ import (
 	"time"
 )
 
-// BenchmarkJoinLeave is the whole life of a network with two ports, besides twenty others. It waits between two of them until the kernel has removed the
-// last one; p50 is the median of what a caller waits.
+// BenchmarkJoinLeave measures the lifecycle of a network with two ports, next to twenty others.
+// Between iterations it waits for the kernel to remove the interface. p50 is the median latency for
+// the caller.
 func BenchmarkJoinLeave(b *testing.B) {
 	host := newTestHost(b)
-	host.config.MTU, host.config.Services = 1280, netip.MustParsePrefix("169.254.64.0/18") // as an agent has it
+	host.config.MTU, host.config.Services = 1280, netip.MustParsePrefix("169.254.64.0/18") // as in an agent
 	host.reopen()
 	host.run()
 	for range 20 {
@@ -38,7 +39,8 @@ func BenchmarkJoinLeave(b *testing.B) {
 	b.ReportMetric(both[len(both)/2].Seconds()*1000, "p50-ms")
 }
 
-// BenchmarkServe changes an endpoint of each of ten services among a thousand with ten each.
+// BenchmarkServe changes one endpoint in each of 10 services, among 1,000 services with 10
+// endpoints each.
 //
 // A quarter of the time compares the services with the kernel's state, a third finds the 130
 // entries that differ, and the rest sends them to the kernel.
@@ -68,20 +70,20 @@ func BenchmarkServe(b *testing.B) {
 		start := time.Now()
 		host.Serve(next)
 		all = append(all, time.Since(start))
-		<-time.After(20 * time.Millisecond) // the kernel tidies up behind each
+		<-time.After(20 * time.Millisecond) // the kernel cleans up after each update
 	}
 	slices.Sort(all)
 	b.ReportMetric(all[len(all)/2].Seconds()*1000, "p50-ms")
 }
 
-// BenchmarkPort asks a server from another machine, by 16 connections that stay: one on the machine itself, one in an allocation by a port, and others in
-// networks of the CNI plugins and of Docker.
+// BenchmarkPort sends requests from another host over 16 persistent connections. The server runs on
+// the host, behind a published port, or in a CNI or Docker network.
 func BenchmarkPort(b *testing.B) {
 	host := newTestHost(b)
 	_, made := host.join(Port{Port: 8080, To: 80})
 	for _, c := range []struct {
 		name   string
-		server func(testing.TB) string // its namespace
+		server func(testing.TB) string // returns its namespace
 		listen uint16
 		port   uint16
 	}{
@@ -127,7 +129,7 @@ func BenchmarkPort(b *testing.B) {
 				defer conn.Close()
 				conns = append(conns, conn)
 			}
-			// In one go: each round would ask for a server anew.
+			// Use a fixed count, because each round of b.N would start another server.
 			const requests = 30_000
 			var all sync.WaitGroup
 			var left atomic.Int64

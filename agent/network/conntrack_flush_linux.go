@@ -9,8 +9,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Lose says that the machines with these addresses are lost, and what ran there runs elsewhere. Connections to them by services' addresses are forgotten: what
-// is sent on one comes to another instance, which does not know it and says so at once. Else who asked would wait until he gives up.
+// Lose deletes the conntrack entries of connections that go through service virtual IPs to the
+// given addresses. Call it when their nodes are lost and the allocations were rescheduled. The next
+// packet on such a connection reaches another backend, which resets it, so the client does not wait
+// for a timeout.
 func (n *Networks) Lose(addresses []netip.Prefix) error {
 	for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {
 		var all []conntrackEntry
@@ -22,7 +24,7 @@ func (n *Networks) Lose(addresses []netip.Prefix) error {
 		for _, r := range all {
 			err = errors.Join(err, r.delete(family))
 		}
-		if err != nil && !errors.Is(err, unix.EOPNOTSUPP) && !errors.Is(err, unix.EINVAL) { // a kernel that does not tell
+		if err != nil && !errors.Is(err, unix.EOPNOTSUPP) && !errors.Is(err, unix.EINVAL) { // the kernel does not support conntrack dumps
 			return fmt.Errorf("delete conntrack entries for lost nodes: %w", err)
 		}
 	}

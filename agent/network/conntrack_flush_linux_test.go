@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Whoever has a connection to an instance on a lost machine is told soon, and not when he gives up.
+// A connection to a backend on a lost node is reset promptly instead of timing out.
 func TestConnectionsToLostNodesAreReset(t *testing.T) {
 	host := newTestHost(t)
 	host.run()
@@ -33,7 +33,7 @@ func TestConnectionsToLostNodesAreReset(t *testing.T) {
 		t.Fatal("no connection")
 	}
 	defer c.Close()
-	check(t, inNamespace(lost.Namespace, func() error { // it hears, and cannot answer
+	check(t, inNamespace(lost.Namespace, func() error { // it receives but cannot reply
 		h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 		if err != nil {
 			return err

@@ -1,3 +1,5 @@
+// This file lists and deletes conntrack entries over netlink.
+
 package network
 
 import (
@@ -10,28 +12,29 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// conntrackFilter restricts what the kernel tells of the connections that it remembers, which may be hundreds of thousands: to a family, and there by one thing
-// at most. Old kernels tell the whole family whatever is asked. By addresses of IPv6 it cannot be asked: many kernels then tell all but those.
+// conntrackFilter restricts a dump of the conntrack table, which can have hundreds of thousands of
+// entries, to one address family and at most one other field. Old kernels ignore the filter and
+// return the whole family. IPv6 addresses cannot be used: many kernels invert that match.
 type conntrackFilter struct {
 	family            uint8
-	origSrc, replySrc netip.Addr // of IPv4: who sent the first packet; who answers it
-	udpDstPort        uint16     // to which datagrams went
+	origSrc, replySrc netip.Addr // IPv4 only: source in the original and in the reply direction
+	udpDstPort        uint16
 }
 
-// Attributes of messages about connections, and of their filter.
+// Netlink attributes and flags of conntrack filters.
 const (
 	ctaFilter, ctaFilterOrig, ctaFilterReply    = 25, 1, 2
 	filterSource, filterProtocol, filterDstPort = 1 << 0, 1 << 3, 1 << 5
 )
 
-// conntrackEntry is a connection, or datagrams between two ports, as the kernel remembers it.
+// conntrackEntry is the kernel's entry for a TCP connection or UDP flow.
 type conntrackEntry struct {
 	conntrackFlow
-	established bool   // a connection that was accepted, and not closed: what is closed may begin anew, and goes the old way then
-	keyAttrs    []byte // attributes by which the kernel finds it
+	established bool   // accepted and not closed; a closed entry can be reused, with its old NAT mapping
+	keyAttrs    []byte // attributes that identify the entry to the kernel
 }
 
-// dumpConntrack calls f for all that are selected.
+// dumpConntrack calls fn for each entry that matches the filter.
 func dumpConntrack(s conntrackFilter, fn func(conntrackEntry)) error {
 	request := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_CTNETLINK<<8|nl.IPCTNL_MSG_CT_GET, unix.NLM_F_DUMP)
 	request.AddData(&nl.Nfgenmsg{NfgenFamily: s.family, Version: nl.NFNETLINK_V0})
@@ -56,7 +59,7 @@ func dumpConntrack(s conntrackFilter, fn func(conntrackEntry)) error {
 	return err
 }
 
-// delete has the kernel forget one. One that has gone by itself is no error.
+// delete removes the entry from the kernel. An entry that is already gone is not an error.
 func (e conntrackEntry) delete(family uint8) error {
 	request := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_CTNETLINK<<8|nl.IPCTNL_MSG_CT_DELETE, unix.NLM_F_ACK)
 	request.AddData(&nl.Nfgenmsg{NfgenFamily: family, Version: nl.NFNETLINK_V0})
@@ -107,7 +110,7 @@ func (f conntrackFilter) encode() ([]byte, error) {
 	return e.Encode()
 }
 
-// parseConntrackEntry reads a message of the kernel about a connection.
+// parseConntrackEntry parses a conntrack netlink message.
 func parseConntrackEntry(message []byte) (r conntrackEntry, err error) {
 	if len(message) < 4 {
 		return r, fmt.Errorf("read conntrack entry: %d bytes", len(message))
@@ -122,13 +125,14 @@ func parseConntrackEntry(message []byte) (r conntrackEntry, err error) {
 		case nl.CTA_TUPLE_ORIG:
 			r.protocol, r.from, r.to, err = parseTuple(a.Data)
 		case nl.CTA_TUPLE_REPLY:
-			// It is named by who answers. When a caller uses the same port again, the new connection has the old one's first packet, and often its ID,
-			// which is made of that and of a place in memory.
+			// Identify the entry by its reply tuple. When a caller reuses a port, the new
+			// connection has the same original tuple, and often the same ID, which is derived from
+			// that tuple and a memory address.
 			_, r.replySrc, _, err = parseTuple(a.Data)
 			names = append(names, a)
 		case nl.CTA_ID, nl.CTA_ZONE:
 			names = append(names, a)
-		case nl.CTA_PROTOINFO: // of TCP: the state is the first of its attributes
+		case nl.CTA_PROTOINFO: // for TCP, the state is the first nested attribute
 			if len(a.Data) > 8 {
 				r.established = a.Data[8] >= nl.TCP_CONNTRACK_SYN_RECV && a.Data[8] <= nl.TCP_CONNTRACK_LAST_ACK
 			}
@@ -141,7 +145,7 @@ func parseConntrackEntry(message []byte) (r conntrackEntry, err error) {
 	return r, err
 }
 
-// parseTuple are the two of a connection in one direction.
+// parseTuple parses the protocol, source and destination of one direction of a connection.
 func parseTuple(tuple []byte) (protocol uint8, from, to netip.AddrPort, err error) {
 	var addresses [2]netip.Addr
 	var ports [2]uint16

@@ -1,3 +1,6 @@
+// This file deletes conntrack entries that became stale when a network or a service backend
+// changed.
+
 package network
 
 import (
@@ -16,16 +19,18 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// conntrackFlow is what the kernel remembers of a connection or of datagrams between two ports: the rules that held when it began hold for as long.
+// conntrackFlow describes a tracked TCP connection or UDP flow. The NAT decision for its first
+// packet applies for its whole lifetime.
 type conntrackFlow struct {
 	protocol uint8
-	from, to netip.AddrPort // as the first packet had them
-	replySrc netip.AddrPort // who answers in fact
-	localDst bool           // to is an address of this machine
+	from, to netip.AddrPort // as in the first packet
+	replySrc netip.AddrPort // the actual destination, after NAT
+	localDst bool           // to is an address of this host
 }
 
-// isStale reports whether it goes another way than it would if it began now, after these networks came or went: to or from an allocation that is no more, or
-// past one that has the port now. That is only asked of datagrams: connections notice by themselves.
+// isStale reports whether the flow would be routed differently now that the changed networks were
+// added or removed. That is so if it involves a removed allocation, or bypasses the allocation that
+// now has the port. The second case applies only to UDP: TCP connections notice by themselves.
 func (f conntrackFlow) isStale(records map[cluster.ID]networkRecord, changed []networkRecord) bool {
 	for _, r := range changed {
 		inside := slices.Contains(r.Addresses, f.replySrc.Addr())
@@ -44,11 +49,14 @@ func (f conntrackFlow) isStale(records map[cluster.ID]networkRecord, changed []n
 	return false
 }
 
-// acceptGracePeriod is for how long an instance that a service has no longer may take to accept a connection that began before.
+// acceptGracePeriod is how long a removed service backend has to accept a connection that started
+// before its removal.
 const acceptGracePeriod = 300 * time.Millisecond
 
-// flushStaleFlows lets the kernel forget what is misled, so that the next packets meet the rules of now: datagrams, and connections that an instance does not
-// accept, as its machine is lost, find another when they are tried again. It returns when there will be more to do, 0: when something changes.
+// flushStaleFlows deletes stale conntrack entries, so that the next packets see the current rules.
+// UDP flows, and connection attempts to a backend on a lost node, then reach another backend when
+// they are retried. It returns the delay until the next call is due, or 0 if none is due before the
+// next change.
 func (n *Networks) flushStaleFlows() (retryAfter time.Duration, err error) {
 	n.mu.Lock()
 	changed, records, gone := n.pendingFlush, maps.Clone(n.records), n.removedBackends
@@ -64,7 +72,7 @@ func (n *Networks) flushStaleFlows() (retryAfter time.Duration, err error) {
 	if err == nil && len(changed)+len(gone) > 0 {
 		err = deleteStaleFlows(h, records, changed, gone, now)
 	}
-	if err != nil { // as if nobody had looked
+	if err != nil { // put the work back for the retry
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		n.pendingFlush = append(changed, n.pendingFlush...)
@@ -78,7 +86,8 @@ func (n *Networks) flushStaleFlows() (retryAfter time.Duration, err error) {
 	return retryAfter, nil
 }
 
-// deleteStaleFlows lets the kernel forget what networks that came or went mislead, and instances that services have no longer, each since a time.
+// deleteStaleFlows deletes the conntrack entries of changed networks and removed service backends.
+// gone holds the time at which each backend was removed.
 func deleteStaleFlows(h *netlink.Handle, records map[cluster.ID]networkRecord, changed []networkRecord, gone map[serviceBackend]time.Time, now time.Time) error {
 	own, err := retryDump(func() ([]netlink.Addr, error) { return h.AddrList(nil, netlink.FAMILY_ALL) })
 	if err != nil {
@@ -101,14 +110,15 @@ func deleteStaleFlows(h *netlink.Handle, records map[cluster.ID]networkRecord, c
 		for _, r := range stale {
 			err = errors.Join(err, r.delete(s.family))
 		}
-		if err != nil && !isUnsupported(err) && !errors.Is(err, unix.EINVAL) { // a kernel that does not tell
+		if err != nil && !isUnsupported(err) && !errors.Is(err, unix.EINVAL) { // the kernel does not support conntrack dumps
 			return fmt.Errorf("delete conntrack entries: %w", err)
 		}
 	}
 	return nil
 }
 
-// staleFlowFilters have all that these changes may mislead. To find some the kernel looks at all, so that where there are few it had better tell them at once.
+// staleFlowFilters returns filters that cover all entries that the changes can make stale. Each
+// filtered dump scans the whole table, so a small table is dumped once per family instead.
 func staleFlowFilters(records map[cluster.ID]networkRecord, changed []networkRecord, gone map[serviceBackend]time.Time) map[conntrackFilter]bool {
 	all := map[conntrackFilter]bool{}
 	add := func(a netip.Addr, s conntrackFilter) {

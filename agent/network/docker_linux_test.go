@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// TestCoexistsWithDocker: a real engine comes after the first network, drops what it does not know, is restarted, and stays when the last network goes.
+// A real Docker Engine starts after the first network, drops unknown traffic, restarts, and
+// outlives the last network.
 func TestCoexistsWithDocker(t *testing.T) {
 	needsRoot(t)
 	for _, program := range []string{"dockerd", "iptables"} {

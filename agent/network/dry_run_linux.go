@@ -1,3 +1,5 @@
+// This file implements a dry run of bridge networking in a temporary network namespace.
+
 package network
 
 import (
@@ -13,7 +15,8 @@ import (
 	"github.com/cluster/cluster/driver/container"
 )
 
-// Inside runs f on a thread in the network namespace. Sockets that f opens stay there, whoever uses them later.
+// Inside runs f on a thread in the given network namespace. Sockets that f opens stay in that
+// namespace, whichever thread uses them later.
 func Inside(namespace string, f func() error) error {
 	file, err := os.Open(namespace)
 	if err != nil {
@@ -30,8 +33,9 @@ func Inside(namespace string, f func() error) error {
 	return err
 }
 
-// Rehearse has f make networks and use them without a trace on this machine: they are on one that is there for f alone, a namespace with that address.
-// Dir is for that alone, too, and goes. Nothing keeps the networks meanwhile: what f should not have done by Run.
+// Rehearse lets f create and use networks without affecting the host. They live in a temporary
+// namespace that has the address own. dir must not be used for anything else and is removed
+// afterwards. The reconcile loop does not run meanwhile, so f must not depend on Run.
 func Rehearse(dir string, own netip.Addr, f func(*Networks) error) (err error) {
 	if err := cleanUpDryRun(dir); err != nil {
 		return err
@@ -69,7 +73,7 @@ func dryRun(dir string, own netip.Addr, f func(*Networks) error) error {
 	return f(n)
 }
 
-// cleanUpDryRun removes what a rehearsal has left that was killed.
+// cleanUpDryRun removes the files and namespaces of a dry run, including one that was killed.
 func cleanUpDryRun(dir string) error {
 	left, err := os.ReadDir(dir)
 	if errors.Is(err, os.ErrNotExist) {
@@ -83,7 +87,8 @@ func cleanUpDryRun(dir string) error {
 	return errors.Join(err, os.RemoveAll(dir))
 }
 
-// Lacks says why packet rules do not carry what they should, as this kernel has none; nil: they do.
+// Lacks returns the reason why this kernel cannot use nftables, or nil if no such failure has
+// occurred.
 func (n *Networks) Lacks() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -1,3 +1,6 @@
+// This file implements exposed paths: an HTTP proxy for selected paths of a service, such as
+// /metrics.
+
 package network
 
 import (
@@ -18,22 +21,24 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// exposedPort is a port of an allocation's network at which some paths of its services are served.
+// exposedPort is a port in an allocation's network that serves exposed paths.
 type exposedPort struct {
 	Alloc cluster.ID
 	Port  uint16
 }
 
-// exposeServer serves them. What is no such path is not found: the rest of the service may be nobody's business.
+// exposeServer serves the exposed paths of one port. All other paths return 404, because the rest
+// of the service may be private.
 type exposeServer struct {
 	listener   net.Listener
 	server     *http.Server
 	paths      atomic.Pointer[map[string]cluster.ExposedPath]
-	transports []*http.Transport // by which services are called
-	started    bool              // Run has started it; guarded by the lock of Networks
+	transports []*http.Transport // for requests to the services
+	started    bool              // Run has started it; guarded by Networks.mu
 }
 
-// syncExposedLocked brings the exposers to what the records want. Where a port is taken Run tries again: by an agent that is about to end, or by a task.
+// syncExposedLocked starts and stops expose servers to match the records. If a port is in use, by
+// an exiting agent or by a task, Run retries.
 func (n *Networks) syncExposedLocked() {
 	want := map[exposedPort]map[string]cluster.ExposedPath{}
 	for id, r := range n.records {
@@ -74,7 +79,7 @@ func (n *Networks) syncExposedLocked() {
 	}
 }
 
-// maxExposedConns is how many connections may ask for exposed paths at a time; more wait.
+// maxExposedConns limits concurrent connections to an exposed port. Further connections wait.
 const maxExposedConns = 256
 
 func newExposeServer(namespace string, port uint16, paths map[string]cluster.ExposedPath) (*exposeServer, error) {
@@ -88,7 +93,7 @@ func newExposeServer(namespace string, port uint16, paths map[string]cluster.Exp
 		return nil, err
 	}
 	e.listener = netutil.LimitListener(e.listener, maxExposedConns)
-	const timeout = 10 * time.Second // for the head of a question
+	const timeout = 10 * time.Second // for request headers
 	e.server = &http.Server{Handler: e.handler(namespace), ReadHeaderTimeout: timeout, IdleTimeout: time.Minute, Protocols: httpProtocols(true, true)}
 	return e, nil
 }
@@ -100,7 +105,8 @@ func httpProtocols(http1, http2 bool) *http.Protocols {
 	return p
 }
 
-// handler passes on what is asked of the paths. The service is called inside, as it may listen at loopback alone.
+// handler proxies requests for the exposed paths. It dials from inside the namespace, because the
+// service may listen only on loopback.
 func (e *exposeServer) handler(namespace string) http.Handler {
 	dial := func(ctx context.Context, protocol, address string) (c net.Conn, err error) {
 		opErr := Inside(namespace, func() error {
@@ -134,7 +140,7 @@ func (e *exposeServer) handler(namespace string) http.Handler {
 
 func (e *exposeServer) serve() { _ = e.server.Serve(e.listener) }
 
-// close ends it, with what is open.
+// close stops the server and closes its connections.
 func (e *exposeServer) close() {
 	e.listener.Close()
 	e.server.Close()

@@ -15,12 +15,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestReadOnlySysctlsFailCleanly, as in a container: the allocation is told what to do, nothing is left, and the next try succeeds once they are allowed.
+// With read-only sysctls, as in a container, Join returns a remedy, leaves nothing behind, and
+// succeeds once they are writable.
 func TestReadOnlySysctlsFailCleanly(t *testing.T) {
 	host := newTestHost(t)
 	before := host.hostState()
-	for _, dir := range []string{"/proc/sys/net", "/proc/sys/net/ipv4/conf/lan0"} { // all, and one of the machine's own
-		check(t, unix.Mount(dir, dir, "", unix.MS_BIND, "")) // in the tests' own namespace of mounts
+	for _, dir := range []string{"/proc/sys/net", "/proc/sys/net/ipv4/conf/lan0"} { // all sysctls, then those of one host interface
+		check(t, unix.Mount(dir, dir, "", unix.MS_BIND, "")) // in the tests' own mount namespace
 		allow := sync.OnceFunc(func() { check(t, unix.Unmount(dir, unix.MNT_DETACH)) })
 		t.Cleanup(allow)
 		check(t, unix.Mount("", dir, "", unix.MS_BIND|unix.MS_REMOUNT|unix.MS_RDONLY, ""))
@@ -47,11 +48,11 @@ func TestReadOnlySysctlsFailCleanly(t *testing.T) {
 	}
 }
 
-// TestManyShortConnections opens 5,000 by each way as fast as the machine does: none fails.
+// TestManyShortConnections opens 5,000 connections on each path as fast as possible. None may fail.
 func TestManyShortConnections(t *testing.T) {
 	const callers, each = 10, 500
 	host := newTestHost(t)
-	t.Cleanup(func() { check(t, netlink.ConntrackTableFlush(netlink.ConntrackTable)) }) // later tests have the same addresses
+	t.Cleanup(func() { check(t, netlink.ConntrackTableFlush(netlink.ConntrackTable)) }) // later tests reuse the addresses
 	host.run()
 	service := netip.MustParseAddr("10.99.0.1")
 	_, web := host.join(Port{Port: 8500, To: 80})

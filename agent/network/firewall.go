@@ -1,3 +1,6 @@
+// This file decides which accept rules the host's other firewalls (Docker, ufw, firewalld) need to
+// let allocation traffic pass.
+
 package network
 
 import (
@@ -5,24 +8,26 @@ import (
 	"slices"
 )
 
-// foreignChain is a list of packet rules that is somebody else's.
+// foreignChain is a firewall chain that this package does not own.
 type foreignChain struct {
 	Family      string // ip, ip6 or inet
 	Table       string
 	Name        string
-	Hook        string // forward, input, or "" if it is no beginning
-	DefaultDrop bool   // what no rule speaks of
+	Hook        string // forward, input, or "" if it is not a base chain
+	DefaultDrop bool   // the chain's policy is drop
 }
 
-// acceptRule is a rule at the head of another's chain that lets something of allocations pass. It has only what iptables shows to people as it is.
+// acceptRule is a rule at the top of a foreign chain that lets allocation traffic pass. It uses
+// only matches that iptables can display unchanged.
 type acceptRule struct {
-	In, Out string // beginnings of interfaces' names; "": any
+	In, Out string // interface name prefixes; "" matches any
 	DNS     bool   // only port 53
-	Return  bool   // the chain's caller decides instead
+	Return  bool   // return to the calling chain instead of accepting
 }
 
-// acceptRulesFor are the doors that this node may have in a chain: none where people write the rules, and no program for them. links begins the names of interfaces to
-// allocations, tunnel that of the one to other nodes, "" if there is none.
+// acceptRulesFor returns the rules that this node may add to a chain, or nil if an operator rather
+// than a known program manages the chain. links is the name prefix of allocation interfaces, and
+// tunnel is the name of the WireGuard interface, or "" if there is none.
 func acceptRulesFor(c foreignChain, links, tunnel string) []acceptRule {
 	iptables, firewalld := c.Table == "filter" && (c.Family == "ip" || c.Family == "ip6"), c.Table == "firewalld"
 	switch {
@@ -30,10 +35,10 @@ func acceptRulesFor(c foreignChain, links, tunnel string) []acceptRule {
 		return []acceptRule{{In: links, DNS: true}}
 	case iptables && (c.Name == "FORWARD" || c.Name == "DOCKER-USER"), firewalld && c.Name == "filter_FORWARD":
 		pass := []acceptRule{
-			{In: links, Out: "docker", Return: true}, {In: links, Out: "br-", Return: true}, // Docker knows who may reach its containers
+			{In: links, Out: "docker", Return: true}, {In: links, Out: "br-", Return: true}, // Docker decides what may reach its containers
 			{In: links}, {Out: links},
 		}
-		if tunnel != "" { // two other nodes may reach each other by this one alone
+		if tunnel != "" { // this node may be the relay between two others
 			pass = append(pass, acceptRule{In: tunnel, Out: tunnel})
 		}
 		return pass
@@ -41,14 +46,15 @@ func acceptRulesFor(c foreignChain, links, tunnel string) []acceptRule {
 	return nil
 }
 
-// planAcceptRules are the rules that must stand in others' chains: what our table lets pass they may still drop. Chains in blocked do so, too, but belong to people
-// and not to programs, which expect such rules: their owners are told.
+// planAcceptRules returns the rules needed in foreign chains, which can still drop packets that our
+// own table accepts. The chains in blocked also drop packets, but operators manage them, so they
+// are reported and not changed.
 func planAcceptRules(all []foreignChain, links, tunnel string) (open map[foreignChain][]acceptRule, blocked []foreignChain) {
 	open = map[foreignChain][]acceptRule{}
 	for _, c := range all {
 		rules := acceptRulesFor(c, links, tunnel)
 		switch {
-		case c.Hook == "" || !c.DefaultDrop && (c.Table != "firewalld" || rules == nil): // the last rule of firewalld's refuses the rest
+		case c.Hook == "" || !c.DefaultDrop && (c.Table != "firewalld" || rules == nil): // firewalld's last rule rejects all other packets
 		case rules == nil:
 			blocked = append(blocked, c)
 		default:

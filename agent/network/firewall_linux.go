@@ -1,3 +1,6 @@
+// This file inserts accept rules into the host's other firewalls and warns about those it cannot
+// change.
+
 package network
 
 import (
@@ -15,10 +18,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// familyNames are the tables' that others drop packets in.
+// familyNames names the table families in which other firewalls can drop packets.
 var familyNames = map[nftables.TableFamily]string{nftables.TableFamilyIPv4: "ip", nftables.TableFamilyIPv6: "ip6", nftables.TableFamilyINet: "inet"}
 
-// syncFirewallLocked opens doors in others' chains that would drop what allocations send or get. With shut, ours are taken away.
+// syncFirewallLocked adds accept rules to foreign chains that would drop allocation traffic. If
+// remove is set, it removes them instead.
 func (n *Networks) syncFirewallLocked(remove bool) error {
 	n.syncLegacyFirewallLocked(remove)
 	if n.nftablesErr != nil {
@@ -36,7 +40,7 @@ func (n *Networks) syncFirewallLocked(remove bool) error {
 	if remove {
 		open, blocked = nil, nil
 	}
-	for it, c := range byName { // where there may be one, also of earlier times
+	for it, c := range byName { // visit every chain that can have our rules, including stale ones
 		allowed := acceptRulesFor(it, n.config.Prefix, n.config.Tunnel)
 		if allowed == nil {
 			continue
@@ -51,7 +55,8 @@ func (n *Networks) syncFirewallLocked(remove bool) error {
 	return nil
 }
 
-// listForeignChains are those of others, none where the kernel has no nftables, which the table will meet as well.
+// listForeignChains returns the chains outside our NAT table. It returns none if the kernel lacks
+// nftables; writing the NAT table reports that.
 func (n *Networks) listForeignChains(conn *nftables.Conn) (all []foreignChain, byName map[foreignChain]*nftables.Chain, err error) {
 	found, err := conn.ListChains()
 	if errors.Is(err, unix.EINVAL) || isUnsupported(err) {
@@ -70,8 +75,8 @@ func (n *Networks) listForeignChains(conn *nftables.Conn) (all []foreignChain, b
 	return all, byName, nil
 }
 
-// Obstacles are the chains of people's own firewalls that drop what allocations send and get unless a rule there lets it pass, and what to do, a sentence
-// each.
+// Obstacles returns one message, with a remedy, for each operator-managed firewall chain that drops
+// allocation traffic by default.
 func (n *Networks) Obstacles() (all []string, err error) {
 	conn, err := nftables.New()
 	if err != nil {
@@ -88,7 +93,7 @@ func (n *Networks) Obstacles() (all []string, err error) {
 	return all, nil
 }
 
-// syncLegacyFirewallLocked does it in tables of the old kind, if somebody uses them.
+// syncLegacyFirewallLocked is syncFirewallLocked for iptables-legacy tables, if any are in use.
 func (n *Networks) syncLegacyFirewallLocked(remove bool) {
 	for names, programs := range map[string][]string{
 		"/proc/net/ip_tables_names":  {"iptables-legacy", "iptables"},
@@ -100,13 +105,13 @@ func (n *Networks) syncLegacyFirewallLocked(remove bool) {
 		}
 		i := slices.IndexFunc(programs, func(p string) bool { _, err := exec.LookPath(p); return err == nil })
 		if i < 0 {
-			continue // nor can anybody else change them
+			continue // without the binary, nothing else can change them either
 		}
 		rules, err := exec.Command(programs[i], "-w", "5", "-S").Output()
 		links, tunnel := n.config.Prefix, n.config.Tunnel
 		commands := legacyCommands(string(rules), links, tunnel)
 		if remove {
-			commands = legacyCommands(strings.ReplaceAll(string(rules), " DROP\n", " ACCEPT\n"), links, tunnel) // then none are needed
+			commands = legacyCommands(strings.ReplaceAll(string(rules), " DROP\n", " ACCEPT\n"), links, tunnel) // with an accept policy, no rules are needed
 		}
 		for _, args := range commands {
 			if err == nil {
@@ -119,7 +124,7 @@ func (n *Networks) syncLegacyFirewallLocked(remove bool) {
 	}
 }
 
-// warnBlockedLocked tells once what people must do themselves.
+// warnBlockedLocked logs, once per chain, what the operator must do to let allocation traffic pass.
 func (n *Networks) warnBlockedLocked(c foreignChain, err error) {
 	if n.firewallWarned[c] {
 		return
@@ -142,12 +147,12 @@ func (n *Networks) warnBlockedLocked(c foreignChain, err error) {
 	}
 }
 
-// displayName names the chain to people.
+// displayName names the chain in messages.
 func (c foreignChain) displayName() string {
 	return fmt.Sprintf("chain %s of table %s %s", c.Name, c.Family, c.Table)
 }
 
-// remedy is what people do so that the chain lets allocations pass.
+// remedy returns the command that makes the chain accept allocation traffic.
 func (n *Networks) remedy(c foreignChain) string {
 	rule := fmt.Sprintf("run nft insert rule %s %s %s", c.Family, c.Table, c.Name)
 	switch {
@@ -172,7 +177,8 @@ func describeChain(c *nftables.Chain, family string) foreignChain {
 	return it
 }
 
-// syncChain makes these our only rules in a chain, of those that we may have there. They go first, but for what people say of the same interfaces.
+// syncChain replaces our rules in a chain with the wanted ones. allowed lists all rules that count
+// as ours. They go at the top, but after the operator's rules for the same interfaces.
 func (n *Networks) syncChain(conn *nftables.Conn, c *nftables.Chain, allowed, wanted []acceptRule) error {
 	rules, err := conn.GetRules(c.Table, c)
 	if err != nil {
@@ -181,7 +187,7 @@ func (n *Networks) syncChain(conn *nftables.Conn, c *nftables.Chain, allowed, wa
 	known, want := ruleExpressions(allowed), ruleExpressions(wanted)
 	var ownRules []*nftables.Rule
 	var insertAfter uint64
-	terminated, shadowed := false, false // no packet comes further; one of ours stands behind that
+	terminated, shadowed := false, false // a terminal rule was seen; one of our rules comes after it
 	for _, r := range rules {
 		if slices.ContainsFunc(known, func(e []expr.Any) bool { return sameRule(r, e) }) {
 			ownRules, shadowed = append(ownRules, r), shadowed || terminated
@@ -201,7 +207,7 @@ func (n *Networks) syncChain(conn *nftables.Conn, c *nftables.Chain, allowed, wa
 		if insertAfter == 0 {
 			conn.InsertRule(&nftables.Rule{Table: c.Table, Chain: c, Exprs: e})
 		} else {
-			conn.AddRule(&nftables.Rule{Table: c.Table, Chain: c, Exprs: e, Position: insertAfter}) // behind that one
+			conn.AddRule(&nftables.Rule{Table: c.Table, Chain: c, Exprs: e, Position: insertAfter}) // insert after that rule
 		}
 	}
 	return conn.Flush()
@@ -214,7 +220,7 @@ func ruleExpressions(wanted []acceptRule) (all [][]expr.Any) {
 	return all
 }
 
-// expressions are the door as rules, written as iptables does.
+// expressions returns the rule as nftables rules, encoded as iptables would.
 func (a acceptRule) expressions() [][]expr.Any {
 	var head []expr.Any
 	if a.In != "" {
@@ -246,7 +252,7 @@ func matchesOwnLinks(r *nftables.Rule, links, tunnel string) bool {
 	})
 }
 
-// isTerminalRule reports whether a rule decides about every packet.
+// isTerminalRule reports whether a rule gives a verdict for every packet.
 func isTerminalRule(r *nftables.Rule) bool {
 	decides := false
 	for _, e := range r.Exprs {
@@ -257,7 +263,7 @@ func isTerminalRule(r *nftables.Rule) bool {
 		case *expr.Reject:
 			decides = true
 		case *expr.Target:
-			decides = e.Name == "REJECT" // as iptables writes it
+			decides = e.Name == "REJECT" // as iptables encodes it
 		default:
 			return false
 		}
@@ -265,16 +271,17 @@ func isTerminalRule(r *nftables.Rule) bool {
 	return decides
 }
 
-// normalizeExprs are expressions in the words that ours have: what saves and restores rules may write them otherwise.
+// normalizeExprs converts expressions to the encoding that we use. Tools that save and restore
+// rules can encode them differently.
 func normalizeExprs(written []expr.Any) (all []expr.Any) {
 	for _, e := range written {
 		switch e := e.(type) {
-		case *expr.Payload: // the protocol, as iptables writes it since 1.8.10
+		case *expr.Payload: // the protocol, as iptables 1.8.10 and later encode it
 			if e.OperationType == expr.PayloadLoad && e.Base == expr.PayloadBaseNetworkHeader && e.Offset == 9 && e.Len == 1 {
 				all = append(all, &expr.Meta{Key: expr.MetaKeyL4PROTO, Register: e.DestRegister})
 				continue
 			}
-		case *expr.Match: // the port, as it did up to 1.8.7
+		case *expr.Match: // the port, as iptables up to 1.8.7 encodes it
 			if to, only := matchedDstPort(e.Info); only {
 				all = append(all, slices.Concat(loadDstPort(reg1), matchEqual(byte(to>>8), byte(to)))...)
 				continue
@@ -285,7 +292,7 @@ func normalizeExprs(written []expr.Any) (all []expr.Any) {
 	return all
 }
 
-// matchedDstPort is the port to which packets go that fit, if nothing else is asked of them.
+// matchedDstPort returns the destination port of a match, and whether that is its only condition.
 func matchedDstPort(info xt.InfoAny) (uint16, bool) {
 	any := [2]uint16{0, 65535}
 	switch m := info.(type) {
@@ -297,7 +304,7 @@ func matchedDstPort(info xt.InfoAny) (uint16, bool) {
 	return 0, false
 }
 
-// sameRule compares what a rule says, not what it has counted.
+// sameRule compares a rule's expressions, ignoring counter values.
 func sameRule(r *nftables.Rule, want []expr.Any) bool {
 	return slices.EqualFunc(normalizeExprs(r.Exprs), want, func(a, b expr.Any) bool {
 		if _, is := a.(*expr.Counter); is {

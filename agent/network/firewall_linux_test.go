@@ -10,9 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestAcceptRuleMatchesIptablesEncodings: iptables-save and iptables-restore leave what a rule says, and not how.
+// iptables-save and iptables-restore preserve a rule's meaning but not its encoding.
 func TestAcceptRuleMatchesIptablesEncodings(t *testing.T) {
-	ownRules := acceptRule{In: "cl-", DNS: true}.expressions()[0] // to UDP's port 53
+	ownRules := acceptRule{In: "cl-", DNS: true}.expressions()[0] // the rule for UDP port 53
 	head, tail := ownRules[:2], ownRules[len(ownRules)-2:]
 	payload := &expr.Payload{OperationType: expr.PayloadLoad, DestRegister: reg1, Base: expr.PayloadBaseNetworkHeader, Offset: 9, Len: 1}
 	match := func(to ...uint16) []expr.Any {

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// linkMessage is what the kernel tells of an interface.
+// linkMessage returns a netlink notification about an interface.
 func linkMessage(kind netlink.HeaderType, change uint32, name string) netlink.Message {
 	data := binary.NativeEndian.AppendUint32(make([]byte, 12), change)
 	attributes, _ := netlink.MarshalAttributes([]netlink.Attribute{{Type: unix.IFLA_IFNAME, Data: []byte(name + "\x00")}})
@@ -38,7 +38,7 @@ func TestNeedsReconcile(t *testing.T) {
 	}
 }
 
-// FuzzKernelMessages: nothing that the kernel may tell, or a datagram bring along, ends the agent.
+// No netlink or control message may crash the agent.
 func FuzzKernelMessages(f *testing.F) {
 	for _, m := range []netlink.Message{linkMessage(unix.RTM_NEWLINK, 1<<32-1, "eth0"), linkMessage(unix.RTM_DELLINK, 0, "cl-1")} {
 		f.Add(uint16(m.Header.Type), m.Data)

@@ -26,7 +26,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestMain runs all tests in a network of their own: nothing of the machine's is changed.
+// TestMain runs all tests in their own network namespace, so the host is not changed.
 func TestMain(m *testing.M) {
 	const mark = "CLUSTER_TEST_APART"
 	flag.Parse()
@@ -66,26 +66,26 @@ func check(t testing.TB, err error) {
 
 var ranges = []netip.Prefix{netip.MustParsePrefix("10.64.3.0/24"), netip.MustParsePrefix("fd64:0:0:3::/64")}
 
-// subnet has these as the node's part.
+// subnet is the node's subnet, made of ranges.
 var subnet = cluster.Subnet{AddressRange: cluster.AddressRange{IPv4: ranges[0], IPv6: ranges[1]},
 	Range: cluster.AddressRange{IPv4: netip.MustParsePrefix("10.64.0.0/16"), IPv6: netip.MustParsePrefix("fd64::/48")}}
 
-// Addresses of the machine on its LAN, and of a client there.
+// The LAN addresses of the host and of a client.
 var (
 	node4, node6     = netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("2001:db8::1")
 	client4, client6 = netip.MustParseAddr("192.0.2.2"), netip.MustParseAddr("2001:db8::2")
 )
 
-// testHost is a machine on a LAN, with a client there.
+// testHost is a host on a LAN with one client.
 type testHost struct {
 	testing.TB
 	*Networks
 	config Config
-	client string // its namespace
-	next   byte   // the ID of an allocation
+	client string // path of the client's namespace
+	next   byte   // counter for allocation IDs
 }
 
-// newTestHost makes one whose interfaces and settings are those of a machine that has never had networks. Prefixes are assigned.
+// newTestHost returns a host with pristine interfaces and sysctls, and an assigned subnet.
 func newTestHost(t testing.TB) *testHost {
 	t.Helper()
 	needsRoot(t)
@@ -97,7 +97,7 @@ func newTestHost(t testing.TB) *testHost {
 	check(t, err)
 	t.Cleanup(h.Close)
 	check(t, loopbackUp(h))
-	for { // what the last test removed takes the kernel its time
+	for { // wait for the kernel to remove the previous test's interfaces
 		links, err := h.LinkList()
 		check(t, err)
 		if len(links) == 1 {
@@ -119,7 +119,7 @@ func newTestHost(t testing.TB) *testHost {
 	return host
 }
 
-// addVeth connects the machine with another.
+// addVeth connects the host to another namespace.
 func (h *testHost) addVeth(handle *netlink.Handle, name, to, there string, own, others []netip.Prefix) {
 	h.Helper()
 	file, err := os.Open(to)
@@ -153,7 +153,7 @@ func configureLink(h *netlink.Handle, name string, own []netip.Prefix) error {
 		return err
 	}
 	neighbour := netip.PrefixFrom(nthAddr(netip.MustParsePrefix("fe80::/64"), uint32(own[0].Addr().As16()[15])), 64)
-	for _, p := range append(own, neighbour) { // IPv6 does not work without the latter
+	for _, p := range append(own, neighbour) { // IPv6 needs the link-local address
 		if err := addAddress(h, link, p.Addr(), p.Bits(), netlink.SCOPE_UNIVERSE); err != nil {
 			return err
 		}
@@ -166,7 +166,7 @@ func configureLink(h *netlink.Handle, name string, own []netip.Prefix) error {
 	return nil
 }
 
-// reopen begins anew, as an agent that was restarted.
+// reopen simulates an agent restart.
 func (h *testHost) reopen() {
 	h.Helper()
 	if h.Networks != nil {
@@ -195,14 +195,14 @@ func (h *testHost) run() (stop func()) {
 	return stop
 }
 
-// mustReconcile repairs once, as Run does.
+// mustReconcile reconciles once, as Run does.
 func (h *testHost) mustReconcile() {
 	h.Helper()
 	_, err := h.reconcile()
 	check(h, err)
 }
 
-// eventually waits for what Run does by itself.
+// eventually waits until f returns true.
 func (h *testHost) eventually(what string, f func() bool) {
 	h.Helper()
 	for deadline := time.Now().Add(waitTimeout); !f(); <-time.After(5 * time.Millisecond) {
@@ -212,13 +212,12 @@ func (h *testHost) eventually(what string, f func() bool) {
 	}
 }
 
-// nextAllocID is the ID of another allocation.
 func (h *testHost) nextAllocID() cluster.ID {
 	h.next++
 	return cluster.ID{0: h.next, 15: 0xff}
 }
 
-// join makes a network for a new allocation.
+// join creates a network for a new allocation.
 func (h *testHost) join(ports ...Port) (cluster.ID, Made) {
 	h.Helper()
 	id := h.nextAllocID()
@@ -227,7 +226,8 @@ func (h *testHost) join(ports ...Port) (cluster.ID, Made) {
 	return id, made
 }
 
-// serveName serves a port inside until the test ends: who connects, or sends something, is told the name and its own address as it is seen there.
+// serveName serves a TCP and UDP port in the namespace until the test ends. It responds with name
+// and the client's address.
 func (h *testHost) serveName(namespace, name string, port uint16) {
 	h.Helper()
 	var tcp net.Listener
@@ -265,7 +265,6 @@ func (h *testHost) serveName(namespace, name string, port uint16) {
 
 func addrOf(a net.Addr) netip.Addr { return netip.MustParseAddrPort(a.String()).Addr().Unmap() }
 
-// hostNamespace is the machine's own namespace.
 const hostNamespace = "/proc/self/ns/net"
 
 const (
@@ -288,7 +287,8 @@ func (h *testHost) tryQuery(namespace, protocol string, address netip.Addr, port
 	return tryResponse(c)
 }
 
-// query is ask for a port that must respond to the first attempt, however long that takes.
+// query is like tryQuery for a port that must respond to the first attempt, however long that
+// takes.
 func (h *testHost) query(namespace, protocol string, address netip.Addr, port uint16) string {
 	h.Helper()
 	c := h.mustDial(namespace, protocol, address, port)
@@ -296,7 +296,7 @@ func (h *testHost) query(namespace, protocol string, address netip.Addr, port ui
 	return awaitResponse(c)
 }
 
-// connect is dial for what must be there.
+// connect retries dial until it succeeds.
 func (h *testHost) connect(namespace, protocol string, address netip.Addr, port uint16) (c net.Conn) {
 	h.Helper()
 	h.eventually("a connection", func() bool { c = h.dial(namespace, protocol, address, port); return c != nil })
@@ -328,7 +328,7 @@ func dialWithin(namespace, protocol string, to netip.AddrPort, timeout time.Dura
 // tryResponse returns the peer's response, or "" if none arrives within pollTimeout.
 func tryResponse(c net.Conn) string { return responseWithin(c, pollTimeout) }
 
-// awaitResponse is told for a peer that must respond.
+// awaitResponse is like tryResponse for a peer that must respond.
 func awaitResponse(c net.Conn) string { return responseWithin(c, waitTimeout) }
 
 func responseWithin(c net.Conn, timeout time.Duration) string {
@@ -343,12 +343,12 @@ func responseWithin(c net.Conn, timeout time.Duration) string {
 	return string(text)
 }
 
-// expect asks by TCP and UDP.
+// expect checks the response over both TCP and UDP.
 func (h *testHost) expect(from string, address netip.Addr, port uint16, want string) {
 	h.Helper()
 	for _, protocol := range []string{"tcp", "udp"} {
 		got := h.tryQuery(from, protocol, address, port)
-		for end := time.Now().Add(waitTimeout); got == "" && want != "" && time.Now().Before(end); { // on a busy machine the first packet may find no link yet
+		for end := time.Now().Add(waitTimeout); got == "" && want != "" && time.Now().Before(end); { // on a busy host, the link may not be up for the first packet
 			got = h.tryQuery(from, protocol, address, port)
 		}
 		if got != want {
@@ -357,7 +357,7 @@ func (h *testHost) expect(from string, address netip.Addr, port uint16, want str
 	}
 }
 
-// dumpRules are all packet rules of the machine: their tables, chains, and what stands there.
+// dumpRules returns all tables, chains and rules of the host as text.
 func (h *testHost) dumpRules() string {
 	h.Helper()
 	conn, err := nftables.New()
@@ -381,7 +381,7 @@ func (h *testHost) dumpRules() string {
 	return strings.Join(append(all, ""), "\n")
 }
 
-// flushRules removes all packet rules, as some firewalls do at their start.
+// flushRules removes all firewall rules, as some firewalls do when they start.
 func (h *testHost) flushRules() {
 	h.Helper()
 	conn, err := nftables.New()
@@ -390,7 +390,7 @@ func (h *testHost) flushRules() {
 	check(h, conn.Flush())
 }
 
-// command is the output of a program on the machine.
+// command runs a program on the host and returns its output.
 func (h *testHost) command(program string, args ...string) string {
 	h.Helper()
 	out, err := exec.Command(program, args...).CombinedOutput()
@@ -400,5 +400,4 @@ func (h *testHost) command(program string, args ...string) string {
 	return string(out)
 }
 
-// inNamespace runs f on a thread in the namespace.
 var inNamespace = Inside

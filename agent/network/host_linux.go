@@ -1,3 +1,6 @@
+// This file configures the host for allocation networks (IP forwarding, NAT, port proxies) and
+// restores it afterwards.
+
 package network
 
 import (
@@ -18,7 +21,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// listLinksLocked are all interfaces.
+// listLinksLocked returns all host interfaces.
 func (n *Networks) listLinksLocked() ([]netlink.Link, error) {
 	h, err := n.handleLocked()
 	if err != nil {
@@ -31,7 +34,7 @@ func (n *Networks) listLinksLocked() ([]netlink.Link, error) {
 	return links, nil
 }
 
-// retryDump has the kernel tell a list again that changed while it was told, as happens where others make interfaces just now.
+// retryDump repeats a netlink dump that was interrupted by a concurrent change.
 func retryDump[T any](list func() ([]T, error)) (all []T, err error) {
 	for range 20 {
 		if all, err = list(); !errors.Is(err, netlink.ErrDumpInterrupted) {
@@ -41,10 +44,11 @@ func retryDump[T any](list func() ([]T, error)) (all []T, err error) {
 	return all, err
 }
 
-// enableForwardingLocked has the machine forward what arrives for allocations, and others' rules let it pass. What it changes is noted before.
+// enableForwardingLocked enables IP forwarding for allocations and adds accept rules to other
+// firewalls. It persists each sysctl change before making it.
 func (n *Networks) enableForwardingLocked(links []netlink.Link) error {
 	var devices []hostLink
-	for _, l := range links { // those by which others may reach the machine
+	for _, l := range links { // the interfaces on which external traffic can arrive
 		a := l.Attrs()
 		if a.Flags&net.FlagLoopback == 0 && a.MasterIndex == 0 && (!strings.HasPrefix(a.Name, n.config.Prefix) || a.Name == n.config.Tunnel) {
 			devices = append(devices, hostLink{a.Name, l.Type() == "bridge"})
@@ -60,7 +64,7 @@ func (n *Networks) enableForwardingLocked(links []netlink.Link) error {
 		n.changedSysctls, n.hostModified = changed, true
 	}
 	for _, s := range missing {
-		if err := writeSysctl(s.Path, s.After); err != nil && !errors.Is(err, fs.ErrNotExist) { // the interface went
+		if err := writeSysctl(s.Path, s.After); err != nil && !errors.Is(err, fs.ErrNotExist) { // the interface was removed
 			return fmt.Errorf("enable IP forwarding for allocations: %w", err)
 		}
 	}
@@ -82,8 +86,8 @@ func (n *Networks) enableForwardingLocked(links []netlink.Link) error {
 	return n.syncFirewallLocked(false)
 }
 
-// restoreVethSysctlsLocked gives our own among the interfaces their settings again, and reports whether one had lost any: what is written for the whole machine is
-// written for each of them.
+// restoreVethSysctlsLocked reapplies the sysctls of our veths and reports whether any was lost.
+// Writing a host-wide sysctl overwrites the value on every interface.
 func (n *Networks) restoreVethSysctlsLocked(links []netlink.Link) (restored bool, err error) {
 	own := map[string]bool{n.serviceProxyLink(): true}
 	for id := range n.records {
@@ -98,11 +102,12 @@ func (n *Networks) restoreVethSysctlsLocked(links []netlink.Link) (restored bool
 	return restored, err
 }
 
-// sentinelPollInterval is how often the witness is read.
+// sentinelPollInterval is how often the sentinel sysctl is read.
 const sentinelPollInterval = 2 * time.Second
 
-// checkSentinel has all be mended if forwarding of IPv6 has ended, and reports whether that is to be asked again. A 0 that is written for the whole machine,
-// as `sysctl --system` may, ends it at each interface, and where there was a 0 before the kernel tells nobody.
+// checkSentinel triggers a reconcile if IPv6 forwarding was disabled, and reports whether to keep
+// polling. Writing 0 to the host-wide sysctl, as `sysctl --system` can, disables forwarding on
+// every interface, and the kernel sends no notification if that value was already 0.
 func (n *Networks) checkSentinel() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -113,7 +118,7 @@ func (n *Networks) checkSentinel() bool {
 	return n.sentinelSysctl != ""
 }
 
-// syncNATLocked brings the table to what the records want. Without networks there is none.
+// syncNATLocked updates the NAT table to match the records. Without networks it restores the host.
 func (n *Networks) syncNATLocked() error {
 	want := natElements(n.records)
 	if len(want) == 0 {
@@ -134,12 +139,12 @@ func (n *Networks) syncNATLocked() error {
 	return err
 }
 
-// isUnsupported reports whether the kernel does not know what the table needs.
+// isUnsupported reports whether err means that the kernel lacks a required nftables feature.
 func isUnsupported(err error) bool {
 	return slices.ContainsFunc([]error{unix.EOPNOTSUPP, unix.EPROTONOSUPPORT, unix.EAFNOSUPPORT, unix.ENOENT}, func(e error) bool { return errors.Is(err, e) })
 }
 
-// restoreHostLocked leaves the machine as it was before the first network.
+// restoreHostLocked restores the host to its state before the first network.
 func (n *Networks) restoreHostLocked() error {
 	if !n.hostModified {
 		return nil
@@ -166,7 +171,8 @@ func (n *Networks) restoreHostLocked() error {
 	return nil
 }
 
-// syncPortProxiesLocked brings the forwarders to what the records want. It fails if a port of this allocation is taken; Run tries again for the others.
+// syncPortProxiesLocked opens and closes port proxies to match the records. It fails only if a port
+// of alloc is in use; Run retries the others.
 func (n *Networks) syncPortProxiesLocked(alloc cluster.ID) error {
 	want := proxyTargets(n.records, n.nftablesErr == nil)
 	for at, f := range n.portProxies {
@@ -178,7 +184,7 @@ func (n *Networks) syncPortProxiesLocked(alloc cluster.ID) error {
 	}
 	var errs []error
 	n.listenPending = false
-	if n.stopped { // the next agent finds out
+	if n.stopped { // the next agent opens them
 		return nil
 	}
 	for at, to := range want {
@@ -187,7 +193,7 @@ func (n *Networks) syncPortProxiesLocked(alloc cluster.ID) error {
 			continue
 		}
 		f, err := newPortProxy(at, to)
-		if errors.Is(err, unix.EAFNOSUPPORT) || errors.Is(err, unix.EADDRNOTAVAIL) { // no IPv6, or the address is yet to come
+		if errors.Is(err, unix.EAFNOSUPPORT) || errors.Is(err, unix.EADDRNOTAVAIL) { // no IPv6, or the address is not configured yet
 			n.listenPending = n.listenPending || errors.Is(err, unix.EADDRNOTAVAIL)
 			continue
 		}

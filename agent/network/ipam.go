@@ -1,3 +1,5 @@
+// This file implements IP address management (IPAM) within the node's subnet.
+
 package network
 
 import (
@@ -5,11 +7,12 @@ import (
 	"net/netip"
 )
 
-// firstHostNumber is the lowest that an allocation gets: 0 is the network itself, 1 the node.
+// firstHostNumber is the lowest host number for allocations: 0 is the network address and 1 is the
+// node.
 const firstHostNumber = 2
 
-// allocateAddrs picks one address of each prefix, with the same number in all of them. It goes on behind the last number that was drawn, so that an address rests
-// as long as possible before another allocation has it.
+// allocateAddrs picks one free address from each prefix, all with the same host number. It
+// continues after the last allocated number, so that an address is reused as late as possible.
 func allocateAddrs(prefixes []netip.Prefix, last uint32, used func(netip.Addr) bool) ([]netip.Addr, uint32, error) {
 	if len(prefixes) == 0 {
 		return nil, 0, errors.New("this node has no subnet yet")
@@ -20,7 +23,7 @@ func allocateAddrs(prefixes []netip.Prefix, last uint32, used func(netip.Addr) b
 			end = min(end, 1<<free)
 		}
 	}
-	if end--; end <= firstHostNumber { // the last is for broadcasts
+	if end--; end <= firstHostNumber { // the last address is the broadcast address
 		return nil, 0, errors.New("this node's subnet is too small")
 	}
 	size := end - firstHostNumber
@@ -38,7 +41,7 @@ func allocateAddrs(prefixes []netip.Prefix, last uint32, used func(netip.Addr) b
 	return nil, 0, errors.New("all addresses in this node's subnet are in use")
 }
 
-// nthAddr is an address of a prefix. The number has 16 bits.
+// nthAddr returns the address in p with the given 16-bit host number.
 func nthAddr(p netip.Prefix, number uint32) netip.Addr {
 	b := p.Masked().Addr().AsSlice()
 	b[len(b)-1] |= byte(number)

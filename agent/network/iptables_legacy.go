@@ -1,3 +1,5 @@
+// This file computes accept rules for hosts that use iptables-legacy.
+
 package network
 
 import (
@@ -6,7 +8,8 @@ import (
 	"strings"
 )
 
-// legacyCommands are the arguments of iptables that open our doors in tables of the old kind, which netlink does not reach. Rules is what iptables -S prints.
+// legacyCommands returns the iptables arguments that put our accept rules into iptables-legacy
+// tables, which netlink cannot reach. rules is the output of iptables -S.
 func legacyCommands(rules, links, tunnel string) [][]string {
 	all := strings.Split(strings.TrimSpace(rules), "\n")
 	var chains []foreignChain
@@ -26,7 +29,7 @@ func legacyCommands(rules, links, tunnel string) [][]string {
 			continue
 		}
 		var have []string
-		foreign, first, terminated, shadowed := 0, 1, false, false // as in open
+		foreign, first, terminated, shadowed := 0, 1, false, false // as in syncChain
 		for _, line := range all {
 			rest, is := strings.CutPrefix(line, head)
 			if is && slices.Contains(allowed, rest) {
@@ -63,7 +66,7 @@ func iptablesRules(wanted []acceptRule) (all []string) {
 	return all
 }
 
-// iptablesRules are the door as iptables prints it.
+// iptablesRules returns the rule as iptables prints it.
 func (a acceptRule) iptablesRules() []string {
 	var s string
 	if a.In != "" {

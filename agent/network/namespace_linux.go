@@ -1,3 +1,5 @@
+// This file creates and removes network namespaces.
+
 package network
 
 import (
@@ -11,14 +13,15 @@ import (
 	"github.com/cluster/cluster/driver/container"
 )
 
-// ensureNamespace makes a network namespace that stays while its file is mounted, or finds it. It may be one that was made before, else spare is nil.
+// ensureNamespace creates a network namespace and bind-mounts it at path, unless one is already
+// mounted there. If spare is not nil, it uses that namespace instead of a new one.
 func ensureNamespace(path string, spare *os.File) error {
 	if isNamespaceMount(path) {
 		return nil
 	}
 	file, err := os.OpenFile(path, os.O_CREATE|os.O_RDONLY, 0o444)
 	if err != nil {
-		return err // names the file
+		return err // the error includes the path
 	}
 	file.Close()
 	if spare == nil {
@@ -33,14 +36,14 @@ func ensureNamespace(path string, spare *os.File) error {
 	return nil
 }
 
-// newNamespace makes one that goes when the file is closed.
+// newNamespace creates a network namespace that lives until the file is closed.
 func newNamespace() (made *os.File, err error) {
 	container.Apart(func() {
 		if err = unix.Unshare(unix.CLONE_NEWNET); err != nil {
 			err = fmt.Errorf("create network namespace: %w", err)
 			return
 		}
-		// As in containers: every user may ask for echoes and listen on every port, as there is nobody else here.
+		// As in containers, any user may ping and bind any port, because the namespace is private.
 		_ = os.WriteFile("/proc/sys/net/ipv4/ip_unprivileged_port_start", []byte("0"), 0o644)
 		_ = os.WriteFile("/proc/sys/net/ipv4/ping_group_range", []byte("0 2147483647"), 0o644)
 		made, err = os.Open("/proc/thread-self/ns/net")
@@ -48,7 +51,8 @@ func newNamespace() (made *os.File, err error) {
 	return made, err
 }
 
-// prepareSpareNamespace makes the next network's namespace before somebody waits for it, while there are others. It is for Run alone.
+// prepareSpareNamespace creates the next network's namespace in advance, as long as any network
+// exists. Only Run may call it.
 func (n *Networks) prepareSpareNamespace() error {
 	if n.spare.Load() != nil || !n.Any() {
 		return nil
@@ -58,20 +62,20 @@ func (n *Networks) prepareSpareNamespace() error {
 		return err
 	}
 	n.spare.Store(made)
-	if !n.Any() { // the last one went meanwhile
+	if !n.Any() { // the last network was removed in the meantime
 		n.closeSpareNamespace()
 	}
 	return nil
 }
 
-// closeSpareNamespace lets it go.
 func (n *Networks) closeSpareNamespace() {
 	if spare := n.spare.Swap(nil); spare != nil {
 		spare.Close()
 	}
 }
 
-// removeNamespace lets a namespace go, with its interfaces, as soon as nothing runs there. One that is not there is no error.
+// removeNamespace unmounts a namespace. The kernel destroys it, with its interfaces, once no
+// process uses it. A missing namespace is not an error.
 func removeNamespace(path string) error {
 	for isNamespaceMount(path) {
 		if err := unix.Unmount(path, unix.MNT_DETACH); err != nil {
@@ -84,7 +88,7 @@ func removeNamespace(path string) error {
 	return nil
 }
 
-// isNamespaceMount reports whether the file is a namespace.
+// isNamespaceMount reports whether a namespace is mounted at path.
 func isNamespaceMount(path string) bool {
 	var s unix.Statfs_t
 	return unix.Statfs(path, &s) == nil && s.Type == unix.NSFS_MAGIC

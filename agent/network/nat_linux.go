@@ -1,3 +1,6 @@
+// This file writes the nftables rules for NAT: published ports, masquerading and the forward
+// filter.
+
 package network
 
 import (
@@ -11,14 +14,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// natTable has the rules of allocations' networks. Whoever calls it holds the lock of Networks.
+// natTable is the nftables table for allocation networks. Callers must hold Networks.mu.
 type natTable struct {
 	nftTable
-	linkPrefix, tunnel string                      // the beginning of allocations' interfaces, and the one that leads to other nodes
-	written            map[elementKey]elementValue // what the kernel holds; nil: not known
+	linkPrefix, tunnel string                      // name prefix of allocation interfaces, and name of the tunnel
+	written            map[elementKey]elementValue // current kernel contents; nil if unknown
 }
 
-// apply brings the table to these elements. A table that somebody removed meanwhile is written as a whole.
+// apply updates the table to contain these elements. It rewrites the table if another program
+// removed it.
 func (t *natTable) apply(want map[elementKey]elementValue) error {
 	if t.written == nil || t.update(t.written, want) != nil {
 		if err := t.write(want); err != nil {
@@ -68,10 +72,11 @@ func (t *natTable) addSets(conn *nftables.Conn) error {
 	return nil
 }
 
-// allocLinkPattern are the interfaces that lead to allocations, those of other agents on this machine among them.
+// allocLinkPattern returns a pattern for the interfaces that lead to allocations, including those
+// of other agents on this host.
 func allocLinkPattern(links string) string { return links[:min(2, len(links))] + "*" }
 
-// addRules writes what never changes. It reads like the output of `nft list`.
+// addRules adds the fixed rules, in the order that `nft list` shows.
 func (t *natTable) addRules(conn *nftables.Conn) {
 	rule := func(c *nftables.Chain, parts ...[]expr.Any) { t.addRule(conn, c, parts...) }
 	ports, enter := t.addChain(conn, "ports", "", nil, nil), t.addChain(conn, "enter", "", nil, nil)
@@ -80,13 +85,13 @@ func (t *natTable) addRules(conn *nftables.Conn) {
 	postrouting := t.addChain(conn, "postrouting", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, nftables.ChainPriorityNATSource)
 	forward := t.addChain(conn, "forward", nftables.ChainTypeFilter, nftables.ChainHookForward, nftables.ChainPriorityFilter)
 
-	// What is sent to an address of the node.
+	// Traffic to an address of the node.
 	for _, c := range []*nftables.Chain{prerouting, output} {
 		for _, protocol := range []byte{unix.IPPROTO_TCP, unix.IPPROTO_UDP} {
 			rule(c, matchLocalDst(), matchL4Proto(protocol), verdictExpr(expr.VerdictJump, ports.Name))
 		}
 	}
-	rule(ports, v4.match(), v4.destination(reg1), applyMask(255, 0, 0, 0), matchEqual(127, 0, 0, 0), verdictExpr(expr.VerdictReturn, "")) // forwarders do it
+	rule(ports, v4.match(), v4.destination(reg1), applyMask(255, 0, 0, 0), matchEqual(127, 0, 0, 0), verdictExpr(expr.VerdictReturn, "")) // port proxies handle loopback
 	rule(ports, v6.match(), v6.destination(reg1), matchEqual(netip.IPv6Loopback().AsSlice()...), verdictExpr(expr.VerdictReturn, ""))
 	rule(ports, v4.match(), v4.destination(reg1), matchEqual(gateway.AsSlice()...), loadDstPort(reg1), matchEqual(0, 53), verdictExpr(expr.VerdictReturn, "")) // DNS
 	for _, v := range []addrFamily{v4, v6} {
@@ -95,7 +100,7 @@ func (t *natTable) addRules(conn *nftables.Conn) {
 		rule(ports, v.match(), loadDstPort(reg1), t.lookup(mapWildcardPorts, v), inside)
 	}
 
-	// What leaves an allocation.
+	// Traffic that leaves an allocation.
 	for _, v := range []addrFamily{v4, v6} {
 		rule(postrouting, v.match(), v.source(reg1), v.destination(v.portReg), t.lookup(setHairpin, v), exprList(&expr.Masq{}))
 	}
@@ -103,20 +108,21 @@ func (t *natTable) addRules(conn *nftables.Conn) {
 		rule(postrouting, v.match(), v.source(reg1), t.lookup(setAllocAddrs, v), matchIfname(expr.CmpOpNeq, expr.MetaKeyOIFNAME, allocLinkPattern(t.linkPrefix)), exprList(&expr.Masq{}))
 	}
 
-	// What passes the node. Other nodes may have no way to each other but this one.
+	// Forwarded traffic. This node may be the only relay between two others.
 	if t.tunnel != "" {
 		rule(forward, matchIfname(expr.CmpOpEq, expr.MetaKeyIIFNAME, t.tunnel), matchIfname(expr.CmpOpEq, expr.MetaKeyOIFNAME, t.tunnel), verdictExpr(expr.VerdictAccept, ""))
 	}
 	for _, key := range []expr.MetaKey{expr.MetaKeyIIFNAME, expr.MetaKeyOIFNAME} {
 		rule(forward, matchIfname(expr.CmpOpEq, key, t.linkPrefix+"*"), matchL4Proto(unix.IPPROTO_TCP), clampMSS())
 	}
-	rule(forward, matchEstablished(), verdictExpr(expr.VerdictAccept, "")) // what follows is asked once for each connection
+	rule(forward, matchEstablished(), verdictExpr(expr.VerdictAccept, "")) // the remaining rules run once per connection
 	for _, v := range []addrFamily{v4, v6} {
 		rule(forward, v.match(), loadMeta(expr.MetaKeyIIFNAME), t.lookup(setIsolated, v), loadMeta(expr.MetaKeyOIFNAME), t.lookup(setIsolated, v), verdictExpr(expr.VerdictDrop, ""))
 	}
 	rule(forward, matchIfname(expr.CmpOpEq, expr.MetaKeyOIFNAME, t.linkPrefix+"*"), verdictExpr(expr.VerdictJump, enter.Name))
 
-	// What enters an allocation: all that comes from networks of this machine and from other nodes, else what came to a port of the node.
+	// Traffic into an allocation. Accept everything from local networks and other nodes, and
+	// otherwise only published ports.
 	for _, name := range []string{allocLinkPattern(t.linkPrefix), "docker*", "br-*"} {
 		rule(enter, matchIfname(expr.CmpOpEq, expr.MetaKeyIIFNAME, name), verdictExpr(expr.VerdictReturn, ""))
 	}

@@ -1,3 +1,5 @@
+// This file defines the configuration and types of bridge networking.
+
 package network
 
 import (
@@ -7,52 +9,58 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Gateway is the node as every allocation's network sees it. On port 53 the node's DNS answers there.
+// Gateway is the node's address as seen from every allocation. The node's DNS server listens on its
+// port 53.
 const Gateway = "169.254.1.1"
 
 var gateway = netip.MustParseAddr(Gateway)
 
-// Interface is what the allocation's end of its network is called.
+// Interface is the name of the interface inside an allocation's namespace.
 const Interface = "eth0"
 
-// Config says where networks are kept and how they are called.
+// Config configures where networks are stored and how their interfaces are named.
 type Config struct {
-	Dir string // for records and namespaces; made when the first network is. It is this agent's alone, and outlives a restart of the agent
-	// Prefix begins the names of interfaces and of the table, so that agents on one machine do not disturb each other. "": "cl-". At most 7 bytes. Where
-	// two have the same first two letters, their allocations reach each other.
+	// holds records and namespaces; created with the first network, private to this agent, and kept
+	// across restarts
+	Dir string
+	// Prefix starts the names of interfaces and tables, so that several agents can share a host. It
+	// has at most 7 bytes and defaults to "cl-". Allocations of two agents can reach each other if
+	// their prefixes start with the same two letters.
 	Prefix string
-	Tunnel string // the interface that leads to networks of other nodes: its name has the same first two letters. "": there is none
-	MTU    int    // of the tunnel, which allocations know from their first packet; 0: they find it out
-	// Services is where services' own addresses are, of IPv4. A kernel without nftables leads all of it to this process, which carries what is sent there.
+	Tunnel string // the interface to other nodes, or ""; must start with the same two letters as Prefix
+	MTU    int    // of the tunnel, set on allocations' routes; 0 leaves it to path MTU discovery
+	// Services is the IPv4 range of service virtual IPs. Without nftables, the whole range is
+	// routed to a proxy in this process.
 	Services netip.Prefix
 	Log      *slog.Logger
 }
 
-// Spec is the network that an allocation is to have.
+// Spec describes the desired network of an allocation.
 type Spec struct {
 	Alloc  cluster.ID
-	Closed bool // mode none: loopback alone
+	Closed bool // network mode "none": loopback only
 	Ports  []Port
 
-	Upstreams []Upstream            `json:",omitempty"` // services at addresses inside
-	Proxied   []cluster.Proxied     `json:",omitempty"` // ports that lead to where a task listens, which may be loopback alone
-	Exposed   []cluster.ExposedPath `json:",omitempty"` // paths that are served at ports of their own; while no agent runs they are not
+	Upstreams []Upstream `json:",omitempty"` // services reachable at addresses in the namespace
+	// ports redirected to a task's listener, which can be on loopback
+	Proxied []cluster.Proxied     `json:",omitempty"`
+	Exposed []cluster.ExposedPath `json:",omitempty"` // paths served on separate ports, only while an agent runs
 }
 
-// Upstream is a service that tasks call at an address of their own network.
+// Upstream is a service that tasks reach at an address in their own namespace.
 type Upstream struct {
 	cluster.LocalService
-	To netip.AddrPort // at which the node has the service for its allocations
+	To netip.AddrPort // the service's virtual IP and port
 }
 
-// Port is a port of the node that leads to one inside, for TCP and UDP.
+// Port is a published port: it maps a TCP and UDP port of the node to a port of the allocation.
 type Port struct {
-	Address  netip.Addr // of the node, at which the port is reached; the zero Addr: at all of them
-	Port, To uint16     // on the node, and inside
+	Address  netip.Addr // the node address to publish on; the zero Addr means all
+	Port, To uint16     // on the node, and in the allocation
 }
 
-// Made is a network as it is.
+// Made describes a created network.
 type Made struct {
-	Namespace string       // the file of the namespace, for driver.Network
-	Addresses []netip.Addr // the allocation's own: IPv4, then IPv6 if there is one; none if the network is closed
+	Namespace string       // path of the network namespace, for driver.Network
+	Addresses []netip.Addr // IPv4, then IPv6 if available; empty if Spec.Closed is set
 }

@@ -1,3 +1,5 @@
+// This file implements the lifecycle of allocation networks: creation, recovery and removal.
+
 package network
 
 import (
@@ -23,7 +25,7 @@ import (
 	"github.com/cluster/cluster/driver/container"
 )
 
-// Able says why this machine cannot have such networks, nil if it can. It is asked once.
+// Able returns an error if this host does not support bridge networking. The result is cached.
 func Able() error { return checkSupport() }
 
 var checkSupport = sync.OnceValue(func() (err error) {
@@ -34,52 +36,54 @@ var checkSupport = sync.OnceValue(func() (err error) {
 	return nil
 })
 
-// Networks are the allocations' on this machine. Its methods may be called concurrently.
+// Networks manages the allocation networks of this host. It is safe for concurrent use.
 type Networks struct {
 	config   Config
-	assigned chan struct{} // closed once there are prefixes
+	assigned chan struct{} // closed once prefixes is set
 
-	mu              sync.Mutex // guards what follows, and is held while something changes on the machine
+	mu              sync.Mutex // guards the fields below, and is held while the host is modified
 	prefixes        []netip.Prefix
-	clusterRange    cluster.AddressRange // of the cluster
-	lastHostNumber  uint32               // the number that an allocation got
+	clusterRange    cluster.AddressRange // the overlay range of the whole cluster
+	lastHostNumber  uint32               // the most recently allocated
 	records         map[cluster.ID]networkRecord
-	hostModified    bool // the machine's own settings or rules may be others than without networks: sysctlsFile is there
-	forwardingReady bool // the machine forwards
+	hostModified    bool // host sysctls or rules may have been changed; sysctlsFile exists
+	forwardingReady bool // IP forwarding is set up
 	changedSysctls  []sysctl
-	sentinelSysctl  string                      // a setting by which an interface forwards IPv6, and which is lost with all others of its kind; "": there is none
-	isolatedLinks   map[elementKey]elementValue // interfaces between which nothing passes, for the table
+	// an IPv6 forwarding sysctl that is polled to detect a reset of all; "" if none
+	sentinelSysctl  string
+	isolatedLinks   map[elementKey]elementValue // interfaces between which the NAT table blocks forwarding
 	nat             natTable
-	nftablesErr     error           // why this kernel has none
-	pendingFlush    []networkRecord // networks that came or went: the kernel may remember another way for what is sent to them
+	nftablesErr     error           // why the kernel cannot hold our tables; nil if it can
+	pendingFlush    []networkRecord // added or removed networks that may have stale conntrack entries
 	portProxies     map[netip.AddrPort]*portProxy
-	runningProxies  map[*portProxy]bool // of all kinds, also those whose port was given back and whose connections go on
-	listenPending   bool                // a forwarder is missing: its port is taken
-	stopped         bool                // nobody serves forwarders any more: none are opened
+	runningProxies  map[*portProxy]bool // all kinds, including closed listeners with open connections
+	listenPending   bool                // a listener is missing because its port is in use
+	stopped         bool                // Run has returned; no proxies are opened
 	exposeServers   map[exposedPort]*exposeServer
-	exposeWarned    map[exposedPort]bool // whose port is taken, and that was told
+	exposeWarned    map[exposedPort]bool // ports already logged as in use
 	upstreamProxies map[upstreamKey]*portProxy
 	handle          *netlink.Handle // nil before the first use
 
 	services       serviceTable
-	wantedServices []Virtual      // the services; nil: nobody has said
-	serviceProxy   userspaceProxy // of services, without a table
+	wantedServices []Virtual      // nil until Serve is first called
+	serviceProxy   userspaceProxy // used only without nftables
 	policy         policyTable
-	wantedPolicy   *cluster.Calls // that are refused
-	policyKnown    bool           // somebody has said which
-	policyWarned   bool           // that the kernel cannot refuse them was said
+	wantedPolicy   *cluster.Calls
+	policyKnown    bool // Guard has been called
+	policyWarned   bool // the lack of enforcement was logged
 
-	removedBackends map[serviceBackend]time.Time // of services, and since when: the kernel may still send there what had begun
-	firewallWarned  map[foreignChain]bool        // what was said of others' firewalls
-	orphans         map[string]bool              // interfaces of no network, which were there the last time, too
+	removedBackends map[serviceBackend]time.Time // with removal times; conntrack may still point to them
+	firewallWarned  map[foreignChain]bool        // foreign chains that were already logged
+	orphans         map[string]bool              // interfaces without a network at the previous reconcile
 
 	spare atomic.Pointer[os.File] // a namespace for the next network
 
-	wakeCh      chan struct{} // there is something to serve or to forget
-	reconcileCh chan struct{} // there may be something to mend
+	wakeCh      chan struct{} // wakes Run to start proxies or flush conntrack entries
+	reconcileCh chan struct{} // triggers a reconcile
 }
 
-// Open finds what earlier processes made. It changes nothing.
+// Open loads the networks that previous agents created. It does not change the host's
+// configuration.
 func Open(config Config) (*Networks, error) {
 	if config.Prefix == "" {
 		config.Prefix = "cl-"
@@ -103,7 +107,7 @@ func Open(config Config) (*Networks, error) {
 		return nil, fmt.Errorf("open networks: %w", err)
 	}
 	for id, r := range n.records {
-		if !isNamespaceMount(n.namespacePath(r)) { // the machine was turned off, or a driver's namespace went
+		if !isNamespaceMount(n.namespacePath(r)) { // the host rebooted, or a driver's namespace was removed
 			delete(n.records, id)
 			err = errors.Join(err, removeNamespace(n.statePath(id.String())), os.Remove(n.statePath(id.String()+".json")))
 		}
@@ -126,10 +130,9 @@ func Open(config Config) (*Networks, error) {
 
 func (n *Networks) statePath(name string) string { return filepath.Join(n.config.Dir, name) }
 
-// namespacePath is the file of a network's namespace.
 func (n *Networks) namespacePath(r networkRecord) string { return n.statePath(r.Alloc.String()) }
 
-// wake tells Run that something came or went.
+// wake notifies Run that a network or proxy was added or removed.
 func (n *Networks) wake() { notify(n.wakeCh) }
 
 func notify(c chan struct{}) {
@@ -139,7 +142,8 @@ func notify(c chan struct{}) {
 	}
 }
 
-// Assign tells this node's part of the cluster's range. Until then Join waits. Networks that are there keep their addresses.
+// Assign sets this node's subnet. Join blocks until it has been called. Existing networks keep
+// their addresses.
 func (n *Networks) Assign(subnet cluster.Subnet) {
 	prefixes := subnet.Prefixes()
 	n.mu.Lock()
@@ -152,8 +156,9 @@ func (n *Networks) Assign(subnet cluster.Subnet) {
 	}
 }
 
-// Join makes an allocation's network, or finds it, or corrects it. The addresses stay the same for as long as the network is there. It waits for Assign
-// until ctx ends. What a call that failed has made is completed by the next one, or removed by Leave.
+// Join creates an allocation's network, or updates it if it exists. The addresses stay the same for
+// the network's lifetime. Join waits for Assign until ctx is done. After a failure, another Join
+// completes the network, or Leave removes it.
 func (n *Networks) Join(ctx context.Context, s Spec) (Made, error) {
 	made, err := n.join(ctx, s)
 	if err != nil {
@@ -188,7 +193,7 @@ func (n *Networks) join(ctx context.Context, s Spec) (Made, error) {
 	return Made{n.namespacePath(r), r.Addresses}, nil
 }
 
-// saveRecordLocked notes what is wanted, before anything is made.
+// saveRecordLocked persists the desired state before anything is created.
 func (n *Networks) saveRecordLocked(s Spec) (networkRecord, error) {
 	s.Ports = slices.Clone(s.Ports)
 	for i, p := range s.Ports {
@@ -227,18 +232,18 @@ func (n *Networks) saveRecordLocked(s Spec) (networkRecord, error) {
 	}
 	n.records[s.Alloc] = r
 	err := n.syncPortProxiesLocked(s.Alloc)
-	if err != nil && !known { // another program has the port, and is to keep it
+	if err != nil && !known { // another process has the port and must keep it
 		return r, errors.Join(err, n.leaveLocked(r))
 	}
-	if n.listenPending { // an agent that is about to end may have it
+	if n.listenPending { // an exiting agent may still have the port
 		notify(n.reconcileCh)
 	}
 	return r, nil
 }
 
-// checkPortsFreeLocked fails if a program listens at just that address of the node from which the table is about to lead to the allocation: nothing would reach it
-// any more.
-// Where a forwarder listens that finds out by itself.
+// checkPortsFreeLocked fails if a process listens on a specific node address that the NAT table is
+// about to redirect to the allocation, which would make that process unreachable. Proxied addresses
+// need no check, because binding them fails.
 func (n *Networks) checkPortsFreeLocked(r networkRecord) error {
 	if n.nftablesErr != nil || r.Closed {
 		return nil
@@ -260,7 +265,7 @@ func equalRecords(a, b networkRecord) bool {
 		slices.Equal(a.Upstreams, b.Upstreams) && slices.Equal(a.Proxied, b.Proxied) && slices.Equal(a.Exposed, b.Exposed)
 }
 
-// usablePrefixesLocked are the prefixes that this machine can use: a kernel may have no IPv6.
+// usablePrefixesLocked returns the node's prefixes, without IPv6 if the kernel has it disabled.
 func (n *Networks) usablePrefixesLocked() []netip.Prefix {
 	if readSysctl("ipv6/conf/all/disable_ipv6") == "0" {
 		return n.prefixes
@@ -277,7 +282,7 @@ func (n *Networks) isAddrUsedLocked(a netip.Addr) bool {
 	return false
 }
 
-// createLocked makes the namespace, and the interfaces that lead there.
+// createLocked creates the namespace and its veth pair.
 func (n *Networks) createLocked(r networkRecord) error {
 	var spare *os.File
 	if !isNamespaceMount(n.namespacePath(r)) {
@@ -306,7 +311,8 @@ func (n *Networks) createLocked(r networkRecord) error {
 	return writeUpstreamRules(n.namespacePath(r), r.Spec)
 }
 
-// tunnelMTUsLocked are the addresses that may be behind the tunnel, with its MTU. An allocation that does not know it loses the first large datagram to each.
+// tunnelMTUsLocked maps the ranges that can be behind the tunnel to its MTU. Without these routes,
+// an allocation would lose its first large datagram to each destination.
 func (n *Networks) tunnelMTUsLocked() map[netip.Prefix]int {
 	all := map[netip.Prefix]int{}
 	for _, p := range append(n.clusterRange.Prefixes(), n.config.Services) {
@@ -328,7 +334,7 @@ func (n *Networks) handleLocked() (*netlink.Handle, error) {
 	return n.handle, nil
 }
 
-// activateLocked lets the network be reached and reach others.
+// activateLocked sets up the forwarding, rules and proxies that connect a network.
 func (n *Networks) activateLocked(r networkRecord) error {
 	if !n.forwardingReady {
 		links, err := n.listLinksLocked()
@@ -343,14 +349,14 @@ func (n *Networks) activateLocked(r networkRecord) error {
 	n.pendingFlush = append(n.pendingFlush, r)
 	err := errors.Join(n.syncNATLocked(), n.syncPolicyLocked(), n.syncServicesLocked())
 	n.syncExposedLocked()
-	if err := n.syncUpstreamProxiesLocked(); err != nil { // an agent that is about to end may have the port
+	if err := n.syncUpstreamProxiesLocked(); err != nil { // an exiting agent may still have the port
 		n.config.Log.Warn("upstreams are not reachable yet", "alloc", r.Alloc, "err", err)
 		notify(n.reconcileCh)
 	}
 	return err
 }
 
-// Leave removes an allocation's network. One that is not there is no error.
+// Leave removes an allocation's network. A missing network is not an error.
 func (n *Networks) Leave(ctx context.Context, alloc cluster.ID) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -373,14 +379,15 @@ func (n *Networks) leaveLocked(r networkRecord) error {
 		err = os.Remove(n.statePath(r.Alloc.String() + ".json"))
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		n.records[r.Alloc] = r // Leave may be called again
+		n.records[r.Alloc] = r // so that Leave can be retried
 		return err
 	}
 	n.wake()
 	return nil
 }
 
-// teardownLocked takes away what was made for a network, the record excepted, which is no longer among those that are wanted.
+// teardownLocked removes everything that was created for a network except its record file. The
+// network must already be absent from n.records.
 func (n *Networks) teardownLocked(r networkRecord) error {
 	errs := []error{n.syncNATLocked(), n.syncPortProxiesLocked(cluster.ID{}), n.syncUpstreamProxiesLocked()}
 	n.syncExposedLocked()
@@ -393,14 +400,15 @@ func (n *Networks) teardownLocked(r networkRecord) error {
 	return errors.Join(append(errs, removeNamespace(n.namespacePath(r)))...)
 }
 
-// Any reports whether an allocation has a network, or is about to get one.
+// Any reports whether any allocation network exists or is being created.
 func (n *Networks) Any() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return len(n.records) > 0
 }
 
-// Known removes the networks of allocations that are not known, whatever is left of them.
+// Known removes the networks, complete or partial, of all allocations for which allocs returns
+// false.
 func (n *Networks) Known(allocs func(cluster.ID) bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

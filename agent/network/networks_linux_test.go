@@ -47,7 +47,7 @@ func TestPublishedPortsReachAllocation(t *testing.T) {
 		host.expect(other.Namespace, web.Addresses[i], 80, "web "+other.Addresses[i].String())
 	}
 	host.expect(other.Namespace, gateway, 8080, "web "+other.Addresses[0].String())
-	host.expect(web.Namespace, node4, 8080, "web 192.0.2.1") // itself, by way of the node
+	host.expect(web.Namespace, node4, 8080, "web 192.0.2.1") // hairpin through the node
 	if got := host.query(web.Namespace, "tcp", node6, 8080); !strings.HasPrefix(got, "web ") {
 		t.Errorf("by its own port the allocation gets %q", got)
 	}
@@ -73,7 +73,7 @@ func TestOnlyPublishedPortsAreReachableExternally(t *testing.T) {
 	host.expect(host.client, node4, 81, "")
 }
 
-// TestHostDoesNotRouteBetweenOwnNetworks: that it forwards for allocations does not open one of its networks to another.
+// Forwarding for allocations must not connect the host's other networks to each other.
 func TestHostDoesNotRouteBetweenOwnNetworks(t *testing.T) {
 	host := newTestHost(t)
 	far := filepath.Join(t.TempDir(), "far")
@@ -95,14 +95,14 @@ func TestHostDoesNotRouteBetweenOwnNetworks(t *testing.T) {
 	host.expect(far, netip.MustParseAddr("198.51.100.1"), 8080, "web 198.51.100.2")
 	host.expect(made.Namespace, server, 80, "far 198.51.100.1")
 
-	check(t, writeSysctl(ipv4ForwardAll, "1")) // somebody wants a router
+	check(t, writeSysctl(ipv4ForwardAll, "1")) // the operator enables routing
 	host.mustReconcile()
 	host.expect(host.client, server, 80, "far 192.0.2.2")
 	check(t, host.Leave(t.Context(), id))
 	host.expect(host.client, server, 80, "far 192.0.2.2")
 }
 
-// TestTunnelTrafficKeepsSourceAndFitsMTU: by the tunnel everything passes, with its true source, and in pieces that fit.
+// All traffic passes through the tunnel, with its original source address and within the MTU.
 func TestTunnelTrafficKeepsSourceAndFitsMTU(t *testing.T) {
 	host := newTestHost(t)
 	host.config.MTU = 1280
@@ -150,7 +150,7 @@ func TestTunnelTrafficKeepsSourceAndFitsMTU(t *testing.T) {
 	}
 }
 
-// hostState is what networks could change on a machine.
+// hostState returns all host state that networks could change.
 func (h *testHost) hostState() string {
 	settings, _ := filepath.Glob("/proc/sys/net/ipv[46]/conf/*/*")
 	var all strings.Builder
@@ -185,7 +185,8 @@ func TestLeaveRestoresHostState(t *testing.T) {
 	host.waitForState(before)
 }
 
-// waitForState waits until the machine is as it was: the kernel takes its time with interfaces.
+// waitForState waits until the host is in the given state. The kernel removes interfaces
+// asynchronously.
 func (h *testHost) waitForState(before string) {
 	h.Helper()
 	var after string
@@ -216,8 +217,8 @@ func TestAddressSurvivesAgentRestart(t *testing.T) {
 	if got := awaitResponse(c); got != "web 192.0.2.2" {
 		t.Fatalf("answers %q", got)
 	}
-	host.reopen() // the agent was restarted
-	host.join()   // another comes first
+	host.reopen() // simulate an agent restart
+	host.join()   // another allocation joins first
 	again, err := host.Join(t.Context(), Spec{Alloc: id, Ports: []Port{{Port: 8081, To: 80}}})
 	check(t, err)
 	if !slices.Equal(again.Addresses, made.Addresses) || again.Namespace != made.Namespace {
@@ -229,7 +230,7 @@ func TestAddressSurvivesAgentRestart(t *testing.T) {
 
 func TestModeNoneHasOnlyLoopback(t *testing.T) {
 	host := newTestHost(t)
-	host.Networks.prefixes, host.Networks.assigned = nil, make(chan struct{}) // it needs none
+	host.Networks.prefixes, host.Networks.assigned = nil, make(chan struct{}) // mode none needs no subnet
 	id := host.nextAllocID()
 	made, err := host.Join(t.Context(), Spec{Alloc: id, Closed: true, Ports: []Port{{Port: 8080, To: 80}}})
 	check(t, err)
@@ -259,7 +260,7 @@ func TestJoinWaitsForSubnet(t *testing.T) {
 	check(t, n.Leave(t.Context(), id))
 }
 
-// TestRemovedNamespaceIsRecreated: one that was taken away under the allocation is made anew, with the same addresses.
+// A namespace that was removed from under an allocation is recreated with the same addresses.
 func TestRemovedNamespaceIsRecreated(t *testing.T) {
 	host := newTestHost(t)
 	id := host.nextAllocID()
@@ -278,10 +279,11 @@ func TestRemovedNamespaceIsRecreated(t *testing.T) {
 		host.serveName(made.Namespace, fmt.Sprint("web", i), 80)
 		host.expect(host.client, node4, 8080, fmt.Sprintf("web%d 192.0.2.2", i))
 	}
-	check(t, host.Leave(t.Context(), id)) // its interface goes with the last that lives there: see TestRecoversFromKill
+	check(t, host.Leave(t.Context(), id)) // the veth disappears with the namespace's last user; see TestRecoversFromKill
 }
 
-// TestPortMovesToNextAllocation: a port goes over to the next allocation while the last one ends, for those who go on sending, too.
+// A port moves to the next allocation while the previous one stops, even for clients that keep
+// sending.
 func TestPortMovesToNextAllocation(t *testing.T) {
 	host := newTestHost(t)
 	host.run()
@@ -312,7 +314,7 @@ func TestPortMovesToNextAllocation(t *testing.T) {
 	}
 }
 
-// TestFailedConntrackFlushIsRetried: who goes on sending comes to the new instance once the kernel answers again.
+// A client that keeps sending reaches the new allocation once conntrack is accessible again.
 func TestFailedConntrackFlushIsRetried(t *testing.T) {
 	host := newTestHost(t)
 	var c net.Conn
@@ -355,7 +357,7 @@ func TestJoinFailsIfPortInUse(t *testing.T) {
 		}
 		l.Close()
 	}
-	other := exec.Command("sleep", "1000") // has the port as sshd does, which keeps the other addresses
+	other := exec.Command("sleep", "1000") // holds a wildcard listener like sshd, which keeps its other addresses
 	l, err := net.Listen("tcp", ":8080")
 	check(t, err)
 	_, err = host.Join(t.Context(), Spec{Alloc: host.nextAllocID(), Ports: []Port{{Address: node4, Port: 8080, To: 80}}})
@@ -379,7 +381,8 @@ func TestJoinFailsIfPortInUse(t *testing.T) {
 	host.waitForState(before)
 }
 
-// TestLeaveClosesIdleProxyConnections hears that the instance is gone, and keeps no agent from ending.
+// A client that never disconnects learns that the allocation is gone, and does not block agent
+// shutdown.
 func TestLeaveClosesIdleProxyConnections(t *testing.T) {
 	host := newTestHost(t)
 	stop := host.run()
@@ -391,7 +394,7 @@ func TestLeaveClosesIdleProxyConnections(t *testing.T) {
 	defer c.Close()
 	accepted, err := listener.Accept()
 	check(t, err)
-	check(t, accepted.(*net.TCPConn).SetLinger(0)) // or its farewell, which nobody hears, would keep the namespace for minutes
+	check(t, accepted.(*net.TCPConn).SetLinger(0)) // otherwise its unacknowledged FIN would keep the namespace for minutes
 	defer accepted.Close()
 	check(t, host.Leave(t.Context(), id))
 	check(t, c.SetReadDeadline(time.Now().Add(waitTimeout)))
@@ -401,7 +404,8 @@ func TestLeaveClosesIdleProxyConnections(t *testing.T) {
 	stop()
 }
 
-// TestPortsWorkWithoutNftables: a kernel without nftables has ports and neighbours, and says what it lacks.
+// Without nftables, published ports and local allocations stay reachable, and the limitation is
+// reported.
 func TestPortsWorkWithoutNftables(t *testing.T) {
 	host := newTestHost(t)
 	host.run()
@@ -424,7 +428,8 @@ func TestPortsWorkWithoutNftables(t *testing.T) {
 	host.expect(host.client, node4, 8080, "")
 }
 
-// TestLeaveCleansUpWithoutNftables: neither are doors in iptables of the old kind, nor something to do for an agent that begins after the machine did.
+// Without nftables, Leave leaves no iptables-legacy rules, and no work for an agent that starts
+// after a reboot.
 func TestLeaveCleansUpWithoutNftables(t *testing.T) {
 	needsRoot(t)
 	const x = "iptables-legacy"
@@ -452,7 +457,8 @@ func TestLeaveCleansUpWithoutNftables(t *testing.T) {
 	host.waitForState(before)
 }
 
-// withNetfilterError runs f on a thread to which the kernel gives no socket for packet rules and connections, for this reason.
+// withNetfilterError runs f on a thread on which opening a netfilter socket fails with the given
+// error.
 func withNetfilterError(t *testing.T, reason unix.Errno, f func()) {
 	filter := []unix.SockFilter{
 		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}, {Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: unix.SYS_SOCKET, Jf: 5},

@@ -10,49 +10,49 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Able says why this machine cannot have such networks.
+// Able returns an error, because bridge networking requires Linux.
 func Able() error {
 	return errors.New("bridge networking is unavailable: it requires Linux")
 }
 
-// Networks are the allocations' on this machine: none.
+// Networks is a stub on this platform.
 type Networks struct{}
 
-// Open fails.
+// Open returns an error on this platform.
 func Open(Config) (*Networks, error) { return nil, Able() }
 
-// Join fails.
+// Join returns an error on this platform.
 func (*Networks) Join(context.Context, Spec) (Made, error) { return Made{}, Able() }
 
-// Leave has nothing to remove.
+// Leave does nothing on this platform.
 func (*Networks) Leave(context.Context, cluster.ID) error { return nil }
 
-// Any reports whether there is one: there is none.
+// Any returns false on this platform.
 func (*Networks) Any() bool { return false }
 
-// Known has nothing to remove.
+// Known does nothing on this platform.
 func (*Networks) Known(func(cluster.ID) bool) {}
 
-// Assign has no use for addresses.
+// Assign does nothing on this platform.
 func (*Networks) Assign(cluster.Subnet) {}
 
-// Serve has nobody to serve.
+// Serve does nothing on this platform.
 func (*Networks) Serve([]Virtual) {}
 
-// Lose has no connections.
+// Lose does nothing on this platform.
 func (*Networks) Lose([]netip.Prefix) error { return nil }
 
-// Upstreams has none.
+// Upstreams returns nil on this platform.
 func (*Networks) Upstreams() []Upstream { return nil }
 
-// Guard has nobody to refuse.
+// Guard does nothing on this platform.
 func (*Networks) Guard(*cluster.Calls) {}
 
-// Run waits until ctx ends.
+// Run waits until ctx is done.
 func (*Networks) Run(ctx context.Context) error {
 	<-ctx.Done()
 	return nil
 }
 
-// Routes are not known here.
+// Routes returns an error on this platform.
 func Routes() ([]netip.Prefix, error) { return nil, Able() }

@@ -1,3 +1,5 @@
+// This file has helpers that build nftables expressions.
+
 package network
 
 import (
@@ -9,20 +11,21 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Registers of the kernel, in which a rule collects what it looks up. An address fills as many as it needs.
+// The nftables registers in which a rule builds its lookup key. An address fills as many as it
+// needs.
 const (
 	reg1         = unix.NFT_REG_1
 	regAfterIPv4 = unix.NFT_REG32_01
 	regAfterIPv6 = unix.NFT_REG32_04
 )
 
-// addrFamily is what differs between the two families of addresses.
+// addrFamily holds the parameters that differ between IPv4 and IPv6.
 type addrFamily struct {
-	suffix                       string // at the end of a set's
+	suffix                       string // of set names
 	addrType                     nftables.SetDatatype
 	protocol                     byte
-	srcOffset, dstOffset, length uint32 // in a packet's header
-	portReg, thirdReg            uint32 // the registers behind an address
+	srcOffset, dstOffset, length uint32 // of the addresses in the IP header
+	portReg, thirdReg            uint32 // the registers that follow an address
 }
 
 var (
@@ -32,7 +35,7 @@ var (
 
 func exprList(e expr.Any) []expr.Any { return []expr.Any{e} }
 
-// match lets only packets of this family go on.
+// match matches packets of this family.
 func (a addrFamily) match() []expr.Any {
 	return append(loadMeta(expr.MetaKeyNFPROTO), matchEqual(a.protocol)...)
 }
@@ -44,7 +47,7 @@ func (a addrFamily) load(offset, register uint32) []expr.Any {
 	return exprList(&expr.Payload{DestRegister: register, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: a.length})
 }
 
-// loadDstPort loads the port that a packet is sent to.
+// loadDstPort loads the destination port into a register.
 func loadDstPort(register uint32) []expr.Any {
 	return exprList(&expr.Payload{DestRegister: register, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2})
 }
@@ -63,12 +66,12 @@ func verdictExpr(kind expr.VerdictKind, chain string) []expr.Any {
 	return exprList(&expr.Verdict{Kind: kind, Chain: chain})
 }
 
-// matchL4Proto lets only packets of a protocol go on.
+// matchL4Proto matches packets of a transport protocol.
 func matchL4Proto(protocol byte) []expr.Any {
 	return append(loadMeta(expr.MetaKeyL4PROTO), matchEqual(protocol)...)
 }
 
-// matchIfname compares an interface's name, or its beginning if the name ends in *.
+// matchIfname compares an interface name, or its prefix if name ends in *.
 func matchIfname(op expr.CmpOp, key expr.MetaKey, name string) []expr.Any {
 	data, open := strings.CutSuffix(name, "*")
 	if !open {
@@ -77,7 +80,7 @@ func matchIfname(op expr.CmpOp, key expr.MetaKey, name string) []expr.Any {
 	return append(loadMeta(key), &expr.Cmp{Op: op, Register: reg1, Data: []byte(data)})
 }
 
-// matchLocalDst lets only packets go on that are sent to an address of this machine.
+// matchLocalDst matches packets addressed to this host.
 func matchLocalDst() []expr.Any {
 	return []expr.Any{
 		&expr.Fib{Register: reg1, FlagDADDR: true, ResultADDRTYPE: true},
@@ -85,7 +88,7 @@ func matchLocalDst() []expr.Any {
 	}
 }
 
-// matchCtBit compares a bit of what the kernel knows of the packet's connection: equal means that it is not set.
+// matchCtBit compares a conntrack bit with zero: CmpOpEq matches if the bit is not set.
 func matchCtBit(key expr.CtKey, bit uint32, op expr.CmpOp) []expr.Any {
 	return []expr.Any{
 		&expr.Ct{Key: key, Register: reg1},
@@ -94,21 +97,22 @@ func matchCtBit(key expr.CtKey, bit uint32, op expr.CmpOp) []expr.Any {
 	}
 }
 
-// matchEstablished lets only packets of connections go on that were let pass before.
+// matchEstablished matches packets of established connections.
 func matchEstablished() []expr.Any {
 	const established = 2
 	return matchCtBit(expr.CtKeySTATE, established, expr.CmpOpNeq)
 }
 
-// matchNewWithoutDNAT lets only the first packets of connections go on that were not sent to a port of the node.
+// matchNewWithoutDNAT matches new connections that did not arrive through a published port.
 func matchNewWithoutDNAT() []expr.Any {
 	const fresh, isMapped = 8, 32
 	return append(matchCtBit(expr.CtKeySTATE, fresh, expr.CmpOpNeq), matchCtBit(expr.CtKeySTATUS, isMapped, expr.CmpOpEq)...)
 }
 
-// clampMSS tells both ends of a new connection what fits through the way that this node knows, as not every path reports what is too large.
+// clampMSS clamps the TCP MSS of a new connection to the route's MTU, because not every path
+// reports oversized packets.
 func clampMSS() []expr.Any {
-	const flags, syn, option, size = 13, 2, 2, 2 // where the flags of TCP are, the one of a beginning, the option for the greatest segment
+	const flags, syn, option, size = 13, 2, 2, 2 // offset of the TCP flags, SYN bit, MSS option kind, offset of its value
 	return []expr.Any{
 		&expr.Payload{DestRegister: reg1, Base: expr.PayloadBaseTransportHeader, Offset: flags, Len: 1},
 		&expr.Bitwise{SourceRegister: reg1, DestRegister: reg1, Len: 1, Mask: []byte{syn}, Xor: []byte{0}},

@@ -1,3 +1,5 @@
+// This file writes and updates nftables tables atomically.
+
 package network
 
 import (
@@ -9,19 +11,20 @@ import (
 	"github.com/mdlayher/netlink"
 )
 
-// nftTable is a table of ours in the kernel: rules that never change, and sets whose elements come and go.
+// nftTable is an nftables table that we own. Its rules are fixed; only set elements change.
 type nftTable struct {
 	name   string
 	table  *nftables.Table
 	sets   map[string]*nftables.Set
 	chains []string
 	rules  int
-	// updateConn carries updates; nil: there was none yet. It stays open, as who closes one waits until the kernel has tidied up behind it, which takes many times as long as the update.
+	// updateConn carries updates and is nil before the first. It stays open because closing it
+	// waits for cleanup in the kernel, which takes many times longer than an update.
 	updateConn *nftables.Conn
 }
 
-// replace begins to write the whole table in one step, which open connections do not notice. Nothing happens before the connection is flushed. Large is
-// about how many elements there will be.
+// replace starts a transaction that rewrites the whole table without affecting open connections.
+// Nothing happens until the returned connection is flushed. numElements is an estimate.
 func (t *nftTable) replace(numElements int) (*nftables.Conn, error) {
 	conn, err := newNFTConn(numElements)
 	if err != nil {
@@ -29,25 +32,25 @@ func (t *nftTable) replace(numElements int) (*nftables.Conn, error) {
 	}
 	t.closeConn()
 	*t = nftTable{name: t.name, table: &nftables.Table{Name: t.name, Family: nftables.TableFamilyINet}, sets: map[string]*nftables.Set{}}
-	conn.AddTable(t.table) // so that there is one to delete
+	conn.AddTable(t.table) // so that the delete cannot fail
 	conn.DelTable(t.table)
 	conn.AddTable(t.table)
 	return conn, nil
 }
 
-// largeBatch is how many elements fit into a usual buffer.
+// largeBatch is the number of elements from which the default socket buffer may be too small.
 const largeBatch = 1000
 
-// newNFTConn speaks to the kernel about packet rules. What is sent in one step must fit into its buffer.
+// newNFTConn returns an nftables connection whose buffer fits a transaction of numElements.
 func newNFTConn(numElements int) (*nftables.Conn, error) {
-	const each = 256 // bytes for an element at most
+	const each = 256 // maximum bytes per element
 	if numElements < largeBatch {
 		return nftables.New()
 	}
 	return nftables.New(nftables.WithSockOptions(func(c *netlink.Conn) error { return c.SetWriteBuffer(numElements * each) }))
 }
 
-// remove deletes the table. One that is not there is no error, nor is a kernel that has none.
+// remove deletes the table. A missing table or a kernel without nftables is not an error.
 func (t *nftTable) remove() error {
 	conn, err := t.replace(0)
 	if err != nil {
@@ -60,7 +63,7 @@ func (t *nftTable) remove() error {
 	return nil
 }
 
-// isIntact reports whether all of our rules stand. Elements are not looked at.
+// isIntact reports whether all of the table's rules exist. It does not check elements.
 func (t *nftTable) isIntact() bool {
 	conn, err := nftables.New()
 	if err != nil {
@@ -77,14 +80,14 @@ func (t *nftTable) isIntact() bool {
 	return n == t.rules
 }
 
-// addSet writes a set without elements.
+// addSet adds an empty set.
 func (t *nftTable) addSet(conn *nftables.Conn, s nftables.Set) error {
 	s.Table = t.table
 	t.sets[s.Name] = &s
 	return conn.AddSet(&s, nil)
 }
 
-// addChain writes a chain. Without a hook others must lead to it.
+// addChain adds a chain. Without a hook it is a regular chain, reached only by jumps.
 func (t *nftTable) addChain(conn *nftables.Conn, name string, kind nftables.ChainType, hook *nftables.ChainHook, priority *nftables.ChainPriority) *nftables.Chain {
 	c := &nftables.Chain{Name: name, Table: t.table}
 	if hook != nil {
@@ -100,15 +103,15 @@ func (t *nftTable) addRule(conn *nftables.Conn, c *nftables.Chain, parts ...[]ex
 	conn.AddRule(&nftables.Rule{Table: t.table, Chain: c, Exprs: slices.Concat(parts...)})
 }
 
-// lookup looks up what stands in the registers from the first on. In a map it leaves there what it found.
+// lookup looks up the key that starts in reg1. For a map it stores the value there.
 func (t *nftTable) lookup(set string, v addrFamily) []expr.Any {
 	s := t.sets[set+v.suffix]
 	return exprList(&expr.Lookup{SourceRegister: reg1, DestRegister: reg1, IsDestRegSet: s.IsMap, SetName: s.Name, SetID: s.ID})
 }
 
-// forEachBatch calls f for the elements at these places, which are ordered by their sets.
+// forEachBatch calls f with batches of the elements at the given keys, which must be sorted by set.
 func (t *nftTable) forEachBatch(at []elementKey, of map[elementKey]elementValue, f func(*nftables.Set, []nftables.SetElement) error) error {
-	const batch = 400 // fit into one message for certain
+	const batch = 400 // always fits into one netlink message
 	for len(at) > 0 {
 		n := slices.IndexFunc(at, func(p elementKey) bool { return p.set != at[0].set })
 		if n < 0 {
@@ -131,7 +134,7 @@ func (t *nftTable) forEachBatch(at []elementKey, of map[elementKey]elementValue,
 	return nil
 }
 
-// update writes the differences between two states of some elements, all or none.
+// update atomically applies the difference between two sets of elements.
 func (t *nftTable) update(have, want map[elementKey]elementValue) (err error) {
 	gone, added := diffKeys(have, want), diffKeys(want, have)
 	if len(gone)+len(added) == 0 {
@@ -142,7 +145,7 @@ func (t *nftTable) update(have, want map[elementKey]elementValue) (err error) {
 		return err
 	}
 	defer func() {
-		if err != nil { // what is not sent or not read would go with the next one
+		if err != nil { // unsent or unread messages would leak into the next update
 			t.closeConn()
 		}
 	}()
@@ -155,7 +158,7 @@ func (t *nftTable) update(have, want map[elementKey]elementValue) (err error) {
 	return conn.Flush()
 }
 
-// connForUpdate is the connection for an update of so many elements.
+// connForUpdate returns the connection to use for an update of numElements.
 func (t *nftTable) connForUpdate(numElements int) (conn *nftables.Conn, err error) {
 	if numElements >= largeBatch {
 		return newNFTConn(numElements)
@@ -166,7 +169,7 @@ func (t *nftTable) connForUpdate(numElements int) (conn *nftables.Conn, err erro
 	return t.updateConn, err
 }
 
-// closeConn closes the connection that is held. The table stays.
+// closeConn closes the update connection. The table remains.
 func (t *nftTable) closeConn() {
 	if t.updateConn != nil {
 		t.updateConn.CloseLasting()

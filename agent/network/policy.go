@@ -1,3 +1,5 @@
+// This file translates network policy into the elements of nftables sets.
+
 package network
 
 import (
@@ -7,18 +9,18 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// The sets and maps of the table that refuses calls, each once for IPv4 and once for IPv6: cluster.Calls as the kernel looks it up. Port 0 is all ports that
-// are not served.
+// The sets and maps of the network policy table, each once for IPv4 and once for IPv6. They encode
+// cluster.Calls for lookup by the kernel. Port 0 stands for all ports without a service.
 const (
-	setNodes   = "machines" // addresses of nodes, whose own programs may call all
-	mapCallers = "callers"  // address of an instance → its group of callers
+	setNodes   = "machines" // node addresses; host processes may connect to anything
+	mapCallers = "callers"  // allocation address → caller group
 	setServed  = "served"   // address and port
 	setClosed  = "closed"   // address and port
 	setAllowed = "opened"   // address, port and group
 	setDenied  = "refused"  // address, port and group
 )
 
-// policyElements are what the table that refuses calls is to hold.
+// policyElements returns the elements that the network policy table must contain.
 func policyElements(c *cluster.Calls) map[elementKey]elementValue {
 	all := map[elementKey]elementValue{}
 	group := func(number uint32) string { return string(binary.NativeEndian.AppendUint32(nil, number)) }

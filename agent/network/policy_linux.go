@@ -10,18 +10,20 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// policyTable has the rules that refuse calls between instances. It is a table apart, which is there only while something is refused, and goes on while no agent
-// runs. It is asked where packets leave for an instance or a program of this machine, and on the way to others: so a call is refused on both sides, and
-// whatever address it was made by.
+// policyTable is the nftables table that enforces network policy between allocations. It exists
+// only while some connection is denied, and stays in effect while no agent runs. Its rules see all
+// packets from allocations and from the tunnel, whether forwarded or delivered to the host. A
+// connection is therefore checked on both nodes, whichever address it was made to.
 type policyTable struct {
 	nftTable
-	linkPrefix string                      // the beginning of allocations' interfaces
-	written    map[elementKey]elementValue // what the kernel holds; nil: not known, or there is no table
-	source     *cluster.Calls              // which calls that refuses
-	absent     bool                        // there is none
+	linkPrefix string                      // name prefix of allocation interfaces
+	written    map[elementKey]elementValue // current kernel contents; nil if unknown or there is no table
+	source     *cluster.Calls              // the policy that written was computed from
+	absent     bool                        // the table is known not to exist
 }
 
-// Guard makes these, and no others, the calls between instances that this node refuses, open connections too; nil: none. It keeps what it is given, which must not change any more.
+// Guard replaces the network policy that this node enforces between allocations, including on open
+// connections. A nil policy denies nothing. The caller must not modify calls afterwards.
 func (n *Networks) Guard(calls *cluster.Calls) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -32,7 +34,8 @@ func (n *Networks) Guard(calls *cluster.Calls) {
 	}
 }
 
-// syncPolicyLocked brings the kernel to what is wanted. Before somebody has said that, what an earlier process wrote holds.
+// syncPolicyLocked writes the wanted policy to the kernel. Until the first call of
+// [Networks.Guard], the rules of the previous agent stay in effect.
 func (n *Networks) syncPolicyLocked() error {
 	a := &n.policy
 	switch {
@@ -104,7 +107,8 @@ func (p *policyTable) addRules(conn *nftables.Conn) {
 	refuse, calls := p.addChain(conn, "refuse", "", nil, nil), p.addChain(conn, "calls", "", nil, nil)
 	toService, toOther := p.addChain(conn, "service", "", nil, nil), p.addChain(conn, "other", "", nil, nil)
 
-	// Before the other tables of ours, and before firewalls that would drop in silence. What answers a call is not asked.
+	// Run before our other tables, and before firewalls that would drop silently. Replies are not
+	// checked.
 	early := nftables.ChainPriorityRef(*nftables.ChainPriorityFilter - 20)
 	forward := p.addChain(conn, "forward", nftables.ChainTypeFilter, nftables.ChainHookForward, early)
 	input := p.addChain(conn, "input", nftables.ChainTypeFilter, nftables.ChainHookInput, early)
@@ -114,7 +118,7 @@ func (p *policyTable) addRules(conn *nftables.Conn) {
 		}
 	}
 
-	rule(calls, matchL4Proto(unix.IPPROTO_TCP), matchTCPReset(), verdictExpr(expr.VerdictReturn, "")) // so that who was called hears that it is over
+	rule(calls, matchL4Proto(unix.IPPROTO_TCP), matchTCPReset(), verdictExpr(expr.VerdictReturn, "")) // let resets reach the server
 	for _, v := range []addrFamily{v4, v6} {
 		rule(calls, v.match(), v.source(reg1), p.lookup(setNodes, v), verdictExpr(expr.VerdictReturn, ""))
 		rule(calls, v.match(), v.destination(reg1), loadDstPort(v.portReg), p.lookup(setServed, v), verdictExpr(expr.VerdictGoto, toService.Name))
@@ -138,15 +142,15 @@ func (p *policyTable) addRules(conn *nftables.Conn) {
 	rule(refuse, exprList(&expr.Reject{Type: unix.NFT_REJECT_ICMPX_UNREACH, Code: unix.NFT_REJECT_ICMPX_PORT_UNREACH}))
 }
 
-// matchOriginalDir lets only packets go on from who began the connection.
+// matchOriginalDir matches packets from the initiator of a connection.
 func matchOriginalDir() []expr.Any {
 	const original = 0
 	return append(exprList(&expr.Ct{Key: expr.CtKeyDIRECTION, Register: reg1}), matchEqual(original)...)
 }
 
-// matchTCPReset lets only packets go on that end a connection at once.
+// matchTCPReset matches packets with the TCP RST flag.
 func matchTCPReset() []expr.Any {
-	const flags, reset = 13, 4 // where the flags of TCP are
+	const flags, reset = 13, 4 // offset of the TCP flags, and the RST bit
 	return []expr.Any{
 		&expr.Payload{DestRegister: reg1, Base: expr.PayloadBaseTransportHeader, Offset: flags, Len: 1},
 		&expr.Bitwise{SourceRegister: reg1, DestRegister: reg1, Len: 1, Mask: []byte{reset}, Xor: []byte{0}},

@@ -14,7 +14,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// instanceOf offers a service at port 80 of both addresses.
+// instanceOf returns an instance that offers a service on port 80 of both its addresses.
 func instanceOf(service string, made Made, more ...netip.AddrPort) cluster.ServiceInstance {
 	o := cluster.ServiceOffer{ServiceName: cluster.ServiceName{Namespace: cluster.DefaultNamespace, Service: service}, At: more}
 	for _, a := range made.Addresses {
@@ -23,7 +23,7 @@ func instanceOf(service string, made Made, more ...netip.AddrPort) cluster.Servi
 	return cluster.ServiceInstance{Addresses: made.Addresses, Offers: []cluster.ServiceOffer{o}}
 }
 
-// policyRule is one about services of the default namespace.
+// policyRule returns a rule for services in the default namespace.
 func policyRule(action, source, destination string) cluster.ServiceRule {
 	r := cluster.ServiceRule{Namespace: cluster.DefaultNamespace, SourceNamespace: cluster.DefaultNamespace, Source: source, Destination: destination, Action: action}
 	if source == cluster.AnyService {
@@ -42,7 +42,7 @@ func (h *testHost) call(namespace string, protocol string, to netip.AddrPort, ud
 			return err
 		}
 		defer c.Close()
-		if protocol == "udp" && responseWithin(c, udpTimeout) == "" { // the kernel says only now and then that nobody is there
+		if protocol == "udp" && responseWithin(c, udpTimeout) == "" { // ICMP port unreachable is rate-limited
 			return unix.ECONNREFUSED
 		}
 		return nil
@@ -80,7 +80,7 @@ func TestPolicyRejectsDeniedConnections(t *testing.T) {
 		for name, caller := range map[string]Made{"web": web, "job": job} {
 			for what, to := range slots {
 				for _, protocol := range []string{"tcp", "udp"} {
-					if protocol == "udp" && to.Port() == 5432 { // it answers from another address
+					if protocol == "udp" && to.Port() == 5432 { // it replies from a different address
 						continue
 					}
 					want, udpTimeout := strings.Contains(refused[name], what+","), waitTimeout
@@ -99,12 +99,12 @@ func TestPolicyRejectsDeniedConnections(t *testing.T) {
 	look([]cluster.ServiceRule{policyRule("deny", "web", "api")}, map[string]string{"web": all})
 	look([]cluster.ServiceRule{policyRule("deny", "*", "api"), policyRule("allow", "job", "api")}, map[string]string{"web": all})
 	look([]cluster.ServiceRule{policyRule("deny", "*", "*"), policyRule("allow", "job", "*"), policyRule("deny", "job", "db")}, map[string]string{"web": all + "program of the machine,", "job": "program of the machine,"})
-	host.expect(host.client, node4, 20000, "api "+client4.String()) // the LAN may
+	host.expect(host.client, node4, 20000, "api "+client4.String()) // the LAN is allowed
 	if got := host.query(hostNamespace, "tcp", api.Addresses[0], 80); !strings.HasPrefix(got, "api") {
 		t.Errorf("the machine itself is refused: %q", got)
 	}
 	host.flushRules()
-	host.eventually("the rules are there again", func() bool { // which may end a call that has just begun
+	host.eventually("the rules are there again", func() bool { // this can reset a connection that just started
 		return errors.Is(host.call(web.Namespace, "tcp", slots["instance"], pollTimeout), unix.ECONNREFUSED)
 	})
 	host.Guard(nil)
@@ -112,7 +112,7 @@ func TestPolicyRejectsDeniedConnections(t *testing.T) {
 	look(nil, nil)
 }
 
-// Who may not call any more loses the connections that he has, and who was called hears of it.
+// A newly denied caller loses its open connections, and the server sees the reset.
 func TestPolicyResetsOpenConnections(t *testing.T) {
 	host := newTestHost(t)
 	host.run()
@@ -137,7 +137,8 @@ func TestPolicyResetsOpenConnections(t *testing.T) {
 	}
 }
 
-// BenchmarkGuard is what a change of ten instances among 10,000 costs a node while nobody may call but who is named: 1,000 services, each of which may call another.
+// BenchmarkGuard measures a change of 10 among 10,000 instances under a default-deny policy with
+// 1,000 services, each allowed to call one other.
 func BenchmarkGuard(b *testing.B) {
 	host := newTestHost(b)
 	host.run()

@@ -1,3 +1,5 @@
+// This file implements the userspace TCP and UDP proxy for port forwarding that nftables cannot do.
+
 package network
 
 import (
@@ -16,41 +18,42 @@ import (
 )
 
 const (
-	maxConnections  = 4096             // through one forwarder at a time; more wait
-	maxUDPFlows     = 256              // of datagrams from different clients through one forwarder; more push out the one that was quiet longest
-	udpIdleTimeout  = 90 * time.Second // after which a flow of datagrams is over
+	maxConnections  = 4096 // concurrent connections per proxy; more wait
+	maxUDPFlows     = 256  // per proxy; more evict the longest idle flow
+	udpIdleTimeout  = 90 * time.Second
 	dialTimeout     = 10 * time.Second
 	maxDialAttempts = 3
 )
 
-// errNoBackend is why what somebody sends is not carried.
 var errNoBackend = errors.New("no backend that the caller may connect to")
 
-// portProxy carries what reaches a port of the node to an allocation: connections and datagrams.
+// portProxy forwards TCP connections and UDP datagrams from a port of the node to an allocation.
 type portProxy struct {
 	tcp *net.TCPListener
 	udp *net.UDPConn
 	to  atomic.Pointer[proxyTarget]
-	// choose says instead of to where what somebody sends to an address goes; false: nowhere. last is where he was led before, if he was. nil: to says it.
+	// choose, if not nil, overrides to. It returns the target for traffic from a client to an
+	// address, or false if there is none. last is the client's previous target, if any.
 	choose func(from netip.Addr, at, last netip.AddrPort) (proxyTarget, bool)
 
-	dialNamespace string // the namespace that it calls from; "": where this process is
+	dialNamespace string // the namespace to dial from; "" for the agent's own
 
-	started bool // Run has started it; guarded by the lock of Networks
+	started bool // Run has started it; guarded by Networks.mu
 
-	mu     sync.Mutex              // guards what follows
-	conns  map[net.Conn]cluster.ID // and to which allocation
+	mu     sync.Mutex              // guards the fields below
+	conns  map[net.Conn]cluster.ID // open connections and their allocations
 	flows  map[udpClient]*udpFlow
-	closed bool // no more are opened
+	closed bool // no new connections are accepted
 }
 
-// udpClient is who sends datagrams, and to which of the machine's addresses: answers come from there.
+// udpClient identifies a UDP sender and the host address that it sends to. Replies must come from
+// that address.
 type udpClient struct {
 	from    netip.AddrPort
-	pktInfo string // as the kernel wants it with an answer
+	pktInfo string // control message to send with replies
 }
 
-// dstAddr is where he sends them, zero if that was not told.
+// dstAddr returns the address that the client sends to, or zero if it is unknown.
 func (c udpClient) dstAddr(to *net.UDPConn) netip.AddrPort {
 	messages, _ := unix.ParseSocketControlMessage([]byte(c.pktInfo))
 	for _, m := range messages {
@@ -61,14 +64,14 @@ func (c udpClient) dstAddr(to *net.UDPConn) netip.AddrPort {
 	return netip.AddrPort{}
 }
 
-// udpFlow is what one client sends, and its answers.
+// udpFlow carries the datagrams of one client and the replies.
 type udpFlow struct {
 	conn       *net.UDPConn // to the allocation
 	to         netip.AddrPort
-	lastActive atomic.Int64 // when something passed, in Unix nanoseconds
+	lastActive atomic.Int64 // in Unix nanoseconds
 }
 
-// newPortProxy takes a port for TCP and UDP. What comes waits until serve is called.
+// newPortProxy binds a port for TCP and UDP. Incoming traffic waits until serve is called.
 func newPortProxy(at netip.AddrPort, to proxyTarget) (*portProxy, error) {
 	tcp, udp := "tcp4", "udp4"
 	if at.Addr().Is6() {
@@ -91,7 +94,7 @@ func newPortProxy(at netip.AddrPort, to proxyTarget) (*portProxy, error) {
 	return f, nil
 }
 
-// inDialNamespace runs what opens a connection, where the forwarder is to open it.
+// inDialNamespace runs open in the namespace that the proxy dials from.
 func (p *portProxy) inDialNamespace(open func() error) error {
 	if p.dialNamespace == "" {
 		return open()
@@ -99,13 +102,14 @@ func (p *portProxy) inDialNamespace(open func() error) error {
 	return Inside(p.dialNamespace, open)
 }
 
-// closeListeners gives the port back. Connections that are open go on until serve ends.
+// closeListeners releases the port. Open connections continue, and serve waits for them.
 func (p *portProxy) closeListeners() {
 	p.tcp.Close()
 	p.udp.Close()
 }
 
-// closeConns ends the open connections to an allocation, which would not notice that it is gone. With the zero ID all end, and there will be no more.
+// closeConns closes the connections to an allocation, which would not notice that it is gone. The
+// zero ID closes all connections and prevents new ones.
 func (p *portProxy) closeConns(alloc cluster.ID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -117,7 +121,7 @@ func (p *portProxy) closeConns(alloc cluster.ID) {
 	}
 }
 
-// serve carries until the port is released and all connections have ended.
+// serve forwards traffic until the listeners and all connections are closed.
 func (p *portProxy) serve() {
 	var all sync.WaitGroup
 	all.Go(func() { p.serveUDP(&all) })
@@ -128,7 +132,7 @@ func (p *portProxy) serve() {
 		if errors.Is(err, net.ErrClosed) {
 			break
 		}
-		if err != nil { // too many files are open, for one: what waits is served when some are closed
+		if err != nil { // for example, out of file descriptors: retry when some are closed
 			<-slots
 			time.Sleep(50 * time.Millisecond)
 			continue
@@ -141,7 +145,7 @@ func (p *portProxy) serve() {
 	all.Wait()
 }
 
-// trackConn notes a connection, so that closeConn finds it. It reports whether it may be used.
+// trackConn registers a connection for closeConns. It reports whether the connection may be used.
 func (p *portProxy) trackConn(c net.Conn, to cluster.ID) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -158,7 +162,7 @@ func (p *portProxy) untrackConn(c net.Conn) {
 	delete(p.conns, c)
 }
 
-// target is where what somebody sends to an address goes now.
+// target returns the current target for traffic from a client to an address.
 func (p *portProxy) target(from netip.Addr, at, last netip.AddrPort) (proxyTarget, bool) {
 	if p.choose != nil {
 		return p.choose(from, at, last)
@@ -166,7 +170,8 @@ func (p *portProxy) target(from netip.Addr, at, last netip.AddrPort) (proxyTarge
 	return *p.to.Load(), true
 }
 
-// dialBackend opens the connection that is to go on from outer. Of several instances that there are another is tried when one does not answer.
+// dialBackend opens the backend connection for outer. If a service has several backends and one
+// fails, it tries another.
 func (p *portProxy) dialBackend(outer *net.TCPConn) (to proxyTarget, c net.Conn, err error) {
 	from, at := outer.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap(), outer.LocalAddr().(*net.TCPAddr).AddrPort()
 	for range maxDialAttempts {
@@ -185,7 +190,7 @@ func (p *portProxy) dialBackend(outer *net.TCPConn) (to proxyTarget, c net.Conn,
 	return to, c, err
 }
 
-// proxyTCP carries one to the allocation and back. Each side's end is told to the other.
+// proxyTCP forwards one connection in both directions and propagates half-closes.
 func (p *portProxy) proxyTCP(outer *net.TCPConn) {
 	defer p.untrackConn(outer)
 	if !p.trackConn(outer, p.to.Load().Alloc) {
@@ -193,7 +198,7 @@ func (p *portProxy) proxyTCP(outer *net.TCPConn) {
 	}
 	to, c, err := p.dialBackend(outer)
 	if err != nil {
-		_ = outer.SetLinger(0) // it hears a refusal, not an empty answer
+		_ = outer.SetLinger(0) // send a reset, not an empty response
 		return
 	}
 	defer p.untrackConn(c)
@@ -208,7 +213,7 @@ func (p *portProxy) proxyTCP(outer *net.TCPConn) {
 }
 
 func copyStream(to, from *net.TCPConn) {
-	if _, err := io.Copy(to, from); err != nil { // one of the two is broken: so is the whole
+	if _, err := io.Copy(to, from); err != nil { // one side failed: reset both
 		_ = to.SetLinger(0)
 		_ = from.SetLinger(0)
 		to.Close()
@@ -218,7 +223,8 @@ func copyStream(to, from *net.TCPConn) {
 	_ = to.CloseWrite()
 }
 
-// serveUDP carries each client's by a socket of its own, so that answers find back.
+// serveUDP forwards each client's datagrams through a separate socket, so that replies can be
+// routed back.
 func (p *portProxy) serveUDP(all *sync.WaitGroup) {
 	buffer, control := make([]byte, 1<<16), make([]byte, 64)
 	for {
@@ -232,7 +238,7 @@ func (p *portProxy) serveUDP(all *sync.WaitGroup) {
 			return
 		}
 		if err != nil {
-			continue // what came back of an answer
+			continue // an error caused by an earlier reply
 		}
 		sender := udpClient{from, replyPktInfo(control[:m])}
 		flow, fresh := p.flowFor(sender)
@@ -247,7 +253,7 @@ func (p *portProxy) serveUDP(all *sync.WaitGroup) {
 	}
 }
 
-// enablePktInfo has the kernel tell with each datagram to which address it came.
+// enablePktInfo makes the kernel report the destination address of each datagram.
 func enablePktInfo(c *net.UDPConn, ipv6 bool) error {
 	level, option := unix.IPPROTO_IP, unix.IP_PKTINFO
 	if ipv6 {
@@ -262,8 +268,8 @@ func enablePktInfo(c *net.UDPConn, ipv6 bool) error {
 	return errors.Join(err, opErr)
 }
 
-// replyPktInfo is what must go with an answer so that it comes from the address that a datagram came to, made of what came with that one. The interface is left to
-// the routes, unless the address means nothing without it.
+// replyPktInfo converts a received control message into one that sends the reply from the address
+// that the datagram arrived at. Routing picks the interface, unless the address is link-local.
 func replyPktInfo(control []byte) string {
 	messages, _ := unix.ParseSocketControlMessage(control)
 	for _, m := range messages {
@@ -277,12 +283,13 @@ func replyPktInfo(control []byte) string {
 		default:
 			continue
 		}
-		return string(control) // which the data is a part of
+		return string(control) // m.Data points into control
 	}
 	return ""
 }
 
-// flowFor is the one of a client, which is new if there was none to the allocation that has the port now. It is nil if there can be none.
+// flowFor returns the client's flow. It creates one if there is none to the port's current target,
+// and returns nil if that is not possible.
 func (p *portProxy) flowFor(sender udpClient) (flow *udpFlow, fresh bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -329,7 +336,8 @@ func (p *portProxy) closeFlowLocked(at udpClient, flow *udpFlow) {
 	}
 }
 
-// copyUDPReplies carries what the allocation sends to a client, until both were quiet for long.
+// copyUDPReplies forwards the allocation's replies to a client until the flow has been idle for
+// udpIdleTimeout.
 func (p *portProxy) copyUDPReplies(flow *udpFlow, sender udpClient) {
 	for {
 		_ = flow.conn.SetReadDeadline(time.Unix(0, flow.lastActive.Load()).Add(udpIdleTimeout))
@@ -348,10 +356,11 @@ func (p *portProxy) copyUDPReplies(flow *udpFlow, sender udpClient) {
 	}
 }
 
-// datagramPool hold a datagram of any size each.
+// datagramPool holds buffers large enough for any datagram.
 var datagramPool = sync.Pool{New: func() any { return new([1 << 16]byte) }}
 
-// readDatagram waits for a datagram and passes it on. Thousands of flows may wait: none has a buffer meanwhile.
+// readDatagram waits for a datagram and passes it to f. It holds no buffer while waiting, because
+// thousands of flows can be idle.
 func readDatagram(c *net.UDPConn, f func([]byte)) error {
 	raw, err := c.SyscallConn()
 	if err != nil {

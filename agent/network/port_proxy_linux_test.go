@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// TestUDPFloodIsLimited: datagrams from ever new senders take no more than their share, and nobody's answers for long.
+// A flood of datagrams from new senders stays within the flow limit and does not block replies for
+// long.
 func TestUDPFloodIsLimited(t *testing.T) {
 	host := newTestHost(t)
 	host.run()
@@ -33,7 +34,7 @@ func TestUDPFloodIsLimited(t *testing.T) {
 	}
 }
 
-// TestPortProxyPropagatesHalfCloseAndReset: who has sent all still gets the whole answer, and who is refused inside hears it.
+// A client that half-closes still gets the full response, and a refused connection is reset.
 func TestPortProxyPropagatesHalfCloseAndReset(t *testing.T) {
 	host := newTestHost(t)
 	host.run()

@@ -1,3 +1,5 @@
+// This file implements the reconcile loop, which serves the proxies and repairs drift.
+
 package network
 
 import (
@@ -14,8 +16,10 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Run carries what the kernel does not, and makes again what others removed. Before there is a network it only waits. It returns when ctx ends, and the
-// networks go on without it, but for the ports at loopback addresses. It may run once at a time.
+// Run serves the userspace proxies and restores interfaces and rules that other programs removed.
+// It is idle until the first network exists. It returns when ctx is done; the networks keep
+// working, except for proxied ports such as those on loopback. Only one Run may be active at a
+// time.
 func (n *Networks) Run(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
@@ -73,7 +77,7 @@ func closeAll(conns ...*netlink.Conn) error {
 	return errors.Join(errs...)
 }
 
-// startProxies starts the forwarders that wait for it.
+// startProxies starts the proxies that are not running yet.
 func (n *Networks) startProxies(all *sync.WaitGroup) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -106,7 +110,8 @@ func (n *Networks) startProxies(all *sync.WaitGroup) {
 	}
 }
 
-// closeSockets ends all forwarders, and those that a network which comes or goes now would have.
+// closeSockets stops all proxies, closes the netlink sockets and prevents new proxies from being
+// opened.
 func (n *Networks) closeSockets() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -138,11 +143,11 @@ func (n *Networks) closeSockets() {
 	}
 }
 
-// watch notes what the kernel tells until the connection is closed.
+// watch triggers a reconcile on relevant netlink notifications until the connection is closed.
 func (n *Networks) watch(c *netlink.Conn, family int) {
 	for {
 		messages, err := c.Receive()
-		if err != nil && !errors.Is(err, unix.ENOBUFS) { // more happened than was told
+		if err != nil && !errors.Is(err, unix.ENOBUFS) { // ENOBUFS means that notifications were lost
 			return
 		}
 		for _, m := range messages {
@@ -157,11 +162,12 @@ func (n *Networks) watch(c *netlink.Conn, family int) {
 }
 
 const (
-	minReconcileInterval = 200 * time.Millisecond // at least, between two looks at everything: others change rules in bursts
-	maxRetryDelay        = 30 * time.Second       // between two tries at what did not succeed
+	minReconcileInterval = 200 * time.Millisecond // other programs change rules in bursts
+	maxRetryDelay        = 30 * time.Second
 )
 
-// reconcileLoop mends at once, and then whenever something may be broken. What remains to be done is tried again.
+// reconcileLoop reconciles immediately and then on every trigger. It retries incomplete work with
+// backoff.
 func (n *Networks) reconcileLoop(ctx context.Context) {
 	wait := minReconcileInterval
 	for {
@@ -183,7 +189,8 @@ func (n *Networks) reconcileLoop(ctx context.Context) {
 	}
 }
 
-// waitOrWake waits so long, for ever if it is 0, but no longer than until something is sent or ctx ends.
+// waitOrWake waits until the timeout expires, wake receives or ctx is done. A timeout of 0 never
+// expires.
 func waitOrWake(ctx context.Context, timeout time.Duration, wake <-chan struct{}) {
 	var expired <-chan time.Time
 	if timeout > 0 {
@@ -198,7 +205,8 @@ func waitOrWake(ctx context.Context, timeout time.Duration, wake <-chan struct{}
 	}
 }
 
-// reconcile makes again what others removed, and removes what nobody needs. It reports whether nothing remains to be done.
+// reconcile recreates what other programs removed and deletes orphaned interfaces. It reports
+// whether no work remains.
 func (n *Networks) reconcile() (done bool, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -225,7 +233,7 @@ func (n *Networks) reconcile() (done bool, err error) {
 		}
 	}
 	for name := range orphans {
-		if n.orphans[name] && name != n.config.Tunnel && name != n.serviceProxyLink() { // it does not go by itself: a process that outlived its allocation holds it
+		if n.orphans[name] && name != n.config.Tunnel && name != n.serviceProxyLink() { // seen twice: a process that outlived its allocation holds the namespace
 			errs = append(errs, removeLink(n.handle, name))
 			delete(orphans, name)
 		}

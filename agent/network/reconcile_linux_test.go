@@ -53,7 +53,7 @@ func TestReconcileRestoresRemovedState(t *testing.T) {
 	}
 }
 
-// TestUpdateSucceedsAfterFailedUpdate: nothing of that is left on the connection that is held, which ends with Run.
+// A failed update leaves nothing on the persistent connection, which is closed when Run returns.
 func TestUpdateSucceedsAfterFailedUpdate(t *testing.T) {
 	host := newTestHost(t)
 	stop := host.run()
@@ -67,7 +67,7 @@ func TestUpdateSucceedsAfterFailedUpdate(t *testing.T) {
 		return all
 	}
 	host.mu.Lock()
-	opErr := host.nat.update(of(200), of(201)) // the first is not there
+	opErr := host.nat.update(of(200), of(201)) // the first element does not exist
 	errs := errors.Join(host.nat.update(nil, of(202)), host.nat.update(of(202), of(203)))
 	partly := host.nat.update(of(201), nil) == nil
 	errs = errors.Join(errs, host.nat.update(of(203), nil))
@@ -81,7 +81,7 @@ func TestUpdateSucceedsAfterFailedUpdate(t *testing.T) {
 	}
 }
 
-// TestReconcileReenablesForwarding: what people write for the whole machine is written for the interfaces of allocations, too.
+// Writing a host-wide sysctl also overwrites it on the allocations' interfaces.
 func TestReconcileReenablesForwarding(t *testing.T) {
 	host := newTestHost(t)
 	logged, err := os.Create(filepath.Join(t.TempDir(), "log"))
@@ -89,7 +89,7 @@ func TestReconcileReenablesForwarding(t *testing.T) {
 	t.Cleanup(func() { logged.Close() })
 	host.config.Log = slog.New(slog.NewTextHandler(logged, nil))
 	host.reopen()
-	check(t, errors.Join(writeSysctl(ipv4ForwardAll, "1"), writeSysctl(ipv6ForwardAll, "1"))) // as beside Docker
+	check(t, errors.Join(writeSysctl(ipv4ForwardAll, "1"), writeSysctl(ipv6ForwardAll, "1"))) // as with Docker installed
 	id, made := host.join(Port{Port: 8080, To: 80})
 	host.serveName(made.Namespace, "web", 80)
 	host.run()
@@ -100,7 +100,7 @@ func TestReconcileReenablesForwarding(t *testing.T) {
 	}
 	for i, path := range []string{ipv4ForwardAll, ipv6ForwardAll, ipv6ForwardAll, "ipv4/conf/lan0/forwarding", "ipv4/conf/" + linkName("cl-", id) + "/forwarding"} {
 		host.eventually("nothing is left to mend", func() bool { return len(host.reconcileCh) == 0 })
-		host.mu.Lock() // nothing is mended while the kernel goes through the interfaces
+		host.mu.Lock() // block reconciling while the kernel updates the interfaces
 		before, err := countLogged(), writeSysctl(path, "0")
 		host.mu.Unlock()
 		check(t, err)
@@ -113,7 +113,7 @@ func TestReconcileReenablesForwarding(t *testing.T) {
 	}
 }
 
-// TestCoexistsWithDefaultDropFirewall: Docker, and ufw, drop what no rule of theirs lets pass.
+// Docker and ufw drop all traffic that their rules do not accept.
 func TestCoexistsWithDefaultDropFirewall(t *testing.T) {
 	needsRoot(t)
 	for _, kind := range []string{"nft", "legacy"} {
@@ -157,15 +157,15 @@ func TestCoexistsWithDefaultDropFirewall(t *testing.T) {
 						t.Errorf("iptables shows not twice %s:\n%s", line, during)
 					}
 				}
-				each(c.again) // as people do
+				each(c.again) // as an operator would
 				if kind == "legacy" {
-					host.mustReconcile() // the kernel tells nobody of these
+					host.mustReconcile() // legacy tables send no notifications
 				}
 				host.eventually("the port answers again", func() bool {
 					return host.tryQuery(host.client, "tcp", node6, 8080) != "" && host.tryQuery(host.client, "tcp", node4, 8080) != ""
 				})
 				all()
-				each("$x-save | $x-restore -w 60") // which must not make them somebody else's
+				each("$x-save | $x-restore -w 60") // our rules must still be recognized afterwards
 				check(t, host.Leave(t.Context(), id))
 				if after := rules(); name != "docker" && after != before || strings.Contains(after, "cl-") {
 					t.Errorf("rules were\n%sand are\n%s", before, after)
@@ -175,7 +175,8 @@ func TestCoexistsWithDefaultDropFirewall(t *testing.T) {
 	}
 }
 
-// TestOperatorRulesKeepPrecedence, and what they say of allocations goes first, whichever instance comes after them.
+// The operator's rules remain, and those about allocations stay ahead of ours when more allocations
+// start.
 func TestOperatorRulesKeepPrecedence(t *testing.T) {
 	needsRoot(t)
 	for _, kind := range []string{"nft", "legacy"} {
@@ -190,7 +191,7 @@ func TestOperatorRulesKeepPrecedence(t *testing.T) {
 				host.command("sh", "-ec", strings.ReplaceAll("$x -w 60 -P FORWARD ACCEPT; $x -w 60 -F", "$x", x))
 			})
 			host.command("sh", "-ec", strings.ReplaceAll("$x -w 60 -P FORWARD DROP; $x -w 60 -A FORWARD -i cl-+ -p tcp --dport 81 -j DROP; $x -w 60 -A INPUT -i cl-+ -j ACCEPT", "$x", x))
-			mine := nftTable{name: "mine"} // with the rule that the log asks for
+			mine := nftTable{name: "mine"} // contains the rule that the log recommends
 			conn, err := mine.replace(0)
 			check(t, err)
 			chain := mine.addChain(conn, "FORWARD", nftables.ChainTypeFilter, nftables.ChainHookForward, nftables.ChainPriorityFilter)
@@ -215,7 +216,7 @@ func TestOperatorRulesKeepPrecedence(t *testing.T) {
 	}
 }
 
-// TestRelayedTrafficPassesFirewall: packets that two other nodes send each other by this one pass where the machine drops what it forwards.
+// Traffic that this node relays between two others passes a default-drop forward chain.
 func TestRelayedTrafficPassesFirewall(t *testing.T) {
 	host := newTestHost(t)
 	host.config.Tunnel = "clt0"
@@ -228,7 +229,8 @@ func TestRelayedTrafficPassesFirewall(t *testing.T) {
 	defer h.Close()
 	host.addVeth(h, "clt0", far, Interface, []netip.Prefix{netip.MustParsePrefix("10.64.3.1/32")}, []netip.Prefix{netip.MustParsePrefix("10.64.4.2/32")})
 	host.command("sh", "-ec", "ip route add 10.64.4.2 dev clt0; ip route add 10.64.5.0/24 via 10.64.4.2 dev clt0 onlink")
-	// One namespace is both of them: what it sends to 10.64.5.2 goes by the node, and what comes from there is for itself.
+	// One namespace plays both nodes: its packets to 10.64.5.2 go through this node and come back
+	// to it.
 	host.command("nsenter", "--net="+far, "sh", "-ec", `ip route add 10.64.0.0/16 via 10.64.3.1 dev eth0 onlink
 		ip route add local 10.64.5.0/24 dev lo table 100; ip rule add iif eth0 lookup 100 pref 1
 		for x in all eth0; do echo 0 >/proc/sys/net/ipv4/conf/$x/rp_filter; done; echo 1 >/proc/sys/net/ipv4/conf/eth0/accept_local`)
@@ -255,7 +257,7 @@ func TestRelayedTrafficPassesFirewall(t *testing.T) {
 	}
 }
 
-// TestCoexistsWithFirewalld: its chains refuse at their ends what no zone lets pass.
+// firewalld's chains end by rejecting everything that no zone accepts.
 func TestCoexistsWithFirewalld(t *testing.T) {
 	host := newTestHost(t)
 	t.Cleanup(host.flushRules)
@@ -266,7 +268,7 @@ func TestCoexistsWithFirewalld(t *testing.T) {
 		c := foreign.addChain(conn, name, nftables.ChainTypeFilter, hook, nftables.ChainPriorityRef(10))
 		accept := verdictExpr(expr.VerdictAccept, "")
 		foreign.addRule(conn, c, matchEstablished(), accept)
-		foreign.addRule(conn, c, matchCtBit(expr.CtKeySTATUS, 32, expr.CmpOpNeq), accept) // what came to a port of the node
+		foreign.addRule(conn, c, matchCtBit(expr.CtKeySTATUS, 32, expr.CmpOpNeq), accept) // traffic to a published port
 		foreign.addRule(conn, c, matchL4Proto(unix.IPPROTO_ICMPV6), accept)
 		foreign.addRule(conn, c, exprList(&expr.Reject{Type: unix.NFT_REJECT_ICMPX_UNREACH, Code: unix.NFT_REJECT_ICMPX_PORT_UNREACH}))
 	}
@@ -294,7 +296,7 @@ func TestNetworksSurviveAgentRestart(t *testing.T) {
 	gone, _ := host.join(Port{Port: 8081, To: 80})
 	host.serveName(made.Namespace, "web", 80)
 	stop()
-	host.expect(host.client, node4, 8080, "web 192.0.2.2") // without any agent
+	host.expect(host.client, node4, 8080, "web 192.0.2.2") // no agent is running
 	host.expect(hostNamespace, loopback4, 8080, "")
 	host.reopen()
 	host.run()
@@ -306,7 +308,8 @@ func TestNetworksSurviveAgentRestart(t *testing.T) {
 	host.expect(hostNamespace, loopback4, 8080, "web "+Gateway)
 }
 
-// TestNoListenersOpenAfterStop: what comes or goes after the agent's end opens no port that nobody serves, and that the next agent needs.
+// Changes after the agent stops must not bind ports that nothing serves and that the next agent
+// needs.
 func TestNoListenersOpenAfterStop(t *testing.T) {
 	for name, kernel := range map[string]error{"nftables": nil, "none": unix.EOPNOTSUPP} {
 		t.Run(name, func(t *testing.T) {
@@ -325,7 +328,7 @@ func TestNoListenersOpenAfterStop(t *testing.T) {
 			for namespace, ports := range map[string][]uint16{hostNamespace: {8080, 8081, 8082}, shadowed.Namespace: {9102, 8080}} {
 				for _, port := range ports {
 					if kernel == nil && port == 8080 && namespace != hostNamespace {
-						continue // the kernel leads there
+						continue // the NAT table maps this port
 					}
 					if c := host.dial(namespace, "tcp", loopback4, port); c != nil {
 						c.Close()
@@ -344,7 +347,7 @@ func TestNoListenersOpenAfterStop(t *testing.T) {
 	}
 }
 
-// TestRecoversFromKill: whatever a kill left at any line is completed or removed.
+// The state left by a kill at any point is completed or removed.
 func TestRecoversFromKill(t *testing.T) {
 	const mark = "CLUSTER_TEST_KILLED"
 	if dir := os.Getenv(mark); dir != "" {
@@ -378,7 +381,7 @@ func TestRecoversFromKill(t *testing.T) {
 			t.Fatalf("round %d of seed %d: the child failed: %v", i, seed, err)
 		}
 		host.reopen()
-		if i%2 == 0 { // it is completed
+		if i%2 == 0 { // complete it
 			made, err := host.Join(t.Context(), Spec{Alloc: cluster.ID{0: 1}, Ports: []Port{{Port: 8001, To: 80}}})
 			check(t, err)
 			host.serveName(made.Namespace, "web", 80)

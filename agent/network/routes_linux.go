@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Routes are the networks that this machine has a way to, but for everywhere.
+// Routes returns the destinations of the host's routes, except default and link-local routes.
 func Routes() ([]netip.Prefix, error) {
 	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {

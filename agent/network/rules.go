@@ -1,3 +1,5 @@
+// This file computes the NAT table's elements and the port proxies from the network records.
+
 package network
 
 import (
@@ -9,41 +11,43 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// networkRecord is a network as it is wanted. It is what the file of an allocation holds.
+// networkRecord is the desired state of a network, as stored in the allocation's file.
 type networkRecord struct {
 	Spec
-	Since     int64        // grows from one network to the next: of two that want one port of the node the later has it
-	Addresses []netip.Addr // none if it is closed
+	Since     int64        // creation time; if two networks want the same node port, the later one wins
+	Addresses []netip.Addr // empty if Closed is set
 }
 
-// The sets and maps of the table, each once for IPv4 and once for IPv6. The rules that read them never change.
+// The sets and maps of the NAT table, each once for IPv4 and once for IPv6. The rules that use them
+// never change.
 const (
-	setAllocAddrs    = "addresses"  // of allocations: what they send into the world has the node's source
-	setHairpin       = "itself"     // pairs of the same address: who calls itself by a port of the node must see another source
-	mapPorts         = "ports"      // address and port of the node → address and port inside
-	mapWildcardPorts = "everywhere" // port at any address of the node → address and port inside
-	setIsolated      = "apart"      // interfaces that did not forward before there were networks: still nothing passes between two of them
+	setAllocAddrs = "addresses" // allocation addresses, masqueraded on outbound traffic
+	// (address, same address): masquerade an allocation that calls its own published port
+	setHairpin       = "itself"
+	mapPorts         = "ports"      // node address and port → allocation address and port
+	mapWildcardPorts = "everywhere" // port on any node address → allocation address and port
+	setIsolated      = "apart"      // interfaces that did not forward before; traffic between them stays blocked
 )
 
-// elementKey is where an element of the table stands.
+// elementKey identifies an element of an nftables set or map.
 type elementKey struct {
-	set string // with its family: 4 or 6
-	key string // bytes, as the kernel has them
+	set string // including the family suffix, 4 or 6
+	key string // in the kernel's encoding
 }
 
-// elementValue is what stands there.
+// elementValue is the data of an element.
 type elementValue struct {
-	value   string // bytes, as the kernel has them; "" in a set that is no map
-	comment string // for people who list the table
+	value   string // in the kernel's encoding; "" in a plain set
+	comment string // shown by nft list
 }
 
-// proxyTarget is where a forwarder carries what reaches it.
+// proxyTarget is the destination of a port proxy.
 type proxyTarget struct {
 	To    netip.AddrPort
 	Alloc cluster.ID
 }
 
-// familySet is the name of a set for addresses like this one.
+// familySet returns the name of the set for the family of a.
 func familySet(set string, a netip.Addr) string {
 	if a.Is6() {
 		return set + "6"
@@ -51,14 +55,15 @@ func familySet(set string, a netip.Addr) string {
 	return set + "4"
 }
 
-// portBytes is a port. As a part of something longer it is padded: each part fills registers of four bytes.
+// portBytes encodes a port. In a concatenation it needs padding, because each field fills 4-byte
+// registers.
 func portBytes(port uint16) string { return string(binary.BigEndian.AppendUint16(nil, port)) }
 
 const padding = "\x00\x00"
 
 func addrBytes(a netip.Addr) string { return string(a.AsSlice()) }
 
-// sortedByCreation are the records in the order in which their networks came.
+// sortedByCreation returns the records, oldest first.
 func sortedByCreation(records map[cluster.ID]networkRecord) []networkRecord {
 	var all []networkRecord
 	for _, r := range records {
@@ -68,7 +73,7 @@ func sortedByCreation(records map[cluster.ID]networkRecord) []networkRecord {
 	return all
 }
 
-// natElements are what the table is to hold for these networks.
+// natElements returns the elements that the NAT table must contain for the networks.
 func natElements(records map[cluster.ID]networkRecord) map[elementKey]elementValue {
 	all := map[elementKey]elementValue{}
 	for _, r := range sortedByCreation(records) {
@@ -90,8 +95,9 @@ func natElements(records map[cluster.ID]networkRecord) map[elementKey]elementVal
 	return all
 }
 
-// proxyTargets are the ports that forwarders serve: without a table all of them, else those at loopback addresses, and those of a family that the allocation
-// has no address of.
+// proxyTargets returns the node addresses that need a port proxy, with their targets. Without
+// nftables these are all published ports. Otherwise they are the loopback addresses, and those of a
+// family in which the allocation has no address.
 func proxyTargets(records map[cluster.ID]networkRecord, table bool) map[netip.AddrPort]proxyTarget {
 	all := map[netip.AddrPort]proxyTarget{}
 	for _, r := range sortedByCreation(records) {
@@ -104,9 +110,9 @@ func proxyTargets(records map[cluster.ID]networkRecord, table bool) map[netip.Ad
 	return all
 }
 
-// proxyListenAddrs are the addresses at which a forwarder serves a port of the node.
+// proxyListenAddrs returns the addresses on which a published port needs a proxy.
 func proxyListenAddrs(at netip.Addr, own []netip.Addr, table bool) []netip.Addr {
-	isMapped := func(is6 bool) bool { // by the table
+	isMapped := func(is6 bool) bool { // by the NAT table
 		return table && slices.ContainsFunc(own, func(a netip.Addr) bool { return a.Is6() == is6 })
 	}
 	switch {
@@ -125,7 +131,7 @@ func proxyListenAddrs(at netip.Addr, own []netip.Addr, table bool) []netip.Addr 
 	return all
 }
 
-// preferSameFamily is the address of the same family, else the first.
+// preferSameFamily returns the address in own of the same family as to, or else the first.
 func preferSameFamily(own []netip.Addr, to netip.Addr) netip.Addr {
 	if i := slices.IndexFunc(own, func(a netip.Addr) bool { return a.Is6() == to.Is6() }); i >= 0 {
 		return own[i]
@@ -133,7 +139,7 @@ func preferSameFamily(own []netip.Addr, to netip.Addr) netip.Addr {
 	return own[0]
 }
 
-// diffKeys are the places of from, in order, whose element in is not the same.
+// diffKeys returns the sorted keys of from whose element is missing or different in the other map.
 func diffKeys(from, in map[elementKey]elementValue) []elementKey {
 	var all []elementKey
 	for at, e := range from {

@@ -19,7 +19,7 @@ func parseAddrs(text string) []netip.Addr {
 	return all
 }
 
-// parsePorts are written as address:port>inside, the address in brackets or left out.
+// parsePorts parses ports of the form address:port>target. The address is in brackets or omitted.
 func parsePorts(text string) []Port {
 	var all []Port
 	for _, p := range strings.Fields(text) {
@@ -36,11 +36,11 @@ func parsePorts(text string) []Port {
 	return all
 }
 
-// testRecords are records in the order of their coming, each as addresses and ports.
+// testRecords builds records in creation order from pairs of addresses and ports.
 func testRecords(of ...[2]string) map[cluster.ID]networkRecord {
 	all := map[cluster.ID]networkRecord{}
 	for i, r := range of {
-		id := cluster.ID{0: byte(len(of) - i)} // in the other order
+		id := cluster.ID{0: byte(len(of) - i)} // IDs sort in reverse order
 		all[id] = networkRecord{Spec: Spec{Alloc: id, Ports: parsePorts(r[1])}, Since: int64(i + 1), Addresses: parseAddrs(r[0])}
 	}
 	return all
@@ -51,7 +51,7 @@ func TestProxyTargets(t *testing.T) {
 	for _, c := range []struct {
 		name        string
 		records     map[cluster.ID]networkRecord
-		table, none string // forwarders, with and without a table
+		table, none string // expected proxies with and without nftables
 	}{
 		{"everywhere", testRecords([2]string{both, ":80>8080"}),
 			"127.0.0.1:80>10.0.0.2:8080 [::1]:80>[fd00::2]:8080", "0.0.0.0:80>10.0.0.2:8080 [::]:80>[fd00::2]:8080"},
@@ -84,7 +84,7 @@ func TestNATElements(t *testing.T) {
 	want := []string{
 		"addresses4 0a000002  02", "addresses4 0a000003  01",
 		"addresses6 fd000000000000000000000000000003  01",
-		"everywhere4 0050 0a0000031f900000 01", // the later one has it
+		"everywhere4 0050 0a0000031f900000 01", // the later network wins
 		"everywhere6 0050 fd0000000000000000000000000000031f900000 01",
 		"itself4 0a0000020a000002  02", "itself4 0a0000030a000003  01",
 		"itself6 fd000000000000000000000000000003fd000000000000000000000000000003  01",
@@ -121,7 +121,7 @@ func TestAllocateAddrs(t *testing.T) {
 	}
 	take()
 	take()
-	delete(used, netip.MustParseAddr("10.1.2.250")) // it rests as long as others are free
+	delete(used, netip.MustParseAddr("10.1.2.250")) // not reused while other addresses are free
 	delete(used, netip.MustParseAddr("fd00:1::2"))
 	for range 5 {
 		take()
@@ -180,7 +180,7 @@ func TestForwardingSysctls(t *testing.T) {
 		if text := strings.Join(got, ", "); text != c.apart {
 			t.Errorf("%s: apart are %s, want %s", c.name, text, c.apart)
 		}
-		machine["ipv4/ip_forward"] = "1" // Docker came meanwhile
+		machine["ipv4/ip_forward"] = "1" // Docker was started in the meantime
 		for _, s := range sysctlsToRestore(changed, read) {
 			if !strings.HasSuffix(s.Path, "force_forwarding") {
 				t.Errorf("%s: %s goes back under Docker's feet", c.name, s.Path)

@@ -1,3 +1,6 @@
+// This file computes load balancing for service virtual IPs: which backend gets which share of the
+// connections.
+
 package network
 
 import (
@@ -10,21 +13,24 @@ import (
 	"time"
 )
 
-// Virtual is an address of a service's own, by which allocations reach its instances. It is at no interface: the kernel carries each new connection to
-// another instance. Open connections live through every change.
+// Virtual is the virtual IP at which allocations reach a service. It is not assigned to any
+// interface: the kernel load-balances each new connection to a backend. Open connections survive
+// all changes.
 type Virtual struct {
-	Address   netip.Addr
-	Name      string           // for people who list the rules
-	Ports     []uint16         // of the address, TCP and UDP; each leads to Endpoints unless ByPort has it
-	Endpoints []netip.AddrPort // the instances, of the address's family: where they listen, not ports of this node that lead to them. None: who asks waits for the next for a moment, and is refused then
-	// ByPort has the endpoints of the ports that lead to other endpoints than the rest.
+	Address netip.Addr
+	Name    string   // shown by nft list
+	Ports   []uint16 // TCP and UDP; each leads to Endpoints unless it is in ByPort
+	// the backends' listen addresses in the family of Address, not this node's published ports; if
+	// empty, clients wait briefly and are then refused
+	Endpoints []netip.AddrPort
+	// ByPort overrides Endpoints for individual ports.
 	ByPort map[uint16][]netip.AddrPort
 
-	slots       *[numSlots]netip.AddrPort // which endpoint gets which share; nil before the kernel is told
+	slots       *[numSlots]netip.AddrPort // the backend of each slot; nil until written to the kernel
 	slotsByPort map[uint16]*[numSlots]netip.AddrPort
 }
 
-// endpointsAt returns the endpoints that one of the ports leads to.
+// endpointsAt returns the endpoints of one port.
 func (v *Virtual) endpointsAt(port uint16) []netip.AddrPort {
 	if own, found := v.ByPort[port]; found {
 		return own
@@ -41,7 +47,8 @@ func (v *Virtual) allEndpoints() []netip.AddrPort {
 	return all
 }
 
-// slotsAt returns which endpoint gets which share of a port: none if the service lacks the port.
+// slotsAt returns the backend of each slot for a port. All slots are empty if the service does not
+// have the port.
 func (v *Virtual) slotsAt(port uint16) *[numSlots]netip.AddrPort {
 	if v.slots == nil || !slices.Contains(v.Ports, port) {
 		return new([numSlots]netip.AddrPort)
@@ -49,20 +56,23 @@ func (v *Virtual) slotsAt(port uint16) *[numSlots]netip.AddrPort {
 	return cmp.Or(v.slotsByPort[port], v.slots)
 }
 
-// numSlots is in how many parts new connections are divided. Instances get as many parts as each other, or one more.
+// numSlots is the number of slots over which new connections are spread. The slot counts of any two
+// backends differ by at most one.
 const numSlots = 64
 
-// turnOfSlot is when a share's turn is, among all. Shares that an instance gets lie side by side, and their turns far apart: from one turn to the next it goes
-// on by 39 shares, which is about the golden section. So connections that follow each other go to different instances, also if calls of other services come between.
-func turnOfSlot(slot int) uint32 { return uint32(slot * 23 % numSlots) } // 23 × 39 = 1, modulo shares
+// turnOfSlot returns a slot's position in the round-robin order. A backend's slots are adjacent, so
+// each turn advances by 39 slots, about the golden ratio of numSlots. Consecutive connections then
+// reach different backends, even if connections to other services come in between.
+func turnOfSlot(slot int) uint32 { return uint32(slot * 23 % numSlots) } // 23 × 39 = 1, modulo numSlots
 
-// assignSlots says which endpoint gets which share. Few change when an endpoint comes or goes. Nodes with another salt divide otherwise: where there are more
-// endpoints than shares, each gets something from some node.
+// assignSlots assigns a backend to each slot by consistent hashing, so few slots change when an
+// endpoint is added or removed. Each node uses a different salt, so that with more endpoints than
+// slots, all of them get traffic from some node.
 func assignSlots(endpoints []netip.AddrPort, salt string) (all [numSlots]netip.AddrPort) {
 	type candidate struct {
 		at         netip.AddrPort
 		hash       uint64
-		next, step uint64 // the order in which it wants the shares
+		next, step uint64 // its order of preference for slots
 	}
 	var candidates []candidate
 	for _, at := range endpoints {
@@ -71,7 +81,7 @@ func assignSlots(endpoints []netip.AddrPort, salt string) (all [numSlots]netip.A
 		h.Write([]byte(salt))
 		h.Write(text)
 		sum := h.Sum64()
-		sum ^= sum >> 32 // its upper bits hardly change with the last byte
+		sum ^= sum >> 32 // the upper bits barely depend on the last byte
 		sum *= 0x9e3779b97f4a7c15
 		candidates = append(candidates, candidate{at, sum, sum >> 58, sum>>32 | 1})
 	}
@@ -94,7 +104,8 @@ func assignSlots(endpoints []netip.AddrPort, salt string) (all [numSlots]netip.A
 	return all
 }
 
-// rebalanceSlots is divide where some have shares already, which they keep as far as that is fair: each that moves costs the kernel two steps.
+// rebalanceSlots is like assignSlots, but keeps existing assignments as far as the balance allows.
+// Each moved slot costs two kernel operations.
 func rebalanceSlots(before *[numSlots]netip.AddrPort, endpoints []netip.AddrPort, salt string) (all [numSlots]netip.AddrPort) {
 	if before == nil || len(endpoints) == 0 {
 		return assignSlots(endpoints, salt)
@@ -103,7 +114,7 @@ func rebalanceSlots(before *[numSlots]netip.AddrPort, endpoints []netip.AddrPort
 	for _, e := range endpoints {
 		has[e] = 0
 	}
-	least, more := numSlots/len(has), numSlots%len(has) // so many get one more than the least
+	least, more := numSlots/len(has), numSlots%len(has) // more is the number of backends with one extra slot
 	take := func(slot int, e netip.AddrPort) bool {
 		n, found := has[e]
 		if !found || all[slot].IsValid() || n > least || n == least && more == 0 {
@@ -118,7 +129,7 @@ func rebalanceSlots(before *[numSlots]netip.AddrPort, endpoints []netip.AddrPort
 	for slot, e := range before {
 		take(slot, e)
 	}
-	if len(has) > numSlots { // each node prefers others
+	if len(has) > numSlots { // each node prefers different backends
 		for slot, e := range assignSlots(endpoints, salt) {
 			take(slot, e)
 		}
@@ -132,18 +143,20 @@ func rebalanceSlots(before *[numSlots]netip.AddrPort, endpoints []netip.AddrPort
 	return all
 }
 
-// noBackendGracePeriod is how long callers of a service are not refused after its last instance went: that may be one that ends before the next begins. What begins a
-// connection is sent again after 1, 3 and 7 seconds.
+// noBackendGracePeriod is how long connections are dropped rather than refused after a service
+// loses its last backend, whose replacement may be starting. TCP retransmits a SYN after 1, 3 and 7
+// seconds.
 const noBackendGracePeriod = 8 * time.Second
 
-// virtual, paused and instances are the sets and the map of the services' table.
+// The sets and the map of the service table.
 const (
-	setVIPs     = "services"  // addresses: what is sent there and leads nowhere is refused
-	setPaused   = "paused"    // addresses: what is sent there and leads nowhere gets no answer, for a while
-	mapBackends = "instances" // address, port and turn → address and port of an instance
+	setVIPs     = "services"  // virtual IPs; traffic without a backend is refused
+	setPaused   = "paused"    // virtual IPs; traffic without a backend is dropped for a while
+	mapBackends = "instances" // virtual IP, port and turn → backend address and port
 )
 
-// addElements adds what the table is to hold for the service, which shares has been divided for. Those that another state of it has, too, are left out.
+// addElements adds the service's map elements to all, except those that other has too. The slots
+// must already be assigned.
 func (v *Virtual) addElements(all map[elementKey]elementValue, other *Virtual) {
 	set := familySet(mapBackends, v.Address)
 	for _, port := range v.Ports {
@@ -158,7 +171,7 @@ func (v *Virtual) addElements(all map[elementKey]elementValue, other *Virtual) {
 	}
 }
 
-// rebalance says which endpoint gets which share of the service's, which was another before.
+// rebalance assigns the service's slots, starting from its previous state.
 func (v *Virtual) rebalance(before Virtual, salt string) {
 	divided := func(before *[numSlots]netip.AddrPort, endpoints []netip.AddrPort) *[numSlots]netip.AddrPort {
 		usable := slices.DeleteFunc(slices.Clone(endpoints), func(e netip.AddrPort) bool { return e.Addr().Is6() != v.Address.Is6() })
@@ -173,7 +186,8 @@ func (v *Virtual) rebalance(before Virtual, salt string) {
 	}
 }
 
-// diffElements are the elements in which two states of the services differ, of which it divides the second. Where a service comes or goes, its other state is zero.
+// diffElements returns the elements that differ between the old and new state of each service. It
+// assigns the slots of the new state. For an added or removed service, the other state is zero.
 func diffElements(changes [][2]Virtual, salt string) (have, want map[elementKey]elementValue) {
 	have, want = map[elementKey]elementValue{}, map[elementKey]elementValue{}
 	for i := range changes {
@@ -190,7 +204,7 @@ func diffElements(changes [][2]Virtual, salt string) (have, want map[elementKey]
 	return have, want
 }
 
-// emptiedServices are the addresses of the services that have just lost their last instance.
+// emptiedServices returns the addresses of services that just lost their last backend.
 func emptiedServices(changes [][2]Virtual) (all []netip.Addr) {
 	for _, c := range changes {
 		if len(c[0].Endpoints) > 0 && len(c[1].Endpoints) == 0 {
@@ -205,7 +219,8 @@ func equalVirtual(a, b Virtual) bool {
 		maps.EqualFunc(a.ByPort, b.ByPort, slices.Equal)
 }
 
-// diffServices are the services that differ, as they were and as they are wanted, which are no two of one address. One that came or went is zero on the other side.
+// diffServices returns the old and new state of each changed service. Addresses in want must be
+// unique. For an added or removed service, the other state is zero.
 func diffServices(have map[netip.Addr]Virtual, want []Virtual) (all [][2]Virtual) {
 	matched := 0
 	for _, w := range want {
@@ -232,7 +247,7 @@ func diffServices(have map[netip.Addr]Virtual, want []Virtual) (all [][2]Virtual
 	return all
 }
 
-// applyChanges brings the services to what the changes say.
+// applyChanges applies the result of diffServices to have.
 func applyChanges(have map[netip.Addr]Virtual, changes [][2]Virtual) {
 	for _, c := range changes {
 		if c[1].Address.IsValid() {
@@ -243,13 +258,13 @@ func applyChanges(have map[netip.Addr]Virtual, changes [][2]Virtual) {
 	}
 }
 
-// serviceBackend is an endpoint of a service.
+// serviceBackend is one endpoint of a service.
 type serviceBackend struct {
 	service netip.Addr
 	at      netip.AddrPort
 }
 
-// removedBackends are the instances that their services have no longer.
+// removedBackends returns the backends that the changes remove.
 func removedBackends(changes [][2]Virtual) map[serviceBackend]bool {
 	all := map[serviceBackend]bool{}
 	for _, c := range changes {

@@ -1,3 +1,5 @@
+// This file writes the nftables rules for load balancing of service virtual IPs.
+
 package network
 
 import (
@@ -10,18 +12,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// serviceTable has the rules by which allocations reach services at their own addresses. It is a table apart: it goes on as it is while a new agent does not
-// know the services yet.
+// serviceTable is the nftables table for service virtual IPs. It is separate from the NAT table, so
+// that it stays unchanged while a new agent does not know the services yet.
 type serviceTable struct {
 	nftTable
-	linkPrefix string                 // the beginning of allocations' interfaces
-	salt       string                 // this node's, which never changes
-	written    map[netip.Addr]Virtual // what the kernel holds; nil: not known
+	linkPrefix string                 // name prefix of allocation interfaces
+	salt       string                 // specific to this node, and constant
+	written    map[netip.Addr]Virtual // current kernel contents; nil if unknown
 }
 
-// Serve makes these, and no others, the services that allocations of this node reach at addresses of their own. It may be called with thousands at every
-// change of one: only differences are applied, and endpoints that stay in order are none. No two have one address. It keeps the slices, which must not
-// change any more.
+// Serve replaces the set of services that this node's allocations reach by virtual IP. It applies
+// only differences, so it can be called with thousands of services whenever one changes; keep
+// endpoints in a stable order. Addresses must be unique. The caller must not modify the slices
+// afterwards.
 func (n *Networks) Serve(all []Virtual) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -34,7 +37,8 @@ func (n *Networks) Serve(all []Virtual) {
 	}
 }
 
-// syncServicesLocked brings the kernel to what is wanted. Without networks nobody can ask.
+// syncServicesLocked writes the wanted services to the kernel. Without networks there are no
+// clients, so it does nothing.
 func (n *Networks) syncServicesLocked() error {
 	s := &n.services
 	if n.wantedServices == nil || !n.forwardingReady {
@@ -48,7 +52,7 @@ func (n *Networks) syncServicesLocked() error {
 	}
 	changed := diffServices(s.written, n.wantedServices)
 	for _, c := range changed {
-		for _, e := range c[1].allEndpoints() { // some are back, and accept what comes
+		for _, e := range c[1].allEndpoints() { // a backend that has returned keeps its flows
 			delete(n.removedBackends, serviceBackend{c[1].Address, e})
 		}
 	}
@@ -76,7 +80,7 @@ func (n *Networks) syncServicesLocked() error {
 	return nil
 }
 
-// write makes the table anew, with services that are all new to it.
+// write rewrites the whole table. All given services must be additions.
 func (s *serviceTable) write(all [][2]Virtual) error {
 	_, want := diffElements(all, s.salt)
 	conn, err := s.replace(len(want))
@@ -102,7 +106,8 @@ func (s *serviceTable) write(all [][2]Virtual) error {
 	return conn.Flush()
 }
 
-// pause lets who calls these addresses wait for a while, instead of being refused.
+// pause makes connections to these addresses wait for noBackendGracePeriod instead of being
+// refused.
 func (s *serviceTable) pause(addresses []netip.Addr) error {
 	if len(addresses) == 0 {
 		return nil
@@ -122,9 +127,10 @@ func (s *serviceTable) pause(addresses []netip.Addr) error {
 }
 
 func (s *serviceTable) addRules(conn *nftables.Conn) {
-	// Before the ports of the node, and before firewalls that would drop in silence.
+	// Run before the published ports, and before firewalls that would drop silently.
 	prerouting := s.addChain(conn, "prerouting", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, nftables.ChainPriorityRef(*nftables.ChainPriorityNATDest-10))
-	// Behind what leads to an instance, and before the machine looks for a way: without one it would say so.
+	// Run after DNAT to a backend but before routing, which would report a missing route to the
+	// client.
 	unserved := s.addChain(conn, "unserved", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, nftables.ChainPriorityRef(*nftables.ChainPriorityNATDest+10))
 	forward := s.addChain(conn, "forward", nftables.ChainTypeFilter, nftables.ChainHookForward, nftables.ChainPriorityRef(*nftables.ChainPriorityFilter-10))
 	choose := s.addChain(conn, "choose", "", nil, nil)
@@ -136,14 +142,14 @@ func (s *serviceTable) addRules(conn *nftables.Conn) {
 		inside := exprList(&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(v.protocol), RegAddrMin: reg1, RegProtoMin: v.portReg})
 		s.addRule(conn, choose, v.match(), v.destination(reg1), loadDstPort(v.portReg), turn, s.lookup(mapBackends, v), inside)
 	}
-	for _, v := range []addrFamily{v4, v6} { // nobody serves it
+	for _, v := range []addrFamily{v4, v6} { // no backend matched
 		s.addRule(conn, unserved, v.match(), v.destination(reg1), s.lookup(setPaused, v), verdictExpr(expr.VerdictDrop, ""))
 		s.addRule(conn, forward, v.match(), v.destination(reg1), s.lookup(setVIPs, v), matchL4Proto(unix.IPPROTO_TCP), exprList(&expr.Reject{Type: unix.NFT_REJECT_TCP_RST}))
 		s.addRule(conn, forward, v.match(), v.destination(reg1), s.lookup(setVIPs, v), exprList(&expr.Reject{Type: unix.NFT_REJECT_ICMPX_UNREACH, Code: unix.NFT_REJECT_ICMPX_PORT_UNREACH}))
 	}
 }
 
-// clear removes the table with the last network, also one that only an earlier agent knew.
+// clear removes the table along with the last network, even if a previous agent wrote it.
 func (s *serviceTable) clear() error {
 	s.written = nil
 	return s.remove()

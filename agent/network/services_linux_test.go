@@ -46,7 +46,7 @@ func TestServiceVIPsBalanceLoad(t *testing.T) {
 		}
 		var names []string
 		for name, n := range seen {
-			if n < 2*numSlots/len(seen)-5 { // now and then another packet takes a turn
+			if n < 2*numSlots/len(seen)-5 { // other packets occasionally use up a turn
 				t.Errorf("by %s %s answers only %d of %d", protocol, name, n, 2*numSlots)
 			}
 			names = append(names, name)
@@ -90,7 +90,8 @@ func TestServiceVIPsBalanceLoad(t *testing.T) {
 	}
 }
 
-// Where one instance ends before the next begins, who calls waits; where none comes he is refused after a while.
+// Callers wait if one backend stops before the next starts, and are eventually refused if none
+// starts.
 func TestCallersWaitForNextBackend(t *testing.T) {
 	host := newTestHost(t)
 	host.run()
@@ -139,7 +140,7 @@ func TestCallersWaitForNextBackend(t *testing.T) {
 	}
 }
 
-// Who asks an instance whose machine has just been lost is not kept waiting until he gives up.
+// A connection attempt to a backend whose node was just lost does not wait for a timeout.
 func TestUnacceptedConnectionsMoveToAnotherBackend(t *testing.T) {
 	host := newTestHost(t)
 	host.run()
@@ -148,7 +149,7 @@ func TestUnacceptedConnectionsMoveToAnotherBackend(t *testing.T) {
 	_, other := host.join()
 	_, caller := host.join()
 	host.serveName(other.Namespace, "other", 80)
-	check(t, inNamespace(lost.Namespace, func() error { // it hears, and cannot answer
+	check(t, inNamespace(lost.Namespace, func() error { // it receives but cannot reply
 		h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 		if err != nil {
 			return err
@@ -184,7 +185,8 @@ func TestUnacceptedConnectionsMoveToAnotherBackend(t *testing.T) {
 	}
 }
 
-// An instance may be missed for a moment, with its node. What begins with it when it is back is not taken for something that it will never answer.
+// A backend can disappear briefly along with its node. Flows that start after it returns must not
+// be treated as stale.
 func TestFlowsToRestoredBackendAreKept(t *testing.T) {
 	host := newTestHost(t)
 	service := netip.MustParseAddr("10.99.0.3")
@@ -207,7 +209,8 @@ func TestFlowsToRestoredBackendAreKept(t *testing.T) {
 	}
 }
 
-// Between the list of what is to be forgotten and its turn, the caller may use the same port anew, and reach another instance: that stays.
+// Between the dump and the delete, a caller can reuse its port and reach another backend. That
+// entry must remain.
 func TestFlushKeepsReusedConntrackEntry(t *testing.T) {
 	host := newTestHost(t)
 	service := netip.MustParseAddr("10.99.0.2")
@@ -232,7 +235,7 @@ func TestFlushKeepsReusedConntrackEntry(t *testing.T) {
 		return find()
 	}
 	before := reach(one)
-	for range 10 { // whether the kernel gives the same ID again is chance
+	for range 10 { // the kernel reuses the ID only by chance
 		check(t, before.delete(unix.AF_INET))
 		now := reach(other)
 		check(t, before.delete(unix.AF_INET))
@@ -243,7 +246,7 @@ func TestFlushKeepsReusedConntrackEntry(t *testing.T) {
 	}
 }
 
-// The kernel tells of those connections alone that are asked for. It may still remember some of an earlier test.
+// The kernel returns only matching entries. Entries from earlier tests can still exist.
 func TestConntrackFilter(t *testing.T) {
 	host := newTestHost(t)
 	_, a := host.join()
@@ -277,7 +280,7 @@ func TestConntrackFilter(t *testing.T) {
 	}
 }
 
-// TestLeaveRemovesServiceRulesOfPreviousAgent removes what the one before it wrote for services.
+// An agent that never set any services still removes the previous agent's service rules.
 func TestLeaveRemovesServiceRulesOfPreviousAgent(t *testing.T) {
 	host := newTestHost(t)
 	id, made := host.join()

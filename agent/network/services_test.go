@@ -52,7 +52,7 @@ func TestAssignSlots(t *testing.T) {
 	if moved > 25 {
 		t.Errorf("when one of ten goes %d of %d shares move", moved, numSlots)
 	}
-	seen := map[netip.AddrPort]bool{} // more than one node can use
+	seen := map[netip.AddrPort]bool{} // more endpoints than one node has slots
 	for node := range 20 {
 		for e := range countSlots(assignSlots(endpoints(1, 100), fmt.Sprint(node))) {
 			seen[e] = true
@@ -65,7 +65,7 @@ func TestAssignSlots(t *testing.T) {
 
 func TestRebalanceMovesFewSlots(t *testing.T) {
 	shared := assignSlots(endpoints(0, 10), "a")
-	for round := 1; round < 500; round++ { // they come and go
+	for round := 1; round < 500; round++ { // endpoints are added and removed
 		all := endpoints(round, 1+round*7%100)
 		next := rebalanceSlots(&shared, all, "a")
 		counts, before, moved, least := countSlots(next), countSlots(shared), 0, 0
@@ -113,7 +113,8 @@ func TestDiffServices(t *testing.T) {
 	}
 }
 
-// TestConsecutiveConnectionsSpreadAcrossBackends: of a service that grew one by one, ten connections go to several instances, whatever other calls take turns between.
+// For a service that grew one backend at a time, ten connections reach several backends, even when
+// interleaved with other traffic.
 func TestConsecutiveConnectionsSpreadAcrossBackends(t *testing.T) {
 	shared := assignSlots(endpoints(0, 1), "a")
 	for n := 2; n <= 5; n++ {

@@ -15,26 +15,26 @@ import (
 	"github.com/cluster/cluster/driver/container"
 )
 
-// userspaceProxy stands in for the services' table where the kernel has none: it takes what allocations send to services and carries it to the instances. It
-// listens in a namespace of its own, to which the whole range of services leads: there it is in the way of no program of the machine, which may have port 80
-// itself. The namespace is this process's and goes with it.
+// userspaceProxy does the load balancing of service virtual IPs on kernels without nftables. It
+// listens in its own namespace, to which the whole service range is routed, so it does not conflict
+// with host processes on ports such as 80. The namespace disappears when the agent exits.
 type userspaceProxy struct {
 	namespace *os.File
-	ports     map[uint16]*portProxy // each for all services that have the port
+	ports     map[uint16]*portProxy // one per port, shared by all services
 	snapshot  atomic.Pointer[proxySnapshot]
 	counter   atomic.Uint64
 }
 
-// proxySnapshot is what a carrier chooses from. It is never modified.
+// proxySnapshot is the immutable state from which a userspaceProxy picks backends.
 type proxySnapshot struct {
 	services map[netip.Addr]*Virtual
-	calls    *cluster.Calls // that are refused
+	calls    *cluster.Calls // network policy
 }
 
-// serviceProxyLink is the node's interface to the carrier.
+// serviceProxyLink returns the name of the host's veth to the service proxy.
 func (n *Networks) serviceProxyLink() string { return n.config.Prefix + "services" }
 
-// syncServiceProxyLocked has the services carried that are wanted.
+// syncServiceProxyLocked updates the service proxy to match the wanted services.
 func (n *Networks) syncServiceProxyLocked() error {
 	if !n.config.Services.IsValid() || n.stopped {
 		return nil
@@ -70,7 +70,7 @@ func (n *Networks) syncServiceProxyLocked() error {
 			if err == nil {
 				f.choose = c.pickBackend
 				c.ports[port] = f
-				n.wake() // it is served from then on
+				n.wake() // Run starts the new listener
 			}
 			return err
 		})
@@ -79,12 +79,12 @@ func (n *Networks) syncServiceProxyLocked() error {
 	return errors.Join(errs...)
 }
 
-// namespacePath leads to the namespace for as long as this process has it.
+// namespacePath returns a path to the namespace that is valid while this process holds it open.
 func (p *userspaceProxy) namespacePath() string {
 	return fmt.Sprintf("/proc/self/fd/%d", p.namespace.Fd())
 }
 
-// openServiceProxyLocked makes the namespace, and leads the range of services there.
+// openServiceProxyLocked creates the proxy's namespace and routes the service range to it.
 func (n *Networks) openServiceProxyLocked() (err error) {
 	h, err := n.handleLocked()
 	if err != nil {
@@ -118,7 +118,7 @@ func (n *Networks) openServiceProxyLocked() (err error) {
 	return nil
 }
 
-// addLocalRoute makes all addresses of a range the namespace's own.
+// addLocalRoute makes all addresses of a range local to the namespace.
 func addLocalRoute(namespace string, serviceRange netip.Prefix) error {
 	h, err := netlinkHandleAt(namespace)
 	if err != nil {
@@ -132,7 +132,7 @@ func addLocalRoute(namespace string, serviceRange netip.Prefix) error {
 	return h.RouteReplace(&netlink.Route{LinkIndex: lo.Attrs().Index, Dst: toIPNet(serviceRange), Type: unix.RTN_LOCAL, Table: unix.RT_TABLE_LOCAL, Scope: netlink.SCOPE_HOST})
 }
 
-// closeServiceProxyLocked ends what is carried.
+// closeServiceProxyLocked stops the service proxy and closes its connections.
 func (n *Networks) closeServiceProxyLocked() error {
 	c := &n.serviceProxy
 	if c.namespace == nil {
@@ -151,7 +151,8 @@ func (n *Networks) closeServiceProxyLocked() error {
 	return err
 }
 
-// pickBackend picks an instance of the service at an address for who calls it, another each time. Who sends datagrams stays where he was.
+// pickBackend picks a backend of the service at an address, round-robin among those that network
+// policy allows. A UDP client keeps its previous backend.
 func (p *userspaceProxy) pickBackend(from netip.Addr, at, last netip.AddrPort) (proxyTarget, bool) {
 	now := p.snapshot.Load()
 	v := now.services[at.Addr()]

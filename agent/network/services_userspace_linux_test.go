@@ -13,7 +13,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// A kernel without nftables has services at their own addresses, too, beside programs of the machine at the same ports.
+// Service virtual IPs work without nftables, even if host processes use the same ports.
 func TestServiceVIPsWorkWithoutNftables(t *testing.T) {
 	host := newTestHost(t)
 	host.config.Services = netip.MustParsePrefix("169.254.64.0/18")
@@ -90,7 +90,7 @@ func TestServiceVIPsWorkWithoutNftables(t *testing.T) {
 	host.eventually("another agent serves it", func() bool { return sender("tcp", api, 80) == "a." })
 }
 
-// TestProxiedConnectionSurvivesServiceRemoval: who has connected before a service left the catalog is served until the end, which may be that of the agent.
+// An open connection continues after its service leaves the catalog, until the agent stops.
 func TestProxiedConnectionSurvivesServiceRemoval(t *testing.T) {
 	host := newTestHost(t)
 	host.config.Services = netip.MustParsePrefix("169.254.64.0/18")
@@ -105,7 +105,7 @@ func TestProxiedConnectionSurvivesServiceRemoval(t *testing.T) {
 	api := netip.MustParseAddr("169.254.64.7")
 	host.Serve([]Virtual{{Address: api, Name: "api", Ports: []uint16{80}, Endpoints: []netip.AddrPort{addrPort(made.Addresses[0], 8080)}}})
 	c := host.connect(caller.Namespace, "tcp", api, 80).(*net.TCPConn)
-	check(t, c.SetLinger(0)) // or its farewell, which nobody hears, would keep the namespace for minutes
+	check(t, c.SetLinger(0)) // otherwise its unacknowledged FIN would keep the namespace for minutes
 	defer c.Close()
 	accepted, err := listener.Accept()
 	check(t, err)
@@ -117,5 +117,5 @@ func TestProxiedConnectionSurvivesServiceRemoval(t *testing.T) {
 	if _, err := c.Read(make([]byte, 1)); err != nil {
 		t.Errorf("the answer is %v", err)
 	}
-	stop() // which does not wait for the client
+	stop() // does not wait for the client
 }

@@ -1,3 +1,5 @@
+// This file lists listening sockets to detect port conflicts.
+
 package network
 
 import (
@@ -14,15 +16,15 @@ import (
 	"strings"
 )
 
-// Socket is one of this machine at which somebody waits for connections or datagrams.
+// Socket is a listening TCP or UDP socket on this host.
 type Socket struct {
 	At    netip.AddrPort
 	Inode string
 }
 
-// Sockets lists those of "tcp" or "udp", in the network namespace of the calling thread.
+// Sockets lists the listening sockets for "tcp" or "udp" in the calling thread's network namespace.
 func Sockets(network string) (all []Socket, err error) {
-	waits := map[string]string{"tcp": "0A", "udp": "07"}[network] // one of UDP that has a peer waits for nobody else
+	waits := map[string]string{"tcp": "0A", "udp": "07"}[network] // LISTEN for TCP, unconnected for UDP
 	for _, table := range []string{network, network + "6"} {
 		text, err := os.ReadFile("/proc/thread-self/net/" + table)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -41,7 +43,8 @@ func Sockets(network string) (all []Socket, err error) {
 	return all, nil
 }
 
-// parseProcAddress reads an address as the kernel's tables have it: words of 4 bytes in the order of this machine, and the port.
+// parseProcAddress parses an address from /proc/net: 4-byte words in host byte order, then the
+// port.
 func parseProcAddress(text string) (netip.AddrPort, bool) {
 	host, port, _ := strings.Cut(text, ":")
 	b, err := hex.DecodeString(host)
@@ -56,7 +59,7 @@ func parseProcAddress(text string) (netip.AddrPort, bool) {
 	return netip.AddrPortFrom(at.Unmap(), uint16(number)), ok
 }
 
-// isOwnSocket reports whether a process has the socket that runs this program, of whatever version.
+// isOwnSocket reports whether the socket belongs to a process that runs any version of this binary.
 func isOwnSocket(s Socket) bool {
 	program := func(process string) string {
 		path, _ := os.Readlink(filepath.Join(process, "exe"))
@@ -76,8 +79,9 @@ func isOwnSocket(s Socket) bool {
 	})
 }
 
-// isPortInUse reports whether a program waits at just that address and port. One that waits at all addresses keeps the others, unless it is one of this node's
-// own, such as its ingress: others would not reach it any more.
+// isPortInUse reports whether a process listens on exactly this address and port. A wildcard
+// listener keeps its other addresses and does not count, unless it belongs to this node, such as
+// the ingress: other nodes could no longer reach it.
 func isPortInUse(at netip.AddrPort) (bool, error) {
 	for _, network := range []string{"tcp", "udp"} {
 		sockets, err := Sockets(network)

@@ -1,3 +1,5 @@
+// This file persists network records as JSON files.
+
 package network
 
 import (
@@ -11,10 +13,11 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// sysctlsFile holds what was changed on the machine itself.
+// sysctlsFile records the host sysctls that were changed.
 const sysctlsFile = "settings.json"
 
-// loadRecords reads what earlier processes kept. A file that cannot be read is of a machine that lost its power, and its networks with it.
+// loadRecords reads the records of previous agents. An unreadable file means that the host lost
+// power, and its networks with it.
 func loadRecords(dir string) (map[cluster.ID]networkRecord, error) {
 	all := map[cluster.ID]networkRecord{}
 	entries, err := os.ReadDir(dir)
@@ -45,7 +48,8 @@ func loadJSON(path string, into any) error {
 	return json.Unmarshal(text, into)
 }
 
-// saveJSON replaces a file as a whole. It is not forced to the disk: what it speaks of does not outlive the machine either.
+// saveJSON replaces a file atomically. It does not fsync, because the state that the file describes
+// does not survive a reboot either.
 func saveJSON(path string, value any) error {
 	text, err := json.Marshal(value)
 	if err != nil {

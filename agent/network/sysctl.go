@@ -1,3 +1,5 @@
+// This file decides which sysctls to change for IP forwarding, and which to restore.
+
 package network
 
 import (
@@ -5,18 +7,20 @@ import (
 	"strings"
 )
 
-// sysctl is one of the machine's own that is another while there are networks: the machine forwards what arrives at its interfaces.
+// sysctl is a host setting that is changed to enable forwarding while networks exist.
 type sysctl struct{ Path, Before, After string }
 
-// hostLink is an interface of the machine, as far as forwarding is concerned.
+// hostLink describes a host interface for forwarding decisions.
 type hostLink struct {
 	Name   string
 	Bridge bool
 }
 
-// forwardingSysctls is what remains to be set so that packets pass from these interfaces to allocations and back, in order. Reading gives "" for what the kernel
-// does not know. All is left as it is but what must be: turning on IPv6 forwarding for the whole machine makes it forget the routers that it heard of, and
-// so is done only by kernels that know no other way, after the interfaces were told to go on listening to them.
+// forwardingSysctls returns the ordered changes needed to forward between these interfaces and
+// allocations. read must return "" for sysctls that the kernel lacks. It changes as little as
+// possible. Enabling IPv6 forwarding host-wide discards learned routers, so it is done only on
+// kernels without force_forwarding, after making the interfaces keep accepting router
+// advertisements.
 func forwardingSysctls(devices []hostLink, ipv6 bool, read func(string) string) []sysctl {
 	var all []sysctl
 	need := func(path, before, after string) {
@@ -42,13 +46,14 @@ func forwardingSysctls(devices []hostLink, ipv6 bool, read func(string) string) 
 	return all
 }
 
-// Whether the machine forwards from all of its interfaces. Docker and people turn it on so.
+// The host-wide forwarding sysctls, which Docker and operators use.
 const (
 	ipv4ForwardAll = "ipv4/ip_forward"
 	ipv6ForwardAll = "ipv6/conf/all/forwarding"
 )
 
-// sysctlsToRestore are the settings to turn back after the last network, newest first. Where somebody else needs forwarding meanwhile, or may, it stays.
+// sysctlsToRestore returns the changes to undo after the last network, newest first. Forwarding
+// stays enabled where other software may have come to depend on it.
 func sysctlsToRestore(changed []sysctl, read func(string) string) []sysctl {
 	var all []sysctl
 	for _, s := range slices.Backward(changed) {
@@ -60,8 +65,9 @@ func sysctlsToRestore(changed []sysctl, read func(string) string) []sysctl {
 	return all
 }
 
-// isolationElements are the interfaces between which nothing passed before our settings, and so is not to pass now, as elements of the table. Bridges are none of
-// them: those that engines of containers make must go on working whatever turned on forwarding first.
+// isolationElements returns the elements for interfaces that did not forward before our changes,
+// and between which traffic must stay blocked. Bridges are exempt: those of container engines must
+// keep working, whoever enabled forwarding first.
 func isolationElements(devices []hostLink, changed []sysctl, read func(string) string) map[elementKey]elementValue {
 	all := map[elementKey]elementValue{}
 	has := func(path string) bool {
@@ -81,5 +87,5 @@ func isolationElements(devices []hostLink, changed []sysctl, read func(string) s
 	return all
 }
 
-// ifname is an interface's name as the kernel compares it.
+// ifname pads an interface name to the form that the kernel compares.
 func ifname(name string) string { return name + strings.Repeat("\x00", max(16-len(name), 0)) }

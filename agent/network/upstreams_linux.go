@@ -12,22 +12,24 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Rules in an allocation's own network carry what its tasks send to an upstream's address to the address that the node has for that service. They belong to
-// the network and go with it, so they hold while no agent runs. What changes behind a service is the node's to know.
+// This file implements upstreams. NAT rules in an allocation's namespace redirect an upstream's
+// local address to the service's virtual IP. The rules live as long as the namespace, so they work
+// while no agent runs. Backend changes are handled on the host.
 
-// upstreamTableName is the table's name. There is one in each network that needs it.
+// upstreamTableName names the nftables table in each namespace that needs one.
 const upstreamTableName = "cluster"
 
-// writeUpstreamRules writes the rules of an allocation's own network, all of them in one step.
+// writeUpstreamRules atomically writes the rules in an allocation's namespace.
 func writeUpstreamRules(namespace string, s Spec) error {
 	if len(s.Upstreams)+len(s.Proxied) == 0 {
 		return nil
 	}
 	err := Inside(namespace, func() error {
-		// The kernel lets nothing from or to a loopback address pass another interface unless it is told to. Only the node is at the other end of this one.
+		// The kernel routes loopback addresses over other interfaces only with route_localnet. That
+		// is safe here, because only the node is at the other end.
 		settings := []sysctl{{Path: "ipv4/conf/" + Interface + "/route_localnet", After: "1"}}
 		for _, u := range s.Upstreams {
-			if u.At.Addr().IsUnspecified() { // others may call it, too
+			if u.At.Addr().IsUnspecified() { // other allocations may use it too
 				settings = append(settings, sysctl{Path: "ipv4/conf/" + Interface + "/forwarding", After: "1"})
 				break
 			}
@@ -45,19 +47,21 @@ func writeUpstreamRules(namespace string, s Spec) error {
 		r.addUpstreamRules(conn, s)
 		return conn.Flush()
 	})
-	if err != nil && !isUnsupported(err) { // then relays do it
+	if err != nil && !isUnsupported(err) { // without nftables, upstream proxies take over
 		return fmt.Errorf("route to services from the allocation's namespace: %w", err)
 	}
 	return nil
 }
 
-// upstreamKey is an address inside an allocation's network at which a forwarder takes what is for a service, as the kernel has no rules for that.
+// upstreamKey identifies an address in an allocation's namespace at which a proxy serves an
+// upstream, on kernels without nftables.
 type upstreamKey struct {
 	alloc cluster.ID
 	at    netip.AddrPort
 }
 
-// syncUpstreamProxiesLocked brings these forwarders to what the records want. They end with this process.
+// syncUpstreamProxiesLocked opens and closes upstream proxies to match the records. They stop when
+// this process exits.
 func (n *Networks) syncUpstreamProxiesLocked() error {
 	want := map[upstreamKey]netip.AddrPort{}
 	if n.nftablesErr != nil {
@@ -99,7 +103,7 @@ func (n *Networks) syncUpstreamProxiesLocked() error {
 	return errors.Join(errs...)
 }
 
-// addUpstreamRules writes what each address and port inside leads to.
+// addUpstreamRules adds the DNAT rules for upstreams and proxied ports.
 func (t *nftTable) addUpstreamRules(conn *nftables.Conn, s Spec) {
 	prerouting := t.addChain(conn, "prerouting", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, nftables.ChainPriorityNATDest)
 	output := t.addChain(conn, "output", nftables.ChainTypeNAT, nftables.ChainHookOutput, nftables.ChainPriorityNATDest)
@@ -118,11 +122,12 @@ func (t *nftTable) addUpstreamRules(conn *nftables.Conn, s Spec) {
 	for _, p := range s.Proxied {
 		t.addRule(conn, prerouting, v4.match(), matchL4Proto(unix.IPPROTO_TCP), loadDstPort(reg1), matchEqual([]byte(portBytes(p.Port))...), dnatTo(p.To))
 	}
-	// What began at loopback, or was sent here by others, needs an address that answers find back to.
+	// Traffic from loopback or from other allocations needs a source address that replies can
+	// reach.
 	t.addRule(conn, postrouting, v4.match(), matchIfname(expr.CmpOpEq, expr.MetaKeyOIFNAME, Interface), matchDNAT(), exprList(&expr.Masq{}))
 }
 
-// dnatTo sends a packet elsewhere.
+// dnatTo rewrites a packet's destination.
 func dnatTo(at netip.AddrPort) []expr.Any {
 	return []expr.Any{
 		&expr.Immediate{Register: reg1, Data: at.Addr().AsSlice()},
@@ -131,13 +136,13 @@ func dnatTo(at netip.AddrPort) []expr.Any {
 	}
 }
 
-// matchDNAT lets only packets of connections go on that were sent elsewhere than their beginning said.
+// matchDNAT matches packets of connections whose destination was rewritten.
 func matchDNAT() []expr.Any {
 	const dstNAT = 32
 	return matchCtBit(expr.CtKeySTATUS, dstNAT, expr.CmpOpNeq)
 }
 
-// Upstreams are those of all networks.
+// Upstreams returns the upstreams of all networks.
 func (n *Networks) Upstreams() (all []Upstream) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

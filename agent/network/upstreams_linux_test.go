@@ -15,7 +15,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// joinWith makes a network with more than ports.
+// joinWith creates a network from a full Spec.
 func (h *testHost) joinWith(s Spec) (cluster.ID, Made) {
 	h.Helper()
 	s.Alloc = h.nextAllocID()
@@ -50,7 +50,7 @@ func TestUpstreams(t *testing.T) {
 		host.expect(caller.Namespace, to.Addr(), to.Port(), "a "+own.String())
 	}
 	host.expect(caller.Namespace, netip.MustParseAddr("127.0.0.1"), 5432, "")
-	host.expect(a.Namespace, own, 8081, "a "+own.String()) // which is open to others
+	host.expect(a.Namespace, own, 8081, "a "+own.String()) // this upstream is open to other allocations
 	host.expect(a.Namespace, own, 8080, "")
 
 	open := host.dial(caller.Namespace, "udp", netip.MustParseAddr("127.0.0.1"), 8080)
@@ -60,7 +60,7 @@ func TestUpstreams(t *testing.T) {
 	host.expect(caller.Namespace, netip.MustParseAddr("127.0.0.1"), 8080, "b "+own.String())
 	stop()
 	host.expect(caller.Namespace, netip.MustParseAddr("127.0.0.1"), 8080, "b "+own.String())
-	host.reopen() // an agent that does not know the services yet
+	host.reopen() // a new agent that does not know the services yet
 	host.expect(caller.Namespace, netip.MustParseAddr("127.0.0.1"), 8080, "b "+own.String())
 	if got := host.Upstreams(); len(got) != 3 {
 		t.Errorf("a new agent knows %d upstreams", len(got))
@@ -72,7 +72,7 @@ func TestUpstreams(t *testing.T) {
 	}
 }
 
-// A kernel without nftables leads to upstreams, too, as long as an agent runs.
+// Upstreams work without nftables as long as an agent runs.
 func TestUpstreamsWorkWithoutNftables(t *testing.T) {
 	host := newTestHost(t)
 	host.config.Services = netip.MustParsePrefix("169.254.64.0/18")
@@ -83,7 +83,7 @@ func TestUpstreamsWorkWithoutNftables(t *testing.T) {
 	host.serveName(a.Namespace, "a", 9001)
 	host.Serve([]Virtual{{Address: netip.MustParseAddr("169.254.64.7"), Name: "api", Ports: []uint16{80}, Endpoints: []netip.AddrPort{addrPort(a.Addresses[0], 9001)}}})
 	id, caller := host.joinWith(Spec{Upstreams: []Upstream{upstream("127.0.0.1:8080", "169.254.64.7:80")}})
-	check(t, Inside(caller.Namespace, func() error { // what a kernel without them has not
+	check(t, Inside(caller.Namespace, func() error { // a kernel without nftables would not have this table
 		r := nftTable{name: upstreamTableName}
 		return r.remove()
 	}))
@@ -100,7 +100,7 @@ func TestUpstreamsWorkWithoutNftables(t *testing.T) {
 	stop()
 }
 
-// serveLoopback answers at loopback alone.
+// serveLoopback listens on loopback only.
 func (h *testHost) serveLoopback(namespace string, port uint16, serve func(net.Listener)) {
 	h.Helper()
 	var l net.Listener

@@ -1,3 +1,5 @@
+// This file sets up the veth pair, addresses and routes of an allocation.
+
 package network
 
 import (
@@ -18,22 +20,22 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// gateway6 is the node as an allocation sees it by IPv6. It is the same at every allocation's interface.
+// gateway6 is the node's IPv6 address as seen from an allocation. It is the same on every veth.
 var gateway6 = netip.MustParseAddr("fe80::1")
 
-// errWrongPeer says that an interface of the node does not lead to the namespace.
+// errWrongPeer means that a host veth does not lead to the expected namespace.
 var errWrongPeer = errors.New("the interface has an unexpected peer")
 
-// linkName is the name of the node's interface to an allocation: as much of the ID as fits.
+// linkName returns the name of an allocation's host veth: the prefix and as much of the ID as fits.
 func linkName(prefix string, id cluster.ID) string {
 	return prefix + hex.EncodeToString(id[:])[:min(12, unix.IFNAMSIZ-1-len(prefix))]
 }
 
-// setupVeth makes the pair of interfaces between the node and the allocation's namespace, or completes it. Narrow are the addresses to which packets are to be
-// smaller, with their MTU.
+// setupVeth creates or completes the veth pair between the host and an allocation's namespace.
+// routeMTUs lists the destinations that need a lower MTU.
 func setupVeth(h *netlink.Handle, name, namespace string, r networkRecord, routeMTUs map[netip.Prefix]int) error {
 	err := trySetupVeth(h, name, namespace, r, routeMTUs)
-	if errors.Is(err, errWrongPeer) || errors.Is(err, unix.ENODEV) { // the namespace that it led to was replaced, or is just going, and the interface with it
+	if errors.Is(err, errWrongPeer) || errors.Is(err, unix.ENODEV) { // its namespace was replaced or is being destroyed, along with the interface
 		if err := removeLink(h, name); err != nil {
 			return err
 		}
@@ -67,8 +69,8 @@ func trySetupVeth(h *netlink.Handle, name, namespace string, r networkRecord, ro
 	return waitAddrReady(h, link, gateway6)
 }
 
-// waitLinkUp waits until the end that was turned on first sends: it learns later that the other one is on, and drops what it should send meanwhile, so that
-// whoever is first to ask would wait a second.
+// waitLinkUp waits until the end that was brought up first is operational. It detects the carrier
+// with a delay and drops packets until then, which would delay the first connection by a second.
 func waitLinkUp(h *netlink.Handle, link netlink.Link) error {
 	err := poll(func() (bool, error) {
 		l, err := h.LinkByIndex(link.Attrs().Index)
@@ -80,7 +82,8 @@ func waitLinkUp(h *netlink.Handle, link netlink.Link) error {
 	return nil
 }
 
-// waitAddrReady waits until an IPv6 address of this side can be found by the other one: the kernel gives them to interfaces some time after it was told to.
+// waitAddrReady waits until an IPv6 address is reachable from the other end. The kernel activates
+// addresses asynchronously.
 func waitAddrReady(h *netlink.Handle, link netlink.Link, a netip.Addr) error {
 	err := poll(func() (bool, error) {
 		routes, err := h.RouteGetWithOptions(a.AsSlice(), &netlink.RouteGetOptions{OifIndex: link.Attrs().Index})
@@ -92,7 +95,8 @@ func waitAddrReady(h *netlink.Handle, link netlink.Link, a netip.Addr) error {
 	return nil
 }
 
-// poll asks until it is so, for a second: then it will be some time, and who asks too early waits.
+// poll calls f until it reports true, for up to about a second. A timeout is not an error: it only
+// delays early connections.
 func poll(f func() (bool, error)) error {
 	for wait := 50 * time.Microsecond; wait < time.Second/2; wait *= 2 {
 		if done, err := f(); done || err != nil {
@@ -117,15 +121,15 @@ func createVeth(h *netlink.Handle, name, namespace string) (netlink.Link, error)
 	return h.LinkByName(name)
 }
 
-// applyVethSysctls gives the node's end of a pair the settings that it lacks, and reports whether there were any.
+// applyVethSysctls sets the sysctls of a host veth and reports whether any had to be changed.
 func applyVethSysctls(name string) (changed bool, err error) {
 	settings := []sysctl{
 		{Path: "ipv4/conf/" + name + "/forwarding", After: "1"},
-		{Path: "ipv4/conf/" + name + "/rp_filter", After: "1"}, // nobody sends in another's name
-		{Path: "ipv6/conf/" + name + "/accept_ra", After: "0"}, // an allocation is no router of ours
+		{Path: "ipv4/conf/" + name + "/rp_filter", After: "1"}, // prevent source address spoofing
+		{Path: "ipv6/conf/" + name + "/accept_ra", After: "0"}, // an allocation must not become the host's router
 	}
 	if readSysctl(ipv6ForwardAll) != "1" {
-		settings = append(settings, sysctl{Path: "ipv6/conf/" + name + "/force_forwarding", After: "1"}) // kernels without it forward for all interfaces or none
+		settings = append(settings, sysctl{Path: "ipv6/conf/" + name + "/force_forwarding", After: "1"}) // older kernels forward on all interfaces or none
 	}
 	for _, s := range settings {
 		if readSysctl(s.Path) == s.After {
@@ -140,7 +144,7 @@ func applyVethSysctls(name string) (changed bool, err error) {
 	return changed, nil
 }
 
-// configureHostEnd makes the node's end of a pair the way to these addresses.
+// configureHostEnd sets up the host's end of a veth pair and routes the addresses to it.
 func configureHostEnd(h *netlink.Handle, link netlink.Link, to []netip.Addr) error {
 	if _, err := applyVethSysctls(link.Attrs().Name); err != nil {
 		return err
@@ -164,7 +168,7 @@ func configureHostEnd(h *netlink.Handle, link netlink.Link, to []netip.Addr) err
 	return nil
 }
 
-// configureAllocEnd sets up the allocation's end.
+// configureAllocEnd sets up the allocation's end of a veth pair.
 func configureAllocEnd(namespace string, outer *netlink.LinkAttrs, own []netip.Addr, routeMTUs map[netip.Prefix]int) error {
 	h, err := netlinkHandleAt(namespace)
 	if err != nil {
@@ -216,7 +220,7 @@ func configureAllocEnd(namespace string, outer *netlink.LinkAttrs, own []netip.A
 	return nil
 }
 
-// netlinkHandleAt speaks to the kernel about another namespace.
+// netlinkHandleAt opens a netlink handle in another namespace.
 func netlinkHandleAt(namespace string) (*netlink.Handle, error) {
 	file, err := os.Open(namespace)
 	if err != nil {
@@ -237,7 +241,7 @@ func loopbackUp(h *netlink.Handle) error {
 	return h.LinkSetUp(lo)
 }
 
-// addAddress gives the interface an address that is usable at once.
+// addAddress adds an address that is usable immediately, without duplicate address detection.
 func addAddress(h *netlink.Handle, link netlink.Link, a netip.Addr, bits int, scope netlink.Scope) error {
 	full := &netlink.Addr{IPNet: toIPNet(netip.PrefixFrom(a, bits)), Scope: int(scope)}
 	if a.Is6() {
@@ -249,7 +253,7 @@ func addAddress(h *netlink.Handle, link netlink.Link, a netip.Addr, bits int, sc
 	return nil
 }
 
-// removeLink removes a pair of interfaces. One that is not there is no error.
+// removeLink removes a veth pair. A missing interface is not an error.
 func removeLink(h *netlink.Handle, name string) error {
 	link, err := h.LinkByName(name)
 	if err == nil {
@@ -269,7 +273,8 @@ func hostIPNet(a netip.Addr) *net.IPNet { return toIPNet(netip.PrefixFrom(a, a.B
 
 func hasIPv6(all []netip.Addr) bool { return slices.ContainsFunc(all, netip.Addr.Is6) }
 
-// writeSysctl writes a setting of the thread's network namespace. Where it is so already it need not be allowed to.
+// writeSysctl sets a sysctl in the calling thread's network namespace. It succeeds without write
+// access if the value is already set.
 func writeSysctl(path, value string) error {
 	err := os.WriteFile("/proc/sys/net/"+path, []byte(value), 0o644)
 	switch {
@@ -281,7 +286,7 @@ func writeSysctl(path, value string) error {
 	return err
 }
 
-// readSysctl reads one; "" if there is none.
+// readSysctl returns the value of a sysctl, or "" if it does not exist.
 func readSysctl(path string) string {
 	text, _ := os.ReadFile("/proc/sys/net/" + path)
 	return strings.TrimSpace(string(text))

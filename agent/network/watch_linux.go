@@ -1,3 +1,5 @@
+// This file watches netlink for changes to interfaces and firewall rules.
+
 package network
 
 import (
@@ -10,8 +12,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// needsReconcile reports whether a message of the kernel about interfaces or packet rules tells of something that may have to be mended: interfaces that came,
-// or were ours and went, forwarding that was turned on or off for the whole machine or off for an interface, and rules that went.
+// needsReconcile reports whether a netlink notification may require a repair: a foreign interface
+// was added, one of ours was removed, forwarding changed host-wide or was disabled on an interface,
+// or firewall tables, chains or rules changed.
 func needsReconcile(family int, m netlink.Message, links string) bool {
 	if family == unix.NETLINK_NETFILTER {
 		switch m.Header.Type & 0xff {
@@ -22,18 +25,18 @@ func needsReconcile(family int, m netlink.Message, links string) bool {
 	}
 	switch m.Header.Type {
 	case unix.RTM_NEWLINK:
-		const created = 1<<32 - 1 // all of its flags have changed
+		const created = 1<<32 - 1 // a new interface has all flags marked as changed
 		return len(m.Data) >= unix.SizeofIfInfomsg && binary.NativeEndian.Uint32(m.Data[12:]) == created && !strings.HasPrefix(linkNameOf(m), links)
 	case unix.RTM_DELLINK:
 		return strings.HasPrefix(linkNameOf(m), links)
 	case unix.RTM_NEWNETCONF:
-		const device, all = 1, -1 // which interface it is about
+		const device, all = 1, -1 // the interface index attribute, and its value for all interfaces
 		const forwards = 2
 		if len(m.Data) < 4 {
 			return false
 		}
-		attributes, _ := netlink.UnmarshalAttributes(m.Data[4:])                                                        // behind the family, which is padded
-		if len(attributes) == 2 && attributes[1].Type == forwards && bytes.Equal(attributes[1].Data, make([]byte, 4)) { // of a new interface all is told
+		attributes, _ := netlink.UnmarshalAttributes(m.Data[4:])                                                        // skip the padded family field
+		if len(attributes) == 2 && attributes[1].Type == forwards && bytes.Equal(attributes[1].Data, make([]byte, 4)) { // a new interface would report all attributes
 			return true
 		}
 		for _, a := range attributes {
@@ -45,7 +48,7 @@ func needsReconcile(family int, m netlink.Message, links string) bool {
 	return false
 }
 
-// linkNameOf is the name of the interface that a message is about.
+// linkNameOf returns the interface name in a link message.
 func linkNameOf(m netlink.Message) string {
 	if len(m.Data) < unix.SizeofIfInfomsg {
 		return ""
@@ -59,7 +62,7 @@ func linkNameOf(m netlink.Message) string {
 	return ""
 }
 
-// subscribeNetlink opens a connection on which the kernel tells of changes.
+// subscribeNetlink opens a netlink connection that receives notifications for the groups.
 func subscribeNetlink(family int, groups ...uint32) (*netlink.Conn, error) {
 	c, err := netlink.Dial(family, nil)
 	if err != nil {
