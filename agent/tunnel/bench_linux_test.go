@@ -13,8 +13,9 @@ import (
 	"time"
 )
 
-// BenchmarkBetweenNodes sends from one machine to an allocation of another, on a cable of their own, as the tests' network carries less than that; and
-// without the tunnel. What the processes that encrypt use of the cores, on both sides, says what is possible where other work takes its part of them.
+// BenchmarkBetweenNodes sends from one host to an allocation on another, with and without the
+// tunnel. It uses a dedicated veth pair, because the test LAN is too slow. The CPU time of the
+// WireGuard processes on both sides shows the possible throughput when other work shares the cores.
 //
 // With both ends on two CPUs, a Gbit costs one CPU second. wireguard-go takes 44 % of the time
 // (encryption 13, copies and checksums 8, garbage collection 2), the kernel 25 % on its behalf, and
@@ -22,7 +23,7 @@ import (
 // More than its 128 MB of memory does not help.
 func BenchmarkBetweenNodes(b *testing.B) {
 	tc := newTestCluster(b)
-	from, to := tc.add("a"), tc.add("b") // they meet when the cable is there: peers stay with the way by which they have heard each other
+	from, to := tc.add("a"), tc.add("b") // introduce them only after the veth exists, because peers keep their first working endpoint
 	for i, args := range []string{"link add cable type veth peer name cable netns " + strconv.Itoa(to.Processes()[0]), "addr add 192.0.2.1/24 dev cable", "link set cable up",
 		"addr add 192.0.2.2/24 dev cable", "link set cable up"} {
 		n := from
@@ -84,7 +85,7 @@ func BenchmarkBetweenNodes(b *testing.B) {
 	}
 }
 
-// cpuTime is what the processes of a machine have had of the cores.
+// cpuTime returns the CPU time used by a host's processes.
 func cpuTime(n *node) (all time.Duration) {
 	for _, pid := range n.Processes() {
 		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))

@@ -9,8 +9,8 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// Rehearse makes an interface for a tunnel in the network namespace of this thread, and removes it. It reports whether the kernel would encrypt, and no
-// process.
+// Rehearse creates and removes a tunnel interface in the calling thread's network namespace. It
+// reports whether kernel WireGuard is available.
 func Rehearse() (kernel bool, err error) {
 	t := New(Config{Link: "clt"})
 	link, err := t.createLink()
@@ -20,7 +20,8 @@ func Rehearse() (kernel bool, err error) {
 	return isKernelWireGuard(link), netlink.LinkDel(link)
 }
 
-// Free reports whether the port could be taken for a tunnel: an error says that another program has it.
+// Free returns an error if the UDP port cannot be bound for a tunnel, for example because another
+// process uses it.
 func Free(port uint16) error {
 	conn, err := net.ListenUDP("udp", &net.UDPAddr{Port: int(port)})
 	if errors.Is(err, syscall.EADDRINUSE) {

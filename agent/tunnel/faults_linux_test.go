@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// run has the node's machine run a script.
+// run runs a shell script on the node's host.
 func (n *node) run(script string) {
 	n.t.Helper()
 	if out, err := n.Command(n.t.Context(), "sh", "-ec", script).CombinedOutput(); err != nil {
@@ -16,7 +16,7 @@ func (n *node) run(script string) {
 	}
 }
 
-// connect is a connection to an allocation, as soon as the tunnel carries.
+// connect waits for the tunnel and returns a connection to an allocation.
 func (n *node) connect(address string) net.Conn {
 	n.t.Helper()
 	eventually(n.t, "an answer from "+address, time.Minute, func() bool { _, err := n.reaches(address, "hello"); return err == nil })
@@ -26,7 +26,8 @@ func (n *node) connect(address string) net.Conn {
 	return conn
 }
 
-// TestJunkFloodDoesNotDisruptTunnel at the tunnel's port, of which most begins as its own messages do, ends no connection and keeps no new node out.
+// A flood of junk at the tunnel port, mostly with valid message types, breaks no connection and
+// does not keep a new node out.
 func TestJunkFloodDoesNotDisruptTunnel(t *testing.T) {
 	t.Parallel()
 	tc := newTestCluster(t, "a", "b")
@@ -38,7 +39,7 @@ func TestJunkFloodDoesNotDisruptTunnel(t *testing.T) {
 	junk, err := outsider.DialContext(t.Context(), "udp", netip.AddrPortFrom(b.Address(), b.config.Port).String())
 	check(t, err)
 	defer junk.Close()
-	sizes := []int{1400, 148, 92, 64, 1312, 3} // by the number of the kind: none, the two of a handshake, a cookie, data, and none
+	sizes := []int{1400, 148, 92, 64, 1312, 3} // by message type: invalid, initiation, response, cookie, data, invalid
 	for round := range 100 {
 		for i := range 200 {
 			kind := i % len(sizes)

@@ -1,3 +1,5 @@
+// This file enables IP fragmentation for userspace WireGuard on paths with a low MTU.
+
 package tunnel
 
 import (
@@ -10,11 +12,11 @@ import (
 	"golang.zx2c4.com/wireguard/conn"
 )
 
-// fragmentingBind are the sockets of the process. Where a path takes less than a packet of the tunnel, that goes in fragments, as it does by the kernel's
-// WireGuard: the library's own sockets lose it.
+// fragmentingBind wraps the sockets of userspace WireGuard so that packets above the path MTU are
+// fragmented, as with kernel WireGuard. The library's own sockets drop them.
 type fragmentingBind struct{ conn.Bind }
 
-// Open lets routers cut packets of IPv4, too: their word that one is too large is often dropped.
+// Open also lets routers fragment IPv4 packets, because their ICMP errors are often dropped.
 func (f fragmentingBind) Open(port uint16) ([]conn.ReceiveFunc, uint16, error) {
 	receive, port, err := f.Bind.Open(port)
 	if err != nil {
@@ -26,12 +28,13 @@ func (f fragmentingBind) Open(port uint16) ([]conn.ReceiveFunc, uint16, error) {
 	return receive, port, nil
 }
 
-// allowFragments finds this process's socket of IPv4 at the port, which the library does not give away.
+// allowFragments clears the don't-fragment flag on this process's IPv4 socket for the port. It must
+// search for the socket, because the library does not expose it.
 func allowFragments(port uint16) error {
 	files, err := os.ReadDir("/proc/self/fd")
 	for _, file := range files {
 		fd, _ := strconv.Atoi(file.Name())
-		address, _ := unix.Getsockname(fd) // most are no sockets
+		address, _ := unix.Getsockname(fd) // most are not sockets
 		if at, is := address.(*unix.SockaddrInet4); is && at.Port == int(port) {
 			return unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_DONT)
 		}
@@ -39,10 +42,11 @@ func allowFragments(port uint16) error {
 	return err
 }
 
-// Send sends packets one by one that the kernel refuses together: it fragments none of a batch. Those that had left already are dropped by the peer.
+// Send falls back to sending packets individually if the kernel rejects a batch, which it never
+// fragments. The peer drops any duplicates.
 func (f fragmentingBind) Send(packets [][]byte, to conn.Endpoint) error {
 	err := f.Bind.Send(packets, to)
-	if len(packets) == 1 || !errors.Is(err, unix.EMSGSIZE) && !errors.Is(err, unix.EINVAL) { // as older kernels say it
+	if len(packets) == 1 || !errors.Is(err, unix.EMSGSIZE) && !errors.Is(err, unix.EINVAL) { // older kernels return EINVAL
 		return err
 	}
 	for i := range packets {

@@ -1,3 +1,5 @@
+// This file decides when to force a new WireGuard handshake with a peer.
+
 package tunnel
 
 import (
@@ -8,31 +10,34 @@ import (
 )
 
 const (
-	// handshakeRetryDelay is how long a new peer has at least to answer before it is greeted anew, greetings times.
+	// handshakeRetryDelay is the minimum time that a new peer has to respond before its handshake
+	// is reset, at most maxHandshakeResets times.
 	handshakeRetryDelay = 700 * time.Millisecond
 	maxHandshakeResets  = 3
 
-	// sessionLifetime is how long WireGuard uses the keys that two have agreed on, at the most.
+	// sessionLifetime is the maximum lifetime of WireGuard session keys.
 	sessionLifetime = 180 * time.Second
 )
 
-// handshakeWatchdog knows whom a device is to forget, and greet as a stranger.
+// handshakeWatchdog tracks which peers must be removed and added again to force a new handshake.
 type handshakeWatchdog map[cluster.TunnelKey]handshakeState
 
-// handshakeState is how far it has come with one peer.
+// handshakeState is the handshake progress of one peer.
 type handshakeState struct {
-	resets        int       // anew, while it was not heard of
-	lastHandshake time.Time // as the device says it, by the clock of the wall
-	observedAt    time.Time // when it first said so, by the clock that nobody sets
+	resets        int       // while there was no handshake
+	lastHandshake time.Time // wall clock, as reported by the device
+	observedAt    time.Time // monotonic time at which lastHandshake was first seen
 }
 
-// resets are the changes that have the device begin anew with peers.
+// resets returns the changes that force a new handshake with two kinds of peers.
 //
-// With those that it has not heard of yet: WireGuard itself waits for five seconds, and the first word is often said before the other end knows this node, or
-// while that says its own.
+// The first have not completed a handshake yet. WireGuard itself retries only after five seconds,
+// and the first initiation often arrives before the other end knows this node, or collides with its
+// own.
 //
-// And with those that speak in the gossip, but have agreed on no keys for as long as keys live: WireGuard ignores a greeting that is dated before the last one,
-// so a node whose clock was set back would be ignored until it has caught up.
+// The second are alive in gossip but have had no handshake for a session lifetime. WireGuard
+// ignores an initiation with an older timestamp than the last, so a node whose clock was set back
+// would be ignored until it caught up.
 func (w handshakeWatchdog) resets(have deviceState, peers []peer, lifetime time.Duration, now time.Time) (all []peerChange) {
 	wanted := make(map[cluster.TunnelKey]bool, len(peers))
 	for _, p := range peers {

@@ -14,7 +14,8 @@ import (
 	"golang.zx2c4.com/wireguard/tun/tuntest"
 )
 
-// futureHandshake is the first word that a node would say to another while its clock is a day ahead.
+// futureHandshake returns the handshake initiation that a node would send with its clock a day
+// ahead.
 func futureHandshake(t *testing.T, from, to *node) []byte {
 	t.Helper()
 	key, err := loadOrCreateKey(from.config.Dir)
@@ -36,7 +37,8 @@ func futureHandshake(t *testing.T, from, to *node) []byte {
 	return packet.Bytes()
 }
 
-// TestPeerRecoversAfterClockStepsBack: a node to which nobody connects comes back from another port, with a clock that is a day earlier than when it last greeted.
+// A node behind NAT returns from another port, with a clock a day earlier than at its last
+// handshake.
 func TestPeerRecoversAfterClockStepsBack(t *testing.T) {
 	t.Parallel()
 	tc := newTestCluster(t)
@@ -52,7 +54,7 @@ func TestPeerRecoversAfterClockStepsBack(t *testing.T) {
 	check(t, err)
 	defer old.Close()
 	initiation := futureHandshake(t, a, b)
-	eventually(t, "an answer to the greeting", time.Minute, func() bool { // one that follows another at once is ignored
+	eventually(t, "an answer to the greeting", time.Minute, func() bool { // WireGuard ignores initiations in quick succession
 		check(t, old.SetDeadline(time.Now().Add(time.Second)))
 		_, err := old.Write(initiation)
 		check(t, err)
@@ -66,9 +68,9 @@ func TestPeerRecoversAfterClockStepsBack(t *testing.T) {
 		t.Fatal("it is not ignored: the test sees nothing")
 	}
 
-	b.restart(func(o *agentConfig) { o.KeyLife = 3 * time.Second }) // the device stays
+	b.restart(func(o *agentConfig) { o.KeyLife = 3 * time.Second }) // the device keeps running
 	eventually(t, "an answer", time.Minute, func() bool {
-		b.command("members") // has it look
+		b.command("members") // triggers a reconcile
 		_, err := a.reaches(at, "hello")
 		return err == nil
 	})

@@ -10,13 +10,13 @@ import (
 )
 
 func TestHandshakeWatchdogResets(t *testing.T) {
-	const between = 15 * time.Second // two looks at the device
+	const between = 15 * time.Second // time between reconciles
 	at := netip.MustParseAddrPort("192.0.2.2:4649")
 	once := func(time.Duration) time.Time { return now }
 	for _, c := range []struct {
 		what  string
 		peer  peer
-		heard func(after time.Duration) time.Time // as the device says it
+		heard func(after time.Duration) time.Time // last handshake reported by the device
 		want  []time.Duration
 	}{
 		{"never heard", peer{endpoint: at, alive: true}, func(time.Duration) time.Time { return time.Time{} }, []time.Duration{0, between, 2 * between}},

@@ -25,7 +25,8 @@ import (
 	"github.com/cluster/cluster/e2e/lan"
 )
 
-// roleEnv is what the test's program is when it is started again: an agent with a tunnel, or the tunnel's process.
+// roleEnv selects the role of a re-executed test binary: an agent or the userspace WireGuard
+// process.
 const roleEnv = "CLUSTER_TUNNEL_TEST"
 
 func TestMain(m *testing.M) {
@@ -45,17 +46,18 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// agentConfig are what an agent of a test is told by files in a folder: who it is, and who else there is.
+// agentConfig configures a test agent.
 type agentConfig struct {
 	Self    cluster.ID
 	Dir     string
 	Subnet  cluster.Subnet
 	Port    uint16
-	Members string        // a file with all members
-	KeyLife time.Duration // 0: the true one
+	Members string        // path of a file that lists all members
+	KeyLife time.Duration // 0 for the default
 }
 
-// runTestAgent runs a tunnel as an agent does. It says its record and then its states, one in a line each time that it reads one.
+// runTestAgent runs a tunnel as an agent would. It prints its record, and then one line of state
+// for each line that it reads.
 func runTestAgent(text string) error {
 	var o agentConfig
 	if err := json.Unmarshal([]byte(text), &o); err != nil {
@@ -63,12 +65,12 @@ func runTestAgent(text string) error {
 	}
 	ctx, end := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer end()
-	var mu sync.Mutex // guards what follows
+	var mu sync.Mutex // guards the variables below
 	var members []cluster.Member
 	known, changed := "", make(chan struct{})
 	ticker := func() {
 		if text, err := os.ReadFile(o.Members); err == nil && string(text) != known {
-			all := map[cluster.ID]cluster.Member{} // a record does not say whose it is
+			all := map[cluster.ID]cluster.Member{} // a record does not include its node ID
 			if err := json.Unmarshal(text, &all); err != nil {
 				panic(err)
 			}
@@ -145,12 +147,12 @@ func runTestAgent(text string) error {
 	}
 }
 
-// node is a machine with an agent that has a tunnel.
+// node is a host with a test agent.
 type node struct {
 	*lan.Machine
 	t       testing.TB
-	at      netip.Addr // where others reach it, if not by the LAN
-	natAddr netip.Addr // valid: nobody connects to it
+	at      netip.Addr // advertised address, if not the LAN address
+	natAddr netip.Addr // valid if the node is behind NAT
 	config  agentConfig
 	record  cluster.Tunnel
 	agent   *exec.Cmd
@@ -158,7 +160,7 @@ type node struct {
 	out     *json.Decoder
 }
 
-// testCluster is nodes on one LAN.
+// testCluster is a set of nodes on one LAN.
 type testCluster struct {
 	t       testing.TB
 	lan     *lan.LAN
@@ -183,7 +185,7 @@ func newTestCluster(t testing.TB, names ...string) *testCluster {
 	return tc
 }
 
-// add starts another node, which the others do not know yet.
+// add starts a node that the others do not know yet.
 func (c *testCluster) add(name string) *node {
 	c.t.Helper()
 	m, err := c.lan.Machine(name)
@@ -210,7 +212,7 @@ func (n *node) start() {
 	check(n.t, err)
 	n.agent = n.Command(context.Background(), self, string(text))
 	n.agent.Env = append(os.Environ(), roleEnv+"=agent")
-	n.agent.Stderr = os.Stderr // which the process of the tunnel has too, and no pipe
+	n.agent.Stderr = os.Stderr // inherited by the WireGuard process, so it must not be a pipe
 	n.in, err = n.agent.StdinPipe()
 	check(n.t, err)
 	out, err := n.agent.StdoutPipe()
@@ -221,7 +223,7 @@ func (n *node) start() {
 	check(n.t, n.out.Decode(&n.record))
 }
 
-// restart gives the node another agent, with other orders.
+// restart restarts the node's agent with a modified configuration.
 func (n *node) restart(change func(*agentConfig)) {
 	n.t.Helper()
 	n.kill()
@@ -237,7 +239,7 @@ func (n *node) kill() {
 	}
 }
 
-// publishMembers tells all agents of each other.
+// publishMembers gives all agents the current member list.
 func (c *testCluster) publishMembers() {
 	c.t.Helper()
 	members := map[cluster.ID]cluster.Member{}
@@ -250,14 +252,14 @@ func (c *testCluster) publishMembers() {
 	}
 	text, err := json.Marshal(members)
 	check(c.t, err)
-	check(c.t, os.WriteFile(c.members+".new", text, 0o600)) // an agent that reads it meanwhile would lose all peers
+	check(c.t, os.WriteFile(c.members+".new", text, 0o600)) // an agent that read a partial file would lose all peers
 	check(c.t, os.Rename(c.members+".new", c.members))
 	for _, n := range c.nodes {
 		n.command("members")
 	}
 }
 
-// command gives the agent a word and returns its tunnel's state then.
+// command sends a command to the agent and returns the resulting tunnel state.
 func (n *node) command(command string) (s State) {
 	n.t.Helper()
 	_, err := fmt.Fprintln(n.in, command)
@@ -266,7 +268,7 @@ func (n *node) command(command string) (s State) {
 	return s
 }
 
-// eventually waits for what should become true soon.
+// eventually waits for a condition and returns how long that took.
 func eventually(t testing.TB, what string, within time.Duration, is func() bool) time.Duration {
 	t.Helper()
 	start := time.Now()
@@ -281,7 +283,7 @@ func eventually(t testing.TB, what string, within time.Duration, is func() bool)
 	return time.Since(start)
 }
 
-// addAllocation is an address of the node's subnet, at which it sends back what it gets.
+// addAllocation starts an echo server on an address in the node's subnet and returns that address.
 func (n *node) addAllocation(number byte, v6 bool) string {
 	n.t.Helper()
 	prefix := n.config.Subnet.IPv4
@@ -291,7 +293,7 @@ func (n *node) addAllocation(number byte, v6 bool) string {
 	bytes := prefix.Addr().AsSlice()
 	bytes[len(bytes)-1] = number
 	address, _ := netip.AddrFromSlice(bytes)
-	check(n.t, n.Do(func() error { // else the LAN leads there, for who asks before the tunnel does
+	check(n.t, n.Do(func() error { // otherwise it would be reachable over the LAN before the tunnel is up
 		return os.WriteFile("/proc/sys/net/ipv4/conf/all/arp_ignore", []byte("1"), 0o644)
 	}))
 	args := []string{"addr", "add", netip.PrefixFrom(address, address.BitLen()).String(), "dev", "lo"}
@@ -305,7 +307,7 @@ func (n *node) addAllocation(number byte, v6 bool) string {
 	return n.serveEcho(address)
 }
 
-// serveEcho sends back what arrives at an address of the machine.
+// serveEcho starts an echo server on an address of the host.
 func (n *node) serveEcho(address netip.Addr) string {
 	n.t.Helper()
 	listener, err := n.Listen(n.t.Context(), "tcp", netip.AddrPortFrom(address, 80).String())
@@ -343,7 +345,7 @@ func (n *node) reachesWithin(address, text string, timeout time.Duration) (netip
 	return conn.LocalAddr().(*net.TCPAddr).AddrPort().Addr(), checkEcho(conn, text, timeout)
 }
 
-// checkEcho sends a text and waits for it to come back.
+// checkEcho sends a text and waits for it to be echoed.
 func checkEcho(conn net.Conn, text string, within time.Duration) error {
 	if err := conn.SetDeadline(time.Now().Add(within)); err != nil {
 		return err
@@ -361,7 +363,8 @@ func checkEcho(conn net.Conn, text string, within time.Duration) error {
 	return nil
 }
 
-// capture begins to listen to all that passes the machine's interface to the LAN. The function that it returns ends that and has the frames.
+// capture starts a packet capture on the host's LAN interface. The returned function stops it and
+// returns the frames.
 func (n *node) capture() func() [][]byte {
 	n.t.Helper()
 	const all = unix.ETH_P_ALL<<8&0xff00 | unix.ETH_P_ALL>>8

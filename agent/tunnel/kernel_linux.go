@@ -1,3 +1,5 @@
+// This file configures the kernel's WireGuard implementation.
+
 package tunnel
 
 import (
@@ -10,7 +12,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// kernelDevice is a device of the kernel's WireGuard.
+// kernelDevice is a kernel WireGuard device.
 type kernelDevice struct{ link string }
 
 func (k kernelDevice) read() (deviceState, error) {
@@ -51,7 +53,7 @@ func (k kernelDevice) apply(c deviceChange) error {
 
 func (kernelDevice) close() {}
 
-// wgConfig is the change in the kernel's words.
+// wgConfig converts a change to wgctrl's format.
 func wgConfig(c deviceChange) wgtypes.Config {
 	var config wgtypes.Config
 	if !c.key.IsZero() {

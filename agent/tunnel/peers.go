@@ -1,3 +1,5 @@
+// This file selects the WireGuard peers and computes the changes to a device.
+
 package tunnel
 
 import (
@@ -9,46 +11,50 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// handshakeTimeout is after which time a peer counts as silent: two that speak agree on new keys every two minutes.
+// handshakeTimeout is the time without a handshake after which a peer counts as silent. Active
+// peers rekey every two minutes.
 const handshakeTimeout = 150 * time.Second
 
-// isSilent reports whether a peer is that was heard then. Devices say that by the clock of the wall: a time far ahead is from before it was set back, and
-// may be long ago.
+// isSilent reports whether a peer's last handshake is too old. Devices report wall clock time, so a
+// time far in the future predates a clock change and may be long ago.
 func isSilent(heard, now time.Time) bool { return now.Sub(heard).Abs() > handshakeTimeout }
 
-// keepaliveInterval is how often peers say something, so that routers on the way go on letting them through.
+// keepaliveInterval is how often peers send keepalives to preserve NAT mappings.
 const keepaliveInterval = 25 * time.Second
 
-// natKeepaliveInterval is that of two nodes to which nobody connects: what they hear of each other decides on their way.
+// natKeepaliveInterval applies between two nodes behind NAT, whose keepalives determine whether
+// they need a relay.
 const natKeepaliveInterval = 10 * time.Second
 
-// peer is another node as it says that it is reached.
+// peer is another node, as described by its gossip record.
 type peer struct {
 	node         cluster.ID
 	name         string
 	key          cluster.TunnelKey
 	subnet       cluster.AddressRange
-	endpoint     netip.AddrPort // zero if it does not say an address
+	endpoint     netip.AddrPort // zero if it advertises no address
 	alive        bool
-	natAddr      netip.Addr // valid: nobody connects to it
+	natAddr      netip.Addr // valid if the node is behind NAT
 	observedAddr netip.AddrPort
 	reachable    []string
 
-	// These are seen from this node; see spread.
-	allowed   []netip.Prefix // to which it carries packets, and from which
+	// These fields are relative to the local node; see assignNextHops.
+	allowed   []netip.Prefix // WireGuard allowed IPs
 	keepalive time.Duration
-	nextHop   cluster.TunnelKey // of the node to which the device sends what is for this one
-	via       string            // the name of the node that carries what is for this one; "": itself
+	nextHop   cluster.TunnelKey // key of the peer to which traffic for this node is sent
+	via       string            // name of the relay; "" if direct
 }
 
-// peerOf is a member that has a tunnel.
+// peerOf converts a member that has a tunnel.
 func peerOf(m cluster.Member) peer {
 	return peer{node: m.Node, name: m.Name, key: m.Tunnel.Key, subnet: m.Tunnel.Subnet.AddressRange, endpoint: endpointOf(m.Record),
 		alive: m.State == cluster.MemberAlive, natAddr: m.Behind, observedAddr: m.Tunnel.Seen, reachable: m.Tunnel.Heard}
 }
 
-// peersOf are the other nodes whose allocations have networks, by name. Of two with one subnet it is the older one, until the leader has given the other
-// another: a node that says what cannot be true is none. Those that do not answer gossip are peers all the same, as their allocations may live.
+// peersOf returns the other nodes with allocation networks, sorted by name. If two have the same
+// subnet, the older assignment wins until the leader reassigns the other. Nodes with invalid
+// records are skipped. Nodes that are dead in gossip remain peers, because their allocations may
+// still run.
 func peersOf(self cluster.ID, own cluster.Subnet, members []cluster.Member) []peer {
 	members = slices.DeleteFunc(slices.Clone(members), func(m cluster.Member) bool {
 		return m.Node == self || m.Tunnel == nil || m.Left || m.State == cluster.MemberLeft || m.Tunnel.Port == 0 || m.Tunnel.Key.IsZero() ||
@@ -67,7 +73,7 @@ func peersOf(self cluster.ID, own cluster.Subnet, members []cluster.Member) []pe
 	return all
 }
 
-// endpointOf is where others reach the node.
+// endpointOf returns the node's advertised tunnel endpoint.
 func endpointOf(r cluster.Record) netip.AddrPort {
 	address := r.Address
 	if rpc, err := netip.ParseAddrPort(r.RPC); err == nil {
@@ -79,14 +85,14 @@ func endpointOf(r cluster.Record) netip.AddrPort {
 	return netip.AddrPortFrom(address.Unmap(), r.Tunnel.Port)
 }
 
-// deviceState is WireGuard on this machine as it is.
+// deviceState is the current state of the local WireGuard device.
 type deviceState struct {
-	key   cluster.TunnelKey // the private one
+	key   cluster.TunnelKey // private key
 	port  uint16
 	peers map[cluster.TunnelKey]peerStatus
 }
 
-// peerStatus is what a device knows of a peer.
+// peerStatus is a device's state for one peer.
 type peerStatus struct {
 	endpoint       netip.AddrPort
 	allowed        []netip.Prefix
@@ -95,26 +101,27 @@ type peerStatus struct {
 	sent, received uint64
 }
 
-// deviceChange is what is to become otherwise on a device. What is zero stays as it is.
+// deviceChange is an update to a device. Zero fields are left unchanged.
 type deviceChange struct {
 	key   cluster.TunnelKey
 	port  uint16
 	peers []peerChange
 }
 
-// peerChange makes, changes or removes a peer.
+// peerChange adds, updates or removes a peer.
 type peerChange struct {
 	key       cluster.TunnelKey
 	remove    bool
-	endpoint  netip.AddrPort // zero: it stays
-	allowed   []netip.Prefix // nil: they stay
-	keepalive time.Duration  // 0: it stays
+	endpoint  netip.AddrPort // zero means unchanged
+	allowed   []netip.Prefix // nil means unchanged
+	keepalive time.Duration  // 0 means unchanged
 }
 
 func (c deviceChange) isEmpty() bool { return c.key.IsZero() && c.port == 0 && len(c.peers) == 0 }
 
-// diffDevice is what makes the device one with these peers. Where a peer that speaks is, the device knows better than its record, as for one behind a router;
-// a silent one is looked for where it says that it is.
+// diffDevice returns the change that gives the device this key, port and peers. An active peer
+// keeps the endpoint that the device learned, which matters behind NAT. A silent peer is reset to
+// its advertised endpoint.
 func diffDevice(have deviceState, key cluster.TunnelKey, port uint16, want []peer, now time.Time) (c deviceChange) {
 	if have.key != key {
 		c.key = key
@@ -147,7 +154,7 @@ func diffDevice(have deviceState, key cluster.TunnelKey, port uint16, want []pee
 		}
 	}
 	slices.SortFunc(gone, func(a, b peerChange) int { return slices.Compare(a.key[:], b.key[:]) })
-	c.peers = append(gone, c.peers...) // first: another may have their addresses now
+	c.peers = append(gone, c.peers...) // remove first: another peer may have their addresses now
 	return c
 }
 

@@ -16,7 +16,7 @@ import (
 
 var now = time.Unix(2_000_000_000, 0)
 
-// testMember is a member with a tunnel.
+// testMember returns a member with a tunnel.
 func testMember(number byte, name, v4 string, given int64, change func(*cluster.Member)) cluster.Member {
 	within := cluster.AddressRange{IPv4: netip.MustParsePrefix("10.130.0.0/16")}
 	m := cluster.Member{State: cluster.MemberAlive, Record: cluster.Record{Node: cluster.ID{number}, Name: name, Address: netip.AddrFrom4([4]byte{192, 0, 2, number}), Tunnel: &cluster.Tunnel{

@@ -9,63 +9,66 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// A path may drop what is too large for it and tell nobody. So a node finds out what each takes (RFC 8899): it sends probes of several sizes through the
-// tunnel, which the kernel at the other end sends back, and the largest that returns is the MTU of the route to that peer.
+// This file implements path MTU discovery (RFC 8899) for paths that silently drop large packets. A
+// node sends probes of several sizes through the tunnel, and the peer's kernel echoes them. The
+// largest probe that returns becomes the MTU of the route to that peer.
 
-// Sizes of probes, in bytes.
+// Steps between probe sizes, in bytes.
 const (
-	coarseStep = 64 // between probes, where the size is not known at all
-	fineStep   = 16 // between those that follow: WireGuard pads packets to multiples of it
+	coarseStep = 64 // across the whole range
+	fineStep   = 16 // near the known size; WireGuard pads packets to multiples of 16
 )
 
 const (
-	// probeInterval is the time between one handful of probes and the next.
+	// probeInterval is the time between rounds of probes.
 	probeInterval = 500 * time.Millisecond
-	// maxFailedRounds is after how many that bring nothing larger a search ends.
+	// maxFailedRounds is the number of rounds without a larger reply after which a search ends.
 	maxFailedRounds = 4
-	// maxSearches bounds how many paths are searched at once.
+	// maxSearches limits how many paths are searched concurrently.
 	maxSearches = 16
 
-	// A path may change unseen, so it is searched anew when so many bytes were sent by it, as a connection does that stands still, but not before it has rested.
+	// A path can change unnoticed, so it is searched again after reprobeBytes of traffic, which a
+	// stalled connection's retransmissions reach, but no sooner than minReprobeInterval.
 	reprobeBytes       = 4 << 10
 	minReprobeInterval = 4 * time.Second
-	// pmtuCheckInterval is how often it is asked whether one is due.
+	// pmtuCheckInterval is how often to check whether a search is due.
 	pmtuCheckInterval = 5 * time.Second
 )
 
-// probe is a packet to a peer's own address, or the one that came back from there.
+// probe is an echo request to a peer's own address, or its reply.
 type probe struct {
 	peer netip.Addr
 	size int
 }
 
-// pathState is what is known of the way to one peer.
+// pathState is the MTU state of the path to one peer.
 type pathState struct {
-	mtu int // of packets in the tunnel
+	mtu int // inside the tunnel
 
-	hop        firstHop    // of the last search, as it began
-	searchedAt time.Time   // when it ended
-	sent       uint64      // bytes to the carrier until then
-	search     *pmtuSearch // nil: there is none now
+	hop        firstHop    // at the start of the last search
+	searchedAt time.Time   // end of the last search
+	sent       uint64      // bytes sent to the next hop at that time
+	search     *pmtuSearch // nil if no search is running
 }
 
-// firstHop is where packets to a peer go first.
+// firstHop is the peer and endpoint to which packets for a destination are sent.
 type firstHop struct {
 	nextHop  cluster.TunnelKey
 	endpoint netip.AddrPort
 }
 
-// pmtuSearch is for the largest probe that returns.
+// pmtuSearch is a search for the largest probe that returns.
 type pmtuSearch struct {
-	previousMTU  int // the MTU until now
-	largestAcked int // the largest so far
-	failedRounds int // rounds since it came
+	previousMTU  int
+	largestAcked int // size of the largest reply so far
+	failedRounds int // rounds since that reply
 }
 
-// pathTable are those to all peers.
+// pathTable holds the path state of all peers.
 type pathTable map[cluster.TunnelKey]*pathState
 
-// syncPeers has a path for each of the peers and for no other. A new one begins with the MTU that the route to its peer has, if it has one.
+// syncPeers adds and removes paths to match the peers. A new path starts with the MTU of its
+// existing route, if any.
 func (all pathTable) syncPeers(peers []peer, routed map[netip.Prefix]int) {
 	wanted := make(map[cluster.TunnelKey]bool, len(peers))
 	for _, p := range peers {
@@ -80,7 +83,7 @@ func (all pathTable) syncPeers(peers []peer, routed map[netip.Prefix]int) {
 	}
 }
 
-// mtuOf is that of the way to a subnet, where routes have these.
+// mtuOf returns the MTU for a subnet, given the MTUs of the routes.
 func mtuOf(subnet cluster.AddressRange, routed map[netip.Prefix]int) int {
 	for _, prefix := range subnet.Prefixes() {
 		if mtu := routed[prefix]; mtu != 0 {
@@ -90,7 +93,8 @@ func mtuOf(subnet cluster.AddressRange, routed map[netip.Prefix]int) int {
 	return MTU
 }
 
-// advance is one round: it takes in the probes that have returned, and says which are to be sent, none if no path is searched, and whose MTU has changed.
+// advance runs one round. It consumes the replies, and returns the probes to send and the peers
+// whose MTU changed. It returns no probes if no search is running.
 func (all pathTable) advance(d deviceState, peers []peer, replies []probe, now time.Time) (send []probe, changed []peer) {
 	largest := map[netip.Addr]int{}
 	for _, back := range replies {
@@ -121,16 +125,17 @@ func (all pathTable) advance(d deviceState, peers []peer, replies []probe, now t
 	return send, changed
 }
 
-// isSearchDue reports whether it is time for a search, by what the device knows of the peer that carries the packets. One that is silent gets none: the
-// device would hold its probes in memory until there are keys.
+// isSearchDue reports whether to start a search, given the status of the next hop. A silent peer is
+// not probed, because the device would queue the probes until the next handshake.
 func (p *pathState) isSearchDue(nextHop cluster.TunnelKey, c peerStatus, now time.Time) bool {
 	if isSilent(c.lastHandshake, now) || now.Sub(p.searchedAt) < minReprobeInterval {
 		return false
 	}
-	return p.hop != firstHop{nextHop, c.endpoint} || c.sent >= p.sent+reprobeBytes || c.sent < p.sent // the last: it was made anew
+	return p.hop != firstHop{nextHop, c.endpoint} || c.sent >= p.sent+reprobeBytes || c.sent < p.sent // a lower count means that the peer was recreated
 }
 
-// finishSearch ends the search, and reports whether the MTU has changed. Where nothing came back it stays: that says nothing of sizes.
+// finishSearch ends the search and reports whether the MTU changed. If no probe returned, the MTU
+// is kept, because that says nothing about sizes.
 func (p *pathState) finishSearch(sent uint64, now time.Time) (changed bool) {
 	before := p.mtu
 	p.mtu = cmp.Or(p.search.largestAcked, before)
@@ -138,7 +143,8 @@ func (p *pathState) finishSearch(sent uint64, now time.Time) (changed bool) {
 	return p.mtu != before
 }
 
-// recordRound takes in the size of the largest probe that returned in a round, 0 if none did, and reports whether the search goes on.
+// recordRound records the size of a round's largest reply, or 0 for none, and reports whether the
+// search continues.
 func (s *pmtuSearch) recordRound(size int) bool {
 	if s.failedRounds++; size > s.largestAcked {
 		s.largestAcked, s.failedRounds = size, 0
@@ -146,8 +152,9 @@ func (s *pmtuSearch) recordRound(size int) bool {
 	return s.largestAcked < MTU && s.largestAcked != s.previousMTU && s.failedRounds < maxFailedRounds
 }
 
-// probes are those of the next round, the largest first. Until one has returned they ask whether all is as before, which is all that most searches need. Then
-// they are all larger than what passes, and close together just above it: so one that is lost by chance is sent again.
+// probes returns the next round's probes, largest first. Until the first reply they only check
+// whether the MTU is unchanged, which is all that most searches need. After that, all are larger
+// than largestAcked and closely spaced just above it, so a randomly lost probe is sent again.
 func (s *pmtuSearch) probes(to netip.Addr) (all []probe) {
 	for size := MTU; size >= LeastMTU && size > s.largestAcked; size -= fineStep {
 		initial := size == MTU || size == s.previousMTU+fineStep || size == s.previousMTU || size == LeastMTU

@@ -14,7 +14,7 @@ import (
 	"github.com/cluster/cluster/e2e/lan"
 )
 
-// echoMegabyte sends a megabyte, which must come back.
+// echoMegabyte sends a megabyte and checks that it is echoed.
 func echoMegabyte(t *testing.T, conn net.Conn) {
 	t.Helper()
 	sent := make([]byte, 1<<20)
@@ -22,14 +22,14 @@ func echoMegabyte(t *testing.T, conn net.Conn) {
 	check(t, conn.SetDeadline(time.Now().Add(2*time.Minute)))
 	var writer sync.WaitGroup
 	defer writer.Wait()
-	writer.Go(func() { conn.Write(sent) }) // what fails does not come back
+	writer.Go(func() { conn.Write(sent) }) // a write error shows up as missing data
 	back := make([]byte, len(sent))
 	if n, err := io.ReadFull(conn, back); err != nil || !bytes.Equal(back, sent) {
 		t.Fatalf("%d of %d bytes came back: %v", n, len(sent), err)
 	}
 }
 
-// waitForMTU waits until packets to the node's only peer have that size.
+// waitForMTU waits until the path to the node's only peer has this MTU.
 func (n *node) waitForMTU(mtu int) {
 	n.t.Helper()
 	eventually(n.t, "the MTU of "+n.Name, time.Minute, func() bool {
@@ -38,20 +38,20 @@ func (n *node) waitForMTU(mtu int) {
 	})
 }
 
-// TestLowMTUPathIsNotBlackHole: the way between two machines takes less than a full packet of the tunnel, and a download passes all the same.
+// A download succeeds even if the path between two hosts cannot carry a full tunnel packet.
 func TestLowMTUPathIsNotBlackHole(t *testing.T) {
 	t.Parallel()
 	const narrow = "ip route add $a dev eth0 mtu lock 1200; ip route add $b dev eth0 mtu lock 1200"
 	for name, c := range map[string]struct {
-		ends, router string // scripts
-		v6, inside6  bool   // between the machines; all that the cluster has
-		silent       int    // what is larger is lost
+		ends, router string // shell scripts
+		v6, inside6  bool   // IPv6 between the hosts; IPv6-only overlay
+		silent       int    // larger packets are dropped silently
 		mtu          int
 	}{
 		"their own interfaces":       {ends: "ip link set eth0 mtu 1280", mtu: MTU},
 		"their own, by IPv6":         {ends: "ip link set eth0 mtu 1280", v6: true, mtu: MTU},
 		"a router":                   {router: narrow, mtu: MTU},
-		"a router that tells nobody": {router: narrow + "; ip rule add iif lo ipproto 1 blackhole", mtu: MTU}, // ICMP, whose name not every machine knows
+		"a router that tells nobody": {router: narrow + "; ip rule add iif lo ipproto 1 blackhole", mtu: MTU}, // protocol 1 is ICMP; not every host knows the name
 		"in silence":                 {silent: 1200, mtu: 1136},
 		"in silence, by IPv6":        {silent: 1280, v6: true, mtu: 1200},
 		"in silence, IPv6 inside":    {silent: 1300, inside6: true, mtu: 1232},
@@ -88,7 +88,8 @@ func TestLowMTUPathIsNotBlackHole(t *testing.T) {
 	}
 }
 
-// TestMTUFollowsPathChanges under an open connection, in one direction: it goes on, the next agent knows what was found, and a path that is wide again is used so.
+// The path MTU drops in one direction under an open connection. The connection continues, the next
+// agent keeps the discovered MTU, and the MTU is restored when the path recovers.
 func TestMTUFollowsPathChanges(t *testing.T) {
 	t.Parallel()
 	tc := newTestCluster(t, "a", "b")
@@ -103,7 +104,7 @@ func TestMTUFollowsPathChanges(t *testing.T) {
 
 	a.kill()
 	a.run("echo 1 >/proc/sys/net/ipv4/icmp_echo_ignore_all")
-	b.run("echo 1 >/proc/sys/net/ipv4/icmp_echo_ignore_all") // so that it cannot be found anew
+	b.run("echo 1 >/proc/sys/net/ipv4/icmp_echo_ignore_all") // prevent rediscovery
 	a.start()
 	tc.publishMembers()
 	echoMegabyte(t, a.connect(b.addAllocation(6, true)))

@@ -1,3 +1,5 @@
+// This file sends and receives the ICMP probes for path MTU discovery.
+
 package tunnel
 
 import (
@@ -12,22 +14,23 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// prober sends probes through the tunnel, as echo requests, and keeps those that return until it is asked. It never waits.
+// prober sends probes through the tunnel as ICMP echo requests. Replies stay in the socket until
+// they are read. It never blocks.
 type prober struct {
 	socket int
-	id     int // tells its echoes from those of others
+	id     int // ICMP echo ID that identifies our replies
 	icmpFamily
 }
 
-// icmpFamily is what differs between the two families of addresses.
+// icmpFamily holds the parameters that differ between IPv4 and IPv6.
 type icmpFamily struct {
 	family, protocol int
 	request, reply   icmp.Type
-	headerLen        int     // bytes before the message
-	noFragment       sockopt // has packets leave in one piece, whatever their route takes
+	headerLen        int     // IP header length in bytes
+	noFragment       sockopt // sends packets unfragmented, regardless of the route's MTU
 }
 
-// sockopt is one of a socket.
+// sockopt is a socket option and its value.
 type sockopt struct{ level, name, value int }
 
 var (
@@ -38,12 +41,13 @@ var (
 )
 
 const (
-	echoHeaderLen = 8 // bytes of a message before its data
-	// maxRepliesPerRound bounds the packets that are read in one round: many times what is sent in one.
+	echoHeaderLen = 8
+	// maxRepliesPerRound limits the packets read in one round. It is many times the number sent.
 	maxRepliesPerRound = 1024
 )
 
-// openProber is one for addresses like this one. What it sends goes by the interface, also where a network of the machine has the same addresses.
+// openProber opens a prober for the address family of sample. It binds to the interface, so probes
+// use the tunnel even if a host network overlaps.
 func openProber(link string, sample netip.Addr) (*prober, error) {
 	p := &prober{id: rand.N(1 << 16), icmpFamily: icmpV4}
 	if sample.Is6() {
@@ -58,12 +62,12 @@ func openProber(link string, sample netip.Addr) (*prober, error) {
 		return nil, fmt.Errorf("set up ICMP socket: %w", err)
 	}
 	for _, buffer := range []int{unix.SO_RCVBUFFORCE, unix.SO_SNDBUFFORCE} {
-		unix.SetsockoptInt(p.socket, unix.SOL_SOCKET, buffer, 1<<19) // where that is not allowed some probes are lost, and sent again
+		unix.SetsockoptInt(p.socket, unix.SOL_SOCKET, buffer, 1<<19) // if this is not permitted, some probes are lost and sent again
 	}
 	return p, nil
 }
 
-// send sends the probes. One that cannot leave is one that does not return.
+// send sends the probes. A probe that cannot be sent counts as lost.
 func (p *prober) send(all []probe) {
 	for _, one := range all {
 		message := icmp.Message{Type: p.request, Body: &icmp.Echo{ID: p.id, Seq: one.size, Data: make([]byte, one.size-p.headerLen-echoHeaderLen)}}
@@ -71,13 +75,13 @@ func (p *prober) send(all []probe) {
 		if one.peer.Is4() {
 			to = &unix.SockaddrInet4{Addr: one.peer.As4()}
 		}
-		if packet, err := message.Marshal(nil); err == nil { // the checksum of IPv6 is the kernel's
+		if packet, err := message.Marshal(nil); err == nil { // the kernel computes the ICMPv6 checksum
 			unix.Sendto(p.socket, packet, 0, to)
 		}
 	}
 }
 
-// readReplies are the probes that have come back since the last call.
+// readReplies returns the probes that were echoed since the last call.
 func (p *prober) readReplies() (all []probe) {
 	buffer := make([]byte, 2*MTU)
 	for range maxRepliesPerRound {
@@ -87,7 +91,7 @@ func (p *prober) readReplies() (all []probe) {
 		}
 		packet, peer := buffer[:n], netip.Addr{}
 		switch from := from.(type) {
-		case *unix.SockaddrInet4: // comes with its head
+		case *unix.SockaddrInet4: // includes the IP header
 			packet, peer = packet[min(n, p.headerLen):], netip.AddrFrom4(from.Addr)
 		case *unix.SockaddrInet6:
 			peer = netip.AddrFrom16(from.Addr)
@@ -99,7 +103,8 @@ func (p *prober) readReplies() (all []probe) {
 	return all
 }
 
-// parseReply is that of the probe which the message answers; false: it answers none of this prober's.
+// parseReply returns the size of the probe that a packet answers, or false if it is not a reply to
+// this prober.
 func (p *prober) parseReply(packet []byte) (size int, is bool) {
 	message, err := icmp.ParseMessage(p.protocol, packet)
 	if err != nil || message.Type != p.reply {

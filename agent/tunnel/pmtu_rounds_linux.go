@@ -1,3 +1,5 @@
+// This file schedules the rounds of path MTU discovery between reconciles.
+
 package tunnel
 
 import (
@@ -5,7 +7,7 @@ import (
 	"time"
 )
 
-// nextRound tells when it is time for round; nil while no device is held.
+// nextRound returns a channel that fires when probeRound is due, or nil while no device is open.
 func (r *runner) nextRound() <-chan time.Time {
 	if r.device == nil {
 		return nil
@@ -13,13 +15,14 @@ func (r *runner) nextRound() <-chan time.Time {
 	return time.After(time.Until(r.roundAt))
 }
 
-// probeRound takes the searches of paths one round further, and reports whether the MTU of one has changed, which the next step gives to its route.
+// probeRound advances all MTU searches by one round and reports whether an MTU changed. The next
+// reconcile applies it to the route.
 func (r *runner) probeRound() bool {
 	now := time.Now()
 	r.roundAt = now.Add(pmtuCheckInterval)
 	have, err := r.device.read()
 	if err != nil {
-		return false // the next step finds that, too, and mends it
+		return false // the next reconcile sees the same error and repairs it
 	}
 	var replies []probe
 	if r.prober != nil {
@@ -41,7 +44,8 @@ func (r *runner) probeRound() bool {
 	return len(changed) > 0
 }
 
-// sendProbes reports whether the probes could be sent. The tunnel works without, on nearly every path.
+// sendProbes reports whether the probes could be sent. The tunnel works without them on nearly
+// every path.
 func (r *runner) sendProbes(probes []probe) bool {
 	if r.prober == nil {
 		var err error

@@ -10,20 +10,20 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// pathSim are the paths of a node as they truly are, beside what it knows of them.
+// pathSim simulates a node's real paths alongside its knowledge of them.
 type pathSim struct {
 	peers  []peer
 	device deviceState
 	known  pathTable
 	now    time.Time
 
-	largest  int        // that returns
-	loss     float64    // of the others
-	rng      *rand.Rand // for that
-	late     int        // rounds after the next in which they return
+	largest  int     // size of the largest probe that returns
+	loss     float64 // loss rate of smaller probes
+	rng      *rand.Rand
+	late     int // extra rounds of delay for replies
 	inFlight [][]probe
-	sent     int  // bytes, to all
-	gone     bool // no more keys are agreed on
+	sent     int  // total probe bytes
+	gone     bool // handshakes have stopped
 }
 
 func newPathSim(count, largest int) *pathSim {
@@ -37,7 +37,7 @@ func newPathSim(count, largest int) *pathSim {
 	return l
 }
 
-// updatePeers changes what the device knows of each peer.
+// updatePeers modifies the device's status of every peer.
 func (s *pathSim) updatePeers(change func(*peerStatus)) {
 	for key, c := range s.device.peers {
 		change(&c)
@@ -45,7 +45,7 @@ func (s *pathSim) updatePeers(change func(*peerStatus)) {
 	}
 }
 
-// advance lets time pass, in which instances send so many bytes to each peer in a round.
+// advance simulates d, with traffic bytes sent to each peer per round.
 func (s *pathSim) advance(d time.Duration, traffic uint64) {
 	for range d / probeInterval {
 		var replies, back []probe
@@ -67,7 +67,7 @@ func (s *pathSim) advance(d time.Duration, traffic uint64) {
 	}
 }
 
-// countWrongMTU is how many paths have another MTU.
+// countWrongMTU returns the number of paths with a different MTU.
 func (s *pathSim) countWrongMTU(mtu int) (n int) {
 	for _, p := range s.known {
 		if p.mtu != mtu {
@@ -94,7 +94,7 @@ func TestSearchRestartConditions(t *testing.T) {
 	relayed := func(l *pathSim) { l.peers[0].nextHop = l.peers[1].key }
 	for _, c := range []struct {
 		what          string
-		before, after int // that pass
+		before, after int // real path MTU
 		apply         func(*pathSim)
 		want          int
 	}{
@@ -121,9 +121,10 @@ func TestSearchRestartConditions(t *testing.T) {
 	}
 }
 
-// TestProbeTrafficIsLimited counts the bytes of probes to one peer in ten minutes, long after the first search.
+// TestProbeTrafficIsLimited counts the probe bytes to one peer over ten minutes, long after the
+// first search.
 func TestProbeTrafficIsLimited(t *testing.T) {
-	const idle, busy = 2, 1 << 20 // bytes in a round: keepalives and new keys are less than the first
+	const idle, busy = 2, 1 << 20 // bytes per round; keepalives and handshakes stay below idle
 	for _, c := range []struct {
 		what    string
 		largest int
@@ -156,7 +157,7 @@ func TestAllBusyPathsAreSearched(t *testing.T) {
 	}
 }
 
-// TestPacketLossDoesNotLowerMTU: where one packet of ten is lost in each direction, hardly a path is taken for narrow, and none for much narrower.
+// With 10 % loss in each direction, almost no path gets a lower MTU, and none a much lower one.
 func TestPacketLossDoesNotLowerMTU(t *testing.T) {
 	l := newPathSim(1000, MTU)
 	l.loss = 1 - 0.9*0.9

@@ -1,3 +1,5 @@
+// This file implements the reconcile loop of the WireGuard tunnel.
+
 package tunnel
 
 import (
@@ -15,25 +17,28 @@ import (
 )
 
 const (
-	// reconcileInterval is how often all is looked at without a reason: what others removed is made again, silent peers are looked for where they say they are.
+	// reconcileInterval is the period of routine reconciles, which restore removed state and reset
+	// the endpoints of silent peers.
 	reconcileInterval = 15 * time.Second
 
-	// natReconcileInterval is look for a node to which nobody connects.
+	// natReconcileInterval replaces reconcileInterval on a node behind NAT.
 	natReconcileInterval = 5 * time.Second
 
 	minRetryDelay = 200 * time.Millisecond
 	maxRetryDelay = 30 * time.Second
 )
 
-// wgDevice is WireGuard on this machine, by the kernel or a process. It may be used concurrently.
+// wgDevice is the local WireGuard device, in the kernel or in userspace. It is safe for concurrent
+// use.
 type wgDevice interface {
 	read() (deviceState, error)
 	apply(deviceChange) error
-	close() // leaves it as it is
+	close() // leaves the device running
 }
 
-// Run has the tunnel be there while Use says that allocations have networks and others have some too, until ctx ends. Then it stays as it is: what it
-// carries goes on. Faults are told in the log and by State, and tried again.
+// Run maintains the tunnel until ctx is done. The tunnel exists while [Tunnel.Use] has set a subnet
+// and other nodes have allocation networks too. It keeps carrying traffic after Run returns. Errors
+// are logged, reported by State and retried.
 func (t *Tunnel) Run(ctx context.Context) error {
 	r := &runner{Tunnel: t, watchdog: handshakeWatchdog{}, lastSeen: lastSeen{}, paths: pathTable{}}
 	defer r.closeDevice()
@@ -44,14 +49,14 @@ func (t *Tunnel) Run(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return nil
 		}
-		if err != nil && r.hasProcessExited() && crashes < 3 { // while it was asked
+		if err != nil && r.hasProcessExited() && crashes < 3 { // the process exited during a request
 			crashes++
 			r.closeDevice()
 			continue
 		}
 		t.setError(err)
 		if err != nil {
-			r.closeDevice() // what is held may be what is broken
+			r.closeDevice() // the connection itself may be broken
 			wait, retry = retry, min(2*retry, maxRetryDelay)
 		} else {
 			retry, crashes = minRetryDelay, 0
@@ -62,7 +67,7 @@ func (t *Tunnel) Run(ctx context.Context) error {
 	}
 }
 
-// await returns when it is time for the next step, after wait at the latest. Meanwhile it searches paths.
+// await runs MTU probe rounds until the next reconcile is due, for at most wait.
 func (r *runner) await(ctx context.Context, wait time.Duration, changed, members <-chan struct{}) {
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
@@ -82,29 +87,29 @@ func (r *runner) await(ctx context.Context, wait time.Duration, changed, members
 	}
 }
 
-// runner is what Run alone knows.
+// runner holds the state that only Run uses.
 type runner struct {
 	*Tunnel
-	device         wgDevice  // nil: none is held
-	unusedSince    time.Time // since when no allocation has a network; zero: one has
+	device         wgDevice  // nil if not open
+	unusedSince    time.Time // when the last allocation network was removed; zero while one exists
 	warnedOverlaps []netip.Prefix
-	routedRange    cluster.AddressRange // to which packets are led; zero: not known
+	routedRange    cluster.AddressRange // zero if unknown
 
 	watchdog    handshakeWatchdog
-	nextResetAt time.Time // before which nobody is greeted anew
+	nextResetAt time.Time // no handshake is reset before this time
 	lastSeen    lastSeen
 
-	peers       []peer // of the last step, each of which has a path
+	peers       []peer // from the last reconcile; each has an entry in paths
 	paths       pathTable
-	prober      *prober   // nil: no path is searched
-	roundAt     time.Time // when the next round is
-	probeWarned bool      // it was told that there can be none
+	prober      *prober   // nil if no search is running
+	roundAt     time.Time // time of the next probe round
+	probeWarned bool      // the failure to open a prober was logged
 }
 
-// idleInterval is as good as for ever: news wake Run.
+// idleInterval is effectively forever; changes wake Run.
 const idleInterval = 24 * time.Hour
 
-// reconcile brings the machine to what is wanted, and returns when to look again.
+// reconcile brings the host to the desired state and returns the delay until the next call.
 func (r *runner) reconcile(ctx context.Context) (next time.Duration, err error) {
 	r.mu.Lock()
 	subnet, key := r.subnet, r.key
@@ -133,7 +138,7 @@ func (r *runner) reconcile(ctx context.Context) (next time.Duration, err error) 
 			return 0, err
 		}
 	}
-	if err := r.syncNetwork(link, subnet, peers); err != nil { // first, or packets would leave by the default route, as they are
+	if err := r.syncNetwork(link, subnet, peers); err != nil { // first, or packets would leave unencrypted by the default route
 		return 0, err
 	}
 	if r.device == nil {
@@ -156,7 +161,7 @@ func (r *runner) reconcile(ctx context.Context) (next time.Duration, err error) 
 	c := diffDevice(have, key, r.config.Port, peers, now)
 	if !now.Before(r.nextResetAt) {
 		if c.peers = append(c.peers, r.watchdog.resets(have, peers, r.sessionLifetime, now)...); len(c.peers) > 0 {
-			r.nextResetAt = now.Add(handshakeRetryDelay + rand.N(handshakeRetryDelay)) // or both ends would greet at once again
+			r.nextResetAt = now.Add(handshakeRetryDelay + rand.N(handshakeRetryDelay)) // jitter keeps the two ends from colliding again
 		}
 	}
 	if !c.isEmpty() {
@@ -165,7 +170,7 @@ func (r *runner) reconcile(ctx context.Context) (next time.Duration, err error) 
 		}
 	}
 	if r.peers = peers; r.prober == nil {
-		r.roundAt = now // one may be new
+		r.roundAt = now // a peer may be new
 	}
 	switch {
 	case r.nextResetAt.After(now):
@@ -176,7 +181,7 @@ func (r *runner) reconcile(ctx context.Context) (next time.Duration, err error) 
 	return reconcileInterval, nil
 }
 
-// selfPeer is this node as others see it.
+// selfPeer returns this node as other nodes see it.
 func (t *Tunnel) selfPeer() peer {
 	self := peer{node: t.config.Self}
 	if t.config.Behind != nil {
@@ -188,9 +193,9 @@ func (t *Tunnel) selfPeer() peer {
 	return self
 }
 
-// syncNetwork has packets find their way to the peers.
+// syncNetwork configures the interface and the routes to the peers.
 func (r *runner) syncNetwork(link netlink.Link, subnet cluster.Subnet, peers []peer) error {
-	if r.routedRange != subnet.Range && r.routedRange != (cluster.AddressRange{}) { // another was chosen: what led to the old one is in the way of others
+	if r.routedRange != subnet.Range && r.routedRange != (cluster.AddressRange{}) { // the range changed, and the old routes could shadow other networks
 		if err := r.removeRouting(r.tableNumber()); err != nil {
 			return fmt.Errorf("remove old addresses: %w", err)
 		}
@@ -201,7 +206,7 @@ func (r *runner) syncNetwork(link netlink.Link, subnet cluster.Subnet, peers []p
 		return err
 	}
 	var routed map[netip.Prefix]int
-	if len(r.paths) == 0 { // what an earlier agent has found holds until it is found anew
+	if len(r.paths) == 0 { // keep the previous agent's MTUs until they are rediscovered
 		var err error
 		if routed, err = r.routedMTUs(); err != nil {
 			return err
@@ -212,7 +217,7 @@ func (r *runner) syncNetwork(link netlink.Link, subnet cluster.Subnet, peers []p
 	if err != nil {
 		return err
 	}
-	if err := r.removeOldTable(); err != nil { // only now, or packets would leave by the default route meanwhile
+	if err := r.removeOldTable(); err != nil { // only now, or packets would use the default route in between
 		return err
 	}
 	for _, p := range overlaps {
@@ -228,7 +233,7 @@ func (r *runner) syncNetwork(link netlink.Link, subnet cluster.Subnet, peers []p
 	return nil
 }
 
-// openDevice takes hold of what encrypts.
+// openDevice connects to the WireGuard device, and starts the userspace process if needed.
 func (r *runner) openDevice(ctx context.Context, link netlink.Link) (wgDevice, error) {
 	if isKernelWireGuard(link) {
 		return kernelDevice{r.config.Link}, nil
@@ -238,12 +243,12 @@ func (r *runner) openDevice(ctx context.Context, link netlink.Link) (wgDevice, e
 	}
 	p, err := r.ensureProcess(ctx)
 	if err != nil {
-		return nil, err // and not p: it would be a device that is none
+		return nil, err // returning p would give a non-nil interface
 	}
 	return p, nil
 }
 
-// removeIfIdle takes the tunnel away when it has not been needed for long enough.
+// removeIfIdle removes the tunnel once it has been unused for Config.Linger.
 func (r *runner) removeIfIdle(exists bool) (time.Duration, error) {
 	if r.unusedSince.IsZero() {
 		r.unusedSince = time.Now()
@@ -265,7 +270,7 @@ func (r *runner) removeIfIdle(exists bool) (time.Duration, error) {
 	return idleInterval, r.Remove()
 }
 
-// closeDevice lets go of what encrypts, which goes on.
+// closeDevice disconnects from the device, which keeps running.
 func (r *runner) closeDevice() {
 	r.closeProber()
 	if r.device != nil {
@@ -274,7 +279,7 @@ func (r *runner) closeDevice() {
 	}
 }
 
-// hasProcessExited reports whether the process has ended that encrypts.
+// hasProcessExited reports whether the userspace process has exited.
 func (r *runner) hasProcessExited() bool {
 	select {
 	case <-r.processExited():
@@ -284,7 +289,8 @@ func (r *runner) hasProcessExited() bool {
 	}
 }
 
-// processExited is closed when the process has ended that encrypts; nil if none does.
+// processExited returns a channel that is closed when the userspace process exits. It returns nil
+// if no such process is connected.
 func (r *runner) processExited() <-chan struct{} {
 	if p, ok := r.device.(*userspaceDevice); ok {
 		return p.exited
@@ -292,7 +298,7 @@ func (r *runner) processExited() <-chan struct{} {
 	return nil
 }
 
-// setError keeps what is wrong, and logs it when it begins, changes and ends.
+// setError stores the last error, and logs when it appears, changes or clears.
 func (t *Tunnel) setError(err error) {
 	t.mu.Lock()
 	before := t.lastErr
@@ -306,7 +312,7 @@ func (t *Tunnel) setError(err error) {
 	}
 }
 
-// State looks at the tunnel as it is now.
+// State returns the current state of the tunnel.
 func (t *Tunnel) State() (State, error) {
 	t.mu.Lock()
 	s := State{Link: t.config.Link, Port: t.config.Port, Subnet: t.subnet, InTheWay: t.overlaps}

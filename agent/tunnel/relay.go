@@ -10,18 +10,21 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Nobody connects to a node behind a router (cluster.Record.Behind), but it does to others, and then they speak both ways. Two such nodes try to reach each
-// other where third ones see their packets come from: as both send, each router takes what comes for answers. Until both say that they hear each other, and
-// for ever where routers do not allow it, a third node that both hear relays what they send: it decrypts and encrypts anew. Which one that is follows from what
-// all nodes say of themselves, so that all choose the same without asking.
+// This file implements NAT traversal and relay selection. A node behind NAT (cluster.Record.Behind)
+// accepts no inbound connections, but traffic flows both ways once it has contacted a peer. Two
+// such nodes try hole punching: each sends to the address at which third nodes observe the other.
+// Until both report that they reach each other, or permanently if the NATs prevent it, a third node
+// that both reach relays their traffic, decrypting and re-encrypting it. The relay is computed from
+// the gossip records, so all nodes choose the same one without coordination.
 
-// mostHeard bounds how many nodes of each kind a node says that it hears.
+// Limits on how many reachable peers of each kind a node publishes.
 const (
 	maxReachableNATPeers = 200
 	maxReachableRelays   = 8
 )
 
-// pickRelay is the node that relays between the two; false: none does, as they hear each other, all reach one of them, or there is no such node.
+// pickRelay returns the relay between a and b. It returns false if they reach each other, if either
+// is not behind NAT, or if no node qualifies.
 func pickRelay(a, b peer, all []peer) (relay peer, found bool) {
 	if !a.isBehindNAT() || !b.isBehindNAT() || a.reaches(b.node) && b.reaches(a.node) {
 		return peer{}, false
@@ -29,7 +32,7 @@ func pickRelay(a, b peer, all []peer) (relay peer, found bool) {
 	var best [sha256.Size]byte
 	for _, p := range all {
 		if p.isBehindNAT() || !a.reaches(p.node) || !b.reaches(p.node) || found && relay.alive && !p.alive {
-			continue // one whose agent is away may relay still: it is better than none
+			continue // a node whose agent is down can still relay, so it is the last resort
 		}
 		if weight := relayScore(a.node, b.node, p.node); !found || p.alive && !relay.alive || bytes.Compare(weight[:], best[:]) > 0 {
 			relay, best, found = p, weight, true
@@ -38,7 +41,8 @@ func pickRelay(a, b peer, all []peer) (relay peer, found bool) {
 	return relay, found
 }
 
-// relayScore is how well a node suits as the relay between two, by chance: so that all have the same work, and one that comes or goes changes little.
+// relayScore is the rendezvous hash of a relay for a pair of nodes. It spreads the load evenly, and
+// few pairs move when a relay is added or removed.
 func relayScore(a, b, relay cluster.ID) [sha256.Size]byte {
 	if a.Compare(b) > 0 {
 		a, b = b, a
@@ -46,13 +50,12 @@ func relayScore(a, b, relay cluster.ID) [sha256.Size]byte {
 	return sha256.Sum256(slices.Concat(a[:], b[:], relay[:]))
 }
 
-// isBehindNAT reports whether nobody connects to the node.
 func (p peer) isBehindNAT() bool { return p.natAddr.IsValid() }
 
-// reaches reports whether the node says that it hears the other itself.
+// reaches reports whether the node claims a direct path to the other node.
 func (p peer) reaches(id cluster.ID) bool { return slices.Contains(p.reachable, id.Short()) }
 
-// assignNextHops decides which peer carries packets to whom, and where each is looked for, seen from the node self.
+// assignNextHops sets each peer's endpoint, keepalive, next hop and allowed IPs, as seen from self.
 func assignNextHops(self peer, peers []peer, now time.Time) {
 	for i, p := range peers {
 		peers[i].allowed, peers[i].endpoint, peers[i].keepalive = []netip.Prefix{}, pickEndpoint(self, p, now), keepaliveInterval
@@ -71,29 +74,31 @@ func assignNextHops(self peer, peers []peer, now time.Time) {
 	}
 }
 
-// endpointRotateInterval is how long a peer is looked for in one of several places.
+// endpointRotateInterval is how long each candidate endpoint of a peer is tried.
 const endpointRotateInterval = 7 * time.Second
 
-// pickEndpoint is where to look for the peer from self now; zero: it comes by itself.
+// pickEndpoint returns the endpoint at which self currently tries the peer, or zero if the peer
+// must initiate.
 func pickEndpoint(self, p peer, now time.Time) netip.AddrPort {
 	switch {
 	case !p.isBehindNAT():
 		return p.endpoint
 	case !self.isBehindNAT():
 		return netip.AddrPort{}
-	case self.natAddr == p.natAddr && (!p.observedAddr.IsValid() || now.Unix()/int64(endpointRotateInterval.Seconds())%2 == 0): // in one network, most likely
+	case self.natAddr == p.natAddr && (!p.observedAddr.IsValid() || now.Unix()/int64(endpointRotateInterval.Seconds())%2 == 0): // probably on the same LAN
 		return p.endpoint
 	}
 	return p.observedAddr
 }
 
-// The way to a peer counts as broken after so long without a word.
+// A direct path counts as broken after this long without a received packet.
 const (
 	receiveTimeout    = 65 * time.Second
 	natReceiveTimeout = 25 * time.Second
 )
 
-// lastSeen are when each peer was heard last: routers forget ways, and WireGuard itself takes minutes to find out.
+// lastSeen tracks when a packet was last received from each peer. NAT mappings expire, and
+// WireGuard itself takes minutes to notice.
 type lastSeen map[cluster.TunnelKey]receiveMark
 
 type receiveMark struct {
@@ -101,14 +106,14 @@ type receiveMark struct {
 	at       time.Time
 }
 
-// update takes in what a device has received until now.
+// update records the device's current receive counters.
 func (s lastSeen) update(d deviceState, now time.Time) {
 	for key, c := range d.peers {
 		before, known := s[key]
 		switch {
 		case !known && !isSilent(c.lastHandshake, now), known && c.received > before.received:
 			s[key] = receiveMark{c.received, now}
-		case !known || c.received < before.received: // it was made anew
+		case !known || c.received < before.received: // the peer was recreated
 			s[key] = receiveMark{c.received, before.at}
 		}
 	}
@@ -119,7 +124,8 @@ func (s lastSeen) update(d deviceState, now time.Time) {
 	}
 }
 
-// isReachable reports whether a hidden node hears the peer.
+// isReachable reports whether this node, which is behind NAT, has a working direct path to the
+// peer.
 func (s lastSeen) isReachable(d deviceState, p peer, now time.Time) bool {
 	limit := receiveTimeout
 	if p.isBehindNAT() {
@@ -128,7 +134,7 @@ func (s lastSeen) isReachable(d deviceState, p peer, now time.Time) bool {
 	return !d.peers[p.key].lastHandshake.IsZero() && now.Sub(s[p.key].at) < limit
 }
 
-// reachablePeers are the peers that a hidden node is to say that it hears, of those that it does.
+// reachablePeers returns the short IDs of the reachable peers that a node behind NAT publishes.
 func reachablePeers(peers []peer, hears func(peer) bool) (all []string) {
 	hidden, relays := 0, 0
 	sorted := slices.SortedFunc(slices.Values(peers), func(a, b peer) int { return a.node.Compare(b.node) })

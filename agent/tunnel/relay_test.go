@@ -10,7 +10,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// natTopology is three nodes that all reach and four behind routers, each of which hears the first ones.
+// natTopology returns three public nodes, and four nodes behind NAT that reach all three.
 func natTopology() []peer {
 	var all []peer
 	for i := range byte(7) {
@@ -26,7 +26,7 @@ func natTopology() []peer {
 	return all
 }
 
-// without are the others, as the node self has them.
+// without returns the peers of self.
 func without(all []peer, self peer) []peer {
 	return slices.DeleteFunc(slices.Clone(all), func(p peer) bool { return p.node == self.node })
 }
@@ -58,7 +58,7 @@ func TestPickRelay(t *testing.T) {
 	for _, c := range []struct {
 		what  string
 		apply func(all []peer)
-		want  string // "": nobody
+		want  string // "" for no relay
 	}{
 		{"one that both hear", func(all []peer) {
 			all[3].reachable, all[4].reachable = []string{all[0].node.Short(), all[1].node.Short()}, []string{all[1].node.Short()}
@@ -75,12 +75,12 @@ func TestPickRelay(t *testing.T) {
 			t.Errorf("%s: %q relays, want %q", c.what, relay.name, c.want)
 		}
 	}
-	all := natTopology() // one hears the other alone
+	all := natTopology() // reachable in one direction only
 	all[3].reachable = append(all[3].reachable, all[4].node.Short())
 	if _, found := pickRelay(all[3], all[4], all); !found {
 		t.Error("nobody relays between two of whom one hears the other")
 	}
-	for i := range 3 { // better than nobody
+	for i := range 3 { // a dead relay is better than none
 		all[i].alive = false
 	}
 	if _, found := pickRelay(all[3], all[4], all); !found {

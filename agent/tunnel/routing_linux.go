@@ -1,3 +1,5 @@
+// This file manages the WireGuard interface and its addresses, routes and routing rules.
+
 package tunnel
 
 import (
@@ -15,16 +17,17 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// The order in which the kernel asks our rules, before all usual ones.
+// The priorities of our routing rules, which come before the usual ones.
 const (
-	mainRulePriority   = 5300 // the main table, but for what leads everywhere
+	mainRulePriority   = 5300 // the main table, without default routes
 	tunnelRulePriority = 5301
 )
 
-// maxDefaultRouteBits is the longest prefix of routes that lead everywhere, as default routes do, and their parts as VPNs write them: see cluster.LeadsEverywhere.
+// maxDefaultRouteBits is the longest prefix that counts as a default route, including the split
+// ones that VPNs add. See cluster.LeadsEverywhere.
 const maxDefaultRouteBits = 6
 
-// findLink is the interface, nil if there is none.
+// findLink returns the tunnel interface, or nil if it does not exist.
 func (t *Tunnel) findLink() (netlink.Link, error) {
 	found, err := netlink.LinkByName(t.config.Link)
 	if errors.As(err, new(netlink.LinkNotFoundError)) {
@@ -33,15 +36,16 @@ func (t *Tunnel) findLink() (netlink.Link, error) {
 	return found, err
 }
 
-// isKernelWireGuard reports whether the kernel encrypts what the interface carries.
+// isKernelWireGuard reports whether the interface uses the kernel's WireGuard.
 func isKernelWireGuard(link netlink.Link) bool { return link.Type() == "wireguard" }
 
-// createLink makes the interface: the kernel's WireGuard, else one that a process serves.
+// createLink creates a kernel WireGuard interface, or else a TUN interface for the userspace
+// process.
 func (t *Tunnel) createLink() (netlink.Link, error) {
 	attrs := netlink.NewLinkAttrs()
 	attrs.Name, attrs.MTU = t.config.Link, MTU
 	err := netlink.LinkAdd(&netlink.Wireguard{LinkAttrs: attrs})
-	if err != nil { // the kernel says in several ways that it has none
+	if err != nil { // missing support is reported with various errors
 		flags := netlink.TUNTAP_NO_PI | netlink.TUNTAP_VNET_HDR
 		if otherErr := netlink.LinkAdd(&netlink.Tuntap{LinkAttrs: attrs, Mode: netlink.TUNTAP_MODE_TUN, Flags: flags}); otherErr != nil {
 			return nil, fmt.Errorf("create interface %s: the kernel has neither WireGuard (%w) nor TUN (%w): load the wireguard or tun module", t.config.Link, err, otherErr)
@@ -54,7 +58,7 @@ func (t *Tunnel) createLink() (netlink.Link, error) {
 	return made, err
 }
 
-// configureLink gives the interface its size and the node's addresses, and has it carry packets.
+// configureLink sets the interface's MTU and addresses and brings it up.
 func (t *Tunnel) configureLink(link netlink.Link, own cluster.AddressRange) error {
 	if link.Attrs().MTU != MTU {
 		if err := netlink.LinkSetMTU(link, MTU); err != nil {
@@ -95,7 +99,7 @@ func (t *Tunnel) configureLink(link netlink.Link, own cluster.AddressRange) erro
 	return nil
 }
 
-// usableRange are the parts of a range that this machine can have: one without IPv6 has none of that.
+// usableRange returns r without its IPv6 prefix if IPv6 is disabled on the interface.
 func (t *Tunnel) usableRange(r cluster.AddressRange) cluster.AddressRange {
 	off, err := os.ReadFile("/proc/sys/net/ipv6/conf/" + t.config.Link + "/disable_ipv6")
 	if err != nil || strings.TrimSpace(string(off)) != "0" {
@@ -104,8 +108,8 @@ func (t *Tunnel) usableRange(r cluster.AddressRange) cluster.AddressRange {
 	return r
 }
 
-// syncRouting has packets for the peers go through the tunnel, and those for nobody come back at once. It returns the networks of this machine that are
-// in the way.
+// syncRouting routes the peers' subnets through the tunnel and marks the rest of the range
+// unreachable. It returns the host networks that overlap the range.
 func (t *Tunnel) syncRouting(link netlink.Link, within, own cluster.AddressRange, peers []peer, known pathTable) (overlaps []netip.Prefix, err error) {
 	for _, clusterRange := range within.Prefixes() {
 		family := familyOf(clusterRange)
@@ -121,7 +125,7 @@ func (t *Tunnel) syncRouting(link netlink.Link, within, own cluster.AddressRange
 				}
 				route := netlink.Route{Table: t.tableNumber(), Dst: ipNet(prefix), LinkIndex: link.Attrs().Index, Src: firstAddr(source).AsSlice(), Scope: netlink.SCOPE_LINK}
 				if mtu := known[p.key].mtu; mtu < MTU {
-					route.MTU, route.MTULock = mtu, true // older kernels heed no other for what they forward
+					route.MTU, route.MTULock = mtu, true // older kernels apply only a locked MTU to forwarded packets
 				}
 				want[prefix] = route
 			}
@@ -143,7 +147,7 @@ func (t *Tunnel) syncRouting(link netlink.Link, within, own cluster.AddressRange
 
 func (t *Tunnel) tableNumber() int { return int(t.config.Port) }
 
-// syncRoutes makes the routes of a table those wanted.
+// syncRoutes makes a routing table contain exactly the wanted routes.
 func (t *Tunnel) syncRoutes(family, table int, want map[netip.Prefix]netlink.Route) error {
 	have, err := netlink.RouteListFiltered(family, &netlink.Route{Table: table}, netlink.RT_FILTER_TABLE)
 	if err != nil {
@@ -156,7 +160,7 @@ func (t *Tunnel) syncRoutes(family, table int, want map[netip.Prefix]netlink.Rou
 		p := prefixOf(r.Dst)
 		w, wanted := want[p]
 		if wanted && (w.Type == unix.RTN_UNREACHABLE) == (r.Type == unix.RTN_UNREACHABLE) && (w.LinkIndex == 0 || w.LinkIndex == r.LinkIndex && w.Src.Equal(r.Src)) {
-			if w.MTU == r.MTU { // else it is replaced, with no moment between
+			if w.MTU == r.MTU { // otherwise it is replaced atomically below
 				delete(want, p)
 			}
 		} else if err := netlink.RouteDel(&r); err != nil && !errors.Is(err, unix.ESRCH) {
@@ -171,7 +175,7 @@ func (t *Tunnel) syncRoutes(family, table int, want map[netip.Prefix]netlink.Rou
 	return nil
 }
 
-// routedMTUs are those of our routes that have one.
+// routedMTUs returns the MTU of each tunnel route that has a lowered one.
 func (t *Tunnel) routedMTUs() (map[netip.Prefix]int, error) {
 	have, err := netlink.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{Table: t.tableNumber()}, netlink.RT_FILTER_TABLE)
 	if err != nil {
@@ -186,7 +190,7 @@ func (t *Tunnel) routedMTUs() (map[netip.Prefix]int, error) {
 	return all, nil
 }
 
-// routingRules are those that lead to our table, for a range.
+// routingRules returns the policy routing rules for a range.
 func (t *Tunnel) routingRules(family int, to netip.Prefix) []*netlink.Rule {
 	mainRule, tunnel := netlink.NewRule(), netlink.NewRule()
 	mainRule.Family, mainRule.Priority, mainRule.Table, mainRule.SuppressPrefixlen, mainRule.Dst = family, mainRulePriority, unix.RT_TABLE_MAIN, maxDefaultRouteBits, ipNet(to)
@@ -214,7 +218,7 @@ func sameRule(a, b netlink.Rule) bool {
 	return a.Priority == b.Priority && a.Table == b.Table && a.Dst != nil && b.Dst != nil && prefixOf(a.Dst) == prefixOf(b.Dst)
 }
 
-// overlappingRoutes are other networks of the machine with addresses of the range.
+// overlappingRoutes returns the host's other networks that overlap the cluster's range.
 func (t *Tunnel) overlappingRoutes(family int, clusterRange netip.Prefix, own cluster.AddressRange) (all []netip.Prefix, err error) {
 	routes, err := netlink.RouteListFiltered(family, &netlink.Route{Table: unix.RT_TABLE_MAIN}, netlink.RT_FILTER_TABLE)
 	if err != nil {
@@ -233,7 +237,8 @@ func (t *Tunnel) overlappingRoutes(family int, clusterRange netip.Prefix, own cl
 	return all, nil
 }
 
-// Remove takes away all that the tunnel has on the machine, be it from this process or an earlier one. The key stays. What is not there is no error.
+// Remove removes the tunnel's interface, routes and rules, including those of a previous agent. The
+// key is kept. Missing resources are not an error.
 func (t *Tunnel) Remove() error {
 	err := t.removeRouting(t.tableNumber())
 	if before := loadTableNumber(t.config.Dir); before != 0 && before != t.tableNumber() {
@@ -241,15 +246,16 @@ func (t *Tunnel) Remove() error {
 	}
 	link, otherErr := t.findLink()
 	if link != nil {
-		otherErr = netlink.LinkDel(link) // which ends its process
+		otherErr = netlink.LinkDel(link) // this also stops the userspace process
 	}
 	if err := errors.Join(err, otherErr); err != nil {
 		return fmt.Errorf("remove the tunnel: %w", err)
 	}
-	return removeTableNumber(t.config.Dir) // another agent on this machine may take that number
+	return removeTableNumber(t.config.Dir) // another agent on this host may reuse the number
 }
 
-// removeOldTable has packets follow our table and none of another number, which stands in its way: the port was another one before this agent.
+// removeOldTable removes the routing table of a previous agent that used a different port, because
+// it would shadow the current one.
 func (t *Tunnel) removeOldTable() error {
 	before := loadTableNumber(t.config.Dir)
 	if before == t.tableNumber() {
@@ -260,14 +266,14 @@ func (t *Tunnel) removeOldTable() error {
 			return fmt.Errorf("clean up the old routing table: %w", err)
 		}
 	}
-	if err := saveTableNumber(t.config.Dir, t.tableNumber()); err != nil && t.warnedTable != t.tableNumber() { // it is for the day on which the port changes: packets find their way without
+	if err := saveTableNumber(t.config.Dir, t.tableNumber()); err != nil && t.warnedTable != t.tableNumber() { // routing works without it; it only matters if the port changes
 		t.config.Log.Warn("cannot save the routing table number; if the tunnel port changes first, other nodes may be unreachable until this node restarts", "err", err)
 		t.warnedTable = t.tableNumber()
 	}
 	return nil
 }
 
-// removeRouting has no packets go through the tunnel any more that follow this table.
+// removeRouting removes the routes of a table and the rules that refer to it.
 func (t *Tunnel) removeRouting(table int) error {
 	var all []error
 	for _, family := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
@@ -278,7 +284,7 @@ func (t *Tunnel) removeRouting(table int) error {
 				first := slices.IndexFunc(have, func(o netlink.Rule) bool {
 					return o.Priority == mainRulePriority && o.Dst != nil && r.Dst != nil && prefixOf(o.Dst) == prefixOf(r.Dst)
 				})
-				others := slices.ContainsFunc(have, func(o netlink.Rule) bool { // another agent on this machine
+				others := slices.ContainsFunc(have, func(o netlink.Rule) bool { // another agent on this host
 					return o.Priority == tunnelRulePriority && o.Table != r.Table && o.Dst != nil && r.Dst != nil && prefixOf(o.Dst) == prefixOf(r.Dst)
 				})
 				if first >= 0 && !others {

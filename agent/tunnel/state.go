@@ -1,3 +1,5 @@
+// This file persists the tunnel's WireGuard key, port, routing table number and NAT state.
+
 package tunnel
 
 import (
@@ -16,7 +18,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// loadOrCreateKey reads the node's private key, or makes it.
+// loadOrCreateKey reads the node's private key, or generates one.
 func loadOrCreateKey(dir string) (key cluster.TunnelKey, err error) {
 	file := filepath.Join(dir, "key")
 	text, err := os.ReadFile(file)
@@ -44,7 +46,7 @@ func newKey(file string) (key cluster.TunnelKey, err error) {
 	return key, nil
 }
 
-// writeStateFile writes a line to a file in the tunnel's folder.
+// writeStateFile atomically writes one line to a file in the tunnel's directory.
 func writeStateFile(file, text string) error {
 	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 		return err
@@ -54,13 +56,13 @@ func writeStateFile(file, text string) error {
 		return err
 	}
 	_, err = fresh.WriteString(text + "\n")
-	if err = errors.Join(err, fresh.Sync(), fresh.Close()); err != nil { // an empty key would be left by a loss of power, and no tunnel
+	if err = errors.Join(err, fresh.Sync(), fresh.Close()); err != nil { // without the sync, a power loss could leave an empty key and break the tunnel
 		return err
 	}
 	return os.Rename(file+".new", file)
 }
 
-// loadOrPickPort is the port that the node took when it was told to take a free one.
+// loadOrPickPort returns the saved tunnel port, or picks and saves a free one.
 func loadOrPickPort(dir string) (uint16, error) {
 	file := filepath.Join(dir, "port")
 	text, err := os.ReadFile(file)
@@ -80,10 +82,11 @@ func loadOrPickPort(dir string) (uint16, error) {
 	return port, nil
 }
 
-// tableFile holds the number of the table of routes that an agent made last.
+// tableFile holds the number of the routing table that was last used.
 const tableFile = "table"
 
-// loadTableNumber is that number, 0 if there is none. One that cannot be read is none: earlier versions kept none.
+// loadTableNumber returns the saved routing table number, or 0 if it is missing or unreadable.
+// Older versions did not save it.
 func loadTableNumber(dir string) int {
 	text, _ := os.ReadFile(filepath.Join(dir, tableFile))
 	number, _ := strconv.Atoi(strings.TrimSpace(string(text)))
@@ -104,13 +107,14 @@ func removeTableNumber(dir string) error {
 	return nil
 }
 
-// natStateFile holds what an earlier agent said of the ways to this node: where others see it, and whom it hears.
+// natStateFile holds this node's last observed address and the peers that it reached.
 const natStateFile = "ways"
 
-// unknownAddr stands there for an address that is not known. It was two words once.
+// unknownAddr marks an unknown address in natStateFile. Older versions wrote legacyUnknownAddr.
 const unknownAddr, legacyUnknownAddr = "-", "invalid AddrPort"
 
-// loadNATState is what it said, nothing if that cannot be read: it is found out again.
+// loadNATState reads natStateFile. It returns zero values on failure, because the state is
+// rediscovered.
 func loadNATState(dir string) (seen netip.AddrPort, heard []string) {
 	text, err := os.ReadFile(filepath.Join(dir, natStateFile))
 	if err != nil {
@@ -134,9 +138,9 @@ func saveNATState(dir string, seen netip.AddrPort, heard []string) error {
 	return writeStateFile(filepath.Join(dir, natStateFile), at+" "+strings.Join(heard, " "))
 }
 
-// publicKey is the key that others know.
+// publicKey derives the public key from a private key.
 func publicKey(private cluster.TunnelKey) (key cluster.TunnelKey) {
-	if k, err := ecdh.X25519().NewPrivateKey(private[:]); err == nil { // any 32 bytes are one
+	if k, err := ecdh.X25519().NewPrivateKey(private[:]); err == nil { // any 32 bytes are a valid key
 		copy(key[:], k.PublicKey().Bytes())
 	}
 	return key

@@ -1,3 +1,5 @@
+// This file defines the WireGuard tunnel's configuration, published record and status.
+
 package tunnel
 
 import (
@@ -11,48 +13,55 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// MTU is how large packets in the tunnel are at most: the least that IPv6 allows, so that nearly every path takes them whole. On one that does not they
-// go in fragments, and where these are lost they are made smaller: see Peer.MTU.
+// MTU is the maximum packet size inside the tunnel. It is the IPv6 minimum, so nearly every path
+// carries the packets whole. On other paths they are fragmented, and if fragments are lost the MTU
+// is lowered; see Peer.MTU.
 const MTU = 1280
 
-// LeastMTU is the smallest that they are made: what is left of the 576 bytes that every path of IPv4 takes.
+// LeastMTU is the lower limit for a path's MTU. It is what remains of the 576 bytes that every IPv4
+// path carries.
 const LeastMTU = 512
 
-// Config says whose tunnel it is. All but Port, Linger and Log must be set.
+// Config configures a tunnel. Behind, Port, Linger and Log are optional.
 type Config struct {
 	Self cluster.ID
-	Dir  string // for the key and the socket of the process; made when the first is needed
-	Link string // what the interface is called
-	// Port is where other nodes reach this one, UDP; 0: a free one, which it keeps. It is the number of the table of routes, too.
+	Dir  string // holds the key and the control socket; created on first use
+	Link string // interface name
+	// Port is the UDP port at which other nodes reach this one. If 0, a free port is picked and
+	// saved. It is also the number of the routing table.
 	Port uint16
-	// Members are all nodes as gossip has them, and Changed is closed when they would be others.
+	// Members returns all gossip members. Changed returns a channel that is closed when they
+	// change.
 	Members func() []cluster.Member
 	Changed func() <-chan struct{}
-	// Behind is as which address others see this node if nobody connects to it, else none; nil: others do.
+	// Behind returns this node's public address if it is behind NAT, and otherwise the zero Addr.
+	// If nil, the node is not behind NAT.
 	Behind func() netip.Addr
-	// Start has this program run with the arguments, in a process that outlives this one. It returns as soon as that has begun.
+	// Start runs this binary with the arguments, in a process that outlives the agent. It returns
+	// once the process has started.
 	Start func(ctx context.Context, arguments []string) error
-	// Linger is how long the tunnel stays after the last allocation has gone; 0: 5 minutes.
+	// Linger is how long the tunnel remains after the last allocation is gone. It defaults to 5
+	// minutes.
 	Linger time.Duration
 	Log    *slog.Logger
 }
 
-// Tunnel leads to the allocations of other nodes. All methods may be called concurrently.
+// Tunnel connects to the allocations of other nodes. It is safe for concurrent use.
 type Tunnel struct {
 	config          Config
 	sessionLifetime time.Duration // shorter in tests
 
 	mu          sync.Mutex
-	subnet      cluster.Subnet    // of this node; zero: none of its allocations has a network
-	record      *cluster.Tunnel   // nil: as long as there was none
-	key         cluster.TunnelKey // the private one, once it was needed
-	changed     chan struct{}     // closed when subnet or record change
-	lastErr     error             // of the last try to have all as it should be
-	overlaps    []netip.Prefix    // of the machine that are in the way
-	warnedTable int               // the table of routes of which it was told that its number cannot be written down; Run's
+	subnet      cluster.Subnet    // zero if no local allocation has a network
+	record      *cluster.Tunnel   // nil if there is no tunnel
+	key         cluster.TunnelKey // private key, loaded on first use
+	changed     chan struct{}     // closed when subnet or record changes
+	lastErr     error             // result of the last reconcile
+	overlaps    []netip.Prefix    // host networks that overlap the cluster's range
+	warnedTable int               // routing table whose failed save was logged; used only by Run
 }
 
-// New is a tunnel that does nothing before Use and Run.
+// New returns a tunnel that does nothing until [Tunnel.Use] and Run are called.
 func New(config Config) *Tunnel {
 	if config.Linger == 0 {
 		config.Linger = 5 * time.Minute
@@ -63,8 +72,9 @@ func New(config Config) *Tunnel {
 	return &Tunnel{config: config, sessionLifetime: sessionLifetime, changed: make(chan struct{})}
 }
 
-// Use says which addresses the allocations of this node have; the zero Subnet: none has a network any more. The same again changes nothing. An error
-// means that the key of this node can neither be read nor made.
+// Use sets the subnet of this node's allocations. The zero Subnet means that none has a network any
+// more. Repeating a call has no effect. It fails if the node's key or port can be neither loaded
+// nor created.
 func (t *Tunnel) Use(subnet cluster.Subnet) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -84,7 +94,7 @@ func (t *Tunnel) Use(subnet cluster.Subnet) error {
 			if err != nil {
 				return err
 			}
-			t.config.Port = port // Run looks at it after this alone
+			t.config.Port = port // Run reads the port only after this
 		}
 		next := cluster.Tunnel{Subnet: subnet, Key: publicKey(t.key), Port: t.config.Port}
 		if t.record == nil {
@@ -99,24 +109,25 @@ func (t *Tunnel) Use(subnet cluster.Subnet) error {
 	return nil
 }
 
-// Record is what this node is to say of its tunnel to others, nil if it has none.
+// Record returns the tunnel information for this node to publish, or nil if it has no tunnel.
 func (t *Tunnel) Record() *cluster.Tunnel {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.record
 }
 
-// Changed is closed when Record would answer otherwise than at this call, and sometimes without need.
+// Changed returns a channel that is closed when the result of Record changes. Spurious wakeups are
+// possible.
 func (t *Tunnel) Changed() <-chan struct{} {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.changed
 }
 
-// Seen takes in where others see this node's packets come from.
+// Seen sets the address from which other nodes see this node's packets arrive.
 func (t *Tunnel) Seen(at netip.AddrPort) { t.updateRecord(func(r *cluster.Tunnel) { r.Seen = at }) }
 
-// updateRecord changes what others are told.
+// updateRecord modifies the published record and persists its NAT state.
 func (t *Tunnel) updateRecord(change func(*cluster.Tunnel)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -130,7 +141,7 @@ func (t *Tunnel) updateRecord(change func(*cluster.Tunnel)) {
 	}
 	t.record = &next
 	t.notifyLocked()
-	if err := saveNATState(t.config.Dir, next.Seen, next.Heard); err != nil { // the next agent finds out again
+	if err := saveNATState(t.config.Dir, next.Seen, next.Heard); err != nil { // the next agent rediscovers it
 		t.config.Log.Debug("cannot save the list of reachable peers", "err", err)
 	}
 }
@@ -140,37 +151,38 @@ func (t *Tunnel) notifyLocked() {
 	t.changed = make(chan struct{})
 }
 
-// State is how a tunnel is at one moment.
+// State is a snapshot of a tunnel's status.
 type State struct {
 	Link    string
-	There   bool   // the interface is; it is not while no other node has allocations with networks
-	Kernel  bool   // the kernel encrypts, no process
+	There   bool   // the interface exists; it is not created until another node has allocation networks
+	Kernel  bool   // kernel WireGuard is in use, not the userspace process
 	Port    uint16 // UDP
 	Subnet  cluster.Subnet
-	Problem string // why it is not as it should be, "" if it is; it is tried again
-	// InTheWay are networks of this machine with addresses of the cluster's range: they are reached, allocations of other nodes with these addresses are not.
+	Problem string // the last error, which is being retried; "" if healthy
+	// InTheWay lists host networks that overlap the cluster's range. They take precedence, so
+	// remote allocations with these addresses are unreachable.
 	InTheWay []netip.Prefix
-	Peers    []Peer // by name
+	Peers    []Peer // sorted by name
 }
 
-// Peer is another node at the other end.
+// Peer is the status of the tunnel to another node.
 type Peer struct {
 	Node     cluster.ID
 	Name     string
 	Subnet   cluster.AddressRange
-	Via      string         // the node that carries what is for this one, "": nobody does, packets go there themselves
-	Hidden   bool           // nobody connects to it
-	MTU      int            // of packets to it; less than MTU where the path was found to lose larger ones
-	Endpoint netip.AddrPort // where it was heard from last, or is looked for
-	Heard    time.Time      // when both agreed on keys last, which they do every two minutes; zero: not since it was last greeted as a stranger
+	Via      string         // name of the relay node; "" if direct
+	Hidden   bool           // the peer is behind NAT
+	MTU      int            // lower than the constant MTU if the path drops larger packets
+	Endpoint netip.AddrPort // the last address that it sent from, or the one being tried
+	Heard    time.Time      // last handshake, normally every two minutes; zero if none since the last reset
 	Sent     uint64         // bytes
 	Received uint64
 }
 
-// Address is the node's own at the other end. Its kernel answers there.
+// Address returns the peer's own address in the tunnel, at which its kernel responds.
 func (p Peer) Address() netip.Addr { return addressOf(p.Subnet) }
 
-// addressOf is the first of a node's own addresses in its subnet.
+// addressOf returns a node's own address in the first prefix of its subnet.
 func addressOf(subnet cluster.AddressRange) netip.Addr {
 	all := subnet.Prefixes()
 	if len(all) == 0 {
@@ -179,7 +191,7 @@ func addressOf(subnet cluster.AddressRange) netip.Addr {
 	return firstAddr(all[0])
 }
 
-// Overhead is how much larger packets are on their way to the peer than in the tunnel, in bytes.
+// Overhead returns the number of bytes that encapsulation adds to each packet for the peer.
 func (p Peer) Overhead() int {
 	if p.Endpoint.Addr().Is4() {
 		return 60
@@ -187,8 +199,8 @@ func (p Peer) Overhead() int {
 	return 80
 }
 
-// firstAddr is a node's own address in its subnet, which no allocation has.
+// firstAddr returns the node's own address in a prefix, which is never given to an allocation.
 func firstAddr(p netip.Prefix) netip.Addr { return p.Masked().Addr().Next() }
 
-// Alive reports whether the peer was heard of lately.
+// Alive reports whether the peer completed a handshake recently.
 func (p Peer) Alive(now time.Time) bool { return !isSilent(p.Heard, now) }

@@ -105,7 +105,8 @@ func TestTrafficBetweenNodesIsEncrypted(t *testing.T) {
 	}
 }
 
-// TestTunnelSurvivesAgentAndProcessKill shows an open connection that notices neither the agent's end nor, but for a moment, that of the process that encrypts.
+// An open connection survives a killed agent, and stalls only briefly when the userspace process is
+// killed.
 func TestTunnelSurvivesAgentAndProcessKill(t *testing.T) {
 	t.Parallel()
 	tc := newTestCluster(t, "a", "b")
@@ -130,7 +131,7 @@ func TestTunnelSurvivesAgentAndProcessKill(t *testing.T) {
 		t.Fatal("a process encrypts, though the kernel has WireGuard")
 	}
 	if a.command("state").Kernel {
-		return // no process encrypts
+		return // there is no userspace process
 	}
 	killed := 0
 	for _, pid := range a.Processes() {
@@ -148,7 +149,7 @@ func TestTunnelSurvivesAgentAndProcessKill(t *testing.T) {
 	t.Logf("the connection stood still for %v", time.Since(start))
 }
 
-// TestPortChangeRemovesOldRouting: what an agent made with the port that it had before is not in the way of nodes that come later, nor left in the end.
+// Routing for a previous port must not block nodes that join later, nor be left behind.
 func TestPortChangeRemovesOldRouting(t *testing.T) {
 	t.Parallel()
 	tc := newTestCluster(t, "a", "b")
@@ -173,7 +174,7 @@ func TestPortChangeRemovesOldRouting(t *testing.T) {
 	}
 }
 
-// TestFullDiskDoesNotBlockRouting: the number of the table is for later.
+// Failing to save the routing table number is not fatal.
 func TestFullDiskDoesNotBlockRouting(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -224,7 +225,7 @@ func TestFailedProcessStartIsRetried(t *testing.T) {
 	check(t, <-ended)
 }
 
-// TestHostNetworkTakesPrecedence shows a LAN with addresses that another node's allocations have too. A VPN that takes everything, in halves, does not.
+// A LAN that overlaps another node's subnet takes precedence. A VPN's split default route does not.
 func TestHostNetworkTakesPrecedence(t *testing.T) {
 	t.Parallel()
 	tc := newTestCluster(t, "a", "b", "c")
@@ -242,7 +243,7 @@ func TestHostNetworkTakesPrecedence(t *testing.T) {
 		}
 	}
 	neighbour := c.serveEcho(netip.MustParseAddr("10.130.2.78"))
-	tc.publishMembers() // has them look again
+	tc.publishMembers() // triggers a reconcile
 	eventually(t, "word of it", time.Minute, func() bool {
 		state := a.command("state")
 		return slices.Equal(state.InTheWay, []netip.Prefix{netip.MustParsePrefix("10.130.2.0/24")}) && state.Problem == ""

@@ -9,14 +9,14 @@ import (
 
 var errUnsupported = errors.New("the overlay network is supported only on Linux")
 
-// Run does nothing here.
+// Run waits until ctx is done.
 func (t *Tunnel) Run(ctx context.Context) error { <-ctx.Done(); return nil }
 
-// State has nothing to tell here.
+// State returns an error on this platform.
 func (t *Tunnel) State() (State, error) { return State{}, errUnsupported }
 
-// Remove has nothing to remove here.
+// Remove does nothing on this platform.
 func (t *Tunnel) Remove() error { return nil }
 
-// Serve serves nothing here.
+// Serve returns an error on this platform.
 func Serve(context.Context, string, string) error { return errUnsupported }

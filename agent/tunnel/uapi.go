@@ -1,3 +1,5 @@
+// This file implements the client side of WireGuard's configuration protocol (UAPI).
+
 package tunnel
 
 import (
@@ -14,7 +16,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// writeChange writes the change in WireGuard's own words for such, as its process understands them.
+// writeChange writes a change as a UAPI set request.
 func writeChange(w io.Writer, c deviceChange) error {
 	b := bufio.NewWriter(w)
 	fmt.Fprint(b, "set=1\n")
@@ -47,10 +49,11 @@ func writeChange(w io.Writer, c deviceChange) error {
 	return b.Flush()
 }
 
-// readDevice reads an answer, up to the empty line at its end. That to a change has nothing but an error.
+// readDevice reads a UAPI response up to its terminating empty line. The response to a set request
+// contains only an error code.
 func readDevice(r *bufio.Reader) (deviceState, error) {
 	d := deviceState{peers: map[cluster.TunnelKey]peerStatus{}}
-	var key cluster.TunnelKey // of the peer that is read
+	var key cluster.TunnelKey // of the current peer
 	var seconds, nanoseconds int64
 	var responseErr error
 	for {
@@ -98,7 +101,7 @@ func readDevice(r *bufio.Reader) (deviceState, error) {
 			}
 		}
 		if err != nil {
-			return d, fmt.Errorf("read %s: %w", name, err) // without its value: it may be a key
+			return d, fmt.Errorf("read %s: %w", name, err) // omit the value, which can be a key
 		}
 		if key.IsZero() {
 			continue

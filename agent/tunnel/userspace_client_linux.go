@@ -1,3 +1,5 @@
+// This file starts and configures the userspace WireGuard process.
+
 package tunnel
 
 import (
@@ -16,28 +18,28 @@ import (
 
 const (
 	socketName  = "tunnel.sock"
-	failureFile = "failure" // why a process ended, for the next agent that finds none
+	failureFile = "failure" // holds the process's exit error, for the agent to read
 
-	// processTimeout is how long the process may take for an answer, and to be there after it was started.
+	// processTimeout limits how long the process can take to start or to respond.
 	processTimeout = 5 * time.Second
 )
 
-// userspaceDevice is a device that another process serves.
+// userspaceDevice is a connection to the userspace WireGuard process.
 type userspaceDevice struct {
-	mu         sync.Mutex // held while something is asked
+	mu         sync.Mutex // held during a request
 	conn       net.Conn
 	in         *bufio.Reader
-	exited     chan struct{} // closed when the process has ended
-	disconnect func()        // closes both connections and waits
+	exited     chan struct{} // closed when the process exits
+	disconnect func()        // closes both connections and waits for the watcher
 }
 
-// dialProcess finds the process; the error is that of the socket if there is none.
+// dialProcess connects to the process. It returns the socket error if none is running.
 func dialProcess(dir string) (*userspaceDevice, error) {
 	conn, err := dial(dir)
 	if err != nil {
 		return nil, err
 	}
-	idle, err := dial(dir) // on which nothing is said: it ends with the process
+	idle, err := dial(dir) // never used; it detects that the process exited
 	if err != nil {
 		conn.Close()
 		return nil, err
@@ -56,7 +58,7 @@ func dialProcess(dir string) (*userspaceDevice, error) {
 	return p, nil
 }
 
-// dial connects to the socket in the folder, however long its path is.
+// dial connects to the socket in dir, however long the path is.
 func dial(dir string) (net.Conn, error) {
 	dirFile, err := os.Open(dir)
 	if err != nil {
@@ -66,12 +68,13 @@ func dial(dir string) (net.Conn, error) {
 	return net.DialTimeout("unix", shortSocketPath(dirFile), processTimeout)
 }
 
-// shortSocketPath is a path to the socket in an open folder that fits into the address of a socket.
+// shortSocketPath returns a path to the socket in an open directory that fits into a socket
+// address.
 func shortSocketPath(dirFile *os.File) string {
 	return fmt.Sprintf("/proc/self/fd/%d/%s", dirFile.Fd(), socketName)
 }
 
-// ensureProcess is the one that serves the interface, started if there is none.
+// ensureProcess connects to the userspace process, and starts it first if necessary.
 func (t *Tunnel) ensureProcess(ctx context.Context) (*userspaceDevice, error) {
 	if p, err := dialProcess(t.config.Dir); err == nil {
 		return p, nil

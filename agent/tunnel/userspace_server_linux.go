@@ -1,3 +1,5 @@
+// This file implements the userspace WireGuard process.
+
 package tunnel
 
 import (
@@ -18,26 +20,26 @@ import (
 	"golang.zx2c4.com/wireguard/tun"
 )
 
-// memoryLimit is what the process tries to stay below: with half of it it is half as fast.
+// memoryLimit is the process's soft memory limit. Halving it halves the throughput.
 const memoryLimit = 128 << 20
 
-// Serve is the process that encrypts for kernels that do not. It serves the interface, and whoever asks on the socket in the folder, until the interface
-// is removed or ctx ends.
+// Serve runs userspace WireGuard, for kernels without it. It serves the interface and the control
+// socket in dir until the interface is removed or ctx is done.
 func Serve(ctx context.Context, link, dir string) error {
 	err := serve(ctx, link, dir)
 	if err != nil {
 		err = fmt.Errorf("serve interface %s: %w", link, err)
-		os.WriteFile(filepath.Join(dir, failureFile), []byte(err.Error()+"\n"), 0o600) // else it is said here alone
+		os.WriteFile(filepath.Join(dir, failureFile), []byte(err.Error()+"\n"), 0o600) // best effort: the error is also returned
 	}
 	return err
 }
 
 func serve(ctx context.Context, link, dir string) error {
 	debug.SetMemoryLimit(memoryLimit)
-	if _, err := net.InterfaceByName(link); err != nil { // else it would be made, and vanish with this process
+	if _, err := net.InterfaceByName(link); err != nil { // otherwise CreateTUN would create one that disappears with this process
 		return err
 	}
-	packets, err := tun.CreateTUN(link, MTU) // which only one process can
+	packets, err := tun.CreateTUN(link, MTU) // only one process can attach
 	if err != nil {
 		return err
 	}
@@ -76,7 +78,7 @@ func serve(ctx context.Context, link, dir string) error {
 	}
 }
 
-// listen takes the place of a process that is gone.
+// listen opens the control socket, replacing that of a process that has exited.
 func listen(dir string) (net.Listener, error) {
 	dirFile, err := os.Open(dir)
 	if err != nil {
@@ -90,14 +92,15 @@ func listen(dir string) (net.Listener, error) {
 	if err != nil {
 		return nil, err
 	}
-	listener.(*net.UnixListener).SetUnlinkOnClose(false) // the path is gone, and the next one may have the place
+	listener.(*net.UnixListener).SetUnlinkOnClose(false) // the path is no longer valid, and a successor may own the socket
 	return listener, nil
 }
 
-// freeMemoryWhenIdle gives memory back after much has passed: WireGuard keeps all buffers that it needed at its busiest.
+// freeMemoryWhenIdle returns memory to the OS after a burst of traffic. WireGuard keeps all buffers
+// from its peak load.
 func freeMemoryWhenIdle(ctx context.Context, link string) {
 	const interval = 30 * time.Second
-	const busy = 10 << 20 // bytes in an interval
+	const busy = 10 << 20 // bytes per interval
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
 	last, wasBusy := receivedBytes(link), false
@@ -116,7 +119,7 @@ func freeMemoryWhenIdle(ctx context.Context, link string) {
 	}
 }
 
-// receivedBytes is how many bytes came out of the tunnel, 0 if the kernel does not say.
+// receivedBytes returns the interface's receive counter, or 0 if it is unavailable.
 func receivedBytes(link string) uint64 {
 	text, _ := os.ReadFile("/sys/class/net/" + link + "/statistics/rx_bytes")
 	n, _ := strconv.ParseUint(strings.TrimSpace(string(text)), 10, 64)
