@@ -28,7 +28,8 @@ func TestPublishReachesAllNodes(t *testing.T) {
 	})
 }
 
-// countLate is how many crashes were known later than three seconds after them. Who probes whom next is chance: with five nodes one crash in fifty is.
+// countLate counts the crashes that took over three seconds to detect. The probe order is random,
+// so with five nodes about one in fifty does.
 func countLate(took []time.Duration) (n int) {
 	for _, one := range took {
 		if one > 3*time.Second {
@@ -60,7 +61,8 @@ func TestCrashIsDetectedWithinThreeSeconds(t *testing.T) {
 	}
 }
 
-// A node that has just come through a cut doubts itself and probes slowly; with two or three nodes nobody tells it better.
+// After a partition a node has a degraded health score and probes slowly. With two or three nodes,
+// no other node corrects that.
 func TestCrashAfterPartitionIsDetectedInTime(t *testing.T) {
 	for _, size := range []int{2, 3} {
 		var all []time.Duration
@@ -94,7 +96,8 @@ func TestPartitionHealsAutomatically(t *testing.T) {
 			one := []netip.AddrPort{addrOf(0), addrOf(1)}
 			other := []netip.AddrPort{addrOf(2), addrOf(3), addrOf(4)}
 			tc.net.Split(one, other)
-			// Two of five find nobody else to confirm what they suspect: that takes them up to six times as long.
+			// The two-node side gets no confirmations of its suspicions, so detection takes up to
+			// six times as long.
 			tc.eventually(15*time.Second, "cut", func() bool {
 				return allSeeState(nodes[:2], idOf(4), cluster.MemberDead) && allSeeState(nodes[2:], idOf(0), cluster.MemberDead)
 			})
@@ -175,7 +178,8 @@ func TestWipedNodeWithNewRegistrationIsNewer(t *testing.T) {
 	})
 }
 
-// A node whose disk forgot how often it started, with the registration that it had, learns from others what it said.
+// A node that lost its start count but kept its registration learns its old version from the
+// others.
 func TestRestoredNodeSupersedesOwnOldRecord(t *testing.T) {
 	runSimulated(t, 1, func(t *testing.T, tc *testCluster) {
 		nodes := tc.startAll(3)
@@ -190,7 +194,8 @@ func TestRestoredNodeSupersedesOwnOldRecord(t *testing.T) {
 			return slices.Equal(partStrings(nodes[0].member(idOf(2))), []string{"after the backup", "a"}) && slices.Equal(partStrings(nodes[1].member(idOf(2))), []string{"after the backup", "a"})
 		})
 		t.Logf("believed after %v", took)
-		// Nobody is suspected of being two machines for long; the conflict counter tells of equal versions only.
+		// The node is not treated as a duplicate for long; the conflict counter covers only equal
+		// versions.
 		if m := nodes[2].member(idOf(2)); m.Edition <= 20 {
 			t.Errorf("edition %d is not above what it had said", m.Edition)
 		}
@@ -302,7 +307,7 @@ func TestClustersNeverMerge(t *testing.T) {
 					publishParts(t, outsiders[i-10], "stranger")
 				}
 				tc.eventually(30*time.Second, "the strangers among themselves", func() bool { return allSeeState(outsiders, idOf(12), cluster.MemberAlive) })
-				// An address of ours is used by one of them from now on.
+				// A node of the other cluster now reuses one of our addresses.
 				nodes[2].stop(tc)
 				config := tc.config(13)
 				config.Cluster, config.Keys = c.label, [][]byte{c.key}
@@ -326,7 +331,7 @@ func TestClustersNeverMerge(t *testing.T) {
 func TestLeaveIsPermanent(t *testing.T) {
 	runSimulated(t, 1, func(t *testing.T, tc *testCluster) {
 		nodes := tc.startAll(4)
-		tc.net.Isolate(addrOf(3)) // misses it
+		tc.net.Isolate(addrOf(3)) // this node misses the leave
 		tc.advance(10 * time.Second)
 		if err := nodes[2].Leave(context.Background()); err != nil {
 			t.Fatal(err)
@@ -341,7 +346,7 @@ func TestLeaveIsPermanent(t *testing.T) {
 		}
 		tc.net.Heal()
 		tc.eventually(30*time.Second, "left for who missed it", func() bool { return allSeeState(nodes[3:], idOf(2), cluster.MemberLeft) })
-		tc.advance(15 * time.Second) // an attempt to reach the one that was cut off may still end
+		tc.advance(15 * time.Second) // a join attempt to the isolated node may still be finishing
 		before := nodes[0].Stats().Unjoined
 		tc.advance(3 * time.Minute)
 		if after := nodes[0].Stats().Unjoined; after != before {
@@ -371,7 +376,7 @@ func TestForgottenMemberIsNotRelearned(t *testing.T) {
 			t.Errorf("a dead member is %v after two minutes", s)
 		}
 		nodes[0].Forget(idOf(3))
-		tc.advance(2 * time.Minute) // the others know it still
+		tc.advance(2 * time.Minute) // the others still have the record
 		if m := nodes[0].member(idOf(3)); !m.ID.IsZero() {
 			t.Errorf("it is back: %+v", m)
 		}
@@ -382,7 +387,7 @@ func TestForgottenMemberIsNotRelearned(t *testing.T) {
 	})
 }
 
-// What was published last is out when Flush returns: a process may end then.
+// The last publication has been sent when Flush returns, so the process can exit.
 func TestFlushDeliversBeforeExit(t *testing.T) {
 	for seed := range uint64(5) {
 		runSimulated(t, seed, func(t *testing.T, tc *testCluster) {
@@ -402,7 +407,7 @@ func TestFlushDeliversBeforeExit(t *testing.T) {
 			}
 		})
 	}
-	runSimulated(t, 1, func(t *testing.T, tc *testCluster) { // nobody to tell
+	runSimulated(t, 1, func(t *testing.T, tc *testCluster) { // a single node has no peers to wait for
 		n := tc.start(0)
 		publishParts(t, n, "alone")
 		if err := n.Flush(context.Background()); err != nil {
@@ -414,7 +419,8 @@ func TestFlushDeliversBeforeExit(t *testing.T) {
 	})
 }
 
-// A node that said all it has to say before anybody heard it is asked for it; where, nobody knows but by its hint.
+// A record that was published before any peer listened must be fetched, and only the hint says from
+// where.
 func TestHintArrivesBeforeRecord(t *testing.T) {
 	runSimulated(t, 1, func(t *testing.T, tc *testCluster) {
 		first := tc.start(0)
@@ -430,8 +436,8 @@ func TestHintArrivesBeforeRecord(t *testing.T) {
 	})
 }
 
-// TestIndirectlyKnownMembersAreRejoined: of two pairs that are cut off from one another one node each starts anew, and knows
-// those beyond only by what its companion tells. Then the companions are gone, and the two have to find one another.
+// Two pairs of nodes are partitioned. One node of each pair restarts and knows the other side only
+// through its partner. After the partners stop, the two must find each other.
 func TestIndirectlyKnownMembersAreRejoined(t *testing.T) {
 	runSimulated(t, 12, func(t *testing.T, tc *testCluster) {
 		nodes := make([]*node, 4)
@@ -446,13 +452,13 @@ func TestIndirectlyKnownMembersAreRejoined(t *testing.T) {
 			start(i, tc.config(i).Peers)
 		}
 		tc.eventually(20*time.Second, "all know all", func() bool { return agree(nodes, func(i int) []string { return []string{fmt.Sprintf("I am %d", i)} }) })
-		tc.advance(3 * time.Second) // the disks know it too
+		tc.advance(3 * time.Second) // let the addresses be saved
 		tc.net.Split([]netip.AddrPort{addrOf(0), addrOf(2)}, []netip.AddrPort{addrOf(1), addrOf(3)})
 		tc.eventually(20*time.Second, "the cut is noticed", func() bool {
 			return nodes[2].member(idOf(1)).State == cluster.MemberDead && nodes[3].member(idOf(0)).State == cluster.MemberDead
 		})
 		for i, beyond := range []cluster.ID{idOf(1), idOf(0)} {
-			for range 2 { // the second time from a disk that was written during the cut
+			for range 2 { // the second restart uses state saved during the partition
 				nodes[i].stop(tc)
 				start(i, nil)
 				tc.eventually(time.Minute, "its companion tells", func() bool { return nodes[i].member(beyond).Parts != nil })
@@ -484,7 +490,7 @@ func TestUpdatesSpreadWithUDPBlocked(t *testing.T) {
 					t.Errorf("%d nodes: node %d is unheard: %t", size, i, got)
 				}
 			}
-			for i := range 8 { // push/pull alone, every 30 s, would be in time for few of them
+			for i := range 8 { // push/pull alone, every 30 s, would miss most of these deadlines
 				text := fmt.Sprint("news ", i)
 				publishParts(t, nodes[0], text)
 				publishParts(t, blocked, text)

@@ -8,8 +8,9 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// delegate is what memberlist calls. Some methods are called under memberlist's lock, so none calls it back, and none
-// does anything after the end: memberlist's timers outlive its Shutdown.
+// delegate implements memberlist's callbacks. Some run under memberlist's lock, so none may call
+// into memberlist. None has any effect after shutdown, because memberlist's timers outlive its
+// Shutdown.
 type delegate struct{ g *Gossip }
 
 func (d delegate) NodeMeta(int) []byte {
@@ -32,7 +33,8 @@ func (d delegate) NotifyLeave(n *memberlist.Node) { d.g.handleNodeEvent(n.Name, 
 
 func (d delegate) NotifyUpdate(n *memberlist.Node) { d.g.handleNodeEvent(n.Name, n.Meta, true) }
 
-// NotifyAlive refuses names that are not an ID and the very address that is said to be alive, and too many of them.
+// NotifyAlive rejects names that do not encode an ID and the reported address, and enforces the
+// limits on members and addresses.
 func (d delegate) NotifyAlive(n *memberlist.Node) error {
 	id, at, err := parseName(n.Name)
 	if err != nil {
@@ -51,7 +53,7 @@ func (d delegate) NotifyAlive(n *memberlist.Node) error {
 	return nil
 }
 
-// maxAddrsPerMember bounds the addresses at which one ID is said to be alive.
+// maxAddrsPerMember limits the addresses at which one ID can be reported alive.
 const maxAddrsPerMember = 16
 
 func udpAddress(at netip.AddrPort) net.Addr { return net.UDPAddrFromAddrPort(at) }

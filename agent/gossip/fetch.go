@@ -1,3 +1,5 @@
+// This file verifies and merges received record parts, and fetches missing ones (anti-entropy).
+
 package gossip
 
 import (
@@ -13,29 +15,30 @@ import (
 )
 
 const (
-	maxConcurrentFetches = 4 // nodes asked at the same time
+	maxConcurrentFetches = 4
 	fetchTimeout         = 5 * time.Second
-	maxFetchRounds       = 64 // continuations of one answer
+	maxFetchRounds       = 64 // follow-up requests per fetch
 	maxSources           = 4
-	maxAnnouncedItems    = 8 // so many records may be news to others too
-	maxUnsignedTries     = 8 // of a version that nobody has signed as far as we know
+	maxAnnouncedItems    = 8 // a fetch this small is probably new to other nodes too
+	maxUnsignedTries     = 8 // for a version that is not backed by a verified signature
 	maxFetchBackoff      = 10 * time.Second
-	settleDelay          = 300 * time.Millisecond // for the other parts of a publication to arrive by themselves
+	settleDelay          = 300 * time.Millisecond // lets the other parts of a publication arrive by broadcast
 )
 
-// pendingFetch is a record that somebody has and this node has not.
+// pendingFetch is a record version that another node has and this node lacks.
 type pendingFetch struct {
 	version  version
-	signed   bool         // its owner's signature says that it exists; others only claim it
-	full     bool         // another record under the version that is here: everything must be compared
-	announce bool         // when it is here, tell others that it can be fetched here
-	sources  []cluster.ID // who said that they have it, the newest first
+	signed   bool         // the owner's signature proves that it exists; otherwise it is only claimed
+	full     bool         // fetch all parts, because the local record differs at the same version
+	announce bool         // announce the record once it is complete
+	sources  []cluster.ID // nodes that claimed to have it, newest first
 	tries    int
 	due      time.Time
 	inFlight bool
 }
 
-// scheduleFetchLocked notes that something is missing. Whoever told of it is asked first.
+// scheduleFetchLocked schedules a fetch of a missing record. The nodes that announced it are tried
+// first.
 func (g *Gossip) scheduleFetchLocked(id cluster.ID, want pendingFetch, after time.Duration) {
 	if g.config.Fetch == nil || g.closed {
 		return
@@ -64,7 +67,7 @@ func (g *Gossip) scheduleFetchLocked(id cluster.ID, want pendingFetch, after tim
 	notify(g.fetchCh)
 }
 
-// handleMessage takes in a packet's message.
+// handleMessage processes a broadcast message.
 func (g *Gossip) handleMessage(b []byte) {
 	m, err := decodeMessage(b)
 	if err != nil {
@@ -79,7 +82,7 @@ func (g *Gossip) handleMessage(b []byte) {
 	}
 }
 
-// localSummary is what push/pull says: which records are here completely.
+// localSummary returns the digests of all complete local records, for push/pull.
 func (g *Gossip) localSummary() summary {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -92,7 +95,8 @@ func (g *Gossip) localSummary() summary {
 	return s
 }
 
-// mergeSummary takes in what another node has, and notes what is missing here.
+// mergeSummary compares another node's summary with the local records and schedules fetches for the
+// differences.
 func (g *Gossip) mergeSummary(b []byte) {
 	s, err := decodeSummary(b)
 	if err != nil {
@@ -113,7 +117,8 @@ func (g *Gossip) mergeSummary(b []byte) {
 			continue
 		}
 		order := d.version.compare(head.version)
-		// Of two records under one version the greater one stays; about its own the owner must know in either case.
+		// Of two records with the same version, the greater wins. The owner must learn of the
+		// conflict either way.
 		conflicting := order == 0 && d.vector != [8]byte(head.vector[:8]) &&
 			(d.node == g.config.ID || string(d.vector[:]) > string(head.vector[:8]))
 		if order > 0 || conflicting {
@@ -122,8 +127,9 @@ func (g *Gossip) mergeSummary(b []byte) {
 	}
 }
 
-// receiveParts takes in parts from others, and gives those that were new and true. teller is who announced them, zero if they came
-// whole. Parts of one node stand together, that with the certificate first.
+// receiveParts processes parts from other nodes and returns those that are new and valid. announcer
+// is zero if the parts include their bodies. Each node's parts must be adjacent, with the
+// certificate first.
 func (g *Gossip) receiveParts(parts []recordPart, announcer cluster.ID) []recordPart {
 	var fresh []recordPart
 	for len(parts) > 0 {
@@ -167,13 +173,15 @@ func (g *Gossip) receiveNodeParts(id cluster.ID, parts []recordPart, announcer c
 	return g.mergeParts(id, verified, unknown, announcer)
 }
 
-// isOwnEcho reports whether the part of this node is nothing that it does not remember.
+// isOwnEcho reports whether a part of this node's own record is one that it already knows or has
+// superseded.
 func isOwnEcho(p, head recordPart) bool {
 	order := p.version.compare(head.version)
 	return order < 0 || order == 0 && p.vector == head.vector
 }
 
-// verifyParts are the parts that their node signed, and those whose certificate is not here.
+// verifyParts returns the parts with a valid signature, and those whose certificate is not
+// available yet.
 func (g *Gossip) verifyParts(rec nodeRecord, parts []recordPart) (verified, unknown []recordPart) {
 	certificates := map[[8]byte][]byte{}
 	for _, p := range parts {
@@ -203,7 +211,7 @@ func (g *Gossip) verifyParts(rec nodeRecord, parts []recordPart) (verified, unkn
 	return verified, unknown
 }
 
-// rejectPart counts a part that is not its node's.
+// rejectPart counts a part that failed verification, and logs once per node.
 func (g *Gossip) rejectPart(id cluster.ID, cause error) {
 	g.mu.Lock()
 	g.stats.Refused++
@@ -217,7 +225,8 @@ func (g *Gossip) rejectPart(id cluster.ID, cause error) {
 	}
 }
 
-// handleOwnParts looks at what this node signed and does not remember, and goes on above it.
+// handleOwnParts processes parts that this node signed but does not know, and republishes above
+// their version.
 func (g *Gossip) handleOwnParts(verified, unknown []recordPart) {
 	g.mu.Lock()
 	for _, p := range unknown {
@@ -236,7 +245,7 @@ func (g *Gossip) handleOwnParts(verified, unknown []recordPart) {
 	g.logConflicts()
 }
 
-// mergeParts merges verified parts into the member's record, and gives those that were new.
+// mergeParts merges verified parts into the member's record and returns the new ones.
 func (g *Gossip) mergeParts(id cluster.ID, verified, unknown []recordPart, announcer cluster.ID) []recordPart {
 	g.mu.Lock()
 	var relay *recordPart
@@ -271,7 +280,7 @@ func (g *Gossip) mergeParts(id cluster.ID, verified, unknown []recordPart, annou
 		relay = g.updatePendingLocked(id, e.rec, announcer)
 	}
 	for _, p := range unknown {
-		// Whoever holds the gossip key can make us ask; so nothing is remembered of it but the version.
+		// Anyone with the gossip key can trigger this fetch, so store nothing but the version.
 		g.scheduleFetchLocked(id, pendingFetch{version: p.version, sources: sourceList(announcer)}, settleDelay+rand.N(settleDelay))
 	}
 	g.mu.Unlock()
@@ -285,7 +294,8 @@ func (g *Gossip) mergeParts(id cluster.ID, verified, unknown []recordPart, annou
 	return fresh
 }
 
-// mergeTargetLocked is the member that verified parts belong to; nil without such parts or room.
+// mergeTargetLocked returns the member for verified parts, or nil if there are none, gossip is
+// closed or the member table is full.
 func (g *Gossip) mergeTargetLocked(id cluster.ID, verified []recordPart) *memberState {
 	if len(verified) == 0 || g.closed {
 		return nil
@@ -300,8 +310,8 @@ func sourceList(announcer cluster.ID) []cluster.ID {
 	return []cluster.ID{announcer}
 }
 
-// updatePendingLocked notes what the record lacks, or that it lacks nothing any more; then it gives the part that shall be announced,
-// nil if none.
+// updatePendingLocked schedules a fetch if the record is incomplete, and otherwise clears the
+// pending fetch. It returns the part to announce, or nil.
 func (g *Gossip) updatePendingLocked(id cluster.ID, rec nodeRecord, announcer cluster.ID) *recordPart {
 	head, _ := rec.head()
 	latest, _ := rec.newestKnown()
@@ -324,7 +334,7 @@ func (g *Gossip) updatePendingLocked(id cluster.ID, rec nodeRecord, announcer cl
 	return &head
 }
 
-// fetchLoop asks for what is missing until it is here.
+// fetchLoop fetches missing records until ctx is done.
 func (g *Gossip) fetchLoop(ctx context.Context) {
 	var group errgroup.Group
 	group.SetLimit(maxConcurrentFetches)
@@ -341,7 +351,7 @@ func (g *Gossip) fetchLoop(ctx context.Context) {
 	group.Wait()
 }
 
-// dispatchFetches asks for what is due, and says when something else will be.
+// dispatchFetches starts the fetches that are due and returns the delay until the next one.
 func (g *Gossip) dispatchFetches(ctx context.Context, group *errgroup.Group) time.Duration {
 	now := time.Now()
 	next := time.Hour
@@ -362,7 +372,7 @@ func (g *Gossip) dispatchFetches(ctx context.Context, group *errgroup.Group) tim
 			continue
 		}
 		if len(requests[source]) >= maxItems {
-			continue // its turn comes when these are answered
+			continue // retried after this request completes
 		}
 		n.inFlight = true
 		it := fetchItem{node: id}
@@ -389,8 +399,9 @@ func (g *Gossip) dispatchFetches(ctx context.Context, group *errgroup.Group) tim
 	return next
 }
 
-// markForAnnounce makes what is asked for be announced when it is here, so that news spread in seconds also where a broadcast did not
-// reach, after a cut for example. What a node learns that has just come is news to itself alone.
+// markForAnnounce marks fetched records to be announced on arrival, so that updates spread within
+// seconds where a broadcast was missed, such as after a partition. The initial bulk fetch of a new
+// node is not announced.
 func (g *Gossip) markForAnnounce(items []fetchItem) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -401,7 +412,8 @@ func (g *Gossip) markForAnnounce(items []fetchItem) {
 	}
 }
 
-// pickSourceLocked is whom to ask: who told of it, then its owner, then anybody alive, in turn. Zero: nobody is alive.
+// pickSourceLocked returns the node to fetch from. It rotates through the announcers, the owner and
+// a random live member. It returns zero if none is alive.
 func (g *Gossip) pickSourceLocked(id cluster.ID, n *pendingFetch) cluster.ID {
 	usable := func(source cluster.ID) bool {
 		e := g.members[source]
@@ -425,7 +437,7 @@ func (g *Gossip) pickSourceLocked(id cluster.ID, n *pendingFetch) cluster.ID {
 	return sources[n.tries%len(sources)]
 }
 
-// runFetch fetches records from one node.
+// runFetch fetches records from one node and schedules retries with backoff.
 func (g *Gossip) runFetch(ctx context.Context, source cluster.ID, items []fetchItem) {
 	err := g.fetchAll(ctx, source, items)
 	now := time.Now()
@@ -480,8 +492,8 @@ func (g *Gossip) fetchAll(ctx context.Context, source cluster.ID, items []fetchI
 	return nil
 }
 
-// Answer answers a request of another node's Fetch. It answers any node of the cluster; the caller has made sure that it
-// is one.
+// Answer handles a request from another node's Config.Fetch. The caller must have verified that the
+// node belongs to the cluster.
 func (g *Gossip) Answer(request []byte) ([]byte, error) {
 	items, err := decodeRequest(request)
 	if err != nil {

@@ -1,3 +1,5 @@
+// This file configures, starts and stops memberlist.
+
 package gossip
 
 import (
@@ -21,127 +23,135 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Config is what a node needs to take part. All functions may be called concurrently, and none while a lock is held.
+// Config configures a node's gossip. Its functions can be called concurrently, and are never called
+// with a lock held.
 type Config struct {
 	ID      cluster.ID
-	Cluster string   // the cluster's ID: nodes with another one are never heard
-	Keys    [][]byte // 32 bytes each: the first encrypts, all decrypt
+	Cluster string   // cluster ID; nodes of other clusters are ignored
+	Keys    [][]byte // 32 bytes each; the first encrypts, all decrypt
 
-	Bind      string    // host:port for TCP and UDP; port 0 is a free one
-	Advertise string    // IP:port that others reach; "" is where Bind is, without a port Bind's
-	Transport Transport // nil: real sockets. It belongs to the Gossip from Open on
+	Bind      string    // host:port for TCP and UDP; port 0 picks a free one
+	Advertise string    // IP:port for other nodes; the address and port default to those of Bind
+	Transport Transport // nil for real sockets; Open takes ownership
 
-	// Hint is a short text (at most 256 bytes) that others know of the node as soon as they know that it is alive, before its
-	// record has come: where Fetch reaches it. Nothing proves it.
+	// Hint is a text of at most 256 bytes that other nodes learn together with liveness, before the
+	// record arrives. It tells them where Fetch reaches this node. It is not signed.
 	Hint string
-	// Registration grows each time that the node registers anew with the cluster; it is the first half of a version.
+	// Registration grows each time that the node registers with the cluster. It is the first half
+	// of a version.
 	Registration uint64
 	// Sign signs with the key of the node's certificate.
 	Sign func(digest []byte) ([]byte, error)
-	// Certificate is the node's, in DER. It is asked for at each publication and every 10 s.
+	// Certificate returns the node's certificate in DER form. It is called on each publication and
+	// every 10 s.
 	Certificate func() []byte
-	// Verify judges whether the certificate is this node's in this cluster and the signature is of its key. It does not judge
-	// the time: what a node said is still what it said when its certificate has ended.
+	// Verify checks that the certificate belongs to the node in this cluster and that its key made
+	// the signature. It must ignore expiry: a record stays valid after its certificate expires.
 	Verify func(node cluster.ID, certificate, digest, signature []byte) error
 
-	// Fetch carries a request (MaxRequest bytes at most) to a node's Answer and its answer (MaxAnswer bytes) back. It returns
-	// when ctx ends. nil: only what fits into packets is ever received.
+	// Fetch sends a request of at most MaxRequest bytes to a node's [Gossip.Answer] and returns the
+	// response of at most MaxAnswer bytes. It must return when ctx is done. If nil, only parts that
+	// fit into packets are received.
 	Fetch func(ctx context.Context, from cluster.ID, request []byte) ([]byte, error)
-	// Near reports whether no router stands between this node and the address; nil: none stands anywhere.
+	// Near reports whether an address is reachable without a router. If nil, all addresses are.
 	Near func(netip.Addr) bool
-	// Peers are addresses (IP:port) of nodes that are known elsewhere. nil: none.
+	// Peers returns additional addresses (IP:port) to join. It can be nil.
 	Peers func() []string
-	// Dir is where addresses of members are remembered; "": nowhere.
+	// Dir is the directory in which member addresses are saved. If "", nothing is saved.
 	Dir string
-	// Logger is nil for silence.
+	// Logger can be nil to discard logs.
 	Logger *slog.Logger
 }
 
-// Settings of memberlist, measured: a crash is dead everywhere after 2 s, as soon as a lease lapses. Probes are most of what an
-// idle node sends: every 300 ms, with a suspicion as long, cost half as much again and found a crash no sooner, since fewer
-// words of others are waited for below suspicionMult 3.
+// Measured memberlist settings. A crash is detected everywhere after 2 s, as fast as a lease
+// expires. Probes make up most idle traffic. Probing every 300 ms with the same suspicion timeout
+// cost 50 % more and was no faster, because memberlist waits for fewer confirmations below
+// suspicionMult 3.
 const (
 	probeInterval    = 500 * time.Millisecond
 	probeTimeout     = 150 * time.Millisecond
 	gossipInterval   = 100 * time.Millisecond
 	pushPullInterval = 30 * time.Second
 	streamTimeout    = 2 * time.Second
-	retransmitMult   = 8 // with gossipNodes, what lets refutations through loss
+	retransmitMult   = 8 // together with gossipNodes, gets refutations through packet loss
 	gossipNodes      = 4
-	// A failed probe makes a node doubt itself and probe more slowly, up to so many times. With two or three nodes nobody can tell
-	// it that the other one is at fault, so it doubts itself after each crash and finds the next one late: 8 allows 3.5 s
-	// and more, 2 bounds it at a second per probe. It can be set at creation only, when nobody knows how many members there
-	// will be; larger clusters showed no more false alarms with 2 or 3.
+	// A failed probe lowers a node's health score and slows its probes by up to this factor. With
+	// two or three nodes, no other node can confirm that the peer is at fault, so each crash delays
+	// detection of the next: 8 allows 3.5 s and more, while 2 limits it to a second per probe. The
+	// value is fixed at creation, when the cluster size is unknown. Larger clusters had no more
+	// false positives with 2 or 3.
 	awarenessMaxMult = 2
-	// Suspicion lasts suspicionMult × probeInterval × log10(nodes), at least 1: a second, and 2 s in a cluster of 100.
+	// The suspicion timeout is suspicionMult × probeInterval × max(1, log10(nodes)): 1 s, or 2 s
+	// with 100 nodes.
 	suspicionMult    = 2
 	suspicionMaxMult = 4
-	packetSize       = 1300 // fits tunnels (WireGuard: 1420) with the headers of UDP and IPv6
-	maxQueued        = 512  // broadcasts that wait; what is dropped beyond is found by push/pull
+	packetSize       = 1300 // fits a tunnel MTU (WireGuard: 1420) with UDP and IPv6 headers
+	maxQueued        = 512  // queued broadcasts; push/pull recovers any that are dropped
 	maxMembers       = 8192
 )
 
-// Gossip is a node's part in the gossip. Its methods may be called concurrently, before, during and after Run.
+// Gossip is a node's gossip instance. Its methods are safe for concurrent use before, during and
+// after Run.
 type Gossip struct {
 	config     Config
 	log        *slog.Logger
-	name       string // in memberlist
+	name       string // memberlist name
 	addr       netip.AddrPort
 	transport  *transportShim
 	ml         *memberlist.Memberlist
 	keyring    *memberlist.Keyring
-	rekeyMu    sync.Mutex // serialises Rekey
+	rekeyMu    sync.Mutex // serializes Rekey
 	queue      *memberlist.TransmitLimitedQueue
-	startCount uint64        // how many times this node was opened before
-	alive      atomic.Int64  // members alive, for the queue
-	fetchCh    chan struct{} // somebody is missing or something is needed: for fetching
-	saveCh     chan struct{} // addresses changed: for the disk
+	startCount uint64        // number of previous starts
+	alive      atomic.Int64  // number of live members, for the queue
+	fetchCh    chan struct{} // wakes fetchLoop
+	saveCh     chan struct{} // wakes saveLoop when addresses change
 	stateFile  stateFile
-	shutdownMu sync.RWMutex // held to read while memberlist must not be shut down
-	stopped    bool         // under ending: memberlist was or is being shut down
+	shutdownMu sync.RWMutex // read-locked to keep memberlist from being shut down
+	stopped    bool         // guarded by shutdownMu; memberlist is shutting down or has shut down
 
-	republishCh chan struct{} // everything must be published again
+	republishCh chan struct{} // requests a full republish
 
-	publishMu sync.Mutex // serialises publications; taken before mu
-	left      bool       // under publish: the goodbye was said
+	publishMu sync.Mutex // serializes publications; acquired before mu
+	left      bool       // guarded by publishMu; the leave record was published
 
-	mu                sync.Mutex   // taken after memberlist's own: never call it with mu held
-	closed            bool         // delegates do nothing any more
-	edition           uint64       // of the newest publication of this node, or one that was heard of
-	unsent            []*broadcast // of the newest publication
+	mu                sync.Mutex   // acquired after memberlist's lock; never call memberlist while holding it
+	closed            bool         // delegates are no-ops
+	edition           uint64       // this node's highest edition, published or seen
+	unsent            []*broadcast // broadcasts of the newest publication
 	members           map[cluster.ID]*memberState
 	tombstones        map[cluster.ID]tombstone
-	savedAddrs        map[cluster.ID]netip.AddrPort // from the disk
+	savedAddrs        map[cluster.ID]netip.AddrPort // loaded from disk
 	pending           map[cluster.ID]*pendingFetch
-	lastJoinAttempt   map[netip.AddrPort]time.Time // when it was last tried to join there
-	joinErrors        map[netip.AddrPort]string    // why it did not work
-	conflicts         map[string]bool              // in words
-	unloggedConflicts []string                     // of these, what the log does not say yet
-	rejectWarned      map[cluster.ID]bool          // in whose name forged parts came
+	lastJoinAttempt   map[netip.AddrPort]time.Time
+	joinErrors        map[netip.AddrPort]string // last join error per address
+	conflicts         map[string]bool           // conflict messages
+	unloggedConflicts []string
+	rejectWarned      map[cluster.ID]bool // nodes for which a forged part was logged
 	stats             Stats
-	viewVersion       uint64 // of the view
-	view              *View  // nil: must be made
+	viewVersion       uint64
+	view              *View // cached; nil if stale
 	changed           chan struct{}
 }
 
-// Stats counts what went wrong and was not simply ignored.
+// Stats holds gossip counters, mostly of errors.
 type Stats struct {
-	Refused    uint64 // parts whose signature is not their node's
-	Malformed  uint64 // packets, summaries and answers that nobody could read
-	Conflicts  uint64 // claims of one ID by two, and different parts under one version
+	Refused    uint64 // parts with an invalid signature
+	Malformed  uint64 // unparsable packets, summaries and responses
+	Conflicts  uint64 // duplicate node IDs, and different parts with the same version
 	Fetches    uint64
-	Unfetched  uint64 // fetches that failed
-	Dropped    uint64 // members or parts beyond the bounds
-	Streams    uint64 // closed because too many were open
-	Unjoined   uint64 // attempts to reach a missing member that failed
-	Unsaved    uint64 // writes of the remembered addresses that failed
-	Queued     int    // broadcasts waiting now
-	Needed     int    // records that are known of but not complete yet
-	HealthLoss int    // 0 is healthy; up to 2: this node is too slow for others' probes, or cut off
+	Unfetched  uint64 // failed fetches
+	Dropped    uint64 // members or parts over the limits
+	Streams    uint64 // TCP connections closed because too many were open
+	Unjoined   uint64 // failed attempts to join a missing member
+	Unsaved    uint64 // failed writes of the saved addresses
+	Queued     int    // broadcasts currently queued
+	Needed     int    // records that are known but incomplete
+	HealthLoss int    // memberlist's health score: 0 is healthy; higher, up to 2, means slow or partitioned
 }
 
-// Open takes the sockets and joins memberlist; nobody is contacted before Run. Run must follow, if only with a context that
-// has ended, to release them.
+// Open binds the sockets and creates the memberlist. It contacts no other node before Run. The
+// caller must call Run to release the sockets, if only with a canceled context.
 func Open(config Config) (*Gossip, error) {
 	if err := config.validate(); err != nil {
 		return nil, err
@@ -196,7 +206,7 @@ func (c Config) validate() error {
 	return checkKeys(c.Keys)
 }
 
-// loadState reads the disk, and writes there that the node has started once more.
+// loadState loads the saved state and persists the incremented start count.
 func (g *Gossip) loadState() {
 	if g.config.Dir != "" {
 		g.stateFile.path = filepath.Join(g.config.Dir, stateFileName)
@@ -209,13 +219,14 @@ func (g *Gossip) loadState() {
 	delete(g.savedAddrs, g.config.ID)
 	g.edition = g.startCount << 32
 	if err := g.stateFile.save(savedState{Starts: g.startCount + 1, Members: g.savedAddrs}); err != nil {
-		// The next start has the same number. It begins below what this one says, and goes above that when it hears of it.
+		// The next start will reuse this start count. It will begin below this run's editions and
+		// move above them once it sees them.
 		g.edition += 1 << 31
 		g.log.Warn("cannot cache member addresses; free up disk space or make the disk writable", "file", g.stateFile.path, "err", err)
 	}
 }
 
-// resolveAdvertiseAddr finds out where others reach this node, and its name in memberlist.
+// resolveAdvertiseAddr determines the node's advertised address and memberlist name.
 func (g *Gossip) resolveAdvertiseAddr(inner Transport) error {
 	host, port, err := splitHostPort(g.config.Advertise)
 	if err != nil {
@@ -234,7 +245,6 @@ func (g *Gossip) resolveAdvertiseAddr(inner Transport) error {
 	return nil
 }
 
-// createMemberlist makes memberlist.
 func (g *Gossip) createMemberlist() (err error) {
 	c := memberlist.DefaultLANConfig()
 	c.Name, c.Label, c.Keyring = g.name, labelOf(g.config.Cluster), g.keyring
@@ -251,16 +261,16 @@ func (g *Gossip) createMemberlist() (err error) {
 	return err
 }
 
-// labelOf is what tells clusters apart in every packet: a short digest of the cluster's ID.
+// labelOf returns the label that identifies the cluster in every packet: a short hash of its ID.
 func labelOf(cluster string) string {
 	digest := sha256.Sum256([]byte(cluster))
 	return base64.RawURLEncoding.EncodeToString(digest[:6])
 }
 
-// Address is where others reach this node.
+// Address returns this node's advertised address.
 func (g *Gossip) Address() netip.AddrPort { return g.addr }
 
-// Run takes part until ctx ends, and returns when nothing of it is running any more.
+// Run participates in gossip until ctx is done. It returns after all its goroutines have stopped.
 func (g *Gossip) Run(ctx context.Context) error {
 	group, inner := errgroup.WithContext(ctx)
 	group.Go(func() error { g.rejoinLoop(inner); return nil })
@@ -271,13 +281,14 @@ func (g *Gossip) Run(ctx context.Context) error {
 	group.Go(func() error { g.maintain(inner); return nil })
 	group.Go(func() error {
 		<-inner.Done()
-		return g.shutdown() // while others may still dial: it ends that
+		return g.shutdown() // also aborts dials in the other goroutines
 	})
 	return group.Wait()
 }
 
-// shutdown ends memberlist and waits for it. Its own Shutdown does not wait for a probe under way, which lasts for the probe
-// interval times its doubt of itself, at most; streams and dialling have ended with the door.
+// shutdown stops memberlist and waits for it. memberlist's Shutdown does not wait for a running
+// probe, which lasts at most the probe interval scaled by the health score. The transport shim
+// closes streams and aborts dials.
 func (g *Gossip) shutdown() error {
 	g.shutdownMu.Lock()
 	defer g.shutdownMu.Unlock()
@@ -291,14 +302,14 @@ func (g *Gossip) shutdown() error {
 	return err
 }
 
-// saveLoop writes the addresses of members to disk when they change, at most every other second.
+// saveLoop persists member addresses when they change, at most every two seconds.
 func (g *Gossip) saveLoop(ctx context.Context) {
 	for ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
 		case <-g.saveCh:
 			select {
-			case <-ctx.Done(): // the last change is written too
+			case <-ctx.Done(): // still save the last change
 			case <-time.After(2 * time.Second):
 			}
 			if err := g.stateFile.save(g.stateToSave()); err != nil {
@@ -309,7 +320,7 @@ func (g *Gossip) saveLoop(ctx context.Context) {
 	}
 }
 
-// stateToSave is what the disk should say now: every member that has not left.
+// stateToSave returns the state to persist, with all members that have not left.
 func (g *Gossip) stateToSave() savedState {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -327,7 +338,7 @@ func (g *Gossip) stateToSave() savedState {
 	return m
 }
 
-// Stats are the counters now.
+// Stats returns the current counters.
 func (g *Gossip) Stats() Stats {
 	health := g.ml.GetHealthScore()
 	queued := g.queue.NumQueued()
@@ -341,7 +352,7 @@ func (g *Gossip) Stats() Stats {
 	return s
 }
 
-// Conflicts are the claims of one ID by two nodes that were seen, in words. The newest 64 or so.
+// Conflicts returns up to 64 messages about node IDs that were claimed by two nodes.
 func (g *Gossip) Conflicts() []string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -359,7 +370,7 @@ func (g *Gossip) count(add func(*Stats)) {
 	add(&g.stats)
 }
 
-// notify wakes whoever waits on the channel, which has room for one knock.
+// notify signals a channel with a buffer of one, without blocking.
 func notify(c chan struct{}) {
 	select {
 	case c <- struct{}{}:

@@ -21,18 +21,19 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// testCluster is a cluster of nodes on a network in memory, with an authority of its own. It lives in a bubble.
+// testCluster is a set of nodes on an in-memory network, with its own CA. It runs in a synctest
+// bubble.
 type testCluster struct {
 	t    testing.TB
 	net  *gossiptest.Network
 	keys [][]byte
 
 	mu    sync.Mutex
-	nodes map[cluster.ID]*node // whom Fetch reaches
+	nodes map[cluster.ID]*node // the nodes that Fetch can reach
 	all   []*node
 }
 
-// node is one process.
+// node represents one agent process.
 type node struct {
 	*gossip.Gossip
 	id     cluster.ID
@@ -45,7 +46,7 @@ func newTestCluster(t testing.TB, seed uint64) *testCluster {
 	return &testCluster{t: t, net: gossiptest.New(seed), keys: [][]byte{key(1)}, nodes: map[cluster.ID]*node{}}
 }
 
-// runSimulated runs the test in fake time, on a new world that is ended after it.
+// runSimulated runs a test in fake time on a new cluster, and stops the cluster afterwards.
 func runSimulated(t *testing.T, seed uint64, test func(t *testing.T, tc *testCluster)) {
 	gossiptest.Bubble(t, func(t *testing.T) {
 		tc := newTestCluster(t, seed)
@@ -79,7 +80,7 @@ func addrOf(i int) netip.AddrPort {
 	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)}), 4648)
 }
 
-// caKey signs certificates: ID, public key, signature.
+// caKey signs test certificates, which consist of an ID, a public key and a signature.
 var caKey = ed25519.NewKeyFromSeed(make([]byte, 32))
 
 func privateKey(i int) ed25519.PrivateKey {
@@ -105,7 +106,7 @@ func verify(id cluster.ID, certificate, digest, signature []byte) error {
 	return nil
 }
 
-// config is how node i starts, with node 0's address as what it knows.
+// config returns the configuration of node i, with node 0 as its seed peer.
 func (c *testCluster) config(i int) gossip.Config {
 	config := gossip.Config{
 		ID: idOf(i), Cluster: "2f4bb2f0-6a2f-4d26-a0c6-1d2b1c1f7a10", Keys: c.keys, Registration: 1,
@@ -152,7 +153,7 @@ func (c *testCluster) run(g *gossip.Gossip, id cluster.ID, at netip.AddrPort) *n
 	return n
 }
 
-// fetch carries a request as far as the network does.
+// fetch delivers a request if the simulated network connects the two nodes.
 func (c *testCluster) fetch(ctx context.Context, at netip.AddrPort, from cluster.ID, request []byte) ([]byte, error) {
 	c.mu.Lock()
 	n := c.nodes[from]
@@ -171,7 +172,7 @@ func (c *testCluster) fetch(ctx context.Context, at netip.AddrPort, from cluster
 	return answer, err
 }
 
-// startAll starts n nodes that each say one thing, and waits until all know it.
+// startAll starts n nodes that each publish one part, and waits until they converge.
 func (c *testCluster) startAll(n int) []*node {
 	c.t.Helper()
 	var nodes []*node
@@ -183,7 +184,7 @@ func (c *testCluster) startAll(n int) []*node {
 	return nodes
 }
 
-// agree reports whether all nodes see each other alive, saying so.
+// agree reports whether all nodes see each other alive with the wanted parts.
 func agree(nodes []*node, want func(i int) []string) bool {
 	for _, n := range nodes {
 		for i, other := range nodes {
@@ -215,7 +216,7 @@ func partStrings(m gossip.Member) []string {
 	return all
 }
 
-// member is how the node sees another.
+// member returns the node's view of another node.
 func (n *node) member(id cluster.ID) gossip.Member {
 	members := n.View().Members
 	i := slices.IndexFunc(members, func(m gossip.Member) bool { return m.ID == id })
@@ -225,7 +226,7 @@ func (n *node) member(id cluster.ID) gossip.Member {
 	return members[i]
 }
 
-// eventually waits for the condition, and reports how long it took.
+// eventually waits for the condition and returns how long that took.
 func (c *testCluster) eventually(limit time.Duration, what string, ok func() bool) time.Duration {
 	c.t.Helper()
 	start := time.Now()
@@ -238,7 +239,7 @@ func (c *testCluster) eventually(limit time.Duration, what string, ok func() boo
 	return time.Since(start)
 }
 
-// allSeeState reports whether all nodes, itself aside, see the member in a state.
+// allSeeState reports whether all other nodes see the member in the given state.
 func allSeeState(nodes []*node, id cluster.ID, state cluster.MemberState) bool {
 	for _, n := range nodes {
 		if n.id != id && n.member(id).State != state {
@@ -248,7 +249,7 @@ func allSeeState(nodes []*node, id cluster.ID, state cluster.MemberState) bool {
 	return true
 }
 
-// advance lets so much fake time go by.
+// advance advances fake time by d.
 func (c *testCluster) advance(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()

@@ -1,3 +1,5 @@
+// This file manages the keyring for gossip encryption and key rotation.
+
 package gossip
 
 import (
@@ -25,9 +27,9 @@ func checkKeys(keys [][]byte) error {
 	return nil
 }
 
-// Rekey replaces the keys of the gossip: the first encrypts, all decrypt. To rotate without losing anybody, every node
-// first gets the old and the new one, then the new and the old one, then the new one alone. It may be called at any
-// time, concurrently too.
+// Rekey replaces the keyring. The first key encrypts, and all keys decrypt. To rotate without
+// losing members, give every node the old and new key, then the new and old key, and then only the
+// new key. Rekey is safe to call concurrently at any time.
 func (g *Gossip) Rekey(keys [][]byte) error {
 	if err := checkKeys(keys); err != nil {
 		return err
@@ -37,8 +39,9 @@ func (g *Gossip) Rekey(keys [][]byte) error {
 	return setKeys(g.keyring, keys)
 }
 
-// setKeys makes the ring hold exactly these keys. The ring removes a key by moving those behind it within a slice that
-// others read meanwhile, so only the last key is ever removed; what is behind an unwanted one first moves to the front.
+// setKeys makes the keyring hold exactly these keys. memberlist removes a key by shifting the later
+// ones within a slice that is read concurrently. So only the last key is ever removed, after moving
+// those behind an unwanted key to the front.
 func setKeys(ring *memberlist.Keyring, keys [][]byte) error {
 	for _, k := range keys {
 		if err := ring.AddKey(bytes.Clone(k)); err != nil {

@@ -9,7 +9,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Others read the keys while they change; the race detector looks on.
+// Concurrent readers let the race detector check the keyring updates.
 func TestSetKeysLeavesExactKeyring(t *testing.T) {
 	all := [][]byte{}
 	for i := range 5 {

@@ -7,7 +7,8 @@ import (
 	"log/slog"
 )
 
-// logAdapter passes what memberlist says on as debug messages: what matters of it to people, this package says itself.
+// logAdapter forwards memberlist's log at debug level. This package logs the events that matter to
+// operators itself.
 type logAdapter struct{ log *slog.Logger }
 
 func (l logAdapter) Write(line []byte) (int, error) {

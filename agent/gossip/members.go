@@ -1,3 +1,5 @@
+// This file tracks membership: which nodes are alive, dead or left, and at which addresses.
+
 package gossip
 
 import (
@@ -13,48 +15,49 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Member is a node as gossip knows it. It is never modified.
+// Member is an immutable description of a node in gossip.
 type Member struct {
 	ID      cluster.ID
-	Address netip.AddrPort // of its gossip, now or last; invalid if never heard of
+	Address netip.AddrPort // current or last gossip address; invalid if unknown
 	State   cluster.MemberState
-	Since   time.Time // when State became so; Sub of it does not care whether the machine's clock was set meanwhile
+	Since   time.Time // time of the last State change, with a monotonic clock reading
 	// Registration and Edition are the version of Parts.
 	Registration uint64
 	Edition      uint64
-	Hint         string // of the node, see Config; "" if it gave none
-	// Parts are the node's newest complete and verified record; nil if there is none, or it left.
+	Hint         string // the node's Config.Hint, or ""
+	// Parts is the node's newest complete and verified record. It is nil if there is none or the
+	// node left.
 	Parts [][]byte
 }
 
-// View is all members at one moment, this node among them, in the order of their IDs. It is never modified.
+// View is an immutable snapshot of all members, including this node, sorted by ID.
 type View struct {
-	Version uint64 // grows with each change, within one Gossip
+	Version uint64 // grows with each change; local to one Gossip
 	Members []Member
 }
 
 const (
-	leftRetention = 24 * time.Hour // how long a goodbye is kept for those who missed it
-	tombstoneTTL  = 24 * time.Hour // how long what was forgotten is not learned again
+	leftRetention = 24 * time.Hour // how long a leave record is kept for nodes that missed it
+	tombstoneTTL  = 24 * time.Hour // how long a forgotten record is not relearned
 	maxTombstones = 4096
-	conflictDelay = 15 * time.Second // for two addresses of one ID to be alive; a dead one is found earlier
+	conflictDelay = 15 * time.Second // how long two addresses of one ID must be alive; longer than failure detection
 	maxConflicts  = 64
 )
 
-// memberState is what is known of one node. It is modified, under Gossip.mu.
+// memberState is the mutable state of one node, guarded by Gossip.mu.
 type memberState struct {
 	id      cluster.ID
 	rec     nodeRecord
-	addrs   []memberAddr // where it is or was, by what memberlist says; the best first
+	addrs   []memberAddr // as reported by memberlist, best first
 	state   cluster.MemberState
 	since   time.Time
-	lastAck time.Time // when a packet to it last came back as one
+	lastAck time.Time // last UDP ack from the member
 }
 
-// memberAddr is one name in memberlist: a node at an address.
+// memberAddr corresponds to one memberlist name: a node at one address.
 type memberAddr struct {
 	at    netip.AddrPort
-	run   version // the registration and start that it says it is
+	run   version // the registration and start count that it claims
 	hint  string
 	alive bool
 	since time.Time
@@ -69,8 +72,9 @@ func (e *memberState) address() netip.AddrPort {
 
 func (e *memberState) isAlive() bool { return len(e.addrs) > 0 && e.addrs[0].alive }
 
-// updateAddr takes in what memberlist says of a place: the alive ones come first, of these the one of the newest run, then the
-// newest. Of dead places only one is kept, if none is alive.
+// updateAddr records memberlist's report about an address. Addresses are sorted by liveness, then
+// newest run, then most recent change. A dead address is kept only if none is alive, and then only
+// one.
 func (e *memberState) updateAddr(p memberAddr) {
 	e.addrs = slices.DeleteFunc(e.addrs, func(old memberAddr) bool { return old.at == p.at })
 	e.addrs = append(e.addrs, p)
@@ -90,8 +94,8 @@ func (e *memberState) updateAddr(p memberAddr) {
 	e.addrs = e.addrs[:keep]
 }
 
-// nameOf is the name in memberlist of a node at an address. Each probe carries two of them, so it is short: the bytes of
-// the ID, of the IP address and of the port, in base64.
+// nameOf returns the memberlist name of a node at an address: its ID, IP address and port in
+// base64. It is short because each probe carries two names.
 func nameOf(id cluster.ID, at netip.AddrPort) string {
 	bytes := append(id[:], at.Addr().AsSlice()...)
 	return base64.RawURLEncoding.EncodeToString(binary.BigEndian.AppendUint16(bytes, at.Port()))
@@ -112,12 +116,12 @@ func parseName(name string) (cluster.ID, netip.AddrPort, error) {
 	return id, at, nil
 }
 
-// A run travels with memberlist's word that a node is alive, and so does its hint.
+// encodeMeta encodes a run and a hint as the metadata of memberlist's alive messages.
 func (v version) encodeMeta(hint string) []byte {
 	return append(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, v.registration), v.edition), hint...)
 }
 
-// maxHint is the longest hint that is taken.
+// maxHint is the maximum length of a hint.
 const maxHint = 256
 
 func parseMeta(b []byte) (run version, hint string) {
@@ -127,14 +131,15 @@ func parseMeta(b []byte) (run version, hint string) {
 	return version{binary.BigEndian.Uint64(b), binary.BigEndian.Uint64(b[8:])}, string(b[16:])
 }
 
-// View is the newest view.
+// View returns the current view.
 func (g *Gossip) View() *View {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.viewLocked()
 }
 
-// Wait returns a view newer than the version as soon as there is one, or the context's error.
+// Wait blocks until the view's version is greater than after and returns it, or returns the
+// context's error.
 func (g *Gossip) Wait(ctx context.Context, after uint64) (*View, error) {
 	for {
 		g.mu.Lock()
@@ -172,7 +177,7 @@ func (g *Gossip) viewLocked() *View {
 	return v
 }
 
-// notifyViewLocked makes waiters look again.
+// notifyViewLocked invalidates the view and wakes the callers of Wait.
 func (g *Gossip) notifyViewLocked() {
 	g.viewVersion++
 	g.view = nil
@@ -180,7 +185,8 @@ func (g *Gossip) notifyViewLocked() {
 	g.changed = make(chan struct{})
 }
 
-// ensureMemberLocked is the member, a new one if need be; nil if there are too many, none of them dead.
+// ensureMemberLocked returns the member and adds it if necessary. It returns nil if the table is
+// full of live members.
 func (g *Gossip) ensureMemberLocked(id cluster.ID) *memberState {
 	if e, ok := g.members[id]; ok {
 		return e
@@ -203,7 +209,7 @@ func (g *Gossip) ensureMemberLocked(id cluster.ID) *memberState {
 	return e
 }
 
-// updateStateLocked updates the member's state, and reports whether it is another.
+// updateStateLocked recomputes the member's state and reports whether it changed.
 func (g *Gossip) updateStateLocked(e *memberState) bool {
 	state := cluster.MemberDead
 	if head, ok := e.rec.head(); ok && head.left {
@@ -224,7 +230,7 @@ func (g *Gossip) updateStateLocked(e *memberState) bool {
 	return true
 }
 
-// logState writes a change of state into the log.
+// logState logs a member's state change.
 func (g *Gossip) logState(id cluster.ID, state cluster.MemberState) {
 	if id == g.config.ID {
 		return
@@ -239,11 +245,11 @@ func (g *Gossip) logState(id cluster.ID, state cluster.MemberState) {
 	}
 }
 
-// handleNodeEvent takes in that memberlist sees a node at an address, or does not any more.
+// handleNodeEvent processes a memberlist join, update or leave event.
 func (g *Gossip) handleNodeEvent(name string, meta []byte, alive bool) {
 	id, at, err := parseName(name)
 	if err != nil {
-		return // heard allows no such name
+		return // NotifyAlive rejects such names
 	}
 	g.mu.Lock()
 	if g.closed {
@@ -268,7 +274,7 @@ func (g *Gossip) handleNodeEvent(name string, meta []byte, alive bool) {
 	}
 	e.updateAddr(memberAddr{at, run, hint, alive, since})
 	stateChanged := g.updateStateLocked(e)
-	duplicate := id == g.config.ID && at != g.addr // Twins may be others now
+	duplicate := id == g.config.ID && at != g.addr // the result of Twins may have changed
 	if stateChanged || duplicate || e.address() != before {
 		g.notifyViewLocked()
 		notify(g.saveCh)
@@ -278,11 +284,11 @@ func (g *Gossip) handleNodeEvent(name string, meta []byte, alive bool) {
 	if stateChanged {
 		g.logState(id, state)
 	}
-	notify(g.fetchCh) // somebody to ask, or one fewer
+	notify(g.fetchCh) // the available fetch sources changed
 }
 
-// Twins are the hints of nodes that gossip sees alive under this node's own ID, at other addresses than this one's: those of
-// another machine, or of this one until lately.
+// Twins returns the hints of live nodes that use this node's ID at another address. They belong to
+// a clone on another host, or to this node's recent previous address.
 func (g *Gossip) Twins() []string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -297,14 +303,15 @@ func (g *Gossip) Twins() []string {
 	return hints
 }
 
-// tombstone is what was forgotten: nothing up to the version is learned again.
+// tombstone marks a forgotten member. Versions up to its own are not relearned.
 type tombstone struct {
 	version version
 	expires time.Time
 }
 
-// Forget drops a member that is dead or left, with all that it said; for a day, others who still know it cannot bring it
-// back, only itself can. It reports whether there is no such member now: one that is alive is not forgotten.
+// Forget drops a dead or left member and its record. For a day, only the member itself can bring
+// the record back; other nodes cannot. Forget reports whether the member is now absent. It does not
+// drop live members.
 func (g *Gossip) Forget(id cluster.ID) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -325,7 +332,7 @@ func (g *Gossip) dropLocked(e *memberState) {
 	if head, ok := e.rec.newestKnown(); ok {
 		if len(g.tombstones) >= maxTombstones {
 			for id := range g.tombstones {
-				delete(g.tombstones, id) // any one
+				delete(g.tombstones, id) // evict an arbitrary entry
 				break
 			}
 		}
@@ -338,13 +345,14 @@ func (g *Gossip) dropLocked(e *memberState) {
 	delete(g.pending, e.id)
 }
 
-// isTombstonedLocked reports whether this was forgotten.
+// isTombstonedLocked reports whether this version of the node's record was forgotten.
 func (g *Gossip) isTombstonedLocked(id cluster.ID, v version) bool {
 	t, ok := g.tombstones[id]
 	return ok && v.compare(t.version) <= 0 && time.Now().Before(t.expires)
 }
 
-// maintain looks after what changes with time alone: the certificate, claims of one ID by two, and goodbyes that all have heard.
+// maintain runs periodic work: it republishes after a certificate change, detects duplicate IDs and
+// expires members that left.
 func (g *Gossip) maintain(ctx context.Context) {
 	tick := time.NewTicker(rejoinInterval)
 	defer tick.Stop()
@@ -358,7 +366,7 @@ func (g *Gossip) maintain(ctx context.Context) {
 			force = true
 		case <-tick.C:
 		}
-		// Two machines with one ID outdo one another for ever: not faster than this.
+		// Two hosts with the same ID outbid each other forever, so limit the rate.
 		if now := time.Now(); !force || now.Sub(last) >= rejoinInterval {
 			if force {
 				last = now
@@ -374,7 +382,8 @@ func (g *Gossip) maintain(ctx context.Context) {
 	}
 }
 
-// reap forgets those who left long ago, and finds IDs with two addresses.
+// reap expires tombstones and members that left long ago, and detects IDs that are alive at two
+// addresses.
 func (g *Gossip) reap(now time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -394,7 +403,7 @@ func (g *Gossip) reap(now time.Time) {
 	}
 }
 
-// addConflictLocked counts a conflict, and tells of it if it is new.
+// addConflictLocked counts a new conflict and queues it for logging.
 func (g *Gossip) addConflictLocked(text string) {
 	if g.conflicts[text] {
 		return
@@ -402,7 +411,7 @@ func (g *Gossip) addConflictLocked(text string) {
 	g.stats.Conflicts++
 	if len(g.conflicts) >= maxConflicts {
 		for old := range g.conflicts {
-			delete(g.conflicts, old) // any one
+			delete(g.conflicts, old) // evict an arbitrary entry
 			break
 		}
 	}
@@ -410,7 +419,7 @@ func (g *Gossip) addConflictLocked(text string) {
 	g.unloggedConflicts = append(g.unloggedConflicts, text)
 }
 
-// logConflicts writes new conflicts into the log.
+// logConflicts logs the queued conflicts.
 func (g *Gossip) logConflicts() {
 	g.mu.Lock()
 	unlogged := g.unloggedConflicts
@@ -421,8 +430,8 @@ func (g *Gossip) logConflicts() {
 	}
 }
 
-// Ping asks a member afresh whether it is there, up to three times, and reports how long the answer took. It takes at
-// most 0.4 s. The error says that there was no answer.
+// Ping probes a member up to three times and returns the round-trip time. It takes at most 0.45 s,
+// and returns an error if the member does not respond.
 func (g *Gossip) Ping(id cluster.ID) (time.Duration, error) {
 	g.mu.Lock()
 	e, ok := g.members[id]

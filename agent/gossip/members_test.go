@@ -13,7 +13,8 @@ func testAddr(at string, run uint64, alive bool, since int) memberAddr {
 	return memberAddr{netip.MustParseAddrPort(at), version{1, run}, "", alive, time.Unix(int64(since), 0)}
 }
 
-// Where a member is: alive before dead, then the newest run, then who came last. Of dead places one is remembered.
+// Addresses are ordered by liveness, then newest run, then latest arrival. One dead address is
+// kept.
 func TestMemberAddrOrder(t *testing.T) {
 	const a, b, c = "10.0.0.1:1", "10.0.0.2:1", "10.0.0.3:1"
 	for _, test := range []struct {
@@ -55,7 +56,7 @@ func TestLeftMembersExpireAfterOneDay(t *testing.T) {
 	now := time.Now()
 	leave := publication{certificate: []byte("c"), left: true}.nextParts(nil, recordPart{node: testNodeID, version: version{1, 1}})
 	g.members[testNodeID] = &memberState{id: testNodeID, rec: nodeRecord{base: leave}}
-	g.savedAddrs = map[cluster.ID]netip.AddrPort{testNodeID: netip.MustParseAddrPort("10.0.0.9:1")} // it was alive when this one began
+	g.savedAddrs = map[cluster.ID]netip.AddrPort{testNodeID: netip.MustParseAddrPort("10.0.0.9:1")} // it was alive when this node started
 	g.updateStateLocked(g.members[testNodeID])
 	if s := g.members[testNodeID].state; s != cluster.MemberLeft {
 		t.Fatalf("it is %v", s)
@@ -77,7 +78,7 @@ func TestLeftMembersExpireAfterOneDay(t *testing.T) {
 	}
 }
 
-// The dead give way when there are too many members, the longest dead first; the living never do.
+// A full table evicts the member that has been dead longest, and never a live one.
 func TestMemberLimitEvictsDeadMembers(t *testing.T) {
 	g := newBareGossip()
 	id := func(i int) cluster.ID { return cluster.IDFrom([16]byte{2}, uint32(i)) }

@@ -14,41 +14,45 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// A node behind a router that gives its packets another address (NAT) reaches others and is not reached where it says that it is. Such a node is
-// hidden. It greets every other member now and then, so that its router lets their packets in, and they send these where the greeting came from. Two
-// hidden nodes have a third one, which both have greeted, pass on what they say to each other.
+// This file implements NAT traversal for gossip. A node behind NAT can reach other nodes but is
+// unreachable at its advertised address. It sends periodic keepalives to every member, so that its
+// NAT admits their packets, and they send to the keepalive's source address. Two nodes behind NAT
+// use a third node, to which both send keepalives, as a relay.
 //
-// Nodes greet only those to whom a router leads, once, and say no more if their own address arrives there.
+// To detect NAT, a node contacts only members on other networks, and stops if they observe its
+// advertised address.
 
 const (
-	keepaliveInterval   = 15 * time.Second // routers forget after 30 s
+	keepaliveInterval   = 15 * time.Second // NAT mappings expire after 30 s
 	keepaliveRetryDelay = 300 * time.Millisecond
-	maxKeepaliveTries   = 4                // before a member counts as one that does not answer greetings
-	keepaliveBackoff    = time.Minute      // between two tries to greet those
-	natMappingTTL       = 50 * time.Second // without a greeting
+	maxKeepaliveTries   = 4                // before a member counts as unresponsive
+	keepaliveBackoff    = time.Minute      // between attempts for unresponsive members
+	natMappingTTL       = 50 * time.Second // after the last keepalive
 	maxNATMappings      = maxMembers
-	maxKeepaliveBatch   = 64 // at once
+	maxKeepaliveBatch   = 64
 )
 
-// The packets are told from memberlist's by their first byte.
+// The first byte distinguishes NAT packets from memberlist's.
 const (
 	natMagic      = 0xf5
-	kindKeepalive = 1 // I am sender; cookie is what you gave me
-	kindObserved  = 2 // you come from there, and here is your cookie
-	kindRelay     = 3 // pass this on to the member
+	kindKeepalive = 1 // carries the sender's name and the cookie that it was given
+	kindObserved  = 2 // reply with the observed address and a cookie
+	kindRelay     = 3 // asks to forward the body to a member
 	macSize       = 16
 	cookieSize    = 16
 	maxName       = 255
 )
 
-// natPacket is such a packet.
+// natPacket is a NAT traversal packet.
 type natPacket struct {
 	kind     byte
-	name     string // in memberlist: of who greets, who has seen, who is to get what is carried
+	name     string // memberlist name of the sender, or of the destination for kindRelay
 	cookie   [cookieSize]byte
-	observed netip.AddrPort // kindObserved
-	to       string         // kindObserved: in memberlist, of who is told. It is not sent, and yet signed: nobody else believes the packet
-	body     []byte         // kindRelay
+	observed netip.AddrPort // for kindObserved
+	// for kindObserved: the recipient's name; not sent, but covered by the MAC so that no other
+	// node accepts the packet
+	to   string
+	body []byte // for kindRelay
 }
 
 func (p natPacket) encode(key []byte) []byte {
@@ -66,7 +70,8 @@ func (p natPacket) encode(key []byte) []byte {
 	return append(b, macOf(key, b, p.to)...)
 }
 
-// decodeNATPacket reads what was written with one of the keys, to the member self if it is to one alone.
+// decodeNATPacket authenticates a packet with any of the keys and parses it. A kindObserved packet
+// must be addressed to self.
 func decodeNATPacket(b []byte, self string, keys [][]byte) (n natPacket, ok bool) {
 	if len(b) < 3+macSize || b[0] != natMagic {
 		return natPacket{}, false
@@ -99,7 +104,8 @@ func decodeNATPacket(b []byte, self string, keys [][]byte) (n natPacket, ok bool
 	return n, true
 }
 
-// macOf proves that somebody of the cluster wrote the text, to whom if it is to one member alone.
+// macOf returns the MAC that proves that a cluster member wrote the text. It includes the
+// recipient, if any.
 func macOf(key, text []byte, to string) []byte {
 	own := sha256.Sum256(append([]byte("cluster gossip hidden 1\x00"), key...))
 	h := hmac.New(sha256.New, own[:])
@@ -108,38 +114,38 @@ func macOf(key, text []byte, to string) []byte {
 	return h.Sum(nil)[:macSize]
 }
 
-// natRoutes are the ways to and from hidden nodes. They may be used concurrently.
+// natRoutes tracks the routes to and from nodes behind NAT. It is safe for concurrent use.
 type natRoutes struct {
-	addr        netip.AddrPort // of this node, as it says
-	name        string         // in memberlist
+	addr        netip.AddrPort // this node's advertised address
+	name        string         // this node's memberlist name
 	keyring     *memberlist.Keyring
-	isLocal     func(netip.Addr) bool // no router leads there
+	isLocal     func(netip.Addr) bool // reports whether an address is reachable without a router
 	send        func(b []byte, to string) (time.Time, error)
-	secret      [32]byte      // of cookies
-	wakeCh      chan struct{} // somebody is to be greeted; has room for one
-	onNATChange func()        // called when the node learns that it is hidden, or is not any more
+	secret      [32]byte      // for cookies
+	wakeCh      chan struct{} // wakes run; buffer of one
+	onNATChange func()        // called when this node's NAT status or public address changes
 
-	mu       sync.Mutex                 // guards what follows
-	mappings map[string]natMapping      // by name
-	peers    map[string]*keepaliveState // by name: every living member but this one
+	mu       sync.Mutex                 // guards the fields below
+	mappings map[string]natMapping      // members behind NAT, by name
+	peers    map[string]*keepaliveState // all other live members, by name
 }
 
-// natMapping is where a hidden node is reached from here.
+// natMapping is the public address at which this node reaches a member behind NAT.
 type natMapping struct {
 	at      netip.AddrPort
 	expires time.Time
 }
 
-// keepaliveState is what this node knows of its greetings to another.
+// keepaliveState is the state of this node's keepalives to one member.
 type keepaliveState struct {
 	at         netip.AddrPort
 	run        version
-	routed     bool // a router leads there; once judged
+	routed     bool // the member is on another network; valid once classified
 	classified bool
-	next       time.Time // to greet; zero: at once
-	tries      int       // since the last answer
+	next       time.Time // next keepalive; zero means now
+	tries      int       // since the last reply
 	lastReply  time.Time
-	observed   netip.AddrPort // what this node looks like there; invalid: not known
+	observed   netip.AddrPort // this node's address as the member sees it; invalid if unknown
 	cookie     [cookieSize]byte
 }
 
@@ -152,7 +158,7 @@ func newNATRoutes(ring *memberlist.Keyring, near func(netip.Addr) bool, send fun
 	return p
 }
 
-// updatePeer takes in that a member is alive, or is not any more.
+// updatePeer records that a member became alive or dead.
 func (r *natRoutes) updatePeer(name string, at netip.AddrPort, run version, alive bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -163,13 +169,14 @@ func (r *natRoutes) updatePeer(name string, at netip.AddrPort, run version, aliv
 		delete(r.peers, name)
 		return
 	}
-	if known := r.peers[name]; known == nil || known.run != run { // one that started again knows nobody
+	if known := r.peers[name]; known == nil || known.run != run { // a restarted member has lost its mappings
 		r.peers[name] = &keepaliveState{at: at, run: run}
 		notify(r.wakeCh)
 	}
 }
 
-// observedAddrLocked is as which address others see this node, if that is another than it says.
+// observedAddrLocked returns this node's address as other nodes see it, if that differs from the
+// advertised one.
 func (r *natRoutes) observedAddrLocked() (at netip.AddrPort, behindNAT bool) {
 	var newest time.Time
 	for _, a := range r.peers {
@@ -180,7 +187,7 @@ func (r *natRoutes) observedAddrLocked() (at netip.AddrPort, behindNAT bool) {
 	return at, behindNAT
 }
 
-// run greets until ctx ends.
+// run sends keepalives until ctx is done.
 func (r *natRoutes) run(ctx context.Context) {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
@@ -195,7 +202,7 @@ func (r *natRoutes) run(ctx context.Context) {
 	}
 }
 
-// classifyPeers finds out to whom routers lead.
+// classifyPeers determines which new members are on another network.
 func (r *natRoutes) classifyPeers() {
 	r.mu.Lock()
 	var all []*keepaliveState
@@ -213,7 +220,7 @@ func (r *natRoutes) classifyPeers() {
 	}
 }
 
-// sendKeepalives greets those whose turn it is, and returns when the next one is.
+// sendKeepalives sends the keepalives that are due and returns the delay until the next.
 func (r *natRoutes) sendKeepalives(now time.Time) time.Duration {
 	r.classifyPeers()
 	type keepalive struct {
@@ -227,7 +234,7 @@ func (r *natRoutes) sendKeepalives(now time.Time) time.Duration {
 	for _, a := range r.peers {
 		same := a.observed == r.addr && a.observed.IsValid()
 		if same || !behindNAT && (!a.routed || a.tries >= maxKeepaliveTries) {
-			continue // there is no need, or nobody understands
+			continue // not needed, or the member does not respond
 		}
 		if !a.next.After(now) && len(all) < maxKeepaliveBatch {
 			all = append(all, keepalive{a.at.String(), natPacket{kind: kindKeepalive, name: r.name, cookie: a.cookie}})
@@ -247,12 +254,12 @@ func (r *natRoutes) sendKeepalives(now time.Time) time.Duration {
 	}
 	r.mu.Unlock()
 	for _, g := range all {
-		r.send(g.encode(r.keyring.GetPrimaryKey()), g.to) // one that is lost is said again
+		r.send(g.encode(r.keyring.GetPrimaryKey()), g.to) // lost packets are retried
 	}
 	return max(next.Sub(now), 10*time.Millisecond)
 }
 
-// handlePacket takes in a packet, and reports whether it was one of these.
+// handlePacket processes a NAT packet and reports whether b was one.
 func (r *natRoutes) handlePacket(b []byte, from netip.AddrPort) bool {
 	if len(b) == 0 || b[0] != natMagic {
 		return false
@@ -272,8 +279,8 @@ func (r *natRoutes) handlePacket(b []byte, from netip.AddrPort) bool {
 	return true
 }
 
-// handleKeepalive tells who greets where it comes from. What it says counts once it has shown that it gets the answer: else old packets, sent again from
-// elsewhere, would lead astray.
+// handleKeepalive replies with the sender's observed address. The mapping is stored only once the
+// sender echoes the cookie, so that packets replayed from elsewhere cannot redirect traffic.
 func (r *natRoutes) handleKeepalive(n natPacket, from netip.AddrPort) {
 	_, at, err := parseName(n.name)
 	if err != nil {
@@ -294,9 +301,9 @@ func (r *natRoutes) handleKeepalive(n natPacket, from netip.AddrPort) {
 	r.send(natPacket{kind: kindObserved, name: r.name, cookie: cookie, observed: from, to: n.name}.encode(r.keyring.GetPrimaryKey()), from.String())
 }
 
-// handleObserved takes in what another says to a greeting.
+// handleObserved processes the reply to a keepalive.
 func (r *natRoutes) handleObserved(n natPacket) {
-	if n.observed.Addr() == r.addr.Addr() || r.isLocal(n.observed.Addr()) { // another port, or another address of this machine: no router's
+	if n.observed.Addr() == r.addr.Addr() || r.isLocal(n.observed.Addr()) { // only the port differs, or it is another address of this host: not NAT
 		n.observed = r.addr
 	}
 	r.mu.Lock()
@@ -308,7 +315,7 @@ func (r *natRoutes) handleObserved(n natPacket) {
 	before, was := r.observedAddrLocked()
 	a.lastReply, a.observed, a.tries = time.Now(), n.observed, 0
 	if a.cookie != n.cookie {
-		a.cookie, a.next = n.cookie, time.Time{} // it wants to hear it again
+		a.cookie, a.next = n.cookie, time.Time{} // echo the new cookie immediately
 	} else {
 		a.next = a.lastReply.Add(keepaliveInterval)
 	}
@@ -320,7 +327,7 @@ func (r *natRoutes) handleObserved(n natPacket) {
 	}
 }
 
-// handleRelay carries on what one hidden node says to another.
+// handleRelay forwards a packet between two nodes behind NAT.
 func (r *natRoutes) handleRelay(n natPacket) {
 	_, at, err := parseName(n.name)
 	if err != nil || n.name == r.name {
@@ -338,7 +345,8 @@ func (r *natRoutes) handleRelay(n natPacket) {
 	}
 }
 
-// routeTo are the ways on which a packet for the member is sent: where it says that it is, unless that leads nowhere, and by another member if both are hidden.
+// routeTo returns where to send a packet for a member. direct is its NAT mapping or advertised
+// address, or "" if that is unusable. via is a relay if both nodes are behind NAT.
 func (r *natRoutes) routeTo(name, address string) (direct string, via string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -362,13 +370,13 @@ func (r *natRoutes) routeTo(name, address string) (direct string, via string) {
 			break
 		}
 	}
-	if address == r.addr.String() { // another hidden node says the same address
+	if address == r.addr.String() { // another node behind NAT advertises our own private address
 		address = ""
 	}
 	return address, via
 }
 
-// isBehindNAT reports whether connections to the member are in vain.
+// isBehindNAT reports whether the member is behind NAT, so that dialing it would fail.
 func (r *natRoutes) isBehindNAT(name string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -376,7 +384,7 @@ func (r *natRoutes) isBehindNAT(name string) bool {
 	return ok && time.Now().Before(mapping.expires)
 }
 
-// write sends a packet of memberlist to the member.
+// write sends a memberlist packet to the member.
 func (r *natRoutes) write(b []byte, name, address string) (sent time.Time, err error) {
 	direct, via := r.routeTo(name, address)
 	if via != "" {
@@ -391,14 +399,15 @@ func (r *natRoutes) write(b []byte, name, address string) (sent time.Time, err e
 	return sent, err
 }
 
-// natChanged makes waiters look again.
+// natChanged wakes the callers of Wait.
 func (g *Gossip) natChanged() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.notifyViewLocked()
 }
 
-// Hidden is as which address others see this node, where its packets get another than it says: it is behind a router that translates addresses.
+// Hidden reports whether this node is behind NAT, and if so returns its address as other nodes see
+// it.
 func (g *Gossip) Hidden() (at netip.AddrPort, behindNAT bool) {
 	g.transport.nat.mu.Lock()
 	defer g.transport.nat.mu.Unlock()

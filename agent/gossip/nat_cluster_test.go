@@ -10,7 +10,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestNodesBehindNATStayAlive has two nodes behind routers, each of which says the same address, as in two homes, and three that all reach.
+// Two nodes behind different NATs advertise the same private address, alongside three public nodes.
 func TestNodesBehindNATStayAlive(t *testing.T) {
 	runSimulated(t, 1, func(t *testing.T, tc *testCluster) {
 		nodes := tc.startAll(3)

@@ -10,7 +10,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// newTestNATRoutes are ways for doors that lead to nobody behind a router.
+// newTestNATRoutes returns routes with no member behind NAT.
 func newTestNATRoutes(t *testing.T) *natRoutes {
 	t.Helper()
 	ring, err := memberlist.NewKeyring(nil, make([]byte, keySize))
@@ -51,7 +51,7 @@ func FuzzNATPacket(f *testing.F) {
 	})
 }
 
-// An old greeting that somebody sends again from elsewhere leads nobody astray.
+// A keepalive replayed from another address must not redirect traffic.
 func TestReplayedKeepaliveIsIgnored(t *testing.T) {
 	p := newTestNATRoutes(t)
 	name := nameOf(cluster.ID{1}, netip.MustParseAddrPort("192.168.1.2:4648"))
@@ -77,12 +77,13 @@ func TestReplayedKeepaliveIsIgnored(t *testing.T) {
 	}
 }
 
-// A machine that speaks from another of its own addresses, or whose router passes on what comes to a port, is not hidden.
+// A host that sends from another of its own addresses, or has port forwarding, does not count as
+// behind NAT.
 func TestNATDetection(t *testing.T) {
 	for seen, want := range map[string]bool{
 		"203.0.113.1:4648":  true,
-		"192.168.1.2:31000": false, // the same, from another port
-		"192.168.7.2:4648":  false, // this machine's, too
+		"192.168.1.2:31000": false, // same address, different port
+		"192.168.7.2:4648":  false, // another address of this host
 	} {
 		p := newTestNATRoutes(t)
 		p.addr = netip.MustParseAddrPort("192.168.1.2:4648")
@@ -97,7 +98,7 @@ func TestNATDetection(t *testing.T) {
 	}
 }
 
-// What a member says to a hidden node makes no other one hidden that gets the same packet.
+// A reply meant for one node must not make another recipient believe that it is behind NAT.
 func TestObservedAddrIsBoundToRecipient(t *testing.T) {
 	other, home := netip.MustParseAddrPort("198.51.100.1:4648"), netip.MustParseAddrPort("203.0.113.1:4648")
 	node := func(id byte, at netip.AddrPort) *natRoutes {

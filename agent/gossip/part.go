@@ -1,3 +1,5 @@
+// This file defines signed record parts and their wire format.
+
 package gossip
 
 import (
@@ -10,22 +12,23 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Inline is the size up to which a part travels in one packet, signature included. Larger ones are announced and fetched.
+// Inline is the maximum size of a part that is guaranteed to fit into one packet together with its
+// signature. Larger parts are announced and fetched.
 const Inline = 1000
 
-// What a record may be at most, ours and those of others.
+// Limits on records, both local and remote.
 const (
 	maxParts        = 1 << 14
 	maxBody         = 64 << 10
-	maxRecord       = 4 << 20 // bytes of all parts
+	maxRecord       = 4 << 20 // total bytes of all parts
 	maxSignature    = 160
-	maxPacket       = 1200 // a message in a packet of memberlist
+	maxPacket       = 1200 // size of a message in a memberlist packet
 	fixedHeaderSize = 16 + 8 + 8 + 2 + 2 + 1 + 32 + 8 + 1
 	leftFlag        = 1
 	signingPrefix   = "cluster gossip part 1\x00"
 )
 
-// version says which of two parts is newer.
+// version orders the parts of a node.
 type version struct {
 	registration uint64
 	edition      uint64
@@ -35,22 +38,22 @@ func (v version) compare(o version) int {
 	return cmp.Or(cmp.Compare(v.registration, o.registration), cmp.Compare(v.edition, o.edition))
 }
 
-// recordPart is one part of a node's record with its header. It is never modified.
+// recordPart is one immutable part of a node's record, with its header.
 type recordPart struct {
 	node        cluster.ID
 	version     version
 	index       uint16
-	count       uint16   // of parts in the record as of this version
-	left        bool     // the record is a goodbye
-	vector      [32]byte // over the record as of this version: vectorOf
-	certificate [8]byte  // the beginning of the hash of the certificate that signature belongs to
+	count       uint16   // number of parts in the record at this version
+	left        bool     // this is a leave record
+	vector      [32]byte // vectorOf the record at this version
+	certificate [8]byte  // fingerprint of the signing certificate
 	signature   []byte
 	hash        [32]byte // of the body
-	body        []byte   // nil: not here yet
+	body        []byte   // nil if not fetched yet
 }
 
-// compare is a total order; parts that differ only in having their body are equal.
-// Version and vector come first: they identify the publication.
+// compare defines a total order that ignores whether the body is present. Version and vector come
+// first, because they identify the publication.
 func (p recordPart) compare(o recordPart) int {
 	return cmp.Or(
 		p.version.compare(o.version),
@@ -73,7 +76,7 @@ func compareBool(a, b bool) int {
 	return 1
 }
 
-// digest is what the node signs.
+// digest returns the hash that the node signs.
 func (p recordPart) digest(label string) [32]byte {
 	h := sha256.New()
 	h.Write([]byte(signingPrefix))
@@ -105,13 +108,13 @@ func (p recordPart) appendHeader(b []byte) []byte {
 	return append(b, p.signature...)
 }
 
-// fingerprint is how headers name a certificate.
+// fingerprint returns the short hash that identifies a certificate in headers.
 func fingerprint(certificate []byte) [8]byte {
 	sum := sha256.Sum256(certificate)
 	return [8]byte(sum[:])
 }
 
-// vectorOf is the hash over the editions and hashes of all parts of a record.
+// vectorOf returns the hash over the editions and body hashes of all parts of a record.
 func vectorOf(parts []recordPart) [32]byte {
 	h := sha256.New()
 	line := make([]byte, 0, 40)
@@ -122,16 +125,16 @@ func vectorOf(parts []recordPart) [32]byte {
 	return [32]byte(h.Sum(nil))
 }
 
-// The kinds of messages in packets.
+// The kinds of broadcast messages.
 const (
 	kindPart     = 1 // header, body
-	kindAnnounce = 2 // who has the body, hash of the body, header
+	kindAnnounce = 2 // announcer, hash of the body, header
 )
 
-// message is what travels in a packet: a part, or word of one that teller has.
+// message is a broadcast: either a part, or an announcement that a node has it.
 type message struct {
 	part      recordPart
-	announcer cluster.ID // zero: the body is here
+	announcer cluster.ID // zero if the body is included
 }
 
 func encodePart(p recordPart) []byte {
@@ -149,7 +152,7 @@ func encodeAnnounce(p recordPart, announcer cluster.ID) []byte {
 
 var errMalformed = errors.New("decode gossip: malformed")
 
-// decodeMessage reads a message. What it returns does not share memory with the input.
+// decodeMessage parses a message. The result does not share memory with b.
 func decodeMessage(b []byte) (message, error) {
 	if len(b) < 1 {
 		return message{}, errMalformed
@@ -184,7 +187,7 @@ func decodeMessage(b []byte) (message, error) {
 	return m, nil
 }
 
-// decodeHeader reads a header that makes sense; hash and body are the caller's.
+// decodeHeader parses and validates a header. The caller fills in hash and body.
 func decodeHeader(b []byte) (recordPart, []byte, error) {
 	if len(b) < fixedHeaderSize {
 		return recordPart{}, nil, errMalformed

@@ -1,3 +1,5 @@
+// This file signs and broadcasts this node's record.
+
 package gossip
 
 import (
@@ -11,15 +13,15 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// maxBroadcasts is how many parts of one publication are broadcast; if more changed, it is announced and fetched, which
-// is cheaper for all.
+// maxBroadcasts limits how many parts of one publication are broadcast. A larger change is
+// announced and fetched, which is cheaper.
 const maxBroadcasts = 16
 
-// broadcast is a message that waits to be sent often enough.
+// broadcast is a queued message that memberlist retransmits.
 type broadcast struct {
-	name string // a newer one of the same name takes its place
+	name string // a newer broadcast with the same name replaces it
 	body []byte
-	done chan struct{} // closed when it is finished, sent or replaced
+	done chan struct{} // closed when it has been sent or replaced
 }
 
 func (b *broadcast) Invalidates(other memberlist.Broadcast) bool {
@@ -30,7 +32,8 @@ func (b *broadcast) Name() string    { return b.name }
 func (b *broadcast) Message() []byte { return b.body }
 func (b *broadcast) Finished()       { close(b.done) }
 
-// queuePart queues a part as a broadcast, or word of it if it is too large or brief is set.
+// queuePart queues a part for broadcast. It queues an announcement instead if the part is too large
+// or announceOnly is set.
 func (g *Gossip) queuePart(p recordPart, announceOnly bool) *broadcast {
 	b := &broadcast{done: make(chan struct{})}
 	if !announceOnly && p.body != nil {
@@ -48,8 +51,9 @@ func (g *Gossip) queuePart(p recordPart, announceOnly bool) *broadcast {
 	return b
 }
 
-// Publish replaces what this node says of itself. Only parts that differ from the last publication travel. Parts up to
-// Inline bytes travel at once, larger ones (64 KiB at most) are fetched by the others. The slices are copied.
+// Publish replaces this node's record. Only parts that changed since the last publication are sent.
+// Parts of up to Inline bytes are broadcast; other nodes fetch larger ones, which can have up to 64
+// KiB. The slices are copied.
 func (g *Gossip) Publish(parts [][]byte) error {
 	if len(parts) > maxParts-1 {
 		return fmt.Errorf("publish record: %d parts, at most %d are allowed", len(parts), maxParts-1)
@@ -71,7 +75,8 @@ func (g *Gossip) Publish(parts [][]byte) error {
 	return g.publishLocked(publication{bodies: parts}, false)
 }
 
-// republish publishes the last publication again if the certificate changed, or with again all of it under a new version.
+// republish publishes the last record again if the certificate changed. With force, it gives all
+// parts a new version regardless.
 func (g *Gossip) republish(force bool) error {
 	g.publishMu.Lock()
 	defer g.publishMu.Unlock()
@@ -89,7 +94,7 @@ func (g *Gossip) republish(force bool) error {
 	return g.publishLocked(publication{bodies: last.bodies(), left: head.left}, force)
 }
 
-// publishLocked publishes. The publish lock is held.
+// publishLocked signs, installs and broadcasts a publication. The caller must hold publishMu.
 func (g *Gossip) publishLocked(p publication, force bool) error {
 	p.certificate = g.config.Certificate()
 	if len(p.certificate) == 0 || len(p.certificate) > maxBody {
@@ -119,11 +124,11 @@ func (g *Gossip) publishLocked(p publication, force bool) error {
 			g.broadcast(all, fresh)
 			return nil
 		}
-		// A version of ours was heard of meanwhile: once more, above it.
+		// A higher version of our own record was seen in the meantime. Retry above it.
 	}
 }
 
-// sign signs the parts that are new, and gives their indexes.
+// sign signs the new parts and returns their indexes.
 func (g *Gossip) sign(all []recordPart) ([]int, error) {
 	var fresh []int
 	for i := range all {
@@ -144,7 +149,8 @@ func (g *Gossip) sign(all []recordPart) ([]int, error) {
 	return fresh, nil
 }
 
-// install makes the parts this node's record, if the edition is still the next one.
+// install makes the parts this node's record. It returns false if edition is no longer the next
+// one.
 func (g *Gossip) install(all []recordPart, edition uint64) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -154,7 +160,7 @@ func (g *Gossip) install(all []recordPart, edition uint64) bool {
 	g.edition = edition
 	e := g.members[g.config.ID]
 	if e == nil {
-		return true // only after the end: memberlist's first word is of this node
+		return true // only after shutdown: memberlist's first event adds this node
 	}
 	e.rec = nodeRecord{base: all}
 	g.updateStateLocked(e)
@@ -162,7 +168,7 @@ func (g *Gossip) install(all []recordPart, edition uint64) bool {
 	return true
 }
 
-// broadcast tells what is new.
+// broadcast queues the changed parts.
 func (g *Gossip) broadcast(all []recordPart, fresh []int) {
 	var unsent []*broadcast
 	if len(fresh) > maxBroadcasts {
@@ -177,8 +183,8 @@ func (g *Gossip) broadcast(all []recordPart, fresh []int) {
 	g.mu.Unlock()
 }
 
-// Flush waits until the newest publication has been sent as often as broadcasts are, about a second, so that a process may
-// end after it. With nobody else alive it returns at once.
+// Flush waits until all retransmissions of the newest publication are sent, about a second, so that
+// the process can exit. It returns immediately if no other member is alive.
 func (g *Gossip) Flush(ctx context.Context) error {
 	g.mu.Lock()
 	unsent := g.unsent
@@ -208,11 +214,12 @@ func (g *Gossip) isAlone() bool {
 	return true
 }
 
-// leaveTimeout bounds how long a goodbye is told.
+// leaveTimeout limits how long the leave record is broadcast.
 const leaveTimeout = 3 * time.Second
 
-// Leave says goodbye for good: others see this node as left, do not try to reach it and forget it after a day. It
-// returns when they were told, after 4 s at most; afterwards Run should end, and nothing can be published.
+// Leave leaves the cluster permanently. Other nodes mark this one as left, stop rejoining it and
+// forget it after a day. Leave returns once the broadcast is sent, after at most 4 s. Publish fails
+// afterwards, and the caller should stop Run.
 func (g *Gossip) Leave(ctx context.Context) error {
 	g.publishMu.Lock()
 	err := g.publishLocked(publication{left: true}, false)

@@ -1,3 +1,5 @@
+// This file merges record parts into complete publications.
+
 package gossip
 
 import (
@@ -8,12 +10,12 @@ import (
 	"slices"
 )
 
-// nodeRecord is what is known of one node's parts: the newest complete publication, and parts of newer ones. The zero value
-// knows nothing. It is a value: with and settled return another and leave this one as it is. All parts are verified
-// before they come here.
+// nodeRecord holds the known parts of one node: the newest complete publication and parts of newer
+// ones. The zero value is empty. It is a value type: merge and promote return a new record. All
+// parts must already be verified.
 type nodeRecord struct {
-	base    []recordPart          // complete, by index; nil: none
-	partial map[uint16]recordPart // newer than base; of each index the newest
+	base    []recordPart          // the complete publication, by index; nil if none
+	partial map[uint16]recordPart // parts newer than base; the newest for each index
 }
 
 // publicationKey identifies a publication.
@@ -28,7 +30,7 @@ func (k publicationKey) compare(o publicationKey) int {
 
 func (p recordPart) key() publicationKey { return publicationKey{p.version, p.vector} }
 
-// newestPart is the part of the newest publication among them.
+// newestPart returns the part that belongs to the newest publication.
 func newestPart(parts func(yield func(recordPart) bool)) (recordPart, bool) {
 	var best recordPart
 	found := false
@@ -40,10 +42,10 @@ func newestPart(parts func(yield func(recordPart) bool)) (recordPart, bool) {
 	return best, found
 }
 
-// head is the header of the complete publication.
+// head returns the header of the complete publication.
 func (r nodeRecord) head() (recordPart, bool) { return newestPart(slices.Values(r.base)) }
 
-// newestKnown is the header of the newest publication of which anything is known, complete or not.
+// newestKnown returns the header of the newest known publication, complete or not.
 func (r nodeRecord) newestKnown() (recordPart, bool) {
 	if p, ok := newestPart(maps.Values(r.partial)); ok {
 		return p, true
@@ -51,7 +53,7 @@ func (r nodeRecord) newestKnown() (recordPart, bool) {
 	return r.head()
 }
 
-// certificate is the certificate with the fingerprint, nil if it is not here.
+// certificate returns the certificate with the fingerprint, or nil if it is not available.
 func (r nodeRecord) certificate(certID [8]byte) []byte {
 	for _, p := range []recordPart{r.partial[0], r.first()} {
 		if p.body != nil && fingerprint(p.body) == certID {
@@ -68,7 +70,7 @@ func (r nodeRecord) first() recordPart {
 	return r.base[0]
 }
 
-// knows reports whether the part would change nothing.
+// knows reports whether merging the part would change nothing.
 func (r nodeRecord) knows(p recordPart) bool {
 	if head, ok := r.head(); ok && p.key().compare(head.key()) <= 0 {
 		return true
@@ -81,7 +83,8 @@ func (r nodeRecord) knows(p recordPart) bool {
 	return order < 0 || order == 0 && (p.body == nil || old.body != nil)
 }
 
-// conflictsWith reports whether the part says something else under a version that is known, which no honest node does.
+// conflictsWith reports whether the part has different content for a known version, which no honest
+// node signs.
 func (r nodeRecord) conflictsWith(p recordPart) bool {
 	differs := func(old recordPart) bool {
 		return old.version == p.version && (old.vector != p.vector || old.index == p.index && old.hash != p.hash)
@@ -97,7 +100,7 @@ func (r nodeRecord) conflictsWith(p recordPart) bool {
 	return false
 }
 
-// merge is the record that knows these parts too. Order and repetition of parts make no difference.
+// merge returns the record with the parts added. Their order and repetition do not matter.
 func (r nodeRecord) merge(parts ...recordPart) nodeRecord {
 	head, complete := r.head()
 	news := maps.Clone(r.partial)
@@ -117,8 +120,8 @@ func (r nodeRecord) merge(parts ...recordPart) nodeRecord {
 	return nodeRecord{r.base, news}
 }
 
-// promote is the record with the newest publication that its parts complete as its base. Only the newest one that is
-// known of can be; it is the one that everybody will have.
+// promote returns the record with the newest known publication as its base, if that is complete.
+// Older publications are never promoted, because all nodes converge on the newest.
 func (r nodeRecord) promote() nodeRecord {
 	head, ok := newestPart(maps.Values(r.partial))
 	if !ok || len(r.partial)+len(r.base) < int(head.count) {
@@ -142,7 +145,7 @@ func (r nodeRecord) promote() nodeRecord {
 	return nodeRecord{base: base}
 }
 
-// partialSize is how many bytes the parts that wait for others have.
+// partialSize returns the total size of the parts of incomplete publications.
 func (r nodeRecord) partialSize() int {
 	sum := 0
 	for _, p := range r.partial {
@@ -151,7 +154,7 @@ func (r nodeRecord) partialSize() int {
 	return sum
 }
 
-// bodies are the parts that the node's user published.
+// bodies returns the published parts, without the certificate.
 func (r nodeRecord) bodies() [][]byte {
 	if len(r.base) < 2 {
 		return nil
@@ -163,7 +166,8 @@ func (r nodeRecord) bodies() [][]byte {
 	return all
 }
 
-// partsSince are the parts of the complete record that somebody lacks who has the version, in the order of their indexes.
+// partsSince returns, in index order, the parts of the complete record that a node at version have
+// lacks.
 func (r nodeRecord) partsSince(have version) []recordPart {
 	head, ok := r.head()
 	if !ok {
@@ -178,15 +182,16 @@ func (r nodeRecord) partsSince(have version) []recordPart {
 	return all
 }
 
-// publication is what a node says: its certificate and its parts.
+// publication is the content that a node publishes: its certificate and its parts.
 type publication struct {
 	certificate []byte
 	bodies      [][]byte
 	left        bool
 }
 
-// nextParts are the parts of a record that says this after the old one, unsigned where they changed (signature is nil).
-// Everything changes with the certificate, because each part is signed for one, and with a goodbye. Nothing changed: nil.
+// nextParts returns the parts of the record that follows old, or nil if nothing changed. Changed
+// parts have no signature yet. All parts change on leaving, and with a new certificate, because
+// each is signed for one certificate.
 func (p publication) nextParts(old []recordPart, template recordPart) []recordPart {
 	bodies := append([][]byte{p.certificate}, p.bodies...)
 	all := make([]recordPart, 0, len(bodies))
@@ -204,7 +209,7 @@ func (p publication) nextParts(old []recordPart, template recordPart) []recordPa
 		return nil
 	}
 	if !slices.ContainsFunc(all, func(p recordPart) bool { return p.version == template.version }) {
-		all[0] = template.withBody(0, p.certificate) // fewer parts than before: somebody has to say so
+		all[0] = template.withBody(0, p.certificate) // parts were only removed, so one part must carry the new count
 	}
 	vector, certID := vectorOf(all), fingerprint(p.certificate)
 	for i := range all {
@@ -215,7 +220,7 @@ func (p publication) nextParts(old []recordPart, template recordPart) []recordPa
 	return all
 }
 
-// withBody is a part of the template's node and version with its own index and body.
+// withBody returns an unsigned copy of the template part with the given index and body.
 func (p recordPart) withBody(index int, body []byte) recordPart {
 	p.index, p.body, p.hash, p.signature = uint16(index), append([]byte{}, body...), sha256.Sum256(body), nil
 	return p

@@ -16,7 +16,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Whoever holds the gossip key can speak, but not in another's name.
+// A holder of the gossip key can publish, but cannot impersonate another node.
 func TestForgedPartsAreRejected(t *testing.T) {
 	runSimulated(t, 1, func(t *testing.T, tc *testCluster) {
 		nodes := tc.startAll(3)
@@ -26,7 +26,8 @@ func TestForgedPartsAreRejected(t *testing.T) {
 		forger := tc.startAt(addrOf(7), unsigned)
 		publishParts(t, forger, "nobody signed this")
 
-		// Node 8's key with node 1's name, under a newer registration; once with node 8's certificate, once with node 1's.
+		// Node 8's key signs for node 1 with a newer registration, once with node 8's certificate
+		// and once with node 1's.
 		for i, certificate := range [][]byte{issueCert(idOf(8), privateKey(8)), issueCert(idOf(1), privateKey(1))} {
 			other := tc.config(1)
 			other.Registration = 5
@@ -89,7 +90,7 @@ func TestLargeRecordsAreFetched(t *testing.T) {
 	})
 }
 
-// Two parts that are published together are seen together, whatever packets do.
+// Parts that are published together become visible together, despite loss and reordering.
 func TestPublicationsAreAtomic(t *testing.T) {
 	runSimulated(t, 3, func(t *testing.T, tc *testCluster) {
 		nodes := tc.startAll(5)
@@ -128,7 +129,7 @@ func TestPublicationsAreAtomic(t *testing.T) {
 	})
 }
 
-// What a dead node said is learned from the others by who was not there.
+// A node that was absent learns a dead node's record from the others.
 func TestDeadMemberRecordIsReplicated(t *testing.T) {
 	runSimulated(t, 1, func(t *testing.T, tc *testCluster) {
 		nodes := tc.startAll(3)
@@ -147,7 +148,7 @@ func TestDeadMemberRecordIsReplicated(t *testing.T) {
 func TestRenewedCertificateIsPublished(t *testing.T) {
 	runSimulated(t, 1, func(t *testing.T, tc *testCluster) {
 		c := tc.config(0)
-		signer := 0 // whose key signs: a renewal may bring a new one
+		signer := 0 // index of the signing key, which a renewal can change
 		c.Certificate = func() []byte { return issueCert(idOf(0), privateKey(signer)) }
 		c.Sign = func(digest []byte) ([]byte, error) { return ed25519.Sign(privateKey(signer), digest), nil }
 		first := tc.startAt(addrOf(0), c)
@@ -202,7 +203,7 @@ func TestAddressesArePersistedOnlyOnChange(t *testing.T) {
 		if err := os.WriteFile(path, []byte("not this"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		n = tc.startAt(addrOf(3), c) // a broken file is no reason not to start
+		n = tc.startAt(addrOf(3), c) // a corrupt file must not prevent startup
 		n.stop(tc)
 	})
 }
@@ -246,7 +247,8 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 	}
 }
 
-// Somebody has it: whoever that is, it is found, though the teller and the owner do not answer and most requests are lost.
+// A record is eventually fetched from any node that has it, even if the announcer and owner do not
+// respond and most requests are lost.
 func TestFetchRetriesUntilComplete(t *testing.T) {
 	runSimulated(t, 1, func(t *testing.T, tc *testCluster) {
 		nodes := []*node{tc.start(0), tc.start(1), tc.start(2)}
@@ -256,7 +258,7 @@ func TestFetchRetriesUntilComplete(t *testing.T) {
 			if tries++; from != idOf(2) {
 				return nil, errors.New("no answer")
 			}
-			if heard++; heard%3 != 0 { // counted of its own: tries could meet each fourth at another node for ever
+			if heard++; heard%3 != 0 { // a separate counter: with tries, the successful attempt could always go to another node
 				return nil, errors.New("lost")
 			}
 			return tc.fetch(ctx, addrOf(3), from, request)

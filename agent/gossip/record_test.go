@@ -14,7 +14,8 @@ import (
 
 var testNodeID = cluster.ID{7}
 
-// drawPart is a part as an enemy might sign it: versions, vectors and bodies contradict one another.
+// drawPart draws a part that a malicious node could sign, with inconsistent versions, vectors and
+// bodies.
 func drawPart(t *rapid.T) recordPart {
 	p := recordPart{
 		node: testNodeID, count: 4, left: rapid.Bool().Draw(t, "left"),
@@ -41,7 +42,7 @@ func shuffled(t *rapid.T, parts []recordPart) []recordPart {
 	return all
 }
 
-// Merging is commutative, associative and idempotent, whatever is merged: order, grouping and repetition change nothing.
+// Merging is commutative, associative and idempotent for any input.
 func TestMergeIsSetUnion(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		parts := rapid.SliceOfN(rapid.Custom(drawPart), 0, 12).Draw(t, "parts")
@@ -63,7 +64,7 @@ func TestMergeIsSetUnion(t *testing.T) {
 	})
 }
 
-// drawHistory is what a node publishes, one record after another, and all parts that it ever sent.
+// drawHistory draws a node's successive records and all parts that it sent.
 func drawHistory(t *rapid.T) (records [][]recordPart, sent []recordPart) {
 	certificate := []byte("certificate 1")
 	var last []recordPart
@@ -76,7 +77,7 @@ func drawHistory(t *rapid.T) (records [][]recordPart, sent []recordPart) {
 		switch rapid.IntRange(0, 9).Draw(t, "what") {
 		case 0:
 			certificate = append(certificate, 'x')
-		case 1: // a new disk
+		case 1: // a wiped disk
 			registration, edition, last = registration+1, 0, nil
 		case 2: // a restart
 			edition, last = edition+100, nil
@@ -102,8 +103,8 @@ func drawHistory(t *rapid.T) (records [][]recordPart, sent []recordPart) {
 	return records, sent
 }
 
-// Whatever is lost of what came before, who has all parts of the last publication shows exactly that; and who does not
-// shows one that was published, whole.
+// A node with all parts of the last publication shows exactly that one, whatever was lost before.
+// Any other node shows some complete earlier publication.
 func TestRecordConvergesToLastPublication(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		records, sent := drawHistory(t)
@@ -130,7 +131,7 @@ func TestRecordConvergesToLastPublication(t *testing.T) {
 	})
 }
 
-// A delta from any earlier complete record leads to the last one.
+// A delta from any earlier complete record yields the last one.
 func TestDeltaCompletesRecord(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		records, _ := drawHistory(t)
@@ -178,13 +179,13 @@ func TestLargeResponsesArePaginated(t *testing.T) {
 	}
 }
 
-// The largest part that is promised to travel in one packet does.
+// A part of Inline bytes fits into one packet.
 func TestInlinePartFitsInPacket(t *testing.T) {
 	p := recordPart{node: testNodeID, count: 1, version: version{1, 1}, signature: make([]byte, 72)}.withBody(0, make([]byte, Inline))
 	if n := len(encodePart(p)); n > maxPacket {
 		t.Errorf("%d bytes, a packet has %d", n, maxPacket)
 	}
-	// What memberlist adds: label, encryption, compound header and entry, its kind of message.
+	// memberlist's overhead: label, encryption, compound header and entry, message type.
 	if n := maxPacket + 2 + 64 + 29 + 2 + 2 + 1; n > packetSize {
 		t.Errorf("a message of %d bytes needs a packet of %d, they have %d", maxPacket, n, packetSize)
 	}

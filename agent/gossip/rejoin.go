@@ -1,3 +1,5 @@
+// This file rejoins missing members, which heals network partitions.
+
 package gossip
 
 import (
@@ -15,12 +17,13 @@ import (
 
 const (
 	rejoinInterval = 10 * time.Second
-	rejoinBatch    = 4  // addresses tried in one round, at the same time
-	rejoinNodes    = 10 // so many nodes of the cluster try in one round; in a larger one, each does not every time
+	rejoinBatch    = 4  // addresses tried concurrently per round
+	rejoinNodes    = 10 // average number of nodes that try per round; in larger clusters, nodes skip rounds
 	maxPeers       = 64
 )
 
-// rejoinLoop tries for ever to reach who is missing. A node that is alone begins eagerly.
+// rejoinLoop tries to reach missing members until ctx is done. An isolated node retries faster at
+// first.
 func (g *Gossip) rejoinLoop(ctx context.Context) {
 	pause := time.Second
 	for ctx.Err() == nil {
@@ -34,7 +37,7 @@ func (g *Gossip) rejoinLoop(ctx context.Context) {
 		} else {
 			pause = time.Second
 		}
-		timer := time.NewTimer(wait/2 + rand.N(wait)) // so that nodes do not try in step
+		timer := time.NewTimer(wait/2 + rand.N(wait)) // jitter keeps nodes from retrying in lockstep
 		select {
 		case <-ctx.Done():
 		case <-timer.C:
@@ -43,7 +46,8 @@ func (g *Gossip) rejoinLoop(ctx context.Context) {
 	}
 }
 
-// rejoinCandidates are addresses where somebody may be who is not alive here: those that were not tried for longest.
+// rejoinCandidates returns a batch of addresses of nodes that are not alive locally, least recently
+// tried first.
 func (g *Gossip) rejoinCandidates(now time.Time) []netip.AddrPort {
 	var peers []string
 	if g.config.Peers != nil {
@@ -53,12 +57,12 @@ func (g *Gossip) rejoinCandidates(now time.Time) []netip.AddrPort {
 	defer g.mu.Unlock()
 	candidates := map[netip.AddrPort]bool{}
 	for id, at := range g.savedAddrs {
-		if e, known := g.members[id]; !known || e.state == cluster.MemberDead && !e.address().IsValid() { // nobody, or somebody whom others told of
+		if e, known := g.members[id]; !known || e.state == cluster.MemberDead && !e.address().IsValid() { // unknown, or known only through other nodes
 			candidates[at] = true
 		}
 	}
 	for _, text := range peers[:min(len(peers), maxPeers)] {
-		// Names would make memberlist ask the DNS, which may block for long.
+		// Host names would make memberlist query DNS, which can block for a long time.
 		if at, err := netip.ParseAddrPort(text); err == nil && at.Addr().Zone() == "" && at.Port() != 0 {
 			candidates[netip.AddrPortFrom(at.Addr().Unmap(), at.Port())] = true
 		}
@@ -71,7 +75,7 @@ func (g *Gossip) rejoinCandidates(now time.Time) []netip.AddrPort {
 	for _, e := range g.members {
 		if e.state != cluster.MemberDead {
 			for _, p := range e.addrs {
-				delete(candidates, p.at) // alive, or left for good
+				delete(candidates, p.at) // alive, or left permanently
 			}
 		}
 	}
@@ -94,14 +98,14 @@ func (g *Gossip) rejoinCandidates(now time.Time) []netip.AddrPort {
 	return all
 }
 
-// joinAll joins each address. A silent one takes memberlist its timeout.
+// joinAll joins the addresses concurrently. An unresponsive one takes memberlist's full timeout.
 func (g *Gossip) joinAll(ctx context.Context, addresses []netip.AddrPort) {
 	var group errgroup.Group
 	for _, at := range addresses {
 		group.Go(func() error {
 			_, err := g.ml.Join([]string{"missing/" + at.String()})
 			if inner := errors.Unwrap(err); inner != nil {
-				err = inner // of the list that memberlist makes, the only one
+				err = inner // the only error in memberlist's list
 			}
 			if err != nil && ctx.Err() == nil {
 				g.logJoinFailure(at, err)
@@ -112,7 +116,7 @@ func (g *Gossip) joinAll(ctx context.Context, addresses []netip.AddrPort) {
 	group.Wait()
 }
 
-// logJoinFailure tells once that an address does not answer, and again when the reason changes.
+// logJoinFailure logs the first failure for an address, and again when the error changes.
 func (g *Gossip) logJoinFailure(at netip.AddrPort, err error) {
 	text := err.Error()
 	g.mu.Lock()

@@ -13,7 +13,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Real sockets on 127.0.0.1: join, tell, ping, crash.
+// Join, publish, ping and crash over real sockets on 127.0.0.1.
 func TestRealSockets(t *testing.T) {
 	tc := newTestCluster(t, 1)
 	var nodes []*node
@@ -69,7 +69,7 @@ func TestRealSockets(t *testing.T) {
 	}
 }
 
-// await waits until the condition holds, looking whenever one of the nodes' views changes.
+// await waits for the condition, and checks it whenever a node's view changes.
 func await(t *testing.T, nodes []*node, what string, ok func() bool) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)

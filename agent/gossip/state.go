@@ -1,3 +1,5 @@
+// This file persists member addresses and the start count, so that a restarted node can rejoin.
+
 package gossip
 
 import (
@@ -15,23 +17,23 @@ import (
 const (
 	stateFileName    = "gossip.json"
 	maxStateFileSize = 4 << 20
-	maxSavedAddrs    = 4096 // remembered
+	maxSavedAddrs    = 4096
 )
 
-// savedState is what a node remembers on disk.
+// savedState is the gossip state that a node persists.
 type savedState struct {
-	Starts  uint64                        // how often gossip was opened here
-	Members map[cluster.ID]netip.AddrPort // where members were last
+	Starts  uint64                        // number of times that gossip was opened
+	Members map[cluster.ID]netip.AddrPort // last known addresses
 }
 
-// stateFile keeps the memory in one file, which is written only when it changes.
+// stateFile stores savedState in one file, which is written only when it changes.
 type stateFile struct {
-	path string // "": nothing is remembered
-	last []byte // as on disk
+	path string // "" disables persistence
+	last []byte // current file contents
 }
 
-// load is what the file says. A file that is not there is an empty memory; one that cannot be understood is too, with an
-// error that says so.
+// load reads the state. A missing file yields an empty state. A corrupt file yields an empty state
+// and an error.
 func (f *stateFile) load() (savedState, error) {
 	m := savedState{Members: map[cluster.ID]netip.AddrPort{}}
 	if f.path == "" {
@@ -61,7 +63,7 @@ func (f *stateFile) load() (savedState, error) {
 	return m, nil
 }
 
-// save writes the memory if the file says something else. The file is whole at any time.
+// save writes the state atomically if it differs from the file.
 func (f *stateFile) save(m savedState) error {
 	if f.path == "" {
 		return nil

@@ -1,3 +1,5 @@
+// This file implements the TCP and UDP transport for memberlist, with resource limits.
+
 package gossip
 
 import (
@@ -13,23 +15,24 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// Transport is what carries packets and streams between nodes: real sockets, or a network in memory.
+// Transport carries packets and streams between nodes, over real sockets or an in-memory network.
 type Transport = memberlist.Transport
 
-// Packet is one datagram as a Transport hands it over.
+// Packet is a datagram received by a Transport.
 type Packet = memberlist.Packet
 
 const (
-	maxStreams     = 128     // from others at the same time
-	maxStreamRead  = 8 << 20 // bytes of one stream: push/pull of some ten thousand nodes
+	maxStreams     = 128     // concurrent inbound streams
+	maxStreamRead  = 8 << 20 // bytes per stream; enough for push/pull with tens of thousands of nodes
 	streamLifetime = 10 * time.Second
 )
 
-// transportShim stands between memberlist and the transport. It bounds what others can make us hold, and at Shutdown it ends all
-// streams and waits for what it started, which memberlist does not.
+// transportShim wraps the transport for memberlist. It adds NAT traversal and limits the resources
+// that peers can consume. Unlike memberlist, its Shutdown closes all streams and waits for its
+// goroutines.
 type transportShim struct {
 	inner   Transport
-	nat     *natRoutes // to and from hidden nodes
+	nat     *natRoutes
 	packets chan *Packet
 	streams chan net.Conn
 	ctx     context.Context
@@ -51,7 +54,7 @@ func newTransportShim(inner Transport, nat *natRoutes) *transportShim {
 	return d
 }
 
-// routePackets hands memberlist its packets.
+// routePackets handles NAT packets and passes all others to memberlist.
 func (t *transportShim) routePackets() {
 	for {
 		select {
@@ -70,7 +73,7 @@ func (t *transportShim) routePackets() {
 	}
 }
 
-// addressOf is the address of a packet's sender.
+// addressOf returns the address of a packet's sender.
 func addressOf(from net.Addr) netip.AddrPort {
 	udp, ok := from.(*net.UDPAddr)
 	if !ok {
@@ -80,7 +83,7 @@ func addressOf(from net.Addr) netip.AddrPort {
 	return netip.AddrPortFrom(at.Addr().Unmap(), at.Port())
 }
 
-// acceptStreams hands streams of others to memberlist, or closes them if there are too many.
+// acceptStreams passes inbound streams to memberlist, or closes them if too many are open.
 func (t *transportShim) acceptStreams() {
 	for {
 		select {
@@ -100,7 +103,8 @@ func (t *transportShim) acceptStreams() {
 	}
 }
 
-// track makes a stream of the connection; nil, with the connection closed, if there may be no other.
+// track registers and wraps a connection. At the limit or after shutdown, it closes the connection
+// and returns nil.
 func (t *transportShim) track(conn net.Conn, inbound bool) *limitedConn {
 	t.mu.Lock()
 	if t.closed || inbound && t.inbound >= maxStreams {
@@ -119,7 +123,7 @@ func (t *transportShim) track(conn net.Conn, inbound bool) *limitedConn {
 	return s
 }
 
-// FinalAdvertiseAddr and WriteTo are the transport's.
+// FinalAdvertiseAddr and WriteTo delegate to the inner transport.
 func (t *transportShim) FinalAdvertiseAddr(ip string, port int) (net.IP, int, error) {
 	return t.inner.FinalAdvertiseAddr(ip, port)
 }
@@ -128,12 +132,12 @@ func (t *transportShim) WriteTo(b []byte, addr string) (time.Time, error) {
 	return t.inner.WriteTo(b, addr)
 }
 
-// WriteToAddress sends a packet to a member, wherever that is.
+// WriteToAddress sends a packet to a member, through a NAT mapping or relay if necessary.
 func (t *transportShim) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
 	return t.nat.write(b, a.Name, a.Addr)
 }
 
-// PacketCh is where memberlist's packets arrive.
+// PacketCh returns the packets for memberlist.
 func (t *transportShim) PacketCh() <-chan *Packet { return t.packets }
 
 func (t *transportShim) StreamCh() <-chan net.Conn { return t.streams }
@@ -152,7 +156,7 @@ func (t *transportShim) DialTimeout(addr string, timeout time.Duration) (net.Con
 	return s, nil
 }
 
-// DialAddressTimeout connects to a member; it does not try where that is in vain.
+// DialAddressTimeout connects to a member. It fails immediately if the member is behind NAT.
 func (t *transportShim) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
 	if t.nat.isBehindNAT(a.Name) {
 		return nil, errBehindNAT
@@ -160,10 +164,9 @@ func (t *transportShim) DialAddressTimeout(a memberlist.Address, timeout time.Du
 	return t.DialTimeout(a.Addr, timeout)
 }
 
-// errBehindNAT says that a member connects to others, and they not to it.
 var errBehindNAT = errors.New("the node is behind NAT and accepts no inbound connections")
 
-// Shutdown ends the transport and every stream.
+// Shutdown stops the transport and closes all streams.
 func (t *transportShim) Shutdown() error {
 	t.mu.Lock()
 	t.closed = true
@@ -181,7 +184,7 @@ func (t *transportShim) Shutdown() error {
 	return err
 }
 
-// limitedConn is one connection with a bounded life and a bounded amount to read.
+// limitedConn is a connection with limits on its lifetime and on the bytes read.
 type limitedConn struct {
 	net.Conn
 	shim       *transportShim
@@ -212,7 +215,7 @@ func (c *limitedConn) Close() error {
 	return c.Conn.Close()
 }
 
-// netTransport is the transport of a real network: TCP and UDP on one port.
+// netTransport is the real transport, with TCP and UDP on the same port.
 type netTransport struct {
 	tcp     *net.TCPListener
 	udp     *net.UDPConn
@@ -225,10 +228,10 @@ type netTransport struct {
 
 const (
 	receiveBuffer = 1 << 20
-	maxBindTries  = 10 // for port 0: a port free for TCP may be taken for UDP
+	maxBindTries  = 10 // for port 0: a free TCP port can be in use for UDP
 )
 
-// listen opens both sockets. Port 0 is one port that is free for both.
+// listen opens both sockets. Port 0 picks a port that is free for both.
 func listen(bind string) (*netTransport, error) {
 	var last error
 	for range maxBindTries {
@@ -243,7 +246,7 @@ func listen(bind string) (*netTransport, error) {
 			last = err
 			continue
 		}
-		udp.SetReadBuffer(receiveBuffer) // as much as the system allows; less is no error
+		udp.SetReadBuffer(receiveBuffer) // best effort, up to the system limit
 		s := &netTransport{tcp: tcp.(*net.TCPListener), udp: udp, packets: make(chan *Packet, 256), streams: make(chan net.Conn)}
 		s.ctx, s.cancel = context.WithCancel(context.Background())
 		s.wg.Go(s.accept)
@@ -293,7 +296,8 @@ func (t *netTransport) receive() {
 	}
 }
 
-// backOff waits a little after an error of a socket, such as too many open files, and reports whether to go on.
+// backOff waits briefly after a socket error, such as too many open files, and reports whether to
+// continue.
 func (t *netTransport) backOff() bool {
 	select {
 	case <-t.ctx.Done():
@@ -303,7 +307,7 @@ func (t *netTransport) backOff() bool {
 	}
 }
 
-// FinalAdvertiseAddr is the given address, else the one that the sockets are bound to. The port 0 is the bound one.
+// FinalAdvertiseAddr returns the given address and port, with the bound ones as defaults.
 func (t *netTransport) FinalAdvertiseAddr(ip string, port int) (net.IP, int, error) {
 	bound := t.tcp.Addr().(*net.TCPAddr)
 	if port == 0 {
@@ -349,7 +353,7 @@ func (t *netTransport) Shutdown() error {
 	return nil
 }
 
-// splitHostPort reads IP:port with a port number, or an IP alone; "" is neither.
+// splitHostPort parses IP:port with a numeric port, or a bare IP. For "" it returns zero values.
 func splitHostPort(address string) (string, int, error) {
 	if address == "" {
 		return "", 0, nil

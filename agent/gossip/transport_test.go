@@ -16,7 +16,7 @@ var (
 	remoteAddr = netip.MustParseAddrPort("10.0.0.2:4648")
 )
 
-// Others can open so many streams, of so many bytes and for so long, and no more.
+// Inbound streams are limited in number and lifetime.
 func TestInboundStreamsAreLimited(t *testing.T) {
 	gossiptest.Bubble(t, func(t *testing.T) {
 		n := gossiptest.New(1)

@@ -10,29 +10,31 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// A firewall may drop packets where streams pass. memberlist then has everybody alive all the same, as it asks by stream too,
-// and news come with the next push/pull alone. So a node to and from which no packets come asks for news itself.
+// This file handles firewalls that block UDP but allow TCP. memberlist still sees all members alive
+// through its TCP fallback, but updates would arrive only with the next push/pull. A node without
+// UDP connectivity therefore polls for updates.
 
 const (
 	udpCheckInterval = time.Second
-	// udpSilenceTimeout is how long nobody's answer by packet may fail to come: one is asked every half second, every second in doubt.
+	// udpSilenceTimeout is how long a node can go without any UDP ack. It probes every half second,
+	// or every second when its health is degraded.
 	udpSilenceTimeout = 3 * time.Second
-	// maxMissedProbes is how many questions to one member may be lost, of those that it is asked in turn with the others.
+	// maxMissedProbes is how many round-robin probes to one member can go unanswered.
 	maxMissedProbes = 8
-	// udpBlockedDelay is how long hush lasts before people are told.
+	// udpBlockedDelay is how long UDP must be silent before that is reported.
 	udpBlockedDelay = 20 * time.Second
-	// pollersPerNode is how many nodes at a time ask one that is not heard for its news.
+	// pollersPerNode is the average number of nodes that poll a UDP-blocked member per interval.
 	pollersPerNode = 3
 )
 
-// udpHealth is what is known of the packets between this node and another that lives.
+// udpHealth is the UDP reachability of one live member.
 type udpHealth struct {
 	id      cluster.ID
-	lastAck time.Time // of the newest packet that came back, or of its life
+	lastAck time.Time // or the time at which it became alive, if later
 }
 
-// findUDPBlocked decides between which nodes no packets pass: all means this one and everybody else, some are those who are not heard
-// though others are.
+// findUDPBlocked reports whether UDP is blocked between this node and all others, and returns the
+// individual members that have been silent for too long.
 func findUDPBlocked(peers []udpHealth, now time.Time) (all bool, some []cluster.ID) {
 	all = len(peers) > 0
 	for _, l := range peers {
@@ -44,7 +46,7 @@ func findUDPBlocked(peers []udpHealth, now time.Time) (all bool, some []cluster.
 	return all, some
 }
 
-// peerUDPHealth are those to all other members that live.
+// peerUDPHealth returns the UDP health of all other live members.
 func (g *Gossip) peerUDPHealth() []udpHealth {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -62,7 +64,8 @@ func (g *Gossip) peerUDPHealth() []udpHealth {
 	return all
 }
 
-// Unheard reports whether other nodes live, and no packet has passed between them and this one for a while, though streams do.
+// Unheard reports whether UDP is blocked: other nodes are alive over TCP, but none has acknowledged
+// a UDP probe for a while.
 func (g *Gossip) Unheard() bool {
 	peers := g.peerUDPHealth()
 	for _, l := range peers {
@@ -73,10 +76,10 @@ func (g *Gossip) Unheard() bool {
 	return len(peers) > 0
 }
 
-// AckPayload is nothing: answers carry no more than that they are.
+// AckPayload returns nil, because acks carry no payload.
 func (d delegate) AckPayload() []byte { return nil }
 
-// NotifyPingComplete notes that a packet to the member came back as one.
+// NotifyPingComplete records a UDP ack from the member.
 func (d delegate) NotifyPingComplete(n *memberlist.Node, _ time.Duration, _ []byte) {
 	id, _, err := parseName(n.Name)
 	if err != nil {
@@ -89,7 +92,7 @@ func (d delegate) NotifyPingComplete(n *memberlist.Node, _ time.Duration, _ []by
 	}
 }
 
-// pollWithoutUDP asks for news where packets do not bring them, until ctx ends.
+// pollWithoutUDP polls for updates where UDP is blocked, until ctx is done.
 func (g *Gossip) pollWithoutUDP(ctx context.Context) {
 	if g.config.Fetch == nil {
 		return
@@ -116,7 +119,7 @@ func (g *Gossip) pollWithoutUDP(ctx context.Context) {
 	}
 }
 
-// sampleMembers are members, at most as many as one request may have.
+// sampleMembers returns as many other members as fit into one request.
 func (g *Gossip) sampleMembers() []cluster.ID {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -129,8 +132,8 @@ func (g *Gossip) sampleMembers() []cluster.ID {
 	return all
 }
 
-// catchUp asks a node for what is newer than the records that are here, and tells others that it can be had here if that is
-// its own.
+// catchUp fetches newer records from a node. If it asked only for that node's own record and got an
+// update, it announces the update.
 func (g *Gossip) catchUp(ctx context.Context, source cluster.ID, about []cluster.ID) {
 	items := make([]fetchItem, len(about))
 	for i, id := range about {
@@ -148,7 +151,7 @@ func (g *Gossip) catchUp(ctx context.Context, source cluster.ID, about []cluster
 	}
 }
 
-// headOf is the head of the member's complete record, zero without one.
+// headOf returns the header of the member's complete record, or zero if there is none.
 func (g *Gossip) headOf(id cluster.ID) recordPart {
 	g.mu.Lock()
 	defer g.mu.Unlock()

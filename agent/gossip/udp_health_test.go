@@ -8,7 +8,7 @@ import (
 func TestFindUDPBlocked(t *testing.T) {
 	now := time.Now()
 	for _, c := range []struct {
-		silent []int // for how many seconds each of the others is
+		silent []int // seconds since each peer's last ack
 		all    bool
 		some   int
 	}{

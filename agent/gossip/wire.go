@@ -1,3 +1,5 @@
+// This file defines the wire format of push/pull summaries and of fetch requests and responses.
+
 package gossip
 
 import (
@@ -6,11 +8,11 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Bounds of what nodes send one another besides packets.
+// Limits and formats of summaries, requests and responses.
 const (
 	maxDigests        = 1 << 15
-	maxItems          = 256     // nodes asked for in one request
-	responseSizeLimit = 4 << 20 // bytes, beyond which an answer is continued by another request
+	maxItems          = 256     // nodes per request
+	responseSizeLimit = 4 << 20 // bytes; a larger response needs a follow-up request
 
 	summaryFormat  = 1
 	requestFormat  = 1
@@ -19,20 +21,21 @@ const (
 	itemSize       = 16 + 8 + 8 + 2
 )
 
-// MaxRequest and MaxAnswer are the most bytes that a request and an answer have; who carries them need not accept more.
+// MaxRequest and MaxAnswer are the maximum sizes in bytes of a fetch request and response. The
+// transport need not accept more.
 const (
 	MaxRequest = 3 + maxItems*itemSize
 	MaxAnswer  = responseSizeLimit + 2*maxBody
 )
 
-// recordDigest is what push/pull says of one record: which publication the sender has completely.
+// recordDigest identifies, in push/pull, the complete publication that the sender has for one node.
 type recordDigest struct {
 	node    cluster.ID
 	version version
-	vector  [8]byte // the beginning of the vector's hash
+	vector  [8]byte // prefix of the vector hash
 }
 
-// summary is what one node sends another in push/pull.
+// summary is the payload of a push/pull.
 type summary struct {
 	sender  cluster.ID
 	digests []recordDigest
@@ -63,7 +66,8 @@ func decodeSummary(b []byte) (summary, error) {
 	return s, nil
 }
 
-// fetchItem asks for the parts of one node's record that are newer than have, from an index on.
+// fetchItem requests the parts of one node's record that are newer than have, starting at index
+// from.
 type fetchItem struct {
 	node cluster.ID
 	have version
@@ -98,8 +102,8 @@ func decodeRequest(b []byte) ([]fetchItem, error) {
 	return items, nil
 }
 
-// fetchResponse is parts of the records that were asked for, in the order of the request. If it is not all, items before next were
-// answered, and of that one the parts before from.
+// fetchResponse holds the requested parts, in request order. If more is set, the items before next
+// are complete, and item next continues at index from.
 type fetchResponse struct {
 	parts []recordPart
 	more  bool
@@ -107,7 +111,7 @@ type fetchResponse struct {
 	from  uint16
 }
 
-// remaining is what is left to ask after the answer, nil if nothing is.
+// remaining returns the items for the follow-up request, or nil if the response is complete.
 func (r fetchResponse) remaining(items []fetchItem) []fetchItem {
 	if !r.more || int(r.next) >= len(items) {
 		return nil
@@ -117,7 +121,7 @@ func (r fetchResponse) remaining(items []fetchItem) []fetchItem {
 	return rest
 }
 
-// buildResponse answers a request out of records. It gives at least one part, if there is one.
+// buildResponse answers a request from the records. It includes at least one part if any matches.
 func buildResponse(items []fetchItem, lookup func(cluster.ID) nodeRecord) fetchResponse {
 	var a fetchResponse
 	size := 0

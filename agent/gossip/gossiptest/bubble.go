@@ -6,9 +6,10 @@ import (
 	"testing/synctest"
 )
 
-// Bubble is synctest.Test on one processor. With more, the race detector of Go 1.26 dies (SIGSEGV in timer.maybeRunChan)
-// when two goroutines of a bubble look at the same moment at tickers that fired while nobody waited for them: both use
-// the bubble's one context for timers, without a lock. memberlist's goroutines do that all the time.
+// Bubble runs synctest.Test with GOMAXPROCS set to 1. With more, the race detector of Go 1.26
+// crashes (SIGSEGV in timer.maybeRunChan) when two goroutines of a bubble concurrently read tickers
+// that fired with no waiter: both use the bubble's single timer context without a lock.
+// memberlist's goroutines do that constantly.
 func Bubble(t *testing.T, test func(t *testing.T)) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	synctest.Test(t, test)

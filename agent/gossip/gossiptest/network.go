@@ -1,5 +1,6 @@
-// Package gossiptest is a network in memory for tests of the gossip between nodes, in testing/synctest or outside: packets
-// and streams that can be lost, late, cut off and held back. In synctest, under the race detector, use Bubble.
+// Package gossiptest provides an in-memory network for gossip tests, with or without
+// testing/synctest. It simulates packet loss, latency, partitions, NAT and suspended processes. Use
+// Bubble to run synctest under the race detector.
 package gossiptest
 
 import (
@@ -15,8 +16,8 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// Network connects the transports that were opened on it. Its methods may be called at any time, concurrently. Without
-// faults everything arrives, at once.
+// Network connects the transports that are opened on it. It is safe for concurrent use. Without
+// injected faults, everything arrives immediately.
 type Network struct {
 	mu           sync.Mutex
 	random       *rand.Rand
@@ -27,8 +28,8 @@ type Network struct {
 	cut          map[addrPair]bool
 	suspended    map[netip.AddrPort]bool
 	udpBlocked   map[netip.AddrPort]bool
-	natAddrs     map[netip.AddrPort]netip.AddrPort // what a router makes of packets' addresses, of those behind one
-	lastOutbound map[addrPair]time.Time            // when something behind a router last sent there
+	natAddrs     map[netip.AddrPort]netip.AddrPort // public address of each node behind NAT
+	lastOutbound map[addrPair]time.Time            // when a node behind NAT last sent to each destination
 	sent         uint64
 	bytes        uint64
 }
@@ -38,10 +39,10 @@ type addrPair struct{ from, to netip.AddrPort }
 const (
 	packetBuffer = 1024
 	streamBuffer = 64
-	synTimeout   = time.Second // until a lost dial is repeated, doubling
+	synTimeout   = time.Second // initial delay before a lost dial is retried; doubles each time
 )
 
-// New is a network without faults. The seed decides which packets are lost.
+// New returns a network without faults. The seed determines which packets are lost.
 func New(seed uint64) *Network {
 	return &Network{
 		random: rand.New(rand.NewPCG(seed, 1)),
@@ -50,36 +51,36 @@ func New(seed uint64) *Network {
 	}
 }
 
-// Lose makes so much of all packets be lost from now on (0 to 1), each way; dialling is repeated as TCP does, streams that
-// stand lose nothing.
+// Lose sets the packet loss rate, from 0 to 1, in each direction. Dials are retried as in TCP, and
+// established streams lose nothing.
 func (n *Network) Lose(share float64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.loss = share
 }
 
-// Delay makes packets and dialling take so long, and up to jitter more, so that packets overtake one another.
+// Delay sets the latency of packets and dials. A random jitter is added, which reorders packets.
 func (n *Network) Delay(delay, jitter time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.delay, n.jitter = delay, jitter
 }
 
-// Cut makes the two addresses silent to one another, like a cable that was pulled: dialling times out.
+// Cut drops all traffic between two addresses, like an unplugged cable. Dials time out.
 func (n *Network) Cut(a, b netip.AddrPort) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.cut[addrPair{a, b}], n.cut[addrPair{b, a}] = true, true
 }
 
-// CutOneWay makes nothing come from one address to the other any more; what the other sends still arrives.
+// CutOneWay drops traffic from one address to another, but not in the opposite direction.
 func (n *Network) CutOneWay(from, to netip.AddrPort) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.cut[addrPair{from, to}] = true
 }
 
-// Isolate cuts the address off from everybody who is there now.
+// Isolate cuts an address off from all currently open transports.
 func (n *Network) Isolate(a netip.AddrPort) {
 	n.mu.Lock()
 	all := make([]netip.AddrPort, 0, len(n.nodes))
@@ -94,7 +95,7 @@ func (n *Network) Isolate(a netip.AddrPort) {
 	}
 }
 
-// Split cuts each of one side off from each of the other.
+// Split partitions the network between two groups of addresses.
 func (n *Network) Split(one, other []netip.AddrPort) {
 	for _, a := range one {
 		for _, b := range other {
@@ -103,24 +104,25 @@ func (n *Network) Split(one, other []netip.AddrPort) {
 	}
 }
 
-// Mute drops all packets to and from the address, as a firewall may; streams pass.
+// Mute drops all UDP packets to and from the address, like a firewall. Streams still pass.
 func (n *Network) Mute(a netip.AddrPort) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.udpBlocked[a] = true
 }
 
-// natMappingTTL is how long a router lets answers in.
+// natMappingTTL is how long a NAT admits replies.
 const natMappingTTL = 30 * time.Second
 
-// Hide puts the address behind a router: its packets come from another one, and only who was sent some lately reaches it, there. Nobody dials it.
+// Hide puts address a behind NAT. Its packets come from seen, and only recent destinations can
+// reach it there. It cannot be dialed.
 func (n *Network) Hide(a, seen netip.AddrPort) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.natAddrs[a] = seen
 }
 
-// translateLocked is who gets a packet to the address: somebody behind a router, if that lets it in; nobody if it does not.
+// translateLocked returns the recipient of a packet after NAT, and whether the packet is admitted.
 func (n *Network) translateLocked(from, to netip.AddrPort) (netip.AddrPort, bool) {
 	if _, behindNAT := n.natAddrs[to]; behindNAT {
 		return to, false
@@ -133,7 +135,7 @@ func (n *Network) translateLocked(from, to netip.AddrPort) (netip.AddrPort, bool
 	return to, true
 }
 
-// Heal ends all cuts, and Mute.
+// Heal undoes all cuts and [Network.Mute].
 func (n *Network) Heal() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -141,15 +143,15 @@ func (n *Network) Heal() {
 	clear(n.udpBlocked)
 }
 
-// Suspend makes the address neither send nor hear, like a process that was stopped: what others send waits, as far as
-// sockets have room; what it sends itself is lost.
+// Suspend simulates a stopped process. Incoming packets queue up to the buffer size, and outgoing
+// packets are lost.
 func (n *Network) Suspend(a netip.AddrPort) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.suspended[a] = true
 }
 
-// Resume ends Suspend; what waited arrives.
+// Resume undoes Suspend and delivers the queued packets.
 func (n *Network) Resume(a netip.AddrPort) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -162,22 +164,22 @@ func (n *Network) Resume(a netip.AddrPort) {
 	}
 }
 
-// Sent is how many packets were given to the network, and their bytes.
+// Sent returns the number of packets and bytes sent on the network.
 func (n *Network) Sent() (packets, bytes uint64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.sent, n.bytes
 }
 
-// Connected reports whether a packet from one address would reach the other, losses aside. Tests ask it for what does not
-// travel on this network but should fail with it.
+// Connected reports whether a packet from a would reach b, ignoring random loss. Tests use it for
+// traffic that bypasses this network but must fail with it.
 func (n *Network) Connected(a, b netip.AddrPort) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return !n.cut[addrPair{a, b}] && !n.suspended[a] && !n.suspended[b] && n.nodes[a] != nil && n.nodes[b] != nil
 }
 
-// Open is a new transport at the address, in place of one that is there.
+// Open returns a new transport at the address, replacing any existing one.
 func (n *Network) Open(at netip.AddrPort) *Transport {
 	t := &Transport{network: n, at: at, packets: make(chan *memberlist.Packet, packetBuffer), streams: make(chan net.Conn, streamBuffer)}
 	n.mu.Lock()
@@ -186,23 +188,23 @@ func (n *Network) Open(at netip.AddrPort) *Transport {
 	return t
 }
 
-// Transport is one node's end; memberlist's Transport.
+// Transport is one node's implementation of memberlist.Transport.
 type Transport struct {
 	network *Network
 	at      netip.AddrPort
 	packets chan *memberlist.Packet
 	streams chan net.Conn
-	waiting []*memberlist.Packet // under network.mu
+	waiting []*memberlist.Packet // guarded by network.mu
 }
 
 var _ memberlist.Transport = (*Transport)(nil)
 
-// FinalAdvertiseAddr is the address that the transport was opened at.
+// FinalAdvertiseAddr returns the address at which the transport was opened.
 func (t *Transport) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
 	return t.at.Addr().AsSlice(), int(t.at.Port()), nil
 }
 
-// WriteTo sends a packet. As with UDP, an error is no news of whether it arrives.
+// WriteTo sends a packet. As with UDP, the result does not indicate delivery.
 func (t *Transport) WriteTo(b []byte, addr string) (time.Time, error) {
 	to, err := netip.ParseAddrPort(addr)
 	if err != nil {
@@ -272,13 +274,14 @@ func (t *Transport) deliver(p *memberlist.Packet) {
 	}
 }
 
-// PacketCh is where packets arrive.
+// PacketCh returns the channel of incoming packets.
 func (t *Transport) PacketCh() <-chan *memberlist.Packet { return t.packets }
 
-// StreamCh is where streams arrive.
+// StreamCh returns the channel of incoming streams.
 func (t *Transport) StreamCh() <-chan net.Conn { return t.streams }
 
-// DialTimeout makes a stream. Nobody there is an error at once, a cut one after the timeout.
+// DialTimeout opens a stream. It fails immediately if nothing listens, and after the timeout if the
+// path is cut.
 func (t *Transport) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
 	to, err := netip.ParseAddrPort(addr)
 	if err != nil {
@@ -318,7 +321,7 @@ func (t *Transport) DialTimeout(addr string, timeout time.Duration) (net.Conn, e
 
 var errRefused = errors.New("connection refused")
 
-// Shutdown takes the transport off the network.
+// Shutdown removes the transport from the network.
 func (t *Transport) Shutdown() error {
 	t.network.mu.Lock()
 	defer t.network.mu.Unlock()
@@ -335,7 +338,7 @@ func (t *Transport) Shutdown() error {
 	}
 }
 
-// stream is a pipe that breaks when it is cut.
+// stream is a pipe that fails when its path is cut.
 type stream struct {
 	net.Conn
 	network *Network
