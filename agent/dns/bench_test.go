@@ -11,7 +11,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// manyServices is a catalog of so many services with three endpoints each.
+// manyServices returns a catalog of n services with three endpoints each.
 func manyServices(n int) *cluster.Catalog {
 	members := make([]cluster.Member, 3)
 	for i := range members {
@@ -25,8 +25,8 @@ func manyServices(n int) *cluster.Catalog {
 	return cluster.NewCatalog(members)
 }
 
-// BenchmarkAnswer answers a question as a reader of packets does, without the sockets: of a name that was asked for
-// before, of one asked for the first time since the catalog has changed, of one that there is not.
+// BenchmarkAnswer measures a response without sockets, for a cached name, for the first query after
+// a catalog change, and for a nonexistent name.
 func BenchmarkAnswer(b *testing.B) {
 	z, err := newZone(Zone, cluster.ID{1}, 1)
 	if err != nil {
@@ -69,7 +69,7 @@ func BenchmarkAnswer(b *testing.B) {
 	}
 }
 
-// TestCachedAnswerDoesNotAllocate: what was asked for before is answered without an allocation.
+// A repeated query is answered without allocating memory.
 func TestCachedAnswerDoesNotAllocate(t *testing.T) {
 	z, err := newZone(Zone, cluster.ID{1}, 1)
 	if err != nil {
@@ -86,7 +86,8 @@ func TestCachedAnswerDoesNotAllocate(t *testing.T) {
 	}
 }
 
-// FuzzAnswer answers any question from a catalog made of any record: what is written is a packet, and never too long.
+// FuzzAnswer answers arbitrary queries from arbitrary records. Each response must be valid and
+// within the size limit.
 func FuzzAnswer(f *testing.F) {
 	f.Add([]byte(`{"i":"","a":"10.0.0.1","e":[{"s":"web","t":["v1"],"p":80,"o":true},{"s":"Web","p":81,"o":true,"a":"fd00::1"}]}`), "web", uint16(dns.TypeSRV), uint16(600))
 	f.Add([]byte(`{"e":[{"s":"a.b","t":[""],"o":true}],"n":"Team"}`), "v1.tag.web.team.ns", uint16(dns.TypeA), uint16(0))

@@ -1,3 +1,5 @@
+// This file implements the LRU cache for forwarded DNS responses.
+
 package dns
 
 import (
@@ -7,18 +9,19 @@ import (
 	"github.com/miekg/dns"
 )
 
-// The limits of what is remembered of the answers of others.
+// Limits of the forwarding cache.
 const (
 	maxCached           = 4096
 	maxCachedBytes      = 8 << 20
 	maxCacheTTL         = time.Hour
-	maxNegativeCacheTTL = 5 * time.Minute // that there is no such name, or nothing of the kind
+	maxNegativeCacheTTL = 5 * time.Minute // for NXDOMAIN and NODATA
 )
 
-// responseCache keeps answers of others as long as they say, those that were asked for last. It is guarded by who has it.
+// responseCache is an LRU cache of upstream responses that honors their TTLs. Its owner must
+// synchronize access.
 type responseCache struct {
 	entries map[cacheKey]*list.Element
-	order   *list.List // of *entry, the last used first
+	order   *list.List // of *cacheEntry, most recently used first
 	bytes   int
 }
 
@@ -34,7 +37,7 @@ func newCache() *responseCache {
 	return &responseCache{entries: map[cacheKey]*list.Element{}, order: list.New()}
 }
 
-// get is the answer and how many seconds it is old.
+// get returns the cached response and its age in seconds.
 func (c *responseCache) get(key cacheKey, now time.Time) (*dns.Msg, uint32, bool) {
 	at, ok := c.entries[key]
 	if !ok {
@@ -55,7 +58,7 @@ func (c *responseCache) remove(at *list.Element) {
 	c.bytes -= e.size
 }
 
-// add keeps the answer, which is not modified any more, unless it does not want to be kept.
+// add caches a response if its TTL allows. The response must not be modified afterwards.
 func (c *responseCache) add(key cacheKey, answer *dns.Msg, now time.Time) {
 	ttl := cacheTTL(answer)
 	if ttl <= 0 {
@@ -64,7 +67,7 @@ func (c *responseCache) add(key cacheKey, answer *dns.Msg, now time.Time) {
 	if at, ok := c.entries[key]; ok {
 		c.remove(at)
 	}
-	e := &cacheEntry{key, answer, 8*answer.Len() + 512, now, now.Add(ttl)} // unpacked, records are several times as large
+	e := &cacheEntry{key, answer, 8*answer.Len() + 512, now, now.Add(ttl)} // unpacked records are several times larger
 	c.entries[key] = c.order.PushFront(e)
 	c.bytes += e.size
 	for c.order.Len() > maxCached || c.bytes > maxCachedBytes && c.order.Len() > 1 {
@@ -72,8 +75,8 @@ func (c *responseCache) add(key cacheKey, answer *dns.Msg, now time.Time) {
 	}
 }
 
-// cacheTTL is how long an answer may be kept. That there is nothing is kept as long as the zone says (RFC 2308), and not
-// at all if it does not say.
+// cacheTTL returns how long a response may be cached. A negative response uses its SOA record (RFC
+// 2308), and is not cached without one.
 func cacheTTL(m *dns.Msg) time.Duration {
 	if m.Truncated {
 		return 0
@@ -89,7 +92,8 @@ func cacheTTL(m *dns.Msg) time.Duration {
 	return minTTL(m.Ns, minTTL(m.Answer, maxCacheTTL))
 }
 
-// hasRequestedType reports whether the answer holds what was asked for, and not only where to look next.
+// hasRequestedType reports whether the response has a record of the queried type, and not just a
+// CNAME.
 func hasRequestedType(m *dns.Msg) bool {
 	qtype := m.Question[0].Qtype
 	for _, r := range m.Answer {
@@ -100,7 +104,7 @@ func hasRequestedType(m *dns.Msg) bool {
 	return false
 }
 
-// minTTL is the shortest time of the records, but no more than a limit.
+// minTTL returns the lowest TTL of the records, capped at limit.
 func minTTL(records []dns.RR, limit time.Duration) time.Duration {
 	for _, r := range records {
 		limit = min(limit, time.Duration(r.Header().Ttl)*time.Second)

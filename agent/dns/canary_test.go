@@ -9,14 +9,14 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestCanariesResolveByTag: they answer for the service like the others, and alone by a tag until they are promoted.
+// Canaries are included in the service's records, and have their own tag until they are promoted.
 func TestCanariesResolveByTag(t *testing.T) {
 	const old, canary, both, none = "NOERROR A 10.0.0.1", "NOERROR A 10.0.0.2", "NOERROR A 10.0.0.1 A 10.0.0.2", "NXDOMAIN /SOA"
 	for _, c := range []struct {
 		name       string
 		canaryTags []string
 		role       cluster.Role
-		want       map[string]string // by what stands before the service's name
+		want       map[string]string // by the labels before the service name
 	}{
 		{"a canary", nil, cluster.RoleCanary, map[string]string{"": both, "live.tag.": both, "canary.tag.": canary}},
 		{"of a system job", nil, cluster.RoleFirst, map[string]string{"": both, "live.tag.": both, "canary.tag.": canary}},

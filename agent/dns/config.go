@@ -1,3 +1,5 @@
+// This file defines the DNS server's configuration and limits.
+
 package dns
 
 import (
@@ -8,51 +10,52 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Zone is the name under which the cluster's names are unless configured otherwise.
+// Zone is the default DNS zone of the cluster.
 const Zone = "cluster.internal"
 
-// Config is what a server needs.
+// Config configures a DNS server.
 type Config struct {
-	// Listen are the addresses (host:port) to answer on, by UDP and TCP. All of them must be free. Others may follow: see
-	// Server.Listen.
+	// Listen lists the addresses (host:port) to serve over UDP and TCP. All must be free.
+	// Server.Listen can add more later.
 	Listen []string
-	// Packets and Streams are open already, in addition to Listen. The server closes them.
+	// Packets and Streams are open sockets to serve in addition to Listen. The server closes them.
 	Packets []net.PacketConn
 	Streams []net.Listener
 
-	// Left gives what listens on an address already, from before this process: nil and none where nothing does. Nil: nowhere. What came meanwhile is
-	// answered first.
+	// Left returns the sockets for an address that were inherited from a previous process, or nil
+	// values if there are none. Queries that queued on them are answered first. Left can be nil.
 	Left func(address string) (net.Listener, []net.PacketConn)
-	// Listens is told of each address that is listened on, after it is. It may be nil.
+	// Listens, if not nil, is called after each address is bound.
 	Listens func()
 
-	Zone string        // "" is cluster.internal
-	TTL  time.Duration // of answers, in whole seconds up to 5; 0 is one second, and what is negative none
-	Node cluster.ID    // this node: its own endpoints come first
+	Zone string        // defaults to cluster.internal
+	TTL  time.Duration // in whole seconds, at most 5; 0 means one second, and a negative value means zero
+	Node cluster.ID    // this node, whose endpoints are listed first
 
-	// Catalog gives the newest catalog. It is called for each packet or batch of packets, by many goroutines, and must
-	// not block. A nil catalog knows nothing.
+	// Catalog returns the current catalog. It is called concurrently for each packet or batch and
+	// must not block. A nil catalog is empty.
 	Catalog func() *cluster.Catalog
 
-	// Upstreams gives the resolvers (host:port) to ask for names that are not ours, the best first; see Upstreams. It is
-	// called by many goroutines. Nil, and an empty list, mean that such names are refused.
+	// Upstreams returns the resolvers (host:port) for forwarding external names, best first; see
+	// the function Upstreams. It is called concurrently. If it is nil or returns none, external
+	// names are refused.
 	Upstreams func() []string
 
-	// Near reports whether a client may ask for names that are not ours. Nil allows loopback, this machine's own
-	// addresses, and its networks of containers: to others we are no open resolver.
+	// Near reports whether a client may query external names. If nil, only loopback, this host's
+	// addresses and its container networks may, so the server is not an open resolver.
 	Near func(netip.Addr) bool
 }
 
-// The limits of a server.
+// Server limits.
 const (
 	maxTTL           = 5 * time.Second
-	maxForwards      = 512 // questions of others under way
+	maxForwards      = 512 // concurrent forwarded queries
 	maxConns         = 512 // TCP connections
-	maxConnsPerHost  = 64  // of those, of one address
+	maxConnsPerHost  = 64  // TCP connections per client address
 	maxPackedAnswers = 4096
-	idleTimeout      = 10 * time.Second // of a TCP connection between two questions
+	idleTimeout      = 10 * time.Second // between queries on a TCP connection
 	writeTimeout     = 5 * time.Second
-	maxQuerySize     = 4096 // bytes of a question, over TCP or UDP
+	maxQuerySize     = 4096 // bytes, over TCP or UDP
 )
 
 func (c *Config) setDefaults() {

@@ -1,19 +1,20 @@
-// Package dns answers names: those of the cluster from a catalog alone, with no server and no leader, and all others,
-// for clients on this machine, by asking the resolvers that the machine has.
+// Package dns implements the DNS server for service discovery. It answers cluster names from the
+// local catalog, without a server or leader, and forwards all other queries from local clients to
+// the host's resolvers.
 //
-// In the zone, cluster.internal unless configured otherwise, names read from the right:
+// The zone, cluster.internal by default, has these names:
 //
-//	<service>.cluster.internal                     A, AAAA, SRV; of the default namespace
-//	<service>.<namespace>.ns.cluster.internal      the same, of another
-//	<tag>.tag.<service>[.<namespace>.ns]….         only endpoints with that tag
-//	_<service>._tcp[.<namespace>.ns]….             SRV, as RFC 2782 writes it; _udp is the same
-//	ingress.cluster.internal, and all below it     A and AAAA of the nodes that serve people outside, if there are any
-//	<name or ID>.node.cluster.internal             the node's address
-//	<address in hex>.addr.node.cluster.internal    that address, if it is one of the cluster's: what SRV refers to
+//	<service>.cluster.internal                   A, AAAA, SRV in the default namespace
+//	<service>.<namespace>.ns.cluster.internal    the same in another namespace
+//	<tag>.tag.<service>[.<namespace>.ns]….       only endpoints with that tag
+//	_<service>._tcp[.<namespace>.ns]….           SRV in RFC 2782 form; _udp is the same
+//	ingress.cluster.internal and its subdomains  A and AAAA of the ingress nodes, if any
+//	<name or ID>.node.cluster.internal           the node's address
+//	<address in hex>.addr.node.cluster.internal  that cluster address, as an SRV target
 //
-// and addresses of nodes and endpoints have PTR records. Endpoints of the own node come first, and each answer begins
-// at another one.
+// The addresses of nodes and endpoints have PTR records. Endpoints on the local node come first,
+// and the order rotates between responses for round-robin load balancing.
 //
-// A packet of a name in the zone is answered in place by the goroutine that has read it, from an answer that was packed
-// when the name was first asked for after the last change of the catalog. See packet.go.
+// The goroutine that reads a query for the zone answers it directly. It uses an answer that was
+// packed on the first such query after the last catalog change.
 package dns

@@ -1,3 +1,5 @@
+// This file implements DNS forwarding to upstream resolvers.
+
 package dns
 
 import (
@@ -14,12 +16,13 @@ import (
 )
 
 const (
-	attemptTimeout  = 1500 * time.Millisecond // of one question to one resolver
-	upstreamBackoff = 10 * time.Second        // for which a resolver that does not answer is asked last
+	attemptTimeout  = 1500 * time.Millisecond // per query and upstream
+	upstreamBackoff = 10 * time.Second        // how long an unresponsive upstream is tried last
 	maxUpstreams    = 4
 )
 
-// forwarder asks other resolvers, each question once at a time, and remembers their answers.
+// forwarder forwards queries to upstream resolvers. It coalesces identical queries and caches the
+// responses.
 type forwarder struct {
 	upstreams func() []string
 	isOwnAddr func(netip.AddrPort) bool
@@ -28,18 +31,19 @@ type forwarder struct {
 	mu           sync.Mutex
 	cache        *responseCache
 	inFlight     map[cacheKey]*pendingQuery
-	backoffUntil map[string]time.Time // until when, of resolvers that did not answer
+	backoffUntil map[string]time.Time // for unresponsive upstreams
 }
 
-// cacheKey is what an answer of others depends on.
+// cacheKey holds the parts of a query that determine an upstream's response.
 type cacheKey struct {
-	name             string // in lower case, as text
+	name             string // lowercase, in presentation form
 	qtype            uint16
 	dnssec           bool
-	checkingDisabled bool // disabled
+	checkingDisabled bool
 }
 
-// pendingQuery is a question under way. The answer is there when done is closed, nil if there is none.
+// pendingQuery is a forwarded query in flight. answer is set when done is closed, and is nil on
+// failure.
 type pendingQuery struct {
 	done   chan struct{}
 	answer *dns.Msg
@@ -49,13 +53,14 @@ func newForwarder(upstreams func() []string, isOwnAddr func(netip.AddrPort) bool
 	return &forwarder{upstreams: upstreams, isOwnAddr: isOwnAddr, counts: c, cache: newCache(), inFlight: map[cacheKey]*pendingQuery{}, backoffUntil: map[string]time.Time{}}
 }
 
-// answer is the packet that answers the question, of at most limit bytes. It says what went wrong, if it did.
+// answer returns the response to a query, at most limit bytes long. Failures are returned as DNS
+// error responses.
 func (f *forwarder) answer(ctx context.Context, q *query, limit int) []byte {
 	name, _, err := dns.UnpackDomainName(q.name, 0)
 	if err != nil {
 		return appendError(nil, q, dns.RcodeFormatError)
 	}
-	if q.flags&bitRecursionDesired == 0 { // who does not want us to ask others gets nothing from our memory either
+	if q.flags&bitRecursionDesired == 0 { // non-recursive queries must not read the cache either
 		f.counts.refused.Add(1)
 		return appendError(nil, q, dns.RcodeRefused)
 	}
@@ -77,7 +82,7 @@ func (f *forwarder) answer(ctx context.Context, q *query, limit int) []byte {
 	return packet
 }
 
-// pack is the answer of others as the answer to this question, grown older by some seconds.
+// pack encodes an upstream response as the response to q, with TTLs reduced by age seconds.
 func (q *query) pack(found *dns.Msg, name string, age uint32, limit int) ([]byte, error) {
 	m := &dns.Msg{MsgHdr: dns.MsgHdr{
 		Id: q.id, Response: true, RecursionDesired: true, RecursionAvailable: true, Rcode: found.Rcode,
@@ -93,7 +98,8 @@ func (q *query) pack(found *dns.Msg, name string, age uint32, limit int) ([]byte
 	return m.Pack()
 }
 
-// withReducedTTL copies the records, but for OPT, with what is left of their time. The name asked for is written as it was asked.
+// withReducedTTL copies the records, except OPT, and subtracts age from their TTLs. The queried
+// name keeps the client's letter case.
 func withReducedTTL(records []dns.RR, name string, age uint32) []dns.RR {
 	var all []dns.RR
 	for _, r := range records {
@@ -112,10 +118,9 @@ func withReducedTTL(records []dns.RR, name string, age uint32) []dns.RR {
 	return all
 }
 
-// errNoUpstream says that there is no resolver to ask.
 var errNoUpstream = errors.New("forward DNS query: this host has no upstream resolver")
 
-// resolve gives the answer from memory, or from whoever is asked, and how many seconds it is old.
+// resolve returns the response from the cache or an upstream, and its age in seconds.
 func (f *forwarder) resolve(ctx context.Context, key cacheKey) (*dns.Msg, uint32, error) {
 	f.mu.Lock()
 	if found, age, ok := f.cache.get(key, time.Now()); ok {
@@ -152,7 +157,7 @@ func (f *forwarder) resolve(ctx context.Context, key cacheKey) (*dns.Msg, uint32
 	return answer, 0, err
 }
 
-// queryUpstreams puts the question to one resolver after another, twice, until one has an answer.
+// queryUpstreams tries the upstreams in order, in up to two passes, until one answers.
 func (f *forwarder) queryUpstreams(ctx context.Context, key cacheKey) (*dns.Msg, error) {
 	all := f.orderedUpstreams(time.Now())
 	if len(all) == 0 {
@@ -175,7 +180,8 @@ func (f *forwarder) queryUpstreams(ctx context.Context, key cacheKey) (*dns.Msg,
 	return nil, last
 }
 
-// orderedUpstreams lists the resolvers to ask: never ourselves, and those that did not answer lately at the end.
+// orderedUpstreams returns the upstreams to try. It omits this server and puts recently
+// unresponsive ones last.
 func (f *forwarder) orderedUpstreams(now time.Time) []string {
 	var ready, backedOff []string
 	configured := f.upstreams()
@@ -195,12 +201,12 @@ func (f *forwarder) orderedUpstreams(now time.Time) []string {
 	return all[:min(len(all), maxUpstreams)]
 }
 
-// recordResult remembers whether a resolver answers.
+// recordResult updates an upstream's backoff after a query.
 func (f *forwarder) recordResult(upstream string, err error, now time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	var timeout net.Error
-	if errors.As(err, &timeout) { // it did not answer; a refusal is about the name
+	if errors.As(err, &timeout) { // no response; a refusal only concerns the name
 		f.backoffUntil[upstream] = now.Add(upstreamBackoff)
 		for other, until := range f.backoffUntil {
 			if now.After(until) {
@@ -212,8 +218,8 @@ func (f *forwarder) recordResult(upstream string, err error, now time.Time) {
 	}
 }
 
-// exchange asks one resolver: by UDP from a port that nobody knows and with an ID that nobody knows, again by TCP if the
-// answer is cut short, and again without EDNS if that is what the resolver does not understand.
+// exchange queries one upstream over UDP, with a random port and ID. It retries without EDNS if the
+// upstream rejects that, and over TCP if the response is truncated.
 func exchange(ctx context.Context, key cacheKey, upstream string) (*dns.Msg, error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
@@ -239,11 +245,12 @@ func exchange(ctx context.Context, key cacheKey, upstream string) (*dns.Msg, err
 	return r, nil
 }
 
-// send sends the question once. An answer with another ID is waited past, one to another question is none.
+// send sends a query once. It skips responses with another ID, and fails on a response to another
+// question.
 func send(ctx context.Context, m *dns.Msg, network, upstream string) (*dns.Msg, error) {
 	client := dns.Client{Net: network, UDPSize: maxUDPSize, Timeout: attemptTimeout}
 	r, _, err := client.ExchangeContext(ctx, m, upstream)
-	if err != nil && !(r != nil && r.Truncated && network == "udp") { // a record may be cut in its middle
+	if err != nil && !(r != nil && r.Truncated && network == "udp") { // truncation can split a record
 		return nil, fmt.Errorf("query %s for %s: %w", upstream, m.Question[0].Name, err)
 	}
 	if !r.Response || r.Id != m.Id {

@@ -14,19 +14,20 @@ import (
 	"github.com/cluster/cluster/agent/dns"
 )
 
-// fakeResolver is another resolver on loopback, by UDP and TCP.
+// fakeResolver is an upstream resolver on loopback, over UDP and TCP.
 type fakeResolver struct {
 	address string
 	queries atomic.Int64
 }
 
-// startResolver starts one that answers with what the function makes of a question. Nil is no answer.
+// startResolver starts a resolver that responds with the result of answer, or not at all if that is
+// nil.
 func startResolver(t testing.TB, answer func(network string, m *upstream.Msg) *upstream.Msg) *fakeResolver {
 	t.Helper()
 	packets, stream := listenUDPAndTCP(t)
 	r := &fakeResolver{address: packets.LocalAddr().String()}
 	var group sync.WaitGroup
-	t.Cleanup(group.Wait) // after the servers are shut down
+	t.Cleanup(group.Wait) // runs after the servers shut down
 	for _, server := range []*upstream.Server{{PacketConn: packets}, {Listener: stream}} {
 		network := "udp"
 		if server.Listener != nil {
@@ -47,7 +48,7 @@ func startResolver(t testing.TB, answer func(network string, m *upstream.Msg) *u
 	return r
 }
 
-// listenUDPAndTCP listens on a port of loopback that is free for UDP and for TCP.
+// listenUDPAndTCP listens on a loopback port that is free for both UDP and TCP.
 func listenUDPAndTCP(t testing.TB) (net.PacketConn, net.Listener) {
 	t.Helper()
 	for range 100 {
@@ -59,13 +60,14 @@ func listenUDPAndTCP(t testing.TB) (net.PacketConn, net.Listener) {
 		if err == nil {
 			return packets, stream
 		}
-		packets.Close() // a connection of somebody's has the number
+		packets.Close() // the TCP port is in use
 	}
 	t.Fatal("no port of 127.0.0.1 is free for both UDP and TCP")
 	return nil, nil
 }
 
-// respondWith answers each question with the given records, whose owner "@" is the name asked for.
+// respondWith returns a handler that responds with the given records. The owner "@" stands for the
+// queried name.
 func respondWith(rcode int, records ...string) func(string, *upstream.Msg) *upstream.Msg {
 	return func(_ string, m *upstream.Msg) *upstream.Msg {
 		reply := (&upstream.Msg{}).SetRcode(m, rcode)
@@ -225,7 +227,7 @@ func TestUpstreamWithoutEDNSIsRetried(t *testing.T) {
 	}
 }
 
-// TestConcurrentQueriesAreCoalesced: only one is under way at a time.
+// Concurrent identical queries cause only one upstream query.
 func TestConcurrentQueriesAreCoalesced(t *testing.T) {
 	open := make(chan struct{})
 	r := startResolver(t, func(network string, m *upstream.Msg) *upstream.Msg {
@@ -249,8 +251,8 @@ func TestConcurrentQueriesAreCoalesced(t *testing.T) {
 	}
 }
 
-// TestForwardingLoopsAreAvoided: a resolver that is this server is passed over; one that asks us back ends in a failure,
-// not in a storm.
+// An upstream that is this server is skipped. One that forwards back to it causes a failure, not a
+// query storm.
 func TestForwardingLoopsAreAvoided(t *testing.T) {
 	t.Parallel()
 	var us atomic.Pointer[string]

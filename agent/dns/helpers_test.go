@@ -17,14 +17,14 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// testServer is a server on loopback, the catalog that it answers from, and what it may ask.
+// testServer is a DNS server on loopback with a replaceable catalog.
 type testServer struct {
 	server  *dns.Server
 	address string
 	catalog atomic.Pointer[cluster.Catalog]
 }
 
-// startServer opens and runs a server until the test ends. Change may be nil.
+// startServer runs a server until the test ends. change can be nil.
 func startServer(t testing.TB, change func(*dns.Config), members ...cluster.Member) *testServer {
 	t.Helper()
 	srv := &testServer{}
@@ -60,7 +60,7 @@ func startServer(t testing.TB, change func(*dns.Config), members ...cluster.Memb
 
 func id(n int) cluster.ID { return cluster.ID{byte(n >> 8), byte(n), 0x42} }
 
-// member is a living node n at 10.0.0.n.
+// member returns live node n at 10.0.0.n.
 func member(n int, endpoints ...cluster.Endpoint) cluster.Member {
 	address := netip.AddrFrom4([4]byte{10, 0, byte(n >> 8), byte(n)})
 	for i := range endpoints {
@@ -76,7 +76,7 @@ func member(n int, endpoints ...cluster.Endpoint) cluster.Member {
 	return cluster.Member{State: cluster.MemberAlive, Record: cluster.Record{Node: id(n), Name: fmt.Sprintf("node%d", n), Address: address, Endpoints: endpoints}}
 }
 
-// query sends the question and gives the answer.
+// query sends a query and returns the response.
 func (s *testServer) query(t testing.TB, network, name string, qtype uint16) *upstream.Msg {
 	t.Helper()
 	m := &upstream.Msg{}
@@ -94,7 +94,8 @@ func (s *testServer) exchange(t testing.TB, network string, m *upstream.Msg) *up
 	return r
 }
 
-// formatResponse is an answer in a line: rcode, then each section's records without owner and class.
+// formatResponse formats a response on one line: the rcode, then each section's records without
+// owner and class.
 func formatResponse(m *upstream.Msg) string {
 	var b strings.Builder
 	b.WriteString(upstream.RcodeToString[m.Rcode])

@@ -1,3 +1,5 @@
+// This file decides which clients are local and may use DNS forwarding.
+
 package dns
 
 import (
@@ -8,20 +10,21 @@ import (
 	"time"
 )
 
-// hostInfo knows the addresses of this machine and the networks on it. The zero value looks when it is asked.
+// hostInfo caches the host's addresses and internal networks. The zero value loads them on first
+// use.
 type hostInfo struct {
-	mu     sync.Mutex // of who looks
+	mu     sync.Mutex // held while refreshing
 	cached atomic.Pointer[hostAddrs]
 }
 
-// hostAddrs are what the machine had at a time.
+// hostAddrs is a snapshot of the host's addresses.
 type hostAddrs struct {
 	at       time.Time
 	own      map[netip.Addr]bool
-	networks []netip.Prefix // that exist only inside the machine
+	networks []netip.Prefix // that exist only inside the host
 }
 
-// hostRefreshInterval is how often interfaces are looked at, as long as somebody asks.
+// hostRefreshInterval is the maximum age of the snapshot. It is refreshed on demand.
 const hostRefreshInterval = 5 * time.Second
 
 func (h *hostInfo) addrs() *hostAddrs {
@@ -31,7 +34,7 @@ func (h *hostInfo) addrs() *hostAddrs {
 	}
 	if !h.mu.TryLock() {
 		if addrs != nil {
-			return addrs // somebody else is looking
+			return addrs // another goroutine is refreshing
 		}
 		h.mu.Lock()
 	}
@@ -41,10 +44,10 @@ func (h *hostInfo) addrs() *hostAddrs {
 	return addrs
 }
 
-// isOwn reports whether the address is one of this machine.
+// isOwn reports whether the address belongs to this host.
 func (h *hostInfo) isOwn(a netip.Addr) bool { return a.IsLoopback() || h.addrs().own[a.WithZone("")] }
 
-// isLocalClient reports whether a packet from the address comes from this machine or a container on it.
+// isLocalClient reports whether the address belongs to this host or to a container on it.
 func (h *hostInfo) isLocalClient(a netip.Addr) bool {
 	if a.IsLoopback() {
 		return true
@@ -65,14 +68,14 @@ func (h *hostInfo) isLocalClient(a netip.Addr) bool {
 	return false
 }
 
-// readHostAddrs reads the interfaces.
+// readHostAddrs reads the addresses of all interfaces.
 func readHostAddrs() *hostAddrs {
 	addrs := &hostAddrs{at: time.Now(), own: map[netip.Addr]bool{}}
 	interfaces, err := net.Interfaces()
 	if err != nil {
 		return addrs
 	}
-	all, _ := listLinks() // without them nobody but ourselves is near
+	all, _ := listLinks() // on failure, only the host itself counts as local
 	inside := internalBridges(all)
 	for _, i := range interfaces {
 		all, err := i.Addrs()
@@ -93,14 +96,15 @@ func readHostAddrs() *hostAddrs {
 	return addrs
 }
 
-// linkInfo is an interface. The kind is "" for a card, and for loopback.
+// linkInfo describes an interface. kind is "" for physical interfaces and loopback.
 type linkInfo struct {
 	index, master int
 	kind          string
 }
 
-// internalBridges are the bridges, by index, that join only what is on this machine: containers and virtual machines. A
-// bridge with a network card, or with what rests on one or is a tunnel, is a part of the network outside.
+// internalBridges returns the indexes of bridges that connect only local containers and virtual
+// machines. A bridge with a physical interface, an interface stacked on one, or a tunnel belongs to
+// the external network.
 func internalBridges(all []linkInfo) map[int]bool {
 	inside := map[int]bool{}
 	for _, l := range all {

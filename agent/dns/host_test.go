@@ -96,7 +96,7 @@ func TestBridgeWithNICIsExternal(t *testing.T) {
 	}
 }
 
-// testResponse makes an answer of records.
+// testResponse builds a response from records in text form.
 func testResponse(qtype uint16, answer, authority string) *dns.Msg {
 	m := &dns.Msg{}
 	m.SetQuestion("a.example.", qtype)

@@ -9,7 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// listLinks asks the kernel for the interfaces of this network namespace. (What /sys shows may be those of another.)
+// listLinks lists the interfaces of this network namespace over netlink. /sys can show those of
+// another namespace.
 func listLinks() ([]linkInfo, error) {
 	packet, err := syscall.NetlinkRIB(syscall.RTM_GETLINK, syscall.AF_UNSPEC)
 	if err != nil {
@@ -44,7 +45,7 @@ func listLinks() ([]linkInfo, error) {
 	return all, nil
 }
 
-// parseLinkKind finds the kind among the attributes of IFLA_LINKINFO.
+// parseLinkKind returns the interface kind from the attributes of IFLA_LINKINFO.
 func parseLinkKind(data []byte) string {
 	for len(data) >= unix.SizeofRtAttr {
 		size, attrType := int(binary.NativeEndian.Uint16(data)), binary.NativeEndian.Uint16(data[2:])

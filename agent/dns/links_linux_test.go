@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// TestLocalContainersAreLocalClients makes a bridge with one end of a pair, as engines do.
+// This test creates a bridge with one end of a veth pair, as container engines do.
 func TestLocalContainersAreLocalClients(t *testing.T) {
 	if testing.Short() || os.Geteuid() != 0 {
 		t.Skip("needs root")

@@ -2,5 +2,5 @@
 
 package dns
 
-// listLinks knows none: only Linux has containers.
+// listLinks returns nothing, because only Linux has container networks.
 func listLinks() ([]linkInfo, error) { return nil, nil }

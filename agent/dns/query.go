@@ -1,3 +1,5 @@
+// This file parses DNS queries.
+
 package dns
 
 import (
@@ -8,38 +10,38 @@ import (
 
 const (
 	headerSize = 12
-	maxName    = 255 // of a name on the wire (RFC 1035)
+	maxName    = 255 // in wire form (RFC 1035)
 	maxLabel   = 63
 
 	bitResponse           = 1 << 15
 	bitAuthoritative      = 1 << 10
 	bitTruncated          = 1 << 9
-	bitRecursionDesired   = 1 << 8 // recursion
-	bitRecursionAvailable = 1 << 7 // recursion
-	bitCheckingDisabled   = 1 << 4 // disabled
+	bitRecursionDesired   = 1 << 8
+	bitRecursionAvailable = 1 << 7
+	bitCheckingDisabled   = 1 << 4
 	opcodeMask            = 0xf << 11
 
-	bitDNSSEC = 1 << 15 // in the TTL of an OPT record
+	bitDNSSEC = 1 << 15 // in the TTL field of an OPT record
 
-	// maxAdditionalRecords is how many records after the question are looked at.
+	// maxAdditionalRecords limits the additional records in a query.
 	maxAdditionalRecords = 8
 )
 
-// query is a packet that asks one question.
+// query is a parsed DNS query with one question.
 type query struct {
 	id      uint16
-	flags   uint16 // as they came
-	name    []byte // as it was asked, with the zero at its end; part of the packet
-	qtype   uint16 // of the records asked for
+	flags   uint16 // as received
+	name    []byte // in wire form with the original case; aliases the packet
+	qtype   uint16
 	class   uint16
 	edns    bool
 	dnssec  bool
-	version uint8  // of EDNS
-	size    uint16 // of the packets that the client takes; 512 without EDNS
+	version uint8  // EDNS version
+	size    uint16 // the client's maximum UDP size; 512 without EDNS
 }
 
-// parseQuery reads a packet. If rcode is not 0, the packet is answered with it alone; ok is false if it is not answered at
-// all: it is no query, and whoever sent it might answer the answer.
+// parseQuery parses a packet. A nonzero rcode must be returned as an error response. ok is false if
+// the packet is not a query and must be dropped, because responding could cause a loop.
 func parseQuery(packet []byte) (q query, rcode int, ok bool) {
 	if len(packet) < headerSize {
 		return q, 0, false
@@ -73,7 +75,8 @@ func parseQuery(packet []byte) (q query, rcode int, ok bool) {
 	return q, 0, true
 }
 
-// nameEnd is where the name that begins at a position ends, negative if it is none. Questions have no pointers.
+// nameEnd returns the end offset of the name that starts at the given offset, or -1 if it is
+// invalid. Questions cannot contain compression pointers.
 func nameEnd(packet []byte, at int) int {
 	from := at
 	for at < len(packet) && at-from < maxName {
@@ -90,7 +93,8 @@ func nameEnd(packet []byte, at int) int {
 	return -1
 }
 
-// parseAdditional reads one additional record and returns what follows, nil if it is none or a second OPT.
+// parseAdditional parses one additional record and returns the remaining data. It returns nil for
+// an invalid record or a second OPT record.
 func (q *query) parseAdditional(data []byte) []byte {
 	at := 0
 	if len(data) > 1 && data[0]&0xc0 == 0xc0 {
@@ -117,7 +121,8 @@ func (q *query) parseAdditional(data []byte) []byte {
 	return data[end:len(data):len(data)]
 }
 
-// appendLower appends the name with its ASCII letters in lower case. Lengths of labels are below 'A'.
+// appendLower appends the name with ASCII letters in lower case. Label lengths are below 'A' and so
+// stay unchanged.
 func appendLower(to, name []byte) []byte {
 	for _, c := range name {
 		if c-'A' < 26 {
@@ -128,7 +133,7 @@ func appendLower(to, name []byte) []byte {
 	return to
 }
 
-// splitLabels cuts a name in wire form, which is valid, into its labels.
+// splitLabels splits a valid name in wire form into its labels.
 func splitLabels(name []byte) []string {
 	var all []string
 	for len(name) > 0 && name[0] != 0 {
@@ -139,7 +144,8 @@ func splitLabels(name []byte) []string {
 	return all
 }
 
-// appendName appends the wire form of the labels without the zero at the end, or reports false if they are no name.
+// appendName appends the labels in wire form, without the terminating zero. It returns false if
+// they do not form a valid name.
 func appendName(to []byte, all ...string) ([]byte, bool) {
 	size := 1
 	for _, label := range all {

@@ -1,3 +1,5 @@
+// This file finds the upstream resolvers in resolv.conf.
+
 package dns
 
 import (
@@ -11,28 +13,29 @@ import (
 	"time"
 )
 
-// stubUpstreamFiles are the files in which those who put a resolver of their own on 127.x say whom it asks.
+// stubUpstreamFiles are the files in which local stub resolvers list their upstreams.
 var stubUpstreamFiles = []string{"/run/systemd/resolve/resolv.conf", "/run/NetworkManager/no-stub-resolv.conf"}
 
-// maxResolvConf is how much of such a file is read.
+// maxResolvConf limits the bytes read from a resolv.conf.
 const maxResolvConf = 64 << 10
 
-// Upstreams gives the resolvers that a resolv.conf names, for Config.Upstreams. Where it names only one of this machine
-// itself, such as systemd's, those that this one asks are given instead, as far as they can be found out: it might be
-// told to ask us. The file is read again when it has changed. Without a file there is no resolver.
+// Upstreams returns a function for Config.Upstreams that lists the resolvers in a resolv.conf. If
+// the file names only a local stub, such as systemd-resolved, the stub's upstreams are used where
+// they can be found, because the stub might forward back to us. The file is reloaded when it
+// changes. A missing file means no resolvers.
 func Upstreams(path string) func() []string {
 	r := &resolvConf{path: path, stubs: stubUpstreamFiles}
 	return r.servers
 }
 
-// resolvConf is a file that is read again when it has changed, which is looked at once a second.
+// resolvConf reloads a resolv.conf when it changes, checking at most once a second.
 type resolvConf struct {
 	path  string
 	stubs []string
 
 	mu          sync.Mutex
 	checkedAt   time.Time
-	fingerprint string // of the files, as last read
+	fingerprint string // of the files at the last read
 	last        []string
 }
 
@@ -48,7 +51,7 @@ func (r *resolvConf) servers() []string {
 	return r.last
 }
 
-// stat is a text that changes when a file does.
+// stat returns a fingerprint that changes when any of the files does.
 func (r *resolvConf) stat() string {
 	var text strings.Builder
 	for _, path := range append([]string{r.path}, r.stubs...) {
@@ -91,7 +94,8 @@ func readResolvConf(path string) []string {
 	return parseResolvConf(file)
 }
 
-// parseResolvConf lists the name servers as host:port. What is no address is left out, as resolvers do.
+// parseResolvConf returns the nameserver entries as host:port. Like other resolvers, it skips
+// invalid addresses.
 func parseResolvConf(from io.Reader) []string {
 	var servers []string
 	lines := bufio.NewScanner(io.LimitReader(from, maxResolvConf))

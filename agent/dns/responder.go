@@ -1,3 +1,5 @@
+// This file answers DNS queries for the cluster's zone and caches the packed answers.
+
 package dns
 
 import (
@@ -11,23 +13,23 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Counters says what a server has done since it was opened.
+// Counters holds a server's totals since it was opened.
 type Counters struct {
-	Queries   uint64 // packets that asked something, of any name
-	Malformed uint64 // packets that were no question, answered or not
-	Refused   uint64 // names that are not ours, asked for by clients that may not, or with nobody to ask
-	Forwarded uint64 // questions put to other resolvers
-	Cached    uint64 // questions of others answered from memory
-	Failed    uint64 // questions that no other resolver has answered
-	Truncated uint64 // answers over UDP that did not fit
-	Dropped   uint64 // questions, connections and answers given up for want of room, or because sending failed
+	Queries   uint64 // queries for any name
+	Malformed uint64 // invalid packets, whether answered or not
+	Refused   uint64 // external names, if the client may not recurse or there is no upstream
+	Forwarded uint64 // queries sent upstream
+	Cached    uint64 // external queries answered from the cache
+	Failed    uint64 // queries that no upstream answered
+	Truncated uint64 // truncated UDP responses
+	Dropped   uint64 // queries, connections and responses dropped at a limit or on a send error
 }
 
-// atomicCounters are Counters of one goroutine, or of some that are in no hurry.
+// atomicCounters holds the Counters of one goroutine, or of several that are off the hot path.
 type atomicCounters struct {
 	queries, malformed, refused, forwarded, cached, failed, truncated, dropped atomic.Uint64
 
-	_ [64]byte // others count in other cache lines
+	_ [64]byte // padding against false sharing
 }
 
 func (c *atomicCounters) addTo(sum *Counters) {
@@ -41,11 +43,12 @@ func (c *atomicCounters) addTo(sum *Counters) {
 	sum.Dropped += c.dropped.Load()
 }
 
-// responder answers packets one after another, for one goroutine. It keeps what it has packed until the catalog changes.
+// responder answers queries sequentially for one goroutine. It caches packed answers until the
+// catalog changes.
 type responder struct {
 	zone       *zone
 	catalog    *cluster.Catalog
-	answers    map[string]*packedAnswer // by name in lower case, and kind
+	answers    map[string]*packedAnswer // by lowercase name and query type
 	serial     uint32
 	rotation   uint32
 	counts     *atomicCounters
@@ -57,7 +60,7 @@ func newResponder(z *zone, c *atomicCounters, mayRecurse func(netip.Addr) bool) 
 	return &responder{zone: z, answers: map[string]*packedAnswer{}, counts: c, mayRecurse: mayRecurse, key: make([]byte, 0, maxName+2), rotation: uint32(time.Now().UnixNano())}
 }
 
-// setCatalog makes the catalog the one that is answered from.
+// setCatalog sets the catalog to answer from.
 func (r *responder) setCatalog(c *cluster.Catalog) {
 	if c == nil {
 		c = emptyCatalog
@@ -69,20 +72,20 @@ func (r *responder) setCatalog(c *cluster.Catalog) {
 	}
 }
 
-// emptyCatalog is the catalog of a node that knows nobody yet.
+// emptyCatalog stands in for a nil catalog.
 var emptyCatalog = cluster.NewCatalog(nil)
 
-// queryAction is what becomes of a packet.
+// queryAction says how to handle a packet.
 type queryAction uint8
 
 const (
 	actionDrop    queryAction = iota
-	actionReply               // the answer is written
-	actionForward             // it asks for a name that is not ours
+	actionReply               // the response is ready
+	actionForward             // the name is outside our zone
 )
 
-// reply appends the answer to a packet to out. Answers have up to limit bytes, 0 is what the client says that it takes.
-// The query refers to the packet.
+// reply appends the response to a packet to out. limit is the maximum response size; 0 uses the
+// size that the client advertises. The returned query aliases packet.
 func (r *responder) reply(out, packet []byte, client netip.Addr, limit int) ([]byte, query, queryAction) {
 	q, rcode, ok := parseQuery(packet)
 	if !ok {
@@ -120,7 +123,7 @@ func (r *responder) reply(out, packet []byte, client netip.Addr, limit int) ([]b
 	return out, q, actionReply
 }
 
-// lookup is the packed answer to the question, nil if the name is not ours.
+// lookup returns the packed answer to the query, or nil if the name is outside our zone.
 func (r *responder) lookup(q *query) *packedAnswer {
 	r.key = appendLower(r.key[:0], q.name)
 	name := len(r.key)
@@ -129,7 +132,7 @@ func (r *responder) lookup(q *query) *packedAnswer {
 		return found
 	}
 	found := r.zone.answer(r.catalog, question{r.key[:name], q.qtype, r.serial})
-	if found != nil && found.rcode == 0 { // there is no end to names that do not exist
+	if found != nil && found.rcode == 0 { // do not cache NXDOMAIN: there are unlimited such names
 		if len(r.answers) >= maxPackedAnswers {
 			clear(r.answers)
 		}

@@ -1,3 +1,5 @@
+// This file encodes DNS responses.
+
 package dns
 
 import (
@@ -7,26 +9,27 @@ import (
 	"github.com/miekg/dns"
 )
 
-// maxUDPSize is how large our answers over UDP are at most, whatever a client offers: what passes every path unbroken.
+// maxUDPSize limits our UDP responses, whatever the client advertises. This size avoids
+// fragmentation.
 const maxUDPSize = 1232
 
 // optRecordSize is the length of an OPT record without options.
 const optRecordSize = 11
 
-// packedAnswer is all that we have to say to a question, packed. Records refer to the question's name by a pointer, so that
-// it stands in the answer as it was asked. An answer is never modified.
+// packedAnswer is the immutable, encoded answer to a question. Its records point to the name in the
+// question section, which preserves the client's letter case.
 type packedAnswer struct {
 	rcode     int
-	numLocal  int // that many of answers are on this node, and come before the others
+	numLocal  int // number of leading answer records for endpoints on this node
 	answers   section
 	authority section
-	extra     section // left out, without a word, where it does not fit
+	extra     section // omitted without setting TC if it does not fit
 }
 
-// section is packed records one after another.
+// section is a sequence of encoded records.
 type section struct {
 	data []byte
-	ends []int // of the i-th record
+	ends []int // end offset of each record
 }
 
 func (s *section) offset(i int) int {
@@ -36,7 +39,7 @@ func (s *section) offset(i int) int {
 	return s.ends[i-1]
 }
 
-// beginRecord begins a record of the given kind. Its owner is written already; finish ends it.
+// beginRecord starts a record after its owner name has been written. finishRecord completes it.
 func (s *section) beginRecord(qtype uint16, ttl uint32) {
 	s.data = binary.BigEndian.AppendUint16(s.data, qtype)
 	s.data = binary.BigEndian.AppendUint16(s.data, dns.ClassINET)
@@ -44,22 +47,22 @@ func (s *section) beginRecord(qtype uint16, ttl uint32) {
 	s.data = append(s.data, 0, 0)
 }
 
-// finishRecord ends the record whose content begins at a position.
+// finishRecord completes the record whose data starts at the offset content.
 func (s *section) finishRecord(content int) {
 	binary.BigEndian.PutUint16(s.data[content-2:], uint16(len(s.data)-content))
 	s.ends = append(s.ends, len(s.data))
 }
 
-// appendOwner appends the pointer to the question's name.
+// appendOwner appends a compression pointer to the question's name.
 func (s *section) appendOwner() { s.data = append(s.data, 0xc0, headerSize) }
 
-// add appends a record of the question's name.
+// add appends a record for the question's name.
 func (s *section) add(qtype uint16, ttl uint32, content ...byte) {
 	s.appendOwner()
 	s.addAfterOwner(qtype, ttl, content)
 }
 
-// addAfterOwner appends a record whose owner is written already.
+// addAfterOwner appends a record whose owner name has already been written.
 func (s *section) addAfterOwner(qtype uint16, ttl uint32, content []byte) {
 	s.beginRecord(qtype, ttl)
 	at := len(s.data)
@@ -67,7 +70,7 @@ func (s *section) addAfterOwner(qtype uint16, ttl uint32, content []byte) {
 	s.finishRecord(at)
 }
 
-// addressType is the kind of record that holds the address.
+// addressType returns the record type for an address: A or AAAA.
 func addressType(a netip.Addr) uint16 {
 	if a.Is4() {
 		return dns.TypeA
@@ -75,14 +78,14 @@ func addressType(a netip.Addr) uint16 {
 	return dns.TypeAAAA
 }
 
-// writeOptions is what an answer is written for.
+// writeOptions holds the per-response parameters of packedAnswer.write.
 type writeOptions struct {
-	limit     int    // of the packet's length
-	rotation  uint32 // which record comes first
-	recursion bool   // the client may ask for foreign names
+	limit     int    // maximum packet length
+	rotation  uint32 // selects the first record
+	recursion bool   // the client may query external names
 }
 
-// write appends the packet that answers the query. What does not fit is left out, and the packet says so.
+// write appends the response to q. Records that do not fit are omitted, and the TC bit is set.
 func (a *packedAnswer) write(out []byte, q *query, w writeOptions) []byte {
 	start := len(out)
 	flags := bitResponse | bitAuthoritative | q.flags&(bitRecursionDesired|bitCheckingDisabled) | uint16(a.rcode)
@@ -118,7 +121,8 @@ func (a *packedAnswer) write(out []byte, q *query, w writeOptions) []byte {
 	return out
 }
 
-// appendRotated appends records lo to hi, beginning at the turn-th of them, and not beyond end; it returns how many.
+// appendRotated appends records lo to hi, rotated by rotation, without growing out beyond end. It
+// also returns the number appended.
 func (s *section) appendRotated(out []byte, end, lo, hi int, rotation uint32) ([]byte, int) {
 	n := hi - lo
 	if n <= 0 {
@@ -154,7 +158,7 @@ func appendHeader(out []byte, q *query, flags uint16) []byte {
 	return binary.BigEndian.AppendUint16(out, q.class)
 }
 
-// appendOPT appends our OPT record; high are the upper bits of the rcode.
+// appendOPT appends our OPT record. high holds the upper bits of the extended rcode.
 func (q *query) appendOPT(out []byte, high uint8) []byte {
 	out = append(out, 0, 0, byte(dns.TypeOPT), maxUDPSize>>8, maxUDPSize&0xff, high, 0)
 	if q.dnssec {
@@ -163,7 +167,7 @@ func (q *query) appendOPT(out []byte, high uint8) []byte {
 	return append(out, 0, 0, 0, 0)
 }
 
-// appendError appends a packet that holds nothing but an rcode.
+// appendError appends a response with an rcode and no records.
 func appendError(out []byte, q *query, rcode int) []byte {
 	start := len(out)
 	out = appendHeader(out, q, bitResponse|q.flags&(bitRecursionDesired|bitCheckingDisabled|opcodeMask)|uint16(rcode&0xf))

@@ -1,3 +1,5 @@
+// This file manages the DNS server's listeners and lifecycle.
+
 package dns
 
 import (
@@ -15,35 +17,34 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Server answers on some addresses. Open makes one, Run answers, and both ends of its life are in the hands of who has
-// opened it.
+// Server is a DNS server. The caller creates it with Open and must then call Run or Close.
 type Server struct {
 	config       Config
 	zone         *zone
 	forwarder    *forwarder
 	mayRecurse   func(netip.Addr) bool
-	sharedCounts atomicCounters // of all but the goroutines that read packets
+	sharedCounts atomicCounters // for all goroutines except the UDP readers
 
-	listenMu      sync.Mutex // guards what is listened on
+	listenMu      sync.Mutex // guards the listener fields below
 	packets       []*packetConn
 	streams       []net.Listener
-	socketsByAddr map[string][]syscall.Conn           // what Listen opened, by its address
-	serveSockets  func([]*packetConn, []net.Listener) // has them answered, while Run does; else nil
+	socketsByAddr map[string][]syscall.Conn           // the sockets that Listen opened
+	serveSockets  func([]*packetConn, []net.Listener) // starts serving new sockets; nil unless Run is active
 	closed        bool
 
 	mu         sync.Mutex
-	conns      map[netip.Addr]int // TCP connections of each client
-	totalConns int                // of them
+	conns      map[netip.Addr]int // TCP connections per client
+	totalConns int
 }
 
-// packetConn is a UDP socket and what its reader counts.
+// packetConn is a UDP socket with its reader's counters.
 type packetConn struct {
 	batchConn
 	local  net.Addr
 	counts atomicCounters
 }
 
-// Open listens. The server must be run, or closed.
+// Open binds the configured addresses. The caller must call Run or Close.
 func Open(config Config) (*Server, error) {
 	config.setDefaults()
 	zone, err := newZone(config.Zone, config.Node, uint32(config.TTL.Seconds()))
@@ -69,11 +70,11 @@ func Open(config Config) (*Server, error) {
 	return s, nil
 }
 
-// readersPerAddress is how many sockets share an address, so that several cores answer.
+// readersPerAddress returns how many UDP sockets share an address, to use several cores.
 func readersPerAddress() int { return min(runtime.GOMAXPROCS(0), 4) }
 
-// Listen answers on a further address (host:port), by UDP and TCP, at once or when the server is run. It may be called by
-// several goroutines, also while the server runs.
+// Listen adds an address (host:port) to serve over UDP and TCP, immediately or once Run starts. It
+// is safe to call concurrently, also while the server runs.
 func (s *Server) Listen(address string) error {
 	if err := s.listen(address); err != nil {
 		return err
@@ -101,7 +102,7 @@ func (s *Server) listen(address string) error {
 	return nil
 }
 
-// Sockets are all that is listened on, by the addresses that were asked for, TCP before UDP.
+// Sockets returns the sockets that Listen opened, by requested address, with TCP before UDP.
 func (s *Server) Sockets() map[string][]syscall.Conn {
 	s.listenMu.Lock()
 	defer s.listenMu.Unlock()
@@ -112,7 +113,8 @@ func (s *Server) Sockets() map[string][]syscall.Conn {
 	return all
 }
 
-// listenLocked opens TCP first: two servers may share a UDP port, and would share the questions, but never a TCP port.
+// listenLocked binds TCP first, to detect a second server. Two servers could share a UDP port and
+// split the queries, but not a TCP port.
 func (s *Server) listenLocked(address string) (err error) {
 	var stream net.Listener
 	var packets []net.PacketConn
@@ -125,7 +127,7 @@ func (s *Server) listenLocked(address string) (err error) {
 		}
 	}
 	if len(packets) == 0 {
-		packets, err = listenPackets(stream.Addr().String(), readersPerAddress()) // with the port, should any do
+		packets, err = listenPackets(stream.Addr().String(), readersPerAddress()) // use the port that TCP picked
 		if err != nil {
 			return errors.Join(err, stream.Close())
 		}
@@ -153,7 +155,8 @@ func closeAll(packets []net.PacketConn) error {
 	return errors.Join(errs...)
 }
 
-// ownAddrFunc reports whether a resolver's address is one that we answer on ourselves.
+// ownAddrFunc returns a function that reports whether an upstream address is one that this server
+// listens on.
 func (s *Server) ownAddrFunc(host *hostInfo) func(netip.AddrPort) bool {
 	return func(upstream netip.AddrPort) bool {
 		to := upstream.Addr().Unmap()
@@ -166,7 +169,7 @@ func (s *Server) ownAddrFunc(host *hostInfo) func(netip.AddrPort) bool {
 	}
 }
 
-// listenAddrs are the addresses of all sockets.
+// listenAddrs returns the addresses of all sockets.
 func (s *Server) listenAddrs() []netip.AddrPort {
 	s.listenMu.Lock()
 	defer s.listenMu.Unlock()
@@ -184,7 +187,8 @@ func (s *Server) listenAddrs() []netip.AddrPort {
 	return addrs
 }
 
-// Addresses are those that are listened on by TCP, UDP being the same, in the order of the configuration.
+// Addresses returns the TCP listen addresses in configuration order. The UDP addresses are the
+// same.
 func (s *Server) Addresses() []net.Addr {
 	s.listenMu.Lock()
 	defer s.listenMu.Unlock()
@@ -195,7 +199,7 @@ func (s *Server) Addresses() []net.Addr {
 	return all
 }
 
-// Counters says what was done so far.
+// Counters returns the current totals.
 func (s *Server) Counters() Counters {
 	var sum Counters
 	s.sharedCounts.addTo(&sum)
@@ -207,7 +211,7 @@ func (s *Server) Counters() Counters {
 	return sum
 }
 
-// Close ends a server that is not run.
+// Close releases the sockets of a server that is not running.
 func (s *Server) Close() error {
 	s.listenMu.Lock()
 	defer s.listenMu.Unlock()
@@ -222,8 +226,8 @@ func (s *Server) Close() error {
 	return errors.Join(errs...)
 }
 
-// Run answers until the context ends, which is no error. When it returns all goroutines have ended and all addresses
-// are free again.
+// Run serves until ctx is done, which is not an error. When it returns, all goroutines have stopped
+// and all addresses are released.
 func (s *Server) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	var forwards errgroup.Group
@@ -250,7 +254,7 @@ func (s *Server) Run(ctx context.Context) error {
 	s.serveSockets = serveSockets
 	serveSockets(s.packets, s.streams)
 	s.listenMu.Unlock()
-	group.Go(func() error { // as long as others may be added, so that nobody adds to a group that has ended
+	group.Go(func() error { // keeps the group active for as long as Listen can add to it
 		<-ctx.Done()
 		s.listenMu.Lock()
 		defer s.listenMu.Unlock()
@@ -265,7 +269,7 @@ func (s *Server) Run(ctx context.Context) error {
 	return errors.Join(err, forwards.Wait())
 }
 
-// refuse appends the answer to a question for a name that is not ours, from a client that may not ask it here.
+// refuse appends a REFUSED response, for a client that may not query external names.
 func (s *Server) refuse(out []byte, q *query, c *atomicCounters) []byte {
 	c.refused.Add(1)
 	return appendError(out, q, dns.RcodeRefused)

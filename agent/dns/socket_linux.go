@@ -1,3 +1,5 @@
+// This file implements batched UDP sockets for Linux.
+
 package dns
 
 import (
@@ -11,16 +13,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// receiveBuffer is what the kernel keeps for each socket, at most: some thousand questions, of a fraction of a second.
+// receiveBuffer is the kernel buffer size per socket. It holds a few thousand queries, or a
+// fraction of a second.
 const receiveBuffer = 2 << 20
 
-// listenPackets opens several sockets of one address, among which the kernel shares the clients.
+// listenPackets opens several sockets on one address with SO_REUSEPORT. The kernel spreads clients
+// across them.
 func listenPackets(address string, readers int) ([]net.PacketConn, error) {
 	config := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
 		var inner error
 		err := c.Control(func(fd uintptr) {
 			inner = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEPORT, 1)
-			// Questions wait here while the machine is too busy for us. Without privilege the system's limit holds.
+			// Queries wait in this buffer while the host is busy. Without privileges, the system
+			// limit applies.
 			if unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, receiveBuffer) != nil {
 				_ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVBUF, receiveBuffer)
 			}
@@ -44,7 +49,7 @@ func listenPackets(address string, readers int) ([]net.PacketConn, error) {
 	return all, nil
 }
 
-// batchUDP is a UDP socket, read and written by recvmmsg and sendmmsg.
+// batchUDP is a UDP socket that uses recvmmsg and sendmmsg.
 type batchUDP struct {
 	conn  *net.UDPConn
 	batch interface {
@@ -62,7 +67,8 @@ func (c batchUDP) writeOne(m message) error {
 	return err
 }
 
-// newBatchConn makes sure that a socket of all addresses says to which one a packet came: the answer has to come from it.
+// newBatchConn wraps a socket. A wildcard socket is set to report each packet's destination
+// address, because the response must come from it.
 func newBatchConn(conn net.PacketConn) batchConn {
 	udp, ok := conn.(*net.UDPConn)
 	if !ok {
@@ -83,8 +89,9 @@ func newBatchConn(conn net.PacketConn) batchConn {
 	return batchUDP{udp, c}
 }
 
-// replyControlMessage turns what came with a packet, in place, into what has its answer sent from the address to which it came. The
-// way that the answer takes is left to the routes, except between addresses that mean something on one link only.
+// replyControlMessage converts a received control message, in place, into one that sends the
+// response from the address that the query arrived at. Routing picks the interface, except for
+// link-local addresses.
 func replyControlMessage(oob []byte) []byte {
 	data := unix.CmsgLen(0)
 	if len(oob) < data {

@@ -1,3 +1,5 @@
+// This file serves DNS over TCP.
+
 package dns
 
 import (
@@ -14,10 +16,10 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// accept answers connections until the context ends, and waits for them.
+// accept serves TCP connections until ctx is done, and waits for them to close.
 func (s *Server) accept(ctx context.Context, listener net.Listener) error {
 	var group errgroup.Group
-	defer group.Wait() // each connection ends with the context
+	defer group.Wait() // each connection closes when ctx is done
 	for failures := 0; ; {
 		conn, err := listener.Accept()
 		if ctx.Err() != nil {
@@ -29,7 +31,7 @@ func (s *Server) accept(ctx context.Context, listener net.Listener) error {
 		if errors.Is(err, net.ErrClosed) {
 			return err
 		}
-		if err != nil { // too many open files: it passes
+		if err != nil { // temporary, such as too many open files
 			if failures++; failures > maxFailures {
 				return err
 			}
@@ -51,14 +53,14 @@ func (s *Server) accept(ctx context.Context, listener net.Listener) error {
 	}
 }
 
-// sleep waits for a while, or for the end of the context.
+// sleep waits for d or until ctx is done.
 func sleep(ctx context.Context, d time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
 	<-ctx.Done()
 }
 
-// acquireConn counts a connection of the client, unless there are enough.
+// acquireConn counts a client's connection, or returns false if a limit is reached.
 func (s *Server) acquireConn(client netip.Addr) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -79,7 +81,8 @@ func (s *Server) releaseConn(client netip.Addr) {
 	}
 }
 
-// serveTCP answers the questions of a connection one after another. A client that is slow to ask or to read is left.
+// serveTCP answers a connection's queries sequentially. It disconnects clients that are slow to
+// send or read.
 func (s *Server) serveTCP(ctx context.Context, conn net.Conn, client netip.Addr) {
 	defer conn.Close()
 	stop := context.AfterFunc(ctx, func() { conn.Close() })

@@ -14,7 +14,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// pipeListener is a listener whose connections are pipes in memory.
+// pipeListener is a listener whose connections are in-memory pipes.
 type pipeListener struct {
 	conns  chan net.Conn
 	closed chan struct{}
@@ -32,7 +32,7 @@ func (p *pipeListener) Accept() (net.Conn, error) {
 func (p *pipeListener) Close() error   { close(p.closed); return nil }
 func (p *pipeListener) Addr() net.Addr { return &net.UnixAddr{} }
 
-// TestSlowClientsAreDisconnected: one that says nothing, one that stops in the middle of a question, and one that does not read.
+// The clients send nothing, stop in the middle of a query, or do not read.
 func TestSlowClientsAreDisconnected(t *testing.T) {
 	question := &upstream.Msg{}
 	question.SetQuestion("web.cluster.internal.", upstream.TypeA)
@@ -83,8 +83,7 @@ func TestSlowClientsAreDisconnected(t *testing.T) {
 	}
 }
 
-// TestShutdownClosesConnections: Run returns while clients hold connections open, and while an answer of
-// others is awaited.
+// Run returns even while clients hold connections open and a forwarded query is pending.
 func TestShutdownClosesConnections(t *testing.T) {
 	t.Parallel()
 	quiet := startResolver(t, func(string, *upstream.Msg) *upstream.Msg { return nil })

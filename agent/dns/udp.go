@@ -1,3 +1,5 @@
+// This file serves DNS over UDP.
+
 package dns
 
 import (
@@ -12,19 +14,19 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// message is a packet with its peer. OOB says to which of our addresses it came, if the socket has several.
+// message is a packet and its peer. On a wildcard socket, OOB holds the local address.
 type message = ipv4.Message
 
-// batchConn reads and writes packets, several at once where the system can. Neither may be called concurrently with
-// itself, but for writeOne.
+// batchConn reads and writes packets, in batches where the OS supports it. Only writeOne may be
+// called concurrently with itself.
 type batchConn interface {
 	read(ms []message) (int, error)
-	write(ms []message) (int, error) // at least one, or an error about the first
+	write(ms []message) (int, error) // writes at least one, or returns the error for the first
 	writeOne(m message) error
 	close() error
 }
 
-// plainConn is a connection about which nothing else is known.
+// plainConn implements batchConn for any net.PacketConn, one packet at a time.
 type plainConn struct{ conn net.PacketConn }
 
 func (c plainConn) read(ms []message) (int, error) {
@@ -48,10 +50,10 @@ func (c plainConn) close() error { return c.conn.Close() }
 const (
 	batchSize   = 64
 	oobSize     = 64
-	maxFailures = 100 // of reads one after another, in some five seconds
+	maxFailures = 100 // consecutive read errors, over about five seconds
 )
 
-// batch is the memory of a reader.
+// batch holds a reader's buffers.
 type batch struct {
 	in, out []message
 }
@@ -66,7 +68,7 @@ func newBatch() *batch {
 	return b
 }
 
-// serveUDP reads and answers until the context ends.
+// serveUDP answers queries until ctx is done.
 func (s *Server) serveUDP(ctx context.Context, conn *packetConn, forwards *errgroup.Group) error {
 	a := newResponder(s.zone, &conn.counts, s.mayRecurse)
 	b := newBatch()
@@ -77,7 +79,7 @@ func (s *Server) serveUDP(ctx context.Context, conn *packetConn, forwards *errgr
 			return nil
 		}
 		if err != nil {
-			// An error may be about a packet sent before, or pass. One that stays is for good.
+			// An error can be temporary or concern an earlier packet. Give up only if it persists.
 			if failures++; failures > maxFailures {
 				return err
 			}
@@ -103,7 +105,8 @@ func (s *Server) serveUDP(ctx context.Context, conn *packetConn, forwards *errgr
 	}
 }
 
-// handlePacket reports whether there is something to send. What has to wait is done by a goroutine of the group.
+// handlePacket processes one packet and reports whether out holds a response to send. Forwarded
+// queries are answered by a goroutine in forwards.
 func (s *Server) handlePacket(ctx context.Context, a *responder, conn *packetConn, in, out *message, forwards *errgroup.Group) bool {
 	packet := in.Buffers[0][:in.N]
 	client := addressOf(in.Addr)
@@ -127,7 +130,8 @@ func (s *Server) handlePacket(ctx context.Context, a *responder, conn *packetCon
 	return true
 }
 
-// forwardPacket answers later, and reports false if there is no room for that.
+// forwardPacket forwards a query and responds asynchronously. It returns false if too many are in
+// flight.
 func (s *Server) forwardPacket(ctx context.Context, conn *packetConn, q query, out message, forwards *errgroup.Group) bool {
 	q.name = slices.Clone(q.name)
 	return forwards.TryGo(func() error {
@@ -136,7 +140,7 @@ func (s *Server) forwardPacket(ctx context.Context, conn *packetConn, q query, o
 		reply := s.forwarder.answer(ctx, &q, min(int(q.size), maxUDPSize))
 		out.Buffers = [][]byte{reply}
 		if ctx.Err() != nil && context.Cause(ctx) != context.DeadlineExceeded {
-			return nil // the server ends
+			return nil // the server is shutting down
 		}
 		if err := conn.writeOne(out); err != nil {
 			s.sharedCounts.dropped.Add(1)
@@ -145,7 +149,7 @@ func (s *Server) forwardPacket(ctx context.Context, conn *packetConn, q query, o
 	})
 }
 
-// addressOf is the address of a peer, or none.
+// addressOf returns a peer's IP address, or the zero Addr.
 func addressOf(peer net.Addr) netip.Addr {
 	switch peer := peer.(type) {
 	case *net.UDPAddr:
@@ -158,5 +162,5 @@ func addressOf(peer net.Addr) netip.Addr {
 	return netip.Addr{}
 }
 
-// forwardTimeout is how long a client waits for an answer of others; stub resolvers ask again after five seconds.
+// forwardTimeout limits a forwarded query. Stub resolvers retry after five seconds.
 const forwardTimeout = 4500 * time.Millisecond

@@ -21,7 +21,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// manyMembers is a service on so many nodes.
+// manyMembers returns n nodes that each run the service web.
 func manyMembers(n int) []cluster.Member {
 	var members []cluster.Member
 	for i := range n {
@@ -34,7 +34,7 @@ func TestLargeResponseIsTruncatedOverUDP(t *testing.T) {
 	srv := startServer(t, nil, manyMembers(300)...)
 	for _, test := range []struct {
 		kind uint16
-		size uint16 // 0 is no EDNS
+		size uint16 // 0 means no EDNS
 		most int
 	}{{upstream.TypeA, 0, 512}, {upstream.TypeA, 100, 512}, {upstream.TypeA, 800, 800}, {upstream.TypeA, 4096, 1232}, {upstream.TypeSRV, 1232, 1232}} {
 		m := &upstream.Msg{}
@@ -67,7 +67,8 @@ func TestSmallResponseFitsWithoutEDNS(t *testing.T) {
 	}
 }
 
-// sendRaw sends bytes and gives what comes back, nil if nothing does before the answer to a question that is sent after it.
+// sendRaw sends a packet and returns the response, or nil if none arrives before the response to a
+// follow-up query.
 func (s *testServer) sendRaw(t testing.TB, packet []byte) []byte {
 	t.Helper()
 	conn, err := net.Dial("udp", s.address)
@@ -146,7 +147,7 @@ func TestTCPPipelining(t *testing.T) {
 	}
 	defer conn.Close()
 	conn.SetDeadline(time.Now().Add(10 * time.Second))
-	for n := range 20 { // all at once
+	for n := range 20 { // send all queries before reading
 		m := &upstream.Msg{}
 		m.SetQuestion(fmt.Sprintf("node%d.node.cluster.internal.", n%5), upstream.TypeA)
 		m.Id = uint16(n)
@@ -201,7 +202,7 @@ func TestGarbageClosesTCPConnection(t *testing.T) {
 	}
 }
 
-// TestWildcardListenerRepliesFromQueriedAddress: a client that asked one address takes no answer from another.
+// Clients reject responses from an address that they did not query.
 func TestWildcardListenerRepliesFromQueriedAddress(t *testing.T) {
 	for _, listen := range []string{"0.0.0.0:0", "[::]:0"} {
 		srv := startServer(t, func(c *dns.Config) { c.Listen = []string{listen} }, demoMembers()...)
@@ -226,7 +227,7 @@ func TestOpenFailsIfPortInUse(t *testing.T) {
 	}
 }
 
-// TestListenAddsAddresses listens before and while the server runs, and not any more when it has ended.
+// Listen works before and during Run, and fails afterwards.
 func TestListenAddsAddresses(t *testing.T) {
 	srv := startServer(t, nil, demoMembers()...)
 	server, err := dns.Open(dns.Config{Listen: []string{"127.0.0.1:0"}, Catalog: srv.catalog.Load})
@@ -278,7 +279,7 @@ func TestProvidedSocketsAreServed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Hidden behind another type it is read packet by packet, as what is no socket would be.
+	// Wrapping the socket in another type disables batching.
 	srv := startServer(t, func(c *dns.Config) { c.Listen, c.Packets = nil, []net.PacketConn{struct{ net.PacketConn }{conn}} }, demoMembers()...)
 	srv.address = conn.LocalAddr().String()
 	if got := formatResponse(srv.query(t, "udp", "node1.node.cluster.internal.", upstream.TypeA)); got != "NOERROR A 10.0.0.1" {
@@ -286,7 +287,8 @@ func TestProvidedSocketsAreServed(t *testing.T) {
 	}
 }
 
-// FuzzPacket sends packets to a server. It must live, and answer only what other implementations understand.
+// FuzzPacket sends arbitrary packets. The server must survive and send only responses that other
+// implementations can parse.
 func FuzzPacket(f *testing.F) {
 	srv := startServer(f, func(c *dns.Config) { c.Near = func(netip.Addr) bool { return false } }, demoMembers()...)
 	for name := range strings.FieldsSeq("web.cluster.internal. _web._tcp.cluster.internal. v1.tag.web.team.ns.cluster.internal. 1.0.0.10.in-addr.arpa. . example.com.") {

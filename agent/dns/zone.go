@@ -1,3 +1,5 @@
+// This file builds the A, AAAA, SRV and PTR records for service discovery from the catalog.
+
 package dns
 
 import (
@@ -12,13 +14,13 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// negativeTTL is how many seconds others may remember that there is nothing.
+// negativeTTL is how many seconds resolvers may cache a negative response.
 const negativeTTL = 1
 
-// zone is what the answers about the cluster's names depend on, besides the catalog. It decides purely.
+// zone builds answers for the cluster's names from a catalog. It is pure logic without I/O.
 type zone struct {
-	wire   []byte   // the zone's name in lower case
-	labels []string // the same
+	wire   []byte   // the lowercase zone name in wire form
+	labels []string // the same name as labels
 	self   cluster.ID
 	ttl    uint32 // seconds
 }
@@ -32,13 +34,13 @@ func newZone(name string, self cluster.ID, ttl uint32) (*zone, error) {
 	return &zone{append(wire, 0), all, self, ttl}, nil
 }
 
-// contains reports whether the name, in wire form and lower case, is the zone's or below it.
+// contains reports whether a lowercase name in wire form is in the zone.
 func (z *zone) contains(name []byte) bool {
 	at := len(name) - len(z.wire)
 	if at < 0 || string(name[at:]) != string(z.wire) {
 		return false
 	}
-	for i := 0; i <= at; i += 1 + int(name[i]) { // the rest must begin with a label, not within one
+	for i := 0; i <= at; i += 1 + int(name[i]) { // the suffix must start at a label boundary
 		if i == at {
 			return true
 		}
@@ -46,14 +48,14 @@ func (z *zone) contains(name []byte) bool {
 	return false
 }
 
-// question is what an answer is packed for.
+// question holds the inputs for packing an answer.
 type question struct {
 	name   []byte // in wire form and lower case
 	qtype  uint16
 	serial uint32
 }
 
-// answer packs what the catalog has. It is nil if the name is not one of ours.
+// answer packs the catalog's answer to a question. It returns nil if the name is not ours.
 func (z *zone) answer(c *cluster.Catalog, q question) *packedAnswer {
 	all := splitLabels(q.name)
 	if !z.contains(q.name) {
@@ -74,7 +76,7 @@ func (z *zone) answer(c *cluster.Catalog, q question) *packedAnswer {
 	return a
 }
 
-// pointerToZone appends a pointer to the zone's name at the end of the question's.
+// pointerToZone appends a compression pointer to the zone suffix of the question's name.
 func pointerToZone(to []byte, q question, z *zone) []byte {
 	return binary.BigEndian.AppendUint16(to, 0xc000|uint16(headerSize+len(q.name)-len(z.wire)))
 }
@@ -89,17 +91,18 @@ func (z *zone) soa(serial uint32) []byte {
 	return content
 }
 
-// nsName is the name of the zone's name server: this node.
+// nsName returns the target of the zone's NS record, which is this node.
 func (z *zone) nsName() []byte {
 	name, _ := appendName(nil, z.self.String(), "node")
 	return append(name, z.wire...)
 }
 
-// ingressLabel is what leads to the ingresses, with all below it. A service of that name goes before, but not before what is below it.
+// ingressLabel resolves to the ingress nodes, as do its subdomains. A service with that name takes
+// precedence for the name itself, but not for the subdomains.
 const ingressLabel = "ingress"
 
-// fill puts the records of a name, given by its labels before the zone's, into the answer, and reports whether there
-// is such a name. A name is also known if only longer ones exist (RFC 8020).
+// fill adds the records for a name, given as its labels without the zone, and reports whether the
+// name exists. A name also exists if only its subdomains do (RFC 8020).
 func (z *zone) fill(a *packedAnswer, c *cluster.Catalog, name []string, q question) bool {
 	if len(name) == 0 {
 		z.addApex(a, c, q)
@@ -138,13 +141,14 @@ func (z *zone) fill(a *packedAnswer, c *cluster.Catalog, name []string, q questi
 		return known
 	}
 	if last > 0 && name[0] == "tag" && wanted.Tag == "" {
-		return known // tag.<service>: tags are below
+		return known // tag.<service> exists only as the parent of tags
 	}
 	z.addEndpoints(a, c, endpoints, q)
 	return known
 }
 
-// parseServiceName reads what stands before the namespace. Proto says that it is, or ends, the form of RFC 2782.
+// parseServiceName parses the labels before the namespace. proto reports whether they end in _tcp
+// or _udp, as in RFC 2782.
 func parseServiceName(name []string) (s cluster.ServiceName, proto bool) {
 	last := len(name) - 1
 	if name[last] == "_tcp" || name[last] == "_udp" {
@@ -175,7 +179,7 @@ func (z *zone) addApex(a *packedAnswer, c *cluster.Catalog, q question) {
 	}
 }
 
-// addGlue puts an address into the additional section, under a name in the zone.
+// addGlue adds an address record for a name in the zone to the additional section.
 func (z *zone) addGlue(a *packedAnswer, q question, address netip.Addr, name ...string) {
 	a.extra.data, _ = appendName(a.extra.data, name...)
 	a.extra.data = pointerToZone(a.extra.data, q, z)
@@ -203,7 +207,7 @@ func (z *zone) addNode(a *packedAnswer, c *cluster.Catalog, name []string, q que
 	return true
 }
 
-// addAddresses puts in those of the kind that is asked for.
+// addAddresses adds the addresses that match the query type.
 func (z *zone) addAddresses(a *packedAnswer, all []netip.Addr, q question) {
 	for _, address := range all {
 		if q.qtype == addressType(address) {
@@ -212,7 +216,7 @@ func (z *zone) addAddresses(a *packedAnswer, all []netip.Addr, q question) {
 	}
 }
 
-// addEndpoints puts in those of the own node first.
+// addEndpoints adds A, AAAA or SRV records for the endpoints, with those on this node first.
 func (z *zone) addEndpoints(a *packedAnswer, c *cluster.Catalog, endpoints []*cluster.CatalogEndpoint, q question) {
 	if q.qtype != dns.TypeA && q.qtype != dns.TypeAAAA && q.qtype != dns.TypeSRV {
 		return
@@ -252,7 +256,8 @@ func (z *zone) addEndpoints(a *packedAnswer, c *cluster.Catalog, endpoints []*cl
 	}
 }
 
-// srvTarget is the name, in the zone, of the address that an endpoint has: its node's, if that leads there and only there.
+// srvTarget returns the SRV target for an endpoint, relative to the zone. It is the node's name if
+// that resolves to exactly the endpoint's address, and otherwise the address in hex.
 func (z *zone) srvTarget(c *cluster.Catalog, e *cluster.CatalogEndpoint) []string {
 	name := append(strings.Split(e.NodeName, "."), "node")
 	addresses, _ := c.Node(e.NodeName)
@@ -262,10 +267,10 @@ func (z *zone) srvTarget(c *cluster.Catalog, e *cluster.CatalogEndpoint) []strin
 	return []string{hex.EncodeToString(e.Address.AsSlice()), "addr", "node"}
 }
 
-// maxPTRNodes is how many nodes an address is said to belong to at most.
+// maxPTRNodes limits the node names in a PTR answer.
 const maxPTRNodes = 8
 
-// reverseAnswer answers for an address of the cluster, and is nil for any other name.
+// reverseAnswer answers a reverse lookup of a cluster address. It returns nil for any other name.
 func (z *zone) reverseAnswer(c *cluster.Catalog, name []string, q question) *packedAnswer {
 	address, ok := reverseAddress(name)
 	if !ok {
@@ -294,7 +299,7 @@ func (z *zone) reverseAnswer(c *cluster.Catalog, name []string, q question) *pac
 	return a
 }
 
-// addPTR adds a PTR record, unless the name cannot be written.
+// addPTR adds a PTR record, unless the name cannot be encoded.
 func (z *zone) addPTR(a *packedAnswer, name []string) {
 	content, ok := appendName(nil, name...)
 	if ok && len(content)+len(z.wire) <= maxName {
@@ -302,7 +307,7 @@ func (z *zone) addPTR(a *packedAnswer, name []string) {
 	}
 }
 
-// reverseAddress is the address that a name in in-addr.arpa or ip6.arpa stands for.
+// reverseAddress returns the address for a name in in-addr.arpa or ip6.arpa.
 func reverseAddress(name []string) (netip.Addr, bool) {
 	n := len(name)
 	if n < 6 || name[n-1] != "arpa" {

@@ -11,7 +11,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// demoMembers is two nodes with web, one with db in a container and over IPv6, and a job of a team.
+// demoMembers returns two nodes with web, one with db in a container and on IPv6, and a job in
+// another namespace.
 func demoMembers() []cluster.Member {
 	failing := member(4, cluster.Endpoint{Service: "ill", Port: 1})
 	failing.Endpoints[0].Passing = false
@@ -23,7 +24,7 @@ func demoMembers() []cluster.Member {
 	}
 }
 
-// nameTable is what the names of demo mean: kind, name, answer.
+// nameTable lists the query type, name and expected response for demoMembers.
 const nameTable = `
 A    web.cluster.internal.                    NOERROR A 10.0.0.1 A 10.0.0.2
 AAAA web.cluster.internal.                    NOERROR /SOA
