@@ -1,3 +1,5 @@
+// This file builds and parses ARP and IPv6 neighbor discovery (NDP) frames.
+
 package floating
 
 import (
@@ -5,7 +7,7 @@ import (
 	"net/netip"
 )
 
-// Ethernet, ARP (RFC 826) and neighbour discovery (RFC 4861) as far as they are about one address.
+// Constants for Ethernet, ARP (RFC 826) and neighbor discovery (RFC 4861).
 const (
 	etherARP, etherIPv6           = 0x0806, 0x86dd
 	arpRequest, arpReply          = 1, 2
@@ -16,7 +18,8 @@ const (
 
 var broadcastMAC = macAddr{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
 
-// probeFrame is the question who has the address, as who has none yet asks it: nobody learns anything from it about the asker. Of IPv4 it goes to one machine alone, if that is not zero.
+// probeFrame returns a probe for the address with an unspecified sender, so that it updates no
+// neighbor cache. An IPv4 probe is unicast to the MAC address to, unless that is zero.
 func probeFrame(address netip.Addr, own, to macAddr) []byte {
 	if address.Is4() {
 		if to == (macAddr{}) {
@@ -29,13 +32,14 @@ func probeFrame(address netip.Addr, own, to macAddr) []byte {
 	return ndpFrame(own, netip.IPv6Unspecified(), group, append([]byte{solicitation, 0, 0, 0, 0, 0, 0, 0}, target[:]...))
 }
 
-// announceFrame tells everybody that the address is at the hardware address.
+// announceFrame returns a gratuitous ARP or unsolicited neighbor advertisement that maps the
+// address to own.
 func announceFrame(address netip.Addr, own macAddr) []byte {
 	if address.Is4() {
 		return arpFrame(arpRequest, broadcastMAC, own, address, macAddr{}, address)
 	}
 	target := address.As16()
-	body := append([]byte{advertisement, 0, 0, 0, 0x20, 0, 0, 0}, target[:]...) // 0x20: forget what you knew
+	body := append([]byte{advertisement, 0, 0, 0, 0x20, 0, 0, 0}, target[:]...) // 0x20 is the override flag
 	body = append(append(body, 2, 1), own[:]...)
 	return ndpFrame(own, address, netip.IPv6LinkLocalAllNodes(), body)
 }
@@ -47,7 +51,7 @@ func arpFrame(operation uint16, to, from macAddr, sender netip.Addr, target macA
 	b = binary.BigEndian.AppendUint16(b, operation)
 	b = append(append(b, from[:]...), sender.AsSlice()...)
 	b = append(append(b, target[:]...), asked.AsSlice()...)
-	return b[:60] // as short as a frame may be
+	return b[:60] // pad to the minimum frame size
 }
 
 func ndpFrame(own macAddr, from, to netip.Addr, body []byte) []byte {
@@ -71,7 +75,8 @@ func ndpFrame(own macAddr, from, to netip.Addr, body []byte) []byte {
 	return b
 }
 
-// parseClaim is the hardware address at which a frame says that the address is, zero if it says nothing of that.
+// parseClaim returns the MAC address that claims the address in a frame, or zero if the frame makes
+// no such claim.
 func parseClaim(frame []byte, address netip.Addr) (from macAddr) {
 	if len(frame) < etherHeaderLen+28 {
 		return macAddr{}

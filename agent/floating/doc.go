@@ -1,18 +1,21 @@
-// Package floating has one address of a local network answer on one of several nodes, and on another within three seconds after that one was lost: for
-// people whose router knows one address.
+// Package floating implements a virtual IP with failover: one LAN address is served by one of
+// several nodes, and moves to another within three seconds if that node is lost. It is meant for
+// routers that can forward to only one address.
 //
-// Nodes agree on nothing and need no server: who has the address is what the network itself says. Each asks for the address as any machine does before it
-// takes one (ARP, RFC 5227; neighbour discovery for IPv6), and the kernel of the node that has it answers, for as long as that machine lives. Where nobody
-// answers for a while the next node takes it, says so to all, and from then on the network sends there.
+// Nodes need no consensus and no server, because the network itself shows which host has the
+// address. Each node probes for it as any host does before using an address (ARP, RFC 5227, or IPv6
+// neighbor discovery), and the holder's kernel responds for as long as that host is up. If no
+// response arrives for a while, the next node takes the address and announces it with gratuitous
+// ARP or a neighbor advertisement.
 //
-//   - It stays where it is: a node that comes back asks, hears an answer, and leaves it there.
-//   - A node that does not serve gives it up.
-//   - A drained node keeps it until a node that serves has taken it over, so there is no gap.
-//   - Two parts of a network that do not hear each other have one holder each, as each has its own clients. When they meet again both hear the other, and
-//     the one with the lower hardware address keeps it.
-//   - A machine that slept asks before it believes that it still has the address.
-//   - Something else that uses the address neither gives way nor is fought with: the node gives up, says whose hardware address it is, and waits until that is silent.
-//   - The address is lent to the interface for some seconds at a time. So it leaves a machine whose agent has died, and stays over an agent's restart.
-//
-// decide has all of this as values in, values out; frames are what goes over the wire; run_linux acts.
+//   - There is no preemption: a returning node sees the holder and leaves the address there.
+//   - A node that is not ready releases the address.
+//   - A drained node keeps the address until a ready node takes over, so there is no gap.
+//   - Each side of a network partition has its own holder, for its own clients. When the partition
+//     heals, the holder with the lower MAC address keeps it.
+//   - After a suspend, a host probes before it assumes that it still holds the address.
+//   - If a foreign device uses the address, the node yields, reports that device's MAC address and
+//     waits until it is silent.
+//   - The address is configured with a lifetime of a few seconds and then renewed. It expires on a
+//     host whose agent has died, but survives an agent restart.
 package floating

@@ -1,66 +1,74 @@
+// This file decides which node holds the virtual IP. It is pure logic without I/O.
+
 package floating
 
 import "time"
 
 const (
-	// tickInterval is between two looks.
+	// tickInterval is the time between observations.
 	tickInterval = 250 * time.Millisecond
-	// silentTicks is how many looks in a row nobody has to answer before the first node takes the address; each next one waits one more.
+	// silentTicks is the number of consecutive ticks without a holder after which the first node
+	// takes the address. Each further rank waits one more tick.
 	silentTicks = 6
-	// maxRank bounds how long the last of many nodes waits.
+	// maxRank limits how long the last of many nodes waits.
 	maxRank = 4
-	// handoverTicks is how many looks each node leaves the one before it to take over from a drained node.
+	// handoverTicks is how many ticks each node gives the previous rank to take over from a drained
+	// node.
 	handoverTicks = 4
-	// suspendThreshold is the time between two looks after which the machine may have slept.
+	// suspendThreshold is the gap between ticks from which the host is assumed to have been
+	// suspended.
 	suspendThreshold = 2 * time.Second
-	// probationTicks is how many looks a node that slept, or has just begun, believes everybody else.
+	// probationTicks is how long a holder yields to any other claim after a suspend or an agent
+	// restart.
 	probationTicks = 4
-	// maxDefenses is how often a node says that the address is its own, before it gives way to something that does not listen.
+	// maxDefenses is how often a holder defends the address before it yields to a device that keeps
+	// claiming it.
 	maxDefenses = 3
-	// defenseResetDelay is how long nobody else must be heard for quarrels to be forgotten.
+	// defenseResetDelay is the time without conflicts after which the defense count is reset.
 	defenseResetDelay = 10 * time.Second
 )
 
-// observation is what a node sees of the address at one moment.
+// observation is the input to the election for one tick.
 type observation struct {
-	now      time.Time // by a clock that goes on while the machine sleeps
-	ready    bool      // it serves
-	rank     int       // its turn
+	now      time.Time // from a clock that keeps running during suspend
+	ready    bool      // this node can serve traffic
+	rank     int       // this node's position in the takeover order
 	ownMAC   macAddr
-	otherMAC macAddr // who else was heard to have the address since the look before; zero: nobody
+	otherMAC macAddr // another claimant since the last tick; zero if none
 
-	drained, otherDrained bool // this node, and the node that other belongs to
+	drained, otherDrained bool // this node, and the node with otherMAC
 }
 
-// vipAction is what a node does about the address.
+// vipAction is what a node does with the address after a tick.
 type vipAction uint8
 
 const (
-	actionNone     vipAction = iota // as it is
-	actionAcquire                   // give it to the interface, and tell everybody
-	actionAnnounce                  // tell everybody once more that it is here
-	actionRelease                   // take it from the interface
+	actionNone     vipAction = iota
+	actionAcquire            // add it to the interface and announce it
+	actionAnnounce           // announce it again
+	actionRelease            // remove it from the interface
 )
 
-// election decides for one node. The zero keeper has heard nothing yet.
+// election is one node's state machine. The zero value has observed nothing yet.
 type election struct {
 	holds         bool
-	lastTick      time.Time // of the look before
-	silent        int       // looks in a row without an answer
-	probation     int       // looks that are left in which everybody else is believed
-	defenses      int       // times in a row that it was said to somebody who went on
-	lastConflict  time.Time // of somebody else, while it holds
-	unready       int       // looks in a row
-	offered       int       // looks in a row in which a drained node answered
-	announcesLeft int       // times that are left to tell where the address is now
+	lastTick      time.Time
+	silent        int       // consecutive ticks without another holder
+	probation     int       // remaining ticks in which any other claim wins
+	defenses      int       // consecutive defenses against a persistent claimant
+	lastConflict  time.Time // last claim by another device while holding
+	unready       int       // consecutive ticks without being ready
+	offered       int       // consecutive ticks in which a drained node held the address
+	announcesLeft int
 }
 
-// resumedElection makes the keeper of a node whose interface has the address already, from an agent before this one.
+// resumedElection returns the state for a node whose interface still has the address from a
+// previous agent.
 func resumedElection() election {
 	return election{holds: true, probation: probationTicks, announcesLeft: 1}
 }
 
-// next is what to do after the look.
+// next returns the action for an observation.
 func (e *election) next(obs observation) vipAction {
 	if !e.lastTick.IsZero() && obs.now.Sub(e.lastTick) > suspendThreshold {
 		e.probation, e.silent, e.announcesLeft = probationTicks, 0, max(1, e.announcesLeft)
@@ -87,7 +95,7 @@ func (e *election) next(obs observation) vipAction {
 	return actionAcquire
 }
 
-// nextAsHolder is what a node does that has the address.
+// nextAsHolder returns the action for a node that holds the address.
 func (e *election) nextAsHolder(obs observation) vipAction {
 	onProbation := e.probation > 0
 	e.probation = max(0, e.probation-1)
@@ -98,13 +106,13 @@ func (e *election) nextAsHolder(obs observation) vipAction {
 		if e.defenses > 0 && obs.now.Sub(e.lastConflict) > defenseResetDelay {
 			e.defenses = 0
 		}
-		if e.announcesLeft > 0 && e.probation == 0 { // also switches that slept hear where it is
+		if e.announcesLeft > 0 && e.probation == 0 { // also updates switches after a suspend
 			e.announcesLeft--
 			return actionAnnounce
 		}
 		return actionNone
 	case obs.otherDrained && !obs.drained:
-		e.announcesLeft = max(e.announcesLeft, 2) // again after the other has stopped answering
+		e.announcesLeft = max(e.announcesLeft, 2) // announce again after the other node stops responding
 		return actionAnnounce
 	case onProbation, obs.drained && !obs.otherDrained, obs.otherMAC.compare(obs.ownMAC) < 0, e.defenses >= maxDefenses:
 		return e.release(obs)

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// TestElectionActions plays looks of one node, a letter each: what it sees and what it does.
+// TestElectionActions replays one node's ticks, with one character per observation and per action.
 func TestElectionActions(t *testing.T) {
 	low, own, high := macAddr{1}, macAddr{2}, macAddr{3}
 	for _, c := range []struct {
@@ -17,7 +17,8 @@ func TestElectionActions(t *testing.T) {
 		rank       int
 		see, wants string
 	}{
-		// . silence, < and > somebody with a lower or higher hardware address, x the node does not serve, z it slept before this look
+		// . silence, < and > a claim from a lower or higher MAC address, x not ready, z suspended
+		// before this tick
 		{"nobody answers", election{}, 0, "..........", "-----Tttt-"},
 		{"the next one waits longer", election{}, 2, "..........", "-------Ttt"},
 		{"somebody has it", election{}, 0, "...>..>...", "----------"},
@@ -29,7 +30,8 @@ func TestElectionActions(t *testing.T) {
 		{"somebody does not listen", election{holds: true}, 0, ">>>>>>", "tttL--"},
 		{"it slept, and another has taken it", election{holds: true}, 0, ".z>...", "--L---"},
 		{"it slept, and nobody has", election{holds: true}, 0, ".z......", "----t---"},
-		// d a drained node answers, D this node is drained and hears a higher address, E both are drained, n a drained node answers and this one does not serve
+		// d a drained node claims, D this node is drained and sees a higher address, E both are
+		// drained, n a drained node claims and this one is not ready
 		{"it takes over from a drained node", election{}, 0, "<ddd....", "-Tttttt-"},
 		{"the next one leaves that to the first", election{}, 1, "dd<<ddddd", "--------T"},
 		{"it does not take over unless it serves", election{}, 0, "nnnn", "----"},
@@ -62,7 +64,7 @@ func TestElectionActions(t *testing.T) {
 	}
 }
 
-// TestLowestRankAcquiresWithinThreeSeconds: whichever node is left takes the address within three seconds.
+// Whichever node remains takes the address within three seconds.
 func TestLowestRankAcquiresWithinThreeSeconds(t *testing.T) {
 	var k election
 	for ticks := 1; ; ticks++ {
@@ -75,7 +77,8 @@ func TestLowestRankAcquiresWithinThreeSeconds(t *testing.T) {
 	}
 }
 
-// TestElectionConvergesToOneHolder lets nodes lose and hear each other, sleep and stop serving at random. Once all is well for a while one has the address, and it stays there.
+// Nodes are partitioned, suspended and made unready at random. Once the faults stop, exactly one
+// node holds the address and keeps it.
 func TestElectionConvergesToOneHolder(t *testing.T) {
 	for seed := range uint64(300) {
 		rng := rand.New(rand.NewPCG(seed, 1))
@@ -90,7 +93,7 @@ func TestElectionConvergesToOneHolder(t *testing.T) {
 				had[i] = nodes[i].holds
 			}
 			for i := range nodes {
-				if sleeps[i] > 0 { // its kernel answers nobody
+				if sleeps[i] > 0 { // a suspended kernel does not respond
 					sleeps[i]--
 					continue
 				}
@@ -135,7 +138,7 @@ func TestElectionConvergesToOneHolder(t *testing.T) {
 	}
 }
 
-// FuzzParseClaim reads any frame; those made here are understood.
+// FuzzParseClaim parses arbitrary frames, and checks the ones that this package builds.
 func FuzzParseClaim(f *testing.F) {
 	v4, v6, own := netip.MustParseAddr("192.0.2.9"), netip.MustParseAddr("2001:db8::9"), macAddr{2, 1, 1, 1, 1, 1}
 	for _, address := range []netip.Addr{v4, v6} {

@@ -1,3 +1,5 @@
+// This file defines the configuration and state of a virtual IP.
+
 package floating
 
 import (
@@ -12,14 +14,15 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Config is what an address that moves needs to know.
+// Config configures a virtual IP.
 type Config struct {
-	Address   netip.Prefix  // IPv4 or IPv6, with the length of its network
-	Interface string        // that gets it; "": the one that has an address of the same network
-	Self      cluster.ID    // this node
-	Peers     func() []Peer // the living nodes with the same address in their settings; this one may be among them. nil: none
-	Ready     func() bool   // whether this node serves what comes to the address; nil: always
-	Log       *slog.Logger
+	Address   netip.Prefix // IPv4 or IPv6, with the prefix length of its network
+	Interface string       // defaults to the interface with an address in the same network
+	Self      cluster.ID   // this node
+	// returns the live nodes configured with this address, possibly including this one; can be nil
+	Peers func() []Peer
+	Ready func() bool // reports whether this node can serve the address; nil means always
+	Log   *slog.Logger
 
 	// Drained reports whether this node should hold the address only if no other can. nil: never.
 	Drained func() bool
@@ -27,22 +30,22 @@ type Config struct {
 	DrainedPeers func() map[cluster.ID]string
 }
 
-// Peer is a node that may have the address as well.
+// Peer is a node that can also hold the address.
 type Peer struct{ ID cluster.ID }
 
-// State is how the address is, as this node sees it.
+// State is the status of the address as this node sees it.
 type State struct {
 	Address   netip.Prefix
 	Interface string
 	Hardware  string    // the interface's MAC address, "" until it is known
-	Holds     bool      // this node has it
-	Since     time.Time // for how long it has been so
-	Holder    string    // the hardware address of who else has it, "" if nobody was heard
-	Problem   string    // why this node can neither take nor hear anything, or whose the address is if it is no node's; "": all is well
+	Holds     bool      // this node holds the address
+	Since     time.Time // when Holds last changed
+	Holder    string    // MAC address of another holder; "" if none was seen
+	Problem   string    // an interface error, or a conflict with a foreign device; "" if healthy
 }
 
-// rank is this node's turn among those that live: the first takes an address first. Drained nodes
-// come last.
+// rank returns this node's position among the live nodes. The lowest rank takes over first, and
+// drained nodes come last.
 func (c *Config) rank() int {
 	if c.Peers == nil {
 		return 0
@@ -71,17 +74,18 @@ func (c *Config) drainedPeers() map[cluster.ID]string {
 	return c.DrainedPeers()
 }
 
-// isAlone reports whether no other node has the address in its settings: whoever answers to it then is none.
+// isAlone reports whether no other node is configured with the address. Any other holder is then a
+// foreign device.
 func (c *Config) isAlone() bool {
 	return c.Peers == nil || !slices.ContainsFunc(c.Peers(), func(p Peer) bool { return p.ID != c.Self })
 }
 
-// macAddr is the address of a network card, zero for none.
+// macAddr is a MAC address. The zero value means none.
 type macAddr [6]byte
 
 func (m macAddr) compare(other macAddr) int { return bytes.Compare(m[:], other[:]) }
 
-// String is the address as people write it, "" for none.
+// String returns the address in the usual notation, or "" for the zero value.
 func (m macAddr) String() string {
 	if m == (macAddr{}) {
 		return ""

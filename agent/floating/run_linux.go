@@ -1,3 +1,5 @@
+// This file runs the failover loop and configures the virtual IP on its interface.
+
 package floating
 
 import (
@@ -16,23 +18,25 @@ import (
 )
 
 const (
-	// leaseSeconds is for how many seconds the interface gets the address each time, renewal how often it does.
+	// leaseSeconds is the address's lifetime on the interface, and renewInterval is how often it is
+	// renewed.
 	leaseSeconds, renewInterval = 6, 2 * time.Second
-	// holderProbeTicks is how many looks a holder lets pass between two questions to everybody, whether somebody else has the address, too.
+	// holderProbeTicks is the number of ticks between a holder's probes for a second holder.
 	holderProbeTicks = 4
-	// foreignHolderTicks is for how many looks in a row somebody must have the address who is no node, as nobody may have told of a new one yet.
+	// foreignHolderTicks is how many consecutive ticks an unknown holder must be seen before it is
+	// reported. It could be a new node that gossip has not announced yet.
 	foreignHolderTicks = 20
-	// retryDelay is the pause after a fault of the interface.
+	// retryDelay is the pause after an interface error.
 	retryDelay = 2 * time.Second
 )
 
-// Address is one address on its way between nodes. State may be called at any time.
+// Address manages one virtual IP on this node. State can be called at any time.
 type Address struct {
 	config Config
 	state  atomic.Pointer[State]
 }
 
-// New makes an address, which does nothing before Run.
+// New returns an Address that does nothing until Run is called.
 func New(c Config) (*Address, error) {
 	if !c.Address.IsValid() || c.Address.Addr().IsUnspecified() || c.Address.Addr().IsLoopback() || c.Address.Addr().IsMulticast() {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "configure virtual IP %s: expected an address of the local network in CIDR notation, such as 192.168.1.250/24", c.Address)
@@ -42,11 +46,12 @@ func New(c Config) (*Address, error) {
 	return a, nil
 }
 
-// State is how the address is now.
+// State returns the current status of the address.
 func (a *Address) State() State { return *a.state.Load() }
 
-// Run takes, keeps and gives up the address until ctx ends. Then the interface keeps it for some seconds: an agent that begins anew goes on with it. An error
-// means that the address can never be shared here.
+// Run acquires, renews and releases the address until ctx is done. The interface then keeps it for
+// a few seconds, so that a restarted agent can continue. An error means that the address can never
+// be used as a virtual IP on this host.
 func (a *Address) Run(ctx context.Context) error {
 	for {
 		err := a.runElection(ctx)
@@ -69,7 +74,7 @@ func (a *Address) Run(ctx context.Context) error {
 	}
 }
 
-// updateState changes what State says.
+// updateState modifies the value that State returns.
 func (a *Address) updateState(edit func(*State)) {
 	next := a.State()
 	held := next.Holds
@@ -80,7 +85,7 @@ func (a *Address) updateState(edit func(*State)) {
 	a.state.Store(&next)
 }
 
-// runElection looks after the address on its interface until something fails.
+// runElection manages the address on its interface until an error occurs or ctx is done.
 func (a *Address) runElection(ctx context.Context) error {
 	link, err := a.findLink()
 	if err != nil {
@@ -109,7 +114,7 @@ func (a *Address) runElection(ctx context.Context) error {
 	defer ticker.Stop()
 	var renewed time.Time
 	var holder macAddr
-	foreignTicks := 0 // looks in a row
+	foreignTicks := 0 // consecutive
 	for ticks := 0; ; ticks++ {
 		to := holder
 		if e.silent > 1 {
@@ -139,7 +144,7 @@ func (a *Address) runElection(ctx context.Context) error {
 		if err := a.applyAction(vip, action, other); err != nil {
 			return err
 		}
-		if e.holds && e.probation == 0 && now.Sub(renewed) >= renewInterval || action == actionAcquire { // another may have it, while this node doubts
+		if e.holds && e.probation == 0 && now.Sub(renewed) >= renewInterval || action == actionAcquire { // do not renew on probation: another node may hold it
 			if err := vip.renewAddress(); err != nil {
 				return err
 			}
@@ -177,7 +182,7 @@ func (a *Address) applyAction(vip *vipLink, action vipAction, other macAddr) err
 	return nil
 }
 
-// findLink is the interface that the settings name, else the one that has an address of the same network.
+// findLink returns the configured interface, or else the one with an address in the same network.
 func (a *Address) findLink() (netlink.Link, error) {
 	if a.config.Interface != "" {
 		link, err := netlink.LinkByName(a.config.Interface)
@@ -204,7 +209,7 @@ func (a *Address) findLink() (netlink.Link, error) {
 	return nil, fmt.Errorf("find interface for %s: no interface has an address in that network: set ingress.interface", a.config.Address)
 }
 
-// sinceBoot is a time that goes on while the machine sleeps.
+// sinceBoot returns a time from a clock that keeps running during suspend.
 func sinceBoot() time.Time {
 	var t unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &t); err != nil {
@@ -213,7 +218,7 @@ func sinceBoot() time.Time {
 	return time.Unix(t.Unix())
 }
 
-// vipLink is the network that the address is in, seen from one interface.
+// vipLink is the interface and packet socket for a virtual IP.
 type vipLink struct {
 	address netip.Prefix
 	link    netlink.Link
@@ -233,7 +238,7 @@ func (v *vipLink) open() error {
 		return fmt.Errorf("listen for neighbor announcements: %w", err)
 	}
 	v.socket = socket
-	if kind == etherIPv6 { // or all that the machine does would come by here
+	if kind == etherIPv6 { // filter, or the socket would receive all IPv6 traffic
 		const load, jump, ret = unix.BPF_LD | unix.BPF_B | unix.BPF_ABS, unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, unix.BPF_RET | unix.BPF_K
 		filter := []unix.SockFilter{
 			{Code: load, K: etherHeaderLen + 6}, {Code: jump, Jf: 4, K: icmp6},
@@ -261,7 +266,7 @@ func (v *vipLink) send(frame []byte) error {
 	return nil
 }
 
-// readClaims is who else has the address, by all that came since the last call; the lowest of several.
+// readClaims returns the lowest other MAC address that claimed the address since the last call.
 func (v *vipLink) readClaims() (other macAddr, err error) {
 	for {
 		n, _, err := unix.Recvfrom(v.socket, v.frame[:], 0)
@@ -280,7 +285,8 @@ func (v *vipLink) readClaims() (other macAddr, err error) {
 	}
 }
 
-// findAddress reports whether the interface has the address, and whether an agent lent it: else it is not ours to move.
+// findAddress reports whether the interface has the address, and whether an agent leased it. An
+// address that was not leased belongs to the host and must not move.
 func (v *vipLink) findAddress() (present, leased bool, err error) {
 	all, err := netlink.AddrList(v.link, netlink.FAMILY_ALL)
 	if err != nil {
@@ -299,7 +305,8 @@ func (v *vipLink) netlinkAddr() *netlink.Addr {
 	return &netlink.Addr{IPNet: &net.IPNet{IP: ip.AsSlice(), Mask: net.CIDRMask(v.address.Bits(), ip.BitLen())}}
 }
 
-// renewAddress gives the interface the address for some seconds more. What the machine sends bears its own address all the same.
+// renewAddress adds the address or extends its lifetime. It is marked deprecated, so outbound
+// traffic keeps the host's own source address.
 func (v *vipLink) renewAddress() error {
 	entry := v.netlinkAddr()
 	entry.ValidLft, entry.PreferedLft = leaseSeconds, 0
@@ -310,7 +317,7 @@ func (v *vipLink) renewAddress() error {
 	return nil
 }
 
-// removeAddress takes the address from the interface, if it is there.
+// removeAddress removes the address from the interface if it is present.
 func (v *vipLink) removeAddress() error {
 	if err := netlink.AddrDel(v.link, v.netlinkAddr()); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
 		return fmt.Errorf("remove address %s from %s: %w", v.address, v.link.Attrs().Name, err)

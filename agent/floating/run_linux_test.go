@@ -18,15 +18,15 @@ import (
 // waitTimeout limits each wait for a condition. It is generous because the host may be overloaded.
 const waitTimeout = 90 * time.Second
 
-// node is a machine that shares the address, and answers at port 80 with its name.
+// node is a host that shares the address and responds on port 80 with its name.
 type node struct {
 	*lan.Machine
 	address *Address
 	serves  atomic.Bool
-	stop    func() // of its agent, and waits for that
+	stop    func() // stops the agent and waits for it
 }
 
-// start starts the node's agent, and its service unless that runs already.
+// start starts the node's agent, and its service unless that is already running.
 func (n *node) start(t *testing.T, shared netip.Prefix, peers []Peer, self cluster.ID) {
 	t.Helper()
 	address, err := New(Config{Address: shared, Self: self, Peers: func() []Peer { return peers }, Ready: n.serves.Load, Log: slog.New(slog.DiscardHandler)})
@@ -61,7 +61,8 @@ func (n *node) listen(t *testing.T) {
 	}()
 }
 
-// respondingNode is the name of the machine that answers at the address, "" if none does soon.
+// respondingNode returns the name of the host that responds at the address, or "" if none does
+// promptly.
 func respondingNode(from *lan.Machine, address netip.Addr) string {
 	ctx, cancel := context.WithTimeout(context.Background(), 200*time.Millisecond)
 	defer cancel()
@@ -75,7 +76,8 @@ func respondingNode(from *lan.Machine, address netip.Addr) string {
 	return string(name)
 }
 
-// awaitNewHolder waits until another than the given one answers, and returns who, and after how long.
+// awaitNewHolder waits until a host other than not responds, and returns its name and the elapsed
+// time.
 func awaitNewHolder(t *testing.T, from *lan.Machine, address netip.Addr, not string) (string, time.Duration) {
 	t.Helper()
 	for start := time.Now(); time.Since(start) < waitTimeout; {
@@ -87,7 +89,7 @@ func awaitNewHolder(t *testing.T, from *lan.Machine, address netip.Addr, not str
 	return "", 0
 }
 
-// TestVirtualIPFailsOver loses its holder in all the ways there are.
+// TestVirtualIPFailsOver covers every way of losing the holder.
 func TestVirtualIPFailsOver(t *testing.T) {
 	t.Parallel()
 	for _, shared := range []netip.Prefix{netip.MustParsePrefix("10.77.0.200/24"), netip.MustParsePrefix("fd77::200/64")} {
@@ -132,7 +134,7 @@ func TestVirtualIPFailsOver(t *testing.T) {
 			}
 			nodes[first].listen(t)
 			nodes[first].start(t, shared, peers, cluster.ID{})
-			<-time.After(3 * time.Second) // in which it could take it back
+			<-time.After(3 * time.Second) // long enough for it to preempt
 			if now, _ := awaitNewHolder(t, client, at, ""); now != second {
 				t.Errorf("after %s came back %q has the address, not %s", first, now, second)
 			}
@@ -174,7 +176,7 @@ func TestVirtualIPFailsOver(t *testing.T) {
 	}
 }
 
-// TestForeignAddressIsNotTaken has a printer at the address: it is left alone. A machine's own address is refused.
+// An address that a printer uses is left alone, and the host's own address is rejected.
 func TestForeignAddressIsNotTaken(t *testing.T) {
 	t.Parallel()
 	l := lan.New(t, lan.Config{})
@@ -192,12 +194,12 @@ func TestForeignAddressIsNotTaken(t *testing.T) {
 	for start := time.Now(); n.address.State().Problem == "" && time.Since(start) < waitTimeout; {
 		<-time.After(tickInterval)
 	}
-	<-time.After(2 * time.Second) // longer than it waits for a silent one
+	<-time.After(2 * time.Second) // longer than the takeover delay
 	if s := n.address.State(); s.Holds || s.Problem == "" || s.Holder == "" {
 		t.Errorf("at the address of a printer: %+v", s)
 	}
 	n.stop()
-	leased := netip.MustParsePrefix("10.77.0.77/24") // as DHCP gives it
+	leased := netip.MustParsePrefix("10.77.0.77/24") // as DHCP would assign it
 	ip := func(args ...string) string {
 		t.Helper()
 		out, err := machine.Command(t.Context(), "ip", args...).CombinedOutput()
@@ -223,7 +225,7 @@ func TestForeignAddressIsNotTaken(t *testing.T) {
 	}
 }
 
-// TestConflictClearsOnceHolderIsKnownPeer has the address: that is wrong only until others tell that it is one.
+// An unknown holder is a problem only until it becomes known as a peer.
 func TestConflictClearsOnceHolderIsKnownPeer(t *testing.T) {
 	t.Parallel()
 	l := lan.New(t, lan.Config{})
@@ -262,7 +264,7 @@ func TestConflictClearsOnceHolderIsKnownPeer(t *testing.T) {
 	}
 }
 
-// TestRestartedAgentKeepsVirtualIP: after a restart the address that the last one lent is not taken for the machine's own.
+// After a restart, the previous agent's leased address is not mistaken for the host's own.
 func TestRestartedAgentKeepsVirtualIP(t *testing.T) {
 	t.Parallel()
 	machine, err := lan.New(t, lan.Config{}).Machine("a")
