@@ -28,44 +28,44 @@ import (
 
 // Archive is a place for backups. It may be used concurrently.
 type Archive struct {
-	store store
-	at    string // as people write it, without what follows a slash at its end
+	store    backupStore
+	location string // as people write it, without what follows a slash at its end
 }
 
-// store is a folder or a bucket.
-type store interface {
+// backupStore is a folder or a bucket.
+type backupStore interface {
 	// create begins a file that is seen when its finish is called, and never if its drop is.
-	create(ctx context.Context, name string) (file, error)
+	create(ctx context.Context, name string) (pendingFile, error)
 	// open reads a file that is there; CodeNotFound if it is not.
 	open(ctx context.Context, name string) (io.ReadCloser, error)
-	// names are those of all files, but for what is in folders below.
-	names(ctx context.Context) ([]string, error)
+	// list are those of all files, but for what is in folders below.
+	list(ctx context.Context) ([]string, error)
 	// remove removes a file. One that is not there is no error.
 	remove(ctx context.Context, name string) error
 	close()
 }
 
-type file interface {
+type pendingFile interface {
 	io.Writer
-	// seal has the file be where read finds it. It may be seen from then on.
-	seal() error
-	// read reads what was written.
-	read() (io.ReadCloser, error)
-	// finish gives the file its name.
-	finish() error
-	// drop removes the file, unless it is finished. One that may have taken the place of another and may be good is left there.
-	drop(damaged bool) (left bool)
+	// flush has the file be where read finds it. It may be seen from then on.
+	flush() error
+	// readBack reads what was written.
+	readBack() (io.ReadCloser, error)
+	// commit gives the file its name.
+	commit() error
+	// discard removes the file, unless it is finished. One that may have taken the place of another and may be good is left there.
+	discard(damaged bool) (left bool)
 }
 
-// inBucket begins addresses of buckets.
-const inBucket = "s3://"
+// s3Scheme begins addresses of buckets.
+const s3Scheme = "s3://"
 
 // Open opens a place: the path of a folder, or s3://BUCKET/FOLDER. Of a bucket, setting says what the environment says to all programs that speak to S3:
 // AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN, AWS_REGION and AWS_ENDPOINT_URL. Nothing is asked yet.
-func Open(at string, setting func(string) string) (*Archive, error) {
-	address, is := strings.CutPrefix(at, inBucket)
-	if !is {
-		return &Archive{store: folder(path.Clean(at)), at: path.Clean(at)}, nil
+func Open(location string, setting func(string) string) (*Archive, error) {
+	address, ok := strings.CutPrefix(location, s3Scheme)
+	if !ok {
+		return &Archive{store: dirStore(path.Clean(location)), location: path.Clean(location)}, nil
 	}
 	name, prefix, _ := strings.Cut(address, "/")
 	if prefix = strings.Trim(prefix, "/"); prefix != "" {
@@ -84,22 +84,22 @@ func Open(at string, setting func(string) string) (*Archive, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Archive{store: &objects{b, prefix}, at: strings.TrimRight(at, "/")}, nil
+	return &Archive{store: &s3Store{b, prefix}, location: strings.TrimRight(location, "/")}, nil
 }
 
 // Split parts the address of one file into that of its place and the name.
-func Split(at string) (place, name string) {
-	if address, is := strings.CutPrefix(at, inBucket); is {
-		if place, name = path.Split(address); place == "" { // a bucket alone
-			return at, ""
+func Split(location string) (dir, name string) {
+	if address, ok := strings.CutPrefix(location, s3Scheme); ok {
+		if dir, name = path.Split(address); dir == "" { // a bucket alone
+			return location, ""
 		}
-		return inBucket + place, name
+		return s3Scheme + dir, name
 	}
-	place, name = path.Split(at)
-	if place == "" {
-		place = "."
+	dir, name = path.Split(location)
+	if dir == "" {
+		dir = "."
 	}
-	return place, name
+	return dir, name
 }
 
 // Close ends connections.
@@ -107,10 +107,10 @@ func (a *Archive) Close() { a.store.close() }
 
 // In is the address of a file of that name.
 func (a *Archive) In(name string) string {
-	if a.at == "." {
+	if a.location == "." {
 		return name
 	}
-	return a.at + "/" + name
+	return a.location + "/" + name
 }
 
 // Save has write write a backup, and reads it back. With an error there is none of that name, or still the one of before. Only where a bucket may
@@ -127,51 +127,51 @@ func (a *Archive) Save(ctx context.Context, name string, write func(io.Writer) e
 	}
 	damaged := false
 	defer func() {
-		if to.drop(damaged) {
+		if to.discard(damaged) {
 			err = fmt.Errorf("%w; the backup was written, replacing any previous one, but is not verified: write it again", err)
 		}
 	}()
-	packed, err := pack(to, name)
+	compressed, err := compress(to, name)
 	if err != nil {
 		return sum, err
 	}
-	if err := write(packed); err != nil {
-		packed.Close() // which fails for the same reason
+	if err := write(compressed); err != nil {
+		compressed.Close() // which fails for the same reason
 		return sum, err
 	}
-	if err := packed.Close(); err != nil {
+	if err := compressed.Close(); err != nil {
 		return sum, err
 	}
-	if err := to.seal(); err != nil {
+	if err := to.flush(); err != nil {
 		return sum, err
 	}
-	back, err := to.read()
+	back, err := to.readBack()
 	if err != nil {
 		return sum, fmt.Errorf("verify: %w", err)
 	}
-	from := &source{ReadCloser: back}
+	from := &trackingReader{ReadCloser: back}
 	if sum, err = verify(ctx, from); err != nil {
-		damaged = !from.broken && ctx.Err() == nil
+		damaged = !from.failed && ctx.Err() == nil
 		return sum, fmt.Errorf("verify: %w", err)
 	}
-	return sum, to.finish()
+	return sum, to.commit()
 }
 
-// source is what a backup is read from. It knows whether that could not be read, which looks like damage later on.
-type source struct {
+// trackingReader is what a backup is read from. It knows whether that could not be read, which looks like damage later on.
+type trackingReader struct {
 	io.ReadCloser
-	broken bool
+	failed bool
 }
 
-func (s *source) Read(p []byte) (int, error) {
-	n, err := s.ReadCloser.Read(p)
-	s.broken = s.broken || err != nil && err != io.EOF
+func (r *trackingReader) Read(p []byte) (int, error) {
+	n, err := r.ReadCloser.Read(p)
+	r.failed = r.failed || err != nil && err != io.EOF
 	return n, err
 }
 
 // verify reads a backup to its end.
 func verify(ctx context.Context, from io.ReadCloser) (volume.Sum, error) {
-	plain, err := unpack(from)
+	plain, err := decompress(from)
 	if err != nil {
 		return volume.Sum{}, err
 	}
@@ -183,7 +183,7 @@ func verify(ctx context.Context, from io.ReadCloser) (volume.Sum, error) {
 func (a *Archive) Read(ctx context.Context, name string) (io.ReadCloser, error) {
 	from, err := a.store.open(ctx, name)
 	if err == nil {
-		from, err = unpack(from)
+		from, err = decompress(from)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read backup %s: %w", a.In(name), err)
@@ -208,76 +208,76 @@ type Backup struct {
 }
 
 const (
-	stamp  = "20060102-150405"
-	suffix = ".tar.zst"
+	timeLayout   = "20060102-150405"
+	backupSuffix = ".tar.zst"
 )
 
-var inRow = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(.+)-([0-9a-f]{8})-(\d{8}-\d{6})\.tar\.zst$`) })
+var backupNamePattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(.+)-([0-9a-f]{8})-(\d{8}-\d{6})\.tar\.zst$`) })
 
 // NameFor is what a backup of the volume is called that belongs to a row.
 func NameFor(v *cluster.Volume, at time.Time) string {
-	return v.Name + "-" + v.ID.Short() + "-" + at.UTC().Format(stamp) + suffix
+	return v.Name + "-" + v.ID.Short() + "-" + at.UTC().Format(timeLayout) + backupSuffix
 }
 
 // Row are the backups that are called as NameFor says, the oldest first.
-func (a *Archive) Row(ctx context.Context, of func(Backup) bool) (row []Backup, err error) {
-	names, err := a.store.names(ctx)
+func (a *Archive) Row(ctx context.Context, keep func(Backup) bool) (backups []Backup, err error) {
+	names, err := a.store.list(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("list backups in %s: %w", a.at, err)
+		return nil, fmt.Errorf("list backups in %s: %w", a.location, err)
 	}
 	for _, name := range names {
-		if found := inRow().FindStringSubmatch(name); found != nil {
-			at, err := time.Parse(stamp, found[3])
-			if b := (Backup{Name: name, Volume: found[1], ID: found[2], At: at}); err == nil && of(b) {
-				row = append(row, b)
+		if found := backupNamePattern().FindStringSubmatch(name); found != nil {
+			at, err := time.Parse(timeLayout, found[3])
+			if b := (Backup{Name: name, Volume: found[1], ID: found[2], At: at}); err == nil && keep(b) {
+				backups = append(backups, b)
 			}
 		}
 	}
-	slices.SortFunc(row, func(a, b Backup) int { return a.At.Compare(b.At) })
-	return row, nil
+	slices.SortFunc(backups, func(a, b Backup) int { return a.At.Compare(b.At) })
+	return backups, nil
 }
 
-// pack compresses what is written, if the name says so.
-func pack(to io.Writer, name string) (io.WriteCloser, error) {
+// compress compresses what is written, if the name says so.
+func compress(to io.Writer, name string) (io.WriteCloser, error) {
 	if strings.HasSuffix(name, ".zst") {
 		return zstd.NewWriter(to, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1))
 	}
-	return unpacked{to}, nil
+	return nopWriteCloser{to}, nil
 }
 
-type unpacked struct{ io.Writer }
+type nopWriteCloser struct{ io.Writer }
 
-func (unpacked) Close() error { return nil }
+func (nopWriteCloser) Close() error { return nil }
 
 // Decompress reads a backup from a stream as volume.Read wants it. It detects zstd compression by
 // its magic bytes. Closing the result does not close from.
-func Decompress(from io.Reader) (io.ReadCloser, error) { return unpack(io.NopCloser(from)) }
+func Decompress(from io.Reader) (io.ReadCloser, error) { return decompress(io.NopCloser(from)) }
 
-// unpack reads what pack wrote, whatever it is called now. It closes from with what it returns, or with its error.
-func unpack(from io.ReadCloser) (io.ReadCloser, error) {
-	begin := bufio.NewReaderSize(from, 1<<20)
-	magic, err := begin.Peek(4)
+// decompress reads what pack wrote, whatever it is called now. It closes from with what it returns, or with its error.
+func decompress(from io.ReadCloser) (io.ReadCloser, error) {
+	buffered := bufio.NewReaderSize(from, 1<<20)
+	magic, err := buffered.Peek(4)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, errors.Join(err, from.Close())
 	}
 	if string(magic) != "\x28\xb5\x2f\xfd" {
-		return both{begin, from.Close}, nil
+		return readCloser{buffered, from.Close}, nil
 	}
-	plain, err := zstd.NewReader(begin, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(128<<20))
+	plain, err := zstd.NewReader(buffered, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(128<<20))
 	if err != nil {
 		return nil, errors.Join(err, from.Close())
 	}
-	return both{damaged{plain}, func() error {
+	return readCloser{zstdErrorReader{plain}, func() error {
 		plain.Close()
 		return from.Close()
 	}}, nil
 }
 
-// damaged says of a compressed file that it is damaged where it is.
-type damaged struct{ io.Reader }
+// zstdErrorReader says of a compressed file that it is damaged where it is.
+type zstdErrorReader struct{ io.Reader }
 
-func (d damaged) Read(p []byte) (int, error) {
-	n, err := d.Reader.Read(p)
+func (r zstdErrorReader) Read(p []byte) (int, error) {
+	n, err := r.Reader.Read(p)
 	if errors.Is(err, io.ErrUnexpectedEOF) {
 		return n, cluster.Errorf(cluster.CodeInvalid, "read volume backup: it is truncated")
 	}
@@ -289,17 +289,17 @@ func (d damaged) Read(p []byte) (int, error) {
 	return n, err
 }
 
-type both struct {
+type readCloser struct {
 	io.Reader
 	close func() error
 }
 
-func (b both) Close() error { return b.close() }
+func (r readCloser) Close() error { return r.close() }
 
 // Settings reads a file of lines NAME=VALUE into what Open wants; what it does not have, otherwise says.
-func Settings(file string, otherwise func(string) string) (func(string) string, error) {
+func Settings(file string, fallback func(string) string) (func(string) string, error) {
 	if file == "" {
-		return otherwise, nil
+		return fallback, nil
 	}
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -307,88 +307,88 @@ func Settings(file string, otherwise func(string) string) (func(string) string, 
 	}
 	all := map[string]string{}
 	for line := range strings.Lines(strings.TrimPrefix(string(text), "\ufeff")) {
-		name, value, is := strings.Cut(strings.TrimPrefix(strings.TrimSpace(line), "export "), "=")
-		if is && !strings.HasPrefix(name, "#") {
+		name, value, ok := strings.Cut(strings.TrimPrefix(strings.TrimSpace(line), "export "), "=")
+		if ok && !strings.HasPrefix(name, "#") {
 			all[strings.ToUpper(strings.TrimSpace(name))] = strings.Trim(strings.TrimSpace(value), `"'`)
 		}
 	}
 	return func(name string) string {
-		if value, there := all[name]; there {
+		if value, ok := all[name]; ok {
 			return value
 		}
-		return otherwise(name)
+		return fallback(name)
 	}, nil
 }
 
-// objects is a folder of a bucket.
-type objects struct {
+// s3Store is a folder of a bucket.
+type s3Store struct {
 	bucket *bucket.Bucket
 	prefix string
 }
 
-type object struct {
+type s3File struct {
 	*bucket.Upload
-	of   *objects
-	ctx  context.Context
-	name string
-	done bool
-	seen bool
-	over bool // it replaces one of the name, as far as that can be found out
+	store      *s3Store
+	ctx        context.Context
+	name       string
+	done       bool
+	visible    bool
+	overwrites bool // it replaces one of the name, as far as that can be found out
 }
 
-func (o *objects) create(ctx context.Context, name string) (file, error) {
-	return &object{Upload: o.bucket.Create(ctx, o.prefix+name), of: o, ctx: ctx, name: name}, nil
+func (s *s3Store) create(ctx context.Context, name string) (pendingFile, error) {
+	return &s3File{Upload: s.bucket.Create(ctx, s.prefix+name), store: s, ctx: ctx, name: name}, nil
 }
 
-func (f *object) seal() error {
-	before, err := f.of.open(f.ctx, f.name)
+func (f *s3File) flush() error {
+	before, err := f.store.open(f.ctx, f.name)
 	if err == nil {
 		before.Close()
 	}
-	f.over = cluster.CodeOf(err) != cluster.CodeNotFound
+	f.overwrites = cluster.CodeOf(err) != cluster.CodeNotFound
 	err = f.Upload.Close()
-	f.seen = err == nil
+	f.visible = err == nil
 	return err
 }
 
-func (f *object) read() (io.ReadCloser, error) { return f.of.open(f.ctx, f.name) }
+func (f *s3File) readBack() (io.ReadCloser, error) { return f.store.open(f.ctx, f.name) }
 
-func (f *object) finish() error {
+func (f *s3File) commit() error {
 	f.done = true
 	return nil
 }
 
-func (f *object) drop(damaged bool) (left bool) {
+func (f *s3File) discard(damaged bool) (left bool) {
 	switch {
 	case f.done:
-	case f.seen && f.over && !damaged:
+	case f.visible && f.overwrites && !damaged:
 		return true
-	case f.seen:
+	case f.visible:
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(f.ctx), time.Minute)
 		defer cancel()
-		_ = f.of.remove(ctx, f.name) // why it is to go is what the caller hears
+		_ = f.store.remove(ctx, f.name) // why it is to go is what the caller hears
 	default:
 		f.Abort()
 	}
 	return false
 }
 
-func (o *objects) open(ctx context.Context, name string) (io.ReadCloser, error) {
-	return o.bucket.Get(ctx, o.prefix+name)
+func (s *s3Store) open(ctx context.Context, name string) (io.ReadCloser, error) {
+	return s.bucket.Get(ctx, s.prefix+name)
 }
 
-func (o *objects) names(ctx context.Context) (names []string, err error) {
-	all, err := o.bucket.Names(ctx, o.prefix)
+func (s *s3Store) list(ctx context.Context) (names []string, err error) {
+	all, err := s.bucket.Names(ctx, s.prefix)
 	for _, name := range all {
-		if name = strings.TrimPrefix(name, o.prefix); name != "" && !strings.Contains(name, "/") {
+		if name = strings.TrimPrefix(name, s.prefix); name != "" && !strings.Contains(name, "/") {
 			names = append(names, name)
 		}
 	}
 	return names, err
 }
 
-func (o *objects) remove(ctx context.Context, name string) error {
-	return o.bucket.Remove(ctx, o.prefix+name)
+func (s *s3Store) remove(ctx context.Context, name string) error {
+	return s.bucket.Remove(ctx, s.prefix+name)
 }
 
-func (o *objects) close() { o.bucket.Close() }
+func (s *s3Store) close() { s.bucket.Close() }

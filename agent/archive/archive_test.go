@@ -18,8 +18,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// places are an archive of each kind, and what is in it.
-func places(t *testing.T) map[string]struct {
+// testArchives are an archive of each kind, and what is in it.
+func testArchives(t *testing.T) map[string]struct {
 	archive *Archive
 	put     func(name string, text []byte)
 	have    func() map[string][]byte
@@ -61,7 +61,7 @@ func places(t *testing.T) map[string]struct {
 	}
 }
 
-func content(t *testing.T) func(io.Writer) error {
+func sampleBackup(t *testing.T) func(io.Writer) error {
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "data"), []byte(strings.Repeat("all that we have ", 1000)), 0o600); err != nil {
 		t.Fatal(err)
@@ -72,10 +72,10 @@ func content(t *testing.T) func(io.Writer) error {
 	}
 }
 
-func TestBackupsAreThereWholeOrNotAtAll(t *testing.T) {
-	for kind, at := range places(t) {
+func TestSaveIsAtomic(t *testing.T) {
+	for kind, at := range testArchives(t) {
 		t.Run(kind, func(t *testing.T) {
-			write := content(t)
+			write := sampleBackup(t)
 			for _, name := range []string{"a.tar", "a.tar.zst"} {
 				sum, err := at.archive.Save(t.Context(), name, write)
 				if err != nil || sum.Files != 2 {
@@ -92,8 +92,8 @@ func TestBackupsAreThereWholeOrNotAtAll(t *testing.T) {
 				from.Close()
 			}
 			before := at.have()
-			if packed, plain := len(before["a.tar.zst"]), len(before["a.tar"]); packed*10 > plain {
-				t.Errorf("%d bytes were compressed to %d", plain, packed)
+			if compressed, plain := len(before["a.tar.zst"]), len(before["a.tar"]); compressed*10 > plain {
+				t.Errorf("%d bytes were compressed to %d", plain, compressed)
 			}
 			broken := errors.New("the node is gone")
 			for name, write := range map[string]func(io.Writer) error{
@@ -117,15 +117,15 @@ func TestBackupsAreThereWholeOrNotAtAll(t *testing.T) {
 	}
 }
 
-// TestAnInterruptedBackupTakesNoneAway: in a bucket a backup has the place of the last one before it was read back.
-func TestAnInterruptedBackupTakesNoneAway(t *testing.T) {
+// TestInterruptedSaveKeepsBackup: in a bucket a backup has the place of the last one before it was read back.
+func TestInterruptedSaveKeepsBackup(t *testing.T) {
 	s := buckettest.New(t)
 	a, err := Open("s3://"+buckettest.Bucket, s.Setting)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer a.Close()
-	write := content(t)
+	write := sampleBackup(t)
 	if _, err := a.Save(t.Context(), "data.tar", write); err != nil {
 		t.Fatal(err)
 	}
@@ -147,8 +147,8 @@ func TestAnInterruptedBackupTakesNoneAway(t *testing.T) {
 		if err == nil || strings.Contains(err.Error(), "replacing any previous one, but is not verified") != stays {
 			t.Errorf("%s: %v", name, err)
 		}
-		if _, there := s.Objects()[name]; there != stays {
-			t.Errorf("%s is there: %v", name, there)
+		if _, ok := s.Objects()[name]; ok != stays {
+			t.Errorf("%s is there: %v", name, ok)
 		}
 	}
 	s.Refuse(nil)
@@ -158,10 +158,10 @@ func TestAnInterruptedBackupTakesNoneAway(t *testing.T) {
 	}
 }
 
-func TestDamageIsFound(t *testing.T) {
-	for kind, at := range places(t) {
+func TestCorruptBackupIsDetected(t *testing.T) {
+	for kind, at := range testArchives(t) {
 		t.Run(kind, func(t *testing.T) {
-			write := content(t)
+			write := sampleBackup(t)
 			for _, name := range []string{"a.tar", "a.tar.zst"} {
 				if _, err := at.archive.Save(t.Context(), name, write); err != nil {
 					t.Fatal(err)
@@ -185,37 +185,37 @@ func TestDamageIsFound(t *testing.T) {
 	}
 }
 
-func TestARowIsInOrder(t *testing.T) {
+func TestBackupsAreListedOldestFirst(t *testing.T) {
 	v := &cluster.Volume{Name: "data[0]", ID: cluster.ID{0x12, 0x34, 0x56, 0x78}}
 	at := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
-	for kind, place := range places(t) {
+	for kind, place := range testArchives(t) {
 		t.Run(kind, func(t *testing.T) {
 			for _, name := range []string{NameFor(v, at.Add(time.Hour)), NameFor(v, at), "notes.txt", "data-20260301-120000.tar.zst", "data-12345678-20269901-120000.tar.zst"} {
 				place.put(name, []byte("x"))
 			}
-			row, err := place.archive.Row(t.Context(), func(b Backup) bool { return b.ID == v.ID.Short() })
-			if err != nil || len(row) != 2 || row[0].At != at || row[1].Volume != "data[0]" {
-				t.Errorf("%+v, %v", row, err)
+			backups, err := place.archive.Row(t.Context(), func(b Backup) bool { return b.ID == v.ID.Short() })
+			if err != nil || len(backups) != 2 || backups[0].At != at || backups[1].Volume != "data[0]" {
+				t.Errorf("%+v, %v", backups, err)
 			}
-			if err := place.archive.Remove(t.Context(), row[0].Name); err != nil {
+			if err := place.archive.Remove(t.Context(), backups[0].Name); err != nil {
 				t.Error(err)
 			}
-			if row, _ := place.archive.Row(t.Context(), func(Backup) bool { return true }); len(row) != 1 {
-				t.Errorf("after one was removed: %+v", row)
+			if backups, _ := place.archive.Row(t.Context(), func(Backup) bool { return true }); len(backups) != 1 {
+				t.Errorf("after one was removed: %+v", backups)
 			}
 		})
 	}
 }
 
-// TestAFolderThatIsNotThere is not made, as its disk may be missing, and both ways to find that out say what to do.
-func TestAFolderThatIsNotThere(t *testing.T) {
+// TestMissingDirectoryIsNotCreated is not made, as its disk may be missing, and both ways to find that out say what to do.
+func TestMissingDirectoryIsNotCreated(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "missing")
 	at, err := Open(dir, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, listed := at.Row(t.Context(), func(Backup) bool { return true })
-	_, saved := at.Save(t.Context(), "a.tar", content(t))
+	_, saved := at.Save(t.Context(), "a.tar", sampleBackup(t))
 	for _, err := range []error{listed, saved} {
 		if cluster.CodeOf(err) != cluster.CodeNotFound || !strings.HasSuffix(err.Error(), "directory "+dir+" does not exist: create it, or mount its disk") {
 			t.Error(err)

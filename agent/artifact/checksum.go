@@ -17,8 +17,8 @@ import (
 	"strings"
 )
 
-// sums are the kinds of checksums with their lengths in bytes.
-var sums = []struct {
+// checksumTypes are the kinds of checksums with their lengths in bytes.
+var checksumTypes = []struct {
 	kind  string
 	bytes int
 	make  func() hash.Hash
@@ -31,9 +31,9 @@ var sums = []struct {
 
 // checksum is what a file's bytes are to come to. The zero value is content with any.
 type checksum struct {
-	kind  string
-	want  []byte
-	start func() hash.Hash
+	kind    string
+	want    []byte
+	newHash func() hash.Hash
 }
 
 // parseChecksum reads "sha256:…", or digits whose number tells the kind.
@@ -43,7 +43,7 @@ func parseChecksum(text string) (checksum, error) {
 		kind, digits = "", kind
 	}
 	want, err := hex.DecodeString(digits)
-	for _, s := range sums {
+	for _, s := range checksumTypes {
 		if err == nil && len(want) == s.bytes && (!named || strings.EqualFold(kind, s.kind)) {
 			return checksum{s.kind, want, s.make}, nil
 		}
@@ -51,16 +51,16 @@ func parseChecksum(text string) (checksum, error) {
 	return checksum{}, fmt.Errorf(`%.200q is not a valid checksum: expected "sha256:" and 64 hexadecimal digits; md5, sha1, sha512 and file:https://… are also supported`, text)
 }
 
-// check reads the whole file and compares.
-func (c checksum) check(ctx context.Context, file io.ReadSeeker) error {
-	if c.start == nil {
+// verify reads the whole file and compares.
+func (c checksum) verify(ctx context.Context, file io.ReadSeeker) error {
+	if c.newHash == nil {
 		return nil
 	}
 	if _, err := file.Seek(0, io.SeekStart); err != nil {
 		return err
 	}
-	sum := c.start()
-	if _, err := io.Copy(sum, patient{ctx, file}); err != nil {
+	sum := c.newHash()
+	if _, err := io.Copy(sum, ctxReader{ctx, file}); err != nil {
 		return err
 	}
 	if have := sum.Sum(nil); !bytes.Equal(have, c.want) {
@@ -69,25 +69,25 @@ func (c checksum) check(ctx context.Context, file io.ReadSeeker) error {
 	return nil
 }
 
-// patient is a reader that ends with its context.
-type patient struct {
+// ctxReader is a reader that ends with its context.
+type ctxReader struct {
 	ctx context.Context
 	io.Reader
 }
 
 // Read reads as long as the context lasts.
-func (p patient) Read(to []byte) (int, error) {
-	if err := p.ctx.Err(); err != nil {
+func (r ctxReader) Read(to []byte) (int, error) {
+	if err := r.ctx.Err(); err != nil {
 		return 0, err
 	}
-	return p.Reader.Read(to)
+	return r.Reader.Read(to)
 }
 
-// maxSums is the size of a file of checksums.
-const maxSums = 4 << 20
+// maxChecksumFileSize is the size of a file of checksums.
+const maxChecksumFileSize = 4 << 20
 
-// wanted is the checksum that the source asks for, which may be in a file beside it.
-func (w *web) wanted(ctx context.Context, s source) (checksum, error) {
+// resolveChecksum is the checksum that the source asks for, which may be in a file beside it.
+func (g *httpGetter) resolveChecksum(ctx context.Context, s source) (checksum, error) {
 	if s.checksum == "" {
 		return checksum{}, nil
 	}
@@ -95,20 +95,20 @@ func (w *web) wanted(ctx context.Context, s source) (checksum, error) {
 	if !inFile {
 		sum, err := parseChecksum(s.checksum)
 		if err != nil {
-			return sum, invalid{err}
+			return sum, invalidError{err}
 		}
 		return sum, nil
 	}
 	u, err := url.Parse(where)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
-		return checksum{}, invalid{errors.New(`the checksum file must be an HTTP URL: use checksum = "file:https://…"`)}
+		return checksum{}, invalidError{errors.New(`the checksum file must be an HTTP URL: use checksum = "file:https://…"`)}
 	}
 	headers := s.headers
 	if u.Host != s.url.Host || u.Scheme != s.url.Scheme {
 		headers = nil // they are for the one server
 	}
 	var text bytes.Buffer
-	if err := w.get(ctx, u, headers, &text, maxSums, func(int64, int64) {}); err != nil {
+	if err := g.get(ctx, u, headers, &text, maxChecksumFileSize, func(int64, int64) {}); err != nil {
 		return checksum{}, fmt.Errorf("checksum file: %w", err)
 	}
 	sum, err := findChecksum(text.String(), path.Base(s.url.Path))
@@ -118,8 +118,8 @@ func (w *web) wanted(ctx context.Context, s source) (checksum, error) {
 	return sum, err
 }
 
-// bsdSum is a line like "SHA256 (name) = 0123…".
-var bsdSum = pattern(`^(\w+) \((.+)\) = ([0-9a-fA-F]+)$`)
+// bsdChecksumLine is a line like "SHA256 (name) = 0123…".
+var bsdChecksumLine = lazyRegexp(`^(\w+) \((.+)\) = ([0-9a-fA-F]+)$`)
 
 // findChecksum finds the checksum of the named file in what sha256sum and its like print, or the only one that is there.
 func findChecksum(text, name string) (checksum, error) {
@@ -127,7 +127,7 @@ func findChecksum(text, name string) (checksum, error) {
 	for line := range strings.Lines(text) {
 		line = strings.TrimSpace(strings.TrimPrefix(line, "\ufeff"))
 		sum, file, _ := strings.Cut(line, " ")
-		if found := bsdSum().FindStringSubmatch(line); found != nil {
+		if found := bsdChecksumLine().FindStringSubmatch(line); found != nil {
 			sum, file = found[1]+":"+found[3], found[2]
 		}
 		file = strings.TrimLeft(file, " *")

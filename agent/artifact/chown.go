@@ -19,12 +19,12 @@ func (f *Fetcher) Chown(a cluster.Artifact, into Place) error {
 	if !a.Chown {
 		return nil
 	}
-	src, err := parse(a)
+	src, err := parseSource(a)
 	if err == nil {
 		err = chown(src, a, into)
 	}
 	if err != nil {
-		return src.hide(fmt.Errorf("change the owner of artifact %s: %w", src, err))
+		return src.redact(fmt.Errorf("change the owner of artifact %s: %w", src, err))
 	}
 	return nil
 }
@@ -35,36 +35,36 @@ func chown(src source, a cluster.Artifact, into Place) error {
 		return err
 	}
 	defer root.Close()
-	p, err := newPlacement(root, src, a, into)
+	p, err := newInstaller(root, src, a, into)
 	if err != nil {
 		return err
 	}
-	text, err := root.ReadFile(p.record)
+	text, err := root.ReadFile(p.manifestPath)
 	if errors.Is(err, fs.ErrNotExist) { // an earlier release recorded it under another name
 		return nil
 	}
-	var record placed
+	var installed manifest
 	if err == nil {
-		err = json.Unmarshal(text, &record)
+		err = json.Unmarshal(text, &installed)
 	}
 	owner := fmt.Sprintf("%d:%d", p.uid, p.gid)
-	if err != nil || record.Owner == owner {
+	if err != nil || installed.Owner == owner {
 		return err
 	}
-	give := func(name string, _ fs.FileMode) error { return root.Lchown(name, p.uid, p.gid) }
-	for _, name := range record.Names {
-		if err := walk(root, name, give); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	chownEntry := func(name string, _ fs.FileMode) error { return root.Lchown(name, p.uid, p.gid) }
+	for _, name := range installed.Names {
+		if err := walk(root, name, chownEntry); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
-	for dir := p.to; strings.Count(dir, "/") > 1; dir = path.Dir(dir) { // those below TASK/local and the like
-		if err := give(dir, 0); err != nil {
+	for dir := p.dest; strings.Count(dir, "/") > 1; dir = path.Dir(dir) { // those below TASK/local and the like
+		if err := chownEntry(dir, 0); err != nil {
 			return err
 		}
 	}
-	record.Owner = owner
-	if text, err = json.Marshal(record); err != nil {
+	installed.Owner = owner
+	if text, err = json.Marshal(installed); err != nil {
 		return err
 	}
-	return root.WriteFile(p.record, text, 0o600)
+	return root.WriteFile(p.manifestPath, text, 0o600)
 }

@@ -48,8 +48,8 @@ type Config struct {
 
 // Fetcher fetches artifacts. Several goroutines may use it at once.
 type Fetcher struct {
-	config  Config
-	hasRoom func(*os.File) error // of the disk that a file is on
+	config         Config
+	checkFreeSpace func(*os.File) error // of the disk that a file is on
 }
 
 // New makes a Fetcher, which holds nothing while it fetches nothing.
@@ -63,16 +63,16 @@ func New(c Config) *Fetcher {
 	if c.Allow == nil {
 		c.Allow = func(a netip.AddrPort) error { return Reachable(a.Addr()) }
 	}
-	return &Fetcher{c, hasRoom}
+	return &Fetcher{c, checkFreeSpace}
 }
 
 // ErrInvalid is what an error is that no other attempt changes: the artifact has to be written otherwise.
 var ErrInvalid = errors.New("invalid artifact")
 
-// invalid is an error that is ErrInvalid, with a text of its own.
-type invalid struct{ error }
+// invalidError is an error that is ErrInvalid, with a text of its own.
+type invalidError struct{ error }
 
-func (i invalid) Unwrap() []error { return []error{i.error, ErrInvalid} }
+func (e invalidError) Unwrap() []error { return []error{e.error, ErrInvalid} }
 
 // Place is where an artifact goes.
 type Place struct {
@@ -88,92 +88,92 @@ type Place struct {
 // Two fetches for the same task may run at once if their destinations or sources differ. progress gets texts for people, at most one a
 // second, on the caller's goroutine; it may be nil. Errors name neither headers nor options nor what else may be secret.
 func (f *Fetcher) Fetch(ctx context.Context, a cluster.Artifact, into Place, progress func(text string)) error {
-	src, err := parse(a)
+	src, err := parseSource(a)
 	if err != nil {
-		return src.hide(fmt.Errorf("fetch artifact %s: %w", src, invalid{err}))
+		return src.redact(fmt.Errorf("fetch artifact %s: %w", src, invalidError{err}))
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, f.config.Timeout, fmt.Errorf("timed out after %s", f.config.Timeout))
 	defer cancel()
-	if err := f.fetch(ctx, src, a, into, &speaker{say: progress}); err != nil {
-		return src.hide(fmt.Errorf("fetch artifact %s: %w", src, because(ctx, err)))
+	if err := f.fetch(ctx, src, a, into, &progressReporter{callback: progress}); err != nil {
+		return src.redact(fmt.Errorf("fetch artifact %s: %w", src, causeOr(ctx, err)))
 	}
 	return nil
 }
 
-func (f *Fetcher) fetch(ctx context.Context, src source, a cluster.Artifact, into Place, says *speaker) error {
+func (f *Fetcher) fetch(ctx context.Context, src source, a cluster.Artifact, into Place, progress *progressReporter) error {
 	root, err := os.OpenRoot(into.Root)
 	if err != nil {
 		return err
 	}
 	defer root.Close()
-	p, err := newPlacement(root, src, a, into)
+	p, err := newInstaller(root, src, a, into)
 	if err != nil {
-		return invalid{err}
+		return invalidError{err}
 	}
-	if p.done() {
+	if p.isInstalled() {
 		return nil
 	}
-	box, err := p.open()
+	staging, err := p.createStaging()
 	if err != nil {
 		return err
 	}
-	defer p.close(box)
-	if err := box.Mkdir(tree, 0o755); err != nil {
+	defer p.removeStaging(staging)
+	if err := staging.Mkdir(contentDir, 0o755); err != nil {
 		return err
 	}
-	if src.way == byGit {
-		err = f.clone(ctx, src, p, box, says)
+	if src.getter == getterGit {
+		err = f.clone(ctx, src, p, staging, progress)
 	} else {
-		err = f.download(ctx, src, box, says)
+		err = f.download(ctx, src, staging, progress)
 	}
 	if err == nil {
-		err = p.put(box, src)
+		err = p.install(staging, src)
 	}
 	if errors.Is(err, syscall.ENOSPC) {
-		return p.full(err)
+		return p.noSpaceError(err)
 	}
 	return err
 }
 
 // The names in the folder where an artifact is made.
 const (
-	raw  = "raw"  // the file as it came
-	tree = "tree" // the folder with what goes to the task
+	downloadFile = "raw"  // the file as it came
+	contentDir   = "tree" // the folder with what goes to the task
 )
 
 // download makes the files of what a web server has.
-func (f *Fetcher) download(ctx context.Context, src source, box *os.Root, says *speaker) error {
-	web := f.newWeb(src)
-	defer web.close()
-	if src.way == byS3 && strings.HasSuffix(src.url.Path, "/") {
-		return f.downloadBelow(ctx, web, src, box, says)
+func (f *Fetcher) download(ctx context.Context, src source, staging *os.Root, progress *progressReporter) error {
+	getter := f.newHTTPGetter(src)
+	defer getter.close()
+	if src.getter == getterS3 && strings.HasSuffix(src.url.Path, "/") {
+		return f.downloadPrefix(ctx, getter, src, staging, progress)
 	}
-	sum, err := web.wanted(ctx, src)
+	sum, err := getter.resolveChecksum(ctx, src)
 	if err != nil {
 		return err
 	}
-	file, err := box.OpenFile(raw, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
+	file, err := staging.OpenFile(downloadFile, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
 	defer file.Close()
-	err = web.get(ctx, src.url, src.headers, &careful{file: file, hasRoom: f.hasRoom}, f.config.MaxBytes, says.fetching(src.name))
-	if _, none := errors.AsType[missing](err); none && src.way == byS3 {
-		if below := f.downloadBelow(ctx, web, src, box, says); !errors.Is(below, errEmpty) {
+	err = getter.get(ctx, src.url, src.headers, &spaceCheckedWriter{file: file, checkFreeSpace: f.checkFreeSpace}, f.config.MaxBytes, progress.downloadProgress(src.name))
+	if _, notFound := errors.AsType[notFoundError](err); notFound && src.getter == getterS3 {
+		if below := f.downloadPrefix(ctx, getter, src, staging, progress); !errors.Is(below, errNoObjects) {
 			return below // it is a folder's name
 		}
 	}
 	if err != nil {
 		return err
 	}
-	if err := sum.check(ctx, file); err != nil {
+	if err := sum.verify(ctx, file); err != nil {
 		return err
 	}
 	if src.archive == "" {
-		return keep(box, file, src.name)
+		return stageFile(staging, file, src.name)
 	}
-	says.now("unpacking " + src.name)
-	into, err := box.OpenRoot(tree)
+	progress.report("unpacking " + src.name)
+	into, err := staging.OpenRoot(contentDir)
 	if err != nil {
 		return err
 	}
@@ -181,58 +181,58 @@ func (f *Fetcher) download(ctx context.Context, src source, box *os.Root, says *
 	return f.unpack(ctx, src, file, into)
 }
 
-// keep puts the file that came into the tree, under its name.
-func keep(box *os.Root, file *os.File, name string) error {
-	mode, err := modeOf(file)
+// stageFile puts the file that came into the tree, under its name.
+func stageFile(staging *os.Root, file *os.File, name string) error {
+	mode, err := guessMode(file)
 	if err != nil {
 		return err
 	}
 	if err := file.Chmod(mode); err != nil {
 		return err
 	}
-	return box.Rename(raw, tree+"/"+name)
+	return staging.Rename(downloadFile, contentDir+"/"+name)
 }
 
-// because is the reason why ctx ended, if that is what err comes from.
-func because(ctx context.Context, err error) error {
+// causeOr is the reason why ctx ended, if that is what err comes from.
+func causeOr(ctx context.Context, err error) error {
 	if cause := context.Cause(ctx); cause != nil {
 		return cause
 	}
 	return err
 }
 
-// speaker tells a person how far it is.
-type speaker struct {
-	say  func(text string)
-	last time.Time
+// progressReporter tells a person how far it is.
+type progressReporter struct {
+	callback func(text string)
+	last     time.Time
 }
 
-// now says something, unless something else was said within the last second.
-func (s *speaker) now(text string) {
-	if now := time.Now(); s.say != nil && now.Sub(s.last) >= time.Second {
-		s.last = now
-		s.say(text)
+// report says something, unless something else was said within the last second.
+func (p *progressReporter) report(text string) {
+	if now := time.Now(); p.callback != nil && now.Sub(p.last) >= time.Second {
+		p.last = now
+		p.callback(text)
 	}
 }
 
-// fetching tells how much of a file is there. Its result takes the bytes that have come, and those of the whole or -1.
-func (s *speaker) fetching(name string) func(have, all int64) {
+// downloadProgress tells how much of a file is there. Its result takes the bytes that have come, and those of the whole or -1.
+func (p *progressReporter) downloadProgress(name string) func(have, all int64) {
 	return func(have, all int64) {
-		if s.say != nil && time.Since(s.last) >= time.Second {
-			s.now("fetching " + name + ": " + amount(have, all))
+		if p.callback != nil && time.Since(p.last) >= time.Second {
+			p.report("fetching " + name + ": " + formatSize(have, all))
 		}
 	}
 }
 
-// amount is like "120 of 400 MB", or "120 MB" where the whole is not known, which is -1.
-func amount(have, all int64) string {
+// formatSize is like "120 of 400 MB", or "120 MB" where the whole is not known, which is -1.
+func formatSize(have, all int64) string {
 	unit, name, digits := 1e3, "KB", 0
-	switch most := max(have, all); {
-	case most < 1e3:
+	switch larger := max(have, all); {
+	case larger < 1e3:
 		unit, name = 1, "bytes"
-	case most >= 1e10:
+	case larger >= 1e10:
 		unit, name, digits = 1e9, "GB", 1
-	case most >= 1e6:
+	case larger >= 1e6:
 		unit, name = 1e6, "MB"
 	}
 	if all < 0 {

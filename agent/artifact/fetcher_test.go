@@ -26,26 +26,26 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// world is a server with files, and the directory of an allocation whose task is called web.
-type world struct {
-	t      *testing.T
-	server *httptest.Server
-	files  map[string][]byte // by path
-	asked  atomic.Int32      // how many requests came
-	config Config
-	place  Place
+// harness is a server with files, and the directory of an allocation whose task is called web.
+type harness struct {
+	t        *testing.T
+	server   *httptest.Server
+	files    map[string][]byte // by path
+	requests atomic.Int32      // how many requests came
+	config   Config
+	place    Place
 }
 
-func newWorld(t *testing.T) *world {
-	w := &world{t: t, files: map[string][]byte{}, place: Place{Root: t.TempDir(), Task: "web", UID: os.Getuid(), GID: os.Getgid()}}
+func newHarness(t *testing.T) *harness {
+	w := &harness{t: t, files: map[string][]byte{}, place: Place{Root: t.TempDir(), Task: "web", UID: os.Getuid(), GID: os.Getgid()}}
 	w.server = httptest.NewServer(w)
 	t.Cleanup(w.server.Close)
-	w.config.Allow = only(w.server)
+	w.config.Allow = allowOnly(w.server)
 	return w
 }
 
-// only permits the address of the test's own servers, and no other.
-func only(servers ...*httptest.Server) func(netip.AddrPort) error {
+// allowOnly permits the address of the test's own servers, and no other.
+func allowOnly(servers ...*httptest.Server) func(netip.AddrPort) error {
 	return func(a netip.AddrPort) error {
 		for _, s := range servers {
 			if s.Listener.Addr().String() == a.String() {
@@ -56,9 +56,9 @@ func only(servers ...*httptest.Server) func(netip.AddrPort) error {
 	}
 }
 
-func (w *world) ServeHTTP(to http.ResponseWriter, r *http.Request) {
-	w.asked.Add(1)
-	if file, there := w.files[r.URL.Path]; there {
+func (h *harness) ServeHTTP(to http.ResponseWriter, r *http.Request) {
+	h.requests.Add(1)
+	if file, there := h.files[r.URL.Path]; there {
 		to.Write(file)
 		return
 	}
@@ -66,60 +66,60 @@ func (w *world) ServeHTTP(to http.ResponseWriter, r *http.Request) {
 }
 
 // fetch fetches from the server's path, with options written like "checksum=…".
-func (w *world) fetch(path, mode, destination string, options ...string) error {
-	w.t.Helper()
-	a := cluster.Artifact{GetterSource: w.server.URL + path, GetterMode: mode, RelativeDest: destination, GetterOptions: map[string]string{}}
+func (h *harness) fetch(path, mode, destination string, options ...string) error {
+	h.t.Helper()
+	a := cluster.Artifact{GetterSource: h.server.URL + path, GetterMode: mode, RelativeDest: destination, GetterOptions: map[string]string{}}
 	for _, o := range options {
 		key, value, _ := strings.Cut(o, "=")
 		a.GetterOptions[key] = value
 	}
-	return New(w.config).Fetch(w.t.Context(), a, w.place, nil)
+	return New(h.config).Fetch(h.t.Context(), a, h.place, nil)
 }
 
-// expect compares the task's files, written like "local/a=content", with what is there. Folders that are empty count as nothing.
-func (w *world) expect(want ...string) {
-	w.t.Helper()
+// expectFiles compares the task's files, written like "local/a=content", with what is there. Folders that are empty count as nothing.
+func (h *harness) expectFiles(want ...string) {
+	h.t.Helper()
 	var have []string
-	err := filepath.WalkDir(w.place.Root, func(name string, e fs.DirEntry, err error) error {
+	err := filepath.WalkDir(h.place.Root, func(name string, e fs.DirEntry, err error) error {
 		if err != nil || e.IsDir() {
 			return err
 		}
-		name, _ = filepath.Rel(w.place.Root, name)
+		name, _ = filepath.Rel(h.place.Root, name)
 		if strings.HasPrefix(name, "web/private/") && strings.HasSuffix(name, ".json") {
 			return nil
 		}
 		if e.Type() == fs.ModeSymlink {
-			target, _ := os.Readlink(filepath.Join(w.place.Root, name))
+			target, _ := os.Readlink(filepath.Join(h.place.Root, name))
 			have = append(have, strings.TrimPrefix(name, "web/")+"->"+target)
 			return nil
 		}
-		text, err := os.ReadFile(filepath.Join(w.place.Root, name))
+		text, err := os.ReadFile(filepath.Join(h.place.Root, name))
 		have = append(have, strings.TrimPrefix(name, "web/")+"="+string(text))
 		return err
 	})
 	if err != nil {
-		w.t.Fatal(err)
+		h.t.Fatal(err)
 	}
 	slices.Sort(want)
 	slices.Sort(have)
 	if !slices.Equal(have, want) {
-		w.t.Errorf("there is\n%q, want\n%q", have, want)
+		h.t.Errorf("there is\n%q, want\n%q", have, want)
 	}
 }
 
-// refuse says that an attempt has to fail, and what a person has to read of it.
-func (w *world) refuse(err error, texts ...string) {
-	w.t.Helper()
+// expectError says that an attempt has to fail, and what a person has to read of it.
+func (h *harness) expectError(err error, texts ...string) {
+	h.t.Helper()
 	if err == nil {
-		w.t.Fatalf("no error, want one with %q", texts)
+		h.t.Fatalf("no error, want one with %q", texts)
 	}
 	for _, text := range texts {
 		if !strings.Contains(err.Error(), text) {
-			w.t.Errorf("%v\ndoes not say %q", err, text)
+			h.t.Errorf("%v\ndoes not say %q", err, text)
 		}
 	}
-	if left, _ := filepath.Glob(filepath.Join(w.place.Root, "web/private/*")); len(left) > 0 {
-		w.t.Errorf("the attempt left %q", left)
+	if left, _ := filepath.Glob(filepath.Join(h.place.Root, "web/private/*")); len(left) > 0 {
+		h.t.Errorf("the attempt left %q", left)
 	}
 }
 
@@ -170,7 +170,7 @@ func gzipped(text []byte) []byte {
 	return b.Bytes()
 }
 
-func TestFilesComeToTheirPlaces(t *testing.T) {
+func TestFetchInstallsAtDestination(t *testing.T) {
 	files := map[string][]byte{
 		"/conf.yml":       []byte("a: 1"),
 		"/tool-1.2.tgz":   gzipped(tarOf(t, tar.Header{Name: "tool-1.2/bin/tool", Uname: "#!", Mode: 0o755}, tar.Header{Name: "tool-1.2/README", Uname: "read"})),
@@ -204,7 +204,7 @@ func TestFilesComeToTheirPlaces(t *testing.T) {
 		"a sum without its kind":       {"/conf.yml", "any", "", fmt.Sprintf("checksum=%x", sha256.Sum256([]byte("a: 1"))), []string{"local/conf.yml=a: 1"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t)
+			w := newHarness(t)
 			w.files = files
 			var options []string
 			if c.options != "" {
@@ -213,21 +213,21 @@ func TestFilesComeToTheirPlaces(t *testing.T) {
 			if err := w.fetch(c.path, c.mode, c.destination, options...); err != nil {
 				t.Fatal(err)
 			}
-			w.expect(c.want...)
+			w.expectFiles(c.want...)
 		})
 	}
 }
 
-func TestWhatIsThereIsNotFetchedAnew(t *testing.T) {
-	w := newWorld(t)
+func TestInstalledArtifactIsNotFetchedAgain(t *testing.T) {
+	w := newHarness(t)
 	w.files["/a"] = []byte("1")
-	fetch := func(asked int32, options ...string) {
+	fetch := func(requests int32, options ...string) {
 		t.Helper()
 		if err := w.fetch("/a", "any", "", options...); err != nil {
 			t.Fatal(err)
 		}
-		if n := w.asked.Load(); n != asked {
-			t.Errorf("the server was asked %d times, want %d", n, asked)
+		if n := w.requests.Load(); n != requests {
+			t.Errorf("the server was asked %d times, want %d", n, requests)
 		}
 	}
 	fetch(1)
@@ -236,19 +236,19 @@ func TestWhatIsThereIsNotFetchedAnew(t *testing.T) {
 		t.Fatal(err)
 	}
 	fetch(1)
-	w.expect("local/a=the task's")
+	w.expectFiles("local/a=the task's")
 	fetch(2, "archive=false")
-	w.expect("local/a=1")
+	w.expectFiles("local/a=1")
 	if err := os.Remove(file); err != nil {
 		t.Fatal(err)
 	}
 	fetch(3, "archive=false")
-	w.expect("local/a=1")
+	w.expectFiles("local/a=1")
 }
 
-// TestSeveralOfOnePlaceDoNotReplaceOneAnother: each is fetched once, also if they go into one folder.
-func TestSeveralOfOnePlaceDoNotReplaceOneAnother(t *testing.T) {
-	w := newWorld(t)
+// TestSameURLWithDifferentQueriesIsTrackedSeparately: each is fetched once, also if they go into one folder.
+func TestSameURLWithDifferentQueriesIsTrackedSeparately(t *testing.T) {
+	w := newHarness(t)
 	w.files["/a"] = []byte("1")
 	for range 2 {
 		for _, query := range []string{"id=1", "id=2"} {
@@ -257,8 +257,8 @@ func TestSeveralOfOnePlaceDoNotReplaceOneAnother(t *testing.T) {
 			}
 		}
 	}
-	w.expect("local/id=1=1", "local/id=2=1")
-	if n := w.asked.Load(); n != 2 {
+	w.expectFiles("local/id=1=1", "local/id=2=1")
+	if n := w.requests.Load(); n != 2 {
 		t.Errorf("the server was asked %d times", n)
 	}
 
@@ -276,17 +276,17 @@ func TestSeveralOfOnePlaceDoNotReplaceOneAnother(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if n := w.asked.Load(); n != 2 {
+	if n := w.requests.Load(); n != 2 {
 		t.Errorf("after an upgrade the server was asked %d times", n)
 	}
 }
 
-func TestWrongFilesAreRefused(t *testing.T) {
-	w := newWorld(t)
+func TestInvalidArtifactsAreRejected(t *testing.T) {
+	w := newHarness(t)
 	w.files["/a"] = []byte("1")
-	w.refuse(w.fetch("/b", "any", ""), "(404 Not Found): check the URL")
-	w.refuse(w.fetch("/a", "any", "", "checksum=sha256:"+strings.Repeat("0", 64)), fmt.Sprintf("%x", sha256.Sum256([]byte("1"))), strings.Repeat("0", 64))
-	w.refuse(w.fetch("/a", "any", "../../x"), "escapes the allocation directory")
+	w.expectError(w.fetch("/b", "any", ""), "(404 Not Found): check the URL")
+	w.expectError(w.fetch("/a", "any", "", "checksum=sha256:"+strings.Repeat("0", 64)), fmt.Sprintf("%x", sha256.Sum256([]byte("1"))), strings.Repeat("0", 64))
+	w.expectError(w.fetch("/a", "any", "../../x"), "escapes the allocation directory")
 	for _, err := range []error{w.fetch("/", "any", ""), w.fetch("/a?checksum=x", "any", ""), w.fetch("/a", "any", "../../x")} {
 		if !errors.Is(err, ErrInvalid) {
 			t.Errorf("%v: another attempt would do no better", err)
@@ -297,12 +297,12 @@ func TestWrongFilesAreRefused(t *testing.T) {
 	}
 	w.config.MaxBytes = 3
 	w.files["/large"] = []byte("1234")
-	w.refuse(w.fetch("/large", "any", ""), "artifact size limit")
-	w.expect()
+	w.expectError(w.fetch("/large", "any", ""), "artifact size limit")
+	w.expectFiles()
 }
 
-func TestAServerThatStalls(t *testing.T) {
-	w := newWorld(t)
+func TestStalledServerTimesOut(t *testing.T) {
+	w := newHarness(t)
 	slow := httptest.NewServer(http.HandlerFunc(func(to http.ResponseWriter, r *http.Request) {
 		to.Header().Set("Content-Length", "100")
 		to.Write(make([]byte, 99))
@@ -310,18 +310,18 @@ func TestAServerThatStalls(t *testing.T) {
 		<-r.Context().Done()
 	}))
 	defer slow.Close()
-	w.config.Allow, w.config.Stall = only(slow), 5*time.Second // the first 99 bytes must arrive within it
+	w.config.Allow, w.config.Stall = allowOnly(slow), 5*time.Second // the first 99 bytes must arrive within it
 	err := New(w.config).Fetch(t.Context(), cluster.Artifact{GetterSource: slow.URL + "/a"}, w.place, nil)
-	w.refuse(err, "no data from the server for 5s, after 99 of 100 bytes")
+	w.expectError(err, "no data from the server for 5s, after 99 of 100 bytes")
 	w.config.Stall, w.config.Timeout = time.Minute, 50*time.Millisecond
 	err = New(w.config).Fetch(t.Context(), cluster.Artifact{GetterSource: slow.URL + "/a"}, w.place, nil)
-	w.refuse(err, "timed out after 50ms")
+	w.expectError(err, "timed out after 50ms")
 }
 
-func TestAFetchEndsWithItsContext(t *testing.T) {
-	w := newWorld(t)
+func TestFetchStopsOnContextCancel(t *testing.T) {
+	w := newHarness(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	err := New(w.config).Fetch(ctx, cluster.Artifact{GetterSource: w.server.URL + "/a"}, w.place, nil)
-	w.refuse(err, "context canceled")
+	w.expectError(err, "context canceled")
 }

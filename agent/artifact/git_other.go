@@ -4,6 +4,6 @@ package artifact
 
 import "os/exec"
 
-func asOther(int, int) (int, int, bool) { return 0, 0, false }
+func gitUser(int, int) (int, int, bool) { return 0, 0, false }
 
-func confine(*exec.Cmd, int, int) {}
+func restrictCommand(*exec.Cmd, int, int) {}

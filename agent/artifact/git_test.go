@@ -14,19 +14,19 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// repository is a repository with two commits: the first has the tag v1, the second is on the branch main, and next is a branch beside.
-type repository struct {
+// testRepo is a repository with two commits: the first has the tag v1, the second is on the branch main, and next is a branch beside.
+type testRepo struct {
 	dir     string // that has it, as shop.git
 	program string
 	first   string // the first commit
 }
 
-func newRepository(t *testing.T) *repository {
-	program, err := exec.LookPath("git")
+func newTestRepo(t *testing.T) *testRepo {
+	binary, err := exec.LookPath("git")
 	if err != nil {
 		t.Skip("needs git")
 	}
-	r := &repository{dir: t.TempDir(), program: program}
+	r := &testRepo{dir: t.TempDir(), program: binary}
 	work := filepath.Join(r.dir, "work")
 	write := func(name, text string) {
 		t.Helper()
@@ -55,7 +55,7 @@ func newRepository(t *testing.T) *repository {
 	return r
 }
 
-func (r *repository) git(t *testing.T, dir string, args ...string) string {
+func (r *testRepo) git(t *testing.T, dir string, args ...string) string {
 	t.Helper()
 	c := exec.Command(r.program, args...)
 	c.Dir = dir
@@ -68,7 +68,7 @@ func (r *repository) git(t *testing.T, dir string, args ...string) string {
 }
 
 // serve serves the repository to who has the given password, as hosts do; "" is everybody.
-func (r *repository) serve(t *testing.T, password string) *httptest.Server {
+func (r *testRepo) serve(t *testing.T, password string) *httptest.Server {
 	backend := &cgi.Handler{
 		Stderr: io.Discard,
 		Path:   filepath.Join(r.git(t, r.dir, "--exec-path"), "git-http-backend"),
@@ -92,10 +92,10 @@ func (r *repository) serve(t *testing.T, password string) *httptest.Server {
 	return server
 }
 
-// newGitWorld is a world whose directory other users reach, as they do a node's.
-func newGitWorld(t *testing.T, servers ...*httptest.Server) *world {
-	w := newWorld(t)
-	w.config.Allow = only(servers...)
+// newGitHarness is a world whose directory other users reach, as they do a node's.
+func newGitHarness(t *testing.T, servers ...*httptest.Server) *harness {
+	w := newHarness(t)
+	w.config.Allow = allowOnly(servers...)
 	for _, dir := range []string{w.place.Root, filepath.Dir(w.place.Root)} {
 		if err := os.Chmod(dir, 0o711); err != nil {
 			t.Fatal(err)
@@ -104,8 +104,8 @@ func newGitWorld(t *testing.T, servers ...*httptest.Server) *world {
 	return w
 }
 
-func TestRepositories(t *testing.T) {
-	r := newRepository(t)
+func TestGitFetch(t *testing.T) {
+	r := newTestRepo(t)
 	server := r.serve(t, "")
 	head := []string{"local/README=two", "local/conf/app.yml=a: 1", "local/left/out=not at all", "local/.gitattributes=left export-ignore\n"}
 	for name, c := range map[string]struct {
@@ -124,7 +124,7 @@ func TestRepositories(t *testing.T) {
 		"one that moved":        {"git::URL/old/shop.git", "", head},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newGitWorld(t, server)
+			w := newGitHarness(t, server)
 			a := cluster.Artifact{GetterSource: strings.ReplaceAll(c.source, "URL", server.URL), GetterOptions: map[string]string{}}
 			if c.ref != "" {
 				a.GetterOptions["ref"] = c.ref
@@ -132,15 +132,15 @@ func TestRepositories(t *testing.T) {
 			if err := New(w.config).Fetch(t.Context(), a, w.place, nil); err != nil {
 				t.Fatal(err)
 			}
-			w.expect(c.want...)
+			w.expectFiles(c.want...)
 		})
 	}
 }
 
-func TestRepositoriesThatAreNotGiven(t *testing.T) {
-	r := newRepository(t)
+func TestGitFetchErrors(t *testing.T) {
+	r := newTestRepo(t)
 	server, private := r.serve(t, ""), r.serve(t, "open sesame")
-	w := newGitWorld(t, server, private)
+	w := newGitHarness(t, server, private)
 	fetch := func(source string, options ...string) error {
 		a := cluster.Artifact{GetterSource: source, GetterOptions: map[string]string{}}
 		for _, o := range options {
@@ -149,17 +149,17 @@ func TestRepositoriesThatAreNotGiven(t *testing.T) {
 		}
 		return New(w.config).Fetch(t.Context(), a, w.place, nil)
 	}
-	w.refuse(fetch("git::"+server.URL+"/none.git"), "repository not found")
-	w.refuse(fetch("git::"+server.URL+"/shop.git", "ref=none"), "the repository has no branch, tag or commit none")
-	w.refuse(fetch("git::"+server.URL+"/shop.git", "ref=abcdef"), "the repository has no branch, tag or commit abcdef")
-	w.refuse(fetch("git::"+server.URL+"/shop.git", "ref=--upload-pack=x"), "is not a valid branch")
-	w.refuse(fetch("git::"+server.URL+"/shop.git", "checksum=md5:0"), "set ref to a commit")
-	w.refuse(fetch("git::"+private.URL+"/shop.git"), "repository not found", "or it is private (401", "USER:TOKEN@")
+	w.expectError(fetch("git::"+server.URL+"/none.git"), "repository not found")
+	w.expectError(fetch("git::"+server.URL+"/shop.git", "ref=none"), "the repository has no branch, tag or commit none")
+	w.expectError(fetch("git::"+server.URL+"/shop.git", "ref=abcdef"), "the repository has no branch, tag or commit abcdef")
+	w.expectError(fetch("git::"+server.URL+"/shop.git", "ref=--upload-pack=x"), "is not a valid branch")
+	w.expectError(fetch("git::"+server.URL+"/shop.git", "checksum=md5:0"), "set ref to a commit")
+	w.expectError(fetch("git::"+private.URL+"/shop.git"), "repository not found", "or it is private (401", "USER:TOKEN@")
 	with := strings.Replace(private.URL, "://", "://me:open%20sesame@", 1)
 	if err := fetch("git::" + with + "/shop.git//conf"); err != nil {
 		t.Error(err)
 	}
-	w.expect("local/app.yml=a: 1")
+	w.expectFiles("local/app.yml=a: 1")
 	if err := fetch("git::" + with + "/none.git"); err == nil || strings.Contains(err.Error(), "sesame") {
 		t.Errorf("%v: want an error without the password", err)
 	}
@@ -171,7 +171,7 @@ func TestRepositoriesThatAreNotGiven(t *testing.T) {
 
 // TestSubmodules: the branch parts has a submodule that is there, and one that is not, which matters only to who wants it.
 func TestSubmodules(t *testing.T) {
-	r := newRepository(t)
+	r := newTestRepo(t)
 	work := filepath.Join(r.dir, "work")
 	r.git(t, work, "checkout", "--quiet", "-b", "parts", "v1")
 	list := ""
@@ -187,14 +187,14 @@ func TestSubmodules(t *testing.T) {
 	r.git(t, work, "push", "--quiet", "../shop.git", "parts")
 
 	server := r.serve(t, "open sesame")
-	w := newGitWorld(t, server)
-	fetch := func(sub string) error {
+	w := newGitHarness(t, server)
+	fetch := func(subpath string) error {
 		address := strings.Replace(server.URL, "//", "//me:open%20sesame@", 1)
-		return New(w.config).Fetch(t.Context(), cluster.Artifact{GetterSource: "git::" + address + "/shop.git" + sub + "?ref=parts"}, w.place, nil)
+		return New(w.config).Fetch(t.Context(), cluster.Artifact{GetterSource: "git::" + address + "/shop.git" + subpath + "?ref=parts"}, w.place, nil)
 	}
-	w.refuse(fetch(""), "submodule gone, "+server.URL+"/gone.git: ", "repository not found")
+	w.expectError(fetch(""), "submodule gone, "+server.URL+"/gone.git: ", "repository not found")
 	if err := fetch("//deps"); err != nil {
 		t.Fatal(err)
 	}
-	w.expect("local/shop/README=one")
+	w.expectFiles("local/shop/README=one")
 }

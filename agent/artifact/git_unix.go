@@ -8,27 +8,27 @@ import (
 	"syscall"
 )
 
-// nobody is the user that owns nothing.
-const nobody = 65534
+// nobodyID is the user that owns nothing.
+const nobodyID = 65534
 
-// asOther is the user that git runs as, if this process may choose: the task's, or nobody where that is root.
-func asOther(uid, gid int) (int, int, bool) {
+// gitUser is the user that git runs as, if this process may choose: the task's, or nobody where that is root.
+func gitUser(uid, gid int) (int, int, bool) {
 	if os.Geteuid() != 0 {
 		return 0, 0, false
 	}
 	if uid <= 0 {
-		return nobody, nobody, true
+		return nobodyID, nobodyID, true
 	}
 	if gid <= 0 {
-		gid = nobody
+		gid = nobodyID
 	}
 	return uid, gid, true
 }
 
-// confine has a program run as that user, and ends it with all that it started.
-func confine(c *exec.Cmd, uid, gid int) {
+// restrictCommand has a program run as that user, and ends it with all that it started.
+func restrictCommand(c *exec.Cmd, uid, gid int) {
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	if uid, gid, other := asOther(uid, gid); other {
+	if uid, gid, switchUser := gitUser(uid, gid); switchUser {
 		c.SysProcAttr.Credential = &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}
 	}
 	c.Cancel = func() error { return syscall.Kill(-c.Process.Pid, syscall.SIGKILL) }

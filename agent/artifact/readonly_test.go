@@ -12,7 +12,7 @@ import (
 
 // Root ignores file modes, so this test detects a fault only as an ordinary user.
 func TestFetchIntoReadOnlyDirectory(t *testing.T) {
-	w := newWorld(t)
+	w := newHarness(t)
 	local := filepath.Join(w.place.Root, "web/local")
 	if err := errors.Join(os.MkdirAll(local+"/was-dir", 0o755), os.WriteFile(local+"/file", []byte("old"), 0o444), os.Chmod(local, 0o555)); err != nil {
 		t.Fatal(err)
@@ -27,7 +27,7 @@ func TestFetchIntoReadOnlyDirectory(t *testing.T) {
 	if err := errors.Join(w.fetch("/a.tar", "any", "local/"), w.fetch("/b", "any", "local/new/")); err != nil {
 		t.Fatal(err)
 	}
-	w.expect("local/file=1", "local/new/b=4", "local/read-only/file=3", "local/was-dir=2")
+	w.expectFiles("local/file=1", "local/new/b=4", "local/read-only/file=3", "local/was-dir=2")
 	if info, err := os.Stat(local); err != nil || info.Mode().Perm() != 0o555 {
 		t.Errorf("the destination did not keep mode 0555: %v, %v", info, err)
 	}
@@ -35,7 +35,7 @@ func TestFetchIntoReadOnlyDirectory(t *testing.T) {
 
 // An artifact for the secrets directory is staged inside that directory.
 func TestFetchIntoReadOnlySecretsDirectory(t *testing.T) {
-	w := newWorld(t)
+	w := newHarness(t)
 	secrets := filepath.Join(w.place.Root, "web/secrets")
 	if err := errors.Join(os.MkdirAll(secrets, 0o755), os.Chmod(secrets, 0o555)); err != nil {
 		t.Fatal(err)

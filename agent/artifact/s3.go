@@ -14,25 +14,25 @@ import (
 	"github.com/cluster/cluster/agent/bucket"
 )
 
-// newKeys are what signs the requests for a source; nil where nothing does.
-func newKeys(s source) *bucket.Keys {
+// s3Keys are what signs the requests for a source; nil where nothing does.
+func s3Keys(s source) *bucket.Keys {
 	id := s.options["aws_access_key_id"]
-	if s.way != byS3 || id == "" {
+	if s.getter != getterS3 || id == "" {
 		return nil
 	}
 	return &bucket.Keys{Host: s.url.Host, Region: s.options["region"], ID: id, Secret: s.options["aws_access_key_secret"], Token: s.options["aws_access_token"]}
 }
 
-// errEmpty is the end of a list that has nothing.
-var errEmpty = errors.New("no object with that name or prefix: check the URL")
+// errNoObjects is the end of a list that has nothing.
+var errNoObjects = errors.New("no object with that name or prefix: check the URL")
 
-// bucketOf parts the address of a folder into that of its bucket and how the names in the folder begin: "" for all of the bucket.
-func bucketOf(folder url.URL) (bucket url.URL, prefix string, err error) {
-	bucket = folder
-	if prefix = strings.Trim(folder.Path, "/"); prefix != "" {
+// splitBucketURL parts the address of a folder into that of its bucket and how the names in the folder begin: "" for all of the bucket.
+func splitBucketURL(dir url.URL) (bucket url.URL, prefix string, err error) {
+	bucket = dir
+	if prefix = strings.Trim(dir.Path, "/"); prefix != "" {
 		prefix += "/"
 	}
-	if host := folder.Hostname(); buckets().MatchString(host+"/") && !strings.HasPrefix(host, "s3") { // the host is the bucket
+	if host := dir.Hostname(); s3Host().MatchString(host+"/") && !strings.HasPrefix(host, "s3") { // the host is the bucket
 		bucket.Path = "/"
 		return bucket, prefix, nil
 	}
@@ -44,13 +44,13 @@ func bucketOf(folder url.URL) (bucket url.URL, prefix string, err error) {
 	return bucket, rest, nil
 }
 
-// downloadBelow makes a folder of all objects whose names begin with the address.
-func (f *Fetcher) downloadBelow(ctx context.Context, w *web, s source, box *os.Root, says *speaker) error {
-	place, prefix, err := bucketOf(*s.url)
+// downloadPrefix makes a folder of all objects whose names begin with the address.
+func (f *Fetcher) downloadPrefix(ctx context.Context, w *httpGetter, s source, staging *os.Root, progress *progressReporter) error {
+	bucketURL, prefix, err := splitBucketURL(*s.url)
 	if err != nil {
 		return err
 	}
-	into, err := box.OpenRoot(tree)
+	into, err := staging.OpenRoot(contentDir)
 	if err != nil {
 		return err
 	}
@@ -58,9 +58,9 @@ func (f *Fetcher) downloadBelow(ctx context.Context, w *web, s source, box *os.R
 	u := f.newUnpacker(ctx, f.config.MaxBytes, into)
 	left, next := f.config.MaxBytes, ""
 	for {
-		place.RawQuery = bucket.ListQuery(prefix, next)
+		bucketURL.RawQuery = bucket.ListQuery(prefix, next)
 		var list bytes.Buffer
-		if err := w.get(ctx, &place, s.headers, &list, bucket.MaxList, func(int64, int64) {}); err != nil {
+		if err := w.get(ctx, &bucketURL, s.headers, &list, bucket.MaxList, func(int64, int64) {}); err != nil {
 			return fmt.Errorf("list objects: %w", err)
 		}
 		var names []string
@@ -69,18 +69,18 @@ func (f *Fetcher) downloadBelow(ctx context.Context, w *web, s source, box *os.R
 			if !strings.HasPrefix(key, prefix) || strings.HasSuffix(key, "/") {
 				continue // a folder's own name, as some programs leave it
 			}
-			object := place
-			object.Path, object.RawQuery = strings.TrimSuffix(place.Path, "/")+"/"+key, ""
-			name, err := u.name(strings.TrimPrefix(key, prefix))
+			object := bucketURL
+			object.Path, object.RawQuery = strings.TrimSuffix(bucketURL.Path, "/")+"/"+key, ""
+			name, err := u.cleanName(strings.TrimPrefix(key, prefix))
 			if err != nil {
 				return err
 			}
-			tell, size := says.fetching(name), int64(0)
+			report, size := progress.downloadProgress(name), int64(0)
 			count := func(have, all int64) {
 				size = have
-				tell(have, all)
+				report(have, all)
 			}
-			if err := w.read(ctx, &object, s.headers, left, count, func(body io.Reader) error { return u.file(name, body, unsaid, time.Time{}) }); err != nil {
+			if err := w.stream(ctx, &object, s.headers, left, count, func(body io.Reader) error { return u.writeFile(name, body, modeUnspecified, time.Time{}) }); err != nil {
 				return fmt.Errorf("%s: %w", name, err)
 			}
 			left -= size
@@ -89,8 +89,8 @@ func (f *Fetcher) downloadBelow(ctx context.Context, w *web, s source, box *os.R
 			break
 		}
 	}
-	if u.files == u.maxFiles {
-		return errEmpty
+	if u.filesLeft == u.maxFiles {
+		return errNoObjects
 	}
 	return nil
 }

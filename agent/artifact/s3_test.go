@@ -49,12 +49,12 @@ func newBucket(t *testing.T, objects map[string]string) *httptest.Server {
 	return server
 }
 
-func TestBuckets(t *testing.T) {
+func TestS3Fetch(t *testing.T) {
 	server := newBucket(t, map[string]string{"a b+c.txt": "1", "conf/": "", "conf/a": "2", "conf/b/c": "3", "conf/d": "4", "conf/e": "5", "confused": "6", "bad/../../x": "7"})
-	var w *world
+	var w *harness
 	fetch := func(path, key string) error {
-		w = newWorld(t)
-		w.config.Allow = only(server)
+		w = newHarness(t)
+		w.config.Allow = allowOnly(server)
 		return New(w.config).Fetch(t.Context(), cluster.Artifact{GetterSource: "s3::" + server.URL + path, GetterOptions: map[string]string{"aws_access_key_id": key, "aws_access_key_secret": "open sesame"}}, w.place, nil)
 	}
 	below := []string{"local/a=2", "local/b/c=3", "local/d=4", "local/e=5"}
@@ -66,10 +66,10 @@ func TestBuckets(t *testing.T) {
 		if err := fetch(path, "K"); err != nil {
 			t.Errorf("%s: %v", path, err)
 		}
-		w.expect(want...)
+		w.expectFiles(want...)
 	}
-	w.refuse(fetch("/shop/conf", "other"), "denied access (403 Forbidden)", `region = "eu-west-1"`)
-	w.refuse(fetch("/shop/none", "K"), "file not found")
-	w.refuse(fetch("/shop/none/", "K"), "no object with that name")
-	w.refuse(fetch("/shop/bad/", "K"), "escapes the archive")
+	w.expectError(fetch("/shop/conf", "other"), "denied access (403 Forbidden)", `region = "eu-west-1"`)
+	w.expectError(fetch("/shop/none", "K"), "file not found")
+	w.expectError(fetch("/shop/none/", "K"), "no object with that name")
+	w.expectError(fetch("/shop/bad/", "K"), "escapes the archive")
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestSources has addresses as people write them: what is fetched, and which part of it.
-func TestSources(t *testing.T) {
+// TestParseSource has addresses as people write them: what is fetched, and which part of it.
+func TestParseSource(t *testing.T) {
 	for text, want := range map[string]string{
 		"https://releases.example.org/a_1.0.zip":                          "https https://releases.example.org/a_1.0.zip zip",
 		"https://example.org/a.tar.gz//a-*/bin":                           "https https://example.org/a.tar.gz tar.gz //a-*/bin",
@@ -47,11 +47,11 @@ func TestSources(t *testing.T) {
 		"git::https://me:open-sesame@example.org/a?checksum=md5:00112233": `! git does not support the option "checksum"`,
 		"https://me:open-sesame@exa mple.org/a":                           "! invalid character",
 	} {
-		s, err := parse(cluster.Artifact{GetterSource: text, GetterMode: "any"})
+		s, err := parseSource(cluster.Artifact{GetterSource: text, GetterMode: "any"})
 		if message, fails := strings.CutPrefix(want, "! "); fails {
 			if err == nil || !strings.Contains(err.Error(), message) {
 				t.Errorf("%s: %v, want an error with %q", text, err, message)
-			} else if strings.Contains(s.hide(err).Error()+s.String(), "sesame") {
+			} else if strings.Contains(s.redact(err).Error()+s.String(), "sesame") {
 				t.Errorf("%s: %v, %s shows a password", text, err, s)
 			}
 			continue
@@ -60,12 +60,12 @@ func TestSources(t *testing.T) {
 			t.Errorf("%s: %v", text, err)
 			continue
 		}
-		have := s.way + " " + s.url.String()
+		have := s.getter + " " + s.url.String()
 		if s.archive != "" {
 			have += " " + s.archive
 		}
-		if s.sub != "" {
-			have += " //" + s.sub
+		if s.subpath != "" {
+			have += " //" + s.subpath
 		}
 		if have != want {
 			t.Errorf("%s is\n%s, want\n%s", text, have, want)
@@ -73,7 +73,7 @@ func TestSources(t *testing.T) {
 	}
 }
 
-func TestFoldersOfBuckets(t *testing.T) {
+func TestS3PrefixURLs(t *testing.T) {
 	for text, want := range map[string]string{
 		"s3::https://s3.example.org/bucket/":       "/bucket ",
 		"s3::https://s3.example.org/bucket/a/b/":   "/bucket a/b/",
@@ -83,7 +83,7 @@ func TestFoldersOfBuckets(t *testing.T) {
 		"s3::https://s3.example.org/":              "!",
 		"s3::https://s3.eu-west-1.amazonaws.com//": "!",
 	} {
-		s, err := parse(cluster.Artifact{GetterSource: text})
+		s, err := parseSource(cluster.Artifact{GetterSource: text})
 		if want == "!" {
 			if err == nil || !strings.Contains(err.Error(), "has no bucket") {
 				t.Errorf("%s: %v", text, err)
@@ -94,26 +94,26 @@ func TestFoldersOfBuckets(t *testing.T) {
 			t.Errorf("%s: %v", text, err)
 			continue
 		}
-		if bucket, prefix, err := bucketOf(*s.url); err != nil || bucket.Path+" "+prefix != want {
+		if bucket, prefix, err := splitBucketURL(*s.url); err != nil || bucket.Path+" "+prefix != want {
 			t.Errorf("%s is %s %s, %v, want %s", text, bucket.Path, prefix, err, want)
 		}
 	}
 }
 
-func TestDestinations(t *testing.T) {
+func TestResolveDestination(t *testing.T) {
 	for written, want := range map[string]string{
 		"": "web/local", "local/a": "web/local/a", "/local/a/": "web/local/a", "./tmp/": "web/tmp", "../alloc/data": "alloc/data",
 		"/srv/1/alloc/data": "alloc/data", "/srv/1/web/local": "web/local", "/srv/12/a": "web/srv/12/a", "/srv/1/../2": "web/srv/2", "..": ".",
 		"../../tmp": "!", "../../../../../tmp": "!", "local/../../../x": "!",
 	} {
-		have, err := destination(Place{Root: "/srv/1", Task: "web"}, written)
+		have, err := resolveDestination(Place{Root: "/srv/1", Task: "web"}, written)
 		if want == "!" && err == nil || want != "!" && have != want {
 			t.Errorf("%q is %q, %v, want %q", written, have, err, want)
 		}
 	}
 }
 
-func TestFilesOfChecksums(t *testing.T) {
+func TestChecksumFileFormats(t *testing.T) {
 	sum, other := strings.Repeat("ab", 32), strings.Repeat("cd", 32)
 	for name, text := range map[string]string{
 		"as sha256sum prints":  other + "  b.zip\n" + sum + "  a.zip\n",
@@ -149,15 +149,15 @@ func FuzzSource(f *testing.F) {
 		f.Add(text, "archive", "false")
 	}
 	f.Fuzz(func(t *testing.T, text, option, value string) {
-		s, err := parse(cluster.Artifact{GetterSource: text, GetterOptions: map[string]string{option: value}})
+		s, err := parseSource(cluster.Artifact{GetterSource: text, GetterOptions: map[string]string{option: value}})
 		if err != nil {
 			return
 		}
-		if s.url.Host == "" || s.way != byGit && (s.name == "" || s.name == "." || s.name == ".." || strings.Contains(s.name, "/")) {
+		if s.url.Host == "" || s.getter != getterGit && (s.name == "" || s.name == "." || s.name == ".." || strings.Contains(s.name, "/")) {
 			t.Errorf("%q: host %q, name %q", text, s.url.Host, s.name)
 		}
-		if strings.HasPrefix(s.sub, "/") || strings.HasPrefix(s.sub, "..") && (len(s.sub) == 2 || s.sub[2] == '/') {
-			t.Errorf("%q: the part %q is outside", text, s.sub)
+		if strings.HasPrefix(s.subpath, "/") || strings.HasPrefix(s.subpath, "..") && (len(s.subpath) == 2 || s.subpath[2] == '/') {
+			t.Errorf("%q: the part %q is outside", text, s.subpath)
 		}
 	})
 }

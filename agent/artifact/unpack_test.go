@@ -22,8 +22,8 @@ import (
 // bzipped is a tar with the file a, which says 1, packed by bzip2: the library only reads what that packs.
 const bzipped = "QlpoOTFBWSZTWRGgSysAAG/7hMmAAEBgAGWAAADgAJ4AAACACCAAVDSNNAA0NBFTSaNNA00GPr2nNENqKicy4qZWrQ3kqEBKMQRNW5kHtmqhLnEwurDoVONAMyERAfF3JFOFCQEaBLKw"
 
-func TestArchivesOfEachKind(t *testing.T) {
-	w := newWorld(t)
+func TestUnpackEveryArchiveType(t *testing.T) {
+	w := newHarness(t)
 	plain := tarOf(t, tar.Header{Name: "a", Uname: "1"})
 	pack := func(to func(io.Writer) (io.WriteCloser, error)) []byte {
 		var b bytes.Buffer
@@ -44,8 +44,8 @@ func TestArchivesOfEachKind(t *testing.T) {
 		"xz":  pack(func(to io.Writer) (io.WriteCloser, error) { return xz.NewWriter(to) }),
 		"zst": pack(func(to io.Writer) (io.WriteCloser, error) { return zstd.NewWriter(to) }),
 	}
-	for _, kind := range kinds {
-		codec, isTar := packing(kind)
+	for _, kind := range archiveTypes {
+		codec, isTar := splitArchiveType(kind)
 		if !isTar {
 			continue
 		}
@@ -58,7 +58,7 @@ func TestArchivesOfEachKind(t *testing.T) {
 	}
 }
 
-func TestWhatArchivesMayHave(t *testing.T) {
+func TestArchiveEntryValidation(t *testing.T) {
 	file := func(name, text string) tar.Header { return tar.Header{Name: name, Uname: text} }
 	link := func(name, to string) tar.Header {
 		return tar.Header{Name: name, Linkname: to, Typeflag: tar.TypeSymlink}
@@ -99,35 +99,35 @@ func TestWhatArchivesMayHave(t *testing.T) {
 		"much":                        {[]tar.Header{file("a", strings.Repeat("0", 800)), file("b", strings.Repeat("0", 300))}, "!unpacked size exceeds the limit of 1 KB"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t)
+			w := newHarness(t)
 			w.config.MaxFiles, w.config.MaxUnpacked = 20, 1000
 			w.files["/x.tar"] = tarOf(t, c.entries...)
 			err := w.fetch("/x.tar", "any", "")
 			if text, fails := strings.CutPrefix(c.want, "!"); fails {
-				w.refuse(err, text, `archive = "false"`)
-				w.expect()
+				w.expectError(err, text, `archive = "false"`)
+				w.expectFiles()
 				return
 			}
 			if err != nil {
 				t.Fatal(err)
 			}
-			w.expect(strings.Fields(c.want)...)
+			w.expectFiles(strings.Fields(c.want)...)
 		})
 	}
 }
 
-// TestABombEndsQuickly: a tar of a few bytes whose only file is a hole of an exabyte, headers without end, and a zip with a list of files that is longer
+// TestDecompressionBombIsRejected: a tar of a few bytes whose only file is a hole of an exabyte, headers without end, and a zip with a list of files that is longer
 // than it may be.
-func TestABombEndsQuickly(t *testing.T) {
-	w := newWorld(t)
+func TestDecompressionBombIsRejected(t *testing.T) {
+	w := newHarness(t)
 	w.config.MaxFiles, w.config.MaxUnpacked = 20, 1000
 	w.files["/zeros.gz"] = gzipped(make([]byte, 1<<20))
-	w.refuse(w.fetch("/zeros.gz", "any", ""), "unpacked size exceeds the limit of 1 KB")
+	w.expectError(w.fetch("/zeros.gz", "any", ""), "unpacked size exceeds the limit of 1 KB")
 
 	hole := tar.Header{Typeflag: tar.TypeReg, Name: "hole", Mode: 0o644, PAXRecords: map[string]string{
 		"GNU.sparse.major": "0", "GNU.sparse.minor": "1", "GNU.sparse.size": "1000000000000000000", "GNU.sparse.numblocks": "1", "GNU.sparse.map": "0,0"}}
-	w.files["/hole.tar"] = sparse(hole)
-	w.refuse(w.fetch("/hole.tar", "any", ""), "unpacked size exceeds the limit of 1 KB")
+	w.files["/hole.tar"] = sparseTar(hole)
+	w.expectError(w.fetch("/hole.tar", "any", ""), "unpacked size exceeds the limit of 1 KB")
 
 	var b bytes.Buffer
 	archive := zip.NewWriter(&b)
@@ -136,11 +136,11 @@ func TestABombEndsQuickly(t *testing.T) {
 	}
 	archive.Close()
 	w.files["/list.zip"] = b.Bytes()
-	w.refuse(w.fetch("/list.zip", "any", ""), "more than 20 files and directories")
+	w.expectError(w.fetch("/list.zip", "any", ""), "more than 20 files and directories")
 }
 
-// sparse is a tar with one header, whose records the library for writing does not take.
-func sparse(h tar.Header) []byte {
+// sparseTar is a tar with one header, whose records the library for writing does not take.
+func sparseTar(h tar.Header) []byte {
 	var records strings.Builder
 	for key, value := range h.PAXRecords {
 		text := " " + key + "=" + value + "\n"
@@ -169,20 +169,20 @@ func sparse(h tar.Header) []byte {
 	return append(append(out, block('0', 0)...), make([]byte, 1024)...)
 }
 
-func TestFilesThatAreNoArchives(t *testing.T) {
-	w := newWorld(t)
+func TestInvalidArchivesAreExplained(t *testing.T) {
+	w := newHarness(t)
 	whole := gzipped(tarOf(t, tar.Header{Name: "a", Uname: "1"}))
 	w.files["/page.tgz"] = []byte("\n<!DOCTYPE html><title>Sign in</title>")
 	w.files["/half.tgz"] = whole[:len(whole)-20]
 	w.files["/empty.zip"] = nil
-	w.refuse(w.fetch("/page.tgz", "any", ""), "the server returned a web page instead")
-	w.refuse(w.fetch("/half.tgz", "any", ""), "not a valid tgz archive")
-	w.refuse(w.fetch("/empty.zip", "any", ""), "not a valid zip archive")
-	w.expect()
+	w.expectError(w.fetch("/page.tgz", "any", ""), "the server returned a web page instead")
+	w.expectError(w.fetch("/half.tgz", "any", ""), "not a valid tgz archive")
+	w.expectError(w.fetch("/empty.zip", "any", ""), "not a valid zip archive")
+	w.expectFiles()
 }
 
 func TestPermissions(t *testing.T) {
-	w := newWorld(t)
+	w := newHarness(t)
 	dir := tar.Header{Name: "keys", Mode: 0o500, Typeflag: tar.TypeDir}
 	w.files["/x.tar"] = tarOf(t, dir, tar.Header{Name: "run", Mode: 0o6777}, tar.Header{Name: "keys/a", Mode: 0o600}, tar.Header{Name: "caf\xe9/a"})
 	w.files["/y.zip"] = zipOf(t, map[string]string{"zipped": "\x7fELF…", "zipped.txt": "…"})
@@ -213,19 +213,19 @@ func FuzzUnpack(f *testing.F) {
 	f.Add("zst", []byte("\x28\xb5\x2f\xfd"))
 	f.Add("bz2", []byte("BZh9"))
 	f.Fuzz(func(t *testing.T, kind string, content []byte) {
-		if !slices.Contains(kinds, kind) {
+		if !slices.Contains(archiveTypes, kind) {
 			return
 		}
-		around := t.TempDir()
-		if err := os.Mkdir(filepath.Join(around, "in"), 0o755); err != nil {
+		parent := t.TempDir()
+		if err := os.Mkdir(filepath.Join(parent, "in"), 0o755); err != nil {
 			t.Fatal(err)
 		}
-		into, err := os.OpenRoot(filepath.Join(around, "in"))
+		into, err := os.OpenRoot(filepath.Join(parent, "in"))
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer into.Close()
-		file, err := os.Create(filepath.Join(around, "raw"))
+		file, err := os.Create(filepath.Join(parent, "raw"))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -233,7 +233,7 @@ func FuzzUnpack(f *testing.F) {
 		file.Write(content)
 		fetcher := New(Config{MaxUnpacked: 1 << 16, MaxFiles: 50})
 		fetcher.unpack(t.Context(), source{name: "x", archive: kind}, file, into)
-		if entries, _ := os.ReadDir(around); len(entries) != 2 {
+		if entries, _ := os.ReadDir(parent); len(entries) != 2 {
 			t.Errorf("outside there are %v", entries)
 		}
 		var bytes, files int64

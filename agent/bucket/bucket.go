@@ -23,14 +23,14 @@ import (
 const (
 	// partSize is how large the parts are in which a large file is sent. There may be maxParts, so later ones are larger.
 	partSize, maxParts = 16 << 20, 10_000
-	// doubling is after how many parts they become twice as large.
-	doubling = 1000
-	// attempts is how often a request is sent that a store could not answer.
-	attempts = 4
-	// stall is how long a store may say nothing.
-	stall = time.Minute
-	// maxAnswer is how much is read of what a store says about a request.
-	maxAnswer = 64 << 10
+	// partsPerDoubling is after how many parts they become twice as large.
+	partsPerDoubling = 1000
+	// maxAttempts is how often a request is sent that a store could not answer.
+	maxAttempts = 4
+	// stallTimeout is how long a store may say nothing.
+	stallTimeout = time.Minute
+	// maxResponseBytes is how much is read of what a store says about a request.
+	maxResponseBytes = 64 << 10
 )
 
 // Config says where a bucket is, and who asks.
@@ -45,11 +45,11 @@ type Config struct {
 
 // Bucket is a bucket. It may be used concurrently.
 type Bucket struct {
-	name    string
-	address url.URL
-	keys    *Keys
-	client  *http.Client
-	rest    time.Duration // before a request is sent again, the first time
+	name       string
+	address    url.URL
+	keys       *Keys
+	client     *http.Client
+	retryDelay time.Duration // before a request is sent again, the first time
 }
 
 // Open checks the configuration; it does not connect.
@@ -57,8 +57,8 @@ func Open(c Config) (*Bucket, error) {
 	if strings.Trim(c.Name, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_") != "" || c.Name == "" {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "open bucket %.100q: expected s3://BUCKET/PREFIX", c.Name)
 	}
-	b := &Bucket{name: c.Name, rest: 500 * time.Millisecond, client: &http.Client{
-		Transport:     &http.Transport{Proxy: http.ProxyFromEnvironment, DisableCompression: true, IdleConnTimeout: stall, MaxIdleConnsPerHost: 2},
+	b := &Bucket{name: c.Name, retryDelay: 500 * time.Millisecond, client: &http.Client{
+		Transport:     &http.Transport{Proxy: http.ProxyFromEnvironment, DisableCompression: true, IdleConnTimeout: stallTimeout, MaxIdleConnsPerHost: 2},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, // a signature is for one host
 	}}
 	if c.Endpoint == "" {
@@ -87,22 +87,22 @@ func (b *Bucket) Close() { b.client.CloseIdleConnections() }
 
 // Get reads a file as it comes; CodeNotFound if there is none. The caller closes it.
 func (b *Bucket) Get(ctx context.Context, name string) (io.ReadCloser, error) {
-	answer, err := b.ask(ctx, http.MethodGet, name, "", nil)
+	resp, err := b.doWithRetry(ctx, http.MethodGet, name, "", nil)
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", name, err)
 	}
-	return answer.Body, nil
+	return resp.Body, nil
 }
 
 // Names are those that begin with prefix, in order.
 func (b *Bucket) Names(ctx context.Context, prefix string) (all []string, err error) {
 	for next := ""; ; {
-		answer, err := b.ask(ctx, http.MethodGet, "", ListQuery(prefix, next), nil)
+		resp, err := b.doWithRetry(ctx, http.MethodGet, "", ListQuery(prefix, next), nil)
 		if err != nil {
 			return nil, fmt.Errorf("list: %w", err)
 		}
-		text, err := io.ReadAll(io.LimitReader(answer.Body, MaxList))
-		answer.Body.Close()
+		text, err := io.ReadAll(io.LimitReader(resp.Body, MaxList))
+		resp.Body.Close()
 		if err != nil {
 			return nil, fmt.Errorf("list: %w", err)
 		}
@@ -128,7 +128,7 @@ type Upload struct {
 	bucket *Bucket
 	name   string
 	id     string // "" as long as one request may do for all
-	tags   []string
+	etags  []string
 	part   []byte
 }
 
@@ -143,7 +143,7 @@ func (u *Upload) Write(p []byte) (n int, err error) {
 		some := min(len(p), cap(u.part)-len(u.part))
 		u.part, p, n = append(u.part, p[:some]...), p[some:], n+some
 		if len(u.part) == cap(u.part) {
-			if err := u.send(); err != nil {
+			if err := u.sendPart(); err != nil {
 				return n, fmt.Errorf("write %s: %w", u.name, err)
 			}
 		}
@@ -152,31 +152,31 @@ func (u *Upload) Write(p []byte) (n int, err error) {
 }
 
 var (
-	uploadID   = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`<UploadId>([^<]+)</UploadId>`) })
-	complained = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`<Error>(?s:.*)<Message>([^<]*)</Message>`) })
+	uploadIDPattern     = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`<UploadId>([^<]+)</UploadId>`) })
+	errorMessagePattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`<Error>(?s:.*)<Message>([^<]*)</Message>`) })
 )
 
-// send sends the part that is full.
-func (u *Upload) send() error {
+// sendPart sends the part that is full.
+func (u *Upload) sendPart() error {
 	if u.id == "" {
-		text, err := u.bucket.talk(u.ctx, http.MethodPost, u.name, "uploads=", nil)
+		text, err := u.bucket.doText(u.ctx, http.MethodPost, u.name, "uploads=", nil)
 		if err != nil {
 			return err
 		}
-		found := uploadID().FindStringSubmatch(text)
+		found := uploadIDPattern().FindStringSubmatch(text)
 		if found == nil {
 			return errors.New("the object store does not support multipart uploads")
 		}
 		u.id = found[1]
 	}
-	query := fmt.Sprintf("partNumber=%d&uploadId=%s", len(u.tags)+1, Escape(u.id, false))
-	answer, err := u.bucket.ask(u.ctx, http.MethodPut, u.name, query, u.part)
+	query := fmt.Sprintf("partNumber=%d&uploadId=%s", len(u.etags)+1, Escape(u.id, false))
+	resp, err := u.bucket.doWithRetry(u.ctx, http.MethodPut, u.name, query, u.part)
 	if err != nil {
 		return err
 	}
-	answer.Body.Close()
-	u.tags = append(u.tags, answer.Header.Get("ETag"))
-	if u.part = u.part[:0]; len(u.tags)%doubling == 0 {
+	resp.Body.Close()
+	u.etags = append(u.etags, resp.Header.Get("ETag"))
+	if u.part = u.part[:0]; len(u.etags)%partsPerDoubling == 0 {
 		u.part = make([]byte, 0, 2*cap(u.part))
 	}
 	return nil
@@ -191,18 +191,18 @@ func (u *Upload) Close() error {
 		return nil
 	}
 	if len(u.part) > 0 {
-		if err := u.send(); err != nil {
+		if err := u.sendPart(); err != nil {
 			return fmt.Errorf("write %s: %w", u.name, err)
 		}
 	}
 	var list strings.Builder
 	list.WriteString("<CompleteMultipartUpload>")
-	for i, tag := range u.tags {
+	for i, tag := range u.etags {
 		fmt.Fprintf(&list, "<Part><PartNumber>%d</PartNumber><ETag>%s</ETag></Part>", i+1, strings.ReplaceAll(tag, `"`, "&quot;"))
 	}
 	list.WriteString("</CompleteMultipartUpload>")
-	text, err := u.bucket.talk(u.ctx, http.MethodPost, u.name, "uploadId="+Escape(u.id, false), []byte(list.String()))
-	if found := complained().FindStringSubmatch(text); err == nil && found != nil { // which it may say after it began to answer
+	text, err := u.bucket.doText(u.ctx, http.MethodPost, u.name, "uploadId="+Escape(u.id, false), []byte(list.String()))
+	if found := errorMessagePattern().FindStringSubmatch(text); err == nil && found != nil { // which it may say after it began to answer
 		err = fmt.Errorf("the object store returned: %.200s", found[1])
 	}
 	if err != nil {
@@ -214,7 +214,7 @@ func (u *Upload) Close() error {
 // Abort forgets what was sent. After Close it does nothing that matters.
 func (u *Upload) Abort() {
 	if u.id != "" {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(u.ctx), stall)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(u.ctx), stallTimeout)
 		defer cancel()
 		_ = u.bucket.do(ctx, http.MethodDelete, u.name, "uploadId="+Escape(u.id, false), nil) // the store forgets it by itself, in time
 	}
@@ -222,40 +222,40 @@ func (u *Upload) Abort() {
 
 // do is ask for requests whose answer says nothing.
 func (b *Bucket) do(ctx context.Context, method, name, query string, body []byte) error {
-	_, err := b.talk(ctx, method, name, query, body)
+	_, err := b.doText(ctx, method, name, query, body)
 	return err
 }
 
-// talk is ask for requests whose answer is a short text.
-func (b *Bucket) talk(ctx context.Context, method, name, query string, body []byte) (string, error) {
-	answer, err := b.ask(ctx, method, name, query, body)
+// doText is ask for requests whose answer is a short text.
+func (b *Bucket) doText(ctx context.Context, method, name, query string, body []byte) (string, error) {
+	resp, err := b.doWithRetry(ctx, method, name, query, body)
 	if err != nil {
 		return "", err
 	}
-	defer answer.Body.Close()
-	text, err := io.ReadAll(io.LimitReader(answer.Body, maxAnswer))
+	defer resp.Body.Close()
+	text, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
 	return string(text), err
 }
 
-// ask sends a request, again if the store cannot answer now. The answer is one of success, and the caller closes its body.
-func (b *Bucket) ask(ctx context.Context, method, name, query string, body []byte) (*http.Response, error) {
-	for attempt, rest := 1, b.rest; ; attempt, rest = attempt+1, 2*rest {
-		answer, again, err := b.once(ctx, method, name, query, body)
-		if err == nil || !again || attempt == attempts || ctx.Err() != nil {
-			return answer, err
+// doWithRetry sends a request, again if the store cannot answer now. The answer is one of success, and the caller closes its body.
+func (b *Bucket) doWithRetry(ctx context.Context, method, name, query string, body []byte) (*http.Response, error) {
+	for attempt, delay := 1, b.retryDelay; ; attempt, delay = attempt+1, 2*delay {
+		resp, retryable, err := b.doOnce(ctx, method, name, query, body)
+		if err == nil || !retryable || attempt == maxAttempts || ctx.Err() != nil {
+			return resp, err
 		}
 		select {
-		case <-time.After(rest):
+		case <-time.After(delay):
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
 		}
 	}
 }
 
-// once sends a request, and reports whether another attempt may do better.
-func (b *Bucket) once(ctx context.Context, method, name, query string, body []byte) (answer *http.Response, again bool, err error) {
+// doOnce sends a request, and reports whether another attempt may do better.
+func (b *Bucket) doOnce(ctx context.Context, method, name, query string, body []byte) (resp *http.Response, retryable bool, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	watch := &watched{timer: time.AfterFunc(stall, func() { cancel(errStalled) }), cancel: cancel}
+	guard := &stallReader{timer: time.AfterFunc(stallTimeout, func() { cancel(errStalled) }), cancel: cancel}
 	address := b.address
 	if name != "" {
 		address.Path = strings.TrimSuffix(address.Path, "/") + "/" + name
@@ -264,87 +264,87 @@ func (b *Bucket) once(ctx context.Context, method, name, query string, body []by
 		address.Path = "/"
 	}
 	address.RawQuery = query
-	watch.ReadCloser = io.NopCloser(bytes.NewReader(body))
+	guard.ReadCloser = io.NopCloser(bytes.NewReader(body))
 	request, err := http.NewRequestWithContext(ctx, method, address.String(), http.NoBody)
 	if err != nil {
-		watch.Close()
+		guard.Close()
 		return nil, false, err
 	}
 	if len(body) > 0 {
 		sum := sha256.Sum256(body)
-		request.Body, request.ContentLength = sending{watch}, int64(len(body))
-		request.Header.Set(headerSum, hex.EncodeToString(sum[:]))
+		request.Body, request.ContentLength = requestBody{guard}, int64(len(body))
+		request.Header.Set(contentHashHeader, hex.EncodeToString(sum[:]))
 	}
 	request.Header.Set("User-Agent", "cluster")
 	b.keys.Sign(request, time.Now())
-	answer, err = b.client.Do(request)
+	resp, err = b.client.Do(request)
 	if err != nil {
 		if cause := context.Cause(ctx); cause != nil {
 			err = cause
 		}
-		watch.Close()
+		guard.Close()
 		if e, ok := errors.AsType[*url.Error](err); ok {
 			err = e.Err // without the address, which has the query
 		}
 		return nil, true, cluster.Errorf(cluster.CodeUnavailable, "request to %s: %w", b.address.Host, err)
 	}
-	if answer.StatusCode >= http.StatusOK && answer.StatusCode < http.StatusMultipleChoices {
-		answer.Body = &watched{ReadCloser: answer.Body, timer: watch.timer, cancel: cancel}
-		return answer, false, nil
+	if resp.StatusCode >= http.StatusOK && resp.StatusCode < http.StatusMultipleChoices {
+		resp.Body = &stallReader{ReadCloser: resp.Body, timer: guard.timer, cancel: cancel}
+		return resp, false, nil
 	}
-	defer watch.Close()
-	defer answer.Body.Close()
-	text, _ := io.ReadAll(io.LimitReader(answer.Body, maxAnswer))
-	return nil, answer.StatusCode >= http.StatusInternalServerError || answer.StatusCode == http.StatusTooManyRequests, b.refused(answer, string(text))
+	defer guard.Close()
+	defer resp.Body.Close()
+	text, _ := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
+	return nil, resp.StatusCode >= http.StatusInternalServerError || resp.StatusCode == http.StatusTooManyRequests, b.responseError(resp, string(text))
 }
 
-// refused says what a person can do about an answer of the store.
-func (b *Bucket) refused(answer *http.Response, text string) error {
-	said := answer.Status
-	if found := complained().FindStringSubmatch(text); found != nil {
-		said = fmt.Sprintf("%.200s (%s)", strings.TrimSuffix(found[1], "."), said)
+// responseError says what a person can do about an answer of the store.
+func (b *Bucket) responseError(resp *http.Response, text string) error {
+	message := resp.Status
+	if found := errorMessagePattern().FindStringSubmatch(text); found != nil {
+		message = fmt.Sprintf("%.200s (%s)", strings.TrimSuffix(found[1], "."), message)
 	}
-	if region := answer.Header.Get("X-Amz-Bucket-Region"); region != "" && (b.keys == nil || region != cmp.Or(b.keys.Region, Region(b.address.Hostname()))) {
-		return cluster.Errorf(cluster.CodeRejected, "bucket %s is in region %s: set AWS_REGION=%[2]s (%s)", b.name, region, said)
+	if region := resp.Header.Get("X-Amz-Bucket-Region"); region != "" && (b.keys == nil || region != cmp.Or(b.keys.Region, Region(b.address.Hostname()))) {
+		return cluster.Errorf(cluster.CodeRejected, "bucket %s is in region %s: set AWS_REGION=%[2]s (%s)", b.name, region, message)
 	}
-	switch answer.StatusCode {
+	switch resp.StatusCode {
 	case http.StatusNotFound:
-		return cluster.Errorf(cluster.CodeNotFound, "object or bucket not found on %s: %s", b.address.Host, said)
+		return cluster.Errorf(cluster.CodeNotFound, "object or bucket not found on %s: %s", b.address.Host, message)
 	case http.StatusUnauthorized, http.StatusForbidden:
 		if b.keys == nil {
-			return cluster.Errorf(cluster.CodeForbidden, "%s requires credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY (%s)", b.address.Host, said)
+			return cluster.Errorf(cluster.CodeForbidden, "%s requires credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY (%s)", b.address.Host, message)
 		}
-		return cluster.Errorf(cluster.CodeForbidden, "%s denied access to key %s: %s", b.address.Host, b.keys.ID, said)
+		return cluster.Errorf(cluster.CodeForbidden, "%s denied access to key %s: %s", b.address.Host, b.keys.ID, message)
 	}
-	return cluster.Errorf(cluster.CodeUnavailable, "%s returned: %s", b.address.Host, said)
+	return cluster.Errorf(cluster.CodeUnavailable, "%s returned: %s", b.address.Host, message)
 }
 
-var errStalled = fmt.Errorf("no response for %s", stall)
+var errStalled = fmt.Errorf("no response for %s", stallTimeout)
 
-// watched is a body that ends when nothing of it moves for too long.
-type watched struct {
+// stallReader is a body that ends when nothing of it moves for too long.
+type stallReader struct {
 	io.ReadCloser
 	timer  *time.Timer
 	cancel context.CancelCauseFunc
 }
 
-func (w *watched) Read(p []byte) (int, error) {
-	n, err := w.ReadCloser.Read(p)
+func (r *stallReader) Read(p []byte) (int, error) {
+	n, err := r.ReadCloser.Read(p)
 	if n > 0 {
-		w.timer.Reset(stall)
+		r.timer.Reset(stallTimeout)
 	}
 	return n, err
 }
 
 // Close ends the request, too.
-func (w *watched) Close() error {
-	w.timer.Stop()
-	err := w.ReadCloser.Close()
-	w.cancel(nil)
+func (r *stallReader) Close() error {
+	r.timer.Stop()
+	err := r.ReadCloser.Close()
+	r.cancel(nil)
 	return err
 }
 
-// sending is a watched body that is sent: its end is not that of the request.
-type sending struct{ *watched }
+// requestBody is a watched body that is sent: its end is not that of the request.
+type requestBody struct{ *stallReader }
 
-func (s sending) Close() error { return nil }
+func (b requestBody) Close() error { return nil }

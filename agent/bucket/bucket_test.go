@@ -23,7 +23,7 @@ func open(t *testing.T, s *buckettest.Server, secret string) *bucket.Bucket {
 	return b
 }
 
-func TestFilesOfAnySize(t *testing.T) {
+func TestUploadAndDownloadAnySize(t *testing.T) {
 	s := buckettest.New(t)
 	b := open(t, s, buckettest.Secret)
 	large := bytes.Repeat([]byte("0123456789abcdef"), 35<<20/16) // three parts
@@ -59,22 +59,22 @@ func TestFilesOfAnySize(t *testing.T) {
 	}
 }
 
-func TestAStoreThatIsBusyIsAskedAgain(t *testing.T) {
+func TestBusyStoreIsRetried(t *testing.T) {
 	s := buckettest.New(t)
 	b := open(t, s, buckettest.Secret)
-	var asked atomic.Int32
+	var requests atomic.Int32
 	s.Refuse(func(*http.Request) int {
-		if asked.Add(1) == 1 {
+		if requests.Add(1) == 1 {
 			return http.StatusServiceUnavailable
 		}
 		return 0
 	})
-	if err := b.Create(t.Context(), "x").Close(); err != nil || asked.Load() != 2 {
-		t.Errorf("after %d requests: %v", asked.Load(), err)
+	if err := b.Create(t.Context(), "x").Close(); err != nil || requests.Load() != 2 {
+		t.Errorf("after %d requests: %v", requests.Load(), err)
 	}
 }
 
-func TestWhatAStoreRefusesIsExplained(t *testing.T) {
+func TestStoreErrorsAreExplained(t *testing.T) {
 	s := buckettest.New(t)
 	to := open(t, s, "wrong").Create(t.Context(), "x")
 	if err := to.Close(); cluster.CodeOf(err) != cluster.CodeForbidden || !strings.Contains(err.Error(), "denied access to key K: The request signature") {
@@ -87,7 +87,7 @@ func TestWhatAStoreRefusesIsExplained(t *testing.T) {
 	}
 }
 
-func TestAnUploadThatIsGivenUpLeavesNothing(t *testing.T) {
+func TestAbortedUploadLeavesNothing(t *testing.T) {
 	s := buckettest.New(t)
 	to := open(t, s, buckettest.Secret).Create(t.Context(), "x")
 	if _, err := to.Write(make([]byte, 17<<20)); err != nil {

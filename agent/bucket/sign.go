@@ -24,22 +24,22 @@ type Keys struct {
 	Token  string // of keys that are lent for a time
 }
 
-// regions is where an address of Amazon's says the region.
-var regions = sync.OnceValue(func() *regexp.Regexp {
+// regionPattern is where an address of Amazon's says the region.
+var regionPattern = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`(?:^|\.)s3[.-]([a-z]+-[a-z-]+-\d+)\.amazonaws\.com$`)
 })
 
 // Region is the one that a host is in: Amazon's say it, and others go by the first one of all.
 func Region(host string) string {
-	if found := regions().FindStringSubmatch(host); found != nil {
+	if found := regionPattern().FindStringSubmatch(host); found != nil {
 		return found[1]
 	}
 	return "us-east-1"
 }
 
 const (
-	headerSum = "X-Amz-Content-Sha256"
-	nothing   = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855" // the sum of no bytes
+	contentHashHeader = "X-Amz-Content-Sha256"
+	emptyPayloadHash  = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855" // the sum of no bytes
 )
 
 // Sign signs a request with all its headers, if it is for the bucket's host. Of one with a body the header X-Amz-Content-Sha256 has the sum.
@@ -48,9 +48,9 @@ func (k *Keys) Sign(r *http.Request, now time.Time) {
 		return
 	}
 	at := now.UTC().Format("20060102T150405Z")
-	sum := cmp.Or(r.Header.Get(headerSum), nothing)
+	sum := cmp.Or(r.Header.Get(contentHashHeader), emptyPayloadHash)
 	r.Header.Set("X-Amz-Date", at)
-	r.Header.Set(headerSum, sum)
+	r.Header.Set(contentHashHeader, sum)
 	if k.Token != "" {
 		r.Header.Set("X-Amz-Security-Token", k.Token)
 	}
@@ -103,8 +103,8 @@ func ListQuery(prefix, next string) string {
 }
 
 var (
-	listedKey  = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`<Key>([^<]*)</Key>`) })
-	listedNext = sync.OnceValue(func() *regexp.Regexp {
+	keyPattern       = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`<Key>([^<]*)</Key>`) })
+	nextTokenPattern = sync.OnceValue(func() *regexp.Regexp {
 		return regexp.MustCompile(`<NextContinuationToken>([^<]*)</NextContinuationToken>`)
 	})
 )
@@ -114,12 +114,12 @@ const MaxList = 4 << 20
 
 // ReadList reads one part of a list. There is no other where next is "".
 func ReadList(text string) (names []string, next string) {
-	for _, found := range listedKey().FindAllStringSubmatch(text, -1) {
+	for _, found := range keyPattern().FindAllStringSubmatch(text, -1) {
 		if name, err := url.QueryUnescape(found[1]); err == nil {
 			names = append(names, name)
 		}
 	}
-	if more := listedNext().FindStringSubmatch(text); more != nil {
+	if more := nextTokenPattern().FindStringSubmatch(text); more != nil {
 		next = more[1]
 	}
 	return names, next

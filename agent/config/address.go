@@ -20,19 +20,19 @@ func SplitAddress(text string) (host, port string) {
 	if host, port, err := net.SplitHostPort(text); err == nil {
 		return host, port
 	}
-	return unbracketed(text), ""
+	return trimBrackets(text), ""
 }
 
-// unbracketed is an IPv6 address without the brackets that it may stand in.
-func unbracketed(text string) string {
+// trimBrackets is an IPv6 address without the brackets that it may stand in.
+func trimBrackets(text string) string {
 	if inner, ok := strings.CutPrefix(text, "["); ok && strings.Index(inner, "]") == len(inner)-1 {
 		return strings.TrimSuffix(inner, "]")
 	}
 	return text
 }
 
-// addresses are the settings that hold addresses, by their keys.
-func (c *Agent) addresses() map[string]*string {
+// addressFields are the settings that hold addresses, by their keys.
+func (c *Agent) addressFields() map[string]*string {
 	return map[string]*string{
 		"bind_addr": &c.Bind, "addresses.http": &c.Addresses.HTTP, "addresses.rpc": &c.Addresses.RPC, "addresses.serf": &c.Addresses.Serf,
 		"addresses.dns": &c.Addresses.DNS, "advertise.http": &c.Advertise.HTTP, "advertise.rpc": &c.Advertise.RPC, "advertise.serf": &c.Advertise.Serf,
@@ -58,8 +58,8 @@ func checkTemplate(key, text string) error {
 
 // Expand is the configuration with what address templates mean on this machine now. templates reports whether there are any.
 // own names the machine's addresses, for the message that a template finds none.
-func (c Agent) Expand(own string) (_ Agent, templates bool, err error) {
-	settings := c.addresses()
+func (c Agent) Expand(hostAddrs string) (_ Agent, templates bool, err error) {
+	settings := c.addressFields()
 	for _, key := range slices.Sorted(maps.Keys(settings)) {
 		setting := settings[key]
 		if !isTemplate(*setting) {
@@ -72,7 +72,7 @@ func (c Agent) Expand(own string) (_ Agent, templates bool, err error) {
 		}
 		text = strings.TrimSpace(text)
 		if host, _ := SplitAddress(text); host == "" {
-			return c, true, fmt.Errorf("resolve %s: %s is not currently an address of this host, which has %s", key, *setting, own)
+			return c, true, fmt.Errorf("resolve %s: %s is not currently an address of this host, which has %s", key, *setting, hostAddrs)
 		}
 		*setting = text
 	}

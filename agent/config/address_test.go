@@ -3,7 +3,7 @@ package config
 import "testing"
 
 func TestAddressTemplates(t *testing.T) {
-	c := defaultsOf(machine{hostname: "n"}, false)
+	c := defaultsFor(hostInfo{hostname: "n"}, false)
 	c.Bind = `{{ GetAllInterfaces | include "flags" "loopback" | include "type" "IPv4" | limit 1 | attr "address" }}`
 	c.Advertise.RPC = c.Bind + ":5000"
 	if err := c.checkAddresses(); err != nil {

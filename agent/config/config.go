@@ -306,15 +306,15 @@ type Plugin struct {
 	Config map[string]any `hcl:"config"`
 	_      noEffect       `later:"args"`
 
-	at place // where the newest block of it begins; zero for a default
+	pos position // where the newest block of it begins; zero for a default
 }
 
-// where begins a message about the plugin: "FILE:LINE: ", "" if no file configures it.
-func (p *Plugin) where() string {
-	if p.at.File == "" {
+// messagePrefix begins a message about the plugin: "FILE:LINE: ", "" if no file configures it.
+func (p *Plugin) messagePrefix() string {
+	if p.pos.File == "" {
 		return ""
 	}
-	return p.at.String() + ": "
+	return p.pos.String() + ": "
 }
 
 // TLS configures HTTPS for remote access to the API (see `addresses.http`). Traffic between nodes
@@ -365,8 +365,8 @@ const (
 // On reports whether the agent plays the part.
 func (r Role) On() bool { return r == RoleOn }
 
-// machine is what defaults depend on.
-type machine struct {
+// hostInfo is what defaults depend on.
+type hostInfo struct {
 	hostname string
 	root     bool   // whether the user may write everywhere
 	dataHome string // where a user's programs keep what they must not lose
@@ -375,10 +375,10 @@ type machine struct {
 // Default is what files and flags are decoded over on this machine, with dev for an agent that is tried out. getenv says where
 // a user's programs keep what they must not lose.
 func Default(dev bool, getenv func(string) string) Agent {
-	return defaultsOf(thisMachine(getenv), dev)
+	return defaultsFor(currentHost(getenv), dev)
 }
 
-func defaultsOf(m machine, dev bool) Agent {
+func defaultsFor(m hostInfo, dev bool) Agent {
 	c := Agent{
 		Dev:        dev,
 		Bootstrap:  dev,
@@ -437,8 +437,8 @@ func (c *Agent) HTTPAddresses() []string {
 	} else if !slices.ContainsFunc(hosts, isLoopback) {
 		hosts = append(hosts, "127.0.0.1")
 	}
-	near := slices.DeleteFunc(slices.Clone(hosts), func(host string) bool { return !isLoopback(host) })
-	hosts = append(slices.DeleteFunc(hosts, isLoopback), near...)
+	loopbacks := slices.DeleteFunc(slices.Clone(hosts), func(host string) bool { return !isLoopback(host) })
+	hosts = append(slices.DeleteFunc(hosts, isLoopback), loopbacks...)
 	for i, host := range hosts {
 		hosts[i] = net.JoinHostPort(host, strconv.Itoa(c.Ports.HTTP))
 	}
@@ -459,24 +459,24 @@ func isLoopback(host string) bool {
 }
 
 // RPCAddress is the host:port that the node-to-node port listens on.
-func (c *Agent) RPCAddress() string { return c.listen(c.Addresses.RPC, c.Ports.RPC) }
+func (c *Agent) RPCAddress() string { return c.listenAddress(c.Addresses.RPC, c.Ports.RPC) }
 
 // SerfAddress is the host:port that gossip listens on, TCP and UDP.
-func (c *Agent) SerfAddress() string { return c.listen(c.Addresses.Serf, c.Ports.Serf) }
+func (c *Agent) SerfAddress() string { return c.listenAddress(c.Addresses.Serf, c.Ports.Serf) }
 
 // DNSAddress is the host:port that names are answered on, TCP and UDP.
-func (c *Agent) DNSAddress() string { return c.listen(c.Addresses.DNS, c.Ports.DNS) }
+func (c *Agent) DNSAddress() string { return c.listenAddress(c.Addresses.DNS, c.Ports.DNS) }
 
-func (c *Agent) listen(host string, port int) string {
+func (c *Agent) listenAddress(host string, port int) string {
 	if host == "" {
 		host = c.Bind
 	}
 	return net.JoinHostPort(host, strconv.Itoa(port))
 }
 
-// thisMachine is what the defaults depend on here.
-func thisMachine(getenv func(string) string) machine {
-	m := machine{root: os.Geteuid() == 0}
+// currentHost is what the defaults depend on here.
+func currentHost(getenv func(string) string) hostInfo {
+	m := hostInfo{root: os.Geteuid() == 0}
 	m.hostname, _ = os.Hostname() // without one the name must be configured, which check says
 	m.hostname = strings.TrimRight(m.hostname, ".")
 	if base := getenv("XDG_DATA_HOME"); filepath.IsAbs(base) {

@@ -13,11 +13,11 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-var testMachine = machine{hostname: "box", dataHome: "/home/u/.local/share/cluster"}
+var testHost = hostInfo{hostname: "box", dataHome: "/home/u/.local/share/cluster"}
 
-func parsed(t testing.TB, texts ...string) (Agent, []Warning, error) {
+func loadTexts(t testing.TB, texts ...string) (Agent, []Warning, error) {
 	t.Helper()
-	c := defaultsOf(testMachine, false)
+	c := defaultsFor(testHost, false)
 	d := &configDecoder{}
 	for i, text := range texts {
 		if err := c.decode(d, string(rune('a'+i))+".hcl", []byte(text)); err != nil {
@@ -28,11 +28,11 @@ func parsed(t testing.TB, texts ...string) (Agent, []Warning, error) {
 }
 
 func TestConfigDefaults(t *testing.T) {
-	c, warnings, err := parsed(t)
+	c, warnings, err := loadTexts(t)
 	if err != nil || warnings != nil {
 		t.Fatal(err, warnings)
 	}
-	if c.DataDir != testMachine.dataHome || !c.Server.Enabled.On() || !c.Client.Enabled.On() || c.Bootstrap {
+	if c.DataDir != testHost.dataHome || !c.Server.Enabled.On() || !c.Client.Enabled.On() || c.Bootstrap {
 		t.Errorf("%+v", c)
 	}
 	if got := c.HTTPAddresses(); !slices.Equal(got, []string{"127.0.0.1:4646"}) {
@@ -41,10 +41,10 @@ func TestConfigDefaults(t *testing.T) {
 	if c.RPCAddress() != "0.0.0.0:4647" || c.SerfAddress() != "0.0.0.0:4648" {
 		t.Error(c.RPCAddress(), c.SerfAddress())
 	}
-	if dev := defaultsOf(testMachine, true); dev.DataDir != "" || dev.Bind != "127.0.0.1" || dev.Plugins.RawExec.Config["enabled"] != true {
+	if dev := defaultsFor(testHost, true); dev.DataDir != "" || dev.Bind != "127.0.0.1" || dev.Plugins.RawExec.Config["enabled"] != true {
 		t.Errorf("%+v", dev)
 	}
-	if root := defaultsOf(machine{root: true, dataHome: "/root/x"}, false); root.DataDir != "/var/lib/cluster" {
+	if root := defaultsFor(hostInfo{root: true, dataHome: "/root/x"}, false); root.DataDir != "/var/lib/cluster" {
 		t.Error(root.DataDir)
 	}
 }
@@ -98,16 +98,16 @@ disable_update_check = true
 "plugin": [{"raw_exec": [{"config": [{"enabled": true}]}]},
  {"docker": {"config": {"volumes": {"enabled": true, "selinuxlabel": "z"}, "allow_privileged": false, "extra_labels": ["*"], "gc": {"image": false}, "pids_limit": -1}}}],
 "telemetry": {"prometheus_metrics": true}, "disable_update_check": true}`
-	want, warnings, err := parsed(t, blocks)
+	want, warnings, err := loadTexts(t, blocks)
 	if err != nil || warnings != nil {
 		t.Fatal(err, warnings)
 	}
-	got, warnings, err := parsed(t, text)
+	got, warnings, err := loadTexts(t, text)
 	if err != nil || warnings != nil {
 		t.Fatal(err, warnings)
 	}
 	for _, c := range []*Agent{&got, &want} { // lines differ
-		c.Plugins.RawExec.at, c.Plugins.Docker.at = place{}, place{}
+		c.Plugins.RawExec.pos, c.Plugins.Docker.pos = position{}, position{}
 	}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("JSON gives\n%+v\nHCL gives\n%+v", got, want)
@@ -134,7 +134,7 @@ disable_update_check = true
 }
 
 func TestConfigLaterWins(t *testing.T) {
-	c, _, err := parsed(t, "datacenter = \"a\"\nclient { meta { a = \"1\" b = \"1\" } }", "client { meta { b = \"2\" } }\ndatacenter = \"b\"")
+	c, _, err := loadTexts(t, "datacenter = \"a\"\nclient { meta { a = \"1\" b = \"1\" } }", "client { meta { b = \"2\" } }\ndatacenter = \"b\"")
 	if err != nil || c.Datacenter != "b" || !maps.Equal(c.Client.Meta, map[string]string{"a": "1", "b": "2"}) {
 		t.Errorf("%+v %v", c, err)
 	}
@@ -145,13 +145,13 @@ func TestConfigLaterWins(t *testing.T) {
 		"server { bootstrap_expect=1}": {true, true},
 		"server { enabled = true }\nclient { enabled = true }": {true, true},
 	} {
-		if c, _, err := parsed(t, text); err != nil || c.Server.Enabled.On() != want[0] || c.Client.Enabled.On() != want[1] {
+		if c, _, err := loadTexts(t, text); err != nil || c.Server.Enabled.On() != want[0] || c.Client.Enabled.On() != want[1] {
 			t.Errorf("%q: server %t, client %t, %v", text, c.Server.Enabled.On(), c.Client.Enabled.On(), err)
 		}
 	}
 }
 
-func TestConfigText(t *testing.T) {
+func TestConfigStrings(t *testing.T) {
 	for text, want := range map[string]string{
 		`name = "a\tb\"c\\d\u00e9\/"`:           "a\tb\"c\\dé/",
 		`name = "${node.x} {{ y }}"`:            "${node.x} {{ y }}",
@@ -165,8 +165,8 @@ func TestConfigText(t *testing.T) {
 	}
 }
 
-// TestConfigProblems has every message that a configuration can meet with.
-func TestConfigProblems(t *testing.T) {
+// TestConfigErrors has every message that a configuration can meet with.
+func TestConfigErrors(t *testing.T) {
 	deep := strings.Repeat("a {", 50)
 	for text, want := range map[string]string{
 		"variable \"x\" {\n}\njob \"web\" {\n}":                        "read configuration: a.hcl is a job file, not an agent configuration: use it with `cluster job run`",
@@ -236,20 +236,20 @@ func TestConfigProblems(t *testing.T) {
 		`client { gc_disk_usage_threshold = "NaN" }`:                 `check configuration: client.gc_disk_usage_threshold is NaN: expected a percentage above 0 and up to 100`,
 		`client { max_kill_timeout = "-1s" }`:                        `check configuration: client.max_kill_timeout is -1s and client.gc_interval is 1m0s: neither may be negative`,
 	} {
-		if _, _, err := parsed(t, text); err == nil || err.Error() != want {
+		if _, _, err := loadTexts(t, text); err == nil || err.Error() != want {
 			t.Errorf("%.60s\n got %v\nwant %s", text, err, want)
 		}
 	}
 	// What the scanner itself says differs with its version; that it says where is what counts.
 	for _, text := range []string{"name = \"open", "name = <<EOF\nx", "a ; b", "\x00", "name = \"\xff\""} {
-		if _, _, err := parsed(t, text); err == nil || !strings.HasPrefix(err.Error(), "read configuration: a.hcl:") {
+		if _, _, err := loadTexts(t, text); err == nil || !strings.HasPrefix(err.Error(), "read configuration: a.hcl:") {
 			t.Errorf("%q: %v", text, err)
 		}
 	}
 }
 
 func TestConfigWarnings(t *testing.T) {
-	c, warnings, err := parsed(t, "acl { enabled = true }\n\naudit { whatever { } }\nclient {\n bridge_network_name = \"x\"\n options = { a = 1 }\n}\nplugin \"nix\" { }\nplugin \"docker\" { args = [1] }\n"+
+	c, warnings, err := loadTexts(t, "acl { enabled = true }\n\naudit { whatever { } }\nclient {\n bridge_network_name = \"x\"\n options = { a = 1 }\n}\nplugin \"nix\" { }\nplugin \"docker\" { args = [1] }\n"+
 		"client { reserved { cores = \"0, 2-3\" } }\nclient { reserved { cores = \"two\" } }\nclient { reserved { cores = [0, 1] } }")
 	if err != nil {
 		t.Fatal(err)
@@ -276,7 +276,7 @@ func TestConfigWarnings(t *testing.T) {
 }
 
 // A driver that only this program has is configured as the others are.
-func TestConfigOfOtherDrivers(t *testing.T) {
+func TestCustomDriverConfig(t *testing.T) {
 	type options struct {
 		Shell string `config:"shell"`
 	}
@@ -286,7 +286,7 @@ func TestConfigOfOtherDrivers(t *testing.T) {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		c := defaultsOf(testMachine, false)
+		c := defaultsFor(testHost, false)
 		c.Drivers = []driver.Plugin{{Name: "script", Options: options{}, Open: func(driver.Host) (driver.Driver, error) { return nil, nil }}}
 		warnings, err := c.Load([]string{file})
 		if err == nil {
@@ -307,8 +307,8 @@ func TestConfigOfOtherDrivers(t *testing.T) {
 	}
 }
 
-// TestConfigTable checks the table of keys: no key stands in two lists of a struct.
-func TestConfigTable(t *testing.T) {
+// TestConfigKeysAreUnique checks the table of keys: no key stands in two lists of a struct.
+func TestConfigKeysAreUnique(t *testing.T) {
 	var check func(reflect.Type)
 	check = func(typ reflect.Type) {
 		seen := map[string]bool{}
@@ -337,14 +337,14 @@ func FuzzConfig(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		if _, _, err := parsed(t, text); err != nil && !strings.HasPrefix(err.Error(), "check configuration: ") && !strings.HasPrefix(err.Error(), "read configuration: a.hcl") {
+		if _, _, err := loadTexts(t, text); err != nil && !strings.HasPrefix(err.Error(), "check configuration: ") && !strings.HasPrefix(err.Error(), "read configuration: a.hcl") {
 			t.Errorf("%q: %v", text, err)
 		}
 	})
 }
 
-// TestOldFilesStart: files that the first version started with may have anything where it had no use for a key.
-func TestOldFilesStart(t *testing.T) {
+// TestInvalidLenientSettingsOnlyWarn: files that the first version started with may have anything where it had no use for a key.
+func TestInvalidLenientSettingsOnlyWarn(t *testing.T) {
 	for text, want := range map[string]string{
 		`client { host_network "lan" { } }`:                                    `client.host_network.lan selects no address: set interface = "eth1" or cidr = "192.168.1.0/24"`,
 		`client { host_network "lan" { cidr = "192.168.1.1" } }`:               `client.host_network.lan.cidr is "192.168.1.1": expected a range such as 192.168.1.0/24`,
@@ -360,11 +360,11 @@ func TestOldFilesStart(t *testing.T) {
 		`client { template { disable_file_sandbox = "perhaps" } }`:             `client.template.disable_file_sandbox is "perhaps": expected true or false`,
 		`server { oidc_issuer = "me" }`:                                        `server.oidc_issuer is "me": expected a URL such as https://cluster.example.com:4646`,
 	} {
-		c, warnings, err := parsed(t, "\n"+text)
+		c, warnings, err := loadTexts(t, "\n"+text)
 		if err != nil || len(warnings) != 1 || warnings[0].String() != "a.hcl:2: "+want+". It has no effect" {
 			t.Errorf("%s\n got %v, %v\nwant %s", text, warnings, err, want)
 		}
-		if without, _, _ := parsed(t); !reflect.DeepEqual(c.Client, without.Client) || !reflect.DeepEqual(c.Server, without.Server) {
+		if without, _, _ := loadTexts(t); !reflect.DeepEqual(c.Client, without.Client) || !reflect.DeepEqual(c.Server, without.Server) {
 			t.Errorf("%s changed something: %+v", text, c.Client)
 		}
 	}
@@ -373,7 +373,7 @@ func TestOldFilesStart(t *testing.T) {
 		`{"client": {"host_volume": {"bad": {"path": "x"}, "good": {"path": "/srv"}}}}`,
 		`{"client": {"host_volume": [{"bad": {"path": "x"}}, {"good": {"path": "/srv"}}]}}`,
 	} {
-		if c, warnings, err := parsed(t, text); err != nil || len(warnings) != 1 || !maps.Equal(c.Client.HostVolumes, map[string]HostVolume{"good": {Path: "/srv"}}) {
+		if c, warnings, err := loadTexts(t, text); err != nil || len(warnings) != 1 || !maps.Equal(c.Client.HostVolumes, map[string]HostVolume{"good": {Path: "/srv"}}) {
 			t.Errorf("%s\n gives %v, %v, %v", text, c.Client.HostVolumes, warnings, err)
 		}
 	}

@@ -21,7 +21,7 @@ type Warning struct {
 	Text string
 }
 
-func (w Warning) String() string { return place{w.File, w.Line}.String() + ": " + w.Text }
+func (w Warning) String() string { return position{w.File, w.Line}.String() + ": " + w.Text }
 
 // configDecoder puts values into Agent by its struct tags:
 //
@@ -51,7 +51,7 @@ func (d *configDecoder) decode(v value, path string, target reflect.Value) error
 		return nil
 	}
 	if target.Type() == reflect.TypeFor[time.Duration]() {
-		return d.duration(v, path, target)
+		return d.decodeDuration(v, path, target)
 	}
 	if r, ok := target.Addr().Interface().(*Role); ok {
 		var on bool
@@ -63,108 +63,108 @@ func (d *configDecoder) decode(v value, path string, target reflect.Value) error
 		return err
 	}
 	if list, ok := target.Addr().Interface().(*Cores); ok {
-		d.cores(v, path, list)
+		d.decodeCores(v, path, list)
 		return nil
 	}
 	if plugin, ok := target.Addr().Interface().(*Plugin); ok {
-		plugin.at = v.at
+		plugin.pos = v.pos
 	}
 	if block, ok := target.Addr().Interface().(interface{ present() }); ok && v.kind == bodyValue {
 		block.present()
 	}
 	switch target.Kind() {
 	case reflect.Struct:
-		return d.fields(v, path, target)
+		return d.decodeStruct(v, path, target)
 	case reflect.Map:
-		return d.entries(v, path, target)
+		return d.decodeMap(v, path, target)
 	case reflect.Slice:
-		return d.elements(v, path, target)
+		return d.decodeSlice(v, path, target)
 	case reflect.Interface:
-		target.Set(reflect.ValueOf(free(v)))
+		target.Set(reflect.ValueOf(toAny(v)))
 		return nil
 	}
-	return scalar(v, path, target)
+	return decodeScalar(v, path, target)
 }
 
-// fields decodes the settings of a block into a struct.
-func (d *configDecoder) fields(v value, path string, target reflect.Value) error {
+// decodeStruct decodes the settings of a block into a struct.
+func (d *configDecoder) decodeStruct(v value, path string, target reflect.Value) error {
 	if v.kind != bodyValue {
-		return wrongKind(v, path, "a block")
+		return kindError(v, path, "a block")
 	}
 	for _, i := range v.items {
-		name := join(path, i.key)
+		name := joinPath(path, i.key)
 		field, tag := configField(target.Type(), i.key)
 		plugins, _ := target.Addr().Interface().(*Plugins)
 		switch {
 		case plugins != nil && slices.ContainsFunc(d.drivers, func(p driver.Plugin) bool { return p.Name == i.key }):
-			if err := d.other(i, name, plugins); err != nil {
+			if err := d.decodeCustomPlugin(i, name, plugins); err != nil {
 				return err
 			}
 		case field >= 0 && target.Type().Field(field).Tag.Get("mild") != "":
-			d.mild(i, name, target.Field(field))
+			d.decodeLenient(i, name, target.Field(field))
 		case field >= 0:
 			if err := d.decode(i.value, name, target.Field(field)); err != nil {
 				return err
 			}
 		case tag == "later":
-			d.warnings = append(d.warnings, Warning{i.at.File, i.at.Line, name + " is not supported yet and has no effect"})
+			d.warnings = append(d.warnings, Warning{i.pos.File, i.pos.Line, name + " is not supported yet and has no effect"})
 		case tag == "moot":
 		default:
-			return unknownKey(i, path, target.Type())
+			return unknownKeyError(i, path, target.Type())
 		}
 	}
 	return nil
 }
 
-// mild decodes the setting, of a map or a list each entry by itself. What no agent could work with changes nothing.
-func (d *configDecoder) mild(i item, path string, target reflect.Value) {
+// decodeLenient decodes the setting, of a map or a list each entry by itself. What no agent could work with changes nothing.
+func (d *configDecoder) decodeLenient(i item, path string, target reflect.Value) {
 	if v := i.value; v.kind == listValue && len(v.list) > 0 {
 		for _, element := range v.list {
-			d.mild(item{i.key, element.at, element}, path, target)
+			d.decodeLenient(item{i.key, element.pos, element}, path, target)
 		}
 		return
 	} else if target.Kind() == reflect.Map && v.kind == bodyValue && len(v.items) > 1 {
 		for _, entry := range v.items {
-			d.mild(item{i.key, entry.at, value{at: entry.at, kind: bodyValue, items: []item{entry}}}, path, target)
+			d.decodeLenient(item{i.key, entry.pos, value{pos: entry.pos, kind: bodyValue, items: []item{entry}}}, path, target)
 		}
 		return
 	}
-	was := reflect.New(target.Type()).Elem()
-	was.Set(target)
+	previous := reflect.New(target.Type()).Elem()
+	previous.Set(target)
 	err := d.decode(i.value, path, target)
 	if err == nil {
-		err = checkMild(target.Interface())
+		err = checkLenient(target.Interface())
 	}
 	if err == nil {
 		return
 	}
-	target.Set(was)
-	var where *misplaced
-	if !errors.As(err, &where) {
-		where = &misplaced{i.at, err.Error()}
+	target.Set(previous)
+	var posErr *positionError
+	if !errors.As(err, &posErr) {
+		posErr = &positionError{i.pos, err.Error()}
 	}
-	d.warnings = append(d.warnings, Warning{where.at.File, where.at.Line, where.text + ". It has no effect"})
+	d.warnings = append(d.warnings, Warning{posErr.pos.File, posErr.pos.Line, posErr.text + ". It has no effect"})
 }
 
-// misplaced is what is wrong at a place in a file.
-type misplaced struct {
-	at   place
+// positionError is what is wrong at a place in a file.
+type positionError struct {
+	pos  position
 	text string
 }
 
-func (m *misplaced) Error() string { return m.at.String() + ": " + m.text }
+func (e *positionError) Error() string { return e.pos.String() + ": " + e.text }
 
-func wrongAt(at place, format string, about ...any) error {
-	return &misplaced{at, fmt.Sprintf(format, about...)}
+func errorAt(at position, format string, args ...any) error {
+	return &positionError{at, fmt.Sprintf(format, args...)}
 }
 
-// other decodes what a file says of a driver that only this program has.
-func (d *configDecoder) other(i item, path string, into *Plugins) error {
-	own := into.Others[i.key]
-	if err := d.decode(i.value, path, reflect.ValueOf(&own).Elem()); err != nil {
+// decodeCustomPlugin decodes what a file says of a driver that only this program has.
+func (d *configDecoder) decodeCustomPlugin(i item, path string, into *Plugins) error {
+	custom := into.Others[i.key]
+	if err := d.decode(i.value, path, reflect.ValueOf(&custom).Elem()); err != nil {
 		return err
 	}
-	others := map[string]Plugin{i.key: own}
+	others := map[string]Plugin{i.key: custom}
 	for name, plugin := range into.Others {
 		if name != i.key {
 			others[name] = plugin
@@ -190,7 +190,7 @@ func configField(t reflect.Type, key string) (int, string) {
 	return -1, ""
 }
 
-func unknownKey(i item, path string, t reflect.Type) error {
+func unknownKeyError(i item, path string, t reflect.Type) error {
 	var known []string
 	for f := range t.NumField() {
 		tag := t.Field(f).Tag
@@ -201,18 +201,18 @@ func unknownKey(i item, path string, t reflect.Type) error {
 		where = " in " + path
 	}
 	if t == reflect.TypeFor[Plugin]() {
-		return wrongAt(i.at, "unknown key %.40q%s: driver options belong in a config block: config { %[1]s … }", i.key, where)
+		return errorAt(i.pos, "unknown key %.40q%s: driver options belong in a config block: config { %[1]s … }", i.key, where)
 	}
-	if meant := cluster.Nearest(i.key, known); meant != "" {
-		return wrongAt(i.at, "unknown key %.40q%s: did you mean %q?", i.key, where, meant)
+	if suggestion := cluster.Nearest(i.key, known); suggestion != "" {
+		return errorAt(i.pos, "unknown key %.40q%s: did you mean %q?", i.key, where, suggestion)
 	}
-	return wrongAt(i.at, "unknown key %.40q%s", i.key, where)
+	return errorAt(i.pos, "unknown key %.40q%s", i.key, where)
 }
 
-// entries decodes a block into a map, over the entries that it has.
-func (d *configDecoder) entries(v value, path string, target reflect.Value) error {
+// decodeMap decodes a block into a map, over the entries that it has.
+func (d *configDecoder) decodeMap(v value, path string, target reflect.Value) error {
 	if v.kind != bodyValue {
-		return wrongKind(v, path, "a block")
+		return kindError(v, path, "a block")
 	}
 	merged := reflect.MakeMap(target.Type())
 	for it := target.MapRange(); it.Next(); {
@@ -227,11 +227,11 @@ func (d *configDecoder) entries(v value, path string, target reflect.Value) erro
 		if old, ok := entry.Interface().(map[string]any); ok && entry.Kind() == reflect.Interface && i.value.kind == bodyValue {
 			// a block in a free-form body joins the block of the same name
 			joined := maps.Clone(old)
-			for k, v := range free(i.value).(map[string]any) {
+			for k, v := range toAny(i.value).(map[string]any) {
 				joined[k] = v
 			}
 			entry.Set(reflect.ValueOf(joined))
-		} else if err := d.decode(i.value, join(path, i.key), entry); err != nil {
+		} else if err := d.decode(i.value, joinPath(path, i.key), entry); err != nil {
 			return err
 		}
 		merged.SetMapIndex(key, entry)
@@ -240,9 +240,9 @@ func (d *configDecoder) entries(v value, path string, target reflect.Value) erro
 	return nil
 }
 
-func (d *configDecoder) elements(v value, path string, target reflect.Value) error {
+func (d *configDecoder) decodeSlice(v value, path string, target reflect.Value) error {
 	if v.kind != listValue {
-		return wrongKind(v, path, "a list")
+		return kindError(v, path, "a list")
 	}
 	list := slices.Clone(v.list)
 	for n, element := range list {
@@ -255,20 +255,20 @@ func (d *configDecoder) elements(v value, path string, target reflect.Value) err
 	return nil
 }
 
-func (d *configDecoder) cores(v value, path string, target *Cores) {
+func (d *configDecoder) decodeCores(v value, path string, target *Cores) {
 	text := strings.ReplaceAll(v.text, " ", "")
-	if v.text != "" && cluster.ParseCoreList(text) == nil || v.text == "" && v.kind != textValue {
+	if v.text != "" && cluster.ParseCoreList(text) == nil || v.text == "" && v.kind != stringValue {
 		written := fmt.Sprintf("%.40q", v.text)
 		if v.text == "" {
 			written = v.kind.String()
 		}
-		d.warnings = append(d.warnings, Warning{v.at.File, v.at.Line, fmt.Sprintf("%s is %s and has no effect: use core numbers and ranges, such as %s = \"0,2-3\"", path, written, path[strings.LastIndexByte(path, '.')+1:])})
+		d.warnings = append(d.warnings, Warning{v.pos.File, v.pos.Line, fmt.Sprintf("%s is %s and has no effect: use core numbers and ranges, such as %s = \"0,2-3\"", path, written, path[strings.LastIndexByte(path, '.')+1:])})
 		return
 	}
 	*target = Cores(text)
 }
 
-func (d *configDecoder) duration(v value, path string, target reflect.Value) error {
+func (d *configDecoder) decodeDuration(v value, path string, target reflect.Value) error {
 	var length time.Duration
 	var err error
 	switch v.kind {
@@ -276,64 +276,64 @@ func (d *configDecoder) duration(v value, path string, target reflect.Value) err
 		var ns int64
 		ns, err = strconv.ParseInt(v.text, 10, 64)
 		length = time.Duration(ns)
-	case textValue:
+	case stringValue:
 		length, err = time.ParseDuration(v.text)
 	default:
-		return wrongKind(v, path, `a duration such as "30s"`)
+		return kindError(v, path, `a duration such as "30s"`)
 	}
 	if err != nil {
-		return wrongAt(v.at, "%s is %.40q: expected a duration such as \"30s\"", path, v.text)
+		return errorAt(v.pos, "%s is %.40q: expected a duration such as \"30s\"", path, v.text)
 	}
 	target.SetInt(int64(length))
 	return nil
 }
 
-// scalar stores a text, number or bool. A text that spells a number or bool is one: old files write them so.
-func scalar(v value, path string, target reflect.Value) error {
+// decodeScalar stores a text, number or bool. A text that spells a number or bool is one: old files write them so.
+func decodeScalar(v value, path string, target reflect.Value) error {
 	switch target.Kind() {
 	case reflect.String:
-		if v.kind == textValue || v.kind == numberValue || v.kind == boolValue {
+		if v.kind == stringValue || v.kind == numberValue || v.kind == boolValue {
 			target.SetString(v.text)
 			return nil
 		}
-		return wrongKind(v, path, "a string")
+		return kindError(v, path, "a string")
 	case reflect.Bool:
-		if b, err := strconv.ParseBool(v.text); err == nil && (v.kind == boolValue || v.kind == textValue) {
+		if b, err := strconv.ParseBool(v.text); err == nil && (v.kind == boolValue || v.kind == stringValue) {
 			target.SetBool(b)
 			return nil
 		}
-		return wrongKind(v, path, "true or false")
+		return kindError(v, path, "true or false")
 	case reflect.Int:
-		if n, err := strconv.ParseInt(v.text, 10, 0); err == nil && (v.kind == numberValue || v.kind == textValue) {
+		if n, err := strconv.ParseInt(v.text, 10, 0); err == nil && (v.kind == numberValue || v.kind == stringValue) {
 			target.SetInt(n)
 			return nil
 		}
-		return wrongKind(v, path, "an integer")
+		return kindError(v, path, "an integer")
 	case reflect.Float64:
-		if n, err := strconv.ParseFloat(v.text, 64); err == nil && (v.kind == numberValue || v.kind == textValue) {
+		if n, err := strconv.ParseFloat(v.text, 64); err == nil && (v.kind == numberValue || v.kind == stringValue) {
 			target.SetFloat(n)
 			return nil
 		}
-		return wrongKind(v, path, "a number")
+		return kindError(v, path, "a number")
 	}
-	return wrongAt(v.at, "%s cannot be configured", path)
+	return errorAt(v.pos, "%s cannot be configured", path)
 }
 
-func wrongKind(v value, path, want string) error {
+func kindError(v value, path, want string) error {
 	if path == "" {
 		path = "the file"
 	}
 	if v.text != "" {
-		return wrongAt(v.at, "%s is %.40q: expected %s", path, v.text, want)
+		return errorAt(v.pos, "%s is %.40q: expected %s", path, v.text, want)
 	}
-	return wrongAt(v.at, "%s is %s: expected %s", path, v.kind, want)
+	return errorAt(v.pos, "%s is %s: expected %s", path, v.kind, want)
 }
 
-// free is the value of a free-form body, as drivers get their configuration: map[string]any, []any, string, bool,
+// toAny is the value of a free-form body, as drivers get their configuration: map[string]any, []any, string, bool,
 // int64 where exact, else float64.
-func free(v value) any {
+func toAny(v value) any {
 	switch v.kind {
-	case textValue:
+	case stringValue:
 		return v.text
 	case boolValue:
 		return v.text == "true"
@@ -346,13 +346,13 @@ func free(v value) any {
 	case listValue:
 		list := make([]any, len(v.list))
 		for i, e := range v.list {
-			list[i] = free(e)
+			list[i] = toAny(e)
 		}
 		return list
 	case bodyValue:
 		body := make(map[string]any, len(v.items))
 		for _, i := range v.items {
-			next := free(i.value)
+			next := toAny(i.value)
 			if old, ok := body[i.key].(map[string]any); ok {
 				if more, ok := next.(map[string]any); ok {
 					maps.Copy(old, more)
@@ -366,7 +366,7 @@ func free(v value) any {
 	return nil
 }
 
-func join(path, key string) string {
+func joinPath(path, key string) string {
 	if path == "" {
 		return fmt.Sprintf("%.40s", key)
 	}

@@ -114,8 +114,8 @@ func (c *Agent) IngressAddresses() (all []netip.Addr) {
 	return all
 }
 
-// challenges are the ways to show an authority that a name is ours.
-var challenges = []string{"http-01", "tls-alpn-01", "dns-01"}
+// challengeTypes are the ways to show an authority that a name is ours.
+var challengeTypes = []string{"http-01", "tls-alpn-01", "dns-01"}
 
 func (c *Agent) checkIngress() error {
 	i := &c.Ingress
@@ -142,7 +142,7 @@ func (c *Agent) checkIngress() error {
 		}
 	}
 	for _, domain := range i.Domains {
-		if !plainName(strings.TrimPrefix(domain, "*."), 253, ".-_") {
+		if !isPlainName(strings.TrimPrefix(domain, "*."), 253, ".-_") {
 			return fmt.Errorf("ingress.domains has %.40q: expected names such as home.example", domain)
 		}
 	}
@@ -151,7 +151,7 @@ func (c *Agent) checkIngress() error {
 	}
 	for _, proxy := range i.TrustedProxies {
 		_, err := netip.ParseAddr(proxy)
-		if _, wrong := netip.ParsePrefix(proxy); err != nil && wrong != nil {
+		if _, prefixErr := netip.ParsePrefix(proxy); err != nil && prefixErr != nil {
 			return fmt.Errorf("ingress.trusted_proxies has %.40q: expected addresses or ranges such as 10.0.0.0/8", proxy)
 		}
 	}
@@ -168,7 +168,7 @@ func (i *Ingress) checkEntries() error {
 		Entry
 	}{{"ingress.http", Entry{Port: i.HTTP}}, {"ingress.https", Entry{Port: i.HTTPS}}}
 	for _, name := range slices.Sorted(maps.Keys(i.Entries)) {
-		if !plainName(name, 64, "._-") {
+		if !isPlainName(name, 64, "._-") {
 			return fmt.Errorf("ingress.entry has the name %.40q: expected up to 64 letters, digits, dots, dashes and underscores", name)
 		}
 		e := i.Entries[name]
@@ -204,8 +204,8 @@ func (a *ACME) check() error {
 	switch {
 	case err != nil || to.Scheme != "https" || to.Host == "":
 		return fmt.Errorf("ingress.acme.authority is %.200q: expected the HTTPS URL of an ACME directory", a.Authority)
-	case a.Challenge != "" && !slices.Contains(challenges, a.Challenge):
-		return fmt.Errorf("ingress.acme.challenge is %.40q: expected %s", a.Challenge, strings.Join(challenges, ", "))
+	case a.Challenge != "" && !slices.Contains(challengeTypes, a.Challenge):
+		return fmt.Errorf("ingress.acme.challenge is %.40q: expected %s", a.Challenge, strings.Join(challengeTypes, ", "))
 	case a.Challenge == "dns-01" && !filepath.IsAbs(a.Hook):
 		return fmt.Errorf("ingress.acme.hook is %.200q: dns-01 requires the absolute path of an executable that updates DNS records", a.Hook)
 	case a.AuthorityCA != "" && !filepath.IsAbs(a.AuthorityCA):

@@ -32,7 +32,7 @@ func TestIngress(t *testing.T) {
 		`ingress { acme { email = "me" } }`:                                           `expected an address such as`,
 		`ingress { acme { key_id = "me" } }`:                                          `key_id and hmac must be set together`,
 	} {
-		c, _, err := parsed(t, text)
+		c, _, err := loadTexts(t, text)
 		if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
 			t.Errorf("%s: %v, want %q", text, err, want)
 		}

@@ -18,8 +18,8 @@ const maxConfigSize = 4 << 20
 
 // Finish settles what depends on several settings, and checks all of them.
 func (c *Agent) Finish() error {
-	for _, setting := range c.addresses() {
-		*setting = unbracketed(strings.TrimSpace(*setting))
+	for _, setting := range c.addressFields() {
+		*setting = trimBrackets(strings.TrimSpace(*setting))
 	}
 	if c.Server.Enabled == RoleUnsaid && c.Client.Enabled == RoleUnsaid {
 		c.Server.Enabled, c.Client.Enabled = RoleOn, RoleOn
@@ -100,11 +100,11 @@ func readConfig(file string) ([]byte, error) {
 // configFiles are the files that a -config names: itself, or a directory's .hcl and .json files in the order of their
 // names, without what editors leave behind.
 func configFiles(path string) ([]string, error) {
-	about, err := os.Stat(path)
+	info, err := os.Stat(path)
 	if err != nil {
 		return nil, fmt.Errorf("read configuration: %w", err)
 	}
-	if !about.IsDir() {
+	if !info.IsDir() {
 		return []string{path}, nil
 	}
 	entries, err := os.ReadDir(path)

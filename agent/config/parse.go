@@ -12,13 +12,13 @@ import (
 	"github.com/hashicorp/hcl/v2/hclsyntax"
 )
 
-// place is where in a configuration something stands.
-type place struct {
+// position is where in a configuration something stands.
+type position struct {
 	File string
 	Line int
 }
 
-func (p place) String() string {
+func (p position) String() string {
 	if p.Line == 0 {
 		return p.File
 	}
@@ -30,7 +30,7 @@ type valueKind uint8
 
 const (
 	nullValue valueKind = iota
-	textValue
+	stringValue
 	numberValue
 	boolValue
 	listValue
@@ -43,7 +43,7 @@ func (k valueKind) String() string { return valueKindNames[k] }
 
 // value is a value of a configuration file: the same tree for HCL and JSON.
 type value struct {
-	at    place
+	pos   position
 	kind  valueKind
 	text  string // of a text, number or bool
 	list  []value
@@ -53,7 +53,7 @@ type value struct {
 // item is a key with its value. The labels of a block are keys of their own: `plugin "docker" {}` is plugin → docker → {}.
 type item struct {
 	key   string
-	at    place
+	pos   position
 	value value
 }
 
@@ -129,26 +129,26 @@ func (p *configParser) next() hclsyntax.Token {
 	return t
 }
 
-func (p *configParser) here() place {
+func (p *configParser) position() position {
 	if p.i >= len(p.tokens) && len(p.tokens) > 0 {
-		return place{p.file, p.tokens[len(p.tokens)-1].Range.End.Line}
+		return position{p.file, p.tokens[len(p.tokens)-1].Range.End.Line}
 	}
-	return place{p.file, p.peek().Range.Start.Line}
+	return position{p.file, p.peek().Range.Start.Line}
 }
 
 func (p *configParser) unexpected(want string) error {
 	t := p.peek()
 	if t.Type == hclsyntax.TokenEOF {
-		return fmt.Errorf("%s: unexpected end of file: expected %s", p.here(), want)
+		return fmt.Errorf("%s: unexpected end of file: expected %s", p.position(), want)
 	}
-	return fmt.Errorf("%s: unexpected %.40q: expected %s", p.here(), string(t.Bytes), want)
+	return fmt.Errorf("%s: unexpected %.40q: expected %s", p.position(), string(t.Bytes), want)
 }
 
 // body reads settings up to the token end.
 func (p *configParser) body(depth int, end hclsyntax.TokenType) (value, error) {
-	v := value{at: p.here(), kind: bodyValue}
+	v := value{pos: p.position(), kind: bodyValue}
 	if depth > maxConfigDepth {
-		return v, fmt.Errorf("%s: blocks are nested more than %d levels deep", p.here(), maxConfigDepth)
+		return v, fmt.Errorf("%s: blocks are nested more than %d levels deep", p.position(), maxConfigDepth)
 	}
 	for {
 		switch p.peek().Type {
@@ -159,7 +159,7 @@ func (p *configParser) body(depth int, end hclsyntax.TokenType) (value, error) {
 			p.next()
 			continue
 		case hclsyntax.TokenEOF:
-			return v, fmt.Errorf("%s: unexpected end of file: a block has no closing brace", p.here())
+			return v, fmt.Errorf("%s: unexpected end of file: a block has no closing brace", p.position())
 		}
 		i, err := p.item(depth)
 		if err != nil {
@@ -171,7 +171,7 @@ func (p *configParser) body(depth int, end hclsyntax.TokenType) (value, error) {
 
 // item reads `key = value`, `"key": value`, `key { … }` or `key "label" { … }`.
 func (p *configParser) item(depth int) (item, error) {
-	i := item{at: p.here()}
+	i := item{pos: p.position()}
 	var err error
 	if i.key, err = p.key(); err != nil {
 		return i, err
@@ -182,20 +182,20 @@ func (p *configParser) item(depth int) (item, error) {
 		i.value, err = p.value(depth)
 		return i, err
 	case hclsyntax.TokenOBrace:
-		at := p.here()
+		at := p.position()
 		p.next()
 		i.value, err = p.body(depth+1, hclsyntax.TokenCBrace)
-		i.value.at = at
+		i.value.pos = at
 		return i, err
 	case hclsyntax.TokenOQuote, hclsyntax.TokenIdent:
 		if depth > maxConfigDepth {
-			return i, fmt.Errorf("%s: blocks are nested more than %d levels deep", p.here(), maxConfigDepth)
+			return i, fmt.Errorf("%s: blocks are nested more than %d levels deep", p.position(), maxConfigDepth)
 		}
-		if p.peek().Type == hclsyntax.TokenIdent && p.here().Line != i.at.Line {
+		if p.peek().Type == hclsyntax.TokenIdent && p.position().Line != i.pos.Line {
 			break // `key` alone on its line
 		}
 		label, err := p.item(depth + 1)
-		i.value = value{at: label.at, kind: bodyValue, items: []item{label}}
+		i.value = value{pos: label.pos, kind: bodyValue, items: []item{label}}
 		return i, err
 	}
 	return i, p.unexpected(fmt.Sprintf("`= VALUE` or a block after %.40q", i.key))
@@ -221,14 +221,14 @@ func (p *configParser) key() (string, error) {
 }
 
 func (p *configParser) value(depth int) (value, error) {
-	v := value{at: p.here()}
+	v := value{pos: p.position()}
 	var err error
 	switch t := p.peek(); t.Type {
 	case hclsyntax.TokenOQuote:
-		v.kind = textValue
+		v.kind = stringValue
 		v.text, err = p.quoted()
 	case hclsyntax.TokenOHeredoc:
-		v.kind = textValue
+		v.kind = stringValue
 		v.text, err = p.heredoc()
 	case hclsyntax.TokenMinus:
 		p.next()
@@ -244,7 +244,7 @@ func (p *configParser) value(depth int) (value, error) {
 			v.kind = boolValue
 		case "null":
 		default:
-			return v, fmt.Errorf("%s: %.40q is not a valid value: strings must be quoted", v.at, v.text)
+			return v, fmt.Errorf("%s: %.40q is not a valid value: strings must be quoted", v.pos, v.text)
 		}
 		p.next()
 	case hclsyntax.TokenOBrack:
@@ -262,7 +262,7 @@ func (p *configParser) value(depth int) (value, error) {
 
 func (p *configParser) list(depth int) ([]value, error) {
 	if depth > maxConfigDepth {
-		return nil, fmt.Errorf("%s: lists are nested more than %d levels deep", p.here(), maxConfigDepth)
+		return nil, fmt.Errorf("%s: lists are nested more than %d levels deep", p.position(), maxConfigDepth)
 	}
 	var list []value
 	for {
@@ -287,7 +287,7 @@ func (p *configParser) list(depth int) ([]value, error) {
 
 // quoted reads a text in quotes. What stands in `${…}` is taken as it is.
 func (p *configParser) quoted() (string, error) {
-	at, start, depth := p.here(), p.next().Range.End.Byte, 0
+	at, start, depth := p.position(), p.next().Range.End.Byte, 0
 	for {
 		t := p.next()
 		switch t.Type {
@@ -306,7 +306,7 @@ func (p *configParser) quoted() (string, error) {
 }
 
 // unescape replaces the escapes that HCL and JSON share.
-func unescape(at place, raw string) (string, error) {
+func unescape(at position, raw string) (string, error) {
 	var b strings.Builder
 	for {
 		plain, rest, found := strings.Cut(raw, `\`)
@@ -347,7 +347,7 @@ func surrogatePair(text string) (rune, bool) {
 
 // heredoc reads `<<END` up to a line END; with `<<-END` the indentation that all lines share is dropped.
 func (p *configParser) heredoc() (string, error) {
-	at, open := p.here(), p.next()
+	at, open := p.position(), p.next()
 	start := open.Range.End.Byte
 	for {
 		t := p.next()

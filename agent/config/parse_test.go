@@ -16,7 +16,7 @@ func TestJSONSurrogatePairs(t *testing.T) {
 	}
 }
 
-func TestTooManyTokensAreRefusedBeforeScanning(t *testing.T) {
+func TestTooManyTokensAreRejectedBeforeScanning(t *testing.T) {
 	_, err := parseConfig("a.hcl", []byte("a = "+strings.Repeat("[", maxConfigSymbols)))
 	if err == nil || !strings.Contains(err.Error(), "exceeds the limit of 250000") {
 		t.Error(err)

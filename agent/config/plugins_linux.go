@@ -11,14 +11,14 @@ import (
 // checkPlugins asks the drivers whether they understand their options.
 func (c *Agent) checkPlugins() error {
 	if _, _, err := rawexec.DecodeOptions(c.Plugins.RawExec.Config); err != nil {
-		return fmt.Errorf(`%splugin "raw_exec": %w`, c.Plugins.RawExec.where(), err)
+		return fmt.Errorf(`%splugin "raw_exec": %w`, c.Plugins.RawExec.messagePrefix(), err)
 	}
 	if _, _, err := docker.DecodeOptions(c.Plugins.Docker.Config); err != nil {
-		return fmt.Errorf(`%splugin "docker": %w`, c.Plugins.Docker.where(), err)
+		return fmt.Errorf(`%splugin "docker": %w`, c.Plugins.Docker.messagePrefix(), err)
 	}
 	for name, plugin := range c.Plugins.Jails() {
 		if _, err := jail.DecodeOptions(plugin.Config); err != nil {
-			return fmt.Errorf(`%splugin %q: %w`, plugin.where(), name, err)
+			return fmt.Errorf(`%splugin %q: %w`, plugin.messagePrefix(), name, err)
 		}
 	}
 	return nil

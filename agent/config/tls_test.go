@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestWhereTheAPIListens(t *testing.T) {
+func TestHTTPListenAddresses(t *testing.T) {
 	for text, want := range map[string]struct {
 		at     []string
 		remote bool
@@ -22,7 +22,7 @@ func TestWhereTheAPIListens(t *testing.T) {
 		`addresses { http = "::1 192.0.2.7" }`:               {[]string{"192.0.2.7:4646", "[::1]:4646"}, true, true},
 		`tls { http = true }`:                                {[]string{"127.0.0.1:4646"}, false, true},
 	} {
-		c, _, err := parsed(t, text)
+		c, _, err := loadTexts(t, text)
 		if err != nil {
 			t.Errorf("%s: %v", text, err)
 		} else if got := c.HTTPAddresses(); !slices.Equal(got, want.at) || c.Remote() != want.remote || c.HTTPS() != want.https {

@@ -31,9 +31,9 @@ type Config struct {
 }
 
 const (
-	headPatience = 10 * time.Second // for the head of a request
-	dialPatience = 10 * time.Second
-	lastPatience = 3 * time.Second // for what is under way at the end
+	headerTimeout   = 10 * time.Second // for the head of a request
+	dialTimeout     = 10 * time.Second
+	shutdownTimeout = 3 * time.Second // for what is under way at the end
 )
 
 // Serve works until ctx ends, and then for a moment, so that what is under way can end.
@@ -60,24 +60,24 @@ func Serve(ctx context.Context, c Config) error {
 	var all sync.WaitGroup
 	for i, l := range c.Ingress.Listeners {
 		if l.Protocol == "" || l.Protocol == "tcp" {
-			all.Go(func() { c.connections(ctx, listeners[i], c.Services[l.Services[0].Name]) })
+			all.Go(func() { c.serveTCP(ctx, listeners[i], c.Services[l.Services[0].Name]) })
 			continue
 		}
-		all.Go(func() { c.requests(ctx, listeners[i], l) })
+		all.Go(func() { c.serveHTTP(ctx, listeners[i], l) })
 	}
 	all.Wait()
 	return nil
 }
 
-// connections carries each to the service.
-func (c Config) connections(ctx context.Context, listener net.Listener, to string) {
+// serveTCP carries each to the service.
+func (c Config) serveTCP(ctx context.Context, listener net.Listener, to string) {
 	stop := context.AfterFunc(ctx, func() { listener.Close() })
 	defer stop()
 	var all sync.WaitGroup
 	var mu sync.Mutex
 	open := map[net.Conn]bool{}
 	for {
-		outer, err := listener.Accept()
+		client, err := listener.Accept()
 		if errors.Is(err, net.ErrClosed) {
 			break
 		}
@@ -87,15 +87,15 @@ func (c Config) connections(ctx context.Context, listener net.Listener, to strin
 		}
 		all.Go(func() {
 			mu.Lock()
-			open[outer] = true
+			open[client] = true
 			mu.Unlock()
-			carry(outer.(*net.TCPConn), to)
+			proxyConn(client.(*net.TCPConn), to)
 			mu.Lock()
-			delete(open, outer)
+			delete(open, client)
 			mu.Unlock()
 		})
 	}
-	late := time.AfterFunc(lastPatience, func() {
+	forceClose := time.AfterFunc(shutdownTimeout, func() {
 		mu.Lock()
 		defer mu.Unlock()
 		for conn := range open {
@@ -103,20 +103,20 @@ func (c Config) connections(ctx context.Context, listener net.Listener, to strin
 		}
 	})
 	all.Wait()
-	late.Stop()
+	forceClose.Stop()
 }
 
-// carry joins a connection with one to the service. Each side's end is told to the other.
-func carry(outer *net.TCPConn, to string) {
-	defer outer.Close()
-	dialed, err := net.DialTimeout("tcp", to, dialPatience)
+// proxyConn joins a connection with one to the service. Each side's end is told to the other.
+func proxyConn(client *net.TCPConn, to string) {
+	defer client.Close()
+	dialed, err := net.DialTimeout("tcp", to, dialTimeout)
 	if err != nil {
-		_ = outer.SetLinger(0) // it hears a refusal, not an empty answer
+		_ = client.SetLinger(0) // it hears a refusal, not an empty answer
 		return
 	}
 	defer dialed.Close()
-	inner := dialed.(*net.TCPConn)
-	half := func(to, from *net.TCPConn) {
+	upstream := dialed.(*net.TCPConn)
+	relay := func(to, from *net.TCPConn) {
 		if _, err := io.Copy(to, from); err != nil { // one of the two is broken: so is the whole
 			to.Close()
 			from.Close()
@@ -125,13 +125,13 @@ func carry(outer *net.TCPConn, to string) {
 		_ = to.CloseWrite()
 	}
 	var back sync.WaitGroup
-	back.Go(func() { half(outer, inner) })
-	half(inner, outer)
+	back.Go(func() { relay(client, upstream) })
+	relay(upstream, client)
 	back.Wait()
 }
 
-// requests carries each to the service that its host names.
-func (c Config) requests(ctx context.Context, listener net.Listener, l cluster.IngressListener) {
+// serveHTTP carries each to the service that its host names.
+func (c Config) serveHTTP(ctx context.Context, listener net.Listener, l cluster.IngressListener) {
 	protocols, transport := new(http.Protocols), &http.Transport{MaxIdleConnsPerHost: 256, IdleConnTimeout: time.Minute}
 	protocols.SetHTTP1(true)
 	protocols.SetUnencryptedHTTP2(true)
@@ -139,9 +139,9 @@ func (c Config) requests(ctx context.Context, listener net.Listener, l cluster.I
 		transport.Protocols = new(http.Protocols)
 		transport.Protocols.SetUnencryptedHTTP2(true)
 	}
-	server := &http.Server{Protocols: protocols, ReadHeaderTimeout: headPatience, ErrorLog: slog.NewLogLogger(c.Log.Handler(), slog.LevelDebug),
+	server := &http.Server{Protocols: protocols, ReadHeaderTimeout: headerTimeout, ErrorLog: slog.NewLogLogger(c.Log.Handler(), slog.LevelDebug),
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			s := chosen(l.Services, r.Host)
+			s := matchService(l.Services, r.Host)
 			if s == nil {
 				w.WriteHeader(http.StatusNotFound)
 				fmt.Fprintln(w, "no service has this host name")
@@ -154,18 +154,18 @@ func (c Config) requests(ctx context.Context, listener net.Listener, l cluster.I
 					r.Out.Header["X-Forwarded-For"] = r.In.Header["X-Forwarded-For"]
 					r.SetXForwarded()
 					r.Out.Host = r.In.Host
-					modify(r.Out.Header, s.RequestHeaders)
+					modifyHeaders(r.Out.Header, s.RequestHeaders)
 				},
-				ModifyResponse: func(r *http.Response) error { modify(r.Header, s.ResponseHeaders); return nil },
+				ModifyResponse: func(r *http.Response) error { modifyHeaders(r.Header, s.ResponseHeaders); return nil },
 			}
 			proxy.ServeHTTP(w, r)
 		})}
 	done := make(chan struct{})
 	stop := context.AfterFunc(ctx, func() {
 		defer close(done)
-		last, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastPatience)
+		shutdownCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownTimeout)
 		defer cancel()
-		_ = server.Shutdown(last)
+		_ = server.Shutdown(shutdownCtx)
 	})
 	if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
 		c.Log.Error("stopped accepting requests", "err", err)
@@ -175,9 +175,9 @@ func (c Config) requests(ctx context.Context, listener net.Listener, l cluster.I
 	}
 }
 
-// chosen is the service that a host names: one that lists it before one with a pattern that fits, else one whose own name it begins with. One service alone
+// matchService is the service that a host names: one that lists it before one with a pattern that fits, else one whose own name it begins with. One service alone
 // without names has all requests.
-func chosen(all []cluster.IngressService, host string) *cluster.IngressService {
+func matchService(all []cluster.IngressService, host string) *cluster.IngressService {
 	name := strings.ToLower(host)
 	if bare, _, err := net.SplitHostPort(name); err == nil {
 		name = bare
@@ -186,33 +186,33 @@ func chosen(all []cluster.IngressService, host string) *cluster.IngressService {
 	best := 0
 	for i := range all {
 		s := &all[i]
-		fits := 0
-		for _, asked := range s.Hosts {
-			if bare, _, err := net.SplitHostPort(asked); err == nil {
-				asked = bare
+		score := 0
+		for _, pattern := range s.Hosts {
+			if bare, _, err := net.SplitHostPort(pattern); err == nil {
+				pattern = bare
 			}
-			asked = strings.ToLower(asked)
-			matched, _ := path.Match(asked, name)
+			pattern = strings.ToLower(pattern)
+			matched, _ := path.Match(pattern, name)
 			switch {
-			case asked == name:
-				fits = 4
+			case pattern == name:
+				score = 4
 			case matched:
-				fits = max(fits, cmp.Compare(len(asked), 1)+2) // "*" alone comes last
+				score = max(score, cmp.Compare(len(pattern), 1)+2) // "*" alone comes last
 			}
 		}
 		first, _, _ := strings.Cut(name, ".")
 		if len(s.Hosts) == 0 && (len(all) == 1 || strings.EqualFold(first, s.Name)) {
-			fits = 1
+			score = 1
 		}
-		if fits > best {
-			found, best = s, fits
+		if score > best {
+			found, best = s, score
 		}
 	}
 	return found
 }
 
-// modify changes headers as the service wants it.
-func modify(h http.Header, m *cluster.HTTPHeaderModifiers) {
+// modifyHeaders changes headers as the service wants it.
+func modifyHeaders(h http.Header, m *cluster.HTTPHeaderModifiers) {
 	if m == nil {
 		return
 	}

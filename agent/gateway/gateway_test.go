@@ -15,9 +15,9 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// free reserves a port for the test. A connection that stays open on it keeps the kernel from giving
+// reservePort reserves a port for the test. A connection that stays open on it keeps the kernel from giving
 // the port to another process, but does not prevent a new listener.
-func free(t *testing.T) int {
+func reservePort(t *testing.T) int {
 	t.Helper()
 	l, err := net.Listen("tcp", ":0")
 	if err != nil {
@@ -38,8 +38,8 @@ func free(t *testing.T) int {
 	return port
 }
 
-// begin serves until the returned function is called.
-func begin(t *testing.T, c Config) (stop func()) {
+// startGateway serves until the returned function is called.
+func startGateway(t *testing.T, c Config) (stop func()) {
 	t.Helper()
 	c.Log = slog.New(slog.DiscardHandler)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -61,7 +61,7 @@ func begin(t *testing.T, c Config) (stop func()) {
 	}
 }
 
-func TestRequestsFindTheirService(t *testing.T) {
+func TestRequestsAreRoutedByHost(t *testing.T) {
 	services := map[string]string{}
 	for _, name := range []string{"web", "api", "rest"} {
 		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -71,8 +71,8 @@ func TestRequestsFindTheirService(t *testing.T) {
 		t.Cleanup(s.Close)
 		services[name] = s.Listener.Addr().String()
 	}
-	port := free(t)
-	stop := begin(t, Config{Services: services, Ingress: cluster.IngressGateway{Listeners: []cluster.IngressListener{{Port: port, Protocol: "http", Services: []cluster.IngressService{
+	port := reservePort(t)
+	stop := startGateway(t, Config{Services: services, Ingress: cluster.IngressGateway{Listeners: []cluster.IngressListener{{Port: port, Protocol: "http", Services: []cluster.IngressService{
 		{Name: "rest", Hosts: []string{"*.example"}},
 		{Name: "web", Hosts: []string{"web.example:8080"}, RequestHeaders: &cluster.HTTPHeaderModifiers{Set: map[string]string{"X-From": "gate"}}, ResponseHeaders: &cluster.HTTPHeaderModifiers{Remove: []string{"Server"}}},
 		{Name: "api"},
@@ -96,7 +96,7 @@ func TestRequestsFindTheirService(t *testing.T) {
 	}
 }
 
-func TestConnectionsEndInPeace(t *testing.T) {
+func TestTCPConnectionsCloseGracefully(t *testing.T) {
 	service, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -115,8 +115,8 @@ func TestConnectionsEndInPeace(t *testing.T) {
 			}()
 		}
 	}()
-	port := free(t)
-	stop := begin(t, Config{Services: map[string]string{"echo": service.Addr().String()},
+	port := reservePort(t)
+	stop := startGateway(t, Config{Services: map[string]string{"echo": service.Addr().String()},
 		Ingress: cluster.IngressGateway{Listeners: []cluster.IngressListener{{Port: port, Protocol: "tcp", Services: []cluster.IngressService{{Name: "echo"}}}}}})
 	conn, err := net.Dial("tcp", fmt.Sprintf("127.0.0.1:%d", port))
 	if err != nil {

@@ -44,7 +44,7 @@ func (s *series) add(interval uint64, value float64) {
 			return
 		}
 		for range min(interval-s.last-1, Points) {
-			s.push(unknown)
+			s.push(packedUnknown)
 		}
 	}
 	s.push(pack(value))
@@ -67,47 +67,47 @@ func (s *series) values(until uint64) []float64 {
 const Unknown = -1
 
 const (
-	unknown  = math.MaxUint16
-	mantissa = 10   // bits of the number; the others are how often it is doubled
-	scale    = 64   // 1 is kept as that
-	largest  = 1e20 // all above is kept as that
+	packedUnknown = math.MaxUint16
+	mantissaBits  = 10   // bits of the number; the others are how often it is doubled
+	scale         = 64   // 1 is kept as that
+	maxValue      = 1e20 // all above is kept as that
 )
 
 // pack makes two bytes of a value: what is below 32 is exact to a 64th, all else to a 2,000th of itself.
 func pack(value float64) uint16 {
 	if !(value >= 0) {
-		return unknown
+		return packedUnknown
 	}
-	value, doubled := min(value, largest)*scale, 0
-	for math.Round(value) >= 2<<mantissa {
-		value, doubled = value/2, doubled+1
+	value, exponent := min(value, maxValue)*scale, 0
+	for math.Round(value) >= 2<<mantissaBits {
+		value, exponent = value/2, exponent+1
 	}
 	whole := uint16(math.Round(value))
-	if whole < 1<<mantissa {
+	if whole < 1<<mantissaBits {
 		return whole
 	}
-	return uint16(doubled+1)<<mantissa | whole&(1<<mantissa-1)
+	return uint16(exponent+1)<<mantissaBits | whole&(1<<mantissaBits-1)
 }
 
 func unpack(p uint16) float64 {
-	if p == unknown {
+	if p == packedUnknown {
 		return Unknown
 	}
-	whole, doubled := int(p&(1<<mantissa-1)), int(p>>mantissa)
-	if doubled > 0 {
-		whole, doubled = whole|1<<mantissa, doubled-1
+	whole, exponent := int(p&(1<<mantissaBits-1)), int(p>>mantissaBits)
+	if exponent > 0 {
+		whole, exponent = whole|1<<mantissaBits, exponent-1
 	}
-	return math.Ldexp(float64(whole), doubled) / scale
+	return math.Ldexp(float64(whole), exponent) / scale
 }
 
 // Book has series of owners, such as a machine and what runs on it, by names of which the owner has each once. It is for one goroutine at a time.
 type Book[Owner, Name comparable] struct {
 	interval uint64
 	count    int // of series
-	owners   map[Owner]*owned[Name]
+	owners   map[Owner]*ownerSeries[Name]
 }
 
-type owned[Name comparable] struct {
+type ownerSeries[Name comparable] struct {
 	names  []Name // in the order in which they came
 	series []series
 	last   uint64 // interval of the newest value of any
@@ -134,14 +134,14 @@ func (b *Book[Owner, Name]) Add(owner Owner, name Name, value float64) bool {
 		if value < 0 { // a figure that nobody knows takes no room
 			return true
 		}
-		if b.count >= Most && !b.makeRoom() {
+		if b.count >= Most && !b.evictOldest() {
 			return false
 		}
 		if b.owners == nil {
-			b.owners = map[Owner]*owned[Name]{}
+			b.owners = map[Owner]*ownerSeries[Name]{}
 		}
 		if o == nil {
-			o = &owned[Name]{}
+			o = &ownerSeries[Name]{}
 			b.owners[owner] = o
 		}
 		at = len(o.names)
@@ -153,8 +153,8 @@ func (b *Book[Owner, Name]) Add(owner Owner, name Name, value float64) bool {
 	return true
 }
 
-// makeRoom forgets who ended first, if anybody did: who has had no value in this interval or the last.
-func (b *Book[Owner, Name]) makeRoom() bool {
+// evictOldest forgets who ended first, if anybody did: who has had no value in this interval or the last.
+func (b *Book[Owner, Name]) evictOldest() bool {
 	var first Owner
 	since := b.interval
 	for owner, o := range b.owners {

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestValuesAreNearlyWhatTheyWere(t *testing.T) {
+func TestPackPrecision(t *testing.T) {
 	for value, exact := range map[float64]bool{0: true, 0.25: true, 1: true, 31: true, 100: false, 99.99: false, 2_047: false, 123_456_789: false, 3 << 40: false, 1e19: false} {
 		got := unpack(pack(value))
 		if exact && got != value || math.Abs(got-value) > value/2000 {
@@ -19,11 +19,11 @@ func TestValuesAreNearlyWhatTheyWere(t *testing.T) {
 			t.Errorf("%g became %g, want Unknown", value, got)
 		}
 	}
-	if got := unpack(pack(math.Inf(1))); math.Abs(got-largest) > largest/2000 {
+	if got := unpack(pack(math.Inf(1))); math.Abs(got-maxValue) > maxValue/2000 {
 		t.Errorf("what is without end became %g", got)
 	}
 	before := -1.0
-	for p := range uint16(pack(largest)) { // each pattern is a number of its own
+	for p := range uint16(pack(maxValue)) { // each pattern is a number of its own
 		value := unpack(p)
 		if value <= before || pack(value) != p {
 			t.Fatalf("%#x is %g after %g, and packed again %#x", p, value, before, pack(value))
@@ -32,13 +32,13 @@ func TestValuesAreNearlyWhatTheyWere(t *testing.T) {
 	}
 }
 
-func read(b *Book[string, string], owner string) map[string][]float64 {
+func readAll(b *Book[string, string], owner string) map[string][]float64 {
 	all := map[string][]float64{}
 	b.Read(owner, func(name string, values []float64) { all[name] = values })
 	return all
 }
 
-func TestABookKeepsTheNewestValues(t *testing.T) {
+func TestStoreKeepsNewestValues(t *testing.T) {
 	var b Book[string, string]
 	for i := range 3 {
 		b.Next()
@@ -48,18 +48,18 @@ func TestABookKeepsTheNewestValues(t *testing.T) {
 	b.Next()
 	b.Add("web", "memory", 5)
 	b.Add("web", "network", Unknown)
-	if got := read(&b, "web"); len(got) != 2 || !slices.Equal(got["cpu"], []float64{0, 1, 2, Unknown, Unknown}) || !slices.Equal(got["memory"], []float64{5}) {
+	if got := readAll(&b, "web"); len(got) != 2 || !slices.Equal(got["cpu"], []float64{0, 1, 2, Unknown, Unknown}) || !slices.Equal(got["memory"], []float64{5}) {
 		t.Errorf("after a pause: %v", got)
 	}
 	b.Add("web", "cpu", 7)
-	if got := read(&b, "web")["cpu"]; !slices.Equal(got, []float64{0, 1, 2, Unknown, 7}) {
+	if got := readAll(&b, "web")["cpu"]; !slices.Equal(got, []float64{0, 1, 2, Unknown, 7}) {
 		t.Errorf("after a value that follows a pause: %v", got)
 	}
 	for i := range 2*Points + 9 {
 		b.Next()
 		b.Add("web", "cpu", float64(i%32))
 	}
-	got := read(&b, "web")["cpu"]
+	got := readAll(&b, "web")["cpu"]
 	if last := 2*Points + 8; len(got) != Points || got[Points-1] != float64(last%32) || got[0] != float64((last-Points+1)%32) {
 		t.Errorf("a full series has %d values, from %g to %g", len(got), got[0], got[len(got)-1])
 	}
@@ -69,7 +69,7 @@ func TestABookKeepsTheNewestValues(t *testing.T) {
 	for range Points - 1 {
 		b.Next()
 	}
-	if len(read(&b, "web")) == 0 {
+	if len(readAll(&b, "web")) == 0 {
 		t.Error("what has ended was forgotten too early")
 	}
 	b.Next()
@@ -78,7 +78,7 @@ func TestABookKeepsTheNewestValues(t *testing.T) {
 	}
 }
 
-func TestAFullBookForgetsFirstWhatEndedFirst(t *testing.T) {
+func TestFullStoreEvictsOldestInactiveOwner(t *testing.T) {
 	var b Book[string, string]
 	b.Next()
 	b.Add("first", "cpu", 1)
@@ -91,13 +91,13 @@ func TestAFullBookForgetsFirstWhatEndedFirst(t *testing.T) {
 			t.Fatalf("no room for series %d", i+2)
 		}
 	}
-	if !b.Add("new", "cpu", 1) || read(&b, "first")["cpu"] != nil || read(&b, "second")["cpu"] == nil {
+	if !b.Add("new", "cpu", 1) || readAll(&b, "first")["cpu"] != nil || readAll(&b, "second")["cpu"] == nil {
 		t.Error("the first that ended was not the first to go")
 	}
 	if !b.Add("newer", "cpu", 1) || b.Add("newest", "cpu", 1) || b.count != Most {
 		t.Errorf("%d series, where %d may be", b.count, Most)
 	}
-	if !b.Add("new", "cpu", 2) || !slices.Equal(read(&b, "new")["cpu"], []float64{1}) {
-		t.Errorf("a second value for one interval makes %v", read(&b, "new"))
+	if !b.Add("new", "cpu", 2) || !slices.Equal(readAll(&b, "new")["cpu"], []float64{1}) {
+		t.Errorf("a second value for one interval makes %v", readAll(&b, "new"))
 	}
 }

@@ -19,67 +19,69 @@ import (
 )
 
 const (
-	// proveProtocol is spoken by authorities that want to see who has a name (tls-alpn-01).
-	proveProtocol = "acme-tls/1"
-	// orderPatience is how long the first clients of a name wait for its certificate.
-	orderPatience = 8 * time.Second
-	// signPatience is how long they wait for one that the cluster's own authority makes because they ask.
-	signPatience = 3 * time.Second
-	// vainTime is for how long nobody waits again for one that did not come.
-	vainTime = time.Minute
+	// acmeALPNProtocol is spoken by authorities that want to see who has a name (tls-alpn-01).
+	acmeALPNProtocol = "acme-tls/1"
+	// acmeOrderTimeout is how long the first clients of a name wait for its certificate.
+	acmeOrderTimeout = 8 * time.Second
+	// internalCertTimeout is how long they wait for one that the cluster's own authority makes because they ask.
+	internalCertTimeout = 3 * time.Second
+	// certMissTTL is for how long nobody waits again for one that did not come.
+	certMissTTL = time.Minute
 )
 
-// shown is a certificate as clients get it.
-type shown struct {
+// servedCert is a certificate as clients get it.
+type servedCert struct {
 	route.Certificate
 	tls *tls.Certificate
 }
 
-// trusted reports whether browsers trust it now.
-func (s *shown) trusted(now time.Time) bool {
+// isTrusted reports whether browsers trust it now.
+func (s *servedCert) isTrusted(now time.Time) bool {
 	return s != nil && s.Source != route.Inside && now.Before(s.Ends)
 }
 
-// old reports whether there should be another one soon, by what clients ask for: rules do not name everything that the cluster's own authority signs.
-func (s *shown) old(now time.Time) bool {
+// needsRenewal reports whether there should be another one soon, by what clients ask for: rules do not name everything that the cluster's own authority signs.
+func (s *servedCert) needsRenewal(now time.Time) bool {
 	return s.Source == route.Inside && s.Ends.Sub(now) < s.Ends.Sub(s.tls.Leaf.NotBefore)/3
 }
 
-// better orders certificates for a name: those that are valid first, then by source.
-func better(a, b *shown, now time.Time) int {
-	late := func(s *shown) int {
+// compareCerts orders certificates for a name: those that are valid first, then by source.
+func compareCerts(a, b *servedCert, now time.Time) int {
+	expiredRank := func(s *servedCert) int {
 		if now.Before(s.Ends) {
 			return 0
 		}
 		return 1
 	}
-	source := func(s *shown) int { return slices.Index([]string{route.Given, route.Ordered, route.Inside}, s.Source) }
-	return cmp.Or(cmp.Compare(late(a), late(b)), cmp.Compare(source(a), source(b)), b.Ends.Compare(a.Ends))
+	source := func(s *servedCert) int {
+		return slices.Index([]string{route.Given, route.Ordered, route.Inside}, s.Source)
+	}
+	return cmp.Or(cmp.Compare(expiredRank(a), expiredRank(b)), cmp.Compare(source(a), source(b)), b.Ends.Compare(a.Ends))
 }
 
 // setCertificates takes in those of a feed. What was read for the table before is not read again.
-func (t *table) setCertificates(all []route.Certificate, before *table) {
-	t.certificates, t.proofs, t.read = map[string][]*shown{}, map[string]*shown{}, make(map[string]*shown, len(all))
+func (t *routingTable) setCertificates(all []route.Certificate, before *routingTable) {
+	t.certificates, t.challengeCerts, t.parsedCerts = map[string][]*servedCert{}, map[string]*servedCert{}, make(map[string]*servedCert, len(all))
 	for _, c := range all {
 		key := string(c.Chain) + string(c.Key)
-		s := before.read[key]
+		s := before.parsedCerts[key]
 		if s == nil {
 			pair, err := tls.X509KeyPair(c.Chain, c.Key)
 			if err != nil {
 				t.problems = append(t.problems, route.Problem{Place: "certificate for " + strings.Join(c.Names, ", "), Text: err.Error(), Severe: true})
 				continue
 			}
-			s = &shown{tls: &pair}
+			s = &servedCert{tls: &pair}
 		}
-		s = &shown{Certificate: c, tls: s.tls}
+		s = &servedCert{Certificate: c, tls: s.tls}
 		if s.Ends.IsZero() {
 			s.Ends = s.tls.Leaf.NotAfter
 		}
-		t.read[key] = s
+		t.parsedCerts[key] = s
 		for _, name := range c.Names {
 			name = strings.ToLower(name)
 			if c.Answers {
-				t.proofs[name] = s
+				t.challengeCerts[name] = s
 				continue
 			}
 			t.certificates[name] = append(t.certificates[name], s)
@@ -87,14 +89,14 @@ func (t *table) setCertificates(all []route.Certificate, before *table) {
 	}
 }
 
-// certificate is the best one for a host name; nil if there is none.
-func (t *table) certificate(name string) *shown {
-	var best *shown
+// bestCert is the best one for a host name; nil if there is none.
+func (t *routingTable) bestCert(name string) *servedCert {
+	var best *servedCert
 	now := time.Now()
-	_, level, _ := strings.Cut(name, ".")
-	for _, all := range [][]*shown{t.certificates[name], t.certificates["*."+level]} {
+	_, parent, _ := strings.Cut(name, ".")
+	for _, all := range [][]*servedCert{t.certificates[name], t.certificates["*."+parent]} {
 		for _, s := range all {
-			if best == nil || better(s, best, now) < 0 {
+			if best == nil || compareCerts(s, best, now) < 0 {
 				best = s
 			}
 		}
@@ -102,18 +104,18 @@ func (t *table) certificate(name string) *shown {
 	return best
 }
 
-// signs reports whether the agent gets a certificate for the name because a client asks for it.
-func (t *table) signs(name string) bool {
-	return slices.ContainsFunc(t.signed, func(domain string) bool { return strings.HasSuffix(name, "."+domain) }) && t.alike(name)
+// issuesOnDemand reports whether the agent gets a certificate for the name because a client asks for it.
+func (t *routingTable) issuesOnDemand(name string) bool {
+	return slices.ContainsFunc(t.onDemandDomains, func(domain string) bool { return strings.HasSuffix(name, "."+domain) }) && t.matchesHostRegexp(name)
 }
 
-// certificate is what a client is shown.
-func (p *process) certificate(h *tls.ClientHelloInfo) (*tls.Certificate, error) {
+// getCertificate is what a client is shown.
+func (p *process) getCertificate(h *tls.ClientHelloInfo) (*tls.Certificate, error) {
 	name := strings.ToLower(strings.TrimSuffix(h.ServerName, "."))
 	t := p.table.Load()
-	if slices.Equal(h.SupportedProtos, []string{proveProtocol}) {
-		deadline := time.After(provePatience)
-		for t.proofs[name] == nil {
+	if slices.Equal(h.SupportedProtos, []string{acmeALPNProtocol}) {
+		deadline := time.After(challengeTimeout)
+		for t.challengeCerts[name] == nil {
 			select {
 			case <-t.replaced:
 				t = p.table.Load()
@@ -123,54 +125,54 @@ func (p *process) certificate(h *tls.ClientHelloInfo) (*tls.Certificate, error) 
 				return nil, h.Context().Err()
 			}
 		}
-		return t.proofs[name].tls, nil
+		return t.challengeCerts[name].tls, nil
 	}
-	if s := t.certificate(name); s != nil {
-		if s.old(time.Now()) && slices.Contains(s.Names, name) {
-			p.needs.name(name)
+	if s := t.bestCert(name); s != nil {
+		if s.needsRenewal(time.Now()) && slices.Contains(s.Names, name) {
+			p.pending.addName(name)
 		}
 		return s.tls, nil
 	}
 	if name == "" { // the client has come by an address, which nobody says by TLS
 		if here, ok := h.Conn.LocalAddr().(*net.TCPAddr); ok {
-			if s := t.certificate(here.AddrPort().Addr().Unmap().WithZone("").String()); s != nil {
+			if s := t.bestCert(here.AddrPort().Addr().Unmap().WithZone("").String()); s != nil {
 				return s.tls, nil
 			}
 		}
-		return p.own, nil
+		return p.fallbackCert, nil
 	}
-	p.needs.name(name)
-	if since, vain := p.vain.Load(name); vain && time.Since(since.(time.Time)) < vainTime {
-		return p.own, nil
+	p.pending.addName(name)
+	if since, missed := p.certMisses.Load(name); missed && time.Since(since.(time.Time)) < certMissTTL {
+		return p.fallbackCert, nil
 	}
-	patience, signed := orderPatience, t.signs(name)
+	timeout, signed := acmeOrderTimeout, t.issuesOnDemand(name)
 	if signed {
-		patience = signPatience
+		timeout = internalCertTimeout
 	}
-	deadline := time.After(patience)
-	_, level, _ := strings.Cut(name, ".")
-	for t.ordering[name] || t.ordering["*."+level] || t.signs(name) {
+	deadline := time.After(timeout)
+	_, parent, _ := strings.Cut(name, ".")
+	for t.ordering[name] || t.ordering["*."+parent] || t.issuesOnDemand(name) {
 		select {
 		case <-t.replaced:
 			t = p.table.Load()
 		case <-deadline:
 			if signed { // strangers may think of any number of them
-				return p.own, nil
+				return p.fallbackCert, nil
 			}
-			p.vain.Store(name, time.Now()) // there are no more of them than names that were ordered for
-			return p.own, nil
+			p.certMisses.Store(name, time.Now()) // there are no more of them than names that were ordered for
+			return p.fallbackCert, nil
 		case <-h.Context().Done():
 			return nil, h.Context().Err()
 		}
-		if s := t.certificate(name); s != nil {
+		if s := t.bestCert(name); s != nil {
 			return s.tls, nil
 		}
 	}
-	return p.own, nil
+	return p.fallbackCert, nil
 }
 
-// newOwn makes the certificate for names that have none. No client trusts it: people see a warning rather than nothing.
-func newOwn() (*tls.Certificate, error) {
+// newFallbackCert makes the certificate for names that have none. No client trusts it: people see a warning rather than nothing.
+func newFallbackCert() (*tls.Certificate, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, err

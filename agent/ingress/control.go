@@ -13,10 +13,10 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// listen opens the socket in the folder at which the agent speaks to this process, in the place of the last one: there is one at each moment. Agents find
+// listenControl opens the socket in the folder at which the agent speaks to this process, in the place of the last one: there is one at each moment. Agents find
 // it once take has returned nil; after an error they go on to find the last one.
-func listen(dir string, take func() error) (*net.UnixListener, error) {
-	path, done, err := short(dir)
+func listenControl(dir string, take func() error) (*net.UnixListener, error) {
+	path, done, err := shortSocketPath(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -44,51 +44,51 @@ func listen(dir string, take func() error) (*net.UnixListener, error) {
 	return listener, nil
 }
 
-// control answers the agent until ctx ends.
-func (p *process) control(ctx context.Context) http.Handler {
+// controlHandler answers the agent until ctx ends.
+func (p *process) controlHandler(ctx context.Context) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/feed", func(w http.ResponseWriter, r *http.Request) {
 		var f Feed
 		if err := json.NewDecoder(r.Body).Decode(&f); err != nil {
-			refuse(w, http.StatusBadRequest, err.Error())
+			writeError(w, http.StatusBadRequest, err.Error())
 			return
 		}
-		if err := p.feedAsked(f); err != nil {
-			refuse(w, http.StatusServiceUnavailable, err.Error())
+		if err := p.applyAgentConfig(f); err != nil {
+			writeError(w, http.StatusServiceUnavailable, err.Error())
 		}
 	})
 	mux.HandleFunc("/state", func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Query().Has("brief") {
-			json.NewEncoder(w).Encode(State{Version: p.Version, PID: os.Getpid(), Since: p.since})
+			json.NewEncoder(w).Encode(State{Version: p.Version, PID: os.Getpid(), Since: p.startTime})
 			return
 		}
 		json.NewEncoder(w).Encode(p.state())
 	})
-	mux.HandleFunc("/count", func(w http.ResponseWriter, r *http.Request) { json.NewEncoder(w).Encode(p.count()) })
+	mux.HandleFunc("/count", func(w http.ResponseWriter, r *http.Request) { json.NewEncoder(w).Encode(p.groupCounts()) })
 	mux.HandleFunc("/needs", func(w http.ResponseWriter, r *http.Request) {
-		asked, cancel := context.WithCancel(r.Context())
+		waitCtx, cancel := context.WithCancel(r.Context())
 		defer cancel()
 		defer context.AfterFunc(ctx, cancel)()
-		json.NewEncoder(w).Encode(p.needs.wait(asked))
+		json.NewEncoder(w).Encode(p.pending.wait(waitCtx))
 	})
-	mux.HandleFunc("/succeed", p.succession)
+	mux.HandleFunc("/succeed", p.handleHandover)
 	return mux
 }
 
 func (p *process) state() State {
-	p.feeding.Lock()
-	defer p.feeding.Unlock()
+	p.configMu.Lock()
+	defer p.configMu.Unlock()
 	t := p.table.Load()
-	s := State{Version: p.Version, PID: os.Getpid(), Since: p.since, Fed: p.fed, Problems: t.problems, Requests: p.stray.read(), Needs: p.needs.read()}
-	if err := p.journal.problem(); err != nil {
+	s := State{Version: p.Version, PID: os.Getpid(), Since: p.startTime, Fed: p.configuredAt, Problems: t.problems, Requests: p.unmatched.snapshot(), Needs: p.pending.snapshot()}
+	if err := p.accessLog.lastError(); err != nil {
 		s.Problems = append(slices.Clip(s.Problems), route.Problem{Place: "access log", Text: err.Error()})
 	}
-	for _, e := range p.entries {
+	for _, e := range p.listeners {
 		s.Entries = append(s.Entries, e.state())
 	}
-	for _, l := range t.lines {
-		r := RouteState{Name: l.Name, Protocol: l.Protocol, Rule: l.Rule, Service: l.Service, Entries: l.Entries, Middlewares: l.Middlewares, Origin: l.Origin, Requests: l.tally.read()}
-		for _, e := range l.pool.now.Load().endpoints {
+	for _, l := range t.routes {
+		r := RouteState{Name: l.Name, Protocol: l.Protocol, Rule: l.Rule, Service: l.Service, Entries: l.Entries, Middlewares: l.Middlewares, Origin: l.Origin, Requests: l.stats.snapshot()}
+		for _, e := range l.pool.current.Load().backends {
 			r.Endpoints = append(r.Endpoints, e.state())
 		}
 		s.Routes = append(s.Routes, r)

@@ -23,7 +23,7 @@ func FuzzPaths(f *testing.F) {
 			return
 		}
 		want := "/" + strings.TrimPrefix(u.Path[n:], "/")
-		cut(u, n)
+		trimPathPrefix(u, n)
 		if u.Path != want || u.EscapedPath() == "" {
 			t.Errorf("%q without %d bytes is %q (%q), not %q", text, n, u.Path, u.EscapedPath(), want)
 		}
@@ -40,21 +40,21 @@ func FuzzForwarded(f *testing.F) {
 	f.Add("10.0.0.1:80, unknown")
 	proxies := []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
 	f.Fuzz(func(t *testing.T, list string) {
-		stranger, proxy := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("10.0.0.9")
-		if got := firstStranger(list, stranger, proxies); got != stranger {
+		untrusted, proxy := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("10.0.0.9")
+		if got := lastUntrustedAddr(list, untrusted, proxies); got != untrusted {
 			t.Errorf("a stranger that says %q is taken for %s", list, got)
 		}
-		if got := firstStranger(list, proxy, proxies); !got.IsValid() {
+		if got := lastUntrustedAddr(list, proxy, proxies); !got.IsValid() {
 			t.Errorf("%q names nobody", list)
 		}
-		if got := firstStranger(list+", 192.0.2.7", proxy, proxies); got != netip.MustParseAddr("192.0.2.7") {
+		if got := lastUntrustedAddr(list+", 192.0.2.7", proxy, proxies); got != netip.MustParseAddr("192.0.2.7") {
 			t.Errorf("after %q a proxy's client is taken for %s", list, got)
 		}
 	})
 }
 
-// FuzzHello reads the first words of connections: all is there to be read again.
-func FuzzHello(f *testing.F) {
+// FuzzClientHello reads the first words of connections: all is there to be read again.
+func FuzzClientHello(f *testing.F) {
 	client, server := net.Pipe()
 	go tls.Client(client, &tls.Config{ServerName: "shop.example.org"}).Handshake()
 	b := make([]byte, 4<<10)
@@ -64,7 +64,7 @@ func FuzzHello(f *testing.F) {
 	}
 	server.Close()
 	f.Add(b[:n])
-	f.Add(append(askPostgres, b[:n]...))
+	f.Add(append(postgresSSLRequest, b[:n]...))
 	f.Add([]byte("GET / HTTP/1.1\r\n\r\n"))
 	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
@@ -75,7 +75,7 @@ func FuzzHello(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	e := &entry{process: p, Entry: Entry{Protocol: route.TCP}}
+	e := &portListener{process: p, Entry: Entry{Protocol: route.TCP}}
 	f.Fuzz(func(t *testing.T, said []byte) {
 		if len(said) == 0 || len(said) > 16<<10 {
 			return
@@ -89,11 +89,11 @@ func FuzzHello(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c := newConn(in, e)
+		c := newClientConn(in, e)
 		defer in.Close()
 		out.Write(said)
 		out.(*net.TCPConn).CloseWrite()
-		h, err := c.hello()
+		h, err := c.peekClientHello()
 		if err != nil || h != nil && h.postgres {
 			return
 		}

@@ -47,12 +47,12 @@ func sendSockets(to *net.UnixConn, line []byte, all []socket) error {
 func receiveSockets(from *net.UnixConn) (line []byte, all []socket, err error) {
 	b, rights := make([]byte, 64<<10), make([]byte, unix.CmsgSpace(maxSockets*4))
 	for !bytes.HasSuffix(line, []byte("\n")) {
-		n, more, _, _, err := from.ReadMsgUnix(b, rights)
+		n, oobLen, _, _, err := from.ReadMsgUnix(b, rights)
 		if n == 0 || err != nil {
 			return nil, nil, errors.Join(errors.New("no response"), err)
 		}
 		line = append(line, b[:n]...)
-		messages, err := unix.ParseSocketControlMessage(rights[:more])
+		messages, err := unix.ParseSocketControlMessage(rights[:oobLen])
 		if err != nil {
 			return nil, nil, err
 		}

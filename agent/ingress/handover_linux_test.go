@@ -16,49 +16,49 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// TestAHandoverThatFailsChangesNothing for the agent of the process that serves.
-func TestAHandoverThatFailsChangesNothing(t *testing.T) {
-	w := newWorld(t)
-	w.serves()
+// TestFailedHandoverKeepsOldProcess for the agent of the process that serves.
+func TestFailedHandoverKeepsOldProcess(t *testing.T) {
+	w := newHarness(t)
+	w.apply()
 	next, err := newProcess(Config{Dir: w.Dir})
 	if err != nil {
 		t.Fatal(err)
 	}
-	next.life = t.Context()
-	if err := next.succeed(t.Context()); err != nil {
+	next.connCtx = t.Context()
+	if err := next.takeOver(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	defer next.end()
-	next.elder.conn.Close() // as where the old process has waited too long
-	if control, err := next.replace(); err == nil {
+	defer next.shutdown()
+	next.oldProcess.conn.Close() // as where the old process has waited too long
+	if control, err := next.openControlSocket(); err == nil {
 		control.Close()
 		t.Error("the new process does not notice")
 	}
-	w.serves()
+	w.apply()
 	if s := w.state(); s.Version != "1" {
 		t.Errorf("version %q answers", s.Version)
 	}
 }
 
-// TestANewProcessTakesThePlaceOfTheOldOneUnderLoad does it three times. Meanwhile endpoints are replaced, too, and a download, a WebSocket and a connection of
+// TestHandoverUnderLoad does it three times. Meanwhile endpoints are replaced, too, and a download, a WebSocket and a connection of
 // TCP that have begun at the first process go on.
-func TestANewProcessTakesThePlaceOfTheOldOneUnderLoad(t *testing.T) {
-	w := newWorld(t)
-	a := w.secure()
-	w.feed.Certificates = []route.Certificate{a.sign(t, route.Inside, "shop.example.org")}
-	w.feed.Entries = append(w.feed.Entries, Entry{Name: "db", Protocol: route.TCP, Addresses: loopback}, Entry{Name: "dns", Protocol: route.UDP, Addresses: loopback})
-	w.tcp("db", "HostSNI(`*`)", "db", nil, one(speaker(t, "db", nil)))
+func TestHandoverUnderLoad(t *testing.T) {
+	w := newHarness(t)
+	a := w.enableHTTPS()
+	w.config.Certificates = []route.Certificate{a.sign(t, route.Inside, "shop.example.org")}
+	w.config.Entries = append(w.config.Entries, Entry{Name: "db", Protocol: route.TCP, Addresses: loopback}, Entry{Name: "dns", Protocol: route.UDP, Addresses: loopback})
+	w.addTCPRoute("db", "HostSNI(`*`)", "db", nil, serviceOf(startTCPEcho(t, "db", nil)))
 	more := make(chan string)
-	w.route("slow", "Host(`shop.example.org`) && Path(`/slow`)", one(instance(t, func(w http.ResponseWriter, r *http.Request) {
+	w.addRoute("slow", "Host(`shop.example.org`) && Path(`/slow`)", serviceOf(startBackend(t, func(w http.ResponseWriter, r *http.Request) {
 		for text := range more {
 			fmt.Fprint(w, text)
 			http.NewResponseController(w).Flush()
 		}
 	})))
-	w.route("ws", "Host(`shop.example.org`) && Path(`/ws`)", one(instance(t, echoes(t, ""))))
-	w.route("shop", "Host(`shop.example.org`)", one(instance(t, says("here"))))
-	w.feed.Table.Routers[2].Priority = 100
-	w.serves()
+	w.addRoute("ws", "Host(`shop.example.org`) && Path(`/ws`)", serviceOf(startBackend(t, websocketEcho(t, ""))))
+	w.addRoute("shop", "Host(`shop.example.org`)", serviceOf(startBackend(t, respondWith("here"))))
+	w.config.Table.Routers[2].Priority = 100
+	w.apply()
 	addresses := map[string]string{}
 	for _, e := range w.state().Entries {
 		addresses[e.Name] = e.Address
@@ -84,23 +84,23 @@ func TestANewProcessTakesThePlaceOfTheOldOneUnderLoad(t *testing.T) {
 	var clients sync.WaitGroup
 	var good, bad atomic.Int64
 	ctx, end := context.WithCancel(t.Context())
-	for i, way := range append(ways, ways...) {
-		c := w.client(way.entry, way.protocol)
+	for i, control := range append(clientProtocols, clientProtocols...) {
+		c := w.client(control.entry, control.protocol)
 		clients.Go(func() {
 			for ctx.Err() == nil {
-				method := []string{http.MethodGet, http.MethodPost}[i/len(ways)]
-				r, _ := http.NewRequestWithContext(t.Context(), method, way.url, strings.NewReader("body"))
-				answer, err := c.Do(r)
+				method := []string{http.MethodGet, http.MethodPost}[i/len(clientProtocols)]
+				r, _ := http.NewRequestWithContext(t.Context(), method, control.url, strings.NewReader("body"))
+				resp, err := c.Do(r)
 				if err != nil {
 					bad.Add(1)
-					t.Log(way.name, err)
+					t.Log(control.name, err)
 					continue
 				}
-				text, err := io.ReadAll(answer.Body)
-				answer.Body.Close()
+				text, err := io.ReadAll(resp.Body)
+				resp.Body.Close()
 				if err != nil || string(text) != "here" {
 					bad.Add(1)
-					t.Logf("%s: %s %q %v", way.name, answer.Status, text, err)
+					t.Logf("%s: %s %q %v", control.name, resp.Status, text, err)
 					continue
 				}
 				good.Add(1)
@@ -109,7 +109,7 @@ func TestANewProcessTakesThePlaceOfTheOldOneUnderLoad(t *testing.T) {
 	}
 	for version := range 3 {
 		enough := good.Load() + 200
-		serve(t, w.Dir, fmt.Sprint(version+2), bounds{})
+		startProcess(t, w.Dir, fmt.Sprint(version+2), limits{})
 		s := w.state()
 		if s.Version != fmt.Sprint(version+2) {
 			t.Errorf("version %s answers", s.Version)
@@ -119,8 +119,8 @@ func TestANewProcessTakesThePlaceOfTheOldOneUnderLoad(t *testing.T) {
 				t.Errorf("after %d: %+v", version, e)
 			}
 		}
-		w.feed.Table.Services["shop"] = one(instance(t, says("here")))
-		w.serves()
+		w.config.Table.Services["shop"] = serviceOf(startBackend(t, respondWith("here")))
+		w.apply()
 		for good.Load() < enough && bad.Load() == 0 {
 			w.state()
 		}
@@ -136,7 +136,7 @@ func TestANewProcessTakesThePlaceOfTheOldOneUnderLoad(t *testing.T) {
 		t.Errorf("the WebSocket says %q (%v)", text, err)
 	}
 	ws.Close(websocket.StatusNormalClosure, "")
-	if text := converse(t, db.(*net.TCPConn)); text != "db hello bye" {
+	if text := sendLineAndReadAll(t, db.(*net.TCPConn)); text != "db hello bye" {
 		t.Errorf("the connection says %q", text)
 	}
 	more <- "the end"

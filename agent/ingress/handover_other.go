@@ -7,8 +7,8 @@ import (
 	"net"
 )
 
-var errElsewhere = errors.New("ingress socket handover is supported only on Linux")
+var errHandoverUnsupported = errors.New("ingress socket handover is supported only on Linux")
 
-func sendSockets(*net.UnixConn, []byte, []socket) error { return errElsewhere }
+func sendSockets(*net.UnixConn, []byte, []socket) error { return errHandoverUnsupported }
 
-func receiveSockets(*net.UnixConn) ([]byte, []socket, error) { return nil, nil, errElsewhere }
+func receiveSockets(*net.UnixConn) ([]byte, []socket, error) { return nil, nil, errHandoverUnsupported }

@@ -9,18 +9,18 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-func TestAHostNameLeadsToItsService(t *testing.T) {
-	w := newWorld(t)
-	w.route("shop", "Host(`shop.example.org`)", one(instance(t, says("shop"))))
-	w.route("blog", "Host(`blog.example.org`)", one(instance(t, says("blog"))))
-	w.serves()
+func TestHostRuleRoutesToService(t *testing.T) {
+	w := newHarness(t)
+	w.addRoute("shop", "Host(`shop.example.org`)", serviceOf(startBackend(t, respondWith("shop"))))
+	w.addRoute("blog", "Host(`blog.example.org`)", serviceOf(startBackend(t, respondWith("blog"))))
+	w.apply()
 	for _, name := range []string{"shop", "blog"} {
-		if answer, text := w.get("http://" + name + ".example.org/"); answer.StatusCode != http.StatusOK || text != name {
-			t.Errorf("%s answers %s: %q", name, answer.Status, text)
+		if resp, text := w.get("http://" + name + ".example.org/"); resp.StatusCode != http.StatusOK || text != name {
+			t.Errorf("%s answers %s: %q", name, resp.Status, text)
 		}
 	}
-	if answer, text := w.get("http://other.example.org/"); answer.StatusCode != http.StatusNotFound {
-		t.Errorf("a name that nobody serves answers %s: %q", answer.Status, text)
+	if resp, text := w.get("http://other.example.org/"); resp.StatusCode != http.StatusNotFound {
+		t.Errorf("a name that nobody serves answers %s: %q", resp.Status, text)
 	}
 	s := w.state()
 	if len(s.Routes) != 2 || s.Routes[1].Name != "shop" || s.Routes[1].Total != 1 || s.Routes[1].ByStatus["2xx"] != 1 || s.Routes[1].Endpoints[0].Total != 1 {
@@ -28,8 +28,8 @@ func TestAHostNameLeadsToItsService(t *testing.T) {
 	}
 }
 
-// BenchmarkFeed has an endpoint change in a table of many routers.
-func BenchmarkFeed(b *testing.B) {
+// BenchmarkApplyConfig has an endpoint change in a table of many routers.
+func BenchmarkApplyConfig(b *testing.B) {
 	for _, count := range []int{100, 10_000} {
 		b.Run(fmt.Sprint(count), func(b *testing.B) {
 			p, err := newProcess(Config{})
@@ -40,12 +40,12 @@ func BenchmarkFeed(b *testing.B) {
 			for i := range count {
 				name := fmt.Sprint("service", i)
 				f.Table.Routers = append(f.Table.Routers, route.Router{Name: name, Protocol: route.HTTP, Rule: "Host(`" + name + ".example.org`)", Priority: 1, Service: name})
-				f.Table.Services[name] = one(endpointOf(address(fmt.Sprint("127.0.0.1:", 1000+i%50000))))
+				f.Table.Services[name] = serviceOf(endpointOf(tcpAddr(fmt.Sprint("127.0.0.1:", 1000+i%50000))))
 			}
 			for i := 0; b.Loop(); i++ {
 				f.Table.Services = maps.Clone(f.Table.Services)
-				f.Table.Services["service1"] = one(endpointOf(address(fmt.Sprint("127.0.0.1:", 1000+i))))
-				p.feed(f)
+				f.Table.Services["service1"] = serviceOf(endpointOf(tcpAddr(fmt.Sprint("127.0.0.1:", 1000+i))))
+				p.applyConfig(f)
 			}
 		})
 	}

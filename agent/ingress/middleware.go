@@ -10,17 +10,17 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// maxChain is how deep chains may be within each other: one may name itself.
-const maxChain = 8
+// maxChainDepth is how deep chains may be within each other: one may name itself.
+const maxChainDepth = 8
 
-// wrap puts the middlewares around a handler. One that is not there, or that cannot be made, lets nobody in: it may be what guards the service.
-func (p *process) wrap(t route.Table, router string, names []string, next http.Handler, depth int) (http.Handler, error) {
+// wrapMiddlewares puts the middlewares around a handler. One that is not there, or that cannot be made, lets nobody in: it may be what guards the service.
+func (p *process) wrapMiddlewares(t route.Table, router string, names []string, next http.Handler, depth int) (http.Handler, error) {
 	var first error
 	for i := len(names) - 1; i >= 0; i-- {
-		h, err := p.middleware(t, router, names[i], next, depth)
+		h, err := p.newMiddleware(t, router, names[i], next, depth)
 		if err != nil {
 			first, h = err, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				refuse(w, http.StatusServiceUnavailable, "a middleware of this route is misconfigured: all requests are rejected")
+				writeError(w, http.StatusServiceUnavailable, "a middleware of this route is misconfigured: all requests are rejected")
 			})
 		}
 		next = h
@@ -28,7 +28,7 @@ func (p *process) wrap(t route.Table, router string, names []string, next http.H
 	return next, first
 }
 
-func (p *process) middleware(t route.Table, router, name string, next http.Handler, depth int) (http.Handler, error) {
+func (p *process) newMiddleware(t route.Table, router, name string, next http.Handler, depth int) (http.Handler, error) {
 	m, ok := t.Middlewares[name]
 	if !ok {
 		return nil, fmt.Errorf("middleware %q does not exist", name)
@@ -38,10 +38,10 @@ func (p *process) middleware(t route.Table, router, name string, next http.Handl
 	key := router + "\n" + name
 	switch {
 	case m.Chain != nil:
-		if depth == maxChain {
+		if depth == maxChainDepth {
 			return nil, fmt.Errorf("chain %q refers to itself", name)
 		}
-		return p.wrap(t, router, m.Chain, next, depth+1)
+		return p.wrapMiddlewares(t, router, m.Chain, next, depth+1)
 	case m.RedirectScheme != nil:
 		h = p.redirectScheme(*m.RedirectScheme, next)
 	case m.RedirectRegex != nil:
@@ -59,7 +59,7 @@ func (p *process) middleware(t route.Table, router, name string, next http.Handl
 	case m.ForwardAuth != nil:
 		h, err = p.forwardAuth(*m.ForwardAuth, next)
 	case m.Headers != nil:
-		h, err = headers(*m.Headers, next)
+		h, err = headersMiddleware(*m.Headers, next)
 	case m.AllowFrom != nil:
 		h = allowFrom(*m.AllowFrom, next)
 	case m.RateLimit != nil:
@@ -81,23 +81,25 @@ func (p *process) middleware(t route.Table, router, name string, next http.Handl
 	return h, nil
 }
 
-// of is what is known of a request.
-func of(r *http.Request) *visit { return r.Context().Value(visitKey{}).(*visit) }
+// stateOf is what is known of a request.
+func stateOf(r *http.Request) *requestState {
+	return r.Context().Value(requestStateKey{}).(*requestState)
+}
 
 func (p *process) redirectScheme(m route.RedirectScheme, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		v := of(r)
-		if clientScheme(r) == httpScheme(m.Scheme) && (m.Port == "" || m.Port == portOf(r, v.conn)[0]) {
+		v := stateOf(r)
+		if clientScheme(r) == httpScheme(m.Scheme) && (m.Port == "" || m.Port == requestedPort(r, v.conn)[0]) {
 			next.ServeHTTP(w, r)
 			return
 		}
 		port := m.Port
 		if port == "" && m.Scheme == "https" {
-			if own := p.portFor(r, v.conn); own != 0 {
-				port = portText(own)
+			if httpsPort := p.httpsPortFor(r, v.conn); httpsPort != 0 {
+				port = formatPort(httpsPort)
 			}
 		}
-		redirect(w, r, m.Scheme, port, m.Permanent)
+		redirectToScheme(w, r, m.Scheme, port, m.Permanent)
 	})
 }
 
@@ -107,18 +109,18 @@ func redirectRegex(m route.Replacement, next http.Handler) (http.Handler, error)
 		return nil, err
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		asked := clientScheme(r) + "://" + r.Host + r.URL.RequestURI()
-		to := exp.ReplaceAllString(asked, m.With)
-		if _, err := url.Parse(to); err != nil || to == asked {
+		requestURL := clientScheme(r) + "://" + r.Host + r.URL.RequestURI()
+		to := exp.ReplaceAllString(requestURL, m.With)
+		if _, err := url.Parse(to); err != nil || to == requestURL {
 			next.ServeHTTP(w, r)
 			return
 		}
-		moved(w, r, to, m.Permanent)
+		writeRedirect(w, r, to, m.Permanent)
 	}), nil
 }
 
-// cut takes n bytes of the path away from its beginning, and keeps how the rest was written.
-func cut(u *url.URL, n int) {
+// trimPathPrefix takes n bytes of the path away from its beginning, and keeps how the rest was written.
+func trimPathPrefix(u *url.URL, n int) {
 	raw := u.EscapedPath()
 	for range n {
 		if strings.HasPrefix(raw, "%") && len(raw) > 2 {
@@ -145,7 +147,7 @@ func stripPrefix(all []string, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		for _, prefix := range all {
 			if prefix != "" && strings.HasPrefix(r.URL.Path, prefix) {
-				cut(r.URL, len(prefix))
+				trimPathPrefix(r.URL, len(prefix))
 				r.Header.Add(forwardedPrefix, strings.TrimSuffix(prefix, "/"))
 				break
 			}
@@ -167,7 +169,7 @@ func stripRegex(all []string, next http.Handler) (http.Handler, error) {
 		for _, exp := range exps {
 			if at := exp.FindStringIndex(r.URL.Path); at != nil && at[0] == 0 && at[1] > 0 {
 				r.Header.Add(forwardedPrefix, r.URL.Path[:at[1]])
-				cut(r.URL, at[1])
+				trimPathPrefix(r.URL, at[1])
 				break
 			}
 		}
@@ -203,8 +205,8 @@ func replacePath(m route.Replacement, next http.Handler) (http.Handler, error) {
 
 func retry(m route.Retry, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		v := of(r)
-		v.attempts, v.interval = m.Attempts, m.Interval
+		v := stateOf(r)
+		v.retryAttempts, v.retryInterval = m.Attempts, m.Interval
 		next.ServeHTTP(w, r)
 	})
 }

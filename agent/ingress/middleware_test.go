@@ -18,8 +18,8 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// mirror answers what it was asked, and the headers that the query names.
-func mirror(w http.ResponseWriter, r *http.Request) {
+// echoRequest answers what it was asked, and the headers that the query names.
+func echoRequest(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintf(w, "%s %s", r.Method, r.RequestURI)
 	for _, name := range r.Header["Show"] {
 		fmt.Fprintf(w, " %s=%s", name, strings.Join(r.Header.Values(name), "|"))
@@ -32,7 +32,7 @@ func mirror(w http.ResponseWriter, r *http.Request) {
 
 // TestMiddlewares has a request for each, and what the client or the service gets.
 func TestMiddlewares(t *testing.T) {
-	judge := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	authServer := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("X-Forwarded-Uri") == "/in?a=b" && r.Header.Get("X-Forwarded-Method") == "POST" && r.Header.Get("Cookie") == "good" && r.ContentLength == 0 {
 			w.Header().Set("X-User", "ann")
 			return
@@ -41,7 +41,7 @@ func TestMiddlewares(t *testing.T) {
 		w.WriteHeader(http.StatusFound)
 		fmt.Fprint(w, "who are you?")
 	}))
-	t.Cleanup(judge.Close)
+	t.Cleanup(authServer.Close)
 	const md5, sha, bcrypt = "ann:$apr1$lZL6Vci1$hEEQLE/RyUnHKW9hUpUL81", "bob:{SHA}VBPuJHI7uixaa6LQGWx4s+5GKNE=", "cid:$2y$05$c4WoMPo3SXsafkva.HHa6uXQZWr7oboPiC2bT/r7q1BB8I2s0BRqC"
 	type asked struct {
 		method, path, headers, body string
@@ -82,16 +82,16 @@ func TestMiddlewares(t *testing.T) {
 		}},
 		{"names and passwords", route.Middleware{BasicAuth: &route.BasicAuth{Users: []string{md5, sha, bcrypt}, Realm: "the shop", HeaderField: "X-User", RemoveHeader: true}}, []asked{
 			{path: "/", status: 401, has: []string{`Www-Authenticate: Basic realm="the shop"`}},
-			{path: "/", headers: "Authorization: Basic " + basic("ann:myPassword") + "\nShow: X-User\nShow: Authorization", status: 200, says: "GET / X-User=ann Authorization="},
-			{path: "/", headers: "Authorization: Basic " + basic("bob:myPassword"), status: 200},
-			{path: "/", headers: "Authorization: Basic " + basic("cid:myPassword"), status: 200},
-			{path: "/", headers: "Authorization: Basic " + basic("cid:myPassword"), status: 200},
-			{path: "/", headers: "Authorization: Basic " + basic("ann:wrong"), status: 401},
-			{path: "/", headers: "Authorization: Basic " + basic("dan:myPassword"), status: 401},
+			{path: "/", headers: "Authorization: Basic " + basicCredentials("ann:myPassword") + "\nShow: X-User\nShow: Authorization", status: 200, says: "GET / X-User=ann Authorization="},
+			{path: "/", headers: "Authorization: Basic " + basicCredentials("bob:myPassword"), status: 200},
+			{path: "/", headers: "Authorization: Basic " + basicCredentials("cid:myPassword"), status: 200},
+			{path: "/", headers: "Authorization: Basic " + basicCredentials("cid:myPassword"), status: 200},
+			{path: "/", headers: "Authorization: Basic " + basicCredentials("ann:wrong"), status: 401},
+			{path: "/", headers: "Authorization: Basic " + basicCredentials("dan:myPassword"), status: 401},
 		}},
-		{"somebody else judges", route.Middleware{ForwardAuth: &route.ForwardAuth{Address: judge.URL, AuthResponseHeaders: []string{"X-User", "X-Group"}}}, []asked{
+		{"somebody else judges", route.Middleware{ForwardAuth: &route.ForwardAuth{Address: authServer.URL, AuthResponseHeaders: []string{"X-User", "X-Group"}}}, []asked{
 			{method: "POST", path: "/in?a=b", body: "text", headers: "Cookie: good\nX-Group: admins\nShow: X-User\nShow: X-Group", status: 200, says: "POST /in?a=b X-User=ann X-Group= text"},
-			{path: "/in?a=b", status: 302, says: "who are you?", has: []string{"Location: " + judge.URL + "/login"}},
+			{path: "/in?a=b", status: 302, says: "who are you?", has: []string{"Location: " + authServer.URL + "/login"}},
 		}},
 		{"nobody judges", route.Middleware{ForwardAuth: &route.ForwardAuth{Address: "http://127.0.0.1:0"}}, []asked{{path: "/", status: 503}}},
 		{"headers", route.Middleware{Headers: &route.Headers{Request: map[string]string{"X-Forwarded-Proto": "https", "X-Gone": ""}, Response: map[string]string{"X-Frame-Options": "DENY", "Content-Type": ""}}}, []asked{
@@ -126,10 +126,10 @@ func TestMiddlewares(t *testing.T) {
 		{"without effect", route.Middleware{}, []asked{{path: "/", status: 200}}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			w := newWorld(t)
-			w.route("shop", "Host(`shop.example.org`)", one(instance(t, mirror)), "chain")
-			w.feed.Table.Middlewares = map[string]route.Middleware{"it": c.m, "chain": {Chain: []string{"it"}}}
-			w.serves()
+			w := newHarness(t)
+			w.addRoute("shop", "Host(`shop.example.org`)", serviceOf(startBackend(t, echoRequest)), "chain")
+			w.config.Table.Middlewares = map[string]route.Middleware{"it": c.m, "chain": {Chain: []string{"it"}}}
+			w.apply()
 			for i, ask := range c.asks {
 				r, err := http.NewRequestWithContext(t.Context(), ask.method, "http://shop.example.org"+ask.path, strings.NewReader(ask.body))
 				if err != nil {
@@ -140,17 +140,17 @@ func TestMiddlewares(t *testing.T) {
 						r.Header.Add(name, value)
 					}
 				}
-				answer, text := w.do(r)
-				if answer.StatusCode != ask.status || ask.says != "" && text != strings.TrimSpace(ask.says) {
-					t.Errorf("%d: %s %.100q", i, answer.Status, text)
+				resp, text := w.do(r)
+				if resp.StatusCode != ask.status || ask.says != "" && text != strings.TrimSpace(ask.says) {
+					t.Errorf("%d: %s %.100q", i, resp.Status, text)
 				}
 				for _, want := range ask.has {
 					name, value, _ := strings.Cut(strings.TrimPrefix(want, "!"), ": ")
-					if got := answer.Header.Values(name); strings.HasPrefix(want, "!") && len(got) > 0 || !strings.HasPrefix(want, "!") && !slices.Contains(got, value) {
+					if got := resp.Header.Values(name); strings.HasPrefix(want, "!") && len(got) > 0 || !strings.HasPrefix(want, "!") && !slices.Contains(got, value) {
 						t.Errorf("%d: %s is %q, not %q", i, name, got, value)
 					}
 				}
-				if answer.Header.Get("Content-Encoding") == "gzip" {
+				if resp.Header.Get("Content-Encoding") == "gzip" {
 					in, err := gzip.NewReader(strings.NewReader(text))
 					if err != nil {
 						t.Fatal(err)
@@ -164,8 +164,8 @@ func TestMiddlewares(t *testing.T) {
 	}
 }
 
-// TestNamesOfTheClusterAreKnown has the judge at a name that one name server alone has.
-func TestNamesOfTheClusterAreKnown(t *testing.T) {
+// TestForwardAuthResolvesClusterDNSNames has the judge at a name that one name server alone has.
+func TestForwardAuthResolvesClusterDNSNames(t *testing.T) {
 	names, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
 		t.Fatal(err)
@@ -190,35 +190,35 @@ func TestNamesOfTheClusterAreKnown(t *testing.T) {
 			names.WriteTo(text, from)
 		}
 	}()
-	w := newWorld(t)
-	w.feed.Names = names.LocalAddr().String()
-	judge := instance(t, func(w http.ResponseWriter, r *http.Request) { w.WriteHeader(http.StatusTeapot) })
-	w.feed.Table.Middlewares["judge"] = route.Middleware{ForwardAuth: &route.ForwardAuth{Address: fmt.Sprintf("http://auth.cluster.internal:%d/", judge.Address.Port())}}
-	w.route("shop", "Host(`shop.example.org`)", one(instance(t, mirror)), "judge")
-	w.serves()
-	if answer, text := w.get("http://shop.example.org/"); answer.StatusCode != http.StatusTeapot {
-		t.Errorf("%s %q", answer.Status, text)
+	w := newHarness(t)
+	w.config.Names = names.LocalAddr().String()
+	authServer := startBackend(t, func(w http.ResponseWriter, r *http.Request) { w.WriteHeader(http.StatusTeapot) })
+	w.config.Table.Middlewares["judge"] = route.Middleware{ForwardAuth: &route.ForwardAuth{Address: fmt.Sprintf("http://auth.cluster.internal:%d/", authServer.Address.Port())}}
+	w.addRoute("shop", "Host(`shop.example.org`)", serviceOf(startBackend(t, echoRequest)), "judge")
+	w.apply()
+	if resp, text := w.get("http://shop.example.org/"); resp.StatusCode != http.StatusTeapot {
+		t.Errorf("%s %q", resp.Status, text)
 	}
 }
 
-func basic(text string) string {
+func basicCredentials(text string) string {
 	r := &http.Request{Header: http.Header{}}
 	name, password, _ := strings.Cut(text, ":")
 	r.SetBasicAuth(name, password)
 	return strings.TrimPrefix(r.Header.Get("Authorization"), "Basic ")
 }
 
-func TestAWrongMiddlewareLetsNobodyIn(t *testing.T) {
-	w := newWorld(t)
-	w.feed.Table.Middlewares = map[string]route.Middleware{"round": {Chain: []string{"round"}}, "bad": {RedirectRegex: &route.Replacement{Regex: "("}}}
+func TestInvalidMiddlewareFailsClosed(t *testing.T) {
+	w := newHarness(t)
+	w.config.Table.Middlewares = map[string]route.Middleware{"round": {Chain: []string{"round"}}, "bad": {RedirectRegex: &route.Replacement{Regex: "("}}}
 	names := []string{"missing", "round", "bad"}
 	for _, name := range names {
-		w.route(name, "Host(`"+name+".example.org`)", one(instance(t, mirror)), name)
+		w.addRoute(name, "Host(`"+name+".example.org`)", serviceOf(startBackend(t, echoRequest)), name)
 	}
-	w.serves()
+	w.apply()
 	for _, name := range names {
-		if answer, _ := w.get("http://" + name + ".example.org/"); answer.StatusCode != http.StatusServiceUnavailable {
-			t.Errorf("%s: %s", name, answer.Status)
+		if resp, _ := w.get("http://" + name + ".example.org/"); resp.StatusCode != http.StatusServiceUnavailable {
+			t.Errorf("%s: %s", name, resp.Status)
 		}
 	}
 	if s := w.state(); len(s.Problems) != len(names) {
@@ -226,28 +226,28 @@ func TestAWrongMiddlewareLetsNobodyIn(t *testing.T) {
 	}
 }
 
-func TestOnlySoManyRequestsOfAClientAreUnderWay(t *testing.T) {
-	w := newWorld(t)
+func TestInFlightLimitPerClient(t *testing.T) {
+	w := newHarness(t)
 	here, on := make(chan bool), make(chan bool)
-	w.route("shop", "Host(`shop.example.org`)", one(instance(t, func(w http.ResponseWriter, r *http.Request) { here <- true; <-on })), "few")
-	w.feed.Table.Middlewares["few"] = route.Middleware{InFlight: &route.InFlight{Amount: 1}}
-	w.serves()
+	w.addRoute("shop", "Host(`shop.example.org`)", serviceOf(startBackend(t, func(w http.ResponseWriter, r *http.Request) { here <- true; <-on })), "few")
+	w.config.Table.Middlewares["few"] = route.Middleware{InFlight: &route.InFlight{Amount: 1}}
+	w.apply()
 	c := w.client("http", "h1")
 	first := make(chan int)
 	go func() {
-		answer, err := c.Get("http://shop.example.org/")
+		resp, err := c.Get("http://shop.example.org/")
 		if err != nil {
 			t.Error(err)
 			first <- 0
 			return
 		}
-		answer.Body.Close()
-		first <- answer.StatusCode
+		resp.Body.Close()
+		first <- resp.StatusCode
 	}()
 	<-here
-	w.serves() // what is under way is still counted
-	if answer, _ := w.get("http://shop.example.org/"); answer.StatusCode != http.StatusTooManyRequests {
-		t.Errorf("the second is answered %s", answer.Status)
+	w.apply() // what is under way is still counted
+	if resp, _ := w.get("http://shop.example.org/"); resp.StatusCode != http.StatusTooManyRequests {
+		t.Errorf("the second is answered %s", resp.Status)
 	}
 	on <- true
 	if status := <-first; status != http.StatusOK {

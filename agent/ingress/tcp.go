@@ -16,12 +16,12 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// begin finds out what a new connection is for, and has it served.
-func (c *conn) begin(ctx context.Context) {
-	p, e := c.entry.process, c.entry
+// serve finds out what a new connection is for, and has it served.
+func (c *clientConn) serve(ctx context.Context) {
+	p, e := c.listener.process, c.listener
 	t := p.table.Load()
-	if (e.Proxied || e.Protocol == route.HTTP) && inside(t.proxies, c.peer.Addr()) {
-		if err := c.proxied(); err != nil {
+	if (e.Proxied || e.Protocol == route.HTTP) && containsAddr(t.trustedProxies, c.peer.Addr()) {
+		if err := c.readProxyHeader(); err != nil {
 			c.Close()
 			return
 		}
@@ -30,11 +30,11 @@ func (c *conn) begin(ctx context.Context) {
 	if plain != nil && (plain.TLS != nil || e.TLS) {
 		plain = nil
 	}
-	if !t.byName[e.Name] {
+	if !t.needsSNI[e.Name] {
 		c.dispatch(ctx, t, plain)
 		return
 	}
-	h, err := c.hello()
+	h, err := c.peekClientHello()
 	if err != nil {
 		c.Close()
 		return
@@ -43,95 +43,95 @@ func (c *conn) begin(ctx context.Context) {
 		c.dispatch(ctx, t, plain)
 		return
 	}
-	if slices.Equal(h.protocols, []string{proveProtocol}) && t.proofs[h.name] != nil { // no service's business
-		p.queue.add(tls.Server(c, p.tls))
+	if slices.Equal(h.protocols, []string{acmeALPNProtocol}) && t.challengeCerts[h.serverName] != nil { // no service's business
+		p.queue.add(tls.Server(c, p.tlsConfig))
 		return
 	}
-	r := t.matcher.TCP(e.Name, h.name, c.peer.Addr(), h.protocols...)
+	r := t.matcher.TCP(e.Name, h.serverName, c.peer.Addr(), h.protocols...)
 	switch {
 	case r == nil || r.TLS == nil && !e.TLS:
 		c.dispatch(ctx, t, plain)
 	case r.TLS != nil && r.TLS.Passthrough:
-		c.carry(ctx, t.lines[r.Name], c, h.postgres)
+		c.proxyTCP(ctx, t.routes[r.Name], c, h.postgres)
 	default:
-		config := p.tls.Clone()
-		config.NextProtos = slices.DeleteFunc(slices.Clone(h.protocols), func(s string) bool { return s == "h2" || s == proveProtocol }) // what the service speaks is its own matter
+		config := p.tlsConfig.Clone()
+		config.NextProtos = slices.DeleteFunc(slices.Clone(h.protocols), func(s string) bool { return s == "h2" || s == acmeALPNProtocol }) // what the service speaks is its own matter
 		inner := tls.Server(c, config)
-		shaking, cancel := context.WithTimeout(ctx, headPatience)
-		err := inner.HandshakeContext(shaking)
+		handshakeCtx, cancel := context.WithTimeout(ctx, headerTimeout)
+		err := inner.HandshakeContext(handshakeCtx)
 		cancel()
 		if err != nil {
 			c.Close()
 			return
 		}
-		c.carry(ctx, t.lines[r.Name], inner, false)
+		c.proxyTCP(ctx, t.routes[r.Name], inner, false)
 	}
 }
 
 // dispatch serves a connection for which no name by TLS matters.
-func (c *conn) dispatch(ctx context.Context, t *table, plain *route.Router) {
+func (c *clientConn) dispatch(ctx context.Context, t *routingTable, plain *route.Router) {
 	switch {
 	case plain != nil:
-		c.carry(ctx, t.lines[plain.Name], c, false)
-	case c.entry.Protocol != route.HTTP:
-		c.refuse()
-	case c.entry.TLS:
-		c.entry.process.queue.add(tls.Server(c, c.entry.process.tls))
+		c.proxyTCP(ctx, t.routes[plain.Name], c, false)
+	case c.listener.Protocol != route.HTTP:
+		c.reset()
+	case c.listener.TLS:
+		c.listener.process.queue.add(tls.Server(c, c.listener.process.tlsConfig))
 	default:
-		c.entry.process.queue.add(c)
+		c.listener.process.queue.add(c)
 	}
 }
 
-// refuse ends a connection so that its client hears a refusal, not an empty answer.
-func (c *conn) refuse() {
+// reset ends a connection so that its client hears a refusal, not an empty answer.
+func (c *clientConn) reset() {
 	c.TCPConn.SetLinger(0)
 	c.Close()
 }
 
-// stream is one side of a connection that is carried.
-type stream interface {
+// halfCloseConn is one side of a connection that is carried.
+type halfCloseConn interface {
 	net.Conn
 	CloseWrite() error
 }
 
-// carry joins the client with an endpoint until both have ended. The client's side is c, or what decrypts it.
-func (c *conn) carry(ctx context.Context, l *line, client stream, postgres bool) {
-	began := time.Now()
-	l.tally.begin()
-	leave, ok := l.admit(c.peer.Addr())
-	defer leave()
+// proxyTCP joins the client with an endpoint until both have ended. The client's side is c, or what decrypts it.
+func (c *clientConn) proxyTCP(ctx context.Context, l *compiledRoute, client halfCloseConn, postgres bool) {
+	start := time.Now()
+	l.stats.begin()
+	release, ok := l.admit(c.peer.Addr())
+	defer release()
 	if !ok {
-		l.tally.end(0, false, time.Since(began))
-		c.refuse()
+		l.stats.end(0, false, time.Since(start))
+		c.reset()
 		return
 	}
-	l.pool.enter()
-	defer l.pool.leave()
-	e, service, err := l.pool.dial(ctx, c.entry.process.needs.group, c)
+	l.pool.beginRequest()
+	defer l.pool.endRequest()
+	e, service, err := l.pool.dial(ctx, c.listener.process.pending.addGroup, c)
 	if err != nil {
-		l.tally.end(0, true, time.Since(began))
-		c.refuse()
+		l.stats.end(0, true, time.Since(start))
+		c.reset()
 		return
 	}
 	defer func() {
 		client.Close()
 		c.Close()
 		service.Close()
-		e.end(0, false, time.Since(began))
-		l.tally.end(0, false, time.Since(began))
+		e.end(0, false, time.Since(start))
+		l.stats.end(0, false, time.Since(start))
 	}()
 	defer context.AfterFunc(ctx, func() { c.Close(); service.Close() })()
 	if postgres { // the client has heard its answer
-		said := make([]byte, 1)
-		if _, err := service.Write(askPostgres); err != nil {
+		reply := make([]byte, 1)
+		if _, err := service.Write(postgresSSLRequest); err != nil {
 			return
 		}
-		if _, err := io.ReadFull(service, said); err != nil || said[0] != yesPostgres {
+		if _, err := io.ReadFull(service, reply); err != nil || reply[0] != postgresSSLAccept {
 			return
 		}
 	}
-	c.mayRest() // as the other side may
-	half := func(to, from stream) {
+	c.disableWriteTimeout() // as the other side may
+	relay := func(to, from halfCloseConn) {
 		if _, err := copyStream(to, from); err != nil { // one of the two is broken: so is the whole
 			client.Close()
 			service.Close()
@@ -140,22 +140,22 @@ func (c *conn) carry(ctx context.Context, l *line, client stream, postgres bool)
 		to.CloseWrite()
 	}
 	var back sync.WaitGroup
-	back.Go(func() { half(client, service) })
-	half(service, client)
+	back.Go(func() { relay(client, service) })
+	relay(service, client)
 	back.Wait()
 }
 
 // copyStream has the kernel do it where nobody decrypts.
-func copyStream(to, from stream) (int64, error) {
-	if c, ok := to.(*conn); ok {
+func copyStream(to, from halfCloseConn) (int64, error) {
+	if c, ok := to.(*clientConn); ok {
 		to = c.TCPConn
 	}
-	c, ok := from.(*conn)
+	c, ok := from.(*clientConn)
 	if !ok {
 		return io.Copy(to, from)
 	}
-	if head := c.head; len(head) > 0 {
-		c.head = nil
+	if head := c.peeked; len(head) > 0 {
+		c.peeked = nil
 		if _, err := to.Write(head); err != nil {
 			return 0, err
 		}
@@ -164,23 +164,23 @@ func copyStream(to, from stream) (int64, error) {
 }
 
 // dial connects a client to an endpoint: to another one if the first does not take it.
-func (p *pool) dial(ctx context.Context, wake func(route.Group), client net.Conn) (*endpoint, stream, error) {
-	find := search{pool: p, wake: wake}
+func (p *backendPool) dial(ctx context.Context, wake func(route.Group), client net.Conn) (*backend, halfCloseConn, error) {
+	retries := retryState{pool: p, wake: wake}
 	for {
-		now, e := find.next(ctx, func(*lineup) *endpoint { return nil })
+		set, e := retries.next(ctx, func(*backendSet) *backend { return nil })
 		if e == nil {
-			return nil, nil, errNoEndpoint
+			return nil, nil, errNoBackend
 		}
 		e.begin()
-		c, err := dialer.DialContext(ctx, "tcp", e.address)
-		if err == nil && now.ProxyProtocol != 0 { // before all else, also where TLS begins here
-			if _, err = proxyproto.HeaderProxyFromAddrs(byte(now.ProxyProtocol), client.RemoteAddr(), client.LocalAddr()).WriteTo(c); err != nil {
+		c, err := tcpDialer.DialContext(ctx, "tcp", e.address)
+		if err == nil && set.ProxyProtocol != 0 { // before all else, also where TLS begins here
+			if _, err = proxyproto.HeaderProxyFromAddrs(byte(set.ProxyProtocol), client.RemoteAddr(), client.LocalAddr()).WriteTo(c); err != nil {
 				c.Close()
 			}
 		}
 		if err == nil {
-			e.good.Store(time.Now().UnixNano())
-			if now.Scheme == "https" {
+			e.lastSuccess.Store(time.Now().UnixNano())
+			if set.Scheme == "https" {
 				return e, tls.Client(c, &tls.Config{InsecureSkipVerify: true}), nil // services make their own certificates
 			}
 			return e, c.(*net.TCPConn), nil
@@ -189,52 +189,52 @@ func (p *pool) dial(ctx context.Context, wake func(route.Group), client net.Conn
 		if ctx.Err() != nil {
 			return nil, nil, err
 		}
-		e.trouble.Store(&trouble{time.Now(), err})
-		e.rest()
+		e.lastError.Store(&backendError{time.Now(), err})
+		e.eject()
 	}
 }
 
-// bar is a middleware of a router for TCP.
-type bar struct {
+// tcpMiddleware is a middleware of a router for TCP.
+type tcpMiddleware struct {
 	route.Middleware
-	crowd *crowd
+	limiter *inflightLimiter
 }
 
 // admit asks the middlewares of a router for TCP whether a client may come. Leave is called when it has gone.
-func (l *line) admit(client netip.Addr) (leave func(), ok bool) {
-	var left []func()
-	leave = func() {
-		for _, f := range left {
+func (r *compiledRoute) admit(client netip.Addr) (release func(), ok bool) {
+	var releases []func()
+	release = func() {
+		for _, f := range releases {
 			f()
 		}
 	}
-	for _, b := range l.bars {
+	for _, b := range r.tcpMiddlewares {
 		switch {
-		case b.AllowFrom != nil && !lets(*b.AllowFrom, client):
-			return leave, false
+		case b.AllowFrom != nil && !isAllowed(*b.AllowFrom, client):
+			return release, false
 		case b.InFlight != nil && b.InFlight.Amount > 0:
-			source := sourceAddr(client)
-			if !b.crowd.enter(source, b.InFlight.Amount) {
-				return leave, false
+			source := clientKeyForAddr(client)
+			if !b.limiter.acquire(source, b.InFlight.Amount) {
+				return release, false
 			}
-			left = append(left, func() { b.crowd.leave(source) })
+			releases = append(releases, func() { b.limiter.release(source) })
 		}
 	}
-	return leave, true
+	return release, true
 }
 
-// bars are the middlewares of a router for TCP. One that is not there lets nobody in.
-func (p *process) bars(t route.Table, router string, names []string, depth int) []bar {
-	var all []bar
+// tcpMiddlewares are the middlewares of a router for TCP. One that is not there lets nobody in.
+func (p *process) tcpMiddlewares(t route.Table, router string, names []string, depth int) []tcpMiddleware {
+	var all []tcpMiddleware
 	for _, name := range names {
 		m, ok := t.Middlewares[name]
 		switch {
-		case !ok || depth > maxChain:
-			all = append(all, bar{Middleware: route.Middleware{AllowFrom: &route.AllowFrom{}}})
+		case !ok || depth > maxChainDepth:
+			all = append(all, tcpMiddleware{Middleware: route.Middleware{AllowFrom: &route.AllowFrom{}}})
 		case m.Chain != nil:
-			all = append(all, p.bars(t, router, m.Chain, depth+1)...)
+			all = append(all, p.tcpMiddlewares(t, router, m.Chain, depth+1)...)
 		default:
-			all = append(all, bar{m, p.crowdOf(router + "\n" + name)})
+			all = append(all, tcpMiddleware{m, p.inflightLimiterFor(router + "\n" + name)})
 		}
 	}
 	return all

@@ -19,8 +19,8 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// speaker is a service for TCP that greets, and repeats each line.
-func speaker(t *testing.T, greeting string, config *tls.Config) route.Endpoint {
+// startTCPEcho is a service for TCP that greets, and repeats each line.
+func startTCPEcho(t *testing.T, greeting string, config *tls.Config) route.Endpoint {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -49,8 +49,8 @@ func speaker(t *testing.T, greeting string, config *tls.Config) route.Endpoint {
 	return at
 }
 
-// converse says a line, and returns all that is heard until the other side ends.
-func converse(t *testing.T, c interface {
+// sendLineAndReadAll says a line, and returns all that is heard until the other side ends.
+func sendLineAndReadAll(t *testing.T, c interface {
 	net.Conn
 	CloseWrite() error
 }) string {
@@ -64,56 +64,56 @@ func converse(t *testing.T, c interface {
 	return strings.Join(strings.Fields(string(text)), " ")
 }
 
-func (w *world) tcp(name, rule string, entry string, t *route.TLS, s route.Service) {
-	w.feed.Table.Routers = append(w.feed.Table.Routers, route.Router{Name: name, Protocol: route.TCP, Rule: rule, Priority: len(rule), Entries: []string{entry}, TLS: t, Service: name})
-	w.feed.Table.Services[name] = s
+func (h *harness) addTCPRoute(name, rule string, entry string, t *route.TLS, s route.Service) {
+	h.config.Table.Routers = append(h.config.Table.Routers, route.Router{Name: name, Protocol: route.TCP, Rule: rule, Priority: len(rule), Entries: []string{entry}, TLS: t, Service: name})
+	h.config.Table.Services[name] = s
 }
 
-func TestConnectionsAreCarriedByTheNameThatIsAskedFor(t *testing.T) {
-	w := newWorld(t)
-	a := w.secure()
-	w.feed.Entries = append(w.feed.Entries, Entry{Name: "db", Protocol: route.TCP, Addresses: loopback}, Entry{Name: "mixed", Protocol: route.TCP, Addresses: loopback},
+func TestTCPRoutingBySNI(t *testing.T) {
+	w := newHarness(t)
+	a := w.enableHTTPS()
+	w.config.Entries = append(w.config.Entries, Entry{Name: "db", Protocol: route.TCP, Addresses: loopback}, Entry{Name: "mixed", Protocol: route.TCP, Addresses: loopback},
 		Entry{Name: "none", Protocol: route.TCP, Addresses: loopback})
 	pair := a.sign(t, route.Given, "own.example.org")
-	own, err := tls.X509KeyPair(pair.Chain, pair.Key)
+	httpsPort, err := tls.X509KeyPair(pair.Chain, pair.Key)
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.feed.Certificates = []route.Certificate{a.sign(t, route.Given, "ended.example.org", "shop.example.org")}
-	w.tcp("plain", "HostSNI(`*`)", "db", nil, one(speaker(t, "plain", nil)))
-	w.tcp("beside", "HostSNI(`*`)", "mixed", nil, one(speaker(t, "beside", nil)))
-	w.tcp("own", "HostSNI(`own.example.org`)", "mixed", &route.TLS{Passthrough: true}, one(speaker(t, "own", &tls.Config{Certificates: []tls.Certificate{own}})))
-	w.tcp("ended", "HostSNI(`ended.example.org`)", "https", &route.TLS{}, one(speaker(t, "ended", nil)))
-	w.route("shop", "Host(`shop.example.org`)", one(instance(t, says("shop"))))
-	w.serves()
+	w.config.Certificates = []route.Certificate{a.sign(t, route.Given, "ended.example.org", "shop.example.org")}
+	w.addTCPRoute("plain", "HostSNI(`*`)", "db", nil, serviceOf(startTCPEcho(t, "plain", nil)))
+	w.addTCPRoute("beside", "HostSNI(`*`)", "mixed", nil, serviceOf(startTCPEcho(t, "beside", nil)))
+	w.addTCPRoute("own", "HostSNI(`own.example.org`)", "mixed", &route.TLS{Passthrough: true}, serviceOf(startTCPEcho(t, "own", &tls.Config{Certificates: []tls.Certificate{httpsPort}})))
+	w.addTCPRoute("ended", "HostSNI(`ended.example.org`)", "https", &route.TLS{}, serviceOf(startTCPEcho(t, "ended", nil)))
+	w.addRoute("shop", "Host(`shop.example.org`)", serviceOf(startBackend(t, respondWith("shop"))))
+	w.apply()
 
 	open := func(entry string) *net.TCPConn {
-		c, err := net.Dial("tcp", w.at(entry))
+		c, err := net.Dial("tcp", w.addr(entry))
 		if err != nil {
 			t.Fatal(err)
 		}
 		return c.(*net.TCPConn)
 	}
-	if text := converse(t, open("db")); text != "plain hello bye" {
+	if text := sendLineAndReadAll(t, open("db")); text != "plain hello bye" {
 		t.Errorf("without TLS: %q", text)
 	}
-	if text := converse(t, open("mixed")); text != "beside hello bye" {
+	if text := sendLineAndReadAll(t, open("mixed")); text != "beside hello bye" {
 		t.Errorf("without TLS beside names: %q", text)
 	}
 	for entry, name := range map[string]string{"mixed": "own", "https": "ended"} {
-		c, err := w.shake(entry, &tls.Config{ServerName: name + ".example.org"})
+		c, err := w.dialTLS(entry, &tls.Config{ServerName: name + ".example.org"})
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
 			continue
 		}
-		if text := converse(t, c); text != name+" hello bye" {
+		if text := sendLineAndReadAll(t, c); text != name+" hello bye" {
 			t.Errorf("%s: %q", name, text)
 		}
 	}
-	if answer, text := w.get("https://shop.example.org"); answer.StatusCode != http.StatusOK || text != "shop" {
-		t.Errorf("HTTP at the same port: %s %q", answer.Status, text)
+	if resp, text := w.get("https://shop.example.org"); resp.StatusCode != http.StatusOK || text != "shop" {
+		t.Errorf("HTTP at the same port: %s %q", resp.Status, text)
 	}
-	c, err := net.Dial("tcp", w.at("none"))
+	c, err := net.Dial("tcp", w.addr("none"))
 	if err == nil {
 		_, err = io.ReadAll(c)
 	}
@@ -122,12 +122,12 @@ func TestConnectionsAreCarriedByTheNameThatIsAskedFor(t *testing.T) {
 	}
 }
 
-// TestAServiceMayRestBeforeItReads has a client send much by TCP and by HTTP, while the service takes nothing for some seconds.
-func TestAServiceMayRestBeforeItReads(t *testing.T) {
+// TestBackendMayPauseBeforeReading has a client send much by TCP and by HTTP, while the service takes nothing for some seconds.
+func TestBackendMayPauseBeforeReading(t *testing.T) {
 	t.Parallel()
-	const much, rest = 32 << 20, 7 * time.Second
-	w := newWorld(t)
-	w.feed.Entries = append(w.feed.Entries, Entry{Name: "db", Protocol: route.TCP, Addresses: loopback})
+	const size, rest = 32 << 20, 7 * time.Second
+	w := newHarness(t)
+	w.config.Entries = append(w.config.Entries, Entry{Name: "db", Protocol: route.TCP, Addresses: loopback})
 	count := func(to io.Writer, from io.Reader) {
 		<-time.After(rest)
 		n, err := io.Copy(io.Discard, from)
@@ -146,23 +146,23 @@ func TestAServiceMayRestBeforeItReads(t *testing.T) {
 			c.Close()
 		}
 	})
-	w.tcp("db", "HostSNI(`*`)", "db", nil, one(endpointOf(l.Addr())))
-	w.route("shop", "Host(`shop.example.org`)", one(instance(t, func(w http.ResponseWriter, r *http.Request) { count(w, r.Body) })))
-	w.serves()
-	want := fmt.Sprint(much, " <nil>")
-	db, shop := w.raw("db"), w.client("http", "h1")
+	w.addTCPRoute("db", "HostSNI(`*`)", "db", nil, serviceOf(endpointOf(l.Addr())))
+	w.addRoute("shop", "Host(`shop.example.org`)", serviceOf(startBackend(t, func(w http.ResponseWriter, r *http.Request) { count(w, r.Body) })))
+	w.apply()
+	want := fmt.Sprint(size, " <nil>")
+	db, shop := w.dialRaw("db"), w.client("http", "h1")
 	all.Go(func() {
-		answer, err := shop.Post("http://shop.example.org", "", bytes.NewReader(make([]byte, much)))
+		resp, err := shop.Post("http://shop.example.org", "", bytes.NewReader(make([]byte, size)))
 		if err != nil {
 			t.Errorf("by HTTP: %v", err)
 			return
 		}
-		defer answer.Body.Close()
-		if text, err := io.ReadAll(answer.Body); string(text) != want {
+		defer resp.Body.Close()
+		if text, err := io.ReadAll(resp.Body); string(text) != want {
 			t.Errorf("by HTTP the service has read %q (%v)", text, err)
 		}
 	})
-	if _, err := db.Write(make([]byte, much)); err != nil {
+	if _, err := db.Write(make([]byte, size)); err != nil {
 		t.Errorf("by TCP: %v", err)
 	}
 	db.(*net.TCPConn).CloseWrite()
@@ -171,11 +171,11 @@ func TestAServiceMayRestBeforeItReads(t *testing.T) {
 	}
 }
 
-// TestAServiceHearsItsClientsAddressBeforeItDecrypts, where the ingress speaks to it by TLS.
-func TestAServiceHearsItsClientsAddressBeforeItDecrypts(t *testing.T) {
-	w := newWorld(t)
-	pair := newAuthority(t).sign(t, route.Given, "db.example.org")
-	own, err := tls.X509KeyPair(pair.Chain, pair.Key)
+// TestProxyProtocolHeaderPrecedesTLS, where the ingress speaks to it by TLS.
+func TestProxyProtocolHeaderPrecedesTLS(t *testing.T) {
+	w := newHarness(t)
+	pair := newTestCA(t).sign(t, route.Given, "db.example.org")
+	httpsPort, err := tls.X509KeyPair(pair.Chain, pair.Key)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -198,36 +198,36 @@ func TestAServiceHearsItsClientsAddressBeforeItDecrypts(t *testing.T) {
 			t.Errorf("before TLS: %v", err)
 			return
 		}
-		c := tls.Server(readAhead{raw, in}, &tls.Config{Certificates: []tls.Certificate{own}})
+		c := tls.Server(bufferedConn{raw, in}, &tls.Config{Certificates: []tls.Certificate{httpsPort}})
 		fmt.Fprint(c, h.SourceAddr)
 		c.Close()
 	})
-	w.feed.Entries = append(w.feed.Entries, Entry{Name: "db", Protocol: route.TCP, Addresses: loopback})
-	w.tcp("db", "HostSNI(`*`)", "db", nil, route.Service{Scheme: "https", ProxyProtocol: 2, Endpoints: []route.Endpoint{endpointOf(l.Addr())}})
-	w.serves()
-	c := w.raw("db")
+	w.config.Entries = append(w.config.Entries, Entry{Name: "db", Protocol: route.TCP, Addresses: loopback})
+	w.addTCPRoute("db", "HostSNI(`*`)", "db", nil, route.Service{Scheme: "https", ProxyProtocol: 2, Endpoints: []route.Endpoint{endpointOf(l.Addr())}})
+	w.apply()
+	c := w.dialRaw("db")
 	if text, err := io.ReadAll(c); string(text) != c.LocalAddr().String() {
 		t.Errorf("the service hears of %q (%v)", text, err)
 	}
 }
 
-// readAhead is a connection of which something was read already.
-type readAhead struct {
+// bufferedConn is a connection of which something was read already.
+type bufferedConn struct {
 	net.Conn
 	in io.Reader
 }
 
-func (r readAhead) Read(b []byte) (int, error) { return r.in.Read(b) }
+func (r bufferedConn) Read(b []byte) (int, error) { return r.in.Read(b) }
 
-// TestClientsOfTCPMayRest although the ingress decrypts what they say.
-func TestClientsOfTCPMayRest(t *testing.T) {
+// TestTCPClientsMayPause although the ingress decrypts what they say.
+func TestTCPClientsMayPause(t *testing.T) {
 	t.Parallel()
-	b := usualBounds()
-	b.slow = shortTimeout
-	w := newBoundWorld(t, b)
-	a := w.secure()
-	w.feed.Certificates = []route.Certificate{a.sign(t, route.Given, "db.example.org")}
-	const much = 32 << 20 // more than fits into the buffers between
+	b := defaultLimits()
+	b.slowTimeout = shortTimeout
+	w := newHarnessWithLimits(t, b)
+	a := w.enableHTTPS()
+	w.config.Certificates = []route.Certificate{a.sign(t, route.Given, "db.example.org")}
+	const size = 32 << 20 // more than fits into the buffers between
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -237,48 +237,48 @@ func TestClientsOfTCPMayRest(t *testing.T) {
 	defer l.Close()
 	all.Go(func() {
 		if c, err := l.Accept(); err == nil {
-			c.Write(make([]byte, much))
+			c.Write(make([]byte, size))
 			c.Close()
 		}
 	})
-	w.tcp("db", "HostSNI(`db.example.org`)", "https", &route.TLS{}, one(endpointOf(l.Addr())))
-	w.serves()
-	c, err := w.shake("https", &tls.Config{ServerName: "db.example.org"})
+	w.addTCPRoute("db", "HostSNI(`db.example.org`)", "https", &route.TLS{}, serviceOf(endpointOf(l.Addr())))
+	w.apply()
+	c, err := w.dialTLS("https", &tls.Config{ServerName: "db.example.org"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	<-time.After(6 * b.slow)
-	if n, err := io.Copy(io.Discard, c); n != much || err != nil {
+	<-time.After(6 * b.slowTimeout)
+	if n, err := io.Copy(io.Discard, c); n != size || err != nil {
 		t.Errorf("%d bytes have come: %v", n, err)
 	}
 }
 
-func TestClientsOfPostgreSQLAskBeforeTheyEncrypt(t *testing.T) {
-	w := newWorld(t)
-	a := w.secure()
-	w.feed.Entries = append(w.feed.Entries, Entry{Name: "pg", Protocol: route.TCP, Addresses: loopback})
-	w.feed.Certificates = []route.Certificate{a.sign(t, route.Given, "db.example.org")}
-	w.tcp("db", "HostSNI(`db.example.org`)", "pg", &route.TLS{}, one(speaker(t, "db", nil)))
-	w.serves()
-	c, err := net.Dial("tcp", w.at("pg"))
+func TestPostgresSSLRequest(t *testing.T) {
+	w := newHarness(t)
+	a := w.enableHTTPS()
+	w.config.Entries = append(w.config.Entries, Entry{Name: "pg", Protocol: route.TCP, Addresses: loopback})
+	w.config.Certificates = []route.Certificate{a.sign(t, route.Given, "db.example.org")}
+	w.addTCPRoute("db", "HostSNI(`db.example.org`)", "pg", &route.TLS{}, serviceOf(startTCPEcho(t, "db", nil)))
+	w.apply()
+	c, err := net.Dial("tcp", w.addr("pg"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	c.Write(askPostgres)
+	c.Write(postgresSSLRequest)
 	yes := make([]byte, 1)
 	if _, err := io.ReadFull(c, yes); err != nil || yes[0] != 'S' {
 		t.Fatalf("the answer is %q (%v)", yes, err)
 	}
-	if text := converse(t, tls.Client(c, &tls.Config{ServerName: "db.example.org", RootCAs: a.pool})); text != "db hello bye" {
+	if text := sendLineAndReadAll(t, tls.Client(c, &tls.Config{ServerName: "db.example.org", RootCAs: a.pool})); text != "db hello bye" {
 		t.Errorf("%q", text)
 	}
 }
 
-func TestProxiesThatAreTrustedNameTheClient(t *testing.T) {
-	w := newWorld(t)
-	w.feed.Entries = append(w.feed.Entries, Entry{Name: "db", Protocol: route.TCP, Proxied: true, Addresses: loopback})
-	w.route("shop", "Host(`shop.example.org`)", one(instance(t, func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Header.Get(realIP)) })))
+func TestProxyProtocolFromTrustedProxies(t *testing.T) {
+	w := newHarness(t)
+	w.config.Entries = append(w.config.Entries, Entry{Name: "db", Protocol: route.TCP, Proxied: true, Addresses: loopback})
+	w.addRoute("shop", "Host(`shop.example.org`)", serviceOf(startBackend(t, func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Header.Get(realIP)) })))
 	heard := make(chan string, 1)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -300,32 +300,32 @@ func TestProxiesThatAreTrustedNameTheClient(t *testing.T) {
 			c.Close()
 		}
 	}()
-	w.tcp("db", "HostSNI(`*`)", "db", nil, route.Service{ProxyProtocol: 2, Endpoints: []route.Endpoint{endpointOf(l.Addr())}})
+	w.addTCPRoute("db", "HostSNI(`*`)", "db", nil, route.Service{ProxyProtocol: 2, Endpoints: []route.Endpoint{endpointOf(l.Addr())}})
 	from, to := &net.TCPAddr{IP: net.IPv4(192, 0, 2, 7), Port: 4711}, &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1), Port: 80}
 	for _, trusted := range []bool{false, true} {
 		if trusted {
-			w.feed.Proxies = []netip.Prefix{netip.MustParsePrefix("127.0.0.1/32")}
+			w.config.Proxies = []netip.Prefix{netip.MustParsePrefix("127.0.0.1/32")}
 		}
-		w.serves()
+		w.apply()
 		for version := byte(1); version <= 2; version++ {
-			c, err := net.Dial("tcp", w.at("http"))
+			c, err := net.Dial("tcp", w.addr("http"))
 			if err != nil {
 				t.Fatal(err)
 			}
 			proxyproto.HeaderProxyFromAddrs(version, from, to).WriteTo(c)
 			fmt.Fprint(c, "GET / HTTP/1.1\r\nHost: shop.example.org\r\n\r\n")
-			answer, err := http.ReadResponse(bufio.NewReader(c), nil)
+			resp, err := http.ReadResponse(bufio.NewReader(c), nil)
 			if err != nil {
 				t.Fatal(err)
 			}
-			text, _ := io.ReadAll(answer.Body)
-			if trusted && string(text) != "192.0.2.7" || !trusted && answer.StatusCode != http.StatusBadRequest {
-				t.Errorf("version %d, trusted %v: %s %q", version, trusted, answer.Status, text)
+			text, _ := io.ReadAll(resp.Body)
+			if trusted && string(text) != "192.0.2.7" || !trusted && resp.StatusCode != http.StatusBadRequest {
+				t.Errorf("version %d, trusted %v: %s %q", version, trusted, resp.Status, text)
 			}
 			c.Close()
 		}
 	}
-	c, err := net.Dial("tcp", w.at("db"))
+	c, err := net.Dial("tcp", w.addr("db"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -336,9 +336,9 @@ func TestProxiesThatAreTrustedNameTheClient(t *testing.T) {
 	}
 }
 
-func TestDatagrams(t *testing.T) {
-	w := newWorld(t)
-	w.feed.Entries = append(w.feed.Entries, Entry{Name: "dns", Protocol: route.UDP})
+func TestUDPProxy(t *testing.T) {
+	w := newHarness(t)
+	w.config.Entries = append(w.config.Entries, Entry{Name: "dns", Protocol: route.UDP})
 	echo := func(name string) (route.Endpoint, *net.UDPConn) {
 		c, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 		if err != nil {
@@ -359,10 +359,10 @@ func TestDatagrams(t *testing.T) {
 	}
 	first, _ := echo("first")
 	second, _ := echo("second")
-	w.feed.Table.Routers = []route.Router{{Name: "dns", Protocol: route.UDP, Priority: 1, Entries: []string{"dns"}, Service: "dns"}}
-	w.feed.Table.Services["dns"] = one(first)
-	w.serves()
-	at := netip.MustParseAddrPort(w.at("dns")).Port()
+	w.config.Table.Routers = []route.Router{{Name: "dns", Protocol: route.UDP, Priority: 1, Entries: []string{"dns"}, Service: "dns"}}
+	w.config.Table.Services["dns"] = serviceOf(first)
+	w.apply()
+	at := netip.MustParseAddrPort(w.addr("dns")).Port()
 	c, err := net.Dial("udp", fmt.Sprintf("127.0.0.2:%d", at)) // the answer has to come from there, too
 	if err != nil {
 		t.Fatal(err)
@@ -385,8 +385,8 @@ func TestDatagrams(t *testing.T) {
 	if r := w.state().Routes[0]; r.Total != 1 || r.Open != 1 {
 		t.Errorf("one client is counted as %+v", r.Requests)
 	}
-	w.feed.Table.Services["dns"] = one(second)
-	w.serves()
+	w.config.Table.Services["dns"] = serviceOf(second)
+	w.apply()
 	if got := ask("c"); got != "second c" {
 		t.Errorf("after the first endpoint was taken out: %q", got)
 	}

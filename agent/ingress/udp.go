@@ -17,152 +17,152 @@ import (
 )
 
 const (
-	datagramBytes   = 64 << 10
-	sessionPatience = time.Minute // without a datagram in either direction
-	sessionBound    = 20_000      // of an entry; each is a socket
+	maxDatagramSize   = 64 << 10
+	udpSessionTimeout = time.Minute // without a datagram in either direction
+	maxUDPSessions    = 20_000      // of an entry; each is a socket
 )
 
-// talks are the clients of an entry for UDP, each with the endpoint that it speaks to.
-type talks struct {
-	entry  *entry
-	socket *net.UDPConn
-	mu     sync.Mutex
-	all    map[netip.AddrPort]*talk // by client
+// udpProxy are the clients of an entry for UDP, each with the endpoint that it speaks to.
+type udpProxy struct {
+	listener *portListener
+	socket   *net.UDPConn
+	mu       sync.Mutex
+	sessions map[netip.AddrPort]*udpSession // by client
 }
 
-type talk struct {
-	service  *net.UDPConn
-	endpoint *endpoint
-	lineup   atomic.Pointer[lineup] // that has the endpoint
-	heard    atomic.Int64           // when the client said something last: Unix nanoseconds
+type udpSession struct {
+	upstream     *net.UDPConn
+	backend      *backend
+	backendSet   atomic.Pointer[backendSet] // that has the endpoint
+	lastReceived atomic.Int64               // when the client said something last: Unix nanoseconds
 }
 
 // receive passes on what clients send until the socket is closed.
-func (t *talks) receive(ctx context.Context) {
-	var answers sync.WaitGroup
-	defer answers.Wait()
-	b, extra := make([]byte, datagramBytes), make([]byte, 128)
+func (u *udpProxy) receive(ctx context.Context) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	b, oob := make([]byte, maxDatagramSize), make([]byte, 128)
 	for {
-		n, more, _, from, err := t.socket.ReadMsgUDPAddrPort(b, extra)
+		n, oobLen, _, from, err := u.socket.ReadMsgUDPAddrPort(b, oob)
 		if errors.Is(err, net.ErrClosed) || errors.Is(err, os.ErrDeadlineExceeded) {
 			return // it is another process's
 		}
 		if err != nil { // what went wrong with an answer that was sent
 			continue
 		}
-		one := t.known(from)
-		if one == nil {
-			if one = t.begin(ctx, from); one == nil {
+		session := u.lookupSession(from)
+		if session == nil {
+			if session = u.newSession(ctx, from); session == nil {
 				continue
 			}
-			way := sender(extra[:more])
-			answers.Go(func() { t.answer(ctx, from, way, one) })
+			control := replyControlMessage(oob[:oobLen])
+			wg.Go(func() { u.relayReplies(ctx, from, control, session) })
 		}
-		one.heard.Store(time.Now().UnixNano())
-		one.service.Write(b[:n])
+		session.lastReceived.Store(time.Now().UnixNano())
+		session.upstream.Write(b[:n])
 	}
 }
 
-// known is the client's talk, if its endpoint is still one.
-func (t *talks) known(from netip.AddrPort) *talk {
-	t.mu.Lock()
-	one := t.all[from]
-	t.mu.Unlock()
-	if one == nil {
+// lookupSession is the client's talk, if its endpoint is still one.
+func (u *udpProxy) lookupSession(from netip.AddrPort) *udpSession {
+	u.mu.Lock()
+	session := u.sessions[from]
+	u.mu.Unlock()
+	if session == nil {
 		return nil
 	}
-	router := t.entry.process.table.Load().udp(t.entry.Name)
+	router := u.listener.process.table.Load().udpRoute(u.listener.Name)
 	if router == nil {
-		one.service.Close()
+		session.upstream.Close()
 		return nil
 	}
-	now := router.pool.now.Load()
-	if one.lineup.Load() == now {
-		return one
+	set := router.pool.current.Load()
+	if session.backendSet.Load() == set {
+		return session
 	}
-	if !slices.Contains(now.endpoints, one.endpoint) {
-		one.service.Close()
+	if !slices.Contains(set.backends, session.backend) {
+		session.upstream.Close()
 		return nil
 	}
-	one.lineup.Store(now)
-	return one
+	session.backendSet.Store(set)
+	return session
 }
 
-func (t *table) udp(entry string) *line {
+func (t *routingTable) udpRoute(entry string) *compiledRoute {
 	if r := t.matcher.UDP(entry); r != nil {
-		return t.lines[r.Name]
+		return t.routes[r.Name]
 	}
 	return nil
 }
 
-// begin finds an endpoint for a client; nil: there is none, and the datagram is lost, as datagrams may be.
-func (t *talks) begin(ctx context.Context, from netip.AddrPort) *talk {
-	l := t.entry.process.table.Load().udp(t.entry.Name)
+// newSession finds an endpoint for a client; nil: there is none, and the datagram is lost, as datagrams may be.
+func (u *udpProxy) newSession(ctx context.Context, from netip.AddrPort) *udpSession {
+	l := u.listener.process.table.Load().udpRoute(u.listener.Name)
 	if l == nil {
 		return nil
 	}
-	now := l.pool.now.Load()
-	e := now.choose(nil)
+	now := l.pool.current.Load()
+	e := now.pickBackend(nil)
 	if e == nil {
 		if now.Wakes != nil {
-			t.entry.process.needs.group(*now.Wakes)
+			u.listener.process.pending.addGroup(*now.Wakes)
 		}
 		return nil
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if len(t.all) >= sessionBound {
-		t.entry.refused.Add(1)
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if len(u.sessions) >= maxUDPSessions {
+		u.listener.refused.Add(1)
 		return nil
 	}
 	service, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(e.Address))
 	if err != nil {
-		l.tally.begin()
-		l.tally.end(0, true, 0)
+		l.stats.begin()
+		l.stats.end(0, true, 0)
 		return nil
 	}
-	one := &talk{service: service, endpoint: e}
-	one.lineup.Store(now)
-	t.all[from] = one
-	return one
+	session := &udpSession{upstream: service, backend: e}
+	session.backendSet.Store(now)
+	u.sessions[from] = session
+	return session
 }
 
-// answer passes on what the endpoint says until nobody says anything.
-func (t *talks) answer(ctx context.Context, client netip.AddrPort, way []byte, one *talk) {
-	began, failed := time.Now(), false
-	tally := new(tally)
-	if l := t.entry.process.table.Load().udp(t.entry.Name); l != nil {
-		tally = l.tally
-		l.pool.enter()
-		defer l.pool.leave()
+// relayReplies passes on what the endpoint says until nobody says anything.
+func (u *udpProxy) relayReplies(ctx context.Context, client netip.AddrPort, control []byte, session *udpSession) {
+	start, failed := time.Now(), false
+	tally := new(requestStats)
+	if l := u.listener.process.table.Load().udpRoute(u.listener.Name); l != nil {
+		tally = l.stats
+		l.pool.beginRequest()
+		defer l.pool.endRequest()
 	}
 	tally.begin()
-	one.endpoint.begin()
-	t.entry.open.Add(1)
-	defer context.AfterFunc(ctx, func() { one.service.Close() })()
+	session.backend.begin()
+	u.listener.open.Add(1)
+	defer context.AfterFunc(ctx, func() { session.upstream.Close() })()
 	defer func() {
-		one.service.Close()
-		t.mu.Lock()
-		if t.all[client] == one {
-			delete(t.all, client)
+		session.upstream.Close()
+		u.mu.Lock()
+		if u.sessions[client] == session {
+			delete(u.sessions, client)
 		}
-		t.mu.Unlock()
-		t.entry.open.Add(-1)
-		one.endpoint.end(0, failed, time.Since(began))
-		tally.end(0, failed, time.Since(began))
+		u.mu.Unlock()
+		u.listener.open.Add(-1)
+		session.backend.end(0, failed, time.Since(start))
+		tally.end(0, failed, time.Since(start))
 	}()
 	for {
-		one.service.SetReadDeadline(time.Now().Add(sessionPatience))
-		err := readDatagram(one.service, func(b []byte) { t.socket.WriteMsgUDPAddrPort(b, way, client) })
-		var late net.Error
+		session.upstream.SetReadDeadline(time.Now().Add(udpSessionTimeout))
+		err := readDatagram(session.upstream, func(b []byte) { u.socket.WriteMsgUDPAddrPort(b, control, client) })
+		var netErr net.Error
 		switch {
 		case err == nil:
-		case errors.As(err, &late) && late.Timeout():
-			if time.Since(time.Unix(0, one.heard.Load())) >= sessionPatience {
+		case errors.As(err, &netErr) && netErr.Timeout():
+			if time.Since(time.Unix(0, session.lastReceived.Load())) >= udpSessionTimeout {
 				return
 			}
 		case errors.Is(err, syscall.ECONNREFUSED): // nobody listens there
-			one.endpoint.rest()
+			session.backend.eject()
 			failed = true
 			return
 		default:
@@ -171,23 +171,23 @@ func (t *talks) answer(ctx context.Context, client netip.AddrPort, way []byte, o
 	}
 }
 
-// datagramHeap has room for datagrams: most clients have none under way.
-var datagramHeap = sync.Pool{New: func() any { return new([datagramBytes]byte) }}
+// datagramBuffers has room for datagrams: most clients have none under way.
+var datagramBuffers = sync.Pool{New: func() any { return new([maxDatagramSize]byte) }}
 
-// askWays has each datagram come with the address of this node that it was sent to: answers have to come from there.
-func askWays(c *net.UDPConn) {
+// enablePacketInfo has each datagram come with the address of this node that it was sent to: answers have to come from there.
+func enablePacketInfo(c *net.UDPConn) {
 	ipv4.NewPacketConn(c).SetControlMessage(ipv4.FlagDst, true)
 	ipv6.NewPacketConn(c).SetControlMessage(ipv6.FlagDst, true)
 }
 
-// sender makes of what came with a datagram what an answer is to be sent with.
-func sender(extra []byte) []byte {
+// replyControlMessage makes of what came with a datagram what an answer is to be sent with.
+func replyControlMessage(oob []byte) []byte {
 	var six ipv6.ControlMessage
-	if six.Parse(extra) == nil && six.Dst != nil && six.Dst.To4() == nil {
+	if six.Parse(oob) == nil && six.Dst != nil && six.Dst.To4() == nil {
 		return (&ipv6.ControlMessage{Src: six.Dst}).Marshal()
 	}
 	var four ipv4.ControlMessage
-	if four.Parse(extra) == nil && four.Dst != nil {
+	if four.Parse(oob) == nil && four.Dst != nil {
 		return (&ipv4.ControlMessage{Src: four.Dst}).Marshal()
 	}
 	return nil

@@ -13,8 +13,8 @@ func readDatagram(c *net.UDPConn, take func([]byte)) error {
 	}
 	var failed error
 	err = raw.Read(func(fd uintptr) (done bool) {
-		b := datagramHeap.Get().(*[datagramBytes]byte)
-		defer datagramHeap.Put(b)
+		b := datagramBuffers.Get().(*[maxDatagramSize]byte)
+		defer datagramBuffers.Put(b)
 		n, err := syscall.Read(int(fd), b[:])
 		switch err {
 		case syscall.EAGAIN, syscall.EINTR:

@@ -6,8 +6,8 @@ import "net"
 
 // readDatagram waits for a datagram and gives it to the function.
 func readDatagram(c *net.UDPConn, take func([]byte)) error {
-	b := datagramHeap.Get().(*[datagramBytes]byte)
-	defer datagramHeap.Put(b)
+	b := datagramBuffers.Get().(*[maxDatagramSize]byte)
+	defer datagramBuffers.Put(b)
 	n, err := c.Read(b[:])
 	if err == nil {
 		take(b[:n])

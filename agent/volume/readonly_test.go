@@ -58,7 +58,7 @@ func changeTimes(t *testing.T, dir string) (times string) {
 
 func wantSameTree(t *testing.T, got, want string) {
 	t.Helper()
-	if got, want := describe(t, got), describe(t, want); got != want {
+	if got, want := describeTree(t, got), describeTree(t, want); got != want {
 		t.Fatalf("got\n%s\nwant\n%s", got, want)
 	}
 }
@@ -83,40 +83,40 @@ func wantEntries(t *testing.T, dir string, want int) {
 func forEachVolumeKind(t *testing.T, test func(*testing.T, *Keeper, cluster.Volume)) {
 	for _, kind := range []string{"created", "registered"} {
 		t.Run(kind, func(t *testing.T) {
-			k, request := open(t, tempDir(t)), wanted(1, "data")
+			m, request := openManager(t, tempDir(t)), volumeRequest(1, "data")
 			if kind == "registered" {
 				request.HostPath = tempDir(t)
 			}
-			v, err := k.Make(request)
+			v, err := m.Make(request)
 			noErrors(t, err)
-			test(t, k, v)
+			test(t, m, v)
 		})
 	}
 }
 
 func TestRemoveVolumeWithReadOnlyDirectories(t *testing.T) {
-	k, outside := open(t, tempDir(t)), tempDir(t)
-	v, err := k.Make(wanted(1, "data"))
+	m, outside := openManager(t, tempDir(t)), tempDir(t)
+	v, err := m.Make(volumeRequest(1, "data"))
 	noErrors(t, err, os.Symlink(outside, v.HostPath+"/link"), os.Chmod(outside, 0o500))
 	writeReadOnlyTree(t, v.HostPath, "old")
 	noErrors(t, os.Chmod(v.HostPath+"/cache", 0), os.Chmod(v.HostPath, 0))
-	noErrors(t, k.Remove(v.ID))
-	wantEntries(t, k.dir, 0)
+	noErrors(t, m.Remove(v.ID))
+	wantEntries(t, m.dir, 0)
 	wantMode(t, outside, 0o500)
 }
 
 func TestOpenRemovesReadOnlyLeftovers(t *testing.T) {
-	forEachVolumeKind(t, func(t *testing.T, k *Keeper, v cluster.Volume) {
-		staging, _ := k.coming(v)
-		for _, dir := range []string{staging, filepath.Join(k.dir, newPrefix+"a"), filepath.Join(k.dir, gonePrefix+"b")} {
+	forEachVolumeKind(t, func(t *testing.T, m *Keeper, v cluster.Volume) {
+		staging, _ := m.stagingDir(v)
+		for _, dir := range []string{staging, filepath.Join(m.dir, newPrefix+"a"), filepath.Join(m.dir, removedPrefix+"b")} {
 			writeReadOnlyTree(t, dir, "old")
 		}
-		noErrors(t, k.change(v.ID, func(r *record) { r.Filling = true }), os.Chmod(v.HostPath, 0o500))
-		open(t, k.dir)
+		noErrors(t, m.updateMetadata(v.ID, func(r *volumeMeta) { r.Filling = true }), os.Chmod(v.HostPath, 0o500))
+		openManager(t, m.dir)
 		if _, err := os.Lstat(staging); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("the staging directory was not removed: %v", err)
 		}
-		wantEntries(t, k.dir, 1)
+		wantEntries(t, m.dir, 1)
 		wantMode(t, v.HostPath, 0o500)
 	})
 }
@@ -131,16 +131,16 @@ func TestRestoreReplacesReadOnlyTree(t *testing.T) {
 	if changeTimes(t, source) != before {
 		t.Error("the backup modified its source")
 	}
-	forEachVolumeKind(t, func(t *testing.T, k *Keeper, v cluster.Volume) {
+	forEachVolumeKind(t, func(t *testing.T, m *Keeper, v cluster.Volume) {
 		writeReadOnlyTree(t, v.HostPath, "old")
 		noErrors(t, os.Chmod(v.HostPath, 0o500))
-		old := describe(t, v.HostPath)
-		_, err := k.Fill(t.Context(), v.ID, bytes.NewReader(backup.Bytes()[:backup.Len()-1]), true)
-		check(t, err, cluster.CodeInvalid, "it is truncated")
-		if got := describe(t, v.HostPath); got != old {
+		old := describeTree(t, v.HostPath)
+		_, err := m.Fill(t.Context(), v.ID, bytes.NewReader(backup.Bytes()[:backup.Len()-1]), true)
+		wantError(t, err, cluster.CodeInvalid, "it is truncated")
+		if got := describeTree(t, v.HostPath); got != old {
 			t.Errorf("after a failed restore, got\n%s\nwant\n%s", got, old)
 		}
-		_, err = k.Fill(t.Context(), v.ID, bytes.NewReader(backup.Bytes()), true)
+		_, err = m.Fill(t.Context(), v.ID, bytes.NewReader(backup.Bytes()), true)
 		noErrors(t, err)
 		wantSameTree(t, v.HostPath, source)
 	})
@@ -149,17 +149,17 @@ func TestRestoreReplacesReadOnlyTree(t *testing.T) {
 // A backup that root made can contain directories that their owner cannot enter.
 func TestRestoreInaccessibleDirectories(t *testing.T) {
 	var backup bytes.Buffer
-	w := newWriter(&backup)
-	noErrors(t, w.begin(),
-		w.head(&file{path: ".", kind: tar.TypeDir, mode: 0o700}, nil),
-		w.head(&file{path: "locked", kind: tar.TypeDir}, nil),
-		w.head(&file{path: "locked/file", kind: tar.TypeReg}, nil))
+	w := newStreamWriter(&backup)
+	noErrors(t, w.writeMagic(),
+		w.writeHeader(&fileEntry{path: ".", kind: tar.TypeDir, mode: 0o700}, nil),
+		w.writeHeader(&fileEntry{path: "locked", kind: tar.TypeDir}, nil),
+		w.writeHeader(&fileEntry{path: "locked/file", kind: tar.TypeReg}, nil))
 	w.files = 3
-	_, err := w.end()
+	_, err := w.writeTrailer()
 	noErrors(t, err)
-	forEachVolumeKind(t, func(t *testing.T, k *Keeper, v cluster.Volume) {
+	forEachVolumeKind(t, func(t *testing.T, m *Keeper, v cluster.Volume) {
 		for range 2 { // the second restore replaces the result of the first
-			_, err := k.Fill(t.Context(), v.ID, bytes.NewReader(backup.Bytes()), true)
+			_, err := m.Fill(t.Context(), v.ID, bytes.NewReader(backup.Bytes()), true)
 			noErrors(t, err)
 			wantMode(t, v.HostPath+"/locked", 0)
 		}
@@ -171,20 +171,20 @@ func TestRestoreInaccessibleDirectories(t *testing.T) {
 func TestRestoreRegisteredVolumeInUnreadableParent(t *testing.T) {
 	var backup bytes.Buffer
 	_, err := Write(t.Context(), &backup, t.TempDir())
-	k, parent, request := open(t, t.TempDir()), tempDir(t), wanted(1, "data")
+	m, parent, request := openManager(t, t.TempDir()), tempDir(t), volumeRequest(1, "data")
 	request.HostPath = parent + "/data"
 	noErrors(t, err, os.Mkdir(request.HostPath, 0o700), os.Chmod(parent, 0o100))
-	v, err := k.Make(request)
+	v, err := m.Make(request)
 	noErrors(t, err)
-	_, err = k.Fill(t.Context(), v.ID, &backup, false)
+	_, err = m.Fill(t.Context(), v.ID, &backup, false)
 	noErrors(t, err)
 }
 
 func TestSnapshotAndMoveTrackReadOnlyTree(t *testing.T) {
-	k, target := open(t, tempDir(t)), tempDir(t)
-	v, err := k.Make(wanted(1, "data"))
+	m, target := openManager(t, tempDir(t)), tempDir(t)
+	v, err := m.Make(volumeRequest(1, "data"))
 	noErrors(t, err)
-	snapshot, err := k.Copy(v)
+	snapshot, err := m.Copy(v)
 	noErrors(t, err)
 	source, copyID := new(Source), ""
 	update := func() {
@@ -216,7 +216,7 @@ func TestSnapshotAndMoveTrackReadOnlyTree(t *testing.T) {
 	update()
 
 	noErrors(t, snapshot.Close())
-	wantEntries(t, k.dir, 1)
+	wantEntries(t, m.dir, 1)
 }
 
 // A sender that runs as root can read directories with mode 0000, which the receiver cannot enter.
@@ -236,7 +236,7 @@ func TestMoveUpdatesFilesBelowInaccessibleDirectories(t *testing.T) {
 	}
 	send()
 	for name, m := range source.sent[copyID] { // recently changed files would all be sent again
-		m.fresh = false
+		m.recent = false
 		source.sent[copyID][name] = m
 	}
 	noErrors(t, os.Chmod(to+"/a", 0), os.Chmod(to+"/b", 0))

@@ -22,8 +22,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// furnish fills a folder with one of each that a stream keeps.
-func furnish(t testing.TB, dir string) {
+// writeSampleTree fills a folder with one of each that a stream keeps.
+func writeSampleTree(t testing.TB, dir string) {
 	t.Helper()
 	must := func(err error) {
 		t.Helper()
@@ -65,8 +65,8 @@ func furnish(t testing.TB, dir string) {
 	must(os.Chmod(dir, 0o710))
 }
 
-// describe is all that is to be the same of a folder.
-func describe(t testing.TB, dir string) string {
+// describeTree is all that is to be the same of a folder.
+func describeTree(t testing.TB, dir string) string {
 	t.Helper()
 	var all strings.Builder
 	first := map[uint64]string{}
@@ -74,18 +74,18 @@ func describe(t testing.TB, dir string) string {
 		if err != nil {
 			return err
 		}
-		about, err := entry.Info()
+		info, err := entry.Info()
 		if err != nil {
 			return err
 		}
 		name, _ := filepath.Rel(dir, path)
-		s := about.Sys().(*syscall.Stat_t)
-		fmt.Fprintf(&all, "%q %v %d:%d", name, about.Mode(), s.Uid, s.Gid)
+		s := info.Sys().(*syscall.Stat_t)
+		fmt.Fprintf(&all, "%q %v %d:%d", name, info.Mode(), s.Uid, s.Gid)
 		switch {
-		case about.Mode()&fs.ModeSymlink != 0:
+		case info.Mode()&fs.ModeSymlink != 0:
 			target, _ := os.Readlink(path)
 			fmt.Fprintf(&all, " -> %s", target)
-		case about.Mode().IsRegular():
+		case info.Mode().IsRegular():
 			text, err := os.ReadFile(path)
 			if err != nil {
 				return err
@@ -98,8 +98,8 @@ func describe(t testing.TB, dir string) string {
 			}
 			first[s.Ino] = name
 		}
-		if about.Mode()&fs.ModeSymlink == 0 && name != "." {
-			fmt.Fprintf(&all, " %d", about.ModTime().UnixNano())
+		if info.Mode()&fs.ModeSymlink == 0 && name != "." {
+			fmt.Fprintf(&all, " %d", info.ModTime().UnixNano())
 		}
 		all.WriteString("\n")
 		return nil
@@ -110,9 +110,9 @@ func describe(t testing.TB, dir string) string {
 	return all.String()
 }
 
-func TestAStreamKeepsAll(t *testing.T) {
+func TestStreamRoundTrip(t *testing.T) {
 	from, to := tempDir(t), tempDir(t)
-	furnish(t, from)
+	writeSampleTree(t, from)
 	var stream bytes.Buffer
 	wrote, err := Write(t.Context(), &stream, from)
 	if err != nil {
@@ -128,17 +128,17 @@ func TestAStreamKeepsAll(t *testing.T) {
 	if err != nil || read != wrote {
 		t.Fatalf("read %+v, %v; want %+v", read, err, wrote)
 	}
-	if got, want := describe(t, to), describe(t, from); got != want {
+	if got, want := describeTree(t, to), describeTree(t, from); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
-	about, err := os.Stat(filepath.Join(to, "holes"))
-	if err != nil || about.Sys().(*syscall.Stat_t).Blocks > 100 {
-		t.Errorf("the holes are filled: %v, %v", about, err)
+	info, err := os.Stat(filepath.Join(to, "holes"))
+	if err != nil || info.Sys().(*syscall.Stat_t).Blocks > 100 {
+		t.Errorf("the holes are filled: %v, %v", info, err)
 	}
 }
 
-// TestOtherProgramsReadIt: a backup is of use where there is no cluster any more.
-func TestOtherProgramsReadIt(t *testing.T) {
+// TestTarExtractsStream: a backup is of use where there is no cluster any more.
+func TestTarExtractsStream(t *testing.T) {
 	if testing.Short() || os.Geteuid() != 0 {
 		t.Skip("needs root")
 	}
@@ -147,7 +147,7 @@ func TestOtherProgramsReadIt(t *testing.T) {
 		t.Skip("needs tar")
 	}
 	from, to := t.TempDir(), t.TempDir()
-	furnish(t, from)
+	writeSampleTree(t, from)
 	file := filepath.Join(t.TempDir(), "data.tar")
 	out, err := os.Create(file)
 	if err == nil {
@@ -157,16 +157,16 @@ func TestOtherProgramsReadIt(t *testing.T) {
 		t.Fatal(err)
 	}
 	out.Close()
-	if said, err := exec.Command(program, "-C", to, "--xattrs", "--same-owner", "--warning=no-timestamp", "-xpf", file).CombinedOutput(); err != nil || len(said) > 0 {
-		t.Errorf("tar: %v: %s", err, said)
+	if output, err := exec.Command(program, "-C", to, "--xattrs", "--same-owner", "--warning=no-timestamp", "-xpf", file).CombinedOutput(); err != nil || len(output) > 0 {
+		t.Errorf("tar: %v: %s", err, output)
 	}
-	if got, want := describe(t, to), describe(t, from); got != want {
+	if got, want := describeTree(t, to), describeTree(t, from); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
 }
 
-// TestVeryManyHoles: programs refuse a file with a long list of them.
-func TestVeryManyHoles(t *testing.T) {
+// TestSparseMapIsLimited: programs refuse a file with a long list of them.
+func TestSparseMapIsLimited(t *testing.T) {
 	from, to := t.TempDir(), t.TempDir()
 	disk, err := os.Create(filepath.Join(from, "disk"))
 	if err != nil {
@@ -184,11 +184,11 @@ func TestVeryManyHoles(t *testing.T) {
 	}
 	defer root.Close()
 	var stream bytes.Buffer
-	w := newWriter(&stream)
-	w.places = 1 << 10
-	err = errors.Join(w.begin(), w.file(root, "disk"))
-	if _, fault := w.end(); errors.Join(err, fault) != nil {
-		t.Fatal(err, fault)
+	w := newStreamWriter(&stream)
+	w.maxSparseMap = 1 << 10
+	err = errors.Join(w.writeMagic(), w.writeEntry(root, "disk"))
+	if _, endErr := w.writeTrailer(); errors.Join(err, endErr) != nil {
+		t.Fatal(err, endErr)
 	}
 	if stream.Len() > 10<<20 {
 		t.Errorf("%d bytes say what 100 pieces have: long holes are to stay", stream.Len())
@@ -200,14 +200,14 @@ func TestVeryManyHoles(t *testing.T) {
 	if got, err := os.ReadFile(filepath.Join(to, "disk")); err != nil || !bytes.Equal(got, want) {
 		t.Errorf("%d bytes are others than the %d that were written: %v", len(got), len(want), err)
 	}
-	var spans []span
-	for at := int64(1 << 40); len(spans) < 100_000; at += 8 << 10 {
-		spans = append(spans, span{at, 4 << 10})
+	var extents []extent
+	for at := int64(1 << 40); len(extents) < 100_000; at += 8 << 10 {
+		extents = append(extents, extent{at, 4 << 10})
 	}
 	stream.Reset()
-	w = newWriter(&stream)
-	f := &file{path: "disk", kind: tar.TypeReg, size: 1 << 41}
-	if err := w.head(f, w.fewer(spans, f.size)); err != nil {
+	w = newStreamWriter(&stream)
+	f := &fileEntry{path: "disk", kind: tar.TypeReg, size: 1 << 41}
+	if err := w.writeHeader(f, w.coalesceExtents(extents, f.size)); err != nil {
 		t.Fatal(err)
 	}
 	if h, err := tar.NewReader(&stream).Next(); err != nil || h.Size != f.size {
@@ -215,8 +215,8 @@ func TestVeryManyHoles(t *testing.T) {
 	}
 }
 
-// TestAStreamIsWholeOrNone: wherever it is cut off, and whichever byte is another one.
-func TestAStreamIsWholeOrNone(t *testing.T) {
+// TestTruncatedOrModifiedStreamIsRejected: wherever it is cut off, and whichever byte is another one.
+func TestTruncatedOrModifiedStreamIsRejected(t *testing.T) {
 	from := t.TempDir()
 	if err := os.WriteFile(filepath.Join(from, "rows"), []byte("one\ntwo\n"), 0o640); err != nil {
 		t.Fatal(err)
@@ -240,27 +240,29 @@ func TestAStreamIsWholeOrNone(t *testing.T) {
 	}
 }
 
-// TestNothingLeavesTheFolder, whatever links a stream makes.
-func TestNothingLeavesTheFolder(t *testing.T) {
+// TestExtractionStaysInsideDirectory, whatever links a stream makes.
+func TestExtractionStaysInsideDirectory(t *testing.T) {
 	outside := t.TempDir()
-	for name, write := range map[string]func(w *writer) error{
-		"above": func(w *writer) error { return w.head(&file{path: "../rows", kind: '0'}, nil) },
-		"through link": func(w *writer) error {
-			w.head(&file{path: "a", kind: '2', target: outside}, nil)
-			return w.head(&file{path: "a/rows", kind: '0'}, nil)
+	for name, write := range map[string]func(w *streamWriter) error{
+		"above": func(w *streamWriter) error { return w.writeHeader(&fileEntry{path: "../rows", kind: '0'}, nil) },
+		"through link": func(w *streamWriter) error {
+			w.writeHeader(&fileEntry{path: "a", kind: '2', target: outside}, nil)
+			return w.writeHeader(&fileEntry{path: "a/rows", kind: '0'}, nil)
 		},
-		"hard link": func(w *writer) error { return w.head(&file{path: "a", kind: '1', target: "../../etc/passwd"}, nil) },
-		"device":    func(w *writer) error { return w.head(&file{path: "a", kind: '4'}, nil) },
+		"hard link": func(w *streamWriter) error {
+			return w.writeHeader(&fileEntry{path: "a", kind: '1', target: "../../etc/passwd"}, nil)
+		},
+		"device": func(w *streamWriter) error { return w.writeHeader(&fileEntry{path: "a", kind: '4'}, nil) },
 	} {
 		var stream bytes.Buffer
-		w := newWriter(&stream)
-		if err := w.begin(); err != nil {
+		w := newStreamWriter(&stream)
+		if err := w.writeMagic(); err != nil {
 			t.Fatal(err)
 		}
 		if err := write(w); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := w.end(); err != nil {
+		if _, err := w.writeTrailer(); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := Read(t.Context(), &stream, t.TempDir()); err == nil {
@@ -272,8 +274,8 @@ func TestNothingLeavesTheFolder(t *testing.T) {
 	}
 }
 
-// TestDamagedStreams reads what is like a stream, and is none: it ends, in order, and nothing is taken for whole.
-func TestDamagedStreams(t *testing.T) {
+// TestCorruptStreamsAreRejected reads what is like a stream, and is none: it ends, in order, and nothing is taken for whole.
+func TestCorruptStreamsAreRejected(t *testing.T) {
 	from, to := t.TempDir(), t.TempDir()
 	if err := os.WriteFile(filepath.Join(from, "rows"), []byte("one\ntwo\n"), 0o640); err != nil {
 		t.Fatal(err)
@@ -288,30 +290,30 @@ func TestDamagedStreams(t *testing.T) {
 	if _, err := Write(t.Context(), &stream, from); err != nil {
 		t.Fatal(err)
 	}
-	dice := rand.New(rand.NewPCG(1, 2))
+	rng := rand.New(rand.NewPCG(1, 2))
 	for i := range 1000 {
 		text := bytes.Clone(stream.Bytes())
-		for range 1 + dice.IntN(4) {
-			at := dice.IntN(len(text))
-			switch dice.IntN(4) {
+		for range 1 + rng.IntN(4) {
+			at := rng.IntN(len(text))
+			switch rng.IntN(4) {
 			case 0: // a block comes twice, or in place of another
-				copy(text[at/block*block:], text[dice.IntN(len(text))/block*block:][:block])
+				copy(text[at/blockSize*blockSize:], text[rng.IntN(len(text))/blockSize*blockSize:][:blockSize])
 			case 1:
-				text = slices.Insert(text, at, text[at:min(len(text), at+dice.IntN(2*block))]...)
+				text = slices.Insert(text, at, text[at:min(len(text), at+rng.IntN(2*blockSize))]...)
 			default:
-				text[at] = byte(dice.Uint32())
+				text[at] = byte(rng.Uint32())
 			}
 		}
 		if bytes.Equal(text, stream.Bytes()) {
 			continue
 		}
-		folder := filepath.Join(to, strconv.Itoa(i))
-		if err := os.Mkdir(folder, 0o700); err != nil {
+		dir := filepath.Join(to, strconv.Itoa(i))
+		if err := os.Mkdir(dir, 0o700); err != nil {
 			t.Fatal(err)
 		}
-		r := newReader(bytes.NewReader(text))
-		r.largest, r.lazy = 1<<20, true
-		if sum, err := r.into(t.Context(), folder); err == nil && !bytes.HasPrefix(text, stream.Bytes()) {
+		r := newStreamReader(bytes.NewReader(text))
+		r.maxSize, r.skipSync = 1<<20, true
+		if sum, err := r.extractTo(t.Context(), dir); err == nil && !bytes.HasPrefix(text, stream.Bytes()) {
 			t.Errorf("%d: it was taken as %+v", i, sum)
 		}
 	}

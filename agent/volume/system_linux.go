@@ -17,16 +17,16 @@ import (
 // nonBlocking keeps the opening of a pipe from waiting for somebody at its other end.
 const nonBlocking = unix.O_NONBLOCK
 
-// own notes whose the file is, and what tells it from others.
-func (f *file) own(about os.FileInfo) {
-	s := about.Sys().(*syscall.Stat_t)
+// setStat notes whose the file is, and what tells it from others.
+func (f *fileEntry) setStat(info os.FileInfo) {
+	s := info.Sys().(*syscall.Stat_t)
 	f.uid, f.gid, f.links = int(s.Uid), int(s.Gid), uint64(s.Nlink)
-	f.id, f.touched = inode{uint64(s.Dev), s.Ino}, syscall.TimespecToNsec(s.Ctim)
+	f.id, f.ctime = inode{uint64(s.Dev), s.Ino}, syscall.TimespecToNsec(s.Ctim)
 	f.major, f.minor = unix.Major(uint64(s.Rdev)), unix.Minor(uint64(s.Rdev))
 }
 
-// attributesOf are a file's extended attributes. Labels of SELinux belong to the machine, which gives its own.
-func attributesOf(f *os.File) (map[string]string, error) {
+// readXattrs are a file's extended attributes. Labels of SELinux belong to the machine, which gives its own.
+func readXattrs(f *os.File) (map[string]string, error) {
 	names := make([]byte, 64<<10) // the longest list
 	n, err := unix.Flistxattr(int(f.Fd()), names)
 	if errors.Is(err, unix.ENOTSUP) || err == nil && n == 0 {
@@ -53,16 +53,16 @@ func attributesOf(f *os.File) (map[string]string, error) {
 	return all, nil
 }
 
-func setAttribute(f *os.File, name, value string) error {
+func setXattr(f *os.File, name, value string) error {
 	return unix.Fsetxattr(int(f.Fd()), name, []byte(value), 0)
 }
 
-// spansOf are the parts of a file that have data.
-func spansOf(f *os.File, size int64) (spans []span, err error) {
+// dataExtents are the parts of a file that have data.
+func dataExtents(f *os.File, size int64) (extents []extent, err error) {
 	for at := int64(0); at < size; {
 		from, err := unix.Seek(int(f.Fd()), at, unix.SEEK_DATA)
 		if errors.Is(err, unix.ENXIO) { // nothing but a hole is left
-			return spans, nil
+			return extents, nil
 		}
 		if err != nil {
 			return nil, err
@@ -71,10 +71,10 @@ func spansOf(f *os.File, size int64) (spans []span, err error) {
 			return nil, err
 		}
 		if from < size {
-			spans = append(spans, span{from, min(at, size) - from})
+			extents = append(extents, extent{from, min(at, size) - from})
 		}
 	}
-	return spans, nil
+	return extents, nil
 }
 
 // makePipe makes a named pipe.
@@ -112,9 +112,9 @@ func setLinkTime(root *os.Root, name string, at time.Time) error {
 	return unix.UtimesNanoAt(int(dir.Fd()), path.Base(name), []unix.Timespec{stamp, stamp}, unix.AT_SYMLINK_NOFOLLOW)
 }
 
-// syncDisk returns when all that was written to the folder is on its disk.
-func syncDisk(folder string) error {
-	dir, err := os.Open(folder)
+// syncFilesystem returns when all that was written to the folder is on its disk.
+func syncFilesystem(path string) error {
+	dir, err := os.Open(path)
 	if err != nil {
 		return err
 	}
@@ -122,13 +122,13 @@ func syncDisk(folder string) error {
 	return unix.Syncfs(int(dir.Fd()))
 }
 
-// beginWriting has the disk begin with a part of a file. Whether it does shows when the disk is waited for.
-func beginWriting(f *os.File, from, length int64) {
+// startWriteback has the disk begin with a part of a file. Whether it does shows when the disk is waited for.
+func startWriteback(f *os.File, from, length int64) {
 	_ = unix.SyncFileRange(int(f.Fd()), from, length, unix.SYNC_FILE_RANGE_WRITE)
 }
 
-// syncFolder returns when the names in the folder are on the disk.
-func syncFolder(path string) error {
+// syncDir returns when the names in the folder are on the disk.
+func syncDir(path string) error {
 	dir, err := os.Open(path)
 	if err != nil {
 		return err
@@ -137,8 +137,8 @@ func syncFolder(path string) error {
 	return dir.Sync()
 }
 
-// mountOf is where the disk is mounted that the path is on.
-func mountOf(path string) string {
+// mountPoint is where the disk is mounted that the path is on.
+func mountPoint(path string) string {
 	path, err := filepath.EvalSymlinks(path)
 	if err != nil {
 		return ""
@@ -151,15 +151,15 @@ func mountOf(path string) string {
 }
 
 func deviceOf(path string) uint64 {
-	about, err := os.Stat(path)
+	info, err := os.Stat(path)
 	if err != nil {
 		return 0
 	}
-	return uint64(about.Sys().(*syscall.Stat_t).Dev)
+	return uint64(info.Sys().(*syscall.Stat_t).Dev)
 }
 
-// freeOf is how many bytes are free where the folder is, less than 0 if nobody knows.
-func freeOf(path string) int64 {
+// freeBytes is how many bytes are free where the folder is, less than 0 if nobody knows.
+func freeBytes(path string) int64 {
 	var disk unix.Statfs_t
 	if err := unix.Statfs(path, &disk); err != nil {
 		return -1
@@ -167,23 +167,23 @@ func freeOf(path string) int64 {
 	return int64(disk.Bavail) * int64(disk.Bsize)
 }
 
-// occupied is how much of the disk a file takes.
-func occupied(about os.FileInfo) int64 { return about.Sys().(*syscall.Stat_t).Blocks * 512 }
+// allocatedBytes is how much of the disk a file takes.
+func allocatedBytes(info os.FileInfo) int64 { return info.Sys().(*syscall.Stat_t).Blocks * 512 }
 
-// exchange has two folders change their names, at once.
-func exchange(one, other string) error {
+// swapDirs has two folders change their names, at once.
+func swapDirs(one, other string) error {
 	return unix.Renameat2(unix.AT_FDCWD, one, unix.AT_FDCWD, other, unix.RENAME_EXCHANGE)
 }
 
-// likeness gives a folder the owner and mode of another.
-func likeness(of, to string) error {
-	about, err := os.Stat(of)
+// copyOwnerAndMode gives a folder the owner and mode of another.
+func copyOwnerAndMode(of, to string) error {
+	info, err := os.Stat(of)
 	if err != nil {
 		return err
 	}
-	s := about.Sys().(*syscall.Stat_t)
+	s := info.Sys().(*syscall.Stat_t)
 	if err := os.Chown(to, int(s.Uid), int(s.Gid)); err != nil && os.Geteuid() == 0 {
 		return err
 	}
-	return os.Chmod(to, about.Mode())
+	return os.Chmod(to, info.Mode())
 }

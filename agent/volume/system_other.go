@@ -16,27 +16,27 @@ import (
 
 const nonBlocking = 0
 
-func (f *file) own(about os.FileInfo)                  { f.links, f.touched = 1, about.ModTime().UnixNano() }
-func attributesOf(*os.File) (map[string]string, error) { return nil, nil }
-func setAttribute(*os.File, string, string) error      { return errors.ErrUnsupported }
-func spansOf(_ *os.File, size int64) ([]span, error)   { return []span{{0, size}}, nil }
-func makePipe(*os.Root, string) error                  { return errors.ErrUnsupported }
-func makeDevice(*os.Root, *tar.Header) error           { return errors.ErrUnsupported }
-func syncDisk(string) error                            { return nil }
-func syncFolder(string) error                          { return nil }
-func mountOf(string) string                            { return "" }
-func freeOf(string) int64                              { return -1 }
-func occupied(about os.FileInfo) int64                 { return about.Size() }
+func (f *fileEntry) setStat(info os.FileInfo)              { f.links, f.ctime = 1, info.ModTime().UnixNano() }
+func readXattrs(*os.File) (map[string]string, error)       { return nil, nil }
+func setXattr(*os.File, string, string) error              { return errors.ErrUnsupported }
+func dataExtents(_ *os.File, size int64) ([]extent, error) { return []extent{{0, size}}, nil }
+func makePipe(*os.Root, string) error                      { return errors.ErrUnsupported }
+func makeDevice(*os.Root, *tar.Header) error               { return errors.ErrUnsupported }
+func syncFilesystem(string) error                          { return nil }
+func syncDir(string) error                                 { return nil }
+func mountPoint(string) string                             { return "" }
+func freeBytes(string) int64                               { return -1 }
+func allocatedBytes(info os.FileInfo) int64                { return info.Size() }
 
-func exchange(one, other string) error {
+func swapDirs(one, other string) error {
 	if err := fstree.RemoveAll(other); err != nil {
 		return err
 	}
 	return os.Rename(one, other)
 }
 
-func likeness(string, string) error { return nil }
+func copyOwnerAndMode(string, string) error { return nil }
 
-func beginWriting(*os.File, int64, int64) {}
+func startWriteback(*os.File, int64, int64) {}
 
 func setLinkTime(*os.Root, string, time.Time) error { return nil }

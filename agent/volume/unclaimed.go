@@ -11,29 +11,29 @@ import (
 
 // Unclaimed reports whether the cluster made the volume, nobody has said whose it is, and nothing is in it: then the first task that writes there may
 // have it as its own. id is a volume's, or anything else.
-func (k *Keeper) Unclaimed(id string) bool {
+func (m *Keeper) Unclaimed(id string) bool {
 	parsed, err := cluster.ParseID(id)
 	if err != nil {
 		return false
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	r, there := k.kept[parsed]
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	r, ok := m.volumes[parsed]
 	v := r.Volume
-	if !there || v.HostPath != filepath.Join(k.dir, id, dataFolder) || v.Parameters["uid"] != "" || v.Parameters["gid"] != "" {
+	if !ok || v.HostPath != filepath.Join(m.dir, id, dataDirName) || v.Parameters["uid"] != "" || v.Parameters["gid"] != "" {
 		return false
 	}
-	folder, err := os.Open(v.HostPath)
+	dir, err := os.Open(v.HostPath)
 	if err != nil {
 		return false
 	}
-	defer folder.Close()
-	about, err := folder.Stat()
+	defer dir.Close()
+	info, err := dir.Stat()
 	if err != nil {
 		return false
 	}
-	var f file
-	f.own(about)
-	_, err = folder.Readdirnames(1)
+	var f fileEntry
+	f.setStat(info)
+	_, err = dir.Readdirnames(1)
 	return f.uid == os.Geteuid() && errors.Is(err, io.EOF)
 }

@@ -11,30 +11,30 @@ import (
 
 // A new volume is for whoever comes first, unless somebody said whose it is, or something is in it.
 func TestUnclaimed(t *testing.T) {
-	k, _, err := Open(t.TempDir())
+	m, _, err := Open(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}
-	there := t.TempDir()
+	hostDir := t.TempDir()
 	for i, v := range []cluster.Volume{
-		{Name: "new"}, {Name: "owned", Parameters: map[string]string{"uid": strconv.Itoa(os.Geteuid())}}, {Name: "registered", HostPath: there},
+		{Name: "new"}, {Name: "owned", Parameters: map[string]string{"uid": strconv.Itoa(os.Geteuid())}}, {Name: "registered", HostPath: hostDir},
 	} {
 		v.ID, v.Namespace = cluster.ID{byte(i) + 1}, "default"
-		made, err := k.Make(v)
+		made, err := m.Make(v)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := k.Unclaimed(v.ID.String()); got != (v.Name == "new") {
+		if got := m.Unclaimed(v.ID.String()); got != (v.Name == "new") {
 			t.Errorf("%s: %v", v.Name, got)
 		}
 		if err := os.WriteFile(filepath.Join(made.HostPath, "data"), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if k.Unclaimed(v.ID.String()) {
+		if m.Unclaimed(v.ID.String()) {
 			t.Errorf("%s has data", v.Name)
 		}
 	}
-	if k.Unclaimed("") || k.Unclaimed(cluster.ID{9}.String()) {
+	if m.Unclaimed("") || m.Unclaimed(cluster.ID{9}.String()) {
 		t.Error("what is not there is somebody's")
 	}
 }

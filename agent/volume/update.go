@@ -12,45 +12,45 @@ import (
 // Update gives a volume the name, access modes, minimum capacity and parameters of wanted, and
 // returns the result. A changed mode, uid or gid applies to the top directory of a volume that the
 // cluster created, not to its content. The caller holds the volume if the name changes.
-func (k *Keeper) Update(wanted cluster.Volume) (cluster.Volume, error) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	r, there := k.kept[wanted.ID]
-	if !there {
+func (m *Keeper) Update(wanted cluster.Volume) (cluster.Volume, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	r, ok := m.volumes[wanted.ID]
+	if !ok {
 		return wanted, cluster.Errorf(cluster.CodeNotFound, "volume %s not found on this node", wanted.ID)
 	}
 	old := r.Volume
-	if k.busy[old.ID] != "" && wanted.Name == old.Name {
-		return old, cluster.Errorf(cluster.CodeRejected, "%s: try again when that finishes", k.busy[old.ID])
+	if m.busy[old.ID] != "" && wanted.Name == old.Name {
+		return old, cluster.Errorf(cluster.CodeRejected, "%s: try again when that finishes", m.busy[old.ID])
 	}
-	for id, other := range k.kept {
+	for id, other := range m.volumes {
 		if id != old.ID && !other.Given && other.Volume.Namespace == old.Namespace && other.Volume.Name == wanted.Name {
 			return old, cluster.Errorf(cluster.CodeRejected, "this node already has a volume named %q (%s)", wanted.Name, id.Short())
 		}
 	}
 	if wanted.RequestedCapacityMinBytes > old.RequestedCapacityMinBytes {
-		if free := freeOf(old.HostPath); free >= 0 && free < wanted.RequestedCapacityMinBytes-old.RequestedCapacityMinBytes {
+		if free := freeBytes(old.HostPath); free >= 0 && free < wanted.RequestedCapacityMinBytes-old.RequestedCapacityMinBytes {
 			return old, cluster.Errorf(cluster.CodeRejected, "cannot grow to %d MB: only %d MB are free on its disk", wanted.RequestedCapacityMinBytes>>20, free>>20)
 		}
 	}
-	if err := k.applyOwner(old, wanted.Parameters); err != nil {
+	if err := m.applyOwner(old, wanted.Parameters); err != nil {
 		return old, err
 	}
 	r.Volume.Name, r.Volume.Parameters = wanted.Name, wanted.Parameters
 	r.Volume.RequestedCapabilities, r.Volume.RequestedCapacityMinBytes = wanted.RequestedCapabilities, wanted.RequestedCapacityMinBytes
-	if err := r.write(filepath.Join(k.dir, old.ID.String())); err != nil {
+	if err := r.write(filepath.Join(m.dir, old.ID.String())); err != nil {
 		return old, fmt.Errorf("write volume record: %w", err)
 	}
-	k.kept[old.ID] = r
+	m.volumes[old.ID] = r
 	return r.Volume, nil
 }
 
 // applyOwner sets the mode and owner that parameters change. A removed parameter changes nothing.
-func (k *Keeper) applyOwner(v cluster.Volume, parameters map[string]string) error {
+func (m *Keeper) applyOwner(v cluster.Volume, parameters map[string]string) error {
 	changed := maps.Clone(parameters)
 	maps.DeleteFunc(changed, func(name, value string) bool { return v.Parameters[name] == value })
-	o, err := ownerOf(changed)
-	if _, created := k.coming(v); err != nil || !created {
+	o, err := parseOwner(changed)
+	if _, created := m.stagingDir(v); err != nil || !created {
 		return err
 	}
 	if o.uid >= 0 || o.gid >= 0 {

@@ -53,10 +53,10 @@ func (s *Server) Setting(name string) string {
 }
 
 // Refuse has the store answer with the status that it is told, unless that is 0.
-func (s *Server) Refuse(which func(*http.Request) int) {
+func (s *Server) Refuse(statusFor func(*http.Request) int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.refuse = which
+	s.refuse = statusFor
 }
 
 // Objects are copies of what is there.
@@ -83,7 +83,7 @@ func (s *Server) Unfinished() int {
 }
 
 // ServeHTTP implements http.Handler.
-func (s *Server) ServeHTTP(to http.ResponseWriter, r *http.Request) {
+func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
 		return
@@ -92,75 +92,75 @@ func (s *Server) ServeHTTP(to http.ResponseWriter, r *http.Request) {
 	defer s.mu.Unlock()
 	if s.refuse != nil {
 		if status := s.refuse(r); status != 0 {
-			fail(to, status, "Please reduce your request rate.")
+			writeError(w, status, "Please reduce your request rate.")
 			return
 		}
 	}
-	if !signed(r, body) {
-		fail(to, http.StatusForbidden, "The request signature we calculated does not match.")
+	if !hasValidSignature(r, body) {
+		writeError(w, http.StatusForbidden, "The request signature we calculated does not match.")
 		return
 	}
 	name, inside := strings.CutPrefix(r.URL.Path, "/"+Bucket)
 	name = strings.TrimPrefix(name, "/")
 	if !inside {
-		fail(to, http.StatusNotFound, "The specified bucket does not exist.")
+		writeError(w, http.StatusNotFound, "The specified bucket does not exist.")
 		return
 	}
-	s.answer(to, r, name, body)
+	s.handle(w, r, name, body)
 }
 
-func (s *Server) answer(to http.ResponseWriter, r *http.Request, name string, body []byte) {
+func (s *Server) handle(w http.ResponseWriter, r *http.Request, name string, body []byte) {
 	q := r.URL.Query()
 	upload := q.Get("uploadId")
 	switch {
 	case name == "":
-		s.list(to, q)
+		s.list(w, q)
 	case r.Method == http.MethodPost && q.Has("uploads"):
 		s.uploads++
 		id := fmt.Sprintf("u/%d+", s.uploads)
 		s.parts[id] = map[int][]byte{}
-		fmt.Fprintf(to, "<InitiateMultipartUploadResult><UploadId>%s</UploadId></InitiateMultipartUploadResult>", id)
+		fmt.Fprintf(w, "<InitiateMultipartUploadResult><UploadId>%s</UploadId></InitiateMultipartUploadResult>", id)
 	case upload != "" && s.parts[upload] == nil:
-		fail(to, http.StatusNotFound, "The specified upload does not exist.")
+		writeError(w, http.StatusNotFound, "The specified upload does not exist.")
 	case upload != "" && r.Method == http.MethodPut:
 		number, _ := strconv.Atoi(q.Get("partNumber"))
 		s.parts[upload][number] = body
-		to.Header().Set("ETag", tag(body))
+		w.Header().Set("ETag", etag(body))
 	case upload != "" && r.Method == http.MethodDelete:
 		delete(s.parts, upload)
 	case upload != "":
-		s.complete(to, name, upload, body)
+		s.complete(w, name, upload, body)
 	case r.Method == http.MethodPut:
 		s.objects[name] = body
 	case r.Method == http.MethodDelete:
 		delete(s.objects, name)
-		to.WriteHeader(http.StatusNoContent)
+		w.WriteHeader(http.StatusNoContent)
 	default:
-		text, there := s.objects[name]
-		if !there {
-			fail(to, http.StatusNotFound, "The specified key does not exist.")
+		text, ok := s.objects[name]
+		if !ok {
+			writeError(w, http.StatusNotFound, "The specified key does not exist.")
 			return
 		}
-		_, _ = to.Write(text)
+		_, _ = w.Write(text)
 	}
 }
 
-func (s *Server) complete(to http.ResponseWriter, name, upload string, body []byte) {
-	var asked struct {
+func (s *Server) complete(w http.ResponseWriter, name, upload string, body []byte) {
+	var request struct {
 		Part []struct {
 			PartNumber int
 			ETag       string
 		}
 	}
-	if err := xml.Unmarshal(body, &asked); err != nil {
-		fail(to, http.StatusBadRequest, err.Error())
+	if err := xml.Unmarshal(body, &request); err != nil {
+		writeError(w, http.StatusBadRequest, err.Error())
 		return
 	}
 	var whole []byte
-	for _, p := range asked.Part {
+	for _, p := range request.Part {
 		part := s.parts[upload][p.PartNumber]
-		if tag(part) != p.ETag {
-			fmt.Fprint(to, "<Error><Message>One or more of the specified parts could not be found.</Message></Error>") // with 200, as Amazon's does
+		if etag(part) != p.ETag {
+			fmt.Fprint(w, "<Error><Message>One or more of the specified parts could not be found.</Message></Error>") // with 200, as Amazon's does
 			return
 		}
 		whole = append(whole, part...)
@@ -170,29 +170,29 @@ func (s *Server) complete(to http.ResponseWriter, name, upload string, body []by
 }
 
 // list gives two names at a time.
-func (s *Server) list(to http.ResponseWriter, q url.Values) {
+func (s *Server) list(w http.ResponseWriter, q url.Values) {
 	listed := 0
 	for _, name := range slices.Sorted(maps.Keys(s.objects)) {
 		if !strings.HasPrefix(name, q.Get("prefix")) || name <= q.Get("continuation-token") {
 			continue
 		}
-		fmt.Fprintf(to, "<Contents><Key>%s</Key></Contents>", url.QueryEscape(name))
+		fmt.Fprintf(w, "<Contents><Key>%s</Key></Contents>", url.QueryEscape(name))
 		if listed++; listed == 2 {
-			fmt.Fprintf(to, "<NextContinuationToken>%s</NextContinuationToken>", name)
+			fmt.Fprintf(w, "<NextContinuationToken>%s</NextContinuationToken>", name)
 			return
 		}
 	}
 }
 
-func tag(part []byte) string { return fmt.Sprintf("%q", fmt.Sprintf("%x", md5.Sum(part))) }
+func etag(part []byte) string { return fmt.Sprintf("%q", fmt.Sprintf("%x", md5.Sum(part))) }
 
-func fail(to http.ResponseWriter, status int, message string) {
-	to.WriteHeader(status)
-	fmt.Fprintf(to, "<?xml version=\"1.0\"?>\n<Error><Code>X</Code><Message>%s</Message></Error>", message)
+func writeError(w http.ResponseWriter, status int, message string) {
+	w.WriteHeader(status)
+	fmt.Fprintf(w, "<?xml version=\"1.0\"?>\n<Error><Code>X</Code><Message>%s</Message></Error>", message)
 }
 
-// signed reports whether the request and its body bear the signature of who has the key.
-func signed(r *http.Request, body []byte) bool {
+// hasValidSignature reports whether the request and its body bear the signature of who has the key.
+func hasValidSignature(r *http.Request, body []byte) bool {
 	at, err := time.Parse("20060102T150405Z", r.Header.Get("X-Amz-Date"))
 	sum := sha256.Sum256(body)
 	if err != nil || r.Header.Get("X-Amz-Content-Sha256") != hex.EncodeToString(sum[:]) {
@@ -200,12 +200,12 @@ func signed(r *http.Request, body []byte) bool {
 	}
 	_, rest, _ := strings.Cut(r.Header.Get("Authorization"), "SignedHeaders=")
 	names, _, _ := strings.Cut(rest, ",")
-	again := &http.Request{Method: r.Method, URL: &url.URL{Host: r.Host, Path: r.URL.Path, RawQuery: r.URL.RawQuery}, Header: http.Header{}}
+	resigned := &http.Request{Method: r.Method, URL: &url.URL{Host: r.Host, Path: r.URL.Path, RawQuery: r.URL.RawQuery}, Header: http.Header{}}
 	for _, name := range strings.Split(names, ";") {
 		if name != "host" {
-			again.Header.Set(name, r.Header.Get(name))
+			resigned.Header.Set(name, r.Header.Get(name))
 		}
 	}
-	(&bucket.Keys{Host: r.Host, Region: "home-1", ID: ID, Secret: Secret}).Sign(again, at)
-	return again.Header.Get("Authorization") == r.Header.Get("Authorization")
+	(&bucket.Keys{Host: r.Host, Region: "home-1", ID: ID, Secret: Secret}).Sign(resigned, at)
+	return resigned.Header.Get("Authorization") == r.Header.Get("Authorization")
 }

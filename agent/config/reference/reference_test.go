@@ -14,9 +14,9 @@ func TestPageIsCurrent(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	have, err := os.ReadFile(filepath.Join(root, page))
+	have, err := os.ReadFile(filepath.Join(root, outputPath))
 	if err != nil || string(have) != string(want) {
-		t.Errorf("%s is not what the types say (%v): run go generate ./agent/config", page, err)
+		t.Errorf("%s is not what the types say (%v): run go generate ./agent/config", outputPath, err)
 	}
 	for line := range strings.Lines(string(want)) {
 		if strings.HasPrefix(line, "| `") && strings.HasSuffix(strings.TrimSpace(line), "|  |") {

@@ -54,7 +54,7 @@ func unlockTree(parent *os.Root, name string) {
 	if err != nil || !info.IsDir() {
 		return
 	}
-	if locked(info) {
+	if isLocked(info) {
 		_ = parent.Chmod(name, info.Mode()|ownerAccess) // another user's directory may still be readable
 	}
 	root, err := parent.OpenRoot(name)
@@ -117,7 +117,7 @@ func unlockPath(root *os.Root, path string) (unlocked []unlockedDir) {
 		if err != nil || !info.IsDir() {
 			break
 		}
-		if !locked(info) || root.Chmod(name, info.Mode()|ownerAccess) != nil {
+		if !isLocked(info) || root.Chmod(name, info.Mode()|ownerAccess) != nil {
 			continue
 		}
 		file, err := root.Open(name)
@@ -130,4 +130,4 @@ func unlockPath(root *os.Root, path string) (unlocked []unlockedDir) {
 	return unlocked
 }
 
-func locked(dir fs.FileInfo) bool { return dir.Mode()&ownerAccess != ownerAccess }
+func isLocked(dir fs.FileInfo) bool { return dir.Mode()&ownerAccess != ownerAccess }

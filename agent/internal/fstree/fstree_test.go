@@ -82,7 +82,7 @@ func TestRemoveAllInKeepsParentModes(t *testing.T) {
 	wantMissing(t, root, "a/b/tree")
 }
 
-func TestWithAccessRestoresTheModeOfARenamedDirectory(t *testing.T) {
+func TestWithAccessRestoresModeOfRenamedDirectory(t *testing.T) {
 	root := newRoot(t, "from/dir", "to")
 	must(t, root.Chmod("from/dir", 0), root.Chmod("from", 0o500), root.Chmod("to", 0o555))
 	must(t, WithAccess(root, func() error { return root.Rename("from/dir", "to/dir") }, "from/dir", "to/dir"))
@@ -91,7 +91,7 @@ func TestWithAccessRestoresTheModeOfARenamedDirectory(t *testing.T) {
 	wantMode(t, root, "to/dir", 0)
 }
 
-func TestWithAccessStopsAtSymlinksAndRestoresModesAfterAnError(t *testing.T) {
+func TestWithAccessStopsAtSymlinksAndRestoresModesAfterError(t *testing.T) {
 	root := newRoot(t, "dir", "target/sub")
 	must(t, root.Symlink("../target", "dir/link"), root.Chmod("dir", 0o500), root.Chmod("target/sub", 0o500), root.Chmod("target", 0o500))
 	calls := 0

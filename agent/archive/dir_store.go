@@ -1,0 +1,134 @@
+package archive
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// dirStore is the path of one.
+type dirStore string
+
+const (
+	// Files that are being written are called so, with a dot before.
+	partialSuffix = ".cluster-part"
+	// partialFileTTL is how long after the last write to one nobody writes to it any more.
+	partialFileTTL = 24 * time.Hour
+)
+
+type dirFile struct {
+	*os.File
+	path string // where it is to be
+	done bool
+}
+
+func (d dirStore) create(_ context.Context, name string) (pendingFile, error) {
+	d.removeStalePartials()
+	to, err := os.CreateTemp(string(d), "."+name+"-*"+partialSuffix)
+	if err != nil {
+		return nil, d.explainMissing(err)
+	}
+	return &dirFile{File: to, path: filepath.Join(string(d), name)}, nil
+}
+
+// explainMissing says what to do if the error is that the folder is not there. Nobody makes it: backups would fill the disk below one that is not mounted.
+func (d dirStore) explainMissing(err error) error {
+	if errors.Is(err, fs.ErrNotExist) {
+		return cluster.Errorf(cluster.CodeNotFound, "directory %s does not exist: create it, or mount its disk", d)
+	}
+	return err
+}
+
+// removeStalePartials removes what was left by a program that was killed.
+func (d dirStore) removeStalePartials() {
+	entries, _ := os.ReadDir(string(d)) // whoever writes there says what is wrong
+	for _, entry := range entries {
+		if info, err := entry.Info(); err == nil && strings.HasPrefix(entry.Name(), ".") && strings.HasSuffix(entry.Name(), partialSuffix) && time.Since(info.ModTime()) > partialFileTTL {
+			_ = os.Remove(filepath.Join(string(d), entry.Name()))
+		}
+	}
+}
+
+// Write says how far it came when the disk is full.
+func (f *dirFile) Write(p []byte) (int, error) {
+	n, err := f.File.Write(p)
+	return n, f.explainFull(err)
+}
+
+func (f *dirFile) explainFull(err error) error {
+	if !errors.Is(err, syscall.ENOSPC) && !errors.Is(err, syscall.EDQUOT) {
+		return err
+	}
+	size := int64(0)
+	if info, err := f.Stat(); err == nil {
+		size = info.Size()
+	}
+	return cluster.Errorf(cluster.CodeRejected, "the disk is full after %d MB, and the partial file was removed: free up disk space, or choose another destination (%w)", size>>20, err)
+}
+
+func (f *dirFile) flush() error { return f.explainFull(f.Sync()) }
+
+func (f *dirFile) readBack() (io.ReadCloser, error) { return os.Open(f.Name()) }
+
+func (f *dirFile) commit() error {
+	if err := f.Close(); err != nil {
+		return err
+	}
+	if err := os.Rename(f.Name(), f.path); err != nil {
+		return err
+	}
+	f.done = true
+	dir, err := os.Open(filepath.Dir(f.path))
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	if err := dir.Sync(); err != nil && !errors.Is(err, syscall.EINVAL) && !errors.Is(err, syscall.ENOTSUP) { // which some disks of networks say
+		return err
+	}
+	return nil
+}
+
+func (f *dirFile) discard(bool) (left bool) {
+	if !f.done {
+		f.Close()
+		_ = os.Remove(f.Name()) // tidy does, in time
+	}
+	return false
+}
+
+func (d dirStore) open(_ context.Context, name string) (io.ReadCloser, error) {
+	from, err := os.Open(filepath.Join(string(d), name))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, cluster.Errorf(cluster.CodeNotFound, "not found")
+	}
+	return from, err
+}
+
+func (d dirStore) list(context.Context) (names []string, err error) {
+	entries, err := os.ReadDir(string(d))
+	for _, entry := range entries {
+		if entry.Type().IsRegular() {
+			names = append(names, entry.Name())
+		}
+	}
+	return names, d.explainMissing(err)
+}
+
+func (d dirStore) remove(_ context.Context, name string) error {
+	if err := os.Remove(filepath.Join(string(d), name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("remove: %w", err)
+	}
+	return nil
+}
+
+func (dirStore) close() {}

@@ -1,0 +1,73 @@
+package artifact
+
+import (
+	"encoding/binary"
+	"fmt"
+	"net/netip"
+)
+
+// blockedNetworks are the networks that no artifact comes from, with what is there.
+var blockedNetworks = []struct {
+	network netip.Prefix
+	what    string
+}{
+	{netip.MustParsePrefix("0.0.0.0/8"), "not a valid server address"},
+	{netip.MustParsePrefix("127.0.0.0/8"), "a loopback address"},
+	{netip.MustParsePrefix("169.254.0.0/16"), "a link-local address, used by cloud metadata services"},
+	{netip.MustParsePrefix("224.0.0.0/4"), "multicast"},
+	{netip.MustParsePrefix("240.0.0.0/4"), "not a valid server address"},
+	{netip.MustParsePrefix("::/128"), "not a valid server address"},
+	{netip.MustParsePrefix("::1/128"), "a loopback address"},
+	{netip.MustParsePrefix("fe80::/10"), "a link-local address, used by cloud metadata services"},
+	{netip.MustParsePrefix("ff00::/8"), "multicast"},
+
+	// Where clouds answer about the machine, and give its keys, at addresses that look like any other.
+	{netip.MustParsePrefix("100.100.100.200/32"), "a cloud metadata service"},
+	{netip.MustParsePrefix("168.63.129.16/32"), "a cloud metadata service"},
+	{netip.MustParsePrefix("192.0.0.192/32"), "a cloud metadata service"},
+	{netip.MustParsePrefix("fd00:42::42/128"), "a cloud metadata service"},
+	{netip.MustParsePrefix("fd00:ec2::/32"), "a cloud metadata service"},
+	{netip.MustParsePrefix("fd20:ce::254/128"), "a cloud metadata service"},
+}
+
+// ipv4Embeddings are the IPv6 networks whose addresses lead to an IPv4 address that is written in them, from this byte on.
+var ipv4Embeddings = []struct {
+	network netip.Prefix
+	at      int
+	flipped bool // each bit of it
+}{
+	{netip.MustParsePrefix("::/96"), 12, false},
+	{netip.MustParsePrefix("::ffff:0:0:0/96"), 12, false},
+	{netip.MustParsePrefix("64:ff9b::/96"), 12, false},
+	{netip.MustParsePrefix("64:ff9b:1::/48"), 12, false},
+	{netip.MustParsePrefix("2002::/16"), 2, false},
+	{netip.MustParsePrefix("2001::/32"), 12, true},
+}
+
+// Reachable refuses the addresses that no artifact comes from: this machine's own services, what the local link and the cloud tell the
+// machine alone, and what is no address of one server, in whatever form it is written. It only looks at the address.
+func Reachable(a netip.Addr) error {
+	if !a.IsValid() {
+		return fmt.Errorf("it is not an IP address")
+	}
+	plain := a.WithZone("").Unmap()
+	for _, c := range blockedNetworks {
+		if c.network.Contains(plain) {
+			return fmt.Errorf("it is %s", c.what)
+		}
+	}
+	for _, c := range ipv4Embeddings {
+		if !c.network.Contains(plain) {
+			continue
+		}
+		bytes := plain.As16()
+		inner := binary.BigEndian.Uint32(bytes[c.at:])
+		if c.flipped {
+			inner = ^inner
+		}
+		if err := Reachable(netip.AddrFrom4([4]byte(binary.BigEndian.AppendUint32(nil, inner)))); err != nil {
+			return fmt.Errorf("%s maps to another address: %w", a, err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,128 @@
+package artifact
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+const (
+	maxSubmoduleDepth = 5       // submodules in each other
+	maxGitmodulesSize = 1 << 20 // bytes of their list
+)
+
+// submodule is a commit of another repository that has a place in this one.
+type submodule struct{ path, url, commit string }
+
+// submodules are those of a commit. git reads their list, and we fetch them: it would run more than it has to.
+func (g *gitRunner) submodules(ctx context.Context, commit string) ([]submodule, error) {
+	text, err := g.output(ctx, "config", "--blob", commit+":.gitmodules", "--null", "--list")
+	if err != nil {
+		return nil, err
+	}
+	found := map[string]*submodule{}
+	var names []string
+	for entry := range strings.SplitSeq(text, "\x00") {
+		key, value, _ := strings.Cut(entry, "\n")
+		dot := strings.LastIndexByte(key, '.')
+		if !strings.HasPrefix(key, "submodule.") || dot < len("submodule.") {
+			continue
+		}
+		name := key[:dot]
+		if found[name] == nil {
+			found[name] = &submodule{}
+			names = append(names, name)
+		}
+		switch key[dot+1:] {
+		case "path":
+			found[name].path = value
+		case "url":
+			found[name].url = value
+		}
+	}
+	var modules []submodule
+	for _, name := range names {
+		m := found[name]
+		if !filepath.IsLocal(m.path) || m.url == "" {
+			continue
+		}
+		if text, err := g.output(ctx, "rev-parse", "--quiet", "--verify", commit+":"+path.Clean(m.path)); err == nil { // or only the list has it
+			m.commit = strings.TrimSpace(text)
+			modules = append(modules, *m)
+		}
+	}
+	return modules, nil
+}
+
+// cloneSubmodules makes the files of those submodules that have a part in what is wanted.
+func (c *cloneState) cloneSubmodules(ctx context.Context, s source, modules []submodule, into *os.Root, depth int) error {
+	for _, m := range modules {
+		if !overlapsSubpath(s.subpath, path.Clean(m.path)) {
+			continue
+		}
+		if depth == maxSubmoduleDepth {
+			return fmt.Errorf("submodules are nested more than %d levels deep", maxSubmoduleDepth)
+		}
+		from, err := s.submoduleSource(m)
+		if err == nil {
+			err = into.MkdirAll(m.path, 0o755)
+		}
+		if err == nil {
+			err = c.cloneInto(ctx, from, into, m.path, depth+1)
+		}
+		if err != nil {
+			return fmt.Errorf("submodule %s, %s: %w", m.path, from, from.redact(err))
+		}
+	}
+	return nil
+}
+
+// cloneInto makes the files of a repository in a folder of another.
+func (c *cloneState) cloneInto(ctx context.Context, s source, parent *os.Root, dir string, depth int) error {
+	into, err := parent.OpenRoot(dir)
+	if err != nil {
+		return err
+	}
+	defer into.Close()
+	return c.cloneRepository(ctx, s, into, depth)
+}
+
+// overlapsSubpath reports whether a wanted part, "" for all, has or is in the given folder. One with a pattern may be anywhere.
+func overlapsSubpath(subpath, dir string) bool {
+	return subpath == "" || strings.ContainsAny(subpath, `*?[\`) || strings.HasPrefix(dir+"/", subpath+"/") || strings.HasPrefix(subpath, dir+"/")
+}
+
+// submoduleSource is where a submodule comes from: an address, or a path as seen from this repository. What this one's host may know, no other does.
+func (s source) submoduleSource(m submodule) (source, error) {
+	address := m.url
+	if strings.HasPrefix(address, "./") || strings.HasPrefix(address, "../") {
+		near := url.URL{Scheme: s.url.Scheme, Host: s.url.Host, Path: path.Join(s.url.Path, address)}
+		address = near.String()
+	}
+	_, whole, err := detectGetter("git::" + address)
+	if err != nil {
+		return source{display: address}, err
+	}
+	if rest, bySSH := strings.CutPrefix(whole, "ssh://git@"); bySSH && s.options["sshkey"] == "" && slices.Contains([]string{"github.com", "gitlab.com", "bitbucket.org"}, strings.Split(rest, "/")[0]) {
+		whole = "https://" + strings.Replace(rest, "/~/", "/", 1) // where everybody may read what is public
+	}
+	a := cluster.Artifact{GetterSource: "git::" + whole, GetterOptions: map[string]string{"ref": m.commit}}
+	if strings.HasPrefix(whole, "ssh://") {
+		a.GetterOptions["sshkey"] = s.options["sshkey"]
+	}
+	other, err := parseSource(a)
+	if err == nil && other.url.Host == s.url.Host && other.url.Scheme == s.url.Scheme {
+		other.insecure, other.headers, other.secrets = s.insecure, s.headers, append(other.secrets, s.secrets...)
+		if other.url.User == nil {
+			other.url.User = s.url.User
+		}
+	}
+	return other, err
+}

@@ -1,0 +1,419 @@
+package artifact
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"strings"
+
+	"github.com/cluster/cluster/agent/internal/fstree"
+	"github.com/cluster/cluster/cluster"
+)
+
+// installer is where one artifact goes, as seen from the allocation's directory.
+//
+// What was put in place is on record in the task's folder private/, with a sum of what was asked for. As long as that is the same and
+// the names are there, nothing is fetched anew: not after a restart of the task, nor of the agent.
+type installer struct {
+	root               *os.Root
+	dest               string // the folder for its files; or the file itself
+	isFile             bool   // to is the file
+	allocDir           string // the allocation's directory, as the machine sees it
+	stagingDir         string // where it is made
+	gitDir             string // where git works: no task can put anything else there meanwhile
+	manifestPath       string // the file that says what was put in place
+	requestHash        string // a sum of what was asked for
+	legacyManifestPath string // the record of an agent from before the part that is wanted was in its name; "" if that is the same
+	chown              bool
+	uid                int
+	gid                int
+}
+
+func newInstaller(root *os.Root, s source, a cluster.Artifact, into Place) (*installer, error) {
+	if into.Task == "" || !filepath.IsLocal(into.Task) || strings.ContainsAny(into.Task, `/\`) {
+		return nil, fmt.Errorf("%q is not a task directory", into.Task)
+	}
+	to, err := resolveDestination(into, a.RelativeDest)
+	if err != nil {
+		return nil, err
+	}
+	a.GetterHeaders = nil
+	request, err := json.Marshal([]any{a, into.UID, into.GID})
+	if err != nil {
+		return nil, err
+	}
+	from := into.Task + "\n" + to + "\n" + s.String()
+	name, old := hashedName(from), ""
+	if s.url != nil && s.subpath+s.url.RawQuery != "" { // of one place several may go into one folder
+		old, name = name, hashedName(from+"//"+s.subpath+"?"+s.url.RawQuery)
+	}
+	p := &installer{root: root, allocDir: into.Root, gitDir: "." + name, dest: to, chown: a.Chown, uid: into.UID, gid: into.GID, requestHash: fmt.Sprintf("%x", sha256.Sum256(request))}
+	p.manifestPath = path.Join(into.Task, "private", name+".json")
+	if old != "" {
+		p.legacyManifestPath = path.Join(into.Task, "private", old+".json")
+	}
+	p.stagingDir = path.Join(into.Task, "private", name)
+	if secrets := path.Join(into.Task, "secrets"); to == secrets || strings.HasPrefix(to, secrets+"/") {
+		p.stagingDir = path.Join(secrets, "."+name) // in memory, as they are
+	}
+	if a.GetterMode == "file" {
+		info, err := root.Stat(to)
+		p.isFile = !strings.HasSuffix(a.RelativeDest, "/") && (err != nil || !info.IsDir())
+	}
+	return p, nil
+}
+
+func hashedName(key string) string {
+	return fmt.Sprintf("artifact-%.8x", sha256.Sum256([]byte(key)))
+}
+
+// resolveDestination is a written destination as seen from the allocation's directory: an absolute path in that means itself, and every
+// other path begins in the task's folder.
+func resolveDestination(into Place, written string) (string, error) {
+	written = cmp.Or(written, "local/")
+	if inside, err := filepath.Rel(into.Root, written); err == nil && filepath.IsAbs(written) && filepath.IsLocal(inside) {
+		return filepath.ToSlash(inside), nil
+	}
+	to := path.Join(into.Task, written)
+	if !filepath.IsLocal(to) {
+		return "", fmt.Errorf("destination %.200q escapes the allocation directory: use a path such as local/", written)
+	}
+	return to, nil
+}
+
+// manifest is what is on record of an artifact that is in its place.
+type manifest struct {
+	Asked string
+	Owner string   `json:",omitempty"` // "uid:gid" that Fetcher.Chown gave them to
+	Names []string // of the files and folders that were put there, as seen from the allocation's directory
+}
+
+// isInstalled reports whether the same was put in place before and is still there.
+func (in *installer) isInstalled() bool {
+	text, err := in.root.ReadFile(in.manifestPath)
+	if err != nil && in.legacyManifestPath != "" {
+		text, err = in.root.ReadFile(in.legacyManifestPath)
+	}
+	var before manifest
+	if err != nil || json.Unmarshal(text, &before) != nil || before.Asked != in.requestHash {
+		return false
+	}
+	for _, name := range before.Names {
+		if _, err := in.root.Lstat(name); err != nil {
+			return false
+		}
+	}
+	return true
+}
+
+// createStaging makes the folder in which the artifact is made, without what an earlier attempt left.
+func (in *installer) createStaging() (*os.Root, error) {
+	if err := errors.Join(fstree.RemoveAllIn(in.root, in.stagingDir), fstree.RemoveAllIn(in.root, in.manifestPath)); err != nil {
+		return nil, err
+	}
+	if err := in.mkdirAll(path.Dir(path.Dir(in.stagingDir))); err != nil {
+		return nil, err
+	}
+	if err := in.root.MkdirAll(path.Dir(in.stagingDir), 0o700); err != nil {
+		return nil, err
+	}
+	if err := fstree.WithAccess(in.root, func() error { return in.root.Mkdir(in.stagingDir, 0o700) }, path.Dir(in.stagingDir)); err != nil {
+		return nil, err
+	}
+	return in.root.OpenRoot(in.stagingDir)
+}
+
+func (in *installer) removeStaging(staging *os.Root) {
+	staging.Close()
+	fstree.RemoveAllIn(in.root, in.stagingDir) // what remains goes with the next attempt, or the allocation
+}
+
+// noSpaceError says what a person can do where there is no room.
+func (in *installer) noSpaceError(err error) error {
+	if path.Base(path.Dir(in.stagingDir)) == "secrets" {
+		return fmt.Errorf("not enough space in the task's secrets directory: set resources { secrets = … }, in MB, or choose another destination (%w)", err)
+	}
+	return fmt.Errorf("not enough space on the node's disk (%w)", err)
+}
+
+// spaceCheckedWriter writes to a file as long as its disk has room for others, too.
+type spaceCheckedWriter struct {
+	file           *os.File
+	checkFreeSpace func(*os.File) error
+	unchecked      int // it was asked
+}
+
+// spaceCheckBytes is how much is written between two looks at the disk.
+const spaceCheckBytes = 4 << 20
+
+// Write fails with ENOSPC before the disk is full.
+func (w *spaceCheckedWriter) Write(b []byte) (int, error) {
+	if w.unchecked += len(b); w.unchecked >= spaceCheckBytes {
+		w.unchecked = 0
+		if err := w.checkFreeSpace(w.file); err != nil {
+			return 0, err
+		}
+	}
+	return w.file.Write(b)
+}
+
+// install moves what was made to where the task finds it.
+func (in *installer) install(staging *os.Root, s source) error {
+	from, err := selectSubpath(staging, s.subpath)
+	if err != nil {
+		return err
+	}
+	if err := in.prepare(staging, from); err != nil {
+		return err
+	}
+	info, err := staging.Stat(from)
+	if err != nil {
+		return err
+	}
+	var names []string
+	switch {
+	case in.isFile:
+		if from, err = singleFile(staging, from); err != nil {
+			return err
+		}
+		if err := in.mkdirAll(path.Dir(in.dest)); err != nil {
+			return err
+		}
+		names, err = []string{in.dest}, in.move(path.Join(in.stagingDir, from), in.dest)
+	case info.IsDir():
+		if err := in.mkdirAll(in.dest); err != nil {
+			return err
+		}
+		names, err = in.merge(path.Join(in.stagingDir, from), in.dest)
+	default:
+		if err := in.mkdirAll(in.dest); err != nil {
+			return err
+		}
+		to := path.Join(in.dest, path.Base(from))
+		names, err = []string{to}, in.move(path.Join(in.stagingDir, from), to)
+	}
+	if err != nil {
+		return err
+	}
+	return in.writeManifest(names)
+}
+
+// selectSubpath finds the part of the tree that is wanted, by its name or by a pattern that one name fits.
+func selectSubpath(staging *os.Root, subpath string) (string, error) {
+	if subpath == "" {
+		return contentDir, nil
+	}
+	from := path.Join(contentDir, subpath)
+	if _, err := staging.Lstat(from); err == nil {
+		return from, nil
+	}
+	found, err := fs.Glob(staging.FS(), from)
+	switch {
+	case err != nil || len(found) == 0:
+		return "", fmt.Errorf("%s not found in the artifact, whose top level has %s", subpath, topLevelNames(staging))
+	case len(found) > 1:
+		return "", fmt.Errorf("%s matches %d paths in the artifact, expected one", subpath, len(found))
+	}
+	return found[0], nil
+}
+
+// topLevelNames names the first things in the tree.
+func topLevelNames(staging *os.Root) string {
+	entries, _ := fs.ReadDir(staging.FS(), contentDir)
+	var names []string
+	for i, e := range entries {
+		if i == 5 {
+			names = append(names, "…")
+			break
+		}
+		names = append(names, e.Name())
+	}
+	return cmp.Or(strings.Join(names, ", "), "no files")
+}
+
+// singleFile is the only file in a folder, or the file itself.
+func singleFile(staging *os.Root, from string) (string, error) {
+	var files []string
+	err := walk(staging, from, func(name string, mode fs.FileMode) error {
+		if !mode.IsDir() {
+			files = append(files, name)
+		}
+		return nil
+	})
+	if err != nil {
+		return "", err
+	}
+	if len(files) != 1 {
+		return "", fmt.Errorf(`it has %d files, but mode = "file" requires one: set mode = "any" for all of them, or options { archive = "false" } for the archive itself`, len(files))
+	}
+	return files[0], nil
+}
+
+// prepare judges links, sets the owner, and has the disk keep the files, before anything is where the task sees it.
+func (in *installer) prepare(staging *os.Root, from string) error {
+	var files []string
+	err := walk(staging, from, func(name string, mode fs.FileMode) error {
+		if mode.Type() == fs.ModeSymlink {
+			target, err := staging.Readlink(name)
+			if err != nil {
+				return err
+			}
+			if linkEscapes(from, name, target) {
+				return fmt.Errorf(`%.200q is a link to %.200q, which is outside the artifact; set options { archive = "false" } to skip unpacking`, strings.TrimPrefix(name, contentDir+"/"), target)
+			}
+		}
+		if mode.IsRegular() {
+			files = append(files, name)
+		}
+		if in.chown {
+			return staging.Lchown(name, in.uid, in.gid)
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return syncFiles(staging, files)
+}
+
+// maxIndividualSyncs is the number of files up to which each is flushed alone. Flushing everything waits for what others write, too.
+const maxIndividualSyncs = 32
+
+// syncFiles has the disk keep files: when the machine dies, the record that they are in place must not outlive them.
+func syncFiles(staging *os.Root, files []string) error {
+	if len(files) > maxIndividualSyncs {
+		files = []string{"."}
+	}
+	for _, name := range files {
+		file, err := staging.Open(name)
+		if err != nil {
+			return err
+		}
+		if name == "." {
+			err = syncFilesystem(file)
+		} else {
+			err = file.Sync()
+		}
+		if err = errors.Join(err, file.Close()); err != nil {
+			return fmt.Errorf("write to disk: %w", err)
+		}
+	}
+	return nil
+}
+
+// linkEscapes reports whether a link can lead out of the folder from. Parts that lead up count at the beginning alone: further on they
+// could follow another link, and so go up from elsewhere.
+func linkEscapes(from, name, target string) bool {
+	if path.IsAbs(target) || name == from {
+		return true
+	}
+	down := target
+	for strings.HasPrefix(down, "../") || strings.HasPrefix(down, "./") || strings.HasPrefix(down, "/") {
+		_, down, _ = strings.Cut(down, "/")
+	}
+	if down != ".." && strings.Contains("/"+down+"/", "/../") {
+		return true
+	}
+	end := path.Join(path.Dir(name), target)
+	return end != from && !strings.HasPrefix(end, from+"/")
+}
+
+// mkdirAll makes a folder and those around it, where they are missing.
+func (in *installer) mkdirAll(name string) error {
+	if info, err := in.root.Stat(name); err == nil && info.IsDir() {
+		return nil
+	}
+	if name != "." {
+		if err := in.mkdirAll(path.Dir(name)); err != nil {
+			return err
+		}
+	}
+	if err := fstree.WithAccess(in.root, func() error { return in.root.Mkdir(name, 0o755) }, path.Dir(name)); err != nil {
+		return err
+	}
+	if in.chown {
+		return in.root.Lchown(name, in.uid, in.gid)
+	}
+	return nil
+}
+
+// merge moves what is in one folder into another, whose other files stay. It returns the names at the top.
+func (in *installer) merge(from, to string) ([]string, error) {
+	entries, err := readDir(in.root, from)
+	if err != nil {
+		return nil, err
+	}
+	var names []string
+	for _, e := range entries {
+		source, target := path.Join(from, e.Name()), path.Join(to, e.Name())
+		names = append(names, target)
+		if info, err := in.root.Stat(target); e.IsDir() && err == nil && info.IsDir() {
+			if _, err := in.merge(source, target); err != nil {
+				return nil, err
+			}
+		} else if err := in.move(source, target); err != nil {
+			return nil, err
+		}
+	}
+	return names, nil
+}
+
+// move gives a file or folder its place. A file takes another's in one step; a folder that has something in it stays.
+func (in *installer) move(from, to string) error {
+	fromInfo, err := in.root.Lstat(from)
+	if err != nil {
+		return err
+	}
+	if toInfo, err := in.root.Lstat(to); err == nil && toInfo.IsDir() != fromInfo.IsDir() {
+		if fstree.WithAccess(in.root, func() error { return in.root.Remove(to) }, path.Dir(to)) != nil {
+			return fmt.Errorf("%s is a non-empty directory, and the artifact has a file with that name: choose another destination", to)
+		}
+	}
+	return fstree.WithAccess(in.root, func() error { return in.root.Rename(from, to) }, path.Dir(to))
+}
+
+// readDir is what is in a folder. Unlike an fs.FS it takes names that are no UTF-8, as old archives have them.
+func readDir(root *os.Root, name string) ([]fs.DirEntry, error) {
+	dir, err := root.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer dir.Close()
+	return dir.ReadDir(-1)
+}
+
+// walk visits all that is in a folder, and it itself.
+func walk(root *os.Root, name string, visit func(name string, mode fs.FileMode) error) error {
+	info, err := root.Lstat(name)
+	if err != nil {
+		return err
+	}
+	if err := visit(name, info.Mode()); err != nil || !info.IsDir() {
+		return err
+	}
+	entries, err := readDir(root, name)
+	for _, e := range entries {
+		if err == nil {
+			err = walk(root, path.Join(name, e.Name()), visit)
+		}
+	}
+	return err
+}
+
+// writeManifest writes down what was put in place.
+func (in *installer) writeManifest(names []string) error {
+	if err := in.root.MkdirAll(path.Dir(in.manifestPath), 0o700); err != nil {
+		return err
+	}
+	text, err := json.Marshal(manifest{Asked: in.requestHash, Names: names})
+	if err != nil {
+		return err
+	}
+	return in.root.WriteFile(in.manifestPath, text, 0o600)
+}

@@ -1,0 +1,136 @@
+package certificate
+
+import (
+	"context"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/crypto/acme"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// operatorError is for the operator to put right.
+type operatorError struct{ text string }
+
+func (e *operatorError) Error() string { return e.text }
+
+// accountError is about the account, and so about all names.
+type accountError struct{ err error }
+
+func (e *accountError) Error() string { return e.err.Error() }
+func (e *accountError) Unwrap() error { return e.err }
+
+// orderFailure is what an order came to nothing of.
+type orderFailure struct {
+	text        string
+	transient   bool          // the authority has judged nothing: trying again costs nothing
+	accountWide bool          // it is so for all names
+	retryAfter  time.Duration // what the authority has asked for
+}
+
+// classifyError says what has gone wrong, and what to do.
+func classifyError(err error, w certRequest, settings *ACME) orderFailure {
+	if e, ok := errors.AsType[*operatorError](err); ok {
+		return orderFailure{text: e.text}
+	}
+	if code := cluster.CodeOf(err); code != cluster.CodeInternal {
+		return orderFailure{text: fmt.Sprintf("cannot store the ACME state on the servers: %v", err), transient: true}
+	}
+	if e, ok := errors.AsType[*acme.AuthorizationError](err); ok {
+		for _, inner := range e.Errors {
+			if problem, ok := errors.AsType[*acme.Error](inner); ok {
+				return orderFailure{text: describeProblem(problem, w)}
+			}
+		}
+		return orderFailure{text: fmt.Sprintf("the CA could not validate %s and gave no reason", w.name)}
+	}
+	_, account := errors.AsType[*accountError](err)
+	if e, ok := errors.AsType[*acme.OrderError](err); ok && e.Problem != nil {
+		return orderFailure{text: describeProblem(e.Problem, w)}
+	}
+	if e, ok := errors.AsType[*acme.Error](err); ok {
+		t := orderFailure{text: describeProblem(e, w), retryAfter: retryAfter(e.Header, time.Now())}
+		switch {
+		case e.StatusCode == http.StatusTooManyRequests, problemType(e) == "rateLimited":
+			t.accountWide = account
+			if t.retryAfter == 0 {
+				t.retryAfter = time.Hour
+			}
+		case e.StatusCode >= http.StatusInternalServerError:
+			t.transient, t.accountWide = true, t.retryAfter > 0
+		case e.ProblemType == "": // authorities give each problem a type
+			t.text = fmt.Sprintf("%s returned status %d, %.100q, which is not an ACME response: correct authority in the acme block", settings.Authority, e.StatusCode, strings.TrimSpace(e.Detail))
+			t.transient = true
+		}
+		return t
+	}
+	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
+		return orderFailure{text: fmt.Sprintf("the certificate of %s is not trusted by this host: set authority_ca in the acme block to its CA certificate", settings.Authority), transient: true}
+	}
+	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
+		return orderFailure{text: fmt.Sprintf("%s timed out", settings.Authority), transient: true}
+	}
+	return orderFailure{text: fmt.Sprintf("cannot reach %s: %v", settings.Authority, err), transient: true}
+}
+
+// describeProblem is what the authority says, with what to do about it.
+func describeProblem(e *acme.Error, w certRequest) string {
+	detail := e.Detail
+	if detail == "" && len(e.Subproblems) > 0 {
+		detail = e.Subproblems[0].Detail
+	}
+	text := fmt.Sprintf("the CA returned %.300q", detail)
+	switch problemType(e) {
+	case "dns":
+		return text + fmt.Sprintf(": create a DNS record that points %s to an ingress node", w.name)
+	case "connection", "tls":
+		return text + ": the CA must reach an ingress node on port 80 or 443: check firewalls and the router's port forwarding"
+	case "unauthorized", "incorrectResponse":
+		return text + fmt.Sprintf(": %s seems to point to another host, or another server responds there", w.name)
+	case "caa":
+		return text + ": the domain's CAA record allows only other CAs"
+	case "rateLimited":
+		return text + ": the order is retried when the rate limit allows"
+	case "externalAccountRequired":
+		return text + ": the CA requires external account binding: set key_id and hmac in the acme block to the values that it provides"
+	case "invalidContact", "unsupportedContact":
+		return text + ": correct email in the acme block"
+	case "rejectedIdentifier":
+		return text + ": the CA does not issue certificates for this name"
+	}
+	if e.StatusCode >= http.StatusInternalServerError {
+		return fmt.Sprintf("the CA is unavailable (status %d, %.300q)", e.StatusCode, detail)
+	}
+	return text
+}
+
+// problemType is the last part of a problem's type.
+func problemType(e *acme.Error) string {
+	return e.ProblemType[strings.LastIndex(e.ProblemType, ":")+1:]
+}
+
+func isProblem(err error, kind string) bool {
+	e, ok := errors.AsType[*acme.Error](err)
+	return ok && problemType(e) == kind
+}
+
+// retryAfter is how long the authority wants to be left alone, at most a week.
+func retryAfter(header http.Header, now time.Time) time.Duration {
+	text := header.Get("Retry-After")
+	wait := time.Duration(0)
+	if seconds, err := strconv.ParseInt(text, 10, 32); err == nil {
+		wait = time.Duration(seconds) * time.Second
+	} else if at, err := http.ParseTime(text); err == nil {
+		wait = at.Sub(now)
+	}
+	return min(max(wait, 0), week)
+}
+
+func marshalState(f *certState) ([]byte, error) { return json.Marshal(f) }

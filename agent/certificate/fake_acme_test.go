@@ -1,0 +1,280 @@
+package certificate
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/base64"
+	"encoding/json"
+	"encoding/pem"
+	"fmt"
+	"io"
+	"maps"
+	"math/big"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"golang.org/x/crypto/acme"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// fakeCA is one that signs what is proven, as ACME says (RFC 8555), but for signatures of requests, which it does not check. No socket is
+// involved: it carries questions to itself.
+type fakeCA struct {
+	t    *testing.T
+	root *internalCA
+	life time.Duration
+	// validate is how it asks for the proof of a name; nil: it believes all.
+	validate func(name, kind, token string) (answer string)
+	// intercept answers instead of it, if it returns true.
+	intercept func(w http.ResponseWriter, r *http.Request) bool
+
+	mu       sync.Mutex // guards what follows
+	accounts map[string]bool
+	orders   []*fakeOrder
+}
+
+// fakeOrder is an order.
+type fakeOrder struct {
+	name, status string
+	proven       map[string]string // by kind: "", "valid" or what is wrong
+	chain        []byte
+	at           time.Time
+}
+
+func newFakeCA(t *testing.T) *fakeCA {
+	root, _, err := newInternalCA([]string{"example.org"}, time.Now())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &fakeCA{t: t, root: root, life: 90 * 24 * time.Hour, accounts: map[string]bool{}}
+}
+
+// orderedNames are those of all orders, by time.
+func (a *fakeCA) orderedNames() (all []string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, s := range a.orders {
+		all = append(all, s.name)
+	}
+	return all
+}
+
+// RoundTrip answers a question.
+func (a *fakeCA) RoundTrip(r *http.Request) (*http.Response, error) {
+	if err := r.Context().Err(); err != nil {
+		return nil, err
+	}
+	w := &responseBuffer{header: http.Header{}, status: http.StatusOK}
+	w.header.Set("Replay-Nonce", rand.Text())
+	if a.intercept == nil || !a.intercept(w, r) {
+		a.serve(w, r)
+	}
+	return &http.Response{StatusCode: w.status, Status: http.StatusText(w.status), Header: w.header, Body: io.NopCloser(&w.Buffer), Request: r, Proto: "HTTP/1.1", ProtoMajor: 1}, nil
+}
+
+type responseBuffer struct {
+	bytes.Buffer
+	header http.Header
+	status int
+}
+
+func (p *responseBuffer) Header() http.Header    { return p.header }
+func (p *responseBuffer) WriteHeader(status int) { p.status = status }
+
+func writeProblem(w http.ResponseWriter, status int, kind, detail string) {
+	w.WriteHeader(status)
+	json.NewEncoder(w).Encode(map[string]any{"type": "urn:ietf:params:acme:error:" + kind, "detail": detail, "status": status})
+}
+
+func (a *fakeCA) serve(w http.ResponseWriter, r *http.Request) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	const base = "https://authority.test/"
+	var body struct{ Protected, Payload string }
+	if r.Body != nil {
+		json.NewDecoder(r.Body).Decode(&body)
+	}
+	payload, _ := base64.RawURLEncoding.DecodeString(body.Payload)
+	head, _ := base64.RawURLEncoding.DecodeString(body.Protected)
+	var signer struct {
+		KID string
+		JWK json.RawMessage
+	}
+	json.Unmarshal(head, &signer)
+	verb, rest, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
+	var s *fakeOrder
+	number, kind, _ := strings.Cut(rest, "/")
+	if i := slices.Index([]string{"authz", "order", "challenge", "finalize", "cert"}, verb); i >= 0 {
+		var n int
+		fmt.Sscan(number, &n)
+		s = a.orders[n]
+	}
+	if verb == "new-order" && !a.accounts[signer.KID] {
+		writeProblem(w, http.StatusBadRequest, "accountDoesNotExist", "who is that?")
+		return
+	}
+	show := func(status int) {
+		if status == http.StatusCreated {
+			w.Header().Set("Location", base+"order/"+number)
+		}
+		w.WriteHeader(status)
+		answer := map[string]any{"status": s.status, "identifiers": acme.DomainIDs(s.name), "authorizations": []string{base + "authz/" + number}, "finalize": base + "finalize/" + number}
+		if s.status == "valid" {
+			answer["certificate"] = base + "cert/" + number
+		}
+		json.NewEncoder(w).Encode(answer)
+	}
+	switch verb {
+	case "directory":
+		json.NewEncoder(w).Encode(map[string]string{"newNonce": base + "nonce", "newAccount": base + "new-account", "newOrder": base + "new-order"})
+	case "nonce":
+	case "new-account":
+		id := fmt.Sprintf("%saccount/%x", base, signer.JWK)
+		w.Header().Set("Location", id)
+		if !a.accounts[id] {
+			w.WriteHeader(http.StatusCreated)
+		}
+		a.accounts[id] = true
+		w.Write([]byte(`{"status": "valid"}`))
+	case "new-order":
+		var order struct{ Identifiers []struct{ Value string } }
+		json.Unmarshal(payload, &order)
+		number = fmt.Sprint(len(a.orders))
+		s = &fakeOrder{name: order.Identifiers[0].Value, status: "pending", proven: map[string]string{}, at: time.Now()}
+		a.orders = append(a.orders, s)
+		show(http.StatusCreated)
+	case "order":
+		show(http.StatusOK)
+	case "authz":
+		status, challenges := "pending", []any{}
+		for _, kind := range []string{challengeDNS, challengeHTTP, challengeTLSALPN} {
+			c := map[string]any{"type": kind, "url": base + "challenge/" + number + "/" + kind, "token": "token-" + number + "-" + kind, "status": "pending"}
+			switch proven := s.proven[kind]; {
+			case proven == "valid":
+				status = "valid"
+			case proven != "":
+				status = "invalid"
+				c["error"] = map[string]any{"type": "urn:ietf:params:acme:error:" + proven, "detail": "there is nothing at " + s.name}
+			}
+			challenges = append(challenges, c)
+		}
+		json.NewEncoder(w).Encode(map[string]any{"status": status, "identifier": map[string]string{"type": "dns", "value": s.name}, "challenges": challenges})
+	case "challenge":
+		s.proven[kind] = "valid"
+		token := "token-" + number + "-" + kind
+		a.mu.Unlock() // others ask meanwhile
+		answer := token
+		if a.validate != nil {
+			answer = a.validate(s.name, kind, token)
+		}
+		a.mu.Lock()
+		if !strings.HasPrefix(answer, token) {
+			s.proven[kind], s.status = "connection", "invalid"
+		} else {
+			s.status = "ready"
+		}
+		json.NewEncoder(w).Encode(map[string]any{"type": kind, "url": "x", "token": "x", "status": "processing"})
+	case "finalize":
+		var finalize struct{ CSR string }
+		json.Unmarshal(payload, &finalize)
+		der, _ := base64.RawURLEncoding.DecodeString(finalize.CSR)
+		request, err := x509.ParseCertificateRequest(der)
+		if err != nil || s.status != "ready" {
+			writeProblem(w, http.StatusForbidden, "orderNotReady", fmt.Sprint(err, s.status))
+			return
+		}
+		template := &x509.Certificate{SerialNumber: big.NewInt(int64(len(a.orders))), NotBefore: time.Now(), NotAfter: time.Now().Add(a.life), DNSNames: request.DNSNames}
+		der, err = x509.CreateCertificate(rand.Reader, template, a.root.certificate, request.PublicKey, a.root.key)
+		if err != nil {
+			a.t.Error(err)
+		}
+		for _, der := range [][]byte{der, a.root.certificate.Raw} {
+			s.chain = append(s.chain, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})...)
+		}
+		s.status = "processing"
+		show(http.StatusOK)
+		s.status = "valid" // when it is asked for again
+	case "cert":
+		w.Write(s.chain)
+	default:
+		writeProblem(w, http.StatusNotFound, "malformed", r.URL.Path)
+	}
+}
+
+// memStore is a store in memory.
+type memStore struct {
+	mu      sync.Mutex // guards what follows
+	index   uint64
+	records map[string]cluster.CertificateRecord
+	changed chan struct{}
+	err     error
+	writes  int
+	refused int // records that were too long
+}
+
+func newMemStore() *memStore {
+	return &memStore{index: 5, records: map[string]cluster.CertificateRecord{}, changed: make(chan struct{})}
+}
+
+func (s *memStore) Read(ctx context.Context, index uint64) ([]cluster.CertificateRecord, uint64, error) {
+	for {
+		s.mu.Lock()
+		all, now, changed, transient := slices.Collect(maps.Values(s.records)), s.index, s.changed, s.err
+		s.mu.Unlock()
+		if transient != nil {
+			return nil, 0, transient
+		}
+		if now > index {
+			return all, now, nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return nil, 0, ctx.Err()
+		}
+	}
+}
+
+func (s *memStore) Write(ctx context.Context, record cluster.CertificateRecord) (uint64, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if ctx.Err() != nil {
+		return 0, ctx.Err()
+	}
+	if s.err != nil {
+		return 0, s.err
+	}
+	if s.records[record.Key].Index != record.Index {
+		return 0, cluster.Errorf(cluster.CodeConflict, "changed meanwhile")
+	}
+	if len(record.Text) > 64<<10 { // as servers do
+		s.refused++
+		return 0, cluster.Errorf(cluster.CodeTooLarge, "too long")
+	}
+	s.index++
+	s.writes++
+	if record.Index = s.index; record.Text == nil {
+		delete(s.records, record.Key)
+	} else {
+		s.records[record.Key] = record
+	}
+	close(s.changed)
+	s.changed = make(chan struct{})
+	return s.index, nil
+}
+
+// setError has the servers be away, or back if err is nil.
+func (s *memStore) setError(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.err = err
+	close(s.changed)
+	s.changed = make(chan struct{})
+}

@@ -1,0 +1,179 @@
+package certificate
+
+import (
+	"context"
+	"crypto"
+	"crypto/rand"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"math/big"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+const (
+	internalCALifetime = 10 * 365 * 24 * time.Hour // of an authority, which people have to trust anew
+	leafLifetime       = 30 * 24 * time.Hour
+	clockSkew          = time.Hour
+)
+
+// internalCA is an authority for names inside. It is none that nodes trust, and can sign nothing but names of its domains.
+type internalCA struct {
+	certificate *x509.Certificate
+	key         crypto.Signer
+}
+
+// canSign reports whether what it signs for the name until then is trusted by who trusts it.
+func (ca *internalCA) canSign(name string, until time.Time) bool {
+	return until.Before(ca.certificate.NotAfter) && slices.ContainsFunc(ca.certificate.PermittedDNSDomains, func(domain string) bool { return isInDomain(name, domain) })
+}
+
+// newInternalCA makes an authority for the domains.
+func newInternalCA(domains []string, now time.Time) (*internalCA, []byte, error) {
+	private, key, err := newKey()
+	if err != nil {
+		return nil, nil, err
+	}
+	everything := []*net.IPNet{{IP: net.IPv4zero.To4(), Mask: net.CIDRMask(0, 32)}, {IP: net.IPv6zero, Mask: net.CIDRMask(0, 128)}}
+	template := &x509.Certificate{
+		SerialNumber: randomSerial(), NotBefore: now.Add(-clockSkew), NotAfter: now.Add(internalCALifetime),
+		Subject:  pkix.Name{Organization: []string{"cluster"}, CommonName: fmt.Sprintf("cluster internal CA for %s (%s)", domains[0], now.UTC().Format("2006-01-02"))},
+		KeyUsage: x509.KeyUsageCertSign, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}, IsCA: true, MaxPathLenZero: true, BasicConstraintsValid: true,
+		PermittedDNSDomainsCritical: true, PermittedDNSDomains: domains, ExcludedIPRanges: everything,
+	}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, private.Public(), private)
+	if err != nil {
+		return nil, nil, fmt.Errorf("create internal CA: %w", err)
+	}
+	certificate, err := x509.ParseCertificate(der)
+	return &internalCA{certificate, private}, key, err
+}
+
+func randomSerial() *big.Int {
+	n, _ := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127)) // its reader never fails
+	return n.Add(n, big.NewInt(1))
+}
+
+// sign makes a certificate for the name.
+func (ca *internalCA) sign(name string, now time.Time) (*parsedCert, error) {
+	private, key, err := newKey()
+	if err != nil {
+		return nil, err
+	}
+	template := &x509.Certificate{
+		SerialNumber: randomSerial(), NotBefore: now.Add(-clockSkew), NotAfter: now.Add(leafLifetime), DNSNames: []string{name}, BasicConstraintsValid: true,
+		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
+	}
+	der, err := x509.CreateCertificate(rand.Reader, template, ca.certificate, private.Public(), ca.key)
+	if err != nil {
+		return nil, fmt.Errorf("sign %q: %w", name, err)
+	}
+	return parsePEM(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), key)
+}
+
+// loadInternalCAs are the authorities of the record; those whose key is not there are left out.
+func loadInternalCAs(record *cachedRecord) (all []*internalCA) {
+	if record == nil {
+		return nil
+	}
+	var keys []crypto.Signer
+	for rest := record.Secret; ; {
+		var block *pem.Block
+		if block, rest = pem.Decode(rest); block == nil {
+			break
+		}
+		if key, err := parseKey(block.Bytes); err == nil {
+			keys = append(keys, key)
+		}
+	}
+	for rest := []byte(record.Authority); ; {
+		var block *pem.Block
+		if block, rest = pem.Decode(rest); block == nil {
+			return all
+		}
+		certificate, err := x509.ParseCertificate(block.Bytes)
+		if err != nil {
+			continue
+		}
+		for _, key := range keys {
+			if public, ok := key.Public().(interface{ Equal(crypto.PublicKey) bool }); ok && public.Equal(certificate.PublicKey) {
+				all = append(all, &internalCA{certificate, key})
+			}
+		}
+	}
+}
+
+// issueInternal gets a certificate of the cluster's own authority for the name.
+func (m *Keeper) issueInternal(ctx context.Context, w certRequest) {
+	now := time.Now()
+	c := m.newRecordWriter(w.name, w.observed)
+	ca, err := m.internalCAFor(ctx, w.name, now)
+	if err != nil {
+		m.postponeOnError(w.name, err)
+		return
+	}
+	got, err := ca.sign(w.name, now)
+	if err != nil {
+		m.Logger.Error("cannot issue a certificate for an internal name", "name", w.name, "err", err)
+		m.postpone(w.name, time.Minute)
+		return
+	}
+	m.postponeOnError(w.name, c.update(ctx, got.key, func(f *certState) {
+		f.clearOrder()
+		f.Orders = append(slices.DeleteFunc(f.Orders, func(at int64) bool { return now.Sub(time.Unix(at, 0)) > week }), now.Unix())
+		f.setCertificate(got, w)
+	}))
+}
+
+// internalCAFor is the authority that can sign for the name. The first ingress that needs one makes it. Those that were there before stay: people trust
+// them already, and a domain that is new among the settings gets one of its own.
+func (m *Keeper) internalCAFor(ctx context.Context, name string, now time.Time) (*internalCA, error) {
+	m.internalCAMu.Lock()
+	defer m.internalCAMu.Unlock()
+	cached := m.lookupRecord(cluster.CertificateAuthorityKey)
+	all := loadInternalCAs(cached)
+	until := now.Add(leafLifetime)
+	for _, i := range all {
+		if i.canSign(name, until) {
+			return i, nil
+		}
+	}
+	var domains []string
+	for _, domain := range m.Inside {
+		if domain = normalizeDomain(domain); domain != "" && !slices.ContainsFunc(all, func(i *internalCA) bool { return i.canSign(domain, until) }) {
+			domains = append(domains, domain)
+		}
+	}
+	if len(domains) == 0 {
+		return nil, errors.New("the name is not in any configured domain")
+	}
+	ca, key, err := newInternalCA(domains, now)
+	if err != nil {
+		return nil, err
+	}
+	record := cluster.CertificateRecord{Key: cluster.CertificateAuthorityKey}
+	var f certState
+	if cached != nil && len(all) > 0 { // else nobody can sign by them any more
+		f, record.Secret = cached.certState.clone(), slices.Clone(cached.Secret)
+	}
+	if cached != nil {
+		record.Index = cached.Index
+	}
+	f.Authority += string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ca.certificate.Raw}))
+	f.Domains = append(slices.Clip(f.Domains), domains...)
+	record.Secret = append(record.Secret, key...)
+	if record.Text, err = marshalState(&f); err != nil {
+		return nil, err
+	}
+	if _, err := m.write(ctx, record); err != nil {
+		return nil, err
+	}
+	m.Logger.Info("created the internal CA; run `cluster ingress certificate trust` to see how to make browsers trust it")
+	return ca, nil
+}

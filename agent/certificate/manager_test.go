@@ -1,0 +1,788 @@
+package certificate
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cluster/route"
+)
+
+// testCluster has ingresses that share a store, and an authority. All of it lives in a bubble of fake time.
+type testCluster struct {
+	*testing.T
+	ca       *fakeCA
+	store    *memStore
+	settings Settings
+	resolver *fakeResolver
+	mu       sync.Mutex // guards keepers
+	managers []*Keeper
+	stops    []context.CancelFunc
+}
+
+func newTestCluster(t *testing.T) *testCluster {
+	tc := &testCluster{T: t, ca: newFakeCA(t), store: newMemStore(), resolver: &fakeResolver{}}
+	tc.settings = Settings{ACME: &ACME{Authority: "https://authority.test/directory"}, Inside: []string{"cluster.internal"}}
+	tc.ca.validate = tc.answerChallenge
+	return tc
+}
+
+// answerChallenge is what an ingress answers that waits a moment for what it does not know yet.
+func (tc *testCluster) answerChallenge(name, kind, token string) string {
+	time.Sleep(propagationDelay)
+	tc.mu.Lock()
+	keepers := slices.Clone(tc.managers)
+	tc.mu.Unlock()
+	for _, m := range keepers {
+		for _, c := range m.Challenges() {
+			if kind == challengeHTTP && c.Token == token && c.Name == name {
+				return c.Answer
+			}
+		}
+		for _, c := range m.Certificates() {
+			if kind == challengeTLSALPN && c.Answers && c.Names[0] == name {
+				return token
+			}
+		}
+	}
+	return ""
+}
+
+// start has another ingress begin, which wants these names.
+func (tc *testCluster) start(wanted ...string) *Keeper {
+	m := New(Config{Settings: tc.settings, Node: fmt.Sprint("n", len(tc.managers)+1), Store: tc.store, Logger: slog.New(slog.DiscardHandler), Resolver: tc.resolver, Transport: tc.ca})
+	m.Want(wanted)
+	ctx, cancel := context.WithCancel(tc.Context())
+	tc.mu.Lock()
+	tc.managers, tc.stops = append(tc.managers, m), append(tc.stops, cancel)
+	tc.mu.Unlock()
+	go m.Run(ctx)
+	return m
+}
+
+// stopAll has all ingresses end.
+func (tc *testCluster) stopAll() {
+	for _, stop := range tc.stops {
+		stop()
+	}
+	synctest.Wait()
+}
+
+// advance lets time pass.
+func (tc *testCluster) advance(d time.Duration) {
+	time.Sleep(d)
+	synctest.Wait()
+}
+
+// servedCerts is the certificates that an ingress shows, with their sources.
+func servedCerts(m *Keeper) string {
+	var all []string
+	for _, c := range m.Certificates() {
+		if !c.Answers {
+			all = append(all, strings.Join(c.Names, ",")+" "+c.Source)
+		}
+	}
+	return strings.Join(all, "; ")
+}
+
+// fakeResolver are name servers that know all names but those that are absent.
+type fakeResolver struct{ absent sync.Map }
+
+func (r *fakeResolver) LookupNetIP(_ context.Context, _, host string) ([]netip.Addr, error) {
+	if _, absent := r.absent.Load(strings.TrimSuffix(host, ".")); absent {
+		return nil, &net.DNSError{Err: "no such host", Name: host, IsNotFound: true}
+	}
+	return []netip.Addr{netip.MustParseAddr("203.0.113.7")}, nil
+}
+
+func (r *fakeResolver) LookupTXT(context.Context, string) ([]string, error) { return nil, nil }
+
+func withCluster(t *testing.T, test func(*testCluster)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		tc := newTestCluster(t)
+		defer tc.stopAll()
+		test(tc)
+	})
+}
+
+// TestThreeIngressesShareOneOrder: and all show what comes of it, within the time that people wait.
+func TestThreeIngressesShareOneOrder(t *testing.T) {
+	withCluster(t, func(tc *testCluster) {
+		for range 3 {
+			tc.start("shop.example.org", "Shop.example.org.")
+		}
+		tc.advance(3 * time.Second)
+		for _, m := range tc.managers {
+			if got := servedCerts(m); got != "shop.example.org ordered" {
+				t.Errorf("%s shows %q: %+v", m.Node, got, m.State())
+			}
+		}
+		if orders := tc.ca.orderedNames(); len(orders) != 1 || len(tc.ca.accounts) != 1 {
+			t.Errorf("orders %q of %d accounts", orders, len(tc.ca.accounts))
+		}
+		if tc.store.writes > 5 {
+			t.Errorf("%d writes", tc.store.writes)
+		}
+	})
+}
+
+// TestRenewalAtTwoThirdsOfLifetime: once for all, and for ever.
+func TestRenewalAtTwoThirdsOfLifetime(t *testing.T) {
+	withCluster(t, func(tc *testCluster) {
+		tc.start("shop.example.org")
+		tc.start("shop.example.org")
+		tc.advance(56 * 24 * time.Hour)
+		if orders := tc.ca.orderedNames(); len(orders) != 1 {
+			t.Errorf("after 56 of 90 days: %q", orders)
+		}
+		tc.advance(5 * 24 * time.Hour)
+		if orders := tc.ca.orderedNames(); len(orders) != 2 {
+			t.Errorf("after 61 days: %q", orders)
+		}
+		tc.advance(365 * 24 * time.Hour)
+		if orders := tc.ca.orderedNames(); len(orders) < 7 || len(orders) > 9 {
+			t.Errorf("after a year more: %q", orders)
+		}
+	})
+}
+
+// TestOtherNodeTakesOverExpiredLease when the one that was getting the certificate has died.
+func TestOtherNodeTakesOverExpiredLease(t *testing.T) {
+	withCluster(t, func(tc *testCluster) {
+		hangs := make(chan struct{})
+		tc.ca.intercept = func(_ http.ResponseWriter, r *http.Request) bool {
+			if strings.Contains(r.URL.Path, "authz") {
+				select {
+				case <-hangs:
+				case <-r.Context().Done():
+				}
+			}
+			return false
+		}
+		tc.start("shop.example.org")
+		tc.advance(time.Minute) // it lives, so nobody takes over
+		second := tc.start("shop.example.org")
+		tc.advance(time.Minute)
+		if orders := tc.ca.orderedNames(); len(orders) != 1 {
+			t.Fatalf("while the first lives: %q", orders)
+		}
+		tc.stops[0]()
+		close(hangs)
+		tc.advance(leaseTimeout + 3*time.Second)
+		if got := servedCerts(second); got != "shop.example.org ordered" {
+			t.Errorf("the second shows %q: %+v", got, second.State())
+		}
+	})
+}
+
+// TestRetryAfterIsObeyed, also by processes that begin later, and a new name is not held up by one that is refused.
+func TestRetryAfterIsObeyed(t *testing.T) {
+	withCluster(t, func(tc *testCluster) {
+		var limited atomic.Bool
+		tc.ca.intercept = func(w http.ResponseWriter, r *http.Request) bool {
+			if !strings.Contains(r.URL.Path, "new-order") || limited.Swap(true) {
+				return false
+			}
+			w.Header().Set("Retry-After", "7200")
+			writeProblem(w, http.StatusTooManyRequests, "rateLimited", "too many certificates already issued")
+			return true
+		}
+		m := tc.start("shop.example.org")
+		tc.advance(time.Minute)
+		if s := m.State()[0]; !strings.Contains(s.Trouble, "too many certificates") || time.Until(s.Next) < 118*time.Minute {
+			t.Errorf("people read %+v", s)
+		}
+		tc.stops[0]()
+		m = tc.start("shop.example.org", "new.example.org")
+		tc.advance(110 * time.Minute)
+		if got := servedCerts(m); got != "new.example.org ordered" || len(tc.ca.orderedNames()) != 1 {
+			t.Errorf("before its time: %q, orders %q", got, tc.ca.orderedNames())
+		}
+		tc.advance(time.Hour)
+		if got := servedCerts(m); got != "new.example.org ordered; shop.example.org ordered" {
+			t.Errorf("after its time: %q", got)
+		}
+	})
+}
+
+// TestFailingNameBacksOff: the port is closed for a day.
+func TestFailingNameBacksOff(t *testing.T) {
+	withCluster(t, func(tc *testCluster) {
+		tc.ca.validate = func(name, _, token string) string {
+			if name == "closed.example.org" {
+				return ""
+			}
+			return token
+		}
+		m := tc.start("closed.example.org", "open.example.org")
+		tc.start("closed.example.org")
+		tc.advance(59 * time.Minute)
+		orders := len(tc.ca.orderedNames()) - 1
+		if orders < 3 || orders > maxOrdersPerNameHour {
+			t.Errorf("%d orders in the first hour", orders)
+		}
+		if s := m.State()[0]; !strings.Contains(s.Trouble, "port 80 or 443") || s.Next.IsZero() {
+			t.Errorf("people read %+v", s)
+		}
+		if got := servedCerts(m); got != "open.example.org ordered" {
+			t.Errorf("shows %q", got)
+		}
+		tc.advance(23 * time.Hour)
+		if orders = len(tc.ca.orderedNames()) - 1; orders > 9 {
+			t.Errorf("%d orders in a day", orders)
+		}
+	})
+}
+
+// TestOrderingListsPendingNames: clients wait for those names, and not while nothing is under way.
+func TestOrderingListsPendingNames(t *testing.T) {
+	withCluster(t, func(tc *testCluster) {
+		tc.ca.validate = func(name, kind, token string) string {
+			time.Sleep(5 * time.Second)
+			if name == "closed.example.org" {
+				return ""
+			}
+			return tc.answerChallenge(name, kind, token)
+		}
+		tc.resolver.absent.Store("later.example.org", true)
+		names := []string{"closed.example.org", "later.example.org", "nas.lan", "shop.example.org"}
+		m, other := tc.start(names...), tc.start(names...)
+		if got := strings.Replace(strings.Join(m.Ordering(), " "), "later.example.org ", "", 1); got != "closed.example.org shop.example.org" { // the third may have been looked up already
+			t.Errorf("at once: %q", got)
+		}
+		tc.advance(3 * time.Second)
+		for _, m := range []*Keeper{m, other} {
+			if got := strings.Join(m.Ordering(), " "); got != "closed.example.org shop.example.org" {
+				t.Errorf("%s after 3 s: %q", m.Node, got)
+			}
+		}
+		tc.advance(20 * time.Second)
+		for _, m := range []*Keeper{m, other} {
+			if got := m.Ordering(); len(got) != 0 {
+				t.Errorf("%s after the orders: %q", m.Node, got)
+			}
+		}
+	})
+}
+
+// storedStatus is what people read of all certificates.
+func (tc *testCluster) storedStatus() string {
+	tc.store.mu.Lock()
+	defer tc.store.mu.Unlock()
+	var all []string
+	for _, record := range tc.store.records {
+		var f cluster.CertificateFact
+		if err := json.Unmarshal(record.Text, &f); err != nil {
+			tc.Fatal(err)
+		}
+		for _, s := range f.Status {
+			if !f.Idle {
+				all = append(all, fmt.Sprintf("%s %s %.20s", s.Names, s.Source, s.Trouble))
+			}
+		}
+	}
+	slices.Sort(all)
+	return strings.Join(all, "; ")
+}
+
+// TestStatusFollowsSettings: seconds after each reload, though no job has changed.
+func TestStatusFollowsSettings(t *testing.T) {
+	certificate, key := selfSignedPEM(t, time.Unix(0, 0), time.Unix(1e10, 0), "own.example.org")
+	file := filepath.Join(t.TempDir(), "own.pem")
+	if err := os.WriteFile(file, []byte(certificate+key), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	withCluster(t, func(tc *testCluster) {
+		tc.ca.validate = func(name, kind, token string) string {
+			if name == "closed.example.org" {
+				return ""
+			}
+			return tc.answerChallenge(name, kind, token)
+		}
+		acme := tc.settings.ACME
+		for _, step := range []struct {
+			what   string
+			change func(s *Settings)
+			want   string
+		}{
+			{"without settings", func(s *Settings) { s.ACME = nil },
+				"[closed.example.org]  ACME is not enabled:; [nas.home.lan]  public CAs do not is; [own.example.org]  ACME is not enabled:; [shop.example.org]  ACME is not enabled:"},
+			{"with a file and a domain", func(s *Settings) { s.Given, s.Inside = []Files{{Certificate: file}}, append(s.Inside, "home.lan") },
+				"[closed.example.org]  ACME is not enabled:; [nas.home.lan] inside ; [own.example.org] given ; [shop.example.org]  ACME is not enabled:"},
+			{"with an authority", func(s *Settings) { s.ACME = acme },
+				"[closed.example.org] ordered the CA returned \"the; [nas.home.lan] inside ; [own.example.org] given ; [shop.example.org] ordered "},
+			{"without it", func(s *Settings) { s.ACME = nil },
+				"[closed.example.org]  ACME is not enabled:; [nas.home.lan] inside ; [own.example.org] given ; [shop.example.org] ordered ACME is not enabled:"},
+			{"with it again", func(s *Settings) { s.ACME = acme },
+				"[closed.example.org] ordered the CA returned \"the; [nas.home.lan] inside ; [own.example.org] given ; [shop.example.org] ordered "},
+		} {
+			tc.stopAll()
+			tc.managers, tc.stops = nil, nil // it is the same node
+			step.change(&tc.settings)
+			tc.start("closed.example.org", "nas.home.lan", "own.example.org", "shop.example.org")
+			tc.advance(5 * time.Second)
+			if got := tc.storedStatus(); got != step.want {
+				t.Errorf("%s: people read\n%s, not\n%s", step.what, got, step.want)
+			}
+			writes := tc.store.writes
+			tc.advance(10 * time.Second)
+			if tc.store.writes != writes {
+				t.Errorf("%s: %d writes more", step.what, tc.store.writes-writes)
+			}
+		}
+		if len(tc.ca.orderedNames()) != 2 {
+			t.Errorf("orders %q", tc.ca.orderedNames())
+		}
+	})
+}
+
+// TestManualRenewalSkipsBackoff: who has corrected the cause does not wait for hours.
+func TestManualRenewalSkipsBackoff(t *testing.T) {
+	withCluster(t, func(tc *testCluster) {
+		var open atomic.Bool
+		tc.ca.validate = func(_, _, token string) string {
+			if open.Load() {
+				return token
+			}
+			return ""
+		}
+		m := tc.start("shop.example.org", "grafana.cluster.internal")
+		tc.advance(12 * time.Hour)
+		open.Store(true)
+		orders := len(tc.ca.orderedNames())
+		for _, name := range []string{"shop.example.org", "grafana.cluster.internal"} {
+			record := tc.store.records[namePrefix+name]
+			record.Text = append([]byte(`{"Asked":true,`), record.Text[1:]...)
+			if _, err := tc.store.Write(t.Context(), record); err != nil {
+				t.Fatal(err)
+			}
+		}
+		tc.advance(3 * time.Second)
+		if got := servedCerts(m); got != "grafana.cluster.internal inside; shop.example.org ordered" || len(tc.ca.orderedNames()) != orders+1 {
+			t.Errorf("shows %q after %d orders more, %+v", got, len(tc.ca.orderedNames())-orders, m.State())
+		}
+		if s := m.State()[0]; s.Ends.Before(time.Now().Add(leafLifetime - time.Minute)) {
+			t.Errorf("the one inside is the old one: %+v", s)
+		}
+		tc.advance(time.Hour)
+		if len(tc.ca.orderedNames()) != orders+1 {
+			t.Error("one wish has several orders")
+		}
+	})
+}
+
+// TestOrderWaitsForDNSRecord waits for its record in DNS, and has its certificate soon after that.
+func TestOrderWaitsForDNSRecord(t *testing.T) {
+	withCluster(t, func(tc *testCluster) {
+		tc.resolver.absent.Store("later.example.org", true)
+		m := tc.start("later.example.org")
+		tc.advance(5 * time.Minute)
+		if s := m.State()[0]; len(tc.ca.orderedNames()) != 0 || !strings.Contains(s.Trouble, "create a DNS record") {
+			t.Errorf("orders %q, people read %+v", tc.ca.orderedNames(), s)
+		}
+		tc.resolver.absent.Clear()
+		tc.advance(unresolvedPollInterval + 3*time.Second)
+		if got := servedCerts(m); got != "later.example.org ordered" {
+			t.Errorf("shows %q, %+v", got, m.State())
+		}
+	})
+}
+
+// TestCAOutageKeepsCertificates takes nothing away, and is asked again soon.
+func TestCAOutageKeepsCertificates(t *testing.T) {
+	withCluster(t, func(tc *testCluster) {
+		m := tc.start("old.example.org")
+		tc.advance(3 * time.Second)
+		var transient atomic.Bool
+		transient.Store(true)
+		tc.ca.intercept = func(w http.ResponseWriter, _ *http.Request) bool {
+			if transient.Load() {
+				writeProblem(w, http.StatusBadGateway, "serverInternal", "maintenance")
+			}
+			return transient.Load()
+		}
+		m.Want([]string{"old.example.org", "new.example.org"})
+		tc.advance(time.Hour)
+		if s := m.State()[0]; servedCerts(m) != "old.example.org ordered" || !strings.Contains(s.Trouble, "the CA is unavailable") {
+			t.Errorf("shows %q, people read %+v", servedCerts(m), s)
+		}
+		transient.Store(false)
+		tc.advance(7 * time.Minute)
+		if got := servedCerts(m); got != "new.example.org ordered; old.example.org ordered" {
+			t.Errorf("shows %q, %+v", got, m.State())
+		}
+	})
+}
+
+// TestServerOutageKeepsCertificates take nothing away either, and no order is made that could not be written down.
+func TestServerOutageKeepsCertificates(t *testing.T) {
+	withCluster(t, func(tc *testCluster) {
+		m := tc.start("old.example.org")
+		tc.advance(3 * time.Second)
+		tc.store.setError(cluster.Errorf(cluster.CodeUnavailable, "no leader"))
+		m.Want([]string{"old.example.org", "new.example.org"})
+		tc.advance(time.Hour)
+		if orders := tc.ca.orderedNames(); servedCerts(m) != "old.example.org ordered" || len(orders) != 1 || !strings.Contains(m.State()[0].Trouble, "no leader") {
+			t.Errorf("shows %q, orders %q, %+v", servedCerts(m), orders, m.State())
+		}
+		tc.store.setError(nil)
+		tc.advance(time.Minute)
+		if got := servedCerts(m); got != "new.example.org ordered; old.example.org ordered" {
+			t.Errorf("shows %q", got)
+		}
+	})
+}
+
+// TestOlderServersAreReported know no certificates: people read what to do, and nobody is asked.
+func TestOlderServersAreReported(t *testing.T) {
+	withCluster(t, func(tc *testCluster) {
+		tc.store.setError(cluster.Errorf(cluster.CodeNotFound, "404 page not found"))
+		m := tc.start("shop.example.org")
+		tc.advance(time.Hour)
+		if s := m.State(); len(s) != 1 || !strings.Contains(s[0].Trouble, "upgrade them first") || len(tc.ca.accounts) != 0 {
+			t.Errorf("people read %+v", s)
+		}
+	})
+}
+
+// TestOnDemandCertificates get a certificate if they are inside, and only so many of them.
+func TestOnDemandCertificates(t *testing.T) {
+	withCluster(t, func(tc *testCluster) {
+		m := tc.start("grafana.cluster.internal")
+		tc.advance(3 * time.Second)
+		m.Meet([]string{"a.cluster.internal", "shop.example.org", "a b.cluster.internal"})
+		tc.advance(3 * time.Second)
+		if got := servedCerts(m); got != "a.cluster.internal inside; grafana.cluster.internal inside" || len(tc.ca.orderedNames()) != 0 {
+			t.Errorf("shows %q", got)
+		}
+		for i := range 2 * maxOnDemand {
+			m.Meet([]string{fmt.Sprintf("n%d.cluster.internal", i)})
+		}
+		tc.advance(10 * time.Second)
+		if n := len(m.Certificates()); n != maxOnDemand+1 || m.Signed() != nil {
+			t.Errorf("%d certificates, more in %q", n, m.Signed())
+		}
+	})
+}
+
+// TestWrongDirectoryURLIsReported is named, and the right one is asked at once.
+func TestWrongDirectoryURLIsReported(t *testing.T) {
+	withCluster(t, func(tc *testCluster) {
+		tc.ca.intercept = func(w http.ResponseWriter, r *http.Request) bool {
+			if r.URL.Path != "/wrong" {
+				return false
+			}
+			w.WriteHeader(http.StatusNotFound)
+			fmt.Fprintln(w, "<html>not here</html>")
+			return true
+		}
+		right := tc.settings.ACME
+		tc.settings.ACME = &ACME{Authority: "https://authority.test/wrong"}
+		m := tc.start("shop.example.org")
+		tc.advance(10 * time.Minute)
+		if s := m.State()[0]; !strings.Contains(s.Trouble, "https://authority.test/wrong returned status 404") {
+			t.Errorf("people read %+v", s)
+		}
+		tc.stopAll()
+		tc.managers, tc.stops, tc.settings.ACME = nil, nil, right
+		m = tc.start("shop.example.org")
+		tc.advance(3 * time.Second)
+		if got := servedCerts(m); got != "shop.example.org ordered" {
+			t.Errorf("shows %q: %+v", got, m.State())
+		}
+	})
+}
+
+// TestInternalCAIssuesInternalNames are signed by the cluster's own authority, which can sign nothing else.
+func TestInternalCAIssuesInternalNames(t *testing.T) {
+	withCluster(t, func(tc *testCluster) {
+		for range 3 {
+			tc.start("grafana.cluster.internal", "*.apps.cluster.internal")
+		}
+		tc.advance(3 * time.Second)
+		for _, m := range tc.managers {
+			if got := servedCerts(m); got != "*.apps.cluster.internal inside; grafana.cluster.internal inside" {
+				t.Errorf("%s shows %q, %+v", m.Node, got, m.State())
+			}
+		}
+		all := loadInternalCAs(tc.managers[0].lookupRecord(cluster.CertificateAuthorityKey))
+		if len(all) != 1 || len(tc.ca.orderedNames()) != 0 {
+			t.Fatalf("%d authorities; orders %q", len(all), tc.ca.orderedNames())
+		}
+		tc.advance(400 * 24 * time.Hour)
+		for _, c := range tc.managers[1].Certificates() {
+			if c.Ends.Before(time.Now().Add(9 * 24 * time.Hour)) {
+				t.Errorf("%q ends at %v", c.Names, c.Ends)
+			}
+		}
+		tc.settings.Inside = append(tc.settings.Inside, "home.lan")
+		m := tc.start("nas.home.lan", "grafana.cluster.internal")
+		tc.advance(3 * time.Second)
+		all = loadInternalCAs(m.lookupRecord(cluster.CertificateAuthorityKey))
+		if got := servedCerts(m); got != "*.apps.cluster.internal inside; grafana.cluster.internal inside; nas.home.lan inside" || len(all) != 2 || !slices.Equal(all[1].certificate.PermittedDNSDomains, []string{"home.lan"}) {
+			t.Errorf("with another domain: %q, %d authorities", got, len(all))
+		}
+	})
+}
+
+// TestNewProcessLoadsExistingCertificates before anybody has said which names are wanted: a process that serves is never told that there is nothing.
+func TestNewProcessLoadsExistingCertificates(t *testing.T) {
+	withCluster(t, func(tc *testCluster) {
+		tc.start("shop.example.org")
+		tc.advance(3 * time.Second)
+		m := tc.start()
+		<-m.Known()
+		if got := servedCerts(m); got != "shop.example.org ordered" {
+			t.Errorf("shows %q", got)
+		}
+		tc.store.setError(cluster.Errorf(cluster.CodeUnavailable, "no leader"))
+		<-tc.start().Known()
+	})
+}
+
+// TestNoOrderWithoutACMESettings: the names say why they have no certificate.
+func TestNoOrderWithoutACMESettings(t *testing.T) {
+	withCluster(t, func(tc *testCluster) {
+		tc.settings.ACME = nil
+		m := tc.start("shop.example.org")
+		tc.advance(time.Hour)
+		if s := m.State(); len(s) != 1 || !strings.Contains(s[0].Trouble, "acme { }") || len(tc.ca.accounts) != 0 {
+			t.Errorf("%+v", s)
+		}
+		if record, ok := tc.store.records[nodePrefix+"n1"]; !ok || !strings.Contains(string(record.Text), "acme { }") {
+			t.Errorf("others read %s", record.Text)
+		}
+	})
+}
+
+// TestNodeReportIsTruncated are told once, as far as there is room, and the others are counted.
+func TestNodeReportIsTruncated(t *testing.T) {
+	withCluster(t, func(tc *testCluster) {
+		tc.settings.ACME = nil
+		var names []string
+		for i := range 1000 {
+			names = append(names, fmt.Sprintf("n%d.example.org", i))
+		}
+		tc.start(names...)
+		tc.advance(time.Hour)
+		if tc.store.writes != 1 || tc.store.refused != 0 {
+			t.Errorf("%d records were written and %d refused", tc.store.writes, tc.store.refused)
+		}
+		var r nodeReport
+		if err := json.Unmarshal(tc.store.records[nodePrefix+"n1"].Text, &r); err != nil {
+			t.Fatal(err)
+		}
+		listed := len(r.Status) - 1
+		if listed < 100 || r.Status[listed].Names[0] != fmt.Sprintf("… and %d more", 1000-listed) {
+			t.Errorf("of %d names the last is %+v", listed, r.Status[max(listed, 0)])
+		}
+	})
+}
+
+// TestOnDemandLimitWarningIsRateLimited with names for which there is no room.
+func TestOnDemandLimitWarningIsRateLimited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		m := New(Config{Settings: Settings{Inside: []string{"cluster.internal"}}, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+		for hours := 1; hours < 3; hours++ {
+			for i := range 2 * maxOnDemand {
+				m.Meet([]string{fmt.Sprintf("n%d.cluster.internal", i)})
+			}
+			if n := strings.Count(log.String(), "\n"); n != hours {
+				t.Errorf("%d lines in %d hours", n, hours)
+			}
+			time.Sleep(time.Hour)
+		}
+	})
+}
+
+func TestCertificateSourceSelection(t *testing.T) {
+	given := []route.Certificate{{Names: []string{"*.own.example.org", "own.example.org"}}}
+	for _, test := range []struct {
+		name string
+		acme *ACME
+		want string // source, or a part of why there is none
+	}{
+		{"a.own.example.org", &ACME{Authority: "x"}, "covered"},
+		{"a.b.own.example.org", &ACME{Authority: "x"}, route.Ordered},
+		{"own.example.org", &ACME{Authority: "x"}, "covered"},
+		{"cluster.internal", nil, route.Inside},
+		{"notcluster.internal", &ACME{Authority: "x"}, "public CAs do not issue"},
+		{"notcluster.internal", &ACME{Authority: "x", AuthorityCA: "ca.pem"}, route.Ordered},
+		{"nas", &ACME{Authority: "x"}, "public CAs do not issue"},
+		{"shop.home.lan", nil, `domains = ["home.lan"]`},
+		{"*.shop.home.lan", nil, `domains = ["home.lan"]`},
+		{"nas.lan", &ACME{Authority: "x"}, `domains = ["lan"]`},
+		{"nas", nil, `domains = ["nas"]`},
+		{"192.0.2.1", &ACME{Authority: "x"}, "not IP addresses"},
+		{"*.example.org", &ACME{Authority: "x"}, "set hook"},
+		{"*.example.org", &ACME{Authority: "x", Hook: "h"}, route.Ordered},
+		{"*.example.org", &ACME{Authority: "x", Hook: "h", Challenge: challengeHTTP}, "set hook"},
+		{"example.org", &ACME{}, "has no authority"},
+	} {
+		s := Settings{ACME: test.acme, Inside: []string{"Cluster.Internal."}}
+		got := "covered"
+		if wants := s.requestsFor([]string{test.name}, given); len(wants) == 1 {
+			got = wants[0].source + wants[0].reason
+		}
+		if !strings.Contains(got, test.want) {
+			t.Errorf("%s with %+v: got %q, want %q", test.name, test.acme, got, test.want)
+		}
+	}
+	if wants := (&Settings{ACME: &ACME{Authority: "x", Hook: "h"}}).requestsFor([]string{"*.example.org", "a.example.org", "example.org"}, nil); len(wants) != 2 {
+		t.Errorf("a name beside one for all: %+v", wants)
+	}
+}
+
+// TestFallbackFromHTTP01ToTLSALPN01: where port 80 is closed, 443 proves the name.
+func TestFallbackFromHTTP01ToTLSALPN01(t *testing.T) {
+	withCluster(t, func(tc *testCluster) {
+		tc.ca.validate = func(name, kind, token string) string {
+			if kind == challengeHTTP {
+				return ""
+			}
+			return tc.answerChallenge(name, kind, token)
+		}
+		tc.start("shop.example.org")
+		m := tc.start("shop.example.org")
+		tc.advance(2 * time.Minute)
+		if got := servedCerts(m); got != "shop.example.org ordered" || len(tc.ca.orderedNames()) != 2 {
+			t.Errorf("shows %q after %q, %+v", got, tc.ca.orderedNames(), m.State())
+		}
+		if c := m.Certificates(); len(c) != 1 || len(m.Challenges()) != 0 {
+			t.Errorf("answers stay: %+v", c)
+		}
+	})
+}
+
+// TestDNS01Hook: it is called as lego calls it, and its failure is told.
+func TestDNS01Hook(t *testing.T) {
+	dir := t.TempDir()
+	hook, zone := filepath.Join(dir, "hook"), filepath.Join(dir, "zone")
+	script := "#!/bin/sh\necho \"$@ $CERTBOT_DOMAIN\" >>" + zone + "\n[ ! -e " + dir + "/broken ] || { echo 'no such zone'; exit 3; }\n"
+	if err := os.WriteFile(hook, []byte(script), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	withCluster(t, func(tc *testCluster) {
+		tc.settings.ACME.Hook = hook
+		tc.ca.validate = func(name, kind, token string) string {
+			if text, _ := os.ReadFile(zone); kind == challengeDNS && strings.HasPrefix(string(text), "present _acme-challenge.example.org. ") {
+				return token
+			}
+			return ""
+		}
+		m := tc.start("*.example.org", "a.example.org")
+		tc.advance(2 * time.Minute)
+		text, err := os.ReadFile(zone)
+		if lines := strings.Split(string(text), "\n"); err != nil || servedCerts(m) != "*.example.org ordered" || len(lines) != 3 || !strings.HasPrefix(lines[1], "cleanup ") || !strings.HasSuffix(lines[1], " example.org") {
+			t.Errorf("shows %q, the program was asked %q, %v; %+v", servedCerts(m), text, err, m.State())
+		}
+		if err := os.WriteFile(filepath.Join(dir, "broken"), nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		m.Want([]string{"*.example.org", "*.example.com"})
+		tc.advance(10 * time.Second)
+		if s := m.State()[0]; !strings.Contains(s.Trouble, "no such zone") || !strings.Contains(s.Trouble, hook+" present _acme-challenge.example.com.") {
+			t.Errorf("people read %+v", s)
+		}
+	})
+}
+
+// TestLostAccountIsRegisteredAgain has forgotten the account: nobody has to do anything.
+func TestLostAccountIsRegisteredAgain(t *testing.T) {
+	withCluster(t, func(tc *testCluster) {
+		m := tc.start("a.example.org")
+		tc.advance(3 * time.Second)
+		tc.ca.mu.Lock()
+		clear(tc.ca.accounts)
+		tc.ca.mu.Unlock()
+		m.Want([]string{"a.example.org", "b.example.org"})
+		tc.advance(3 * time.Second)
+		if got := servedCerts(m); got != "a.example.org ordered; b.example.org ordered" {
+			t.Errorf("shows %q, %+v", got, m.State())
+		}
+	})
+}
+
+// TestManyNamesStayWithinRateLimits: they do not wait for each other, and stay below the limits of authorities.
+func TestManyNamesStayWithinRateLimits(t *testing.T) {
+	withCluster(t, func(tc *testCluster) {
+		var names []string
+		for i := range 250 {
+			names = append(names, fmt.Sprintf("n%d.example.org", i))
+		}
+		m := tc.start(names...)
+		tc.start(names...)
+		tc.advance(10 * time.Second)
+		if n := len(m.Certificates()); n < 50 {
+			t.Errorf("%d certificates after 10 s", n)
+		}
+		tc.advance(50 * time.Minute)
+		if n := len(tc.ca.orderedNames()); n < maxOrdersPerHour || n > maxOrdersPerHour+2*maxConcurrentOrders {
+			t.Errorf("%d orders in an hour", n)
+		}
+		tc.advance(3 * time.Hour)
+		if n, orders := len(m.Certificates()), len(tc.ca.orderedNames()); n != 250 || orders != 250 {
+			t.Errorf("%d certificates after 4 hours, %d orders", n, orders)
+		}
+	})
+}
+
+// TestConflictingSettingsDoNotOrderForever between nodes do not have them order against each other for ever.
+func TestConflictingSettingsDoNotOrderForever(t *testing.T) {
+	withCluster(t, func(tc *testCluster) {
+		tc.start("shop.example.org")
+		tc.settings.ACME = &ACME{Authority: "https://other.test/directory"}
+		tc.start("shop.example.org")
+		tc.advance(5 * 24 * time.Hour)
+		if n := len(tc.ca.orderedNames()); n > maxIssuerChangesPerWeek+1 {
+			t.Errorf("%d orders", n)
+		}
+	})
+}
+
+func TestPreflightAddressCheck(t *testing.T) {
+	for _, test := range []struct{ found, ours, want string }{
+		{"203.0.113.7", "203.0.113.7", ""},
+		{"203.0.113.7", "203.0.113.8", "not the address of an ingress node"},
+		{"203.0.113.7", "192.168.1.8", ""}, // a router may pass it on
+		{"203.0.113.7", "", ""},
+		{"192.168.1.8", "192.168.1.8", "a public CA cannot reach"},
+		{"::ffff:203.0.113.7", "203.0.113.7", ""},
+	} {
+		var ingressAddrs []netip.Addr
+		if test.ours != "" {
+			ingressAddrs = []netip.Addr{netip.MustParseAddr(test.ours)}
+		}
+		got := checkAddresses("a.example.org", []netip.Addr{netip.MustParseAddr(test.found)}, ingressAddrs)
+		if !strings.Contains(got, test.want) || test.want == "" && got != "" {
+			t.Errorf("%s, ours %s: %q, want %q", test.found, test.ours, got, test.want)
+		}
+	}
+}
+
+func TestRetryAfter(t *testing.T) {
+	now := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
+	for text, want := range map[string]time.Duration{
+		"": 0, "60": time.Minute, "-5": 0, "99999999": week, "soon": 0, "Tue, 01 Jan 2030 02:00:00 GMT": 2 * time.Hour, "Tue, 01 Jan 2019 02:00:00 GMT": 0,
+	} {
+		if got := retryAfter(http.Header{"Retry-After": {text}}, now); got != want {
+			t.Errorf("%q: %v, want %v", text, got, want)
+		}
+	}
+}

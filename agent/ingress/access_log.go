@@ -1,0 +1,184 @@
+package ingress
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"os"
+	"strconv"
+	"sync"
+	"time"
+)
+
+const (
+	maxLogFileSize   = 100 << 20 // of a file; then a new one begins
+	maxLogFiles      = 5
+	logFlushInterval = time.Second // until a line is in the file
+	logStdout        = "stdout"
+)
+
+// accessLog is the access log.
+type accessLog struct {
+	mu   sync.Mutex
+	path string // "" is none
+	file *os.File
+	out  *bufio.Writer
+	size int64
+	err  error
+	line []byte
+}
+
+// setPath writes to this path from now on.
+func (l *accessLog) setPath(path string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if path == l.path {
+		return
+	}
+	l.closeLocked()
+	l.path = path
+	l.openLocked()
+}
+
+func (l *accessLog) openLocked() {
+	l.err, l.size = nil, 0
+	switch l.path {
+	case "":
+		return
+	case logStdout:
+		l.out = bufio.NewWriterSize(os.Stdout, 64<<10)
+		return
+	}
+	if l.file, l.err = os.OpenFile(l.path, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o640); l.err != nil {
+		return
+	}
+	if info, err := l.file.Stat(); err == nil {
+		l.size = info.Size()
+	}
+	l.out = bufio.NewWriterSize(l.file, 64<<10)
+}
+
+func (l *accessLog) closeLocked() {
+	if l.out != nil {
+		l.out.Flush()
+	}
+	if l.file != nil {
+		l.file.Close()
+	}
+	l.out, l.file = nil, nil
+}
+
+// rotateLocked begins a new file: the last one gets .1 at its end, and so on.
+func (l *accessLog) rotateLocked() {
+	l.closeLocked()
+	for i := maxLogFiles - 1; i > 0; i-- {
+		before := l.path
+		if i > 1 {
+			before += "." + strconv.Itoa(i-1)
+		}
+		os.Rename(before, l.path+"."+strconv.Itoa(i))
+	}
+	l.openLocked()
+}
+
+// write notes a request: first as many programs know it, then the route, the instance and how long it took.
+func (l *accessLog) write(c *clientConn, r *http.Request, v *requestState, status int, bytes int64, now time.Time, took time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.out == nil {
+		return
+	}
+	route, endpoint, user, client := "-", "-", "-", c.peerIP
+	if v != nil {
+		route, user, client = v.route.Name, cmp.Or(v.user, "-"), v.client.String()
+		if v.backend != nil {
+			endpoint = v.backend.address
+		}
+	}
+	b := append(l.line[:0], client...)
+	b = append(b, " - "...)
+	b = appendLogField(b, user)
+	b = now.AppendFormat(b, " [02/Jan/2006:15:04:05 -0700] ")
+	b = strconv.AppendQuote(b, r.Method+" "+r.RequestURI+" "+r.Proto)
+	b = fmt.Appendf(b, " %d %d ", status, bytes)
+	b = strconv.AppendQuote(b, cmp.Or(r.Referer(), "-"))
+	b = append(b, ' ')
+	b = strconv.AppendQuote(b, cmp.Or(r.UserAgent(), "-"))
+	b = append(b, ' ')
+	b = strconv.AppendQuote(b, c.listener.scheme()+"://"+r.Host)
+	b = fmt.Appendf(b, " %s %s %.1fms\n", route, endpoint, float64(took)/float64(time.Millisecond))
+	l.line = b
+	n, err := l.out.Write(b)
+	l.size += int64(n)
+	if err != nil && l.err == nil {
+		l.err = err
+	}
+	if l.file != nil && l.size >= maxLogFileSize {
+		l.rotateLocked()
+	}
+}
+
+// appendLogField is for what a stranger has chosen.
+func appendLogField(b []byte, word string) []byte {
+	for _, c := range []byte(word) {
+		if c <= ' ' || c >= 127 || c == '"' {
+			return strconv.AppendQuote(b, word)
+		}
+	}
+	return append(b, word...)
+}
+
+// run has lines reach the file soon, until ctx ends.
+func (l *accessLog) run(ctx context.Context) {
+	ticker := time.NewTicker(logFlushInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ticker.C:
+		case <-ctx.Done():
+			l.mu.Lock()
+			l.closeLocked()
+			l.mu.Unlock()
+			return
+		}
+		l.mu.Lock()
+		l.flushLocked()
+		l.mu.Unlock()
+	}
+}
+
+// flushLocked writes what waits, and begins anew where the file was moved away or could not be written.
+func (l *accessLog) flushLocked() {
+	if l.out != nil && l.out.Buffered() > 0 {
+		l.err = l.out.Flush()
+	}
+	if l.err == nil && (l.file == nil || !l.wasMoved()) {
+		return
+	}
+	unwritten := l.err
+	if l.out == nil {
+		unwritten = nil // it was not even open
+	}
+	l.closeLocked()
+	if l.openLocked(); l.err == nil {
+		l.err = unwritten // until lines are written again
+	}
+}
+
+func (l *accessLog) wasMoved() bool {
+	onDisk, err := os.Stat(l.path)
+	if err != nil {
+		return os.IsNotExist(err)
+	}
+	opened, err := l.file.Stat()
+	return err == nil && !os.SameFile(onDisk, opened)
+}
+
+// lastError is why requests are not logged; nil if they are.
+func (l *accessLog) lastError() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.err
+}

@@ -1,0 +1,320 @@
+package ingress
+
+import (
+	"crypto/rand"
+	"crypto/sha256"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"runtime"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/tg123/go-htpasswd"
+
+	"github.com/cluster/cluster/cluster/route"
+)
+
+// authCache remembers which ones were right: to compare one with its hash takes long by design.
+type authCache struct {
+	salt     [16]byte
+	slots    chan struct{} // has one for each that is compared: guessers do not get all processors
+	mu       sync.Mutex
+	verified map[[32]byte]bool
+}
+
+const maxAuthCacheEntries = 10_000
+
+func newAuthCache() *authCache {
+	p := &authCache{slots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), verified: map[[32]byte]bool{}}
+	rand.Read(p.salt[:])
+	return p
+}
+
+func (c *authCache) match(users *htpasswd.File, userList, name, password string) bool {
+	key := sha256.Sum256([]byte(fmt.Sprintf("%s%q%q%q", c.salt, userList, name, password)))
+	c.mu.Lock()
+	good := c.verified[key]
+	c.mu.Unlock()
+	if good {
+		return true
+	}
+	c.slots <- struct{}{}
+	good = users.Match(name, password)
+	<-c.slots
+	if good {
+		c.mu.Lock()
+		if len(c.verified) >= maxAuthCacheEntries {
+			clear(c.verified)
+		}
+		c.verified[key] = true
+		c.mu.Unlock()
+	}
+	return good
+}
+
+// passwordHashParsers are the kinds that passwords may have. A text that is none of them is no password: who reads the tags of a service would know it.
+var passwordHashParsers = []htpasswd.PasswdParser{htpasswd.AcceptMd5, htpasswd.AcceptSha, htpasswd.AcceptBcrypt, htpasswd.AcceptSsha, htpasswd.AcceptCryptSha}
+
+func (p *process) basicAuth(m route.BasicAuth, next http.Handler) (http.Handler, error) {
+	text := strings.Join(m.Users, "\n")
+	var parseErr error
+	users, err := htpasswd.NewFromReader(strings.NewReader(text), passwordHashParsers, func(err error) { parseErr = err })
+	if err != nil {
+		return nil, err
+	}
+	if parseErr != nil {
+		p.Log.Warn("basicauth user rejected: the password is not in a supported hash format") // the error has it
+	}
+	if m.Realm == "" {
+		m.Realm = "cluster"
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		name, password, ok := r.BasicAuth()
+		if !ok || !p.authCache.match(users, text, name, password) {
+			w.Header().Set("WWW-Authenticate", fmt.Sprintf("Basic realm=%q", m.Realm))
+			writeError(w, http.StatusUnauthorized, "user name and password required")
+			return
+		}
+		stateOf(r).user = name
+		if m.HeaderField != "" {
+			r.Header.Set(m.HeaderField, name)
+		}
+		if m.RemoveHeader {
+			r.Header.Del("Authorization")
+		}
+		next.ServeHTTP(w, r)
+	}), nil
+}
+
+// hopHeaders are between two neighbours alone.
+var hopHeaders = []string{"Connection", "Keep-Alive", "Proxy-Authenticate", "Proxy-Authorization", "Proxy-Connection", "Te", "Trailer", "Transfer-Encoding", "Upgrade"}
+
+const (
+	forwardAuthTimeout = 30 * time.Second // of who is asked whether a request may pass
+	maxForwardAuthBody = 1 << 20          // of its answer
+)
+
+func (p *process) forwardAuth(m route.ForwardAuth, next http.Handler) (http.Handler, error) {
+	address, err := url.Parse(m.Address)
+	if err != nil {
+		return nil, err
+	}
+	client := &http.Client{Timeout: forwardAuthTimeout, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+		Transport: &http.Transport{DialContext: p.resolveAndDial, MaxIdleConnsPerHost: 64, IdleConnTimeout: time.Minute, DisableCompression: true,
+			TLSClientConfig: &tls.Config{InsecureSkipVerify: m.InsecureSkipVerify}}}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		authReq := (&http.Request{Method: http.MethodGet, URL: address, Header: http.Header{}}).WithContext(r.Context())
+		if len(m.AuthRequestHeaders) == 0 {
+			authReq.Header = r.Header.Clone()
+		}
+		for _, name := range m.AuthRequestHeaders {
+			if v := r.Header.Values(name); v != nil {
+				authReq.Header[http.CanonicalHeaderKey(name)] = v
+			}
+		}
+		for _, name := range append(hopHeaders, "Content-Length") {
+			authReq.Header.Del(name)
+		}
+		for name, value := range map[string]string{"X-Forwarded-Method": r.Method, "X-Forwarded-Uri": r.URL.RequestURI(), forwardedHost: r.Host, forwardedProto: r.Header.Get(forwardedProto),
+			forwardedFor: r.Header.Get(forwardedFor), forwardedPort: r.Header.Get(forwardedPort)} {
+			if !m.TrustForwardHeader || r.Header.Get(name) == "" {
+				authReq.Header.Set(name, value)
+			} else {
+				authReq.Header[name] = r.Header.Values(name)
+			}
+		}
+		resp, err := client.Do(authReq)
+		if err != nil {
+			stateOf(r).failed = true
+			writeError(w, http.StatusServiceUnavailable, "the authentication service is not responding")
+			return
+		}
+		defer resp.Body.Close()
+		if resp.StatusCode < 200 || resp.StatusCode > 299 {
+			for _, name := range hopHeaders {
+				resp.Header.Del(name)
+			}
+			if to, err := resp.Location(); err == nil {
+				resp.Header.Set("Location", to.String())
+			}
+			for name, values := range resp.Header {
+				w.Header()[name] = values
+			}
+			w.WriteHeader(resp.StatusCode)
+			io.Copy(w, io.LimitReader(resp.Body, maxForwardAuthBody))
+			return
+		}
+		io.Copy(io.Discard, io.LimitReader(resp.Body, maxForwardAuthBody)) // the connection is used again
+		for _, name := range m.AuthResponseHeaders {
+			name = http.CanonicalHeaderKey(name)
+			delete(r.Header, name)
+			if values := resp.Header[name]; len(values) > 0 {
+				r.Header[name] = values
+			}
+		}
+		next.ServeHTTP(w, r)
+	}), nil
+}
+
+// isAllowed reports whether the client may come.
+func isAllowed(m route.AllowFrom, client netip.Addr) bool { return containsAddr(m.Ranges, client) }
+
+func allowFrom(m route.AllowFrom, next http.Handler) http.Handler {
+	if m.Status == 0 {
+		m.Status = http.StatusForbidden
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		client := stateOf(r).client
+		if m.Depth > 0 { // the last address is who has come here
+			all := strings.Split(strings.Join(r.Header[forwardedFor], ","), ",")
+			client = netip.Addr{}
+			if i := len(all) - 1 - m.Depth; i >= 0 {
+				client = forwardedAddr(all[i])
+			}
+		}
+		if !isAllowed(m, client) {
+			writeError(w, m.Status, http.StatusText(m.Status))
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+// clientKey tells clients apart: by a header, by the host that they ask for, or by their address. A network of IPv6 is one client.
+func clientKey(r *http.Request, header string, byHost bool) string {
+	switch {
+	case header != "":
+		return shortenKey(r.Header.Get(header))
+	case byHost:
+		return shortenKey(r.Host)
+	}
+	return clientKeyForAddr(stateOf(r).client)
+}
+
+// shortenKey stands for a text of any length.
+func shortenKey(text string) string {
+	if len(text) <= sha256.Size {
+		return text
+	}
+	sum := sha256.Sum256([]byte(text))
+	return string(sum[:])
+}
+
+func clientKeyForAddr(a netip.Addr) string {
+	if a.Is6() {
+		p, _ := a.Prefix(64)
+		return p.Addr().String()
+	}
+	return a.String()
+}
+
+// rateLimiter are how much clients may still send. They outlive feeds.
+type rateLimiter struct {
+	route.RateLimit
+	mu         sync.Mutex
+	refilledAt map[string]time.Time // when each client's allowance is whole again
+}
+
+const maxRateLimitClients = 100_000 // of clients that are told apart
+
+// take uses one of the client's allowance, or says how long there is none.
+func (l *rateLimiter) take(source string, now time.Time) (wait time.Duration) {
+	period := l.Period
+	if period == 0 {
+		period = time.Second
+	}
+	interval := period / time.Duration(l.Average)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	full := l.refilledAt[source]
+	if full.Before(now) {
+		full = now
+	}
+	if wait := full.Sub(now) - interval*time.Duration(max(l.Burst, 1)-1); wait > 0 {
+		return wait
+	}
+	if len(l.refilledAt) >= maxRateLimitClients {
+		for key, at := range l.refilledAt {
+			if at.Before(now) {
+				delete(l.refilledAt, key)
+			}
+		}
+		if len(l.refilledAt) >= maxRateLimitClients {
+			clear(l.refilledAt)
+		}
+	}
+	l.refilledAt[source] = full.Add(interval)
+	return 0
+}
+
+func (p *process) rateLimit(key string, m route.RateLimit, next http.Handler) http.Handler {
+	if m.Average <= 0 {
+		return next
+	}
+	l := p.rateLimiters[key]
+	if l == nil || l.RateLimit != m {
+		l = &rateLimiter{RateLimit: m, refilledAt: map[string]time.Time{}}
+		p.rateLimiters[key] = l
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if wait := l.take(clientKey(r, m.Header, m.ByHost), time.Now()); wait > 0 {
+			w.Header().Set("Retry-After", strconv.Itoa(int((wait+time.Second-1)/time.Second)))
+			writeError(w, http.StatusTooManyRequests, http.StatusText(http.StatusTooManyRequests))
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+// inflightLimiter counts what each client has under way. It outlives feeds.
+type inflightLimiter struct {
+	mu     sync.Mutex
+	counts map[string]int
+}
+
+func (l *inflightLimiter) acquire(source string, limit int) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.counts[source] >= limit {
+		return false
+	}
+	l.counts[source]++
+	return true
+}
+
+func (l *inflightLimiter) release(source string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.counts[source]--; l.counts[source] == 0 {
+		delete(l.counts, source)
+	}
+}
+
+func (p *process) inflightLimiterFor(key string) *inflightLimiter {
+	if p.inflightLimiters[key] == nil {
+		p.inflightLimiters[key] = &inflightLimiter{counts: map[string]int{}}
+	}
+	return p.inflightLimiters[key]
+}
+
+func (p *process) inFlight(key string, m route.InFlight, next http.Handler) http.Handler {
+	if m.Amount <= 0 {
+		return next
+	}
+	c := p.inflightLimiterFor(key)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		source := clientKey(r, m.Header, m.ByHost)
+		if !c.acquire(source, m.Amount) {
+			writeError(w, http.StatusTooManyRequests, http.StatusText(http.StatusTooManyRequests))
+			return
+		}
+		defer c.release(source)
+		next.ServeHTTP(w, r)
+	})
+}

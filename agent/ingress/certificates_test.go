@@ -1,0 +1,338 @@
+package ingress
+
+import (
+	"context"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
+	"io"
+	"math/big"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cluster/cluster/cluster/route"
+)
+
+// testCA signs certificates that a world's clients trust.
+type testCA struct {
+	*x509.Certificate
+	key  *ecdsa.PrivateKey
+	pool *x509.CertPool
+}
+
+func newTestCA(t testing.TB) *testCA {
+	t.Helper()
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "test"}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
+		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign}
+	der, err := x509.CreateCertificate(rand.Reader, c, c, key.Public(), key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	a := &testCA{key: key, pool: x509.NewCertPool()}
+	if a.Certificate, err = x509.ParseCertificate(der); err != nil {
+		t.Fatal(err)
+	}
+	a.pool.AddCert(a.Certificate)
+	return a
+}
+
+func (a *testCA) sign(t testing.TB, source string, names ...string) route.Certificate {
+	t.Helper()
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := &x509.Certificate{SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: source}, DNSNames: names, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour)}
+	der, err := x509.CreateCertificate(rand.Reader, c, a.Certificate, key.Public(), a.key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	secret, err := x509.MarshalPKCS8PrivateKey(key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return route.Certificate{Names: names, Source: source, Ends: c.NotAfter,
+		Chain: pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), Key: pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret})}
+}
+
+// enableHTTPS adds the entry https and an authority that the world's clients trust.
+func (h *harness) enableHTTPS() *testCA {
+	h.ca = newTestCA(h)
+	h.config.Entries = append(h.config.Entries, Entry{Name: "https", Protocol: route.HTTP, TLS: true, Addresses: loopback})
+	return h.ca
+}
+
+// dialTLS connects by TLS.
+func (h *harness) dialTLS(entry string, c *tls.Config) (*tls.Conn, error) {
+	h.Helper()
+	raw, err := net.Dial("tcp", h.addr(entry))
+	if err != nil {
+		h.Fatal(err)
+	}
+	if c.RootCAs == nil && h.ca != nil {
+		c.RootCAs = h.ca.pool
+	}
+	conn := tls.Client(raw, c)
+	h.Cleanup(func() { raw.Close() })
+	return conn, conn.HandshakeContext(h.Context())
+}
+
+// TestExpiringInternalCertIsRequestedAgain: an agent that has begun anew does not know which names inside were asked for before.
+func TestExpiringInternalCertIsRequestedAgain(t *testing.T) {
+	w := newHarness(t)
+	a := w.enableHTTPS()
+	old, ordered := a.sign(t, route.Inside, "old.example.org"), a.sign(t, route.Ordered, "ordered.example.org")
+	old.Ends, ordered.Ends = time.Now().Add(20*time.Minute), time.Now().Add(20*time.Minute) // of 80
+	w.config.Certificates = []route.Certificate{old, ordered, a.sign(t, route.Inside, "new.example.org")}
+	w.apply()
+	for _, name := range []string{"old.example.org", "ordered.example.org", "new.example.org"} {
+		if _, err := w.dialTLS("https", &tls.Config{ServerName: name}); err != nil {
+			t.Error(err)
+		}
+	}
+	if names := w.state().Needs.Names; !slices.Equal(names, []string{"old.example.org"}) {
+		t.Errorf("the agent is asked for certificates for %v", names)
+	}
+}
+
+func TestBestCertificateIsServed(t *testing.T) {
+	w := newHarness(t)
+	a := w.enableHTTPS()
+	late := a.sign(t, route.Given, "late.example.org")
+	late.Ends = time.Now().Add(-time.Minute)
+	wrong := a.sign(t, route.Given, "wrong.example.org")
+	wrong.Key = late.Key
+	w.config.Certificates = []route.Certificate{
+		a.sign(t, route.Inside, "shop.example.org"), a.sign(t, route.Ordered, "shop.example.org"), a.sign(t, route.Inside, "blog.example.org"),
+		a.sign(t, route.Given, "*.example.org", "example.org"), a.sign(t, route.Inside, "*.inside.example.org"), late, a.sign(t, route.Ordered, "late.example.org"), wrong,
+	}
+	w.apply()
+	for name, want := range map[string]string{
+		"shop.example.org": route.Given, "SHOP.example.org": route.Given, "blog.example.org": route.Given, "example.org": route.Given, "new.example.org": route.Given,
+		"a.inside.example.org": route.Inside, "late.example.org": route.Given, "wrong.example.org": route.Given,
+		"other.test": "no certificate for this name", "a.b.example.org": "no certificate for this name",
+	} {
+		conn, err := w.dialTLS("https", &tls.Config{ServerName: name, InsecureSkipVerify: true})
+		if err != nil {
+			t.Errorf("%s: %v", name, err)
+			continue
+		}
+		if got := conn.ConnectionState().PeerCertificates[0].Subject.CommonName; got != want {
+			t.Errorf("%s is shown a certificate %q, not %q", name, got, want)
+		}
+	}
+	s := w.state()
+	if len(s.Problems) != 1 || !strings.Contains(s.Problems[0].Place, "wrong.example.org") {
+		t.Errorf("the problems are %+v", s.Problems)
+	}
+	if strings.Join(s.Needs.Names, " ") != "a.b.example.org other.test" {
+		t.Errorf("names are needed: %q", s.Needs.Names)
+	}
+}
+
+// TestCertificateIsSelectedByIPWithoutSNI although clients do not say at which address they have come.
+func TestCertificateIsSelectedByIPWithoutSNI(t *testing.T) {
+	w := newHarness(t)
+	a := w.enableHTTPS()
+	w.config.Entries[1].Addresses = nil // all of the machine's, as usually
+	w.config.Certificates = []route.Certificate{a.sign(t, "other", "127.0.0.2"), a.sign(t, route.Given, "127.0.0.1")}
+	w.apply()
+	_, port, _ := net.SplitHostPort(w.addr("https"))
+	for address, want := range map[string]string{"127.0.0.1": route.Given, "127.0.0.2": "other", "127.0.0.3": "no certificate for this name"} {
+		c, err := tls.Dial("tcp", net.JoinHostPort(address, port), &tls.Config{InsecureSkipVerify: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := c.ConnectionState().PeerCertificates[0].Subject.CommonName; got != want {
+			t.Errorf("%s is shown a certificate %q, not %q", address, got, want)
+		}
+		c.Close()
+	}
+}
+
+func TestHandshakeWaitsForOrderedCertificate(t *testing.T) {
+	w := newHarness(t)
+	a := w.enableHTTPS()
+	w.addRoute("shop", "Host(`shop.example.org`)", serviceOf(startBackend(t, respondWith("shop"))))
+	w.config.Ordering = []string{"shop.example.org"}
+	w.apply()
+	at := w.addr("https")
+	done := make(chan error)
+	go func() {
+		conn, err := tls.Dial("tcp", at, &tls.Config{ServerName: "shop.example.org", RootCAs: a.pool})
+		if err == nil {
+			conn.Close()
+		}
+		done <- err
+	}()
+	n, err := w.Needs(t.Context())
+	if err != nil || len(n.Names) != 1 || n.Names[0] != "shop.example.org" {
+		t.Fatalf("the agent hears of %+v (%v)", n, err)
+	}
+	w.config.Certificates = append(w.config.Certificates, a.sign(t, route.Ordered, "shop.example.org"))
+	w.apply()
+	if err := <-done; err != nil {
+		t.Error(err)
+	}
+}
+
+// handshakeDuration is how long a client of the name waits for a certificate.
+func handshakeDuration(t *testing.T, p *process, name string) time.Duration {
+	here, there := net.Pipe()
+	defer here.Close()
+	defer there.Close()
+	start := time.Now()
+	go tls.Server(there, p.tlsConfig).Handshake()
+	if err := tls.Client(here, &tls.Config{ServerName: name, InsecureSkipVerify: true}).Handshake(); err != nil {
+		t.Error(err)
+	}
+	return time.Since(start)
+}
+
+// TestHandshakeWaitsForOnDemandCertificate in a domain that the cluster signs for, and nowhere else.
+func TestHandshakeWaitsForOnDemandCertificate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, err := newProcess(Config{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		rules := route.Table{Routers: []route.Router{{Name: "all", Protocol: route.HTTP, Rule: "HostRegexp(`{sub:[a-z]+}.home.lan`) || HostRegexp(`{sub:[a-z]+}.example.org`)"}}}
+		p.table.Store(&routingTable{matchesHostRegexp: rules.Alike(), onDemandDomains: []string{"home.lan"}})
+		for name, want := range map[string]time.Duration{"a.home.lan": internalCertTimeout, "a1.home.lan": 0, "a.example.org": 0, "home.lan": 0} {
+			if waited := handshakeDuration(t, p, name); waited != want {
+				t.Errorf("%s is waited for %v, not %v", name, waited, want)
+			}
+		}
+	})
+}
+
+// TestHandshakeWaitsOnceForMissingCertificate has an order that takes too long, and a name for which there is none.
+func TestHandshakeWaitsOnceForMissingCertificate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, err := newProcess(Config{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		p.table.Store(&routingTable{ordering: map[string]bool{"shop.example.org": true}})
+		shake := func(name string) time.Duration { return handshakeDuration(t, p, name) }
+		if waited := shake("blog.example.org"); waited != 0 {
+			t.Errorf("a client waits for %v where nothing is ordered", waited)
+		}
+		for _, want := range []time.Duration{acmeOrderTimeout, 0, 0} {
+			if waited := shake("shop.example.org"); waited != want {
+				t.Errorf("a client waits for %v, not %v", waited, want)
+			}
+		}
+		time.Sleep(certMissTTL)
+		if waited := shake("shop.example.org"); waited != acmeOrderTimeout {
+			t.Errorf("a minute later a client waits for %v", waited)
+		}
+	})
+}
+
+func TestACMEChallengesAreAnswered(t *testing.T) {
+	w := newHarness(t)
+	a := w.enableHTTPS()
+	w.addRoute("shop", "Host(`shop.example.org`)", serviceOf(startBackend(t, respondWith("of the service"))))
+	w.config.Challenges = []route.Challenge{{Name: "shop.example.org", Token: "abc", Answer: "abc.def"}}
+	proof := a.sign(t, route.Ordered, "shop.example.org")
+	proof.Answers = true
+	w.config.Certificates = []route.Certificate{a.sign(t, route.Given, "shop.example.org"), proof}
+	w.apply()
+	if resp, text := w.get("http://shop.example.org" + acmeChallengePath + "abc"); resp.StatusCode != http.StatusOK || text != "abc.def" {
+		t.Errorf("http-01: %s %q", resp.Status, text)
+	}
+	conn, err := w.dialTLS("https", &tls.Config{ServerName: "shop.example.org", NextProtos: []string{acmeALPNProtocol}})
+	if err != nil || conn.ConnectionState().NegotiatedProtocol != acmeALPNProtocol || conn.ConnectionState().PeerCertificates[0].SerialNumber.Cmp(parseLeaf(t, proof).SerialNumber) != 0 {
+		t.Errorf("tls-alpn-01: %v", err)
+	}
+
+	// Another node was asked for the token, and this one hears of it late.
+	late := make(chan string)
+	url := "http://" + w.addr("http") + acmeChallengePath + "late"
+	started := make(chan struct{})
+	go func() {
+		close(started)
+		resp, err := http.Get(url)
+		if err != nil {
+			late <- err.Error()
+			return
+		}
+		defer resp.Body.Close()
+		text, _ := io.ReadAll(resp.Body)
+		late <- string(text)
+	}()
+	<-started
+	w.config.Challenges = append(w.config.Challenges, route.Challenge{Token: "late", Answer: "late.def"})
+	w.apply()
+	if text := <-late; text != "late.def" {
+		t.Errorf("a token that is heard of late is answered %q", text)
+	}
+}
+
+func parseLeaf(t *testing.T, c route.Certificate) *x509.Certificate {
+	block, _ := pem.Decode(c.Chain)
+	l, err := x509.ParseCertificate(block.Bytes)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return l
+}
+
+func TestUnknownChallengeTokenReachesBackendAfterTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, err := newProcess(Config{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		start := time.Now()
+		if text := p.challengeResponse(context.Background(), "foreign"); text != "" || time.Since(start) != challengeTimeout {
+			t.Errorf("%q after %s", text, time.Since(start))
+		}
+	})
+}
+
+func TestRedirectToHTTPSWhenCertificateIsTrusted(t *testing.T) {
+	w := newHarness(t)
+	a := w.enableHTTPS()
+	s := serviceOf(startBackend(t, respondWith("here")))
+	for _, name := range []string{"ordered", "inside", "none", "http", "wanted"} {
+		w.addRoute(name, "Host(`"+name+".example.org`)", s)
+	}
+	w.config.Table.Routers[3].Entries = []string{"http"}
+	w.config.Table.Routers[4].TLS = &route.TLS{}
+	w.config.Certificates = []route.Certificate{a.sign(t, route.Ordered, "ordered.example.org", "http.example.org"), a.sign(t, route.Inside, "inside.example.org")}
+	w.apply()
+	_, here, _ := net.SplitHostPort(w.addr("http"))
+	_, port, _ := net.SplitHostPort(w.addr("https"))
+	for asked, want := range map[string]string{"": "", ":" + here: ":" + port} { // without a port somebody leads port 80 here
+		resp, _ := w.get("http://ordered.example.org" + asked + "/a%2Fb?c=d")
+		if resp.StatusCode != http.StatusFound || resp.Header.Get("Location") != "https://ordered.example.org"+want+"/a%2Fb?c=d" {
+			t.Errorf("a trusted name answers %s to %q", resp.Status, resp.Header.Get("Location"))
+		}
+	}
+	if resp, _ := w.get("http://wanted.example.org"); resp.Header.Get("Location") != "https://wanted.example.org/" {
+		t.Errorf("a service that wants HTTPS answers %s", resp.Status)
+	}
+	for _, name := range []string{"inside", "none", "http"} {
+		if resp, text := w.get("http://" + name + ".example.org"); text != "here" {
+			t.Errorf("%s answers %s: %q", name, resp.Status, text)
+		}
+	}
+	if resp, text := w.get("https://ordered.example.org"); text != "here" {
+		t.Errorf("by HTTPS it answers %s: %q", resp.Status, text)
+	}
+}

@@ -1,0 +1,172 @@
+package ingress
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"net/http"
+	"os"
+	"strings"
+
+	"github.com/klauspost/compress/gzhttp"
+
+	"github.com/cluster/cluster/cluster/route"
+)
+
+func compress(m route.Compress, next http.Handler) (http.Handler, error) {
+	types := gzhttp.ContentTypeFilter(gzhttp.DefaultContentTypeFilter)
+	switch {
+	case len(m.Included) > 0:
+		types = gzhttp.ContentTypes(m.Included)
+	case len(m.Excluded) > 0:
+		types = gzhttp.ContentTypeFilter(func(contentType string) bool {
+			contentType, _, _ = strings.Cut(contentType, ";")
+			for _, excluded := range m.Excluded {
+				if strings.EqualFold(strings.TrimSpace(contentType), excluded) {
+					return false
+				}
+			}
+			return gzhttp.DefaultContentTypeFilter(contentType)
+		})
+	}
+	wrapped, err := gzhttp.NewWrapper(gzhttp.MinSize(m.MinBytes), types, gzhttp.SetContentType(false))
+	if err != nil {
+		return nil, err
+	}
+	compressed := wrapped(next)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		events := r.Header.Get("Accept") == "text/event-stream" // their head comes long before anything that could be compressed
+		if events || r.Header.Get("Upgrade") != "" || strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc") {
+			next.ServeHTTP(w, r)
+			return
+		}
+		compressed.ServeHTTP(w, r)
+	}), nil
+}
+
+var errBodyTooLarge = errors.New("larger than this route allows")
+
+// bodySpool is a body that was read whole: its beginning in memory, the rest in a file that has no name.
+type bodySpool struct {
+	memLimit, maxSize int64 // 0: no bound
+	buf               bytes.Buffer
+	file              *os.File
+	size              int64
+}
+
+// Write takes a part of the body.
+func (s *bodySpool) Write(p []byte) (int, error) {
+	if s.maxSize > 0 && s.size+int64(len(p)) > s.maxSize {
+		return 0, errBodyTooLarge
+	}
+	s.size += int64(len(p))
+	if s.file == nil && s.size <= s.memLimit {
+		return s.buf.Write(p)
+	}
+	if s.file == nil {
+		file, err := os.CreateTemp("", "ingress-")
+		if err != nil {
+			return 0, err
+		}
+		s.file = file
+		os.Remove(file.Name())
+	}
+	return s.file.Write(p)
+}
+
+// reader is all that was written.
+func (s *bodySpool) reader() (io.Reader, error) {
+	if s.file == nil {
+		return &s.buf, nil
+	}
+	if _, err := s.file.Seek(0, io.SeekStart); err != nil {
+		return nil, err
+	}
+	return io.MultiReader(&s.buf, s.file), nil
+}
+
+// Close gives the room back.
+func (s *bodySpool) Close() error {
+	if s.file == nil {
+		return nil
+	}
+	return s.file.Close()
+}
+
+func buffering(m route.Buffering, next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Upgrade") != "" {
+			next.ServeHTTP(w, r)
+			return
+		}
+		if m.MaxRequest > 0 && r.ContentLength > m.MaxRequest {
+			writeError(w, http.StatusRequestEntityTooLarge, "the request is "+errBodyTooLarge.Error())
+			return
+		}
+		if r.ContentLength != 0 {
+			in := &bodySpool{memLimit: m.MemRequest, maxSize: m.MaxRequest}
+			defer in.Close()
+			_, err := io.Copy(in, r.Body)
+			var body io.Reader
+			if err == nil {
+				body, err = in.reader()
+			}
+			if errors.Is(err, errBodyTooLarge) {
+				writeError(w, http.StatusRequestEntityTooLarge, "the request is "+errBodyTooLarge.Error())
+				return
+			}
+			if err != nil {
+				writeError(w, http.StatusBadRequest, "cannot read the request body")
+				return
+			}
+			r.Body, r.ContentLength, r.TransferEncoding = io.NopCloser(body), in.size, nil
+		}
+		if m.MaxResponse == 0 {
+			next.ServeHTTP(w, r)
+			return
+		}
+		out := &bufferedResponse{ResponseWriter: w, bodySpool: bodySpool{memLimit: m.MemResponse, maxSize: m.MaxResponse}, status: http.StatusOK}
+		defer out.Close()
+		out.capture(next, r)
+		body, err := out.reader()
+		if err != nil || out.tooLarge {
+			clear(w.Header())
+			writeError(w, http.StatusInternalServerError, "the response is "+errBodyTooLarge.Error())
+			return
+		}
+		w.WriteHeader(out.status)
+		io.Copy(w, body)
+	})
+}
+
+// bufferedResponse is an answer that nobody sees before it is whole.
+type bufferedResponse struct {
+	http.ResponseWriter
+	bodySpool
+	status   int
+	tooLarge bool
+}
+
+// capture has the answer written, until it is too long.
+func (b *bufferedResponse) capture(next http.Handler, r *http.Request) {
+	defer func() {
+		if panicValue := recover(); panicValue != nil && (panicValue != http.ErrAbortHandler || !b.tooLarge) {
+			panic(panicValue)
+		}
+	}()
+	next.ServeHTTP(b, r)
+}
+
+// WriteHeader notes the status.
+func (b *bufferedResponse) WriteHeader(status int) {
+	if status >= 200 {
+		b.status = status
+	}
+}
+
+// Write takes a part of the body.
+func (b *bufferedResponse) Write(p []byte) (int, error) {
+	n, err := b.bodySpool.Write(p)
+	b.tooLarge = b.tooLarge || err != nil
+	return n, err
+}

@@ -1,0 +1,144 @@
+package ingress
+
+import (
+	"cmp"
+	"net"
+	"net/http"
+	"net/http/httputil"
+	"net/netip"
+	"os"
+	"strings"
+)
+
+// Headers that tell a service who its client is. What a client says in them itself counts only if it is a proxy that is trusted.
+const (
+	forwardedFor    = "X-Forwarded-For"
+	forwardedHost   = "X-Forwarded-Host"
+	forwardedProto  = "X-Forwarded-Proto"
+	forwardedPort   = "X-Forwarded-Port"
+	forwardedServer = "X-Forwarded-Server"
+	forwardedPrefix = "X-Forwarded-Prefix"
+	realIP          = "X-Real-Ip"
+)
+
+var forwardingHeaders = []string{forwardedFor, forwardedHost, forwardedProto, forwardedPort, forwardedServer, forwardedPrefix, realIP, "X-Forwarded", "Forwarded",
+	"X-Forwarded-Uri", "X-Forwarded-Method", "X-Forwarded-Tls-Client-Cert", "X-Forwarded-Tls-Client-Cert-Info"}
+
+var localHostname = func() []string {
+	name, _ := os.Hostname()
+	return []string{name}
+}()
+
+var schemes = map[bool][]string{false: {"http"}, true: {"https"}}
+
+// containsAddr reports whether the address is of one of the networks.
+func containsAddr(all []netip.Prefix, a netip.Addr) bool {
+	for _, p := range all {
+		if p.Contains(a) {
+			return true
+		}
+	}
+	return false
+}
+
+// setForwardedHeaders writes into the request who its client is, and returns that one's address.
+func setForwardedHeaders(r *http.Request, c *clientConn, t *routingTable) netip.Addr {
+	h := r.Header
+	trusted := containsAddr(t.trustedProxies, c.peer.Addr())
+	if !trusted {
+		for _, name := range forwardingHeaders {
+			delete(h, name)
+		}
+	}
+	client := c.peer.Addr()
+	before := h[forwardedFor]
+	if len(before) > 0 {
+		before = []string{strings.Join(before, ", ")}
+		client = lastUntrustedAddr(before[0], client, t.trustedProxies)
+		h[forwardedFor] = []string{before[0] + ", " + c.peerIP}
+	} else {
+		h[forwardedFor] = c.peerHeader
+	}
+	set := func(name string, value func() []string) {
+		if len(h[name]) == 0 {
+			h[name] = value()
+		}
+	}
+	set(forwardedHost, func() []string { return []string{r.Host} })
+	set(forwardedProto, func() []string { return schemes[c.listener.TLS] })
+	set(forwardedPort, func() []string { return requestedPort(r, c) })
+	set(forwardedServer, func() []string { return localHostname })
+	set(realIP, func() []string {
+		if client == c.peer.Addr() {
+			return c.peerHeader
+		}
+		return []string{client.String()}
+	})
+	return client
+}
+
+// lastUntrustedAddr returns the rightmost address of an X-Forwarded-For list that is not a trusted
+// proxy; the client can forge everything left of it. If that entry is not an address, the client is
+// unknown and the result is 0.0.0.0, so that the client never passes as the proxy.
+func lastUntrustedAddr(list string, last netip.Addr, proxies []netip.Prefix) netip.Addr {
+	for list != "" && containsAddr(proxies, last) {
+		i := strings.LastIndexByte(list, ',')
+		if entry := strings.TrimSpace(list[i+1:]); entry != "" {
+			last = cmp.Or(forwardedAddr(entry), netip.IPv4Unspecified())
+		}
+		list = list[:max(i, 0)]
+	}
+	return last
+}
+
+// forwardedAddr parses an X-Forwarded-For entry: an IP address, optionally in brackets and with a
+// port. It returns the zero Addr for anything else.
+func forwardedAddr(entry string) netip.Addr {
+	entry = strings.Trim(entry, " \t\"")
+	if withPort, err := netip.ParseAddrPort(entry); err == nil {
+		return withPort.Addr().Unmap().WithZone("")
+	}
+	if len(entry) > 2 && entry[0] == '[' && entry[len(entry)-1] == ']' {
+		entry = entry[1 : len(entry)-1]
+	}
+	addr, _ := netip.ParseAddr(entry)
+	return addr.Unmap().WithZone("")
+}
+
+// clientScheme returns the scheme that the client used according to X-Forwarded-Proto. In a list,
+// the first entry is the client's.
+func clientScheme(r *http.Request) string {
+	first, _, _ := strings.Cut(r.Header.Get(forwardedProto), ",")
+	return httpScheme(first)
+}
+
+// httpScheme returns the scheme in lower case, with ws and wss as http and https.
+func httpScheme(text string) string {
+	switch scheme := strings.ToLower(strings.TrimSpace(text)); scheme {
+	case "ws":
+		return "http"
+	case "wss":
+		return "https"
+	default:
+		return scheme
+	}
+}
+
+// requestedPort is the port that the client has asked for.
+func requestedPort(r *http.Request, c *clientConn) []string {
+	if _, port, err := net.SplitHostPort(r.Host); err == nil && port != "" {
+		return []string{port}
+	}
+	return defaultPorts[clientScheme(r) == "https"]
+}
+
+var defaultPorts = map[bool][]string{false: {"80"}, true: {"443"}}
+
+// copyForwardedHeaders copies what httputil.ReverseProxy drops, as introduce has written it.
+func copyForwardedHeaders(r *httputil.ProxyRequest) {
+	for _, name := range [...]string{forwardedFor, forwardedHost, forwardedProto, "Forwarded"} {
+		if v := r.In.Header[name]; v != nil {
+			r.Out.Header[name] = v
+		}
+	}
+}

@@ -1,0 +1,50 @@
+package ingress
+
+import (
+	"fmt"
+	"net/http"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/cluster/cluster/cluster/route"
+)
+
+// TestUnhealthyBackendIsSkipped has two, of which one says that it is not well, and then that it is.
+func TestUnhealthyBackendIsSkipped(t *testing.T) {
+	w := newHarness(t)
+	var unhealthy atomic.Bool
+	unhealthy.Store(true)
+	flaky := startBackend(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/health" && (r.Host != "check.example.org" || r.Header.Get("X-Check") != "1" || unhealthy.Load()) {
+			w.WriteHeader(http.StatusInternalServerError)
+			return
+		}
+		fmt.Fprint(w, "sick")
+	})
+	s := serviceOf(startBackend(t, respondWith("well")), flaky)
+	s.Health = &route.Health{Path: "/health", Hostname: "check.example.org", Headers: map[string]string{"X-Check": "1"}, Interval: healthCheckTick, Timeout: 10 * time.Second}
+	w.addRoute("shop", "Host(`shop.example.org`)", s)
+	w.apply()
+	until := func(resting bool) {
+		deadline := time.After(time.Minute)
+		for w.state().Routes[0].Endpoints[1].Resting != resting {
+			select {
+			case <-time.After(10 * time.Millisecond):
+			case <-deadline:
+				t.Fatalf("timed out waiting for Resting to become %v", resting)
+			}
+		}
+	}
+	until(true)
+	for range 20 {
+		if _, text := w.get("http://shop.example.org/"); text != "well" {
+			t.Fatalf("the instance that is not well has answered: %q", text)
+		}
+	}
+	unhealthy.Store(false)
+	until(false)
+	for text := ""; text != "sick"; {
+		_, text = w.get("http://shop.example.org/")
+	}
+}

@@ -1,0 +1,255 @@
+package ingress
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/cluster/cluster/cluster/route"
+)
+
+const (
+	headerTimeout = 10 * time.Second // for the head of a request
+	// shutdownTimeout is for what is under way when the process ends and nobody takes its place.
+	shutdownTimeout = 10 * time.Second
+)
+
+// portListener is a port that is served.
+type portListener struct {
+	Entry
+	process *process
+	address netip.AddrPort
+
+	mu     sync.Mutex
+	socket socket // nil: it could not be opened
+	err    error
+
+	open    atomic.Int64  // connections
+	refused atomic.Uint64 // those beyond the bound
+}
+
+// setListeners opens what is new and closes what is no longer wanted. What is open at a closed port goes on.
+func (p *process) setListeners(all []Entry) {
+	var next []*portListener
+	for _, e := range all {
+		addresses := e.Addresses
+		if len(addresses) == 0 {
+			addresses = []netip.Addr{{}}
+		}
+		for _, a := range addresses {
+			next = append(next, &portListener{Entry: e, process: p, address: netip.AddrPortFrom(a, e.Port)})
+		}
+	}
+	for _, old := range p.listeners {
+		i := slices.IndexFunc(next, func(e *portListener) bool {
+			return e.Name == old.Name && e.Protocol == old.Protocol && e.address == old.address && e.TLS == old.TLS && e.Proxied == old.Proxied
+		})
+		if i < 0 {
+			old.close()
+			continue
+		}
+		next[i] = old
+	}
+	for _, e := range next {
+		e.listen()
+	}
+	p.listeners = next
+	var https uint32
+	for _, e := range next {
+		if port := e.port(); https == 0 && e.TLS && e.Protocol == route.HTTP {
+			https = uint32(port)
+		}
+	}
+	p.httpsPort.Store(https)
+}
+
+// socket is a *net.TCPListener or a *net.UDPConn.
+type socket interface{ io.Closer }
+
+// listen takes the port, unless it is taken.
+func (l *portListener) listen() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.socket != nil {
+		return
+	}
+	p := l.process
+	if s := p.inherited[l.socketKey()]; s != nil {
+		delete(p.inherited, l.socketKey())
+		l.serveLocked(s)
+		return
+	}
+	ip := net.IP(l.address.Addr().AsSlice())
+	if l.Protocol == route.UDP {
+		packets, err := net.ListenUDP("udp", &net.UDPAddr{IP: ip, Port: int(l.Port)})
+		if l.err = addListenHint(err); err == nil {
+			enablePacketInfo(packets)
+			l.serveLocked(packets)
+		}
+		return
+	}
+	listener, err := net.ListenTCP("tcp", &net.TCPAddr{IP: ip, Port: int(l.Port)})
+	if l.err = addListenHint(err); err == nil {
+		l.serveLocked(listener)
+	}
+}
+
+// addListenHint says what to do about a port that cannot be taken.
+func addListenHint(err error) error {
+	switch {
+	case errors.Is(err, syscall.EADDRINUSE):
+		return fmt.Errorf("%w: stop the process that uses the port, or choose another port in the ingress block", err)
+	case errors.Is(err, syscall.EACCES):
+		return fmt.Errorf("%w: choose a port above 1023 in the ingress block, or run the agent as root", err)
+	case errors.Is(err, syscall.EADDRNOTAVAIL):
+		return fmt.Errorf("%w: this host does not have that address: check bind_addr in the ingress block", err)
+	}
+	return err
+}
+
+// serveLocked has clients served that come to the socket.
+func (l *portListener) serveLocked(s socket) {
+	p := l.process
+	l.socket = s
+	switch s := s.(type) {
+	case *net.UDPConn:
+		t := &udpProxy{listener: l, socket: s, sessions: map[netip.AddrPort]*udpSession{}}
+		p.conns.Go(func() { t.receive(p.connCtx) })
+	case *net.TCPListener:
+		p.conns.Go(func() { l.accept(s) })
+	}
+}
+
+// addrLocked is where it listens; the caller has the lock.
+func (l *portListener) addrLocked() netip.AddrPort {
+	switch s := l.socket.(type) {
+	case *net.TCPListener:
+		return s.Addr().(*net.TCPAddr).AddrPort()
+	case *net.UDPConn:
+		return s.LocalAddr().(*net.UDPAddr).AddrPort()
+	}
+	if !l.address.Addr().IsValid() {
+		return netip.AddrPortFrom(netip.IPv6Unspecified(), l.Port)
+	}
+	return l.address
+}
+
+// port is the one that was taken, or is to be.
+func (l *portListener) port() uint16 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.addrLocked().Port()
+}
+
+func (l *portListener) close() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.socket != nil {
+		l.socket.Close()
+		l.socket = nil
+	}
+}
+
+func (l *portListener) accept(listener *net.TCPListener) {
+	for {
+		c, err := listener.AcceptTCP()
+		if errors.Is(err, net.ErrClosed) {
+			return
+		}
+		if err != nil { // too many files are open, for one
+			time.Sleep(50 * time.Millisecond)
+			continue
+		}
+		conn := newClientConn(c, l)
+		if !l.admit(conn) {
+			c.SetLinger(0)
+			c.Close()
+			continue
+		}
+		l.process.conns.Go(func() { conn.serve(l.process.connCtx) })
+	}
+}
+
+// admit counts a connection, unless there are too many: of all clients, or of this one.
+func (l *portListener) admit(c *clientConn) bool {
+	p := l.process
+	if p.open.Add(1) > int64(p.limits.maxConns) {
+		p.open.Add(-1)
+		l.refused.Add(1)
+		return false
+	}
+	if !containsAddr(p.table.Load().trustedProxies, c.peer.Addr()) {
+		c.clientKey = clientKeyForAddr(c.peer.Addr())
+		if !p.clientConns.acquire(c.clientKey, p.limits.maxConnsPerClient) {
+			p.open.Add(-1)
+			l.refused.Add(1)
+			return false
+		}
+	}
+	l.open.Add(1)
+	return true
+}
+
+// release is called once when a connection that was admitted has ended.
+func (l *portListener) release(c *clientConn) {
+	l.open.Add(-1)
+	l.process.open.Add(-1)
+	if c.clientKey != "" {
+		l.process.clientConns.release(c.clientKey)
+	}
+}
+
+func (l *portListener) scheme() string { return schemes[l.TLS][0] }
+
+// connQueue hands open to the HTTP server.
+type connQueue struct {
+	conns  chan net.Conn
+	closed chan struct{}
+	once   sync.Once
+}
+
+func newConnQueue() *connQueue {
+	return &connQueue{conns: make(chan net.Conn), closed: make(chan struct{})}
+}
+
+func (q *connQueue) add(c net.Conn) {
+	select {
+	case q.conns <- c:
+	case <-q.closed:
+		c.Close()
+	}
+}
+
+// Accept is the next connection.
+func (q *connQueue) Accept() (net.Conn, error) {
+	select {
+	case c := <-q.conns:
+		return c, nil
+	case <-q.closed:
+		return nil, http.ErrServerClosed
+	}
+}
+
+// Close ends Accept.
+func (q *connQueue) Close() error { q.once.Do(func() { close(q.closed) }); return nil }
+
+// Addr is none of a network's: open come from several ports.
+func (q *connQueue) Addr() net.Addr { return &net.UnixAddr{Name: "ingress"} }
+
+func (l *portListener) state() EntryState {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	s := EntryState{Name: l.Name, Protocol: l.Protocol, Address: l.addrLocked().String(), Open: int(l.open.Load()), Refused: l.refused.Load()}
+	if l.err != nil {
+		s.Error = l.err.Error()
+	}
+	return s
+}

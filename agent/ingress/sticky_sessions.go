@@ -1,0 +1,45 @@
+package ingress
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"net/http"
+	"strings"
+
+	"github.com/cluster/cluster/cluster/route"
+)
+
+// stickyCookieValue is what a cookie says of an endpoint: the same on each node, and no address.
+func stickyCookieValue(e route.Endpoint) string {
+	sum := sha256.Sum256([]byte(e.ID + " " + e.Address.String()))
+	return hex.EncodeToString(sum[:8])
+}
+
+// stickyBackend is the endpoint that the client has by its cookie; nil if it has none, or one that is gone.
+func (s *backendSet) stickyBackend(r *http.Request) *backend {
+	if s.Sticky == nil {
+		return nil
+	}
+	cookie, err := r.Cookie(s.Sticky.Cookie)
+	if err != nil {
+		return nil
+	}
+	for _, e := range s.backends {
+		if e.cookieValue == cookie.Value && !e.isEjected() {
+			return e
+		}
+	}
+	return nil
+}
+
+var sameSites = map[string]http.SameSite{"none": http.SameSiteNoneMode, "lax": http.SameSiteLaxMode, "strict": http.SameSiteStrictMode}
+
+// setStickyCookie has the client stay with the endpoint that has answered.
+func (s *backendSet) setStickyCookie(h http.Header, e *backend) {
+	sticky := s.Sticky
+	c := http.Cookie{Name: sticky.Cookie, Value: e.cookieValue, Path: sticky.Path, Domain: sticky.Domain, MaxAge: sticky.MaxAge, Secure: sticky.Secure, HttpOnly: sticky.HTTPOnly, SameSite: sameSites[strings.ToLower(sticky.SameSite)]}
+	if c.Path == "" {
+		c.Path = "/"
+	}
+	h.Add("Set-Cookie", c.String())
+}

@@ -1,0 +1,299 @@
+package volume
+
+import (
+	"archive/tar"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/cluster/cluster/agent/internal/fstree"
+	"github.com/cluster/cluster/cluster"
+)
+
+// What another node needs to keep a copy of a volume that tasks write to is a stream, too: first of all that there is, and from then on of what changed
+// since. It begins with another greeting, and names the copy that it makes and the one that it changes; files that are gone have a header for all.
+const (
+	syncMagic    = streamMagic + " follows"
+	paxCopyID    = "CLUSTER.copy"
+	paxBaseID    = "CLUSTER.after"
+	paxRemoved   = "CLUSTER.gone"
+	paxTotalSize = "CLUSTER.size" // of all that there is
+)
+
+// Source writes the streams by which one other node follows a folder. It may be used concurrently: streams wait for one another.
+type Source struct {
+	mu   sync.Mutex
+	sent map[string]map[string]fileStamp // by copy: the last one that the other has, and the one after that
+}
+
+// Write writes what changed since the copy that the other has; "" or one that is not known is none, and the stream has all. Tasks may write meanwhile: what
+// they touch is sent again by the next one.
+func (s *Source) Write(ctx context.Context, to io.Writer, dir, baseID string) (Sum, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	before, known := s.sent[baseID]
+	if !known {
+		baseID = ""
+	}
+	if err := syncFilesystem(dir); err != nil { // from here on every write shows in the time of its file, also one through memory
+		return Sum{}, fmt.Errorf("read volume: %w", err)
+	}
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return Sum{}, fmt.Errorf("read volume: %w", err)
+	}
+	defer root.Close()
+	name, size := rand.Text(), int64(0)
+	if baseID == "" {
+		size = diskUsage(dir)
+	}
+	w, next := newStreamWriter(to), map[string]fileStamp{}
+	w.padTruncated, w.rewritten, w.sentDirs = true, map[inode]bool{}, map[string]bool{}
+	if err := w.writePAXHeader(tar.TypeXGlobalHeader, map[string]string{"comment": syncMagic, paxCopyID: name, paxBaseID: baseID, paxTotalSize: strconv.FormatInt(size, 10)}); err != nil {
+		return Sum{}, err
+	}
+	err = walk(root, ".", func(name string, err error) error {
+		if err == nil {
+			err = context.Cause(ctx)
+		}
+		if err == nil {
+			err = w.writeIfChanged(root, name, before, next)
+		}
+		if errors.Is(err, fs.ErrNotExist) && name != "." { // it went a moment ago
+			return nil
+		}
+		return err
+	})
+	if err != nil {
+		invalidateStamps(before, next, false)
+		return Sum{}, fmt.Errorf("read volume: %w", err)
+	}
+	defer invalidateStamps(before, next, true)
+	for _, name := range slices.Sorted(maps.Keys(before)) {
+		if wasRemoved(name, next) {
+			if err := w.writePAXHeader(tar.TypeXGlobalHeader, map[string]string{paxRemoved: name}); err != nil {
+				return Sum{}, err
+			}
+		}
+	}
+	sum, err := w.writeTrailer()
+	s.sent = map[string]map[string]fileStamp{name: next}
+	if baseID != "" { // which it may ask for again
+		s.sent[baseID] = before
+	}
+	return sum, err
+}
+
+// invalidateStamps has the next stream that begins at the same copy tell anew what this one may have changed there, if it did not come to its end. all says that it
+// also told what is gone.
+func invalidateStamps(before, next map[string]fileStamp, complete bool) {
+	for name := range before {
+		now, ok := next[name]
+		replaced := ok && !before[name].unchanged(now) || !ok && complete
+		for at := path.Dir(name); !replaced && at != "."; at = path.Dir(at) { // what was below a folder went with it
+			above, ok := next[at]
+			replaced = ok && !above.isDir
+		}
+		if replaced {
+			before[name] = fileStamp{}
+		}
+	}
+	for name := range next {
+		if _, ok := before[name]; !ok && before != nil { // it may be gone by then
+			before[name] = fileStamp{}
+		}
+	}
+}
+
+// writeIfChanged writes a file, unless it is as it was.
+func (w *streamWriter) writeIfChanged(root *os.Root, name string, before, next map[string]fileStamp) error {
+	if now, multiLink, isDir, err := statStamp(root, name); err != nil || !isDir && before[name].unchanged(now) && !w.rewritten[now.id] {
+		if err == nil {
+			next[name] = now
+			if _, seen := w.linked[now.id]; multiLink && !seen {
+				w.linked[now.id] = name
+			}
+		}
+		return err
+	}
+	f, from, err := openEntry(root, name)
+	if err == nil {
+		err = f.checkPortable()
+	}
+	if err != nil || f.kind == 0 {
+		return err
+	}
+	if from != nil {
+		defer from.Close()
+	}
+	now := fileStamp{id: f.id, size: f.size, ctime: f.ctime, recent: time.Since(time.Unix(0, f.ctime)) < ctimeGranularity, isDir: f.kind == tar.TypeDir}
+	next[name] = now
+	first, multiLink := w.linked[f.id]
+	if f.links > 1 && !multiLink {
+		w.linked[f.id] = name
+	}
+	if f.kind == tar.TypeDir && before[name].unchanged(now) {
+		return nil
+	}
+	w.rewritten[f.id] = f.links > 1 && f.kind != tar.TypeDir // then its other names have to follow, whatever they look like
+	if err := w.writeParents(root, name); err != nil {
+		return err
+	}
+	w.sentDirs[name] = f.kind == tar.TypeDir
+	w.files++
+	switch {
+	case multiLink && f.links > 1 && f.kind != tar.TypeDir:
+		if err := w.writeParents(root, first); err != nil { // the receiver must be able to reach the target
+			return err
+		}
+		f.kind, f.target = tar.TypeLink, first
+		return w.writeHeader(f, nil)
+	case f.kind != tar.TypeReg:
+		return w.writeHeader(f, nil)
+	}
+	return w.writeContent(f, from)
+}
+
+// writeParents sends the headers of the directories above name, outermost first and once per stream. The
+// receiver makes each of them writable, and restores its mode and time at the end of the stream.
+func (w *streamWriter) writeParents(root *os.Root, name string) error {
+	dir := path.Dir(name)
+	if w.sentDirs[dir] || name == "." {
+		return nil
+	}
+	if err := w.writeParents(root, dir); err != nil {
+		return err
+	}
+	f, from, err := openEntry(root, dir)
+	if from != nil {
+		from.Close()
+	}
+	if errors.Is(err, fs.ErrNotExist) || err == nil && f.kind != tar.TypeDir {
+		return nil // a task removed or replaced it after the walk: the next stream has that change
+	}
+	if err != nil {
+		return err
+	}
+	w.sentDirs[dir] = true
+	w.files++
+	return w.writeHeader(f, nil)
+}
+
+// Follow reads a stream of a Source into a folder that has the copy that is called has, and returns what the copy is called then. After an error the
+// same stream, or one that begins where this one did, makes good for what is half there.
+func Follow(ctx context.Context, from io.Reader, dir, baseID string) (copied string, sum Sum, err error) {
+	r := newStreamReader(from)
+	archive, first, err := r.readHeader(syncMagic)
+	if err != nil {
+		return "", Sum{}, err
+	}
+	after := first.PAXRecords[paxBaseID]
+	if after != "" && after != baseID {
+		return "", Sum{}, cluster.Errorf(cluster.CodeInvalid, "sync volume: the incremental stream is based on a different copy than the local one")
+	}
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return "", Sum{}, fmt.Errorf("write volume: %w", err)
+	}
+	defer root.Close()
+	if after == "" {
+		if err := removeContents(root); err != nil {
+			return "", Sum{}, fmt.Errorf("write volume: %w", err)
+		}
+		size, _ := strconv.ParseInt(first.PAXRecords[paxTotalSize], 10, 64) // what is unsaid is found out on the way
+		if free := freeBytes(dir); free >= 0 && free < size {
+			return "", Sum{}, cluster.Errorf(cluster.CodeRejected, "write volume: it needs %d MB, but only %d MB are free: free up disk space", size>>20, free>>20)
+		}
+	}
+	r.buffer = make([]byte, chunkSize)
+	dirs := map[string]*tar.Header{}
+	sum, err = r.readEntries(ctx, archive, func(h *tar.Header, content io.Reader) error {
+		if removed := h.PAXRecords[paxRemoved]; h.Typeflag == tar.TypeXGlobalHeader {
+			if !filepath.IsLocal(removed) || removed != path.Clean(removed) || removed == "." {
+				return fmt.Errorf("it removes %.100q", removed)
+			}
+			if err := fstree.RemoveAllIn(root, removed); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR) {
+				return err
+			}
+			return nil
+		}
+		if h.Typeflag == tar.TypeDir {
+			dirs[h.Name] = h
+			return makeWritable(root, h.Name)
+		}
+		if err := fstree.RemoveAllIn(root, h.Name); err != nil {
+			return err
+		}
+		return r.extractEntry(root, h, content)
+	})
+	if err != nil {
+		return "", Sum{}, err
+	}
+	for _, name := range slices.Backward(slices.Sorted(maps.Keys(dirs))) {
+		if err := setMetadataByName(root, dirs[name]); err != nil && !errors.Is(err, fs.ErrNotExist) { // which went a moment later
+			return "", Sum{}, fmt.Errorf("write volume: %s: %w", name, err)
+		}
+	}
+	if err := syncFilesystem(dir); err != nil {
+		return "", Sum{}, fmt.Errorf("write volume: %w", err)
+	}
+	return first.PAXRecords[paxCopyID], sum, nil
+}
+
+// makeWritable has a folder be there in which files can be made.
+func makeWritable(root *os.Root, name string) error {
+	info, err := root.Lstat(name)
+	if err == nil && info.IsDir() {
+		return root.Chmod(name, 0o700)
+	}
+	if err == nil {
+		err = fstree.RemoveAllIn(root, name)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return root.Mkdir(name, 0o700)
+}
+
+// removeContents empties a folder.
+func removeContents(root *os.Root) error {
+	dir, err := root.Open(".")
+	if err != nil {
+		return err
+	}
+	names, err := dir.Readdirnames(-1)
+	if err = errors.Join(err, dir.Close()); err != nil {
+		return err
+	}
+	for _, name := range names {
+		if err := fstree.RemoveAllIn(root, name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// writeZeros stand for the rest of a file that became shorter while it was read.
+func (w *streamWriter) writeZeros(length int64) error {
+	empty := make([]byte, min(length, chunkSize))
+	for length > 0 {
+		some := min(length, int64(len(empty)))
+		if err := w.write(empty[:some]); err != nil {
+			return err
+		}
+		length -= some
+	}
+	return nil
+}

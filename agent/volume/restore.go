@@ -1,0 +1,155 @@
+package volume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/cluster/cluster/agent/internal/fstree"
+	"github.com/cluster/cluster/cluster"
+)
+
+// stagingDirName is where new content lies until it is whole: beside the data, or within a folder that was registered.
+const stagingDirName = ".cluster-coming"
+
+// Fill gives the volume the content of a stream, which it takes only if the volume is empty or replace is said. Until the stream is whole and on the disk
+// the volume is as it was. Who calls it holds the volume.
+func (m *Keeper) Fill(ctx context.Context, id cluster.ID, from io.Reader, replace bool) (Sum, error) {
+	m.mu.Lock()
+	r, ok := m.volumes[id]
+	m.mu.Unlock()
+	if !ok {
+		return Sum{}, cluster.Errorf(cluster.CodeNotFound, "volume %s not found on this node", id)
+	}
+	v := r.Volume
+	if r.Coming || r.Given {
+		return Sum{}, cluster.Errorf(cluster.CodeRejected, "restore volume %q: it is being moved to another node: wait for the move to finish", r.Volume.Name)
+	}
+	incomplete := r.Half
+	r.Half = false // which this makes good
+	if err := r.checkUsable(); err != nil {
+		return Sum{}, err
+	}
+	staging, managed := m.stagingDir(v)
+	parent, err := os.OpenRoot(filepath.Dir(staging))
+	if err != nil {
+		return Sum{}, fmt.Errorf("restore volume %q: %w", v.Name, err)
+	}
+	defer parent.Close()
+	if err := fstree.RemoveAllIn(parent, stagingDirName); err != nil { // of an attempt that was cut off
+		return Sum{}, fmt.Errorf("restore volume %q: %w", v.Name, err)
+	}
+	old, err := os.ReadDir(v.HostPath)
+	if err != nil {
+		return Sum{}, fmt.Errorf("restore volume %q: %w", v.Name, err)
+	}
+	if len(old) > 0 && !replace && !incomplete {
+		return Sum{}, cluster.Errorf(cluster.CodeRejected, "restore volume %q: it is not empty (it contains %q): use the replace option, or restore into a new volume", v.Name, old[0].Name())
+	}
+	r.Filling = true
+	if err = m.updateMetadata(id, func(r *volumeMeta) { r.Filling = true }); err == nil {
+		err = fstree.WithAccess(parent, func() error { return parent.Mkdir(stagingDirName, 0o700) }, ".")
+	}
+	if err != nil {
+		return Sum{}, fmt.Errorf("restore volume %q: %w", v.Name, err)
+	}
+	sum, err := Read(ctx, from, staging)
+	if err != nil {
+		return Sum{}, errors.Join(fmt.Errorf("restore volume %q: the volume is unchanged: %w", v.Name, err), m.removeStaging(v))
+	}
+	if managed {
+		if err = swapDirs(staging, v.HostPath); err == nil && incomplete {
+			err = m.setIncomplete(r, false)
+		}
+	} else {
+		err = m.replaceContents(r, parent, old)
+	}
+	if err == nil && managed { // the parent of a registered directory is unchanged, and may be unreadable
+		err = syncDir(filepath.Dir(v.HostPath))
+	}
+	if err == nil {
+		err = m.removeStaging(v)
+	}
+	if err != nil {
+		return Sum{}, fmt.Errorf("restore volume %q: %w", v.Name, err)
+	}
+	return sum, nil
+}
+
+// AwaitsRestore reports whether the volume was created for a restore that has not finished, or was
+// left incomplete by one. No task can open it in that state.
+func (m *Keeper) AwaitsRestore(id cluster.ID) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.volumes[id].Half
+}
+
+// stagingDir is where new content of the volume lies until it is whole, and whether the cluster made the volume's folder.
+func (m *Keeper) stagingDir(v cluster.Volume) (dir string, managed bool) {
+	own := filepath.Join(m.dir, v.ID.String())
+	if v.HostPath == filepath.Join(own, dataDirName) {
+		return filepath.Join(own, stagingDirName), true
+	}
+	return filepath.Join(v.HostPath, stagingDirName), false
+}
+
+// removeStaging removes what a restore left beside the volume's content.
+func (m *Keeper) removeStaging(v cluster.Volume) error {
+	staging, _ := m.stagingDir(v)
+	parent, err := os.OpenRoot(filepath.Dir(staging))
+	if err != nil {
+		return err
+	}
+	defer parent.Close()
+	if err := fstree.RemoveAllIn(parent, stagingDirName); err != nil {
+		return err
+	}
+	return m.updateMetadata(v.ID, func(r *volumeMeta) { r.Filling = false })
+}
+
+// replaceContents puts what is whole in place of what a registered folder has. The folder itself may be where a disk is mounted, so it stays. The record says
+// meanwhile that no task may have it.
+func (m *Keeper) replaceContents(r volumeMeta, root *os.Root, old []fs.DirEntry) error {
+	if err := m.setIncomplete(r, true); err != nil {
+		return err
+	}
+	for _, entry := range old {
+		if err := fstree.RemoveAllIn(root, entry.Name()); err != nil {
+			return err
+		}
+	}
+	staging := filepath.Join(r.Volume.HostPath, stagingDirName)
+	entries, err := os.ReadDir(staging)
+	if err != nil {
+		return err
+	}
+	for _, entry := range entries {
+		from := filepath.Join(stagingDirName, entry.Name())
+		if err := fstree.WithAccess(root, func() error { return root.Rename(from, entry.Name()) }, from); err != nil {
+			return err
+		}
+	}
+	if err := copyOwnerAndMode(staging, r.Volume.HostPath); err != nil {
+		return err
+	}
+	if err := syncDir(r.Volume.HostPath); err != nil {
+		return err
+	}
+	return m.setIncomplete(r, false)
+}
+
+// setIncomplete writes down whether the volume's content is only half there.
+func (m *Keeper) setIncomplete(r volumeMeta, incomplete bool) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	r.Half = incomplete
+	if err := r.write(filepath.Join(m.dir, r.Volume.ID.String())); err != nil {
+		return err
+	}
+	m.volumes[r.Volume.ID] = r
+	return nil
+}

@@ -1,0 +1,128 @@
+package volume
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// TestSnapshotUpdateMatchesVolume: it is like the volume each time that it is brought up to date.
+func TestSnapshotUpdateMatchesVolume(t *testing.T) {
+	m := openManager(t, tempDir(t))
+	v, err := m.Make(volumeRequest(1, "data"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	writeSampleTree(t, v.HostPath)
+	c, err := m.Copy(v)
+	if err != nil {
+		t.Fatal(err)
+	}
+	at := func(name string) string { return filepath.Join(v.HostPath, name) }
+	for _, change := range []func() error{
+		func() error { return nil },
+		func() error { return os.WriteFile(at("deep/er/rows"), []byte("ONE\ntwo\n"), 0o640) }, // as long as before
+		func() error { return os.Remove(at("same")) },
+		func() error { return errors.Join(os.Rename(at("deep"), at("moved")), os.Symlink("moved", at("deep"))) },
+		func() error { return os.RemoveAll(at("deep")) },
+		func() error { return os.WriteFile(at("deep"), []byte("a file now"), 0o600) },
+		func() error { return os.Rename(at("holes"), at("empty")) },
+		func() error { return os.Chmod(at("pipe"), 0o600) },
+	} {
+		if err := change(); err != nil {
+			t.Fatal(err)
+		}
+		if err := c.Update(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if got, want := describeTree(t, c.Folder()), describeTree(t, v.HostPath); got != want {
+			t.Fatalf("got\n%s\nwant\n%s", got, want)
+		}
+	}
+	if err := c.Close(); err != nil {
+		t.Error(err)
+	}
+	if left, _ := os.ReadDir(m.dir); len(left) != 1 {
+		t.Errorf("there is left %v", left)
+	}
+}
+
+// TestRestoreIsAtomic, into folders of either kind.
+func TestRestoreIsAtomic(t *testing.T) {
+	from := tempDir(t)
+	writeSampleTree(t, from)
+	var stream bytes.Buffer
+	if _, err := Write(t.Context(), &stream, from); err != nil {
+		t.Fatal(err)
+	}
+	m := openManager(t, tempDir(t))
+	for number, registered := range []string{"", tempDir(t)} {
+		request := volumeRequest(byte(number+1), "data"+registered)
+		request.HostPath = registered
+		v, err := m.Make(request)
+		if err != nil {
+			t.Fatal(err)
+		}
+		fill := func(length int, replace bool) error {
+			_, err := m.Fill(t.Context(), v.ID, bytes.NewReader(stream.Bytes()[:length]), replace)
+			return err
+		}
+		wantError(t, fill(stream.Len()-1, false), cluster.CodeInvalid, "it is truncated")
+		if left, _ := os.ReadDir(v.HostPath); len(left) > 0 {
+			t.Errorf("half a stream left %v", left)
+		}
+		if err := fill(stream.Len(), false); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.Remove(filepath.Join(v.HostPath, "same")); err != nil {
+			t.Fatal(err)
+		}
+		wantError(t, fill(stream.Len(), false), cluster.CodeRejected, "it is not empty")
+		if err := fill(stream.Len(), true); err != nil {
+			t.Fatal(err)
+		}
+		if got, want := describeTree(t, v.HostPath), describeTree(t, from); got != want {
+			t.Errorf("got\n%s\nwant\n%s", got, want)
+		}
+		if _, _, err := m.Find("default", v.Name); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+// failingReader does something when it is read, and then ends with an error.
+type failingReader func()
+
+func (f failingReader) Read([]byte) (int, error) {
+	f()
+	return 0, errors.New("killed")
+}
+
+// TestInterruptedRestoreIsCleanedUp when the agent starts again, unless it may be all that there is.
+func TestInterruptedRestoreIsCleanedUp(t *testing.T) {
+	for _, registered := range []string{"", t.TempDir()} {
+		m := openManager(t, t.TempDir())
+		request := volumeRequest(1, "data")
+		request.HostPath = registered
+		v, err := m.Make(request)
+		if err != nil {
+			t.Fatal(err)
+		}
+		staging, _ := m.stagingDir(v)
+		m.Fill(t.Context(), v.ID, failingReader(func() {
+			for _, incomplete := range []bool{true, false} {
+				if err := m.updateMetadata(v.ID, func(r *volumeMeta) { r.Half = incomplete }); err != nil {
+					t.Error(err)
+				}
+				openManager(t, m.dir)
+				if _, err := os.Stat(staging); (err == nil) != incomplete {
+					t.Errorf("in %q, half there %v: %v", registered, incomplete, err)
+				}
+			}
+		}), false)
+	}
+}

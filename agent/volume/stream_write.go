@@ -1,0 +1,433 @@
+package volume
+
+import (
+	"archive/tar"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"hash"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// The content of a volume as a stream is a tar, which any program for those can unpack: its extended headers hold the times, owners, attributes and
+// holes of files. It begins with a header for all, whose comment is greeting, and ends with one more block after the tar's own end:
+//
+//	cluster volume 1 ends: sha256 <of all bytes before this block> files <number>
+//
+// Without that block the stream was cut off, whatever it has.
+const (
+	streamMagic     = "cluster volume 1"
+	blockSize       = 512
+	paxXattrPrefix  = "SCHILY.xattr."
+	paxSparsePrefix = "GNU.sparse."
+)
+
+// chunkSize is how much is read at once.
+const chunkSize = 1 << 20
+
+// maxSparseMapSize is how many bytes may say where the data of a file with holes is: archive/tar reads no more.
+const maxSparseMapSize = 1 << 20
+
+// Sum says what a stream had.
+type Sum struct {
+	SHA256 string // in hex, of all but the last block
+	Files  int    // with folders and links
+	Bytes  int64  // of the whole stream
+}
+
+func (s Sum) String() string {
+	return fmt.Sprintf("%s ends: sha256 %s files %d\n", streamMagic, s.SHA256, s.Files)
+}
+
+// fileEntry is what the stream says of one file beside its content.
+type fileEntry struct {
+	path     string // below the volume, with slashes; "." is the volume's folder
+	kind     byte   // as tar has it
+	mode     int64
+	uid, gid int
+	size     int64
+	mtime    time.Time
+	target   string // of a link: for a hard one a path as above
+	xattrs   map[string]string
+
+	major, minor uint32 // of a device
+
+	id    inode
+	links uint64 // how many names it has
+	ctime int64  // when anything of it changed, in ns
+}
+
+// extent is a part of a file that has data. What is between two is a hole.
+type extent struct{ offset, length int64 }
+
+// streamWriter writes a stream.
+type streamWriter struct {
+	to           io.Writer
+	hash         hash.Hash
+	bytesWritten int64
+	files        int
+	linked       map[inode]string // the first path of files with several
+	buffer       []byte
+	maxSparseMap int // how long a list of them may be
+
+	rewritten    map[inode]bool  // files with several names of which one was written anew
+	sentDirs     map[string]bool // folders
+	padTruncated bool            // a file that becomes shorter while it is read is no error, as it is read again
+}
+
+// inode is what two names of the same file have in common.
+type inode struct{ device, number uint64 }
+
+// Write writes the content of a folder as a stream. Nobody may write to the folder meanwhile: a file that turns out shorter than it was ends the stream
+// with an error. Sockets are left out, as they mean nothing elsewhere; devices are refused.
+func Write(ctx context.Context, to io.Writer, dir string) (Sum, error) {
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return Sum{}, fmt.Errorf("read volume: %w", err)
+	}
+	defer root.Close()
+	w := newStreamWriter(to)
+	if err := w.writeMagic(); err != nil {
+		return Sum{}, err
+	}
+	err = walk(root, ".", func(name string, err error) error {
+		if err == nil {
+			err = context.Cause(ctx)
+		}
+		if err == nil {
+			err = w.writeEntry(root, name)
+		}
+		return err
+	})
+	if err != nil {
+		return Sum{}, fmt.Errorf("read volume: %w", err)
+	}
+	return w.writeTrailer()
+}
+
+// walk visits a folder and all that is in it, in the order of names; a folder that cannot be read it visits again, with the error. Unlike an fs.FS it takes
+// names that are no UTF-8, as old programs wrote them.
+func walk(root *os.Root, dir string, visit func(name string, err error) error) error {
+	if err := visit(dir, nil); err != nil {
+		return err
+	}
+	entries, err := readDirSorted(root, dir)
+	if err != nil {
+		return visit(dir, err)
+	}
+	for _, entry := range entries {
+		name := path.Join(dir, entry.Name())
+		if entry.IsDir() {
+			err = walk(root, name, visit)
+		} else {
+			err = visit(name, nil)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// readDirSorted is what is in a folder, in the order of names.
+func readDirSorted(root *os.Root, name string) ([]fs.DirEntry, error) {
+	dir, err := root.OpenFile(name, os.O_RDONLY|nonBlocking, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer dir.Close()
+	entries, err := dir.ReadDir(-1)
+	slices.SortFunc(entries, func(a, b fs.DirEntry) int { return strings.Compare(a.Name(), b.Name()) })
+	return entries, err
+}
+
+func newStreamWriter(to io.Writer) *streamWriter {
+	return &streamWriter{to: to, hash: sha256.New(), linked: map[inode]string{}, buffer: make([]byte, chunkSize), maxSparseMap: maxSparseMapSize}
+}
+
+func (w *streamWriter) writeMagic() error {
+	return w.writePAXHeader(tar.TypeXGlobalHeader, map[string]string{"comment": streamMagic})
+}
+
+func (w *streamWriter) writeTrailer() (Sum, error) {
+	if err := w.write(make([]byte, 2*blockSize)); err != nil {
+		return Sum{}, err
+	}
+	sum := Sum{SHA256: hex.EncodeToString(w.hash.Sum(nil)), Files: w.files, Bytes: w.bytesWritten + blockSize}
+	last := make([]byte, blockSize)
+	copy(last, sum.String())
+	return sum, w.write(last)
+}
+
+func (w *streamWriter) write(p []byte) error {
+	w.hash.Write(p)
+	n, err := w.to.Write(p)
+	w.bytesWritten += int64(n)
+	return err
+}
+
+// pad fills up the block.
+func (w *streamWriter) pad() error {
+	if over := w.bytesWritten % blockSize; over > 0 {
+		return w.write(make([]byte, blockSize-over))
+	}
+	return nil
+}
+
+// writeEntry writes one file with its content.
+func (w *streamWriter) writeEntry(root *os.Root, name string) error {
+	f, from, err := openEntry(root, name)
+	if err == nil {
+		err = f.checkPortable()
+	}
+	if err != nil || f.kind == 0 {
+		return err
+	}
+	if from != nil {
+		defer from.Close()
+	}
+	w.files++
+	if first, known := w.linked[f.id]; known && f.links > 1 && f.kind != tar.TypeDir {
+		f.kind, f.target = tar.TypeLink, first
+		return w.writeHeader(f, nil)
+	}
+	if f.links > 1 {
+		w.linked[f.id] = name
+	}
+	if f.kind != tar.TypeReg {
+		return w.writeHeader(f, nil)
+	}
+	return w.writeContent(f, from)
+}
+
+// checkPortable refuses what another machine has no use for.
+func (f *fileEntry) checkPortable() error {
+	if f.kind == tar.TypeChar || f.kind == tar.TypeBlock {
+		return cluster.Errorf(cluster.CodeRejected, "%s is a device file, which is specific to its host: remove it from the volume", f.path)
+	}
+	return nil
+}
+
+// openEntry finds out what is to be said of a file. One with content, or a folder, it opens. The kind of what is left out is 0.
+func openEntry(root *os.Root, name string) (f *fileEntry, from *os.File, err error) {
+	info, err := root.Lstat(name)
+	if err != nil {
+		return nil, nil, err
+	}
+	f = &fileEntry{path: name, mode: int64(info.Mode().Perm()), mtime: info.ModTime()}
+	for bit, is := range map[int64]fs.FileMode{0o4000: fs.ModeSetuid, 0o2000: fs.ModeSetgid, 0o1000: fs.ModeSticky} {
+		if info.Mode()&is != 0 {
+			f.mode |= bit
+		}
+	}
+	f.setStat(info)
+	switch info.Mode().Type() {
+	case 0:
+		f.kind, f.size = tar.TypeReg, info.Size()
+	case fs.ModeDir:
+		f.kind = tar.TypeDir
+	case fs.ModeNamedPipe:
+		f.kind = tar.TypeFifo
+		return f, nil, nil
+	case fs.ModeSymlink:
+		f.kind = tar.TypeSymlink
+		f.target, err = root.Readlink(name)
+		return f, nil, err
+	case fs.ModeSocket:
+		return f, nil, nil
+	case fs.ModeDevice:
+		f.kind = tar.TypeBlock
+		return f, nil, nil
+	case fs.ModeDevice | fs.ModeCharDevice:
+		f.kind = tar.TypeChar
+		return f, nil, nil
+	default:
+		return nil, nil, cluster.Errorf(cluster.CodeRejected, "%s has an unsupported file type: remove it from the volume", name)
+	}
+	if from, err = root.OpenFile(name, os.O_RDONLY|nonBlocking, 0); err != nil {
+		return nil, nil, err
+	}
+	now, err := from.Stat()
+	if err == nil && !os.SameFile(now, info) {
+		err = fmt.Errorf("%s changed while it was being read", name)
+	}
+	if err == nil {
+		f.xattrs, err = readXattrs(from)
+	}
+	if err != nil {
+		from.Close()
+		return nil, nil, fmt.Errorf("read %s: %w", name, err)
+	}
+	return f, from, nil
+}
+
+// writeContent writes a regular file: only what has data, if there are holes.
+func (w *streamWriter) writeContent(f *fileEntry, from *os.File) error {
+	extents, err := dataExtents(from, f.size)
+	if err != nil {
+		return fmt.Errorf("read %s: %w", f.path, err)
+	}
+	extents = w.coalesceExtents(extents, f.size)
+	if err := w.writeHeader(f, extents); err != nil {
+		return err
+	}
+	for _, s := range extents {
+		if _, err := from.Seek(s.offset, io.SeekStart); err != nil {
+			return err
+		}
+		for left := s.length; left > 0; {
+			n, err := from.Read(w.buffer[:min(left, chunkSize)])
+			if n > 0 {
+				if err := w.write(w.buffer[:n]); err != nil {
+					return err
+				}
+			}
+			if left -= int64(n); errors.Is(err, io.EOF) && left > 0 && w.padTruncated {
+				if err := w.writeZeros(left); err != nil {
+					return err
+				}
+				break
+			} else if errors.Is(err, io.EOF) && left > 0 {
+				return fmt.Errorf("%s changed while it was being read", f.path)
+			} else if err != nil && left > 0 {
+				return fmt.Errorf("read %s: %w", f.path, err)
+			}
+		}
+	}
+	return w.pad()
+}
+
+// writeHeader writes what is said of a file before its content.
+func (w *streamWriter) writeHeader(f *fileEntry, extents []extent) error {
+	name := f.path
+	if f.kind == tar.TypeDir {
+		name += "/"
+	}
+	records := map[string]string{"path": name, "uid": strconv.Itoa(f.uid), "gid": strconv.Itoa(f.gid), "mtime": formatPAXTime(f.mtime)}
+	if f.target != "" {
+		records["linkpath"] = f.target
+	}
+	for name, value := range f.xattrs {
+		records[paxXattrPrefix+name] = value
+	}
+	size, sparseMap := f.size, ""
+	if holes := len(extents) != 1 || extents[0].length != f.size; f.kind == tar.TypeReg && f.size > 0 && holes {
+		sparseMap = encodeSparseMap(extents, f.size)
+		size = int64(len(sparseMap))
+		for _, s := range extents {
+			size += s.length
+		}
+		records["path"] = path.Join(path.Dir(name), "GNUSparseFile.0", path.Base(name)) // as programs see it that know no holes
+		records[paxSparsePrefix+"major"], records[paxSparsePrefix+"minor"] = "1", "0"
+		records[paxSparsePrefix+"name"], records[paxSparsePrefix+"realsize"] = name, strconv.FormatInt(f.size, 10)
+	}
+	records["size"] = strconv.FormatInt(size, 10)
+	if err := w.writePAXHeader(tar.TypeXHeader, records); err != nil {
+		return err
+	}
+	if err := w.writeUstarHeader(f.kind, path.Base(name), size, f.mode, f.uid, f.gid, f.mtime); err != nil {
+		return err
+	}
+	return w.write([]byte(sparseMap))
+}
+
+// coalesceExtents takes short holes for data where there are so many that nobody would read the list of them.
+func (w *streamWriter) coalesceExtents(extents []extent, size int64) []extent {
+	for gap := int64(4 << 10); len(encodeSparseMap(extents, size)) > w.maxSparseMap; gap *= 2 {
+		joined := extents[:1]
+		for _, s := range extents[1:] {
+			if last := &joined[len(joined)-1]; s.offset-last.offset-last.length <= gap {
+				last.length = s.offset + s.length - last.offset
+			} else {
+				joined = append(joined, s)
+			}
+		}
+		extents = joined
+	}
+	return extents
+}
+
+// encodeSparseMap says where the data of a file with holes is, in whole blocks.
+func encodeSparseMap(extents []extent, size int64) string {
+	if n := len(extents); n == 0 || extents[n-1].offset+extents[n-1].length < size { // or some programs would forget the last hole
+		extents = append(slices.Clip(extents), extent{size, 0})
+	}
+	var text strings.Builder
+	fmt.Fprintf(&text, "%d\n", len(extents))
+	for _, s := range extents {
+		fmt.Fprintf(&text, "%d\n%d\n", s.offset, s.length)
+	}
+	if over := text.Len() % blockSize; over > 0 {
+		text.WriteString(strings.Repeat("\x00", blockSize-over))
+	}
+	return text.String()
+}
+
+func formatPAXTime(at time.Time) string {
+	whole, part := at.Unix(), at.Nanosecond()
+	if whole < 0 && part > 0 { // the fraction counts away from zero
+		return fmt.Sprintf("-%d.%09d", -whole-1, 1e9-part)
+	}
+	return fmt.Sprintf("%d.%09d", whole, part)
+}
+
+// writePAXHeader writes a header that tells more of the file that follows, or of all.
+func (w *streamWriter) writePAXHeader(kind byte, records map[string]string) error {
+	var text strings.Builder
+	for _, key := range slices.Sorted(maps.Keys(records)) {
+		line := " " + key + "=" + records[key] + "\n"
+		length := len(line) // with its own digits
+		for length != len(line)+len(strconv.Itoa(length)) {
+			length = len(line) + len(strconv.Itoa(length))
+		}
+		text.WriteString(strconv.Itoa(length) + line)
+	}
+	if err := w.writeUstarHeader(kind, "more", int64(text.Len()), 0o644, 0, 0, time.Time{}); err != nil {
+		return err
+	}
+	if err := w.write([]byte(text.String())); err != nil {
+		return err
+	}
+	return w.pad()
+}
+
+// writeUstarHeader writes the header that the oldest programs know. What does not fit stands in the extended one before it.
+func (w *streamWriter) writeUstarHeader(kind byte, name string, size, mode int64, uid, gid int, changed time.Time) error {
+	head := make([]byte, blockSize)
+	number := func(at, digits int, value int64) {
+		if text := fmt.Sprintf("%0*o", digits, max(value, 0)); len(text) == digits {
+			copy(head[at:], text)
+		} else {
+			copy(head[at:], strings.Repeat("0", digits))
+		}
+	}
+	copy(head[:100], name)
+	number(100, 7, mode)
+	number(108, 7, int64(uid))
+	number(116, 7, int64(gid))
+	number(124, 11, size)
+	number(136, 11, changed.Unix())
+	copy(head[148:], "        ") // as the sum is counted
+	head[156] = cmp.Or(kind, tar.TypeReg)
+	copy(head[257:], "ustar\x0000")
+	sum := int64(0)
+	for _, b := range head {
+		sum += int64(b)
+	}
+	number(148, 6, sum)
+	head[154] = 0
+	return w.write(head)
+}
