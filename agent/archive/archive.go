@@ -1,8 +1,9 @@
-// Package archive keeps backups of volumes in a folder or in a bucket. Each is there whole, and was read back, or it is not there,
-// but for the exception at Save.
+// Package archive stores volume backups in a directory or an S3 bucket. A backup is either complete
+// and verified or absent, with one exception described at [Archive.Save].
 //
-// A backup is what volume.Write writes, compressed by zstd where its name ends with .zst. One that belongs to a row of backups is called by its
-// volume and the time, so that the place itself says which there are.
+// A backup is the output of volume.Write, compressed with zstd if its name ends in .zst. Scheduled
+// backups are named after their volume and time, so that listing the destination is enough to find
+// them.
 package archive
 
 import (
@@ -26,42 +27,44 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Archive is a place for backups. It may be used concurrently.
+// Archive is a backup destination. It is safe for concurrent use.
 type Archive struct {
 	store    backupStore
-	location string // as people write it, without what follows a slash at its end
+	location string // as the user wrote it, without a trailing slash
 }
 
-// backupStore is a folder or a bucket.
+// backupStore is a directory or a bucket.
 type backupStore interface {
-	// create begins a file that is seen when its finish is called, and never if its drop is.
+	// create starts a file, which becomes permanent on commit and is removed by discard.
 	create(ctx context.Context, name string) (pendingFile, error)
-	// open reads a file that is there; CodeNotFound if it is not.
+	// open opens a file for reading. The error has CodeNotFound if it does not exist.
 	open(ctx context.Context, name string) (io.ReadCloser, error)
-	// list are those of all files, but for what is in folders below.
+	// list returns the names of all files, excluding subdirectories.
 	list(ctx context.Context) ([]string, error)
-	// remove removes a file. One that is not there is no error.
+	// remove deletes a file. A missing file is not an error.
 	remove(ctx context.Context, name string) error
 	close()
 }
 
 type pendingFile interface {
 	io.Writer
-	// flush has the file be where read finds it. It may be seen from then on.
+	// flush makes the data available to readBack. The file may be visible from then on.
 	flush() error
-	// readBack reads what was written.
+	// readBack opens the written data for verification.
 	readBack() (io.ReadCloser, error)
-	// commit gives the file its name.
+	// commit gives the file its final name.
 	commit() error
-	// discard removes the file, unless it is finished. One that may have taken the place of another and may be good is left there.
+	// discard removes the file unless it is committed. If the file may have replaced another one
+	// and is not known to be damaged, discard keeps it and returns true.
 	discard(damaged bool) (left bool)
 }
 
-// s3Scheme begins addresses of buckets.
+// s3Scheme is the prefix of bucket locations.
 const s3Scheme = "s3://"
 
-// Open opens a place: the path of a folder, or s3://BUCKET/FOLDER. Of a bucket, setting says what the environment says to all programs that speak to S3:
-// AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN, AWS_REGION and AWS_ENDPOINT_URL. Nothing is asked yet.
+// Open opens a destination: a directory path or s3://BUCKET/PREFIX. For a bucket, setting looks up
+// the standard S3 environment variables: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY,
+// AWS_SESSION_TOKEN, AWS_REGION and AWS_ENDPOINT_URL. Open makes no requests.
 func Open(location string, setting func(string) string) (*Archive, error) {
 	address, ok := strings.CutPrefix(location, s3Scheme)
 	if !ok {
@@ -87,10 +90,10 @@ func Open(location string, setting func(string) string) (*Archive, error) {
 	return &Archive{store: &s3Store{b, prefix}, location: strings.TrimRight(location, "/")}, nil
 }
 
-// Split parts the address of one file into that of its place and the name.
+// Split splits a file's location into the destination and the file name.
 func Split(location string) (dir, name string) {
 	if address, ok := strings.CutPrefix(location, s3Scheme); ok {
-		if dir, name = path.Split(address); dir == "" { // a bucket alone
+		if dir, name = path.Split(address); dir == "" { // only a bucket name
 			return location, ""
 		}
 		return s3Scheme + dir, name
@@ -102,10 +105,10 @@ func Split(location string) (dir, name string) {
 	return dir, name
 }
 
-// Close ends connections.
+// Close closes idle connections.
 func (a *Archive) Close() { a.store.close() }
 
-// In is the address of a file of that name.
+// In returns the full location of the named file.
 func (a *Archive) In(name string) string {
 	if a.location == "." {
 		return name
@@ -113,8 +116,10 @@ func (a *Archive) In(name string) string {
 	return a.location + "/" + name
 }
 
-// Save has write write a backup, and reads it back. With an error there is none of that name, or still the one of before. Only where a bucket may
-// have had one and the new one cannot be read that is there, and the error says so.
+// Save stores the backup that write produces, and verifies it by reading it back. After an error,
+// the name is absent or still refers to the previous backup. The exception is a bucket in which the
+// upload may have replaced a backup and cannot be read back: the unverified backup stays, and the
+// error says so.
 func (a *Archive) Save(ctx context.Context, name string, write func(io.Writer) error) (sum volume.Sum, err error) {
 	defer func() {
 		if err != nil {
@@ -136,7 +141,7 @@ func (a *Archive) Save(ctx context.Context, name string, write func(io.Writer) e
 		return sum, err
 	}
 	if err := write(compressed); err != nil {
-		compressed.Close() // which fails for the same reason
+		compressed.Close() // fails for the same reason
 		return sum, err
 	}
 	if err := compressed.Close(); err != nil {
@@ -157,7 +162,7 @@ func (a *Archive) Save(ctx context.Context, name string, write func(io.Writer) e
 	return sum, to.commit()
 }
 
-// trackingReader is what a backup is read from. It knows whether that could not be read, which looks like damage later on.
+// trackingReader records whether a read failed, to distinguish I/O errors from a corrupt backup.
 type trackingReader struct {
 	io.ReadCloser
 	failed bool
@@ -169,7 +174,7 @@ func (r *trackingReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// verify reads a backup to its end.
+// verify reads a whole backup and checks its checksum.
 func verify(ctx context.Context, from io.ReadCloser) (volume.Sum, error) {
 	plain, err := decompress(from)
 	if err != nil {
@@ -179,7 +184,8 @@ func verify(ctx context.Context, from io.ReadCloser) (volume.Sum, error) {
 	return volume.Verify(ctx, plain)
 }
 
-// Read reads a backup as volume.Read wants it; CodeNotFound if there is none. The caller closes it.
+// Read opens a backup as a decompressed stream for volume.Read. The error has CodeNotFound if it
+// does not exist. The caller must close the result.
 func (a *Archive) Read(ctx context.Context, name string) (io.ReadCloser, error) {
 	from, err := a.store.open(ctx, name)
 	if err == nil {
@@ -191,7 +197,7 @@ func (a *Archive) Read(ctx context.Context, name string) (io.ReadCloser, error) 
 	return from, nil
 }
 
-// Remove removes a backup.
+// Remove deletes a backup.
 func (a *Archive) Remove(ctx context.Context, name string) error {
 	if err := a.store.remove(ctx, name); err != nil {
 		return fmt.Errorf("remove backup %s: %w", a.In(name), err)
@@ -199,11 +205,11 @@ func (a *Archive) Remove(ctx context.Context, name string) error {
 	return nil
 }
 
-// Backup is one of a row.
+// Backup describes a backup that is named by NameFor.
 type Backup struct {
-	Name   string // of its file
-	Volume string // what the volume was called
-	ID     string // how the volume's ID begins
+	Name   string // the file name
+	Volume string // the volume's name at the time of the backup
+	ID     string // the volume's short ID
 	At     time.Time
 }
 
@@ -214,12 +220,12 @@ const (
 
 var backupNamePattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(.+)-([0-9a-f]{8})-(\d{8}-\d{6})\.tar\.zst$`) })
 
-// NameFor is what a backup of the volume is called that belongs to a row.
+// NameFor returns the file name for a scheduled backup of the volume.
 func NameFor(v *cluster.Volume, at time.Time) string {
 	return v.Name + "-" + v.ID.Short() + "-" + at.UTC().Format(timeLayout) + backupSuffix
 }
 
-// Row are the backups that are called as NameFor says, the oldest first.
+// Row lists the backups that are named by NameFor and for which keep returns true, oldest first.
 func (a *Archive) Row(ctx context.Context, keep func(Backup) bool) (backups []Backup, err error) {
 	names, err := a.store.list(ctx)
 	if err != nil {
@@ -237,7 +243,7 @@ func (a *Archive) Row(ctx context.Context, keep func(Backup) bool) (backups []Ba
 	return backups, nil
 }
 
-// compress compresses what is written, if the name says so.
+// compress returns a writer that compresses with zstd if name ends in .zst.
 func compress(to io.Writer, name string) (io.WriteCloser, error) {
 	if strings.HasSuffix(name, ".zst") {
 		return zstd.NewWriter(to, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1))
@@ -249,11 +255,12 @@ type nopWriteCloser struct{ io.Writer }
 
 func (nopWriteCloser) Close() error { return nil }
 
-// Decompress reads a backup from a stream as volume.Read wants it. It detects zstd compression by
-// its magic bytes. Closing the result does not close from.
+// Decompress reads a backup from a stream for volume.Read. It detects zstd compression by its magic
+// bytes. Closing the result does not close from.
 func Decompress(from io.Reader) (io.ReadCloser, error) { return decompress(io.NopCloser(from)) }
 
-// decompress reads what pack wrote, whatever it is called now. It closes from with what it returns, or with its error.
+// decompress reverses compress, and detects the format from the content. Closing the result closes
+// from, and so does an error.
 func decompress(from io.ReadCloser) (io.ReadCloser, error) {
 	buffered := bufio.NewReaderSize(from, 1<<20)
 	magic, err := buffered.Peek(4)
@@ -273,7 +280,7 @@ func decompress(from io.ReadCloser) (io.ReadCloser, error) {
 	}}, nil
 }
 
-// zstdErrorReader says of a compressed file that it is damaged where it is.
+// zstdErrorReader reports zstd errors as a truncated or corrupt backup.
 type zstdErrorReader struct{ io.Reader }
 
 func (r zstdErrorReader) Read(p []byte) (int, error) {
@@ -296,7 +303,8 @@ type readCloser struct {
 
 func (r readCloser) Close() error { return r.close() }
 
-// Settings reads a file of lines NAME=VALUE into what Open wants; what it does not have, otherwise says.
+// Settings reads a file of NAME=VALUE lines and returns a lookup function for Open. Names that are
+// not in the file are passed to fallback.
 func Settings(file string, fallback func(string) string) (func(string) string, error) {
 	if file == "" {
 		return fallback, nil
@@ -320,7 +328,7 @@ func Settings(file string, fallback func(string) string) (func(string) string, e
 	}, nil
 }
 
-// s3Store is a folder of a bucket.
+// s3Store stores backups under a prefix in a bucket.
 type s3Store struct {
 	bucket *bucket.Bucket
 	prefix string
@@ -333,7 +341,7 @@ type s3File struct {
 	name       string
 	done       bool
 	visible    bool
-	overwrites bool // it replaces one of the name, as far as that can be found out
+	overwrites bool // an object with this name may have existed
 }
 
 func (s *s3Store) create(ctx context.Context, name string) (pendingFile, error) {
@@ -366,7 +374,7 @@ func (f *s3File) discard(damaged bool) (left bool) {
 	case f.visible:
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(f.ctx), time.Minute)
 		defer cancel()
-		_ = f.store.remove(ctx, f.name) // why it is to go is what the caller hears
+		_ = f.store.remove(ctx, f.name) // the caller reports the original error
 	default:
 		f.Abort()
 	}

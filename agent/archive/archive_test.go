@@ -18,7 +18,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// testArchives are an archive of each kind, and what is in it.
+// testArchives returns an archive of each kind, with direct access to its files.
 func testArchives(t *testing.T) map[string]struct {
 	archive *Archive
 	put     func(name string, text []byte)
@@ -117,7 +117,7 @@ func TestSaveIsAtomic(t *testing.T) {
 	}
 }
 
-// TestInterruptedSaveKeepsBackup: in a bucket a backup has the place of the last one before it was read back.
+// In a bucket, a backup replaces the previous one before it is verified.
 func TestInterruptedSaveKeepsBackup(t *testing.T) {
 	s := buckettest.New(t)
 	a, err := Open("s3://"+buckettest.Bucket, s.Setting)
@@ -138,7 +138,7 @@ func TestInterruptedSaveKeepsBackup(t *testing.T) {
 				cancel()
 				return http.StatusServiceUnavailable
 			}
-			if name == "unlisted.tar" && r.Method == http.MethodGet { // so S3 says that there is none to who may not list
+			if name == "unlisted.tar" && r.Method == http.MethodGet { // S3 reports a missing object this way to callers that may not list the bucket
 				return http.StatusForbidden
 			}
 			return 0
@@ -207,7 +207,7 @@ func TestBackupsAreListedOldestFirst(t *testing.T) {
 	}
 }
 
-// TestMissingDirectoryIsNotCreated is not made, as its disk may be missing, and both ways to find that out say what to do.
+// The directory's disk may be unmounted. Both listing and saving must report a remedy.
 func TestMissingDirectoryIsNotCreated(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "missing")
 	at, err := Open(dir, nil)

@@ -1,3 +1,5 @@
+// This file stores backups in a local or mounted directory.
+
 package archive
 
 import (
@@ -15,19 +17,19 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// dirStore is the path of one.
+// dirStore is the path of a backup directory.
 type dirStore string
 
 const (
-	// Files that are being written are called so, with a dot before.
+	// partialSuffix ends the names of files that are being written. They also start with a dot.
 	partialSuffix = ".cluster-part"
-	// partialFileTTL is how long after the last write to one nobody writes to it any more.
+	// partialFileTTL is the time after the last write at which a partial file counts as abandoned.
 	partialFileTTL = 24 * time.Hour
 )
 
 type dirFile struct {
 	*os.File
-	path string // where it is to be
+	path string // the final path
 	done bool
 }
 
@@ -40,7 +42,8 @@ func (d dirStore) create(_ context.Context, name string) (pendingFile, error) {
 	return &dirFile{File: to, path: filepath.Join(string(d), name)}, nil
 }
 
-// explainMissing says what to do if the error is that the folder is not there. Nobody makes it: backups would fill the disk below one that is not mounted.
+// explainMissing adds a remedy if err means that the directory does not exist. The directory is
+// never created, because backups would then fill the disk under an unmounted mount point.
 func (d dirStore) explainMissing(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return cluster.Errorf(cluster.CodeNotFound, "directory %s does not exist: create it, or mount its disk", d)
@@ -48,9 +51,9 @@ func (d dirStore) explainMissing(err error) error {
 	return err
 }
 
-// removeStalePartials removes what was left by a program that was killed.
+// removeStalePartials removes partial files left by a process that was killed.
 func (d dirStore) removeStalePartials() {
-	entries, _ := os.ReadDir(string(d)) // whoever writes there says what is wrong
+	entries, _ := os.ReadDir(string(d)) // creating the backup reports any error
 	for _, entry := range entries {
 		if info, err := entry.Info(); err == nil && strings.HasPrefix(entry.Name(), ".") && strings.HasSuffix(entry.Name(), partialSuffix) && time.Since(info.ModTime()) > partialFileTTL {
 			_ = os.Remove(filepath.Join(string(d), entry.Name()))
@@ -58,7 +61,7 @@ func (d dirStore) removeStalePartials() {
 	}
 }
 
-// Write says how far it came when the disk is full.
+// Write writes to the file. If the disk is full, the error includes the size written.
 func (f *dirFile) Write(p []byte) (int, error) {
 	n, err := f.File.Write(p)
 	return n, f.explainFull(err)
@@ -92,7 +95,7 @@ func (f *dirFile) commit() error {
 		return err
 	}
 	defer dir.Close()
-	if err := dir.Sync(); err != nil && !errors.Is(err, syscall.EINVAL) && !errors.Is(err, syscall.ENOTSUP) { // which some disks of networks say
+	if err := dir.Sync(); err != nil && !errors.Is(err, syscall.EINVAL) && !errors.Is(err, syscall.ENOTSUP) { // some network file systems cannot sync directories
 		return err
 	}
 	return nil
@@ -101,7 +104,7 @@ func (f *dirFile) commit() error {
 func (f *dirFile) discard(bool) (left bool) {
 	if !f.done {
 		f.Close()
-		_ = os.Remove(f.Name()) // tidy does, in time
+		_ = os.Remove(f.Name()) // otherwise removeStalePartials removes it later
 	}
 	return false
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// fullDirStore is a folder in which files are begun, and the kernel has no room for what is written to them.
+// fullDirStore is a directory in which files can be created, but every write fails with ENOSPC.
 type fullDirStore struct{ dirStore }
 
 func (f fullDirStore) create(ctx context.Context, name string) (pendingFile, error) {
@@ -31,7 +31,7 @@ func (f fullDirStore) create(ctx context.Context, name string) (pendingFile, err
 	return to, nil
 }
 
-// TestFullDiskKeepsPreviousBackup says so, keeps the backup of before and has nothing left of the new one.
+// The error explains the cause, and no partial file remains.
 func TestFullDiskKeepsPreviousBackup(t *testing.T) {
 	if _, err := os.Stat("/dev/full"); err != nil {
 		t.Skip(err)

@@ -1,3 +1,6 @@
+// This file blocks downloads from loopback, link-local and cloud metadata addresses, to prevent
+// server-side request forgery (SSRF).
+
 package artifact
 
 import (
@@ -6,7 +9,7 @@ import (
 	"net/netip"
 )
 
-// blockedNetworks are the networks that no artifact comes from, with what is there.
+// blockedNetworks lists the networks that artifacts must not come from, with a description of each.
 var blockedNetworks = []struct {
 	network netip.Prefix
 	what    string
@@ -21,7 +24,8 @@ var blockedNetworks = []struct {
 	{netip.MustParsePrefix("fe80::/10"), "a link-local address, used by cloud metadata services"},
 	{netip.MustParsePrefix("ff00::/8"), "multicast"},
 
-	// Where clouds answer about the machine, and give its keys, at addresses that look like any other.
+	// Cloud metadata services, which hand out the host's credentials, at ordinary-looking
+	// addresses.
 	{netip.MustParsePrefix("100.100.100.200/32"), "a cloud metadata service"},
 	{netip.MustParsePrefix("168.63.129.16/32"), "a cloud metadata service"},
 	{netip.MustParsePrefix("192.0.0.192/32"), "a cloud metadata service"},
@@ -30,11 +34,11 @@ var blockedNetworks = []struct {
 	{netip.MustParsePrefix("fd20:ce::254/128"), "a cloud metadata service"},
 }
 
-// ipv4Embeddings are the IPv6 networks whose addresses lead to an IPv4 address that is written in them, from this byte on.
+// ipv4Embeddings lists the IPv6 networks that embed an IPv4 address, with its byte offset.
 var ipv4Embeddings = []struct {
 	network netip.Prefix
 	at      int
-	flipped bool // each bit of it
+	flipped bool // the address's bits are inverted
 }{
 	{netip.MustParsePrefix("::/96"), 12, false},
 	{netip.MustParsePrefix("::ffff:0:0:0/96"), 12, false},
@@ -44,8 +48,9 @@ var ipv4Embeddings = []struct {
 	{netip.MustParsePrefix("2001::/32"), 12, true},
 }
 
-// Reachable refuses the addresses that no artifact comes from: this machine's own services, what the local link and the cloud tell the
-// machine alone, and what is no address of one server, in whatever form it is written. It only looks at the address.
+// Reachable returns an error for an address that artifacts must not come from: loopback,
+// link-local, cloud metadata and non-unicast addresses, including their IPv6-embedded forms. It
+// only inspects the address and makes no connection.
 func Reachable(a netip.Addr) error {
 	if !a.IsValid() {
 		return fmt.Errorf("it is not an IP address")

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// TestReachable looks at values alone: nothing here is ever asked.
+// TestReachable only inspects addresses. It makes no connections.
 func TestReachable(t *testing.T) {
 	for text, want := range map[string]bool{
 		"93.184.215.14": true, "10.0.0.7": true, "172.16.3.4": true, "192.168.1.20": true, "100.64.0.1": true,

@@ -1,3 +1,5 @@
+// This file parses and verifies artifact checksums.
+
 package artifact
 
 import (
@@ -17,7 +19,7 @@ import (
 	"strings"
 )
 
-// checksumTypes are the kinds of checksums with their lengths in bytes.
+// checksumTypes lists the supported hash algorithms with their sizes in bytes.
 var checksumTypes = []struct {
 	kind  string
 	bytes int
@@ -29,14 +31,14 @@ var checksumTypes = []struct {
 	{"sha512", sha512.Size, sha512.New},
 }
 
-// checksum is what a file's bytes are to come to. The zero value is content with any.
+// checksum is the expected hash of a file. The zero value accepts any content.
 type checksum struct {
 	kind    string
 	want    []byte
 	newHash func() hash.Hash
 }
 
-// parseChecksum reads "sha256:…", or digits whose number tells the kind.
+// parseChecksum parses "sha256:…", or bare hex digits whose length implies the algorithm.
 func parseChecksum(text string) (checksum, error) {
 	kind, digits, named := strings.Cut(strings.TrimSpace(text), ":")
 	if !named {
@@ -51,7 +53,7 @@ func parseChecksum(text string) (checksum, error) {
 	return checksum{}, fmt.Errorf(`%.200q is not a valid checksum: expected "sha256:" and 64 hexadecimal digits; md5, sha1, sha512 and file:https://… are also supported`, text)
 }
 
-// verify reads the whole file and compares.
+// verify hashes the whole file and compares the result.
 func (c checksum) verify(ctx context.Context, file io.ReadSeeker) error {
 	if c.newHash == nil {
 		return nil
@@ -69,13 +71,13 @@ func (c checksum) verify(ctx context.Context, file io.ReadSeeker) error {
 	return nil
 }
 
-// ctxReader is a reader that ends with its context.
+// ctxReader is a reader that fails once its context is done.
 type ctxReader struct {
 	ctx context.Context
 	io.Reader
 }
 
-// Read reads as long as the context lasts.
+// Read returns the context's error, or reads from the underlying reader.
 func (r ctxReader) Read(to []byte) (int, error) {
 	if err := r.ctx.Err(); err != nil {
 		return 0, err
@@ -83,10 +85,11 @@ func (r ctxReader) Read(to []byte) (int, error) {
 	return r.Reader.Read(to)
 }
 
-// maxChecksumFileSize is the size of a file of checksums.
+// maxChecksumFileSize limits the size of a checksum file, in bytes.
 const maxChecksumFileSize = 4 << 20
 
-// resolveChecksum is the checksum that the source asks for, which may be in a file beside it.
+// resolveChecksum returns the source's expected checksum. It downloads the checksum file if the
+// source names one.
 func (g *httpGetter) resolveChecksum(ctx context.Context, s source) (checksum, error) {
 	if s.checksum == "" {
 		return checksum{}, nil
@@ -105,23 +108,24 @@ func (g *httpGetter) resolveChecksum(ctx context.Context, s source) (checksum, e
 	}
 	headers := s.headers
 	if u.Host != s.url.Host || u.Scheme != s.url.Scheme {
-		headers = nil // they are for the one server
+		headers = nil // do not send the headers to another server
 	}
 	var text bytes.Buffer
 	if err := g.get(ctx, u, headers, &text, maxChecksumFileSize, func(int64, int64) {}); err != nil {
 		return checksum{}, fmt.Errorf("checksum file: %w", err)
 	}
 	sum, err := findChecksum(text.String(), path.Base(s.url.Path))
-	if err != nil && s.name != path.Base(s.url.Path) { // it is called otherwise here
+	if err != nil && s.name != path.Base(s.url.Path) { // also try the name from the filename option
 		return findChecksum(text.String(), s.name)
 	}
 	return sum, err
 }
 
-// bsdChecksumLine is a line like "SHA256 (name) = 0123…".
+// bsdChecksumLine matches a line such as "SHA256 (name) = 0123…".
 var bsdChecksumLine = lazyRegexp(`^(\w+) \((.+)\) = ([0-9a-fA-F]+)$`)
 
-// findChecksum finds the checksum of the named file in what sha256sum and its like print, or the only one that is there.
+// findChecksum returns the named file's checksum from the output of sha256sum or a similar tool. It
+// falls back to a checksum without a file name if there is exactly one.
 func findChecksum(text, name string) (checksum, error) {
 	var only []string
 	for line := range strings.Lines(text) {

@@ -1,3 +1,5 @@
+// This file changes the owner of an artifact after it has been fetched.
+
 package artifact
 
 import (
@@ -57,7 +59,7 @@ func chown(src source, a cluster.Artifact, into Place) error {
 			return err
 		}
 	}
-	for dir := p.dest; strings.Count(dir, "/") > 1; dir = path.Dir(dir) { // those below TASK/local and the like
+	for dir := p.dest; strings.Count(dir, "/") > 1; dir = path.Dir(dir) { // the directories below TASK/local and its siblings
 		if err := chownEntry(dir, 0); err != nil {
 			return err
 		}

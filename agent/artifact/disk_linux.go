@@ -8,14 +8,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// syncFilesystem has the disk that a folder is on keep all that was written.
+// syncFilesystem flushes the file system that contains dir.
 func syncFilesystem(dir *os.File) error { return unix.Syncfs(int(dir.Fd())) }
 
-// checkFreeSpace refuses to go on where a disk is nearly full: tasks write their output there, and servers what they decide.
+// checkFreeSpace returns ENOSPC if the disk is nearly full, because task logs and server state need
+// the remaining space.
 func checkFreeSpace(file *os.File) error {
 	var disk unix.Statfs_t
 	if err := unix.Fstatfs(int(file.Fd()), &disk); err != nil {
-		return nil // writing says what is wrong
+		return nil // the write reports any real problem
 	}
 	free, all := int64(disk.Bavail)*int64(disk.Bsize), int64(disk.Blocks)*int64(disk.Bsize)
 	if reserve := min(all/20, 1<<30); free < reserve {

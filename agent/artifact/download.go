@@ -1,3 +1,5 @@
+// This file downloads artifacts over HTTP, with size limits, stall detection and address filtering.
+
 package artifact
 
 import (
@@ -17,32 +19,34 @@ import (
 	"github.com/cluster/cluster/agent/bucket"
 )
 
-// maxRedirects is how often a server may send on.
+// maxRedirects limits the redirects of one request.
 const maxRedirects = 10
 
-// httpGetter asks web servers for one artifact. It reads nothing of the environment: no proxy, no password file.
+// httpGetter makes the HTTP requests for one artifact. It ignores the environment, including proxy
+// settings and .netrc.
 type httpGetter struct {
 	client       *http.Client
 	transport    *http.Transport
 	stallTimeout time.Duration
-	keys         *bucket.Keys // of S3; nil elsewhere
+	keys         *bucket.Keys // nil except for S3
 }
 
 func (f *Fetcher) newHTTPGetter(s source) *httpGetter {
 	transport := &http.Transport{
 		DialContext:        f.dialer().DialContext,
-		DisableCompression: true, // a checksum is of the file as it is kept there
+		DisableCompression: true, // checksums apply to the file as stored on the server
 		TLSClientConfig:    &tls.Config{MinVersion: tls.VersionTLS12, InsecureSkipVerify: s.insecure},
 	}
 	return &httpGetter{stallTimeout: f.config.Stall, keys: s3Keys(s), transport: transport, client: &http.Client{Transport: transport, CheckRedirect: checkRedirect}}
 }
 
-// dialer judges each address when it is dialled: neither a name nor a redirect gets around that.
+// dialer returns a dialer that checks each IP address as it connects, so that neither DNS nor a
+// redirect can bypass the filter.
 func (f *Fetcher) dialer() *net.Dialer {
 	return &net.Dialer{Control: func(_, address string, _ syscall.RawConn) error { return f.checkAddress(address) }}
 }
 
-// checkAddress refuses an address that must not be dialled.
+// checkAddress returns a blockedError if the address must not be dialed.
 func (f *Fetcher) checkAddress(address string) error {
 	a, err := netip.ParseAddrPort(address)
 	if err == nil {
@@ -54,10 +58,11 @@ func (f *Fetcher) checkAddress(address string) error {
 	return nil
 }
 
-// blockedError is why an address was not dialled.
+// blockedError is the reason why the address filter rejected an address.
 type blockedError struct{ error }
 
-// checkRedirect follows a server that sends on. What the headers say is for the first one alone, and so is the address with its query.
+// checkRedirect implements http.Client.CheckRedirect. It keeps the artifact's headers from other
+// servers, and removes the Referer, which would leak the URL and its query.
 func checkRedirect(to *http.Request, before []*http.Request) error {
 	if len(before) > maxRedirects {
 		return errors.New("too many redirects")
@@ -71,7 +76,7 @@ func checkRedirect(to *http.Request, before []*http.Request) error {
 
 func (g *httpGetter) close() { g.transport.CloseIdleConnections() }
 
-// get writes the file at an address to a writer, and tells how much has come.
+// get downloads u to a writer and reports progress.
 func (g *httpGetter) get(ctx context.Context, u *url.URL, headers map[string]string, to io.Writer, limit int64, report func(have, all int64)) error {
 	return g.stream(ctx, u, headers, limit, report, func(body io.Reader) error {
 		_, err := io.Copy(to, body)
@@ -79,7 +84,7 @@ func (g *httpGetter) get(ctx context.Context, u *url.URL, headers map[string]str
 	})
 }
 
-// stream has the file at an address used as it comes.
+// stream requests u and passes the response body to use.
 func (g *httpGetter) stream(ctx context.Context, u *url.URL, headers map[string]string, limit int64, report func(have, all int64), use func(body io.Reader) error) error {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
 	if err != nil {
@@ -95,7 +100,7 @@ func (g *httpGetter) stream(ctx context.Context, u *url.URL, headers map[string]
 	})
 }
 
-// addHeaders gives a request what the artifact says of it.
+// addHeaders adds the User-Agent and the artifact's headers to a request.
 func addHeaders(request *http.Request, headers map[string]string) {
 	request.Header.Set("User-Agent", "cluster")
 	for name, value := range headers {
@@ -106,8 +111,9 @@ func addHeaders(request *http.Request, headers map[string]string) {
 	}
 }
 
-// do sends a request and has its answer used, whose body is read from the given reader. It ends when the request's context does, when the
-// server says nothing for too long, and when there is more than most.
+// do sends a request and passes the response to use, which must read the body from the given
+// reader. It fails if the request's context is done, the server stalls, or the body exceeds limit
+// bytes.
 func (g *httpGetter) do(request *http.Request, limit int64, report func(have, all int64), use func(resp *http.Response, body io.Reader) error) error {
 	ctx, cancel := context.WithCancelCause(request.Context())
 	defer cancel(nil)
@@ -134,12 +140,12 @@ func tooLargeError(limit int64) error {
 	return fmt.Errorf("it exceeds this node's artifact size limit of %s", formatSize(limit, -1))
 }
 
-// notFoundError is what a server says that has no such file.
+// notFoundError means that the server does not have the file.
 type notFoundError struct{ text string }
 
 func (e notFoundError) Error() string { return e.text }
 
-// checkStatus says what a person can do about an answer that is no file.
+// checkStatus returns nil for status 200, and otherwise an error with a remedy.
 func checkStatus(r *http.Response) error {
 	from := r.Request.URL.Host
 	switch r.StatusCode {
@@ -159,19 +165,19 @@ func checkStatus(r *http.Response) error {
 	return fmt.Errorf("%s returned %s", from, r.Status)
 }
 
-// explainURLError says what happened on the way to a server, without its address, and what to do about it.
+// explainURLError rewrites a request error with a remedy and without the URL.
 func explainURLError(err error, u *url.URL) error {
 	host := u.Hostname()
 	if e, ok := errors.AsType[*url.Error](err); ok {
 		err = e.Err
 		if to, parseErr := url.Parse(e.URL); parseErr == nil && to.Host != "" {
-			host = to.Hostname() // maybe another, after a redirect
+			host = to.Hostname() // may differ after a redirect
 		}
 	}
 	return explainHostError(err, host)
 }
 
-// explainHostError says what happened on the way to a host, and what to do about it.
+// explainHostError rewrites a connection error with a remedy.
 func explainHostError(err error, host string) error {
 	if r, ok := errors.AsType[blockedError](err); ok {
 		return fmt.Errorf("access to %s is blocked: %w", host, r.error)
@@ -194,21 +200,21 @@ func explainHostError(err error, host string) error {
 	return err
 }
 
-// meteredBody is an answer on its way.
+// meteredBody is a response body that reports progress, enforces a size limit and detects stalls.
 type meteredBody struct {
 	io.Reader
-	received, total, limit int64 // all is -1 while it is unknown
+	received, total, limit int64 // total is -1 if unknown
 	progress               func(have, all int64)
-	timer                  *time.Timer // ends what stalls
+	timer                  *time.Timer // cancels a stalled transfer
 	stallTimeout           time.Duration
 }
 
-// stallError is what a person reads when the timer has ended it.
+// stallError returns the error for a transfer that the timer canceled.
 func (b *meteredBody) stallError() error {
 	return fmt.Errorf("no data from the server for %s, after %s: it may be overloaded, or a proxy may be cutting off long responses", b.stallTimeout, formatSize(b.received, b.total))
 }
 
-// Read reads on, and fails where the file is too large, or says that it will be.
+// Read fails if the announced or received size exceeds the limit.
 func (b *meteredBody) Read(to []byte) (int, error) {
 	if b.total > b.limit {
 		return 0, tooLargeError(b.limit)

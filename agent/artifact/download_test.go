@@ -25,7 +25,7 @@ func TestChecksumFileIsFetched(t *testing.T) {
 		t.Error(err)
 	}
 	w.expectFiles("local/a.txt=1")
-	for _, name := range []string{"renamed", "b.txt"} { // the file is known there by its address
+	for _, name := range []string{"renamed", "b.txt"} { // the checksum file lists the name from the URL
 		if err := w.fetch("/a.txt", "any", "other", "filename="+name, "checksum=file:"+w.server.URL+"/SHA256SUMS"); err != nil {
 			t.Error(err)
 		}
@@ -44,8 +44,8 @@ func TestChecksumFileIsFetched(t *testing.T) {
 	w.expectFiles("local/a.txt=1")
 }
 
-// TestRedirectIsFilteredAndDropsCredentials: a server sends on to another of the test's, once where that is allowed, and once where it is not. The first one's
-// headers, password and address stay with it.
+// One test server redirects to another, which the filter allows in one case and blocks in the
+// other. The second server must not see the headers, password or URL of the first.
 func TestRedirectIsFilteredAndDropsCredentials(t *testing.T) {
 	var seen http.Header
 	second := httptest.NewServer(http.HandlerFunc(func(to http.ResponseWriter, r *http.Request) {
@@ -115,7 +115,7 @@ func TestTruncatedDownloadFails(t *testing.T) {
 	w.expectError(New(w.config).Fetch(t.Context(), a, w.place, nil), "closed the connection before the end of the file")
 }
 
-// TestFetchStopsBeforeDiskIsFull: what is fetched or unpacked stops while the disk has room for everything else.
+// Downloading and unpacking stop while the disk still has space for the rest of the node.
 func TestFetchStopsBeforeDiskIsFull(t *testing.T) {
 	w := newHarness(t)
 	large := make([]byte, 2*spaceCheckBytes)

@@ -1,22 +1,9 @@
-// Package artifact fetches what a task needs from elsewhere into the task's directory.
+// Package artifact downloads a task's artifacts into its directory, over HTTP or from S3 or Git. It
+// verifies checksums and unpacks archives.
 //
-// An artifact is made in a folder that the task does not see, checked there, and then put in place by renaming: a file is
-// there whole or not at all. Whatever an archive or a server says, nothing is written outside the allocation's directory,
-// and no address is asked that the rules do not allow.
-//
-// Where things are:
-//
-//	fetcher    the way of one artifact, from its source to its place
-//	source     what the text of a source means
-//	reach      which addresses may be asked
-//	download   asking a web server, within bounds
-//	git        the files of a repository, by the machine's own git
-//	submodule  and of those that are parts of it
-//	relay, ssh the only server that git reaches: it speaks with the repository
-//	s3         what S3 and its like want beyond that
-//	checksum   whether what came is what was meant
-//	unpack     archives to files
-//	place      files to where the task finds them, and what is known to be there
+// An artifact is assembled and verified in a staging directory, and then installed by renaming, so
+// each file appears completely or not at all. Regardless of what an archive or a server contains,
+// nothing is written outside the allocation directory, and no blocked address is contacted.
 package artifact
 
 import (
@@ -33,26 +20,26 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Config are a Fetcher's bounds and rules. What is zero has its default.
+// Config holds the limits and rules of a Fetcher. Zero fields select the defaults.
 type Config struct {
-	MaxBytes    int64         // that are fetched for one artifact; 100 GB
-	MaxUnpacked int64         // of an archive's files together; 100 GB
-	MaxFiles    int           // files, folders and links of an archive; 100,000
-	Timeout     time.Duration // for one artifact; 30 minutes
-	Stall       time.Duration // for which a server may say nothing; 1 minute
-	KnownHosts  string        // the file with the keys of hosts that repositories come from by ssh; /etc/ssh/ssh_known_hosts
-	// Allow judges each address that is about to be dialled, also after a name was resolved and after a redirect. nil stands
-	// for Reachable. It may be called by several goroutines at once.
+	MaxBytes    int64         // download size of one artifact; default 100 GB
+	MaxUnpacked int64         // total size of an archive's files; default 100 GB
+	MaxFiles    int           // files, directories and links in an archive; default 100,000
+	Timeout     time.Duration // for one artifact; default 30 minutes
+	Stall       time.Duration // how long a server may send nothing; default 1 minute
+	KnownHosts  string        // SSH host keys for Git; default /etc/ssh/ssh_known_hosts
+	// Allow checks each address before it is dialed, after DNS resolution and after redirects. Nil
+	// selects [Reachable]. It may be called concurrently.
 	Allow func(netip.AddrPort) error
 }
 
-// Fetcher fetches artifacts. Several goroutines may use it at once.
+// Fetcher fetches artifacts. It is safe for concurrent use.
 type Fetcher struct {
 	config         Config
-	checkFreeSpace func(*os.File) error // of the disk that a file is on
+	checkFreeSpace func(*os.File) error // checks the file system that holds the file
 }
 
-// New makes a Fetcher, which holds nothing while it fetches nothing.
+// New returns a Fetcher. An idle Fetcher holds no resources.
 func New(c Config) *Fetcher {
 	c.MaxBytes = cmp.Or(c.MaxBytes, 100e9)
 	c.MaxUnpacked = cmp.Or(c.MaxUnpacked, 100e9)
@@ -66,27 +53,30 @@ func New(c Config) *Fetcher {
 	return &Fetcher{c, checkFreeSpace}
 }
 
-// ErrInvalid is what an error is that no other attempt changes: the artifact has to be written otherwise.
+// ErrInvalid matches errors that a retry cannot fix: the artifact's definition must change.
 var ErrInvalid = errors.New("invalid artifact")
 
-// invalidError is an error that is ErrInvalid, with a text of its own.
+// invalidError wraps an error so that it matches ErrInvalid, without changing its message.
 type invalidError struct{ error }
 
 func (e invalidError) Unwrap() []error { return []error{e.error, ErrInvalid} }
 
-// Place is where an artifact goes.
+// Place identifies the task that receives an artifact.
 type Place struct {
-	Root     string // the allocation's directory, which is never left; it exists
-	Task     string // the task's name, which is its folder in there
-	UID, GID int    // the task's user, for artifacts that are to be its own; -1 where this process cannot give files away
+	Root     string // the allocation directory, which must exist; nothing is written outside it
+	Task     string // the task's name, which is also its subdirectory
+	UID, GID int    // the task's user, for artifacts with chown; -1 if this process cannot change owners
 }
 
-// Fetch brings an artifact, whose texts are interpolated, to its place. It blocks until all of it is there or ctx ends. An attempt after
-// a failure begins anew; one after a success does nothing, as long as source, options and place are the same and what was put
-// in place is still there, whatever the task made of it. Headers do not count: tokens change where files do not.
+// Fetch downloads and installs an artifact whose fields are already interpolated. It blocks until
+// the artifact is complete or ctx is done. A call after a failure starts over. A call after a
+// success does nothing if the source, options and destination are unchanged and the installed paths
+// still exist, even if the task has modified them. Headers are not compared, because tokens change
+// when files do not.
 //
-// Two fetches for the same task may run at once if their destinations or sources differ. progress gets texts for people, at most one a
-// second, on the caller's goroutine; it may be nil. Errors name neither headers nor options nor what else may be secret.
+// Two fetches for the same task may run concurrently if their destinations or sources differ.
+// progress receives messages for users, at most one per second, on the caller's goroutine; it may
+// be nil. Errors contain no headers, options or other possible secrets.
 func (f *Fetcher) Fetch(ctx context.Context, a cluster.Artifact, into Place, progress func(text string)) error {
 	src, err := parseSource(a)
 	if err != nil {
@@ -135,13 +125,13 @@ func (f *Fetcher) fetch(ctx context.Context, src source, a cluster.Artifact, int
 	return err
 }
 
-// The names in the folder where an artifact is made.
+// Names inside the staging directory.
 const (
-	downloadFile = "raw"  // the file as it came
-	contentDir   = "tree" // the folder with what goes to the task
+	downloadFile = "raw"  // the file as downloaded
+	contentDir   = "tree" // the directory with the files to install
 )
 
-// download makes the files of what a web server has.
+// download fetches an HTTP or S3 source into the staging directory, verifies it and unpacks it.
 func (f *Fetcher) download(ctx context.Context, src source, staging *os.Root, progress *progressReporter) error {
 	getter := f.newHTTPGetter(src)
 	defer getter.close()
@@ -160,7 +150,7 @@ func (f *Fetcher) download(ctx context.Context, src source, staging *os.Root, pr
 	err = getter.get(ctx, src.url, src.headers, &spaceCheckedWriter{file: file, checkFreeSpace: f.checkFreeSpace}, f.config.MaxBytes, progress.downloadProgress(src.name))
 	if _, notFound := errors.AsType[notFoundError](err); notFound && src.getter == getterS3 {
 		if below := f.downloadPrefix(ctx, getter, src, staging, progress); !errors.Is(below, errNoObjects) {
-			return below // it is a folder's name
+			return below // the name is a prefix, not an object
 		}
 	}
 	if err != nil {
@@ -181,7 +171,7 @@ func (f *Fetcher) download(ctx context.Context, src source, staging *os.Root, pr
 	return f.unpack(ctx, src, file, into)
 }
 
-// stageFile puts the file that came into the tree, under its name.
+// stageFile moves the downloaded file into contentDir under the given name.
 func stageFile(staging *os.Root, file *os.File, name string) error {
 	mode, err := guessMode(file)
 	if err != nil {
@@ -193,7 +183,7 @@ func stageFile(staging *os.Root, file *os.File, name string) error {
 	return staging.Rename(downloadFile, contentDir+"/"+name)
 }
 
-// causeOr is the reason why ctx ended, if that is what err comes from.
+// causeOr returns the cause of ctx if it is done, and otherwise err.
 func causeOr(ctx context.Context, err error) error {
 	if cause := context.Cause(ctx); cause != nil {
 		return cause
@@ -201,13 +191,13 @@ func causeOr(ctx context.Context, err error) error {
 	return err
 }
 
-// progressReporter tells a person how far it is.
+// progressReporter sends rate-limited progress messages.
 type progressReporter struct {
 	callback func(text string)
 	last     time.Time
 }
 
-// report says something, unless something else was said within the last second.
+// report sends a message, unless one was sent within the last second.
 func (p *progressReporter) report(text string) {
 	if now := time.Now(); p.callback != nil && now.Sub(p.last) >= time.Second {
 		p.last = now
@@ -215,7 +205,8 @@ func (p *progressReporter) report(text string) {
 	}
 }
 
-// downloadProgress tells how much of a file is there. Its result takes the bytes that have come, and those of the whole or -1.
+// downloadProgress returns a callback that reports a file's progress. It takes the bytes received
+// and the total size, or -1 if that is unknown.
 func (p *progressReporter) downloadProgress(name string) func(have, all int64) {
 	return func(have, all int64) {
 		if p.callback != nil && time.Since(p.last) >= time.Second {
@@ -224,7 +215,7 @@ func (p *progressReporter) downloadProgress(name string) func(have, all int64) {
 	}
 }
 
-// formatSize is like "120 of 400 MB", or "120 MB" where the whole is not known, which is -1.
+// formatSize returns a text such as "120 of 400 MB", or "120 MB" if the total is -1.
 func formatSize(have, all int64) string {
 	unit, name, digits := 1e3, "KB", 0
 	switch larger := max(have, all); {

@@ -26,12 +26,12 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// harness is a server with files, and the directory of an allocation whose task is called web.
+// harness is a file server and an allocation directory with a task named web.
 type harness struct {
 	t        *testing.T
 	server   *httptest.Server
 	files    map[string][]byte // by path
-	requests atomic.Int32      // how many requests came
+	requests atomic.Int32
 	config   Config
 	place    Place
 }
@@ -44,7 +44,7 @@ func newHarness(t *testing.T) *harness {
 	return w
 }
 
-// allowOnly permits the address of the test's own servers, and no other.
+// allowOnly returns an address filter that allows only the given test servers.
 func allowOnly(servers ...*httptest.Server) func(netip.AddrPort) error {
 	return func(a netip.AddrPort) error {
 		for _, s := range servers {
@@ -65,7 +65,7 @@ func (h *harness) ServeHTTP(to http.ResponseWriter, r *http.Request) {
 	http.NotFound(to, r)
 }
 
-// fetch fetches from the server's path, with options written like "checksum=…".
+// fetch fetches a path from the server. Options have the form "checksum=…".
 func (h *harness) fetch(path, mode, destination string, options ...string) error {
 	h.t.Helper()
 	a := cluster.Artifact{GetterSource: h.server.URL + path, GetterMode: mode, RelativeDest: destination, GetterOptions: map[string]string{}}
@@ -76,7 +76,8 @@ func (h *harness) fetch(path, mode, destination string, options ...string) error
 	return New(h.config).Fetch(h.t.Context(), a, h.place, nil)
 }
 
-// expectFiles compares the task's files, written like "local/a=content", with what is there. Folders that are empty count as nothing.
+// expectFiles checks the task's files against entries of the form "local/a=content". It ignores
+// empty directories.
 func (h *harness) expectFiles(want ...string) {
 	h.t.Helper()
 	var have []string
@@ -107,7 +108,7 @@ func (h *harness) expectFiles(want ...string) {
 	}
 }
 
-// expectError says that an attempt has to fail, and what a person has to read of it.
+// expectError checks that err is not nil and contains each of the texts.
 func (h *harness) expectError(err error, texts ...string) {
 	h.t.Helper()
 	if err == nil {
@@ -127,7 +128,7 @@ func tarOf(t testing.TB, entries ...tar.Header) []byte {
 	var b bytes.Buffer
 	archive := tar.NewWriter(&b)
 	for _, h := range entries {
-		content := h.Uname // where the tests write it
+		content := h.Uname // tests put the content in Uname
 		h.Uname, h.Size = "", int64(len(content))
 		if h.Typeflag == 0 {
 			h.Typeflag = tar.TypeReg
@@ -246,7 +247,7 @@ func TestInstalledArtifactIsNotFetchedAgain(t *testing.T) {
 	w.expectFiles("local/a=1")
 }
 
-// TestSameURLWithDifferentQueriesIsTrackedSeparately: each is fetched once, also if they go into one folder.
+// Each artifact is fetched once, even if they share a destination.
 func TestSameURLWithDifferentQueriesIsTrackedSeparately(t *testing.T) {
 	w := newHarness(t)
 	w.files["/a"] = []byte("1")
@@ -262,7 +263,7 @@ func TestSameURLWithDifferentQueriesIsTrackedSeparately(t *testing.T) {
 		t.Errorf("the server was asked %d times", n)
 	}
 
-	// An agent of before had one record for both, by the address alone.
+	// Older agents wrote one manifest for both, keyed by the URL without its query.
 	records, err := filepath.Glob(filepath.Join(w.place.Root, "web/private/artifact-*.json"))
 	if err != nil || len(records) != 2 {
 		t.Fatal(records, err)

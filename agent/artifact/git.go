@@ -13,19 +13,20 @@ import (
 	"time"
 )
 
-// A repository is fetched by the machine's own git, which is trusted as little as what it fetches. It gets an empty environment and a
-// configuration of ours alone, so that it runs no hook, helper or filter; it writes no file of the repository, but hands them over
-// as a tar, which is unpacked like any other; it speaks with a relay of ours and with nobody else; and where the agent may
-// choose, it runs as the task's user.
+// This file fetches Git repositories with the host's git binary, which is trusted as little as the
+// repository. git gets a clean environment and only a generated configuration, so it runs no hooks,
+// helpers or filters. It checks out no files: it produces a tar archive, which is unpacked like any
+// other. It connects only to a local relay, and it runs as the task's user if the agent can switch
+// users.
 
 var (
-	// refName is what can name a branch, a tag or a commit without being taken for anything else.
+	// refName matches a branch, tag or commit that git cannot mistake for an option or refspec.
 	refName = lazyRegexp(`^[^-\s\x00-\x1f~^:?*\[\\+][^\s\x00-\x1f~^:?*\[\\]*$`)
-	// commitPrefix is the beginning of a commit's name.
+	// commitPrefix matches a full or abbreviated commit hash.
 	commitPrefix = lazyRegexp(`^[0-9a-f]{4,64}$`)
 )
 
-// clone makes the files of a commit and of its submodules, without their history.
+// clone stages the files of a commit and its submodules, without history.
 func (f *Fetcher) clone(ctx context.Context, s source, p *installer, staging *os.Root, progress *progressReporter) error {
 	binary, err := exec.LookPath("git")
 	if err != nil {
@@ -41,7 +42,7 @@ func (f *Fetcher) clone(ctx context.Context, s source, p *installer, staging *os
 	return c.cloneRepository(ctx, s, into, 0)
 }
 
-// cloneState is a repository with its submodules on the way here. One bound is for all of them.
+// cloneState tracks the fetch of a repository and its submodules, which share one set of limits.
 type cloneState struct {
 	fetcher   *Fetcher
 	installer *installer
@@ -52,7 +53,8 @@ type cloneState struct {
 	files             int
 }
 
-// cloneRepository makes the files of one repository in a folder, and those of its submodules, which are so deep in others.
+// cloneRepository writes the files of one repository and its submodules to into. depth is its
+// submodule nesting level.
 func (c *cloneState) cloneRepository(ctx context.Context, s source, into *os.Root, depth int) error {
 	ref := s.options["ref"]
 	if ref != "" && (!refName().MatchString(ref) || strings.Contains(ref, "..")) {
@@ -91,7 +93,7 @@ func (c *cloneState) cloneRepository(ctx context.Context, s source, into *os.Roo
 	return c.cloneSubmodules(ctx, s, modules, into, depth)
 }
 
-// initRepository makes an empty repository whose origin is the given address.
+// initRepository creates an empty bare repository whose origin is address.
 func (in *installer) initRepository(address string) error {
 	if err := in.root.RemoveAll(in.gitDir); err != nil {
 		return err
@@ -119,7 +121,7 @@ func (in *installer) initRepository(address string) error {
 		{"", ""}, {"objects", ""}, {"refs", ""}, {"info", ""},
 		{"HEAD", "ref: refs/heads/none\n"},
 		{"config", config},
-		{"info/attributes", "* -export-ignore -export-subst -filter -ident\n"}, // all files, as they are
+		{"info/attributes", "* -export-ignore -export-subst -filter -ident\n"}, // export all files unmodified
 	} {
 		name, err := filepath.Join(in.gitDir, file.name), error(nil)
 		if file.text == "" {
@@ -137,7 +139,7 @@ func (in *installer) initRepository(address string) error {
 	return nil
 }
 
-// gitRunner runs the machine's git in one repository.
+// gitRunner runs git commands in one repository.
 type gitRunner struct {
 	binary, dir string
 	uid, gid    int // the task's user
@@ -155,7 +157,7 @@ func (g *gitRunner) command(ctx context.Context, args ...string) *exec.Cmd {
 	return c
 }
 
-// gitError is what git said when it failed.
+// gitError is a failed git command with its standard error.
 type gitError struct {
 	stderr string
 	err    error
@@ -179,17 +181,18 @@ func (g *gitRunner) output(ctx context.Context, args ...string) (string, error) 
 	return out.String(), nil
 }
 
-// fetch fetches a branch, a tag or a commit, or what the repository itself shows first, and says how it is called now.
+// fetch fetches a branch, tag or commit, or HEAD if ref is empty. It returns the commit's local
+// name.
 func (g *gitRunner) fetch(ctx context.Context, ref string) (commit string, err error) {
 	want := ref
 	if want == "" {
 		want = "HEAD"
 	}
 	err = g.run(ctx, "fetch", "--quiet", "--no-tags", "--depth=1", "origin", want)
-	if err != nil && strings.Contains(err.Error(), "dumb http") { // a folder on a web server, which gives all or nothing
+	if err != nil && strings.Contains(err.Error(), "dumb http") { // the dumb protocol does not support shallow fetches
 		err = g.run(ctx, "fetch", "--quiet", "--no-tags", "origin", want)
 	}
-	if err != nil && ctx.Err() == nil && commitPrefix().MatchString(ref) { // not every server gives a commit by its name, and none by a part of it
+	if err != nil && ctx.Err() == nil && commitPrefix().MatchString(ref) { // not every server serves a commit by hash, and none by an abbreviated hash
 		if all := g.run(ctx, "fetch", "--quiet", "origin", "+refs/heads/*:refs/heads/*", "+refs/tags/*:refs/tags/*"); all != nil {
 			return "", all
 		}
@@ -198,7 +201,7 @@ func (g *gitRunner) fetch(ctx context.Context, ref string) (commit string, err e
 	return "FETCH_HEAD", err
 }
 
-// unpack makes the files of a commit.
+// unpack extracts the files of a commit.
 func (g *gitRunner) unpack(ctx context.Context, commit string, u *unpacker) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -214,7 +217,7 @@ func (g *gitRunner) unpack(ctx context.Context, commit string, u *unpacker) erro
 	}
 	err = u.unpackTar(out)
 	if err == nil {
-		_, err = io.Copy(io.Discard, out) // what fills the last block
+		_, err = io.Copy(io.Discard, out) // the padding after the archive
 	}
 	if err != nil {
 		cancel()
@@ -225,7 +228,7 @@ func (g *gitRunner) unpack(ctx context.Context, commit string, u *unpacker) erro
 	return err
 }
 
-// explainGitError says what git said, for people who have not called it.
+// explainGitError rewrites a git error for users, who know the source URL but not the relay.
 func explainGitError(ctx context.Context, err error, relay string, s source) error {
 	f, isGitErr := errors.AsType[gitError](err)
 	if ctx.Err() != nil || !isGitErr {

@@ -1,3 +1,5 @@
+// This file implements the local relay between git and a remote repository, and its HTTP transport.
+
 package artifact
 
 import (
@@ -12,18 +14,19 @@ import (
 	"sync"
 )
 
-// gitRelay is the only server that git reaches: it listens on this machine for who knows its address, and speaks with the repository. So the rules,
-// bounds and certificates of all artifacts hold for git too, and it learns no password.
+// gitRelay is the only server that git connects to. It listens on loopback, requires a random token
+// in the path, and forwards to the repository. The address filter, limits and TLS settings of other
+// artifacts therefore apply to git too, and git never sees credentials.
 type gitRelay struct {
-	address  string // of the repository, as git is told
+	address  string // the repository URL that git is given
 	limit    int64
 	progress func(have, all int64)
-	stop     func() // ends what is under way
+	stop     func() // cancels transfers in progress
 	running  sync.WaitGroup
 
-	mu    sync.Mutex // guards what follows
-	bytes int64      // bytes that came from the repository
-	err   error      // why the repository did not answer, at first
+	mu    sync.Mutex // guards the fields below
+	bytes int64      // received from the repository
+	err   error      // the first error from the repository
 }
 
 func (f *Fetcher) newRelay(ctx context.Context, s source, limit int64, report func(have, all int64)) (*gitRelay, error) {
@@ -46,20 +49,20 @@ func (f *Fetcher) newRelay(ctx context.Context, s source, limit int64, report fu
 	return r, err
 }
 
-// close ends what is under way, and waits for it.
+// close cancels transfers in progress and waits for them.
 func (r *gitRelay) close() {
 	r.stop()
 	r.running.Wait()
 }
 
-// firstError is why the repository did not answer, if that is so.
+// firstError returns the first error from the repository, or nil.
 func (r *gitRelay) firstError() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.err
 }
 
-// fail keeps the first reason.
+// fail records err if it is the first error.
 func (r *gitRelay) fail(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -68,14 +71,14 @@ func (r *gitRelay) fail(err error) {
 	}
 }
 
-// received is how much came from the repository.
+// received returns the number of bytes received from the repository.
 func (r *gitRelay) received() int64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.bytes
 }
 
-// meter is what the next answer tells its bytes to, and how many it may have.
+// meter returns the progress callback and the size limit for the next response.
 func (r *gitRelay) meter() (report func(have, all int64), limit int64) {
 	before := r.received()
 	return func(have, _ int64) {
@@ -86,13 +89,13 @@ func (r *gitRelay) meter() (report func(have, all int64), limit int64) {
 	}, r.limit - before
 }
 
-// httpRelay speaks with a repository on a web server.
+// httpRelay forwards git's requests to a repository over HTTP.
 type httpRelay struct {
 	*gitRelay
 	getter *httpGetter
 
-	mu      sync.Mutex // guards what follows
-	repoURL *url.URL   // the repository
+	mu      sync.Mutex // guards the fields below
+	repoURL *url.URL   // updated by redirects
 	headers map[string]string
 }
 
@@ -103,10 +106,10 @@ func (f *Fetcher) startHTTPRelay(ctx context.Context, r *gitRelay, s source, tok
 		server.Close()
 		w.getter.close()
 	}
-	r.running.Go(func() { server.Serve(listener) }) // until it is closed, or git fails and says so
+	r.running.Go(func() { server.Serve(listener) }) // returns on Close; git reports any other failure
 }
 
-// forward brings one question of git's to the repository, and the answer back.
+// forward proxies one request from git to the repository.
 func (r *httpRelay) forward(to http.ResponseWriter, req *http.Request) {
 	r.running.Add(1)
 	defer r.running.Done()
@@ -151,12 +154,13 @@ func (r *httpRelay) forward(to http.ResponseWriter, req *http.Request) {
 	}
 	r.fail(err)
 	if started {
-		panic(http.ErrAbortHandler) // or git would take the end for the whole
+		panic(http.ErrAbortHandler) // otherwise git would take the truncated response as complete
 	}
 	to.WriteHeader(http.StatusBadGateway)
 }
 
-// followRedirect remembers that the repository is elsewhere: git asks on where it was sent at first.
+// followRedirect records where the initial request was redirected, because Git sends later requests
+// there. Headers and credentials are dropped if the server differs.
 func (r *httpRelay) followRedirect(finalURL *url.URL) {
 	path, first := strings.CutSuffix(finalURL.Path, "/info/refs")
 	if !first {
@@ -173,7 +177,7 @@ func (r *httpRelay) followRedirect(finalURL *url.URL) {
 	r.repoURL, r.headers = &url.URL{Scheme: finalURL.Scheme, Host: finalURL.Host, Path: path}, nil
 }
 
-// checkRepositoryStatus says what a person can do about a repository that is not given.
+// checkRepositoryStatus converts a repository's error response to an error with a remedy.
 func checkRepositoryStatus(resp *http.Response) error {
 	switch resp.StatusCode {
 	case http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound:

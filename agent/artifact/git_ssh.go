@@ -1,3 +1,5 @@
+// This file implements the relay's SSH transport for Git repositories.
+
 package artifact
 
 import (
@@ -18,14 +20,15 @@ import (
 	"golang.org/x/crypto/ssh/knownhosts"
 )
 
-// sshRelay speaks with a repository that is reached by ssh. The key comes with the artifact: those of the node's users are not read.
+// sshRelay forwards git's requests to a repository over SSH. It uses the artifact's key, never the
+// keys of the host's users.
 type sshRelay struct {
 	*gitRelay
 	dialer       *net.Dialer
 	config       *ssh.ClientConfig
-	address      string // host and port
-	path         string // of the repository there
-	token        string // by which git shows that it is git
+	address      string // host:port
+	path         string // of the repository on the server
+	token        string // the secret path that authenticates the local git process
 	stallTimeout time.Duration
 }
 
@@ -39,7 +42,7 @@ func (f *Fetcher) startSSHRelay(ctx context.Context, r *gitRelay, s source, toke
 		port = "22"
 	}
 	relay := &sshRelay{gitRelay: r, dialer: f.dialer(), address: net.JoinHostPort(s.url.Hostname(), port), token: token, stallTimeout: f.config.Stall}
-	relay.path = strings.TrimPrefix(s.url.Path, "/~/") // which is how a path below the user's folder is written
+	relay.path = strings.TrimPrefix(s.url.Path, "/~/") // this prefix marks a path relative to the home directory
 	user := s.url.User.Username()
 	if user == "" {
 		user = "git"
@@ -57,7 +60,7 @@ func (f *Fetcher) startSSHRelay(ctx context.Context, r *gitRelay, s source, toke
 		for {
 			from, err := listener.Accept()
 			if err != nil {
-				return // it is closed, or git fails and says so
+				return // the listener is closed; git reports any other failure
 			}
 			r.running.Go(func() {
 				defer context.AfterFunc(ctx, func() { from.Close() })()
@@ -71,7 +74,7 @@ func (f *Fetcher) startSSHRelay(ctx context.Context, r *gitRelay, s source, toke
 	return nil
 }
 
-// parseSSHKey reads a private key as people write it into a job: in base64, or as it is.
+// parseSSHKey parses a private key from a job, in PEM format or base64-encoded.
 func parseSSHKey(text string) (ssh.Signer, error) {
 	if text == "" {
 		return nil, errors.New(`fetching a repository over SSH requires a key: set one that the host accepts, as in options { sshkey = base64encode(file("key")) }, or use an https:// URL`)
@@ -79,7 +82,7 @@ func parseSSHKey(text string) (ssh.Signer, error) {
 	key := []byte(text)
 	if !strings.Contains(text, "-----BEGIN") {
 		var err error
-		text = strings.NewReplacer(" ", "+", "-", "+", "_", "/", "\n", "", "\r", "", "=", "").Replace(text) // an address turns + into a space
+		text = strings.NewReplacer(" ", "+", "-", "+", "_", "/", "\n", "", "\r", "", "=", "").Replace(text) // URL decoding turns + into a space
 		if key, err = base64.RawStdEncoding.DecodeString(text); err != nil {
 			return nil, errors.New("option sshkey is not a base64-encoded private key")
 		}
@@ -94,7 +97,7 @@ func parseSSHKey(text string) (ssh.Signer, error) {
 	return signer, nil
 }
 
-// configureHostKey says by which key a host is known.
+// configureHostKey sets up host key verification from the known hosts file.
 func (f *Fetcher) configureHostKey(config *ssh.ClientConfig, address string, insecure bool) error {
 	if insecure {
 		config.HostKeyCallback = ssh.InsecureIgnoreHostKey()
@@ -107,7 +110,7 @@ func (f *Fetcher) configureHostKey(config *ssh.ClientConfig, address string, ins
 	if err != nil {
 		return fmt.Errorf("read known hosts: %w", err)
 	}
-	// A host has several keys. It is to show one of the kinds that are known.
+	// A host has several keys. Request only the types that the known hosts file has.
 	e, _ := errors.AsType[*knownhosts.KeyError](known(address, &net.TCPAddr{}, noKey{}))
 	if e != nil {
 		for _, k := range e.Want {
@@ -133,18 +136,18 @@ func (f *Fetcher) configureHostKey(config *ssh.ClientConfig, address string, ins
 	return nil
 }
 
-// noKey is a key that no host has.
+// noKey is a key that matches no host. Checking it yields the list of known keys.
 type noKey struct{}
 
 func (noKey) Type() string                        { return "none" }
 func (noKey) Marshal() []byte                     { return nil }
 func (noKey) Verify([]byte, *ssh.Signature) error { return errors.New("no key") }
 
-// forward brings what git says to the repository, and back.
+// forward relays one connection from git to the repository.
 func (r *sshRelay) forward(ctx context.Context, from net.Conn) error {
 	gitRequest, err := readGitRequest(from)
 	if err != nil || gitRequest[0] != "git-upload-pack "+r.token {
-		return nil // somebody else
+		return nil // not from this fetch's git process
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -161,7 +164,8 @@ func (r *sshRelay) forward(ctx context.Context, from net.Conn) error {
 	return nil
 }
 
-// readGitRequest reads the first line of git's own protocol: a command, and what else is to be known.
+// readGitRequest reads the first pkt-line of the Git protocol, and returns the command and its
+// parameters.
 func readGitRequest(from io.Reader) ([]string, error) {
 	var digits [4]byte
 	if _, err := io.ReadFull(from, digits[:]); err != nil {
@@ -203,7 +207,7 @@ func (r *sshRelay) runUploadPack(ctx context.Context, gitRequest []string, from 
 	}
 	for _, param := range gitRequest {
 		if strings.HasPrefix(param, "version=") {
-			session.Setenv("GIT_PROTOCOL", param) // a host that does not take it speaks the older one
+			session.Setenv("GIT_PROTOCOL", param) // a server that rejects this uses the older protocol
 		}
 	}
 	to, err := session.StdinPipe()
@@ -219,7 +223,7 @@ func (r *sshRelay) runUploadPack(ctx context.Context, gitRequest []string, from 
 		return err
 	}
 	r.running.Go(func() {
-		io.Copy(to, from) // until git has all, or carry closes both
+		io.Copy(to, from) // until git is done, or forward closes both connections
 		to.Close()
 	})
 	if _, err := io.Copy(from, body); err != nil {

@@ -21,7 +21,7 @@ import (
 	"golang.org/x/crypto/ssh/knownhosts"
 )
 
-// newKey is a key, and its private half as people write it into a job.
+// newKey returns an SSH key, and its private key as a job would contain it.
 func newKey(t *testing.T) (ssh.Signer, string) {
 	_, private, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
@@ -38,7 +38,7 @@ func newKey(t *testing.T) (ssh.Signer, string) {
 	return signer, base64.StdEncoding.EncodeToString(pem.EncodeToMemory(block))
 }
 
-// serveSSH serves the repository by ssh to who has the key, and returns the address.
+// serveSSH serves the repository over SSH to clients with the key, and returns the address.
 func (r *testRepo) serveSSH(t *testing.T, host ssh.Signer, key ssh.PublicKey) string {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -82,7 +82,7 @@ func (r *testRepo) serveSSH(t *testing.T, host ssh.Signer, key ssh.PublicKey) st
 	return listener.Addr().String()
 }
 
-// serveSession runs the one command that hosts of repositories allow.
+// serveSession runs git-upload-pack, the only command that the server allows.
 func (r *testRepo) serveSession(channel ssh.Channel, requests <-chan *ssh.Request) {
 	defer channel.Close()
 	protocol := ""
@@ -102,7 +102,7 @@ func (r *testRepo) serveSession(channel ssh.Channel, requests <-chan *ssh.Reques
 			c.Dir, c.Env = r.dir, []string{"PATH=" + os.Getenv("PATH"), "HOME=" + r.dir, "GIT_PROTOCOL=" + protocol}
 			c.Stdout, c.Stderr = channel, channel.Stderr()
 			in, _ := c.StdinPipe()
-			go func() { // ends with the channel
+			go func() { // exits when the channel closes
 				buffer := make([]byte, 4096)
 				for {
 					n, err := channel.Read(buffer)

@@ -1,3 +1,5 @@
+// This file fetches Git submodules.
+
 package artifact
 
 import (
@@ -14,14 +16,15 @@ import (
 )
 
 const (
-	maxSubmoduleDepth = 5       // submodules in each other
-	maxGitmodulesSize = 1 << 20 // bytes of their list
+	maxSubmoduleDepth = 5
+	maxGitmodulesSize = 1 << 20 // in bytes
 )
 
-// submodule is a commit of another repository that has a place in this one.
+// submodule is a commit of another repository, at a path in this one.
 type submodule struct{ path, url, commit string }
 
-// submodules are those of a commit. git reads their list, and we fetch them: it would run more than it has to.
+// submodules lists the submodules of a commit. git only reads the list: fetching them with git
+// would run more code than necessary.
 func (g *gitRunner) submodules(ctx context.Context, commit string) ([]submodule, error) {
 	text, err := g.output(ctx, "config", "--blob", commit+":.gitmodules", "--null", "--list")
 	if err != nil {
@@ -53,7 +56,7 @@ func (g *gitRunner) submodules(ctx context.Context, commit string) ([]submodule,
 		if !filepath.IsLocal(m.path) || m.url == "" {
 			continue
 		}
-		if text, err := g.output(ctx, "rev-parse", "--quiet", "--verify", commit+":"+path.Clean(m.path)); err == nil { // or only the list has it
+		if text, err := g.output(ctx, "rev-parse", "--quiet", "--verify", commit+":"+path.Clean(m.path)); err == nil { // otherwise it exists only in .gitmodules
 			m.commit = strings.TrimSpace(text)
 			modules = append(modules, *m)
 		}
@@ -61,7 +64,7 @@ func (g *gitRunner) submodules(ctx context.Context, commit string) ([]submodule,
 	return modules, nil
 }
 
-// cloneSubmodules makes the files of those submodules that have a part in what is wanted.
+// cloneSubmodules fetches the submodules that overlap the requested subpath.
 func (c *cloneState) cloneSubmodules(ctx context.Context, s source, modules []submodule, into *os.Root, depth int) error {
 	for _, m := range modules {
 		if !overlapsSubpath(s.subpath, path.Clean(m.path)) {
@@ -84,7 +87,7 @@ func (c *cloneState) cloneSubmodules(ctx context.Context, s source, modules []su
 	return nil
 }
 
-// cloneInto makes the files of a repository in a folder of another.
+// cloneInto fetches a repository into a subdirectory of parent.
 func (c *cloneState) cloneInto(ctx context.Context, s source, parent *os.Root, dir string, depth int) error {
 	into, err := parent.OpenRoot(dir)
 	if err != nil {
@@ -94,12 +97,14 @@ func (c *cloneState) cloneInto(ctx context.Context, s source, parent *os.Root, d
 	return c.cloneRepository(ctx, s, into, depth)
 }
 
-// overlapsSubpath reports whether a wanted part, "" for all, has or is in the given folder. One with a pattern may be anywhere.
+// overlapsSubpath reports whether subpath contains dir or is inside it. An empty subpath or a glob
+// overlaps everything.
 func overlapsSubpath(subpath, dir string) bool {
 	return subpath == "" || strings.ContainsAny(subpath, `*?[\`) || strings.HasPrefix(dir+"/", subpath+"/") || strings.HasPrefix(subpath, dir+"/")
 }
 
-// submoduleSource is where a submodule comes from: an address, or a path as seen from this repository. What this one's host may know, no other does.
+// submoduleSource returns the source of a submodule, whose URL may be relative to s. Headers and
+// passwords are passed on only to the same host.
 func (s source) submoduleSource(m submodule) (source, error) {
 	address := m.url
 	if strings.HasPrefix(address, "./") || strings.HasPrefix(address, "../") {
@@ -111,7 +116,7 @@ func (s source) submoduleSource(m submodule) (source, error) {
 		return source{display: address}, err
 	}
 	if rest, bySSH := strings.CutPrefix(whole, "ssh://git@"); bySSH && s.options["sshkey"] == "" && slices.Contains([]string{"github.com", "gitlab.com", "bitbucket.org"}, strings.Split(rest, "/")[0]) {
-		whole = "https://" + strings.Replace(rest, "/~/", "/", 1) // where everybody may read what is public
+		whole = "https://" + strings.Replace(rest, "/~/", "/", 1) // public repositories need no key over HTTPS
 	}
 	a := cluster.Artifact{GetterSource: "git::" + whole, GetterOptions: map[string]string{"ref": m.commit}}
 	if strings.HasPrefix(whole, "ssh://") {

@@ -14,9 +14,10 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// testRepo is a repository with two commits: the first has the tag v1, the second is on the branch main, and next is a branch beside.
+// testRepo is a Git repository with two commits. The first has the tag v1, the second is on the
+// branch main, and next is another branch.
 type testRepo struct {
-	dir     string // that has it, as shop.git
+	dir     string // contains the repository as shop.git
 	program string
 	first   string // the first commit
 }
@@ -67,7 +68,7 @@ func (r *testRepo) git(t *testing.T, dir string, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// serve serves the repository to who has the given password, as hosts do; "" is everybody.
+// serve serves the repository over HTTP. It requires the password unless that is empty.
 func (r *testRepo) serve(t *testing.T, password string) *httptest.Server {
 	backend := &cgi.Handler{
 		Stderr: io.Discard,
@@ -92,7 +93,7 @@ func (r *testRepo) serve(t *testing.T, password string) *httptest.Server {
 	return server
 }
 
-// newGitHarness is a world whose directory other users reach, as they do a node's.
+// newGitHarness returns a harness whose directory other users can traverse, as on a real node.
 func newGitHarness(t *testing.T, servers ...*httptest.Server) *harness {
 	w := newHarness(t)
 	w.config.Allow = allowOnly(servers...)
@@ -169,7 +170,8 @@ func TestGitFetchErrors(t *testing.T) {
 	}
 }
 
-// TestSubmodules: the branch parts has a submodule that is there, and one that is not, which matters only to who wants it.
+// The branch "parts" has one valid submodule and one missing one, which matters only if its path is
+// requested.
 func TestSubmodules(t *testing.T) {
 	r := newTestRepo(t)
 	work := filepath.Join(r.dir, "work")

@@ -8,10 +8,11 @@ import (
 	"syscall"
 )
 
-// nobodyID is the user that owns nothing.
+// nobodyID is the conventional UID and GID of the user "nobody".
 const nobodyID = 65534
 
-// gitUser is the user that git runs as, if this process may choose: the task's, or nobody where that is root.
+// gitUser returns the UID and GID to run git as: the task's, or nobodyID instead of root. It reports
+// false if this process cannot switch users.
 func gitUser(uid, gid int) (int, int, bool) {
 	if os.Geteuid() != 0 {
 		return 0, 0, false
@@ -25,7 +26,7 @@ func gitUser(uid, gid int) (int, int, bool) {
 	return uid, gid, true
 }
 
-// restrictCommand has a program run as that user, and ends it with all that it started.
+// restrictCommand makes c run as gitUser in its own process group, which is killed on cancellation.
 func restrictCommand(c *exec.Cmd, uid, gid int) {
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if uid, gid, switchUser := gitUser(uid, gid); switchUser {

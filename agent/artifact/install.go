@@ -1,3 +1,5 @@
+// This file installs staged files at the artifact's destination, and records them in a manifest.
+
 package artifact
 
 import (
@@ -16,20 +18,21 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// installer is where one artifact goes, as seen from the allocation's directory.
+// installer installs one artifact. Its paths are relative to the allocation directory.
 //
-// What was put in place is on record in the task's folder private/, with a sum of what was asked for. As long as that is the same and
-// the names are there, nothing is fetched anew: not after a restart of the task, nor of the agent.
+// A manifest in the task's private/ directory lists the installed paths and a hash of the request.
+// While the hash matches and the paths exist, the artifact is not fetched again, even after a
+// restart of the task or the agent.
 type installer struct {
 	root               *os.Root
-	dest               string // the folder for its files; or the file itself
-	isFile             bool   // to is the file
-	allocDir           string // the allocation's directory, as the machine sees it
-	stagingDir         string // where it is made
-	gitDir             string // where git works: no task can put anything else there meanwhile
-	manifestPath       string // the file that says what was put in place
-	requestHash        string // a sum of what was asked for
-	legacyManifestPath string // the record of an agent from before the part that is wanted was in its name; "" if that is the same
+	dest               string // the destination directory or file
+	isFile             bool   // dest is a file
+	allocDir           string // the allocation directory's path on the host
+	stagingDir         string // where the artifact is assembled
+	gitDir             string // the temporary repository, in a location that tasks cannot modify
+	manifestPath       string
+	requestHash        string // hash of the artifact's definition and the task's user
+	legacyManifestPath string // name used by older agents, without subpath and query; "" if it is the same
 	chown              bool
 	uid                int
 	gid                int
@@ -50,7 +53,7 @@ func newInstaller(root *os.Root, s source, a cluster.Artifact, into Place) (*ins
 	}
 	from := into.Task + "\n" + to + "\n" + s.String()
 	name, old := hashedName(from), ""
-	if s.url != nil && s.subpath+s.url.RawQuery != "" { // of one place several may go into one folder
+	if s.url != nil && s.subpath+s.url.RawQuery != "" { // several artifacts from one URL can share a destination
 		old, name = name, hashedName(from+"//"+s.subpath+"?"+s.url.RawQuery)
 	}
 	p := &installer{root: root, allocDir: into.Root, gitDir: "." + name, dest: to, chown: a.Chown, uid: into.UID, gid: into.GID, requestHash: fmt.Sprintf("%x", sha256.Sum256(request))}
@@ -60,7 +63,7 @@ func newInstaller(root *os.Root, s source, a cluster.Artifact, into Place) (*ins
 	}
 	p.stagingDir = path.Join(into.Task, "private", name)
 	if secrets := path.Join(into.Task, "secrets"); to == secrets || strings.HasPrefix(to, secrets+"/") {
-		p.stagingDir = path.Join(secrets, "."+name) // in memory, as they are
+		p.stagingDir = path.Join(secrets, "."+name) // keep secrets in memory
 	}
 	if a.GetterMode == "file" {
 		info, err := root.Stat(to)
@@ -73,8 +76,8 @@ func hashedName(key string) string {
 	return fmt.Sprintf("artifact-%.8x", sha256.Sum256([]byte(key)))
 }
 
-// resolveDestination is a written destination as seen from the allocation's directory: an absolute path in that means itself, and every
-// other path begins in the task's folder.
+// resolveDestination returns a destination relative to the allocation directory. An absolute path
+// inside that directory keeps its meaning. Every other path starts at the task directory.
 func resolveDestination(into Place, written string) (string, error) {
 	written = cmp.Or(written, "local/")
 	if inside, err := filepath.Rel(into.Root, written); err == nil && filepath.IsAbs(written) && filepath.IsLocal(inside) {
@@ -87,14 +90,14 @@ func resolveDestination(into Place, written string) (string, error) {
 	return to, nil
 }
 
-// manifest is what is on record of an artifact that is in its place.
+// manifest records an installed artifact. Asked is the installer's requestHash.
 type manifest struct {
 	Asked string
-	Owner string   `json:",omitempty"` // "uid:gid" that Fetcher.Chown gave them to
-	Names []string // of the files and folders that were put there, as seen from the allocation's directory
+	Owner string   `json:",omitempty"` // "uid:gid" that Fetcher.Chown applied
+	Names []string // the installed files and directories, relative to the allocation directory
 }
 
-// isInstalled reports whether the same was put in place before and is still there.
+// isInstalled reports whether the same artifact was installed earlier and is still present.
 func (in *installer) isInstalled() bool {
 	text, err := in.root.ReadFile(in.manifestPath)
 	if err != nil && in.legacyManifestPath != "" {
@@ -112,7 +115,8 @@ func (in *installer) isInstalled() bool {
 	return true
 }
 
-// createStaging makes the folder in which the artifact is made, without what an earlier attempt left.
+// createStaging creates an empty staging directory, and removes the leftovers of an earlier
+// attempt.
 func (in *installer) createStaging() (*os.Root, error) {
 	if err := errors.Join(fstree.RemoveAllIn(in.root, in.stagingDir), fstree.RemoveAllIn(in.root, in.manifestPath)); err != nil {
 		return nil, err
@@ -131,10 +135,10 @@ func (in *installer) createStaging() (*os.Root, error) {
 
 func (in *installer) removeStaging(staging *os.Root) {
 	staging.Close()
-	fstree.RemoveAllIn(in.root, in.stagingDir) // what remains goes with the next attempt, or the allocation
+	fstree.RemoveAllIn(in.root, in.stagingDir) // leftovers are removed by the next attempt or with the allocation
 }
 
-// noSpaceError says what a person can do where there is no room.
+// noSpaceError adds a remedy to an ENOSPC error.
 func (in *installer) noSpaceError(err error) error {
 	if path.Base(path.Dir(in.stagingDir)) == "secrets" {
 		return fmt.Errorf("not enough space in the task's secrets directory: set resources { secrets = … }, in MB, or choose another destination (%w)", err)
@@ -142,14 +146,15 @@ func (in *installer) noSpaceError(err error) error {
 	return fmt.Errorf("not enough space on the node's disk (%w)", err)
 }
 
-// spaceCheckedWriter writes to a file as long as its disk has room for others, too.
+// spaceCheckedWriter writes to a file while its disk has enough free space for the rest of the
+// node.
 type spaceCheckedWriter struct {
 	file           *os.File
 	checkFreeSpace func(*os.File) error
-	unchecked      int // it was asked
+	unchecked      int // bytes since the last check
 }
 
-// spaceCheckBytes is how much is written between two looks at the disk.
+// spaceCheckBytes is the number of bytes written between free space checks.
 const spaceCheckBytes = 4 << 20
 
 // Write fails with ENOSPC before the disk is full.
@@ -163,7 +168,7 @@ func (w *spaceCheckedWriter) Write(b []byte) (int, error) {
 	return w.file.Write(b)
 }
 
-// install moves what was made to where the task finds it.
+// install moves the staged files to the destination and writes the manifest.
 func (in *installer) install(staging *os.Root, s source) error {
 	from, err := selectSubpath(staging, s.subpath)
 	if err != nil {
@@ -204,7 +209,8 @@ func (in *installer) install(staging *os.Root, s source) error {
 	return in.writeManifest(names)
 }
 
-// selectSubpath finds the part of the tree that is wanted, by its name or by a pattern that one name fits.
+// selectSubpath returns the staged path that subpath selects, either literally or as a glob with
+// exactly one match.
 func selectSubpath(staging *os.Root, subpath string) (string, error) {
 	if subpath == "" {
 		return contentDir, nil
@@ -223,7 +229,7 @@ func selectSubpath(staging *os.Root, subpath string) (string, error) {
 	return found[0], nil
 }
 
-// topLevelNames names the first things in the tree.
+// topLevelNames lists the first few staged entries, for error messages.
 func topLevelNames(staging *os.Root) string {
 	entries, _ := fs.ReadDir(staging.FS(), contentDir)
 	var names []string
@@ -237,7 +243,7 @@ func topLevelNames(staging *os.Root) string {
 	return cmp.Or(strings.Join(names, ", "), "no files")
 }
 
-// singleFile is the only file in a folder, or the file itself.
+// singleFile returns the only file in the directory from, or from itself if it is a file.
 func singleFile(staging *os.Root, from string) (string, error) {
 	var files []string
 	err := walk(staging, from, func(name string, mode fs.FileMode) error {
@@ -255,7 +261,8 @@ func singleFile(staging *os.Root, from string) (string, error) {
 	return files[0], nil
 }
 
-// prepare judges links, sets the owner, and has the disk keep the files, before anything is where the task sees it.
+// prepare validates symlinks, sets the owner and syncs the files, before the task can see any of
+// them.
 func (in *installer) prepare(staging *os.Root, from string) error {
 	var files []string
 	err := walk(staging, from, func(name string, mode fs.FileMode) error {
@@ -282,10 +289,11 @@ func (in *installer) prepare(staging *os.Root, from string) error {
 	return syncFiles(staging, files)
 }
 
-// maxIndividualSyncs is the number of files up to which each is flushed alone. Flushing everything waits for what others write, too.
+// maxIndividualSyncs is the largest number of files that are synced one by one. Syncing the whole
+// file system also waits for other writers.
 const maxIndividualSyncs = 32
 
-// syncFiles has the disk keep files: when the machine dies, the record that they are in place must not outlive them.
+// syncFiles flushes files to disk, so that the manifest cannot survive a crash that they do not.
 func syncFiles(staging *os.Root, files []string) error {
 	if len(files) > maxIndividualSyncs {
 		files = []string{"."}
@@ -307,8 +315,8 @@ func syncFiles(staging *os.Root, files []string) error {
 	return nil
 }
 
-// linkEscapes reports whether a link can lead out of the folder from. Parts that lead up count at the beginning alone: further on they
-// could follow another link, and so go up from elsewhere.
+// linkEscapes reports whether a symlink can point outside the directory from. ".." is allowed only
+// at the start of the target: later it could follow another symlink and ascend from elsewhere.
 func linkEscapes(from, name, target string) bool {
 	if path.IsAbs(target) || name == from {
 		return true
@@ -324,7 +332,7 @@ func linkEscapes(from, name, target string) bool {
 	return end != from && !strings.HasPrefix(end, from+"/")
 }
 
-// mkdirAll makes a folder and those around it, where they are missing.
+// mkdirAll creates a directory and any missing parents.
 func (in *installer) mkdirAll(name string) error {
 	if info, err := in.root.Stat(name); err == nil && info.IsDir() {
 		return nil
@@ -343,7 +351,8 @@ func (in *installer) mkdirAll(name string) error {
 	return nil
 }
 
-// merge moves what is in one folder into another, whose other files stay. It returns the names at the top.
+// merge moves the contents of one directory into another, and keeps the other files there. It
+// returns the top-level paths.
 func (in *installer) merge(from, to string) ([]string, error) {
 	entries, err := readDir(in.root, from)
 	if err != nil {
@@ -364,7 +373,8 @@ func (in *installer) merge(from, to string) ([]string, error) {
 	return names, nil
 }
 
-// move gives a file or folder its place. A file takes another's in one step; a folder that has something in it stays.
+// move renames a file or directory into place. It replaces a file atomically, and never replaces a
+// non-empty directory.
 func (in *installer) move(from, to string) error {
 	fromInfo, err := in.root.Lstat(from)
 	if err != nil {
@@ -378,7 +388,8 @@ func (in *installer) move(from, to string) error {
 	return fstree.WithAccess(in.root, func() error { return in.root.Rename(from, to) }, path.Dir(to))
 }
 
-// readDir is what is in a folder. Unlike an fs.FS it takes names that are no UTF-8, as old archives have them.
+// readDir lists a directory. Unlike fs.FS, it accepts names that are not UTF-8, which old archives
+// contain.
 func readDir(root *os.Root, name string) ([]fs.DirEntry, error) {
 	dir, err := root.Open(name)
 	if err != nil {
@@ -388,7 +399,7 @@ func readDir(root *os.Root, name string) ([]fs.DirEntry, error) {
 	return dir.ReadDir(-1)
 }
 
-// walk visits all that is in a folder, and it itself.
+// walk calls visit for name and everything below it.
 func walk(root *os.Root, name string, visit func(name string, mode fs.FileMode) error) error {
 	info, err := root.Lstat(name)
 	if err != nil {
@@ -406,7 +417,7 @@ func walk(root *os.Root, name string, visit func(name string, mode fs.FileMode) 
 	return err
 }
 
-// writeManifest writes down what was put in place.
+// writeManifest records the installed paths.
 func (in *installer) writeManifest(names []string) error {
 	if err := in.root.MkdirAll(path.Dir(in.manifestPath), 0o700); err != nil {
 		return err

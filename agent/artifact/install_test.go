@@ -13,7 +13,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestChownDuringFetch: what is to be the task's own is so, with the folders that were made for it, and nothing else.
+// With chown, the task's user owns the artifact and the directories created for it.
 func TestChownDuringFetch(t *testing.T) {
 	w := newHarness(t)
 	if os.Getuid() == 0 {
@@ -72,7 +72,7 @@ func TestChownAfterFetch(t *testing.T) {
 	}
 }
 
-// TestInstallMergesWithExistingFiles: files take the place of files, and nothing that has something in it goes.
+// Files replace files, but a non-empty directory is never removed.
 func TestInstallMergesWithExistingFiles(t *testing.T) {
 	w := newHarness(t)
 	put := func(name, text string) {
@@ -99,7 +99,7 @@ func TestInstallMergesWithExistingFiles(t *testing.T) {
 	w.expectFiles("local/conf/old=1", "local/conf/new=4", "local/conf/sub/b=5", "local/data/a=3")
 }
 
-// TestSecretsAreStagedInSecretsDirectory: what goes to the folder of secrets, which may be in memory, is made there.
+// The secrets directory may be in memory, so its artifacts must be staged there.
 func TestSecretsAreStagedInSecretsDirectory(t *testing.T) {
 	w := newHarness(t)
 	w.files["/key"] = []byte("1")

@@ -1,3 +1,5 @@
+// This file implements S3 sources: request signing and the download of all objects under a prefix.
+
 package artifact
 
 import (
@@ -14,7 +16,7 @@ import (
 	"github.com/cluster/cluster/agent/bucket"
 )
 
-// s3Keys are what signs the requests for a source; nil where nothing does.
+// s3Keys returns the credentials that sign the source's requests, or nil if there are none.
 func s3Keys(s source) *bucket.Keys {
 	id := s.options["aws_access_key_id"]
 	if s.getter != getterS3 || id == "" {
@@ -23,16 +25,17 @@ func s3Keys(s source) *bucket.Keys {
 	return &bucket.Keys{Host: s.url.Host, Region: s.options["region"], ID: id, Secret: s.options["aws_access_key_secret"], Token: s.options["aws_access_token"]}
 }
 
-// errNoObjects is the end of a list that has nothing.
+// errNoObjects means that no object has the prefix.
 var errNoObjects = errors.New("no object with that name or prefix: check the URL")
 
-// splitBucketURL parts the address of a folder into that of its bucket and how the names in the folder begin: "" for all of the bucket.
+// splitBucketURL splits a directory URL into the bucket's URL and the key prefix, which is "" for
+// the whole bucket.
 func splitBucketURL(dir url.URL) (bucket url.URL, prefix string, err error) {
 	bucket = dir
 	if prefix = strings.Trim(dir.Path, "/"); prefix != "" {
 		prefix += "/"
 	}
-	if host := dir.Hostname(); s3Host().MatchString(host+"/") && !strings.HasPrefix(host, "s3") { // the host is the bucket
+	if host := dir.Hostname(); s3Host().MatchString(host+"/") && !strings.HasPrefix(host, "s3") { // virtual-hosted style: the host names the bucket
 		bucket.Path = "/"
 		return bucket, prefix, nil
 	}
@@ -44,7 +47,7 @@ func splitBucketURL(dir url.URL) (bucket url.URL, prefix string, err error) {
 	return bucket, rest, nil
 }
 
-// downloadPrefix makes a folder of all objects whose names begin with the address.
+// downloadPrefix stages all objects whose keys start with the source's prefix.
 func (f *Fetcher) downloadPrefix(ctx context.Context, w *httpGetter, s source, staging *os.Root, progress *progressReporter) error {
 	bucketURL, prefix, err := splitBucketURL(*s.url)
 	if err != nil {
@@ -67,7 +70,7 @@ func (f *Fetcher) downloadPrefix(ctx context.Context, w *httpGetter, s source, s
 		names, next = bucket.ReadList(list.String())
 		for _, key := range names {
 			if !strings.HasPrefix(key, prefix) || strings.HasSuffix(key, "/") {
-				continue // a folder's own name, as some programs leave it
+				continue // a directory marker, which some tools create
 			}
 			object := bucketURL
 			object.Path, object.RawQuery = strings.TrimSuffix(bucketURL.Path, "/")+"/"+key, ""

@@ -12,7 +12,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// newBucket serves the bucket shop to who has the key K, two names a list.
+// newBucket serves the bucket "shop" to the key K, with two objects per list page.
 func newBucket(t *testing.T, objects map[string]string) *httptest.Server {
 	names := []string{}
 	for name := range objects {

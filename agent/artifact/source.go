@@ -1,3 +1,6 @@
+// This file parses an artifact's source URL and options (go-getter syntax), and redacts secrets
+// from errors.
+
 package artifact
 
 import (
@@ -17,36 +20,36 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// The ways to fetch.
+// The supported getters.
 const (
 	getterHTTP = "https"
 	getterGit  = "git"
 	getterS3   = "s3"
 )
 
-// source is what the text and the options of an artifact mean.
+// source is the parsed source URL and options of an artifact.
 type source struct {
-	display  string            // the address as messages show it as long as it is not understood
-	getter   string            // how it is fetched
-	url      *url.URL          // where it is, without what is said to us alone
-	subpath  string            // the part that is wanted of an archive or a repository, maybe a pattern; "" for all
-	name     string            // what the file is called
-	archive  string            // how it is packed: one of the kinds; "" if it stays as it is
-	checksum string            // as it is written; "" for none
-	options  map[string]string // what else is said to us, by the names of own
+	display  string            // the address for messages while url is nil
+	getter   string            // getterHTTP, getterGit or getterS3
+	url      *url.URL          // without the getter's own options
+	subpath  string            // path or glob inside an archive or repository; "" for everything
+	name     string            // the file name
+	archive  string            // one of archiveTypes; "" if the file is not unpacked
+	checksum string            // unparsed; "" for none
+	options  map[string]string // the options listed in getterOptions
 	headers  map[string]string
 	insecure bool
-	secrets  []string // texts that no message shows
+	secrets  []string // values to redact from messages
 }
 
-// getterOptions are the options that are for us, not for the server.
+// getterOptions lists the options that each getter consumes instead of sending them to the server.
 var getterOptions = map[string][]string{
 	getterHTTP: {"archive", "checksum", "filename"},
 	getterGit:  {"ref", "sshkey", "depth"},
 	getterS3:   {"archive", "checksum", "filename", "region", "version", "aws_access_key_id", "aws_access_key_secret", "aws_access_token"},
 }
 
-// String is the address as messages show it: neither a user nor a query is in it, where secrets can be.
+// String returns the URL for messages. It omits the user and the query, which can contain secrets.
 func (s source) String() string {
 	if s.url == nil {
 		return strconv.Quote(s.display)
@@ -55,7 +58,7 @@ func (s source) String() string {
 	return shown.String()
 }
 
-// parseSource reads what people write as source and options.
+// parseSource parses an artifact's source and options.
 func parseSource(a cluster.Artifact) (source, error) {
 	s := source{headers: a.GetterHeaders, insecure: a.GetterInsecure}
 	for _, value := range a.GetterHeaders {
@@ -80,13 +83,13 @@ func parseSource(a cluster.Artifact) (source, error) {
 			return s, err
 		}
 		if s.archive == "" {
-			address, subpath = text, "" // a file has no parts: // is in its address
+			address, subpath = text, "" // not an archive, so // is part of the URL
 		}
 	}
 	u, err := url.Parse(address)
 	if err != nil {
 		if e, ok := errors.AsType[*url.Error](err); ok {
-			err = e.Err // without the address
+			err = e.Err // omit the URL
 		}
 		return s, err
 	}
@@ -101,7 +104,7 @@ func parseSource(a cluster.Artifact) (source, error) {
 	return s, s.setFileName(a.GetterMode)
 }
 
-// setFileName finds out what the file is called.
+// setFileName determines the name of the downloaded file.
 func (s *source) setFileName(mode string) error {
 	s.name = path.Base(s.url.Path)
 	if s.getter == getterGit {
@@ -111,7 +114,7 @@ func (s *source) setFileName(mode string) error {
 	const remedy = `set the file name with options { filename = "…" }`
 	if name := s.options["filename"]; name != "" {
 		s.name = name
-	} else if s.getter == getterS3 && strings.HasSuffix(s.url.Path, "/") { // all that is below, by names of its own
+	} else if s.getter == getterS3 && strings.HasSuffix(s.url.Path, "/") { // a prefix: the objects keep their own names
 		s.name = "all"
 		_, _, err := splitBucketURL(*s.url)
 		return err
@@ -125,19 +128,21 @@ func (s *source) setFileName(mode string) error {
 }
 
 var (
-	// forcedGetter is the way of fetching that is written before an address, as in git::https://…
+	// forcedGetter matches a getter prefix, as in git::https://…
 	forcedGetter = lazyRegexp(`^([A-Za-z0-9]+)::`)
-	// scpAddress is how ssh names a place: git@example.org:owner/repository.
+	// scpAddress matches an scp-style address such as git@example.org:owner/repository.
 	scpAddress = lazyRegexp(`^([\w.-]+@[\w.-]+):([^:]+)$`)
-	// knownGitHost are hosts of repositories, whose addresses people write without a scheme: what follows the repository is a part of it.
+	// knownGitHost matches repositories on well-known hosts, which need no scheme. The path after
+	// the repository is a subpath.
 	knownGitHost = lazyRegexp(`^((?:github\.com|gitlab\.com|bitbucket\.org)/[^/]+/[^/]+)(?:/(/?.*))?$`)
-	// s3Host are addresses of Amazon's S3, which people write without a scheme too.
+	// s3Host matches Amazon S3 addresses, which need no scheme either.
 	s3Host = lazyRegexp(`^([\w.-]+\.)?s3[.-]([\w-]+\.)?amazonaws\.com/`)
-	// gcsURL are addresses of files at Google, as its programs write them.
+	// gcsURL matches Google Cloud Storage addresses.
 	gcsURL = lazyRegexp(`^(https://)?(?:www\.googleapis\.com/storage/v1|storage\.googleapis\.com)/`)
 )
 
-// detectGetter is how an address is fetched, and the whole address: people leave out what a host's name says.
+// detectGetter returns the getter for a source and its full URL. It expands the shorthand forms
+// that a host name implies.
 func detectGetter(text string) (getter, address string, err error) {
 	if found := forcedGetter().FindStringSubmatch(text); found != nil {
 		getter, text = strings.ToLower(found[1]), text[len(found[0]):]
@@ -177,7 +182,7 @@ func detectGetter(text string) (getter, address string, err error) {
 	switch getter {
 	case "", "http", "https":
 		if getter == "" && strings.HasSuffix(repository, ".git") {
-			return getterGit, text, nil // a web page about the repository is not what anybody wants
+			return getterGit, text, nil // the user wants the repository, not its web page
 		}
 		return getterHTTP, text, nil
 	case getterGit, getterS3:
@@ -186,7 +191,8 @@ func detectGetter(text string) (getter, address string, err error) {
 	return "", "", fmt.Errorf("getter %.40q is not supported: serve the file over HTTPS or from a Git repository", getter)
 }
 
-// splitOptions parts what is for us from what the server is asked with. The latter stays as it is written, as it may be signed.
+// splitOptions stores the getter's options and returns the query for the server. It preserves the
+// query's encoding, because the URL may be signed.
 func (s *source) splitOptions(query string, written map[string]string) (rest string, err error) {
 	s.options = map[string]string{}
 	var others []string
@@ -225,7 +231,7 @@ func (s *source) splitOptions(query string, written map[string]string) (rest str
 	return strings.Join(others, "&"), nil
 }
 
-// optionHint is what to write in place of an option that somebody may expect.
+// optionHint returns a hint for an unsupported option that users may expect, or "".
 func optionHint(getter, option string) string {
 	switch {
 	case getter == getterGit && option == "checksum":
@@ -236,7 +242,7 @@ func optionHint(getter, option string) string {
 	return ""
 }
 
-// cutSubpath cuts the part that is wanted off an address: what follows // after the host.
+// cutSubpath splits a URL at the first // after the host.
 func cutSubpath(text string) (address, subpath string) {
 	from := 0
 	if i := strings.Index(text, "://"); i >= 0 {
@@ -249,7 +255,8 @@ func cutSubpath(text string) (address, subpath string) {
 	return text[:from+i], text[from+i+2:]
 }
 
-// detectArchive is how a file is packed: as the option says, else as its name does. "" stands for a file that stays as it is.
+// detectArchive returns the archive type from the archive option, or else from the file extension.
+// It returns "" if the file is not to be unpacked.
 func detectArchive(address, option string) (string, error) {
 	unpack, err := strconv.ParseBool(cmp.Or(option, "true"))
 	switch {
@@ -268,11 +275,11 @@ func detectArchive(address, option string) (string, error) {
 	return "", nil
 }
 
-// redact is an error without what no message shows.
+// redact removes the source's secrets from the error's message.
 func (s source) redact(err error) error {
 	text := err.Error()
 	for _, secret := range s.secrets {
-		if len(secret) >= 6 { // shorter ones are parts of words
+		if len(secret) >= 6 { // shorter values would match parts of ordinary words
 			text = strings.ReplaceAll(text, secret, "…")
 		}
 	}
@@ -282,7 +289,7 @@ func (s source) redact(err error) error {
 	return redactedError{text, err}
 }
 
-// redactedError is an error whose text does not show all of it.
+// redactedError is an error whose message has had secrets removed.
 type redactedError struct {
 	text string
 	err  error
@@ -291,7 +298,8 @@ type redactedError struct {
 func (e redactedError) Error() string { return e.text }
 func (e redactedError) Unwrap() error { return e.err }
 
-// lazyRegexp is a regular expression that is made when it is first needed: most nodes never fetch anything, and all together are 100 KB.
+// lazyRegexp compiles a regular expression on first use. Most nodes never fetch an artifact, and
+// the patterns take 100 KB in total.
 func lazyRegexp(text string) func() *regexp.Regexp {
 	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(text) })
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestParseSource has addresses as people write them: what is fetched, and which part of it.
+// TestParseSource checks the getter, URL and subpath of typical sources.
 func TestParseSource(t *testing.T) {
 	for text, want := range map[string]string{
 		"https://releases.example.org/a_1.0.zip":                          "https https://releases.example.org/a_1.0.zip zip",
@@ -140,7 +140,8 @@ func TestChecksumFileFormats(t *testing.T) {
 	}
 }
 
-// FuzzSource: whatever is written, what is fetched has a host and a name that stays in its folder, and no message has the password.
+// FuzzSource checks that every accepted source has a host and a safe file name, and that no message
+// contains the password.
 func FuzzSource(f *testing.F) {
 	for _, text := range []string{
 		"https://me:open-sesame@example.org/a.zip//b?checksum=md5:00&x=y", "git::https://github.com/a/b.git//c?ref=d", "git@github.com:a/b.git", "s3::https://s3.amazonaws.com/a/b", "x.s3.amazonaws.com/a", "x.s3.amazonaws.com/", "s3::http://x/", "s3::http://x/../",

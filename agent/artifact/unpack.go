@@ -1,3 +1,6 @@
+// This file unpacks tar and zip archives and compressed files, with protection against path
+// traversal and decompression bombs.
+
 package artifact
 
 import (
@@ -21,10 +24,11 @@ import (
 	"github.com/ulikunitz/xz"
 )
 
-// archiveTypes are the archives that are known, by the ends of their names; longer ones come before what they end with.
+// archiveTypes lists the supported file extensions. Each comes before any that is a suffix of it.
 var archiveTypes = []string{"tar.gz", "tgz", "tar.bz2", "tbz2", "tar.xz", "txz", "tar.zst", "tzst", "tar", "zip", "gz", "bz2", "xz", "zst"}
 
-// splitArchiveType is how the bytes of a kind are packed, and whether they are a tar.
+// splitArchiveType returns the compression codec of an archive type, and whether the content is a
+// tar archive.
 func splitArchiveType(kind string) (codec string, isTar bool) {
 	switch kind {
 	case "tar":
@@ -43,15 +47,16 @@ func splitArchiveType(kind string) (codec string, isTar bool) {
 }
 
 const (
-	maxWindow = 128 << 20 // of memory that packed bytes may ask for; what zstd and xz do by themselves asks for less
-	maxDepth  = 100       // folders in each other
+	maxWindow = 128 << 20 // decompression memory; the default settings of zstd and xz need less
+	maxDepth  = 100       // directory nesting
 
-	// An archive that unfolds to more than a gigabyte and to so many times its size was made to do harm, or is nothing but zeros.
+	// An archive that expands to more than bombMinSize and more than bombRatio times its size is
+	// either malicious or all zeros.
 	bombMinSize = 1 << 30
 	bombRatio   = 500
 )
 
-// unpack makes files of an archive in the folder into. Archives in it stay as they are.
+// unpack extracts an archive into a directory. Nested archives are not extracted.
 func (f *Fetcher) unpack(ctx context.Context, s source, file *os.File, into *os.Root) error {
 	info, err := file.Stat()
 	if err != nil {
@@ -81,7 +86,7 @@ func (f *Fetcher) unpack(ctx context.Context, s source, file *os.File, into *os.
 	return fmt.Errorf(`unpack %s: not a valid %s archive (%w); set options { archive = "false" } to skip unpacking`, s.name, s.archive, err)
 }
 
-// isHTML reports whether a file is a web page: servers send one where they want somebody to sign in.
+// isHTML reports whether a file is a web page, which servers return when they require a login.
 func isHTML(file io.ReaderAt) bool {
 	start := make([]byte, 256)
 	n, _ := file.ReadAt(start, 0)
@@ -89,7 +94,7 @@ func isHTML(file io.ReaderAt) bool {
 	return strings.HasPrefix(text, "<!doctype html") || strings.HasPrefix(text, "<html")
 }
 
-// unsafeArchiveError is what we do not unpack although it could be.
+// unsafeArchiveError rejects a well-formed archive that is unsafe or exceeds a limit.
 type unsafeArchiveError struct{ text string }
 
 func (e unsafeArchiveError) Error() string { return e.text }
@@ -98,21 +103,21 @@ func unsafeArchivef(format string, args ...any) error {
 	return unsafeArchiveError{fmt.Sprintf(format, args...)}
 }
 
-// unpacker writes the files of one archive.
+// unpacker extracts the files of one archive.
 type unpacker struct {
 	ctx                 context.Context
 	root                *os.Root
-	bytesLeft, maxBytes int64           // that may still be written, and at first
+	bytesLeft, maxBytes int64           // the remaining and the initial budget
 	filesLeft, maxFiles int             // likewise
-	dirs                map[string]bool // that are there
+	dirs                map[string]bool // directories that exist
 	checkFreeSpace      func(*os.File) error
-	dirModes            map[string]fs.FileMode // that folders get when all is there, as they may forbid to write
+	dirModes            map[string]fs.FileMode // applied at the end, because a mode may forbid writing
 }
 
-// modeUnspecified are the permissions of a file about which nothing is said: if it is a program, it may be run.
+// modeUnspecified means that the source has no permissions for a file, so guessMode decides.
 const modeUnspecified fs.FileMode = 0
 
-// guessMode are the permissions of such a file.
+// guessMode returns 0o755 for scripts and ELF binaries, and 0o644 for other files.
 func guessMode(file io.ReaderAt) (fs.FileMode, error) {
 	var start [4]byte
 	n, err := file.ReadAt(start[:], 0)
@@ -125,13 +130,13 @@ func guessMode(file io.ReaderAt) (fs.FileMode, error) {
 	return 0o644, nil
 }
 
-// newUnpacker unpacks what has so many bytes while it is packed.
+// newUnpacker returns an unpacker for an archive of packed bytes.
 func (f *Fetcher) newUnpacker(ctx context.Context, packed int64, into *os.Root) *unpacker {
 	bytes := min(f.config.MaxUnpacked, max(bombMinSize, bombRatio*packed))
 	return &unpacker{ctx: ctx, root: into, checkFreeSpace: f.checkFreeSpace, bytesLeft: bytes, maxBytes: bytes, filesLeft: f.config.MaxFiles, maxFiles: f.config.MaxFiles, dirs: map[string]bool{".": true}, dirModes: map[string]fs.FileMode{}}
 }
 
-// unpackStream unpacks a tar, or a single file.
+// unpackStream extracts a tar archive or a single compressed file.
 func (u *unpacker) unpackStream(s source, file io.Reader) error {
 	codec, isTar := splitArchiveType(s.archive)
 	plain, err := decompress(codec, bufio.NewReader(ctxReader{u.ctx, file}))
@@ -145,7 +150,7 @@ func (u *unpacker) unpackStream(s source, file io.Reader) error {
 	return u.unpackTar(plain)
 }
 
-// decompress reads what a codec has packed.
+// decompress returns a reader that decodes the codec.
 func decompress(codec string, from io.Reader) (io.ReadCloser, error) {
 	switch codec {
 	case "gz":
@@ -165,14 +170,14 @@ func decompress(codec string, from io.Reader) (io.ReadCloser, error) {
 	return io.NopCloser(from), nil
 }
 
-// limitedReader reads so many bytes and no more.
+// limitedReader fails after a number of bytes.
 type limitedReader struct {
 	from io.Reader
 	left int64
 	u    *unpacker
 }
 
-// Read fails where there is more.
+// Read fails once the limit is exceeded.
 func (r *limitedReader) Read(to []byte) (int, error) {
 	n, err := r.from.Read(to)
 	if r.left -= int64(n); r.left < 0 {
@@ -186,7 +191,7 @@ func (u *unpacker) sizeLimitError() error {
 }
 
 func (u *unpacker) unpackTar(from io.Reader) error {
-	// What is between the files counts too: a tar can have headers without end.
+	// Headers count toward the limit too, because an archive can contain endless headers.
 	archive := tar.NewReader(&limitedReader{from, u.maxBytes + 4096*int64(u.maxFiles), u})
 	for {
 		h, err := archive.Next()
@@ -222,7 +227,8 @@ func (u *unpacker) unpackTar(from io.Reader) error {
 }
 
 func (u *unpacker) unpackZip(file io.ReaderAt, size int64) error {
-	// The list of files is read as a whole: it may be as long as so many files need.
+	// The central directory is read into memory, so limit it to the size that maxFiles entries
+	// need.
 	list := &zipIndexReader{ReaderAt: file, left: 1<<20 + 1024*int64(u.maxFiles), u: u}
 	archive, err := zip.NewReader(list, size)
 	if err != nil {
@@ -240,7 +246,7 @@ func (u *unpacker) unpackZip(file io.ReaderAt, size int64) error {
 	return u.setDirModes()
 }
 
-// zipIndexReader gives so many bytes, until it is open.
+// zipIndexReader limits the bytes read from a zip file until unlimited is set.
 type zipIndexReader struct {
 	io.ReaderAt
 	left      int64
@@ -248,7 +254,7 @@ type zipIndexReader struct {
 	u         *unpacker
 }
 
-// ReadAt fails where more is asked for.
+// ReadAt fails once the limit is exceeded.
 func (r *zipIndexReader) ReadAt(to []byte, at int64) (int, error) {
 	if r.unlimited {
 		return r.ReaderAt.ReadAt(to, at)
@@ -262,7 +268,7 @@ func (r *zipIndexReader) ReadAt(to []byte, at int64) (int, error) {
 func (u *unpacker) unpackZipEntry(f *zip.File) error {
 	written := f.Name
 	if !strings.Contains(written, "/") {
-		written = strings.ReplaceAll(written, `\`, "/") // as some programs for Windows write it
+		written = strings.ReplaceAll(written, `\`, "/") // some Windows tools write backslashes
 	}
 	name, err := u.cleanName(written)
 	if err != nil {
@@ -270,7 +276,7 @@ func (u *unpacker) unpackZipEntry(f *zip.File) error {
 	}
 	mode := f.Mode()
 	system := f.CreatorVersion >> 8
-	hasMode := system == 3 || system == 19 // Unix and macOS: others know no permissions
+	hasMode := system == 3 || system == 19 // only Unix and macOS store permissions
 	if mode.IsDir() || strings.HasSuffix(written, "/") {
 		if hasMode {
 			u.dirModes[name] = mode
@@ -298,7 +304,8 @@ func (u *unpacker) unpackZipEntry(f *zip.File) error {
 	return u.symlink(name, string(target))
 }
 
-// cleanName is an entry's path as seen from the folder. Absolute ones begin there, as for everybody who unpacks.
+// cleanName validates an entry's name and returns it relative to the root. Leading slashes are
+// removed, as other tools do.
 func (u *unpacker) cleanName(written string) (string, error) {
 	name := path.Clean(strings.TrimLeft(written, "/"))
 	switch {
@@ -310,7 +317,7 @@ func (u *unpacker) cleanName(written string) (string, error) {
 	return name, nil
 }
 
-// countEntry takes note of a file, folder or link that is about to be made.
+// countEntry counts a file, directory or link against the limit before it is created.
 func (u *unpacker) countEntry() error {
 	if u.filesLeft--; u.filesLeft < 0 {
 		return u.fileLimitError()
@@ -322,7 +329,7 @@ func (u *unpacker) fileLimitError() error {
 	return unsafeArchivef("it has more than %d files and directories", u.maxFiles)
 }
 
-// mkdirAll makes a folder and those around it.
+// mkdirAll creates a directory and any missing parents.
 func (u *unpacker) mkdirAll(name string) error {
 	if u.dirs[name] {
 		return nil
@@ -335,7 +342,7 @@ func (u *unpacker) mkdirAll(name string) error {
 	}
 	err := u.root.Mkdir(name, 0o755)
 	if errors.Is(err, fs.ErrExist) {
-		info, statErr := u.root.Stat(name) // maybe a link to a folder in here
+		info, statErr := u.root.Stat(name) // may be a symlink to a directory inside the root
 		if statErr != nil || !info.IsDir() {
 			return unsafeArchivef("entry %.200q is a directory, but an earlier entry with that name is not", name)
 		}
@@ -347,7 +354,8 @@ func (u *unpacker) mkdirAll(name string) error {
 	return err
 }
 
-// prepareEntry makes room for a file: the last one of a name counts.
+// prepareEntry creates the parent directories and removes an earlier entry with the same name, so
+// that the last one wins.
 func (u *unpacker) prepareEntry(name string) error {
 	if err := u.mkdirAll(path.Dir(name)); err != nil {
 		return err
@@ -362,7 +370,7 @@ func (u *unpacker) prepareEntry(name string) error {
 	return nil
 }
 
-// setDirModes gives folders their permissions.
+// setDirModes applies the permissions of directories.
 func (u *unpacker) setDirModes() error {
 	for name, mode := range u.dirModes {
 		if name != "." && u.dirs[name] {
@@ -374,7 +382,8 @@ func (u *unpacker) setDirModes() error {
 	return nil
 }
 
-// writeFile writes a file. Nobody but its owner may write to it, and nobody is another by running it.
+// writeFile extracts a file. It clears the setuid and setgid bits, and write permission for group
+// and others.
 func (u *unpacker) writeFile(name string, from io.Reader, mode fs.FileMode, modified time.Time) error {
 	if err := u.prepareEntry(name); err != nil {
 		return err
@@ -394,12 +403,12 @@ func (u *unpacker) writeFile(name string, from io.Reader, mode fs.FileMode, modi
 		err = file.Chmod(mode.Perm()&^0o022 | 0o400)
 	}
 	if err = errors.Join(err, file.Close()); err == nil && !modified.IsZero() {
-		u.root.Chtimes(name, modified, modified) // a time that the disk cannot keep is no loss
+		u.root.Chtimes(name, modified, modified) // an unsupported time is not an error
 	}
 	return err
 }
 
-// symlink makes a symbolic link. Where it leads is judged when all is there.
+// symlink creates a symbolic link. installer.prepare validates the target later.
 func (u *unpacker) symlink(name, target string) error {
 	if err := u.prepareEntry(name); err != nil {
 		return err
@@ -407,7 +416,7 @@ func (u *unpacker) symlink(name, target string) error {
 	return u.root.Symlink(target, name)
 }
 
-// hardLink gives a file that is there a second name.
+// hardLink creates a hard link to a file that was already extracted.
 func (u *unpacker) hardLink(name, target string) error {
 	other, err := u.cleanName(target)
 	if err != nil {

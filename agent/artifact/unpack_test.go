@@ -19,7 +19,8 @@ import (
 	"github.com/ulikunitz/xz"
 )
 
-// bzipped is a tar with the file a, which says 1, packed by bzip2: the library only reads what that packs.
+// bzipped is a bzip2-compressed tar archive with a file "a" that contains "1". The standard library
+// cannot write bzip2.
 const bzipped = "QlpoOTFBWSZTWRGgSysAAG/7hMmAAEBgAGWAAADgAJ4AAACACCAAVDSNNAA0NBFTSaNNA00GPr2nNENqKicy4qZWrQ3kqEBKMQRNW5kHtmqhLnEwurDoVONAMyERAfF3JFOFCQEaBLKw"
 
 func TestUnpackEveryArchiveType(t *testing.T) {
@@ -72,7 +73,7 @@ func TestArchiveEntryValidation(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		entries []tar.Header
-		want    string // the files, or what the error says
+		want    string // the files, or part of the error
 	}{
 		"nothing":                     {nil, ""},
 		"an absolute name":            {[]tar.Header{file("/etc/x", "1")}, "local/etc/x=1"},
@@ -116,8 +117,8 @@ func TestArchiveEntryValidation(t *testing.T) {
 	}
 }
 
-// TestDecompressionBombIsRejected: a tar of a few bytes whose only file is a hole of an exabyte, headers without end, and a zip with a list of files that is longer
-// than it may be.
+// The bombs include a tiny tar archive with a sparse file of one exabyte, endless headers, and a
+// zip file with an oversized central directory.
 func TestDecompressionBombIsRejected(t *testing.T) {
 	w := newHarness(t)
 	w.config.MaxFiles, w.config.MaxUnpacked = 20, 1000
@@ -139,7 +140,7 @@ func TestDecompressionBombIsRejected(t *testing.T) {
 	w.expectError(w.fetch("/list.zip", "any", ""), "more than 20 files and directories")
 }
 
-// sparseTar is a tar with one header, whose records the library for writing does not take.
+// sparseTar returns a tar archive with one header, whose PAX records archive/tar refuses to write.
 func sparseTar(h tar.Header) []byte {
 	var records strings.Builder
 	for key, value := range h.PAXRecords {
@@ -203,7 +204,7 @@ func TestPermissions(t *testing.T) {
 	}
 }
 
-// FuzzUnpack: whatever an archive has, it ends within the bounds, and nothing is outside of the folder.
+// FuzzUnpack checks that extraction stays within the limits and inside the directory.
 func FuzzUnpack(f *testing.F) {
 	plain := tarOf(f, tar.Header{Name: "a/b", Uname: "1"}, tar.Header{Name: "l", Linkname: "../x", Typeflag: tar.TypeSymlink}, tar.Header{Name: "l/x"}, tar.Header{Name: "h", Linkname: "a/b", Typeflag: tar.TypeLink})
 	f.Add("tar", plain)

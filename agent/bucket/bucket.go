@@ -1,4 +1,4 @@
-// Package bucket keeps files in a bucket of S3, or of a store that speaks like it.
+// Package bucket is a minimal client for Amazon S3 and S3-compatible object stores.
 package bucket
 
 import (
@@ -21,35 +21,36 @@ import (
 )
 
 const (
-	// partSize is how large the parts are in which a large file is sent. There may be maxParts, so later ones are larger.
+	// partSize is the initial part size of a multipart upload. An upload has at most maxParts
+	// parts, so later parts are larger.
 	partSize, maxParts = 16 << 20, 10_000
-	// partsPerDoubling is after how many parts they become twice as large.
+	// partsPerDoubling is the number of parts after which the part size doubles.
 	partsPerDoubling = 1000
-	// maxAttempts is how often a request is sent that a store could not answer.
+	// maxAttempts limits the attempts of a request that fails temporarily.
 	maxAttempts = 4
-	// stallTimeout is how long a store may say nothing.
+	// stallTimeout is how long a transfer may make no progress.
 	stallTimeout = time.Minute
-	// maxResponseBytes is how much is read of what a store says about a request.
+	// maxResponseBytes limits how much of a status or error response is read.
 	maxResponseBytes = 64 << 10
 )
 
-// Config says where a bucket is, and who asks.
+// Config holds the location and credentials of a bucket.
 type Config struct {
 	Name     string
-	Endpoint string // https://host or http://host:port; "" is Amazon's
-	Region   string // "" is what the endpoint says
-	ID       string // of the key; "" asks as nobody
+	Endpoint string // https://host or http://host:port; "" selects Amazon S3
+	Region   string // "" derives the region from the endpoint
+	ID       string // the access key ID; "" sends anonymous requests
 	Secret   string
 	Token    string
 }
 
-// Bucket is a bucket. It may be used concurrently.
+// Bucket is a client for one bucket. It is safe for concurrent use.
 type Bucket struct {
 	name       string
 	address    url.URL
 	keys       *Keys
 	client     *http.Client
-	retryDelay time.Duration // before a request is sent again, the first time
+	retryDelay time.Duration // before the first retry; doubles after that
 }
 
 // Open checks the configuration; it does not connect.
@@ -59,12 +60,12 @@ func Open(c Config) (*Bucket, error) {
 	}
 	b := &Bucket{name: c.Name, retryDelay: 500 * time.Millisecond, client: &http.Client{
 		Transport:     &http.Transport{Proxy: http.ProxyFromEnvironment, DisableCompression: true, IdleConnTimeout: stallTimeout, MaxIdleConnsPerHost: 2},
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, // a signature is for one host
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, // a signature is valid for one host only
 	}}
 	if c.Endpoint == "" {
 		region := cmp.Or(c.Region, "us-east-1")
 		b.address = url.URL{Scheme: "https", Host: "s3." + region + ".amazonaws.com"}
-		if !strings.Contains(c.Name, ".") { // else its certificate would not fit
+		if !strings.Contains(c.Name, ".") { // a name with dots would not match the TLS certificate
 			b.address.Host = c.Name + "." + b.address.Host
 		} else {
 			b.address.Path = "/" + c.Name
@@ -82,10 +83,11 @@ func Open(c Config) (*Bucket, error) {
 	return b, nil
 }
 
-// Close ends connections that nobody uses.
+// Close closes idle connections.
 func (b *Bucket) Close() { b.client.CloseIdleConnections() }
 
-// Get reads a file as it comes; CodeNotFound if there is none. The caller closes it.
+// Get opens an object for streaming. The error has CodeNotFound if it does not exist. The caller
+// must close the result.
 func (b *Bucket) Get(ctx context.Context, name string) (io.ReadCloser, error) {
 	resp, err := b.doWithRetry(ctx, http.MethodGet, name, "", nil)
 	if err != nil {
@@ -94,7 +96,7 @@ func (b *Bucket) Get(ctx context.Context, name string) (io.ReadCloser, error) {
 	return resp.Body, nil
 }
 
-// Names are those that begin with prefix, in order.
+// Names returns the names of the objects that start with prefix, in order.
 func (b *Bucket) Names(ctx context.Context, prefix string) (all []string, err error) {
 	for next := ""; ; {
 		resp, err := b.doWithRetry(ctx, http.MethodGet, "", ListQuery(prefix, next), nil)
@@ -114,7 +116,7 @@ func (b *Bucket) Names(ctx context.Context, prefix string) (all []string, err er
 	}
 }
 
-// Remove removes a file. One that is not there is no error.
+// Remove deletes an object. A missing object is not an error.
 func (b *Bucket) Remove(ctx context.Context, name string) error {
 	if err := b.do(ctx, http.MethodDelete, name, "", nil); err != nil && cluster.CodeOf(err) != cluster.CodeNotFound {
 		return fmt.Errorf("remove %s: %w", name, err)
@@ -122,22 +124,22 @@ func (b *Bucket) Remove(ctx context.Context, name string) error {
 	return nil
 }
 
-// Upload is a file on its way into a bucket: it is there whole after Close, and not at all after Abort.
+// Upload is an object being written. The object appears atomically on Close, and never after Abort.
 type Upload struct {
 	ctx    context.Context
 	bucket *Bucket
 	name   string
-	id     string // "" as long as one request may do for all
+	id     string // the multipart upload ID; "" while the data fits into one request
 	etags  []string
 	part   []byte
 }
 
-// Create begins a file. It is sent while it is written, by whoever writes it.
+// Create starts an upload. Parts are sent synchronously by Write.
 func (b *Bucket) Create(ctx context.Context, name string) *Upload {
 	return &Upload{ctx: ctx, bucket: b, name: name, part: make([]byte, 0, partSize)}
 }
 
-// Write takes a piece of the file.
+// Write buffers p, and uploads each part that becomes full.
 func (u *Upload) Write(p []byte) (n int, err error) {
 	for len(p) > 0 {
 		some := min(len(p), cap(u.part)-len(u.part))
@@ -156,7 +158,7 @@ var (
 	errorMessagePattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`<Error>(?s:.*)<Message>([^<]*)</Message>`) })
 )
 
-// sendPart sends the part that is full.
+// sendPart uploads the buffered part, and starts the multipart upload if necessary.
 func (u *Upload) sendPart() error {
 	if u.id == "" {
 		text, err := u.bucket.doText(u.ctx, http.MethodPost, u.name, "uploads=", nil)
@@ -182,7 +184,7 @@ func (u *Upload) sendPart() error {
 	return nil
 }
 
-// Close makes the file be there.
+// Close completes the upload.
 func (u *Upload) Close() error {
 	if u.id == "" {
 		if err := u.bucket.do(u.ctx, http.MethodPut, u.name, "", u.part); err != nil {
@@ -202,7 +204,7 @@ func (u *Upload) Close() error {
 	}
 	list.WriteString("</CompleteMultipartUpload>")
 	text, err := u.bucket.doText(u.ctx, http.MethodPost, u.name, "uploadId="+Escape(u.id, false), []byte(list.String()))
-	if found := errorMessagePattern().FindStringSubmatch(text); err == nil && found != nil { // which it may say after it began to answer
+	if found := errorMessagePattern().FindStringSubmatch(text); err == nil && found != nil { // S3 can report an error with status 200
 		err = fmt.Errorf("the object store returned: %.200s", found[1])
 	}
 	if err != nil {
@@ -211,22 +213,22 @@ func (u *Upload) Close() error {
 	return nil
 }
 
-// Abort forgets what was sent. After Close it does nothing that matters.
+// Abort discards the uploaded parts. It is harmless after Close.
 func (u *Upload) Abort() {
 	if u.id != "" {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(u.ctx), stallTimeout)
 		defer cancel()
-		_ = u.bucket.do(ctx, http.MethodDelete, u.name, "uploadId="+Escape(u.id, false), nil) // the store forgets it by itself, in time
+		_ = u.bucket.do(ctx, http.MethodDelete, u.name, "uploadId="+Escape(u.id, false), nil) // the store eventually expires the parts itself
 	}
 }
 
-// do is ask for requests whose answer says nothing.
+// do is doWithRetry for requests whose response body is not needed.
 func (b *Bucket) do(ctx context.Context, method, name, query string, body []byte) error {
 	_, err := b.doText(ctx, method, name, query, body)
 	return err
 }
 
-// doText is ask for requests whose answer is a short text.
+// doText is doWithRetry for requests whose response is a short text.
 func (b *Bucket) doText(ctx context.Context, method, name, query string, body []byte) (string, error) {
 	resp, err := b.doWithRetry(ctx, method, name, query, body)
 	if err != nil {
@@ -237,7 +239,8 @@ func (b *Bucket) doText(ctx context.Context, method, name, query string, body []
 	return string(text), err
 }
 
-// doWithRetry sends a request, again if the store cannot answer now. The answer is one of success, and the caller closes its body.
+// doWithRetry sends a request, and retries temporary failures with backoff. It returns only
+// successful responses. The caller must close the body.
 func (b *Bucket) doWithRetry(ctx context.Context, method, name, query string, body []byte) (*http.Response, error) {
 	for attempt, delay := 1, b.retryDelay; ; attempt, delay = attempt+1, 2*delay {
 		resp, retryable, err := b.doOnce(ctx, method, name, query, body)
@@ -252,7 +255,7 @@ func (b *Bucket) doWithRetry(ctx context.Context, method, name, query string, bo
 	}
 }
 
-// doOnce sends a request, and reports whether another attempt may do better.
+// doOnce sends a request once, and reports whether a failure is retryable.
 func (b *Bucket) doOnce(ctx context.Context, method, name, query string, body []byte) (resp *http.Response, retryable bool, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	guard := &stallReader{timer: time.AfterFunc(stallTimeout, func() { cancel(errStalled) }), cancel: cancel}
@@ -284,7 +287,7 @@ func (b *Bucket) doOnce(ctx context.Context, method, name, query string, body []
 		}
 		guard.Close()
 		if e, ok := errors.AsType[*url.Error](err); ok {
-			err = e.Err // without the address, which has the query
+			err = e.Err // omit the URL, which includes the query
 		}
 		return nil, true, cluster.Errorf(cluster.CodeUnavailable, "request to %s: %w", b.address.Host, err)
 	}
@@ -298,7 +301,7 @@ func (b *Bucket) doOnce(ctx context.Context, method, name, query string, body []
 	return nil, resp.StatusCode >= http.StatusInternalServerError || resp.StatusCode == http.StatusTooManyRequests, b.responseError(resp, string(text))
 }
 
-// responseError says what a person can do about an answer of the store.
+// responseError converts an error response to an error with a remedy.
 func (b *Bucket) responseError(resp *http.Response, text string) error {
 	message := resp.Status
 	if found := errorMessagePattern().FindStringSubmatch(text); found != nil {
@@ -321,7 +324,7 @@ func (b *Bucket) responseError(resp *http.Response, text string) error {
 
 var errStalled = fmt.Errorf("no response for %s", stallTimeout)
 
-// stallReader is a body that ends when nothing of it moves for too long.
+// stallReader is a body that cancels its request if no data moves for stallTimeout.
 type stallReader struct {
 	io.ReadCloser
 	timer  *time.Timer
@@ -336,7 +339,7 @@ func (r *stallReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Close ends the request, too.
+// Close closes the body and cancels the request.
 func (r *stallReader) Close() error {
 	r.timer.Stop()
 	err := r.ReadCloser.Close()
@@ -344,7 +347,7 @@ func (r *stallReader) Close() error {
 	return err
 }
 
-// requestBody is a watched body that is sent: its end is not that of the request.
+// requestBody is a stallReader for a request body. Closing it does not cancel the request.
 type requestBody struct{ *stallReader }
 
 func (b requestBody) Close() error { return nil }

@@ -1,3 +1,5 @@
+// This file implements AWS Signature Version 4 and the encoding of S3 list requests.
+
 package bucket
 
 import (
@@ -15,21 +17,22 @@ import (
 	"time"
 )
 
-// Keys sign requests, as version 4 of Amazon's signatures wants it. nil signs nothing: a public bucket needs none.
+// Keys are credentials that sign requests with AWS Signature Version 4. A nil *Keys signs nothing,
+// which suits public buckets.
 type Keys struct {
-	Host   string // requests to others are not signed
-	Region string // "" has Region choose
+	Host   string // requests to other hosts are not signed
+	Region string // "" derives the region from the host; see the function Region
 	ID     string
 	Secret string
-	Token  string // of keys that are lent for a time
+	Token  string // the session token of temporary credentials
 }
 
-// regionPattern is where an address of Amazon's says the region.
+// regionPattern extracts the region from an Amazon S3 host name.
 var regionPattern = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`(?:^|\.)s3[.-]([a-z]+-[a-z-]+-\d+)\.amazonaws\.com$`)
 })
 
-// Region is the one that a host is in: Amazon's say it, and others go by the first one of all.
+// Region returns the region in an Amazon S3 host name, and us-east-1 for any other host.
 func Region(host string) string {
 	if found := regionPattern().FindStringSubmatch(host); found != nil {
 		return found[1]
@@ -39,10 +42,11 @@ func Region(host string) string {
 
 const (
 	contentHashHeader = "X-Amz-Content-Sha256"
-	emptyPayloadHash  = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855" // the sum of no bytes
+	emptyPayloadHash  = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855" // SHA-256 of no bytes
 )
 
-// Sign signs a request with all its headers, if it is for the bucket's host. Of one with a body the header X-Amz-Content-Sha256 has the sum.
+// Sign signs the request and its headers, if the request is for k.Host. For a request with a body,
+// the caller must set X-Amz-Content-Sha256 to the body's checksum.
 func (k *Keys) Sign(r *http.Request, now time.Time) {
 	if k == nil || r.URL.Host != k.Host {
 		return
@@ -54,7 +58,7 @@ func (k *Keys) Sign(r *http.Request, now time.Time) {
 	if k.Token != "" {
 		r.Header.Set("X-Amz-Security-Token", k.Token)
 	}
-	r.URL.RawPath = Escape(r.URL.Path, true) // or the address that is sent could be written otherwise than the signed one
+	r.URL.RawPath = Escape(r.URL.Path, true) // send the path in the same encoding that is signed
 	headers := []string{"host:" + cmp.Or(r.Host, r.URL.Host)}
 	names := []string{"host"}
 	for name, values := range r.Header {
@@ -78,7 +82,8 @@ func (k *Keys) Sign(r *http.Request, now time.Time) {
 	r.Header.Set("Authorization", fmt.Sprintf("AWS4-HMAC-SHA256 Credential=%s/%s,SignedHeaders=%s,Signature=%s", k.ID, scope, signed, hex.EncodeToString(key)))
 }
 
-// Escape writes a text as S3 wants it in an address: all but letters, digits and -._~ as %XX. A path keeps its slashes.
+// Escape percent-encodes all bytes except letters, digits and -._~, as S3 requires. If path is
+// true, it also keeps slashes.
 func Escape(text string, path bool) string {
 	var out strings.Builder
 	for i := range len(text) {
@@ -92,8 +97,8 @@ func Escape(text string, path bool) string {
 	return out.String()
 }
 
-// ListQuery is the query of a bucket's address that lists the names which begin with prefix, a part at a time: next is what ReadList gave back, "" at
-// first.
+// ListQuery returns the query that lists one page of the objects with the prefix. next is the
+// continuation token from ReadList, or "" for the first page.
 func ListQuery(prefix, next string) string {
 	query := "encoding-type=url&list-type=2&prefix=" + Escape(prefix, false)
 	if next != "" {
@@ -109,10 +114,10 @@ var (
 	})
 )
 
-// MaxList is the size of one part of a list; there are at most 1000 names in it.
+// MaxList limits the size in bytes of one page of a listing, which has at most 1000 names.
 const MaxList = 4 << 20
 
-// ReadList reads one part of a list. There is no other where next is "".
+// ReadList parses one page of a listing. next is "" on the last page.
 func ReadList(text string) (names []string, next string) {
 	for _, found := range keyPattern().FindAllStringSubmatch(text, -1) {
 		if name, err := url.QueryUnescape(found[1]); err == nil {

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// TestSignature has the example of Amazon's own documentation of its signatures.
+// TestSignature checks the example from Amazon's Signature Version 4 documentation.
 func TestSignature(t *testing.T) {
 	r, err := http.NewRequest(http.MethodGet, "https://examplebucket.s3.amazonaws.com/test.txt", nil)
 	if err != nil {

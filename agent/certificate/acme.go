@@ -1,3 +1,6 @@
+// This file implements ACME orders: the account, the challenges and the issuance of the
+// certificate.
+
 package certificate
 
 import (
@@ -29,18 +32,21 @@ import (
 )
 
 const (
-	// orderTimeout is how long an order may take, and dnsOrderTimeout how long one that waits for a program and for name servers.
+	// orderTimeout limits an order. dnsOrderTimeout applies to dns-01, which waits for the hook and
+	// for DNS propagation.
 	orderTimeout, dnsOrderTimeout = 3 * time.Minute, 15 * time.Minute
-	// propagationDelay is how long an answer by TLS may need until every ingress has it. Answers by HTTP are waited for where they are asked for.
+	// propagationDelay is the time allowed for a tls-alpn-01 response to reach every ingress.
+	// http-01 needs no delay, because the ingress waits for unknown tokens.
 	propagationDelay = 500 * time.Millisecond
-	// unresolvedTimeout is how long a name that no name server knows is waited for before an order is tried nevertheless: this machine may ask
-	// others than the authority does.
+	// unresolvedTimeout is how long to wait for a name to resolve before ordering anyway. This host
+	// may use different DNS servers than the CA.
 	unresolvedTimeout = 10 * time.Minute
-	// unresolvedPollInterval is how often it is looked up meanwhile.
+	// unresolvedPollInterval is the interval between lookups during that wait.
 	unresolvedPollInterval = 30 * time.Second
 )
 
-// order has the authority sign a certificate for the name, unless another node is doing that. What comes of it stands in the name's record.
+// order orders a certificate for the name, unless another node is already doing so. It stores the
+// outcome in the name's record.
 func (m *Keeper) order(ctx context.Context, w certRequest) {
 	c := m.newRecordWriter(w.name, w.observed)
 	if w.observed != nil && w.observed.isRetracted() {
@@ -95,12 +101,13 @@ func (m *Keeper) order(ctx context.Context, w certRequest) {
 	cancel()
 	renewer.Wait()
 	if ctx.Err() != nil {
-		return // the next process of this node, or another one, goes on
+		return // another node, or this one after a restart, takes over
 	}
 	m.recordOrderResult(ctx, c, w, got, found, err)
 }
 
-// retract has people no longer read that somebody gets the certificate: by the settings nobody does.
+// retract records that the certificate is no longer ordered or renewed, because the settings
+// provide no issuer for it.
 func (m *Keeper) retract(ctx context.Context, w certRequest) {
 	now := time.Now()
 	m.postponeOnError(w.name, m.newRecordWriter(w.name, w.observed).update(ctx, nil, func(f *certState) {
@@ -111,7 +118,7 @@ func (m *Keeper) retract(ctx context.Context, w certRequest) {
 	}))
 }
 
-// recordOrderResult writes down what came of an order.
+// recordOrderResult stores the certificate, or the failure and its backoff.
 func (m *Keeper) recordOrderResult(ctx context.Context, c *recordWriter, w certRequest, got *parsedCert, found preflightResult, err error) {
 	edit := func(f *certState) {
 		f.clearOrder()
@@ -140,7 +147,7 @@ func (m *Keeper) recordOrderResult(ctx context.Context, c *recordWriter, w certR
 			f.setStatus(w, failure.text, until)
 		}
 	}
-	// What was signed is not lost because the servers are busy with an election.
+	// Retry, so that an issued certificate is not lost during a leader election.
 	for wait := 100 * time.Millisecond; ; wait = min(2*wait, 10*time.Second) {
 		if err := c.update(ctx, secret, edit); err == nil || cluster.CodeOf(err) == cluster.CodeConflict && secret == nil {
 			return
@@ -158,11 +165,11 @@ func (m *Keeper) recordOrderResult(ctx context.Context, c *recordWriter, w certR
 	}
 }
 
-// postponeOnError leaves a name alone for a moment if it could not be written down that it is taken care of.
+// postponeOnError postpones the name briefly if writing its record failed.
 func (m *Keeper) postponeOnError(name string, err error) {
 	switch {
 	case err == nil:
-	case cluster.CodeOf(err) == cluster.CodeConflict: // another node was first, and this one hears of it soon
+	case cluster.CodeOf(err) == cluster.CodeConflict: // another node wrote first; its record arrives soon
 		m.postpone(name, time.Second)
 	default:
 		m.Logger.Debug("certificate order is waiting for the servers", "name", name, "err", err)
@@ -170,7 +177,7 @@ func (m *Keeper) postponeOnError(name string, err error) {
 	}
 }
 
-// setStatus has people read how it is with the name.
+// setStatus updates the user-visible status.
 func (s *certState) setStatus(w certRequest, problem string, next time.Time) {
 	status := s.mutableStatus()
 	if s.Chain == "" {
@@ -179,12 +186,12 @@ func (s *certState) setStatus(w certRequest, problem string, next time.Time) {
 	status.Trouble, status.Next = problem, next
 }
 
-// clearOrder forgets what belonged to getting a certificate that is there now.
+// clearOrder resets the lease, challenge and backoff state after a certificate is issued.
 func (s *certState) clearOrder() {
 	s.Claim, s.Asked, s.Answers, s.Vain, s.Next, s.Barred, s.Absent = "", false, nil, 0, time.Time{}, time.Time{}, time.Time{}
 }
 
-// setCertificate puts a new certificate in the place of what there was.
+// setCertificate replaces the certificate and schedules its renewal.
 func (s *certState) setCertificate(got *parsedCert, w certRequest) {
 	s.Chain, s.Idle = string(got.chain), false
 	*s.mutableStatus() = cluster.CertificateStatus{Names: got.names, Source: w.source, From: w.issuer, Begins: got.leaf.NotBefore.UTC(), Ends: got.leaf.NotAfter.UTC()}
@@ -192,13 +199,13 @@ func (s *certState) setCertificate(got *parsedCert, w certRequest) {
 	s.Status[0].Next = renewalTime(w.name, &rec).UTC().Truncate(time.Second)
 }
 
-// cachedClient speaks to the authority as the account that all ingresses share.
+// cachedClient holds the ACME client for the account that all ingress nodes share.
 type cachedClient struct {
-	mu   sync.Mutex // held while there is none, and one is made
+	mu   sync.Mutex // held while the client is created
 	acme *acme.Client
 }
 
-// accountKey is the key of the record of the account: another authority and another operator's account are others.
+// accountKey returns the record key of the ACME account. Each CA and external account has its own.
 func (m *Keeper) accountKey() string {
 	if m.ACME == nil {
 		return accountPrefix
@@ -207,7 +214,7 @@ func (m *Keeper) accountKey() string {
 	return accountPrefix + hex.EncodeToString(digest[:8])
 }
 
-// acmeClient is the client, whose account the authority knows.
+// acmeClient returns the ACME client, and registers the account on first use.
 func (m *Keeper) acmeClient(ctx context.Context) (*acme.Client, error) {
 	m.client.mu.Lock()
 	defer m.client.mu.Unlock()
@@ -224,10 +231,10 @@ func (m *Keeper) acmeClient(ctx context.Context) (*acme.Client, error) {
 	}
 	c := &acme.Client{Key: key, DirectoryURL: m.ACME.Authority, HTTPClient: &http.Client{Transport: transport, Timeout: time.Minute}, UserAgent: "cluster",
 		RetryBackoff: func(n int, _ *http.Request, resp *http.Response) time.Duration {
-			if resp.StatusCode == http.StatusBadRequest && n < 5 { // a nonce was too old
+			if resp.StatusCode == http.StatusBadRequest && n < 5 { // probably a stale nonce
 				return time.Duration(n) * 10 * time.Millisecond
 			}
-			return -1 // when to ask again stands in the name's record
+			return -1 // no retry here: the name's record holds the backoff
 		}}
 	account := &acme.Account{}
 	if m.ACME.Email != "" {
@@ -247,14 +254,14 @@ func (m *Keeper) acmeClient(ctx context.Context) (*acme.Client, error) {
 	return c, nil
 }
 
-// resetACMEClient has the account made known to the authority anew.
+// resetACMEClient makes the next call of acmeClient register the account again.
 func (m *Keeper) resetACMEClient() {
 	m.client.mu.Lock()
 	defer m.client.mu.Unlock()
 	m.client.acme = nil
 }
 
-// accountSigner is the key of the account. The first ingress that needs one makes it.
+// accountSigner returns the account's private key. The first ingress that needs it creates it.
 func (m *Keeper) accountSigner(ctx context.Context) (crypto.Signer, error) {
 	key := m.accountKey()
 	cached := m.lookupRecord(key)
@@ -264,7 +271,7 @@ func (m *Keeper) accountSigner(ctx context.Context) (crypto.Signer, error) {
 			return nil, err
 		}
 		record := cluster.CertificateRecord{Key: key, Text: []byte("{}"), Secret: text}
-		if cached != nil { // it cannot be opened any more
+		if cached != nil { // the stored key can no longer be decrypted
 			record.Index = cached.Index
 		}
 		if _, err = m.write(ctx, record); err == nil {
@@ -286,7 +293,7 @@ func (m *Keeper) accountSigner(ctx context.Context) (crypto.Signer, error) {
 	return parseKey(block.Bytes)
 }
 
-// backOffAccount has all ingresses leave the authority alone.
+// backOffAccount makes all ingress nodes stop ordering from the CA until the given time.
 func (m *Keeper) backOffAccount(ctx context.Context, until time.Time) {
 	cached := m.lookupRecord(m.accountKey())
 	if cached == nil {
@@ -301,7 +308,7 @@ func (m *Keeper) backOffAccount(ctx context.Context, until time.Time) {
 	}
 }
 
-// transport carries questions to the authority.
+// transport returns the HTTP transport for requests to the CA.
 func (m *Keeper) transport() (http.RoundTripper, error) {
 	if m.Transport != nil {
 		return m.Transport, nil
@@ -334,14 +341,14 @@ func newKey() (crypto.Signer, []byte, error) {
 	return private, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), nil
 }
 
-// obtain gets a certificate signed.
+// obtain runs the ACME protocol for one name and returns the certificate.
 func (m *Keeper) obtain(ctx context.Context, c *recordWriter, w certRequest) (*parsedCert, error) {
 	client, err := m.acmeClient(ctx)
 	if err != nil {
 		return nil, err
 	}
 	order, err := client.AuthorizeOrder(ctx, acme.DomainIDs(w.name))
-	if isProblem(err, "accountDoesNotExist") { // the authority was set up anew
+	if isProblem(err, "accountDoesNotExist") { // the CA has lost the account
 		m.resetACMEClient()
 		if client, err = m.acmeClient(ctx); err == nil {
 			order, err = client.AuthorizeOrder(ctx, acme.DomainIDs(w.name))
@@ -355,7 +362,7 @@ func (m *Keeper) obtain(ctx context.Context, c *recordWriter, w certRequest) (*p
 			return nil, err
 		}
 	}
-	orderURL := order.URI // which later answers need not repeat
+	orderURL := order.URI // later responses may omit it
 	if order, err = client.WaitOrder(ctx, orderURL); err != nil {
 		return nil, err
 	}
@@ -368,7 +375,7 @@ func (m *Keeper) obtain(ctx context.Context, c *recordWriter, w certRequest) (*p
 		return nil, fmt.Errorf("create certificate signing request: %w", err)
 	}
 	chain, _, err := client.CreateOrderCert(ctx, order.FinalizeURL, request, true)
-	if err != nil { // the client does not find back to an order that the authority works on for a moment
+	if err != nil { // the ACME client loses track of an order that is still processing
 		if order, waitErr := client.WaitOrder(ctx, orderURL); waitErr == nil && order.CertURL != "" {
 			chain, err = client.FetchCert(ctx, order.CertURL, true)
 		}
@@ -387,7 +394,7 @@ func (m *Keeper) obtain(ctx context.Context, c *recordWriter, w certRequest) (*p
 	return got, err
 }
 
-// authorize shows the authority that the name is ours.
+// authorize completes one authorization by responding to a challenge.
 func (m *Keeper) authorize(ctx context.Context, client *acme.Client, c *recordWriter, w certRequest, url string) error {
 	authz, err := client.GetAuthorization(ctx, url)
 	if err != nil || authz.Status == acme.StatusValid {
@@ -432,7 +439,8 @@ func (m *Keeper) authorize(ctx context.Context, client *acme.Client, c *recordWr
 	return err
 }
 
-// chooseChallenge is the proof to give, nil if none can be. Of those that need nothing it is another one after each order in vain: a port may be closed.
+// chooseChallenge returns the challenge to respond to, or nil if none is allowed. It alternates
+// between http-01 and tls-alpn-01 after each failed order, because one port may be blocked.
 func (m *Keeper) chooseChallenge(offered []*acme.Challenge, wildcard bool, before *cachedRecord) *acme.Challenge {
 	kinds := []string{challengeHTTP, challengeTLSALPN}
 	if before != nil && before.Vain%2 == 1 {
@@ -450,7 +458,7 @@ func (m *Keeper) chooseChallenge(offered []*acme.Challenge, wildcard bool, befor
 	return nil
 }
 
-// challengeCertLocked is the certificate that answers an authority by TLS.
+// challengeCertLocked returns the certificate for a tls-alpn-01 challenge.
 func (m *Keeper) challengeCertLocked(name, token string) (route.Certificate, bool) {
 	if challengeCert, ok := m.challengeCerts[token]; ok {
 		return challengeCert, true

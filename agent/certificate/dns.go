@@ -1,3 +1,6 @@
+// This file implements the DNS preflight check before an order, and the hook for ACME dns-01
+// challenges.
+
 package certificate
 
 import (
@@ -13,22 +16,23 @@ import (
 	"time"
 )
 
-// Resolver asks name servers. *net.Resolver is one.
+// Resolver performs DNS lookups. *net.Resolver implements it.
 type Resolver interface {
 	LookupNetIP(ctx context.Context, network, host string) ([]netip.Addr, error)
 	LookupTXT(ctx context.Context, name string) ([]string, error)
 }
 
-// preflightResult is what name servers say about a name before it is ordered for.
+// preflightResult is the result of looking up a name before it is ordered.
 type preflightResult struct {
-	absent  bool   // no name server knows it
-	problem string // what will probably go wrong, and what to do
+	absent  bool   // the name does not resolve
+	problem string // the likely cause of a failure, with a remedy
 }
 
-// canPreflight reports whether name servers here can say what the authority will see. One of the operator's own may ask others, and counts no vain orders.
+// canPreflight reports whether local DNS lookups predict what the CA sees. A private CA may use
+// other DNS servers, and does not limit failed orders.
 func (m *Keeper) canPreflight() bool { return m.Resolver != nil && m.ACME.AuthorityCA == "" }
 
-// preflight finds out whether the name points to an ingress, as far as that can be known here.
+// preflight checks whether the name points to an ingress, as far as this node can tell.
 func (m *Keeper) preflight(ctx context.Context, name string) preflightResult {
 	if !m.canPreflight() {
 		return preflightResult{}
@@ -49,8 +53,8 @@ func (m *Keeper) preflight(ctx context.Context, name string) preflightResult {
 	return preflightResult{problem: checkAddresses(name, found, ingressAddrs)}
 }
 
-// checkAddresses says why an authority that looks for the name will probably not get to one of our addresses; "" if it may. Behind a router nobody can
-// know: the name points to that.
+// checkAddresses explains why the CA will probably not reach an ingress at the addresses in found,
+// or returns "". Behind NAT this cannot be determined, because the name points to the router.
 func checkAddresses(name string, found, ingressAddrs []netip.Addr) string {
 	isPrivate := func(a netip.Addr) bool { return a.IsPrivate() || a.IsLoopback() || a.IsLinkLocalUnicast() }
 	var text []string
@@ -72,7 +76,8 @@ func checkAddresses(name string, found, ingressAddrs []netip.Addr) string {
 	return fmt.Sprintf("%s points to %s, which is not the address of an ingress node (they have %s): correct the DNS record, unless that address forwards to the ingress", name, addrList, reachable[0])
 }
 
-// presentTXT has the operator's program set the record that the authority looks for, and waits until it is there.
+// presentTXT runs the hook to create the challenge's TXT record, and waits until the record is
+// visible.
 func (m *Keeper) presentTXT(ctx context.Context, name, value string) error {
 	if err := m.runHook(ctx, "present", name, value); err != nil {
 		return err
@@ -80,7 +85,7 @@ func (m *Keeper) presentTXT(ctx context.Context, name, value string) error {
 	if !m.canPreflight() {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, time.Minute) // then the authority may see it nevertheless
+	ctx, cancel := context.WithTimeout(ctx, time.Minute) // after that, try anyway: the CA may see the record
 	defer cancel()
 	for {
 		if values, _ := m.Resolver.LookupTXT(ctx, challengeRecordName(name)); slices.Contains(values, value) {
@@ -100,12 +105,13 @@ func (m *Keeper) cleanupTXT(ctx context.Context, name, value string) {
 	}
 }
 
-// challengeRecordName is where an authority looks for its proof in DNS.
+// challengeRecordName returns the name of the TXT record for a dns-01 challenge.
 func challengeRecordName(name string) string {
 	return "_acme-challenge." + strings.TrimPrefix(name, "*.") + "."
 }
 
-// runHook calls the operator's program as lego's "exec" does, and tells it what certbot tells its hooks.
+// runHook runs the DNS hook with the arguments of lego's "exec" provider and the environment
+// variables of certbot's hooks.
 func (m *Keeper) runHook(ctx context.Context, verb, name, value string) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()

@@ -1,20 +1,19 @@
-// Package certificate keeps the certificates that an ingress shows: those of the operator's files, those that an authority signs (ACME), and those
-// of the cluster's own authority for names inside. It serves nobody itself: names in, certificates and answers for authorities out.
+// Package certificate manages the TLS certificates of the ingress: it loads certificate files,
+// orders and renews certificates with ACME, and issues certificates for internal names from the
+// cluster's internal CA. It serves no traffic itself. It takes host names, and produces
+// certificates and ACME challenge responses.
 //
-//	keeper   what the agent of an ingress node runs
-//	given    certificates of the operator's own
-//	decide   what to do next: names, what is known and the time in, orders out
-//	fact     what is known of a name, as all ingresses share it
-//	shared   how they do: each change is made by whoever saw the newest one
-//	order    an order, from the claim to the certificate
-//	explain  what an authority's refusal means, and what to do about it
-//	look     where a name points, and proofs in DNS
-//	inside   the authority for names inside
+// The ingress nodes share one record per name, which they update by compare-and-swap. The
+// invariants are:
 //
-// What must hold: one order for all nodes, whoever dies; whatever goes wrong, what is there is still shown; no restart forgets when an authority
-// wants to be asked again; names do not wait for each other; nobody is asked whom the settings do not name.
+//   - One order serves all nodes, even if the ordering node fails.
+//   - Existing certificates are served whatever goes wrong.
+//   - A CA's Retry-After survives restarts.
+//   - Names do not wait for each other.
+//   - Only the CA in the settings is contacted.
 //
-// The protocol is golang.org/x/crypto/acme. certmagic does more, and that is why it is not here: it keeps its own time (a 429 with a Retry-After of an
-// hour is followed by the next order after a minute), spends nine writes on a certificate where three do, and locks by names of its own beside
-// the store's compare-and-swap. What is left of it is the protocol.
+// The ACME client is golang.org/x/crypto/acme. certmagic is not used because it does too much: it
+// has its own retry schedule (it orders again one minute after a 429 with a Retry-After of one
+// hour), needs nine writes per certificate instead of three, and uses its own locks on top of the
+// store's compare-and-swap. Without those parts, only the protocol would remain.
 package certificate

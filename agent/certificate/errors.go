@@ -1,3 +1,5 @@
+// This file classifies ACME errors and explains how to fix them.
+
 package certificate
 
 import (
@@ -16,26 +18,26 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// operatorError is for the operator to put right.
+// operatorError is an error that the operator must fix.
 type operatorError struct{ text string }
 
 func (e *operatorError) Error() string { return e.text }
 
-// accountError is about the account, and so about all names.
+// accountError is an error about the ACME account, which affects all names.
 type accountError struct{ err error }
 
 func (e *accountError) Error() string { return e.err.Error() }
 func (e *accountError) Unwrap() error { return e.err }
 
-// orderFailure is what an order came to nothing of.
+// orderFailure describes why an order failed.
 type orderFailure struct {
 	text        string
-	transient   bool          // the authority has judged nothing: trying again costs nothing
-	accountWide bool          // it is so for all names
-	retryAfter  time.Duration // what the authority has asked for
+	transient   bool          // the CA validated nothing, so a retry does not count against its limits
+	accountWide bool          // the failure applies to all names
+	retryAfter  time.Duration // the delay that the CA requested
 }
 
-// classifyError says what has gone wrong, and what to do.
+// classifyError converts an order's error to an orderFailure, whose text includes a remedy.
 func classifyError(err error, w certRequest, settings *ACME) orderFailure {
 	if e, ok := errors.AsType[*operatorError](err); ok {
 		return orderFailure{text: e.text}
@@ -65,7 +67,7 @@ func classifyError(err error, w certRequest, settings *ACME) orderFailure {
 			}
 		case e.StatusCode >= http.StatusInternalServerError:
 			t.transient, t.accountWide = true, t.retryAfter > 0
-		case e.ProblemType == "": // authorities give each problem a type
+		case e.ProblemType == "": // real ACME errors always have a type
 			t.text = fmt.Sprintf("%s returned status %d, %.100q, which is not an ACME response: correct authority in the acme block", settings.Authority, e.StatusCode, strings.TrimSpace(e.Detail))
 			t.transient = true
 		}
@@ -80,7 +82,7 @@ func classifyError(err error, w certRequest, settings *ACME) orderFailure {
 	return orderFailure{text: fmt.Sprintf("cannot reach %s: %v", settings.Authority, err), transient: true}
 }
 
-// describeProblem is what the authority says, with what to do about it.
+// describeProblem returns the CA's error message with a remedy.
 func describeProblem(e *acme.Error, w certRequest) string {
 	detail := e.Detail
 	if detail == "" && len(e.Subproblems) > 0 {
@@ -111,7 +113,7 @@ func describeProblem(e *acme.Error, w certRequest) string {
 	return text
 }
 
-// problemType is the last part of a problem's type.
+// problemType returns the last element of an ACME problem type URN.
 func problemType(e *acme.Error) string {
 	return e.ProblemType[strings.LastIndex(e.ProblemType, ":")+1:]
 }
@@ -121,7 +123,7 @@ func isProblem(err error, kind string) bool {
 	return ok && problemType(e) == kind
 }
 
-// retryAfter is how long the authority wants to be left alone, at most a week.
+// retryAfter returns the delay in the Retry-After header, limited to one week.
 func retryAfter(header http.Header, now time.Time) time.Duration {
 	text := header.Get("Retry-After")
 	wait := time.Duration(0)

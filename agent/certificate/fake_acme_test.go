@@ -24,26 +24,26 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// fakeCA is one that signs what is proven, as ACME says (RFC 8555), but for signatures of requests, which it does not check. No socket is
-// involved: it carries questions to itself.
+// fakeCA is an ACME server (RFC 8555) that does not verify request signatures. It is an
+// http.RoundTripper and uses no sockets.
 type fakeCA struct {
 	t    *testing.T
 	root *internalCA
 	life time.Duration
-	// validate is how it asks for the proof of a name; nil: it believes all.
+	// validate fetches the response to a challenge. If it is nil, every challenge passes.
 	validate func(name, kind, token string) (answer string)
-	// intercept answers instead of it, if it returns true.
+	// intercept handles a request instead of the CA if it returns true.
 	intercept func(w http.ResponseWriter, r *http.Request) bool
 
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards the fields below
 	accounts map[string]bool
 	orders   []*fakeOrder
 }
 
-// fakeOrder is an order.
+// fakeOrder is an order at the fakeCA.
 type fakeOrder struct {
 	name, status string
-	proven       map[string]string // by kind: "", "valid" or what is wrong
+	proven       map[string]string // by challenge type: "", "valid" or the problem
 	chain        []byte
 	at           time.Time
 }
@@ -56,7 +56,7 @@ func newFakeCA(t *testing.T) *fakeCA {
 	return &fakeCA{t: t, root: root, life: 90 * 24 * time.Hour, accounts: map[string]bool{}}
 }
 
-// orderedNames are those of all orders, by time.
+// orderedNames returns the name of each order, oldest first.
 func (a *fakeCA) orderedNames() (all []string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -66,7 +66,7 @@ func (a *fakeCA) orderedNames() (all []string) {
 	return all
 }
 
-// RoundTrip answers a question.
+// RoundTrip serves a request in memory.
 func (a *fakeCA) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err := r.Context().Err(); err != nil {
 		return nil, err
@@ -169,7 +169,7 @@ func (a *fakeCA) serve(w http.ResponseWriter, r *http.Request) {
 	case "challenge":
 		s.proven[kind] = "valid"
 		token := "token-" + number + "-" + kind
-		a.mu.Unlock() // others ask meanwhile
+		a.mu.Unlock() // allow other requests meanwhile
 		answer := token
 		if a.validate != nil {
 			answer = a.validate(s.name, kind, token)
@@ -200,7 +200,7 @@ func (a *fakeCA) serve(w http.ResponseWriter, r *http.Request) {
 		}
 		s.status = "processing"
 		show(http.StatusOK)
-		s.status = "valid" // when it is asked for again
+		s.status = "valid" // seen on the next poll
 	case "cert":
 		w.Write(s.chain)
 	default:
@@ -208,15 +208,15 @@ func (a *fakeCA) serve(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// memStore is a store in memory.
+// memStore is an in-memory Store.
 type memStore struct {
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	index   uint64
 	records map[string]cluster.CertificateRecord
 	changed chan struct{}
 	err     error
 	writes  int
-	refused int // records that were too long
+	refused int // records rejected as too large
 }
 
 func newMemStore() *memStore {
@@ -254,7 +254,7 @@ func (s *memStore) Write(ctx context.Context, record cluster.CertificateRecord) 
 	if s.records[record.Key].Index != record.Index {
 		return 0, cluster.Errorf(cluster.CodeConflict, "changed meanwhile")
 	}
-	if len(record.Text) > 64<<10 { // as servers do
+	if len(record.Text) > 64<<10 { // the servers' limit
 		s.refused++
 		return 0, cluster.Errorf(cluster.CodeTooLarge, "too long")
 	}
@@ -270,7 +270,7 @@ func (s *memStore) Write(ctx context.Context, record cluster.CertificateRecord) 
 	return s.index, nil
 }
 
-// setError has the servers be away, or back if err is nil.
+// setError makes every call fail with err. Nil ends the outage.
 func (s *memStore) setError(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

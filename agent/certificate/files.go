@@ -1,3 +1,5 @@
+// This file loads, parses and reloads custom certificates from PEM files.
+
 package certificate
 
 import (
@@ -19,22 +21,22 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// fileCerts are the certificates of the operator's own, as their files have them. A file that becomes unreadable does not take away what it had: people
-// write certificate and key one after the other.
+// fileCerts holds the certificates loaded from the operator's files. If a file becomes invalid, the
+// last good certificate stays in use, because certificate and key are written one after the other.
 type fileCerts struct {
 	pairs  []*filePair
 	logger *slog.Logger
 }
 
-// filePair is what one entry of the settings has.
+// filePair is the state of one configured certificate and key.
 type filePair struct {
 	Files
 	stamps   [2]fileStamp
-	lastGood *parsedCert // the newest that could be used, nil if there was none
-	err      error       // what is wrong with the files as they are now
+	lastGood *parsedCert // the last usable certificate; nil if there has been none
+	err      error       // the current problem with the files
 }
 
-// fileStamp tells whether a file has changed.
+// fileStamp detects changes to a file.
 type fileStamp struct {
 	size    int64
 	modTime time.Time
@@ -62,7 +64,7 @@ func newFileCerts(files []Files, logger *slog.Logger) *fileCerts {
 	return g
 }
 
-// reload reads the files that have changed since it last did, and reports whether there were any.
+// reload reads the files that have changed since the last call, and reports whether there were any.
 func (c *fileCerts) reload() (changed bool) {
 	for _, p := range c.pairs {
 		now := [2]fileStamp{statFile(p.Certificate), statFile(cmp.Or(p.Key, p.Certificate))}
@@ -104,19 +106,19 @@ func (p *filePair) read() (*parsedCert, error) {
 	return found, err
 }
 
-// fileError is about one of the files, and names it.
+// fileError is an error about a specific file.
 type fileError struct {
 	file string
 	error
 }
 
-// inputError is about one of the texts that were parsed.
+// inputError is an error about one of the inputs of parsePEM.
 type inputError struct {
 	index int
 	error
 }
 
-// certificates are those that can be shown.
+// certificates returns the certificates that can be served.
 func (c *fileCerts) certificates() (all []route.Certificate) {
 	for _, p := range c.pairs {
 		if p.lastGood != nil {
@@ -126,15 +128,15 @@ func (c *fileCerts) certificates() (all []route.Certificate) {
 	return all
 }
 
-// unexpired are those of them that have not ended: their names need no others.
+// unexpired returns the certificates that have not expired. Their names need no other certificate.
 func (c *fileCerts) unexpired(now time.Time) []route.Certificate {
 	return slices.DeleteFunc(c.certificates(), func(c route.Certificate) bool { return now.After(c.Ends) })
 }
 
-// expiryWarning is how long before its end people are told that a certificate of their own ends.
+// expiryWarning is how long before its expiry a custom certificate's status shows a warning.
 const expiryWarning = 14 * 24 * time.Hour
 
-// status tells people of each entry.
+// status returns the status of each configured certificate.
 func (c *fileCerts) status(node string, now time.Time) (all []cluster.CertificateStatus) {
 	for _, p := range c.pairs {
 		s := cluster.CertificateStatus{Source: route.Given, From: p.Certificate, Node: node}
@@ -153,19 +155,19 @@ func (c *fileCerts) status(node string, now time.Time) (all []cluster.Certificat
 	return all
 }
 
-// parsedCert is a certificate with its key and what it says.
+// parsedCert is a certificate chain with its private key.
 type parsedCert struct {
 	names      []string
 	leaf       *x509.Certificate
 	chain, key []byte // PEM
 }
 
-// certificate is what an ingress shows.
+// certificate converts p to the form that the ingress serves.
 func (p *parsedCert) certificate(source string) route.Certificate {
 	return route.Certificate{Names: p.names, Chain: p.chain, Key: p.key, Source: source, Ends: p.leaf.NotAfter}
 }
 
-// problem is what clients will say against it, "" if that is nothing.
+// problem describes why clients reject the certificate or soon will, or returns "".
 func (p *parsedCert) problem(now time.Time) string {
 	day := func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04 UTC") }
 	switch {
@@ -181,7 +183,8 @@ func (p *parsedCert) problem(now time.Time) string {
 	return ""
 }
 
-// parsePEM finds a certificate, those of its authorities and the key in texts as people save them: in one file or two, in any order.
+// parsePEM extracts a certificate, its intermediates and its private key. They may be in one input
+// or two, in any order.
 func parsePEM(texts ...[]byte) (*parsedCert, error) {
 	var chain []*x509.Certificate
 	var key crypto.Signer
@@ -237,7 +240,7 @@ func parsePEM(texts ...[]byte) (*parsedCert, error) {
 	return p.setChain(chain, key)
 }
 
-// setChain puts the certificate that the key fits first.
+// setChain stores the chain, with the certificate that matches the key first.
 func (p *parsedCert) setChain(chain []*x509.Certificate, key crypto.Signer) (*parsedCert, error) {
 	public, _ := key.Public().(interface{ Equal(crypto.PublicKey) bool })
 	for i, c := range chain {
@@ -277,7 +280,7 @@ func parseKey(der []byte) (crypto.Signer, error) {
 	return key, nil
 }
 
-// certNames are the names and addresses that a certificate is for, in lower case.
+// certNames returns the DNS names and IP addresses of a certificate, in lower case.
 func certNames(c *x509.Certificate) (names []string) {
 	for _, name := range c.DNSNames {
 		names = append(names, strings.ToLower(name))

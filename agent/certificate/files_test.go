@@ -21,7 +21,7 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// selfSignedPEM is a certificate that signs itself, and its key, in PEM.
+// selfSignedPEM returns a self-signed certificate and its key in PEM format.
 func selfSignedPEM(t testing.TB, begins, ends time.Time, names ...string) (certificate, key string) {
 	t.Helper()
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -51,7 +51,7 @@ func TestParsePEMLayouts(t *testing.T) {
 	for _, test := range []struct {
 		what  string
 		texts []string
-		want  string // the name, or what the error says
+		want  string // the name, or part of the error
 	}{
 		{"two files", []string{certificate, key}, "shop.example.org"},
 		{"swapped", []string{key, certificate}, "shop.example.org"},
@@ -85,7 +85,7 @@ func TestParsePEMLayouts(t *testing.T) {
 	}
 }
 
-// FuzzParsePEM: whatever a file has, what is taken for a certificate can be shown.
+// FuzzParsePEM checks that every accepted input is a usable key pair.
 func FuzzParsePEM(f *testing.F) {
 	certificate, key := selfSignedPEM(f, time.Unix(0, 0), time.Unix(1e10, 0), "a.example.org")
 	f.Add([]byte(certificate), []byte(key))
@@ -128,7 +128,8 @@ func TestFileCertificateProblems(t *testing.T) {
 	}
 }
 
-// TestCertificateFilesAreReloaded: a new certificate is shown soon after it was written, and a half-written pair does not take away the one before.
+// A new certificate is served soon after it is written, and a half-written pair does not replace
+// the previous one.
 func TestCertificateFilesAreReloaded(t *testing.T) {
 	dir := t.TempDir()
 	files := Files{filepath.Join(dir, "fullchain.pem"), filepath.Join(dir, "privkey.pem")}

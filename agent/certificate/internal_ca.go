@@ -1,3 +1,5 @@
+// This file implements the internal CA, which issues certificates for internal domains.
+
 package certificate
 
 import (
@@ -18,23 +20,25 @@ import (
 )
 
 const (
-	internalCALifetime = 10 * 365 * 24 * time.Hour // of an authority, which people have to trust anew
+	internalCALifetime = 10 * 365 * 24 * time.Hour // long, because users must install each new CA
 	leafLifetime       = 30 * 24 * time.Hour
 	clockSkew          = time.Hour
 )
 
-// internalCA is an authority for names inside. It is none that nodes trust, and can sign nothing but names of its domains.
+// internalCA is a CA for internal names. It is separate from the CA that nodes trust, and name
+// constraints restrict it to its domains.
 type internalCA struct {
 	certificate *x509.Certificate
 	key         crypto.Signer
 }
 
-// canSign reports whether what it signs for the name until then is trusted by who trusts it.
+// canSign reports whether the CA can issue a certificate for the name that is valid until the given
+// time.
 func (ca *internalCA) canSign(name string, until time.Time) bool {
 	return until.Before(ca.certificate.NotAfter) && slices.ContainsFunc(ca.certificate.PermittedDNSDomains, func(domain string) bool { return isInDomain(name, domain) })
 }
 
-// newInternalCA makes an authority for the domains.
+// newInternalCA creates a CA for the domains. It also returns the private key in PEM format.
 func newInternalCA(domains []string, now time.Time) (*internalCA, []byte, error) {
 	private, key, err := newKey()
 	if err != nil {
@@ -56,11 +60,11 @@ func newInternalCA(domains []string, now time.Time) (*internalCA, []byte, error)
 }
 
 func randomSerial() *big.Int {
-	n, _ := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127)) // its reader never fails
+	n, _ := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127)) // rand.Reader never fails
 	return n.Add(n, big.NewInt(1))
 }
 
-// sign makes a certificate for the name.
+// sign issues a certificate for the name.
 func (ca *internalCA) sign(name string, now time.Time) (*parsedCert, error) {
 	private, key, err := newKey()
 	if err != nil {
@@ -77,7 +81,7 @@ func (ca *internalCA) sign(name string, now time.Time) (*parsedCert, error) {
 	return parsePEM(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), key)
 }
 
-// loadInternalCAs are the authorities of the record; those whose key is not there are left out.
+// loadInternalCAs returns the CAs in the record. It skips those whose key is missing.
 func loadInternalCAs(record *cachedRecord) (all []*internalCA) {
 	if record == nil {
 		return nil
@@ -109,7 +113,7 @@ func loadInternalCAs(record *cachedRecord) (all []*internalCA) {
 	}
 }
 
-// issueInternal gets a certificate of the cluster's own authority for the name.
+// issueInternal issues a certificate for the name from the internal CA, and stores it.
 func (m *Keeper) issueInternal(ctx context.Context, w certRequest) {
 	now := time.Now()
 	c := m.newRecordWriter(w.name, w.observed)
@@ -131,8 +135,9 @@ func (m *Keeper) issueInternal(ctx context.Context, w certRequest) {
 	}))
 }
 
-// internalCAFor is the authority that can sign for the name. The first ingress that needs one makes it. Those that were there before stay: people trust
-// them already, and a domain that is new among the settings gets one of its own.
+// internalCAFor returns the CA that can sign the name. The first ingress that needs a CA creates
+// it. Existing CAs are kept because users already trust them, so a newly configured domain gets its
+// own CA.
 func (m *Keeper) internalCAFor(ctx context.Context, name string, now time.Time) (*internalCA, error) {
 	m.internalCAMu.Lock()
 	defer m.internalCAMu.Unlock()
@@ -159,7 +164,7 @@ func (m *Keeper) internalCAFor(ctx context.Context, name string, now time.Time) 
 	}
 	record := cluster.CertificateRecord{Key: cluster.CertificateAuthorityKey}
 	var f certState
-	if cached != nil && len(all) > 0 { // else nobody can sign by them any more
+	if cached != nil && len(all) > 0 { // otherwise the old CAs have no usable keys and are dropped
 		f, record.Secret = cached.certState.clone(), slices.Clone(cached.Secret)
 	}
 	if cached != nil {

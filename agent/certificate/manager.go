@@ -1,3 +1,5 @@
+// This file implements the certificate manager: its API and its main loop.
+
 package certificate
 
 import (
@@ -15,85 +17,91 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// Settings are what the operator says about certificates.
+// Settings are the operator's certificate settings. Given lists the custom certificates.
 type Settings struct {
 	Given  []Files
-	ACME   *ACME    // nil: no authority is ever asked
-	Inside []string // domains whose names get certificates of the cluster's own authority
+	ACME   *ACME    // nil disables ACME
+	Inside []string // domains whose names get certificates from the internal CA
 }
 
-// Files are where a certificate of the operator's own stands, in PEM. One file may have all of it; then Key is "".
+// Files are the paths of a custom certificate and its key, in PEM format. Key is "" if one file
+// contains both.
 type Files struct{ Certificate, Key string }
 
-// ACME says which authority signs certificates, and how it is shown that names are the operator's.
+// ACME configures the CA that issues certificates, and the challenges that prove control of a name.
 type ACME struct {
-	Authority   string // URL of its directory; "": nobody is asked
-	AuthorityCA string // file with the certificates to trust when it is asked, in PEM; "": those of the machine
-	Email       string // which the authority may write to; "": none
-	Challenge   string // "http-01", "tls-alpn-01" or "dns-01"; "": dns-01 if there is a Hook, else the others in turn
-	Hook        string // program that sets and removes records of dns-01
-	KeyID, HMAC string // of an account that the authority knows from elsewhere; "": it needs none
+	Authority   string // URL of the ACME directory; "" disables orders
+	AuthorityCA string // PEM file with the CAs that verify the directory's TLS certificate; "" uses the host's
+	Email       string // contact address for the CA; optional
+	Challenge   string // "http-01", "tls-alpn-01" or "dns-01"; "" is dns-01 if Hook is set, else the other two in turn
+	Hook        string // executable that creates and removes dns-01 records
+	KeyID, HMAC string // external account binding; "" if the CA does not require it
 }
 
-// Config is what a Keeper works with.
+// Config configures a [Keeper].
 type Config struct {
 	Settings
 	Node   string // ID of this node
-	Store  Store  // what the ingress nodes share; nil: there are certificates of the operator's own alone
+	Store  Store  // state shared by the ingress nodes; if nil, only custom certificates are served
 	Logger *slog.Logger
-	// Resolver looks up whether a name points here before an authority is asked; nil: nobody does.
+	// Resolver checks that a name points to an ingress before it is ordered. Nil disables the
+	// check.
 	Resolver Resolver
-	// Addresses are those of the cluster's ingresses, as far as they are known; nil: none are.
+	// Addresses returns the known addresses of the cluster's ingress nodes. It may be nil.
 	Addresses func() []netip.Addr
-	// Transport carries questions to the authority; nil: a connection made for it.
+	// Transport sends requests to the CA. If it is nil, a default transport is used.
 	Transport http.RoundTripper
 }
 
-// Store is what the ingress nodes of a cluster share: records under keys, whose secrets servers keep sealed. Its methods may be called concurrently.
+// Store holds the records that the ingress nodes share. The servers encrypt their secrets at rest.
+// Its methods may be called concurrently.
 type Store interface {
-	// Read waits until something differs from the state with that index (0: it does not wait), or for some minutes, and returns all records.
+	// Read is a blocking query that returns all records and the current index. It waits until the
+	// state differs from index, or for a few minutes. It does not wait if index is 0.
 	Read(ctx context.Context, index uint64) (records []cluster.CertificateRecord, now uint64, err error)
-	// Write puts the record in the place of the one whose Index it bears (0: there must be none), and returns its new index. One without Text
-	// goes. CodeConflict: another node was first.
+	// Write replaces the record if the stored index equals record.Index (0 if it must not exist),
+	// and returns the new index. A record without Text is deleted. CodeConflict means that another
+	// node wrote first.
 	Write(ctx context.Context, record cluster.CertificateRecord) (uint64, error)
 }
 
-// Keeper has the certificates for the names that an ingress serves. Its methods may be called concurrently.
+// Keeper obtains and renews the certificates for the names that an ingress serves. It is safe for
+// concurrent use.
 type Keeper struct {
 	Config
 	changed      chan struct{}
-	wake         chan struct{} // tells Run to look again
-	loaded       chan struct{} // closed once what is shared is shown
+	wake         chan struct{} // wakes Run
+	loaded       chan struct{} // closed once the shared certificates are published
 	client       cachedClient
-	internalCAMu sync.Mutex // held while the authority for names inside is looked for or made
+	internalCAMu sync.Mutex // held while an internal CA is looked up or created
 
-	mu              sync.Mutex // guards what follows
+	mu              sync.Mutex // guards the fields below
 	wanted          []string
-	onDemand        []string  // names inside that clients have asked for, and no rule names
-	limitLoggedAt   time.Time // when the log last said that there is no room for more of them
+	onDemand        []string  // internal names that clients requested and that are in no rule
+	limitLoggedAt   time.Time // when reaching maxOnDemand was last logged
 	certificates    []route.Certificate
 	challenges      []route.Challenge
-	ordering        []string            // as Ordering last was for those who hear of changes
-	onDemandDomains []string            // as Signed was then
-	validFileCerts  []route.Certificate // of the operator's own
+	ordering        []string            // the last published result of Ordering
+	onDemandDomains []string            // the last published result of [Keeper.Signed]
+	validFileCerts  []route.Certificate // unexpired custom certificates
 	status          []cluster.CertificateStatus
 
-	records        map[string]*cachedRecord // what is shared, by key
-	recordsChanged chan struct{}            // closed when the records change
-	storeQueried   bool                     // the store has answered, or failed to
-	storeErr       error                    // why the servers say nothing about them; nil: they do
+	records        map[string]*cachedRecord // cache of the store, by key
+	recordsChanged chan struct{}            // closed when records changes
+	storeQueried   bool                     // the first read of the store has succeeded or failed
+	storeErr       error                    // the error of the last read; nil if it succeeded
 	deferredUntil  map[string]time.Time
 	busy           map[string]bool
-	challengeCerts map[string]route.Certificate // for tls-alpn-01, by token
+	challengeCerts map[string]route.Certificate // tls-alpn-01 certificates, by token
 }
 
-// New returns a keeper that does nothing before Run.
+// New returns a [Keeper]. It does nothing until Run is called.
 func New(c Config) *Keeper {
 	return &Keeper{Config: c, changed: make(chan struct{}, 1), wake: make(chan struct{}, 1), loaded: make(chan struct{}), recordsChanged: make(chan struct{}),
 		records: map[string]*cachedRecord{}, deferredUntil: map[string]time.Time{}, busy: map[string]bool{}, challengeCerts: map[string]route.Certificate{}}
 }
 
-// Want says for which names there should be certificates, in place of those wanted before. Upper case and a dot at the end mean nothing.
+// Want replaces the set of names that need certificates. Case and a trailing dot are ignored.
 func (m *Keeper) Want(names []string) {
 	wanted := make([]string, 0, len(names))
 	for _, name := range names {
@@ -110,10 +118,12 @@ func (m *Keeper) Want(names []string) {
 	}
 }
 
-// maxOnDemand is how many names inside get a certificate because clients have asked for them: strangers may think of any number.
+// maxOnDemand limits the number of on-demand certificates, because unauthenticated clients can
+// request any number of names.
 const maxOnDemand = 200
 
-// Meet has names get a certificate that clients have asked for. It is for names inside alone, and for no more of them than Signed has room for.
+// Meet requests on-demand certificates for names that clients asked for. It accepts only internal
+// names, and at most maxOnDemand of them across the cluster.
 func (m *Keeper) Meet(names []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -123,7 +133,7 @@ func (m *Keeper) Meet(names []string) {
 			continue
 		}
 		if m.records[namePrefix+name] == nil && m.onDemandBudgetLocked() <= 0 {
-			if now := time.Now(); now.Sub(m.limitLoggedAt) >= maxSleep { // strangers are not to fill the log either
+			if now := time.Now(); now.Sub(m.limitLoggedAt) >= maxSleep { // clients must not be able to flood the log either
 				m.limitLoggedAt = now
 				m.Logger.Warn("cannot issue a certificate for an internal name: clients requested too many names that are in no rule; add it to a Host rule", "name", name, "objects", maxOnDemand)
 			}
@@ -134,7 +144,8 @@ func (m *Keeper) Meet(names []string) {
 	}
 }
 
-// onDemandBudgetLocked is how many guests more there may be, of all nodes.
+// onDemandBudgetLocked returns how many more on-demand certificates may be issued, across all
+// nodes.
 func (m *Keeper) onDemandBudgetLocked() int {
 	budget := maxOnDemand
 	for key, cached := range m.records {
@@ -152,7 +163,7 @@ func (m *Keeper) onDemandBudgetLocked() int {
 	return budget
 }
 
-// Signed are the domains whose names get a certificate by Meet now.
+// Signed returns the domains in which [Keeper.Meet] can currently issue certificates.
 func (m *Keeper) Signed() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -171,21 +182,23 @@ func (m *Keeper) onDemandDomainsLocked() (domains []string) {
 	return domains
 }
 
-// Certificates are those to show now. The caller does not change them.
+// Certificates returns the certificates to serve. The caller must not modify the result.
 func (m *Keeper) Certificates() []route.Certificate {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.certificates
 }
 
-// Challenges are what authorities ask for now by HTTP. The caller does not change them.
+// Challenges returns the pending http-01 challenge responses. The caller must not modify the
+// result.
 func (m *Keeper) Challenges() []route.Challenge {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.challenges
 }
 
-// Ordering are the names without a certificate that are getting one now, also those that Run has not heard of yet.
+// Ordering returns the names that have no certificate and are getting one, including those that Run
+// has not processed yet.
 func (m *Keeper) Ordering() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -197,20 +210,23 @@ func (m *Keeper) Ordering() []string {
 	return v.pendingNames(due)
 }
 
-// Changed gets a value after certificates, challenges, Ordering, Signed or what State tells have changed. It is for one reader.
+// Changed returns a channel that receives a value after the result of Certificates, Challenges,
+// Ordering, [Keeper.Signed] or State changes. It supports one reader.
 func (m *Keeper) Changed() <-chan struct{} { return m.changed }
 
-// Known is closed once Certificates are those that there are, as far as that can be found out now: before, there may be more.
+// Known returns a channel that is closed once the initial load has succeeded or failed. Until then,
+// Certificates may be incomplete.
 func (m *Keeper) Known() <-chan struct{} { return m.loaded }
 
-// State tells people of each certificate, by name. The caller does not change it.
+// State returns the status of each certificate, sorted by name. The caller must not modify the
+// result.
 func (m *Keeper) State() []cluster.CertificateStatus {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.status
 }
 
-// notify has whoever reads the channel look again, and does not wait for him.
+// notify signals c without blocking.
 func notify(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -219,13 +235,13 @@ func notify(c chan struct{}) {
 }
 
 const (
-	// filePollInterval is how long a change of the operator's files may go unnoticed.
+	// filePollInterval is how often custom certificate files are checked for changes.
 	filePollInterval = 3 * time.Second
-	// maxSleep is how long nothing is looked at where nothing is due.
+	// maxSleep is the longest time that Run sleeps when nothing is due.
 	maxSleep = time.Hour
 )
 
-// Run keeps the certificates until ctx ends.
+// Run loads, orders and renews certificates until ctx is done.
 func (m *Keeper) Run(ctx context.Context) error {
 	var work sync.WaitGroup
 	defer work.Wait()
@@ -233,7 +249,7 @@ func (m *Keeper) Run(ctx context.Context) error {
 		work.Go(func() { m.watchStore(ctx) })
 	}
 	files := newFileCerts(m.Given, m.Logger)
-	files.reload() // before anything is ordered: it may be there
+	files.reload() // before any order, because a file may cover the name
 	var watch <-chan time.Time
 	if len(m.Given) > 0 {
 		ticker := time.NewTicker(filePollInterval)
@@ -283,7 +299,8 @@ func (m *Keeper) Run(ctx context.Context) error {
 	}
 }
 
-// tryAcquire marks work that is to be done once at a time, and reports whether it may be done now.
+// tryAcquire marks the work for name as in progress. It reports false if that work is already
+// running or is postponed.
 func (m *Keeper) tryAcquire(name string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -294,7 +311,7 @@ func (m *Keeper) tryAcquire(name string) bool {
 	return true
 }
 
-// release ends what was begun for the name.
+// release marks the work for name as finished.
 func (m *Keeper) release(name string) {
 	m.mu.Lock()
 	delete(m.busy, name)
@@ -302,7 +319,7 @@ func (m *Keeper) release(name string) {
 	notify(m.wake)
 }
 
-// process gets the certificate for a name, as far as that can be done now.
+// process issues or orders the certificate for a name, or updates its status if it has no issuer.
 func (m *Keeper) process(ctx context.Context, w certRequest) {
 	switch w.source {
 	case route.Inside:
@@ -314,14 +331,15 @@ func (m *Keeper) process(ctx context.Context, w certRequest) {
 	}
 }
 
-// postpone leaves the name alone for a while.
+// postpone stops this node from working on the name for the given time.
 func (m *Keeper) postpone(name string, wait time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.deferredUntil[name] = time.Now().Add(wait)
 }
 
-// reconcile takes stock, shows what there is, and says what to get.
+// reconcile publishes the current certificates, and returns the requests to process and the time to
+// run again.
 func (m *Keeper) reconcile(files *fileCerts, now time.Time) (due []certRequest, wakeAt time.Time) {
 	fromFiles, valid := files.certificates(), files.unexpired(now)
 	m.mu.Lock()
@@ -348,7 +366,8 @@ func (m *Keeper) reconcile(files *fileCerts, now time.Time) (due []certRequest, 
 	return due, wakeAt
 }
 
-// allNamesLocked are the names that rules name, and the guests that none does.
+// allNamesLocked returns the names from rules and the on-demand names, sorted and without
+// duplicates.
 func (m *Keeper) allNamesLocked() []string {
 	all := slices.Concat(m.wanted, m.onDemand)
 	slices.Sort(all)
@@ -368,7 +387,7 @@ func (m *Keeper) planInputLocked(now time.Time) planInput {
 	return v
 }
 
-// publishLocked has others see what there is now.
+// publishLocked updates the results of the accessor methods, and signals Changed if they differ.
 func (m *Keeper) publishLocked(v *planInput, files *fileCerts, certificates []route.Certificate) {
 	status := files.status(m.Node, v.now)
 	challenges := []route.Challenge{}
@@ -380,8 +399,8 @@ func (m *Keeper) publishLocked(v *planInput, files *fileCerts, certificates []ro
 			status = append(status, m.placeholderStatusLocked(w))
 		}
 	}
-	for name, cached := range v.records { // also of names that nobody wants here yet: others do, and authorities may ask any ingress
-		if c, ok := cached.certificate(); ok && (v.now.Add(2*maxSleep).Before(c.Ends) || slices.Contains(m.wanted, name)) { // a guest that is asked for again gets another
+	for name, cached := range v.records { // include names that only other nodes want, because the CA may contact any ingress
+		if c, ok := cached.certificate(); ok && (v.now.Add(2*maxSleep).Before(c.Ends) || slices.Contains(m.wanted, name)) { // an on-demand certificate near its expiry is reissued when a client requests it
 			certificates = append(certificates, c)
 		}
 		for _, a := range cached.Answers {
@@ -408,7 +427,7 @@ func (m *Keeper) publishLocked(v *planInput, files *fileCerts, certificates []ro
 	notify(m.changed)
 }
 
-// placeholderStatusLocked tells people of a name about which nothing is shared.
+// placeholderStatusLocked returns the status of a name that has no shared record.
 func (m *Keeper) placeholderStatusLocked(w certRequest) cluster.CertificateStatus {
 	s := cluster.CertificateStatus{Names: []string{w.name}, Source: w.source, From: w.issuer, Trouble: w.reason}
 	if w.reason == "" && m.storeErr != nil {

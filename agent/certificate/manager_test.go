@@ -22,14 +22,14 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// testCluster has ingresses that share a store, and an authority. All of it lives in a bubble of fake time.
+// testCluster has several ingress nodes that share a store and a CA. It runs in a synctest bubble.
 type testCluster struct {
 	*testing.T
 	ca       *fakeCA
 	store    *memStore
 	settings Settings
 	resolver *fakeResolver
-	mu       sync.Mutex // guards keepers
+	mu       sync.Mutex // guards managers
 	managers []*Keeper
 	stops    []context.CancelFunc
 }
@@ -41,7 +41,7 @@ func newTestCluster(t *testing.T) *testCluster {
 	return tc
 }
 
-// answerChallenge is what an ingress answers that waits a moment for what it does not know yet.
+// answerChallenge responds to a challenge like an ingress, which waits briefly for unknown tokens.
 func (tc *testCluster) answerChallenge(name, kind, token string) string {
 	time.Sleep(propagationDelay)
 	tc.mu.Lock()
@@ -62,7 +62,7 @@ func (tc *testCluster) answerChallenge(name, kind, token string) string {
 	return ""
 }
 
-// start has another ingress begin, which wants these names.
+// start starts another ingress node that wants the given names.
 func (tc *testCluster) start(wanted ...string) *Keeper {
 	m := New(Config{Settings: tc.settings, Node: fmt.Sprint("n", len(tc.managers)+1), Store: tc.store, Logger: slog.New(slog.DiscardHandler), Resolver: tc.resolver, Transport: tc.ca})
 	m.Want(wanted)
@@ -74,7 +74,7 @@ func (tc *testCluster) start(wanted ...string) *Keeper {
 	return m
 }
 
-// stopAll has all ingresses end.
+// stopAll stops all ingress nodes.
 func (tc *testCluster) stopAll() {
 	for _, stop := range tc.stops {
 		stop()
@@ -82,13 +82,13 @@ func (tc *testCluster) stopAll() {
 	synctest.Wait()
 }
 
-// advance lets time pass.
+// advance advances the fake clock.
 func (tc *testCluster) advance(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 }
 
-// servedCerts is the certificates that an ingress shows, with their sources.
+// servedCerts lists the names and sources of the certificates that a node serves.
 func servedCerts(m *Keeper) string {
 	var all []string
 	for _, c := range m.Certificates() {
@@ -99,7 +99,7 @@ func servedCerts(m *Keeper) string {
 	return strings.Join(all, "; ")
 }
 
-// fakeResolver are name servers that know all names but those that are absent.
+// fakeResolver resolves every name that is not in absent.
 type fakeResolver struct{ absent sync.Map }
 
 func (r *fakeResolver) LookupNetIP(_ context.Context, _, host string) ([]netip.Addr, error) {
@@ -120,7 +120,7 @@ func withCluster(t *testing.T, test func(*testCluster)) {
 	})
 }
 
-// TestThreeIngressesShareOneOrder: and all show what comes of it, within the time that people wait.
+// All nodes must serve the certificate before waiting clients time out.
 func TestThreeIngressesShareOneOrder(t *testing.T) {
 	withCluster(t, func(tc *testCluster) {
 		for range 3 {
@@ -141,7 +141,7 @@ func TestThreeIngressesShareOneOrder(t *testing.T) {
 	})
 }
 
-// TestRenewalAtTwoThirdsOfLifetime: once for all, and for ever.
+// Each renewal is one order for all nodes, and renewals continue indefinitely.
 func TestRenewalAtTwoThirdsOfLifetime(t *testing.T) {
 	withCluster(t, func(tc *testCluster) {
 		tc.start("shop.example.org")
@@ -161,7 +161,7 @@ func TestRenewalAtTwoThirdsOfLifetime(t *testing.T) {
 	})
 }
 
-// TestOtherNodeTakesOverExpiredLease when the one that was getting the certificate has died.
+// The ordering node dies in the middle of the order.
 func TestOtherNodeTakesOverExpiredLease(t *testing.T) {
 	withCluster(t, func(tc *testCluster) {
 		hangs := make(chan struct{})
@@ -175,7 +175,7 @@ func TestOtherNodeTakesOverExpiredLease(t *testing.T) {
 			return false
 		}
 		tc.start("shop.example.org")
-		tc.advance(time.Minute) // it lives, so nobody takes over
+		tc.advance(time.Minute) // the lease is renewed, so no node takes over
 		second := tc.start("shop.example.org")
 		tc.advance(time.Minute)
 		if orders := tc.ca.orderedNames(); len(orders) != 1 {
@@ -190,7 +190,7 @@ func TestOtherNodeTakesOverExpiredLease(t *testing.T) {
 	})
 }
 
-// TestRetryAfterIsObeyed, also by processes that begin later, and a new name is not held up by one that is refused.
+// Retry-After also binds processes that start later, and a rate-limited name does not delay others.
 func TestRetryAfterIsObeyed(t *testing.T) {
 	withCluster(t, func(tc *testCluster) {
 		var limited atomic.Bool
@@ -220,7 +220,7 @@ func TestRetryAfterIsObeyed(t *testing.T) {
 	})
 }
 
-// TestFailingNameBacksOff: the port is closed for a day.
+// The challenge port is blocked for a day.
 func TestFailingNameBacksOff(t *testing.T) {
 	withCluster(t, func(tc *testCluster) {
 		tc.ca.validate = func(name, _, token string) string {
@@ -249,7 +249,7 @@ func TestFailingNameBacksOff(t *testing.T) {
 	})
 }
 
-// TestOrderingListsPendingNames: clients wait for those names, and not while nothing is under way.
+// Clients wait only for the listed names, so the list must be empty when no order is in progress.
 func TestOrderingListsPendingNames(t *testing.T) {
 	withCluster(t, func(tc *testCluster) {
 		tc.ca.validate = func(name, kind, token string) string {
@@ -262,7 +262,7 @@ func TestOrderingListsPendingNames(t *testing.T) {
 		tc.resolver.absent.Store("later.example.org", true)
 		names := []string{"closed.example.org", "later.example.org", "nas.lan", "shop.example.org"}
 		m, other := tc.start(names...), tc.start(names...)
-		if got := strings.Replace(strings.Join(m.Ordering(), " "), "later.example.org ", "", 1); got != "closed.example.org shop.example.org" { // the third may have been looked up already
+		if got := strings.Replace(strings.Join(m.Ordering(), " "), "later.example.org ", "", 1); got != "closed.example.org shop.example.org" { // this name's preflight may have run already
 			t.Errorf("at once: %q", got)
 		}
 		tc.advance(3 * time.Second)
@@ -280,7 +280,7 @@ func TestOrderingListsPendingNames(t *testing.T) {
 	})
 }
 
-// storedStatus is what people read of all certificates.
+// storedStatus returns the user-visible status of all certificates in the store.
 func (tc *testCluster) storedStatus() string {
 	tc.store.mu.Lock()
 	defer tc.store.mu.Unlock()
@@ -300,7 +300,7 @@ func (tc *testCluster) storedStatus() string {
 	return strings.Join(all, "; ")
 }
 
-// TestStatusFollowsSettings: seconds after each reload, though no job has changed.
+// The status must update within seconds of a reload, even though no job has changed.
 func TestStatusFollowsSettings(t *testing.T) {
 	certificate, key := selfSignedPEM(t, time.Unix(0, 0), time.Unix(1e10, 0), "own.example.org")
 	file := filepath.Join(t.TempDir(), "own.pem")
@@ -332,7 +332,7 @@ func TestStatusFollowsSettings(t *testing.T) {
 				"[closed.example.org] ordered the CA returned \"the; [nas.home.lan] inside ; [own.example.org] given ; [shop.example.org] ordered "},
 		} {
 			tc.stopAll()
-			tc.managers, tc.stops = nil, nil // it is the same node
+			tc.managers, tc.stops = nil, nil // restart as the same node
 			step.change(&tc.settings)
 			tc.start("closed.example.org", "nas.home.lan", "own.example.org", "shop.example.org")
 			tc.advance(5 * time.Second)
@@ -351,7 +351,7 @@ func TestStatusFollowsSettings(t *testing.T) {
 	})
 }
 
-// TestManualRenewalSkipsBackoff: who has corrected the cause does not wait for hours.
+// A user who has fixed the cause does not have to wait for the backoff.
 func TestManualRenewalSkipsBackoff(t *testing.T) {
 	withCluster(t, func(tc *testCluster) {
 		var open atomic.Bool
@@ -386,7 +386,7 @@ func TestManualRenewalSkipsBackoff(t *testing.T) {
 	})
 }
 
-// TestOrderWaitsForDNSRecord waits for its record in DNS, and has its certificate soon after that.
+// The certificate is issued soon after the DNS record appears.
 func TestOrderWaitsForDNSRecord(t *testing.T) {
 	withCluster(t, func(tc *testCluster) {
 		tc.resolver.absent.Store("later.example.org", true)
@@ -403,7 +403,7 @@ func TestOrderWaitsForDNSRecord(t *testing.T) {
 	})
 }
 
-// TestCAOutageKeepsCertificates takes nothing away, and is asked again soon.
+// Existing certificates are still served, and the order is retried soon.
 func TestCAOutageKeepsCertificates(t *testing.T) {
 	withCluster(t, func(tc *testCluster) {
 		m := tc.start("old.example.org")
@@ -429,7 +429,7 @@ func TestCAOutageKeepsCertificates(t *testing.T) {
 	})
 }
 
-// TestServerOutageKeepsCertificates take nothing away either, and no order is made that could not be written down.
+// Existing certificates are still served, and no order starts that could not be recorded.
 func TestServerOutageKeepsCertificates(t *testing.T) {
 	withCluster(t, func(tc *testCluster) {
 		m := tc.start("old.example.org")
@@ -448,7 +448,7 @@ func TestServerOutageKeepsCertificates(t *testing.T) {
 	})
 }
 
-// TestOlderServersAreReported know no certificates: people read what to do, and nobody is asked.
+// Older servers do not support certificates. The status says so, and the CA is not contacted.
 func TestOlderServersAreReported(t *testing.T) {
 	withCluster(t, func(tc *testCluster) {
 		tc.store.setError(cluster.Errorf(cluster.CodeNotFound, "404 page not found"))
@@ -460,7 +460,7 @@ func TestOlderServersAreReported(t *testing.T) {
 	})
 }
 
-// TestOnDemandCertificates get a certificate if they are inside, and only so many of them.
+// Only internal names get on-demand certificates, up to the limit.
 func TestOnDemandCertificates(t *testing.T) {
 	withCluster(t, func(tc *testCluster) {
 		m := tc.start("grafana.cluster.internal")
@@ -480,7 +480,7 @@ func TestOnDemandCertificates(t *testing.T) {
 	})
 }
 
-// TestWrongDirectoryURLIsReported is named, and the right one is asked at once.
+// The status names the wrong URL, and a corrected URL is used immediately.
 func TestWrongDirectoryURLIsReported(t *testing.T) {
 	withCluster(t, func(tc *testCluster) {
 		tc.ca.intercept = func(w http.ResponseWriter, r *http.Request) bool {
@@ -508,7 +508,7 @@ func TestWrongDirectoryURLIsReported(t *testing.T) {
 	})
 }
 
-// TestInternalCAIssuesInternalNames are signed by the cluster's own authority, which can sign nothing else.
+// The internal CA must not be able to sign other names.
 func TestInternalCAIssuesInternalNames(t *testing.T) {
 	withCluster(t, func(tc *testCluster) {
 		for range 3 {
@@ -540,7 +540,8 @@ func TestInternalCAIssuesInternalNames(t *testing.T) {
 	})
 }
 
-// TestNewProcessLoadsExistingCertificates before anybody has said which names are wanted: a process that serves is never told that there is nothing.
+// Certificates load before any names are set, so that a running ingress never receives an empty
+// list.
 func TestNewProcessLoadsExistingCertificates(t *testing.T) {
 	withCluster(t, func(tc *testCluster) {
 		tc.start("shop.example.org")
@@ -555,7 +556,7 @@ func TestNewProcessLoadsExistingCertificates(t *testing.T) {
 	})
 }
 
-// TestNoOrderWithoutACMESettings: the names say why they have no certificate.
+// The status explains why the name has no certificate.
 func TestNoOrderWithoutACMESettings(t *testing.T) {
 	withCluster(t, func(tc *testCluster) {
 		tc.settings.ACME = nil
@@ -570,7 +571,7 @@ func TestNoOrderWithoutACMESettings(t *testing.T) {
 	})
 }
 
-// TestNodeReportIsTruncated are told once, as far as there is room, and the others are counted.
+// The report is written once, lists as many names as fit, and counts the rest.
 func TestNodeReportIsTruncated(t *testing.T) {
 	withCluster(t, func(tc *testCluster) {
 		tc.settings.ACME = nil
@@ -594,7 +595,7 @@ func TestNodeReportIsTruncated(t *testing.T) {
 	})
 }
 
-// TestOnDemandLimitWarningIsRateLimited with names for which there is no room.
+// Clients must not be able to flood the log with names beyond the limit.
 func TestOnDemandLimitWarningIsRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
@@ -616,7 +617,7 @@ func TestCertificateSourceSelection(t *testing.T) {
 	for _, test := range []struct {
 		name string
 		acme *ACME
-		want string // source, or a part of why there is none
+		want string // the source, or part of the reason why there is none
 	}{
 		{"a.own.example.org", &ACME{Authority: "x"}, "covered"},
 		{"a.b.own.example.org", &ACME{Authority: "x"}, route.Ordered},
@@ -649,7 +650,7 @@ func TestCertificateSourceSelection(t *testing.T) {
 	}
 }
 
-// TestFallbackFromHTTP01ToTLSALPN01: where port 80 is closed, 443 proves the name.
+// If port 80 is blocked, the next order uses port 443.
 func TestFallbackFromHTTP01ToTLSALPN01(t *testing.T) {
 	withCluster(t, func(tc *testCluster) {
 		tc.ca.validate = func(name, kind, token string) string {
@@ -670,7 +671,7 @@ func TestFallbackFromHTTP01ToTLSALPN01(t *testing.T) {
 	})
 }
 
-// TestDNS01Hook: it is called as lego calls it, and its failure is told.
+// The hook gets lego's arguments, and its failure appears in the status.
 func TestDNS01Hook(t *testing.T) {
 	dir := t.TempDir()
 	hook, zone := filepath.Join(dir, "hook"), filepath.Join(dir, "zone")
@@ -703,7 +704,7 @@ func TestDNS01Hook(t *testing.T) {
 	})
 }
 
-// TestLostAccountIsRegisteredAgain has forgotten the account: nobody has to do anything.
+// The CA has lost the account. Recovery needs no operator action.
 func TestLostAccountIsRegisteredAgain(t *testing.T) {
 	withCluster(t, func(tc *testCluster) {
 		m := tc.start("a.example.org")
@@ -719,7 +720,7 @@ func TestLostAccountIsRegisteredAgain(t *testing.T) {
 	})
 }
 
-// TestManyNamesStayWithinRateLimits: they do not wait for each other, and stay below the limits of authorities.
+// Names do not wait for each other, and orders stay below the limits of public CAs.
 func TestManyNamesStayWithinRateLimits(t *testing.T) {
 	withCluster(t, func(tc *testCluster) {
 		var names []string
@@ -743,7 +744,7 @@ func TestManyNamesStayWithinRateLimits(t *testing.T) {
 	})
 }
 
-// TestConflictingSettingsDoNotOrderForever between nodes do not have them order against each other for ever.
+// Two nodes are configured with different CAs.
 func TestConflictingSettingsDoNotOrderForever(t *testing.T) {
 	withCluster(t, func(tc *testCluster) {
 		tc.start("shop.example.org")
@@ -760,7 +761,7 @@ func TestPreflightAddressCheck(t *testing.T) {
 	for _, test := range []struct{ found, ours, want string }{
 		{"203.0.113.7", "203.0.113.7", ""},
 		{"203.0.113.7", "203.0.113.8", "not the address of an ingress node"},
-		{"203.0.113.7", "192.168.1.8", ""}, // a router may pass it on
+		{"203.0.113.7", "192.168.1.8", ""}, // may be forwarded by NAT
 		{"203.0.113.7", "", ""},
 		{"192.168.1.8", "192.168.1.8", "a public CA cannot reach"},
 		{"::ffff:203.0.113.7", "203.0.113.7", ""},

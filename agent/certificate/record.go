@@ -1,3 +1,5 @@
+// This file defines the certificate records that the ingress nodes share.
+
 package certificate
 
 import (
@@ -8,38 +10,39 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// Keys of records. What else begins them is for people to tell records apart by.
+// Record keys and their prefixes.
 const (
-	namePrefix    = cluster.CertificateNameKey // and a name: the fact about its certificate
-	accountPrefix = "account/"                 // and a digest of who is asked and as whom: an account
-	nodePrefix    = cluster.CertificateNodeKey // and a node's ID: what that alone knows
-	gcKey         = "forget/"                  // no record: the work of dropping old ones
+	namePrefix    = cluster.CertificateNameKey // plus a name: its certState
+	accountPrefix = "account/"                 // plus a hash of the CA's URL and the key ID: an ACME account
+	nodePrefix    = cluster.CertificateNodeKey // plus a node ID: its nodeReport
+	gcKey         = "forget/"                  // not a record: the key of garbage collection in busy and deferredUntil
 )
 
-// certState is what the ingresses know of the certificate for a name. Its Status has one entry, and the record's secret is the certificate's key.
+// certState is the shared state of one name's certificate. Status has one entry, and the record's
+// secret is the certificate's private key.
 type certState struct {
 	cluster.CertificateFact
-	Chain   string              `json:",omitempty"` // PEM; "": there is none yet
-	Answers []challengeResponse `json:",omitempty"` // what the authority asks for meanwhile
-	Orders  []int64             `json:",omitempty"` // when it was ordered in the last week, in unix seconds, the newest last
-	Vain    int                 `json:",omitempty"` // how many orders in a row came to nothing
-	Next    time.Time           `json:",omitzero"`  // no order is begun before, unless somebody asks for one
-	Barred  time.Time           `json:",omitzero"`  // the authority wants none before
-	By      string              `json:",omitempty"` // the node that has written this
-	Absent  time.Time           `json:",omitzero"`  // since when no name server has known the name; zero: one does
+	Chain   string              `json:",omitempty"` // PEM; "" if no certificate has been issued
+	Answers []challengeResponse `json:",omitempty"` // challenge responses of the order in progress
+	Orders  []int64             `json:",omitempty"` // order times of the last week in Unix seconds, oldest first
+	Vain    int                 `json:",omitempty"` // number of consecutive failed orders
+	Next    time.Time           `json:",omitzero"`  // no order starts earlier, unless a user requests one
+	Barred  time.Time           `json:",omitzero"`  // the CA's Retry-After: no order starts earlier, even on request
+	By      string              `json:",omitempty"` // ID of the node that wrote this state
+	Absent  time.Time           `json:",omitzero"`  // since when the name has not resolved; zero if it resolves
 }
 
-// challengeResponse proves to an authority that a name is ours.
+// challengeResponse is the response to an ACME challenge.
 type challengeResponse struct{ Kind, Token, Answer string }
 
-// Kinds of proofs, as authorities call them.
+// ACME challenge types.
 const (
 	challengeHTTP    = "http-01"
 	challengeTLSALPN = "tls-alpn-01"
 	challengeDNS     = "dns-01"
 )
 
-// mutableStatus is what people read about the certificate, to change.
+// mutableStatus returns the user-visible status for modification, and creates it if necessary.
 func (s *certState) mutableStatus() *cluster.CertificateStatus {
 	if len(s.Status) == 0 {
 		s.Status = make([]cluster.CertificateStatus, 1)
@@ -47,24 +50,26 @@ func (s *certState) mutableStatus() *cluster.CertificateStatus {
 	return &s.Status[0]
 }
 
-// clone is a fact to change: a fact that others may read never is.
+// clone returns a copy that is safe to modify. Cached states are shared and must not be modified.
 func (s certState) clone() certState {
 	s.Status = append([]cluster.CertificateStatus(nil), s.Status...)
 	s.Orders = append([]int64(nil), s.Orders...)
 	return s
 }
 
-// isRetracted reports whether a node has said that nobody gets the certificate any more.
+// isRetracted reports whether a node has recorded that the certificate is no longer ordered or
+// renewed.
 func (s *certState) isRetracted() bool {
 	return s.Claim == "" && !s.Asked && (s.Idle || s.Chain != "" && s.currentStatus().Next.IsZero())
 }
 
-// shouldHide reports whether people are to read nothing of a certificate that nobody gets any more: it is not shown, or there is none. Why says the reason.
+// shouldHide reports whether to hide the status of a certificate that is no longer renewed. That is
+// the case if reason is empty, or the certificate is missing or expired.
 func (s *certState) shouldHide(reason string, now time.Time) bool {
 	return reason == "" || s.Chain == "" || !now.Before(s.currentStatus().Ends)
 }
 
-// currentStatus is what people read about the certificate, to read.
+// currentStatus returns a copy of the user-visible status.
 func (s *certState) currentStatus() (status cluster.CertificateStatus) {
 	if len(s.Status) > 0 {
 		status = s.Status[0]
@@ -72,11 +77,11 @@ func (s *certState) currentStatus() (status cluster.CertificateStatus) {
 	return status
 }
 
-// cachedRecord is a record as this node has it.
+// cachedRecord is this node's decoded copy of a shared record.
 type cachedRecord struct {
 	cluster.CertificateRecord
-	certState           // of those about names
-	seenAt    time.Time // when this node heard of its newest change, by its own clock
+	certState           // decoded from the record's text
+	seenAt    time.Time // when this node saw the latest change, by its own clock
 }
 
 func decodeRecord(record cluster.CertificateRecord, now time.Time) (*cachedRecord, error) {
@@ -84,7 +89,7 @@ func decodeRecord(record cluster.CertificateRecord, now time.Time) (*cachedRecor
 	return rec, json.Unmarshal(record.Text, &rec.certState)
 }
 
-// certificate is what an ingress shows, false if there is nothing to show.
+// certificate returns the certificate to serve, or false if there is none.
 func (r *cachedRecord) certificate() (route.Certificate, bool) {
 	if r.Chain == "" || len(r.Secret) == 0 || len(r.Status) == 0 {
 		return route.Certificate{}, false

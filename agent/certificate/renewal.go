@@ -1,3 +1,6 @@
+// This file decides when to order or renew each certificate, and from which issuer. It applies the
+// rate limits and the backoff.
+
 package certificate
 
 import (
@@ -12,42 +15,45 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// Our own limits, below those of public authorities.
+// Rate limits for orders. They are below those of public CAs.
 const (
-	maxOrdersPerHour     = 100 // of all names
+	maxOrdersPerHour     = 100 // across all names
 	maxOrdersPerNameHour = 4
-	maxConcurrentOrders  = 8 // of one node
-	// maxIssuerChangesPerWeek is how often a name gets a certificate of another authority than the one that it has: nodes whose settings differ would
-	// else order against each other for ever.
+	maxConcurrentOrders  = 8 // per node
+	// maxIssuerChangesPerWeek limits how often a name's certificate is replaced because its issuer
+	// differs from the settings. Otherwise nodes with different settings would replace each other's
+	// certificates forever.
 	maxIssuerChangesPerWeek = 3
-	// leaseTimeout is how long nothing may be heard of the node that is getting a certificate before another one does.
+	// leaseTimeout is how long an ordering node may fail to renew its lease before another node
+	// takes over.
 	leaseTimeout = 20 * time.Second
-	// week is how long orders are remembered.
+	// week is how long the order history is kept.
 	week = 7 * 24 * time.Hour
 )
 
-// certRequest is a name that is to have a certificate.
+// certRequest is a name that needs a certificate.
 type certRequest struct {
 	name     string
-	source   string        // route.Ordered or route.Inside; "": nobody can give it one
-	issuer   string        // the authority that is asked
-	reason   string        // there is no source
-	observed *cachedRecord // what the decision to get it is based on; nil: nothing was known
+	source   string        // route.Ordered or route.Inside; "" if no issuer is available
+	issuer   string        // the ACME directory URL, or internalIssuer
+	reason   string        // why source is empty
+	observed *cachedRecord // the record on which the decision is based; nil if there was none
 }
 
-// planInput is all that decides what a node does next. It has no clock and no dice.
+// planInput is the complete input of planOrders, which uses no clock and no randomness.
 type planInput struct {
 	now            time.Time
 	node           string
 	names          []string
-	requests       []certRequest            // of the names, those that no certificate of the operator's own is for
+	requests       []certRequest            // the names that no certificate file covers
 	records        map[string]*cachedRecord // by name
-	deferredUntil  map[string]time.Time     // until when this node itself leaves a name alone
-	busy           map[string]bool          // what it is getting
-	caBackoffUntil time.Time                // until when the authority wants to be left alone
+	deferredUntil  map[string]time.Time     // by name: this node does nothing before this time
+	busy           map[string]bool          // names that this node is working on
+	caBackoffUntil time.Time                // the CA has asked for no requests before this time
 }
 
-// planOrders are the names whose certificates are to be got now, the most urgent first, and when to look again if nothing happens before.
+// planOrders returns the requests to process now, most urgent first, and the time to plan again if
+// nothing changes earlier.
 func planOrders(v planInput) (due []certRequest, wakeAt time.Time) {
 	wakeBy := func(t time.Time) {
 		if wakeAt.IsZero() || t.Before(wakeAt) {
@@ -74,7 +80,7 @@ func planOrders(v planInput) (due []certRequest, wakeAt time.Time) {
 			continue
 		}
 		at := v.deferredUntil[name]
-		if rec.By != v.node { // whose settings may be others
+		if rec.By != v.node { // that node's settings may differ
 			at = latest(at, rec.seenAt.Add(leaseTimeout), rec.currentStatus().Next.Add(leaseTimeout))
 		}
 		if at.After(v.now) {
@@ -94,21 +100,24 @@ func planOrders(v planInput) (due []certRequest, wakeAt time.Time) {
 			return true
 		}
 		free, slots = free-1, slots-1
-		return slots < 0 // one that ends has us look again
+		return slots < 0 // a finished order triggers a new plan
 	})
 	return due, wakeAt
 }
 
-// hasStaleStatus reports whether people read of a name for which this node gets no certificate that somebody does; why says the reason.
+// hasStaleStatus reports whether the stored status must be updated for a name that this node cannot
+// get a certificate for, for example because it still announces a renewal. reason explains why the
+// name has no issuer.
 func (v *planInput) hasStaleStatus(rec *cachedRecord, reason string) bool {
 	return !rec.isRetracted() || rec.By == v.node && (rec.Idle != rec.shouldHide(reason, v.now) || !rec.Idle && rec.currentStatus().Trouble != reason)
 }
 
-// pendingNames are the names without a certificate that are getting one, here or by another node, with those that begin.
+// pendingNames returns the names that have no certificate and are being ordered by any node,
+// including those in due.
 func (v *planInput) pendingNames(due []certRequest) (names []string) {
 	for _, w := range v.requests {
 		rec := v.records[w.name]
-		if w.source == "" || v.now.Before(v.expiry(w)) || rec != nil && !rec.Absent.IsZero() && !rec.Asked { // it is only looked up
+		if w.source == "" || v.now.Before(v.expiry(w)) || rec != nil && !rec.Absent.IsZero() && !rec.Asked { // only waiting for DNS
 			continue
 		}
 		claimedElsewhere := rec != nil && rec.Claim != "" && rec.Claim != v.node && v.now.Before(rec.seenAt.Add(leaseTimeout))
@@ -119,7 +128,7 @@ func (v *planInput) pendingNames(due []certRequest) (names []string) {
 	return names
 }
 
-// dueAt is when something is to be done for the name.
+// dueAt returns the time of the next action for the name.
 func (v *planInput) dueAt(w certRequest) time.Time {
 	at := v.deferredUntil[w.name]
 	rec := v.records[w.name]
@@ -129,7 +138,7 @@ func (v *planInput) dueAt(w certRequest) time.Time {
 		}
 		return at
 	}
-	if rec.Claim != "" && rec.Claim != v.node { // one of our own is of a process that has ended
+	if rec.Claim != "" && rec.Claim != v.node { // a lease of this node is left over from a previous process
 		return latest(at, rec.seenAt.Add(leaseTimeout))
 	}
 	if rec.isRetracted() {
@@ -140,24 +149,26 @@ func (v *planInput) dueAt(w certRequest) time.Time {
 	}
 	if w.source == route.Ordered {
 		at = latest(at, v.caBackoffUntil)
-		if rec.By == v.node && rec.Chain == "" && rec.currentStatus().From != w.issuer { // the settings named another authority
+		if rec.By == v.node && rec.Chain == "" && rec.currentStatus().From != w.issuer { // the failed order was for a different CA
 			return at
 		}
 		at = latest(at, rateLimitEnd(rec.Orders, maxOrdersPerNameHour, time.Hour), rec.Barred)
-		if rec.Absent.IsZero() && !rec.Asked { // else whoever looks it up decides, as it may be there by now
+		if rec.Absent.IsZero() && !rec.Asked { // otherwise the DNS preflight decides, because the name may resolve by now
 			at = latest(at, rec.Next)
 		}
 	}
 	return at
 }
 
-// hasWrongIssuer reports whether the certificate is from elsewhere than the settings say.
+// hasWrongIssuer reports whether the certificate's issuer differs from the settings, and
+// maxIssuerChangesPerWeek allows replacing it.
 func (v *planInput) hasWrongIssuer(w certRequest, rec *cachedRecord) bool {
 	s := rec.Status[0]
 	return (s.Source != w.source || s.From != w.issuer) && !rateLimitEnd(rec.Orders, maxIssuerChangesPerWeek, week).After(v.now)
 }
 
-// renewalTime is when a certificate is to be replaced: at two thirds of its life, those of many names a little apart.
+// renewalTime returns when to renew a certificate: at two thirds of its lifetime, minus a jitter
+// derived from the name.
 func renewalTime(name string, rec *cachedRecord) time.Time {
 	s := rec.Status[0]
 	lifetime := s.Ends.Sub(s.Begins)
@@ -166,7 +177,7 @@ func renewalTime(name string, rec *cachedRecord) time.Time {
 	return s.Begins.Add(lifetime*2/3 - lifetime/30*time.Duration(digest.Sum32()%1000)/1000)
 }
 
-// rateLimitEnd is when fewer than that many of the orders are younger than the time.
+// rateLimitEnd returns the time from which fewer than limit orders fall within the window.
 func rateLimitEnd(orders []int64, limit int, window time.Duration) time.Time {
 	if len(orders) < limit {
 		return time.Time{}
@@ -174,7 +185,7 @@ func rateLimitEnd(orders []int64, limit int, window time.Duration) time.Time {
 	return time.Unix(orders[len(orders)-limit], 0).Add(window)
 }
 
-// expiry is when the name has no certificate any more; zero if it has none.
+// expiry returns when the name's certificate expires, or the zero time if it has none.
 func (v *planInput) expiry(w certRequest) time.Time {
 	if rec := v.records[w.name]; rec != nil && len(rec.Status) > 0 && rec.Chain != "" {
 		return rec.Status[0].Ends
@@ -182,7 +193,8 @@ func (v *planInput) expiry(w certRequest) time.Time {
 	return time.Time{}
 }
 
-// orderBudget is how many orders may be begun: of all nodes in this hour, and of this node at once.
+// orderBudget returns how many more orders may start: across all nodes in this hour, and
+// concurrently on this node.
 func (v *planInput) orderBudget() (hour, slots int) {
 	hour, slots = maxOrdersPerHour-len(v.ordersInLastHour()), maxConcurrentOrders
 	for _, w := range v.requests {
@@ -211,7 +223,8 @@ func (v *planInput) nextBudgetAt() time.Time {
 
 func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }
 
-// requestsFor is where each name gets its certificate from. Names that one of given covers need none.
+// requestsFor selects the issuer of each name. It skips names that are covered by fileCerts, or by
+// a wildcard name that can be ordered.
 func (s *Settings) requestsFor(names []string, fileCerts []route.Certificate) (wants []certRequest) {
 	for _, name := range names {
 		if isCovered(name, fileCerts) || s.allowsChallenge(challengeDNS) && !strings.HasPrefix(name, "*.") && slices.Contains(names, wildcardOf(name)) {
@@ -222,7 +235,7 @@ func (s *Settings) requestsFor(names []string, fileCerts []route.Certificate) (w
 	return wants
 }
 
-// allowsChallenge reports whether the settings let names be proven in that way.
+// allowsChallenge reports whether the settings allow the ACME challenge type.
 func (s *Settings) allowsChallenge(kind string) bool {
 	if s.ACME == nil {
 		return false
@@ -260,10 +273,10 @@ func (s *Settings) requestFor(name string) certRequest {
 	return w
 }
 
-// internalIssuer is who signs names inside.
+// internalIssuer is the issuer shown for internal names.
 const internalIssuer = "the cluster's internal CA"
 
-// isPublicName reports whether a name may be one of the internet.
+// isPublicName reports whether the name can exist in the public DNS.
 func isPublicName(name string) bool {
 	for _, domain := range []string{"internal", "local", "localhost", "lan", "home", "home.arpa", "corp", "intranet", "private", "test", "invalid", "example", "localdomain", "onion", "arpa"} {
 		if isInDomain(name, domain) {
@@ -273,22 +286,23 @@ func isPublicName(name string) bool {
 	return strings.Contains(name, ".")
 }
 
-// guessDomain is the domain inside that a name is probably of: home.lan of shop.home.lan, lan of nas.lan.
+// guessDomain returns the likely internal domain of a name: home.lan for shop.home.lan, and lan for
+// nas.lan.
 func guessDomain(name string) string {
 	labels := strings.Split(name, ".")
 	return strings.Join(labels[len(labels)-min(2, max(1, len(labels)-1)):], ".")
 }
 
-// isInDomain reports whether the name is the domain or in it.
+// isInDomain reports whether name is the domain or a subdomain of it.
 func isInDomain(name, domain string) bool {
 	domain = normalizeDomain(domain)
 	return name == domain || strings.HasSuffix(name, "."+domain) && domain != ""
 }
 
-// normalizeDomain is a domain as it is compared.
+// normalizeDomain returns the domain in lower case, without a wildcard or outer dots.
 func normalizeDomain(domain string) string { return strings.ToLower(strings.Trim(domain, "*.")) }
 
-// isCovered reports whether one of the certificates is for the name.
+// isCovered reports whether one of the certificates is valid for the name.
 func isCovered(name string, certificates []route.Certificate) bool {
 	for _, c := range certificates {
 		if slices.Contains(c.Names, name) || strings.Contains(name, ".") && slices.Contains(c.Names, wildcardOf(name)) {
@@ -298,17 +312,17 @@ func isCovered(name string, certificates []route.Certificate) bool {
 	return false
 }
 
-// wildcardOf stands for the name and all beside it.
+// wildcardOf returns the wildcard name that covers name and its siblings.
 func wildcardOf(name string) string {
 	_, parent, _ := strings.Cut(name, ".")
 	return "*." + parent
 }
 
-// orderBackoff is how long to wait after that many orders in a row that came to nothing; chance is from 0 to 1. In vain is not for free: public
-// authorities count five refused proofs of a name in an hour.
+// orderBackoff returns the delay after a number of consecutive failed orders. jitter is between 0
+// and 1. Failures are costly: public CAs allow only five failed validations per name and hour.
 func orderBackoff(failures int, transient bool, jitter float64) time.Duration {
 	steps := []time.Duration{time.Minute, 5 * time.Minute, 15 * time.Minute, time.Hour, 3 * time.Hour, 8 * time.Hour}
-	if transient { // it has counted nothing
+	if transient { // the CA has not counted a failure
 		steps = []time.Duration{15 * time.Second, 30 * time.Second, time.Minute, 2 * time.Minute, 5 * time.Minute}
 	}
 	step := steps[min(max(failures, 1), len(steps))-1]

@@ -1,3 +1,6 @@
+// This file synchronizes records with the shared store: the local cache, order leases, node reports
+// and garbage collection.
+
 package certificate
 
 import (
@@ -14,14 +17,14 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// storeWarnDelay is how long servers may say nothing without a word in the log.
+// storeWarnDelay is how long the servers may be unavailable before a warning is logged.
 const storeWarnDelay = 10 * time.Second
 
-// watchStore learns what the ingresses share, and each change of it, until ctx ends.
+// watchStore keeps the cache up to date with blocking queries until ctx is done.
 func (m *Keeper) watchStore(ctx context.Context) {
 	const minBackoff, maxBackoff = 200 * time.Millisecond, 2 * time.Second
 	var index uint64
-	var since time.Time // since when they say nothing
+	var since time.Time // start of the current outage
 	wait, warned := minBackoff, false
 	for ctx.Err() == nil {
 		records, now, err := m.Store.Read(ctx, index)
@@ -44,7 +47,7 @@ func (m *Keeper) watchStore(ctx context.Context) {
 			since = time.Now()
 			notify(m.wake)
 		}
-		if !warned && time.Since(since) > storeWarnDelay { // while a node starts they may not know it yet
+		if !warned && time.Since(since) > storeWarnDelay { // the servers may not know a node that is still starting
 			warned = true
 			m.Logger.Warn("cannot fetch certificates from the servers; serving the cached ones", "err", err)
 		}
@@ -56,7 +59,7 @@ func (m *Keeper) watchStore(ctx context.Context) {
 	}
 }
 
-// updateCache takes in all records, as they were at the index.
+// updateCache replaces the cache with the records as of index.
 func (m *Keeper) updateCache(records []cluster.CertificateRecord, index uint64) {
 	now := time.Now()
 	m.mu.Lock()
@@ -75,7 +78,7 @@ func (m *Keeper) updateCache(records []cluster.CertificateRecord, index uint64) 
 		}
 		next[record.Key] = cached
 	}
-	for key, before := range m.records { // what this node has just written may be newer than the answer
+	for key, before := range m.records { // this node's recent writes may be newer than the response
 		if before.Index > index && now.Sub(before.seenAt) < 10*time.Second {
 			next[key] = before
 		}
@@ -91,7 +94,7 @@ func (m *Keeper) replaceLocked(records map[string]*cachedRecord) {
 	notify(m.wake)
 }
 
-// write stores a record for all, and knows it from then on itself.
+// write stores a record and adds it to the cache.
 func (m *Keeper) write(ctx context.Context, record cluster.CertificateRecord) (*cachedRecord, error) {
 	index, err := m.Store.Write(ctx, record)
 	if err != nil {
@@ -110,14 +113,14 @@ func (m *Keeper) write(ctx context.Context, record cluster.CertificateRecord) (*
 	return written, nil
 }
 
-// lookupRecord is what is shared under the key, nil if there is nothing.
+// lookupRecord returns the cached record for key, or nil.
 func (m *Keeper) lookupRecord(key string) *cachedRecord {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.records[key]
 }
 
-// waitForChange waits until the record is another one than that with the index, or ctx ends.
+// waitForChange waits until the record exists with a different index, or until ctx is done.
 func (m *Keeper) waitForChange(ctx context.Context, key string, index uint64) (*cachedRecord, error) {
 	for {
 		m.mu.Lock()
@@ -134,18 +137,19 @@ func (m *Keeper) waitForChange(ctx context.Context, key string, index uint64) (*
 	}
 }
 
-// recordWriter is a fact that this node has taken upon itself. Its methods may be called concurrently.
+// recordWriter updates one name's record by compare-and-swap. It is safe for concurrent use.
 type recordWriter struct {
 	manager *Keeper
 	key     string
 
-	mu     sync.Mutex // guards what follows, and is held while it is written
+	mu     sync.Mutex // guards the fields below, and is held during writes
 	index  uint64
 	state  certState
 	secret []byte
 }
 
-// newRecordWriter begins with what was known of the name. If that is not the newest any more, the first change is refused.
+// newRecordWriter returns a writer that starts from seen. If seen is outdated, the first update
+// fails with a conflict.
 func (m *Keeper) newRecordWriter(name string, seen *cachedRecord) *recordWriter {
 	c := &recordWriter{manager: m, key: namePrefix + name}
 	if seen != nil {
@@ -154,7 +158,7 @@ func (m *Keeper) newRecordWriter(name string, seen *cachedRecord) *recordWriter 
 	return c
 }
 
-// update writes the fact as edit leaves it, with another secret if that is not nil.
+// update applies edit to the state and writes it. A non-nil secret replaces the record's secret.
 func (w *recordWriter) update(ctx context.Context, secret []byte, edit func(*certState)) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -176,7 +180,8 @@ func (w *recordWriter) update(ctx context.Context, secret []byte, edit func(*cer
 	return nil
 }
 
-// renewLease says again and again that this node lives, until ctx ends. Once another one has taken over, cancel is called.
+// renewLease rewrites the record periodically until ctx is done, to show that this node is alive.
+// It calls cancel if another node has taken over.
 func (w *recordWriter) renewLease(ctx context.Context, cancel context.CancelFunc) {
 	for {
 		select {
@@ -191,18 +196,20 @@ func (w *recordWriter) renewLease(ctx context.Context, cancel context.CancelFunc
 	}
 }
 
-// report is what this node alone knows, for people who ask any other.
+// nodeReport publishes the statuses that only this node knows, so that any node can show them.
 type nodeReport struct {
 	cluster.CertificateFact
 	At time.Time
 }
 
 const (
-	// reportRefreshInterval is how old a report may become, and reportTTL how old one of a node that is gone.
+	// reportRefreshInterval is how often an unchanged report is rewritten. reportTTL is the age at
+	// which the report of a departed node is deleted.
 	reportRefreshInterval, reportTTL = 24 * time.Hour, 3 * 24 * time.Hour
 )
 
-// newReport is what to tell the others of the operator's files here, and of names that nobody signs; nil if they know it.
+// newReport returns a report of this node's custom certificates and of the names that have no
+// issuer. It returns nil if no report needs to be written now.
 func (m *Keeper) newReport(files *fileCerts, now time.Time) *nodeReport {
 	if m.Store == nil {
 		return nil
@@ -213,14 +220,14 @@ func (m *Keeper) newReport(files *fileCerts, now time.Time) *nodeReport {
 	defer m.mu.Unlock()
 	v := m.planInputLocked(now)
 	for _, w := range v.requests {
-		if w.reason != "" && !now.Before(v.expiry(w)) { // else it stands with the certificate that is there
+		if w.reason != "" && !now.Before(v.expiry(w)) { // otherwise the certificate's own status has the reason
 			r.Status = append(r.Status, m.placeholderStatusLocked(w))
 		}
 	}
 	r.Status = truncateStatus(r.Status)
 	before := m.records[nodePrefix+m.Node]
 	switch {
-	case !m.storeQueried || m.wanted == nil, // nobody knows yet what there is to say
+	case !m.storeQueried || m.wanted == nil, // the inputs are not known yet
 		m.storeErr != nil || m.busy[nodePrefix] || now.Before(m.deferredUntil[nodePrefix]),
 		before == nil && len(r.Status) == 0:
 		return nil
@@ -234,14 +241,14 @@ func (m *Keeper) newReport(files *fileCerts, now time.Time) *nodeReport {
 	return r
 }
 
-// maxReportBytes is how many bytes a report may have: servers take a little more.
+// maxReportBytes limits the size of a report. The servers accept slightly more.
 const maxReportBytes = 60 << 10
 
-// truncateStatus are as many as there is room for in a report, and a line for the others.
+// truncateStatus returns the entries that fit into a report, plus one that counts the rest.
 func truncateStatus(all []cluster.CertificateStatus) []cluster.CertificateStatus {
 	size := 0
 	for i := range all {
-		text, _ := json.Marshal(&all[i]) // it is texts and times
+		text, _ := json.Marshal(&all[i]) // strings and times always encode
 		if size += len(text) + 1; size > maxReportBytes {
 			return append(all[:i:i], cluster.CertificateStatus{Names: []string{fmt.Sprintf("… and %d more", len(all)-i)}, Source: all[i].Source,
 				Trouble: "too many to list: fixing the problems above is likely to fix most of these too"})
@@ -256,7 +263,7 @@ func sameStatus(a, b []cluster.CertificateStatus) bool {
 	return err == nil && err2 == nil && string(text) == string(other)
 }
 
-// writeReport tells the others.
+// writeReport stores this node's report.
 func (m *Keeper) writeReport(ctx context.Context, r *nodeReport) {
 	text, err := json.Marshal(r)
 	record := cluster.CertificateRecord{Key: nodePrefix + m.Node, Text: text}
@@ -269,7 +276,7 @@ func (m *Keeper) writeReport(ctx context.Context, r *nodeReport) {
 	m.postponeOnError(nodePrefix, err)
 }
 
-// collectGarbage drops records that are of no use to anybody any more.
+// collectGarbage deletes the records of unused names and departed nodes.
 func (m *Keeper) collectGarbage(ctx context.Context, now time.Time) {
 	var old []cluster.CertificateRecord
 	m.mu.Lock()
@@ -282,12 +289,12 @@ func (m *Keeper) collectGarbage(ctx context.Context, now time.Time) {
 	m.mu.Unlock()
 	for _, record := range old {
 		if _, err := m.Store.Write(ctx, record); err != nil && cluster.CodeOf(err) != cluster.CodeConflict {
-			return // in an hour again
+			return // retried in an hour
 		}
 	}
 }
 
-// lastUsed is when something was last of use about a name: its certificate, or that an order was tried.
+// lastUsed returns the later of the certificate's expiry and the last order.
 func (r *cachedRecord) lastUsed() time.Time {
 	at := r.seenAt
 	if len(r.Orders) > 0 {
@@ -299,7 +306,7 @@ func (r *cachedRecord) lastUsed() time.Time {
 	return at
 }
 
-// reportedAt is when a node has last told of itself.
+// reportedAt returns the time of a node report.
 func (r *cachedRecord) reportedAt() time.Time {
 	var report nodeReport
 	if json.Unmarshal(r.Text, &report) != nil {

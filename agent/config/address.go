@@ -1,3 +1,5 @@
+// This file parses addresses and expands go-sockaddr address templates.
+
 package config
 
 import (
@@ -12,7 +14,7 @@ import (
 	sockaddr "github.com/hashicorp/go-sockaddr/template"
 )
 
-// SplitAddress cuts HOST, [IPv6], HOST:PORT or [IPv6]:PORT. port is "" if there is none.
+// SplitAddress splits HOST, [IPv6], HOST:PORT or [IPv6]:PORT. port is "" if there is none.
 func SplitAddress(text string) (host, port string) {
 	if _, err := netip.ParseAddr(text); err == nil {
 		return text, ""
@@ -23,7 +25,7 @@ func SplitAddress(text string) (host, port string) {
 	return trimBrackets(text), ""
 }
 
-// trimBrackets is an IPv6 address without the brackets that it may stand in.
+// trimBrackets removes the brackets around an IPv6 address, if any.
 func trimBrackets(text string) string {
 	if inner, ok := strings.CutPrefix(text, "["); ok && strings.Index(inner, "]") == len(inner)-1 {
 		return strings.TrimSuffix(inner, "]")
@@ -31,7 +33,7 @@ func trimBrackets(text string) string {
 	return text
 }
 
-// addressFields are the settings that hold addresses, by their keys.
+// addressFields returns the address settings by key.
 func (c *Agent) addressFields() map[string]*string {
 	return map[string]*string{
 		"bind_addr": &c.Bind, "addresses.http": &c.Addresses.HTTP, "addresses.rpc": &c.Addresses.RPC, "addresses.serf": &c.Addresses.Serf,
@@ -39,10 +41,10 @@ func (c *Agent) addressFields() map[string]*string {
 	}
 }
 
-// isTemplate reports whether the machine decides what the address is, as in {{ GetInterfaceIP "eth0" }}.
+// isTemplate reports whether text is an address template, such as {{ GetInterfaceIP "eth0" }}.
 func isTemplate(text string) bool { return strings.Contains(text, "{{") }
 
-// checkTemplate finds what is wrong with an address template whatever machine it is for.
+// checkTemplate checks the syntax of an address template without evaluating it.
 func checkTemplate(key, text string) error {
 	funcs := template.FuncMap{}
 	for _, some := range []template.FuncMap{sockaddr.SourceFuncs, sockaddr.SortFuncs, sockaddr.FilterFuncs, sockaddr.HelperFuncs} {
@@ -56,8 +58,9 @@ func checkTemplate(key, text string) error {
 	return nil
 }
 
-// Expand is the configuration with what address templates mean on this machine now. templates reports whether there are any.
-// own names the machine's addresses, for the message that a template finds none.
+// Expand returns a copy of the configuration with its address templates evaluated on this host.
+// templates reports whether there were any. hostAddrs describes the host's addresses, for the error
+// when a template yields none.
 func (c Agent) Expand(hostAddrs string) (_ Agent, templates bool, err error) {
 	settings := c.addressFields()
 	for _, key := range slices.Sorted(maps.Keys(settings)) {
@@ -82,7 +85,7 @@ func (c Agent) Expand(hostAddrs string) (_ Agent, templates bool, err error) {
 	return c, templates, err
 }
 
-// AdvertiseAt has others told to reach this node at the address; a port is that of 4647 alone.
+// AdvertiseAt sets the advertised RPC and gossip addresses. A port in address applies only to RPC.
 func (c *Agent) AdvertiseAt(address string) {
 	c.Advertise.RPC = address
 	if end := strings.LastIndex(address, "}}"); end >= 0 {

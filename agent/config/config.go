@@ -1,9 +1,10 @@
-// Package config is the configuration of the agent: what it can be told, the language of its files, and what is wrong with one.
+// Package config defines the agent configuration, and parses and validates its HCL and JSON files.
 //
-// What another program must do to start an agent is [Default], then [Agent.Load] for files if there are any, then its own settings
-// over these, and at last [Agent.Finish].
+// To configure an agent, a program calls [Default], then [Agent.Load] for any files, then applies
+// its own settings, and finally calls [Agent.Finish].
 //
-// The comments of the fields with a key are the manual's: docs/reference/agent-configuration.md is made out of them.
+// The comments of fields with an hcl tag are user documentation:
+// docs/reference/agent-configuration.md is generated from them.
 package config
 
 //go:generate go run ./reference
@@ -23,14 +24,18 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// Agent is all that an agent can be told, in the names that existing configuration files use: defaults, under the files, under the
-// flags. After Finish it is valid and complete, with DataDir absolute or, with Dev, "", and may be copied; its maps and lists are shared by copies and must not be modified.
+// Agent is the agent configuration. Its keys are those of Nomad's configuration files. Files
+// override defaults, and flags override files. After Finish it is valid and complete, and DataDir
+// is absolute, or may be "" with Dev. It may then be copied, but copies share maps and slices,
+// which must not be modified.
 type Agent struct {
-	Dev bool // everything in a temporary directory that goes with the agent; tasks end with it
-	// RolesUnsaid is whether nothing said which parts the agent plays: then a join token may.
+	Dev bool // use a temporary directory; the directory and all tasks go away when the agent exits
+	// RolesUnsaid is true if neither the server nor the client role was configured. A join token
+	// may then decide the roles.
 	RolesUnsaid bool
-	Bootstrap   bool // may make a new cluster of this server alone, if the data directory holds none
-	// Drivers are those that the program was built with, beside docker and raw_exec. They have to be here before Load reads what files say of them.
+	Bootstrap   bool // bootstrap a single-server cluster if the data directory has no cluster
+	// Drivers are the custom drivers built into this binary. They must be set before Load, so that
+	// their plugin blocks can be decoded.
 	Drivers []driver.Plugin
 
 	// The cluster's region. Only one region is supported.
@@ -65,7 +70,7 @@ type Agent struct {
 	_       noEffect `later:"plugin_dir log_file log_include_location log_rotate_duration log_rotate_bytes log_rotate_max_files enable_syslog syslog_facility leave_on_interrupt leave_on_terminate enable_debug http_api_response_headers autopilot limits rpc ui keyring consul vault sentinel audit reporting eventlog" moot:"disable_update_check disable_anonymous_signature"`
 }
 
-// noEffect is the type of blank fields that carry the names of keys without effect.
+// noEffect is the type of blank fields whose tags list keys that are accepted but ignored.
 type noEffect = struct{}
 
 const defaultTunnelPort = 4649
@@ -283,11 +288,11 @@ type Reserved struct {
 	ReservedPorts string `hcl:"reserved_ports"`
 }
 
-// Cores are numbers of cores as [cluster.ParseCoreList] reads them. Files may have anything else there, as the first version
-// had no use for the key: that has no effect and is warned of.
+// Cores is a list of CPU cores in the format of [cluster.ParseCoreList]. An invalid value in a file
+// is ignored with a warning, because the first release ignored the key.
 type Cores string
 
-// Plugins holds what drivers are told.
+// Plugins holds the driver configuration.
 type Plugins struct {
 	RawExec Plugin   `hcl:"raw_exec"`
 	Docker  Plugin   `hcl:"docker"`
@@ -297,19 +302,20 @@ type Plugins struct {
 	Qemu    Plugin   `hcl:"qemu"`
 	_       noEffect `later:"*"`
 
-	Others map[string]Plugin // of Agent.Drivers, by name
+	Others map[string]Plugin // for Agent.Drivers, by name
 }
 
-// Plugin is the body of one driver's `config` block, checked by the driver itself: texts, bools, int64, float64,
-// []any and map[string]any.
+// Plugin is the body of one driver's `config` block, which the driver validates. Values are string,
+// bool, int64, float64, []any or map[string]any.
 type Plugin struct {
 	Config map[string]any `hcl:"config"`
 	_      noEffect       `later:"args"`
 
-	pos position // where the newest block of it begins; zero for a default
+	pos position // start of the last block for the driver; zero for a default
 }
 
-// messagePrefix begins a message about the plugin: "FILE:LINE: ", "" if no file configures it.
+// messagePrefix returns "FILE:LINE: " for messages about the plugin, or "" if no file configures
+// it.
 func (p *Plugin) messagePrefix() string {
 	if p.pos.File == "" {
 		return ""
@@ -352,28 +358,29 @@ type Telemetry struct {
 	_ noEffect `moot:"prometheus_metrics" later:"collection_interval publish_allocation_metrics publish_node_metrics disable_hostname use_node_name in_memory_collection_interval in_memory_retention_period statsd_address statsite_address datadog_address datadog_tags prefix_filter filter_default include_alloc_metadata_in_metrics allowed_metadata_keys_in_metrics disable_dispatched_job_summary_metrics disable_rpc_rate_metrics_labels disable_allocation_hook_metrics circonus_api_token circonus_api_app circonus_api_url circonus_submission_interval circonus_submission_url circonus_check_id circonus_check_force_metric_activation circonus_check_instance_id circonus_check_search_tag circonus_check_tags circonus_check_display_name circonus_broker_id circonus_broker_select_tag"`
 }
 
-// Role is whether an agent plays a part. Files that name neither part want both; a file that names one wants that.
+// Role is an on/off setting that can also be unset. If neither the server nor the client role is
+// set, both are enabled. If one is set, the other stays off.
 type Role uint8
 
-// What files and flags say of a part.
+// The values of a Role.
 const (
 	RoleUnsaid Role = iota
 	RoleOn
 	RoleOff
 )
 
-// On reports whether the agent plays the part.
+// On reports whether the role is enabled.
 func (r Role) On() bool { return r == RoleOn }
 
-// hostInfo is what defaults depend on.
+// hostInfo holds the properties of the host that defaults depend on.
 type hostInfo struct {
 	hostname string
-	root     bool   // whether the user may write everywhere
-	dataHome string // where a user's programs keep what they must not lose
+	root     bool   // the process runs as root
+	dataHome string // the default data directory for other users
 }
 
-// Default is what files and flags are decoded over on this machine, with dev for an agent that is tried out. getenv says where
-// a user's programs keep what they must not lose.
+// Default returns the default configuration for this host, to which files and flags are applied.
+// dev selects development mode. getenv is used to look up XDG_DATA_HOME.
 func Default(dev bool, getenv func(string) string) Agent {
 	return defaultsFor(currentHost(getenv), dev)
 }
@@ -411,7 +418,7 @@ func defaultsFor(m hostInfo, dev bool) Agent {
 	return c
 }
 
-// Level is LogLevel as the logger wants it.
+// Level returns LogLevel as a slog.Level.
 func (c *Agent) Level() slog.Level {
 	return logLevels[strings.ToUpper(c.LogLevel)]
 }
@@ -420,8 +427,9 @@ var logLevels = map[string]slog.Level{
 	"TRACE": slog.LevelDebug, "DEBUG": slog.LevelDebug, "INFO": slog.LevelInfo, "WARN": slog.LevelWarn, "ERROR": slog.LevelError,
 }
 
-// HTTPAddresses are the host:port that HTTP listens on: as configured, else the bind address where that is loopback, else 127.0.0.1.
-// One of loopback is always among them, behind the others, or one that stands for all.
+// HTTPAddresses returns the host:port addresses of the HTTP API: the configured ones, or else the
+// bind address if it is loopback, or else 127.0.0.1. The result is either one wildcard address, or
+// ends with at least one loopback address.
 func (c *Agent) HTTPAddresses() []string {
 	var hosts []string
 	for _, host := range strings.Fields(c.Addresses.HTTP) {
@@ -433,7 +441,7 @@ func (c *Agent) HTTPAddresses() []string {
 		hosts = []string{c.Bind}
 	}
 	if i := slices.IndexFunc(hosts, func(host string) bool { return netip.MustParseAddr(host).IsUnspecified() }); i >= 0 {
-		hosts = hosts[i : i+1] // which is all addresses, IPv6 too
+		hosts = hosts[i : i+1] // a wildcard covers all addresses, including IPv6
 	} else if !slices.ContainsFunc(hosts, isLoopback) {
 		hosts = append(hosts, "127.0.0.1")
 	}
@@ -445,12 +453,12 @@ func (c *Agent) HTTPAddresses() []string {
 	return hosts
 }
 
-// Remote reports whether the API is offered to other machines.
+// Remote reports whether the API listens on a non-loopback address.
 func (c *Agent) Remote() bool {
 	return slices.ContainsFunc(strings.Fields(c.Addresses.HTTP), func(host string) bool { return !isLoopback(host) })
 }
 
-// HTTPS reports whether the API answers HTTPS anywhere.
+// HTTPS reports whether the API serves HTTPS on any address.
 func (c *Agent) HTTPS() bool { return c.TLS.HTTP || c.Remote() }
 
 func isLoopback(host string) bool {
@@ -458,13 +466,13 @@ func isLoopback(host string) bool {
 	return err == nil && ip.Unmap().IsLoopback()
 }
 
-// RPCAddress is the host:port that the node-to-node port listens on.
+// RPCAddress returns the host:port for RPC between nodes.
 func (c *Agent) RPCAddress() string { return c.listenAddress(c.Addresses.RPC, c.Ports.RPC) }
 
-// SerfAddress is the host:port that gossip listens on, TCP and UDP.
+// SerfAddress returns the host:port for gossip, over TCP and UDP.
 func (c *Agent) SerfAddress() string { return c.listenAddress(c.Addresses.Serf, c.Ports.Serf) }
 
-// DNSAddress is the host:port that names are answered on, TCP and UDP.
+// DNSAddress returns the host:port of the DNS server, over TCP and UDP.
 func (c *Agent) DNSAddress() string { return c.listenAddress(c.Addresses.DNS, c.Ports.DNS) }
 
 func (c *Agent) listenAddress(host string, port int) string {
@@ -474,10 +482,10 @@ func (c *Agent) listenAddress(host string, port int) string {
 	return net.JoinHostPort(host, strconv.Itoa(port))
 }
 
-// currentHost is what the defaults depend on here.
+// currentHost returns the hostInfo of this host.
 func currentHost(getenv func(string) string) hostInfo {
 	m := hostInfo{root: os.Geteuid() == 0}
-	m.hostname, _ = os.Hostname() // without one the name must be configured, which check says
+	m.hostname, _ = os.Hostname() // on error the name stays empty, which check reports
 	m.hostname = strings.TrimRight(m.hostname, ".")
 	if base := getenv("XDG_DATA_HOME"); filepath.IsAbs(base) {
 		m.dataHome = filepath.Join(base, "cluster")

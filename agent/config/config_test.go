@@ -49,7 +49,7 @@ func TestConfigDefaults(t *testing.T) {
 	}
 }
 
-// Everything that is read, in the syntaxes that files have.
+// TestConfigSyntax decodes the settings in each supported syntax.
 func TestConfigSyntax(t *testing.T) {
 	const blocks = `
 # comments of // all kinds
@@ -106,7 +106,7 @@ disable_update_check = true
 	if err != nil || warnings != nil {
 		t.Fatal(err, warnings)
 	}
-	for _, c := range []*Agent{&got, &want} { // lines differ
+	for _, c := range []*Agent{&got, &want} { // positions differ
 		c.Plugins.RawExec.pos, c.Plugins.Docker.pos = position{}, position{}
 	}
 	if !reflect.DeepEqual(got, want) {
@@ -165,7 +165,7 @@ func TestConfigStrings(t *testing.T) {
 	}
 }
 
-// TestConfigErrors has every message that a configuration can meet with.
+// TestConfigErrors covers every error message for a configuration.
 func TestConfigErrors(t *testing.T) {
 	deep := strings.Repeat("a {", 50)
 	for text, want := range map[string]string{
@@ -240,7 +240,7 @@ func TestConfigErrors(t *testing.T) {
 			t.Errorf("%.60s\n got %v\nwant %s", text, err, want)
 		}
 	}
-	// What the scanner itself says differs with its version; that it says where is what counts.
+	// The scanner's messages depend on its version, so check only that they have a position.
 	for _, text := range []string{"name = \"open", "name = <<EOF\nx", "a ; b", "\x00", "name = \"\xff\""} {
 		if _, _, err := loadTexts(t, text); err == nil || !strings.HasPrefix(err.Error(), "read configuration: a.hcl:") {
 			t.Errorf("%q: %v", text, err)
@@ -275,7 +275,7 @@ func TestConfigWarnings(t *testing.T) {
 	}
 }
 
-// A driver that only this program has is configured as the others are.
+// A custom driver is configured like the built-in ones.
 func TestCustomDriverConfig(t *testing.T) {
 	type options struct {
 		Shell string `config:"shell"`
@@ -307,7 +307,7 @@ func TestCustomDriverConfig(t *testing.T) {
 	}
 }
 
-// TestConfigKeysAreUnique checks the table of keys: no key stands in two lists of a struct.
+// No key may appear in two tags of one struct.
 func TestConfigKeysAreUnique(t *testing.T) {
 	var check func(reflect.Type)
 	check = func(typ reflect.Type) {
@@ -330,7 +330,7 @@ func TestConfigKeysAreUnique(t *testing.T) {
 	check(reflect.TypeFor[Agent]())
 }
 
-// FuzzConfig: no file brings the reader down, and every error says where.
+// FuzzConfig checks that no file causes a panic, and that every parse error names the file.
 func FuzzConfig(f *testing.F) {
 	for _, seed := range []string{"", "{", `{"client": [{"meta": {"a": "b"}}]}`, "client { meta { a = \"b\" } }", "plugin \"docker\" { config { a { b = [1, {c = 2}] } a { d = null } } }",
 		"name = <<-EOF\n x\nEOF\n", "a.b.c = -1e9", `name = "${x ? "a" : 'b'}"`, "client { max_kill_timeout = 99999999999999999999 }", "ports { http = 99999999999999999999 }"} {
@@ -343,7 +343,8 @@ func FuzzConfig(f *testing.F) {
 	})
 }
 
-// TestInvalidLenientSettingsOnlyWarn: files that the first version started with may have anything where it had no use for a key.
+// Files that worked with the first release must still work, whatever they have for keys that it
+// ignored.
 func TestInvalidLenientSettingsOnlyWarn(t *testing.T) {
 	for text, want := range map[string]string{
 		`client { host_network "lan" { } }`:                                    `client.host_network.lan selects no address: set interface = "eth1" or cidr = "192.168.1.0/24"`,

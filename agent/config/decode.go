@@ -1,3 +1,5 @@
+// This file decodes a parsed configuration file into the Agent struct.
+
 package config
 
 import (
@@ -14,7 +16,7 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// Warning is something in a configuration that has no effect.
+// Warning describes a setting that has no effect.
 type Warning struct {
 	File string
 	Line int
@@ -23,21 +25,24 @@ type Warning struct {
 
 func (w Warning) String() string { return position{w.File, w.Line}.String() + ": " + w.Text }
 
-// configDecoder puts values into Agent by its struct tags:
+// configDecoder decodes values into Agent according to its struct tags:
 //
-//	hcl:"name"      the key of a field: a scalar, list, map or struct
-//	later:"a b c"   on a blank field: keys that existing files have and this version does not act on; each is a warning
-//	later:"*"       any other key too
-//	moot:"a b c"    on a blank field: keys that ask for what is always so; nothing is said
-//	mild:"yes"      on a field: files may have anything there, as the first version had no use for the key. What is wrong has no
-//	                effect and is warned of: a new version must start with an old file
+//	hcl:"name"     the key of a scalar, list, map or struct field
+//	later:"a b c"  on a blank field: unsupported keys, which cause a warning
+//	later:"*"      likewise for every other key
+//	moot:"a b c"   on a blank field: keys that request what is always so; silently ignored
+//	mild:"yes"     a lenient field: invalid values are ignored with a warning
+//
+// Lenient fields are those that the first release ignored. Old files can have any value there, and
+// a new version must still start with them.
 type configDecoder struct {
 	drivers  []driver.Plugin
 	warnings []Warning
 }
 
-// decode stores v, read under the given dotted path, into the variable target. What target held before is the default:
-// structs are filled field by field, maps merge, lists grow, anything else is replaced. Null changes nothing.
+// decode stores v in target. path is the dotted key, for messages. The previous value of target is
+// the default: structs are updated field by field, maps are merged, lists are appended to, and
+// other values are replaced. Null changes nothing.
 func (d *configDecoder) decode(v value, path string, target reflect.Value) error {
 	if v.kind == nullValue {
 		return nil
@@ -116,7 +121,8 @@ func (d *configDecoder) decodeStruct(v value, path string, target reflect.Value)
 	return nil
 }
 
-// decodeLenient decodes the setting, of a map or a list each entry by itself. What no agent could work with changes nothing.
+// decodeLenient decodes a lenient setting. An invalid value changes nothing and causes a warning.
+// Each entry of a map or list is handled separately.
 func (d *configDecoder) decodeLenient(i item, path string, target reflect.Value) {
 	if v := i.value; v.kind == listValue && len(v.list) > 0 {
 		for _, element := range v.list {
@@ -146,7 +152,7 @@ func (d *configDecoder) decodeLenient(i item, path string, target reflect.Value)
 	d.warnings = append(d.warnings, Warning{posErr.pos.File, posErr.pos.Line, posErr.text + ". It has no effect"})
 }
 
-// positionError is what is wrong at a place in a file.
+// positionError is an error at a position in a file.
 type positionError struct {
 	pos  position
 	text string
@@ -158,7 +164,7 @@ func errorAt(at position, format string, args ...any) error {
 	return &positionError{at, fmt.Sprintf(format, args...)}
 }
 
-// decodeCustomPlugin decodes what a file says of a driver that only this program has.
+// decodeCustomPlugin decodes the plugin block of a custom driver.
 func (d *configDecoder) decodeCustomPlugin(i item, path string, into *Plugins) error {
 	custom := into.Others[i.key]
 	if err := d.decode(i.value, path, reflect.ValueOf(&custom).Elem()); err != nil {
@@ -174,7 +180,8 @@ func (d *configDecoder) decodeCustomPlugin(i item, path string, into *Plugins) e
 	return nil
 }
 
-// configField finds the key among the struct's tags: the field's index, or -1 and the tag that lists it, "" for none.
+// configField looks up key in the struct's tags. It returns the field's index, or else -1 and the
+// name of the tag that lists the key, which is "" for an unknown key.
 func configField(t reflect.Type, key string) (int, string) {
 	for i := range t.NumField() {
 		tag := t.Field(i).Tag
@@ -209,7 +216,7 @@ func unknownKeyError(i item, path string, t reflect.Type) error {
 	return errorAt(i.pos, "unknown key %.40q%s", i.key, where)
 }
 
-// decodeMap decodes a block into a map, over the entries that it has.
+// decodeMap merges a block into a map.
 func (d *configDecoder) decodeMap(v value, path string, target reflect.Value) error {
 	if v.kind != bodyValue {
 		return kindError(v, path, "a block")
@@ -225,7 +232,7 @@ func (d *configDecoder) decodeMap(v value, path string, target reflect.Value) er
 			entry.Set(old)
 		}
 		if old, ok := entry.Interface().(map[string]any); ok && entry.Kind() == reflect.Interface && i.value.kind == bodyValue {
-			// a block in a free-form body joins the block of the same name
+			// merge free-form blocks that have the same name
 			joined := maps.Clone(old)
 			for k, v := range toAny(i.value).(map[string]any) {
 				joined[k] = v
@@ -288,7 +295,8 @@ func (d *configDecoder) decodeDuration(v value, path string, target reflect.Valu
 	return nil
 }
 
-// decodeScalar stores a text, number or bool. A text that spells a number or bool is one: old files write them so.
+// decodeScalar stores a string, number or bool. It accepts quoted numbers and bools, which old
+// files use.
 func decodeScalar(v value, path string, target reflect.Value) error {
 	switch target.Kind() {
 	case reflect.String:
@@ -329,8 +337,8 @@ func kindError(v value, path, want string) error {
 	return errorAt(v.pos, "%s is %s: expected %s", path, v.kind, want)
 }
 
-// toAny is the value of a free-form body, as drivers get their configuration: map[string]any, []any, string, bool,
-// int64 where exact, else float64.
+// toAny converts a value to the form in which drivers receive their configuration: map[string]any,
+// []any, string, bool, int64 for integers that fit, and otherwise float64.
 func toAny(v value) any {
 	switch v.kind {
 	case stringValue:
@@ -341,7 +349,7 @@ func toAny(v value) any {
 		if n, err := strconv.ParseInt(v.text, 10, 64); err == nil {
 			return n
 		}
-		f, _ := strconv.ParseFloat(v.text, 64) // the scanner let only numbers pass; what is too large is infinite
+		f, _ := strconv.ParseFloat(v.text, 64) // the scanner accepts only valid numbers; overflow yields infinity
 		return f
 	case listValue:
 		list := make([]any, len(v.list))

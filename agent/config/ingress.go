@@ -1,3 +1,5 @@
+// This file defines and validates the ingress block, including its ACME settings.
+
 package config
 
 import (
@@ -100,7 +102,8 @@ type CertificateFiles struct {
 	KeyFile string `hcl:"key_file"`
 }
 
-// IngressAddresses are those that the ports of the ingress listen on; none: all.
+// IngressAddresses returns the addresses that the ingress listens on. An empty result means all
+// addresses.
 func (c *Agent) IngressAddresses() (all []netip.Addr) {
 	hosts := strings.Fields(c.Ingress.Bind)
 	if len(hosts) == 0 && isLoopback(c.Bind) && c.Ingress.Address == "" {
@@ -114,7 +117,7 @@ func (c *Agent) IngressAddresses() (all []netip.Addr) {
 	return all
 }
 
-// challengeTypes are the ways to show an authority that a name is ours.
+// challengeTypes lists the supported ACME challenge types.
 var challengeTypes = []string{"http-01", "tls-alpn-01", "dns-01"}
 
 func (c *Agent) checkIngress() error {

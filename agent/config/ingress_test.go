@@ -5,9 +5,9 @@ import (
 	"testing"
 )
 
-// TestIngress reads what files say of the way in.
+// TestIngress checks the validation of the ingress block.
 func TestIngress(t *testing.T) {
-	for text, want := range map[string]string{ // "" is fine
+	for text, want := range map[string]string{ // "" means valid
 		`ingress {}`:                        "",
 		`ingress { http = 8080 https = 0 }`: "",
 		`ingress { entry "pg" { port = 5432 } acme { email = "a@example.org" } }`:     "",

@@ -1,3 +1,5 @@
+// This file loads configuration files and directories.
+
 package config
 
 import (
@@ -13,10 +15,10 @@ import (
 	"github.com/cluster/cluster/jobspec"
 )
 
-// maxConfigSize bounds a configuration file.
+// maxConfigSize limits the size of a configuration file, in bytes.
 const maxConfigSize = 4 << 20
 
-// Finish settles what depends on several settings, and checks all of them.
+// Finish derives the settings that depend on others, and validates the configuration.
 func (c *Agent) Finish() error {
 	for _, setting := range c.addressFields() {
 		*setting = trimBrackets(strings.TrimSpace(*setting))
@@ -38,7 +40,8 @@ func (c *Agent) Finish() error {
 	return c.check()
 }
 
-// Load decodes files, and the files of directories, over c. The warnings are to be shown, also when there is an error.
+// Load applies the given files and directories to c. The caller should show the warnings even if
+// there is an error.
 func (c *Agent) Load(paths []string) ([]Warning, error) {
 	decoder := &configDecoder{drivers: c.Drivers}
 	for _, path := range paths {
@@ -71,7 +74,7 @@ func (c *Agent) decode(decoder *configDecoder, file string, text []byte) error {
 	switch kind := jobspec.Kind(text); {
 	case kind == jobspec.KindJob:
 		return fmt.Errorf("read configuration: %s is %s, not %s: use it with `cluster job run`", file, kind, jobspec.KindAgent)
-	case kind != "" && kind != jobspec.KindAgent && (!parsed || kind != jobspec.KindYAML): // a colon may stand for the equals sign
+	case kind != "" && kind != jobspec.KindAgent && (!parsed || kind != jobspec.KindYAML): // a valid file can look like YAML, because a colon may replace the equals sign
 		return fmt.Errorf("read configuration: %s is %s, not %s: see `cluster agent -h` to run without a configuration file", file, kind, jobspec.KindAgent)
 	}
 	return fmt.Errorf("read configuration: %w", err)
@@ -97,8 +100,8 @@ func readConfig(file string) ([]byte, error) {
 	return text, nil
 }
 
-// configFiles are the files that a -config names: itself, or a directory's .hcl and .json files in the order of their
-// names, without what editors leave behind.
+// configFiles returns the files for a -config path: the file itself, or a directory's .hcl and
+// .json files in name order, without hidden files and editor backups.
 func configFiles(path string) ([]string, error) {
 	info, err := os.Stat(path)
 	if err != nil {

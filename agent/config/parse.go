@@ -1,3 +1,5 @@
+// This file parses HCL 1 and JSON configuration files into a tree of values.
+
 package config
 
 import (
@@ -12,7 +14,7 @@ import (
 	"github.com/hashicorp/hcl/v2/hclsyntax"
 )
 
-// position is where in a configuration something stands.
+// position is a line in a configuration file.
 type position struct {
 	File string
 	Line int
@@ -25,7 +27,7 @@ func (p position) String() string {
 	return fmt.Sprintf("%s:%d", p.File, p.Line)
 }
 
-// valueKind is what a value of a configuration file is.
+// valueKind is the type of a value in a configuration file.
 type valueKind uint8
 
 const (
@@ -41,27 +43,28 @@ var valueKindNames = [...]string{"null", "a string", "a number", "true or false"
 
 func (k valueKind) String() string { return valueKindNames[k] }
 
-// value is a value of a configuration file: the same tree for HCL and JSON.
+// value is a node of the syntax tree, which is the same for HCL and JSON.
 type value struct {
 	pos   position
 	kind  valueKind
-	text  string // of a text, number or bool
+	text  string // of a string, number or bool
 	list  []value
 	items []item // of a body, in order; a key may repeat
 }
 
-// item is a key with its value. The labels of a block are keys of their own: `plugin "docker" {}` is plugin → docker → {}.
+// item is a key with its value. Block labels are nested keys: `plugin "docker" {}` is plugin →
+// docker → {}.
 type item struct {
 	key   string
 	pos   position
 	value value
 }
 
-// maxConfigDepth bounds how deeply a configuration file may nest.
+// maxConfigDepth limits the nesting in a configuration file.
 const maxConfigDepth = 32
 
-// maxConfigSymbols bounds the ASCII punctuation and newlines of a file. Each can be a token, and the
-// scanner keeps all tokens in memory before nesting can be checked.
+// maxConfigSymbols limits the ASCII punctuation and newlines of a file. Each can be a token, and
+// the scanner keeps all tokens in memory before nesting can be checked.
 const maxConfigSymbols = 250_000
 
 func countSymbols(text []byte) (n int) {
@@ -73,9 +76,9 @@ func countSymbols(text []byte) (n int) {
 	return n
 }
 
-// parseConfig reads a file in the language of agent configurations. That is HCL in its first version: several settings
-// may stand on a line, keys may be quoted, blocks may repeat, nothing is evaluated; JSON is a part of it. The words are
-// split by the library's scanner, whose second version of the language is stricter than the files people have.
+// parseConfig parses an agent configuration file. The language is HCL 1, which includes JSON: a
+// line may have several settings, keys may be quoted, blocks may repeat, and nothing is evaluated.
+// Only the scanner of the HCL library is used, because its HCL 2 parser rejects existing files.
 func parseConfig(name string, text []byte) (value, error) {
 	if countSymbols(text) > maxConfigSymbols {
 		return value{}, fmt.Errorf("%s exceeds the limit of %d punctuation marks and newlines: split it into several files", name, maxConfigSymbols)
@@ -144,7 +147,7 @@ func (p *configParser) unexpected(want string) error {
 	return fmt.Errorf("%s: unexpected %.40q: expected %s", p.position(), string(t.Bytes), want)
 }
 
-// body reads settings up to the token end.
+// body parses settings up to the token end.
 func (p *configParser) body(depth int, end hclsyntax.TokenType) (value, error) {
 	v := value{pos: p.position(), kind: bodyValue}
 	if depth > maxConfigDepth {
@@ -169,7 +172,7 @@ func (p *configParser) body(depth int, end hclsyntax.TokenType) (value, error) {
 	}
 }
 
-// item reads `key = value`, `"key": value`, `key { … }` or `key "label" { … }`.
+// item parses `key = value`, `"key": value`, `key { … }` or `key "label" { … }`.
 func (p *configParser) item(depth int) (item, error) {
 	i := item{pos: p.position()}
 	var err error
@@ -201,7 +204,7 @@ func (p *configParser) item(depth int) (item, error) {
 	return i, p.unexpected(fmt.Sprintf("`= VALUE` or a block after %.40q", i.key))
 }
 
-// key reads a name, quoted or not; an unquoted one may hold dots.
+// key parses a quoted or unquoted name. An unquoted name may contain dots.
 func (p *configParser) key() (string, error) {
 	switch p.peek().Type {
 	case hclsyntax.TokenOQuote:
@@ -285,7 +288,7 @@ func (p *configParser) list(depth int) ([]value, error) {
 	}
 }
 
-// quoted reads a text in quotes. What stands in `${…}` is taken as it is.
+// quoted parses a quoted string. `${…}` is kept literally.
 func (p *configParser) quoted() (string, error) {
 	at, start, depth := p.position(), p.next().Range.End.Byte, 0
 	for {
@@ -345,7 +348,7 @@ func surrogatePair(text string) (rune, bool) {
 	return r, r != unicode.ReplacementChar
 }
 
-// heredoc reads `<<END` up to a line END; with `<<-END` the indentation that all lines share is dropped.
+// heredoc parses `<<END` up to a line END. `<<-END` also removes the common indentation.
 func (p *configParser) heredoc() (string, error) {
 	at, open := p.position(), p.next()
 	start := open.Range.End.Byte

@@ -8,7 +8,7 @@ import (
 	"github.com/cluster/cluster/driver/rawexec"
 )
 
-// checkPlugins asks the drivers whether they understand their options.
+// checkPlugins validates the options of the built-in drivers.
 func (c *Agent) checkPlugins() error {
 	if _, _, err := rawexec.DecodeOptions(c.Plugins.RawExec.Config); err != nil {
 		return fmt.Errorf(`%splugin "raw_exec": %w`, c.Plugins.RawExec.messagePrefix(), err)
@@ -24,7 +24,7 @@ func (c *Agent) checkPlugins() error {
 	return nil
 }
 
-// Jails are the plugins of the drivers that package jail has, by their names.
+// Jails returns the configuration of the drivers in package jail, by name.
 func (p *Plugins) Jails() map[string]Plugin {
 	return map[string]Plugin{jail.Exec: p.Exec, jail.Exec2: p.Exec2, jail.Java: p.Java, jail.Qemu: p.Qemu}
 }

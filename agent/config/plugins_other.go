@@ -2,5 +2,5 @@
 
 package config
 
-// checkPlugins finds nothing wrong: there are drivers on Linux alone.
+// checkPlugins does nothing: drivers exist only on Linux.
 func (c *Agent) checkPlugins() error { return nil }

@@ -1,3 +1,5 @@
+// This file validates the agent configuration.
+
 package config
 
 import (
@@ -18,8 +20,8 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// check reports the first setting that no agent could work with, and says what would do. It looks at the values alone,
-// not at the machine: whether a port is free or a directory can be written is the agent's to find out.
+// check returns an error with a remedy for the first invalid setting. It looks only at the values,
+// not at the host: the agent finds out whether a port is free or a directory is writable.
 func (c *Agent) check() error {
 	for _, f := range []func() error{c.checkNames, c.checkRoles, c.checkAddresses, c.checkTLS, c.checkPorts, c.checkServer, c.checkClient, c.checkVolumeBackup, c.checkPlugins, c.checkDrivers, c.checkIngress} {
 		if err := f(); err != nil {
@@ -29,8 +31,8 @@ func (c *Agent) check() error {
 	return nil
 }
 
-// isPlainName reports whether the text can be a name in routes, DNS and logs: up to most letters and digits, with some of
-// the marks between them.
+// isPlainName reports whether text is safe as a name in routes, DNS and logs. It must have 1 to
+// limit letters and digits, and may have characters from punctuation except at its ends.
 func isPlainName(text string, limit int, punctuation string) bool {
 	for i, r := range []byte(text) {
 		letter := 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || '0' <= r && r <= '9'
@@ -164,7 +166,7 @@ func (c *Agent) checkPorts() error {
 		if p.value < 0 || p.value > 65535 {
 			return fmt.Errorf("%s is %d: expected a port between 1 and 65535, or 0 for any free one", p.key, p.value)
 		}
-		explicit := p.key != "ports.tunnel" || p.value != defaultTunnelPort // files that are older than the tunnel may have its port for something else
+		explicit := p.key != "ports.tunnel" || p.value != defaultTunnelPort // files that predate the tunnel may use its default port for something else
 		if other, taken := used[p.value]; taken && p.value != 0 && explicit {
 			return fmt.Errorf("%s and %s are both %d: the ports must differ", other, p.key, p.value)
 		}
@@ -177,7 +179,7 @@ func (c *Agent) checkPorts() error {
 	return checkPortList("client.reserved", c.Client.Reserved.ReservedPorts)
 }
 
-// checkPortList checks reserved_ports of a block, a list such as "22,80-90".
+// checkPortList checks a block's reserved_ports, a list such as "22,80-90".
 func checkPortList(block, text string) error {
 	if text == "" {
 		return nil
@@ -214,7 +216,7 @@ func checkHostNetwork(name string, n HostNetwork) error {
 	return checkPortList(where, n.ReservedPorts)
 }
 
-// checkBackupSchedule checks how often a backup is written, and which are kept.
+// checkBackupSchedule checks the interval and retention of scheduled backups.
 func checkBackupSchedule(where string, interval time.Duration, keep int, keepFor time.Duration) error {
 	if interval < time.Minute || keep < 1 || keepFor < 0 {
 		return fmt.Errorf("%s has interval %s, keep %d and keep_for %s: interval must be at least 1m, keep at least 1, and keep_for a duration or 0", where, interval, keep, keepFor)
@@ -264,7 +266,8 @@ func (c *Agent) checkServer() error {
 	return nil
 }
 
-// SourceSize is MaxSource in bytes, as server.HTTPConfig wants it: less than 0 for none.
+// SourceSize returns MaxSource in bytes, for server.HTTPConfig. A negative result means that no
+// source is stored.
 func (s *Server) SourceSize() int {
 	if n, _ := parseSize(s.MaxSource, cluster.MaxJobSize); n > 0 {
 		return int(n)
@@ -272,21 +275,21 @@ func (s *Server) SourceSize() int {
 	return -1
 }
 
-// Bounds are MaxSize and MaxUnpacked in bytes.
+// Bounds returns MaxSize and MaxUnpacked in bytes.
 func (a *Artifacts) Bounds() (fetched, unpacked int64) {
 	fetched, _ = parseSize(a.MaxSize, math.MaxInt64)
 	unpacked, _ = parseSize(a.MaxUnpacked, math.MaxInt64)
 	return fetched, unpacked
 }
 
-// sizeUnits are the words that a size may end with.
+// sizeUnits lists the suffixes that a size may have.
 var sizeUnits = []struct {
 	word string
 	unit int64
 }{{"kib", 1 << 10}, {"mib", 1 << 20}, {"gib", 1 << 30}, {"tib", 1 << 40}, {"kb", 1 << 10}, {"mb", 1 << 20}, {"gb", 1 << 30}, {"tb", 1 << 40},
 	{"k", 1 << 10}, {"m", 1 << 20}, {"g", 1 << 30}, {"t", 1 << 40}, {"b", 1}, {"", 1}}
 
-// parseSize reads a number of bytes that is no greater than most.
+// parseSize parses a size in bytes that must not exceed limit.
 func parseSize(text string, limit int64) (n int64, ok bool) {
 	text = strings.ToLower(strings.TrimSpace(text))
 	for _, size := range sizeUnits {
@@ -303,7 +306,7 @@ func parseSize(text string, limit int64) (n int64, ok bool) {
 	return 0, false
 }
 
-// checkDrivers looks at the drivers that only this program has, and at what they are told.
+// checkDrivers validates the custom drivers of this binary and their options.
 func (c *Agent) checkDrivers() error {
 	if err := driver.CheckPlugins(c.Drivers); err != nil {
 		return err
@@ -346,7 +349,7 @@ func (c *Agent) checkClient() error {
 	return nil
 }
 
-// checkLenient checks the value of a setting that configDecoder calls mild.
+// checkLenient validates a setting that has the struct tag "mild"; see configDecoder.
 func checkLenient(setting any) error {
 	switch s := setting.(type) {
 	case map[string]HostVolume:

@@ -1,5 +1,6 @@
-// Package gateway is the process of an ingress gateway: it takes connections and requests at some ports and carries them to services, each of which it
-// calls at one address. It is a task as any other, so it outlives the agent.
+// Package gateway implements the proxy of a Connect ingress gateway. It accepts TCP connections and
+// HTTP requests on its ports, and forwards them to one address per service. It runs as an ordinary
+// task, so it survives agent restarts.
 package gateway
 
 import (
@@ -21,22 +22,23 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Config is what a gateway does.
+// Config configures a gateway.
 type Config struct {
 	Ingress  cluster.IngressGateway
-	Services map[string]string // where each service is called: an address with its port
+	Services map[string]string // host:port of each service, by name
 	Log      *slog.Logger
-	// Listening is called once all ports are taken; nil: nothing is to be done then.
+	// Listening is called once all ports are open. It may be nil.
 	Listening func()
 }
 
 const (
-	headerTimeout   = 10 * time.Second // for the head of a request
+	headerTimeout   = 10 * time.Second // for reading the request headers
 	dialTimeout     = 10 * time.Second
-	shutdownTimeout = 3 * time.Second // for what is under way at the end
+	shutdownTimeout = 3 * time.Second // for open requests and connections at shutdown
 )
 
-// Serve works until ctx ends, and then for a moment, so that what is under way can end.
+// Serve runs the gateway until ctx is done, and then waits briefly for open requests and
+// connections.
 func Serve(ctx context.Context, c Config) error {
 	var listeners []net.Listener
 	for _, l := range c.Ingress.Listeners {
@@ -69,7 +71,7 @@ func Serve(ctx context.Context, c Config) error {
 	return nil
 }
 
-// serveTCP carries each to the service.
+// serveTCP proxies each accepted connection to the address to.
 func (c Config) serveTCP(ctx context.Context, listener net.Listener, to string) {
 	stop := context.AfterFunc(ctx, func() { listener.Close() })
 	defer stop()
@@ -81,7 +83,7 @@ func (c Config) serveTCP(ctx context.Context, listener net.Listener, to string) 
 		if errors.Is(err, net.ErrClosed) {
 			break
 		}
-		if err != nil { // too many files are open, for one
+		if err != nil { // for example, out of file descriptors
 			time.Sleep(50 * time.Millisecond)
 			continue
 		}
@@ -106,18 +108,18 @@ func (c Config) serveTCP(ctx context.Context, listener net.Listener, to string) 
 	forceClose.Stop()
 }
 
-// proxyConn joins a connection with one to the service. Each side's end is told to the other.
+// proxyConn relays data between the client and the service, and propagates half-closes.
 func proxyConn(client *net.TCPConn, to string) {
 	defer client.Close()
 	dialed, err := net.DialTimeout("tcp", to, dialTimeout)
 	if err != nil {
-		_ = client.SetLinger(0) // it hears a refusal, not an empty answer
+		_ = client.SetLinger(0) // reset, so that the client sees a refusal instead of an empty response
 		return
 	}
 	defer dialed.Close()
 	upstream := dialed.(*net.TCPConn)
 	relay := func(to, from *net.TCPConn) {
-		if _, err := io.Copy(to, from); err != nil { // one of the two is broken: so is the whole
+		if _, err := io.Copy(to, from); err != nil { // an error in either direction closes both
 			to.Close()
 			from.Close()
 			return
@@ -130,7 +132,7 @@ func proxyConn(client *net.TCPConn, to string) {
 	back.Wait()
 }
 
-// serveHTTP carries each to the service that its host names.
+// serveHTTP proxies each request to the service that its Host header selects.
 func (c Config) serveHTTP(ctx context.Context, listener net.Listener, l cluster.IngressListener) {
 	protocols, transport := new(http.Protocols), &http.Transport{MaxIdleConnsPerHost: 256, IdleConnTimeout: time.Minute}
 	protocols.SetHTTP1(true)
@@ -175,8 +177,9 @@ func (c Config) serveHTTP(ctx context.Context, listener net.Listener, l cluster.
 	}
 }
 
-// matchService is the service that a host names: one that lists it before one with a pattern that fits, else one whose own name it begins with. One service alone
-// without names has all requests.
+// matchService returns the service for a host, or nil. An exact host match takes precedence over a
+// pattern, and a pattern over a service without hosts whose name is the host's first label. If the
+// only service has no hosts, it matches everything.
 func matchService(all []cluster.IngressService, host string) *cluster.IngressService {
 	name := strings.ToLower(host)
 	if bare, _, err := net.SplitHostPort(name); err == nil {
@@ -197,7 +200,7 @@ func matchService(all []cluster.IngressService, host string) *cluster.IngressSer
 			case pattern == name:
 				score = 4
 			case matched:
-				score = max(score, cmp.Compare(len(pattern), 1)+2) // "*" alone comes last
+				score = max(score, cmp.Compare(len(pattern), 1)+2) // "*" alone ranks below other patterns
 			}
 		}
 		first, _, _ := strings.Cut(name, ".")
@@ -211,7 +214,7 @@ func matchService(all []cluster.IngressService, host string) *cluster.IngressSer
 	return found
 }
 
-// modifyHeaders changes headers as the service wants it.
+// modifyHeaders applies a service's header modifiers.
 func modifyHeaders(h http.Header, m *cluster.HTTPHeaderModifiers) {
 	if m == nil {
 		return

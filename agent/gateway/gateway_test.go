@@ -15,8 +15,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// reservePort reserves a port for the test. A connection that stays open on it keeps the kernel from giving
-// the port to another process, but does not prevent a new listener.
+// reservePort reserves a port for the test. A connection that stays open on it keeps the kernel
+// from giving the port to another process, but does not prevent a new listener.
 func reservePort(t *testing.T) int {
 	t.Helper()
 	l, err := net.Listen("tcp", ":0")
@@ -38,7 +38,7 @@ func reservePort(t *testing.T) int {
 	return port
 }
 
-// startGateway serves until the returned function is called.
+// startGateway runs a gateway until stop is called.
 func startGateway(t *testing.T, c Config) (stop func()) {
 	t.Helper()
 	c.Log = slog.New(slog.DiscardHandler)
@@ -110,7 +110,7 @@ func TestTCPConnectionsCloseGracefully(t *testing.T) {
 			}
 			go func() {
 				defer c.Close()
-				text, _ := io.ReadAll(c) // until the other side has said all
+				text, _ := io.ReadAll(c) // until the client half-closes
 				fmt.Fprintf(c, "%s back", text)
 			}()
 		}

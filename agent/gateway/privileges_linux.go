@@ -7,11 +7,12 @@ import (
 	"syscall"
 )
 
-// nobodyID is the user who owns nothing, on every machine.
+// nobodyID is the conventional UID and GID of the user "nobody".
 const nobodyID = 65534
 
-// Drop has the process go on as nobody if it is root's: ports that it listens at stay its own. A gateway needs no file after its start, so the
-// folders that it was started in may be closed to others.
+// Drop switches the process from root to the user "nobody", and does nothing for other users. Open
+// ports stay open. A gateway opens no files after startup, so its directories need not be
+// accessible to that user.
 func Drop() error {
 	if os.Geteuid() != 0 {
 		return nil

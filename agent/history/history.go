@@ -1,7 +1,8 @@
-// Package history keeps figures for some hours in little memory. It measures nothing and knows no clock: who measures says when an interval has
-// passed.
+// Package history is a compact in-memory time series store for a few hours of metrics. It takes no
+// measurements and has no clock: the caller starts each interval.
 //
-// A value takes two bytes, and a series at most Points of them: 1.4 kB. A book has at most Most series, together 8.6 MB.
+// A value takes two bytes, and a series has at most [Points] values (1.4 kB). A [Book] has at most
+// [Most] series (8.6 MB in total).
 package history
 
 import (
@@ -10,16 +11,16 @@ import (
 )
 
 const (
-	// Points is how many values a series keeps: six hours of them, if one is measured every half minute.
+	// Points is the number of values that a series keeps: six hours at one value every 30 seconds.
 	Points = 720
-	// Most is how many series a book keeps. They are enough for a thousand tasks.
+	// Most is the maximum number of series in a [Book]. It is enough for a thousand tasks.
 	Most = 6000
 )
 
-// series are the newest values of a figure, as a ring once there are Points of them.
+// series holds the newest values of a metric. It becomes a ring buffer once it has [Points] values.
 type series struct {
 	packed []uint16
-	oldest int    // where the ring begins
+	oldest int    // index of the oldest value in the ring
 	last   uint64 // interval of the newest value
 }
 
@@ -37,7 +38,8 @@ func (s *series) push(p uint16) {
 	s.oldest = (s.oldest + 1) % Points
 }
 
-// add is the value of an interval, the first that is told; those between it and the last are not known.
+// add records the value of an interval. Only the first value per interval counts. Skipped intervals
+// are recorded as unknown.
 func (s *series) add(interval uint64, value float64) {
 	if len(s.packed) > 0 {
 		if interval == s.last {
@@ -51,7 +53,7 @@ func (s *series) add(interval uint64, value float64) {
 	s.last = interval
 }
 
-// values are those up to an interval, the oldest first, without what is older than Points intervals.
+// values returns the values up to the interval until, oldest first, for at most [Points] intervals.
 func (s *series) values(until uint64) []float64 {
 	all := make([]float64, 0, len(s.packed))
 	for i := range s.packed {
@@ -63,17 +65,18 @@ func (s *series) values(until uint64) []float64 {
 	return all[max(len(all)-Points, 0):]
 }
 
-// Unknown is a value that was not measured.
+// Unknown marks a value that was not measured.
 const Unknown = -1
 
 const (
 	packedUnknown = math.MaxUint16
-	mantissaBits  = 10   // bits of the number; the others are how often it is doubled
-	scale         = 64   // 1 is kept as that
-	maxValue      = 1e20 // all above is kept as that
+	mantissaBits  = 10   // the remaining bits are the exponent
+	scale         = 64   // fixed-point factor: 1 is stored as 64
+	maxValue      = 1e20 // larger values are clamped
 )
 
-// pack makes two bytes of a value: what is below 32 is exact to a 64th, all else to a 2,000th of itself.
+// pack encodes a value as a 16-bit float. Values below 32 are exact to 1/64, and larger ones have a
+// relative error of at most 1/2,000.
 func pack(value float64) uint16 {
 	if !(value >= 0) {
 		return packedUnknown
@@ -100,20 +103,21 @@ func unpack(p uint16) float64 {
 	return math.Ldexp(float64(whole), exponent) / scale
 }
 
-// Book has series of owners, such as a machine and what runs on it, by names of which the owner has each once. It is for one goroutine at a time.
+// Book stores time series by owner, such as a node or a task, and by metric name. It is not safe
+// for concurrent use.
 type Book[Owner, Name comparable] struct {
 	interval uint64
-	count    int // of series
+	count    int // number of series
 	owners   map[Owner]*ownerSeries[Name]
 }
 
 type ownerSeries[Name comparable] struct {
-	names  []Name // in the order in which they came
+	names  []Name // in insertion order
 	series []series
-	last   uint64 // interval of the newest value of any
+	last   uint64 // interval of the newest value in any series
 }
 
-// Next begins an interval. What has been measured no more for Points of them is forgotten.
+// Next starts a new interval. It removes owners that have had no value for [Points] intervals.
 func (b *Book[Owner, Name]) Next() {
 	b.interval++
 	for owner, o := range b.owners {
@@ -123,7 +127,9 @@ func (b *Book[Owner, Name]) Next() {
 	}
 }
 
-// Add keeps a value of this interval; one below 0 is Unknown. It reports whether there is room: what has ended makes some, that first which ended first.
+// Add records a value for the current interval. A negative value means Unknown. If the store is
+// full, Add evicts the owner that has been inactive longest. It reports false if no owner can be
+// evicted.
 func (b *Book[Owner, Name]) Add(owner Owner, name Name, value float64) bool {
 	o := b.owners[owner]
 	at := -1
@@ -131,7 +137,7 @@ func (b *Book[Owner, Name]) Add(owner Owner, name Name, value float64) bool {
 		at = slices.Index(o.names, name)
 	}
 	if at < 0 {
-		if value < 0 { // a figure that nobody knows takes no room
+		if value < 0 { // do not create a series for an unknown value
 			return true
 		}
 		if b.count >= Most && !b.evictOldest() {
@@ -153,7 +159,8 @@ func (b *Book[Owner, Name]) Add(owner Owner, name Name, value float64) bool {
 	return true
 }
 
-// evictOldest forgets who ended first, if anybody did: who has had no value in this interval or the last.
+// evictOldest removes the owner that has been inactive longest, and reports whether there was one.
+// An owner is inactive if it has no value in the current or the previous interval.
 func (b *Book[Owner, Name]) evictOldest() bool {
 	var first Owner
 	since := b.interval
@@ -169,7 +176,7 @@ func (b *Book[Owner, Name]) evictOldest() bool {
 	return true
 }
 
-// Forget drops all series of an owner.
+// Forget removes all series of an owner.
 func (b *Book[Owner, Name]) Forget(owner Owner) {
 	if o := b.owners[owner]; o != nil {
 		b.count -= len(o.series)
@@ -177,7 +184,7 @@ func (b *Book[Owner, Name]) Forget(owner Owner) {
 	}
 }
 
-// Owners are all that have series, in no order.
+// Owners returns all owners that have series, in no particular order.
 func (b *Book[Owner, Name]) Owners() []Owner {
 	all := make([]Owner, 0, len(b.owners))
 	for owner := range b.owners {
@@ -186,7 +193,8 @@ func (b *Book[Owner, Name]) Owners() []Owner {
 	return all
 }
 
-// Read hands over each series of an owner, in the order in which they came: the oldest value first, the last of this interval.
+// Read calls each for every series of the owner, in insertion order. The values run from the oldest
+// to the current interval.
 func (b *Book[Owner, Name]) Read(owner Owner, each func(Name, []float64)) {
 	if o := b.owners[owner]; o != nil {
 		for i, name := range o.names {

@@ -23,7 +23,7 @@ func TestPackPrecision(t *testing.T) {
 		t.Errorf("what is without end became %g", got)
 	}
 	before := -1.0
-	for p := range uint16(pack(maxValue)) { // each pattern is a number of its own
+	for p := range uint16(pack(maxValue)) { // every bit pattern is a distinct number
 		value := unpack(p)
 		if value <= before || pack(value) != p {
 			t.Fatalf("%#x is %g after %g, and packed again %#x", p, value, before, pack(value))

@@ -1,3 +1,5 @@
+// This file implements the access log and its rotation.
+
 package ingress
 
 import (
@@ -13,16 +15,16 @@ import (
 )
 
 const (
-	maxLogFileSize   = 100 << 20 // of a file; then a new one begins
+	maxLogFileSize   = 100 << 20 // the file is rotated at this size
 	maxLogFiles      = 5
-	logFlushInterval = time.Second // until a line is in the file
+	logFlushInterval = time.Second // maximum delay until a line is in the file
 	logStdout        = "stdout"
 )
 
-// accessLog is the access log.
+// accessLog writes one line per request. It is safe for concurrent use.
 type accessLog struct {
 	mu   sync.Mutex
-	path string // "" is none
+	path string // "" disables the log
 	file *os.File
 	out  *bufio.Writer
 	size int64
@@ -30,7 +32,7 @@ type accessLog struct {
 	line []byte
 }
 
-// setPath writes to this path from now on.
+// setPath switches the log to path.
 func (l *accessLog) setPath(path string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -70,7 +72,8 @@ func (l *accessLog) closeLocked() {
 	l.out, l.file = nil, nil
 }
 
-// rotateLocked begins a new file: the last one gets .1 at its end, and so on.
+// rotateLocked starts a new file. The current one gets the suffix .1, and older ones move up by
+// one.
 func (l *accessLog) rotateLocked() {
 	l.closeLocked()
 	for i := maxLogFiles - 1; i > 0; i-- {
@@ -83,7 +86,8 @@ func (l *accessLog) rotateLocked() {
 	l.openLocked()
 }
 
-// write notes a request: first as many programs know it, then the route, the instance and how long it took.
+// write logs a request in Combined Log Format, followed by the requested origin, the route, the
+// backend and the duration.
 func (l *accessLog) write(c *clientConn, r *http.Request, v *requestState, status int, bytes int64, now time.Time, took time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -120,7 +124,7 @@ func (l *accessLog) write(c *clientConn, r *http.Request, v *requestState, statu
 	}
 }
 
-// appendLogField is for what a stranger has chosen.
+// appendLogField appends an untrusted value, and quotes it if necessary.
 func appendLogField(b []byte, word string) []byte {
 	for _, c := range []byte(word) {
 		if c <= ' ' || c >= 127 || c == '"' {
@@ -130,7 +134,7 @@ func appendLogField(b []byte, word string) []byte {
 	return append(b, word...)
 }
 
-// run has lines reach the file soon, until ctx ends.
+// run flushes the log periodically until ctx is done.
 func (l *accessLog) run(ctx context.Context) {
 	ticker := time.NewTicker(logFlushInterval)
 	defer ticker.Stop()
@@ -149,7 +153,7 @@ func (l *accessLog) run(ctx context.Context) {
 	}
 }
 
-// flushLocked writes what waits, and begins anew where the file was moved away or could not be written.
+// flushLocked writes buffered lines. It reopens the file if it was moved or could not be written.
 func (l *accessLog) flushLocked() {
 	if l.out != nil && l.out.Buffered() > 0 {
 		l.err = l.out.Flush()
@@ -159,11 +163,11 @@ func (l *accessLog) flushLocked() {
 	}
 	unwritten := l.err
 	if l.out == nil {
-		unwritten = nil // it was not even open
+		unwritten = nil // the error came from opening, not writing
 	}
 	l.closeLocked()
 	if l.openLocked(); l.err == nil {
-		l.err = unwritten // until lines are written again
+		l.err = unwritten // reported until a write succeeds
 	}
 }
 
@@ -176,7 +180,7 @@ func (l *accessLog) wasMoved() bool {
 	return err == nil && !os.SameFile(onDisk, opened)
 }
 
-// lastError is why requests are not logged; nil if they are.
+// lastError returns the reason why requests are not being logged, or nil.
 func (l *accessLog) lastError() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -32,7 +32,7 @@ func TestAccessLogHasOneLinePerRequest(t *testing.T) {
 		r.Header.Set("User-Agent", "x\"y")
 	})
 	w.get("http://other.example.org/")
-	w.stop() // all is written
+	w.stop() // flushes the log
 	text, err := os.ReadFile(w.config.AccessLog)
 	if err != nil {
 		t.Fatal(err)
@@ -69,7 +69,7 @@ func TestAccessLogRotation(t *testing.T) {
 	j.closeLocked()
 }
 
-// TestAccessLogRecoversFromWriteErrors once its file can be written: it has no folder first, and later no room.
+// First the log's directory is missing, and later the disk is full.
 func TestAccessLogRecoversFromWriteErrors(t *testing.T) {
 	full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
 	if err != nil {

@@ -1,3 +1,6 @@
+// This file implements the access control middlewares: basic auth, forward auth, IP allowlists,
+// rate limiting and in-flight request limits.
+
 package ingress
 
 import (
@@ -20,10 +23,10 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// authCache remembers which ones were right: to compare one with its hash takes long by design.
+// authCache caches successful password checks, because password hashes are slow by design.
 type authCache struct {
 	salt     [16]byte
-	slots    chan struct{} // has one for each that is compared: guessers do not get all processors
+	slots    chan struct{} // limits concurrent hashing, so that guessing cannot use every CPU
 	mu       sync.Mutex
 	verified map[[32]byte]bool
 }
@@ -58,7 +61,8 @@ func (c *authCache) match(users *htpasswd.File, userList, name, password string)
 	return good
 }
 
-// passwordHashParsers are the kinds that passwords may have. A text that is none of them is no password: who reads the tags of a service would know it.
+// passwordHashParsers are the supported password hash formats. Plain text is not accepted, because
+// anyone who can read the service's tags would know the password.
 var passwordHashParsers = []htpasswd.PasswdParser{htpasswd.AcceptMd5, htpasswd.AcceptSha, htpasswd.AcceptBcrypt, htpasswd.AcceptSsha, htpasswd.AcceptCryptSha}
 
 func (p *process) basicAuth(m route.BasicAuth, next http.Handler) (http.Handler, error) {
@@ -69,7 +73,7 @@ func (p *process) basicAuth(m route.BasicAuth, next http.Handler) (http.Handler,
 		return nil, err
 	}
 	if parseErr != nil {
-		p.Log.Warn("basicauth user rejected: the password is not in a supported hash format") // the error has it
+		p.Log.Warn("basicauth user rejected: the password is not in a supported hash format") // err is not logged, because it contains the password
 	}
 	if m.Realm == "" {
 		m.Realm = "cluster"
@@ -92,12 +96,12 @@ func (p *process) basicAuth(m route.BasicAuth, next http.Handler) (http.Handler,
 	}), nil
 }
 
-// hopHeaders are between two neighbours alone.
+// hopHeaders are the hop-by-hop headers, which a proxy must not forward.
 var hopHeaders = []string{"Connection", "Keep-Alive", "Proxy-Authenticate", "Proxy-Authorization", "Proxy-Connection", "Te", "Trailer", "Transfer-Encoding", "Upgrade"}
 
 const (
-	forwardAuthTimeout = 30 * time.Second // of who is asked whether a request may pass
-	maxForwardAuthBody = 1 << 20          // of its answer
+	forwardAuthTimeout = 30 * time.Second // for a request to the authentication service
+	maxForwardAuthBody = 1 << 20          // bytes of its response
 )
 
 func (p *process) forwardAuth(m route.ForwardAuth, next http.Handler) (http.Handler, error) {
@@ -150,7 +154,7 @@ func (p *process) forwardAuth(m route.ForwardAuth, next http.Handler) (http.Hand
 			io.Copy(w, io.LimitReader(resp.Body, maxForwardAuthBody))
 			return
 		}
-		io.Copy(io.Discard, io.LimitReader(resp.Body, maxForwardAuthBody)) // the connection is used again
+		io.Copy(io.Discard, io.LimitReader(resp.Body, maxForwardAuthBody)) // drain, so that the connection is reused
 		for _, name := range m.AuthResponseHeaders {
 			name = http.CanonicalHeaderKey(name)
 			delete(r.Header, name)
@@ -162,7 +166,7 @@ func (p *process) forwardAuth(m route.ForwardAuth, next http.Handler) (http.Hand
 	}), nil
 }
 
-// isAllowed reports whether the client may come.
+// isAllowed reports whether the allowlist contains the client.
 func isAllowed(m route.AllowFrom, client netip.Addr) bool { return containsAddr(m.Ranges, client) }
 
 func allowFrom(m route.AllowFrom, next http.Handler) http.Handler {
@@ -171,7 +175,7 @@ func allowFrom(m route.AllowFrom, next http.Handler) http.Handler {
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		client := stateOf(r).client
-		if m.Depth > 0 { // the last address is who has come here
+		if m.Depth > 0 { // the last address is the direct peer
 			all := strings.Split(strings.Join(r.Header[forwardedFor], ","), ",")
 			client = netip.Addr{}
 			if i := len(all) - 1 - m.Depth; i >= 0 {
@@ -186,7 +190,8 @@ func allowFrom(m route.AllowFrom, next http.Handler) http.Handler {
 	})
 }
 
-// clientKey tells clients apart: by a header, by the host that they ask for, or by their address. A network of IPv6 is one client.
+// clientKey returns the key that identifies a client for limits: a header value, the requested
+// host, or the client's address. An IPv6 /64 network counts as one client.
 func clientKey(r *http.Request, header string, byHost bool) string {
 	switch {
 	case header != "":
@@ -197,7 +202,7 @@ func clientKey(r *http.Request, header string, byHost bool) string {
 	return clientKeyForAddr(stateOf(r).client)
 }
 
-// shortenKey stands for a text of any length.
+// shortenKey returns text, or its hash if text is longer than a hash.
 func shortenKey(text string) string {
 	if len(text) <= sha256.Size {
 		return text
@@ -214,16 +219,17 @@ func clientKeyForAddr(a netip.Addr) string {
 	return a.String()
 }
 
-// rateLimiter are how much clients may still send. They outlive feeds.
+// rateLimiter is a token bucket rate limiter per client. It survives configuration updates.
 type rateLimiter struct {
 	route.RateLimit
 	mu         sync.Mutex
-	refilledAt map[string]time.Time // when each client's allowance is whole again
+	refilledAt map[string]time.Time // by client: when its bucket is full again
 }
 
-const maxRateLimitClients = 100_000 // of clients that are told apart
+const maxRateLimitClients = 100_000 // clients tracked per rate limiter
 
-// take uses one of the client's allowance, or says how long there is none.
+// take consumes one of the client's tokens and returns 0, or returns the time until a token is
+// available.
 func (l *rateLimiter) take(source string, now time.Time) (wait time.Duration) {
 	period := l.Period
 	if period == 0 {
@@ -272,7 +278,8 @@ func (p *process) rateLimit(key string, m route.RateLimit, next http.Handler) ht
 	})
 }
 
-// inflightLimiter counts what each client has under way. It outlives feeds.
+// inflightLimiter counts the open requests or connections of each client. It survives configuration
+// updates.
 type inflightLimiter struct {
 	mu     sync.Mutex
 	counts map[string]int

@@ -22,7 +22,7 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// The benchmark's processes are this program with another role.
+// roleEnv makes the test binary run as one of the benchmark's helper processes.
 const roleEnv = "INGRESS_BENCH_ROLE"
 
 func TestMain(m *testing.M) {
@@ -42,7 +42,7 @@ func TestMain(m *testing.M) {
 const fastResponse = "HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nDate: Mon, 21 Dec 2026 17:00:00 GMT\r\nContent-Length: 60\r\n\r\n" +
 	"0123456789012345678901234567890123456789012345678901234567\r\n"
 
-// runFastBackend is a service that takes next to nothing itself. It says where it is on its output.
+// runFastBackend runs a backend that uses almost no CPU. It prints its address.
 func runFastBackend() {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -73,16 +73,16 @@ func runFastBackend() {
 	}
 }
 
-// benchProxy is a proxy that is measured.
+// benchProxy is a proxy under measurement.
 type benchProxy struct {
 	name, addr string
 	pid        int
-	cpuTime    time.Duration // by its processors
+	cpuTime    time.Duration
 	elapsed    time.Duration
 	latencies  []time.Duration
 }
 
-// run has clients ask for a while, each one question after the other.
+// run sends requests for the duration d. Each client sends one request at a time.
 func (r *benchProxy) run(b *testing.B, clients int, d time.Duration) {
 	before, start := cpuTime(b, r.pid), time.Now()
 	var all sync.WaitGroup
@@ -129,7 +129,7 @@ func (r *benchProxy) run(b *testing.B, clients int, d time.Duration) {
 	r.cpuTime += cpuTime(b, r.pid) - before
 }
 
-// cpuTime is what a process and its threads have used.
+// cpuTime returns the CPU time of a process and its threads.
 func cpuTime(b *testing.B, pid int) time.Duration {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
@@ -141,13 +141,14 @@ func cpuTime(b *testing.B, pid int) time.Duration {
 	return time.Duration(user+system) * 10 * time.Millisecond
 }
 
-// BenchmarkCompareProxies measures the ingress and other proxies that are installed, in turns, in front of the same service, with 64 connections:
+// BenchmarkCompareProxies measures the ingress and any other installed proxies in turn, in front of
+// the same backend, with 64 connections:
 //
-//	go test -run - -bench Beside -benchtime 5x ./agent/ingress
+//	go test -run - -bench CompareProxies -benchtime 5x ./agent/ingress
 //
-// Each turn lasts a second. All processes share the machine's processors.
+// Each turn lasts one second. All processes share the host's CPUs.
 //
-// The kernel's sockets take 46 % of a request's CPU, and net/http most of the rest.
+// Kernel socket code takes 46% of a request's CPU time, and net/http most of the rest.
 func BenchmarkCompareProxies(b *testing.B) {
 	start := func(env string, command string, args ...string) (*exec.Cmd, *bufio.Reader) {
 		c := exec.CommandContext(b.Context(), command, args...)
@@ -231,7 +232,7 @@ func BenchmarkCompareProxies(b *testing.B) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// retryUntil tries again until it works.
+// retryUntil calls try until it succeeds, for at most ten seconds.
 func retryUntil(b *testing.B, try func() error) {
 	b.Helper()
 	deadline := time.After(10 * time.Second)
@@ -258,7 +259,7 @@ func tcpAddr(text string) net.Addr {
 	return a
 }
 
-// freePort is one that nobody had a moment ago.
+// freePort returns a port that was free a moment ago.
 func freePort(b *testing.B) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -1,3 +1,6 @@
+// This file selects the TLS certificate for a handshake by server name (SNI), and answers ACME
+// tls-alpn-01 challenges.
+
 package ingress
 
 import (
@@ -19,33 +22,37 @@ import (
 )
 
 const (
-	// acmeALPNProtocol is spoken by authorities that want to see who has a name (tls-alpn-01).
+	// acmeALPNProtocol is the ALPN protocol of the ACME tls-alpn-01 challenge.
 	acmeALPNProtocol = "acme-tls/1"
-	// acmeOrderTimeout is how long the first clients of a name wait for its certificate.
+	// acmeOrderTimeout is how long a handshake waits for a name's first certificate to be issued.
 	acmeOrderTimeout = 8 * time.Second
-	// internalCertTimeout is how long they wait for one that the cluster's own authority makes because they ask.
+	// internalCertTimeout is how long a handshake waits for an on-demand certificate from the
+	// internal CA.
 	internalCertTimeout = 3 * time.Second
-	// certMissTTL is for how long nobody waits again for one that did not come.
+	// certMissTTL is how long handshakes stop waiting for a name after a wait for its certificate
+	// timed out.
 	certMissTTL = time.Minute
 )
 
-// servedCert is a certificate as clients get it.
+// servedCert is a certificate that is parsed and ready to serve.
 type servedCert struct {
 	route.Certificate
 	tls *tls.Certificate
 }
 
-// isTrusted reports whether browsers trust it now.
+// isTrusted reports whether browsers currently trust the certificate.
 func (s *servedCert) isTrusted(now time.Time) bool {
 	return s != nil && s.Source != route.Inside && now.Before(s.Ends)
 }
 
-// needsRenewal reports whether there should be another one soon, by what clients ask for: rules do not name everything that the cluster's own authority signs.
+// needsRenewal reports whether an internal certificate is in the last third of its lifetime. Client
+// requests trigger its renewal, because on-demand names do not appear in any rule.
 func (s *servedCert) needsRenewal(now time.Time) bool {
 	return s.Source == route.Inside && s.Ends.Sub(now) < s.Ends.Sub(s.tls.Leaf.NotBefore)/3
 }
 
-// compareCerts orders certificates for a name: those that are valid first, then by source.
+// compareCerts orders the certificates for a name: unexpired ones first, then by source, then the
+// latest expiry first.
 func compareCerts(a, b *servedCert, now time.Time) int {
 	expiredRank := func(s *servedCert) int {
 		if now.Before(s.Ends) {
@@ -59,7 +66,8 @@ func compareCerts(a, b *servedCert, now time.Time) int {
 	return cmp.Or(cmp.Compare(expiredRank(a), expiredRank(b)), cmp.Compare(source(a), source(b)), b.Ends.Compare(a.Ends))
 }
 
-// setCertificates takes in those of a feed. What was read for the table before is not read again.
+// setCertificates indexes the certificates by name. It reuses those that the previous table has
+// already parsed.
 func (t *routingTable) setCertificates(all []route.Certificate, before *routingTable) {
 	t.certificates, t.challengeCerts, t.parsedCerts = map[string][]*servedCert{}, map[string]*servedCert{}, make(map[string]*servedCert, len(all))
 	for _, c := range all {
@@ -89,7 +97,7 @@ func (t *routingTable) setCertificates(all []route.Certificate, before *routingT
 	}
 }
 
-// bestCert is the best one for a host name; nil if there is none.
+// bestCert returns the best certificate for a host name, or nil if there is none.
 func (t *routingTable) bestCert(name string) *servedCert {
 	var best *servedCert
 	now := time.Now()
@@ -104,12 +112,13 @@ func (t *routingTable) bestCert(name string) *servedCert {
 	return best
 }
 
-// issuesOnDemand reports whether the agent gets a certificate for the name because a client asks for it.
+// issuesOnDemand reports whether the agent issues a certificate for the name when a client requests
+// it.
 func (t *routingTable) issuesOnDemand(name string) bool {
 	return slices.ContainsFunc(t.onDemandDomains, func(domain string) bool { return strings.HasSuffix(name, "."+domain) }) && t.matchesHostRegexp(name)
 }
 
-// getCertificate is what a client is shown.
+// getCertificate implements tls.Config.GetCertificate.
 func (p *process) getCertificate(h *tls.ClientHelloInfo) (*tls.Certificate, error) {
 	name := strings.ToLower(strings.TrimSuffix(h.ServerName, "."))
 	t := p.table.Load()
@@ -133,7 +142,7 @@ func (p *process) getCertificate(h *tls.ClientHelloInfo) (*tls.Certificate, erro
 		}
 		return s.tls, nil
 	}
-	if name == "" { // the client has come by an address, which nobody says by TLS
+	if name == "" { // clients send no SNI when they connect to an IP address
 		if here, ok := h.Conn.LocalAddr().(*net.TCPAddr); ok {
 			if s := t.bestCert(here.AddrPort().Addr().Unmap().WithZone("").String()); s != nil {
 				return s.tls, nil
@@ -156,10 +165,10 @@ func (p *process) getCertificate(h *tls.ClientHelloInfo) (*tls.Certificate, erro
 		case <-t.replaced:
 			t = p.table.Load()
 		case <-deadline:
-			if signed { // strangers may think of any number of them
+			if signed { // not cached: clients can invent any number of such names
 				return p.fallbackCert, nil
 			}
-			p.certMisses.Store(name, time.Now()) // there are no more of them than names that were ordered for
+			p.certMisses.Store(name, time.Now()) // bounded by the number of ordered names
 			return p.fallbackCert, nil
 		case <-h.Context().Done():
 			return nil, h.Context().Err()
@@ -171,7 +180,8 @@ func (p *process) getCertificate(h *tls.ClientHelloInfo) (*tls.Certificate, erro
 	return p.fallbackCert, nil
 }
 
-// newFallbackCert makes the certificate for names that have none. No client trusts it: people see a warning rather than nothing.
+// newFallbackCert creates the self-signed certificate for names that have none. No client trusts
+// it, but users see a warning instead of a failed connection.
 func newFallbackCert() (*tls.Certificate, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {

@@ -22,7 +22,7 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// testCA signs certificates that a world's clients trust.
+// testCA issues certificates that the harness's clients trust.
 type testCA struct {
 	*x509.Certificate
 	key  *ecdsa.PrivateKey
@@ -68,14 +68,14 @@ func (a *testCA) sign(t testing.TB, source string, names ...string) route.Certif
 		Chain: pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), Key: pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret})}
 }
 
-// enableHTTPS adds the entry https and an authority that the world's clients trust.
+// enableHTTPS adds the listener "https" and returns a CA that the harness's clients trust.
 func (h *harness) enableHTTPS() *testCA {
 	h.ca = newTestCA(h)
 	h.config.Entries = append(h.config.Entries, Entry{Name: "https", Protocol: route.HTTP, TLS: true, Addresses: loopback})
 	return h.ca
 }
 
-// dialTLS connects by TLS.
+// dialTLS connects to a listener and performs the TLS handshake.
 func (h *harness) dialTLS(entry string, c *tls.Config) (*tls.Conn, error) {
 	h.Helper()
 	raw, err := net.Dial("tcp", h.addr(entry))
@@ -90,12 +90,12 @@ func (h *harness) dialTLS(entry string, c *tls.Config) (*tls.Conn, error) {
 	return conn, conn.HandshakeContext(h.Context())
 }
 
-// TestExpiringInternalCertIsRequestedAgain: an agent that has begun anew does not know which names inside were asked for before.
+// A restarted agent does not know which internal names clients requested earlier.
 func TestExpiringInternalCertIsRequestedAgain(t *testing.T) {
 	w := newHarness(t)
 	a := w.enableHTTPS()
 	old, ordered := a.sign(t, route.Inside, "old.example.org"), a.sign(t, route.Ordered, "ordered.example.org")
-	old.Ends, ordered.Ends = time.Now().Add(20*time.Minute), time.Now().Add(20*time.Minute) // of 80
+	old.Ends, ordered.Ends = time.Now().Add(20*time.Minute), time.Now().Add(20*time.Minute) // of a lifetime of 80 minutes
 	w.config.Certificates = []route.Certificate{old, ordered, a.sign(t, route.Inside, "new.example.org")}
 	w.apply()
 	for _, name := range []string{"old.example.org", "ordered.example.org", "new.example.org"} {
@@ -143,11 +143,11 @@ func TestBestCertificateIsServed(t *testing.T) {
 	}
 }
 
-// TestCertificateIsSelectedByIPWithoutSNI although clients do not say at which address they have come.
+// Clients send no SNI when they connect to an IP address.
 func TestCertificateIsSelectedByIPWithoutSNI(t *testing.T) {
 	w := newHarness(t)
 	a := w.enableHTTPS()
-	w.config.Entries[1].Addresses = nil // all of the machine's, as usually
+	w.config.Entries[1].Addresses = nil // listen on all addresses, as is the default
 	w.config.Certificates = []route.Certificate{a.sign(t, "other", "127.0.0.2"), a.sign(t, route.Given, "127.0.0.1")}
 	w.apply()
 	_, port, _ := net.SplitHostPort(w.addr("https"))
@@ -189,7 +189,7 @@ func TestHandshakeWaitsForOrderedCertificate(t *testing.T) {
 	}
 }
 
-// handshakeDuration is how long a client of the name waits for a certificate.
+// handshakeDuration returns how long a TLS handshake for the name takes.
 func handshakeDuration(t *testing.T, p *process, name string) time.Duration {
 	here, there := net.Pipe()
 	defer here.Close()
@@ -202,7 +202,7 @@ func handshakeDuration(t *testing.T, p *process, name string) time.Duration {
 	return time.Since(start)
 }
 
-// TestHandshakeWaitsForOnDemandCertificate in a domain that the cluster signs for, and nowhere else.
+// Handshakes wait only for names that match a HostRegexp rule and are in an on-demand domain.
 func TestHandshakeWaitsForOnDemandCertificate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, err := newProcess(Config{})
@@ -219,7 +219,7 @@ func TestHandshakeWaitsForOnDemandCertificate(t *testing.T) {
 	})
 }
 
-// TestHandshakeWaitsOnceForMissingCertificate has an order that takes too long, and a name for which there is none.
+// One name's order takes too long, and another name has no order.
 func TestHandshakeWaitsOnceForMissingCertificate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, err := newProcess(Config{})
@@ -260,7 +260,7 @@ func TestACMEChallengesAreAnswered(t *testing.T) {
 		t.Errorf("tls-alpn-01: %v", err)
 	}
 
-	// Another node was asked for the token, and this one hears of it late.
+	// Another node placed the order, and the token reaches this node late.
 	late := make(chan string)
 	url := "http://" + w.addr("http") + acmeChallengePath + "late"
 	started := make(chan struct{})
@@ -318,7 +318,7 @@ func TestRedirectToHTTPSWhenCertificateIsTrusted(t *testing.T) {
 	w.apply()
 	_, here, _ := net.SplitHostPort(w.addr("http"))
 	_, port, _ := net.SplitHostPort(w.addr("https"))
-	for asked, want := range map[string]string{"": "", ":" + here: ":" + port} { // without a port somebody leads port 80 here
+	for asked, want := range map[string]string{"": "", ":" + here: ":" + port} { // a Host without a port implies forwarding from port 80
 		resp, _ := w.get("http://ordered.example.org" + asked + "/a%2Fb?c=d")
 		if resp.StatusCode != http.StatusFound || resp.Header.Get("Location") != "https://ordered.example.org"+want+"/a%2Fb?c=d" {
 			t.Errorf("a trusted name answers %s to %q", resp.Status, resp.Header.Get("Location"))

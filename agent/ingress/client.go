@@ -1,3 +1,5 @@
+// This file implements the agent's client for the control socket of the ingress process.
+
 package ingress
 
 import (
@@ -16,47 +18,51 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// socketName is the socket in Config.Dir at which the process hears its agent.
+// socketName is the name of the control socket in Config.Dir.
 const socketName = "ingress.sock"
 
-// ErrAway is the error of a Client that finds no process.
+// ErrAway is returned by a Client when the ingress process is not running.
 var ErrAway = errors.New("the ingress is not running")
 
-// Client speaks to the process that serves. It may be used by several goroutines.
+// Client controls the ingress process. It is safe for concurrent use.
 type Client struct{ Dir string }
 
-// Feed has the process serve this from now on. When it returns nil new requests are served so. Ports that cannot be opened are no error: State names them.
+// Feed replaces the routing configuration. Once it returns nil, new requests use f. A port that
+// cannot be opened is not an error: State reports it.
 func (c Client) Feed(ctx context.Context, f Feed) error {
 	return c.call(ctx, "feed", f, nil)
 }
 
-// FeedText is Feed for who has the feed in JSON: with thousands of routes that is much to write.
+// FeedText is like [Client.Feed], but takes the configuration as JSON. It avoids encoding thousands
+// of routes again.
 func (c Client) FeedText(ctx context.Context, text []byte) error {
 	return c.call(ctx, "feed", text, nil)
 }
 
-// State is what the process does.
+// State returns the status of the process.
 func (c Client) State(ctx context.Context) (State, error) {
 	var s State
 	err := c.call(ctx, "state", nil, &s)
 	return s, err
 }
 
-// Version is that of the process's program, as State has it. With thousands of routes State is much to write and to read.
+// Version returns the version of the process's binary. It is much cheaper than State when there are
+// thousands of routes.
 func (c Client) Version(ctx context.Context) (string, error) {
 	var s State
 	err := c.call(ctx, "state?brief", nil, &s)
 	return s.Version, err
 }
 
-// Count is what clients have asked of each group.
+// Count returns the request counts of each task group.
 func (c Client) Count(ctx context.Context) (cluster.IngressCount, error) {
 	var n cluster.IngressCount
 	err := c.call(ctx, "count", nil, &n)
 	return n, err
 }
 
-// Needs returns as soon as clients ask for something that the process lacks, at the latest after half a minute with nothing.
+// Needs blocks until clients request a missing certificate or a group that is scaled to zero, and
+// returns what is pending. After 30 seconds it returns an empty result.
 func (c Client) Needs(ctx context.Context) (Needs, error) {
 	var n Needs
 	err := c.call(ctx, "needs", nil, &n)
@@ -102,7 +108,7 @@ func (c Client) request(ctx context.Context, op string, in, out any) error {
 	return json.NewDecoder(resp.Body).Decode(out)
 }
 
-// dialControl connects to the process.
+// dialControl connects to the control socket in dir.
 func dialControl(ctx context.Context, dir string) (net.Conn, error) {
 	path, done, err := shortSocketPath(dir)
 	if err != nil {
@@ -117,7 +123,7 @@ func dialControl(ctx context.Context, dir string) (net.Conn, error) {
 	return conn, nil
 }
 
-// maxSocketPath is more than the address of a socket takes.
+// maxSocketPath is a conservative limit for the length of a Unix socket path.
 const maxSocketPath = 100
 
 func socketPath(dir string) string { return filepath.Join(dir, socketName) }

@@ -1,3 +1,6 @@
+// This file implements client connections, including the PROXY protocol and peeking at the TLS
+// ClientHello.
+
 package ingress
 
 import (
@@ -14,18 +17,18 @@ import (
 	"github.com/pires/go-proxyproto"
 )
 
-// clientConn is a client's connection.
+// clientConn is a TCP connection from a client.
 type clientConn struct {
 	*net.TCPConn
 	listener   *portListener
-	peer       netip.AddrPort // the client, or the proxy that speaks for it
-	peerIP     string         // the peer's address alone
-	peerHeader []string       // the same, as a header has it
-	peeked     []byte         // what was read already
+	peer       netip.AddrPort // the client, or a proxy in front of it
+	peerIP     string         // the peer's address without the port
+	peerHeader []string       // peerIP as a header value
+	peeked     []byte         // bytes that were read ahead; Read returns them first
 	closed     atomic.Bool
-	clientKey  string // by which clients are told apart; "" of trusted proxies
+	clientKey  string // key for the per-client limit; "" for trusted proxies
 
-	writeDeadline atomic.Int64 // until when the client may take what is written to it, in Unix nanoseconds
+	writeDeadline atomic.Int64 // the current write deadline, in Unix nanoseconds
 }
 
 func newClientConn(c *net.TCPConn, e *portListener) *clientConn {
@@ -41,7 +44,7 @@ func (c *clientConn) setPeer(at netip.AddrPort) {
 	c.peerHeader = []string{c.peerIP}
 }
 
-// Read is what the client has sent next.
+// Read returns the peeked bytes first, then reads from the connection.
 func (c *clientConn) Read(b []byte) (int, error) {
 	if len(c.peeked) > 0 {
 		n := copy(b, c.peeked)
@@ -54,10 +57,10 @@ func (c *clientConn) Read(b []byte) (int, error) {
 	return c.TCPConn.Read(b)
 }
 
-// RemoteAddr is the client's.
+// RemoteAddr returns the client's address.
 func (c *clientConn) RemoteAddr() net.Addr { return net.TCPAddrFromAddrPort(c.peer) }
 
-// Close may be called several times.
+// Close closes the connection. It may be called more than once.
 func (c *clientConn) Close() error {
 	if !c.closed.Swap(true) {
 		c.listener.release(c)
@@ -65,7 +68,7 @@ func (c *clientConn) Close() error {
 	return c.TCPConn.Close()
 }
 
-// readProxyHeader reads who the client is, if a proxy says so in front of all else (PROXY protocol).
+// readProxyHeader takes the client's address from a PROXY protocol header, if there is one.
 func (c *clientConn) readProxyHeader() error {
 	c.SetReadDeadline(time.Now().Add(headerTimeout))
 	defer c.SetReadDeadline(time.Time{})
@@ -78,25 +81,27 @@ func (c *clientConn) readProxyHeader() error {
 	if err != nil {
 		return err
 	}
-	if from, _, ok := header.TCPAddrs(); ok && header.Command.IsProxy() { // else the proxy speaks for itself
+	if from, _, ok := header.TCPAddrs(); ok && header.Command.IsProxy() { // otherwise the connection is the proxy's own
 		c.setPeer(from.AddrPort())
 	}
 	return nil
 }
 
-// clientHello is what a client says when it begins to encrypt.
+// clientHello holds the parts of a TLS ClientHello that routing uses.
 type clientHello struct {
 	serverName string
 	protocols  []string
-	postgres   bool // it has asked in words of PostgreSQL whether it may encrypt
+	postgres   bool // the client sent a PostgreSQL SSLRequest first
 }
 
-// postgresSSLRequest is how clients of PostgreSQL ask whether they may encrypt. One byte is the answer.
+// postgresSSLRequest is the message with which PostgreSQL clients request TLS. The reply is one
+// byte.
 var postgresSSLRequest = []byte{0, 0, 0, 8, 4, 210, 22, 47}
 
 const postgresSSLAccept = 'S'
 
-// peekClientHello reads the name that the client asks for by TLS, and leaves all to be read again; nil: it does not encrypt.
+// peekClientHello parses the TLS ClientHello without consuming it. It returns nil if the client
+// does not use TLS.
 func (c *clientConn) peekClientHello() (*clientHello, error) {
 	c.SetReadDeadline(time.Now().Add(headerTimeout))
 	defer c.SetReadDeadline(time.Time{})
@@ -114,7 +119,7 @@ func (c *clientConn) peekClientHello() (*clientHello, error) {
 		}
 		read = nil
 	}
-	if len(read) > 0 && read[0] != 22 { // a handshake's first byte
+	if len(read) > 0 && read[0] != 22 { // the record type of a TLS handshake
 		c.peeked = append(read, c.peeked...)
 		return nil, nil
 	}
@@ -123,7 +128,7 @@ func (c *clientConn) peekClientHello() (*clientHello, error) {
 	err = tls.Server(recorder, &tls.Config{GetConfigForClient: func(info *tls.ClientHelloInfo) (*tls.Config, error) {
 		h.serverName, h.protocols = info.ServerName, info.SupportedProtos
 		return nil, errHelloRead
-	}}).HandshakeContext(context.Background()) // the deadline ends it
+	}}).HandshakeContext(context.Background()) // the read deadline bounds it
 	c.peeked = append(recorder.recorded, c.peeked...)
 	if !errors.Is(err, errHelloRead) {
 		return nil, err
@@ -133,18 +138,18 @@ func (c *clientConn) peekClientHello() (*clientHello, error) {
 
 var errHelloRead = errors.New("the TLS ClientHello has been read")
 
-// recordingConn keeps what it hears, and says nothing.
+// recordingConn records what is read and discards writes.
 type recordingConn struct {
 	*clientConn
 	recorded []byte
 }
 
-// Read hears.
+// Read reads from the connection and records the data.
 func (r *recordingConn) Read(b []byte) (int, error) {
 	n, err := r.clientConn.Read(b)
 	r.recorded = append(r.recorded, b[:n]...)
 	return n, err
 }
 
-// Write keeps silent.
+// Write discards b.
 func (r *recordingConn) Write(p []byte) (int, error) { return len(p), nil }

@@ -1,3 +1,5 @@
+// This file implements the compression and buffering middlewares.
+
 package ingress
 
 import (
@@ -35,7 +37,7 @@ func compress(m route.Compress, next http.Handler) (http.Handler, error) {
 	}
 	compressed := wrapped(next)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		events := r.Header.Get("Accept") == "text/event-stream" // their head comes long before anything that could be compressed
+		events := r.Header.Get("Accept") == "text/event-stream" // event streams send headers long before any compressible data
 		if events || r.Header.Get("Upgrade") != "" || strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc") {
 			next.ServeHTTP(w, r)
 			return
@@ -46,15 +48,16 @@ func compress(m route.Compress, next http.Handler) (http.Handler, error) {
 
 var errBodyTooLarge = errors.New("larger than this route allows")
 
-// bodySpool is a body that was read whole: its beginning in memory, the rest in a file that has no name.
+// bodySpool buffers a whole body: the first memLimit bytes in memory, the rest in an unlinked
+// temporary file.
 type bodySpool struct {
-	memLimit, maxSize int64 // 0: no bound
+	memLimit, maxSize int64 // 0 means no limit
 	buf               bytes.Buffer
 	file              *os.File
 	size              int64
 }
 
-// Write takes a part of the body.
+// Write appends to the body.
 func (s *bodySpool) Write(p []byte) (int, error) {
 	if s.maxSize > 0 && s.size+int64(len(p)) > s.maxSize {
 		return 0, errBodyTooLarge
@@ -74,7 +77,7 @@ func (s *bodySpool) Write(p []byte) (int, error) {
 	return s.file.Write(p)
 }
 
-// reader is all that was written.
+// reader returns a reader for everything written so far.
 func (s *bodySpool) reader() (io.Reader, error) {
 	if s.file == nil {
 		return &s.buf, nil
@@ -85,7 +88,7 @@ func (s *bodySpool) reader() (io.Reader, error) {
 	return io.MultiReader(&s.buf, s.file), nil
 }
 
-// Close gives the room back.
+// Close releases the temporary file.
 func (s *bodySpool) Close() error {
 	if s.file == nil {
 		return nil
@@ -139,7 +142,7 @@ func buffering(m route.Buffering, next http.Handler) http.Handler {
 	})
 }
 
-// bufferedResponse is an answer that nobody sees before it is whole.
+// bufferedResponse holds a response back until it is complete.
 type bufferedResponse struct {
 	http.ResponseWriter
 	bodySpool
@@ -147,7 +150,8 @@ type bufferedResponse struct {
 	tooLarge bool
 }
 
-// capture has the answer written, until it is too long.
+// capture runs the handler and buffers its response. It recovers from the abort that an oversized
+// response causes.
 func (b *bufferedResponse) capture(next http.Handler, r *http.Request) {
 	defer func() {
 		if panicValue := recover(); panicValue != nil && (panicValue != http.ErrAbortHandler || !b.tooLarge) {
@@ -157,14 +161,14 @@ func (b *bufferedResponse) capture(next http.Handler, r *http.Request) {
 	next.ServeHTTP(b, r)
 }
 
-// WriteHeader notes the status.
+// WriteHeader records the final status.
 func (b *bufferedResponse) WriteHeader(status int) {
 	if status >= 200 {
 		b.status = status
 	}
 }
 
-// Write takes a part of the body.
+// Write buffers a part of the body.
 func (b *bufferedResponse) Write(p []byte) (int, error) {
 	n, err := b.bodySpool.Write(p)
 	b.tooLarge = b.tooLarge || err != nil

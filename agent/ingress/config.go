@@ -1,3 +1,5 @@
+// This file defines the routing configuration that the agent sends to the ingress process.
+
 package ingress
 
 import (
@@ -6,31 +8,37 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// Feed is all that an ingress serves. Each one replaces the one before.
+// Feed is the complete routing configuration of an ingress. Each one replaces the previous one.
 type Feed struct {
 	Entries      []Entry
 	Table        route.Table
 	Certificates []route.Certificate `json:",omitempty"`
 	Challenges   []route.Challenge   `json:",omitempty"`
-	// Ordering are the names whose first certificates are being got now: clients wait a moment for those, and for no others.
+	// Ordering lists the names whose first certificate is being issued. TLS handshakes wait briefly
+	// for these names.
 	Ordering []string `json:",omitempty"`
-	// Signed are the domains whose names get a certificate as soon as a client asks for one that a rule with HostRegexp is for.
+	// Signed lists the domains with on-demand certificates. A name in them gets a certificate as
+	// soon as a client requests it, if it matches a HostRegexp rule.
 	Signed []string `json:",omitempty"`
-	// Proxies are the networks whose word about a client's address is taken: X-Forwarded-For and its like, and the PROXY protocol.
+	// Proxies lists the networks of trusted proxies, which may report the client's address in
+	// X-Forwarded-For and related headers, or by the PROXY protocol.
 	Proxies []netip.Prefix `json:",omitempty"`
-	// Names is the address of the name server that knows the cluster's names, for those in middlewares; "" is the machine's own.
+	// Names is the address of the cluster's DNS server, which resolves host names in middlewares.
+	// If it is empty, the host's resolver is used.
 	Names string `json:",omitempty"`
-	// AccessLog is the file that has a line for each request: "" is none, "stdout" the process's output.
+	// AccessLog is the path of the access log. "" disables the log, and "stdout" selects the
+	// process's standard output.
 	AccessLog string `json:",omitempty"`
 }
 
-// Entry is a port at which clients come.
+// Entry is a port on which the ingress listens (an entry point).
 type Entry struct {
 	Name      string
-	Protocol  string       // route.HTTP, route.TCP or route.UDP; at those of HTTP routers for TCP are served, too
-	Port      uint16       // 0: any free one, which State names
-	Addresses []netip.Addr `json:",omitempty"` // of this node; empty: all
-	TLS       bool         `json:",omitempty"` // clients encrypt
-	// Proxied says that proxies begin each connection with whom it is from (PROXY protocol). Where clients speak first that is noticed without it.
+	Protocol  string       // route.HTTP, route.TCP or route.UDP; HTTP ports also serve TCP routers
+	Port      uint16       // 0 selects a free port, which State reports
+	Addresses []netip.Addr `json:",omitempty"` // local addresses to listen on; empty means all
+	TLS       bool         `json:",omitempty"` // clients connect with TLS
+	// Proxied means that trusted proxies start each connection with a PROXY protocol header. On
+	// HTTP ports, where the client sends first, the header is detected without this setting.
 	Proxied bool `json:",omitempty"`
 }

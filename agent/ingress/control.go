@@ -1,3 +1,5 @@
+// This file serves the control socket, through which the agent configures and queries the process.
+
 package ingress
 
 import (
@@ -13,8 +15,9 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// listenControl opens the socket in the folder at which the agent speaks to this process, in the place of the last one: there is one at each moment. Agents find
-// it once take has returned nil; after an error they go on to find the last one.
+// listenControl opens the control socket in dir and atomically replaces the previous one, so that a
+// socket always exists. Agents reach the new socket only after take returns nil. After an error
+// they still reach the previous one.
 func listenControl(dir string, take func() error) (*net.UnixListener, error) {
 	path, done, err := shortSocketPath(dir)
 	if err != nil {
@@ -29,7 +32,7 @@ func listenControl(dir string, take func() error) (*net.UnixListener, error) {
 	if err != nil {
 		return nil, err
 	}
-	listener.SetUnlinkOnClose(false) // the next process may have the place by then
+	listener.SetUnlinkOnClose(false) // the path may belong to the next process by then
 	if err = os.Chmod(next, 0o600); err == nil {
 		err = take()
 	}
@@ -44,7 +47,8 @@ func listenControl(dir string, take func() error) (*net.UnixListener, error) {
 	return listener, nil
 }
 
-// controlHandler answers the agent until ctx ends.
+// controlHandler returns the handler of the control socket. Blocking requests return when ctx is
+// done.
 func (p *process) controlHandler(ctx context.Context) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/feed", func(w http.ResponseWriter, r *http.Request) {

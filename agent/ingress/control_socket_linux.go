@@ -5,7 +5,8 @@ import (
 	"os"
 )
 
-// shortSocketPath is a path to the socket in the folder that fits into a socket's address, good until done is called.
+// shortSocketPath returns a path to the control socket in dir that fits into a Unix socket address.
+// The path is valid until done is called.
 func shortSocketPath(dir string) (path string, done func(), err error) {
 	if len(socketPath(dir)) < maxSocketPath {
 		return socketPath(dir), func() {}, nil

@@ -2,7 +2,7 @@
 
 package ingress
 
-// shortSocketPath is the path to the socket in the folder.
+// shortSocketPath returns the path of the control socket in dir.
 func shortSocketPath(dir string) (path string, done func(), err error) {
 	return socketPath(dir), func() {}, nil
 }

@@ -1,8 +1,12 @@
-// Package ingress is the process by which people outside reach services: it answers HTTP, HTTPS, TCP and UDP at the ports of its node.
+// Package ingress is the reverse proxy and load balancer through which external clients reach
+// services. It runs as a separate process and serves HTTP, HTTPS, TCP and UDP on the ports of its
+// node.
 //
-// It knows nothing of the cluster. An agent feeds it all that it is to serve (Feed) through a socket in its folder, and it goes on with that while no
-// agent runs. What is in one feed and not in the next gets no new request, and finishes those that it has.
+// The process knows nothing about the cluster. The agent sends it the complete routing
+// configuration ([Feed]) over a control socket, and it keeps serving that configuration while no
+// agent runs. A route or backend that a new configuration omits gets no new requests, but finishes
+// those in flight.
 //
-// A newer program takes its place without a pause: it gets the listening sockets and the last feed from the one that serves, which then finishes what
-// is open.
+// Upgrades cause no downtime. The new process takes over the listening sockets and the last
+// configuration from the old one, which then drains its connections.
 package ingress

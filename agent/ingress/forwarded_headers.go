@@ -1,3 +1,6 @@
+// This file sets X-Forwarded-For and related headers, and determines the client's IP address behind
+// trusted proxies.
+
 package ingress
 
 import (
@@ -10,7 +13,8 @@ import (
 	"strings"
 )
 
-// Headers that tell a service who its client is. What a client says in them itself counts only if it is a proxy that is trusted.
+// Headers that identify the client to the backend. Incoming values are kept only if the peer is a
+// trusted proxy.
 const (
 	forwardedFor    = "X-Forwarded-For"
 	forwardedHost   = "X-Forwarded-Host"
@@ -31,7 +35,7 @@ var localHostname = func() []string {
 
 var schemes = map[bool][]string{false: {"http"}, true: {"https"}}
 
-// containsAddr reports whether the address is of one of the networks.
+// containsAddr reports whether any of the prefixes contains a.
 func containsAddr(all []netip.Prefix, a netip.Addr) bool {
 	for _, p := range all {
 		if p.Contains(a) {
@@ -41,7 +45,7 @@ func containsAddr(all []netip.Prefix, a netip.Addr) bool {
 	return false
 }
 
-// setForwardedHeaders writes into the request who its client is, and returns that one's address.
+// setForwardedHeaders sets the forwarding headers on r and returns the client's address.
 func setForwardedHeaders(r *http.Request, c *clientConn, t *routingTable) netip.Addr {
 	h := r.Header
 	trusted := containsAddr(t.trustedProxies, c.peer.Addr())
@@ -124,7 +128,7 @@ func httpScheme(text string) string {
 	}
 }
 
-// requestedPort is the port that the client has asked for.
+// requestedPort returns the port that the client requested, as a header value.
 func requestedPort(r *http.Request, c *clientConn) []string {
 	if _, port, err := net.SplitHostPort(r.Host); err == nil && port != "" {
 		return []string{port}
@@ -134,7 +138,8 @@ func requestedPort(r *http.Request, c *clientConn) []string {
 
 var defaultPorts = map[bool][]string{false: {"80"}, true: {"443"}}
 
-// copyForwardedHeaders copies what httputil.ReverseProxy drops, as introduce has written it.
+// copyForwardedHeaders restores the headers from setForwardedHeaders that httputil.ReverseProxy
+// removes.
 func copyForwardedHeaders(r *httputil.ProxyRequest) {
 	for _, name := range [...]string{forwardedFor, forwardedHost, forwardedProto, "Forwarded"} {
 		if v := r.In.Header[name]; v != nil {

@@ -18,7 +18,7 @@ func prefixes(all ...string) (parsed []netip.Prefix) {
 func TestAllowlistChecksForwardedClient(t *testing.T) {
 	w := newHarness(t)
 	w.config.Proxies = prefixes("127.0.0.0/8", "10.0.0.0/8")
-	allowed := prefixes("127.0.0.0/8", "10.0.0.0/8", "192.0.2.0/24", "2001:db8:1::/48") // the proxies too
+	allowed := prefixes("127.0.0.0/8", "10.0.0.0/8", "192.0.2.0/24", "2001:db8:1::/48") // includes the proxies
 	w.config.Table.Middlewares["list"] = route.Middleware{AllowFrom: &route.AllowFrom{Ranges: allowed}}
 	w.config.Table.Middlewares["depth"] = route.Middleware{AllowFrom: &route.AllowFrom{Ranges: allowed, Depth: 1}}
 	backend := serviceOf(startBackend(t, func(w http.ResponseWriter, r *http.Request) { w.Write([]byte(r.Header.Get(realIP))) }))

@@ -12,7 +12,7 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// FuzzPaths strips prefixes from whatever clients write: the rest is a path that means the same as before.
+// FuzzPaths checks that stripping a prefix leaves a valid path with the same meaning.
 func FuzzPaths(f *testing.F) {
 	for _, seed := range []string{"/api/x", "/api", "/api%2Fx", "/%61pi/x?y", "/api//x", "/api/%zz", "//api", "/api/%E2%82%AC"} {
 		f.Add(seed, 4)
@@ -33,7 +33,7 @@ func FuzzPaths(f *testing.F) {
 	})
 }
 
-// FuzzForwarded reads X-Forwarded-For: nobody but a trusted proxy can say who a client is.
+// FuzzForwarded checks that only a trusted proxy can set the client's address with X-Forwarded-For.
 func FuzzForwarded(f *testing.F) {
 	f.Add("1.2.3.4, 10.0.0.1")
 	f.Add("::1,,10.0.0.1 ,")
@@ -53,7 +53,7 @@ func FuzzForwarded(f *testing.F) {
 	})
 }
 
-// FuzzClientHello reads the first words of connections: all is there to be read again.
+// FuzzClientHello checks that peeking at a connection consumes none of its data.
 func FuzzClientHello(f *testing.F) {
 	client, server := net.Pipe()
 	go tls.Client(client, &tls.Config{ServerName: "shop.example.org"}).Handshake()

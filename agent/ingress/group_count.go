@@ -1,3 +1,5 @@
+// This file counts requests per task group, for autoscaling.
+
 package ingress
 
 import (
@@ -9,7 +11,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// beginRequest counts a request for the service, leave its end.
+// beginRequest counts a request for the service. It must be paired with endRequest.
 func (p *backendPool) beginRequest() {
 	p.total.Add(1)
 	p.open.Add(1)
@@ -17,7 +19,7 @@ func (p *backendPool) beginRequest() {
 
 func (p *backendPool) endRequest() { p.open.Add(-1) }
 
-// groupCounts is what the services of each group were asked for, ordered by group.
+// groupCounts returns the request counts of each task group, sorted by group.
 func (p *process) groupCounts() cluster.IngressCount {
 	p.configMu.Lock()
 	defer p.configMu.Unlock()

@@ -8,7 +8,7 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// TestRequestsAreCountedByGroup: by what reaches the services of a group, not what is answered in their place.
+// Only requests that reach a group's services count, not those that the proxy answers itself.
 func TestRequestsAreCountedByGroup(t *testing.T) {
 	w := newHarness(t)
 	entered, leave := make(chan struct{}), make(chan struct{})
@@ -45,7 +45,7 @@ func TestRequestsAreCountedByGroup(t *testing.T) {
 	}
 }
 
-// TestCompletedRequestsWithInconsistentCounters were read while requests came and went.
+// The counters are read while requests start and finish, so they can disagree.
 func TestCompletedRequestsWithInconsistentCounters(t *testing.T) {
 	for _, c := range []struct {
 		r    Requests

@@ -14,40 +14,45 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// A new process asks the one that serves for its place, on the socket at which agents ask. It gets the listening sockets and the last feed. From then on
-// it accepts, and passes each feed on to the old one, which answers what is open until all clients have gone.
+// This file implements the handover between processes, for restarts without downtime. The new
+// process requests a handover on the control socket, and receives the listening sockets and the
+// last configuration. From then on it accepts connections, and forwards each configuration update
+// to the old process, which drains its remaining clients.
 
 const (
-	handoverTimeout = 10 * time.Second // of each for the other's next word
-	// idleDrainTimeout is how long clients without a request may find out by themselves that their connection is about to end: with their next one.
+	handoverTimeout = 10 * time.Second // for each process to receive the other's next message
+	// idleDrainTimeout is how long idle connections stay open after a handover, so that their next
+	// response can tell the client to reconnect.
 	idleDrainTimeout = 5 * time.Second
-	// drainTimeout is how long requests and connections may go on at a process that has been replaced.
+	// drainTimeout is how long a replaced process keeps serving open requests and connections.
 	drainTimeout = 10 * time.Minute
 )
 
-// handoverState is what a process leaves to the next one. The sockets come with it, in the same order.
+// handoverState is the state that a process sends to its successor. The sockets accompany it in the
+// order of Sockets.
 type handoverState struct {
 	Feed    Feed
-	Sockets []string // keys of entries
+	Sockets []string // the socketKey of each listener
 }
 
-// handoverPeer is the process that takes the place of this one, or the one whose place this one has taken.
+// handoverPeer is the connection to the other process of a handover, either the old or the new one.
 type handoverPeer struct {
 	conn *net.UnixConn
 	in   *bufio.Reader
 }
 
 const (
-	msgTaken    = "taken\n" // says the new process when it serves
-	msgReplaced = "none\n"  // says the old one if it has been replaced already
+	msgTaken    = "taken\n" // sent by the new process once it is serving
+	msgReplaced = "none\n"  // sent by the old process if it has already been replaced
 )
 
-// socketKey tells an entry's socket from others.
+// socketKey identifies the listener's socket across processes.
 func (l *portListener) socketKey() string {
 	return fmt.Sprintf("%s %s %s", l.Name, l.Protocol, l.address)
 }
 
-// handOver gives this process's place to the one that asks. It returns once that serves, or with an error: then this one goes on as before.
+// handOver passes the sockets and configuration to the new process, and returns once that process
+// is serving. After an error, this process continues as before.
 func (p *process) handOver(conn *net.UnixConn, in *bufio.Reader) error {
 	p.configMu.Lock()
 	defer p.configMu.Unlock()
@@ -85,7 +90,8 @@ func (p *process) handOver(conn *net.UnixConn, in *bufio.Reader) error {
 	return nil
 }
 
-// applyForwardedConfigs serves the feeds that the new process passes on, for the clients that are still here.
+// applyForwardedConfigs applies the configurations that the new process forwards, for the clients
+// that are still connected here.
 func (p *process) applyForwardedConfigs() {
 	feeds := json.NewDecoder(p.newProcess.in)
 	for {
@@ -97,7 +103,7 @@ func (p *process) applyForwardedConfigs() {
 	}
 }
 
-// drain finishes what is open, within bounds.
+// drain waits for open requests and connections to finish, for at most drainTimeout.
 func (p *process) drain(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
 	defer cancel()
@@ -106,12 +112,12 @@ func (p *process) drain(ctx context.Context) {
 	following.Go(p.applyForwardedConfigs)
 	defer p.newProcess.conn.Close()
 	if !p.waitIdle(ctx, idleDrainTimeout, p.activeClients) {
-		p.server.Shutdown(ctx) // ends connections without a request, and waits for the others
+		p.server.Shutdown(ctx) // closes idle connections and waits for the others
 		p.waitIdle(ctx, drainTimeout, p.open.Load)
 	}
 }
 
-// activeClients is how many clients there are, those of UDP included.
+// activeClients returns the number of clients, including UDP sessions.
 func (p *process) activeClients() (n int64) {
 	p.configMu.Lock()
 	defer p.configMu.Unlock()
@@ -121,7 +127,7 @@ func (p *process) activeClients() (n int64) {
 	return max(n, p.open.Load())
 }
 
-// waitIdle waits until nothing is open, and reports whether that is so.
+// waitIdle waits until open returns 0, and reports whether that happened before the timeout.
 func (p *process) waitIdle(ctx context.Context, timeout time.Duration, open func() int64) bool {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -137,7 +143,8 @@ func (p *process) waitIdle(ctx context.Context, timeout time.Duration, open func
 	return true
 }
 
-// takeOver takes the place of the process that serves in the folder. Without one there is nothing to take.
+// takeOver takes the sockets and configuration from the process that serves in Config.Dir. It does
+// nothing if no process is running.
 func (p *process) takeOver(ctx context.Context) error {
 	conn, err := dialControl(ctx, p.Dir)
 	if err != nil {
@@ -168,14 +175,15 @@ func (p *process) takeOver(ctx context.Context) error {
 	return nil
 }
 
-// confirmTakeover tells the old process that this one serves.
+// confirmTakeover tells the old process that this one is serving.
 func (h *handoverPeer) confirmTakeover() error {
 	_, err := h.conn.Write([]byte(msgTaken))
 	h.conn.SetDeadline(time.Time{})
 	return err
 }
 
-// forwardConfig tells the old process what is served now. One that does not listen, or has gone, hears nothing more.
+// forwardConfig sends a configuration to the old process. If that process has exited or is not
+// reading, the connection is closed and nothing more is sent.
 func (h *handoverPeer) forwardConfig(f Feed) {
 	if h == nil || h.conn == nil {
 		return
@@ -193,7 +201,7 @@ func (h *handoverPeer) close() {
 	}
 }
 
-// handleHandover answers a new process that wants the place of this one.
+// handleHandover handles a handover request from a new process.
 func (p *process) handleHandover(w http.ResponseWriter, r *http.Request) {
 	conn, in, err := http.NewResponseController(w).Hijack()
 	if err != nil {
@@ -206,12 +214,12 @@ func (p *process) handleHandover(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// stopAccepting has nobody else come here: another process has the same socket.
+// stopAccepting stops accepting clients, because another process now has the same socket.
 func (l *portListener) stopAccepting() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if packets, ok := l.socket.(*net.UDPConn); ok && l.Protocol == route.UDP {
-		packets.SetReadDeadline(time.Now()) // answers still leave by it
+		packets.SetReadDeadline(time.Now()) // keep the socket open for sending replies
 		return
 	}
 	if l.socket != nil {

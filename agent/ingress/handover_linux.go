@@ -10,10 +10,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxSockets is how many the kernel sends at once.
+// maxSockets is the kernel's limit for file descriptors in one message.
 const maxSockets = 253
 
-// sendSockets sends a line, and sockets with its beginning.
+// sendSockets sends a line, with the sockets attached to its first bytes (SCM_RIGHTS).
 func sendSockets(to *net.UnixConn, line []byte, all []socket) error {
 	if len(all) > maxSockets {
 		return errors.New("too many ports")
@@ -43,7 +43,7 @@ func sendSockets(to *net.UnixConn, line []byte, all []socket) error {
 	return err
 }
 
-// receiveSockets is the other side of sendSockets.
+// receiveSockets receives what sendSockets sent.
 func receiveSockets(from *net.UnixConn) (line []byte, all []socket, err error) {
 	b, rights := make([]byte, 64<<10), make([]byte, unix.CmsgSpace(maxSockets*4))
 	for !bytes.HasSuffix(line, []byte("\n")) {
@@ -73,7 +73,7 @@ func receiveSockets(from *net.UnixConn) (line []byte, all []socket, err error) {
 	return line, all, nil
 }
 
-// openSocket takes the file over.
+// openSocket converts a file descriptor to a socket, and takes ownership of it.
 func openSocket(file int) (socket, error) {
 	unix.CloseOnExec(file)
 	f := os.NewFile(uintptr(file), "ingress")

@@ -16,7 +16,7 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// TestFailedHandoverKeepsOldProcess for the agent of the process that serves.
+// After a failed handover, the agent must still reach the old process.
 func TestFailedHandoverKeepsOldProcess(t *testing.T) {
 	w := newHarness(t)
 	w.apply()
@@ -29,7 +29,7 @@ func TestFailedHandoverKeepsOldProcess(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer next.shutdown()
-	next.oldProcess.conn.Close() // as where the old process has waited too long
+	next.oldProcess.conn.Close() // as if the old process had timed out
 	if control, err := next.openControlSocket(); err == nil {
 		control.Close()
 		t.Error("the new process does not notice")
@@ -40,8 +40,8 @@ func TestFailedHandoverKeepsOldProcess(t *testing.T) {
 	}
 }
 
-// TestHandoverUnderLoad does it three times. Meanwhile endpoints are replaced, too, and a download, a WebSocket and a connection of
-// TCP that have begun at the first process go on.
+// The test performs three handovers while it also replaces backends. A download, a WebSocket and a
+// TCP connection that started on the first process must continue.
 func TestHandoverUnderLoad(t *testing.T) {
 	w := newHarness(t)
 	a := w.enableHTTPS()
@@ -64,7 +64,7 @@ func TestHandoverUnderLoad(t *testing.T) {
 		addresses[e.Name] = e.Address
 	}
 
-	// What begins at the first process.
+	// Start the long-lived connections on the first process.
 	var begun sync.WaitGroup
 	begun.Go(func() { more <- "begin, " })
 	slow, err := w.client("http", "h1").Get("http://shop.example.org/slow")

@@ -17,13 +17,13 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// harness is an ingress with its clients and services, all on loopback.
+// harness is an ingress process with test clients and backends, all on loopback.
 type harness struct {
 	*testing.T
 	Client
 	config Feed
 	ca     *testCA // nil without HTTPS
-	stop   func()  // the process, and waits for it
+	stop   func()  // stops the process and waits for it
 }
 
 var loopback = []netip.Addr{netip.MustParseAddr("127.0.0.1")}
@@ -42,7 +42,7 @@ func newHarnessWithLimits(t *testing.T, b limits) *harness {
 	return w
 }
 
-// startProcess runs a process. It returns once that answers.
+// startProcess starts an ingress and returns once its control socket is open.
 func startProcess(t *testing.T, dir, version string, b limits) (end func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -59,13 +59,13 @@ func startProcess(t *testing.T, dir, version string, b limits) (end func()) {
 	return end
 }
 
-// addRoute adds a router for HTTP.
+// addRoute adds an HTTP router and its service.
 func (h *harness) addRoute(name, rule string, s route.Service, middlewares ...string) {
 	h.config.Table.Routers = append(h.config.Table.Routers, route.Router{Name: name, Protocol: route.HTTP, Rule: rule, Priority: len(rule), Service: name, Middlewares: middlewares})
 	h.config.Table.Services[name] = s
 }
 
-// apply has the process serve what the world has now.
+// apply sends the harness's configuration to the process.
 func (h *harness) apply() {
 	h.Helper()
 	if err := h.Feed(h.Context(), h.config); err != nil {
@@ -82,7 +82,7 @@ func (h *harness) state() State {
 	return s
 }
 
-// addr is the address of an entry.
+// addr returns the address of a listener.
 func (h *harness) addr(entry string) string {
 	h.Helper()
 	for _, e := range h.state().Entries {
@@ -97,7 +97,7 @@ func (h *harness) addr(entry string) string {
 	return ""
 }
 
-// startBackend is a service's endpoint.
+// startBackend starts an HTTP backend and returns its endpoint.
 func startBackend(t *testing.T, h http.HandlerFunc) route.Endpoint {
 	t.Helper()
 	s := httptest.NewServer(h)
@@ -115,7 +115,7 @@ func respondWith(text string) http.HandlerFunc {
 
 func serviceOf(e ...route.Endpoint) route.Service { return route.Service{Endpoints: e} }
 
-// get asks a host of the entry http, and returns status and body.
+// get sends a GET request through the ingress, and returns the response and its body.
 func (h *harness) get(url string, change ...func(*http.Request)) (*http.Response, string) {
 	h.Helper()
 	r, err := http.NewRequestWithContext(h.Context(), http.MethodGet, url, nil)

@@ -1,3 +1,5 @@
+// This file implements the headers middleware, including CORS.
+
 package ingress
 
 import (
@@ -46,7 +48,7 @@ func headersMiddleware(m route.Headers, next http.Handler) (http.Handler, error)
 	}), nil
 }
 
-// setHeaders writes headers; one without a value goes.
+// setHeaders sets the headers in all. An empty value deletes the header.
 func setHeaders(h http.Header, all map[string]string) {
 	for name, value := range all {
 		if value == "" {
@@ -57,13 +59,14 @@ func setHeaders(h http.Header, all map[string]string) {
 	}
 }
 
-// corsPolicy says which foreign pages may do what.
+// corsPolicy is a CORS configuration with compiled origin patterns.
 type corsPolicy struct {
 	route.CORS
 	originRegexps []*regexp.Regexp
 }
 
-// allowedOrigin is what a page of the origin is told of who may read; "" if it may not.
+// allowedOrigin returns the Access-Control-Allow-Origin value for the origin, or "" if the origin
+// is not allowed.
 func (c *corsPolicy) allowedOrigin(origin string) string {
 	switch {
 	case slices.Contains(c.Origins, "*"):
@@ -75,7 +78,7 @@ func (c *corsPolicy) allowedOrigin(origin string) string {
 	return ""
 }
 
-// setPreflightHeaders answers a browser that asks before it sends a page's request.
+// setPreflightHeaders sets the headers of a response to a CORS preflight request.
 func (c *corsPolicy) setPreflightHeaders(h http.Header, origin string) {
 	c.setResponseHeaders(h, origin)
 	h.Del("Access-Control-Expose-Headers")
@@ -89,7 +92,7 @@ func (c *corsPolicy) setPreflightHeaders(h http.Header, origin string) {
 	}
 }
 
-// setResponseHeaders adds to an answer who may read it.
+// setResponseHeaders adds the CORS headers to a response.
 func (c *corsPolicy) setResponseHeaders(h http.Header, origin string) {
 	if allowed := c.allowedOrigin(origin); origin != "" && allowed != "" {
 		h.Set("Access-Control-Allow-Origin", allowed)

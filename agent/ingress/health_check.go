@@ -1,3 +1,5 @@
+// This file implements the ingress's active health checks of backends.
+
 package ingress
 
 import (
@@ -15,12 +17,13 @@ import (
 )
 
 const (
-	healthCheckTick     = 100 * time.Millisecond // for questions that are due
-	maxConcurrentChecks = 64                     // questions at a time
-	maxCheckBody        = 64 << 10               // of an answer
+	healthCheckTick     = 100 * time.Millisecond // how often to look for checks that are due
+	maxConcurrentChecks = 64
+	maxCheckBody        = 64 << 10 // bytes of a response
 )
 
-// runHealthChecks asks instances whether they are well, where the tags of their service want that of the ingress, until ctx ends. One that is not gets nothing while others can.
+// runHealthChecks checks the backends of services whose tags configure an ingress health check,
+// until ctx is done. An unhealthy backend gets no requests while another one is available.
 func (p *process) runHealthChecks(ctx context.Context) {
 	var checks sync.WaitGroup
 	defer checks.Wait()
@@ -47,14 +50,14 @@ func (p *process) runHealthChecks(ctx context.Context) {
 					e.runHealthCheck(ctx, s)
 					<-slots
 				})
-			default: // in a moment
+			default: // no free slot; retry on the next tick
 			}
 		}
 		due = next
 	}
 }
 
-// checkedBackends are the endpoints that are to be asked, with their services.
+// checkedBackends returns the backends that have a health check, with their services.
 func (p *process) checkedBackends() map[*backend]route.Service {
 	p.configMu.Lock()
 	defer p.configMu.Unlock()
@@ -69,7 +72,7 @@ func (p *process) checkedBackends() map[*backend]route.Service {
 	return all
 }
 
-// runHealthCheck has the endpoint rest until the next answer, unless this one is good.
+// runHealthCheck checks the backend once. A failure ejects it until the next check has finished.
 func (b *backend) runHealthCheck(ctx context.Context, s route.Service) {
 	until := time.Now().Add(s.Health.Interval + 2*s.Health.Timeout)
 	ctx, cancel := context.WithTimeout(ctx, s.Health.Timeout)
@@ -111,7 +114,7 @@ func isHealthy(ctx context.Context, e *backend, s route.Service) bool {
 		return false
 	}
 	defer resp.Body.Close()
-	io.Copy(io.Discard, io.LimitReader(resp.Body, maxCheckBody)) // the connection is used again
+	io.Copy(io.Discard, io.LimitReader(resp.Body, maxCheckBody)) // drain, so that the connection is reused
 	if h.Status != 0 {
 		return resp.StatusCode == h.Status
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// TestUnhealthyBackendIsSkipped has two, of which one says that it is not well, and then that it is.
+// One of two backends fails its health check and later recovers.
 func TestUnhealthyBackendIsSkipped(t *testing.T) {
 	w := newHarness(t)
 	var unhealthy atomic.Bool

@@ -28,7 +28,7 @@ func TestHostRuleRoutesToService(t *testing.T) {
 	}
 }
 
-// BenchmarkApplyConfig has an endpoint change in a table of many routers.
+// BenchmarkApplyConfig changes one backend in a table with many routers.
 func BenchmarkApplyConfig(b *testing.B) {
 	for _, count := range []int{100, 10_000} {
 		b.Run(fmt.Sprint(count), func(b *testing.B) {

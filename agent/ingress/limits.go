@@ -1,3 +1,5 @@
+// This file implements connection limits and the timeouts for slow clients.
+
 package ingress
 
 import (
@@ -11,15 +13,16 @@ import (
 	"time"
 )
 
-// limits are what one client, and all of them, may take.
+// limits are the timeouts and connection limits that apply to clients.
 type limits struct {
-	headerTimeout time.Duration // for the head of a request
-	idleTimeout   time.Duration // between two requests of a connection
-	// slowTimeout is how long a client may be waited for in the middle of a body. Each rate bytes that arrive give it a second back.
+	headerTimeout time.Duration // for reading the request headers
+	idleTimeout   time.Duration // between two requests on a connection
+	// slowTimeout is the time budget for waiting on a client in the middle of a body. Every minRate
+	// bytes received add one second back to the budget.
 	slowTimeout time.Duration
 	minRate     int
 
-	maxConns, maxConnsPerClient int // connections, of all clients and of one; trusted proxies are not bound
+	maxConns, maxConnsPerClient int // in total and per client; trusted proxies have no per-client limit
 }
 
 const maxHeaderBytes = 64 << 10
@@ -30,18 +33,20 @@ func defaultLimits() limits {
 	return b
 }
 
-// minRateBody is a client's body that has to arrive at some speed. The time that the service takes to read it does not count.
+// minRateBody is a request body that must arrive at a minimum rate. Time spent waiting for the
+// backend does not count.
 type minRateBody struct {
 	io.ReadCloser
 	controller *http.ResponseController
-	limits     *limits // nil: it may rest for long
+	limits     *limits // nil disables the minimum rate
 	state      *requestState
 	remaining  time.Duration
-	eof        atomic.Bool // all of it was read
+	eof        atomic.Bool // the whole body was read
 	timedOut   atomic.Bool
 }
 
-// enforceMinRate bounds how slowly a request's body may come. The request is a copy of the server's, which has to know its own body.
+// enforceMinRate wraps the request body in a minRateBody. r must be a copy of the server's request,
+// because the server needs its original body.
 func (l *limits) enforceMinRate(w http.ResponseWriter, r *http.Request, v *requestState) {
 	if r.ContentLength == 0 {
 		return
@@ -54,21 +59,21 @@ func (l *limits) enforceMinRate(w http.ResponseWriter, r *http.Request, v *reque
 	if r.ProtoMajor > 1 {
 		return
 	}
-	v.body.controller.EnableFullDuplex() // else what the service has not yet read when it begins to answer would be lost
+	v.body.controller.EnableFullDuplex() // otherwise the unread body is discarded when the response starts
 	v.onResponseHeader(func(h http.Header) {
-		if !v.body.eof.Load() { // who knows where the next request begins
+		if !v.body.eof.Load() { // the start of the next request is unknown
 			h.Set("Connection", "close")
 		}
 	})
 }
 
-// Read waits for the client's next part.
+// Read reads from the client within the remaining time budget.
 func (m *minRateBody) Read(b []byte) (int, error) {
 	if m.limits == nil {
 		return m.ReadCloser.Read(b)
 	}
 	start := time.Now()
-	if m.state.http2 { // a deadline of HTTP/2 breaks the body also while nobody reads
+	if m.state.http2 { // an HTTP/2 deadline also fires between reads, so use a timer
 		defer m.state.afterFunc(m.remaining, func() { m.controller.SetReadDeadline(time.Now()) })()
 	} else {
 		m.controller.SetReadDeadline(start.Add(m.remaining))
@@ -79,7 +84,7 @@ func (m *minRateBody) Read(b []byte) (int, error) {
 	case err == io.EOF:
 		m.eof.Store(true)
 		if !m.state.http2 {
-			m.controller.SetReadDeadline(time.Time{}) // what comes next on the connection has its own time
+			m.controller.SetReadDeadline(time.Time{}) // the next request has its own timeout
 		}
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		m.timedOut.Store(true)
@@ -87,10 +92,10 @@ func (m *minRateBody) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Write gives a client that does not read so much time, and no more.
+// Write writes to the client, and times out if the client stops reading.
 func (c *clientConn) Write(p []byte) (int, error) {
 	slow := c.listener.process.limits.slowTimeout
-	if now := time.Now(); c.writeDeadline.Load() < now.Add(slow).UnixNano() { // set anew only now and then
+	if now := time.Now(); c.writeDeadline.Load() < now.Add(slow).UnixNano() { // avoid resetting the deadline on every write
 		until := now.Add(2 * slow)
 		c.TCPConn.SetWriteDeadline(until)
 		c.writeDeadline.Store(until.UnixNano())
@@ -98,30 +103,31 @@ func (c *clientConn) Write(p []byte) (int, error) {
 	return c.TCPConn.Write(p)
 }
 
-// ReadFrom writes all that there is to read, each part with a time of its own.
+// ReadFrom copies r to the client through Write, so that each chunk has its own timeout.
 func (c *clientConn) ReadFrom(r io.Reader) (int64, error) {
 	return io.Copy(struct{ io.Writer }{c}, r)
 }
 
-// SetWriteDeadline is for others than Write, which sets one anew after it.
+// SetWriteDeadline sets the deadline on behalf of other code. The next Write replaces it.
 func (c *clientConn) SetWriteDeadline(t time.Time) error {
 	c.writeDeadline.Store(0)
 	return c.TCPConn.SetWriteDeadline(t)
 }
 
-// disableWriteTimeout lets the client take as long as he likes for what is written to him, until the next deadline.
+// disableWriteTimeout lets the client read arbitrarily slowly, until a deadline is set again.
 func (c *clientConn) disableWriteTimeout() {
 	c.TCPConn.SetWriteDeadline(time.Time{})
 	c.writeDeadline.Store(math.MaxInt64)
 }
 
-// SetDeadline is the same for both directions.
+// SetDeadline is like SetWriteDeadline, but for both directions.
 func (c *clientConn) SetDeadline(t time.Time) error {
 	c.writeDeadline.Store(0)
 	return c.TCPConn.SetDeadline(t)
 }
 
-// startWriteTimer ends an HTTP/2 stream whose client takes nothing for so long: its connection may go on.
+// startWriteTimer resets an HTTP/2 stream if the client stops reading it. The connection stays
+// open.
 func (r *responseRecorder) startWriteTimer() (stop func()) {
 	if !r.state.http2 {
 		return func() {}
@@ -129,8 +135,9 @@ func (r *responseRecorder) startWriteTimer() (stop func()) {
 	return r.state.afterFunc(2*r.state.conn.listener.process.limits.slowTimeout, func() { http.NewResponseController(r.ResponseWriter).SetWriteDeadline(time.Now()) })
 }
 
-// afterFunc has do called after some time, unless stop is called or the visit is over before. It is not under way then either: do may use what the server has
-// for the request, which is gone when that is answered.
+// afterFunc calls do after wait, unless stop or finish is called first. Once either has returned,
+// do is not running. This matters because do may use the server's per-request state, which is
+// invalid after the handler returns.
 func (s *requestState) afterFunc(wait time.Duration, do func()) (stop func()) {
 	stopped := false
 	timer := time.AfterFunc(wait, func() {
@@ -150,7 +157,7 @@ func (s *requestState) afterFunc(wait time.Duration, do func()) (stop func()) {
 	}
 }
 
-// finish is for when the request is answered. The body may still be read.
+// finish marks the request as answered and disables its timers. The body may still be read.
 func (s *requestState) finish() {
 	s.timerMu.Lock()
 	defer s.timerMu.Unlock()

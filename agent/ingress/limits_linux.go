@@ -2,7 +2,8 @@ package ingress
 
 import "golang.org/x/sys/unix"
 
-// hostConnLimit is how many clients' connections fit into the machine: each takes two files and some memory.
+// hostConnLimit returns the number of client connections that the host can support. Each takes two
+// file descriptors and some memory.
 func hostConnLimit() int {
 	const bytesPerConn = 64 << 10
 	limit := 100_000
@@ -13,7 +14,7 @@ func hostConnLimit() int {
 	return max(min(limit, int(memoryLimit()/bytesPerConn)), 100)
 }
 
-// memoryLimit is what the process tries to stay below: a quarter of the machine's.
+// memoryLimit returns the soft memory limit of the process: a quarter of the host's memory.
 func memoryLimit() int64 {
 	var memory unix.Sysinfo_t
 	if unix.Sysinfo(&memory) != nil {

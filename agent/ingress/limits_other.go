@@ -2,8 +2,8 @@
 
 package ingress
 
-// hostConnLimit is how many clients' connections fit into the machine.
+// hostConnLimit returns the number of client connections that the host can support.
 func hostConnLimit() int { return 1000 }
 
-// memoryLimit is what the process tries to stay below.
+// memoryLimit returns the soft memory limit of the process.
 func memoryLimit() int64 { return 1 << 30 }

@@ -28,7 +28,7 @@ import (
 // write of the proxy, so it must be longer than any pause that a busy host causes.
 const shortTimeout = 2 * time.Second
 
-// dialRaw connects to an entry.
+// dialRaw opens a TCP connection to a listener.
 func (h *harness) dialRaw(entry string) net.Conn {
 	h.Helper()
 	c, err := net.Dial("tcp", h.addr(entry))
@@ -80,7 +80,7 @@ func TestMalformedOrOversizedHeadersAreRejected(t *testing.T) {
 	}
 }
 
-// TestAmbiguousFramingClosesConnection: what a proxy in front took for a part of its body is no request.
+// Data that a proxy in front took for part of the body must not be served as another request.
 func TestAmbiguousFramingClosesConnection(t *testing.T) {
 	w := newHarness(t)
 	w.addRoute("shop", "Host(`shop.example.org`)", serviceOf(startBackend(t, func(w http.ResponseWriter, r *http.Request) {
@@ -110,7 +110,7 @@ func TestAmbiguousFramingClosesConnection(t *testing.T) {
 	}
 }
 
-// TestSlowClientsAreDisconnected has them stop in the middle of a head, of a body, and of an answer.
+// Clients stall in the request headers, in the request body, and while reading the response.
 func TestSlowClientsAreDisconnected(t *testing.T) {
 	t.Parallel()
 	b := defaultLimits()
@@ -136,7 +136,7 @@ func TestSlowClientsAreDisconnected(t *testing.T) {
 	if _, err := io.ReadAll(c); err != nil && !errors.Is(err, syscall.ECONNRESET) {
 		t.Errorf("a client that says half a head: %v", err)
 	}
-	for _, length := range []int{100, 100_000} { // the service is not asked before a short one is there
+	for _, length := range []int{100, 100_000} { // a short body is buffered before the backend is contacted
 		c = w.dialRaw("http")
 		fmt.Fprintf(c, "POST / HTTP/1.1\r\nHost: shop.example.org\r\nContent-Length: %d\r\n\r\nbegin", length)
 		if text, _ := io.ReadAll(c); !strings.HasPrefix(string(text), "HTTP/1.1 408 ") {
@@ -153,10 +153,10 @@ func TestSlowClientsAreDisconnected(t *testing.T) {
 	}
 }
 
-// recycledWriter is a writer that the server takes back when the request is answered, as that of HTTP/2.
+// recycledWriter is a response writer that becomes invalid when the handler returns, as in HTTP/2.
 type recycledWriter struct {
 	http.ResponseWriter
-	done bool // without a lock: whoever uses the writer later races
+	done bool // deliberately unguarded, so that a late use is a data race
 }
 
 func (w *recycledWriter) SetReadDeadline(time.Time) error {
@@ -166,16 +166,16 @@ func (w *recycledWriter) SetReadDeadline(time.Time) error {
 	return nil
 }
 
-// blockingBody is a body of which nothing comes before more is closed.
+// blockingBody is a body whose Read blocks until more is closed.
 type blockingBody struct{ more chan struct{} }
 
 func (e blockingBody) Read([]byte) (int, error) { <-e.more; return 0, io.EOF }
 func (blockingBody) Close() error               { return nil }
 
-// TestTimersDoNotOutliveRequest, as it would end the process.
+// A timer that fires after its request would crash the process.
 func TestTimersDoNotOutliveRequest(t *testing.T) {
 	b := defaultLimits()
-	synctest.Test(t, func(t *testing.T) { // the service has answered while the body is still read
+	synctest.Test(t, func(t *testing.T) { // the backend responds while the body is still being read
 		w, body := &recycledWriter{}, blockingBody{make(chan struct{})}
 		v := &requestState{http2: true}
 		r := &http.Request{ContentLength: -1, Body: body, ProtoMajor: 2}
@@ -189,7 +189,7 @@ func TestTimersDoNotOutliveRequest(t *testing.T) {
 		close(body.more)
 		all.Wait()
 	})
-	for range 1000 { // the timer has gone off, but done nothing yet, when the body comes
+	for range 1000 { // the body arrives after the timer has fired but before it acts
 		w, v := &recycledWriter{}, &requestState{http2: true}
 		v.timerMu.Lock()
 		stop := v.afterFunc(0, func() { w.SetReadDeadline(time.Time{}) })
@@ -238,7 +238,8 @@ func TestConnectionLimits(t *testing.T) {
 	}
 }
 
-// BenchmarkIdleConnections says how much memory a client takes that waits for its next request. Half a kilobyte is the client's own.
+// BenchmarkIdleConnections measures the memory per idle keep-alive connection. Half a kilobyte of
+// it belongs to the test client.
 //
 // The memory is two 4 kB buffers, a goroutine stack and the TLS state.
 func BenchmarkIdleConnections(b *testing.B) {
@@ -292,7 +293,7 @@ func memoryInUse() uint64 {
 	return m.HeapInuse + m.StackInuse
 }
 
-// TestRequestsCannotBypassRouting: a connection that the service speaks HTTP/2 on, or that leads elsewhere, would pass by all middlewares.
+// An h2c upgrade or a CONNECT tunnel would bypass all middlewares.
 func TestRequestsCannotBypassRouting(t *testing.T) {
 	w := newHarness(t)
 	w.addRoute("shop", "Host(`shop.example.org`)", serviceOf(startBackend(t, func(w http.ResponseWriter, r *http.Request) {
@@ -317,7 +318,7 @@ func TestRequestsCannotBypassRouting(t *testing.T) {
 	}
 }
 
-// TestWhitespaceInMethodOrURIIsRejected: a service may take what follows a blank for the path, and rules have judged another one.
+// A backend could take the text after a space for the path, which the rules did not see.
 func TestWhitespaceInMethodOrURIIsRejected(t *testing.T) {
 	w := newHarness(t)
 	w.addRoute("shop", "Host(`shop.example.org`)", serviceOf(startBackend(t, respondWith("here"))))
@@ -337,7 +338,8 @@ func TestWhitespaceInMethodOrURIIsRejected(t *testing.T) {
 	}
 }
 
-// rawHTTP2Status is the status of the answer to a request that no client of Go's sends, by HTTP/2.
+// rawHTTP2Status sends an HTTP/2 request that Go's client would refuse to send, and returns the
+// response status.
 func rawHTTP2Status(t *testing.T, at, method, host, path string) string {
 	t.Helper()
 	conn, err := net.Dial("tcp", at)
@@ -368,7 +370,7 @@ func rawHTTP2Status(t *testing.T, at, method, host, path string) string {
 	}
 }
 
-// TestBackendMayPauseDuringRequestBody for longer than a client may.
+// The backend pauses for longer than the slow-client timeout.
 func TestBackendMayPauseDuringRequestBody(t *testing.T) {
 	t.Parallel()
 	b := defaultLimits()
@@ -383,7 +385,7 @@ func TestBackendMayPauseDuringRequestBody(t *testing.T) {
 		fmt.Fprint(w, n, err)
 	})))
 	w.apply()
-	const size = 16 << 20 // more than fits into the buffers between
+	const size = 16 << 20 // more than the socket buffers hold
 	var all sync.WaitGroup
 	defer all.Wait()
 	for _, control := range clientProtocols {
@@ -428,7 +430,7 @@ func TestUnreadBodyClosesConnection(t *testing.T) {
 	}
 }
 
-// TestConnectionHeaderCannotRemoveForwardedHeaders has a client name the headers of the ingress as his connection's.
+// The client lists the forwarding headers in its Connection header.
 func TestConnectionHeaderCannotRemoveForwardedHeaders(t *testing.T) {
 	w := newHarness(t)
 	w.addRoute("shop", "Host(`shop.example.org`)", serviceOf(startBackend(t, func(w http.ResponseWriter, r *http.Request) {
@@ -448,7 +450,7 @@ func TestConnectionHeaderCannotRemoveForwardedHeaders(t *testing.T) {
 	}
 }
 
-// TestAbortedRequestIsNotRetriedOnEveryIdleConn has a service break off at each request, with many connections that rest.
+// The backend aborts a request while many idle connections are pooled.
 func TestAbortedRequestIsNotRetriedOnEveryIdleConn(t *testing.T) {
 	w := newHarness(t)
 	var asked atomic.Int32
@@ -458,7 +460,7 @@ func TestAbortedRequestIsNotRetriedOnEveryIdleConn(t *testing.T) {
 			asked.Add(1)
 			panic(http.ErrAbortHandler)
 		}
-		both <- struct{}{} // so that all are under way at a time
+		both <- struct{}{} // keep all requests in flight at once
 	})))
 	w.apply()
 	var all sync.WaitGroup
@@ -483,7 +485,7 @@ func TestAbortedRequestIsNotRetriedOnEveryIdleConn(t *testing.T) {
 	}
 }
 
-// TestUpgradedConnectionsMayIdle has a service say something long after its first word, to clients that changed the protocol.
+// After a protocol upgrade, the backend stays silent for much longer than the slow-client timeout.
 func TestUpgradedConnectionsMayIdle(t *testing.T) {
 	t.Parallel()
 	b := defaultLimits()

@@ -1,3 +1,5 @@
+// This file opens the listening ports (entry points) and accepts connections.
+
 package ingress
 
 import (
@@ -17,26 +19,28 @@ import (
 )
 
 const (
-	headerTimeout = 10 * time.Second // for the head of a request
-	// shutdownTimeout is for what is under way when the process ends and nobody takes its place.
+	headerTimeout = 10 * time.Second // for reading request headers and for handshakes
+	// shutdownTimeout is how long in-flight requests may take when the process exits without a
+	// handover.
 	shutdownTimeout = 10 * time.Second
 )
 
-// portListener is a port that is served.
+// portListener listens on one address and port of an [Entry].
 type portListener struct {
 	Entry
 	process *process
 	address netip.AddrPort
 
 	mu     sync.Mutex
-	socket socket // nil: it could not be opened
+	socket socket // nil if the port is not open
 	err    error
 
-	open    atomic.Int64  // connections
-	refused atomic.Uint64 // those beyond the bound
+	open    atomic.Int64  // open connections
+	refused atomic.Uint64 // connections rejected because of a limit
 }
 
-// setListeners opens what is new and closes what is no longer wanted. What is open at a closed port goes on.
+// setListeners opens new ports and closes removed ones. Established connections on a closed port
+// continue.
 func (p *process) setListeners(all []Entry) {
 	var next []*portListener
 	for _, e := range all {
@@ -74,7 +78,8 @@ func (p *process) setListeners(all []Entry) {
 // socket is a *net.TCPListener or a *net.UDPConn.
 type socket interface{ io.Closer }
 
-// listen takes the port, unless it is taken.
+// listen opens the port, unless it is already open. It prefers a socket inherited from the old
+// process.
 func (l *portListener) listen() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -102,7 +107,7 @@ func (l *portListener) listen() {
 	}
 }
 
-// addListenHint says what to do about a port that cannot be taken.
+// addListenHint adds a remedy to an error from opening a port.
 func addListenHint(err error) error {
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
@@ -115,7 +120,7 @@ func addListenHint(err error) error {
 	return err
 }
 
-// serveLocked has clients served that come to the socket.
+// serveLocked starts serving clients on the socket.
 func (l *portListener) serveLocked(s socket) {
 	p := l.process
 	l.socket = s
@@ -128,7 +133,7 @@ func (l *portListener) serveLocked(s socket) {
 	}
 }
 
-// addrLocked is where it listens; the caller has the lock.
+// addrLocked returns the listen address. The caller must hold mu.
 func (l *portListener) addrLocked() netip.AddrPort {
 	switch s := l.socket.(type) {
 	case *net.TCPListener:
@@ -142,7 +147,7 @@ func (l *portListener) addrLocked() netip.AddrPort {
 	return l.address
 }
 
-// port is the one that was taken, or is to be.
+// port returns the bound port, or the configured one if the port is not open.
 func (l *portListener) port() uint16 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -164,7 +169,7 @@ func (l *portListener) accept(listener *net.TCPListener) {
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
-		if err != nil { // too many files are open, for one
+		if err != nil { // for example, out of file descriptors
 			time.Sleep(50 * time.Millisecond)
 			continue
 		}
@@ -178,7 +183,7 @@ func (l *portListener) accept(listener *net.TCPListener) {
 	}
 }
 
-// admit counts a connection, unless there are too many: of all clients, or of this one.
+// admit counts a new connection. It reports false if the total or per-client limit is reached.
 func (l *portListener) admit(c *clientConn) bool {
 	p := l.process
 	if p.open.Add(1) > int64(p.limits.maxConns) {
@@ -198,7 +203,7 @@ func (l *portListener) admit(c *clientConn) bool {
 	return true
 }
 
-// release is called once when a connection that was admitted has ended.
+// release must be called exactly once when an admitted connection closes.
 func (l *portListener) release(c *clientConn) {
 	l.open.Add(-1)
 	l.process.open.Add(-1)
@@ -209,7 +214,7 @@ func (l *portListener) release(c *clientConn) {
 
 func (l *portListener) scheme() string { return schemes[l.TLS][0] }
 
-// connQueue hands open to the HTTP server.
+// connQueue is a net.Listener that passes accepted connections to the HTTP server.
 type connQueue struct {
 	conns  chan net.Conn
 	closed chan struct{}
@@ -228,7 +233,7 @@ func (q *connQueue) add(c net.Conn) {
 	}
 }
 
-// Accept is the next connection.
+// Accept returns the next connection.
 func (q *connQueue) Accept() (net.Conn, error) {
 	select {
 	case c := <-q.conns:
@@ -238,10 +243,10 @@ func (q *connQueue) Accept() (net.Conn, error) {
 	}
 }
 
-// Close ends Accept.
+// Close unblocks Accept.
 func (q *connQueue) Close() error { q.once.Do(func() { close(q.closed) }); return nil }
 
-// Addr is none of a network's: open come from several ports.
+// Addr returns a placeholder, because the connections come from several ports.
 func (q *connQueue) Addr() net.Addr { return &net.UnixAddr{Name: "ingress"} }
 
 func (l *portListener) state() EntryState {

@@ -1,3 +1,6 @@
+// This file implements load balancing: weighted power of two choices, with temporary ejection of
+// failing backends.
+
 package ingress
 
 import (
@@ -11,40 +14,43 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// backendPool is a service as requests see it. It outlives feeds, so that whoever has begun with one goes on with the endpoints of the next.
+// backendPool is the load balancer of one service. It survives configuration updates, so that a
+// request in progress sees the new backends.
 type backendPool struct {
 	name    string
 	current atomic.Pointer[backendSet]
-	total   atomic.Uint64 // requests that have come for it, and those of them
-	open    atomic.Int64  // that are under way or wait for an instance
+	total   atomic.Uint64 // all requests for the service
+	open    atomic.Int64  // requests in flight or waiting for a backend
 }
 
-// backendSet is what a service has at one moment. It never changes.
+// backendSet is an immutable snapshot of a service's backends.
 type backendSet struct {
 	route.Service
 	backends   []*backend
-	emptySince time.Time     // when the last of them went; zero: there was none
-	changed    chan struct{} // closed when there is another
+	emptySince time.Time     // when the last backend was removed; zero if that never happened
+	changed    chan struct{} // closed when a new set replaces this one
 }
 
-// backend is an instance of a service. It is the same in all feeds that have it.
+// backend is a service instance. The same value is reused by every configuration that contains it.
 type backend struct {
 	route.Endpoint
 	address     string
-	cookieValue string // in cookies
+	cookieValue string // identifies the backend in sticky session cookies
 	requestStats
 	idleConns    connPool
-	lastError    atomic.Pointer[backendError] // the last one; nil: it had none
-	lastSuccess  atomic.Int64                 // when it has answered last: Unix nanoseconds
-	ejectedUntil atomic.Int64                 // until when it gets nothing if others can: Unix nanoseconds
-	unhealthy    atomic.Bool                  // by its last answer to the question of the service's tags
+	lastError    atomic.Pointer[backendError] // nil if there has been no error
+	lastSuccess  atomic.Int64                 // in Unix nanoseconds
+	ejectedUntil atomic.Int64                 // in Unix nanoseconds; until then other backends are preferred
+	unhealthy    atomic.Bool                  // the last health check failed
 }
 
 const (
-	ejectDuration = 2 * time.Second // of an endpoint that refused a connection
-	// wakeTimeout is how long a request waits for the first instance of a group.
+	ejectDuration = 2 * time.Second // after a backend refused a connection
+	// wakeTimeout is how long a request waits for the first backend of a group that is scaled to
+	// zero.
 	wakeTimeout = 30 * time.Second
-	// replacementTimeout is how long after the loss of the last instance requests wait for one in its place. Later they are refused at once.
+	// replacementTimeout is how long after the removal of the last backend requests wait for a
+	// replacement. Later requests are rejected immediately.
 	replacementTimeout = 5 * time.Second
 )
 
@@ -54,7 +60,7 @@ func newBackendPool(name string) *backendPool {
 	return p
 }
 
-// update replaces what the service has.
+// update replaces the service's configuration and backends.
 func (p *backendPool) update(s route.Service) {
 	before := p.current.Load()
 	if reflect.DeepEqual(before.Service, s) {
@@ -68,7 +74,7 @@ func (p *backendPool) update(s route.Service) {
 	for i, e := range s.Endpoints {
 		if next.backends[i] = known[e]; next.backends[i] == nil {
 			next.backends[i] = &backend{Endpoint: e, address: e.Address.String(), cookieValue: stickyCookieValue(e)}
-			if s.Wakes != nil && len(before.backends) == 0 { // without a check nobody knows whether it listens already
+			if s.Wakes != nil && len(before.backends) == 0 { // without a health check it may not be listening yet, so allow retries
 				next.backends[i].lastSuccess.Store(time.Now().UnixNano())
 			}
 		}
@@ -85,7 +91,8 @@ func (p *backendPool) update(s route.Service) {
 	}
 }
 
-// pickBackend is the endpoint for a request that was not yet sent to those tried; nil if there is none.
+// pickBackend selects a backend that is not in tried, or returns nil if there is none. It draws two
+// by weight and takes the less loaded one.
 func (s *backendSet) pickBackend(tried []*backend) *backend {
 	now := time.Now().UnixNano()
 	var all [8]*backend
@@ -107,7 +114,7 @@ next:
 	}
 	switch len(ready) {
 	case 0:
-		return resting // better than nothing: it may be back
+		return resting // last resort: it may have recovered
 	case 1:
 		return ready[0]
 	}
@@ -118,7 +125,8 @@ next:
 	return a
 }
 
-// pickWeighted takes one by chance, but not this: as often as its weight says.
+// pickWeighted returns a random backend other than except, with a probability proportional to its
+// weight.
 func pickWeighted(all []*backend, except *backend) *backend {
 	sum := 0
 	for _, e := range all {
@@ -135,19 +143,20 @@ func pickWeighted(all []*backend, except *backend) *backend {
 			return e
 		}
 	}
-	return nil // the sum is theirs
+	return nil // unreachable
 }
 
 func (b *backend) weight() int { return max(b.Weight, 1) }
 
-// load is how busy an endpoint is for its weight.
+// load returns the backend's open requests relative to its weight.
 func (b *backend) load() float64 { return float64(b.open.Load()) / float64(b.weight()) }
 
-// eject has others get requests for a moment.
+// eject sends requests to other backends for ejectDuration.
 func (b *backend) eject() { b.ejectedUntil.Store(time.Now().Add(ejectDuration).UnixNano()) }
 
-// waitForBackends returns a lineup that has endpoints, if there is one soon: of a group that can be woken, where wake says that it is asked for, and of one that has
-// just lost its last instance.
+// waitForBackends returns the current backend set. If the set is empty, it waits for a backend in
+// two cases: the group is scaled to zero, in which case it calls wake, or the service has just lost
+// its last backend. The result can still be empty.
 func (p *backendPool) waitForBackends(ctx context.Context, wake func(route.Group)) *backendSet {
 	l := p.current.Load()
 	timeout := replacementTimeout - time.Since(l.emptySince)
@@ -175,13 +184,13 @@ func (p *backendPool) waitForBackends(ctx context.Context, wake func(route.Group
 
 func (b *backend) isEjected() bool { return b.ejectedUntil.Load() > time.Now().UnixNano() }
 
-// backendError is why an endpoint did not answer.
+// backendError records why and when a backend failed to respond.
 type backendError struct {
 	at  time.Time
 	err error
 }
 
-// state is what the endpoint has done.
+// state returns the backend's status and statistics.
 func (b *backend) state() EndpointState {
 	s := EndpointState{Address: b.address, ID: b.ID, Requests: b.snapshot(), Resting: b.isEjected()}
 	if t := b.lastError.Load(); t != nil {

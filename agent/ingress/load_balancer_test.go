@@ -18,7 +18,7 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// refusingEndpoint is an address that refuses connections.
+// refusingEndpoint returns an endpoint that refuses connections.
 func refusingEndpoint(t *testing.T) route.Endpoint {
 	t.Helper()
 	return endpointOf(refusingAddress(t))
@@ -65,7 +65,7 @@ func TestRefusingBackendIsEjectedWithoutClientErrors(t *testing.T) {
 	}
 }
 
-// TestOnlyIdempotentRequestsAreRetriedAfterSend has services that take requests and break off.
+// The backends accept each request and then close the connection.
 func TestOnlyIdempotentRequestsAreRetriedAfterSend(t *testing.T) {
 	w := newHarness(t)
 	var heard atomic.Int32
@@ -104,7 +104,7 @@ func TestRetryMiddlewareRepeatsAttempts(t *testing.T) {
 	}
 }
 
-// TestRequestWaitsForRestartingBackend has its only instance end, and come back at the same address.
+// The only backend stops, and restarts at the same address.
 func TestRequestWaitsForRestartingBackend(t *testing.T) {
 	w := newHarness(t)
 	s := httptest.NewServer(respondWith("first"))
@@ -126,7 +126,7 @@ func TestRequestWaitsForRestartingBackend(t *testing.T) {
 		text, _ := io.ReadAll(resp.Body)
 		said <- string(text)
 	}()
-	for w.state().Routes[0].Endpoints[0].Errors == 0 { // it was refused
+	for w.state().Routes[0].Endpoints[0].Errors == 0 { // until the request has been refused
 	}
 	l, err := net.Listen("tcp", at.String())
 	if err != nil {
@@ -202,7 +202,7 @@ func TestStickySessionKeepsBackend(t *testing.T) {
 			t.Fatalf("%s after %s", got, first)
 		}
 	}
-	s := w.config.Table.Services["shop"] // its endpoint goes
+	s := w.config.Table.Services["shop"] // remove the client's backend
 	s.Endpoints = nil
 	for i, e := range all {
 		if fmt.Sprint(i) != first {
@@ -269,7 +269,7 @@ func TestWaitForBackendsTimesOut(t *testing.T) {
 	})
 }
 
-// TestBackendsAreReplacedUnderLoad takes each out a moment before it ends, as agents do.
+// Each backend is removed from the configuration shortly before it stops, as the agent does.
 func TestBackendsAreReplacedUnderLoad(t *testing.T) {
 	w := newHarness(t)
 	service := func() *httptest.Server { return httptest.NewServer(respondWith("here")) }
@@ -315,12 +315,12 @@ func TestBackendsAreReplacedUnderLoad(t *testing.T) {
 		old := now[0]
 		now = []*httptest.Server{now[1], service()}
 		set()
-		for i := range good { // what had begun before is over then
+		for i := range good { // wait until earlier requests have finished
 			for enough := good[i].Load() + 2; good[i].Load() < enough && bad.Load() == 0; {
 				w.state()
 			}
 		}
-		old.Close() // which waits for its requests
+		old.Close() // waits for in-flight requests
 	}
 	end()
 	clients.Wait()

@@ -1,3 +1,5 @@
+// This file converts the ingress status to Prometheus metrics.
+
 package ingress
 
 import (
@@ -7,7 +9,7 @@ import (
 	"github.com/cluster/cluster/cluster/figure"
 )
 
-// Figures are the state's.
+// Figures returns the statistics in s as metrics.
 func (s State) Figures() (all []figure.Figure) {
 	add := func(f figure.Figure, pairs ...string) {
 		f.Labels = map[string]string{}

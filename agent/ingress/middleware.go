@@ -1,3 +1,6 @@
+// This file builds the middleware chain of a route, and implements the redirect, path rewriting and
+// retry middlewares.
+
 package ingress
 
 import (
@@ -10,10 +13,11 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// maxChainDepth is how deep chains may be within each other: one may name itself.
+// maxChainDepth limits the nesting of chains, because a chain can refer to itself.
 const maxChainDepth = 8
 
-// wrapMiddlewares puts the middlewares around a handler. One that is not there, or that cannot be made, lets nobody in: it may be what guards the service.
+// wrapMiddlewares wraps next in the named middlewares. A missing or invalid middleware rejects all
+// requests (fails closed), because it may be what protects the service.
 func (p *process) wrapMiddlewares(t route.Table, router string, names []string, next http.Handler, depth int) (http.Handler, error) {
 	var first error
 	for i := len(names) - 1; i >= 0; i-- {
@@ -72,7 +76,7 @@ func (p *process) newMiddleware(t route.Table, router, name string, next http.Ha
 		h = buffering(*m.Buffering, next)
 	case m.Retry != nil:
 		h = retry(*m.Retry, next)
-	default: // it has no effect
+	default: // the middleware has no effect
 		return next, nil
 	}
 	if err != nil {
@@ -81,7 +85,7 @@ func (p *process) newMiddleware(t route.Table, router, name string, next http.Ha
 	return h, nil
 }
 
-// stateOf is what is known of a request.
+// stateOf returns the proxy's state for the request.
 func stateOf(r *http.Request) *requestState {
 	return r.Context().Value(requestStateKey{}).(*requestState)
 }
@@ -119,7 +123,8 @@ func redirectRegex(m route.Replacement, next http.Handler) (http.Handler, error)
 	}), nil
 }
 
-// trimPathPrefix takes n bytes of the path away from its beginning, and keeps how the rest was written.
+// trimPathPrefix removes the first n bytes of the decoded path, and preserves the encoding of the
+// rest.
 func trimPathPrefix(u *url.URL, n int) {
 	raw := u.EscapedPath()
 	for range n {
@@ -134,7 +139,7 @@ func trimPathPrefix(u *url.URL, n int) {
 	setPath(u, "/"+strings.TrimPrefix(raw, "/"))
 }
 
-// setPath sets the path from how it is written; what is no path at all is taken as it is.
+// setPath sets the path from its encoded form. An invalid encoding is taken literally.
 func setPath(u *url.URL, raw string) {
 	if path, err := url.PathUnescape(raw); err == nil {
 		u.Path, u.RawPath = path, raw

@@ -18,7 +18,7 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// echoRequest answers what it was asked, and the headers that the query names.
+// echoRequest responds with the request line, the headers listed in the Show header, and the body.
 func echoRequest(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintf(w, "%s %s", r.Method, r.RequestURI)
 	for _, name := range r.Header["Show"] {
@@ -30,7 +30,8 @@ func echoRequest(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// TestMiddlewares has a request for each, and what the client or the service gets.
+// TestMiddlewares sends requests through each middleware, and checks what the client or backend
+// receives.
 func TestMiddlewares(t *testing.T) {
 	authServer := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("X-Forwarded-Uri") == "/in?a=b" && r.Header.Get("X-Forwarded-Method") == "POST" && r.Header.Get("Cookie") == "good" && r.ContentLength == 0 {
@@ -46,8 +47,8 @@ func TestMiddlewares(t *testing.T) {
 	type asked struct {
 		method, path, headers, body string
 		status                      int
-		says                        string   // "" is not looked at
-		has                         []string // headers of the answer; "!Name" is not there
+		says                        string   // "" is not checked
+		has                         []string // response headers; "!Name" must be absent
 	}
 	for _, c := range []struct {
 		name string
@@ -164,7 +165,7 @@ func TestMiddlewares(t *testing.T) {
 	}
 }
 
-// TestForwardAuthResolvesClusterDNSNames has the judge at a name that one name server alone has.
+// Only the test's DNS server knows the name of the authentication service.
 func TestForwardAuthResolvesClusterDNSNames(t *testing.T) {
 	names, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
@@ -245,7 +246,7 @@ func TestInFlightLimitPerClient(t *testing.T) {
 		first <- resp.StatusCode
 	}()
 	<-here
-	w.apply() // what is under way is still counted
+	w.apply() // the in-flight count survives the update
 	if resp, _ := w.get("http://shop.example.org/"); resp.StatusCode != http.StatusTooManyRequests {
 		t.Errorf("the second is answered %s", resp.Status)
 	}

@@ -1,3 +1,6 @@
+// This file tracks pending requests for missing certificates and for groups that are scaled to
+// zero.
+
 package ingress
 
 import (
@@ -10,18 +13,19 @@ import (
 )
 
 const (
-	maxPending         = 1000             // of each kind: names are what strangers ask for
-	pendingWaitTimeout = 30 * time.Second // of an agent that asks for news
-	pendingTTL         = time.Minute      // what nobody has asked for in that time is no longer needed
+	maxPending         = 1000             // of each kind: unauthenticated clients choose the names
+	pendingWaitTimeout = 30 * time.Second // for the agent's blocking query
+	pendingTTL         = time.Minute      // entries expire unless they are requested again
 )
 
-// pendingSet is what clients have asked for and did not get.
+// pendingSet holds the certificate names and task groups that clients requested but that were
+// unavailable.
 type pendingSet struct {
 	mu           sync.Mutex
-	names        map[string]time.Time // when they were asked for last
+	names        map[string]time.Time // time of the last request
 	groups       map[route.Group]time.Time
-	updated      chan struct{} // has one when something was added
-	lastReported time.Time     // when an agent was told last
+	updated      chan struct{} // signaled when an entry is added or refreshed
+	lastReported time.Time     // when wait last returned entries
 }
 
 func newPendingSet() pendingSet {
@@ -46,7 +50,7 @@ func addPending[K comparable](n *pendingSet, all map[K]time.Time, key K) {
 	}
 }
 
-// expireLocked is called with the lock held.
+// expireLocked removes expired entries. The caller must hold mu.
 func (p *pendingSet) expireLocked() {
 	old := time.Now().Add(-pendingTTL)
 	for name, at := range p.names {
@@ -79,7 +83,9 @@ func (p *pendingSet) snapshot() Needs {
 	return all
 }
 
-// wait returns when something was asked for since it returned last. Groups that were asked for before that may have had an instance since, and none again.
+// wait blocks until something has been requested since its last return. It omits groups that were
+// requested only before that, because they may have been scaled up and back to zero in the
+// meantime.
 func (p *pendingSet) wait(ctx context.Context) Needs {
 	ctx, cancel := context.WithTimeout(ctx, pendingWaitTimeout)
 	defer cancel()

@@ -1,3 +1,5 @@
+// This file implements the lifecycle of the ingress process, and applies configuration updates.
+
 package ingress
 
 import (
@@ -17,59 +19,60 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// Config is what the process has to know before an agent speaks to it.
+// Config is the startup configuration of the ingress process.
 type Config struct {
-	Dir     string // its own, where nobody else writes; its agent finds it there
-	Version string // of the program, for State
+	Dir     string // directory of the control socket; no other user may write to it
+	Version string // version of the binary, reported in State
 	Log     *slog.Logger
 
-	ready  func() // called once an agent can speak to it; may be nil
-	limits limits // the zero value: the usual ones
+	ready  func() // called once the control socket is open; may be nil
+	limits limits // the zero value selects the defaults
 }
 
-// process is all of it.
+// process is the state of the ingress process.
 type process struct {
 	Config
 	startTime time.Time
 	table     atomic.Pointer[routingTable]
 	pending   pendingSet
-	unmatched requestStats // requests that no router takes
+	unmatched requestStats // requests that match no route
 
 	accessLog   accessLog
-	open        atomic.Int64    // clients' connections
-	clientConns inflightLimiter // those of each client
+	open        atomic.Int64    // open client connections
+	clientConns inflightLimiter // open connections per client
 
-	connCtx      context.Context  // of connections
-	httpsPort    atomic.Uint32    // the port of the first entry for it; 0: there is none
-	fallbackCert *tls.Certificate // for names without one
-	certMisses   sync.Map         // names whose certificate did not come in time, and when that was
+	connCtx      context.Context  // canceled to close all connections
+	httpsPort    atomic.Uint32    // port of the first HTTPS listener; 0 if there is none
+	fallbackCert *tls.Certificate // served for names without a certificate
+	certMisses   sync.Map         // by name: when the wait for its certificate timed out
 	tlsConfig    *tls.Config
-	server       *http.Server // of all entries
-	queue        *connQueue   // what it accepts
+	server       *http.Server // shared by all listeners
+	queue        *connQueue   // passes connections to server
 	conns        sync.WaitGroup
 
-	configMu         sync.Mutex // held while a feed is taken in
+	configMu         sync.Mutex // held while a configuration is applied
 	lastConfig       Feed
 	configuredAt     time.Time
 	listeners        []*portListener
 	pools            map[string]*backendPool
-	routeStats       map[string]*requestStats // by router
-	rateLimiters     map[string]*rateLimiter  // by router and middleware, as crowds
+	routeStats       map[string]*requestStats // by router name
+	rateLimiters     map[string]*rateLimiter  // by router and middleware, like inflightLimiters
 	inflightLimiters map[string]*inflightLimiter
 
 	authCache *authCache
-	dnsServer atomic.Pointer[string] // Feed.Names
+	dnsServer atomic.Pointer[string] // from the configuration's Names field
 
-	inherited  map[string]socket // by key of their entries, until the first feed has taken them
-	oldProcess *handoverPeer     // the process whose place this one has; nil: there was none
-	newProcess *handoverPeer     // the one that has this one's place; set before leaving is closed
-	handedOver chan struct{}     // closed when another process has taken the place of this one
+	inherited  map[string]socket // by socketKey, until the first configuration is applied
+	oldProcess *handoverPeer     // the process that this one replaced; nil if there was none
+	newProcess *handoverPeer     // the replacing process; set before handedOver is closed
+	handedOver chan struct{}     // closed when another process has taken over
 	replaced   atomic.Bool
 }
 
-// Serve serves what it is fed until ctx ends.
+// Serve runs the ingress until ctx is done, or until it has handed over to a new process and
+// drained its connections.
 func Serve(ctx context.Context, c Config) error {
-	if os.Getenv("GOGC") == "" { // a tenth more requests for some megabytes
+	if os.Getenv("GOGC") == "" { // 10% more throughput for a few megabytes
 		debug.SetGCPercent(400)
 		debug.SetMemoryLimit(memoryLimit())
 	}
@@ -140,7 +143,8 @@ func (p *process) run(ctx context.Context) error {
 	return nil
 }
 
-// openControlSocket opens the socket for agents, in the place of the process before if there is one.
+// openControlSocket opens the control socket, and confirms the takeover to the old process if there
+// is one.
 func (p *process) openControlSocket() (*net.UnixListener, error) {
 	return listenControl(p.Dir, func() error {
 		if p.oldProcess == nil {
@@ -153,7 +157,7 @@ func (p *process) openControlSocket() (*net.UnixListener, error) {
 	})
 }
 
-// shutdown closes all ports, and waits a moment for what is under way.
+// shutdown closes all ports and waits briefly for in-flight requests.
 func (p *process) shutdown() {
 	p.configMu.Lock()
 	for _, e := range p.listeners {
@@ -168,7 +172,8 @@ func (p *process) shutdown() {
 	}
 }
 
-// runMaintenance opens ports again that could not be opened, and closes links that nobody uses, until ctx ends or another process has the place of this one.
+// runMaintenance retries ports that could not be opened and closes idle upstream connections, until
+// ctx is done or another process takes over.
 func (p *process) runMaintenance(ctx context.Context) {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
@@ -195,7 +200,7 @@ func (p *process) runMaintenance(ctx context.Context) {
 	}
 }
 
-// applyConfig serves f from now on.
+// applyConfig makes f the current configuration.
 func (p *process) applyConfig(f Feed) {
 	p.configMu.Lock()
 	defer p.configMu.Unlock()
@@ -204,7 +209,8 @@ func (p *process) applyConfig(f Feed) {
 
 var errReplaced = errors.New("another process has just taken over")
 
-// applyAgentConfig is feed for an agent: it has to speak to the process that accepts connections.
+// applyAgentConfig is applyConfig for updates from the agent. It fails after a handover, because
+// the agent must configure the process that accepts connections.
 func (p *process) applyAgentConfig(f Feed) error {
 	p.configMu.Lock()
 	defer p.configMu.Unlock()
@@ -228,7 +234,7 @@ func (p *process) applyConfigLocked(f Feed) {
 	for name, pool := range p.pools {
 		if _, ok := f.Table.Services[name]; !ok {
 			pool.update(route.Service{})
-			if time.Since(pool.current.Load().emptySince) >= replacementTimeout { // else requests wait for what may come in its place
+			if time.Since(pool.current.Load().emptySince) >= replacementTimeout { // until then, requests wait for a replacement backend
 				delete(p.pools, name)
 			}
 		}
@@ -242,10 +248,10 @@ func (p *process) applyConfigLocked(f Feed) {
 	p.oldProcess.forwardConfig(f)
 }
 
-// applyInheritedConfig serves what the process before has served, at the same sockets.
+// applyInheritedConfig applies the old process's configuration, using the inherited sockets.
 func (p *process) applyInheritedConfig(f Feed) {
 	old := p.oldProcess
-	p.oldProcess = nil // it knows
+	p.oldProcess = nil // do not send the configuration back
 	p.applyConfig(f)
 	p.oldProcess = old
 	for _, s := range p.inherited {

@@ -1,3 +1,5 @@
+// This file implements the reverse proxy's fast path for small requests.
+
 package ingress
 
 import (
@@ -7,19 +9,21 @@ import (
 	"strings"
 )
 
-// maxFastPathBody is the longest body that is read whole before an endpoint is chosen.
+// maxFastPathBody is the size of the largest request body that is buffered before a backend is
+// picked.
 const maxFastPathBody = 16 << 10
 
-// canUseFastPath reports whether a request is one for direct.
+// canUseFastPath reports whether serveFastPath can handle the request.
 func canUseFastPath(r *http.Request) bool {
 	return r.ContentLength >= 0 && r.ContentLength <= maxFastPathBody && r.Trailer == nil && r.Header["Upgrade"] == nil && r.Header["Expect"] == nil && r.Method != http.MethodConnect
 }
 
-// serveFastPath passes a simple request on: what httputil.ReverseProxy does, without what only others need. It owns the request.
+// serveFastPath proxies a small request. It is httputil.ReverseProxy without the features that only
+// other requests need. It takes ownership of r.
 func (t proxyTransport) serveFastPath(w http.ResponseWriter, r *http.Request) {
 	removeHopHeaders(r.Header)
 	if _, ok := r.Header["User-Agent"]; !ok {
-		r.Header["User-Agent"] = []string{""} // else the standard library names itself
+		r.Header["User-Agent"] = []string{""} // suppress the default User-Agent of net/http
 	}
 	v := stateOf(r)
 	if r.ContentLength > 0 {
@@ -40,7 +44,7 @@ func (t proxyTransport) serveFastPath(w http.ResponseWriter, r *http.Request) {
 			delete(into, name)
 		}
 	}
-	r.Body, r.Close = nil, false // only the client's connection may end after it
+	r.Body, r.Close = nil, false // "Connection: close" applies only to the client's connection
 	resp, err := t.RoundTrip(r)
 	if err != nil {
 		writeProxyError(w, r, err)
@@ -63,16 +67,16 @@ func (t proxyTransport) serveFastPath(w http.ResponseWriter, r *http.Request) {
 	if resp.Body == http.NoBody {
 		return
 	}
-	if on, ok := resp.Body.(*upstreamBody); resp.ContentLength < 0 && !(ok && on.buffered) { // who listens for events wants to know that he does
+	if on, ok := resp.Body.(*upstreamBody); resp.ContentLength < 0 && !(ok && on.buffered) { // send the headers now, so that an event stream's client sees it open
 		http.NewResponseController(w).Flush()
 	}
 	if err := copyResponseBody(w, resp); err != nil {
-		panic(http.ErrAbortHandler) // the client must not take this for the whole answer
+		panic(http.ErrAbortHandler) // the client must not mistake a truncated response for a complete one
 	}
 	if len(resp.Trailer) == 0 {
 		return
 	}
-	http.NewResponseController(w).Flush() // trailers need an answer in pieces
+	http.NewResponseController(w).Flush() // trailers require a chunked response
 	for name, values := range resp.Trailer {
 		if len(resp.Trailer) != announced {
 			name = http.TrailerPrefix + name
@@ -81,7 +85,8 @@ func (t proxyTransport) serveFastPath(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// copyResponseBody copies the body. What the service has sent reaches the client at once. The error is the service's.
+// copyResponseBody copies the body to the client and flushes after each read. It returns only
+// errors of the backend.
 func copyResponseBody(w http.ResponseWriter, resp *http.Response) error {
 	b := bufferPool{}.Get()
 	defer bufferPool{}.Put(b)
@@ -89,9 +94,9 @@ func copyResponseBody(w http.ResponseWriter, resp *http.Response) error {
 		n, err := resp.Body.Read(b)
 		if n > 0 {
 			if _, err := w.Write(b[:n]); err != nil {
-				return nil // the client has gone
+				return nil // the client disconnected
 			}
-			if left -= int64(n); left != 0 { // the end is sent when the request ends
+			if left -= int64(n); left != 0 { // the last chunk is flushed when the handler returns
 				http.NewResponseController(w).Flush()
 			}
 		}
@@ -104,7 +109,8 @@ func copyResponseBody(w http.ResponseWriter, resp *http.Response) error {
 	}
 }
 
-// removeConnectionHeaders removes the headers that the client's Connection names, before anything is written into them for the service.
+// removeConnectionHeaders removes the headers that the client's Connection header lists. It must
+// run before the proxy adds headers of its own.
 func removeConnectionHeaders(h http.Header) {
 	lines := h["Connection"]
 	if lines == nil {
@@ -116,7 +122,7 @@ func removeConnectionHeaders(h http.Header) {
 			switch name = textproto.CanonicalMIMEHeaderKey(textproto.TrimString(name)); name {
 			case "Upgrade":
 				h["Connection"] = []string{"Upgrade"}
-			case "Te": // which says whether trailers are understood
+			case "Te": // kept: it signals support for trailers
 			default:
 				delete(h, name)
 			}
@@ -124,7 +130,7 @@ func removeConnectionHeaders(h http.Header) {
 	}
 }
 
-// removeHopHeaders removes what is between two neighbours alone.
+// removeHopHeaders removes hop-by-hop headers.
 func removeHopHeaders(h http.Header) {
 	for _, line := range h["Connection"] {
 		for name := range strings.SplitSeq(line, ",") {

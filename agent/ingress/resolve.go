@@ -1,3 +1,5 @@
+// This file resolves host names in middlewares through the cluster's DNS server.
+
 package ingress
 
 import (
@@ -6,7 +8,8 @@ import (
 	"net/netip"
 )
 
-// resolveAndDial connects to an address that a person has written. Names of the cluster are known to its own name server alone.
+// resolveAndDial connects to a user-configured address. It tries the cluster's DNS server first,
+// because no other server knows service names.
 func (p *process) resolveAndDial(ctx context.Context, network, address string) (net.Conn, error) {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
@@ -20,7 +23,7 @@ func (p *process) resolveAndDial(ctx context.Context, network, address string) (
 		return tcpDialer.DialContext(ctx, network, *server)
 	}}
 	found, err := resolver.LookupHost(ctx, host)
-	if err != nil { // its agent may be away
+	if err != nil { // the agent, which runs the DNS server, may be down
 		return tcpDialer.DialContext(ctx, network, address)
 	}
 	for _, a := range found {

@@ -1,3 +1,5 @@
+// This file implements retries and failover between the backends of a service.
+
 package ingress
 
 import (
@@ -9,27 +11,30 @@ import (
 )
 
 const (
-	maxBackendsPerRound = 4 // of different endpoints, before it begins anew or gives up
-	// restartTimeout is how long a request waits for endpoints that all refuse it, if they have answered others a moment ago: they are being replaced, or start again.
+	maxBackendsPerRound = 4 // distinct backends to try before the next round or giving up
+	// restartTimeout is how long a request waits when all backends refuse connections but have
+	// responded recently. Such backends are probably restarting or being replaced.
 	restartTimeout      = 3 * time.Second
 	recentSuccessWindow = 10 * time.Second
 	restartPollInterval = 100 * time.Millisecond
 )
 
-// retryState looks for an endpoint that takes a request, among those of each moment.
+// retryState selects the backends for the attempts of one request, always from the current backend
+// set.
 type retryState struct {
 	pool  *backendPool
 	wake  func(route.Group)
-	tried []*backend // since it began anew
-	count int        // of all attempts
+	tried []*backend // in this round
+	count int        // attempts in all rounds
 
-	minAttempts int // at least so many, by the wish of a middleware
+	minAttempts int // set by the retry middleware
 	interval    time.Duration
 
-	deadline time.Time // when it gives up; zero while it has not begun to wait
+	deadline time.Time // zero until the wait for a restart begins
 }
 
-// next is the endpoint to try, preferably the one that the function names; nil: there is none left.
+// next returns the backend for the next attempt, preferring the one that prefer returns. The
+// backend is nil if no attempt is left.
 func (s *retryState) next(ctx context.Context, prefer func(*backendSet) *backend) (*backendSet, *backend) {
 	for {
 		set := s.pool.waitForBackends(ctx, s.wake)
@@ -53,7 +58,8 @@ func (s *retryState) next(ctx context.Context, prefer func(*backendSet) *backend
 	}
 }
 
-// waitForNextRound waits until it makes sense to begin anew, and reports whether it does.
+// waitForNextRound reports whether another round of attempts is worthwhile, and if so waits before
+// it.
 func (s *retryState) waitForNextRound(ctx context.Context, set *backendSet) bool {
 	pause := s.interval
 	switch {
@@ -64,7 +70,7 @@ func (s *retryState) waitForNextRound(ctx context.Context, set *backendSet) bool
 	default:
 		if s.deadline.IsZero() {
 			if s.deadline = time.Now().Add(restartTimeout); set.Wakes != nil {
-				s.deadline = time.Now().Add(recentSuccessWindow) // it may be the first one, which is only beginning
+				s.deadline = time.Now().Add(recentSuccessWindow) // the group's first backend may still be starting
 			}
 		}
 		if time.Now().After(s.deadline) {
@@ -80,7 +86,7 @@ func (s *retryState) waitForNextRound(ctx context.Context, set *backendSet) bool
 	return ctx.Err() == nil
 }
 
-// wasRecentlyUp reports whether the endpoint refuses, but has answered a moment ago.
+// wasRecentlyUp reports whether the backend is ejected but responded recently.
 func (b *backend) wasRecentlyUp() bool {
 	return b.isEjected() && time.Since(time.Unix(0, b.lastSuccess.Load())) < recentSuccessWindow
 }

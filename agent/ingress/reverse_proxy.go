@@ -1,3 +1,6 @@
+// This file implements the HTTP reverse proxy, which forwards requests to backends and retries
+// them.
+
 package ingress
 
 import (
@@ -18,22 +21,23 @@ import (
 )
 
 const (
-	dialTimeout         = 3 * time.Second // an endpoint's machine may be lost
-	maxIdleConnsPerHost = 512             // connections that wait for the next request, for each endpoint
+	dialTimeout         = 3 * time.Second // the backend's host may be down
+	maxIdleConnsPerHost = 512             // idle connections per backend
 	copyBufferSize      = 32 << 10
 )
 
-// dialError is the error of a connection that did not come about: nothing was sent.
+// dialError is a failure to connect, which means that nothing was sent.
 type dialError struct{ error }
 
-// Unwrap is why.
+// Unwrap returns the cause.
 func (e dialError) Unwrap() error { return e.error }
 
-// tcpDialer connects to services of TCP. One may take nothing for a minute, as while its disk is busy; a machine that is lost is noticed after the same time.
+// tcpDialer connects to TCP backends. A backend may stop reading for a minute, for example while
+// its disk is busy. Detecting a dead host takes equally long.
 var tcpDialer = &net.Dialer{Timeout: dialTimeout, Control: userTimeoutControl(stalledPeerTimeout),
 	KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second, Interval: 10 * time.Second, Count: 5}}
 
-// transports carry requests to endpoints, by the scheme of the service.
+// transports holds the HTTP transport for each backend scheme.
 var transports = func() map[string]http.RoundTripper {
 	make := func(change func(*http.Transport)) *http.Transport {
 		t := &http.Transport{MaxIdleConnsPerHost: maxIdleConnsPerHost, IdleConnTimeout: time.Minute, DisableCompression: true, ReadBufferSize: 4 << 10, WriteBufferSize: 4 << 10,
@@ -44,7 +48,7 @@ var transports = func() map[string]http.RoundTripper {
 	return map[string]http.RoundTripper{
 		"http": make(func(*http.Transport) {}),
 		"https": make(func(t *http.Transport) {
-			t.TLSClientConfig = &tls.Config{InsecureSkipVerify: true} // services make their own certificates
+			t.TLSClientConfig = &tls.Config{InsecureSkipVerify: true} // backends use self-signed certificates
 			t.ForceAttemptHTTP2 = true
 		}),
 		"h2c": make(func(t *http.Transport) {
@@ -54,16 +58,16 @@ var transports = func() map[string]http.RoundTripper {
 	}
 }()
 
-// newReverseProxy passes requests on to an endpoint of the pool.
+// newReverseProxy returns a handler that forwards requests to a backend of the pool.
 func (p *process) newReverseProxy(to *backendPool) http.Handler {
 	c := proxyTransport{p, to}
 	proxy := &httputil.ReverseProxy{
 		Transport: c, BufferPool: bufferPool{}, FlushInterval: -1, ErrorHandler: writeProxyError,
 		ErrorLog: slog.NewLogLogger(p.Log.Handler(), slog.LevelDebug),
 		Rewrite: func(r *httputil.ProxyRequest) {
-			r.Out.URL.Scheme, r.Out.URL.Host = "http", "endpoint" // the carrier knows better
-			r.Out.URL.RawQuery = r.In.URL.RawQuery                // as it came, whatever the standard library thinks of it
-			r.Out.Trailer = r.In.Trailer                          // it is filled at the end of the body
+			r.Out.URL.Scheme, r.Out.URL.Host = "http", "endpoint" // placeholder; proxyTransport sets the backend
+			r.Out.URL.RawQuery = r.In.URL.RawQuery                // unchanged, even if net/http considers it invalid
+			r.Out.Trailer = r.In.Trailer                          // populated at the end of the body
 			copyForwardedHeaders(r)
 		},
 	}
@@ -78,7 +82,7 @@ func (p *process) newReverseProxy(to *backendPool) http.Handler {
 	})
 }
 
-// writeProxyError answers a request that no endpoint has answered.
+// writeProxyError responds to a request that no backend answered.
 func writeProxyError(w http.ResponseWriter, r *http.Request, err error) {
 	v := stateOf(r)
 	v.failed = true
@@ -96,13 +100,14 @@ func writeProxyError(w http.ResponseWriter, r *http.Request, err error) {
 	}
 }
 
-// statusClientClosed is of requests whose client has not waited for the answer.
+// statusClientClosed is the status recorded when the client disconnects before the response.
 const statusClientClosed = 499
 
-// maxAbortedAttempts is how many instances may break off at a request: it may be what ends them.
+// maxAbortedAttempts limits how many backends may fail in the middle of one request, because the
+// request may be what crashes them.
 const maxAbortedAttempts = 3
 
-// proxyTransport sends a request to one endpoint, and to another where that is right.
+// proxyTransport sends a request to a backend, and retries on another one when that is safe.
 type proxyTransport struct {
 	process *process
 	pool    *backendPool
@@ -110,7 +115,7 @@ type proxyTransport struct {
 
 var errNoBackend = errors.New("the service has no running backends")
 
-// RoundTrip owns the request.
+// RoundTrip implements http.RoundTripper. It takes ownership of r.
 func (t proxyTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	ctx, v := r.Context(), stateOf(r)
 	var body *replayableBody
@@ -122,7 +127,7 @@ func (t proxyTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	retries := retryState{pool: t.pool, wake: t.process.pending.addGroup, tried: triedBuf[:0], minAttempts: v.retryAttempts, interval: v.retryInterval}
 	last, aborted := errNoBackend, 0
 	for {
-		var sticky *backend // by the client's cookie
+		var sticky *backend // the backend that the client's cookie selects
 		set, e := retries.next(ctx, func(set *backendSet) *backend { sticky = set.stickyBackend(r); return sticky })
 		if e == nil {
 			return nil, last
@@ -172,7 +177,7 @@ func (t proxyTransport) send(r *http.Request, set *backendSet, e *backend) (*htt
 		if v.bufferedBody != nil {
 			r.Body = io.NopCloser(bytes.NewReader(v.bufferedBody))
 		}
-		var returned sync.Mutex // locked for good when RoundTrip has returned: nothing comes early after that
+		var returned sync.Mutex // locked permanently after RoundTrip, to drop late 1xx responses
 		if early := v.on1xx; early != nil {
 			r = r.WithContext(httptrace.WithClientTrace(r.Context(), &httptrace.ClientTrace{Got1xxResponse: func(status int, h textproto.MIMEHeader) error {
 				if returned.TryLock() {
@@ -194,11 +199,11 @@ func (t proxyTransport) send(r *http.Request, set *backendSet, e *backend) (*htt
 		return nil, err
 	}
 	e.lastSuccess.Store(time.Now().UnixNano())
-	v.backendStart = start // it is under way until the client has all
+	v.backendStart = start // in flight until the client has the whole response
 	return resp, nil
 }
 
-// isIdempotent reports whether a request that may have arrived may be sent again.
+// isIdempotent reports whether a request may be resent after it may have reached a backend.
 func isIdempotent(method string) bool {
 	switch method {
 	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace, http.MethodPut, http.MethodDelete:
@@ -207,28 +212,28 @@ func isIdempotent(method string) bool {
 	return false
 }
 
-// replayableBody is a body that stays open for another attempt.
+// replayableBody is a request body that stays open for a retry.
 type replayableBody struct {
 	io.ReadCloser
-	consumed atomic.Bool // something of it may be gone
+	consumed atomic.Bool // Read was called, so the body cannot be sent again
 }
 
-// Read is the client's next part.
+// Read reads from the client and marks the body as consumed.
 func (r *replayableBody) Read(b []byte) (int, error) {
 	r.consumed.Store(true)
 	return r.ReadCloser.Read(b)
 }
 
-// Close does nothing: who has made the request closes its body.
+// Close does nothing: the HTTP server closes the body.
 func (r *replayableBody) Close() error { return nil }
 
-// bufferPool are the buffers that answers pass through.
+// bufferPool is an httputil.BufferPool for copying response bodies.
 type bufferPool struct{}
 
 var copyBuffers = sync.Pool{New: func() any { return new([copyBufferSize]byte) }}
 
-// Get is a buffer.
+// Get returns a buffer.
 func (bufferPool) Get() []byte { return copyBuffers.Get().(*[copyBufferSize]byte)[:] }
 
-// Put takes one back.
+// Put returns a buffer to the pool.
 func (bufferPool) Put(b []byte) { copyBuffers.Put((*[copyBufferSize]byte)(b)) }

@@ -26,7 +26,7 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// client is one for all hosts of an entry.
+// client returns an HTTP client that sends the requests for every host to the listener.
 func (h *harness) client(entry string, protocols ...string) *http.Client {
 	h.Helper()
 	to := h.addr(entry)
@@ -50,7 +50,7 @@ func (h *harness) client(entry string, protocols ...string) *http.Client {
 	return &http.Client{Transport: t, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 }
 
-// clientProtocols are all by which a client may speak HTTP.
+// clientProtocols lists the HTTP versions that a client can use, with and without TLS.
 var clientProtocols = []struct{ name, url, entry, protocol string }{
 	{"HTTP/1.1", "http://shop.example.org", "http", "h1"},
 	{"HTTP/1.1 encrypted", "https://shop.example.org", "https", "h1"},
@@ -58,7 +58,7 @@ var clientProtocols = []struct{ name, url, entry, protocol string }{
 	{"HTTP/2 unencrypted", "http://shop.example.org", "http", "h2c"},
 }
 
-// forEachProtocol runs the test for all of them, with a service by each of its schemes.
+// forEachProtocol runs test for every combination of client protocol and backend scheme.
 func forEachProtocol(t *testing.T, h http.Handler, test func(t *testing.T, c *http.Client, url string)) {
 	w := newHarness(t)
 	a := w.enableHTTPS()
@@ -142,7 +142,7 @@ func TestResponsesAreStreamed(t *testing.T) {
 	})
 }
 
-// TestResponseHeadersAreSentBeforeBody: who listens for events wants to know that he does.
+// The client of an event stream must see that the stream is open before the first event.
 func TestResponseHeadersAreSentBeforeBody(t *testing.T) {
 	again := make(chan struct{})
 	forEachProtocol(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -169,7 +169,7 @@ func TestResponseHeadersAreSentBeforeBody(t *testing.T) {
 	})
 }
 
-// TestGRPCStreaming has both sides speak in turn, and the status in the trailers, as gRPC does.
+// Both sides send messages in turn, and the status is in the trailers, as in gRPC.
 func TestGRPCStreaming(t *testing.T) {
 	w := newHarness(t)
 	a := w.enableHTTPS()
@@ -224,7 +224,7 @@ func TestGRPCStreaming(t *testing.T) {
 	}
 }
 
-// websocketEcho says what it hears on a WebSocket, with something before it.
+// websocketEcho returns a handler that echoes WebSocket messages with a prefix.
 func websocketEcho(t *testing.T, before string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		c, err := websocket.Accept(w, r, nil)
@@ -369,7 +369,7 @@ func TestInformationalResponsesAreForwarded(t *testing.T) {
 	})
 }
 
-// TestTruncatedResponseIsAborted: a client must see that something is missing.
+// The client must be able to tell that the response is incomplete.
 func TestTruncatedResponseIsAborted(t *testing.T) {
 	forEachProtocol(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet {
@@ -444,7 +444,7 @@ func TestCompressionDoesNotBufferEvents(t *testing.T) {
 	more <- true
 }
 
-// TestCompressionDoesNotDelayEventStreamHeaders of events that a browser listens for.
+// Browsers wait for the headers of an event stream.
 func TestCompressionDoesNotDelayEventStreamHeaders(t *testing.T) {
 	w := newHarness(t)
 	w.addRoute("shop", "Host(`shop.example.org`)", serviceOf(startBackend(t, func(w http.ResponseWriter, r *http.Request) {

@@ -1,3 +1,5 @@
+// This file compiles a configuration into the routing table.
+
 package ingress
 
 import (
@@ -10,36 +12,37 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// routingTable is a feed as requests use it. It never changes.
+// routingTable is a compiled configuration. It is immutable.
 type routingTable struct {
 	matcher        *route.Matcher
-	routes         map[string]*compiledRoute // by router
-	routeProblems  []route.Problem           // of routers and middlewares
-	problems       []route.Problem           // all of them
+	routes         map[string]*compiledRoute // by router name
+	routeProblems  []route.Problem           // problems of routers and middlewares
+	problems       []route.Problem           // all problems, including those of certificates
 	trustedProxies []netip.Prefix
-	needsSNI       map[string]bool // entries at which some TCP router wants to know the name that is asked for by TLS
+	needsSNI       map[string]bool // by listener name: whether a TCP router needs the TLS server name
 
-	matchesHostRegexp func(name string) bool // route.Table.Alike
+	matchesHostRegexp func(name string) bool // from route.Table.Alike
 	onDemandDomains   []string
-	ordering          map[string]bool // names whose certificates are under way
+	ordering          map[string]bool // names whose first certificate is being issued
 	certificates      map[string][]*servedCert
-	challengeCerts    map[string]*servedCert // for authorities alone
-	parsedCerts       map[string]*servedCert // all of them, by their text
-	challenges        map[string]string      // answers, by token
+	challengeCerts    map[string]*servedCert // tls-alpn-01 certificates, by name
+	parsedCerts       map[string]*servedCert // all certificates, by PEM text
+	challenges        map[string]string      // http-01 responses, by token
 
-	replaced chan struct{} // closed when there is another
+	replaced chan struct{} // closed when a new table replaces this one
 }
 
-// compiledRoute is a router with all that its requests pass.
+// compiledRoute is a router with its middlewares, load balancer and statistics.
 type compiledRoute struct {
 	*route.Router
-	handler        http.Handler    // of HTTP
-	tcpMiddlewares []tcpMiddleware // of TCP
+	handler        http.Handler    // for HTTP routers
+	tcpMiddlewares []tcpMiddleware // for TCP routers
 	pool           *backendPool
 	stats          *requestStats
 }
 
-// compile makes the table of a feed. Most feeds change endpoints alone: then what requests pass stays as it is.
+// compile builds the routing table for f. Most updates change only backends, and then the compiled
+// routes are reused.
 func (p *process) compile(f Feed, before *routingTable) *routingTable {
 	t := &routingTable{trustedProxies: f.Proxies, needsSNI: map[string]bool{}, matchesHostRegexp: before.matchesHostRegexp, onDemandDomains: f.Signed, ordering: map[string]bool{}, challenges: map[string]string{}, replaced: make(chan struct{}),
 		matcher: before.matcher, routes: before.routes, routeProblems: before.routeProblems}
@@ -63,7 +66,7 @@ func (p *process) compile(f Feed, before *routingTable) *routingTable {
 	return t
 }
 
-// hasSameRoutes reports whether a table leads requests as the one before did, apart from endpoints.
+// hasSameRoutes reports whether next routes requests like the previous table, apart from backends.
 func (p *process) hasSameRoutes(next route.Table, before *routingTable) bool {
 	if !reflect.DeepEqual(p.lastConfig.Table.Routers, next.Routers) || !reflect.DeepEqual(p.lastConfig.Table.Middlewares, next.Middlewares) {
 		return false
@@ -76,7 +79,7 @@ func (p *process) hasSameRoutes(next route.Table, before *routingTable) bool {
 	return true
 }
 
-// compileRoutes makes what leads requests to services.
+// compileRoutes builds the matcher and the handlers of all routers.
 func (p *process) compileRoutes(next route.Table, t *routingTable) {
 	t.matcher, t.routeProblems = route.Compile(next)
 	t.routes, t.matchesHostRegexp = make(map[string]*compiledRoute, len(next.Routers)), next.Alike()
@@ -110,7 +113,7 @@ func (p *process) compileRoutes(next route.Table, t *routingTable) {
 	pruneLimiters(p.inflightLimiters, t)
 }
 
-// pruneLimiters drops what was kept for middlewares of routers that are gone.
+// pruneLimiters deletes the middleware state of routers that no longer exist.
 func pruneLimiters[T any](all map[string]T, t *routingTable) {
 	for key := range all {
 		if router, _, _ := strings.Cut(key, "\n"); t.routes[router] == nil {

@@ -1,3 +1,6 @@
+// This file handles HTTP requests: validation, routing, HTTPS redirects and ACME http-01
+// challenges.
+
 package ingress
 
 import (
@@ -19,12 +22,13 @@ import (
 )
 
 const (
-	acmeChallengePath = "/.well-known/acme-challenge/" // where authorities look (http-01)
-	// challengeTimeout is how long an authority waits for an answer that another node has just been given.
+	acmeChallengePath = "/.well-known/acme-challenge/" // path prefix of http-01 challenges
+	// challengeTimeout is how long a CA's request waits for a challenge response to propagate from
+	// the node that placed the order.
 	challengeTimeout = 3 * time.Second
 )
 
-// newServer is the server of all entries' requests.
+// newServer returns the HTTP server that all listeners share.
 func (p *process) newServer() *http.Server {
 	s := &http.Server{
 		Handler: p, ReadHeaderTimeout: p.limits.headerTimeout, IdleTimeout: p.limits.idleTimeout, MaxHeaderBytes: maxHeaderBytes, Protocols: new(http.Protocols),
@@ -44,7 +48,7 @@ func (p *process) newServer() *http.Server {
 
 type connKey struct{}
 
-// ServeHTTP answers a client's request.
+// ServeHTTP validates, routes and proxies a client's request.
 func (p *process) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	c := r.Context().Value(connKey{}).(*clientConn)
 	t := p.table.Load()
@@ -59,23 +63,23 @@ func (p *process) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		t = p.table.Load()
 	}
-	if r.Method == http.MethodConnect { // this is no way out
+	if r.Method == http.MethodConnect { // this is not a forward proxy
 		writeError(w, http.StatusMethodNotAllowed, "the CONNECT method is not supported")
 		return
 	}
-	if strings.Contains(strings.ToLower(r.Header.Get("Upgrade")), "h2c") { // else later requests of the connection would pass all rules by
+	if strings.Contains(strings.ToLower(r.Header.Get("Upgrade")), "h2c") { // after an h2c upgrade, later requests would bypass all rules
 		r.Header.Del("Upgrade")
 		r.Header.Del("Http2-Settings")
 	}
-	if r.URL.Opaque != "" || strings.ContainsFunc(r.URL.RawQuery, isSpaceOrControl) { // rules would judge another path than the service is asked for
+	if r.URL.Opaque != "" || strings.ContainsFunc(r.URL.RawQuery, isSpaceOrControl) { // the rules would match a different path than the backend sees
 		writeError(w, http.StatusBadRequest, "invalid request URI")
 		return
 	}
-	if !httpguts.ValidHeaderFieldName(r.Method) { // the same with a path in the method, which HTTP/2 allows
+	if !httpguts.ValidHeaderFieldName(r.Method) { // likewise for a path in the method, which HTTP/2 permits
 		writeError(w, http.StatusBadRequest, "invalid request method")
 		return
 	}
-	if !httpguts.ValidHostHeader(r.Host) { // which HTTP/2 allows, too, and services are not asked for
+	if !httpguts.ValidHostHeader(r.Host) { // HTTP/2 permits this too, but it cannot be forwarded
 		writeError(w, http.StatusBadRequest, "invalid Host header")
 		return
 	}
@@ -95,14 +99,14 @@ func (p *process) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	compiled.stats.begin()
 	state := &requestState{Context: r.Context(), route: compiled, conn: c, client: client, http2: r.ProtoMajor == 2}
 	defer state.finish()
-	if hasAmbiguousFraming(r) { // again: a head that comes before the answer takes all others away
+	if hasAmbiguousFraming(r) { // set it again, because a 1xx response clears the headers
 		state.onResponseHeader(func(h http.Header) { h.Set("Connection", "close") })
 	}
 	rec := &responseRecorder{ResponseWriter: w, state: state}
 	completed := false
 	defer func() {
 		now := time.Now()
-		state.failed = state.failed || !completed && r.Context().Err() == nil // the service has broken off
+		state.failed = state.failed || !completed && r.Context().Err() == nil // the backend aborted the response
 		if state.backend != nil {
 			state.backend.end(rec.status, state.failed, now.Sub(state.backendStart))
 		}
@@ -127,13 +131,16 @@ func (p *process) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	completed = true
 }
 
-// hasAmbiguousFraming reports whether a proxy in front may see the request end elsewhere, so that its connection must carry no other (RFC 9112, section 6.1). It may if
-// it has chunks and a length, or chunks by HTTP/1.0. The server takes away the header that it does not follow, so all count that might have had one.
+// hasAmbiguousFraming reports whether a proxy in front could disagree about where the request ends
+// (request smuggling), so that the connection must not be reused (RFC 9112, section 6.1). That
+// applies to chunked encoding combined with Content-Length or with HTTP/1.0. net/http removes the
+// header that it ignores, so every request that could have had one counts.
 func hasAmbiguousFraming(r *http.Request) bool {
 	return len(r.TransferEncoding) > 0 || !r.ProtoAtLeast(1, 1)
 }
 
-// challengeResponse is what an authority is to read for the token; "" if it is none of ours. What another node was told a moment ago is waited for.
+// challengeResponse returns the http-01 response for the token, or "" if the token is unknown. It
+// waits briefly, because another node may have just placed the order.
 func (p *process) challengeResponse(ctx context.Context, token string) string {
 	deadline := time.After(challengeTimeout)
 	for {
@@ -151,8 +158,9 @@ func (p *process) challengeResponse(ctx context.Context, token string) string {
 	}
 }
 
-// shouldRedirectToHTTPS reports whether the client is to come back by HTTPS: where the service wants that, or nobody has chosen an entry point and the client will
-// trust the certificate.
+// shouldRedirectToHTTPS reports whether to redirect the request to HTTPS. That is the case if the
+// router requires TLS, or if it names no entry point and the host has a publicly trusted
+// certificate.
 func (p *process) shouldRedirectToHTTPS(t *routingTable, router *route.Router, r *http.Request, c *clientConn) bool {
 	if c.listener.TLS || p.httpsPort.Load() == 0 || clientScheme(r) == "https" {
 		return false
@@ -160,8 +168,9 @@ func (p *process) shouldRedirectToHTTPS(t *routingTable, router *route.Router, r
 	return router.TLS != nil || len(router.Entries) == 0 && t.bestCert(requestHost(r)).isTrusted(time.Now())
 }
 
-// httpsPortFor is that of HTTPS for a client of another entry; 0 is the scheme's own. A client that has asked for another port than it came to was led here by
-// somebody who leads the scheme's own port here, too.
+// httpsPortFor returns the port for a redirect to HTTPS, or 0 for the default port. If the client
+// requested a different port than it arrived on, port forwarding is in use and is assumed to cover
+// the default HTTPS port too.
 func (p *process) httpsPortFor(r *http.Request, c *clientConn) uint16 {
 	_, hostPort, _ := net.SplitHostPort(r.Host)
 	if hostPort == "" {
@@ -173,7 +182,7 @@ func (p *process) httpsPortFor(r *http.Request, c *clientConn) uint16 {
 	return uint16(p.httpsPort.Load())
 }
 
-// requestHost is the name that a request is for.
+// requestHost returns the request's host name in lower case, without port or trailing dot.
 func requestHost(r *http.Request) string {
 	host := r.Host
 	if name, _, err := net.SplitHostPort(host); err == nil {
@@ -182,7 +191,8 @@ func requestHost(r *http.Request) string {
 	return strings.ToLower(strings.TrimSuffix(host, "."))
 }
 
-// redirectToScheme sends the client to the same place by another scheme; port "" is the scheme's own.
+// redirectToScheme redirects to the same URL with another scheme. An empty port selects the
+// scheme's default.
 func redirectToScheme(w http.ResponseWriter, r *http.Request, scheme, port string, permanent bool) {
 	host := requestHost(r)
 	if strings.Contains(host, ":") {
@@ -194,7 +204,7 @@ func redirectToScheme(w http.ResponseWriter, r *http.Request, scheme, port strin
 	writeRedirect(w, r, scheme+"://"+host+r.URL.RequestURI(), permanent)
 }
 
-// writeRedirect sends the client elsewhere, with the same method and body.
+// writeRedirect sends a redirect that preserves the method and body.
 func writeRedirect(w http.ResponseWriter, r *http.Request, to string, permanent bool) {
 	simple := r.Method == http.MethodGet || r.Method == http.MethodHead
 	status := http.StatusTemporaryRedirect
@@ -210,38 +220,39 @@ func writeRedirect(w http.ResponseWriter, r *http.Request, to string, permanent 
 	writeError(w, status, http.StatusText(status))
 }
 
-// requestState is what is known of a request on its way.
+// requestState is the proxy's state for one request. It is also the request's context.
 type requestState struct {
 	context.Context
 	route        *compiledRoute
 	conn         *clientConn
 	client       netip.Addr
-	user         string    // who has said a right password
-	backend      *backend  // that has answered; nil: none has
-	backendStart time.Time // when it was
-	failed       bool      // no endpoint has
-	http2        bool      // the connection has other requests beside it (HTTP/2)
+	user         string    // the user authenticated by basic auth
+	backend      *backend  // the backend that responded; nil if none did
+	backendStart time.Time // when the request was sent to backend
+	failed       bool      // no backend responded completely
+	http2        bool      // the connection multiplexes requests
 
-	body          *minRateBody                    // nil: there is none
-	bufferedBody  []byte                          // the body, if it was read whole
-	fastPath      bool                            // it may go on a link
-	on1xx         func(status int, h http.Header) // passes on what comes before the answer; nil: somebody else does
-	headerHooks   []func(http.Header)             // change the answer's head before it is sent
-	retryAttempts int                             // 0: each endpoint once
-	retryInterval time.Duration                   // before the second attempt at the same endpoint
+	body          *minRateBody                    // nil if the request has no body
+	bufferedBody  []byte                          // the whole body, on the fast path
+	fastPath      bool                            // the request may use an upstreamConn
+	on1xx         func(status int, h http.Header) // forwards 1xx responses; nil if httputil.ReverseProxy does
+	headerHooks   []func(http.Header)             // modify the response headers before they are sent
+	retryAttempts int                             // 0 tries each backend once
+	retryInterval time.Duration                   // delay before the same backend is tried again
 
-	timerMu  sync.Mutex // held while one does something; guards what follows
-	finished bool       // the request is answered
+	timerMu  sync.Mutex // held while a timer function runs; guards finished
+	finished bool       // the handler has returned
 }
 
-// onResponseHeader has the function change the head of the answer. Those that come last are the first.
+// onResponseHeader registers a function that modifies the response headers. Functions run in
+// reverse order of registration.
 func (s *requestState) onResponseHeader(change func(http.Header)) {
 	s.headerHooks = append(s.headerHooks, change)
 }
 
 type requestStateKey struct{}
 
-// Value is the visit itself, or what its connection has.
+// Value returns s for requestStateKey, and otherwise the parent context's value.
 func (s *requestState) Value(key any) any {
 	if key == (requestStateKey{}) {
 		return s
@@ -249,35 +260,35 @@ func (s *requestState) Value(key any) any {
 	return s.Context.Value(key)
 }
 
-// responseRecorder notes what a client is told.
+// responseRecorder records the status and size of a response, and runs the header hooks.
 type responseRecorder struct {
 	http.ResponseWriter
 	state  *requestState
-	status int // 0 before the head
+	status int // 0 until the headers are written
 	bytes  int64
 }
 
-// WriteHeader sends the head.
+// WriteHeader runs the header hooks and sends the headers.
 func (r *responseRecorder) WriteHeader(status int) {
-	if status == http.StatusContinue { // the server says so by itself, when the body is read
+	if status == http.StatusContinue { // net/http sends 100 Continue itself when the body is read
 		return
 	}
 	if r.status == 0 && (status >= 200 || status == http.StatusSwitchingProtocols) {
 		r.status = status
 		if status != http.StatusSwitchingProtocols && r.state.conn.listener.process.replaced.Load() {
-			r.Header().Set("Connection", "close") // the client's next request reaches the process that has the place of this one
+			r.Header().Set("Connection", "close") // make the client reconnect to the new process
 		}
 		for i := len(r.state.headerHooks) - 1; i >= 0 && status != http.StatusSwitchingProtocols; i-- {
 			r.state.headerHooks[i](r.Header())
 		}
 	}
 	if _, ok := r.Header()["Content-Type"]; !ok {
-		r.Header()["Content-Type"] = nil // nobody guesses what the service has not said
+		r.Header()["Content-Type"] = nil // disable content type sniffing
 	}
 	r.ResponseWriter.WriteHeader(status)
 }
 
-// Write sends a part of the body.
+// Write sends part of the body.
 func (r *responseRecorder) Write(p []byte) (int, error) {
 	if r.status == 0 {
 		r.WriteHeader(http.StatusOK)
@@ -288,7 +299,7 @@ func (r *responseRecorder) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// FlushError sends what was written, the head first.
+// FlushError sends the headers, if necessary, and all buffered data.
 func (r *responseRecorder) FlushError() error {
 	if r.status == 0 {
 		r.WriteHeader(http.StatusOK)
@@ -297,12 +308,12 @@ func (r *responseRecorder) FlushError() error {
 	return http.NewResponseController(r.ResponseWriter).Flush()
 }
 
-// Unwrap lets http.ResponseController do what only the server's own writer can.
+// Unwrap gives http.ResponseController access to the underlying writer.
 func (r *responseRecorder) Unwrap() http.ResponseWriter { return r.ResponseWriter }
 
 func formatPort(port uint16) string { return strconv.Itoa(int(port)) }
 
-// writeError answers in the place of a service.
+// writeError sends a plain text response from the proxy itself.
 func writeError(w http.ResponseWriter, status int, text string) {
 	h := w.Header()
 	h.Set("Content-Type", "text/plain; charset=utf-8")

@@ -1,3 +1,5 @@
+// This file collects request statistics per route and backend.
+
 package ingress
 
 import (
@@ -6,12 +8,12 @@ import (
 	"time"
 )
 
-// requestStats counts what came by a route or to an endpoint. It outlives feeds.
+// requestStats counts the requests of a route or backend. It survives configuration updates.
 type requestStats struct {
 	total, failed, nanos atomic.Uint64
 	open                 atomic.Int64
-	status               [6]atomic.Uint64 // by hundreds
-	buckets              [9]atomic.Uint64 // the first of Steps that was enough
+	status               [6]atomic.Uint64 // by status class (status / 100)
+	buckets              [9]atomic.Uint64 // by the first of [Steps] that the duration did not exceed
 }
 
 func (s *requestStats) begin() {
@@ -19,7 +21,7 @@ func (s *requestStats) begin() {
 	s.open.Add(1)
 }
 
-// end counts an answer; status 0 is that of a connection.
+// end counts a finished request. The status is 0 for TCP and UDP.
 func (s *requestStats) end(status int, failed bool, took time.Duration) {
 	s.open.Add(-1)
 	if failed {

@@ -1,3 +1,5 @@
+// This file implements sticky sessions (session affinity) with a cookie.
+
 package ingress
 
 import (
@@ -9,13 +11,15 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// stickyCookieValue is what a cookie says of an endpoint: the same on each node, and no address.
+// stickyCookieValue returns the cookie value for a backend. It is the same on every node and does
+// not contain the address.
 func stickyCookieValue(e route.Endpoint) string {
 	sum := sha256.Sum256([]byte(e.ID + " " + e.Address.String()))
 	return hex.EncodeToString(sum[:8])
 }
 
-// stickyBackend is the endpoint that the client has by its cookie; nil if it has none, or one that is gone.
+// stickyBackend returns the backend that the client's cookie selects. It returns nil if there is no
+// cookie, or the backend is removed or ejected.
 func (s *backendSet) stickyBackend(r *http.Request) *backend {
 	if s.Sticky == nil {
 		return nil
@@ -34,7 +38,7 @@ func (s *backendSet) stickyBackend(r *http.Request) *backend {
 
 var sameSites = map[string]http.SameSite{"none": http.SameSiteNoneMode, "lax": http.SameSiteLaxMode, "strict": http.SameSiteStrictMode}
 
-// setStickyCookie has the client stay with the endpoint that has answered.
+// setStickyCookie adds the cookie that pins the client to the backend.
 func (s *backendSet) setStickyCookie(h http.Header, e *backend) {
 	sticky := s.Sticky
 	c := http.Cookie{Name: sticky.Cookie, Value: e.cookieValue, Path: sticky.Path, Domain: sticky.Domain, MaxAge: sticky.MaxAge, Secure: sticky.Secure, HttpOnly: sticky.HTTPOnly, SameSite: sameSites[strings.ToLower(sticky.SameSite)]}

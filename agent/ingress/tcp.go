@@ -1,3 +1,5 @@
+// This file implements the TCP proxy, with routing by TLS server name (SNI).
+
 package ingress
 
 import (
@@ -16,7 +18,7 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// serve finds out what a new connection is for, and has it served.
+// serve routes a new connection to a TCP backend or to the HTTP server.
 func (c *clientConn) serve(ctx context.Context) {
 	p, e := c.listener.process, c.listener
 	t := p.table.Load()
@@ -43,7 +45,7 @@ func (c *clientConn) serve(ctx context.Context) {
 		c.dispatch(ctx, t, plain)
 		return
 	}
-	if slices.Equal(h.protocols, []string{acmeALPNProtocol}) && t.challengeCerts[h.serverName] != nil { // no service's business
+	if slices.Equal(h.protocols, []string{acmeALPNProtocol}) && t.challengeCerts[h.serverName] != nil { // an ACME challenge, which the ingress answers itself
 		p.queue.add(tls.Server(c, p.tlsConfig))
 		return
 	}
@@ -55,7 +57,7 @@ func (c *clientConn) serve(ctx context.Context) {
 		c.proxyTCP(ctx, t.routes[r.Name], c, h.postgres)
 	default:
 		config := p.tlsConfig.Clone()
-		config.NextProtos = slices.DeleteFunc(slices.Clone(h.protocols), func(s string) bool { return s == "h2" || s == acmeALPNProtocol }) // what the service speaks is its own matter
+		config.NextProtos = slices.DeleteFunc(slices.Clone(h.protocols), func(s string) bool { return s == "h2" || s == acmeALPNProtocol }) // accept the client's protocols; they concern only the backend
 		inner := tls.Server(c, config)
 		handshakeCtx, cancel := context.WithTimeout(ctx, headerTimeout)
 		err := inner.HandshakeContext(handshakeCtx)
@@ -68,7 +70,7 @@ func (c *clientConn) serve(ctx context.Context) {
 	}
 }
 
-// dispatch serves a connection for which no name by TLS matters.
+// dispatch serves a connection that is not routed by SNI.
 func (c *clientConn) dispatch(ctx context.Context, t *routingTable, plain *route.Router) {
 	switch {
 	case plain != nil:
@@ -82,19 +84,21 @@ func (c *clientConn) dispatch(ctx context.Context, t *routingTable, plain *route
 	}
 }
 
-// reset ends a connection so that its client hears a refusal, not an empty answer.
+// reset closes the connection with a TCP reset, so that the client sees a refusal instead of an
+// empty response.
 func (c *clientConn) reset() {
 	c.TCPConn.SetLinger(0)
 	c.Close()
 }
 
-// halfCloseConn is one side of a connection that is carried.
+// halfCloseConn is a connection whose write side can be closed separately.
 type halfCloseConn interface {
 	net.Conn
 	CloseWrite() error
 }
 
-// proxyTCP joins the client with an endpoint until both have ended. The client's side is c, or what decrypts it.
+// proxyTCP relays data between the client and a backend until both directions are closed. client is
+// either c or the TLS connection on top of it.
 func (c *clientConn) proxyTCP(ctx context.Context, l *compiledRoute, client halfCloseConn, postgres bool) {
 	start := time.Now()
 	l.stats.begin()
@@ -121,7 +125,7 @@ func (c *clientConn) proxyTCP(ctx context.Context, l *compiledRoute, client half
 		l.stats.end(0, false, time.Since(start))
 	}()
 	defer context.AfterFunc(ctx, func() { c.Close(); service.Close() })()
-	if postgres { // the client has heard its answer
+	if postgres { // replay the SSLRequest, which the ingress has already answered
 		reply := make([]byte, 1)
 		if _, err := service.Write(postgresSSLRequest); err != nil {
 			return
@@ -130,9 +134,9 @@ func (c *clientConn) proxyTCP(ctx context.Context, l *compiledRoute, client half
 			return
 		}
 	}
-	c.disableWriteTimeout() // as the other side may
+	c.disableWriteTimeout() // the backend has no write timeout either
 	relay := func(to, from halfCloseConn) {
-		if _, err := copyStream(to, from); err != nil { // one of the two is broken: so is the whole
+		if _, err := copyStream(to, from); err != nil { // an error in either direction closes both
 			client.Close()
 			service.Close()
 			return
@@ -145,7 +149,8 @@ func (c *clientConn) proxyTCP(ctx context.Context, l *compiledRoute, client half
 	back.Wait()
 }
 
-// copyStream has the kernel do it where nobody decrypts.
+// copyStream copies one direction. It unwraps plain TCP connections, so that the kernel can splice
+// the data.
 func copyStream(to, from halfCloseConn) (int64, error) {
 	if c, ok := to.(*clientConn); ok {
 		to = c.TCPConn
@@ -163,7 +168,7 @@ func copyStream(to, from halfCloseConn) (int64, error) {
 	return io.Copy(to, c.TCPConn)
 }
 
-// dial connects a client to an endpoint: to another one if the first does not take it.
+// dial connects to a backend on behalf of the client, and fails over to other backends.
 func (p *backendPool) dial(ctx context.Context, wake func(route.Group), client net.Conn) (*backend, halfCloseConn, error) {
 	retries := retryState{pool: p, wake: wake}
 	for {
@@ -173,7 +178,7 @@ func (p *backendPool) dial(ctx context.Context, wake func(route.Group), client n
 		}
 		e.begin()
 		c, err := tcpDialer.DialContext(ctx, "tcp", e.address)
-		if err == nil && set.ProxyProtocol != 0 { // before all else, also where TLS begins here
+		if err == nil && set.ProxyProtocol != 0 { // the header comes first, even before a TLS handshake
 			if _, err = proxyproto.HeaderProxyFromAddrs(byte(set.ProxyProtocol), client.RemoteAddr(), client.LocalAddr()).WriteTo(c); err != nil {
 				c.Close()
 			}
@@ -181,7 +186,7 @@ func (p *backendPool) dial(ctx context.Context, wake func(route.Group), client n
 		if err == nil {
 			e.lastSuccess.Store(time.Now().UnixNano())
 			if set.Scheme == "https" {
-				return e, tls.Client(c, &tls.Config{InsecureSkipVerify: true}), nil // services make their own certificates
+				return e, tls.Client(c, &tls.Config{InsecureSkipVerify: true}), nil // backends use self-signed certificates
 			}
 			return e, c.(*net.TCPConn), nil
 		}
@@ -194,13 +199,14 @@ func (p *backendPool) dial(ctx context.Context, wake func(route.Group), client n
 	}
 }
 
-// tcpMiddleware is a middleware of a router for TCP.
+// tcpMiddleware is a middleware of a TCP router.
 type tcpMiddleware struct {
 	route.Middleware
 	limiter *inflightLimiter
 }
 
-// admit asks the middlewares of a router for TCP whether a client may come. Leave is called when it has gone.
+// admit reports whether the TCP middlewares accept the client. The caller must call release when
+// the connection closes, even if ok is false.
 func (r *compiledRoute) admit(client netip.Addr) (release func(), ok bool) {
 	var releases []func()
 	release = func() {
@@ -223,7 +229,8 @@ func (r *compiledRoute) admit(client netip.Addr) (release func(), ok bool) {
 	return release, true
 }
 
-// tcpMiddlewares are the middlewares of a router for TCP. One that is not there lets nobody in.
+// tcpMiddlewares resolves the middlewares of a TCP router. A missing middleware rejects all
+// clients.
 func (p *process) tcpMiddlewares(t route.Table, router string, names []string, depth int) []tcpMiddleware {
 	var all []tcpMiddleware
 	for _, name := range names {

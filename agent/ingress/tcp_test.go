@@ -19,7 +19,7 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// startTCPEcho is a service for TCP that greets, and repeats each line.
+// startTCPEcho starts a TCP backend that sends a greeting and echoes each line.
 func startTCPEcho(t *testing.T, greeting string, config *tls.Config) route.Endpoint {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -49,7 +49,7 @@ func startTCPEcho(t *testing.T, greeting string, config *tls.Config) route.Endpo
 	return at
 }
 
-// sendLineAndReadAll says a line, and returns all that is heard until the other side ends.
+// sendLineAndReadAll sends a line and returns everything received until EOF.
 func sendLineAndReadAll(t *testing.T, c interface {
 	net.Conn
 	CloseWrite() error
@@ -122,7 +122,8 @@ func TestTCPRoutingBySNI(t *testing.T) {
 	}
 }
 
-// TestBackendMayPauseBeforeReading has a client send much by TCP and by HTTP, while the service takes nothing for some seconds.
+// The client sends a large amount over TCP and HTTP while the backend does not read for several
+// seconds.
 func TestBackendMayPauseBeforeReading(t *testing.T) {
 	t.Parallel()
 	const size, rest = 32 << 20, 7 * time.Second
@@ -171,7 +172,7 @@ func TestBackendMayPauseBeforeReading(t *testing.T) {
 	}
 }
 
-// TestProxyProtocolHeaderPrecedesTLS, where the ingress speaks to it by TLS.
+// The ingress connects to the backend with TLS.
 func TestProxyProtocolHeaderPrecedesTLS(t *testing.T) {
 	w := newHarness(t)
 	pair := newTestCA(t).sign(t, route.Given, "db.example.org")
@@ -211,7 +212,7 @@ func TestProxyProtocolHeaderPrecedesTLS(t *testing.T) {
 	}
 }
 
-// bufferedConn is a connection of which something was read already.
+// bufferedConn is a connection that reads through a reader with buffered data.
 type bufferedConn struct {
 	net.Conn
 	in io.Reader
@@ -219,7 +220,7 @@ type bufferedConn struct {
 
 func (r bufferedConn) Read(b []byte) (int, error) { return r.in.Read(b) }
 
-// TestTCPClientsMayPause although the ingress decrypts what they say.
+// The slow-client timeout must not apply to TCP routes, even if the ingress terminates TLS.
 func TestTCPClientsMayPause(t *testing.T) {
 	t.Parallel()
 	b := defaultLimits()
@@ -227,7 +228,7 @@ func TestTCPClientsMayPause(t *testing.T) {
 	w := newHarnessWithLimits(t, b)
 	a := w.enableHTTPS()
 	w.config.Certificates = []route.Certificate{a.sign(t, route.Given, "db.example.org")}
-	const size = 32 << 20 // more than fits into the buffers between
+	const size = 32 << 20 // more than the socket buffers hold
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -363,7 +364,7 @@ func TestUDPProxy(t *testing.T) {
 	w.config.Table.Services["dns"] = serviceOf(first)
 	w.apply()
 	at := netip.MustParseAddrPort(w.addr("dns")).Port()
-	c, err := net.Dial("udp", fmt.Sprintf("127.0.0.2:%d", at)) // the answer has to come from there, too
+	c, err := net.Dial("udp", fmt.Sprintf("127.0.0.2:%d", at)) // the reply must come from this address too
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,3 +1,5 @@
+// This file adapts the TCP timeout of a backend connection to the amount of data in flight.
+
 package ingress
 
 import (
@@ -9,23 +11,26 @@ import (
 )
 
 const (
-	// stalledPeerTimeout is how long a service may take nothing of much that is sent to it.
+	// stalledPeerTimeout is how long a backend may stop reading while a large request is being
+	// sent.
 	stalledPeerTimeout = time.Minute
-	// smallWriteBytes fits into the buffers of any machine.
+	// smallWriteBytes is an amount that fits into the socket buffers of any host.
 	smallWriteBytes = 64 << 10
 )
 
-// adaptiveTimeoutConn is a connection for requests of any length. To the kernel a service that takes nothing for a while is the same as one whose machine is lost, about
-// which requests are to hear soon: so it may take longer only while more is on the way than buffers hold.
+// adaptiveTimeoutConn is a backend connection for requests of any size. The kernel cannot
+// distinguish a backend that has stopped reading from a dead host, and a dead host should be
+// detected quickly. The longer timeout therefore applies only while more data is in flight than the
+// buffers hold.
 type adaptiveTimeoutConn struct {
 	net.Conn
 	raw syscall.RawConn
 
-	mu   sync.Mutex // guards what follows
-	sent int        // bytes since something came last while the kernel held nothing back
+	mu   sync.Mutex // guards sent
+	sent int        // bytes written since the last read that left nothing unsent
 }
 
-// dialBackend connects to a service.
+// dialBackend connects to a backend and returns an adaptiveTimeoutConn.
 func dialBackend(ctx context.Context, network, address string) (net.Conn, error) {
 	c, err := upstreamDialer.DialContext(ctx, network, address)
 	if err != nil {
@@ -39,7 +44,7 @@ func dialBackend(ctx context.Context, network, address string) (net.Conn, error)
 	return p, nil
 }
 
-// Write sends a part of a request.
+// Write sends part of a request, and extends the timeout once the request is large.
 func (c *adaptiveTimeoutConn) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	before := c.sent
@@ -50,7 +55,8 @@ func (c *adaptiveTimeoutConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// Read is what the service has answered next. It may say something and still take nothing.
+// Read reads from the backend. It restores the short timeout only if nothing is unsent, because a
+// backend can respond and still not read.
 func (c *adaptiveTimeoutConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if n > 0 {

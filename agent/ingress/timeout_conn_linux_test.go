@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// backendConnPair is a connection to a service, and its other end.
+// backendConnPair returns a connection from dialBackend and the backend's end of it.
 func backendConnPair(t *testing.T) (c, there net.Conn) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -28,11 +28,11 @@ func backendConnPair(t *testing.T) (c, there net.Conn) {
 	return c, there
 }
 
-// TestBackendMayStallAfterSendingData: a word from it is no proof that it has taken what was sent.
+// Data from the backend does not prove that it has read the request.
 func TestBackendMayStallAfterSendingData(t *testing.T) {
 	t.Parallel()
 	c, there := backendConnPair(t)
-	c.SetWriteDeadline(time.Now().Add(time.Second)) // by then all buffers are full
+	c.SetWriteDeadline(time.Now().Add(time.Second)) // all buffers are full by then
 	sent, _ := c.Write(make([]byte, 32<<20))
 	there.Write([]byte("x"))
 	if _, err := c.Read(make([]byte, 1)); err != nil {
@@ -45,7 +45,7 @@ func TestBackendMayStallAfterSendingData(t *testing.T) {
 	}
 }
 
-// TestUserTimeoutGrowsWithUnsentData by what the kernel is told.
+// The test reads TCP_USER_TIMEOUT back from the kernel.
 func TestUserTimeoutGrowsWithUnsentData(t *testing.T) {
 	c, there := backendConnPair(t)
 	for _, step := range []struct {

@@ -1,3 +1,5 @@
+// This file implements the UDP proxy.
+
 package ingress
 
 import (
@@ -19,25 +21,25 @@ import (
 const (
 	maxDatagramSize   = 64 << 10
 	udpSessionTimeout = time.Minute // without a datagram in either direction
-	maxUDPSessions    = 20_000      // of an entry; each is a socket
+	maxUDPSessions    = 20_000      // per listener; each session uses a socket
 )
 
-// udpProxy are the clients of an entry for UDP, each with the endpoint that it speaks to.
+// udpProxy holds the sessions of a UDP listener. A session binds a client to one backend.
 type udpProxy struct {
 	listener *portListener
 	socket   *net.UDPConn
 	mu       sync.Mutex
-	sessions map[netip.AddrPort]*udpSession // by client
+	sessions map[netip.AddrPort]*udpSession // by client address
 }
 
 type udpSession struct {
 	upstream     *net.UDPConn
 	backend      *backend
-	backendSet   atomic.Pointer[backendSet] // that has the endpoint
-	lastReceived atomic.Int64               // when the client said something last: Unix nanoseconds
+	backendSet   atomic.Pointer[backendSet] // the last set known to contain the backend
+	lastReceived atomic.Int64               // time of the client's last datagram, in Unix nanoseconds
 }
 
-// receive passes on what clients send until the socket is closed.
+// receive forwards datagrams from clients until the socket is closed or handed over.
 func (u *udpProxy) receive(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -45,9 +47,9 @@ func (u *udpProxy) receive(ctx context.Context) {
 	for {
 		n, oobLen, _, from, err := u.socket.ReadMsgUDPAddrPort(b, oob)
 		if errors.Is(err, net.ErrClosed) || errors.Is(err, os.ErrDeadlineExceeded) {
-			return // it is another process's
+			return // closed, or handed over to another process
 		}
-		if err != nil { // what went wrong with an answer that was sent
+		if err != nil { // an error from an earlier reply
 			continue
 		}
 		session := u.lookupSession(from)
@@ -63,7 +65,7 @@ func (u *udpProxy) receive(ctx context.Context) {
 	}
 }
 
-// lookupSession is the client's talk, if its endpoint is still one.
+// lookupSession returns the client's session, or nil if it has none or its backend was removed.
 func (u *udpProxy) lookupSession(from netip.AddrPort) *udpSession {
 	u.mu.Lock()
 	session := u.sessions[from]
@@ -95,7 +97,8 @@ func (t *routingTable) udpRoute(entry string) *compiledRoute {
 	return nil
 }
 
-// newSession finds an endpoint for a client; nil: there is none, and the datagram is lost, as datagrams may be.
+// newSession picks a backend for a client. It returns nil if that is not possible, and the datagram
+// is then dropped.
 func (u *udpProxy) newSession(ctx context.Context, from netip.AddrPort) *udpSession {
 	l := u.listener.process.table.Load().udpRoute(u.listener.Name)
 	if l == nil {
@@ -127,7 +130,7 @@ func (u *udpProxy) newSession(ctx context.Context, from netip.AddrPort) *udpSess
 	return session
 }
 
-// relayReplies passes on what the endpoint says until nobody says anything.
+// relayReplies forwards the backend's datagrams to the client until the session times out.
 func (u *udpProxy) relayReplies(ctx context.Context, client netip.AddrPort, control []byte, session *udpSession) {
 	start, failed := time.Now(), false
 	tally := new(requestStats)
@@ -161,7 +164,7 @@ func (u *udpProxy) relayReplies(ctx context.Context, client netip.AddrPort, cont
 			if time.Since(time.Unix(0, session.lastReceived.Load())) >= udpSessionTimeout {
 				return
 			}
-		case errors.Is(err, syscall.ECONNREFUSED): // nobody listens there
+		case errors.Is(err, syscall.ECONNREFUSED): // the backend is not listening
 			session.backend.eject()
 			failed = true
 			return
@@ -171,16 +174,18 @@ func (u *udpProxy) relayReplies(ctx context.Context, client netip.AddrPort, cont
 	}
 }
 
-// datagramBuffers has room for datagrams: most clients have none under way.
+// datagramBuffers pools receive buffers, because most sessions are idle.
 var datagramBuffers = sync.Pool{New: func() any { return new([maxDatagramSize]byte) }}
 
-// enablePacketInfo has each datagram come with the address of this node that it was sent to: answers have to come from there.
+// enablePacketInfo makes the kernel report the destination address of each datagram. Replies must
+// be sent from that address.
 func enablePacketInfo(c *net.UDPConn) {
 	ipv4.NewPacketConn(c).SetControlMessage(ipv4.FlagDst, true)
 	ipv6.NewPacketConn(c).SetControlMessage(ipv6.FlagDst, true)
 }
 
-// replyControlMessage makes of what came with a datagram what an answer is to be sent with.
+// replyControlMessage returns the control message that sets a reply's source address to the
+// destination address in oob.
 func replyControlMessage(oob []byte) []byte {
 	var six ipv6.ControlMessage
 	if six.Parse(oob) == nil && six.Dst != nil && six.Dst.To4() == nil {

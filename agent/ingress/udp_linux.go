@@ -5,7 +5,7 @@ import (
 	"syscall"
 )
 
-// readDatagram waits for a datagram and gives it to the function. While it waits it takes no room for one.
+// readDatagram waits for a datagram and passes it to take. It holds no buffer while it waits.
 func readDatagram(c *net.UDPConn, take func([]byte)) error {
 	raw, err := c.SyscallConn()
 	if err != nil {

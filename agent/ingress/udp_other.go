@@ -4,7 +4,7 @@ package ingress
 
 import "net"
 
-// readDatagram waits for a datagram and gives it to the function.
+// readDatagram waits for a datagram and passes it to take.
 func readDatagram(c *net.UDPConn, take func([]byte)) error {
 	b := datagramBuffers.Get().(*[maxDatagramSize]byte)
 	defer datagramBuffers.Put(b)

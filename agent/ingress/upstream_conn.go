@@ -18,35 +18,38 @@ import (
 	"golang.org/x/net/http/httpguts"
 )
 
-// Most requests have a short body or none. Those go to endpoints on links: connections that one goroutine writes to and then reads from, which takes two
-// thirds of the processor time that http.Transport needs. That one has the others.
+// This file implements the pooled HTTP/1.1 upstream connections of the fast path. Most requests
+// have a short body or none. For those, one goroutine writes the request and then reads the
+// response, which takes two thirds of the CPU time of http.Transport. All other requests use
+// http.Transport.
 
 const (
-	upstreamIdleTimeout      = 30 * time.Second // links that were not used for so long are closed
-	nonIdempotentIdleTimeout = 3 * time.Second  // the same for requests that cannot be repeated: many services end connections after five
-	maxResponseHeaderBytes   = 1 << 20          // of an answer
-	maxIdleUpstreamConns     = 512              // that wait for a request, of an endpoint
+	upstreamIdleTimeout      = 30 * time.Second // idle connections are closed after this time
+	nonIdempotentIdleTimeout = 3 * time.Second  // the same for non-idempotent requests: many servers close after 5 s
+	maxResponseHeaderBytes   = 1 << 20
+	maxIdleUpstreamConns     = 512 // per backend
 )
 
-// deadPeerTimeout is how long a machine may take to confirm what fits into its buffers, as all does that links carry. Then it is lost, and requests that do no
-// harm go to another one.
+// deadPeerTimeout is how long a host may take to acknowledge data that fits into its buffers, as
+// every fast path request does. After that the host is considered dead, and idempotent requests are
+// retried on another backend.
 const deadPeerTimeout = 5 * time.Second
 
 var upstreamDialer = &net.Dialer{Timeout: dialTimeout, Control: userTimeoutControl(deadPeerTimeout),
 	KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 2 * time.Second, Interval: time.Second, Count: 3}}
 
-// upstreamConn is a connection to an endpoint.
+// upstreamConn is a connection to a backend.
 type upstreamConn struct {
 	conn         net.Conn
 	raw          syscall.RawConn
 	in           *bufio.Reader
-	headerBudget int       // bytes that the head of the answer may still have; -1: it was read
-	lastUsed     time.Time // when it last had an answer
+	headerBudget int       // bytes left for the response headers; -1 once they are read
+	lastUsed     time.Time // when the last response finished
 }
 
 var errHeaderTooLarge = errors.New("the backend's response headers are too large")
 
-// Read is for the link's buffer.
+// Read fills the buffered reader, and enforces the header size limit.
 func (c *upstreamConn) Read(b []byte) (int, error) {
 	if c.headerBudget == 0 {
 		return 0, errHeaderTooLarge
@@ -58,11 +61,11 @@ func (c *upstreamConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// connPool are those of an endpoint that have nothing to do.
+// connPool holds the idle connections of a backend.
 type connPool struct {
 	mu     sync.Mutex
 	idle   []*upstreamConn
-	closed bool // the endpoint is no longer one
+	closed bool // the backend was removed
 }
 
 func (p *connPool) get() *upstreamConn {
@@ -88,19 +91,19 @@ func (p *connPool) put(l *upstreamConn) {
 	p.idle = append(p.idle, l)
 }
 
-// closeIdleBefore closes links that were not used since then.
+// closeIdleBefore closes the connections that were last used before since.
 func (p *connPool) closeIdleBefore(since time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	n := 0
-	for n < len(p.idle) && p.idle[n].lastUsed.Before(since) { // those used last are at the end
+	for n < len(p.idle) && p.idle[n].lastUsed.Before(since) { // the most recently used are last
 		p.idle[n].conn.Close()
 		n++
 	}
 	p.idle = append(p.idle[:0], p.idle[n:]...)
 }
 
-// close closes all links that have nothing to do, now and later.
+// close closes all idle connections, and those that are returned later.
 func (p *connPool) close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -113,10 +116,11 @@ func (p *connPool) close() {
 
 var requestBuffers = sync.Pool{New: func() any { b := make([]byte, 0, 4<<10); return &b }}
 
-// isSpaceOrControl reports whether the character ends a word of HTTP/1.1, or has no place there.
+// isSpaceOrControl reports whether c is a space or a control character, which an HTTP/1.1 request
+// target must not contain.
 func isSpaceOrControl(c rune) bool { return c <= ' ' || c == 127 }
 
-// appendRequest writes a request as HTTP/1.1.
+// appendRequest appends r to b in HTTP/1.1 wire format.
 func appendRequest(b []byte, r *http.Request, body []byte) ([]byte, error) {
 	host, uri := cmp.Or(r.Host, r.URL.Host), r.URL.RequestURI()
 	if !httpguts.ValidHostHeader(host) || strings.ContainsFunc(uri, isSpaceOrControl) {
@@ -142,7 +146,8 @@ func appendRequest(b []byte, r *http.Request, body []byte) ([]byte, error) {
 	return append(append(b, "\r\n"...), body...), nil
 }
 
-// roundTrip sends the request to the endpoint on a link. One that the endpoint has closed meanwhile is no answer: a new one is, whatever it brings.
+// roundTrip sends the request to the backend on a pooled connection. If the backend has closed that
+// connection, an idempotent request is retried on a new one, whose result is final.
 func (b *backend) roundTrip(r *http.Request) (*http.Response, error) {
 	idempotent := isIdempotent(r.Method)
 	for broken := false; ; {
@@ -174,14 +179,14 @@ func (b *backend) roundTrip(r *http.Request) (*http.Response, error) {
 	}
 }
 
-// isConnClosed reports whether the other side has ended the connection.
+// isConnClosed reports whether err means that the peer closed the connection.
 func isConnClosed(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
 func (b *backend) roundTripOn(l *upstreamConn, r *http.Request) (*http.Response, error) {
 	ctx := r.Context()
-	stop := context.AfterFunc(ctx, func() { l.conn.Close() }) // the service hears that nobody waits any more
+	stop := context.AfterFunc(ctx, func() { l.conn.Close() }) // tells the backend that the client is gone
 	resp, err := l.roundTrip(r)
 	if err != nil {
 		stop()
@@ -233,14 +238,14 @@ func (c *upstreamConn) roundTrip(r *http.Request) (*http.Response, error) {
 	}
 }
 
-// upstreamBody is an answer's body. Its link has the next request when all of it was read.
+// upstreamBody is a response body that returns its connection to the pool once it is fully read.
 type upstreamBody struct {
 	io.ReadCloser
-	buffered bool             // something of it has come with the head
-	done     func(whole bool) // nil once it was called
+	buffered bool             // part of the body arrived with the headers
+	done     func(whole bool) // nil after it has been called
 }
 
-// Read is the next part.
+// Read reads the body, and releases the connection at its end.
 func (b *upstreamBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	if err != nil && b.done != nil {
@@ -250,7 +255,7 @@ func (b *upstreamBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Close ends the link if there is more to read.
+// Close closes the connection if the body was not fully read.
 func (b *upstreamBody) Close() error {
 	if b.done != nil {
 		b.done(false)

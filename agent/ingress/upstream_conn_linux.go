@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// userTimeoutControl prepares connections for setUserTimeout.
+// userTimeoutControl returns a net.Dialer.Control function that calls setUserTimeout.
 func userTimeoutControl(timeout time.Duration) func(network, address string, c syscall.RawConn) error {
 	return func(network, _ string, c syscall.RawConn) error {
 		if !strings.HasPrefix(network, "tcp") {
@@ -18,8 +18,9 @@ func userTimeoutControl(timeout time.Duration) func(network, address string, c s
 	}
 }
 
-// setUserTimeout has a connection end when what was sent stays unconfirmed for so long, or confirmed and untaken: to the kernel that is the same. Questions
-// whether a silent peer lives are asked until then, however many that are.
+// setUserTimeout sets TCP_USER_TIMEOUT: the connection fails when data stays unacknowledged, or the
+// peer's receive window stays closed, for that long. The kernel treats both cases alike. Keepalive
+// probes also continue until this timeout, regardless of their count.
 func setUserTimeout(c syscall.RawConn, timeout time.Duration) error {
 	var err error
 	if failed := c.Control(func(fd uintptr) {
@@ -30,14 +31,14 @@ func setUserTimeout(c syscall.RawConn, timeout time.Duration) error {
 	return err
 }
 
-// hasUnsentData reports whether the kernel still has something to send, for which the peer has had no room so far.
+// hasUnsentData reports whether the kernel holds data that the peer has had no buffer space for.
 func hasUnsentData(c syscall.RawConn) bool {
 	left := 0
-	_ = c.Control(func(fd uintptr) { left, _ = unix.IoctlGetInt(int(fd), unix.SIOCOUTQNSD) }) // nothing waits on a connection that was closed
+	_ = c.Control(func(fd uintptr) { left, _ = unix.IoctlGetInt(int(fd), unix.SIOCOUTQNSD) }) // a closed connection has nothing to send
 	return left > 0
 }
 
-// isIdle reports whether nothing has come on a connection that waits: neither its end nor anything else.
+// isIdle reports whether a pooled connection has received neither data nor EOF.
 func isIdle(c syscall.RawConn) bool {
 	quiet := false
 	err := c.Read(func(fd uintptr) bool {
@@ -49,8 +50,8 @@ func isIdle(c syscall.RawConn) bool {
 	return quiet && err == nil
 }
 
-// writeAndWait writes to a connection and waits until there is something to read. To try to read at once, as net.Conn does, would cost another call of the kernel for
-// each request.
+// writeAndWait writes b and waits until the connection is readable. Trying to read first, as
+// net.Conn does, would cost one more system call per request.
 func (c *upstreamConn) writeAndWait(b []byte) error {
 	n, written := 0, false
 	err := c.raw.Read(func(fd uintptr) bool {
@@ -64,6 +65,6 @@ func (c *upstreamConn) writeAndWait(b []byte) error {
 	if err != nil || n == len(b) {
 		return err
 	}
-	_, err = c.conn.Write(b[max(n, 0):]) // it knows what went wrong
+	_, err = c.conn.Write(b[max(n, 0):]) // writes the rest, or reports the error
 	return err
 }

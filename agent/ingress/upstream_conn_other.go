@@ -7,20 +7,20 @@ import (
 	"time"
 )
 
-// userTimeoutControl does nothing here.
+// userTimeoutControl returns nil on this platform.
 func userTimeoutControl(time.Duration) func(string, string, syscall.RawConn) error { return nil }
 
-// setUserTimeout does nothing either.
+// setUserTimeout does nothing on this platform.
 func setUserTimeout(syscall.RawConn, time.Duration) error { return nil }
 
-// isIdle cannot tell here.
+// isIdle always reports true on this platform.
 func isIdle(syscall.RawConn) bool { return true }
 
-// writeAndWait writes to a connection.
+// writeAndWait only writes b on this platform.
 func (c *upstreamConn) writeAndWait(b []byte) error {
 	_, err := c.conn.Write(b)
 	return err
 }
 
-// hasUnsentData cannot tell here.
+// hasUnsentData always reports false on this platform.
 func hasUnsentData(syscall.RawConn) bool { return false }

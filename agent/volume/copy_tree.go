@@ -1,10 +1,14 @@
+// This file copies directory trees between local disks, and reports disk usage.
+
 package volume
 
 import "context"
 
-// Carry copies all of a folder into an empty one, on another disk say: content, holes, links, owners, modes, times and attributes, also the folder's own. Nobody
-// may write to it meanwhile. Sockets are left out, as their processes have ended, and so are the devices in left, whose files this process may not make. When it
-// returned no error, all else is on the disk; else there is some.
+// Carry copies a directory tree into an empty directory, for example on another disk. It preserves
+// content, sparse files, links, owners, modes, times and extended attributes, including those of
+// the top directory. The source must not be modified meanwhile. Sockets are skipped, because their
+// processes have exited. Device files that this process may not create are skipped and returned. On
+// success everything else is synced to disk. After an error the copy is partial.
 func Carry(ctx context.Context, from, to string) (skipped []string, err error) {
 	c := &Copy{from: from, to: to, stamps: map[string]fileStamp{}, copyDevices: true}
 	if err := c.Update(ctx); err != nil {
@@ -13,11 +17,12 @@ func Carry(ctx context.Context, from, to string) (skipped []string, err error) {
 	return c.skipped, syncFilesystem(to)
 }
 
-// Settle returns when all that was written to a folder's disk is on it.
+// Settle flushes the file system that contains dir.
 func Settle(dir string) error { return syncFilesystem(dir) }
 
-// Size is how much of its disk the files of a folder take, in bytes.
+// Size returns the disk space that the files in dir use, in bytes.
 func Size(dir string) int64 { return diskUsage(dir) }
 
-// Free is how many bytes are free where a folder is, less than 0 if nobody knows.
+// Free returns the free bytes on the file system that contains dir, or a negative number if that is
+// unknown.
 func Free(dir string) int64 { return freeBytes(dir) }

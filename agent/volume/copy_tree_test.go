@@ -15,7 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// writeSpecialFiles fills a folder with one of each file that is no data: devices with two names for one of them, a pipe, and a socket whose process has ended.
+// writeSpecialFiles fills dir with the sample tree and special files: devices, one of them
+// hard-linked, a named pipe and a stale socket.
 func writeSpecialFiles(t *testing.T, dir string) {
 	t.Helper()
 	if testing.Short() || os.Geteuid() != 0 {
@@ -41,7 +42,7 @@ func writeSpecialFiles(t *testing.T, dir string) {
 		if failed != nil {
 			t.Fatal(failed)
 		}
-		t.Chdir(dir) // as the whole path may be too long for a socket
+		t.Chdir(dir) // the absolute path may be too long for a socket
 		err = unix.Bind(socket, &unix.SockaddrUnix{Name: "socket"})
 		t.Chdir(here)
 		unix.Close(socket)
@@ -51,7 +52,7 @@ func writeSpecialFiles(t *testing.T, dir string) {
 	}
 }
 
-// deviceNumbers are those of the devices in a folder.
+// deviceNumbers describes the device files in dir.
 func deviceNumbers(t *testing.T, dir string) (all string) {
 	t.Helper()
 	for _, name := range []string{"null", "void", "disk"} {
@@ -64,7 +65,7 @@ func deviceNumbers(t *testing.T, dir string) (all string) {
 	return all
 }
 
-// withoutFiles is a description that lacks some files.
+// withoutFiles removes the named files from the output of describeTree.
 func withoutFiles(described string, names ...string) string {
 	var left []string
 	for line := range strings.SplitSeq(described, "\n") {
@@ -79,7 +80,7 @@ func withoutFiles(described string, names ...string) string {
 	return strings.Join(left, "\n")
 }
 
-// TestCopyTreeKeepsDevices to another disk of the same machine, and to no other machine.
+// Device files are copied between disks of one host, but never for another host.
 func TestCopyTreeKeepsDevices(t *testing.T) {
 	from, to := tempDir(t), tempDir(t)
 	writeSpecialFiles(t, from)
@@ -98,14 +99,14 @@ func TestCopyTreeKeepsDevices(t *testing.T) {
 	}
 }
 
-// TestCopyTreeSkipsDevicesWithoutCapMknod: then these alone stay behind, and are named.
+// Only the device files are skipped, and they are reported.
 func TestCopyTreeSkipsDevicesWithoutCapMknod(t *testing.T) {
 	from, to := tempDir(t), tempDir(t)
 	writeSpecialFiles(t, from)
 	described := make(chan error)
 	var left []string
 	go func() {
-		runtime.LockOSThread() // for ever: the thread ends with what it may
+		runtime.LockOSThread() // never unlocked, so the thread exits with its reduced capabilities
 		err := dropCapability(unix.CAP_MKNOD)
 		if err == nil {
 			left, err = Carry(t.Context(), from, to)
@@ -120,7 +121,7 @@ func TestCopyTreeSkipsDevicesWithoutCapMknod(t *testing.T) {
 	}
 }
 
-// dropCapability takes a capability from this thread.
+// dropCapability removes a capability from the current thread.
 func dropCapability(capability uint) error {
 	head := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
 	var sets [2]unix.CapUserData

@@ -22,24 +22,27 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// What another node needs to keep a copy of a volume that tasks write to is a stream, too: first of all that there is, and from then on of what changed
-// since. It begins with another greeting, and names the copy that it makes and the one that it changes; files that are gone have a header for all.
+// This file implements incremental sync, which replicates a volume to another node while tasks
+// write to it. The first stream has all files, and later ones have only the changes. A sync stream
+// is a backup stream with a different magic string. It names the copy that it produces and the copy
+// that it is based on, and has a global PAX header for each removed file.
 const (
 	syncMagic    = streamMagic + " follows"
 	paxCopyID    = "CLUSTER.copy"
 	paxBaseID    = "CLUSTER.after"
 	paxRemoved   = "CLUSTER.gone"
-	paxTotalSize = "CLUSTER.size" // of all that there is
+	paxTotalSize = "CLUSTER.size" // disk usage of the whole volume
 )
 
-// Source writes the streams by which one other node follows a folder. It may be used concurrently: streams wait for one another.
+// Source writes the incremental sync streams of one directory for one receiver. It is safe for
+// concurrent use, but writes one stream at a time.
 type Source struct {
 	mu   sync.Mutex
-	sent map[string]map[string]fileStamp // by copy: the last one that the other has, and the one after that
+	sent map[string]map[string]fileStamp // by copy ID: the receiver's current copy, and the next one
 }
 
-// Write writes what changed since the copy that the other has; "" or one that is not known is none, and the stream has all. Tasks may write meanwhile: what
-// they touch is sent again by the next one.
+// Write writes the changes since the copy baseID. If baseID is empty or unknown, it writes all
+// files. Tasks may write meanwhile: the next stream resends the files that they change.
 func (s *Source) Write(ctx context.Context, to io.Writer, dir, baseID string) (Sum, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -47,7 +50,7 @@ func (s *Source) Write(ctx context.Context, to io.Writer, dir, baseID string) (S
 	if !known {
 		baseID = ""
 	}
-	if err := syncFilesystem(dir); err != nil { // from here on every write shows in the time of its file, also one through memory
+	if err := syncFilesystem(dir); err != nil { // after a sync, every write updates the file's times, even through mmap
 		return Sum{}, fmt.Errorf("read volume: %w", err)
 	}
 	root, err := os.OpenRoot(dir)
@@ -71,7 +74,7 @@ func (s *Source) Write(ctx context.Context, to io.Writer, dir, baseID string) (S
 		if err == nil {
 			err = w.writeIfChanged(root, name, before, next)
 		}
-		if errors.Is(err, fs.ErrNotExist) && name != "." { // it went a moment ago
+		if errors.Is(err, fs.ErrNotExist) && name != "." { // removed during the walk
 			return nil
 		}
 		return err
@@ -90,19 +93,20 @@ func (s *Source) Write(ctx context.Context, to io.Writer, dir, baseID string) (S
 	}
 	sum, err := w.writeTrailer()
 	s.sent = map[string]map[string]fileStamp{name: next}
-	if baseID != "" { // which it may ask for again
+	if baseID != "" { // the receiver may request this base again
 		s.sent[baseID] = before
 	}
 	return sum, err
 }
 
-// invalidateStamps has the next stream that begins at the same copy tell anew what this one may have changed there, if it did not come to its end. all says that it
-// also told what is gone.
+// invalidateStamps clears the stamps in before of files that this stream may have changed on the
+// receiver. If the stream is interrupted, the next one from the same base then resends them.
+// complete means that the stream also included removals.
 func invalidateStamps(before, next map[string]fileStamp, complete bool) {
 	for name := range before {
 		now, ok := next[name]
 		replaced := ok && !before[name].unchanged(now) || !ok && complete
-		for at := path.Dir(name); !replaced && at != "."; at = path.Dir(at) { // what was below a folder went with it
+		for at := path.Dir(name); !replaced && at != "."; at = path.Dir(at) { // replacing a directory removed everything below it
 			above, ok := next[at]
 			replaced = ok && !above.isDir
 		}
@@ -111,13 +115,13 @@ func invalidateStamps(before, next map[string]fileStamp, complete bool) {
 		}
 	}
 	for name := range next {
-		if _, ok := before[name]; !ok && before != nil { // it may be gone by then
+		if _, ok := before[name]; !ok && before != nil { // the next stream may have to remove it
 			before[name] = fileStamp{}
 		}
 	}
 }
 
-// writeIfChanged writes a file, unless it is as it was.
+// writeIfChanged writes a file, unless it is unchanged.
 func (w *streamWriter) writeIfChanged(root *os.Root, name string, before, next map[string]fileStamp) error {
 	if now, multiLink, isDir, err := statStamp(root, name); err != nil || !isDir && before[name].unchanged(now) && !w.rewritten[now.id] {
 		if err == nil {
@@ -147,7 +151,7 @@ func (w *streamWriter) writeIfChanged(root *os.Root, name string, before, next m
 	if f.kind == tar.TypeDir && before[name].unchanged(now) {
 		return nil
 	}
-	w.rewritten[f.id] = f.links > 1 && f.kind != tar.TypeDir // then its other names have to follow, whatever they look like
+	w.rewritten[f.id] = f.links > 1 && f.kind != tar.TypeDir // its other names must be linked again, even if they look unchanged
 	if err := w.writeParents(root, name); err != nil {
 		return err
 	}
@@ -166,8 +170,9 @@ func (w *streamWriter) writeIfChanged(root *os.Root, name string, before, next m
 	return w.writeContent(f, from)
 }
 
-// writeParents sends the headers of the directories above name, outermost first and once per stream. The
-// receiver makes each of them writable, and restores its mode and time at the end of the stream.
+// writeParents sends the headers of the directories above name, outermost first and once per
+// stream. The receiver makes each of them writable, and restores its mode and time at the end of
+// the stream.
 func (w *streamWriter) writeParents(root *os.Root, name string) error {
 	dir := path.Dir(name)
 	if w.sentDirs[dir] || name == "." {
@@ -191,8 +196,9 @@ func (w *streamWriter) writeParents(root *os.Root, name string) error {
 	return w.writeHeader(f, nil)
 }
 
-// Follow reads a stream of a Source into a folder that has the copy that is called has, and returns what the copy is called then. After an error the
-// same stream, or one that begins where this one did, makes good for what is half there.
+// Follow applies a stream from a [Source] to dir, which holds the copy baseID, and returns the ID
+// of the new copy. After an error, the same stream or another one from the same base repairs the
+// partial result.
 func Follow(ctx context.Context, from io.Reader, dir, baseID string) (copied string, sum Sum, err error) {
 	r := newStreamReader(from)
 	archive, first, err := r.readHeader(syncMagic)
@@ -212,7 +218,7 @@ func Follow(ctx context.Context, from io.Reader, dir, baseID string) (copied str
 		if err := removeContents(root); err != nil {
 			return "", Sum{}, fmt.Errorf("write volume: %w", err)
 		}
-		size, _ := strconv.ParseInt(first.PAXRecords[paxTotalSize], 10, 64) // what is unsaid is found out on the way
+		size, _ := strconv.ParseInt(first.PAXRecords[paxTotalSize], 10, 64) // without a size, a full disk shows up while writing
 		if free := freeBytes(dir); free >= 0 && free < size {
 			return "", Sum{}, cluster.Errorf(cluster.CodeRejected, "write volume: it needs %d MB, but only %d MB are free: free up disk space", size>>20, free>>20)
 		}
@@ -242,7 +248,7 @@ func Follow(ctx context.Context, from io.Reader, dir, baseID string) (copied str
 		return "", Sum{}, err
 	}
 	for _, name := range slices.Backward(slices.Sorted(maps.Keys(dirs))) {
-		if err := setMetadataByName(root, dirs[name]); err != nil && !errors.Is(err, fs.ErrNotExist) { // which went a moment later
+		if err := setMetadataByName(root, dirs[name]); err != nil && !errors.Is(err, fs.ErrNotExist) { // removed later in the stream
 			return "", Sum{}, fmt.Errorf("write volume: %s: %w", name, err)
 		}
 	}
@@ -252,7 +258,7 @@ func Follow(ctx context.Context, from io.Reader, dir, baseID string) (copied str
 	return first.PAXRecords[paxCopyID], sum, nil
 }
 
-// makeWritable has a folder be there in which files can be made.
+// makeWritable ensures that name is a directory in which files can be created.
 func makeWritable(root *os.Root, name string) error {
 	info, err := root.Lstat(name)
 	if err == nil && info.IsDir() {
@@ -267,7 +273,7 @@ func makeWritable(root *os.Root, name string) error {
 	return root.Mkdir(name, 0o700)
 }
 
-// removeContents empties a folder.
+// removeContents empties a directory.
 func removeContents(root *os.Root) error {
 	dir, err := root.Open(".")
 	if err != nil {
@@ -285,7 +291,7 @@ func removeContents(root *os.Root) error {
 	return nil
 }
 
-// writeZeros stand for the rest of a file that became shorter while it was read.
+// writeZeros pads a file that was truncated while it was being read.
 func (w *streamWriter) writeZeros(length int64) error {
 	empty := make([]byte, min(length, chunkSize))
 	for length > 0 {

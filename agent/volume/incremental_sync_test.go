@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// limitedWriter takes some bytes alone.
+// limitedWriter fails after limit bytes.
 type limitedWriter struct {
 	to    *bytes.Buffer
 	limit int
@@ -25,7 +25,7 @@ func (w *limitedWriter) Write(p []byte) (int, error) {
 	return w.to.Write(p)
 }
 
-// A node that follows has after each stream what the other had.
+// After each stream, the receiver's tree must equal the sender's.
 func TestIncrementalSyncMatchesSource(t *testing.T) {
 	from, into := tempDir(t), tempDir(t)
 	writeSampleTree(t, from)
@@ -55,7 +55,7 @@ func TestIncrementalSyncMatchesSource(t *testing.T) {
 	}
 	whole := send("all")
 	past := time.Now().Add(-time.Hour)
-	backdate := func() { // as if all had been written long before
+	backdate := func() { // pretend that all files were written long ago
 		for _, marks := range source.sent {
 			for name, m := range marks {
 				m.recent = false
@@ -68,7 +68,7 @@ func TestIncrementalSyncMatchesSource(t *testing.T) {
 		t.Errorf("%d bytes say that nothing changed, %d said all", size, whole)
 	}
 	backdate()
-	must(os.WriteFile(at("deep/er/rows"), []byte("three\n"), 0o600)) // which has another name, too
+	must(os.WriteFile(at("deep/er/rows"), []byte("three\n"), 0o600)) // the file is hard-linked
 	must(os.RemoveAll(at("deep/large")))
 	must(os.Mkdir(at("deep/large"), 0o700))
 	must(os.WriteFile(at("deep/large/part"), []byte("x"), 0o600))
@@ -85,7 +85,7 @@ func TestIncrementalSyncMatchesSource(t *testing.T) {
 	send("a link where a folder was")
 	must(os.RemoveAll(at("deep")))
 	must(os.WriteFile(at("deep"), []byte("a file now"), 0o600))
-	// A stream that was cut off is made good by the next.
+	// The next stream repairs an interrupted one.
 	stream.Reset()
 	_, err := source.Write(t.Context(), &stream, from, baseID)
 	must(err)
@@ -93,7 +93,7 @@ func TestIncrementalSyncMatchesSource(t *testing.T) {
 		t.Errorf("half a stream: %v", err)
 	}
 	send("after one that was cut off")
-	// … also when all is as it was before that, wherever it was cut off.
+	// That also holds if the source has changed back, wherever the stream was interrupted.
 	must(os.Mkdir(at("kept"), 0o700))
 	must(os.WriteFile(at("kept/rows"), []byte("four"), 0o600))
 	for _, most := range []int{64 << 10, 1 << 30} {
@@ -123,7 +123,7 @@ func TestIncrementalSyncMatchesSource(t *testing.T) {
 	}
 }
 
-// Whatever another node sends, nothing outside of the folder changes, and what is damaged is refused.
+// No stream may change anything outside the directory, and corrupt streams are rejected.
 func TestCorruptSyncStreamsAreRejected(t *testing.T) {
 	from, dir := tempDir(t), tempDir(t)
 	writeSampleTree(t, from)

@@ -1,23 +1,18 @@
-// Package volume keeps the volumes that the cluster makes on a node: folders that outlive the tasks that write to them.
+// Package volume manages the dynamic host volumes of a node: persistent directories that outlive
+// tasks. It also implements their backup format, snapshots, restores and migration between nodes.
 //
-// Each has a folder of its own, called by its ID, with a small record beside the data:
+// Each volume has a directory named after its ID, with a metadata file next to the data:
 //
-//	volumes/ID/volume.json	what it is
-//	volumes/ID/data/	what tasks see
+//	volumes/ID/volume.json	metadata
+//	volumes/ID/data/	the directory that tasks mount
 //
-// A folder that was there before and is registered as a volume has the record alone; it stays where it is.
+// An existing directory that is registered as a volume stays where it is, and has only the metadata
+// file here.
 //
-// What must hold: a volume is there whole or not at all, whatever dies meanwhile. It is made under another name, which begins with a dot, and
-// gets its own when it is on the disk; it loses that before anything in it is removed. What was there once and is missing is an error, and
-// never made anew: tasks would begin with nothing in place of their data.
-//
-// Where things are:
-//
-//	keeper          which volumes there are, making and removing them
-//	write, read     the content of a volume as a stream: a tar that ends with its sum
-//	copy, fill      a copy on the same disk to read from while tasks write, and a restore
-//	update          changes to the name, access modes and owner of a volume
-//	follow, travel  how a volume goes to another node while tasks write
+// Creation and removal are atomic, even across crashes. A volume is created under a temporary name
+// that starts with a dot, and renamed once it is on disk. It is renamed again before anything in it
+// is removed. A volume that has gone missing is an error and is never recreated, because tasks
+// would start with an empty directory instead of their data.
 package volume
 
 import (
@@ -39,39 +34,41 @@ import (
 const (
 	metadataFile = "volume.json"
 	dataDirName  = "data"
-	// Folders under these names are remains: of a volume that was being made, or removed.
+	// Directories with these prefixes are leftovers of an interrupted creation or removal.
 	newPrefix, removedPrefix = ".new-", ".gone-"
-	// metadataVersion is that of the record.
+	// metadataVersion is the format version of the metadata file.
 	metadataVersion = 1
-	// defaultMode is that of a new volume's folder.
+	// defaultMode is the mode of a new volume's directory.
 	defaultMode = 0o700
-	// A volume with this parameter is made for a backup: no task gets it before that is restored.
+	// A volume with this parameter waits for a restore. No task can use it until the restore
+	// completes.
 	contentParameter, contentBackup = "content", "backup"
 )
 
-// Keeper has the volumes that the cluster made on this node. It may be used concurrently.
+// Keeper manages the dynamic volumes of this node. It is safe for concurrent use.
 type Keeper struct {
 	dir string
 
-	mu      sync.Mutex                // guards what follows, and changes of the folders
-	volumes map[cluster.ID]volumeMeta // by the volume's ID
-	busy    map[cluster.ID]string     // what is done to a volume that no task may begin with meanwhile
+	mu      sync.Mutex                // guards the fields below, and changes to the directories
+	volumes map[cluster.ID]volumeMeta // by volume ID
+	busy    map[cluster.ID]string     // by volume ID: the operation that keeps tasks from starting
 }
 
-// volumeMeta is what the disk has of a volume.
+// volumeMeta is the content of a volume's metadata file.
 type volumeMeta struct {
 	Version int
 	Volume  cluster.Volume
-	Mount   string // where the disk is mounted that it is on
-	Half    bool   // its content was being replaced, and may be neither the old nor the new; or it was made for a backup, and has none yet
-	Coming  bool   `json:",omitempty"` // it is on its way here from another node
-	Copy    string `json:",omitempty"` // what of it is here, while it is coming: see Follow
-	Given   bool   `json:",omitempty"` // another node has read the last of it, and is to have it
-	Filling bool   `json:",omitempty"` // there may be new content beside what it has: see Fill
+	Mount   string // mount point of the volume's file system
+	Half    bool   // the content is incomplete: a restore was interrupted or is still awaited
+	Coming  bool   `json:",omitempty"` // the volume is migrating to this node
+	Copy    string `json:",omitempty"` // ID of the copy received so far; see [Follow]
+	Given   bool   `json:",omitempty"` // the volume is migrating away, and the final sync has started
+	Filling bool   `json:",omitempty"` // a staging directory may exist; see [Keeper.Fill]
 }
 
-// Open reads which volumes there are, and removes what is left of those that were being made or removed, and of restores. The folder is made, with a mode
-// that lets tasks of any user pass. Volumes whose record cannot be read are problems: they stay as they are, and nobody gets them.
+// Open loads the volumes in dir, and removes the leftovers of interrupted creations, removals and
+// restores. It creates dir if necessary, with a mode that lets any user traverse it. Volumes with
+// unreadable metadata are returned as problems; they are left untouched and cannot be used.
 func Open(dir string) (m *Keeper, problems []error, err error) {
 	m = &Keeper{dir: dir, volumes: map[cluster.ID]volumeMeta{}, busy: map[cluster.ID]string{}}
 	if err := os.MkdirAll(dir, 0o711); err != nil {
@@ -91,7 +88,7 @@ func Open(dir string) (m *Keeper, problems []error, err error) {
 		}
 		id, err := cluster.ParseID(entry.Name())
 		if err != nil {
-			continue // lost+found, where a disk is mounted there
+			continue // for example lost+found, if dir is a mount point
 		}
 		r, err := readMetadata(path)
 		if err == nil && r.Volume.ID != id {
@@ -102,7 +99,7 @@ func Open(dir string) (m *Keeper, problems []error, err error) {
 			continue
 		}
 		m.volumes[id] = r
-		if r.Filling && r.checkUsable() == nil { // while only half of it is in place, the rest may be all that there is
+		if r.Filling && r.checkUsable() == nil { // if the volume is incomplete, the staging directory may hold the only copy
 			if err := m.removeStaging(r.Volume); err != nil {
 				problems = append(problems, fmt.Errorf("clean up an interrupted restore of volume %q: %w", r.Volume.Name, err))
 			}
@@ -125,7 +122,7 @@ func readMetadata(dir string) (r volumeMeta, err error) {
 	return r, nil
 }
 
-// write writes the record into the folder, whole or not at all.
+// write atomically writes the metadata file in dir.
 func (m volumeMeta) write(dir string) error {
 	m.Version = metadataVersion
 	text, err := json.Marshal(m)
@@ -136,7 +133,7 @@ func (m volumeMeta) write(dir string) error {
 	if err != nil {
 		return err
 	}
-	defer os.Remove(file.Name()) // fails once it has its name
+	defer os.Remove(file.Name()) // fails harmlessly after the rename
 	_, err = file.Write(append(text, '\n'))
 	if err = errors.Join(err, file.Sync(), file.Close()); err != nil {
 		return err
@@ -147,8 +144,9 @@ func (m volumeMeta) write(dir string) error {
 	return syncDir(dir)
 }
 
-// Make makes the volume, or finds it made, and returns it with HostPath and CapacityBytes. With a HostPath it takes the folder that is there. One that
-// was ready before is not made anew: CodeNotFound says that it is gone.
+// Make creates the volume unless it exists, and returns it with HostPath and CapacityBytes. If v
+// has a HostPath, Make registers that existing directory. A volume that was ready earlier and is
+// now missing is not recreated: the error has CodeNotFound.
 func (m *Keeper) Make(v cluster.Volume) (cluster.Volume, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -162,7 +160,7 @@ func (m *Keeper) Make(v cluster.Volume) (cluster.Volume, error) {
 		if v.Move != nil && !r.Coming {
 			return v, cluster.Errorf(cluster.CodeConflict, "create volume %q: it already exists on this node", v.Name)
 		}
-		if err := r.checkUsable(); err != nil && cluster.CodeOf(err) != cluster.CodeUnavailable { // which passes
+		if err := r.checkUsable(); err != nil && cluster.CodeOf(err) != cluster.CodeUnavailable { // CodeUnavailable is temporary
 			return r.Volume, err
 		}
 		return r.Volume, nil
@@ -171,7 +169,7 @@ func (m *Keeper) Make(v cluster.Volume) (cluster.Volume, error) {
 		return v, cluster.Errorf(cluster.CodeNotFound, "open volume %q: it no longer exists on this node: mount its disk at %s and restart the agent, or restore a backup into a new volume", v.Name, m.dir)
 	}
 	for _, r := range m.volumes {
-		if r.Volume.Name == v.Name && r.Volume.Namespace == v.Namespace && !r.Given { // what another node took over is nobody's here
+		if r.Volume.Name == v.Name && r.Volume.Namespace == v.Namespace && !r.Given { // a volume that migrated away does not reserve its name
 			return v, cluster.Errorf(cluster.CodeConflict, "create volume %q: a volume with that name already exists on this node in namespace %q (%s)", v.Name, v.Namespace, r.Volume.ID)
 		}
 	}
@@ -186,7 +184,7 @@ func (m *Keeper) Make(v cluster.Volume) (cluster.Volume, error) {
 	return r.Volume, nil
 }
 
-// create makes the volume's folder under another name, and gives it its own.
+// create builds the volume's directory under a temporary name and renames it into place.
 func (m *Keeper) create(v cluster.Volume) (r volumeMeta, err error) {
 	dir, staging := filepath.Join(m.dir, v.ID.String()), filepath.Join(m.dir, newPrefix+v.ID.String())
 	registered := v.HostPath != ""
@@ -200,7 +198,7 @@ func (m *Keeper) create(v cluster.Volume) (r volumeMeta, err error) {
 	if err := fstree.RemoveAll(staging); err != nil {
 		return r, err
 	}
-	defer fstree.RemoveAll(staging) // there is nothing once it has its name
+	defer fstree.RemoveAll(staging) // does nothing after the rename
 	if err := os.Mkdir(staging, 0o711); err != nil {
 		return r, err
 	}
@@ -229,7 +227,7 @@ func (m *Keeper) create(v cluster.Volume) (r volumeMeta, err error) {
 	return r, syncDir(m.dir)
 }
 
-// checkRegistered is nil if the path can be a volume as it is.
+// checkRegistered checks that an existing path can be registered as a volume.
 func checkRegistered(path string) error {
 	if !filepath.IsAbs(path) || filepath.Clean(path) == "/" {
 		return cluster.Errorf(cluster.CodeInvalid, "host_path is %.200q: expected an absolute directory path, such as /srv/data", path)
@@ -246,7 +244,8 @@ func checkRegistered(path string) error {
 	return nil
 }
 
-// checkCapacity refuses what could not be kept: a volume that wants more than is free, or one that is to be held to a size, which folders are not.
+// checkCapacity rejects a minimum capacity above the free space, and any maximum capacity, which a
+// directory cannot enforce.
 func checkCapacity(v cluster.Volume, dir string) error {
 	if v.RequestedCapacityMaxBytes > 0 {
 		return cluster.Errorf(cluster.CodeRejected, "this node cannot enforce a size limit on a directory: remove capacity_max, or register a file system of that size with host_path")
@@ -257,9 +256,9 @@ func checkCapacity(v cluster.Volume, dir string) error {
 	return nil
 }
 
-// dirOwner is whose a new volume's folder is.
+// dirOwner is the owner and mode of a new volume's directory.
 type dirOwner struct {
-	uid, gid int // -1: the agent's
+	uid, gid int // -1 keeps the agent's
 	mode     os.FileMode
 }
 
@@ -298,7 +297,7 @@ func parseNumber(text string, base int) (int, error) {
 	return int(number), err
 }
 
-// mkdir makes an empty folder that is the owner's.
+// mkdir creates an empty directory with the owner and mode.
 func (o dirOwner) mkdir(path string) error {
 	if err := os.Mkdir(path, o.mode); err != nil {
 		return err
@@ -308,10 +307,11 @@ func (o dirOwner) mkdir(path string) error {
 			return err
 		}
 	}
-	return os.Chmod(path, o.mode) // whatever the umask
+	return os.Chmod(path, o.mode) // override the umask
 }
 
-// checkUsable is nil if the volume's folder is there, on the disk on which it was.
+// checkUsable returns nil if tasks can use the volume: its directory exists on the original mount,
+// and it is neither incomplete nor migrating.
 func (m volumeMeta) checkUsable() error {
 	v := m.Volume
 	info, err := os.Stat(v.HostPath)
@@ -334,7 +334,7 @@ func (m volumeMeta) checkUsable() error {
 	return nil
 }
 
-// Volume is the volume of that ID; CodeNotFound if it is not here.
+// Volume returns the volume with the ID, or an error with CodeNotFound.
 func (m *Keeper) Volume(id cluster.ID) (cluster.Volume, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -345,8 +345,9 @@ func (m *Keeper) Volume(id cluster.ID) (cluster.Volume, error) {
 	return r.Volume, nil
 }
 
-// Find is the volume that jobs of the namespace call by that name, for a task that begins. There is none where found is false; an error says why a task
-// cannot have the one that there is now. One that another node took over, and nobody has asked for since, stands behind a new one of its name.
+// Find looks up a volume by namespace and name, for a task that is starting. If the volume exists
+// but cannot be used now, found is true and err gives the reason. A new volume takes precedence
+// over one with the same name that migrated away and has not been removed yet.
 func (m *Keeper) Find(namespace, name string) (v cluster.Volume, found bool, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -365,7 +366,9 @@ func (m *Keeper) Find(namespace, name string) (v cluster.Volume, found bool, err
 	return v, found, err
 }
 
-// Readable is nil if all that the volume has is here to be copied: the folder of a disk that is not mounted is empty. One that was given away can be read.
+// Readable returns nil if the volume's complete content is available for copying. This guards
+// against copying the empty mount point of an unmounted disk. A volume that is migrating away is
+// readable.
 func (m *Keeper) Readable(id cluster.ID) error {
 	r, err := m.lookup(id)
 	if err != nil {
@@ -375,7 +378,8 @@ func (m *Keeper) Readable(id cluster.ID) error {
 	return r.checkUsable()
 }
 
-// Hold keeps tasks from beginning with the volume while something is done to it, which what says. Who holds it lets it go by the function that is returned.
+// Hold keeps tasks from starting with the volume until release is called. activity describes the
+// operation in error messages.
 func (m *Keeper) Hold(id cluster.ID, activity string) (release func(), err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -394,7 +398,8 @@ func (m *Keeper) Hold(id cluster.ID, activity string) (release func(), err error
 	}, nil
 }
 
-// Remove removes the volume with its data; a folder that was registered stays as it is. One that is not there is no error. Who calls it holds the volume.
+// Remove deletes the volume and its data, but leaves a registered directory untouched. A missing
+// volume is not an error. The caller must hold the volume (see Hold).
 func (m *Keeper) Remove(id cluster.ID) error {
 	return m.removeIf(id, func(volumeMeta) bool { return true })
 }
@@ -413,7 +418,7 @@ func (m *Keeper) removeIf(id cluster.ID, match func(volumeMeta) bool) error {
 	}
 	m.mu.Unlock()
 	if err == nil && ok {
-		err = fstree.RemoveAll(removedDir) // which takes its time
+		err = fstree.RemoveAll(removedDir) // slow, so done without the lock
 	}
 	if err != nil {
 		return fmt.Errorf("remove volume %q: %w", r.Volume.Name, err)
@@ -421,7 +426,7 @@ func (m *Keeper) removeIf(id cluster.ID, match func(volumeMeta) bool) error {
 	return nil
 }
 
-// All are the volumes that there are, by their names.
+// All returns all volumes, sorted by name.
 func (m *Keeper) All() []cluster.Volume {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -19,7 +19,7 @@ func openManager(t *testing.T, dir string) *Keeper {
 	return m
 }
 
-// volumeRequest is a volume as the servers ask for it.
+// volumeRequest returns a volume as the servers request it.
 func volumeRequest(number byte, name string) cluster.Volume {
 	return cluster.Volume{ID: cluster.ID{number}, Namespace: "default", Name: name, State: cluster.VolumePending}
 }
@@ -86,7 +86,7 @@ func TestVolumesPersistAcrossRestart(t *testing.T) {
 	}
 }
 
-// TestMissingVolumeIsNotRecreated: what was there once and is missing is an error.
+// A volume that has gone missing is an error.
 func TestMissingVolumeIsNotRecreated(t *testing.T) {
 	dir := t.TempDir()
 	m := openManager(t, dir)
@@ -105,14 +105,14 @@ func TestMissingVolumeIsNotRecreated(t *testing.T) {
 		t.Fatal(err)
 	}
 	m = openManager(t, dir)
-	_, err = m.Make(made) // which the servers know as ready
+	_, err = m.Make(made) // the servers know it as ready
 	wantError(t, err, cluster.CodeNotFound, "it no longer exists on this node")
 	if left, _ := os.ReadDir(dir); len(left) > 0 {
 		t.Errorf("there is %v", left)
 	}
 }
 
-// TestRegisteredDirectoryIsNeverRemoved, nor changed.
+// The directory's content must not change either.
 func TestRegisteredDirectoryIsNeverRemoved(t *testing.T) {
 	dir, hostDir := t.TempDir(), t.TempDir()
 	file := filepath.Join(hostDir, "rows")
@@ -139,7 +139,7 @@ func TestRegisteredDirectoryIsNeverRemoved(t *testing.T) {
 	}
 }
 
-// TestUnmountedDiskIsRejected: the folder on which it was is no volume.
+// An empty mount point must not be mistaken for the volume.
 func TestUnmountedDiskIsRejected(t *testing.T) {
 	dir, hostDir := t.TempDir(), t.TempDir()
 	m := openManager(t, dir)
@@ -149,14 +149,14 @@ func TestUnmountedDiskIsRejected(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := m.volumes[request.ID]
-	r.Mount = hostDir // as if a disk had been mounted there
+	r.Mount = hostDir // pretend that a disk was mounted there
 	m.volumes[request.ID] = r
 	_, _, err := m.Find("default", "data")
 	wantError(t, err, cluster.CodeRejected, "its disk is no longer mounted at "+hostDir+":")
 	wantError(t, m.Readable(request.ID), cluster.CodeRejected, "its disk is no longer mounted at "+hostDir+":")
 }
 
-// TestReadableRequiresCompleteContent is a volume that has all of its content, also when no task gets it any more.
+// A complete volume is readable even if tasks can no longer use it.
 func TestReadableRequiresCompleteContent(t *testing.T) {
 	m := openManager(t, t.TempDir())
 	request := volumeRequest(1, "data")
@@ -179,7 +179,7 @@ func TestReadableRequiresCompleteContent(t *testing.T) {
 	wantError(t, m.Readable(cluster.ID{2}), cluster.CodeNotFound, "not found on this node")
 }
 
-// TestOpenRemovesLeftovers: what was being made or removed when the machine died is not there.
+// Volumes that were being created or removed during a crash must disappear.
 func TestOpenRemovesLeftovers(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{newPrefix, removedPrefix} {

@@ -9,12 +9,15 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// A volume goes to another node in steps, of which the records on both keep the newest: see cluster.VolumeMove.
+// This file implements volume migration between nodes. The metadata on both nodes records the
+// current step; see cluster.VolumeMove.
 //
-// The node that is to have it makes it with Coming said, and reads streams into it. No task gets it. Before the last stream the other one notes that it
-// is given away: no task gets it there any more. What the state says then, the two make true: here by Arrived or GiveUp, there by LetGo or TakeBack.
+// The destination creates the volume with Coming set and applies sync streams to it. No task can
+// use it yet. Before the final stream the source sets Given, after which no task can use the volume
+// there. Both nodes then follow the outcome in the cluster state: the destination with
+// [Keeper.Arrived] or [Keeper.GiveUp], and the source with [Keeper.LetGo] or [Keeper.TakeBack].
 
-// Receive brings what a volume that is coming has up to date by a stream of the node that it comes from.
+// Receive applies a sync stream from the source node to an incoming volume.
 func (m *Keeper) Receive(ctx context.Context, id cluster.ID, from io.Reader) (Sum, error) {
 	r, err := m.lookup(id)
 	if err != nil {
@@ -30,38 +33,41 @@ func (m *Keeper) Receive(ctx context.Context, id cluster.ID, from io.Reader) (Su
 	return sum, m.updateMetadata(id, func(r *volumeMeta) { r.Copy = copied })
 }
 
-// Has is what the copy is called that a volume has which is coming, as its next stream is to be asked for.
+// Has returns the ID of the copy that an incoming volume holds, which is the base for the next sync
+// stream.
 func (m *Keeper) Has(id cluster.ID) string {
-	r, _ := m.lookup(id) // of one that is gone there is none
+	r, _ := m.lookup(id) // a missing volume has no copy
 	return r.Copy
 }
 
-// Arrived says that a volume which was coming has all, and that the state knows: tasks get it from now on.
+// Arrived makes an incoming volume available to tasks. Call it once the volume is complete and the
+// cluster state records the move.
 func (m *Keeper) Arrived(id cluster.ID) error {
 	return m.updateMetadata(id, func(r *volumeMeta) { r.Coming, r.Copy = false, "" })
 }
 
-// Give notes that another node reads the last of a volume: no task gets it here from now on.
+// Give marks a volume as migrating away, before its final sync. Tasks on this node can no longer
+// use it.
 func (m *Keeper) Give(id cluster.ID) error {
 	return m.updateMetadata(id, func(r *volumeMeta) { r.Given = true })
 }
 
-// TakeBack has tasks get a volume again that was to be given away.
+// TakeBack aborts an outgoing migration and makes the volume available to tasks again.
 func (m *Keeper) TakeBack(id cluster.ID) error {
 	return m.updateMetadata(id, func(r *volumeMeta) { r.Given = false })
 }
 
-// LetGo removes what is left of a volume that was given away.
+// LetGo removes the local data of a volume that has migrated away.
 func (m *Keeper) LetGo(id cluster.ID) error {
 	return m.removeIf(id, func(r volumeMeta) bool { return r.Given })
 }
 
-// GiveUp removes what has come of a volume that is not to come any more.
+// GiveUp aborts an incoming migration and removes the data received so far.
 func (m *Keeper) GiveUp(id cluster.ID) error {
 	return m.removeIf(id, func(r volumeMeta) bool { return r.Coming })
 }
 
-// Travelling are the volumes that are on their way here, and those that were given away.
+// Travelling returns the volumes that are migrating to this node and those that are migrating away.
 func (m *Keeper) Travelling() (incoming, outgoing []cluster.Volume) {
 	for _, v := range m.All() {
 		switch r, _ := m.lookup(v.ID); {
@@ -84,7 +90,7 @@ func (m *Keeper) lookup(id cluster.ID) (volumeMeta, error) {
 	return r, nil
 }
 
-// updateMetadata changes what is noted of a volume, on the disk first.
+// updateMetadata applies edit to a volume's state flags, on disk first and then in memory.
 func (m *Keeper) updateMetadata(id cluster.ID, edit func(*volumeMeta)) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()

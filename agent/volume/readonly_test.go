@@ -79,7 +79,8 @@ func wantEntries(t *testing.T, dir string, want int) {
 	}
 }
 
-// forEachVolumeKind runs test with an empty volume that the keeper created, and with a registered one.
+// forEachVolumeKind runs test with an empty volume that the cluster created, and with a registered
+// one.
 func forEachVolumeKind(t *testing.T, test func(*testing.T, *Keeper, cluster.Volume)) {
 	for _, kind := range []string{"created", "registered"} {
 		t.Run(kind, func(t *testing.T) {

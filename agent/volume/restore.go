@@ -1,3 +1,5 @@
+// This file restores a volume from a backup stream.
+
 package volume
 
 import (
@@ -13,11 +15,13 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// stagingDirName is where new content lies until it is whole: beside the data, or within a folder that was registered.
+// stagingDirName is the directory that holds restored content until it is complete. It is next to
+// the data directory, or inside a registered directory.
 const stagingDirName = ".cluster-coming"
 
-// Fill gives the volume the content of a stream, which it takes only if the volume is empty or replace is said. Until the stream is whole and on the disk
-// the volume is as it was. Who calls it holds the volume.
+// Fill restores the volume from a backup stream. The volume must be empty unless replace is set. It
+// stays unchanged until the whole stream is verified and on disk. The caller must hold the volume
+// (see Hold).
 func (m *Keeper) Fill(ctx context.Context, id cluster.ID, from io.Reader, replace bool) (Sum, error) {
 	m.mu.Lock()
 	r, ok := m.volumes[id]
@@ -30,7 +34,7 @@ func (m *Keeper) Fill(ctx context.Context, id cluster.ID, from io.Reader, replac
 		return Sum{}, cluster.Errorf(cluster.CodeRejected, "restore volume %q: it is being moved to another node: wait for the move to finish", r.Volume.Name)
 	}
 	incomplete := r.Half
-	r.Half = false // which this makes good
+	r.Half = false // this restore repairs an incomplete one
 	if err := r.checkUsable(); err != nil {
 		return Sum{}, err
 	}
@@ -40,7 +44,7 @@ func (m *Keeper) Fill(ctx context.Context, id cluster.ID, from io.Reader, replac
 		return Sum{}, fmt.Errorf("restore volume %q: %w", v.Name, err)
 	}
 	defer parent.Close()
-	if err := fstree.RemoveAllIn(parent, stagingDirName); err != nil { // of an attempt that was cut off
+	if err := fstree.RemoveAllIn(parent, stagingDirName); err != nil { // left by an interrupted restore
 		return Sum{}, fmt.Errorf("restore volume %q: %w", v.Name, err)
 	}
 	old, err := os.ReadDir(v.HostPath)
@@ -88,7 +92,8 @@ func (m *Keeper) AwaitsRestore(id cluster.ID) bool {
 	return m.volumes[id].Half
 }
 
-// stagingDir is where new content of the volume lies until it is whole, and whether the cluster made the volume's folder.
+// stagingDir returns the volume's staging directory, and whether the cluster created the volume's
+// directory.
 func (m *Keeper) stagingDir(v cluster.Volume) (dir string, managed bool) {
 	own := filepath.Join(m.dir, v.ID.String())
 	if v.HostPath == filepath.Join(own, dataDirName) {
@@ -97,7 +102,7 @@ func (m *Keeper) stagingDir(v cluster.Volume) (dir string, managed bool) {
 	return filepath.Join(v.HostPath, stagingDirName), false
 }
 
-// removeStaging removes what a restore left beside the volume's content.
+// removeStaging removes the staging directory of a restore.
 func (m *Keeper) removeStaging(v cluster.Volume) error {
 	staging, _ := m.stagingDir(v)
 	parent, err := os.OpenRoot(filepath.Dir(staging))
@@ -111,8 +116,9 @@ func (m *Keeper) removeStaging(v cluster.Volume) error {
 	return m.updateMetadata(v.ID, func(r *volumeMeta) { r.Filling = false })
 }
 
-// replaceContents puts what is whole in place of what a registered folder has. The folder itself may be where a disk is mounted, so it stays. The record says
-// meanwhile that no task may have it.
+// replaceContents replaces the contents of a registered directory with the staged files. The
+// directory itself stays, because it may be a mount point. Meanwhile the volume is marked
+// incomplete, so that no task can use it.
 func (m *Keeper) replaceContents(r volumeMeta, root *os.Root, old []fs.DirEntry) error {
 	if err := m.setIncomplete(r, true); err != nil {
 		return err
@@ -142,7 +148,7 @@ func (m *Keeper) replaceContents(r volumeMeta, root *os.Root, old []fs.DirEntry)
 	return m.setIncomplete(r, false)
 }
 
-// setIncomplete writes down whether the volume's content is only half there.
+// setIncomplete persists whether the volume's content is incomplete.
 func (m *Keeper) setIncomplete(r volumeMeta, incomplete bool) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -10,7 +10,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestSnapshotUpdateMatchesVolume: it is like the volume each time that it is brought up to date.
+// The snapshot must equal the volume after every update.
 func TestSnapshotUpdateMatchesVolume(t *testing.T) {
 	m := openManager(t, tempDir(t))
 	v, err := m.Make(volumeRequest(1, "data"))
@@ -25,7 +25,7 @@ func TestSnapshotUpdateMatchesVolume(t *testing.T) {
 	at := func(name string) string { return filepath.Join(v.HostPath, name) }
 	for _, change := range []func() error{
 		func() error { return nil },
-		func() error { return os.WriteFile(at("deep/er/rows"), []byte("ONE\ntwo\n"), 0o640) }, // as long as before
+		func() error { return os.WriteFile(at("deep/er/rows"), []byte("ONE\ntwo\n"), 0o640) }, // same size as before
 		func() error { return os.Remove(at("same")) },
 		func() error { return errors.Join(os.Rename(at("deep"), at("moved")), os.Symlink("moved", at("deep"))) },
 		func() error { return os.RemoveAll(at("deep")) },
@@ -51,7 +51,7 @@ func TestSnapshotUpdateMatchesVolume(t *testing.T) {
 	}
 }
 
-// TestRestoreIsAtomic, into folders of either kind.
+// The test covers both created and registered volumes.
 func TestRestoreIsAtomic(t *testing.T) {
 	from := tempDir(t)
 	writeSampleTree(t, from)
@@ -94,7 +94,7 @@ func TestRestoreIsAtomic(t *testing.T) {
 	}
 }
 
-// failingReader does something when it is read, and then ends with an error.
+// failingReader calls itself on Read and then returns an error.
 type failingReader func()
 
 func (f failingReader) Read([]byte) (int, error) {
@@ -102,7 +102,7 @@ func (f failingReader) Read([]byte) (int, error) {
 	return 0, errors.New("killed")
 }
 
-// TestInterruptedRestoreIsCleanedUp when the agent starts again, unless it may be all that there is.
+// The staging directory is removed when the agent restarts, unless it may hold the only copy.
 func TestInterruptedRestoreIsCleanedUp(t *testing.T) {
 	for _, registered := range []string{"", t.TempDir()} {
 		m := openManager(t, t.TempDir())

@@ -1,3 +1,5 @@
+// This file implements local snapshots of a volume that is in use.
+
 package volume
 
 import (
@@ -18,37 +20,40 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Copy is a copy of a volume on its own node, from which it can be read while tasks go on to write. It is made while they write, and brought up to date
-// while they stand still for a moment: then only what changed since is copied.
+// Copy is a local snapshot of a volume, which can be read while tasks keep writing to the volume.
+// It is first made while tasks run, and then updated while they are briefly paused. The update
+// copies only what has changed.
 type Copy struct {
 	from, to    string
-	stamps      map[string]fileStamp // what was copied
-	copyDevices bool                 // are copied too, as the copy stays on this machine
-	skipped     []string             // devices that this process may not make
+	stamps      map[string]fileStamp // the files copied so far, by path
+	copyDevices bool                 // set if the copy stays on this host
+	skipped     []string             // device files that this process may not create
 }
 
-// fileStamp tells whether a file is as it was.
+// fileStamp detects changes to a file.
 type fileStamp struct {
 	id     inode
 	size   int64
 	ctime  int64
-	recent bool // it was touched a moment before: the clock of the disk might not tell another change from that
+	recent bool // changed so recently that another change could leave ctime the same
 	isDir  bool
 }
 
-// wasRemoved reports whether a file of before is to be removed. What is below a folder that is gone, too, or is a link now, went with that: the link's target has
-// files of its own.
+// wasRemoved reports whether a previously copied file must be removed. It reports false if the
+// parent directory is also gone or is now a symlink: the file was removed with it, and the
+// symlink's target has its own files.
 func wasRemoved(name string, next map[string]fileStamp) bool {
 	_, ok := next[name]
 	return !ok && next[path.Dir(name)].isDir
 }
 
-// unchanged reports whether a file is as it was when the mark was made, and no later change could look like none.
+// unchanged reports whether the file has certainly not changed since s was taken.
 func (s fileStamp) unchanged(now fileStamp) bool {
 	return !s.recent && s.id == now.id && s.size == now.size && s.ctime == now.ctime
 }
 
-// statStamp makes the mark of a file without opening it, which is what most of them need. A folder has none.
+// statStamp returns a file's stamp without opening it, which is enough for most files. Directories
+// get no stamp.
 func statStamp(root *os.Root, name string) (now fileStamp, multiLink, isDir bool, err error) {
 	info, err := root.Lstat(name)
 	if err != nil || info.IsDir() {
@@ -63,22 +68,22 @@ func statStamp(root *os.Root, name string) (now fileStamp, multiLink, isDir bool
 	return now, f.links > 1, false, nil
 }
 
-// ctimeGranularity is more than the disk's clock takes from one time to the next.
+// ctimeGranularity is an upper bound for the resolution of file system timestamps.
 const ctimeGranularity = time.Second
 
-// Copy prepares a copy of the volume. Close removes it.
+// Copy prepares an empty snapshot of the volume. Update fills it, and Close removes it.
 func (m *Keeper) Copy(v cluster.Volume) (*Copy, error) {
 	if free, used := freeBytes(m.dir), diskUsage(v.HostPath); free >= 0 && free < used+used/10 {
 		return nil, cluster.Errorf(cluster.CodeRejected, "copy volume %q: tasks are writing to it, so a temporary copy of %d MB is needed, but only %d MB are free in %s: free up disk space, or stop the job first", v.Name, used>>20, free>>20, m.dir)
 	}
-	to, err := os.MkdirTemp(m.dir, removedPrefix+"copy-*") // which is removed if this process dies
+	to, err := os.MkdirTemp(m.dir, removedPrefix+"copy-*") // Open removes this prefix after a crash
 	if err != nil {
 		return nil, fmt.Errorf("copy volume %q: %w", v.Name, err)
 	}
 	return &Copy{from: v.HostPath, to: to, stamps: map[string]fileStamp{}}, nil
 }
 
-// diskUsage is how much the files of a folder hold.
+// diskUsage returns the disk space that the files in dir use, in bytes.
 func diskUsage(dir string) (used int64) {
 	filepath.WalkDir(dir, func(_ string, entry fs.DirEntry, err error) error {
 		if err == nil && entry.Type().IsRegular() {
@@ -86,21 +91,21 @@ func diskUsage(dir string) (used int64) {
 				used += allocatedBytes(info)
 			}
 		}
-		return nil // what cannot be read is found out when it is copied
+		return nil // the copy reports unreadable files
 	})
 	return used
 }
 
-// Folder is where the copy is.
+// Folder returns the directory of the snapshot.
 func (c *Copy) Folder() string { return c.to }
 
-// Close removes the copy.
+// Close removes the snapshot.
 func (c *Copy) Close() error { return fstree.RemoveAll(c.to) }
 
-// Update makes the copy like the volume is now. While tasks write, it may have of each file some of before and some of after: another Update makes good
-// for that, once they do not.
+// Update synchronizes the snapshot with the volume. While tasks write, a file in the snapshot can
+// mix old and new data. Another Update after the writes have stopped corrects that.
 func (c *Copy) Update(ctx context.Context) error {
-	if len(c.stamps) == 0 { // from here on every write shows in the time of its file, also one through memory
+	if len(c.stamps) == 0 { // after a sync, every write updates the file's times, even through mmap
 		if err := syncFilesystem(c.from); err != nil {
 			return fmt.Errorf("copy volume: %w", err)
 		}
@@ -123,7 +128,7 @@ func (c *Copy) Update(ctx context.Context) error {
 		if err == nil {
 			err = c.copyFile(from, to, name, next, dirs, linked)
 		}
-		if errors.Is(err, fs.ErrNotExist) && name != "." { // it went a moment ago
+		if errors.Is(err, fs.ErrNotExist) && name != "." { // removed during the walk
 			return nil
 		}
 		return err
@@ -147,13 +152,15 @@ func (c *Copy) Update(ctx context.Context) error {
 	return nil
 }
 
-// hardLinks are files with several names: the first one, and whether it was copied anew.
+// hardLinks tracks files with several names: the first name seen, and whether the file was copied
+// again.
 type hardLinks struct {
 	first     map[inode]string
 	rewritten map[inode]bool
 }
 
-// add notes the name of a file that may have several, and returns the first one that it has, if there was one before.
+// add records a file's name if it has several, and returns the first name if one was recorded
+// earlier.
 func (l hardLinks) add(id inode, name string, multiLink bool) (first string, seen bool) {
 	if first, seen = l.first[id]; !seen && multiLink {
 		l.first[id] = name
@@ -161,7 +168,7 @@ func (l hardLinks) add(id inode, name string, multiLink bool) (first string, see
 	return first, seen
 }
 
-// copyFile copies one file, unless it is as it was.
+// copyFile copies one file, unless it is unchanged.
 func (c *Copy) copyFile(from, to *os.Root, name string, next map[string]fileStamp, dirs map[string]*tar.Header, linked hardLinks) error {
 	if now, multiLink, isDir, err := statStamp(from, name); err != nil || !isDir && c.stamps[name].unchanged(now) && !linked.rewritten[now.id] {
 		if err == nil {
@@ -195,7 +202,7 @@ func (c *Copy) copyFile(from, to *os.Root, name string, next map[string]fileStam
 		return to.Mkdir(name, 0o700)
 	}
 	device := f.checkPortable() != nil
-	linked.rewritten[f.id] = f.links > 1 // then its other names have to follow, whatever they look like
+	linked.rewritten[f.id] = f.links > 1 // its other names must be linked again, even if they look unchanged
 	if multiLink && f.links > 1 {
 		f.kind, f.target = tar.TypeLink, first
 	}
@@ -212,20 +219,20 @@ func (c *Copy) copyFile(from, to *os.Root, name string, next map[string]fileStam
 			if _, err := into.Seek(s.offset, io.SeekStart); err != nil {
 				return err
 			}
-			if _, err := io.Copy(into, io.LimitReader(content, s.length)); err != nil { // within the kernel
+			if _, err := io.Copy(into, io.LimitReader(content, s.length)); err != nil { // copies inside the kernel
 				return err
 			}
 		}
 		return into.Truncate(f.size)
 	})
-	if device && (errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist)) { // the latter is another name of one that was left out
+	if device && (errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist)) { // ErrNotExist is a hard link to a skipped device
 		c.skipped = append(c.skipped, name)
 		return nil
 	}
 	return err
 }
 
-// tarHeader is what is said of the file, as a tar has it.
+// tarHeader returns the file's metadata as a tar header.
 func (f *fileEntry) tarHeader() *tar.Header {
 	h := &tar.Header{Typeflag: f.kind, Name: f.path, Linkname: f.target, Mode: f.mode, Uid: f.uid, Gid: f.gid, Size: f.size, ModTime: f.mtime, PAXRecords: map[string]string{},
 		Devmajor: int64(f.major), Devminor: int64(f.minor)}

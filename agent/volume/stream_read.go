@@ -1,3 +1,6 @@
+// This file reads backup streams: it verifies their checksum and extracts them, including sparse
+// files.
+
 package volume
 
 import (
@@ -20,22 +23,22 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// maxFileSize is the size of the largest file that is taken.
+// maxFileSize is the size of the largest file accepted in a stream.
 const maxFileSize = 1 << 46
 
-// streamReader reads a stream.
+// streamReader reads a backup or sync stream.
 type streamReader struct {
 	from        io.Reader
 	hash        hash.Hash
 	bytesRead   int64
 	files       int
 	maxSize     int64
-	incremental bool // headers for all say which files are gone
-	skipSync    bool // does not wait for the disk; for tests
+	incremental bool // global PAX headers name removed files
+	skipSync    bool // for tests
 	buffer      []byte
 }
 
-// Read counts and sums up what is read of the tar.
+// Read reads from the stream, and updates the checksum and the byte count.
 func (r *streamReader) Read(p []byte) (int, error) {
 	n, err := r.from.Read(p)
 	r.hash.Write(p[:n])
@@ -47,13 +50,15 @@ func newStreamReader(from io.Reader) *streamReader {
 	return &streamReader{from: from, hash: sha256.New(), maxSize: maxFileSize}
 }
 
-// Verify reads a stream to its end, and says what it has if it is whole.
+// Verify reads a whole stream, checks its checksum and returns its summary.
 func Verify(ctx context.Context, from io.Reader) (Sum, error) {
 	return newStreamReader(from).readAll(ctx, func(*tar.Header, io.Reader) error { return nil })
 }
 
-// Read unpacks a stream into an empty folder, whose owner, mode and attributes it sets, too. It leaves the folder by no link. With an error there is
-// some of the content: only without one it is all there, and on the disk. An agent that is not root keeps its own user as the owner of all.
+// Read extracts a stream into an empty directory, and also sets that directory's owner, mode and
+// extended attributes. It never follows a link out of the directory. On success the content is
+// complete and synced to disk; after an error it is partial. Without root, all files belong to the
+// agent's user.
 func Read(ctx context.Context, from io.Reader, dir string) (Sum, error) {
 	return newStreamReader(from).extractTo(ctx, dir)
 }
@@ -65,7 +70,7 @@ func (r *streamReader) extractTo(ctx context.Context, dir string) (Sum, error) {
 	}
 	defer root.Close()
 	r.buffer = make([]byte, chunkSize)
-	dirs := map[string]*tar.Header{} // which get what is said of them when they are full: it may forbid to write there
+	dirs := map[string]*tar.Header{} // their metadata is applied last, because a mode may forbid writing
 	sum, err := r.readAll(ctx, func(h *tar.Header, content io.Reader) error {
 		if h.Typeflag == tar.TypeDir {
 			dirs[h.Name] = h
@@ -93,7 +98,7 @@ func (r *streamReader) extractTo(ctx context.Context, dir string) (Sum, error) {
 	return sum, nil
 }
 
-// readAll gives out each file of the stream, and checks that it is whole.
+// readAll calls each for every entry of a backup stream, and verifies the checksum.
 func (r *streamReader) readAll(ctx context.Context, each func(*tar.Header, io.Reader) error) (Sum, error) {
 	archive, _, err := r.readHeader(streamMagic)
 	if err != nil {
@@ -102,7 +107,7 @@ func (r *streamReader) readAll(ctx context.Context, each func(*tar.Header, io.Re
 	return r.readEntries(ctx, archive, each)
 }
 
-// readHeader reads the header for all, which has to greet so.
+// readHeader reads the initial global PAX header, whose comment must equal magic.
 func (r *streamReader) readHeader(magic string) (*tar.Reader, *tar.Header, error) {
 	r.incremental = magic == syncMagic
 	archive := tar.NewReader(r)
@@ -120,7 +125,7 @@ func (r *streamReader) readHeader(magic string) (*tar.Reader, *tar.Header, error
 	return archive, first, nil
 }
 
-// readEntries gives out each file behind that header.
+// readEntries calls each for every remaining entry, and verifies the checksum.
 func (r *streamReader) readEntries(ctx context.Context, archive *tar.Reader, each func(*tar.Header, io.Reader) error) (Sum, error) {
 	for {
 		if err := context.Cause(ctx); err != nil {
@@ -160,7 +165,7 @@ func corruptError(err error) error {
 	return cluster.Errorf(cluster.CodeInvalid, "read volume backup: it is corrupt: %w", err)
 }
 
-// checkEntry refuses what no stream of ours has, and names files as the file system does.
+// checkEntry rejects entries that this package never writes, and normalizes the name.
 func (r *streamReader) checkEntry(h *tar.Header) error {
 	name := path.Clean(h.Name)
 	if !filepath.IsLocal(name) || strings.ContainsRune(name, 0) {
@@ -178,7 +183,7 @@ func (r *streamReader) checkEntry(h *tar.Header) error {
 	return nil
 }
 
-// verifyTrailer compares the sum of what was read with the one that the stream ends with.
+// verifyTrailer compares the computed checksum with the stream's trailer.
 func (r *streamReader) verifyTrailer() (Sum, error) {
 	sum := Sum{SHA256: hex.EncodeToString(r.hash.Sum(nil)), Files: r.files, Bytes: r.bytesRead + blockSize}
 	last := make([]byte, blockSize)
@@ -191,7 +196,7 @@ func (r *streamReader) verifyTrailer() (Sum, error) {
 	return sum, nil
 }
 
-// extractEntry makes a file that is no folder.
+// extractEntry creates a non-directory entry from the stream.
 func (r *streamReader) extractEntry(root *os.Root, h *tar.Header, content io.Reader) error {
 	return createEntry(root, h, func(to *os.File) error {
 		if h.PAXRecords[paxSparsePrefix+"major"] != "" {
@@ -202,7 +207,7 @@ func (r *streamReader) extractEntry(root *os.Root, h *tar.Header, content io.Rea
 	})
 }
 
-// createEntry makes a file that is no folder; fill writes its content, if it is one that has some.
+// createEntry creates a non-directory entry. fill writes the content of a regular file.
 func createEntry(root *os.Root, h *tar.Header, fill func(*os.File) error) error {
 	switch h.Typeflag {
 	case tar.TypeLink:
@@ -220,7 +225,7 @@ func createEntry(root *os.Root, h *tar.Header, fill func(*os.File) error) error 
 			return err
 		}
 		return setMetadataByName(root, h)
-	case tar.TypeChar, tar.TypeBlock: // to open one does something to the device
+	case tar.TypeChar, tar.TypeBlock: // never open a device: that has side effects
 		if err := makeDevice(root, h); err != nil {
 			return err
 		}
@@ -240,7 +245,8 @@ func createEntry(root *os.Root, h *tar.Header, fill func(*os.File) error) error 
 	return errors.Join(err, to.Close())
 }
 
-// writebackWriter writes to a file and has the disk begin at once, so that less is left to wait for at the end. It also keeps io.CopyBuffer to its buffer.
+// writebackWriter writes to a file and starts writeback early, which shortens the final sync. It
+// also hides the file's ReadFrom, so that io.CopyBuffer uses its buffer.
 type writebackWriter struct {
 	file             *os.File
 	written, flushed int64
@@ -255,7 +261,7 @@ func (w *writebackWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// copySparse writes what is not zero, and leaves holes where all is.
+// copySparse writes a sparse file. It leaves a hole for every page of zeros.
 func (r *streamReader) copySparse(to *os.File, content io.Reader, size int64) error {
 	const pageSize = 4 << 10
 	zeros := make([]byte, pageSize)
@@ -276,7 +282,7 @@ func (r *streamReader) copySparse(to *os.File, content io.Reader, size int64) er
 	return to.Truncate(size)
 }
 
-// setOwner gives a file its owner, if this process may give files away.
+// setOwner sets a file's owner if the process is root.
 func setOwner(chown func(uid, gid int) error, h *tar.Header) error {
 	if os.Geteuid() != 0 {
 		return nil
@@ -284,7 +290,8 @@ func setOwner(chown func(uid, gid int) error, h *tar.Header) error {
 	return chown(h.Uid, h.Gid)
 }
 
-// setMetadata sets what the stream says of a file, in an order in which nothing takes back what was set before.
+// setMetadata applies the owner, mode, extended attributes and times, in an order in which no step
+// undoes an earlier one.
 func setMetadata(root *os.Root, to *os.File, h *tar.Header) error {
 	if err := setOwner(to.Chown, h); err != nil {
 		return err
@@ -314,7 +321,7 @@ func setXattrs(to *os.File, h *tar.Header, user bool) error {
 	return nil
 }
 
-// setMetadataByName is finish for a folder or a pipe.
+// setMetadataByName is setMetadata for a directory or a named pipe.
 func setMetadataByName(root *os.Root, h *tar.Header) error {
 	to, err := root.OpenFile(h.Name, os.O_RDONLY|nonBlocking, 0)
 	if err != nil {

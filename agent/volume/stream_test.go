@@ -22,7 +22,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// writeSampleTree fills a folder with one of each that a stream keeps.
+// writeSampleTree fills dir with one of each kind of file that a stream preserves.
 func writeSampleTree(t testing.TB, dir string) {
 	t.Helper()
 	must := func(err error) {
@@ -65,7 +65,7 @@ func writeSampleTree(t testing.TB, dir string) {
 	must(os.Chmod(dir, 0o710))
 }
 
-// describeTree is all that is to be the same of a folder.
+// describeTree returns a text with every property of a tree that a copy must preserve.
 func describeTree(t testing.TB, dir string) string {
 	t.Helper()
 	var all strings.Builder
@@ -137,7 +137,7 @@ func TestStreamRoundTrip(t *testing.T) {
 	}
 }
 
-// TestTarExtractsStream: a backup is of use where there is no cluster any more.
+// A backup must be usable without a cluster.
 func TestTarExtractsStream(t *testing.T) {
 	if testing.Short() || os.Geteuid() != 0 {
 		t.Skip("needs root")
@@ -165,7 +165,7 @@ func TestTarExtractsStream(t *testing.T) {
 	}
 }
 
-// TestSparseMapIsLimited: programs refuse a file with a long list of them.
+// Readers reject a file whose sparse map is too long.
 func TestSparseMapIsLimited(t *testing.T) {
 	from, to := t.TempDir(), t.TempDir()
 	disk, err := os.Create(filepath.Join(from, "disk"))
@@ -174,7 +174,7 @@ func TestSparseMapIsLimited(t *testing.T) {
 	}
 	defer disk.Close()
 	for i := range int64(100) {
-		if _, err := disk.WriteAt([]byte("data"), i*i<<12); err != nil { // the holes become longer
+		if _, err := disk.WriteAt([]byte("data"), i*i<<12); err != nil { // the holes get longer
 			t.Fatal(err)
 		}
 	}
@@ -215,7 +215,7 @@ func TestSparseMapIsLimited(t *testing.T) {
 	}
 }
 
-// TestTruncatedOrModifiedStreamIsRejected: wherever it is cut off, and whichever byte is another one.
+// The test truncates the stream at every offset, and modifies every byte.
 func TestTruncatedOrModifiedStreamIsRejected(t *testing.T) {
 	from := t.TempDir()
 	if err := os.WriteFile(filepath.Join(from, "rows"), []byte("one\ntwo\n"), 0o640); err != nil {
@@ -240,7 +240,7 @@ func TestTruncatedOrModifiedStreamIsRejected(t *testing.T) {
 	}
 }
 
-// TestExtractionStaysInsideDirectory, whatever links a stream makes.
+// Links in a stream must not lead outside the directory.
 func TestExtractionStaysInsideDirectory(t *testing.T) {
 	outside := t.TempDir()
 	for name, write := range map[string]func(w *streamWriter) error{
@@ -274,7 +274,7 @@ func TestExtractionStaysInsideDirectory(t *testing.T) {
 	}
 }
 
-// TestCorruptStreamsAreRejected reads what is like a stream, and is none: it ends, in order, and nothing is taken for whole.
+// Randomly damaged streams must fail cleanly and never pass as complete.
 func TestCorruptStreamsAreRejected(t *testing.T) {
 	from, to := t.TempDir(), t.TempDir()
 	if err := os.WriteFile(filepath.Join(from, "rows"), []byte("one\ntwo\n"), 0o640); err != nil {
@@ -296,7 +296,7 @@ func TestCorruptStreamsAreRejected(t *testing.T) {
 		for range 1 + rng.IntN(4) {
 			at := rng.IntN(len(text))
 			switch rng.IntN(4) {
-			case 0: // a block comes twice, or in place of another
+			case 0: // duplicate or overwrite a block
 				copy(text[at/blockSize*blockSize:], text[rng.IntN(len(text))/blockSize*blockSize:][:blockSize])
 			case 1:
 				text = slices.Insert(text, at, text[at:min(len(text), at+rng.IntN(2*blockSize))]...)

@@ -22,12 +22,14 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// The content of a volume as a stream is a tar, which any program for those can unpack: its extended headers hold the times, owners, attributes and
-// holes of files. It begins with a header for all, whose comment is greeting, and ends with one more block after the tar's own end:
+// This file writes the backup stream of a volume. The stream is a tar archive that any tar tool can
+// extract. PAX headers hold the times, owners, extended attributes and sparse file maps. It starts
+// with a global header whose comment is streamMagic, and ends with a checksum trailer, one block
+// after the end of the archive:
 //
 //	cluster volume 1 ends: sha256 <of all bytes before this block> files <number>
 //
-// Without that block the stream was cut off, whatever it has.
+// A stream without the trailer is truncated, whatever else it contains.
 const (
 	streamMagic     = "cluster volume 1"
 	blockSize       = 512
@@ -35,64 +37,65 @@ const (
 	paxSparsePrefix = "GNU.sparse."
 )
 
-// chunkSize is how much is read at once.
+// chunkSize is the size of the I/O buffer.
 const chunkSize = 1 << 20
 
-// maxSparseMapSize is how many bytes may say where the data of a file with holes is: archive/tar reads no more.
+// maxSparseMapSize is the size in bytes of the largest sparse map that archive/tar reads.
 const maxSparseMapSize = 1 << 20
 
-// Sum says what a stream had.
+// Sum is the checksum and size of a stream.
 type Sum struct {
-	SHA256 string // in hex, of all but the last block
-	Files  int    // with folders and links
-	Bytes  int64  // of the whole stream
+	SHA256 string // in hex, of everything but the trailer
+	Files  int    // including directories and links
+	Bytes  int64  // size of the whole stream
 }
 
 func (s Sum) String() string {
 	return fmt.Sprintf("%s ends: sha256 %s files %d\n", streamMagic, s.SHA256, s.Files)
 }
 
-// fileEntry is what the stream says of one file beside its content.
+// fileEntry is the metadata of one file in a stream.
 type fileEntry struct {
-	path     string // below the volume, with slashes; "." is the volume's folder
-	kind     byte   // as tar has it
+	path     string // slash-separated and relative to the volume; "." is the top directory
+	kind     byte   // the tar type flag
 	mode     int64
 	uid, gid int
 	size     int64
 	mtime    time.Time
-	target   string // of a link: for a hard one a path as above
+	target   string // of a link; for a hard link, in the same form as path
 	xattrs   map[string]string
 
 	major, minor uint32 // of a device
 
 	id    inode
-	links uint64 // how many names it has
-	ctime int64  // when anything of it changed, in ns
+	links uint64 // number of hard links
+	ctime int64  // in Unix nanoseconds
 }
 
-// extent is a part of a file that has data. What is between two is a hole.
+// extent is a range of a file that contains data. The gaps between extents are holes.
 type extent struct{ offset, length int64 }
 
-// streamWriter writes a stream.
+// streamWriter writes a backup or sync stream.
 type streamWriter struct {
 	to           io.Writer
 	hash         hash.Hash
 	bytesWritten int64
 	files        int
-	linked       map[inode]string // the first path of files with several
+	linked       map[inode]string // the first path of each hard-linked file
 	buffer       []byte
-	maxSparseMap int // how long a list of them may be
+	maxSparseMap int // in bytes
 
-	rewritten    map[inode]bool  // files with several names of which one was written anew
-	sentDirs     map[string]bool // folders
-	padTruncated bool            // a file that becomes shorter while it is read is no error, as it is read again
+	rewritten    map[inode]bool  // hard-linked files that this stream has written
+	sentDirs     map[string]bool // directories whose header this stream has written
+	padTruncated bool            // tolerate files that shrink while being read; the next stream resends them
 }
 
-// inode is what two names of the same file have in common.
+// inode identifies a file across its hard links.
 type inode struct{ device, number uint64 }
 
-// Write writes the content of a folder as a stream. Nobody may write to the folder meanwhile: a file that turns out shorter than it was ends the stream
-// with an error. Sockets are left out, as they mean nothing elsewhere; devices are refused.
+// Write writes the contents of dir as a backup stream. The directory must not be modified
+// meanwhile: a file that shrinks causes an error. Sockets are skipped, because they are meaningless
+// elsewhere, and device files are rejected.
 func Write(ctx context.Context, to io.Writer, dir string) (Sum, error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
@@ -118,8 +121,8 @@ func Write(ctx context.Context, to io.Writer, dir string) (Sum, error) {
 	return w.writeTrailer()
 }
 
-// walk visits a folder and all that is in it, in the order of names; a folder that cannot be read it visits again, with the error. Unlike an fs.FS it takes
-// names that are no UTF-8, as old programs wrote them.
+// walk visits dir and everything below it in name order. It visits an unreadable directory a second
+// time, with the error. Unlike fs.FS, it accepts names that are not UTF-8.
 func walk(root *os.Root, dir string, visit func(name string, err error) error) error {
 	if err := visit(dir, nil); err != nil {
 		return err
@@ -142,7 +145,7 @@ func walk(root *os.Root, dir string, visit func(name string, err error) error) e
 	return nil
 }
 
-// readDirSorted is what is in a folder, in the order of names.
+// readDirSorted lists a directory in name order.
 func readDirSorted(root *os.Root, name string) ([]fs.DirEntry, error) {
 	dir, err := root.OpenFile(name, os.O_RDONLY|nonBlocking, 0)
 	if err != nil {
@@ -179,7 +182,7 @@ func (w *streamWriter) write(p []byte) error {
 	return err
 }
 
-// pad fills up the block.
+// pad writes zeros up to the next block boundary.
 func (w *streamWriter) pad() error {
 	if over := w.bytesWritten % blockSize; over > 0 {
 		return w.write(make([]byte, blockSize-over))
@@ -213,7 +216,7 @@ func (w *streamWriter) writeEntry(root *os.Root, name string) error {
 	return w.writeContent(f, from)
 }
 
-// checkPortable refuses what another machine has no use for.
+// checkPortable rejects device files, which are specific to a host.
 func (f *fileEntry) checkPortable() error {
 	if f.kind == tar.TypeChar || f.kind == tar.TypeBlock {
 		return cluster.Errorf(cluster.CodeRejected, "%s is a device file, which is specific to its host: remove it from the volume", f.path)
@@ -221,7 +224,8 @@ func (f *fileEntry) checkPortable() error {
 	return nil
 }
 
-// openEntry finds out what is to be said of a file. One with content, or a folder, it opens. The kind of what is left out is 0.
+// openEntry returns a file's metadata, and opens it if it is a regular file or a directory. The
+// kind is 0 for a file that is skipped.
 func openEntry(root *os.Root, name string) (f *fileEntry, from *os.File, err error) {
 	info, err := root.Lstat(name)
 	if err != nil {
@@ -274,7 +278,7 @@ func openEntry(root *os.Root, name string) (f *fileEntry, from *os.File, err err
 	return f, from, nil
 }
 
-// writeContent writes a regular file: only what has data, if there are holes.
+// writeContent writes a regular file. For a sparse file it writes only the data extents.
 func (w *streamWriter) writeContent(f *fileEntry, from *os.File) error {
 	extents, err := dataExtents(from, f.size)
 	if err != nil {
@@ -310,7 +314,7 @@ func (w *streamWriter) writeContent(f *fileEntry, from *os.File) error {
 	return w.pad()
 }
 
-// writeHeader writes what is said of a file before its content.
+// writeHeader writes a file's headers and, for a sparse file, its sparse map.
 func (w *streamWriter) writeHeader(f *fileEntry, extents []extent) error {
 	name := f.path
 	if f.kind == tar.TypeDir {
@@ -330,7 +334,7 @@ func (w *streamWriter) writeHeader(f *fileEntry, extents []extent) error {
 		for _, s := range extents {
 			size += s.length
 		}
-		records["path"] = path.Join(path.Dir(name), "GNUSparseFile.0", path.Base(name)) // as programs see it that know no holes
+		records["path"] = path.Join(path.Dir(name), "GNUSparseFile.0", path.Base(name)) // the name seen by tools without sparse file support
 		records[paxSparsePrefix+"major"], records[paxSparsePrefix+"minor"] = "1", "0"
 		records[paxSparsePrefix+"name"], records[paxSparsePrefix+"realsize"] = name, strconv.FormatInt(f.size, 10)
 	}
@@ -344,7 +348,8 @@ func (w *streamWriter) writeHeader(f *fileEntry, extents []extent) error {
 	return w.write([]byte(sparseMap))
 }
 
-// coalesceExtents takes short holes for data where there are so many that nobody would read the list of them.
+// coalesceExtents treats short holes as data until the sparse map is small enough for readers to
+// accept.
 func (w *streamWriter) coalesceExtents(extents []extent, size int64) []extent {
 	for gap := int64(4 << 10); len(encodeSparseMap(extents, size)) > w.maxSparseMap; gap *= 2 {
 		joined := extents[:1]
@@ -360,9 +365,9 @@ func (w *streamWriter) coalesceExtents(extents []extent, size int64) []extent {
 	return extents
 }
 
-// encodeSparseMap says where the data of a file with holes is, in whole blocks.
+// encodeSparseMap returns the GNU sparse map (format 1.0), padded to whole blocks.
 func encodeSparseMap(extents []extent, size int64) string {
-	if n := len(extents); n == 0 || extents[n-1].offset+extents[n-1].length < size { // or some programs would forget the last hole
+	if n := len(extents); n == 0 || extents[n-1].offset+extents[n-1].length < size { // otherwise some tools drop a trailing hole
 		extents = append(slices.Clip(extents), extent{size, 0})
 	}
 	var text strings.Builder
@@ -384,12 +389,12 @@ func formatPAXTime(at time.Time) string {
 	return fmt.Sprintf("%d.%09d", whole, part)
 }
 
-// writePAXHeader writes a header that tells more of the file that follows, or of all.
+// writePAXHeader writes a PAX header, either for the next file or a global one.
 func (w *streamWriter) writePAXHeader(kind byte, records map[string]string) error {
 	var text strings.Builder
 	for _, key := range slices.Sorted(maps.Keys(records)) {
 		line := " " + key + "=" + records[key] + "\n"
-		length := len(line) // with its own digits
+		length := len(line) // the length includes its own digits
 		for length != len(line)+len(strconv.Itoa(length)) {
 			length = len(line) + len(strconv.Itoa(length))
 		}
@@ -404,7 +409,8 @@ func (w *streamWriter) writePAXHeader(kind byte, records map[string]string) erro
 	return w.pad()
 }
 
-// writeUstarHeader writes the header that the oldest programs know. What does not fit stands in the extended one before it.
+// writeUstarHeader writes a basic ustar header. Values that do not fit are in the preceding PAX
+// header.
 func (w *streamWriter) writeUstarHeader(kind byte, name string, size, mode int64, uid, gid int, changed time.Time) error {
 	head := make([]byte, blockSize)
 	number := func(at, digits int, value int64) {
@@ -420,7 +426,7 @@ func (w *streamWriter) writeUstarHeader(kind byte, name string, size, mode int64
 	number(116, 7, int64(gid))
 	number(124, 11, size)
 	number(136, 11, changed.Unix())
-	copy(head[148:], "        ") // as the sum is counted
+	copy(head[148:], "        ") // the checksum field counts as spaces
 	head[156] = cmp.Or(kind, tar.TypeReg)
 	copy(head[257:], "ustar\x0000")
 	sum := int64(0)

@@ -1,3 +1,6 @@
+// This file has the Linux system calls for volumes: extended attributes, sparse files, device
+// files, syncing and mount points.
+
 package volume
 
 import (
@@ -14,10 +17,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// nonBlocking keeps the opening of a pipe from waiting for somebody at its other end.
+// nonBlocking keeps the open of a named pipe from waiting for a peer.
 const nonBlocking = unix.O_NONBLOCK
 
-// setStat notes whose the file is, and what tells it from others.
+// setStat fills in the owner, inode, link count, ctime and device numbers.
 func (f *fileEntry) setStat(info os.FileInfo) {
 	s := info.Sys().(*syscall.Stat_t)
 	f.uid, f.gid, f.links = int(s.Uid), int(s.Gid), uint64(s.Nlink)
@@ -25,9 +28,10 @@ func (f *fileEntry) setStat(info os.FileInfo) {
 	f.major, f.minor = unix.Major(uint64(s.Rdev)), unix.Minor(uint64(s.Rdev))
 }
 
-// readXattrs are a file's extended attributes. Labels of SELinux belong to the machine, which gives its own.
+// readXattrs returns a file's extended attributes. It omits SELinux labels, which each host assigns
+// itself.
 func readXattrs(f *os.File) (map[string]string, error) {
-	names := make([]byte, 64<<10) // the longest list
+	names := make([]byte, 64<<10) // the kernel's maximum
 	n, err := unix.Flistxattr(int(f.Fd()), names)
 	if errors.Is(err, unix.ENOTSUP) || err == nil && n == 0 {
 		return nil, nil
@@ -57,11 +61,11 @@ func setXattr(f *os.File, name, value string) error {
 	return unix.Fsetxattr(int(f.Fd()), name, []byte(value), 0)
 }
 
-// dataExtents are the parts of a file that have data.
+// dataExtents returns the ranges of a file that contain data, as opposed to holes.
 func dataExtents(f *os.File, size int64) (extents []extent, err error) {
 	for at := int64(0); at < size; {
 		from, err := unix.Seek(int(f.Fd()), at, unix.SEEK_DATA)
-		if errors.Is(err, unix.ENXIO) { // nothing but a hole is left
+		if errors.Is(err, unix.ENXIO) { // only a hole remains
 			return extents, nil
 		}
 		if err != nil {
@@ -77,7 +81,7 @@ func dataExtents(f *os.File, size int64) (extents []extent, err error) {
 	return extents, nil
 }
 
-// makePipe makes a named pipe.
+// makePipe creates a named pipe.
 func makePipe(root *os.Root, name string) error {
 	dir, err := root.Open(path.Dir(name))
 	if err != nil {
@@ -87,7 +91,8 @@ func makePipe(root *os.Root, name string) error {
 	return unix.Mknodat(int(dir.Fd()), path.Base(name), unix.S_IFIFO|0o600, 0)
 }
 
-// makeDevice makes the file of a device. It is fs.ErrPermission where this process may not.
+// makeDevice creates a device file. The error is fs.ErrPermission if the process lacks the
+// privilege.
 func makeDevice(root *os.Root, h *tar.Header) error {
 	dir, err := root.Open(path.Dir(h.Name))
 	if err != nil {
@@ -101,7 +106,7 @@ func makeDevice(root *os.Root, h *tar.Header) error {
 	return unix.Mknodat(int(dir.Fd()), path.Base(h.Name), kind|0o600, int(unix.Mkdev(uint32(h.Devmajor), uint32(h.Devminor))))
 }
 
-// setLinkTime says when a link was made.
+// setLinkTime sets the times of a symlink itself.
 func setLinkTime(root *os.Root, name string, at time.Time) error {
 	dir, err := root.Open(path.Dir(name))
 	if err != nil {
@@ -112,7 +117,7 @@ func setLinkTime(root *os.Root, name string, at time.Time) error {
 	return unix.UtimesNanoAt(int(dir.Fd()), path.Base(name), []unix.Timespec{stamp, stamp}, unix.AT_SYMLINK_NOFOLLOW)
 }
 
-// syncFilesystem returns when all that was written to the folder is on its disk.
+// syncFilesystem flushes the file system that contains path.
 func syncFilesystem(path string) error {
 	dir, err := os.Open(path)
 	if err != nil {
@@ -122,12 +127,12 @@ func syncFilesystem(path string) error {
 	return unix.Syncfs(int(dir.Fd()))
 }
 
-// startWriteback has the disk begin with a part of a file. Whether it does shows when the disk is waited for.
+// startWriteback starts writing a range of the file to disk. Errors surface in the final sync.
 func startWriteback(f *os.File, from, length int64) {
 	_ = unix.SyncFileRange(int(f.Fd()), from, length, unix.SYNC_FILE_RANGE_WRITE)
 }
 
-// syncDir returns when the names in the folder are on the disk.
+// syncDir flushes a directory's entries to disk.
 func syncDir(path string) error {
 	dir, err := os.Open(path)
 	if err != nil {
@@ -137,7 +142,7 @@ func syncDir(path string) error {
 	return dir.Sync()
 }
 
-// mountPoint is where the disk is mounted that the path is on.
+// mountPoint returns the mount point of the file system that contains path, or "" on error.
 func mountPoint(path string) string {
 	path, err := filepath.EvalSymlinks(path)
 	if err != nil {
@@ -158,7 +163,7 @@ func deviceOf(path string) uint64 {
 	return uint64(info.Sys().(*syscall.Stat_t).Dev)
 }
 
-// freeBytes is how many bytes are free where the folder is, less than 0 if nobody knows.
+// freeBytes returns the free space of the file system that contains path, or -1 if it is unknown.
 func freeBytes(path string) int64 {
 	var disk unix.Statfs_t
 	if err := unix.Statfs(path, &disk); err != nil {
@@ -167,15 +172,15 @@ func freeBytes(path string) int64 {
 	return int64(disk.Bavail) * int64(disk.Bsize)
 }
 
-// allocatedBytes is how much of the disk a file takes.
+// allocatedBytes returns the disk space that a file uses.
 func allocatedBytes(info os.FileInfo) int64 { return info.Sys().(*syscall.Stat_t).Blocks * 512 }
 
-// swapDirs has two folders change their names, at once.
+// swapDirs atomically exchanges two directories.
 func swapDirs(one, other string) error {
 	return unix.Renameat2(unix.AT_FDCWD, one, unix.AT_FDCWD, other, unix.RENAME_EXCHANGE)
 }
 
-// copyOwnerAndMode gives a folder the owner and mode of another.
+// copyOwnerAndMode gives one directory the owner and mode of another.
 func copyOwnerAndMode(of, to string) error {
 	info, err := os.Stat(of)
 	if err != nil {

@@ -11,8 +11,8 @@ import (
 	"github.com/cluster/cluster/agent/internal/fstree"
 )
 
-// Only Linux tells what the other system file asks. Elsewhere volumes work, and are not guarded against a disk that is not mounted; copies of them have
-// the content of files and their modes alone.
+// Fallbacks for the system calls in system_linux.go. Volumes work on other platforms, but an
+// unmounted disk is not detected, and copies preserve only file content and modes.
 
 const nonBlocking = 0
 

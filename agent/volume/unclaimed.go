@@ -1,3 +1,5 @@
+// This file determines whether a task may take ownership of a new volume.
+
 package volume
 
 import (
@@ -9,8 +11,9 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Unclaimed reports whether the cluster made the volume, nobody has said whose it is, and nothing is in it: then the first task that writes there may
-// have it as its own. id is a volume's, or anything else.
+// Unclaimed reports whether the cluster created the volume, it has no configured owner, and it is
+// empty. The first task that writes to such a volume may take ownership of it. If id is not a
+// volume's ID, the result is false.
 func (m *Keeper) Unclaimed(id string) bool {
 	parsed, err := cluster.ParseID(id)
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// A new volume is for whoever comes first, unless somebody said whose it is, or something is in it.
+// A new volume is unclaimed unless it has a configured owner or any content.
 func TestUnclaimed(t *testing.T) {
 	m, _, err := Open(t.TempDir())
 	if err != nil {

@@ -1,3 +1,5 @@
+// This file updates the settings of an existing volume.
+
 package volume
 
 import (

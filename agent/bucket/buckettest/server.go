@@ -1,4 +1,5 @@
-// Package buckettest is a store that speaks as S3 does, for tests. It keeps everything in memory and lets in who signs with its key.
+// Package buckettest provides a fake S3 server for tests. It keeps objects in memory and verifies
+// request signatures.
 package buckettest
 
 import (
@@ -22,24 +23,24 @@ import (
 	"github.com/cluster/cluster/agent/bucket"
 )
 
-// What the store knows.
+// The bucket name and credentials of the server.
 const (
 	Bucket = "shop"
 	ID     = "K"
 	Secret = "open sesame"
 )
 
-// Server is the store.
+// Server is a fake S3 server.
 type Server struct {
 	*httptest.Server
 	mu      sync.Mutex
 	objects map[string][]byte
-	parts   map[string]map[int][]byte // by upload
+	parts   map[string]map[int][]byte // by upload ID
 	uploads int
-	refuse  func(*http.Request) int // a status in place of an answer, 0 for none
+	refuse  func(*http.Request) int // returns a status to fail with, or 0
 }
 
-// New starts a store that ends with the test.
+// New starts a server that stops when the test ends.
 func New(t testing.TB) *Server {
 	s := &Server{objects: map[string][]byte{}, parts: map[string]map[int][]byte{}}
 	s.Server = httptest.NewServer(s)
@@ -47,26 +48,26 @@ func New(t testing.TB) *Server {
 	return s
 }
 
-// Setting is the environment of who may use the store.
+// Setting returns the value of an AWS environment variable for a client of the server.
 func (s *Server) Setting(name string) string {
 	return map[string]string{"AWS_ENDPOINT_URL": s.URL, "AWS_ACCESS_KEY_ID": ID, "AWS_SECRET_ACCESS_KEY": Secret, "AWS_REGION": "home-1"}[name]
 }
 
-// Refuse has the store answer with the status that it is told, unless that is 0.
+// Refuse makes the server fail each request for which statusFor returns a non-zero status.
 func (s *Server) Refuse(statusFor func(*http.Request) int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.refuse = statusFor
 }
 
-// Objects are copies of what is there.
+// Objects returns a copy of the map of stored objects.
 func (s *Server) Objects() map[string][]byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return maps.Clone(s.objects)
 }
 
-// Put puts an object there, or takes it away where text is nil.
+// Put stores an object, or deletes it if text is nil.
 func (s *Server) Put(name string, text []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -75,7 +76,7 @@ func (s *Server) Put(name string, text []byte) {
 	}
 }
 
-// Unfinished is how many uploads were begun and neither completed nor aborted.
+// Unfinished returns the number of multipart uploads that were neither completed nor aborted.
 func (s *Server) Unfinished() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -160,7 +161,7 @@ func (s *Server) complete(w http.ResponseWriter, name, upload string, body []byt
 	for _, p := range request.Part {
 		part := s.parts[upload][p.PartNumber]
 		if etag(part) != p.ETag {
-			fmt.Fprint(w, "<Error><Message>One or more of the specified parts could not be found.</Message></Error>") // with 200, as Amazon's does
+			fmt.Fprint(w, "<Error><Message>One or more of the specified parts could not be found.</Message></Error>") // with status 200, like Amazon S3
 			return
 		}
 		whole = append(whole, part...)
@@ -169,7 +170,7 @@ func (s *Server) complete(w http.ResponseWriter, name, upload string, body []byt
 	delete(s.parts, upload)
 }
 
-// list gives two names at a time.
+// list returns two objects per page.
 func (s *Server) list(w http.ResponseWriter, q url.Values) {
 	listed := 0
 	for _, name := range slices.Sorted(maps.Keys(s.objects)) {
@@ -191,7 +192,8 @@ func writeError(w http.ResponseWriter, status int, message string) {
 	fmt.Fprintf(w, "<?xml version=\"1.0\"?>\n<Error><Code>X</Code><Message>%s</Message></Error>", message)
 }
 
-// hasValidSignature reports whether the request and its body bear the signature of who has the key.
+// hasValidSignature reports whether the request and its body are signed with the server's
+// credentials.
 func hasValidSignature(r *http.Request, body []byte) bool {
 	at, err := time.Parse("20060102T150405Z", r.Header.Get("X-Amz-Date"))
 	sum := sha256.Sum256(body)

@@ -1,5 +1,5 @@
-// Command reference writes docs/reference/agent-configuration.md, which follows from the types of the agent's configuration and of its
-// drivers' options. Run it by `go generate ./agent/config`.
+// Command reference generates docs/reference/agent-configuration.md from the types of the agent
+// configuration and the driver options. Run it with `go generate ./agent/config`.
 package main
 
 import (
@@ -35,13 +35,13 @@ var (
 	templatePath = filepath.Join("agent", "config", "reference", "page.md")
 )
 
-// Where the tables stand in the prose.
+// Markers for the generated tables in the page template.
 const (
 	settingsMarker    = "<!-- settings -->\n"
 	ignoredKeysMarker = "<!-- ignored keys -->\n"
 )
 
-// generate makes the page of the project in the folder.
+// generate returns the page for the repository at root.
 func generate(root string) ([]byte, error) {
 	text, err := os.ReadFile(filepath.Join(root, templatePath))
 	if err != nil {
@@ -68,15 +68,16 @@ func generate(root string) ([]byte, error) {
 	return []byte(note + strings.NewReplacer(settingsMarker, w.text.String(), ignoredKeysMarker, w.ignored.String()).Replace(string(text))), nil
 }
 
-// tableWriter makes the tables.
+// tableWriter builds the Markdown tables.
 type tableWriter struct {
-	comments      map[string]map[string]string // of the types in a package, by its path
+	comments      map[string]map[string]string // doc comments of types and fields, by package path
 	text, ignored strings.Builder
 }
 
 const tableHeader = "| Name | Type | Default | Description |\n|---|---|---|---|\n"
 
-// section writes the settings of a block, "" being the file, and then the blocks in it. dev is the same block with -dev.
+// section writes the settings of a block, followed by its nested blocks. path is "" for the top
+// level. dev is the same block with the defaults of -dev.
 func (w *tableWriter) section(path string, block, dev reflect.Value) {
 	typ := block.Type()
 	if path != "" {
@@ -91,7 +92,7 @@ func (w *tableWriter) section(path string, block, dev reflect.Value) {
 			fmt.Fprintf(&w.ignored, "| %s | %s |\n", cmp.Or(path, "top level"), strings.ReplaceAll(keys, " ", ", "))
 		}
 		switch name := f.Tag.Get("hcl"); {
-		case name == "", f.Type == reflect.TypeFor[config.Plugins](): // the drivers know their options themselves
+		case name == "", f.Type == reflect.TypeFor[config.Plugins](): // driver options are documented by plugin
 		case f.Type.Kind() == reflect.Struct, isLabeledBlock(f.Type):
 			inner = append(inner, i)
 		default:
@@ -114,12 +115,12 @@ func (w *tableWriter) section(path string, block, dev reflect.Value) {
 	}
 }
 
-// isLabeledBlock reports whether a setting is blocks with names.
+// isLabeledBlock reports whether a setting is a map of labeled blocks.
 func isLabeledBlock(t reflect.Type) bool {
 	return t.Kind() == reflect.Map && t.Elem().Kind() == reflect.Struct
 }
 
-// plugin writes the options of a driver. Those of inner blocks have names with dots.
+// plugin writes the options of a driver. Options in nested blocks have dotted names.
 func (w *tableWriter) plugin(name string, options, dev any) {
 	fmt.Fprintf(&w.text, "### plugin %q\n\n%s", name, tableHeader)
 	w.options("", reflect.ValueOf(options), reflect.ValueOf(dev))
@@ -138,10 +139,11 @@ func (w *tableWriter) options(path string, block, dev reflect.Value) {
 	}
 }
 
-// quoted is what stands for `code` in the tags of fields, which cannot hold that.
+// quoted matches 'code' in struct tags, which cannot contain backquotes.
 var quoted = regexp.MustCompile(`(^|\s)'([^']+)'`)
 
-// row writes the setting that is a field of a block. A default that only a machine knows is told by the field's tag.
+// row writes the table row for one field. The field's default tag describes a default that depends
+// on the host.
 func (w *tableWriter) row(name string, field int, block, dev reflect.Value) {
 	f := block.Type().Field(field)
 	kind := manual.Kind(f.Type)
@@ -162,7 +164,7 @@ func (w *tableWriter) row(name string, field int, block, dev reflect.Value) {
 	fmt.Fprintf(&w.text, "| `%s` | %s | %s | %s |\n", name, kind, manual.Cell(value), manual.Cell(description))
 }
 
-// formatValue is a value as a file writes it, "" for one that says nothing.
+// formatValue returns a value as Markdown code, or "" if it is empty.
 func formatValue(value reflect.Value) string {
 	if text := manual.Value(value); text != "" {
 		return "`" + text + "`"

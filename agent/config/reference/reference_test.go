@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// TestPageIsCurrent: `go generate ./agent/config` would change nothing, and every setting has a meaning.
+// TestPageIsCurrent checks that `go generate ./agent/config` would change nothing, and that every
+// setting has a description.
 func TestPageIsCurrent(t *testing.T) {
 	root := filepath.Join("..", "..", "..")
 	want, err := generate(root)
