@@ -65,8 +65,8 @@ func (c checksum) verify(ctx context.Context, file io.ReadSeeker) error {
 	if _, err := io.Copy(sum, ctxReader{ctx, file}); err != nil {
 		return err
 	}
-	if have := sum.Sum(nil); !bytes.Equal(have, c.want) {
-		return fmt.Errorf("checksum mismatch: the file's %s is %x, but the job expects %x; if the new file is correct, update the checksum in the job", c.kind, have, c.want)
+	if got := sum.Sum(nil); !bytes.Equal(got, c.want) {
+		return fmt.Errorf("checksum mismatch: the file's %s is %x, but the job expects %x; if the new file is correct, update the checksum in the job", c.kind, got, c.want)
 	}
 	return nil
 }

@@ -77,7 +77,7 @@ func checkRedirect(to *http.Request, before []*http.Request) error {
 func (g *httpGetter) close() { g.transport.CloseIdleConnections() }
 
 // get downloads u to a writer and reports progress.
-func (g *httpGetter) get(ctx context.Context, u *url.URL, headers map[string]string, to io.Writer, limit int64, report func(have, all int64)) error {
+func (g *httpGetter) get(ctx context.Context, u *url.URL, headers map[string]string, to io.Writer, limit int64, report func(received, all int64)) error {
 	return g.stream(ctx, u, headers, limit, report, func(body io.Reader) error {
 		_, err := io.Copy(to, body)
 		return err
@@ -85,7 +85,7 @@ func (g *httpGetter) get(ctx context.Context, u *url.URL, headers map[string]str
 }
 
 // stream requests u and passes the response body to use.
-func (g *httpGetter) stream(ctx context.Context, u *url.URL, headers map[string]string, limit int64, report func(have, all int64), use func(body io.Reader) error) error {
+func (g *httpGetter) stream(ctx context.Context, u *url.URL, headers map[string]string, limit int64, report func(received, all int64), use func(body io.Reader) error) error {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
 	if err != nil {
 		return explainURLError(err, u)
@@ -114,7 +114,7 @@ func addHeaders(request *http.Request, headers map[string]string) {
 // do sends a request and passes the response to use, which must read the body from the given
 // reader. It fails if the request's context is done, the server stalls, or the body exceeds limit
 // bytes.
-func (g *httpGetter) do(request *http.Request, limit int64, report func(have, all int64), use func(resp *http.Response, body io.Reader) error) error {
+func (g *httpGetter) do(request *http.Request, limit int64, report func(received, all int64), use func(resp *http.Response, body io.Reader) error) error {
 	ctx, cancel := context.WithCancelCause(request.Context())
 	defer cancel(nil)
 	body := &meteredBody{total: -1, limit: limit, progress: report, stallTimeout: g.stallTimeout}
@@ -204,7 +204,7 @@ func explainHostError(err error, host string) error {
 type meteredBody struct {
 	io.Reader
 	received, total, limit int64 // total is -1 if unknown
-	progress               func(have, all int64)
+	progress               func(received, all int64)
 	timer                  *time.Timer // cancels a stalled transfer
 	stallTimeout           time.Duration
 }

@@ -143,11 +143,11 @@ func TestProgress(t *testing.T) {
 	if err != nil || len(messages) != 1 || !regexp.MustCompile(`^fetching a\.tar: \d+ of 1 KB$`).MatchString(messages[0]) {
 		t.Errorf("%v: said %q within a second, want one text", err, messages)
 	}
-	for want, have := range map[string]string{
+	for want, received := range map[string]string{
 		"0 of 999 bytes": formatSize(0, 999), "120 of 400 MB": formatSize(120e6, 400e6), "1.5 of 12.0 GB": formatSize(15e8, 12e9), "3 KB": formatSize(3000, -1),
 	} {
-		if have != want {
-			t.Errorf("%q, want %q", have, want)
+		if received != want {
+			t.Errorf("%q, want %q", received, want)
 		}
 	}
 }

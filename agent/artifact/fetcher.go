@@ -149,8 +149,8 @@ func (f *Fetcher) download(ctx context.Context, src source, staging *os.Root, pr
 	defer file.Close()
 	err = getter.get(ctx, src.url, src.headers, &spaceCheckedWriter{file: file, checkFreeSpace: f.checkFreeSpace}, f.config.MaxBytes, progress.downloadProgress(src.name))
 	if _, notFound := errors.AsType[notFoundError](err); notFound && src.getter == getterS3 {
-		if below := f.downloadPrefix(ctx, getter, src, staging, progress); !errors.Is(below, errNoObjects) {
-			return below // the name is a prefix, not an object
+		if prefixErr := f.downloadPrefix(ctx, getter, src, staging, progress); !errors.Is(prefixErr, errNoObjects) {
+			return prefixErr // the name is a prefix, not an object
 		}
 	}
 	if err != nil {
@@ -207,18 +207,18 @@ func (p *progressReporter) report(text string) {
 
 // downloadProgress returns a callback that reports a file's progress. It takes the bytes received
 // and the total size, or -1 if that is unknown.
-func (p *progressReporter) downloadProgress(name string) func(have, all int64) {
-	return func(have, all int64) {
+func (p *progressReporter) downloadProgress(name string) func(received, all int64) {
+	return func(received, all int64) {
 		if p.callback != nil && time.Since(p.last) >= time.Second {
-			p.report("fetching " + name + ": " + formatSize(have, all))
+			p.report("fetching " + name + ": " + formatSize(received, all))
 		}
 	}
 }
 
 // formatSize returns a text such as "120 of 400 MB", or "120 MB" if the total is -1.
-func formatSize(have, all int64) string {
+func formatSize(received, all int64) string {
 	unit, name, digits := 1e3, "KB", 0
-	switch larger := max(have, all); {
+	switch larger := max(received, all); {
 	case larger < 1e3:
 		unit, name = 1, "bytes"
 	case larger >= 1e10:
@@ -227,7 +227,7 @@ func formatSize(have, all int64) string {
 		unit, name = 1e6, "MB"
 	}
 	if all < 0 {
-		return fmt.Sprintf("%.*f %s", digits, float64(have)/unit, name)
+		return fmt.Sprintf("%.*f %s", digits, float64(received)/unit, name)
 	}
-	return fmt.Sprintf("%.*f of %.*f %s", digits, float64(have)/unit, digits, float64(all)/unit, name)
+	return fmt.Sprintf("%.*f of %.*f %s", digits, float64(received)/unit, digits, float64(all)/unit, name)
 }

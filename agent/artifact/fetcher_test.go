@@ -80,7 +80,7 @@ func (h *harness) fetch(path, mode, destination string, options ...string) error
 // empty directories.
 func (h *harness) expectFiles(want ...string) {
 	h.t.Helper()
-	var have []string
+	var received []string
 	err := filepath.WalkDir(h.place.Root, func(name string, e fs.DirEntry, err error) error {
 		if err != nil || e.IsDir() {
 			return err
@@ -91,20 +91,20 @@ func (h *harness) expectFiles(want ...string) {
 		}
 		if e.Type() == fs.ModeSymlink {
 			target, _ := os.Readlink(filepath.Join(h.place.Root, name))
-			have = append(have, strings.TrimPrefix(name, "web/")+"->"+target)
+			received = append(received, strings.TrimPrefix(name, "web/")+"->"+target)
 			return nil
 		}
 		text, err := os.ReadFile(filepath.Join(h.place.Root, name))
-		have = append(have, strings.TrimPrefix(name, "web/")+"="+string(text))
+		received = append(received, strings.TrimPrefix(name, "web/")+"="+string(text))
 		return err
 	})
 	if err != nil {
 		h.t.Fatal(err)
 	}
 	slices.Sort(want)
-	slices.Sort(have)
-	if !slices.Equal(have, want) {
-		h.t.Errorf("there is\n%q, want\n%q", have, want)
+	slices.Sort(received)
+	if !slices.Equal(received, want) {
+		h.t.Errorf("there is\n%q, want\n%q", received, want)
 	}
 }
 

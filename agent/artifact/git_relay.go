@@ -20,7 +20,7 @@ import (
 type gitRelay struct {
 	address  string // the repository URL that git is given
 	limit    int64
-	progress func(have, all int64)
+	progress func(received, all int64)
 	stop     func() // cancels transfers in progress
 	running  sync.WaitGroup
 
@@ -29,7 +29,7 @@ type gitRelay struct {
 	err   error      // the first error from the repository
 }
 
-func (f *Fetcher) newRelay(ctx context.Context, s source, limit int64, report func(have, all int64)) (*gitRelay, error) {
+func (f *Fetcher) newRelay(ctx context.Context, s source, limit int64, report func(received, all int64)) (*gitRelay, error) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return nil, fmt.Errorf("listen for git: %w", err)
@@ -79,13 +79,13 @@ func (r *gitRelay) received() int64 {
 }
 
 // meter returns the progress callback and the size limit for the next response.
-func (r *gitRelay) meter() (report func(have, all int64), limit int64) {
+func (r *gitRelay) meter() (report func(received, all int64), limit int64) {
 	before := r.received()
-	return func(have, _ int64) {
+	return func(received, _ int64) {
 		r.mu.Lock()
-		r.bytes = before + have
+		r.bytes = before + received
 		r.mu.Unlock()
-		r.progress(before+have, -1)
+		r.progress(before+received, -1)
 	}, r.limit - before
 }
 

@@ -123,12 +123,12 @@ func (f *Fetcher) configureHostKey(config *ssh.ClientConfig, address string, ins
 	}
 	config.HostKeyCallback = func(host string, at net.Addr, key ssh.PublicKey) error {
 		err := known(host, at, key)
-		e, wrong := errors.AsType[*knownhosts.KeyError](err)
+		e, isKeyErr := errors.AsType[*knownhosts.KeyError](err)
 		switch {
-		case wrong && len(e.Want) == 0:
+		case isKeyErr && len(e.Want) == 0:
 			return fmt.Errorf("unknown host key for %s, %s: if it matches the key that the host publishes, add this line to %s: %s",
 				host, ssh.FingerprintSHA256(key), f.config.KnownHosts, knownhosts.Line([]string{host}, key))
-		case wrong:
+		case isKeyErr:
 			return fmt.Errorf("the host key of %s has changed, which may indicate a man-in-the-middle attack; if the host has a new key, update %s", host, f.config.KnownHosts)
 		}
 		return err

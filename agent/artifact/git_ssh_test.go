@@ -44,8 +44,8 @@ func (r *testRepo) serveSSH(t *testing.T, host ssh.Signer, key ssh.PublicKey) st
 	if err != nil {
 		t.Fatal(err)
 	}
-	config := &ssh.ServerConfig{PublicKeyCallback: func(_ ssh.ConnMetadata, shown ssh.PublicKey) (*ssh.Permissions, error) {
-		if !bytes.Equal(shown.Marshal(), key.Marshal()) {
+	config := &ssh.ServerConfig{PublicKeyCallback: func(_ ssh.ConnMetadata, public ssh.PublicKey) (*ssh.Permissions, error) {
+		if !bytes.Equal(public.Marshal(), key.Marshal()) {
 			return nil, errors.New("another key")
 		}
 		return nil, nil

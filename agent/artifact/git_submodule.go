@@ -108,8 +108,8 @@ func overlapsSubpath(subpath, dir string) bool {
 func (s source) submoduleSource(m submodule) (source, error) {
 	address := m.url
 	if strings.HasPrefix(address, "./") || strings.HasPrefix(address, "../") {
-		near := url.URL{Scheme: s.url.Scheme, Host: s.url.Host, Path: path.Join(s.url.Path, address)}
-		address = near.String()
+		resolved := url.URL{Scheme: s.url.Scheme, Host: s.url.Host, Path: path.Join(s.url.Path, address)}
+		address = resolved.String()
 	}
 	_, whole, err := detectGetter("git::" + address)
 	if err != nil {

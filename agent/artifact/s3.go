@@ -79,9 +79,9 @@ func (f *Fetcher) downloadPrefix(ctx context.Context, w *httpGetter, s source, s
 				return err
 			}
 			report, size := progress.downloadProgress(name), int64(0)
-			count := func(have, all int64) {
-				size = have
-				report(have, all)
+			count := func(received, all int64) {
+				size = received
+				report(received, all)
 			}
 			if err := w.stream(ctx, &object, s.headers, left, count, func(body io.Reader) error { return u.writeFile(name, body, modeUnspecified, time.Time{}) }); err != nil {
 				return fmt.Errorf("%s: %w", name, err)

@@ -57,11 +57,11 @@ func TestS3Fetch(t *testing.T) {
 		w.config.Allow = allowOnly(server)
 		return New(w.config).Fetch(t.Context(), cluster.Artifact{GetterSource: "s3::" + server.URL + path, GetterOptions: map[string]string{"aws_access_key_id": key, "aws_access_key_secret": "open sesame"}}, w.place, nil)
 	}
-	below := []string{"local/a=2", "local/b/c=3", "local/d=4", "local/e=5"}
+	prefixErr := []string{"local/a=2", "local/b/c=3", "local/d=4", "local/e=5"}
 	for path, want := range map[string][]string{
 		"/shop/a%20b+c.txt": {"local/a b+c.txt=1"},
-		"/shop/conf":        below,
-		"/shop/conf/":       below,
+		"/shop/conf":        prefixErr,
+		"/shop/conf/":       prefixErr,
 	} {
 		if err := fetch(path, "K"); err != nil {
 			t.Errorf("%s: %v", path, err)

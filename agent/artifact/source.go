@@ -54,8 +54,8 @@ func (s source) String() string {
 	if s.url == nil {
 		return strconv.Quote(s.display)
 	}
-	shown := url.URL{Scheme: s.url.Scheme, Host: s.url.Host, Path: s.url.Path}
-	return shown.String()
+	public := url.URL{Scheme: s.url.Scheme, Host: s.url.Host, Path: s.url.Path}
+	return public.String()
 }
 
 // parseSource parses an artifact's source and options.

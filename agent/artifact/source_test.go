@@ -60,15 +60,15 @@ func TestParseSource(t *testing.T) {
 			t.Errorf("%s: %v", text, err)
 			continue
 		}
-		have := s.getter + " " + s.url.String()
+		received := s.getter + " " + s.url.String()
 		if s.archive != "" {
-			have += " " + s.archive
+			received += " " + s.archive
 		}
 		if s.subpath != "" {
-			have += " //" + s.subpath
+			received += " //" + s.subpath
 		}
-		if have != want {
-			t.Errorf("%s is\n%s, want\n%s", text, have, want)
+		if received != want {
+			t.Errorf("%s is\n%s, want\n%s", text, received, want)
 		}
 	}
 }
@@ -106,9 +106,9 @@ func TestResolveDestination(t *testing.T) {
 		"/srv/1/alloc/data": "alloc/data", "/srv/1/web/local": "web/local", "/srv/12/a": "web/srv/12/a", "/srv/1/../2": "web/srv/2", "..": ".",
 		"../../tmp": "!", "../../../../../tmp": "!", "local/../../../x": "!",
 	} {
-		have, err := resolveDestination(Place{Root: "/srv/1", Task: "web"}, written)
-		if want == "!" && err == nil || want != "!" && have != want {
-			t.Errorf("%q is %q, %v, want %q", written, have, err, want)
+		received, err := resolveDestination(Place{Root: "/srv/1", Task: "web"}, written)
+		if want == "!" && err == nil || want != "!" && received != want {
+			t.Errorf("%q is %q, %v, want %q", written, received, err, want)
 		}
 	}
 }
@@ -129,13 +129,13 @@ func TestChecksumFileFormats(t *testing.T) {
 		"!of an odd length":    "abcdef  a.zip\n",
 		"!the name in another": sum + "  ba.zip\n",
 	} {
-		have, err := findChecksum(text, "a.zip")
+		received, err := findChecksum(text, "a.zip")
 		if strings.HasPrefix(name, "!") {
 			if err == nil {
-				t.Errorf("%s: found %x", name, have.want)
+				t.Errorf("%s: found %x", name, received.want)
 			}
-		} else if err != nil || have.kind != "sha256" || have.want[0] != 0xab {
-			t.Errorf("%s: %s %x, %v", name, have.kind, have.want, err)
+		} else if err != nil || received.kind != "sha256" || received.want[0] != 0xab {
+			t.Errorf("%s: %s %x, %v", name, received.kind, received.want, err)
 		}
 	}
 }

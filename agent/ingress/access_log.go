@@ -88,7 +88,7 @@ func (l *accessLog) rotateLocked() {
 
 // write logs a request in Combined Log Format, followed by the requested origin, the route, the
 // backend and the duration.
-func (l *accessLog) write(c *clientConn, r *http.Request, v *requestState, status int, bytes int64, now time.Time, took time.Duration) {
+func (l *accessLog) write(c *clientConn, r *http.Request, v *requestState, status int, bytes int64, now time.Time, elapsed time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.out == nil {
@@ -112,7 +112,7 @@ func (l *accessLog) write(c *clientConn, r *http.Request, v *requestState, statu
 	b = strconv.AppendQuote(b, cmp.Or(r.UserAgent(), "-"))
 	b = append(b, ' ')
 	b = strconv.AppendQuote(b, c.listener.scheme()+"://"+r.Host)
-	b = fmt.Appendf(b, " %s %s %.1fms\n", route, endpoint, float64(took)/float64(time.Millisecond))
+	b = fmt.Appendf(b, " %s %s %.1fms\n", route, endpoint, float64(elapsed)/float64(time.Millisecond))
 	l.line = b
 	n, err := l.out.Write(b)
 	l.size += int64(n)
@@ -125,13 +125,13 @@ func (l *accessLog) write(c *clientConn, r *http.Request, v *requestState, statu
 }
 
 // appendLogField appends an untrusted value, and quotes it if necessary.
-func appendLogField(b []byte, word string) []byte {
-	for _, c := range []byte(word) {
+func appendLogField(b []byte, field string) []byte {
+	for _, c := range []byte(field) {
 		if c <= ' ' || c >= 127 || c == '"' {
-			return strconv.AppendQuote(b, word)
+			return strconv.AppendQuote(b, field)
 		}
 	}
-	return append(b, word...)
+	return append(b, field...)
 }
 
 // run flushes the log periodically until ctx is done.

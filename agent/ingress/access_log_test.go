@@ -22,8 +22,8 @@ import (
 
 func TestAccessLogHasOneLinePerRequest(t *testing.T) {
 	w := newHarness(t)
-	here := startBackend(t, respondWith("here"))
-	w.addRoute("shop", "Host(`shop.example.org`)", serviceOf(here), "auth")
+	localAddr := startBackend(t, respondWith("here"))
+	w.addRoute("shop", "Host(`shop.example.org`)", serviceOf(localAddr), "auth")
 	w.config.Table.Middlewares["auth"] = route.Middleware{BasicAuth: &route.BasicAuth{Users: []string{"a b:{SHA}VBPuJHI7uixaa6LQGWx4s+5GKNE="}}}
 	w.config.AccessLog = filepath.Join(t.TempDir(), "access.log")
 	w.apply()
@@ -38,7 +38,7 @@ func TestAccessLogHasOneLinePerRequest(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := regexp.MustCompile(`\[.*?\]|[0-9.]+ms`).ReplaceAllString(string(text), "~")
-	want := `127.0.0.1 - "a b" ~ "GET /a?b HTTP/1.1" 200 4 "-" "x\"y" "http://shop.example.org" shop ` + here.Address.String() + ` ~
+	want := `127.0.0.1 - "a b" ~ "GET /a?b HTTP/1.1" 200 4 "-" "x\"y" "http://shop.example.org" shop ` + localAddr.Address.String() + ` ~
 127.0.0.1 - - ~ "GET / HTTP/1.1" 404 0 "-" "Go-http-client/1.1" "http://other.example.org" - - ~
 `
 	if got != want {

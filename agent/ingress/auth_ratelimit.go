@@ -42,15 +42,15 @@ func newAuthCache() *authCache {
 func (c *authCache) match(users *htpasswd.File, userList, name, password string) bool {
 	key := sha256.Sum256([]byte(fmt.Sprintf("%s%q%q%q", c.salt, userList, name, password)))
 	c.mu.Lock()
-	good := c.verified[key]
+	verified := c.verified[key]
 	c.mu.Unlock()
-	if good {
+	if verified {
 		return true
 	}
 	c.slots <- struct{}{}
-	good = users.Match(name, password)
+	verified = users.Match(name, password)
 	<-c.slots
-	if good {
+	if verified {
 		c.mu.Lock()
 		if len(c.verified) >= maxAuthCacheEntries {
 			clear(c.verified)
@@ -58,7 +58,7 @@ func (c *authCache) match(users *htpasswd.File, userList, name, password string)
 		c.verified[key] = true
 		c.mu.Unlock()
 	}
-	return good
+	return verified
 }
 
 // passwordHashParsers are the supported password hash formats. Plain text is not accepted, because

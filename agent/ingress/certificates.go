@@ -143,8 +143,8 @@ func (p *process) getCertificate(h *tls.ClientHelloInfo) (*tls.Certificate, erro
 		return s.tls, nil
 	}
 	if name == "" { // clients send no SNI when they connect to an IP address
-		if here, ok := h.Conn.LocalAddr().(*net.TCPAddr); ok {
-			if s := t.bestCert(here.AddrPort().Addr().Unmap().WithZone("").String()); s != nil {
+		if localAddr, ok := h.Conn.LocalAddr().(*net.TCPAddr); ok {
+			if s := t.bestCert(localAddr.AddrPort().Addr().Unmap().WithZone("").String()); s != nil {
 				return s.tls, nil
 			}
 		}

@@ -191,12 +191,12 @@ func TestHandshakeWaitsForOrderedCertificate(t *testing.T) {
 
 // handshakeDuration returns how long a TLS handshake for the name takes.
 func handshakeDuration(t *testing.T, p *process, name string) time.Duration {
-	here, there := net.Pipe()
-	defer here.Close()
+	localAddr, there := net.Pipe()
+	defer localAddr.Close()
 	defer there.Close()
 	start := time.Now()
 	go tls.Server(there, p.tlsConfig).Handshake()
-	if err := tls.Client(here, &tls.Config{ServerName: name, InsecureSkipVerify: true}).Handshake(); err != nil {
+	if err := tls.Client(localAddr, &tls.Config{ServerName: name, InsecureSkipVerify: true}).Handshake(); err != nil {
 		t.Error(err)
 	}
 	return time.Since(start)
@@ -316,9 +316,9 @@ func TestRedirectToHTTPSWhenCertificateIsTrusted(t *testing.T) {
 	w.config.Table.Routers[4].TLS = &route.TLS{}
 	w.config.Certificates = []route.Certificate{a.sign(t, route.Ordered, "ordered.example.org", "http.example.org"), a.sign(t, route.Inside, "inside.example.org")}
 	w.apply()
-	_, here, _ := net.SplitHostPort(w.addr("http"))
+	_, localAddr, _ := net.SplitHostPort(w.addr("http"))
 	_, port, _ := net.SplitHostPort(w.addr("https"))
-	for asked, want := range map[string]string{"": "", ":" + here: ":" + port} { // a Host without a port implies forwarding from port 80
+	for asked, want := range map[string]string{"": "", ":" + localAddr: ":" + port} { // a Host without a port implies forwarding from port 80
 		resp, _ := w.get("http://ordered.example.org" + asked + "/a%2Fb?c=d")
 		if resp.StatusCode != http.StatusFound || resp.Header.Get("Location") != "https://ordered.example.org"+want+"/a%2Fb?c=d" {
 			t.Errorf("a trusted name answers %s to %q", resp.Status, resp.Header.Get("Location"))

@@ -93,10 +93,10 @@ func (p *process) handOver(conn *net.UnixConn, in *bufio.Reader) error {
 // applyForwardedConfigs applies the configurations that the new process forwards, for the clients
 // that are still connected here.
 func (p *process) applyForwardedConfigs() {
-	feeds := json.NewDecoder(p.newProcess.in)
+	decoder := json.NewDecoder(p.newProcess.in)
 	for {
 		var f Feed
-		if feeds.Decode(&f) != nil {
+		if decoder.Decode(&f) != nil {
 			return
 		}
 		p.applyConfig(f)
@@ -107,9 +107,9 @@ func (p *process) applyForwardedConfigs() {
 func (p *process) drain(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
 	defer cancel()
-	var following sync.WaitGroup
-	defer following.Wait()
-	following.Go(p.applyForwardedConfigs)
+	var forwarder sync.WaitGroup
+	defer forwarder.Wait()
+	forwarder.Go(p.applyForwardedConfigs)
 	defer p.newProcess.conn.Close()
 	if !p.waitIdle(ctx, idleDrainTimeout, p.activeClients) {
 		p.server.Shutdown(ctx) // closes idle connections and waits for the others

@@ -82,7 +82,7 @@ func TestHandoverUnderLoad(t *testing.T) {
 	}
 
 	var clients sync.WaitGroup
-	var good, bad atomic.Int64
+	var verified, bad atomic.Int64
 	ctx, end := context.WithCancel(t.Context())
 	for i, control := range append(clientProtocols, clientProtocols...) {
 		c := w.client(control.entry, control.protocol)
@@ -103,12 +103,12 @@ func TestHandoverUnderLoad(t *testing.T) {
 					t.Logf("%s: %s %q %v", control.name, resp.Status, text, err)
 					continue
 				}
-				good.Add(1)
+				verified.Add(1)
 			}
 		})
 	}
 	for version := range 3 {
-		enough := good.Load() + 200
+		enough := verified.Load() + 200
 		startProcess(t, w.Dir, fmt.Sprint(version+2), limits{})
 		s := w.state()
 		if s.Version != fmt.Sprint(version+2) {
@@ -121,14 +121,14 @@ func TestHandoverUnderLoad(t *testing.T) {
 		}
 		w.config.Table.Services["shop"] = serviceOf(startBackend(t, respondWith("here")))
 		w.apply()
-		for good.Load() < enough && bad.Load() == 0 {
+		for verified.Load() < enough && bad.Load() == 0 {
 			w.state()
 		}
 	}
 	end()
 	clients.Wait()
 	if bad.Load() > 0 {
-		t.Errorf("%d requests failed, %d did not", bad.Load(), good.Load())
+		t.Errorf("%d requests failed, %d did not", bad.Load(), verified.Load())
 	}
 
 	ws.Write(t.Context(), websocket.MessageText, []byte("still here"))

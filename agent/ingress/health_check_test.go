@@ -26,13 +26,13 @@ func TestUnhealthyBackendIsSkipped(t *testing.T) {
 	s.Health = &route.Health{Path: "/health", Hostname: "check.example.org", Headers: map[string]string{"X-Check": "1"}, Interval: healthCheckTick, Timeout: 10 * time.Second}
 	w.addRoute("shop", "Host(`shop.example.org`)", s)
 	w.apply()
-	until := func(resting bool) {
+	until := func(ejected bool) {
 		deadline := time.After(time.Minute)
-		for w.state().Routes[0].Endpoints[1].Resting != resting {
+		for w.state().Routes[0].Endpoints[1].Resting != ejected {
 			select {
 			case <-time.After(10 * time.Millisecond):
 			case <-deadline:
-				t.Fatalf("timed out waiting for Resting to become %v", resting)
+				t.Fatalf("timed out waiting for Resting to become %v", ejected)
 			}
 		}
 	}

@@ -96,7 +96,7 @@ func (p *backendPool) update(s route.Service) {
 func (s *backendSet) pickBackend(tried []*backend) *backend {
 	now := time.Now().UnixNano()
 	var all [8]*backend
-	ready, resting := all[:0], (*backend)(nil)
+	ready, ejected := all[:0], (*backend)(nil)
 next:
 	for _, e := range s.backends {
 		for _, t := range tried {
@@ -105,8 +105,8 @@ next:
 			}
 		}
 		if e.ejectedUntil.Load() > now {
-			if resting == nil || e.ejectedUntil.Load() < resting.ejectedUntil.Load() {
-				resting = e
+			if ejected == nil || e.ejectedUntil.Load() < ejected.ejectedUntil.Load() {
+				ejected = e
 			}
 			continue
 		}
@@ -114,7 +114,7 @@ next:
 	}
 	switch len(ready) {
 	case 0:
-		return resting // last resort: it may have recovered
+		return ejected // last resort: it may have recovered
 	case 1:
 		return ready[0]
 	}

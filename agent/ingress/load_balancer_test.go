@@ -286,10 +286,10 @@ func TestBackendsAreReplacedUnderLoad(t *testing.T) {
 	set()
 	c := w.client("http", "h1")
 	var clients sync.WaitGroup
-	var good [8]atomic.Int64
+	var verified [8]atomic.Int64
 	var bad atomic.Int64
 	ctx, end := context.WithCancel(t.Context())
-	for i := range good {
+	for i := range verified {
 		clients.Go(func() {
 			for ctx.Err() == nil {
 				method := []string{http.MethodGet, http.MethodPost}[i%2]
@@ -307,7 +307,7 @@ func TestBackendsAreReplacedUnderLoad(t *testing.T) {
 					t.Logf("%s %q", resp.Status, text)
 					continue
 				}
-				good[i].Add(1)
+				verified[i].Add(1)
 			}
 		})
 	}
@@ -315,8 +315,8 @@ func TestBackendsAreReplacedUnderLoad(t *testing.T) {
 		old := now[0]
 		now = []*httptest.Server{now[1], service()}
 		set()
-		for i := range good { // wait until earlier requests have finished
-			for enough := good[i].Load() + 2; good[i].Load() < enough && bad.Load() == 0; {
+		for i := range verified { // wait until earlier requests have finished
+			for enough := verified[i].Load() + 2; verified[i].Load() < enough && bad.Load() == 0; {
 				w.state()
 			}
 		}

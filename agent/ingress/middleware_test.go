@@ -229,8 +229,8 @@ func TestInvalidMiddlewareFailsClosed(t *testing.T) {
 
 func TestInFlightLimitPerClient(t *testing.T) {
 	w := newHarness(t)
-	here, on := make(chan bool), make(chan bool)
-	w.addRoute("shop", "Host(`shop.example.org`)", serviceOf(startBackend(t, func(w http.ResponseWriter, r *http.Request) { here <- true; <-on })), "few")
+	localAddr, on := make(chan bool), make(chan bool)
+	w.addRoute("shop", "Host(`shop.example.org`)", serviceOf(startBackend(t, func(w http.ResponseWriter, r *http.Request) { localAddr <- true; <-on })), "few")
 	w.config.Table.Middlewares["few"] = route.Middleware{InFlight: &route.InFlight{Amount: 1}}
 	w.apply()
 	c := w.client("http", "h1")
@@ -245,7 +245,7 @@ func TestInFlightLimitPerClient(t *testing.T) {
 		resp.Body.Close()
 		first <- resp.StatusCode
 	}()
-	<-here
+	<-localAddr
 	w.apply() // the in-flight count survives the update
 	if resp, _ := w.get("http://shop.example.org/"); resp.StatusCode != http.StatusTooManyRequests {
 		t.Errorf("the second is answered %s", resp.Status)

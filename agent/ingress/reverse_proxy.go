@@ -178,11 +178,11 @@ func (t proxyTransport) send(r *http.Request, set *backendSet, e *backend) (*htt
 			r.Body = io.NopCloser(bytes.NewReader(v.bufferedBody))
 		}
 		var returned sync.Mutex // locked permanently after RoundTrip, to drop late 1xx responses
-		if early := v.on1xx; early != nil {
+		if on1xx := v.on1xx; on1xx != nil {
 			r = r.WithContext(httptrace.WithClientTrace(r.Context(), &httptrace.ClientTrace{Got1xxResponse: func(status int, h textproto.MIMEHeader) error {
 				if returned.TryLock() {
 					defer returned.Unlock()
-					early(status, http.Header(h))
+					on1xx(status, http.Header(h))
 				}
 				return nil
 			}}))

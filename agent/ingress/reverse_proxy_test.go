@@ -208,15 +208,15 @@ func TestGRPCStreaming(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		back := bufio.NewReader(resp.Body)
-		for _, word := range []string{"one\n", "two\n"} {
-			fmt.Fprint(in, word)
-			if line, err := back.ReadString('\n'); line != strings.ToUpper(word) {
+		reverse := bufio.NewReader(resp.Body)
+		for _, field := range []string{"one\n", "two\n"} {
+			fmt.Fprint(in, field)
+			if line, err := reverse.ReadString('\n'); line != strings.ToUpper(field) {
 				t.Fatalf("%s: %q (%v)", control.name, line, err)
 			}
 		}
 		in.Close()
-		io.Copy(io.Discard, back)
+		io.Copy(io.Discard, reverse)
 		resp.Body.Close()
 		if got := resp.Trailer.Get("Grpc-Status"); got != "7" {
 			t.Errorf("%s: the status is %q", control.name, got)
@@ -254,9 +254,9 @@ func TestWebSockets(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", control.name, err)
 		}
-		for _, word := range []string{"one", "two"} {
-			c.Write(t.Context(), websocket.MessageText, []byte(word))
-			if _, text, err := c.Read(t.Context()); string(text) != "heard "+word {
+		for _, field := range []string{"one", "two"} {
+			c.Write(t.Context(), websocket.MessageText, []byte(field))
+			if _, text, err := c.Read(t.Context()); string(text) != "heard "+field {
 				t.Errorf("%s: %q (%v)", control.name, text, err)
 			}
 		}
@@ -345,9 +345,9 @@ func TestInformationalResponsesAreForwarded(t *testing.T) {
 		fmt.Fprint(w, r.Method, r.Header["X-Hop"], r.Header["Connection"], r.Header["User-Agent"])
 	}), func(t *testing.T, c *http.Client, url string) {
 		for _, method := range []string{http.MethodGet, http.MethodDelete} {
-			var early []string
+			var on1xx []string
 			ctx := httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{Got1xxResponse: func(status int, h textproto.MIMEHeader) error {
-				early = append(early, fmt.Sprint(status, h["Link"]))
+				on1xx = append(on1xx, fmt.Sprint(status, h["Link"]))
 				return nil
 			}})
 			r, _ := http.NewRequestWithContext(ctx, method, url, nil)
@@ -362,8 +362,8 @@ func TestInformationalResponsesAreForwarded(t *testing.T) {
 			}
 			text, _ := io.ReadAll(resp.Body)
 			resp.Body.Close()
-			if strings.Join(early, " ") != "103 [</style.css>; rel=preload]" || string(text) != method+"[] [] []" || resp.Header["Link"] != nil || resp.Header["X-Hop"] != nil {
-				t.Errorf("%s: before the answer %q, then %q with %v", method, early, text, resp.Header)
+			if strings.Join(on1xx, " ") != "103 [</style.css>; rel=preload]" || string(text) != method+"[] [] []" || resp.Header["Link"] != nil || resp.Header["X-Hop"] != nil {
+				t.Errorf("%s: before the answer %q, then %q with %v", method, on1xx, text, resp.Header)
 			}
 		}
 	})

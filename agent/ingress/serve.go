@@ -206,12 +206,12 @@ func redirectToScheme(w http.ResponseWriter, r *http.Request, scheme, port strin
 
 // writeRedirect sends a redirect that preserves the method and body.
 func writeRedirect(w http.ResponseWriter, r *http.Request, to string, permanent bool) {
-	simple := r.Method == http.MethodGet || r.Method == http.MethodHead
+	isGetOrHead := r.Method == http.MethodGet || r.Method == http.MethodHead
 	status := http.StatusTemporaryRedirect
 	switch {
-	case simple && permanent:
+	case isGetOrHead && permanent:
 		status = http.StatusMovedPermanently
-	case simple:
+	case isGetOrHead:
 		status = http.StatusFound
 	case permanent:
 		status = http.StatusPermanentRedirect

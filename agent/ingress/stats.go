@@ -22,7 +22,7 @@ func (s *requestStats) begin() {
 }
 
 // end counts a finished request. The status is 0 for TCP and UDP.
-func (s *requestStats) end(status int, failed bool, took time.Duration) {
+func (s *requestStats) end(status int, failed bool, elapsed time.Duration) {
 	s.open.Add(-1)
 	if failed {
 		s.failed.Add(1)
@@ -30,9 +30,9 @@ func (s *requestStats) end(status int, failed bool, took time.Duration) {
 	if n := status / 100; n > 0 && n < len(s.status) {
 		s.status[n].Add(1)
 	}
-	s.nanos.Add(uint64(took))
+	s.nanos.Add(uint64(elapsed))
 	for i, step := range Steps {
-		if took <= step {
+		if elapsed <= step {
 			s.buckets[i].Add(1)
 			return
 		}

@@ -143,10 +143,10 @@ func (c *clientConn) proxyTCP(ctx context.Context, l *compiledRoute, client half
 		}
 		to.CloseWrite()
 	}
-	var back sync.WaitGroup
-	back.Go(func() { relay(client, service) })
+	var reverse sync.WaitGroup
+	reverse.Go(func() { relay(client, service) })
 	relay(service, client)
-	back.Wait()
+	reverse.Wait()
 }
 
 // copyStream copies one direction. It unwraps plain TCP connections, so that the kernel can splice

@@ -133,13 +133,13 @@ func (u *udpProxy) newSession(ctx context.Context, from netip.AddrPort) *udpSess
 // relayReplies forwards the backend's datagrams to the client until the session times out.
 func (u *udpProxy) relayReplies(ctx context.Context, client netip.AddrPort, control []byte, session *udpSession) {
 	start, failed := time.Now(), false
-	tally := new(requestStats)
+	stats := new(requestStats)
 	if l := u.listener.process.table.Load().udpRoute(u.listener.Name); l != nil {
-		tally = l.stats
+		stats = l.stats
 		l.pool.beginRequest()
 		defer l.pool.endRequest()
 	}
-	tally.begin()
+	stats.begin()
 	session.backend.begin()
 	u.listener.open.Add(1)
 	defer context.AfterFunc(ctx, func() { session.upstream.Close() })()
@@ -152,7 +152,7 @@ func (u *udpProxy) relayReplies(ctx context.Context, client netip.AddrPort, cont
 		u.mu.Unlock()
 		u.listener.open.Add(-1)
 		session.backend.end(0, failed, time.Since(start))
-		tally.end(0, failed, time.Since(start))
+		stats.end(0, failed, time.Since(start))
 	}()
 	for {
 		session.upstream.SetReadDeadline(time.Now().Add(udpSessionTimeout))

@@ -241,8 +241,8 @@ func (c *upstreamConn) roundTrip(r *http.Request) (*http.Response, error) {
 // upstreamBody is a response body that returns its connection to the pool once it is fully read.
 type upstreamBody struct {
 	io.ReadCloser
-	buffered bool             // part of the body arrived with the headers
-	done     func(whole bool) // nil after it has been called
+	buffered bool            // part of the body arrived with the headers
+	done     func(body bool) // nil after it has been called
 }
 
 // Read reads the body, and releases the connection at its end.

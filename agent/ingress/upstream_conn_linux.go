@@ -40,14 +40,14 @@ func hasUnsentData(c syscall.RawConn) bool {
 
 // isIdle reports whether a pooled connection has received neither data nor EOF.
 func isIdle(c syscall.RawConn) bool {
-	quiet := false
+	idle := false
 	err := c.Read(func(fd uintptr) bool {
 		var b [1]byte
 		_, _, err := unix.Recvfrom(int(fd), b[:], unix.MSG_PEEK|unix.MSG_DONTWAIT)
-		quiet = err == unix.EAGAIN
+		idle = err == unix.EAGAIN
 		return true
 	})
-	return quiet && err == nil
+	return idle && err == nil
 }
 
 // writeAndWait writes b and waits until the connection is readable. Trying to read first, as

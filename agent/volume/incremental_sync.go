@@ -107,8 +107,8 @@ func invalidateStamps(before, next map[string]fileStamp, complete bool) {
 		now, ok := next[name]
 		replaced := ok && !before[name].unchanged(now) || !ok && complete
 		for at := path.Dir(name); !replaced && at != "."; at = path.Dir(at) { // replacing a directory removed everything below it
-			above, ok := next[at]
-			replaced = ok && !above.isDir
+			parent, ok := next[at]
+			replaced = ok && !parent.isDir
 		}
 		if replaced {
 			before[name] = fileStamp{}

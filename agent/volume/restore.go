@@ -95,9 +95,9 @@ func (m *Keeper) AwaitsRestore(id cluster.ID) bool {
 // stagingDir returns the volume's staging directory, and whether the cluster created the volume's
 // directory.
 func (m *Keeper) stagingDir(v cluster.Volume) (dir string, managed bool) {
-	own := filepath.Join(m.dir, v.ID.String())
-	if v.HostPath == filepath.Join(own, dataDirName) {
-		return filepath.Join(own, stagingDirName), true
+	volumeDir := filepath.Join(m.dir, v.ID.String())
+	if v.HostPath == filepath.Join(volumeDir, dataDirName) {
+		return filepath.Join(volumeDir, stagingDirName), true
 	}
 	return filepath.Join(v.HostPath, stagingDirName), false
 }
