@@ -144,7 +144,7 @@ func (m volumeMeta) write(dir string) error {
 	return syncDir(dir)
 }
 
-// Make creates the volume unless it exists, and returns it with HostPath and CapacityBytes. If v
+// Make creates the volume unless it exists, and returns it with HostPath set. If v
 // has a HostPath, Make registers that existing directory. A volume that was ready earlier and is
 // now missing is not recreated: the error has CodeNotFound.
 func (m *Keeper) Make(v cluster.Volume) (cluster.Volume, error) {
