@@ -28,15 +28,17 @@ const module = "github.com/cluster/cluster/"
 // guestPrograms are built into the guest's /programs. Tests build some of them themselves: see
 // goStub.
 var guestPrograms = map[string][]string{
-	"agent":                      {"test", "-c"},
-	"agent/supervise":            {"test", "-c"},
-	"agent/tunnel":               {"test", "-c"},
-	"driver/container":           {"test", "-c"},
-	"driver/container/testprobe": {"build"},
-	"driver/drivertest/probe":    {"build"},
-	"cmd/cluster":                {"build"},
-	"examples/hello":             {"build"},
-	"e2e/emulated/init":          {"build"},
+	"agent":                            {"test", "-c"},
+	"agent/supervise":                  {"test", "-c"},
+	"agent/supervise/internal/cgroup":  {"test", "-c"},
+	"agent/supervise/internal/logpump": {"test", "-c"},
+	"agent/tunnel":                     {"test", "-c"},
+	"driver/container":                 {"test", "-c"},
+	"driver/container/testprobe":       {"build"},
+	"driver/drivertest/probe":          {"build"},
+	"cmd/cluster":                      {"build"},
+	"examples/hello":                   {"build"},
+	"e2e/emulated/init":                {"build"},
 }
 
 // shortSuitePrograms are those that the short suite needs.
@@ -111,7 +113,7 @@ const unitCgroup = "system.slice/cluster.service"
 
 // unsupportedTests cannot run in the guest. Any other skip is a failure, unless it is marked
 // optional.
-const unsupportedTests = "^TestFreezerKillsABomb$" // needs cgroup v1
+const unsupportedTests = "^TestFreezerKillsForkBomb$" // needs cgroup v1
 
 // testStep returns a step that runs the matching tests of a package.
 func testStep(name, program, names string) step {
@@ -151,15 +153,18 @@ const stepTimeout = 40 * time.Minute
 var (
 	shortSuite = []step{testStep("some containers", "agent", "^TestContainersWithoutAnEngine$/^(ExitCodes|Freeze|Exec|Stats)$")}
 	fullSuite  = []step{
-		inContainer(cgroupsOnly(testStep("supervisor", "supervise", "^Test(Exits|KillLeaves.*|Descendants.*|ForkBomb|AgentHas.*|Limits|Containers.*|SupervisorCrash|UpgradeUnderChurn|Standing.*|Processes.*)$"))),
+		inContainer(cgroupsOnly(testStep("supervisor", "supervise", "^Test(Exits|KillLeaves.*|Descendants.*|ForkBomb|AgentHas.*|Limits|Containers.*|ContainerL.*|ContainerStart.*|SupervisorCrash|UpgradeUnderChurn|StandaloneSupervisor)$"))),
+		inContainer(testStep("cgroup", "cgroup", "^TestProcessesAreMovedToLeaf$")),
 		testStep("supervisor", "supervise", "."),
+		testStep("cgroup", "cgroup", "."),
+		testStep("logpump", "logpump", "."),
 		testStep("exec", "agent", "^TestJails$"),
 		testStep("raw_exec", "agent", "^TestRawExec"),
 		testStep("containers", "agent", "^TestContainersWithoutAnEngine$"),
 		inContainer(testStep("limits", "agent", "^TestRawExecHardLimits$")),
 		{Name: "a node", Group: unitCgroup, Command: []string{"/bin/timeout", "15m", "/bin/sh", "/container.sh"}},
 		testStep("boxes", "container", "."),
-		withWireGuard(testStep("tunnel", "tunnel", "^Test(AllocationsOfDifferentMachines.*|NothingReadable.*|TheTunnelSurvives.*|AnotherPort|ANarrowPath.*|APathThatChanges|AClockThatIsSetBack|ANetworkOfTheMachine.*)$")),
+		withWireGuard(testStep("tunnel", "tunnel", "^Test(AllocationsConnect.*|TrafficBetweenNodes.*|TunnelSurvives.*|PortChange.*|LowMTUPath.*|MTUFollows.*|PeerRecovers.*|HostNetworkTakes.*)$")),
 	}
 )
 
