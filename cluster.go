@@ -1,5 +1,5 @@
-// Package cluster keeps the import path of release 0.1.0 working. Every name here forwards to the
-// same name in [github.com/cluster/cluster/cluster], which defines the domain types. New code should
+// Package cluster keeps the import path of release 0.1.0 working. Every name here forwards to its
+// counterpart in [github.com/cluster/cluster/cluster], which defines the domain types. New code should
 // import that package: names are neither added to this one nor removed.
 package cluster
 
@@ -30,7 +30,7 @@ type (
 	AllocatedTask          = domain.AllocatedTask
 	Allocation             = domain.Allocation
 	AllocationHealth       = domain.AllocationHealth
-	AllocationRare         = domain.AllocationRare
+	AllocationRare         = domain.AllocationExtra
 	AllocationStub         = domain.AllocationStub
 	Artifact               = domain.Artifact
 	CNIConfig              = domain.CNIConfig
@@ -98,7 +98,7 @@ type (
 	JobVersionTag          = domain.JobVersionTag
 	Keyring                = domain.Keyring
 	LastDrain              = domain.LastDrain
-	Later                  = domain.Later
+	Later                  = domain.Unsupported
 	Launches               = domain.Launches
 	Lifecycle              = domain.Lifecycle
 	LinkedService          = domain.LinkedService
@@ -146,7 +146,7 @@ type (
 	ResourceUsage          = domain.ResourceUsage
 	Resources              = domain.Resources
 	RestartPolicy          = domain.RestartPolicy
-	Review                 = domain.Review
+	Review                 = domain.ValidationResult
 	ScalingEvent           = domain.ScalingEvent
 	ScalingPolicy          = domain.ScalingPolicy
 	Schedule               = domain.Schedule
@@ -180,7 +180,7 @@ type (
 	Template               = domain.Template
 	TerminatingGateway     = domain.TerminatingGateway
 	TransparentProxy       = domain.TransparentProxy
-	Turn                   = domain.Turn
+	Turn                   = domain.PeriodicAction
 	Update                 = domain.Update
 	UpdateStrategy         = domain.UpdateStrategy
 	Upstream               = domain.Upstream
@@ -424,8 +424,8 @@ func KeyName(key []byte) string { return domain.KeyName(key) }
 // Label calls [domain.Label].
 func Label(noun reflect.Type) *Field { return domain.Label(noun) }
 
-// Laters calls [domain.Laters].
-func Laters() []Later { return domain.Laters() }
+// Laters calls [domain.UnsupportedSettings].
+func Laters() []Later { return domain.UnsupportedSettings() }
 
 // Nearest calls [domain.Nearest].
 func Nearest(name string, known []string) string { return domain.Nearest(name, known) }
@@ -448,5 +448,5 @@ func ParsePorts(text string) (PortSet, error) { return domain.ParsePorts(text) }
 // Registrations calls [domain.Registrations].
 func Registrations(a *Allocation, n *Node) []ServiceRegistration { return domain.Registrations(a, n) }
 
-// Unread calls [domain.Unread].
-func Unread(raw []byte) Problems { return domain.Unread(raw) }
+// Unread calls [domain.UnknownFields].
+func Unread(raw []byte) Problems { return domain.UnknownFields(raw) }

@@ -92,7 +92,7 @@ type agent struct {
 	trust    trust.State
 
 	// Communication with other nodes.
-	rpcPort       *link.Port
+	rpcPort       *link.Mux
 	advertised    *advertise.Advertiser
 	dialer        *link.Dialer
 	transport     *http.Transport // for gossip and images; separate from the dialer's own
@@ -175,7 +175,7 @@ func openAgent(ctx context.Context, opts options) (_ *agent, err error) {
 		Agent: &a.cfg, Self: a.id, Version: a.version, Dir: a.dir, Advertised: a.advertised.Addrs, Identity: a.identity,
 		Directory: a.directory, Dialer: a.dialer, Trust: &a.trust, Record: a.gossipRecord, Conflicts: a.gossip.Conflicts,
 		Server: a.server, JoinPort: a.joinPort, Client: a.client, NodeStatus: a.serverClient.Status,
-		IngressMetrics: func() []figure.Figure { return a.ingress.Load().Metrics() },
+		IngressMetrics: func() []figure.Sample { return a.ingress.Load().Metrics() },
 	})
 	return a, nil
 }
@@ -309,7 +309,7 @@ func (a *agent) runComponents(ctx context.Context) error {
 	group.Go(func() error { return a.reachability.WatchInbound(serverCtx) })
 	group.Go(func() error { return a.reachability.WatchNAT(serverCtx) })
 	if a.server != nil {
-		group.Go(func() error { return a.dialer.ServeHidden(serverCtx, a.rpcPort.Hidden()) })
+		group.Go(func() error { return a.dialer.ServeReverseConns(serverCtx, a.rpcPort.Hidden()) })
 	}
 	group.Go(func() error {
 		defer stopServers()

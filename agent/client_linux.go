@@ -31,7 +31,7 @@ func (a *agent) openClient() error {
 	if err != nil {
 		return err
 	}
-	clientConfig := serverclient.Config{API: client, Self: a.id, Servers: a.directory.Servers, Beater: a.dialer.Beater}
+	clientConfig := serverclient.Config{API: client, Self: a.id, Servers: a.directory.Servers, Beater: a.dialer.HeartbeatClient}
 	if a.server != nil {
 		clientConfig.LocalHeartbeat = a.server.Heartbeat
 	}
@@ -54,7 +54,7 @@ func (a *agent) openClient() error {
 		a.openOverlay()
 	}
 	reserved := c.Client.Reserved
-	maxDownload, unpacked := c.Client.Artifact.Bounds()
+	maxDownload, unpacked := c.Client.Artifact.Limits()
 	a.client, err = work.Open(work.Config{
 		Dir: a.dir.Client(), AllocDir: a.dir.Allocs(), NodeID: a.id, Name: c.Name, Datacenter: c.Datacenter,
 		NodePool: c.Client.NodePool, NodeClass: c.Client.NodeClass, Meta: c.Client.Meta,

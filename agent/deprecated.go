@@ -1,4 +1,4 @@
-// This file keeps the names that version 0.1.0 exported from this package. They moved to package
+// This file keeps former names of this package. Most are from version 0.1.0, and moved to package
 // work.
 
 package agent
@@ -12,6 +12,7 @@ import (
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/server/api"
 )
 
 // Node runs a node's allocations.
@@ -36,13 +37,13 @@ type Fence = work.Fence
 
 // Guarded describes an allocation that a [Fence] stops.
 //
-// Deprecated: Use [work.Guarded].
-type Guarded = work.Guarded
+// Deprecated: Use [work.FenceSpec].
+type Guarded = work.FenceSpec
 
 // Standing is a node's status on the servers.
 //
-// Deprecated: Use [work.Standing].
-type Standing = work.Standing
+// Deprecated: Use [work.NodeStatus].
+type Standing = work.NodeStatus
 
 // Boottime returns the time since the host booted.
 //
@@ -62,10 +63,10 @@ func RouteAddress() string { return work.RouteAddress() }
 // Control is the node's interface to the servers in version 0.1.0. It cannot serve variables or
 // services to templates, or migrate an ephemeral disk between nodes.
 //
-// Deprecated: Use [work.Control].
+// Deprecated: Use [work.ServerClient].
 type Control interface {
 	Register(ctx context.Context, node *cluster.Node) error
-	Heartbeat(ctx context.Context, node cluster.ID) (work.Standing, error)
+	Heartbeat(ctx context.Context, node cluster.ID) (work.NodeStatus, error)
 	Allocations(ctx context.Context, node cluster.ID, index uint64) (work.Assignments, error)
 	Report(ctx context.Context, node cluster.ID, updates []cluster.AllocUpdate) error
 }
@@ -120,8 +121,8 @@ func (c Config) current() work.Config {
 	return config
 }
 
-// legacyControl adapts a [Control] to [work.Control]. It refuses the newer requests, as a server of
-// version 0.1.0 does.
+// legacyControl adapts a [Control] to [work.ServerClient]. It refuses the newer requests, as a
+// server of version 0.1.0 does.
 type legacyControl struct{ Control }
 
 var errLegacyControl = cluster.Errorf(cluster.CodeMethod, "agent.Control does not support this request: use package agent/work")
@@ -130,18 +131,32 @@ func (c legacyControl) Allocations(ctx context.Context, node cluster.ID, _, inde
 	return c.Control.Allocations(ctx, node, index)
 }
 
-func (legacyControl) Lookups(context.Context, cluster.ID, uint64, uint64, []cluster.TaskLookups) (work.Findings, error) {
-	return work.Findings{}, errLegacyControl
+func (legacyControl) Lookups(context.Context, cluster.ID, uint64, uint64, []cluster.TaskLookups) (work.LookupResults, error) {
+	return work.LookupResults{}, errLegacyControl
 }
 
 func (legacyControl) Turn(context.Context, cluster.ID, cluster.ID, func(string)) error {
 	return errLegacyControl
 }
 
-func (legacyControl) Forebears(context.Context, cluster.ID, cluster.ID, uint64) ([]cluster.Forebear, uint64, error) {
+func (legacyControl) Forebears(context.Context, cluster.ID, cluster.ID, uint64) ([]cluster.PreviousAlloc, uint64, error) {
 	return nil, 0, errLegacyControl
 }
 
 func (legacyControl) Heritage(context.Context, cluster.ID) (io.ReadCloser, error) {
 	return nil, errLegacyControl
+}
+
+// ListNamesakes is the former name of [FormatDuplicateNames].
+//
+// Deprecated: Use [FormatDuplicateNames].
+func ListNamesakes(list []api.NodeListStub) []string {
+	return FormatDuplicateNames(list)
+}
+
+// RestFailed is the former name of [DelayRestart].
+//
+// Deprecated: Use [DelayRestart].
+func RestFailed(d time.Duration) {
+	DelayRestart(d)
 }

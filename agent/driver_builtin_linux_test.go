@@ -64,7 +64,7 @@ func probeImageArchive(t testing.TB) string {
 // TestContainersWithoutAnEngine runs the driver conformance suite with the built-in runtime.
 func TestContainersWithoutAnEngine(t *testing.T) {
 	agenttest.NeedsRoot(t)
-	if err := container.Boxes(); err != nil {
+	if err := container.Supported(); err != nil {
 		t.Skip("optional: ", err)
 	}
 	t.Parallel()

@@ -19,7 +19,7 @@ import (
 func TestJails(t *testing.T) {
 	t.Parallel()
 	agenttest.NeedsRoot(t)
-	if err := container.Boxes(); err != nil {
+	if err := container.Supported(); err != nil {
 		t.Skip("optional: ", err)
 	}
 	content, err := os.ReadFile(drivertest.Probe(t))
@@ -70,7 +70,7 @@ func TestJails(t *testing.T) {
 // The host's real JVM must see the task's memory limit.
 func TestJavaSeesMemoryLimit(t *testing.T) {
 	agenttest.NeedsRoot(t)
-	if err := container.Boxes(); err != nil {
+	if err := container.Supported(); err != nil {
 		t.Skip("optional: ", err)
 	}
 	if _, err := exec.LookPath("java"); err != nil {

@@ -29,7 +29,7 @@ func TestContainerAndProcessShareNetwork(t *testing.T) {
 		t.Fatal(err)
 	}
 	node := newTestNode(t, testNodeConfig{Options: rawexec.Options{Enabled: true}})
-	for _, d := range []driver.Networker{engine, node} {
+	for _, d := range []driver.NetworkJoiner{engine, node} {
 		if err := d.Networks(); err != nil {
 			t.Skip(err)
 		}

@@ -155,7 +155,7 @@ type supervisedDriver interface {
 	driver.Preparer
 	driver.Executor
 	driver.Freezer
-	driver.Networker
+	driver.NetworkJoiner
 }
 
 // driverService exposes a driver through net/rpc.
@@ -237,7 +237,7 @@ const cancelStream, resizeStream = 3, 4
 func (s *driverService) Exec(args ExecArgs, a *DriverReply) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	e := driver.Errand{Command: args.Command}
+	e := driver.ExecRequest{Command: args.Command}
 	for i, wanted := range args.Streams {
 		if !wanted {
 			continue
@@ -319,7 +319,7 @@ var (
 	_ driver.Preparer = (*testNode)(nil)
 	_ driver.Executor = (*testNode)(nil)
 
-	_ driver.Networker = (*testNode)(nil)
+	_ driver.NetworkJoiner = (*testNode)(nil)
 )
 
 // testNodeTimeout is how long a supervisor may take to stop with all its tasks.
@@ -439,7 +439,7 @@ func (node *testNode) Prepare(ctx context.Context, t driver.Task, _ func(string)
 	return err
 }
 
-func (node *testNode) Exec(ctx context.Context, t driver.Task, e driver.Errand) (driver.Exit, error) {
+func (node *testNode) Exec(ctx context.Context, t driver.Task, e driver.ExecRequest) (driver.Exit, error) {
 	dir, err := os.MkdirTemp("", "errand")
 	if err != nil {
 		return driver.Exit{}, err

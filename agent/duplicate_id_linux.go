@@ -23,7 +23,7 @@ func (a *agent) claimID(ctx context.Context) error {
 func (a *agent) yieldID(at string) error {
 	if a.client != nil {
 		a.serverClient.Mute() // otherwise the servers would take these exits for those of the other host's tasks
-		a.client.EndTasks()
+		a.client.StopTasksOnExit()
 	}
 	a.displaced.Store(true)
 	err := cluster.Errorf(cluster.CodeConflict, "run node %s: another host, at %s, uses this node ID, and %s is a copy of its data directory, or the newer of two copies: "+

@@ -35,7 +35,7 @@ func (c fleetContainerDriver) Start(ctx context.Context, task driver.Task, statu
 	if err != nil {
 		return err
 	}
-	meant, err := image.Meant(ctx, c.pushed, task.Namespace, ref, false)
+	meant, err := image.ResolvePushed(ctx, c.pushed, task.Namespace, ref, false)
 	if err == nil && meant == nil {
 		err = driver.Invalidf("no registry has image %q", name)
 	}

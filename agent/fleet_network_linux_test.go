@@ -120,7 +120,7 @@ func (n *fleetNetwork) setLoss(share float64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.loss = share
-	n.gossip.Lose(share)
+	n.gossip.SetLoss(share)
 }
 
 // setDelay sets the latency of all traffic.

@@ -15,7 +15,7 @@ func TestAgentSelfReportsACLEnabled(t *testing.T) {
 		f.advance(30 * time.Second)
 		for _, closed := range []bool{false, true, false} {
 			leader := f.leader().agent.server
-			swap, err := acl.Close(leader.Snapshot(), closed, time.Now().UnixNano())
+			swap, err := acl.SetEnforced(leader.Snapshot(), closed, time.Now().UnixNano())
 			if err == nil {
 				_, err = leader.Apply(f.t.Context(), &state.SwapMeta{Swaps: []state.MetaSwap{swap}})
 			}

@@ -69,7 +69,7 @@ func (a *agent) publishRecord(ctx context.Context) error {
 	var parts cluster.RecordParts
 	var endpointsChanged <-chan struct{}
 	if a.client != nil {
-		endpointsChanged = a.client.Offers()
+		endpointsChanged = a.client.EndpointsChanged()
 	}
 	omitted := 0
 	for ctx.Err() == nil {

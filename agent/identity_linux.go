@@ -20,7 +20,7 @@ import (
 // openIdentity loads the node's certificate. A node without one bootstraps a new cluster, if it
 // may.
 func (a *agent) openIdentity() (err error) {
-	if restored, err := server.FinishTakeOver(a.dir.Server(), a.dir.Identity()); err != nil {
+	if restored, err := server.FinishRestore(a.dir.Server(), a.dir.Identity()); err != nil {
 		return err
 	} else if restored { // discard what was learned about the cluster before the restore
 		if err := errors.Join(os.RemoveAll(a.dir.Gossip()), os.RemoveAll(a.dir.Nodes())); err != nil {
@@ -31,7 +31,7 @@ func (a *agent) openIdentity() (err error) {
 		if err := a.dir.CheckBootstrap(a.cfg.Bootstrap); err != nil {
 			return err
 		}
-		if err := server.Found(a.dir.Server(), a.dir.Identity(), a.id, time.Now()); err != nil {
+		if err := server.Bootstrap(a.dir.Server(), a.dir.Identity(), a.id, time.Now()); err != nil {
 			return err
 		}
 	}

@@ -61,7 +61,7 @@ func (a *agent) leave(ctx context.Context, req api.LeaveRequest) error {
 	}
 	a.logger.Info("this node is leaving the cluster permanently")
 	if a.client != nil {
-		a.client.EndTasks()
+		a.client.StopTasksOnExit()
 	}
 	a.leftOnce.Do(func() { close(a.left) })
 	return nil

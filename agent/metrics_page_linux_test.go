@@ -119,17 +119,17 @@ func scrapeAgent(t *testing.T) (text string) {
 }
 
 // conditionalMetrics returns the metrics that depend on the host, on tasks or on an ingress.
-func conditionalMetrics() []figure.Figure {
+func conditionalMetrics() []figure.Sample {
 	node := &cluster.Node{}
 	alloc := &cluster.Allocation{Job: &cluster.Job{}}
-	task := work.Measured{Alloc: alloc, Task: &cluster.Task{}, Stats: driver.Stats{Disk: &cluster.Traffic{}, Network: &cluster.Traffic{}}}
+	task := work.TaskSample{Alloc: alloc, Task: &cluster.Task{}, Stats: driver.Stats{Disk: &cluster.Traffic{}, Network: &cluster.Traffic{}}}
 	host := cluster.HostStats{CPU: []cluster.HostCPU{{}}, DiskStats: []cluster.HostDisk{{}}}
-	traffic := map[cluster.Figure]float64{cluster.FigureRead: 0, cluster.FigureWritten: 0, cluster.FigureReceived: 0, cluster.FigureSent: 0}
+	traffic := map[cluster.Metric]float64{cluster.MetricRead: 0, cluster.MetricWritten: 0, cluster.MetricReceived: 0, cluster.MetricSent: 0}
 	route := ingress.RouteState{Requests: ingress.Requests{ByStatus: map[string]uint64{"2xx": 1}}, Endpoints: []ingress.EndpointState{{}}}
 	return slices.Concat(
 		metrics.Host(host, traffic, node),
-		metrics.Tasks([]work.Measured{task}, map[*cluster.Allocation][]cluster.CheckStatus{alloc: {{}}}, node),
-		ingress.State{Routes: []ingress.RouteState{route}, Entries: []ingress.EntryState{{}}}.Figures(),
+		metrics.Tasks([]work.TaskSample{task}, map[*cluster.Allocation][]cluster.CheckStatus{alloc: {{}}}, node),
+		ingress.State{Routes: []ingress.RouteState{route}, Entries: []ingress.EntryState{{}}}.Metrics(),
 	)
 }
 
@@ -181,7 +181,7 @@ func metricLiterals(t *testing.T) map[string]string {
 			return err
 		}
 		text, err := os.ReadFile(name)
-		if err != nil || !strings.Contains(string(text), "figure.Figure") {
+		if err != nil || !strings.Contains(string(text), "figure.Sample") {
 			return err
 		}
 		files := token.NewFileSet()
@@ -195,7 +195,7 @@ func metricLiterals(t *testing.T) map[string]string {
 				continue
 			}
 			results := text[files.Position(f.Type.Results.Pos()).Offset:files.Position(f.Type.Results.End()).Offset]
-			if !strings.Contains(string(results), "figure.Figure") {
+			if !strings.Contains(string(results), "figure.Sample") {
 				continue
 			}
 			for node := range ast.Preorder(f) {

@@ -28,7 +28,7 @@ func (a *agent) nodeHandler() http.Handler {
 		mux.Handle("/", a.client.Handler())
 	} else {
 		mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
-			web.Refuse(w, cluster.Errorf(cluster.CodeNotFound, "No path to node %s: it runs no allocations", a.id))
+			web.WriteError(w, cluster.Errorf(cluster.CodeNotFound, "No path to node %s: it runs no allocations", a.id))
 		})
 	}
 	return mux
@@ -36,7 +36,7 @@ func (a *agent) nodeHandler() http.Handler {
 
 // routeToNode returns a function that sends a request to the node-specific routes of a node, local
 // or remote.
-func (a *agent) routeToNode(id cluster.ID) (web.Carry, error) {
+func (a *agent) routeToNode(id cluster.ID) (web.ForwardFunc, error) {
 	switch {
 	case id == a.id:
 		return web.Local(a.nodeHandler()), nil

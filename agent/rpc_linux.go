@@ -45,7 +45,7 @@ func (a *agent) openRPC(original *config.Agent, hasTemplates bool) (err error) {
 	if err != nil {
 		return err
 	}
-	a.rpcPort = link.NewPort(link.PortConfig{Listener: listener, Identity: a.identity, Logger: a.logger, Removed: a.trust.IsRemoved,
+	a.rpcPort = link.NewMux(link.PortConfig{Listener: listener, Identity: a.identity, Logger: a.logger, Removed: a.trust.IsRemoved,
 		MayRaft: func(id cluster.ID) bool { return a.server != nil && a.server.MayRaft(id) }})
 	a.dialer = link.NewDialer(link.DialerConfig{Identity: a.identity, Address: a.directory.Address, Through: a.directory.Relays, Dial: a.dial})
 	a.transport = a.dialer.Transport()
@@ -61,12 +61,12 @@ func (a *agent) peerHandler() http.Handler {
 	if a.images != nil {
 		a.images.RegisterPeer(mux)
 	}
-	path, reachHandler := a.dialer.ReachHandler()
+	path, reachHandler := a.dialer.ProbeHandler()
 	mux.Handle(path, reachHandler)
 	if a.server != nil {
 		path, progress := a.server.ProgressHandler()
 		mux.Handle(path, progress)
-		mux.Handle(a.server.PassHandler())
+		mux.Handle(a.server.RelayHandler())
 		mux.Handle("/", a.api)
 	} else {
 		mux.Handle("/v1/client/", trust.ServersOnly(a.nodeHandler()))

@@ -161,7 +161,7 @@ func runSupervised(ctx context.Context, start Start, client *supervise.Client) e
 			a.printBanner(start.Stdout)
 			defer time.AfterFunc(startupPeriod, func() {
 				opts.dnsSockets.CloseUnused()
-				supervise.Settle()
+				supervise.ReleaseMemory()
 			}).Stop()
 		}
 		err = a.Run(ctx)
@@ -169,7 +169,7 @@ func runSupervised(ctx context.Context, start Start, client *supervise.Client) e
 			return errors.Join(err, dir.FinishLeaving(), stopSupervisor(ctx, client))
 		}
 		engineChanged := errors.Is(err, drivers.ErrEngineChanged)
-		if !errors.Is(err, server.ErrAnew) && !errors.Is(err, advertise.ErrChanged) && !engineChanged || ctx.Err() != nil {
+		if !errors.Is(err, server.ErrRestart) && !errors.Is(err, advertise.ErrChanged) && !engineChanged || ctx.Err() != nil {
 			return err
 		}
 		if engineChanged {

@@ -20,5 +20,5 @@ func WatchUpgrade(context.Context, string, func(string, ...any)) error {
 	return errors.New("watch upgrade: agents run only on Linux")
 }
 
-// RestFailed does nothing, because it is only needed under systemd.
-func RestFailed(time.Duration) {}
+// DelayRestart does nothing, because it is only needed under systemd.
+func DelayRestart(time.Duration) {}

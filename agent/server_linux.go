@@ -47,13 +47,13 @@ func (a *agent) openServer() (err error) {
 		a.server.Run(canceled) // returns at once and closes its files
 	}))
 	a.trust.SetServer(a.server)
-	a.apiServer.UseCA(a.server.Site, a.advertised.RPC, a.advertised.HTTP)
+	a.apiServer.UseCA(a.server.IssueAPICert, a.advertised.RPC, a.advertised.HTTP)
 	a.api = web.NewHandler(web.Config{
 		ID: a.id, Core: a.server, Keeper: a.server, Reach: a.routeToNode, Logger: a.logger, Version: a.version,
 		Self: a.status.Self, Members: a.status.Members, Health: a.status.Health, Figures: a.status.Metrics, Cluster: a.status.Cluster, Leave: a.leave,
 		Another:   peers.NewServerPicker(a.directory, a.dialer).PickAnother,
 		Issuer:    strings.TrimSuffix(a.cfg.Server.OIDCIssuer, "/"),
-		MaxSource: a.cfg.Server.SourceSize(), CheckTasks: func(job *cluster.Job) web.TaskFaults { return CheckTasks(job, a.cfg.Drivers) },
+		MaxSource: a.cfg.Server.SourceSize(), CheckTasks: func(job *cluster.Job) web.TaskProblems { return CheckTasks(job, a.cfg.Drivers) },
 	})
 	return nil
 }
@@ -68,12 +68,12 @@ func (a *agent) openJoinPort() error {
 
 // allocUsage fetches an allocation's resource usage from its node, for the local server.
 func (a *agent) allocUsage(ctx context.Context, alloc *cluster.Allocation) (use cluster.AllocResourceUsage, err error) {
-	err = web.AskNode(ctx, a.id, alloc.NodeID, a.routeToNode, http.MethodGet, api.AllocStats.URL(alloc.ID.String()), nil, &use)
+	err = web.CallNode(ctx, a.id, alloc.NodeID, a.routeToNode, http.MethodGet, api.AllocStats.URL(alloc.ID.String()), nil, &use)
 	return use, err
 }
 
 // ingressCount fetches the request counts of a node's ingress, for the local server.
 func (a *agent) ingressCount(ctx context.Context, node cluster.ID) (count cluster.IngressCount, err error) {
-	err = web.AskNode(ctx, a.id, node, a.routeToNode, http.MethodGet, api.IngressCount.Path, nil, &count)
+	err = web.CallNode(ctx, a.id, node, a.routeToNode, http.MethodGet, api.IngressCount.Path, nil, &count)
 	return count, err
 }

@@ -45,6 +45,6 @@ func (e *ExitStatus) Unwrap() error { return e.Cause }
 // which systemd shows by name. A binary that does not know the flag exits with 1.
 const CheckStatus = 78
 
-// ListNamesakes returns one warning for each name that several of the nodes share, sorted. Nodes
+// FormatDuplicateNames returns one warning for each name that several of the nodes share, sorted. Nodes
 // that are down are ignored.
-func ListNamesakes(list []api.NodeListStub) []string { return peers.FormatDuplicateNames(list) }
+func FormatDuplicateNames(list []api.NodeListStub) []string { return peers.FormatDuplicateNames(list) }

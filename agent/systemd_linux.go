@@ -32,7 +32,7 @@ const supervisorTimeout = 30 * time.Second
 // isService reports whether the agent connects to an existing supervisor instead of being started
 // by one. systemd starts the agent after the supervisor's service has reported readiness.
 func (s Start) isService() bool {
-	return !s.Supervisor && s.Config.DataDir != "" && supervise.Stands(datadir.Dir(s.Config.DataDir).Supervisor())
+	return !s.Supervisor && s.Config.DataDir != "" && supervise.HasStandalone(datadir.Dir(s.Config.DataDir).Supervisor())
 }
 
 // runService runs the agent as a separate service. When the supervisor re-executes itself or is
@@ -92,7 +92,7 @@ func runService(ctx context.Context, start Start) error {
 	// all tasks and this agent should exit too.
 	logger.Info("the supervisor exited; waiting for a new one to restart with", "for", supervisorTimeout.String())
 	for deadline := time.After(supervisorTimeout); ; {
-		if supervise.Stands(dir.Supervisor()) && len(stopSignals) == 0 {
+		if supervise.HasStandalone(dir.Supervisor()) && len(stopSignals) == 0 {
 			return reexec(self, start.Args)
 		}
 		select {
@@ -119,6 +119,6 @@ func reload(self string, args []string, client *supervise.Client) error {
 	return syscall.Kill(client.PID(), syscall.SIGHUP)
 }
 
-// RestFailed delays the exit of an agent that failed soon after its start, longer with each
+// DelayRestart delays the exit of an agent that failed soon after its start, longer with each
 // restart. It provides restart backoff under systemd versions before 254, which lack RestartSteps=.
-func RestFailed(uptime time.Duration) { systemd.DelayRestart(uptime) }
+func DelayRestart(uptime time.Duration) { systemd.DelayRestart(uptime) }

@@ -16,13 +16,13 @@ import (
 
 // configChecks validate a task's `config` block, by driver name. Only a driver knows its options,
 // and without these checks an error would appear only when the task starts on a node.
-var configChecks = map[string]func(*cluster.TaskGroup, *cluster.Task) []driver.Fault{"raw_exec": rawexec.CheckTask, "docker": docker.CheckTask, "wait": wait.CheckTask,
+var configChecks = map[string]func(*cluster.TaskGroup, *cluster.Task) []driver.ConfigError{"raw_exec": rawexec.CheckTask, "docker": docker.CheckTask, "wait": wait.CheckTask,
 	"podman": docker.CheckTask, "containerd-driver": docker.CheckTask, jail.Exec: jail.CheckTask, jail.Exec2: jail.CheckTask, jail.Java: jail.CheckTask, jail.Qemu: jail.CheckTask}
 
 // CheckTasks validates the `config` blocks of a job's tasks with the built-in drivers and the given
 // custom drivers.
-func CheckTasks(job *cluster.Job, others []driver.Plugin) web.TaskFaults {
-	var faults web.TaskFaults
+func CheckTasks(job *cluster.Job, others []driver.Plugin) web.TaskProblems {
+	var faults web.TaskProblems
 	for i := range job.TaskGroups {
 		g := &job.TaskGroups[i]
 		for k := range g.Tasks {
@@ -40,15 +40,15 @@ func CheckTasks(job *cluster.Job, others []driver.Plugin) web.TaskFaults {
 				if fault.Option != "" {
 					problem.Path = config.Field(fault.Option)
 				}
-				if fault.Weight != driver.Odd {
+				if fault.Weight != driver.SeverityWarning {
 					problem.Text += "; driver " + t.Driver + " would not start the task"
 				}
 				switch fault.Weight {
-				case driver.Wrong:
+				case driver.SeverityError:
 					faults.Wrong = append(faults.Wrong, problem)
-				case driver.Later:
+				case driver.SeverityUnsupported:
 					faults.Later = append(faults.Later, problem)
-				case driver.Odd:
+				case driver.SeverityWarning:
 					faults.Odd = append(faults.Odd, problem)
 				}
 			}

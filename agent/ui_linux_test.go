@@ -86,7 +86,9 @@ func largeCluster(t testing.TB) (*state.Store, http.Handler) {
 	}
 	apply(&state.ReportAllocs{At: at, Updates: updates})
 	handler := web.NewHandler(web.Config{ID: id(1, 0), Core: soloCore{s}, Logger: slog.New(slog.DiscardHandler),
-		Reach:   func(cluster.ID) (web.Carry, error) { return nil, cluster.Errorf(cluster.CodeUnavailable, "not here") },
+		Reach: func(cluster.ID) (web.ForwardFunc, error) {
+			return nil, cluster.Errorf(cluster.CodeUnavailable, "not here")
+		},
 		Cluster: func(context.Context) api.ClusterView { return api.ClusterView{} }})
 	return s, ui.New(ui.Config{API: handler, Logger: slog.New(slog.DiscardHandler)})
 }

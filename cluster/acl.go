@@ -126,8 +126,8 @@ type ACLRole struct {
 // ACLPolicyLink refers to a policy by name.
 type ACLPolicyLink struct{ Name string }
 
-// AccessNote is an audit log entry.
-type AccessNote struct {
+// AuditEntry is an audit log entry.
+type AuditEntry struct {
 	Number    uint64 // sequence number
 	Index     uint64 // Raft index of the change
 	Time      int64  // unix nanoseconds

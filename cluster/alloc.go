@@ -31,7 +31,7 @@ const (
 	ClientComplete // terminal: every task succeeded or was stopped
 	ClientFailed   // terminal: a task failed permanently
 	ClientLost     // terminal: the node was lost
-	ClientUnknown  // the node is unreachable but may return; see TaskGroup.Disconnect and Allocation.Tied
+	ClientUnknown  // the node is unreachable but may return; see TaskGroup.Disconnect and Allocation.WaitsForVolume
 )
 
 // Terminal reports whether the allocation's tasks have stopped permanently.
@@ -66,7 +66,7 @@ type Allocation struct {
 	TaskGroup    string
 	Ports        []AllocatedPort
 	TaskStates   []TaskState // in the order of the group's tasks; empty until the node's first report
-	Rare         *AllocationRare
+	Rare         *AllocationExtra
 	// NetworkStatus describes the allocation's network namespace. It is nil if there is none, and
 	// until the node has reported it.
 	NetworkStatus *AllocNetwork
@@ -106,8 +106,8 @@ func (r Role) Beside() bool { return r == RoleBeside || r == RoleCanary }
 // Canary reports whether the allocation is a canary that awaits promotion.
 func (a *Allocation) Canary() bool { return a.Role.Canary() }
 
-// AllocationRare holds the fields that most allocations never set.
-type AllocationRare struct {
+// AllocationExtra holds the fields that most allocations never set.
+type AllocationExtra struct {
 	DesiredDescription string // why it should stop
 	ClientDescription  string // the reason for its client status
 	PreviousAllocation ID     // the allocation that it replaces
@@ -167,11 +167,11 @@ func (a *Allocation) ServerTerminal() bool { return a.DesiredStatus != DesiredRu
 // be running.
 func (a *Allocation) Occupies() bool { return !a.ClientStatus.Terminal() }
 
-// StandsBy reports whether the allocation should prepare its tasks but not start them yet. That is
+// IsPrestaged reports whether the allocation should prepare its tasks but not start them yet. That is
 // the case while the older version that it replaces is still desired and running, and after that
 // until the allocation's node has been notified. previous is Details().PreviousAllocation, or nil
 // if that no longer exists.
-func (a *Allocation) StandsBy(previous *Allocation) bool {
+func (a *Allocation) IsPrestaged(previous *Allocation) bool {
 	if previous == nil || a.ServerTerminal() || a.ClientStatus != ClientPending || a.Job.Key() != previous.Job.Key() || a.Role.Beside() {
 		return false
 	}
@@ -199,11 +199,11 @@ func (a *Allocation) Shared(previous *Allocation) Capacity {
 	return a.Group().Resources().Common(previous.Group().Resources())
 }
 
-// Until returns the time at which an allocation that started at the given time must stop, or 0 if
+// RunDeadline returns the time at which an allocation that started at the given time must stop, or 0 if
 // there is no limit. Both times are in unix nanoseconds.
-func (a *Allocation) Until(start int64) int64 {
+func (a *Allocation) RunDeadline(start int64) int64 {
 	g := a.Group()
-	if g == nil || g.MaxRunDuration <= 0 || !a.Job.RunsToEnd() {
+	if g == nil || g.MaxRunDuration <= 0 || !a.Job.IsBatch() {
 		return 0
 	}
 	return start + min(int64(g.MaxRunDuration), math.MaxInt64-start)
@@ -215,15 +215,15 @@ func (a *Allocation) Ready() bool {
 }
 
 // Details returns a copy of Rare, or its zero value if Rare is nil.
-func (a *Allocation) Details() AllocationRare {
+func (a *Allocation) Details() AllocationExtra {
 	if a.Rare == nil {
-		return AllocationRare{}
+		return AllocationExtra{}
 	}
 	return *a.Rare
 }
 
 // WithDetails returns a copy of the allocation with edit applied to its Rare fields.
-func (a *Allocation) WithDetails(edit func(*AllocationRare)) *Allocation {
+func (a *Allocation) WithDetails(edit func(*AllocationExtra)) *Allocation {
 	next, extra := *a, a.Details()
 	edit(&extra)
 	next.Rare = &extra
@@ -294,7 +294,7 @@ func (g *TaskGroup) Resources() Capacity {
 		}
 		if hook == HookPoststop {
 			after = after.Plus(c)
-		} else if hook != HookPrestart || t.Lasts() {
+		} else if hook != HookPrestart || t.IsLongRunning() {
 			main = main.Plus(c)
 		}
 	}

@@ -229,13 +229,13 @@ type AllocationView struct {
 // Stub returns the allocation as lists show it. Apart from Ports, the result shares no mutable
 // memory with the allocation.
 func (a *Allocation) Stub() AllocationStub {
-	s := a.Lean()
+	s := a.StubWithoutResources()
 	s.AllocatedResources = a.resources()
 	return s
 }
 
-// Lean is like Stub but omits AllocatedResources, the largest part.
-func (a *Allocation) Lean() AllocationStub {
+// StubWithoutResources is like Stub but omits AllocatedResources, the largest part.
+func (a *Allocation) StubWithoutResources() AllocationStub {
 	extra := a.Details()
 	s := AllocationStub{
 		ID: a.ID, EvalID: a.EvalID, Name: a.Name(), Namespace: a.Namespace(), NodeID: a.NodeID, NodeName: a.NodeName,
@@ -458,8 +458,8 @@ func (a *Allocation) UnmarshalJSON(text []byte) error {
 	return nil
 }
 
-func (w *allocationWire) extra() *AllocationRare {
-	r := AllocationRare{DesiredDescription: w.DesiredDescription, ClientDescription: w.ClientDescription,
+func (w *allocationWire) extra() *AllocationExtra {
+	r := AllocationExtra{DesiredDescription: w.DesiredDescription, ClientDescription: w.ClientDescription,
 		PreviousAllocation: w.PreviousAllocation, NextAllocation: w.NextAllocation,
 		FollowupEvalID: w.FollowupEvalID, Grants: w.grants()}
 	if w.RescheduleTracker != nil {

@@ -30,7 +30,7 @@ func setDefault(field *string, text string) {
 
 func canonicalizeGroup(j *Job, g *TaskGroup, draft bool) {
 	if g.Disconnect == nil && !draft {
-		g.Disconnect = g.legacyDisconnect(j.OnEveryNode())
+		g.Disconnect = g.legacyDisconnect(j.IsSystem())
 	}
 	if s := g.Scaling; s != nil {
 		if s.Min == nil {

@@ -14,9 +14,9 @@ func (c *Catalog) Ingresses() []netip.Addr {
 	return c.ingresses.visible
 }
 
-// Outside yields the endpoints of all allocations that have a service with ingress tags, ordered by
-// node. answered reports whether DNS returns the endpoint.
-func (c *Catalog) Outside(yield func(e *CatalogEndpoint, answered bool) bool) {
+// IngressEndpoints yields the endpoints of all allocations that have a service with ingress tags,
+// ordered by node. answered reports whether DNS returns the endpoint.
+func (c *Catalog) IngressEndpoints(yield func(e *CatalogEndpoint, answered bool) bool) {
 	hasIngress := map[ID]bool{}
 	for i := range c.all {
 		if c.all[i].Outside != nil {

@@ -5,9 +5,9 @@ import (
 	"slices"
 )
 
-// Lost returns the addresses and allocation subnets of failed nodes: those that the leader has
+// LostPrefixes returns the addresses and allocation subnets of failed nodes: those that the leader has
 // marked down and that are dead in gossip. Their allocations are rescheduled elsewhere.
-func Lost(members []Member) (all []netip.Prefix) {
+func LostPrefixes(members []Member) (all []netip.Prefix) {
 	ordered := make([]*Member, len(members))
 	for i := range members {
 		ordered[i] = &members[i]

@@ -15,11 +15,11 @@ func TestLostPrefixes(t *testing.T) {
 	server.Server, server.Down = true, []ID{{1}, {2}, {3}, {5}}
 	left := member(5, MemberDead)
 	left.Left = true
-	got := Lost([]Member{member(3, MemberAlive), server, member(1, MemberDead), member(4, MemberDead), left}) // node 3 has returned, and node 4 is not marked down
+	got := LostPrefixes([]Member{member(3, MemberAlive), server, member(1, MemberDead), member(4, MemberDead), left}) // node 3 has returned, and node 4 is not marked down
 	if want := "[192.0.2.1/32 10.1.1.0/24]"; fmt.Sprint(got) != want {
 		t.Errorf("got %v, want %s", got, want)
 	}
-	if got := Lost([]Member{member(1, MemberDead)}); got != nil {
+	if got := LostPrefixes([]Member{member(1, MemberDead)}); got != nil {
 		t.Errorf("nobody has decided it: %v", got)
 	}
 }

@@ -5,9 +5,9 @@ import (
 	"slices"
 )
 
-// ServiceWithin is a service as bridge networks reach it: through a virtual IP that is load
+// VIPService is a service as bridge networks reach it: through a virtual IP that is load
 // balanced over its endpoints.
-type ServiceWithin struct {
+type VIPService struct {
 	ServiceName
 	Ports     []uint16         // ports of the virtual IP: 80, and those that the endpoints have in common
 	Endpoints []netip.AddrPort // IPv4 backend addresses, inside their own networks if they have one
@@ -21,11 +21,11 @@ const maxCommonPorts = 4
 // preferLocal tags endpoints that receive all traffic from their own node while they are healthy.
 const preferLocal = "cluster.prefer-local"
 
-// Within returns the virtual IP services for the allocations of a node. It includes services
+// VIPServices returns the virtual IP services for the allocations of a node. It includes services
 // without a healthy endpoint, but not those that have only IPv6 endpoints, because virtual IPs are
 // IPv4.
-func (c *Catalog) Within(node ID) []ServiceWithin {
-	all := make([]ServiceWithin, 0, len(c.services))
+func (c *Catalog) VIPServices(node ID) []VIPService {
+	all := make([]VIPService, 0, len(c.services))
 	for name, o := range c.services {
 		if name.Tag != "" {
 			continue
@@ -37,7 +37,7 @@ func (c *Catalog) Within(node ID) []ServiceWithin {
 	return all
 }
 
-func (o *serviceEntry) vipService(name ServiceName, node ID) (ServiceWithin, bool) {
+func (o *serviceEntry) vipService(name ServiceName, node ID) (VIPService, bool) {
 	all := o.visible
 	if len(all) == 0 {
 		all = o.hidden
@@ -45,7 +45,7 @@ func (o *serviceEntry) vipService(name ServiceName, node ID) (ServiceWithin, boo
 	usable := filterEndpoints(all, func(e *CatalogEndpoint) bool { // an endpoint without a port is reached at its own address
 		return e.bridgeAddr().Addr().Is4() && e.bridgeAddr().Port() != 0
 	})
-	s := ServiceWithin{ServiceName: name, Ports: servicePorts(usable)}
+	s := VIPService{ServiceName: name, Ports: servicePorts(usable)}
 	s.Endpoints = backendAddrs(backendsForPort(usable, 80), node)
 	for _, port := range s.Ports {
 		if port == 80 {
@@ -129,10 +129,10 @@ func (e *Endpoint) bridgeAddr() netip.AddrPort {
 	return netip.AddrPortFrom(e.Address, e.Port)
 }
 
-// At returns the catalog as seen from bridge networks. address returns a service's virtual IP and
+// WithVIPs returns the catalog as seen from bridge networks. address returns a service's virtual IP and
 // one of its ports. A service without a virtual IP, and any name with a tag, resolves to the
 // addresses that its endpoints listen on.
-func (c *Catalog) At(address func(ServiceName) netip.AddrPort) *Catalog {
+func (c *Catalog) WithVIPs(address func(ServiceName) netip.AddrPort) *Catalog {
 	seen := *c
 	seen.services = make(map[ServiceName]*serviceEntry, len(c.services))
 	for name, o := range c.services {

@@ -25,7 +25,7 @@ func TestVIPServices(t *testing.T) {
 		node(1, inner("192.0.2.1:9000", "10.9.1.2:8080", true, "blue"), inner("192.0.2.1:9001", "10.9.1.3:8080", false)),
 		node(2, inner("192.0.2.2:9000", "", true)),
 	})
-	all := c.Within(ID{1})
+	all := c.VIPServices(ID{1})
 	if len(all) != 1 {
 		t.Fatalf("there are %v", all)
 	}
@@ -33,7 +33,7 @@ func TestVIPServices(t *testing.T) {
 	if s.Service != "web" || !slices.Equal(s.Ports, []uint16{80, 8080, 9000}) || !slices.Equal(s.Endpoints, []netip.AddrPort{at("10.9.1.2:8080"), at("192.0.2.2:9000")}) {
 		t.Errorf("the service is %+v", s)
 	}
-	seen := c.At(func(ServiceName) netip.AddrPort { return at("169.254.64.1:80") })
+	seen := c.WithVIPs(func(ServiceName) netip.AddrPort { return at("169.254.64.1:80") })
 	for name, want := range map[ServiceName]string{{"default", "web", ""}: "169.254.64.1:80", {"default", "web", "blue"}: "10.9.1.2:8080"} {
 		endpoints, known := seen.Service(name)
 		if !known || len(endpoints) != 1 || netip.AddrPortFrom(endpoints[0].Address, endpoints[0].Port) != at(want) {
@@ -62,7 +62,7 @@ func TestVIPPrefersLocalEndpoints(t *testing.T) {
 	const all = "[10.9.1.0:8081 10.9.1.2:8081 10.9.2.0:8082]"
 	for from, cache := range map[byte]string{1: "[10.9.1.0:8081 10.9.1.2:8081]", 2: "[10.9.2.0:8082]", 3: all, 4: all} {
 		got := map[string]string{}
-		for _, s := range c.Within(ID{from}) {
+		for _, s := range c.VIPServices(ID{from}) {
 			if got[s.Service] = fmt.Sprint(s.Endpoints); !slices.Equal(s.Ports, []uint16{80, 8081, 8082}) {
 				t.Errorf("node %d has %s at ports %v", from, s.Service, s.Ports)
 			}
@@ -81,7 +81,7 @@ func TestIPv6OnlyServiceHasNoVIP(t *testing.T) {
 	}
 	c := NewCatalog([]Member{{State: MemberAlive, Record: Record{Node: ID{1}, Endpoints: []Endpoint{
 		endpoint("six", "[2001:db8::1]:80"), endpoint("both", "[2001:db8::1]:81"), endpoint("both", "192.0.2.1:82")}}}})
-	all := c.Within(ID{1})
+	all := c.VIPServices(ID{1})
 	if len(all) != 1 || all[0].Service != "both" || !slices.Equal(all[0].Endpoints, []netip.AddrPort{netip.MustParseAddrPort("192.0.2.1:82")}) {
 		t.Errorf("there are %+v", all)
 	}
@@ -123,7 +123,7 @@ func TestVIPKeepsPortsSeparate(t *testing.T) {
 				Inner: netip.AddrPortFrom(netip.MustParseAddr("10.9.1.2"), port), Passing: port != c.failing})
 		}
 		markSecondary(record.Endpoints)
-		s := NewCatalog([]Member{{State: MemberAlive, Record: record}}).Within(ID{1})[0]
+		s := NewCatalog([]Member{{State: MemberAlive, Record: record}}).VIPServices(ID{1})[0]
 		got := ""
 		for _, port := range s.Ports {
 			endpoints, differs := s.ByPort[port]

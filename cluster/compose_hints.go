@@ -1,8 +1,8 @@
 package cluster
 
-// ComposeWord returns advice on how to express a Docker Compose service key in a job, or "" if name
+// ComposeHint returns advice on how to express a Docker Compose service key in a job, or "" if name
 // is not such a key.
-func ComposeWord(name string) string { return composeHints[name] }
+func ComposeHint(name string) string { return composeHints[name] }
 
 var composeHints = map[string]string{
 	"build":             "build the image first, then reference it: config { image = … }",

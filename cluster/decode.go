@@ -30,9 +30,9 @@ const (
 // same job.
 //
 // Keys are case-insensitive, null and the empty string mean unset, and unknown keys are ignored
-// (see [Unread]). The error has CodeTooLarge if the job is too long or too deeply nested. Otherwise
-// it has CodeInvalid, and wraps Problems if the JSON syntax is valid. A decoded job still needs
-// [Job.Validate], and can use unsupported settings (see [Job.Missing]).
+// (see [UnknownFields]). The error has CodeTooLarge if the job is too long or too deeply nested.
+// Otherwise it has CodeInvalid, and wraps Problems if the JSON syntax is valid. A decoded job still
+// needs [Job.Validate], and can use unsupported settings (see [Job.CheckSupported]).
 func DecodeJob(raw []byte) (*Job, error) { return decodeJob(raw, false) }
 
 // DecodeDraft is like DecodeJob for a job that has not been submitted yet. It leaves unchanged what
@@ -183,7 +183,7 @@ func isStructSlice(t reflect.Type) bool {
 // field fills one field of a struct.
 func (d *decoder) field(block reflect.Value, f Field, value any, at Path) {
 	dst := block.Field(f.Index)
-	name := f.Word()
+	name := f.DisplayName()
 	switch {
 	case f.Kind == FieldBody:
 		if object, ok := d.object(value, at.Field(name)); ok && !isEmptyBody(object) {

@@ -388,7 +388,7 @@ func TestDecodeJobFromNomadClient(t *testing.T) {
 	if problems := decoded(t, raw).Validate(); problems != nil {
 		t.Error(problems)
 	}
-	if unread := Unread([]byte(raw)); unread != nil {
+	if unread := UnknownFields([]byte(raw)); unread != nil {
 		t.Error(unread)
 	}
 }

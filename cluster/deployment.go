@@ -42,9 +42,9 @@ func (d *Deployment) Active() bool {
 	return d.Status == DeploymentRunning || d.Status == DeploymentPaused
 }
 
-// WentBackTo returns the job version that the failed deployment rolls back to, or nil if it does
+// RollbackVersion returns the job version that the failed deployment rolls back to, or nil if it does
 // not roll back.
-func (d *Deployment) WentBackTo() *uint64 {
+func (d *Deployment) RollbackVersion() *uint64 {
 	_, text, back := strings.Cut(d.StatusDescription, RollingBack)
 	if version, err := strconv.ParseUint(text, 10, 64); back && err == nil {
 		return &version

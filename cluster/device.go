@@ -43,8 +43,8 @@ func (d *Device) FullName() string { return d.Vendor + "/" + d.Type + "/" + d.Na
 // the node's class.
 const attributeDevice = "unique.device."
 
-// Tell encodes the devices into a node's attributes.
-func (d *Device) Tell(attributes map[string]string) {
+// SetAttribute encodes the devices into a node's attributes.
+func (d *Device) SetAttribute(attributes map[string]string) {
 	rest := *d
 	rest.Vendor, rest.Type, rest.Name = "", "", ""
 	text, err := json.Marshal(rest)
@@ -78,9 +78,9 @@ func WithoutDevices(attributes map[string]string) {
 	maps.DeleteFunc(attributes, func(key, _ string) bool { return strings.HasPrefix(key, attributeDevice) })
 }
 
-// Files returns the device files of the allocated devices, and the ID of a device that the node no
-// longer has, if any.
-func (n *Node) Files(devices []AllocatedDevice) (paths []string, missing string) {
+// DevicePaths returns the device files of the allocated devices, and the ID of a device that the
+// node no longer has, if any.
+func (n *Node) DevicePaths(devices []AllocatedDevice) (paths []string, missing string) {
 	if len(devices) == 0 {
 		return nil, ""
 	}
@@ -106,8 +106,8 @@ func (n *Node) Files(devices []AllocatedDevice) (paths []string, missing string)
 	return paths, missing
 }
 
-// Means reports whether the device matches the request's name and constraints.
-func (r *RequestedDevice) Means(d *Device) bool {
+// Matches reports whether the device matches the request's name and constraints.
+func (r *RequestedDevice) Matches(d *Device) bool {
 	switch parts := strings.SplitN(r.Name, "/", 3); {
 	case len(parts) == 1 && parts[0] != d.Type,
 		len(parts) > 1 && (parts[0] != d.Vendor || parts[1] != d.Type),
@@ -118,9 +118,9 @@ func (r *RequestedDevice) Means(d *Device) bool {
 	return !slices.ContainsFunc(r.Constraints, func(c Constraint) bool { return !attrs.meets(c) })
 }
 
-// Suits returns the device's affinity score from -1 to 1: the sum of the matching weights, divided
-// by the sum of all absolute weights.
-func (r *RequestedDevice) Suits(d *Device) float64 {
+// AffinityScore returns the device's affinity score from -1 to 1: the sum of the matching weights,
+// divided by the sum of all absolute weights.
+func (r *RequestedDevice) AffinityScore(d *Device) float64 {
 	sum, whole, attrs := 0, 0, d.attrs()
 	for _, a := range r.Affinities {
 		whole += max(a.Weight, -a.Weight)

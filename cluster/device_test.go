@@ -33,10 +33,10 @@ func TestDeviceRequestMatching(t *testing.T) {
 			r.Constraints = []Constraint{{c.left, c.right, c.operand}}
 			r.Affinities = []Affinity{{c.left, c.right, c.operand, -50}, {"${device.type}", "gpu", "=", 50}}
 		}
-		if got := r.Means(&d); got != c.want {
+		if got := r.Matches(&d); got != c.want {
 			t.Errorf("%+v: %v", c, got)
 		}
-		if suits, want := r.Suits(&d), map[bool]float64{true: 0, false: 0.5}[c.want]; c.left != "" && suits != want {
+		if suits, want := r.AffinityScore(&d), map[bool]float64{true: 0, false: 0.5}[c.want]; c.left != "" && suits != want {
 			t.Errorf("%+v suits %v, want %v", c, suits, want)
 		}
 	}
@@ -77,7 +77,7 @@ func TestTaskLevelPorts(t *testing.T) {
 		t.Fatal(err)
 	}
 	a := &Allocation{Job: job, TaskGroup: "shop"}
-	for i, port := range a.Group().AskedPorts() {
+	for i, port := range a.Group().PortRequests() {
 		value := int32(port.Value)
 		if value == 0 {
 			value = int32(20000 + i)

@@ -16,9 +16,9 @@ type Condition string
 
 // Job conditions.
 const (
-	ConditionWell     Condition = "well"     // in the desired state, which can be stopped
-	ConditionChanging Condition = "changing" // moving to the desired state, without errors so far
-	ConditionIll      Condition = "ill"      // not in the desired state, and not known to recover by itself
+	ConditionHealthy   Condition = "well"     // in the desired state, which can be stopped
+	ConditionChanging  Condition = "changing" // moving to the desired state, without errors so far
+	ConditionUnhealthy Condition = "ill"      // not in the desired state, and not known to recover by itself
 )
 
 // CauseCode identifies a cause for programs. New codes can be added, and existing ones keep their
@@ -137,9 +137,9 @@ type Remedy struct {
 	Text    string // what the command does, or what to do if there is none
 }
 
-// Evidence is the input of a diagnosis: a snapshot of the state. The objects in it are not
+// DiagnosisInput is the input of a diagnosis: a snapshot of the state. The objects in it are not
 // modified.
-type Evidence struct {
+type DiagnosisInput struct {
 	Now         time.Time
 	Job         *Job          // the newest version
 	Versions    []*Job        // newest first
@@ -166,8 +166,8 @@ type Evidence struct {
 }
 
 // Diagnose returns the job's diagnosis.
-func (e *Evidence) Diagnose() *Diagnosis {
-	d := &Diagnosis{JobID: e.Job.ID, Namespace: e.Job.Namespace, Version: e.Job.Version, Condition: ConditionWell, Code: CauseNone, Causes: []Cause{}}
+func (e *DiagnosisInput) Diagnose() *Diagnosis {
+	d := &Diagnosis{JobID: e.Job.ID, Namespace: e.Job.Namespace, Version: e.Job.Version, Condition: ConditionHealthy, Code: CauseNone, Causes: []Cause{}}
 	switch {
 	case e.Job.Stop:
 		e.diagnoseStopped(d)
@@ -181,7 +181,7 @@ func (e *Evidence) Diagnose() *Diagnosis {
 }
 
 // command returns a `cluster job` command line for the job.
-func (e *Evidence) command(verb string, args ...string) string {
+func (e *DiagnosisInput) command(verb string, args ...string) string {
 	line := "cluster job " + verb
 	if e.Job.Namespace != DefaultNamespace {
 		line += " -namespace=" + ShellWord(e.Job.Namespace)
@@ -201,7 +201,7 @@ func ShellWord(word string) string {
 	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 }
 
-func (e *Evidence) diagnoseStopped(d *Diagnosis) {
+func (e *DiagnosisInput) diagnoseStopped(d *Diagnosis) {
 	d.Code, d.Since = CauseStopped, e.Job.SubmitTime
 	for _, eval := range e.Evals {
 		if eval.TriggeredBy == TriggerJobDeregister {
@@ -226,14 +226,14 @@ func (e *Evidence) diagnoseStopped(d *Diagnosis) {
 }
 
 // diagnoseParent diagnoses a periodic or parameterized job.
-func (e *Evidence) diagnoseParent(d *Diagnosis) {
-	d.Code, d.Condition = CauseScheduled, ConditionWell
+func (e *DiagnosisInput) diagnoseParent(d *Diagnosis) {
+	d.Code, d.Condition = CauseScheduled, ConditionHealthy
 	d.Text = d.JobID + " is a parameterized job: launch it with `" + e.command("dispatch") + "`"
 	if e.Job.IsPeriodic() {
 		d.Text = d.JobID + " is a periodic job: it is launched on a schedule"
 		if !e.Job.Periodic.Enabled {
 			d.Text = d.JobID + " is not launched: its schedule is disabled (periodic { enabled = false })"
-		} else if slots, err := e.Job.Periodic.Schedule(); err == nil && e.Job.ByClock() {
+		} else if slots, err := e.Job.Periodic.Schedule(); err == nil && e.Job.IsPeriodicActive() {
 			if next := slots.Next(e.Now); !next.IsZero() {
 				d.Text += ", next at " + next.UTC().Format(time.RFC3339)
 			}
@@ -247,7 +247,7 @@ func (e *Evidence) diagnoseParent(d *Diagnosis) {
 		d.Notes = append(d.Notes, fmt.Sprintf("%s missed while no server was available", pluralize(int(e.Summary.Launches.Missed), "scheduled launch was", "scheduled launches were")))
 	}
 	if last := e.Launch; last != nil {
-		if last.Condition == ConditionIll {
+		if last.Condition == ConditionUnhealthy {
 			for _, c := range last.Causes {
 				c.Text = "latest launch: " + c.Text
 				d.Causes = append(d.Causes, c)
@@ -274,13 +274,13 @@ func (d *Diagnosis) sort() {
 }
 
 // conclude derives the condition and the summary from the causes.
-func (e *Evidence) conclude(d *Diagnosis) {
+func (e *DiagnosisInput) conclude(d *Diagnosis) {
 	d.sort()
 	if len(d.Causes) == 0 {
 		return
 	}
 	first := d.Causes[0]
-	d.Code, d.Condition, d.Since = first.Code, ConditionIll, cmp.Or(first.Since, d.Since)
+	d.Code, d.Condition, d.Since = first.Code, ConditionUnhealthy, cmp.Or(first.Since, d.Since)
 	if first.Waits {
 		d.Condition = ConditionChanging
 	}
@@ -294,7 +294,7 @@ func (e *Evidence) conclude(d *Diagnosis) {
 }
 
 // diagnoseAllocs finds the causes for each desired allocation.
-func (e *Evidence) diagnoseAllocs(d *Diagnosis) {
+func (e *DiagnosisInput) diagnoseAllocs(d *Diagnosis) {
 	slots := e.allocSlots()
 	all := map[string]*Cause{}
 	var newest int64
@@ -368,36 +368,36 @@ func (e *Evidence) diagnoseAllocs(d *Diagnosis) {
 }
 
 // summarize describes how much of the job is running.
-func (e *Evidence) summarize(d *Diagnosis, complete, old int) {
-	worst := ConditionWell
+func (e *DiagnosisInput) summarize(d *Diagnosis, complete, old int) {
+	worst := ConditionHealthy
 	for _, c := range d.Causes {
 		switch {
 		case !c.Waits:
-			worst = ConditionIll
-		case worst == ConditionWell:
+			worst = ConditionUnhealthy
+		case worst == ConditionHealthy:
 			worst = ConditionChanging
 		}
 	}
-	is := map[Condition]string{ConditionWell: "is healthy", ConditionChanging: "is deploying", ConditionIll: "is degraded"}[worst]
-	if worst == ConditionIll && d.Running == 0 {
+	is := map[Condition]string{ConditionHealthy: "is healthy", ConditionChanging: "is deploying", ConditionUnhealthy: "is degraded"}[worst]
+	if worst == ConditionUnhealthy && d.Running == 0 {
 		is = "is down"
 	}
 	switch {
-	case d.Wanted == 0 && e.Job.OnEveryNode():
+	case d.Wanted == 0 && e.Job.IsSystem():
 		d.Text = d.JobID + " is not running: no node matches its requirements"
 	case d.Wanted == 0:
 		d.Text = d.JobID + " has no allocations"
-	case e.Job.RunsToEnd() && complete == d.Wanted:
+	case e.Job.IsBatch() && complete == d.Wanted:
 		d.Text = fmt.Sprintf("%s is complete: %s", d.JobID, map[bool]string{true: "its allocation finished successfully", false: fmt.Sprintf("all %d allocations finished successfully", complete)}[complete == 1])
-	case e.Job.RunsToEnd():
+	case e.Job.IsBatch():
 		is = "is in progress"
-		if worst == ConditionIll {
+		if worst == ConditionUnhealthy {
 			is = "is not progressing"
 		}
 		d.Text = fmt.Sprintf("%s %s: %d of %s complete, %d running", d.JobID, is, complete, pluralize(d.Wanted, "allocation", "allocations"), d.Running-complete)
-	case worst == ConditionIll && d.Running == d.Wanted && old == d.Running:
+	case worst == ConditionUnhealthy && d.Running == d.Wanted && old == d.Running:
 		d.Text = fmt.Sprintf("%s is up, but not on its latest version: %s on an older version", d.JobID, d.runningText())
-	case worst == ConditionIll && d.Running == d.Wanted:
+	case worst == ConditionUnhealthy && d.Running == d.Wanted:
 		d.Text = fmt.Sprintf("%s is up, but unhealthy: %s", d.JobID, d.runningText())
 	default:
 		d.Text = fmt.Sprintf("%s %s: %s", d.JobID, is, d.runningText())
@@ -441,7 +441,7 @@ func boolToInt(b bool) int {
 }
 
 // serviceNotes reports the number of allocations that each service routes to.
-func (e *Evidence) serviceNotes(slots map[string][]*allocSlot) (notes []string) {
+func (e *DiagnosisInput) serviceNotes(slots map[string][]*allocSlot) (notes []string) {
 	for i := range e.Job.TaskGroups {
 		g := &e.Job.TaskGroups[i]
 		for _, s := range g.AllServices() {
@@ -461,7 +461,7 @@ func (e *Evidence) serviceNotes(slots map[string][]*allocSlot) (notes []string) 
 
 // receivesTraffic reports whether the service routes to the allocation, whatever its version or
 // role.
-func (e *Evidence) receivesTraffic(a *Allocation, service string) bool {
+func (e *DiagnosisInput) receivesTraffic(a *Allocation, service string) bool {
 	if n := e.node(a.NodeID); a.ServerTerminal() || a.ClientStatus != ClientRunning || n == nil || n.Status == NodeStatusDown {
 		return false
 	}
@@ -474,8 +474,8 @@ func (e *Evidence) receivesTraffic(a *Allocation, service string) bool {
 }
 
 // scaledToZero returns the cause for a group with count 0, and nil for other groups.
-func (e *Evidence) scaledToZero(g *TaskGroup) *Cause {
-	if g.Count > 0 || e.Job.OnEveryNode() {
+func (e *DiagnosisInput) scaledToZero(g *TaskGroup) *Cause {
+	if g.Count > 0 || e.Job.IsSystem() {
 		return nil
 	}
 	c := &Cause{Code: CauseScaled, Waits: true, TaskGroup: g.Name, Text: fmt.Sprintf("group %q has count = 0", g.Name), Since: e.Job.SubmitTime,
@@ -500,11 +500,11 @@ func colonSuffix(text string) string {
 const noteRetention = 24 * time.Hour
 
 // addHistoryNotes adds the recent rollbacks and scaling events that explain the job's state.
-func (e *Evidence) addHistoryNotes(d *Diagnosis) {
+func (e *DiagnosisInput) addHistoryNotes(d *Diagnosis) {
 	since := e.Now.Add(-noteRetention).UnixNano()
 	for _, one := range e.Deployments {
 		if one.Status == DeploymentFailed && one.JobCreateIndex == e.Job.CreateIndex && one.JobVersion < e.Job.Version && one.ModifyTime > since {
-			if to := one.WentBackTo(); to != nil {
+			if to := one.RollbackVersion(); to != nil {
 				d.Notes = append(d.Notes, fmt.Sprintf("version %d failed at %s, and the job was rolled back to version %d", one.JobVersion, formatClock(one.ModifyTime), *to))
 			}
 		}

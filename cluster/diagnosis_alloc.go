@@ -19,13 +19,13 @@ type allocSlot struct {
 }
 
 // allocSlots returns the slots of each group, in order.
-func (e *Evidence) allocSlots() map[string][]*allocSlot {
+func (e *DiagnosisInput) allocSlots() map[string][]*allocSlot {
 	all := map[string][]*allocSlot{}
 	byNode := map[string]map[ID]*allocSlot{}
 	for i := range e.Job.TaskGroups {
 		g := &e.Job.TaskGroups[i]
 		byNode[g.Name] = map[ID]*allocSlot{}
-		if !e.Job.OnEveryNode() {
+		if !e.Job.IsSystem() {
 			all[g.Name] = make([]*allocSlot, g.Count)
 			for index := range all[g.Name] {
 				all[g.Name][index] = &allocSlot{index: index}
@@ -38,12 +38,12 @@ func (e *Evidence) allocSlots() map[string][]*allocSlot {
 		}
 		wanted := !a.ServerTerminal()
 		left := !wanted && (a.ClientStatus == ClientLost || a.ClientStatus == ClientFailed) && a.Details().NextAllocation.IsZero() // and not replaced
-		if !wanted && (!left || e.Job.OnEveryNode()) {
+		if !wanted && (!left || e.Job.IsSystem()) {
 			continue
 		}
 		var w *allocSlot
 		switch {
-		case e.Job.OnEveryNode():
+		case e.Job.IsSystem():
 			if w = byNode[a.TaskGroup][a.NodeID]; w == nil {
 				w = &allocSlot{index: int(a.Index)}
 				byNode[a.TaskGroup][a.NodeID] = w
@@ -72,12 +72,12 @@ func (a *Allocation) supersedes(other *Allocation) bool {
 
 // isWorking reports whether the allocation is running and healthy, or has completed as a batch
 // allocation.
-func (e *Evidence) isWorking(a *Allocation) bool {
+func (e *DiagnosisInput) isWorking(a *Allocation) bool {
 	if a.ServerTerminal() {
 		return false
 	}
 	if a.ClientStatus == ClientComplete {
-		return a.Job.RunsToEnd()
+		return a.Job.IsBatch()
 	}
 	n := e.node(a.NodeID)
 	return a.ClientStatus == ClientRunning && (a.Health != HealthUnhealthy || e.hasRecovered(a)) && len(a.failingServices()) == 0 && n != nil && n.Status != NodeStatusDown &&
@@ -86,7 +86,7 @@ func (e *Evidence) isWorking(a *Allocation) bool {
 
 // hasRecovered reports whether the allocation has restarted since it was marked unhealthy, and now
 // passes its checks.
-func (e *Evidence) hasRecovered(a *Allocation) bool {
+func (e *DiagnosisInput) hasRecovered(a *Allocation) bool {
 	start := a.lastTransition()
 	return a.ClientStatus == ClientRunning && start > a.HealthTime && e.Now.UnixNano()-start > int64(startGrace) && len(a.failingServices()) == 0
 }
@@ -110,7 +110,7 @@ func (a *Allocation) lastTransition() int64 {
 	return cmp.Or(at, a.CreateTime)
 }
 
-func (e *Evidence) node(id ID) *Node {
+func (e *DiagnosisInput) node(id ID) *Node {
 	if e.Node != nil {
 		return e.Node(id)
 	}
@@ -123,7 +123,7 @@ func (e *Evidence) node(id ID) *Node {
 	return e.nodes[id]
 }
 
-func (e *Evidence) alloc(id ID) *Allocation {
+func (e *DiagnosisInput) alloc(id ID) *Allocation {
 	if id.IsZero() {
 		return nil
 	}
@@ -145,7 +145,7 @@ const (
 )
 
 // slotCause returns the problem with a slot, or nil.
-func (e *Evidence) slotCause(g *TaskGroup, w *allocSlot) *Cause {
+func (e *DiagnosisInput) slotCause(g *TaskGroup, w *allocSlot) *Cause {
 	a := w.newest
 	if a == nil {
 		return e.unplaced(g, 0)
@@ -173,7 +173,7 @@ func (e *Evidence) slotCause(g *TaskGroup, w *allocSlot) *Cause {
 }
 
 // explainReschedule adds when a terminal allocation will be rescheduled, or why it will not.
-func (e *Evidence) explainReschedule(g *TaskGroup, w *allocSlot, c *Cause) {
+func (e *DiagnosisInput) explainReschedule(g *TaskGroup, w *allocSlot, c *Cause) {
 	a, again := w.newest, Remedy{e.command("eval -force-reschedule"), "forces a reschedule"}
 	for _, eval := range e.Evals {
 		if eval.ID == a.Details().FollowupEvalID && eval.Status == EvalPending && eval.WaitUntil > e.Now.UnixNano() {
@@ -201,7 +201,7 @@ func (e *Evidence) explainReschedule(g *TaskGroup, w *allocSlot, c *Cause) {
 // rescheduleAbandoned reports whether the scheduler will skip rescheduling the failed allocation at
 // that time, despite its policy. It does so if the deployment of that version failed, and either an
 // older allocation still runs or the progress deadline has passed.
-func (e *Evidence) rescheduleAbandoned(w *allocSlot, at int64) bool {
+func (e *DiagnosisInput) rescheduleAbandoned(w *allocSlot, at int64) bool {
 	a := w.newest
 	if a.Health == HealthHealthy {
 		return false
@@ -220,7 +220,7 @@ func (e *Evidence) rescheduleAbandoned(w *allocSlot, at int64) bool {
 }
 
 // allocCause returns the problem with an allocation, or nil.
-func (e *Evidence) allocCause(a *Allocation) *Cause {
+func (e *DiagnosisInput) allocCause(a *Allocation) *Cause {
 	c := &Cause{AllocID: a.ID, NodeID: a.NodeID, NodeName: a.NodeName, Since: a.ModifyTime}
 	n := e.node(a.NodeID)
 	if a.ClientStatus == ClientLost || !a.ClientStatus.Terminal() && (a.ClientStatus == ClientUnknown || n == nil || n.Status == NodeStatusDown || n.Status == NodeStatusDisconnected) {
@@ -262,7 +262,7 @@ func (e *Evidence) allocCause(a *Allocation) *Cause {
 }
 
 // deploying reports whether the deployment is active.
-func (e *Evidence) deploying(id ID) bool {
+func (e *DiagnosisInput) deploying(id ID) bool {
 	return slices.ContainsFunc(e.Deployments, func(d *Deployment) bool { return d.ID == id && d.Active() })
 }
 
@@ -329,7 +329,7 @@ func (t *TaskState) summarizeEvents() (d eventSummary) {
 			d.notice = e
 		case EventHookMessage:
 			switch code := e.cause(); {
-			case e.Starved():
+			case e.IsChildOOMKill():
 				d.oomKill = e
 			case code == CauseCheckFailing:
 				d.healthcheckFailing = e

@@ -8,7 +8,7 @@ import (
 
 // explainImages reports the job's pushed images that no live node has. An image that keeps a task
 // from starting is added to that cause. Any other becomes a note: nodes may still have it cached.
-func (e *Evidence) explainImages(d *Diagnosis) {
+func (e *DiagnosisInput) explainImages(d *Diagnosis) {
 	for _, image := range e.Images {
 		if slices.ContainsFunc(image.Holders, func(h ImageHolder) bool {
 			n := e.node(h.NodeID)
@@ -35,7 +35,7 @@ func (e *Evidence) explainImages(d *Diagnosis) {
 }
 
 // failsOn reports whether the cause is about the image. The text has the name after interpolation.
-func (e *Evidence) failsOn(c *Cause, image *PushedImage) bool {
+func (e *DiagnosisInput) failsOn(c *Cause, image *PushedImage) bool {
 	if strings.Contains(c.Text, fmt.Sprintf("image %q", image.ShortName())) {
 		return true
 	}

@@ -13,7 +13,7 @@ import (
 
 // lastPlan returns the evaluation that explains the group's placement failure, or nil. planning
 // reports whether an evaluation is still pending.
-func (e *Evidence) lastPlan(group string) (found *Evaluation, planning bool) {
+func (e *DiagnosisInput) lastPlan(group string) (found *Evaluation, planning bool) {
 	for _, eval := range e.Evals {
 		if eval.Status == EvalPending && eval.WaitUntil <= e.Now.UnixNano() {
 			planning = true
@@ -32,7 +32,7 @@ func (e *Evidence) lastPlan(group string) (found *Evaluation, planning bool) {
 
 // unplaced explains why a slot of the group has no allocation. since is when it last had one. The
 // result is cached, because a group can have thousands of slots.
-func (e *Evidence) unplaced(g *TaskGroup, since int64) *Cause {
+func (e *DiagnosisInput) unplaced(g *TaskGroup, since int64) *Cause {
 	known := e.unplacedCauses[g.Name]
 	if known == nil {
 		known = e.whyUnplaced(g)
@@ -48,7 +48,7 @@ func (e *Evidence) unplaced(g *TaskGroup, since int64) *Cause {
 
 // blockedUpdate explains why healthy allocations of an older version are not replaced. It returns
 // nil unless the reason is a placement failure.
-func (e *Evidence) blockedUpdate(g *TaskGroup, slots []*allocSlot) *Cause {
+func (e *DiagnosisInput) blockedUpdate(g *TaskGroup, slots []*allocSlot) *Cause {
 	old := 0
 	for _, w := range slots {
 		if w.up == nil { // reported separately
@@ -66,7 +66,7 @@ func (e *Evidence) blockedUpdate(g *TaskGroup, slots []*allocSlot) *Cause {
 	return c
 }
 
-func (e *Evidence) whyUnplaced(g *TaskGroup) *Cause {
+func (e *DiagnosisInput) whyUnplaced(g *TaskGroup) *Cause {
 	eval, planning := e.lastPlan(g.Name)
 	c := &Cause{TaskGroup: g.Name, Since: e.Job.SubmitTime}
 	if eval == nil {
@@ -93,7 +93,7 @@ func (e *Evidence) whyUnplaced(g *TaskGroup) *Cause {
 }
 
 // explainPlacementFailure fills in the cause and its remedies from the placement metrics.
-func (e *Evidence) explainPlacementFailure(g *TaskGroup, m AllocMetric, c *Cause) {
+func (e *DiagnosisInput) explainPlacementFailure(g *TaskGroup, m AllocMetric, c *Cause) {
 	add := func(command, text string) {
 		if text != "" {
 			c.Remedies = append(c.Remedies, Remedy{command, text})
@@ -155,7 +155,7 @@ func (e *Evidence) explainPlacementFailure(g *TaskGroup, m AllocMetric, c *Cause
 
 // suggestNodeValues lists the values that the nodes have where the job requires others, as often
 // happens with a job file from another cluster.
-func (e *Evidence) suggestNodeValues(g *TaskGroup, m AllocMetric) (advice []string) {
+func (e *DiagnosisInput) suggestNodeValues(g *TaskGroup, m AllocMetric) (advice []string) {
 	having := func(among func(*Node) bool, target string) (values []string) {
 		for _, n := range e.Nodes {
 			if value, there := n.Resolve(target); there && among(n) {
@@ -169,7 +169,7 @@ func (e *Evidence) suggestNodeValues(g *TaskGroup, m AllocMetric) (advice []stri
 		return values
 	}
 	inPool := func(n *Node) bool { return e.Job.NodePool == AllNodePool || n.NodePool == e.Job.NodePool }
-	requested := func(n *Node) bool { return inPool(n) && e.Job.LooksIn(n.Datacenter) }
+	requested := func(n *Node) bool { return inPool(n) && e.Job.AllowsDatacenter(n.Datacenter) }
 	if !slices.ContainsFunc(e.Nodes, inPool) {
 		if pools := having(func(*Node) bool { return true }, "${node.pool}"); len(pools) > 0 {
 			advice = append(advice, fmt.Sprintf("the nodes are in node pool %s: set node_pool to that, or to %q", strings.Join(pools, ", "), AllNodePool))
@@ -200,14 +200,14 @@ func (e *Evidence) suggestNodeValues(g *TaskGroup, m AllocMetric) (advice []stri
 }
 
 // addIneligibleNodes lists the nodes that would be considered if they were ready and eligible.
-func (e *Evidence) addIneligibleNodes(c *Cause) {
+func (e *DiagnosisInput) addIneligibleNodes(c *Cause) {
 	var closed []string
 	for _, n := range e.Nodes {
-		if n.Ready() || e.Job.NodePool != AllNodePool && n.NodePool != e.Job.NodePool || !e.Job.LooksIn(n.Datacenter) {
+		if n.Ready() || e.Job.NodePool != AllNodePool && n.NodePool != e.Job.NodePool || !e.Job.AllowsDatacenter(n.Datacenter) {
 			continue
 		}
 		if len(closed) < 5 {
-			closed = append(closed, n.Name+strings.Replace(n.Standing(), reasonNodeIneligible, ", which is ineligible", 1))
+			closed = append(closed, n.Name+strings.Replace(n.UnavailableClause(), reasonNodeIneligible, ", which is ineligible", 1))
 		}
 		if n.Status == NodeStatusReady && n.DrainStrategy == nil && len(c.Remedies) < 4 {
 			c.Remedies = append(c.Remedies, Remedy{"cluster node eligibility -enable " + ShellWord(n.Name), "makes that node eligible again"})
@@ -219,8 +219,8 @@ func (e *Evidence) addIneligibleNodes(c *Cause) {
 }
 
 // unplacedOnNodes explains the missing allocations of a system or sysbatch group.
-func (e *Evidence) unplacedOnNodes(g *TaskGroup, placed int) *Cause {
-	if !e.Job.OnEveryNode() {
+func (e *DiagnosisInput) unplacedOnNodes(g *TaskGroup, placed int) *Cause {
+	if !e.Job.IsSystem() {
 		return nil
 	}
 	eval, planning := e.lastPlan(g.Name)

@@ -16,7 +16,7 @@ type BackupHost struct {
 
 // backupHost names the host with the volume's newest backup, or is "" if that is not known. lost
 // reports whether the host is a node that is down or was removed.
-func (e *Evidence) backupHost(v *Volume) (name string, lost bool) {
+func (e *DiagnosisInput) backupHost(v *Volume) (name string, lost bool) {
 	host := e.BackupHosts[v.ID]
 	if !host.NodeID.IsZero() {
 		if n := e.node(host.NodeID); n != nil {
@@ -36,7 +36,7 @@ func (e *Evidence) backupHost(v *Volume) (name string, lost bool) {
 
 // explainUnreplaced explains allocations that disconnect { replace = false } ties to a lost node,
 // and reports whether there are any.
-func (e *Evidence) explainUnreplaced(c *Cause, slots []*allocSlot) bool {
+func (e *DiagnosisInput) explainUnreplaced(c *Cause, slots []*allocSlot) bool {
 	var nodes []*Node
 	for _, w := range slots {
 		a := w.newest
@@ -47,7 +47,7 @@ func (e *Evidence) explainUnreplaced(c *Cause, slots []*allocSlot) bool {
 			nodes = append(nodes, n)
 		}
 	}
-	if c.Code != CauseNodeLost || len(nodes) == 0 || e.Job.OnEveryNode() {
+	if c.Code != CauseNodeLost || len(nodes) == 0 || e.Job.IsSystem() {
 		return false
 	}
 	c.Details = append(c.Details, fmt.Sprintf("group %q has disconnect { replace = false }, so its allocation is replaced only after the node returns or is removed", c.TaskGroup))
@@ -60,7 +60,7 @@ func (e *Evidence) explainUnreplaced(c *Cause, slots []*allocSlot) bool {
 
 // explainSplitVolumes rewrites the cause if an allocation cannot be placed because its volumes are
 // on different nodes, as when a lost node returns between two restores.
-func (e *Evidence) explainSplitVolumes(c *Cause, g *TaskGroup, slots []*allocSlot) {
+func (e *DiagnosisInput) explainSplitVolumes(c *Cause, g *TaskGroup, slots []*allocSlot) {
 	if failure := e.unplaced(g, 0); failure.Code != CauseNoNode && failure.Code != CauseWaitsForNode {
 		return
 	}
@@ -99,10 +99,10 @@ func (e *Evidence) explainSplitVolumes(c *Cause, g *TaskGroup, slots []*allocSlo
 
 // requiredVolumes returns the volumes on live nodes for which the allocation with that index has no
 // alternative.
-func (e *Evidence) requiredVolumes(g *TaskGroup, index int) (required []*Volume) {
+func (e *DiagnosisInput) requiredVolumes(g *TaskGroup, index int) (required []*Volume) {
 	for _, key := range slices.Sorted(maps.Keys(g.Volumes)) {
 		for _, v := range e.Volumes {
-			if v.Name != g.Volumes[key].Of(index) || v.State != VolumeReady {
+			if v.Name != g.Volumes[key].SourceFor(index) || v.State != VolumeReady {
 				continue
 			}
 			if n := e.node(v.NodeID); n != nil && n.Alive() && e.dependsOn(g, index, v) {
@@ -114,7 +114,7 @@ func (e *Evidence) requiredVolumes(g *TaskGroup, index int) (required []*Volume)
 }
 
 // locateBackup adds the host that holds the newest backup to its description and to the remedy.
-func (e *Evidence) locateBackup(v *Volume, detail string, restore *Remedy) []string {
+func (e *DiagnosisInput) locateBackup(v *Volume, detail string, restore *Remedy) []string {
 	host, lost := e.backupHost(v)
 	switch {
 	case strings.HasPrefix(v.Backup.Place, "s3://") || host == "":

@@ -7,7 +7,7 @@ import (
 )
 
 // causeText returns the text of a cause that can cover several allocations.
-func (e *Evidence) causeText(c *Cause) string {
+func (e *DiagnosisInput) causeText(c *Cause) string {
 	if c.Code != CauseNodeLost {
 		return c.Text
 	}
@@ -31,7 +31,7 @@ func (e *Evidence) causeText(c *Cause) string {
 }
 
 // addRemedies adds the remedies for a failing allocation.
-func (e *Evidence) addRemedies(a *Allocation, c *Cause) {
+func (e *DiagnosisInput) addRemedies(a *Allocation, c *Cause) {
 	add := func(command, text string) { c.Remedies = append(c.Remedies, Remedy{command, text}) }
 	id := a.ID.Short()
 	spec := a.Group().Task(c.Task)
@@ -70,7 +70,7 @@ func commandLine(parts ...string) string {
 }
 
 // suggestRevert suggests reverting to the newest older stable version, if there is one.
-func (e *Evidence) suggestRevert(c *Cause) {
+func (e *DiagnosisInput) suggestRevert(c *Cause) {
 	if e.isStable() {
 		return // this version has run well before, so the job file is not the cause
 	}
@@ -83,13 +83,13 @@ func (e *Evidence) suggestRevert(c *Cause) {
 }
 
 // isStable reports whether the newest version is marked stable.
-func (e *Evidence) isStable() bool {
+func (e *DiagnosisInput) isStable() bool {
 	return slices.ContainsFunc(e.Versions, func(v *Job) bool { return v.Stable && v.Version == e.Job.Version })
 }
 
 // addDeploymentCause adds what the newest deployment is waiting for, or why it failed. old is the
 // number of allocations on an older version.
-func (e *Evidence) addDeploymentCause(d *Diagnosis, old int) {
+func (e *DiagnosisInput) addDeploymentCause(d *Diagnosis, old int) {
 	var newest *Deployment
 	for _, one := range e.Deployments {
 		if one.JobCreateIndex == e.Job.CreateIndex && one.JobVersion == e.Job.Version && (newest == nil || one.CreateIndex > newest.CreateIndex) {

@@ -89,12 +89,12 @@ func BenchmarkWhy(b *testing.B) {
 
 // diagnosisScenario is a cluster with one job, built up fact by fact.
 type diagnosisScenario struct {
-	Evidence
+	DiagnosisInput
 	lastID byte
 }
 
 func newDiagnosisScenario() *diagnosisScenario {
-	return &diagnosisScenario{Evidence: Evidence{Now: time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC), Summary: &JobSummary{}}}
+	return &diagnosisScenario{DiagnosisInput: DiagnosisInput{Now: time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC), Summary: &JobSummary{}}}
 }
 
 func (s *diagnosisScenario) id(kind byte) ID { s.lastID++; return ID{kind, s.lastID, 6: 0x40, 8: 0x80} }
@@ -247,7 +247,7 @@ func (s *diagnosisScenario) job(parts []string) {
 }
 
 func (s *diagnosisScenario) addAlloc(parts []string) {
-	a := &Allocation{ID: s.id(0xa0), Job: s.Job, TaskGroup: "web", CreateIndex: uint64(s.lastID), CreateTime: s.ago("30m"), Rare: &AllocationRare{}}
+	a := &Allocation{ID: s.id(0xa0), Job: s.Job, TaskGroup: "web", CreateIndex: uint64(s.lastID), CreateTime: s.ago("30m"), Rare: &AllocationExtra{}}
 	fmt.Sscanf(parts[0], "web[%d]", &a.Index)
 	for _, n := range s.Nodes {
 		if n.Name == parts[1] {

@@ -14,7 +14,7 @@ const VolumeAwaitsRestore = "a backup must be restored into it, and no restore i
 
 // explainVolumes adds recovery steps to a cause that comes from a lost or unrestored volume. slots
 // are those of the cause's group.
-func (e *Evidence) explainVolumes(c *Cause, slots []*allocSlot) {
+func (e *DiagnosisInput) explainVolumes(c *Cause, slots []*allocSlot) {
 	g := e.Job.Group(c.TaskGroup)
 	if g == nil {
 		return
@@ -32,7 +32,7 @@ func (e *Evidence) explainVolumes(c *Cause, slots []*allocSlot) {
 }
 
 // explainLostVolumes replaces the cause's remedies with a restore command for each volume.
-func (e *Evidence) explainLostVolumes(c *Cause, lost []*Volume) {
+func (e *DiagnosisInput) explainLostVolumes(c *Cause, lost []*Volume) {
 	if len(lost) == 0 {
 		return
 	}
@@ -69,7 +69,7 @@ func backupAge(age time.Duration) string {
 }
 
 // explainUnfinishedRestore names the command that completes the restore that a task waits for.
-func (e *Evidence) explainUnfinishedRestore(c *Cause) {
+func (e *DiagnosisInput) explainUnfinishedRestore(c *Cause) {
 	for _, v := range e.Volumes {
 		if v.NodeID == c.NodeID && strings.Contains(c.Text, fmt.Sprintf("volume %q", v.Name)) {
 			c.Remedies = []Remedy{{e.restoreCommand(v), "runs the restore again; the job need not be stopped, and starts when it is done"}}
@@ -78,7 +78,7 @@ func (e *Evidence) explainUnfinishedRestore(c *Cause) {
 }
 
 // restoreCommand restores the volume's newest backup, or the placeholder BACKUP if none is recorded.
-func (e *Evidence) restoreCommand(v *Volume, flags ...string) string {
+func (e *DiagnosisInput) restoreCommand(v *Volume, flags ...string) string {
 	backup := "BACKUP"
 	if v.Backup != nil && v.Backup.At > 0 {
 		backup = v.Backup.Place
@@ -87,7 +87,7 @@ func (e *Evidence) restoreCommand(v *Volume, flags ...string) string {
 }
 
 // volumeCommand returns a command line for the volume, using its ID if the name is ambiguous.
-func (e *Evidence) volumeCommand(verb string, v *Volume, flags []string, args ...string) string {
+func (e *DiagnosisInput) volumeCommand(verb string, v *Volume, flags []string, args ...string) string {
 	if v.Namespace != DefaultNamespace {
 		flags = append(flags, "-namespace="+v.Namespace)
 	}
@@ -99,7 +99,7 @@ func (e *Evidence) volumeCommand(verb string, v *Volume, flags []string, args ..
 }
 
 // drainNotes warns about volumes in use on a draining node, whose allocations cannot migrate.
-func (e *Evidence) drainNotes() (notes []string) {
+func (e *DiagnosisInput) drainNotes() (notes []string) {
 	for _, v := range e.Volumes {
 		n := e.node(v.NodeID)
 		if n == nil || !n.Alive() || n.DrainStrategy == nil || n.DrainStrategy.ForceDeadline.IsZero() || v.Move != nil {
@@ -114,12 +114,12 @@ func (e *Evidence) drainNotes() (notes []string) {
 }
 
 // lostVolumes returns the lost volumes that the group's missing allocations need.
-func (e *Evidence) lostVolumes(g *TaskGroup, slots []*allocSlot) (lost []*Volume) {
+func (e *DiagnosisInput) lostVolumes(g *TaskGroup, slots []*allocSlot) (lost []*Volume) {
 	all := slices.DeleteFunc(slices.Clone(e.Volumes), func(v *Volume) bool { return !v.Lost(e.node(v.Holder())) })
 	for _, key := range slices.Sorted(maps.Keys(g.Volumes)) {
 		for _, v := range all {
 			needed := slices.ContainsFunc(slots, func(w *allocSlot) bool {
-				return w.up == nil && g.Volumes[key].Of(w.index) == v.Name && e.dependsOn(g, w.index, v)
+				return w.up == nil && g.Volumes[key].SourceFor(w.index) == v.Name && e.dependsOn(g, w.index, v)
 			})
 			if needed && !slices.Contains(lost, v) {
 				lost = append(lost, v)
@@ -131,7 +131,7 @@ func (e *Evidence) lostVolumes(g *TaskGroup, slots []*allocSlot) (lost []*Volume
 
 // dependsOn reports whether the allocation of that index has no alternative to the volume: it
 // has a claim on it, or no live node has another volume of the name.
-func (e *Evidence) dependsOn(g *TaskGroup, index int, v *Volume) bool {
+func (e *DiagnosisInput) dependsOn(g *TaskGroup, index int, v *Volume) bool {
 	for _, claim := range e.Claims {
 		if claim.TaskGroupName == g.Name && int(claim.Index) == index && claim.VolumeName == v.Name {
 			return claim.VolumeID == v.ID

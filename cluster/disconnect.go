@@ -58,9 +58,9 @@ func (g *TaskGroup) WaitsForNode() bool {
 // Unique reports whether an unknown or lost allocation of the group must never be replaced.
 func (g *TaskGroup) Unique() bool { return g.Disconnect != nil && !g.Disconnect.Replace }
 
-// Tied reports whether the allocation is unknown only because its volume exists solely on its
+// WaitsForVolume reports whether the allocation is unknown only because its volume exists solely on its
 // unreachable node.
-func (a *Allocation) Tied() bool {
+func (a *Allocation) WaitsForVolume() bool {
 	group := a.Group()
 	return a.ClientStatus == ClientUnknown && group != nil && !group.WaitsForNode()
 }

@@ -36,9 +36,9 @@ func (j *Job) IsParameterized() bool { return j.ParameterizedJob != nil && !j.Di
 // garbage collected after them.
 func (j *Job) IsTemplate() bool { return j.IsPeriodic() || j.IsParameterized() }
 
-// ByClock reports whether the job is currently launched on a schedule. A job that is also
+// IsPeriodicActive reports whether the job is currently launched on a schedule. A job that is also
 // parameterized is not, but its dispatched children are.
-func (j *Job) ByClock() bool {
+func (j *Job) IsPeriodicActive() bool {
 	return j.IsPeriodic() && j.Periodic.Enabled && !j.Stop && !j.IsParameterized()
 }
 

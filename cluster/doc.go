@@ -9,8 +9,8 @@
 //
 //   - Only [DecodeJob] applies defaults. Package jobspec converts job files to the same tree as
 //     JSON.
-//   - An unknown key is a warning, not an error ([Unread]), because clients of other versions send
-//     extra keys.
+//   - An unknown key is a warning, not an error ([UnknownFields]), because clients of other
+//     versions send extra keys.
 //   - Settings that are recognized but not supported are listed in one table (unsupported.go), for
 //     job files and JSON alike. They are refused or warned about by name, unless their value has no
 //     effect.

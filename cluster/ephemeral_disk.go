@@ -4,8 +4,8 @@ package cluster
 // and the tasks' local directories. The data is copied from another node only if Migrate is set.
 func (d EphemeralDisk) Inherits() bool { return d.Sticky || d.Migrate }
 
-// Began reports whether the node has reported that any task of the allocation started.
-func (a *Allocation) Began() bool {
+// HasStarted reports whether the node has reported that any task of the allocation started.
+func (a *Allocation) HasStarted() bool {
 	for i := range a.TaskStates {
 		if a.TaskStates[i].StartedAt != 0 {
 			return true
@@ -14,8 +14,8 @@ func (a *Allocation) Began() bool {
 	return false
 }
 
-// Forebear is a previous allocation in the replacement chain of another, as the servers see it.
-type Forebear struct {
+// PreviousAlloc is a previous allocation in the replacement chain of another, as the servers see it.
+type PreviousAlloc struct {
 	ID       ID
 	NodeID   ID
 	NodeName string
@@ -28,17 +28,17 @@ type Forebear struct {
 // adds an allocation that never started.
 const maxPreviousAllocs = 20
 
-// Forebears returns the allocations that a replaces, newest first, up to the first one that
+// PreviousAllocs returns the allocations that a replaces, newest first, up to the first one that
 // started. alloc and node look up by ID, and return nil if the object does not exist.
-func Forebears(a *Allocation, alloc func(ID) *Allocation, node func(ID) *Node) []Forebear {
-	var line []Forebear
+func PreviousAllocs(a *Allocation, alloc func(ID) *Allocation, node func(ID) *Node) []PreviousAlloc {
+	var line []PreviousAlloc
 	for len(line) < maxPreviousAllocs {
 		a = alloc(a.Details().PreviousAllocation)
 		if a == nil {
 			break
 		}
 		n := node(a.NodeID)
-		f := Forebear{ID: a.ID, NodeID: a.NodeID, NodeName: a.NodeName, Began: a.Began(), Ended: a.ClientStatus.Terminal(),
+		f := PreviousAlloc{ID: a.ID, NodeID: a.NodeID, NodeName: a.NodeName, Began: a.HasStarted(), Ended: a.ClientStatus.Terminal(),
 			Lost: a.ClientStatus == ClientLost || a.ClientStatus == ClientUnknown || n == nil || n.Status == NodeStatusDown}
 		line = append(line, f)
 		if f.Began {

@@ -88,8 +88,8 @@ const (
 	HealthcheckPasses = "It passes the HEALTHCHECK of its image again"
 )
 
-// Starved reports whether the event is an OOM kill of a process in a task that keeps running.
-func (e *TaskEvent) Starved() bool {
+// IsChildOOMKill reports whether the event is an OOM kill of a process in a task that keeps running.
+func (e *TaskEvent) IsChildOOMKill() bool {
 	return e.Type == EventHookMessage && e.Details != nil && e.Details.OOMKilled
 }
 

@@ -93,13 +93,13 @@ func (n *Node) CoreMHz() int {
 	return n.NodeResources.Cpu.CpuShares / n.NodeResources.Cpu.TotalCpuCores
 }
 
-// AttributeBoards is the node attribute that lists the cores of each NUMA node, such as "0-3;4-7",
+// AttributeNUMACores is the node attribute that lists the cores of each NUMA node, such as "0-3;4-7",
 // if there are several.
-const AttributeBoards = "numa.cores"
+const AttributeNUMACores = "numa.cores"
 
-// Boards returns the cores of each NUMA node. Without NUMA information, all cores form one node.
-func (n *Node) Boards() [][]int {
-	text := n.Attributes[AttributeBoards]
+// NUMANodes returns the cores of each NUMA node. Without NUMA information, all cores form one node.
+func (n *Node) NUMANodes() [][]int {
+	text := n.Attributes[AttributeNUMACores]
 	if text == "" {
 		return [][]int{n.NodeResources.Cpu.ReservableCpuCores}
 	}

@@ -6,23 +6,23 @@ import (
 	"slices"
 )
 
-// Reach is the exposure of a port, judged by its address alone. A firewall can restrict it further.
-type Reach string
+// Exposure is the exposure of a port, judged by its address alone. A firewall can restrict it further.
+type Exposure string
 
 // Exposure levels. "" means unknown.
 const (
-	ReachNobody    Reach = "nobody"
-	ReachMachine   Reach = "this machine"
-	ReachCluster   Reach = "the cluster" // the cluster's nodes and their allocations
-	ReachLAN       Reach = "the LAN"     // hosts in a private network with the node
-	ReachEverybody Reach = "everybody"
+	ExposureNone    Exposure = "nobody"
+	ExposureHost    Exposure = "this machine"
+	ExposureCluster Exposure = "the cluster" // the cluster's nodes and their allocations
+	ExposureLAN     Exposure = "the LAN"     // hosts in a private network with the node
+	ExposurePublic  Exposure = "everybody"
 )
 
-var exposureOrder = []Reach{"", ReachNobody, ReachMachine, ReachCluster, ReachLAN, ReachEverybody}
+var exposureOrder = []Exposure{"", ExposureNone, ExposureHost, ExposureCluster, ExposureLAN, ExposurePublic}
 
 // Wider returns the greater of the two exposures.
-func (r Reach) Wider(other Reach) Reach {
-	return slices.MaxFunc([]Reach{r, other}, func(a, b Reach) int {
+func (r Exposure) Wider(other Exposure) Exposure {
+	return slices.MaxFunc([]Exposure{r, other}, func(a, b Exposure) int {
 		return cmp.Compare(slices.Index(exposureOrder, a), slices.Index(exposureOrder, b))
 	})
 }
@@ -30,18 +30,18 @@ func (r Reach) Wider(other Reach) Reach {
 // sharedAddressSpace is used by carrier-grade NAT and overlay VPNs, and counts as private.
 var sharedAddressSpace = netip.MustParsePrefix("100.64.0.0/10")
 
-// ReachOf returns the exposure of an IP address, or "" if it is invalid.
-func ReachOf(address string) Reach {
+// ExposureOf returns the exposure of an IP address, or "" if it is invalid.
+func ExposureOf(address string) Exposure {
 	ip, err := netip.ParseAddr(address)
 	switch ip = ip.Unmap(); {
 	case err != nil:
 		return ""
 	case ip.IsLoopback():
-		return ReachMachine
+		return ExposureHost
 	case ip.IsPrivate(), ip.IsLinkLocalUnicast(), sharedAddressSpace.Contains(ip):
-		return ReachLAN
+		return ExposureLAN
 	}
-	return ReachEverybody
+	return ExposurePublic
 }
 
 // AttributeWidest is the node attribute that holds the host's most exposed address.
@@ -55,19 +55,19 @@ func (g *TaskGroup) Listens() bool {
 
 // PortOn returns the address and the exposure of a group's port on a node. The address is "" if the
 // node has none for it.
-func (g *TaskGroup) PortOn(p *Port, n *Node) (address string, reach Reach) {
+func (g *TaskGroup) PortOn(p *Port, n *Node) (address string, reach Exposure) {
 	if name := p.NetworkOn(n); name != "" {
 		network, _ := n.HostNetwork(name)
-		return network.Address, ReachOf(network.Address)
+		return network.Address, ExposureOf(network.Address)
 	}
-	address, reach = n.Address(), ReachOf(n.Address())
+	address, reach = n.Address(), ExposureOf(n.Address())
 	// Containers in Docker's network are published on that address only. All others can be reached
 	// on every address of the host.
 	if g.OwnNetwork() || g.Listens() {
-		reach = reach.Wider(ReachOf(n.Attributes[AttributeWidest]))
+		reach = reach.Wider(ExposureOf(n.Attributes[AttributeWidest]))
 	}
 	if g.networkMode() == NetworkNone {
-		reach = ReachNobody
+		reach = ExposureNone
 	}
 	return address, reach
 }

@@ -10,7 +10,7 @@ import (
 func TestGrants(t *testing.T) {
 	job := &Job{ID: "web", TaskGroups: []TaskGroup{{Name: "app", Tasks: []Task{
 		{Name: "a", Resources: Resources{MemoryMB: 100, MemoryMaxMB: 200}}, {Name: "b", Resources: Resources{MemoryMB: 100, MemoryMaxMB: 300}}}}}}
-	a := &Allocation{Job: job, TaskGroup: "app", Rare: &AllocationRare{Grants: []Grant{{Task: "a", MemoryMaxMB: 200}}}}
+	a := &Allocation{Job: job, TaskGroup: "app", Rare: &AllocationExtra{Grants: []Grant{{Task: "a", MemoryMaxMB: 200}}}}
 	text, err := json.Marshal(a)
 	if err != nil {
 		t.Fatal(err)

@@ -22,14 +22,14 @@ type GroupCount struct {
 	Open                  int64  // in flight, or waiting for an allocation
 }
 
-// Outward reports whether a service of the group has ingress tags.
-func (g *TaskGroup) Outward() bool {
-	return slices.ContainsFunc(g.AllServices(), func(s *Service) bool { return AsksOutside(s.Tags) })
+// UsesIngress reports whether a service of the group has ingress tags.
+func (g *TaskGroup) UsesIngress() bool {
+	return slices.ContainsFunc(g.AllServices(), func(s *Service) bool { return HasIngressTags(s.Tags) })
 }
 
-// Wakes reports whether the group can scale to zero: its limits allow it, and its policy has an
+// ScalesToZero reports whether the group can scale to zero: its limits allow it, and its policy has an
 // ingress check that notices the next request.
-func (g *TaskGroup) Wakes() bool {
+func (g *TaskGroup) ScalesToZero() bool {
 	if g.CheckCount(0) != nil || g.CheckCount(1) != nil || !g.Scales() {
 		return false
 	}

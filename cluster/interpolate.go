@@ -21,8 +21,8 @@ type Scope struct {
 	secrets map[string]string // by reference, such as secret.db.password
 }
 
-// Given holds a task's inputs that come from neither its job nor its node.
-type Given struct {
+// TaskInputs holds a task's inputs that come from neither its job nor its node.
+type TaskInputs struct {
 	Env     map[string]string // extra variables; they override the cluster's, but not the task's own
 	Files   map[string]string // variables from rendered env templates; they override all others
 	Secrets map[string]string // values of `${secret.NAME.KEY}`, by NAME.KEY
@@ -41,11 +41,11 @@ func (a *Allocation) GroupScope(n *Node) Scope {
 // TaskScope returns the scope for the named task and its services: the task's whole environment, in
 // which its own `env` takes precedence. An unknown task is treated as one without settings.
 func (a *Allocation) TaskScope(n *Node, name string, dirs TaskDirs) Scope {
-	return a.TaskScopeWith(n, name, dirs, Given{})
+	return a.TaskScopeWith(n, name, dirs, TaskInputs{})
 }
 
 // TaskScopeWith is like TaskScope with additional inputs.
-func (a *Allocation) TaskScopeWith(n *Node, name string, dirs TaskDirs, given Given) Scope {
+func (a *Allocation) TaskScopeWith(n *Node, name string, dirs TaskDirs, given TaskInputs) Scope {
 	env := newEnvironment()
 	a.addAllocEnv(env, n, name)
 	var task Task
@@ -330,7 +330,7 @@ func (e environment) set(name, value string) {
 // devices adds the task's device paths, and the variables that vendor tools read.
 func (e environment) devices(n *Node, devices []AllocatedDevice) {
 	if n != nil {
-		paths, _ := n.Files(devices)
+		paths, _ := n.DevicePaths(devices)
 		e.set("DEVICES", strings.Join(paths, ","))
 	}
 	var cards []string

@@ -8,7 +8,7 @@ type Lookup struct {
 	Name      string `json:",omitempty"` // a variable path, path prefix, service name or identity name
 }
 
-// LookupKind selects what a lookup reads, and which field of [Found] holds the result.
+// LookupKind selects what a lookup reads, and which field of [LookupResult] holds the result.
 type LookupKind string
 
 // Lookup kinds.
@@ -32,14 +32,15 @@ type TaskLookups struct {
 	Lookups []Lookup
 }
 
-// TaskFound holds the lookup results of one task.
-type TaskFound struct {
-	Refused string   `json:",omitempty"` // why there are no results: the task is on another node, or has finished
-	Found   []*Found `json:",omitempty"` // in the order of the lookups; nil if unchanged
+// TaskLookupResults holds the lookup results of one task.
+type TaskLookupResults struct {
+	// why there are no results: the task is on another node, or has finished
+	Refused string          `json:",omitempty"`
+	Found   []*LookupResult `json:",omitempty"` // in the order of the lookups; nil if unchanged
 }
 
-// Found is the result of a lookup.
-type Found struct {
+// LookupResult is the result of a lookup.
+type LookupResult struct {
 	// Refused explains a denied lookup, such as a missing permission. The other fields are then
 	// empty.
 	Refused   string                 `json:",omitempty"`

@@ -16,25 +16,25 @@ type Series struct {
 // Subject identifies a series.
 type Subject struct {
 	Task           string `json:",omitempty"` // "" for a host and for group checks
-	Service, Check string `json:",omitempty"` // only for FigurePassed
-	Figure         Figure
+	Service, Check string `json:",omitempty"` // only for MetricPassed
+	Figure         Metric
 }
 
 // NotMeasured marks a missing sample.
 const NotMeasured = -1
 
-// Figure is the kind of metric in a series.
-type Figure string
+// Metric is the kind of metric in a series.
+type Metric string
 
 // Metric kinds. Network metrics are not available for tasks on the host's network.
 const (
 	// percent of one core; this and the next four are averages since the previous sample
-	FigureCPU      Figure = "cpu"
-	FigureRead     Figure = "read"     // bytes per second read from disk
-	FigureWritten  Figure = "written"  // bytes per second written to disk
-	FigureReceived Figure = "received" // bytes per second received from the network
-	FigureSent     Figure = "sent"     // bytes per second sent to the network
-	FigureMemory   Figure = "memory"   // bytes in use
-	FigureDisk     Figure = "disk"     // bytes in use on the allocation disk; hosts only
-	FigurePassed   Figure = "passed"   // percent of a check's runs since the previous sample that passed
+	MetricCPU      Metric = "cpu"
+	MetricRead     Metric = "read"     // bytes per second read from disk
+	MetricWritten  Metric = "written"  // bytes per second written to disk
+	MetricReceived Metric = "received" // bytes per second received from the network
+	MetricSent     Metric = "sent"     // bytes per second sent to the network
+	MetricMemory   Metric = "memory"   // bytes in use
+	MetricDisk     Metric = "disk"     // bytes in use on the allocation disk; hosts only
+	MetricPassed   Metric = "passed"   // percent of a check's runs since the previous sample that passed
 )

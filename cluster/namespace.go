@@ -151,9 +151,9 @@ func (n *Namespace) Validate() error {
 	return nil
 }
 
-// Doubts returns warnings about probable misspellings in the rules. pools are the existing node
+// Warnings returns warnings about probable misspellings in the rules. pools are the existing node
 // pools.
-func (n *Namespace) Doubts(pools []string) []string {
+func (n *Namespace) Warnings(pools []string) []string {
 	var all []string
 	look := func(what string, known []string, lists ...[]string) {
 		for _, name := range slices.Concat(lists...) {

@@ -53,7 +53,7 @@ func TestNamespaceWarnsOfMisspellings(t *testing.T) {
 		NodePoolConfiguration: &NamespaceNodePools{Default: "defualt", Allowed: []string{"defualt", "gpu"}}}
 	want := []string{`namespace "shop": unknown driver "raw_exe": did you mean "raw_exec"?`, `namespace "shop": unknown network mode "brige": did you mean "bridge"?`,
 		`namespace "shop": unknown node pool "defualt": did you mean "default"?`}
-	if got := n.Doubts([]string{"all", "default"}); !slices.Equal(got, want) {
+	if got := n.Warnings([]string{"all", "default"}); !slices.Equal(got, want) {
 		t.Errorf("%q", got)
 	}
 }
@@ -74,9 +74,11 @@ func TestNamespaceRejectsContradictoryRules(t *testing.T) {
 
 func TestQuotaAllows(t *testing.T) {
 	quota := &QuotaSpec{Name: "q", Limits: []QuotaLimit{{RegionLimit: &QuotaResources{CPU: new(1000), MemoryMB: new(0), Instances: new(-1)}}}}
-	claim := func(cpu, memory, instances int) Claim { return Claim{Capacity{CPU: cpu, MemoryMB: memory}, instances} }
+	claim := func(cpu, memory, instances int) QuotaUsage {
+		return QuotaUsage{Capacity{CPU: cpu, MemoryMB: memory}, instances}
+	}
 	for _, c := range []struct {
-		used, has, wants Claim
+		used, has, wants QuotaUsage
 		want             string
 	}{
 		{claim(0, 0, 0), claim(0, 0, 0), claim(1000, 1e6, 0), ""},

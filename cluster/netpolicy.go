@@ -22,10 +22,10 @@ type ServiceOffer struct {
 	At []netip.AddrPort // where it listens; empty if it only makes outgoing connections
 }
 
-// Calls is a compiled network policy, in the form that the kernel looks up for each packet: by
+// NetworkPolicy is a compiled network policy, in the form that the kernel looks up for each packet: by
 // source group, destination address and port. Port 0 stands for all ports of an allocation that
 // have no service; traffic to them is denied if traffic to any of its services is.
-type Calls struct {
+type NetworkPolicy struct {
 	Machines []netip.Addr            // node addresses; host processes may connect to everything
 	Callers  map[netip.Addr]uint32   // source group by address; unlisted addresses, which no rule names, are group 0
 	Closed   map[netip.AddrPort]bool // destinations denied by default: to group 0, and to other groups unless Opened
@@ -41,13 +41,13 @@ type GroupCall struct {
 	To    netip.AddrPort
 }
 
-// Calls compiles the rules for the given allocations. nodeAddrs are the nodes' addresses in the
+// Compile compiles the rules for the given allocations. nodeAddrs are the nodes' addresses in the
 // allocation networks. It returns nil if all traffic is allowed.
-func (r *ServiceRules) Calls(instances []ServiceInstance, nodeAddrs []netip.Addr) *Calls {
+func (r *ServiceRules) Compile(instances []ServiceInstance, nodeAddrs []netip.Addr) *NetworkPolicy {
 	if !r.Deny() {
 		return nil
 	}
-	c := &Calls{Machines: nodeAddrs, Callers: map[netip.Addr]uint32{}, Closed: map[netip.AddrPort]bool{}, Opened: map[GroupCall]bool{}, Refused: map[GroupCall]bool{}, Served: map[netip.AddrPort]bool{}}
+	c := &NetworkPolicy{Machines: nodeAddrs, Callers: map[netip.Addr]uint32{}, Closed: map[netip.AddrPort]bool{}, Opened: map[GroupCall]bool{}, Refused: map[GroupCall]bool{}, Served: map[netip.AddrPort]bool{}}
 	cache := &policyCache{policyMatcher: r.matcher(), decisions: map[string]denySet{}, members: map[ServiceName][]uint32{}}
 	cache.sourcesByDestination = cache.policyMatcher.sources()
 	for _, callers := range cache.sourcesByDestination {
@@ -86,7 +86,7 @@ func (r *ServiceRules) Calls(instances []ServiceInstance, nodeAddrs []netip.Addr
 
 // assignGroups numbers, from 1, each distinct set of source services that an allocation has and the
 // rules name. It appends the number to named for each service in the set.
-func (c *Calls) assignGroups(named map[ServiceName][]uint32, instances []ServiceInstance) (groups [][]ServiceName) {
+func (c *NetworkPolicy) assignGroups(named map[ServiceName][]uint32, instances []ServiceInstance) (groups [][]ServiceName) {
 	sets, members := map[string][]ServiceName{}, map[string][]netip.Addr{}
 	for _, i := range instances {
 		var set []ServiceName
@@ -177,7 +177,7 @@ func (c *policyCache) decide(to []ServiceName, each bool) denySet {
 }
 
 // apply records the decision for a destination, and reports whether it denies anything.
-func (c *Calls) apply(to netip.AddrPort, s denySet) bool {
+func (c *NetworkPolicy) apply(to netip.AddrPort, s denySet) bool {
 	if !s.denyByDefault && len(s.exceptions) == 0 {
 		return false
 	}
@@ -194,8 +194,8 @@ func (c *Calls) apply(to netip.AddrPort, s denySet) bool {
 	return true
 }
 
-// Refuses reports whether the policy denies traffic from one address to another.
-func (c *Calls) Refuses(from netip.Addr, to netip.AddrPort) bool {
+// Denies reports whether the policy denies traffic from one address to another.
+func (c *NetworkPolicy) Denies(from netip.Addr, to netip.AddrPort) bool {
 	if c == nil || slices.Contains(c.Machines, from) {
 		return false
 	}

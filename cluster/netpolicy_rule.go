@@ -177,9 +177,9 @@ func (r ServiceRule) Drop(all []ServiceRule) []ServiceRule {
 	return slices.DeleteFunc(slices.Clone(all), func(other ServiceRule) bool { return r.Same(&other) })
 }
 
-// Announced returns allow rules for the job's upstreams in its own namespace. Access to other
+// UpstreamRules returns allow rules for the job's upstreams in its own namespace. Access to other
 // namespaces is up to their owners.
-func (j *Job) Announced() (all []ServiceRule) {
+func (j *Job) UpstreamRules() (all []ServiceRule) {
 	for i := range j.TaskGroups {
 		g := &j.TaskGroups[i]
 		name := func(text string) string {

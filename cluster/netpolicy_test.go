@@ -102,10 +102,10 @@ func TestNetworkPolicyCoversEveryAddress(t *testing.T) {
 		{"deny * *", "10.0.1.1", ""}, // a node
 		{"deny * worker", "10.0.0.2", "10.0.1.3:22"},
 	} {
-		calls := parseRules(c.rules).Calls(instances, addresses("10.0.0.1", "10.0.1.1"))
+		calls := parseRules(c.rules).Compile(instances, addresses("10.0.0.1", "10.0.1.1"))
 		var refused []string
 		for _, to := range []string{"10.0.0.2:80", "10.0.1.2:8080", "[fd00::2]:8080", "192.0.2.2:20001", "10.0.1.2:9090", "10.0.1.2:22", "192.0.2.2:22", "192.0.2.2:5432", "10.0.1.3:22"} {
-			if calls.Refuses(netip.MustParseAddr(c.from), netip.MustParseAddrPort(to)) {
+			if calls.Denies(netip.MustParseAddr(c.from), netip.MustParseAddrPort(to)) {
 				refused = append(refused, to)
 			}
 		}
@@ -147,12 +147,12 @@ func TestCompiledPolicyMatchesRules(t *testing.T) {
 			text = append(text, fmt.Sprint([]string{"allow", "deny", "lists"}[rng.IntN(3)], " ", names[rng.IntN(5)], " ", names[rng.IntN(5)]))
 		}
 		rules := parseRules(strings.Join(text, ", "))
-		calls := rules.Calls(instances, nil)
+		calls := rules.Compile(instances, nil)
 		for _, from := range instances {
 			for _, to := range instances {
 				may := rules.MayCall(from.Offers[0].ServiceName, to.Offers[0].ServiceName)
 				for _, port := range []uint16{80, 81} {
-					if calls.Refuses(from.Addresses[0], netip.AddrPortFrom(to.Addresses[0], port)) == may {
+					if calls.Denies(from.Addresses[0], netip.AddrPortFrom(to.Addresses[0], port)) == may {
 						t.Fatalf("with %q: %s calls %s at port %d: refused %t", text, from.Offers[0].Service, to.Offers[0].Service, port, may)
 					}
 				}
@@ -164,7 +164,7 @@ func TestCompiledPolicyMatchesRules(t *testing.T) {
 func TestUpstreamsBecomeAllowRules(t *testing.T) {
 	proxy := &SidecarProxy{Upstreams: []Upstream{{DestinationName: "db"}, {DestinationName: "mail", DestinationNamespace: "office"}}}
 	job := &Job{ID: "shop", Name: "shop", Namespace: "sales", TaskGroups: []TaskGroup{{Name: "app", Services: []Service{{Name: "${NOMAD_JOB_NAME}-front", Connect: &Connect{SidecarService: &SidecarService{Proxy: proxy}}}, {Name: "plain"}}}}}
-	got := fmt.Sprint(job.Announced())
+	got := fmt.Sprint(job.UpstreamRules())
 	if want := "[{sales sales shop-front db allow}]"; got != want {
 		t.Errorf("%s, want %s", got, want)
 	}

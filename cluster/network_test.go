@@ -108,24 +108,24 @@ func TestUnusedNetworkSettingsWarn(t *testing.T) {
 }
 
 func TestPortExposure(t *testing.T) {
-	for address, want := range map[string]Reach{"127.0.0.1": ReachMachine, "::1": ReachMachine, "10.1.2.3": ReachLAN, "100.100.1.1": ReachLAN, "fd00::1": ReachLAN,
-		"::ffff:192.168.1.1": ReachLAN, "198.51.100.7": ReachEverybody, "2001:db8::1": ReachEverybody, "": "", "x": ""} {
-		if have := ReachOf(address); have != want {
+	for address, want := range map[string]Exposure{"127.0.0.1": ExposureHost, "::1": ExposureHost, "10.1.2.3": ExposureLAN, "100.100.1.1": ExposureLAN, "fd00::1": ExposureLAN,
+		"::ffff:192.168.1.1": ExposureLAN, "198.51.100.7": ExposurePublic, "2001:db8::1": ExposurePublic, "": "", "x": ""} {
+		if have := ExposureOf(address); have != want {
 			t.Errorf("%s: %q", address, have)
 		}
 	}
 	for _, row := range []struct {
 		mode, driver, network, widest string
-		want                          Reach
+		want                          Exposure
 	}{
-		{"host", "docker", "", "198.51.100.7", ReachLAN},
-		{"host", "raw_exec", "", "198.51.100.7", ReachEverybody},
-		{"host", "raw_exec", "", "", ReachLAN},
-		{"host", "raw_exec", "lan", "198.51.100.7", ReachLAN},
-		{"bridge", "docker", "", "198.51.100.7", ReachEverybody},
-		{"bridge", "docker", "lan", "198.51.100.7", ReachLAN},
+		{"host", "docker", "", "198.51.100.7", ExposureLAN},
+		{"host", "raw_exec", "", "198.51.100.7", ExposurePublic},
+		{"host", "raw_exec", "", "", ExposureLAN},
+		{"host", "raw_exec", "lan", "198.51.100.7", ExposureLAN},
+		{"bridge", "docker", "", "198.51.100.7", ExposurePublic},
+		{"bridge", "docker", "lan", "198.51.100.7", ExposureLAN},
 		{"bridge", "docker", "gone", "198.51.100.7", ""},
-		{"none", "docker", "", "198.51.100.7", ReachNobody},
+		{"none", "docker", "", "198.51.100.7", ExposureNone},
 	} {
 		a, n := allocWithNetwork(t, row.mode)
 		n.Attributes = map[string]string{AttributeWidest: row.widest}

@@ -61,11 +61,11 @@ func (n *Node) Ready() bool {
 func (n *Node) Version() string { return n.Attributes["cluster.version"] }
 
 // AttributeStandby marks nodes that can prepare an allocation without starting it; see
-// [Allocation.StandsBy].
+// [Allocation.IsPrestaged].
 const AttributeStandby = "cluster.standby"
 
-// AttributeSupplies marks nodes that support secrets, identity tokens, artifacts and templates.
-const AttributeSupplies = "cluster.supplies"
+// AttributeTemplates marks nodes that support secrets, identity tokens, artifacts and templates.
+const AttributeTemplates = "cluster.supplies"
 
 // AttributeChecks marks nodes that support script and grpc checks, and manual deployment health.
 const AttributeChecks = "cluster.checks"
@@ -73,7 +73,7 @@ const AttributeChecks = "cluster.checks"
 // AttributeLifecycle marks nodes that support lifecycle blocks and leader tasks.
 const AttributeLifecycle = "cluster.lifecycle"
 
-// AttributeLimits marks nodes that support the task settings of [TaskGroup.Particular].
+// AttributeLimits marks nodes that support the task settings of [TaskGroup.UsesExtendedResources].
 const AttributeLimits = "cluster.limits"
 
 // MayBeNewer reports whether the node runs a newer version than the one given, or one that cannot

@@ -58,11 +58,11 @@ type Endpoint struct {
 	Secondary bool `json:"2,omitzero"`
 	// Outside identifies the service's group if it has ingress tags. It is nil otherwise, and from
 	// nodes of older versions.
-	Outside *Outside `json:"x,omitempty"`
+	Outside *IngressTarget `json:"x,omitempty"`
 }
 
-// Outside identifies the task group of a service that the ingress routes to.
-type Outside struct {
+// IngressTarget identifies the task group of a service that the ingress routes to.
+type IngressTarget struct {
 	Job   string `json:"j"`
 	Group string `json:"g"`
 	Age   uint64 `json:"c"` // the job's CreateIndex; the older job wins a conflict over a name
@@ -74,8 +74,8 @@ type Outside struct {
 // ingressTagPrefixes start the tags that configure ingress routes.
 var ingressTagPrefixes = []string{"traefik.", "urlprefix-", "ingress."}
 
-// AsksOutside reports whether a service's tags configure an ingress route.
-func AsksOutside(tags []string) bool {
+// HasIngressTags reports whether a service's tags configure an ingress route.
+func HasIngressTags(tags []string) bool {
 	return slices.ContainsFunc(tags, func(tag string) bool {
 		tag = lowerASCII(strings.TrimSpace(tag))
 		return slices.ContainsFunc(ingressTagPrefixes, func(begin string) bool { return strings.HasPrefix(tag, begin) })

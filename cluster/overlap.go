@@ -10,11 +10,11 @@ import (
 	"strings"
 )
 
-// Overlap returns the reason why an allocation of the group must stop before its replacement
+// NoOverlapReason returns the reason why an allocation of the group must stop before its replacement
 // starts, or "" if the two can overlap. With overlap, the new allocation starts first, and the old
 // one stops once the new one is healthy. That is safe only if the tasks write nothing outside their
 // allocation, and useful only if they have a service.
-func (g *TaskGroup) Overlap() string {
+func (g *TaskGroup) NoOverlapReason() string {
 	if len(g.AllServices()) == 0 {
 		return "it has no service"
 	}
@@ -31,9 +31,9 @@ func (g *TaskGroup) Overlap() string {
 	return ""
 }
 
-// Bound returns the reason why the group's allocations must stay on their nodes, unless those fail
-// or are drained: their data is there. It returns "" if they can move.
-func (g *TaskGroup) Bound() string {
+// PinnedReason returns the reason why the group's allocations must stay on their nodes, unless
+// those fail or are drained: their data is there. It returns "" if they can move.
+func (g *TaskGroup) PinnedReason() string {
 	if g.EphemeralDisk.Inherits() {
 		return "it inherits the previous allocation's ephemeral disk"
 	}

@@ -7,7 +7,7 @@ func TestOverlap(t *testing.T) {
 		config := map[string]any{"image": "web:1"}
 		g := &TaskGroup{Name: "web", Services: []Service{{Name: "web"}}, Tasks: []Task{{Name: "web", Driver: "docker", Config: config}}}
 		change(g, config)
-		return g.Overlap()
+		return g.NoOverlapReason()
 	}
 	for _, c := range []struct {
 		name, why string

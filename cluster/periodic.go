@@ -43,8 +43,8 @@ type Launches struct {
 // SlotRange is an inclusive range of slots, in unix seconds.
 type SlotRange struct{ From, To int64 }
 
-// Turn is the action that is due for a periodic job at one moment.
-type Turn struct {
+// PeriodicAction is the action that is due for a periodic job at one moment.
+type PeriodicAction struct {
 	Slot     int64     // the slot to launch or skip now, in unix seconds, or 0
 	Missed   uint64    // slots missed before it, at most maxMissed
 	Range    SlotRange // range of the missed slots
@@ -53,16 +53,16 @@ type Turn struct {
 	After    *Launches // the history to store if Slot is launched; nil if unchanged
 }
 
-// Turn returns the action that is due now.
-func (l *Launches) Turn(s *Schedule, now time.Time) Turn {
+// NextAction returns the action that is due now.
+func (l *Launches) NextAction(s *Schedule, now time.Time) PeriodicAction {
 	last, current := l.current(now)
 	begin := l.end(current)
 	if begin.After(now.Add(ClockSlack)) && begin.UnixNano() == l.Since {
 		after := *l
 		after.Since = now.UnixNano()
-		return Turn{Restated: true, Next: after.next(s, now), After: &after}
+		return PeriodicAction{Restated: true, Next: after.next(s, now), After: &after}
 	}
-	t := Turn{Next: l.next(s, latest(begin, now))}
+	t := PeriodicAction{Next: l.next(s, latest(begin, now))}
 	slot := s.Last(begin, now)
 	if slot.IsZero() || l.ranAt(slot.Unix()) >= 0 {
 		return t
@@ -74,7 +74,7 @@ func (l *Launches) Turn(s *Schedule, now time.Time) Turn {
 }
 
 // Skip returns the history to store if the slot is skipped.
-func (t Turn) Skip() *Launches {
+func (t PeriodicAction) Skip() *Launches {
 	after := *t.After
 	after.Skipped++
 	after.LastSkipped = t.Slot
@@ -144,7 +144,7 @@ func (l *Launches) missed(s *Schedule, after, before time.Time) (n uint64, r Slo
 
 // after returns the history after launching the slot of t. current is the index of the preceding
 // range.
-func (l *Launches) after(t Turn, current int) *Launches {
+func (l *Launches) after(t PeriodicAction, current int) *Launches {
 	after := *l
 	after.Ran, after.Last = slices.Clone(l.Ran), t.Slot
 	follows := current >= 0 && t.Missed == 0 && l.end(current).Unix() == l.Ran[current].To &&

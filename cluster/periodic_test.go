@@ -57,7 +57,7 @@ func TestPeriodicLaunchTimes(t *testing.T) {
 				}
 				return fmt.Sprint(v)
 			}
-			turn := l.Turn(s, noon.Add(row[0].(time.Duration)))
+			turn := l.NextAction(s, noon.Add(row[0].(time.Duration)))
 			slot := never
 			if turn.Slot != 0 {
 				slot = time.Unix(turn.Slot, 0).UTC().Format("2 15:04:05")
@@ -75,15 +75,15 @@ func TestPeriodicLaunchTimes(t *testing.T) {
 func TestFutureScheduleRestartsNow(t *testing.T) {
 	s := scheduleOf(t, "UTC", "@hourly")
 	l := &Launches{Since: noon.AddDate(2, 0, 0).UnixNano()}
-	turn := l.Turn(s, noon.Add(time.Minute))
+	turn := l.NextAction(s, noon.Add(time.Minute))
 	if !turn.Restated || turn.Slot != 0 || turn.After.Since != noon.Add(time.Minute).UnixNano() || !turn.Next.Equal(noon.Add(time.Hour)) {
 		t.Fatalf("%+v", turn)
 	}
-	if turn = turn.After.Turn(s, noon.Add(time.Hour)); turn.Slot != noon.Add(time.Hour).Unix() || turn.Missed != 0 {
+	if turn = turn.After.NextAction(s, noon.Add(time.Hour)); turn.Slot != noon.Add(time.Hour).Unix() || turn.Missed != 0 {
 		t.Fatalf("%+v", turn)
 	}
 	l = &Launches{Since: noon.Add(5 * time.Minute).UnixNano()}
-	if turn = l.Turn(s, noon); turn.Restated || turn.Slot != 0 {
+	if turn = l.NextAction(s, noon); turn.Restated || turn.Slot != 0 {
 		t.Fatalf("a little ahead: %+v", turn)
 	}
 }
@@ -91,9 +91,9 @@ func TestFutureScheduleRestartsNow(t *testing.T) {
 func TestSkippedSlotIsNotRetried(t *testing.T) {
 	s := scheduleOf(t, "UTC", "@hourly")
 	l := &Launches{Since: noon.Add(-time.Minute).UnixNano()}
-	turn := l.Turn(s, noon)
+	turn := l.NextAction(s, noon)
 	l = turn.Skip()
-	if l.Skipped != 1 || l.LastSkipped != noon.Unix() || l.Turn(s, noon.Add(time.Second)).Slot != 0 || turn.After.Skipped != 0 {
+	if l.Skipped != 1 || l.LastSkipped != noon.Unix() || l.NextAction(s, noon.Add(time.Second)).Slot != 0 || turn.After.Skipped != 0 {
 		t.Fatalf("%+v", l)
 	}
 }
@@ -101,7 +101,7 @@ func TestSkippedSlotIsNotRetried(t *testing.T) {
 func TestMissedSlotCountIsLimited(t *testing.T) {
 	s := scheduleOf(t, "UTC", "* * * * * * *")
 	l := &Launches{Since: noon.UnixNano()}
-	turn := l.Turn(s, noon.AddDate(20, 0, 0))
+	turn := l.NextAction(s, noon.AddDate(20, 0, 0))
 	end := noon.AddDate(20, 0, 0).Unix()
 	if turn.Slot != end || turn.Missed != maxMissed || turn.Range != (SlotRange{noon.Unix() + 1, end - 1}) {
 		t.Fatalf("%+v", turn)
@@ -130,7 +130,7 @@ func (s *periodicSim) evaluate(lost bool) {
 	if err := json.Unmarshal(text, &l); err != nil {
 		s.t.Fatal(err)
 	}
-	turn := l.Turn(s.schedule, s.clock)
+	turn := l.NextAction(s.schedule, s.clock)
 	if !turn.Next.IsZero() && !turn.Next.After(s.clock) {
 		s.t.Fatalf("at %v the next slot is %v", s.clock, turn.Next)
 	}

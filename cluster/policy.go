@@ -82,9 +82,9 @@ type UpdateStrategy struct {
 	Stagger time.Duration `hcl:"stagger"`
 }
 
-// Settling returns the effective minimum healthy time and healthy deadline, taking Stagger into
+// HealthTimings returns the effective minimum healthy time and healthy deadline, taking Stagger into
 // account.
-func (u *UpdateStrategy) Settling() (least, deadline time.Duration) {
+func (u *UpdateStrategy) HealthTimings() (least, deadline time.Duration) {
 	least = u.Stagger
 	if u.ProgressDeadline > 0 { // otherwise no allocation could become healthy in time
 		least = min(least, u.ProgressDeadline/2)
@@ -95,9 +95,9 @@ func (u *UpdateStrategy) Settling() (least, deadline time.Duration) {
 	return least, u.HealthyDeadline + least - u.MinHealthyTime
 }
 
-// JudgedByHand reports whether the group has health_check = "manual", which version 0.1.0 does not
+// HasManualHealth reports whether the group has health_check = "manual", which version 0.1.0 does not
 // support.
-func (g *TaskGroup) JudgedByHand() bool {
+func (g *TaskGroup) HasManualHealth() bool {
 	return g.Update != nil && g.Update.HealthCheck == HealthCheckManual
 }
 
@@ -125,7 +125,7 @@ func DefaultJob(jobType string) Job {
 		Datacenters: []string{"*"},
 		NodePool:    DefaultNodePool,
 	}
-	if !j.RunsToEnd() {
+	if !j.IsBatch() {
 		j.Update = DefaultUpdate()
 	}
 	return j
@@ -143,12 +143,12 @@ func DefaultUpdate() UpdateStrategy {
 	}
 }
 
-// RunsToEnd reports whether the job runs to completion: a batch or sysbatch job.
-func (j *Job) RunsToEnd() bool { return j.Type == JobTypeBatch || j.Type == JobTypeSysBatch }
+// IsBatch reports whether the job runs to completion: a batch or sysbatch job.
+func (j *Job) IsBatch() bool { return j.Type == JobTypeBatch || j.Type == JobTypeSysBatch }
 
-// OnEveryNode reports whether the job has one allocation on every eligible node: a system or
+// IsSystem reports whether the job has one allocation on every eligible node: a system or
 // sysbatch job.
-func (j *Job) OnEveryNode() bool { return j.Type == JobTypeSystem || j.Type == JobTypeSysBatch }
+func (j *Job) IsSystem() bool { return j.Type == JobTypeSystem || j.Type == JobTypeSysBatch }
 
 // DefaultGroup returns the defaults of a group in the job, whose other fields must be decoded
 // already.
@@ -156,7 +156,7 @@ func DefaultGroup(j *Job) TaskGroup {
 	g := defaults[TaskGroup]()
 	g.Count = 1
 	g.RestartPolicy = RestartPolicy{Attempts: 2, Interval: 30 * time.Minute, Delay: 15 * time.Second, Mode: RestartModeFail}
-	if j.RunsToEnd() {
+	if j.IsBatch() {
 		g.RestartPolicy.Attempts, g.RestartPolicy.Interval = 3, 24*time.Hour
 	} else {
 		update := j.Update

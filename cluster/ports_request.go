@@ -7,16 +7,16 @@ import (
 	"strconv"
 )
 
-// AskedPort is a port that each allocation of a group requests from its node.
-type AskedPort struct {
+// PortRequest is a port that each allocation of a group requests from its node.
+type PortRequest struct {
 	Port
 	Task string // "" for a group port; older job files declare networks in task resources
 }
 
-// AskedPorts returns all ports that an allocation requests, in the order of Allocation.Ports:
+// PortRequests returns all ports that an allocation requests, in the order of Allocation.Ports:
 // static before dynamic, and within each, the group's before the tasks'.
-func (g *TaskGroup) AskedPorts() []AskedPort {
-	var static, dynamic []AskedPort
+func (g *TaskGroup) PortRequests() []PortRequest {
+	var static, dynamic []PortRequest
 	add := func(networks []Network, task string, inside map[string]int) {
 		for _, n := range networks {
 			for _, port := range slices.Concat(n.ReservedPorts, n.DynamicPorts) {
@@ -24,9 +24,9 @@ func (g *TaskGroup) AskedPorts() []AskedPort {
 					port.To = to
 				}
 				if port.Value > 0 {
-					static = append(static, AskedPort{port, task})
+					static = append(static, PortRequest{port, task})
 				} else {
-					dynamic = append(dynamic, AskedPort{port, task})
+					dynamic = append(dynamic, PortRequest{port, task})
 				}
 			}
 		}
@@ -83,7 +83,7 @@ func (a *Allocation) portsFor(task string) (own, others []AllocatedPort) {
 	if group == nil || len(a.Ports) == 0 || !group.hasTaskNetworks() {
 		return a.Ports, nil
 	}
-	requested := group.AskedPorts()
+	requested := group.PortRequests()
 	if len(requested) != len(a.Ports) {
 		return a.Ports, nil
 	}
@@ -128,7 +128,7 @@ func (g *TaskGroup) portMappingHints(services []string) (texts []string) {
 		return nil
 	}
 	for _, s := range g.AllServices() {
-		for _, port := range g.AskedPorts() {
+		for _, port := range g.PortRequests() {
 			if port.To > 0 && port.Label == s.PortLabel && slices.Contains(services, s.Name) {
 				texts = append(texts, fmt.Sprintf("port %q maps to port %d in the container (to = %d): the application must listen on that port, and not only on 127.0.0.1", port.Label, port.To, port.To))
 			}

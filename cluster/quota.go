@@ -31,37 +31,37 @@ type QuotaResources struct {
 	Instances *int `hcl:"instances"`
 }
 
-// Claim is resource usage against a quota: what the scheduler reserves for some allocations.
-type Claim struct {
+// QuotaUsage is resource usage against a quota: what the scheduler reserves for some allocations.
+type QuotaUsage struct {
 	Capacity
 	Instances int
 }
 
 // Plus returns the sum.
-func (c Claim) Plus(d Claim) Claim {
-	return Claim{c.Capacity.Plus(d.Capacity), c.Instances + d.Instances}
+func (c QuotaUsage) Plus(d QuotaUsage) QuotaUsage {
+	return QuotaUsage{c.Capacity.Plus(d.Capacity), c.Instances + d.Instances}
 }
 
 // Minus returns the difference, which can be negative.
-func (c Claim) Minus(d Claim) Claim {
-	return Claim{c.Capacity.Minus(d.Capacity), c.Instances - d.Instances}
+func (c QuotaUsage) Minus(d QuotaUsage) QuotaUsage {
+	return QuotaUsage{c.Capacity.Minus(d.Capacity), c.Instances - d.Instances}
 }
 
-// Claim returns the quota usage of that many allocations of the group.
-func (g *TaskGroup) Claim(instances int) Claim {
+// QuotaUsage returns the quota usage of that many allocations of the group.
+func (g *TaskGroup) QuotaUsage(instances int) QuotaUsage {
 	one := g.Resources()
-	return Claim{Capacity{one.CPU * instances, one.MemoryMB * instances, one.DiskMB * instances}, instances}
+	return QuotaUsage{Capacity{one.CPU * instances, one.MemoryMB * instances, one.DiskMB * instances}, instances}
 }
 
 // Amounts converts the usage to the API form.
-func (c Claim) Amounts() *QuotaResources {
+func (c QuotaUsage) Amounts() *QuotaResources {
 	return &QuotaResources{CPU: &c.CPU, MemoryMB: &c.MemoryMB, DiskMB: &c.DiskMB, Instances: &c.Instances}
 }
 
-// Claim converts the amounts to a [Claim]. nil counts as 0.
-func (r *QuotaResources) Claim() Claim {
+// Usage converts the amounts to a [QuotaUsage]. nil counts as 0.
+func (r *QuotaResources) Usage() QuotaUsage {
 	if r == nil {
-		return Claim{}
+		return QuotaUsage{}
 	}
 	of := func(n *int) int {
 		if n == nil {
@@ -69,7 +69,7 @@ func (r *QuotaResources) Claim() Claim {
 		}
 		return *n
 	}
-	return Claim{Capacity{of(r.CPU), of(r.MemoryMB), of(r.DiskMB)}, of(r.Instances)}
+	return QuotaUsage{Capacity{of(r.CPU), of(r.MemoryMB), of(r.DiskMB)}, of(r.Instances)}
 }
 
 // Amount is the usage and the limit of one resource.
@@ -97,7 +97,7 @@ func (a Amount) more(n int) string {
 }
 
 // Against pairs the usage with the quota's limits, in a fixed order. A nil quota has no limits.
-func (c Claim) Against(q *QuotaSpec) []Amount {
+func (c QuotaUsage) Against(q *QuotaSpec) []Amount {
 	limit := QuotaResources{}
 	if q != nil && len(q.Limits) > 0 && q.Limits[0].RegionLimit != nil {
 		limit = *q.Limits[0].RegionLimit
@@ -123,7 +123,7 @@ func effectiveLimit(limit *int) int {
 
 // Allows returns a CodeRejected error if growing a job from has to wants would exceed the quota.
 // used includes has. A job may always keep its size or shrink.
-func (q *QuotaSpec) Allows(job string, used, has, wants Claim) error {
+func (q *QuotaSpec) Allows(job string, used, has, wants QuotaUsage) error {
 	var over []string
 	before, after, now := has.Against(q), wants.Against(q), used.Against(q)
 	for i, a := range after {
@@ -140,12 +140,12 @@ func (q *QuotaSpec) Allows(job string, used, has, wants Claim) error {
 }
 
 // Exceeded returns the resources whose usage is over the limit.
-func (q *QuotaSpec) Exceeded(used Claim) []Amount {
+func (q *QuotaSpec) Exceeded(used QuotaUsage) []Amount {
 	return slices.DeleteFunc(used.Against(q), func(a Amount) bool { return a.Limit < 0 || a.Used <= a.Limit })
 }
 
-// LooksIn reports whether the job may run in the datacenter.
-func (j *Job) LooksIn(datacenter string) bool { return anyMatches(j.Datacenters, datacenter) }
+// AllowsDatacenter reports whether the job may run in the datacenter.
+func (j *Job) AllowsDatacenter(datacenter string) bool { return anyMatches(j.Datacenters, datacenter) }
 
 // MayRun returns a function that reports whether the group could currently be placed on a node,
 // ignoring capacity. Reuse it for many nodes.
@@ -162,7 +162,7 @@ func (j *Job) MayRun(g *TaskGroup) func(*Node) bool {
 		add(g.Tasks[i].Constraints)
 	}
 	return func(n *Node) bool {
-		if !n.Ready() || n.Impediment != "" || j.NodePool != AllNodePool && j.NodePool != n.NodePool || !j.LooksIn(n.Datacenter) {
+		if !n.Ready() || n.Impediment != "" || j.NodePool != AllNodePool && j.NodePool != n.NodePool || !j.AllowsDatacenter(n.Datacenter) {
 			return false
 		}
 		for i := range g.Tasks {

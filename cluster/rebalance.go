@@ -15,8 +15,8 @@ type Move struct {
 	Stays     bool `json:",omitzero"` // it should move, but no other node can take it
 }
 
-// Stay is a group that a rebalance skips.
-type Stay struct {
+// RebalanceSkip is a group that a rebalance skips.
+type RebalanceSkip struct {
 	Namespace string
 	JobID     string
 	TaskGroup string

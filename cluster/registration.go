@@ -84,8 +84,8 @@ func Endpoints(a *Allocation, n *Node, passing uint64) []Endpoint {
 		}
 		e := Endpoint{Alloc: a.ID, Namespace: r.Namespace, Service: r.ServiceName, Tags: r.Tags,
 			Address: address.Unmap(), Port: uint16(r.Port), Passing: hasServiceBit(passing, i), Inner: a.innerAddr(s, owner, names, n)}
-		if AsksOutside(r.Tags) {
-			e.Outside = &Outside{Job: a.JobID(), Group: a.Group().Name, Age: a.Job.CreateIndex}
+		if HasIngressTags(r.Tags) {
+			e.Outside = &IngressTarget{Job: a.JobID(), Group: a.Group().Name, Age: a.Job.CreateIndex}
 			if ports, _ := a.portsFor(owner); !e.Inner.IsValid() {
 				if at := slices.IndexFunc(ports, func(p AllocatedPort) bool { return p.Label == names.Interpolate(s.PortLabel) }); at >= 0 && ports[at].To > 0 {
 					e.Outside.To = uint16(ports[at].To)

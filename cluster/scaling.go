@@ -20,8 +20,8 @@ type ScalingEvent struct {
 	CreateIndex   uint64
 }
 
-// ScalingLook is the result of the autoscaler's last evaluation of a group.
-type ScalingLook struct {
+// AutoscalerStatus is the result of the autoscaler's last evaluation of a group.
+type AutoscalerStatus struct {
 	Namespace string
 	JobID     string
 	TaskGroup string

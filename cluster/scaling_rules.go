@@ -74,8 +74,8 @@ const (
 
 // Queries for ScalingSourceIngress. Both are totals over all allocations.
 const (
-	AskedRequests = "requests" // requests per second
-	AskedOpen     = "open"     // requests in flight, including those that wait for an allocation
+	IngressQueryRequests = "requests" // requests per second
+	IngressQueryOpen     = "open"     // requests in flight, including those that wait for an allocation
 )
 
 // Scaling strategies.
@@ -83,13 +83,13 @@ const (
 	ScaleToTarget    = "target-value" // keep a per-allocation average near the target
 	ScalePerInstance = "per-instance" // divide a total by the target
 	ScaleByThreshold = "threshold"    // take a step while the metric is within the bounds
-	ScaleAsTold      = "pass-through" // the metric is the count
+	ScalePassThrough = "pass-through" // the metric is the count
 	ScaleFixed       = "fixed-value"  // a constant count, usually on a schedule
 )
 
 var (
 	scalingSources    = []string{ScalingSourceUse, ScalingSourcePrometheus, ScalingSourceURL, ScalingSourceIngress}
-	scalingStrategies = []string{ScaleToTarget, ScalePerInstance, ScaleByThreshold, ScaleAsTold, ScaleFixed}
+	scalingStrategies = []string{ScaleToTarget, ScalePerInstance, ScaleByThreshold, ScalePassThrough, ScaleFixed}
 )
 
 const (
@@ -193,7 +193,7 @@ func (b *policyBlock) check(strict bool) ScalingCheck {
 // ingressCheck validates a check with the ingress source. Its metric is a total, so target-value is
 // equivalent to per-instance. read reports whether the strategy was valid.
 func (b *policyBlock) ingressCheck(c *ScalingCheck, read bool) {
-	known := []string{AskedRequests, AskedOpen}
+	known := []string{IngressQueryRequests, IngressQueryOpen}
 	b.errorIf(!slices.Contains(known, c.Query), "query", `must be "requests" (per second) or "open" (requests in flight), got %s%s`, quote(c.Query), didYouMean(c.Query, known))
 	switch s := &c.Strategy; s.Name {
 	case ScaleToTarget, ScalePerInstance:
@@ -241,7 +241,7 @@ func (b *policyBlock) strategy() ScalingStrategy {
 		if n := b.number("within_bounds_trigger"); n != nil {
 			s.Trigger = int(min(max(*n, 1), 1000))
 		}
-	case ScaleAsTold:
+	case ScalePassThrough:
 	default:
 		b.problems.add(b.at, "unknown strategy %s: expected %s%s", quote(s.Name), oneOf(scalingStrategies), didYouMean(s.Name, scalingStrategies))
 		return s

@@ -184,8 +184,8 @@ type Field struct {
 	displayName string
 }
 
-// Noun returns the struct type of the field's blocks, or nil if the field is not a block.
-func (f Field) Noun() reflect.Type {
+// BlockType returns the struct type of the field's blocks, or nil if the field is not a block.
+func (f Field) BlockType() reflect.Type {
 	t := f.Type
 	for t.Kind() == reflect.Slice || t.Kind() == reflect.Pointer || t.Kind() == reflect.Map {
 		t = t.Elem()
@@ -196,9 +196,9 @@ func (f Field) Noun() reflect.Type {
 	return t
 }
 
-// Word returns the field's name in paths and messages: its usual job file name, or else its JSON
+// DisplayName returns the field's name in paths and messages: its usual job file name, or else its JSON
 // name.
-func (f Field) Word() string { return f.displayName }
+func (f Field) DisplayName() string { return f.displayName }
 
 // Fields returns the fields of a job struct in order. The result is shared: do not modify it.
 func Fields(block reflect.Type) []Field {

@@ -156,9 +156,9 @@ type Check struct {
 	CheckRestart *CheckRestart `hcl:"check_restart,block"`
 }
 
-// DemandsChecks reports whether the group has script or grpc checks, which version 0.1.0 does not
-// support.
-func (g *TaskGroup) DemandsChecks() bool {
+// HasScriptOrGRPCChecks reports whether the group has script or grpc checks, which version 0.1.0
+// does not support.
+func (g *TaskGroup) HasScriptOrGRPCChecks() bool {
 	return slices.ContainsFunc(g.AllServices(), func(s *Service) bool {
 		return slices.ContainsFunc(s.Checks, func(c Check) bool { return c.Type == CheckScript || c.Type == CheckGRPC })
 	})

@@ -7,8 +7,9 @@ import (
 	"strings"
 )
 
-// Offering is the status of one service instance: whether it receives traffic, and if not, why.
-type Offering struct {
+// ServiceInstanceStatus is the status of one service instance: whether it receives traffic, and if
+// not, why.
+type ServiceInstanceStatus struct {
 	Namespace   string
 	ServiceName string
 	JobID       string
@@ -21,23 +22,23 @@ type Offering struct {
 	Behind      bool
 	Unchecked   bool `json:",omitempty"` // it has no health check
 	// its image's HEALTHCHECK is failing, which does not remove it from the service
-	Ailing bool    `json:",omitempty"`
-	Reason Absence `json:",omitempty"` // "" if it receives traffic
-	Why    string  `json:",omitempty"` // the reason in detail, for display
+	Ailing bool           `json:",omitempty"`
+	Reason NotReadyReason `json:",omitempty"` // "" if it receives traffic
+	Why    string         `json:",omitempty"` // the reason in detail, for display
 }
 
-// Absence is the reason why a service instance receives no traffic.
-type Absence string
+// NotReadyReason is the reason why a service instance receives no traffic.
+type NotReadyReason string
 
 // Reasons for not receiving traffic.
 const (
-	AbsentStarting Absence = "starting"
-	AbsentCheck    Absence = "check"    // a health check is failing; its node has the result
-	AbsentEnding   Absence = "ending"   // stopping: it gets no new connections, and open ones can finish
-	AbsentDraining Absence = "draining" // stopping because its node is draining
-	AbsentEnded    Absence = "ended"    // stopped, and not replaced
-	AbsentNode     Absence = "node"     // its node is unreachable
-	AbsentAddress  Absence = "address"  // it has no address for the service's address_mode
+	AbsentStarting NotReadyReason = "starting"
+	AbsentCheck    NotReadyReason = "check"    // a health check is failing; its node has the result
+	AbsentEnding   NotReadyReason = "ending"   // stopping: it gets no new connections, and open ones can finish
+	AbsentDraining NotReadyReason = "draining" // stopping because its node is draining
+	AbsentEnded    NotReadyReason = "ended"    // stopped, and not replaced
+	AbsentNode     NotReadyReason = "node"     // its node is unreachable
+	AbsentAddress  NotReadyReason = "address"  // it has no address for the service's address_mode
 )
 
 // Offers reports whether the job might have a service with that name. Only nodes can resolve
@@ -51,15 +52,15 @@ func (j *Job) Offers(name string) bool {
 	return false
 }
 
-// Offerings returns the status of the allocation's services with that name, usually at most one. n
-// is nil if the node was removed.
-func (a *Allocation) Offerings(n *Node, name string) (all []Offering) {
+// ServiceStatuses returns the status of the allocation's services with that name, usually at most
+// one. n is nil if the node was removed.
+func (a *Allocation) ServiceStatuses(n *Node, name string) (all []ServiceInstanceStatus) {
 	a.eachService(n, func(i int, s *Service, owner string, scope func() Scope) {
 		r := a.registration(s, owner, scope(), n)
 		if r.ServiceName != name {
 			return
 		}
-		one := Offering{Namespace: r.Namespace, ServiceName: r.ServiceName, JobID: r.JobID, TaskGroup: a.TaskGroup, AllocID: a.ID, NodeID: a.NodeID,
+		one := ServiceInstanceStatus{Namespace: r.Namespace, ServiceName: r.ServiceName, JobID: r.JobID, TaskGroup: a.TaskGroup, AllocID: a.ID, NodeID: a.NodeID,
 			NodeName: a.NodeName, Address: r.Address, Port: r.Port}
 		one.Reason, one.Why = a.notReadyReason(n, s, owner, i)
 		if one.Reason == "" && r.Address == "" {
@@ -74,7 +75,7 @@ func (a *Allocation) Offerings(n *Node, name string) (all []Offering) {
 
 // notReadyReason explains why the allocation's service with that index gets no new connections, or
 // returns "" if it does.
-func (a *Allocation) notReadyReason(n *Node, s *Service, owner string, number int) (Absence, string) {
+func (a *Allocation) notReadyReason(n *Node, s *Service, owner string, number int) (NotReadyReason, string) {
 	about := a.Details()
 	with := func(text, more string) string {
 		if more == "" {

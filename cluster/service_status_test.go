@@ -11,7 +11,7 @@ func TestServiceNotReadyReasons(t *testing.T) {
 		return n
 	}
 	for _, c := range []struct {
-		reason Absence
+		reason NotReadyReason
 		why    string
 		change func(a *Allocation, n *Node)
 	}{
@@ -19,12 +19,12 @@ func TestServiceNotReadyReasons(t *testing.T) {
 		{AbsentStarting, "starting", func(a *Allocation, _ *Node) { a.ClientStatus = ClientPending }},
 		{AbsentCheck, "a health check is failing", func(a *Allocation, _ *Node) { a.Passing = 0 }},
 		{AbsentEnding, "stopping: an update", func(a *Allocation, _ *Node) {
-			a.DesiredStatus, a.Rare = DesiredStop, &AllocationRare{DesiredDescription: "an update"}
+			a.DesiredStatus, a.Rare = DesiredStop, &AllocationExtra{DesiredDescription: "an update"}
 		}},
 		{AbsentDraining, "stopping because its node is draining", func(a *Allocation, n *Node) { a.DesiredStatus, n.DrainStrategy = DesiredStop, new(DrainStrategy) }},
 		{"", "", func(_ *Allocation, n *Node) { n.DrainStrategy = new(DrainStrategy) }},
 		{AbsentEnded, "stopped: failed tasks", func(a *Allocation, _ *Node) {
-			a.ClientStatus, a.Rare = ClientFailed, &AllocationRare{ClientDescription: "failed tasks"}
+			a.ClientStatus, a.Rare = ClientFailed, &AllocationExtra{ClientDescription: "failed tasks"}
 		}},
 		{AbsentNode, "its node was lost", func(a *Allocation, _ *Node) { a.ClientStatus = ClientLost }},
 		{AbsentNode, "its node is unreachable", func(a *Allocation, _ *Node) { a.ClientStatus = ClientUnknown }},
@@ -33,7 +33,7 @@ func TestServiceNotReadyReasons(t *testing.T) {
 	} {
 		a, n := &Allocation{Job: job, TaskGroup: "web", Index: 3, ClientStatus: ClientRunning, Passing: 1, Ports: []AllocatedPort{{Label: "http", Value: 20000}}}, ready()
 		c.change(a, n)
-		all := a.Offerings(n, "web-3")
+		all := a.ServiceStatuses(n, "web-3")
 		if len(all) != 1 || all[0].Reason != c.reason || all[0].Why != c.why || all[0].Behind != (c.reason == "") {
 			t.Errorf("want %q, %q: got %+v", c.reason, c.why, all)
 		}
@@ -41,11 +41,11 @@ func TestServiceNotReadyReasons(t *testing.T) {
 	a := &Allocation{Job: job, TaskGroup: "web", Index: 3, ClientStatus: ClientRunning, Passing: 1, Ports: []AllocatedPort{{Label: "http", Value: 20000}}}
 	for _, text := range []string{HealthcheckPasses, HealthcheckFails} {
 		a.TaskStates = []TaskState{{Name: "main", State: TaskRunning, Events: []TaskEvent{{Type: EventHookMessage, Details: &EventDetails{Message: text}}}}}
-		if all := a.Offerings(ready(), "web-3"); len(all) != 1 || !all[0].Behind || all[0].Ailing != (text == HealthcheckFails) {
+		if all := a.ServiceStatuses(ready(), "web-3"); len(all) != 1 || !all[0].Behind || all[0].Ailing != (text == HealthcheckFails) {
 			t.Errorf("%s: %+v", text, all)
 		}
 	}
-	if all := (&Allocation{Job: job, TaskGroup: "web"}).Offerings(nil, "web"); len(all) != 0 || !job.Offers("web-3") {
+	if all := (&Allocation{Job: job, TaskGroup: "web"}).ServiceStatuses(nil, "web"); len(all) != 0 || !job.Offers("web-3") {
 		t.Errorf("it offers %+v", all)
 	}
 }

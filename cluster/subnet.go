@@ -28,8 +28,8 @@ type Subnet struct {
 	Given int64
 }
 
-// SubnetAsk is a node's request for its subnet.
-type SubnetAsk struct {
+// SubnetRequest is a node's request for its subnet.
+type SubnetRequest struct {
 	Have   Subnet         // the subnet in use, if any; a cluster restored from an old backup learns it this way
 	Routes []netip.Prefix // the host's routes, which the cluster's range must avoid
 }
@@ -109,7 +109,7 @@ func ChooseRange(seed [32]byte, routes []netip.Prefix) (AddressRange, error) {
 	}
 	candidates = append(candidates, netip.MustParsePrefix("172.16.0.0/16"), netip.MustParsePrefix("198.18.0.0/16"), netip.MustParsePrefix("198.19.0.0/16"))
 	for _, candidate := range candidates {
-		if !slices.ContainsFunc(routes, func(r netip.Prefix) bool { return !LeadsEverywhere(r) && r.Overlaps(candidate) }) {
+		if !slices.ContainsFunc(routes, func(r netip.Prefix) bool { return !IsDefaultRoute(r) && r.Overlaps(candidate) }) {
 			chosen.IPv4 = candidate
 			return chosen, nil
 		}
@@ -118,18 +118,18 @@ func ChooseRange(seed [32]byte, routes []netip.Prefix) (AddressRange, error) {
 }
 
 // AttributeRoutes is the node attribute that lists the host's routes into the candidate networks
-// for a range; see [TellRoutes]. Most nodes have none.
+// for a range; see [RoutesAttribute]. Most nodes have none.
 const AttributeRoutes = "unique.cluster.routes"
 
 // candidateRanges are the networks that ChooseRange chooses from.
 var candidateRanges = []netip.Prefix{netip.MustParsePrefix("10.128.0.0/9"), netip.MustParsePrefix("172.16.0.0/16"), netip.MustParsePrefix("198.18.0.0/15")}
 
-// TellRoutes returns the value of AttributeRoutes, or "" if no route conflicts with a possible
+// RoutesAttribute returns the value of AttributeRoutes, or "" if no route conflicts with a possible
 // range. Routes are widened to the size of a range, so that the value rarely changes.
-func TellRoutes(routes []netip.Prefix) string {
+func RoutesAttribute(routes []netip.Prefix) string {
 	var prefixes []string
 	for _, r := range routes {
-		if LeadsEverywhere(r) || !slices.ContainsFunc(candidateRanges, r.Overlaps) {
+		if IsDefaultRoute(r) || !slices.ContainsFunc(candidateRanges, r.Overlaps) {
 			continue
 		}
 		if text := netip.PrefixFrom(r.Addr(), min(r.Bits(), 16)).Masked().String(); !slices.Contains(prefixes, text) {
@@ -150,18 +150,18 @@ func (n *Node) Routes() (all []netip.Prefix) {
 	return all
 }
 
-// LeadsEverywhere reports whether a route is the default route, or a part of it as VPNs install
+// IsDefaultRoute reports whether a route is the default route, or a part of it as VPNs install
 // them.
-func LeadsEverywhere(route netip.Prefix) bool {
+func IsDefaultRoute(route netip.Prefix) bool {
 	return !route.IsValid() || route.Bits() < 7
 }
 
-// Give assigns a subnet of the range to a node. known holds the stored subnets and used those that
+// Assign assigns a subnet of the range to a node. known holds the stored subnets and used those that
 // nodes report, both by node; nodes is the size of the cluster.
 //
 // changed holds the assignments to store atomically, with zero for a removal: the node's own unless
 // it is unchanged, and that of any node that loses its subnet because this node had it first.
-func (r AddressRange) Give(node ID, have Subnet, known map[ID]Subnet, used map[ID]Subnet, nodes int, at int64) (given Subnet, changed map[ID]Subnet, err error) {
+func (r AddressRange) Assign(node ID, have Subnet, known map[ID]Subnet, used map[ID]Subnet, nodes int, at int64) (given Subnet, changed map[ID]Subnet, err error) {
 	changed = map[ID]Subnet{}
 	if own, ok := known[node]; ok && own.Range == r {
 		return own, changed, nil

@@ -40,9 +40,9 @@ func TestChooseRangeAvoidsRoutes(t *testing.T) {
 		{"nothing is free", 5, prefixes("10.0.0.0/8", "172.16.0.0/12", "198.18.0.0/15"), ""},
 	} {
 		got, err := ChooseRange([32]byte{1, 2, 3, 4, 5, c.seed}, c.routes)
-		prefixes := Node{Attributes: map[string]string{AttributeRoutes: TellRoutes(c.routes)}}
+		prefixes := Node{Attributes: map[string]string{AttributeRoutes: RoutesAttribute(c.routes)}}
 		if again, _ := ChooseRange([32]byte{1, 2, 3, 4, 5, c.seed}, prefixes.Routes()); again != got {
-			t.Errorf("%s: by what its node tells, %q, it is %v, not %v", c.name, TellRoutes(c.routes), again, got)
+			t.Errorf("%s: by what its node tells, %q, it is %v, not %v", c.name, RoutesAttribute(c.routes), again, got)
 		}
 		if c.want == "" {
 			if err == nil || !strings.Contains(err.Error(), "operator network set") {
@@ -106,7 +106,7 @@ func TestNodeGetsLowestFreeSubnet(t *testing.T) {
 			}
 			known[ID{byte(i + 2)}] = s
 		}
-		got, changed, err := c.r.Give(ID{1}, Subnet{}, known, nil, c.nodes, 7)
+		got, changed, err := c.r.Assign(ID{1}, Subnet{}, known, nil, c.nodes, 7)
 		if (err != nil) != (c.want == AddressRange{}) || got.AddressRange != c.want {
 			t.Errorf("%s: %s, %v; want %s", c.name, got, err, c.want)
 		}
@@ -139,7 +139,7 @@ func TestSubnetConflict(t *testing.T) {
 		{"a part of another range is nothing", Subnet{rangeOf("10.9.1.0/24", ""), rangeOf("10.9.0.0/16", ""), 1}, none, none, part("0", 9), map[ID]Subnet{first: part("0", 9)}},
 		{"nor is one as large as the range", Subnet{r, r, 1}, none, none, part("0", 9), map[ID]Subnet{first: part("0", 9)}},
 	} {
-		got, changed, err := r.Give(first, c.have, c.known, c.used, 2, 9)
+		got, changed, err := r.Assign(first, c.have, c.known, c.used, 2, 9)
 		if err != nil || got != c.want || len(changed) != len(c.changed) {
 			t.Errorf("%s: %v, changed %v, %v", c.name, got, changed, err)
 		}

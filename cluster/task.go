@@ -33,22 +33,22 @@ func (t *Task) Hook() string {
 	return t.Lifecycle.Hook
 }
 
-// Lasts reports whether the task runs for the life of its allocation: a main task or a sidecar.
-func (t *Task) Lasts() bool {
+// IsLongRunning reports whether the task runs for the life of its allocation: a main task or a sidecar.
+func (t *Task) IsLongRunning() bool {
 	return t.Lifecycle == nil || t.Lifecycle.Sidecar && t.Lifecycle.Hook != HookPoststop
 }
 
 // Leads reports whether the other tasks stop when this one exits.
 func (t *Task) Leads() bool { return t.Leader && t.Lifecycle == nil }
 
-// Timed reports whether the group has a leader task or lifecycle hooks.
-func (g *TaskGroup) Timed() bool {
+// HasLifecycle reports whether the group has a leader task or lifecycle hooks.
+func (g *TaskGroup) HasLifecycle() bool {
 	return slices.ContainsFunc(g.Tasks, func(t Task) bool { return t.Leader || t.Lifecycle != nil })
 }
 
-// Particular reports whether a task of the group uses a schedule, reserved cores, devices or a task
-// network, which version 0.1.0 does not support.
-func (g *TaskGroup) Particular() bool {
+// UsesExtendedResources reports whether a task of the group uses a schedule, reserved cores,
+// devices or a task network, which version 0.1.0 does not support.
+func (g *TaskGroup) UsesExtendedResources() bool {
 	return slices.ContainsFunc(g.Tasks, func(t Task) bool {
 		return t.Schedule != nil || t.Resources.Cores > 0 || len(t.Resources.Devices)+len(t.Resources.Networks) > 0
 	})
@@ -251,11 +251,11 @@ type TaskScheduleCron struct {
 	Timezone string `hcl:"timezone"`
 }
 
-// Supplied reports whether the task has secrets, identity tokens, templates or artifacts.
-func (t *Task) Supplied() bool { return len(t.Artifacts) > 0 || t.Informed() }
+// NeedsFiles reports whether the task has secrets, identity tokens, templates or artifacts.
+func (t *Task) NeedsFiles() bool { return len(t.Artifacts) > 0 || t.UsesClusterData() }
 
-// Informed reports whether the task depends on cluster data that can change: secrets, identity
+// UsesClusterData reports whether the task depends on cluster data that can change: secrets, identity
 // tokens or templates.
-func (t *Task) Informed() bool {
+func (t *Task) UsesClusterData() bool {
 	return len(t.Templates)+len(t.Secrets)+len(t.Identities)+t.Resources.SecretsMB > 0 || t.Identity != nil && (t.Identity.Env || t.Identity.File)
 }

@@ -7,10 +7,10 @@ import (
 	"strings"
 )
 
-// Unread returns warnings for the keys in a job's JSON that DecodeJob ignores: unknown keys, and
+// UnknownFields returns warnings for the keys in a job's JSON that DecodeJob ignores: unknown keys, and
 // duplicates that differ in case. It omits keys with a zero value and those that Nomad clients send
 // for Nomad's servers. It returns nil for JSON that DecodeJob cannot parse.
-func Unread(raw []byte) Problems {
+func UnknownFields(raw []byte) Problems {
 	tree, err := parseJobJSON(raw)
 	if err != nil {
 		return nil
@@ -80,17 +80,17 @@ func (u *unknownFieldFinder) field(f Field, value any, at Path) {
 		label := Label(inner)
 		for i, item := range value {
 			if object, ok := item.(map[string]any); ok {
-				u.object(inner, object, elementPath(at, f.Word(), i, label, object))
+				u.object(inner, object, elementPath(at, f.DisplayName(), i, label, object))
 			}
 		}
 	case map[string]any:
 		if f.Type.Kind() != reflect.Map {
-			u.object(inner, value, at.Field(f.Word()))
+			u.object(inner, value, at.Field(f.DisplayName()))
 			return
 		}
 		for _, key := range slices.Sorted(maps.Keys(value)) {
 			if object, ok := value[key].(map[string]any); ok {
-				u.object(inner, object, at.Label(f.Word(), key))
+				u.object(inner, object, at.Label(f.DisplayName(), key))
 			}
 		}
 	}

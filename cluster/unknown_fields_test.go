@@ -26,7 +26,7 @@ group "g" > volume "v": unknown key "Size" has no effect
 update: unknown key "Staggr" has no effect; did you mean "Stagger"?`},
 		{"spelled twice", `{"ID": "x", "Priority": 60, "priority": 0, "PRIORITY": null}`, `"priority" has no effect because "Priority" is also set; remove one`},
 	} {
-		if have := Unread([]byte(row.raw)).Lines(); have != row.want {
+		if have := UnknownFields([]byte(row.raw)).Lines(); have != row.want {
 			t.Errorf("%s: have\n%s\nwant\n%s", row.name, have, row.want)
 		}
 	}
@@ -39,7 +39,7 @@ func TestKnownFieldsAreNotReported(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if unread := Unread(raw); unread != nil {
+		if unread := UnknownFields(raw); unread != nil {
 			t.Fatal(unread)
 		}
 	})

@@ -9,9 +9,9 @@ import (
 	"sync"
 )
 
-// Later describes an unsupported job setting: one that is recognized but not implemented. The job
+// Unsupported describes an unsupported job setting: one that is recognized but not implemented. The job
 // keeps the setting, and the submitter gets a warning or an error that names it.
-type Later struct {
+type Unsupported struct {
 	Noun  reflect.Type // the struct that has the field
 	Field string       // in Go and in JSON
 	Works []string     // non-empty values that are supported
@@ -24,23 +24,23 @@ type Later struct {
 }
 
 // warn and refuse create the rows of unsupportedSettings.
-func warn[T any](field, text string, works ...string) Later {
-	return Later{reflect.TypeFor[T](), field, works, false, text, nil}
+func warn[T any](field, text string, works ...string) Unsupported {
+	return Unsupported{reflect.TypeFor[T](), field, works, false, text, nil}
 }
 
-func refuse[T any](field, text string, works ...string) Later {
-	return Later{reflect.TypeFor[T](), field, works, true, text, nil}
+func refuse[T any](field, text string, works ...string) Unsupported {
+	return Unsupported{reflect.TypeFor[T](), field, works, true, text, nil}
 }
 
 // withAdvice adds advice to a row.
-func (l Later) withAdvice(instead func(j *Job, at Path) string) Later {
+func (l Unsupported) withAdvice(instead func(j *Job, at Path) string) Unsupported {
 	l.instead = instead
 	return l
 }
 
 // unsupportedSettings lists all settings that are recognized but not implemented. Delete a row when
 // you implement its feature.
-var unsupportedSettings = []Later{
+var unsupportedSettings = []Unsupported{
 	refuse[Job]("Region", "the only region is \"global\"", GlobalRegion),
 	warn[Job]("AllAtOnce", "allocations that fit are placed, and the rest wait"),
 	refuse[Job]("Multiregion", "there is only one region; remove the block"),
@@ -65,20 +65,20 @@ var unsupportedSettings = []Later{
 	warn[Task]("Kind", "there is no service mesh"),
 }
 
-var unsupportedByType = sync.OnceValue(func() map[reflect.Type]map[string]*Later {
-	index := map[reflect.Type]map[string]*Later{}
+var unsupportedByType = sync.OnceValue(func() map[reflect.Type]map[string]*Unsupported {
+	index := map[reflect.Type]map[string]*Unsupported{}
 	for i := range unsupportedSettings {
 		l := &unsupportedSettings[i]
 		if index[l.Noun] == nil {
-			index[l.Noun] = map[string]*Later{}
+			index[l.Noun] = map[string]*Unsupported{}
 		}
 		index[l.Noun][l.Field] = l
 	}
 	return index
 })
 
-// Laters returns all job settings that are recognized but not implemented.
-func Laters() []Later { return slices.Clone(unsupportedSettings) }
+// UnsupportedSettings returns all job settings that are recognized but not implemented.
+func UnsupportedSettings() []Unsupported { return slices.Clone(unsupportedSettings) }
 
 // RefusalNote follows errors that have to be reported as warnings, and says that servers will
 // refuse the job.
@@ -92,11 +92,11 @@ func Refusal(refused Problems) Problems {
 	return append(slices.Clip(refused), Problem{Text: RefusalNote})
 }
 
-// Missing returns the unsupported settings that the job uses: errors for those that it must not run
-// without, and one warning for each other setting.
-func (j *Job) Missing() (refused, warned Problems) {
-	more := map[*Later]int{}
-	first := map[*Later]int{} // index in warned
+// CheckSupported returns the unsupported settings that the job uses: errors for those that it must
+// not run without, and one warning for each other setting.
+func (j *Job) CheckSupported() (refused, warned Problems) {
+	more := map[*Unsupported]int{}
+	first := map[*Unsupported]int{} // index in warned
 	walkFields(reflect.ValueOf(j).Elem(), "", func(at Path, block reflect.Type, f Field, value reflect.Value) {
 		l := unsupportedByType()[block][f.Name]
 		if l == nil {
@@ -129,7 +129,7 @@ func (j *Job) Missing() (refused, warned Problems) {
 }
 
 // isUsed reports whether the field's value requires the unsupported feature.
-func (l *Later) isUsed(value reflect.Value) bool {
+func (l *Unsupported) isUsed(value reflect.Value) bool {
 	switch value.Kind() {
 	case reflect.Map, reflect.Slice:
 		return value.Len() > 0
@@ -138,15 +138,15 @@ func (l *Later) isUsed(value reflect.Value) bool {
 }
 
 // problem describes one use of the unsupported setting.
-func (l *Later) problem(at Path, f Field, value reflect.Value) Problem {
-	what := fmt.Sprintf("%q", f.Word())
+func (l *Unsupported) problem(at Path, f Field, value reflect.Value) Problem {
+	what := fmt.Sprintf("%q", f.DisplayName())
 	switch {
-	case f.Noun() != nil:
+	case f.BlockType() != nil:
 		what = "the " + what + " block"
 	case f.Kind == FieldBody:
 		what = "the " + what + " block"
 	case value.Kind() == reflect.String:
-		what = f.Word() + " = " + quote(value.String()).String()
+		what = f.DisplayName() + " = " + quote(value.String()).String()
 	}
 	return Problem{firstPath(at, f, value), what + " is not supported yet: " + l.Text}
 }
@@ -157,7 +157,7 @@ func firstPath(at Path, f Field, value reflect.Value) Path {
 	for first := range nestedBlocks(value, f, at) {
 		return first
 	}
-	return at.Field(f.Word())
+	return at.Field(f.DisplayName())
 }
 
 // walkFields visits every field of a struct and of its nested structs, in order.
@@ -176,33 +176,33 @@ func nestedBlocks(value reflect.Value, f Field, at Path) iter.Seq2[Path, reflect
 	return func(yield func(Path, reflect.Value) bool) {
 		switch value.Kind() {
 		case reflect.Struct:
-			yield(at.Field(f.Word()), value)
+			yield(at.Field(f.DisplayName()), value)
 		case reflect.Pointer:
 			if !value.IsNil() && value.Elem().Kind() == reflect.Struct {
-				yield(at.Field(f.Word()), value.Elem())
+				yield(at.Field(f.DisplayName()), value.Elem())
 			}
 		case reflect.Slice:
-			if f.Noun() == nil {
+			if f.BlockType() == nil {
 				return
 			}
-			name := keyField(f.Noun())
+			name := keyField(f.BlockType())
 			for i := range value.Len() {
-				path := at.Index(f.Word(), i)
+				path := at.Index(f.DisplayName(), i)
 				if name != nil && value.Index(i).Field(name.Index).String() != "" {
-					path = at.Label(f.Word(), value.Index(i).Field(name.Index).String())
+					path = at.Label(f.DisplayName(), value.Index(i).Field(name.Index).String())
 				}
 				if !yield(path, value.Index(i)) {
 					return
 				}
 			}
 		case reflect.Map:
-			if f.Noun() == nil {
+			if f.BlockType() == nil {
 				return
 			}
 			keys := value.MapKeys()
 			slices.SortFunc(keys, func(a, b reflect.Value) int { return strings.Compare(a.String(), b.String()) })
 			for _, key := range keys {
-				if inner := value.MapIndex(key); !inner.IsNil() && !yield(at.Label(f.Word(), key.String()), inner.Elem()) {
+				if inner := value.MapIndex(key); !inner.IsNil() && !yield(at.Label(f.DisplayName(), key.String()), inner.Elem()) {
 					return
 				}
 			}

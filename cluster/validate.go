@@ -31,9 +31,9 @@ const (
 func (j *Job) Validate() Problems { return j.validate().problems }
 
 // Warnings returns warnings about a valid job: probable mistakes, and unsupported settings that are
-// ignored. It omits unsupported settings that are refused; see [Job.Missing].
+// ignored. It omits unsupported settings that are refused; see [Job.CheckSupported].
 func (j *Job) Warnings() Problems {
-	_, missing := j.Missing()
+	_, missing := j.CheckSupported()
 	return append(j.validate().warnings, missing...)
 }
 
@@ -41,18 +41,18 @@ func (j *Job) Warnings() Problems {
 // be sent to the tasks.
 func (j *Job) UnknownSignals() Problems { return j.validate().signals }
 
-// Review is the complete validation result of a job.
-type Review struct {
+// ValidationResult is the complete validation result of a job.
+type ValidationResult struct {
 	Problems Problems // see Validate
-	Refused  Problems // see Job.Missing
+	Refused  Problems // see Job.CheckSupported
 	Warnings Problems // see Warnings
 }
 
-// Review combines Validate, [Job.Missing] and Warnings.
-func (j *Job) Review() Review {
+// Review combines Validate, [Job.CheckSupported] and Warnings.
+func (j *Job) Review() ValidationResult {
 	v := j.validate()
-	refused, missing := j.Missing()
-	return Review{v.problems, refused, append(v.warnings, missing...)}
+	refused, missing := j.CheckSupported()
+	return ValidationResult{v.problems, refused, append(v.warnings, missing...)}
 }
 
 // validator collects the errors and warnings for a job.
@@ -146,19 +146,19 @@ func (v *validator) enumsAndDeprecations() {
 	var seen []invalid
 	walkFields(reflect.ValueOf(v.job).Elem(), "", func(at Path, block reflect.Type, f Field, field reflect.Value) {
 		if f.Deprecated != "" && !field.IsZero() {
-			v.warn(true, firstPath(at, f, field), "%q is deprecated: %s", f.Word(), f.Deprecated)
+			v.warn(true, firstPath(at, f, field), "%q is deprecated: %s", f.DisplayName(), f.Deprecated)
 		}
 		if len(f.Enum) == 0 || field.String() == "" || slices.Contains(f.Enum, field.String()) || f.Refers && strings.Contains(field.String(), "${") {
 			return
 		}
-		value := f.Word() + " = " + field.String()
+		value := f.DisplayName() + " = " + field.String()
 		for _, w := range seen[max(0, len(seen)-100):] {
 			if w.value == value && (at.Within(w.at) || w.noun == block && at.Within(w.at.Parent())) {
 				return
 			}
 		}
 		seen = append(seen, invalid{at, block, value})
-		v.check(false, at.Field(f.Word()), "%s must be %s, got %s%s", f.Word(), oneOf(f.Enum), quote(field.String()), didYouMean(field.String(), f.Enum))
+		v.check(false, at.Field(f.DisplayName()), "%s must be %s, got %s%s", f.DisplayName(), oneOf(f.Enum), quote(field.String()), didYouMean(field.String(), f.Enum))
 	})
 }
 

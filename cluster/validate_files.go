@@ -140,7 +140,7 @@ func (v *validator) volumes(at Path, g *TaskGroup) {
 		v.check(r.Source != "", where, "volume has an empty source; set it to the volume's name")
 		if r.PerAlloc {
 			path := where.Field("per_alloc")
-			v.check(!v.job.OnEveryNode(), path, "volume cannot be per_alloc for %s jobs: their allocations have no index", v.job.Type)
+			v.check(!v.job.IsSystem(), path, "volume cannot be per_alloc for %s jobs: their allocations have no index", v.job.Type)
 			v.check(g.Update == nil || g.Update.Canary == 0, path, "volume cannot be per_alloc when canaries are in use")
 			v.check(!r.Sticky, path, "volume cannot be per_alloc and sticky: remove one")
 		}

@@ -11,7 +11,7 @@ func (v *validator) periodic() {
 	if p == nil {
 		return
 	}
-	v.check(v.job.RunsToEnd(), at, `Periodic can only be used with "batch" or "sysbatch" scheduler; set type = "batch"`)
+	v.check(v.job.IsBatch(), at, `Periodic can only be used with "batch" or "sysbatch" scheduler; set type = "batch"`)
 	v.warn(v.job.ParameterizedJob != nil, at, "a job that is both periodic and parameterized only runs after it is dispatched")
 	if !p.Enabled {
 		return
@@ -47,7 +47,7 @@ func (v *validator) parameterized() {
 	if p == nil {
 		return
 	}
-	v.check(v.job.RunsToEnd(), at, `Parameterized job can only be used with "batch" or "sysbatch" scheduler; set type = "batch"`)
+	v.check(v.job.IsBatch(), at, `Parameterized job can only be used with "batch" or "sysbatch" scheduler; set type = "batch"`)
 	var both []string
 	for _, key := range p.MetaOptional {
 		if slices.Contains(p.MetaRequired, key) && !slices.Contains(both, key) {

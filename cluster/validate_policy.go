@@ -20,7 +20,7 @@ func (v *validator) delay(at Path, d time.Duration) {
 func (v *validator) maxRunDuration(at Path, g *TaskGroup) {
 	at = at.Field("max_run_duration")
 	v.check(g.MaxRunDuration >= 0, at, "max_run_duration must be greater than zero, got %s", g.MaxRunDuration)
-	v.check(g.MaxRunDuration == 0 || v.job.RunsToEnd(), at, `max_run_duration can only be used with "batch" and "sysbatch" jobs; remove it`)
+	v.check(g.MaxRunDuration == 0 || v.job.IsBatch(), at, `max_run_duration can only be used with "batch" and "sysbatch" jobs; remove it`)
 }
 
 func (v *validator) restart(at Path, r *RestartPolicy, whole bool) {
@@ -39,7 +39,7 @@ func (v *validator) restart(at Path, r *RestartPolicy, whole bool) {
 func (v *validator) updates() {
 	j := v.job
 	if j.Update != (UpdateStrategy{}) {
-		v.allowedForType(!j.RunsToEnd(), "update", "update")
+		v.allowedForType(!j.IsBatch(), "update", "update")
 	}
 	seen, promoting, manual := false, 0, Path("")
 	for i := range j.TaskGroups {
@@ -48,7 +48,7 @@ func (v *validator) updates() {
 			continue
 		}
 		at := Path("").Label("group", g.Name).Field("update")
-		if !v.allowedForType(!j.RunsToEnd(), at, "update") {
+		if !v.allowedForType(!j.IsBatch(), at, "update") {
 			continue
 		}
 		if *g.Update == j.Update {
@@ -70,7 +70,7 @@ func (v *validator) updates() {
 			v.killTimeouts(g)
 		}
 	}
-	if len(j.TaskGroups) == 0 && !j.RunsToEnd() {
+	if len(j.TaskGroups) == 0 && !j.IsBatch() {
 		v.update("update", &j.Update)
 	}
 	v.warn(promoting > 0 && manual != "", manual, "auto_promote must be true for all groups with canaries to have an effect")
@@ -99,7 +99,7 @@ func (v *validator) update(at Path, u *UpdateStrategy) {
 }
 
 func (v *validator) migrate(at Path, m *MigrateStrategy) {
-	if m == nil || !v.allowedForType(!v.job.RunsToEnd() && !v.job.OnEveryNode(), at, "migrate") {
+	if m == nil || !v.allowedForType(!v.job.IsBatch() && !v.job.IsSystem(), at, "migrate") {
 		return
 	}
 	v.check(m.MaxParallel >= 0, at.Field("max_parallel"), "MaxParallel must be >= 0 but found %d", m.MaxParallel)
@@ -111,7 +111,7 @@ func (v *validator) reschedule(at Path, r *ReschedulePolicy) {
 	if r == nil || (r.Attempts <= 0 && !r.Unlimited) {
 		return
 	}
-	if v.job.OnEveryNode() {
+	if v.job.IsSystem() {
 		v.check(false, at, "System jobs should not have a reschedule policy; remove it")
 		return
 	}
@@ -153,7 +153,7 @@ func (r *ReschedulePolicy) fits() bool {
 }
 
 func (v *validator) disconnect(at Path, g *TaskGroup) {
-	d, older := g.Disconnect, g.legacyDisconnect(v.job.OnEveryNode())
+	d, older := g.Disconnect, g.legacyDisconnect(v.job.IsSystem())
 	v.warn(d != nil && older != nil && *d != *older, at, "this block overrides stop_after_client_disconnect, max_client_disconnect and prevent_reschedule_on_lost")
 	if d == nil {
 		return
@@ -161,7 +161,7 @@ func (v *validator) disconnect(at Path, g *TaskGroup) {
 	v.check(d.LostAfter >= 0, at.Field("lost_after"), "lost_after cannot be a negative duration, got %s", d.LostAfter)
 	v.check(d.StopOnClientAfter >= 0, at.Field("stop_on_client_after"), "stop_on_client_after cannot be a negative duration, got %s", d.StopOnClientAfter)
 	v.check(d.LostAfter == 0 || d.StopOnClientAfter == 0, at, "Disconnect cannot be configured with both lost_after and stop_on_client_after; remove one")
-	v.check(d.StopOnClientAfter == 0 || !v.job.OnEveryNode(), at.Field("stop_on_client_after"),
+	v.check(d.StopOnClientAfter == 0 || !v.job.IsSystem(), at.Field("stop_on_client_after"),
 		"stop_on_client_after can only be used with service and batch jobs; remove it")
 }
 
@@ -173,7 +173,7 @@ func (v *validator) scaling(at Path, g *TaskGroup) {
 	v.check(s.Type == "horizontal", at.Field("type"), `Scaling policy invalid: a group's policy must have type "horizontal", got %s`, quote(s.Type))
 	rules, unexpected := s.Rules()
 	v.policy(at, unexpected)
-	if rules != nil && !g.Outward() {
+	if rules != nil && !g.UsesIngress() {
 		for _, c := range rules.Checks {
 			v.warn(c.Source == ScalingSourceIngress, at.Field("policy").Label("check", c.Name), `the group has no ingress route, so there are no requests to scale on: give its service a tag such as "ingress.host=shop.example.org"`)
 		}

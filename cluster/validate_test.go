@@ -283,7 +283,7 @@ func TestUnsupportedSettings(t *testing.T) {
 			"Networks": [{"Mode": "cni/x", "ReservedPorts": [{"Label": "p", "Value": 1, "HostNetwork": "other"}]}],
 			"Tasks": [{"Name": "t", "VolumeMounts": [{"Volume": "y"}], "Vault": {}, "Resources": {"IOPS": 5}}]},
 		{"Name": "b", "Networks": [{"Mode": "host"}], "Tasks": [{"Name": "u", "Vault": {}, "Resources": {"NUMA": {"Affinity": "none"}}}]}]}`)
-	refused, warned := j.Missing()
+	refused, warned := j.CheckSupported()
 	want := `region: region = "eu" is not supported yet: the only region is "global"
 group "a" > network[0] > mode: mode = "cni/x" is not supported yet: networking is built in and uses no CNI plugins; set mode = "bridge" to give each allocation its own network
 group "a" > volume "y" > type: type = "csi" is not supported yet: there are no CSI plugins; set type = "host" and create the volume with ` + "`cluster volume create`" + `:
@@ -332,7 +332,7 @@ func TestInheritedCheckRestartIsReportedAtSource(t *testing.T) {
 
 // A row that names no field would never match.
 func TestUnsupportedSettingsNameRealFields(t *testing.T) {
-	for _, l := range Laters() {
+	for _, l := range UnsupportedSettings() {
 		if _, ok := l.Noun.FieldByName(l.Field); !ok || l.Text == "" || strings.HasSuffix(l.Text, ".") {
 			t.Errorf("%s.%s: %q", l.Noun.Name(), l.Field, l.Text)
 		}

@@ -36,16 +36,16 @@ type VolumeRequest struct {
 	MountOptions *MountOptions `hcl:"mount_options,block"`
 }
 
-// Of returns the name of the volume that the allocation with that index uses.
-func (r *VolumeRequest) Of(index int) string {
+// SourceFor returns the name of the volume that the allocation with that index uses.
+func (r *VolumeRequest) SourceFor(index int) string {
 	if r.PerAlloc {
 		return fmt.Sprintf("%s[%d]", r.Source, index)
 	}
 	return r.Source
 }
 
-// Alone reports whether the request needs exclusive write access.
-func (r *VolumeRequest) Alone() bool {
+// Exclusive reports whether the request needs exclusive write access.
+func (r *VolumeRequest) Exclusive() bool {
 	return !r.ReadOnly && (r.AccessMode == "single-node-writer" || r.AccessMode == "single-node-single-writer")
 }
 
@@ -53,8 +53,8 @@ func (r *VolumeRequest) Alone() bool {
 // and whether it needs exclusive access.
 func (g *TaskGroup) WritesTo(volume string, index int) (writes, alone bool) {
 	for _, r := range g.Volumes {
-		if !r.ReadOnly && r.Of(index) == volume {
-			writes, alone = true, alone || r.Alone()
+		if !r.ReadOnly && r.SourceFor(index) == volume {
+			writes, alone = true, alone || r.Exclusive()
 		}
 	}
 	return writes, alone
@@ -98,8 +98,8 @@ const (
 	attributeReadOnlyVolume = "unique.host_volume_read_only."
 )
 
-// Tell adds the volume to a node's attributes.
-func (v HostVolume) Tell(attributes map[string]string) {
+// SetAttribute adds the volume to a node's attributes.
+func (v HostVolume) SetAttribute(attributes map[string]string) {
 	if v.ReadOnly {
 		attributes[attributeReadOnlyVolume+v.Name] = v.Path
 		return
@@ -148,9 +148,9 @@ const (
 	reasonNodeIneligible = ", which takes nothing new"
 )
 
-// Standing returns a clause to follow the node's name that explains why it accepts no allocations,
-// or "" if it does.
-func (n *Node) Standing() string {
+// UnavailableClause returns a clause to follow the node's name that explains why it accepts no
+// allocations, or "" if it does.
+func (n *Node) UnavailableClause() string {
 	switch {
 	case n.Status != NodeStatusReady:
 		return ", which is " + n.Status

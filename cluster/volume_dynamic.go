@@ -140,8 +140,8 @@ func onlyDigits(text string) bool {
 	return text != "" && len(text) < 10 && strings.Trim(text, "0123456789") == "" && (text == "0" || text[0] != '0')
 }
 
-// AttributeMadeVolumes marks nodes that support dynamic host volumes.
-const AttributeMadeVolumes = "host_volumes.made"
+// AttributeDynamicVolumes marks nodes that support dynamic host volumes.
+const AttributeDynamicVolumes = "host_volumes.made"
 
 // VolumeClaim binds an allocation index of a job to the volume that it used first. While that
 // volume is unavailable, the allocation waits. The claim survives stopping the job, and is removed
@@ -170,8 +170,8 @@ func (j *Job) Claimant() string {
 	return j.ID
 }
 
-// Alone reports whether every writer of the volume needs exclusive access.
-func (v *Volume) Alone() bool {
+// Exclusive reports whether every writer of the volume needs exclusive access.
+func (v *Volume) Exclusive() bool {
 	for _, c := range v.RequestedCapabilities {
 		if c.AccessMode == "single-node-multi-writer" {
 			return false
@@ -205,7 +205,7 @@ func (a *Allocation) Uses(v *Volume) bool {
 		return false
 	}
 	for _, request := range g.Volumes {
-		if request.Of(int(a.Index)) == v.Name {
+		if request.SourceFor(int(a.Index)) == v.Name {
 			return true
 		}
 	}

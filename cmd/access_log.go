@@ -75,7 +75,7 @@ func (app *application) accessLog() *cli.Command {
 }
 
 // printAuditLines prints one line per audit log entry, as text or JSON.
-func (c *cmdContext) printAuditLines(notes []cluster.AccessNote) error {
+func (c *cmdContext) printAuditLines(notes []cluster.AuditEntry) error {
 	for _, n := range notes {
 		if !c.Bool("json") {
 			c.out.Line("%s  %s", time.Unix(0, n.Time).UTC().Format(time.RFC3339), termfmt.OneLine(formatAuditEntry(n, c.Bool("verbose"))))
@@ -90,7 +90,7 @@ func (c *cmdContext) printAuditLines(notes []cluster.AccessNote) error {
 	return nil
 }
 
-func (o *output) auditLog(notes []cluster.AccessNote, verbose bool) {
+func (o *output) auditLog(notes []cluster.AuditEntry, verbose bool) {
 	rows := [][]string{{"Time", "Change"}}
 	for _, n := range notes {
 		rows = append(rows, []string{time.Unix(0, n.Time).UTC().Format(time.RFC3339), formatAuditEntry(n, verbose)})
@@ -100,7 +100,7 @@ func (o *output) auditLog(notes []cluster.AccessNote, verbose bool) {
 
 // formatAuditEntry describes an audit log entry: the caller, the action, its origin and the reason
 // for a rejection.
-func formatAuditEntry(n cluster.AccessNote, verbose bool) string {
+func formatAuditEntry(n cluster.AuditEntry, verbose bool) string {
 	action, object := displayAction(n.Action, n.Object)
 	text := n.Who + ": " + action
 	if object != "" {

@@ -91,13 +91,13 @@ func applyFlags(c *config.Agent, flags *cli.Context) error {
 	}
 	if flags.Bool("bootstrap") {
 		c.Bootstrap = true
-		if c.Server.Enabled == config.RoleUnsaid && c.Client.Enabled == config.RoleUnsaid {
+		if c.Server.Enabled == config.RoleUnset && c.Client.Enabled == config.RoleUnset {
 			c.Client.Enabled = config.RoleOn
 		}
 		c.Server.Enabled = config.RoleOn
 	}
 	if flags.Bool("no-client") {
-		if c.Server.Enabled == config.RoleUnsaid && c.Client.Enabled == config.RoleUnsaid {
+		if c.Server.Enabled == config.RoleUnset && c.Client.Enabled == config.RoleUnset {
 			c.Server.Enabled = config.RoleOn
 		}
 		c.Client.Enabled = config.RoleOff

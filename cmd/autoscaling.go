@@ -136,7 +136,7 @@ func (app *application) autoscalingStatus() *cli.Command {
 			if !config.Enabled {
 				return nil
 			}
-			evaluations, err := client.ScalingLooks(c.ctx(), api.Query{Namespace: cluster.AllNamespaces})
+			evaluations, err := client.AutoscalerStatuses(c.ctx(), api.Query{Namespace: cluster.AllNamespaces})
 			if err != nil {
 				return err
 			}
@@ -147,7 +147,7 @@ func (app *application) autoscalingStatus() *cli.Command {
 	})
 }
 
-func (o *output) scalingEvaluations(evaluations []cluster.ScalingLook) {
+func (o *output) scalingEvaluations(evaluations []cluster.AutoscalerStatus) {
 	if len(evaluations) == 0 {
 		o.Line("No scaling policy of a running group has been evaluated yet.")
 		return

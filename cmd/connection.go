@@ -76,7 +76,7 @@ func (c *cmdContext) address() string {
 // token may read itself.
 func (c *cmdContext) isTokenUnknown() bool {
 	client, err := c.client()
-	if err != nil || !client.ShowsToken() {
+	if err != nil || !client.HasToken() {
 		return false
 	}
 	defer client.Close()

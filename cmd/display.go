@@ -10,13 +10,13 @@ import (
 // never change. The CLI rewords them for display; -json, -t and -filter use the API's values.
 
 // displayReach names the clients that can reach a port.
-func displayReach(r cluster.Reach) string {
+func displayReach(r cluster.Exposure) string {
 	switch r {
-	case cluster.ReachNobody:
+	case cluster.ExposureNone:
 		return "none"
-	case cluster.ReachMachine:
+	case cluster.ExposureHost:
 		return "this host"
-	case cluster.ReachEverybody:
+	case cluster.ExposurePublic:
 		return "the internet"
 	}
 	return string(r)

@@ -10,13 +10,13 @@ import (
 func TestStoredValuesAreRewordedForDisplay(t *testing.T) {
 	eval := scheduler.Step(&cluster.Deployment{}, &cluster.Job{}, [16]byte{})
 	audited := func(action, object string) string {
-		return formatAuditEntry(cluster.AccessNote{Who: "user root", Action: action, Object: object}, false)
+		return formatAuditEntry(cluster.AuditEntry{Who: "user root", Action: action, Object: object}, false)
 	}
 	for _, c := range [][2]string{
 		{displayEvalDescription(eval.StatusDescription), "triggered by a manual change to the deployment"},
 		{displayEvalDescription("other"), "other"},
-		{displayReach(cluster.ReachMachine), "this host"},
-		{displayReach(cluster.ReachLAN), "the LAN"},
+		{displayReach(cluster.ExposureHost), "this host"},
+		{displayReach(cluster.ExposureLAN), "the LAN"},
 		{displayStep("packet rules"), "nftables"},
 		{displayStep("node names"), "node names"},
 		{audited("make token", "ci"), "user root: create token ci"},

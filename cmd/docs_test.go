@@ -148,7 +148,7 @@ func TestComposePage(t *testing.T) {
 	for _, node := range s.fake.nodes {
 		node.Drivers["docker"] = cluster.DriverState{Detected: true, Healthy: true}
 		node.Attributes["driver.docker."+cluster.AttributeVolumes] = "1"
-		cluster.HostVolume{Name: "shop-db", Path: "/srv/db"}.Tell(node.Attributes)
+		cluster.HostVolume{Name: "shop-db", Path: "/srv/db"}.SetAttribute(node.Attributes)
 	}
 	if out, status := s.run("job", "validate", file); status != 0 || out != "Job validation successful\n" {
 		t.Errorf("validate ends with %d:\n%s", status, out)

@@ -69,7 +69,7 @@ func showEvents(c *cmdContext) error {
 		}
 		q.Topics, q.Namespace = []string{"*:" + key.ID}, key.Namespace
 	}
-	t := api.Teller{Namespace: q.Namespace}
+	t := api.EventFormatter{Namespace: q.Namespace}
 	return followEvents(c.ctx(), client, q, func(e *api.Events) error {
 		if c.Bool("json") {
 			line, err := json.Marshal(e)
@@ -80,7 +80,7 @@ func showEvents(c *cmdContext) error {
 			return nil
 		}
 		for i := range e.Events {
-			if text := t.Tell(&e.Events[i]).Text; text != "" {
+			if text := t.Format(&e.Events[i]).Text; text != "" {
 				c.out.Line("%s  %s", c.out.EventTime(e.Time), c.out.Status(termfmt.OneLine(text)))
 			}
 		}

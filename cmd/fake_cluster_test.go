@@ -62,7 +62,7 @@ func newFakeCluster(t testing.TB) *fakeCluster {
 	maps.Copy(w.handler, w.deploymentRoutes())
 	maps.Copy(w.handler, w.variableRoutes())
 	w.nodes = []*cluster.Node{w.node("n1", ""), w.node("n2", "big")}
-	cluster.HostVolume{Name: "data", Path: "/srv/data"}.Tell(w.nodes[1].Attributes)
+	cluster.HostVolume{Name: "data", Path: "/srv/data"}.SetAttribute(w.nodes[1].Attributes)
 	maps.Copy(w.handler, w.volumeRoutes())
 	maps.Copy(w.handler, w.networkRoutes())
 	maps.Copy(w.handler, w.serviceRuleRoutes())
@@ -87,7 +87,7 @@ func (f *fakeCluster) id(kind byte) cluster.ID {
 func (f *fakeCluster) node(name, class string) *cluster.Node {
 	n := &cluster.Node{ID: f.id(0x40), Name: name, Datacenter: "dc1", NodePool: "default", NodeClass: class, HTTPAddr: "127.0.0.1:4646",
 		Status: cluster.NodeStatusReady, SchedulingEligibility: cluster.NodeEligible,
-		Attributes: map[string]string{"kernel.name": "linux", "driver.raw_exec.host_volumes": "1", cluster.AttributeMadeVolumes: "1"},
+		Attributes: map[string]string{"kernel.name": "linux", "driver.raw_exec.host_volumes": "1", cluster.AttributeDynamicVolumes: "1"},
 		Drivers: map[string]cluster.DriverState{"raw_exec": {Detected: true, Healthy: true},
 			"docker": {Detected: true, HealthDescription: "engine does not answer"}},
 		Events: []cluster.NodeEvent{{Message: "Node registered", Subsystem: "Cluster", Timestamp: fakeNow.Add(-time.Hour).Format(time.RFC3339)}}}
@@ -272,9 +272,9 @@ func (f *fakeCluster) withPorts(job *cluster.Job) api.JobWithPorts {
 	all := api.JobWithPorts{Job: job, Ports: []api.PlanPort{}}
 	for i := range job.TaskGroups {
 		g := &job.TaskGroups[i]
-		for _, port := range g.AskedPorts() {
+		for _, port := range g.PortRequests() {
 			all.Ports = append(all.Ports, api.PlanPort{Type: cluster.DiffNone, TaskGroup: g.Name, Label: port.Label, Value: port.Value, To: port.To,
-				Services: []string{"web"}, Addresses: []string{"192.168.1.7"}, Reach: cluster.ReachLAN, AtMost: g.Listens()})
+				Services: []string{"web"}, Addresses: []string{"192.168.1.7"}, Reach: cluster.ExposureLAN, AtMost: g.Listens()})
 		}
 	}
 	return all
@@ -368,7 +368,7 @@ func (f *fakeCluster) diagnose(key cluster.JobKey) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	e := cluster.Evidence{Now: fakeNow, Job: job, Versions: f.versions(key).Versions, Evals: f.evaluations(key.ID), Nodes: f.nodes, Summary: f.summary(key)}
+	e := cluster.DiagnosisInput{Now: fakeNow, Job: job, Versions: f.versions(key).Versions, Evals: f.evaluations(key.ID), Nodes: f.nodes, Summary: f.summary(key)}
 	for _, d := range f.deployments {
 		if d.JobID == key.ID {
 			e.Deployments = append(e.Deployments, d)

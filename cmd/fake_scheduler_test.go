@@ -211,14 +211,14 @@ func (f *fakeCluster) finishAlloc(a *cluster.Allocation, status cluster.ClientSt
 		next.TaskStates = append(next.TaskStates, t)
 	}
 	if exit != 0 {
-		next = *next.WithDetails(func(r *cluster.AllocationRare) { r.ClientDescription = "Failed tasks" })
+		next = *next.WithDetails(func(r *cluster.AllocationExtra) { r.ClientDescription = "Failed tasks" })
 	}
 	*a = next
 }
 
 // stoppedCopy returns a stopped copy of the allocation.
 func (f *fakeCluster) stoppedCopy(a *cluster.Allocation, why string) *cluster.Allocation {
-	next := a.WithDetails(func(r *cluster.AllocationRare) { r.DesiredDescription = why })
+	next := a.WithDetails(func(r *cluster.AllocationExtra) { r.DesiredDescription = why })
 	next.DesiredStatus, next.ClientStatus, next.ModifyIndex = cluster.DesiredStop, cluster.ClientComplete, f.index
 	return next
 }
@@ -263,7 +263,7 @@ func (f *fakeCluster) stopAlloc(id string) (any, error) {
 		e.Status = cluster.EvalComplete
 		next := *a
 		next.ID, next.EvalID, next.CreateIndex, next.ClientStatus, next.TaskStates = f.id(0x80), e.ID, f.index, cluster.ClientPending, nil
-		old := f.stoppedCopy(a, "alloc was stopped by user").WithDetails(func(r *cluster.AllocationRare) { r.NextAllocation = next.ID })
+		old := f.stoppedCopy(a, "alloc was stopped by user").WithDetails(func(r *cluster.AllocationExtra) { r.NextAllocation = next.ID })
 		for i := range f.allocs {
 			if f.allocs[i].ID == a.ID {
 				f.allocs[i] = old

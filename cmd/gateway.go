@@ -48,7 +48,7 @@ func serveGateway(c *cmdContext) error {
 		}
 	}
 	g.Listening = func() {
-		if err := gateway.Drop(); err != nil {
+		if err := gateway.DropPrivileges(); err != nil {
 			g.Log.Warn("cannot drop the gateway's privileges", "err", err)
 		}
 	}

@@ -116,7 +116,7 @@ func (c *cmdContext) printNextLaunch(job *cluster.Job) {
 
 // nextLaunch formats the next launch time. ok is false if the job has no active schedule.
 func (o *output) nextLaunch(job *cluster.Job) (text string, ok bool) {
-	if !job.ByClock() {
+	if !job.IsPeriodicActive() {
 		return "", false
 	}
 	slots, err := job.Periodic.Schedule()

@@ -158,7 +158,7 @@ func (o *output) dryRun(job *cluster.Job, resp *api.JobPlanResponse) {
 // groupsWithoutNodes returns the groups of a system or sysbatch job that no node can run.
 func groupsWithoutNodes(job *cluster.Job, updates map[string]cluster.DesiredUpdates) (groups []string) {
 	for i := range job.TaskGroups {
-		if g := &job.TaskGroups[i]; job.OnEveryNode() && !job.Stop && g.Count > 0 && updates[g.Name] == (cluster.DesiredUpdates{}) {
+		if g := &job.TaskGroups[i]; job.IsSystem() && !job.Stop && g.Count > 0 && updates[g.Name] == (cluster.DesiredUpdates{}) {
 			groups = append(groups, g.Name)
 		}
 	}
@@ -179,7 +179,7 @@ func describeUpdate(g *cluster.TaskGroup, updates cluster.DesiredUpdates, placem
 	if updates.DestructiveUpdate > uint64(g.Update.MaxParallel) {
 		text += fmt.Sprintf(", %d at a time", g.Update.MaxParallel)
 	}
-	why := g.Overlap()
+	why := g.NoOverlapReason()
 	overlaps := slices.ContainsFunc(placements, func(p api.PlanPlacement) bool { return p.TaskGroup == g.Name && p.Beside })
 	switch {
 	case updates.Canary > 0 && g.Update.AutoPromote:
@@ -299,7 +299,7 @@ func portRow(p api.PlanPort) []string {
 	if p.Value > 0 {
 		number = strconv.Itoa(p.Value)
 	}
-	if p.Reach == cluster.ReachCluster {
+	if p.Reach == cluster.ExposureCluster {
 		number, addresses = strconv.Itoa(p.To), []string{"allocation address"}
 	}
 	for i, address := range p.Addresses {
@@ -307,8 +307,8 @@ func portRow(p api.PlanPort) []string {
 			addresses[i] = net.JoinHostPort(address, number)
 		}
 		if p.Reach == "" { // response from an older server
-			reach = reach.Wider(cluster.ReachOf(address))
-			if cluster.ReachOf(address) == cluster.ReachMachine {
+			reach = reach.Wider(cluster.ExposureOf(address))
+			if cluster.ExposureOf(address) == cluster.ExposureHost {
 				addresses[i] += " (local only)"
 			}
 		}

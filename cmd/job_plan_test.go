@@ -46,7 +46,7 @@ func (f *fakeCluster) planJob(body []byte) (any, error) {
 	for _, n := range f.nodes {
 		in.Nodes = append(in.Nodes, scheduler.Node{Node: n})
 	}
-	look := scheduler.Look(in)
+	look := scheduler.DryRun(in)
 	resp.Diff.Annotate(look.Desired)
 	resp.Annotations.DesiredTGUpdates, resp.FailedTGAllocs = look.Desired, look.Plan.Eval.FailedTGAllocs
 	if job.Meta["warn"] != "" {

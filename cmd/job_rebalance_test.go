@@ -12,7 +12,7 @@ import (
 func TestRebalanceCountsUnmovedGroups(t *testing.T) {
 	for n, want := range map[int]string{1: "\n1 group is not moved: ", 2: "\n2 groups are not moved: "} {
 		var out strings.Builder
-		(&output{termfmt.Printer{Out: &out}}).moves(&api.Rebalancing{Stays: make([]cluster.Stay, n)}, false)
+		(&output{termfmt.Printer{Out: &out}}).moves(&api.Rebalancing{Stays: make([]cluster.RebalanceSkip, n)}, false)
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("%d groups: got\n%s", n, &out)
 		}

@@ -135,7 +135,7 @@ func runJob(c *cmdContext) error {
 // finished and is unchanged. It prints nothing if the caller may not read the job.
 func (c *cmdContext) noteIfUnchanged(client *api.Client, key cluster.JobKey, eval cluster.ID) {
 	job, _, err := client.Job(c.ctx(), key.ID, api.Query{Namespace: key.Namespace})
-	if err != nil || !job.RunsToEnd() || job.Stop || c.Bool("force-reschedule") {
+	if err != nil || !job.IsBatch() || job.Stop || c.Bool("force-reschedule") {
 		return
 	}
 	s, err := monitor.Fetch(c.ctx(), client, monitor.Target{Job: job, EvalID: eval})
@@ -263,7 +263,7 @@ type jobFile struct {
 // their locations in the file.
 func (f jobFile) mergeWarnings(server string) []string {
 	all := f.warnings
-	refused, _ := f.job.Missing()
+	refused, _ := f.job.CheckSupported()
 	here := strings.Split(slices.Concat(refused, cluster.Problems{{Text: cluster.RefusalNote}}, f.job.Warnings(), f.check(f.job)).Lines(), "\n")
 	for line := range strings.Lines(server) {
 		if line = strings.TrimRight(line, "\n"); line != "" && !slices.Contains(here, line) {
@@ -393,8 +393,8 @@ func (f *jobFile) readJSON(name string, text []byte) error {
 		return err
 	}
 	f.job = job
-	refused, _ := job.Missing()
-	f.refused, f.warnings = toStrings(refused), toStrings(slices.Concat(job.Warnings(), cluster.Unread(text), f.check(job)))
+	refused, _ := job.CheckSupported()
+	f.refused, f.warnings = toStrings(refused), toStrings(slices.Concat(job.Warnings(), cluster.UnknownFields(text), f.check(job)))
 	return job.Validate().Err()
 }
 
@@ -445,7 +445,7 @@ func (f *jobFile) readHCL(c *cmdContext, name string, text []byte) error {
 	}
 	f.submission = &api.JobSubmission{Source: string(text), Format: "hcl2", VariableFlags: usedVariables(config)}
 	if len(config.VariableFiles) > 0 {
-		f.submission.Variables = jobspec.Values(config.VariableFiles)
+		f.submission.Variables = jobspec.MergeVariableFiles(config.VariableFiles)
 	}
 	f.hasNamespace, f.locate = result.Placed, result.Where
 	f.job, f.refused, f.warnings = result.Job, toStrings(result.Refused), toStrings(result.Warnings)

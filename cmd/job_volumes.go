@@ -21,7 +21,7 @@ func (c *cmdContext) createVolumes(client *api.Client, job *cluster.Job) error {
 		return err
 	}
 	missing := existing.missing(job)
-	if len(missing) > 0 && job.OnEveryNode() {
+	if len(missing) > 0 && job.IsSystem() {
 		return fmt.Errorf("create volume %q: a %s job needs a separate volume on every node: create them with `cluster volume create -name %s -node NODE`", missing[0].volume.Name, job.Type, shellQuote(missing[0].volume.Name))
 	}
 	for _, m := range missing {
@@ -86,10 +86,10 @@ func (l *volumeLocations) missing(job *cluster.Job) (all []missingVolume) {
 		for index := range max(1, g.Count) {
 			var colocated []string
 			for _, request := range g.Volumes {
-				colocated = append(colocated, request.Of(index))
+				colocated = append(colocated, request.SourceFor(index))
 			}
 			for _, name := range slices.Sorted(maps.Keys(g.Volumes)) {
-				source := g.Volumes[name].Of(index)
+				source := g.Volumes[name].SourceFor(index)
 				if !known[source] && (len(l.nodes[source]) == 0 || l.incomplete[source]) {
 					all = append(all, missingVolume{g.Name, volumeFor(job, g, g.Volumes[name], source), colocated})
 				}

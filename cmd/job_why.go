@@ -48,7 +48,7 @@ func (app *application) jobWhy() *cli.Command {
 			} else {
 				c.out.diagnosis(d, c.Bool("verbose"))
 			}
-			if d.Condition == cluster.ConditionIll {
+			if d.Condition == cluster.ConditionUnhealthy {
 				return &agent.ExitStatus{Status: exitcode.Failed}
 			}
 			return nil
@@ -60,7 +60,7 @@ func (app *application) jobWhy() *cli.Command {
 // servers have none, or it is for another version.
 func (c *cmdContext) printDiagnosis(ctx context.Context, client *api.Client, s *monitor.State) bool {
 	d, err := c.diagnose(ctx, client, s.Job.Key())
-	if err != nil || d.Condition != cluster.ConditionIll || d.Version != s.Job.Version {
+	if err != nil || d.Condition != cluster.ConditionUnhealthy || d.Version != s.Job.Version {
 		return false
 	}
 	c.out.Line("")
@@ -209,7 +209,7 @@ func (o *output) diagnosis(d *cluster.Diagnosis, verbose bool) {
 	if d.Since != 0 && len(d.Causes) == 0 {
 		since = ", since " + o.Timestamp(d.Since)
 	}
-	color := map[cluster.Condition]string{cluster.ConditionWell: "32", cluster.ConditionChanging: "33", cluster.ConditionIll: "31"}[d.Condition]
+	color := map[cluster.Condition]string{cluster.ConditionHealthy: "32", cluster.ConditionChanging: "33", cluster.ConditionUnhealthy: "31"}[d.Condition]
 	o.Line("%s%s", o.Paint(color, termfmt.Printable(d.Text)), since)
 	for i := range d.Causes {
 		if i == maxShownCauses {

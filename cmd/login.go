@@ -46,7 +46,7 @@ func (c *cmdContext) savedLogin() (*link.Login, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read saved login: %w", err)
 	}
-	login, err := link.ParseKept(string(text))
+	login, err := link.ParseLoginFile(string(text))
 	if err != nil {
 		return nil, fmt.Errorf("%w; run `cluster logout` to remove the saved login (%s)", err, file)
 	}
@@ -175,7 +175,7 @@ func (app *application) saveLogin(login link.Login) error {
 	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 		return err
 	}
-	return link.WriteFile(file, []byte(login.Kept()))
+	return link.WriteFile(file, []byte(login.FileContent()))
 }
 
 // tokenLabel returns the token's name, or else its accessor ID.

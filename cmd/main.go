@@ -48,7 +48,7 @@ func Main(b Build) {
 	start := time.Now()
 	status := p.Run(context.Background(), os.Args[1:])
 	if status != exitcode.OK && status != agent.CheckStatus && len(os.Args) > 1 && os.Args[1] == "agent" {
-		agent.RestFailed(time.Since(start))
+		agent.DelayRestart(time.Since(start))
 	}
 	os.Exit(status)
 }

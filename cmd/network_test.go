@@ -15,14 +15,14 @@ func (f *fakeCluster) networkRoutes() map[api.Route]func(string, url.Values, []b
 	view := api.NetworkView{Nodes: []api.NodePart{}}
 	return map[api.Route]func(string, url.Values, []byte) (any, error){
 		api.ServiceInstancesRead: func(name string, _ url.Values, _ []byte) (any, error) {
-			all := []cluster.Offering{}
+			all := []cluster.ServiceInstanceStatus{}
 			for _, a := range f.allocs {
 				passing := *a
 				passing.Passing = 1
-				all = append(all, passing.Offerings(f.nodes[0], name)...)
+				all = append(all, passing.ServiceStatuses(f.nodes[0], name)...)
 			}
 			if name == "ill" {
-				one := cluster.Offering{Namespace: "default", ServiceName: "ill", JobID: "ill", AllocID: cluster.ID{1, 2, 3, 4}, NodeName: "n2"}
+				one := cluster.ServiceInstanceStatus{Namespace: "default", ServiceName: "ill", JobID: "ill", AllocID: cluster.ID{1, 2, 3, 4}, NodeName: "n2"}
 				starting, failing := one, one
 				starting.Reason, starting.Why = cluster.AbsentStarting, "it starts"
 				failing.Reason, failing.Why = cluster.AbsentCheck, "a health check is failing"

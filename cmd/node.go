@@ -93,7 +93,7 @@ func listNodes(c *cmdContext, client *api.Client) error {
 		rows = append(rows, row)
 	}
 	c.out.Table(rows)
-	footnotes := agent.ListNamesakes(list)
+	footnotes := agent.FormatDuplicateNames(list)
 	for _, n := range list {
 		if n.Impediment != "" {
 			footnotes = append(footnotes, fmt.Sprintf("Node %s (%s) accepts no new allocations: %s", n.Name, termfmt.ID(n.ID, verbose), n.Impediment))
@@ -131,7 +131,7 @@ func showNode(c *cmdContext, client *api.Client, id cluster.ID) error {
 		return err
 	}
 	list = slices.DeleteFunc(list, func(other api.NodeListStub) bool { return !strings.EqualFold(other.Name, n.Name) })
-	c.out.footnotes(agent.ListNamesakes(list))
+	c.out.footnotes(agent.FormatDuplicateNames(list))
 	return nil
 }
 

@@ -79,7 +79,7 @@ func (f *fakeCluster) drain(id string, body []byte) (any, error) {
 			next := *a
 			next.ID, next.NodeID, next.NodeName = f.id(0x80), f.nodes[1].ID, f.nodes[1].Name
 			f.allocs = append(f.allocs, &next)
-			f.allocs[i] = a.WithDetails(func(r *cluster.AllocationRare) { r.NextAllocation = next.ID })
+			f.allocs[i] = a.WithDetails(func(r *cluster.AllocationExtra) { r.NextAllocation = next.ID })
 			f.allocs[i].DesiredStatus = cluster.DesiredStop
 		}, func() { f.allocs[i] = f.stoppedCopy(f.allocs[i], "node n1 is being drained") })
 	}
@@ -207,7 +207,7 @@ func TestAllocatedCountsSharedCapacityOnce(t *testing.T) {
 		return &cluster.Job{ID: "web", TaskGroups: []cluster.TaskGroup{{Name: "g", Tasks: []cluster.Task{{Resources: cluster.Resources{MemoryMB: memory}}}}}}
 	}
 	old := &cluster.Allocation{ID: cluster.ID{1}, Job: job(600), TaskGroup: "g", ClientStatus: cluster.ClientRunning}
-	next := &cluster.Allocation{ID: cluster.ID{2}, Job: job(700), TaskGroup: "g", Rare: &cluster.AllocationRare{PreviousAllocation: old.ID}}
+	next := &cluster.Allocation{ID: cluster.ID{2}, Job: job(700), TaskGroup: "g", Rare: &cluster.AllocationExtra{PreviousAllocation: old.ID}}
 	ended := &cluster.Allocation{ID: cluster.ID{3}, Job: job(50), TaskGroup: "g", ClientStatus: cluster.ClientComplete}
 	if got := allocatedCapacity([]*cluster.Allocation{next, old, ended}).MemoryMB; got != 700 {
 		t.Errorf("%d MB are allocated, want 700", got)

@@ -167,9 +167,9 @@ func (app *application) quotaStatus() *cli.Command {
 			if len(spec.Limits) == 0 {
 				return nil
 			}
-			var used cluster.Claim
+			var used cluster.QuotaUsage
 			for _, limit := range usage.Used {
-				used = limit.RegionLimit.Claim()
+				used = limit.RegionLimit.Usage()
 			}
 			c.out.Heading("Quota Limits")
 			rows := [][]string{{"Region", "Resource", "Used", "Limit"}}

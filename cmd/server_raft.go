@@ -37,7 +37,7 @@ func (app *application) serverMembers(name string) *cli.Command {
 				return err
 			}
 			c.out.Table(memberRows(members, view, c.Bool("verbose")))
-			c.out.footnotes(view.Oddities())
+			c.out.footnotes(view.Problems())
 			return nil
 		},
 	})

@@ -54,7 +54,7 @@ func (c *cmdContext) showService() error {
 	if len(list) > 0 {
 		c.out.Table(c.endpointRows(list, instances))
 	}
-	absent := slices.DeleteFunc(slices.Clone(instances), func(i cluster.Offering) bool { return i.Behind })
+	absent := slices.DeleteFunc(slices.Clone(instances), func(i cluster.ServiceInstanceStatus) bool { return i.Behind })
 	if known {
 		c.showVirtualIP(client, instances, len(instances)-len(absent))
 	}
@@ -114,7 +114,7 @@ func (c *cmdContext) showDenied(client *api.Client, name string) {
 
 // endpointRows returns a table of the service's endpoints. instances supplies details about their
 // checks.
-func (c *cmdContext) endpointRows(list []cluster.ServiceRegistration, instances []cluster.Offering) [][]string {
+func (c *cmdContext) endpointRows(list []cluster.ServiceRegistration, instances []cluster.ServiceInstanceStatus) [][]string {
 	unchecked, unhealthy := map[cluster.ID]bool{}, map[cluster.ID]bool{}
 	for _, i := range instances {
 		unchecked[i.AllocID], unhealthy[i.AllocID] = i.Unchecked, i.Ailing
@@ -138,7 +138,7 @@ func (c *cmdContext) endpointRows(list []cluster.ServiceRegistration, instances 
 
 // showVirtualIP prints the service's virtual IP for bridge network allocations, if there is one.
 // Nodes nearly always agree on the address, so the first response is used.
-func (c *cmdContext) showVirtualIP(client *api.Client, instances []cluster.Offering, behind int) {
+func (c *cmdContext) showVirtualIP(client *api.Client, instances []cluster.ServiceInstanceStatus, behind int) {
 	network, err := client.Network(c.ctx())
 	if err != nil || len(instances) == 0 {
 		return
@@ -166,7 +166,7 @@ func (c *cmdContext) showVirtualIP(client *api.Client, instances []cluster.Offer
 }
 
 // addCheckDetails adds the output of failing checks, from the nodes, to the service instances.
-func (c *cmdContext) addCheckDetails(client *api.Client, instances []cluster.Offering) {
+func (c *cmdContext) addCheckDetails(client *api.Client, instances []cluster.ServiceInstanceStatus) {
 	var group errgroup.Group
 	group.SetLimit(maxConcurrentNodeRequests)
 	for i := range instances {

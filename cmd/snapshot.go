@@ -181,7 +181,7 @@ func (app *application) snapshotRestore() *cli.Command {
 
 // isSameCluster reports whether the snapshot is from the agent's cluster.
 func isSameCluster(view *api.ClusterView, archive *backup.Archive) bool {
-	return bytes.Equal(view.Authority, archive.Recognised())
+	return bytes.Equal(view.Authority, archive.CAFingerprint())
 }
 
 // waitForTakeover waits until the contacted server is the leader of the snapshot's cluster.

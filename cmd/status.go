@@ -75,7 +75,7 @@ func showCluster(c *cmdContext, client *api.Client) error {
 // identityPairs returns the agent's address and, if a token is in use, the caller's identity.
 func (c *cmdContext) identityPairs(client *api.Client) []pair {
 	list := []pair{{"Agent", c.address()}}
-	if !client.ShowsToken() {
+	if !client.HasToken() {
 		return list
 	}
 	token, _, err := client.Token(c.ctx(), "self", api.Query{Stale: true})
@@ -111,7 +111,7 @@ func (c *cmdContext) showServers(asked []pair, view *api.ClusterView) bool {
 		rows = append(rows, []string{s.Name, s.Address, s.Status, role, epoch})
 	}
 	lines, healthy := view.Diagnose()
-	lines = append(lines, view.Oddities()...)
+	lines = append(lines, view.Problems()...)
 	c.out.pairs(append(asked, pair{"Leader", leader},
 		pair{"Servers", fmt.Sprintf("%d of %d reachable", reachable, known)},
 		pair{"Gossip", fmt.Sprintf("%d of %d nodes alive", view.NodesAlive, view.Nodes)}))

@@ -115,7 +115,7 @@ func (c *cmdContext) upgradeTargets(client *api.Client) ([]upgradeTarget, error)
 		}
 	}
 	for i := range nodes {
-		if nodes[i].app, err = client.Program(c.ctx(), nodes[i].ID); err != nil {
+		if nodes[i].app, err = client.Binary(c.ctx(), nodes[i].ID); err != nil {
 			return nil, fmt.Errorf("upgrade: query the version of node %s: %w (versions without this command must be upgraded manually once)", nodes[i].Name, err)
 		}
 	}
@@ -173,7 +173,7 @@ func (c *cmdContext) upgradeNode(client *api.Client, n *upgradeTarget) (upgradeR
 // briefly unreachable, which the upload itself can cause on a slow link.
 func (n *upgradeTarget) uploadAndInstall(ctx context.Context, client *api.Client, program []byte, timeout time.Duration) (err error) {
 	for sent := 0; sent < len(program); {
-		if sent, err = retryUnavailable(ctx, func() (int, error) { return client.SendProgram(ctx, n.ID, program, sent) }); err != nil {
+		if sent, err = retryUnavailable(ctx, func() (int, error) { return client.UploadBinary(ctx, n.ID, program, sent) }); err != nil {
 			return err
 		}
 	}
@@ -185,7 +185,7 @@ func (n *upgradeTarget) uploadAndInstall(ctx context.Context, client *api.Client
 // may have arrived in between.
 func (n *upgradeTarget) install(ctx context.Context, client *api.Client, timeout time.Duration) error {
 	req := api.ProgramInstallRequest{SHA256: n.build.sha256, Patience: timeout}
-	err := client.InstallProgram(ctx, n.ID, req)
+	err := client.InstallBinary(ctx, n.ID, req)
 	if cluster.CodeOf(err) != cluster.CodeUnavailable {
 		return err
 	}
@@ -193,7 +193,7 @@ func (n *upgradeTarget) install(ctx context.Context, client *api.Client, timeout
 		if tries, err := n.hasSwitched(ctx, client); tries || err != nil {
 			return tries, err
 		}
-		rejection := client.InstallProgram(ctx, n.ID, req)
+		rejection := client.InstallBinary(ctx, n.ID, req)
 		if rejection == nil {
 			return true, nil
 		}
@@ -210,7 +210,7 @@ func (n *upgradeTarget) install(ctx context.Context, client *api.Client, timeout
 
 // hasSwitched reports whether the node has switched to the new binary since this upgrade started.
 func (n *upgradeTarget) hasSwitched(ctx context.Context, client *api.Client) (bool, error) {
-	now, err := client.Program(ctx, n.ID)
+	now, err := client.Binary(ctx, n.ID)
 	if err != nil || now.Last == nil {
 		return false, err
 	}
@@ -220,7 +220,7 @@ func (n *upgradeTarget) hasSwitched(ctx context.Context, client *api.Client) (bo
 
 // awaitUpgrade waits until the node reports success. For a server it also waits until it has caught
 // up, or upgrading the next server could cause a loss of quorum.
-func (c *cmdContext) awaitUpgrade(client *api.Client, n *upgradeTarget, timeout time.Duration) (*api.ProgramChange, error) {
+func (c *cmdContext) awaitUpgrade(client *api.Client, n *upgradeTarget, timeout time.Duration) (*api.BinaryUpgrade, error) {
 	until := c.app.now().Add(timeout + 30*time.Second)
 	last := errors.New("it has not reported its status yet")
 	goal := uint64(0)
@@ -230,7 +230,7 @@ func (c *cmdContext) awaitUpgrade(client *api.Client, n *upgradeTarget, timeout 
 			return nil, c.ctx().Err()
 		case <-time.After(250 * time.Millisecond):
 		}
-		program, err := client.Program(c.ctx(), n.ID)
+		program, err := client.Binary(c.ctx(), n.ID)
 		if err != nil { // the agent that this command uses also restarts
 			last = err
 			continue

@@ -146,7 +146,7 @@ type upgradeTarget struct {
 	Name   string
 	Server bool
 	Leader bool
-	app    *api.Program
+	app    *api.Binary
 	build  binaryFile
 }
 

@@ -44,18 +44,18 @@ func TestUpgradeOrdersServersFirstLeaderLast(t *testing.T) {
 }
 
 func TestUpgradeChecksAllNodesFirst(t *testing.T) {
-	pi, pc, current := &api.Program{OS: "linux", Arch: "arm64", SHA256: "old"}, &api.Program{OS: "linux", Arch: "amd64", SHA256: "old"}, &api.Program{OS: "linux", Arch: "amd64", SHA256: "new"}
-	readOnly := &api.Program{OS: "linux", Arch: "amd64", SHA256: "old", Refusal: "its disk is read-only"}
+	pi, pc, current := &api.Binary{OS: "linux", Arch: "arm64", SHA256: "old"}, &api.Binary{OS: "linux", Arch: "amd64", SHA256: "old"}, &api.Binary{OS: "linux", Arch: "amd64", SHA256: "new"}
+	readOnly := &api.Binary{OS: "linux", Arch: "amd64", SHA256: "old", Refusal: "its disk is read-only"}
 	builds := []binaryFile{{os: "linux", arch: "amd64", sha256: "new"}}
 	for _, c := range []struct {
 		name     string
-		programs []*api.Program
+		programs []*api.Binary
 		todo     int
 		problem  string
 	}{
-		{"those that have it are left out", []*api.Program{pc, current}, 1, ""},
-		{"another kind of machine", []*api.Program{pc, pi}, 1, "needs a binary for linux/arm64"},
-		{"a node that cannot", []*api.Program{readOnly, pc}, 1, "its disk is read-only"},
+		{"those that have it are left out", []*api.Binary{pc, current}, 1, ""},
+		{"another kind of machine", []*api.Binary{pc, pi}, 1, "needs a binary for linux/arm64"},
+		{"a node that cannot", []*api.Binary{readOnly, pc}, 1, "its disk is read-only"},
 	} {
 		var nodes []upgradeTarget
 		for _, p := range c.programs {
@@ -77,7 +77,7 @@ type flakyNode struct {
 	mu       sync.Mutex
 	requests int
 	app      []byte
-	last     *api.ProgramChange
+	last     *api.BinaryUpgrade
 	installs int
 }
 
@@ -103,10 +103,10 @@ func (n *flakyNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (n *flakyNode) do(r *http.Request) any {
 	switch {
 	case r.Method == http.MethodGet:
-		return api.Program{Last: n.last}
+		return api.Binary{Last: n.last}
 	case r.URL.Path == api.ProgramInstall.Path:
 		n.installs++
-		n.last = &api.ProgramChange{SHA256: "new", At: fakeNow, State: api.ProgramTried}
+		n.last = &api.BinaryUpgrade{SHA256: "new", At: fakeNow, State: api.ProgramTried}
 		return nil
 	}
 	offset, _ := strconv.Atoi(r.URL.Query().Get("offset"))
@@ -117,7 +117,7 @@ func (n *flakyNode) do(r *http.Request) any {
 
 func TestUpgradeInstallsOnceDespiteLostRequests(t *testing.T) {
 	program := bytes.Repeat([]byte("seven b"), api.MaxBody/3) // three parts
-	failed := &api.ProgramChange{SHA256: "new", At: fakeNow.Add(-time.Hour), State: api.ProgramBack}
+	failed := &api.BinaryUpgrade{SHA256: "new", At: fakeNow.Add(-time.Hour), State: api.ProgramBack}
 	for name, node := range map[string]*flakyNode{
 		"a part":                              {lost: 2},
 		"the answer to a part":                {lost: 2, back: true},
@@ -128,7 +128,7 @@ func TestUpgradeInstallsOnceDespiteLostRequests(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			n := upgradeTarget{app: &api.Program{Last: node.last}, build: binaryFile{sha256: "new"}}
+			n := upgradeTarget{app: &api.Binary{Last: node.last}, build: binaryFile{sha256: "new"}}
 			server := httptest.NewServer(node)
 			client, err := api.New(api.Config{Address: server.URL})
 			if err == nil {

@@ -60,7 +60,7 @@ func (app *application) volumeBackup() *cli.Command {
 			if err != nil {
 				return err
 			}
-			done := cluster.VolumeBackup{At: start.UnixNano(), Place: to.In(name), Bytes: sum.Bytes}
+			done := cluster.VolumeBackup{At: start.UnixNano(), Place: to.Location(name), Bytes: sum.Bytes}
 			noted := done
 			if path, err := filepath.Abs(done.Place); err == nil && !strings.HasPrefix(done.Place, "s3://") {
 				noted.Place = path // `job why` prints it in a command that runs from any directory
@@ -331,7 +331,7 @@ func (c *cmdContext) openBackup(volume string, v *cluster.Volume) (from io.ReadC
 		if v != nil {
 			volume = v.Name
 		}
-		backups, err := at.Row(c.ctx(), func(b archive.Backup) bool { return b.Volume == volume })
+		backups, err := at.List(c.ctx(), func(b archive.Backup) bool { return b.Volume == volume })
 		if err != nil {
 			return nil, "", err
 		}
@@ -340,7 +340,7 @@ func (c *cmdContext) openBackup(volume string, v *cluster.Volume) (from io.ReadC
 		}
 	}
 	from, err = at.Read(c.ctx(), name)
-	return from, at.In(name), err
+	return from, at.Location(name), err
 }
 
 // latestBackup returns the name of v's latest backup. If v is nil or has none, the backups must all

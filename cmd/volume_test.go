@@ -35,7 +35,7 @@ func (f *fakeCluster) volumeRoutes() map[api.Route]func(string, url.Values, []by
 		if err := v.Validate(); err != nil {
 			return nil, err
 		}
-		home, err := scheduler.Home(v, f.nodes, f.volumes)
+		home, err := scheduler.PlaceVolume(v, f.nodes, f.volumes)
 		if err != nil {
 			return nil, err
 		}

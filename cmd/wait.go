@@ -294,14 +294,14 @@ func checkJobReady(ctx context.Context, client *api.Client, a *waitTarget, q api
 		a.Ready, a.failed, a.Status = false, true, v.Text
 		return nil
 	case v.Done:
-		return a.setStatus(true, "%s", map[bool]string{true: "complete", false: "all allocations are running"}[job.RunsToEnd()])
+		return a.setStatus(true, "%s", map[bool]string{true: "complete", false: "all allocations are running"}[job.IsBatch()])
 	case s.Deployment != nil && s.Deployment.Active():
 		healthy, desired := 0, 0
 		for _, g := range s.Deployment.TaskGroups {
 			healthy, desired = healthy+g.HealthyAllocs, desired+g.DesiredTotal
 		}
 		return a.setStatus(false, "%d of %d allocations are healthy", healthy, desired)
-	case job.RunsToEnd():
+	case job.IsBatch():
 		return a.setStatus(false, "not complete yet")
 	}
 	return a.setStatus(false, "not all allocations are running")

@@ -28,39 +28,39 @@ func DecodeTask(t Task, into any, unsupportedNames ...string) error {
 	return Invalidf("config of task %q: %s", t.Name, joinErrors(errs))
 }
 
-// Fault is an error or warning about a config option.
-type Fault struct {
+// ConfigError is an error or warning about a config option.
+type ConfigError struct {
 	Option string // top-level name of the option's path; "" for a missing option
 	Text   string
-	Weight Weight
+	Weight Severity
 }
 
-// Weight is the severity of a [Fault].
-type Weight int
+// Severity is the severity of a [ConfigError].
+type Severity int
 
 // Severities, from most to least severe.
 const (
-	Wrong Weight = iota // error: no node can start the task
-	Later               // error: Nomad's driver has the option, but this one does not yet
-	Odd                 // warning: the task starts, but probably not as intended
+	SeverityError       Severity = iota // error: no node can start the task
+	SeverityUnsupported                 // error: Nomad's driver has the option, but this one does not yet
+	SeverityWarning                     // warning: the task starts, but probably not as intended
 )
 
 // CheckConfig returns the problems that DecodeTask would report for a config as written in a job,
 // before a node interpolates it. A value with a reference ("${…}") is accepted where a number or
 // bool is expected. into is the struct that DecodeTask would decode into; its contents are
 // meaningless afterwards.
-func CheckConfig(config map[string]any, into any, unsupportedNames ...string) []Fault {
+func CheckConfig(config map[string]any, into any, unsupportedNames ...string) []ConfigError {
 	d := decoder{unsupportedNames: unsupportedNames, allowRefs: true}
 	return d.decodeTask(config, into)
 }
 
 // decodeTask decodes a task's config, in which unsupported options are errors.
-func (d *decoder) decodeTask(config map[string]any, into any) []Fault {
+func (d *decoder) decodeTask(config map[string]any, into any) []ConfigError {
 	d.isTask = true
 	d.decodeBlock("", config, reflect.ValueOf(into).Elem())
 	for _, name := range d.unsupported {
 		d.addError(name, "option %q is not supported yet: remove it%s", name, unsupportedHints[name])
-		d.errs[len(d.errs)-1].Weight = Later
+		d.errs[len(d.errs)-1].Weight = SeverityUnsupported
 	}
 	return d.errs
 }
@@ -79,7 +79,7 @@ var unsupportedHints = map[string]string{
 }
 
 // joinErrors joins the error texts into one line.
-func joinErrors(errs []Fault) string {
+func joinErrors(errs []ConfigError) string {
 	list := make([]string, len(errs))
 	for i, f := range errs {
 		list[i] = f.Text
@@ -110,7 +110,7 @@ func Decode(options map[string]any, into any, unsupportedNames ...string) (unsup
 type decoder struct {
 	unsupportedNames []string
 	unsupported      []string
-	errs             []Fault
+	errs             []ConfigError
 	secret           bool // omit values from errors
 	allowRefs        bool // values may contain references that a node interpolates
 	isTask           bool // decoding a task's config, not the agent's
@@ -118,7 +118,7 @@ type decoder struct {
 
 func (d *decoder) addError(option, format string, args ...any) {
 	option, _, _ = strings.Cut(option, ".")
-	d.errs = append(d.errs, Fault{Option: option, Text: fmt.Sprintf(format, args...)})
+	d.errs = append(d.errs, ConfigError{Option: option, Text: fmt.Sprintf(format, args...)})
 }
 
 // decodeBlock decodes options into a struct. path holds the names of the enclosing blocks, each
@@ -161,7 +161,7 @@ func (d *decoder) decodeBlock(path string, options map[string]any, into reflect.
 // misplacedOptionHint returns where in the job an option belongs that was written in a task's
 // config block, or "" if jobs have no such field.
 func misplacedOptionHint(name string) string {
-	if advice := cluster.ComposeWord(name); advice != "" {
+	if advice := cluster.ComposeHint(name); advice != "" {
 		return advice
 	}
 	for _, f := range cluster.Fields(reflect.TypeFor[cluster.Task]()) {

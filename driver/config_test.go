@@ -126,16 +126,16 @@ func TestCheckConfig(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		config map[string]any
-		want   []driver.Fault
+		want   []driver.ConfigError
 	}{
 		{"right", map[string]any{"command": "run", "count": "3", "init": "true"}, nil},
 		{"with references", map[string]any{"command": "${meta.c}", "count": "${meta.n}", "init": "${meta.b}0", "labels": map[string]any{"a": "${meta.a}"}}, nil},
-		{"wrong all the same", map[string]any{"command": "run", "args": "${meta.list}", "count": "many"}, []driver.Fault{
+		{"wrong all the same", map[string]any{"command": "run", "args": "${meta.list}", "count": "many"}, []driver.ConfigError{
 			{Option: "args", Text: `option "args" must be a list of strings, not the string "${meta.list}"`}, {Option: "count", Text: `option "count" must be an integer, not the string "many"`}}},
-		{"missing and unknown", map[string]any{"comand": "run", "mount": []any{map[string]any{}}}, []driver.Fault{
+		{"missing and unknown", map[string]any{"comand": "run", "mount": []any{map[string]any{}}}, []driver.ConfigError{
 			{Option: "", Text: `option "command" is required`}, {Option: "comand", Text: `unknown option "comand" (did you mean "command"?)`}, {Option: "mount", Text: `option "mount.target" is required`}}},
-		{"not there yet", map[string]any{"command": "run", "gc": map[string]any{"image_delay": "3m"}}, []driver.Fault{
-			{Option: "gc", Text: `option "gc.image_delay" is not supported yet: remove it`, Weight: driver.Later}}},
+		{"not there yet", map[string]any{"command": "run", "gc": map[string]any{"image_delay": "3m"}}, []driver.ConfigError{
+			{Option: "gc", Text: `option "gc.image_delay" is not supported yet: remove it`, Weight: driver.SeverityUnsupported}}},
 	} {
 		if got := driver.CheckConfig(c.config, &options{}, "gc.image_delay"); !reflect.DeepEqual(got, c.want) {
 			t.Errorf("%s: %+v, want %+v", c.name, got, c.want)

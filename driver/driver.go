@@ -23,10 +23,10 @@ import (
 //   - [Mounter], if tasks have their own file system
 //   - [Preparer], to check in advance that a task can start
 //   - [Executor], to run commands in a running task
-//   - [Attacher], to mount volumes
-//   - [Examiner], if tasks report their own health
+//   - [VolumeMounter], to mount volumes
+//   - [HealthReporter], if tasks report their own health
 //   - [Freezer], to pause tasks
-//   - [Networker], if tasks can join their allocation's network
+//   - [NetworkJoiner], if tasks can join their allocation's network
 //   - [Cleaner], for garbage collection
 type Driver interface {
 	// Fingerprint reports whether the driver can run tasks on this node, and its node attributes.
@@ -66,8 +66,8 @@ type Mounter interface {
 	Mounts() Mounts
 }
 
-// Resident is a driver that runs tasks as a default user other than the agent's.
-type Resident interface {
+// DefaultUserProvider is a driver that runs tasks as a default user other than the agent's.
+type DefaultUserProvider interface {
 	// User returns the name or UID of the host user for tasks that do not set one.
 	User() string
 }
@@ -89,18 +89,18 @@ type Executor interface {
 	// blocks until the command and all its descendants have exited and its output is written. The
 	// command is killed when ctx is canceled or the task exits. If the command cannot be run, the
 	// error wraps ErrInvalid. If the task is not running, it is ErrUnknown.
-	Exec(ctx context.Context, t Task, e Errand) (Exit, error)
+	Exec(ctx context.Context, t Task, e ExecRequest) (Exit, error)
 }
 
-// Examiner is a driver whose tasks can report their own health, as containers with an image health
-// check do.
-type Examiner interface {
+// HealthReporter is a driver whose tasks can report their own health, as containers with an image
+// health check do.
+type HealthReporter interface {
 	// Examine returns the health of a running task, or ErrUnknown if there is no such task.
-	Examine(ctx context.Context, id string) (Condition, error)
+	Examine(ctx context.Context, id string) (Health, error)
 }
 
-// Condition is the health that a task reports.
-type Condition struct {
+// Health is the health that a task reports.
+type Health struct {
 	Status string // cluster.CheckSuccess, CheckFailure or CheckPending; "" if the task has no health check
 	Output string // output of the latest check
 }
@@ -114,8 +114,8 @@ type HealthChecker interface {
 	HealthCheck(id, name string, config map[string]any) (check *cluster.Check, grace time.Duration)
 }
 
-// Attacher is a driver that can mount volumes. Only such a driver starts tasks that have volumes.
-type Attacher interface {
+// VolumeMounter is a driver that can mount volumes. Only such a driver starts tasks that have volumes.
+type VolumeMounter interface {
 	// Attaches returns nil if the driver can mount volumes on this host. It must not block.
 	Attaches() error
 }
@@ -128,18 +128,18 @@ type Freezer interface {
 	Freeze(ctx context.Context, id string, frozen bool) error
 }
 
-// Scratcher is a driver whose tasks are isolated from the host's file system. The node stops such a
-// task if it fills the disk.
-type Scratcher interface {
+// ScratchDirProvider is a driver whose tasks are isolated from the host's file system. The node
+// stops such a task if it fills the disk.
+type ScratchDirProvider interface {
 	// Scratch returns the directory that holds what a running task wrote outside its allocation
 	// directory and volumes, or "" if it can write nowhere else. Destroy removes the directory.
 	// Scratch must not block.
 	Scratch(id string) string
 }
 
-// Networker is a driver whose tasks can join their allocation's network. Only such a driver starts
+// NetworkJoiner is a driver whose tasks can join their allocation's network. Only such a driver starts
 // tasks that have one.
-type Networker interface {
+type NetworkJoiner interface {
 	// Networks returns nil if tasks can join allocation networks on this host. It must not block.
 	Networks() error
 	// Disband removes the driver's resources for an allocation's network, after all its tasks have
@@ -147,9 +147,9 @@ type Networker interface {
 	Disband(ctx context.Context, alloc cluster.ID) error
 }
 
-// Secluder is a [Networker] whose tasks get an allocation network even if their group requests
-// none, as Docker containers do.
-type Secluder interface {
+// NetworkIsolator is a [NetworkJoiner] whose tasks get an allocation network even if their group
+// requests none, as Docker containers do.
+type NetworkIsolator interface {
 	// Secludes reports whether a task with this config gets such a network. name is the driver name
 	// used in the job. inside maps the group's port labels to container ports, where the config
 	// sets them.
@@ -175,8 +175,8 @@ type Volume struct {
 	Unclaimed bool
 }
 
-// Errand is a request to an [Executor] to run a command in a task.
-type Errand struct {
+// ExecRequest is a request to an [Executor] to run a command in a task.
+type ExecRequest struct {
 	Command []string // program, named as in the driver's task config, and arguments
 	// Stdin is read until EOF or until the command exits, and is then closed. Close must unblock a
 	// pending Read. If nil, the command has no input.
@@ -239,8 +239,8 @@ type Task struct {
 	LocalDir   string // "<task dir>/local"
 	SecretsDir string // "<task dir>/secrets"
 	LogConfig  cluster.LogConfig
-	Volumes    []Volume // for an [Attacher]
-	Network    Network  // for a [Networker]
+	Volumes    []Volume // for an [VolumeMounter]
+	Network    Network  // for a [NetworkJoiner]
 
 	// Verbatim lists, for each variable in Env, the sorted byte offsets at which "$" is literal.
 	// See [Task.ExpandEnv].

@@ -168,7 +168,7 @@ func (p *Plugin) DecodeOptions(from map[string]any) (any, error) {
 }
 
 // CheckTask validates a task's config, as written in a job, against the plugin's schema.
-func (p *Plugin) CheckTask(_ *cluster.TaskGroup, t *cluster.Task) []Fault {
+func (p *Plugin) CheckTask(_ *cluster.TaskGroup, t *cluster.Task) []ConfigError {
 	if p.Config == nil {
 		return nil
 	}

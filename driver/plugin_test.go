@@ -95,7 +95,7 @@ func TestPluginDecodeOptions(t *testing.T) {
 func TestPluginCheckTask(t *testing.T) {
 	p := driver.Plugin{Name: "a", Config: options{}, Open: open}
 	task := cluster.Task{Config: map[string]any{"command": "x", "count": "${meta.n}", "comand": "y"}}
-	if got := p.CheckTask(nil, &task); len(got) != 1 || got[0].Option != "comand" || got[0].Weight != driver.Wrong {
+	if got := p.CheckTask(nil, &task); len(got) != 1 || got[0].Option != "comand" || got[0].Weight != driver.SeverityError {
 		t.Errorf("%+v", got)
 	}
 	p.Config = nil

@@ -70,7 +70,7 @@ func bodySchema(structType reflect.Type, native bool) *hcl.BodySchema {
 		switch {
 		case f.HCL == "" || f.Kind == cluster.FieldLabel:
 		case f.Kind == cluster.FieldBlock:
-			block(f.HCL, labelNames(f.Noun()))
+			block(f.HCL, labelNames(f.BlockType()))
 		case f.Kind == cluster.FieldBody:
 			block(f.HCL, nil)
 		default:
@@ -84,7 +84,7 @@ func bodySchema(structType reflect.Type, native bool) *hcl.BodySchema {
 		attribute(name, false)
 	}
 	for _, f := range inheritedFields(structType) {
-		block(f.HCL, labelNames(f.Noun()))
+		block(f.HCL, labelNames(f.BlockType()))
 	}
 	if structType == reflect.TypeFor[cluster.Job]() {
 		attribute("id", false)
@@ -128,7 +128,7 @@ func (p *parser) addPlacementHints(diags hcl.Diagnostics, structType reflect.Typ
 		if isBlock+isAttribute == 0 || strings.Contains(diag.Detail, "Did you mean to define") || !isJobType(structType) {
 			continue
 		}
-		here := cluster.ComposeWord(name)
+		here := cluster.ComposeHint(name)
 		if here == "" && slices.Contains(driverOptions, name) {
 			here = "it is a driver option: move it into the task's config { … }"
 		}
@@ -180,7 +180,7 @@ var jobBlockTypes = sync.OnceValue(func() []blockType {
 	seen := map[reflect.Type]bool{jobType: true}
 	for i := 0; i < len(all); i++ {
 		for _, f := range cluster.Fields(all[i].typ) {
-			if inner := f.Noun(); inner != nil && !seen[inner] && f.HCL != "" {
+			if inner := f.BlockType(); inner != nil && !seen[inner] && f.HCL != "" {
 				seen[inner] = true
 				all = append(all, blockType{inner, f.HCL})
 			}
@@ -315,7 +315,7 @@ func (p *parser) decodeBlock(tree map[string]any, structType reflect.Type, b sco
 			tree[f.Name] = p.decodeFreeForm(b)
 			p.recordBodyRanges(b, where)
 		case f.Kind == cluster.FieldBlock:
-			tree[f.Name] = p.decodeStruct(b, f.Noun(), where)
+			tree[f.Name] = p.decodeStruct(b, f.BlockType(), where)
 		default:
 			tree[f.Name] = p.decodeMapBlock(b, f.Type, where)
 		}
@@ -330,12 +330,12 @@ func (p *parser) decodeBlock(tree map[string]any, structType reflect.Type, b sco
 
 // decodeInherited stores a block that applies to the enclosed tasks. See applyInherited.
 func (p *parser) decodeInherited(tree map[string]any, f cluster.Field, b scopedBlock, path cluster.Path) {
-	label, where := cluster.Label(f.Noun()), path.Field(b.Type)
+	label, where := cluster.Label(f.BlockType()), path.Field(b.Type)
 	if label != nil {
 		where = path.Label(b.Type, b.Labels[0])
 	}
 	p.ranges[where] = b.DefRange
-	inner := p.decodeStruct(b, f.Noun(), where)
+	inner := p.decodeStruct(b, f.BlockType(), where)
 	if label != nil {
 		inner[label.Name] = b.Labels[0]
 	}
@@ -375,12 +375,12 @@ func (p *parser) decodeMapEntry(tree map[string]any, f cluster.Field, b scopedBl
 		p.warn(b.DefRange, "%s %.40q is already defined at %s: only this later one is used; remove one of them", b.Type, b.Labels[0], p.ranges[where])
 	}
 	p.ranges[where] = b.DefRange
-	all[b.Labels[0]] = p.decodeStruct(b, f.Noun(), where)
+	all[b.Labels[0]] = p.decodeStruct(b, f.BlockType(), where)
 }
 
 // decodeListElement appends a repeated block to its list.
 func (p *parser) decodeListElement(tree map[string]any, f cluster.Field, b scopedBlock, path cluster.Path, index int) {
-	inner := f.Noun()
+	inner := f.BlockType()
 	label := cluster.Label(inner)
 	where := path.Index(b.Type, index)
 	if label != nil {

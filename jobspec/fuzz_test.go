@@ -87,7 +87,7 @@ func FuzzVariables(f *testing.F) {
 		}
 		if c.Lenient && err == nil {
 			joined := c
-			joined.VariableFiles = []jobspec.File{{Name: "joined.vars", Text: []byte(jobspec.Values([]jobspec.File{{Name: "g.vars", Text: []byte("z = 1\n")}, c.VariableFiles[0]}))}}
+			joined.VariableFiles = []jobspec.File{{Name: "joined.vars", Text: []byte(jobspec.MergeVariableFiles([]jobspec.File{{Name: "g.vars", Text: []byte("z = 1\n")}, c.VariableFiles[0]}))}}
 			if result, err := jobspec.Parse(joined); err != nil || result.Job.Meta["x"] != fromFile.Job.Meta["x"] {
 				t.Errorf("%q, written as one file %q: %v", file, joined.VariableFiles[0].Text, err)
 			}

@@ -398,11 +398,11 @@ func TestValues(t *testing.T) {
 		{[]jobspec.File{first, second}, "a = 1\nc = <<EOT\nx\nEOT\nd = \"$${x}\"\nb = {\n  x = [\"y\", true, 1.5]\n}\ne = \"say \\\"hi\\\" and $${1 + 1}\"\n"},
 		{[]jobspec.File{second, first, third}, "b = [\n  1, # one\n  2]\nc = <<EOT\nx\nEOT\nd = \"$${x}\"\ne = null\na = 2\n"},
 	} {
-		have := jobspec.Values(c.files)
+		have := jobspec.MergeVariableFiles(c.files)
 		if have != c.want {
 			t.Errorf("have\n%s\nwant\n%s", have, c.want)
 		}
-		if again := jobspec.Values([]jobspec.File{{"all", []byte(have)}, {"none", nil}}); len(c.files) > 1 && again != have {
+		if again := jobspec.MergeVariableFiles([]jobspec.File{{"all", []byte(have)}, {"none", nil}}); len(c.files) > 1 && again != have {
 			t.Errorf("read again it is\n%s", again)
 		}
 	}
@@ -483,7 +483,7 @@ job "a" {
   }
 }
 `
-	for name, files := range map[string][]jobspec.File{"as given": {file}, "as kept": {{Name: "kept.vars", Text: []byte(jobspec.Values([]jobspec.File{file}))}}} {
+	for name, files := range map[string][]jobspec.File{"as given": {file}, "as kept": {{Name: "kept.vars", Text: []byte(jobspec.MergeVariableFiles([]jobspec.File{file}))}}} {
 		result, err := jobspec.Parse(jobspec.Config{File: jobspec.File{Name: "a.hcl", Text: []byte(job)}, VariableFiles: files})
 		if err != nil {
 			t.Error(name, err)

@@ -37,7 +37,7 @@ func TestLongTemplatesParseInLinearSpace(t *testing.T) {
 		cost := func(lines int) uint64 {
 			f := File{"j.hcl", fmt.Appendf(nil, c.file, c.open+strings.Repeat(c.line, lines)+c.end)}
 			return allocatedBy(func() {
-				if _, err := Written(Config{File: f}); err != nil {
+				if _, err := ParseRaw(Config{File: f}); err != nil {
 					t.Fatalf("%s: %v", name, err)
 				}
 				if _, err := Format(f); err != nil && c.file == job {

@@ -55,10 +55,10 @@ func partialContent(f File, schema *hcl.BodySchema) (*hcl.BodyContent, hcl.Body)
 	return found, rest
 }
 
-// Values merges variable files into one text with the same effect. Later files take precedence. The
-// result is native HCL even for JSON input, except that a single file is returned as it is. The
-// files must be valid for Parse.
-func Values(files []File) string {
+// MergeVariableFiles merges variable files into one text with the same effect. Later files take
+// precedence. The result is native HCL even for JSON input, except that a single file is returned
+// as it is. The files must be valid for Parse.
+func MergeVariableFiles(files []File) string {
 	files = slices.Clone(files)
 	for i := range files {
 		files[i], _ = decodeFile(files[i])

@@ -112,16 +112,16 @@ func (p *parser) warnTemplate(tree map[string]any, structType reflect.Type, path
 
 // addIdentityAlias maps an identity's path by name, which validation uses, to its block.
 func (p *parser) addIdentityAlias(f cluster.Field, element map[string]any, block, at cluster.Path) {
-	for _, inner := range cluster.Fields(f.Noun()) {
+	for _, inner := range cluster.Fields(f.BlockType()) {
 		if !inner.Key {
 			continue
 		}
 		name, _ := element[inner.Name].(string)
 		if name == "" || name == cluster.DefaultIdentity {
-			p.aliases[block.Field(f.Word())] = at
+			p.aliases[block.Field(f.DisplayName())] = at
 			continue
 		}
-		p.aliases[block.Label(f.Word(), name)] = at
+		p.aliases[block.Label(f.DisplayName(), name)] = at
 	}
 }
 
@@ -165,7 +165,7 @@ func (p *parser) findRange(at cluster.Path) (hcl.Range, bool) {
 func isPolicy(step string) bool {
 	single := func(structType reflect.Type) bool {
 		return slices.ContainsFunc(cluster.Fields(structType), func(f cluster.Field) bool {
-			return f.HCL == step && f.Noun() != nil && f.Type.Kind() != reflect.Slice && f.Type.Kind() != reflect.Map
+			return f.HCL == step && f.BlockType() != nil && f.Type.Kind() != reflect.Slice && f.Type.Kind() != reflect.Map
 		})
 	}
 	return single(groupType) && single(jobType)

@@ -8,10 +8,10 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// GoesBack implements auto_revert. It returns the version to roll back to after the deployment of
-// the newest version failed, or nil, and a remark for the deployment's description, which is "" if
-// no group has auto_revert. versions are the job's, newest first, and deployments are its other
-// deployments. same reports whether two versions have the same specification.
+// AutoRevertVersion implements auto_revert. It returns the version to roll back to after the
+// deployment of the newest version failed, or nil, and a remark for the deployment's description,
+// which is "" if no group has auto_revert. versions are the job's, newest first, and deployments
+// are its other deployments. same reports whether two versions have the same specification.
 //
 // A version that equals an older stable one is not rolled back. It is either a rollback itself or a
 // resubmission, so the job file is not the cause. One automatic rollback therefore never follows
@@ -20,7 +20,7 @@ import (
 //
 // The remark in the deployment is authoritative, because a different leader can carry out the
 // rollback much later.
-func GoesBack(d *cluster.Deployment, versions []*cluster.Job, deployments []*cluster.Deployment, same func(a, b *cluster.Job) bool, now time.Time) (*cluster.Job, string) {
+func AutoRevertVersion(d *cluster.Deployment, versions []*cluster.Job, deployments []*cluster.Deployment, same func(a, b *cluster.Job) bool, now time.Time) (*cluster.Job, string) {
 	wanted := false
 	for _, part := range d.TaskGroups {
 		wanted = wanted || part.AutoRevert
@@ -47,23 +47,23 @@ func GoesBack(d *cluster.Deployment, versions []*cluster.Job, deployments []*clu
 	return target, fmt.Sprintf("%s%d", cluster.RollingBack, target.Version)
 }
 
-// BackTo returns the version that a failed deployment still has to roll back to. It returns nil if
-// the rollback is done, the job was changed or stopped since, or that version no longer exists.
-// versions are the job's, newest first.
-func BackTo(d *cluster.Deployment, versions []*cluster.Job) *cluster.Job {
-	number := d.WentBackTo()
+// PendingRevertVersion returns the version that a failed deployment still has to roll back to. It
+// returns nil if the rollback is done, the job was changed or stopped since, or that version no
+// longer exists. versions are the job's, newest first.
+func PendingRevertVersion(d *cluster.Deployment, versions []*cluster.Job) *cluster.Job {
+	number := d.RollbackVersion()
 	if number == nil || d.Status != cluster.DeploymentFailed || len(versions) == 0 || versions[0].Stop || !ofVersion(d, versions[0]) {
 		return nil
 	}
 	return versionOf(versions[1:], *number)
 }
 
-// Returning returns the version that the job was automatically rolled back to. It returns nil if
+// RollbackVersion returns the version that the job was automatically rolled back to. It returns nil if
 // there was no rollback, that version no longer exists, or a version between the failed and the
 // newest one was deployed successfully. So a rollback still counts as one after the job is scaled,
 // and for a node that becomes eligible later. versions are the job's, newest first, and deployments
 // are oldest first.
-func Returning(versions []*cluster.Job, deployments []*cluster.Deployment) *cluster.Job {
+func RollbackVersion(versions []*cluster.Job, deployments []*cluster.Deployment) *cluster.Job {
 	if len(versions) == 0 {
 		return nil
 	}
@@ -74,7 +74,7 @@ func Returning(versions []*cluster.Job, deployments []*cluster.Deployment) *clus
 		if d.Status == cluster.DeploymentSuccessful {
 			return nil
 		}
-		if number := d.WentBackTo(); number != nil {
+		if number := d.RollbackVersion(); number != nil {
 			return versionOf(versions, *number)
 		}
 	}

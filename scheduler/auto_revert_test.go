@@ -36,7 +36,7 @@ func TestAutoRevert(t *testing.T) {
 		d := &cluster.Deployment{JobVersion: versions[0].Version, JobCreateIndex: 7, Status: c.status,
 			TaskGroups: map[string]cluster.DeploymentGroup{"a": {}, "b": {AutoRevert: c.asked}}}
 		same := func(a, b *cluster.Job) bool { return a.Name == b.Name }
-		to, remark := GoesBack(d, versions, nil, same, time.Unix(9000, 0))
+		to, remark := AutoRevertVersion(d, versions, nil, same, time.Unix(9000, 0))
 		got := -1
 		if to != nil {
 			got = int(to.Version)
@@ -45,11 +45,11 @@ func TestAutoRevert(t *testing.T) {
 			t.Errorf("%s: to version %d%s", c.name, got, remark)
 		}
 		d.StatusDescription = "why" + remark
-		if carried := BackTo(d, versions); carried != to {
+		if carried := PendingRevertVersion(d, versions); carried != to {
 			t.Errorf("%s: decided is version %d, and carried out %+v", c.name, got, carried)
 		}
 	}
-	if to, _ := GoesBack(&cluster.Deployment{Status: cluster.DeploymentFailed, TaskGroups: map[string]cluster.DeploymentGroup{"a": {AutoRevert: true}}}, nil, nil, nil, time.Time{}); to != nil {
+	if to, _ := AutoRevertVersion(&cluster.Deployment{Status: cluster.DeploymentFailed, TaskGroups: map[string]cluster.DeploymentGroup{"a": {AutoRevert: true}}}, nil, nil, nil, time.Time{}); to != nil {
 		t.Error("a job that was purged goes back")
 	}
 }
@@ -66,15 +66,15 @@ func TestAutoRevertIsRateLimited(t *testing.T) {
 			&cluster.Deployment{StatusDescription: "why", ModifyTime: now.UnixNano()})
 	}
 	different := func(*cluster.Job, *cluster.Job) bool { return false }
-	to, remark := GoesBack(d, versions, before, different, now)
+	to, remark := AutoRevertVersion(d, versions, before, different, now)
 	if to != nil || remark != " - not rolling back: the job was already rolled back automatically 5 times within an hour" {
 		t.Errorf("to %+v%s", to, remark)
 	}
 	d.StatusDescription = "why" + remark
-	if to := BackTo(d, versions); to != nil {
+	if to := PendingRevertVersion(d, versions); to != nil {
 		t.Errorf("it goes back all the same: %+v", to)
 	}
-	if to, _ := GoesBack(d, versions, before, different, now.Add(time.Hour-maxAutoReverts*time.Minute+time.Minute)); to == nil {
+	if to, _ := AutoRevertVersion(d, versions, before, different, now.Add(time.Hour-maxAutoReverts*time.Minute+time.Minute)); to == nil {
 		t.Error("it never goes back again")
 	}
 }
@@ -86,7 +86,7 @@ func TestAutoRevertIgnoresScaling(t *testing.T) {
 	}
 	d := &cluster.Deployment{JobVersion: 1, Status: cluster.DeploymentFailed, TaskGroups: map[string]cluster.DeploymentGroup{"a": {AutoRevert: true}}}
 	same := func(a, b *cluster.Job) bool { return a.Group("a").Count == b.Group("a").Count }
-	to, remark := GoesBack(d, []*cluster.Job{version(1, false, 5), version(0, true, 2)}, nil, same, time.Time{})
+	to, remark := AutoRevertVersion(d, []*cluster.Job{version(1, false, 5), version(0, true, 2)}, nil, same, time.Time{})
 	if to != nil || remark != " - not rolling back: the specification is the same as stable job version 0" {
 		t.Errorf("to %+v%s", to, remark)
 	}

@@ -108,7 +108,7 @@ func (r *rollout) id(group string) cluster.ID {
 // updateStrategy returns the group's rolling update strategy, or nil if all allocations can change
 // at once.
 func updateStrategy(j *cluster.Job, g *cluster.TaskGroup) *cluster.UpdateStrategy {
-	if j.RunsToEnd() || g.Update == nil || g.Update.MaxParallel <= 0 {
+	if j.IsBatch() || g.Update == nil || g.Update.MaxParallel <= 0 {
 		return nil
 	}
 	return g.Update

@@ -54,7 +54,7 @@ func (p *planner) carryOver() {
 	}
 	for name, part := range next.TaskGroups {
 		g := j.Group(name)
-		if g == nil || j.OnEveryNode() || part.DesiredTotal == g.Count {
+		if g == nil || j.IsSystem() || part.DesiredTotal == g.Count {
 			continue
 		}
 		part.DesiredTotal = g.Count
@@ -71,7 +71,7 @@ func (p *planner) carryOver() {
 }
 
 // carriedDescription adds carriedNote once. A remark about auto_revert stays at the end, where
-// Deployment.WentBackTo parses it.
+// Deployment.RollbackVersion parses it.
 func carriedDescription(description string) string {
 	cause, _, _ := strings.Cut(description, " - ")
 	return strings.TrimSuffix(cause, carriedNote) + carriedNote + description[len(cause):]
@@ -84,7 +84,7 @@ func (p *planner) holdsBack(d *cluster.Deployment) bool {
 	if d.Status != cluster.DeploymentFailed {
 		return d.Status == cluster.DeploymentPaused || d.Active() && p.needsPromotion(d)
 	}
-	return strings.Contains(d.StatusDescription, deploymentFailedByUser) || d.WentBackTo() != nil ||
+	return strings.Contains(d.StatusDescription, deploymentFailedByUser) || d.RollbackVersion() != nil ||
 		slices.ContainsFunc(p.in.Job.TaskGroups, func(g cluster.TaskGroup) bool { return p.lastServing(d, g.Name) != nil })
 }
 

@@ -112,7 +112,7 @@ func resetDeadline(part cluster.DeploymentGroup, now time.Time) cluster.Deployme
 	return part
 }
 
-// Fail marks a deployment as failed. [GoesBack] decides about the rollback.
+// Fail marks a deployment as failed. [AutoRevertVersion] decides about the rollback.
 func Fail(d *cluster.Deployment) (*cluster.Deployment, error) {
 	if err := requireActive(d, "fail"); err != nil {
 		return nil, err
@@ -120,9 +120,10 @@ func Fail(d *cluster.Deployment) (*cluster.Deployment, error) {
 	return withStatus(d, cluster.DeploymentFailed, deploymentFailedByUser), nil
 }
 
-// Judge validates a request to set allocation health manually. The allocations must belong to the
-// active deployment, and an unhealthy one cannot become healthy. allocs are the job's.
-func Judge(d *cluster.Deployment, allocs []*cluster.Allocation, healthy, unhealthy []cluster.ID) error {
+// ValidateHealthUpdate validates a request to set allocation health manually. The allocations must
+// belong to the active deployment, and an unhealthy one cannot become healthy. allocs are the
+// job's.
+func ValidateHealthUpdate(d *cluster.Deployment, allocs []*cluster.Allocation, healthy, unhealthy []cluster.ID) error {
 	if err := requireActive(d, "set health of allocations for"); err != nil {
 		return err
 	}

@@ -92,21 +92,21 @@ func TestPauseAndResume(t *testing.T) {
 func TestManualHealthValidation(t *testing.T) {
 	d, allocs := canaries(cluster.DeploymentRunning, 0)
 	first, second, other := cluster.ID{1}, cluster.ID{2}, cluster.ID{9}
-	if err := Judge(d, allocs, []cluster.ID{first}, []cluster.ID{second}); err != nil {
+	if err := ValidateHealthUpdate(d, allocs, []cluster.ID{first}, []cluster.ID{second}); err != nil {
 		t.Error(err)
 	}
 	for name, err := range map[string]error{
-		"nothing is said":            Judge(d, allocs, nil, nil),
-		"of another deployment":      Judge(d, allocs, []cluster.ID{other}, nil),
-		"both at once":               Judge(d, allocs, []cluster.ID{first}, []cluster.ID{first}),
-		"after the deployment's end": Judge(&cluster.Deployment{Status: cluster.DeploymentFailed}, allocs, []cluster.ID{first}, nil),
+		"nothing is said":            ValidateHealthUpdate(d, allocs, nil, nil),
+		"of another deployment":      ValidateHealthUpdate(d, allocs, []cluster.ID{other}, nil),
+		"both at once":               ValidateHealthUpdate(d, allocs, []cluster.ID{first}, []cluster.ID{first}),
+		"after the deployment's end": ValidateHealthUpdate(&cluster.Deployment{Status: cluster.DeploymentFailed}, allocs, []cluster.ID{first}, nil),
 	} {
 		if err == nil {
 			t.Errorf("%s: it is taken", name)
 		}
 	}
 	allocs[1].Health = cluster.HealthUnhealthy
-	if err := Judge(d, allocs, []cluster.ID{first}, nil); err == nil || !strings.Contains(err.Error(), "cluster alloc stop 01000000") {
+	if err := ValidateHealthUpdate(d, allocs, []cluster.ID{first}, nil); err == nil || !strings.Contains(err.Error(), "cluster alloc stop 01000000") {
 		t.Errorf("the ill are healed by a word: %v", err)
 	}
 }

@@ -129,7 +129,7 @@ func TestCertainFailureEndsDeployment(t *testing.T) {
 	retried := []cluster.RescheduleEvent{{RescheduleTime: 20}}
 	instance := func(status cluster.ClientStatus, health cluster.HealthStatus, events ...cluster.RescheduleEvent) *cluster.Allocation {
 		return &cluster.Allocation{DeploymentID: cluster.ID{1}, Job: &cluster.Job{}, TaskGroup: "web", ClientStatus: status, Health: health,
-			Rare: &cluster.AllocationRare{Reschedules: events}}
+			Rare: &cluster.AllocationExtra{Reschedules: events}}
 	}
 	ending := instance(cluster.ClientRunning, ill)
 	ending.TaskStates = []cluster.TaskState{{State: cluster.TaskDead, Failed: true}, {State: cluster.TaskRunning}}

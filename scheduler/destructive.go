@@ -38,7 +38,7 @@ func replaceFieldsDiffer(was, is reflect.Value) bool {
 			if !jobValuesEqual(a.Interface(), b.Interface()) {
 				return true
 			}
-		case f.Noun() == nil || f.Type == taskSlice:
+		case f.BlockType() == nil || f.Type == taskSlice:
 		case a.Kind() == reflect.Struct:
 			if replaceFieldsDiffer(a, b) {
 				return true

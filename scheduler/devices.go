@@ -110,7 +110,7 @@ func assignTask(grant *cluster.Grant, r *cluster.Resources, n *cluster.Node, dev
 	}
 	grant.CPU = r.Cores * n.CoreMHz()
 	if r.NUMA != nil && r.NUMA.Affinity != "none" && r.Cores > 0 {
-		for numaNode, cores := range n.Boards() {
+		for numaNode, cores := range n.NUMANodes() {
 			near := slices.DeleteFunc(slices.Clone(free), func(core int) bool { return !slices.Contains(cores, core) })
 			if len(near) < r.Cores {
 				continue
@@ -143,8 +143,8 @@ func chooseDevices(r *cluster.Resources, all []cluster.Device, held cluster.Unit
 		best, got := -2.0, cluster.AllocatedDevice{}
 		for k := range all {
 			d := &all[k]
-			taskScore := want.Suits(d)
-			if taskScore <= best || !want.Means(d) {
+			taskScore := want.AffinityScore(d)
+			if taskScore <= best || !want.Matches(d) {
 				continue
 			}
 			one := cluster.AllocatedDevice{Vendor: d.Vendor, Type: d.Type, Name: d.Name}

@@ -80,9 +80,9 @@ func newDeviceSim(nodes ...string) *clusterSim {
 		w.addNode([]string{name})
 		n := w.nodes[len(w.nodes)-1]
 		n.NodeResources.Cpu.TotalCpuCores, n.NodeResources.Cpu.ReservableCpuCores = 4, []int{0, 1, 2, 3}
-		n.Attributes[cluster.AttributeLimits], n.Attributes[cluster.AttributeBoards] = "1", "0-1;2-3"
+		n.Attributes[cluster.AttributeLimits], n.Attributes[cluster.AttributeNUMACores] = "1", "0-1;2-3"
 		(&cluster.Device{Vendor: "nvidia", Type: "gpu", Name: "T4", Instances: []cluster.DeviceInstance{{ID: "a", Board: 1}, {ID: "b", Board: 1}},
-			Attributes: map[string]string{"memory": "16 GiB"}}).Tell(n.Attributes)
+			Attributes: map[string]string{"memory": "16 GiB"}}).SetAttribute(n.Attributes)
 	}
 	return w
 }

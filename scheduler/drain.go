@@ -60,8 +60,8 @@ func Drain(in Input) *cluster.Evaluation {
 	return nil
 }
 
-// Empty changes the input as if the node were draining and past its deadline.
-func (in *Input) Empty(id cluster.ID) {
+// SimulateDrain changes the input as if the node were draining and past its deadline.
+func (in *Input) SimulateDrain(id cluster.ID) {
 	in.Nodes = slices.Clone(in.Nodes)
 	if n := in.node(id); n != nil {
 		node := *n.Node

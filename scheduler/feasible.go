@@ -40,26 +40,26 @@ func newNodeFilter(j *cluster.Job, g *cluster.TaskGroup) *nodeFilter {
 			f.drivers = append(f.drivers, driver)
 		}
 	}
-	if slices.ContainsFunc(g.Tasks, func(t cluster.Task) bool { return t.Supplied() }) {
-		f.shared = append(f.shared, nodeTest{"older agent version: no support for task files or secrets", func(n *cluster.Node) bool { return n.Attributes[cluster.AttributeSupplies] != "" }})
+	if slices.ContainsFunc(g.Tasks, func(t cluster.Task) bool { return t.NeedsFiles() }) {
+		f.shared = append(f.shared, nodeTest{"older agent version: no support for task files or secrets", func(n *cluster.Node) bool { return n.Attributes[cluster.AttributeTemplates] != "" }})
 	}
-	if g.DemandsChecks() {
+	if g.HasScriptOrGRPCChecks() {
 		f.shared = append(f.shared, nodeTest{"older agent version: no support for script or grpc checks", func(n *cluster.Node) bool { return n.Attributes[cluster.AttributeChecks] != "" }})
 	}
-	if g.JudgedByHand() {
+	if g.HasManualHealth() {
 		f.shared = append(f.shared, nodeTest{"older agent version: no support for manual health checks", func(n *cluster.Node) bool { return n.Attributes[cluster.AttributeChecks] != "" }})
 	}
-	if g.Timed() {
+	if g.HasLifecycle() {
 		f.shared = append(f.shared, nodeTest{"older agent version: no support for task lifecycles", func(n *cluster.Node) bool { return n.Attributes[cluster.AttributeLifecycle] != "" }})
 	}
-	if g.Particular() {
+	if g.UsesExtendedResources() {
 		f.shared = append(f.shared, nodeTest{"older agent version: no support for task schedules, cores, devices or task ports", func(n *cluster.Node) bool { return n.Attributes[cluster.AttributeLimits] != "" }})
 	}
 	if g.OwnNetwork() || slices.ContainsFunc(g.Services, func(s cluster.Service) bool { return s.Connect != nil && s.Connect.Gateway != nil }) {
 		f.shared = append(f.shared, nodeTest{cluster.NoNetworks, func(n *cluster.Node) bool { return n.Attributes[cluster.AttributeNetworks] != "" }})
 	}
 	if len(g.HostNetworks()) > 0 {
-		for _, port := range g.AskedPorts() {
+		for _, port := range g.PortRequests() {
 			f.ports = append(f.ports, port.Port)
 		}
 	}
@@ -100,7 +100,7 @@ func (f *nodeFilter) allowsDatacenter(dc string) bool {
 	}
 	wanted, known := f.datacenters[dc]
 	if !known {
-		wanted = f.job.LooksIn(dc)
+		wanted = f.job.AllowsDatacenter(dc)
 		f.datacenters[dc] = wanted
 	}
 	f.lastDatacenter, f.lastWanted = dc, wanted

@@ -2,9 +2,9 @@ package scheduler
 
 import "github.com/cluster/cluster/cluster"
 
-// Lack returns why a node is infeasible for the allocation, regardless of capacity, or "" if it is
-// feasible.
-func Lack(a *cluster.Allocation, n *cluster.Node) string {
+// Infeasible returns why a node is infeasible for the allocation, regardless of capacity, or "" if
+// it is feasible.
+func Infeasible(a *cluster.Allocation, n *cluster.Node) string {
 	g := a.Group()
 	if g == nil {
 		return ""

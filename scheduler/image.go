@@ -15,10 +15,10 @@ import (
 // return, and copying takes time.
 const imageHolderGrace = 5 * time.Minute
 
-// ImageHomes returns the nodes that can store a pushed image now, best first. All images of a
+// ImageCandidates returns the nodes that can store a pushed image now, best first. All images of a
 // repository get the same order, which keeps their layers on few nodes. The order changes little
 // when nodes join or leave.
-func ImageHomes(image *cluster.PushedImage, nodes []*cluster.Node) []*cluster.Node {
+func ImageCandidates(image *cluster.PushedImage, nodes []*cluster.Node) []*cluster.Node {
 	rank := map[cluster.ID][sha256.Size]byte{}
 	var able []*cluster.Node
 	for _, n := range nodes {
@@ -64,7 +64,7 @@ func ImageHolders(image *cluster.PushedImage, nodes []*cluster.Node, now time.Ti
 		return slices.Concat(coming, away)
 	}
 	next := slices.Concat(whole, coming)
-	for _, n := range ImageHomes(image, nodes) {
+	for _, n := range ImageCandidates(image, nodes) {
 		if len(next) >= cluster.ImageCopies {
 			break
 		}

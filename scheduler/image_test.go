@@ -79,8 +79,8 @@ func TestRepositoryImagesShareHolders(t *testing.T) {
 	}
 	first := map[cluster.ID]bool{}
 	for i := range 50 {
-		one := ImageHomes(&cluster.PushedImage{Name: fmt.Sprintf("docker.io/team/app%d:1", i)}, nodes)
-		two := ImageHomes(&cluster.PushedImage{Name: fmt.Sprintf("docker.io/team/app%d:2", i)}, nodes[1:])
+		one := ImageCandidates(&cluster.PushedImage{Name: fmt.Sprintf("docker.io/team/app%d:1", i)}, nodes)
+		two := ImageCandidates(&cluster.PushedImage{Name: fmt.Sprintf("docker.io/team/app%d:2", i)}, nodes[1:])
 		if one[0].ID != nodes[0].ID && one[0].ID != two[0].ID {
 			t.Errorf("app%d: its versions are at %s and %s", i, one[0].ID, two[0].ID)
 		}

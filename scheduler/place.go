@@ -136,7 +136,7 @@ func (p *planner) stickyNode(r *ranker, old *cluster.Allocation) int {
 	if !r.group.EphemeralDisk.Sticky {
 		return -1
 	}
-	for old != nil && !old.Began() { // it was replaced before it had any data
+	for old != nil && !old.HasStarted() { // it was replaced before it had any data
 		before := old.Details().PreviousAllocation
 		i := slices.IndexFunc(p.in.Allocs, func(a *cluster.Allocation) bool { return a.ID == before })
 		if i < 0 {

@@ -58,7 +58,7 @@ type portAssigner struct {
 
 func newPortAssigner(g *cluster.TaskGroup) portAssigner {
 	ask := portAssigner{reserved: map[string]cluster.PortSet{}, named: len(g.HostNetworks()) > 0}
-	for _, port := range g.AskedPorts() {
+	for _, port := range g.PortRequests() {
 		if port.Value > 0 {
 			ask.static = append(ask.static, port.Port)
 		} else {

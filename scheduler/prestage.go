@@ -16,7 +16,7 @@ import (
 // also waits for the old one to exit.
 //
 // No extra state is stored. A replacement is prestaged as long as its predecessor is desired; see
-// [cluster.Allocation.StandsBy].
+// [cluster.Allocation.IsPrestaged].
 //
 // Older servers and nodes do not support this. While any server is older, and on any older node,
 // the old allocation is stopped first.
@@ -46,7 +46,7 @@ func (p *planner) successors() map[cluster.ID]*cluster.Allocation {
 
 // prestagedFor returns the allocation that is prestaged to replace this one, or nil.
 func (p *planner) prestagedFor(a *cluster.Allocation) *cluster.Allocation {
-	if next := p.next[a.ID]; next != nil && next.StandsBy(a) && !p.stopped[next.ID] {
+	if next := p.next[a.ID]; next != nil && next.IsPrestaged(a) && !p.stopped[next.ID] {
 		return next
 	}
 	return nil

@@ -9,8 +9,8 @@ type Preview struct {
 	Scores  []float64                         // node score of each of Plan.Places; 1 is best
 }
 
-// Look is Schedule as a dry run.
-func Look(in Input) Preview {
+// DryRun is Schedule as a dry run.
+func DryRun(in Input) Preview {
 	p := newPlanner(in)
 	defer p.close()
 	p.scored = true

@@ -35,13 +35,13 @@ func describeDesired(desired map[string]cluster.DesiredUpdates) string {
 // checkPreview checks that a dry run equals the plan, and counts every existing or new allocation
 // once.
 func checkPreview(t *rapid.T, in Input, plan *Plan) {
-	look := Look(in)
+	look := DryRun(in)
 	if !reflect.DeepEqual(look.Plan, *plan) || len(look.Scores) != len(plan.Places) {
 		t.Fatalf("planned\n%+v\nlooked\n%+v", *plan, look)
 	}
 	have, counted, gone, disturbs := map[string]int{}, map[string]int{}, map[cluster.ID]bool{}, false
 	for _, a := range in.Allocs {
-		done := in.Job != nil && in.Job.RunsToEnd() && a.ClientStatus == cluster.ClientComplete &&
+		done := in.Job != nil && in.Job.IsBatch() && a.ClientStatus == cluster.ClientComplete &&
 			a.Job.Version == in.Job.Version && a.Job.CreateIndex == in.Job.CreateIndex
 		if !a.Terminal() || done {
 			have[a.TaskGroup]++

@@ -240,7 +240,7 @@ func checkSteps(t *rapid.T, w *clusterSim, plan *Plan) {
 		stopped[s.ID] = true
 		a := w.allocs[slices.IndexFunc(w.allocs, func(a *cluster.Allocation) bool { return a.ID == s.ID })]
 		if !a.Terminal() && strings.HasPrefix(s.Description, "replaced by version") && !slices.ContainsFunc(w.allocs, func(next *cluster.Allocation) bool {
-			return next.Role.Beside() && healthy(next) && next.TaskGroup == a.TaskGroup && next.Index == a.Index && (!w.job.OnEveryNode() || next.NodeID == a.NodeID)
+			return next.Role.Beside() && healthy(next) && next.TaskGroup == a.TaskGroup && next.Index == a.Index && (!w.job.IsSystem() || next.NodeID == a.NodeID)
 		}) {
 			down[a.TaskGroup]++
 		}
@@ -293,7 +293,7 @@ func checkAllocs(t *rapid.T, w *clusterSim, plan *Plan) {
 			continue
 		}
 		used[a.NodeID] = used[a.NodeID].Plus(a.Group().Resources())
-		if w.job.OnEveryNode() {
+		if w.job.IsSystem() {
 			once("%s on %s%s", a.TaskGroup, a.NodeName, describeRole(a))
 		} else if a.Role.Beside() && a.Job == w.job { // an older one can be the only one left
 			once("%s[%d] beside another", a.TaskGroup, a.Index)
@@ -321,7 +321,7 @@ func checkAllocs(t *rapid.T, w *clusterSim, plan *Plan) {
 	}
 	frozen := w.deployment() != nil && w.deployment().Status == cluster.DeploymentFailed
 	for _, g := range w.job.TaskGroups {
-		if w.job.OnEveryNode() || frozen {
+		if w.job.IsSystem() || frozen {
 			continue
 		}
 		if have := present[g.Name] + plan.Eval.QueuedAllocations[g.Name]; have < g.Count {
@@ -379,7 +379,7 @@ func converge(t *rapid.T, w *clusterSim, kind string) {
 		w.apply(&plan)
 		t.Fatalf("nobody asks for\n%sof\n%s", w.describe(&plan), before)
 	}
-	if w.job.RunsToEnd() || len(plan.Eval.FailedTGAllocs) > 0 {
+	if w.job.IsBatch() || len(plan.Eval.FailedTGAllocs) > 0 {
 		return
 	}
 	d := w.deployment()

@@ -23,7 +23,7 @@ const maxAutoReverts = 5
 func countAutoReverts(deployments []*cluster.Deployment, now time.Time) int {
 	n := 0
 	for _, d := range deployments {
-		if d.WentBackTo() != nil && now.Sub(time.Unix(0, d.ModifyTime)) < rateLimitWindow {
+		if d.RollbackVersion() != nil && now.Sub(time.Unix(0, d.ModifyTime)) < rateLimitWindow {
 			n++
 		}
 	}
@@ -51,10 +51,10 @@ func isAutomatic(eval *cluster.Evaluation) bool {
 	return slices.Contains(automaticTriggers, eval.TriggeredBy) && eval.StatusDescription != userSteeredDescription
 }
 
-// Brake returns the time until which a pending evaluation is throttled, with the reason, or the
+// Throttle returns the time until which a pending evaluation is throttled, with the reason, or the
 // zero time if it may run now. evals are all evaluations of its job. instances returns the job's
 // allocation count, and is only called when needed.
-func Brake(eval *cluster.Evaluation, evals iter.Seq[*cluster.Evaluation], instances func() int, now time.Time) (at time.Time, why string) {
+func Throttle(eval *cluster.Evaluation, evals iter.Seq[*cluster.Evaluation], instances func() int, now time.Time) (at time.Time, why string) {
 	if !isAutomatic(eval) {
 		return time.Time{}, ""
 	}
@@ -83,7 +83,7 @@ const (
 // repeatedly lost with their nodes. It schedules a follow-up evaluation.
 func (p *planner) isThrottled(s *slot) bool {
 	lost := s.former
-	if lost == nil || !isAutomatic(p.in.Eval) || p.in.Job.OnEveryNode() || p.reachable(lost) || !p.stopped[lost.ID] && lost.ClientStatus != cluster.ClientLost {
+	if lost == nil || !isAutomatic(p.in.Eval) || p.in.Job.IsSystem() || p.reachable(lost) || !p.stopped[lost.ID] && lost.ClientStatus != cluster.ClientLost {
 		return false
 	}
 	if followupID := lost.Details().FollowupEvalID; !followupID.IsZero() {
@@ -115,7 +115,7 @@ func Surplus(in Input, plan *Plan) string {
 		node  cluster.ID
 	}
 	at := func(group string, index int32, node cluster.ID) place {
-		if in.Job.OnEveryNode() {
+		if in.Job.IsSystem() {
 			return place{group: group, node: node}
 		}
 		return place{group: group, index: index}
@@ -148,7 +148,7 @@ func Surplus(in Input, plan *Plan) string {
 	for i := range plan.Places {
 		p := &plan.Places[i]
 		g := in.Job.Group(p.TaskGroup)
-		if g == nil || !in.Job.OnEveryNode() && int(p.Index) >= g.Count {
+		if g == nil || !in.Job.IsSystem() && int(p.Index) >= g.Count {
 			return fmt.Sprintf("allocation %s, which the job does not need", cluster.AllocationName(in.Job.ID, p.TaskGroup, int(p.Index)))
 		}
 		key := at(p.TaskGroup, p.Index, p.NodeID)

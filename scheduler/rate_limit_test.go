@@ -39,7 +39,7 @@ func TestAutomaticEvaluationsAreThrottled(t *testing.T) {
 		{"somebody asks", &cluster.Evaluation{TriggeredBy: cluster.TriggerJobRegister}, planned(evalBurst, cluster.TriggerNodeUpdate), 0, now, 0},
 		{"somebody promotes", Step(&cluster.Deployment{}, &cluster.Job{}, [16]byte{}), planned(evalBurst, cluster.TriggerNodeUpdate), 0, now, 0},
 	} {
-		at, why := Brake(c.eval, slices.Values(c.evals), func() int { return c.instances }, c.now)
+		at, why := Throttle(c.eval, slices.Values(c.evals), func() int { return c.instances }, c.now)
 		if wait := max(at.Sub(c.now), 0); wait != c.wait || (why != "") != (c.wait > 0) {
 			t.Errorf("%s: it waits for %s (%s), want %s", c.name, wait, why, c.wait)
 		}

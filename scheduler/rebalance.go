@@ -32,8 +32,8 @@ const (
 	minLoadGain = 0.1
 	// maxSourceNodes limits the nodes, fullest first, that are considered as the source of a move.
 	maxSourceNodes = 64
-	// MostMoves limits the moves of a job that are listed in advance.
-	MostMoves = 100
+	// MaxMoves limits the moves of a job that are listed in advance.
+	MaxMoves = 100
 )
 
 // rebalancedPrefix starts the description of an allocation that a rebalance stopped.
@@ -42,7 +42,7 @@ const rebalancedPrefix = "rebalanced: "
 // Move is an allocation that a rebalance moves to another node.
 type Move = cluster.Move
 
-// Moves returns, in order, the first MostMoves moves that would balance the job's allocations.
+// Moves returns, in order, the first MaxMoves moves that would balance the job's allocations.
 // stays holds the reason for each group that is skipped. The input is as for Drain.
 func Moves(in Input) (moves []Move, stays map[string]string) {
 	stays = map[string]string{}
@@ -60,7 +60,7 @@ func Moves(in Input) (moves []Move, stays map[string]string) {
 			stays[w.group.Name] = why
 			continue
 		}
-		for _, next := range p.rebalanceMoves(w, MostMoves-len(moves)) {
+		for _, next := range p.rebalanceMoves(w, MaxMoves-len(moves)) {
 			a := next.previous
 			home := p.node(a.NodeID)
 			p.nodes[home], p.nodes[next.node] = p.nodes[home].Minus(a), p.nodes[next.node].With(&Placement{Needs: a.Group().Resources()})
@@ -78,7 +78,7 @@ func (p *planner) isRebalance() bool {
 
 // rebalanceSkipReason returns why the group's allocations cannot be moved now, or "".
 func (p *planner) rebalanceSkipReason(w *groupState) string {
-	if why := w.group.Bound(); why != "" {
+	if why := w.group.PinnedReason(); why != "" {
 		return why
 	}
 	if migrateStrategy(w.group).MaxParallel == 0 {

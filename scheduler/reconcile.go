@@ -131,7 +131,7 @@ func (p *planner) planGroup(w *groupState) {
 // group's deployment. For a system job, that is one per node that has or gets an allocation, except
 // for old ones that must stay for now.
 func (p *planner) desiredTotal(w *groupState) int {
-	if !p.in.Job.OnEveryNode() {
+	if !p.in.Job.IsSystem() {
 		return w.group.Count
 	}
 	counted := map[cluster.ID]bool{}
@@ -159,7 +159,7 @@ func (p *planner) current(a *cluster.Allocation) bool {
 // assignSlots sorts the group's allocations into slots, and stops those without one.
 func (p *planner) assignSlots(w *groupState) {
 	var place func(*cluster.Allocation) *slot
-	if p.in.Job.OnEveryNode() {
+	if p.in.Job.IsSystem() {
 		place = p.nodeSlots(w)
 	} else {
 		place = p.indexSlots(w)
@@ -177,7 +177,7 @@ func (p *planner) assignSlots(w *groupState) {
 		} else if a.Job.CreateIndex == p.in.Job.CreateIndex && (w.prior == nil || a.Job.Version > w.prior.Version) {
 			w.prior = a.Job
 		}
-		if p.in.Job.OnEveryNode() && p.unknown(a) && !p.reachable(a) {
+		if p.in.Job.IsSystem() && p.unknown(a) && !p.reachable(a) {
 			continue // its slot is its node
 		}
 		ran := p.live(a)
@@ -255,7 +255,7 @@ func (p *planner) indexSlots(w *groupState) func(*cluster.Allocation) *slot {
 // needsRerun reports whether the allocation completed under an older version of a batch job, so
 // that the new version runs again.
 func (p *planner) needsRerun(a *cluster.Allocation) bool {
-	return p.in.Job.RunsToEnd() && a.ClientStatus == cluster.ClientComplete && !p.current(a)
+	return p.in.Job.IsBatch() && a.ClientStatus == cluster.ClientComplete && !p.current(a)
 }
 
 // nodeSlots creates a slot for each node that can run the group, and returns a function that finds
@@ -311,13 +311,13 @@ func (p *planner) better(a, b *cluster.Allocation) bool {
 
 // done reports whether a batch allocation of the current version has completed.
 func (p *planner) done(a *cluster.Allocation) bool {
-	return p.in.Job.RunsToEnd() && a.ClientStatus == cluster.ClientComplete && p.current(a)
+	return p.in.Job.IsBatch() && a.ClientStatus == cluster.ClientComplete && p.current(a)
 }
 
 // exceededRunTime reports whether a lost allocation has used up its max_run_duration. Its node
 // stops it independently, and it is not run again.
 func (p *planner) exceededRunTime(a *cluster.Allocation) bool {
-	until := a.Until(a.CreateTime)
+	until := a.RunDeadline(a.CreateTime)
 	return until != 0 && until <= p.in.Now.UnixNano() && p.current(a) && (p.stopped[a.ID] && !p.reachable(a) || a.ClientStatus == cluster.ClientLost)
 }
 
@@ -543,7 +543,7 @@ func (p *planner) nextSteps(w *groupState, placed []Placement) []placementReques
 	steps := w.steps[:allowed:allowed]
 	for _, step := range w.steps[allowed:] {
 		if canaries > 0 {
-			if step.reason == "" && !p.in.Job.OnEveryNode() {
+			if step.reason == "" && !p.in.Job.IsSystem() {
 				steps = append(steps, step.withPreviousVersion())
 			}
 			step.role = p.canaryRole()

@@ -275,7 +275,7 @@ func TestBlockedEvalWaitsForCapacity(t *testing.T) {
 		w.addNode(strings.Fields(row.node))
 		w.setJob(row.job)
 		plan := w.schedule()
-		if len(plan.Evals) != 1 || AwaitsRoom(&plan.Evals[0]) != row.want {
+		if len(plan.Evals) != 1 || WaitsForCapacity(&plan.Evals[0]) != row.want {
 			t.Errorf("%s on %s: %t is wrong\n%s", row.job, row.node, !row.want, w.describe(&plan))
 		}
 	}
@@ -287,7 +287,7 @@ func TestNewFeaturesNeedCapableNodes(t *testing.T) {
 		edit      func(*cluster.Task)
 		attribute string
 	}{
-		"a template":  {func(t *cluster.Task) { t.Templates = make([]cluster.Template, 1) }, cluster.AttributeSupplies},
+		"a template":  {func(t *cluster.Task) { t.Templates = make([]cluster.Template, 1) }, cluster.AttributeTemplates},
 		"a lifecycle": {func(t *cluster.Task) { t.Lifecycle = &cluster.Lifecycle{Hook: cluster.HookPoststop} }, cluster.AttributeLifecycle},
 		"a leader":    {func(t *cluster.Task) { t.Leader = true }, cluster.AttributeLifecycle},
 	} {

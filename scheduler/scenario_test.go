@@ -108,7 +108,7 @@ func (w *clusterSim) command(t *testing.T, text string) string {
 		w.scale(words[0], count)
 		return w.planCommand(t, "")
 	case "look":
-		return describeDesired(Look(w.input(w.newEval())).Desired)
+		return describeDesired(DryRun(w.input(w.newEval())).Desired)
 	case "plan":
 		return w.planCommand(t, rest)
 	case "agents":

@@ -327,10 +327,10 @@ func (p *planner) blocked(eval cluster.Evaluation) cluster.Evaluation {
 	return eval
 }
 
-// AwaitsRoom reports whether a stopping allocation could unblock the evaluation, because some node
-// was rejected due to allocations on it or on nodes like it. Otherwise it waits for a node to join
-// or change.
-func AwaitsRoom(blocked *cluster.Evaluation) bool {
+// WaitsForCapacity reports whether a stopping allocation could unblock the evaluation, because some
+// node was rejected due to allocations on it or on nodes like it. Otherwise it waits for a node to
+// join or change.
+func WaitsForCapacity(blocked *cluster.Evaluation) bool {
 	for _, metric := range blocked.FailedTGAllocs {
 		if metric.NodesExhausted > 0 {
 			return true

@@ -166,7 +166,7 @@ func (w *clusterSim) autoRevert() bool {
 	if d == nil {
 		return false
 	}
-	to, remark := GoesBack(d, w.versions(), w.deployments, func(a, b *cluster.Job) bool { return reflect.DeepEqual(a.Spec(), b.Spec()) }, w.now)
+	to, remark := AutoRevertVersion(d, w.versions(), w.deployments, func(a, b *cluster.Job) bool { return reflect.DeepEqual(a.Spec(), b.Spec()) }, w.now)
 	w.storeDeployment(withStatus(d, d.Status, d.StatusDescription+remark))
 	if to != nil {
 		w.register(*to)
@@ -314,7 +314,7 @@ func (w *clusterSim) deployment() *cluster.Deployment {
 // input returns the scheduler's view of the cluster.
 func (w *clusterSim) input(eval *cluster.Evaluation) Input {
 	in := Input{Now: w.now, Seed: w.id('s'), Eval: eval, Job: w.job, Deployment: w.deployment(), SnapshotIndex: w.index, Standby: true, Roles: !w.older}
-	in.Allocs, in.Returning = slices.Clone(w.allocs), Returning(w.versions(), w.deployments)
+	in.Allocs, in.Returning = slices.Clone(w.allocs), RollbackVersion(w.versions(), w.deployments)
 	in.Volumes, in.Claims, in.ScalingEvents = w.volumes, w.claims, w.scalings
 	in.VolumeHolder = func(node cluster.ID, volume string, _ bool) string { return w.holders[volume+node.String()] }
 	for _, e := range w.evals {
@@ -359,7 +359,7 @@ func (w *clusterSim) schedule() Plan { return w.plan(w.newEval()) }
 
 func (w *clusterSim) edit(id cluster.ID, change func(a *cluster.Allocation)) {
 	i := slices.IndexFunc(w.allocs, func(a *cluster.Allocation) bool { return a.ID == id })
-	next := w.allocs[i].WithDetails(func(*cluster.AllocationRare) {})
+	next := w.allocs[i].WithDetails(func(*cluster.AllocationExtra) {})
 	change(next)
 	next.ModifyIndex, next.ModifyTime = w.index, w.now.UnixNano()
 	w.allocs[i] = next
@@ -417,7 +417,7 @@ func (w *clusterSim) place(plan *Plan, p Placement) {
 		ID: w.id('a'), EvalID: plan.Eval.ID, NodeID: p.NodeID, NodeName: node.Name, Job: w.job, TaskGroup: p.TaskGroup,
 		Index: p.Index, Role: p.Role, Ports: p.Ports, DeploymentID: p.DeploymentID, CreateIndex: w.index, ModifyIndex: w.index, AllocModifyIndex: w.index,
 		CreateTime: w.now.UnixNano(), ModifyTime: w.now.UnixNano(),
-		Rare: &cluster.AllocationRare{PreviousAllocation: p.Previous, Reschedules: p.Reschedules, Grants: p.Grants},
+		Rare: &cluster.AllocationExtra{PreviousAllocation: p.Previous, Reschedules: p.Reschedules, Grants: p.Grants},
 	}
 	if !p.Previous.IsZero() {
 		w.edit(p.Previous, func(old *cluster.Allocation) {
@@ -529,7 +529,7 @@ func (w *clusterSim) previous(a *cluster.Allocation) *cluster.Allocation {
 }
 
 // isPrestaged reports whether the allocation's node should not start it yet.
-func (w *clusterSim) isPrestaged(a *cluster.Allocation) bool { return a.StandsBy(w.previous(a)) }
+func (w *clusterSim) isPrestaged(a *cluster.Allocation) bool { return a.IsPrestaged(w.previous(a)) }
 
 // ready reports a prestaged allocation as ready to start.
 func (w *clusterSim) ready(a *cluster.Allocation) {

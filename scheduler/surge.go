@@ -9,9 +9,9 @@ import (
 
 // This file implements surge updates and canaries.
 //
-// If two allocations can overlap ([cluster.TaskGroup.Overlap]), or the job uses canaries, the new
-// allocation is placed beside the old one. It starts, becomes healthy and receives traffic, and
-// only then is the old one stopped. So clients see no downtime, even with a count of 1. Without
+// If two allocations can overlap ([cluster.TaskGroup.NoOverlapReason]), or the job uses canaries,
+// the new allocation is placed beside the old one. It starts, becomes healthy and receives traffic,
+// and only then is the old one stopped. So clients see no downtime, even with a count of 1. Without
 // capacity for both, the old allocation stops first as usual (see prestage.go); canaries wait for
 // capacity.
 //
@@ -179,7 +179,7 @@ func (p *planner) missingCanaries(w *groupState) int {
 // canaryRole returns the role of the job's canaries. In a system job, a canary replaces the node's
 // old allocation.
 func (p *planner) canaryRole() cluster.Role {
-	if p.in.Job.OnEveryNode() {
+	if p.in.Job.IsSystem() {
 		return cluster.RoleFirst
 	}
 	return cluster.RoleCanary
@@ -197,7 +197,7 @@ func (p *planner) wantedCanaries(w *groupState) int {
 			old++
 		}
 	}
-	if p.in.Job.OnEveryNode() {
+	if p.in.Job.IsSystem() {
 		return min((old*w.strategy.Canary+99)/100, w.strategy.MaxParallel, old)
 	}
 	return min(w.strategy.Canary, old)
@@ -223,7 +223,7 @@ func (p *planner) role(a *placementRequest) cluster.Role {
 	case a.role != cluster.RoleOrdinary:
 		return a.role
 	case a.keepVersion || a.like != nil || a.reason == "" || !p.live(old) || p.unknown(old) || old.ClientStatus != cluster.ClientRunning || old.Job.CreateIndex != a.job.CreateIndex:
-	case updateStrategy(a.job, a.job.Group(old.TaskGroup)) == nil || a.job.Group(old.TaskGroup).Overlap() != "":
+	case updateStrategy(a.job, a.job.Group(old.TaskGroup)) == nil || a.job.Group(old.TaskGroup).NoOverlapReason() != "":
 	case p.pastDrainDeadline(old):
 	default:
 		return cluster.RoleBeside

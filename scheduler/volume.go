@@ -39,10 +39,10 @@ func newVolumeIndex(in Input) volumeIndex {
 // exclusive reports whether an allocation needs exclusive access to the volume, by its request or
 // by the volume's access modes.
 func (s *volumeIndex) exclusive(r *cluster.VolumeRequest, index int32) bool {
-	if r.ReadOnly || r.Alone() {
-		return r.Alone()
+	if r.ReadOnly || r.Exclusive() {
+		return r.Exclusive()
 	}
-	return slices.ContainsFunc(s.byName[r.Of(int(index))], (*cluster.Volume).Alone)
+	return slices.ContainsFunc(s.byName[r.SourceFor(int(index))], (*cluster.Volume).Exclusive)
 }
 
 // sticky reports whether an allocation index stays bound to the first volume that it used, rather
@@ -70,7 +70,7 @@ func (p *planner) claim(g *cluster.TaskGroup, index int32, request *cluster.Volu
 	if !p.volumes.sticky(request, index) {
 		return nil
 	}
-	return p.volumes.claims[claimKey{g.Name, index, request.Of(int(index))}]
+	return p.volumes.claims[claimKey{g.Name, index, request.SourceFor(int(index))}]
 }
 
 // claimNode returns the node that has the claimed volume.
@@ -91,7 +91,7 @@ func (p *planner) volumeRejects(g *cluster.TaskGroup, index int32, n *cluster.No
 	}
 	for _, name := range slices.Sorted(maps.Keys(g.Volumes)) {
 		request := g.Volumes[name]
-		source := request.Of(int(index))
+		source := request.SourceFor(int(index))
 		id, readOnly, exists := p.volumes.onNode(n, source)
 		if c := p.claim(g, index, request); c != nil && (!exists || id != c.VolumeID || n.ID != p.claimNode(c)) {
 			return p.claimedElsewhere(c, n)
@@ -133,7 +133,7 @@ func (p *planner) nodeAvailability(id cluster.ID) (name, why string) {
 	if at < 0 {
 		return id.Short(), ", which is gone"
 	}
-	return p.nodes[at].Name, p.nodes[at].Standing()
+	return p.nodes[at].Name, p.nodes[at].UnavailableClause()
 }
 
 // volumeLocation describes where the volumes with one name are.
@@ -195,7 +195,7 @@ func (p *planner) forceDeleted(name string) bool {
 func (p *planner) waitsForNodeReason(g *cluster.TaskGroup, index int32, n *cluster.Node) string {
 	for _, name := range slices.Sorted(maps.Keys(g.Volumes)) {
 		request := g.Volumes[name]
-		source := request.Of(int(index))
+		source := request.SourceFor(int(index))
 		if c := p.claim(g, index, request); c != nil && p.claimNode(c) == n.ID {
 			_, why := p.nodeAvailability(n.ID)
 			return cluster.AwaitedVolume(source, n.Name, why, true)
@@ -210,7 +210,7 @@ func (p *planner) waitsForNodeReason(g *cluster.TaskGroup, index int32, n *clust
 
 // newClaims returns the claims that a placement on the node creates.
 func (p *planner) newClaims(g *cluster.TaskGroup, index int32, n *cluster.Node) (all map[string]cluster.ID) {
-	if p.in.Job.OnEveryNode() {
+	if p.in.Job.IsSystem() {
 		return nil
 	}
 	for _, request := range g.Volumes {
@@ -220,7 +220,7 @@ func (p *planner) newClaims(g *cluster.TaskGroup, index int32, n *cluster.Node) 
 		if all == nil {
 			all = map[string]cluster.ID{}
 		}
-		source := request.Of(int(index))
+		source := request.SourceFor(int(index))
 		all[source], _, _ = p.volumes.onNode(n, source)
 	}
 	return all
@@ -256,7 +256,7 @@ func (p *planner) volumeConflict(g *cluster.TaskGroup, index int32, node cluster
 		if request.ReadOnly {
 			continue
 		}
-		volume, alone := request.Of(int(index)), p.volumes.exclusive(request, index)
+		volume, alone := request.SourceFor(int(index)), p.volumes.exclusive(request, index)
 		holder := p.siblingWriter(g, node, volume, alone)
 		if holder == "" && p.in.VolumeHolder != nil {
 			holder = p.in.VolumeHolder(node, volume, alone)

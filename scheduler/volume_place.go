@@ -11,10 +11,10 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Home chooses the node for a new volume: the one with the most free space among those that are
+// PlaceVolume chooses the node for a new volume: the one with the most free space among those that are
 // ready, feasible and have no volume of that name. Per-allocation volumes of one group, such as
 // data[0] and data[1], are spread over different nodes. volumes are all existing volumes.
-func Home(v *cluster.Volume, nodes []*cluster.Node, volumes []*cluster.Volume) (*cluster.Node, error) {
+func PlaceVolume(v *cluster.Volume, nodes []*cluster.Node, volumes []*cluster.Volume) (*cluster.Node, error) {
 	taken, named, alike := map[cluster.ID]int64{}, map[cluster.ID]bool{}, map[cluster.ID]int{}
 	base, numbered := cutIndex(v.Name)
 	for _, other := range volumes {
@@ -89,7 +89,7 @@ func volumeNodeRejects(v *cluster.Volume, n *cluster.Node) string {
 		return "ineligible for scheduling"
 	case v.NodePool != "" && v.NodePool != cluster.AllNodePool && n.NodePool != v.NodePool:
 		return fmt.Sprintf("outside node pool %q", v.NodePool)
-	case n.Attributes[cluster.AttributeMadeVolumes] == "":
+	case n.Attributes[cluster.AttributeDynamicVolumes] == "":
 		return "on an older version that cannot create volumes"
 	}
 	for _, c := range v.Constraints {

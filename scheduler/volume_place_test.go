@@ -11,12 +11,12 @@ import (
 func TestNewVolumeGoesToMostFreeSpace(t *testing.T) {
 	node := func(n byte, name, free string) *cluster.Node {
 		return &cluster.Node{ID: cluster.ID{n}, Name: name, NodePool: "default", Status: cluster.NodeStatusReady, SchedulingEligibility: cluster.NodeEligible,
-			Attributes: map[string]string{"unique.storage.bytesfree": free, cluster.AttributeMadeVolumes: "1"}}
+			Attributes: map[string]string{"unique.storage.bytesfree": free, cluster.AttributeDynamicVolumes: "1"}}
 	}
 	small, large, down, old := node(1, "small", "1000"), node(2, "large", "3000"), node(3, "down", "9000"), node(4, "old", "9000")
-	cluster.HostVolume{Name: "conf", Path: "/etc"}.Tell(small.Attributes)
+	cluster.HostVolume{Name: "conf", Path: "/etc"}.SetAttribute(small.Attributes)
 	down.Status = cluster.NodeStatusDown
-	delete(old.Attributes, cluster.AttributeMadeVolumes)
+	delete(old.Attributes, cluster.AttributeDynamicVolumes)
 	nodes := []*cluster.Node{small, large, down, old}
 	at := func(n *cluster.Node, name string, size int64) *cluster.Volume {
 		return &cluster.Volume{Namespace: "default", Name: name, NodeID: n.ID, RequestedCapacityMinBytes: size}
@@ -39,13 +39,13 @@ func TestNewVolumeGoesToMostFreeSpace(t *testing.T) {
 		{cluster.Volume{NodePool: "gpu"}, nil, `no eligible node (4 nodes: 1 down, 3 outside node pool "gpu")`},
 	} {
 		c.wanted.Namespace, c.wanted.Name = "default", cmp.Or(c.wanted.Name, "data")
-		home, err := Home(&c.wanted, nodes, c.there)
+		home, err := PlaceVolume(&c.wanted, nodes, c.there)
 		if err != nil && strings.Contains(err.Error(), c.want) || err == nil && home.Name == c.want {
 			continue
 		}
 		t.Errorf("%+v: %+v, %v, want %s", c.wanted, home, err, c.want)
 	}
-	if _, err := Home(&cluster.Volume{Name: "data"}, nil, nil); err == nil || err.Error() != `create volume "data": the cluster has no nodes` {
+	if _, err := PlaceVolume(&cluster.Volume{Name: "data"}, nil, nil); err == nil || err.Error() != `create volume "data": the cluster has no nodes` {
 		t.Error(err)
 	}
 }

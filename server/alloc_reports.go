@@ -71,7 +71,7 @@ func (s *Server) downgradeReport(command *state.ReportAllocs) {
 		func(u *cluster.AllocUpdate) { u.DeploymentID = cluster.ID{} },
 		func(u *cluster.AllocUpdate) { u.NetworkStatus = nil },
 	} {
-		if needs := state.Needs(command); needs == state.KindReportAllocs || s.Understood(needs) == nil {
+		if needs := state.Needs(command); needs == state.KindReportAllocs || s.CheckSupported(needs) == nil {
 			return
 		}
 		for i := range command.Updates {

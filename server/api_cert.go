@@ -16,18 +16,19 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// Site creates a key and a certificate for this server's HTTPS API; see pki.Authority.Site.
-func (s *Server) Site(names []string, addresses []net.IP, now time.Time) (*tls.Certificate, error) {
+// IssueAPICert creates a key and a certificate for this server's HTTPS API; see
+// pki.Authority.NewAPICert.
+func (s *Server) IssueAPICert(names []string, addresses []net.IP, now time.Time) (*tls.Certificate, error) {
 	return s.ca.issueAPICert(names, addresses, now)
 }
 
-// issueAPICert implements [Server.Site].
+// issueAPICert implements [Server.IssueAPICert].
 func (ca *caManager) issueAPICert(names []string, addresses []net.IP, now time.Time) (*tls.Certificate, error) {
 	authority, err := ca.keys.open()
 	if err != nil {
 		return nil, err
 	}
-	return authority.Site(names, addresses, now)
+	return authority.NewAPICert(names, addresses, now)
 }
 
 // SiteFor issues a certificate for the HTTPS API of a client node. The node cannot choose the
@@ -61,7 +62,7 @@ func (ca *caManager) issueNodeAPICert(ctx context.Context, node cluster.ID, key 
 	} else {
 		names = append(names, host)
 	}
-	certificate, err := authority.SiteFor(public, names, addresses, time.Now())
+	certificate, err := authority.IssueAPICert(public, names, addresses, time.Now())
 	if err != nil {
 		return nil, err
 	}

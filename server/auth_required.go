@@ -20,13 +20,13 @@ import (
 // support it also authenticate their callers.
 const firstAuthKind = state.KindNumberAllocs
 
-// MayClose returns nil if all servers authenticate their callers, so that the cluster can require
-// authentication. Servers of the first release accept any caller.
-func (s *Server) MayClose() error {
+// CheckAuthSupported returns nil if all servers authenticate their callers, so that the cluster can
+// require authentication. Servers of the first release accept any caller.
+func (s *Server) CheckAuthSupported() error {
 	return s.autopilot.checkAuthSupported()
 }
 
-// checkAuthSupported implements [Server.MayClose].
+// checkAuthSupported implements [Server.CheckAuthSupported].
 func (ap *autopilot) checkAuthSupported() error {
 	if err := ap.checkSupported(firstAuthKind); err != nil {
 		return err
@@ -42,14 +42,14 @@ func (ap *autopilot) checkAuthSupported() error {
 func (ap *autopilot) serversWithoutAuth() map[cluster.ID]cluster.Member {
 	members := ap.nodes.membersByID()
 	maps.DeleteFunc(members, func(id cluster.ID, m cluster.Member) bool {
-		return m.State != cluster.MemberAlive || m.Left || Unfit(m) == "" || ap.state.isRemoved(id)
+		return m.State != cluster.MemberAlive || m.Left || AuthUnsupportedReason(m) == "" || ap.state.isRemoved(id)
 	})
 	return members
 }
 
-// Unfit returns the reason why a cluster that requires authentication does not admit the server, or
-// "" if it does.
-func Unfit(m cluster.Member) string {
+// AuthUnsupportedReason returns the reason why a cluster that requires authentication does not
+// admit the server, or "" if it does.
+func AuthUnsupportedReason(m cluster.Member) string {
 	if !m.Server || m.Version == "" || m.Commands >= int(firstAuthKind) {
 		return ""
 	}
@@ -59,12 +59,12 @@ func Unfit(m cluster.Member) string {
 // warnServersWithoutAuth logs one warning for each server that is not admitted, and reports whether
 // there are any.
 func (ap *autopilot) warnServersWithoutAuth(warned map[cluster.ID]bool) (some bool) {
-	if !acl.IsClosed(ap.state.snapshot()) {
+	if !acl.IsEnforced(ap.state.snapshot()) {
 		return false
 	}
 	for id, m := range ap.serversWithoutAuth() {
 		if some = true; !warned[id] {
-			ap.logger.Warn("server "+m.Name+" is not admitted: it "+Unfit(m), "node", id)
+			ap.logger.Warn("server "+m.Name+" is not admitted: it "+AuthUnsupportedReason(m), "node", id)
 		}
 		warned[id] = true
 	}
@@ -79,9 +79,9 @@ func (s *Server) Established() bool { return s.Snapshot().Meta(metaCluster) != n
 // ACL bootstrap, as in Nomad. It holds the index of the previous bootstrap.
 const aclResetFile = "acl-bootstrap-reset"
 
-// Reset returns the ACL bootstrap index in this server's reset file, or 0 if there is none. Another
-// bootstrap token may be created after the one with that index.
-func (s *Server) Reset() uint64 {
+// ACLResetIndex returns the ACL bootstrap index in this server's reset file, or 0 if there is none.
+// Another bootstrap token may be created after the one with that index.
+func (s *Server) ACLResetIndex() uint64 {
 	text, err := os.ReadFile(filepath.Join(s.config.Dir, aclResetFile))
 	if err != nil {
 		return 0

@@ -40,14 +40,14 @@ func TestAuthRequiredRejectsServersWithoutAuth(t *testing.T) {
 	r.version, r.commands = map[byte]string{2: "0.0.1"}, map[byte]int{2: firstReleaseNewestKind}
 	b := r.start(2)
 	r.eventually("Raft membership without required authentication", func() bool { return a.hasPeer(b) })
-	if err := a.MayClose(); err == nil || !strings.Contains(err.Error(), "server b runs version 0.0.1") {
+	if err := a.CheckAuthSupported(); err == nil || !strings.Contains(err.Error(), "server b runs version 0.0.1") {
 		t.Errorf("may it be closed? %v", err)
 	}
 	b.stop()
-	r.eventually("its removal from Raft", func() bool { return a.Unseat(context.Background(), b.id) == nil || !a.hasPeer(b) })
+	r.eventually("its removal from Raft", func() bool { return a.RemovePeer(context.Background(), b.id) == nil || !a.hasPeer(b) })
 
 	set := func(closed bool) {
-		swap, err := acl.Close(a.Snapshot(), closed, 1)
+		swap, err := acl.SetEnforced(a.Snapshot(), closed, 1)
 		r.must(err)
 		_, err = a.Apply(context.Background(), &state.SwapMeta{Swaps: []state.MetaSwap{swap}})
 		r.must(err)
@@ -62,7 +62,7 @@ func TestAuthRequiredRejectsServersWithoutAuth(t *testing.T) {
 	})
 	r.setVersion(2, "2.0.0", state.NewestKind)
 	r.waitForVoters(3, a, b, c)
-	if err := a.MayClose(); err != nil {
+	if err := a.CheckAuthSupported(); err != nil {
 		t.Error(err)
 	}
 }
@@ -77,7 +77,7 @@ func TestUnfitDetectsServersWithoutAuth(t *testing.T) {
 		{cluster.Record{Version: "0.0.1"}, false}, // not a server
 		{cluster.Record{Server: true}, false},     // has announced nothing yet
 	} {
-		if why := Unfit(cluster.Member{Record: c.record}); (why != "") != c.rejected {
+		if why := AuthUnsupportedReason(cluster.Member{Record: c.record}); (why != "") != c.rejected {
 			t.Errorf("%+v: %q", c.record, why)
 		}
 	}

@@ -271,14 +271,14 @@ func (ap *autopilot) listPeers(ctx context.Context) ([]raftPeer, time.Duration, 
 	if err := future.Error(); err != nil {
 		return nil, 0, translateRaftError(err)
 	}
-	peers, members, closed := ap.configuredPeers(future.Configuration()), ap.nodes.membersByID(), acl.IsClosed(ap.state.snapshot())
+	peers, members, closed := ap.configuredPeers(future.Configuration()), ap.nodes.membersByID(), acl.IsEnforced(ap.state.snapshot())
 	for i := range peers { // drop non-voters that were down when the cluster began to require authentication
 		p := &peers[i]
-		p.left = p.left || closed && !p.voter && Unfit(members[p.id]) != ""
+		p.left = p.left || closed && !p.voter && AuthUnsupportedReason(members[p.id]) != ""
 	}
 	for id, m := range members {
 		inConfig := slices.ContainsFunc(peers, func(p raftPeer) bool { return p.id == id })
-		if !inConfig && !(closed && Unfit(m) != "") && m.Server && m.State == cluster.MemberAlive && !m.Left && m.RPC != "" && m.Epoch == ap.epochs.epoch() && !ap.state.isRemoved(id) {
+		if !inConfig && !(closed && AuthUnsupportedReason(m) != "") && m.Server && m.State == cluster.MemberAlive && !m.Left && m.RPC != "" && m.Epoch == ap.epochs.epoch() && !ap.state.isRemoved(id) {
 			peers = append(peers, raftPeer{id: id, alive: true})
 		}
 	}
@@ -319,7 +319,7 @@ func (ap *autopilot) checkLag(ctx context.Context, peers []raftPeer) (behind boo
 	for i := range peers {
 		if p := &peers[i]; p.inConfig && !p.voter && p.alive {
 			group.Go(func() error {
-				remote, err := AskProgress(ctx, ap.nodes.dialer, p.id, ap.epochs.epoch())
+				remote, err := QueryProgress(ctx, ap.nodes.dialer, p.id, ap.epochs.epoch())
 				p.caughtUp = err == nil && remote.Applied > 0 && remote.Applied+maxPromotionLag >= local
 				return nil
 			})
@@ -384,12 +384,12 @@ func checkRemovePeer(peers []raftPeer, id, self cluster.ID) error {
 	return nil
 }
 
-// Unseat removes a dead server from the Raft configuration. It must be called on the leader.
-func (s *Server) Unseat(ctx context.Context, id cluster.ID) error {
+// RemovePeer removes a dead server from the Raft configuration. It must be called on the leader.
+func (s *Server) RemovePeer(ctx context.Context, id cluster.ID) error {
 	return s.autopilot.removePeer(ctx, id)
 }
 
-// removePeer implements [Server.Unseat].
+// removePeer implements [Server.RemovePeer].
 func (ap *autopilot) removePeer(ctx context.Context, id cluster.ID) error {
 	future := ap.raftNode.raft.GetConfiguration()
 	if err := future.Error(); err != nil {

@@ -73,19 +73,19 @@ func (bm *backupManager) save(sn *state.Snapshot, version, passphrase string) ([
 }
 
 // nodeAddresses returns the addresses of the nodes that gossip knows.
-func (bm *backupManager) nodeAddresses() []backup.Place {
-	addresses := []backup.Place{}
+func (bm *backupManager) nodeAddresses() []backup.NodeAddress {
+	addresses := []backup.NodeAddress{}
 	for id, m := range bm.nodes.membersByID() {
 		if m.State == cluster.MemberLeft || m.Left || m.RPC == "" {
 			continue
 		}
-		address := backup.Place{Node: id, RPC: m.RPC}
+		address := backup.NodeAddress{Node: id, RPC: m.RPC}
 		if bm.nodes.gossipAddress != nil {
 			address.Gossip = bm.nodes.gossipAddress(id)
 		}
 		addresses = append(addresses, address)
 	}
-	slices.SortFunc(addresses, func(a, b backup.Place) int { return a.Node.Compare(b.Node) })
+	slices.SortFunc(addresses, func(a, b backup.NodeAddress) int { return a.Node.Compare(b.Node) })
 	return addresses
 }
 
@@ -131,7 +131,7 @@ func (s *Server) RestoreArchive(ctx context.Context, request string, archive *ba
 
 // restore implements [Server.RestoreArchive].
 func (bm *backupManager) restore(ctx context.Context, request string, archive *backup.Archive, passphrase string) error {
-	if _, done := bm.state.snapshot().Answered(request, time.Now().UnixNano()); done {
+	if _, done := bm.state.snapshot().CachedResult(request, time.Now().UnixNano()); done {
 		return nil
 	}
 	if !bm.isOwnBackup(archive) {
@@ -351,12 +351,12 @@ func (bm *backupManager) waitForRestore(ctx context.Context) {
 // metaBackup is the meta key of the newest verified backup, an api.KeptBackup.
 const metaBackup = "backup"
 
-// NoteBackup records a backup that was written and read back. It must be called on the leader.
-func (s *Server) NoteBackup(ctx context.Context, kept api.KeptBackup) error {
+// RecordBackup records a backup that was written and read back. It must be called on the leader.
+func (s *Server) RecordBackup(ctx context.Context, kept api.KeptBackup) error {
 	return s.backups.recordBackup(ctx, kept)
 }
 
-// recordBackup implements [Server.NoteBackup].
+// recordBackup implements [Server.RecordBackup].
 func (bm *backupManager) recordBackup(ctx context.Context, kept api.KeptBackup) error {
 	text, err := json.Marshal(kept)
 	if err != nil {

@@ -135,12 +135,12 @@ func TestNewServerRestoresLostCluster(t *testing.T) {
 		t.Errorf("without the passphrase: %v", err)
 	}
 	s.must(s.Restore(t.Context(), "", file, "correct horse"))
-	if err := s.stop(); !errors.Is(err, ErrAnew) {
+	if err := s.stop(); !errors.Is(err, ErrRestart) {
 		t.Fatalf("the server ended with %v", err)
 	}
 	s.stop = func() error { return nil }
 	for _, want := range []bool{true, false} {
-		if taken, err := FinishTakeOver(dir, filepath.Join(dir, "identity")); err != nil || taken != want {
+		if taken, err := FinishRestore(dir, filepath.Join(dir, "identity")); err != nil || taken != want {
 			t.Fatalf("taken %v, %v", taken, err)
 		}
 	}
@@ -180,11 +180,11 @@ func TestNewerBackupRestoresOverOlder(t *testing.T) {
 	dir := t.TempDir()
 	s := startServer(t, dir)
 	s.must(s.Restore(t.Context(), "", older, "correct horse"))
-	if err := s.stop(); !errors.Is(err, ErrAnew) {
+	if err := s.stop(); !errors.Is(err, ErrRestart) {
 		t.Fatalf("the server ended with %v", err)
 	}
 	s.stop = func() error { return nil }
-	_, err = FinishTakeOver(dir, filepath.Join(dir, "identity"))
+	_, err = FinishRestore(dir, filepath.Join(dir, "identity"))
 	s.must(err)
 	s = startServer(t, dir)
 	s.must(s.Restore(t.Context(), "", newer, ""))
@@ -319,7 +319,7 @@ func TestLostSealKeyRestoredFromBackup(t *testing.T) {
 		s.must(os.Remove(filepath.Join(dir, sealKeyFile)))
 		s = startServer(t, dir)
 		s.eventually("what is lost to be said", func(*state.Snapshot) bool { return strings.Contains(s.log.String(), "variables cannot be read") })
-		if lost := s.Lost(); !strings.Contains(lost, "has lost the cluster's CA key") {
+		if lost := s.CAKeyProblem(); !strings.Contains(lost, "has lost the cluster's CA key") {
 			t.Errorf("it says that it has lost %q", lost)
 		}
 		if _, err := s.SealSecret("x", nil); err == nil || !strings.Contains(err.Error(), "operator snapshot restore -only-key") {
@@ -329,7 +329,7 @@ func TestLostSealKeyRestoredFromBackup(t *testing.T) {
 			t.Errorf("without the passphrase: %v", err)
 		}
 		s.must(try.restore())
-		if lost := s.Lost(); lost != "" {
+		if lost := s.CAKeyProblem(); lost != "" {
 			t.Errorf("it still says %q", lost)
 		}
 		if got := value(); got != try.want {

@@ -51,10 +51,10 @@ type caManager struct {
 	keyringAcks keyringAcks
 }
 
-// Found bootstraps a cluster. It creates a CA, stores the encrypted CA key in the server's
+// Bootstrap bootstraps a cluster. It creates a CA, stores the encrypted CA key in the server's
 // directory, and creates the first server's identity. If an earlier call was interrupted, it starts
 // over.
-func Found(dir, identityDir string, id cluster.ID, now time.Time) error {
+func Bootstrap(dir, identityDir string, id cluster.ID, now time.Time) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("create server directory: %w", err)
 	}
@@ -194,12 +194,12 @@ func (k *caKeyStore) open() (*pki.Authority, error) {
 	return authority, nil
 }
 
-// Lost returns a message for operators if this server has lost the CA key, and "" otherwise.
-func (s *Server) Lost() string {
+// CAKeyProblem returns a message for operators if this server has lost the CA key, and "" otherwise.
+func (s *Server) CAKeyProblem() string {
 	return s.ca.keyProblem()
 }
 
-// keyProblem implements [Server.Lost].
+// keyProblem implements [Server.CAKeyProblem].
 func (ca *caManager) keyProblem() string {
 	if _, err := ca.keys.open(); err != nil && !errors.Is(err, errNoCAKey) {
 		return "This server has lost the cluster's CA key: while it is the leader, variables cannot be read or written, and no node can join. " + err.Error()

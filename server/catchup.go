@@ -25,7 +25,7 @@ func (s *Server) CatchUp(ctx context.Context) (lagging bool) {
 	if leader.Self || leader.ID.IsZero() || leader.ID == s.config.Identity.ID() {
 		return false
 	}
-	target, err := AskProgress(ctx, s.config.Dialer, leader.ID, s.Epoch())
+	target, err := QueryProgress(ctx, s.config.Dialer, leader.ID, s.Epoch())
 	if err != nil {
 		return false
 	}

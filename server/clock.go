@@ -58,12 +58,12 @@ func (s *Server) syncClock(ctx context.Context) error {
 	for delay := firstClockSyncDelay; ctx.Err() == nil; delay = min(2*delay, clockSyncInterval) {
 		queriedAt, others := time.Now(), s.recovery.otherServers()
 		own := s.now().Round(0)
-		responses, _ := AskCopies(ctx, s.config.Dialer, others, s.Epoch())
+		responses, _ := QueryAllProgress(ctx, s.config.Dialer, others, s.Epoch())
 		median, known := medianTime(own, slices.Collect(maps.Values(responses)))
 		switch before := s.clock.Load(); {
 		case known:
 			s.clock.Store(&clockReading{median, queriedAt})
-			warning := link.ClockWords(median, own, own)
+			warning := link.ClockSkewWarning(median, own, own)
 			if warning != "" && !skewed {
 				s.logger.Warn(warning)
 			}
@@ -103,7 +103,7 @@ func (s *Server) gcExpiredTokens(ctx context.Context) error {
 	for planner.Pause(ctx, expiredTokenRetention); ctx.Err() == nil; planner.Pause(ctx, tokenGCInterval) {
 		for more := true; more && ctx.Err() == nil; {
 			err := s.state.updateMeta(ctx, metaUpdate{now: time.Now(), decide: func(sn *state.Snapshot) (over []state.MetaSwap, err error) {
-				over, err = acl.Over(sn, s.Time().Add(-expiredTokenRetention))
+				over, err = acl.CollectExpired(sn, s.Time().Add(-expiredTokenRetention))
 				more = len(over) > 0
 				return over, err
 			}})

@@ -79,7 +79,7 @@ func affectedJobs(snapshot *state.Snapshot, node cluster.ID) []*cluster.Job {
 		}
 	}
 	for job := range snapshot.Jobs(cluster.AllNamespaces, "") {
-		if job.OnEveryNode() && !job.Stop {
+		if job.IsSystem() && !job.Stop {
 			jobs[job.Key()] = job
 		}
 	}

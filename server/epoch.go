@@ -40,11 +40,11 @@ import (
 //   - A server with a superseded copy serves nothing, not even stale reads. It moves its copy aside
 //     only when a server of a newer epoch is alive: otherwise the copy may be the last one, and
 //     `cluster recover` can continue from it. The server then restarts within the agent's process
-//     ([ErrAnew]), which does not affect tasks, and joins Raft like any new server.
+//     ([ErrRestart]), which does not affect tasks, and joins Raft like any new server.
 
-// ErrAnew is returned by Run when the server must restart with another copy of the state. The
+// ErrRestart is returned by Run when the server must restart with another copy of the state. The
 // caller should call Open again immediately.
-var ErrAnew = errors.New("the server is restarting")
+var ErrRestart = errors.New("the server is restarting")
 
 const (
 	epochFileName  = "epoch.json" // an epochFile, in the server's directory
@@ -282,7 +282,7 @@ func (rm *recoveryManager) otherServers() []cluster.ID {
 }
 
 // watchEpoch keeps this server out of elections until the other servers have reported their epoch
-// or the query times out, and permanently if its copy is superseded. It returns [ErrAnew] when the
+// or the query times out, and permanently if its copy is superseded. It returns [ErrRestart] when the
 // copy becomes superseded, or when the server should continue from another copy.
 func (rm *recoveryManager) watchEpoch(ctx context.Context) error {
 	superseded := rm.epochs.current().isSuperseded()
@@ -303,7 +303,7 @@ func (rm *recoveryManager) watchEpoch(ctx context.Context) error {
 		rm.observeEpoch(newest)
 		switch now := rm.epochs.current(); {
 		case now.Next != nil:
-			return ErrAnew
+			return ErrRestart
 		case !now.isSuperseded():
 		case alive >= now.Known:
 			transition := &epochTransition{Epoch: alive, Aside: fmt.Sprintf("%s%d-%s", oldEpochPrefix, cluster.EpochNumber(now.Epoch), time.Now().UTC().Format("20060102-150405"))}
@@ -313,9 +313,9 @@ func (rm *recoveryManager) watchEpoch(ctx context.Context) error {
 			if err := rm.epochs.scheduleTransition(transition); err != nil {
 				return err
 			}
-			return ErrAnew
+			return ErrRestart
 		case !superseded: // Raft may be leading, following or voting, so it must stop; after the restart it talks to no peer
-			return ErrAnew
+			return ErrRestart
 		}
 		select {
 		case <-changed:
@@ -364,7 +364,7 @@ func (rm *recoveryManager) exchangeEpochs(ctx context.Context, servers []cluster
 	var group sync.WaitGroup
 	for i, id := range servers {
 		group.Go(func() {
-			remote, err := AskProgress(ctx, rm.nodes.dialer, id, rm.epochs.epoch())
+			remote, err := QueryProgress(ctx, rm.nodes.dialer, id, rm.epochs.epoch())
 			if answered[i] = err == nil; answered[i] {
 				rm.observeEpoch(remote.Epoch)
 			}

@@ -149,7 +149,7 @@ func (c *testCluster) identity(n byte) *link.Identity {
 		return identity
 	}
 	if n == 1 {
-		c.must(Found(dir, subdir, id, time.Now()))
+		c.must(Bootstrap(dir, subdir, id, time.Now()))
 		identity, err := link.OpenIdentity(subdir)
 		c.must(err)
 		v := caKeyStore{dir: dir, identity: identity, sealedInState: func() []byte { return nil }}
@@ -204,7 +204,7 @@ func (c *testCluster) startAt(address string, n byte, remembered ...byte) *clust
 	for _, n := range remembered {
 		known = append(known, serverID(n))
 	}
-	port := link.NewPort(link.PortConfig{Listener: listener, Identity: identity, Logger: logger,
+	port := link.NewMux(link.PortConfig{Listener: listener, Identity: identity, Logger: logger,
 		MayRaft: func(id cluster.ID) bool { return s.Server.MayRaft(id) }})
 	dialer := link.NewDialer(link.DialerConfig{Identity: identity, Address: c.address})
 	s.Server, err = Open(Config{Dir: c.serverDir(n), Identity: identity, Bootstrap: n == 1, Raft: port.Raft(), Advertise: listener.Addr().String(),
@@ -225,7 +225,7 @@ func (c *testCluster) startAt(address string, n byte, remembered ...byte) *clust
 	mux := http.NewServeMux()
 	path, progress := s.ProgressHandler()
 	mux.Handle(path, progress)
-	mux.Handle(s.PassHandler())
+	mux.Handle(s.RelayHandler())
 	web := &http.Server{Handler: mux, ErrorLog: slog.NewLogLogger(logger.Handler(), slog.LevelDebug)}
 	web.ConnContext = func(ctx context.Context, conn net.Conn) context.Context { _ = conn.(*tls.Conn); return ctx }
 	parts.Go(func() { web.Serve(port.HTTP()) })
@@ -300,12 +300,12 @@ func writeMeta(r *testCluster, key string, servers ...*clusterServer) {
 
 func (s *clusterServer) has(key string) bool { return s.Snapshot().Meta(key) != nil }
 
-// waitForRestart waits until Run has returned [ErrAnew].
+// waitForRestart waits until Run has returned [ErrRestart].
 func (s *clusterServer) waitForRestart() {
 	s.t.Helper()
 	select {
 	case err := <-s.ended:
-		if !errors.Is(err, ErrAnew) {
+		if !errors.Is(err, ErrRestart) {
 			s.t.Fatalf("server ended with %v, want a restart", err)
 		}
 	case <-time.After(time.Minute):

@@ -201,7 +201,7 @@ func OwnKeyring(sn *state.Snapshot) (api.SelfKeyringResponse, error) {
 		return api.SelfKeyringResponse{}, cluster.Errorf(cluster.CodeUnavailable, "read gossip keys: the leader is still initializing: try again")
 	}
 	removed, _, err := removedNodes(sn)
-	return api.SelfKeyringResponse{Keyring: *ring, Removed: append([]cluster.ID{}, removed...), Closed: acl.IsClosed(sn)}, err
+	return api.SelfKeyringResponse{Keyring: *ring, Removed: append([]cluster.ID{}, removed...), Closed: acl.IsEnforced(sn)}, err
 }
 
 // Holds records the keyring version that a node reports. It must be called on the leader.

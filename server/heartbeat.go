@@ -14,26 +14,26 @@ import (
 // Heartbeat renews a node's lease with this server, whether or not it is the leader. When the
 // leader hears from a node that is down, the node becomes ready and the jobs that may fit on it are
 // evaluated.
-func (s *Server) Heartbeat(ctx context.Context, id cluster.ID) (link.Standing, error) {
+func (s *Server) Heartbeat(ctx context.Context, id cluster.ID) (link.HeartbeatReply, error) {
 	return s.liveness.heartbeat(ctx, id)
 }
 
 // heartbeat implements [Server.Heartbeat].
-func (lt *livenessTracker) heartbeat(ctx context.Context, id cluster.ID) (link.Standing, error) {
+func (lt *livenessTracker) heartbeat(ctx context.Context, id cluster.ID) (link.HeartbeatReply, error) {
 	if err := CheckTrusted(lt.state.snapshot(), id); err != nil {
-		return link.Standing{}, err
+		return link.HeartbeatReply{}, err
 	}
 	lt.leases.renew(id, time.Now())
 	return lt.heartbeatReply(ctx, id)
 }
 
 // heartbeatReply returns this server's view of a node whose lease was just renewed.
-func (lt *livenessTracker) heartbeatReply(ctx context.Context, id cluster.ID) (link.Standing, error) {
+func (lt *livenessTracker) heartbeatReply(ctx context.Context, id cluster.ID) (link.HeartbeatReply, error) {
 	lt.leases.awaitMarkDown(ctx, id)
 	if ctx.Err() != nil { // the decision may still be pending
-		return link.Standing{}, context.Cause(ctx)
+		return link.HeartbeatReply{}, context.Cause(ctx)
 	}
-	reply := link.Standing{Leader: lt.isLeader() && lt.leaderCache.verify(ctx, lt.barrier)}
+	reply := link.HeartbeatReply{Leader: lt.isLeader() && lt.leaderCache.verify(ctx, lt.barrier)}
 	node := lt.state.snapshot().Node(id)
 	if node == nil {
 		reply.Unknown = reply.Leader

@@ -26,20 +26,20 @@ const relayTimeout = 700 * time.Millisecond
 // relayedHeartbeat is a heartbeat that waits to be relayed to the leader.
 type relayedHeartbeat struct {
 	node  cluster.ID
-	reply chan<- link.Standing // has capacity 1; receives the leader's reply, or the zero value on failure
+	reply chan<- link.HeartbeatReply // has capacity 1; receives the leader's reply, or the zero value on failure
 }
 
 // handleHeartbeat renews a node's lease with this server. If relay is set and another server is the
 // leader, it also renews the lease there and returns the leader's own reply, which the node can
 // rely on as if it had reached the leader.
-func (lt *livenessTracker) handleHeartbeat(ctx context.Context, id cluster.ID, relay bool) (link.Standing, error) {
+func (lt *livenessTracker) handleHeartbeat(ctx context.Context, id cluster.ID, relay bool) (link.HeartbeatReply, error) {
 	local, err := lt.heartbeat(ctx, id)
 	if err != nil || local.Leader || !relay || lt.remoteLeader().IsZero() {
 		return local, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, relayTimeout)
 	defer cancel()
-	reply := make(chan link.Standing, 1)
+	reply := make(chan link.HeartbeatReply, 1)
 	select {
 	case lt.relayQueue <- relayedHeartbeat{id, reply}:
 	case <-ctx.Done():
@@ -81,7 +81,7 @@ func (lt *livenessTracker) runRelay(ctx context.Context) error {
 // collectRelayBatch returns first and the heartbeats that are waiting.
 func (lt *livenessTracker) collectRelayBatch(first relayedHeartbeat) []relayedHeartbeat {
 	batch := []relayedHeartbeat{first}
-	for len(batch) < link.MostPassed {
+	for len(batch) < link.MaxRelayBatch {
 		select {
 		case next := <-lt.relayQueue:
 			batch = append(batch, next)
@@ -99,9 +99,9 @@ func (lt *livenessTracker) relayBatch(ctx context.Context, batch []relayedHeartb
 	for i, p := range batch {
 		nodes[i] = p.node
 	}
-	replies := make([]link.Standing, len(batch))
+	replies := make([]link.HeartbeatReply, len(batch))
 	if leader := lt.remoteLeader(); !leader.IsZero() {
-		answered, err := lt.nodes.dialer.Pass(ctx, leader, nodes)
+		answered, err := lt.nodes.dialer.RelayHeartbeats(ctx, leader, nodes)
 		if err == nil {
 			replies = answered
 		} else {
@@ -113,20 +113,20 @@ func (lt *livenessTracker) relayBatch(ctx context.Context, batch []relayedHeartb
 	}
 }
 
-// PassHandler returns the handler with which the leader receives relayed heartbeats. It must be
+// RelayHandler returns the handler with which the leader receives relayed heartbeats. It must be
 // served only to cluster members.
-func (s *Server) PassHandler() (path string, handler http.Handler) {
-	return link.PassHandler(s.liveness.handleRelayedHeartbeat)
+func (s *Server) RelayHandler() (path string, handler http.Handler) {
+	return link.RelayHandler(s.liveness.handleRelayedHeartbeat)
 }
 
 // handleRelayedHeartbeat renews the lease of a node that another server has heard from, if this
 // server is the leader.
-func (lt *livenessTracker) handleRelayedHeartbeat(ctx context.Context, id cluster.ID) (link.Standing, error) {
+func (lt *livenessTracker) handleRelayedHeartbeat(ctx context.Context, id cluster.ID) (link.HeartbeatReply, error) {
 	if !lt.isLeader() {
-		return link.Standing{}, nil
+		return link.HeartbeatReply{}, nil
 	}
 	if err := CheckTrusted(lt.state.snapshot(), id); err != nil {
-		return link.Standing{}, err
+		return link.HeartbeatReply{}, err
 	}
 	lt.leases.renewRelayed(id, time.Now())
 	return lt.heartbeatReply(ctx, id)

@@ -14,7 +14,7 @@ import (
 
 // heartbeatUntilRelayed sends heartbeats, as a node does, until the response is the leader's. On a
 // busy host the leader may take longer than relayTimeout to respond to any one of them.
-func (s *clusterServer) heartbeatUntilRelayed(ctx context.Context, id cluster.ID) (link.Standing, error) {
+func (s *clusterServer) heartbeatUntilRelayed(ctx context.Context, id cluster.ID) (link.HeartbeatReply, error) {
 	for deadline := time.Now().Add(time.Minute); ; {
 		got, err := s.liveness.handleHeartbeat(ctx, id, true)
 		if err != nil || got.Leader || time.Now().After(deadline) {
@@ -37,7 +37,7 @@ func TestHeartbeatsAreRelayedToLeader(t *testing.T) {
 	})
 
 	// A server relays only on request.
-	if got, err := b.liveness.handleHeartbeat(ctx, nodeID, false); err != nil || got != (link.Standing{Status: cluster.NodeStatusDown}) {
+	if got, err := b.liveness.handleHeartbeat(ctx, nodeID, false); err != nil || got != (link.HeartbeatReply{Status: cluster.NodeStatusDown}) {
 		t.Errorf("result: %+v, %v", got, err)
 	}
 	before := time.Now()
@@ -45,7 +45,7 @@ func TestHeartbeatsAreRelayedToLeader(t *testing.T) {
 		t.Error("the leader received the heartbeat")
 	}
 
-	ready := link.Standing{Status: cluster.NodeStatusReady, Leader: true, Passed: true}
+	ready := link.HeartbeatReply{Status: cluster.NodeStatusReady, Leader: true, Passed: true}
 	var beats sync.WaitGroup
 	for _, s := range []*clusterServer{b, c} {
 		for _, id := range []cluster.ID{nodeID, otherID} {
@@ -62,15 +62,15 @@ func TestHeartbeatsAreRelayedToLeader(t *testing.T) {
 	if !a.liveness.leases.lastRenewal(nodeID).After(before) || !a.Snapshot().Node(nodeID).Ready() {
 		t.Errorf("the node is %s", a.Snapshot().Node(nodeID).Status)
 	}
-	if got, err := b.heartbeatUntilRelayed(ctx, cluster.ID{1}); err != nil || got != (link.Standing{Leader: true, Unknown: true, Passed: true}) {
+	if got, err := b.heartbeatUntilRelayed(ctx, cluster.ID{1}); err != nil || got != (link.HeartbeatReply{Leader: true, Unknown: true, Passed: true}) {
 		t.Errorf("an unknown node: %+v, %v", got, err)
 	}
-	if got, err := a.liveness.handleHeartbeat(ctx, nodeID, true); err != nil || got != (link.Standing{Status: cluster.NodeStatusReady, Leader: true}) {
+	if got, err := a.liveness.handleHeartbeat(ctx, nodeID, true); err != nil || got != (link.HeartbeatReply{Status: cluster.NodeStatusReady, Leader: true}) {
 		t.Errorf("the leader itself: %+v, %v", got, err)
 	}
 
 	// A follower does not accept relayed heartbeats.
-	if got, err := c.liveness.handleRelayedHeartbeat(ctx, nodeID); err != nil || got != (link.Standing{}) {
+	if got, err := c.liveness.handleRelayedHeartbeat(ctx, nodeID); err != nil || got != (link.HeartbeatReply{}) {
 		t.Errorf("a server that does not lead: %+v, %v", got, err)
 	}
 

@@ -215,12 +215,12 @@ func loadJoinState(sn *state.Snapshot, a *Admission) (f joinState, err error) {
 }
 
 // Admit makes a node a member. It must be called on the leader.
-func (s *Server) Admit(ctx context.Context, a *Admission) (*link.JoinAnswer, error) {
+func (s *Server) Admit(ctx context.Context, a *Admission) (*link.JoinResponse, error) {
 	return s.ca.admit(ctx, a)
 }
 
 // admit implements [Server.Admit].
-func (ca *caManager) admit(ctx context.Context, a *Admission) (*link.JoinAnswer, error) {
+func (ca *caManager) admit(ctx context.Context, a *Admission) (*link.JoinResponse, error) {
 	public, err := pki.ParsePublic(a.Key)
 	if err != nil {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "join: %w", err)
@@ -252,7 +252,7 @@ func (ca *caManager) admit(ctx context.Context, a *Admission) (*link.JoinAnswer,
 		return nil, err
 	}
 	ca.logger.Info("node joined as "+string(a.Role), "node", a.Node)
-	return &link.JoinAnswer{Certificate: string(certificate), Authority: string(authority.PEM()), Servers: ca.serverAddresses(), Keyring: *ring, Time: now.UnixNano()}, nil
+	return &link.JoinResponse{Certificate: string(certificate), Authority: string(authority.PEM()), Servers: ca.serverAddresses(), Keyring: *ring, Time: now.UnixNano()}, nil
 }
 
 // openForIssuing returns the CA. It fails with CodeUnavailable while this server does not have the

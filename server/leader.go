@@ -156,7 +156,7 @@ func (s *Server) establishLeadership(ctx context.Context) error {
 		}
 		bootstrap := &state.SwapMeta{At: now, Swaps: []state.MetaSwap{{Key: metaCluster, New: text}}}
 		if s.config.Closed { // require authentication from the first entry
-			closed, err := acl.Close(snapshot, true, now)
+			closed, err := acl.SetEnforced(snapshot, true, now)
 			if err != nil {
 				return fmt.Errorf("require authentication: %w", err)
 			}

@@ -79,7 +79,7 @@ func (ap *autopilot) leaveBlocker(ctx context.Context) string {
 		why = "no other server is the leader"
 	}
 	for _, id := range ap.otherServers() {
-		remote, err := AskProgress(ctx, ap.nodes.dialer, id, ap.epochs.epoch())
+		remote, err := QueryProgress(ctx, ap.nodes.dialer, id, ap.epochs.epoch())
 		switch {
 		case err != nil:
 			why += fmt.Sprintf(", %s is unreachable (%v)", id.Short(), err)

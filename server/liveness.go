@@ -324,10 +324,10 @@ func (lt *livenessTracker) probe(ctx context.Context, id cluster.ID) (self bool,
 		reaches bool
 	}
 	replies := make(chan probeReply, len(chosen)+1)
-	go func() { replies <- probeReply{reaches: lt.nodes.dialer.Reached(ctx, id)} }()
+	go func() { replies <- probeReply{reaches: lt.nodes.dialer.Probe(ctx, id)} }()
 	for _, via := range chosen {
 		go func() {
-			reaches, err := lt.nodes.dialer.Reaches(ctx, via, id)
+			reaches, err := lt.nodes.dialer.ProbeVia(ctx, via, id)
 			if err != nil {
 				lt.logger.Debug("cannot ask a node to probe another node", "node", via, "err", err)
 			}

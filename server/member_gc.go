@@ -64,7 +64,7 @@ func (s *Server) releaseTiedAllocs(ctx context.Context, snapshot *state.Snapshot
 	command := &state.StopAllocs{At: now.UnixNano()}
 	seed, asked := randomSeed(), map[cluster.JobKey]bool{}
 	for a := range snapshot.AllocsByNode(node.ID) {
-		if !a.Tied() || node.Alive() {
+		if !a.WaitsForVolume() || node.Alive() {
 			continue
 		}
 		command.Stops = append(command.Stops, cluster.Stop{ID: a.ID, Description: "node " + a.NodeName + " left the cluster permanently", Lost: true})

@@ -77,7 +77,7 @@ func (s *Server) Progress() Progress {
 	return p
 }
 
-// ProgressHandler returns the handler for [AskProgress]. It must be served only to cluster members.
+// ProgressHandler returns the handler for [QueryProgress]. It must be served only to cluster members.
 func (s *Server) ProgressHandler() (path string, handler http.Handler) {
 	return progressPath, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if epoch, err := strconv.ParseUint(r.URL.Query().Get("epoch"), 10, 64); err == nil && link.FromServer(r) {
@@ -88,26 +88,26 @@ func (s *Server) ProgressHandler() (path string, handler http.Handler) {
 	})
 }
 
-// AskProgress queries a server's Progress. epoch is the calling server's epoch; clients pass 0.
-func AskProgress(ctx context.Context, dialer *link.Dialer, id cluster.ID, epoch uint64) (Progress, error) {
+// QueryProgress queries a server's Progress. epoch is the calling server's epoch; clients pass 0.
+func QueryProgress(ctx context.Context, dialer *link.Dialer, id cluster.ID, epoch uint64) (Progress, error) {
 	ctx, cancel := context.WithTimeout(ctx, progressTimeout)
 	defer cancel()
 	var progress Progress
-	err := dialer.Ask(ctx, id, fmt.Sprintf("%s?epoch=%d", progressPath, epoch), &progress)
+	err := dialer.GetJSON(ctx, id, fmt.Sprintf("%s?epoch=%d", progressPath, epoch), &progress)
 	return progress, err
 }
 
 const (
-	// replicationTimeout is how long [Server.Spread] waits for live servers that have not applied
-	// the entry.
+	// replicationTimeout is how long [Server.WaitForReplication] waits for live servers that have
+	// not applied the entry.
 	replicationTimeout = 500 * time.Millisecond
 	// replicationPollInterval is the time between its progress queries.
 	replicationPollInterval = 5 * time.Millisecond
 )
 
-// Spread returns when all live servers have applied the entry at index, or after
+// WaitForReplication returns when all live servers have applied the entry at index, or after
 // replicationTimeout. It must be called on the leader.
-func (s *Server) Spread(ctx context.Context, index uint64) {
+func (s *Server) WaitForReplication(ctx context.Context, index uint64) {
 	ctx, cancel := context.WithTimeout(ctx, replicationTimeout)
 	defer cancel()
 	var behind []cluster.ID
@@ -117,7 +117,7 @@ func (s *Server) Spread(ctx context.Context, index uint64) {
 		}
 	}
 	for len(behind) > 0 && ctx.Err() == nil {
-		copies, _ := AskCopies(ctx, s.config.Dialer, behind, s.Epoch())
+		copies, _ := QueryAllProgress(ctx, s.config.Dialer, behind, s.Epoch())
 		behind = slices.DeleteFunc(behind, func(id cluster.ID) bool { return copies[id].Applied >= index })
 		if len(behind) > 0 {
 			planner.Pause(ctx, replicationPollInterval)

@@ -30,14 +30,14 @@ type recoveryManager struct {
 	progress       func() Progress // see [Server.Progress]
 }
 
-// AskCopies queries the Progress of the servers concurrently. Servers that did not respond are in
-// the error map instead.
-func AskCopies(ctx context.Context, dialer *link.Dialer, servers []cluster.ID, epoch uint64) (map[cluster.ID]Progress, map[cluster.ID]error) {
+// QueryAllProgress queries the Progress of the servers concurrently. Servers that did not respond
+// are in the error map instead.
+func QueryAllProgress(ctx context.Context, dialer *link.Dialer, servers []cluster.ID, epoch uint64) (map[cluster.ID]Progress, map[cluster.ID]error) {
 	answers, errs := make([]Progress, len(servers)), make([]error, len(servers))
 	group := new(errgroup.Group)
 	for i, id := range servers {
 		group.Go(func() error {
-			answers[i], errs[i] = AskProgress(ctx, dialer, id, epoch)
+			answers[i], errs[i] = QueryProgress(ctx, dialer, id, epoch)
 			return nil
 		})
 	}
@@ -98,7 +98,7 @@ func checkRecovery(copies []Progress, from cluster.ID, older bool) error {
 }
 
 // Recover recovers the cluster from this server's copy of the state. On success, Run returns
-// [ErrAnew], and the server restarts as the only voter, in a new epoch.
+// [ErrRestart], and the server restarts as the only voter, in a new epoch.
 func (s *Server) Recover(ctx context.Context, older bool) (*api.RecoverResponse, error) {
 	return s.recovery.recoverCluster(ctx, older)
 }
@@ -107,7 +107,7 @@ func (s *Server) Recover(ctx context.Context, older bool) (*api.RecoverResponse,
 func (rm *recoveryManager) recoverCluster(ctx context.Context, older bool) (*api.RecoverResponse, error) {
 	self := rm.nodes.self
 	others := rm.otherServers()
-	found, _ := AskCopies(ctx, rm.nodes.dialer, others, rm.epochs.epoch())
+	found, _ := QueryAllProgress(ctx, rm.nodes.dialer, others, rm.epochs.epoch())
 	copies := []Progress{rm.progress()}
 	newest, _ := rm.newestEpoch()
 	for _, p := range found {

@@ -29,7 +29,7 @@ import (
 // of their servers.
 //
 // The new files are staged in a separate directory, which is renamed when it is complete. The
-// server then restarts ([ErrAnew]), and [FinishTakeOver] moves the staged files into place.
+// server then restarts ([ErrRestart]), and [FinishRestore] moves the staged files into place.
 
 const (
 	restoredDir         = "restored"     // the complete staging directory
@@ -200,9 +200,9 @@ func serverMembers(sn *state.Snapshot) (ids []cluster.ID) {
 	return ids
 }
 
-// FinishTakeOver moves the files that a restore has staged into the server and identity
+// FinishRestore moves the files that a restore has staged into the server and identity
 // directories. It reports whether there were any. It can safely be repeated after an interruption.
-func FinishTakeOver(dir, identityDir string) (taken bool, err error) {
+func FinishRestore(dir, identityDir string) (taken bool, err error) {
 	staging := filepath.Join(dir, restoredDir)
 	if _, err := os.Stat(staging); errors.Is(err, fs.ErrNotExist) {
 		return false, nil

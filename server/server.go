@@ -96,7 +96,7 @@ type Server struct {
 	ca        *caManager
 	planner   *planner.Planner
 
-	audit        acl.Notes     // audit log
+	audit        acl.AuditLog  // audit log
 	lockRenewals vars.Renewals // renewals of variable locks
 	dataKeys     vars.Keys
 	clock        atomic.Pointer[clockReading]
@@ -191,7 +191,7 @@ func (s *Server) initPlanner() {
 		Acknowledged:   s.liveness.leases.lastAcknowledged,
 		Members:        s.nodes.membersByID,
 		MembersChanged: s.nodes.membersChanged,
-		Understood:     s.Understood,
+		Understood:     s.CheckSupported,
 		Measure:        c.Measure,
 		Count:          c.Count,
 		Services:       c.Services,
@@ -200,7 +200,7 @@ func (s *Server) initPlanner() {
 	})
 }
 
-// Run runs the server until ctx is done, then transfers leadership and closes the log. [ErrAnew] is
+// Run runs the server until ctx is done, then transfers leadership and closes the log. [ErrRestart] is
 // not a failure but a request to call Open again. Connections to other servers should keep working
 // until Run returns, so that they learn of the shutdown.
 func (s *Server) Run(ctx context.Context) error {
@@ -221,7 +221,7 @@ func (s *Server) Run(ctx context.Context) error {
 	group.Go(func() error {
 		select {
 		case <-s.backups.restart:
-			return ErrAnew
+			return ErrRestart
 		case <-ctx.Done():
 			return nil
 		}
@@ -234,7 +234,7 @@ func (s *Server) Run(ctx context.Context) error {
 	group.Go(func() error { s.raftNode.compactBySize(ctx, s.logger); return nil })
 	group.Go(func() error { return s.ca.runCertRenewal(ctx, s.ca.hasRemoteLeader) })
 	if s.config.Beats != nil {
-		group.Go(func() error { return link.ServeBeats(ctx, s.config.Beats, s.liveness.handleHeartbeat) })
+		group.Go(func() error { return link.ServeHeartbeats(ctx, s.config.Beats, s.liveness.handleHeartbeat) })
 	}
 	group.Go(func() error { return s.ca.maintainCAKey(ctx) })
 	group.Go(func() error { return s.syncClock(ctx) })
@@ -242,9 +242,11 @@ func (s *Server) Run(ctx context.Context) error {
 	return errors.Join(err, s.raftNode.close())
 }
 
-// ScalingLooks returns the autoscaler's latest result for each scaled group, if this server is the
-// leader.
-func (s *Server) ScalingLooks() []cluster.ScalingLook { return s.planner.Looks() }
+// AutoscalerStatuses returns the autoscaler's latest result for each scaled group, if this server
+// is the leader.
+func (s *Server) AutoscalerStatuses() []cluster.AutoscalerStatus {
+	return s.planner.AutoscalerStatuses()
+}
 
 // MayRaft reports whether the server with the given ID may open Raft connections to this one. Any
 // member may. This server's Raft configuration can be outdated: a server that joined while this one
@@ -259,9 +261,9 @@ func (s *Server) Store() *state.Store { return s.store }
 
 type committedKey struct{}
 
-// Watched returns a context and a flag that Apply sets when it commits a command under that
+// WithCommitFlag returns a context and a flag that Apply sets when it commits a command under that
 // context. Only the leader can commit.
-func Watched(ctx context.Context) (watched context.Context, committed *atomic.Bool) {
+func WithCommitFlag(ctx context.Context) (watched context.Context, committed *atomic.Bool) {
 	committed = new(atomic.Bool)
 	return context.WithValue(ctx, committedKey{}, committed), committed
 }
@@ -271,11 +273,11 @@ func Watched(ctx context.Context) (watched context.Context, committed *atomic.Bo
 // leadership meanwhile; the command may or may not have been committed then. Job changes are
 // subject to the rules of their namespace, regardless of the caller.
 func (s *Server) Apply(ctx context.Context, command state.Command) (state.Result, error) {
-	command = s.store.Snapshot().Rule(command)
+	command = s.store.Snapshot().WrapForAdmission(command)
 	if err := s.autopilot.checkCommandSupported(command); err != nil {
 		return state.Result{}, err
 	}
-	commands, err := s.audit.Beside(ctx, s.Snapshot(), command, time.Now().UnixNano())
+	commands, err := s.audit.WithEntry(ctx, s.Snapshot(), command, time.Now().UnixNano())
 	if err != nil {
 		return state.Result{}, err
 	}
@@ -310,7 +312,7 @@ func (s *Server) Preview(snapshot *state.Snapshot, job *cluster.Job, eval *clust
 
 // Moves returns the moves that would spread the jobs' allocations more evenly, and the groups that
 // stay on their nodes.
-func (s *Server) Moves(snapshot *state.Snapshot, jobs []*cluster.Job) ([]cluster.Move, []cluster.Stay) {
+func (s *Server) Moves(snapshot *state.Snapshot, jobs []*cluster.Job) ([]cluster.Move, []cluster.RebalanceSkip) {
 	return s.planner.Moves(snapshot, jobs)
 }
 

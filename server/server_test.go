@@ -28,7 +28,7 @@ import (
 type testServer struct {
 	*Server
 	t    testing.TB
-	port *link.Port
+	port *link.Mux
 	log  *logBuffer
 	stop func() error // stops the server and returns the result of Run
 }
@@ -82,7 +82,7 @@ func openServerOn(t testing.TB, dir string, listener net.Listener) *testServer {
 	logger := slog.New(slog.NewTextHandler(l.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	identity, err := ensureIdentity(dir, nodeID)
 	if err == nil {
-		l.port = link.NewPort(link.PortConfig{Listener: listener, Identity: identity, Logger: logger,
+		l.port = link.NewMux(link.PortConfig{Listener: listener, Identity: identity, Logger: logger,
 			MayRaft: func(id cluster.ID) bool { return l.Server.MayRaft(id) }})
 		l.Server, err = Open(Config{Dir: dir, Identity: identity, Bootstrap: true, Raft: l.port.Raft(), Advertise: listener.Addr().String(),
 			Dialer: link.NewDialer(link.DialerConfig{Identity: identity, Address: func(cluster.ID) (string, bool) { return "", false }}),
@@ -100,7 +100,7 @@ func openServerOn(t testing.TB, dir string, listener net.Listener) *testServer {
 func ensureIdentity(dir string, id cluster.ID) (*link.Identity, error) {
 	subdir := filepath.Join(dir, "identity")
 	if !link.HasIdentity(subdir) {
-		if err := Found(dir, subdir, id, time.Now()); err != nil {
+		if err := Bootstrap(dir, subdir, id, time.Now()); err != nil {
 			return nil, err
 		}
 	}
@@ -513,7 +513,7 @@ func TestMarkDownDoesNotOverrideConcurrentChange(t *testing.T) {
 	if !silent {
 		t.Fatal("the node has a newer heartbeat")
 	}
-	answered := make(chan link.Standing, 1)
+	answered := make(chan link.HeartbeatReply, 1)
 	go func() {
 		reply, err := l.Heartbeat(t.Context(), nodeID)
 		if err != nil {

@@ -44,8 +44,8 @@ func TestFailedStandbyDoesNotReplaceOldAlloc(t *testing.T) {
 			}
 			return next != nil
 		})
-		if now := l.Snapshot().Alloc(old.ID); now.Terminal() || !next.StandsBy(now) {
-			t.Fatalf("the old one is to %s, the new one stands by: %v", now.DesiredStatus, next.StandsBy(now))
+		if now := l.Snapshot().Alloc(old.ID); now.Terminal() || !next.IsPrestaged(now) {
+			t.Fatalf("the old one is to %s, the new one stands by: %v", now.DesiredStatus, next.IsPrestaged(now))
 		}
 		return next
 	}
@@ -57,8 +57,8 @@ func TestFailedStandbyDoesNotReplaceOldAlloc(t *testing.T) {
 	l.must(l.Report(t.Context(), nodeID, []cluster.AllocUpdate{{ID: next.ID, ClientStatus: cluster.ClientPending,
 		TaskStates: []cluster.TaskState{{Name: "main", Events: []cluster.TaskEvent{{Type: cluster.EventReady}}}}}}))
 	sn := l.eventually("the turn of the third version", func(sn *state.Snapshot) bool { return sn.Alloc(old.ID).ServerTerminal() })
-	if next = sn.Alloc(next.ID); next.Terminal() || next.StandsBy(sn.Alloc(old.ID)) {
-		t.Errorf("it is to %s, and stands by: %v", next.DesiredStatus, next.StandsBy(sn.Alloc(old.ID)))
+	if next = sn.Alloc(next.ID); next.Terminal() || next.IsPrestaged(sn.Alloc(old.ID)) {
+		t.Errorf("it is to %s, and stands by: %v", next.DesiredStatus, next.IsPrestaged(sn.Alloc(old.ID)))
 	}
 	l.startClients(nodeID)
 	l.eventually("the third version", ended(2, cluster.DeploymentSuccessful))

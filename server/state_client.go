@@ -51,7 +51,7 @@ type metaUpdate struct {
 func (sc *stateClient) updateMeta(ctx context.Context, c metaUpdate) error {
 	for attempt := 1; ; attempt++ {
 		sn := sc.snapshot()
-		if _, done := sn.Answered(c.requestID, c.now.UnixNano()); done {
+		if _, done := sn.CachedResult(c.requestID, c.now.UnixNano()); done {
 			return nil
 		}
 		swaps, err := c.decide(sn)

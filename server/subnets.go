@@ -15,16 +15,16 @@ import (
 // maxSubnetAttempts limits the attempts to assign a subnet while others are assigned concurrently.
 const maxSubnetAttempts = 20
 
-// GiveSubnet returns the subnet for a node's allocations, and assigns one on the node's first
+// AssignSubnet returns the subnet for a node's allocations, and assigns one on the node's first
 // request. It must be called on the leader.
-func (s *Server) GiveSubnet(ctx context.Context, node cluster.ID, request cluster.SubnetAsk) (given cluster.Subnet, err error) {
-	if err := s.MayClose(); err != nil { // an older server that became the leader could not answer these requests
+func (s *Server) AssignSubnet(ctx context.Context, node cluster.ID, request cluster.SubnetRequest) (given cluster.Subnet, err error) {
+	if err := s.CheckAuthSupported(); err != nil { // an older server that became the leader could not answer these requests
 		return given, cluster.Errorf(cluster.CodeUnavailable, "assign node subnet: %w", err)
 	}
 	for range maxSubnetAttempts {
 		now := time.Now().UnixNano()
 		var swaps []state.MetaSwap
-		given, swaps, err = s.Snapshot().GiveSubnet(node, request, s.subnetsInUse(node), s.networkSeed(), now)
+		given, swaps, err = s.Snapshot().AssignSubnet(node, request, s.subnetsInUse(node), s.networkSeed(), now)
 		if err != nil || len(swaps) == 0 {
 			return given, err
 		}

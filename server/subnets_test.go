@@ -25,7 +25,7 @@ func TestConcurrentNodesGetDistinctSubnets(t *testing.T) {
 	given := make([]cluster.Subnet, nodes)
 	ask := func(i int) {
 		var err error
-		if given[i], err = l.GiveSubnet(context.Background(), ids[i], cluster.SubnetAsk{}); err != nil {
+		if given[i], err = l.AssignSubnet(context.Background(), ids[i], cluster.SubnetRequest{}); err != nil {
 			t.Error(err)
 		}
 	}
@@ -55,7 +55,7 @@ func TestConcurrentNodesGetDistinctSubnets(t *testing.T) {
 
 	_, err := l.Apply(context.Background(), &state.DeleteNode{At: time.Now().UnixNano(), ID: ids[0]})
 	l.must(err)
-	if _, err := l.GiveSubnet(context.Background(), ids[0], cluster.SubnetAsk{}); cluster.CodeOf(err) != cluster.CodeNotFound {
+	if _, err := l.AssignSubnet(context.Background(), ids[0], cluster.SubnetRequest{}); cluster.CodeOf(err) != cluster.CodeNotFound {
 		t.Errorf("a purged node: %v", err)
 	}
 	ids[0] = cluster.IDFrom([16]byte{8}, 0)
@@ -76,7 +76,7 @@ func TestSubnetsRequireUpgradedServers(t *testing.T) {
 	r.version, r.commands = map[byte]string{2: "0.0.1"}, map[byte]int{2: firstReleaseNewestKind}
 	b := r.start(2)
 	r.eventually("Raft membership", func() bool { return a.hasPeer(b) })
-	_, err := a.GiveSubnet(context.Background(), nodeID, cluster.SubnetAsk{})
+	_, err := a.AssignSubnet(context.Background(), nodeID, cluster.SubnetRequest{})
 	if err == nil || !strings.Contains(err.Error(), "server b runs version 0.0.1") || !strings.Contains(err.Error(), "upgrade it first") {
 		t.Errorf("with an older server: %v", err)
 	}

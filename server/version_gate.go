@@ -26,12 +26,12 @@ func (ap *autopilot) checkCommandSupported(command state.Command) error {
 	return nil
 }
 
-// Understood returns nil if all Raft peers have announced support for the command kind.
-func (s *Server) Understood(needs state.Kind) error {
+// CheckSupported returns nil if all Raft peers have announced support for the command kind.
+func (s *Server) CheckSupported(needs state.Kind) error {
 	return s.autopilot.checkSupported(needs)
 }
 
-// checkSupported implements [Server.Understood].
+// checkSupported implements [Server.CheckSupported].
 func (ap *autopilot) checkSupported(needs state.Kind) error {
 	if ap.nodes.members == nil {
 		return nil

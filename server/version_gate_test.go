@@ -42,7 +42,7 @@ func TestAdmissionRulesRequireServerSupport(t *testing.T) {
 	for needs, commands := range map[state.Kind][]state.Command{
 		state.KindUpsertNamespace: {&state.UpsertNamespace{Namespace: plain}},
 		state.KindRegisterJob:     {&state.RegisterJob{Job: job}},
-		state.KindRuled:           {&state.UpsertNamespace{Namespace: held}, &state.Ruled{Change: &state.RegisterJob{Job: job}}},
+		state.KindWithAdmission:   {&state.UpsertNamespace{Namespace: held}, &state.WithAdmission{Change: &state.RegisterJob{Job: job}}},
 	} {
 		for _, c := range commands {
 			if got := state.Needs(c); got != needs {
@@ -69,7 +69,7 @@ func TestPeerVersionsSurviveFullRestart(t *testing.T) {
 	a, b = r.start(1, 2, 3), r.start(2, 1, 3)
 	r.eventually("a leader", func() bool { return a.Leadership().Self || b.Leadership().Self })
 	for _, s := range []*clusterServer{a, b} {
-		if err := s.Understood(state.KindLaunchJob); err != nil {
+		if err := s.CheckSupported(state.KindLaunchJob); err != nil {
 			t.Errorf("of a server that was up to date: %v", err)
 		}
 	}
@@ -78,7 +78,7 @@ func TestPeerVersionsSurviveFullRestart(t *testing.T) {
 	r.updateGossip(func() { clear(r.members) })
 	r.remembered.Commands = int(state.KindLaunchJob) - 1
 	a = r.start(1, 2, 3)
-	if err := a.Understood(state.KindLaunchJob); err == nil || !strings.Contains(err.Error(), "runs version 1.2.3") {
+	if err := a.CheckSupported(state.KindLaunchJob); err == nil || !strings.Contains(err.Error(), "runs version 1.2.3") {
 		t.Errorf("of an old server: %v", err)
 	}
 }

@@ -108,8 +108,8 @@ func Split(location string) (dir, name string) {
 // Close closes idle connections.
 func (a *Archive) Close() { a.store.close() }
 
-// In returns the full location of the named file.
-func (a *Archive) In(name string) string {
+// Location returns the full location of the named file.
+func (a *Archive) Location(name string) string {
 	if a.location == "." {
 		return name
 	}
@@ -123,7 +123,7 @@ func (a *Archive) In(name string) string {
 func (a *Archive) Save(ctx context.Context, name string, write func(io.Writer) error) (sum volume.Sum, err error) {
 	defer func() {
 		if err != nil {
-			err = fmt.Errorf("write backup %s: %w", a.In(name), err)
+			err = fmt.Errorf("write backup %s: %w", a.Location(name), err)
 		}
 	}()
 	to, err := a.store.create(ctx, name)
@@ -192,7 +192,7 @@ func (a *Archive) Read(ctx context.Context, name string) (io.ReadCloser, error) 
 		from, err = decompress(from)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read backup %s: %w", a.In(name), err)
+		return nil, fmt.Errorf("read backup %s: %w", a.Location(name), err)
 	}
 	return from, nil
 }
@@ -200,7 +200,7 @@ func (a *Archive) Read(ctx context.Context, name string) (io.ReadCloser, error) 
 // Remove deletes a backup.
 func (a *Archive) Remove(ctx context.Context, name string) error {
 	if err := a.store.remove(ctx, name); err != nil {
-		return fmt.Errorf("remove backup %s: %w", a.In(name), err)
+		return fmt.Errorf("remove backup %s: %w", a.Location(name), err)
 	}
 	return nil
 }
@@ -225,8 +225,8 @@ func NameFor(v *cluster.Volume, at time.Time) string {
 	return v.Name + "-" + v.ID.Short() + "-" + at.UTC().Format(timeLayout) + backupSuffix
 }
 
-// Row lists the backups that are named by NameFor and for which keep returns true, oldest first.
-func (a *Archive) Row(ctx context.Context, keep func(Backup) bool) (backups []Backup, err error) {
+// List lists the backups that are named by NameFor and for which keep returns true, oldest first.
+func (a *Archive) List(ctx context.Context, keep func(Backup) bool) (backups []Backup, err error) {
 	names, err := a.store.list(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("list backups in %s: %w", a.location, err)

@@ -193,14 +193,14 @@ func TestBackupsAreListedOldestFirst(t *testing.T) {
 			for _, name := range []string{NameFor(v, at.Add(time.Hour)), NameFor(v, at), "notes.txt", "data-20260301-120000.tar.zst", "data-12345678-20269901-120000.tar.zst"} {
 				place.put(name, []byte("x"))
 			}
-			backups, err := place.archive.Row(t.Context(), func(b Backup) bool { return b.ID == v.ID.Short() })
+			backups, err := place.archive.List(t.Context(), func(b Backup) bool { return b.ID == v.ID.Short() })
 			if err != nil || len(backups) != 2 || backups[0].At != at || backups[1].Volume != "data[0]" {
 				t.Errorf("%+v, %v", backups, err)
 			}
 			if err := place.archive.Remove(t.Context(), backups[0].Name); err != nil {
 				t.Error(err)
 			}
-			if backups, _ := place.archive.Row(t.Context(), func(Backup) bool { return true }); len(backups) != 1 {
+			if backups, _ := place.archive.List(t.Context(), func(Backup) bool { return true }); len(backups) != 1 {
 				t.Errorf("after one was removed: %+v", backups)
 			}
 		})
@@ -214,7 +214,7 @@ func TestMissingDirectoryIsNotCreated(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, listed := at.Row(t.Context(), func(Backup) bool { return true })
+	_, listed := at.List(t.Context(), func(Backup) bool { return true })
 	_, saved := at.Save(t.Context(), "a.tar", sampleBackup(t))
 	for _, err := range []error{listed, saved} {
 		if cluster.CodeOf(err) != cluster.CodeNotFound || !strings.HasSuffix(err.Error(), "directory "+dir+" does not exist: create it, or mount its disk") {

@@ -48,10 +48,10 @@ var ipv4Embeddings = []struct {
 	{netip.MustParsePrefix("2001::/32"), 12, true},
 }
 
-// Reachable returns an error for an address that artifacts must not come from: loopback,
+// CheckAddress returns an error for an address that artifacts must not come from: loopback,
 // link-local, cloud metadata and non-unicast addresses, including their IPv6-embedded forms. It
 // only inspects the address and makes no connection.
-func Reachable(a netip.Addr) error {
+func CheckAddress(a netip.Addr) error {
 	if !a.IsValid() {
 		return fmt.Errorf("it is not an IP address")
 	}
@@ -70,7 +70,7 @@ func Reachable(a netip.Addr) error {
 		if c.flipped {
 			inner = ^inner
 		}
-		if err := Reachable(netip.AddrFrom4([4]byte(binary.BigEndian.AppendUint32(nil, inner)))); err != nil {
+		if err := CheckAddress(netip.AddrFrom4([4]byte(binary.BigEndian.AppendUint32(nil, inner)))); err != nil {
 			return fmt.Errorf("%s maps to another address: %w", a, err)
 		}
 	}

@@ -21,11 +21,11 @@ func TestReachable(t *testing.T) {
 		"64:ff9b::7f00:1": false, "64:ff9b::a9fe:a9fe": false, "64:ff9b:1::7f00:1": false,
 		"2002:7f00:1::1": false, "2002:a9fe:a9fe::": false, "2001:0:1:2:3:4:80ff:fffe": false,
 	} {
-		if err := Reachable(netip.MustParseAddr(text)); (err == nil) != want {
+		if err := CheckAddress(netip.MustParseAddr(text)); (err == nil) != want {
 			t.Errorf("%s: %v, want it allowed: %v", text, err, want)
 		}
 	}
-	if Reachable(netip.Addr{}) == nil {
+	if CheckAddress(netip.Addr{}) == nil {
 		t.Error("no address at all is allowed")
 	}
 }

@@ -17,7 +17,7 @@ import (
 // Chown gives a fetched artifact with `chown = true` to into.UID and into.GID. It is for users that
 // are only known after the fetch, such as those of an image. It does nothing if it already gave the
 // same download to the same user, so later changes by the task stay.
-func (f *Fetcher) Chown(a cluster.Artifact, into Place) error {
+func (f *Fetcher) Chown(a cluster.Artifact, into Destination) error {
 	if !a.Chown {
 		return nil
 	}
@@ -31,7 +31,7 @@ func (f *Fetcher) Chown(a cluster.Artifact, into Place) error {
 	return nil
 }
 
-func chown(src source, a cluster.Artifact, into Place) error {
+func chown(src source, a cluster.Artifact, into Destination) error {
 	root, err := os.OpenRoot(into.Root)
 	if err != nil {
 		return err

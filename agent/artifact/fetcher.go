@@ -29,7 +29,7 @@ type Config struct {
 	Stall       time.Duration // how long a server may send nothing; default 1 minute
 	KnownHosts  string        // SSH host keys for Git; default /etc/ssh/ssh_known_hosts
 	// Allow checks each address before it is dialed, after DNS resolution and after redirects. Nil
-	// selects [Reachable]. It may be called concurrently.
+	// selects [CheckAddress]. It may be called concurrently.
 	Allow func(netip.AddrPort) error
 }
 
@@ -48,7 +48,7 @@ func New(c Config) *Fetcher {
 	c.Stall = cmp.Or(c.Stall, time.Minute)
 	c.KnownHosts = cmp.Or(c.KnownHosts, "/etc/ssh/ssh_known_hosts")
 	if c.Allow == nil {
-		c.Allow = func(a netip.AddrPort) error { return Reachable(a.Addr()) }
+		c.Allow = func(a netip.AddrPort) error { return CheckAddress(a.Addr()) }
 	}
 	return &Fetcher{c, checkFreeSpace}
 }
@@ -61,8 +61,8 @@ type invalidError struct{ error }
 
 func (e invalidError) Unwrap() []error { return []error{e.error, ErrInvalid} }
 
-// Place identifies the task that receives an artifact.
-type Place struct {
+// Destination identifies the task that receives an artifact.
+type Destination struct {
 	Root     string // the allocation directory, which must exist; nothing is written outside it
 	Task     string // the task's name, which is also its subdirectory
 	UID, GID int    // the task's user, for artifacts with chown; -1 if this process cannot change owners
@@ -77,7 +77,7 @@ type Place struct {
 // Two fetches for the same task may run concurrently if their destinations or sources differ.
 // progress receives messages for users, at most one per second, on the caller's goroutine; it may
 // be nil. Errors contain no headers, options or other possible secrets.
-func (f *Fetcher) Fetch(ctx context.Context, a cluster.Artifact, into Place, progress func(text string)) error {
+func (f *Fetcher) Fetch(ctx context.Context, a cluster.Artifact, into Destination, progress func(text string)) error {
 	src, err := parseSource(a)
 	if err != nil {
 		return src.redact(fmt.Errorf("fetch artifact %s: %w", src, invalidError{err}))
@@ -90,7 +90,7 @@ func (f *Fetcher) Fetch(ctx context.Context, a cluster.Artifact, into Place, pro
 	return nil
 }
 
-func (f *Fetcher) fetch(ctx context.Context, src source, a cluster.Artifact, into Place, progress *progressReporter) error {
+func (f *Fetcher) fetch(ctx context.Context, src source, a cluster.Artifact, into Destination, progress *progressReporter) error {
 	root, err := os.OpenRoot(into.Root)
 	if err != nil {
 		return err

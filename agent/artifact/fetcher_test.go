@@ -33,11 +33,11 @@ type harness struct {
 	files    map[string][]byte // by path
 	requests atomic.Int32
 	config   Config
-	place    Place
+	place    Destination
 }
 
 func newHarness(t *testing.T) *harness {
-	w := &harness{t: t, files: map[string][]byte{}, place: Place{Root: t.TempDir(), Task: "web", UID: os.Getuid(), GID: os.Getgid()}}
+	w := &harness{t: t, files: map[string][]byte{}, place: Destination{Root: t.TempDir(), Task: "web", UID: os.Getuid(), GID: os.Getgid()}}
 	w.server = httptest.NewServer(w)
 	t.Cleanup(w.server.Close)
 	w.config.Allow = allowOnly(w.server)

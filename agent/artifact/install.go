@@ -38,7 +38,7 @@ type installer struct {
 	gid                int
 }
 
-func newInstaller(root *os.Root, s source, a cluster.Artifact, into Place) (*installer, error) {
+func newInstaller(root *os.Root, s source, a cluster.Artifact, into Destination) (*installer, error) {
 	if into.Task == "" || !filepath.IsLocal(into.Task) || strings.ContainsAny(into.Task, `/\`) {
 		return nil, fmt.Errorf("%q is not a task directory", into.Task)
 	}
@@ -78,7 +78,7 @@ func hashedName(key string) string {
 
 // resolveDestination returns a destination relative to the allocation directory. An absolute path
 // inside that directory keeps its meaning. Every other path starts at the task directory.
-func resolveDestination(into Place, written string) (string, error) {
+func resolveDestination(into Destination, written string) (string, error) {
 	written = cmp.Or(written, "local/")
 	if inside, err := filepath.Rel(into.Root, written); err == nil && filepath.IsAbs(written) && filepath.IsLocal(inside) {
 		return filepath.ToSlash(inside), nil

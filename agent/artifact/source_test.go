@@ -106,7 +106,7 @@ func TestResolveDestination(t *testing.T) {
 		"/srv/1/alloc/data": "alloc/data", "/srv/1/web/local": "web/local", "/srv/12/a": "web/srv/12/a", "/srv/1/../2": "web/srv/2", "..": ".",
 		"../../tmp": "!", "../../../../../tmp": "!", "local/../../../x": "!",
 	} {
-		received, err := resolveDestination(Place{Root: "/srv/1", Task: "web"}, written)
+		received, err := resolveDestination(Destination{Root: "/srv/1", Task: "web"}, written)
 		if want == "!" && err == nil || want != "!" && received != want {
 			t.Errorf("%q is %q, %v, want %q", written, received, err, want)
 		}

@@ -47,7 +47,7 @@ const (
 
 // order orders a certificate for the name, unless another node is already doing so. It stores the
 // outcome in the name's record.
-func (m *Keeper) order(ctx context.Context, w certRequest) {
+func (m *Manager) order(ctx context.Context, w certRequest) {
 	c := m.newRecordWriter(w.name, w.observed)
 	if w.observed != nil && w.observed.isRetracted() {
 		m.postponeOnError(w.name, c.update(ctx, nil, func(f *certState) {
@@ -108,7 +108,7 @@ func (m *Keeper) order(ctx context.Context, w certRequest) {
 
 // retract records that the certificate is no longer ordered or renewed, because the settings
 // provide no issuer for it.
-func (m *Keeper) retract(ctx context.Context, w certRequest) {
+func (m *Manager) retract(ctx context.Context, w certRequest) {
 	now := time.Now()
 	m.postponeOnError(w.name, m.newRecordWriter(w.name, w.observed).update(ctx, nil, func(f *certState) {
 		f.Claim, f.Asked, f.Answers = "", false, nil
@@ -119,7 +119,7 @@ func (m *Keeper) retract(ctx context.Context, w certRequest) {
 }
 
 // recordOrderResult stores the certificate, or the failure and its backoff.
-func (m *Keeper) recordOrderResult(ctx context.Context, c *recordWriter, w certRequest, got *parsedCert, found preflightResult, err error) {
+func (m *Manager) recordOrderResult(ctx context.Context, c *recordWriter, w certRequest, got *parsedCert, found preflightResult, err error) {
 	edit := func(f *certState) {
 		f.clearOrder()
 		f.setCertificate(got, w)
@@ -166,7 +166,7 @@ func (m *Keeper) recordOrderResult(ctx context.Context, c *recordWriter, w certR
 }
 
 // postponeOnError postpones the name briefly if writing its record failed.
-func (m *Keeper) postponeOnError(name string, err error) {
+func (m *Manager) postponeOnError(name string, err error) {
 	switch {
 	case err == nil:
 	case cluster.CodeOf(err) == cluster.CodeConflict: // another node wrote first; its record arrives soon
@@ -206,7 +206,7 @@ type cachedClient struct {
 }
 
 // accountKey returns the record key of the ACME account. Each CA and external account has its own.
-func (m *Keeper) accountKey() string {
+func (m *Manager) accountKey() string {
 	if m.ACME == nil {
 		return accountPrefix
 	}
@@ -215,7 +215,7 @@ func (m *Keeper) accountKey() string {
 }
 
 // acmeClient returns the ACME client, and registers the account on first use.
-func (m *Keeper) acmeClient(ctx context.Context) (*acme.Client, error) {
+func (m *Manager) acmeClient(ctx context.Context) (*acme.Client, error) {
 	m.client.mu.Lock()
 	defer m.client.mu.Unlock()
 	if m.client.acme != nil {
@@ -255,14 +255,14 @@ func (m *Keeper) acmeClient(ctx context.Context) (*acme.Client, error) {
 }
 
 // resetACMEClient makes the next call of acmeClient register the account again.
-func (m *Keeper) resetACMEClient() {
+func (m *Manager) resetACMEClient() {
 	m.client.mu.Lock()
 	defer m.client.mu.Unlock()
 	m.client.acme = nil
 }
 
 // accountSigner returns the account's private key. The first ingress that needs it creates it.
-func (m *Keeper) accountSigner(ctx context.Context) (crypto.Signer, error) {
+func (m *Manager) accountSigner(ctx context.Context) (crypto.Signer, error) {
 	key := m.accountKey()
 	cached := m.lookupRecord(key)
 	if cached == nil || len(cached.Secret) == 0 {
@@ -294,7 +294,7 @@ func (m *Keeper) accountSigner(ctx context.Context) (crypto.Signer, error) {
 }
 
 // backOffAccount makes all ingress nodes stop ordering from the CA until the given time.
-func (m *Keeper) backOffAccount(ctx context.Context, until time.Time) {
+func (m *Manager) backOffAccount(ctx context.Context, until time.Time) {
 	cached := m.lookupRecord(m.accountKey())
 	if cached == nil {
 		return
@@ -309,7 +309,7 @@ func (m *Keeper) backOffAccount(ctx context.Context, until time.Time) {
 }
 
 // transport returns the HTTP transport for requests to the CA.
-func (m *Keeper) transport() (http.RoundTripper, error) {
+func (m *Manager) transport() (http.RoundTripper, error) {
 	if m.Transport != nil {
 		return m.Transport, nil
 	}
@@ -342,7 +342,7 @@ func newKey() (crypto.Signer, []byte, error) {
 }
 
 // obtain runs the ACME protocol for one name and returns the certificate.
-func (m *Keeper) obtain(ctx context.Context, c *recordWriter, w certRequest) (*parsedCert, error) {
+func (m *Manager) obtain(ctx context.Context, c *recordWriter, w certRequest) (*parsedCert, error) {
 	client, err := m.acmeClient(ctx)
 	if err != nil {
 		return nil, err
@@ -395,7 +395,7 @@ func (m *Keeper) obtain(ctx context.Context, c *recordWriter, w certRequest) (*p
 }
 
 // authorize completes one authorization by responding to a challenge.
-func (m *Keeper) authorize(ctx context.Context, client *acme.Client, c *recordWriter, w certRequest, url string) error {
+func (m *Manager) authorize(ctx context.Context, client *acme.Client, c *recordWriter, w certRequest, url string) error {
 	authz, err := client.GetAuthorization(ctx, url)
 	if err != nil || authz.Status == acme.StatusValid {
 		return err
@@ -441,7 +441,7 @@ func (m *Keeper) authorize(ctx context.Context, client *acme.Client, c *recordWr
 
 // chooseChallenge returns the challenge to respond to, or nil if none is allowed. It alternates
 // between http-01 and tls-alpn-01 after each failed order, because one port may be blocked.
-func (m *Keeper) chooseChallenge(offered []*acme.Challenge, wildcard bool, before *cachedRecord) *acme.Challenge {
+func (m *Manager) chooseChallenge(offered []*acme.Challenge, wildcard bool, before *cachedRecord) *acme.Challenge {
 	kinds := []string{challengeHTTP, challengeTLSALPN}
 	if before != nil && before.Vain%2 == 1 {
 		slices.Reverse(kinds)
@@ -459,7 +459,7 @@ func (m *Keeper) chooseChallenge(offered []*acme.Challenge, wildcard bool, befor
 }
 
 // challengeCertLocked returns the certificate for a tls-alpn-01 challenge.
-func (m *Keeper) challengeCertLocked(name, token string) (route.Certificate, bool) {
+func (m *Manager) challengeCertLocked(name, token string) (route.Certificate, bool) {
 	if challengeCert, ok := m.challengeCerts[token]; ok {
 		return challengeCert, true
 	}
@@ -484,5 +484,5 @@ func (m *Keeper) challengeCertLocked(name, token string) (route.Certificate, boo
 		return route.Certificate{}, false
 	}
 	chain := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: pair.Certificate[0]})
-	return route.Certificate{Names: []string{name}, Chain: chain, Key: key, Source: route.Ordered, Answers: true}, true
+	return route.Certificate{Names: []string{name}, Chain: chain, Key: key, Source: route.SourceACME, Answers: true}, true
 }

@@ -30,10 +30,10 @@ type preflightResult struct {
 
 // canPreflight reports whether local DNS lookups predict what the CA sees. A private CA may use
 // other DNS servers, and does not limit failed orders.
-func (m *Keeper) canPreflight() bool { return m.Resolver != nil && m.ACME.AuthorityCA == "" }
+func (m *Manager) canPreflight() bool { return m.Resolver != nil && m.ACME.AuthorityCA == "" }
 
 // preflight checks whether the name points to an ingress, as far as this node can tell.
-func (m *Keeper) preflight(ctx context.Context, name string) preflightResult {
+func (m *Manager) preflight(ctx context.Context, name string) preflightResult {
 	if !m.canPreflight() {
 		return preflightResult{}
 	}
@@ -78,7 +78,7 @@ func checkAddresses(name string, found, ingressAddrs []netip.Addr) string {
 
 // presentTXT runs the hook to create the challenge's TXT record, and waits until the record is
 // visible.
-func (m *Keeper) presentTXT(ctx context.Context, name, value string) error {
+func (m *Manager) presentTXT(ctx context.Context, name, value string) error {
 	if err := m.runHook(ctx, "present", name, value); err != nil {
 		return err
 	}
@@ -99,7 +99,7 @@ func (m *Keeper) presentTXT(ctx context.Context, name, value string) error {
 	}
 }
 
-func (m *Keeper) cleanupTXT(ctx context.Context, name, value string) {
+func (m *Manager) cleanupTXT(ctx context.Context, name, value string) {
 	if err := m.runHook(ctx, "cleanup", name, value); err != nil {
 		m.Logger.Warn("cannot remove the DNS challenge record", "name", name, "err", err)
 	}
@@ -112,7 +112,7 @@ func challengeRecordName(name string) string {
 
 // runHook runs the DNS hook with the arguments of lego's "exec" provider and the environment
 // variables of certbot's hooks.
-func (m *Keeper) runHook(ctx context.Context, verb, name, value string) error {
+func (m *Manager) runHook(ctx context.Context, verb, name, value string) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, m.ACME.Hook, verb, challengeRecordName(name), value)

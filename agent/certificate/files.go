@@ -122,7 +122,7 @@ type inputError struct {
 func (c *fileCerts) certificates() (all []route.Certificate) {
 	for _, p := range c.pairs {
 		if p.lastGood != nil {
-			all = append(all, p.lastGood.certificate(route.Given))
+			all = append(all, p.lastGood.certificate(route.SourceFile))
 		}
 	}
 	return all
@@ -139,7 +139,7 @@ const expiryWarning = 14 * 24 * time.Hour
 // status returns the status of each configured certificate.
 func (c *fileCerts) status(node string, now time.Time) (all []cluster.CertificateStatus) {
 	for _, p := range c.pairs {
-		s := cluster.CertificateStatus{Source: route.Given, From: p.Certificate, Node: node}
+		s := cluster.CertificateStatus{Source: route.SourceFile, From: p.Certificate, Node: node}
 		if p.lastGood != nil {
 			s.Names, s.Begins, s.Ends = p.lastGood.names, p.lastGood.leaf.NotBefore, p.lastGood.leaf.NotAfter
 			s.Trouble = p.lastGood.problem(now)

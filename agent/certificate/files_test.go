@@ -154,7 +154,7 @@ func TestCertificateFilesAreReloaded(t *testing.T) {
 			got := ""
 			for _, c := range m.Certificates() {
 				got += strings.Join(c.Names, " ")
-				if c.Source != route.Given {
+				if c.Source != route.SourceFile {
 					t.Errorf("source is %q", c.Source)
 				}
 			}

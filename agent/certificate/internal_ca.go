@@ -114,7 +114,7 @@ func loadInternalCAs(record *cachedRecord) (all []*internalCA) {
 }
 
 // issueInternal issues a certificate for the name from the internal CA, and stores it.
-func (m *Keeper) issueInternal(ctx context.Context, w certRequest) {
+func (m *Manager) issueInternal(ctx context.Context, w certRequest) {
 	now := time.Now()
 	c := m.newRecordWriter(w.name, w.observed)
 	ca, err := m.internalCAFor(ctx, w.name, now)
@@ -138,7 +138,7 @@ func (m *Keeper) issueInternal(ctx context.Context, w certRequest) {
 // internalCAFor returns the CA that can sign the name. The first ingress that needs a CA creates
 // it. Existing CAs are kept because users already trust them, so a newly configured domain gets its
 // own CA.
-func (m *Keeper) internalCAFor(ctx context.Context, name string, now time.Time) (*internalCA, error) {
+func (m *Manager) internalCAFor(ctx context.Context, name string, now time.Time) (*internalCA, error) {
 	m.internalCAMu.Lock()
 	defer m.internalCAMu.Unlock()
 	cached := m.lookupRecord(cluster.CertificateAuthorityKey)

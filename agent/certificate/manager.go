@@ -38,7 +38,7 @@ type ACME struct {
 	KeyID, HMAC string // external account binding; "" if the CA does not require it
 }
 
-// Config configures a [Keeper].
+// Config configures a [Manager].
 type Config struct {
 	Settings
 	Node   string // ID of this node
@@ -65,9 +65,9 @@ type Store interface {
 	Write(ctx context.Context, record cluster.CertificateRecord) (uint64, error)
 }
 
-// Keeper obtains and renews the certificates for the names that an ingress serves. It is safe for
+// Manager obtains and renews the certificates for the names that an ingress serves. It is safe for
 // concurrent use.
-type Keeper struct {
+type Manager struct {
 	Config
 	changed      chan struct{}
 	wake         chan struct{} // wakes Run
@@ -82,7 +82,7 @@ type Keeper struct {
 	certificates    []route.Certificate
 	challenges      []route.Challenge
 	ordering        []string            // the last published result of Ordering
-	onDemandDomains []string            // the last published result of [Keeper.Signed]
+	onDemandDomains []string            // the last published result of [Manager.OnDemandDomains]
 	validFileCerts  []route.Certificate // unexpired custom certificates
 	status          []cluster.CertificateStatus
 
@@ -95,14 +95,14 @@ type Keeper struct {
 	challengeCerts map[string]route.Certificate // tls-alpn-01 certificates, by token
 }
 
-// New returns a [Keeper]. It does nothing until Run is called.
-func New(c Config) *Keeper {
-	return &Keeper{Config: c, changed: make(chan struct{}, 1), wake: make(chan struct{}, 1), loaded: make(chan struct{}), recordsChanged: make(chan struct{}),
+// New returns a [Manager]. It does nothing until Run is called.
+func New(c Config) *Manager {
+	return &Manager{Config: c, changed: make(chan struct{}, 1), wake: make(chan struct{}, 1), loaded: make(chan struct{}), recordsChanged: make(chan struct{}),
 		records: map[string]*cachedRecord{}, deferredUntil: map[string]time.Time{}, busy: map[string]bool{}, challengeCerts: map[string]route.Certificate{}}
 }
 
-// Want replaces the set of names that need certificates. Case and a trailing dot are ignored.
-func (m *Keeper) Want(names []string) {
+// SetNames replaces the set of names that need certificates. Case and a trailing dot are ignored.
+func (m *Manager) SetNames(names []string) {
 	wanted := make([]string, 0, len(names))
 	for _, name := range names {
 		wanted = append(wanted, strings.ToLower(strings.TrimSuffix(name, ".")))
@@ -122,14 +122,14 @@ func (m *Keeper) Want(names []string) {
 // request any number of names.
 const maxOnDemand = 200
 
-// Meet requests on-demand certificates for names that clients asked for. It accepts only internal
-// names, and at most maxOnDemand of them across the cluster.
-func (m *Keeper) Meet(names []string) {
+// RequestOnDemand requests on-demand certificates for names that clients asked for. It accepts only
+// internal names, and at most maxOnDemand of them across the cluster.
+func (m *Manager) RequestOnDemand(names []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, name := range names {
 		invalid := len(name) > 253 || strings.ContainsFunc(name, func(r rune) bool { return !strings.ContainsRune("abcdefghijklmnopqrstuvwxyz0123456789-_.", r) })
-		if invalid || m.Settings.requestFor(name).source != route.Inside || slices.Contains(m.wanted, name) || slices.Contains(m.onDemand, name) {
+		if invalid || m.Settings.requestFor(name).source != route.SourceInternal || slices.Contains(m.wanted, name) || slices.Contains(m.onDemand, name) {
 			continue
 		}
 		if m.records[namePrefix+name] == nil && m.onDemandBudgetLocked() <= 0 {
@@ -146,10 +146,10 @@ func (m *Keeper) Meet(names []string) {
 
 // onDemandBudgetLocked returns how many more on-demand certificates may be issued, across all
 // nodes.
-func (m *Keeper) onDemandBudgetLocked() int {
+func (m *Manager) onDemandBudgetLocked() int {
 	budget := maxOnDemand
 	for key, cached := range m.records {
-		if name, ok := strings.CutPrefix(key, namePrefix); ok && cached.currentStatus().Source == route.Inside {
+		if name, ok := strings.CutPrefix(key, namePrefix); ok && cached.currentStatus().Source == route.SourceInternal {
 			if _, named := slices.BinarySearch(m.wanted, name); !named {
 				budget--
 			}
@@ -163,14 +163,15 @@ func (m *Keeper) onDemandBudgetLocked() int {
 	return budget
 }
 
-// Signed returns the domains in which [Keeper.Meet] can currently issue certificates.
-func (m *Keeper) Signed() []string {
+// OnDemandDomains returns the domains in which [Manager.RequestOnDemand] can currently issue
+// certificates.
+func (m *Manager) OnDemandDomains() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.onDemandDomainsLocked()
 }
 
-func (m *Keeper) onDemandDomainsLocked() (domains []string) {
+func (m *Manager) onDemandDomainsLocked() (domains []string) {
 	if m.Store == nil || m.storeErr != nil || m.onDemandBudgetLocked() <= 0 {
 		return nil
 	}
@@ -183,7 +184,7 @@ func (m *Keeper) onDemandDomainsLocked() (domains []string) {
 }
 
 // Certificates returns the certificates to serve. The caller must not modify the result.
-func (m *Keeper) Certificates() []route.Certificate {
+func (m *Manager) Certificates() []route.Certificate {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.certificates
@@ -191,7 +192,7 @@ func (m *Keeper) Certificates() []route.Certificate {
 
 // Challenges returns the pending http-01 challenge responses. The caller must not modify the
 // result.
-func (m *Keeper) Challenges() []route.Challenge {
+func (m *Manager) Challenges() []route.Challenge {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.challenges
@@ -199,7 +200,7 @@ func (m *Keeper) Challenges() []route.Challenge {
 
 // Ordering returns the names that have no certificate and are getting one, including those that Run
 // has not processed yet.
-func (m *Keeper) Ordering() []string {
+func (m *Manager) Ordering() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	v := m.planInputLocked(time.Now())
@@ -211,16 +212,16 @@ func (m *Keeper) Ordering() []string {
 }
 
 // Changed returns a channel that receives a value after the result of Certificates, Challenges,
-// Ordering, [Keeper.Signed] or State changes. It supports one reader.
-func (m *Keeper) Changed() <-chan struct{} { return m.changed }
+// Ordering, [Manager.OnDemandDomains] or State changes. It supports one reader.
+func (m *Manager) Changed() <-chan struct{} { return m.changed }
 
-// Known returns a channel that is closed once the initial load has succeeded or failed. Until then,
+// Loaded returns a channel that is closed once the initial load has succeeded or failed. Until then,
 // Certificates may be incomplete.
-func (m *Keeper) Known() <-chan struct{} { return m.loaded }
+func (m *Manager) Loaded() <-chan struct{} { return m.loaded }
 
 // State returns the status of each certificate, sorted by name. The caller must not modify the
 // result.
-func (m *Keeper) State() []cluster.CertificateStatus {
+func (m *Manager) State() []cluster.CertificateStatus {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.status
@@ -242,7 +243,7 @@ const (
 )
 
 // Run loads, orders and renews certificates until ctx is done.
-func (m *Keeper) Run(ctx context.Context) error {
+func (m *Manager) Run(ctx context.Context) error {
 	var work sync.WaitGroup
 	defer work.Wait()
 	if m.Store != nil {
@@ -301,7 +302,7 @@ func (m *Keeper) Run(ctx context.Context) error {
 
 // tryAcquire marks the work for name as in progress. It reports false if that work is already
 // running or is postponed.
-func (m *Keeper) tryAcquire(name string) bool {
+func (m *Manager) tryAcquire(name string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.busy[name] || time.Now().Before(m.deferredUntil[name]) {
@@ -312,7 +313,7 @@ func (m *Keeper) tryAcquire(name string) bool {
 }
 
 // release marks the work for name as finished.
-func (m *Keeper) release(name string) {
+func (m *Manager) release(name string) {
 	m.mu.Lock()
 	delete(m.busy, name)
 	m.mu.Unlock()
@@ -320,11 +321,11 @@ func (m *Keeper) release(name string) {
 }
 
 // process issues or orders the certificate for a name, or updates its status if it has no issuer.
-func (m *Keeper) process(ctx context.Context, w certRequest) {
+func (m *Manager) process(ctx context.Context, w certRequest) {
 	switch w.source {
-	case route.Inside:
+	case route.SourceInternal:
 		m.issueInternal(ctx, w)
-	case route.Ordered:
+	case route.SourceACME:
 		m.order(ctx, w)
 	default:
 		m.retract(ctx, w)
@@ -332,7 +333,7 @@ func (m *Keeper) process(ctx context.Context, w certRequest) {
 }
 
 // postpone stops this node from working on the name for the given time.
-func (m *Keeper) postpone(name string, wait time.Duration) {
+func (m *Manager) postpone(name string, wait time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.deferredUntil[name] = time.Now().Add(wait)
@@ -340,7 +341,7 @@ func (m *Keeper) postpone(name string, wait time.Duration) {
 
 // reconcile publishes the current certificates, and returns the requests to process and the time to
 // run again.
-func (m *Keeper) reconcile(files *fileCerts, now time.Time) (due []certRequest, wakeAt time.Time) {
+func (m *Manager) reconcile(files *fileCerts, now time.Time) (due []certRequest, wakeAt time.Time) {
 	fromFiles, valid := files.certificates(), files.unexpired(now)
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -368,13 +369,13 @@ func (m *Keeper) reconcile(files *fileCerts, now time.Time) (due []certRequest, 
 
 // allNamesLocked returns the names from rules and the on-demand names, sorted and without
 // duplicates.
-func (m *Keeper) allNamesLocked() []string {
+func (m *Manager) allNamesLocked() []string {
 	all := slices.Concat(m.wanted, m.onDemand)
 	slices.Sort(all)
 	return slices.Compact(all)
 }
 
-func (m *Keeper) planInputLocked(now time.Time) planInput {
+func (m *Manager) planInputLocked(now time.Time) planInput {
 	v := planInput{now: now, node: m.Node, names: m.wanted, requests: m.Settings.requestsFor(m.allNamesLocked(), m.validFileCerts), records: map[string]*cachedRecord{}, deferredUntil: m.deferredUntil, busy: m.busy}
 	for key, cached := range m.records {
 		if name, ok := strings.CutPrefix(key, namePrefix); ok {
@@ -388,7 +389,7 @@ func (m *Keeper) planInputLocked(now time.Time) planInput {
 }
 
 // publishLocked updates the results of the accessor methods, and signals Changed if they differ.
-func (m *Keeper) publishLocked(v *planInput, files *fileCerts, certificates []route.Certificate) {
+func (m *Manager) publishLocked(v *planInput, files *fileCerts, certificates []route.Certificate) {
 	status := files.status(m.Node, v.now)
 	challenges := []route.Challenge{}
 	proofs := map[string]route.Certificate{}
@@ -428,7 +429,7 @@ func (m *Keeper) publishLocked(v *planInput, files *fileCerts, certificates []ro
 }
 
 // placeholderStatusLocked returns the status of a name that has no shared record.
-func (m *Keeper) placeholderStatusLocked(w certRequest) cluster.CertificateStatus {
+func (m *Manager) placeholderStatusLocked(w certRequest) cluster.CertificateStatus {
 	s := cluster.CertificateStatus{Names: []string{w.name}, Source: w.source, From: w.issuer, Trouble: w.reason}
 	if w.reason == "" && m.storeErr != nil {
 		s.Trouble = "cannot fetch it from the servers: " + m.storeErr.Error()

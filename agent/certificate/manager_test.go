@@ -30,7 +30,7 @@ type testCluster struct {
 	settings Settings
 	resolver *fakeResolver
 	mu       sync.Mutex // guards managers
-	managers []*Keeper
+	managers []*Manager
 	stops    []context.CancelFunc
 }
 
@@ -63,9 +63,9 @@ func (tc *testCluster) answerChallenge(name, kind, token string) string {
 }
 
 // start starts another ingress node that wants the given names.
-func (tc *testCluster) start(wanted ...string) *Keeper {
+func (tc *testCluster) start(wanted ...string) *Manager {
 	m := New(Config{Settings: tc.settings, Node: fmt.Sprint("n", len(tc.managers)+1), Store: tc.store, Logger: slog.New(slog.DiscardHandler), Resolver: tc.resolver, Transport: tc.ca})
-	m.Want(wanted)
+	m.SetNames(wanted)
 	ctx, cancel := context.WithCancel(tc.Context())
 	tc.mu.Lock()
 	tc.managers, tc.stops = append(tc.managers, m), append(tc.stops, cancel)
@@ -89,7 +89,7 @@ func (tc *testCluster) advance(d time.Duration) {
 }
 
 // servedCerts lists the names and sources of the certificates that a node serves.
-func servedCerts(m *Keeper) string {
+func servedCerts(m *Manager) string {
 	var all []string
 	for _, c := range m.Certificates() {
 		if !c.Answers {
@@ -266,13 +266,13 @@ func TestOrderingListsPendingNames(t *testing.T) {
 			t.Errorf("at once: %q", got)
 		}
 		tc.advance(3 * time.Second)
-		for _, m := range []*Keeper{m, other} {
+		for _, m := range []*Manager{m, other} {
 			if got := strings.Join(m.Ordering(), " "); got != "closed.example.org shop.example.org" {
 				t.Errorf("%s after 3 s: %q", m.Node, got)
 			}
 		}
 		tc.advance(20 * time.Second)
-		for _, m := range []*Keeper{m, other} {
+		for _, m := range []*Manager{m, other} {
 			if got := m.Ordering(); len(got) != 0 {
 				t.Errorf("%s after the orders: %q", m.Node, got)
 			}
@@ -416,7 +416,7 @@ func TestCAOutageKeepsCertificates(t *testing.T) {
 			}
 			return transient.Load()
 		}
-		m.Want([]string{"old.example.org", "new.example.org"})
+		m.SetNames([]string{"old.example.org", "new.example.org"})
 		tc.advance(time.Hour)
 		if s := m.State()[0]; servedCerts(m) != "old.example.org ordered" || !strings.Contains(s.Trouble, "the CA is unavailable") {
 			t.Errorf("shows %q, people read %+v", servedCerts(m), s)
@@ -435,7 +435,7 @@ func TestServerOutageKeepsCertificates(t *testing.T) {
 		m := tc.start("old.example.org")
 		tc.advance(3 * time.Second)
 		tc.store.setError(cluster.Errorf(cluster.CodeUnavailable, "no leader"))
-		m.Want([]string{"old.example.org", "new.example.org"})
+		m.SetNames([]string{"old.example.org", "new.example.org"})
 		tc.advance(time.Hour)
 		if orders := tc.ca.orderedNames(); servedCerts(m) != "old.example.org ordered" || len(orders) != 1 || !strings.Contains(m.State()[0].Trouble, "no leader") {
 			t.Errorf("shows %q, orders %q, %+v", servedCerts(m), orders, m.State())
@@ -465,17 +465,17 @@ func TestOnDemandCertificates(t *testing.T) {
 	withCluster(t, func(tc *testCluster) {
 		m := tc.start("grafana.cluster.internal")
 		tc.advance(3 * time.Second)
-		m.Meet([]string{"a.cluster.internal", "shop.example.org", "a b.cluster.internal"})
+		m.RequestOnDemand([]string{"a.cluster.internal", "shop.example.org", "a b.cluster.internal"})
 		tc.advance(3 * time.Second)
 		if got := servedCerts(m); got != "a.cluster.internal inside; grafana.cluster.internal inside" || len(tc.ca.orderedNames()) != 0 {
 			t.Errorf("shows %q", got)
 		}
 		for i := range 2 * maxOnDemand {
-			m.Meet([]string{fmt.Sprintf("n%d.cluster.internal", i)})
+			m.RequestOnDemand([]string{fmt.Sprintf("n%d.cluster.internal", i)})
 		}
 		tc.advance(10 * time.Second)
-		if n := len(m.Certificates()); n != maxOnDemand+1 || m.Signed() != nil {
-			t.Errorf("%d certificates, more in %q", n, m.Signed())
+		if n := len(m.Certificates()); n != maxOnDemand+1 || m.OnDemandDomains() != nil {
+			t.Errorf("%d certificates, more in %q", n, m.OnDemandDomains())
 		}
 	})
 }
@@ -547,12 +547,12 @@ func TestNewProcessLoadsExistingCertificates(t *testing.T) {
 		tc.start("shop.example.org")
 		tc.advance(3 * time.Second)
 		m := tc.start()
-		<-m.Known()
+		<-m.Loaded()
 		if got := servedCerts(m); got != "shop.example.org ordered" {
 			t.Errorf("shows %q", got)
 		}
 		tc.store.setError(cluster.Errorf(cluster.CodeUnavailable, "no leader"))
-		<-tc.start().Known()
+		<-tc.start().Loaded()
 	})
 }
 
@@ -602,7 +602,7 @@ func TestOnDemandLimitWarningIsRateLimited(t *testing.T) {
 		m := New(Config{Settings: Settings{Inside: []string{"cluster.internal"}}, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 		for hours := 1; hours < 3; hours++ {
 			for i := range 2 * maxOnDemand {
-				m.Meet([]string{fmt.Sprintf("n%d.cluster.internal", i)})
+				m.RequestOnDemand([]string{fmt.Sprintf("n%d.cluster.internal", i)})
 			}
 			if n := strings.Count(log.String(), "\n"); n != hours {
 				t.Errorf("%d lines in %d hours", n, hours)
@@ -620,11 +620,11 @@ func TestCertificateSourceSelection(t *testing.T) {
 		want string // the source, or part of the reason why there is none
 	}{
 		{"a.own.example.org", &ACME{Authority: "x"}, "covered"},
-		{"a.b.own.example.org", &ACME{Authority: "x"}, route.Ordered},
+		{"a.b.own.example.org", &ACME{Authority: "x"}, route.SourceACME},
 		{"own.example.org", &ACME{Authority: "x"}, "covered"},
-		{"cluster.internal", nil, route.Inside},
+		{"cluster.internal", nil, route.SourceInternal},
 		{"notcluster.internal", &ACME{Authority: "x"}, "public CAs do not issue"},
-		{"notcluster.internal", &ACME{Authority: "x", AuthorityCA: "ca.pem"}, route.Ordered},
+		{"notcluster.internal", &ACME{Authority: "x", AuthorityCA: "ca.pem"}, route.SourceACME},
 		{"nas", &ACME{Authority: "x"}, "public CAs do not issue"},
 		{"shop.home.lan", nil, `domains = ["home.lan"]`},
 		{"*.shop.home.lan", nil, `domains = ["home.lan"]`},
@@ -632,7 +632,7 @@ func TestCertificateSourceSelection(t *testing.T) {
 		{"nas", nil, `domains = ["nas"]`},
 		{"192.0.2.1", &ACME{Authority: "x"}, "not IP addresses"},
 		{"*.example.org", &ACME{Authority: "x"}, "set hook"},
-		{"*.example.org", &ACME{Authority: "x", Hook: "h"}, route.Ordered},
+		{"*.example.org", &ACME{Authority: "x", Hook: "h"}, route.SourceACME},
 		{"*.example.org", &ACME{Authority: "x", Hook: "h", Challenge: challengeHTTP}, "set hook"},
 		{"example.org", &ACME{}, "has no authority"},
 	} {
@@ -696,7 +696,7 @@ func TestDNS01Hook(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(dir, "broken"), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		m.Want([]string{"*.example.org", "*.example.com"})
+		m.SetNames([]string{"*.example.org", "*.example.com"})
 		tc.advance(10 * time.Second)
 		if s := m.State()[0]; !strings.Contains(s.Trouble, "no such zone") || !strings.Contains(s.Trouble, hook+" present _acme-challenge.example.com.") {
 			t.Errorf("people read %+v", s)
@@ -712,7 +712,7 @@ func TestLostAccountIsRegisteredAgain(t *testing.T) {
 		tc.ca.mu.Lock()
 		clear(tc.ca.accounts)
 		tc.ca.mu.Unlock()
-		m.Want([]string{"a.example.org", "b.example.org"})
+		m.SetNames([]string{"a.example.org", "b.example.org"})
 		tc.advance(3 * time.Second)
 		if got := servedCerts(m); got != "a.example.org ordered; b.example.org ordered" {
 			t.Errorf("shows %q, %+v", got, m.State())

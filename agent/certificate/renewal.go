@@ -34,7 +34,7 @@ const (
 // certRequest is a name that needs a certificate.
 type certRequest struct {
 	name     string
-	source   string        // route.Ordered or route.Inside; "" if no issuer is available
+	source   string        // route.SourceACME or route.SourceInternal; "" if no issuer is available
 	issuer   string        // the ACME directory URL, or internalIssuer
 	reason   string        // why source is empty
 	observed *cachedRecord // the record on which the decision is based; nil if there was none
@@ -92,7 +92,7 @@ func planOrders(v planInput) (due []certRequest, wakeAt time.Time) {
 	slices.SortStableFunc(due, func(a, b certRequest) int { return v.expiry(a).Compare(v.expiry(b)) })
 	free, slots := v.orderBudget()
 	due = slices.DeleteFunc(due, func(w certRequest) bool {
-		if w.source != route.Ordered {
+		if w.source != route.SourceACME {
 			return false
 		}
 		if free == 0 {
@@ -133,7 +133,7 @@ func (v *planInput) dueAt(w certRequest) time.Time {
 	at := v.deferredUntil[w.name]
 	rec := v.records[w.name]
 	if rec == nil {
-		if w.source == route.Ordered {
+		if w.source == route.SourceACME {
 			at = latest(at, v.caBackoffUntil)
 		}
 		return at
@@ -147,7 +147,7 @@ func (v *planInput) dueAt(w certRequest) time.Time {
 	if _, ok := rec.certificate(); ok && !v.hasWrongIssuer(w, rec) && !rec.Asked {
 		at = latest(at, renewalTime(w.name, rec))
 	}
-	if w.source == route.Ordered {
+	if w.source == route.SourceACME {
 		at = latest(at, v.caBackoffUntil)
 		if rec.By == v.node && rec.Chain == "" && rec.currentStatus().From != w.issuer { // the failed order was for a different CA
 			return at
@@ -198,7 +198,7 @@ func (v *planInput) expiry(w certRequest) time.Time {
 func (v *planInput) orderBudget() (hour, slots int) {
 	hour, slots = maxOrdersPerHour-len(v.ordersInLastHour()), maxConcurrentOrders
 	for _, w := range v.requests {
-		if w.source == route.Ordered && v.busy[w.name] {
+		if w.source == route.SourceACME && v.busy[w.name] {
 			slots--
 		}
 	}
@@ -208,7 +208,7 @@ func (v *planInput) orderBudget() (hour, slots int) {
 func (v *planInput) ordersInLastHour() (orders []int64) {
 	for _, rec := range v.records {
 		for _, at := range rec.Orders {
-			if len(rec.Status) > 0 && rec.Status[0].Source == route.Ordered && v.now.Sub(time.Unix(at, 0)) < time.Hour {
+			if len(rec.Status) > 0 && rec.Status[0].Source == route.SourceACME && v.now.Sub(time.Unix(at, 0)) < time.Hour {
 				orders = append(orders, at)
 			}
 		}
@@ -258,7 +258,7 @@ func (s *Settings) requestFor(name string) certRequest {
 	case strings.ContainsAny(bare, "*/ :") || bare == "":
 		w.reason = "not a valid host name for a certificate"
 	case slices.ContainsFunc(s.Inside, func(domain string) bool { return isInDomain(bare, domain) }):
-		w.source, w.issuer = route.Inside, internalIssuer
+		w.source, w.issuer = route.SourceInternal, internalIssuer
 	case (s.ACME == nil || s.ACME.AuthorityCA == "") && !isPublicName(bare):
 		w.reason = fmt.Sprintf("public CAs do not issue certificates for this name: add domains = [%q] to the ingress block to use the cluster's internal CA", guessDomain(bare))
 	case s.ACME == nil:
@@ -268,7 +268,7 @@ func (s *Settings) requestFor(name string) certRequest {
 	case name != bare && !s.allowsChallenge(challengeDNS):
 		w.reason = "wildcard certificates require the dns-01 challenge: set hook in the acme block to an executable that creates TXT records"
 	default:
-		w.source, w.issuer = route.Ordered, s.ACME.Authority
+		w.source, w.issuer = route.SourceACME, s.ACME.Authority
 	}
 	return w
 }

@@ -21,7 +21,7 @@ import (
 const storeWarnDelay = 10 * time.Second
 
 // watchStore keeps the cache up to date with blocking queries until ctx is done.
-func (m *Keeper) watchStore(ctx context.Context) {
+func (m *Manager) watchStore(ctx context.Context) {
 	const minBackoff, maxBackoff = 200 * time.Millisecond, 2 * time.Second
 	var index uint64
 	var since time.Time // start of the current outage
@@ -60,7 +60,7 @@ func (m *Keeper) watchStore(ctx context.Context) {
 }
 
 // updateCache replaces the cache with the records as of index.
-func (m *Keeper) updateCache(records []cluster.CertificateRecord, index uint64) {
+func (m *Manager) updateCache(records []cluster.CertificateRecord, index uint64) {
 	now := time.Now()
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -87,7 +87,7 @@ func (m *Keeper) updateCache(records []cluster.CertificateRecord, index uint64) 
 	m.replaceLocked(next)
 }
 
-func (m *Keeper) replaceLocked(records map[string]*cachedRecord) {
+func (m *Manager) replaceLocked(records map[string]*cachedRecord) {
 	m.records = records
 	close(m.recordsChanged)
 	m.recordsChanged = make(chan struct{})
@@ -95,7 +95,7 @@ func (m *Keeper) replaceLocked(records map[string]*cachedRecord) {
 }
 
 // write stores a record and adds it to the cache.
-func (m *Keeper) write(ctx context.Context, record cluster.CertificateRecord) (*cachedRecord, error) {
+func (m *Manager) write(ctx context.Context, record cluster.CertificateRecord) (*cachedRecord, error) {
 	index, err := m.Store.Write(ctx, record)
 	if err != nil {
 		return nil, err
@@ -114,14 +114,14 @@ func (m *Keeper) write(ctx context.Context, record cluster.CertificateRecord) (*
 }
 
 // lookupRecord returns the cached record for key, or nil.
-func (m *Keeper) lookupRecord(key string) *cachedRecord {
+func (m *Manager) lookupRecord(key string) *cachedRecord {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.records[key]
 }
 
 // waitForChange waits until the record exists with a different index, or until ctx is done.
-func (m *Keeper) waitForChange(ctx context.Context, key string, index uint64) (*cachedRecord, error) {
+func (m *Manager) waitForChange(ctx context.Context, key string, index uint64) (*cachedRecord, error) {
 	for {
 		m.mu.Lock()
 		cached, changed := m.records[key], m.recordsChanged
@@ -139,7 +139,7 @@ func (m *Keeper) waitForChange(ctx context.Context, key string, index uint64) (*
 
 // recordWriter updates one name's record by compare-and-swap. It is safe for concurrent use.
 type recordWriter struct {
-	manager *Keeper
+	manager *Manager
 	key     string
 
 	mu     sync.Mutex // guards the fields below, and is held during writes
@@ -150,7 +150,7 @@ type recordWriter struct {
 
 // newRecordWriter returns a writer that starts from seen. If seen is outdated, the first update
 // fails with a conflict.
-func (m *Keeper) newRecordWriter(name string, seen *cachedRecord) *recordWriter {
+func (m *Manager) newRecordWriter(name string, seen *cachedRecord) *recordWriter {
 	c := &recordWriter{manager: m, key: namePrefix + name}
 	if seen != nil {
 		c.index, c.state, c.secret = seen.Index, seen.certState, seen.Secret
@@ -210,7 +210,7 @@ const (
 
 // newReport returns a report of this node's custom certificates and of the names that have no
 // issuer. It returns nil if no report needs to be written now.
-func (m *Keeper) newReport(files *fileCerts, now time.Time) *nodeReport {
+func (m *Manager) newReport(files *fileCerts, now time.Time) *nodeReport {
 	if m.Store == nil {
 		return nil
 	}
@@ -264,7 +264,7 @@ func sameStatus(a, b []cluster.CertificateStatus) bool {
 }
 
 // writeReport stores this node's report.
-func (m *Keeper) writeReport(ctx context.Context, r *nodeReport) {
+func (m *Manager) writeReport(ctx context.Context, r *nodeReport) {
 	text, err := json.Marshal(r)
 	record := cluster.CertificateRecord{Key: nodePrefix + m.Node, Text: text}
 	if before := m.lookupRecord(record.Key); before != nil {
@@ -277,7 +277,7 @@ func (m *Keeper) writeReport(ctx context.Context, r *nodeReport) {
 }
 
 // collectGarbage deletes the records of unused names and departed nodes.
-func (m *Keeper) collectGarbage(ctx context.Context, now time.Time) {
+func (m *Manager) collectGarbage(ctx context.Context, now time.Time) {
 	var old []cluster.CertificateRecord
 	m.mu.Lock()
 	for key, cached := range m.records {

@@ -364,7 +364,7 @@ type Role uint8
 
 // The values of a Role.
 const (
-	RoleUnsaid Role = iota
+	RoleUnset Role = iota
 	RoleOn
 	RoleOff
 )

@@ -46,7 +46,7 @@ type Ingress struct {
 }
 
 func (i *Ingress) present() {
-	if i.Enabled == RoleUnsaid {
+	if i.Enabled == RoleUnset {
 		i.Enabled = RoleOn
 	}
 }
@@ -88,7 +88,7 @@ type ACME struct {
 }
 
 func (a *ACME) present() {
-	if a.Enabled == RoleUnsaid {
+	if a.Enabled == RoleUnset {
 		a.Enabled = RoleOn
 	}
 }

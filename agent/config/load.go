@@ -23,7 +23,7 @@ func (c *Agent) Finish() error {
 	for _, setting := range c.addressFields() {
 		*setting = trimBrackets(strings.TrimSpace(*setting))
 	}
-	if c.Server.Enabled == RoleUnsaid && c.Client.Enabled == RoleUnsaid {
+	if c.Server.Enabled == RoleUnset && c.Client.Enabled == RoleUnset {
 		c.Server.Enabled, c.Client.Enabled = RoleOn, RoleOn
 		c.RolesUnsaid = true
 	}

@@ -275,8 +275,8 @@ func (s *Server) SourceSize() int {
 	return -1
 }
 
-// Bounds returns MaxSize and MaxUnpacked in bytes.
-func (a *Artifacts) Bounds() (fetched, unpacked int64) {
+// Limits returns MaxSize and MaxUnpacked in bytes.
+func (a *Artifacts) Limits() (fetched, unpacked int64) {
 	fetched, _ = parseSize(a.MaxSize, math.MaxInt64)
 	unpacked, _ = parseSize(a.MaxUnpacked, math.MaxInt64)
 	return fetched, unpacked

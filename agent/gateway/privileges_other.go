@@ -2,5 +2,5 @@
 
 package gateway
 
-// Drop does nothing: gateways run only on Linux.
-func Drop() error { return nil }
+// DropPrivileges does nothing: gateways run only on Linux.
+func DropPrivileges() error { return nil }

@@ -117,7 +117,7 @@ func TestPartitionHealsAutomatically(t *testing.T) {
 func TestSustainedLossCausesFewFalsePositives(t *testing.T) {
 	runSimulated(t, 7, func(t *testing.T, tc *testCluster) {
 		nodes := tc.startAll(5)
-		tc.net.Lose(0.3)
+		tc.net.SetLoss(0.3)
 		tc.advance(30 * time.Second)
 		start := time.Now()
 		deaths := 0
@@ -138,7 +138,7 @@ func TestSustainedLossCausesFewFalsePositives(t *testing.T) {
 		if deaths > 60 {
 			t.Errorf("%d false deaths", deaths)
 		}
-		tc.net.Lose(0)
+		tc.net.SetLoss(0)
 		tc.eventually(30*time.Second, "all alive after it", func() bool {
 			return agree(nodes, func(i int) []string { return []string{fmt.Sprintf("I am %d", i)} })
 		})
@@ -247,14 +247,14 @@ func TestDuplicateIDIsReported(t *testing.T) {
 				t.Errorf("node %s knows of no conflict", n.id)
 			}
 		}
-		if all := nodes[2].Twins(); !slices.Equal(all, []string{c.Hint}) {
+		if all := nodes[2].DuplicateHints(); !slices.Equal(all, []string{c.Hint}) {
 			t.Errorf("the first knows of the twins %q", all)
 		}
-		if all := nodes[0].Twins(); len(all) > 0 {
+		if all := nodes[0].DuplicateHints(); len(all) > 0 {
 			t.Errorf("a node whose ID is its own has twins: %q", all)
 		}
 		clone.stop(tc)
-		tc.eventually(20*time.Second, "nobody else with its ID", func() bool { return len(nodes[2].Twins()) == 0 })
+		tc.eventually(20*time.Second, "nobody else with its ID", func() bool { return len(nodes[2].DuplicateHints()) == 0 })
 		t.Logf("%q", nodes[0].Conflicts())
 	})
 }
@@ -483,10 +483,10 @@ func TestUpdatesSpreadWithUDPBlocked(t *testing.T) {
 			nodes := tc.startAll(size)
 			tc.advance(30 * time.Second)
 			blocked := nodes[1]
-			tc.net.Mute(blocked.at)
+			tc.net.BlockUDP(blocked.at)
 			tc.advance(time.Minute)
 			for i, n := range nodes {
-				if got, want := n.Unheard(), n == blocked || size == 2; got != want {
+				if got, want := n.UDPBlocked(), n == blocked || size == 2; got != want {
 					t.Errorf("%d nodes: node %d is unheard: %t", size, i, got)
 				}
 			}
@@ -507,7 +507,7 @@ func TestUpdatesSpreadWithUDPBlocked(t *testing.T) {
 			tc.net.Heal()
 			tc.advance(5 * time.Second)
 			for i, n := range nodes {
-				if n.Unheard() {
+				if n.UDPBlocked() {
 					t.Errorf("%d nodes: node %d is unheard after the end", size, i)
 				}
 			}

@@ -492,9 +492,9 @@ func (g *Gossip) fetchAll(ctx context.Context, source cluster.ID, items []fetchI
 	return nil
 }
 
-// Answer handles a request from another node's Config.Fetch. The caller must have verified that the
-// node belongs to the cluster.
-func (g *Gossip) Answer(request []byte) ([]byte, error) {
+// HandleFetch handles a request from another node's Config.Fetch. The caller must have verified
+// that the node belongs to the cluster.
+func (g *Gossip) HandleFetch(request []byte) ([]byte, error) {
 	items, err := decodeRequest(request)
 	if err != nil {
 		g.count(func(s *Stats) { s.Malformed++ })

@@ -49,9 +49,9 @@ type Config struct {
 	// the signature. It must ignore expiry: a record stays valid after its certificate expires.
 	Verify func(node cluster.ID, certificate, digest, signature []byte) error
 
-	// Fetch sends a request of at most MaxRequest bytes to a node's [Gossip.Answer] and returns the
-	// response of at most MaxAnswer bytes. It must return when ctx is done. If nil, only parts that
-	// fit into packets are received.
+	// Fetch sends a request of at most MaxRequest bytes to a node's [Gossip.HandleFetch] and
+	// returns the response of at most MaxAnswer bytes. It must return when ctx is done. If nil,
+	// only parts that fit into packets are received.
 	Fetch func(ctx context.Context, from cluster.ID, request []byte) ([]byte, error)
 	// Near reports whether an address is reachable without a router. If nil, all addresses are.
 	Near func(netip.Addr) bool

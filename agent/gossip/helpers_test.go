@@ -165,7 +165,7 @@ func (c *testCluster) fetch(ctx context.Context, at netip.AddrPort, from cluster
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
-	answer, err := n.Answer(request)
+	answer, err := n.HandleFetch(request)
 	if len(answer) > gossip.MaxAnswer {
 		c.t.Errorf("an answer of %d bytes", len(answer))
 	}

@@ -274,7 +274,7 @@ func (g *Gossip) handleNodeEvent(name string, meta []byte, alive bool) {
 	}
 	e.updateAddr(memberAddr{at, run, hint, alive, since})
 	stateChanged := g.updateStateLocked(e)
-	duplicate := id == g.config.ID && at != g.addr // the result of Twins may have changed
+	duplicate := id == g.config.ID && at != g.addr // the result of DuplicateHints may have changed
 	if stateChanged || duplicate || e.address() != before {
 		g.notifyViewLocked()
 		notify(g.saveCh)
@@ -287,9 +287,9 @@ func (g *Gossip) handleNodeEvent(name string, meta []byte, alive bool) {
 	notify(g.fetchCh) // the available fetch sources changed
 }
 
-// Twins returns the hints of live nodes that use this node's ID at another address. They belong to
-// a clone on another host, or to this node's recent previous address.
-func (g *Gossip) Twins() []string {
+// DuplicateHints returns the hints of live nodes that use this node's ID at another address. They
+// belong to a clone on another host, or to this node's recent previous address.
+func (g *Gossip) DuplicateHints() []string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	var hints []string

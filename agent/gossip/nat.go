@@ -406,9 +406,9 @@ func (g *Gossip) natChanged() {
 	g.notifyViewLocked()
 }
 
-// Hidden reports whether this node is behind NAT, and if so returns its address as other nodes see
+// BehindNAT reports whether this node is behind NAT, and if so returns its address as other nodes see
 // it.
-func (g *Gossip) Hidden() (at netip.AddrPort, behindNAT bool) {
+func (g *Gossip) BehindNAT() (at netip.AddrPort, behindNAT bool) {
 	g.transport.nat.mu.Lock()
 	defer g.transport.nat.mu.Unlock()
 	return g.transport.nat.observedAddrLocked()

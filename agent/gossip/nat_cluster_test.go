@@ -17,16 +17,16 @@ func TestNodesBehindNATStayAlive(t *testing.T) {
 		for i := 3; i < 5; i++ {
 			c := tc.config(i)
 			c.Near = func(netip.Addr) bool { return false }
-			tc.net.Hide(addrOf(i), netip.AddrPortFrom(netip.AddrFrom4([4]byte{203, 0, 113, byte(i)}), 4000))
+			tc.net.PutBehindNAT(addrOf(i), netip.AddrPortFrom(netip.AddrFrom4([4]byte{203, 0, 113, byte(i)}), 4000))
 			nodes = append(nodes, tc.startAt(addrOf(i), c))
 			publishParts(t, nodes[i], fmt.Sprintf("I am %d", i))
 		}
 		want := func(i int) []string { return []string{fmt.Sprintf("I am %d", i)} }
 		tc.eventually(5*time.Second, "all know all", func() bool { return agree(nodes, want) })
-		if at, behindNAT := nodes[3].Hidden(); !behindNAT || at.String() != "203.0.113.3:4000" {
+		if at, behindNAT := nodes[3].BehindNAT(); !behindNAT || at.String() != "203.0.113.3:4000" {
 			t.Errorf("a hidden node is seen at %v, %v", at, behindNAT)
 		}
-		if _, behindNAT := nodes[0].Hidden(); behindNAT {
+		if _, behindNAT := nodes[0].BehindNAT(); behindNAT {
 			t.Error("a node that all reach counts as hidden")
 		}
 		for range 600 {

@@ -94,7 +94,7 @@ func TestLargeRecordsAreFetched(t *testing.T) {
 func TestPublicationsAreAtomic(t *testing.T) {
 	runSimulated(t, 3, func(t *testing.T, tc *testCluster) {
 		nodes := tc.startAll(5)
-		tc.net.Lose(0.2)
+		tc.net.SetLoss(0.2)
 		tc.net.Delay(time.Millisecond, 300*time.Millisecond)
 		seen := make([]map[string]bool, len(nodes))
 		for i := range 100 {

@@ -35,7 +35,7 @@ func TestRealSockets(t *testing.T) {
 			if n == nil {
 				return nil, errors.New("nobody there")
 			}
-			return n.Answer(request)
+			return n.HandleFetch(request)
 		}
 		g, err := gossip.Open(c)
 		if err != nil {

@@ -64,9 +64,9 @@ func (g *Gossip) peerUDPHealth() []udpHealth {
 	return all
 }
 
-// Unheard reports whether UDP is blocked: other nodes are alive over TCP, but none has acknowledged
+// UDPBlocked reports whether UDP is blocked: other nodes are alive over TCP, but none has acknowledged
 // a UDP probe for a while.
-func (g *Gossip) Unheard() bool {
+func (g *Gossip) UDPBlocked() bool {
 	peers := g.peerUDPHealth()
 	for _, l := range peers {
 		if time.Since(l.lastAck) < udpBlockedDelay {

@@ -1,8 +1,8 @@
 // Package history is a compact in-memory time series store for a few hours of metrics. It takes no
 // measurements and has no clock: the caller starts each interval.
 //
-// A value takes two bytes, and a series has at most [Points] values (1.4 kB). A [Book] has at most
-// [Most] series (8.6 MB in total).
+// A value takes two bytes, and a series has at most [MaxPoints] values (1.4 kB). A [Store] has at most
+// [MaxSeries] series (8.6 MB in total).
 package history
 
 import (
@@ -11,13 +11,13 @@ import (
 )
 
 const (
-	// Points is the number of values that a series keeps: six hours at one value every 30 seconds.
-	Points = 720
-	// Most is the maximum number of series in a [Book]. It is enough for a thousand tasks.
-	Most = 6000
+	// MaxPoints is the number of values that a series keeps: six hours at one value every 30 seconds.
+	MaxPoints = 720
+	// MaxSeries is the maximum number of series in a [Store]. It is enough for a thousand tasks.
+	MaxSeries = 6000
 )
 
-// series holds the newest values of a metric. It becomes a ring buffer once it has [Points] values.
+// series holds the newest values of a metric. It becomes a ring buffer once it has [MaxPoints] values.
 type series struct {
 	packed []uint16
 	oldest int    // index of the oldest value in the ring
@@ -25,9 +25,9 @@ type series struct {
 }
 
 func (s *series) push(p uint16) {
-	if len(s.packed) < Points {
+	if len(s.packed) < MaxPoints {
 		if len(s.packed) == cap(s.packed) {
-			grown := make([]uint16, len(s.packed), min(max(2*len(s.packed), 16), Points))
+			grown := make([]uint16, len(s.packed), min(max(2*len(s.packed), 16), MaxPoints))
 			copy(grown, s.packed)
 			s.packed = grown
 		}
@@ -35,7 +35,7 @@ func (s *series) push(p uint16) {
 		return
 	}
 	s.packed[s.oldest] = p
-	s.oldest = (s.oldest + 1) % Points
+	s.oldest = (s.oldest + 1) % MaxPoints
 }
 
 // add records the value of an interval. Only the first value per interval counts. Skipped intervals
@@ -45,7 +45,7 @@ func (s *series) add(interval uint64, value float64) {
 		if interval == s.last {
 			return
 		}
-		for range min(interval-s.last-1, Points) {
+		for range min(interval-s.last-1, MaxPoints) {
 			s.push(packedUnknown)
 		}
 	}
@@ -53,16 +53,16 @@ func (s *series) add(interval uint64, value float64) {
 	s.last = interval
 }
 
-// values returns the values up to the interval until, oldest first, for at most [Points] intervals.
+// values returns the values up to the interval until, oldest first, for at most [MaxPoints] intervals.
 func (s *series) values(until uint64) []float64 {
 	all := make([]float64, 0, len(s.packed))
 	for i := range s.packed {
 		all = append(all, unpack(s.packed[(s.oldest+i)%len(s.packed)]))
 	}
-	for range min(until-s.last, Points) {
+	for range min(until-s.last, MaxPoints) {
 		all = append(all, Unknown)
 	}
-	return all[max(len(all)-Points, 0):]
+	return all[max(len(all)-MaxPoints, 0):]
 }
 
 // Unknown marks a value that was not measured.
@@ -103,9 +103,9 @@ func unpack(p uint16) float64 {
 	return math.Ldexp(float64(whole), exponent) / scale
 }
 
-// Book stores time series by owner, such as a node or a task, and by metric name. It is not safe
+// Store stores time series by owner, such as a node or a task, and by metric name. It is not safe
 // for concurrent use.
-type Book[Owner, Name comparable] struct {
+type Store[Owner, Name comparable] struct {
 	interval uint64
 	count    int // number of series
 	owners   map[Owner]*ownerSeries[Name]
@@ -117,11 +117,11 @@ type ownerSeries[Name comparable] struct {
 	last   uint64 // interval of the newest value in any series
 }
 
-// Next starts a new interval. It removes owners that have had no value for [Points] intervals.
-func (b *Book[Owner, Name]) Next() {
+// Next starts a new interval. It removes owners that have had no value for [MaxPoints] intervals.
+func (b *Store[Owner, Name]) Next() {
 	b.interval++
 	for owner, o := range b.owners {
-		if b.interval-o.last >= Points {
+		if b.interval-o.last >= MaxPoints {
 			b.Forget(owner)
 		}
 	}
@@ -130,7 +130,7 @@ func (b *Book[Owner, Name]) Next() {
 // Add records a value for the current interval. A negative value means Unknown. If the store is
 // full, Add evicts the owner that has been inactive longest. It reports false if no owner can be
 // evicted.
-func (b *Book[Owner, Name]) Add(owner Owner, name Name, value float64) bool {
+func (b *Store[Owner, Name]) Add(owner Owner, name Name, value float64) bool {
 	o := b.owners[owner]
 	at := -1
 	if o != nil {
@@ -140,7 +140,7 @@ func (b *Book[Owner, Name]) Add(owner Owner, name Name, value float64) bool {
 		if value < 0 { // do not create a series for an unknown value
 			return true
 		}
-		if b.count >= Most && !b.evictOldest() {
+		if b.count >= MaxSeries && !b.evictOldest() {
 			return false
 		}
 		if b.owners == nil {
@@ -161,7 +161,7 @@ func (b *Book[Owner, Name]) Add(owner Owner, name Name, value float64) bool {
 
 // evictOldest removes the owner that has been inactive longest, and reports whether there was one.
 // An owner is inactive if it has no value in the current or the previous interval.
-func (b *Book[Owner, Name]) evictOldest() bool {
+func (b *Store[Owner, Name]) evictOldest() bool {
 	var first Owner
 	since := b.interval
 	for owner, o := range b.owners {
@@ -177,7 +177,7 @@ func (b *Book[Owner, Name]) evictOldest() bool {
 }
 
 // Forget removes all series of an owner.
-func (b *Book[Owner, Name]) Forget(owner Owner) {
+func (b *Store[Owner, Name]) Forget(owner Owner) {
 	if o := b.owners[owner]; o != nil {
 		b.count -= len(o.series)
 		delete(b.owners, owner)
@@ -185,7 +185,7 @@ func (b *Book[Owner, Name]) Forget(owner Owner) {
 }
 
 // Owners returns all owners that have series, in no particular order.
-func (b *Book[Owner, Name]) Owners() []Owner {
+func (b *Store[Owner, Name]) Owners() []Owner {
 	all := make([]Owner, 0, len(b.owners))
 	for owner := range b.owners {
 		all = append(all, owner)
@@ -195,7 +195,7 @@ func (b *Book[Owner, Name]) Owners() []Owner {
 
 // Read calls each for every series of the owner, in insertion order. The values run from the oldest
 // to the current interval.
-func (b *Book[Owner, Name]) Read(owner Owner, each func(Name, []float64)) {
+func (b *Store[Owner, Name]) Read(owner Owner, each func(Name, []float64)) {
 	if o := b.owners[owner]; o != nil {
 		for i, name := range o.names {
 			each(name, o.series[i].values(b.interval))

@@ -32,14 +32,14 @@ func TestPackPrecision(t *testing.T) {
 	}
 }
 
-func readAll(b *Book[string, string], owner string) map[string][]float64 {
+func readAll(b *Store[string, string], owner string) map[string][]float64 {
 	all := map[string][]float64{}
 	b.Read(owner, func(name string, values []float64) { all[name] = values })
 	return all
 }
 
 func TestStoreKeepsNewestValues(t *testing.T) {
-	var b Book[string, string]
+	var b Store[string, string]
 	for i := range 3 {
 		b.Next()
 		b.Add("web", "cpu", float64(i))
@@ -55,18 +55,18 @@ func TestStoreKeepsNewestValues(t *testing.T) {
 	if got := readAll(&b, "web")["cpu"]; !slices.Equal(got, []float64{0, 1, 2, Unknown, 7}) {
 		t.Errorf("after a value that follows a pause: %v", got)
 	}
-	for i := range 2*Points + 9 {
+	for i := range 2*MaxPoints + 9 {
 		b.Next()
 		b.Add("web", "cpu", float64(i%32))
 	}
 	got := readAll(&b, "web")["cpu"]
-	if last := 2*Points + 8; len(got) != Points || got[Points-1] != float64(last%32) || got[0] != float64((last-Points+1)%32) {
+	if last := 2*MaxPoints + 8; len(got) != MaxPoints || got[MaxPoints-1] != float64(last%32) || got[0] != float64((last-MaxPoints+1)%32) {
 		t.Errorf("a full series has %d values, from %g to %g", len(got), got[0], got[len(got)-1])
 	}
 	if size := 2 * cap(b.owners["web"].series[0].packed); size > 1600 {
 		t.Errorf("a full series takes %d bytes", size)
 	}
-	for range Points - 1 {
+	for range MaxPoints - 1 {
 		b.Next()
 	}
 	if len(readAll(&b, "web")) == 0 {
@@ -79,14 +79,14 @@ func TestStoreKeepsNewestValues(t *testing.T) {
 }
 
 func TestFullStoreEvictsOldestInactiveOwner(t *testing.T) {
-	var b Book[string, string]
+	var b Store[string, string]
 	b.Next()
 	b.Add("first", "cpu", 1)
 	b.Next()
 	b.Add("second", "cpu", 1)
 	b.Next()
 	b.Next()
-	for i := range Most - 2 {
+	for i := range MaxSeries - 2 {
 		if !b.Add(fmt.Sprint(i), "cpu", 1) {
 			t.Fatalf("no room for series %d", i+2)
 		}
@@ -94,8 +94,8 @@ func TestFullStoreEvictsOldestInactiveOwner(t *testing.T) {
 	if !b.Add("new", "cpu", 1) || readAll(&b, "first")["cpu"] != nil || readAll(&b, "second")["cpu"] == nil {
 		t.Error("the first that ended was not the first to go")
 	}
-	if !b.Add("newer", "cpu", 1) || b.Add("newest", "cpu", 1) || b.count != Most {
-		t.Errorf("%d series, where %d may be", b.count, Most)
+	if !b.Add("newer", "cpu", 1) || b.Add("newest", "cpu", 1) || b.count != MaxSeries {
+		t.Errorf("%d series, where %d may be", b.count, MaxSeries)
 	}
 	if !b.Add("new", "cpu", 2) || !slices.Equal(readAll(&b, "new")["cpu"], []float64{1}) {
 		t.Errorf("a second value for one interval makes %v", readAll(&b, "new"))

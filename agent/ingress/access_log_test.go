@@ -120,7 +120,7 @@ func TestMetricsParseAsPrometheusText(t *testing.T) {
 	w.get("http://shop.example.org")
 	w.get("http://other.example.org")
 	parser := expfmt.NewTextParser(model.UTF8Validation)
-	all, err := parser.TextToMetricFamilies(bytes.NewReader(figure.Text(w.state().Figures())))
+	all, err := parser.TextToMetricFamilies(bytes.NewReader(figure.Text(w.state().Metrics())))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -176,10 +176,10 @@ func BenchmarkCompareProxies(b *testing.B) {
 
 	client := Client{Dir: b.TempDir()}
 	opened, _ := start(roleEnv+"=ingress "+client.Dir, self)
-	feed := Feed{Entries: []Entry{{Name: "http", Protocol: route.HTTP, Addresses: loopback}}}
+	feed := RoutingConfig{Entries: []Listener{{Name: "http", Protocol: route.HTTP, Addresses: loopback}}}
 	feed.Table.Routers = []route.Router{{Name: "shop", Protocol: route.HTTP, Rule: "Host(`shop.example.org`)", Priority: 1, Service: "shop"}}
 	feed.Table.Services = map[string]route.Service{"shop": serviceOf(endpointOf(tcpAddr(service)))}
-	retryUntil(b, func() error { return client.Feed(b.Context(), feed) })
+	retryUntil(b, func() error { return client.Configure(b.Context(), feed) })
 	state, err := client.State(b.Context())
 	if err != nil {
 		b.Fatal(err)

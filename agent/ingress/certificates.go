@@ -42,13 +42,13 @@ type servedCert struct {
 
 // isTrusted reports whether browsers currently trust the certificate.
 func (s *servedCert) isTrusted(now time.Time) bool {
-	return s != nil && s.Source != route.Inside && now.Before(s.Ends)
+	return s != nil && s.Source != route.SourceInternal && now.Before(s.Ends)
 }
 
 // needsRenewal reports whether an internal certificate is in the last third of its lifetime. Client
 // requests trigger its renewal, because on-demand names do not appear in any rule.
 func (s *servedCert) needsRenewal(now time.Time) bool {
-	return s.Source == route.Inside && s.Ends.Sub(now) < s.Ends.Sub(s.tls.Leaf.NotBefore)/3
+	return s.Source == route.SourceInternal && s.Ends.Sub(now) < s.Ends.Sub(s.tls.Leaf.NotBefore)/3
 }
 
 // compareCerts orders the certificates for a name: unexpired ones first, then by source, then the
@@ -61,7 +61,7 @@ func compareCerts(a, b *servedCert, now time.Time) int {
 		return 1
 	}
 	source := func(s *servedCert) int {
-		return slices.Index([]string{route.Given, route.Ordered, route.Inside}, s.Source)
+		return slices.Index([]string{route.SourceFile, route.SourceACME, route.SourceInternal}, s.Source)
 	}
 	return cmp.Or(cmp.Compare(expiredRank(a), expiredRank(b)), cmp.Compare(source(a), source(b)), b.Ends.Compare(a.Ends))
 }

@@ -71,7 +71,7 @@ func (a *testCA) sign(t testing.TB, source string, names ...string) route.Certif
 // enableHTTPS adds the listener "https" and returns a CA that the harness's clients trust.
 func (h *harness) enableHTTPS() *testCA {
 	h.ca = newTestCA(h)
-	h.config.Entries = append(h.config.Entries, Entry{Name: "https", Protocol: route.HTTP, TLS: true, Addresses: loopback})
+	h.config.Entries = append(h.config.Entries, Listener{Name: "https", Protocol: route.HTTP, TLS: true, Addresses: loopback})
 	return h.ca
 }
 
@@ -94,9 +94,9 @@ func (h *harness) dialTLS(entry string, c *tls.Config) (*tls.Conn, error) {
 func TestExpiringInternalCertIsRequestedAgain(t *testing.T) {
 	w := newHarness(t)
 	a := w.enableHTTPS()
-	old, ordered := a.sign(t, route.Inside, "old.example.org"), a.sign(t, route.Ordered, "ordered.example.org")
+	old, ordered := a.sign(t, route.SourceInternal, "old.example.org"), a.sign(t, route.SourceACME, "ordered.example.org")
 	old.Ends, ordered.Ends = time.Now().Add(20*time.Minute), time.Now().Add(20*time.Minute) // of a lifetime of 80 minutes
-	w.config.Certificates = []route.Certificate{old, ordered, a.sign(t, route.Inside, "new.example.org")}
+	w.config.Certificates = []route.Certificate{old, ordered, a.sign(t, route.SourceInternal, "new.example.org")}
 	w.apply()
 	for _, name := range []string{"old.example.org", "ordered.example.org", "new.example.org"} {
 		if _, err := w.dialTLS("https", &tls.Config{ServerName: name}); err != nil {
@@ -111,18 +111,18 @@ func TestExpiringInternalCertIsRequestedAgain(t *testing.T) {
 func TestBestCertificateIsServed(t *testing.T) {
 	w := newHarness(t)
 	a := w.enableHTTPS()
-	late := a.sign(t, route.Given, "late.example.org")
+	late := a.sign(t, route.SourceFile, "late.example.org")
 	late.Ends = time.Now().Add(-time.Minute)
-	wrong := a.sign(t, route.Given, "wrong.example.org")
+	wrong := a.sign(t, route.SourceFile, "wrong.example.org")
 	wrong.Key = late.Key
 	w.config.Certificates = []route.Certificate{
-		a.sign(t, route.Inside, "shop.example.org"), a.sign(t, route.Ordered, "shop.example.org"), a.sign(t, route.Inside, "blog.example.org"),
-		a.sign(t, route.Given, "*.example.org", "example.org"), a.sign(t, route.Inside, "*.inside.example.org"), late, a.sign(t, route.Ordered, "late.example.org"), wrong,
+		a.sign(t, route.SourceInternal, "shop.example.org"), a.sign(t, route.SourceACME, "shop.example.org"), a.sign(t, route.SourceInternal, "blog.example.org"),
+		a.sign(t, route.SourceFile, "*.example.org", "example.org"), a.sign(t, route.SourceInternal, "*.inside.example.org"), late, a.sign(t, route.SourceACME, "late.example.org"), wrong,
 	}
 	w.apply()
 	for name, want := range map[string]string{
-		"shop.example.org": route.Given, "SHOP.example.org": route.Given, "blog.example.org": route.Given, "example.org": route.Given, "new.example.org": route.Given,
-		"a.inside.example.org": route.Inside, "late.example.org": route.Given, "wrong.example.org": route.Given,
+		"shop.example.org": route.SourceFile, "SHOP.example.org": route.SourceFile, "blog.example.org": route.SourceFile, "example.org": route.SourceFile, "new.example.org": route.SourceFile,
+		"a.inside.example.org": route.SourceInternal, "late.example.org": route.SourceFile, "wrong.example.org": route.SourceFile,
 		"other.test": "no certificate for this name", "a.b.example.org": "no certificate for this name",
 	} {
 		conn, err := w.dialTLS("https", &tls.Config{ServerName: name, InsecureSkipVerify: true})
@@ -148,10 +148,10 @@ func TestCertificateIsSelectedByIPWithoutSNI(t *testing.T) {
 	w := newHarness(t)
 	a := w.enableHTTPS()
 	w.config.Entries[1].Addresses = nil // listen on all addresses, as is the default
-	w.config.Certificates = []route.Certificate{a.sign(t, "other", "127.0.0.2"), a.sign(t, route.Given, "127.0.0.1")}
+	w.config.Certificates = []route.Certificate{a.sign(t, "other", "127.0.0.2"), a.sign(t, route.SourceFile, "127.0.0.1")}
 	w.apply()
 	_, port, _ := net.SplitHostPort(w.addr("https"))
-	for address, want := range map[string]string{"127.0.0.1": route.Given, "127.0.0.2": "other", "127.0.0.3": "no certificate for this name"} {
+	for address, want := range map[string]string{"127.0.0.1": route.SourceFile, "127.0.0.2": "other", "127.0.0.3": "no certificate for this name"} {
 		c, err := tls.Dial("tcp", net.JoinHostPort(address, port), &tls.Config{InsecureSkipVerify: true})
 		if err != nil {
 			t.Fatal(err)
@@ -178,11 +178,11 @@ func TestHandshakeWaitsForOrderedCertificate(t *testing.T) {
 		}
 		done <- err
 	}()
-	n, err := w.Needs(t.Context())
+	n, err := w.Pending(t.Context())
 	if err != nil || len(n.Names) != 1 || n.Names[0] != "shop.example.org" {
 		t.Fatalf("the agent hears of %+v (%v)", n, err)
 	}
-	w.config.Certificates = append(w.config.Certificates, a.sign(t, route.Ordered, "shop.example.org"))
+	w.config.Certificates = append(w.config.Certificates, a.sign(t, route.SourceACME, "shop.example.org"))
 	w.apply()
 	if err := <-done; err != nil {
 		t.Error(err)
@@ -210,7 +210,7 @@ func TestHandshakeWaitsForOnDemandCertificate(t *testing.T) {
 			t.Fatal(err)
 		}
 		rules := route.Table{Routers: []route.Router{{Name: "all", Protocol: route.HTTP, Rule: "HostRegexp(`{sub:[a-z]+}.home.lan`) || HostRegexp(`{sub:[a-z]+}.example.org`)"}}}
-		p.table.Store(&routingTable{matchesHostRegexp: rules.Alike(), onDemandDomains: []string{"home.lan"}})
+		p.table.Store(&routingTable{matchesHostRegexp: rules.HostRegexpMatcher(), onDemandDomains: []string{"home.lan"}})
 		for name, want := range map[string]time.Duration{"a.home.lan": internalCertTimeout, "a1.home.lan": 0, "a.example.org": 0, "home.lan": 0} {
 			if waited := handshakeDuration(t, p, name); waited != want {
 				t.Errorf("%s is waited for %v, not %v", name, waited, want)
@@ -248,9 +248,9 @@ func TestACMEChallengesAreAnswered(t *testing.T) {
 	a := w.enableHTTPS()
 	w.addRoute("shop", "Host(`shop.example.org`)", serviceOf(startBackend(t, respondWith("of the service"))))
 	w.config.Challenges = []route.Challenge{{Name: "shop.example.org", Token: "abc", Answer: "abc.def"}}
-	proof := a.sign(t, route.Ordered, "shop.example.org")
+	proof := a.sign(t, route.SourceACME, "shop.example.org")
 	proof.Answers = true
-	w.config.Certificates = []route.Certificate{a.sign(t, route.Given, "shop.example.org"), proof}
+	w.config.Certificates = []route.Certificate{a.sign(t, route.SourceFile, "shop.example.org"), proof}
 	w.apply()
 	if resp, text := w.get("http://shop.example.org" + acmeChallengePath + "abc"); resp.StatusCode != http.StatusOK || text != "abc.def" {
 		t.Errorf("http-01: %s %q", resp.Status, text)
@@ -314,7 +314,7 @@ func TestRedirectToHTTPSWhenCertificateIsTrusted(t *testing.T) {
 	}
 	w.config.Table.Routers[3].Entries = []string{"http"}
 	w.config.Table.Routers[4].TLS = &route.TLS{}
-	w.config.Certificates = []route.Certificate{a.sign(t, route.Ordered, "ordered.example.org", "http.example.org"), a.sign(t, route.Inside, "inside.example.org")}
+	w.config.Certificates = []route.Certificate{a.sign(t, route.SourceACME, "ordered.example.org", "http.example.org"), a.sign(t, route.SourceInternal, "inside.example.org")}
 	w.apply()
 	_, localAddr, _ := net.SplitHostPort(w.addr("http"))
 	_, port, _ := net.SplitHostPort(w.addr("https"))

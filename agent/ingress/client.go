@@ -21,21 +21,21 @@ import (
 // socketName is the name of the control socket in Config.Dir.
 const socketName = "ingress.sock"
 
-// ErrAway is returned by a Client when the ingress process is not running.
-var ErrAway = errors.New("the ingress is not running")
+// ErrNotRunning is returned by a Client when the ingress process is not running.
+var ErrNotRunning = errors.New("the ingress is not running")
 
 // Client controls the ingress process. It is safe for concurrent use.
 type Client struct{ Dir string }
 
-// Feed replaces the routing configuration. Once it returns nil, new requests use f. A port that
+// Configure replaces the routing configuration. Once it returns nil, new requests use f. A port that
 // cannot be opened is not an error: State reports it.
-func (c Client) Feed(ctx context.Context, f Feed) error {
+func (c Client) Configure(ctx context.Context, f RoutingConfig) error {
 	return c.call(ctx, "feed", f, nil)
 }
 
-// FeedText is like [Client.Feed], but takes the configuration as JSON. It avoids encoding thousands
-// of routes again.
-func (c Client) FeedText(ctx context.Context, text []byte) error {
+// ConfigureJSON is like [Client.Configure], but takes the configuration as JSON. It avoids encoding
+// thousands of routes again.
+func (c Client) ConfigureJSON(ctx context.Context, text []byte) error {
 	return c.call(ctx, "feed", text, nil)
 }
 
@@ -61,10 +61,10 @@ func (c Client) Count(ctx context.Context) (cluster.IngressCount, error) {
 	return n, err
 }
 
-// Needs blocks until clients request a missing certificate or a group that is scaled to zero, and
+// Pending blocks until clients request a missing certificate or a group that is scaled to zero, and
 // returns what is pending. After 30 seconds it returns an empty result.
-func (c Client) Needs(ctx context.Context) (Needs, error) {
-	var n Needs
+func (c Client) Pending(ctx context.Context) (Pending, error) {
+	var n Pending
 	err := c.call(ctx, "needs", nil, &n)
 	return n, err
 }
@@ -118,7 +118,7 @@ func dialControl(ctx context.Context, dir string) (net.Conn, error) {
 	d := net.Dialer{Timeout: 5 * time.Second}
 	conn, err := d.DialContext(ctx, "unix", path)
 	if err != nil {
-		return nil, errors.Join(ErrAway, err)
+		return nil, errors.Join(ErrNotRunning, err)
 	}
 	return conn, nil
 }

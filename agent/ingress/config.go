@@ -8,9 +8,10 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// Feed is the complete routing configuration of an ingress. Each one replaces the previous one.
-type Feed struct {
-	Entries      []Entry
+// RoutingConfig is the complete routing configuration of an ingress. Each one replaces the previous
+// one.
+type RoutingConfig struct {
+	Entries      []Listener
 	Table        route.Table
 	Certificates []route.Certificate `json:",omitempty"`
 	Challenges   []route.Challenge   `json:",omitempty"`
@@ -31,8 +32,8 @@ type Feed struct {
 	AccessLog string `json:",omitempty"`
 }
 
-// Entry is a port on which the ingress listens (an entry point).
-type Entry struct {
+// Listener is a port on which the ingress listens (an entry point).
+type Listener struct {
 	Name      string
 	Protocol  string       // route.HTTP, route.TCP or route.UDP; HTTP ports also serve TCP routers
 	Port      uint16       // 0 selects a free port, which State reports

@@ -52,7 +52,7 @@ func listenControl(dir string, take func() error) (*net.UnixListener, error) {
 func (p *process) controlHandler(ctx context.Context) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/feed", func(w http.ResponseWriter, r *http.Request) {
-		var f Feed
+		var f RoutingConfig
 		if err := json.NewDecoder(r.Body).Decode(&f); err != nil {
 			writeError(w, http.StatusBadRequest, err.Error())
 			return

@@ -1,6 +1,11 @@
 package ingress
 
-import "github.com/cluster/cluster/cluster/route"
+import (
+	"context"
+
+	"github.com/cluster/cluster/cluster/figure"
+	"github.com/cluster/cluster/cluster/route"
+)
 
 // Together calls [route.MergeStates].
 //
@@ -11,4 +16,57 @@ func Together(states []State) (routes []RouteState, problems []route.Problem) {
 		converted[i] = route.IngressState(s)
 	}
 	return route.MergeStates(converted)
+}
+
+// Feed is the former name of [RoutingConfig].
+//
+// Deprecated: Use [RoutingConfig].
+type Feed = RoutingConfig
+
+// Entry is the former name of [Listener].
+//
+// Deprecated: Use [Listener].
+type Entry = Listener
+
+// Feed is the former name of [Client.Configure].
+//
+// Deprecated: Use [Client.Configure].
+func (c Client) Feed(ctx context.Context, f RoutingConfig) error {
+	return c.Configure(ctx, f)
+}
+
+// FeedText is the former name of [Client.ConfigureJSON].
+//
+// Deprecated: Use [Client.ConfigureJSON].
+func (c Client) FeedText(ctx context.Context, text []byte) error {
+	return c.ConfigureJSON(ctx, text)
+}
+
+// Needs is the former name of [Client.Pending].
+//
+// Deprecated: Use [Client.Pending].
+func (c Client) Needs(ctx context.Context) (Pending, error) {
+	return c.Pending(ctx)
+}
+
+// Needs is the former name of [Pending].
+//
+// Deprecated: Use [Pending].
+type Needs = Pending
+
+// ErrAway is the former name of [ErrNotRunning].
+//
+// Deprecated: Use [ErrNotRunning].
+var ErrAway = ErrNotRunning
+
+// Steps is the former name of [LatencyBuckets].
+//
+// Deprecated: Use [LatencyBuckets].
+var Steps = LatencyBuckets
+
+// Figures is the former name of [State.Metrics].
+//
+// Deprecated: Use [State.Metrics].
+func (s State) Figures() (all []figure.Sample) {
+	return s.Metrics()
 }

@@ -3,9 +3,9 @@
 // node.
 //
 // The process knows nothing about the cluster. The agent sends it the complete routing
-// configuration ([Feed]) over a control socket, and it keeps serving that configuration while no
-// agent runs. A route or backend that a new configuration omits gets no new requests, but finishes
-// those in flight.
+// configuration ([RoutingConfig]) over a control socket, and it keeps serving that configuration
+// while no agent runs. A route or backend that a new configuration omits gets no new requests, but
+// finishes those in flight.
 //
 // Upgrades cause no downtime. The new process takes over the listening sockets and the last
 // configuration from the old one, which then drains its connections.

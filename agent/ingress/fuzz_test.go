@@ -75,7 +75,7 @@ func FuzzClientHello(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	e := &portListener{process: p, Entry: Entry{Protocol: route.TCP}}
+	e := &portListener{process: p, Listener: Listener{Protocol: route.TCP}}
 	f.Fuzz(func(t *testing.T, said []byte) {
 		if len(said) == 0 || len(said) > 16<<10 {
 			return

@@ -31,7 +31,7 @@ const (
 // handoverState is the state that a process sends to its successor. The sockets accompany it in the
 // order of Sockets.
 type handoverState struct {
-	Feed    Feed
+	Feed    RoutingConfig
 	Sockets []string // the socketKey of each listener
 }
 
@@ -95,7 +95,7 @@ func (p *process) handOver(conn *net.UnixConn, in *bufio.Reader) error {
 func (p *process) applyForwardedConfigs() {
 	decoder := json.NewDecoder(p.newProcess.in)
 	for {
-		var f Feed
+		var f RoutingConfig
 		if decoder.Decode(&f) != nil {
 			return
 		}
@@ -184,7 +184,7 @@ func (h *handoverPeer) confirmTakeover() error {
 
 // forwardConfig sends a configuration to the old process. If that process has exited or is not
 // reading, the connection is closed and nothing more is sent.
-func (h *handoverPeer) forwardConfig(f Feed) {
+func (h *handoverPeer) forwardConfig(f RoutingConfig) {
 	if h == nil || h.conn == nil {
 		return
 	}

@@ -45,8 +45,8 @@ func TestFailedHandoverKeepsOldProcess(t *testing.T) {
 func TestHandoverUnderLoad(t *testing.T) {
 	w := newHarness(t)
 	a := w.enableHTTPS()
-	w.config.Certificates = []route.Certificate{a.sign(t, route.Inside, "shop.example.org")}
-	w.config.Entries = append(w.config.Entries, Entry{Name: "db", Protocol: route.TCP, Addresses: loopback}, Entry{Name: "dns", Protocol: route.UDP, Addresses: loopback})
+	w.config.Certificates = []route.Certificate{a.sign(t, route.SourceInternal, "shop.example.org")}
+	w.config.Entries = append(w.config.Entries, Listener{Name: "db", Protocol: route.TCP, Addresses: loopback}, Listener{Name: "dns", Protocol: route.UDP, Addresses: loopback})
 	w.addTCPRoute("db", "HostSNI(`*`)", "db", nil, serviceOf(startTCPEcho(t, "db", nil)))
 	more := make(chan string)
 	w.addRoute("slow", "Host(`shop.example.org`) && Path(`/slow`)", serviceOf(startBackend(t, func(w http.ResponseWriter, r *http.Request) {

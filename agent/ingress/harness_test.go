@@ -21,7 +21,7 @@ import (
 type harness struct {
 	*testing.T
 	Client
-	config Feed
+	config RoutingConfig
 	ca     *testCA // nil without HTTPS
 	stop   func()  // stops the process and waits for it
 }
@@ -36,7 +36,7 @@ func newHarness(t *testing.T) *harness {
 func newHarnessWithLimits(t *testing.T, b limits) *harness {
 	t.Helper()
 	w := &harness{T: t, Client: Client{Dir: t.TempDir()}}
-	w.config.Entries = []Entry{{Name: "http", Protocol: route.HTTP, Addresses: loopback}}
+	w.config.Entries = []Listener{{Name: "http", Protocol: route.HTTP, Addresses: loopback}}
 	w.config.Table.Services, w.config.Table.Middlewares = map[string]route.Service{}, map[string]route.Middleware{}
 	w.stop = startProcess(t, w.Dir, "1", b)
 	return w
@@ -68,7 +68,7 @@ func (h *harness) addRoute(name, rule string, s route.Service, middlewares ...st
 // apply sends the harness's configuration to the process.
 func (h *harness) apply() {
 	h.Helper()
-	if err := h.Feed(h.Context(), h.config); err != nil {
+	if err := h.Configure(h.Context(), h.config); err != nil {
 		h.Fatal(err)
 	}
 }

@@ -36,7 +36,7 @@ func BenchmarkApplyConfig(b *testing.B) {
 			if err != nil {
 				b.Fatal(err)
 			}
-			f := Feed{Table: route.Table{Services: map[string]route.Service{}}}
+			f := RoutingConfig{Table: route.Table{Services: map[string]route.Service{}}}
 			for i := range count {
 				name := fmt.Sprint("service", i)
 				f.Table.Routers = append(f.Table.Routers, route.Router{Name: name, Protocol: route.HTTP, Rule: "Host(`" + name + ".example.org`)", Priority: 1, Service: name})

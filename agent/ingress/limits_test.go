@@ -252,7 +252,7 @@ func BenchmarkIdleConnections(b *testing.B) {
 			ctx := b.Context()
 			p.connCtx = ctx
 			go p.server.Serve(p.queue)
-			p.applyConfig(Feed{Entries: []Entry{{Name: entry, Protocol: route.HTTP, TLS: entry == "https", Addresses: loopback}}})
+			p.applyConfig(RoutingConfig{Entries: []Listener{{Name: entry, Protocol: route.HTTP, TLS: entry == "https", Addresses: loopback}}})
 			const count = 2000
 			var all []net.Conn
 			before := memoryInUse()
@@ -377,7 +377,7 @@ func TestBackendMayPauseDuringRequestBody(t *testing.T) {
 	b.slowTimeout = 10 * time.Second
 	w := newHarnessWithLimits(t, b)
 	a := w.enableHTTPS()
-	w.config.Certificates = []route.Certificate{a.sign(t, route.Inside, "shop.example.org")}
+	w.config.Certificates = []route.Certificate{a.sign(t, route.SourceInternal, "shop.example.org")}
 	w.addRoute("shop", "Host(`shop.example.org`)", serviceOf(startBackend(t, func(w http.ResponseWriter, r *http.Request) {
 		io.ReadFull(r.Body, make([]byte, 1000))
 		<-time.After(b.slowTimeout + time.Second)

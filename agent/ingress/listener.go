@@ -25,9 +25,9 @@ const (
 	shutdownTimeout = 10 * time.Second
 )
 
-// portListener listens on one address and port of an [Entry].
+// portListener listens on one address and port of an [Listener].
 type portListener struct {
-	Entry
+	Listener
 	process *process
 	address netip.AddrPort
 
@@ -41,7 +41,7 @@ type portListener struct {
 
 // setListeners opens new ports and closes removed ones. Established connections on a closed port
 // continue.
-func (p *process) setListeners(all []Entry) {
+func (p *process) setListeners(all []Listener) {
 	var next []*portListener
 	for _, e := range all {
 		addresses := e.Addresses
@@ -49,7 +49,7 @@ func (p *process) setListeners(all []Entry) {
 			addresses = []netip.Addr{{}}
 		}
 		for _, a := range addresses {
-			next = append(next, &portListener{Entry: e, process: p, address: netip.AddrPortFrom(a, e.Port)})
+			next = append(next, &portListener{Listener: e, process: p, address: netip.AddrPortFrom(a, e.Port)})
 		}
 	}
 	for _, old := range p.listeners {

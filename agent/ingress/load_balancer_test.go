@@ -239,7 +239,7 @@ func TestFirstRequestWakesScaledToZeroGroup(t *testing.T) {
 		text, _ := io.ReadAll(resp.Body)
 		said <- string(text)
 	}()
-	if n, err := w.Needs(t.Context()); err != nil || len(n.Groups) != 1 || n.Groups[0] != group {
+	if n, err := w.Pending(t.Context()); err != nil || len(n.Groups) != 1 || n.Groups[0] != group {
 		t.Fatalf("the agent hears of %+v (%v)", n, err)
 	}
 	w.config.Table.Services["shop"] = route.Service{Wakes: &group, Endpoints: []route.Endpoint{startBackend(t, respondWith("awake"))}}

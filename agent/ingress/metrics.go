@@ -9,9 +9,9 @@ import (
 	"github.com/cluster/cluster/cluster/figure"
 )
 
-// Figures returns the statistics in s as metrics.
-func (s State) Figures() (all []figure.Figure) {
-	add := func(f figure.Figure, pairs ...string) {
+// Metrics returns the statistics in s as metrics.
+func (s State) Metrics() (all []figure.Sample) {
+	add := func(f figure.Sample, pairs ...string) {
 		f.Labels = map[string]string{}
 		for i := 0; i < len(pairs); i += 2 {
 			f.Labels[pairs[i]] = pairs[i+1]
@@ -19,10 +19,10 @@ func (s State) Figures() (all []figure.Figure) {
 		all = append(all, f)
 	}
 	total := func(name, help string, value uint64, labels ...string) {
-		add(figure.Figure{Name: "cluster_ingress_" + name + "_total", Help: help, Total: true, Value: float64(value)}, labels...)
+		add(figure.Sample{Name: "cluster_ingress_" + name + "_total", Help: help, Total: true, Value: float64(value)}, labels...)
 	}
 	open := func(name, help string, value int64, labels ...string) {
-		add(figure.Figure{Name: "cluster_ingress_" + name, Help: help, Value: float64(value)}, labels...)
+		add(figure.Sample{Name: "cluster_ingress_" + name, Help: help, Value: float64(value)}, labels...)
 	}
 	route := func(r Requests, labels ...string) {
 		total("requests", "HTTP requests, TCP connections and UDP clients by route. An empty route means that no rule matched.", r.Total, labels...)
@@ -33,9 +33,9 @@ func (s State) Figures() (all []figure.Figure) {
 		total("errors", "Requests that no backend answered completely.", r.Errors, labels...)
 		times := &figure.Histogram{Within: r.Within, Count: completedRequests(r), Sum: r.Seconds}
 		for i := range r.Within {
-			times.Steps = append(times.Steps, Steps[i].Seconds())
+			times.Steps = append(times.Steps, LatencyBuckets[i].Seconds())
 		}
-		add(figure.Figure{
+		add(figure.Sample{
 			Name: "cluster_ingress_request_seconds", Help: "Request duration in seconds, until the client received the full response.", Histogram: times,
 		}, labels...)
 	}

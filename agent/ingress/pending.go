@@ -65,11 +65,11 @@ func (p *pendingSet) expireLocked() {
 	}
 }
 
-func (p *pendingSet) snapshot() Needs {
+func (p *pendingSet) snapshot() Pending {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.expireLocked()
-	var all Needs
+	var all Pending
 	for name := range p.names {
 		all.Names = append(all.Names, name)
 	}
@@ -86,7 +86,7 @@ func (p *pendingSet) snapshot() Needs {
 // wait blocks until something has been requested since its last return. It omits groups that were
 // requested only before that, because they may have been scaled up and back to zero in the
 // meantime.
-func (p *pendingSet) wait(ctx context.Context) Needs {
+func (p *pendingSet) wait(ctx context.Context) Pending {
 	ctx, cancel := context.WithTimeout(ctx, pendingWaitTimeout)
 	defer cancel()
 	select {
@@ -103,6 +103,6 @@ func (p *pendingSet) wait(ctx context.Context) Needs {
 		all.Groups = slices.DeleteFunc(all.Groups, func(g route.Group) bool { return !fresh[g] })
 		return all
 	case <-ctx.Done():
-		return Needs{}
+		return Pending{}
 	}
 }

@@ -51,7 +51,7 @@ type process struct {
 	conns        sync.WaitGroup
 
 	configMu         sync.Mutex // held while a configuration is applied
-	lastConfig       Feed
+	lastConfig       RoutingConfig
 	configuredAt     time.Time
 	listeners        []*portListener
 	pools            map[string]*backendPool
@@ -102,7 +102,7 @@ func newProcess(c Config) (*process, error) {
 	p.fallbackCert = fallback
 	p.tlsConfig = &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: p.getCertificate, NextProtos: []string{"h2", "http/1.1", acmeALPNProtocol}}
 	p.server = p.newServer()
-	p.table.Store(p.compile(Feed{}, &routingTable{replaced: make(chan struct{})}))
+	p.table.Store(p.compile(RoutingConfig{}, &routingTable{replaced: make(chan struct{})}))
 	return p, nil
 }
 
@@ -201,7 +201,7 @@ func (p *process) runMaintenance(ctx context.Context) {
 }
 
 // applyConfig makes f the current configuration.
-func (p *process) applyConfig(f Feed) {
+func (p *process) applyConfig(f RoutingConfig) {
 	p.configMu.Lock()
 	defer p.configMu.Unlock()
 	p.applyConfigLocked(f)
@@ -211,7 +211,7 @@ var errReplaced = errors.New("another process has just taken over")
 
 // applyAgentConfig is applyConfig for updates from the agent. It fails after a handover, because
 // the agent must configure the process that accepts connections.
-func (p *process) applyAgentConfig(f Feed) error {
+func (p *process) applyAgentConfig(f RoutingConfig) error {
 	p.configMu.Lock()
 	defer p.configMu.Unlock()
 	if p.replaced.Load() {
@@ -221,7 +221,7 @@ func (p *process) applyAgentConfig(f Feed) error {
 	return nil
 }
 
-func (p *process) applyConfigLocked(f Feed) {
+func (p *process) applyConfigLocked(f RoutingConfig) {
 	for name, s := range f.Table.Services {
 		if p.pools[name] == nil {
 			p.pools[name] = newBackendPool(name)
@@ -249,7 +249,7 @@ func (p *process) applyConfigLocked(f Feed) {
 }
 
 // applyInheritedConfig applies the old process's configuration, using the inherited sockets.
-func (p *process) applyInheritedConfig(f Feed) {
+func (p *process) applyInheritedConfig(f RoutingConfig) {
 	old := p.oldProcess
 	p.oldProcess = nil // do not send the configuration back
 	p.applyConfig(f)

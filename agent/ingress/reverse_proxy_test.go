@@ -62,7 +62,7 @@ var clientProtocols = []struct{ name, url, entry, protocol string }{
 func forEachProtocol(t *testing.T, h http.Handler, test func(t *testing.T, c *http.Client, url string)) {
 	w := newHarness(t)
 	a := w.enableHTTPS()
-	w.config.Certificates = []route.Certificate{a.sign(t, route.Inside, "shop.example.org")}
+	w.config.Certificates = []route.Certificate{a.sign(t, route.SourceInternal, "shop.example.org")}
 	plain := httptest.NewServer(h)
 	t.Cleanup(plain.Close)
 	httpsPort := httptest.NewUnstartedServer(h)
@@ -173,7 +173,7 @@ func TestResponseHeadersAreSentBeforeBody(t *testing.T) {
 func TestGRPCStreaming(t *testing.T) {
 	w := newHarness(t)
 	a := w.enableHTTPS()
-	w.config.Certificates = []route.Certificate{a.sign(t, route.Inside, "shop.example.org")}
+	w.config.Certificates = []route.Certificate{a.sign(t, route.SourceInternal, "shop.example.org")}
 	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/grpc")
 		w.Header().Set("Trailer", "Grpc-Status")
@@ -246,7 +246,7 @@ func websocketEcho(t *testing.T, before string) http.HandlerFunc {
 func TestWebSockets(t *testing.T) {
 	w := newHarness(t)
 	a := w.enableHTTPS()
-	w.config.Certificates = []route.Certificate{a.sign(t, route.Inside, "shop.example.org")}
+	w.config.Certificates = []route.Certificate{a.sign(t, route.SourceInternal, "shop.example.org")}
 	w.addRoute("shop", "Host(`shop.example.org`)", serviceOf(startBackend(t, websocketEcho(t, "heard "))))
 	w.apply()
 	for _, control := range clientProtocols[:2] {

@@ -21,7 +21,7 @@ type routingTable struct {
 	trustedProxies []netip.Prefix
 	needsSNI       map[string]bool // by listener name: whether a TCP router needs the TLS server name
 
-	matchesHostRegexp func(name string) bool // from route.Table.Alike
+	matchesHostRegexp func(name string) bool // from route.Table.HostRegexpMatcher
 	onDemandDomains   []string
 	ordering          map[string]bool // names whose first certificate is being issued
 	certificates      map[string][]*servedCert
@@ -43,7 +43,7 @@ type compiledRoute struct {
 
 // compile builds the routing table for f. Most updates change only backends, and then the compiled
 // routes are reused.
-func (p *process) compile(f Feed, before *routingTable) *routingTable {
+func (p *process) compile(f RoutingConfig, before *routingTable) *routingTable {
 	t := &routingTable{trustedProxies: f.Proxies, needsSNI: map[string]bool{}, matchesHostRegexp: before.matchesHostRegexp, onDemandDomains: f.Signed, ordering: map[string]bool{}, challenges: map[string]string{}, replaced: make(chan struct{}),
 		matcher: before.matcher, routes: before.routes, routeProblems: before.routeProblems}
 	if before.matcher == nil || !p.hasSameRoutes(f.Table, before) {
@@ -82,7 +82,7 @@ func (p *process) hasSameRoutes(next route.Table, before *routingTable) bool {
 // compileRoutes builds the matcher and the handlers of all routers.
 func (p *process) compileRoutes(next route.Table, t *routingTable) {
 	t.matcher, t.routeProblems = route.Compile(next)
-	t.routes, t.matchesHostRegexp = make(map[string]*compiledRoute, len(next.Routers)), next.Alike()
+	t.routes, t.matchesHostRegexp = make(map[string]*compiledRoute, len(next.Routers)), next.HostRegexpMatcher()
 	for i := range next.Routers {
 		r := &next.Routers[i]
 		pool := p.pools[r.Service]

@@ -18,11 +18,11 @@ type (
 	RouteState    = route.RouterState
 	EndpointState = route.EndpointState
 	Requests      = route.Requests
-	Needs         = route.Pending
+	Pending       = route.Pending
 )
 
-// Steps are the bucket limits of the response time histogram.
-var Steps = []time.Duration{time.Millisecond, 3 * time.Millisecond, 10 * time.Millisecond, 30 * time.Millisecond, 100 * time.Millisecond, 300 * time.Millisecond, time.Second, 3 * time.Second, 10 * time.Second}
+// LatencyBuckets are the bucket limits of the response time histogram.
+var LatencyBuckets = []time.Duration{time.Millisecond, 3 * time.Millisecond, 10 * time.Millisecond, 30 * time.Millisecond, 100 * time.Millisecond, 300 * time.Millisecond, time.Second, 3 * time.Second, 10 * time.Second}
 
 // completedRequests returns the number of requests that are no longer in flight. The counters are
 // not read atomically and may disagree, so the result is at least the largest histogram bucket.

@@ -13,7 +13,7 @@ type requestStats struct {
 	total, failed, nanos atomic.Uint64
 	open                 atomic.Int64
 	status               [6]atomic.Uint64 // by status class (status / 100)
-	buckets              [9]atomic.Uint64 // by the first of [Steps] that the duration did not exceed
+	buckets              [9]atomic.Uint64 // by the first of [LatencyBuckets] that the duration did not exceed
 }
 
 func (s *requestStats) begin() {
@@ -31,7 +31,7 @@ func (s *requestStats) end(status int, failed bool, elapsed time.Duration) {
 		s.status[n].Add(1)
 	}
 	s.nanos.Add(uint64(elapsed))
-	for i, step := range Steps {
+	for i, step := range LatencyBuckets {
 		if elapsed <= step {
 			s.buckets[i].Add(1)
 			return

@@ -72,14 +72,14 @@ func (h *harness) addTCPRoute(name, rule string, entry string, t *route.TLS, s r
 func TestTCPRoutingBySNI(t *testing.T) {
 	w := newHarness(t)
 	a := w.enableHTTPS()
-	w.config.Entries = append(w.config.Entries, Entry{Name: "db", Protocol: route.TCP, Addresses: loopback}, Entry{Name: "mixed", Protocol: route.TCP, Addresses: loopback},
-		Entry{Name: "none", Protocol: route.TCP, Addresses: loopback})
-	pair := a.sign(t, route.Given, "own.example.org")
+	w.config.Entries = append(w.config.Entries, Listener{Name: "db", Protocol: route.TCP, Addresses: loopback}, Listener{Name: "mixed", Protocol: route.TCP, Addresses: loopback},
+		Listener{Name: "none", Protocol: route.TCP, Addresses: loopback})
+	pair := a.sign(t, route.SourceFile, "own.example.org")
 	httpsPort, err := tls.X509KeyPair(pair.Chain, pair.Key)
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.config.Certificates = []route.Certificate{a.sign(t, route.Given, "ended.example.org", "shop.example.org")}
+	w.config.Certificates = []route.Certificate{a.sign(t, route.SourceFile, "ended.example.org", "shop.example.org")}
 	w.addTCPRoute("plain", "HostSNI(`*`)", "db", nil, serviceOf(startTCPEcho(t, "plain", nil)))
 	w.addTCPRoute("beside", "HostSNI(`*`)", "mixed", nil, serviceOf(startTCPEcho(t, "beside", nil)))
 	w.addTCPRoute("own", "HostSNI(`own.example.org`)", "mixed", &route.TLS{Passthrough: true}, serviceOf(startTCPEcho(t, "own", &tls.Config{Certificates: []tls.Certificate{httpsPort}})))
@@ -128,7 +128,7 @@ func TestBackendMayPauseBeforeReading(t *testing.T) {
 	t.Parallel()
 	const size, rest = 32 << 20, 7 * time.Second
 	w := newHarness(t)
-	w.config.Entries = append(w.config.Entries, Entry{Name: "db", Protocol: route.TCP, Addresses: loopback})
+	w.config.Entries = append(w.config.Entries, Listener{Name: "db", Protocol: route.TCP, Addresses: loopback})
 	count := func(to io.Writer, from io.Reader) {
 		<-time.After(rest)
 		n, err := io.Copy(io.Discard, from)
@@ -175,7 +175,7 @@ func TestBackendMayPauseBeforeReading(t *testing.T) {
 // The ingress connects to the backend with TLS.
 func TestProxyProtocolHeaderPrecedesTLS(t *testing.T) {
 	w := newHarness(t)
-	pair := newTestCA(t).sign(t, route.Given, "db.example.org")
+	pair := newTestCA(t).sign(t, route.SourceFile, "db.example.org")
 	httpsPort, err := tls.X509KeyPair(pair.Chain, pair.Key)
 	if err != nil {
 		t.Fatal(err)
@@ -203,7 +203,7 @@ func TestProxyProtocolHeaderPrecedesTLS(t *testing.T) {
 		fmt.Fprint(c, h.SourceAddr)
 		c.Close()
 	})
-	w.config.Entries = append(w.config.Entries, Entry{Name: "db", Protocol: route.TCP, Addresses: loopback})
+	w.config.Entries = append(w.config.Entries, Listener{Name: "db", Protocol: route.TCP, Addresses: loopback})
 	w.addTCPRoute("db", "HostSNI(`*`)", "db", nil, route.Service{Scheme: "https", ProxyProtocol: 2, Endpoints: []route.Endpoint{endpointOf(l.Addr())}})
 	w.apply()
 	c := w.dialRaw("db")
@@ -227,7 +227,7 @@ func TestTCPClientsMayPause(t *testing.T) {
 	b.slowTimeout = shortTimeout
 	w := newHarnessWithLimits(t, b)
 	a := w.enableHTTPS()
-	w.config.Certificates = []route.Certificate{a.sign(t, route.Given, "db.example.org")}
+	w.config.Certificates = []route.Certificate{a.sign(t, route.SourceFile, "db.example.org")}
 	const size = 32 << 20 // more than the socket buffers hold
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -257,8 +257,8 @@ func TestTCPClientsMayPause(t *testing.T) {
 func TestPostgresSSLRequest(t *testing.T) {
 	w := newHarness(t)
 	a := w.enableHTTPS()
-	w.config.Entries = append(w.config.Entries, Entry{Name: "pg", Protocol: route.TCP, Addresses: loopback})
-	w.config.Certificates = []route.Certificate{a.sign(t, route.Given, "db.example.org")}
+	w.config.Entries = append(w.config.Entries, Listener{Name: "pg", Protocol: route.TCP, Addresses: loopback})
+	w.config.Certificates = []route.Certificate{a.sign(t, route.SourceFile, "db.example.org")}
 	w.addTCPRoute("db", "HostSNI(`db.example.org`)", "pg", &route.TLS{}, serviceOf(startTCPEcho(t, "db", nil)))
 	w.apply()
 	c, err := net.Dial("tcp", w.addr("pg"))
@@ -278,7 +278,7 @@ func TestPostgresSSLRequest(t *testing.T) {
 
 func TestProxyProtocolFromTrustedProxies(t *testing.T) {
 	w := newHarness(t)
-	w.config.Entries = append(w.config.Entries, Entry{Name: "db", Protocol: route.TCP, Proxied: true, Addresses: loopback})
+	w.config.Entries = append(w.config.Entries, Listener{Name: "db", Protocol: route.TCP, Proxied: true, Addresses: loopback})
 	w.addRoute("shop", "Host(`shop.example.org`)", serviceOf(startBackend(t, func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Header.Get(realIP)) })))
 	heard := make(chan string, 1)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -339,7 +339,7 @@ func TestProxyProtocolFromTrustedProxies(t *testing.T) {
 
 func TestUDPProxy(t *testing.T) {
 	w := newHarness(t)
-	w.config.Entries = append(w.config.Entries, Entry{Name: "dns", Protocol: route.UDP})
+	w.config.Entries = append(w.config.Entries, Listener{Name: "dns", Protocol: route.UDP})
 	echo := func(name string) (route.Endpoint, *net.UDPConn) {
 		c, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 		if err != nil {

@@ -48,18 +48,18 @@ func BenchmarkServe(b *testing.B) {
 	host := newTestHost(b)
 	host.join()
 	round := 0
-	services := func() []Virtual {
-		all := make([]Virtual, 1000)
+	services := func() []ServiceVIP {
+		all := make([]ServiceVIP, 1000)
 		for i := range all {
 			from := i * 10
 			if i%100 == 0 {
 				from += round
 			}
-			all[i] = Virtual{Address: netip.AddrFrom4([4]byte{10, 99, byte(i >> 8), byte(i)}), Ports: []uint16{80}, Endpoints: endpoints(from, 10)}
+			all[i] = ServiceVIP{Address: netip.AddrFrom4([4]byte{10, 99, byte(i >> 8), byte(i)}), Ports: []uint16{80}, Endpoints: endpoints(from, 10)}
 		}
 		return all
 	}
-	host.Serve(services())
+	host.SetServices(services())
 	if !host.services.isIntact() {
 		b.Fatal("the rules are not there")
 	}
@@ -68,7 +68,7 @@ func BenchmarkServe(b *testing.B) {
 		round++
 		next := services()
 		start := time.Now()
-		host.Serve(next)
+		host.SetServices(next)
 		all = append(all, time.Since(start))
 		<-time.After(20 * time.Millisecond) // the kernel cleans up after each update
 	}

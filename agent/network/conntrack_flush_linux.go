@@ -9,11 +9,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Lose deletes the conntrack entries of connections that go through service virtual IPs to the
-// given addresses. Call it when their nodes are lost and the allocations were rescheduled. The next
-// packet on such a connection reaches another backend, which resets it, so the client does not wait
-// for a timeout.
-func (n *Networks) Lose(addresses []netip.Prefix) error {
+// FlushConntrack deletes the conntrack entries of connections that go through service virtual IPs
+// to the given addresses. Call it when their nodes are lost and the allocations were rescheduled.
+// The next packet on such a connection reaches another backend, which resets it, so the client does
+// not wait for a timeout.
+func (n *Networks) FlushConntrack(addresses []netip.Prefix) error {
 	for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {
 		var all []conntrackEntry
 		err := dumpConntrack(conntrackFilter{family: family}, func(r conntrackEntry) {

@@ -24,8 +24,8 @@ func TestConnectionsToLostNodesAreReset(t *testing.T) {
 	var listener net.Listener
 	check(t, inNamespace(lost.Namespace, func() (err error) { listener, err = net.Listen("tcp", ":80"); return err }))
 	defer listener.Close()
-	serve := func(by Made) {
-		host.Serve([]Virtual{{Address: service, Name: "api", Ports: []uint16{80}, Endpoints: []netip.AddrPort{addrPort(by.Addresses[0], 80)}}})
+	serve := func(by Network) {
+		host.SetServices([]ServiceVIP{{Address: service, Name: "api", Ports: []uint16{80}, Endpoints: []netip.AddrPort{addrPort(by.Addresses[0], 80)}}})
 	}
 	serve(lost)
 	c := host.mustDial(caller.Namespace, "tcp", service, 80)
@@ -49,7 +49,7 @@ func TestConnectionsToLostNodesAreReset(t *testing.T) {
 	_, err := c.Write([]byte("?"))
 	check(t, err)
 	serve(other)
-	host.Lose([]netip.Prefix{netip.PrefixFrom(lost.Addresses[0], 32)})
+	host.FlushConntrack([]netip.Prefix{netip.PrefixFrom(lost.Addresses[0], 32)})
 	check(t, c.SetDeadline(time.Now().Add(waitTimeout)))
 	if _, err := c.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
 		t.Errorf("the connection ends with %v", err)

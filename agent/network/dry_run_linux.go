@@ -15,15 +15,15 @@ import (
 	"github.com/cluster/cluster/driver/container"
 )
 
-// Inside runs f on a thread in the given network namespace. Sockets that f opens stay in that
+// InNamespace runs f on a thread in the given network namespace. Sockets that f opens stay in that
 // namespace, whichever thread uses them later.
-func Inside(namespace string, f func() error) error {
+func InNamespace(namespace string, f func() error) error {
 	file, err := os.Open(namespace)
 	if err != nil {
 		return err
 	}
 	defer file.Close()
-	container.Apart(func() {
+	container.OnLockedThread(func() {
 		if err = unix.Setns(int(file.Fd()), unix.CLONE_NEWNET); err != nil {
 			err = fmt.Errorf("enter network namespace %s: %w", namespace, err)
 			return
@@ -33,14 +33,14 @@ func Inside(namespace string, f func() error) error {
 	return err
 }
 
-// Rehearse lets f create and use networks without affecting the host. They live in a temporary
+// DryRun lets f create and use networks without affecting the host. They live in a temporary
 // namespace that has the address own. dir must not be used for anything else and is removed
 // afterwards. The reconcile loop does not run meanwhile, so f must not depend on Run.
-func Rehearse(dir string, own netip.Addr, f func(*Networks) error) (err error) {
+func DryRun(dir string, own netip.Addr, f func(*Networks) error) (err error) {
 	if err := cleanUpDryRun(dir); err != nil {
 		return err
 	}
-	container.Apart(func() {
+	container.OnLockedThread(func() {
 		if err = unix.Unshare(unix.CLONE_NEWNET); err != nil {
 			err = fmt.Errorf("create network namespace: %w", err)
 			return
@@ -87,9 +87,9 @@ func cleanUpDryRun(dir string) error {
 	return errors.Join(err, os.RemoveAll(dir))
 }
 
-// Lacks returns the reason why this kernel cannot use nftables, or nil if no such failure has
+// NftablesError returns the reason why this kernel cannot use nftables, or nil if no such failure has
 // occurred.
-func (n *Networks) Lacks() error {
+func (n *Networks) NftablesError() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.nftablesErr

@@ -85,7 +85,7 @@ const maxExposedConns = 256
 func newExposeServer(namespace string, port uint16, paths map[string]cluster.ExposedPath) (*exposeServer, error) {
 	e := &exposeServer{}
 	e.paths.Store(&paths)
-	err := Inside(namespace, func() (err error) {
+	err := InNamespace(namespace, func() (err error) {
 		e.listener, err = net.Listen("tcp", fmt.Sprintf(":%d", port))
 		return err
 	})
@@ -109,7 +109,7 @@ func httpProtocols(http1, http2 bool) *http.Protocols {
 // service may listen only on loopback.
 func (e *exposeServer) handler(namespace string) http.Handler {
 	dial := func(ctx context.Context, protocol, address string) (c net.Conn, err error) {
-		opErr := Inside(namespace, func() error {
+		opErr := InNamespace(namespace, func() error {
 			c, err = (&net.Dialer{}).DialContext(ctx, protocol, address)
 			return nil
 		})

@@ -58,7 +58,7 @@ func TestManyShortConnections(t *testing.T) {
 	_, web := host.join(Port{Port: 8500, To: 80})
 	_, caller := host.join()
 	host.serveName(web.Namespace, "web", 80)
-	host.Serve([]Virtual{{Address: service, Name: "web", Ports: []uint16{80}, Endpoints: []netip.AddrPort{addrPort(web.Addresses[0], 80)}}})
+	host.SetServices([]ServiceVIP{{Address: service, Name: "web", Ports: []uint16{80}, Endpoints: []netip.AddrPort{addrPort(web.Addresses[0], 80)}}})
 	call := func(to netip.AddrPort) error {
 		c, err := net.DialTimeout("tcp", to.String(), time.Minute)
 		if err != nil {

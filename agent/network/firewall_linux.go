@@ -75,9 +75,9 @@ func (n *Networks) listForeignChains(conn *nftables.Conn) (all []foreignChain, b
 	return all, byName, nil
 }
 
-// Obstacles returns one message, with a remedy, for each operator-managed firewall chain that drops
-// allocation traffic by default.
-func (n *Networks) Obstacles() (all []string, err error) {
+// FirewallProblems returns one message, with a remedy, for each operator-managed firewall chain
+// that drops allocation traffic by default.
+func (n *Networks) FirewallProblems() (all []string, err error) {
 	conn, err := nftables.New()
 	if err != nil {
 		return nil, err

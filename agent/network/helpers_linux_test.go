@@ -30,7 +30,7 @@ import (
 func TestMain(m *testing.M) {
 	const mark = "CLUSTER_TEST_APART"
 	flag.Parse()
-	if testing.Short() || os.Getenv(mark) != "" || Able() != nil {
+	if testing.Short() || os.Getenv(mark) != "" || CheckSupport() != nil {
 		os.Exit(m.Run())
 	}
 	again := exec.Command("/proc/self/exe", os.Args[1:]...)
@@ -52,7 +52,7 @@ func needsRoot(t testing.TB) {
 	if testing.Short() || os.Geteuid() != 0 {
 		t.Skip("needs root")
 	}
-	if err := Able(); err != nil {
+	if err := CheckSupport(); err != nil {
 		t.Skip(err)
 	}
 }
@@ -218,7 +218,7 @@ func (h *testHost) nextAllocID() cluster.ID {
 }
 
 // join creates a network for a new allocation.
-func (h *testHost) join(ports ...Port) (cluster.ID, Made) {
+func (h *testHost) join(ports ...Port) (cluster.ID, Network) {
 	h.Helper()
 	id := h.nextAllocID()
 	made, err := h.Join(context.Background(), Spec{Alloc: id, Ports: ports})
@@ -400,4 +400,4 @@ func (h *testHost) command(program string, args ...string) string {
 	return string(out)
 }
 
-var inNamespace = Inside
+var inNamespace = InNamespace

@@ -38,7 +38,7 @@ func ensureNamespace(path string, spare *os.File) error {
 
 // newNamespace creates a network namespace that lives until the file is closed.
 func newNamespace() (made *os.File, err error) {
-	container.Apart(func() {
+	container.OnLockedThread(func() {
 		if err = unix.Unshare(unix.CLONE_NEWNET); err != nil {
 			err = fmt.Errorf("create network namespace: %w", err)
 			return

@@ -59,8 +59,8 @@ type Port struct {
 	Port, To uint16     // on the node, and in the allocation
 }
 
-// Made describes a created network.
-type Made struct {
+// Network describes a created network.
+type Network struct {
 	Namespace string       // path of the network namespace, for driver.Network
 	Addresses []netip.Addr // IPv4, then IPv6 if available; empty if Spec.Closed is set
 }

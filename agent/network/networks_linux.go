@@ -25,11 +25,11 @@ import (
 	"github.com/cluster/cluster/driver/container"
 )
 
-// Able returns an error if this host does not support bridge networking. The result is cached.
-func Able() error { return checkSupport() }
+// CheckSupport returns an error if this host does not support bridge networking. The result is cached.
+func CheckSupport() error { return checkSupport() }
 
 var checkSupport = sync.OnceValue(func() (err error) {
-	container.Apart(func() { err = unix.Unshare(unix.CLONE_NEWNET) })
+	container.OnLockedThread(func() { err = unix.Unshare(unix.CLONE_NEWNET) })
 	if err != nil {
 		return fmt.Errorf("bridge networking is unavailable: the agent may not create network namespaces: run it as root and not in a container: %w", err)
 	}
@@ -65,10 +65,10 @@ type Networks struct {
 	handle          *netlink.Handle // nil before the first use
 
 	services       serviceTable
-	wantedServices []Virtual      // nil until Serve is first called
+	wantedServices []ServiceVIP   // nil until SetServices is first called
 	serviceProxy   userspaceProxy // used only without nftables
 	policy         policyTable
-	wantedPolicy   *cluster.Calls
+	wantedPolicy   *cluster.NetworkPolicy
 	policyKnown    bool // Guard has been called
 	policyWarned   bool // the lack of enforcement was logged
 
@@ -159,38 +159,38 @@ func (n *Networks) Assign(subnet cluster.Subnet) {
 // Join creates an allocation's network, or updates it if it exists. The addresses stay the same for
 // the network's lifetime. Join waits for Assign until ctx is done. After a failure, another Join
 // completes the network, or Leave removes it.
-func (n *Networks) Join(ctx context.Context, s Spec) (Made, error) {
+func (n *Networks) Join(ctx context.Context, s Spec) (Network, error) {
 	made, err := n.join(ctx, s)
 	if err != nil {
-		return Made{}, fmt.Errorf("create network for allocation %s: %w", s.Alloc.Short(), err)
+		return Network{}, fmt.Errorf("create network for allocation %s: %w", s.Alloc.Short(), err)
 	}
 	return made, nil
 }
 
-func (n *Networks) join(ctx context.Context, s Spec) (Made, error) {
+func (n *Networks) join(ctx context.Context, s Spec) (Network, error) {
 	if !s.Closed {
 		select {
 		case <-n.assigned:
 		case <-ctx.Done():
-			return Made{}, fmt.Errorf("no server has assigned a subnet to this node yet: %w", context.Cause(ctx))
+			return Network{}, fmt.Errorf("no server has assigned a subnet to this node yet: %w", context.Cause(ctx))
 		}
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	r, err := n.saveRecordLocked(s)
 	if err != nil {
-		return Made{}, err
+		return Network{}, err
 	}
 	if err := n.createLocked(r); err != nil {
-		return Made{}, err
+		return Network{}, err
 	}
 	if !s.Closed {
 		if err := n.activateLocked(r); err != nil {
-			return Made{}, err
+			return Network{}, err
 		}
 		n.wake()
 	}
-	return Made{n.namespacePath(r), r.Addresses}, nil
+	return Network{n.namespacePath(r), r.Addresses}, nil
 }
 
 // saveRecordLocked persists the desired state before anything is created.

@@ -264,7 +264,7 @@ func TestJoinWaitsForSubnet(t *testing.T) {
 func TestRemovedNamespaceIsRecreated(t *testing.T) {
 	host := newTestHost(t)
 	id := host.nextAllocID()
-	var first Made
+	var first Network
 	for i := range 2 {
 		if i > 0 {
 			check(t, removeNamespace(first.Namespace))
@@ -467,7 +467,7 @@ func withNetfilterError(t *testing.T, reason unix.Errno, f func()) {
 		{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_ERRNO | uint32(reason)}, {Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_ALLOW},
 	}
 	var err error
-	container.Apart(func() {
+	container.OnLockedThread(func() {
 		program := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
 		if err = unix.Prctl(unix.PR_SET_SECCOMP, unix.SECCOMP_MODE_FILTER, uintptr(unsafe.Pointer(&program)), 0, 0); err == nil {
 			f()

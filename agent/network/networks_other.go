@@ -10,8 +10,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Able returns an error, because bridge networking requires Linux.
-func Able() error {
+// CheckSupport returns an error, because bridge networking requires Linux.
+func CheckSupport() error {
 	return errors.New("bridge networking is unavailable: it requires Linux")
 }
 
@@ -19,10 +19,10 @@ func Able() error {
 type Networks struct{}
 
 // Open returns an error on this platform.
-func Open(Config) (*Networks, error) { return nil, Able() }
+func Open(Config) (*Networks, error) { return nil, CheckSupport() }
 
 // Join returns an error on this platform.
-func (*Networks) Join(context.Context, Spec) (Made, error) { return Made{}, Able() }
+func (*Networks) Join(context.Context, Spec) (Network, error) { return Network{}, CheckSupport() }
 
 // Leave does nothing on this platform.
 func (*Networks) Leave(context.Context, cluster.ID) error { return nil }
@@ -36,17 +36,17 @@ func (*Networks) Known(func(cluster.ID) bool) {}
 // Assign does nothing on this platform.
 func (*Networks) Assign(cluster.Subnet) {}
 
-// Serve does nothing on this platform.
-func (*Networks) Serve([]Virtual) {}
+// SetServices does nothing on this platform.
+func (*Networks) SetServices([]ServiceVIP) {}
 
-// Lose does nothing on this platform.
-func (*Networks) Lose([]netip.Prefix) error { return nil }
+// FlushConntrack does nothing on this platform.
+func (*Networks) FlushConntrack([]netip.Prefix) error { return nil }
 
 // Upstreams returns nil on this platform.
 func (*Networks) Upstreams() []Upstream { return nil }
 
-// Guard does nothing on this platform.
-func (*Networks) Guard(*cluster.Calls) {}
+// SetPolicy does nothing on this platform.
+func (*Networks) SetPolicy(*cluster.NetworkPolicy) {}
 
 // Run waits until ctx is done.
 func (*Networks) Run(ctx context.Context) error {
@@ -55,4 +55,4 @@ func (*Networks) Run(ctx context.Context) error {
 }
 
 // Routes returns an error on this platform.
-func Routes() ([]netip.Prefix, error) { return nil, Able() }
+func Routes() ([]netip.Prefix, error) { return nil, CheckSupport() }

@@ -10,7 +10,7 @@ import (
 )
 
 // The sets and maps of the network policy table, each once for IPv4 and once for IPv6. They encode
-// cluster.Calls for lookup by the kernel. Port 0 stands for all ports without a service.
+// cluster.NetworkPolicy for lookup by the kernel. Port 0 stands for all ports without a service.
 const (
 	setNodes   = "machines" // node addresses; host processes may connect to anything
 	mapCallers = "callers"  // allocation address → caller group
@@ -21,7 +21,7 @@ const (
 )
 
 // policyElements returns the elements that the network policy table must contain.
-func policyElements(c *cluster.Calls) map[elementKey]elementValue {
+func policyElements(c *cluster.NetworkPolicy) map[elementKey]elementValue {
 	all := map[elementKey]elementValue{}
 	group := func(number uint32) string { return string(binary.NativeEndian.AppendUint32(nil, number)) }
 	at := func(a netip.AddrPort) string { return addrBytes(a.Addr()) + portBytes(a.Port()) + padding }

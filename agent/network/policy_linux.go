@@ -18,13 +18,13 @@ type policyTable struct {
 	nftTable
 	linkPrefix string                      // name prefix of allocation interfaces
 	written    map[elementKey]elementValue // current kernel contents; nil if unknown or there is no table
-	source     *cluster.Calls              // the policy that written was computed from
+	source     *cluster.NetworkPolicy      // the policy that written was computed from
 	absent     bool                        // the table is known not to exist
 }
 
-// Guard replaces the network policy that this node enforces between allocations, including on open
+// SetPolicy replaces the network policy that this node enforces between allocations, including on open
 // connections. A nil policy denies nothing. The caller must not modify calls afterwards.
-func (n *Networks) Guard(calls *cluster.Calls) {
+func (n *Networks) SetPolicy(calls *cluster.NetworkPolicy) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.wantedPolicy, n.policyKnown = calls, true
@@ -35,7 +35,7 @@ func (n *Networks) Guard(calls *cluster.Calls) {
 }
 
 // syncPolicyLocked writes the wanted policy to the kernel. Until the first call of
-// [Networks.Guard], the rules of the previous agent stay in effect.
+// [Networks.SetPolicy], the rules of the previous agent stay in effect.
 func (n *Networks) syncPolicyLocked() error {
 	a := &n.policy
 	switch {

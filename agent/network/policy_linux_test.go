@@ -15,7 +15,7 @@ import (
 )
 
 // instanceOf returns an instance that offers a service on port 80 of both its addresses.
-func instanceOf(service string, made Made, more ...netip.AddrPort) cluster.ServiceInstance {
+func instanceOf(service string, made Network, more ...netip.AddrPort) cluster.ServiceInstance {
 	o := cluster.ServiceOffer{ServiceName: cluster.ServiceName{Namespace: cluster.DefaultNamespace, Service: service}, At: more}
 	for _, a := range made.Addresses {
 		o.At = append(o.At, addrPort(a, 80))
@@ -36,7 +36,7 @@ func policyRule(action, source, destination string) cluster.ServiceRule {
 // for udpTimeout counts as refusing.
 func (h *testHost) call(namespace string, protocol string, to netip.AddrPort, udpTimeout time.Duration) error {
 	h.Helper()
-	return Inside(namespace, func() error {
+	return InNamespace(namespace, func() error {
 		c, err := net.DialTimeout(protocol, to.String(), waitTimeout)
 		if err != nil {
 			return err
@@ -68,7 +68,7 @@ func TestPolicyRejectsDeniedConnections(t *testing.T) {
 	host.serveName(api.Namespace, "api", 80)
 	host.serveName(api.Namespace, "debug", 81)
 	host.serveName(hostNamespace, "host", 5432)
-	host.Serve([]Virtual{{Address: service, Name: "api", Ports: []uint16{80}, Endpoints: []netip.AddrPort{addrPort(api.Addresses[0], 80)}}})
+	host.SetServices([]ServiceVIP{{Address: service, Name: "api", Ports: []uint16{80}, Endpoints: []netip.AddrPort{addrPort(api.Addresses[0], 80)}}})
 	instances := []cluster.ServiceInstance{instanceOf("web", web), instanceOf("job", job), instanceOf("api", api, addrPort(node4, 20000)),
 		{Offers: []cluster.ServiceOffer{{ServiceName: cluster.ServiceName{Namespace: cluster.DefaultNamespace, Service: "db"}, At: []netip.AddrPort{addrPort(node4, 5432)}}}}}
 	slots := map[string]netip.AddrPort{"service": addrPort(service, 80), "instance": addrPort(api.Addresses[0], 80), "instance by IPv6": addrPort(api.Addresses[1], 80),
@@ -76,8 +76,8 @@ func TestPolicyRejectsDeniedConnections(t *testing.T) {
 	look := func(rules []cluster.ServiceRule, refused map[string]string) {
 		t.Helper()
 		all := cluster.ServiceRules{Rules: rules}
-		host.Guard(all.Calls(instances, nil))
-		for name, caller := range map[string]Made{"web": web, "job": job} {
+		host.SetPolicy(all.Compile(instances, nil))
+		for name, caller := range map[string]Network{"web": web, "job": job} {
 			for what, to := range slots {
 				for _, protocol := range []string{"tcp", "udp"} {
 					if protocol == "udp" && to.Port() == 5432 { // it replies from a different address
@@ -107,7 +107,7 @@ func TestPolicyRejectsDeniedConnections(t *testing.T) {
 	host.eventually("the rules are there again", func() bool { // this can reset a connection that just started
 		return errors.Is(host.call(web.Namespace, "tcp", slots["instance"], pollTimeout), unix.ECONNREFUSED)
 	})
-	host.Guard(nil)
+	host.SetPolicy(nil)
 	host.eventually("nothing is left", func() bool { return host.dumpRules() == without })
 	look(nil, nil)
 }
@@ -119,7 +119,7 @@ func TestPolicyResetsOpenConnections(t *testing.T) {
 	_, web := host.join()
 	_, api := host.join()
 	var listener net.Listener
-	check(t, Inside(api.Namespace, func() (err error) { listener, err = net.Listen("tcp", ":80"); return err }))
+	check(t, InNamespace(api.Namespace, func() (err error) { listener, err = net.Listen("tcp", ":80"); return err }))
 	defer listener.Close()
 	caller := host.mustDial(web.Namespace, "tcp", api.Addresses[0], 80)
 	defer caller.Close()
@@ -127,7 +127,7 @@ func TestPolicyResetsOpenConnections(t *testing.T) {
 	check(t, err)
 	defer called.Close()
 	rules := cluster.ServiceRules{Rules: []cluster.ServiceRule{policyRule("deny", "web", "api")}}
-	host.Guard(rules.Calls([]cluster.ServiceInstance{instanceOf("web", web), instanceOf("api", api)}, nil))
+	host.SetPolicy(rules.Compile([]cluster.ServiceInstance{instanceOf("web", web), instanceOf("api", api)}, nil))
 	for _, c := range []net.Conn{caller, called} {
 		_ = c.SetDeadline(time.Now().Add(waitTimeout))
 		_, _ = c.Write([]byte("still there?"))
@@ -150,15 +150,15 @@ func BenchmarkGuard(b *testing.B) {
 			if i < 10 {
 				a = netip.AddrFrom4([4]byte{10, 66, byte(moved), byte(i)})
 			}
-			all = append(all, instanceOf(fmt.Sprint("s", i%1000), Made{Addresses: []netip.Addr{a}}))
+			all = append(all, instanceOf(fmt.Sprint("s", i%1000), Network{Addresses: []netip.Addr{a}}))
 		}
 		return all
 	}
 	for i := range 1000 {
 		rules.Rules = append(rules.Rules, policyRule("allow", fmt.Sprint("s", i), fmt.Sprint("s", (i+1)%1000)))
 	}
-	host.Guard(rules.Calls(instances(0), nil))
+	host.SetPolicy(rules.Compile(instances(0), nil))
 	for i := 0; b.Loop(); i++ {
-		host.Guard(rules.Calls(instances(i%2), nil))
+		host.SetPolicy(rules.Compile(instances(i%2), nil))
 	}
 }

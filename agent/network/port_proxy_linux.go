@@ -99,7 +99,7 @@ func (p *portProxy) inDialNamespace(open func() error) error {
 	if p.dialNamespace == "" {
 		return open()
 	}
-	return Inside(p.dialNamespace, open)
+	return InNamespace(p.dialNamespace, open)
 }
 
 // closeListeners releases the port. Open connections continue, and serve waits for them.

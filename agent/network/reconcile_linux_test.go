@@ -320,7 +320,7 @@ func TestNoListenersOpenAfterStop(t *testing.T) {
 			stop := host.run()
 			id, _ := host.join(Port{Port: 8080, To: 80})
 			_, made := host.join(Port{Port: 8081, To: 80})
-			host.Serve([]Virtual{{Address: netip.MustParseAddr("169.254.64.7"), Name: "api", Ports: []uint16{80}, Endpoints: []netip.AddrPort{addrPort(made.Addresses[0], 80)}}})
+			host.SetServices([]ServiceVIP{{Address: netip.MustParseAddr("169.254.64.7"), Name: "api", Ports: []uint16{80}, Endpoints: []netip.AddrPort{addrPort(made.Addresses[0], 80)}}})
 			stop()
 			check(t, host.Leave(t.Context(), id))
 			_, shadowed := host.joinWith(Spec{Ports: []Port{{Port: 8082, To: 80}}, Exposed: []cluster.ExposedPath{{Port: 9102, Path: "/", To: 80}},

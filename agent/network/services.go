@@ -13,10 +13,10 @@ import (
 	"time"
 )
 
-// Virtual is the virtual IP at which allocations reach a service. It is not assigned to any
+// ServiceVIP is the virtual IP at which allocations reach a service. It is not assigned to any
 // interface: the kernel load-balances each new connection to a backend. Open connections survive
 // all changes.
-type Virtual struct {
+type ServiceVIP struct {
 	Address netip.Addr
 	Name    string   // shown by nft list
 	Ports   []uint16 // TCP and UDP; each leads to Endpoints unless it is in ByPort
@@ -31,7 +31,7 @@ type Virtual struct {
 }
 
 // endpointsAt returns the endpoints of one port.
-func (v *Virtual) endpointsAt(port uint16) []netip.AddrPort {
+func (v *ServiceVIP) endpointsAt(port uint16) []netip.AddrPort {
 	if own, found := v.ByPort[port]; found {
 		return own
 	}
@@ -39,7 +39,7 @@ func (v *Virtual) endpointsAt(port uint16) []netip.AddrPort {
 }
 
 // allEndpoints returns the endpoints of all ports, possibly with duplicates.
-func (v *Virtual) allEndpoints() []netip.AddrPort {
+func (v *ServiceVIP) allEndpoints() []netip.AddrPort {
 	all := slices.Clip(v.Endpoints)
 	for _, own := range v.ByPort {
 		all = append(all, own...)
@@ -49,7 +49,7 @@ func (v *Virtual) allEndpoints() []netip.AddrPort {
 
 // slotsAt returns the backend of each slot for a port. All slots are empty if the service does not
 // have the port.
-func (v *Virtual) slotsAt(port uint16) *[numSlots]netip.AddrPort {
+func (v *ServiceVIP) slotsAt(port uint16) *[numSlots]netip.AddrPort {
 	if v.slots == nil || !slices.Contains(v.Ports, port) {
 		return new([numSlots]netip.AddrPort)
 	}
@@ -157,7 +157,7 @@ const (
 
 // addElements adds the service's map elements to all, except those that other has too. The slots
 // must already be assigned.
-func (v *Virtual) addElements(all map[elementKey]elementValue, other *Virtual) {
+func (v *ServiceVIP) addElements(all map[elementKey]elementValue, other *ServiceVIP) {
 	set := familySet(mapBackends, v.Address)
 	for _, port := range v.Ports {
 		known := other.slotsAt(port)
@@ -172,7 +172,7 @@ func (v *Virtual) addElements(all map[elementKey]elementValue, other *Virtual) {
 }
 
 // rebalance assigns the service's slots, starting from its previous state.
-func (v *Virtual) rebalance(before Virtual, salt string) {
+func (v *ServiceVIP) rebalance(before ServiceVIP, salt string) {
 	divided := func(before *[numSlots]netip.AddrPort, endpoints []netip.AddrPort) *[numSlots]netip.AddrPort {
 		usable := slices.DeleteFunc(slices.Clone(endpoints), func(e netip.AddrPort) bool { return e.Addr().Is6() != v.Address.Is6() })
 		return new(rebalanceSlots(before, usable, salt))
@@ -188,7 +188,7 @@ func (v *Virtual) rebalance(before Virtual, salt string) {
 
 // diffElements returns the elements that differ between the old and new state of each service. It
 // assigns the slots of the new state. For an added or removed service, the other state is zero.
-func diffElements(changes [][2]Virtual, salt string) (have, want map[elementKey]elementValue) {
+func diffElements(changes [][2]ServiceVIP, salt string) (have, want map[elementKey]elementValue) {
 	have, want = map[elementKey]elementValue{}, map[elementKey]elementValue{}
 	for i := range changes {
 		c := &changes[i]
@@ -205,7 +205,7 @@ func diffElements(changes [][2]Virtual, salt string) (have, want map[elementKey]
 }
 
 // emptiedServices returns the addresses of services that just lost their last backend.
-func emptiedServices(changes [][2]Virtual) (all []netip.Addr) {
+func emptiedServices(changes [][2]ServiceVIP) (all []netip.Addr) {
 	for _, c := range changes {
 		if len(c[0].Endpoints) > 0 && len(c[1].Endpoints) == 0 {
 			all = append(all, c[0].Address)
@@ -214,14 +214,14 @@ func emptiedServices(changes [][2]Virtual) (all []netip.Addr) {
 	return all
 }
 
-func equalVirtual(a, b Virtual) bool {
+func equalVirtual(a, b ServiceVIP) bool {
 	return a.Name == b.Name && slices.Equal(a.Ports, b.Ports) && slices.Equal(a.Endpoints, b.Endpoints) &&
 		maps.EqualFunc(a.ByPort, b.ByPort, slices.Equal)
 }
 
 // diffServices returns the old and new state of each changed service. Addresses in want must be
 // unique. For an added or removed service, the other state is zero.
-func diffServices(have map[netip.Addr]Virtual, want []Virtual) (all [][2]Virtual) {
+func diffServices(have map[netip.Addr]ServiceVIP, want []ServiceVIP) (all [][2]ServiceVIP) {
 	matched := 0
 	for _, w := range want {
 		v, ok := have[w.Address]
@@ -229,7 +229,7 @@ func diffServices(have map[netip.Addr]Virtual, want []Virtual) (all [][2]Virtual
 			matched++
 		}
 		if !ok || !equalVirtual(v, w) {
-			all = append(all, [2]Virtual{v, w})
+			all = append(all, [2]ServiceVIP{v, w})
 		}
 	}
 	if matched == len(have) {
@@ -241,14 +241,14 @@ func diffServices(have map[netip.Addr]Virtual, want []Virtual) (all [][2]Virtual
 	}
 	for at, v := range have {
 		if !wanted[at] {
-			all = append(all, [2]Virtual{v, {}})
+			all = append(all, [2]ServiceVIP{v, {}})
 		}
 	}
 	return all
 }
 
 // applyChanges applies the result of diffServices to have.
-func applyChanges(have map[netip.Addr]Virtual, changes [][2]Virtual) {
+func applyChanges(have map[netip.Addr]ServiceVIP, changes [][2]ServiceVIP) {
 	for _, c := range changes {
 		if c[1].Address.IsValid() {
 			have[c[1].Address] = c[1]
@@ -265,7 +265,7 @@ type serviceBackend struct {
 }
 
 // removedBackends returns the backends that the changes remove.
-func removedBackends(changes [][2]Virtual) map[serviceBackend]bool {
+func removedBackends(changes [][2]ServiceVIP) map[serviceBackend]bool {
 	all := map[serviceBackend]bool{}
 	for _, c := range changes {
 		for _, e := range c[0].allEndpoints() {

@@ -16,20 +16,20 @@ import (
 // that it stays unchanged while a new agent does not know the services yet.
 type serviceTable struct {
 	nftTable
-	linkPrefix string                 // name prefix of allocation interfaces
-	salt       string                 // specific to this node, and constant
-	written    map[netip.Addr]Virtual // current kernel contents; nil if unknown
+	linkPrefix string                    // name prefix of allocation interfaces
+	salt       string                    // specific to this node, and constant
+	written    map[netip.Addr]ServiceVIP // current kernel contents; nil if unknown
 }
 
-// Serve replaces the set of services that this node's allocations reach by virtual IP. It applies
+// SetServices replaces the set of services that this node's allocations reach by virtual IP. It applies
 // only differences, so it can be called with thousands of services whenever one changes; keep
 // endpoints in a stable order. Addresses must be unique. The caller must not modify the slices
 // afterwards.
-func (n *Networks) Serve(all []Virtual) {
+func (n *Networks) SetServices(all []ServiceVIP) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.wantedServices = all; all == nil {
-		n.wantedServices = []Virtual{}
+		n.wantedServices = []ServiceVIP{}
 	}
 	if err := n.syncServicesLocked(); err != nil {
 		n.config.Log.Warn("cannot update service virtual IPs; the previous backends stay in effect", "err", err)
@@ -75,13 +75,13 @@ func (n *Networks) syncServicesLocked() error {
 	if err := s.write(changed); err != nil {
 		return fmt.Errorf("write service rules: %w", err)
 	}
-	s.written = make(map[netip.Addr]Virtual, len(n.wantedServices))
+	s.written = make(map[netip.Addr]ServiceVIP, len(n.wantedServices))
 	applyChanges(s.written, changed)
 	return nil
 }
 
 // write rewrites the whole table. All given services must be additions.
-func (s *serviceTable) write(all [][2]Virtual) error {
+func (s *serviceTable) write(all [][2]ServiceVIP) error {
 	_, want := diffElements(all, s.salt)
 	conn, err := s.replace(len(want))
 	if err != nil {

@@ -29,11 +29,11 @@ func TestServiceVIPsBalanceLoad(t *testing.T) {
 	serve := func(of ...int) {
 		all := []netip.AddrPort{addrPort(a.Addresses[0], 80), addrPort(b.Addresses[0], 8080), addrPort(client4, 80)}
 		all6 := []netip.AddrPort{addrPort(a.Addresses[1], 80), addrPort(b.Addresses[1], 8080), addrPort(client6, 80)}
-		v4, v6 := Virtual{Address: service4, Name: "api", Ports: []uint16{80, 443}}, Virtual{Address: service6, Name: "api", Ports: []uint16{80}}
+		v4, v6 := ServiceVIP{Address: service4, Name: "api", Ports: []uint16{80, 443}}, ServiceVIP{Address: service6, Name: "api", Ports: []uint16{80}}
 		for _, i := range of {
 			v4.Endpoints, v6.Endpoints = append(v4.Endpoints, all[i]), append(v6.Endpoints, all6[i])
 		}
-		host.Serve([]Virtual{v4, v6})
+		host.SetServices([]ServiceVIP{v4, v6})
 	}
 	sender := func(protocol string, address netip.Addr, port uint16) string {
 		seen := map[string]int{}
@@ -101,12 +101,12 @@ func TestCallersWaitForNextBackend(t *testing.T) {
 	_, caller := host.join()
 	host.serveName(first.Namespace, "first", 80)
 	host.serveName(second.Namespace, "second", 80)
-	serve := func(by ...Made) {
-		v := Virtual{Address: service, Name: "api", Ports: []uint16{80}}
+	serve := func(by ...Network) {
+		v := ServiceVIP{Address: service, Name: "api", Ports: []uint16{80}}
 		for _, made := range by {
 			v.Endpoints = append(v.Endpoints, addrPort(made.Addresses[0], 80))
 		}
-		host.Serve([]Virtual{v})
+		host.SetServices([]ServiceVIP{v})
 	}
 	serve(first)
 	if got := host.query(caller.Namespace, "tcp", service, 80); !strings.HasPrefix(got, "first ") {
@@ -157,8 +157,8 @@ func TestUnacceptedConnectionsMoveToAnotherBackend(t *testing.T) {
 		defer h.Close()
 		return h.RouteDel(&netlink.Route{Dst: toIPNet(netip.MustParsePrefix("0.0.0.0/0"))})
 	}))
-	serve := func(by Made) {
-		host.Serve([]Virtual{{Address: service, Name: "api", Ports: []uint16{80}, Endpoints: []netip.AddrPort{addrPort(by.Addresses[0], 80)}}})
+	serve := func(by Network) {
+		host.SetServices([]ServiceVIP{{Address: service, Name: "api", Ports: []uint16{80}, Endpoints: []netip.AddrPort{addrPort(by.Addresses[0], 80)}}})
 	}
 	serve(lost)
 	logged := make(chan string, 1)
@@ -194,8 +194,8 @@ func TestFlowsToRestoredBackendAreKept(t *testing.T) {
 	_, other := host.join()
 	_, caller := host.join()
 	host.serveName(missed.Namespace, "missed", 80)
-	for _, by := range []Made{missed, other, missed} {
-		host.Serve([]Virtual{{Address: service, Name: "api", Ports: []uint16{80}, Endpoints: []netip.AddrPort{addrPort(by.Addresses[0], 80)}}})
+	for _, by := range []Network{missed, other, missed} {
+		host.SetServices([]ServiceVIP{{Address: service, Name: "api", Ports: []uint16{80}, Endpoints: []netip.AddrPort{addrPort(by.Addresses[0], 80)}}})
 	}
 	c := host.connect(caller.Namespace, "udp", service, 80)
 	defer c.Close()
@@ -229,8 +229,8 @@ func TestFlushKeepsReusedConntrackEntry(t *testing.T) {
 		}))
 		return found
 	}
-	reach := func(by Made) conntrackEntry {
-		host.Serve([]Virtual{{Address: service, Name: "api", Ports: []uint16{80}, Endpoints: []netip.AddrPort{addrPort(by.Addresses[0], 80)}}})
+	reach := func(by Network) conntrackEntry {
+		host.SetServices([]ServiceVIP{{Address: service, Name: "api", Ports: []uint16{80}, Endpoints: []netip.AddrPort{addrPort(by.Addresses[0], 80)}}})
 		host.eventually("an answer", func() bool { return tryResponse(c) != "" })
 		return find()
 	}
@@ -284,7 +284,7 @@ func TestConntrackFilter(t *testing.T) {
 func TestLeaveRemovesServiceRulesOfPreviousAgent(t *testing.T) {
 	host := newTestHost(t)
 	id, made := host.join()
-	host.Serve([]Virtual{{Address: netip.MustParseAddr("169.254.64.7"), Name: "api", Ports: []uint16{80}, Endpoints: []netip.AddrPort{addrPort(made.Addresses[0], 8080)}}})
+	host.SetServices([]ServiceVIP{{Address: netip.MustParseAddr("169.254.64.7"), Name: "api", Ports: []uint16{80}, Endpoints: []netip.AddrPort{addrPort(made.Addresses[0], 8080)}}})
 	host.reopen()
 	check(t, host.Leave(t.Context(), id))
 	if left := host.dumpRules(); left != "" {
@@ -300,7 +300,7 @@ func TestEachPortReachesItsOwnEndpoints(t *testing.T) {
 	_, caller := host.join()
 	host.serveName(server.Namespace, "public", 8080)
 	host.serveName(server.Namespace, "admin", 9000)
-	host.Serve([]Virtual{{Address: service, Name: "web", Ports: []uint16{80, 8080, 9000}, Endpoints: []netip.AddrPort{addrPort(server.Addresses[0], 8080)},
+	host.SetServices([]ServiceVIP{{Address: service, Name: "web", Ports: []uint16{80, 8080, 9000}, Endpoints: []netip.AddrPort{addrPort(server.Addresses[0], 8080)},
 		ByPort: map[uint16][]netip.AddrPort{9000: {addrPort(server.Addresses[0], 9000)}}}})
 	for port, want := range map[uint16]string{80: "public", 8080: "public", 9000: "admin"} {
 		for range 8 {

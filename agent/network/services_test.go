@@ -88,12 +88,12 @@ func TestRebalanceMovesFewSlots(t *testing.T) {
 }
 
 func TestDiffServices(t *testing.T) {
-	service := func(last byte, from, n int) Virtual {
-		return Virtual{Address: netip.AddrFrom4([4]byte{10, 99, 0, last}), Ports: []uint16{80}, Endpoints: endpoints(from, n)}
+	service := func(last byte, from, n int) ServiceVIP {
+		return ServiceVIP{Address: netip.AddrFrom4([4]byte{10, 99, 0, last}), Ports: []uint16{80}, Endpoints: endpoints(from, n)}
 	}
-	have := map[netip.Addr]Virtual{}
-	applyChanges(have, diffServices(nil, []Virtual{service(1, 1, 3), service(2, 1, 3), service(3, 7, 1)}))
-	want := []Virtual{service(1, 1, 3), service(2, 2, 3), service(4, 7, 1)}
+	have := map[netip.Addr]ServiceVIP{}
+	applyChanges(have, diffServices(nil, []ServiceVIP{service(1, 1, 3), service(2, 1, 3), service(3, 7, 1)}))
+	want := []ServiceVIP{service(1, 1, 3), service(2, 2, 3), service(4, 7, 1)}
 	changed := diffServices(have, want)
 	if len(changed) != 3 {
 		t.Errorf("changes are %v", changed)
@@ -142,7 +142,7 @@ func TestConsecutiveConnectionsSpreadAcrossBackends(t *testing.T) {
 
 func TestPortsHaveTheirOwnEndpoints(t *testing.T) {
 	public, admin, next := endpoints(0, 1), endpoints(1, 1), endpoints(2, 1)
-	before := Virtual{Address: netip.MustParseAddr("10.99.0.1"), Ports: []uint16{80, 9000}, Endpoints: public, ByPort: map[uint16][]netip.AddrPort{9000: admin}}
+	before := ServiceVIP{Address: netip.MustParseAddr("10.99.0.1"), Ports: []uint16{80, 9000}, Endpoints: public, ByPort: map[uint16][]netip.AddrPort{9000: admin}}
 	after := before
 	after.ByPort = map[uint16][]netip.AddrPort{9000: next}
 	targets := func(elements map[elementKey]elementValue, to []netip.AddrPort) (n int) {
@@ -153,13 +153,13 @@ func TestPortsHaveTheirOwnEndpoints(t *testing.T) {
 		}
 		return n
 	}
-	served := map[netip.Addr]Virtual{}
-	first := diffServices(served, []Virtual{before})
+	served := map[netip.Addr]ServiceVIP{}
+	first := diffServices(served, []ServiceVIP{before})
 	if _, want := diffElements(first, ""); targets(want, public) != numSlots || targets(want, admin) != numSlots {
 		t.Errorf("%d rules lead to the public port and %d to the admin port", targets(want, public), targets(want, admin))
 	}
 	applyChanges(served, first)
-	second := diffServices(served, []Virtual{after})
+	second := diffServices(served, []ServiceVIP{after})
 	if have, want := diffElements(second, ""); targets(have, admin) != numSlots || targets(want, next) != numSlots || targets(want, public) != 0 {
 		t.Errorf("a change of one port replaces %v by %v", have, want)
 	}

@@ -27,8 +27,8 @@ type userspaceProxy struct {
 
 // proxySnapshot is the immutable state from which a userspaceProxy picks backends.
 type proxySnapshot struct {
-	services map[netip.Addr]*Virtual
-	calls    *cluster.Calls // network policy
+	services map[netip.Addr]*ServiceVIP
+	calls    *cluster.NetworkPolicy // network policy
 }
 
 // serviceProxyLink returns the name of the host's veth to the service proxy.
@@ -45,7 +45,7 @@ func (n *Networks) syncServiceProxyLocked() error {
 			return fmt.Errorf("proxy service traffic: %w", err)
 		}
 	}
-	now, ports := &proxySnapshot{map[netip.Addr]*Virtual{}, n.wantedPolicy}, map[uint16]bool{}
+	now, ports := &proxySnapshot{map[netip.Addr]*ServiceVIP{}, n.wantedPolicy}, map[uint16]bool{}
 	for i := range n.wantedServices {
 		v := &n.wantedServices[i]
 		now.services[v.Address] = v
@@ -65,7 +65,7 @@ func (n *Networks) syncServiceProxyLocked() error {
 		if c.ports[port] != nil {
 			continue
 		}
-		err := Inside(c.namespacePath(), func() error {
+		err := InNamespace(c.namespacePath(), func() error {
 			f, err := newPortProxy(netip.AddrPortFrom(netip.IPv4Unspecified(), port), proxyTarget{})
 			if err == nil {
 				f.choose = c.pickBackend
@@ -91,7 +91,7 @@ func (n *Networks) openServiceProxyLocked() (err error) {
 		return err
 	}
 	c := &n.serviceProxy
-	container.Apart(func() {
+	container.OnLockedThread(func() {
 		if err = unix.Unshare(unix.CLONE_NEWNET); err == nil {
 			c.namespace, err = os.Open("/proc/thread-self/ns/net")
 		}
@@ -159,7 +159,7 @@ func (p *userspaceProxy) pickBackend(from netip.Addr, at, last netip.AddrPort) (
 	if v == nil || !slices.Contains(v.Ports, at.Port()) {
 		return proxyTarget{}, false
 	}
-	allowed := func(to netip.AddrPort) bool { return to.Addr().Is4() && !now.calls.Refuses(from, to) }
+	allowed := func(to netip.AddrPort) bool { return to.Addr().Is4() && !now.calls.Denies(from, to) }
 	endpoints := v.endpointsAt(at.Port())
 	if slices.Contains(endpoints, last) && allowed(last) {
 		return proxyTarget{To: last}, true

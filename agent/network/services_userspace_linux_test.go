@@ -27,12 +27,12 @@ func TestServiceVIPsWorkWithoutNftables(t *testing.T) {
 	host.serveName(a.Namespace, "a", 8080)
 	host.serveName(b.Namespace, "b", 8080)
 	api, db := netip.MustParseAddr("169.254.64.7"), netip.MustParseAddr("169.254.100.8")
-	serve := func(of ...Made) {
-		v := Virtual{Address: api, Name: "api", Ports: []uint16{80, 8080}}
+	serve := func(of ...Network) {
+		v := ServiceVIP{Address: api, Name: "api", Ports: []uint16{80, 8080}}
 		for _, made := range of {
 			v.Endpoints = append(v.Endpoints, addrPort(made.Addresses[0], 8080))
 		}
-		host.Serve([]Virtual{v, {Address: db, Name: "db", Ports: []uint16{80}, Endpoints: []netip.AddrPort{addrPort(b.Addresses[0], 8080)}}})
+		host.SetServices([]ServiceVIP{v, {Address: db, Name: "db", Ports: []uint16{80}, Endpoints: []netip.AddrPort{addrPort(b.Addresses[0], 8080)}}})
 	}
 	sender := func(protocol string, to netip.Addr, port uint16) string {
 		seen := map[string]bool{}
@@ -72,10 +72,10 @@ func TestServiceVIPsWorkWithoutNftables(t *testing.T) {
 	expect("tcp", api, 80, ".")
 	serve(b)
 	rules := cluster.ServiceRules{Rules: []cluster.ServiceRule{policyRule("deny", "web", "api")}}
-	host.Guard(rules.Calls([]cluster.ServiceInstance{instanceOf("web", caller), instanceOf("api", b, addrPort(b.Addresses[0], 8080))}, nil))
+	host.SetPolicy(rules.Compile([]cluster.ServiceInstance{instanceOf("web", caller), instanceOf("api", b, addrPort(b.Addresses[0], 8080))}, nil))
 	expect("tcp", api, 80, ".")
 	expect("udp", api, 80, ".")
-	host.Guard(nil)
+	host.SetPolicy(nil)
 	expect("tcp", api, 80, "b.")
 	host.mustReconcile()
 	host.mustReconcile()
@@ -103,14 +103,14 @@ func TestProxiedConnectionSurvivesServiceRemoval(t *testing.T) {
 	check(t, inNamespace(made.Namespace, func() (err error) { listener, err = net.Listen("tcp", ":8080"); return err }))
 	defer listener.Close()
 	api := netip.MustParseAddr("169.254.64.7")
-	host.Serve([]Virtual{{Address: api, Name: "api", Ports: []uint16{80}, Endpoints: []netip.AddrPort{addrPort(made.Addresses[0], 8080)}}})
+	host.SetServices([]ServiceVIP{{Address: api, Name: "api", Ports: []uint16{80}, Endpoints: []netip.AddrPort{addrPort(made.Addresses[0], 8080)}}})
 	c := host.connect(caller.Namespace, "tcp", api, 80).(*net.TCPConn)
 	check(t, c.SetLinger(0)) // otherwise its unacknowledged FIN would keep the namespace for minutes
 	defer c.Close()
 	accepted, err := listener.Accept()
 	check(t, err)
 	defer accepted.Close()
-	host.Serve(nil)
+	host.SetServices(nil)
 	_, err = accepted.Write([]byte("!"))
 	check(t, err)
 	check(t, c.SetReadDeadline(time.Now().Add(waitTimeout)))

@@ -24,7 +24,7 @@ func writeUpstreamRules(namespace string, s Spec) error {
 	if len(s.Upstreams)+len(s.Proxied) == 0 {
 		return nil
 	}
-	err := Inside(namespace, func() error {
+	err := InNamespace(namespace, func() error {
 		// The kernel routes loopback addresses over other interfaces only with route_localnet. That
 		// is safe here, because only the node is at the other end.
 		settings := []sysctl{{Path: "ipv4/conf/" + Interface + "/route_localnet", After: "1"}}
@@ -84,7 +84,7 @@ func (n *Networks) syncUpstreamProxiesLocked() error {
 			continue
 		}
 		namespace := n.statePath(at.alloc.String())
-		err := Inside(namespace, func() error {
+		err := InNamespace(namespace, func() error {
 			f, err := newPortProxy(at.at, proxyTarget{To: to, Alloc: at.alloc})
 			if err == nil {
 				f.dialNamespace = namespace

@@ -16,7 +16,7 @@ import (
 )
 
 // joinWith creates a network from a full Spec.
-func (h *testHost) joinWith(s Spec) (cluster.ID, Made) {
+func (h *testHost) joinWith(s Spec) (cluster.ID, Network) {
 	h.Helper()
 	s.Alloc = h.nextAllocID()
 	made, err := h.Join(context.Background(), s)
@@ -36,12 +36,12 @@ func TestUpstreams(t *testing.T) {
 	_, b := host.join()
 	host.serveName(a.Namespace, "a", 9001)
 	host.serveName(b.Namespace, "b", 9001)
-	serve := func(of ...Made) {
-		v := Virtual{Address: service, Name: "api", Ports: []uint16{80}}
+	serve := func(of ...Network) {
+		v := ServiceVIP{Address: service, Name: "api", Ports: []uint16{80}}
 		for _, made := range of {
 			v.Endpoints = append(v.Endpoints, addrPort(made.Addresses[0], 9001))
 		}
-		host.Serve([]Virtual{v})
+		host.SetServices([]ServiceVIP{v})
 	}
 	serve(a)
 	_, caller := host.joinWith(Spec{Upstreams: []Upstream{upstream("127.0.0.1:8080", "169.254.64.7:80"), upstream("127.0.0.2:5432", "169.254.64.7:80"), upstream("0.0.0.0:8081", "169.254.64.7:80")}})
@@ -81,9 +81,9 @@ func TestUpstreamsWorkWithoutNftables(t *testing.T) {
 	stop := host.run()
 	_, a := host.join()
 	host.serveName(a.Namespace, "a", 9001)
-	host.Serve([]Virtual{{Address: netip.MustParseAddr("169.254.64.7"), Name: "api", Ports: []uint16{80}, Endpoints: []netip.AddrPort{addrPort(a.Addresses[0], 9001)}}})
+	host.SetServices([]ServiceVIP{{Address: netip.MustParseAddr("169.254.64.7"), Name: "api", Ports: []uint16{80}, Endpoints: []netip.AddrPort{addrPort(a.Addresses[0], 9001)}}})
 	id, caller := host.joinWith(Spec{Upstreams: []Upstream{upstream("127.0.0.1:8080", "169.254.64.7:80")}})
-	check(t, Inside(caller.Namespace, func() error { // a kernel without nftables would not have this table
+	check(t, InNamespace(caller.Namespace, func() error { // a kernel without nftables would not have this table
 		r := nftTable{name: upstreamTableName}
 		return r.remove()
 	}))
@@ -104,7 +104,7 @@ func TestUpstreamsWorkWithoutNftables(t *testing.T) {
 func (h *testHost) serveLoopback(namespace string, port uint16, serve func(net.Listener)) {
 	h.Helper()
 	var l net.Listener
-	check(h, Inside(namespace, func() (err error) {
+	check(h, InNamespace(namespace, func() (err error) {
 		l, err = net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
 		return err
 	}))
@@ -156,7 +156,7 @@ func TestExposedPaths(t *testing.T) {
 	})
 	get := func(path string) string {
 		client := http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, protocol, address string) (c net.Conn, err error) {
-			opErr := Inside(caller.Namespace, func() error { c, err = (&net.Dialer{}).DialContext(ctx, protocol, address); return nil })
+			opErr := InNamespace(caller.Namespace, func() error { c, err = (&net.Dialer{}).DialContext(ctx, protocol, address); return nil })
 			check(t, opErr)
 			return c, err
 		}}}

@@ -19,18 +19,18 @@ func Check(spec Spec) error {
 		return err
 	}
 	if spec.Box != nil {
-		if err := errors.Join(container.Boxes(), spec.Box.Check()); err != nil {
+		if err := errors.Join(container.Supported(), spec.Box.Check()); err != nil {
 			return &TaskError{"start", spec.ID, err}
 		}
 		return nil
 	}
 	if len(spec.Mounts) > 0 {
-		if err := container.Able(); err != nil {
+		if err := container.MountsSupported(); err != nil {
 			return &TaskError{"start", spec.ID, err}
 		}
 	}
 	if spec.Network != (Network{}) {
-		if err := container.Joins(); err != nil {
+		if err := container.NetworksSupported(); err != nil {
 			return &TaskError{"start", spec.ID, err}
 		}
 	}
@@ -61,7 +61,7 @@ func resolveCommand(spec Spec, env []string) (*syscall.Credential, string, error
 		return nil, "", err
 	}
 	seen := spec.view()
-	st, err := os.Stat(seen.Place(spec.Dir))
+	st, err := os.Stat(seen.HostPath(spec.Dir))
 	if err == nil && !st.IsDir() {
 		err = unix.ENOTDIR
 	}

@@ -39,7 +39,7 @@ func (c *Client) Attaches() error {
 	if !c.hello.Mounts {
 		return errMountsUnsupported
 	}
-	return container.Able()
+	return container.MountsSupported()
 }
 
 // Networks returns nil if tasks can have a Network on this host.
@@ -47,7 +47,7 @@ func (c *Client) Networks() error {
 	if !c.hello.Networks {
 		return errNetworksUnsupported
 	}
-	return container.Joins()
+	return container.NetworksSupported()
 }
 
 // Boxes returns nil if tasks can run in a container (Spec.Box) on this host.
@@ -55,7 +55,7 @@ func (c *Client) Boxes() error {
 	if !c.hello.Boxes {
 		return errContainersUnsupported
 	}
-	return container.Boxes()
+	return container.Supported()
 }
 
 // Client is the agent's connection to its supervisor. Its methods may be called concurrently. Each
@@ -140,7 +140,7 @@ func (c *Client) Start(ctx context.Context, spec Spec) (Status, error) {
 	return *r.Status, nil
 }
 
-// Signal sends a signal to the task's main process only. It returns [ErrEnded] if that has exited,
+// Signal sends a signal to the task's main process only. It returns [ErrExited] if that has exited,
 // and ErrUnknownTask if there is no such task.
 func (c *Client) Signal(ctx context.Context, id string, sig syscall.Signal) error {
 	_, err := c.call(ctx, request{Verb: verbSignal, Task: id, Signal: int(sig)})
@@ -174,7 +174,7 @@ func (c *Client) Forget(ctx context.Context, id string) error {
 	return err
 }
 
-// Stats returns the resource usage of a running task, or [ErrEnded] if it has exited.
+// Stats returns the resource usage of a running task, or [ErrExited] if it has exited.
 func (c *Client) Stats(ctx context.Context, id string) (Stats, error) {
 	r, err := c.call(ctx, request{Verb: verbStats, Task: id})
 	if err != nil {

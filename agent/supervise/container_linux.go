@@ -11,7 +11,7 @@ import (
 
 // inContainer makes the process start in a container. make creates or enters the container. g, if
 // not nil, is the task's cgroup, which is mounted inside.
-func (a *spawnAttr) inContainer(make func(container.Program) (*container.Entry, error), spec Spec, g *cgroup.Group) {
+func (a *spawnAttr) inContainer(make func(container.Program) (*container.Launcher, error), spec Spec, g *cgroup.Group) {
 	p := container.Program{Command: spec.Command, Args: spec.Args, Env: a.attr.Env, Dir: spec.Dir, User: spec.User}
 	if g != nil {
 		p.Groups = g.ContainerMounts()
@@ -21,19 +21,19 @@ func (a *spawnAttr) inContainer(make func(container.Program) (*container.Entry, 
 		if err != nil {
 			return err
 		}
-		b.path, b.awaitExec = entry.Path, entry.Begun
-		b.entry.Entry = entry
+		b.path, b.awaitExec = entry.Path, entry.WaitStarted
+		b.entry.Launcher = entry
 		return nil
 	}
 	a.entry = &containerEntry{}
 }
 
-// containerEntry holds the container.Entry once the forking thread has created it.
-type containerEntry struct{ *container.Entry }
+// containerEntry holds the container.Launcher once the forking thread has created it.
+type containerEntry struct{ *container.Launcher }
 
 // close releases what only the fork needed.
 func (a *spawnAttr) close() {
-	if a.entry.Entry != nil {
+	if a.entry.Launcher != nil {
 		a.entry.Close()
 	}
 }

@@ -38,7 +38,7 @@ var buildTestProbe = sync.OnceValues(func() ([]byte, error) {
 func (h *harness) image() string {
 	h.t.Helper()
 	needsRoot(h.t)
-	if err := container.Boxes(); err != nil {
+	if err := container.Supported(); err != nil {
 		h.t.Skip("optional: ", err)
 	}
 	program, err := buildTestProbe()
@@ -59,7 +59,7 @@ func (h *harness) image() string {
 func (h *harness) containerSpec(image, id, output string) Spec {
 	return Spec{
 		ID: id, Command: "testprobe", Args: strings.Fields(output), Env: []string{"HOUSE=" + h.logs},
-		Box:    &container.Box{Layers: []string{image}, Scratch: filepath.Join(filepath.Dir(h.logs), "box-"+id), Capabilities: container.DefaultCapabilities()},
+		Box:    &container.Spec{Layers: []string{image}, Scratch: filepath.Join(filepath.Dir(h.logs), "box-"+id), Capabilities: container.DefaultCapabilities()},
 		Stdout: Output{Dir: h.logs, Name: id + ".stdout"}, Stderr: Output{Dir: h.logs, Name: id + ".stderr"},
 	}
 }
@@ -303,7 +303,7 @@ func TestContainerTerminal(t *testing.T) {
 	st := h.start(spec)
 	sizes := make(chan cluster.TerminalSize, 1)
 	sizes <- cluster.TerminalSize{Width: 97, Height: 31}
-	s, err := openExecStreams(Errand{Terminal: sizes}, st.PID)
+	s, err := openExecStreams(Exec{Terminal: sizes}, st.PID)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,9 +12,9 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Errand is a command to execute inside a running task. It runs only as long as its caller waits
+// Exec is a command to execute inside a running task. It runs only as long as its caller waits
 // for it.
-type Errand struct {
+type Exec struct {
 	// Spec describes the command; its ID names the task. The task's limits apply, and output goes
 	// only to the streams below.
 	Spec Spec
@@ -29,10 +29,10 @@ type Errand struct {
 	Terminal <-chan cluster.TerminalSize
 }
 
-// Run executes a command in a running task, and returns when it and its descendants have exited and
+// Exec executes a command in a running task, and returns when it and its descendants have exited and
 // its output is written. The command is killed when ctx is done, or when the task, this process or
-// the supervisor exits. The error is ErrUnknownTask or [ErrEnded] if the task is not running.
-func (c *Client) Run(ctx context.Context, e Errand) (Exit, error) {
+// the supervisor exits. The error is ErrUnknownTask or [ErrExited] if the task is not running.
+func (c *Client) Exec(ctx context.Context, e Exec) (Exit, error) {
 	pid := 0
 	if e.Terminal != nil {
 		pid = c.mainPID(ctx, e.Spec.ID)
@@ -104,7 +104,7 @@ type execStreams struct {
 	in, out       sync.WaitGroup
 }
 
-func openExecStreams(e Errand, pid int) (s *execStreams, err error) {
+func openExecStreams(e Exec, pid int) (s *execStreams, err error) {
 	s = &execStreams{}
 	if e.Terminal != nil {
 		if e.Stdin != nil {
@@ -162,7 +162,7 @@ func (s *execStreams) closeChildEnds() {
 const ctrlD = 4
 
 // startCopying copies each stream in the background until either side closes it.
-func (s *execStreams) startCopying(e Errand) {
+func (s *execStreams) startCopying(e Exec) {
 	if e.Terminal != nil {
 		if e.Stdin != nil {
 			s.in.Go(func() {

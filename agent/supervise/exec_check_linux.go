@@ -25,7 +25,7 @@ type execCheck struct {
 	user   string              // as written in the task
 	cred   *syscall.Credential // the resolved user
 	binfmt binfmtTable
-	view   container.View
+	view   container.Isolation
 }
 
 func newExecCheck(spec Spec, cred *syscall.Credential) execCheck {
@@ -73,7 +73,7 @@ func (c execCheck) findProblem(path string) error {
 
 func (c execCheck) checkFile(path string, scripts int) error {
 	path = c.abs(path)
-	hostPath := c.view.Place(path)
+	hostPath := c.view.HostPath(path)
 	st, err := os.Stat(hostPath)
 	if errors.Is(err, fs.ErrNotExist) {
 		return syscall.ENOENT
@@ -176,7 +176,7 @@ func (c execCheck) checkELF(machine elf.Machine, loader string) error {
 	if loader == "" {
 		return nil
 	}
-	if _, err := os.Stat(c.view.Place(c.abs(loader))); errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(c.view.HostPath(c.abs(loader))); errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("it needs the dynamic loader %q, which this host does not have: use a build for this system, or a static build", loader)
 	}
 	return nil
@@ -258,7 +258,7 @@ func (c execCheck) firstInaccessibleDir(path string) string {
 
 // isHostPath reports whether the task sees the host's own file at path. The permissions of a
 // volume's parent directories on the host do not apply to its mount.
-func (c execCheck) isHostPath(path string) bool { return c.view.Place(path) == filepath.Clean(path) }
+func (c execCheck) isHostPath(path string) bool { return c.view.HostPath(path) == filepath.Clean(path) }
 
 func (c execCheck) describeUser() string {
 	if c.user == "" {

@@ -66,7 +66,7 @@ func (s *supervisor) startExec(sess *session, q request) error {
 	number := s.execCount
 	s.mu.Unlock()
 	if ended {
-		return &TaskError{"exec in", spec.ID, ErrEnded}
+		return &TaskError{"exec in", spec.ID, ErrExited}
 	}
 	spec.Box, spec.Mounts = view.Box, view.Mounts
 	cred, path, err := resolveCommand(spec, spec.Env)
@@ -97,7 +97,7 @@ func (s *supervisor) startExec(sess *session, q request) error {
 	}
 	switch {
 	case view.Box != nil:
-		b.inContainer(func(p container.Program) (*container.Entry, error) { return view.Enter(pid, p, b.attr) }, spec, nil)
+		b.inContainer(func(p container.Program) (*container.Launcher, error) { return view.Enter(pid, p, b.attr) }, spec, nil)
 		defer b.close()
 	case !view.IsZero():
 		b.setUpNamespaces = func(*spawnAttr) error { return container.Join(pid, needsNoNewPrivs(cred)) }

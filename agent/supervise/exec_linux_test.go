@@ -70,7 +70,7 @@ func TestExecEndsWithAgent(t *testing.T) {
 				t.Error("a command outlives its task")
 			}
 			spec := h.sh("web", "true")
-			if _, err := h.c.call(h.ctx(), request{Verb: verbExec, Spec: &spec, ExecID: 5}); !errors.Is(err, ErrEnded) {
+			if _, err := h.c.call(h.ctx(), request{Verb: verbExec, Spec: &spec, ExecID: 5}); !errors.Is(err, ErrExited) {
 				t.Errorf("exec in a task that has exited: %v", err)
 			}
 		})
@@ -130,7 +130,7 @@ func TestReexecBeforeExecStarts(t *testing.T) {
 	c := newClient(agent.conn)
 	failed := make(chan error)
 	go func() {
-		_, err := c.Run(context.Background(), Errand{Spec: Spec{ID: "web", Command: "true"}})
+		_, err := c.Exec(context.Background(), Exec{Spec: Spec{ID: "web", Command: "true"}})
 		failed <- err
 	}()
 	(&harness{t: t}).eventually("the request", func() bool {

@@ -25,7 +25,7 @@ const fencePollInterval = time.Second
 
 // fenceEntry is the lease state of one allocation.
 type fenceEntry struct {
-	Guarded
+	FenceSpec
 	Sent    time.Duration // CLOCK_BOOTTIME of the newest renewal
 	Expired bool          `json:"Fallen,omitempty"` // the lease expired: it is killed and never restarted
 }
@@ -105,7 +105,7 @@ func (f *fence) apply(g fenceUpdate, now time.Duration) (expired []string, err e
 	for id, want := range g.Renewed {
 		known, found := f.allocs[id]
 		if !known.Expired {
-			known.Guarded, known.Sent = want, max(known.Sent, min(g.Sent, now))
+			known.FenceSpec, known.Sent = want, max(known.Sent, min(g.Sent, now))
 			f.allocs[id] = known
 		}
 		write = write || !found

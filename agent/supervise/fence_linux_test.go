@@ -22,7 +22,7 @@ import (
 func (h *harness) renewLease(alloc string, after time.Duration) (sent time.Duration, expired []string) {
 	h.t.Helper()
 	sent = boottime()
-	expired, err := h.c.Guard(h.ctx(), sent, map[string]Guarded{alloc: {After: after}})
+	expired, err := h.c.Guard(h.ctx(), sent, map[string]FenceSpec{alloc: {After: after}})
 	if err != nil {
 		h.t.Fatal(err)
 	}
@@ -138,7 +138,7 @@ func TestFencePersistence(t *testing.T) {
 	f := open("b1")
 	apply := func(sent, now time.Duration, done ...string) []string {
 		t.Helper()
-		expired, err := f.apply(fenceUpdate{Sent: sent, Renewed: map[string]Guarded{"a": {After: 10 * time.Second}, "b": {After: time.Minute, Containers: true}}, Removed: done}, now)
+		expired, err := f.apply(fenceUpdate{Sent: sent, Renewed: map[string]FenceSpec{"a": {After: 10 * time.Second}, "b": {After: time.Minute, Containers: true}}, Removed: done}, now)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -217,7 +217,7 @@ func TestFenceKillsContainers(t *testing.T) {
 
 	h := newHarness(t).startAndConnect()
 	sent := boottime()
-	if _, err := h.c.Guard(h.ctx(), sent, map[string]Guarded{alloc: {After: 300 * time.Millisecond, Containers: true}}); err != nil {
+	if _, err := h.c.Guard(h.ctx(), sent, map[string]FenceSpec{alloc: {After: 300 * time.Millisecond, Containers: true}}); err != nil {
 		t.Fatal(err)
 	}
 	syscall.Kill(h.agentPID(), syscall.SIGKILL)

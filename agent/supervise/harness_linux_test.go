@@ -194,7 +194,7 @@ func (p *agentProxy) serve(ctx context.Context, conn net.Conn) {
 		}
 		if q.Verb == verbTestRun {
 			p.execs.Go(func() {
-				p.c.Run(ctx, Errand{Spec: *q.Spec})
+				p.c.Exec(ctx, Exec{Spec: *q.Spec})
 				os.WriteFile(q.Task, nil, 0o600)
 			})
 			continue

@@ -11,9 +11,9 @@ import (
 // envInheritedSockets lists the previous agent's sockets for the next one, as lines of "FD NAME".
 const envInheritedSockets = "CLUSTER_HELD_SOCKETS"
 
-// Held is a socket of the agent that the supervisor keeps open for the next agent. Connections and
-// packets queue up in between.
-type Held struct {
+// InheritedSocket is a socket of the agent that the supervisor keeps open for the next agent.
+// Connections and packets queue up in between.
+type InheritedSocket struct {
 	Name string // identifies it to the next agent; need not be unique
 	FD   int    // in the agent
 }
@@ -21,12 +21,12 @@ type Held struct {
 // holdRequest lists all sockets of a process that the supervisor should hold.
 type holdRequest struct {
 	PID int
-	All []Held
+	All []InheritedSocket
 }
 
 // Hold replaces the set of this process's sockets that the supervisor holds. It succeeds if the
 // supervisor does not support this; the next agent then opens new sockets.
-func (c *Client) Hold(ctx context.Context, all []Held) error {
+func (c *Client) Hold(ctx context.Context, all []InheritedSocket) error {
 	if !c.hello.Holds {
 		return nil
 	}

@@ -11,8 +11,8 @@ import (
 
 // heldSocket is a socket that the supervisor holds for the agent.
 type heldSocket struct {
-	Held        // as the agent described it
-	localFD int // the supervisor's descriptor
+	InheritedSocket     // as the agent described it
+	localFD         int // the supervisor's descriptor
 }
 
 // holdSockets duplicates the agent's sockets, replacing those held so far.
@@ -57,8 +57,8 @@ func (s *supervisor) passSockets(files []uintptr) (_ []uintptr, env string) {
 	return files, strings.Join(lines, "\n")
 }
 
-// LeftSockets returns the sockets inherited from the previous agent. It may be called only once.
-func LeftSockets() Sockets {
+// InheritedSockets returns the sockets inherited from the previous agent. It may be called only once.
+func InheritedSockets() Sockets {
 	all := Sockets{}
 	for line := range strings.Lines(os.Getenv(envInheritedSockets)) {
 		number, name, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " ")

@@ -14,7 +14,7 @@ import (
 // startEchoServer replies to packets with this process's PID. It uses the previous agent's socket,
 // or opens one and writes its address to the file.
 func startEchoServer(c *Client, file string) error {
-	left := LeftSockets()
+	left := InheritedSockets()
 	defer left.Close()
 	if all := left.Packets("echo"); len(all) == 1 {
 		return serveEcho(c, all[0])
@@ -35,7 +35,7 @@ func serveEcho(c *Client, conn net.PacketConn) error {
 		return err
 	}
 	var held error
-	if err := raw.Control(func(fd uintptr) { held = c.Hold(context.Background(), []Held{{"echo", int(fd)}}) }); err != nil || held != nil {
+	if err := raw.Control(func(fd uintptr) { held = c.Hold(context.Background(), []InheritedSocket{{"echo", int(fd)}}) }); err != nil || held != nil {
 		return held
 	}
 	go func() {

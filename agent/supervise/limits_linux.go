@@ -29,7 +29,7 @@ func (a *spawnAttr) inCgroup(g *cgroup.Group, limits cgroup.Limits) (int, error)
 
 // restrictDevices enforces a container's device permissions, regardless of who owns the device
 // files. The filter lasts as long as the cgroup, and also applies to its children.
-func restrictDevices(g *cgroup.Group, box *container.Box) error {
+func restrictDevices(g *cgroup.Group, box *container.Spec) error {
 	if box == nil {
 		return nil
 	}

@@ -61,9 +61,9 @@ func (s *supervisor) listen() error {
 	return nil
 }
 
-// Stands reports whether the directory belongs to a standalone supervisor, even one that is
+// HasStandalone reports whether the directory belongs to a standalone supervisor, even one that is
 // restarting.
-func Stands(dir string) bool {
+func HasStandalone(dir string) bool {
 	_, err := os.Lstat(filepath.Join(dir, socketName))
 	return err == nil
 }

@@ -67,7 +67,7 @@ func TestStandaloneSupervisor(t *testing.T) {
 		if got := h.stdout("long"); got != "ready\npolite\n" {
 			t.Errorf("output %q", got)
 		}
-		if Stands(h.rc.Dir) {
+		if HasStandalone(h.rc.Dir) {
 			t.Error("it is gone and its socket is there")
 		}
 	})

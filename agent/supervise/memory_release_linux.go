@@ -11,9 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Settle releases the memory that only startup needed: free heap, and the resident pages of the
+// ReleaseMemory releases the memory that only startup needed: free heap, and the resident pages of the
 // binary. Pages that are used again come back from the page cache.
-func Settle() {
+func ReleaseMemory() {
 	debug.FreeOSMemory()
 	program, err := os.Readlink("/proc/self/exe")
 	if err != nil {

@@ -27,7 +27,7 @@ Anonymous:             0 kB
 
 func TestSettleReleasesMemory(t *testing.T) {
 	before := residentFileBytes(t)
-	Settle()
+	ReleaseMemory()
 	if after := residentFileBytes(t); after >= before {
 		t.Errorf("%d bytes of the program are mapped, %d were before", after, before)
 	}

@@ -13,7 +13,7 @@ import (
 // A task and its exec commands see its mounts, and other processes do not.
 func TestMounts(t *testing.T) {
 	needsRoot(t)
-	if err := container.Able(); err != nil {
+	if err := container.MountsSupported(); err != nil {
 		t.Skip(err)
 	}
 	h := newHarness(t, func(*harness) {}).startAndConnect()
@@ -59,7 +59,7 @@ func TestMounts(t *testing.T) {
 // source is inaccessible to that user.
 func TestExecutableInMount(t *testing.T) {
 	needsRoot(t)
-	if err := container.Able(); err != nil {
+	if err := container.MountsSupported(); err != nil {
 		t.Skip(err)
 	}
 	h := newHarness(t, func(*harness) {}).startAndConnect()

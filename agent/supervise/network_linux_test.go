@@ -20,7 +20,7 @@ func newNetNamespace(t *testing.T) string {
 		t.Fatal(err)
 	}
 	var err error
-	container.Apart(func() {
+	container.OnLockedThread(func() {
 		if err = unix.Unshare(unix.CLONE_NEWNET); err == nil {
 			err = unix.Mount("/proc/thread-self/ns/net", file, "", unix.MS_BIND, "")
 		}
@@ -36,7 +36,7 @@ func newNetNamespace(t *testing.T) string {
 // supervisor crash.
 func TestNetwork(t *testing.T) {
 	needsRoot(t)
-	if err := container.Joins(); err != nil {
+	if err := container.NetworksSupported(); err != nil {
 		t.Skip(err)
 	}
 	h := newHarness(t, func(*harness) {}).startAndConnect()
@@ -86,7 +86,7 @@ func TestNetwork(t *testing.T) {
 // A task must not hold another allocation's network namespace, which could then not be removed.
 func TestTaskDoesNotPinOtherNetworks(t *testing.T) {
 	needsRoot(t)
-	if err := container.Joins(); err != nil {
+	if err := container.NetworksSupported(); err != nil {
 		t.Skip(err)
 	}
 	dir := filepath.Join(t.TempDir(), "two words")
@@ -136,7 +136,7 @@ func TestOldSupervisor(t *testing.T) {
 // and does not see the latter's socket. The test's host has a private /etc and /run.
 func TestNameFilesSurviveReplacement(t *testing.T) {
 	needsRoot(t)
-	if err := container.Joins(); err != nil {
+	if err := container.NetworksSupported(); err != nil {
 		t.Skip(err)
 	}
 	for name, resolv := range map[string]string{"file": "/etc/resolv.conf", "elsewhere": "/etc/run/resolv", "systemd-resolved": "/run/systemd/resolve/stub-resolv.conf"} {

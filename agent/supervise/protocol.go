@@ -95,7 +95,7 @@ func codeOf(err error) string {
 	switch {
 	case errors.Is(err, ErrUnknownTask):
 		return "unknown"
-	case errors.Is(err, ErrEnded):
+	case errors.Is(err, ErrExited):
 		return "ended"
 	case errors.Is(err, ErrFenced):
 		return "fenced"

@@ -120,7 +120,7 @@ func (r *reaper) spawn(b spawnAttr) error {
 	}
 	// Use a separate thread, so that namespace setup does not delay other forks.
 	var err error
-	container.Apart(func() {
+	container.OnLockedThread(func() {
 		unix.PthreadSigmask(unix.SIG_SETMASK, &unix.Sigset_t{}, nil)
 		if err = b.setUpNamespaces(&b); err != nil {
 			err = &namespaceError{err}

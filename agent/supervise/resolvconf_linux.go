@@ -13,8 +13,8 @@ import (
 )
 
 // noteNameFiles starts nameFilesLoop if the task has its own hosts and resolv.conf.
-func (s *supervisor) noteNameFiles(v container.View) {
-	if v.HasNames() {
+func (s *supervisor) noteNameFiles(v container.Isolation) {
+	if v.HasDNSFiles() {
 		select {
 		case s.hasNameFiles <- struct{}{}:
 		default:
@@ -38,7 +38,7 @@ func (s *supervisor) nameFilesLoop() {
 	changes := os.NewFile(uintptr(fd), "inotify")
 	defer changes.Close()
 	defer context.AfterFunc(s.ctx, func() { changes.Close() })()
-	for _, dir := range container.NameFolders() {
+	for _, dir := range container.DNSFileDirs() {
 		if _, err := unix.InotifyAddWatch(fd, dir, unix.IN_CREATE|unix.IN_MOVED_TO|unix.IN_DELETE|unix.IN_MOVED_FROM); err != nil {
 			s.log.Warn("tasks may see the host's DNS configuration files instead of their own if these are replaced", "path", dir, "err", err)
 		}
@@ -60,7 +60,7 @@ func (s *supervisor) remountNameFiles() {
 	s.mu.Lock()
 	var all []*task
 	for _, t := range s.tasks {
-		if t.rec.Exit == nil && t.rec.Spec.view().HasNames() {
+		if t.rec.Exit == nil && t.rec.Spec.view().HasDNSFiles() {
 			all = append(all, t)
 		}
 	}
@@ -77,7 +77,7 @@ func (s *supervisor) remountNameFiles() {
 		if ended {
 			continue
 		}
-		if err := container.Renew(pid, view); err != nil { // a file is briefly missing while being replaced; another event follows
+		if err := container.RemountDNSFiles(pid, view); err != nil { // a file is briefly missing while being replaced; another event follows
 			s.log.Debug("task may see the host's DNS configuration files", "task", t.rec.Spec.ID, "err", err)
 		}
 	}

@@ -50,7 +50,7 @@ func TestExits(t *testing.T) {
 			if replay := h.start(s); replay.PID != st.PID || replay.Exit == nil {
 				t.Errorf("second start of an ID gave %+v", replay)
 			}
-			if err := h.c.Signal(h.ctx(), s.ID, syscall.SIGTERM); !errors.Is(err, ErrEnded) {
+			if err := h.c.Signal(h.ctx(), s.ID, syscall.SIGTERM); !errors.Is(err, ErrExited) {
 				t.Errorf("signalling what has ended: %v", err)
 			}
 			if err := h.c.Forget(h.ctx(), s.ID); err != nil {

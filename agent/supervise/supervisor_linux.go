@@ -275,7 +275,7 @@ func (s *supervisor) loop(ctx context.Context) (int, error) {
 			}
 		case <-releaseTimer:
 			releaseTimer = nil
-			Settle()
+			ReleaseMemory()
 		case <-s.sigchld:
 			s.reaper.reap()
 		case sig := <-s.signals:

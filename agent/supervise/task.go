@@ -24,8 +24,8 @@ const StopStatus = 86
 // ErrUnknownTask is returned by [Client] methods for an ID that the supervisor has no record of.
 var ErrUnknownTask = errors.New("unknown task")
 
-// ErrEnded is returned for an operation on a task whose main process has exited.
-var ErrEnded = errors.New("task has exited")
+// ErrExited is returned for an operation on a task whose main process has exited.
+var ErrExited = errors.New("task has exited")
 
 // ErrUnrunnable marks a start that would fail the same way again: the binary is not for this host,
 // or the task's user may not execute it.
@@ -82,7 +82,7 @@ type Spec struct {
 
 	// Box, if not nil, runs the task in a container. Command, Dir and User then refer to the
 	// container.
-	Box *container.Box `json:",omitempty"`
+	Box *container.Spec `json:",omitempty"`
 }
 
 // Mount is a bind mount of a host directory or file into a task.
@@ -92,8 +92,8 @@ type Mount = container.Mount
 type Network = container.Network
 
 // view returns the task's private mounts, network and container.
-func (s Spec) view() container.View {
-	return container.View{Mounts: s.Mounts, Network: s.Network, Box: s.Box}
+func (s Spec) view() container.Isolation {
+	return container.Isolation{Mounts: s.Mounts, Network: s.Network, Box: s.Box}
 }
 
 // Output says where one stream of a task goes: files Dir/Name.0, Dir/Name.1, … of at most MaxBytes

@@ -188,8 +188,8 @@ func (s *supervisor) launchTask(t *task, env []string) error {
 	g := s.processTree(t).cgroup
 	switch v := spec.view(); {
 	case v.Box != nil:
-		b.inContainer(func(p container.Program) (*container.Entry, error) {
-			entry, err := v.Enclose(p, b.attr)
+		b.inContainer(func(p container.Program) (*container.Launcher, error) {
+			entry, err := v.CreateContainer(p, b.attr)
 			if err == nil && v.Box.Terminal {
 				err = s.collectTerminal(t, entry.Terminal())
 			}
@@ -200,7 +200,7 @@ func (s *supervisor) launchTask(t *task, env []string) error {
 		}, spec, g)
 		defer b.close()
 	case !v.IsZero():
-		b.setUpNamespaces = func(*spawnAttr) error { return container.Furnish(v, needsNoNewPrivs(cred)) }
+		b.setUpNamespaces = func(*spawnAttr) error { return container.Isolate(v, needsNoNewPrivs(cred)) }
 		s.noteNameFiles(v)
 	}
 	if g != nil {
@@ -444,11 +444,11 @@ func (s *supervisor) signal(id string, sig int) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if t.rec.Exit != nil || t.pidfd < 0 {
-		return fmt.Errorf("signal task %q: %w", id, ErrEnded)
+		return fmt.Errorf("signal task %q: %w", id, ErrExited)
 	}
 	err = unix.PidfdSendSignal(t.pidfd, unix.Signal(sig), nil, 0)
 	if err == unix.ESRCH {
-		err = ErrEnded
+		err = ErrExited
 	}
 	if err != nil {
 		return fmt.Errorf("signal task %q: %w", id, err)
@@ -523,7 +523,7 @@ func (s *supervisor) stats(id string) (Stats, error) {
 	ended := t.rec.Exit != nil
 	s.mu.Unlock()
 	if ended {
-		return Stats{}, fmt.Errorf("get stats of task %q: %w", id, ErrEnded)
+		return Stats{}, fmt.Errorf("get stats of task %q: %w", id, ErrExited)
 	}
 	st, err := s.processTree(t).stats()
 	if err != nil {

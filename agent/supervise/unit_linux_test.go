@@ -62,13 +62,13 @@ func TestFileName(t *testing.T) {
 }
 
 func TestWireErrorRoundTrip(t *testing.T) {
-	for _, err := range []error{ErrUnknownTask, ErrEnded, errors.New("other")} {
+	for _, err := range []error{ErrUnknownTask, ErrExited, errors.New("other")} {
 		b, _ := json.Marshal(toWireError(fmt.Errorf("verb: %w", err)))
 		got := new(wireError)
 		if json.Unmarshal(b, got) != nil || got.Error() != "verb: "+err.Error() {
 			t.Errorf("%v arrived as %v", err, got)
 		}
-		if errors.Is(got, ErrUnknownTask) != (err == ErrUnknownTask) || errors.Is(got, ErrEnded) != (err == ErrEnded) {
+		if errors.Is(got, ErrUnknownTask) != (err == ErrUnknownTask) || errors.Is(got, ErrExited) != (err == ErrExited) {
 			t.Errorf("%v arrived as something else", err)
 		}
 	}

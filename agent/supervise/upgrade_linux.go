@@ -42,7 +42,7 @@ type reexecState struct {
 		Started time.Time
 	}
 	Tasks []reexecTask
-	Held  []Held // the agent's own descriptors; an older version ignores them
+	Held  []InheritedSocket // the agent's own descriptors; an older version ignores them
 }
 
 const reexecStateVersion = 1
@@ -214,7 +214,7 @@ func (s *supervisor) collectReexecState() *reexecState {
 	defer s.mu.Unlock()
 	b.AgentWasReady = s.agentWasReady
 	for _, one := range s.sockets {
-		b.Held = append(b.Held, one.Held)
+		b.Held = append(b.Held, one.InheritedSocket)
 	}
 	if a := &s.agent; a.pid != 0 {
 		b.Agent.PID, b.Agent.PIDFD, b.Agent.Started = a.pid, a.pidfd, a.started

@@ -120,7 +120,7 @@ func setThreadFSCredential(cred *syscall.Credential) bool {
 }
 
 // lookPath finds a command like a shell with the task's mounts, environment and working directory.
-func lookPath(seen container.View, command, dir string, env []string) (string, error) {
+func lookPath(seen container.Isolation, command, dir string, env []string) (string, error) {
 	if strings.ContainsRune(command, '/') {
 		return command, nil
 	}
@@ -135,7 +135,7 @@ func lookPath(seen container.View, command, dir string, env []string) (string, e
 			p = filepath.Join(dir, p)
 		}
 		file := filepath.Join(p, command)
-		if st, err := os.Stat(seen.Place(file)); err == nil && st.Mode().IsRegular() && st.Mode()&0o111 != 0 {
+		if st, err := os.Stat(seen.HostPath(file)); err == nil && st.Mode().IsRegular() && st.Mode()&0o111 != 0 {
 			return file, nil
 		}
 	}

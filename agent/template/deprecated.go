@@ -14,15 +14,15 @@ type (
 	Missing  = template.Missing
 	Result   = template.Result
 	Template = template.Template
-	World    = template.World
+	World    = template.Environment
 )
 
 // Check calls [template.Check].
 func Check(t Template) error { return template.Check(t) }
 
-// HowToPut calls [template.HowToPut].
+// HowToPut calls [template.PutCommand].
 func HowToPut(namespace, path string, items ...string) string {
-	return template.HowToPut(namespace, path, items...)
+	return template.PutCommand(namespace, path, items...)
 }
 
 // Render calls [template.Render].

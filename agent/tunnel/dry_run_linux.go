@@ -9,9 +9,9 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// Rehearse creates and removes a tunnel interface in the calling thread's network namespace. It
+// DryRun creates and removes a tunnel interface in the calling thread's network namespace. It
 // reports whether kernel WireGuard is available.
-func Rehearse() (kernel bool, err error) {
+func DryRun() (kernel bool, err error) {
 	t := New(Config{Link: "clt"})
 	link, err := t.createLink()
 	if err != nil {
@@ -20,9 +20,9 @@ func Rehearse() (kernel bool, err error) {
 	return isKernelWireGuard(link), netlink.LinkDel(link)
 }
 
-// Free returns an error if the UDP port cannot be bound for a tunnel, for example because another
-// process uses it.
-func Free(port uint16) error {
+// CheckPortFree returns an error if the UDP port cannot be bound for a tunnel, for example because
+// another process uses it.
+func CheckPortFree(port uint16) error {
 	conn, err := net.ListenUDP("udp", &net.UDPAddr{Port: int(port)})
 	if errors.Is(err, syscall.EADDRINUSE) {
 		return fmt.Errorf("UDP port %d is in use by another process", port)

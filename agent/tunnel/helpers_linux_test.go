@@ -102,7 +102,7 @@ func runTestAgent(text string) error {
 			return serve.Start()
 		}})
 	t.sessionLifetime = cmp.Or(o.KeyLife, t.sessionLifetime)
-	if err := t.Use(o.Subnet); err != nil {
+	if err := t.SetSubnet(o.Subnet); err != nil {
 		return err
 	}
 	if err := json.NewEncoder(os.Stdout).Encode(t.Record()); err != nil {
@@ -130,7 +130,7 @@ func runTestAgent(text string) error {
 				changed = make(chan struct{})
 				mu.Unlock()
 			case "unused":
-				if err := t.Use(cluster.Subnet{}); err != nil {
+				if err := t.SetSubnet(cluster.Subnet{}); err != nil {
 					return err
 				}
 			}

@@ -156,8 +156,8 @@ func (s *pmtuSearch) recordRound(size int) bool {
 // whether the MTU is unchanged, which is all that most searches need. After that, all are larger
 // than largestAcked and closely spaced just above it, so a randomly lost probe is sent again.
 func (s *pmtuSearch) probes(to netip.Addr) (all []probe) {
-	for size := MTU; size >= LeastMTU && size > s.largestAcked; size -= fineStep {
-		initial := size == MTU || size == s.previousMTU+fineStep || size == s.previousMTU || size == LeastMTU
+	for size := MTU; size >= MinMTU && size > s.largestAcked; size -= fineStep {
+		initial := size == MTU || size == s.previousMTU+fineStep || size == s.previousMTU || size == MinMTU
 		if s.largestAcked == 0 && initial || s.largestAcked > 0 && (size%coarseStep == 0 || size < s.largestAcked+coarseStep) {
 			all = append(all, probe{to, size})
 		}

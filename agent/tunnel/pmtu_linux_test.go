@@ -55,7 +55,7 @@ func TestLowMTUPathIsNotBlackHole(t *testing.T) {
 		"in silence":                 {silent: 1200, mtu: 1136},
 		"in silence, by IPv6":        {silent: 1280, v6: true, mtu: 1200},
 		"in silence, IPv6 inside":    {silent: 1300, inside6: true, mtu: 1232},
-		"in silence, the narrowest":  {silent: 576, mtu: LeastMTU},
+		"in silence, the narrowest":  {silent: 576, mtu: MinMTU},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -129,7 +129,7 @@ func FuzzProbeReply(f *testing.F) {
 	f.Fuzz(func(t *testing.T, packet []byte) {
 		for _, family := range []icmpFamily{icmpV4, icmpV6} {
 			p := prober{id: 7, icmpFamily: family}
-			if size, is := p.parseReply(packet); is && (size != len(packet)+p.headerLen || size < LeastMTU || size > MTU) {
+			if size, is := p.parseReply(packet); is && (size != len(packet)+p.headerLen || size < MinMTU || size > MTU) {
 				t.Errorf("%d bytes show that %d pass", len(packet), size)
 			}
 		}

@@ -112,7 +112,7 @@ func (p *prober) parseReply(packet []byte) (size int, is bool) {
 	}
 	size = p.headerLen + len(packet)
 	echo, is := message.Body.(*icmp.Echo)
-	return size, is && echo.ID == p.id && echo.Seq == size && LeastMTU <= size && size <= MTU && size%fineStep == 0
+	return size, is && echo.ID == p.id && echo.Seq == size && MinMTU <= size && size <= MTU && size%fineStep == 0
 }
 
 func (p *prober) close() { unix.Close(p.socket) }

@@ -78,7 +78,7 @@ func (s *pathSim) countWrongMTU(mtu int) (n int) {
 }
 
 func TestSearchFindsEveryMTU(t *testing.T) {
-	for largest := LeastMTU; largest <= MTU+fineStep; largest++ {
+	for largest := MinMTU; largest <= MTU+fineStep; largest++ {
 		for late, within := range []time.Duration{4 * time.Second, 6 * time.Second, 8 * time.Second} {
 			l := newPathSim(1, largest)
 			l.late = late

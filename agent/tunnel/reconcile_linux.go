@@ -36,9 +36,9 @@ type wgDevice interface {
 	close() // leaves the device running
 }
 
-// Run maintains the tunnel until ctx is done. The tunnel exists while [Tunnel.Use] has set a subnet
-// and other nodes have allocation networks too. It keeps carrying traffic after Run returns. Errors
-// are logged, reported by State and retried.
+// Run maintains the tunnel until ctx is done. The tunnel exists while [Tunnel.SetSubnet] has set a
+// subnet and other nodes have allocation networks too. It keeps carrying traffic after Run returns.
+// Errors are logged, reported by State and retried.
 func (t *Tunnel) Run(ctx context.Context) error {
 	r := &runner{Tunnel: t, watchdog: handshakeWatchdog{}, lastSeen: lastSeen{}, paths: pathTable{}}
 	defer r.closeDevice()

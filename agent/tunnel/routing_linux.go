@@ -24,7 +24,7 @@ const (
 )
 
 // maxDefaultRouteBits is the longest prefix that counts as a default route, including the split
-// ones that VPNs add. See cluster.LeadsEverywhere.
+// ones that VPNs add. See cluster.IsDefaultRoute.
 const maxDefaultRouteBits = 6
 
 // findLink returns the tunnel interface, or nil if it does not exist.
@@ -183,7 +183,7 @@ func (t *Tunnel) routedMTUs() (map[netip.Prefix]int, error) {
 	}
 	all := map[netip.Prefix]int{}
 	for _, r := range have {
-		if LeastMTU <= r.MTU && r.MTU < MTU {
+		if MinMTU <= r.MTU && r.MTU < MTU {
 			all[prefixOf(r.Dst)] = r.MTU
 		}
 	}
@@ -230,7 +230,7 @@ func (t *Tunnel) overlappingRoutes(family int, clusterRange netip.Prefix, own cl
 		}
 		p := prefixOf(r.Dst)
 		ours := p.Bits() > 0 && slices.ContainsFunc(own.Prefixes(), func(own netip.Prefix) bool { return own.Bits() <= p.Bits() && own.Contains(p.Addr()) })
-		if !cluster.LeadsEverywhere(p) && !ours && p.Overlaps(clusterRange) && !slices.Contains(all, p) {
+		if !cluster.IsDefaultRoute(p) && !ours && p.Overlaps(clusterRange) && !slices.Contains(all, p) {
 			all = append(all, p)
 		}
 	}

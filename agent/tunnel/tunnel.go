@@ -18,9 +18,9 @@ import (
 // is lowered; see Peer.MTU.
 const MTU = 1280
 
-// LeastMTU is the lower limit for a path's MTU. It is what remains of the 576 bytes that every IPv4
+// MinMTU is the lower limit for a path's MTU. It is what remains of the 576 bytes that every IPv4
 // path carries.
-const LeastMTU = 512
+const MinMTU = 512
 
 // Config configures a tunnel. Behind, Port, Linger and Log are optional.
 type Config struct {
@@ -61,7 +61,7 @@ type Tunnel struct {
 	warnedTable int               // routing table whose failed save was logged; used only by Run
 }
 
-// New returns a tunnel that does nothing until [Tunnel.Use] and Run are called.
+// New returns a tunnel that does nothing until [Tunnel.SetSubnet] and Run are called.
 func New(config Config) *Tunnel {
 	if config.Linger == 0 {
 		config.Linger = 5 * time.Minute
@@ -72,10 +72,10 @@ func New(config Config) *Tunnel {
 	return &Tunnel{config: config, sessionLifetime: sessionLifetime, changed: make(chan struct{})}
 }
 
-// Use sets the subnet of this node's allocations. The zero Subnet means that none has a network any
-// more. Repeating a call has no effect. It fails if the node's key or port can be neither loaded
-// nor created.
-func (t *Tunnel) Use(subnet cluster.Subnet) error {
+// SetSubnet sets the subnet of this node's allocations. The zero Subnet means that none has a
+// network any more. Repeating a call has no effect. It fails if the node's key or port can be
+// neither loaded nor created.
+func (t *Tunnel) SetSubnet(subnet cluster.Subnet) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if subnet == t.subnet {
@@ -124,8 +124,10 @@ func (t *Tunnel) Changed() <-chan struct{} {
 	return t.changed
 }
 
-// Seen sets the address from which other nodes see this node's packets arrive.
-func (t *Tunnel) Seen(at netip.AddrPort) { t.updateRecord(func(r *cluster.Tunnel) { r.Seen = at }) }
+// SetObservedAddr sets the address from which other nodes see this node's packets arrive.
+func (t *Tunnel) SetObservedAddr(at netip.AddrPort) {
+	t.updateRecord(func(r *cluster.Tunnel) { r.Seen = at })
+}
 
 // updateRecord modifies the published record and persists its NAT state.
 func (t *Tunnel) updateRecord(change func(*cluster.Tunnel)) {

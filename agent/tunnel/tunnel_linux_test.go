@@ -192,7 +192,7 @@ func TestFailedProcessStartIsRetried(t *testing.T) {
 	check(t, err)
 	var kernel bool
 	err = machine.Do(func() (err error) {
-		kernel, err = Rehearse()
+		kernel, err = DryRun()
 		return err
 	})
 	if err != nil || kernel {
@@ -212,7 +212,7 @@ func TestFailedProcessStartIsRetried(t *testing.T) {
 			}
 			return errors.New("no more processes")
 		}})
-	check(t, tunnel.Use(cluster.Subnet{AddressRange: rangeOf("10.130.1.0/24", "fd01:0:0:1::/64"), Range: within, Given: 1}))
+	check(t, tunnel.SetSubnet(cluster.Subnet{AddressRange: rangeOf("10.130.1.0/24", "fd01:0:0:1::/64"), Range: within, Given: 1}))
 	ctx, end := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- machine.Do(func() error { return tunnel.Run(ctx) }) }()

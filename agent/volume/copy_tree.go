@@ -4,12 +4,12 @@ package volume
 
 import "context"
 
-// Carry copies a directory tree into an empty directory, for example on another disk. It preserves
+// CopyTree copies a directory tree into an empty directory, for example on another disk. It preserves
 // content, sparse files, links, owners, modes, times and extended attributes, including those of
 // the top directory. The source must not be modified meanwhile. Sockets are skipped, because their
 // processes have exited. Device files that this process may not create are skipped and returned. On
 // success everything else is synced to disk. After an error the copy is partial.
-func Carry(ctx context.Context, from, to string) (skipped []string, err error) {
+func CopyTree(ctx context.Context, from, to string) (skipped []string, err error) {
 	c := &Copy{from: from, to: to, stamps: map[string]fileStamp{}, copyDevices: true}
 	if err := c.Update(ctx); err != nil {
 		return nil, err
@@ -17,8 +17,8 @@ func Carry(ctx context.Context, from, to string) (skipped []string, err error) {
 	return c.skipped, syncFilesystem(to)
 }
 
-// Settle flushes the file system that contains dir.
-func Settle(dir string) error { return syncFilesystem(dir) }
+// SyncFilesystem flushes the file system that contains dir.
+func SyncFilesystem(dir string) error { return syncFilesystem(dir) }
 
 // Size returns the disk space that the files in dir use, in bytes.
 func Size(dir string) int64 { return diskUsage(dir) }

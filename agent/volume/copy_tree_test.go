@@ -84,7 +84,7 @@ func withoutFiles(described string, names ...string) string {
 func TestCopyTreeKeepsDevices(t *testing.T) {
 	from, to := tempDir(t), tempDir(t)
 	writeSpecialFiles(t, from)
-	if left, err := Carry(t.Context(), from, to); err != nil || len(left) > 0 {
+	if left, err := CopyTree(t.Context(), from, to); err != nil || len(left) > 0 {
 		t.Fatal(left, err)
 	}
 	if have, want := describeTree(t, to), withoutFiles(describeTree(t, from), "socket"); have != want {
@@ -109,7 +109,7 @@ func TestCopyTreeSkipsDevicesWithoutCapMknod(t *testing.T) {
 		runtime.LockOSThread() // never unlocked, so the thread exits with its reduced capabilities
 		err := dropCapability(unix.CAP_MKNOD)
 		if err == nil {
-			left, err = Carry(t.Context(), from, to)
+			left, err = CopyTree(t.Context(), from, to)
 		}
 		described <- err
 	}()

@@ -34,16 +34,16 @@ const (
 	paxTotalSize = "CLUSTER.size" // disk usage of the whole volume
 )
 
-// Source writes the incremental sync streams of one directory for one receiver. It is safe for
+// SyncSender writes the incremental sync streams of one directory for one receiver. It is safe for
 // concurrent use, but writes one stream at a time.
-type Source struct {
+type SyncSender struct {
 	mu   sync.Mutex
 	sent map[string]map[string]fileStamp // by copy ID: the receiver's current copy, and the next one
 }
 
 // Write writes the changes since the copy baseID. If baseID is empty or unknown, it writes all
 // files. Tasks may write meanwhile: the next stream resends the files that they change.
-func (s *Source) Write(ctx context.Context, to io.Writer, dir, baseID string) (Sum, error) {
+func (s *SyncSender) Write(ctx context.Context, to io.Writer, dir, baseID string) (Sum, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	before, known := s.sent[baseID]
@@ -196,10 +196,10 @@ func (w *streamWriter) writeParents(root *os.Root, name string) error {
 	return w.writeHeader(f, nil)
 }
 
-// Follow applies a stream from a [Source] to dir, which holds the copy baseID, and returns the ID
-// of the new copy. After an error, the same stream or another one from the same base repairs the
-// partial result.
-func Follow(ctx context.Context, from io.Reader, dir, baseID string) (copied string, sum Sum, err error) {
+// ApplySync applies a stream from a [SyncSender] to dir, which holds the copy baseID, and returns
+// the ID of the new copy. After an error, the same stream or another one from the same base repairs
+// the partial result.
+func ApplySync(ctx context.Context, from io.Reader, dir, baseID string) (copied string, sum Sum, err error) {
 	r := newStreamReader(from)
 	archive, first, err := r.readHeader(syncMagic)
 	if err != nil {

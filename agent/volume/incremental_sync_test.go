@@ -36,14 +36,14 @@ func TestIncrementalSyncMatchesSource(t *testing.T) {
 		}
 	}
 	at := func(name string) string { return filepath.Join(from, name) }
-	source, baseID := new(Source), ""
+	source, baseID := new(SyncSender), ""
 	var stream bytes.Buffer
 	send := func(activity string) int {
 		t.Helper()
 		stream.Reset()
 		wrote, err := source.Write(t.Context(), &stream, from, baseID)
 		must(err)
-		copied, read, err := Follow(t.Context(), bytes.NewReader(stream.Bytes()), into, baseID)
+		copied, read, err := ApplySync(t.Context(), bytes.NewReader(stream.Bytes()), into, baseID)
 		if err != nil || read.SHA256 != wrote.SHA256 || read.Files != wrote.Files {
 			t.Fatalf("%s: wrote %+v, read %+v: %v", activity, wrote, read, err)
 		}
@@ -89,7 +89,7 @@ func TestIncrementalSyncMatchesSource(t *testing.T) {
 	stream.Reset()
 	_, err := source.Write(t.Context(), &stream, from, baseID)
 	must(err)
-	if _, _, err := Follow(t.Context(), bytes.NewReader(stream.Bytes()[:stream.Len()-600]), into, baseID); err == nil || !strings.Contains(err.Error(), "truncated") {
+	if _, _, err := ApplySync(t.Context(), bytes.NewReader(stream.Bytes()[:stream.Len()-600]), into, baseID); err == nil || !strings.Contains(err.Error(), "truncated") {
 		t.Errorf("half a stream: %v", err)
 	}
 	send("after one that was cut off")
@@ -107,7 +107,7 @@ func TestIncrementalSyncMatchesSource(t *testing.T) {
 		if _, err := source.Write(t.Context(), &limitedWriter{&stream, most}, from, baseID); (err == nil) != (most > 1<<20) {
 			t.Errorf("written up to %d bytes: %v", most, err)
 		}
-		if _, _, err := Follow(t.Context(), bytes.NewReader(stream.Bytes()[:stream.Len()-600]), into, baseID); err == nil {
+		if _, _, err := ApplySync(t.Context(), bytes.NewReader(stream.Bytes()[:stream.Len()-600]), into, baseID); err == nil {
 			t.Error("half a stream was taken")
 		}
 		must(errors.Join(os.Remove(at("journal")), os.Remove(at("kept")), os.Remove(at("zeroes")), os.Rename(at("away"), at("kept"))))
@@ -115,7 +115,7 @@ func TestIncrementalSyncMatchesSource(t *testing.T) {
 	}
 	baseID = "something else"
 	send("to one who has another copy")
-	if _, _, err := Follow(t.Context(), bytes.NewReader(stream.Bytes()), into, ""); err != nil {
+	if _, _, err := ApplySync(t.Context(), bytes.NewReader(stream.Bytes()), into, ""); err != nil {
 		t.Errorf("a stream of all needs no copy: %v", err)
 	}
 	if _, err := Verify(t.Context(), bytes.NewReader(stream.Bytes())); err == nil {
@@ -154,13 +154,13 @@ func TestCorruptSyncStreamsAreRejected(t *testing.T) {
 		if _, err := w.writeTrailer(); err != nil {
 			t.Fatal(err)
 		}
-		if _, _, err := Follow(t.Context(), &stream, into, "it"); err == nil {
+		if _, _, err := ApplySync(t.Context(), &stream, into, "it"); err == nil {
 			t.Errorf("%q was removed", gone)
 		}
 		beside(gone)
 	}
 	var stream bytes.Buffer
-	if _, err := new(Source).Write(t.Context(), &stream, from, ""); err != nil {
+	if _, err := new(SyncSender).Write(t.Context(), &stream, from, ""); err != nil {
 		t.Fatal(err)
 	}
 	rng := rand.New(rand.NewPCG(1, 2))
@@ -169,7 +169,7 @@ func TestCorruptSyncStreamsAreRejected(t *testing.T) {
 		for range 1 + rng.IntN(4) {
 			text[rng.IntN(16<<10)] ^= byte(1 + rng.IntN(255))
 		}
-		if _, _, err := Follow(t.Context(), bytes.NewReader(text), into, ""); err == nil {
+		if _, _, err := ApplySync(t.Context(), bytes.NewReader(text), into, ""); err == nil {
 			t.Error("a damaged stream was taken")
 		}
 		beside("damage")

@@ -45,8 +45,8 @@ const (
 	contentParameter, contentBackup = "content", "backup"
 )
 
-// Keeper manages the dynamic volumes of this node. It is safe for concurrent use.
-type Keeper struct {
+// Manager manages the dynamic volumes of this node. It is safe for concurrent use.
+type Manager struct {
 	dir string
 
 	mu      sync.Mutex                // guards the fields below, and changes to the directories
@@ -61,16 +61,16 @@ type volumeMeta struct {
 	Mount   string // mount point of the volume's file system
 	Half    bool   // the content is incomplete: a restore was interrupted or is still awaited
 	Coming  bool   `json:",omitempty"` // the volume is migrating to this node
-	Copy    string `json:",omitempty"` // ID of the copy received so far; see [Follow]
+	Copy    string `json:",omitempty"` // ID of the copy received so far; see [ApplySync]
 	Given   bool   `json:",omitempty"` // the volume is migrating away, and the final sync has started
-	Filling bool   `json:",omitempty"` // a staging directory may exist; see [Keeper.Fill]
+	Filling bool   `json:",omitempty"` // a staging directory may exist; see [Manager.Restore]
 }
 
 // Open loads the volumes in dir, and removes the leftovers of interrupted creations, removals and
 // restores. It creates dir if necessary, with a mode that lets any user traverse it. Volumes with
 // unreadable metadata are returned as problems; they are left untouched and cannot be used.
-func Open(dir string) (m *Keeper, problems []error, err error) {
-	m = &Keeper{dir: dir, volumes: map[cluster.ID]volumeMeta{}, busy: map[cluster.ID]string{}}
+func Open(dir string) (m *Manager, problems []error, err error) {
+	m = &Manager{dir: dir, volumes: map[cluster.ID]volumeMeta{}, busy: map[cluster.ID]string{}}
 	if err := os.MkdirAll(dir, 0o711); err != nil {
 		return nil, nil, fmt.Errorf("open volumes: %w", err)
 	}
@@ -144,10 +144,10 @@ func (m volumeMeta) write(dir string) error {
 	return syncDir(dir)
 }
 
-// Make creates the volume unless it exists, and returns it with HostPath set. If v
-// has a HostPath, Make registers that existing directory. A volume that was ready earlier and is
+// Create creates the volume unless it exists, and returns it with HostPath set. If v
+// has a HostPath, Create registers that existing directory. A volume that was ready earlier and is
 // now missing is not recreated: the error has CodeNotFound.
-func (m *Keeper) Make(v cluster.Volume) (cluster.Volume, error) {
+func (m *Manager) Create(v cluster.Volume) (cluster.Volume, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if v.ID.IsZero() || v.Name == "" || v.Namespace == "" {
@@ -185,7 +185,7 @@ func (m *Keeper) Make(v cluster.Volume) (cluster.Volume, error) {
 }
 
 // create builds the volume's directory under a temporary name and renames it into place.
-func (m *Keeper) create(v cluster.Volume) (r volumeMeta, err error) {
+func (m *Manager) create(v cluster.Volume) (r volumeMeta, err error) {
 	dir, staging := filepath.Join(m.dir, v.ID.String()), filepath.Join(m.dir, newPrefix+v.ID.String())
 	registered := v.HostPath != ""
 	if !registered {
@@ -335,7 +335,7 @@ func (m volumeMeta) checkUsable() error {
 }
 
 // Volume returns the volume with the ID, or an error with CodeNotFound.
-func (m *Keeper) Volume(id cluster.ID) (cluster.Volume, error) {
+func (m *Manager) Volume(id cluster.ID) (cluster.Volume, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	r, ok := m.volumes[id]
@@ -348,7 +348,7 @@ func (m *Keeper) Volume(id cluster.ID) (cluster.Volume, error) {
 // Find looks up a volume by namespace and name, for a task that is starting. If the volume exists
 // but cannot be used now, found is true and err gives the reason. A new volume takes precedence
 // over one with the same name that migrated away and has not been removed yet.
-func (m *Keeper) Find(namespace, name string) (v cluster.Volume, found bool, err error) {
+func (m *Manager) Find(namespace, name string) (v cluster.Volume, found bool, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for id, r := range m.volumes {
@@ -369,7 +369,7 @@ func (m *Keeper) Find(namespace, name string) (v cluster.Volume, found bool, err
 // Readable returns nil if the volume's complete content is available for copying. This guards
 // against copying the empty mount point of an unmounted disk. A volume that is migrating away is
 // readable.
-func (m *Keeper) Readable(id cluster.ID) error {
+func (m *Manager) Readable(id cluster.ID) error {
 	r, err := m.lookup(id)
 	if err != nil {
 		return err
@@ -380,7 +380,7 @@ func (m *Keeper) Readable(id cluster.ID) error {
 
 // Hold keeps tasks from starting with the volume until release is called. activity describes the
 // operation in error messages.
-func (m *Keeper) Hold(id cluster.ID, activity string) (release func(), err error) {
+func (m *Manager) Hold(id cluster.ID, activity string) (release func(), err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	r, ok := m.volumes[id]
@@ -400,11 +400,11 @@ func (m *Keeper) Hold(id cluster.ID, activity string) (release func(), err error
 
 // Remove deletes the volume and its data, but leaves a registered directory untouched. A missing
 // volume is not an error. The caller must hold the volume (see Hold).
-func (m *Keeper) Remove(id cluster.ID) error {
+func (m *Manager) Remove(id cluster.ID) error {
 	return m.removeIf(id, func(volumeMeta) bool { return true })
 }
 
-func (m *Keeper) removeIf(id cluster.ID, match func(volumeMeta) bool) error {
+func (m *Manager) removeIf(id cluster.ID, match func(volumeMeta) bool) error {
 	m.mu.Lock()
 	r, ok := m.volumes[id]
 	ok = ok && match(r)
@@ -427,7 +427,7 @@ func (m *Keeper) removeIf(id cluster.ID, match func(volumeMeta) bool) error {
 }
 
 // All returns all volumes, sorted by name.
-func (m *Keeper) All() []cluster.Volume {
+func (m *Manager) All() []cluster.Volume {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	all := make([]cluster.Volume, 0, len(m.volumes))

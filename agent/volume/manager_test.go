@@ -10,7 +10,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-func openManager(t *testing.T, dir string) *Keeper {
+func openManager(t *testing.T, dir string) *Manager {
 	t.Helper()
 	m, problems, err := Open(dir)
 	if err != nil || len(problems) > 0 {
@@ -36,7 +36,7 @@ func TestVolumesPersistAcrossRestart(t *testing.T) {
 	m := openManager(t, dir)
 	request := volumeRequest(1, "data")
 	request.Parameters = map[string]string{"mode": "0750"}
-	made, err := m.Make(request)
+	made, err := m.Create(request)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,7 +47,7 @@ func TestVolumesPersistAcrossRestart(t *testing.T) {
 		t.Fatal(err)
 	}
 	m = openManager(t, dir)
-	if again, err := m.Make(request); err != nil || again.HostPath != made.HostPath {
+	if again, err := m.Create(request); err != nil || again.HostPath != made.HostPath {
 		t.Errorf("asked again: %+v, %v", again, err)
 	}
 	found, ok, err := m.Find("default", "data")
@@ -57,22 +57,22 @@ func TestVolumesPersistAcrossRestart(t *testing.T) {
 	if _, ok, _ := m.Find("other", "data"); ok {
 		t.Error("another namespace has it too")
 	}
-	_, err = m.Make(volumeRequest(2, "data"))
+	_, err = m.Create(volumeRequest(2, "data"))
 	wantError(t, err, cluster.CodeConflict, `a volume with that name already exists on this node in namespace "default"`)
 	if text, err := os.ReadFile(filepath.Join(made.HostPath, "rows")); string(text) != "1" {
 		t.Errorf("the data is %q, %v", text, err)
 	}
-	if err := m.Give(request.ID); err != nil {
+	if err := m.BeginMoveOut(request.ID); err != nil {
 		t.Fatal(err)
 	}
-	twin, err := m.Make(volumeRequest(2, "data"))
+	twin, err := m.Create(volumeRequest(2, "data"))
 	if err != nil {
 		t.Errorf("while another node has the first: %v", err)
 	}
 	if found, ok, err := m.Find("default", "data"); err != nil || !ok || found.ID != twin.ID {
 		t.Errorf("of two it is %+v, %v, %v", found, ok, err)
 	}
-	if err := errors.Join(m.Remove(twin.ID), m.TakeBack(request.ID)); err != nil {
+	if err := errors.Join(m.Remove(twin.ID), m.AbortMoveOut(request.ID)); err != nil {
 		t.Fatal(err)
 	}
 	if err := m.Remove(request.ID); err != nil {
@@ -90,7 +90,7 @@ func TestVolumesPersistAcrossRestart(t *testing.T) {
 func TestMissingVolumeIsNotRecreated(t *testing.T) {
 	dir := t.TempDir()
 	m := openManager(t, dir)
-	made, err := m.Make(volumeRequest(1, "data"))
+	made, err := m.Create(volumeRequest(1, "data"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -99,13 +99,13 @@ func TestMissingVolumeIsNotRecreated(t *testing.T) {
 	}
 	_, _, err = m.Find("default", "data")
 	wantError(t, err, cluster.CodeNotFound, "it is never recreated automatically")
-	_, err = m.Make(made)
+	_, err = m.Create(made)
 	wantError(t, err, cluster.CodeNotFound, "it is never recreated automatically")
 	if err := os.RemoveAll(filepath.Join(dir, made.ID.String())); err != nil {
 		t.Fatal(err)
 	}
 	m = openManager(t, dir)
-	_, err = m.Make(made) // the servers know it as ready
+	_, err = m.Create(made) // the servers know it as ready
 	wantError(t, err, cluster.CodeNotFound, "it no longer exists on this node")
 	if left, _ := os.ReadDir(dir); len(left) > 0 {
 		t.Errorf("there is %v", left)
@@ -122,13 +122,13 @@ func TestRegisteredDirectoryIsNeverRemoved(t *testing.T) {
 	m := openManager(t, dir)
 	request := volumeRequest(1, "data")
 	request.HostPath = filepath.Join(hostDir, "missing")
-	_, err := m.Make(request)
+	_, err := m.Create(request)
 	wantError(t, err, cluster.CodeNotFound, "create the directory, or mount its disk")
 	request.HostPath = "srv"
-	_, err = m.Make(request)
+	_, err = m.Create(request)
 	wantError(t, err, cluster.CodeInvalid, "expected an absolute directory path")
 	request.HostPath = hostDir
-	if made, err := m.Make(request); err != nil || made.HostPath != hostDir {
+	if made, err := m.Create(request); err != nil || made.HostPath != hostDir {
 		t.Fatal(made, err)
 	}
 	if err := m.Remove(request.ID); err != nil {
@@ -145,7 +145,7 @@ func TestUnmountedDiskIsRejected(t *testing.T) {
 	m := openManager(t, dir)
 	request := volumeRequest(1, "data")
 	request.HostPath = hostDir
-	if _, err := m.Make(request); err != nil {
+	if _, err := m.Create(request); err != nil {
 		t.Fatal(err)
 	}
 	r := m.volumes[request.ID]
@@ -161,7 +161,7 @@ func TestReadableRequiresCompleteContent(t *testing.T) {
 	m := openManager(t, t.TempDir())
 	request := volumeRequest(1, "data")
 	request.Parameters = map[string]string{contentParameter: contentBackup}
-	made, err := m.Make(request)
+	made, err := m.Create(request)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -169,7 +169,7 @@ func TestReadableRequiresCompleteContent(t *testing.T) {
 	if err := m.setIncomplete(m.volumes[request.ID], false); err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(m.Readable(request.ID), m.Give(request.ID), m.Readable(request.ID)); err != nil {
+	if err := errors.Join(m.Readable(request.ID), m.BeginMoveOut(request.ID), m.Readable(request.ID)); err != nil {
 		t.Error(err)
 	}
 	if err := os.Remove(made.HostPath); err != nil {
@@ -198,7 +198,7 @@ func TestOpenRemovesLeftovers(t *testing.T) {
 	if left, _ := os.ReadDir(dir); len(left) != 1 {
 		t.Errorf("there is left %v", left)
 	}
-	if _, err := m.Make(volumeRequest(2, "data")); err == nil {
+	if _, err := m.Create(volumeRequest(2, "data")); err == nil {
 		t.Error("a folder that nobody understands was taken for a new volume's")
 	}
 }
@@ -219,7 +219,7 @@ func TestInvalidVolumeRequestsAreRejected(t *testing.T) {
 	} {
 		v := volumeRequest(1, "data")
 		row.edit(&v)
-		if _, err := m.Make(v); err == nil || !strings.Contains(err.Error(), row.want) {
+		if _, err := m.Create(v); err == nil || !strings.Contains(err.Error(), row.want) {
 			t.Errorf("got %v, want %q", err, row.want)
 		}
 	}

@@ -15,10 +15,11 @@ import (
 // The destination creates the volume with Coming set and applies sync streams to it. No task can
 // use it yet. Before the final stream the source sets Given, after which no task can use the volume
 // there. Both nodes then follow the outcome in the cluster state: the destination with
-// [Keeper.Arrived] or [Keeper.GiveUp], and the source with [Keeper.LetGo] or [Keeper.TakeBack].
+// [Manager.CompleteMoveIn] or [Manager.AbortMoveIn], and the source with [Manager.CompleteMoveOut]
+// or [Manager.AbortMoveOut].
 
 // Receive applies a sync stream from the source node to an incoming volume.
-func (m *Keeper) Receive(ctx context.Context, id cluster.ID, from io.Reader) (Sum, error) {
+func (m *Manager) Receive(ctx context.Context, id cluster.ID, from io.Reader) (Sum, error) {
 	r, err := m.lookup(id)
 	if err != nil {
 		return Sum{}, err
@@ -26,49 +27,49 @@ func (m *Keeper) Receive(ctx context.Context, id cluster.ID, from io.Reader) (Su
 	if !r.Coming {
 		return Sum{}, cluster.Errorf(cluster.CodeRejected, "receive volume %q: it is already on this node", r.Volume.Name)
 	}
-	copied, sum, err := Follow(ctx, from, r.Volume.HostPath, r.Copy)
+	copied, sum, err := ApplySync(ctx, from, r.Volume.HostPath, r.Copy)
 	if err != nil {
 		return Sum{}, fmt.Errorf("receive volume %q: %w", r.Volume.Name, err)
 	}
 	return sum, m.updateMetadata(id, func(r *volumeMeta) { r.Copy = copied })
 }
 
-// Has returns the ID of the copy that an incoming volume holds, which is the base for the next sync
-// stream.
-func (m *Keeper) Has(id cluster.ID) string {
+// SyncedCopyID returns the ID of the copy that an incoming volume holds, which is the base for the
+// next sync stream.
+func (m *Manager) SyncedCopyID(id cluster.ID) string {
 	r, _ := m.lookup(id) // a missing volume has no copy
 	return r.Copy
 }
 
-// Arrived makes an incoming volume available to tasks. Call it once the volume is complete and the
-// cluster state records the move.
-func (m *Keeper) Arrived(id cluster.ID) error {
+// CompleteMoveIn makes an incoming volume available to tasks. Call it once the volume is complete
+// and the cluster state records the move.
+func (m *Manager) CompleteMoveIn(id cluster.ID) error {
 	return m.updateMetadata(id, func(r *volumeMeta) { r.Coming, r.Copy = false, "" })
 }
 
-// Give marks a volume as migrating away, before its final sync. Tasks on this node can no longer
-// use it.
-func (m *Keeper) Give(id cluster.ID) error {
+// BeginMoveOut marks a volume as migrating away, before its final sync. Tasks on this node can no
+// longer use it.
+func (m *Manager) BeginMoveOut(id cluster.ID) error {
 	return m.updateMetadata(id, func(r *volumeMeta) { r.Given = true })
 }
 
-// TakeBack aborts an outgoing migration and makes the volume available to tasks again.
-func (m *Keeper) TakeBack(id cluster.ID) error {
+// AbortMoveOut aborts an outgoing migration and makes the volume available to tasks again.
+func (m *Manager) AbortMoveOut(id cluster.ID) error {
 	return m.updateMetadata(id, func(r *volumeMeta) { r.Given = false })
 }
 
-// LetGo removes the local data of a volume that has migrated away.
-func (m *Keeper) LetGo(id cluster.ID) error {
+// CompleteMoveOut removes the local data of a volume that has migrated away.
+func (m *Manager) CompleteMoveOut(id cluster.ID) error {
 	return m.removeIf(id, func(r volumeMeta) bool { return r.Given })
 }
 
-// GiveUp aborts an incoming migration and removes the data received so far.
-func (m *Keeper) GiveUp(id cluster.ID) error {
+// AbortMoveIn aborts an incoming migration and removes the data received so far.
+func (m *Manager) AbortMoveIn(id cluster.ID) error {
 	return m.removeIf(id, func(r volumeMeta) bool { return r.Coming })
 }
 
-// Travelling returns the volumes that are migrating to this node and those that are migrating away.
-func (m *Keeper) Travelling() (incoming, outgoing []cluster.Volume) {
+// Migrating returns the volumes that are migrating to this node and those that are migrating away.
+func (m *Manager) Migrating() (incoming, outgoing []cluster.Volume) {
 	for _, v := range m.All() {
 		switch r, _ := m.lookup(v.ID); {
 		case r.Coming:
@@ -80,7 +81,7 @@ func (m *Keeper) Travelling() (incoming, outgoing []cluster.Volume) {
 	return incoming, outgoing
 }
 
-func (m *Keeper) lookup(id cluster.ID) (volumeMeta, error) {
+func (m *Manager) lookup(id cluster.ID) (volumeMeta, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	r, ok := m.volumes[id]
@@ -91,7 +92,7 @@ func (m *Keeper) lookup(id cluster.ID) (volumeMeta, error) {
 }
 
 // updateMetadata applies edit to a volume's state flags, on disk first and then in memory.
-func (m *Keeper) updateMetadata(id cluster.ID, edit func(*volumeMeta)) error {
+func (m *Manager) updateMetadata(id cluster.ID, edit func(*volumeMeta)) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	r, ok := m.volumes[id]

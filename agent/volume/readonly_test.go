@@ -81,14 +81,14 @@ func wantEntries(t *testing.T, dir string, want int) {
 
 // forEachVolumeKind runs test with an empty volume that the cluster created, and with a registered
 // one.
-func forEachVolumeKind(t *testing.T, test func(*testing.T, *Keeper, cluster.Volume)) {
+func forEachVolumeKind(t *testing.T, test func(*testing.T, *Manager, cluster.Volume)) {
 	for _, kind := range []string{"created", "registered"} {
 		t.Run(kind, func(t *testing.T) {
 			m, request := openManager(t, tempDir(t)), volumeRequest(1, "data")
 			if kind == "registered" {
 				request.HostPath = tempDir(t)
 			}
-			v, err := m.Make(request)
+			v, err := m.Create(request)
 			noErrors(t, err)
 			test(t, m, v)
 		})
@@ -97,7 +97,7 @@ func forEachVolumeKind(t *testing.T, test func(*testing.T, *Keeper, cluster.Volu
 
 func TestRemoveVolumeWithReadOnlyDirectories(t *testing.T) {
 	m, outside := openManager(t, tempDir(t)), tempDir(t)
-	v, err := m.Make(volumeRequest(1, "data"))
+	v, err := m.Create(volumeRequest(1, "data"))
 	noErrors(t, err, os.Symlink(outside, v.HostPath+"/link"), os.Chmod(outside, 0o500))
 	writeReadOnlyTree(t, v.HostPath, "old")
 	noErrors(t, os.Chmod(v.HostPath+"/cache", 0), os.Chmod(v.HostPath, 0))
@@ -107,7 +107,7 @@ func TestRemoveVolumeWithReadOnlyDirectories(t *testing.T) {
 }
 
 func TestOpenRemovesReadOnlyLeftovers(t *testing.T) {
-	forEachVolumeKind(t, func(t *testing.T, m *Keeper, v cluster.Volume) {
+	forEachVolumeKind(t, func(t *testing.T, m *Manager, v cluster.Volume) {
 		staging, _ := m.stagingDir(v)
 		for _, dir := range []string{staging, filepath.Join(m.dir, newPrefix+"a"), filepath.Join(m.dir, removedPrefix+"b")} {
 			writeReadOnlyTree(t, dir, "old")
@@ -132,16 +132,16 @@ func TestRestoreReplacesReadOnlyTree(t *testing.T) {
 	if changeTimes(t, source) != before {
 		t.Error("the backup modified its source")
 	}
-	forEachVolumeKind(t, func(t *testing.T, m *Keeper, v cluster.Volume) {
+	forEachVolumeKind(t, func(t *testing.T, m *Manager, v cluster.Volume) {
 		writeReadOnlyTree(t, v.HostPath, "old")
 		noErrors(t, os.Chmod(v.HostPath, 0o500))
 		old := describeTree(t, v.HostPath)
-		_, err := m.Fill(t.Context(), v.ID, bytes.NewReader(backup.Bytes()[:backup.Len()-1]), true)
+		_, err := m.Restore(t.Context(), v.ID, bytes.NewReader(backup.Bytes()[:backup.Len()-1]), true)
 		wantError(t, err, cluster.CodeInvalid, "it is truncated")
 		if got := describeTree(t, v.HostPath); got != old {
 			t.Errorf("after a failed restore, got\n%s\nwant\n%s", got, old)
 		}
-		_, err = m.Fill(t.Context(), v.ID, bytes.NewReader(backup.Bytes()), true)
+		_, err = m.Restore(t.Context(), v.ID, bytes.NewReader(backup.Bytes()), true)
 		noErrors(t, err)
 		wantSameTree(t, v.HostPath, source)
 	})
@@ -158,9 +158,9 @@ func TestRestoreInaccessibleDirectories(t *testing.T) {
 	w.files = 3
 	_, err := w.writeTrailer()
 	noErrors(t, err)
-	forEachVolumeKind(t, func(t *testing.T, m *Keeper, v cluster.Volume) {
+	forEachVolumeKind(t, func(t *testing.T, m *Manager, v cluster.Volume) {
 		for range 2 { // the second restore replaces the result of the first
-			_, err := m.Fill(t.Context(), v.ID, bytes.NewReader(backup.Bytes()), true)
+			_, err := m.Restore(t.Context(), v.ID, bytes.NewReader(backup.Bytes()), true)
 			noErrors(t, err)
 			wantMode(t, v.HostPath+"/locked", 0)
 		}
@@ -175,28 +175,28 @@ func TestRestoreRegisteredVolumeInUnreadableParent(t *testing.T) {
 	m, parent, request := openManager(t, t.TempDir()), tempDir(t), volumeRequest(1, "data")
 	request.HostPath = parent + "/data"
 	noErrors(t, err, os.Mkdir(request.HostPath, 0o700), os.Chmod(parent, 0o100))
-	v, err := m.Make(request)
+	v, err := m.Create(request)
 	noErrors(t, err)
-	_, err = m.Fill(t.Context(), v.ID, &backup, false)
+	_, err = m.Restore(t.Context(), v.ID, &backup, false)
 	noErrors(t, err)
 }
 
 func TestSnapshotAndMoveTrackReadOnlyTree(t *testing.T) {
 	m, target := openManager(t, tempDir(t)), tempDir(t)
-	v, err := m.Make(volumeRequest(1, "data"))
+	v, err := m.Create(volumeRequest(1, "data"))
 	noErrors(t, err)
 	snapshot, err := m.Copy(v)
 	noErrors(t, err)
-	source, copyID := new(Source), ""
+	source, copyID := new(SyncSender), ""
 	update := func() {
 		t.Helper()
 		before := changeTimes(t, v.HostPath)
 		noErrors(t, snapshot.Update(t.Context()))
-		wantSameTree(t, snapshot.Folder(), v.HostPath)
+		wantSameTree(t, snapshot.Dir(), v.HostPath)
 		var stream bytes.Buffer
 		_, err := source.Write(t.Context(), &stream, v.HostPath, copyID)
 		noErrors(t, err)
-		copyID, _, err = Follow(t.Context(), &stream, target, copyID)
+		copyID, _, err = ApplySync(t.Context(), &stream, target, copyID)
 		noErrors(t, err)
 		wantSameTree(t, target, v.HostPath)
 		if changeTimes(t, v.HostPath) != before {
@@ -226,13 +226,13 @@ func TestMoveUpdatesFilesBelowInaccessibleDirectories(t *testing.T) {
 	from, to := tempDir(t), tempDir(t)
 	noErrors(t, os.MkdirAll(from+"/a/sub", 0o700), os.MkdirAll(from+"/b/sub", 0o700), os.Mkdir(from+"/c", 0o700),
 		os.WriteFile(from+"/a/sub/changed", nil, 0o600), os.WriteFile(from+"/b/sub/target", nil, 0o600), os.Link(from+"/b/sub/target", from+"/c/link"))
-	source, copyID := new(Source), ""
+	source, copyID := new(SyncSender), ""
 	send := func() {
 		t.Helper()
 		var stream bytes.Buffer
 		_, err := source.Write(t.Context(), &stream, from, copyID)
 		noErrors(t, err)
-		copyID, _, err = Follow(t.Context(), &stream, to, copyID)
+		copyID, _, err = ApplySync(t.Context(), &stream, to, copyID)
 		noErrors(t, err)
 	}
 	send()

@@ -19,10 +19,10 @@ import (
 // the data directory, or inside a registered directory.
 const stagingDirName = ".cluster-coming"
 
-// Fill restores the volume from a backup stream. The volume must be empty unless replace is set. It
+// Restore restores the volume from a backup stream. The volume must be empty unless replace is set. It
 // stays unchanged until the whole stream is verified and on disk. The caller must hold the volume
 // (see Hold).
-func (m *Keeper) Fill(ctx context.Context, id cluster.ID, from io.Reader, replace bool) (Sum, error) {
+func (m *Manager) Restore(ctx context.Context, id cluster.ID, from io.Reader, replace bool) (Sum, error) {
 	m.mu.Lock()
 	r, ok := m.volumes[id]
 	m.mu.Unlock()
@@ -86,7 +86,7 @@ func (m *Keeper) Fill(ctx context.Context, id cluster.ID, from io.Reader, replac
 
 // AwaitsRestore reports whether the volume was created for a restore that has not finished, or was
 // left incomplete by one. No task can open it in that state.
-func (m *Keeper) AwaitsRestore(id cluster.ID) bool {
+func (m *Manager) AwaitsRestore(id cluster.ID) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.volumes[id].Half
@@ -94,7 +94,7 @@ func (m *Keeper) AwaitsRestore(id cluster.ID) bool {
 
 // stagingDir returns the volume's staging directory, and whether the cluster created the volume's
 // directory.
-func (m *Keeper) stagingDir(v cluster.Volume) (dir string, managed bool) {
+func (m *Manager) stagingDir(v cluster.Volume) (dir string, managed bool) {
 	volumeDir := filepath.Join(m.dir, v.ID.String())
 	if v.HostPath == filepath.Join(volumeDir, dataDirName) {
 		return filepath.Join(volumeDir, stagingDirName), true
@@ -103,7 +103,7 @@ func (m *Keeper) stagingDir(v cluster.Volume) (dir string, managed bool) {
 }
 
 // removeStaging removes the staging directory of a restore.
-func (m *Keeper) removeStaging(v cluster.Volume) error {
+func (m *Manager) removeStaging(v cluster.Volume) error {
 	staging, _ := m.stagingDir(v)
 	parent, err := os.OpenRoot(filepath.Dir(staging))
 	if err != nil {
@@ -119,7 +119,7 @@ func (m *Keeper) removeStaging(v cluster.Volume) error {
 // replaceContents replaces the contents of a registered directory with the staged files. The
 // directory itself stays, because it may be a mount point. Meanwhile the volume is marked
 // incomplete, so that no task can use it.
-func (m *Keeper) replaceContents(r volumeMeta, root *os.Root, old []fs.DirEntry) error {
+func (m *Manager) replaceContents(r volumeMeta, root *os.Root, old []fs.DirEntry) error {
 	if err := m.setIncomplete(r, true); err != nil {
 		return err
 	}
@@ -149,7 +149,7 @@ func (m *Keeper) replaceContents(r volumeMeta, root *os.Root, old []fs.DirEntry)
 }
 
 // setIncomplete persists whether the volume's content is incomplete.
-func (m *Keeper) setIncomplete(r volumeMeta, incomplete bool) error {
+func (m *Manager) setIncomplete(r volumeMeta, incomplete bool) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	r.Half = incomplete

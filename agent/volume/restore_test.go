@@ -13,7 +13,7 @@ import (
 // The snapshot must equal the volume after every update.
 func TestSnapshotUpdateMatchesVolume(t *testing.T) {
 	m := openManager(t, tempDir(t))
-	v, err := m.Make(volumeRequest(1, "data"))
+	v, err := m.Create(volumeRequest(1, "data"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -39,7 +39,7 @@ func TestSnapshotUpdateMatchesVolume(t *testing.T) {
 		if err := c.Update(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if got, want := describeTree(t, c.Folder()), describeTree(t, v.HostPath); got != want {
+		if got, want := describeTree(t, c.Dir()), describeTree(t, v.HostPath); got != want {
 			t.Fatalf("got\n%s\nwant\n%s", got, want)
 		}
 	}
@@ -63,12 +63,12 @@ func TestRestoreIsAtomic(t *testing.T) {
 	for number, registered := range []string{"", tempDir(t)} {
 		request := volumeRequest(byte(number+1), "data"+registered)
 		request.HostPath = registered
-		v, err := m.Make(request)
+		v, err := m.Create(request)
 		if err != nil {
 			t.Fatal(err)
 		}
 		fill := func(length int, replace bool) error {
-			_, err := m.Fill(t.Context(), v.ID, bytes.NewReader(stream.Bytes()[:length]), replace)
+			_, err := m.Restore(t.Context(), v.ID, bytes.NewReader(stream.Bytes()[:length]), replace)
 			return err
 		}
 		wantError(t, fill(stream.Len()-1, false), cluster.CodeInvalid, "it is truncated")
@@ -108,12 +108,12 @@ func TestInterruptedRestoreIsCleanedUp(t *testing.T) {
 		m := openManager(t, t.TempDir())
 		request := volumeRequest(1, "data")
 		request.HostPath = registered
-		v, err := m.Make(request)
+		v, err := m.Create(request)
 		if err != nil {
 			t.Fatal(err)
 		}
 		staging, _ := m.stagingDir(v)
-		m.Fill(t.Context(), v.ID, failingReader(func() {
+		m.Restore(t.Context(), v.ID, failingReader(func() {
 			for _, incomplete := range []bool{true, false} {
 				if err := m.updateMetadata(v.ID, func(r *volumeMeta) { r.Half = incomplete }); err != nil {
 					t.Error(err)

@@ -72,7 +72,7 @@ func statStamp(root *os.Root, name string) (now fileStamp, multiLink, isDir bool
 const ctimeGranularity = time.Second
 
 // Copy prepares an empty snapshot of the volume. Update fills it, and Close removes it.
-func (m *Keeper) Copy(v cluster.Volume) (*Copy, error) {
+func (m *Manager) Copy(v cluster.Volume) (*Copy, error) {
 	if free, used := freeBytes(m.dir), diskUsage(v.HostPath); free >= 0 && free < used+used/10 {
 		return nil, cluster.Errorf(cluster.CodeRejected, "copy volume %q: tasks are writing to it, so a temporary copy of %d MB is needed, but only %d MB are free in %s: free up disk space, or stop the job first", v.Name, used>>20, free>>20, m.dir)
 	}
@@ -96,8 +96,8 @@ func diskUsage(dir string) (used int64) {
 	return used
 }
 
-// Folder returns the directory of the snapshot.
-func (c *Copy) Folder() string { return c.to }
+// Dir returns the directory of the snapshot.
+func (c *Copy) Dir() string { return c.to }
 
 // Close removes the snapshot.
 func (c *Copy) Close() error { return fstree.RemoveAll(c.to) }

@@ -14,7 +14,7 @@ import (
 // Unclaimed reports whether the cluster created the volume, it has no configured owner, and it is
 // empty. The first task that writes to such a volume may take ownership of it. If id is not a
 // volume's ID, the result is false.
-func (m *Keeper) Unclaimed(id string) bool {
+func (m *Manager) Unclaimed(id string) bool {
 	parsed, err := cluster.ParseID(id)
 	if err != nil {
 		return false

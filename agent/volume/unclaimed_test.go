@@ -20,7 +20,7 @@ func TestUnclaimed(t *testing.T) {
 		{Name: "new"}, {Name: "owned", Parameters: map[string]string{"uid": strconv.Itoa(os.Geteuid())}}, {Name: "registered", HostPath: hostDir},
 	} {
 		v.ID, v.Namespace = cluster.ID{byte(i) + 1}, "default"
-		made, err := m.Make(v)
+		made, err := m.Create(v)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -14,7 +14,7 @@ import (
 // Update gives a volume the name, access modes, minimum capacity and parameters of wanted, and
 // returns the result. A changed mode, uid or gid applies to the top directory of a volume that the
 // cluster created, not to its content. The caller holds the volume if the name changes.
-func (m *Keeper) Update(wanted cluster.Volume) (cluster.Volume, error) {
+func (m *Manager) Update(wanted cluster.Volume) (cluster.Volume, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	r, ok := m.volumes[wanted.ID]
@@ -48,7 +48,7 @@ func (m *Keeper) Update(wanted cluster.Volume) (cluster.Volume, error) {
 }
 
 // applyOwner sets the mode and owner that parameters change. A removed parameter changes nothing.
-func (m *Keeper) applyOwner(v cluster.Volume, parameters map[string]string) error {
+func (m *Manager) applyOwner(v cluster.Volume, parameters map[string]string) error {
 	changed := maps.Clone(parameters)
 	maps.DeleteFunc(changed, func(name, value string) bool { return v.Parameters[name] == value })
 	o, err := parseOwner(changed)

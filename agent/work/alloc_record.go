@@ -338,9 +338,9 @@ func (r allocRecord) withExit(i int, exit driver.Exit, at stepInput) allocRecord
 }
 
 func (r allocRecord) applyRestartPolicy(i int, t *taskRecord, o attemptOutcome, at stepInput) {
-	o.Batch = r.Alloc.Job.RunsToEnd()
+	o.Batch = r.Alloc.Job.IsBatch()
 	if spec := r.spec(i); spec.Lifecycle != nil {
-		o.Batch = !spec.Lasts()
+		o.Batch = !spec.IsLongRunning()
 	}
 	v := decideRestart(r.spec(i).RestartPolicy, t.Window, o, at.Now, at.Jitter)
 	t.Window = v.Window
@@ -506,7 +506,7 @@ const oomEventInterval = 5 * time.Minute
 func (r allocRecord) withOOMKills(i, kills int, now int64) allocRecord {
 	events := r.Tasks[i].Events
 	last := len(events) - 1
-	repeated := last >= 0 && events[last].Starved()
+	repeated := last >= 0 && events[last].IsChildOOMKill()
 	if !r.Tasks[i].isServing() || repeated && now-events[last].Time < int64(oomEventInterval) {
 		return r
 	}

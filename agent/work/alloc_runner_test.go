@@ -345,7 +345,7 @@ func TestReplacementWaitsForPreviousAlloc(t *testing.T) {
 		sleep(time.Second)
 		w.putAlloc(old, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
 		next := testAlloc(2, cluster.JobTypeService, nil, "web")
-		next.Rare = &cluster.AllocationRare{PreviousAllocation: old.ID}
+		next.Rare = &cluster.AllocationExtra{PreviousAllocation: old.ID}
 		w.putAlloc(next, nil)
 		sleep(4 * time.Second)
 		if len(w.started()) != 1 {

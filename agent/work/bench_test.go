@@ -12,24 +12,24 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// benchServers is a Control that returns the assignments that a benchmark sends it.
+// benchServers is a ServerClient that returns the assignments that a benchmark sends it.
 type benchServers struct {
 	give chan Assignments
 }
 
 func (s *benchServers) Register(context.Context, *cluster.Node) error { return nil }
 
-func (s *benchServers) Heartbeat(context.Context, cluster.ID) (Standing, error) {
-	return Standing{Status: cluster.NodeStatusReady, Leader: true}, nil
+func (s *benchServers) Heartbeat(context.Context, cluster.ID) (NodeStatus, error) {
+	return NodeStatus{Status: cluster.NodeStatusReady, Leader: true}, nil
 }
 
-func (s *benchServers) Lookups(ctx context.Context, _ cluster.ID, _, _ uint64, _ []cluster.TaskLookups) (Findings, error) {
+func (s *benchServers) Lookups(ctx context.Context, _ cluster.ID, _, _ uint64, _ []cluster.TaskLookups) (LookupResults, error) {
 	<-ctx.Done()
-	return Findings{}, ctx.Err()
+	return LookupResults{}, ctx.Err()
 }
 
 func (s *benchServers) Turn(context.Context, cluster.ID, cluster.ID, func(string)) error { return nil }
-func (s *benchServers) Forebears(context.Context, cluster.ID, cluster.ID, uint64) ([]cluster.Forebear, uint64, error) {
+func (s *benchServers) Forebears(context.Context, cluster.ID, cluster.ID, uint64) ([]cluster.PreviousAlloc, uint64, error) {
 	return nil, 1, nil
 }
 func (s *benchServers) Heritage(context.Context, cluster.ID) (io.ReadCloser, error) {

@@ -67,7 +67,7 @@ func (r allocRecord) checks() []allocCheck {
 		return all
 	}
 	for i := range group.Tasks {
-		if t := &group.Tasks[i]; t.HasImage() && t.Lasts() {
+		if t := &group.Tasks[i]; t.HasImage() && t.IsLongRunning() {
 			sum := sha256.Sum256(fmt.Appendf(nil, "%s/%q/%s", r.Alloc.ID, t.Name, checkTypeImage))
 			all = append(all, allocCheck{id: hex.EncodeToString(sum[:16]), serviceBit: noService, owner: t.Name, task: t.Name, affectsHealth: true,
 				Check: cluster.Check{Name: "HEALTHCHECK", Type: checkTypeImage, Interval: imageCheckInterval, Timeout: imageCheckInterval}})
@@ -90,7 +90,7 @@ const (
 func (r allocRecord) isServing(owner string) bool {
 	paused, running := false, false
 	for i, t := range r.Tasks {
-		if owner != t.Name && (owner != "" || !r.spec(i).Lasts()) {
+		if owner != t.Name && (owner != "" || !r.spec(i).IsLongRunning()) {
 			continue
 		}
 		paused, running = paused || t.Paused, running || t.isServing()

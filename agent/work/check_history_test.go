@@ -212,7 +212,7 @@ func TestScriptCheck(t *testing.T) {
 		defer n.stop()
 		var exit driver.Exit
 		lastMessage, hangs, ended := "", false, 0
-		w.onExec = func(ctx context.Context, e driver.Errand) (driver.Exit, error) {
+		w.onExec = func(ctx context.Context, e driver.ExecRequest) (driver.Exit, error) {
 			w.mu.Lock()
 			text, status, stays := lastMessage, exit, hangs
 			w.mu.Unlock()
@@ -273,8 +273,8 @@ func TestDriverHealthUsedWithoutChecks(t *testing.T) {
 		setResult := func(status string, err error) {
 			w.mu.Lock()
 			defer w.mu.Unlock()
-			w.driverHealth = func(string) (driver.Condition, error) {
-				return driver.Condition{Status: status, Output: "by itself"}, err
+			w.driverHealth = func(string) (driver.Health, error) {
+				return driver.Health{Status: status, Output: "by itself"}, err
 			}
 		}
 		contained := func(name string, checks ...cluster.Check) cluster.ID {
@@ -339,7 +339,7 @@ func TestImageHealthCheck(t *testing.T) {
 		code := 1
 		w.imageCheckGrace = 20 * time.Second
 		w.imageCheck = &cluster.Check{Type: cluster.CheckScript, Command: "ask", Args: []string{"${node.unique.name}"}, Interval: 10 * time.Second, Timeout: time.Second, FailuresBeforeCritical: 3}
-		w.onExec = func(context.Context, driver.Errand) (driver.Exit, error) {
+		w.onExec = func(context.Context, driver.ExecRequest) (driver.Exit, error) {
 			w.mu.Lock()
 			defer w.mu.Unlock()
 			return driver.Exit{Code: code}, nil

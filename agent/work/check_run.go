@@ -167,7 +167,7 @@ func (r *allocRunner) imageCheck(rec *allocRecord, c allocCheck) (own cluster.Ch
 // health check.
 func (r *allocRunner) driverProber(rec *allocRecord, c allocCheck) prober {
 	i := slices.IndexFunc(rec.Tasks, func(t taskRecord) bool { return t.Name == c.task })
-	examiner, ok := r.node.config.Drivers[rec.spec(i).Driver].(driver.Examiner)
+	examiner, ok := r.node.config.Drivers[rec.spec(i).Driver].(driver.HealthReporter)
 	id, last := taskID(r.id, c.task, rec.Tasks[i].Attempt), cmp.Or(rec.Checks[c.id], cluster.CheckPending)
 	return func(ctx context.Context) (string, int, string) {
 		if !ok {

@@ -43,7 +43,7 @@ func (r *allocRunner) scriptProber(ctx context.Context, rec *allocRecord, c allo
 	}
 	return func(ctx context.Context) (string, int, string) {
 		var output headBuffer
-		exit, err := p.exec(ctx, driver.Errand{Command: command, Stdout: &output, Stderr: &output})
+		exit, err := p.exec(ctx, driver.ExecRequest{Command: command, Stdout: &output, Stderr: &output})
 		switch {
 		case errors.Is(ctx.Err(), context.DeadlineExceeded):
 			return cluster.CheckFailure, 0, fmt.Sprintf("nomad: %s timed out after %v", p.redactor.Text(command[0]), c.Timeout)

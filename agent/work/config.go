@@ -16,17 +16,17 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// Control is the node's client interface to the servers. All methods may be called concurrently.
+// ServerClient is the node's client interface to the servers. All methods may be called concurrently.
 // Errors are treated as temporary and retried. An error with cluster.CodeNotFound means that the
 // servers do not know the node, which then registers again.
-type Control interface {
+type ServerClient interface {
 	// Register registers or updates the node. Status, StatusDescription, Events,
 	// SchedulingEligibility and the indexes belong to the servers and are zero. The node must not
 	// be modified.
 	Register(ctx context.Context, node *cluster.Node) error
 	// Heartbeat renews the node's lease and returns its status on the servers. A node that is
 	// marked down registers again.
-	Heartbeat(ctx context.Context, node cluster.ID) (Standing, error)
+	Heartbeat(ctx context.Context, node cluster.ID) (NodeStatus, error)
 	// Allocations is a blocking query for the node's allocations. It returns after a change later
 	// than index, or after a few minutes. With index 0 it returns immediately, with every
 	// allocation in Changed. It must never respond from a state older than that of an earlier
@@ -40,30 +40,30 @@ type Control interface {
 	// Lookups returns the data that the node's tasks read in templates, secrets and identities. If
 	// the node already has results for every task, it blocks until one changes after index, or for
 	// a few minutes. epoch and index are as for Allocations.
-	Lookups(ctx context.Context, node cluster.ID, epoch, index uint64, tasks []cluster.TaskLookups) (Findings, error)
+	Lookups(ctx context.Context, node cluster.ID, epoch, index uint64, tasks []cluster.TaskLookups) (LookupResults, error)
 	// Turn blocks until the allocation may restart for a changed template or secret, so that the
 	// allocations of a group do not all restart at once. It calls waiting with the reason for a
 	// delay.
 	Turn(ctx context.Context, node, alloc cluster.ID, waiting func(what string)) error
 	// Forebears returns the chain of previous allocations that alloc replaces, newest first. It
 	// blocks until the chain changes after index, or for a few seconds.
-	Forebears(ctx context.Context, node, alloc cluster.ID, index uint64) (line []cluster.Forebear, at uint64, err error)
+	Forebears(ctx context.Context, node, alloc cluster.ID, index uint64) (line []cluster.PreviousAlloc, at uint64, err error)
 	// Heritage streams the ephemeral disk of a finished allocation on another node, as that node's
 	// Handler archives it. An error with cluster.CodeNotFound means that there is no data.
 	Heritage(ctx context.Context, alloc cluster.ID) (io.ReadCloser, error)
 }
 
-// Standing is a node's status on the servers, as returned by a heartbeat.
-type Standing struct {
+// NodeStatus is a node's status on the servers, as returned by a heartbeat.
+type NodeStatus struct {
 	Status string // "" if no responding server knows the node yet
 	Leader bool   // the leader responded, so the lease was renewed
 }
 
-// Findings holds the servers' results for the lookups of a node's tasks.
-type Findings struct {
+// LookupResults holds the servers' results for the lookups of a node's tasks.
+type LookupResults struct {
 	Epoch uint64 // changes each time the cluster is restored
 	Index uint64
-	Tasks []cluster.TaskFound // in the order of the request
+	Tasks []cluster.TaskLookupResults // in the order of the request
 }
 
 // Assignments lists the allocations that the servers have assigned to a node.
@@ -102,12 +102,12 @@ type Config struct {
 	Attributes     map[string]string        // extra attributes; they override detected ones
 	Drivers        map[string]driver.Driver // by name
 	OtherNames     map[string]string        // maps each alias in Drivers to the driver's primary name
-	Control        Control
+	Control        ServerClient
 	Artifacts      artifact.Config       // limits and rules for artifact downloads
 	Volumes        []cluster.HostVolume  // host volumes that jobs may mount; each must exist
 	HostNetworks   []cluster.HostNetwork // host networks that jobs may use; their addresses are detected
 	VolumeDir      string                // for dynamic volumes; "" disables them
-	Movers         Movers                // nil disables volume migration
+	Movers         VolumeMigrator        // nil disables volume migration
 	Networks       Networks              // nil disables bridge networking
 	Resolvers      func() []netip.Addr   // DNS servers for allocations with their own network; nil: none
 	Routes         func() []netip.Prefix // the host's routes, except those to allocations; nil: not reported

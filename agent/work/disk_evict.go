@@ -18,8 +18,8 @@ import (
 // over its size and deletes its data. File system quotas are not generally available, so the node
 // polls, more often as space runs low.
 //
-// This applies only to isolated tasks (driver.Scratcher). Persistent data does not count: volumes
-// and sticky disks.
+// This applies only to isolated tasks (driver.ScratchDirProvider). Persistent data does not count:
+// volumes and sticky disks.
 
 // diskSpace is a disk's capacity and free space, in bytes.
 type diskSpace struct{ total, free int64 }
@@ -128,7 +128,7 @@ func (r *allocRunner) scratchDirs() (dirs []string) {
 		if !t.isServing() || rec.spec(i) == nil {
 			continue
 		}
-		if d, ok := r.driver(rec.spec(i)).(driver.Scratcher); ok {
+		if d, ok := r.driver(rec.spec(i)).(driver.ScratchDirProvider); ok {
 			dirs = append(dirs, d.Scratch(taskID(r.id, t.Name, t.Attempt)))
 		}
 	}

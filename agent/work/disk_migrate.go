@@ -137,13 +137,13 @@ func (r *allocRunner) migrateFromPrevious(ctx context.Context, rec allocRecord, 
 // migrationSource is the result of chooseMigrationSource. With only from set, migrate from that
 // allocation. With both set, wait for it. Without from, start with an empty disk.
 type migrationSource struct {
-	from *cluster.Forebear
+	from *cluster.PreviousAlloc
 	why  string
 }
 
 // chooseMigrationSource picks from the chain of previous allocations, newest first. noData lists
 // those known to have no data.
-func chooseMigrationSource(line []cluster.Forebear, noData map[cluster.ID]bool, node cluster.ID, migrate bool) migrationSource {
+func chooseMigrationSource(line []cluster.PreviousAlloc, noData map[cluster.ID]bool, node cluster.ID, migrate bool) migrationSource {
 	for i := range line {
 		f := &line[i]
 		switch {
@@ -197,7 +197,7 @@ func (n *Node) findLocalDiskData(id cluster.ID) (source *allocRunner, known bool
 }
 
 // fetchDisk moves or downloads the data of a finished allocation.
-func (r *allocRunner) fetchDisk(ctx context.Context, rec allocRecord, from *cluster.Forebear, notice func(string)) error {
+func (r *allocRunner) fetchDisk(ctx context.Context, rec allocRecord, from *cluster.PreviousAlloc, notice func(string)) error {
 	if from.NodeID == r.node.ID() {
 		source := r.node.runner(from.ID)
 		if source == nil || !source.record().hasDiskData() {

@@ -17,8 +17,8 @@ const dataMark = "\x00"
 func markData(value string) string { return strings.ReplaceAll(value, "$", dataMark) }
 
 // verbatim returns the value of driver.Task.Verbatim for a task that was given these values.
-func (s *taskSetup) verbatim(given cluster.Given) map[string][]int {
-	marked := cluster.Given{Env: given.Env, Secrets: map[string]string{}, Files: map[string]string{}}
+func (s *taskSetup) verbatim(given cluster.TaskInputs) map[string][]int {
+	marked := cluster.TaskInputs{Env: given.Env, Secrets: map[string]string{}, Files: map[string]string{}}
 	for name, value := range given.Secrets {
 		marked.Secrets[name] = markData(value)
 	}

@@ -24,7 +24,7 @@ func TestDataInEnvironmentIsNotExpanded(t *testing.T) {
 		}
 	}, "main")
 	run := &allocRunner{node: n}
-	p, err := run.setupForExec(t.Context(), &allocRecord{Alloc: a, Tasks: []taskRecord{{TaskState: cluster.TaskState{Name: "main"}}}}, 0, cluster.Given{
+	p, err := run.setupForExec(t.Context(), &allocRecord{Alloc: a, Tasks: []taskRecord{{TaskState: cluster.TaskState{Name: "main"}}}}, 0, cluster.TaskInputs{
 		Secrets: map[string]string{"db.password": "pa${HOME}ss", "db.dollar": "$"},
 		Files:   map[string]string{"PASSWORD": "${HOME}", "BIN": "/bin:${HOME}", "BOTH": "${HOME}:${HOME}"},
 	})

@@ -100,10 +100,10 @@ func (e execRequest) commandLine(p *taskSetup) ([]string, error) {
 }
 
 // cachedValues returns the task's secrets and template variables, as far as the node has them.
-func (r *allocRunner) cachedValues(ctx context.Context, rec *allocRecord, i int) cluster.Given {
+func (r *allocRunner) cachedValues(ctx context.Context, rec *allocRecord, i int) cluster.TaskInputs {
 	spec := rec.spec(i)
-	if !spec.Informed() {
-		return cluster.Given{}
+	if !spec.UsesClusterData() {
+		return cluster.TaskInputs{}
 	}
 	sub := r.node.deps.Subscribe(r.id, spec.Name)
 	defer sub.Close()
@@ -174,7 +174,7 @@ func (s *execSession) serve(ctx context.Context, p *taskSetup, line []string, te
 		defer cancel()
 		s.keepAlive(ctx)
 	})
-	e := driver.Errand{Command: line, Stdin: stdinR, Stdout: &execWriter{s, ctx, false}, Stderr: &execWriter{s, ctx, true}}
+	e := driver.ExecRequest{Command: line, Stdin: stdinR, Stdout: &execWriter{s, ctx, false}, Stderr: &execWriter{s, ctx, true}}
 	if terminal {
 		e.Terminal = sizes
 		select {

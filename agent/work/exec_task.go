@@ -16,7 +16,7 @@ import (
 
 // setupForExec rebuilds the setup of the running i-th task, which was started with the given
 // values.
-func (r *allocRunner) setupForExec(ctx context.Context, rec *allocRecord, i int, given cluster.Given) (*taskSetup, error) {
+func (r *allocRunner) setupForExec(ctx context.Context, rec *allocRecord, i int, given cluster.TaskInputs) (*taskSetup, error) {
 	t := rec.Tasks[i]
 	p := r.node.newTaskSetup(*rec, i, taskID(r.id, t.Name, t.Attempt), r.driver(rec.spec(i)), func(string) {})
 	p.rendered, p.redactor = &renderResult{given: given}, redact.New(p.alloc, p.spec, given)
@@ -25,7 +25,7 @@ func (r *allocRunner) setupForExec(ctx context.Context, rec *allocRecord, i int,
 }
 
 // exec runs a command in the task.
-func (s *taskSetup) exec(ctx context.Context, e driver.Errand) (driver.Exit, error) {
+func (s *taskSetup) exec(ctx context.Context, e driver.ExecRequest) (driver.Exit, error) {
 	within, ok := s.driver.(driver.Executor)
 	if !ok {
 		return driver.Exit{}, cluster.Errorf(cluster.CodeRejected, "exec in task %q: driver %q does not support exec", s.spec.Name, s.spec.Driver)
@@ -89,7 +89,7 @@ func (r *allocRunner) runChangeScript(ctx context.Context, rec *allocRecord, i i
 	for _, arg := range script.Args {
 		command = append(command, p.scope.Interpolate(arg))
 	}
-	exit, err := p.exec(ctx, driver.Errand{Command: command})
+	exit, err := p.exec(ctx, driver.ExecRequest{Command: command})
 	switch {
 	case errors.Is(context.Cause(ctx), errTimeout):
 		return errTimeout

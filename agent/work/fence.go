@@ -17,13 +17,13 @@ type Fence interface {
 	// Guard renews the lease of the allocations. sent is the Boottime at which the renewing
 	// heartbeat was sent. It returns all allocations that were killed because their lease expired,
 	// however long ago: a renewal does not undo that.
-	Guard(ctx context.Context, sent time.Duration, allocs map[cluster.ID]Guarded) (expired []cluster.ID, err error)
+	Guard(ctx context.Context, sent time.Duration, allocs map[cluster.ID]FenceSpec) (expired []cluster.ID, err error)
 	// Unguard removes allocations from the fence. It ignores unknown ones.
 	Unguard(ctx context.Context, allocs []cluster.ID) error
 }
 
-// Guarded holds the fencing parameters of an allocation.
-type Guarded struct {
+// FenceSpec holds the fencing parameters of an allocation.
+type FenceSpec struct {
 	After      time.Duration // the allocation is killed when its lease is this old
 	Containers bool          // some tasks may not be children of the supervisor, as those of raw_exec are
 }
@@ -53,12 +53,12 @@ type fenceState struct {
 }
 
 // fenceSpecOf returns the allocation's fencing parameters, and whether it needs a fence.
-func fenceSpecOf(a *cluster.Allocation) (Guarded, bool) {
+func fenceSpecOf(a *cluster.Allocation) (FenceSpec, bool) {
 	g := a.Group()
 	if g == nil || g.Disconnect == nil || g.Disconnect.StopOnClientAfter <= 0 {
-		return Guarded{}, false
+		return FenceSpec{}, false
 	}
-	spec := Guarded{After: g.Disconnect.StopOnClientAfter}
+	spec := FenceSpec{After: g.Disconnect.StopOnClientAfter}
 	for i := range g.Tasks {
 		spec.Containers = spec.Containers || !slices.Contains([]string{"raw_exec", "wait"}, g.Tasks[i].Driver)
 	}
@@ -67,7 +67,7 @@ func fenceSpecOf(a *cluster.Allocation) (Guarded, bool) {
 
 // renewFence reports to the fence that the leader has renewed the node's lease.
 func (n *Node) renewFence(ctx context.Context, sent time.Duration) {
-	wanted, stale := map[cluster.ID]Guarded{}, []cluster.ID{}
+	wanted, stale := map[cluster.ID]FenceSpec{}, []cluster.ID{}
 	n.fenceMu.Lock()
 	n.fence.sent = max(n.fence.sent, sent)
 	if !n.fence.hasLease {
@@ -95,7 +95,7 @@ func (n *Node) renewFence(ctx context.Context, sent time.Duration) {
 }
 
 // addToFence registers or renews allocations with the fence, and stops those that have expired.
-func (n *Node) addToFence(ctx context.Context, sent time.Duration, allocs map[cluster.ID]Guarded) (expired map[cluster.ID]bool, err error) {
+func (n *Node) addToFence(ctx context.Context, sent time.Duration, allocs map[cluster.ID]FenceSpec) (expired map[cluster.ID]bool, err error) {
 	if len(allocs) == 0 {
 		return nil, nil
 	}
@@ -166,7 +166,7 @@ func (n *Node) fenceBeforeStart(ctx context.Context, a *cluster.Allocation) erro
 	n.fenceMu.Lock()
 	sent := n.fence.sent
 	n.fenceMu.Unlock()
-	expired, err := n.addToFence(ctx, sent, map[cluster.ID]Guarded{a.ID: spec})
+	expired, err := n.addToFence(ctx, sent, map[cluster.ID]FenceSpec{a.ID: spec})
 	if err == nil && expired[a.ID] {
 		err = errLeaseExpired
 	}

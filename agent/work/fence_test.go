@@ -16,12 +16,12 @@ import (
 // fakeFence records its calls. The test decides which leases expire.
 type fakeFence struct {
 	mu         sync.Mutex
-	registered map[cluster.ID]Guarded
+	registered map[cluster.ID]FenceSpec
 	calls      int
 	expired    []cluster.ID
 }
 
-func (f *fakeFence) Guard(_ context.Context, sent time.Duration, allocs map[cluster.ID]Guarded) ([]cluster.ID, error) {
+func (f *fakeFence) Guard(_ context.Context, sent time.Duration, allocs map[cluster.ID]FenceSpec) ([]cluster.ID, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.calls++
@@ -44,7 +44,7 @@ func (f *fakeFence) Unguard(_ context.Context, allocs []cluster.ID) error {
 	return nil
 }
 
-func (f *fakeFence) lookup(id cluster.ID) (spec Guarded, reported bool, calls int) {
+func (f *fakeFence) lookup(id cluster.ID) (spec FenceSpec, reported bool, calls int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	spec, reported = f.registered[id]
@@ -66,7 +66,7 @@ func fencedJob(j *cluster.Job) {
 func TestFencedAllocIsKilledPermanently(t *testing.T) {
 	for _, serversReachable := range []bool{true, false} { // whether the servers are reachable when the lease expires
 		synctest.Test(t, func(t *testing.T) {
-			w, f := newTestEnv(t), &fakeFence{registered: map[cluster.ID]Guarded{}}
+			w, f := newTestEnv(t), &fakeFence{registered: map[cluster.ID]FenceSpec{}}
 			n := w.start(0, func(c *Config) { c.Fence = f })
 			defer n.stop()
 			a := w.putAlloc(testAlloc(1, cluster.JobTypeBatch, fencedJob, "web"), nil)
@@ -122,14 +122,14 @@ func TestFencedAllocFailsWithoutFence(t *testing.T) {
 
 // stalledServers renews leases, but returns no allocations until release is closed.
 type stalledServers struct {
-	Control
+	ServerClient
 	release <-chan struct{}
 }
 
 func (d stalledServers) Allocations(ctx context.Context, node cluster.ID, epoch, index uint64) (Assignments, error) {
 	select {
 	case <-d.release:
-		return d.Control.Allocations(ctx, node, epoch, index)
+		return d.ServerClient.Allocations(ctx, node, epoch, index)
 	case <-ctx.Done():
 		return Assignments{}, ctx.Err()
 	}
@@ -141,13 +141,13 @@ func TestFencedAllocWaitsForAssignments(t *testing.T) {
 	for _, lost := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			w, release := newTestEnv(t), make(chan struct{})
-			n := w.start(0, func(c *Config) { c.Fence = &fakeFence{registered: map[cluster.ID]Guarded{}} })
+			n := w.start(0, func(c *Config) { c.Fence = &fakeFence{registered: map[cluster.ID]FenceSpec{}} })
 			a := w.putAlloc(testAlloc(1, cluster.JobTypeService, fencedJob, "web"), nil)
 			sleep(3 * time.Second)
 			n.stop()
 			w.reboot("boot-2")
 			n = w.start(0, func(c *Config) {
-				c.Fence, c.Control = &fakeFence{registered: map[cluster.ID]Guarded{}}, stalledServers{c.Control, release}
+				c.Fence, c.Control = &fakeFence{registered: map[cluster.ID]FenceSpec{}}, stalledServers{c.Control, release}
 			})
 			defer n.stop()
 			sleep(5 * time.Second)
@@ -169,7 +169,7 @@ func TestFencedAllocWaitsForAssignments(t *testing.T) {
 // A new agent registers running allocations with the fence, and removes unknown ones.
 func TestFenceIsReconciledAfterRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, f := newTestEnv(t), &fakeFence{registered: map[cluster.ID]Guarded{}}
+		w, f := newTestEnv(t), &fakeFence{registered: map[cluster.ID]FenceSpec{}}
 		withFence := func(c *Config) { c.Fence = f }
 		n := w.start(0, withFence)
 		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, fencedJob, "web"), nil)

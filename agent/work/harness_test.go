@@ -43,15 +43,15 @@ type testEnv struct {
 	starts  []string                                // IDs, in the order of their first start
 	// "+<task>" for each start, "-<task>" for each exit
 	timeline        []string
-	prepared        []string                                                  // IDs of prepared tasks
-	signals         []string                                                  // "<id> <signal>"
-	execs           []string                                                  // "<command>: K=<variable K>"
-	onExec          func(context.Context, driver.Errand) (driver.Exit, error) // handles commands in tasks; nil: they succeed
-	checkResult     func(cluster.Check) string                                // nil: checks pass
-	driverHealth    func(attempt string) (driver.Condition, error)            // nil: tasks report no health
-	imageCheck      *cluster.Check                                            // the health check of all images, or nil
-	imageCheckGrace time.Duration                                             // its start period
-	stats           func() driver.Stats                                       // nil: constant usage
+	prepared        []string                                                       // IDs of prepared tasks
+	signals         []string                                                       // "<id> <signal>"
+	execs           []string                                                       // "<command>: K=<variable K>"
+	onExec          func(context.Context, driver.ExecRequest) (driver.Exit, error) // handles commands in tasks; nil: they succeed
+	checkResult     func(cluster.Check) string                                     // nil: checks pass
+	driverHealth    func(attempt string) (driver.Health, error)                    // nil: tasks report no health
+	imageCheck      *cluster.Check                                                 // the health check of all images, or nil
+	imageCheckGrace time.Duration                                                  // its start period
+	stats           func() driver.Stats                                            // nil: constant usage
 	driver          cluster.DriverState
 
 	remoteDisk func(cluster.ID) (io.ReadCloser, error) // ephemeral disks on other nodes
@@ -65,7 +65,7 @@ type testEnv struct {
 	reported    []cluster.AllocUpdate
 	reports     int
 	heartbeats  int
-	stored      map[cluster.Lookup]*cluster.Found
+	stored      map[cluster.Lookup]*cluster.LookupResult
 	lookupCalls int
 	down        bool   // the servers do not respond
 	status      string // of the node
@@ -114,7 +114,7 @@ func newTestEnvIn(t *testing.T, dir string) *testEnv {
 		changed: map[cluster.ID]uint64{}, updated: make(chan struct{}), status: cluster.NodeStatusReady}
 }
 
-// testAgent is one run of the agent. It also serves as the agent's driver and Control.
+// testAgent is one run of the agent. It also serves as the agent's driver and ServerClient.
 type testAgent struct {
 	*testEnv
 	node   *Node
@@ -356,7 +356,7 @@ func (n *testAgent) Destroy(ctx context.Context, id string) error {
 }
 
 // Exec runs a command in a task.
-func (n *testAgent) Exec(ctx context.Context, t driver.Task, e driver.Errand) (driver.Exit, error) {
+func (n *testAgent) Exec(ctx context.Context, t driver.Task, e driver.ExecRequest) (driver.Exit, error) {
 	n.mu.Lock()
 	p, errand := n.tasks[t.ID], n.onExec
 	if p == nil || p.ended {
@@ -372,11 +372,11 @@ func (n *testAgent) Exec(ctx context.Context, t driver.Task, e driver.Errand) (d
 }
 
 // Examine returns a task's own health.
-func (n *testAgent) Examine(_ context.Context, id string) (driver.Condition, error) {
+func (n *testAgent) Examine(_ context.Context, id string) (driver.Health, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.driverHealth == nil {
-		return driver.Condition{}, nil
+		return driver.Health{}, nil
 	}
 	return n.driverHealth(id[strings.LastIndexByte(id, '/')+1:])
 }
@@ -503,14 +503,14 @@ func (n *testAgent) Register(ctx context.Context, node *cluster.Node) error {
 	return nil
 }
 
-func (n *testAgent) Heartbeat(context.Context, cluster.ID) (Standing, error) {
+func (n *testAgent) Heartbeat(context.Context, cluster.ID) (NodeStatus, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.testEnv.down {
-		return Standing{}, errDown
+		return NodeStatus{}, errDown
 	}
 	n.heartbeats++
-	return Standing{Status: n.status, Leader: true}, nil
+	return NodeStatus{Status: n.status, Leader: true}, nil
 }
 
 func (n *testAgent) Allocations(ctx context.Context, _ cluster.ID, epoch, index uint64) (Assignments, error) {
@@ -525,7 +525,7 @@ func (n *testAgent) Allocations(ctx context.Context, _ cluster.ID, epoch, index 
 				a.IDs = append(a.IDs, id)
 				if index == 0 || n.changed[id] > index {
 					a.Changed = append(a.Changed, alloc)
-					if alloc.StandsBy(n.allocs[alloc.Details().PreviousAllocation]) {
+					if alloc.IsPrestaged(n.allocs[alloc.Details().PreviousAllocation]) {
 						a.Standby = append(a.Standby, id)
 					}
 				}
@@ -547,16 +547,16 @@ func (n *testAgent) Allocations(ctx context.Context, _ cluster.ID, epoch, index 
 }
 
 // Lookups responds from the stored results, ignoring the namespace.
-func (n *testAgent) Lookups(ctx context.Context, _ cluster.ID, epoch, index uint64, tasks []cluster.TaskLookups) (Findings, error) {
+func (n *testAgent) Lookups(ctx context.Context, _ cluster.ID, epoch, index uint64, tasks []cluster.TaskLookups) (LookupResults, error) {
 	if err := n.reach(ctx, "before lookups"); err != nil {
-		return Findings{}, err
+		return LookupResults{}, err
 	}
 	for {
 		n.mu.Lock()
-		changed, f, fresh := n.updated, Findings{Epoch: n.epoch, Index: n.index}, epoch != n.epoch || index != n.index
+		changed, f, fresh := n.updated, LookupResults{Epoch: n.epoch, Index: n.index}, epoch != n.epoch || index != n.index
 		for _, t := range tasks {
 			fresh = fresh || t.Since == 0
-			found := cluster.TaskFound{Found: make([]*cluster.Found, len(t.Lookups))}
+			found := cluster.TaskLookupResults{Found: make([]*cluster.LookupResult, len(t.Lookups))}
 			for i, q := range t.Lookups {
 				found.Found[i] = jsonRoundTrip(n.stored[q])
 			}
@@ -570,14 +570,14 @@ func (n *testAgent) Lookups(ctx context.Context, _ cluster.ID, epoch, index uint
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return Findings{}, ctx.Err()
+			return LookupResults{}, ctx.Err()
 		}
 	}
 }
 
 // jsonRoundTrip copies a result as a real response would.
-func jsonRoundTrip(sent *cluster.Found) *cluster.Found {
-	own := new(cluster.Found)
+func jsonRoundTrip(sent *cluster.LookupResult) *cluster.LookupResult {
+	own := new(cluster.LookupResult)
 	text, err := json.Marshal(sent)
 	if err == nil {
 		err = json.Unmarshal(text, own)
@@ -600,13 +600,13 @@ func (n *testAgent) Turn(ctx context.Context, _, _ cluster.ID, _ func(string)) e
 }
 
 // Forebears follows the chain in the environment's allocations.
-func (n *testAgent) Forebears(ctx context.Context, _, alloc cluster.ID, index uint64) ([]cluster.Forebear, uint64, error) {
+func (n *testAgent) Forebears(ctx context.Context, _, alloc cluster.ID, index uint64) ([]cluster.PreviousAlloc, uint64, error) {
 	for {
 		if err := n.reach(ctx, "before forebears"); err != nil {
 			return nil, 0, err
 		}
 		n.mu.Lock()
-		line := cluster.Forebears(n.allocs[alloc], func(id cluster.ID) *cluster.Allocation { return n.allocs[id] }, n.serverNode)
+		line := cluster.PreviousAllocs(n.allocs[alloc], func(id cluster.ID) *cluster.Allocation { return n.allocs[id] }, n.serverNode)
 		at, changed := n.index, n.updated
 		n.mu.Unlock()
 		if at > index {
@@ -645,11 +645,11 @@ func (n *testAgent) Heritage(ctx context.Context, alloc cluster.ID) (io.ReadClos
 }
 
 // store sets the servers' result for a lookup.
-func (e *testEnv) store(q cluster.Lookup, found *cluster.Found) {
+func (e *testEnv) store(q cluster.Lookup, found *cluster.LookupResult) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.stored == nil {
-		e.stored = map[cluster.Lookup]*cluster.Found{}
+		e.stored = map[cluster.Lookup]*cluster.LookupResult{}
 	}
 	e.stored[q] = found
 	e.index++
@@ -670,7 +670,7 @@ func (n *testAgent) Report(ctx context.Context, _ cluster.ID, updates []cluster.
 			next.ClientStatus, next.TaskStates, next.Passing = u.ClientStatus, u.TaskStates, u.Passing
 			next.Health, next.HealthTime = u.Health, u.HealthTime
 			next.NetworkStatus = cmp.Or(u.NetworkStatus, next.NetworkStatus)
-			n.allocs[u.ID] = next.WithDetails(func(r *cluster.AllocationRare) { r.ClientDescription = u.ClientDescription })
+			n.allocs[u.ID] = next.WithDetails(func(r *cluster.AllocationExtra) { r.ClientDescription = u.ClientDescription })
 		}
 	}
 	n.mu.Unlock()

@@ -16,7 +16,7 @@ func (r allocRecord) healthCriteria() *cluster.MigrateStrategy {
 		return group.Migrate
 	case u != nil && u.HealthCheck == cluster.HealthCheckManual: // set through the API
 	case u != nil:
-		minimum, deadline := u.Settling()
+		minimum, deadline := u.HealthTimings()
 		return &cluster.MigrateStrategy{HealthCheck: u.HealthCheck, MinHealthyTime: minimum, HealthyDeadline: deadline}
 	}
 	return nil
@@ -32,7 +32,7 @@ func (r allocRecord) meetsHealthCriteria() bool {
 		return true
 	}
 	for _, c := range r.checks() {
-		if longRunning := c.owner == "" || r.group().Task(c.owner).Lasts(); longRunning && !c.allowsHealthy(r.Checks[c.id]) {
+		if longRunning := c.owner == "" || r.group().Task(c.owner).IsLongRunning(); longRunning && !c.allowsHealthy(r.Checks[c.id]) {
 			return false
 		}
 	}
@@ -54,7 +54,7 @@ func (r allocRecord) decideHealth(confirmed bool, now int64) (allocRecord, int64
 	}
 	start := r.Watched
 	for i, t := range r.Tasks {
-		longRunning := r.spec(i).Lasts()
+		longRunning := r.spec(i).IsLongRunning()
 		if t.State == cluster.TaskDead && (longRunning || t.Failed) {
 			return r.withHealth(cluster.HealthUnhealthy, now), 0
 		}

@@ -37,13 +37,13 @@ func (r allocRecord) lifecycle() lifecyclePhase {
 		c.mayHaveRun = c.mayHaveRun || t.Ran
 		c.allGone = c.allGone && dead && t.Stage == stageIdle
 		if hook == cluster.HookPrestart {
-			c.prestartDone = c.prestartDone && (spec.Lasts() && (t.isServing() || t.Paused) || !spec.Lasts() && succeeded)
+			c.prestartDone = c.prestartDone && (spec.IsLongRunning() && (t.isServing() || t.Paused) || !spec.IsLongRunning() && succeeded)
 		}
 		if hook == "" {
 			c.mainStarted = c.mainStarted && (t.isServing() || t.Paused || succeeded)
 			c.mainActive = c.mainActive || active
 		}
-		if hook == "" || !spec.Lasts() {
+		if hook == "" || !spec.IsLongRunning() {
 			c.workDone = c.workDone && dead
 			c.workActive = c.workActive || active
 		}
@@ -58,7 +58,7 @@ func (r allocRecord) lifecycle() lifecyclePhase {
 func (p lifecyclePhase) canStart(t *cluster.Task) bool {
 	switch t.Hook() {
 	case cluster.HookPrestart:
-		return t.Lasts() || !p.mainActive
+		return t.IsLongRunning() || !p.mainActive
 	case cluster.HookPoststart:
 		return p.mainStarted
 	case cluster.HookPoststop:
@@ -72,7 +72,7 @@ func (p lifecyclePhase) canStop(t *cluster.Task) bool {
 	switch {
 	case t.Leads() || t.Hook() == cluster.HookPoststop:
 		return true
-	case t.Hook() != "" && t.Lasts():
+	case t.Hook() != "" && t.IsLongRunning():
 		return !p.workActive
 	}
 	return !p.leaderActive
@@ -88,7 +88,7 @@ func (p lifecyclePhase) stopReason(t *cluster.Task, w desiredState) stopReason {
 		}
 	case w.Stop:
 		return reasonStop
-	case p.failed, p.leaderDead, p.workDone && t.Hook() != "" && t.Lasts():
+	case p.failed, p.leaderDead, p.workDone && t.Hook() != "" && t.IsLongRunning():
 		return reasonSibling
 	}
 	return reasonNone
@@ -98,6 +98,6 @@ func (p lifecyclePhase) stopReason(t *cluster.Task, w desiredState) stopReason {
 // that has run, a missing file is not an error.
 func (r allocRecord) dependsOnPrestart(i int) bool {
 	return r.spec(i).Hook() != cluster.HookPrestart && slices.ContainsFunc(r.group().Tasks, func(t cluster.Task) bool {
-		return t.Hook() == cluster.HookPrestart && !t.Lasts()
+		return t.Hook() == cluster.HookPrestart && !t.IsLongRunning()
 	})
 }

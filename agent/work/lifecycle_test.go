@@ -241,7 +241,7 @@ func TestStandbyPreparesAllTasks(t *testing.T) {
 			j.Version = 1
 			j.TaskGroups[0].Tasks[0].Templates = []cluster.Template{{SourcePath: "${NOMAD_ALLOC_DIR}/made.tpl", DestPath: "local/made"}}
 		}, "web", "setup", "clean")
-		next.Rare = &cluster.AllocationRare{PreviousAllocation: old.ID}
+		next.Rare = &cluster.AllocationExtra{PreviousAllocation: old.ID}
 		w.putAlloc(next, nil)
 		sleep(5 * time.Second)
 		if got := w.alloc(next.ID); !got.Ready() || len(w.started()) != 1 {

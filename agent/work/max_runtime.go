@@ -20,7 +20,7 @@ const poststopTimeout = time.Hour
 // the next of them is due (0: never). It uses only the record and the node's clock, so it also
 // works without servers.
 func (r allocRecord) applyTimeLimits(now int64) (allocRecord, int64) {
-	until := r.Alloc.Until(cmp.Or(r.Received, r.Alloc.CreateTime))
+	until := r.Alloc.RunDeadline(cmp.Or(r.Received, r.Alloc.CreateTime))
 	if until != 0 && until <= now && !r.Exceeded && !r.Status.Terminal() {
 		r.Exceeded = true
 		for i := range r.Tasks {
@@ -77,7 +77,7 @@ func (r allocRecord) applySchedule(i int, open bool, until, now int64) allocReco
 func (r allocRecord) isPaused() bool {
 	some := false
 	for i, t := range r.Tasks {
-		if !r.spec(i).Lasts() {
+		if !r.spec(i).IsLongRunning() {
 			continue
 		}
 		if !t.Paused {

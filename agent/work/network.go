@@ -21,7 +21,7 @@ import (
 
 // Networks creates and removes the network namespaces of allocations, for bridge networking.
 type Networks interface {
-	Join(ctx context.Context, s network.Spec) (network.Made, error)
+	Join(ctx context.Context, s network.Spec) (network.Network, error)
 	Leave(ctx context.Context, alloc cluster.ID) error
 	Known(func(cluster.ID) bool)
 	// Offers declares the allocation's services before its tasks start, because network policies
@@ -150,7 +150,7 @@ func (n *Node) implicitNetwork(group *cluster.TaskGroup) (inside map[string]int,
 }
 
 func (n *Node) taskImplicitNetwork(t *cluster.Task) (inside map[string]int, implicit bool) {
-	if d, ok := n.config.Drivers[t.Driver].(driver.Secluder); ok {
+	if d, ok := n.config.Drivers[t.Driver].(driver.NetworkIsolator); ok {
 		return d.Secludes(t.Driver, t.Config)
 	}
 	return nil, false
@@ -172,7 +172,7 @@ func (s *taskSetup) checkNetworkSupport(context.Context) error {
 	if s.task.Network.Namespace == "" {
 		return nil
 	}
-	d, ok := s.driver.(driver.Networker)
+	d, ok := s.driver.(driver.NetworkJoiner)
 	if !ok {
 		return driver.Invalidf("join the allocation's network: driver %q does not support this", s.spec.Driver)
 	}
@@ -184,13 +184,13 @@ func (s *taskSetup) checkNetworkSupport(context.Context) error {
 
 // networkDrivers returns the distinct drivers of the allocation that can join a network, sorted by
 // name.
-func (r *allocRunner) networkDrivers(rec allocRecord) (all []driver.Networker) {
+func (r *allocRunner) networkDrivers(rec allocRecord) (all []driver.NetworkJoiner) {
 	names := map[string]bool{}
 	for _, t := range rec.group().Tasks {
 		names[t.Driver] = true
 	}
 	for _, name := range slices.Sorted(maps.Keys(names)) {
-		if d, ok := r.node.config.Drivers[name].(driver.Networker); ok && d.Networks() == nil {
+		if d, ok := r.node.config.Drivers[name].(driver.NetworkJoiner); ok && d.Networks() == nil {
 			all = append(all, d)
 		}
 	}

@@ -29,15 +29,15 @@ type fakeNetworks struct {
 	joinDelay      time.Duration // how long Join takes
 }
 
-func (w *fakeNetworks) Join(_ context.Context, s network.Spec) (network.Made, error) {
+func (w *fakeNetworks) Join(_ context.Context, s network.Spec) (network.Network, error) {
 	sleep(w.joinDelay)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.joinErr != nil {
-		return network.Made{}, w.joinErr
+		return network.Network{}, w.joinErr
 	}
 	w.specs[s.Alloc] = s
-	made := network.Made{Namespace: "/net/" + s.Alloc.Short()}
+	made := network.Network{Namespace: "/net/" + s.Alloc.Short()}
 	if !s.Closed {
 		made.Addresses = []netip.Addr{netip.MustParseAddr("10.200.0.7"), netip.MustParseAddr("fd00::7")}
 	}

@@ -61,7 +61,7 @@ type Node struct {
 
 	gcMu sync.Mutex // held while finished allocations are removed
 
-	stopTasks atomic.Bool // set by EndTasks
+	stopTasks atomic.Bool // set by StopTasksOnExit
 
 	mu        sync.Mutex // guards the fields below
 	runners   map[cluster.ID]*allocRunner
@@ -90,7 +90,7 @@ func Open(config Config) (*Node, error) {
 	if config.AllocDir, err = filepath.Abs(config.AllocDir); err != nil {
 		return nil, fmt.Errorf("open node: %w", err)
 	}
-	var volumes *volume.Keeper
+	var volumes *volume.Manager
 	if config.VolumeDir != "" {
 		var problems []error
 		if volumes, problems, err = volume.Open(config.VolumeDir); err != nil {
@@ -251,8 +251,8 @@ func (n *Node) runner(id cluster.ID) *allocRunner {
 // hasAlloc reports whether the node has a record of the allocation, in any state.
 func (n *Node) hasAlloc(id cluster.ID) bool { return n.runner(id) != nil }
 
-// Endpoints returns the service endpoints on this node, with their current health. [Node.Offers]
-// signals changes.
+// Endpoints returns the service endpoints on this node, with their current health.
+// [Node.EndpointsChanged] signals changes.
 func (n *Node) Endpoints() []cluster.Endpoint {
 	self := n.self.Load()
 	var all []cluster.Endpoint
@@ -264,9 +264,9 @@ func (n *Node) Endpoints() []cluster.Endpoint {
 	return all
 }
 
-// Offers returns a channel that holds a token while Endpoints may have changed. It supports a
+// EndpointsChanged returns a channel that holds a token while Endpoints may have changed. It supports a
 // single receiver.
-func (n *Node) Offers() <-chan struct{} { return n.endpointsChanged }
+func (n *Node) EndpointsChanged() <-chan struct{} { return n.endpointsChanged }
 
 // Self returns the node as it is registered with the servers. The caller must not modify it.
 func (n *Node) Self() *cluster.Node { return n.self.Load() }
@@ -310,8 +310,8 @@ func (n *Node) Counters() Counters {
 	return c
 }
 
-// EndTasks makes Run stop all tasks before it returns, like Config.StopTasks.
-func (n *Node) EndTasks() { n.stopTasks.Store(true) }
+// StopTasksOnExit makes Run stop all tasks before it returns, like Config.StopTasks.
+func (n *Node) StopTasksOnExit() { n.stopTasks.Store(true) }
 
 // Run resumes the journaled allocations, registers the node and applies the servers' assignments
 // until ctx is done. Then, with StopTasks, it stops all tasks and waits for them; otherwise it
@@ -508,7 +508,7 @@ func (n *Node) heartbeatLoop(ctx context.Context, fingerprinted <-chan struct{},
 
 // heartbeatAndRegister sends a heartbeat if the node is registered, and then registers it if it has
 // changed. The heartbeat comes first because servers with a full disk cannot store a registration.
-func (n *Node) heartbeatAndRegister(ctx context.Context, self, known *cluster.Node) (Standing, error) {
+func (n *Node) heartbeatAndRegister(ctx context.Context, self, known *cluster.Node) (NodeStatus, error) {
 	if known != nil {
 		status, err := n.heartbeat(ctx)
 		if err != nil || self == known {
@@ -517,11 +517,11 @@ func (n *Node) heartbeatAndRegister(ctx context.Context, self, known *cluster.No
 	}
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	return Standing{}, n.config.Control.Register(ctx, self)
+	return NodeStatus{}, n.config.Control.Register(ctx, self)
 }
 
 // heartbeat renews the lease, with a short timeout because a late renewal is useless.
-func (n *Node) heartbeat(ctx context.Context) (Standing, error) {
+func (n *Node) heartbeat(ctx context.Context) (NodeStatus, error) {
 	callCtx, cancel := context.WithTimeout(ctx, 1500*time.Millisecond)
 	defer cancel()
 	sent := Boottime() // the lease counts from when the heartbeat was sent

@@ -34,7 +34,7 @@ func (s *taskSetup) deferOwnerToDriver(context.Context) error {
 }
 
 func (s *taskSetup) setOwner(uid, gid int) error {
-	into := artifact.Place{Root: string(s.dirs), Task: s.spec.Name, UID: uid, GID: gid}
+	into := artifact.Destination{Root: string(s.dirs), Task: s.spec.Name, UID: uid, GID: gid}
 	for _, a := range s.artifacts {
 		if err := s.client.fetcher.Chown(a, into); err != nil {
 			return err

@@ -52,7 +52,7 @@ func TestStartErrorsAreRedacted(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newTestEnv(t)
-			w.onExec = func(_ context.Context, e driver.Errand) (driver.Exit, error) {
+			w.onExec = func(_ context.Context, e driver.ExecRequest) (driver.Exit, error) {
 				return driver.Exit{}, errors.New("no program " + e.Command[0])
 			}
 			var lastMessage bytes.Buffer

@@ -14,7 +14,7 @@ import (
 // replacementAlloc returns an allocation of the job's next version that replaces old.
 func replacementAlloc(number byte, old *cluster.Allocation, tasks ...string) *cluster.Allocation {
 	next := testAlloc(number, cluster.JobTypeService, func(j *cluster.Job) { j.Version = old.Job.Version + 1 }, tasks...)
-	next.Rare = &cluster.AllocationRare{PreviousAllocation: old.ID}
+	next.Rare = &cluster.AllocationExtra{PreviousAllocation: old.ID}
 	return next
 }
 

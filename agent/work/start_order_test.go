@@ -40,7 +40,7 @@ func (l *replacementChain) replace(here bool) {
 		j.Version = uint64(len(l.history))
 	}, "db")
 	next.Ports = nil
-	next.Rare = &cluster.AllocationRare{PreviousAllocation: previous}
+	next.Rare = &cluster.AllocationExtra{PreviousAllocation: previous}
 	old := l.alloc(previous)
 	if old != nil && here && l.rand.IntN(2) == 0 {
 		l.logf("%s stands by for %s", next.ID, previous)

@@ -99,7 +99,7 @@ func (n *Node) newTaskSetup(r allocRecord, i int, id string, d driver.Driver, no
 
 // defaultUser returns the driver's user for tasks that set none; "" is the agent's user.
 func defaultUser(d driver.Driver) string {
-	if r, ok := d.(driver.Resident); ok {
+	if r, ok := d.(driver.DefaultUserProvider); ok {
 		return r.User()
 	}
 	return ""
@@ -110,7 +110,7 @@ func (s *taskSetup) makeDirs(context.Context) error {
 	if err := s.dirs.Create(s.spec.Name, s.task.User, l); err != nil {
 		return err
 	}
-	if !s.spec.Informed() {
+	if !s.spec.UsesClusterData() {
 		return nil
 	}
 	return s.dirs.MountSecrets(s.spec.Name, s.task.User, l.SecretsMode, s.spec.Resources.SecretsMB)
@@ -132,7 +132,7 @@ func (s *taskSetup) fetchArtifacts(ctx context.Context) error {
 		return nil
 	}
 	scope := s.scope
-	if s.spec.Informed() { // headers and options may reference secrets
+	if s.spec.UsesClusterData() { // headers and options may reference secrets
 		k, err := s.client.renderAndWrite(ctx, s.alloc, s.spec, s.driver, false, s.notice)
 		s.redactor = redact.New(s.alloc, s.spec, k.given)
 		if err != nil {
@@ -140,7 +140,7 @@ func (s *taskSetup) fetchArtifacts(ctx context.Context) error {
 		}
 		scope = s.alloc.TaskScopeWith(s.node, s.spec.Name, s.taskDirs, k.given)
 	}
-	into := artifact.Place{Root: string(s.dirs), Task: s.spec.Name, UID: -1, GID: -1}
+	into := artifact.Destination{Root: string(s.dirs), Task: s.spec.Name, UID: -1, GID: -1}
 	if uid, gid, ok := allocfs.LookupOwner(s.task.User); ok {
 		into.UID, into.GID = uid, gid
 	}
@@ -170,7 +170,7 @@ func (s *taskSetup) fetchArtifacts(ctx context.Context) error {
 // renderTemplates writes the task's secrets, identity tokens and templates. It waits for missing
 // data.
 func (s *taskSetup) renderTemplates(ctx context.Context) error {
-	if !s.spec.Informed() {
+	if !s.spec.UsesClusterData() {
 		return nil
 	}
 	k, err := s.client.renderAndWrite(ctx, s.alloc, s.spec, s.driver, true, s.notice)
@@ -186,12 +186,12 @@ func (s *taskSetup) renderTemplates(ctx context.Context) error {
 // configure interpolates the task's environment and driver configuration.
 func (s *taskSetup) configure(context.Context) error {
 	devices := s.alloc.Grant(s.spec.Name).Devices
-	paths, missing := s.node.Files(devices)
+	paths, missing := s.node.DevicePaths(devices)
 	if missing != "" {
 		return fmt.Errorf("attach the task's devices: %s no longer exists", missing)
 	}
 	s.task.Devices = paths
-	var given cluster.Given
+	var given cluster.TaskInputs
 	if s.rendered != nil {
 		given = s.rendered.given
 	}

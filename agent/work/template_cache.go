@@ -29,7 +29,7 @@ const maxLookupCache = 64 << 20
 // cachedLookup is an element of the JSON array in either file.
 type cachedLookup struct {
 	Lookup cluster.Lookup
-	Found  *cluster.Found
+	Found  *cluster.LookupResult
 }
 
 // hasSecret reports whether the answer contains a token, or the items of a variable.
@@ -83,16 +83,16 @@ func writeDurably(root *os.Root, name string, text []byte) error {
 }
 
 // cachedLookups returns the answers that saveLookups cached since the last reboot, or nil.
-func cachedLookups(d allocfs.Dir, task string) map[cluster.Lookup]*cluster.Found {
+func cachedLookups(d allocfs.Dir, task string) map[cluster.Lookup]*cluster.LookupResult {
 	return readLookups(d, lookupCacheFile(task))
 }
 
 // offlineLookups returns the answers that saveLookups cached on disk, or nil.
-func offlineLookups(d allocfs.Dir, task string) map[cluster.Lookup]*cluster.Found {
+func offlineLookups(d allocfs.Dir, task string) map[cluster.Lookup]*cluster.LookupResult {
 	return readLookups(d, offlineCacheFile(task))
 }
 
-func readLookups(d allocfs.Dir, name string) map[cluster.Lookup]*cluster.Found {
+func readLookups(d allocfs.Dir, name string) map[cluster.Lookup]*cluster.LookupResult {
 	root, err := os.OpenRoot(string(d))
 	if err != nil {
 		return nil
@@ -103,7 +103,7 @@ func readLookups(d allocfs.Dir, name string) map[cluster.Lookup]*cluster.Found {
 	if err != nil || json.Unmarshal(text, &all) != nil {
 		return nil
 	}
-	known := map[cluster.Lookup]*cluster.Found{}
+	known := map[cluster.Lookup]*cluster.LookupResult{}
 	for _, one := range all {
 		if one.Found != nil {
 			known[one.Lookup] = one.Found

@@ -14,9 +14,9 @@ import (
 
 const serviceTemplate = `{{ range nomadService "db" }}{{ .Address }}:{{ .Port }}{{ end }}`
 
-func serviceAt(address string) (cluster.Lookup, *cluster.Found) {
+func serviceAt(address string) (cluster.Lookup, *cluster.LookupResult) {
 	return cluster.Lookup{Kind: cluster.LookupService, Name: "db"},
-		&cluster.Found{Services: []*cluster.ServiceRegistration{{ID: "1", ServiceName: "db", Address: address, Port: 5432}}}
+		&cluster.LookupResult{Services: []*cluster.ServiceRegistration{{ID: "1", ServiceName: "db", Address: address, Port: 5432}}}
 }
 
 // losePower stops the agent and its tasks, and empties the secrets directory of the task "web".

@@ -32,8 +32,8 @@ type renderer struct {
 	node          *cluster.Node
 	dirs          allocfs.Dir
 	taskDirs      cluster.TaskDirs
-	known         map[cluster.Lookup]*cluster.Found // set during render
-	skipTemplates bool                              // render only secrets and identities
+	known         map[cluster.Lookup]*cluster.LookupResult // set during render
+	skipTemplates bool                                     // render only secrets and identities
 
 	allowHostFiles bool   // templates may read any file on the host
 	isolated       bool   // the task has its own file system
@@ -42,14 +42,15 @@ type renderer struct {
 
 // renderResult holds a task's rendered files and environment at one point in time.
 type renderResult struct {
-	given   cluster.Given
+	given   cluster.TaskInputs
 	files   []renderedFile
 	lookups []cluster.Lookup
-	results map[cluster.Lookup]*cluster.Found // the lookup results that it was rendered from
-	missing []string                          // descriptions of the data still awaited; empty if the result is complete
-	gaps    []string                          // descriptions of absent values that templates printed as empty
-	pending bool                              // some of the missing data has not been queried yet
-	renewAt int64                             // when the first token must be renewed; 0: never
+	results map[cluster.Lookup]*cluster.LookupResult // the lookup results that it was rendered from
+	// descriptions of the data still awaited; empty if the result is complete
+	missing []string
+	gaps    []string // descriptions of absent values that templates printed as empty
+	pending bool     // some of the missing data has not been queried yet
+	renewAt int64    // when the first token must be renewed; 0: never
 }
 
 // renderedFile is a rendered template or token file.
@@ -58,8 +59,8 @@ type renderedFile struct {
 	path        string // relative to the allocation directory
 	text        []byte
 	owner       allocfs.Ownership
-	userOwned   bool                              // owned by the task's user, who could not read it otherwise
-	inputs      map[cluster.Lookup]*cluster.Found // the lookup results that it was rendered from
+	userOwned   bool                                     // owned by the task's user, who could not read it otherwise
+	inputs      map[cluster.Lookup]*cluster.LookupResult // the lookup results that it was rendered from
 	onChange    changePolicy
 }
 
@@ -81,9 +82,9 @@ const maxTemplateSize = 4 << 20
 
 // render renders everything from a snapshot of lookup results. An error means that waiting will not
 // help, as with an invalid template or path.
-func (r renderer) render(ctx context.Context, known map[cluster.Lookup]*cluster.Found) (k renderResult, err error) {
+func (r renderer) render(ctx context.Context, known map[cluster.Lookup]*cluster.LookupResult) (k renderResult, err error) {
 	r.known, k.results = known, known
-	k.given = cluster.Given{Env: map[string]string{}, Secrets: map[string]string{}, Files: map[string]string{}}
+	k.given = cluster.TaskInputs{Env: map[string]string{}, Secrets: map[string]string{}, Files: map[string]string{}}
 	r.renderIdentities(&k)
 	if err := r.renderSecrets(&k); err != nil {
 		return k, err
@@ -105,13 +106,13 @@ func (r renderer) render(ctx context.Context, known map[cluster.Lookup]*cluster.
 }
 
 // find returns the result of a lookup, and whether there is one.
-func (r *renderer) find(q cluster.Lookup) (*cluster.Found, bool) {
+func (r *renderer) find(q cluster.Lookup) (*cluster.LookupResult, bool) {
 	return r.known[q], r.known[q] != nil
 }
 
 // lookUp records q as a dependency and returns its result. If it is pending or refused, lookUp
 // notes that in k and returns nil.
-func (r *renderer) lookUp(k *renderResult, q cluster.Lookup) *cluster.Found {
+func (r *renderer) lookUp(k *renderResult, q cluster.Lookup) *cluster.LookupResult {
 	k.lookups = append(k.lookups, q)
 	found, known := r.find(q)
 	if !known {
@@ -193,13 +194,13 @@ func (r *renderer) renderSecrets(k *renderResult) error {
 			continue
 		}
 		if len(found.Variables) == 0 {
-			k.addMissing(fmt.Sprintf("variable %q does not exist: %s", at, template.HowToPut(cmp.Or(namespace, r.alloc.Namespace()), at)), false)
+			k.addMissing(fmt.Sprintf("variable %q does not exist: %s", at, template.PutCommand(cmp.Or(namespace, r.alloc.Namespace()), at)), false)
 			continue
 		}
 		items := found.Variables[0].Items
 		for _, key := range r.referencedKeys(secret.Name) {
 			if _, exists := items[key]; !exists {
-				k.addMissing(fmt.Sprintf("variable %q has no item %q: %s", at, key, strings.Replace(template.HowToPut(cmp.Or(namespace, r.alloc.Namespace()), at, key), " put ", " put -merge ", 1)), false)
+				k.addMissing(fmt.Sprintf("variable %q has no item %q: %s", at, key, strings.Replace(template.PutCommand(cmp.Or(namespace, r.alloc.Namespace()), at, key), " put ", " put -merge ", 1)), false)
 			}
 		}
 		for key, value := range items {
@@ -247,7 +248,7 @@ func (r *renderer) renderTemplate(ctx context.Context, root *os.Root, k *renderR
 	env := scope.Env()
 	ctx, cancel := context.WithTimeout(ctx, renderTimeout)
 	defer cancel()
-	result, err := template.Render(ctx, template.Template{Text: text, Left: t.LeftDelim, Right: t.RightDelim, Strict: t.ErrMissingKey}, template.World{
+	result, err := template.Render(ctx, template.Template{Text: text, Left: t.LeftDelim, Right: t.RightDelim, Strict: t.ErrMissingKey}, template.Environment{
 		Env: func(name string) (string, bool) {
 			if value, ok := env[name]; ok {
 				return value, true
@@ -297,7 +298,7 @@ func (r *renderer) renderTemplate(ctx context.Context, root *os.Root, k *renderR
 	if t.Gid != nil {
 		owner.GID = *t.Gid
 	}
-	read := map[cluster.Lookup]*cluster.Found{}
+	read := map[cluster.Lookup]*cluster.LookupResult{}
 	for _, q := range result.Asked {
 		read[q], _ = r.find(q)
 	}

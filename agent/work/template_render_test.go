@@ -19,8 +19,8 @@ import (
 )
 
 // variableLookup returns the lookup of a variable, and its result.
-func variableLookup(path string, items map[string]string) (cluster.Lookup, *cluster.Found) {
-	return cluster.Lookup{Kind: cluster.LookupVariable, Name: path}, &cluster.Found{Variables: []*cluster.Variable{{Path: path, Items: items}}}
+func variableLookup(path string, items map[string]string) (cluster.Lookup, *cluster.LookupResult) {
+	return cluster.Lookup{Kind: cluster.LookupVariable, Name: path}, &cluster.LookupResult{Variables: []*cluster.Variable{{Path: path, Items: items}}}
 }
 
 // withTemplate adds a template to the first task.
@@ -225,13 +225,13 @@ func TestChangeModeScript(t *testing.T) {
 		n = w.start(0) // it knows the previous agent's files
 		expect()
 
-		w.onExec = func(context.Context, driver.Errand) (driver.Exit, error) { return driver.Exit{Code: 3}, nil }
+		w.onExec = func(context.Context, driver.ExecRequest) (driver.Exit, error) { return driver.Exit{Code: 3}, nil }
 		w.store(variableLookup("a", map[string]string{"k": "3"}))
 		expect(local + "/reload 3 $K: K=3")
 		if got := last(); !strings.HasSuffix(got, "failed: exited with status 3") || len(w.running()) != 1 {
 			t.Errorf("the diary says %q, and there run %v", got, w.running())
 		}
-		w.onExec = func(ctx context.Context, _ driver.Errand) (driver.Exit, error) {
+		w.onExec = func(ctx context.Context, _ driver.ExecRequest) (driver.Exit, error) {
 			<-ctx.Done()
 			return driver.Exit{}, ctx.Err()
 		}
@@ -363,7 +363,7 @@ func TestTaskKeepsFilesWhenItemIsRenamed(t *testing.T) {
 // restart.
 func TestPendingRestartKeepsRemovedValue(t *testing.T) {
 	query, renamed := variableLookup("many", map[string]string{"w": "two"})
-	for name, later := range map[string]*cluster.Found{"renamed": renamed, "purged": {}} {
+	for name, later := range map[string]*cluster.LookupResult{"renamed": renamed, "purged": {}} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newTestEnv(t)
 			w.restartSlots = make(chan struct{})

@@ -90,7 +90,7 @@ func (n *Node) renderAndWrite(ctx context.Context, a *cluster.Allocation, spec *
 // removeSecrets removes the secrets of a finished allocation.
 func (n *Node) removeSecrets(r *allocRunner) {
 	for _, t := range r.record().Tasks {
-		if spec := r.record().group().Task(t.Name); spec == nil || !spec.Informed() {
+		if spec := r.record().group().Task(t.Name); spec == nil || !spec.UsesClusterData() {
 			continue
 		}
 		if err := n.allocDir(r.id).UnmountSecrets(t.Name); err != nil {
@@ -103,7 +103,7 @@ func (n *Node) removeSecrets(r *allocRunner) {
 func (r *allocRunner) syncTemplateWatchers(ctx context.Context) {
 	for i := range r.rec.Tasks {
 		t := &r.rec.Tasks[i]
-		running := t.isServing() && r.rec.spec(i).Informed()
+		running := t.isServing() && r.rec.spec(i).UsesClusterData()
 		watcher := r.templateWatchers[t.Name]
 		if watcher.cancel != nil && (!running || watcher.attempt != t.Attempt) {
 			watcher.cancel()

@@ -37,14 +37,14 @@ const (
 type usageHistory struct {
 	mu          sync.Mutex // guards all fields
 	at          time.Time  // time of the newest sample; zero before the first
-	book        history.Book[cluster.ID, cluster.Subject]
-	tasks       []Measured // the newest sample of each running task
+	book        history.Store[cluster.ID, cluster.Subject]
+	tasks       []TaskSample // the newest sample of each running task
 	host        hostCounters
 	checkCounts map[checkKey]checkCount // since the newest sample
 }
 
-// Measured is a resource usage sample of one task.
-type Measured struct {
+// TaskSample is a resource usage sample of one task.
+type TaskSample struct {
 	Alloc    *cluster.Allocation // read-only
 	Task     *cluster.Task       // read-only
 	Restarts int
@@ -84,7 +84,7 @@ func (n *Node) sampleLoop(ctx context.Context) {
 
 // countCheck counts one check result.
 func (h *usageHistory) countCheck(alloc cluster.ID, c allocCheck, good bool) {
-	of := checkKey{alloc, cluster.Subject{Task: c.task, Service: c.serviceName, Check: c.Name, Figure: cluster.FigurePassed}}
+	of := checkKey{alloc, cluster.Subject{Task: c.task, Service: c.serviceName, Check: c.Name, Figure: cluster.MetricPassed}}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.checkCounts == nil {
@@ -117,20 +117,20 @@ func (n *Node) sampleUsage(ctx context.Context) {
 	defer l.mu.Unlock()
 	l.book.Next()
 	l.at = host.at
-	addHost := func(figure cluster.Figure, value float64) {
+	addHost := func(figure cluster.Metric, value float64) {
 		l.book.Add(cluster.ID{}, cluster.Subject{Figure: figure}, value)
 	}
 	elapsed := host.at.Sub(l.host.at)
-	addHost(cluster.FigureCPU, 100*ratePerSecond(l.host.busy, host.busy, elapsed))
-	addHost(cluster.FigureMemory, memory)
-	addHost(cluster.FigureDisk, full)
-	addHost(cluster.FigureRead, ratePerSecond(l.host.read, host.read, elapsed))
-	addHost(cluster.FigureWritten, ratePerSecond(l.host.written, host.written, elapsed))
-	addHost(cluster.FigureReceived, ratePerSecond(l.host.received, host.received, elapsed))
-	addHost(cluster.FigureSent, ratePerSecond(l.host.sent, host.sent, elapsed))
+	addHost(cluster.MetricCPU, 100*ratePerSecond(l.host.busy, host.busy, elapsed))
+	addHost(cluster.MetricMemory, memory)
+	addHost(cluster.MetricDisk, full)
+	addHost(cluster.MetricRead, ratePerSecond(l.host.read, host.read, elapsed))
+	addHost(cluster.MetricWritten, ratePerSecond(l.host.written, host.written, elapsed))
+	addHost(cluster.MetricReceived, ratePerSecond(l.host.received, host.received, elapsed))
+	addHost(cluster.MetricSent, ratePerSecond(l.host.sent, host.sent, elapsed))
 	l.host = host
 
-	before := make(map[string]Measured, len(l.tasks))
+	before := make(map[string]TaskSample, len(l.tasks))
 	for _, t := range l.tasks {
 		before[t.id] = t
 	}
@@ -145,17 +145,17 @@ func (n *Node) sampleUsage(ctx context.Context) {
 }
 
 // addTask adds a task's usage since its previous sample, or since it started.
-func (h *usageHistory) addTask(all map[string]Measured, t *Measured) {
+func (h *usageHistory) addTask(all map[string]TaskSample, t *TaskSample) {
 	before, known := all[t.id]
 	if !known {
 		before.at = t.start
 	}
 	elapsed := t.at.Sub(before.at)
 	t.CPU = 100 * ratePerSecond(before.CPUTime.Seconds(), t.CPUTime.Seconds(), elapsed)
-	add := func(figure cluster.Figure, value float64) {
+	add := func(figure cluster.Metric, value float64) {
 		h.book.Add(t.Alloc.ID, cluster.Subject{Task: t.Task.Name, Figure: figure}, value)
 	}
-	traffic := func(in, out cluster.Figure, before, now *cluster.Traffic) {
+	traffic := func(in, out cluster.Metric, before, now *cluster.Traffic) {
 		if now == nil {
 			return
 		}
@@ -165,10 +165,10 @@ func (h *usageHistory) addTask(all map[string]Measured, t *Measured) {
 		add(in, ratePerSecond(float64(before.In), float64(now.In), elapsed))
 		add(out, ratePerSecond(float64(before.Out), float64(now.Out), elapsed))
 	}
-	add(cluster.FigureCPU, t.CPU)
-	add(cluster.FigureMemory, float64(t.MemoryBytes))
-	traffic(cluster.FigureRead, cluster.FigureWritten, before.Disk, t.Disk)
-	traffic(cluster.FigureReceived, cluster.FigureSent, before.Network, t.Network)
+	add(cluster.MetricCPU, t.CPU)
+	add(cluster.MetricMemory, float64(t.MemoryBytes))
+	traffic(cluster.MetricRead, cluster.MetricWritten, before.Disk, t.Disk)
+	traffic(cluster.MetricReceived, cluster.MetricSent, before.Network, t.Network)
 }
 
 // ratePerSecond returns the rate of a counter, or NotMeasured if it is unknown. A counter can
@@ -181,9 +181,9 @@ func ratePerSecond(before, now float64, elapsed time.Duration) float64 {
 }
 
 // sampleTasks gets the stats of all running tasks from their drivers.
-func (n *Node) sampleTasks(ctx context.Context) (all []Measured) {
+func (n *Node) sampleTasks(ctx context.Context) (all []TaskSample) {
 	slow, killed := map[string]bool{}, map[string]int{}
-	for _, t := range n.Measured() {
+	for _, t := range n.TaskSamples() {
 		killed[t.id] = t.OOMKills
 	}
 	for _, r := range n.allRunners() {
@@ -193,7 +193,7 @@ func (n *Node) sampleTasks(ctx context.Context) (all []Measured) {
 			if t.Stage != stageRunning || spec == nil || slow[spec.Driver] || n.config.Drivers[spec.Driver] == nil {
 				continue
 			}
-			one := Measured{Alloc: rec.Alloc, Task: spec, Restarts: int(t.Restarts), id: taskID(rec.Alloc.ID, t.Name, t.Attempt), start: time.Unix(0, t.Since)}
+			one := TaskSample{Alloc: rec.Alloc, Task: spec, Restarts: int(t.Restarts), id: taskID(rec.Alloc.ID, t.Name, t.Attempt), start: time.Unix(0, t.Since)}
 			callCtx, cancel := context.WithTimeout(ctx, statsTimeout)
 			var err error
 			one.Stats, err = n.config.Drivers[spec.Driver].Stats(callCtx, one.id)
@@ -289,9 +289,9 @@ func (h *usageHistory) forget(alloc cluster.ID) {
 	h.book.Forget(alloc)
 }
 
-// Measured returns the newest usage sample of each running task. Samples are taken every 30
+// TaskSamples returns the newest usage sample of each running task. Samples are taken every 30
 // seconds.
-func (n *Node) Measured() []Measured {
+func (n *Node) TaskSamples() []TaskSample {
 	n.history.mu.Lock()
 	defer n.history.mu.Unlock()
 	return n.history.tasks
@@ -299,10 +299,10 @@ func (n *Node) Measured() []Measured {
 
 // HostTraffic returns the disk and network bytes of the host since boot. Unknown values are
 // omitted.
-func (n *Node) HostTraffic() map[cluster.Figure]float64 {
+func (n *Node) HostTraffic() map[cluster.Metric]float64 {
 	s := readHostCounters()
-	all := map[cluster.Figure]float64{cluster.FigureRead: s.read, cluster.FigureWritten: s.written, cluster.FigureReceived: s.received, cluster.FigureSent: s.sent}
-	maps.DeleteFunc(all, func(_ cluster.Figure, value float64) bool { return value < 0 })
+	all := map[cluster.Metric]float64{cluster.MetricRead: s.read, cluster.MetricWritten: s.written, cluster.MetricReceived: s.received, cluster.MetricSent: s.sent}
+	maps.DeleteFunc(all, func(_ cluster.Metric, value float64) bool { return value < 0 })
 	return all
 }
 

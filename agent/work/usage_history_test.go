@@ -13,7 +13,7 @@ import (
 )
 
 // historyAt gets the usage history of an allocation or the host, by metric.
-func historyAt(t *testing.T, n *Node, path string) (cluster.History, map[cluster.Figure][]float64) {
+func historyAt(t *testing.T, n *Node, path string) (cluster.History, map[cluster.Metric][]float64) {
 	t.Helper()
 	rw := httptest.NewRecorder()
 	n.Handler().ServeHTTP(rw, httptest.NewRequest("GET", path, nil))
@@ -21,7 +21,7 @@ func historyAt(t *testing.T, n *Node, path string) (cluster.History, map[cluster
 	if err := json.Unmarshal(rw.Body.Bytes(), &h); err != nil || rw.Code != 200 {
 		t.Fatalf("GET %s: %d %s", path, rw.Code, rw.Body)
 	}
-	figures := map[cluster.Figure][]float64{}
+	figures := map[cluster.Metric][]float64{}
 	for _, s := range h.Series {
 		figures[s.Figure] = s.Values
 	}
@@ -59,28 +59,28 @@ func TestUsageHistoryRetention(t *testing.T) {
 		if end := time.Unix(0, h.End); h.Interval != int64(sampleInterval) || end.Sub(start).Round(time.Second) != 3*sampleInterval {
 			t.Errorf("the newest values are of %v, each %v", end.Sub(start), time.Duration(h.Interval))
 		}
-		if cpu := got[cluster.FigureCPU]; len(cpu) != 3 || cpu[1] != 50 || cpu[2] != 50 {
+		if cpu := got[cluster.MetricCPU]; len(cpu) != 3 || cpu[1] != 50 || cpu[2] != 50 {
 			t.Errorf("processor: %v", cpu)
 		}
-		if in := got[cluster.FigureReceived]; len(in) != 3 || in[2] != 1024 {
+		if in := got[cluster.MetricReceived]; len(in) != 3 || in[2] != 1024 {
 			t.Errorf("received: %v", in)
 		}
-		if passed := got[cluster.FigurePassed]; len(passed) != 3 || passed[0] != 100 || passed[1] != 100 || passed[2] > 50 { // one check may have run just before
+		if passed := got[cluster.MetricPassed]; len(passed) != 3 || passed[0] != 100 || passed[1] != 100 || passed[2] > 50 { // one check may have run just before
 			t.Errorf("answers that were good: %v", passed)
 		}
-		if _, known := got[cluster.FigureRead]; known || got[cluster.FigureMemory][0] != 1<<20 {
+		if _, known := got[cluster.MetricRead]; known || got[cluster.MetricMemory][0] != 1<<20 {
 			t.Errorf("what nobody knows is there, or what is known is not: %v", got)
 		}
-		if now := n.node.Measured(); len(now) != 1 || now[0].Task.Name != "web" || now[0].CPU != 50 {
+		if now := n.node.TaskSamples(); len(now) != 1 || now[0].Task.Name != "web" || now[0].CPU != 50 {
 			t.Errorf("measured last: %+v", now)
 		}
-		if _, addHost := historyAt(t, n.node, "/v1/client/history"); len(addHost[cluster.FigureMemory]) != 3 || addHost[cluster.FigureMemory][0] <= 0 {
+		if _, addHost := historyAt(t, n.node, "/v1/client/history"); len(addHost[cluster.MetricMemory]) != 3 || addHost[cluster.MetricMemory][0] <= 0 {
 			t.Errorf("the machine: %v", addHost)
 		}
 
 		w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
 		sleep(time.Hour)
-		if _, got := historyAt(t, n.node, at); got[cluster.FigureCPU][2] != 50 || len(got[cluster.FigureCPU]) != 123 {
+		if _, got := historyAt(t, n.node, at); got[cluster.MetricCPU][2] != 50 || len(got[cluster.MetricCPU]) != 123 {
 			t.Errorf("an hour after its end: %v", got)
 		}
 		sleep(5*time.Hour + sampleInterval) // it exited shortly after the signal
@@ -104,7 +104,7 @@ func TestSlowDriverDoesNotBlockSampling(t *testing.T) {
 			}, "web"), nil)
 		}
 		sleep(sampleInterval + statsTimeout + time.Second)
-		if got := n.node.Measured(); len(got) != 1 || got[0].Alloc.ID[0] != 1 {
+		if got := n.node.TaskSamples(); len(got) != 1 || got[0].Alloc.ID[0] != 1 {
 			t.Errorf("measured: %+v", got)
 		}
 	})
@@ -146,7 +146,7 @@ func TestOOMKillsAreReported(t *testing.T) {
 		var reported []cluster.TaskEvent
 		events := w.alloc(a.ID).TaskStates[0].Events
 		for _, e := range events {
-			if e.Starved() {
+			if e.IsChildOOMKill() {
 				reported = append(reported, e)
 			}
 		}

@@ -37,7 +37,7 @@ func CheckVolumes(all []cluster.HostVolume) error {
 
 // withVolumeSupport adds the attribute that tells the scheduler that the driver can mount volumes.
 func withVolumeSupport(state cluster.DriverState, d driver.Driver) cluster.DriverState {
-	a, ok := d.(driver.Attacher)
+	a, ok := d.(driver.VolumeMounter)
 	if !ok || !state.Detected || a.Attaches() != nil {
 		return state
 	}
@@ -52,7 +52,7 @@ func (s *taskSetup) attachVolumes(ctx context.Context) error {
 	if len(s.spec.VolumeMounts) == 0 {
 		return nil
 	}
-	a, ok := s.driver.(driver.Attacher)
+	a, ok := s.driver.(driver.VolumeMounter)
 	if !ok {
 		return driver.Invalidf("mount volumes: driver %q does not support volumes", s.spec.Driver)
 	}
@@ -64,7 +64,7 @@ func (s *taskSetup) attachVolumes(ctx context.Context) error {
 		if request == nil || m.Destination == "" {
 			continue
 		}
-		source := request.Of(int(s.alloc.Index))
+		source := request.SourceFor(int(s.alloc.Index))
 		volume, exists, err := s.awaitVolume(ctx, source)
 		if err != nil {
 			return fmt.Errorf("mount volume %q: %w", m.Volume, err)

@@ -64,7 +64,7 @@ func (m *volumeManager) serveVolumeData(v cluster.Volume, w http.ResponseWriter,
 	}
 	defer release()
 	http.NewResponseController(w).SetReadDeadline(time.Time{}) // no time limit; the sender has its own timeout
-	sum, err := m.store.Fill(r.Context(), v.ID, r.Body, replace)
+	sum, err := m.store.Restore(r.Context(), v.ID, r.Body, replace)
 	if err != nil {
 		return err
 	}
@@ -104,7 +104,7 @@ func (m *volumeManager) consistentView(ctx context.Context, v cluster.Volume) (d
 	if err != nil {
 		return "", nil, err
 	}
-	return copied.Folder(), func() {
+	return copied.Dir(), func() {
 		if err := copied.Close(); err != nil {
 			m.log.Warn("cannot remove a temporary volume copy; it is removed when the agent restarts", "volume", v.Name, "err", err)
 		}
@@ -117,7 +117,7 @@ func (m *volumeManager) list() (all []cluster.Volume) {
 	if m.store == nil {
 		return nil
 	}
-	incoming, outgoing := m.store.Travelling()
+	incoming, outgoing := m.store.Migrating()
 	migrating := slices.Concat(incoming, outgoing)
 	return slices.DeleteFunc(m.store.All(), func(v cluster.Volume) bool {
 		return m.store.AwaitsRestore(v.ID) || slices.ContainsFunc(migrating, func(other cluster.Volume) bool { return other.ID == v.ID })
@@ -331,7 +331,7 @@ func (r *allocRunner) runBackupHook(ctx context.Context, rec *allocRecord, i int
 		return err
 	}
 	var stderr tailBuffer
-	exit, err := p.exec(ctx, driver.Errand{Command: line, Stderr: &stderr})
+	exit, err := p.exec(ctx, driver.ExecRequest{Command: line, Stderr: &stderr})
 	switch {
 	case errors.Is(context.Cause(ctx), errTimeout):
 		return errTimeout

@@ -103,7 +103,7 @@ func (m *volumeManager) volumeUsers(v cluster.Volume) (all []*allocRunner) {
 			continue
 		}
 		for _, request := range rec.group().Volumes {
-			if request.Of(int(rec.Alloc.Index)) == v.Name {
+			if request.SourceFor(int(rec.Alloc.Index)) == v.Name {
 				all = append(all, r)
 				break
 			}
@@ -193,11 +193,11 @@ func (m *volumeManager) serveCreateVolume(id cluster.ID, w http.ResponseWriter, 
 		return m.serveUpdateVolume(req, w, r)
 	}
 	if req.Move != nil { // another node has the data, so a copy left from an earlier migration is stale
-		if err := m.store.LetGo(id); err != nil {
+		if err := m.store.CompleteMoveOut(id); err != nil {
 			return err
 		}
 	}
-	made, err := m.store.Make(req)
+	made, err := m.store.Create(req)
 	if err != nil {
 		return err
 	}
@@ -250,11 +250,11 @@ func (m *volumeManager) conflictingVolume(a, b *cluster.Allocation) string {
 	}
 	for _, one := range g.Volumes {
 		for _, other := range h.Volumes {
-			name := one.Of(int(a.Index))
-			if one.ReadOnly || other.ReadOnly || name != other.Of(int(b.Index)) || !m.isSameVolume(name, a, b) {
+			name := one.SourceFor(int(a.Index))
+			if one.ReadOnly || other.ReadOnly || name != other.SourceFor(int(b.Index)) || !m.isSameVolume(name, a, b) {
 				continue
 			}
-			if one.Alone() || other.Alone() || m.isSingleWriter(a.Namespace(), name) {
+			if one.Exclusive() || other.Exclusive() || m.isSingleWriter(a.Namespace(), name) {
 				return name
 			}
 		}
@@ -268,5 +268,5 @@ func (m *volumeManager) isSingleWriter(namespace, name string) bool {
 	if _, configured := m.self().HostVolume(name); configured || m.store == nil {
 		return false
 	}
-	return slices.ContainsFunc(m.store.All(), func(v cluster.Volume) bool { return v.Namespace == namespace && v.Name == name && v.Alone() })
+	return slices.ContainsFunc(m.store.All(), func(v cluster.Volume) bool { return v.Namespace == namespace && v.Name == name && v.Exclusive() })
 }

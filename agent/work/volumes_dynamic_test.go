@@ -45,7 +45,7 @@ func TestDynamicVolumeLifecycle(t *testing.T) {
 		w := newTestEnv(t)
 		n := w.start(0, func(c *Config) { c.VolumeDir = w.dir + "/volumes" })
 		defer n.stop()
-		if n.node.Self().Attributes[cluster.AttributeMadeVolumes] != "1" {
+		if n.node.Self().Attributes[cluster.AttributeDynamicVolumes] != "1" {
 			t.Error("the node does not say that it makes volumes")
 		}
 		id := cluster.ID{7}
@@ -114,7 +114,7 @@ func TestVolumeBackupAndRestore(t *testing.T) {
 		}, "a"), func(*cluster.Allocation) {})
 		sleep(3 * time.Second)
 		saved, status := "two", 0
-		w.onExec = func(context.Context, driver.Errand) (driver.Exit, error) {
+		w.onExec = func(context.Context, driver.ExecRequest) (driver.Exit, error) {
 			return driver.Exit{Code: status}, os.WriteFile(made.HostPath+"/rows", []byte(saved), 0o600)
 		}
 		w.fail("thaw", 3) // a temporary failure
@@ -131,7 +131,7 @@ func TestVolumeBackupAndRestore(t *testing.T) {
 		if got := doRequest(n, "GET", path, nil); got.Code == http.StatusOK || !strings.Contains(got.Body.String(), `action "before-backup" of task "a": exited with status 3`) {
 			t.Errorf("with an action that fails: %d %s", got.Code, got.Body)
 		}
-		w.onExec = func(ctx context.Context, _ driver.Errand) (driver.Exit, error) {
+		w.onExec = func(ctx context.Context, _ driver.ExecRequest) (driver.Exit, error) {
 			<-ctx.Done()
 			return driver.Exit{}, ctx.Err()
 		}
@@ -205,7 +205,7 @@ func TestUnmountedDiskIsNotTreatedAsEmpty(t *testing.T) {
 				t.Errorf("%s: %d %.200q", path, got.Code, got.Body)
 			}
 		}
-		if _, given := n.node.volumes.store.Travelling(); len(given) > 0 {
+		if _, given := n.node.volumes.store.Migrating(); len(given) > 0 {
 			t.Error("it was given away")
 		}
 	})

@@ -14,8 +14,8 @@ import (
 // volumeManager manages a node's volumes: lookup, the lifecycle of dynamic volumes, backup and
 // restore, and migration between nodes. Its methods may be called concurrently.
 type volumeManager struct {
-	store    *volume.Keeper // nil if dynamic volumes are disabled
-	migrator Movers         // nil if migration is disabled
+	store    *volume.Manager // nil if dynamic volumes are disabled
+	migrator VolumeMigrator  // nil if migration is disabled
 	drivers  map[string]driver.Driver
 	stateDir string // holds frozenFile
 	log      *slog.Logger

@@ -12,9 +12,9 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Movers is the node's client interface for volume migration. It reaches the servers and, through
-// them, other nodes. All methods may be called concurrently.
-type Movers interface {
+// VolumeMigrator is the node's client interface for volume migration. It reaches the servers and,
+// through them, other nodes. All methods may be called concurrently.
+type VolumeMigrator interface {
 	// MoveVolume reports a migration step and returns the volume's resulting state, or nil if it
 	// does not exist. Only the ID and HostPath of v are used.
 	MoveVolume(ctx context.Context, node cluster.ID, v cluster.Volume, step cluster.VolumeStep) (*cluster.Volume, error)
@@ -42,13 +42,13 @@ type volumeMigrations struct {
 	wake chan struct{} // holds a token when there may be work
 
 	mu       sync.Mutex // guards the fields below
-	sources  map[cluster.ID]*volume.Source
+	sources  map[cluster.ID]*volume.SyncSender
 	progress map[cluster.ID]cluster.VolumeProgress
 	busy     map[cluster.ID]bool // incoming volumes that a goroutine is working on
 }
 
 func newVolumeMigrations() volumeMigrations {
-	return volumeMigrations{wake: make(chan struct{}, 1), sources: map[cluster.ID]*volume.Source{}, progress: map[cluster.ID]cluster.VolumeProgress{}, busy: map[cluster.ID]bool{}}
+	return volumeMigrations{wake: make(chan struct{}, 1), sources: map[cluster.ID]*volume.SyncSender{}, progress: map[cluster.ID]cluster.VolumeProgress{}, busy: map[cluster.ID]bool{}}
 }
 
 func (m *volumeMigrations) notify() {
@@ -58,11 +58,11 @@ func (m *volumeMigrations) notify() {
 	}
 }
 
-func (m *volumeMigrations) source(id cluster.ID) *volume.Source {
+func (m *volumeMigrations) source(id cluster.ID) *volume.SyncSender {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.sources[id] == nil {
-		m.sources[id] = new(volume.Source)
+		m.sources[id] = new(volume.SyncSender)
 	}
 	return m.sources[id]
 }
@@ -105,7 +105,7 @@ func (m *volumeManager) migrationLoop(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for {
-		incoming, outgoing := m.store.Travelling()
+		incoming, outgoing := m.store.Migrating()
 		for _, v := range outgoing {
 			m.finishOutgoing(ctx, v)
 		}
@@ -140,10 +140,10 @@ func (m *volumeManager) finishOutgoing(ctx context.Context, v cluster.Volume) {
 		return
 	}
 	if current.NodeID == m.self().ID {
-		if err = m.store.TakeBack(v.ID); err == nil {
+		if err = m.store.AbortMoveOut(v.ID); err == nil {
 			m.log.Info("volume move was canceled; the volume stays on this node", "volume", v.Name)
 		}
-	} else if err = m.store.LetGo(v.ID); err == nil {
+	} else if err = m.store.CompleteMoveOut(v.ID); err == nil {
 		m.log.Info("volume moved to another node; removed the local copy", "volume", v.Name)
 	}
 	if err != nil {
@@ -179,9 +179,9 @@ func (m *volumeManager) migrateIncoming(ctx context.Context, v cluster.Volume) b
 	}
 	switch {
 	case err == nil && (current == nil || current.NodeID != m.self().ID):
-		err = m.store.GiveUp(v.ID) // the move was canceled
+		err = m.store.AbortMoveIn(v.ID) // the move was canceled
 	case err == nil:
-		if err = m.store.Arrived(v.ID); err == nil {
+		if err = m.store.CompleteMoveIn(v.ID); err == nil {
 			m.log.Info("received volume from another node", "volume", v.Name)
 		}
 	}
@@ -201,7 +201,7 @@ func (m *volumeManager) migrateIncoming(ctx context.Context, v cluster.Volume) b
 
 // receivePass receives one stream of changes from the source node.
 func (m *volumeManager) receivePass(ctx context.Context, v cluster.Volume, last bool) error {
-	from, err := m.migrator.FollowVolume(ctx, m.self().ID, v.ID, m.store.Has(v.ID), last)
+	from, err := m.migrator.FollowVolume(ctx, m.self().ID, v.ID, m.store.SyncedCopyID(v.ID), last)
 	if err != nil {
 		return err
 	}
@@ -243,7 +243,7 @@ func (m *volumeManager) serveFollow(v cluster.Volume, w http.ResponseWriter, r *
 			return err
 		}
 		defer release()
-		if err := m.store.Give(v.ID); err != nil {
+		if err := m.store.BeginMoveOut(v.ID); err != nil {
 			return err
 		}
 		m.migrations.notify()

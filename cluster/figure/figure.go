@@ -17,8 +17,8 @@ import (
 // ContentType is the media type of [Text].
 const ContentType = "text/plain; version=0.0.4; charset=utf-8"
 
-// Figure is one metric sample.
-type Figure struct {
+// Sample is one metric sample.
+type Sample struct {
 	Name  string // such as cluster_client_lease_failures_total
 	Help  string
 	Total bool // a counter: it only increases during the process's life
@@ -49,12 +49,12 @@ func (h *Histogram) Add(value float64) {
 }
 
 // Sort groups the samples by name, keeping their order within a name.
-func Sort(all []Figure) {
+func Sort(all []Sample) {
 	sort.SliceStable(all, func(i, j int) bool { return all[i].Name < all[j].Name })
 }
 
 // Text encodes the samples in the Prometheus text format. It sorts them in place.
-func Text(all []Figure) []byte {
+func Text(all []Sample) []byte {
 	Sort(all)
 	var b bytes.Buffer
 	line := func(labels string, value string, name ...string) {
@@ -91,7 +91,7 @@ func Text(all []Figure) []byte {
 	return b.Bytes()
 }
 
-func (f *Figure) kind() string {
+func (f *Sample) kind() string {
 	switch {
 	case f.Histogram != nil:
 		return "histogram"

@@ -16,7 +16,7 @@ func TestPrometheusParsesText(t *testing.T) {
 		h.Add(value)
 	}
 	hostile := "a\\b\"c\nd{},=\xc3\xa9"
-	text := Text([]Figure{
+	text := Text([]Sample{
 		{Name: "b_total", Help: "Of\nb\\.", Total: true, Value: 3e9, Labels: map[string]string{"z": "1", "a": hostile}},
 		{Name: "c_seconds", Help: "Times.", Histogram: h, Labels: map[string]string{"route": "x"}},
 		{Name: "a", Help: "Of a.", Value: math.Inf(-1)},

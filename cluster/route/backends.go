@@ -17,7 +17,7 @@ import (
 
 // binding is a router of one part, with that part's backend.
 type binding struct {
-	part    *Part
+	part    *ServiceRoutes
 	router  Router
 	cases   []string // see claimKeys
 	name    string   // preferred key in Table.Services
@@ -26,7 +26,7 @@ type binding struct {
 }
 
 // backend returns the service as one part defines it, and its preferred key.
-func (j *tableBuilder) backend(p *Part, s *serviceDef) (Service, string) {
+func (j *tableBuilder) backend(p *ServiceRoutes, s *serviceDef) (Service, string) {
 	name := strings.ToLower(p.offer.From)
 	made := Service{}
 	if s != nil {

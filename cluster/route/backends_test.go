@@ -28,10 +28,10 @@ func reached(t *testing.T, all []registered, requests []string) []string {
 		member.Endpoints = append(member.Endpoints, cluster.Endpoint{
 			Alloc: cluster.ID{r.alloc}, Namespace: "default", Service: r.job, Tags: strings.Split(r.tags, ";"),
 			Address: netip.MustParseAddr("192.0.2.1"), Port: uint16(max(r.port, -r.port)), Passing: r.port > 0,
-			Outside: &cluster.Outside{Job: r.job, Group: "g", Age: uint64(age + 1)}})
+			Outside: &cluster.IngressTarget{Job: r.job, Group: "g", Age: uint64(age + 1)}})
 	}
-	parts, _ := new(Readings).Read(Offers(cluster.NewCatalog([]cluster.Member{member}), []string{cluster.IngressDomain}))
-	table, _ := Join(parts, []string{"a:5432", "b:5433"})
+	parts, _ := new(TagCache).Read(TaggedServices(cluster.NewCatalog([]cluster.Member{member}), []string{cluster.IngressDomain}))
+	table, _ := BuildTable(parts, []string{"a:5432", "b:5433"})
 	m, fault := Compile(table)
 	if len(fault) > 0 {
 		t.Fatal(fault)

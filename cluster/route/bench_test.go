@@ -11,15 +11,15 @@ import (
 
 // offers returns the services of a large cluster: most have their own host, and some a path on a
 // shared host.
-func offers(n int) []Offer {
-	all := make([]Offer, n)
+func offers(n int) []TaggedService {
+	all := make([]TaggedService, n)
 	for i := range all {
 		name := fmt.Sprintf("s%d", i)
 		rule := fmt.Sprintf("Host(`%s.example.org`)", name)
 		if i%4 == 0 {
 			rule = fmt.Sprintf("Host(`shop.example.org`) && PathPrefix(`/%s`)", name)
 		}
-		all[i] = Offer{Origin: Origin{"default", name, name, uint64(i)}, Group: "g", Tags: []string{
+		all[i] = TaggedService{Origin: Origin{"default", name, name, uint64(i)}, Group: "g", Tags: []string{
 			"traefik.enable=true", "traefik.http.routers." + name + ".rule=" + rule, "traefik.http.routers." + name + ".tls.certresolver=le",
 			"traefik.http.routers." + name + ".middlewares=zip@file",
 		}}
@@ -31,15 +31,15 @@ func offers(n int) []Offer {
 	return all
 }
 
-func buildTable(b *testing.B, all []Offer) Table {
-	parts := make([]Part, len(all))
+func buildTable(b *testing.B, all []TaggedService) Table {
+	parts := make([]ServiceRoutes, len(all))
 	for i := range all {
 		var problems []Problem
-		if parts[i], problems = Read(all[i]); len(problems) > 0 {
+		if parts[i], problems = ParseTags(all[i]); len(problems) > 0 {
 			b.Fatal(problems)
 		}
 	}
-	table, problems := Join(parts, nil)
+	table, problems := BuildTable(parts, nil)
 	if len(problems) > 0 {
 		b.Fatal(problems)
 	}
@@ -70,12 +70,12 @@ func BenchmarkTable(b *testing.B) {
 	b.Run("read", func(b *testing.B) {
 		for b.Loop() {
 			for i := range all {
-				Read(all[i])
+				ParseTags(all[i])
 			}
 		}
 	})
 	b.Run("again", func(b *testing.B) { // one service changes its tags each time
-		var r Readings
+		var r TagCache
 		r.Read(all)
 		for i := 0; b.Loop(); i++ {
 			next := slices.Clone(all)
@@ -83,13 +83,13 @@ func BenchmarkTable(b *testing.B) {
 			r.Read(next)
 		}
 	})
-	parts := make([]Part, len(all))
+	parts := make([]ServiceRoutes, len(all))
 	for i := range all {
-		parts[i], _ = Read(all[i])
+		parts[i], _ = ParseTags(all[i])
 	}
 	b.Run("join", func(b *testing.B) {
 		for b.Loop() {
-			Join(parts, nil)
+			BuildTable(parts, nil)
 		}
 	})
 	table := buildTable(b, all)
@@ -107,7 +107,7 @@ func BenchmarkTable(b *testing.B) {
 
 // After any change, the cache gives the same table as parsing everything again.
 func TestTagCacheMatchesFreshRead(t *testing.T) {
-	var r Readings
+	var r TagCache
 	all := offers(20)
 	for step, change := range []func(){
 		func() {},
@@ -121,14 +121,14 @@ func TestTagCacheMatchesFreshRead(t *testing.T) {
 	} {
 		change()
 		parts, problems := r.Read(all)
-		var fresh []Part
+		var fresh []ServiceRoutes
 		var fault []Problem
 		for _, o := range all {
-			part, out := Read(o)
+			part, out := ParseTags(o)
 			fresh, fault = append(fresh, part), append(fault, out...)
 		}
-		got, more := Join(parts, nil)
-		want, rest := Join(fresh, nil)
+		got, more := BuildTable(parts, nil)
+		want, rest := BuildTable(fresh, nil)
 		if !reflect.DeepEqual(got, want) || !slices.Equal(append(problems, more...), append(fault, rest...)) {
 			t.Errorf("step %d: the table is not what it would be if all had been read anew", step)
 		}

@@ -13,20 +13,20 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Join builds the routing table from the parsed tags of all services. A service can refer to the
+// BuildTable builds the routing table from the parsed tags of all services. A service can refer to the
 // services and middlewares of others. entries lists the ingress's entry points besides http and
 // https, as "pg" or "pg:5432"; tags can also refer to them by port. A caller that does not know
 // them passes AnyEntry. If two jobs claim the same route, the older one wins, and both get a
 // Problem.
-func Join(parts []Part, entries []string) (Table, []Problem) {
+func BuildTable(parts []ServiceRoutes, entries []string) (Table, []Problem) {
 	j := &tableBuilder{
 		table:        Table{Services: map[string]Service{}, Middlewares: map[string]Middleware{}},
 		parts:        slices.Clone(parts),
 		entries:      map[string]string{"web": EntryHTTP, "websecure": EntryHTTPS, EntryHTTP: EntryHTTP, EntryHTTPS: EntryHTTPS, "80": EntryHTTP, "443": EntryHTTPS},
 		owners:       make(map[claim]*routerDef, 2*len(parts)),
 		names:        make(map[string]int, len(parts)),
-		middlewares:  map[string][]*Part{},
-		serviceParts: make(map[string][]*Part, len(parts)),
+		middlewares:  map[string][]*ServiceRoutes{},
+		serviceParts: make(map[string][]*ServiceRoutes, len(parts)),
 	}
 	for _, entry := range entries {
 		name, port, _ := strings.Cut(entry, ":")
@@ -35,7 +35,7 @@ func Join(parts []Part, entries []string) (Table, []Problem) {
 			j.entries[port] = name
 		}
 	}
-	slices.SortFunc(j.parts, func(a, b Part) int {
+	slices.SortFunc(j.parts, func(a, b ServiceRoutes) int {
 		return cmp.Or(cmp.Compare(a.offer.Age, b.offer.Age), a.offer.Origin.compare(b.offer.Origin), // within one service, the part with the most endpoints goes first
 			compareCanary(a.canary, b.canary), cmp.Compare(len(b.offer.Endpoints), len(a.offer.Endpoints)), slices.Compare(a.offer.Tags, b.offer.Tags))
 	})
@@ -62,9 +62,9 @@ func compareCanary(a, b bool) int {
 	return -1
 }
 
-// Rivals returns a filter for services that could affect the parts, by claiming the same route or
-// by being referenced. The filter is fast, and can return false positives.
-func Rivals(parts []Part) func(name string, tags []string) bool {
+// ConflictFilter returns a filter for services that could affect the parts, by claiming the same
+// route or by being referenced. The filter is fast, and can return false positives.
+func ConflictFilter(parts []ServiceRoutes) func(name string, tags []string) bool {
 	var words []string // such a service's name or tags contain one of these
 	for _, p := range parts {
 		for _, a := range p.routers {
@@ -96,7 +96,7 @@ func containsFold(word, text string) bool {
 }
 
 // indexPart indexes the definitions that other services can refer to.
-func (j *tableBuilder) indexPart(p *Part) {
+func (j *tableBuilder) indexPart(p *ServiceRoutes) {
 	for _, m := range p.middlewares {
 		key := m.protocol + " " + m.name
 		j.middlewares[key] = append(j.middlewares[key], p)
@@ -120,13 +120,13 @@ func (o Origin) compare(p Origin) int {
 type tableBuilder struct {
 	table        Table
 	problems     []Problem
-	parts        []Part
+	parts        []ServiceRoutes
 	entries      map[string]string      // by every name that tags can use
 	inner        map[innerPort]Endpoint // built on first use
 	owners       map[claim]*routerDef
-	names        map[string]int     // index in the table by router name
-	middlewares  map[string][]*Part // defining parts, by protocol and name
-	serviceParts map[string][]*Part // parts that define or are a service, by namespace and name
+	names        map[string]int              // index in the table by router name
+	middlewares  map[string][]*ServiceRoutes // defining parts, by protocol and name
+	serviceParts map[string][]*ServiceRoutes // parts that define or are a service, by namespace and name
 	bindings     []binding
 	chain        []string // stack of middlewares being resolved, to detect cycles
 }
@@ -142,12 +142,12 @@ type innerPort struct {
 type claim struct{ protocol, entry, when string }
 
 // addProblem adds a problem about the service's tag at that index, or about no tag for -1.
-func (j *tableBuilder) addProblem(p *Part, at int, severe bool, text string, values ...any) {
+func (j *tableBuilder) addProblem(p *ServiceRoutes, at int, severe bool, text string, values ...any) {
 	j.problems = append(j.problems, Problem{Place: describeTag(&p.offer, at), Text: fmt.Sprintf(text, values...), Severe: severe, Tag: at + 1, Origin: p.offer.Origin})
 }
 
 // addRouter adds the router to the table.
-func (j *tableBuilder) addRouter(p *Part, a *routerDef) {
+func (j *tableBuilder) addRouter(p *ServiceRoutes, a *routerDef) {
 	r := a.Router
 	if !j.resolveEntryPoints(p, a, &r) {
 		return
@@ -196,7 +196,7 @@ func (a *routerDef) tagIndex(option string) int {
 }
 
 // resolveEntryPoints sets the router's entry points, and reports whether it can be served.
-func (j *tableBuilder) resolveEntryPoints(p *Part, a *routerDef, r *Router) bool {
+func (j *tableBuilder) resolveEntryPoints(p *ServiceRoutes, a *routerDef, r *Router) bool {
 	var known, unknown []string
 	shared := false
 	for _, name := range a.Entries {
@@ -240,7 +240,7 @@ func (j *tableBuilder) resolveEntryPoints(p *Part, a *routerDef, r *Router) bool
 
 // claim gives the router the cases that no older router owns, and reports whether it got any.
 // Earlier routers keep theirs.
-func (j *tableBuilder) claim(p *Part, a *routerDef, r *Router, all []string) (some bool) {
+func (j *tableBuilder) claim(p *ServiceRoutes, a *routerDef, r *Router, all []string) (some bool) {
 	if len(all) == 0 {
 		r.Priority, r.Specific = min(r.Priority, 1), false
 		j.addProblem(p, a.tags.at("rule"), false, "the rule is too complex to check for conflicts, so other rules take precedence: split it into several routers")
@@ -293,13 +293,13 @@ func (o Origin) describeFor(other Origin) string {
 	return fmt.Sprintf("service %q of the same job", o.From)
 }
 
-func (j *tableBuilder) partOf(a *routerDef) *Part {
+func (j *tableBuilder) partOf(a *routerDef) *ServiceRoutes {
 	for i := range j.parts {
 		if p := &j.parts[i]; p.offer.Origin == a.Origin {
 			return p
 		}
 	}
-	return &Part{}
+	return &ServiceRoutes{}
 }
 
 // claimKeys returns the cases of a rule in a canonical form, equal for equivalent rules.
@@ -319,7 +319,7 @@ func claimKeys(rule expr) []string {
 }
 
 // service returns the backend that gets the router's requests, and its preferred key.
-func (j *tableBuilder) service(p *Part, a *routerDef) (backend Service, key string, found bool) {
+func (j *tableBuilder) service(p *ServiceRoutes, a *routerDef) (backend Service, key string, found bool) {
 	name, from, _ := strings.Cut(a.Service, "@")
 	if from == "internal" {
 		j.addProblem(p, a.tagIndex("service"), true, "the route is not served: %q is a Traefik internal service; `cluster ingress status` shows the state of the ingress", a.Service)
@@ -339,7 +339,7 @@ func (j *tableBuilder) service(p *Part, a *routerDef) (backend Service, key stri
 
 // findService returns the tags' definition of the named service, or nil if they define nothing for
 // it. The name "" is for a router that names no service.
-func (p *Part) findService(protocol, name, router string) (s *serviceDef, found bool) {
+func (p *ServiceRoutes) findService(protocol, name, router string) (s *serviceDef, found bool) {
 	var public []*serviceDef
 	for i := range p.services {
 		if s := &p.services[i]; s.protocol == protocol {
@@ -384,7 +384,7 @@ func (j *tableBuilder) innerEndpoint(at innerPort) (e Endpoint, found bool) {
 }
 
 // endpoints returns the backends for the service definition.
-func (j *tableBuilder) endpoints(p *Part, s *serviceDef) []Endpoint {
+func (j *tableBuilder) endpoints(p *ServiceRoutes, s *serviceDef) []Endpoint {
 	all := slices.Clone(p.offer.Endpoints)
 	if s == nil {
 		return all
@@ -421,7 +421,7 @@ func (j *tableBuilder) denyAll() string {
 
 // middleware resolves a middleware name for a service, adds it to the table and returns its key, or
 // "" if it has no effect. An undefined middleware denies all requests.
-func (j *tableBuilder) middleware(p *Part, protocol, name string, at int) string {
+func (j *tableBuilder) middleware(p *ServiceRoutes, protocol, name string, at int) string {
 	name, _, _ = strings.Cut(name, "@")
 	of, m := j.findMiddleware(p, protocol, name)
 	if m == nil {
@@ -482,7 +482,7 @@ func (j *tableBuilder) addMiddleware(key string, m Middleware) string {
 
 // findMiddleware returns the nearest middleware with the name: the service's own, then one of its
 // job, of its namespace, or any other.
-func (j *tableBuilder) findMiddleware(p *Part, protocol, name string) (*Part, *middlewareDef) {
+func (j *tableBuilder) findMiddleware(p *ServiceRoutes, protocol, name string) (*ServiceRoutes, *middlewareDef) {
 	for _, near := range []func(Origin) bool{
 		func(Origin) bool { return false },
 		func(o Origin) bool { return o.Namespace == p.offer.Namespace && o.Job == p.offer.Job },
@@ -541,9 +541,9 @@ func (t Table) Hosts() []string {
 	return slices.Sorted(maps.Keys(all))
 }
 
-// Alike returns a function that reports whether a lowercase TLS server name matches a HostRegexp
-// rule.
-func (t Table) Alike() func(name string) bool {
+// HostRegexpMatcher returns a function that reports whether a lowercase TLS server name matches a
+// HostRegexp rule.
+func (t Table) HostRegexpMatcher() func(name string) bool {
 	var all []expr
 	for _, r := range t.Routers {
 		if r.Protocol != HTTP || !slices.Contains(r.entryPoints(), EntryHTTPS) && r.TLS == nil || !strings.Contains(strings.ToLower(r.Rule), "regexp") {

@@ -2,9 +2,9 @@ package route
 
 import "slices"
 
-// Readings caches parsed tags, because few of thousands of services change between two calls. The
+// TagCache caches parsed tags, because few of thousands of services change between two calls. The
 // zero value is ready to use. It is not safe for concurrent use.
-type Readings struct{ cache map[serviceKey][]cachedRead }
+type TagCache struct{ cache map[serviceKey][]cachedRead }
 
 // serviceKey identifies a service. Two versions of it can have different tags.
 type serviceKey struct {
@@ -15,13 +15,13 @@ type serviceKey struct {
 // cachedRead is the result of parsing one set of tags.
 type cachedRead struct {
 	tags, domains []string
-	part          Part
+	part          ServiceRoutes
 	problems      []Problem
 }
 
 // Read parses the tags of all services in order, and drops the cache entries of other services.
-func (r *Readings) Read(offers []Offer) (parts []Part, problems []Problem) {
-	parts, next := make([]Part, len(offers)), make(map[serviceKey][]cachedRead, len(offers))
+func (r *TagCache) Read(offers []TaggedService) (parts []ServiceRoutes, problems []Problem) {
+	parts, next := make([]ServiceRoutes, len(offers)), make(map[serviceKey][]cachedRead, len(offers))
 	for i, o := range offers {
 		key := serviceKey{o.Origin, o.Group}
 		before := r.cache[key]
@@ -31,7 +31,7 @@ func (r *Readings) Read(offers []Offer) (parts []Part, problems []Problem) {
 			k = before[at]
 		} else {
 			k.tags, k.domains = o.Tags, o.Domains
-			k.part, k.problems = Read(o)
+			k.part, k.problems = ParseTags(o)
 		}
 		next[key] = append(next[key], k)
 		parts[i], problems = k.part, append(problems, k.problems...)

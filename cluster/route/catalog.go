@@ -9,21 +9,21 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Offers returns the catalog's services that [Read] and [Join] need: all services of allocations
-// that have ingress tags. Endpoints of one service with different tags, such as two versions,
-// become separate results. domains is copied to each.
-func Offers(c *cluster.Catalog, domains []string) []Offer {
-	var all []Offer
+// TaggedServices returns the catalog's services that [ParseTags] and [BuildTable] need: all
+// services of allocations that have ingress tags. Endpoints of one service with different tags,
+// such as two versions, become separate results. domains is copied to each.
+func TaggedServices(c *cluster.Catalog, domains []string) []TaggedService {
+	var all []TaggedService
 	known := map[string]int{}
 	var allocs [][]string // by offer: the allocations whose checks fail
-	for e, answered := range c.Outside {
-		target := cmp.Or(e.Outside, &cluster.Outside{})
+	for e, answered := range c.IngressEndpoints {
+		target := cmp.Or(e.Outside, &cluster.IngressTarget{})
 		key := strings.Join(append([]string{e.Namespace, e.Service, target.Job, target.Group}, e.Tags...), "\x00")
 		i, found := known[key]
 		if !found {
 			i = len(all)
 			known[key] = i
-			all = append(all, Offer{Origin: Origin{Namespace: e.Namespace, Job: target.Job, From: e.Service, Age: target.Age}, Group: target.Group, Tags: e.Tags, Domains: domains})
+			all = append(all, TaggedService{Origin: Origin{Namespace: e.Namespace, Job: target.Job, From: e.Service, Age: target.Age}, Group: target.Group, Tags: e.Tags, Domains: domains})
 			allocs = append(allocs, nil)
 		}
 		if !answered {
@@ -40,7 +40,7 @@ func Offers(c *cluster.Catalog, domains []string) []Offer {
 
 // markStarting marks the offers without endpoints whose service is served by other allocations.
 // failing lists the allocations of each such offer.
-func markStarting(all []Offer, failing [][]string) {
+func markStarting(all []TaggedService, failing [][]string) {
 	empty := map[serviceKey][]int{}
 	for i := range all {
 		if o := &all[i]; len(o.Endpoints) == 0 {

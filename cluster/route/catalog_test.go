@@ -14,7 +14,7 @@ func TestServicesFromCatalog(t *testing.T) {
 	id := func(n byte) cluster.ID { return cluster.IDFrom([16]byte{n}, 0) }
 	web := func(alloc byte, host string, passing bool) cluster.Endpoint {
 		return cluster.Endpoint{Alloc: id(alloc), Namespace: "default", Service: "web", Tags: []string{"ingress.host=shop.example"}, Address: netip.MustParseAddr(host), Port: 20000,
-			Passing: passing, Outside: &cluster.Outside{Job: "shop", Group: "web", Age: 7}}
+			Passing: passing, Outside: &cluster.IngressTarget{Job: "shop", Group: "web", Age: 7}}
 	}
 	database := cluster.Endpoint{Alloc: id(9), Namespace: "default", Service: "db", Address: netip.MustParseAddr("10.0.0.1"), Port: 5432, Passing: true}
 	member := func(n byte, state cluster.MemberState, endpoints ...cluster.Endpoint) cluster.Member {
@@ -26,7 +26,7 @@ func TestServicesFromCatalog(t *testing.T) {
 		member(2, cluster.MemberLeft, web(3, "10.0.0.3", true)),
 		member(3, cluster.MemberAlive, web(4, "10.0.0.4", true)),
 	})
-	offers := Offers(c, nil)
+	offers := TaggedServices(c, nil)
 	if len(offers) != 1 {
 		t.Fatalf("offers: %+v", offers)
 	}

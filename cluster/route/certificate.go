@@ -6,7 +6,7 @@ import "time"
 type Certificate struct {
 	Names      []string  // lowercase; "*.example.org" covers one subdomain level
 	Chain, Key []byte    // PEM
-	Source     string    // Ordered, Given or Inside
+	Source     string    // SourceACME, SourceFile or SourceInternal
 	Ends       time.Time // expiry
 	// Answers marks a response to an ACME tls-alpn-01 challenge, which is served only to the CA.
 	Answers bool `json:",omitempty"`
@@ -14,9 +14,9 @@ type Certificate struct {
 
 // Certificate sources, in order of precedence for a name.
 const (
-	Given   = "given"   // from the operator's file
-	Ordered = "ordered" // from an ACME CA
-	Inside  = "inside"  // from the internal CA
+	SourceFile     = "given"   // from the operator's file
+	SourceACME     = "ordered" // from an ACME CA
+	SourceInternal = "inside"  // from the internal CA
 )
 
 // Challenge is the response to an ACME http-01 challenge.

@@ -26,10 +26,10 @@ func TestCorpus(t *testing.T) {
 	}
 	services, tags, silent, served := 0, 0, 0, 0
 	for _, file := range files {
-		var parts []Part
+		var parts []ServiceRoutes
 		var entries []string
 		for _, o := range offersOf(t, file) {
-			part, problems := Read(o)
+			part, problems := ParseTags(o)
 			parts = append(parts, part)
 			asks := 0
 			for i, tag := range o.Tags {
@@ -59,7 +59,7 @@ func TestCorpus(t *testing.T) {
 				entries = append(entries, a.Entries...)
 			}
 		}
-		table, problems := Join(parts, entries)
+		table, problems := BuildTable(parts, entries)
 		m, fault := Compile(table)
 		if len(fault) > 0 {
 			t.Errorf("%s: %v", filepath.Base(file), fault)
@@ -83,7 +83,7 @@ func TestCorpus(t *testing.T) {
 var variable = regexp.MustCompile(`\$\{NOMAD_([A-Z]+)_\w+\}`)
 
 // offersOf returns the services of a job in JSON, with its variables replaced by plausible values.
-func offersOf(t *testing.T, file string) []Offer {
+func offersOf(t *testing.T, file string) []TaggedService {
 	t.Helper()
 	type service struct {
 		Name string
@@ -107,12 +107,12 @@ func offersOf(t *testing.T, file string) []Offer {
 	if err != nil {
 		t.Fatalf("%s: %v", file, err)
 	}
-	var all []Offer
+	var all []TaggedService
 	for _, group := range job.TaskGroups {
 		add := func(task string, services []service) {
 			known := strings.NewReplacer("${NOMAD_JOB_NAME}", job.ID, "${NOMAD_GROUP_NAME}", group.Name, "${NOMAD_TASK_NAME}", task)
 			for _, s := range services {
-				o := Offer{Origin: Origin{"default", job.ID, known.Replace(s.Name), 1}, Group: group.Name}
+				o := TaggedService{Origin: Origin{"default", job.ID, known.Replace(s.Name), 1}, Group: group.Name}
 				for _, tag := range s.Tags {
 					tag = variable.ReplaceAllStringFunc(known.Replace(tag), func(v string) string {
 						return map[string]string{"PORT": "20000", "IP": "10.0.0.1"}[variable.FindStringSubmatch(v)[1]]

@@ -1,10 +1,10 @@
 // Package route builds the ingress routing table from service tags (Traefik, fabio and native
 // ingress.* tags), and matches requests against it. It is pure: tags in, a table and problems out.
 //
-// [Read] parses one service's tags, [Join] merges the results into a [Table], and [Compile] turns a
-// table into a [Matcher]. The agent on an ingress node runs the first two on every catalog change,
-// and the proxy process runs the last. Servers also run the first two, to warn about a job before
-// it runs.
+// [ParseTags] parses one service's tags, [BuildTable] merges the results into a [Table], and
+// [Compile] turns a table into a [Matcher]. The agent on an ingress node runs the first two on
+// every catalog change, and the proxy process runs the last. Servers also run the first two, to
+// warn about a job before it runs.
 //
 // # Invariants
 //

@@ -19,13 +19,13 @@ func FuzzTags(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		o := Offer{Origin: Origin{"default", "j", "s", 1}, Tags: strings.Split(text, "\n"), Endpoints: []Endpoint{{Address: netip.MustParseAddrPort("10.0.0.1:20000"), ID: "i", Inner: 8080}}}
-		part, problems := Read(o)
+		o := TaggedService{Origin: Origin{"default", "j", "s", 1}, Tags: strings.Split(text, "\n"), Endpoints: []Endpoint{{Address: netip.MustParseAddrPort("10.0.0.1:20000"), ID: "i", Inner: 8080}}}
+		part, problems := ParseTags(o)
 		other := o
 		other.Job, other.Age = "k", 2
-		rival, _ := Read(other)
-		Rivals([]Part{part})("s", o.Tags)
-		table, more := Join([]Part{part, rival}, []string{"x", "pg:5432"})
+		rival, _ := ParseTags(other)
+		ConflictFilter([]ServiceRoutes{part})("s", o.Tags)
+		table, more := BuildTable([]ServiceRoutes{part, rival}, []string{"x", "pg:5432"})
 		for _, p := range append(problems, more...) {
 			if p.Text == "" || p.Tag < 0 || p.Tag > len(o.Tags) || !strings.HasPrefix(p.Place, "service ") {
 				t.Fatalf("%q has the problem %+v", text, p)
@@ -47,7 +47,7 @@ func FuzzTags(f *testing.F) {
 		}
 		table.Hosts()
 		m.HTTP(EntryHTTP, httptest.NewRequest("GET", "http://a/b", nil), netip.Addr{})
-		if hidden, _ := Read(Offer{Tags: append(o.Tags, "traefik.enable=false")}); hidden.Served() {
+		if hidden, _ := ParseTags(TaggedService{Tags: append(o.Tags, "traefik.enable=false")}); hidden.Served() {
 			t.Fatalf("%q is served in spite of traefik.enable=false", text)
 		}
 	})

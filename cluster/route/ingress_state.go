@@ -61,7 +61,7 @@ type Requests struct {
 	ByStatus map[string]uint64 `json:",omitempty"` // by status class, such as "2xx"
 	// Seconds is the sum of all response times.
 	Seconds float64
-	// Within is a cumulative histogram of response times. Its bucket limits are ingress.Steps.
+	// Within is a cumulative histogram of response times. Its bucket limits are ingress.LatencyBuckets.
 	Within []uint64 `json:",omitempty"`
 }
 

@@ -15,7 +15,7 @@ import (
 const (
 	EntryHTTP  = "http"
 	EntryHTTPS = "https"
-	AnyEntry   = "*" // a wildcard for [Join]
+	AnyEntry   = "*" // a wildcard for [BuildTable]
 )
 
 // Matcher finds the router for a request. It is safe for concurrent use.

@@ -12,7 +12,7 @@ import (
 
 // tagParser parses the ingress tags of one service.
 type tagParser struct {
-	Part
+	ServiceRoutes
 	problems []Problem
 	enable   *bool
 	native   nativeTags
@@ -38,14 +38,14 @@ const (
 // noTag marks a problem or setting that comes from no tag.
 var noTag = tag{index: -1}
 
-// Read parses the tags of a service. [Join] also needs the parts of services without routes,
+// ParseTags parses the tags of a service. [BuildTable] also needs the parts of services without routes,
 // because other tags can refer to their ports. With traefik.enable=false the result is zero,
 // whatever the other tags say.
-func Read(o Offer) (Part, []Problem) {
-	r := &tagParser{Part: Part{offer: o}, reported: map[string]bool{}}
+func ParseTags(o TaggedService) (ServiceRoutes, []Problem) {
+	r := &tagParser{ServiceRoutes: ServiceRoutes{offer: o}, reported: map[string]bool{}}
 	tags := r.tags()
 	if len(tags) == 0 {
-		return r.Part, nil
+		return r.ServiceRoutes, nil
 	}
 	for _, t := range tags {
 		on, err := parseBool(t.value)
@@ -63,14 +63,14 @@ func Read(o Offer) (Part, []Problem) {
 		}
 	}
 	if r.enable != nil && !*r.enable {
-		return Part{}, r.problems
+		return ServiceRoutes{}, r.problems
 	}
 	for _, t := range tags {
 		r.read(t)
 	}
 	r.finish()
 	slices.SortStableFunc(r.problems, func(a, b Problem) int { return cmp.Compare(a.Tag, b.Tag) })
-	return r.Part, r.problems
+	return r.ServiceRoutes, r.problems
 }
 
 // meansDisabled reports whether an unknown tag seems meant to disable the service, so that a typo
@@ -276,7 +276,7 @@ func (r *tagParser) general(key string, t tag) error {
 
 // describeTag names the service and the key of its tag at that index. It omits the value, which can
 // be secret.
-func describeTag(o *Offer, at int) string {
+func describeTag(o *TaggedService, at int) string {
 	what := fmt.Sprintf("service %q of job %q", o.From, o.Job)
 	if at < 0 {
 		return what

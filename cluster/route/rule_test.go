@@ -199,7 +199,7 @@ func TestTooComplexRuleHasLowestPriority(t *testing.T) {
 		hosts += fmt.Sprintf(" || Host(`h%d.example.org`)", i)
 		paths += fmt.Sprintf(" || Path(`/%d`)", i)
 	}
-	s := &scenario{offers: []Offer{
+	s := &scenario{offers: []TaggedService{
 		{Origin: Origin{Job: "shop", From: "shop", Age: 1}, Tags: []string{"traefik.http.routers.shop.rule=Host(`shop.example.org`)"}},
 		{Origin: Origin{Job: "many", From: "many", Age: 2}, Tags: []string{"traefik.http.routers.many.rule=(" + hosts + ") && (" + paths + ")"}},
 	}}

@@ -2,12 +2,12 @@ package route
 
 import "slices"
 
-// WithAsleep adds the services of groups that can scale to zero, which the catalog lacks while they
+// WithIdle adds the services of groups that can scale to zero, which the catalog lacks while they
 // have no allocation, and sets Wakes on every service. Tags from a running allocation take
 // precedence over those known beforehand.
-func WithAsleep(offers, asleep []Offer) []Offer {
+func WithIdle(offers, asleep []TaggedService) []TaggedService {
 	type service struct{ namespace, job, group, name string }
-	key := func(o *Offer) service { return service{o.Namespace, o.Job, o.Group, o.From} }
+	key := func(o *TaggedService) service { return service{o.Namespace, o.Job, o.Group, o.From} }
 	known, wakes := map[service]bool{}, map[service]bool{}
 	for i := range offers {
 		known[key(&offers[i])] = true

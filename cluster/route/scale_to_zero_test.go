@@ -5,20 +5,20 @@ import "testing"
 // Services scaled to zero are routed by their last known tags unless an allocation has others.
 // Wakes also applies while the only allocation is unhealthy.
 func TestIdleServicesAreRouted(t *testing.T) {
-	offer := func(job, tag string, wakes bool) Offer {
-		return Offer{Origin: Origin{Namespace: "default", Job: job, From: "web"}, Group: "web", Tags: []string{tag}, Wakes: wakes}
+	offer := func(job, tag string, wakes bool) TaggedService {
+		return TaggedService{Origin: Origin{Namespace: "default", Job: job, From: "web"}, Group: "web", Tags: []string{tag}, Wakes: wakes}
 	}
-	all := WithAsleep([]Offer{offer("new", "ingress.host=new.example", false), offer("plain", "ingress.host=plain.example", false)},
-		[]Offer{offer("new", "ingress.host=old.example", true), offer("asleep", "ingress.host=asleep.example", true), offer("off", "ingress.host=off.example", false)})
-	var parts []Part
+	all := WithIdle([]TaggedService{offer("new", "ingress.host=new.example", false), offer("plain", "ingress.host=plain.example", false)},
+		[]TaggedService{offer("new", "ingress.host=old.example", true), offer("asleep", "ingress.host=asleep.example", true), offer("off", "ingress.host=off.example", false)})
+	var parts []ServiceRoutes
 	for _, o := range all {
-		part, problems := Read(o)
+		part, problems := ParseTags(o)
 		if len(problems) > 0 {
 			t.Error(problems)
 		}
 		parts = append(parts, part)
 	}
-	table, _ := Join(parts, nil)
+	table, _ := BuildTable(parts, nil)
 	want := map[string]bool{"Host(`new.example`)": true, "Host(`plain.example`)": false, "Host(`asleep.example`)": true, "Host(`off.example`)": false}
 	if len(table.Routers) != len(want) {
 		t.Errorf("%+v", table.Routers)

@@ -45,7 +45,7 @@ func TestScenarios(t *testing.T) {
 
 type scenario struct {
 	entries, domains []string
-	offers           []Offer
+	offers           []TaggedService
 }
 
 func (s *scenario) play(t *testing.T, line string, out *strings.Builder) {
@@ -53,7 +53,7 @@ func (s *scenario) play(t *testing.T, line string, out *strings.Builder) {
 	if len(fields) == 0 || strings.HasPrefix(line, "#") {
 		return
 	}
-	var last *Offer
+	var last *TaggedService
 	if len(s.offers) > 0 {
 		last = &s.offers[len(s.offers)-1]
 	}
@@ -71,11 +71,11 @@ func (s *scenario) play(t *testing.T, line string, out *strings.Builder) {
 	case fields[0] == "domains":
 		s.domains = fields[1:]
 	case fields[0] == "service":
-		o := Offer{Origin: Origin{cluster.DefaultNamespace, fields[3], fields[1], uint64(len(s.offers) + 1)}, Group: "g", Domains: s.domains}
+		o := TaggedService{Origin: Origin{cluster.DefaultNamespace, fields[3], fields[1], uint64(len(s.offers) + 1)}, Group: "g", Domains: s.domains}
 		if len(fields) > 5 {
 			o.Namespace = fields[5]
 		}
-		if i := slices.IndexFunc(s.offers, func(other Offer) bool { return other.Job == o.Job && other.Namespace == o.Namespace }); i >= 0 {
+		if i := slices.IndexFunc(s.offers, func(other TaggedService) bool { return other.Job == o.Job && other.Namespace == o.Namespace }); i >= 0 {
 			o.Age = s.offers[i].Age
 		}
 		s.offers = append(s.offers, o)
@@ -112,13 +112,13 @@ func (s *scenario) play(t *testing.T, line string, out *strings.Builder) {
 }
 
 func (s *scenario) table() (Table, []Problem) {
-	var parts []Part
+	var parts []ServiceRoutes
 	var problems []Problem
 	for _, o := range s.offers {
-		part, fault := Read(o)
+		part, fault := ParseTags(o)
 		parts, problems = append(parts, part), append(problems, fault...)
 	}
-	table, fault := Join(parts, s.entries)
+	table, fault := BuildTable(parts, s.entries)
 	return table, append(problems, fault...)
 }
 

@@ -2,8 +2,9 @@ package route
 
 import "fmt"
 
-// Offer is a job's service with its tags, or the subset of its endpoints that has the same tags.
-type Offer struct {
+// TaggedService is a job's service with its tags, or the subset of its endpoints that has the same
+// tags.
+type TaggedService struct {
 	Origin
 	Group     string // task group
 	Tags      []string
@@ -18,9 +19,10 @@ type Offer struct {
 	starting bool // it has no endpoint, while other allocations of the group serve with other tags
 }
 
-// Part holds the routes parsed from one service's tags. [Join] builds a table from all parts.
-type Part struct {
-	offer       Offer
+// ServiceRoutes holds the routes parsed from one service's tags. [BuildTable] builds a table from
+// all parts.
+type ServiceRoutes struct {
+	offer       TaggedService
 	routers     []routerDef
 	services    []serviceDef
 	middlewares []middlewareDef
@@ -28,13 +30,13 @@ type Part struct {
 }
 
 // With returns the part with different endpoints, for reusing parsed tags.
-func (p Part) With(endpoints []Endpoint) Part {
+func (p ServiceRoutes) With(endpoints []Endpoint) ServiceRoutes {
 	p.offer.Endpoints = endpoints
 	return p
 }
 
 // Served reports whether the service has any route.
-func (p Part) Served() bool { return len(p.routers) > 0 }
+func (p ServiceRoutes) Served() bool { return len(p.routers) > 0 }
 
 // routerDef is a router as tags define it, with unresolved names.
 type routerDef struct {

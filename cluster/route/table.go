@@ -74,7 +74,7 @@ type Endpoint struct {
 	Address netip.AddrPort
 	ID      string // allocation ID
 	// Inner is the port inside its own network or container, or 0 if unknown. Tags can refer to it,
-	// so only [Join] needs it.
+	// so only [BuildTable] needs it.
 	Inner  uint16 `json:"-"`
 	Weight int    `json:",omitempty"` // 0 means 1
 }

@@ -53,16 +53,16 @@ type Driver struct {
 }
 
 var (
-	_ driver.Driver    = (*Driver)(nil)
-	_ driver.Mounter   = (*Driver)(nil)
-	_ driver.Preparer  = (*Driver)(nil)
-	_ driver.Executor  = (*Driver)(nil)
-	_ driver.Cleaner   = (*Driver)(nil)
-	_ driver.Attacher  = (*Driver)(nil)
-	_ driver.Freezer   = (*Driver)(nil)
-	_ driver.Networker = (*Driver)(nil)
-	_ driver.Secluder  = (*Driver)(nil)
-	_ driver.Scratcher = (*Driver)(nil)
+	_ driver.Driver             = (*Driver)(nil)
+	_ driver.Mounter            = (*Driver)(nil)
+	_ driver.Preparer           = (*Driver)(nil)
+	_ driver.Executor           = (*Driver)(nil)
+	_ driver.Cleaner            = (*Driver)(nil)
+	_ driver.VolumeMounter      = (*Driver)(nil)
+	_ driver.Freezer            = (*Driver)(nil)
+	_ driver.NetworkJoiner      = (*Driver)(nil)
+	_ driver.NetworkIsolator    = (*Driver)(nil)
+	_ driver.ScratchDirProvider = (*Driver)(nil)
 
 	_ driver.HealthChecker = (*Driver)(nil)
 )
@@ -79,7 +79,7 @@ func New(c Config) (*Driver, error) {
 			return nil, fmt.Errorf("open the built-in runtime: %w", err)
 		}
 	}
-	images, err := image.Open(filepath.Join(c.Docker.Dir, imagesDir), image.Settings{Registries: o.Registries(), Idle: o.PullIdle(), Neighbours: c.Docker.Neighbours, Logger: c.Docker.Logger})
+	images, err := image.Open(filepath.Join(c.Docker.Dir, imagesDir), image.Settings{Registries: o.Registries(), Idle: o.PullIdleTimeout(), Neighbours: c.Docker.Neighbours, Logger: c.Docker.Logger})
 	if err != nil {
 		return nil, err
 	}
@@ -94,7 +94,7 @@ func (d *Driver) Images() *image.Store { return d.images }
 
 // Fingerprint implements driver.Driver.
 func (d *Driver) Fingerprint(context.Context) cluster.DriverState {
-	runner, ok := d.processes.(rawexec.Boxer)
+	runner, ok := d.processes.(rawexec.ContainerRunner)
 	err := errors.New("no container runtime is available")
 	if ok {
 		err = runner.Boxes()
@@ -105,7 +105,7 @@ func (d *Driver) Fingerprint(context.Context) cluster.DriverState {
 	if err != nil {
 		return cluster.DriverState{HealthDescription: err.Error()}
 	}
-	state := cluster.DriverState{Attributes: d.config.Docker.Options.Attributes(), Detected: true, Healthy: true, HealthDescription: d.config.Docker.Remarked("Healthy: using the built-in runtime")}
+	state := cluster.DriverState{Attributes: d.config.Docker.Options.Attributes(), Detected: true, Healthy: true, HealthDescription: d.config.Docker.WithRemark("Healthy: using the built-in runtime")}
 	state.Attributes["driver.docker.os_type"] = "linux"
 	state.Attributes["driver.docker.runtimes"] = "runc"
 	return state
@@ -118,15 +118,15 @@ func (d *Driver) checkOverlay() error {
 	if d.overlayOK {
 		return nil
 	}
-	err := container.Stacks(filepath.Join(d.config.Docker.Dir, tasksDir, "trial"))
+	err := container.CheckOverlay(filepath.Join(d.config.Docker.Dir, tasksDir, "trial"))
 	d.overlayOK = err == nil
 	return err
 }
 
-// Secludes implements driver.Secluder. A task gets an allocation network unless it sets another
+// Secludes implements driver.NetworkIsolator. A task gets an allocation network unless it sets another
 // network mode.
 func (d *Driver) Secludes(name string, config map[string]any) (inside map[string]int, secluded bool) {
-	return docker.Secludes(name, config)
+	return docker.UsesBridgeNetwork(name, config)
 }
 
 // Mounts implements driver.Mounter.
@@ -192,7 +192,7 @@ func (d *Driver) prepareProcess(ctx context.Context, t driver.Task, holder strin
 	var notes []string
 	c, err := d.config.Docker.Container(t, func(text string) { notes = append(notes, text) })
 	if err == nil && !c.Joins {
-		err = c.Names(t)
+		err = c.MountDNSFiles(t)
 	}
 	if err != nil {
 		return rawexec.Process{}, err
@@ -247,7 +247,7 @@ func (d *Driver) ensureImage(ctx context.Context, t driver.Task, c docker.Contai
 	if archive != "" && !local {
 		return cached, c.NotInArchive()
 	}
-	fresh, required := c.Fresh()
+	fresh, required := c.PullPolicy()
 	if local && (!fresh || archive != "" || hasReserved && holder != taskKey(t) && reserved.ID == cached.ID) {
 		return cached, nil
 	}
@@ -268,11 +268,11 @@ func (d *Driver) ensureImage(ctx context.Context, t driver.Task, c docker.Contai
 		}
 		return cached, nil
 	}
-	return pulled, image.Mistaken(ctx, d.config.Docker.Neighbours, t.Namespace, c.Ref, err)
+	return pulled, image.SuggestPushed(ctx, d.config.Docker.Neighbours, t.Namespace, c.Ref, err)
 }
 
 // Exec implements driver.Executor.
-func (d *Driver) Exec(ctx context.Context, t driver.Task, e driver.Errand) (driver.Exit, error) {
+func (d *Driver) Exec(ctx context.Context, t driver.Task, e driver.ExecRequest) (driver.Exit, error) {
 	executor, supported := d.processes.(rawexec.Executor)
 	if !supported || len(e.Command) == 0 || e.Command[0] == "" {
 		return driver.Exit{}, driver.Invalidf("exec in task %q: no command given, or exec is not supported", t.Name)
@@ -303,7 +303,7 @@ func (d *Driver) Exec(ctx context.Context, t driver.Task, e driver.Errand) (driv
 func (d *Driver) HealthCheck(id, name string, config map[string]any) (*cluster.Check, time.Duration) {
 	found, _ := d.images.Held(id)
 	h := found.Config.Healthcheck
-	if h == nil || len(h.Test) < 2 || docker.Unasked(name, config) {
+	if h == nil || len(h.Test) < 2 || docker.HealthCheckDisabled(name, config) {
 		return nil, 0
 	}
 	command := h.Test[1:]
@@ -355,5 +355,5 @@ func (d *Driver) Destroy(ctx context.Context, id string) error {
 
 // Run implements driver.Cleaner. It garbage collects unused images.
 func (d *Driver) Run(ctx context.Context, known func(alloc cluster.ID) bool) {
-	d.images.Run(ctx, d.config.Docker.Options.KeepImages(), known)
+	d.images.Run(ctx, d.config.Docker.Options.ImageGCDelay(), known)
 }

@@ -67,7 +67,7 @@ func (d *Driver) buildProcess(t driver.Task, c docker.Container, img image.Image
 		return rawexec.Process{}, driver.Invalidf(`config of task %q: image %q has no entrypoint or command: set option "command"`, t.Name, c.Config.Image)
 	}
 	env, dir := buildEnv(c, img, containerHostname(t, c, c.Joins), c.Config.Tty), cmp.Or(c.Config.WorkingDir, img.Config.WorkingDir, "/")
-	if reason := c.Lacks(img, command[0], dir, env); reason != "" {
+	if reason := c.CheckCommand(img, command[0], dir, env); reason != "" {
 		return rawexec.Process{}, driver.Invalidf("start task %q: image %q: %s", t.Name, c.Config.Image, reason)
 	}
 	spec, err := d.buildSpec(t, c, img)
@@ -91,7 +91,7 @@ func (d *Driver) buildProcess(t driver.Task, c docker.Container, img image.Image
 	if r.CPUPeriod > 0 {
 		p.CPUHardLimit = int(max(1, r.CPUQuota*100/r.CPUPeriod))
 	}
-	p.PidsLimit = container.MostProcesses()
+	p.PidsLimit = container.DefaultPidsLimit()
 	if r.PidsLimit != nil {
 		p.PidsLimit = max(0, *r.PidsLimit)
 	}
@@ -148,18 +148,18 @@ func buildEnv(c docker.Container, img image.Image, hostname string, terminal boo
 	return lines
 }
 
-// Scratch implements driver.Scratcher.
+// Scratch implements driver.ScratchDirProvider.
 func (d *Driver) Scratch(id string) string {
 	return filepath.Join(d.config.Docker.Dir, tasksDir, strings.ReplaceAll(id, "/", "-"))
 }
 
-func (d *Driver) buildSpec(t driver.Task, c docker.Container, img image.Image) (*container.Box, error) {
+func (d *Driver) buildSpec(t driver.Task, c docker.Container, img image.Image) (*container.Spec, error) {
 	h := c.Host
 	caps, err := container.Capabilities(h.CapAdd, h.CapDrop)
 	if err != nil {
 		return nil, err
 	}
-	b := &container.Box{
+	b := &container.Spec{
 		Layers: img.Layers, Scratch: d.Scratch(t.ID), ReadOnly: h.ReadonlyRootfs,
 		Groups: h.GroupAdd, Capabilities: caps, ShmSize: h.ShmSize, Sysctls: h.Sysctls,
 		MachinePIDs: h.PidMode == "host", MachineIPC: h.IpcMode == "host", MachineCgroups: h.CgroupnsMode == "host",

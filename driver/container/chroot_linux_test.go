@@ -75,8 +75,8 @@ func testChrootConfinement(t *testing.T, root string) {
 	}
 	b := v.Box
 	b.Capabilities, b.AllDevices, b.Unmasked, b.Seccomp = all, true, true, Unconfined
-	pid, out, err := startContainer(t, root, func(attr *syscall.ProcAttr) (*Entry, error) {
-		return v.Enclose(Program{Command: "testprobe", Args: strings.Fields("list / , top , wait")}, attr)
+	pid, out, err := startContainer(t, root, func(attr *syscall.ProcAttr) (*Launcher, error) {
+		return v.CreateContainer(Program{Command: "testprobe", Args: strings.Fields("list / , top , wait")}, attr)
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -89,7 +89,7 @@ func testChrootConfinement(t *testing.T, root string) {
 			t.Fatalf("the container printed %q, %v", text, err)
 		}
 	}
-	joined, said, err := startContainer(t, root, func(attr *syscall.ProcAttr) (*Entry, error) {
+	joined, said, err := startContainer(t, root, func(attr *syscall.ProcAttr) (*Launcher, error) {
 		return v.Enter(pid, Program{Command: "testprobe", Args: strings.Fields("list / , top")}, attr)
 	})
 	defer said.Close()
@@ -106,7 +106,7 @@ func testChrootConfinement(t *testing.T, root string) {
 // TestTaskWithVolumesCannotEscapeChroot checks the same for a task outside a container.
 func TestTaskWithVolumesCannotEscapeChroot(t *testing.T) {
 	needsRoot(t)
-	if err := Able(); err != nil {
+	if err := MountsSupported(); err != nil {
 		t.Skip("optional: ", err)
 	}
 	for _, kind := range []string{"folder", "disk"} {
@@ -127,14 +127,14 @@ func testChrootConfinementWithVolumes(t *testing.T, root string) {
 		return text
 	}
 	volume := t.TempDir()
-	Apart(func() {
+	OnLockedThread(func() {
 		unchanged, err := chroot(root)
 		if err != nil {
 			t.Error(err)
 			return
 		}
 		own := list()
-		err = Furnish(View{Mounts: []Mount{{Source: volume, Target: "/sys"}}}, false)
+		err = Isolate(Isolation{Mounts: []Mount{{Source: volume, Target: "/sys"}}}, false)
 		task, entries := list(), filepath.Join("/sys", "there")
 		err2 := errors.Join(os.WriteFile(entries, nil, 0o600), Join(unix.Gettid(), false))
 		_, err3 := os.Stat(entries)

@@ -8,7 +8,7 @@
 // the reverse. The same thread joins the network namespace, which is created elsewhere. Package
 // agent/supervise forks the tasks, and calls this package on that thread before the fork.
 //
-// A task with a [Box] is a container: it also has its own root file system, PID and cgroup
+// A task with a [Spec] is a container: it also has its own root file system, PID and cgroup
 // namespaces, and restricted privileges.
 //
 // The thread does as much of the setup as it can, because it can report errors in detail. Steps
@@ -27,20 +27,20 @@ import (
 	"strings"
 )
 
-// View describes the isolation of a task: its mounts, network and container. The zero value means
+// Isolation describes the isolation of a task: its mounts, network and container. The zero value means
 // no isolation.
-type View struct {
+type Isolation struct {
 	Mounts  []Mount
 	Network Network
-	Box     *Box // nil if the task is not a container
+	Box     *Spec // nil if the task is not a container
 }
 
 // IsZero reports whether the task has no isolation.
-func (v View) IsZero() bool { return len(v.Mounts) == 0 && v.Network == Network{} && v.Box == nil }
+func (v Isolation) IsZero() bool { return len(v.Mounts) == 0 && v.Network == Network{} && v.Box == nil }
 
-// Place maps an absolute path, as seen by a task outside a container, to the host path. It does not
+// HostPath maps an absolute path, as seen by a task outside a container, to the host path. It does not
 // follow symbolic links.
-func (v View) Place(name string) string {
+func (v Isolation) HostPath(name string) string {
 	name = filepath.Clean(name)
 	hostPath, longest := name, 0
 	for _, m := range v.Mounts { // the innermost mount wins

@@ -14,14 +14,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Apart runs f on a locked OS thread that is never reused, and waits for it to return.
-func Apart(f func()) {
+// OnLockedThread runs f on a locked OS thread that is never reused, and waits for it to return.
+func OnLockedThread(f func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		runtime.LockOSThread() // never unlocked, so the thread exits with the goroutine
 		if unix.Gettid() == unix.Getpid() {
-			Apart(f) // the main thread represents the process and never exits
+			OnLockedThread(f) // the main thread represents the process and never exits
 			runtime.UnlockOSThread()
 			return
 		}
@@ -30,12 +30,12 @@ func Apart(f func()) {
 	<-done
 }
 
-// Able returns nil if this process can create mount namespaces for tasks. The result is cached. It
-// is safe for concurrent use.
-func Able() error { return checkMountSupport() }
+// MountsSupported returns nil if this process can create mount namespaces for tasks. The result is
+// cached. It is safe for concurrent use.
+func MountsSupported() error { return checkMountSupport() }
 
 var checkMountSupport = sync.OnceValue(func() (err error) {
-	Apart(func() { err = unshareMounts() })
+	OnLockedThread(func() { err = unshareMounts() })
 	if err != nil {
 		return fmt.Errorf("volumes are unavailable for tasks outside containers: the agent may not mount file systems: run it as root and not in a container: %w", err)
 	}
@@ -114,9 +114,10 @@ func pivotToRoot(root int) error {
 	return unix.Chdir("/")
 }
 
-// Furnish applies v to the current thread and the processes that it forks. Call it within [Apart].
-// If noNewPrivs is true, setuid binaries and file capabilities grant no privileges.
-func Furnish(v View, noNewPrivs bool) error {
+// Isolate applies v to the current thread and the processes that it forks. Call it within
+// [OnLockedThread]. If noNewPrivs is true, setuid binaries and file capabilities grant no
+// privileges.
+func Isolate(v Isolation, noNewPrivs bool) error {
 	if err := v.Network.join(); err != nil {
 		return err
 	}
@@ -190,7 +191,7 @@ func setNoNewPrivs(noNewPrivs bool) error {
 }
 
 // Join moves the current thread, and the processes that it forks, into the namespaces of process
-// pid. Call it within [Apart].
+// pid. Call it within [OnLockedThread].
 func Join(pid int, noNewPrivs bool) error {
 	namespaces := []struct {
 		name string

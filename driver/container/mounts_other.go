@@ -6,20 +6,20 @@ package container
 
 import "errors"
 
-// Able returns an error, because mount namespaces require Linux.
-func Able() error {
+// MountsSupported returns an error, because mount namespaces require Linux.
+func MountsSupported() error {
 	return errors.New("volumes for tasks outside containers are supported only on Linux")
 }
 
-// Joins returns an error, because network namespaces require Linux.
-func Joins() error {
+// NetworksSupported returns an error, because network namespaces require Linux.
+func NetworksSupported() error {
 	return errors.New("network namespaces are supported only on Linux")
 }
 
-// Boxes returns an error, because containers require Linux.
-func Boxes() error {
+// Supported returns an error, because containers require Linux.
+func Supported() error {
 	return errors.New("containers are supported only on Linux")
 }
 
-// Stacks returns an error, because containers require Linux.
-func Stacks(string) error { return Boxes() }
+// CheckOverlay returns an error, because containers require Linux.
+func CheckOverlay(string) error { return Supported() }

@@ -17,12 +17,12 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Joins returns nil if this process can start tasks in allocation networks. The result is cached.
-// It is safe for concurrent use.
-func Joins() error { return checkNetworkSupport() }
+// NetworksSupported returns nil if this process can start tasks in allocation networks. The result
+// is cached. It is safe for concurrent use.
+func NetworksSupported() error { return checkNetworkSupport() }
 
 var checkNetworkSupport = sync.OnceValue(func() (err error) {
-	Apart(func() {
+	OnLockedThread(func() {
 		own := fmt.Sprintf("/proc/self/task/%d/ns/net", unix.Gettid())
 		if err = errors.Join((Network{Namespace: own, Hostname: "x"}).join(), unshareMounts()); err != nil {
 			err = fmt.Errorf("tasks outside containers cannot join a network namespace: run the agent as root and not in a container: %w", err)
@@ -117,7 +117,7 @@ const hostsFile, resolvFile = "/etc/hosts", "/etc/resolv.conf"
 
 // dnsMounts returns the mounts for the network's DNS files, except those that the task mounts
 // itself.
-func (v View) dnsMounts() (all []Mount, err error) {
+func (v Isolation) dnsMounts() (all []Mount, err error) {
 	for _, m := range []Mount{{Source: v.Network.Hosts, Target: hostsFile}, {Source: v.Network.Resolv, Target: resolvFile}} {
 		if m.Source == "" || slices.ContainsFunc(v.Mounts, func(own Mount) bool { return own.Target == m.Target }) {
 			continue
@@ -130,16 +130,16 @@ func (v View) dnsMounts() (all []Mount, err error) {
 	return all, nil
 }
 
-// HasNames reports whether the task has its own DNS files mounted over the host's, which [Renew]
-// must maintain.
-func (v View) HasNames() bool {
+// HasDNSFiles reports whether the task has its own DNS files mounted over the host's, which
+// [RemountDNSFiles] must maintain.
+func (v Isolation) HasDNSFiles() bool {
 	return v.Box == nil && (v.Network.Hosts != "" || v.Network.Resolv != "")
 }
 
-// Renew remounts a task's DNS files. Replacing such a file on the host, as DHCP clients do, removes
-// the mounts on it in all namespaces.
-func Renew(pid int, v View) (err error) {
-	Apart(func() {
+// RemountDNSFiles remounts a task's DNS files. Replacing such a file on the host, as DHCP clients
+// do, removes the mounts on it in all namespaces.
+func RemountDNSFiles(pid int, v Isolation) (err error) {
+	OnLockedThread(func() {
 		if err = Join(pid, false); err != nil {
 			return
 		}
@@ -156,8 +156,8 @@ func Renew(pid int, v View) (err error) {
 	return err
 }
 
-// NameFolders returns the host directories in which DNS files may be replaced.
-func NameFolders() []string {
+// DNSFileDirs returns the host directories in which DNS files may be replaced.
+func DNSFileDirs() []string {
 	dirs := []string{filepath.Dir(hostsFile)}
 	for _, path := range []string{hostsFile, resolvFile} {
 		if resolved, err := filepath.EvalSymlinks(path); err == nil && !slices.Contains(dirs, filepath.Dir(resolved)) {

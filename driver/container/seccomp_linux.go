@@ -21,7 +21,7 @@ var defaultFilterCache sync.Map
 
 // seccompFilter returns the container's BPF filter for a capability mask, or nil if it is
 // unconfined.
-func (b *Box) seccompFilter(capMask uint64) ([]byte, error) {
+func (b *Spec) seccompFilter(capMask uint64) ([]byte, error) {
 	if b.Seccomp == Unconfined {
 		return nil, nil
 	}

@@ -11,18 +11,18 @@ import (
 	"strings"
 )
 
-// Box is a container specification. The task gets its own root file system and PID namespace, and
+// Spec is a container specification. The task gets its own root file system and PID namespace, and
 // only the privileges listed here. Except for the host directories, all paths are inside the
 // container, and symbolic links cannot lead out of it.
 //
-// The other fields of the [View] apply inside the container: Mounts are mounted there, and Network
+// The other fields of the [Isolation] apply inside the container: Mounts are mounted there, and Network
 // provides the host name, /etc/hosts and /etc/resolv.conf. The command is looked up in the
 // container's PATH, and the user and group in its /etc/passwd and /etc/group. HOME defaults to the
 // entry in /etc/passwd. The working directory and mount points are created if they are missing.
 //
 // Containers survive the same events as other tasks. After a container exits, only the directories
 // that existed before it remain.
-type Box struct {
+type Spec struct {
 	// Layers are the host directories that overlayfs combines into the root, lowest first. They are
 	// only read, and can be shared by any number of containers.
 	Layers []string `json:",omitempty"`
@@ -99,7 +99,7 @@ type Device struct {
 // Ulimit is a per-process resource limit; -1 means unlimited.
 type Ulimit struct{ Soft, Hard int64 }
 
-// Unconfined is the [Box.Seccomp] value that allows all system calls.
+// Unconfined is the [Spec.Seccomp] value that allows all system calls.
 const Unconfined = "unconfined"
 
 // DefaultCapabilities returns Docker's default capabilities.
@@ -155,7 +155,7 @@ func parseCapabilities(names []string) (known []string, all bool, err error) {
 }
 
 // Check validates the specification, independently of the host.
-func (b *Box) Check() error {
+func (b *Spec) Check() error {
 	_, _, err := parseCapabilities(b.Capabilities)
 	switch {
 	case b.Root == "" && len(b.Layers) == 0:

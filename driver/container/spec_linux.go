@@ -22,15 +22,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Boxes returns nil if this process can create containers. The result is cached. It is safe for
+// Supported returns nil if this process can create containers. The result is cached. It is safe for
 // concurrent use.
-func Boxes() error { return checkSupport() }
+func Supported() error { return checkSupport() }
 
 var checkSupport = sync.OnceValue(func() (err error) {
 	if stubCode == nil {
 		return errors.New("the built-in runtime is unavailable on this node: it supports only amd64, arm64 and arm")
 	}
-	Apart(func() {
+	OnLockedThread(func() {
 		if err = unshareMounts(); err == nil {
 			err = unix.Unshare(unix.CLONE_NEWPID | unix.CLONE_NEWIPC | unix.CLONE_NEWUTS | unix.CLONE_NEWCGROUP)
 		}
@@ -52,8 +52,8 @@ type Program struct {
 	resolvedPath string // path of Command in the container
 }
 
-// Entry holds the resources for a single fork into a container.
-type Entry struct {
+// Launcher holds the resources for a single fork into a container.
+type Launcher struct {
 	Path       string // the binary to execute
 	stubFile   *os.File
 	stub       *stubProgram
@@ -69,10 +69,10 @@ const memDeviceMajor = 1
 
 const defaultPath = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
-// Enclose sets up the container on the current thread and configures attr to fork into it. Call it
-// within [Apart], and close the [Entry] after the fork. It leaves only the Scratch directory on
-// disk.
-func (v View) Enclose(p Program, attr *syscall.ProcAttr) (*Entry, error) {
+// CreateContainer sets up the container on the current thread and configures attr to fork into it.
+// Call it within [OnLockedThread], and close the [Launcher] after the fork. It leaves only the
+// Scratch directory on disk.
+func (v Isolation) CreateContainer(p Program, attr *syscall.ProcAttr) (*Launcher, error) {
 	b := v.Box
 	if err := b.Check(); err != nil {
 		return nil, &unrunnableError{err}
@@ -129,7 +129,7 @@ func (v View) Enclose(p Program, attr *syscall.ProcAttr) (*Entry, error) {
 	}
 	e, err := b.prepareLaunch(r, p, creds, rootDir, attr)
 	if err != nil {
-		e = &Entry{errPipe: [2]int{-1, -1}}
+		e = &Launcher{errPipe: [2]int{-1, -1}}
 	}
 	if e.ptyMaster, e.ptySlave = master, slave; err != nil {
 		e.Close()
@@ -139,7 +139,7 @@ func (v View) Enclose(p Program, attr *syscall.ProcAttr) (*Entry, error) {
 }
 
 // prepareLaunch finalizes the root file system and builds the stub that enters it.
-func (b *Box) prepareLaunch(r rootFS, p Program, creds credentials, dir string, attr *syscall.ProcAttr) (_ *Entry, err error) {
+func (b *Spec) prepareLaunch(r rootFS, p Program, creds credentials, dir string, attr *syscall.ProcAttr) (_ *Launcher, err error) {
 	if b.ReadOnly {
 		if err := r.setMountAttr("/", unix.MOUNT_ATTR_RDONLY, false); err != nil {
 			return nil, err
@@ -176,7 +176,7 @@ func withDefaultEnv(env []string, creds credentials) []string {
 
 // unshareNamespaces moves this thread into the container's namespaces, except for the mount, PID
 // and cgroup namespaces.
-func (v View) unshareNamespaces() error {
+func (v Isolation) unshareNamespaces() error {
 	b := v.Box
 	if b.Offline {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
@@ -224,7 +224,7 @@ func loopbackUp() error {
 }
 
 // setSysctl sets a kernel parameter in this thread's container namespaces.
-func (v View) setSysctl(name, value string) error {
+func (v Isolation) setSysctl(name, value string) error {
 	file := strings.ReplaceAll(name, ".", "/")
 	if strings.Contains(name, "/") {
 		file = name
@@ -268,7 +268,7 @@ func openSources(mounts []Mount, opened []int, shared bool) error {
 }
 
 // mountRoot mounts the root file system in this thread's mount namespace and returns its path.
-func (b *Box) mountRoot() (string, error) {
+func (b *Spec) mountRoot() (string, error) {
 	if b.Root != "" {
 		if err := unix.Mount(b.Root, b.Root, "", unix.MS_BIND|unix.MS_REC, ""); err != nil {
 			return "", fmt.Errorf("mount the container's root %s: %w", b.Root, err)
@@ -338,13 +338,13 @@ func (b *Box) mountRoot() (string, error) {
 	return "", fmt.Errorf("mount the container's root: %w", err)
 }
 
-// Stacks returns nil if a container root can be mounted with its writable layer at scratch. It
+// CheckOverlay returns nil if a container root can be mounted with its writable layer at scratch. It
 // creates the directory for the test, and removes it.
-func Stacks(scratch string) error {
+func CheckOverlay(scratch string) error {
 	layer := scratch + ".layer"
-	b, err := Box{Layers: []string{layer}, Scratch: scratch}, os.MkdirAll(layer, 0o700)
+	b, err := Spec{Layers: []string{layer}, Scratch: scratch}, os.MkdirAll(layer, 0o700)
 	if err == nil {
-		Apart(func() {
+		OnLockedThread(func() {
 			if err = unshareMounts(); err == nil {
 				_, err = b.mountRoot()
 			}
@@ -358,7 +358,7 @@ var scratchSubdirs = []string{"root", "upper", "work"}
 
 // Clear removes the writable layer. Call it after the container has exited. It refuses to remove a
 // Scratch directory with unexpected entries, which is not a container's.
-func (b *Box) Clear() error {
+func (b *Spec) Clear() error {
 	entries, err := os.ReadDir(b.Scratch)
 	if b.Scratch == "" || errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -376,7 +376,7 @@ func (b *Box) Clear() error {
 
 // noDevAttr returns the mount attribute that disables device nodes, which root in the container can
 // create. It returns 0 with AllDevices.
-func (b *Box) noDevAttr() uint64 {
+func (b *Spec) noDevAttr() uint64 {
 	if b.AllDevices {
 		return 0
 	}
@@ -389,7 +389,7 @@ var defaultDevices = []string{"null", "zero", "full", "random", "urandom", "tty"
 const noSuidDevExec = unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC
 
 // setupMounts creates the container's mounts, except for /proc, which the stub mounts.
-func (v View) setupMounts(r rootFS, groups []Mount, creds credentials, sources []int) error {
+func (v Isolation) setupMounts(r rootFS, groups []Mount, creds credentials, sources []int) error {
 	b := v.Box
 	for _, name := range b.Places {
 		fd, err := r.ensurePath(name, strings.HasSuffix(name, "/"))
@@ -440,7 +440,7 @@ func (v View) setupMounts(r rootFS, groups []Mount, creds credentials, sources [
 	return nil
 }
 
-func (v View) setupDev(r rootFS) error {
+func (v Isolation) setupDev(r rootFS) error {
 	b := v.Box
 	flags := uintptr(unix.MS_NOSUID | unix.MS_NODEV)
 	if b.AllDevices {
@@ -563,7 +563,7 @@ func (r rootFS) copyDevices() error {
 }
 
 // mountCgroups mounts the task's cgroups, where programs look up their memory and CPU limits.
-func (b *Box) mountCgroups(r rootFS, groups []Mount, readOnly uintptr) error {
+func (b *Spec) mountCgroups(r rootFS, groups []Mount, readOnly uintptr) error {
 	const cgroupRoot = "/sys/fs/cgroup"
 	unified := len(groups) == 1 && groups[0].Target == "" // cgroup v2
 	if b.MachineCgroups && (unified || len(groups) == 0) {
@@ -589,7 +589,7 @@ func (b *Box) mountCgroups(r rootFS, groups []Mount, readOnly uintptr) error {
 }
 
 // mountDNSFiles mounts the network's /etc/hosts and /etc/resolv.conf in the container.
-func (v View) mountDNSFiles(r rootFS) error {
+func (v Isolation) mountDNSFiles(r rootFS) error {
 	for _, m := range []Mount{{Source: v.Network.Hosts, Target: hostsFile}, {Source: v.Network.Resolv, Target: resolvFile}} {
 		if m.Source == "" || slices.ContainsFunc(v.Mounts, func(own Mount) bool { return path.Clean(own.Target) == m.Target }) {
 			continue
@@ -613,7 +613,7 @@ func (v View) mountDNSFiles(r rootFS) error {
 }
 
 // writeHostname writes the container's /etc/hostname.
-func (v View) writeHostname(r rootFS) error {
+func (v Isolation) writeHostname(r rootFS) error {
 	if v.Network.Hostname == "" || v.Box.Root != "" {
 		return nil
 	}
@@ -634,7 +634,7 @@ func (v View) writeHostname(r rootFS) error {
 }
 
 // mountVolume mounts one of the task's Mounts. source is its opened Source.
-func (b *Box) mountVolume(r rootFS, m Mount, source int, creds credentials) error {
+func (b *Spec) mountVolume(r rootFS, m Mount, source int, creds credentials) error {
 	if m.Tmpfs != nil {
 		mode := cmp.Or(m.Tmpfs.Mode, 0o1777)
 		options := fmt.Sprintf("mode=%o", uint32(mode&0o7777))
@@ -704,7 +704,7 @@ var (
 
 // addRootSetup adds the steps that pivot to the new root, mount /proc and mask sensitive paths. The
 // stub starts in the root's host directory and ends at "/".
-func (b *Box) addRootSetup(s *stubProgram) error {
+func (b *Spec) addRootSetup(s *stubProgram) error {
 	if !b.MachineCgroups {
 		s.call("create cgroup namespace", unix.SYS_UNSHARE, unix.CLONE_NEWCGROUP)
 	}
@@ -742,7 +742,7 @@ func (b *Box) addRootSetup(s *stubProgram) error {
 
 // newLauncher adds the steps that drop privileges and execute the program, and configures attr to
 // run the stub.
-func (b *Box) newLauncher(s *stubProgram, p Program, creds credentials, attr *syscall.ProcAttr) (*Entry, error) {
+func (b *Spec) newLauncher(s *stubProgram, p Program, creds credentials, attr *syscall.ProcAttr) (*Launcher, error) {
 	if err := b.addUlimits(s); err != nil {
 		return nil, err
 	}
@@ -767,7 +767,7 @@ func (b *Box) newLauncher(s *stubProgram, p Program, creds credentials, attr *sy
 		s.addInitLoop()
 	}
 	s.call("run "+strconv.Quote(p.Command), unix.SYS_EXECVE, run, arguments, env)
-	e := &Entry{stub: s, command: p.Command, errPipe: [2]int{-1, -1}, ptyMaster: -1, ptySlave: -1}
+	e := &Launcher{stub: s, command: p.Command, errPipe: [2]int{-1, -1}, ptyMaster: -1, ptySlave: -1}
 	var err error
 	if e.stubFile, err = s.createMemfd(); err != nil {
 		return nil, err
@@ -783,9 +783,9 @@ func (b *Box) newLauncher(s *stubProgram, p Program, creds credentials, attr *sy
 	return e, nil
 }
 
-// Enter is like [View.Enclose], but joins the running container of process pid. The command gets the
-// task's privileges.
-func (v View) Enter(pid int, p Program, attr *syscall.ProcAttr) (*Entry, error) {
+// Enter is like [Isolation.CreateContainer], but joins the running container of process pid. The
+// command gets the task's privileges.
+func (v Isolation) Enter(pid int, p Program, attr *syscall.ProcAttr) (*Launcher, error) {
 	spec := *v.Box
 	spec.Init = false
 	procDir := "/proc/" + strconv.Itoa(pid)
@@ -850,7 +850,7 @@ var ulimitResources = map[string]int{
 	"rtprio": unix.RLIMIT_RTPRIO, "rttime": unix.RLIMIT_RTTIME, "sigpending": unix.RLIMIT_SIGPENDING, "stack": unix.RLIMIT_STACK,
 }
 
-func (b *Box) addUlimits(s *stubProgram) error {
+func (b *Spec) addUlimits(s *stubProgram) error {
 	for _, name := range slices.Sorted(maps.Keys(b.Ulimits)) {
 		which, known := ulimitResources[name]
 		if !known {
@@ -864,7 +864,7 @@ func (b *Box) addUlimits(s *stubProgram) error {
 
 // addDropPrivileges adds the steps that switch to the container's user, drop capabilities and
 // install the seccomp filter.
-func (b *Box) addDropPrivileges(s *stubProgram, creds credentials) error {
+func (b *Spec) addDropPrivileges(s *stubProgram, creds credentials) error {
 	names, all, err := parseCapabilities(b.Capabilities)
 	if err != nil {
 		return err
@@ -985,9 +985,9 @@ func (s *stubProgram) addInitLoop() {
 	add("", unix.SYS_RT_SIGPROCMASK, unblock, everything, 0, setSize)
 }
 
-// Begun waits until the task's program has been executed. Call it after the fork. If it returns an
-// error, the forked process has exited or is about to.
-func (e *Entry) Begun() error {
+// WaitStarted waits until the task's program has been executed. Call it after the fork. If it
+// returns an error, the forked process has exited or is about to.
+func (e *Launcher) WaitStarted() error {
 	unix.Close(e.errPipe[1])
 	e.errPipe[1] = -1
 	f := os.NewFile(uintptr(e.errPipe[0]), "reports")
@@ -1012,7 +1012,7 @@ func (e *Entry) Begun() error {
 }
 
 // Close releases the resources used for the fork.
-func (e *Entry) Close() {
+func (e *Launcher) Close() {
 	for _, fd := range append(e.errPipe[:], e.ptyMaster, e.ptySlave) {
 		if fd >= 0 {
 			unix.Close(fd)

@@ -52,7 +52,7 @@ func needsRoot(t testing.TB) {
 func newLayer(t *testing.T, files map[string]string) string {
 	t.Helper()
 	needsRoot(t)
-	if err := Boxes(); err != nil {
+	if err := Supported(); err != nil {
 		t.Skip("optional: ", err)
 	}
 	program, err := buildTestProbe()
@@ -88,9 +88,9 @@ func newLayer(t *testing.T, files map[string]string) string {
 
 // runContainer runs a program in a container and returns its output and exit status. If root is not
 // "", the container is started from a chroot to that directory.
-func runContainer(t *testing.T, root string, v View, p Program) (string, syscall.WaitStatus, error) {
+func runContainer(t *testing.T, root string, v Isolation, p Program) (string, syscall.WaitStatus, error) {
 	t.Helper()
-	pid, out, err := startContainer(t, root, func(attr *syscall.ProcAttr) (*Entry, error) { return v.Enclose(p, attr) })
+	pid, out, err := startContainer(t, root, func(attr *syscall.ProcAttr) (*Launcher, error) { return v.CreateContainer(p, attr) })
 	defer out.Close()
 	text, _ := io.ReadAll(out)
 	return string(text), waitProcess(pid), err
@@ -98,14 +98,14 @@ func runContainer(t *testing.T, root string, v View, p Program) (string, syscall
 
 // startContainer forks the process that enter prepares. It returns the PID, if the fork succeeded,
 // and the output, which the caller must close.
-func startContainer(t *testing.T, root string, enter func(*syscall.ProcAttr) (*Entry, error)) (pid int, out *os.File, err error) {
+func startContainer(t *testing.T, root string, enter func(*syscall.ProcAttr) (*Launcher, error)) (pid int, out *os.File, err error) {
 	t.Helper()
 	out, w, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer w.Close()
-	Apart(func() {
+	OnLockedThread(func() {
 		if root != "" {
 			var unchanged func() error
 			if unchanged, err = chroot(root); err != nil {
@@ -114,13 +114,13 @@ func startContainer(t *testing.T, root string, enter func(*syscall.ProcAttr) (*E
 			defer func() { err = errors.Join(err, unchanged()) }()
 		}
 		attr := &syscall.ProcAttr{Files: []uintptr{w.Fd(), w.Fd(), w.Fd()}, Sys: &syscall.SysProcAttr{Setsid: true}}
-		var e *Entry
+		var e *Launcher
 		if e, err = enter(attr); err != nil {
 			return
 		}
 		defer e.Close()
 		if pid, err = syscall.ForkExec(e.Path, []string{"box"}, attr); err == nil {
-			err = e.Begun()
+			err = e.WaitStarted()
 		}
 	})
 	return pid, out, err
@@ -134,7 +134,7 @@ func waitProcess(pid int) (status syscall.WaitStatus) {
 }
 
 // runProbe runs test probe commands in a container and returns the result of each.
-func runProbe(t *testing.T, root string, v View, words string) map[string]string {
+func runProbe(t *testing.T, root string, v Isolation, words string) map[string]string {
 	t.Helper()
 	out, status, err := runContainer(t, root, v, Program{Command: "testprobe", Args: strings.Fields(words)})
 	if err != nil || status != 0 {
@@ -148,8 +148,8 @@ func runProbe(t *testing.T, root string, v View, words string) map[string]string
 	return results
 }
 
-func newContainer(t *testing.T, files map[string]string) View {
-	return View{Box: &Box{Layers: []string{newLayer(t, files)}, Scratch: filepath.Join(t.TempDir(), "box"), Capabilities: DefaultCapabilities()}}
+func newContainer(t *testing.T, files map[string]string) Isolation {
+	return Isolation{Box: &Spec{Layers: []string{newLayer(t, files)}, Scratch: filepath.Join(t.TempDir(), "box"), Capabilities: DefaultCapabilities()}}
 }
 
 func TestContainerIsolation(t *testing.T) {
@@ -291,11 +291,11 @@ func TestInvalidContainerIsRejected(t *testing.T) {
 		}
 	}
 	for _, c := range []struct {
-		change  func(*View)
+		change  func(*Isolation)
 		program Program
 		want    string
 	}{
-		{change: func(v *View) { v.Box.Capabilities = []string{"FLY"} }, want: "FLY"},
+		{change: func(v *Isolation) { v.Box.Capabilities = []string{"FLY"} }, want: "FLY"},
 		{program: Program{Command: "none"}, want: "not found in the container's PATH (/usr/local/sbin"},
 		{program: Program{Command: "/none"}, want: "not found in the container"},
 		{program: Program{Command: "/etc"}, want: "is a directory"},
@@ -304,14 +304,14 @@ func TestInvalidContainerIsRejected(t *testing.T) {
 		{program: Program{Command: "/text"}, want: "not a valid executable for this host"},
 		{program: Program{Command: "testprobe", User: "app"}, want: `user "app"`},
 		{program: Program{Command: "testprobe", User: "0:app"}, want: `group "app"`},
-		{change: func(v *View) { v.Box.Sysctls = map[string]string{"kernel.panic": "1"} }, want: "not namespaced"},
-		{change: func(v *View) { v.Box.Sysctls = map[string]string{"net.core.somaxconn": "1"} }, want: "use bridge mode"},
-		{change: func(v *View) { v.Box.Sysctls = map[string]string{"kernel/shm/../panic": "1"} }, want: "invalid name"},
-		{change: func(v *View) { v.Box.Ulimits = map[string]Ulimit{"files": {}} }, want: "nofile"},
-		{change: func(v *View) { v.Box.Devices = []Device{{Source: "/dev/missing"}} }, want: "does not exist on this host"},
-		{change: func(v *View) { v.Box.Seccomp = "{" }, want: "seccomp profile"},
+		{change: func(v *Isolation) { v.Box.Sysctls = map[string]string{"kernel.panic": "1"} }, want: "not namespaced"},
+		{change: func(v *Isolation) { v.Box.Sysctls = map[string]string{"net.core.somaxconn": "1"} }, want: "use bridge mode"},
+		{change: func(v *Isolation) { v.Box.Sysctls = map[string]string{"kernel/shm/../panic": "1"} }, want: "invalid name"},
+		{change: func(v *Isolation) { v.Box.Ulimits = map[string]Ulimit{"files": {}} }, want: "nofile"},
+		{change: func(v *Isolation) { v.Box.Devices = []Device{{Source: "/dev/missing"}} }, want: "does not exist on this host"},
+		{change: func(v *Isolation) { v.Box.Seccomp = "{" }, want: "seccomp profile"},
 	} {
-		v := View{Box: &Box{Layers: []string{root}, Scratch: filepath.Join(t.TempDir(), "box")}}
+		v := Isolation{Box: &Spec{Layers: []string{root}, Scratch: filepath.Join(t.TempDir(), "box")}}
 		if c.change != nil {
 			c.change(&v)
 			c.program.Command = "testprobe"
@@ -347,7 +347,7 @@ func TestPrivilegedContainer(t *testing.T) {
 
 	// Add a single device, and use a plain directory as the root.
 	dir := newLayer(t, nil)
-	v = View{Box: &Box{Root: dir, Devices: []Device{{Source: "/dev/zero", Target: "/dev/own"}}, Capabilities: DefaultCapabilities()}}
+	v = Isolation{Box: &Spec{Root: dir, Devices: []Device{{Source: "/dev/zero", Target: "/dev/own"}}, Capabilities: DefaultCapabilities()}}
 	results = runProbe(t, "", v, "write /dev/own x , device /sda 8 0 , write /stays x , see")
 	for did, want := range map[string]string{"write /dev/own x": "done", "device /sda 8 0": "permission denied", "write /stays x": "done", "see": "1"} {
 		if results[did] != want {
@@ -363,11 +363,11 @@ func TestPrivilegedContainer(t *testing.T) {
 // supported.
 func TestOverlaySupportCheck(t *testing.T) {
 	needsRoot(t)
-	if err := Boxes(); err != nil {
+	if err := Supported(); err != nil {
 		t.Skip("optional: ", err)
 	}
 	dir := t.TempDir()
-	if err := Stacks(filepath.Join(dir, "trial")); err != nil {
+	if err := CheckOverlay(filepath.Join(dir, "trial")); err != nil {
 		t.Skip("optional: the host's temporary directory does not support containers: ", err)
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
@@ -383,7 +383,7 @@ func TestOverlaySupportCheck(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { unix.Unmount(at, unix.MNT_DETACH) })
-	if err := Stacks(filepath.Join(at, "trial")); err == nil || !strings.Contains(err.Error(), "use ext4") {
+	if err := CheckOverlay(filepath.Join(at, "trial")); err == nil || !strings.Contains(err.Error(), "use ext4") {
 		t.Errorf("upon an overlay: %v", err)
 	}
 }

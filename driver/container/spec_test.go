@@ -29,18 +29,18 @@ func TestCapabilities(t *testing.T) {
 
 func TestSpecCheck(t *testing.T) {
 	for _, c := range []struct {
-		box  Box
+		box  Spec
 		want string
 	}{
-		{Box{Layers: []string{"/a"}, Scratch: "/b"}, ""},
-		{Box{Root: "/a"}, ""},
-		{Box{}, "no root"},
-		{Box{Root: "/a", Scratch: "/b"}, "two roots"},
-		{Box{Layers: []string{"/a"}}, "no writable layer"},
-		{Box{Root: "/"}, `"/"`},
-		{Box{Root: "/a/../b"}, `"/a/../b"`},
-		{Box{Layers: []string{"a"}, Scratch: "/b"}, `"a"`},
-		{Box{Root: "/a", Capabilities: []string{"FLY"}}, "FLY"},
+		{Spec{Layers: []string{"/a"}, Scratch: "/b"}, ""},
+		{Spec{Root: "/a"}, ""},
+		{Spec{}, "no root"},
+		{Spec{Root: "/a", Scratch: "/b"}, "two roots"},
+		{Spec{Layers: []string{"/a"}}, "no writable layer"},
+		{Spec{Root: "/"}, `"/"`},
+		{Spec{Root: "/a/../b"}, `"/a/../b"`},
+		{Spec{Layers: []string{"a"}, Scratch: "/b"}, `"a"`},
+		{Spec{Root: "/a", Capabilities: []string{"FLY"}}, "FLY"},
 	} {
 		err := c.box.Check()
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {

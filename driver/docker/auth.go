@@ -35,7 +35,7 @@ func (o Options) credentials(ctx context.Context, c taskConfig, ref reference.Na
 
 // nodeCredentials returns the node's credentials for a registry, or nil if it has none.
 func (o Options) nodeCredentials(ctx context.Context, domain string) (*image.Credentials, error) {
-	return image.Keys{File: o.Auth.Config, Helper: o.Auth.Helper}.For(ctx, domain)
+	return image.AuthConfig{File: o.Auth.Config, Helper: o.Auth.Helper}.For(ctx, domain)
 }
 
 // encodeAuth encodes credentials for the Docker API. It returns "" for nil.

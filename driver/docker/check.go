@@ -18,69 +18,69 @@ import (
 // CheckTask validates a task as written in a job. It returns errors for what no node could start,
 // and warnings for what is probably unintended. It skips checks that depend on a node's plugin
 // config or on references ("${…}").
-func CheckTask(g *cluster.TaskGroup, t *cluster.Task) []driver.Fault {
+func CheckTask(g *cluster.TaskGroup, t *cluster.Task) []driver.ConfigError {
 	var c taskConfig
 	config, ignored := translateConfig(t.Driver, t.Config)
 	errs := driver.CheckConfig(config, &c, unsupportedTaskOptions...)
 	for _, option := range ignored {
-		errs = append(errs, driver.Fault{Option: option, Text: fmt.Sprintf("option %q of driver %s has no effect: remove it", option, t.Driver), Weight: driver.Odd})
+		errs = append(errs, driver.ConfigError{Option: option, Text: fmt.Sprintf("option %q of driver %s has no effect: remove it", option, t.Driver), Weight: driver.SeverityWarning})
 	}
-	report := func(severity driver.Weight, option string, err error) {
+	report := func(severity driver.Severity, option string, err error) {
 		if err != nil {
-			errs = append(errs, driver.Fault{Option: option, Text: fmt.Sprintf("option %q: %v", option, err), Weight: severity})
+			errs = append(errs, driver.ConfigError{Option: option, Text: fmt.Sprintf("option %q: %v", option, err), Weight: severity})
 		}
 	}
 	if c.Image != "" && !hasReference(c.Image) {
 		_, err := image.Parse(c.Image)
-		report(driver.Wrong, "image", err)
+		report(driver.SeverityError, "image", err)
 	}
 	_, err := parseAddrs(slices.DeleteFunc(slices.Clone(c.DNSServers), hasReference))
-	report(driver.Wrong, "dns_servers", err)
+	report(driver.SeverityError, "dns_servers", err)
 	if g.OwnNetwork() && c.NetworkMode == "" {
 		own := g.Networks[0]
 		if c.Hostname != "" && c.Hostname != own.Hostname {
-			report(driver.Odd, "hostname", errSharedHostname(c.Hostname))
+			report(driver.SeverityWarning, "hostname", errSharedHostname(c.Hostname))
 		}
 		_, err := hostLines(slices.DeleteFunc(slices.Clone(c.ExtraHosts), hasReference))
-		report(driver.Wrong, "extra_hosts", err)
+		report(driver.SeverityError, "extra_hosts", err)
 		for _, port := range slices.Concat(own.ReservedPorts, own.DynamicPorts) {
 			if inside, err := c.mappedPort(port.Label); err == nil && inside != 0 && int(inside) != cmp.Or(port.To, port.Value) {
-				report(driver.Wrong, "port_map", errPortMismatch(port.Label, int(inside)))
+				report(driver.SeverityError, "port_map", errPortMismatch(port.Label, int(inside)))
 			}
 		}
 	}
 	limits := maps.Clone(c.Ulimit)
 	maps.DeleteFunc(limits, func(_, value string) bool { return hasReference(value) })
 	_, err = parseUlimits(limits)
-	report(driver.Wrong, "ulimit", err)
+	report(driver.SeverityError, "ulimit", err)
 	if !hasReference(c.ImagePullTimeout) {
-		report(driver.Wrong, "image_pull_timeout", checkPullTimeout(c.ImagePullTimeout))
+		report(driver.SeverityError, "image_pull_timeout", checkPullTimeout(c.ImagePullTimeout))
 	}
 	if c.MemoryHardLimit > 0 && c.MemoryHardLimit < int64(t.Resources.MemoryMB) {
-		report(driver.Wrong, "memory_hard_limit", fmt.Errorf("%d MB is less than the task's memory (%d MB)", c.MemoryHardLimit, t.Resources.MemoryMB))
+		report(driver.SeverityError, "memory_hard_limit", fmt.Errorf("%d MB is less than the task's memory (%d MB)", c.MemoryHardLimit, t.Resources.MemoryMB))
 	}
 	if !slices.ContainsFunc(g.Networks, func(n cluster.Network) bool { return hasReference(n.Mode) }) {
 		known := groupPortLabels(g, t)
 		for _, label := range c.Ports {
 			if !hasReference(label) && !slices.Contains(known, label) {
-				report(driver.Wrong, "ports", errUnknownPort(label, known))
+				report(driver.SeverityError, "ports", errUnknownPort(label, known))
 			}
 		}
 		for _, label := range slices.Sorted(maps.Keys(c.PortMap)) {
 			if !hasReference(label) && !slices.Contains(known, label) {
-				report(driver.Wrong, "port_map", errUnknownPort(label, known))
+				report(driver.SeverityError, "port_map", errUnknownPort(label, known))
 			}
 			if _, err := c.mappedPort(label); !hasReference(c.PortMap[label]) {
-				report(driver.Wrong, "port_map", err)
+				report(driver.SeverityError, "port_map", err)
 			}
 		}
 	}
 	for _, text := range c.Volumes {
 		source, target, err := splitVolume(text)
 		if !hasReference(text) && err != nil {
-			report(driver.Wrong, "volumes", fmt.Errorf("%q %w", text, err))
+			report(driver.SeverityError, "volumes", fmt.Errorf("%q %w", text, err))
 		} else if err == nil && c.VolumeDriver == "" {
-			report(driver.Odd, "volumes", checkEphemeralSource(t, text, source, target))
+			report(driver.SeverityWarning, "volumes", checkEphemeralSource(t, text, source, target))
 		}
 	}
 	for _, list := range []struct {
@@ -89,14 +89,14 @@ func CheckTask(g *cluster.TaskGroup, t *cluster.Task) []driver.Fault {
 	}{{"mount", c.Mount}, {"mounts", c.Mounts}} {
 		for _, m := range list.mounts {
 			if err := m.check(); err != nil && !hasReference(m.Type+m.Target+m.BindOptions.Propagation+m.TmpfsOptions.Mode) {
-				report(driver.Wrong, list.option, fmt.Errorf("the mount at %q %w", m.Target, err))
+				report(driver.SeverityError, list.option, fmt.Errorf("the mount at %q %w", m.Target, err))
 				continue
 			}
 			if m.Type == "bind" {
-				report(driver.Odd, list.option, checkEphemeralSource(t, m.Source, m.Source, m.Target))
+				report(driver.SeverityWarning, list.option, checkEphemeralSource(t, m.Source, m.Source, m.Target))
 			}
 			if _, warning, err := parseFileMode(m.TmpfsOptions.Mode); err == nil && warning != "" {
-				report(driver.Odd, list.option, fmt.Errorf("the mount at %q: %s", m.Target, warning))
+				report(driver.SeverityWarning, list.option, fmt.Errorf("the mount at %q: %s", m.Target, warning))
 			}
 		}
 	}

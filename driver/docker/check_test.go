@@ -66,7 +66,7 @@ func TestCheckTask(t *testing.T) {
 		}
 		for i, f := range errs {
 			parts := strings.Split(c.want[i], "|")
-			severity := map[driver.Weight]string{driver.Wrong: wrong, driver.Later: later, driver.Odd: warning}[f.Weight]
+			severity := map[driver.Severity]string{driver.SeverityError: wrong, driver.SeverityUnsupported: later, driver.SeverityWarning: warning}[f.Weight]
 			if severity+f.Option != parts[0] {
 				t.Errorf("%s: %+v, want %q", c.name, f, c.want[i])
 			}

@@ -121,7 +121,7 @@ var unsupportedTaskOptions = []string{
 }
 
 // CheckConfig checks the option names and types of a task's config as written in a job.
-func CheckConfig(config map[string]any) []driver.Fault {
+func CheckConfig(config map[string]any) []driver.ConfigError {
 	return driver.CheckConfig(config, new(taskConfig), unsupportedTaskOptions...)
 }
 

@@ -76,16 +76,16 @@ func addHostAlias(name string, n driver.Network, extra []string) ([]string, erro
 	return extra, nil
 }
 
-// Names mounts the host's /etc/hosts and /etc/resolv.conf, modified by the task's DNS options. A
-// container that joins an allocation network uses that network's files instead.
-func (c Container) Names(t driver.Task) error {
+// MountDNSFiles mounts the host's /etc/hosts and /etc/resolv.conf, modified by the task's DNS
+// options. A container that joins an allocation network uses that network's files instead.
+func (c Container) MountDNSFiles(t driver.Task) error {
 	t.Network.Hosts, t.Network.Resolv = "/etc/hosts", "/etc/resolv.conf"
 	return mountDNSFiles(t, c.config, c.Host)
 }
 
-// Secludes reports whether a task with this config runs in a bridge network, and returns the
+// UsesBridgeNetwork reports whether a task with this config runs in a bridge network, and returns the
 // container ports that it sets by port label. name is the driver name used in the job.
-func Secludes(name string, config map[string]any) (inside map[string]int, secluded bool) {
+func UsesBridgeNetwork(name string, config map[string]any) (inside map[string]int, secluded bool) {
 	var c taskConfig
 	config, _ = translateConfig(name, config)
 	driver.CheckConfig(config, &c, unsupportedTaskOptions...) // errors are reported when the task starts
@@ -98,19 +98,19 @@ func Secludes(name string, config map[string]any) (inside map[string]int, seclud
 	return inside, c.NetworkMode == "" || c.NetworkMode == "bridge" || c.NetworkMode == "default"
 }
 
-// Unasked reports whether a task's config disables the image's health check. name is the driver
-// name used in the job.
-func Unasked(name string, config map[string]any) bool {
+// HealthCheckDisabled reports whether a task's config disables the image's health check. name is
+// the driver name used in the job.
+func HealthCheckDisabled(name string, config map[string]any) bool {
 	var c taskConfig
 	config, _ = translateConfig(name, config)
 	driver.CheckConfig(config, &c, unsupportedTaskOptions...)
 	return c.Healthchecks.Disable
 }
 
-// Fresh reports whether to query the registry even if the image is cached, and whether the cached
+// PullPolicy reports whether to query the registry even if the image is cached, and whether the cached
 // image must not be used if that fails.
-func (c Container) Fresh() (fresh, must bool) {
-	return c.config.ForcePull || image.Latest(c.Ref), c.config.ForcePull
+func (c Container) PullPolicy() (fresh, must bool) {
+	return c.config.ForcePull || image.IsLatest(c.Ref), c.config.ForcePull
 }
 
 // PullTimeout returns the timeout for the image pull; 0 means none.
@@ -128,14 +128,14 @@ func (c Container) Credentials(ctx context.Context, notice func(string)) (*image
 	return c.options.credentials(ctx, c.config, c.Ref, notice)
 }
 
-// PullIdle returns how long a pull may go without progress.
-func (o Options) PullIdle() time.Duration {
+// PullIdleTimeout returns how long a pull may go without progress.
+func (o Options) PullIdleTimeout() time.Duration {
 	timeout, _ := parseDuration(o.PullActivityTimeout)
 	return timeout
 }
 
-// KeepImages returns how long unused images are kept; 0 means until disk space is low.
-func (o Options) KeepImages() time.Duration {
+// ImageGCDelay returns how long unused images are kept; 0 means until disk space is low.
+func (o Options) ImageGCDelay() time.Duration {
 	delay, _ := parseDuration(o.GC.ImageDelay)
 	if !o.GC.Image {
 		return 0
@@ -148,7 +148,7 @@ var Mounts = taskMounts
 
 // Registries returns the registry settings for the built-in runtime.
 func (o Options) Registries() image.Registries {
-	return image.Registries{Keys: image.Keys{File: o.Auth.Config, Helper: o.Auth.Helper}, Mirrors: o.mirrors(), Insecure: o.InsecureRegistries}
+	return image.Registries{Keys: image.AuthConfig{File: o.Auth.Config, Helper: o.Auth.Helper}, Mirrors: o.mirrors(), Insecure: o.InsecureRegistries}
 }
 
 // mirrors returns the mirrors by registry. An entry without a registry name is for Docker Hub.
@@ -205,9 +205,9 @@ func newImageFiles(image Files) *imageFiles {
 	}
 }
 
-// Lacks returns why the container cannot run command, or "" if it can or if a mount makes that
+// CheckCommand returns why the container cannot run command, or "" if it can or if a mount makes that
 // unknown. dir and env are the container's working directory and environment.
-func (c Container) Lacks(image Files, command, dir string, env []string) string {
+func (c Container) CheckCommand(image Files, command, dir string, env []string) string {
 	candidates, searched := commandCandidates(command, &container.Config{WorkingDir: dir, Env: env})
 	reason, err := newImageFiles(image).checkExecutable(candidates, mountTargets(c.Host))
 	if reason == "" || err != nil {

@@ -55,12 +55,12 @@ type Config struct {
 	// Remark is an optional note about the choice of runtime, appended to the health description.
 	Remark string
 	// Neighbours provides pushed images and registry layers from other nodes. It may be nil.
-	Neighbours image.Neighbours
+	Neighbours image.Peers
 	Logger     *slog.Logger // nil disables logging
 }
 
-// Remarked appends Remark, if set, to a health description.
-func (c Config) Remarked(health string) string {
+// WithRemark appends Remark, if set, to a health description.
+func (c Config) WithRemark(health string) string {
 	if c.Remark == "" {
 		return health
 	}
@@ -78,7 +78,7 @@ type Driver struct {
 	log         *slog.Logger
 	locks       image.Locks
 	// peerPuller fetches layers from other nodes. It is nil if there are no peers.
-	peerPuller  *image.Carrier
+	peerPuller  *image.PeerPuller
 	exports     *image.Exports // nil if there are no peers
 	unreachable sync.Map       // registryMiss by domain, for registries that only the engine seems to reach
 	engineSeen  atomic.Bool    // the engine has responded at least once
@@ -96,14 +96,14 @@ type Driver struct {
 }
 
 var (
-	_ driver.Driver   = (*Driver)(nil)
-	_ driver.Mounter  = (*Driver)(nil)
-	_ driver.Preparer = (*Driver)(nil)
-	_ driver.Executor = (*Driver)(nil)
-	_ driver.Cleaner  = (*Driver)(nil)
-	_ driver.Attacher = (*Driver)(nil)
+	_ driver.Driver        = (*Driver)(nil)
+	_ driver.Mounter       = (*Driver)(nil)
+	_ driver.Preparer      = (*Driver)(nil)
+	_ driver.Executor      = (*Driver)(nil)
+	_ driver.Cleaner       = (*Driver)(nil)
+	_ driver.VolumeMounter = (*Driver)(nil)
 
-	_ driver.Networker = (*Driver)(nil)
+	_ driver.NetworkJoiner = (*Driver)(nil)
 )
 
 // New returns a driver. It does not contact the engine, which may start later, so errors concern
@@ -143,7 +143,7 @@ func New(c Config) (*Driver, error) {
 		logFileSize: engineLogFileSize, pollInterval: 15 * time.Second,
 	}
 	if c.Neighbours != nil && isLocalEngine(e.api().DaemonHost()) { // a remote engine may need images for another platform
-		if d.peerPuller, err = image.OpenCarrier(filepath.Join(c.Dir, "carried"), c.Neighbours); err != nil {
+		if d.peerPuller, err = image.OpenPeerPuller(filepath.Join(c.Dir, "carried"), c.Neighbours); err != nil {
 			c.Logger.Warn("cannot remove leftover image downloads", "err", err)
 		}
 		if d.exports, err = image.OpenExports(filepath.Join(c.Dir, "exports"), imageSaver{d}); err != nil {
@@ -153,7 +153,7 @@ func New(c Config) (*Driver, error) {
 	return d, nil
 }
 
-// Attaches implements driver.Attacher. Every engine supports bind mounts.
+// Attaches implements driver.VolumeMounter. Every engine supports bind mounts.
 func (d *Driver) Attaches() error { return nil }
 
 // Mounts implements driver.Mounter.
@@ -171,7 +171,7 @@ func (d *Driver) Fingerprint(ctx context.Context) cluster.DriverState {
 		// If the engine never responded and has no socket, Docker is not installed, which is not a
 		// failure.
 		state.Detected = d.engineSeen.Load() || !errors.Is(err, errNoSocket)
-		state.HealthDescription = d.config.Remarked(err.Error())
+		state.HealthDescription = d.config.WithRemark(err.Error())
 		if !state.Detected {
 			state.Attributes = nil
 		}
@@ -184,7 +184,7 @@ func (d *Driver) Fingerprint(ctx context.Context) cluster.DriverState {
 	d.userns.Store(slices.ContainsFunc(info.Info.SecurityOptions, func(o string) bool {
 		return strings.HasPrefix(o, "name=userns") || strings.HasPrefix(o, "name=rootless")
 	}))
-	state.Detected, state.Healthy, state.HealthDescription = true, true, d.config.Remarked(d.fingerprintDNS(ctx, state.Attributes))
+	state.Detected, state.Healthy, state.HealthDescription = true, true, d.config.WithRemark(d.fingerprintDNS(ctx, state.Attributes))
 	if d.userns.Load() {
 		state.Attributes["driver.docker.userns"] = "true"
 	}
@@ -295,7 +295,7 @@ func (d *Driver) ensureImage(ctx context.Context, t driver.Task, c taskConfig, r
 		return nil, cause.Image(fmt.Errorf("start task %q: pull image %q: inspect local image: %w", t.Name, reference.FamiliarString(ref), err))
 	}
 	local := id != ""
-	if local && (id == reserved || !c.ForcePull && !image.Latest(ref)) {
+	if local && (id == reserved || !c.ForcePull && !image.IsLatest(ref)) {
 		return localRef, nil
 	}
 	found, err := d.config.Options.credentials(ctx, c, ref, notice)
@@ -323,7 +323,7 @@ func (d *Driver) ensureImage(ctx context.Context, t driver.Task, c taskConfig, r
 		}
 		return localRef, nil
 	}
-	if err = image.Mistaken(ctx, d.config.Neighbours, t.Namespace, ref, err); err != nil {
+	if err = image.SuggestPushed(ctx, d.config.Neighbours, t.Namespace, ref, err); err != nil {
 		return nil, fmt.Errorf("start task %q: %w", t.Name, err)
 	}
 	localRef, now, err := d.findImage(ctx, ref)
@@ -586,20 +586,20 @@ func oomKills(id string) int {
 	return 0
 }
 
-// Examine implements driver.Examiner with the image's health check.
-func (d *Driver) Examine(ctx context.Context, id string) (driver.Condition, error) {
+// Examine implements driver.HealthReporter with the image's health check.
+func (d *Driver) Examine(ctx context.Context, id string) (driver.Health, error) {
 	found, err := d.findContainer(ctx, id)
 	if err != nil {
-		return driver.Condition{}, wrap(err, "inspect task %s", id)
+		return driver.Health{}, wrap(err, "inspect task %s", id)
 	}
 	c, err := d.inspect(ctx, found.ID)
 	if err != nil {
-		return driver.Condition{}, wrap(err, "inspect task %s", id)
+		return driver.Health{}, wrap(err, "inspect task %s", id)
 	}
 	return convertHealth(c.State.Health), nil
 }
 
-func convertHealth(h *container.Health) (c driver.Condition) {
+func convertHealth(h *container.Health) (c driver.Health) {
 	if h == nil {
 		return c
 	}

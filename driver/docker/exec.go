@@ -38,7 +38,7 @@ const execFailedPrefix = "OCI runtime exec failed: "
 // Exec implements driver.Executor. Killing a canceled command, or the processes that a command
 // leaves behind, requires that the agent runs as root on the engine's host. Otherwise only the
 // command's streams are closed.
-func (d *Driver) Exec(ctx context.Context, t driver.Task, e driver.Errand) (driver.Exit, error) {
+func (d *Driver) Exec(ctx context.Context, t driver.Task, e driver.ExecRequest) (driver.Exit, error) {
 	found, err := d.findContainer(ctx, t.ID)
 	if err == nil && found.State != container.StateRunning {
 		err = fmt.Errorf("it is not running: %w", driver.ErrUnknown)
@@ -93,7 +93,7 @@ func (d *Driver) Exec(ctx context.Context, t driver.Task, e driver.Errand) (driv
 }
 
 // copyStreams copies the command's input and output until the output ends or ctx is canceled.
-func copyStreams(ctx context.Context, attached client.ExecAttachResult, e driver.Errand, stdout io.Writer) error {
+func copyStreams(ctx context.Context, attached client.ExecAttachResult, e driver.ExecRequest, stdout io.Writer) error {
 	defer attached.Close()
 	defer context.AfterFunc(ctx, attached.Close)()
 	var input sync.WaitGroup

@@ -22,7 +22,7 @@ func (d *Driver) Exports() *image.Exports { return d.exports }
 
 // shareImage offers other nodes an image that was pulled without credentials. It compares IDs
 // first, because the engine may have pulled a newer image than the one resolved.
-func (d *Driver) shareImage(ctx context.Context, ref reference.Named, found *image.Offer) {
+func (d *Driver) shareImage(ctx context.Context, ref reference.Named, found *image.RemoteImage) {
 	_, id, err := d.findImage(ctx, ref)
 	if err == nil && d.exports.Is(id, found) {
 		err = d.exports.Add(id, ref.String(), found.Shared)
@@ -53,7 +53,7 @@ func (s imageSaver) MaySave(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
-	return cmp.Or(image.HasRoom(info.Info.DockerRootDir, 2*found.Size), image.HasRoom(s.config.Dir, 2*found.Size))
+	return cmp.Or(image.CheckDiskSpace(info.Info.DockerRootDir, 2*found.Size), image.CheckDiskSpace(s.config.Dir, 2*found.Size))
 }
 
 // Save implements image.Engine.

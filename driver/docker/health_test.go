@@ -17,13 +17,13 @@ func TestConvertHealth(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		health *container.Health
-		want   driver.Condition
+		want   driver.Health
 	}{
-		"no health check": {nil, driver.Condition{}},
-		"disabled":        {&container.Health{Status: container.NoHealthcheck}, driver.Condition{}},
-		"not asked yet":   {&container.Health{Status: container.Starting}, driver.Condition{Status: "pending"}},
-		"well":            {&container.Health{Status: container.Healthy, Log: log("fine\n", 0)}, driver.Condition{Status: "success", Output: "fine"}},
-		"silent":          {&container.Health{Status: container.Unhealthy, Log: log("", 7)}, driver.Condition{Status: "failure", Output: "exited with status 7"}},
+		"no health check": {nil, driver.Health{}},
+		"disabled":        {&container.Health{Status: container.NoHealthcheck}, driver.Health{}},
+		"not asked yet":   {&container.Health{Status: container.Starting}, driver.Health{Status: "pending"}},
+		"well":            {&container.Health{Status: container.Healthy, Log: log("fine\n", 0)}, driver.Health{Status: "success", Output: "fine"}},
+		"silent":          {&container.Health{Status: container.Unhealthy, Log: log("", 7)}, driver.Health{Status: "failure", Output: "exited with status 7"}},
 	} {
 		if got := convertHealth(c.health); got != c.want {
 			t.Errorf("%s: %+v, want %+v", name, got, c.want)

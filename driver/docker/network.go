@@ -37,7 +37,7 @@ func pauseContainerName(alloc cluster.ID) string { return "network-" + alloc.Str
 // pauseNetworkMode returns the network mode that joins the allocation's pause container.
 func pauseNetworkMode(alloc string) string { return "container:network-" + alloc }
 
-// Networks implements driver.Networker.
+// Networks implements driver.NetworkJoiner.
 func (d *Driver) Networks() error {
 	if host := d.engine.api().DaemonHost(); runtime.GOOS != "linux" || !isLocalEngine(host) {
 		return fmt.Errorf("the Docker Engine at %s runs on another host, so its containers cannot join this host's networks", host)
@@ -51,7 +51,7 @@ func (d *Driver) Networks() error {
 
 var errUserns = errors.New("the Docker Engine is rootless or uses userns-remap, so its containers cannot join this host's networks")
 
-// Disband implements driver.Networker.
+// Disband implements driver.NetworkJoiner.
 func (d *Driver) Disband(ctx context.Context, alloc cluster.ID) error {
 	release, err := d.locks.Acquire(ctx, pauseContainerName(alloc))
 	if err != nil {

@@ -105,13 +105,13 @@ func (d *Driver) fetchImage(ctx context.Context, ref reference.Named, auth strin
 	case err == nil || !unreachable || strict || ctx.Err() != nil || errors.Is(image.PullError(ref, err), driver.ErrInvalid):
 		return err
 	}
-	peerImage := d.peerPuller.Told(ctx, ref)
+	peerImage := d.peerPuller.ResolveFromPeers(ctx, ref)
 	progress(progressLocating)
 	if peerImage == nil {
 		return err
 	}
 	if _, peerErr := d.pullFromPeers(ctx, ref, peerImage, info, progress); peerErr != nil {
-		return image.Ungiven(err, peerErr)
+		return image.WrapPeerError(err, peerErr)
 	}
 	d.log.Info("registry is unreachable; got the image from another node", "image", ref.String(), "err", err)
 	return nil
@@ -134,18 +134,18 @@ func (d *Driver) recordMiss(domain string, start time.Time) {
 // resolveImage resolves a name at its registry, and returns nil if that fails. unreachable means
 // that the agent cannot reach the registry; noResponse means that it tried just now and got no
 // response.
-func (d *Driver) resolveImage(ctx context.Context, r image.Registries, ref reference.Named) (found *image.Offer, unreachable, noResponse bool) {
+func (d *Driver) resolveImage(ctx context.Context, r image.Registries, ref reference.Named) (found *image.RemoteImage, unreachable, noResponse bool) {
 	domain := reference.Domain(ref)
 	if before, is := d.unreachable.Load(domain); is && before.(registryMiss).repeated && time.Since(before.(registryMiss).last) < unreachableTTL {
 		return nil, true, false
 	}
 	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()
-	found, unreachable, err := d.peerPuller.Ask(ctx, r, ref)
+	found, unreachable, err := d.peerPuller.Resolve(ctx, r, ref)
 	if err != nil {
 		d.log.Debug("cannot query the registry directly; Docker Engine pulls the image", "image", ref.String(), "err", err)
 	}
-	if noResponse = unreachable && !image.Answered(err); !noResponse {
+	if noResponse = unreachable && !image.IsRegistryResponse(err); !noResponse {
 		d.unreachable.Delete(domain)
 	}
 	return found, unreachable, noResponse
@@ -154,7 +154,7 @@ func (d *Driver) resolveImage(ctx context.Context, r image.Registries, ref refer
 // pullFromPeers loads an image into the engine from an archive built with the layers of peers. It
 // returns false if the engine should pull instead, because peers have no layers and a pull would
 // reuse all local ones.
-func (d *Driver) pullFromPeers(ctx context.Context, ref reference.Named, found *image.Offer, info client.SystemInfoResult, progress func(string)) (bool, error) {
+func (d *Driver) pullFromPeers(ctx context.Context, ref reference.Named, found *image.RemoteImage, info client.SystemInfoResult, progress func(string)) (bool, error) {
 	_, id, err := d.findImage(ctx, ref)
 	if err != nil {
 		return true, err
@@ -170,14 +170,14 @@ func (d *Driver) pullFromPeers(ctx context.Context, ref reference.Named, found *
 		}
 		progress(progressLocating)
 	}
-	available := d.peerPuller.Look(ctx, found, baseLayers)
+	available := d.peerPuller.FindLayers(ctx, found, baseLayers)
 	progress(progressLocating)
 	if !available && pulled == baseLayers && found.Registry() {
 		return false, nil
 	}
 	names := localNames(ref)
 	localRef := names[len(names)-1]
-	err = d.peerPuller.Carry(ctx, found, localRef.String(), baseLayers, func(write func(context.Context, io.Writer) error) error {
+	err = d.peerPuller.Pull(ctx, found, localRef.String(), baseLayers, func(write func(context.Context, io.Writer) error) error {
 		return d.loadStream(ctx, write, progress)
 	}, progress)
 	if err != nil {
@@ -212,7 +212,7 @@ func usesContainerdStore(info client.SystemInfoResult) bool {
 // countBaseLayers returns how many of an image's lowest layers the engine has from other images.
 // pulled counts only those from pulled images. A pull can reuse only those, because the engine does
 // not know the registry digests of the others.
-func (d *Driver) countBaseLayers(ctx context.Context, found *image.Offer) (all, pulled int, err error) {
+func (d *Driver) countBaseLayers(ctx context.Context, found *image.RemoteImage) (all, pulled int, err error) {
 	err = d.engine.callWithTimeout(ctx, 4*d.engine.timeout, func(ctx context.Context) error {
 		images, err := d.engine.api().ImageList(ctx, client.ImageListOptions{})
 		if err != nil {
@@ -225,7 +225,7 @@ func (d *Driver) countBaseLayers(ctx context.Context, found *image.Offer) (all, 
 			} else if err != nil {
 				return err
 			}
-			same := found.Begins(info.RootFS.Layers)
+			same := found.CommonBaseLayers(info.RootFS.Layers)
 			if all = max(all, same); len(info.RepoDigests) > 0 {
 				pulled = max(pulled, same)
 			}

@@ -50,7 +50,7 @@ func (p *fakePeer) Part(context.Context, *cluster.PushedImage, cluster.ImagePart
 	return nil, errors.New("nobody pushed anything")
 }
 
-func (p *fakePeer) Look(ctx context.Context, name string, layers []oci.Digest) (s image.Sight) {
+func (p *fakePeer) Look(ctx context.Context, name string, layers []oci.Digest) (s image.PeerImages) {
 	found, has := p.Shares(name, layers)
 	s.Image = found
 	exists := map[oci.Digest]bool{}
@@ -192,9 +192,9 @@ type cancelingPeer struct {
 	cancel context.CancelCauseFunc
 }
 
-func (c *cancelingPeer) Look(context.Context, string, []oci.Digest) image.Sight {
+func (c *cancelingPeer) Look(context.Context, string, []oci.Digest) image.PeerImages {
 	c.cancel(errStopped)
-	return image.Sight{}
+	return image.PeerImages{}
 }
 
 var errStopped = errors.New("nothing moved")
@@ -289,8 +289,8 @@ func TestStartFromPeersWithoutRegistry(t *testing.T) {
 // brokenPeer is a peer with an image that the engine rejects.
 type brokenPeer struct{ fakePeer }
 
-func (*brokenPeer) Look(context.Context, string, []oci.Digest) image.Sight {
-	return image.Sight{Image: &image.Shared{Config: []byte("{}")}}
+func (*brokenPeer) Look(context.Context, string, []oci.Digest) image.PeerImages {
+	return image.PeerImages{Image: &image.Shared{Config: []byte("{}")}}
 }
 
 // TestRegistryIsUnreachableAfterTwoMisses checks that the agent skips a registry after two

@@ -19,8 +19,8 @@ const (
 	containerd = "containerd-driver"
 )
 
-// Dialects lists the other driver names whose tasks this driver runs.
-var Dialects = []string{podman, containerd}
+// CompatibleDrivers lists the other driver names whose tasks this driver runs.
+var CompatibleDrivers = []string{podman, containerd}
 
 // optionAliases maps the options of each such driver to this driver's. "" marks an option that has
 // no effect, which produces a warning.

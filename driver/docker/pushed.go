@@ -36,7 +36,7 @@ func (d *Driver) resolvePushed(ctx context.Context, t driver.Task, c *taskConfig
 		if err != nil {
 			return nil, cause.Image(fmt.Errorf("start task %q: pull image %q: inspect local image: %w", t.Name, reference.FamiliarString(ref), err))
 		}
-		found, err := image.Meant(ctx, d.config.Neighbours, t.Namespace, ref, last != "" || local != "")
+		found, err := image.ResolvePushed(ctx, d.config.Neighbours, t.Namespace, ref, last != "" || local != "")
 		if err != nil {
 			if name = last; name == "" && local != "" && ctx.Err() == nil { // the servers are unreachable, so use the local image
 				return ref, nil
@@ -83,7 +83,7 @@ func (d *Driver) loadPushed(ctx context.Context, ref reference.Named, name strin
 		d.pulled.markUsed(id, time.Now())
 		return err
 	}
-	if err := image.Suits(found); err != nil {
+	if err := image.CheckArchitecture(found); err != nil {
 		return err
 	}
 	err = d.pulls.Do(ctx, ref, name, notice, func(ctx context.Context, progress func(string)) error {

@@ -28,7 +28,7 @@ func Namespace(t testing.TB) string {
 		t.Fatal(err)
 	}
 	var err error
-	container.Apart(func() {
+	container.OnLockedThread(func() {
 		if err = unix.Unshare(unix.CLONE_NEWNET); err == nil {
 			err = loopbackUp()
 		}
@@ -57,16 +57,16 @@ func loopbackUp() error {
 	return unix.IoctlIfreq(socket, unix.SIOCSIFFLAGS, request)
 }
 
-// Networks implements rawexec.Networker.
-func (s *fakeSupervisor) Networks() error { return container.Joins() }
+// Networks implements rawexec.NetworkJoiner.
+func (s *fakeSupervisor) Networks() error { return container.NetworksSupported() }
 
 // startInNetwork starts a command in the network.
 func startInNetwork(n driver.Network, cmd *exec.Cmd) (err error) {
 	if n == (driver.Network{}) {
 		return cmd.Start()
 	}
-	container.Apart(func() {
-		if err = container.Furnish(container.View{Network: container.Network(n)}, false); err == nil {
+	container.OnLockedThread(func() {
+		if err = container.Isolate(container.Isolation{Network: container.Network(n)}, false); err == nil {
 			err = cmd.Start()
 		}
 	})
@@ -78,7 +78,7 @@ func startInTask(p *process, cmd *exec.Cmd) (err error) {
 	if p.spec.Network == (driver.Network{}) {
 		return cmd.Start()
 	}
-	container.Apart(func() {
+	container.OnLockedThread(func() {
 		if err = container.Join(p.cmd.Process.Pid, false); err == nil {
 			err = cmd.Start()
 		}
@@ -94,7 +94,7 @@ type networkView struct {
 
 // testNetwork checks that tasks join their allocation's network.
 func testNetwork(h *harness) {
-	n, ok := h.driver.(driver.Networker)
+	n, ok := h.driver.(driver.NetworkJoiner)
 	if !ok {
 		h.Skip("optional: the driver does not support network namespaces")
 	}
@@ -161,6 +161,6 @@ func testNetwork(h *harness) {
 		}
 		check(subject, out.String())
 		h.driver = h.config.Open(h.T)
-		n, x = h.driver.(driver.Networker), h.driver.(driver.Executor)
+		n, x = h.driver.(driver.NetworkJoiner), h.driver.(driver.Executor)
 	}
 }

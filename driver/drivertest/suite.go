@@ -582,14 +582,16 @@ func testPrepare(h *harness) {
 
 // executor returns the driver as a driver.Executor, and a function that builds exec requests for
 // the probe. It returns nil if the driver does not support exec or the probe's path is unknown.
-func (h *harness) executor(task driver.Task) (driver.Executor, func(args ...string) driver.Errand) {
+func (h *harness) executor(task driver.Task) (driver.Executor, func(args ...string) driver.ExecRequest) {
 	x, ok := h.driver.(driver.Executor)
 	program, _ := task.Config["command"].(string)
 	program = cmp.Or(h.config.Program, program)
 	if !ok || program == "" {
 		return nil, nil
 	}
-	return x, func(args ...string) driver.Errand { return driver.Errand{Command: append([]string{program}, args...)} }
+	return x, func(args ...string) driver.ExecRequest {
+		return driver.ExecRequest{Command: append([]string{program}, args...)}
+	}
 }
 
 // testExec runs commands in a task.
@@ -642,7 +644,7 @@ func testExec(h *harness) {
 	}
 
 	out.Reset()
-	if exit, err := x.Exec(h.ctx, task, driver.Errand{Command: []string{"no-such-program"}, Stdout: &out}); !errors.Is(err, driver.ErrInvalid) ||
+	if exit, err := x.Exec(h.ctx, task, driver.ExecRequest{Command: []string{"no-such-program"}, Stdout: &out}); !errors.Is(err, driver.ErrInvalid) ||
 		!strings.Contains(err.Error(), "no-such-program") || !strings.Contains(err.Error(), `"web"`) || out.Len() > 0 {
 		h.Errorf("exec of a missing command: %+v, %v, %q", exit, err, &out)
 	}

@@ -128,7 +128,7 @@ func (s *fakeSupervisor) Start(_ context.Context, p rawexec.Process) error {
 var errNoTerminal = errors.New("terminals are not supported")
 
 // Run implements rawexec.Executor, without terminals.
-func (s *fakeSupervisor) Run(ctx context.Context, p rawexec.Process, e driver.Errand) (driver.Exit, error) {
+func (s *fakeSupervisor) Run(ctx context.Context, p rawexec.Process, e driver.ExecRequest) (driver.Exit, error) {
 	if e.Terminal != nil {
 		return driver.Exit{}, errNoTerminal
 	}

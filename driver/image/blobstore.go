@@ -22,7 +22,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Depot is the blob store for images pushed to the cluster. It keeps blobs as compressed files, so
+// BlobStore is the blob store for images pushed to the cluster. It keeps blobs as compressed files, so
 // it needs neither a container runtime nor root. Each namespace has its own directory, so that
 // knowing a digest gives no access to another namespace's content.
 //
@@ -31,7 +31,7 @@ import (
 //	NAMESPACE/HEX.note  how much of the partial upload is valid
 //
 // It is safe for concurrent use, but needs exclusive use of its directory.
-type Depot struct {
+type BlobStore struct {
 	dir   string
 	locks Locks
 }
@@ -44,16 +44,16 @@ type uploadState struct {
 	Sum    []byte // marshaled hash state
 }
 
-// OpenDepot opens the blob store in dir, creating it if necessary.
-func OpenDepot(dir string) (*Depot, error) {
+// OpenBlobStore opens the blob store in dir, creating it if necessary.
+func OpenBlobStore(dir string) (*BlobStore, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("open the node's store of pushed images: %w", err)
 	}
-	return &Depot{dir: dir}, nil
+	return &BlobStore{dir: dir}, nil
 }
 
 // path returns the path of a blob. Partial uploads add a suffix to it.
-func (d *Depot) path(namespace, name string) (string, error) {
+func (d *BlobStore) path(namespace, name string) (string, error) {
 	if !cluster.IsImageDigest(name) || !filepath.IsLocal(namespace) || strings.ContainsAny(namespace, `/\`) {
 		return "", cluster.Errorf(cluster.CodeInvalid, "find image blob: invalid digest %.80q or namespace %.130q", name, namespace)
 	}
@@ -62,7 +62,7 @@ func (d *Depot) path(namespace, name string) (string, error) {
 
 // Has returns how many uncompressed bytes of a blob are stored. It also protects the blob from
 // Clean for a while.
-func (d *Depot) Has(namespace string, p cluster.ImagePart) int64 {
+func (d *BlobStore) Has(namespace string, p cluster.ImagePart) int64 {
 	path, err := d.path(namespace, p.Digest)
 	if err != nil {
 		return 0
@@ -93,7 +93,7 @@ func readUploadState(path string) (n uploadState, err error) {
 // content from offset from, as one or more zstd frames. A chunk that is already stored is ignored.
 // Add returns CodeConflict if earlier data is missing, and CodeInvalid if the completed blob does
 // not match its digest.
-func (d *Depot) Add(ctx context.Context, namespace string, p cluster.ImagePart, from int64, chunk []byte) (int64, error) {
+func (d *BlobStore) Add(ctx context.Context, namespace string, p cluster.ImagePart, from int64, chunk []byte) (int64, error) {
 	path, err := d.path(namespace, p.Digest)
 	if err != nil {
 		return 0, err
@@ -110,7 +110,7 @@ func (d *Depot) Add(ctx context.Context, namespace string, p cluster.ImagePart, 
 	if from > have {
 		return have, cluster.Errorf(cluster.CodeConflict, "append to blob %s: %d bytes were received, but this chunk starts at %d", p.Digest, have, from)
 	}
-	if err := HasRoom(d.dir, 0); err != nil {
+	if err := CheckDiskSpace(d.dir, 0); err != nil {
 		return have, cluster.Errorf(cluster.CodeRejected, "append to blob %s: %w", p.Digest, err)
 	}
 	sum, note := sha256.New(), uploadState{}
@@ -195,13 +195,13 @@ func ignoreNotExist(err error) error {
 	return err
 }
 
-func (d *Depot) removePartial(path string) error {
+func (d *BlobStore) removePartial(path string) error {
 	return errors.Join(ignoreNotExist(os.Remove(path+".part")), ignoreNotExist(os.Remove(path+".note")))
 }
 
 // Open opens a complete blob, compressed as it was received. It returns fs.ErrNotExist if there is
 // none.
-func (d *Depot) Open(namespace, name string) (*os.File, error) {
+func (d *BlobStore) Open(namespace, name string) (*os.File, error) {
 	path, err := d.path(namespace, name)
 	if err != nil {
 		return nil, err
@@ -210,7 +210,7 @@ func (d *Depot) Open(namespace, name string) (*os.File, error) {
 }
 
 // Take stores a compressed blob from another node, after verifying its size and digest.
-func (d *Depot) Take(ctx context.Context, namespace string, p cluster.ImagePart, compressed io.Reader) error {
+func (d *BlobStore) Take(ctx context.Context, namespace string, p cluster.ImagePart, compressed io.Reader) error {
 	path, err := d.path(namespace, p.Digest)
 	if err != nil {
 		return err
@@ -225,7 +225,7 @@ func (d *Depot) Take(ctx context.Context, namespace string, p cluster.ImagePart,
 			return file.Close()
 		}
 	}
-	if err := HasRoom(d.dir, 0); err != nil {
+	if err := CheckDiskSpace(d.dir, 0); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
@@ -250,7 +250,7 @@ func (d *Depot) Take(ctx context.Context, namespace string, p cluster.ImagePart,
 
 // Clean removes the blobs and partial uploads for which wanted returns false. It keeps those
 // written or queried within the last day, because a push may be in progress.
-func (d *Depot) Clean(now time.Time, wanted func(namespace, digest string) bool) error {
+func (d *BlobStore) Clean(now time.Time, wanted func(namespace, digest string) bool) error {
 	namespaces, err := os.ReadDir(d.dir)
 	for _, namespace := range namespaces {
 		dirPath := filepath.Join(d.dir, namespace.Name())

@@ -17,9 +17,9 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-func newBlobStore(t testing.TB, dir string) *Depot {
+func newBlobStore(t testing.TB, dir string) *BlobStore {
 	t.Helper()
-	d, err := OpenDepot(dir)
+	d, err := OpenBlobStore(dir)
 	if err != nil {
 		t.Fatal(err)
 	}

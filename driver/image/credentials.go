@@ -24,15 +24,15 @@ type Credentials struct {
 	ServerAddress      string // the registry address under which they were found
 }
 
-// Keys configures where a node finds registry credentials. The zero value uses the `docker login`
+// AuthConfig configures where a node finds registry credentials. The zero value uses the `docker login`
 // file of the agent's user.
-type Keys struct {
+type AuthConfig struct {
 	File   string // in the format of `docker login`
 	Helper string // docker-credential-<Helper> is run for registries not in the file
 }
 
 // For returns the credentials for a registry, or nil if there are none.
-func (k Keys) For(ctx context.Context, domain string) (*Credentials, error) {
+func (k AuthConfig) For(ctx context.Context, domain string) (*Credentials, error) {
 	path := k.File
 	if path == "" && k.Helper == "" {
 		path = defaultDockerConfig()

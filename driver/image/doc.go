@@ -14,6 +14,6 @@
 //	uses              image names, holders and times of last use
 //
 // The docker driver shares the runtime-independent parts: names, credentials and pull progress. A
-// [Carrier] gets layers from other nodes for Docker Engine, and [Exports] serves the engine's
+// [PeerPuller] gets layers from other nodes for Docker Engine, and [Exports] serves the engine's
 // layers to them.
 package image

@@ -156,7 +156,7 @@ func (e *Exports) Add(id, name string, found Shared) error {
 
 // Is reports whether the engine's image id is known to be the resolved image. Newer engines assign
 // their own IDs to loaded images.
-func (e *Exports) Is(id string, found *Offer) bool {
+func (e *Exports) Is(id string, found *RemoteImage) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return found.Is(id) || id != "" && e.images[id].config == digest.FromBytes(found.Config)

@@ -195,7 +195,7 @@ func TestExportNameMapsToOneImage(t *testing.T) {
 	if err := x.WriteLayer(t.Context(), layers[0], &to); err != nil {
 		t.Error(err)
 	}
-	blob, loaded := digest.FromString("what the engine made up").String(), &Offer{Shared: e.describe([2]string{a, d})}
+	blob, loaded := digest.FromString("what the engine made up").String(), &RemoteImage{Shared: e.describe([2]string{a, d})}
 	if x.Is(blob, loaded) || x.Is("", loaded) || !x.Is(digest.FromBytes(loaded.Config).String(), loaded) {
 		t.Error("an ID means another image")
 	}

@@ -28,9 +28,9 @@ func Parse(text string) (reference.Named, error) {
 	return reference.TagNameOnly(ref), nil
 }
 
-// Latest reports whether ref has the tag "latest" and no digest, so that its image is expected to
+// IsLatest reports whether ref has the tag "latest" and no digest, so that its image is expected to
 // change.
-func Latest(ref reference.Named) bool {
+func IsLatest(ref reference.Named) bool {
 	tagged, ok := ref.(reference.Tagged)
 	_, digested := ref.(reference.Digested)
 	return ok && !digested && tagged.Tag() == "latest"
@@ -39,9 +39,9 @@ func Latest(ref reference.Named) bool {
 // errPeerTransfer means that a peer has the image, but fetching it failed.
 var errPeerTransfer = errors.New("another node has the image")
 
-// Ungiven combines the error of an unreachable registry with the error from fetching the image from
-// a peer. The result is retryable, whatever the peer's error is.
-func Ungiven(err, otherErr error) error {
+// WrapPeerError combines the error of an unreachable registry with the error from fetching the
+// image from a peer. The result is retryable, whatever the peer's error is.
+func WrapPeerError(err, otherErr error) error {
 	return fmt.Errorf("%w; %w: %v", err, errPeerTransfer, otherErr)
 }
 

@@ -16,8 +16,8 @@ import (
 	oci "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
-// Sight describes the images and layers available from peers. The zero value means none.
-type Sight struct {
+// PeerImages describes the images and layers available from peers. The zero value means none.
+type PeerImages struct {
 	Image *Shared // the image with the requested name; nil if no peer has it
 	// Open reads a compressed layer. It is nil if no peer has any of the layers. The error wraps
 	// fs.ErrNotExist if no peer has this one.
@@ -28,7 +28,7 @@ type Sight struct {
 	Ready  bool
 }
 
-func (s Sight) open(ctx context.Context, layer digest.Digest) (io.ReadCloser, error) {
+func (s PeerImages) open(ctx context.Context, layer digest.Digest) (io.ReadCloser, error) {
 	if s.Open == nil {
 		return nil, fmt.Errorf("layer %s: no other node has it: %w", layer, os.ErrNotExist)
 	}
@@ -46,7 +46,7 @@ const (
 
 // preferRegistry restricts s for when the registry is reachable. Costly layers are used only if
 // they make up most of the image, and slow layers time out.
-func (s Sight) preferRegistry(m oci.Manifest, layers []digest.Digest) Sight {
+func (s PeerImages) preferRegistry(m oci.Manifest, layers []digest.Digest) PeerImages {
 	if s.Open == nil || len(m.Layers) != len(layers) {
 		return s
 	}
@@ -62,7 +62,7 @@ func (s Sight) preferRegistry(m oci.Manifest, layers []digest.Digest) Sight {
 		skipped = s.Costly
 	}
 	if len(skipped) > 0 && !s.Ready {
-		return Sight{Image: s.Image}
+		return PeerImages{Image: s.Image}
 	}
 	open, slow := s.Open, new(atomic.Bool) // an engine timed out, and would for other layers too
 	s.Open = func(ctx context.Context, layer digest.Digest) (io.ReadCloser, error) {

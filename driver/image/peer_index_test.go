@@ -38,7 +38,7 @@ func TestEngineLayersAreUsedOnlyForMostOfImage(t *testing.T) {
 		"the small part of an engine": {sizes(90, 10), layers, layers[1:], true, "low"},
 		"a large image, half of it":   {sizes(2<<30, 10), layers, layers[:1], true, "high"},
 	} {
-		from := Sight{Costly: c.costly, Ready: c.ready, Open: func(context.Context, digest.Digest) (io.ReadCloser, error) {
+		from := PeerImages{Costly: c.costly, Ready: c.ready, Open: func(context.Context, digest.Digest) (io.ReadCloser, error) {
 			return io.NopCloser(strings.NewReader("layer")), nil
 		}}.preferRegistry(c.of, layers)
 		var got []string
@@ -85,7 +85,7 @@ func (keepaliveReader) Close() error { return nil }
 func TestSlowEngineTimesOutOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		layers := []digest.Digest{digest.FromString("low"), digest.FromString("high")}
-		from := Sight{Costly: layers, Open: func(context.Context, digest.Digest) (io.ReadCloser, error) { return keepaliveReader{}, nil }}.
+		from := PeerImages{Costly: layers, Open: func(context.Context, digest.Digest) (io.ReadCloser, error) { return keepaliveReader{}, nil }}.
 			preferRegistry(oci.Manifest{Layers: []oci.Descriptor{{Size: 1}, {Size: 1}}}, layers)
 		first, err := from.open(t.Context(), layers[0])
 		if err != nil {

@@ -18,26 +18,26 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// Carrier pulls registry images into Docker Engine, using layers from peers. It is safe for
+// PeerPuller pulls registry images into Docker Engine, using layers from peers. It is safe for
 // concurrent use.
-type Carrier struct {
+type PeerPuller struct {
 	dir   string
-	peers Neighbours
+	peers Peers
 }
 
-// OpenCarrier returns a [Carrier] that keeps downloads in dir, which it first clears. The result is
-// returned even with an error, and works once dir is writable.
-func OpenCarrier(dir string, from Neighbours) (*Carrier, error) {
+// OpenPeerPuller returns a [PeerPuller] that keeps downloads in dir, which it first clears. The
+// result is returned even with an error, and works once dir is writable.
+func OpenPeerPuller(dir string, from Peers) (*PeerPuller, error) {
 	err := os.RemoveAll(dir)
 	if err != nil {
 		err = fmt.Errorf("clear the directory for layers from other nodes: %w", err)
 	}
-	return &Carrier{dir: dir, peers: from}, err
+	return &PeerPuller{dir: dir, peers: from}, err
 }
 
-// Ask resolves an image name at its registry, without credentials. unreachable reports that the
+// Resolve resolves an image name at its registry, without credentials. unreachable reports that the
 // registry could not be reached. The caller must close the result.
-func (c *Carrier) Ask(ctx context.Context, r Registries, ref reference.Named) (found *Offer, unreachable bool, err error) {
+func (c *PeerPuller) Resolve(ctx context.Context, r Registries, ref reference.Named) (found *RemoteImage, unreachable bool, err error) {
 	found, unreachable, err = r.resolve(ctx, ref, nil)
 	if err == nil && !found.isPublic() {
 		found.Close()
@@ -46,26 +46,26 @@ func (c *Carrier) Ask(ctx context.Context, r Registries, ref reference.Named) (f
 	return found, unreachable, err
 }
 
-// Told returns the image that a peer pulled under this name, or nil if there is none.
-func (c *Carrier) Told(ctx context.Context, ref reference.Named) *Offer {
+// ResolveFromPeers returns the image that a peer pulled under this name, or nil if there is none.
+func (c *PeerPuller) ResolveFromPeers(ctx context.Context, ref reference.Named) *RemoteImage {
 	found := findOnPeers(ctx, c.peers, ref)
 	if found == nil {
 		return nil
 	}
-	return &Offer{Shared: *found}
+	return &RemoteImage{Shared: *found}
 }
 
 // Registry reports whether the image's layers can be downloaded from its registry.
-func (o *Offer) Registry() bool { return len(o.endpoints) > 0 }
+func (o *RemoteImage) Registry() bool { return len(o.endpoints) > 0 }
 
 // Is reports whether an engine's image ID refers to this image. The ID is the digest of the
 // configuration, a manifest or an index.
-func (o *Offer) Is(id string) bool {
+func (o *RemoteImage) Is(id string) bool {
 	return id != "" && slices.ContainsFunc(slices.Concat(o.Manifests, [][]byte{o.Config}), func(text []byte) bool { return digest.FromBytes(text).String() == id })
 }
 
-// Begins returns how many of the image's lowest layers match the start of others.
-func (o *Offer) Begins(others []string) (n int) {
+// CommonBaseLayers returns how many of the image's lowest layers match the start of others.
+func (o *RemoteImage) CommonBaseLayers(others []string) (n int) {
 	for i, layer := range o.Layers() {
 		if i >= len(others) || others[i] != layer.String() {
 			break
@@ -75,9 +75,9 @@ func (o *Offer) Begins(others []string) (n int) {
 	return n
 }
 
-// Look reports whether any of the image's layers are worth fetching from peers. It skips the lowest
-// baseLayers layers, which the engine has.
-func (c *Carrier) Look(ctx context.Context, found *Offer, baseLayers int) bool {
+// FindLayers reports whether any of the image's layers are worth fetching from peers. It skips the
+// lowest baseLayers layers, which the engine has.
+func (c *PeerPuller) FindLayers(ctx context.Context, found *RemoteImage, baseLayers int) bool {
 	missing := found.Layers()[baseLayers:]
 	if len(missing) > 0 {
 		found.peerLayers = c.peers.Look(ctx, "", missing)
@@ -88,9 +88,10 @@ func (c *Carrier) Look(ctx context.Context, found *Offer, baseLayers int) bool {
 	return found.peerLayers.Open != nil
 }
 
-// Carry passes load a `docker save` archive of the image under name, without its lowest baseLayers
-// layers. Layers come from peers if [Carrier.Look] found them there, and otherwise from the registry.
-func (c *Carrier) Carry(ctx context.Context, found *Offer, name string, baseLayers int, load func(write func(context.Context, io.Writer) error) error, onProgress func(string)) error {
+// Pull passes load a `docker save` archive of the image under name, without its lowest baseLayers
+// layers. Layers come from peers if [PeerPuller.FindLayers] found them there, and otherwise from
+// the registry.
+func (c *PeerPuller) Pull(ctx context.Context, found *RemoteImage, name string, baseLayers int, load func(write func(context.Context, io.Writer) error) error, onProgress func(string)) error {
 	layers := found.Layers()
 	if found.Registry() && len(found.manifest.Layers) != len(layers) {
 		return driver.Invalidf("the image has %d layers, but its configuration lists %d", len(found.manifest.Layers), len(layers))
@@ -201,7 +202,7 @@ func spoolLayer(ctx context.Context, dir string, layer digest.Digest, compressed
 	}
 	blob := &tempBlob{File: file, release: func() {}}
 	sum := layer.Algorithm().Hash()
-	_, err = io.Copy(io.MultiWriter(file, sum), &contextReader{ctx: ctx, inner: content, onProgress: func() error { return HasRoom(dir, 0) }})
+	_, err = io.Copy(io.MultiWriter(file, sum), &contextReader{ctx: ctx, inner: content, onProgress: func() error { return CheckDiskSpace(dir, 0) }})
 	if got := digest.NewDigest(layer.Algorithm(), sum); err == nil && got != layer {
 		err = fmt.Errorf("digest mismatch: got %s, expected %s: the layer was corrupted by the sender or in transit", got, layer)
 	}

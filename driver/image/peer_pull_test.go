@@ -28,16 +28,16 @@ func (w *limitedWriter) Write(b []byte) (int, error) {
 // TestUnconsumedLayersAreClosed covers an engine that stops reading when the next layer is ready.
 func TestUnconsumedLayersAreClosed(t *testing.T) {
 	dir, content := t.TempDir(), "what is in the layer"
-	c, err := OpenCarrier(dir, nil)
+	c, err := OpenPeerPuller(dir, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	found := &Offer{Shared: Shared{Config: fmt.Appendf(nil, `{"rootfs":{"diff_ids":[%q]}}`, digest.FromString(content))}}
+	found := &RemoteImage{Shared: Shared{Config: fmt.Appendf(nil, `{"rootfs":{"diff_ids":[%q]}}`, digest.FromString(content))}}
 	found.peerLayers.Open = func(context.Context, digest.Digest) (io.ReadCloser, error) {
 		return io.NopCloser(strings.NewReader(content)), nil
 	}
 	room := limitedWriter(1024) // for the configuration
-	err = c.Carry(t.Context(), found, "app:1", 0, func(write func(context.Context, io.Writer) error) error { return write(t.Context(), &room) }, func(string) {})
+	err = c.Pull(t.Context(), found, "app:1", 0, func(write func(context.Context, io.Writer) error) error { return write(t.Context(), &room) }, func(string) {})
 	if err == nil || room >= 0 {
 		t.Errorf("%v with room for %d bytes", err, room)
 	}

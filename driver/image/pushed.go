@@ -22,9 +22,9 @@ import (
 	"github.com/cluster/cluster/driver/internal/cause"
 )
 
-// Neighbours provides access to pushed images and to the layers on other nodes (peers).
+// Peers provides access to pushed images and to the layers on other nodes (peers).
 // Implementations must be safe for concurrent use.
-type Neighbours interface {
+type Peers interface {
 	// Pushed returns the image pushed to the namespace under the full name. A nil result means that
 	// the name refers to a registry image.
 	Pushed(ctx context.Context, namespace, name string) (*cluster.PushedImage, error)
@@ -35,7 +35,7 @@ type Neighbours interface {
 	Part(ctx context.Context, image *cluster.PushedImage, part cluster.ImagePart) (io.ReadCloser, error)
 	// Look asks peers for content that they pulled from registries: the image with the full name,
 	// unless name is "", and layers by uncompressed digest.
-	Look(ctx context.Context, name string, layers []digest.Digest) Sight
+	Look(ctx context.Context, name string, layers []digest.Digest) PeerImages
 }
 
 // Pushed fetches and holds the image most recently pushed to the namespace as ref. It returns false
@@ -53,7 +53,7 @@ func (s *Store) Pushed(ctx context.Context, namespace string, ref reference.Name
 	if last != "" && last == reserved {
 		return s.hold(u, last)
 	}
-	pushed, err := Meant(ctx, s.config.Neighbours, namespace, ref, last != "" || pulled)
+	pushed, err := ResolvePushed(ctx, s.config.Neighbours, namespace, ref, last != "" || pulled)
 	if err != nil {
 		if last != "" && ctx.Err() == nil { // the servers are unreachable, so use the cached image
 			return s.hold(u, last)
@@ -84,9 +84,10 @@ func (s *Store) Pushed(ctx context.Context, namespace string, ref reference.Name
 	return s.hold(u, pushed.ID)
 }
 
-// Meant returns the image pushed to the namespace as ref, or nil. Unless the caller has a fallback,
-// it retries for a while if the servers are unavailable, because they may be electing a leader.
-func Meant(ctx context.Context, from Neighbours, namespace string, ref reference.Named, hasFallback bool) (*cluster.PushedImage, error) {
+// ResolvePushed returns the image pushed to the namespace as ref, or nil. Unless the caller has a
+// fallback, it retries for a while if the servers are unavailable, because they may be electing a
+// leader.
+func ResolvePushed(ctx context.Context, from Peers, namespace string, ref reference.Named, hasFallback bool) (*cluster.PushedImage, error) {
 	const tries = 10
 	for try := 1; ; try++ {
 		pushed, err := from.Pushed(ctx, namespace, ref.String())
@@ -99,8 +100,8 @@ func Meant(ctx context.Context, from Neighbours, namespace string, ref reference
 	}
 }
 
-// Mistaken adds the names of similar pushed images to a pull error. from may be nil.
-func Mistaken(ctx context.Context, from Neighbours, namespace string, ref reference.Named, err error) error {
+// SuggestPushed adds the names of similar pushed images to a pull error. from may be nil.
+func SuggestPushed(ctx context.Context, from Peers, namespace string, ref reference.Named, err error) error {
 	if err == nil || from == nil || errors.Is(ctx.Err(), context.Canceled) {
 		return err
 	}
@@ -142,7 +143,7 @@ func (s *Store) rememberPushed(key, id string) error {
 }
 
 func (s *Store) pullPushed(ctx context.Context, pushed *cluster.PushedImage, onProgress func(string)) error {
-	if err := Suits(pushed); err != nil {
+	if err := CheckArchitecture(pushed); err != nil {
 		return err
 	}
 	config, err := readPart(ctx, s.config.Neighbours, pushed, pushed.Parts[0])
@@ -174,7 +175,7 @@ func (r *progressReader) Read(b []byte) (int, error) {
 }
 
 // readPart reads a small blob and verifies its digest.
-func readPart(ctx context.Context, from Neighbours, pushed *cluster.PushedImage, part cluster.ImagePart) ([]byte, error) {
+func readPart(ctx context.Context, from Peers, pushed *cluster.PushedImage, part cluster.ImagePart) ([]byte, error) {
 	compressed, err := from.Part(ctx, pushed, part)
 	if err != nil {
 		return nil, err
@@ -192,8 +193,8 @@ func readPart(ctx context.Context, from Neighbours, pushed *cluster.PushedImage,
 	return content, err
 }
 
-// Suits returns an error if the image was built for another architecture.
-func Suits(pushed *cluster.PushedImage) error {
+// CheckArchitecture returns an error if the image was built for another architecture.
+func CheckArchitecture(pushed *cluster.PushedImage) error {
 	if pushed.Architecture == runtime.GOARCH {
 		return nil
 	}
@@ -203,7 +204,7 @@ func Suits(pushed *cluster.PushedImage) error {
 
 // WriteArchive writes a pushed image as a `docker save` archive under name, for Docker Engine to
 // load.
-func WriteArchive(ctx context.Context, to io.Writer, from Neighbours, pushed *cluster.PushedImage, name string, onProgress func(string)) error {
+func WriteArchive(ctx context.Context, to io.Writer, from Peers, pushed *cluster.PushedImage, name string, onProgress func(string)) error {
 	config, err := readPart(ctx, from, pushed, pushed.Parts[0])
 	if err != nil {
 		return fmt.Errorf("image configuration: %w", err)
@@ -267,7 +268,7 @@ func writeDockerArchive(to io.Writer, config []byte, name string, layers []diges
 
 // copyPart writes the uncompressed content of a blob, and returns an error if its digest does not
 // match.
-func copyPart(ctx context.Context, to io.Writer, from Neighbours, pushed *cluster.PushedImage, part cluster.ImagePart, onProgress func(int64)) error {
+func copyPart(ctx context.Context, to io.Writer, from Peers, pushed *cluster.PushedImage, part cluster.ImagePart, onProgress func(int64)) error {
 	compressed, err := from.Part(ctx, pushed, part)
 	if err != nil {
 		return err

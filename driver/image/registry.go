@@ -33,7 +33,7 @@ import (
 
 // Registries configures a node's access to registries.
 type Registries struct {
-	Keys Keys // credentials for mirrors, and for tasks that have none
+	Keys AuthConfig // credentials for mirrors, and for tasks that have none
 	// Mirrors lists, by registry, the mirrors to try first, such as "https://mirror.example:5000"
 	// for "docker.io".
 	Mirrors map[string][]string
@@ -229,23 +229,23 @@ func (e *endpoint) manifest(ctx context.Context, ref reference.Named) (m oci.Man
 	return m, nil, driver.Invalidf("the image index refers only to other indexes")
 }
 
-// Offer is a remote image whose manifest was resolved by its registry or by a peer.
-type Offer struct {
+// RemoteImage is a remote image whose manifest was resolved by its registry or by a peer.
+type RemoteImage struct {
 	Shared
 	registries Registries
 	manifest   oci.Manifest
 	endpoints  []*endpoint // layer sources, starting with the one that responded; empty if resolved by a peer
-	peerLayers Sight       // set by [Carrier.Look]
+	peerLayers PeerImages  // set by [PeerPuller.FindLayers]
 }
 
 // resolve resolves an image name at its mirrors and then its registry. unreachable reports that
 // none of them could be reached.
-func (r Registries) resolve(ctx context.Context, ref reference.Named, own *Credentials) (found *Offer, unreachable bool, err error) {
+func (r Registries) resolve(ctx context.Context, ref reference.Named, own *Credentials) (found *RemoteImage, unreachable bool, err error) {
 	endpoints, err := r.endpoints(ctx, ref, own)
 	if err != nil {
 		return nil, false, err
 	}
-	found = &Offer{registries: r, endpoints: endpoints}
+	found = &RemoteImage{registries: r, endpoints: endpoints}
 	var errs []error
 	for i, p := range endpoints {
 		own, cancel := splitDeadline(ctx, len(endpoints)-i)
@@ -280,10 +280,10 @@ func splitDeadline(ctx context.Context, n int) (context.Context, context.CancelF
 }
 
 // isPublic reports whether the image was resolved without credentials, so that it may be shared.
-func (o *Offer) isPublic() bool { return o.endpoints[0].auth == nil }
+func (o *RemoteImage) isPublic() bool { return o.endpoints[0].auth == nil }
 
 // Close closes the connections to the registry.
-func (o *Offer) Close() {
+func (o *RemoteImage) Close() {
 	for _, p := range o.endpoints {
 		p.close()
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// PartSource opens a part of a pushed image, compressed as a [Depot] stores it.
+// PartSource opens a part of a pushed image, compressed as a [BlobStore] stores it.
 type PartSource func(cluster.ImagePart) (io.ReadCloser, error)
 
 // Save writes a pushed image as `docker save` does: a tar archive that has both a manifest.json and

@@ -42,9 +42,9 @@ func (s *Shared) Layers() []digest.Digest {
 	return info.RootFS.DiffIDs
 }
 
-// Suits reports whether the image is valid for a full name on this host. It must match the name's
+// Matches reports whether the image is valid for a full name on this host. It must match the name's
 // digest, or without one, this host's platform, because nodes can have different architectures.
-func (s *Shared) Suits(name string) bool {
+func (s *Shared) Matches(name string) bool {
 	ref, err := Parse(name)
 	if err != nil {
 		return false
@@ -184,16 +184,16 @@ func isUnreachable(err error) bool {
 	return !errors.Is(err, driver.ErrInvalid) && (!answered || regErr.StatusCode >= 500)
 }
 
-// Answered reports whether err is a response from a registry, including a server error.
-func Answered(err error) bool {
+// IsRegistryResponse reports whether err is a response from a registry, including a server error.
+func IsRegistryResponse(err error) bool {
 	_, answered := errors.AsType[*transport.Error](err)
 	return answered
 }
 
 // findOnPeers returns the image that a peer has under a name, or nil if there is none.
-func findOnPeers(ctx context.Context, from Neighbours, ref reference.Named) *Shared {
+func findOnPeers(ctx context.Context, from Peers, ref reference.Named) *Shared {
 	found := from.Look(ctx, ref.String(), nil).Image
-	if found != nil && !found.Suits(ref.String()) {
+	if found != nil && !found.Matches(ref.String()) {
 		return nil
 	}
 	return found

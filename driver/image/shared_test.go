@@ -23,7 +23,7 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// fakePeers implements [Neighbours] with a single peer.
+// fakePeers implements [Peers] with a single peer.
 type fakePeers struct {
 	*Store  // the peer's store; nil if there is no peer
 	corrupt func([]byte) []byte
@@ -41,7 +41,7 @@ func (p *fakePeers) Part(context.Context, *cluster.PushedImage, cluster.ImagePar
 	return nil, errors.New("nobody pushed anything")
 }
 
-func (p *fakePeers) Look(ctx context.Context, name string, layers []digest.Digest) (s Sight) {
+func (p *fakePeers) Look(ctx context.Context, name string, layers []digest.Digest) (s PeerImages) {
 	found, has := p.Shares(name, layers)
 	s.Image = found
 	s.Open = func(_ context.Context, layer digest.Digest) (io.ReadCloser, error) {
@@ -121,10 +121,10 @@ func TestPeerImageMustMatchPlatform(t *testing.T) {
 		config := []byte(text)
 		manifest := fmt.Appendf(nil, `{"schemaVersion":2,"config":{"digest":%q},"layers":[]}`, digest.FromBytes(config))
 		s := Shared{Config: config, Manifests: [][]byte{manifest}}
-		if got := s.Suits("registry.example/app:1"); got != want {
+		if got := s.Matches("registry.example/app:1"); got != want {
 			t.Errorf("%s: %v", text, got)
 		}
-		if !s.Suits("registry.example/app@"+digest.FromBytes(manifest).String()) || s.Suits("registry.example/app:1@"+digest.FromString("another").String()) {
+		if !s.Matches("registry.example/app@"+digest.FromBytes(manifest).String()) || s.Matches("registry.example/app:1@"+digest.FromString("another").String()) {
 			t.Errorf("%s: a digest means another image", text)
 		}
 	}
@@ -132,7 +132,7 @@ func TestPeerImageMustMatchPlatform(t *testing.T) {
 
 // TestPeerTransferErrorIsRetryable uses a peer error that would otherwise be permanent.
 func TestPeerTransferErrorIsRetryable(t *testing.T) {
-	err := PullError(mustParse(t, "app:1"), Ungiven(errors.New("no route to host"), driver.Invalidf("write layer: permission denied: not found")))
+	err := PullError(mustParse(t, "app:1"), WrapPeerError(errors.New("no route to host"), driver.Invalidf("write layer: permission denied: not found")))
 	if errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), "no route to host; another node has the image: write layer") {
 		t.Error(err)
 	}
@@ -211,7 +211,7 @@ func TestPullErrorSuggestsPushedImages(t *testing.T) {
 	defer end()
 	for _, c := range []struct {
 		ctx  context.Context
-		from Neighbours
+		from Peers
 		err  error
 		want string
 	}{
@@ -221,11 +221,11 @@ func TestPullErrorSuggestsPushedImages(t *testing.T) {
 		{t.Context(), &fakePeers{}, regErr, "no such image"},
 		{t.Context(), nil, regErr, "no such image"},
 	} {
-		if err := Mistaken(c.ctx, c.from, "shop", ref, c.err); !errors.Is(err, driver.ErrInvalid) || err.Error() != c.want {
+		if err := SuggestPushed(c.ctx, c.from, "shop", ref, c.err); !errors.Is(err, driver.ErrInvalid) || err.Error() != c.want {
 			t.Errorf("%v, want %s", err, c.want)
 		}
 	}
-	if err := Mistaken(t.Context(), &fakePeers{alike: []string{"app:1"}}, "shop", ref, nil); err != nil {
+	if err := SuggestPushed(t.Context(), &fakePeers{alike: []string{"app:1"}}, "shop", ref, nil); err != nil {
 		t.Error(err)
 	}
 }

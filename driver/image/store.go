@@ -32,7 +32,7 @@ import (
 type Settings struct {
 	Registries Registries
 	Idle       time.Duration // a pull is canceled after this long without progress; 0 means 2 minutes
-	Neighbours Neighbours    // nil if there are no peers
+	Neighbours Peers         // nil if there are no peers
 	Logger     *slog.Logger  // nil disables logging
 }
 
@@ -324,7 +324,7 @@ var errPeerLayers = errors.New("layers came from other nodes")
 
 // pull pulls an image from its registry, and takes layers from peers where possible. peers may be
 // nil.
-func (s *Store) pull(ctx context.Context, r Request, peers Neighbours, onProgress func(string)) error {
+func (s *Store) pull(ctx context.Context, r Request, peers Peers, onProgress func(string)) error {
 	found, unreachable, err := s.config.Registries.resolve(ctx, r.Ref, r.Auth)
 	if err != nil {
 		if unreachable && peers != nil && !r.Registry && ctx.Err() == nil {
@@ -333,7 +333,7 @@ func (s *Store) pull(ctx context.Context, r Request, peers Neighbours, onProgres
 				s.log.Info("registry is unreachable; got the image from another node", "image", r.Ref.String(), "err", err)
 				return nil
 			} else if ok {
-				err = Ungiven(err, otherErr)
+				err = WrapPeerError(err, otherErr)
 			}
 		}
 		return err
@@ -341,7 +341,7 @@ func (s *Store) pull(ctx context.Context, r Request, peers Neighbours, onProgres
 	defer found.Close()
 	onProgress("locating layers")
 	m := found.manifest
-	layers, peerLayers := found.Layers(), Sight{}
+	layers, peerLayers := found.Layers(), PeerImages{}
 	if missing := s.missingLayers(layers); peers != nil && len(missing) > 0 && len(layers) == len(m.Layers) {
 		peerLayers = peers.Look(ctx, "", missing).preferRegistry(m, layers)
 	}
@@ -510,7 +510,7 @@ func (s *Store) ensureLayer(ctx context.Context, chain []string, part digest.Dig
 			}
 		}()
 	}
-	implied, err := unpack(ctx, compressed, work, files, part, func() error { onProgress(); return HasRoom(s.dir, 0) })
+	implied, err := unpack(ctx, compressed, work, files, part, func() error { onProgress(); return CheckDiskSpace(s.dir, 0) })
 	if err = errors.Join(err, compressed.Close()); err != nil {
 		return cmp.Or(diskFullError(err, s.dir), err)
 	}
@@ -547,9 +547,9 @@ var errDiskFull = errors.New("the node's disk is full")
 // diskReserve returns how many bytes images must leave free on a disk of the given size.
 func diskReserve(all uint64) uint64 { return min(all/50, 1<<30) }
 
-// HasRoom returns an error if writing more bytes to dir would leave less than the reserved free
+// CheckDiskSpace returns an error if writing more bytes to dir would leave less than the reserved free
 // space.
-func HasRoom(dir string, more int64) error {
+func CheckDiskSpace(dir string, more int64) error {
 	left, all := diskSpace(dir)
 	if need := diskReserve(all) + uint64(more); all > 0 && left < need {
 		return fmt.Errorf("%w: %s has %d MB free, but %d MB are needed: free up disk space, or move the agent's data_dir", errDiskFull, dir, left>>20, need>>20+1)

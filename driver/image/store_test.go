@@ -546,7 +546,7 @@ func TestDiskFull(t *testing.T) {
 		}
 	}
 	mustPull(t, s, r.push(t, "small:1", imageOf(t, layerOf(t, fileEntry("a", "a")))))
-	if err := HasRoom(dirPath, 100<<20); !errors.Is(err, errDiskFull) || !strings.Contains(err.Error(), "101 MB are needed") {
+	if err := CheckDiskSpace(dirPath, 100<<20); !errors.Is(err, errDiskFull) || !strings.Contains(err.Error(), "101 MB are needed") {
 		t.Error(err)
 	}
 }

@@ -44,15 +44,15 @@ type Driver struct {
 }
 
 var (
-	_ driver.Driver    = (*Driver)(nil)
-	_ driver.Mounter   = (*Driver)(nil)
-	_ driver.Preparer  = (*Driver)(nil)
-	_ driver.Executor  = (*Driver)(nil)
-	_ driver.Attacher  = (*Driver)(nil)
-	_ driver.Freezer   = (*Driver)(nil)
-	_ driver.Networker = (*Driver)(nil)
-	_ driver.Resident  = (*Driver)(nil)
-	_ driver.Scratcher = (*Driver)(nil)
+	_ driver.Driver              = (*Driver)(nil)
+	_ driver.Mounter             = (*Driver)(nil)
+	_ driver.Preparer            = (*Driver)(nil)
+	_ driver.Executor            = (*Driver)(nil)
+	_ driver.VolumeMounter       = (*Driver)(nil)
+	_ driver.Freezer             = (*Driver)(nil)
+	_ driver.NetworkJoiner       = (*Driver)(nil)
+	_ driver.DefaultUserProvider = (*Driver)(nil)
+	_ driver.ScratchDirProvider  = (*Driver)(nil)
 )
 
 // New returns a driver. It does not access the host yet.
@@ -65,7 +65,7 @@ func (d *Driver) Mounts() driver.Mounts { return taskMounts }
 
 var taskMounts = driver.Mounts{AllocDir: "/alloc", LocalDir: "/local", SecretsDir: "/secrets"}
 
-// User implements driver.Resident.
+// User implements driver.DefaultUserProvider.
 func (d *Driver) User() string { return "nobody" }
 
 // Fingerprint implements driver.Driver.
@@ -91,7 +91,7 @@ func (d *Driver) Fingerprint(ctx context.Context) cluster.DriverState {
 }
 
 func (d *Driver) checkSupport() error {
-	runner, ok := d.config.Processes.(rawexec.Boxer)
+	runner, ok := d.config.Processes.(rawexec.ContainerRunner)
 	if !ok {
 		return fmt.Errorf("task isolation is not available on this host (%s)", runtime.GOOS)
 	}
@@ -128,7 +128,7 @@ func (d *Driver) Prepare(ctx context.Context, t driver.Task, _ func(string)) err
 }
 
 // Exec implements driver.Executor.
-func (d *Driver) Exec(ctx context.Context, t driver.Task, e driver.Errand) (driver.Exit, error) {
+func (d *Driver) Exec(ctx context.Context, t driver.Task, e driver.ExecRequest) (driver.Exit, error) {
 	executor, ok := d.config.Processes.(rawexec.Executor)
 	if !ok || len(e.Command) == 0 || e.Command[0] == "" {
 		return driver.Exit{}, driver.Invalidf("exec in task %q: no command given, or exec is not supported", t.Name)
@@ -141,7 +141,7 @@ func (d *Driver) Exec(ctx context.Context, t driver.Task, e driver.Errand) (driv
 	if e.Terminal != nil && env["TERM"] == "" {
 		env["TERM"] = "xterm"
 	}
-	ids, _, err := rawexec.Numbers(d.user(t))
+	ids, _, err := rawexec.LookupIDs(d.user(t))
 	if err != nil {
 		return driver.Exit{}, driver.Invalidf("exec in task %q: %w", t.Name, err)
 	}
@@ -152,5 +152,6 @@ func (d *Driver) Exec(ctx context.Context, t driver.Task, e driver.Errand) (driv
 
 func (d *Driver) user(t driver.Task) string { return cmp.Or(t.User, d.User()) }
 
-// Scratch implements driver.Scratcher. It returns "", because a task's root is its task directory.
+// Scratch implements driver.ScratchDirProvider. It returns "", because a task's root is its task
+// directory.
 func (d *Driver) Scratch(string) string { return "" }

@@ -33,7 +33,7 @@ func TestQemuArgs(t *testing.T) {
 		if change != nil {
 			change(&c, &task)
 		}
-		p := rawexec.Process{Box: &container.Box{Root: own}, MemoryLimit: 64 << 20}
+		p := rawexec.Process{Box: &container.Spec{Root: own}, MemoryLimit: 64 << 20}
 		err := c.configureProcess(task, &p, []string{own, filepath.Join(own, "missing")})
 		if len(p.Mounts) != 1 || p.Mounts[0].Source != own {
 			t.Errorf("unexpected mounts %+v", p.Mounts)

@@ -158,10 +158,10 @@ func (c javaConfig) arguments() []string {
 }
 
 // validate returns the spec's invalid options.
-func (p taskSpec) validate() []driver.Fault {
-	var all []driver.Fault
+func (p taskSpec) validate() []driver.ConfigError {
+	var all []driver.ConfigError
 	report := func(option, format string, args ...any) {
-		all = append(all, driver.Fault{Option: option, Text: fmt.Sprintf("option %q "+format, append([]any{option}, args...)...)})
+		all = append(all, driver.ConfigError{Option: option, Text: fmt.Sprintf("option %q "+format, append([]any{option}, args...)...)})
 	}
 	for _, mode := range []struct{ option, value string }{{"pid_mode", p.PidMode}, {"ipc_mode", p.IpcMode}} {
 		if mode.value != "" && mode.value != modePrivate && mode.value != modeHost && !strings.Contains(mode.value, "${") {
@@ -178,7 +178,7 @@ func (p taskSpec) validate() []driver.Fault {
 	}
 	for _, text := range p.Unveil {
 		if _, err := parseUnveil(text); err != nil && !strings.Contains(text, "${") {
-			all = append(all, driver.Fault{Option: "unveil", Text: err.Error()})
+			all = append(all, driver.ConfigError{Option: "unveil", Text: err.Error()})
 		}
 	}
 	if p.Machine != nil {
@@ -187,19 +187,19 @@ func (p taskSpec) validate() []driver.Fault {
 	if p.OOMScoreAdj < -1000 || p.OOMScoreAdj > 1000 {
 		report("oom_score_adj", "must be from -1000 to 1000, not %d", p.OOMScoreAdj)
 	}
-	slices.SortFunc(all, func(a, b driver.Fault) int { return strings.Compare(a.Text, b.Text) })
+	slices.SortFunc(all, func(a, b driver.ConfigError) int { return strings.Compare(a.Text, b.Text) })
 	return all
 }
 
 // CheckTask validates a task as written in a job, independently of any node.
-func CheckTask(_ *cluster.TaskGroup, t *cluster.Task) []driver.Fault {
-	var errs []driver.Fault
+func CheckTask(_ *cluster.TaskGroup, t *cluster.Task) []driver.ConfigError {
+	var errs []driver.ConfigError
 	p, err := parseConfig(t.Driver, func(into any) error {
 		errs = driver.CheckConfig(t.Config, into)
 		return nil
 	})
 	if err != nil && len(errs) == 0 {
-		errs = append(errs, driver.Fault{Text: err.Error()})
+		errs = append(errs, driver.ConfigError{Text: err.Error()})
 	}
 	return append(errs, p.validate()...)
 }
@@ -246,13 +246,13 @@ func (d *Driver) buildProcess(ctx context.Context, t driver.Task) (rawexec.Proce
 	}
 	p := rawexec.Process{
 		ID: t.ID, Command: resolveCommand(t, c.Command), Args: c.Args, Env: envList(buildEnv(t)), Dir: cmp.Or(c.WorkDir, "/"), User: d.user(t),
-		CPUShares: t.Resources.CPU, Cores: t.Cores, MemoryLimit: int64(t.Resources.MemoryMB) << 20, OOMScoreAdj: c.OOMScoreAdj, PidsLimit: container.MostProcesses(),
+		CPUShares: t.Resources.CPU, Cores: t.Cores, MemoryLimit: int64(t.Resources.MemoryMB) << 20, OOMScoreAdj: c.OOMScoreAdj, PidsLimit: container.DefaultPidsLimit(),
 		Stdout: rawexec.OutputOf(t, "stdout"), Stderr: rawexec.OutputOf(t, "stderr"), Volumes: t.Volumes, Network: t.Network,
 	}
 	if maxMB := t.Resources.MemoryMaxMB; maxMB != 0 {
 		p.MemoryLow, p.MemoryLimit = p.MemoryLimit, max(0, int64(maxMB)<<20)
 	}
-	ids, groups, err := rawexec.Numbers(p.User) // names are resolved on the host
+	ids, groups, err := rawexec.LookupIDs(p.User) // names are resolved on the host
 	if err != nil {
 		return p, driver.Invalidf("start task %q: %w", t.Name, err)
 	}
@@ -262,7 +262,7 @@ func (d *Driver) buildProcess(ctx context.Context, t driver.Task) (rawexec.Proce
 		return p, driver.Invalidf("config of task %q: %w", t.Name, err)
 	}
 	o := d.config.Options
-	p.Box = &container.Box{Groups: groups, Capabilities: caps, MachinePIDs: cmp.Or(c.PidMode, o.PidMode) == modeHost, MachineIPC: cmp.Or(c.IpcMode, o.IpcMode) == modeHost}
+	p.Box = &container.Spec{Groups: groups, Capabilities: caps, MachinePIDs: cmp.Or(c.PidMode, o.PidMode) == modeHost, MachineIPC: cmp.Or(c.IpcMode, o.IpcMode) == modeHost}
 	for _, file := range t.Devices {
 		p.Box.Devices = append(p.Box.Devices, container.Device{Source: file})
 	}

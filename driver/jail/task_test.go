@@ -105,7 +105,7 @@ func TestInvisibleCommandIsRejected(t *testing.T) {
 	for command, want := range map[string]string{
 		"/usr/bin/env": "", "/tools/x": "", "sh": "", "/home/me/x": elsewhere, "/usrx/y": elsewhere, "/usr/../home/x": elsewhere, "no-such-program": nowhere,
 	} {
-		p := rawexec.Process{Command: command, Mounts: []container.Mount{{Source: "/usr", Target: "/usr"}}, Box: &container.Box{Root: t.TempDir()}}
+		p := rawexec.Process{Command: command, Mounts: []container.Mount{{Source: "/usr", Target: "/usr"}}, Box: &container.Spec{Root: t.TempDir()}}
 		if err := checkCommandVisible(task, p); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", command, err)
 		}

@@ -85,8 +85,8 @@ func (o Options) Allow(t driver.Task, plugin string) error {
 	return nil
 }
 
-// Numbers resolves a task's user on this host. It returns "uid:gid" and the supplementary GIDs.
-func Numbers(user string) (own string, supplementary []string, err error) {
+// LookupIDs resolves a task's user on this host. It returns "uid:gid" and the supplementary GIDs.
+func LookupIDs(user string) (own string, supplementary []string, err error) {
 	ident, err := lookupIdentity(user)
 	if err != nil {
 		return "", nil, err

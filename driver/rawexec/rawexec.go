@@ -49,7 +49,7 @@ type Checker interface {
 type Executor interface {
 	// Run runs p in the task with the same ID, within that task's limits and lifetime. Output goes
 	// only to the streams of e. It otherwise behaves like driver.Executor.
-	Run(ctx context.Context, p Process, e driver.Errand) (driver.Exit, error)
+	Run(ctx context.Context, p Process, e driver.ExecRequest) (driver.Exit, error)
 }
 
 // Freezer is a [Processes] that can pause a process and its descendants, like driver.Freezer.
@@ -57,20 +57,20 @@ type Freezer interface {
 	Freeze(ctx context.Context, id string, frozen bool) error
 }
 
-// Attacher is a [Processes] that can mount volumes for a process.
-type Attacher interface {
+// VolumeMounter is a [Processes] that can mount volumes for a process.
+type VolumeMounter interface {
 	// Attaches returns nil if volumes are supported on this host. It must not block.
 	Attaches() error
 }
 
-// Networker is a [Processes] that can start a process in its allocation's network.
-type Networker interface {
+// NetworkJoiner is a [Processes] that can start a process in its allocation's network.
+type NetworkJoiner interface {
 	// Networks returns nil if allocation networks are supported on this host. It must not block.
 	Networks() error
 }
 
-// Boxer is a [Processes] that can run a process in a container.
-type Boxer interface {
+// ContainerRunner is a [Processes] that can run a process in a container.
+type ContainerRunner interface {
 	// Boxes returns nil if containers are supported on this host, and otherwise what is missing. It
 	// must not block.
 	Boxes() error
@@ -98,7 +98,7 @@ type Process struct {
 	// Box, if not nil, runs the process in a container. Command, Dir and User are then resolved in
 	// the container, and Mounts are mounted in addition to Volumes. Exec commands in a running
 	// container do not need it.
-	Box    *container.Box
+	Box    *container.Spec
 	Mounts []container.Mount
 }
 
@@ -151,13 +151,13 @@ type exitWaiter struct {
 }
 
 var (
-	_ driver.Driver   = (*Driver)(nil)
-	_ driver.Preparer = (*Driver)(nil)
-	_ driver.Executor = (*Driver)(nil)
-	_ driver.Attacher = (*Driver)(nil)
-	_ driver.Freezer  = (*Driver)(nil)
+	_ driver.Driver        = (*Driver)(nil)
+	_ driver.Preparer      = (*Driver)(nil)
+	_ driver.Executor      = (*Driver)(nil)
+	_ driver.VolumeMounter = (*Driver)(nil)
+	_ driver.Freezer       = (*Driver)(nil)
 
-	_ driver.Networker = (*Driver)(nil)
+	_ driver.NetworkJoiner = (*Driver)(nil)
 )
 
 // New returns a driver. It does not call Processes yet.
@@ -220,27 +220,27 @@ func (d *Driver) Prepare(_ context.Context, t driver.Task, _ func(string)) error
 	return nil
 }
 
-// Attaches implements driver.Attacher.
+// Attaches implements driver.VolumeMounter.
 func (d *Driver) Attaches() error {
-	if a, ok := d.config.Processes.(Attacher); ok {
+	if a, ok := d.config.Processes.(VolumeMounter); ok {
 		return a.Attaches()
 	}
 	return errors.New("volume mounts are not supported for processes on this node")
 }
 
-// Networks implements driver.Networker.
+// Networks implements driver.NetworkJoiner.
 func (d *Driver) Networks() error {
-	if n, ok := d.config.Processes.(Networker); ok {
+	if n, ok := d.config.Processes.(NetworkJoiner); ok {
 		return n.Networks()
 	}
 	return errors.New("network namespaces are not supported for processes on this node")
 }
 
-// Disband implements driver.Networker.
+// Disband implements driver.NetworkJoiner.
 func (d *Driver) Disband(context.Context, cluster.ID) error { return nil }
 
 // Exec implements driver.Executor.
-func (d *Driver) Exec(ctx context.Context, t driver.Task, e driver.Errand) (driver.Exit, error) {
+func (d *Driver) Exec(ctx context.Context, t driver.Task, e driver.ExecRequest) (driver.Exit, error) {
 	executor, ok := d.config.Processes.(Executor)
 	if !ok {
 		return driver.Exit{}, driver.Invalidf("exec in task %q: exec is not supported on this node", t.Name)

@@ -73,19 +73,19 @@ type taskConfig struct {
 var unsupportedTaskOptions = []string{"cgroup_v1_override", "cgroup_v2_override"}
 
 // CheckConfig checks the option names and types of a task's config as written in a job.
-func CheckConfig(config map[string]any) []driver.Fault {
+func CheckConfig(config map[string]any) []driver.ConfigError {
 	return driver.CheckConfig(config, new(taskConfig), unsupportedTaskOptions...)
 }
 
 // CheckTask validates a task as written in a job. It skips checks that depend on a node.
-func CheckTask(_ *cluster.TaskGroup, t *cluster.Task) []driver.Fault {
+func CheckTask(_ *cluster.TaskGroup, t *cluster.Task) []driver.ConfigError {
 	var c taskConfig
 	errs := driver.CheckConfig(t.Config, &c, unsupportedTaskOptions...)
 	if slices.ContainsFunc(t.VolumeMounts, func(m cluster.VolumeMount) bool { return m.PropagationMode == "bidirectional" }) {
-		errs = append(errs, driver.Fault{Text: `mounts that a task creates in a volume are visible only to that task: use propagation_mode = "host-to-task"`})
+		errs = append(errs, driver.ConfigError{Text: `mounts that a task creates in a volume are visible only to that task: use propagation_mode = "host-to-task"`})
 	}
 	if text := c.check(); text != "" {
-		errs = append(errs, driver.Fault{Option: "oom_score_adj", Text: text})
+		errs = append(errs, driver.ConfigError{Option: "oom_score_adj", Text: text})
 	}
 	return errs
 }
@@ -230,11 +230,11 @@ func OutputOf(t driver.Task, stream string) Output {
 
 // hostPath maps a path as seen by the task, possibly in a volume, to the host path.
 func hostPath(t driver.Task, path string) string {
-	var view container.View
+	var view container.Isolation
 	for _, v := range t.Volumes {
 		view.Mounts = append(view.Mounts, container.Mount{Source: v.Source, Target: v.Target})
 	}
-	return view.Place(path)
+	return view.HostPath(path)
 }
 
 // workDir returns the task's working directory, which defaults to its task directory.

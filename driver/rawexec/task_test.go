@@ -151,7 +151,7 @@ func TestCommandLookup(t *testing.T) {
 	}
 }
 
-func (r *recorder) Run(_ context.Context, p rawexec.Process, _ driver.Errand) (driver.Exit, error) {
+func (r *recorder) Run(_ context.Context, p rawexec.Process, _ driver.ExecRequest) (driver.Exit, error) {
 	r.started = p
 	return driver.Exit{}, nil
 }
@@ -181,7 +181,7 @@ func TestCommandInVolume(t *testing.T) {
 	running.Volumes = nil // already mounted in the running task
 	for _, command := range []string{"local/app/bin/server", at + "/bin/server"} {
 		r.started = rawexec.Process{}
-		if _, err := d.Exec(t.Context(), running, driver.Errand{Command: []string{command}}); err != nil || r.started.Command != at+"/bin/server" || r.started.Dir != at+"/data" {
+		if _, err := d.Exec(t.Context(), running, driver.ExecRequest{Command: []string{command}}); err != nil || r.started.Command != at+"/bin/server" || r.started.Dir != at+"/data" {
 			t.Errorf("%s in the task: it runs %q in %q, %v", command, r.started.Command, r.started.Dir, err)
 		}
 	}

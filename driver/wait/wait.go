@@ -43,10 +43,10 @@ func (d *Driver) Fingerprint(context.Context) cluster.DriverState {
 	return cluster.DriverState{Detected: true, Healthy: true, HealthDescription: "Healthy"}
 }
 
-// Networks implements driver.Networker. It always succeeds, because tasks have no processes.
+// Networks implements driver.NetworkJoiner. It always succeeds, because tasks have no processes.
 func (d *Driver) Networks() error { return nil }
 
-// Disband implements driver.Networker.
+// Disband implements driver.NetworkJoiner.
 func (d *Driver) Disband(context.Context, cluster.ID) error { return nil }
 
 // Start implements driver.Driver. It blocks until all services are available.
@@ -124,25 +124,25 @@ func (d *Driver) Stats(context.Context, string) (driver.Stats, error) {
 }
 
 // CheckTask validates a task as written in a job, independently of any node.
-func CheckTask(g *cluster.TaskGroup, t *cluster.Task) []driver.Fault {
+func CheckTask(g *cluster.TaskGroup, t *cluster.Task) []driver.ConfigError {
 	var c taskConfig
 	errs := driver.CheckConfig(t.Config, &c)
 	if len(errs) > 0 {
 		return errs
 	}
-	report := func(option string, severity driver.Weight, format string, args ...any) {
-		errs = append(errs, driver.Fault{Option: option, Text: fmt.Sprintf(format, args...), Weight: severity})
+	report := func(option string, severity driver.Severity, format string, args ...any) {
+		errs = append(errs, driver.ConfigError{Option: option, Text: fmt.Sprintf(format, args...), Weight: severity})
 	}
 	if len(c.Services) == 0 {
-		report("services", driver.Wrong, `option "services" is empty: list the services to wait for`)
+		report("services", driver.SeverityError, `option "services" is empty: list the services to wait for`)
 	}
 	for _, name := range c.Services {
 		if slices.ContainsFunc(g.AllServices(), func(s *cluster.Service) bool { return strings.EqualFold(s.Name, name) }) {
-			report("services", driver.Odd, "the group waits for service %q, which it provides itself: its first allocation would wait forever", name)
+			report("services", driver.SeverityWarning, "the group waits for service %q, which it provides itself: its first allocation would wait forever", name)
 		}
 	}
 	if t.Lifecycle == nil || t.Lifecycle.Hook != cluster.HookPrestart || t.Lifecycle.Sidecar {
-		report("", driver.Odd, `no other task waits for this one: add lifecycle { hook = "prestart" }`)
+		report("", driver.SeverityWarning, `no other task waits for this one: add lifecycle { hook = "prestart" }`)
 	}
 	return errs
 }

@@ -42,7 +42,7 @@ func (w *pageWriter) specificationPage(prose string) []byte {
 func (w *pageWriter) visit(n blockType) {
 	w.order = append(w.order, n)
 	for _, f := range cluster.Fields(n.Type) {
-		inner := f.Noun()
+		inner := f.BlockType()
 		if inner == nil || f.HCL == "" {
 			continue
 		}
@@ -51,7 +51,7 @@ func (w *pageWriter) visit(n blockType) {
 			w.parents[inner] = append(w.parents[inner], n.block)
 		}
 		if !known {
-			w.visit(blockType{inner, f.Word()})
+			w.visit(blockType{inner, f.DisplayName()})
 		}
 	}
 }
@@ -115,7 +115,7 @@ func (w *pageWriter) describeField(n reflect.Type, f cluster.Field) string {
 	if f.Deprecated != "" {
 		text += " **Deprecated:** " + f.Deprecated + "."
 	}
-	for _, l := range cluster.Laters() {
+	for _, l := range cluster.UnsupportedSettings() {
 		if l.Noun == n && l.Field == f.Name {
 			text += " **Not supported**" + formatExceptions(l) + ": " + l.Text + "."
 		}
@@ -126,7 +126,7 @@ func (w *pageWriter) describeField(n reflect.Type, f cluster.Field) string {
 	return manual.Cell(text)
 }
 
-func formatExceptions(l cluster.Later) string {
+func formatExceptions(l cluster.Unsupported) string {
 	if len(l.Works) == 0 {
 		return ""
 	}
@@ -146,7 +146,7 @@ func formatFieldType(f cluster.Field) string {
 		if f.Type.Kind() == reflect.Slice || f.Type.Kind() == reflect.Map {
 			kind = "repeatable block"
 		}
-		if label := cluster.Label(f.Noun()); label != nil {
+		if label := cluster.Label(f.BlockType()); label != nil {
 			kind += ", labelled"
 		}
 	}
@@ -171,7 +171,7 @@ func (w *pageWriter) unsupportedPage() []byte {
 		{"## Ignored with a warning\n\nA job that uses one of these settings runs without it.", false},
 	} {
 		b.WriteString(part.title + "\n\n| Block | Setting | Notes |\n|---|---|---|\n")
-		for _, l := range cluster.Laters() {
+		for _, l := range cluster.UnsupportedSettings() {
 			if l.Refused == part.refused {
 				fmt.Fprintf(&b, "| %s | `%s`%s | %s |\n", w.blockOf(l.Noun), settingName(l), formatExceptions(l), l.Text)
 			}
@@ -190,10 +190,10 @@ func (w *pageWriter) blockOf(t reflect.Type) string {
 	return t.Name()
 }
 
-func settingName(l cluster.Later) string {
+func settingName(l cluster.Unsupported) string {
 	for _, f := range cluster.Fields(l.Noun) {
 		if f.Name == l.Field {
-			return f.Word()
+			return f.DisplayName()
 		}
 	}
 	return l.Field

@@ -156,12 +156,12 @@ func (r *renderer) waitVariable(l cluster.Lookup, why variableState, reason stri
 }
 
 func (r *renderer) putCommand(l cluster.Lookup, items ...string) string {
-	return HowToPut(cmp.Or(l.Namespace, r.environment.Namespace), l.Name, items...)
+	return PutCommand(cmp.Or(l.Namespace, r.environment.Namespace), l.Name, items...)
 }
 
-// HowToPut returns the command line that stores a variable with the given items. An empty namespace
+// PutCommand returns the command line that stores a variable with the given items. An empty namespace
 // means the CLI's current one.
-func HowToPut(namespace, path string, items ...string) string {
+func PutCommand(namespace, path string, items ...string) string {
 	command := "cluster var put "
 	if namespace != "" && namespace != cluster.DefaultNamespace {
 		command += "-namespace " + namespace + " "
@@ -541,7 +541,7 @@ func (r *renderer) datacenters(...bool) ([]string, error) {
 	return slices.Compact(names), err
 }
 
-func forbiddenMessage(l cluster.Lookup, found *cluster.Found) string {
+func forbiddenMessage(l cluster.Lookup, found *cluster.LookupResult) string {
 	return "the task may not read " + describeLookup(l) + ": " + found.Refused
 }
 

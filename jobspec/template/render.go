@@ -21,15 +21,15 @@ type Template struct {
 	Strict      bool   // a missing key is an error instead of the text "<no value>"
 }
 
-// World provides all of a template's inputs. Render calls its functions sequentially and does not
+// Environment provides all of a template's inputs. Render calls its functions sequentially and does not
 // retain them.
-type World struct {
+type Environment struct {
 	// the task's environment, and node attributes such as attr.kernel.name
 	Env  func(name string) (string, bool)
 	File func(path string) ([]byte, error) // reads a file that the task may access
 	// returns a cached result, which is not modified; known is false if the lookup is still
 	// unresolved
-	Find func(cluster.Lookup) (found *cluster.Found, known bool)
+	Find func(cluster.Lookup) (found *cluster.LookupResult, known bool)
 	Now  time.Time
 
 	Namespace string // the task's namespace, for advice about missing variables
@@ -68,11 +68,11 @@ type Missing struct {
 
 // Render renders a template. Errors are meant for users: they include the line and a remedy, and
 // never a value that the template has read. Render returns soon after ctx is done.
-func Render(ctx context.Context, t Template, w World) (Result, error) {
+func Render(ctx context.Context, t Template, w Environment) (Result, error) {
 	return renderWithBudget(ctx, budget{work: maxWork, valueBytes: maxValueBytes}, t, w)
 }
 
-func renderWithBudget(ctx context.Context, b budget, t Template, w World) (Result, error) {
+func renderWithBudget(ctx context.Context, b budget, t Template, w Environment) (Result, error) {
 	p, err := parseTemplate(t)
 	if err != nil {
 		return Result{}, err
@@ -108,7 +108,7 @@ func renderWithBudget(ctx context.Context, b budget, t Template, w World) (Resul
 // renderer is the state of one call to Render.
 type renderer struct {
 	ctx         context.Context
-	environment World
+	environment Environment
 	parsed      *parsedTemplate
 	remaining   budget
 	stack       int // current depth of template calls
@@ -124,7 +124,7 @@ type renderer struct {
 }
 
 // lookup records a lookup and returns its result, or nil if it is unresolved.
-func (r *renderer) lookup(l cluster.Lookup) *cluster.Found {
+func (r *renderer) lookup(l cluster.Lookup) *cluster.LookupResult {
 	if !r.requested[l] {
 		r.requested[l] = true
 		r.lookups = append(r.lookups, l)
@@ -135,13 +135,13 @@ func (r *renderer) lookup(l cluster.Lookup) *cluster.Found {
 		return nil
 	}
 	if found == nil {
-		return &cluster.Found{}
+		return &cluster.LookupResult{}
 	}
 	return found
 }
 
 // lookupOrWait is like lookup, but records a forbidden lookup as missing and returns nil for it.
-func (r *renderer) lookupOrWait(l cluster.Lookup) *cluster.Found {
+func (r *renderer) lookupOrWait(l cluster.Lookup) *cluster.LookupResult {
 	found := r.lookup(l)
 	if found != nil && found.Refused != "" {
 		r.addMissing(l, forbiddenMessage(l, found))

@@ -22,8 +22,8 @@ type fakeEnvironment struct {
 	unknown   bool              // all lookups are unresolved
 }
 
-func (w *fakeEnvironment) World() World {
-	return World{
+func (w *fakeEnvironment) World() Environment {
+	return Environment{
 		Env: func(name string) (string, bool) { value, has := w.env[name]; return value, has },
 		File: func(path string) ([]byte, error) {
 			if text, has := w.files[path]; has {
@@ -36,11 +36,11 @@ func (w *fakeEnvironment) World() World {
 	}
 }
 
-func (w *fakeEnvironment) find(l cluster.Lookup) (*cluster.Found, bool) {
+func (w *fakeEnvironment) find(l cluster.Lookup) (*cluster.LookupResult, bool) {
 	if w.unknown {
 		return nil, false
 	}
-	found := &cluster.Found{Refused: w.refused[l.Name]}
+	found := &cluster.LookupResult{Refused: w.refused[l.Name]}
 	if found.Refused != "" {
 		return found, true
 	}

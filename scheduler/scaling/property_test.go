@@ -20,7 +20,7 @@ func TestDecideInvariants(t *testing.T) {
 		rules := &cluster.ScalingRules{Interval: 10 * time.Second, Cooldown: time.Duration(rapid.IntRange(0, 120).Draw(t, "cooldown")) * time.Second}
 		for range rapid.IntRange(1, 3).Draw(t, "checks") {
 			s := cluster.ScalingStrategy{Target: rapid.Float64Range(0.5, 100).Draw(t, "target"), Tolerance: 0.01, Trigger: 1,
-				Name: rapid.SampledFrom([]string{cluster.ScaleToTarget, cluster.ScalePerInstance, cluster.ScaleAsTold, cluster.ScaleFixed, cluster.ScaleByThreshold}).Draw(t, "strategy")}
+				Name: rapid.SampledFrom([]string{cluster.ScaleToTarget, cluster.ScalePerInstance, cluster.ScalePassThrough, cluster.ScaleFixed, cluster.ScaleByThreshold}).Draw(t, "strategy")}
 			s.Value = s.Target
 			if s.Name == cluster.ScaleByThreshold {
 				s.Lower, s.Delta = &s.Target, new(float64(rapid.IntRange(-3, 3).Draw(t, "delta")))
@@ -36,7 +36,7 @@ func TestDecideInvariants(t *testing.T) {
 			in.Figures = nil
 			missing := false
 			for _, c := range rules.Checks {
-				f := scaling.Figure{Value: figure.Draw(t, "figure")}
+				f := scaling.Metric{Value: figure.Draw(t, "figure")}
 				if rapid.IntRange(0, 9).Draw(t, "fails") == 0 {
 					f.Missing = "refused"
 				}
@@ -104,7 +104,7 @@ func TestSimulatedDay(t *testing.T) {
 				running++
 			}
 		}
-		w.in.Figures = []scaling.Figure{{Value: min(100*work/float64(running), 400), Of: running}}
+		w.in.Figures = []scaling.Metric{{Value: min(100*work/float64(running), 400), Of: running}}
 		d := scaling.Decide(w.in)
 		if d.Count != w.in.Count {
 			changes++

@@ -30,15 +30,15 @@ type Input struct {
 	// Running holds the start time of each running allocation.
 	Running []time.Time
 	// Figures holds the metric of each check, in order.
-	Figures []Figure
+	Figures []Metric
 	// Changed is the time of the last change of the count from any source; zero means long ago.
 	Changed time.Time
 	// Past is the history from the group's previous decision, or zero.
-	Past Past
+	Past History
 }
 
-// Figure is the result of a check's query.
-type Figure struct {
+// Metric is the result of a check's query.
+type Metric struct {
 	Value float64
 	// Of is the number of allocations that an average covers. 0 means those that have run for the
 	// check's window.
@@ -56,28 +56,28 @@ type Decision struct {
 	// Why explains the decision with its metrics. It can be set without a change.
 	Why string
 	// Trouble is a problem that needs an operator's attention.
-	Trouble Trouble
-	Past    Past
+	Trouble Problem
+	Past    History
 }
 
-// Trouble is a problem that keeps a group from its proper count. Kind stays the same while it
+// Problem is a problem that keeps a group from its proper count. Kind stays the same while it
 // lasts.
-type Trouble struct{ Kind, Text string }
+type Problem struct{ Kind, Text string }
 
 // Problem kinds. "" means none.
 const (
-	TroubleFigure = "figure" // a metric is missing
-	TroubleMax    = "max"    // the needed count exceeds the maximum
+	ProblemMissingMetric = "figure" // a metric is missing
+	ProblemAtMax         = "max"    // the needed count exceeds the maximum
 )
 
-// Past is the history that the next decision needs.
-type Past struct {
+// History is the history that the next decision needs.
+type History struct {
 	// Since is the time from which every evaluation has had its metrics.
 	Since time.Time
 	// Needs holds the upper bounds within the cooldown, oldest first.
 	Needs []Need
 	// Seen holds the samples within the window of each threshold check, by check index.
-	Seen map[int][]Seen
+	Seen map[int][]Sample
 }
 
 // Need is the upper bound of the needed count at one time.
@@ -86,8 +86,8 @@ type Need struct {
 	Count int
 }
 
-// Seen is a metric sample.
-type Seen struct {
+// Sample is a metric sample.
+type Sample struct {
 	At    time.Time
 	Value float64
 }
@@ -98,18 +98,18 @@ const maxMissedEvaluations = 3
 
 // Decide returns the count that the group should have.
 func Decide(in Input) Decision {
-	d := Decision{Count: min(max(in.Count, in.Min), in.Max), Past: Past{Since: in.Past.Since, Seen: map[int][]Seen{}}}
+	d := Decision{Count: min(max(in.Count, in.Min), in.Max), Past: History{Since: in.Past.Since, Seen: map[int][]Sample{}}}
 	if d.Count != in.Count {
 		d.Why = fmt.Sprintf("min is %d and max is %d", in.Min, in.Max)
 		return d
 	}
 	if !in.Rules.Hours.Open(in.Now) {
-		d.Past = Past{}
+		d.Past = History{}
 		return d
 	}
 	recs, missing := in.recommendations(&d.Past)
 	if len(missing) > 0 {
-		d.Trouble = Trouble{TroubleFigure, strings.Join(missing, "; ")}
+		d.Trouble = Problem{ProblemMissingMetric, strings.Join(missing, "; ")}
 	}
 	if len(recs) == 0 || slices.ContainsFunc(recs, func(o recommendation) bool { return o.veto }) {
 		d.Past.Needs = in.Past.Needs
@@ -117,7 +117,7 @@ func Decide(in Input) Decision {
 	}
 	most := slices.MaxFunc(recs, func(a, b recommendation) int { return cmp.Compare(a.low, b.low) })
 	if most.low > in.Max {
-		d.Trouble = Trouble{TroubleMax, fmt.Sprintf("%s, and max is %d", most.why(most.low), in.Max)}
+		d.Trouble = Problem{ProblemAtMax, fmt.Sprintf("%s, and max is %d", most.why(most.low), in.Max)}
 	}
 	upper := slices.MaxFunc(recs, func(a, b recommendation) int { return cmp.Compare(a.high, b.high) })
 	d.recordNeed(in, upper.high, len(missing) > 0)
@@ -216,7 +216,7 @@ func formatValue(f float64) string {
 
 // recommendations evaluates the checks whose schedule is active. Within a check group, those that
 // recommend no change are dropped if another recommends one.
-func (in *Input) recommendations(past *Past) (all []recommendation, missing []string) {
+func (in *Input) recommendations(past *History) (all []recommendation, missing []string) {
 	busy := map[string]bool{}
 	for i := range in.Rules.Checks {
 		check := &in.Rules.Checks[i]
@@ -258,13 +258,13 @@ func (in *Input) missing(i int) string {
 	return ""
 }
 
-func (in *Input) evaluate(i int, o *recommendation, past *Past) {
+func (in *Input) evaluate(i int, o *recommendation, past *History) {
 	s := o.strategy
 	switch s.Name {
 	case cluster.ScaleFixed:
 		o.low = ceilCount(s.Value)
 		o.high = o.low
-	case cluster.ScaleAsTold:
+	case cluster.ScalePassThrough:
 		o.low = ceilCount(o.value)
 		o.high = o.low
 	case cluster.ScalePerInstance:
@@ -325,16 +325,16 @@ func (in *Input) toTarget(i int, o *recommendation) {
 
 // byThreshold takes a step if the metric is within the bounds, and has been for enough samples in
 // the window.
-func (in *Input) byThreshold(i int, o *recommendation, past *Past) {
+func (in *Input) byThreshold(i int, o *recommendation, past *History) {
 	s := o.strategy
 	within := func(v float64) bool { return (s.Lower == nil || v >= *s.Lower) && (s.Upper == nil || v <= *s.Upper) }
-	seen := []Seen{}
+	seen := []Sample{}
 	for _, one := range in.Past.Seen[i] {
 		if in.Now.Sub(one.At) < o.check.Window {
 			seen = append(seen, one)
 		}
 	}
-	seen = append(seen, Seen{in.Now, o.value})
+	seen = append(seen, Sample{in.Now, o.value})
 	past.Seen[i] = seen
 	times := 0
 	for _, one := range seen {

@@ -135,7 +135,7 @@ func (w *groupSim) command(t *testing.T, words []string) string {
 		}
 		w.in.Now = w.in.Now.Add(d)
 	case "forget":
-		w.in.Past = scaling.Past{}
+		w.in.Past = scaling.History{}
 	default:
 		t.Fatalf("unknown command %q", words)
 	}
@@ -164,9 +164,9 @@ func (w *groupSim) evaluate(t *testing.T, figures []string) (said string) {
 	return said
 }
 
-func (w *groupSim) parseMetric(t *testing.T, text string) scaling.Figure {
+func (w *groupSim) parseMetric(t *testing.T, text string) scaling.Metric {
 	if text == "-" {
-		return scaling.Figure{Missing: "connection refused"}
+		return scaling.Metric{Missing: "connection refused"}
 	}
 	text, busy := strings.CutSuffix(text, "+")
 	total, shared := strings.CutSuffix(text, "/n")
@@ -176,9 +176,9 @@ func (w *groupSim) parseMetric(t *testing.T, text string) scaling.Figure {
 	}
 	if shared {
 		if len(w.in.Running) == 0 {
-			return scaling.Figure{Missing: "no instance runs"}
+			return scaling.Metric{Missing: "no instance runs"}
 		}
 		value /= float64(len(w.in.Running))
 	}
-	return scaling.Figure{Value: value, Busy: busy}
+	return scaling.Metric{Value: value, Busy: busy}
 }

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// LeastUses is the minimum number of samples for a recommendation.
-	LeastUses = 30
+	// MinSamples is the minimum number of samples for a recommendation.
+	MinSamples = 30
 	// minSizeChange is the smallest relative change that is worth recommending.
 	minSizeChange = 0.1
 )
@@ -29,7 +29,7 @@ type Sizing struct {
 // Size returns the recommended reservation and the reason. It returns 0 if the current one is about
 // right, or there are too few samples.
 func Size(in Sizing) (size int, why string) {
-	if len(in.Uses) < LeastUses {
+	if len(in.Uses) < MinSamples {
 		return 0, ""
 	}
 	sorted := slices.Sorted(slices.Values(in.Uses))

@@ -13,7 +13,7 @@ func TestSize(t *testing.T) {
 		size int
 		why  string
 	}{
-		{"too early", Sizing{Parts: []float64{1}, Uses: uses[:LeastUses-1], Reserved: 500}, 0, ""},
+		{"too early", Sizing{Parts: []float64{1}, Uses: uses[:MinSamples-1], Reserved: 500}, 0, ""},
 		{"all of it", Sizing{Parts: []float64{1}, Uses: uses, Reserved: 500}, 100, "it uses 100 at peak, based on 100 samples"},
 		{"most of it", Sizing{Parts: []float64{0.95}, Uses: uses, Reserved: 500}, 95, "it uses 95 or less 95 % of the time, based on 100 samples"},
 		{"the average", Sizing{Parts: []float64{-1}, Uses: uses, Reserved: 500}, 51, "it uses 51 on average, based on 100 samples"},

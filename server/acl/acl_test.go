@@ -60,7 +60,7 @@ func TestPolicyEvaluation(t *testing.T) {
 				}
 				words := strings.Fields(strings.ReplaceAll(line, " -", " "))
 				words = append(words, "", "")
-				if got := r.May(api.Capability(words[0]), Subject{Namespace: words[1], Job: words[2]}); got != want {
+				if got := r.May(api.Capability(words[0]), Resource{Namespace: words[1], Job: words[2]}); got != want {
 					t.Errorf("%s: %q is %v", test.name, line, got)
 				}
 			}
@@ -68,8 +68,8 @@ func TestPolicyEvaluation(t *testing.T) {
 		ask(test.may, true)
 		ask(test.mayNot, false)
 	}
-	keeper := Keeper(node)
-	for to, want := range map[Subject]bool{{Node: node, Namespace: "shop", Job: "web"}: true, {Node: cluster.ID{8}, Namespace: "shop", Job: "web"}: false, {Namespace: "shop", Job: "web"}: false} {
+	keeper := NodeOperator(node)
+	for to, want := range map[Resource]bool{{Node: node, Namespace: "shop", Job: "web"}: true, {Node: cluster.ID{8}, Namespace: "shop", Job: "web"}: false, {Namespace: "shop", Job: "web"}: false} {
 		if keeper.May(api.AllocLifecycle, to) != want || keeper.May(api.WriteNode, to) != want || keeper.May(api.SubmitJob, to) || keeper.May(api.Trust, to) || keeper.May(api.ManageAccess, to) {
 			t.Errorf("who looks after a node may not do what belongs to it, or more: %+v", to)
 		}
@@ -96,7 +96,7 @@ func TestNodePoolRules(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := rights.May(c.can, Subject{Pool: c.pool}); got != c.want || got && !rights.Some(c.can, "default") {
+		if got := rights.May(c.can, Resource{Pool: c.pool}); got != c.want || got && !rights.Some(c.can, "default") {
 			t.Errorf("%s: %s of %s is %v", c.rules, c.can, c.pool, got)
 		}
 	}

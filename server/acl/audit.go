@@ -17,51 +17,51 @@ import (
 // there is no extra latency. The outcome is known only afterwards, so the entry of a rejected write
 // is written again.
 
-// MaxNotes is the size of the audit log, a ring buffer.
-const MaxNotes = 4096
+// MaxAuditEntries is the size of the audit log, a ring buffer.
+const MaxAuditEntries = 4096
 
 const auditKeyPrefix = "access/log/" // followed by the position in the ring
 
 type auditEntryKey struct{}
 
-// WithNote returns a context whose first applied command is committed together with the audit
+// WithAuditEntry returns a context whose first applied command is committed together with the audit
 // entry.
-func WithNote(ctx context.Context, entry *cluster.AccessNote) context.Context {
+func WithAuditEntry(ctx context.Context, entry *cluster.AuditEntry) context.Context {
 	return context.WithValue(ctx, auditEntryKey{}, entry)
 }
 
-// Notes numbers audit log entries. The zero value is ready to use. Only the leader may use it.
-type Notes struct {
+// AuditLog numbers audit log entries. The zero value is ready to use. Only the leader may use it.
+type AuditLog struct {
 	mu   sync.Mutex // guards next
 	next uint64     // 0 if unknown
 }
 
 // Forget makes n read the next number from the state, because another server may have been the
 // leader.
-func (n *Notes) Forget() {
+func (n *AuditLog) Forget() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.next = 0
 }
 
-// Beside returns the commands to commit for command: itself, and the context's audit entry if it is
+// WithEntry returns the commands to commit for command: itself, and the context's audit entry if it is
 // not written yet.
-func (n *Notes) Beside(ctx context.Context, sn *state.Snapshot, command state.Command, now int64) ([]state.Command, error) {
-	entry, _ := ctx.Value(auditEntryKey{}).(*cluster.AccessNote)
+func (n *AuditLog) WithEntry(ctx context.Context, sn *state.Snapshot, command state.Command, now int64) ([]state.Command, error) {
+	entry, _ := ctx.Value(auditEntryKey{}).(*cluster.AuditEntry)
 	if entry == nil || entry.Number > 0 {
 		return []state.Command{command}, nil
 	}
 	entry.Number, entry.Time = n.nextNumber(sn), now
-	written, err := Amend(*entry)
+	written, err := AuditCommand(*entry)
 	return []state.Command{command, written}, err
 }
 
-func (n *Notes) nextNumber(sn *state.Snapshot) uint64 {
+func (n *AuditLog) nextNumber(sn *state.Snapshot) uint64 {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.next == 0 {
 		n.next = 1
-		for entry := range List(sn) {
+		for entry := range AuditEntries(sn) {
 			n.next = max(n.next, entry.Number+1)
 		}
 	}
@@ -69,22 +69,22 @@ func (n *Notes) nextNumber(sn *state.Snapshot) uint64 {
 	return n.next - 1
 }
 
-// Amend returns the command that writes an audit entry that already has its number.
-func Amend(entry cluster.AccessNote) (*state.SetMeta, error) {
+// AuditCommand returns the command that writes an audit entry that already has its number.
+func AuditCommand(entry cluster.AuditEntry) (*state.SetMeta, error) {
 	text, err := json.Marshal(entry)
-	return &state.SetMeta{At: entry.Time, Key: fmt.Sprintf("%s%03x", auditKeyPrefix, entry.Number%MaxNotes), Value: text}, err
+	return &state.SetMeta{At: entry.Time, Key: fmt.Sprintf("%s%03x", auditKeyPrefix, entry.Number%MaxAuditEntries), Value: text}, err
 }
 
-// List yields the audit log, oldest first. Each entry has the index of its write.
-func List(sn *state.Snapshot) iter.Seq[*cluster.AccessNote] {
-	var all []*cluster.AccessNote
+// AuditEntries yields the audit log, oldest first. Each entry has the index of its write.
+func AuditEntries(sn *state.Snapshot) iter.Seq[*cluster.AuditEntry] {
+	var all []*cluster.AuditEntry
 	for key, text := range sn.Metas(auditKeyPrefix) {
-		entry := new(cluster.AccessNote)
+		entry := new(cluster.AuditEntry)
 		if json.Unmarshal(text, entry) == nil { // otherwise from a newer server
 			entry.Index = sn.KeyIndex(state.MetaKey(key))
 			all = append(all, entry)
 		}
 	}
-	slices.SortFunc(all, func(a, b *cluster.AccessNote) int { return int(int64(a.Number) - int64(b.Number)) })
+	slices.SortFunc(all, func(a, b *cluster.AuditEntry) int { return int(int64(a.Number) - int64(b.Number)) })
 	return slices.Values(all)
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// Subject is the resource of a request. Fields that do not apply are zero.
-type Subject struct {
+// Resource is the resource of a request. Fields that do not apply are zero.
+type Resource struct {
 	Namespace string     // cluster.AllNamespaces means any
 	Job       string     // the ID; "" means none or any
 	Node      cluster.ID // the node itself, or the node of an allocation
@@ -21,8 +21,8 @@ type Subject struct {
 	Variable  string     // a variable's path
 }
 
-// Rights is a caller's compiled permissions. It is immutable.
-type Rights struct {
+// Authorizer is a caller's compiled permissions. It is immutable.
+type Authorizer struct {
 	all          bool
 	except       map[api.Capability]bool // exceptions to all
 	namespaces   []scope
@@ -43,27 +43,27 @@ type scope struct {
 }
 
 // Nothing returns permissions that allow nothing.
-func Nothing() *Rights { return &Rights{} }
+func Nothing() *Authorizer { return &Authorizer{} }
 
 // Everything returns management permissions, without the given capabilities.
-func Everything(except ...api.Capability) *Rights {
-	return &Rights{all: true, except: capabilitySet(except)}
+func Everything(except ...api.Capability) *Authorizer {
+	return &Authorizer{all: true, except: capabilitySet(except)}
 }
 
-// Keeper returns the permissions of a node's local operator: to view the cluster's status, and to
+// NodeOperator returns the permissions of a node's local operator: to view the cluster's status, and to
 // manage that node and its allocations, as they could on the host anyway.
-func Keeper(node cluster.ID) *Rights {
-	return &Rights{operatedNode: node, levels: map[string]string{"node": "read", "agent": "read"}, namespaces: []scope{{pattern: "*", grants: capabilitySet([]api.Capability{api.ListJobs})}}}
+func NodeOperator(node cluster.ID) *Authorizer {
+	return &Authorizer{operatedNode: node, levels: map[string]string{"node": "read", "agent": "read"}, namespaces: []scope{{pattern: "*", grants: capabilitySet([]api.Capability{api.ListJobs})}}}
 }
 
 // nodeOperatorCapabilities are what a node's operator may do on that node.
 var nodeOperatorCapabilities = []api.Capability{api.ReadNode, api.WriteNode, api.ReadAgent, api.ReadJob, api.ReadLogs, api.ReadFS, api.AllocLifecycle, api.AllocExec}
 
 // Of returns the combined permissions of the policies.
-func Of(policies ...*Policy) (*Rights, error) { return compile(policies) }
+func Of(policies ...*Policy) (*Authorizer, error) { return compile(policies) }
 
-func compile(policies []*Policy) (*Rights, error) {
-	r := &Rights{levels: map[string]string{}}
+func compile(policies []*Policy) (*Authorizer, error) {
+	r := &Authorizer{levels: map[string]string{}}
 	for _, p := range policies {
 		for _, rule := range p.Namespaces {
 			if err := r.addNamespace(rule); err != nil {
@@ -99,7 +99,7 @@ func compile(policies []*Policy) (*Rights, error) {
 	return r, nil
 }
 
-func (r *Rights) addNamespace(rule NamespaceRule) error {
+func (r *Authorizer) addNamespace(rule NamespaceRule) error {
 	grants, err := namespaceRules.expand(rule.Policy, rule.Capabilities)
 	if err != nil {
 		return err
@@ -210,7 +210,7 @@ func parentJobID(id string) string {
 }
 
 // May reports whether the caller has the capability on the resource.
-func (r *Rights) May(c api.Capability, resource Subject) bool {
+func (r *Authorizer) May(c api.Capability, resource Resource) bool {
 	switch {
 	case c == api.NeedsNothing:
 		return true
@@ -254,7 +254,7 @@ func (r *Rights) May(c api.Capability, resource Subject) bool {
 
 // Some reports whether the caller has the capability on anything in the namespace. Such a caller
 // may request a filtered list.
-func (r *Rights) Some(c api.Capability, namespace string) bool {
+func (r *Authorizer) Some(c api.Capability, namespace string) bool {
 	if r.all {
 		return !r.except[c]
 	}
@@ -266,7 +266,7 @@ func (r *Rights) Some(c api.Capability, namespace string) bool {
 			return r.someVariable(api.Capability(level), namespace)
 		}
 		some := func(s scope) bool { return s.allows(api.Capability(level)) }
-		return r.May(c, Subject{Namespace: namespace}) || kind == "node_pool" && slices.ContainsFunc(r.pools, some)
+		return r.May(c, Resource{Namespace: namespace}) || kind == "node_pool" && slices.ContainsFunc(r.pools, some)
 	}
 	if !r.operatedNode.IsZero() && c == api.ReadJob {
 		return true // for the node's allocations
@@ -282,7 +282,7 @@ func (r *Rights) Some(c api.Capability, namespace string) bool {
 }
 
 // Elsewhere returns an explicitly named namespace in which the caller has the capability, or "".
-func (r *Rights) Elsewhere(c api.Capability) string {
+func (r *Authorizer) Elsewhere(c api.Capability) string {
 	for _, s := range r.namespaces {
 		if !strings.ContainsAny(s.pattern, "*?[") && r.Some(c, s.pattern) {
 			return s.pattern
@@ -293,7 +293,7 @@ func (r *Rights) Elsewhere(c api.Capability) string {
 
 // Sees reports whether the caller has any permission in the namespace, and so may know that it
 // exists.
-func (r *Rights) Sees(namespace string) bool {
+func (r *Authorizer) Sees(namespace string) bool {
 	if r.all {
 		return true
 	}
@@ -302,11 +302,11 @@ func (r *Rights) Sees(namespace string) bool {
 }
 
 // All reports whether the caller has full management permissions.
-func (r *Rights) All() bool { return r.all && len(r.except) == 0 }
+func (r *Authorizer) All() bool { return r.all && len(r.except) == 0 }
 
 // Variable reports whether the caller may list, read, write or destroy the variable at the path.
 // Read implies list.
-func (r *Rights) Variable(c api.Capability, namespace, at string) bool {
+func (r *Authorizer) Variable(c api.Capability, namespace, at string) bool {
 	if r.all {
 		return !r.except["variables:"+c]
 	}
@@ -322,7 +322,7 @@ func (r *Rights) Variable(c api.Capability, namespace, at string) bool {
 }
 
 // Volume reports whether the caller's jobs may mount the named host volume, read-only or writable.
-func (r *Rights) Volume(name string, write bool) bool {
+func (r *Authorizer) Volume(name string, write bool) bool {
 	if r.all {
 		return true
 	}
@@ -331,7 +331,7 @@ func (r *Rights) Volume(name string, write bool) bool {
 }
 
 // someVariable reports whether the caller has the capability on any variable of the namespace.
-func (r *Rights) someVariable(c api.Capability, namespace string) bool {
+func (r *Authorizer) someVariable(c api.Capability, namespace string) bool {
 	if own := r.task.namespace; own != "" && (namespace == own || namespace == cluster.AllNamespaces) && (c == ListVariable || c == ReadVariable) {
 		return true
 	}

@@ -8,26 +8,26 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// Thing is a kind of ACL object.
-type Thing uint8
+// ObjectKind is a kind of ACL object.
+type ObjectKind uint8
 
-// The kinds of ACL objects that have events. [NoThing] stands for any other metadata key.
+// The kinds of ACL objects that have events. [KindNone] stands for any other metadata key.
 const (
-	NoThing Thing = iota
-	ThingToken
-	ThingPolicy
-	ThingRole
-	ThingMethod
-	ThingRule
+	KindNone ObjectKind = iota
+	KindToken
+	KindPolicy
+	KindRole
+	KindAuthMethod
+	KindBindingRule
 )
 
 // Named returns the kind and the ID or name of the ACL object under a metadata key. For a token
 // that is its accessor ID.
-func Named(fact state.Fact) (Thing, string) {
-	for thing, prefix := range [...]string{ThingToken: tokenKeyPrefix, ThingPolicy: policyKeyPrefix, ThingRole: roleKeyPrefix, ThingMethod: methodKeyPrefix, ThingRule: bindingRuleKeyPrefix} {
+func Named(fact state.ChangedMetaKey) (ObjectKind, string) {
+	for thing, prefix := range [...]string{KindToken: tokenKeyPrefix, KindPolicy: policyKeyPrefix, KindRole: roleKeyPrefix, KindAuthMethod: methodKeyPrefix, KindBindingRule: bindingRuleKeyPrefix} {
 		if id, ok := strings.CutPrefix(string(fact), prefix); ok && prefix != "" {
-			return Thing(thing), id
+			return ObjectKind(thing), id
 		}
 	}
-	return NoThing, ""
+	return KindNone, ""
 }

@@ -63,7 +63,7 @@ func TestStoredPoliciesIgnoreParseLimits(t *testing.T) {
 	if stored, _ := PolicyNamed(store.Snapshot(), "old"); stored == nil {
 		t.Fatal("the policy was not stored")
 	}
-	if _, err := RightsFrom(store.Snapshot(), "old"); err != nil {
+	if _, err := PolicyAuthorizer(store.Snapshot(), "old"); err != nil {
 		t.Error(err)
 	}
 }

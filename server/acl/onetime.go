@@ -30,20 +30,20 @@ func PutOneTime(sn *state.Snapshot, o *OneTime, secret string) (state.MetaSwap, 
 	return putObject(sn, oneTimeKeyPrefix+Digest(secret), o)
 }
 
-// Ended reports whether the token has expired at the given time.
-func Ended(t *cluster.ACLToken, now time.Time) bool {
+// IsExpired reports whether the token has expired at the given time.
+func IsExpired(t *cluster.ACLToken, now time.Time) bool {
 	return t.ExpirationTime != nil && !now.Before(*t.ExpirationTime)
 }
 
-// Over returns the swaps that garbage collect a batch of the tokens and one-time tokens that
+// CollectExpired returns the swaps that garbage collect a batch of the tokens and one-time tokens that
 // expired before the given time.
-func Over(sn *state.Snapshot, before time.Time) ([]state.MetaSwap, error) {
+func CollectExpired(sn *state.Snapshot, before time.Time) ([]state.MetaSwap, error) {
 	var swaps []state.MetaSwap
 	for t, err := range Tokens(sn) {
 		if err != nil {
 			return nil, err
 		}
-		if Ended(&t.ACLToken, before) {
+		if IsExpired(&t.ACLToken, before) {
 			swaps = append(swaps, DropToken(sn, t.AccessorID)...)
 		}
 		if len(swaps) >= maxGCSwaps {

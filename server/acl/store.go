@@ -16,7 +16,7 @@ import (
 // ACL objects are stored under metadata keys. A token is found by the digest of its secret. The
 // secret itself is stored only encrypted with the CA key, for callers that may read tokens.
 const (
-	enforcementKey    = "access"         // holds [Closed]
+	enforcementKey    = "access"         // holds [Enforcement]
 	policyKeyPrefix   = "access/policy/" // followed by the name
 	roleKeyPrefix     = "access/role/"   // followed by the ID
 	roleNameKeyPrefix = "access/named/"  // followed by a role's name; holds its ID
@@ -26,25 +26,25 @@ const (
 	bootstrapKey      = "access/first"   // holds the accessor ID of the bootstrap token
 )
 
-// Closed records that the cluster requires authentication. Clusters of the first release lack it,
+// Enforcement records that the cluster requires authentication. Clusters of the first release lack it,
 // and every loopback caller has that release's capabilities.
-type Closed struct {
+type Enforcement struct {
 	Since int64 // unix nanoseconds
 }
 
-// IsClosed reports whether the cluster requires authentication.
-func IsClosed(sn *state.Snapshot) bool { return sn.Meta(enforcementKey) != nil }
+// IsEnforced reports whether the cluster requires authentication.
+func IsEnforced(sn *state.Snapshot) bool { return sn.Meta(enforcementKey) != nil }
 
-// ClosedKey returns the watch key of [IsClosed].
-func ClosedKey() state.Key { return state.MetaKey(enforcementKey) }
+// EnforcementKey returns the watch key of [IsEnforced].
+func EnforcementKey() state.Key { return state.MetaKey(enforcementKey) }
 
-// Close returns the swap that sets whether the cluster requires authentication.
-func Close(sn *state.Snapshot, closed bool, now int64) (state.MetaSwap, error) {
+// SetEnforced returns the swap that sets whether the cluster requires authentication.
+func SetEnforced(sn *state.Snapshot, closed bool, now int64) (state.MetaSwap, error) {
 	swap := state.MetaSwap{Key: enforcementKey, Old: sn.Meta(enforcementKey)}
 	if !closed {
 		return swap, nil
 	}
-	text, err := json.Marshal(Closed{Since: now})
+	text, err := json.Marshal(Enforcement{Since: now})
 	swap.New = text
 	return swap, err
 }
@@ -135,16 +135,16 @@ func RoleNamed(sn *state.Snapshot, name string) (*cluster.ACLRole, error) {
 	return Role(sn, string(id))
 }
 
-// First returns the index of the ACL bootstrap, or 0 if there was none.
-func First(sn *state.Snapshot) uint64 {
+// BootstrapIndex returns the index of the ACL bootstrap, or 0 if there was none.
+func BootstrapIndex(sn *state.Snapshot) uint64 {
 	if sn.Meta(bootstrapKey) == nil {
 		return 0
 	}
 	return sn.KeyIndex(state.MetaKey(bootstrapKey))
 }
 
-// PutFirst returns the swap that records the ACL bootstrap.
-func PutFirst(sn *state.Snapshot, accessor string) state.MetaSwap {
+// PutBootstrap returns the swap that records the ACL bootstrap.
+func PutBootstrap(sn *state.Snapshot, accessor string) state.MetaSwap {
 	return state.MetaSwap{Key: bootstrapKey, Old: sn.Meta(bootstrapKey), New: []byte(accessor)}
 }
 
@@ -157,12 +157,12 @@ func TokenOf(sn *state.Snapshot, secret string) (*TokenRecord, error) {
 	return Token(sn, string(accessor))
 }
 
-// Any reports whether a token was ever created. Until then, tokens in requests are ignored.
+// HasEverHadToken reports whether a token was ever created. Until then, tokens in requests are ignored.
 // Afterwards, an unknown token grants nothing, not even anonymous permissions.
-func Any(sn *state.Snapshot) bool { return sn.Meta(tokenCreatedKey) != nil }
+func HasEverHadToken(sn *state.Snapshot) bool { return sn.Meta(tokenCreatedKey) != nil }
 
-// Basis returns the state keys on which a token's permissions depend.
-func Basis(sn *state.Snapshot, t *cluster.ACLToken) []state.Key {
+// DependencyKeys returns the state keys on which a token's permissions depend.
+func DependencyKeys(sn *state.Snapshot, t *cluster.ACLToken) []state.Key {
 	keys := []state.Key{state.MetaKey(tokenKeyPrefix + t.AccessorID)}
 	for _, link := range t.Roles {
 		keys = append(keys, state.MetaKey(roleKeyPrefix+link.ID))
@@ -177,8 +177,8 @@ func Basis(sn *state.Snapshot, t *cluster.ACLToken) []state.Key {
 // Changed returns a watch key that changes whenever any permissions may have.
 func Changed() state.Key { return state.TableKey(state.Meta) }
 
-// RightsOf returns a token's current permissions. Missing policies and roles grant nothing.
-func RightsOf(sn *state.Snapshot, t *cluster.ACLToken) (*Rights, error) {
+// TokenAuthorizer returns a token's current permissions. Missing policies and roles grant nothing.
+func TokenAuthorizer(sn *state.Snapshot, t *cluster.ACLToken) (*Authorizer, error) {
 	if t.Type == cluster.ACLTokenManagement {
 		return Everything(), nil
 	}
@@ -186,7 +186,7 @@ func RightsOf(sn *state.Snapshot, t *cluster.ACLToken) (*Rights, error) {
 	if err != nil {
 		return nil, err
 	}
-	return RightsFrom(sn, names...)
+	return PolicyAuthorizer(sn, names...)
 }
 
 // PoliciesOf returns the names of a token's policies, including those of its roles.
@@ -206,8 +206,8 @@ func PoliciesOf(sn *state.Snapshot, t *cluster.ACLToken) ([]string, error) {
 	return names, nil
 }
 
-// RightsFrom returns the combined permissions of the named policies.
-func RightsFrom(sn *state.Snapshot, names ...string) (*Rights, error) {
+// PolicyAuthorizer returns the combined permissions of the named policies.
+func PolicyAuthorizer(sn *state.Snapshot, names ...string) (*Authorizer, error) {
 	var policies []*Policy
 	for _, name := range names {
 		found, err := PolicyNamed(sn, name)
@@ -232,7 +232,7 @@ func PutToken(sn *state.Snapshot, t TokenRecord, secret string) ([]state.MetaSwa
 	if secret != "" {
 		t.Secret = Digest(secret)
 		swaps = append(swaps, state.MetaSwap{Key: secretKeyPrefix + t.Secret, New: []byte(t.AccessorID)})
-		if !Any(sn) {
+		if !HasEverHadToken(sn) {
 			swaps = append(swaps, state.MetaSwap{Key: tokenCreatedKey, New: []byte("1")})
 		}
 	}

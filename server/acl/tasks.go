@@ -37,10 +37,10 @@ func Family(job *cluster.Job) string { return cmp.Or(job.ParentID, job.ID) }
 // paths cannot contain are escaped.
 func OwnPath(job *cluster.Job) string { return cluster.VariablePath("nomad/jobs/" + Family(job)) }
 
-// TaskRights returns a task's permissions: those of its bound policies, and read access to the
+// TaskAuthorizer returns a task's permissions: those of its bound policies, and read access to the
 // variables of its job, group and task. Until the first token is created, it may read all variables
 // of its namespace.
-func TaskRights(sn *state.Snapshot, alloc *cluster.Allocation, task string) (*Rights, error) {
+func TaskAuthorizer(sn *state.Snapshot, alloc *cluster.Allocation, task string) (*Authorizer, error) {
 	namespace, job := alloc.Namespace(), Family(alloc.Job)
 	var policies []*Policy
 	since := uint64(0)
@@ -63,7 +63,7 @@ func TaskRights(sn *state.Snapshot, alloc *cluster.Allocation, task string) (*Ri
 		return nil, err
 	}
 	rights.since = since
-	rights.task = ownPaths{namespace: namespace, all: !Any(sn), paths: taskPaths(alloc.Job, alloc.TaskGroup, task)}
+	rights.task = ownPaths{namespace: namespace, all: !HasEverHadToken(sn), paths: taskPaths(alloc.Job, alloc.TaskGroup, task)}
 	return rights, nil
 }
 
@@ -74,7 +74,7 @@ func taskPaths(job *cluster.Job, group, task string) []string {
 }
 
 // Since returns the index at which a task's policies last changed, or 0 if it has none.
-func (r *Rights) Since() uint64 { return r.since }
+func (r *Authorizer) Since() uint64 { return r.since }
 
 // PoliciesChanged returns the watch key for changes to any policy.
 func PoliciesChanged() state.Key { return state.MetasKey(policyKeyPrefix) }

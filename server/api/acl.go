@@ -161,8 +161,8 @@ func (c *Client) MakeOneTime(ctx context.Context) (*OneTimeToken, error) {
 	return &response.OneTimeToken, err
 }
 
-// TradeOneTime exchanges a one-time secret for the ACL token.
-func (c *Client) TradeOneTime(ctx context.Context, secret string) (*cluster.ACLToken, error) {
+// ExchangeOneTimeToken exchanges a one-time secret for the ACL token.
+func (c *Client) ExchangeOneTimeToken(ctx context.Context, secret string) (*cluster.ACLToken, error) {
 	response, err := put[TradeAnswer](ctx, c, ACLOneTimeTrade.Path, TradeRequest{secret})
 	return response.Token, err
 }

@@ -6,7 +6,7 @@ import "context"
 var (
 	AccessRead  = Route{Method: "GET", Path: "/v1/operator/access", Needs: ReadAgent, Global: true}
 	AccessWrite = Route{Method: "PUT", Path: "/v1/operator/access", Needs: ManageAccess, Kind: Write, Global: true}
-	// AccessMay returns a [Verdict] on whether the caller has the capability. The resource is the
+	// AccessMay returns a [AuthzResult] on whether the caller has the capability. The resource is the
 	// node that forwarded the request, ?namespace (default if empty), ?job (any if empty) and the
 	// path ?variable. Without ?variable, a variable capability on any path is enough.
 	AccessMay = Route{Method: "GET", Path: "/v1/operator/access/may/{capability}", Needs: NeedsNothing, Kind: Local, Global: true}
@@ -19,8 +19,8 @@ type Access struct {
 	Closed bool // required; otherwise local users on any node have most permissions
 }
 
-// Verdict is the result of a permission check.
-type Verdict struct {
+// AuthzResult is the result of a permission check.
+type AuthzResult struct {
 	Refusal string // the reason for a denial; "" if allowed
 }
 
@@ -32,14 +32,14 @@ func (c *Client) Access(ctx context.Context) (*Access, error) {
 
 // May reports whether the caller has the capability in the namespace, for the job if one is named.
 func (c *Client) May(ctx context.Context, needs Capability, namespace, job string) (bool, error) {
-	out, _, err := read[Verdict](ctx, c, AccessMay.URL(string(needs)), Query{Namespace: namespace}.with("job", job))
+	out, _, err := read[AuthzResult](ctx, c, AccessMay.URL(string(needs)), Query{Namespace: namespace}.with("job", job))
 	return err == nil && out.Refusal == "", err
 }
 
 // MayVariable reports whether the caller has the capability for the variable at path, or for any
 // variable of the namespace if path is "".
 func (c *Client) MayVariable(ctx context.Context, needs Capability, namespace, path string) (bool, error) {
-	out, _, err := read[Verdict](ctx, c, AccessMay.URL(string(needs)), Query{Namespace: namespace}.with("variable", path))
+	out, _, err := read[AuthzResult](ctx, c, AccessMay.URL(string(needs)), Query{Namespace: namespace}.with("variable", path))
 	return err == nil && out.Refusal == "", err
 }
 

@@ -102,8 +102,8 @@ type AllocView struct {
 	DesiredTransition DesiredTransition
 }
 
-// WholeOf returns the full API form of an allocation. n is nil if the node is unknown.
-func WholeOf(a *cluster.Allocation, n *cluster.Node) AllocView {
+// AllocViewOf returns the full API form of an allocation. n is nil if the node is unknown.
+func AllocViewOf(a *cluster.Allocation, n *cluster.Node) AllocView {
 	return AllocView{AllocationView: a.View(n)}
 }
 

@@ -6,22 +6,22 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// SelfForebears returns the previous allocations of an allocation on the calling node.
-var SelfForebears = Route{Method: "PUT", Path: "/v1/internal/node/{node}/forebears", Needs: ActAsNode, Global: true}
+// SelfPreviousAllocs returns the previous allocations of an allocation on the calling node.
+var SelfPreviousAllocs = Route{Method: "PUT", Path: "/v1/internal/node/{node}/forebears", Needs: ActAsNode, Global: true}
 
-// SelfForebearsRequest names the allocation.
-type SelfForebearsRequest struct{ Alloc cluster.ID }
+// SelfPreviousAllocsRequest names the allocation.
+type SelfPreviousAllocsRequest struct{ Alloc cluster.ID }
 
-// SelfForebearsResponse lists the previous allocations, most recent first.
-type SelfForebearsResponse struct {
+// SelfPreviousAllocsResponse lists the previous allocations, most recent first.
+type SelfPreviousAllocsResponse struct {
 	Index uint64
-	Line  []cluster.Forebear
+	Line  []cluster.PreviousAlloc
 }
 
-// Forebears returns the previous allocations of an allocation on the calling node. It blocks until
+// PreviousAllocs returns the previous allocations of an allocation on the calling node. It blocks until
 // the job's allocations change after q.Index.
-func (c *Client) Forebears(ctx context.Context, node, alloc cluster.ID, q Query) (*SelfForebearsResponse, error) {
-	out := new(SelfForebearsResponse)
-	_, err := c.Put(ctx, SelfForebears.URL(node.String()), q, SelfForebearsRequest{Alloc: alloc}, out)
+func (c *Client) PreviousAllocs(ctx context.Context, node, alloc cluster.ID, q Query) (*SelfPreviousAllocsResponse, error) {
+	out := new(SelfPreviousAllocsResponse)
+	_, err := c.Put(ctx, SelfPreviousAllocs.URL(node.String()), q, SelfPreviousAllocsRequest{Alloc: alloc}, out)
 	return out, err
 }

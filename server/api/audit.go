@@ -8,13 +8,13 @@ import (
 
 // The routes of the audit log.
 var (
-	AccessLog = Route{Method: "GET", Path: "/v1/access/log", Needs: ManageAccess, Global: true} // ?index= returns only newer entries
-	NoteWrite = Route{Method: "PUT", Path: "/v1/internal/note", Needs: ActAsServer, Kind: Write, Global: true}
+	AccessLog  = Route{Method: "GET", Path: "/v1/access/log", Needs: ManageAccess, Global: true} // ?index= returns only newer entries
+	AuditWrite = Route{Method: "PUT", Path: "/v1/internal/note", Needs: ActAsServer, Kind: Write, Global: true}
 )
 
-func auditRoutes() []Route { return []Route{AccessLog, NoteWrite} }
+func auditRoutes() []Route { return []Route{AccessLog, AuditWrite} }
 
 // AccessLog lists the recent audit log entries, oldest first.
-func (c *Client) AccessLog(ctx context.Context, q Query) ([]cluster.AccessNote, Meta, error) {
-	return read[[]cluster.AccessNote](ctx, c, AccessLog.Path, q)
+func (c *Client) AccessLog(ctx context.Context, q Query) ([]cluster.AuditEntry, Meta, error) {
+	return read[[]cluster.AuditEntry](ctx, c, AccessLog.Path, q)
 }

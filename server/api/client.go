@@ -80,8 +80,8 @@ func unixTransport(path string) *http.Transport {
 // Close closes idle connections.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
-// ShowsToken reports whether the client sends a token.
-func (c *Client) ShowsToken() bool { return c.config.Token != "" }
+// HasToken reports whether the client sends a token.
+func (c *Client) HasToken() bool { return c.config.Token != "" }
 
 // Get reads path, which must be escaped and start with /v1/. It decodes the response into out,
 // unless out is nil.

@@ -102,8 +102,8 @@ func (v *ClusterView) Diagnose() (lines []string, healthy bool) {
 		"If no leader is elected, check the server logs."), false
 }
 
-// Oddities describes problems with node identities and connectivity, as lines for users.
-func (v *ClusterView) Oddities() []string {
+// Problems describes problems with node identities and connectivity, as lines for users.
+func (v *ClusterView) Problems() []string {
 	var lines []string
 	for _, text := range v.Conflicts {
 		lines = append(lines, "Observed: "+text+".")

@@ -37,9 +37,9 @@ func (c *Client) DrainNode(ctx context.Context, id cluster.ID, req NodeDrainRequ
 	return &out, err
 }
 
-// LeavingNode lists the moves that a drain would cause. A move without a ToID has the reason
+// PreviewDrain lists the moves that a drain would cause. A move without a ToID has the reason
 // instead.
-func (c *Client) LeavingNode(ctx context.Context, id cluster.ID) ([]cluster.Move, error) {
+func (c *Client) PreviewDrain(ctx context.Context, id cluster.ID) ([]cluster.Move, error) {
 	out, _, err := read[[]cluster.Move](ctx, c, NodeLeaving.URL(id.String()), Query{})
 	return out, err
 }

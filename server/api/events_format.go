@@ -14,32 +14,32 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Teller formats events as sentences. It remembers its last text per object, and skips events that
-// would repeat it. The zero value is ready to use. It is not safe for concurrent use.
-type Teller struct {
+// EventFormatter formats events as sentences. It remembers its last text per object, and skips
+// events that would repeat it. The zero value is ready to use. It is not safe for concurrent use.
+type EventFormatter struct {
 	Namespace     string               // objects in other namespaces get their namespace as a prefix
 	lastText      map[string]string    // by topic and key
 	lastTaskEvent map[cluster.ID]int64 // time of the last reported task event, by allocation
 }
 
-// maxRemembered limits the objects that a [Teller] remembers, because a stream may run for months.
-// At the limit it starts over, and may repeat a text.
+// maxRemembered limits the objects that a [EventFormatter] remembers, because a stream may run for
+// months. At the limit it starts over, and may repeat a text.
 const maxRemembered = 100_000
 
-// Told is a formatted event.
-type Told struct {
+// FormattedEvent is a formatted event.
+type FormattedEvent struct {
 	Text      string // a sentence, or "" if the event is skipped
 	Subject   string // the object's name, with which Text starts; may be ""
 	Condition cluster.Condition
 	Notable   bool // belongs in a summary of recent events
 }
 
-func describe(subject, rest string) Told {
-	return Told{Text: subject + rest, Subject: subject, Condition: cluster.ConditionWell}
+func describe(subject, rest string) FormattedEvent {
+	return FormattedEvent{Text: subject + rest, Subject: subject, Condition: cluster.ConditionHealthy}
 }
 
 // notable returns t marked as notable, with the given condition.
-func (t Told) notable(c cluster.Condition) Told {
+func (t FormattedEvent) notable(c cluster.Condition) FormattedEvent {
 	t.Condition, t.Notable = c, true
 	return t
 }
@@ -59,8 +59,8 @@ type eventPayload struct {
 	Certificate *cluster.CertificateStatus
 }
 
-// Tell formats an event.
-func (t *Teller) Tell(e *Event) Told {
+// Format formats an event.
+func (t *EventFormatter) Format(e *Event) FormattedEvent {
 	if t.lastText == nil || len(t.lastText) > maxRemembered {
 		t.lastText, t.lastTaskEvent = map[string]string{}, map[cluster.ID]int64{}
 	}
@@ -68,7 +68,7 @@ func (t *Teller) Tell(e *Event) Told {
 	if err := json.Unmarshal(e.Payload, &p); err != nil {
 		return describe(e.Topic+" "+e.Key, ": "+e.Type) // from a newer server
 	}
-	var formatted Told
+	var formatted FormattedEvent
 	switch {
 	case p.Stream != nil:
 		return describe("", "some events are missing here: "+p.Stream.Reason)
@@ -94,7 +94,7 @@ func (t *Teller) Tell(e *Event) Told {
 		formatted = formatOther(e)
 	}
 	if formatted.Text == "" || t.lastText[e.Topic+e.Key] == formatted.Text {
-		return Told{}
+		return FormattedEvent{}
 	}
 	t.lastText[e.Topic+e.Key] = formatted.Text
 	return t.addNamespace(e, formatted)
@@ -102,7 +102,7 @@ func (t *Teller) Tell(e *Event) Told {
 
 // addNamespace prefixes the text with the event's namespace, unless that is the formatter's or the
 // default.
-func (t *Teller) addNamespace(e *Event, formatted Told) Told {
+func (t *EventFormatter) addNamespace(e *Event, formatted FormattedEvent) FormattedEvent {
 	if formatted.Text == "" || e.Namespace == "" || e.Namespace == t.Namespace || e.Namespace == cluster.DefaultNamespace {
 		return formatted
 	}
@@ -110,7 +110,7 @@ func (t *Teller) addNamespace(e *Event, formatted Told) Told {
 	return formatted
 }
 
-func formatJob(e *Event, p *eventPayload) Told {
+func formatJob(e *Event, p *eventPayload) FormattedEvent {
 	j, subject := p.Job, "job "+p.Job.ID
 	switch {
 	case p.Deleted:
@@ -122,26 +122,26 @@ func formatJob(e *Event, p *eventPayload) Told {
 	case e.Type == "JobRegistered":
 		return describe(subject, fmt.Sprintf(" was updated to version %d", j.Version)).notable(cluster.ConditionChanging)
 	case j.Status == cluster.JobStatusDead && j.Stop:
-		return describe(subject, " has stopped").notable(cluster.ConditionWell)
+		return describe(subject, " has stopped").notable(cluster.ConditionHealthy)
 	case j.Status == cluster.JobStatusDead:
 		return describe(subject, " has finished")
 	}
-	return Told{} // allocation events cover it
+	return FormattedEvent{} // allocation events cover it
 }
 
-func formatEval(e *cluster.Evaluation) Told {
+func formatEval(e *cluster.Evaluation) FormattedEvent {
 	if len(e.FailedTGAllocs) == 0 {
-		return Told{}
+		return FormattedEvent{}
 	}
 	var groups []string
 	for _, name := range slices.Sorted(maps.Keys(e.FailedTGAllocs)) {
 		groups = append(groups, fmt.Sprintf("%s (%d)", name, max(1, e.QueuedAllocations[name])))
 	}
-	return describe("job "+e.JobID, fmt.Sprintf(": cannot place %s: see `cluster job why %s`", strings.Join(groups, ", "), e.JobID)).notable(cluster.ConditionIll)
+	return describe("job "+e.JobID, fmt.Sprintf(": cannot place %s: see `cluster job why %s`", strings.Join(groups, ", "), e.JobID)).notable(cluster.ConditionUnhealthy)
 }
 
 // formatAlloc describes what changed since the allocation's last event.
-func (t *Teller) formatAlloc(a *AllocFields) Told {
+func (t *EventFormatter) formatAlloc(a *AllocFields) FormattedEvent {
 	subject := fmt.Sprintf("%s on %s", a.Name, cmp.Or(a.NodeName, a.NodeID.Short()))
 	key := "alloc" + a.ID.String()
 	state := a.ClientStatus.String()
@@ -167,7 +167,7 @@ func (t *Teller) formatAlloc(a *AllocFields) Told {
 	case oldState != state:
 		formatted := describe(subject, " "+allocState(a, state, last))
 		if state == "failed" {
-			formatted = formatted.notable(cluster.ConditionIll)
+			formatted = formatted.notable(cluster.ConditionUnhealthy)
 		}
 		return formatted
 	case health != "" && oldHealth != health:
@@ -175,7 +175,7 @@ func (t *Teller) formatAlloc(a *AllocFields) Told {
 	case known && last.Time > formatted && last.DisplayMessage != "":
 		return describe(subject, fmt.Sprintf(": task %s: %s", task, last.DisplayMessage))
 	}
-	return Told{}
+	return FormattedEvent{}
 }
 
 func allocState(a *AllocFields, state string, last cluster.TaskEventView) string {
@@ -210,20 +210,20 @@ func newestTaskEvent(a *AllocFields) (last cluster.TaskEventView, task string) {
 	return last, task
 }
 
-func formatDeployment(e *Event, d *cluster.Deployment) Told {
+func formatDeployment(e *Event, d *cluster.Deployment) FormattedEvent {
 	subject := "job " + d.JobID
 	version := fmt.Sprintf(": version %d ", d.JobVersion)
 	switch {
 	case e.Type == "DeploymentPromotion":
 		return describe(subject, version+"was promoted").notable(cluster.ConditionChanging)
 	case d.Status == cluster.DeploymentRunning && d.CreateIndex != d.ModifyIndex:
-		return Told{}
+		return FormattedEvent{}
 	case d.Status == cluster.DeploymentRunning:
 		return describe(subject, version+"is being deployed (deployment "+d.ID.Short()+")")
 	case d.Status == cluster.DeploymentSuccessful:
-		return describe(subject, version+"was deployed successfully").notable(cluster.ConditionWell)
+		return describe(subject, version+"was deployed successfully").notable(cluster.ConditionHealthy)
 	case d.Status == cluster.DeploymentFailed:
-		return describe(subject, version+"failed to deploy: "+d.StatusDescription).notable(cluster.ConditionIll)
+		return describe(subject, version+"failed to deploy: "+d.StatusDescription).notable(cluster.ConditionUnhealthy)
 	case d.StatusDescription != "":
 		return describe(subject, fmt.Sprintf("%sis %s: %s", version, d.Status, d.StatusDescription))
 	}
@@ -231,18 +231,18 @@ func formatDeployment(e *Event, d *cluster.Deployment) Told {
 }
 
 // formatNode describes a node's new event or changed status.
-func (t *Teller) formatNode(e *Event, n *cluster.Node) Told {
+func (t *EventFormatter) formatNode(e *Event, n *cluster.Node) FormattedEvent {
 	key, subject := "node"+n.ID.String(), "node "+cmp.Or(n.Name, n.ID.Short())
 	was := t.lastText[key]
 	t.lastText[key] = n.Status
-	condition := cluster.ConditionWell
+	condition := cluster.ConditionHealthy
 	switch {
 	case n.Status == cluster.NodeStatusDown, n.Status == cluster.NodeStatusDisconnected:
-		condition = cluster.ConditionIll
+		condition = cluster.ConditionUnhealthy
 	case e.Type == "NodeDrain", e.Type == "NodeDeregistration":
 		condition = cluster.ConditionChanging
 	}
-	var formatted Told
+	var formatted FormattedEvent
 	if i := len(n.Events) - 1; i >= 0 && n.Events[i].CreateIndex == e.Index && e.Type != "NodeDeregistration" {
 		formatted = describe(subject, ": "+n.Events[i].Message)
 	} else {
@@ -254,7 +254,7 @@ func (t *Teller) formatNode(e *Event, n *cluster.Node) Told {
 		case was != n.Status:
 			formatted = describe(subject, " is "+n.Status)
 		default:
-			return Told{}
+			return FormattedEvent{}
 		}
 	}
 	if e.Type == "NodeDrain" || was != n.Status {
@@ -263,7 +263,7 @@ func (t *Teller) formatNode(e *Event, n *cluster.Node) Told {
 	return formatted
 }
 
-func formatService(e *Event, s *cluster.ServiceRegistration) Told {
+func formatService(e *Event, s *cluster.ServiceRegistration) FormattedEvent {
 	at := fmt.Sprintf("service %s at %s", s.ServiceName, s.Address)
 	if s.Port != 0 {
 		at += fmt.Sprintf(":%d", s.Port)
@@ -277,14 +277,14 @@ func formatService(e *Event, s *cluster.ServiceRegistration) Told {
 	return describe(at, " is failing its health checks")
 }
 
-func formatCertificate(e *Event, c *cluster.CertificateStatus) Told {
+func formatCertificate(e *Event, c *cluster.CertificateStatus) FormattedEvent {
 	subject := "certificate for " + e.Key
 	until := fmt.Sprintf(" until %s", c.Ends.UTC().Format(time.DateOnly))
 	switch e.Type {
 	case CertificateIssued:
-		return describe(subject, " was issued and is valid"+until).notable(cluster.ConditionWell)
+		return describe(subject, " was issued and is valid"+until).notable(cluster.ConditionHealthy)
 	case CertificateRenewed:
-		return describe(subject, " was renewed and is valid"+until).notable(cluster.ConditionWell)
+		return describe(subject, " was renewed and is valid"+until).notable(cluster.ConditionHealthy)
 	case CertificateFailed:
 		text := " cannot be obtained: " + c.Trouble
 		if !c.Ends.IsZero() {
@@ -293,13 +293,13 @@ func formatCertificate(e *Event, c *cluster.CertificateStatus) Told {
 		if !c.Next.IsZero() {
 			text += c.Next.UTC().Format("; next attempt on 2006-01-02 at 15:04 UTC")
 		}
-		return describe(subject, text).notable(cluster.ConditionIll)
+		return describe(subject, text).notable(cluster.ConditionUnhealthy)
 	}
 	return describe(subject, ": "+e.Type) // from a newer server
 }
 
 // formatOther describes objects that are only written and deleted.
-func formatOther(e *Event) Told {
+func formatOther(e *Event) FormattedEvent {
 	what, ok := map[string]string{TopicNamespace: "namespace", TopicNodePool: "node pool", TopicVariable: "variable", TopicACLToken: "token", TopicACLPolicy: "policy",
 		TopicACLRole: "role", TopicACLMethod: "auth method", TopicBindingRule: "binding rule"}[e.Topic]
 	switch {

@@ -14,7 +14,7 @@ func TestEventFormatting(t *testing.T) {
 	instance := func(index int, desired, client, why, health, task string) string {
 		return fmt.Sprintf(alloc, desired, client, why, index, health, index, task)
 	}
-	var formatter Teller
+	var formatter EventFormatter
 	for _, c := range []struct{ topic, kind, payload, want string }{
 		{"Job", "JobRegistered", `{"Job": {"ID": "web", "Version": 0}}`, "job web was registered"},
 		{"Job", "JobRegistered", `{"Job": {"ID": "web", "Version": 2}}`, "job web was updated to version 2"},
@@ -42,16 +42,16 @@ func TestEventFormatting(t *testing.T) {
 		{"Stream", "EventsMissing", `{"Stream": {"Until": 4, "Reason": "so long ago"}}`, "some events are missing here: so long ago"},
 		{"Moon", "MoonRose", `{"Moon": {}}`, "Moon k: MoonRose"},
 	} {
-		if got := formatter.Tell(&Event{Topic: c.topic, Type: c.kind, Key: "k", Index: 1, Payload: json.RawMessage(c.payload)}).Text; got != c.want {
+		if got := formatter.Format(&Event{Topic: c.topic, Type: c.kind, Key: "k", Index: 1, Payload: json.RawMessage(c.payload)}).Text; got != c.want {
 			t.Errorf("%s: %q, want %q", c.payload, got, c.want)
 		}
 	}
 }
 
 func TestEventFormatterMemoryIsBounded(t *testing.T) {
-	var formatter Teller
+	var formatter EventFormatter
 	for i := range maxRemembered + 10 {
-		formatter.Tell(&Event{Topic: "Job", Type: "JobRegistered", Key: strconv.Itoa(i), Payload: json.RawMessage(`{"Job":{"ID":"web"}}`)})
+		formatter.Format(&Event{Topic: "Job", Type: "JobRegistered", Key: strconv.Itoa(i), Payload: json.RawMessage(`{"Job":{"ID":"web"}}`)})
 	}
 	if n := len(formatter.lastText); n > 10 {
 		t.Errorf("it remembers %d things", n)

@@ -140,8 +140,8 @@ func (c *Client) RenewSelf(ctx context.Context, node cluster.ID, key []byte) ([]
 	return []byte(out.Certificate), err
 }
 
-// SiteFor gets a certificate (DER) for the API of the calling node and its public key (DER).
-func (c *Client) SiteFor(ctx context.Context, node cluster.ID, key []byte) ([]byte, error) {
+// IssueAPICert gets a certificate (DER) for the API of the calling node and its public key (DER).
+func (c *Client) IssueAPICert(ctx context.Context, node cluster.ID, key []byte) ([]byte, error) {
 	var out SelfSiteResponse
 	_, err := c.Put(ctx, SelfSite.URL(node.String()), Query{}, SelfSiteRequest{Key: key}, &out)
 	return out.Certificate, err

@@ -42,7 +42,7 @@ func (c *Client) SetNetwork(ctx context.Context, to cluster.AddressRange) error 
 }
 
 // Subnet returns the calling node's subnet, and assigns one if needed. It is idempotent.
-func (c *Client) Subnet(ctx context.Context, node cluster.ID, req cluster.SubnetAsk) (subnet cluster.Subnet, err error) {
+func (c *Client) Subnet(ctx context.Context, node cluster.ID, req cluster.SubnetRequest) (subnet cluster.Subnet, err error) {
 	_, err = c.Put(ctx, SelfSubnet.URL(node.String()), Query{}, req, &subnet)
 	return subnet, err
 }

@@ -27,7 +27,7 @@ var (
 )
 
 func nodeRoutes() []Route {
-	return []Route{NodesList, NodesLoads, NodeRead, NodeAllocsList, NodeEligibility, NodeStats, NodeHistory, NodeMetaRead, NodeMetaApply, NodeGC, SelfRegister, SelfAllocs, SelfReport, SelfLookups, SelfTurn, SelfForebears}
+	return []Route{NodesList, NodesLoads, NodeRead, NodeAllocsList, NodeEligibility, NodeStats, NodeHistory, NodeMetaRead, NodeMetaApply, NodeGC, SelfRegister, SelfAllocs, SelfReport, SelfLookups, SelfRestartSlot, SelfPreviousAllocs}
 }
 
 // NodeListStub is a node in a list.
@@ -160,7 +160,7 @@ type SelfAllocsResponse struct {
 	Index   uint64
 	IDs     []cluster.ID
 	Changed []*cluster.Allocation
-	// those of Changed that are prepared but not started; see cluster.Allocation.StandsBy
+	// those of Changed that are prepared but not started; see cluster.Allocation.IsPrestaged
 	Standby []cluster.ID `json:",omitempty"`
 }
 

@@ -87,7 +87,7 @@ type PlanPort struct {
 	Addresses   []string // the host addresses of the placed allocations
 	// Reach is the widest exposure among the allocations, or "" if none is placed. A port that only
 	// the cluster can reach has no host port, only To.
-	Reach cluster.Reach
+	Reach cluster.Exposure
 	// AtMost means that the task chooses its own listen addresses, so Reach is an upper bound.
 	AtMost bool `json:",omitempty"`
 }

@@ -18,7 +18,7 @@ var (
 // Rebalancing lists the planned moves in order, and the groups that are skipped.
 type Rebalancing struct {
 	Moves []cluster.Move
-	Stays []cluster.Stay
+	Stays []cluster.RebalanceSkip
 }
 
 // Moves lists the moves of a rebalance for the jobs, or for all jobs if none is named.

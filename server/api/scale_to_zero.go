@@ -10,38 +10,38 @@ import (
 var (
 	// IngressCount returns a node's ingress request counts per group, as a cluster.IngressCount.
 	IngressCount = Route{Method: "GET", Path: "/v1/client/ingress/count", Needs: ReadNode, Kind: OnNode, Global: true}
-	// SelfSleepers lists, for the calling ingress node, the services that it must know even without
+	// SelfIdleServices lists, for the calling ingress node, the services that it must know even without
 	// instances.
-	SelfSleepers = Route{Method: "GET", Path: "/v1/internal/node/{node}/sleepers", Needs: ActAsNode, Global: true}
+	SelfIdleServices = Route{Method: "GET", Path: "/v1/internal/node/{node}/sleepers", Needs: ActAsNode, Global: true}
 	// SelfWake scales one of their groups up from zero.
 	SelfWake = Route{Method: "PUT", Path: "/v1/internal/node/{node}/wake", Needs: ActAsNode, Kind: Write, Global: true}
 )
 
-func scaleToZeroRoutes() []Route { return []Route{IngressCount, SelfSleepers, SelfWake} }
+func scaleToZeroRoutes() []Route { return []Route{IngressCount, SelfIdleServices, SelfWake} }
 
-// Sleeper is an ingress service that may have no instances.
-type Sleeper struct {
+// IdleService is an ingress service that may have no instances.
+type IdleService struct {
 	Namespace, Job, Group, Service string
 	Tags                           []string
-	// the job's age, as in cluster.Outside; the maximum if other jobs may take over the name
+	// the job's age, as in cluster.IngressTarget; the maximum if other jobs may take over the name
 	Age   uint64
 	Wakes bool // a request starts it: its policy allows that and autoscaling is on
 }
 
-// SelfSleepersResponse is the response of [SelfSleepers].
-type SelfSleepersResponse struct {
+// SelfIdleServicesResponse is the response of [SelfIdleServices].
+type SelfIdleServicesResponse struct {
 	Epoch    uint64 `json:",omitzero"` // indexes of different epochs are not comparable
 	Index    uint64
-	Services []Sleeper
+	Services []IdleService
 }
 
 // SelfWakeRequest names the group to scale up.
 type SelfWakeRequest struct{ Namespace, Job, Group string }
 
-// Sleepers returns the ingress services that may have no instances. It blocks until they may have
+// IdleServices returns the ingress services that may have no instances. It blocks until they may have
 // changed after q.Index. Pass that index's epoch in the epoch parameter.
-func (c *Client) Sleepers(ctx context.Context, node cluster.ID, q Query) (*SelfSleepersResponse, error) {
-	out, _, err := read[*SelfSleepersResponse](ctx, c, SelfSleepers.URL(node.String()), q)
+func (c *Client) IdleServices(ctx context.Context, node cluster.ID, q Query) (*SelfIdleServicesResponse, error) {
+	out, _, err := read[*SelfIdleServicesResponse](ctx, c, SelfIdleServices.URL(node.String()), q)
 	return out, err
 }
 

@@ -38,9 +38,9 @@ func (c *Client) PutAutoscaling(ctx context.Context, config cluster.AutoscalingC
 	return err
 }
 
-// ScalingLooks lists the autoscaler's latest status of each group, in one namespace or all ("*").
-func (c *Client) ScalingLooks(ctx context.Context, q Query) ([]cluster.ScalingLook, error) {
-	all, _, err := read[[]cluster.ScalingLook](ctx, c, ScalingLooksList.Path, q)
+// AutoscalerStatuses lists the autoscaler's latest status of each group, in one namespace or all ("*").
+func (c *Client) AutoscalerStatuses(ctx context.Context, q Query) ([]cluster.AutoscalerStatus, error) {
+	all, _, err := read[[]cluster.AutoscalerStatus](ctx, c, ScalingLooksList.Path, q)
 	return all, err
 }
 

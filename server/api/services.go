@@ -81,8 +81,8 @@ func (c *Client) Service(ctx context.Context, name string, q Query) ([]cluster.S
 
 // ServiceInstances lists a service's current and pending instances, with the reason why any
 // receives no traffic.
-func (c *Client) ServiceInstances(ctx context.Context, name string, q Query) ([]cluster.Offering, Meta, error) {
-	return read[[]cluster.Offering](ctx, c, ServiceInstancesRead.URL(name), q)
+func (c *Client) ServiceInstances(ctx context.Context, name string, q Query) ([]cluster.ServiceInstanceStatus, Meta, error) {
+	return read[[]cluster.ServiceInstanceStatus](ctx, c, ServiceInstancesRead.URL(name), q)
 }
 
 // ServiceWithin is a service's virtual IP on a node.

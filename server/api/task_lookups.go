@@ -17,7 +17,7 @@ type SelfLookupsRequest struct{ Tasks []cluster.TaskLookups }
 type SelfLookupsResponse struct {
 	Epoch uint64 `json:",omitzero"` // indexes of different epochs are not comparable
 	Index uint64
-	Tasks []cluster.TaskFound // in the order of the request
+	Tasks []cluster.TaskLookupResults // in the order of the request
 }
 
 // Lookups resolves the lookups of the calling node's tasks. If every task has earlier results, it
@@ -28,22 +28,23 @@ func (c *Client) Lookups(ctx context.Context, node cluster.ID, q Query, tasks []
 	return out, err
 }
 
-// SelfTurn grants a restart slot to an allocation of the calling node.
-var SelfTurn = Route{Method: "PUT", Path: "/v1/internal/node/{node}/turn", Needs: ActAsNode, Global: true}
+// SelfRestartSlot grants a restart slot to an allocation of the calling node.
+var SelfRestartSlot = Route{Method: "PUT", Path: "/v1/internal/node/{node}/turn", Needs: ActAsNode, Global: true}
 
-// SelfTurnRequest names an allocation that must restart because its templates or secrets changed.
-type SelfTurnRequest struct{ Alloc cluster.ID }
+// SelfRestartSlotRequest names an allocation that must restart because its templates or secrets
+// changed.
+type SelfRestartSlotRequest struct{ Alloc cluster.ID }
 
-// SelfTurnResponse grants the slot, or says what the allocation must wait for.
-type SelfTurnResponse struct {
+// SelfRestartSlotResponse grants the slot, or says what the allocation must wait for.
+type SelfRestartSlotResponse struct {
 	Index    uint64
 	WaitsFor string `json:",omitempty"` // "" if it may restart now
 }
 
-// Turn requests a restart slot for an allocation of the calling node. It blocks until the job's
+// RestartSlot requests a restart slot for an allocation of the calling node. It blocks until the job's
 // allocations change after q.Index.
-func (c *Client) Turn(ctx context.Context, node, alloc cluster.ID, q Query) (*SelfTurnResponse, error) {
-	out := new(SelfTurnResponse)
-	_, err := c.Put(ctx, SelfTurn.URL(node.String()), q, SelfTurnRequest{Alloc: alloc}, out)
+func (c *Client) RestartSlot(ctx context.Context, node, alloc cluster.ID, q Query) (*SelfRestartSlotResponse, error) {
+	out := new(SelfRestartSlotResponse)
+	_, err := c.Put(ctx, SelfRestartSlot.URL(node.String()), q, SelfRestartSlotRequest{Alloc: alloc}, out)
 	return out, err
 }

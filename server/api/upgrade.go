@@ -18,19 +18,19 @@ var (
 
 func upgradeRoutes() []Route { return []Route{ProgramRead, ProgramWrite, ProgramInstall} }
 
-// Program describes a node's binary and its last upgrade attempt.
-type Program struct {
+// Binary describes a node's binary and its last upgrade attempt.
+type Binary struct {
 	Version string
 	OS      string
 	Arch    string // GOARCH; arm means ARMv7
 	Path    string
 	SHA256  string // of the running binary, in hex
 	Refusal string // why it cannot be upgraded, or ""
-	Last    *ProgramChange
+	Last    *BinaryUpgrade
 }
 
-// ProgramChange is an attempt to upgrade a node's binary.
-type ProgramChange struct {
+// BinaryUpgrade is an attempt to upgrade a node's binary.
+type BinaryUpgrade struct {
 	From   string // the previous version
 	To     string
 	SHA256 string // of the new binary
@@ -39,7 +39,7 @@ type ProgramChange struct {
 	Why    string // the reason for a rollback
 }
 
-// The states of a ProgramChange.
+// The states of a BinaryUpgrade.
 const (
 	ProgramTried = "tried" // waiting for the node to start with the new binary
 	ProgramKept  = "kept"
@@ -55,15 +55,15 @@ type ProgramInstallRequest struct {
 	Patience time.Duration // how long the node may take to start before it rolls back; 0 means one minute
 }
 
-// Program returns information about a node's binary.
-func (c *Client) Program(ctx context.Context, node cluster.ID) (*Program, error) {
-	out, _, err := read[*Program](ctx, c, ProgramRead.Path, Query{}.with("node_id", node.String()))
+// Binary returns information about a node's binary.
+func (c *Client) Binary(ctx context.Context, node cluster.ID) (*Binary, error) {
+	out, _, err := read[*Binary](ctx, c, ProgramRead.Path, Query{}.with("node_id", node.String()))
 	return out, err
 }
 
-// SendProgram uploads the chunk of a binary that starts at from, and returns the offset of its end.
+// UploadBinary uploads the chunk of a binary that starts at from, and returns the offset of its end.
 // A chunk may be resent if it got no response.
-func (c *Client) SendProgram(ctx context.Context, node cluster.ID, program []byte, from int) (int, error) {
+func (c *Client) UploadBinary(ctx context.Context, node cluster.ID, program []byte, from int) (int, error) {
 	until := min(from+MaxBody, len(program))
 	q := Query{}.with("node_id", node.String()).with("offset", strconv.Itoa(from))
 	if _, err := c.Put(ctx, ProgramWrite.Path, q, bytes.NewReader(program[from:until]), nil); err != nil {
@@ -72,8 +72,8 @@ func (c *Client) SendProgram(ctx context.Context, node cluster.ID, program []byt
 	return until, nil
 }
 
-// InstallProgram makes the node run the uploaded binary. It returns before the node restarts.
-func (c *Client) InstallProgram(ctx context.Context, node cluster.ID, req ProgramInstallRequest) error {
+// InstallBinary makes the node run the uploaded binary. It returns before the node restarts.
+func (c *Client) InstallBinary(ctx context.Context, node cluster.ID, req ProgramInstallRequest) error {
 	_, err := c.Put(ctx, ProgramInstall.Path, Query{}.with("node_id", node.String()), req, nil)
 	return err
 }

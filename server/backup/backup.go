@@ -90,13 +90,13 @@ type Archive struct {
 // Contents is a decrypted backup.
 type Contents struct {
 	Authority *pki.Authority // of the cluster
-	Places    []Place        // the addresses of its nodes
+	Places    []NodeAddress  // the addresses of its nodes
 	State     []byte         // as state.Snapshot.Persist wrote it
 }
 
-// Place is a node's addresses at the time of the backup. It reconnects surviving nodes to a cluster
-// that has lost all servers.
-type Place struct {
+// NodeAddress is a node's addresses at the time of the backup. It reconnects surviving nodes to a
+// cluster that has lost all servers.
+type NodeAddress struct {
 	Node   cluster.ID
 	RPC    string // host:port
 	Gossip string // host:port, or "" if unknown
@@ -104,7 +104,7 @@ type Place struct {
 
 // Write returns a backup file with the state that persist writes. With an empty passphrase, only
 // the cluster itself can decrypt it. The caller sets the fields of about from At to Variables.
-func Write(about About, authority *pki.Authority, passphrase string, places []Place, persist func(io.Writer) error) ([]byte, error) {
+func Write(about About, authority *pki.Authority, passphrase string, places []NodeAddress, persist func(io.Writer) error) ([]byte, error) {
 	key := make([]byte, keySize)
 	rand.Read(key)
 	about.Format, about.Authority = formatVersion, string(authority.PEM())
@@ -133,7 +133,7 @@ func Write(about About, authority *pki.Authority, passphrase string, places []Pl
 
 // sealState compresses and encrypts a JSON line with the node addresses, followed by the state.
 // about is authenticated with it, so neither can be swapped.
-func sealState(key, about []byte, places []Place, persist func(io.Writer) error) ([]byte, error) {
+func sealState(key, about []byte, places []NodeAddress, persist func(io.Writer) error) ([]byte, error) {
 	var packed bytes.Buffer
 	z := gzip.NewWriter(&packed)
 	if err := errors.Join(json.NewEncoder(z).Encode(places), persist(z), z.Close()); err != nil {
@@ -173,9 +173,9 @@ func checksumFile(about []byte, stateSum [sha256.Size]byte) []byte {
 	return fmt.Appendf(nil, "%x  %s\n%x  %s\n", sha256.Sum256(about), memberAbout, stateSum, memberState)
 }
 
-// Recognised returns the SHA-256 of the CA's public key, or nil if its certificate cannot be
+// CAFingerprint returns the SHA-256 of the CA's public key, or nil if its certificate cannot be
 // parsed.
-func (a *About) Recognised() []byte {
+func (a *About) CAFingerprint() []byte {
 	certificate, err := pki.ParseCertificate([]byte(a.Authority))
 	if err != nil {
 		return nil

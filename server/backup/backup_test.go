@@ -20,7 +20,7 @@ func writeTestBackup(t *testing.T, passphrase string) (*pki.Authority, []byte) {
 		t.Fatal(err)
 	}
 	about := About{At: time.Unix(1e9, 0).UTC(), Cluster: cluster.ID{1}, Version: "9.8.7", Index: 42, Jobs: 3}
-	file, err := Write(about, authority, passphrase, []Place{{Node: cluster.ID{2}, RPC: "192.0.2.2:4647"}}, func(w io.Writer) error {
+	file, err := Write(about, authority, passphrase, []NodeAddress{{Node: cluster.ID{2}, RPC: "192.0.2.2:4647"}}, func(w io.Writer) error {
 		_, err := io.WriteString(w, content)
 		return err
 	})

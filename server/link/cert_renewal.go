@@ -99,11 +99,11 @@ func (r *Renewal) renew(ctx context.Context) ([]byte, error) {
 	}
 	client := joinClient{dial: dial, fingerprint: pki.Fingerprint(r.Identity.Authority()), clientCert: r.Identity.certificate.Load()}
 	for _, address := range r.Addresses() {
-		var response RenewAnswer
+		var response RenewResponse
 		start := time.Now()
 		err := client.post(ctx, address, PathRenew, struct{}{}, &response)
 		if err == nil {
-			if warning := ClockWords(time.Unix(0, response.Time), start, time.Now()); warning != "" {
+			if warning := ClockSkewWarning(time.Unix(0, response.Time), start, time.Now()); warning != "" {
 				r.Logger.Warn("the certificate was renewed, but " + warning)
 			}
 			return []byte(response.Certificate), nil

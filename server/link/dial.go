@@ -202,11 +202,11 @@ func (d *Dialer) Close() { d.http.CloseIdleConnections() }
 // URL returns the base URL of a node, for use with Transport.
 func URL(id cluster.ID) string { return "https://" + id.String() }
 
-// Carry proxies the request to the node's API and streams the response. If it returns an error,
+// Forward proxies the request to the node's API and streams the response. If it returns an error,
 // nothing was written to w, and the node was unavailable or did not respond. If the error is
 // ErrUnsent, nothing was sent either. It panics with http.ErrAbortHandler if the response is cut
 // off, so that a partial response does not look complete.
-func (d *Dialer) Carry(id cluster.ID, w http.ResponseWriter, r *http.Request) error {
+func (d *Dialer) Forward(id cluster.ID, w http.ResponseWriter, r *http.Request) error {
 	out := r.Clone(r.Context())
 	out.URL.Scheme, out.URL.Host, out.Host, out.RequestURI = "https", id.String(), id.String(), ""
 	for _, name := range []string{"Connection", "Keep-Alive", "Te", "Trailer", "Transfer-Encoding", "Upgrade"} {
@@ -276,8 +276,8 @@ func proxyUpgrade(ctx context.Context, w http.ResponseWriter, response *http.Res
 	return nil
 }
 
-// Ask sends a GET request for the path to the node, and decodes the JSON response into value.
-func (d *Dialer) Ask(ctx context.Context, id cluster.ID, path string, value any) error {
+// GetJSON sends a GET request for the path to the node, and decodes the JSON response into value.
+func (d *Dialer) GetJSON(ctx context.Context, id cluster.ID, path string, value any) error {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, URL(id)+path, nil)
 	if err != nil {
 		return fmt.Errorf("query node %s: %w", id, err)

@@ -25,8 +25,8 @@ const (
 	heartbeatIdleTimeout = 30 * time.Second
 )
 
-// Standing is a server's reply to a heartbeat: its view of the node. It is encoded in one byte.
-type Standing struct {
+// HeartbeatReply is a server's reply to a heartbeat: its view of the node. It is encoded in one byte.
+type HeartbeatReply struct {
 	Status  string // a cluster.NodeStatus constant, or "" if the server does not know the node
 	Leader  bool   // the reply is the leader's, the only authoritative one
 	Unknown bool   // the leader does not know the node, which must register
@@ -45,7 +45,7 @@ const (
 	statusMask      = 0x1f
 )
 
-func (s Standing) encode() byte {
+func (s HeartbeatReply) encode() byte {
 	var b byte
 	for i, status := range wireStatuses {
 		if status == s.Status {
@@ -64,8 +64,8 @@ func (s Standing) encode() byte {
 	return b
 }
 
-func decodeHeartbeatReply(b byte) Standing {
-	s := Standing{Leader: b&flagLeader != 0, Unknown: b&flagUnknown != 0, Passed: b&flagRelayed != 0}
+func decodeHeartbeatReply(b byte) HeartbeatReply {
+	s := HeartbeatReply{Leader: b&flagLeader != 0, Unknown: b&flagUnknown != 0, Passed: b&flagRelayed != 0}
 	if i := int(b & statusMask); i < len(wireStatuses) {
 		s.Status = wireStatuses[i]
 	}
@@ -75,10 +75,10 @@ func decodeHeartbeatReply(b byte) Standing {
 // Renew renews a node's lease with this server. If relay is set, because the node cannot reach the
 // leader, it also renews it with the leader. It is called concurrently for different nodes. An
 // error closes the connection, and the node retries.
-type Renew func(ctx context.Context, node cluster.ID, relay bool) (Standing, error)
+type Renew func(ctx context.Context, node cluster.ID, relay bool) (HeartbeatReply, error)
 
-// ServeBeats serves heartbeats on the listener until ctx is done, and then closes it.
-func ServeBeats(ctx context.Context, listener net.Listener, renew Renew) error {
+// ServeHeartbeats serves heartbeats on the listener until ctx is done, and then closes it.
+func ServeHeartbeats(ctx context.Context, listener net.Listener, renew Renew) error {
 	var hosts heartbeatConns
 	group := new(errgroup.Group)
 	defer group.Wait()
@@ -95,7 +95,7 @@ func ServeBeats(ctx context.Context, listener net.Listener, renew Renew) error {
 			}
 			return fmt.Errorf("accept heartbeats: %w", err)
 		}
-		id, _ := Conn{conn.(*tls.Conn)}.Peer() // [Port] delivers only TLS connections
+		id, _ := Conn{conn.(*tls.Conn)}.Peer() // [Mux] delivers only TLS connections
 		if !hosts.replace(id, conn) {
 			conn.Close()
 			continue
@@ -168,20 +168,22 @@ func (h *heartbeatConns) closeAll() {
 	}
 }
 
-// Beater sends a node's heartbeats to one server, over a dedicated persistent connection. It is not
-// safe for concurrent use.
-type Beater struct {
+// HeartbeatClient sends a node's heartbeats to one server, over a dedicated persistent connection.
+// It is not safe for concurrent use.
+type HeartbeatClient struct {
 	dialer *Dialer
 	server cluster.ID
 	conn   net.Conn // nil until dialed
 }
 
-// Beater returns a heartbeat client for the server. It does not connect yet.
-func (d *Dialer) Beater(server cluster.ID) *Beater { return &Beater{dialer: d, server: server} }
+// HeartbeatClient returns a heartbeat client for the server. It does not connect yet.
+func (d *Dialer) HeartbeatClient(server cluster.ID) *HeartbeatClient {
+	return &HeartbeatClient{dialer: d, server: server}
+}
 
 // Beat renews the lease. If relay is set and another server is the leader, the server relays the
 // heartbeat to it. A connection that timed out is not reused.
-func (b *Beater) Beat(ctx context.Context, relay bool) (Standing, error) {
+func (b *HeartbeatClient) Beat(ctx context.Context, relay bool) (HeartbeatReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, heartbeatTimeout)
 	defer cancel()
 	op := byte(opRenew)
@@ -195,16 +197,16 @@ func (b *Beater) Beat(ctx context.Context, relay bool) (Standing, error) {
 	}
 	if err != nil {
 		b.Close()
-		return Standing{}, cluster.Errorf(cluster.CodeUnavailable, "renew lease with server %s: %w", b.server, err)
+		return HeartbeatReply{}, cluster.Errorf(cluster.CodeUnavailable, "renew lease with server %s: %w", b.server, err)
 	}
 	return reply, nil
 }
 
-func (b *Beater) roundTrip(ctx context.Context, op byte) (Standing, error) {
+func (b *HeartbeatClient) roundTrip(ctx context.Context, op byte) (HeartbeatReply, error) {
 	if b.conn == nil {
 		conn, err := b.dialer.DialNode(ctx, b.server, ProtocolBeat)
 		if err != nil {
-			return Standing{}, err
+			return HeartbeatReply{}, err
 		}
 		b.conn = conn
 	}
@@ -212,16 +214,16 @@ func (b *Beater) roundTrip(ctx context.Context, op byte) (Standing, error) {
 	b.conn.SetDeadline(deadline)
 	buf := []byte{op}
 	if _, err := b.conn.Write(buf); err != nil {
-		return Standing{}, err
+		return HeartbeatReply{}, err
 	}
 	if _, err := b.conn.Read(buf); err != nil {
-		return Standing{}, err
+		return HeartbeatReply{}, err
 	}
 	return decodeHeartbeatReply(buf[0]), nil
 }
 
 // Close closes the connection. The next Beat opens a new one.
-func (b *Beater) Close() {
+func (b *HeartbeatClient) Close() {
 	if b.conn != nil {
 		b.conn.Close()
 		b.conn = nil

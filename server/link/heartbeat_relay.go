@@ -21,8 +21,8 @@ import (
 const relayPath = "/v1/internal/beats"
 
 const (
-	// MostPassed is the maximum number of heartbeats in one relay request.
-	MostPassed = 8192
+	// MaxRelayBatch is the maximum number of heartbeats in one relay request.
+	MaxRelayBatch = 8192
 	// maxConcurrentRenewals limits the leases that the leader renews at once. Renewals for down
 	// nodes write to the log.
 	maxConcurrentRenewals = 64
@@ -31,10 +31,10 @@ const (
 	relayRenewTimeout = 400 * time.Millisecond
 )
 
-// Pass relays the heartbeats of at most [MostPassed] nodes to the leader. It returns the leader's
-// reply for each node, in order, or the zero value if the lease was not renewed. Each node costs 16
-// bytes in the request and one in the response.
-func (d *Dialer) Pass(ctx context.Context, leader cluster.ID, nodes []cluster.ID) ([]Standing, error) {
+// RelayHeartbeats relays the heartbeats of at most [MaxRelayBatch] nodes to the leader. It returns
+// the leader's reply for each node, in order, or the zero value if the lease was not renewed. Each
+// node costs 16 bytes in the request and one in the response.
+func (d *Dialer) RelayHeartbeats(ctx context.Context, leader cluster.ID, nodes []cluster.ID) ([]HeartbeatReply, error) {
 	body := make([]byte, 0, len(nodes)*len(cluster.ID{}))
 	for _, id := range nodes {
 		body = append(body, id[:]...)
@@ -51,25 +51,25 @@ func (d *Dialer) Pass(ctx context.Context, leader cluster.ID, nodes []cluster.ID
 	if response.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("relay heartbeats to server %s: it returned %s", leader, response.Status)
 	}
-	text, err := io.ReadAll(io.LimitReader(response.Body, MostPassed))
+	text, err := io.ReadAll(io.LimitReader(response.Body, MaxRelayBatch))
 	if err == nil && len(text) != len(nodes) {
 		err = fmt.Errorf("%d results for %d nodes", len(text), len(nodes))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("relay heartbeats to server %s: %w", leader, err)
 	}
-	replies := make([]Standing, len(nodes))
+	replies := make([]HeartbeatReply, len(nodes))
 	for i, b := range text {
 		replies[i] = decodeHeartbeatReply(b)
 	}
 	return replies, nil
 }
 
-// PassHandler returns the handler for [Dialer.Pass]. It calls renew concurrently for each node. If
-// renew fails or its context expires, that lease is not renewed, so one slow node does not delay
-// the others. The handler must be served only to cluster members. It accepts only servers, which
-// vouch for the nodes that they have heard from.
-func PassHandler(renew func(context.Context, cluster.ID) (Standing, error)) (path string, handler http.Handler) {
+// RelayHandler returns the handler for [Dialer.RelayHeartbeats]. It calls renew concurrently for
+// each node. If renew fails or its context expires, that lease is not renewed, so one slow node
+// does not delay the others. The handler must be served only to cluster members. It accepts only
+// servers, which vouch for the nodes that they have heard from.
+func RelayHandler(renew func(context.Context, cluster.ID) (HeartbeatReply, error)) (path string, handler http.Handler) {
 	return relayPath, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !FromServer(r) {
 			w.WriteHeader(http.StatusForbidden)
@@ -109,11 +109,11 @@ func FromServer(r *http.Request) bool {
 
 func readRelayedNodes(r *http.Request) ([]cluster.ID, error) {
 	const size = len(cluster.ID{})
-	text, err := io.ReadAll(io.LimitReader(r.Body, MostPassed*int64(size)+1))
+	text, err := io.ReadAll(io.LimitReader(r.Body, MaxRelayBatch*int64(size)+1))
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("read heartbeats: %w", err)
-	case r.Method != http.MethodPut || len(text)%size != 0 || len(text) > MostPassed*size:
+	case r.Method != http.MethodPut || len(text)%size != 0 || len(text) > MaxRelayBatch*size:
 		return nil, errors.New("read heartbeats: expected PUT with a list of node IDs")
 	}
 	nodes := make([]cluster.ID, len(text)/size)

@@ -24,17 +24,17 @@ var slowID = cluster.ID{0xcc}
 func startRelayLeader(t *testing.T, ca testCA) (address string) {
 	t.Helper()
 	mux := http.NewServeMux()
-	mux.Handle(PassHandler(func(ctx context.Context, id cluster.ID) (Standing, error) {
+	mux.Handle(RelayHandler(func(ctx context.Context, id cluster.ID) (HeartbeatReply, error) {
 		switch id {
 		case slowID:
 			<-ctx.Done()
-			return Standing{}, ctx.Err()
+			return HeartbeatReply{}, ctx.Err()
 		case nodeID:
-			return Standing{Status: cluster.NodeStatusReady, Leader: true}, nil
+			return HeartbeatReply{Status: cluster.NodeStatusReady, Leader: true}, nil
 		case otherID:
-			return Standing{Leader: true, Unknown: true}, nil
+			return HeartbeatReply{Leader: true, Unknown: true}, nil
 		}
-		return Standing{Status: cluster.NodeStatusReady, Leader: true}, errors.New("not now")
+		return HeartbeatReply{Status: cluster.NodeStatusReady, Leader: true}, errors.New("not now")
 	}))
 	listener, err := tls.Listen("tcp", "127.0.0.1:0", ca.config(otherID, pki.RoleServer, ProtocolHTTP1))
 	if err != nil {
@@ -55,9 +55,9 @@ func TestServersRelayHeartbeats(t *testing.T) {
 		return d
 	}
 	server := dialer(pki.RoleServer)
-	got, err := server.Pass(t.Context(), otherID, []cluster.ID{nodeID, {1}, otherID, nodeID})
-	ready := Standing{Status: cluster.NodeStatusReady, Leader: true}
-	want := []Standing{ready, {}, {Leader: true, Unknown: true}, ready}
+	got, err := server.RelayHeartbeats(t.Context(), otherID, []cluster.ID{nodeID, {1}, otherID, nodeID})
+	ready := HeartbeatReply{Status: cluster.NodeStatusReady, Leader: true}
+	want := []HeartbeatReply{ready, {}, {Leader: true, Unknown: true}, ready}
 	if err != nil || len(got) != len(want) {
 		t.Fatalf("%+v, %v", got, err)
 	}
@@ -68,16 +68,16 @@ func TestServersRelayHeartbeats(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
-	if got, err := server.Pass(ctx, otherID, []cluster.ID{slowID, nodeID}); err != nil || got[0] != (Standing{}) || got[1] != ready {
+	if got, err := server.RelayHeartbeats(ctx, otherID, []cluster.ID{slowID, nodeID}); err != nil || got[0] != (HeartbeatReply{}) || got[1] != ready {
 		t.Errorf("with one that takes long: %+v, %v", got, err)
 	}
-	if got, err := server.Pass(t.Context(), otherID, make([]cluster.ID, MostPassed)); err != nil || len(got) != MostPassed {
+	if got, err := server.RelayHeartbeats(t.Context(), otherID, make([]cluster.ID, MaxRelayBatch)); err != nil || len(got) != MaxRelayBatch {
 		t.Errorf("as many as may be: %d, %v", len(got), err)
 	}
-	if _, err := server.Pass(t.Context(), otherID, make([]cluster.ID, MostPassed+1)); err == nil {
+	if _, err := server.RelayHeartbeats(t.Context(), otherID, make([]cluster.ID, MaxRelayBatch+1)); err == nil {
 		t.Error("more than may be are taken")
 	}
-	if _, err := dialer(pki.RoleClient).Pass(t.Context(), otherID, []cluster.ID{nodeID}); err == nil || !strings.Contains(err.Error(), "403") {
+	if _, err := dialer(pki.RoleClient).RelayHeartbeats(t.Context(), otherID, []cluster.ID{nodeID}); err == nil || !strings.Contains(err.Error(), "403") {
 		t.Errorf("a client relayed heartbeats: %v", err)
 	}
 }
@@ -118,16 +118,16 @@ func TestRelayFallsBackOnOlderServers(t *testing.T) {
 				if _, err := conn.Read(buf); err != nil || buf[0] != opRenew {
 					break
 				}
-				conn.Write([]byte{Standing{Status: cluster.NodeStatusReady}.encode()})
+				conn.Write([]byte{HeartbeatReply{Status: cluster.NodeStatusReady}.encode()})
 			}
 			conn.Close()
 		}
 	}()
 	dialer := NewDialer(DialerConfig{Identity: ca.identity(nodeID, pki.RoleClient),
 		Address: func(cluster.ID) (string, bool) { return listener.Addr().String(), true }})
-	beater := dialer.Beater(otherID)
+	beater := dialer.HeartbeatClient(otherID)
 	for _, relay := range []bool{true, false, true} {
-		if got, err := beater.Beat(t.Context(), relay); err != nil || got != (Standing{Status: cluster.NodeStatusReady}) {
+		if got, err := beater.Beat(t.Context(), relay); err != nil || got != (HeartbeatReply{Status: cluster.NodeStatusReady}) {
 			t.Errorf("%+v, %v", got, err)
 		}
 	}
@@ -164,7 +164,7 @@ func TestFirstReturnsFirstReachableNode(t *testing.T) {
 		if c.name == "none" {
 			cancel() // otherwise it waits for the timeout
 		}
-		first, failures := dialer.First(ctx, c.nodes)
+		first, failures := dialer.FirstReachable(ctx, c.nodes)
 		cancel()
 		if first != c.first || len(failures) != c.failed {
 			t.Errorf("%s: %s, in vain %v", c.name, first, failures)

@@ -14,7 +14,7 @@ import (
 func TestHeartbeatReplyRoundTrips(t *testing.T) {
 	for _, status := range wireStatuses {
 		for bits := range 8 {
-			want := Standing{Status: status, Leader: bits&1 != 0, Unknown: bits&2 != 0, Passed: bits&4 != 0}
+			want := HeartbeatReply{Status: status, Leader: bits&1 != 0, Unknown: bits&2 != 0, Passed: bits&4 != 0}
 			if got := decodeHeartbeatReply(want.encode()); got != want {
 				t.Errorf("%+v arrives as %+v", want, got)
 			}
@@ -32,7 +32,7 @@ func TestLeasesAreRenewedOverOneConnection(t *testing.T) {
 		t.Fatal(err)
 	}
 	counted := &countingListener{Listener: listener}
-	port := NewPort(PortConfig{Listener: counted, Identity: ca.identity(otherID, pki.RoleServer), Logger: slog.New(slog.DiscardHandler),
+	port := NewMux(PortConfig{Listener: counted, Identity: ca.identity(otherID, pki.RoleServer), Logger: slog.New(slog.DiscardHandler),
 		MayRaft: func(cluster.ID) bool { return false }})
 	portCtx, stopPort := context.WithCancel(t.Context())
 	ctx, cancel := context.WithCancel(t.Context())
@@ -40,20 +40,20 @@ func TestLeasesAreRenewedOverOneConnection(t *testing.T) {
 	var renewed atomic.Int32
 	go func() { ended <- port.Run(portCtx) }()
 	go func() {
-		ended <- ServeBeats(ctx, port.Beats(), func(_ context.Context, id cluster.ID, relay bool) (Standing, error) {
+		ended <- ServeHeartbeats(ctx, port.Beats(), func(_ context.Context, id cluster.ID, relay bool) (HeartbeatReply, error) {
 			if id != nodeID {
 				t.Errorf("node %s renews", id)
 			}
 			if renewed.Add(1) == 4 {
-				return Standing{}, context.Canceled
+				return HeartbeatReply{}, context.Canceled
 			}
-			return Standing{Status: cluster.NodeStatusReady, Leader: true}, nil
+			return HeartbeatReply{Status: cluster.NodeStatusReady, Leader: true}, nil
 		})
 	}()
 	dialer := NewDialer(DialerConfig{Identity: ca.identity(nodeID, pki.RoleClient),
 		Address: func(cluster.ID) (string, bool) { return listener.Addr().String(), true }})
-	beater := dialer.Beater(otherID)
-	want := Standing{Status: cluster.NodeStatusReady, Leader: true}
+	beater := dialer.HeartbeatClient(otherID)
+	want := HeartbeatReply{Status: cluster.NodeStatusReady, Leader: true}
 	for range 3 {
 		if got, err := beater.Beat(ctx, false); err != nil || got != want {
 			t.Fatalf("%+v, %v", got, err)

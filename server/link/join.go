@@ -29,8 +29,8 @@ import (
 // The paths of protocol join/1, both POST. The caller proves possession of its key with the
 // certificate in the TLS handshake.
 const (
-	PathJoin  = "/join"  // JoinRequest to [JoinAnswer]; only the certificate's key matters
-	PathRenew = "/renew" // no body to [RenewAnswer]; the certificate is the node's, and may be expired
+	PathJoin  = "/join"  // JoinRequest to [JoinResponse]; only the certificate's key matters
+	PathRenew = "/renew" // no body to [RenewResponse]; the certificate is the node's, and may be expired
 )
 
 const (
@@ -53,8 +53,8 @@ type JoinRequest struct {
 	Secret []byte // the token's secret
 }
 
-// JoinAnswer is the response that makes the node a member.
-type JoinAnswer struct {
+// JoinResponse is the response that makes the node a member.
+type JoinResponse struct {
 	Certificate string // the node certificate, PEM
 	Authority   string // the CA certificate, PEM
 	Servers     []ServerAddress
@@ -62,8 +62,8 @@ type JoinAnswer struct {
 	Time        int64 // the server's clock, in Unix nanoseconds
 }
 
-// RenewAnswer is the response with a node's new certificate.
-type RenewAnswer struct {
+// RenewResponse is the response with a node's new certificate.
+type RenewResponse struct {
 	Certificate string // PEM
 	Time        int64  // the server's clock, in Unix nanoseconds
 }
@@ -109,7 +109,7 @@ func Join(ctx context.Context, c JoinConfig) (*Identity, error) {
 		return nil, fmt.Errorf("join cluster: %w", err)
 	}
 	request := JoinRequest{Node: c.Node, Name: c.Name, Role: c.Role, Token: c.Token.Name(), Secret: c.Token.Secret[:]}
-	var response JoinAnswer
+	var response JoinResponse
 	start := time.Now()
 	client := joinClient{dial: c.Dial, fingerprint: c.Token.Authority, clientCert: &selfSigned}
 	err = c.tryServers(ctx, func(address string) error {
@@ -119,7 +119,7 @@ func Join(ctx context.Context, c JoinConfig) (*Identity, error) {
 	if err != nil {
 		return nil, err
 	}
-	if warning := ClockWords(time.Unix(0, response.Time), start, time.Now()); warning != "" {
+	if warning := ClockSkewWarning(time.Unix(0, response.Time), start, time.Now()); warning != "" {
 		c.Logger.Warn("joined the cluster, but " + warning)
 	}
 	return c.saveIdentity(response, key, selfSigned.Leaf)
@@ -187,7 +187,7 @@ func (c *JoinConfig) loadOrCreateKey() ([]byte, error) {
 
 // saveIdentity verifies a server's response and writes it to disk. The certificate is written last,
 // because it marks the identity as complete.
-func (c *JoinConfig) saveIdentity(response JoinAnswer, key []byte, selfSigned *x509.Certificate) (*Identity, error) {
+func (c *JoinConfig) saveIdentity(response JoinResponse, key []byte, selfSigned *x509.Certificate) (*Identity, error) {
 	authority, err := pki.ParseCertificate([]byte(response.Authority))
 	if err != nil || pki.Fingerprint(authority) != c.Token.Authority || authority.CheckSignatureFrom(authority) != nil {
 		return nil, fmt.Errorf("join cluster: the server's CA does not match the token")
@@ -212,9 +212,9 @@ func (c *JoinConfig) saveIdentity(response JoinAnswer, key []byte, selfSigned *x
 	return OpenIdentity(c.Dir)
 }
 
-// ClockWords returns a warning about the skew between this host's clock and a server's, or "" if it
-// is negligible. The server reported its time between sentAt and receivedAt.
-func ClockWords(server, sentAt, receivedAt time.Time) string {
+// ClockSkewWarning returns a warning about the skew between this host's clock and a server's, or ""
+// if it is negligible. The server reported its time between sentAt and receivedAt.
+func ClockSkewWarning(server, sentAt, receivedAt time.Time) string {
 	middle := sentAt.Add(receivedAt.Sub(sentAt) / 2).Round(0)
 	behind := server.Sub(middle)
 	if behind.Abs() <= clockTolerance {

@@ -89,8 +89,8 @@ func writeJSON(path string, value any) error {
 	return WriteFile(path, text)
 }
 
-// KeyringNews is an update from the servers, with the gossip keys and the removed nodes.
-type KeyringNews struct {
+// KeyringUpdate is an update from the servers, with the gossip keys and the removed nodes.
+type KeyringUpdate struct {
 	Keyring cluster.Keyring
 	Removed []cluster.ID // ascending
 	Index   uint64       // index of the state
@@ -101,7 +101,7 @@ type KeyringConfig struct {
 	Dir string // the identity's directory
 	// Ask is a blocking query for an update after index. held reports the node's keyring version to
 	// the servers.
-	Ask func(ctx context.Context, index, held uint64) (KeyringNews, error)
+	Ask func(ctx context.Context, index, held uint64) (KeyringUpdate, error)
 	// Install activates a keyring, after it has been stored.
 	Install func(cluster.Keyring) error
 	// Removed receives all nodes that were removed from the cluster. It may be nil.

@@ -8,9 +8,9 @@ import (
 	"sync"
 )
 
-// Crowd limits concurrent connections or requests, per host and in total, so that a host that holds
-// many blocks only itself. It is safe for concurrent use.
-type Crowd struct {
+// ConnLimiter limits concurrent connections or requests, per host and in total, so that a host that
+// holds many blocks only itself. It is safe for concurrent use.
+type ConnLimiter struct {
 	maxTotal, maxPerHost int
 
 	mu    sync.Mutex // guards the fields below
@@ -18,14 +18,14 @@ type Crowd struct {
 	total int
 }
 
-// NewCrowd returns a limiter with the given limits.
-func NewCrowd(maxTotal, maxPerHost int) *Crowd {
-	return &Crowd{maxTotal: maxTotal, maxPerHost: maxPerHost, hosts: map[netip.Addr]int{}}
+// NewConnLimiter returns a limiter with the given limits.
+func NewConnLimiter(maxTotal, maxPerHost int) *ConnLimiter {
+	return &ConnLimiter{maxTotal: maxTotal, maxPerHost: maxPerHost, hosts: map[netip.Addr]int{}}
 }
 
 // Enter takes a slot for the host and reports whether one was available. If so, the caller must
 // call Leave.
-func (c *Crowd) Enter(host netip.Addr) bool {
+func (c *ConnLimiter) Enter(host netip.Addr) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.total >= c.maxTotal || c.hosts[host] >= c.maxPerHost {
@@ -37,7 +37,7 @@ func (c *Crowd) Enter(host netip.Addr) bool {
 }
 
 // Leave releases one of the host's slots.
-func (c *Crowd) Leave(host netip.Addr) {
+func (c *ConnLimiter) Leave(host netip.Addr) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.total--

@@ -63,12 +63,12 @@ func ParseLogin(text string) (Login, error) {
 	return l, nil
 }
 
-// Kept returns the login in the format of the user's login file: Text, CertFile and KeyFile, each
-// on its own line.
-func (l Login) Kept() string { return l.Text() + "\n" + l.CertFile + "\n" + l.KeyFile + "\n" }
+// FileContent returns the login in the format of the user's login file: Text, CertFile and KeyFile,
+// each on its own line.
+func (l Login) FileContent() string { return l.Text() + "\n" + l.CertFile + "\n" + l.KeyFile + "\n" }
 
-// ParseKept parses the output of [Login.Kept].
-func ParseKept(text string) (Login, error) {
+// ParseLoginFile parses the output of [Login.FileContent].
+func ParseLoginFile(text string) (Login, error) {
 	text, files, _ := strings.Cut(text, "\n")
 	l, err := ParseLogin(text)
 	if err == nil {
@@ -127,7 +127,7 @@ func (l Login) Transport() *http.Transport {
 func (l Login) dial(ctx context.Context, address string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, loginDialTimeout)
 	defer cancel()
-	config := pki.SiteTLS(l.Authority)
+	config := pki.APIClientTLS(l.Authority)
 	config.GetClientCertificate = l.clientCertificate
 	conn, err := (&tls.Dialer{Config: config}).DialContext(ctx, "tcp", address)
 	if err != nil && ctx.Err() != nil {

@@ -52,7 +52,7 @@ func TestLoginNamespaceIsOptional(t *testing.T) {
 		t.Fatalf("it has the namespace %q, and is written as %s: %v", login.Namespace, login.Text(), err)
 	}
 	login.Namespace = "shop"
-	if got, err := ParseKept(login.Kept()); err != nil || !reflect.DeepEqual(got, login) {
+	if got, err := ParseLoginFile(login.FileContent()); err != nil || !reflect.DeepEqual(got, login) {
 		t.Errorf("it has the namespace %q and the secret %q: %v", got.Namespace, got.Secret, err)
 	}
 }
@@ -61,7 +61,7 @@ func TestLoginNamespaceIsOptional(t *testing.T) {
 // ago. Handshakes fail while failing is set.
 func startAPIServer(t *testing.T, authority *pki.Authority, name string, failing *atomic.Bool) (server *httptest.Server, address string) {
 	t.Helper()
-	made, err := authority.Site([]string{pki.ServerName}, nil, time.Now().AddDate(-5, 0, 0))
+	made, err := authority.NewAPICert([]string{pki.ServerName}, nil, time.Now().AddDate(-5, 0, 0))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -152,7 +152,7 @@ func TestLoginPresentsClientCertificate(t *testing.T) {
 	l := Login{Authority: pki.Fingerprint(ca.Certificate), Addresses: []string{at}, Secret: "secret"}
 	ask := func(l Login) error {
 		t.Helper()
-		kept, err := ParseKept(l.Kept())
+		kept, err := ParseLoginFile(l.FileContent())
 		if err != nil || !reflect.DeepEqual(kept, l) {
 			t.Fatalf("kept as %+v, %v", kept, err)
 		}
@@ -175,7 +175,7 @@ func TestLoginPresentsClientCertificate(t *testing.T) {
 	if err := ask(l); err == nil || !strings.Contains(err.Error(), "read client certificate") {
 		t.Errorf("with a file that is not there: %v", err)
 	}
-	if old, err := ParseKept(l.Text()); err != nil || old.Secret != "secret" || old.CertFile != "" {
+	if old, err := ParseLoginFile(l.Text()); err != nil || old.Secret != "secret" || old.CertFile != "" {
 		t.Errorf("a file of the text alone: %+v, %v", old, err)
 	}
 }

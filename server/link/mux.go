@@ -27,19 +27,19 @@ const (
 	maxHandshakesPerHost = 32
 )
 
-// Port is the listener on port 4647. It dispatches connections by the ALPN protocol in the TLS
+// Mux is the listener on port 4647. It dispatches connections by the ALPN protocol in the TLS
 // handshake.
-type Port struct {
+type Mux struct {
 	PortConfig
 	raft       *connQueue
 	http       *connQueue
 	join       *connQueue
 	heartbeats *connQueue
 	reverse    *connQueue
-	handshakes *Crowd // limits unauthenticated connections
+	handshakes *ConnLimiter // limits unauthenticated connections
 }
 
-// PortConfig configures a [Port].
+// PortConfig configures a [Mux].
 type PortConfig struct {
 	Listener net.Listener // closed when Run returns
 	Identity *Identity
@@ -51,37 +51,37 @@ type PortConfig struct {
 	Logger  *slog.Logger
 }
 
-// NewPort returns a [Port]. It accepts no connections until Run is called.
-func NewPort(c PortConfig) *Port {
+// NewMux returns a [Mux]. It accepts no connections until Run is called.
+func NewMux(c PortConfig) *Mux {
 	at := c.Listener.Addr()
-	return &Port{PortConfig: c, raft: newConnQueue(at), http: newConnQueue(at), join: newConnQueue(at), heartbeats: newConnQueue(at), reverse: newConnQueue(at), handshakes: NewCrowd(maxHandshakes, maxHandshakesPerHost)}
+	return &Mux{PortConfig: c, raft: newConnQueue(at), http: newConnQueue(at), join: newConnQueue(at), heartbeats: newConnQueue(at), reverse: newConnQueue(at), handshakes: NewConnLimiter(maxHandshakes, maxHandshakesPerHost)}
 }
 
 // Raft returns the listener for Raft connections from permitted servers.
-func (p *Port) Raft() net.Listener { return p.raft }
+func (p *Mux) Raft() net.Listener { return p.raft }
 
 // HTTP returns the listener for HTTP connections from nodes. They are *tls.Conn with verified
 // certificates.
-func (p *Port) HTTP() net.Listener { return p.http }
+func (p *Mux) HTTP() net.Listener { return p.http }
 
 // Join returns the listener for join and certificate renewal requests, from unauthenticated peers.
 // The connections are *tls.Conn, and any peer certificate is unverified.
-func (p *Port) Join() net.Listener { return p.join }
+func (p *Mux) Join() net.Listener { return p.join }
 
-// Beats returns the listener for heartbeat connections, on servers; see [ServeBeats].
-func (p *Port) Beats() net.Listener { return p.heartbeats }
+// Beats returns the listener for heartbeat connections, on servers; see [ServeHeartbeats].
+func (p *Mux) Beats() net.Listener { return p.heartbeats }
 
 // Hidden returns the listener for reverse and relayed connections of nodes behind NAT, on servers;
-// see [Dialer.ServeHidden].
-func (p *Port) Hidden() net.Listener { return p.reverse }
+// see [Dialer.ServeReverseConns].
+func (p *Mux) Hidden() net.Listener { return p.reverse }
 
 // Serve handles a reverse connection that this node opened, as if it had been accepted.
-func (p *Port) Serve(ctx context.Context, conn net.Conn) {
+func (p *Mux) Serve(ctx context.Context, conn net.Conn) {
 	p.dispatch(ctx, tls.Server(conn, p.tlsConfig()))
 }
 
 // Run accepts connections until ctx is done, and returns when all handshakes have finished.
-func (p *Port) Run(ctx context.Context) error {
+func (p *Mux) Run(ctx context.Context) error {
 	defer p.raft.Close()
 	defer p.http.Close()
 	defer p.join.Close()
@@ -129,7 +129,7 @@ func (p *Port) Run(ctx context.Context) error {
 // is not accepted in time, because that part of the agent is not running, is closed; otherwise it
 // would count as a handshake forever. Failed handshakes are logged only at debug level, because
 // they are noise to an operator.
-func (p *Port) dispatch(ctx context.Context, conn *tls.Conn) {
+func (p *Mux) dispatch(ctx context.Context, conn *tls.Conn) {
 	limited, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	if err := conn.HandshakeContext(limited); err != nil {
@@ -163,7 +163,7 @@ func (p *Port) dispatch(ctx context.Context, conn *tls.Conn) {
 
 // tlsConfig returns a configuration that requires a cluster certificate, except for the join
 // protocol.
-func (p *Port) tlsConfig() *tls.Config {
+func (p *Mux) tlsConfig() *tls.Config {
 	members := p.Identity.TLS(ProtocolRaft, ProtocolHTTP1, ProtocolBeat, ProtocolBack, ProtocolVia)
 	joinConfig := &tls.Config{
 		MinVersion:     tls.VersionTLS13,

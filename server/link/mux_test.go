@@ -100,7 +100,7 @@ func servePortLogging(t *testing.T, ca testCA, level slog.Level) (address string
 		t.Fatal(err)
 	}
 	log = new(logBuffer)
-	w := NewPort(PortConfig{Listener: listener, Identity: ca.identity(otherID, pki.RoleServer),
+	w := NewMux(PortConfig{Listener: listener, Identity: ca.identity(otherID, pki.RoleServer),
 		MayRaft: func(id cluster.ID) bool { return id == nodeID }, Logger: slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: level}))})
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
@@ -223,7 +223,7 @@ func TestPortIgnoresNonTLSInput(t *testing.T) {
 }
 
 func TestHandshakeLimitIsPerHost(t *testing.T) {
-	h := NewCrowd(maxHandshakes, maxHandshakesPerHost)
+	h := NewConnLimiter(maxHandshakes, maxHandshakesPerHost)
 	flooder := netip.MustParseAddr("192.0.2.1")
 	for range maxHandshakesPerHost {
 		if !h.Enter(flooder) {

@@ -20,8 +20,8 @@ const probePath = "/v1/internal/reach/"
 // probeTimeout limits a probe.
 const probeTimeout = 800 * time.Millisecond
 
-// Reached reports whether a new connection to the node's port 4647 succeeds.
-func (d *Dialer) Reached(ctx context.Context, id cluster.ID) bool {
+// Probe reports whether a new connection to the node's port 4647 succeeds.
+func (d *Dialer) Probe(ctx context.Context, id cluster.ID) bool {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	conn, err := d.DialNode(ctx, id, ProtocolHTTP1)
@@ -33,16 +33,16 @@ func (d *Dialer) Reached(ctx context.Context, id cluster.ID) bool {
 }
 
 const (
-	// dialStagger is the delay between the attempts of [Dialer.First].
+	// dialStagger is the delay between the attempts of [Dialer.FirstReachable].
 	dialStagger = 150 * time.Millisecond
-	// firstReachableTimeout limits all attempts of [Dialer.First] together.
+	// firstReachableTimeout limits all attempts of [Dialer.FirstReachable] together.
 	firstReachableTimeout = 2500 * time.Millisecond
 )
 
-// First returns the first of the nodes to which a new connection succeeds, or zero. Nodes are tried
-// in order, each shortly after the previous one, or immediately if all previous attempts have
-// failed. failures holds the error of each failed attempt.
-func (d *Dialer) First(ctx context.Context, nodes []cluster.ID) (first cluster.ID, failures map[cluster.ID]error) {
+// FirstReachable returns the first of the nodes to which a new connection succeeds, or zero. Nodes
+// are tried in order, each shortly after the previous one, or immediately if all previous attempts
+// have failed. failures holds the error of each failed attempt.
+func (d *Dialer) FirstReachable(ctx context.Context, nodes []cluster.ID) (first cluster.ID, failures map[cluster.ID]error) {
 	type outcome struct {
 		node cluster.ID
 		err  error
@@ -83,9 +83,9 @@ func (d *Dialer) First(ctx context.Context, nodes []cluster.ID) (first cluster.I
 	return cluster.ID{}, failures
 }
 
-// Reaches asks the node via whether it can reach target. An error means that via could not be
+// ProbeVia asks the node via whether it can reach target. An error means that via could not be
 // asked.
-func (d *Dialer) Reaches(ctx context.Context, via, target cluster.ID) (bool, error) {
+func (d *Dialer) ProbeVia(ctx context.Context, via, target cluster.ID) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*probeTimeout)
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, URL(via)+probePath+target.String(), nil)
@@ -106,15 +106,15 @@ func (d *Dialer) Reaches(ctx context.Context, via, target cluster.ID) (bool, err
 	return false, fmt.Errorf("ask node %s to probe node %s: it returned %s", via, target, response.Status)
 }
 
-// ReachHandler returns the handler for [Dialer.Reaches]. It must be served only to cluster members,
+// ProbeHandler returns the handler for [Dialer.ProbeVia]. It must be served only to cluster members,
 // because it connects to a node of the caller's choice.
-func (d *Dialer) ReachHandler() (path string, handler http.Handler) {
+func (d *Dialer) ProbeHandler() (path string, handler http.Handler) {
 	return probePath, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		id, err := cluster.ParseID(strings.TrimPrefix(r.URL.Path, probePath))
 		switch {
 		case err != nil || r.Method != http.MethodGet:
 			http.Error(w, errors.Join(err, errors.New("expected GET with a node ID")).Error(), http.StatusBadRequest)
-		case d.Reached(r.Context(), id):
+		case d.Probe(r.Context(), id):
 			w.WriteHeader(http.StatusNoContent)
 		default:
 			w.WriteHeader(http.StatusGone)

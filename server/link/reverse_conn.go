@@ -19,10 +19,10 @@ import (
 )
 
 // A node behind NAT (a "hidden" node) accepts no incoming connections. It therefore keeps idle
-// connections open to each server ([Dialer.Await]). To reach the node, a server activates one of
-// them, and the roles swap: the server acts as if it had dialed. Other nodes ask a server to relay
-// their connection onto one of these (ProtocolVia). They run TLS end to end through the relay, so
-// the server can read nothing and both ends authenticate each other.
+// connections open to each server ([Dialer.HoldReverseConn]). To reach the node, a server activates
+// one of them, and the roles swap: the server acts as if it had dialed. Other nodes ask a server to
+// relay their connection onto one of these (ProtocolVia). They run TLS end to end through the
+// relay, so the server can read nothing and both ends authenticate each other.
 
 const (
 	// signalIdle is a keep-alive that preserves the NAT mapping. signalActivate means that the
@@ -39,8 +39,9 @@ const (
 	maxRelayedConns, maxRelayedConnsPerHost = 512, 128
 )
 
-// Waiting is the number of idle reverse connections that a node behind NAT keeps to each server.
-const Waiting = 2
+// IdleReverseConns is the number of idle reverse connections that a node behind NAT keeps to each
+// server.
+const IdleReverseConns = 2
 
 // reverseConns is the pool of idle reverse connections. It is safe for concurrent use.
 type reverseConns struct {
@@ -148,10 +149,10 @@ func (r *reverseConns) take(id cluster.ID) net.Conn {
 	}
 }
 
-// Await opens a reverse connection to the server and waits until the server activates it. It then
-// passes the connection to serve, as if it had been accepted, and returns. An error means that the
-// connection is closed.
-func (d *Dialer) Await(ctx context.Context, server cluster.ID, serve func(net.Conn)) error {
+// HoldReverseConn opens a reverse connection to the server and waits until the server activates it.
+// It then passes the connection to serve, as if it had been accepted, and returns. An error means
+// that the connection is closed.
+func (d *Dialer) HoldReverseConn(ctx context.Context, server cluster.ID, serve func(net.Conn)) error {
 	conn, err := d.DialNode(ctx, server, ProtocolBack)
 	if err != nil {
 		return err
@@ -177,10 +178,10 @@ func (d *Dialer) Await(ctx context.Context, server cluster.ID, serve func(net.Co
 	return nil
 }
 
-// ServeHidden holds the reverse connections of nodes behind NAT and relays other connections to
+// ServeReverseConns holds the reverse connections of nodes behind NAT and relays other connections to
 // them. It runs until ctx is done, and then closes the listener.
-func (d *Dialer) ServeHidden(ctx context.Context, listener net.Listener) error {
-	limiter := NewCrowd(maxRelayedConns, maxRelayedConnsPerHost)
+func (d *Dialer) ServeReverseConns(ctx context.Context, listener net.Listener) error {
+	limiter := NewConnLimiter(maxRelayedConns, maxRelayedConnsPerHost)
 	group := new(errgroup.Group)
 	defer group.Wait()
 	defer context.AfterFunc(ctx, func() { listener.Close() })()
@@ -192,7 +193,7 @@ func (d *Dialer) ServeHidden(ctx context.Context, listener net.Listener) error {
 			}
 			return fmt.Errorf("accept connections from nodes behind NAT: %w", err)
 		}
-		secure := Conn{conn.(*tls.Conn)} // [Port] delivers only TLS connections
+		secure := Conn{conn.(*tls.Conn)} // [Mux] delivers only TLS connections
 		group.Go(func() error {
 			if secure.ConnectionState().NegotiatedProtocol == ProtocolBack {
 				id, _ := secure.Peer()

@@ -36,17 +36,17 @@ func TestNodeBehindNATIsReachable(t *testing.T) {
 	log := slog.New(slog.DiscardHandler)
 
 	at := ca.identity(server, pki.RoleServer)
-	port := NewPort(PortConfig{Listener: listener, Identity: at, MayRaft: func(cluster.ID) bool { return false }, Logger: log})
+	port := NewMux(PortConfig{Listener: listener, Identity: at, MayRaft: func(cluster.ID) bool { return false }, Logger: log})
 	dialer := NewDialer(DialerConfig{Identity: at, Address: address})
 	running.Go(func() { port.Run(ctx) })
-	running.Go(func() { dialer.ServeHidden(ctx, port.Hidden()) })
+	running.Go(func() { dialer.ServeReverseConns(ctx, port.Hidden()) })
 
 	nowhere, err := net.Listen("tcp", "127.0.0.1:0") // the listener of the node behind NAT, whose address no other node knows
 	if err != nil {
 		t.Fatal(err)
 	}
 	identity := ca.identity(hidden, pki.RoleClient)
-	inside := NewPort(PortConfig{Listener: nowhere, Identity: identity, Logger: log})
+	inside := NewMux(PortConfig{Listener: nowhere, Identity: identity, Logger: log})
 	running.Go(func() { inside.Run(ctx) })
 	running.Go(func() { // responds to each connection with a fixed word
 		for {
@@ -59,10 +59,10 @@ func TestNodeBehindNATIsReachable(t *testing.T) {
 		}
 	})
 	out := NewDialer(DialerConfig{Identity: identity, Address: address})
-	for range Waiting {
+	for range IdleReverseConns {
 		running.Go(func() {
 			for ctx.Err() == nil {
-				out.Await(ctx, server, func(conn net.Conn) { inside.Serve(ctx, conn) })
+				out.HoldReverseConn(ctx, server, func(conn net.Conn) { inside.Serve(ctx, conn) })
 			}
 		})
 	}

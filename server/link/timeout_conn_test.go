@@ -24,7 +24,7 @@ func TestBulkWriteToleratesStalledReader(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	port := NewPort(PortConfig{Listener: listener, Identity: ca.identity(otherID, pki.RoleServer), Logger: slog.New(slog.DiscardHandler),
+	port := NewMux(PortConfig{Listener: listener, Identity: ca.identity(otherID, pki.RoleServer), Logger: slog.New(slog.DiscardHandler),
 		MayRaft: func(cluster.ID) bool { return false }})
 	ctx, cancel := context.WithCancel(t.Context())
 	var all sync.WaitGroup

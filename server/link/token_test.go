@@ -105,7 +105,7 @@ func TestClockSkewWarning(t *testing.T) {
 		-26 * time.Hour:              "this host's clock is 1 day and 2 hours ahead of the servers'",
 		(2*365 + 3) * 24 * time.Hour: "this host's clock is 2 years and 3 days behind the servers'",
 	} {
-		got := ClockWords(now.Add(off), now.Add(-time.Second), now.Add(time.Second))
+		got := ClockSkewWarning(now.Add(off), now.Add(-time.Second), now.Add(time.Second))
 		if got, _, _ := strings.Cut(got, ":"); got != want {
 			t.Errorf("off by %s: %q, want %q", off, got, want)
 		}

@@ -24,23 +24,24 @@ const ServerName = "server.global.nomad"
 // ErrForeign means that the peer is not a server of the expected cluster.
 var ErrForeign = errors.New("it does not belong to the expected cluster")
 
-// Site creates a key and a certificate for the HTTPS API at the given names and addresses. It has
+// NewAPICert creates a key and a certificate for the HTTPS API at the given names and addresses. It has
 // no node ID, so nodes do not accept it from a peer. The key exists only in memory, so a server's
 // disk is not enough to impersonate its API.
-func (a *Authority) Site(names []string, addresses []net.IP, now time.Time) (*tls.Certificate, error) {
+func (a *Authority) NewAPICert(names []string, addresses []net.IP, now time.Time) (*tls.Certificate, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, fmt.Errorf("generate API key: %w", err)
 	}
-	der, err := a.SiteFor(&key.PublicKey, names, addresses, now)
+	der, err := a.IssueAPICert(&key.PublicKey, names, addresses, now)
 	if err != nil {
 		return nil, err
 	}
-	return SiteOf(der, a.Certificate, key)
+	return APIKeyPair(der, a.Certificate, key)
 }
 
-// SiteFor is like [Authority.Site] for another host's key. It returns the certificate in DER.
-func (a *Authority) SiteFor(public *ecdsa.PublicKey, names []string, addresses []net.IP, now time.Time) ([]byte, error) {
+// IssueAPICert is like [Authority.NewAPICert] for another host's key. It returns the certificate in
+// DER.
+func (a *Authority) IssueAPICert(public *ecdsa.PublicKey, names []string, addresses []net.IP, now time.Time) ([]byte, error) {
 	der, err := a.sign(&x509.Certificate{
 		Subject:     pkix.Name{CommonName: "API of " + a.Certificate.Subject.CommonName},
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
@@ -52,8 +53,8 @@ func (a *Authority) SiteFor(public *ecdsa.PublicKey, names []string, addresses [
 	return der, nil
 }
 
-// SiteOf combines a certificate from [Authority.SiteFor] with its key and the CA certificate.
-func SiteOf(der []byte, authority *x509.Certificate, key *ecdsa.PrivateKey) (*tls.Certificate, error) {
+// APIKeyPair combines a certificate from [Authority.IssueAPICert] with its key and the CA certificate.
+func APIKeyPair(der []byte, authority *x509.Certificate, key *ecdsa.PrivateKey) (*tls.Certificate, error) {
 	leaf, err := x509.ParseCertificate(der)
 	if err != nil {
 		return nil, fmt.Errorf("read API certificate: %w", err)
@@ -64,11 +65,11 @@ func SiteOf(der []byte, authority *x509.Certificate, key *ecdsa.PrivateKey) (*tl
 	return &tls.Certificate{Certificate: [][]byte{der, authority.Raw}, PrivateKey: key, Leaf: leaf}, nil
 }
 
-// SiteTLS returns the configuration for an API client that knows only the CA's fingerprint. It
+// APIClientTLS returns the configuration for an API client that knows only the CA's fingerprint. It
 // checks neither addresses nor validity times, because a server behind NAT does not know its own
 // address, and clocks may be years off. Only servers have such certificates, and none stores the
 // key.
-func SiteTLS(authority [sha256.Size]byte) *tls.Config {
+func APIClientTLS(authority [sha256.Size]byte) *tls.Config {
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS13,
 		ServerName:         ServerName,

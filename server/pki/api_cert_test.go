@@ -14,7 +14,7 @@ import (
 func TestAPIAndNodeCertificatesAreDistinct(t *testing.T) {
 	ca, otherCA, now := newTestCA(t), newTestCA(t), time.Now()
 	site := func(a *Authority) *tls.Certificate {
-		made, err := a.Site([]string{"localhost", ServerName}, []net.IP{{192, 0, 2, 7}}, now.Add(-3*365*day)) // years off
+		made, err := a.NewAPICert([]string{"localhost", ServerName}, []net.IP{{192, 0, 2, 7}}, now.Add(-3*365*day)) // years off
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -29,7 +29,7 @@ func TestAPIAndNodeCertificatesAreDistinct(t *testing.T) {
 		return &chain
 	}
 	node := issueLeaf(t, ca, cluster.ID{1}, RoleServer, now)
-	if _, err := handshake(&tls.Config{Certificates: []tls.Certificate{*site(ca)}}, SiteTLS(Fingerprint(ca.Certificate))); err != nil {
+	if _, err := handshake(&tls.Config{Certificates: []tls.Certificate{*site(ca)}}, APIClientTLS(Fingerprint(ca.Certificate))); err != nil {
 		t.Errorf("the API is not believed: %v", err)
 	}
 	for name, shown := range map[string]*tls.Certificate{
@@ -42,7 +42,7 @@ func TestAPIAndNodeCertificatesAreDistinct(t *testing.T) {
 			whole := site(ca)
 			shown = &tls.Certificate{Certificate: whole.Certificate[:1], PrivateKey: whole.PrivateKey}
 		}
-		if _, err := handshake(&tls.Config{Certificates: []tls.Certificate{*shown}}, SiteTLS(Fingerprint(ca.Certificate))); err == nil {
+		if _, err := handshake(&tls.Config{Certificates: []tls.Certificate{*shown}}, APIClientTLS(Fingerprint(ca.Certificate))); err == nil {
 			t.Errorf("%s certificate passes for the API", name)
 		} else if name == "another cluster's" && !errors.Is(err, ErrForeign) {
 			t.Errorf("%s certificate: %v", name, err)
@@ -62,7 +62,7 @@ func TestAPIAndNodeCertificatesAreDistinct(t *testing.T) {
 
 func TestAPICertificatePassesStandardVerification(t *testing.T) {
 	ca, now := newTestCA(t), time.Now()
-	made, err := ca.Site([]string{"localhost", ServerName}, []net.IP{{192, 0, 2, 7}, net.IPv6loopback}, now)
+	made, err := ca.NewAPICert([]string{"localhost", ServerName}, []net.IP{{192, 0, 2, 7}, net.IPv6loopback}, now)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -72,7 +72,7 @@ func (p *Planner) recordProgress(ctx context.Context, d *cluster.Deployment, pro
 		command.Deployments = []cluster.Deployment{*progress.Deployment}
 		if progress.Deployment.Status != d.Status {
 			snapshot := p.store.Snapshot()
-			_, remark := scheduler.GoesBack(progress.Deployment, snapshot.JobVersions(d.Namespace, d.JobID), slices.Collect(snapshot.DeploymentsByJob(d.Namespace, d.JobID)), state.SameSpec, now)
+			_, remark := scheduler.AutoRevertVersion(progress.Deployment, snapshot.JobVersions(d.Namespace, d.JobID), slices.Collect(snapshot.DeploymentsByJob(d.Namespace, d.JobID)), state.SameSpec, now)
 			progress.Deployment.StatusDescription += remark
 			command.Deployments[0] = *progress.Deployment
 			p.logger.Info("deployment finished", "deployment", d.ID, "job", d.JobID, "status", progress.Deployment.Status, "why", progress.Deployment.StatusDescription)
@@ -119,7 +119,7 @@ func (p *Planner) autoRevertAll(ctx context.Context) {
 // deployments do not wait for it.
 func (p *Planner) autoRevert(ctx context.Context, d *cluster.Deployment) bool {
 	snapshot, now := p.store.Snapshot(), time.Now()
-	target := scheduler.BackTo(d, snapshot.JobVersions(d.Namespace, d.JobID))
+	target := scheduler.PendingRevertVersion(d, snapshot.JobVersions(d.Namespace, d.JobID))
 	if target == nil {
 		return false
 	}

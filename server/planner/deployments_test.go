@@ -59,7 +59,7 @@ func TestManuallyFailedDeploymentAutoReverts(t *testing.T) {
 	}
 	failed.StatusDescription += cluster.RollingBack + "0"
 	eval := scheduler.Step(failed, l.Snapshot().Job("default", "web"), randomSeed())
-	l.apply(&state.SteerDeployment{At: 2, Deployment: *failed, Eval: eval})
+	l.apply(&state.UpdateDeployment{At: 2, Deployment: *failed, Eval: eval})
 
 	p, _ := l.planner()
 	if err := p.planOne(t.Context(), eval.ID, &blockedEvals{}); err != nil {
@@ -98,7 +98,7 @@ func TestAutoRevertNeedsNoPromotion(t *testing.T) {
 		t.Fatal(err)
 	}
 	failed.StatusDescription += cluster.RollingBack + "0"
-	l.apply(&state.SteerDeployment{At: 2, Deployment: *failed})
+	l.apply(&state.UpdateDeployment{At: 2, Deployment: *failed})
 	p, _ := l.planner()
 	p.autoRevertAll(t.Context())
 	if d := plan(); d.JobVersion != 2 || !d.Active() || d.AwaitsPromotion() {
@@ -123,7 +123,7 @@ func TestConcurrentlyFailedDeploymentIsNotStable(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		l.apply(&state.SteerDeployment{At: 2, Deployment: *failed, Eval: scheduler.Step(failed, l.Snapshot().Job("default", "web"), randomSeed())})
+		l.apply(&state.UpdateDeployment{At: 2, Deployment: *failed, Eval: scheduler.Step(failed, l.Snapshot().Job("default", "web"), randomSeed())})
 		done := *seen
 		done.Status = cluster.DeploymentSuccessful
 		p, _ := l.planner()

@@ -53,11 +53,11 @@ func (p *Planner) collect(ctx context.Context, all bool) error {
 // findGarbage returns the command that deletes terminal objects that no remaining object
 // references. The state would skip any others, so including them would write a useless entry on
 // every run.
-func findGarbage(snapshot *state.Snapshot, now time.Time, all bool) *state.Reap {
+func findGarbage(snapshot *state.Snapshot, now time.Time, all bool) *state.GC {
 	c := garbageSet{snapshot: snapshot, marked: map[cluster.ID]bool{}, serving: map[groupKey]*cluster.Allocation{},
 		isOld: func(nanos int64, age time.Duration) bool { return all || now.Sub(time.Unix(0, nanos)) > age }}
 	for job := range snapshot.Jobs(cluster.AllNamespaces, "") {
-		if job.Status == cluster.JobStatusDead && (job.Stop || job.RunsToEnd()) {
+		if job.Status == cluster.JobStatusDead && (job.Stop || job.IsBatch()) {
 			c.markJob(job)
 		}
 	}
@@ -161,7 +161,7 @@ func (c *garbageSet) isAllocNeeded(a *cluster.Allocation) bool {
 	if job == nil || job.Stop || job.CreateIndex != a.Job.CreateIndex {
 		return false
 	}
-	if job.RunsToEnd() {
+	if job.IsBatch() {
 		return !a.ServerTerminal()
 	}
 	if c.lastServing(job, a.TaskGroup) == a {
@@ -171,7 +171,7 @@ func (c *garbageSet) isAllocNeeded(a *cluster.Allocation) bool {
 	switch {
 	case group == nil || !a.Details().NextAllocation.IsZero() || a.Role.Beside() || a.ServerTerminal() && !lost:
 		return false
-	case job.OnEveryNode():
+	case job.IsSystem():
 		return !lost // a lost one went down with its node, which starts over
 	}
 	return int(a.Index) < group.Count
@@ -194,8 +194,8 @@ func (c *garbageSet) lastServing(job *cluster.Job, group string) *cluster.Alloca
 }
 
 // command returns the command that deletes the marked objects that no remaining object references.
-func (c *garbageSet) command() *state.Reap {
-	reap := &state.Reap{Jobs: c.jobs}
+func (c *garbageSet) command() *state.GC {
+	reap := &state.GC{Jobs: c.jobs}
 	held := map[cluster.ID]bool{} // evaluations, deployments and nodes
 	for alloc := range c.snapshot.Allocs() {
 		if c.marked[alloc.ID] {

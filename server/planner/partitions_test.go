@@ -126,7 +126,7 @@ func (w *partitionedCluster) simulateClients() {
 		switch bad := a.Job.TaskGroups[0].Tasks[0].Config["command"] == "bad"; {
 		case a.ServerTerminal():
 			next.ClientStatus = cluster.ClientComplete
-		case a.StandsBy(sn.Alloc(a.Details().PreviousAllocation)):
+		case a.IsPrestaged(sn.Alloc(a.Details().PreviousAllocation)):
 			next.TaskStates = []cluster.TaskState{{Name: "main", Events: []cluster.TaskEvent{{Type: cluster.EventReady, Time: now.UnixNano()}}}}
 		case a.ClientStatus == cluster.ClientPending:
 			next.ClientStatus = cluster.ClientRunning
@@ -149,7 +149,7 @@ func (w *partitionedCluster) simulateClients() {
 func (w *partitionedCluster) recordRunning() {
 	sn, n := w.Snapshot(), 0
 	for a := range sn.AllocsByJob("default", "web") {
-		if !a.Terminal() && !a.StandsBy(sn.Alloc(a.Details().PreviousAllocation)) {
+		if !a.Terminal() && !a.IsPrestaged(sn.Alloc(a.Details().PreviousAllocation)) {
 			n++
 		}
 	}

@@ -72,14 +72,14 @@ func (p *Planner) runPeriodic(ctx context.Context) error {
 // dueLaunch is a periodic job that is due.
 type dueLaunch struct {
 	job *cluster.Job
-	cluster.Turn
+	cluster.PeriodicAction
 }
 
 // due returns the jobs that are due now, and the time at which the next one becomes due without a
 // state change.
 func (c scheduleCache) due(snapshot *state.Snapshot, now time.Time, log *slog.Logger) (due []dueLaunch, next time.Time) {
 	seen := map[cluster.JobKey]bool{}
-	for job, launches := range snapshot.ByClock() {
+	for job, launches := range snapshot.PeriodicJobs() {
 		key := job.Key()
 		seen[key] = true
 		s, read := c[key]
@@ -101,7 +101,7 @@ func (c scheduleCache) due(snapshot *state.Snapshot, now time.Time, log *slog.Lo
 		}
 		back := now.Before(s.computedAt) // the clock was set back
 		if !same || back || !s.next.IsZero() && !now.Before(s.next) {
-			t := launches.Turn(s.slots, now)
+			t := launches.NextAction(s.slots, now)
 			s.next, s.computedAt = t.Next, now
 			if t.After != nil {
 				due = append(due, dueLaunch{job, t})

@@ -18,7 +18,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// throttleEvals returns the due evaluations that may be planned now; see scheduler.Brake. The
+// throttleEvals returns the due evaluations that may be planned now; see scheduler.Throttle. The
 // others get a status description that explains the delay.
 func (p *Planner) throttleEvals(ctx context.Context, snapshot *state.Snapshot, due []*cluster.Evaluation, next time.Time, now time.Time) ([]*cluster.Evaluation, time.Time, error) {
 	command := &state.UpsertEvals{At: now.UnixNano()}
@@ -35,7 +35,7 @@ func (p *Planner) throttleEvals(ctx context.Context, snapshot *state.Snapshot, d
 		}
 		at, why := time.Time{}, ""
 		if eval.Status == cluster.EvalPending {
-			at, why = scheduler.Brake(eval, snapshot.EvalsByJob(eval.Namespace, eval.JobID), countAllocs, now)
+			at, why = scheduler.Throttle(eval, snapshot.EvalsByJob(eval.Namespace, eval.JobID), countAllocs, now)
 		}
 		if why == "" {
 			allowed = append(allowed, eval)
@@ -80,7 +80,7 @@ func (p *Planner) prepare(ctx context.Context, snapshot *state.Snapshot, eval *c
 func (p *Planner) commit(ctx context.Context, eval *cluster.Evaluation, plan *cluster.Plan) (commitResult, error) {
 	command := &state.CommitPlan{At: time.Now().UnixNano(), Seed: randomSeed(), Plan: *plan}
 	result, err := p.config.Apply(ctx, command)
-	outcome := commitResult{plan: plan, index: result.Index, dropped: err == nil && !result.Plan.Whole()}
+	outcome := commitResult{plan: plan, index: result.Index, dropped: err == nil && !result.Plan.IsComplete()}
 	switch {
 	case err != nil && p.config.Understood(state.Needs(command)) != nil:
 		err = p.postponeEval(ctx, eval, err)
@@ -179,7 +179,7 @@ func (p *Planner) schedulerInput(snapshot *state.Snapshot, eval *cluster.Evaluat
 		Config:        p.schedulerConfig(snapshot, snapshot.Job(eval.Namespace, eval.JobID)),
 		PortHolder:    func(node cluster.ID, port int) string { return portHolder(snapshot, node, port) },
 	}
-	in.Returning = scheduler.Returning(snapshot.JobVersions(eval.Namespace, eval.JobID), slices.Collect(snapshot.DeploymentsByJob(eval.Namespace, eval.JobID)))
+	in.Returning = scheduler.RollbackVersion(snapshot.JobVersions(eval.Namespace, eval.JobID), slices.Collect(snapshot.DeploymentsByJob(eval.Namespace, eval.JobID)))
 	in.Volumes, in.Claims = volumesAndClaims(snapshot, in.Job)
 	in.VolumeHolder = p.overlay.volumeHolder(snapshot, cluster.JobKey{Namespace: eval.Namespace, ID: eval.JobID})
 	for other := range snapshot.EvalsByJob(eval.Namespace, eval.JobID) {
@@ -352,7 +352,7 @@ func (p *Planner) Preview(snapshot *state.Snapshot, job *cluster.Job, eval *clus
 	in.Job, in.Config = job, p.schedulerConfig(snapshot, job)
 	in.Volumes, in.Claims = volumesAndClaims(snapshot, job)
 	if eval.TriggeredBy == cluster.TriggerNodeDrain {
-		in.Empty(eval.NodeID)
+		in.SimulateDrain(eval.NodeID)
 	}
-	return scheduler.Look(in)
+	return scheduler.DryRun(in)
 }

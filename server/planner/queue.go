@@ -120,7 +120,7 @@ func (p *Planner) dueEvals(snapshot *state.Snapshot, blocked *blockedEvals, now 
 	nodes, all := p.overlay.capacityIndexes(snapshot)
 	for eval := range snapshot.BlockedEvals() {
 		capacityIndex := nodes
-		if scheduler.AwaitsRoom(eval) {
+		if scheduler.WaitsForCapacity(eval) {
 			capacityIndex = all
 		}
 		at, wanted := blocked.nextAttempt(eval, capacityIndex)
@@ -178,7 +178,7 @@ func (p *Planner) planRound(ctx context.Context, snapshot *state.Snapshot, due [
 			return
 		}
 		if plan := q.committing[jobOf(eval)]; plan != nil {
-			if freed > plan.SnapshotIndex && scheduler.AwaitsRoom(&plan.Eval) {
+			if freed > plan.SnapshotIndex && scheduler.WaitsForCapacity(&plan.Eval) {
 				return // this job has not been offered the freed capacity yet
 			}
 			continue

@@ -11,7 +11,7 @@ import (
 // Moves returns the moves that would spread the jobs' allocations more evenly. Jobs are processed
 // in order, each seeing the moves of those before it. stays explains why a group stays on its
 // nodes.
-func (p *Planner) Moves(snapshot *state.Snapshot, jobs []*cluster.Job) (all []cluster.Move, stays []cluster.Stay) {
+func (p *Planner) Moves(snapshot *state.Snapshot, jobs []*cluster.Job) (all []cluster.Move, stays []cluster.RebalanceSkip) {
 	for _, job := range jobs {
 		in := p.schedulerInput(snapshot, &cluster.Evaluation{Namespace: job.Namespace, JobID: job.ID})
 		in.Eval = nil
@@ -28,7 +28,7 @@ func (p *Planner) Moves(snapshot *state.Snapshot, jobs []*cluster.Job) (all []cl
 		all = append(all, moves...)
 		for i := range job.TaskGroups {
 			if text := why[job.TaskGroups[i].Name]; text != "" {
-				stays = append(stays, cluster.Stay{Namespace: job.Namespace, JobID: job.ID, TaskGroup: job.TaskGroups[i].Name, Why: text})
+				stays = append(stays, cluster.RebalanceSkip{Namespace: job.Namespace, JobID: job.ID, TaskGroup: job.TaskGroups[i].Name, Why: text})
 			}
 		}
 	}

@@ -58,14 +58,14 @@ type scaledGroup struct {
 	groupKey
 	policy        *cluster.ScalingPolicy
 	rules         *cluster.ScalingRules
-	past          scaling.Past
+	past          scaling.History
 	requests      requestCounter
 	next          time.Time // time of the next evaluation
 	busy          bool
-	lastResult    cluster.ScalingLook // result of the last evaluation
-	published     cluster.ScalingLook // copy of lastResult that can be read while the group is busy
-	problemKind   string              // kind of problem in the last evaluation
-	problemStreak int                 // consecutive evaluations with that kind
+	lastResult    cluster.AutoscalerStatus // result of the last evaluation
+	published     cluster.AutoscalerStatus // copy of lastResult that can be read while the group is busy
+	problemKind   string                   // kind of problem in the last evaluation
+	problemStreak int                      // consecutive evaluations with that kind
 }
 
 // runAutoscaler scales groups according to their policies while an operator has enabled
@@ -98,9 +98,9 @@ func (p *Planner) runAutoscaler(ctx context.Context) error {
 	return group.Wait()
 }
 
-// Looks returns the autoscaler's latest result for each scaled group, or nil if this server is not
-// the leader.
-func (p *Planner) Looks() (all []cluster.ScalingLook) {
+// AutoscalerStatuses returns the autoscaler's latest result for each scaled group, or nil if this
+// server is not the leader.
+func (p *Planner) AutoscalerStatuses() (all []cluster.AutoscalerStatus) {
 	scaler := p.autoscaler.Load()
 	if scaler == nil {
 		return nil
@@ -216,7 +216,7 @@ func (p *Planner) evaluateGroup(ctx context.Context, config cluster.AutoscalingC
 			values[check.Name], seen[check.Name] = f.Value, f.Value
 		}
 	}
-	g.lastResult = cluster.ScalingLook{Namespace: job.Namespace, JobID: job.ID, TaskGroup: group.Name, Time: start.UnixNano(), Count: group.Count,
+	g.lastResult = cluster.AutoscalerStatus{Namespace: job.Namespace, JobID: job.ID, TaskGroup: group.Name, Time: start.UnixNano(), Count: group.Count,
 		Running: len(allocs), Figures: seen, Trouble: d.Trouble.Text}
 	switch dry := config.DryRun || g.rules.DryRun; {
 	case d.Count != in.Count && dry:
@@ -286,7 +286,7 @@ func shouldRecordEvent(events []cluster.ScalingEvent, topic, message string, now
 		}
 	}
 	if topic == topicRecovered {
-		return len(events) > 0 && (events[0].Meta[topicKey] == scaling.TroubleFigure || events[0].Meta[topicKey] == scaling.TroubleMax) && problems+1 < maxProblemEvents
+		return len(events) > 0 && (events[0].Meta[topicKey] == scaling.ProblemMissingMetric || events[0].Meta[topicKey] == scaling.ProblemAtMax) && problems+1 < maxProblemEvents
 	}
 	repeated := len(recent) > 0 && recent[0].Meta[topicKey] == topic && slices.Equal(words(recent[0].Message), words(message))
 	return !repeated && problems < maxProblemEvents

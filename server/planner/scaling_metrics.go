@@ -31,11 +31,11 @@ const (
 
 // collectMetrics queries the metrics of all checks concurrently. A metric that does not arrive in
 // time is marked missing.
-func (p *Planner) collectMetrics(ctx context.Context, config cluster.AutoscalingConfig, g *scaledGroup, group *cluster.TaskGroup, allocs []runningAlloc, now time.Time) []scaling.Figure {
+func (p *Planner) collectMetrics(ctx context.Context, config cluster.AutoscalingConfig, g *scaledGroup, group *cluster.TaskGroup, allocs []runningAlloc, now time.Time) []scaling.Metric {
 	rules := g.rules
 	ctx, cancel := context.WithTimeout(ctx, metricQueryTimeout)
 	defer cancel()
-	all := make([]scaling.Figure, len(rules.Checks))
+	all := make([]scaling.Metric, len(rules.Checks))
 	var wg sync.WaitGroup
 	use := sync.OnceValue(func() []allocUsage { return p.queryUsage(ctx, allocs, now.Add(-rules.Interval)) })
 	ingress := sync.OnceValue(func() ingressDemand { return g.requests.update(p.sampleIngresses(ctx), g.groupKey, group.Count) })
@@ -99,10 +99,10 @@ func (p *Planner) queryUsage(ctx context.Context, allocs []runningAlloc, since t
 }
 
 // aggregateUsage computes the check's metric from the allocations' usage.
-func aggregateUsage(check *cluster.ScalingCheck, all []allocUsage, count int) scaling.Figure {
+func aggregateUsage(check *cluster.ScalingCheck, all []allocUsage, count int) scaling.Metric {
 	query, err := cluster.ParseUseQuery(check.Query)
 	if err != nil {
-		return scaling.Figure{Missing: err.Error()}
+		return scaling.Metric{Missing: err.Error()}
 	}
 	var values []float64
 	for _, u := range all {
@@ -115,13 +115,13 @@ func aggregateUsage(check *cluster.ScalingCheck, all []allocUsage, count int) sc
 	toleratesMissing := query.Operation == "avg" && check.Strategy.Name == cluster.ScaleToTarget // otherwise missing allocations would count as idle
 	switch {
 	case count == 0:
-		return scaling.Figure{}
+		return scaling.Metric{}
 	case len(values) == 0 && err == nil:
-		return scaling.Figure{Missing: "no allocation has been running long enough"}
+		return scaling.Metric{Missing: "no allocation has been running long enough"}
 	case len(values) == 0 || err != nil && !toleratesMissing:
-		return scaling.Figure{Missing: err.Error()}
+		return scaling.Metric{Missing: err.Error()}
 	}
-	f := scaling.Figure{Value: values[0], Of: len(values)}
+	f := scaling.Metric{Value: values[0], Of: len(values)}
 	for _, v := range values[1:] {
 		switch query.Operation {
 		case "min":

@@ -131,14 +131,14 @@ func (c *requestCounter) update(now *ingressSample, key groupKey, allocs int) in
 }
 
 // metric returns the value that the check queries.
-func (d *ingressDemand) metric(check *cluster.ScalingCheck) scaling.Figure {
+func (d *ingressDemand) metric(check *cluster.ScalingCheck) scaling.Metric {
 	switch {
 	case d.err != nil:
-		return scaling.Figure{Missing: d.err.Error()}
-	case check.Query == cluster.AskedOpen:
-		return scaling.Figure{Value: float64(d.open), Busy: d.busy}
+		return scaling.Metric{Missing: d.err.Error()}
+	case check.Query == cluster.IngressQueryOpen:
+		return scaling.Metric{Value: float64(d.open), Busy: d.busy}
 	case d.first:
-		return scaling.Figure{Missing: "request counting has just started"}
+		return scaling.Metric{Missing: "request counting has just started"}
 	}
-	return scaling.Figure{Value: d.requests, Busy: d.busy}
+	return scaling.Metric{Value: d.requests, Busy: d.busy}
 }

@@ -82,7 +82,7 @@ func TestGroupScalesWithResourceUsage(t *testing.T) {
 		if n := count(time.Hour); n != 2 || len(events()) != 2 || fmt.Sprint(events()[0].Meta["cpu"]) != "140" || !strings.Contains(events()[0].Message, `check "cpu": 140, with a target of 70`) {
 			t.Errorf("after an hour: %d allocations, %+v", n, events())
 		}
-		if looks := p.Looks(); len(looks) != 1 || looks[0].Count != 2 || looks[0].Figures["cpu"] != 140 {
+		if looks := p.AutoscalerStatuses(); len(looks) != 1 || looks[0].Count != 2 || looks[0].Figures["cpu"] != 140 {
 			t.Errorf("it sees %+v", looks)
 		}
 		busy.Store(-1)

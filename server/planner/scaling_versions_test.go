@@ -42,7 +42,7 @@ func TestScalingNeverPlacesFailedVersion(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l.apply(&state.SteerDeployment{At: 1, Deployment: *failed})
+	l.apply(&state.UpdateDeployment{At: 1, Deployment: *failed})
 
 	for i := range 2 * cluster.KeptScalingEvents {
 		job, count := l.Snapshot().Job("default", "web"), i%4

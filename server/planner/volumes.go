@@ -67,8 +67,8 @@ func (o *planOverlay) hasVolumeConflict(snapshot *state.Snapshot, job *cluster.J
 		return false
 	}
 	for _, r := range g.Volumes {
-		volume := r.Of(int(place.Index))
-		exclusive := r.Alone() || slices.ContainsFunc(slices.Collect(snapshot.Volumes(job.Namespace)), func(v *cluster.Volume) bool { return v.Name == volume && v.Alone() })
+		volume := r.SourceFor(int(place.Index))
+		exclusive := r.Exclusive() || slices.ContainsFunc(slices.Collect(snapshot.Volumes(job.Namespace)), func(v *cluster.Volume) bool { return v.Name == volume && v.Exclusive() })
 		if !r.ReadOnly && o.holderLocked(snapshot, job.Key(), place.NodeID, volume, exclusive) != "" {
 			return true
 		}

@@ -16,7 +16,7 @@ func TestSingleWriterVolumeAdmitsOneJob(t *testing.T) {
 	l := newTestState(t)
 	node := newNode(nodeID, "one")
 	node.Attributes = map[string]string{"driver.raw_exec.host_volumes": "1"}
-	cluster.HostVolume{Name: "data", Path: "/srv/data"}.Tell(node.Attributes)
+	cluster.HostVolume{Name: "data", Path: "/srv/data"}.SetAttribute(node.Attributes)
 	l.apply(&state.RegisterNode{At: 1, Node: node})
 	l.apply(&state.NodeStatus{At: 1, ID: nodeID, Status: cluster.NodeStatusReady})
 	for _, name := range []string{"first", "second"} {

@@ -11,25 +11,25 @@ import (
 	"github.com/cluster/cluster/server/state/internal/codec"
 )
 
-// Ruled wraps a command with admission checks: a registration, scaling, launch, or rerun of a dead
-// job. The command fails with CodeRejected unless the namespace's rules allow it, given the rules
-// and usage at the time it is applied. Two concurrent commands therefore cannot exceed a quota
-// together. Commands from older servers, which have no rules, are never rejected.
-type Ruled struct{ Change Command }
+// WithAdmission wraps a command with admission checks: a registration, scaling, launch, or rerun of
+// a dead job. The command fails with CodeRejected unless the namespace's rules allow it, given the
+// rules and usage at the time it is applied. Two concurrent commands therefore cannot exceed a
+// quota together. Commands from older servers, which have no rules, are never rejected.
+type WithAdmission struct{ Change Command }
 
-func (c *Ruled) kind() Kind      { return KindRuled }
-func (c *Ruled) at() int64       { return c.Change.at() }
-func (c *Ruled) request() string { return c.Change.request() }
+func (c *WithAdmission) kind() Kind      { return KindWithAdmission }
+func (c *WithAdmission) at() int64       { return c.Change.at() }
+func (c *WithAdmission) request() string { return c.Change.request() }
 
-func (c *Ruled) apply(w *writer) (Result, error) {
+func (c *WithAdmission) apply(w *writer) (Result, error) {
 	w.enforceRules = true
 	defer func() { w.enforceRules = false }()
 	return c.Change.apply(w)
 }
 
-// Rule returns the command to commit: c wrapped in [Ruled] if it changes a job whose namespace has
-// rules, and otherwise c.
-func (sn *Snapshot) Rule(c Command) Command {
+// WrapForAdmission returns the command to commit: c wrapped in [WithAdmission] if it changes a job
+// whose namespace has rules, and otherwise c.
+func (sn *Snapshot) WrapForAdmission(c Command) Command {
 	var namespaces []string
 	switch c := c.(type) {
 	case *RegisterJob:
@@ -45,7 +45,7 @@ func (sn *Snapshot) Rule(c Command) Command {
 	}
 	for _, name := range namespaces {
 		if ns := sn.Namespace(name); ns != nil && ns.HasRules() {
-			return &Ruled{c}
+			return &WithAdmission{c}
 		}
 	}
 	return c
@@ -78,7 +78,7 @@ func (c *stateData) checkAdmission(entry *jobEntry, next *cluster.Job) error {
 	return c.checkAdmissionOf(entry, next, c.fullUsage(next))
 }
 
-func (c *stateData) checkAdmissionOf(entry *jobEntry, next *cluster.Job, requested cluster.Claim) error {
+func (c *stateData) checkAdmissionOf(entry *jobEntry, next *cluster.Job, requested cluster.QuotaUsage) error {
 	ns, _ := c.namespaces.Get(next.Namespace)
 	if ns == nil || !ns.HasRules() || next.Stop {
 		return nil
@@ -94,7 +94,7 @@ func (c *stateData) checkAdmissionOf(entry *jobEntry, next *cluster.Job, request
 		return cluster.Errorf(cluster.CodeRejected, "job %q: namespace %q refers to quota %q, which does not exist: create the quota, or remove it from the namespace", next.ID, ns.Name, ns.Quota)
 	}
 	if next.IsTemplate() { // each launch is checked separately; reject now a job that could never fit
-		return quota.Allows(next.ID, cluster.Claim{}, cluster.Claim{}, requested)
+		return quota.Allows(next.ID, cluster.QuotaUsage{}, cluster.QuotaUsage{}, requested)
 	}
 	return quota.Allows(next.ID, c.quotaUsage(ns.Quota), c.jobUsage(entry), requested)
 }
@@ -154,7 +154,7 @@ func (sn *Snapshot) DropQuota(name string) MetaSwap {
 
 // Claimed returns the quota usage of a namespace, and of all namespaces that share its quota. Both
 // are equal if it has no quota.
-func (sn *Snapshot) Claimed(ns *cluster.Namespace) (own, shared cluster.Claim) {
+func (sn *Snapshot) Claimed(ns *cluster.Namespace) (own, shared cluster.QuotaUsage) {
 	own = sn.namespaceUsage(ns.Name)
 	if ns.Quota == "" {
 		return own, own
@@ -163,11 +163,11 @@ func (sn *Snapshot) Claimed(ns *cluster.Namespace) (own, shared cluster.Claim) {
 }
 
 // ClaimedBy returns the usage of all namespaces that have the quota.
-func (sn *Snapshot) ClaimedBy(quota string) cluster.Claim { return sn.quotaUsage(quota) }
+func (sn *Snapshot) ClaimedBy(quota string) cluster.QuotaUsage { return sn.quotaUsage(quota) }
 
 // quotaUsage returns the usage of all namespaces that have the quota.
-func (c *stateData) quotaUsage(quota string) cluster.Claim {
-	var total cluster.Claim
+func (c *stateData) quotaUsage(quota string) cluster.QuotaUsage {
+	var total cluster.QuotaUsage
 	for ns := range c.namespaces.Values() {
 		if ns.Quota == quota {
 			total = total.Plus(c.namespaceUsage(ns.Name))
@@ -177,8 +177,8 @@ func (c *stateData) quotaUsage(quota string) cluster.Claim {
 }
 
 // namespaceUsage returns the quota usage of a namespace's jobs.
-func (c *stateData) namespaceUsage(namespace string) cluster.Claim {
-	var total cluster.Claim
+func (c *stateData) namespaceUsage(namespace string) cluster.QuotaUsage {
+	var total cluster.QuotaUsage
 	for key, number := range c.jobNumbers.From(cluster.JobKey{Namespace: namespace}) {
 		if key.Namespace != namespace {
 			break
@@ -190,11 +190,11 @@ func (c *stateData) namespaceUsage(namespace string) cluster.Claim {
 
 // jobUsage returns a job's quota usage: the allocations that it wants to run, wherever they are.
 // Completed batch allocations do not count. During an update only the newer version counts.
-func (c *stateData) jobUsage(entry *jobEntry) cluster.Claim {
-	if entry == nil || entry.job == nil || entry.job.Stop || entry.job.IsTemplate() || entry.job.RunsToEnd() && entry.job.Status == cluster.JobStatusDead {
-		return cluster.Claim{}
+func (c *stateData) jobUsage(entry *jobEntry) cluster.QuotaUsage {
+	if entry == nil || entry.job == nil || entry.job.Stop || entry.job.IsTemplate() || entry.job.IsBatch() && entry.job.Status == cluster.JobStatusDead {
+		return cluster.QuotaUsage{}
 	}
-	if !entry.job.RunsToEnd() && !entry.job.OnEveryNode() {
+	if !entry.job.IsBatch() && !entry.job.IsSystem() {
 		return c.fullUsage(entry.job)
 	}
 	return c.remainingUsage(entry)
@@ -202,11 +202,11 @@ func (c *stateData) jobUsage(entry *jobEntry) cluster.Claim {
 
 // remainingUsage returns the usage of the allocations that have not completed, for a batch or
 // system job.
-func (c *stateData) remainingUsage(entry *jobEntry) cluster.Claim {
-	var total cluster.Claim
+func (c *stateData) remainingUsage(entry *jobEntry) cluster.QuotaUsage {
+	var total cluster.QuotaUsage
 	for i := range entry.job.TaskGroups {
 		g := &entry.job.TaskGroups[i]
-		total = total.Plus(g.Claim(c.countUnfinished(entry, g)))
+		total = total.Plus(g.QuotaUsage(c.countUnfinished(entry, g)))
 	}
 	return total
 }
@@ -222,13 +222,13 @@ func (c *stateData) countUnfinished(entry *jobEntry, g *cluster.TaskGroup) int {
 		if a.TaskGroup != g.Name || a.Job.CreateIndex != job.CreateIndex {
 			continue
 		}
-		if job.RunsToEnd() && a.ClientStatus == cluster.ClientComplete && a.Job.Version == job.Version {
+		if job.IsBatch() && a.ClientStatus == cluster.ClientComplete && a.Job.Version == job.Version {
 			indexes[a.Index], done[a.NodeID] = true, true
 		} else if !a.Terminal() {
 			nodes[a.NodeID] = true
 		}
 	}
-	if !job.OnEveryNode() {
+	if !job.IsSystem() {
 		return max(g.Count-len(indexes), 0)
 	}
 	if g.Count > 0 {
@@ -241,16 +241,16 @@ func (c *stateData) countUnfinished(entry *jobEntry, g *cluster.TaskGroup) int {
 }
 
 // fullUsage returns the usage of a job of which nothing has run yet.
-func (c *stateData) fullUsage(job *cluster.Job) cluster.Claim {
-	var total cluster.Claim
+func (c *stateData) fullUsage(job *cluster.Job) cluster.QuotaUsage {
+	var total cluster.QuotaUsage
 	for i := range job.TaskGroups {
 		g := &job.TaskGroups[i]
 		count := g.Count
-		if job.OnEveryNode() && count > 0 {
+		if job.IsSystem() && count > 0 {
 			count = 0
 			c.eachFeasibleNode(job, g, func(cluster.ID) { count++ })
 		}
-		total = total.Plus(g.Claim(count))
+		total = total.Plus(g.QuotaUsage(count))
 	}
 	return total
 }
@@ -265,13 +265,13 @@ func (c *stateData) eachFeasibleNode(job *cluster.Job, g *cluster.TaskGroup, f f
 	}
 }
 
-func (c *Ruled) encode(e *codec.Encoder) {
+func (c *WithAdmission) encode(e *codec.Encoder) {
 	e.Byte(byte(c.Change.kind()))
 	e.Byte(versionOf(c.Change))
 	c.Change.encode(e)
 }
 
-func (c *Ruled) decode(d *codec.Decoder) {
+func (c *WithAdmission) decode(d *codec.Decoder) {
 	kind, version := Kind(d.Byte()), d.Byte()
 	switch kind {
 	case KindRegisterJob, KindScaleJob, KindLaunchJob, KindStopAllocs:

@@ -30,7 +30,7 @@ func shopJob(name, kind string, count int) *cluster.Job {
 // propose applies the command as a leader would, and returns the rejection message, or "".
 func (s *testStore) propose(c Command) string {
 	s.t.Helper()
-	if err := s.tryApply(s.Snapshot().Rule(c))[0].Err; err != nil {
+	if err := s.tryApply(s.Snapshot().WrapForAdmission(c))[0].Err; err != nil {
 		if cluster.CodeOf(err) != cluster.CodeRejected {
 			s.t.Errorf("%v has the code %q", err, cluster.CodeOf(err))
 		}

@@ -56,7 +56,7 @@ func (s *testStore) placeMany(job string, n int) []cluster.ID {
 	for i := range n {
 		plan.Places = append(plan.Places, cluster.Placement{NodeID: id(1), TaskGroup: "web", Index: int32(i)})
 	}
-	if r := s.plan(job, plan); !r.Whole() {
+	if r := s.plan(job, plan); !r.IsComplete() {
 		s.t.Fatalf("plan: %+v", r)
 	}
 	var ids []cluster.ID
@@ -75,7 +75,7 @@ func (s *testStore) completeAndReap(ids []cluster.ID) {
 	for _, id := range ids {
 		updates = append(updates, cluster.AllocUpdate{ID: id, ClientStatus: cluster.ClientComplete})
 	}
-	if r := s.mustApply(&ReportAllocs{At: s.now, Updates: updates}, &Reap{At: s.now, Allocs: ids})[1]; r.Reaped != len(ids) {
+	if r := s.mustApply(&ReportAllocs{At: s.now, Updates: updates}, &GC{At: s.now, Allocs: ids})[1]; r.Reaped != len(ids) {
 		s.t.Fatalf("%d of %d reaped", r.Reaped, len(ids))
 	}
 }

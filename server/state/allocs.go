@@ -255,7 +255,7 @@ func (w *writer) applyAllocUpdate(old *cluster.Allocation, u *cluster.AllocUpdat
 		next.ClientStatus = max(old.ClientStatus, u.ClientStatus)
 	case u.ClientStatus.Terminal() || w.isNodeAlive(old.NodeID):
 		next.ClientStatus, unknown = u.ClientStatus, false
-		next.Rare = old.WithDetails(func(r *cluster.AllocationRare) { r.FollowupEvalID = cluster.ID{} }).Rare
+		next.Rare = old.WithDetails(func(r *cluster.AllocationExtra) { r.FollowupEvalID = cluster.ID{} }).Rare
 	}
 	if len(u.TaskStates) > 0 {
 		next.TaskStates = u.TaskStates
@@ -330,7 +330,7 @@ func (w *writer) stopAlloc(s *cluster.Stop) bool {
 	if old.DesiredStatus != cluster.DesiredRun && !lose {
 		return true
 	}
-	next := old.WithDetails(func(r *cluster.AllocationRare) {
+	next := old.WithDetails(func(r *cluster.AllocationExtra) {
 		if old.DesiredStatus == cluster.DesiredRun {
 			r.DesiredDescription = s.Description
 		}
@@ -357,7 +357,7 @@ func (w *writer) markAllocUnknown(id cluster.ID) {
 	if old == nil || old.ClientStatus.Terminal() || old.ClientStatus == cluster.ClientUnknown {
 		return
 	}
-	next := old.WithDetails(func(r *cluster.AllocationRare) {
+	next := old.WithDetails(func(r *cluster.AllocationExtra) {
 		r.ClientDescription, r.FollowupEvalID = nodeUnreachableDescription, cluster.ID{}
 	})
 	next.ClientStatus, next.Passing = cluster.ClientUnknown, 0
@@ -599,7 +599,7 @@ func decodeAlloc(d *codec.Decoder, nodes []*nodeEntry, versions []*jobVersionEnt
 	return a
 }
 
-func encodeRare(e *codec.Encoder, r *cluster.AllocationRare) {
+func encodeRare(e *codec.Encoder, r *cluster.AllocationExtra) {
 	e.String(r.DesiredDescription)
 	e.String(r.ClientDescription)
 	e.ID(r.PreviousAllocation)
@@ -608,8 +608,8 @@ func encodeRare(e *codec.Encoder, r *cluster.AllocationRare) {
 	encodeReschedules(e, r.Reschedules)
 }
 
-func decodeRare(d *codec.Decoder) *cluster.AllocationRare {
-	return &cluster.AllocationRare{
+func decodeRare(d *codec.Decoder) *cluster.AllocationExtra {
+	return &cluster.AllocationExtra{
 		DesiredDescription: d.String(), ClientDescription: d.String(),
 		PreviousAllocation: d.ID(), NextAllocation: d.ID(), FollowupEvalID: d.ID(),
 		Reschedules: decodeReschedules(d),

@@ -242,7 +242,7 @@ func TestGCDeletesOnlyTerminalUnreferencedObjects(t *testing.T) {
 	s, ids := storeWithAllocs(t)
 	sn := s.Snapshot()
 	eval := sn.Alloc(ids[0]).EvalID
-	all := &Reap{Allocs: ids, Evals: []cluster.ID{eval, id(99)}, Jobs: []cluster.JobKey{{Namespace: "default", ID: "web"}, {ID: "none"}},
+	all := &GC{Allocs: ids, Evals: []cluster.ID{eval, id(99)}, Jobs: []cluster.JobKey{{Namespace: "default", ID: "web"}, {ID: "none"}},
 		Nodes: []cluster.ID{id(1), id(99)}, Deployments: []cluster.ID{id(98)}}
 	if r := s.mustApply(all)[0]; r.Reaped != 0 {
 		t.Fatalf("%d reaped of what lives", r.Reaped)

@@ -58,7 +58,7 @@ func benchApply(b *testing.B, s *Store, index uint64, commands ...Command) time.
 	start := time.Now()
 	results, err := s.Apply(index, entry)
 	took := time.Since(start)
-	if err != nil || results[0].Err != nil || !results[0].Plan.Whole() {
+	if err != nil || results[0].Err != nil || !results[0].Plan.IsComplete() {
 		b.Fatal(err, results)
 	}
 	return took
@@ -232,7 +232,7 @@ func (s *Store) waiterCount() int {
 func benchChurn(b *testing.B, s *Store, index uint64) {
 	sn := s.Snapshot()
 	now := int64(1_700_001_000e9)
-	var reap Reap
+	var reap GC
 	var updates []cluster.AllocUpdate
 	for j := range benchJobs / 10 {
 		for a := range sn.AllocsByJob("default", fmt.Sprintf("job-%04d", j)) {

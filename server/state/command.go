@@ -26,7 +26,7 @@ const (
 	KindUpsertNamespace
 	KindDeleteNamespace
 	KindSetMeta
-	KindReap
+	KindGC
 	KindDrainNode
 	KindEndDrain
 	KindSwapMeta
@@ -34,7 +34,7 @@ const (
 	KindScaleJob
 	KindMarkVersion
 	KindNumberAllocs
-	KindRuled
+	KindWithAdmission
 	KindReplaceState
 	KindUpsertVolume
 	KindDeleteVolume
@@ -43,7 +43,7 @@ const (
 	KindReportNetworks
 	KindReportDeployments
 	KindCommitRoles
-	KindSteerDeployment
+	KindUpdateDeployment
 	KindDeregisterExact
 	// KindEventCauses is never written. A server that announces it knows the cause codes of task
 	// events, which reports carry in their existing encoding (see eventCauses).
@@ -77,12 +77,12 @@ type Result struct {
 	Index          uint64
 	LaunchID       string // LaunchJob: ID of the child job, or "" if the slot was skipped
 	JobModifyIndex uint64 // RegisterJob, DeregisterJob, ScaleJob: the job's new index; LaunchJob: the child job's
-	// RegisterJob, DeregisterJob, ScaleJob, LaunchJob, StopAllocs, SteerDeployment: the (first)
+	// RegisterJob, DeregisterJob, ScaleJob, LaunchJob, StopAllocs, UpdateDeployment: the (first)
 	// evaluation that was stored
 	EvalID     cluster.ID
 	NewVersion bool         // RegisterJob, ScaleJob, LaunchJob: the job was new or changed
 	Unknown    []cluster.ID // ReportAllocs, StopAllocs: allocations that do not exist
 	Plan       PlanResult   // CommitPlan
-	Reaped     int          // [Reap]: number of deleted objects
+	Reaped     int          // [GC]: number of deleted objects
 	Repeated   bool         // this is the cached result of an earlier request with the same ID
 }

@@ -8,9 +8,9 @@ import (
 	"github.com/cluster/cluster/server/state/internal/codec"
 )
 
-// SteerDeployment applies an operator's update to an active deployment. It fails with CodeConflict
+// UpdateDeployment applies an operator's update to an active deployment. It fails with CodeConflict
 // if the stored deployment's ModifyIndex differs from the given one.
-type SteerDeployment struct {
+type UpdateDeployment struct {
 	At         int64
 	RequestID  string
 	Deployment cluster.Deployment // complete, except for its counts
@@ -19,11 +19,11 @@ type SteerDeployment struct {
 	Eval       *cluster.Evaluation
 }
 
-func (c *SteerDeployment) kind() Kind      { return KindSteerDeployment }
-func (c *SteerDeployment) at() int64       { return c.At }
-func (c *SteerDeployment) request() string { return c.RequestID }
+func (c *UpdateDeployment) kind() Kind      { return KindUpdateDeployment }
+func (c *UpdateDeployment) at() int64       { return c.At }
+func (c *UpdateDeployment) request() string { return c.RequestID }
 
-func (c *SteerDeployment) apply(w *writer) (Result, error) {
+func (c *UpdateDeployment) apply(w *writer) (Result, error) {
 	old, ok := w.deployments.Get(c.Deployment.ID)
 	if !ok {
 		return Result{}, cluster.Errorf(cluster.CodeNotFound, "deployment not found")
@@ -66,7 +66,7 @@ func keepOperatorChanges(old, next *cluster.Deployment) {
 	}
 }
 
-func (c *SteerDeployment) encode(e *codec.Encoder) {
+func (c *UpdateDeployment) encode(e *codec.Encoder) {
 	e.Bytes(c.RequestID)
 	encodeDeployment(e, &c.Deployment)
 	codec.EncodeIDs(e, c.Healthy)
@@ -74,7 +74,7 @@ func (c *SteerDeployment) encode(e *codec.Encoder) {
 	codec.EncodeOptional(e, c.Eval, encodeEval)
 }
 
-func (c *SteerDeployment) decode(d *codec.Decoder) {
+func (c *UpdateDeployment) decode(d *codec.Decoder) {
 	c.At = d.Base
 	c.RequestID = string(d.Bytes())
 	decodeDeployment(d, &c.Deployment)

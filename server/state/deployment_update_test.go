@@ -21,12 +21,12 @@ func TestDeploymentUpdateRejectsStaleIndex(t *testing.T) {
 	paused := *d
 	paused.Status, paused.StatusDescription = cluster.DeploymentPaused, "why"
 	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientRunning, Health: cluster.HealthHealthy, HealthTime: 5})
-	if r := s.tryApply(&SteerDeployment{At: s.now, Deployment: paused})[0]; cluster.CodeOf(r.Err) != cluster.CodeConflict {
+	if r := s.tryApply(&UpdateDeployment{At: s.now, Deployment: paused})[0]; cluster.CodeOf(r.Err) != cluster.CodeConflict {
 		t.Fatalf("an allocation became healthy meanwhile: %+v", r)
 	}
 	paused.ModifyIndex = s.Snapshot().Deployment(d.ID).ModifyIndex
 	eval := testEval(300, testJob("web"))
-	r := s.mustApply(&SteerDeployment{At: s.now, Deployment: paused, Eval: eval})[0]
+	r := s.mustApply(&UpdateDeployment{At: s.now, Deployment: paused, Eval: eval})[0]
 	got := s.Snapshot().Deployment(d.ID)
 	if got.Status != cluster.DeploymentPaused || got.TaskGroups["web"].HealthyAllocs != 1 || r.EvalID != eval.ID || s.Snapshot().Eval(eval.ID) == nil {
 		t.Errorf("paused: %+v, %+v", got, r)
@@ -36,12 +36,12 @@ func TestDeploymentUpdateRejectsStaleIndex(t *testing.T) {
 	}
 	failed := *got
 	failed.Status = cluster.DeploymentFailed
-	s.mustApply(&SteerDeployment{At: s.now, Deployment: failed})
+	s.mustApply(&UpdateDeployment{At: s.now, Deployment: failed})
 	failed.ModifyIndex = s.index
-	if r := s.tryApply(&SteerDeployment{At: s.now, Deployment: failed})[0]; cluster.CodeOf(r.Err) != cluster.CodeConflict {
+	if r := s.tryApply(&UpdateDeployment{At: s.now, Deployment: failed})[0]; cluster.CodeOf(r.Err) != cluster.CodeConflict {
 		t.Errorf("steered after its end: %+v", r)
 	}
-	if r := s.tryApply(&SteerDeployment{At: s.now, Deployment: cluster.Deployment{ID: id(51)}})[0]; cluster.CodeOf(r.Err) != cluster.CodeNotFound {
+	if r := s.tryApply(&UpdateDeployment{At: s.now, Deployment: cluster.Deployment{ID: id(51)}})[0]; cluster.CodeOf(r.Err) != cluster.CodeNotFound {
 		t.Errorf("steered without being there: %+v", r)
 	}
 }
@@ -52,7 +52,7 @@ func TestPauseAndPromotionSurviveStaleUpsert(t *testing.T) {
 	updated := *d
 	later := d.TaskGroups["web"].RequireProgressBy.Add(time.Hour)
 	updated.Status, updated.TaskGroups = cluster.DeploymentPaused, map[string]cluster.DeploymentGroup{"web": {DesiredCanaries: 1, Promoted: true, RequireProgressBy: later}}
-	s.mustApply(&SteerDeployment{At: s.now, Deployment: updated})
+	s.mustApply(&UpdateDeployment{At: s.now, Deployment: updated})
 	s.mustApply(&UpsertDeployments{At: s.now, Deployments: []cluster.Deployment{*d}})
 	got := s.Snapshot().Deployment(d.ID)
 	if g := got.TaskGroups["web"]; got.Status != cluster.DeploymentPaused || !g.Promoted || !g.RequireProgressBy.Equal(later) || g.PlacedAllocs != 2 {
@@ -68,7 +68,7 @@ func TestPauseAndPromotionSurviveStaleUpsert(t *testing.T) {
 
 func TestOperatorSetsAllocHealth(t *testing.T) {
 	s, d, ids := storeWithDeployment(t)
-	s.mustApply(&SteerDeployment{At: s.now, Deployment: *d, Healthy: []cluster.ID{ids[0], id(77)}, Unhealthy: []cluster.ID{ids[1]}})
+	s.mustApply(&UpdateDeployment{At: s.now, Deployment: *d, Healthy: []cluster.ID{ids[0], id(77)}, Unhealthy: []cluster.ID{ids[1]}})
 	sn := s.Snapshot()
 	if a, b := sn.Alloc(ids[0]), sn.Alloc(ids[1]); a.Health != cluster.HealthHealthy || a.HealthTime == 0 || b.Health != cluster.HealthUnhealthy {
 		t.Errorf("health %d at %d, %d", a.Health, a.HealthTime, b.Health)

@@ -37,7 +37,7 @@ func dump(t interface {
 			fmt.Fprintf(&b, "  version %d/%d allocations %d newest %v\n", v.spec.CreateIndex, v.spec.Version, v.allocs, v.job == j.job)
 		}
 	}
-	for job, launches := range sn.ByClock() {
+	for job, launches := range sn.PeriodicJobs() {
 		fmt.Fprintf(&b, "by the clock %v %+v\n", job.Key(), *launches)
 	}
 	for key := range sn.pending.All() {
@@ -64,7 +64,7 @@ func (s *testStore) place(job string, nodes ...uint32) []cluster.ID {
 			Ports: []cluster.AllocatedPort{{Label: "http", Value: 20000 + int32(i)}}})
 	}
 	r := s.plan(job, cluster.Plan{Places: places})
-	if !r.Whole() {
+	if !r.IsComplete() {
 		s.t.Fatalf("plan: %+v", r)
 	}
 	var ids []cluster.ID

@@ -36,7 +36,7 @@ var kinds = [...]struct {
 	KindUpsertNamespace:   {"UpsertNamespace", 2, func() Command { return new(UpsertNamespace) }},
 	KindDeleteNamespace:   {"DeleteNamespace", 1, func() Command { return new(DeleteNamespace) }},
 	KindSetMeta:           {"SetMeta", 1, func() Command { return new(SetMeta) }},
-	KindReap:              {"Reap", 1, func() Command { return new(Reap) }},
+	KindGC:                {"Reap", 1, func() Command { return new(GC) }},
 	KindDrainNode:         {"DrainNode", 1, func() Command { return new(DrainNode) }},
 	KindEndDrain:          {"EndDrain", 1, func() Command { return new(EndDrain) }},
 	KindSwapMeta:          {"SwapMeta", 1, func() Command { return new(SwapMeta) }},
@@ -44,7 +44,7 @@ var kinds = [...]struct {
 	KindScaleJob:          {"ScaleJob", 1, func() Command { return new(ScaleJob) }},
 	KindMarkVersion:       {"MarkVersion", 1, func() Command { return new(MarkVersion) }},
 	KindNumberAllocs:      {"NumberAllocs", 1, func() Command { return new(NumberAllocs) }},
-	KindRuled:             {"Ruled", 1, func() Command { return new(Ruled) }},
+	KindWithAdmission:     {"Ruled", 1, func() Command { return new(WithAdmission) }},
 	KindReplaceState:      {"ReplaceState", 1, func() Command { return new(ReplaceState) }},
 	KindUpsertVolume:      {"UpsertVolume", 1, func() Command { return new(UpsertVolume) }},
 	KindDeleteVolume:      {"DeleteVolume", 1, func() Command { return new(DeleteVolume) }},
@@ -53,7 +53,7 @@ var kinds = [...]struct {
 	KindReportNetworks:    {"ReportNetworks", 1, func() Command { return &ReportAllocs{decodeAs: KindReportNetworks} }},
 	KindReportDeployments: {"ReportDeployments", 1, func() Command { return &ReportAllocs{decodeAs: KindReportDeployments} }},
 	KindCommitRoles:       {"CommitRoles", 4, func() Command { return &CommitPlan{hasGrants: true} }},
-	KindSteerDeployment:   {"SteerDeployment", 1, func() Command { return new(SteerDeployment) }},
+	KindUpdateDeployment:  {"SteerDeployment", 1, func() Command { return new(UpdateDeployment) }},
 	KindDeregisterExact:   {"DeregisterExact", 1, func() Command { return &DeregisterJob{hasModifyIndex: true} }},
 	KindEventCauses:       {"EventCauses", 0, nil}, // no version can be decoded
 }

@@ -65,7 +65,7 @@ func sampleCommands(t testing.TB) []Command {
 		&SetMeta{At: 14, Key: "k", Value: []byte{1, 2}, Create: true},
 		&SetMeta{At: 14, Key: "k", Value: []byte{}},
 		&SetMeta{At: 14, Key: "k"},
-		&Reap{At: 15, Allocs: []cluster.ID{id(1)}, Evals: []cluster.ID{id(2)}, Deployments: []cluster.ID{id(3)},
+		&GC{At: 15, Allocs: []cluster.ID{id(1)}, Evals: []cluster.ID{id(2)}, Deployments: []cluster.ID{id(3)},
 			Jobs: []cluster.JobKey{{Namespace: "default", ID: "web"}}, Nodes: []cluster.ID{id(4)}},
 		&DrainNode{At: 16, RequestID: "r", ID: id(1), Spec: &cluster.DrainSpec{Deadline: -7, IgnoreSystemJobs: true}, MarkEligible: true,
 			Meta: map[string]string{"a": "b"}, Event: &event, Evals: evals},
@@ -85,8 +85,8 @@ func sampleCommands(t testing.TB) []Command {
 		&UpsertVolume{At: 28, RequestID: "r", Volume: &volume, Seen: 7},
 		&DeleteVolume{At: 29, RequestID: "r", ID: id(1)},
 		&DeleteVolumeClaim{At: 30, RequestID: "r", ID: id(1)},
-		&SteerDeployment{At: 31, RequestID: "r", Deployment: deployment, Healthy: []cluster.ID{id(1)}, Unhealthy: []cluster.ID{id(2), id(3)}, Eval: eval},
-		&Ruled{&ScaleJob{At: 26, RequestID: "r", Namespace: "default", ID: "web", Group: "g", JobModifyIndex: 7, Event: scaled, Eval: eval}},
+		&UpdateDeployment{At: 31, RequestID: "r", Deployment: deployment, Healthy: []cluster.ID{id(1)}, Unhealthy: []cluster.ID{id(2), id(3)}, Eval: eval},
+		&WithAdmission{&ScaleJob{At: 26, RequestID: "r", Namespace: "default", ID: "web", Group: "g", JobModifyIndex: 7, Event: scaled, Eval: eval}},
 	}
 }
 

@@ -11,10 +11,10 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// News is the batch of change events of one log entry. It depends only on the entry and the
+// EventBatch is the batch of change events of one log entry. It depends only on the entry and the
 // previous state, so all servers have the same batch at the same index. It is shared by all
 // subscribers and must not be modified.
-type News struct {
+type EventBatch struct {
 	Index   uint64
 	At      int64 // the proposer's time in Unix nanoseconds; 0 if Missed is set
 	Changes []Change
@@ -37,21 +37,21 @@ const (
 // the last one is current.
 type Change struct {
 	// Object is a *cluster.Job, *cluster.Allocation, *cluster.Evaluation, *cluster.Deployment,
-	// *cluster.Node, *cluster.Namespace, *cluster.Volume or [Fact]. For a deleted object it is the
-	// last version.
+	// *cluster.Node, *cluster.Namespace, *cluster.Volume or [ChangedMetaKey]. For a deleted object
+	// it is the last version.
 	Object any
 	Before *cluster.Allocation // an allocation's previous version; nil if it is new
 	Gone   bool
 	By     Kind    // kind of the command that made the change
-	Values *Values // set only for a [Fact]
+	Values *Values // set only for a [ChangedMetaKey]
 }
 
 // Values holds a meta key's value before and after a change, each nil if the key does not exist.
 // They must not be shown to every subscriber.
 type Values struct{ Was, Is []byte }
 
-// Fact is a meta key that has changed.
-type Fact string
+// ChangedMetaKey is a meta key that has changed.
+type ChangedMetaKey string
 
 const (
 	// eventBufferBytes is the size of the events that are kept for later subscribers.
@@ -68,11 +68,11 @@ func (w *writer) recordChange(c Change) {
 	w.changes = append(w.changes, c)
 }
 
-// causeOf returns the kind to report for a command. It unwraps [Ruled] and maps format variants to
-// their base kind.
+// causeOf returns the kind to report for a command. It unwraps [WithAdmission] and maps format
+// variants to their base kind.
 func causeOf(c Command) Kind {
 	switch c := c.(type) {
-	case *Ruled:
+	case *WithAdmission:
 		return causeOf(c.Change)
 	case *CommitPlan:
 		return KindCommitPlan
@@ -85,13 +85,13 @@ func causeOf(c Command) Kind {
 }
 
 // takeEvents returns the events of the entry that was just applied, or nil if it changed nothing.
-func (w *writer) takeEvents(entry []byte) *News {
+func (w *writer) takeEvents(entry []byte) *EventBatch {
 	if len(w.changes) == 0 {
 		return nil
 	}
-	n := &News{Index: w.index, Missed: MissedReplaced, size: 200}
+	n := &EventBatch{Index: w.index, Missed: MissedReplaced, size: 200}
 	if w.changes[0].Object != nil { // otherwise the whole state was replaced
-		n = &News{Index: w.index, At: w.at, Changes: slices.Clone(w.changes), size: 200 + 2*len(entry) + 700*len(w.changes)}
+		n = &EventBatch{Index: w.index, At: w.at, Changes: slices.Clone(w.changes), size: 200 + 2*len(entry) + 700*len(w.changes)}
 	}
 	clear(w.changes)
 	w.changes = w.changes[:0]
@@ -100,18 +100,18 @@ func (w *writer) takeEvents(entry []byte) *News {
 
 // eventBroker buffers recent events and tracks subscribers. The zero value is ready to use.
 type eventBroker struct {
-	mu           sync.Mutex // guards the fields below
-	batches      []*News    // oldest first
-	first        uint64     // sequence number of batches[0]; the others are consecutive
-	size         int        // total size of batches
-	evictedIndex uint64     // index up to which events have been evicted
-	evictedAt    int64      // time of the evicted events
-	index        uint64     // index up to which all changes have been published
-	listeners    []*Listener
+	mu           sync.Mutex    // guards the fields below
+	batches      []*EventBatch // oldest first
+	first        uint64        // sequence number of batches[0]; the others are consecutive
+	size         int           // total size of batches
+	evictedIndex uint64        // index up to which events have been evicted
+	evictedAt    int64         // time of the evicted events
+	index        uint64        // index up to which all changes have been published
+	listeners    []*Subscription
 }
 
 // publish adds event batches. It never waits for subscribers.
-func (b *eventBroker) publish(index uint64, batches []*News) {
+func (b *eventBroker) publish(index uint64, batches []*EventBatch) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.index = index; len(batches) == 0 {
@@ -138,23 +138,23 @@ func (b *eventBroker) publish(index uint64, batches []*News) {
 	}
 }
 
-// Listener is a subscription that receives a store's events in order. It must be used by one
+// Subscription is a subscription that receives a store's events in order. It must be used by one
 // goroutine, and released with Close.
-type Listener struct {
+type Subscription struct {
 	broker *eventBroker
 	wake   chan struct{} // has capacity 1; signaled when events are published
 
-	next   uint64 // sequence number of the next batch; guarded by broker.mu
-	missed *News  // a Missed batch to deliver first, or nil
+	next   uint64      // sequence number of the next batch; guarded by broker.mu
+	missed *EventBatch // a Missed batch to deliver first, or nil
 }
 
-// Listen subscribes to the events from the given index on. If some have been evicted, the first
+// Subscribe subscribes to the events from the given index on. If some have been evicted, the first
 // batch has Missed set.
-func (s *Store) Listen(index uint64) *Listener {
+func (s *Store) Subscribe(index uint64) *Subscription {
 	f := &s.events
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	at, _ := slices.BinarySearchFunc(f.batches, index, func(n *News, index uint64) int {
+	at, _ := slices.BinarySearchFunc(f.batches, index, func(n *EventBatch, index uint64) int {
 		if n.Index < index {
 			return -1
 		}
@@ -162,15 +162,15 @@ func (s *Store) Listen(index uint64) *Listener {
 	})
 	l := f.listenLocked(at)
 	if index <= f.evictedIndex {
-		l.missed = &News{Index: f.evictedIndex, Missed: MissedEarlier}
+		l.missed = &EventBatch{Index: f.evictedIndex, Missed: MissedEarlier}
 	}
 	return l
 }
 
-// ListenSince subscribes to the events from the given time on (Unix nanoseconds), but at most
+// SubscribeSince subscribes to the events from the given time on (Unix nanoseconds), but at most
 // maxEntries entries back. If some events since that time may be missing, the first batch has
 // Missed set, unless the time is 0.
-func (s *Store) ListenSince(at int64, maxEntries int) *Listener {
+func (s *Store) SubscribeSince(at int64, maxEntries int) *Subscription {
 	f := &s.events
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -182,13 +182,13 @@ func (s *Store) ListenSince(at int64, maxEntries int) *Listener {
 	}
 	l := f.listenLocked(start)
 	if at > 0 && missed {
-		l.missed = &News{Index: f.evictedIndex, Missed: MissedEarlier}
+		l.missed = &EventBatch{Index: f.evictedIndex, Missed: MissedEarlier}
 	}
 	return l
 }
 
-func (b *eventBroker) listenLocked(at int) *Listener {
-	l := &Listener{broker: b, wake: make(chan struct{}, 1), next: b.first + uint64(at)}
+func (b *eventBroker) listenLocked(at int) *Subscription {
+	l := &Subscription{broker: b, wake: make(chan struct{}, 1), next: b.first + uint64(at)}
 	b.listeners = append(b.listeners, l)
 	return l
 }
@@ -196,7 +196,7 @@ func (b *eventBroker) listenLocked(at int) *Listener {
 // Next returns the available batches, at most several hundred, and blocks while there are none. A
 // subscriber that falls too far behind gets a batch with Missed set, and continues with the
 // buffered events. If ctx is done first, Next returns its error.
-func (l *Listener) Next(ctx context.Context) ([]*News, error) {
+func (l *Subscription) Next(ctx context.Context) ([]*EventBatch, error) {
 	for {
 		if batches := l.take(); len(batches) > 0 {
 			return batches, nil
@@ -210,18 +210,18 @@ func (l *Listener) Next(ctx context.Context) ([]*News, error) {
 }
 
 // Ready returns the available batches without blocking.
-func (l *Listener) Ready() []*News { return l.take() }
+func (l *Subscription) Ready() []*EventBatch { return l.take() }
 
-func (l *Listener) take() []*News {
+func (l *Subscription) take() []*EventBatch {
 	f := l.broker
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	var batches []*News
+	var batches []*EventBatch
 	if l.missed != nil {
 		batches, l.missed = append(batches, l.missed), nil
 	}
 	if l.next < f.first {
-		batches, l.next = append(batches, &News{Index: f.evictedIndex, Missed: MissedSlow}), f.first
+		batches, l.next = append(batches, &EventBatch{Index: f.evictedIndex, Missed: MissedSlow}), f.first
 	}
 	from := int(l.next - f.first)
 	to := min(len(f.batches), from+maxBatchesPerRead)
@@ -231,7 +231,7 @@ func (l *Listener) take() []*News {
 
 // Index returns the index up to which all events have been returned. To resume elsewhere, subscribe
 // from the next index.
-func (l *Listener) Index() uint64 {
+func (l *Subscription) Index() uint64 {
 	f := l.broker
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -245,10 +245,10 @@ func (l *Listener) Index() uint64 {
 }
 
 // Close ends the subscription, so that the buffer no longer keeps events for it.
-func (l *Listener) Close() {
+func (l *Subscription) Close() {
 	l.broker.mu.Lock()
 	defer l.broker.mu.Unlock()
-	l.broker.listeners = slices.DeleteFunc(l.broker.listeners, func(other *Listener) bool { return other == l })
+	l.broker.listeners = slices.DeleteFunc(l.broker.listeners, func(other *Subscription) bool { return other == l })
 }
 
 // isRestorePart reports whether a meta key holds part of an uploaded snapshot. Such keys produce no
@@ -256,4 +256,6 @@ func (l *Listener) Close() {
 func isRestorePart(key string) bool { return strings.HasPrefix(key, metaRestorePart) }
 
 // NodePool returns the name of the node pool whose definition the key holds, if it holds one.
-func (f Fact) NodePool() (name string, ok bool) { return strings.CutPrefix(string(f), metaNodePool) }
+func (f ChangedMetaKey) NodePool() (name string, ok bool) {
+	return strings.CutPrefix(string(f), metaNodePool)
+}

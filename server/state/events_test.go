@@ -15,7 +15,7 @@ import (
 )
 
 // formatEvents renders events as readable text.
-func formatEvents(batches []*News) string {
+func formatEvents(batches []*EventBatch) string {
 	var b strings.Builder
 	for _, n := range batches {
 		if n.Missed != "" {
@@ -45,7 +45,7 @@ func nameOf(object any) string {
 		return "namespace " + o.Name
 	case *cluster.Volume:
 		return "volume " + o.Name
-	case Fact:
+	case ChangedMetaKey:
 		return "fact " + string(o)
 	}
 	return fmt.Sprintf("%T", object)
@@ -88,12 +88,12 @@ func TestEventsAreIdenticalOnAllServers(t *testing.T) {
 			}
 		}
 		later.ApplyBatch(entries)
-		want := formatEvents(one.Listen(1).Ready())
-		if got := formatEvents(all.Listen(1).Ready()); got != want {
+		want := formatEvents(one.Subscribe(1).Ready())
+		if got := formatEvents(all.Subscribe(1).Ready()); got != want {
 			rt.Fatalf("at once:\n%s\none by one:\n%s", got, want)
 		}
-		want = formatEvents(one.Listen(started + 1).Ready())
-		if got := formatEvents(later.Listen(started + 1).Ready()); got != want {
+		want = formatEvents(one.Subscribe(started + 1).Ready())
+		if got := formatEvents(later.Subscribe(started + 1).Ready()); got != want {
 			rt.Fatalf("after a restore:\n%s\nelse:\n%s", got, want)
 		}
 	})
@@ -103,7 +103,7 @@ func TestEventsAreIdenticalOnAllServers(t *testing.T) {
 func TestEventsReproduceState(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		s := New()
-		l := s.Listen(1)
+		l := s.Subscribe(1)
 		defer l.Close()
 		w := &commandGenerator{t: rt, now: 1_700_000_000e9}
 		replica := map[string]any{}
@@ -122,7 +122,7 @@ func TestEventsReproduceState(t *testing.T) {
 					replica = objectsOf(s.Snapshot())
 				}
 				for _, c := range n.Changes {
-					if _, entry := c.Object.(Fact); entry {
+					if _, entry := c.Object.(ChangedMetaKey); entry {
 						continue
 					}
 					if c.Gone {
@@ -195,7 +195,7 @@ func objectsOf(sn *Snapshot) map[string]any {
 // One subscriber never reads.
 func TestSlowSubscriberGetsMissedEvent(t *testing.T) {
 	s := newTestStore(t)
-	slow, fast := s.Listen(1), s.Listen(1)
+	slow, fast := s.Subscribe(1), s.Subscribe(1)
 	received := 0
 	for range 400 {
 		s.mustApply(&SetMeta{At: s.now, Key: "much", Value: make([]byte, 128<<10)})
@@ -216,16 +216,16 @@ func TestSlowSubscriberGetsMissedEvent(t *testing.T) {
 	if s.events.size > eventBufferBytes {
 		t.Errorf("%d bytes are kept without a subscriber", s.events.size)
 	}
-	if late := s.Listen(11).Ready(); late[0].Missed != MissedEarlier {
+	if late := s.Subscribe(11).Ready(); late[0].Missed != MissedEarlier {
 		t.Errorf("subscription from an evicted index: %s", formatEvents(late[:1]))
 	}
-	if late := s.ListenSince(1, 1<<30).Ready(); late[0].Missed != MissedEarlier {
+	if late := s.SubscribeSince(1, 1<<30).Ready(); late[0].Missed != MissedEarlier {
 		t.Errorf("subscription from an evicted time: %s", formatEvents(late[:1]))
 	}
-	if newest := s.ListenSince(0, 1).Ready(); len(newest) != 1 || newest[0].Missed != "" {
+	if newest := s.SubscribeSince(0, 1).Ready(); len(newest) != 1 || newest[0].Missed != "" {
 		t.Errorf("subscription to the newest events: %s", formatEvents(newest))
 	}
-	if now := s.Listen(s.index + 1).Ready(); len(now) != 0 {
+	if now := s.Subscribe(s.index + 1).Ready(); len(now) != 0 {
 		t.Errorf("subscription to future events: %s", formatEvents(now))
 	}
 }
@@ -233,8 +233,8 @@ func TestSlowSubscriberGetsMissedEvent(t *testing.T) {
 func TestNextBlocksUntilEvent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestStore(t)
-		l := s.Listen(1)
-		got := make(chan []*News)
+		l := s.Subscribe(1)
+		got := make(chan []*EventBatch)
 		go func() {
 			batches, _ := l.Next(t.Context())
 			got <- batches

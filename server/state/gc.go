@@ -7,10 +7,10 @@ import (
 	"github.com/cluster/cluster/server/state/internal/codec"
 )
 
-// Reap garbage-collects terminal allocations, evaluations and deployments, dead jobs and down
+// GC garbage-collects terminal allocations, evaluations and deployments, dead jobs and down
 // nodes. Objects that are not terminal or are still referenced stay. Result.Reaped counts the
 // deleted objects. Allocations are deleted first, so that the objects they referenced can follow.
-type Reap struct {
+type GC struct {
 	At          int64
 	Allocs      []cluster.ID
 	Evals       []cluster.ID
@@ -19,11 +19,11 @@ type Reap struct {
 	Nodes       []cluster.ID
 }
 
-func (c *Reap) kind() Kind      { return KindReap }
-func (c *Reap) at() int64       { return c.At }
-func (c *Reap) request() string { return "" }
+func (c *GC) kind() Kind      { return KindGC }
+func (c *GC) at() int64       { return c.At }
+func (c *GC) request() string { return "" }
 
-func (c *Reap) apply(w *writer) (Result, error) {
+func (c *GC) apply(w *writer) (Result, error) {
 	reaped := w.reapAllocs(c.Allocs)
 	referred := w.referencedIDs(c)
 	for _, id := range c.Evals {
@@ -106,7 +106,7 @@ func addToSet[K comparable](sets map[K]map[uint32]bool, key K, slot uint32) {
 
 // referencedIDs returns the evaluations and deployments that the allocations of the affected jobs
 // still reference.
-func (w *writer) referencedIDs(c *Reap) map[cluster.ID]bool {
+func (w *writer) referencedIDs(c *GC) map[cluster.ID]bool {
 	jobs := make(map[cluster.JobKey]bool)
 	for _, id := range c.Evals {
 		if eval, ok := w.evals.Get(id); ok {
@@ -151,7 +151,7 @@ func (w *writer) deleteDeployment(d *cluster.Deployment) {
 	w.touchJob(entry, jobDeployments)
 }
 
-func (c *Reap) encode(e *codec.Encoder) {
+func (c *GC) encode(e *codec.Encoder) {
 	codec.EncodeIDs(e, c.Allocs)
 	codec.EncodeIDs(e, c.Evals)
 	codec.EncodeIDs(e, c.Deployments)
@@ -162,7 +162,7 @@ func (c *Reap) encode(e *codec.Encoder) {
 	codec.EncodeIDs(e, c.Nodes)
 }
 
-func (c *Reap) decode(d *codec.Decoder) {
+func (c *GC) decode(d *codec.Decoder) {
 	c.At = d.Base
 	c.Allocs = codec.DecodeIDs(d)
 	c.Evals = codec.DecodeIDs(d)

@@ -65,7 +65,7 @@ func baseLog(t testing.TB) []Command {
 		&NodeStatus{At: 1e18 + 11, ID: id(1), Status: cluster.NodeStatusDown, Evals: []cluster.Evaluation{*testEval(106, job)}},
 		&DeregisterJob{At: 1e18 + 12, Namespace: "default", ID: "api", Purge: true},
 		&UpsertEvals{At: 1e18 + 13, Evals: []cluster.Evaluation{done(106, job)}},
-		&Reap{At: 1e18 + 14, Allocs: []cluster.ID{first}, Evals: []cluster.ID{id(101)}},
+		&GC{At: 1e18 + 14, Allocs: []cluster.ID{first}, Evals: []cluster.ID{id(101)}},
 		&DeleteNode{At: 1e18 + 15, ID: id(1)},
 		&DeleteNamespace{At: 1e18 + 16, Name: "prod"},
 	}
@@ -108,7 +108,7 @@ func slotLog(t testing.TB) []Command {
 		place("web", 11, 101, 1, 1),
 		&NumberAllocs{At: 1e18, Key: testKey},
 		&ReportAllocs{At: 1e18 + 1, Updates: []cluster.AllocUpdate{{ID: first, ClientStatus: cluster.ClientComplete}}},
-		&Reap{At: 1e18 + 2, Allocs: []cluster.ID{first}},
+		&GC{At: 1e18 + 2, Allocs: []cluster.ID{first}},
 		&RegisterJob{At: 1e18, Job: api, Eval: testEval(102, api)},
 		place("api", 16, 102, 1, 1),
 		&NumberAllocs{At: 1e18, Key: testKey, Epoch: 1},
@@ -126,8 +126,8 @@ func rulesLog(testing.TB) []Command {
 		&UpsertNamespace{At: 1e18 + 1, Namespace: &cluster.Namespace{Name: "shop", Quota: "small",
 			Capabilities:          &cluster.NamespaceCapabilities{DisabledTaskDrivers: []string{"exec"}},
 			NodePoolConfiguration: &cluster.NamespaceNodePools{Allowed: []string{}}}},
-		&Ruled{&RegisterJob{At: 1e18 + 2, RequestID: "first", Job: web, Eval: testEval(101, web)}},
-		&Ruled{&ScaleJob{At: 1e18 + 3, Namespace: "shop", ID: "web", Group: "web", JobModifyIndex: 12, Event: cluster.ScalingEvent{Count: new(int64(4))}}},
+		&WithAdmission{&RegisterJob{At: 1e18 + 2, RequestID: "first", Job: web, Eval: testEval(101, web)}},
+		&WithAdmission{&ScaleJob{At: 1e18 + 3, Namespace: "shop", ID: "web", Group: "web", JobModifyIndex: 12, Event: cluster.ScalingEvent{Count: new(int64(4))}}},
 		&RegisterJob{At: 1e18 + 4, Job: api},
 	}
 }
@@ -211,7 +211,7 @@ func pausedDeploymentLog(t testing.TB) []Command {
 	return []Command{
 		&RegisterJob{At: 1e18, Job: web},
 		&UpsertDeployments{At: 1e18 + 1, Deployments: []cluster.Deployment{d}},
-		&SteerDeployment{At: 1e18 + 2, RequestID: "pause", Deployment: paused, Healthy: []cluster.ID{id(1)}, Unhealthy: []cluster.ID{id(2)}, Eval: testEval(101, web)},
+		&UpdateDeployment{At: 1e18 + 2, RequestID: "pause", Deployment: paused, Healthy: []cluster.ID{id(1)}, Unhealthy: []cluster.ID{id(2)}, Eval: testEval(101, web)},
 		&UpsertDeployments{At: 1e18 + 3, Deployments: []cluster.Deployment{d}}, // based on the state before the pause
 	}
 }

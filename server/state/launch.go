@@ -48,7 +48,7 @@ func Needs(c Command) Kind {
 		}
 	case *UpsertNamespace:
 		if c.Namespace.HasRules() {
-			return KindRuled
+			return KindWithAdmission
 		}
 	case *CommitPlan:
 		if slices.ContainsFunc(c.Plan.Places, func(p cluster.Placement) bool { return needsPortFlags(p.Ports) }) {
@@ -57,8 +57,8 @@ func Needs(c Command) Kind {
 		if c.hasClaims() {
 			return max(KindUpsertVolume, c.kind())
 		}
-	case *Ruled:
-		return max(KindRuled, Needs(c.Change))
+	case *WithAdmission:
+		return max(KindWithAdmission, Needs(c.Change))
 	}
 	return c.kind()
 }
@@ -219,7 +219,7 @@ func (w *writer) touchParent(j *cluster.Job) {
 
 // indexPeriodic maintains the index of jobs that are launched on a schedule.
 func (w *writer) indexPeriodic(number uint32, entry *jobEntry) {
-	if entry.job != nil && entry.job.ByClock() && entry.launches != nil {
+	if entry.job != nil && entry.job.IsPeriodicActive() && entry.launches != nil {
 		w.periodic.Set(entry.key, number)
 	} else if _, listed := w.periodic.Get(entry.key); listed {
 		w.periodic.Delete(entry.key)
@@ -254,9 +254,9 @@ func (sn *Snapshot) Launches(namespace, id string) *cluster.Launches {
 	return nil
 }
 
-// ByClock iterates over the jobs that are launched on a schedule, by namespace and ID, with their
+// PeriodicJobs iterates over the jobs that are launched on a schedule, by namespace and ID, with their
 // launch history.
-func (sn *Snapshot) ByClock() iter.Seq2[*cluster.Job, *cluster.Launches] {
+func (sn *Snapshot) PeriodicJobs() iter.Seq2[*cluster.Job, *cluster.Launches] {
 	return func(yield func(*cluster.Job, *cluster.Launches) bool) {
 		for _, number := range sn.periodic.All() {
 			if entry := sn.jobs.At(number); !yield(entry.job, entry.launches) {

@@ -160,7 +160,7 @@ func TestScheduleRestartsOnlyWhenChanged(t *testing.T) {
 	resting.Periodic.Specs, resting.Periodic.Enabled = []string{"@daily"}, false
 	s.register(resting)
 	second := since()
-	for range s.Snapshot().ByClock() {
+	for range s.Snapshot().PeriodicJobs() {
 		t.Error("a job that rests is launched")
 	}
 	if s.register(changed); since() <= second {
@@ -171,7 +171,7 @@ func TestScheduleRestartsOnlyWhenChanged(t *testing.T) {
 	if job := s.Snapshot().Job("default", "p"); job.Status != cluster.JobStatusDead {
 		t.Errorf("stopped: %s", job.Status)
 	}
-	for range s.Snapshot().ByClock() {
+	for range s.Snapshot().PeriodicJobs() {
 		t.Error("a job that is stopped is launched")
 	}
 	if s.register(changed); since() <= third {

@@ -67,7 +67,7 @@ func (w *writer) setMeta(key string, value []byte) {
 	value = slices.Clone(value)
 	if !isRestorePart(key) {
 		was, _ := w.meta.Get(key)
-		w.recordChange(Change{Object: Fact(key), Gone: value == nil, Values: &Values{was.value, value}})
+		w.recordChange(Change{Object: ChangedMetaKey(key), Gone: value == nil, Values: &Values{was.value, value}})
 	}
 	if key == MetaTrackedVersions {
 		w.trackedVersions = parseTrackedVersions(value)

@@ -30,8 +30,8 @@ type PlanResult struct {
 	Dropped []int // ascending indexes in Places that were not applied; the evaluation must be planned again
 }
 
-// Whole reports whether the entire plan was applied.
-func (r PlanResult) Whole() bool { return r.Stale == "" && len(r.Dropped) == 0 }
+// IsComplete reports whether the entire plan was applied.
+func (r PlanResult) IsComplete() bool { return r.Stale == "" && len(r.Dropped) == 0 }
 
 // kind returns KindCommitGrants for a plan with task grants, and KindCommitRoles for one with
 // allocation roles. Older servers would drop either.
@@ -157,12 +157,12 @@ func (w *writer) createAllocs(c *CommitPlan, v *jobVersionEntry, dropped []int) 
 			Role:  place.Role,
 		}
 		if !place.Previous.IsZero() || len(place.Reschedules) > 0 || len(place.Grants) > 0 {
-			a.Rare = &cluster.AllocationRare{PreviousAllocation: place.Previous, Reschedules: place.Reschedules, Grants: place.Grants}
+			a.Rare = &cluster.AllocationExtra{PreviousAllocation: place.Previous, Reschedules: place.Reschedules, Grants: place.Grants}
 		}
 		w.insertAlloc(a)
 		w.bindClaims(c, uint32(i), spec)
 		if old := w.alloc(place.Previous); old != nil && !place.Previous.IsZero() {
-			next := old.WithDetails(func(r *cluster.AllocationRare) { r.NextAllocation = a.ID })
+			next := old.WithDetails(func(r *cluster.AllocationExtra) { r.NextAllocation = a.ID })
 			next.ModifyIndex, next.ModifyTime = w.index, w.at
 			w.replaceAlloc(old, next)
 		}
@@ -202,7 +202,7 @@ func (w *writer) setFollowupEval(wait cluster.Wait) {
 	if old == nil || old.Details().FollowupEvalID == wait.FollowupEvalID {
 		return
 	}
-	next := old.WithDetails(func(r *cluster.AllocationRare) { r.FollowupEvalID = wait.FollowupEvalID })
+	next := old.WithDetails(func(r *cluster.AllocationExtra) { r.FollowupEvalID = wait.FollowupEvalID })
 	next.ModifyIndex, next.ModifyTime = w.index, w.at
 	w.replaceAlloc(old, next)
 }

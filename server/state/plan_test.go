@@ -120,7 +120,7 @@ func TestPlanForChangedJobOrDoneEvalIsStale(t *testing.T) {
 			p := cluster.Plan{Namespace: "default", JobID: "web", CreateIndex: s.Snapshot().Job("default", "web").CreateIndex,
 				SnapshotIndex: s.index, Eval: eval, Stops: []cluster.Stop{{ID: ids[0]}}}
 			c.change(s, &p)
-			if r := s.mustApply(&CommitPlan{Plan: p})[0].Plan; r.Stale != c.want || r.Whole() {
+			if r := s.mustApply(&CommitPlan{Plan: p})[0].Plan; r.Stale != c.want || r.IsComplete() {
 				t.Fatalf("got %+v, want %q", r, c.want)
 			}
 			if s.Snapshot().Alloc(ids[0]).ServerTerminal() {
@@ -133,7 +133,7 @@ func TestPlanForChangedJobOrDoneEvalIsStale(t *testing.T) {
 func TestPurgedJobAllocsCanBeStopped(t *testing.T) {
 	s, ids := storeWithAllocs(t)
 	s.mustApply(&DeregisterJob{Namespace: "default", ID: "web", Purge: true})
-	if r := s.plan("web", cluster.Plan{Stops: []cluster.Stop{{ID: ids[0], Description: "purged"}}}); !r.Whole() {
+	if r := s.plan("web", cluster.Plan{Stops: []cluster.Stop{{ID: ids[0], Description: "purged"}}}); !r.IsComplete() {
 		t.Fatalf("plan: %+v", r)
 	}
 	a := s.Snapshot().Alloc(ids[0])
@@ -162,7 +162,7 @@ func TestDroppedReplacementKeepsPreviousAlloc(t *testing.T) {
 	}
 	s.mustApply(&NodeEligibility{ID: id(2), Eligibility: cluster.NodeEligible})
 	replace.SnapshotIndex = 0
-	if r := s.plan("web", replace); !r.Whole() {
+	if r := s.plan("web", replace); !r.IsComplete() {
 		t.Fatalf("plan: %+v", r)
 	}
 	sn := s.Snapshot()
@@ -182,7 +182,7 @@ func TestInPlaceUpdateTakesVersionAndDeployment(t *testing.T) {
 		TaskGroups: map[string]cluster.DeploymentGroup{"web": {DesiredTotal: 2, PlacedAllocs: 99}}}
 	r := s.plan("web", cluster.Plan{Deployments: []cluster.Deployment{d},
 		Updates: []cluster.Update{{ID: ids[0], DeploymentID: d.ID}, {ID: ids[1]}}})
-	if !r.Whole() {
+	if !r.IsComplete() {
 		t.Fatalf("plan: %+v", r)
 	}
 	sn := s.Snapshot()

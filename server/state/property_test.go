@@ -68,7 +68,7 @@ func (g *commandGenerator) command() Command {
 	if g.pick("heard", 8) == 0 {
 		return c
 	}
-	return g.sn.Rule(c)
+	return g.sn.WrapForAdmission(c)
 }
 
 func (g *commandGenerator) proposal() Command {
@@ -331,7 +331,7 @@ func (g *commandGenerator) deployments() Command {
 }
 
 func (g *commandGenerator) reap() Command {
-	c := &Reap{At: g.now}
+	c := &GC{At: g.now}
 	for _, a := range g.allocs() {
 		c.Allocs = append(c.Allocs, a.ID)
 	}
@@ -413,8 +413,8 @@ func checkInvariants(t *rapid.T, sn *Snapshot) {
 			t.Fatalf("node %s is being drained, but it is %s, its last drain %+v", n.Name, n.SchedulingEligibility, last)
 		}
 	}
-	for job, launches := range sn.ByClock() {
-		if launches == nil || !job.ByClock() || sn.Job(job.Namespace, job.ID) != job {
+	for job, launches := range sn.PeriodicJobs() {
+		if launches == nil || !job.IsPeriodicActive() || sn.Job(job.Namespace, job.ID) != job {
 			t.Fatalf("the clock launches %s, of which %+v is remembered", job.ID, launches)
 		}
 	}

@@ -100,7 +100,7 @@ func TestConcurrentReadersSeeConsistentSnapshots(t *testing.T) {
 			nodes = append(nodes, uint32(1+rng.IntN(2)))
 		}
 		s.place(job, nodes...)
-		reap := &Reap{At: s.now}
+		reap := &GC{At: s.now}
 		report := &ReportAllocs{At: s.now}
 		for a := range s.Snapshot().Allocs() {
 			if rng.IntN(3) == 0 {

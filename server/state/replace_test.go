@@ -64,7 +64,7 @@ func TestReplaceStateRestoresSavedState(t *testing.T) {
 	if sn.Index() != index+1 || sn.KeyIndex(JobKey("default", "web")) != sn.Index() || sn.KeyIndex(JobKey("default", "later")) != sn.Index() {
 		t.Error("not everything counts as changed")
 	}
-	if _, exists := sn.Answered("asked before", s.now); !exists {
+	if _, exists := sn.CachedResult("asked before", s.now); !exists {
 		t.Error("a request of before may be done twice")
 	}
 	if before.Job("default", "web") == nil || string(before.Meta("members/a")) != "old" {

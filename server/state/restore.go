@@ -29,7 +29,7 @@ func (s *Store) Restore(in io.Reader) error {
 	s.w, s.haltErr = w, nil
 	s.published.Store(w.publish())
 	s.watches.wakeAll()
-	s.events.publish(w.index, []*News{{Index: w.index, Missed: MissedRestored, size: 200}})
+	s.events.publish(w.index, []*EventBatch{{Index: w.index, Missed: MissedRestored, size: 200}})
 	return nil
 }
 

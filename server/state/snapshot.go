@@ -335,9 +335,9 @@ func (sn *Snapshot) Meta(key string) []byte {
 	return entry.value
 }
 
-// Answered returns the cached result of an earlier request with the ID, if a command proposed at
+// CachedResult returns the cached result of an earlier request with the ID, if a command proposed at
 // the given time (Unix nanoseconds) would get that result.
-func (sn *Snapshot) Answered(request string, at int64) (Result, bool) {
+func (sn *Snapshot) CachedResult(request string, at int64) (Result, bool) {
 	old, ok := sn.requests.Get(request)
 	if !ok || request == "" || at-old.at >= RequestWindow {
 		return Result{}, false

@@ -89,7 +89,7 @@ func TestJobLifecycle(t *testing.T) {
 		Namespace: "default", JobID: "web", CreateIndex: stored.CreateIndex, SnapshotIndex: sn.Index(), Eval: eval,
 		Places: []cluster.Placement{{NodeID: id(1), TaskGroup: "web", Ports: []cluster.AllocatedPort{{Label: "http", Value: 20000}}}},
 	}})[0]
-	if !r.Plan.Whole() || r.Plan.Placed != 1 {
+	if !r.Plan.IsComplete() || r.Plan.Placed != 1 {
 		t.Fatalf("plan: %+v", r.Plan)
 	}
 	sn = s.Snapshot()

@@ -61,7 +61,7 @@ func (s *Store) ApplyBatch(entries []Entry) []Reply {
 	defer s.mu.Unlock()
 	replies := make([]Reply, len(entries))
 	changed := false
-	var batches []*News
+	var batches []*EventBatch
 	for i, entry := range entries {
 		if entry.Index <= s.w.index && s.haltErr == nil {
 			continue

@@ -54,10 +54,10 @@ func (sn *Snapshot) Subnets() (map[cluster.ID]cluster.Subnet, error) {
 	return all, nil
 }
 
-// GiveSubnet returns a node's subnet and the changes that store it, which are empty if nothing
+// AssignSubnet returns a node's subnet and the changes that store it, which are empty if nothing
 // changes. used holds the subnets that other nodes announce. The first call also chooses the
 // address range, using seed and avoiding the routes of all nodes.
-func (sn *Snapshot) GiveSubnet(node cluster.ID, request cluster.SubnetAsk, used map[cluster.ID]cluster.Subnet, seed [32]byte, at int64) (cluster.Subnet, []MetaSwap, error) {
+func (sn *Snapshot) AssignSubnet(node cluster.ID, request cluster.SubnetRequest, used map[cluster.ID]cluster.Subnet, seed [32]byte, at int64) (cluster.Subnet, []MetaSwap, error) {
 	if sn.Node(node) == nil {
 		return cluster.Subnet{}, nil, cluster.Errorf(cluster.CodeNotFound, "assign a subnet to node %s: the node is not registered", node)
 	}
@@ -87,7 +87,7 @@ func (sn *Snapshot) GiveSubnet(node cluster.ID, request cluster.SubnetAsk, used 
 			delete(known, id)
 		}
 	}
-	given, changed, err := addressRange.Give(node, request.Have, known, used, nodes, at)
+	given, changed, err := addressRange.Assign(node, request.Have, known, used, nodes, at)
 	if err != nil || len(changed) == 0 {
 		return given, nil, err
 	}
@@ -98,7 +98,7 @@ func (sn *Snapshot) GiveSubnet(node cluster.ID, request cluster.SubnetAsk, used 
 
 // chooseRange returns the range that nodes already use, as after a restore of an old backup.
 // Otherwise it chooses one that avoids all known routes.
-func chooseRange(request cluster.SubnetAsk, used map[cluster.ID]cluster.Subnet, seed [32]byte) (cluster.AddressRange, error) {
+func chooseRange(request cluster.SubnetRequest, used map[cluster.ID]cluster.Subnet, seed [32]byte) (cluster.AddressRange, error) {
 	if request.Have.Range.Check() == nil {
 		return request.Have.Range, nil
 	}

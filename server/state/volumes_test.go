@@ -76,7 +76,7 @@ func TestClaimsStayUntilJobIsPurged(t *testing.T) {
 	}
 	s.mustApply(&ReportAllocs{At: s.now, Updates: []cluster.AllocUpdate{{ID: alloc, ClientStatus: cluster.ClientComplete}}})
 	s.mustApply(&DeregisterJob{At: s.now, Namespace: "default", ID: "db"})
-	s.mustApply(&Reap{At: s.now, Allocs: []cluster.ID{alloc}, Evals: evalsOf(s), Jobs: []cluster.JobKey{{Namespace: "default", ID: "db"}}})
+	s.mustApply(&GC{At: s.now, Allocs: []cluster.ID{alloc}, Evals: evalsOf(s), Jobs: []cluster.JobKey{{Namespace: "default", ID: "db"}}})
 	if s.Snapshot().Job("default", "db") != nil || claim() != first {
 		t.Fatalf("after the job was reaped: %+v", claim())
 	}

@@ -23,9 +23,9 @@ func TestAccessPageRespectsPermissions(t *testing.T) {
 	w.responses["GET "+api.ACLRolesList.Path] = []*cluster.ACLRole{{ID: "r", Name: "ops", Policies: []cluster.ACLPolicyLink{{Name: "all"}, {Name: "logs"}}}}
 	w.responses["GET "+api.ACLTokensList.Path] = []*cluster.ACLToken{deputy, {AccessorID: "id-of-root", SecretID: "s3cret", Type: cluster.ACLTokenManagement}}
 	w.responses["GET "+api.ACLMethodsList.Path], w.responses["GET "+api.ACLRulesList.Path] = []api.AuthMethodStub{}, []api.BindingRuleStub{}
-	w.responses["GET "+api.AccessMay.URL(string(api.ReadLogs))] = api.Verdict{}
+	w.responses["GET "+api.AccessMay.URL(string(api.ReadLogs))] = api.AuthzResult{}
 	for _, c := range []struct{ refusal, words string }{{"no", "You are not signed in"}, {"", "permissions of your local user"}} {
-		w.responses["GET "+api.AccessMay.URL(string(api.ReadLogs))] = api.Verdict{Refusal: c.refusal}
+		w.responses["GET "+api.AccessMay.URL(string(api.ReadLogs))] = api.AuthzResult{Refusal: c.refusal}
 		if text := w.get("/ui/access").Body.String(); !strings.Contains(text, c.words) {
 			t.Errorf("who shows no token is not told %q:\n%s", c.words, text)
 		}
@@ -40,7 +40,7 @@ func TestAccessPageRespectsPermissions(t *testing.T) {
 	if strings.Contains(got, "ACL tokens") || w.wasRequested("GET "+api.ACLTokensList.Path+" s3cret") || strings.Contains(got, "s3cret") {
 		t.Errorf("who does not say who may what sees\n%s", got)
 	}
-	w.responses["GET "+api.AccessMay.URL(string(api.ManageAccess))] = api.Verdict{}
+	w.responses["GET "+api.AccessMay.URL(string(api.ManageAccess))] = api.AuthzResult{}
 	got = page()
 	for _, want := range []string{"read logs; role ops", "all (management token)", "token id-of-ro", "You are signed in with this token.", ">1 token<"} {
 		if !strings.Contains(got, want) {
@@ -60,7 +60,7 @@ func TestAccessPageRespectsPermissions(t *testing.T) {
 func (w *testUI) populateAccess() {
 	maps.Copy(w.responses, map[string]any{
 		"GET " + api.ServicesList.Path:                       filled[[]api.ServiceList](),
-		"GET " + api.ServiceInstancesRead.URL("x"):           filled[[]cluster.Offering](),
+		"GET " + api.ServiceInstancesRead.URL("x"):           filled[[]cluster.ServiceInstanceStatus](),
 		"GET " + api.ServiceRead.URL("x"):                    filled[[]cluster.ServiceRegistration](),
 		"GET /v1/client/ingress":                             filled[route.IngressState](),
 		"GET " + api.CertificatesList.Path:                   filled[[]cluster.CertificateStatus](),
@@ -72,8 +72,8 @@ func (w *testUI) populateAccess() {
 		"GET " + api.ACLTokensList.Path:                      filled[[]*cluster.ACLToken](),
 		"GET " + api.ACLRulesList.Path:                       []api.BindingRuleStub{{ID: "x", AuthMethod: hostileText}},
 		"GET " + api.ACLRuleRead.URL("x"):                    filled[cluster.ACLBindingRule](),
-		"GET " + api.AccessMay.URL(string(api.ManageAccess)): api.Verdict{},
-		"GET " + api.AccessMay.URL(string(api.ReadVariable)): api.Verdict{},
+		"GET " + api.AccessMay.URL(string(api.ManageAccess)): api.AuthzResult{},
+		"GET " + api.AccessMay.URL(string(api.ReadVariable)): api.AuthzResult{},
 		"PUT " + api.SearchFuzzy.Path:                        api.FuzzySearchResponse{Matches: map[string][]api.FuzzyMatch{"jobs": {{ID: hostileText, Scope: []string{hostileText, hostileText}}}}},
 	})
 }

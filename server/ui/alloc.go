@@ -110,7 +110,7 @@ func showAlloc(v *pageRequest) error {
 	id := a.ID
 	stub := api.StubOf(a)
 	p := allocPage{allocRow: newAllocRow(&stub), JobID: a.JobID(), Address: api.AllocationPage(id), Notice: actionNotices[v.URL.Query().Get("done")], Stopped: a.Terminal(), Runs: a.ClientStatus == cluster.ClientRunning, Next: stub.NextAllocation}
-	if p.Why = cmp.Or(stub.ClientDescription, stub.DesiredDescription); p.Runs && p.Condition == cluster.ConditionWell {
+	if p.Why = cmp.Or(stub.ClientDescription, stub.DesiredDescription); p.Runs && p.Condition == cluster.ConditionHealthy {
 		p.Why = "" // it would repeat the status
 	}
 	q := api.Query{Stale: true, Namespace: a.Namespace()}
@@ -143,10 +143,10 @@ func showAlloc(v *pageRequest) error {
 }
 
 func newTaskSection(a *cluster.Allocation, t *cluster.TaskState, usage *cluster.AllocResourceUsage) taskSection {
-	part := taskSection{Name: t.Name, State: "running", Condition: cluster.ConditionWell}
+	part := taskSection{Name: t.Name, State: "running", Condition: cluster.ConditionHealthy}
 	switch {
 	case t.Failed:
-		part.State, part.Condition = "failed", cluster.ConditionIll
+		part.State, part.Condition = "failed", cluster.ConditionUnhealthy
 	case t.State == cluster.TaskPending && t.Restarts > 0:
 		part.State, part.Condition = "waiting to restart", cluster.ConditionChanging
 	case t.State == cluster.TaskPending:
@@ -177,12 +177,12 @@ func newTaskSection(a *cluster.Allocation, t *cluster.TaskState, usage *cluster.
 func eventCondition(e cluster.TaskEvent) cluster.Condition {
 	switch e.Type {
 	case cluster.EventDriverFailure, cluster.EventSetupFailure, cluster.EventFailedValidation, cluster.EventNotRestarting, cluster.EventSiblingFailed, cluster.EventFailedRestoring:
-		return cluster.ConditionIll
+		return cluster.ConditionUnhealthy
 	case cluster.EventStarted, cluster.EventReady, cluster.EventReconnected:
-		return cluster.ConditionWell
+		return cluster.ConditionHealthy
 	case cluster.EventTerminated:
 		if e.Details != nil && (e.Details.ExitCode != 0 || e.Details.OOMKilled) {
-			return cluster.ConditionIll
+			return cluster.ConditionUnhealthy
 		}
 	}
 	return cluster.ConditionChanging

@@ -52,12 +52,12 @@ func showCertificates(v *pageRequest) error {
 		if slices.Contains(c.Names, renewed) { // the parameter is untrusted, so show only known names
 			p.Notice = "Renewing the certificate for " + renewed + "."
 		}
-		p.Inside = p.Inside || c.Source == route.Inside
+		p.Inside = p.Inside || c.Source == route.SourceInternal
 		if hasText(p.Find, append(slices.Clone(c.Names), c.From)...) {
 			p.Certificates = append(p.Certificates, newCertificateRow(c, v.now))
 		}
 	}
-	rank := map[cluster.Condition]int{cluster.ConditionIll: 0, cluster.ConditionChanging: 1, cluster.ConditionWell: 2}
+	rank := map[cluster.Condition]int{cluster.ConditionUnhealthy: 0, cluster.ConditionChanging: 1, cluster.ConditionHealthy: 2}
 	slices.SortStableFunc(p.Certificates, func(a, b certificateRow) int {
 		return cmp.Or(rank[a.Condition]-rank[b.Condition], slices.Compare(a.Names, b.Names))
 	})
@@ -66,24 +66,24 @@ func showCertificates(v *pageRequest) error {
 }
 
 func newCertificateRow(c cluster.CertificateStatus, now time.Time) certificateRow {
-	line := certificateRow{CertificateStatus: c, Condition: cluster.ConditionWell, By: c.From}
+	line := certificateRow{CertificateStatus: c, Condition: cluster.ConditionHealthy, By: c.From}
 	switch c.Source {
-	case route.Given:
+	case route.SourceFile:
 		line.By = "file " + c.From
-	case route.Inside:
+	case route.SourceInternal:
 		line.By = "the cluster's internal CA"
 	}
 	switch {
 	case c.Ends.IsZero() && c.Trouble == "":
 		line.Condition = cluster.ConditionChanging
 	case c.Ends.IsZero(), c.Ends.Before(now):
-		line.Condition = cluster.ConditionIll
+		line.Condition = cluster.ConditionUnhealthy
 	case c.Trouble != "":
 		line.Condition = cluster.ConditionChanging
-	case c.Source == route.Given && c.Ends.Before(now.Add(expiryWarningPeriod)):
+	case c.Source == route.SourceFile && c.Ends.Before(now.Add(expiryWarningPeriod)):
 		line.Condition, line.Trouble = cluster.ConditionChanging, "this certificate is not renewed automatically: replace its files before it expires"
 	}
-	if c.Source != route.Given && c.Node == "" && len(c.Names) > 0 {
+	if c.Source != route.SourceFile && c.Node == "" && len(c.Names) > 0 {
 		line.Renews = c.Names[0]
 	}
 	return line

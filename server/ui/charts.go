@@ -158,7 +158,7 @@ func formatBytes(n float64) string       { return formatUnits(n, 1024, "B", "KB"
 func formatRate(n float64) string        { return formatUnits(n, 1000, "B/s", "kB/s", "MB/s", "GB/s") }
 
 // findSeries returns a task's series for the given metrics in order, or nil if any is missing.
-func findSeries(h *cluster.History, task string, figures ...cluster.Figure) (found []cluster.Series) {
+func findSeries(h *cluster.History, task string, figures ...cluster.Metric) (found []cluster.Series) {
 	for _, figure := range figures {
 		at := slices.IndexFunc(h.Series, func(s cluster.Series) bool { return s.Task == task && s.Check == "" && s.Figure == figure })
 		if at < 0 {
@@ -199,12 +199,12 @@ func allocCharts(a *cluster.Allocation, h *cluster.History) *chartSet {
 			r := g.Task(t.Name).Resources
 			limit = float64(max(r.MemoryMB, r.MemoryMaxMB)) * (1 << 20)
 		}
-		c.add(h, chartSpec{title: title("CPU"), format: formatCores, minScale: 5, series: findSeries(h, t.Name, cluster.FigureCPU), starts: starts, restarts: int(t.Restarts)})
-		c.add(h, chartSpec{title: title("memory"), format: formatBytes, minScale: 1 << 20, limit: limit, series: findSeries(h, t.Name, cluster.FigureMemory), starts: starts, restarts: int(t.Restarts)})
-		c.add(h, chartSpec{title: title("network"), format: formatRate, minScale: 1000, names: []string{"received", "sent"}, series: findSeries(h, t.Name, cluster.FigureReceived, cluster.FigureSent), starts: starts, restarts: int(t.Restarts)})
+		c.add(h, chartSpec{title: title("CPU"), format: formatCores, minScale: 5, series: findSeries(h, t.Name, cluster.MetricCPU), starts: starts, restarts: int(t.Restarts)})
+		c.add(h, chartSpec{title: title("memory"), format: formatBytes, minScale: 1 << 20, limit: limit, series: findSeries(h, t.Name, cluster.MetricMemory), starts: starts, restarts: int(t.Restarts)})
+		c.add(h, chartSpec{title: title("network"), format: formatRate, minScale: 1000, names: []string{"received", "sent"}, series: findSeries(h, t.Name, cluster.MetricReceived, cluster.MetricSent), starts: starts, restarts: int(t.Restarts)})
 	}
 	for _, s := range h.Series {
-		if s.Figure == cluster.FigurePassed && slices.ContainsFunc(s.Values, func(v float64) bool { return v != cluster.NotMeasured && v < 100 }) {
+		if s.Figure == cluster.MetricPassed && slices.ContainsFunc(s.Values, func(v float64) bool { return v != cluster.NotMeasured && v < 100 }) {
 			c.add(h, chartSpec{title: "Health check success rate: " + s.Check, format: formatPercent, minScale: 100, series: []cluster.Series{s}})
 		}
 	}
@@ -220,10 +220,10 @@ func nodeCharts(n *cluster.Node, h *cluster.History) *chartSet {
 	}
 	c := &chartSet{Address: api.NodePage(n.ID) + "/curves"}
 	all := float64(max(n.NodeResources.Cpu.TotalCpuCores, 1))
-	c.add(h, chartSpec{title: "CPU", format: func(v float64) string { return formatPercent(v / all) }, minScale: 5 * all, limit: 100 * all, series: findSeries(h, "", cluster.FigureCPU)})
-	c.add(h, chartSpec{title: "Memory", format: formatBytes, minScale: 1 << 20, limit: float64(n.NodeResources.Memory.MemoryMB) * (1 << 20), series: findSeries(h, "", cluster.FigureMemory)})
-	c.add(h, chartSpec{title: "Network", format: formatRate, minScale: 1000, names: []string{"received", "sent"}, series: findSeries(h, "", cluster.FigureReceived, cluster.FigureSent)})
-	c.add(h, chartSpec{title: "Disk I/O", format: formatRate, minScale: 1000, names: []string{"read", "written"}, series: findSeries(h, "", cluster.FigureRead, cluster.FigureWritten)})
+	c.add(h, chartSpec{title: "CPU", format: func(v float64) string { return formatPercent(v / all) }, minScale: 5 * all, limit: 100 * all, series: findSeries(h, "", cluster.MetricCPU)})
+	c.add(h, chartSpec{title: "Memory", format: formatBytes, minScale: 1 << 20, limit: float64(n.NodeResources.Memory.MemoryMB) * (1 << 20), series: findSeries(h, "", cluster.MetricMemory)})
+	c.add(h, chartSpec{title: "Network", format: formatRate, minScale: 1000, names: []string{"received", "sent"}, series: findSeries(h, "", cluster.MetricReceived, cluster.MetricSent)})
+	c.add(h, chartSpec{title: "Disk I/O", format: formatRate, minScale: 1000, names: []string{"read", "written"}, series: findSeries(h, "", cluster.MetricRead, cluster.MetricWritten)})
 	return c
 }
 

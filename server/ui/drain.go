@@ -47,7 +47,7 @@ func showDrain(v *pageRequest) error {
 		return cluster.Errorf(cluster.CodeForbidden, "Draining a node requires the node:write capability.")
 	}
 	p := drainPage{Name: node.Name, Address: api.NodePage(id), Deadlines: deadlineOptions}
-	p.Moves, err = v.LeavingNode(ctx, id)
+	p.Moves, err = v.PreviewDrain(ctx, id)
 	if code := cluster.CodeOf(err); code == cluster.CodeForbidden || code == cluster.CodeUnavailable {
 		return err
 	}

@@ -47,14 +47,14 @@ func (v *pageRequest) eventsSince(ctx context.Context, job string, limit int, si
 	}
 	defer stream.Close()
 	var all []eventRow
-	formatter := api.Teller{Namespace: cluster.DefaultNamespace}
+	formatter := api.EventFormatter{Namespace: cluster.DefaultNamespace}
 	for {
 		events, err := stream.Next()
 		if err != nil {
 			break
 		}
 		for _, e := range events.Events {
-			if formatted := formatter.Tell(&e); formatted.Notable {
+			if formatted := formatter.Format(&e); formatted.Notable {
 				h := eventRow{At: events.Time.UnixNano(), Subject: formatted.Subject, Link: eventURL(&e), Text: strings.TrimPrefix(formatted.Text, formatted.Subject), Condition: formatted.Condition}
 				if n := len(all); n > 0 && all[n-1].Subject == h.Subject && all[n-1].Text == h.Text {
 					all = all[:n-1]

@@ -140,7 +140,7 @@ func listenerRows(n *api.NodeListStub, s *route.IngressState, requestErr error) 
 var plainRule = regexp.MustCompile("^Host\\(`([a-zA-Z0-9.-]+)`\\)(?: && PathPrefix\\(`([^`]+)`\\))?$")
 
 func newRouteRow(r route.RouterState, listeners []listenerRow) routeRow {
-	w := routeRow{RouterState: r, Title: cmp.Or(r.Rule, r.Protocol), Entries: r.Entries, Condition: cluster.ConditionWell}
+	w := routeRow{RouterState: r, Title: cmp.Or(r.Rule, r.Protocol), Entries: r.Entries, Condition: cluster.ConditionHealthy}
 	if len(w.Entries) == 0 { // the defaults of route.Router
 		w.Entries = map[string][]string{route.HTTP: {route.EntryHTTP, route.EntryHTTPS}, route.TCP: {route.EntryHTTPS}}[r.Protocol]
 	}
@@ -149,7 +149,7 @@ func newRouteRow(r route.RouterState, listeners []listenerRow) routeRow {
 		w.Changes = append(w.Changes, shown)
 	}
 	if len(r.Endpoints) == 0 {
-		w.Condition = cluster.ConditionIll
+		w.Condition = cluster.ConditionUnhealthy
 	}
 	w.Endpoints, w.More = truncate(r.Endpoints, maxBackends)
 	if r.Protocol != route.HTTP {

@@ -98,11 +98,11 @@ var nonHTTPPorts = map[int]bool{21: true, 22: true, 25: true, 53: true, 69: true
 // ingressProtocol returns the protocol of a service's ingress routes: route.HTTP, route.TCP,
 // route.UDP, or "" if it has none.
 func ingressProtocol(s *cluster.Service) (protocol string) {
-	if !cluster.AsksOutside(s.Tags) {
+	if !cluster.HasIngressTags(s.Tags) {
 		return ""
 	}
-	part, _ := route.Read(route.Offer{Origin: route.Origin{From: s.Name}, Tags: s.Tags})
-	table, _ := route.Join([]route.Part{part}, []string{route.AnyEntry})
+	part, _ := route.ParseTags(route.TaggedService{Origin: route.Origin{From: s.Name}, Tags: s.Tags})
+	table, _ := route.BuildTable([]route.ServiceRoutes{part}, []string{route.AnyEntry})
 	for _, r := range table.Routers {
 		if protocol = r.Protocol; protocol == route.HTTP {
 			break
@@ -125,7 +125,7 @@ func browserURL(job *cluster.Job, r *cluster.ServiceRegistration) string {
 			if s.AddressMode != "" && s.AddressMode != "auto" && s.AddressMode != "host" { // the allocation's own address, reachable only from its host
 				return ""
 			}
-			for _, port := range g.AskedPorts() {
+			for _, port := range g.PortRequests() {
 				other = other || port.Label == s.PortLabel && nonHTTPPorts[port.To]
 			}
 			protocol := ingressProtocol(s)
@@ -236,7 +236,7 @@ func showJob(v *pageRequest) error {
 	if p.May.Change && len(versions.Versions) > 1 {
 		back, _ = v.JobDiffs(ctx, key.ID, p.Job, q)
 	}
-	if done := v.URL.Query().Get("done"); p.Why.Condition == cluster.ConditionIll && (done == "submitted" || done == "started") {
+	if done := v.URL.Query().Get("done"); p.Why.Condition == cluster.ConditionUnhealthy && (done == "submitted" || done == "started") {
 		p.Notice = "" // the diagnosis is more informative
 	}
 	p.Services = endpointsOf(p.Job, registered)
@@ -250,7 +250,7 @@ func showJob(v *pageRequest) error {
 }
 
 func newAllocRow(a *api.AllocListStub) allocRow {
-	i := allocRow{ID: a.ID, Name: a.Name, JobID: a.JobID, Namespace: a.Namespace, Node: a.NodeName, NodeID: a.NodeID, Version: a.JobVersion, Since: a.CreateTime, Condition: cluster.ConditionWell}
+	i := allocRow{ID: a.ID, Name: a.Name, JobID: a.JobID, Namespace: a.Namespace, Node: a.NodeName, NodeID: a.NodeID, Version: a.JobVersion, Since: a.CreateTime, Condition: cluster.ConditionHealthy}
 	for _, t := range a.TaskStates {
 		i.Restarts += int(t.Restarts)
 		if !t.StartedAt.IsZero() {
@@ -264,13 +264,13 @@ func newAllocRow(a *api.AllocListStub) allocRow {
 	case cluster.ClientRunning:
 		i.State = "running"
 		if h := a.DeploymentStatus; h != nil && h.Healthy != nil && !*h.Healthy {
-			i.State, i.Condition = "running, unhealthy", cluster.ConditionIll
+			i.State, i.Condition = "running, unhealthy", cluster.ConditionUnhealthy
 		} else if h == nil && !a.DeploymentID.IsZero() {
 			i.State, i.Condition = "running, not yet healthy", cluster.ConditionChanging
 		}
 		if awaitsRestart(a.TaskStates) {
 			i.State = "waiting to restart"
-			if i.Condition == cluster.ConditionWell {
+			if i.Condition == cluster.ConditionHealthy {
 				i.Condition = cluster.ConditionChanging
 			}
 		}
@@ -286,11 +286,11 @@ func newAllocRow(a *api.AllocListStub) allocRow {
 			i.State = "stopped"
 		}
 	case cluster.ClientFailed:
-		i.State, i.Condition = "failed", cluster.ConditionIll
+		i.State, i.Condition = "failed", cluster.ConditionUnhealthy
 	case cluster.ClientLost:
-		i.State, i.Condition = "lost", cluster.ConditionIll
+		i.State, i.Condition = "lost", cluster.ConditionUnhealthy
 	case cluster.ClientUnknown:
-		i.State, i.Condition = "unknown (node disconnected)", cluster.ConditionIll
+		i.State, i.Condition = "unknown (node disconnected)", cluster.ConditionUnhealthy
 	}
 	return i
 }
@@ -382,7 +382,7 @@ func newDeploymentSection(d *cluster.Deployment) *deploymentSection {
 	r := &deploymentSection{Deployment: d, Condition: cluster.ConditionChanging}
 	switch {
 	case d.Status == cluster.DeploymentFailed:
-		r.Title, r.Condition = fmt.Sprintf("Deployment of version %d failed", d.JobVersion), cluster.ConditionIll
+		r.Title, r.Condition = fmt.Sprintf("Deployment of version %d failed", d.JobVersion), cluster.ConditionUnhealthy
 	case d.AwaitsPromotion():
 		r.Title = fmt.Sprintf("Version %d is awaiting promotion", d.JobVersion)
 	case d.Status == cluster.DeploymentPaused:

@@ -70,7 +70,7 @@ func showJobs(v *pageRequest) error {
 // jobCategory returns the list filter that the job belongs to.
 func jobCategory(j *api.JobCondition) string {
 	switch {
-	case j.Condition == cluster.ConditionIll:
+	case j.Condition == cluster.ConditionUnhealthy:
 		return "ill"
 	case j.Stop || j.Code == cluster.CauseComplete:
 		return "stopped"

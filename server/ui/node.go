@@ -78,7 +78,7 @@ func showNode(v *pageRequest) error {
 		}
 		allocs = slices.DeleteFunc(all, func(a api.AllocListStub) bool { return a.ClientStatus.Terminal() })
 		if p.Drain != nil && slices.ContainsFunc(allocs, func(a api.AllocListStub) bool { return a.DesiredStatus == cluster.DesiredRun }) {
-			moves, _ := v.LeavingNode(ctx, id) // optional
+			moves, _ := v.PreviewDrain(ctx, id) // optional
 			for _, move := range moves {
 				if move.Stays {
 					p.Stay++

@@ -151,9 +151,9 @@ func (p *overviewPage) summarize() {
 	n := len(p.Issues)
 	switch {
 	case n == 0:
-		p.Condition, p.Headline = cluster.ConditionWell, "Cluster is healthy"
+		p.Condition, p.Headline = cluster.ConditionHealthy, "Cluster is healthy"
 	case p.Issues[0].Severe:
-		p.Condition, p.Headline = cluster.ConditionIll, pluralize(n, "issue", "issues")
+		p.Condition, p.Headline = cluster.ConditionUnhealthy, pluralize(n, "issue", "issues")
 	default:
 		p.Condition, p.Headline = cluster.ConditionChanging, pluralize(n, "warning", "warnings")
 	}
@@ -184,10 +184,10 @@ func (p *overviewPage) addServers(view *api.ClusterView) {
 		if s.Status == "left" {
 			continue
 		}
-		card := serverCard{Name: cmp.Or(s.Name, s.ID.Short()), Address: s.Address, State: "follower", Condition: cluster.ConditionWell, Leader: s.ID == view.Leader}
+		card := serverCard{Name: cmp.Or(s.Name, s.ID.Short()), Address: s.Address, State: "follower", Condition: cluster.ConditionHealthy, Leader: s.ID == view.Leader}
 		switch {
 		case s.Copy == nil:
-			card.State, card.Condition = "unreachable", cluster.ConditionIll
+			card.State, card.Condition = "unreachable", cluster.ConditionUnhealthy
 		case card.Leader:
 			card.State = "leader"
 		case !voters[s.ID]:
@@ -203,7 +203,7 @@ func (p *overviewPage) addServers(view *api.ClusterView) {
 		}
 		p.Issues = append(p.Issues, t)
 	}
-	for _, line := range view.Oddities() {
+	for _, line := range view.Problems() {
 		p.Issues = append(p.Issues, issue{Title: "Cluster configuration issue", Text: line})
 	}
 }
@@ -212,7 +212,7 @@ func (p *overviewPage) addServers(view *api.ClusterView) {
 func nodeState(n *api.NodeListStub) (string, cluster.Condition) {
 	switch {
 	case n.Status == cluster.NodeStatusDown, n.Status == cluster.NodeStatusDisconnected:
-		return "unreachable", cluster.ConditionIll
+		return "unreachable", cluster.ConditionUnhealthy
 	case n.Status == cluster.NodeStatusInitializing:
 		return "initializing", cluster.ConditionChanging
 	case n.Drain:
@@ -220,9 +220,9 @@ func nodeState(n *api.NodeListStub) (string, cluster.Condition) {
 	case n.SchedulingEligibility == cluster.NodeIneligible:
 		return "ineligible", cluster.ConditionChanging
 	case n.Impediment != "":
-		return "unschedulable", cluster.ConditionIll
+		return "unschedulable", cluster.ConditionUnhealthy
 	}
-	return "ready", cluster.ConditionWell
+	return "ready", cluster.ConditionHealthy
 }
 
 func (p *overviewPage) addNodes(nodes []api.NodeListStub, loads []api.NodeLoad) {
@@ -235,10 +235,10 @@ func (p *overviewPage) addNodes(nodes []api.NodeListStub, loads []api.NodeLoad) 
 	for i := range nodes {
 		n := &nodes[i]
 		card := newNodeCard(n, held[n.ID])
-		if card.Condition == cluster.ConditionWell {
+		if card.Condition == cluster.ConditionHealthy {
 			p.Ready++
 		}
-		if card.Condition == cluster.ConditionIll {
+		if card.Condition == cluster.ConditionUnhealthy {
 			t := issue{Title: "Node " + n.Name + " is " + card.State, Text: cmp.Or(n.Impediment, n.StatusDescription), Link: api.NodePage(n.ID), Severe: true}
 			if n.Status == cluster.NodeStatusDown || n.Status == cluster.NodeStatusDisconnected {
 				t.Text = "The host is down, the network is disconnected, or the agent has stopped. Its allocations are rescheduled on other nodes where possible."
@@ -247,7 +247,7 @@ func (p *overviewPage) addNodes(nodes []api.NodeListStub, loads []api.NodeLoad) 
 		}
 		p.Nodes = append(p.Nodes, card)
 	}
-	rank := map[cluster.Condition]int{cluster.ConditionIll: 0, cluster.ConditionChanging: 1, cluster.ConditionWell: 2}
+	rank := map[cluster.Condition]int{cluster.ConditionUnhealthy: 0, cluster.ConditionChanging: 1, cluster.ConditionHealthy: 2}
 	slices.SortStableFunc(p.Nodes, func(a, b nodeCard) int {
 		worse := 0
 		if len(p.Nodes) > maxNodes { // otherwise keep a stable order
@@ -290,7 +290,7 @@ func (p *overviewPage) addJobs(jobs []api.JobCondition) {
 		if !j.Stop {
 			p.Jobs++
 		}
-		if j.Condition != cluster.ConditionIll {
+		if j.Condition != cluster.ConditionUnhealthy {
 			continue
 		}
 		p.Issues = append(p.Issues, issue{Title: "Job " + j.ID, Text: jobStatusText(&j), Link: jobURL(j.Namespace, j.ID), Severe: j.Running < j.Wanted})

@@ -71,10 +71,10 @@ func restartJob(v *pageRequest) error {
 		v.w.Write(stripControlChars(line.Bytes()))
 		control.Flush()
 	}
-	last := restartStep{Condition: cluster.ConditionWell, Text: "All allocations restarted"}
+	last := restartStep{Condition: cluster.ConditionHealthy, Text: "All allocations restarted"}
 	for batch := range slices.Chunk(all, p.AtOnce) {
 		if !v.restartBatch(how, batch, report) {
-			last = restartStep{Condition: cluster.ConditionIll, Text: "Restart aborted: the remaining allocations were not restarted"}
+			last = restartStep{Condition: cluster.ConditionUnhealthy, Text: "Restart aborted: the remaining allocations were not restarted"}
 			break
 		}
 	}
@@ -90,9 +90,9 @@ func (v *pageRequest) restartBatch(how api.Restart, batch []api.AllocListStub, r
 	for i, a := range batch {
 		report(restartStep{Condition: cluster.ConditionChanging, Name: a.Name, ID: a.ID, Text: "restarting on " + a.NodeName})
 		group.Go(func() {
-			s := restartStep{Condition: cluster.ConditionWell, Name: a.Name, ID: a.ID, Text: "is running again"}
+			s := restartStep{Condition: cluster.ConditionHealthy, Name: a.Name, ID: a.ID, Text: "is running again"}
 			if problems[i] = v.Restart(v.Context(), how, a); problems[i] != nil {
-				s.Condition, s.Text = cluster.ConditionIll, "failed to restart: "+problems[i].Error()
+				s.Condition, s.Text = cluster.ConditionUnhealthy, "failed to restart: "+problems[i].Error()
 			}
 			report(s)
 		})

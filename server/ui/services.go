@@ -78,7 +78,7 @@ func showServices(v *pageRequest) error {
 }
 
 func newServiceRow(namespace string, s api.ServiceStub) serviceRow {
-	line := serviceRow{ServiceStub: s, Namespace: namespace, Condition: cluster.ConditionWell}
+	line := serviceRow{ServiceStub: s, Namespace: namespace, Condition: cluster.ConditionHealthy}
 	line.State, line.Condition = serviceHealth(s.Passing, s.Endpoints)
 	if n := len(s.Tags); n > maxTags {
 		line.Tags, line.MoreTags = s.Tags[:maxTags], n-maxTags
@@ -90,13 +90,13 @@ func newServiceRow(namespace string, s api.ServiceStub) serviceRow {
 func serviceHealth(passing, all int) (string, cluster.Condition) {
 	switch {
 	case all == 0: // older servers report no counts
-		return "", cluster.ConditionWell
+		return "", cluster.ConditionHealthy
 	case passing == 0:
-		return "No healthy allocations", cluster.ConditionIll
+		return "No healthy allocations", cluster.ConditionUnhealthy
 	case passing < all:
 		return thousands(passing) + " of " + pluralize(all, "allocation healthy", "allocations healthy"), cluster.ConditionChanging
 	}
-	return pluralize(all, "allocation healthy", "allocations healthy"), cluster.ConditionWell
+	return pluralize(all, "allocation healthy", "allocations healthy"), cluster.ConditionHealthy
 }
 
 // servicePage is the page of one service.
@@ -115,7 +115,7 @@ type servicePage struct {
 
 // serviceInstanceRow is a current or pending instance of the service.
 type serviceInstanceRow struct {
-	cluster.Offering
+	cluster.ServiceInstanceStatus
 	Condition cluster.Condition
 	State     string
 	Checks    []checkRow
@@ -139,7 +139,7 @@ func showService(v *pageRequest) error {
 	defer cancel()
 	key := parseJobKey(v.PathValue("service")) // same format as for jobs
 	q := api.Query{Stale: true, Namespace: key.Namespace}
-	var instances []cluster.Offering
+	var instances []cluster.ServiceInstanceStatus
 	var endpoints []cluster.ServiceRegistration
 	var meta api.Meta
 	var err, endpointsErr error
@@ -160,7 +160,7 @@ func showService(v *pageRequest) error {
 	}
 	slices.Sort(p.Tags)
 	p.Tags = slices.Compact(p.Tags)
-	if may, _ := v.May(ctx, api.ReadNode, "", ""); may && cluster.AsksOutside(p.Tags) {
+	if may, _ := v.May(ctx, api.ReadNode, "", ""); may && cluster.HasIngressTags(p.Tags) {
 		p.Outside = "/ui/ingress?find=" + url.QueryEscape(key.ID)
 	}
 	for _, i := range instances {
@@ -173,7 +173,7 @@ func showService(v *pageRequest) error {
 	if key.Namespace != cluster.DefaultNamespace {
 		p.Within = key.ID + "." + key.Namespace + ".ns.cluster.internal"
 	}
-	slices.SortStableFunc(instances, func(a, b cluster.Offering) int { // those that receive no traffic first
+	slices.SortStableFunc(instances, func(a, b cluster.ServiceInstanceStatus) int { // those that receive no traffic first
 		switch {
 		case a.Behind == b.Behind:
 			return 0
@@ -190,14 +190,14 @@ func showService(v *pageRequest) error {
 
 // serviceInstanceRows returns the instances with the check results that their nodes report within
 // nodeTimeout.
-func (v *pageRequest) serviceInstanceRows(ctx context.Context, instances []cluster.Offering) []serviceInstanceRow {
+func (v *pageRequest) serviceInstanceRows(ctx context.Context, instances []cluster.ServiceInstanceStatus) []serviceInstanceRow {
 	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
 	all := make([]serviceInstanceRow, len(instances))
 	var wg sync.WaitGroup
 	for i, one := range instances {
 		o := &all[i]
-		*o = serviceInstanceRow{Offering: one}
+		*o = serviceInstanceRow{ServiceInstanceStatus: one}
 		o.Condition, o.State = instanceStatus(one)
 		if one.Unchecked || one.Reason == cluster.AbsentEnded || one.Reason == cluster.AbsentNode {
 			continue
@@ -217,18 +217,18 @@ func (v *pageRequest) serviceInstanceRows(ctx context.Context, instances []clust
 }
 
 // instanceStatus returns a service instance's condition and its reason.
-func instanceStatus(one cluster.Offering) (cluster.Condition, string) {
+func instanceStatus(one cluster.ServiceInstanceStatus) (cluster.Condition, string) {
 	switch {
 	case !one.Behind && (one.Reason == cluster.AbsentStarting || one.Reason == cluster.AbsentEnding || one.Reason == cluster.AbsentDraining):
 		return cluster.ConditionChanging, one.Why
 	case !one.Behind:
-		return cluster.ConditionIll, one.Why
+		return cluster.ConditionUnhealthy, one.Why
 	case one.Ailing:
-		return cluster.ConditionIll, "fails its image's HEALTHCHECK, but still receives traffic"
+		return cluster.ConditionUnhealthy, "fails its image's HEALTHCHECK, but still receives traffic"
 	case one.Unchecked:
-		return cluster.ConditionWell, "running, no health check"
+		return cluster.ConditionHealthy, "running, no health check"
 	}
-	return cluster.ConditionWell, "healthy"
+	return cluster.ConditionHealthy, "healthy"
 }
 
 // maxCheckOutput limits the check output that is shown, in bytes.
@@ -238,9 +238,9 @@ func newCheckRow(check cluster.CheckStatus) checkRow {
 	line := checkRow{CheckStatus: check, Condition: cluster.ConditionChanging, At: check.Timestamp * int64(time.Second)}
 	switch check.Status {
 	case cluster.CheckSuccess:
-		line.Condition = cluster.ConditionWell
+		line.Condition = cluster.ConditionHealthy
 	case cluster.CheckFailure:
-		line.Condition = cluster.ConditionIll
+		line.Condition = cluster.ConditionUnhealthy
 	}
 	line.Output = strings.TrimSpace(strings.TrimPrefix(line.Output, "nomad: "))
 	if check.StatusCode != 0 {

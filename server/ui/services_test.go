@@ -54,8 +54,8 @@ func TestCertificateListActions(t *testing.T) {
 	w := newTestUI(t)
 	soon := time.Now().Add(48 * time.Hour)
 	w.responses["GET "+api.CertificatesList.Path] = []cluster.CertificateStatus{
-		{Names: []string{"shop.example.org"}, Source: route.Ordered, Trouble: "no name server knows it", Next: soon},
-		{Names: []string{"old.example.org"}, Source: route.Given, From: "/etc/old.crt", Ends: soon},
+		{Names: []string{"shop.example.org"}, Source: route.SourceACME, Trouble: "no name server knows it", Next: soon},
+		{Names: []string{"old.example.org"}, Source: route.SourceFile, From: "/etc/old.crt", Ends: soon},
 	}
 	text := w.get("/ui/certificates").Body.String()
 	for _, want := range []string{"No name server knows it", "Not issued yet", "in 47 h", "is not renewed automatically"} {
@@ -66,7 +66,7 @@ func TestCertificateListActions(t *testing.T) {
 	if strings.Contains(text, "Renew…") {
 		t.Error("there is a button for who may do nothing")
 	}
-	w.responses["GET "+api.AccessMay.URL(string(api.WriteNode))] = api.Verdict{}
+	w.responses["GET "+api.AccessMay.URL(string(api.WriteNode))] = api.AuthzResult{}
 	if text := w.get("/ui/certificates").Body.String(); strings.Count(text, ">Renew…") != 1 {
 		t.Errorf("there is not one button:\n%s", text)
 	}
@@ -87,7 +87,7 @@ func TestIngressLinkRequiresNodeRead(t *testing.T) {
 	if text := w.get("/ui/services").Body.String(); strings.Contains(text, `href="/ui/ingress"`) {
 		t.Errorf("who may not see them is led to the ways in:\n%s", text)
 	}
-	w.responses["GET "+api.AccessMay.URL(string(api.ReadNode))] = api.Verdict{}
+	w.responses["GET "+api.AccessMay.URL(string(api.ReadNode))] = api.AuthzResult{}
 	if text := w.get("/ui/services").Body.String(); !strings.Contains(text, `href="/ui/ingress"`) {
 		t.Errorf("nothing leads to the ways in:\n%s", text)
 	}
@@ -96,15 +96,15 @@ func TestIngressLinkRequiresNodeRead(t *testing.T) {
 // TestServiceInstanceStatus includes an instance that is unhealthy but receives traffic.
 func TestServiceInstanceStatus(t *testing.T) {
 	for _, c := range []struct {
-		one       cluster.Offering
+		one       cluster.ServiceInstanceStatus
 		condition cluster.Condition
 		says      string
 	}{
-		{cluster.Offering{Behind: true}, cluster.ConditionWell, "healthy"},
-		{cluster.Offering{Behind: true, Unchecked: true}, cluster.ConditionWell, "no health check"},
-		{cluster.Offering{Behind: true, Unchecked: true, Ailing: true}, cluster.ConditionIll, "HEALTHCHECK"},
-		{cluster.Offering{Reason: cluster.AbsentStarting, Why: "starts"}, cluster.ConditionChanging, "starts"},
-		{cluster.Offering{Reason: cluster.AbsentNode, Why: "its node is away", Ailing: true}, cluster.ConditionIll, "its node is away"},
+		{cluster.ServiceInstanceStatus{Behind: true}, cluster.ConditionHealthy, "healthy"},
+		{cluster.ServiceInstanceStatus{Behind: true, Unchecked: true}, cluster.ConditionHealthy, "no health check"},
+		{cluster.ServiceInstanceStatus{Behind: true, Unchecked: true, Ailing: true}, cluster.ConditionUnhealthy, "HEALTHCHECK"},
+		{cluster.ServiceInstanceStatus{Reason: cluster.AbsentStarting, Why: "starts"}, cluster.ConditionChanging, "starts"},
+		{cluster.ServiceInstanceStatus{Reason: cluster.AbsentNode, Why: "its node is away", Ailing: true}, cluster.ConditionUnhealthy, "its node is away"},
 	} {
 		if condition, says := instanceStatus(c.one); condition != c.condition || !strings.Contains(says, c.says) {
 			t.Errorf("%+v is %s: %s", c.one, condition, says)

@@ -21,7 +21,7 @@ func TestTerminalRequiresExecAndSameOrigin(t *testing.T) {
 	if got := w.get(at); strings.Contains(got.Body.String(), `id="open-terminal"`) {
 		t.Error("who may not open a terminal sees the button")
 	}
-	w.responses["GET "+api.AccessMay.URL(string(api.AllocExec))] = api.Verdict{Refusal: "no"}
+	w.responses["GET "+api.AccessMay.URL(string(api.AllocExec))] = api.AuthzResult{Refusal: "no"}
 	if got := w.get(at+"/terminal", "Cookie", "cluster-token=secret"); got.Code != http.StatusForbidden {
 		t.Errorf("who may not open a terminal gets %d", got.Code)
 	}
@@ -29,7 +29,7 @@ func TestTerminalRequiresExecAndSameOrigin(t *testing.T) {
 	if got := w.get(at + "/terminal"); got.Code != http.StatusServiceUnavailable {
 		t.Errorf("while nobody knows who may, one gets %d", got.Code)
 	}
-	w.responses["GET "+api.AccessMay.URL(string(api.AllocExec))] = api.Verdict{}
+	w.responses["GET "+api.AccessMay.URL(string(api.AllocExec))] = api.AuthzResult{}
 	if got := w.get(at); !strings.Contains(got.Body.String(), `id="open-terminal"`) {
 		t.Error("there is no button for who may open a terminal")
 	}

@@ -16,17 +16,17 @@ import (
 // populate sets responses with hostile text in every user-controlled field.
 func (w *testUI) populate() {
 	job := filled[api.JobCondition]()
-	job.Condition, job.ParentID = cluster.ConditionIll, ""
+	job.Condition, job.ParentID = cluster.ConditionUnhealthy, ""
 	node := filled[api.NodeListStub]()
 	node.Status, node.SchedulingEligibility, node.Drain = cluster.NodeStatusReady, cluster.NodeEligible, false
 	alloc := filled[api.AllocListStub]()
 	whole := filled[cluster.Job]()
 	whole.Type, whole.Stop, whole.Periodic, whole.ParameterizedJob, whole.TaskGroups[0].Count = cluster.JobTypeService, false, nil, nil, 1
 	one := &cluster.Allocation{ID: cluster.ID{7}, Job: &whole, TaskGroup: hostileText, NodeName: hostileText, ClientStatus: cluster.ClientRunning,
-		Rare:       &cluster.AllocationRare{ClientDescription: hostileText},
+		Rare:       &cluster.AllocationExtra{ClientDescription: hostileText},
 		TaskStates: []cluster.TaskState{{Name: hostileText, State: cluster.TaskRunning, Events: []cluster.TaskEvent{{Type: cluster.EventDriver, Time: 1, Details: &cluster.EventDetails{Message: hostileText}}}}}}
 	why := filled[cluster.Diagnosis]()
-	why.Condition = cluster.ConditionIll
+	why.Condition = cluster.ConditionUnhealthy
 	deployment := filled[cluster.Deployment]()
 	deployment.Status = cluster.DeploymentRunning
 	diff := filled[cluster.JobDiff]()
@@ -34,9 +34,9 @@ func (w *testUI) populate() {
 	machine.Status, machine.DrainStrategy = cluster.NodeStatusReady, nil
 	frame, _ := json.Marshal(cluster.FileFrame{File: "log", Data: []byte(hostileText)})
 	at, of := "GET /v1/allocation/"+one.ID.String(), "GET /v1/client/allocation/"+one.ID.String()
-	history := cluster.History{Interval: 1, End: 9, Series: []cluster.Series{{Subject: cluster.Subject{Task: hostileText, Service: hostileText, Check: hostileText, Figure: cluster.FigurePassed}, Values: []float64{0, 100}}}}
+	history := cluster.History{Interval: 1, End: 9, Series: []cluster.Series{{Subject: cluster.Subject{Task: hostileText, Service: hostileText, Check: hostileText, Figure: cluster.MetricPassed}, Values: []float64{0, 100}}}}
 	for _, of := range []string{"", hostileText} { // the node and the task
-		for _, figure := range []cluster.Figure{cluster.FigureCPU, cluster.FigureMemory, cluster.FigureReceived, cluster.FigureSent} {
+		for _, figure := range []cluster.Metric{cluster.MetricCPU, cluster.MetricMemory, cluster.MetricReceived, cluster.MetricSent} {
 			history.Series = append(history.Series, cluster.Series{Subject: cluster.Subject{Task: of, Figure: figure}, Values: []float64{1, 2}})
 		}
 	}
@@ -164,12 +164,12 @@ func TestActionsCallAPI(t *testing.T) {
 	if with("/ui/jobs/x@default") {
 		t.Error("there are buttons for who may do nothing")
 	}
-	w.responses["GET "+api.AccessMay.URL(string(api.AllocLifecycle))] = api.Verdict{}
+	w.responses["GET "+api.AccessMay.URL(string(api.AllocLifecycle))] = api.AuthzResult{}
 	if text := w.get("/ui/jobs/x@default").Body.String(); !strings.Contains(text, "Restart…") || strings.Contains(text, "Stop…") {
 		t.Errorf("who may restart alone sees\n%s", text)
 	}
 	for _, needs := range []api.Capability{api.SubmitJob, api.ScaleJob} {
-		w.responses["GET "+api.AccessMay.URL(string(needs))] = api.Verdict{}
+		w.responses["GET "+api.AccessMay.URL(string(needs))] = api.AuthzResult{}
 	}
 	if !with("/ui/jobs/x@default") {
 		t.Error("there are no buttons for who may do all")

@@ -13,7 +13,7 @@ import (
 // allow grants the user the capabilities.
 func (w *testUI) allow(needs ...api.Capability) {
 	for _, one := range needs {
-		w.responses["GET "+api.AccessMay.URL(string(one))] = api.Verdict{}
+		w.responses["GET "+api.AccessMay.URL(string(one))] = api.AuthzResult{}
 	}
 }
 

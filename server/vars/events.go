@@ -9,7 +9,7 @@ import (
 )
 
 // Named returns the variable that is stored under a metadata key. ok is false for other keys.
-func Named(fact state.Fact) (namespace, path string, ok bool) {
+func Named(fact state.ChangedMetaKey) (namespace, path string, ok bool) {
 	rest, ok := strings.CutPrefix(string(fact), variableKeyPrefix)
 	if !ok {
 		return "", "", false

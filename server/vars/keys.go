@@ -22,7 +22,7 @@ const dataKeysKey = "data-keys"
 // DataKey is a key that encrypts variables.
 type DataKey struct {
 	ID      string
-	Sealed  []byte // the 32-byte key, encrypted by [Safe]
+	Sealed  []byte // the 32-byte key, encrypted by [Sealer]
 	Created int64  // unix nanoseconds
 }
 
@@ -31,8 +31,8 @@ const (
 	keySize    = 32 // AES-256
 )
 
-// Safe encrypts the data keys. Its methods must be safe for concurrent use.
-type Safe interface {
+// Sealer encrypts the data keys. Its methods must be safe for concurrent use.
+type Sealer interface {
 	// SealSecret encrypts secret for the given purpose. It fails with CodeUnavailable while the
 	// server has no key.
 	SealSecret(purpose string, secret []byte) ([]byte, error)
@@ -42,7 +42,7 @@ type Safe interface {
 
 // Keys encrypts and decrypts items. It is safe for concurrent use.
 type Keys struct {
-	Safe    Safe
+	Safe    Sealer
 	mu      sync.Mutex             // guards ciphers
 	ciphers map[string]cipher.AEAD // by the key's ID
 }

@@ -20,10 +20,10 @@ type Lock struct {
 	By    string `json:",omitempty"` // the ID of the acquiring request, so that a retry returns the same lock ID
 }
 
-// Resists reports whether a change conflicts with the variable, which is nil if it does not exist.
+// Conflicts reports whether a change conflicts with the variable, which is nil if it does not exist.
 // check is the required index: nil means any, and 0 means that it must not exist. lock is the
 // caller's lock ID, or "".
-func (r *Record) Resists(check *uint64, lock string) bool {
+func (r *Record) Conflicts(check *uint64, lock string) bool {
 	if r == nil {
 		return lock != "" || check != nil && *check != 0
 	}

@@ -23,9 +23,9 @@ type sealer interface {
 	SealSecret(purpose string, secret []byte) ([]byte, error)
 	// OpenSecret decrypts the result of SealSecret, on any server.
 	OpenSecret(purpose string, sealed []byte) ([]byte, error)
-	// Spread waits until all live servers have applied the log entry. It gives up after a short
-	// time if a server does not confirm.
-	Spread(ctx context.Context, index uint64)
+	// WaitForReplication waits until all live servers have applied the log entry. It gives up after
+	// a short time if a server does not confirm.
+	WaitForReplication(ctx context.Context, index uint64)
 }
 
 // aclHandler serves the routes for ACL tokens, policies and roles.
@@ -89,7 +89,7 @@ func (a aclHandler) applyChange(r *request, c aclChange) (writeResult, error) {
 		return done, err
 	}
 	if s, ok := a.Core.(sealer); ok {
-		s.Spread(r.Context(), done.index) // so that every server enforces it on the next request
+		s.WaitForReplication(r.Context(), done.index) // so that every server enforces it on the next request
 	}
 	if c.respond == nil {
 		return done, nil
@@ -100,7 +100,7 @@ func (a aclHandler) applyChange(r *request, c aclChange) (writeResult, error) {
 
 // canManageACL reports whether the caller may see all ACL objects. Other callers see only their
 // own.
-func (r *request) canManageACL() bool { return r.authorizer.May(api.ManageAccess, acl.Subject{}) }
+func (r *request) canManageACL() bool { return r.authorizer.May(api.ManageAccess, acl.Resource{}) }
 
 // callerPolicies returns the names of the caller's policies.
 func (r *request) callerPolicies(sn *state.Snapshot) ([]string, error) {

@@ -17,13 +17,13 @@ import (
 
 // aclEnforcer reports the state of ACL enforcement. A backend may implement it.
 type aclEnforcer interface {
-	// MayClose returns nil if all servers support authentication, or else an error that names a
-	// server that does not.
-	MayClose() error
+	// CheckAuthSupported returns nil if all servers support authentication, or else an error that
+	// names a server that does not.
+	CheckAuthSupported() error
 	// Established reports whether this server has received the state with the ACL rules.
 	Established() bool
-	// Reset returns the bootstrap index for which a new bootstrap is allowed, or 0.
-	Reset() uint64
+	// ACLResetIndex returns the bootstrap index for which a new bootstrap is allowed, or 0.
+	ACLResetIndex() uint64
 }
 
 var _ aclEnforcer = (*server.Server)(nil)
@@ -31,7 +31,7 @@ var _ aclEnforcer = (*server.Server)(nil)
 func (h *apiHandler) enforcementEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
 		api.AccessRead: {read: func(_ *request, sn *state.Snapshot) (readResult, error) {
-			return staticResult(api.Access{Closed: acl.IsClosed(sn)}, acl.Changed()), nil
+			return staticResult(api.Access{Closed: acl.IsEnforced(sn)}, acl.Changed()), nil
 		}},
 		api.AccessWrite: {write: h.setEnforcement},
 		api.AccessMay:   {local: h.checkPermission},
@@ -44,14 +44,14 @@ func (h *apiHandler) checkPermission(r *request) (any, error) {
 	if !slices.ContainsFunc(api.Routes(), func(route api.Route) bool { return route.Needs == requested }) {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "check permission: no route requires that capability")
 	}
-	resource := acl.Subject{Namespace: r.namespace, Job: r.URL.Query().Get("job"), Variable: strings.Trim(r.URL.Query().Get("variable"), "/"), Node: r.caller.Via}
+	resource := acl.Resource{Namespace: r.namespace, Job: r.URL.Query().Get("job"), Variable: strings.Trim(r.URL.Query().Get("variable"), "/"), Node: r.caller.Via}
 	if resource.Variable == "" && strings.HasPrefix(string(requested), "variables:") && r.authorizer.Some(requested, resource.Namespace) {
-		return api.Verdict{}, nil
+		return api.AuthzResult{}, nil
 	}
 	if err := h.requireCapability(r, requested, resource); err != nil {
-		return api.Verdict{Refusal: err.Error()}, nil
+		return api.AuthzResult{Refusal: err.Error()}, nil
 	}
-	return api.Verdict{}, nil
+	return api.AuthzResult{}, nil
 }
 
 // aclStateMissing reports whether this server has not received the ACL rules yet.
@@ -64,7 +64,7 @@ func (h *apiHandler) aclStateMissing() bool {
 // 0.
 func (h *apiHandler) canBootstrap(first uint64) bool {
 	c, ok := h.Core.(aclEnforcer)
-	return first == 0 || ok && c.Reset() == first
+	return first == 0 || ok && c.ACLResetIndex() == first
 }
 
 // setEnforcement sets whether the cluster requires authentication.
@@ -74,16 +74,16 @@ func (h *apiHandler) setEnforcement(r *request) (writeResult, error) {
 		return writeResult{}, err
 	}
 	if c, ok := h.Core.(aclEnforcer); ok && want.Closed {
-		if err := c.MayClose(); err != nil {
+		if err := c.CheckAuthSupported(); err != nil {
 			return writeResult{}, cluster.Errorf(cluster.CodeRejected, "require authentication: %w", err)
 		}
 	}
 	r.auditObject("", map[bool]string{true: "closed", false: "open"}[want.Closed])
 	return aclHandler{apiHandler: h}.applyChange(r, aclChange{prepare: func(sn *state.Snapshot) ([]state.MetaSwap, error) {
-		if acl.IsClosed(sn) == want.Closed {
+		if acl.IsEnforced(sn) == want.Closed {
 			return nil, nil
 		}
-		swap, err := acl.Close(sn, want.Closed, time.Now().UnixNano())
+		swap, err := acl.SetEnforced(sn, want.Closed, time.Now().UnixNano())
 		return []state.MetaSwap{swap}, err
 	}})
 }

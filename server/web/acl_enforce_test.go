@@ -14,42 +14,42 @@ import (
 // mixedVersionBackend simulates a cluster with one server that lacks authentication.
 type mixedVersionBackend struct{ *testAPI }
 
-func (mixedVersionBackend) Established() bool { return true }
-func (mixedVersionBackend) Reset() uint64     { return 12 }
-func (mixedVersionBackend) MayClose() error {
+func (mixedVersionBackend) Established() bool     { return true }
+func (mixedVersionBackend) ACLResetIndex() uint64 { return 12 }
+func (mixedVersionBackend) CheckAuthSupported() error {
 	return cluster.Errorf(cluster.CodeUnavailable, "server b runs version 0.1.0, which does not support this feature: upgrade it first")
 }
 
-func (e mixedVersionBackend) Understood(state.Kind) error { return e.MayClose() }
+func (e mixedVersionBackend) CheckSupported(state.Kind) error { return e.CheckAuthSupported() }
 
 // unsyncedBackend simulates a server that has not received the state yet.
 type unsyncedBackend struct{ *testAPI }
 
-func (unsyncedBackend) Established() bool { return false }
-func (unsyncedBackend) MayClose() error   { return nil }
-func (unsyncedBackend) Reset() uint64     { return 0 }
+func (unsyncedBackend) Established() bool         { return false }
+func (unsyncedBackend) CheckAuthSupported() error { return nil }
+func (unsyncedBackend) ACLResetIndex() uint64     { return 0 }
 
-var bob = Visitor{Standing: User, Name: "bob"}
+var bob = HostIdentity{Standing: User, Name: "bob"}
 
 func TestToggleACLEnforcement(t *testing.T) {
 	w := newUnlistenedAPI(t)
 	path, closing, opening := api.AccessWrite.Path, `{"Closed": true}`, `{"Closed": false}`
 	for _, step := range []struct {
-		who    Visitor
+		who    HostIdentity
 		body   string
 		status int
 		closed bool
 	}{
 		{bob, closing, http.StatusForbidden, false},
-		{Visitor{}, closing, http.StatusForbidden, false},
+		{HostIdentity{}, closing, http.StatusForbidden, false},
 		{root, closing, http.StatusOK, true},
 		{root, closing, http.StatusOK, true},
 		{bob, opening, http.StatusForbidden, true},
 		{root, opening, http.StatusOK, false},
 	} {
 		got := w.doAs(step.who, "", "PUT", path, step.body)
-		if got.Code != step.status || acl.IsClosed(w.Snapshot()) != step.closed {
-			t.Errorf("%s of %s: %d %s, closed %v", step.body, step.who, got.Code, got.Body, acl.IsClosed(w.Snapshot()))
+		if got.Code != step.status || acl.IsEnforced(w.Snapshot()) != step.closed {
+			t.Errorf("%s of %s: %d %s, closed %v", step.body, step.who, got.Code, got.Body, acl.IsEnforced(w.Snapshot()))
 		}
 		if got := w.doAs(bob, "", "GET", "/v1/jobs", ""); (got.Code == http.StatusForbidden) != step.closed {
 			t.Errorf("bob reads jobs while closed is %v: %d %s", step.closed, got.Code, got.Body)
@@ -59,7 +59,7 @@ func TestToggleACLEnforcement(t *testing.T) {
 	c.Core = mixedVersionBackend{w}
 	w.handler = NewHandler(c)
 	got := w.doAs(root, "", "PUT", path, closing)
-	if want := "require authentication: server b runs version 0.1.0, which does not support this feature: upgrade it first"; got.Body.String() != want || acl.IsClosed(w.Snapshot()) {
+	if want := "require authentication: server b runs version 0.1.0, which does not support this feature: upgrade it first"; got.Body.String() != want || acl.IsEnforced(w.Snapshot()) {
 		t.Errorf("closing beside an older server: %d %s", got.Code, got.Body)
 	}
 	got = w.doAs(root, "", "PUT", "/v1/jobs", `{"Job": {"ID": "db", "TaskGroups": [{"Name": "db", "Volumes": {"v": {"Name": "v", "Type": "host", "Source": "data"}},
@@ -92,11 +92,11 @@ func TestUnsyncedServerFailsClosed(t *testing.T) {
 	c.Core = unsyncedBackend{w}
 	w.handler = NewHandler(c)
 	for _, ask := range []struct {
-		who    Visitor
+		who    HostIdentity
 		path   string
 		refuse bool
 	}{
-		{root, api.AgentSelf.Path, false}, {bob, api.AgentSelf.Path, true}, {Visitor{}, api.AgentSelf.Path, true}, {bob, api.StatusLeader.Path, false},
+		{root, api.AgentSelf.Path, false}, {bob, api.AgentSelf.Path, true}, {HostIdentity{}, api.AgentSelf.Path, true}, {bob, api.StatusLeader.Path, false},
 		{bob, "/v1/jobs?stale", true},
 	} {
 		if got := w.doAs(ask.who, "", "GET", ask.path, ""); (got.Code == http.StatusForbidden) != ask.refuse {
@@ -110,7 +110,7 @@ func TestPermissionCheckViaNode(t *testing.T) {
 	w := newACLTestAPI(t, map[string]string{"reader": `agent { policy = "read" }`})
 	for _, c := range []struct {
 		closed    bool
-		who       Visitor
+		who       HostIdentity
 		token     string
 		may, most api.Capability // may is allowed, unless it is ""; most is denied
 	}{
@@ -120,7 +120,7 @@ func TestPermissionCheckViaNode(t *testing.T) {
 		{true, bob, "reader", api.ReadAgent, api.WriteNode},
 		{false, root, "", api.ReadFS, api.ManageAccess},
 		{false, bob, "", api.Trust, api.ManageAccess},
-		{false, Visitor{Standing: Remote}, "", "", api.ReadAgent},
+		{false, HostIdentity{Standing: Remote}, "", "", api.ReadAgent},
 	} {
 		body := map[bool]string{true: `{"Closed": true}`, false: `{"Closed": false}`}[c.closed]
 		if got := w.doAs(root, "", "PUT", api.AccessWrite.Path, body); got.Code != http.StatusOK {
@@ -156,7 +156,7 @@ func TestPermissionCheckForVariables(t *testing.T) {
 		{api.ReadVariable, "default", "shop/db", false},
 		{api.ReadVariable, "default", "", false},
 	} {
-		got := w.doAs(Visitor{Standing: Remote}, "shop", "GET", api.AccessMay.URL(string(c.needs))+"?namespace="+c.namespace+"&variable="+c.path, "")
+		got := w.doAs(HostIdentity{Standing: Remote}, "shop", "GET", api.AccessMay.URL(string(c.needs))+"?namespace="+c.namespace+"&variable="+c.path, "")
 		if may := got.Code == http.StatusOK && !strings.Contains(got.Body.String(), "Permission denied"); may != c.may {
 			t.Errorf("%s of %q in %s: %d %s", c.needs, c.path, c.namespace, got.Code, got.Body)
 		}

@@ -23,7 +23,7 @@ const grantTimeout = 20 * time.Second
 // keepVariableAccess returns the policies to store with the cluster's first token, so that the
 // registered jobs can still read their variables. It returns nothing if there was a token before.
 func (a aclHandler) keepVariableAccess(ctx context.Context, sn *state.Snapshot) (*cluster.VariableGrants, []state.MetaSwap, error) {
-	if acl.Any(sn) {
+	if acl.HasEverHadToken(sn) {
 		return nil, nil, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, grantTimeout)

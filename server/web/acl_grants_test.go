@@ -25,7 +25,7 @@ func (a *testAPI) registerWithTemplate(id, fields, template string) {
 func (a *testAPI) taskMayRead(job, path string) bool {
 	a.t.Helper()
 	sn := a.Snapshot()
-	authorizer, err := acl.TaskRights(sn, &cluster.Allocation{Job: sn.Job("default", job), TaskGroup: "app"}, "main")
+	authorizer, err := acl.TaskAuthorizer(sn, &cluster.Allocation{Job: sn.Job("default", job), TaskGroup: "app"}, "main")
 	if err != nil {
 		a.t.Fatal(err)
 	}
@@ -114,7 +114,7 @@ func TestDiagnosisFlagsBlockedRestart(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if flagged := d.Condition == cluster.ConditionIll; flagged != (test.want != "") || flagged && d.Causes[0].Remedies[0].Command != test.want {
+		if flagged := d.Condition == cluster.ConditionUnhealthy; flagged != (test.want != "") || flagged && d.Causes[0].Remedies[0].Command != test.want {
 			t.Errorf("job %s: %+v, want the remedy %q", id, d, test.want)
 		}
 	}

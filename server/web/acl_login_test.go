@@ -40,7 +40,7 @@ func newJWTLoginTest(t *testing.T) (*testAPI, *signintest.Provider) {
 	return w, from
 }
 
-var remoteCaller = Visitor{Standing: Remote}
+var remoteCaller = HostIdentity{Standing: Remote}
 
 func (a *testAPI) login(token string) *httptest.ResponseRecorder {
 	return a.doAs(remoteCaller, "over long ago", "PUT", "/v1/acl/login", fmt.Sprintf(`{"AuthMethodName": "ci", "LoginToken": %q}`, token))

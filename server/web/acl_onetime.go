@@ -46,7 +46,7 @@ func (a aclHandler) exchangeOneTimeToken(r *request) (writeResult, error) {
 			return nil, nil, cmp.Or(err, denial)
 		}
 		token, err := acl.Token(sn, once.Accessor)
-		if err != nil || token == nil || acl.Ended(&token.ACLToken, a.Core.Time()) || once.Traded != "" && once.Traded != r.requestID() {
+		if err != nil || token == nil || acl.IsExpired(&token.ACLToken, a.Core.Time()) || once.Traded != "" && once.Traded != r.requestID() {
 			return nil, nil, cmp.Or(err, denial)
 		}
 		return once, token, nil

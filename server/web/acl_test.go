@@ -15,7 +15,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-var root = Visitor{Standing: Operator, Name: "root"}
+var root = HostIdentity{Standing: Operator, Name: "root"}
 
 // decodeOK decodes a response, which must have status 200.
 func decodeOK[T any](t *testing.T, got *httptest.ResponseRecorder) T {
@@ -81,14 +81,14 @@ func TestInvalidACLObjectsAreRejected(t *testing.T) {
 func TestBootstrapHappensOnce(t *testing.T) {
 	w := newACLTestAPI(t, nil)
 	secret := "8d3c1f7a-52be-4e0f-9a55-0c1d2e3f4a5b"
-	if got := w.doAs(Visitor{Standing: User, Name: "bob"}, "", "PUT", "/v1/acl/bootstrap", ""); got.Code != http.StatusForbidden {
+	if got := w.doAs(HostIdentity{Standing: User, Name: "bob"}, "", "PUT", "/v1/acl/bootstrap", ""); got.Code != http.StatusForbidden {
 		t.Errorf("a user makes himself an operator: %d %s", got.Code, got.Body)
 	}
 	first := decodeOK[cluster.ACLToken](t, w.doAs(root, "", "PUT", "/v1/acl/bootstrap", `{"BootstrapSecret": "`+secret+`"}`))
 	if first.SecretID != secret || first.Type != cluster.ACLTokenManagement || first.Name != "Bootstrap Token" || !first.Global || first.CreateIndex == 0 {
 		t.Errorf("the token is %+v", first)
 	}
-	if got := w.doAs(Visitor{Standing: Remote}, secret, "GET", "/v1/acl/tokens", ""); len(decodeOK[[]cluster.ACLToken](t, got)) != 1 || strings.Contains(got.Body.String(), "SecretID") {
+	if got := w.doAs(HostIdentity{Standing: Remote}, secret, "GET", "/v1/acl/tokens", ""); len(decodeOK[[]cluster.ACLToken](t, got)) != 1 || strings.Contains(got.Body.String(), "SecretID") {
 		t.Errorf("by its token: %s", got.Body)
 	}
 	w.doAs(root, "", "DELETE", "/v1/acl/token/"+first.AccessorID, "")
@@ -111,7 +111,7 @@ func TestTokenSecretIsNotStoredInPlaintext(t *testing.T) {
 		}
 	}
 	for _, path := range []string{"/v1/acl/token/" + made.AccessorID, "/v1/acl/token/self"} {
-		if seen := decodeOK[cluster.ACLToken](t, w.doAs(Visitor{Standing: Remote}, made.SecretID, "GET", path, "")); seen.SecretID != made.SecretID || seen.AccessorID != made.AccessorID {
+		if seen := decodeOK[cluster.ACLToken](t, w.doAs(HostIdentity{Standing: Remote}, made.SecretID, "GET", path, "")); seen.SecretID != made.SecretID || seen.AccessorID != made.AccessorID {
 			t.Errorf("%s shows %+v", path, seen)
 		}
 	}
@@ -127,7 +127,7 @@ func TestTokenLifecycle(t *testing.T) {
 		t.Errorf("the token is %+v", token)
 	}
 	eve := func(method, path, body string) *httptest.ResponseRecorder {
-		return w.doAs(Visitor{Standing: Remote}, token.SecretID, method, path, body)
+		return w.doAs(HostIdentity{Standing: Remote}, token.SecretID, method, path, body)
 	}
 	names := func(path string) string {
 		var names []string
@@ -204,7 +204,7 @@ func TestRetriedACLWriteReturnsSameResult(t *testing.T) {
 	} {
 		var answers []string
 		for range 2 {
-			r := httptest.NewRequestWithContext(AsVisitor(t.Context(), func() Visitor { return root }), "PUT", path, strings.NewReader(body))
+			r := httptest.NewRequestWithContext(WithHostIdentity(t.Context(), func() HostIdentity { return root }), "PUT", path, strings.NewReader(body))
 			r.Header.Set(api.HeaderRequestID, "once")
 			got := httptest.NewRecorder()
 			w.handler.ServeHTTP(got, r)
@@ -232,7 +232,7 @@ func TestTokenExpiresByClusterTime(t *testing.T) {
 	token := decodeOK[cluster.ACLToken](t, w.doAs(root, "", "PUT", "/v1/acl/token", `{"Type": "management", "ExpirationTTL": "1h"}`))
 	for later, want := range map[time.Duration]int{-2 * 365 * 24 * time.Hour: 200, 59 * time.Minute: 200, time.Hour: 403, 2 * 365 * 24 * time.Hour: 403} {
 		w.clockOffset = later
-		if got := w.doAs(Visitor{Standing: Remote}, token.SecretID, "GET", "/v1/jobs", ""); got.Code != want {
+		if got := w.doAs(HostIdentity{Standing: Remote}, token.SecretID, "GET", "/v1/jobs", ""); got.Code != want {
 			t.Errorf("%v later: %d %s", later, got.Code, got.Body)
 		}
 	}
@@ -245,14 +245,14 @@ func TestOneTimeTokenWorksOnce(t *testing.T) {
 	}
 	token := decodeOK[cluster.ACLToken](t, w.doAs(root, "", "PUT", "/v1/acl/token", `{"Type": "client", "Policies": ["reader"]}`))
 	once := func() string {
-		made := decodeOK[api.OneTimeAnswer](t, w.doAs(Visitor{Standing: Remote}, token.SecretID, "PUT", "/v1/acl/token/onetime", "")).OneTimeToken
+		made := decodeOK[api.OneTimeAnswer](t, w.doAs(HostIdentity{Standing: Remote}, token.SecretID, "PUT", "/v1/acl/token/onetime", "")).OneTimeToken
 		if made.AccessorID != token.AccessorID || made.OneTimeSecretID == token.SecretID || time.Until(made.ExpiresAt) > 10*time.Minute {
 			t.Errorf("it is %+v", made)
 		}
 		return made.OneTimeSecretID
 	}
 	trade := func(secret, request string) *httptest.ResponseRecorder {
-		r := httptest.NewRequestWithContext(AsVisitor(t.Context(), func() Visitor { return Visitor{Standing: Remote} }), "PUT", "/v1/acl/token/onetime/exchange",
+		r := httptest.NewRequestWithContext(WithHostIdentity(t.Context(), func() HostIdentity { return HostIdentity{Standing: Remote} }), "PUT", "/v1/acl/token/onetime/exchange",
 			strings.NewReader(`{"OneTimeSecretID": "`+secret+`"}`))
 		r.Header.Set(api.HeaderRequestID, request)
 		got := httptest.NewRecorder()
@@ -290,7 +290,7 @@ func TestExpiredTokensAreCollected(t *testing.T) {
 		decodeOK[api.OneTimeAnswer](t, w.doAs(root, token.SecretID, "PUT", "/v1/acl/token/onetime", ""))
 		made = append(made, token)
 	}
-	over, err := acl.Over(w.Snapshot(), time.Now().Add(2*time.Hour))
+	over, err := acl.CollectExpired(w.Snapshot(), time.Now().Add(2*time.Hour))
 	if err != nil || len(over) != 5 {
 		t.Fatalf("%d facts go, %v", len(over), err)
 	}
@@ -299,7 +299,7 @@ func TestExpiredTokensAreCollected(t *testing.T) {
 	if len(left) != 2 || left[0].AccessorID != made[1].AccessorID || left[1].AccessorID != made[2].AccessorID {
 		t.Errorf("left are %+v", left)
 	}
-	if over, err = acl.Over(w.Snapshot(), time.Now().Add(2*time.Hour)); err != nil || len(over) != 0 {
+	if over, err = acl.CollectExpired(w.Snapshot(), time.Now().Add(2*time.Hour)); err != nil || len(over) != 0 {
 		t.Errorf("%d more go, %v", len(over), err)
 	}
 }
@@ -308,7 +308,7 @@ func TestExpiredTokensAreCollected(t *testing.T) {
 // authentication.
 func TestDeletedTokenGrantsNothing(t *testing.T) {
 	w := newTestAPI(t)
-	ask := func(token string) int { return w.doAs(Visitor{Standing: User}, token, "GET", "/v1/jobs", "").Code }
+	ask := func(token string) int { return w.doAs(HostIdentity{Standing: User}, token, "GET", "/v1/jobs", "").Code }
 	if code := ask("of-another-cluster"); code != http.StatusOK {
 		t.Errorf("before there was any token, one keeps somebody out: %d", code)
 	}

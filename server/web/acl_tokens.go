@@ -116,10 +116,10 @@ func (a aclHandler) bootstrap(r *request) (writeResult, error) {
 	}
 	t := cluster.ACLToken{Name: "Bootstrap Token", Type: cluster.ACLTokenManagement, Global: true, SecretID: req.BootstrapSecret}
 	return a.storeToken(r, t, func(sn *state.Snapshot, accessor string) ([]state.MetaSwap, error) {
-		if first := acl.First(sn); !a.canBootstrap(first) {
+		if first := acl.BootstrapIndex(sn); !a.canBootstrap(first) {
 			return nil, cluster.Errorf(cluster.CodeInvalid, "ACL bootstrap already done (reset index: %d)", first)
 		}
-		return []state.MetaSwap{acl.PutFirst(sn, accessor)}, nil
+		return []state.MetaSwap{acl.PutBootstrap(sn, accessor)}, nil
 	})
 }
 

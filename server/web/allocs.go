@@ -65,7 +65,7 @@ func allocListResult(r *request, allocs iter.Seq[*cluster.Allocation], keys ...s
 			return fields
 		},
 		view: func(a *cluster.Allocation) api.AllocListStub {
-			stub := api.AllocListStub{AllocFields: api.AllocFields(a.Lean())}
+			stub := api.AllocListStub{AllocFields: api.AllocFields(a.StubWithoutResources())}
 			if resources {
 				stub = api.StubOf(a)
 			}
@@ -93,7 +93,7 @@ func readAlloc(r *request, sn *state.Snapshot) (readResult, error) {
 		return readResult{}, err
 	}
 	if alloc := sn.Alloc(id); alloc != nil {
-		return staticResult(api.WholeOf(alloc, sn.Node(alloc.NodeID)), state.AllocKey(id)), nil
+		return staticResult(api.AllocViewOf(alloc, sn.Node(alloc.NodeID)), state.AllocKey(id)), nil
 	}
 	return notFoundResult("alloc", state.AllocKey(id)), nil
 }

@@ -13,7 +13,7 @@ import (
 // readPreviousAllocs returns the previous allocations whose data an allocation of the calling node
 // may start with.
 func readPreviousAllocs(r *request, sn *state.Snapshot) (readResult, error) {
-	var req api.SelfForebearsRequest
+	var req api.SelfPreviousAllocsRequest
 	if err := decodeJSON("forebears", r.body, &req); err != nil {
 		return readResult{}, err
 	}
@@ -22,7 +22,7 @@ func readPreviousAllocs(r *request, sn *state.Snapshot) (readResult, error) {
 		return readResult{}, cluster.Errorf(cluster.CodeInvalid, "list previous allocations: the allocation is not on this node")
 	}
 	return readResult{[]state.Key{state.JobAllocsKey(alloc.Namespace(), alloc.JobID())}, func(meta api.Meta) (any, error) {
-		return api.SelfForebearsResponse{Index: meta.Index, Line: cluster.Forebears(alloc, sn.Alloc, sn.Node)}, nil
+		return api.SelfPreviousAllocsResponse{Index: meta.Index, Line: cluster.PreviousAllocs(alloc, sn.Alloc, sn.Node)}, nil
 	}}, nil
 }
 
@@ -35,7 +35,7 @@ func migratesDataFrom(sn *state.Snapshot, node cluster.ID, left string) bool {
 	}
 	for a := range sn.AllocsByNode(node) {
 		if !a.Terminal() && a.Group() != nil && a.Group().EphemeralDisk.Migrate &&
-			slices.ContainsFunc(cluster.Forebears(a, sn.Alloc, sn.Node), func(f cluster.Forebear) bool { return f.ID == id }) {
+			slices.ContainsFunc(cluster.PreviousAllocs(a, sn.Alloc, sn.Node), func(f cluster.PreviousAlloc) bool { return f.ID == id }) {
 			return true
 		}
 	}

@@ -59,12 +59,12 @@ var auditActions = map[api.Route]string{
 }
 
 // newAuditEntry returns the audit entry for a user's request, or nil if the request is not audited.
-func (h *apiHandler) newAuditEntry(r *request) *cluster.AccessNote {
+func (h *apiHandler) newAuditEntry(r *request) *cluster.AuditEntry {
 	action := auditActions[r.route]
 	if action == "" || !r.caller.Node.IsZero() {
 		return nil
 	}
-	entry := &cluster.AccessNote{Who: "unknown caller", Action: action, Object: r.arg}
+	entry := &cluster.AuditEntry{Who: "unknown caller", Action: action, Object: r.arg}
 	if p, err := h.authenticate(h.Core.Snapshot(), r.caller); err == nil {
 		entry.Who = p.name
 		if p.token != nil {
@@ -92,12 +92,12 @@ func (h *apiHandler) withAudit(r *request, change func(*request) (writeResult, e
 	if r.audit == nil {
 		return change(r)
 	}
-	r.Request = r.WithContext(acl.WithNote(r.Context(), r.audit))
+	r.Request = r.WithContext(acl.WithAuditEntry(r.Context(), r.audit))
 	done, err := change(r)
 	if err != nil && r.audit.Number > 0 { // the entry is in the Raft log
 		r.audit.Result = firstLine(err.Error())
-		if amended, amendErr := acl.Amend(*r.audit); amendErr == nil {
-			if _, amendErr := h.Core.Apply(acl.WithNote(r.Context(), nil), amended); amendErr != nil {
+		if amended, amendErr := acl.AuditCommand(*r.audit); amendErr == nil {
+			if _, amendErr := h.Core.Apply(acl.WithAuditEntry(r.Context(), nil), amended); amendErr != nil {
 				h.Logger.Warn("cannot correct the audit log; it shows a rejected change as successful", "method", r.Method, "path", r.URL.Path, "err", amendErr)
 			}
 		}
@@ -171,13 +171,13 @@ func (h *apiHandler) auditNodeRequest(w *responseWriter, r *request) (finish fun
 
 // sendAuditEntry has the leader commit a standalone audit entry, and fills in the entry's number
 // and time.
-func (h *apiHandler) sendAuditEntry(ctx context.Context, entry *cluster.AccessNote) error {
+func (h *apiHandler) sendAuditEntry(ctx context.Context, entry *cluster.AuditEntry) error {
 	text, err := json.Marshal(entry)
 	if err != nil {
 		return err
 	}
 	own := asServer(context.WithValue(ctx, http.LocalAddrContextKey, nil), h.ID)
-	nodeRequest, err := http.NewRequestWithContext(own, api.NoteWrite.Method, api.NoteWrite.Path, bytes.NewReader(text))
+	nodeRequest, err := http.NewRequestWithContext(own, api.AuditWrite.Method, api.AuditWrite.Path, bytes.NewReader(text))
 	if err != nil {
 		return err
 	}
@@ -192,36 +192,36 @@ func (h *apiHandler) sendAuditEntry(ctx context.Context, entry *cluster.AccessNo
 // writeAuditEntry stores and returns an audit entry from another server. An entry that has a number
 // replaces the stored one.
 func (h *apiHandler) writeAuditEntry(r *request) (writeResult, error) {
-	entry := new(cluster.AccessNote)
+	entry := new(cluster.AuditEntry)
 	if err := r.decode("note", entry); err != nil {
 		return writeResult{}, err
 	}
 	var command state.Command = &state.SwapMeta{At: time.Now().UnixNano(), RequestID: r.requestID()}
 	if entry.Number > 0 {
-		amended, err := acl.Amend(*entry)
+		amended, err := acl.AuditCommand(*entry)
 		if err != nil {
 			return writeResult{}, err
 		}
 		command = amended
 	}
-	result, err := h.Core.Apply(acl.WithNote(r.Context(), entry), command)
+	result, err := h.Core.Apply(acl.WithAuditEntry(r.Context(), entry), command)
 	return writeResult{entry, result.Index}, err
 }
 
 func (h *apiHandler) auditEndpoints() map[api.Route]endpoint {
-	return map[api.Route]endpoint{api.AccessLog: {read: listAuditEntries}, api.NoteWrite: {write: h.writeAuditEntry}}
+	return map[api.Route]endpoint{api.AccessLog: {read: listAuditEntries}, api.AuditWrite: {write: h.writeAuditEntry}}
 }
 
 func listAuditEntries(r *request, sn *state.Snapshot) (readResult, error) {
-	notes := lister[cluster.AccessNote, *cluster.AccessNote]{
-		cursor: func(n *cluster.AccessNote) cursor { return cursor{index: n.Number} },
-		view:   func(n *cluster.AccessNote) *cluster.AccessNote { return n },
+	notes := lister[cluster.AuditEntry, *cluster.AuditEntry]{
+		cursor: func(n *cluster.AuditEntry) cursor { return cursor{index: n.Number} },
+		view:   func(n *cluster.AuditEntry) *cluster.AuditEntry { return n },
 		sorted: true,
 	}
 	return readResult{[]state.Key{acl.Changed()}, func(api.Meta) (any, error) {
-		since := slices.Collect(acl.List(sn))
+		since := slices.Collect(acl.AuditEntries(sn))
 		if r.index > 0 { // a blocking query returns only new entries
-			since = slices.DeleteFunc(since, func(n *cluster.AccessNote) bool { return n.Index <= r.index })
+			since = slices.DeleteFunc(since, func(n *cluster.AuditEntry) bool { return n.Index <= r.index })
 		}
 		return notes.list(r, slices.Values(since))
 	}}, nil

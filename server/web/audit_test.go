@@ -25,12 +25,12 @@ func TestEveryWriteRouteHasAuditAction(t *testing.T) {
 
 func TestWritesAreAudited(t *testing.T) {
 	w := newACLTestAPI(t, map[string]string{"deployer": `namespace "default" { policy = "write" }`})
-	root := Visitor{Standing: Operator, Name: "root"}
+	root := HostIdentity{Standing: Operator, Name: "root"}
 	remote := func(method, path, body string) *httptest.ResponseRecorder {
 		r, got := httptest.NewRequestWithContext(t.Context(), method, path, strings.NewReader(body)), httptest.NewRecorder()
 		r.RemoteAddr = "192.0.2.7:50000"
 		r.Header.Set(api.HeaderToken, "deployer")
-		Outside(w.handler).ServeHTTP(got, r)
+		RemoteAuth(w.handler).ServeHTTP(got, r)
 		return got
 	}
 	if err := w.Register(t.Context(), newNode(nodeID, "one")); err != nil {
@@ -45,7 +45,7 @@ func TestWritesAreAudited(t *testing.T) {
 	w.doAs(root, "", "PUT", "/v1/acl/token/of-deployer", `{"Name": "deputy", "Type": "client", "Policies": ["deployer"]}`)
 	w.doAs(root, "", "DELETE", "/v1/acl/token/of-deployer", "")
 	var got strings.Builder
-	for entry := range acl.List(w.Snapshot()) {
+	for entry := range acl.AuditEntries(w.Snapshot()) {
 		fmt.Fprintf(&got, "%s (%s) by %s: %s %s/%s: %.29s\n", entry.Who, entry.Accessor, entry.Through, entry.Action, entry.Namespace, entry.Object, entry.Result)
 		if entry.Index == 0 || entry.Time == 0 {
 			t.Errorf("%+v", entry)
@@ -74,10 +74,10 @@ func TestNodeRequestsAreAuditedWithResult(t *testing.T) {
 	w := newTestAPI(t)
 	at := "/v1/client/allocation/" + w.populate("web")[0].ID.String()
 	w.requireAuth(nil)
-	root := Visitor{Standing: Operator, Name: "root"}
+	root := HostIdentity{Standing: Operator, Name: "root"}
 	w.node = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !strings.HasSuffix(r.URL.Path, "/restart") {
-			Refuse(w, cluster.Errorf(cluster.CodeRejected, "the task is not running\nand more"))
+			WriteError(w, cluster.Errorf(cluster.CodeRejected, "the task is not running\nand more"))
 		}
 	})
 	w.doAs(root, "", "PUT", at+"/restart", "{}")
@@ -91,7 +91,7 @@ func TestNodeRequestsAreAuditedWithResult(t *testing.T) {
 	w.forward = func(http.ResponseWriter, *http.Request) error { return link.ErrUnsent }
 	w.doAs(root, "", "PUT", at+"/restart", "{}")
 	var got strings.Builder
-	for entry := range acl.List(w.Snapshot()) {
+	for entry := range acl.AuditEntries(w.Snapshot()) {
 		fmt.Fprintf(&got, "%s: %.24s\n", entry.Action, entry.Result)
 	}
 	const want = `register job: 
@@ -109,20 +109,20 @@ restart allocation: No path to node aa010203
 // TestAuditLogIsBounded checks that new entries replace the oldest, also across a leader change.
 func TestAuditLogIsBounded(t *testing.T) {
 	w := newACLTestAPI(t, nil)
-	root := Visitor{Standing: Operator, Name: "root"}
-	for i := range acl.MaxNotes + 10 {
-		if i == acl.MaxNotes/2 {
+	root := HostIdentity{Standing: Operator, Name: "root"}
+	for i := range acl.MaxAuditEntries + 10 {
+		if i == acl.MaxAuditEntries/2 {
 			w.auditLog.Forget()
 		}
 		w.doAs(root, "", "PUT", "/v1/namespace/n", `{"Name": "n"}`)
 	}
 	count, first := 0, uint64(0)
-	for entry := range acl.List(w.Snapshot()) {
+	for entry := range acl.AuditEntries(w.Snapshot()) {
 		if count++; first == 0 {
 			first = entry.Number
 		}
 	}
-	if count != acl.MaxNotes || first != 11 {
+	if count != acl.MaxAuditEntries || first != 11 {
 		t.Errorf("there are %d, the first is number %d", count, first)
 	}
 }

@@ -42,7 +42,7 @@ type Caller struct {
 	Token  string     // the user's token
 	// Visitor is the user's identity on the host that first received the request: this host, that
 	// of Via, or that of a server before By.
-	Visitor Visitor
+	Visitor HostIdentity
 }
 
 type callerKey struct{}
@@ -125,10 +125,10 @@ func stripInternalHeaders(header http.Header) {
 // internalPathPrefix starts the paths that only nodes and servers may call.
 const internalPathPrefix = "/v1/internal/"
 
-// PassOn returns the request that a client agent forwards to a server with its certificate. A
+// PrepareForward returns the request that a client agent forwards to a server with its certificate. A
 // user's request is marked, so that it does not get the node's privileges. Users are denied
 // internal paths, because every process on the host can reach the agent.
-func PassOn(hr *http.Request) (*http.Request, error) {
+func PrepareForward(hr *http.Request) (*http.Request, error) {
 	person := callerOf(hr).Node.IsZero()
 	if person && strings.HasPrefix(hr.URL.Path, internalPathPrefix) {
 		return nil, cluster.Errorf(cluster.CodeForbidden, "Permission denied: only nodes may request paths that start with %s", internalPathPrefix)

@@ -22,9 +22,9 @@ func isPublicRoute(r api.Route) bool {
 const greeting = "This is a cluster API. Requests require an ACL token.\n" +
 	"An administrator can create one: `cluster access add NAME` prints a login token for `cluster login`.\n"
 
-// Outside wraps next for remote users, who authenticate by token only. Their client certificates
+// RemoteAuth wraps next for remote users, who authenticate by token only. Their client certificates
 // are ignored.
-func Outside(next http.Handler) http.Handler {
+func RemoteAuth(next http.Handler) http.Handler {
 	open := slices.DeleteFunc(api.Routes(), func(r api.Route) bool { return !isPublicRoute(r) })
 	return http.HandlerFunc(func(w http.ResponseWriter, hr *http.Request) {
 		if hr.URL.Path == "/" {
@@ -33,11 +33,11 @@ func Outside(next http.Handler) http.Handler {
 			return
 		}
 		if tokenFromHeader(hr.Header) == "" && !slices.ContainsFunc(open, func(r api.Route) bool { return r.Path == hr.URL.Path && r.Accepts(hr.Method) }) {
-			Refuse(w, cluster.Errorf(cluster.CodeForbidden, "Permission denied: no token was sent, and remote requests require one: run `cluster login` with the login token that `cluster access add` prints on a server"))
+			WriteError(w, cluster.Errorf(cluster.CodeForbidden, "Permission denied: no token was sent, and remote requests require one: run `cluster login` with the login token that `cluster access add` prints on a server"))
 			return
 		}
-		hostIdentity := RemoteVisitor(hr.RemoteAddr)
-		hr = hr.Clone(AsVisitor(hr.Context(), func() Visitor { return hostIdentity }))
+		hostIdentity := RemoteIdentity(hr.RemoteAddr)
+		hr = hr.Clone(WithHostIdentity(hr.Context(), func() HostIdentity { return hostIdentity }))
 		if hr.TLS != nil {
 			state := *hr.TLS
 			state.PeerCertificates, state.VerifiedChains = nil, nil
@@ -47,8 +47,8 @@ func Outside(next http.Handler) http.Handler {
 	})
 }
 
-// Refuse writes an error response in the API's format.
-func Refuse(w http.ResponseWriter, err error) {
+// WriteError writes an error response in the API's format.
+func WriteError(w http.ResponseWriter, err error) {
 	code := cluster.CodeOf(err)
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.Header().Set(cluster.HeaderError, string(code))

@@ -150,7 +150,7 @@ func TestForgedInternalHeadersAreStripped(t *testing.T) {
 		for _, name := range []string{headerForwarded, headerCaller, headerUser, "X-Cluster-Later"} {
 			r.Header.Set(name, otherID.String())
 		}
-		return PassOn(r)
+		return PrepareForward(r)
 	}
 	out, err := ask(t.Context(), "PUT", api.JobsRegister.Path)
 	if err != nil {
@@ -185,7 +185,7 @@ func TestForgedInternalHeadersAreStripped(t *testing.T) {
 func TestPassphraseIsForwardedToLeader(t *testing.T) {
 	r := httptest.NewRequest("GET", api.SnapshotSave.Path, nil)
 	r.Header.Set(api.HeaderPassphrase, "d29yZHM=")
-	out, err := PassOn(r)
+	out, err := PrepareForward(r)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -34,24 +34,24 @@ const (
 	closePolicy, closeInternal, maxCloseReason = 1008, 1011, 123
 )
 
-// Introduced authenticates WebSockets from browsers, which cannot set headers. With
+// WebSocketAuth authenticates WebSockets from browsers, which cannot set headers. With
 // ?ws_handshake=true, the token is in the first message, {"version":1,"auth_token":"…"}, and must
 // be read before the request is authorized. So this handler accepts the WebSocket, moves the token
 // to the header, and connects the response of next to the open WebSocket.
-func Introduced(next http.Handler) http.Handler {
+func WebSocketAuth(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, hr *http.Request) {
 		key := hr.Header.Get("Sec-WebSocket-Key")
 		if hr.URL.Query().Get("ws_handshake") != "true" || key == "" || !strings.EqualFold(hr.Header.Get("Upgrade"), "websocket") {
 			next.ServeHTTP(w, hr)
 			return
 		}
-		if err := Guard(hr); err != nil {
-			Refuse(w, err)
+		if err := CheckRequest(hr); err != nil {
+			WriteError(w, err)
 			return
 		}
 		conn, buffered, err := http.NewResponseController(w).Hijack()
 		if err != nil {
-			Refuse(w, cluster.Errorf(cluster.CodeInvalid, "open a WebSocket: the connection cannot be upgraded: %w", err))
+			WriteError(w, cluster.Errorf(cluster.CodeInvalid, "open a WebSocket: the connection cannot be upgraded: %w", err))
 			return
 		}
 		defer conn.Close()
@@ -62,7 +62,7 @@ func Introduced(next http.Handler) http.Handler {
 		upgraded := &upgradedResponse{conn: conn, buffered: buffered, header: http.Header{}}
 		token, err := readHandshakeToken(buffered)
 		if err != nil {
-			Refuse(upgraded, err)
+			WriteError(upgraded, err)
 		} else {
 			conn.SetDeadline(time.Time{})
 			hr = hr.Clone(hr.Context())

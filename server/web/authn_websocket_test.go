@@ -41,10 +41,10 @@ func dialWebSocket(t *testing.T, address, text string) *bufio.Reader {
 
 // TestWebSocketHandshakeCarriesToken also checks that later messages reach the handler.
 func TestWebSocketHandshakeCarriesToken(t *testing.T) {
-	server := httptest.NewServer(Introduced(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server := httptest.NewServer(WebSocketAuth(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		token := r.Header.Get(api.HeaderToken)
 		if token == "" {
-			Refuse(w, cluster.Errorf(cluster.CodeForbidden, "Permission denied"))
+			WriteError(w, cluster.Errorf(cluster.CodeForbidden, "Permission denied"))
 			return
 		}
 		if token == "early" { // a local handler calls WriteHeader; a forwarder writes the raw headers

@@ -31,7 +31,7 @@ type tokenCache struct {
 // resolvedToken is an ACL token with its compiled permissions.
 type resolvedToken struct {
 	token        *cluster.ACLToken // without its secret
-	authorizer   *acl.Rights
+	authorizer   *acl.Authorizer
 	dependencies []state.Key
 	index        uint64 // of the latest change to dependencies
 }
@@ -52,9 +52,9 @@ func (c *tokenCache) resolve(sn *state.Snapshot, secret string) (*resolvedToken,
 	if err != nil || token == nil {
 		return nil, err
 	}
-	g = &resolvedToken{token: &token.ACLToken, dependencies: acl.Basis(sn, &token.ACLToken)}
+	g = &resolvedToken{token: &token.ACLToken, dependencies: acl.DependencyKeys(sn, &token.ACLToken)}
 	g.index = maxKeyIndex(sn, g.dependencies)
-	if g.authorizer, err = acl.RightsOf(sn, g.token); err != nil {
+	if g.authorizer, err = acl.TokenAuthorizer(sn, g.token); err != nil {
 		return nil, err
 	}
 	c.mu.Lock()
@@ -68,7 +68,7 @@ func (c *tokenCache) resolve(sn *state.Snapshot, secret string) (*resolvedToken,
 
 // principal is an authenticated user or task, with its permissions and its name in messages.
 type principal struct {
-	authorizer *acl.Rights
+	authorizer *acl.Authorizer
 	name       string
 	advice     string            // how to get more permissions
 	token      *cluster.ACLToken // without its secret; nil if no ACL token was given or it was ignored
@@ -80,11 +80,11 @@ var errUnknownToken = cluster.Errorf(cluster.CodeForbidden, "ACL token not found
 // decides. Tokens expire by the cluster's time, the median of the servers' clocks, so one server's
 // wrong clock neither denies nor grants access.
 func (h *apiHandler) authenticate(sn *state.Snapshot, c Caller) (principal, error) {
-	closed := acl.IsClosed(sn)
+	closed := acl.IsEnforced(sn)
 	if h.aclStateMissing() && (c.Visitor.Standing != Operator || !c.Via.IsZero()) {
 		return principal{authorizer: acl.Nothing(), name: "the caller", advice: "this server has not loaded the access rules yet: retry shortly, or run the command as root on the server"}, nil
 	}
-	if c.Token != "" && (closed || c.Visitor.Standing == Remote || acl.Any(sn)) {
+	if c.Token != "" && (closed || c.Visitor.Standing == Remote || acl.HasEverHadToken(sn)) {
 		if server.IsTaskToken(c.Token) {
 			return h.authenticateTask(sn, c.Token)
 		}
@@ -92,7 +92,7 @@ func (h *apiHandler) authenticate(sn *state.Snapshot, c Caller) (principal, erro
 		switch {
 		case err != nil:
 			return principal{}, err
-		case g == nil, acl.Ended(g.token, h.Core.Time()):
+		case g == nil, acl.IsExpired(g.token, h.Core.Time()):
 			return principal{}, errUnknownToken
 		}
 		return principal{g.authorizer, fmt.Sprintf("token %q", cmp.Or(g.token.Name, g.token.AccessorID)), "an administrator can grant more with `cluster access`", g.token}, nil
@@ -118,12 +118,12 @@ func (h *apiHandler) authenticate(sn *state.Snapshot, c Caller) (principal, erro
 		p.authorizer = acl.Everything(restrictedCapabilities...)
 		return p, nil
 	case c.Visitor.Standing == Operator:
-		p.authorizer = acl.Keeper(c.Via)
+		p.authorizer = acl.NodeOperator(c.Via)
 		p.advice = "on a client node, local users may only manage that node: use a server's agent, or `cluster login` with a token"
 		return p, nil
 	}
 	var err error
-	p.authorizer, err = acl.RightsFrom(sn, cluster.AnonymousPolicy)
+	p.authorizer, err = acl.PolicyAuthorizer(sn, cluster.AnonymousPolicy)
 	return p, err
 }
 
@@ -139,7 +139,7 @@ func (h *apiHandler) authenticateTask(sn *state.Snapshot, token string) (princip
 	if err != nil || alloc == nil || !alloc.Occupies() || alloc.Group().Task(claims.Task) == nil {
 		return principal{}, cluster.Errorf(cluster.CodeForbidden, "workload identity token rejected: task %.128q of job %.128q has stopped", claims.Task, claims.JobID)
 	}
-	authorizer, err := acl.TaskRights(sn, alloc, claims.Task)
+	authorizer, err := acl.TaskAuthorizer(sn, alloc, claims.Task)
 	return principal{authorizer: authorizer, name: fmt.Sprintf("task %q of job %q", claims.Task, claims.JobID), advice: "bind a policy that grants it to the job"}, err
 }
 
@@ -200,7 +200,7 @@ func (h *apiHandler) authorizeStale(r *request) error {
 }
 
 // requireCapability checks a capability that the request needs in addition to its route's.
-func (h *apiHandler) requireCapability(r *request, c api.Capability, resource acl.Subject) error {
+func (h *apiHandler) requireCapability(r *request, c api.Capability, resource acl.Resource) error {
 	if r.authorizer.May(c, resource) {
 		return nil
 	}
@@ -212,7 +212,7 @@ func (h *apiHandler) requireCapability(r *request, c api.Capability, resource ac
 }
 
 // permissionDenied returns an error that names the missing capability and how to get it.
-func permissionDenied(p principal, c api.Capability, resource acl.Subject) error {
+func permissionDenied(p principal, c api.Capability, resource acl.Resource) error {
 	about := ""
 	if c == api.ManageAccess && p.token != nil {
 		p.advice = "managing access requires full permissions: use root on a server, or a management token"
@@ -241,8 +241,8 @@ func (r *request) isACLFiltered() bool {
 }
 
 // resource returns the ACL resource that the request's path names, resolved through the state.
-func (r *request) resource(sn *state.Snapshot) acl.Subject {
-	resource := acl.Subject{Namespace: r.namespace}
+func (r *request) resource(sn *state.Snapshot) acl.Resource {
+	resource := acl.Resource{Namespace: r.namespace}
 	_, rest, named := strings.Cut(r.route.Path, "{")
 	if r.route.Kind == api.OnNode && !named { // on other routes node_id is not used for routing, so a caller could name any node
 		resource.Node, _ = cluster.ParseID(strings.ToLower(r.query.Get("node_id")))
@@ -274,31 +274,31 @@ func (r *request) resource(sn *state.Snapshot) acl.Subject {
 			}
 		case "eval":
 			if e := sn.Eval(id); e != nil {
-				resource = acl.Subject{Namespace: e.Namespace, Job: e.JobID}
+				resource = acl.Resource{Namespace: e.Namespace, Job: e.JobID}
 			}
 		case "volume":
 			if v := sn.Volume(id); v != nil {
-				resource = acl.Subject{Namespace: v.Namespace}
+				resource = acl.Resource{Namespace: v.Namespace}
 			}
 		case "claim":
 			if c := volumeClaim(sn, id); c != nil {
-				resource = acl.Subject{Namespace: c.Namespace}
+				resource = acl.Resource{Namespace: c.Namespace}
 			}
 		case "deployment":
 			if d := sn.Deployment(id); d != nil {
-				resource = acl.Subject{Namespace: d.Namespace, Job: d.JobID}
+				resource = acl.Resource{Namespace: d.Namespace, Job: d.JobID}
 			}
 		}
 	}
 	return resource
 }
 
-func allocResource(a *cluster.Allocation) acl.Subject {
-	return acl.Subject{Namespace: a.Namespace(), Job: a.Job.ID, Node: a.NodeID}
+func allocResource(a *cluster.Allocation) acl.Resource {
+	return acl.Resource{Namespace: a.Namespace(), Job: a.Job.ID, Node: a.NodeID}
 }
 
 // canList reports whether a list includes the resource: it is in the requested namespace, and the
 // caller may read it.
-func (r *request) canList(resource acl.Subject) bool {
+func (r *request) canList(resource acl.Resource) bool {
 	return r.inNamespace(resource.Namespace) && r.authorizer.May(r.route.Needs, resource)
 }

@@ -11,10 +11,10 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// Deferred authorizes the requests that a client agent serves itself with local. The host's
+// DelegatedAuth authorizes the requests that a client agent serves itself with local. The host's
 // operators are allowed without a token. For other callers and for tokens, it asks a server through
 // forward. While no server responds, only the host's operators are allowed.
-func Deferred(local http.Handler, forward Carry) http.Handler {
+func DelegatedAuth(local http.Handler, forward ForwardFunc) http.Handler {
 	routes := newRouteTable(nil)
 	return http.HandlerFunc(func(w http.ResponseWriter, hr *http.Request) {
 		found, err := routes.find(hr.Method, hr.URL)
@@ -25,17 +25,17 @@ func Deferred(local http.Handler, forward Carry) http.Handler {
 		}
 		err = authorizeOnServer(forward, hr, found.route.Needs)
 		if err != nil && (cluster.CodeOf(err) != cluster.CodeUnavailable || c.Visitor.Standing != Operator) {
-			Refuse(w, err)
+			WriteError(w, err)
 			return
 		}
-		operator := Visitor{Standing: Operator, Name: c.Visitor.Name}
-		local.ServeHTTP(w, hr.WithContext(AsVisitor(hr.Context(), func() Visitor { return operator })))
+		operator := HostIdentity{Standing: Operator, Name: c.Visitor.Name}
+		local.ServeHTTP(w, hr.WithContext(WithHostIdentity(hr.Context(), func() HostIdentity { return operator })))
 	})
 }
 
 // authorizeOnServer returns nil if a server confirms that the caller has the capability. It fails
 // with CodeUnavailable if no server responds.
-func authorizeOnServer(forward Carry, hr *http.Request, needs api.Capability) error {
+func authorizeOnServer(forward ForwardFunc, hr *http.Request, needs api.Capability) error {
 	query := hr.Clone(hr.Context())
 	query.Method, query.URL = http.MethodGet, &url.URL{Path: api.AccessMay.URL(string(needs))}
 	query.Body, query.ContentLength = nil, 0
@@ -44,7 +44,7 @@ func authorizeOnServer(forward Carry, hr *http.Request, needs api.Capability) er
 	if err := forward(got, query); err != nil {
 		return cluster.Errorf(cluster.CodeUnavailable, "check permission with a server: %w", err)
 	}
-	var result api.Verdict
+	var result api.AuthzResult
 	switch code := cluster.Code(got.header.Get(cluster.HeaderError)); {
 	case got.status == http.StatusNotImplemented && hostIdentityOf(hr).Standing != Remote: // a server of the first release, which has no authentication
 		return nil

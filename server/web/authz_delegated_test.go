@@ -36,8 +36,8 @@ func TestClientAgentDelegatesAuthorization(t *testing.T) {
 	local.Leave = nil
 	for _, c := range []struct {
 		what   string
-		ask    Carry
-		who    Visitor
+		ask    ForwardFunc
+		who    HostIdentity
 		token  string
 		method string
 		route  api.Route
@@ -51,20 +51,20 @@ func TestClientAgentDelegatesAuthorization(t *testing.T) {
 		{"", judge, bob, "", "GET", api.AgentHealth, 200},
 		{"", judge, bob, "reader", "GET", api.MetricsRead, 200},
 		{"", judge, bob, "reader", "PUT", api.AgentLeave, 403},
-		{"", judge, Visitor{Standing: Remote}, "reader", "GET", api.MetricsRead, 200},
-		{"", judge, Visitor{Standing: Remote}, "wrong", "GET", api.MetricsRead, 403},
+		{"", judge, HostIdentity{Standing: Remote}, "reader", "GET", api.MetricsRead, 200},
+		{"", judge, HostIdentity{Standing: Remote}, "wrong", "GET", api.MetricsRead, 403},
 		{"older", older, bob, "", "GET", api.AgentSelf, 200},
-		{"older", older, Visitor{Standing: Remote}, "", "GET", api.AgentSelf, 500},
+		{"older", older, HostIdentity{Standing: Remote}, "", "GET", api.AgentSelf, 500},
 		{"gone", gone, root, "", "GET", api.AgentSelf, 200},
 		{"gone", gone, root, "any", "GET", api.AgentSelf, 200},
 		{"gone", gone, bob, "", "GET", api.AgentSelf, 500},
 		{"gone", gone, bob, "", "GET", api.AgentHealth, 200},
-		{"gone", gone, Visitor{Standing: Remote}, "any", "GET", api.MetricsRead, 500},
+		{"gone", gone, HostIdentity{Standing: Remote}, "any", "GET", api.MetricsRead, 500},
 	} {
-		r := httptest.NewRequestWithContext(AsVisitor(t.Context(), func() Visitor { return c.who }), c.method, c.route.Path+"?type=server", nil)
+		r := httptest.NewRequestWithContext(WithHostIdentity(t.Context(), func() HostIdentity { return c.who }), c.method, c.route.Path+"?type=server", nil)
 		r.Header.Set(api.HeaderToken, c.token)
 		got := httptest.NewRecorder()
-		Deferred(NewHandler(local), c.ask).ServeHTTP(got, r)
+		DelegatedAuth(NewHandler(local), c.ask).ServeHTTP(got, r)
 		if got.Code != c.status {
 			t.Errorf("%s servers, %s %s as %s with token %q: %d %s", c.what, c.method, c.route.Path, c.who, c.token, got.Code, got.Body)
 		}

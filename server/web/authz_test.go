@@ -30,7 +30,7 @@ func newACLTestAPI(t testing.TB, rules map[string]string) *testAPI {
 func (a *testAPI) requireAuth(rules map[string]string) *testAPI {
 	t := a.t
 	t.Helper()
-	swap, err := acl.Close(a.Snapshot(), true, 1)
+	swap, err := acl.SetEnforced(a.Snapshot(), true, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,8 +51,8 @@ func (a *testAPI) requireAuth(rules map[string]string) *testAPI {
 }
 
 // doAs sends a request with a host identity and a token.
-func (a *testAPI) doAs(who Visitor, token, method, path, body string) *httptest.ResponseRecorder {
-	r := httptest.NewRequestWithContext(AsVisitor(a.t.Context(), func() Visitor { return who }), method, path, strings.NewReader(body))
+func (a *testAPI) doAs(who HostIdentity, token, method, path, body string) *httptest.ResponseRecorder {
+	r := httptest.NewRequestWithContext(WithHostIdentity(a.t.Context(), func() HostIdentity { return who }), method, path, strings.NewReader(body))
 	r.Header.Set(api.HeaderToken, token)
 	got := httptest.NewRecorder()
 	a.handler.ServeHTTP(got, r)
@@ -60,7 +60,7 @@ func (a *testAPI) doAs(who Visitor, token, method, path, body string) *httptest.
 }
 
 // doVia sends a GET request as if a client agent had forwarded it.
-func (a *testAPI) doVia(node cluster.ID, who Visitor, token, path string) *httptest.ResponseRecorder {
+func (a *testAPI) doVia(node cluster.ID, who HostIdentity, token, path string) *httptest.ResponseRecorder {
 	ctx := context.WithValue(a.t.Context(), callerKey{}, Caller{Via: node, Visitor: who, Token: token})
 	got := httptest.NewRecorder()
 	a.handler.ServeHTTP(got, httptest.NewRequestWithContext(ctx, "GET", path, nil))
@@ -85,19 +85,19 @@ func TestEveryRouteRequiresItsCapability(t *testing.T) {
 		}
 		method := strings.Replace(route.Method, api.Any, "GET", 1)
 		for _, c := range []struct {
-			who   Visitor
+			who   HostIdentity
 			token string
 			may   bool
 		}{
-			{Visitor{Standing: User, Name: "bob"}, "", false},
-			{Visitor{Standing: Remote}, "", false},
-			{Visitor{}, "", false},
-			{Visitor{Standing: Operator, Name: "root"}, "", true},
-			{Visitor{Standing: Operator, Name: "root"}, "wrong", false},
-			{Visitor{Standing: Remote}, "reader", acl.Everything().May(route.Needs, acl.Subject{}) && mayRead(t, route.Needs)},
+			{HostIdentity{Standing: User, Name: "bob"}, "", false},
+			{HostIdentity{Standing: Remote}, "", false},
+			{HostIdentity{}, "", false},
+			{HostIdentity{Standing: Operator, Name: "root"}, "", true},
+			{HostIdentity{Standing: Operator, Name: "root"}, "wrong", false},
+			{HostIdentity{Standing: Remote}, "reader", acl.Everything().May(route.Needs, acl.Resource{}) && mayRead(t, route.Needs)},
 		} {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-			r := httptest.NewRequestWithContext(AsVisitor(ctx, func() Visitor { return c.who }), method, route.URL("some", "other"), strings.NewReader("{"))
+			r := httptest.NewRequestWithContext(WithHostIdentity(ctx, func() HostIdentity { return c.who }), method, route.URL("some", "other"), strings.NewReader("{"))
 			r.Header.Set(api.HeaderToken, c.token)
 			got := httptest.NewRecorder()
 			w.handler.ServeHTTP(got, r)
@@ -119,7 +119,7 @@ func mayRead(t *testing.T, c api.Capability) bool {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return authorizer.May(c, acl.Subject{Namespace: cluster.DefaultNamespace, Job: "some"})
+	return authorizer.May(c, acl.Resource{Namespace: cluster.DefaultNamespace, Job: "some"})
 }
 
 func TestNoRouteLeaksUnauthorizedJobs(t *testing.T) {
@@ -161,7 +161,7 @@ func TestNoRouteLeaksUnauthorizedJobs(t *testing.T) {
 					if route == api.EventsStream {
 						query = "?follow=false&index=1&" + strings.TrimPrefix(query, "?")
 					}
-					got := w.doAs(Visitor{Standing: Remote}, token, method, route.URL(arg, "1")+query, `{"Prefix": "", "Context": "all"}`)
+					got := w.doAs(HostIdentity{Standing: Remote}, token, method, route.URL(arg, "1")+query, `{"Prefix": "", "Context": "all"}`)
 					if text := got.Body.Bytes(); got.Code == http.StatusOK && (bytes.Contains(text, []byte("hidden")) || bytes.Contains(text, []byte(allocs["hidden"].String()))) {
 						t.Errorf("%s %s%s with token %q: %s", method, route.URL(arg, "1"), query, token, text)
 					}
@@ -172,7 +172,7 @@ func TestNoRouteLeaksUnauthorizedJobs(t *testing.T) {
 			t.Fatalf("the job is not what it was: %d %s", got.Code, got.Body)
 		}
 	}
-	if got := w.doAs(Visitor{Standing: Remote}, "one", "GET", "/v1/jobs", ""); !strings.Contains(got.Body.String(), `"web"`) {
+	if got := w.doAs(HostIdentity{Standing: Remote}, "one", "GET", "/v1/jobs", ""); !strings.Contains(got.Body.String(), `"web"`) {
 		t.Errorf("his own job is not in the list: %d %s", got.Code, got.Body)
 	}
 	for path, want := range map[string]string{
@@ -180,11 +180,11 @@ func TestNoRouteLeaksUnauthorizedJobs(t *testing.T) {
 		"/v1/acl/tokens": `Permission denied: token "of-one" lacks the capability "access": managing access requires full permissions`,
 		"/v1/jobs":       "",
 	} {
-		if got := w.doAs(Visitor{Standing: Remote}, "one", "GET", path, ""); want != "" && !strings.HasPrefix(got.Body.String(), want) {
+		if got := w.doAs(HostIdentity{Standing: Remote}, "one", "GET", path, ""); want != "" && !strings.HasPrefix(got.Body.String(), want) {
 			t.Errorf("%s: %s", path, got.Body)
 		}
 	}
-	if got := w.doAs(Visitor{Standing: Remote}, "one", "PUT", "/v1/jobs", `{"Job": `+jobText("hidden")+`}`); got.Code != http.StatusForbidden {
+	if got := w.doAs(HostIdentity{Standing: Remote}, "one", "PUT", "/v1/jobs", `{"Job": `+jobText("hidden")+`}`); got.Code != http.StatusForbidden {
 		t.Errorf("he registers another job: %d %s", got.Code, got.Body)
 	}
 }
@@ -194,7 +194,7 @@ func TestACLChangesApplyToNextRequest(t *testing.T) {
 	may := func(want bool) {
 		t.Helper()
 		for range 2 {
-			if got := w.doAs(Visitor{Standing: Remote}, "secret", "GET", "/v1/jobs", ""); (got.Code == http.StatusOK) != want {
+			if got := w.doAs(HostIdentity{Standing: Remote}, "secret", "GET", "/v1/jobs", ""); (got.Code == http.StatusOK) != want {
 				t.Errorf("%d %s", got.Code, got.Body)
 			}
 		}
@@ -225,7 +225,7 @@ func TestStreamEndsWhenAccessIsRevoked(t *testing.T) {
 		t.Fatal(err)
 	}
 	var registered api.JobRegisterResponse
-	got := w.doAs(Visitor{Standing: Operator}, "", "PUT", "/v1/jobs", `{"Job": `+jobText("web")+`}`)
+	got := w.doAs(HostIdentity{Standing: Operator}, "", "PUT", "/v1/jobs", `{"Job": `+jobText("web")+`}`)
 	if err := json.Unmarshal(got.Body.Bytes(), &registered); err != nil {
 		t.Fatalf("%d %s", got.Code, got.Body)
 	}
@@ -245,17 +245,17 @@ func TestStreamEndsWhenAccessIsRevoked(t *testing.T) {
 			t.Errorf("the log ended with %v", fault)
 		}
 	}()
-	w.doAs(Visitor{Standing: Remote}, "secret", "GET", api.FSLogs.URL(alloc.ID.String())+"?task=main&type=stdout&follow=true", "")
+	w.doAs(HostIdentity{Standing: Remote}, "secret", "GET", api.FSLogs.URL(alloc.ID.String())+"?task=main&type=stdout&follow=true", "")
 }
 
 func TestOtherNamespacesAreHidden(t *testing.T) {
 	w := newACLTestAPI(t, map[string]string{"secret": `namespace "default" { policy = "read" }`})
 	w.apply(&state.UpsertNamespace{At: 1, Namespace: &cluster.Namespace{Name: "shop"}})
 	for _, route := range []api.Route{api.NamespaceRead, api.NamespaceUse} {
-		if got := w.doAs(Visitor{Standing: Remote}, "secret", "GET", route.URL("shop"), ""); got.Code != http.StatusForbidden {
+		if got := w.doAs(HostIdentity{Standing: Remote}, "secret", "GET", route.URL("shop"), ""); got.Code != http.StatusForbidden {
 			t.Errorf("%s: %d %s", route.Path, got.Code, got.Body)
 		}
-		if got := w.doAs(Visitor{Standing: Remote}, "secret", "GET", route.URL("default"), ""); got.Code != http.StatusOK {
+		if got := w.doAs(HostIdentity{Standing: Remote}, "secret", "GET", route.URL("default"), ""); got.Code != http.StatusOK {
 			t.Errorf("%s: %d %s", route.Path, got.Code, got.Body)
 		}
 	}
@@ -277,7 +277,7 @@ func TestClientOperatorManagesOnlyOwnNode(t *testing.T) {
 		r := httptest.NewRequest(method, target, strings.NewReader("{"))
 		r.TLS = certificate
 		r.Header.Set(headerUser, "1")
-		r.Header.Set(headerHostIdentity, Visitor{Standing: Operator, Name: "root"}.String())
+		r.Header.Set(headerHostIdentity, HostIdentity{Standing: Operator, Name: "root"}.String())
 		got := httptest.NewRecorder()
 		w.handler.ServeHTTP(got, r)
 		return got

@@ -21,7 +21,7 @@ type backupServer interface {
 	Backup(sn *state.Snapshot, version, passphrase string) ([]byte, error)
 	RestoreArchive(ctx context.Context, request string, archive *backup.Archive, passphrase string) error
 	RestoreArchiveKey(ctx context.Context, archive *backup.Archive, passphrase string) error
-	NoteBackup(context.Context, api.KeptBackup) error
+	RecordBackup(context.Context, api.KeptBackup) error
 }
 
 var _ backupServer = (*server.Server)(nil)
@@ -38,7 +38,7 @@ func (noBackupServer) RestoreArchive(context.Context, string, *backup.Archive, s
 func (noBackupServer) RestoreArchiveKey(context.Context, *backup.Archive, string) error {
 	return errNoServer
 }
-func (noBackupServer) NoteBackup(context.Context, api.KeptBackup) error { return errNoServer }
+func (noBackupServer) RecordBackup(context.Context, api.KeptBackup) error { return errNoServer }
 
 func (h *apiHandler) backupEndpoints() map[api.Route]endpoint {
 	b, ok := h.Core.(backupServer)
@@ -50,7 +50,7 @@ func (h *apiHandler) backupEndpoints() map[api.Route]endpoint {
 		if err := r.decode("backup", &kept); err != nil {
 			return writeResult{}, err
 		}
-		return writeResult{}, b.NoteBackup(r.Context(), api.KeptBackup{At: kept.At, Index: kept.Index})
+		return writeResult{}, b.RecordBackup(r.Context(), api.KeptBackup{At: kept.At, Index: kept.Index})
 	}}
 	return map[api.Route]endpoint{
 		api.SnapshotNote: entry, api.SnapshotNoteOwn: entry,

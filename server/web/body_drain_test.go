@@ -41,7 +41,7 @@ func TestStreamingUploadReceivesError(t *testing.T) {
 		w.apply(&state.UpsertVolume{At: 1, Volume: &cluster.Volume{ID: id, Namespace: "default", Name: "data", NodeID: nodeID, State: cluster.VolumeReady}})
 		w.node = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			io.CopyN(io.Discard, r.Body, taken)
-			Refuse(w, cluster.Errorf(cluster.CodeRejected, "%s", why))
+			WriteError(w, cluster.Errorf(cluster.CodeRejected, "%s", why))
 		})
 		own := listen(w.handler)
 		for way, at := range map[string]*url.URL{"its own agent": own, "another": listen(httputil.NewSingleHostReverseProxy(own))} {

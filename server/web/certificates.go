@@ -189,7 +189,7 @@ func mergeIdenticalStatuses(all []cluster.CertificateStatus) []cluster.Certifica
 		for ; n < len(all) && slices.Equal(all[n].Names, first.Names); n++ {
 			alike = alike && all[n].Like(first)
 		}
-		if alike && first.Source != route.Given {
+		if alike && first.Source != route.SourceFile {
 			first.Node = ""
 			merged = append(merged, first)
 		} else {

@@ -33,7 +33,7 @@ func listDeployments(r *request, sn *state.Snapshot) (readResult, error) {
 	if r.list.prefix != "" {
 		deployments = slices.Values(sn.DeploymentsByPrefix(r.list.prefix))
 	}
-	requested := filterSeq(deployments, func(d *cluster.Deployment) bool { return r.canList(acl.Subject{Namespace: d.Namespace, Job: d.JobID}) })
+	requested := filterSeq(deployments, func(d *cluster.Deployment) bool { return r.canList(acl.Resource{Namespace: d.Namespace, Job: d.JobID}) })
 	views := lister[cluster.Deployment, api.DeploymentView]{
 		cursor: func(d *cluster.Deployment) cursor { return r.ageCursor(d.CreateIndex, d.ID) },
 		view:   deploymentView,

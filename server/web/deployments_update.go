@@ -24,7 +24,7 @@ type deploymentUpdate struct {
 
 // updateDeployment calls decide on the latest state of the requested deployment, and commits the
 // result.
-func (h *apiHandler) updateDeployment(r *request, named string, decide func(deploymentUpdate) (*state.SteerDeployment, error)) (writeResult, error) {
+func (h *apiHandler) updateDeployment(r *request, named string, decide func(deploymentUpdate) (*state.UpdateDeployment, error)) (writeResult, error) {
 	id, err := r.pathID("deployment")
 	if err != nil {
 		return writeResult{}, err
@@ -63,14 +63,14 @@ func deploymentUpdateResult(result state.Result, d *cluster.Deployment) writeRes
 		response.EvalCreateIndex = result.Index
 	}
 	if d != nil {
-		response.RevertedJobVersion = d.WentBackTo()
+		response.RevertedJobVersion = d.RollbackVersion()
 	}
 	return writeResult{response, result.Index}
 }
 
 // commandWithEval returns the command that stores next, with an evaluation for its next step.
-func (u deploymentUpdate) commandWithEval(next *cluster.Deployment) *state.SteerDeployment {
-	command := &state.SteerDeployment{Deployment: *next}
+func (u deploymentUpdate) commandWithEval(next *cluster.Deployment) *state.UpdateDeployment {
+	command := &state.UpdateDeployment{Deployment: *next}
 	if u.job != nil {
 		command.Eval = scheduler.Step(next, u.job, randomSeed())
 	}
@@ -88,7 +88,7 @@ func (h *apiHandler) promoteDeployment(r *request) (writeResult, error) {
 	case !req.All && len(req.Groups) == 0:
 		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "promote deployment: set All or Groups")
 	}
-	return h.updateDeployment(r, req.DeploymentID, func(s deploymentUpdate) (*state.SteerDeployment, error) {
+	return h.updateDeployment(r, req.DeploymentID, func(s deploymentUpdate) (*state.UpdateDeployment, error) {
 		next, err := scheduler.Promote(s.deployment, s.allocs, req.Groups, s.now)
 		if err != nil {
 			return nil, err
@@ -104,12 +104,12 @@ func (h *apiHandler) failDeployment(r *request) (writeResult, error) {
 	if err := r.decodeOptional("deployment", &req); err != nil {
 		return writeResult{}, err
 	}
-	return h.updateDeployment(r, req.DeploymentID, func(s deploymentUpdate) (*state.SteerDeployment, error) {
+	return h.updateDeployment(r, req.DeploymentID, func(s deploymentUpdate) (*state.UpdateDeployment, error) {
 		next, err := scheduler.Fail(s.deployment)
 		if err != nil {
 			return nil, err
 		}
-		_, remark := scheduler.GoesBack(next, s.state.JobVersions(next.Namespace, next.JobID), slices.Collect(s.state.DeploymentsByJob(next.Namespace, next.JobID)), state.SameSpec, s.now)
+		_, remark := scheduler.AutoRevertVersion(next, s.state.JobVersions(next.Namespace, next.JobID), slices.Collect(s.state.DeploymentsByJob(next.Namespace, next.JobID)), state.SameSpec, s.now)
 		next.StatusDescription += remark
 		return s.commandWithEval(next), nil
 	})
@@ -120,13 +120,13 @@ func (h *apiHandler) pauseDeployment(r *request) (writeResult, error) {
 	if err := r.decode("pause", &req); err != nil {
 		return writeResult{}, err
 	}
-	return h.updateDeployment(r, req.DeploymentID, func(s deploymentUpdate) (*state.SteerDeployment, error) {
+	return h.updateDeployment(r, req.DeploymentID, func(s deploymentUpdate) (*state.UpdateDeployment, error) {
 		if req.Pause {
 			next, err := scheduler.Pause(s.deployment)
 			if err != nil {
 				return nil, err
 			}
-			return &state.SteerDeployment{Deployment: *next}, nil
+			return &state.UpdateDeployment{Deployment: *next}, nil
 		}
 		next, err := scheduler.Resume(s.deployment, s.now)
 		if err != nil {
@@ -141,8 +141,8 @@ func (h *apiHandler) setDeploymentHealth(r *request) (writeResult, error) {
 	if err := r.decode("allocation health", &req); err != nil {
 		return writeResult{}, err
 	}
-	return h.updateDeployment(r, req.DeploymentID, func(s deploymentUpdate) (*state.SteerDeployment, error) {
-		if err := scheduler.Judge(s.deployment, s.allocs, req.HealthyAllocationIDs, req.UnhealthyAllocationIDs); err != nil {
+	return h.updateDeployment(r, req.DeploymentID, func(s deploymentUpdate) (*state.UpdateDeployment, error) {
+		if err := scheduler.ValidateHealthUpdate(s.deployment, s.allocs, req.HealthyAllocationIDs, req.UnhealthyAllocationIDs); err != nil {
 			return nil, err
 		}
 		command := s.commandWithEval(s.deployment)

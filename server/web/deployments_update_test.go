@@ -54,7 +54,7 @@ func TestDeploymentUpdates(t *testing.T) {
 func TestDeploymentUpdateRetriesOnConflict(t *testing.T) {
 	w, a := newCanaryDeployment(t)
 	w.beforeApply = func(c state.Command) {
-		if _, ok := c.(*state.SteerDeployment); ok {
+		if _, ok := c.(*state.UpdateDeployment); ok {
 			w.beforeApply = nil
 			w.apply(&state.ReportAllocs{At: 3, Updates: []cluster.AllocUpdate{{ID: a.ID, ClientStatus: cluster.ClientRunning, Health: cluster.HealthHealthy, HealthTime: 2}}})
 		}

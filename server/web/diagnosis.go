@@ -17,15 +17,15 @@ func (h *apiHandler) readJobDiagnosis(r *request, sn *state.Snapshot) (readResul
 	keys := []state.Key{state.JobAllocsKey(r.namespace, r.arg), state.JobEvalsKey(r.namespace, r.arg), state.TableKey(state.Deployments), state.TableKey(state.Nodes)}
 	keys = append(keys, state.TableKey(state.Volumes), state.ImagesKey())
 	return jobResult(r, sn, func(j *cluster.Job) any {
-		d := collectEvidence(sn, j, slices.Collect(sn.Nodes()), time.Now(), func(e *cluster.Evidence) { addStorage(r, sn, e) }).Diagnose()
+		d := collectEvidence(sn, j, slices.Collect(sn.Nodes()), time.Now(), func(e *cluster.DiagnosisInput) { addStorage(r, sn, e) }).Diagnose()
 		return h.flagBlockedRestart(r, sn, j, d)
 	}, keys...)
 }
 
 // addStorage adds the volumes and pushed images that the caller may read.
-func addStorage(r *request, sn *state.Snapshot, e *cluster.Evidence) {
+func addStorage(r *request, sn *state.Snapshot, e *cluster.DiagnosisInput) {
 	namespace := e.Job.Namespace
-	if r.authorizer.May(api.ReadVolume, acl.Subject{Namespace: namespace}) {
+	if r.authorizer.May(api.ReadVolume, acl.Resource{Namespace: namespace}) {
 		e.Volumes, e.Claims = slices.Collect(sn.Volumes(namespace)), slices.Collect(sn.ClaimsOfJob(e.Job))
 		e.BackupHosts = backupHosts(sn, e.Volumes)
 	}
@@ -45,14 +45,14 @@ func (h *apiHandler) listJobConditions(r *request, sn *state.Snapshot) (readResu
 	}
 	keys := []state.Key{state.TableKey(state.Jobs), state.TableKey(state.Allocs), state.TableKey(state.Evals), state.TableKey(state.Deployments), state.TableKey(state.Nodes)}
 	return readResult{keys, func(api.Meta) (any, error) {
-		return jobs.list(r, filterSeq(sn.Jobs(r.namespace, r.list.prefix), func(j *cluster.Job) bool { return r.canList(acl.Subject{Namespace: j.Namespace, Job: j.ID}) }))
+		return jobs.list(r, filterSeq(sn.Jobs(r.namespace, r.list.prefix), func(j *cluster.Job) bool { return r.canList(acl.Resource{Namespace: j.Namespace, Job: j.ID}) }))
 	}}, nil
 }
 
 // collectEvidence gathers the state that a job's diagnosis needs. nodes must be all nodes. extras
 // add data that only the full diagnosis needs, also for the newest child job.
-func collectEvidence(sn *state.Snapshot, job *cluster.Job, nodes []*cluster.Node, now time.Time, extras ...func(*cluster.Evidence)) *cluster.Evidence {
-	e := &cluster.Evidence{
+func collectEvidence(sn *state.Snapshot, job *cluster.Job, nodes []*cluster.Node, now time.Time, extras ...func(*cluster.DiagnosisInput)) *cluster.DiagnosisInput {
+	e := &cluster.DiagnosisInput{
 		Now: now, Job: job, Versions: sn.JobVersions(job.Namespace, job.ID), Evals: slices.Collect(sn.EvalsByJob(job.Namespace, job.ID)),
 		Deployments: slices.Collect(sn.DeploymentsByJob(job.Namespace, job.ID)), Allocs: slices.Collect(sn.AllocsByJob(job.Namespace, job.ID)),
 		Nodes: nodes, Node: sn.Node, Scaling: sn.ScalingEvents(job.Namespace, job.ID),

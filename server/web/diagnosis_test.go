@@ -23,7 +23,7 @@ func TestJobDiagnosis(t *testing.T) {
 		t.Errorf("while it runs: %+v, %v", d, err)
 	}
 	w.apply(reportComplete(alloc))
-	if d, err := ask("web"); err != nil || d.Condition == cluster.ConditionWell || d.Running != 0 || len(d.Causes) == 0 {
+	if d, err := ask("web"); err != nil || d.Condition == cluster.ConditionHealthy || d.Running != 0 || len(d.Causes) == 0 {
 		t.Errorf("after its end: %+v, %v", d, err)
 	}
 	if _, err := ask("nothing"); cluster.CodeOf(err) != cluster.CodeNotFound {

@@ -29,11 +29,11 @@ func (h *apiHandler) flagBlockedRestart(r *request, sn *state.Snapshot, job *clu
 	if len(causes) == 0 {
 		return d
 	}
-	if d.Condition == cluster.ConditionIll {
+	if d.Condition == cluster.ConditionUnhealthy {
 		d.Causes = append(d.Causes, causes...)
 		return d
 	}
-	d.Condition, d.Code, d.Since = cluster.ConditionIll, cluster.CauseWaitsForVariable, 0
+	d.Condition, d.Code, d.Since = cluster.ConditionUnhealthy, cluster.CauseWaitsForVariable, 0
 	d.Text = d.JobID + " cannot start new tasks: a variable is missing or not readable"
 	d.Causes = append(causes, d.Causes...)
 	return d
@@ -53,7 +53,7 @@ func blockedRestart(job *cluster.Job, use api.VariableUse) cluster.Cause {
 			fmt.Sprintf(`    path %q { capabilities = ["read"] }`, use.Path), "  }", "}"}
 	}
 	if use.Missing {
-		c.Remedies = append(c.Remedies, cluster.Remedy{Command: template.HowToPut(use.Namespace, use.Path, use.Items...), Text: "creates the variable"})
+		c.Remedies = append(c.Remedies, cluster.Remedy{Command: template.PutCommand(use.Namespace, use.Path, use.Items...), Text: "creates the variable"})
 	}
 	c.Text = fmt.Sprintf("task %q would wait at its next start: variable %q %s", use.Task, use.Path, problem)
 	return c

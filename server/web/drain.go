@@ -82,7 +82,7 @@ func (h *apiHandler) previewDrain(r *request, sn *state.Snapshot) (readResult, e
 		plans := map[cluster.JobKey]scheduler.Preview{}
 		for a := range sn.AllocsByNode(id) {
 			job := sn.Job(a.Namespace(), a.JobID())
-			if a.Terminal() || job == nil || !r.authorizer.May(api.ReadJob, acl.Subject{Namespace: job.Namespace, Job: job.ID}) {
+			if a.Terminal() || job == nil || !r.authorizer.May(api.ReadJob, acl.Resource{Namespace: job.Namespace, Job: job.ID}) {
 				continue
 			}
 			preview, known := plans[job.Key()]

@@ -117,7 +117,7 @@ func TestDrainPreview(t *testing.T) {
 	w := newTestAPI(t)
 	w.populate("web")
 	before := w.Snapshot().Index()
-	moves, err := w.client.LeavingNode(context.Background(), nodeID)
+	moves, err := w.client.PreviewDrain(context.Background(), nodeID)
 	if err != nil || len(moves) != 1 || moves[0].JobID != "web" || moves[0].FromID != nodeID || !moves[0].ToID.IsZero() || !moves[0].Stays || moves[0].Why != "there is no other node" {
 		t.Errorf("%+v, %v", moves, err)
 	}

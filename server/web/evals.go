@@ -28,7 +28,7 @@ func evalList(r *request, sn *state.Snapshot) (page, error) {
 	}
 	status, job := r.query.Get("status"), r.query.Get("job")
 	requested := filterSeq(evals, func(e *cluster.Evaluation) bool {
-		return r.canList(acl.Subject{Namespace: e.Namespace, Job: e.JobID}) && (status == "" || e.Status == status) && (job == "" || e.JobID == job)
+		return r.canList(acl.Resource{Namespace: e.Namespace, Job: e.JobID}) && (status == "" || e.Status == status) && (job == "" || e.JobID == job)
 	})
 	return lister[cluster.Evaluation, *cluster.Evaluation]{
 		cursor: func(e *cluster.Evaluation) cursor { return r.ageCursor(e.CreateIndex, e.ID) },

@@ -45,9 +45,9 @@ type eventSubscriber struct {
 	filters      []events.Filter
 	includeGC    bool // also send garbage collection events
 	brief        bool // send only the index and time of changes
-	reportIndex  bool // heartbeats carry the index sent so far; see [KeepEvents]
+	reportIndex  bool // heartbeats carry the index sent so far; see [StreamEventsWithFailover]
 	fromIndex    uint64
-	authorizer   *acl.Rights
+	authorizer   *acl.Authorizer
 	aclIndex     uint64 // index of the ACL state that authorizer reflects
 	aclCheckedAt time.Time
 	buf          []byte // pending output
@@ -110,23 +110,23 @@ func (h *apiHandler) streamEvents(r *request, rw http.ResponseWriter) error {
 }
 
 // subscribe subscribes at the requested starting point.
-func (s *eventSubscriber) subscribe() (*state.Listener, error) {
+func (s *eventSubscriber) subscribe() (*state.Subscription, error) {
 	store := s.h.Core.Store()
 	if text := s.r.query.Get("since"); text != "" {
 		ago, err := time.ParseDuration(text)
 		if err != nil || ago < 0 {
 			return nil, cluster.Errorf(cluster.CodeInvalid, "Invalid since %.100q: expected a duration such as 1h", text)
 		}
-		return store.ListenSince(s.h.Core.Time().Add(-ago).UnixNano(), 1<<30), nil
+		return store.SubscribeSince(s.h.Core.Time().Add(-ago).UnixNano(), 1<<30), nil
 	}
 	if s.fromIndex > 0 {
-		return store.Listen(s.fromIndex), nil
+		return store.Subscribe(s.fromIndex), nil
 	}
-	return store.ListenSince(0, defaultBacklog), nil
+	return store.SubscribeSince(0, defaultBacklog), nil
 }
 
 // follow streams new events and heartbeats.
-func (s *eventSubscriber) follow(ctx context.Context, listener *state.Listener) {
+func (s *eventSubscriber) follow(ctx context.Context, listener *state.Subscription) {
 	start, lastSent := time.Now(), time.Now()
 	for {
 		wait, cancel := context.WithDeadline(ctx, time.Now().Truncate(aclRecheckInterval).Add(aclRecheckInterval)) // aligned, so that the process wakes once for all subscribers
@@ -139,7 +139,7 @@ func (s *eventSubscriber) follow(ctx context.Context, listener *state.Listener) 
 			return // the subscriber resumes on another server
 		}
 		if now := s.h.Core.Snapshot().Index(); s.fromIndex > now+1 && time.Since(start) > catchUpTimeout && s.h.knowsLeader() {
-			batches = append([]*state.News{{Index: now, Missed: fmt.Sprintf("the state is at index %d, below the requested index %d: it was restored from an older copy", now, s.fromIndex)}}, batches...)
+			batches = append([]*state.EventBatch{{Index: now, Missed: fmt.Sprintf("the state is at index %d, below the requested index %d: it was restored from an older copy", now, s.fromIndex)}}, batches...)
 			s.fromIndex = 0
 		}
 		if !s.send(batches) {
@@ -162,7 +162,7 @@ func (s *eventSubscriber) follow(ctx context.Context, listener *state.Listener) 
 
 // send writes the events that the subscriber selected and may read. It reports whether the stream
 // should continue.
-func (s *eventSubscriber) send(batches []*state.News) bool {
+func (s *eventSubscriber) send(batches []*state.EventBatch) bool {
 	sn := s.h.Core.Snapshot()
 	if err := s.refreshAuthorizer(sn); err != nil {
 		s.flush("stream closed: " + err.Error() + "\n")
@@ -183,7 +183,7 @@ func (s *eventSubscriber) send(batches []*state.News) bool {
 }
 
 // appendBatch buffers one line for the batch, unless none of its events is visible.
-func (s *eventSubscriber) appendBatch(batch *state.News, sn *state.Snapshot) error {
+func (s *eventSubscriber) appendBatch(batch *state.EventBatch, sn *state.Snapshot) error {
 	begin, some := len(s.buf), false
 	for _, one := range s.h.events.Events(batch, sn) {
 		if !s.isVisible(one) {
@@ -286,7 +286,7 @@ func (s *eventSubscriber) requireAnyTopic() error {
 	if err != nil {
 		return err
 	}
-	return permissionDenied(p, topicCapability(requested[0].Topic), acl.Subject{Namespace: s.r.namespace})
+	return permissionDenied(p, topicCapability(requested[0].Topic), acl.Resource{Namespace: s.r.namespace})
 }
 
 func topicCapability(topic string) api.Capability {
@@ -296,8 +296,8 @@ func topicCapability(topic string) api.Capability {
 	return api.ReadJob
 }
 
-// KeepEvents streams events to a client with failover: if a server is lost, the next one resumes
-// after the last event that the client received. forward sends a request to any server.
-func KeepEvents(w http.ResponseWriter, hr *http.Request, forward Carry) error {
+// StreamEventsWithFailover streams events to a client with failover: if a server is lost, the next
+// one resumes after the last event that the client received. forward sends a request to any server.
+func StreamEventsWithFailover(w http.ResponseWriter, hr *http.Request, forward ForwardFunc) error {
 	return events.StreamWithFailover(w, hr, forward)
 }

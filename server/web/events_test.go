@@ -160,7 +160,7 @@ func TestEventsOmitSecrets(t *testing.T) {
 	if _, err := w.Apply(t.Context(), &state.SetMeta{At: 1, Key: "vars/default/db", Value: []byte("{}\nhidden-value")}); err != nil {
 		t.Fatal(err)
 	}
-	got := w.doAs(Visitor{Standing: Operator, Name: "root"}, "", "GET", "/v1/event/stream?follow=false&index=1&namespace=*", "")
+	got := w.doAs(HostIdentity{Standing: Operator, Name: "root"}, "", "GET", "/v1/event/stream?follow=false&index=1&namespace=*", "")
 	body := got.Body.String()
 	if strings.Contains(body, "hidden-value") || strings.Contains(body, acl.Digest("hidden-secret")) || strings.Contains(body, "SecretID") {
 		t.Errorf("told is %s", body)
@@ -265,8 +265,8 @@ func TestEventStreamFailsOver(t *testing.T) {
 		return nil
 	}
 	front := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, hr *http.Request) {
-		if err := KeepEvents(rw, hr, ask); err != nil {
-			Refuse(rw, err)
+		if err := StreamEventsWithFailover(rw, hr, ask); err != nil {
+			WriteError(rw, err)
 		}
 	}))
 	defer front.Close()
@@ -299,7 +299,7 @@ func TestEventStreamEndsWithoutFollow(t *testing.T) {
 			return err
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-		err := KeepEvents(httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, "GET", "/v1/event/stream?follow="+word, nil), ask)
+		err := StreamEventsWithFailover(httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, "GET", "/v1/event/stream?follow="+word, nil), ask)
 		if err != nil || requested != 1 || ctx.Err() != nil {
 			t.Errorf("follow=%s: the servers were asked %d times, %v", word, requested, err)
 		}

@@ -40,12 +40,12 @@ const (
 	relayInterval = 250 * time.Millisecond
 )
 
-// Carry forwards a request to an agent and writes its response. If it returns an error, it has
+// ForwardFunc forwards a request to an agent and writes its response. If it returns an error, it has
 // written nothing. If the error is link.ErrUnsent, the request was not sent either.
-type Carry func(http.ResponseWriter, *http.Request) error
+type ForwardFunc func(http.ResponseWriter, *http.Request) error
 
-// Local returns a [Carry] that calls a handler in this process.
-func Local(handler http.Handler) Carry {
+// Local returns a [ForwardFunc] that calls a handler in this process.
+func Local(handler http.Handler) ForwardFunc {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		handler.ServeHTTP(w, r)
 		return nil
@@ -241,7 +241,7 @@ func (h *apiHandler) forwardToLeader(w *responseWriter, r *request, leader clust
 const abortCheckInterval = 100 * time.Millisecond
 
 // forwardUntil forwards the request, and cancels it when shouldAbort returns true.
-func forwardUntil(forward Carry, w http.ResponseWriter, request *http.Request, shouldAbort func() bool) error {
+func forwardUntil(forward ForwardFunc, w http.ResponseWriter, request *http.Request, shouldAbort func() bool) error {
 	ctx, cancel := context.WithCancel(request.Context())
 	watched := make(chan struct{})
 	go func() {
@@ -297,9 +297,9 @@ func (r *request) bufferBody() (rewind func(), err error) {
 	}, nil
 }
 
-// Guard rejects requests with an overlong URL, and cross-origin requests to a loopback listener.
+// CheckRequest rejects requests with an overlong URL, and cross-origin requests to a loopback listener.
 // Both servers and forwarding agents call it first.
-func Guard(r *http.Request) error {
+func CheckRequest(r *http.Request) error {
 	if len(r.URL.Path)+len(r.URL.RawQuery) > maxURL {
 		return &statusError{http.StatusRequestURITooLong, cluster.Errorf(cluster.CodeTooLarge, "read request: its URL exceeds the limit of 16 KB")}
 	}

@@ -27,7 +27,7 @@ func newPartitionedServers(t *testing.T) (cut, between, leader *testAPI, hops fu
 	cut, between, leader = newUnlistenedAPI(t), newUnlistenedAPI(t), newUnlistenedAPI(t)
 	var all []string
 	connState := newTestCA(t).connState(cluster.ID{7}, pki.RoleServer)
-	to := func(name string, w *testAPI) Carry {
+	to := func(name string, w *testAPI) ForwardFunc {
 		return func(rw http.ResponseWriter, r *http.Request) error {
 			all = append(all, name+" "+r.Header.Get(headerForwarded))
 			got, r := httptest.NewRecorder(), r.Clone(r.Context())

@@ -52,7 +52,7 @@ type leaderOps interface {
 	Preview(*state.Snapshot, *cluster.Job, *cluster.Evaluation) scheduler.Preview
 	// Moves returns the moves that would spread the jobs' allocations more evenly, and the groups
 	// that are skipped.
-	Moves(*state.Snapshot, []*cluster.Job) ([]cluster.Move, []cluster.Stay)
+	Moves(*state.Snapshot, []*cluster.Job) ([]cluster.Move, []cluster.RebalanceSkip)
 }
 
 // Config configures the HTTP API.
@@ -62,7 +62,7 @@ type Config struct {
 	Keeper leaderOps
 	// Reach returns a forwarder to another server or, for /v1/client/ routes, to a node. Its error
 	// is returned to the caller unchanged.
-	Reach   func(cluster.ID) (Carry, error)
+	Reach   func(cluster.ID) (ForwardFunc, error)
 	Logger  *slog.Logger
 	Version string
 	// MaxSource is the largest job source that is stored with a job, in bytes. Zero means the
@@ -83,8 +83,8 @@ type Config struct {
 	// server knows no leader. If it is nil, there are no other servers.
 	Another func(ctx context.Context, tried []cluster.ID) cluster.ID
 	// CheckTasks validates a job's tasks with the drivers of this version. It may be nil.
-	CheckTasks func(*cluster.Job) TaskFaults
-	Figures    func() []figure.Figure // the rest of the agent's metrics, called on every scrape; may be nil
+	CheckTasks func(*cluster.Job) TaskProblems
+	Figures    func() []figure.Sample // the rest of the agent's metrics, called on every scrape; may be nil
 }
 
 // apiHandler is the HTTP API. ServeHTTP and serve implement the steps that all routes share.
@@ -109,7 +109,7 @@ func NewHandler(c Config) http.Handler { return newAPIHandler(c) }
 
 func newAPIHandler(c Config) *apiHandler {
 	h := &apiHandler{Config: c, leaderTimeout: leaderTimeout}
-	h.variables.keys.Safe, _ = c.Core.(vars.Safe)
+	h.variables.keys.Safe, _ = c.Core.(vars.Sealer)
 	h.events.Lookup = events.Lookup{NodePool: nodePool, CertificateKeyPrefix: certificateKeyPrefix}
 	h.routes = newRouteTable(h.endpoints())
 	return h
@@ -149,7 +149,7 @@ func (h *apiHandler) ServeHTTP(rw http.ResponseWriter, hr *http.Request) {
 		}
 		h.httpMetrics.observe(route, w.statusCode(), time.Since(start)-w.waited)
 	}()
-	if err := Guard(hr); err != nil {
+	if err := CheckRequest(hr); err != nil {
 		h.writeError(w, hr, err)
 		return
 	}
@@ -232,7 +232,7 @@ type writeResult struct {
 type noBody struct{}
 
 func (h *apiHandler) serveWrite(w *responseWriter, r *request, e endpoint) error {
-	ctx, committed := server.Watched(r.Context())
+	ctx, committed := server.WithCommitFlag(r.Context())
 	r.Request = r.WithContext(ctx)
 	done, err := h.authorizeAndWrite(r, e)
 	if !committed.Load() && cluster.CodeOf(err) != cluster.CodeUnavailable && !leadershipRoutes[r.route] { // the result came from local state alone, which is stale if this server has lost leadership without noticing
@@ -269,7 +269,7 @@ func (h *apiHandler) authorizeAndWrite(r *request, e endpoint) (writeResult, err
 // check it before validating, because the first attempt may itself have changed the state so that a
 // retry would fail.
 func (h *apiHandler) cachedResult(r *request) (state.Result, bool) {
-	return h.Core.Snapshot().Answered(r.requestID(), time.Now().UnixNano())
+	return h.Core.Snapshot().CachedResult(r.requestID(), time.Now().UnixNano())
 }
 
 // routeMatch is a route that matches a request, and the value of its path parameter.

@@ -34,14 +34,14 @@ type testAPI struct {
 	index       uint64
 	leader      atomic.Pointer[server.Leadership]
 	node        http.Handler // what Reach forwards to; nil means unreachable
-	forward     Carry        // overrides node if not nil
+	forward     ForwardFunc  // overrides node if not nil
 	client      *api.Client
 	url         string
 	handler     http.Handler
 	reports     chan []cluster.AllocUpdate
 	beforeApply func(state.Command) // called before a command is applied, if not nil
 	onBarrier   func()              // called during Barrier, if not nil
-	auditLog    acl.Notes
+	auditLog    acl.AuditLog
 	renewals    vars.Renewals
 
 	authority   func() *pki.Authority
@@ -87,8 +87,8 @@ func newUnlistenedAPI(t testing.TB) *testAPI {
 		Self: func() api.Agent {
 			return api.Agent{Config: map[string]any{"Region": "global"}, Stats: map[string]map[string]string{"nomad": {"leader": "true"}}}
 		},
-		Figures: func() []figure.Figure {
-			return []figure.Figure{{Name: "cluster_client_lost_total", Help: "Lost.", Total: true, Value: 3},
+		Figures: func() []figure.Sample {
+			return []figure.Sample{{Name: "cluster_client_lost_total", Help: "Lost.", Total: true, Value: 3},
 				{Name: "cluster_client_busy", Value: 1, Labels: map[string]string{"task": "a"}}, {Name: "cluster_client_busy", Value: 2, Labels: map[string]string{"task": "b"}}}
 		},
 		Members: func() api.Members {
@@ -119,8 +119,8 @@ func (a *testAPI) SealSecret(purpose string, secret []byte) ([]byte, error) {
 // RenewLock records renewals as a leader does. Only tests revoke locks.
 func (a *testAPI) RenewLock(id string) bool { return a.renewals.Renew(id, time.Now()) }
 
-// Spread has no other servers to wait for.
-func (a *testAPI) Spread(context.Context, uint64) {}
+// WaitForReplication has no other servers to wait for.
+func (a *testAPI) WaitForReplication(context.Context, uint64) {}
 
 func (a *testAPI) OpenSecret(purpose string, sealed []byte) ([]byte, error) {
 	return a.authority().OpenSecret(purpose, sealed)
@@ -137,13 +137,13 @@ func (a *testAPI) Preview(sn *state.Snapshot, job *cluster.Job, eval *cluster.Ev
 		in.Nodes = append(in.Nodes, scheduler.Node{Node: node, Used: used.Capacity, Ports: used.Ports})
 	}
 	if eval.TriggeredBy == cluster.TriggerNodeDrain {
-		in.Empty(eval.NodeID)
+		in.SimulateDrain(eval.NodeID)
 	}
-	return scheduler.Look(in)
+	return scheduler.DryRun(in)
 }
 
 // Moves moves each allocation to its own node.
-func (a *testAPI) Moves(sn *state.Snapshot, jobs []*cluster.Job) (moves []cluster.Move, _ []cluster.Stay) {
+func (a *testAPI) Moves(sn *state.Snapshot, jobs []*cluster.Job) (moves []cluster.Move, _ []cluster.RebalanceSkip) {
 	for _, job := range jobs {
 		for a := range sn.AllocsByJob(job.Namespace, job.ID) {
 			moves = append(moves, cluster.Move{Namespace: job.Namespace, JobID: job.ID, AllocID: a.ID, FromID: a.NodeID, ToID: a.NodeID})
@@ -153,7 +153,7 @@ func (a *testAPI) Moves(sn *state.Snapshot, jobs []*cluster.Job) (moves []cluste
 }
 
 func (a *testAPI) Apply(ctx context.Context, command state.Command) (state.Result, error) {
-	commands, err := a.auditLog.Beside(ctx, a.Snapshot(), a.Snapshot().Rule(command), time.Now().UnixNano())
+	commands, err := a.auditLog.WithEntry(ctx, a.Snapshot(), a.Snapshot().WrapForAdmission(command), time.Now().UnixNano())
 	if err != nil {
 		return state.Result{}, err
 	}
@@ -184,7 +184,7 @@ func (a *testAPI) apply(command state.Command) state.Result {
 	return result
 }
 
-func (a *testAPI) Reach(id cluster.ID) (Carry, error) {
+func (a *testAPI) Reach(id cluster.ID) (ForwardFunc, error) {
 	if a.forward != nil {
 		return a.forward, nil
 	}
@@ -273,7 +273,7 @@ func (a *testAPI) placeAlloc(jobID string, evalID cluster.ID) *cluster.Allocatio
 		Deployments: []cluster.Deployment{deployment},
 		Places: []cluster.Placement{{NodeID: nodeID, TaskGroup: "app", DeploymentID: deployment.ID,
 			Ports: []cluster.AllocatedPort{{Label: "http", Value: 20000 + int32(a.index), To: 8080}}}}}})
-	if !result.Plan.Whole() {
+	if !result.Plan.IsComplete() {
 		a.t.Fatalf("plan carried out in part: %+v", result.Plan)
 	}
 	for alloc := range a.Snapshot().AllocsByEval(evalID) {

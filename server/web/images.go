@@ -38,9 +38,9 @@ func (h *apiHandler) imageEndpoints() map[api.Route]endpoint {
 
 // imageResource returns the ACL resource of an image. A token limited to one job may push images
 // named after it: registry.example/shop/web:1 belongs to the job "web".
-func imageResource(namespace, name string) acl.Subject {
+func imageResource(namespace, name string) acl.Resource {
 	repository, _, _ := strings.Cut(path.Base(name), ":")
-	return acl.Subject{Namespace: namespace, Job: repository}
+	return acl.Resource{Namespace: namespace, Job: repository}
 }
 
 func listImages(r *request, sn *state.Snapshot) (readResult, error) {
@@ -107,7 +107,7 @@ func (h *apiHandler) pushImage(r *request) (writeResult, error) {
 // name. Batch jobs are left out, because they finish by themselves.
 func jobsRunningImage(r *request, sn *state.Snapshot, image *cluster.PushedImage) (jobs []string) {
 	for job := range sn.Jobs(image.Namespace, "") {
-		if job.RunsToEnd() || !r.authorizer.May(api.ReadJob, acl.Subject{Namespace: job.Namespace, Job: job.ID}) {
+		if job.IsBatch() || !r.authorizer.May(api.ReadJob, acl.Resource{Namespace: job.Namespace, Job: job.ID}) {
 			continue
 		}
 		for a := range sn.AllocsByJob(job.Namespace, job.ID) {
@@ -143,7 +143,7 @@ func (h *apiHandler) chooseImageNode(ctx context.Context, sn *state.Snapshot, im
 	if !target.IsZero() {
 		return target, nil, nil
 	}
-	candidates := scheduler.ImageHomes(image, slices.Collect(sn.Nodes()))
+	candidates := scheduler.ImageCandidates(image, slices.Collect(sn.Nodes()))
 	if len(candidates) == 0 {
 		return target, nil, cluster.Errorf(cluster.CodeRejected, "push image %q: no node can store it: this requires a client that is ready, not draining, and on this version: see `cluster node status`", image.Name)
 	}
@@ -174,7 +174,7 @@ func (h *apiHandler) imageParts(ctx context.Context, node cluster.ID, image *clu
 	defer cancel()
 	text, err := json.Marshal(image)
 	if err == nil {
-		err = AskNode(ctx, h.ID, node, h.Reach, http.MethodPut, api.NodeImageParts.Path+"?node_id="+node.String(), text, &have)
+		err = CallNode(ctx, h.ID, node, h.Reach, http.MethodPut, api.NodeImageParts.Path+"?node_id="+node.String(), text, &have)
 	}
 	if err == nil && len(have) != len(image.Parts) {
 		err = cluster.Errorf(cluster.CodeInternal, "node %s reported the status of %d parts, expected %d", node, len(have), len(image.Parts))
@@ -199,11 +199,11 @@ func (h *apiHandler) deleteImage(r *request) (writeResult, error) {
 		}
 		if image, err := sn.Image(r.namespace, r.arg); err == nil && !force {
 			for job := range sn.Jobs(r.namespace, "") {
-				if !image.UsedBy(job) || job.RunsToEnd() && job.Status == cluster.JobStatusDead { // it will not start again
+				if !image.UsedBy(job) || job.IsBatch() && job.Status == cluster.JobStatusDead { // it will not start again
 					continue
 				}
 				user := fmt.Sprintf("job %q", job.ID)
-				if !r.authorizer.May(api.ReadJob, acl.Subject{Namespace: job.Namespace, Job: job.ID}) {
+				if !r.authorizer.May(api.ReadJob, acl.Resource{Namespace: job.Namespace, Job: job.ID}) {
 					user = "a job that you may not read"
 				}
 				return writeResult{}, cluster.Errorf(cluster.CodeRejected, "remove image %q: %s uses it and could not restart without it: stop that job first, or pass -force", r.arg, user)

@@ -201,15 +201,15 @@ func TestImagesRequireNamespaceCapabilities(t *testing.T) {
 		{"looks", "PUT", "shop", 403}, {"runs", "PUT", "shop", 500}, {"runs", "PUT", "default", 403}, {"", "PUT", "shop", 403},
 		{"looks", "DELETE", "shop", 403}, {"runs", "DELETE", "shop", 404}, {"web", "DELETE", "shop", 403},
 	} {
-		got := w.doAs(Visitor{Standing: Remote}, c.token, c.method, api.ImagePush.URL("docker.io/library/app:1")+"?namespace="+c.namespace, string(text))
+		got := w.doAs(HostIdentity{Standing: Remote}, c.token, c.method, api.ImagePush.URL("docker.io/library/app:1")+"?namespace="+c.namespace, string(text))
 		if got.Code != c.want {
 			t.Errorf("%+v: %d %s", c, got.Code, got.Body)
 		}
 	}
-	if got := w.doAs(Visitor{Standing: Remote}, "web", "DELETE", api.ImagePush.URL("registry.example:5000/team/web:1")+"?namespace=shop", ""); got.Code != 404 {
+	if got := w.doAs(HostIdentity{Standing: Remote}, "web", "DELETE", api.ImagePush.URL("registry.example:5000/team/web:1")+"?namespace=shop", ""); got.Code != 404 {
 		t.Errorf("an image called like the job: %d %s", got.Code, got.Body)
 	}
-	if got := w.doAs(Visitor{Standing: Remote}, "looks", "GET", "/v1/images?namespace=shop", ""); got.Code != 200 || strings.TrimSpace(got.Body.String()) != "[]" {
+	if got := w.doAs(HostIdentity{Standing: Remote}, "looks", "GET", "/v1/images?namespace=shop", ""); got.Code != 200 || strings.TrimSpace(got.Body.String()) != "[]" {
 		t.Errorf("%d %s", got.Code, got.Body)
 	}
 }

@@ -66,7 +66,7 @@ func listJobsMatching(r *request, sn *state.Snapshot, want func(*cluster.Job) bo
 	keys := []state.Key{state.TableKey(state.Jobs), state.TableKey(state.Allocs), state.TableKey(state.Evals)} // job summaries depend on the last two
 	return readResult{keys, func(api.Meta) (any, error) {
 		return jobs.list(r, filterSeq(sn.Jobs(r.namespace, r.list.prefix), func(j *cluster.Job) bool {
-			return want(j) && r.canList(acl.Subject{Namespace: j.Namespace, Job: j.ID})
+			return want(j) && r.canList(acl.Resource{Namespace: j.Namespace, Job: j.ID})
 		}))
 	}}, nil
 }
@@ -124,7 +124,7 @@ func blockedLaunchReason(sn *state.Snapshot, job *cluster.Job, now time.Time) st
 	if err != nil {
 		return ""
 	}
-	turn := launches.Turn(slots, now)
+	turn := launches.NextAction(slots, now)
 	if turn.Slot == 0 {
 		return ""
 	}

@@ -14,15 +14,15 @@ import (
 	"github.com/cluster/cluster/server/web/internal/joblint"
 )
 
-// TaskFaults are the problems that drivers find in a job's tasks before they are placed.
-type TaskFaults struct {
+// TaskProblems are the problems that drivers find in a job's tasks before they are placed.
+type TaskProblems struct {
 	Wrong cluster.Problems // errors: no node of this version can start the task
 	Later cluster.Problems // errors: features that the drivers do not support yet
 	Odd   cluster.Problems // warnings: the task starts, but probably not as intended
 }
 
 // All returns all problems, the most severe first.
-func (f TaskFaults) All() cluster.Problems { return slices.Concat(f.Wrong, f.Later, f.Odd) }
+func (f TaskProblems) All() cluster.Problems { return slices.Concat(f.Wrong, f.Later, f.Odd) }
 
 // distinctProblems concatenates the problems and removes duplicates.
 func distinctProblems(all ...cluster.Problems) cluster.Problems {
@@ -39,8 +39,8 @@ func distinctProblems(all ...cluster.Problems) cluster.Problems {
 // warnings. A task that cannot start must be rejected before the job's running allocations are
 // stopped for it. If a node runs a newer version, whose drivers may support more, all errors become
 // warnings.
-func (h *apiHandler) checkTasks(sn *state.Snapshot, job *cluster.Job) TaskFaults {
-	var found TaskFaults
+func (h *apiHandler) checkTasks(sn *state.Snapshot, job *cluster.Job) TaskProblems {
+	var found TaskProblems
 	if h.CheckTasks != nil {
 		found = h.CheckTasks(job)
 	}
@@ -57,7 +57,7 @@ func (h *apiHandler) checkTasks(sn *state.Snapshot, job *cluster.Job) TaskFaults
 		for i := range maybe {
 			maybe[i].Text += fmt.Sprintf(", unless node %s, which runs version %s, supports it", node.Name, node.Version())
 		}
-		return TaskFaults{Odd: slices.Concat(maybe, found.Odd)}
+		return TaskProblems{Odd: slices.Concat(maybe, found.Odd)}
 	}
 	return found
 }
@@ -65,7 +65,7 @@ func (h *apiHandler) checkTasks(sn *state.Snapshot, job *cluster.Job) TaskFaults
 // ineffectiveCanaries warns that a new job version will have no canaries while an older server is
 // in the cluster.
 func (h *apiHandler) ineffectiveCanaries(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
-	c, ok := h.Core.(interface{ Understood(state.Kind) error })
+	c, ok := h.Core.(interface{ CheckSupported(state.Kind) error })
 	if old := sn.Job(job.Namespace, job.ID); !ok || old == nil || old.Stop {
 		return nil
 	}
@@ -74,7 +74,7 @@ func (h *apiHandler) ineffectiveCanaries(sn *state.Snapshot, job *cluster.Job) c
 		if g.Update == nil || g.Update.Canary <= 0 {
 			continue
 		}
-		if err := c.Understood(state.KindCommitRoles); err != nil {
+		if err := c.CheckSupported(state.KindCommitRoles); err != nil {
 			return cluster.Problems{{Path: cluster.Path("").Label("group", g.Name).Field("update").Field("canary"),
 				Text: fmt.Sprintf("canaries are disabled: a new version is deployed as a rolling update, without waiting for promotion: %v", err)}}
 		}
@@ -85,7 +85,7 @@ func (h *apiHandler) ineffectiveCanaries(sn *state.Snapshot, job *cluster.Job) c
 // admitTasks rejects a job with a task that could not start, and returns the warnings.
 func (h *apiHandler) admitTasks(sn *state.Snapshot, job *cluster.Job) (warnings cluster.Problems, err error) {
 	if c, ok := h.Core.(aclEnforcer); ok && newerFeature(job) != "" {
-		if err := c.MayClose(); err != nil { // a server of the first release would place it on nodes without that feature
+		if err := c.CheckAuthSupported(); err != nil { // a server of the first release would place it on nodes without that feature
 			return nil, cluster.Errorf(cluster.CodeRejected, "register job %q: its tasks use %s, which all servers must support: %w", job.ID, newerFeature(job), err)
 		}
 	}
@@ -98,21 +98,21 @@ func newerFeature(job *cluster.Job) string {
 	for i := range job.TaskGroups {
 		g := &job.TaskGroups[i]
 		switch {
-		case slices.ContainsFunc(g.Tasks, func(t cluster.Task) bool { return t.Supplied() }):
+		case slices.ContainsFunc(g.Tasks, func(t cluster.Task) bool { return t.NeedsFiles() }):
 			return "files or secrets"
-		case g.DemandsChecks():
+		case g.HasScriptOrGRPCChecks():
 			return "script or grpc checks"
-		case g.JudgedByHand():
+		case g.HasManualHealth():
 			return `health_check = "manual"`
 		case len(g.Volumes) > 0:
 			return "volumes"
-		case g.Timed():
+		case g.HasLifecycle():
 			return "a lifecycle or a leader"
-		case g.Particular():
+		case g.UsesExtendedResources():
 			return "a schedule, cores, devices or task ports"
 		case g.OwnNetwork():
 			return "a bridge or isolated network"
-		case len(g.HostNetworks()) > 0, slices.ContainsFunc(g.AskedPorts(), func(p cluster.AskedPort) bool { return p.IgnoreCollision }):
+		case len(g.HostNetworks()) > 0, slices.ContainsFunc(g.PortRequests(), func(p cluster.PortRequest) bool { return p.IgnoreCollision }):
 			return "host network ports or shared ports"
 		}
 	}
@@ -131,7 +131,7 @@ func (h *apiHandler) admitVolumes(r *request, job *cluster.Job) error {
 				need = "read"
 			}
 			for index := range max(1, g.Count) {
-				if source := volume.Of(index); !r.authorizer.Volume(source, !volume.ReadOnly) && !canUseDynamicVolume(r, sn, job.Namespace, source, !volume.ReadOnly) {
+				if source := volume.SourceFor(index); !r.authorizer.Volume(source, !volume.ReadOnly) && !canUseDynamicVolume(r, sn, job.Namespace, source, !volume.ReadOnly) {
 					return cluster.Errorf(cluster.CodeForbidden, "Permission denied: group %q uses host volume %.128q, which requires a policy with host_volume %.128q { policy = %q }, unless it is created first with `cluster volume create`", g.Name, source, source, need)
 				}
 				if !volume.PerAlloc {
@@ -150,7 +150,7 @@ func canUseDynamicVolume(r *request, sn *state.Snapshot, namespace, name string,
 	if write {
 		needs = api.WriteVolume
 	}
-	if !r.authorizer.May(needs, acl.Subject{Namespace: namespace}) {
+	if !r.authorizer.May(needs, acl.Resource{Namespace: namespace}) {
 		return false
 	}
 	for node := range sn.Nodes() {

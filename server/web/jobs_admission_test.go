@@ -10,8 +10,8 @@ import (
 )
 
 // checkFakeTasks reports the options "wrong", "later" and "odd" of the first task as problems.
-func checkFakeTasks(job *cluster.Job) TaskFaults {
-	var all TaskFaults
+func checkFakeTasks(job *cluster.Job) TaskProblems {
+	var all TaskProblems
 	if len(job.TaskGroups) == 0 || len(job.TaskGroups[0].Tasks) == 0 {
 		return all
 	}

@@ -209,16 +209,16 @@ func TestJobNamespaceIsUsedForAuthorization(t *testing.T) {
 			if path == "/v1/validate/job" {
 				want = 200 // validation reveals nothing about a namespace
 			}
-			if got := w.doAs(Visitor{}, "secret", "PUT", path, `{"Job": {"Namespace": "`+namespace+`", `+jobText("web")[1:]+`}`); got.Code != want {
+			if got := w.doAs(HostIdentity{}, "secret", "PUT", path, `{"Job": {"Namespace": "`+namespace+`", `+jobText("web")[1:]+`}`); got.Code != want {
 				t.Errorf("%s in %s: %d %s", path, namespace, got.Code, got.Body)
 			}
 		}
-		if got := w.doAs(Visitor{}, "blind", "PUT", path, `{"Job": {"Namespace": "shop", `+jobText("web")[1:]+`}`); got.Code != 403 {
+		if got := w.doAs(HostIdentity{}, "blind", "PUT", path, `{"Job": {"Namespace": "shop", `+jobText("web")[1:]+`}`); got.Code != 403 {
 			t.Errorf("%s without the right: %d %s", path, got.Code, got.Body)
 		}
 	}
 	for token, want := range map[string]int{"secret": 200, "blind": 403} {
-		if got := w.doAs(Visitor{}, token, "PUT", "/v1/jobs/parse", `{"JobHCL": "job \"web\" {}"}`); got.Code != want {
+		if got := w.doAs(HostIdentity{}, token, "PUT", "/v1/jobs/parse", `{"JobHCL": "job \"web\" {}"}`); got.Code != want {
 			t.Errorf("parse with %s: %d %s", token, got.Code, got.Body)
 		}
 	}

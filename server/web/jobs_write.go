@@ -49,7 +49,7 @@ func (h *apiHandler) register(r *request, sn *state.Snapshot, req *api.JobRegist
 		return writeResult{}, err
 	}
 	r.auditObject(job.Namespace, job.ID)
-	if err := h.requireCapability(r, api.SubmitJob, acl.Subject{Namespace: job.Namespace, Job: job.ID}); err != nil {
+	if err := h.requireCapability(r, api.SubmitJob, acl.Resource{Namespace: job.Namespace, Job: job.ID}); err != nil {
 		return writeResult{}, err
 	}
 	if err := h.admitVolumes(r, job); err != nil {
@@ -98,7 +98,7 @@ func (h *apiHandler) register(r *request, sn *state.Snapshot, req *api.JobRegist
 	}
 	response := registerResponse(result)
 	_, variableWarnings := h.planVariables(r, sn, job)
-	response.Warnings = strings.TrimSpace(slices.Concat(job.Warnings(), kept, warnings, variableWarnings, joblint.EmptyPool(sn, job), cluster.Unread(req.Job)).Lines() + "\n" + warning)
+	response.Warnings = strings.TrimSpace(slices.Concat(job.Warnings(), kept, warnings, variableWarnings, joblint.EmptyPool(sn, job), cluster.UnknownFields(req.Job)).Lines() + "\n" + warning)
 	return writeResult{response, result.Index}, nil
 }
 
@@ -135,7 +135,7 @@ func admitJob(job *cluster.Job) error {
 	if err := checkJob(job); err != nil {
 		return err
 	}
-	missing, _ := job.Missing()
+	missing, _ := job.CheckSupported()
 	return problemsError(missing)
 }
 
@@ -284,7 +284,7 @@ func (h *apiHandler) deregisterJob(r *request) (writeResult, error) {
 		if err := state.ChangedSince(job, asOf); err != nil {
 			return writeResult{}, err
 		}
-		if c, ok := h.Core.(interface{ Understood(state.Kind) error }); !ok || c.Understood(state.KindDeregisterExact) == nil {
+		if c, ok := h.Core.(interface{ CheckSupported(state.Kind) error }); !ok || c.CheckSupported(state.KindDeregisterExact) == nil {
 			command.JobModifyIndex = asOf
 		} // otherwise the job can still change between this check and the commit
 	}
@@ -319,7 +319,7 @@ func (h *apiHandler) validateJob(r *request) (any, error) {
 	}
 	job, err := decodeJob(req.Job)
 	var problems cluster.Problems
-	var taskProblems TaskFaults
+	var taskProblems TaskProblems
 	if err != nil && !errors.As(err, &problems) {
 		return nil, err
 	}
@@ -345,10 +345,10 @@ func (h *apiHandler) validateJob(r *request) (any, error) {
 	if len(problems) > 0 {
 		response.Error = problems.Error()
 	} else {
-		missing, _ := job.Missing()
+		missing, _ := job.CheckSupported()
 		missing = append(missing, taskProblems.Later...)
 		response.Refused = len(missing)
-		response.Warnings = distinctProblems(cluster.Refusal(missing), job.Warnings(), taskProblems.Odd, cluster.Unread(req.Job)).Lines()
+		response.Warnings = distinctProblems(cluster.Refusal(missing), job.Warnings(), taskProblems.Odd, cluster.UnknownFields(req.Job)).Lines()
 	}
 	return response, nil
 }
@@ -367,7 +367,7 @@ func parseJob(r *request) (any, error) {
 	if req.Variables != "" {
 		config.VariableFiles = []jobspec.File{{Name: "input.vars", Text: []byte(req.Variables)}}
 	}
-	written, err := jobspec.Written(config)
+	written, err := jobspec.ParseRaw(config)
 	if err != nil {
 		return nil, cluster.Errorf(cluster.CodeOf(err), "Failed to parse job: %w", err)
 	}

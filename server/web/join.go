@@ -18,7 +18,7 @@ import (
 // membership manages cluster members, their certificates and join tokens on the leader. A backend
 // may implement it.
 type membership interface {
-	Admit(context.Context, *server.Admission) (*link.JoinAnswer, error)
+	Admit(context.Context, *server.Admission) (*link.JoinResponse, error)
 	MakeToken(ctx context.Context, request string, r api.JoinTokenRequest) (*api.JoinToken, error)
 	Certify(ctx context.Context, node cluster.ID, r *api.SelfRenewRequest) (*api.SelfRenewResponse, error)
 	SiteFor(ctx context.Context, node cluster.ID, key []byte) (*api.SelfSiteResponse, error)
@@ -113,7 +113,7 @@ func readOwnKeyring(k keyringManager, r *request, sn *state.Snapshot) (readResul
 		}
 		k.Holds(r.caller.Node, held)
 	}
-	return readResult{[]state.Key{state.MetaKey(server.MetaKeyring), state.MetaKey(server.MetaRemoved), acl.ClosedKey()}, func(api.Meta) (any, error) {
+	return readResult{[]state.Key{state.MetaKey(server.MetaKeyring), state.MetaKey(server.MetaRemoved), acl.EnforcementKey()}, func(api.Meta) (any, error) {
 		return server.OwnKeyring(sn)
 	}}, nil
 }

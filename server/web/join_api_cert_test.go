@@ -21,7 +21,7 @@ func listen(t *testing.T, who *link.Identity, address string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	port, ended := link.NewPort(link.PortConfig{Listener: listener, Identity: who, Logger: slog.New(slog.DiscardHandler)}), make(chan error)
+	port, ended := link.NewMux(link.PortConfig{Listener: listener, Identity: who, Logger: slog.New(slog.DiscardHandler)}), make(chan error)
 	ctx, end := context.WithCancel(context.Background())
 	go func() { ended <- port.Run(ctx) }()
 	t.Cleanup(func() { end(); <-ended })
@@ -51,7 +51,7 @@ func TestAPICertificateCoversOnlyVerifiedAddress(t *testing.T) {
 		{own, ""},
 	} {
 		c.add(cluster.Member{Record: cluster.Record{Node: who.ID(), Name: pki.ServerName, RPC: headers.rpc, HTTP: "192.0.2.1:4646"}, State: cluster.MemberAlive})
-		text, err := ask.SiteFor(t.Context(), who.ID(), key)
+		text, err := ask.IssueAPICert(t.Context(), who.ID(), key)
 		if headers.refusal != "" {
 			if err == nil || !strings.Contains(err.Error(), headers.refusal) {
 				t.Errorf("at %s: %v", headers.rpc, err)
@@ -75,7 +75,7 @@ func TestAPICertificateCoversOnlyVerifiedAddress(t *testing.T) {
 		}
 	}
 	c.add(cluster.Member{Record: cluster.Record{Node: newID(t), Name: "b", Server: true, RPC: "127.0.0.2:" + port}, State: cluster.MemberDead})
-	if _, err := ask.SiteFor(t.Context(), who.ID(), key); err == nil || !strings.Contains(err.Error(), "server b also uses address") {
+	if _, err := ask.IssueAPICert(t.Context(), who.ID(), key); err == nil || !strings.Contains(err.Error(), "server b also uses address") {
 		t.Errorf("at a server's address: %v", err)
 	}
 }

@@ -27,7 +27,7 @@ type JoinPort struct {
 
 // JoinPortConfig configures a JoinPort.
 type JoinPortConfig struct {
-	Listener net.Listener // link.Port.Join
+	Listener net.Listener // link.Mux.Join
 	Identity *link.Identity
 	API      http.Handler // from NewHandler; forwards to the leader
 	Logger   *slog.Logger
@@ -38,8 +38,8 @@ func NewJoinPort(c JoinPortConfig) *JoinPort {
 	return &JoinPort{JoinPortConfig: c, server: joinport.New()}
 }
 
-// Figures returns the port's metrics, for Config.Figures.
-func (p *JoinPort) Figures() []figure.Figure { return p.server.Metrics() }
+// Metrics returns the port's metrics, for Config.Figures.
+func (p *JoinPort) Metrics() []figure.Sample { return p.server.Metrics() }
 
 // Run serves requests until ctx is canceled, and returns when the last one has finished.
 func (p *JoinPort) Run(ctx context.Context) error {

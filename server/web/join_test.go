@@ -143,7 +143,7 @@ func (c *testCluster) bootstrap() *testServer {
 	c.t.Helper()
 	dir := c.t.TempDir()
 	within := filepath.Join(dir, "identity")
-	if err := server.Found(dir, within, newID(c.t), time.Now()); err != nil {
+	if err := server.Bootstrap(dir, within, newID(c.t), time.Now()); err != nil {
 		c.t.Fatal(err)
 	}
 	who, err := link.OpenIdentity(within)
@@ -164,7 +164,7 @@ func (c *testCluster) startServer(dir string, who *link.Identity, bootstrap bool
 	}
 	h := &testServer{t: c.t, identity: who, address: listener.Addr().String(), log: new(logBuffer)}
 	logger := slog.New(slog.NewTextHandler(h.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
-	mux := link.NewPort(link.PortConfig{Listener: listener, Identity: who, Logger: logger,
+	mux := link.NewMux(link.PortConfig{Listener: listener, Identity: who, Logger: logger,
 		MayRaft: func(id cluster.ID) bool { return h.Server.MayRaft(id) }, Removed: func(id cluster.ID) bool { return h.Server.Removed(id) }})
 	dialer := link.NewDialer(link.DialerConfig{Identity: who, Address: c.address})
 	h.Server, err = server.Open(server.Config{Dir: dir, Identity: who, Name: "n" + who.ID().Short(), Bootstrap: bootstrap, Raft: mux.Raft(), Dialer: dialer,
@@ -173,8 +173,8 @@ func (c *testCluster) startServer(dir string, who *link.Identity, bootstrap bool
 		listener.Close()
 		c.t.Fatal(err)
 	}
-	handler := NewHandler(Config{Core: h.Server, Keeper: h.Server, Logger: logger, Reach: func(id cluster.ID) (Carry, error) {
-		return func(w http.ResponseWriter, r *http.Request) error { return dialer.Carry(id, w, r) }, nil
+	handler := NewHandler(Config{Core: h.Server, Keeper: h.Server, Logger: logger, Reach: func(id cluster.ID) (ForwardFunc, error) {
+		return func(w http.ResponseWriter, r *http.Request) error { return dialer.Forward(id, w, r) }, nil
 	}})
 	h.port = NewJoinPort(JoinPortConfig{Listener: mux.Join(), Identity: who, API: handler, Logger: logger})
 	apiListener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -190,7 +190,7 @@ func (c *testCluster) startServer(dir string, who *link.Identity, bootstrap bool
 	return h
 }
 
-func (s *testServer) run(mux *link.Port, dialer *link.Dialer, apiListener net.Listener, handler http.Handler) {
+func (s *testServer) run(mux *link.Mux, dialer *link.Dialer, apiListener net.Listener, handler http.Handler) {
 	ctx, cancel := context.WithCancel(context.Background())
 	wired, cut := context.WithCancel(context.Background())
 	var web, all sync.WaitGroup
@@ -761,12 +761,12 @@ func TestGossipKeyRotationHasNoGap(t *testing.T) {
 	keep := func(who *link.Identity, ask *api.Client) {
 		nodes.Go(func() {
 			link.KeepKeyring(ctx, link.KeyringConfig{Dir: who.Dir(), Logger: slog.New(slog.DiscardHandler),
-				Ask: func(ctx context.Context, index, held uint64) (link.KeyringNews, error) {
+				Ask: func(ctx context.Context, index, held uint64) (link.KeyringUpdate, error) {
 					out, meta, err := ask.OwnKeyring(ctx, who.ID(), held, api.Query{Index: index})
 					if err != nil {
-						return link.KeyringNews{}, err
+						return link.KeyringUpdate{}, err
 					}
-					return link.KeyringNews{Keyring: out.Keyring, Removed: out.Removed, Index: meta.Index}, nil
+					return link.KeyringUpdate{Keyring: out.Keyring, Removed: out.Removed, Index: meta.Index}, nil
 				},
 				Install: func(ring cluster.Keyring) error {
 					mu.Lock()
@@ -915,7 +915,7 @@ func withoutTimes(text string) string { return timeText.ReplaceAllString(text, "
 
 // rejectedJoins returns the join port's count of rejected requests.
 func (s *testServer) rejectedJoins() int {
-	metrics := s.port.Figures()
-	i := slices.IndexFunc(metrics, func(m figure.Figure) bool { return m.Name == "cluster_join_refused_total" })
+	metrics := s.port.Metrics()
+	i := slices.IndexFunc(metrics, func(m figure.Sample) bool { return m.Name == "cluster_join_refused_total" })
 	return int(metrics[i].Value)
 }

@@ -50,8 +50,8 @@ func (m *httpMetrics) observe(route string, status int, took time.Duration) {
 }
 
 // collect returns the current metrics.
-func (m *httpMetrics) collect() []figure.Figure {
-	all := []figure.Figure{
+func (m *httpMetrics) collect() []figure.Sample {
+	all := []figure.Sample{
 		{Name: "cluster_http_repeated_total", Help: "Requests retried because leadership changed or the leader was unreachable.", Total: true, Value: float64(m.retries.Load())},
 		{Name: "cluster_http_blocked_reads", Help: "Blocking queries currently waiting for a change.", Value: float64(m.blockedReads.Load())},
 	}
@@ -60,13 +60,13 @@ func (m *httpMetrics) collect() []figure.Figure {
 	for _, route := range slices.Sorted(maps.Keys(m.routes)) {
 		a := m.routes[route]
 		for _, status := range slices.Sorted(maps.Keys(a.byStatus)) {
-			all = append(all, figure.Figure{Name: "cluster_http_requests_total",
+			all = append(all, figure.Sample{Name: "cluster_http_requests_total",
 				Help: "Requests served, by route and status.", Total: true, Value: float64(a.byStatus[status]),
 				Labels: map[string]string{"route": route, "status": strconv.Itoa(status)}})
 		}
 		took := a.duration
 		took.Within = slices.Clone(took.Within)
-		all = append(all, figure.Figure{Name: "cluster_http_request_seconds",
+		all = append(all, figure.Sample{Name: "cluster_http_request_seconds",
 			Help:      "Request duration by route, excluding the wait time of blocking queries.",
 			Histogram: &took, Labels: map[string]string{"route": route}})
 	}
@@ -74,8 +74,8 @@ func (m *httpMetrics) collect() []figure.Figure {
 }
 
 // collectMetrics returns all metrics of this agent.
-func (h *apiHandler) collectMetrics() []figure.Figure {
-	all := append(h.httpMetrics.collect(), figure.Figure{Name: "cluster_build",
+func (h *apiHandler) collectMetrics() []figure.Sample {
+	all := append(h.httpMetrics.collect(), figure.Sample{Name: "cluster_build",
 		Help: "Always 1, labelled with the running version.", Value: 1, Labels: map[string]string{"version": h.Version}})
 	all = append(all, stateMetrics(h.Core)...)
 	if h.Figures != nil {
@@ -85,7 +85,7 @@ func (h *apiHandler) collectMetrics() []figure.Figure {
 }
 
 // stateMetrics returns the metrics that are derived from the state.
-func stateMetrics(core backend) []figure.Figure {
+func stateMetrics(core backend) []figure.Sample {
 	sn := core.Snapshot()
 	var jobs, ready, pending, blocked, leader int
 	for range sn.Jobs(cluster.AllNamespaces, "") {
@@ -105,7 +105,7 @@ func stateMetrics(core backend) []figure.Figure {
 	if core.Leadership().Self {
 		leader = 1
 	}
-	return []figure.Figure{
+	return []figure.Sample{
 		{Name: "cluster_state_index", Help: "Index of the last applied Raft log entry.", Value: float64(sn.Index())},
 		{Name: "cluster_state_allocations", Help: "Allocations in the state.", Value: float64(sn.AllocCount())},
 		{Name: "cluster_state_jobs", Help: "Jobs in the state.", Value: float64(jobs)},
@@ -132,7 +132,7 @@ func (h *apiHandler) serveMetrics(r *request, w http.ResponseWriter) error {
 }
 
 // metricsView converts metrics to the JSON response.
-func metricsView(all []figure.Figure, now time.Time) api.Metrics {
+func metricsView(all []figure.Sample, now time.Time) api.Metrics {
 	figure.Sort(all)
 	out := api.Metrics{Timestamp: now.UTC().Format("2006-01-02 15:04:05 +0000 UTC"),
 		Gauges: []api.Gauge{}, Points: []struct{}{}, Counters: []api.Sample{}, Samples: []api.Sample{}}

@@ -137,7 +137,7 @@ func (h *apiHandler) writeNamespace(r *request) (writeResult, error) {
 	for _, p := range nodePools(sn) {
 		pools = append(pools, p.Name)
 	}
-	return resultWithWarnings(append(n.Doubts(pools), namespaceViolations(r, sn, n.Name)...), result), nil
+	return resultWithWarnings(append(n.Warnings(pools), namespaceViolations(r, sn, n.Name)...), result), nil
 }
 
 func (h *apiHandler) deleteNamespace(r *request) (writeResult, error) {
@@ -199,36 +199,36 @@ func (r *request) searchIn(sn *state.Snapshot, context, prefix string) []string 
 		}
 		return len(found) <= maxMatches
 	}
-	ofJob := func(c api.Capability, to acl.Subject) bool {
+	ofJob := func(c api.Capability, to acl.Resource) bool {
 		return r.inNamespace(to.Namespace) && r.authorizer.May(c, to)
 	}
 	switch context {
 	case "jobs":
 		sn.Jobs(r.namespace, prefix)(func(j *cluster.Job) bool {
-			return add(ofJob(api.ListJobs, acl.Subject{Namespace: j.Namespace, Job: j.ID}), j.ID)
+			return add(ofJob(api.ListJobs, acl.Resource{Namespace: j.Namespace, Job: j.ID}), j.ID)
 		})
 	case "allocs":
 		slices.Values(sn.AllocsByPrefix(prefix))(func(a *cluster.Allocation) bool { return add(ofJob(api.ReadJob, allocResource(a)), a.ID.String()) })
 	case "evals":
 		slices.Values(sn.EvalsByPrefix(prefix))(func(e *cluster.Evaluation) bool {
-			return add(ofJob(api.ReadJob, acl.Subject{Namespace: e.Namespace, Job: e.JobID}), e.ID.String())
+			return add(ofJob(api.ReadJob, acl.Resource{Namespace: e.Namespace, Job: e.JobID}), e.ID.String())
 		})
 	case "deployment":
 		slices.Values(sn.DeploymentsByPrefix(prefix))(func(d *cluster.Deployment) bool {
-			return add(ofJob(api.ReadJob, acl.Subject{Namespace: d.Namespace, Job: d.JobID}), d.ID.String())
+			return add(ofJob(api.ReadJob, acl.Resource{Namespace: d.Namespace, Job: d.JobID}), d.ID.String())
 		})
 	case "nodes":
 		slices.Values(sn.NodesByPrefix(prefix))(func(n *cluster.Node) bool {
-			return add(r.authorizer.May(api.ReadNode, acl.Subject{Node: n.ID}), n.ID.String())
+			return add(r.authorizer.May(api.ReadNode, acl.Resource{Node: n.ID}), n.ID.String())
 		})
 	case "node_pools":
 		slices.Values(nodePools(sn))(func(p *cluster.NodePool) bool {
-			return add(strings.HasPrefix(p.Name, prefix) && r.authorizer.May(api.ReadNodePool, acl.Subject{Pool: p.Name}), p.Name)
+			return add(strings.HasPrefix(p.Name, prefix) && r.authorizer.May(api.ReadNodePool, acl.Resource{Pool: p.Name}), p.Name)
 		})
 	case "quotas":
 		quotas, _ := sn.Quotas() // a newer server may use another format
 		slices.Values(quotas)(func(q *cluster.QuotaSpec) bool {
-			return add(strings.HasPrefix(q.Name, prefix) && r.authorizer.May(api.ReadQuota, acl.Subject{}), q.Name)
+			return add(strings.HasPrefix(q.Name, prefix) && r.authorizer.May(api.ReadQuota, acl.Resource{}), q.Name)
 		})
 	case "vars":
 		vars.Records(sn, r.namespace, prefix)(func(v *vars.Record, err error) bool {
@@ -236,7 +236,7 @@ func (r *request) searchIn(sn *state.Snapshot, context, prefix string) []string 
 		})
 	case "host_volumes":
 		sn.Volumes(r.namespace)(func(v *cluster.Volume) bool {
-			return add(strings.HasPrefix(v.ID.String(), prefix) && ofJob(api.ReadVolume, acl.Subject{Namespace: v.Namespace}), v.ID.String())
+			return add(strings.HasPrefix(v.ID.String(), prefix) && ofJob(api.ReadVolume, acl.Resource{Namespace: v.Namespace}), v.ID.String())
 		})
 	case "namespaces":
 		sn.Namespaces()(func(n *cluster.Namespace) bool {

@@ -15,7 +15,7 @@ import (
 
 // subnetAssigner assigns subnets to nodes. A backend may implement it.
 type subnetAssigner interface {
-	GiveSubnet(context.Context, cluster.ID, cluster.SubnetAsk) (cluster.Subnet, error)
+	AssignSubnet(context.Context, cluster.ID, cluster.SubnetRequest) (cluster.Subnet, error)
 }
 
 func (h *apiHandler) networkEndpoints() map[api.Route]endpoint {
@@ -71,7 +71,7 @@ func (h *apiHandler) writeNetwork(r *request) (writeResult, error) {
 }
 
 func (h *apiHandler) assignSubnet(r *request) (writeResult, error) {
-	var ask cluster.SubnetAsk
+	var ask cluster.SubnetRequest
 	if err := r.decode("subnet request", &ask); err != nil {
 		return writeResult{}, err
 	}
@@ -79,6 +79,6 @@ func (h *apiHandler) assignSubnet(r *request) (writeResult, error) {
 	if !ok {
 		return writeResult{}, cluster.Errorf(cluster.CodeUnavailable, "assign node subnet: not supported by this server")
 	}
-	given, err := leader.GiveSubnet(r.Context(), r.caller.Node, ask)
+	given, err := leader.AssignSubnet(r.Context(), r.caller.Node, ask)
 	return writeResult{value: given}, err
 }

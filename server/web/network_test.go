@@ -19,7 +19,7 @@ func TestAddressRangeEndpoints(t *testing.T) {
 		t.Errorf("at first: %+v, %v", view, err)
 	}
 	w.mustDo("PUT", "/v1/operator/network", `{"IPv4": "10.200.0.0/16"}`)
-	given, swaps, err := w.Snapshot().GiveSubnet(alloc.NodeID, cluster.SubnetAsk{}, nil, [32]byte{}, 5)
+	given, swaps, err := w.Snapshot().AssignSubnet(alloc.NodeID, cluster.SubnetRequest{}, nil, [32]byte{}, 5)
 	if err != nil {
 		t.Fatal(err)
 	}

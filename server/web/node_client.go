@@ -12,9 +12,9 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// AskNode sends a request to a node's agent with the identity of the server self. It decodes the
+// CallNode sends a request to a node's agent with the identity of the server self. It decodes the
 // JSON response into out, unless out is nil.
-func AskNode(ctx context.Context, self, node cluster.ID, reach func(cluster.ID) (Carry, error), method, url string, body []byte, out any) error {
+func CallNode(ctx context.Context, self, node cluster.ID, reach func(cluster.ID) (ForwardFunc, error), method, url string, body []byte, out any) error {
 	forward, err := reach(node)
 	if err != nil {
 		return cluster.Errorf(cluster.CodeUnavailable, "reach node: %w", err)

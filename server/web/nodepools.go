@@ -65,7 +65,7 @@ func listNodePools(r *request, sn *state.Snapshot) (readResult, error) {
 	views := lister[cluster.NodePool, api.NodePoolView]{cursor: func(p *cluster.NodePool) cursor { return cursor{id: p.Name} }, view: nodePoolView, sorted: true}
 	return readResult{nodePoolKeys, func(api.Meta) (any, error) {
 		return views.list(r, filterSeq(slices.Values(nodePools(sn)), func(p *cluster.NodePool) bool {
-			return r.matchesPrefix(p.Name) && r.authorizer.May(api.ReadNodePool, acl.Subject{Pool: p.Name})
+			return r.matchesPrefix(p.Name) && r.authorizer.May(api.ReadNodePool, acl.Resource{Pool: p.Name})
 		}))
 	}}, nil
 }
@@ -112,7 +112,7 @@ func (h *apiHandler) writeNodePool(r *request) (writeResult, error) {
 	if !cluster.IsName(p.Name, "-_") {
 		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "write node pool %.128q: the name must be 1 to 128 letters, digits, dashes and underscores", p.Name)
 	}
-	if err := h.requireCapability(r, api.WriteNodePool, acl.Subject{Pool: p.Name}); err != nil {
+	if err := h.requireCapability(r, api.WriteNodePool, acl.Resource{Pool: p.Name}); err != nil {
 		return writeResult{}, err
 	}
 	r.auditObject("", p.Name)

@@ -16,27 +16,27 @@ import (
 
 func (h *apiHandler) nodeEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
-		api.NodesList:        {read: listNodes},
-		api.NodesLoads:       {read: listLoads},
-		api.NodeRead:         {read: readNode},
-		api.NodeAllocsList:   {read: listNodeAllocs},
-		api.NodeEligibility:  {write: h.setEligibility},
-		api.NodeStats:        {node: h.nodeOfQuery},
-		api.NodeHistory:      {node: h.nodeOfQuery},
-		api.NodeMetaRead:     {node: h.nodeOfQuery},
-		api.NodeMetaApply:    {node: h.nodeOfQuery},
-		api.NodeGC:           {node: h.nodeOfQuery},
-		api.ProgramRead:      {node: memberOfQuery},
-		api.ProgramWrite:     {node: memberOfQuery},
-		api.ProgramInstall:   {node: memberOfQuery},
-		api.NodeVolumeMake:   {node: h.nodeOfQuery},
-		api.NodeVolumeRemove: {node: h.nodeOfQuery},
-		api.VolumeDataRead:   {node: h.nodeOfVolume},
-		api.VolumeDataWrite:  {node: h.nodeOfVolume},
-		api.SelfRegister:     {write: h.registerSelf},
-		api.SelfAllocs:       {read: h.readOwnAllocs},
-		api.SelfForebears:    {read: readPreviousAllocs},
-		api.SelfReport:       {write: h.reportAllocs},
+		api.NodesList:          {read: listNodes},
+		api.NodesLoads:         {read: listLoads},
+		api.NodeRead:           {read: readNode},
+		api.NodeAllocsList:     {read: listNodeAllocs},
+		api.NodeEligibility:    {write: h.setEligibility},
+		api.NodeStats:          {node: h.nodeOfQuery},
+		api.NodeHistory:        {node: h.nodeOfQuery},
+		api.NodeMetaRead:       {node: h.nodeOfQuery},
+		api.NodeMetaApply:      {node: h.nodeOfQuery},
+		api.NodeGC:             {node: h.nodeOfQuery},
+		api.ProgramRead:        {node: memberOfQuery},
+		api.ProgramWrite:       {node: memberOfQuery},
+		api.ProgramInstall:     {node: memberOfQuery},
+		api.NodeVolumeMake:     {node: h.nodeOfQuery},
+		api.NodeVolumeRemove:   {node: h.nodeOfQuery},
+		api.VolumeDataRead:     {node: h.nodeOfVolume},
+		api.VolumeDataWrite:    {node: h.nodeOfVolume},
+		api.SelfRegister:       {write: h.registerSelf},
+		api.SelfAllocs:         {read: h.readOwnAllocs},
+		api.SelfPreviousAllocs: {read: readPreviousAllocs},
+		api.SelfReport:         {write: h.reportAllocs},
 	}
 }
 
@@ -101,7 +101,7 @@ func listNodeAllocs(r *request, sn *state.Snapshot) (readResult, error) {
 		views := []api.AllocView{}
 		for alloc := range sn.AllocsByNode(id) {
 			if r.authorizer.May(api.ReadJob, allocResource(alloc)) {
-				views = append(views, api.WholeOf(alloc, sn.Node(id)))
+				views = append(views, api.AllocViewOf(alloc, sn.Node(id)))
 			}
 		}
 		return views, nil
@@ -239,7 +239,7 @@ func (h *apiHandler) readOwnAllocs(r *request, sn *state.Snapshot) (readResult, 
 			response.IDs = append(response.IDs, alloc.ID)
 			if alloc.AllocModifyIndex > r.index {
 				response.Changed = append(response.Changed, alloc)
-				if before := alloc.Details().PreviousAllocation; !before.IsZero() && alloc.StandsBy(sn.Alloc(before)) {
+				if before := alloc.Details().PreviousAllocation; !before.IsZero() && alloc.IsPrestaged(sn.Alloc(before)) {
 					response.Standby = append(response.Standby, alloc.ID)
 				}
 			}

@@ -108,7 +108,7 @@ func TestNodeReceivesPrestagedAllocs(t *testing.T) {
 	plan := cluster.Plan{Eval: *w.Snapshot().Eval(eval.ID), Namespace: "default", JobID: "web", CreateIndex: stored.CreateIndex, Version: stored.Version,
 		SnapshotIndex: w.Snapshot().Index(), Places: []cluster.Placement{{NodeID: nodeID, TaskGroup: "app", Previous: old.ID}}}
 	plan.Eval.Status = cluster.EvalComplete
-	if result := w.apply(&state.CommitPlan{At: 8, Seed: cluster.ID{8}, Plan: plan}); !result.Plan.Whole() {
+	if result := w.apply(&state.CommitPlan{At: 8, Seed: cluster.ID{8}, Plan: plan}); !result.Plan.IsComplete() {
 		t.Fatalf("%+v", result.Plan)
 	}
 	ask := func() *api.SelfAllocsResponse {

@@ -15,7 +15,7 @@ import (
 // raftOperator manages the Raft peers. A backend may implement it.
 type raftOperator interface {
 	RaftServers() (*api.RaftServers, error)
-	Unseat(context.Context, cluster.ID) error
+	RemovePeer(context.Context, cluster.ID) error
 	Transfer(cluster.ID) (*api.TransferResponse, error)
 	Recover(ctx context.Context, older bool) (*api.RecoverResponse, error)
 }
@@ -30,7 +30,7 @@ var errNoServer = cluster.Errorf(cluster.CodeRejected, "this agent is not a serv
 type noRaftOperator struct{}
 
 func (noRaftOperator) RaftServers() (*api.RaftServers, error)             { return nil, errNoServer }
-func (noRaftOperator) Unseat(context.Context, cluster.ID) error           { return errNoServer }
+func (noRaftOperator) RemovePeer(context.Context, cluster.ID) error       { return errNoServer }
 func (noRaftOperator) Transfer(cluster.ID) (*api.TransferResponse, error) { return nil, errNoServer }
 func (noRaftOperator) Recover(context.Context, bool) (*api.RecoverResponse, error) {
 	return nil, errNoServer
@@ -70,7 +70,7 @@ func (h *apiHandler) operatorEndpoints() map[api.Route]endpoint {
 		if err != nil {
 			return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "remove server: Must specify ?id with the server's ID: %w", err)
 		}
-		return writeResult{}, o.Unseat(r.Context(), id)
+		return writeResult{}, o.RemovePeer(r.Context(), id)
 	}}
 	all[api.RaftTransfer] = endpoint{write: func(r *request) (writeResult, error) {
 		id := cluster.ID{}

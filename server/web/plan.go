@@ -32,7 +32,7 @@ func (h *apiHandler) planJob(r *request) (writeResult, error) {
 	if err := r.resolveJobScope(job, req.Namespace, req.Region); err != nil {
 		return writeResult{}, err
 	}
-	if err := h.requireCapability(r, api.SubmitJob, acl.Subject{Namespace: job.Namespace, Job: job.ID}); err != nil {
+	if err := h.requireCapability(r, api.SubmitJob, acl.Resource{Namespace: job.Namespace, Job: job.ID}); err != nil {
 		return writeResult{}, err
 	}
 	if err := h.Core.Barrier(r.Context()); err != nil {
@@ -59,13 +59,13 @@ func (h *apiHandler) planJob(r *request) (writeResult, error) {
 	if req.Diff {
 		response.Diff = p.diff
 	}
-	refused, _ := job.Missing()
+	refused, _ := job.CheckSupported()
 	taskProblems := h.checkTasks(snapshot, job)
 	refused = slices.Concat(refused, taskProblems.Wrong, taskProblems.Later)
 	response.Refused = len(refused)
 	uses, variableWarnings := h.planVariables(r, snapshot, job)
 	response.Variables = uses
-	response.Warnings = distinctProblems(cluster.Refusal(refused), job.Warnings(), kept, taskProblems.Odd, variableWarnings, joblint.EmptyPool(snapshot, job), cluster.Unread(req.Job)).Lines()
+	response.Warnings = distinctProblems(cluster.Refusal(refused), job.Warnings(), kept, taskProblems.Odd, variableWarnings, joblint.EmptyPool(snapshot, job), cluster.UnknownFields(req.Job)).Lines()
 	return writeResult{response, snapshot.Index()}, nil
 }
 
@@ -104,7 +104,7 @@ func (p *jobPlan) response(now time.Time) api.JobPlanResponse {
 		Meta:           api.Meta{Index: p.snapshot.Index(), KnownLeader: true},
 	}
 	response.JobModifyIndex = jobModifyIndex(p.old)
-	if p.job.ByClock() {
+	if p.job.IsPeriodicActive() {
 		if schedule, err := p.job.Periodic.Schedule(); err == nil { // checkJob has rejected invalid schedules
 			response.NextPeriodicLaunch = schedule.Next(now)
 		}
@@ -205,7 +205,7 @@ func withAddresses(port api.PlanPort, job *cluster.Job, nodes map[cluster.ID]*cl
 		}
 	}
 	port.Addresses = slices.Sorted(maps.Keys(addresses))
-	port.AtMost = group.Listens() && port.Reach.Wider(cluster.ReachMachine) != cluster.ReachMachine
+	port.AtMost = group.Listens() && port.Reach.Wider(cluster.ExposureHost) != cluster.ExposureHost
 	return port
 }
 
@@ -259,7 +259,7 @@ func allocOnlyPorts(g *cluster.TaskGroup) []api.PlanPort {
 			all[i].Services = append(all[i].Services, service.Name)
 			continue
 		}
-		all = append(all, api.PlanPort{TaskGroup: g.Name, Label: service.PortLabel, To: number, Services: []string{service.Name}, Reach: cluster.ReachCluster})
+		all = append(all, api.PlanPort{TaskGroup: g.Name, Label: service.PortLabel, To: number, Services: []string{service.Name}, Reach: cluster.ExposureCluster})
 	}
 	return all
 }

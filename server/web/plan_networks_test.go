@@ -80,7 +80,7 @@ func TestHostProcessPortExposureIsUpperBound(t *testing.T) {
 		node := &cluster.Node{ID: nodeID}
 		node.NodeResources.NodeNetworks = []cluster.NodeNetwork{{Addresses: []cluster.NodeAddress{{Alias: "default", Address: c.address}}}}
 		port := withAddresses(api.PlanPort{TaskGroup: "app"}, job, map[cluster.ID]*cluster.Node{nodeID: node})
-		if port.Reach != cluster.ReachOf(c.address) || port.AtMost != c.want {
+		if port.Reach != cluster.ExposureOf(c.address) || port.AtMost != c.want {
 			t.Errorf("%+v: %+v", c, port)
 		}
 	}
@@ -96,7 +96,7 @@ func TestJobPorts(t *testing.T) {
 	if err := json.Unmarshal([]byte(w.do("GET", "/v1/job/web?ports=true", "").body), &response); err != nil {
 		t.Fatal(err)
 	}
-	want := []api.PlanPort{{Type: cluster.DiffNone, TaskGroup: "app", Label: "http", HostNetwork: "default", Services: []string{"web"}, Addresses: []string{"127.0.0.1"}, Reach: cluster.ReachMachine}}
+	want := []api.PlanPort{{Type: cluster.DiffNone, TaskGroup: "app", Label: "http", HostNetwork: "default", Services: []string{"web"}, Addresses: []string{"127.0.0.1"}, Reach: cluster.ExposureHost}}
 	if response.ID != "web" || !reflect.DeepEqual(response.Ports, want) {
 		t.Errorf("%+v", response)
 	}
@@ -106,7 +106,7 @@ func TestJobPorts(t *testing.T) {
 	// A port that a service names by number has no host port.
 	inner := strings.Replace(withNetwork("new", `"Mode": "bridge", `, ""), `"PortLabel": "http"`, `"PortLabel": "9090"`, 1)
 	ports := w.plan(inner).Ports
-	if len(ports) != 2 || ports[1].Reach != cluster.ReachCluster || ports[1].To != 9090 || ports[1].Label != "9090" {
+	if len(ports) != 2 || ports[1].Reach != cluster.ExposureCluster || ports[1].To != 9090 || ports[1].Label != "9090" {
 		t.Errorf("%+v", ports)
 	}
 }

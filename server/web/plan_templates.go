@@ -40,7 +40,7 @@ func (h *apiHandler) planVariables(r *request, sn *state.Snapshot, job *cluster.
 
 // dryRunTemplates renders the job's templates against the current variables. If a task may not read a
 // variable, only a caller that may list it learns that it is missing.
-func (h *apiHandler) dryRunTemplates(ctx context.Context, caller *acl.Rights, sn *state.Snapshot, job *cluster.Job) *variableReport {
+func (h *apiHandler) dryRunTemplates(ctx context.Context, caller *acl.Authorizer, sn *state.Snapshot, job *cluster.Job) *variableReport {
 	ctx, cancel := context.WithTimeout(ctx, dryRunTimeout)
 	defer cancel()
 	all := new(variableReport)
@@ -49,10 +49,10 @@ func (h *apiHandler) dryRunTemplates(ctx context.Context, caller *acl.Rights, sn
 		alloc := &cluster.Allocation{Job: job, TaskGroup: g.Name}
 		for k := range g.Tasks {
 			t := &g.Tasks[k]
-			if !t.Informed() {
+			if !t.UsesClusterData() {
 				continue
 			}
-			authorizer, err := acl.TaskRights(sn, alloc, t.Name)
+			authorizer, err := acl.TaskAuthorizer(sn, alloc, t.Name)
 			if err != nil {
 				all.unknown = append(all.unknown, fmt.Sprintf("task %q: %v", t.Name, err))
 				continue
@@ -70,8 +70,8 @@ type taskDryRun struct {
 	*variableReport
 	h          *apiHandler
 	sn         *state.Snapshot
-	authorizer *acl.Rights // the task's
-	caller     *acl.Rights
+	authorizer *acl.Authorizer // the task's
+	caller     *acl.Authorizer
 	alloc      *cluster.Allocation // a stand-in without a node
 	task       *cluster.Task
 	recorded   map[[2]string]bool // by namespace and path: whether the use is optional
@@ -109,14 +109,14 @@ func (d *taskDryRun) run(ctx context.Context) {
 
 func (d *taskDryRun) render(ctx context.Context, at cluster.Path, it *cluster.Template, env map[string]string) *renderResult {
 	runtime, refused := false, false // it read a value that is only known at run time; a variable that it may not read
-	world := template.World{
+	world := template.Environment{
 		Env: func(name string) (string, bool) {
 			value, ok := env[name]
 			runtime = runtime || !ok || !d.isConstantEnv(name)
 			return value, ok
 		},
 		File: func(string) ([]byte, error) { runtime = true; return nil, errors.New("the file does not exist yet") },
-		Find: func(q cluster.Lookup) (*cluster.Found, bool) {
+		Find: func(q cluster.Lookup) (*cluster.LookupResult, bool) {
 			runtime = runtime || q.Kind != cluster.LookupVariable && !isPrefixLookup(q)
 			refused = refused || d.isDenied(q)
 			return d.lookup(q), true
@@ -131,9 +131,9 @@ func (d *taskDryRun) render(ctx context.Context, at cluster.Path, it *cluster.Te
 		t.runtimeDependent = d.runtimeDependentLookups(ctx, text, world, result)
 	}
 	if refused {
-		world.Inspect, world.Find = false, func(q cluster.Lookup) (*cluster.Found, bool) {
+		world.Inspect, world.Find = false, func(q cluster.Lookup) (*cluster.LookupResult, bool) {
 			if d.isDenied(q) {
-				return &cluster.Found{Refused: "refused"}, true
+				return &cluster.LookupResult{Refused: "refused"}, true
 			}
 			return d.lookup(q), true
 		}
@@ -161,7 +161,7 @@ func (d *taskDryRun) render(ctx context.Context, at cluster.Path, it *cluster.Te
 
 // runtimeDependentLookups returns the lookups of a render that change with other run-time values in
 // the environment.
-func (d *taskDryRun) runtimeDependentLookups(ctx context.Context, text template.Template, world template.World, first template.Result) []cluster.Lookup {
+func (d *taskDryRun) runtimeDependentLookups(ctx context.Context, text template.Template, world template.Environment, first template.Result) []cluster.Lookup {
 	env := world.Env
 	world.Env = func(name string) (string, bool) {
 		value, ok := env(name)
@@ -202,8 +202,8 @@ func (d *taskDryRun) isDenied(q cluster.Lookup) bool {
 
 // lookup resolves a lookup with the variables that the task may read, so that the template
 // continues to the reads that depend on them. All other lookups return an empty result.
-func (d *taskDryRun) lookup(q cluster.Lookup) *cluster.Found {
-	found, keys := new(cluster.Found), &d.h.variables.keys
+func (d *taskDryRun) lookup(q cluster.Lookup) *cluster.LookupResult {
+	found, keys := new(cluster.LookupResult), &d.h.variables.keys
 	q.Namespace = d.namespaceOf(q)
 	switch {
 	case keys.Safe == nil, d.isDenied(q):
@@ -304,7 +304,7 @@ func variableWarnings(uses []api.VariableUse) (all cluster.Problems) {
 			all = append(all, cluster.Problem{Path: at, Text: fmt.Sprintf("the task will wait until it may read variable %q: bind a policy to the job with `cluster acl policy apply -job JOB NAME FILE`", use.Path)})
 		}
 		if use.Missing {
-			all = append(all, cluster.Problem{Path: at, Text: fmt.Sprintf("the task will wait for variable %q: `%s`", use.Path, template.HowToPut(use.Namespace, use.Path, use.Items...))})
+			all = append(all, cluster.Problem{Path: at, Text: fmt.Sprintf("the task will wait for variable %q: `%s`", use.Path, template.PutCommand(use.Namespace, use.Path, use.Items...))})
 		}
 	}
 	return all

@@ -97,7 +97,7 @@ func TestPlanReportsMissingVariableOnlyToListers(t *testing.T) {
 		"deployer": `namespace "default" { capabilities = ["submit-job", "read-job"] }`,
 	})
 	w.populate()
-	job, root := `{"Job": `+string(templateJob(`{{ with nomadVar "shop/db" }}{{ .password }}{{ end }}`))+`}`, Visitor{Standing: Operator, Name: "root"}
+	job, root := `{"Job": `+string(templateJob(`{{ with nomadVar "shop/db" }}{{ .password }}{{ end }}`))+`}`, HostIdentity{Standing: Operator, Name: "root"}
 	expect := func(token string, missing bool) {
 		t.Helper()
 		got := w.doAs(root, token, "PUT", "/v1/job/shop/plan", job)

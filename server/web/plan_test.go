@@ -68,8 +68,8 @@ func TestPlanNewJob(t *testing.T) {
 		t.Errorf("placement is %+v", p)
 	}
 	want := []api.PlanPort{
-		{Type: cluster.DiffAdded, TaskGroup: "app", Label: "fixed", Value: 8080, To: 80, HostNetwork: "default", Addresses: []string{"127.0.0.1"}, Reach: cluster.ReachMachine},
-		{Type: cluster.DiffAdded, TaskGroup: "app", Label: "http", HostNetwork: "default", Services: []string{"web"}, Addresses: []string{"127.0.0.1"}, Reach: cluster.ReachMachine}}
+		{Type: cluster.DiffAdded, TaskGroup: "app", Label: "fixed", Value: 8080, To: 80, HostNetwork: "default", Addresses: []string{"127.0.0.1"}, Reach: cluster.ExposureHost},
+		{Type: cluster.DiffAdded, TaskGroup: "app", Label: "http", HostNetwork: "default", Services: []string{"web"}, Addresses: []string{"127.0.0.1"}, Reach: cluster.ExposureHost}}
 	if !reflect.DeepEqual(response.Ports, want) {
 		t.Errorf("ports are %+v", response.Ports)
 	}

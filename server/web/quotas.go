@@ -16,7 +16,7 @@ import (
 )
 
 // This file implements the quota routes. Quotas and namespace restrictions are enforced when
-// commands are applied; see state.Ruled.
+// commands are applied; see state.WithAdmission.
 
 func (h *apiHandler) quotaEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
@@ -232,7 +232,7 @@ func namespaceViolations(r *request, sn *state.Snapshot, namespace string) []str
 		}
 	}
 	for job := range sn.Jobs(namespace, "") {
-		if job.Stop || job.Status == cluster.JobStatusDead || !r.authorizer.May(api.ReadJob, acl.Subject{Namespace: namespace, Job: job.ID}) {
+		if job.Stop || job.Status == cluster.JobStatusDead || !r.authorizer.May(api.ReadJob, acl.Resource{Namespace: namespace, Job: job.ID}) {
 			continue
 		}
 		if err := ns.Allows(job); err != nil {

@@ -20,7 +20,7 @@ func (h *apiHandler) listMoves(r *request, sn *state.Snapshot) (readResult, erro
 		var jobs []*cluster.Job
 		for job := range sn.Jobs(r.namespace, "") {
 			if job.Type == cluster.JobTypeService && !job.Stop && !job.IsTemplate() && (len(named) == 0 || slices.Contains(named, job.ID)) &&
-				r.authorizer.May(api.ReadJob, acl.Subject{Namespace: job.Namespace, Job: job.ID}) {
+				r.authorizer.May(api.ReadJob, acl.Resource{Namespace: job.Namespace, Job: job.ID}) {
 				jobs = append(jobs, job)
 			}
 		}

@@ -31,9 +31,9 @@ type request struct {
 	query      url.Values
 	namespace  string // cluster.AllNamespaces only for lists
 	caller     Caller
-	authorizer *acl.Rights                  // the caller's permissions, set by authorize
+	authorizer *acl.Authorizer              // the caller's permissions, set by authorize
 	token      *cluster.ACLToken            // principal.token, set by authorize
-	audit      *cluster.AccessNote          // the audit entry of this write, or nil
+	audit      *cluster.AuditEntry          // the audit entry of this write, or nil
 	body       []byte                       // set by bufferBody
 	upload     *backup.Source               // the body of a restore, once spoolBackup has read it
 	warnings   []string                     // about ignored keys of the body

@@ -87,7 +87,7 @@ func restartCount(alloc *cluster.Allocation) (n uint32) {
 // acquireRestartSlot requests a slot for an allocation of the calling node. It supports blocking
 // queries.
 func (h *apiHandler) acquireRestartSlot(r *request, sn *state.Snapshot) (readResult, error) {
-	var req api.SelfTurnRequest
+	var req api.SelfRestartSlotRequest
 	if err := decodeJSON("turn", r.body, &req); err != nil {
 		return readResult{}, err
 	}
@@ -96,6 +96,6 @@ func (h *apiHandler) acquireRestartSlot(r *request, sn *state.Snapshot) (readRes
 		return readResult{}, cluster.Errorf(cluster.CodeInvalid, "coordinate restart: the allocation is not on this node")
 	}
 	return readResult{[]state.Key{state.JobAllocsKey(alloc.Namespace(), alloc.JobID())}, func(meta api.Meta) (any, error) {
-		return api.SelfTurnResponse{Index: meta.Index, WaitsFor: h.restarts.acquire(sn, alloc, time.Now())}, nil
+		return api.SelfRestartSlotResponse{Index: meta.Index, WaitsFor: h.restarts.acquire(sn, alloc, time.Now())}, nil
 	}}, nil
 }

@@ -17,9 +17,9 @@ import (
 
 func (h *apiHandler) scaleToZeroEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
-		api.IngressCount: {node: h.nodeOfQuery},
-		api.SelfSleepers: {read: h.readIdleServices},
-		api.SelfWake:     {write: h.wakeGroup},
+		api.IngressCount:     {node: h.nodeOfQuery},
+		api.SelfIdleServices: {read: h.readIdleServices},
+		api.SelfWake:         {write: h.wakeGroup},
 	}
 }
 
@@ -38,7 +38,7 @@ func (h *apiHandler) readIdleServices(r *request, sn *state.Snapshot) (readResul
 		if err != nil {
 			return nil, err
 		}
-		response := api.SelfSleepersResponse{Epoch: epoch, Index: meta.Index}
+		response := api.SelfIdleServicesResponse{Epoch: epoch, Index: meta.Index}
 		for job := range sn.Jobs(cluster.AllNamespaces, "") {
 			if !job.Stop && !job.IsTemplate() {
 				response.Services = append(response.Services, idleServices(job, config.Enabled && !config.DryRun)...)
@@ -55,11 +55,11 @@ const lowestPriorityAge = 1<<53 - 1
 // idleServices returns the job's ingress services, so that an ingress knows them without instances:
 // they are scaled to zero or have lost their last allocation. Services whose names or tags depend
 // on the node are left out.
-func idleServices(job *cluster.Job, wakes bool) (all []api.Sleeper) {
+func idleServices(job *cluster.Job, wakes bool) (all []api.IdleService) {
 	scalesToZero, usesIngress := map[string]bool{}, false
 	for i := range job.TaskGroups {
-		if g := &job.TaskGroups[i]; g.Outward() {
-			scalesToZero[g.Name], usesIngress = g.Scaling != nil && g.Wakes(), true
+		if g := &job.TaskGroups[i]; g.UsesIngress() {
+			scalesToZero[g.Name], usesIngress = g.Scaling != nil && g.ScalesToZero(), true
 		}
 	}
 	if !usesIngress {
@@ -67,13 +67,13 @@ func idleServices(job *cluster.Job, wakes bool) (all []api.Sleeper) {
 	}
 	for _, s := range joblint.ServiceOffers(job) {
 		scalesToZero, usesIngress := scalesToZero[s.Group]
-		if !usesIngress || !scalesToZero && job.RunsToEnd() || slices.ContainsFunc(append(s.Tags, s.From), func(text string) bool { return strings.Contains(text, "${") }) {
+		if !usesIngress || !scalesToZero && job.IsBatch() || slices.ContainsFunc(append(s.Tags, s.From), func(text string) bool { return strings.Contains(text, "${") }) {
 			continue
 		}
 		if !scalesToZero {
 			s.Age = lowestPriorityAge
 		}
-		all = append(all, api.Sleeper{Namespace: s.Namespace, Job: s.Job, Group: s.Group, Service: s.From, Tags: s.Tags, Age: s.Age, Wakes: wakes && scalesToZero})
+		all = append(all, api.IdleService{Namespace: s.Namespace, Job: s.Job, Group: s.Group, Service: s.From, Tags: s.Tags, Age: s.Age, Wakes: wakes && scalesToZero})
 	}
 	return all
 }
@@ -102,7 +102,7 @@ func (h *apiHandler) wakeGroup(r *request) (writeResult, error) {
 			return writeResult{value: noBody{}}, nil
 		case !config.Enabled || config.DryRun:
 			return writeResult{}, cluster.Errorf(cluster.CodeRejected, "wake group %q: autoscaling is disabled: enable it with `cluster operator autoscaling on`", group.Name)
-		case !group.Wakes() || !group.ScalingRules().AwakeAt(now):
+		case !group.ScalesToZero() || !group.ScalingRules().AwakeAt(now):
 			return writeResult{}, cluster.Errorf(cluster.CodeRejected, "wake group %q: its scaling policy does not currently allow it", group.Name)
 		}
 		count := int64(1)

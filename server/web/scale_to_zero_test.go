@@ -24,9 +24,9 @@ func TestIngressRequestScalesGroupFromZero(t *testing.T) {
 			t.Fatal(got.body)
 		}
 	}
-	told := func() api.Sleeper {
+	told := func() api.IdleService {
 		t.Helper()
-		response, err := w.asNode(nodeID).Sleepers(t.Context(), nodeID, api.Query{})
+		response, err := w.asNode(nodeID).IdleServices(t.Context(), nodeID, api.Query{})
 		if err != nil || len(response.Services) != 2 {
 			t.Fatalf("%+v: %v", response, err)
 		}

@@ -33,7 +33,7 @@ func listScalingPolicies(r *request, sn *state.Snapshot) (readResult, error) {
 		list := []api.ScalingPolicyStub{}
 		for p := range scalingPolicies(sn, r.namespace) {
 			want := cmp.Or(r.query.Get("job"), p.Target["Job"]) == p.Target["Job"] && strings.HasPrefix(p.Type, r.query.Get("type"))
-			if want && r.matchesPrefix(p.ID.String()) && r.canList(acl.Subject{Namespace: p.Namespace, Job: p.Target["Job"]}) {
+			if want && r.matchesPrefix(p.ID.String()) && r.canList(acl.Resource{Namespace: p.Namespace, Job: p.Target["Job"]}) {
 				list = append(list, p.ScalingPolicyStub)
 			}
 		}
@@ -45,7 +45,7 @@ func listScalingPolicies(r *request, sn *state.Snapshot) (readResult, error) {
 // autoscalerReporter returns the autoscaler's latest view of each group. A backend may implement
 // it.
 type autoscalerReporter interface {
-	ScalingLooks() []cluster.ScalingLook
+	AutoscalerStatuses() []cluster.AutoscalerStatus
 }
 
 // The backend is type-asserted at run time, so check the server's methods here.
@@ -53,15 +53,15 @@ var _ autoscalerReporter = (*server.Server)(nil)
 
 func (h *apiHandler) listAutoscalerStatuses(r *request, _ *state.Snapshot) (readResult, error) {
 	return readResult{[]state.Key{state.TableKey(state.Jobs)}, func(api.Meta) (any, error) {
-		list := []cluster.ScalingLook{}
+		list := []cluster.AutoscalerStatus{}
 		if l, ok := h.Core.(autoscalerReporter); ok {
-			for _, status := range l.ScalingLooks() {
-				if (r.namespace == cluster.AllNamespaces || r.namespace == status.Namespace) && r.canList(acl.Subject{Namespace: status.Namespace, Job: status.JobID}) {
+			for _, status := range l.AutoscalerStatuses() {
+				if (r.namespace == cluster.AllNamespaces || r.namespace == status.Namespace) && r.canList(acl.Resource{Namespace: status.Namespace, Job: status.JobID}) {
 					list = append(list, status)
 				}
 			}
 		}
-		slices.SortFunc(list, func(a, b cluster.ScalingLook) int {
+		slices.SortFunc(list, func(a, b cluster.AutoscalerStatus) int {
 			return cmp.Or(strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.JobID, b.JobID), strings.Compare(a.TaskGroup, b.TaskGroup))
 		})
 		return list, nil
@@ -70,7 +70,7 @@ func (h *apiHandler) listAutoscalerStatuses(r *request, _ *state.Snapshot) (read
 
 func readScalingPolicy(r *request, sn *state.Snapshot) (readResult, error) {
 	for p := range scalingPolicies(sn, r.namespace) {
-		if p.ID.String() == r.arg && r.canList(acl.Subject{Namespace: p.Namespace, Job: p.Target["Job"]}) {
+		if p.ID.String() == r.arg && r.canList(acl.Resource{Namespace: p.Namespace, Job: p.Target["Job"]}) {
 			return readResult{[]state.Key{state.JobKey(p.Namespace, p.Target["Job"])}, func(api.Meta) (any, error) { return p, nil }}, nil
 		}
 	}

@@ -27,7 +27,7 @@ func (h *apiHandler) writeAutoscaling(r *request) (writeResult, error) {
 		return writeResult{}, err
 	}
 	if c, ok := h.Core.(aclEnforcer); ok { // a server of the first release would discard different versions of scaled jobs than the others
-		if err := c.MayClose(); err != nil {
+		if err := c.CheckAuthSupported(); err != nil {
 			return writeResult{}, cluster.Errorf(cluster.CodeRejected, "update autoscaling configuration: %w", err)
 		}
 	}

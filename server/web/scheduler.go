@@ -81,7 +81,7 @@ func (h *apiHandler) writeScheduler(r *request) (writeResult, error) {
 // discard the tasks' memory limits.
 func (h *apiHandler) checkOversubscription(oversubscription bool) error {
 	if c, ok := h.Core.(aclEnforcer); ok && oversubscription {
-		if err := c.MayClose(); err != nil {
+		if err := c.CheckAuthSupported(); err != nil {
 			return cluster.Errorf(cluster.CodeRejected, "enable memory oversubscription: %w", err)
 		}
 	}

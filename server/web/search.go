@@ -91,7 +91,7 @@ func (h *apiHandler) fuzzySearch(r *request) (any, error) {
 	requested := func(contexts ...string) bool { return s.context == "" || slices.Contains(contexts, s.context) }
 	if requested("jobs", "groups", "services", "tasks", "images", "commands", "classes") {
 		for j := range sn.Jobs(r.namespace, "") {
-			if r.authorizer.May(api.ReadJob, acl.Subject{Namespace: j.Namespace, Job: j.ID}) {
+			if r.authorizer.May(api.ReadJob, acl.Resource{Namespace: j.Namespace, Job: j.ID}) {
 				s.searchJob(j)
 			}
 		}
@@ -101,14 +101,14 @@ func (h *apiHandler) fuzzySearch(r *request) (any, error) {
 	}
 	if requested("nodes") {
 		for n := range sn.Nodes() {
-			if (s.matches(n.Name) || strings.HasPrefix(n.ID.String(), s.text)) && r.authorizer.May(api.ReadNode, acl.Subject{Node: n.ID}) {
+			if (s.matches(n.Name) || strings.HasPrefix(n.ID.String(), s.text)) && r.authorizer.May(api.ReadNode, acl.Resource{Node: n.ID}) {
 				s.add("nodes", n.Name, n.ID.String())
 			}
 		}
 	}
 	if requested("node_pools") {
 		for _, p := range nodePools(sn) {
-			if s.matches(p.Name) && r.authorizer.May(api.ReadNodePool, acl.Subject{Pool: p.Name}) {
+			if s.matches(p.Name) && r.authorizer.May(api.ReadNodePool, acl.Resource{Pool: p.Name}) {
 				s.add("node_pools", p.Name, p.Name)
 			}
 		}

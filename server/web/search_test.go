@@ -57,11 +57,11 @@ func TestFuzzySearchIsACLFiltered(t *testing.T) {
 			t.Fatal(got.Body)
 		}
 	}
-	got := w.doAs(Visitor{Standing: Remote}, "one", "PUT", api.SearchFuzzy.Path, `{"Text": "web"}`)
+	got := w.doAs(HostIdentity{Standing: Remote}, "one", "PUT", api.SearchFuzzy.Path, `{"Text": "web"}`)
 	if got.Code != http.StatusOK || !strings.Contains(got.Body.String(), `"web-1"`) || strings.Contains(got.Body.String(), "web-2") {
 		t.Errorf("%d %s", got.Code, got.Body)
 	}
-	if got := w.doAs(Visitor{Standing: Remote}, "", "PUT", api.SearchFuzzy.Path, `{"Text": "web"}`); got.Code != http.StatusForbidden {
+	if got := w.doAs(HostIdentity{Standing: Remote}, "", "PUT", api.SearchFuzzy.Path, `{"Text": "web"}`); got.Code != http.StatusForbidden {
 		t.Errorf("without a token: %d %s", got.Code, got.Body)
 	}
 }

@@ -30,7 +30,7 @@ func listServiceRules(r *request, sn *state.Snapshot) (readResult, error) {
 	return readResult{[]state.Key{state.ServiceRulesKey()}, func(api.Meta) (any, error) {
 		rules, err := sn.ServiceRules()
 		return orEmpty(slices.DeleteFunc(rules, func(rule cluster.ServiceRule) bool {
-			return r.namespace != cluster.AllNamespaces && rule.Namespace != r.namespace || !r.authorizer.May(api.ReadJob, acl.Subject{Namespace: rule.Namespace})
+			return r.namespace != cluster.AllNamespaces && rule.Namespace != r.namespace || !r.authorizer.May(api.ReadJob, acl.Resource{Namespace: rule.Namespace})
 		})), err
 	}}, nil
 }
@@ -55,7 +55,7 @@ func (c *upstreamCache) get(sn *state.Snapshot, term context.Context) (calls []c
 	}
 	for job := range sn.Jobs(cluster.AllNamespaces, "") {
 		if !job.Stop {
-			calls = append(calls, job.Announced()...)
+			calls = append(calls, job.UpstreamRules()...)
 		}
 	}
 	if index < c.index { // the caller has an older snapshot than the cache
@@ -108,7 +108,7 @@ func (h *apiHandler) prepareServiceRule(r *request, rule *cluster.ServiceRule) e
 		rule.SourceNamespace = r.namespace
 	}
 	r.auditObject(r.namespace, describeRule(rule, "calls"))
-	return h.requireCapability(r, api.SubmitJob, acl.Subject{Namespace: r.namespace})
+	return h.requireCapability(r, api.SubmitJob, acl.Resource{Namespace: r.namespace})
 }
 
 // describeRule returns the rule's source and destination, joined by verb.
@@ -211,7 +211,7 @@ func (h *apiHandler) deleteNamespaceRules(ctx context.Context, namespace string)
 // serviceRuleWarnings warns of surprising effects of a new rule, given the other rules.
 func (h *apiHandler) serviceRuleWarnings(r *request, sn *state.Snapshot, rule *cluster.ServiceRule, others []cluster.ServiceRule) (warnings []string) {
 	for _, s := range []cluster.ServiceName{{Namespace: rule.SourceNamespace, Service: rule.Source}, {Namespace: rule.Namespace, Service: rule.Destination}} {
-		if s.Service == cluster.AnyService || !r.authorizer.May(api.ReadJob, acl.Subject{Namespace: s.Namespace}) {
+		if s.Service == cluster.AnyService || !r.authorizer.May(api.ReadJob, acl.Resource{Namespace: s.Namespace}) {
 			continue
 		}
 		if known := serviceNames(sn, s.Namespace); !slices.ContainsFunc(known, func(name string) bool { return strings.EqualFold(name, s.Service) }) {
@@ -232,7 +232,7 @@ func (h *apiHandler) serviceRuleWarnings(r *request, sn *state.Snapshot, rule *c
 	const limit = 5
 	announced, _ := h.upstreams.get(sn, h.Core.Leadership().Term)
 	for _, other := range slices.Concat(others, announced) {
-		if other.Action == rule.Action || !other.MoreExact(rule) || !r.authorizer.May(api.ReadJob, acl.Subject{Namespace: other.SourceNamespace}) && other.Source != cluster.AnyService {
+		if other.Action == rule.Action || !other.MoreExact(rule) || !r.authorizer.May(api.ReadJob, acl.Resource{Namespace: other.SourceNamespace}) && other.Source != cluster.AnyService {
 			continue
 		}
 		if len(warnings) == limit {

@@ -72,7 +72,7 @@ func registrations(sn *state.Snapshot, service *state.Service) []*cluster.Servic
 // filterReadable removes the registrations of jobs that the caller may not read.
 func (r *request) filterReadable(all []*cluster.ServiceRegistration) []*cluster.ServiceRegistration {
 	return slices.DeleteFunc(all, func(e *cluster.ServiceRegistration) bool {
-		return !r.authorizer.May(api.ReadJob, acl.Subject{Namespace: e.Namespace, Job: e.JobID})
+		return !r.authorizer.May(api.ReadJob, acl.Resource{Namespace: e.Namespace, Job: e.JobID})
 	})
 }
 
@@ -109,19 +109,19 @@ func readService(r *request, sn *state.Snapshot) (readResult, error) {
 func readServiceInstances(r *request, sn *state.Snapshot) (readResult, error) {
 	keys := []state.Key{state.TableKey(state.Allocs), state.TableKey(state.Jobs), state.TableKey(state.Nodes)}
 	return readResult{keys, func(api.Meta) (any, error) {
-		all := []cluster.Offering{}
+		all := []cluster.ServiceInstanceStatus{}
 		for job := range sn.Jobs(r.namespace, "") {
-			if !job.Offers(r.arg) || !r.authorizer.May(api.ReadJob, acl.Subject{Namespace: job.Namespace, Job: job.ID}) {
+			if !job.Offers(r.arg) || !r.authorizer.May(api.ReadJob, acl.Resource{Namespace: job.Namespace, Job: job.ID}) {
 				continue
 			}
 			for a := range sn.AllocsByJob(job.Namespace, job.ID) {
 				if a.ClientStatus.Terminal() && (a.ServerTerminal() || !a.Details().NextAllocation.IsZero() || a.Job.Version != job.Version) {
 					continue
 				}
-				all = append(all, a.Offerings(sn.Node(a.NodeID), r.arg)...)
+				all = append(all, a.ServiceStatuses(sn.Node(a.NodeID), r.arg)...)
 			}
 		}
-		slices.SortStableFunc(all, func(a, b cluster.Offering) int {
+		slices.SortStableFunc(all, func(a, b cluster.ServiceInstanceStatus) int {
 			return cmp.Or(strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.JobID, b.JobID), a.AllocID.Compare(b.AllocID))
 		})
 		return all, nil

@@ -36,14 +36,14 @@ func (h *apiHandler) lookupEndpoints() map[api.Route]endpoint {
 		return nil
 	}
 	l := &lookupHandler{apiHandler: h, sealer: secrets, keys: &h.variables.keys}
-	return map[api.Route]endpoint{api.SelfLookups: {read: l.read}, api.SelfTurn: {read: h.acquireRestartSlot}}
+	return map[api.Route]endpoint{api.SelfLookups: {read: l.read}, api.SelfRestartSlot: {read: h.acquireRestartSlot}}
 }
 
 // taskLookup is one task's part of a lookup request.
 type taskLookup struct {
 	cluster.TaskLookups
 	alloc      *cluster.Allocation
-	authorizer *acl.Rights
+	authorizer *acl.Authorizer
 	denial     string        // why the task gets no results at all
 	aclError   string        // why its permissions cannot be determined
 	keys       [][]state.Key // watch keys, per lookup
@@ -74,7 +74,7 @@ func (l *lookupHandler) read(r *request, sn *state.Snapshot) (readResult, error)
 		keys = append(keys, slices.Concat(t.keys...)...)
 	}
 	return readResult{keys, func(api.Meta) (any, error) {
-		response := api.SelfLookupsResponse{Epoch: epoch, Index: sn.Index(), Tasks: make([]cluster.TaskFound, len(tasks))}
+		response := api.SelfLookupsResponse{Epoch: epoch, Index: sn.Index(), Tasks: make([]cluster.TaskLookupResults, len(tasks))}
 		for i := range tasks {
 			found, err := l.resolveTask(sn, &tasks[i])
 			if err != nil {
@@ -100,7 +100,7 @@ func newTaskLookup(node cluster.ID, sn *state.Snapshot, requested cluster.TaskLo
 		return t
 	}
 	var err error
-	if t.authorizer, err = acl.TaskRights(sn, t.alloc, requested.Task); err != nil { // must not block other tasks' lookups
+	if t.authorizer, err = acl.TaskAuthorizer(sn, t.alloc, requested.Task); err != nil { // must not block other tasks' lookups
 		t.authorizer, t.aclError = acl.Nothing(), fmt.Sprintf("cannot determine the permissions of %s: %v", t.describe(), err)
 	}
 	if t.authorizer.Since() > t.Since { // a previously denied object may not have changed itself
@@ -145,7 +145,7 @@ func (t *taskLookup) denialReason(q cluster.Lookup) string {
 			return t.readDenial(fmt.Sprintf("variable %q", q.Name), q.Namespace)
 		}
 	case cluster.LookupService, cluster.LookupServices:
-		if q.Namespace != t.alloc.Namespace() && !t.authorizer.May(api.ReadJob, acl.Subject{Namespace: q.Namespace}) {
+		if q.Namespace != t.alloc.Namespace() && !t.authorizer.May(api.ReadJob, acl.Resource{Namespace: q.Namespace}) {
 			return fmt.Sprintf("%s may not read services in namespace %q: bind a policy that allows it to the job", t.describe(), q.Namespace)
 		}
 	}
@@ -162,17 +162,17 @@ func (t *taskLookup) describe() string {
 }
 
 // resolveTask resolves those lookups of a task that may have changed since the node last saw them.
-func (l *lookupHandler) resolveTask(sn *state.Snapshot, t *taskLookup) (all cluster.TaskFound, err error) {
+func (l *lookupHandler) resolveTask(sn *state.Snapshot, t *taskLookup) (all cluster.TaskLookupResults, err error) {
 	if t.denial != "" {
-		return cluster.TaskFound{Refused: t.denial}, nil
+		return cluster.TaskLookupResults{Refused: t.denial}, nil
 	}
-	all.Found = make([]*cluster.Found, len(t.Lookups))
+	all.Found = make([]*cluster.LookupResult, len(t.Lookups))
 	for i, q := range t.Lookups {
 		if t.Since > 0 && maxKeyIndex(sn, t.keys[i]) <= t.Since {
 			continue
 		}
 		if refused := t.denialReason(q); refused != "" {
-			all.Found[i] = &cluster.Found{Refused: refused}
+			all.Found[i] = &cluster.LookupResult{Refused: refused}
 			continue
 		}
 		found, err := l.resolve(sn, t, q)
@@ -180,15 +180,15 @@ func (l *lookupHandler) resolveTask(sn *state.Snapshot, t *taskLookup) (all clus
 			return all, err
 		}
 		if err != nil { // must not block other tasks' lookups
-			found = &cluster.Found{Refused: err.Error()}
+			found = &cluster.LookupResult{Refused: err.Error()}
 		}
 		all.Found[i] = found
 	}
 	return all, nil
 }
 
-func (l *lookupHandler) resolve(sn *state.Snapshot, t *taskLookup, q cluster.Lookup) (*cluster.Found, error) {
-	found := new(cluster.Found)
+func (l *lookupHandler) resolve(sn *state.Snapshot, t *taskLookup, q cluster.Lookup) (*cluster.LookupResult, error) {
+	found := new(cluster.LookupResult)
 	switch q.Kind {
 	case cluster.LookupVariable:
 		v, err := vars.Get(sn, l.keys.Open, q.Namespace, q.Name)
@@ -202,7 +202,7 @@ func (l *lookupHandler) resolve(sn *state.Snapshot, t *taskLookup, q cluster.Loo
 			return nil, err
 		}
 		if len(found.Variables) == 0 && isPrefixDenied(sn, t.authorizer, q) { // a denial differs from an empty result
-			return &cluster.Found{Refused: t.readDenial(fmt.Sprintf("any variable under %q", q.Name), q.Namespace)}, nil
+			return &cluster.LookupResult{Refused: t.readDenial(fmt.Sprintf("any variable under %q", q.Name), q.Namespace)}, nil
 		}
 	case cluster.LookupService:
 		for service := range sn.ServicesCalled(q.Namespace, q.Name) {
@@ -228,7 +228,7 @@ func (l *lookupHandler) resolve(sn *state.Snapshot, t *taskLookup, q cluster.Loo
 }
 
 // variablesUnder resolves a prefix lookup to the variables that the authorizer allows.
-func variablesUnder(sn *state.Snapshot, authorizer *acl.Rights, keys *vars.Keys, q cluster.Lookup) (all []*cluster.Variable, _ error) {
+func variablesUnder(sn *state.Snapshot, authorizer *acl.Authorizer, keys *vars.Keys, q cluster.Lookup) (all []*cluster.Variable, _ error) {
 	capability, open := acl.ReadVariable, keys.Open
 	if q.Kind == cluster.LookupPaths {
 		capability, open = acl.ListVariable, nil
@@ -251,7 +251,7 @@ func variablesUnder(sn *state.Snapshot, authorizer *acl.Rights, keys *vars.Keys,
 
 // isPrefixDenied reports whether the lookup reads a directory that has variables, none of which the
 // task may read.
-func isPrefixDenied(sn *state.Snapshot, authorizer *acl.Rights, q cluster.Lookup) bool {
+func isPrefixDenied(sn *state.Snapshot, authorizer *acl.Authorizer, q cluster.Lookup) bool {
 	some, folder := false, strings.TrimSuffix(q.Name, "/")+"/"
 	if q.Kind != cluster.LookupVariables {
 		return false

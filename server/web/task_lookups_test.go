@@ -57,7 +57,7 @@ func (a *testAPI) bindPolicy(job, rules string) {
 }
 
 // lookUp runs lookups for the allocation's task.
-func lookUp(t *testing.T, self *api.Client, alloc cluster.ID, since uint64, lookups ...cluster.Lookup) (*api.SelfLookupsResponse, []*cluster.Found) {
+func lookUp(t *testing.T, self *api.Client, alloc cluster.ID, since uint64, lookups ...cluster.Lookup) (*api.SelfLookupsResponse, []*cluster.LookupResult) {
 	t.Helper()
 	got, err := self.Lookups(t.Context(), nodeID, api.Query{Index: since, Wait: time.Minute},
 		[]cluster.TaskLookups{{Alloc: alloc, Task: "main", Since: since, Lookups: lookups}})
@@ -95,7 +95,7 @@ func TestTaskLookups(t *testing.T) {
 	}
 
 	w.putVariable("else/where", map[string]string{"a": "b"})
-	changed := make(chan []*cluster.Found, 1)
+	changed := make(chan []*cluster.LookupResult, 1)
 	go func() {
 		_, found := lookUp(t, self, alloc.ID, got.Index, db, later)
 		changed <- found
@@ -115,7 +115,7 @@ func TestTaskLookupsEnforceACL(t *testing.T) {
 		w.putVariable(path, map[string]string{"k": "v"})
 	}
 	w.createFirstToken("somebody")
-	ask := func(name string) *cluster.Found {
+	ask := func(name string) *cluster.LookupResult {
 		t.Helper()
 		_, found := lookUp(t, self, alloc.ID, 0, cluster.Lookup{Kind: cluster.LookupVariable, Name: name})
 		return found[0]
@@ -156,14 +156,14 @@ func TestPolicyChangeWakesTaskLookups(t *testing.T) {
 	if found[0].Refused == "" || found[1].Refused == "" {
 		t.Fatalf("before there are %+v, %+v", found[0], found[1])
 	}
-	heard := make(chan []*cluster.Found)
+	heard := make(chan []*cluster.LookupResult)
 	go func() {
 		_, found := lookUp(t, self, alloc.ID, got.Index, both...)
 		heard <- found
 	}()
 	w.bindCapability("web", "read")
 	_, late := lookUp(t, self, alloc.ID, got.Index, both...) // a query that starts after the change
-	for _, found := range [][]*cluster.Found{<-heard, late} {
+	for _, found := range [][]*cluster.LookupResult{<-heard, late} {
 		if found[0] == nil || len(found[0].Variables) != 1 || found[1] == nil || len(found[1].Variables) != 1 {
 			t.Errorf("with a policy there are %+v", found)
 		}

@@ -124,7 +124,7 @@ func (h *apiHandler) changeVariable(r *request, c variableChange) (change variab
 			change = variableResult{record: before, replayed: true}
 			return writeResult{index: result.Index}, nil
 		}
-		if conflict = nil; before.Resists(c.casIndex, c.lock) {
+		if conflict = nil; before.Conflicts(c.casIndex, c.lock) {
 			conflict = h.variableConflict(r, sn, before)
 			return writeResult{}, nil
 		}
@@ -340,7 +340,7 @@ func (h *apiHandler) renewVariable(r *request, lock string) (writeResult, error)
 	held := func() (*state.Snapshot, *vars.Record, error) {
 		sn := h.Core.Snapshot()
 		v, err := vars.Find(sn, r.namespace, r.variablePath())
-		if err == nil && (v == nil || lock == "" || v.Resists(nil, lock)) {
+		if err == nil && (v == nil || lock == "" || v.Conflicts(nil, lock)) {
 			err = h.variableConflict(r, sn, v)
 		}
 		return sn, v, err

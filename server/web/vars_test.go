@@ -63,7 +63,7 @@ func newRootTestAPI(t *testing.T) *testAPI {
 	t.Helper()
 	w := newUnlistenedAPI(t)
 	server := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
-		w.handler.ServeHTTP(rw, r.WithContext(AsVisitor(r.Context(), func() Visitor { return root })))
+		w.handler.ServeHTTP(rw, r.WithContext(WithHostIdentity(r.Context(), func() HostIdentity { return root })))
 	}))
 	t.Cleanup(server.Close)
 	var err error
@@ -189,7 +189,7 @@ func TestRetriedVariableWriteAppliesOnce(t *testing.T) {
 	w := newTestAPI(t)
 	twice := func(method, path, body string) (first, second *httptest.ResponseRecorder) {
 		for _, got := range []**httptest.ResponseRecorder{&first, &second} {
-			r := httptest.NewRequestWithContext(AsVisitor(t.Context(), func() Visitor { return root }), method, path, strings.NewReader(body))
+			r := httptest.NewRequestWithContext(WithHostIdentity(t.Context(), func() HostIdentity { return root }), method, path, strings.NewReader(body))
 			r.Header.Set(api.HeaderRequestID, "one "+path)
 			*got = httptest.NewRecorder()
 			w.handler.ServeHTTP(*got, r)
@@ -327,16 +327,16 @@ func TestVariablesEnforceACL(t *testing.T) {
 		if strings.Contains(path, "lock") {
 			body = `{}`
 		}
-		got := w.doAs(Visitor{Standing: Remote}, c.token, method, path, body)
+		got := w.doAs(HostIdentity{Standing: Remote}, c.token, method, path, body)
 		if got.Code != c.status || strings.Contains(got.Body.String(), "hunter2") != c.shows {
 			t.Errorf("%s as %s: %d %s", c.ask, c.token, got.Code, got.Body)
 		}
 	}
-	listed := decodeOK[[]cluster.Variable](t, w.doAs(Visitor{Standing: Remote}, "app", "GET", "/v1/vars", ""))
+	listed := decodeOK[[]cluster.Variable](t, w.doAs(HostIdentity{Standing: Remote}, "app", "GET", "/v1/vars", ""))
 	if len(listed) != 1 || listed[0].Path != "app/db" {
 		t.Errorf("he sees %+v", listed)
 	}
-	found := decodeOK[api.SearchResponse](t, w.doAs(Visitor{Standing: Remote}, "app", "PUT", "/v1/search", `{"Context": "vars"}`))
+	found := decodeOK[api.SearchResponse](t, w.doAs(HostIdentity{Standing: Remote}, "app", "PUT", "/v1/search", `{"Context": "vars"}`))
 	if !maps.EqualFunc(found.Matches, map[string][]string{"vars": {"app/db"}}, func(a, b []string) bool { return strings.Join(a, " ") == strings.Join(b, " ") }) {
 		t.Errorf("he finds %v", found.Matches)
 	}
@@ -349,7 +349,7 @@ func TestVariablesAreProtectedWithoutEnforcement(t *testing.T) {
 	if got := w.doAs(root, "", "PUT", "/v1/var/a", `{"Items": {"key": "hunter2"}}`); got.Code != http.StatusOK {
 		t.Fatal(got.Code, got.Body)
 	}
-	bob := Visitor{Standing: User, Name: "bob"}
+	bob := HostIdentity{Standing: User, Name: "bob"}
 	for _, path := range []string{"/v1/vars", "/v1/var/a"} {
 		if got := w.doAs(bob, "", "GET", path, ""); got.Code != http.StatusForbidden {
 			t.Errorf("%s: %d %s", path, got.Code, got.Body)

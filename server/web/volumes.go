@@ -56,7 +56,7 @@ func reportedVolume(sn *state.Snapshot, v *cluster.Volume) (shown *cluster.Volum
 func withCreatedVolumes(r *request, sn *state.Snapshot, view api.NodeView) api.NodeView {
 	for v := range sn.Volumes(cluster.AllNamespaces) {
 		_, taken := view.Volumes[v.Name]
-		if v.NodeID == view.ID && v.State == cluster.VolumeReady && !taken && r.authorizer.May(api.ReadVolume, acl.Subject{Namespace: v.Namespace}) {
+		if v.NodeID == view.ID && v.State == cluster.VolumeReady && !taken && r.authorizer.May(api.ReadVolume, acl.Resource{Namespace: v.Namespace}) {
 			view.Volumes[v.Name] = cluster.HostVolume{Name: v.Name, Path: v.HostPath, ID: v.ID.String()}
 		}
 	}
@@ -82,7 +82,7 @@ func listVolumes(r *request, sn *state.Snapshot) (readResult, error) {
 	}
 	node, pool := r.query.Get("node_id"), r.query.Get("node_pool")
 	requested := filterSeq(sn.Volumes(r.namespace), func(v *cluster.Volume) bool {
-		return r.matchesPrefix(v.ID.String()) && (node == "" || v.NodeID.String() == node) && (pool == "" || v.NodePool == pool) && r.canList(acl.Subject{Namespace: v.Namespace})
+		return r.matchesPrefix(v.ID.String()) && (node == "" || v.NodeID.String() == node) && (pool == "" || v.NodePool == pool) && r.canList(acl.Resource{Namespace: v.Namespace})
 	})
 	return readResult{keys, func(api.Meta) (any, error) { return views.list(r, requested) }}, nil
 }
@@ -101,7 +101,7 @@ func readVolume(r *request, sn *state.Snapshot) (readResult, error) {
 		view.Volume, view.NodeLost = reportedVolume(sn, v)
 		for a := range sn.VolumeUsers(v) {
 			if r.authorizer.May(api.ReadJob, allocResource(a)) {
-				view.Allocations = append(view.Allocations, api.AllocListStub{AllocFields: api.AllocFields(a.Lean())})
+				view.Allocations = append(view.Allocations, api.AllocListStub{AllocFields: api.AllocFields(a.StubWithoutResources())})
 			}
 		}
 		return view, nil
@@ -159,7 +159,7 @@ func (h *apiHandler) registerVolume(r *request) (writeResult, error) {
 	if v.HostPath == "" || v.NodeID.IsZero() {
 		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "register volume %q: node_id and host_path are required", v.Name)
 	}
-	if err := h.requireCapability(r, api.WriteNode, acl.Subject{Node: v.NodeID}); err != nil { // it could expose any directory of the node to the namespace
+	if err := h.requireCapability(r, api.WriteNode, acl.Resource{Node: v.NodeID}); err != nil { // it could expose any directory of the node to the namespace
 		return writeResult{}, err
 	}
 	return h.provisionVolume(r, v)
@@ -249,9 +249,9 @@ func (h *apiHandler) placeVolume(r *request, want *cluster.Volume) (*cluster.Vol
 	if v := findExistingVolume(want, all); v != nil {
 		return v, checkReusable(v, want)
 	}
-	target, err := scheduler.Home(want, nodesWithoutCopy(sn, want), all)
+	target, err := scheduler.PlaceVolume(want, nodesWithoutCopy(sn, want), all)
 	if err != nil { // the node decides whether its old copy is an obstacle
-		target, err = scheduler.Home(want, slices.Collect(sn.Nodes()), all)
+		target, err = scheduler.PlaceVolume(want, slices.Collect(sn.Nodes()), all)
 	}
 	if err != nil {
 		return nil, err
@@ -339,7 +339,7 @@ func (h *apiHandler) releaseWaitingAllocs(ctx context.Context, sn *state.Snapsho
 		return nil
 	}
 	for a := range sn.VolumeUsers(v) {
-		if !a.Tied() { // this allocation keeps the volume in use
+		if !a.WaitsForVolume() { // this allocation keeps the volume in use
 			return nil
 		}
 	}
@@ -419,7 +419,7 @@ func (h *apiHandler) sendVolumeRequest(ctx context.Context, node cluster.ID, met
 	if err != nil {
 		return err
 	}
-	return AskNode(ctx, h.ID, node, h.Reach, method, api.NodeVolumeMake.URL(v.ID.String())+"?node_id="+node.String(), text, out)
+	return CallNode(ctx, h.ID, node, h.Reach, method, api.NodeVolumeMake.URL(v.ID.String())+"?node_id="+node.String(), text, out)
 }
 
 func volumeClaim(sn *state.Snapshot, id cluster.ID) *cluster.VolumeClaim {
@@ -440,7 +440,7 @@ func listVolumeClaims(r *request, sn *state.Snapshot) (readResult, error) {
 		return r.query.Get(parameter) == "" || r.query.Get(parameter) == value
 	}
 	requested := filterSeq(sn.VolumeClaims(), func(c *cluster.VolumeClaim) bool {
-		return r.matchesPrefix(c.ID.String()) && is("job_id", c.JobID) && is("task_group", c.TaskGroupName) && is("volume_name", c.VolumeName) && r.canList(acl.Subject{Namespace: c.Namespace})
+		return r.matchesPrefix(c.ID.String()) && is("job_id", c.JobID) && is("task_group", c.TaskGroupName) && is("volume_name", c.VolumeName) && r.canList(acl.Resource{Namespace: c.Namespace})
 	})
 	return readResult{[]state.Key{state.TableKey(state.Volumes), state.TableKey(state.Allocs)}, func(api.Meta) (any, error) { return views.list(r, requested) }}, nil
 }

@@ -60,7 +60,7 @@ func listOldCopies(r *request, sn *state.Snapshot) (readResult, error) {
 		list := []cluster.VolumeCopy{}
 		for n := range sn.Nodes() {
 			for _, c := range oldCopies(sn, n) {
-				if n.Alive() && r.canList(acl.Subject{Namespace: c.Namespace}) {
+				if n.Alive() && r.canList(acl.Resource{Namespace: c.Namespace}) {
 					list = append(list, c)
 				}
 			}
@@ -165,7 +165,7 @@ func (h *apiHandler) dropSuperseded(ctx context.Context, before *state.Snapshot)
 		}) {
 			continue
 		}
-		if err := h.abandonVolume(acl.WithNote(ctx, nil), v); err != nil {
+		if err := h.abandonVolume(acl.WithAuditEntry(ctx, nil), v); err != nil {
 			h.Logger.Warn("the snapshot brought back a replaced volume, and jobs may start on its old data; delete it with `cluster volume delete -force`",
 				"volume", v.Name, "node", v.NodeID.String(), "err", err)
 		}

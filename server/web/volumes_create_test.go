@@ -27,7 +27,7 @@ func (n *fakeVolumeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		n.t.Errorf("%s %s by %+v: %v", r.Method, r.URL, caller, err)
 	}
 	if n.err != nil {
-		Refuse(w, n.err)
+		WriteError(w, n.err)
 		return
 	}
 	if r.Method == http.MethodDelete {
@@ -56,7 +56,7 @@ func newVolumeTest(t *testing.T) (*testAPI, *fakeVolumeNode) {
 	w, s := newTestAPI(t), &fakeVolumeNode{t: t, volumes: map[cluster.ID]cluster.Volume{}}
 	w.node = s
 	node := newNode(nodeID, "one")
-	node.Attributes[cluster.AttributeMadeVolumes] = "1"
+	node.Attributes[cluster.AttributeDynamicVolumes] = "1"
 	if err := w.Register(t.Context(), node); err != nil {
 		t.Fatal(err)
 	}
@@ -132,12 +132,12 @@ func TestForceDeleteOnLostNodeReleasesAllocs(t *testing.T) {
 		job := w.Snapshot().Job("default", a.JobID())
 		w.apply(&state.CommitPlan{At: 9, Plan: cluster.Plan{Namespace: "default", JobID: job.ID, CreateIndex: job.CreateIndex, Version: job.Version,
 			SnapshotIndex: w.Snapshot().Index(), Unknown: []cluster.ID{a.ID}}})
-		if now := w.Snapshot().Alloc(a.ID); !now.Tied() {
+		if now := w.Snapshot().Alloc(a.ID); !now.WaitsForVolume() {
 			t.Fatalf("it is %v", now.ClientStatus)
 		}
 	}
 	doubt(alloc)
-	if err := forget(); err == nil || !strings.Contains(err.Error(), "stop the job first") || !w.Snapshot().Alloc(alloc.ID).Tied() {
+	if err := forget(); err == nil || !strings.Contains(err.Error(), "stop the job first") || !w.Snapshot().Alloc(alloc.ID).WaitsForVolume() {
 		t.Errorf("while another job may use it: %v, and what waits for it is %v", err, w.Snapshot().Alloc(alloc.ID).ClientStatus)
 	}
 	doubt(other)
@@ -243,19 +243,19 @@ func TestDuplicateVolumeNameWarns(t *testing.T) {
 func TestVolumesRequireNamespaceCapabilities(t *testing.T) {
 	w := newACLTestAPI(t, map[string]string{"looks": `namespace "shop" { policy = "read" }`, "makes": `namespace "shop" { capabilities = ["host-volume-create", "host-volume-delete", "host-volume-read"] }`})
 	node := newNode(nodeID, "one")
-	node.Attributes[cluster.AttributeMadeVolumes] = "1"
+	node.Attributes[cluster.AttributeDynamicVolumes] = "1"
 	if err := w.Register(t.Context(), node); err != nil {
 		t.Fatal(err)
 	}
 	w.node = &fakeVolumeNode{t: t, volumes: map[cluster.ID]cluster.Volume{}}
 	w.apply(&state.UpsertNamespace{At: 1, Namespace: &cluster.Namespace{Name: "shop"}})
 	create := func(token, namespace string) int {
-		return w.doAs(Visitor{Standing: Remote}, token, "PUT", "/v1/volume/host/create", `{"Volume": {"Name": "data", "Namespace": "`+namespace+`"}}`).Code
+		return w.doAs(HostIdentity{Standing: Remote}, token, "PUT", "/v1/volume/host/create", `{"Volume": {"Name": "data", "Namespace": "`+namespace+`"}}`).Code
 	}
 	if looks, makes, elsewhere := create("looks", "shop"), create("makes", "shop"), create("makes", "default"); looks != 403 || makes != 200 || elsewhere != 403 {
 		t.Errorf("%d %d %d", looks, makes, elsewhere)
 	}
-	list := w.doAs(Visitor{Standing: Remote}, "looks", "GET", "/v1/volumes?type=host&namespace=*", "").Body.String()
+	list := w.doAs(HostIdentity{Standing: Remote}, "looks", "GET", "/v1/volumes?type=host&namespace=*", "").Body.String()
 	var stubs []api.VolumeStub
 	if err := json.Unmarshal([]byte(list), &stubs); err != nil || len(stubs) != 1 {
 		t.Fatal(list, err)
@@ -264,7 +264,7 @@ func TestVolumesRequireNamespaceCapabilities(t *testing.T) {
 		token string
 		want  int
 	}{{"looks", 403}, {"makes", 200}} {
-		if got := w.doAs(Visitor{Standing: Remote}, row.token, "DELETE", "/v1/volume/host/"+stubs[0].ID.String(), ""); got.Code != row.want {
+		if got := w.doAs(HostIdentity{Standing: Remote}, row.token, "DELETE", "/v1/volume/host/"+stubs[0].ID.String(), ""); got.Code != row.want {
 			t.Errorf("%s: %d %s", row.token, got.Code, got.Body)
 		}
 	}
@@ -278,7 +278,7 @@ func TestRegisterVolumeRequiresNodeWrite(t *testing.T) {
 	runs := `namespace "default" { policy = "write" }`
 	w := newACLTestAPI(t, map[string]string{"runs": runs, "keeps": runs + "\n" + `node { policy = "write" }`, "nodes": `node { policy = "write" }`})
 	node := newNode(nodeID, "one")
-	node.Attributes[cluster.AttributeMadeVolumes] = "1"
+	node.Attributes[cluster.AttributeDynamicVolumes] = "1"
 	if err := w.Register(t.Context(), node); err != nil {
 		t.Fatal(err)
 	}
@@ -288,7 +288,7 @@ func TestRegisterVolumeRequiresNodeWrite(t *testing.T) {
 		want  int
 		says  string
 	}{{"runs", 403, "node:write"}, {"nodes", 403, "host-volume-register"}, {"keeps", 200, `"HostPath":"/etc"`}} {
-		got := w.doAs(Visitor{Standing: Remote}, row.token, "PUT", "/v1/volume/host/register", `{"Volume": {"Name": "all", "NodeID": "`+nodeID.String()+`", "HostPath": "/etc"}}`)
+		got := w.doAs(HostIdentity{Standing: Remote}, row.token, "PUT", "/v1/volume/host/register", `{"Volume": {"Name": "all", "NodeID": "`+nodeID.String()+`", "HostPath": "/etc"}}`)
 		if got.Code != row.want || !strings.Contains(got.Body.String(), row.says) || (w.volumeStates() != "") != (row.want == 200) {
 			t.Errorf("%s: %d %s, there are %q", row.token, got.Code, got.Body, w.volumeStates())
 		}
@@ -302,7 +302,7 @@ func TestDynamicVolumesNeedNoVolumePolicy(t *testing.T) {
 		t.Fatal(err)
 	}
 	run := func() int {
-		return w.doAs(Visitor{Standing: Remote}, "runs", "PUT", "/v1/jobs", `{"Job": {"ID": "db", "TaskGroups": [{"Name": "db",
+		return w.doAs(HostIdentity{Standing: Remote}, "runs", "PUT", "/v1/jobs", `{"Job": {"ID": "db", "TaskGroups": [{"Name": "db",
 			"Volumes": {"v": {"Name": "v", "Type": "host", "Source": "data"}},
 			"Tasks": [{"Name": "db", "Driver": "raw_exec", "Config": {"command": "true"}, "VolumeMounts": [{"Volume": "v", "Destination": "/data"}]}]}]}}`).Code
 	}

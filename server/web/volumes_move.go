@@ -105,7 +105,7 @@ func (h *apiHandler) checkMove(v *cluster.Volume, to cluster.ID) error {
 	want := *v
 	want.NodeID = to
 	others := slices.DeleteFunc(slices.Collect(sn.Volumes(cluster.AllNamespaces)), func(other *cluster.Volume) bool { return other.ID == v.ID })
-	if _, err := scheduler.Home(&want, slices.Collect(sn.Nodes()), others); err != nil {
+	if _, err := scheduler.PlaceVolume(&want, slices.Collect(sn.Nodes()), others); err != nil {
 		return cluster.Errorf(cluster.CodeRejected, "move volume: %w", err)
 	}
 	for _, id := range []cluster.ID{v.NodeID, to} {
@@ -118,7 +118,7 @@ func (h *apiHandler) checkMove(v *cluster.Volume, to cluster.ID) error {
 		}
 	}
 	for a := range sn.VolumeUsers(v) {
-		if lack := scheduler.Lack(a, sn.Node(to)); lack != "" && a.DesiredStatus == cluster.DesiredRun {
+		if lack := scheduler.Infeasible(a, sn.Node(to)); lack != "" && a.DesiredStatus == cluster.DesiredRun {
 			return cluster.Errorf(cluster.CodeRejected, "move volume %q: job %q uses it, and cannot run on node %s: %s", v.Name, a.JobID(), h.nodeName(to), lack)
 		}
 	}

@@ -16,7 +16,7 @@ func TestVolumeMoveSteps(t *testing.T) {
 	ctx := t.Context()
 	target := cluster.ID{0x77}
 	n := newNode(target, "home")
-	n.Attributes[cluster.AttributeMadeVolumes] = "1"
+	n.Attributes[cluster.AttributeDynamicVolumes] = "1"
 	if err := w.Register(ctx, n); err != nil {
 		t.Fatal(err)
 	}

@@ -33,7 +33,7 @@ func newVolumeFleet(t *testing.T) *volumeFleet {
 // report registers the node as ready, with its volumes.
 func (f *volumeFleet) report(id cluster.ID) {
 	n := newNode(id, f.names[id])
-	n.Attributes[cluster.AttributeMadeVolumes] = "1"
+	n.Attributes[cluster.AttributeDynamicVolumes] = "1"
 	if err := f.Register(f.t.Context(), n.WithVolumeCopies(slices.Collect(maps.Values(f.disks[id])))); err != nil {
 		f.t.Error(err)
 	}
@@ -52,7 +52,7 @@ func (f *volumeFleet) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	for id, other := range f.disks[node] {
 		if id != v.ID && other.Name == v.Name && !f.moved {
-			Refuse(w, cluster.Errorf(cluster.CodeConflict, "this node has one of that name"))
+			WriteError(w, cluster.Errorf(cluster.CodeConflict, "this node has one of that name"))
 			return
 		}
 	}
@@ -237,7 +237,7 @@ func TestAdoptOldCopy(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if v := response.Volume; v.ID != old.ID || v.State != cluster.VolumeReady || v.HostPath != old.HostPath || !v.Alone() || f.disks[nodeID][old.ID].Name != "salvage" || len(f.copies()) > 0 {
+	if v := response.Volume; v.ID != old.ID || v.State != cluster.VolumeReady || v.HostPath != old.HostPath || !v.Exclusive() || f.disks[nodeID][old.ID].Name != "salvage" || len(f.copies()) > 0 {
 		t.Errorf("adopted %+v; the node has %+v", v, f.disks[nodeID])
 	}
 }
@@ -282,7 +282,7 @@ func TestVolumeUpdateIsAppliedOrRejected(t *testing.T) {
 	f.report(nodeID)
 	got := update(shared)
 	now, onNode := f.Snapshot().Volume(v.ID), f.disks[nodeID][v.ID]
-	if got.status != http.StatusOK || now.Alone() || onNode.Alone() || now.RequestedCapacityMaxBytes != 2048 || len(now.Parameters) > 0 {
+	if got.status != http.StatusOK || now.Exclusive() || onNode.Exclusive() || now.RequestedCapacityMaxBytes != 2048 || len(now.Parameters) > 0 {
 		t.Errorf("by ID: %d %s", got.status, got.body)
 	}
 	byName, err := f.client.CreateVolume(t.Context(), &cluster.Volume{Name: "data", RequestedCapacityMinBytes: 1024})

@@ -31,7 +31,7 @@ func (h *apiHandler) replaceVolume(r *request) (writeResult, error) {
 	}
 	r.auditObject(lost.Namespace, lost.Name)
 	for _, needs := range []api.Capability{api.CreateVolume, api.WriteVolume} {
-		if err := h.requireCapability(r, needs, acl.Subject{Namespace: lost.Namespace}); err != nil {
+		if err := h.requireCapability(r, needs, acl.Resource{Namespace: lost.Namespace}); err != nil {
 			return writeResult{}, err
 		}
 	}
@@ -137,13 +137,13 @@ func (h *apiHandler) placeReplacement(ctx context.Context, lost *cluster.Volume,
 func replacementNode(sn *state.Snapshot, lost, v *cluster.Volume) (*cluster.Node, error) {
 	volumes := slices.Collect(sn.Volumes(cluster.AllNamespaces))
 	if !v.NodeID.IsZero() {
-		return scheduler.Home(v, slices.Collect(sn.Nodes()), volumes)
+		return scheduler.PlaceVolume(v, slices.Collect(sn.Nodes()), volumes)
 	}
 	nodes, companions := nodesWithoutCopy(sn, v), map[string]bool{}
 	for _, a := range lastUsers(sn, lost) {
-		nodes = slices.DeleteFunc(nodes, func(n *cluster.Node) bool { return scheduler.Lack(a, n) != "" })
+		nodes = slices.DeleteFunc(nodes, func(n *cluster.Node) bool { return scheduler.Infeasible(a, n) != "" })
 		for _, request := range a.Group().Volumes {
-			companions[request.Of(int(a.Index))] = true
+			companions[request.SourceFor(int(a.Index))] = true
 		}
 	}
 	preferred := slices.DeleteFunc(slices.Clone(nodes), func(n *cluster.Node) bool {
@@ -151,10 +151,10 @@ func replacementNode(sn *state.Snapshot, lost, v *cluster.Volume) (*cluster.Node
 			return other.NodeID == n.ID && other.Namespace == v.Namespace && companions[other.Name]
 		})
 	})
-	if target, err := scheduler.Home(v, preferred, volumes); err == nil {
+	if target, err := scheduler.PlaceVolume(v, preferred, volumes); err == nil {
 		return target, nil
 	}
-	target, err := scheduler.Home(v, nodes, volumes)
+	target, err := scheduler.PlaceVolume(v, nodes, volumes)
 	if err != nil {
 		return nil, cluster.Errorf(cluster.CodeRejected, "no other node suits the volume and its jobs, so nothing was changed: add a node, or choose one with -node (%v)", err)
 	}

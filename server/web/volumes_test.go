@@ -13,7 +13,7 @@ func TestHostVolumesRequirePolicy(t *testing.T) {
 		token, readOnly string
 		allowed         bool
 	}{{"runs", "true", false}, {"runs", "false", false}, {"reads", "true", true}, {"reads", "false", false}, {"writes", "false", true}, {"writes", "true", true}} {
-		got := w.doAs(Visitor{Standing: Remote}, row.token, "PUT", "/v1/jobs", `{"Job": {"ID": "db", "TaskGroups": [{"Name": "db",
+		got := w.doAs(HostIdentity{Standing: Remote}, row.token, "PUT", "/v1/jobs", `{"Job": {"ID": "db", "TaskGroups": [{"Name": "db",
 			"Volumes": {"v": {"Name": "v", "Type": "host", "Source": "data", "ReadOnly": `+row.readOnly+`}},
 			"Tasks": [{"Name": "db", "Driver": "raw_exec", "Config": {"command": "true"}, "VolumeMounts": [{"Volume": "v", "Destination": "/data"}]}]}]}}`)
 		if want := `which requires a policy with host_volume "data"`; (got.Code == http.StatusOK) != row.allowed || !row.allowed && (got.Code != http.StatusForbidden || !strings.Contains(got.Body.String(), want)) {

@@ -146,7 +146,7 @@ func (h *apiHandler) updateOnNode(ctx context.Context, v *cluster.Volume) error 
 	}
 	var applied cluster.Volume
 	path := api.NodeVolumeMake.URL(v.ID.String()) + "?update=true&node_id=" + v.NodeID.String()
-	if err := AskNode(ctx, h.ID, v.NodeID, h.Reach, http.MethodPut, path, body, &applied); err != nil {
+	if err := CallNode(ctx, h.ID, v.NodeID, h.Reach, http.MethodPut, path, body, &applied); err != nil {
 		return err
 	}
 	if !sameOnNode(v, &applied) { // it ignored ?update

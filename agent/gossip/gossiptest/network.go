@@ -51,9 +51,9 @@ func New(seed uint64) *Network {
 	}
 }
 
-// Lose sets the packet loss rate, from 0 to 1, in each direction. Dials are retried as in TCP, and
+// SetLoss sets the packet loss rate, from 0 to 1, in each direction. Dials are retried as in TCP, and
 // established streams lose nothing.
-func (n *Network) Lose(share float64) {
+func (n *Network) SetLoss(share float64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.loss = share
@@ -104,8 +104,8 @@ func (n *Network) Split(one, other []netip.AddrPort) {
 	}
 }
 
-// Mute drops all UDP packets to and from the address, like a firewall. Streams still pass.
-func (n *Network) Mute(a netip.AddrPort) {
+// BlockUDP drops all UDP packets to and from the address, like a firewall. Streams still pass.
+func (n *Network) BlockUDP(a netip.AddrPort) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.udpBlocked[a] = true
@@ -114,9 +114,9 @@ func (n *Network) Mute(a netip.AddrPort) {
 // natMappingTTL is how long a NAT admits replies.
 const natMappingTTL = 30 * time.Second
 
-// Hide puts address a behind NAT. Its packets come from seen, and only recent destinations can
+// PutBehindNAT puts address a behind NAT. Its packets come from seen, and only recent destinations can
 // reach it there. It cannot be dialed.
-func (n *Network) Hide(a, seen netip.AddrPort) {
+func (n *Network) PutBehindNAT(a, seen netip.AddrPort) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.natAddrs[a] = seen
@@ -135,7 +135,7 @@ func (n *Network) translateLocked(from, to netip.AddrPort) (netip.AddrPort, bool
 	return to, true
 }
 
-// Heal undoes all cuts and [Network.Mute].
+// Heal undoes all cuts and [Network.BlockUDP].
 func (n *Network) Heal() {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -31,11 +31,11 @@ func NeedsRoot(t testing.TB) {
 func WithTmpfs(t *testing.T, path, size string, f func() error) error {
 	t.Helper()
 	NeedsRoot(t)
-	if err := container.Able(); err != nil {
+	if err := container.MountsSupported(); err != nil {
 		t.Skip(err)
 	}
 	var err error
-	container.Apart(func() {
+	container.OnLockedThread(func() {
 		if err = unix.Unshare(unix.CLONE_NEWNS); err != nil {
 			return
 		}
@@ -51,11 +51,11 @@ func WithTmpfs(t *testing.T, path, size string, f func() error) error {
 func InNetns(t *testing.T, f func() error) error {
 	t.Helper()
 	NeedsRoot(t)
-	if err := network.Able(); err != nil {
+	if err := network.CheckSupport(); err != nil {
 		t.Skip(err)
 	}
 	var err error
-	container.Apart(func() {
+	container.OnLockedThread(func() {
 		if err = unix.Unshare(unix.CLONE_NEWNET); err == nil {
 			err = f()
 		}

@@ -70,7 +70,7 @@ func (network *Network) Add(id cluster.ID, role pki.Role, handler http.HandlerFu
 		network.t.Fatal(err)
 	}
 	n.addr, n.Dialer = listener.Addr().String(), link.NewDialer(link.DialerConfig{Identity: n.Identity, Address: network.Address})
-	port := link.NewPort(link.PortConfig{Listener: listener, Identity: n.Identity, Logger: slog.New(slog.DiscardHandler)})
+	port := link.NewMux(link.PortConfig{Listener: listener, Identity: n.Identity, Logger: slog.New(slog.DiscardHandler)})
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	srv := &http.Server{Handler: handler, ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug)}

@@ -64,18 +64,18 @@ type Manager struct {
 
 	restored bool // a previous agent left networks
 
-	virtual atomic.Pointer[[]network.Virtual] // the services in the kernel; nil before the first sync
+	virtual atomic.Pointer[[]network.ServiceVIP] // the services in the kernel; nil before the first sync
 
 	subnetLock chan struct{} // holds a token while the subnet is requested
 	joined     chan struct{} // signaled when an allocation joins a network
 
 	subnetChecked time.Time // last check before a first network; guarded by subnetLock
 	subnet        atomic.Pointer[cluster.Subnet]
-	hasSubnet     chan struct{}    // closed once there is a subnet
-	once          sync.Once        // closes hasSubnet
-	servicesReady chan struct{}    // closed after the first sync of services
-	servicesMu    sync.Mutex       // held while assigning virtual IPs and updating the kernel and DNS
-	probeService  *network.Virtual // the doctor's test service, or nil; guarded by servicesMu
+	hasSubnet     chan struct{}       // closed once there is a subnet
+	once          sync.Once           // closes hasSubnet
+	servicesReady chan struct{}       // closed after the first sync of services
+	servicesMu    sync.Mutex          // held while assigning virtual IPs and updating the kernel and DNS
+	probeService  *network.ServiceVIP // the doctor's test service, or nil; guarded by servicesMu
 
 	mu           sync.Mutex
 	dnsListening bool // dnsServer listens on the gateway
@@ -84,7 +84,7 @@ type Manager struct {
 // Open restores the networks of previous agents and creates none. It returns nil and no error if
 // the host does not support network namespaces.
 func Open(c Config) (*Manager, error) {
-	if err := network.Able(); err != nil {
+	if err := network.CheckSupport(); err != nil {
 		c.Logger.Debug("this node does not support network mode \"bridge\" or \"none\"", "err", err)
 		return nil, nil
 	}
@@ -127,14 +127,14 @@ func (m *Manager) useSubnet(subnet cluster.Subnet) {
 }
 
 // Join implements work.Networks.
-func (m *Manager) Join(ctx context.Context, s network.Spec) (network.Made, error) {
+func (m *Manager) Join(ctx context.Context, s network.Spec) (network.Network, error) {
 	if !s.Closed {
 		if err := m.ensureSubnet(ctx); err != nil {
-			return network.Made{}, fmt.Errorf("get the node's subnet: %w", err)
+			return network.Network{}, fmt.Errorf("get the node's subnet: %w", err)
 		}
 	}
 	if err := m.assignUpstreamIPs(s.Upstreams); err != nil {
-		return network.Made{}, err
+		return network.Network{}, err
 	}
 	made, err := m.Networks.Join(ctx, s)
 	if err != nil || s.Closed {
@@ -180,12 +180,12 @@ func (m *Manager) Known(allocs func(cluster.ID) bool) {
 
 // probeRequest sets or, with a nil service, removes the doctor's test service.
 type probeRequest struct {
-	service *network.Virtual
+	service *network.ServiceVIP
 	done    chan struct{} // closed once the change is applied
 }
 
 // SetProbeService adds a test service to the kernel's rules. Nil removes it.
-func (m *Manager) SetProbeService(ctx context.Context, service *network.Virtual) error {
+func (m *Manager) SetProbeService(ctx context.Context, service *network.ServiceVIP) error {
 	o := probeRequest{service, make(chan struct{})}
 	select {
 	case m.probeRequests <- o:
@@ -209,7 +209,7 @@ func (m *Manager) assignUpstreamIPs(upstreams []network.Upstream) error {
 	}
 	m.servicesMu.Lock()
 	defer m.servicesMu.Unlock()
-	addresses := m.serviceIPs.assign(withUpstreams(m.directory.Catalog().Within(m.self), append(m.Upstreams(), upstreams...)))
+	addresses := m.serviceIPs.assign(withUpstreams(m.directory.Catalog().VIPServices(m.self), append(m.Upstreams(), upstreams...)))
 	for i, u := range upstreams {
 		address, ok := addresses[u.ServiceName]
 		if !ok {
@@ -221,7 +221,7 @@ func (m *Manager) assignUpstreamIPs(upstreams []network.Upstream) error {
 }
 
 // withUpstreams appends the services that are known only as upstreams.
-func withUpstreams(all []cluster.ServiceWithin, upstreams []network.Upstream) []cluster.ServiceWithin {
+func withUpstreams(all []cluster.VIPService, upstreams []network.Upstream) []cluster.VIPService {
 	if len(upstreams) == 0 {
 		return all
 	}
@@ -232,7 +232,7 @@ func withUpstreams(all []cluster.ServiceWithin, upstreams []network.Upstream) []
 	for _, u := range upstreams {
 		if !known[u.ServiceName] {
 			known[u.ServiceName] = true
-			all = append(all, cluster.ServiceWithin{ServiceName: u.ServiceName, Ports: []uint16{80}})
+			all = append(all, cluster.VIPService{ServiceName: u.ServiceName, Ports: []uint16{80}})
 		}
 	}
 	return all
@@ -257,7 +257,7 @@ func (m *Manager) ensureSubnet(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	assigned, err := m.client.Subnet(ctx, m.self, cluster.SubnetAsk{Routes: routes})
+	assigned, err := m.client.Subnet(ctx, m.self, cluster.SubnetRequest{Routes: routes})
 	if err != nil {
 		return err
 	}
@@ -421,16 +421,16 @@ func (m *Manager) syncServices() {
 	m.servicesMu.Lock()
 	defer m.servicesMu.Unlock()
 	catalog := m.directory.Catalog()
-	all := withUpstreams(catalog.Within(m.self), m.Upstreams())
+	all := withUpstreams(catalog.VIPServices(m.self), m.Upstreams())
 	addresses := m.serviceIPs.assign(all)
-	virtual := make([]network.Virtual, 0, len(all))
+	virtual := make([]network.ServiceVIP, 0, len(all))
 	ports := make(map[cluster.ServiceName]netip.AddrPort, len(all))
 	for _, s := range all {
 		address, ok := addresses[s.ServiceName]
 		if !ok {
 			continue
 		}
-		virtual = append(virtual, network.Virtual{Address: address, Name: s.Namespace + "/" + s.Service, Ports: s.Ports, Endpoints: s.Endpoints, ByPort: s.ByPort})
+		virtual = append(virtual, network.ServiceVIP{Address: address, Name: s.Namespace + "/" + s.Service, Ports: s.Ports, Endpoints: s.Endpoints, ByPort: s.ByPort})
 		port := s.Ports[0]
 		if _, secondary := s.ByPort[port]; secondary {
 			port = 80
@@ -440,9 +440,9 @@ func (m *Manager) syncServices() {
 	if m.probeService != nil {
 		virtual = append(virtual, *m.probeService)
 	}
-	m.Serve(virtual)
+	m.SetServices(virtual)
 	m.virtual.Store(&virtual)
-	if m.catalog.Swap(catalog.At(func(name cluster.ServiceName) netip.AddrPort { return ports[name] })) == nil {
+	if m.catalog.Swap(catalog.WithVIPs(func(name cluster.ServiceName) netip.AddrPort { return ports[name] })) == nil {
 		close(m.servicesReady)
 	}
 }
@@ -457,7 +457,7 @@ func (m *Manager) verifySubnet(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, overlayPollInterval)
 	defer cancel()
-	assigned, err := m.client.Subnet(ctx, m.self, cluster.SubnetAsk{Have: have, Routes: routes})
+	assigned, err := m.client.Subnet(ctx, m.self, cluster.SubnetRequest{Have: have, Routes: routes})
 	if err != nil || assigned == have {
 		return // an error is retried at the next check
 	}

@@ -78,7 +78,7 @@ func (o *Overlay) discoverEndpoint(ctx context.Context) {
 		}
 		var at netip.AddrPort
 		timeoutCtx, cancel := context.WithTimeout(ctx, overlayPollInterval)
-		err := o.cfg.Dialer.Ask(timeoutCtx, others[rand.N(len(others))], endpointPath, &at)
+		err := o.cfg.Dialer.GetJSON(timeoutCtx, others[rand.N(len(others))], endpointPath, &at)
 		cancel()
 		if err != nil || !at.IsValid() {
 			timer.Reset(delay/2 + rand.N(delay))
@@ -86,6 +86,6 @@ func (o *Overlay) discoverEndpoint(ctx context.Context) {
 			continue
 		}
 		delay = endpointRetryDelay
-		o.tunnel.Seen(at)
+		o.tunnel.SetObservedAddr(at)
 	}
 }

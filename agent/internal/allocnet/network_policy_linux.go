@@ -144,7 +144,7 @@ func (enforcer *policyEnforcer) applyLocked() {
 	if !enforcer.rules.Deny() {
 		if !enforcer.applied {
 			enforcer.applied = true
-			enforcer.networks.Guard(nil)
+			enforcer.networks.SetPolicy(nil)
 		}
 		return
 	}
@@ -164,7 +164,7 @@ func (enforcer *policyEnforcer) applyLocked() {
 		return
 	}
 	enforcer.applied, enforcer.instances, enforcer.hosts = true, instances, hosts
-	enforcer.networks.Guard(enforcer.rules.Calls(instances, hosts))
+	enforcer.networks.SetPolicy(enforcer.rules.Compile(instances, hosts))
 }
 
 // addStarting applies the rules to an allocation before its first task starts.

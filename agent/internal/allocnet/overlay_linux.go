@@ -61,7 +61,7 @@ func NewOverlay(c OverlayConfig) *Overlay {
 			return daemon.Start(ctx, c.Supervisor, tunnelIDPrefix, c.Dir, append([]string{"tunnel"}, args...))
 		}})
 	if have := m.subnet.Load(); have != nil && m.restored { // the first gossip record must include the tunnel, or peers would remove it
-		if err := t.Use(*have); err != nil {
+		if err := t.SetSubnet(*have); err != nil {
 			m.log.Warn("allocations on other nodes are unreachable", "err", err)
 		}
 	}
@@ -117,7 +117,7 @@ func (o *Overlay) syncSubnet(ctx context.Context) {
 			}
 			subnet = *o.networks.subnet.Load()
 		}
-		if err := o.tunnel.Use(subnet); err != nil {
+		if err := o.tunnel.SetSubnet(subnet); err != nil {
 			o.networks.log.Warn("allocations on other nodes are unreachable", "err", err)
 		}
 		select {

@@ -24,7 +24,7 @@ func Register(mux *http.ServeMux, self cluster.ID, m *Manager) {
 		}
 		found, ok := m.lookupService(namespace, request.PathValue("service"))
 		if !ok {
-			web.Refuse(w, cluster.Errorf(cluster.CodeNotFound, "find service on node %s: no service with that name is known to its allocations", self))
+			web.WriteError(w, cluster.Errorf(cluster.CodeNotFound, "find service on node %s: no service with that name is known to its allocations", self))
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
@@ -42,7 +42,7 @@ func (m *Manager) lookupService(namespace, service string) (api.ServiceWithin, b
 		return api.ServiceWithin{}, false
 	}
 	name := strings.ToLower(namespace + "/" + service)
-	i := slices.IndexFunc(*all, func(v network.Virtual) bool { return v.Name == name })
+	i := slices.IndexFunc(*all, func(v network.ServiceVIP) bool { return v.Name == name })
 	if i < 0 {
 		return api.ServiceWithin{}, false
 	}

@@ -55,7 +55,7 @@ func newServiceIPAllocator(file string, log *slog.Logger) *serviceIPAllocator {
 
 // assign gives addresses to the services that have none, and returns all assignments. If the range
 // is exhausted, some services get none.
-func (a *serviceIPAllocator) assign(all []cluster.ServiceWithin) map[cluster.ServiceName]netip.Addr {
+func (a *serviceIPAllocator) assign(all []cluster.VIPService) map[cluster.ServiceName]netip.Addr {
 	assigned, changed := assignServiceIPs(a.assigned, all)
 	if !changed {
 		return assigned
@@ -81,7 +81,7 @@ func (a *serviceIPAllocator) assign(all []cluster.ServiceWithin) map[cluster.Ser
 // assignServiceIPs computes the assignments. The search for a free address starts at a hash of the
 // service name, so most services get the same address on every node and every time. Addresses of
 // removed services are kept until the range is full.
-func assignServiceIPs(have map[cluster.ServiceName]netip.Addr, all []cluster.ServiceWithin) (assigned map[cluster.ServiceName]netip.Addr, changed bool) {
+func assignServiceIPs(have map[cluster.ServiceName]netip.Addr, all []cluster.VIPService) (assigned map[cluster.ServiceName]netip.Addr, changed bool) {
 	var missing []cluster.ServiceName
 	for _, s := range all {
 		if _, ok := have[s.ServiceName]; !ok {

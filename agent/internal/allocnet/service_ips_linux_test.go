@@ -11,9 +11,9 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-func servicesNamed(from, to int) (all []cluster.ServiceWithin) {
+func servicesNamed(from, to int) (all []cluster.VIPService) {
 	for i := from; i < to; i++ {
-		all = append(all, cluster.ServiceWithin{ServiceName: cluster.ServiceName{Namespace: "default", Service: fmt.Sprint("s", i)}})
+		all = append(all, cluster.VIPService{ServiceName: cluster.ServiceName{Namespace: "default", Service: fmt.Sprint("s", i)}})
 	}
 	return all
 }

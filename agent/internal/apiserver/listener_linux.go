@@ -26,13 +26,13 @@ const maxConns, maxConnsPerHost = 4096, 512
 type apiListener struct {
 	net.Listener
 	config  *tls.Config
-	limiter *link.Crowd // counts remote connections
+	limiter *link.ConnLimiter // counts remote connections
 	// isLocal reports whether only this host can use an address.
 	isLocal func(netip.Addr) bool
 }
 
 func newAPIListener(listener net.Listener, config *tls.Config) *apiListener {
-	return &apiListener{Listener: listener, config: config, limiter: link.NewCrowd(maxConns, maxConnsPerHost), isLocal: netip.Addr.IsLoopback}
+	return &apiListener{Listener: listener, config: config, limiter: link.NewConnLimiter(maxConns, maxConnsPerHost), isLocal: netip.Addr.IsLoopback}
 }
 
 // Accept returns the next connection within the limits, as an *apiConn.
@@ -161,7 +161,7 @@ type connKey struct{}
 // routeByOrigin sends HTTPS requests to remote and local plain HTTP requests to local. It rejects
 // remote plain HTTP. Both handlers get the web UI.
 func routeByOrigin(local, remote http.Handler, logger *slog.Logger) http.Handler {
-	local, remote = ui.New(ui.Config{API: local, Logger: logger}), ui.New(ui.Config{API: web.Outside(remote), Logger: logger})
+	local, remote = ui.New(ui.Config{API: local, Logger: logger}), ui.New(ui.Config{API: web.RemoteAuth(remote), Logger: logger})
 	return http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
 		conn, _ := request.Context().Value(connKey{}).(*apiConn)
 		switch {
@@ -172,7 +172,7 @@ func routeByOrigin(local, remote http.Handler, logger *slog.Logger) http.Handler
 			remote.ServeHTTP(w, request)
 		case conn != nil && !conn.local:
 			w.Header().Set("Connection", "close")
-			web.Refuse(w, cluster.Errorf(cluster.CodeInvalid, "remote clients must use HTTPS: connect to https://%s", request.Host))
+			web.WriteError(w, cluster.Errorf(cluster.CodeInvalid, "remote clients must use HTTPS: connect to https://%s", request.Host))
 		default:
 			local.ServeHTTP(w, request)
 		}

@@ -29,7 +29,7 @@ func startServer(t *testing.T, local, remote http.Handler, limit int) (port stri
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &certSource{issue: authority.Site, names: []string{"localhost", pki.ServerName}, logger: slog.New(slog.DiscardHandler)}
+	s := &certSource{issue: authority.NewAPICert, names: []string{"localhost", pki.ServerName}, logger: slog.New(slog.DiscardHandler)}
 	listener, err := net.Listen("tcp4", "0.0.0.0:0")
 	if err != nil {
 		t.Fatal(err)
@@ -37,7 +37,7 @@ func startServer(t *testing.T, local, remote http.Handler, limit int) (port stri
 	d := newAPIListener(listener, s.tlsConfig())
 	d.isLocal = func(ip netip.Addr) bool { return ip == localAddr }
 	if limit > 0 {
-		d.limiter = link.NewCrowd(limit, limit)
+		d.limiter = link.NewConnLimiter(limit, limit)
 	}
 	server := web.HTTPServer(t.Context(), routeByOrigin(local, remote, s.logger), s.logger)
 	server.ConnContext = (&Server{cfg: Config{Logger: s.logger}}).connContext
@@ -82,7 +82,7 @@ func httpGet(t *testing.T, from, url, token string, config *tls.Config) (status 
 
 func TestRequestsAreRoutedByOriginAndTLS(t *testing.T) {
 	port, authority := startServer(t, namedHandler("home"), namedHandler("outside"), 0)
-	config := pki.SiteTLS(pki.Fingerprint(authority.Certificate))
+	config := pki.APIClientTLS(pki.Fingerprint(authority.Certificate))
 	for _, test := range []struct {
 		from, url, token string
 		status           int
@@ -135,6 +135,6 @@ func TestConnectionLimitSparesLocalCallers(t *testing.T) {
 		t.Errorf("%q, %v", text, err)
 	}
 	for status := 0; status != 200 && t.Context().Err() == nil; { // the slot is freed shortly after the connection closes
-		status, _ = httpGet(t, "127.0.0.2", "https://127.0.0.2:"+port+"/", "", pki.SiteTLS(pki.Fingerprint(authority.Certificate)))
+		status, _ = httpGet(t, "127.0.0.2", "https://127.0.0.2:"+port+"/", "", pki.APIClientTLS(pki.Fingerprint(authority.Certificate)))
 	}
 }

@@ -41,8 +41,8 @@ func (p peerCred) mayBeOperator() bool { return p.uid == 0 || p.privileged }
 
 // visitor classifies the caller. Root, the agent's user and members of operatorGroup are operators,
 // unless they call from a task or a container.
-func (cred peerCred) visitor() web.Visitor {
-	visitor := web.Visitor{Standing: web.User, Name: cmp.Or(cred.name, strconv.Itoa(cred.uid))}
+func (cred peerCred) visitor() web.HostIdentity {
+	visitor := web.HostIdentity{Standing: web.User, Name: cmp.Or(cred.name, strconv.Itoa(cred.uid))}
 	switch {
 	case !cred.mayBeOperator():
 	case cred.hiddenProcess:
@@ -60,12 +60,12 @@ func (s *Server) connContext(ctx context.Context, conn net.Conn) context.Context
 	if ac, ok := conn.(*apiConn); ok {
 		ctx, conn = context.WithValue(ctx, connKey{}, ac), ac.Conn
 	}
-	return web.AsVisitor(ctx, func() web.Visitor { return s.identify(conn) })
+	return web.WithHostIdentity(ctx, func() web.HostIdentity { return s.identify(conn) })
 }
 
 // identify determines who opened a connection. It looks up the process only if the user may be an
 // operator.
-func (s *Server) identify(conn net.Conn) web.Visitor {
+func (s *Server) identify(conn net.Conn) web.HostIdentity {
 	var cred peerCred
 	var findPID func() int
 	var err error
@@ -75,18 +75,18 @@ func (s *Server) identify(conn net.Conn) web.Visitor {
 	case *net.TCPConn:
 		local, remote := conn.LocalAddr().(*net.TCPAddr), conn.RemoteAddr().(*net.TCPAddr)
 		if !remote.IP.IsLoopback() {
-			return web.RemoteVisitor(remote.String())
+			return web.RemoteIdentity(remote.String())
 		}
 		cred.uid, findPID, err = tcpPeer(remote, local)
 	default:
 		if conn.RemoteAddr().Network() == "pipe" { // in-memory connection
-			return web.Visitor{Standing: web.Operator, Name: "agent"}
+			return web.HostIdentity{Standing: web.Operator, Name: "agent"}
 		}
-		return web.Visitor{Standing: web.Remote}
+		return web.HostIdentity{Standing: web.Remote}
 	}
 	if err != nil {
 		s.cfg.Logger.Warn("cannot identify the caller; treating it as an unprivileged user", "err", err)
-		return web.Visitor{Standing: web.User}
+		return web.HostIdentity{Standing: web.User}
 	}
 	cred.name, cred.privileged = lookupUser(cred.uid)
 	if cred.mayBeOperator() {

@@ -23,16 +23,16 @@ import (
 func TestOperatorClassification(t *testing.T) {
 	for _, c := range []struct {
 		cred peerCred
-		want web.Visitor
+		want web.HostIdentity
 	}{
-		{peerCred{uid: 0, name: "root"}, web.Visitor{Standing: web.Operator, Name: "root"}},
-		{peerCred{uid: 1000, name: "ann", privileged: true}, web.Visitor{Standing: web.Operator, Name: "ann"}},
-		{peerCred{uid: 1001, name: "bob"}, web.Visitor{Standing: web.User, Name: "bob"}},
-		{peerCred{uid: 1002}, web.Visitor{Standing: web.User, Name: "1002"}},
-		{peerCred{uid: 0, name: "root", confined: "a task"}, web.Visitor{Standing: web.User, Name: "root in a task"}},
-		{peerCred{uid: 0, name: "root", confined: "a container"}, web.Visitor{Standing: web.User, Name: "root in a container"}},
-		{peerCred{uid: 1000, name: "ann", privileged: true, confined: "a task"}, web.Visitor{Standing: web.User, Name: "ann in a task"}},
-		{peerCred{uid: 0, name: "root", hiddenProcess: true}, web.Visitor{Standing: web.User, Name: "root, whose process is not visible,"}},
+		{peerCred{uid: 0, name: "root"}, web.HostIdentity{Standing: web.Operator, Name: "root"}},
+		{peerCred{uid: 1000, name: "ann", privileged: true}, web.HostIdentity{Standing: web.Operator, Name: "ann"}},
+		{peerCred{uid: 1001, name: "bob"}, web.HostIdentity{Standing: web.User, Name: "bob"}},
+		{peerCred{uid: 1002}, web.HostIdentity{Standing: web.User, Name: "1002"}},
+		{peerCred{uid: 0, name: "root", confined: "a task"}, web.HostIdentity{Standing: web.User, Name: "root in a task"}},
+		{peerCred{uid: 0, name: "root", confined: "a container"}, web.HostIdentity{Standing: web.User, Name: "root in a container"}},
+		{peerCred{uid: 1000, name: "ann", privileged: true, confined: "a task"}, web.HostIdentity{Standing: web.User, Name: "ann in a task"}},
+		{peerCred{uid: 0, name: "root", hiddenProcess: true}, web.HostIdentity{Standing: web.User, Name: "root, whose process is not visible,"}},
 	} {
 		if got := c.cred.visitor(); got != c.want {
 			t.Errorf("%+v is %+v, want %+v", c.cred, got, c.want)
@@ -126,13 +126,13 @@ func TestLocalCallersAreIdentified(t *testing.T) {
 		uid   int
 		env   string
 		clone uintptr
-		want  web.Visitor
+		want  web.HostIdentity
 	}{
-		{0, "", 0, web.Visitor{Standing: web.Operator, Name: "root"}},
-		{54321, "", 0, web.Visitor{Standing: web.User, Name: "54321"}},
-		{0, supervise.MarkerEnv + "=some/task/0", 0, web.Visitor{Standing: web.User, Name: "root in a task"}},
-		{0, "", unix.CLONE_NEWPID, web.Visitor{Standing: web.User, Name: "root in a separate namespace"}},
-		{0, "", unix.CLONE_NEWUSER, web.Visitor{Standing: web.User, Name: "root in a separate namespace"}},
+		{0, "", 0, web.HostIdentity{Standing: web.Operator, Name: "root"}},
+		{54321, "", 0, web.HostIdentity{Standing: web.User, Name: "54321"}},
+		{0, supervise.MarkerEnv + "=some/task/0", 0, web.HostIdentity{Standing: web.User, Name: "root in a task"}},
+		{0, "", unix.CLONE_NEWPID, web.HostIdentity{Standing: web.User, Name: "root in a separate namespace"}},
+		{0, "", unix.CLONE_NEWUSER, web.HostIdentity{Standing: web.User, Name: "root in a separate namespace"}},
 	} {
 		for network, listener := range listeners {
 			cmd := exec.Command("/proc/self/exe")

@@ -101,7 +101,7 @@ func listenerURL(listener net.Listener) string {
 
 // Handler wraps api for users and tools. It adds the web UI and identifies the caller.
 func (s *Server) Handler(api http.Handler) http.Handler {
-	return web.Introduced(routeByOrigin(api, api, s.cfg.Logger))
+	return web.WebSocketAuth(routeByOrigin(api, api, s.cfg.Logger))
 }
 
 // ShutdownTimeout is how long requests may take to finish after a stop before their connections are

@@ -165,11 +165,11 @@ func (s *Server) renewIfDue(ctx context.Context, servers *api.Client, identity *
 	if err != nil {
 		return err
 	}
-	certificate, err := servers.SiteFor(ctx, identity.ID(), public)
+	certificate, err := servers.IssueAPICert(ctx, identity.ID(), public)
 	if err != nil {
 		return err
 	}
-	if cert, err = pki.SiteOf(certificate, identity.Authority(), key); err != nil {
+	if cert, err = pki.APIKeyPair(certificate, identity.Authority(), key); err != nil {
 		return err
 	}
 	s.certs.mu.Lock()

@@ -43,7 +43,7 @@ func TestCertificateSelection(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	configured, err := operatorCA.Site([]string{"api.example.com"}, nil, time.Now())
+	configured, err := operatorCA.NewAPICert([]string{"api.example.com"}, nil, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -71,7 +71,7 @@ func TestCertificateSelection(t *testing.T) {
 	if !handshake(pki.ServerName, "192.0.2.7").Equal(configured.Leaf) {
 		t.Error("a client-only node did not use the operator's certificate")
 	}
-	s.issue, s.names = clusterCA.Site, certDNSNames(&c, "api.example.com:4646", "192.0.2.7:4647")
+	s.issue, s.names = clusterCA.NewAPICert, certDNSNames(&c, "api.example.com:4646", "192.0.2.7:4647")
 	if !handshake("", "192.0.2.7").Equal(configured.Leaf) || !handshake("api.example.com", "192.0.2.7").Equal(configured.Leaf) {
 		t.Error("the operator's certificate is not shown")
 	}
@@ -113,7 +113,7 @@ func TestCertificateIsRenewedWhenDue(t *testing.T) {
 			t.Errorf("%s: %v", r.URL, err)
 			return
 		}
-		certificate, err := w.Authority.SiteFor(public, []string{"localhost"}, nil, issuedAt)
+		certificate, err := w.Authority.IssueAPICert(public, []string{"localhost"}, nil, issuedAt)
 		if err != nil {
 			t.Error(err)
 		}

@@ -67,7 +67,7 @@ func (f logFile) write(snapshot *state.Snapshot) error {
 	}
 	written, _ := strconv.ParseUint(strings.TrimSpace(string(text)), 10, 64) // a corrupt mark writes all entries again
 	newest, lines := written, []byte{}
-	for entry := range acl.List(snapshot) {
+	for entry := range acl.AuditEntries(snapshot) {
 		if entry.Index <= written {
 			continue
 		}

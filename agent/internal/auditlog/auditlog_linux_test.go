@@ -19,10 +19,10 @@ func TestEntriesAreWrittenOnce(t *testing.T) {
 	index := uint64(0)
 	change := func(who string) {
 		t.Helper()
-		var notes acl.Notes
+		var notes acl.AuditLog
 		index++
-		entry := &cluster.AccessNote{Who: who, Action: "register job", Object: "web"}
-		commands, err := notes.Beside(acl.WithNote(t.Context(), entry), store.Snapshot(), &state.SwapMeta{At: 1}, 1)
+		entry := &cluster.AuditEntry{Who: who, Action: "register job", Object: "web"}
+		commands, err := notes.WithEntry(acl.WithAuditEntry(t.Context(), entry), store.Snapshot(), &state.SwapMeta{At: 1}, 1)
 		if err != nil {
 			t.Fatal(err)
 		}

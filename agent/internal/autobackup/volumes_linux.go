@@ -121,7 +121,7 @@ func (runner *volumeBackupRunner) run(ctx context.Context, now func() time.Time)
 // save backs up a volume and deletes its expired backups. It returns nil, nil if a recent backup
 // exists.
 func (runner *volumeBackupRunner) save(ctx context.Context, v cluster.Volume, now time.Time) (*cluster.VolumeBackup, error) {
-	backups, err := runner.archive.Row(ctx, func(b archive.Backup) bool { return b.ID == v.ID.Short() })
+	backups, err := runner.archive.List(ctx, func(b archive.Backup) bool { return b.ID == v.ID.Short() })
 	if err != nil {
 		return nil, err
 	}
@@ -144,5 +144,5 @@ func (runner *volumeBackupRunner) save(ctx context.Context, v cluster.Volume, no
 			return nil, err
 		}
 	}
-	return &cluster.VolumeBackup{At: now.UnixNano(), Place: runner.archive.In(name), Bytes: sum.Bytes}, nil
+	return &cluster.VolumeBackup{At: now.UnixNano(), Place: runner.archive.Location(name), Bytes: sum.Bytes}, nil
 }

@@ -146,7 +146,7 @@ func (c *Checker) searchRound(ctx context.Context, peerIDs []cluster.ID, moved b
 	for _, id := range peerIDs {
 		wg.Go(func() {
 			var resp idCheckResponse
-			if c.cfg.Dialer.Ask(ctx, id, path, &resp) != nil {
+			if c.cfg.Dialer.GetJSON(ctx, id, path, &resp) != nil {
 				return
 			}
 			probe(resp.At)
@@ -251,7 +251,7 @@ func (c *Checker) Watch(ctx context.Context, g *gossip.Gossip, yield func(addr s
 	logged := map[string]bool{}
 	version := uint64(0)
 	for ctx.Err() == nil {
-		clones := g.Twins()
+		clones := g.DuplicateHints()
 		for _, at := range clones {
 			timeoutCtx, cancel := context.WithTimeout(ctx, identifyTimeout)
 			other, err := c.Identify(timeoutCtx, at)

@@ -44,7 +44,7 @@ func Stop(ctx context.Context, client *supervise.Client, idPrefix string) error 
 	}
 	for _, s := range all {
 		if strings.HasPrefix(s.ID, idPrefix) && s.Exit == nil {
-			if signalErr := client.Signal(ctx, s.ID, syscall.SIGTERM); signalErr != nil && !errors.Is(signalErr, supervise.ErrEnded) && !errors.Is(signalErr, supervise.ErrUnknownTask) {
+			if signalErr := client.Signal(ctx, s.ID, syscall.SIGTERM); signalErr != nil && !errors.Is(signalErr, supervise.ErrExited) && !errors.Is(signalErr, supervise.ErrUnknownTask) {
 				err = errors.Join(err, signalErr)
 			}
 		}

@@ -64,7 +64,7 @@ func (d *Doctor) Register(mux *http.ServeMux) {
 			return
 		}
 		if !d.cfg.IsClient {
-			web.Refuse(w, cluster.Errorf(cluster.CodeNotFound, "No path to node %s: it runs no allocations", d.cfg.Self))
+			web.WriteError(w, cluster.Errorf(cluster.CodeNotFound, "No path to node %s: it runs no allocations", d.cfg.Self))
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
@@ -149,7 +149,7 @@ func (d *Doctor) checkLive(ctx context.Context, res *results) {
 		}
 	} else {
 		res.pass(stepAllocation, "a test allocation has %s", addressList(pair.caller.Addresses))
-		d.checkRules(res, n.Lacks())
+		d.checkRules(res, n.NftablesError())
 		pair.checkNeighbours(ctx, res)
 		pair.checkPorts(ctx, res)
 		d.checkDNS(ctx, res, pair)
@@ -172,7 +172,7 @@ func (d *Doctor) checkRules(res *results, missing error) {
 // the node's own subnet and default routes.
 func conflictingRoutes(routes []netip.Prefix, subnet cluster.Subnet) (all []netip.Prefix) {
 	for _, route := range allocnet.RoutesOutside(routes, subnet.Prefixes()) {
-		if !cluster.LeadsEverywhere(route) && slices.ContainsFunc(subnet.Range.Prefixes(), route.Overlaps) {
+		if !cluster.IsDefaultRoute(route) && slices.ContainsFunc(subnet.Range.Prefixes(), route.Overlaps) {
 			all = append(all, route)
 		}
 	}
@@ -191,7 +191,7 @@ func addressList(all []netip.Addr) string { return joinStrings(all) }
 
 // probePair is a pair of test allocations on one host.
 type probePair struct {
-	caller, target network.Made
+	caller, target network.Network
 	server         *tokenServer // runs in target
 	hostAddr       netip.Addr
 	port           uint16 // host port that is published for target
@@ -223,7 +223,7 @@ func (d *Doctor) newProbePair(ctx context.Context) (pair *probePair, cleanup fun
 		}
 		n.SetProbes(nil)
 	}
-	pair = &probePair{hostAddr: d.cfg.TaskAddr, obstacles: n.Obstacles}
+	pair = &probePair{hostAddr: d.cfg.TaskAddr, obstacles: n.FirewallProblems}
 	if pair.port, err = freePort(); err != nil {
 		return pair, cleanup, err
 	}
@@ -318,7 +318,7 @@ func (d *Doctor) checkServices(ctx context.Context, res *results, pair *probePai
 		res.skip(stepServices, "service virtual IPs require IPv4, and the cluster has no IPv4 range")
 		return
 	}
-	v := network.Virtual{Address: probeServiceIP, Name: "doctor", Ports: []uint16{80}, Endpoints: []netip.AddrPort{netip.AddrPortFrom(pair.target.Addresses[i], targetPort)}}
+	v := network.ServiceVIP{Address: probeServiceIP, Name: "doctor", Ports: []uint16{80}, Endpoints: []netip.AddrPort{netip.AddrPortFrom(pair.target.Addresses[i], targetPort)}}
 	err := d.cfg.Networks.SetProbeService(ctx, &v)
 	defer d.cfg.Networks.SetProbeService(context.WithoutCancel(ctx), nil)
 	if err == nil {
@@ -351,7 +351,7 @@ func (d *Doctor) checkOutbound(ctx context.Context, res *results, pair *probePai
 		c, err := dialFrom(ctx, pair.caller.Namespace, "tcp", at.String())
 		if err != nil {
 			advice := pair.firewallAdvice()
-			if d.cfg.Networks.Lacks() != nil {
+			if d.cfg.Networks.NftablesError() != nil {
 				advice = "allocations need nftables rules: see above"
 			}
 			res.fail(stepOutbound, fmt.Errorf("this host can reach %s, but allocations cannot: %w", at, err), advice)
@@ -451,7 +451,7 @@ func (d *Doctor) checkMTU(ctx context.Context, res *results, name, from string, 
 	if _, err := ping(ctx, from, p.Address(), p.MTU); err != nil {
 		size := maxPingSize(ctx, from, p.Address(), p.MTU)
 		advice := fmt.Sprintf("allow packets of %d bytes between the two hosts: a router, VPN or switch on the path drops them", tunnel.MTU+p.Overhead())
-		if size >= tunnel.LeastMTU {
+		if size >= tunnel.MinMTU {
 			advice = "try again in ten seconds, after the node has detected this and lowered its MTU. If the problem persists, " + advice
 		}
 		res.fail(name, fmt.Errorf("the path MTU is about %d bytes, and larger packets are dropped: small requests work, but downloads stall", size+p.Overhead()), advice)
@@ -476,7 +476,7 @@ func (d *Doctor) checkMTU(ctx context.Context, res *results, name, from string, 
 
 // dryRun tests what the host supports, without changing its network.
 func (d *Doctor) dryRun(ctx context.Context, res *results) {
-	if err := network.Able(); err != nil {
+	if err := network.CheckSupport(); err != nil {
 		res.fail(stepNamespaces, err, adviceRoot)
 		return
 	}
@@ -484,8 +484,8 @@ func (d *Doctor) dryRun(ctx context.Context, res *results) {
 	hostAddr := netip.MustParseAddr("192.0.2.1")
 	var kernel bool
 	var tunnelErr error
-	err := network.Rehearse(d.cfg.ScratchDir, hostAddr, func(n *network.Networks) error {
-		pair := &probePair{hostAddr: hostAddr, port: 20000, obstacles: n.Obstacles}
+	err := network.DryRun(d.cfg.ScratchDir, hostAddr, func(n *network.Networks) error {
+		pair := &probePair{hostAddr: hostAddr, port: 20000, obstacles: n.FirewallProblems}
 		var err error
 		if pair.caller, err = n.Join(ctx, network.Spec{Alloc: cluster.ID{1}}); err == nil {
 			pair.target, err = n.Join(ctx, network.Spec{Alloc: cluster.ID{2}, Ports: []network.Port{{Port: pair.port, To: targetPort}}})
@@ -498,10 +498,10 @@ func (d *Doctor) dryRun(ctx context.Context, res *results) {
 		}
 		defer pair.server.close()
 		res.pass(stepAllocation, "an allocation can have a bridge network")
-		d.checkRules(res, n.Lacks())
+		d.checkRules(res, n.NftablesError())
 		pair.checkNeighbours(ctx, res)
 		pair.checkPorts(ctx, res)
-		kernel, tunnelErr = tunnel.Rehearse()
+		kernel, tunnelErr = tunnel.DryRun()
 		return nil
 	})
 	if err != nil {
@@ -518,7 +518,7 @@ func (d *Doctor) dryRun(ctx context.Context, res *results) {
 		res.pass(stepDNS, "port 53 is free for allocation DNS")
 	}
 	if tunnelErr == nil && d.cfg.TunnelPort != 0 {
-		tunnelErr = tunnel.Free(uint16(d.cfg.TunnelPort))
+		tunnelErr = tunnel.CheckPortFree(uint16(d.cfg.TunnelPort))
 	}
 	switch {
 	case tunnelErr != nil:
@@ -535,7 +535,7 @@ func (d *Doctor) obstacles() ([]string, error) {
 	if d.cfg.Networks == nil {
 		return nil, nil
 	}
-	return d.cfg.Networks.Obstacles()
+	return d.cfg.Networks.FirewallProblems()
 }
 
 // checkPortFree returns an error if the UDP port could not be bound once the host has the address.

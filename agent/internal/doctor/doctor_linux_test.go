@@ -20,7 +20,7 @@ import (
 func TestPortConflictsAreDetected(t *testing.T) {
 	for port, free := range map[string]func() error{
 		":53":   func() error { return checkPortFree(allocnet.GatewayDNS) },
-		":4649": func() error { return tunnel.Free(4649) },
+		":4649": func() error { return tunnel.CheckPortFree(4649) },
 	} {
 		err := agenttest.InNetns(t, func() error {
 			if err := free(); err != nil {
@@ -49,7 +49,7 @@ func TestDryRunLeavesNothingBehind(t *testing.T) {
 	errStop := errors.New("refused")
 	err := agenttest.InNetns(t, func() error {
 		for range 2 {
-			err := network.Rehearse(dir, hostAddr, func(n *network.Networks) error {
+			err := network.DryRun(dir, hostAddr, func(n *network.Networks) error {
 				_, err := n.Join(t.Context(), network.Spec{Alloc: cluster.ID{1}})
 				return errors.Join(err, errStop)
 			})

@@ -38,7 +38,7 @@ type tokenServer struct {
 
 func startTokenServer(namespace string, port uint16) (*tokenServer, error) {
 	a := &tokenServer{token: rand.Text()}
-	err := network.Inside(namespace, func() (err error) {
+	err := network.InNamespace(namespace, func() (err error) {
 		a.listener, err = net.Listen("tcp", fmt.Sprintf(":%d", port))
 		return err
 	})
@@ -86,7 +86,7 @@ func (s *tokenServer) checkReachable(ctx context.Context, from string, at netip.
 func dialFrom(ctx context.Context, namespace, protocol, address string) (c net.Conn, err error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	err = network.Inside(namespace, func() (err error) {
+	err = network.InNamespace(namespace, func() (err error) {
 		c, err = (&net.Dialer{FallbackDelay: -1}).DialContext(ctx, protocol, address)
 		return err
 	})

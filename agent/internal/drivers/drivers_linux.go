@@ -100,7 +100,7 @@ func (s *Set) open() error {
 		}
 	}
 	s.Aliases = map[string]string{}
-	for _, name := range docker.Dialects {
+	for _, name := range docker.CompatibleDrivers {
 		if s.Drivers[name] == nil { // a custom driver may have this name
 			s.Drivers[name], s.Aliases[name] = s.Drivers["docker"], "docker"
 		}

@@ -221,7 +221,7 @@ func (mg *migrator) renameVolumes(m migrationState) (toCopy []volumeMigration, e
 func (mg *migrator) copyVolumes(ctx context.Context, toCopy []volumeMigration) error {
 	for _, v := range toCopy {
 		mg.step("copy")
-		skipped, err := volume.Carry(ctx, v.From, v.To)
+		skipped, err := volume.CopyTree(ctx, v.From, v.To)
 		if err != nil {
 			return fmt.Errorf("move volume %q: %w", v.Name, err)
 		}
@@ -235,7 +235,7 @@ func (mg *migrator) copyVolumes(ctx context.Context, toCopy []volumeMigration) e
 // commit records that all volumes have arrived. After that, the migration cannot be rolled back.
 func (mg *migrator) commit(m migrationState) error {
 	for _, v := range m.Volumes {
-		if err := volume.Settle(v.To); err != nil {
+		if err := volume.SyncFilesystem(v.To); err != nil {
 			return fmt.Errorf("move volume %q: %w", v.Name, err)
 		}
 	}
@@ -243,7 +243,7 @@ func (mg *migrator) commit(m migrationState) error {
 	if err := mg.saveState(m); err != nil {
 		return err
 	}
-	return volume.Settle(filepath.Dir(mg.file)) // sync before anything is removed, possibly on another disk
+	return volume.SyncFilesystem(filepath.Dir(mg.file)) // sync before anything is removed, possibly on another disk
 }
 
 func (mg *migrator) saveState(m migrationState) error {

@@ -47,7 +47,7 @@ func (s *Set) openContainers(o docker.Config, sup *Supervisor) (driver.Driver, e
 		if state := engine.Fingerprint(context.Background()); state.Detected || isInstalled("dockerd") {
 			return docker.EngineDocker, true
 		}
-		if container.Boxes() != nil {
+		if container.Supported() != nil {
 			return docker.EngineDocker, false // neither is available: detect again at the next start
 		}
 		return docker.EngineBuiltIn, true
@@ -135,7 +135,7 @@ func (s *Set) changeEngine(mg *migrator, from, to string) (string, error) {
 	} else if engineName != "" || to == "" || to == from {
 		return cmp.Or(engineName, from), nil
 	}
-	if err := container.Boxes(); to == docker.EngineBuiltIn && err != nil {
+	if err := container.Supported(); to == docker.EngineBuiltIn && err != nil {
 		return from, unchangedError(from, to, err)
 	}
 	move, toCopy, err := mg.begin(ctx, from, to)

@@ -69,7 +69,7 @@ func TestEngineDetectionLogsNoWarning(t *testing.T) {
 // The stopped engine still has the volumes of a node that is configured for the built-in runtime.
 func TestStoppedEngineWithVolumesBlocksSwitch(t *testing.T) {
 	agenttest.NeedsRoot(t)
-	if err := container.Boxes(); err != nil {
+	if err := container.Supported(); err != nil {
 		t.Skip("optional: ", err)
 	}
 	dir := t.TempDir()

@@ -19,10 +19,10 @@ type fence struct{ client *supervise.Client }
 func (s Supervisor) Fence() work.Fence { return fence{s.Client} }
 
 // Guard forwards a lease renewal, and returns the allocations that were already fenced.
-func (f fence) Guard(ctx context.Context, sent time.Duration, allocs map[cluster.ID]work.Guarded) ([]cluster.ID, error) {
-	texts := make(map[string]supervise.Guarded, len(allocs))
+func (f fence) Guard(ctx context.Context, sent time.Duration, allocs map[cluster.ID]work.FenceSpec) ([]cluster.ID, error) {
+	texts := make(map[string]supervise.FenceSpec, len(allocs))
 	for id, guarded := range allocs {
-		texts[id.String()] = supervise.Guarded{After: guarded.After, Containers: guarded.Containers}
+		texts[id.String()] = supervise.FenceSpec{After: guarded.After, Containers: guarded.Containers}
 	}
 	fenced, err := f.client.Guard(ctx, sent, texts)
 	ids := make([]cluster.ID, 0, len(fenced))

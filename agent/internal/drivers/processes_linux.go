@@ -19,12 +19,12 @@ import (
 type Processes struct{ Client *supervise.Client }
 
 var (
-	_ rawexec.Processes = Processes{}
-	_ rawexec.Checker   = Processes{}
-	_ rawexec.Executor  = Processes{}
-	_ rawexec.Attacher  = Processes{}
-	_ rawexec.Networker = Processes{}
-	_ rawexec.Boxer     = Processes{}
+	_ rawexec.Processes       = Processes{}
+	_ rawexec.Checker         = Processes{}
+	_ rawexec.Executor        = Processes{}
+	_ rawexec.VolumeMounter   = Processes{}
+	_ rawexec.NetworkJoiner   = Processes{}
+	_ rawexec.ContainerRunner = Processes{}
 )
 
 // Start starts a process. If the supervisor is gone, it waits for ctx, which will be canceled soon.
@@ -52,10 +52,10 @@ func (p Processes) Networks() error { return p.Client.Networks() }
 func (p Processes) Boxes() error { return p.Client.Boxes() }
 
 // Run executes a command in the environment of a running process.
-func (p Processes) Run(ctx context.Context, process rawexec.Process, e driver.Errand) (driver.Exit, error) {
-	exit, err := p.Client.Run(ctx, supervise.Errand{Spec: toSpec(process), Stdin: e.Stdin, Stdout: e.Stdout, Stderr: e.Stderr, Terminal: e.Terminal})
+func (p Processes) Run(ctx context.Context, process rawexec.Process, e driver.ExecRequest) (driver.Exit, error) {
+	exit, err := p.Client.Exec(ctx, supervise.Exec{Spec: toSpec(process), Stdin: e.Stdin, Stdout: e.Stdout, Stderr: e.Stderr, Terminal: e.Terminal})
 	err = unwrapTaskError(err)
-	if errors.Is(err, supervise.ErrEnded) {
+	if errors.Is(err, supervise.ErrExited) {
 		err = fmt.Errorf("%w: %w", driver.ErrUnknown, err)
 	}
 	if err != nil {
@@ -85,7 +85,7 @@ func toSpec(process rawexec.Process) supervise.Spec {
 // Signal sends a signal to the main process.
 func (p Processes) Signal(ctx context.Context, id string, signal syscall.Signal) error {
 	err := p.Client.Signal(ctx, id, signal)
-	if errors.Is(err, supervise.ErrEnded) {
+	if errors.Is(err, supervise.ErrExited) {
 		return nil
 	}
 	return translateUnknown(err)
@@ -126,7 +126,7 @@ func (p Processes) List(ctx context.Context) ([]rawexec.Status, error) {
 // Stats returns the resource usage of a running process and its descendants.
 func (p Processes) Stats(ctx context.Context, id string) (driver.Stats, error) {
 	s, err := p.Client.Stats(ctx, id)
-	if errors.Is(err, supervise.ErrEnded) {
+	if errors.Is(err, supervise.ErrExited) {
 		return driver.Stats{}, fmt.Errorf("%w: %w", driver.ErrUnknown, err)
 	}
 	var network *cluster.Traffic

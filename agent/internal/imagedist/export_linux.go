@@ -16,12 +16,12 @@ import (
 func (d *Distributor) exportBlob(w http.ResponseWriter, request *http.Request) {
 	query, depot := request.URL.Query(), d.depot.Load()
 	if depot == nil {
-		web.Refuse(w, cluster.Errorf(cluster.CodeNotFound, "this node does not store images"))
+		web.WriteError(w, cluster.Errorf(cluster.CodeNotFound, "this node does not store images"))
 		return
 	}
 	file, err := depot.Open(cmp.Or(query.Get("namespace"), cluster.DefaultNamespace), query.Get("digest"))
 	if err != nil {
-		web.Refuse(w, cluster.Errorf(cluster.CodeNotFound, "this node does not have the blob"))
+		web.WriteError(w, cluster.Errorf(cluster.CodeNotFound, "this node does not have the blob"))
 		return
 	}
 	defer file.Close()

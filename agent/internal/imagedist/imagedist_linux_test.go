@@ -82,7 +82,7 @@ func TestLookSelectsImageForHostArchitecture(t *testing.T) {
 			t.Fatal(err)
 		}
 		p := &Distributor{http: &http.Client{Transport: mixedArchTransport{own.Host}}, members: func() []cluster.Member { return all }}
-		p.depot.Store(&image.Depot{})
+		p.depot.Store(&image.BlobStore{})
 		if found := p.Look(t.Context(), "registry.example/app:1", nil).Image; found == nil || !strings.Contains(string(found.Config), runtime.GOARCH) {
 			t.Errorf("%+v", found)
 		}

@@ -28,8 +28,8 @@ import (
 // authorized nodes, and fetches images for the local drivers. Drivers are created before the node
 // knows its peers, so they get the zero value, which finds no images until Open is called.
 type Distributor struct {
-	depot       atomic.Pointer[image.Depot] // nil before Open
-	layerSource atomic.Pointer[LayerSource] // nil if no registry images are shared
+	depot       atomic.Pointer[image.BlobStore] // nil before Open
+	layerSource atomic.Pointer[LayerSource]     // nil if no registry images are shared
 
 	self    cluster.ID
 	members func() []cluster.Member
@@ -50,7 +50,7 @@ type imageGrant struct {
 // grantTTL is how long a permission from the servers is cached.
 const grantTTL = time.Minute
 
-var _ image.Neighbours = (*Distributor)(nil)
+var _ image.Peers = (*Distributor)(nil)
 
 // Config configures a [Distributor].
 type Config struct {
@@ -64,7 +64,7 @@ type Config struct {
 
 // Open opens the image store and connects p to the cluster.
 func (d *Distributor) Open(c Config) error {
-	depot, err := image.OpenDepot(c.Dir)
+	depot, err := image.OpenBlobStore(c.Dir)
 	if err != nil {
 		return err
 	}
@@ -88,16 +88,16 @@ func (d *Distributor) RegisterPeer(mux *http.ServeMux) {
 
 // Register adds the routes that users reach through a server.
 func (d *Distributor) Register(mux *http.ServeMux) {
-	handle := func(serve func(*http.Request, *image.Depot) (any, error)) http.HandlerFunc {
+	handle := func(serve func(*http.Request, *image.BlobStore) (any, error)) http.HandlerFunc {
 		return func(w http.ResponseWriter, request *http.Request) {
 			depot := d.depot.Load()
 			if depot == nil {
-				web.Refuse(w, cluster.Errorf(cluster.CodeRejected, "this node does not store images"))
+				web.WriteError(w, cluster.Errorf(cluster.CodeRejected, "this node does not store images"))
 				return
 			}
 			value, err := serve(request, depot)
 			if err != nil {
-				web.Refuse(w, err)
+				web.WriteError(w, err)
 				return
 			}
 			w.Header().Set("Content-Type", "application/json")
@@ -105,7 +105,7 @@ func (d *Distributor) Register(mux *http.ServeMux) {
 		}
 	}
 	mux.HandleFunc("GET "+api.ImagePartRead.Path, d.exportBlob)
-	mux.HandleFunc("PUT "+api.NodeImageParts.Path, handle(func(request *http.Request, depot *image.Depot) (any, error) {
+	mux.HandleFunc("PUT "+api.NodeImageParts.Path, handle(func(request *http.Request, depot *image.BlobStore) (any, error) {
 		var req cluster.PushedImage
 		if err := json.NewDecoder(io.LimitReader(request.Body, api.MaxBody)).Decode(&req); err != nil {
 			return nil, cluster.Errorf(cluster.CodeInvalid, "read image: %w", err)
@@ -116,7 +116,7 @@ func (d *Distributor) Register(mux *http.ServeMux) {
 		}
 		return have, nil
 	}))
-	mux.HandleFunc("PUT "+api.ImagePartWrite.Path, handle(func(request *http.Request, depot *image.Depot) (any, error) {
+	mux.HandleFunc("PUT "+api.ImagePartWrite.Path, handle(func(request *http.Request, depot *image.BlobStore) (any, error) {
 		query := request.URL.Query()
 		from, err := strconv.ParseInt(query.Get("from"), 10, 64)
 		size, err2 := strconv.ParseInt(query.Get("size"), 10, 64)
@@ -147,16 +147,16 @@ func (d *Distributor) serveBlob(w http.ResponseWriter, request *http.Request) {
 	peer, _ := peers.Caller(request)
 	namespace := query.Get("namespace")
 	if depot == nil {
-		web.Refuse(w, cluster.Errorf(cluster.CodeNotFound, "this node does not store images"))
+		web.WriteError(w, cluster.Errorf(cluster.CodeNotFound, "this node does not store images"))
 		return
 	}
 	if err := d.authorize(request.Context(), peer, namespace); err != nil {
-		web.Refuse(w, err)
+		web.WriteError(w, err)
 		return
 	}
 	file, err := depot.Open(namespace, query.Get("digest"))
 	if err != nil {
-		web.Refuse(w, cluster.Errorf(cluster.CodeNotFound, "this node does not have the blob"))
+		web.WriteError(w, cluster.Errorf(cluster.CodeNotFound, "this node does not have the blob"))
 		return
 	}
 	defer file.Close()
@@ -166,7 +166,7 @@ func (d *Distributor) serveBlob(w http.ResponseWriter, request *http.Request) {
 		_, err = file.Seek(from, io.SeekStart)
 	}
 	if err := errors.Join(err, err2); err != nil || from > info.Size() {
-		web.Refuse(w, cluster.Errorf(cluster.CodeInvalid, "read image blob from byte %d: %v", from, err))
+		web.WriteError(w, cluster.Errorf(cluster.CodeInvalid, "read image blob from byte %d: %v", from, err))
 		return
 	}
 	http.NewResponseController(w).SetWriteDeadline(time.Time{})
@@ -203,7 +203,7 @@ func (d *Distributor) authorize(ctx context.Context, node cluster.ID, namespace 
 // serverTimeout limits how long a starting task waits for the servers to resolve its image.
 const serverTimeout = 3 * time.Second
 
-// Pushed implements image.Neighbours.
+// Pushed implements image.Peers.
 func (d *Distributor) Pushed(ctx context.Context, namespace, name string) (*cluster.PushedImage, error) {
 	if d.depot.Load() == nil {
 		return nil, nil
@@ -220,7 +220,7 @@ func (d *Distributor) Pushed(ctx context.Context, namespace, name string) (*clus
 	return found, err
 }
 
-// Alike implements image.Neighbours. It returns nil if the servers are unreachable or too old.
+// Alike implements image.Peers. It returns nil if the servers are unreachable or too old.
 func (d *Distributor) Alike(ctx context.Context, namespace, name string) []string {
 	if d.depot.Load() == nil {
 		return nil
@@ -234,7 +234,7 @@ func (d *Distributor) Alike(ctx context.Context, namespace, name string) []strin
 	return names
 }
 
-// Part implements image.Neighbours. It reads from the local store if possible, and otherwise from
+// Part implements image.Peers. It reads from the local store if possible, and otherwise from
 // the nodes that hold the image, resuming on the next one after a failure.
 func (d *Distributor) Part(ctx context.Context, img *cluster.PushedImage, part cluster.ImagePart) (io.ReadCloser, error) {
 	if file, err := d.depot.Load().Open(img.Namespace, part.Digest); err == nil {

@@ -68,7 +68,7 @@ type (
 func (d *Distributor) serveShared(w http.ResponseWriter, request *http.Request) {
 	var req imageQuery
 	if err := json.NewDecoder(io.LimitReader(request.Body, api.MaxBody)).Decode(&req); err != nil || len(req.Layers) > 2*cluster.MaxImageParts {
-		web.Refuse(w, cluster.Errorf(cluster.CodeInvalid, "read image query: %v", err))
+		web.WriteError(w, cluster.Errorf(cluster.CodeInvalid, "read image query: %v", err))
 		return
 	}
 	var resp imageQueryResult
@@ -85,7 +85,7 @@ func (d *Distributor) serveSharedLayer(w http.ResponseWriter, request *http.Requ
 	layer := digest.Digest(request.URL.Query().Get("digest"))
 	from := d.layerSource.Load()
 	if from == nil || layer.Validate() != nil {
-		web.Refuse(w, cluster.Errorf(cluster.CodeNotFound, "this node does not have the layer"))
+		web.WriteError(w, cluster.Errorf(cluster.CodeNotFound, "this node does not have the layer"))
 		return
 	}
 	defer http.NewResponseController(w).SetWriteDeadline(time.Time{}) // the connection is reused
@@ -94,7 +94,7 @@ func (d *Distributor) serveSharedLayer(w http.ResponseWriter, request *http.Requ
 	switch {
 	case err == nil:
 	case !writer.started:
-		web.Refuse(w, cluster.Errorf(cluster.CodeNotFound, "this node does not have the layer: %w", err))
+		web.WriteError(w, cluster.Errorf(cluster.CodeNotFound, "this node does not have the layer: %w", err))
 	default:
 		panic(http.ErrAbortHandler)
 	}
@@ -116,10 +116,10 @@ func (w *layerWriter) Write(text []byte) (int, error) {
 // Flush implements http.Flusher.
 func (w *layerWriter) Flush() { http.NewResponseController(w.ResponseWriter).Flush() }
 
-// Look implements image.Neighbours.
-func (d *Distributor) Look(ctx context.Context, name string, layers []digest.Digest) image.Sight {
+// Look implements image.Peers.
+func (d *Distributor) Look(ctx context.Context, name string, layers []digest.Digest) image.PeerImages {
 	if d.depot.Load() == nil {
-		return image.Sight{}
+		return image.PeerImages{}
 	}
 	var nodes []cluster.ID
 	for _, m := range d.members() {
@@ -130,12 +130,12 @@ func (d *Distributor) Look(ctx context.Context, name string, layers []digest.Dig
 	rand.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
 	query, err := json.Marshal(imageQuery{name, layers})
 	if err != nil {
-		return image.Sight{}
+		return image.PeerImages{}
 	}
 	timeoutCtx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	var mu sync.Mutex // guards the results below
-	var sight image.Sight
+	var sight image.PeerImages
 	holders, slow := map[digest.Digest][]cluster.ID{}, map[cluster.ID]int{}
 	var wg sync.WaitGroup
 	for _, node := range nodes[:min(len(nodes), maxPeersQueried)] {
@@ -146,7 +146,7 @@ func (d *Distributor) Look(ctx context.Context, name string, layers []digest.Dig
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			if resp.Image != nil && sight.Image == nil && resp.Image.Suits(name) {
+			if resp.Image != nil && sight.Image == nil && resp.Image.Matches(name) {
 				sight.Image = resp.Image
 			}
 			if resp.Slow {

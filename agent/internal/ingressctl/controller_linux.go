@@ -69,11 +69,11 @@ type Controller struct {
 	cfg          Config
 	drained      atomic.Bool // the node is draining or drained; watched only with a virtual IP
 	proxy        ingress.Client
-	certificates *certificate.Keeper
+	certificates *certificate.Manager
 	vip          atomic.Pointer[floating.Address] // nil without a virtual IP
 	idle         idleServices
 	wakeRequests sync.WaitGroup // scale-up requests in flight
-	tagCache     route.Readings // used only by syncLoop
+	tagCache     route.TagCache // used only by syncLoop
 	needsOverlay atomic.Bool    // a backend has only an overlay address
 
 	mu       sync.Mutex // guards the fields below
@@ -157,7 +157,7 @@ func (c *Controller) syncLoop(ctx context.Context) error {
 	defer wg.Wait()
 	wg.Go(func() { c.watchProxy(ctx, exited) })
 	select {
-	case <-c.certificates.Known(): // a running proxy must not lose its certificates
+	case <-c.certificates.Loaded(): // a running proxy must not lose its certificates
 	case <-ctx.Done():
 		return nil
 	}
@@ -214,20 +214,20 @@ func (c *Controller) syncLoop(ctx context.Context) error {
 	return nil
 }
 
-// buildConfig returns the current ingress.Feed as JSON.
+// buildConfig returns the current ingress.RoutingConfig as JSON.
 func (c *Controller) buildConfig() []byte {
 	settings := &c.cfg.Agent.Ingress
 	offers := c.offers()
 	c.needsOverlay.Store(hasOverlayBackend(offers, c.cfg.Directory.Members()))
 	parts, problems := c.tagCache.Read(offers)
 	entries, names := configuredEntries(c.cfg.Agent)
-	table, conflicts := route.Join(parts, names)
+	table, conflicts := route.BuildTable(parts, names)
 	entries = withServiceProtocols(settings, entries, table)
 	c.mu.Lock()
 	c.table, c.problems = table, append(problems, conflicts...)
 	c.mu.Unlock()
-	c.certificates.Want(table.Hosts())
-	f := ingress.Feed{Entries: entries, Table: table, Certificates: c.certificates.Certificates(), Challenges: c.certificates.Challenges(), Ordering: c.certificates.Ordering(), Signed: c.certificates.Signed(), AccessLog: settings.AccessLog}
+	c.certificates.SetNames(table.Hosts())
+	f := ingress.RoutingConfig{Entries: entries, Table: table, Certificates: c.certificates.Certificates(), Challenges: c.certificates.Challenges(), Ordering: c.certificates.Ordering(), Signed: c.certificates.OnDemandDomains(), AccessLog: settings.AccessLog}
 	f.Names = c.cfg.DNSAddress
 	for _, proxy := range settings.TrustedProxies {
 		if addr, err := netip.ParseAddr(proxy); err == nil {
@@ -244,7 +244,7 @@ func (c *Controller) buildConfig() []byte {
 }
 
 // hasOverlayBackend reports whether any backend has an address in the overlay range.
-func hasOverlayBackend(offers []route.Offer, members []cluster.Member) bool {
+func hasOverlayBackend(offers []route.TaggedService, members []cluster.Member) bool {
 	var ranges []netip.Prefix
 	for _, m := range members {
 		if m.Tunnel == nil {
@@ -256,7 +256,7 @@ func hasOverlayBackend(offers []route.Offer, members []cluster.Member) bool {
 			}
 		}
 	}
-	return len(ranges) > 0 && slices.ContainsFunc(offers, func(o route.Offer) bool {
+	return len(ranges) > 0 && slices.ContainsFunc(offers, func(o route.TaggedService) bool {
 		return slices.ContainsFunc(o.Endpoints, func(e route.Endpoint) bool {
 			return slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Contains(e.Address.Addr()) })
 		})
@@ -267,7 +267,7 @@ func hasOverlayBackend(offers []route.Offer, members []cluster.Member) bool {
 // running.
 func (c *Controller) pushConfig(ctx context.Context, feed []byte) error {
 	version, err := c.proxy.Version(ctx)
-	if err != nil && !errors.Is(err, ingress.ErrAway) {
+	if err != nil && !errors.Is(err, ingress.ErrNotRunning) {
 		return err
 	}
 	if err != nil || version != c.cfg.Version {
@@ -278,7 +278,7 @@ func (c *Controller) pushConfig(ctx context.Context, feed []byte) error {
 			return err
 		}
 	}
-	return c.proxy.FeedText(ctx, feed)
+	return c.proxy.ConfigureJSON(ctx, feed)
 }
 
 // awaitProxy waits until a proxy of this version responds.
@@ -304,14 +304,14 @@ func (c *Controller) watchProxy(ctx context.Context, exited chan<- struct{}) {
 	defer c.wakeRequests.Wait()
 	lastWake := map[route.Group]time.Time{}
 	for ctx.Err() == nil {
-		needs, err := c.proxy.Needs(ctx)
+		needs, err := c.proxy.Pending(ctx)
 		if err == nil || ctx.Err() != nil {
 			if len(needs.Names) > 0 {
 				c.mu.Lock()
 				table := c.table
 				c.mu.Unlock()
-				alike := table.Alike()
-				c.certificates.Meet(slices.DeleteFunc(needs.Names, func(name string) bool { return !alike(name) }))
+				alike := table.HostRegexpMatcher()
+				c.certificates.RequestOnDemand(slices.DeleteFunc(needs.Names, func(name string) bool { return !alike(name) }))
 			}
 			c.wake(ctx, needs.Groups, lastWake)
 			select {
@@ -333,7 +333,7 @@ func (c *Controller) watchProxy(ctx context.Context, exited chan<- struct{}) {
 
 // Metrics returns the proxy's metrics. It returns nil if the controller is nil or the proxy is not
 // running.
-func (c *Controller) Metrics() []figure.Figure {
+func (c *Controller) Metrics() []figure.Sample {
 	if c == nil {
 		return nil
 	}
@@ -343,7 +343,7 @@ func (c *Controller) Metrics() []figure.Figure {
 	if err != nil {
 		return nil // the proxy is starting
 	}
-	return state.Figures()
+	return state.Metrics()
 }
 
 // Register adds the routes [api.IngressRead] and [api.IngressCount]. current returns nil while the
@@ -353,12 +353,12 @@ func Register(mux *http.ServeMux, self cluster.ID, current func() *Controller) {
 		mux.HandleFunc("GET "+route.Path, func(w http.ResponseWriter, request *http.Request) {
 			c := current()
 			if c == nil {
-				web.Refuse(w, cluster.Errorf(cluster.CodeNotFound, "read ingress: ingress is not enabled on node %s: add an ingress { } block to its configuration", self))
+				web.WriteError(w, cluster.Errorf(cluster.CodeNotFound, "read ingress: ingress is not enabled on node %s: add an ingress { } block to its configuration", self))
 				return
 			}
 			value, err := read(request.Context(), c)
 			if err != nil {
-				web.Refuse(w, cluster.Errorf(cluster.CodeUnavailable, "%w", err))
+				web.WriteError(w, cluster.Errorf(cluster.CodeUnavailable, "%w", err))
 				return
 			}
 			w.Header().Set("Content-Type", "application/json")

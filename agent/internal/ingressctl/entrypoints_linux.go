@@ -26,17 +26,17 @@ import (
 
 // configuredEntries returns the configured entry points, and "name:port" for each custom one, which
 // is how tags refer to them.
-func configuredEntries(agent *config.Agent) (entries []ingress.Entry, names []string) {
+func configuredEntries(agent *config.Agent) (entries []ingress.Listener, names []string) {
 	c := &agent.Ingress
 	if c.HTTP != 0 {
-		entries = append(entries, ingress.Entry{Name: route.EntryHTTP, Protocol: route.HTTP, Port: uint16(c.HTTP)})
+		entries = append(entries, ingress.Listener{Name: route.EntryHTTP, Protocol: route.HTTP, Port: uint16(c.HTTP)})
 	}
 	if c.HTTPS != 0 {
-		entries = append(entries, ingress.Entry{Name: route.EntryHTTPS, Protocol: route.HTTP, Port: uint16(c.HTTPS), TLS: true})
+		entries = append(entries, ingress.Listener{Name: route.EntryHTTPS, Protocol: route.HTTP, Port: uint16(c.HTTPS), TLS: true})
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.Entries)) {
 		e := c.Entries[name]
-		entry := ingress.Entry{Name: name, Protocol: e.Protocol, Port: uint16(e.Port), Proxied: e.ProxyProtocol}
+		entry := ingress.Listener{Name: name, Protocol: e.Protocol, Port: uint16(e.Port), Proxied: e.ProxyProtocol}
 		switch e.Protocol {
 		case "":
 			entry.Protocol = route.TCP
@@ -64,7 +64,7 @@ func DescribeEntries(agent *config.Agent) string {
 
 // withServiceProtocols gives custom entry points without a configured protocol the protocols that
 // services request. One port can have several.
-func withServiceProtocols(c *config.Ingress, entries []ingress.Entry, table route.Table) (all []ingress.Entry) {
+func withServiceProtocols(c *config.Ingress, entries []ingress.Listener, table route.Table) (all []ingress.Listener) {
 	for _, e := range entries {
 		configured, named := c.Entries[e.Name]
 		protocols := table.Protocols(e.Name)

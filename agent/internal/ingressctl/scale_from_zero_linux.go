@@ -27,9 +27,9 @@ const (
 // idleServices are the services that keep their routes while they have no instance, as the servers
 // report them.
 type idleServices struct {
-	known   chan struct{} // closed after the first response
-	changed chan struct{} // signaled after each response
-	offers  []route.Offer // guarded by Controller.mu
+	known   chan struct{}         // closed after the first response
+	changed chan struct{}         // signaled after each response
+	offers  []route.TaggedService // guarded by Controller.mu
 }
 
 // watchIdleServices follows the idle services with blocking queries until ctx is done.
@@ -37,7 +37,7 @@ func (c *Controller) watchIdleServices(ctx context.Context) error {
 	var epoch, index uint64
 	first := true
 	for ctx.Err() == nil {
-		resp, err := c.cfg.API.Sleepers(ctx, c.cfg.Self, api.Query{Index: index, Params: url.Values{"epoch": {strconv.FormatUint(epoch, 10)}}})
+		resp, err := c.cfg.API.IdleServices(ctx, c.cfg.Self, api.Query{Index: index, Params: url.Values{"epoch": {strconv.FormatUint(epoch, 10)}}})
 		delay := batchDelay
 		switch {
 		case err != nil: // no server responds, or none knows yet that this node is an ingress
@@ -61,10 +61,10 @@ func (c *Controller) watchIdleServices(ctx context.Context) error {
 	return nil
 }
 
-func (c *Controller) setIdleServices(all []api.Sleeper) {
-	offers := make([]route.Offer, len(all))
+func (c *Controller) setIdleServices(all []api.IdleService) {
+	offers := make([]route.TaggedService, len(all))
 	for i, s := range all {
-		offers[i] = route.Offer{Origin: route.Origin{Namespace: s.Namespace, Job: s.Job, From: s.Service, Age: s.Age}, Group: s.Group, Tags: s.Tags,
+		offers[i] = route.TaggedService{Origin: route.Origin{Namespace: s.Namespace, Job: s.Job, From: s.Service, Age: s.Age}, Group: s.Group, Tags: s.Tags,
 			Domains: []string{cluster.IngressDomain}, Wakes: s.Wakes}
 	}
 	c.mu.Lock()
@@ -77,11 +77,11 @@ func (c *Controller) setIdleServices(all []api.Sleeper) {
 }
 
 // offers returns the services that external clients can request, including idle ones.
-func (c *Controller) offers() []route.Offer {
+func (c *Controller) offers() []route.TaggedService {
 	c.mu.Lock()
 	idle := c.idle.offers
 	c.mu.Unlock()
-	return route.WithAsleep(route.Offers(c.cfg.Directory.Catalog(), []string{cluster.IngressDomain}), idle)
+	return route.WithIdle(route.TaggedServices(c.cfg.Directory.Catalog(), []string{cluster.IngressDomain}), idle)
 }
 
 // wake asks the servers to scale the groups up from zero, concurrently. lastWake rate-limits the

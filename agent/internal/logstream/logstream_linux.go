@@ -140,13 +140,13 @@ func (s *subscriber) Write(line []byte) (int, error) {
 func serveLog(w http.ResponseWriter, r *http.Request, logger *slog.Logger, nodeName string) {
 	log, ok := logger.Handler().(*broadcastHandler)
 	if !ok {
-		web.Refuse(w, cluster.Errorf(cluster.CodeUnavailable, "read log of node %s: log streaming is not available", nodeName))
+		web.WriteError(w, cluster.Errorf(cluster.CodeUnavailable, "read log of node %s: log streaming is not available", nodeName))
 		return
 	}
 	query := r.URL.Query()
 	level, err := parseLevel(query.Get("log_level"))
 	if err != nil {
-		web.Refuse(w, err)
+		web.WriteError(w, err)
 		return
 	}
 	plain := query.Get("plain") == "true"

@@ -8,16 +8,16 @@ import (
 )
 
 // Client returns the resource usage of the host and its tasks, and the counters of the client.
-func Client(n *work.Node) []figure.Figure {
+func Client(n *work.Node) []figure.Sample {
 	c := n.Counters()
-	total := func(name, help string, value uint64) figure.Figure {
-		return figure.Figure{Name: "cluster_client_" + name + "_failures_total", Help: help, Total: true, Value: float64(value)}
+	total := func(name, help string, value uint64) figure.Sample {
+		return figure.Sample{Name: "cluster_client_" + name + "_failures_total", Help: help, Total: true, Value: float64(value)}
 	}
 	return append(usage(n),
-		figure.Figure{
+		figure.Sample{
 			Name: "cluster_client_allocations", Help: "Allocations on this node's disk.", Value: float64(c.Allocations),
 		},
-		figure.Figure{
+		figure.Sample{
 			Name: "cluster_client_allocations_living", Help: "Allocations on this node with tasks that have not finished.", Value: float64(c.Living),
 		},
 		total("lease", "Registrations and heartbeats that failed and were retried.", c.LeaseFailures),
@@ -29,8 +29,8 @@ func Client(n *work.Node) []figure.Figure {
 }
 
 // Raft returns selected Raft statistics as metrics. Missing and non-numeric values are omitted.
-func Raft(stats map[string]string) []figure.Figure {
-	var figures []figure.Figure
+func Raft(stats map[string]string) []figure.Sample {
+	var figures []figure.Sample
 	for _, stat := range []struct{ key, help string }{
 		{"term", "Current Raft term."},
 		{"num_peers", "Number of other Raft voters."},
@@ -41,7 +41,7 @@ func Raft(stats map[string]string) []figure.Figure {
 		{"last_snapshot_index", "Index of the latest snapshot on this server's disk."},
 	} {
 		if value, err := strconv.ParseFloat(stats[stat.key], 64); err == nil {
-			figures = append(figures, figure.Figure{Name: "cluster_raft_" + stat.key, Help: stat.help, Value: value})
+			figures = append(figures, figure.Sample{Name: "cluster_raft_" + stat.key, Help: stat.help, Value: value})
 		}
 	}
 	return figures

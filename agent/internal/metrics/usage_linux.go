@@ -13,9 +13,9 @@ import (
 
 // usage returns the resource usage of the host and its tasks. The metrics have Nomad's names where
 // Nomad has one, so that existing dashboards and alerts work. The others start with cluster_.
-func usage(n *work.Node) []figure.Figure {
+func usage(n *work.Node) []figure.Sample {
 	self := n.Self()
-	return append(Host(n.HostStats(), n.HostTraffic(), self), Tasks(n.Measured(), n.Checks(), self)...)
+	return append(Host(n.HostStats(), n.HostTraffic(), self), Tasks(n.TaskSamples(), n.Checks(), self)...)
 }
 
 // withLabel returns a copy of labels with one more label.
@@ -26,10 +26,10 @@ func withLabel(labels map[string]string, name, value string) map[string]string {
 }
 
 // Host returns the CPU, memory, disk and traffic metrics of the host.
-func Host(s cluster.HostStats, traffic map[cluster.Figure]float64, self *cluster.Node) (all []figure.Figure) {
+func Host(s cluster.HostStats, traffic map[cluster.Metric]float64, self *cluster.Node) (all []figure.Sample) {
 	labels := map[string]string{"host": self.Name, "node_id": self.ID.String(), "datacenter": self.Datacenter, "node_class": self.NodeClass, "node_pool": self.NodePool}
 	add := func(labels map[string]string, name, help string, value float64) {
-		all = append(all, figure.Figure{Name: "nomad_client_" + name, Help: help, Value: value, Labels: labels})
+		all = append(all, figure.Sample{Name: "nomad_client_" + name, Help: help, Value: value, Labels: labels})
 	}
 	add(labels, "uptime", "Host uptime in seconds.", float64(s.Uptime))
 	add(labels, "host_memory_total", "Total host memory in bytes.", float64(s.Memory.Total))
@@ -53,7 +53,7 @@ func Host(s cluster.HostStats, traffic map[cluster.Figure]float64, self *cluster
 		add(disk, "host_disk_inodes_percent", "Used inodes in percent.", d.InodesUsedPercent)
 	}
 	for name, value := range traffic {
-		all = append(all, figure.Figure{
+		all = append(all, figure.Sample{
 			Name: "cluster_client_host_" + string(name) + "_bytes_total", Help: "Bytes transferred since the host booted.", Total: true, Value: value, Labels: labels,
 		})
 	}
@@ -61,7 +61,7 @@ func Host(s cluster.HostStats, traffic map[cluster.Figure]float64, self *cluster
 }
 
 // Tasks returns the resource usage of tasks and the status of health checks.
-func Tasks(tasks []work.Measured, allocChecks map[*cluster.Allocation][]cluster.CheckStatus, self *cluster.Node) (all []figure.Figure) {
+func Tasks(tasks []work.TaskSample, allocChecks map[*cluster.Allocation][]cluster.CheckStatus, self *cluster.Node) (all []figure.Sample) {
 	taskLabels := func(a *cluster.Allocation, task string) map[string]string {
 		return map[string]string{"namespace": a.Namespace(), "job": a.JobID(), "task_group": a.TaskGroup, "task": task, "alloc_id": a.ID.String(),
 			"host": self.Name, "node_id": self.ID.String()}
@@ -69,7 +69,7 @@ func Tasks(tasks []work.Measured, allocChecks map[*cluster.Allocation][]cluster.
 	for _, t := range tasks {
 		labels := taskLabels(t.Alloc, t.Task.Name)
 		add := func(name, help string, total bool, value float64) {
-			all = append(all, figure.Figure{Name: name, Help: help, Total: total, Value: value, Labels: labels})
+			all = append(all, figure.Sample{Name: name, Help: help, Total: total, Value: value, Labels: labels})
 		}
 		const nomadPrefix, clusterPrefix = "nomad_client_allocs_", "cluster_client_allocs_"
 		add(nomadPrefix+"cpu_total_percent", "Task CPU usage in percent of a core, averaged over 30 seconds.", false, t.CPU)
@@ -106,7 +106,7 @@ func Tasks(tasks []work.Measured, allocChecks map[*cluster.Allocation][]cluster.
 		}
 		for key, value := range passes {
 			labels := withLabel(withLabel(taskLabels(a, key.task), "service", key.service), "check", key.check)
-			all = append(all, figure.Figure{
+			all = append(all, figure.Sample{
 				Name: "cluster_client_allocs_check", Help: "1 if the health check is passing, otherwise 0.", Value: value, Labels: labels,
 			})
 		}

@@ -79,7 +79,7 @@ func TestOpenReplacesInheritedSocketWithWildcard(t *testing.T) {
 		t.Fatal(err)
 	}
 	held := &Sockets{logger: slog.New(slog.DiscardHandler), inherited: supervise.Sockets{"tcp " + before.Addr().String(): {left}},
-		hold: func(_ context.Context, all []supervise.Held) error { // the supervisor has a copy too
+		hold: func(_ context.Context, all []supervise.InheritedSocket) error { // the supervisor has a copy too
 			if len(all) == 0 {
 				return before.Close()
 			}

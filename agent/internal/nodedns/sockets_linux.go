@@ -17,7 +17,7 @@ import (
 // Sockets has the supervisor hold the DNS sockets across agent restarts, so that queries wait
 // instead of being refused. Take, Add and Sync do nothing on a nil *Sockets.
 type Sockets struct {
-	hold   func(context.Context, []supervise.Held) error
+	hold   func(context.Context, []supervise.InheritedSocket) error
 	logger *slog.Logger
 
 	syncMu sync.Mutex // held while updating the supervisor, so that the newest list arrives last
@@ -32,7 +32,7 @@ const holdTimeout = 10 * time.Second
 
 // InheritSockets takes over the sockets that the supervisor held for the previous agent.
 func InheritSockets(client *supervise.Client, logger *slog.Logger) *Sockets {
-	return &Sockets{hold: client.Hold, logger: logger, inherited: supervise.LeftSockets()}
+	return &Sockets{hold: client.Hold, logger: logger, inherited: supervise.InheritedSockets()}
 }
 
 // CloseUnused closes the inherited sockets that the current configuration did not take. Call it
@@ -90,7 +90,7 @@ func (held *Sockets) Sync() {
 	if len(servers) == 0 {
 		return
 	}
-	var all []supervise.Held
+	var all []supervise.InheritedSocket
 	for _, server := range servers {
 		for address, sockets := range server.Sockets() {
 			for i, socket := range sockets {
@@ -99,7 +99,7 @@ func (held *Sockets) Sync() {
 					name = "tcp " + address
 				}
 				if raw, err := socket.SyscallConn(); err == nil {
-					_ = raw.Control(func(fd uintptr) { all = append(all, supervise.Held{Name: name, FD: int(fd)}) }) // fails if the socket is closed
+					_ = raw.Control(func(fd uintptr) { all = append(all, supervise.InheritedSocket{Name: name, FD: int(fd)}) }) // fails if the socket is closed
 				}
 			}
 		}

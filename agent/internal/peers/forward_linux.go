@@ -25,7 +25,7 @@ func (d *Directory) Forward(dialer *link.Dialer, id cluster.ID, w http.ResponseW
 		cancel()
 		<-watched
 	}()
-	err := dialer.Carry(id, w, request.WithContext(ctx))
+	err := dialer.Forward(id, w, request.WithContext(ctx))
 	if err != nil && ctx.Err() != nil && request.Context().Err() == nil {
 		return cluster.Errorf(cluster.CodeUnavailable, "node %s was lost during the request", id)
 	}

@@ -55,7 +55,7 @@ func GossipHandler(g *gossip.Gossip) http.HandlerFunc {
 	return func(w http.ResponseWriter, request *http.Request) {
 		text, err := io.ReadAll(io.LimitReader(request.Body, gossip.MaxRequest+1))
 		if err == nil {
-			text, err = g.Answer(text)
+			text, err = g.HandleFetch(text)
 		}
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)

@@ -40,7 +40,7 @@ func (p *ServerPicker) Pick(ctx context.Context, servers []cluster.ID) (id clust
 	if last := p.last.Load(); last != nil && time.Since(last.pickedAt) < pickTTL && slices.Contains(servers, last.server) && p.directory.isAlive(last.server) {
 		return last.server, nil
 	}
-	id, errs = p.dialer.First(ctx, servers)
+	id, errs = p.dialer.FirstReachable(ctx, servers)
 	p.last.Store(&pickedServer{id, time.Now()})
 	return id, errs
 }

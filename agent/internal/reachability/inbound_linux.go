@@ -60,7 +60,7 @@ func (m *Monitor) WatchInbound(ctx context.Context) error {
 		if turn%checksPerProbe == 0 || state.misses > 0 {
 			answered, reached = m.requestProbes(ctx)
 		}
-		next := state.update(answered, reached, m.cfg.Gossip.Unheard())
+		next := state.update(answered, reached, m.cfg.Gossip.UDPBlocked())
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -107,7 +107,7 @@ func (m *Monitor) requestProbes(ctx context.Context) (answered, reached int) {
 	var mu sync.Mutex // guards the results
 	for _, via := range others[:min(len(others), maxProbers)] {
 		wg.Go(func() {
-			ok, err := m.cfg.Dialer.Reaches(ctx, via, m.cfg.Self)
+			ok, err := m.cfg.Dialer.ProbeVia(ctx, via, m.cfg.Self)
 			mu.Lock()
 			defer mu.Unlock()
 			if err == nil {

@@ -18,7 +18,7 @@ type Config struct {
 	Gossip    *gossip.Gossip
 	Directory *peers.Directory
 	Dialer    *link.Dialer
-	Port      *link.Port            // serves the reverse connections
+	Port      *link.Mux             // serves the reverse connections
 	Record    func() cluster.Record // returns the node's current gossip record
 	Changed   chan<- struct{}       // gets a non-blocking send when Status or PublicAddr changes
 	Logger    *slog.Logger

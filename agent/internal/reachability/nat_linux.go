@@ -39,7 +39,7 @@ func (m *Monitor) WatchNAT(ctx context.Context) error {
 				if cancels[id] == nil {
 					serverCtx, cancel := context.WithCancel(ctx)
 					cancels[id] = cancel
-					for range link.Waiting {
+					for range link.IdleReverseConns {
 						wg.Go(func() { m.keepReverseConn(serverCtx, id, &wg) })
 					}
 				}
@@ -78,7 +78,7 @@ func (m *Monitor) loadNATState() {
 // because the node may be reachable only through its reverse connections.
 func (m *Monitor) detectNAT() {
 	before := m.publicAddr.Load()
-	seen, behindNAT := m.cfg.Gossip.Hidden()
+	seen, behindNAT := m.cfg.Gossip.BehindNAT()
 	address := seen.Addr()
 	if !behindNAT || before != nil && *before == address {
 		return
@@ -101,7 +101,7 @@ func (m *Monitor) keepReverseConn(ctx context.Context, server cluster.ID, wg *sy
 	delay := minReconnectDelay
 	for ctx.Err() == nil {
 		start := time.Now()
-		err := m.cfg.Dialer.Await(ctx, server, func(conn net.Conn) {
+		err := m.cfg.Dialer.HoldReverseConn(ctx, server, func(conn net.Conn) {
 			wg.Go(func() { m.cfg.Port.Serve(ctx, conn) })
 		})
 		if err == nil {

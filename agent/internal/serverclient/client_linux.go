@@ -22,13 +22,13 @@ import (
 type Config struct {
 	API     *api.Client // the API of this process, authenticated as this node
 	Self    cluster.ID
-	Servers func() []cluster.ID           // all servers, including this node if it is one
-	Beater  func(cluster.ID) *link.Beater // creates the heartbeat connection to a server
+	Servers func() []cluster.ID                    // all servers, including this node if it is one
+	Beater  func(cluster.ID) *link.HeartbeatClient // creates the heartbeat connection to a server
 	// LocalHeartbeat renews a lease with the server in this process. It is nil if there is none.
-	LocalHeartbeat func(context.Context, cluster.ID) (link.Standing, error)
+	LocalHeartbeat func(context.Context, cluster.ID) (link.HeartbeatReply, error)
 }
 
-// Client implements [work.Control]. Requests for the leader go through this process's API, which
+// Client implements [work.ServerClient]. Requests for the leader go through this process's API, which
 // forwards them. Heartbeats go to the leader every second, and to the followers less often so that
 // a new leader knows the leases. While the leader does not respond, the followers are asked to
 // relay them.
@@ -37,7 +37,7 @@ type Client struct {
 	self           cluster.ID
 	localHeartbeat heartbeatFunc       // nil if this process has no server
 	servers        func() []cluster.ID // includes this node if it is a server
-	newBeater      func(cluster.ID) *link.Beater
+	newBeater      func(cluster.ID) *link.HeartbeatClient
 
 	inFlight sync.WaitGroup // heartbeats being sent
 	muted    atomic.Bool    // another host has this node's ID: report nothing
@@ -49,16 +49,16 @@ type Client struct {
 }
 
 // heartbeatFunc renews a lease with the server in this process.
-type heartbeatFunc func(context.Context, cluster.ID) (link.Standing, error)
+type heartbeatFunc func(context.Context, cluster.ID) (link.HeartbeatReply, error)
 
 // heartbeatConn is the heartbeat connection to one server.
 type heartbeatConn struct {
-	beater *link.Beater
+	beater *link.HeartbeatClient
 	busy   bool      // a heartbeat is in flight; guarded by Client.mu
 	due    time.Time // of the next heartbeat to a follower; guarded by Client.mu
 }
 
-var _ work.Control = (*Client)(nil)
+var _ work.ServerClient = (*Client)(nil)
 
 const (
 	// maxHeartbeatServers limits the servers that get heartbeats. It equals the maximum number of
@@ -106,12 +106,12 @@ func (c *Client) Allocations(ctx context.Context, node cluster.ID, epoch, index 
 }
 
 // Lookups runs a blocking query for the data that the node's tasks look up.
-func (c *Client) Lookups(ctx context.Context, node cluster.ID, epoch, index uint64, tasks []cluster.TaskLookups) (work.Findings, error) {
+func (c *Client) Lookups(ctx context.Context, node cluster.ID, epoch, index uint64, tasks []cluster.TaskLookups) (work.LookupResults, error) {
 	resp, err := c.client.Lookups(ctx, node, api.Query{Index: index, Params: url.Values{"epoch": {strconv.FormatUint(epoch, 10)}}}, tasks)
 	if err != nil {
-		return work.Findings{}, err
+		return work.LookupResults{}, err
 	}
-	return work.Findings{Epoch: resp.Epoch, Index: resp.Index, Tasks: resp.Tasks}, nil
+	return work.LookupResults{Epoch: resp.Epoch, Index: resp.Index, Tasks: resp.Tasks}, nil
 }
 
 // Turn waits until it is the allocation's turn to restart. It passes what it is waiting for to
@@ -120,7 +120,7 @@ func (c *Client) Turn(ctx context.Context, node, alloc cluster.ID, onWait func(w
 	const pollInterval = 5 * time.Second // to check whether earlier allocations have been healthy long enough
 	var index uint64
 	for {
-		resp, err := c.client.Turn(ctx, node, alloc, api.Query{Index: index, Wait: pollInterval})
+		resp, err := c.client.RestartSlot(ctx, node, alloc, api.Query{Index: index, Wait: pollInterval})
 		if err != nil || resp.WaitsFor == "" {
 			return err
 		}
@@ -130,8 +130,8 @@ func (c *Client) Turn(ctx context.Context, node, alloc cluster.ID, onWait func(w
 }
 
 // Forebears returns the previous allocations that alloc replaces.
-func (c *Client) Forebears(ctx context.Context, node, alloc cluster.ID, index uint64) ([]cluster.Forebear, uint64, error) {
-	resp, err := c.client.Forebears(ctx, node, alloc, api.Query{Index: index, Wait: 5 * time.Second}) // node changes do not wake the query
+func (c *Client) Forebears(ctx context.Context, node, alloc cluster.ID, index uint64) ([]cluster.PreviousAlloc, uint64, error) {
+	resp, err := c.client.PreviousAllocs(ctx, node, alloc, api.Query{Index: index, Wait: 5 * time.Second}) // node changes do not wake the query
 	if err != nil {
 		return nil, 0, err
 	}
@@ -154,14 +154,14 @@ func (c *Client) Report(ctx context.Context, node cluster.ID, updates []cluster.
 // heartbeatResult is one server's response to a heartbeat.
 type heartbeatResult struct {
 	server   cluster.ID
-	standing link.Standing
+	standing link.HeartbeatReply
 	err      error
 }
 
 // Heartbeat renews the node's lease with the leader and with the followers that are due. If the
 // leader did not respond last time, it contacts all servers and asks them to relay. It returns as
 // soon as it has the leader's response, direct or relayed, or when all requests have finished.
-func (c *Client) Heartbeat(ctx context.Context, node cluster.ID) (work.Standing, error) {
+func (c *Client) Heartbeat(ctx context.Context, node cluster.ID) (work.NodeStatus, error) {
 	results, sent := c.sendHeartbeats(ctx, node)
 	best, err := c.collectResults(ctx, results, sent)
 	c.mu.Lock()
@@ -178,7 +178,7 @@ func (c *Client) Heartbeat(ctx context.Context, node cluster.ID) (work.Standing,
 }
 
 // collectResults reads results until one comes from the leader.
-func (c *Client) collectResults(ctx context.Context, results <-chan heartbeatResult, sent int) (best work.Standing, err error) {
+func (c *Client) collectResults(ctx context.Context, results <-chan heartbeatResult, sent int) (best work.NodeStatus, err error) {
 	err = cluster.Errorf(cluster.CodeUnavailable, "renew lease: no known servers")
 	answered := false
 	for range sent {
@@ -193,9 +193,9 @@ func (c *Client) collectResults(ctx context.Context, results <-chan heartbeatRes
 				if result.standing.Unknown {
 					return best, cluster.Errorf(cluster.CodeNotFound, "renew lease: this node is not registered with the servers")
 				}
-				return work.Standing{Status: result.standing.Status, Leader: true}, nil
+				return work.NodeStatus{Status: result.standing.Status, Leader: true}, nil
 			default:
-				best, answered, err = work.Standing{Status: result.standing.Status}, true, nil
+				best, answered, err = work.NodeStatus{Status: result.standing.Status}, true, nil
 			}
 		case <-ctx.Done():
 			return best, ctx.Err()
@@ -233,12 +233,12 @@ type heartbeatPath struct {
 	relay  bool // ask the server to relay it to the leader
 }
 
-func (c *Client) renew(ctx context.Context, to heartbeatPath, node cluster.ID) (link.Standing, error) {
+func (c *Client) renew(ctx context.Context, to heartbeatPath, node cluster.ID) (link.HeartbeatReply, error) {
 	if to.server != c.self {
 		return to.conn.beater.Beat(ctx, to.relay)
 	}
 	if c.localHeartbeat == nil {
-		return link.Standing{}, cluster.Errorf(cluster.CodeUnavailable, "renew lease: this agent's server is not running")
+		return link.HeartbeatReply{}, cluster.Errorf(cluster.CodeUnavailable, "renew lease: this agent's server is not running")
 	}
 	return c.localHeartbeat(ctx, node)
 }

@@ -9,10 +9,10 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// VolumeClient implements [work.Movers], the requests that volume migration needs.
+// VolumeClient implements [work.VolumeMigrator], the requests that volume migration needs.
 type VolumeClient struct{ client *api.Client }
 
-var _ work.Movers = VolumeClient{}
+var _ work.VolumeMigrator = VolumeClient{}
 
 // MoveVolume reports this node's progress with a volume.
 func (c VolumeClient) MoveVolume(ctx context.Context, node cluster.ID, v cluster.Volume, step cluster.VolumeStep) (*cluster.Volume, error) {

@@ -32,7 +32,7 @@ type Config struct {
 func New(c Config) http.Handler {
 	p := &proxy{self: c.Self, directory: c.Directory, dialer: c.Dialer, picker: peers.NewServerPicker(c.Directory, c.Dialer)}
 	c.Local.Core = noServerCore{state.New()}
-	p.local = web.Deferred(web.NewHandler(c.Local), p.forward)
+	p.local = web.DelegatedAuth(web.NewHandler(c.Local), p.forward)
 	return p
 }
 
@@ -61,10 +61,12 @@ func (p *proxy) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 	}
 	forward := p.forward
 	if request.URL.Path == api.EventsStream.Path {
-		forward = func(w http.ResponseWriter, request *http.Request) error { return web.KeepEvents(w, request, p.forward) }
+		forward = func(w http.ResponseWriter, request *http.Request) error {
+			return web.StreamEventsWithFailover(w, request, p.forward)
+		}
 	}
 	if err := forward(w, request); err != nil {
-		web.Refuse(w, err)
+		web.WriteError(w, err)
 	}
 }
 
@@ -77,10 +79,10 @@ func (p *proxy) isForOtherAgent(request *http.Request) bool {
 }
 
 func (p *proxy) forward(w http.ResponseWriter, request *http.Request) error {
-	if err := web.Guard(request); err != nil {
+	if err := web.CheckRequest(request); err != nil {
 		return err
 	}
-	request, err := web.PassOn(request)
+	request, err := web.PrepareForward(request)
 	if err != nil {
 		return err
 	}

@@ -45,7 +45,7 @@ func TestFailoverKeepsRequestIDAndDropsForgedHeaders(t *testing.T) {
 			}
 			mu.Unlock()
 			resp := httptest.NewRecorder()
-			if err := server.Dialer.Carry(node, resp, r); err != nil {
+			if err := server.Dialer.Forward(node, resp, r); err != nil {
 				t.Error(err)
 			}
 			mu.Lock()

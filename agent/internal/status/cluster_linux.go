@@ -40,7 +40,7 @@ func (r *Reporter) Cluster(ctx context.Context) api.ClusterView {
 		if m.Server {
 			ids = append(ids, m.Node)
 		}
-		if why := server.Unfit(m); why != "" && m.State == cluster.MemberAlive && r.cfg.Trust.AuthRequired() {
+		if why := server.AuthUnsupportedReason(m); why != "" && m.State == cluster.MemberAlive && r.cfg.Trust.AuthRequired() {
 			view.Unfit = append(view.Unfit, "Server "+m.Name+" "+why+".")
 		}
 	}
@@ -48,7 +48,7 @@ func (r *Reporter) Cluster(ctx context.Context) api.ClusterView {
 	if r.cfg.Server != nil {
 		ids = append(ids, r.cfg.Self)
 		ids = append(ids, r.cfg.Server.Progress().Seats...)
-		if lost := r.cfg.Server.Lost(); lost != "" {
+		if lost := r.cfg.Server.CAKeyProblem(); lost != "" {
 			view.Unfit = append(view.Unfit, lost)
 		}
 	}
@@ -77,7 +77,7 @@ func (r *Reporter) queryProgress(ctx context.Context, ids []cluster.ID) (map[clu
 		epoch = r.cfg.Server.Epoch()
 		others = slices.DeleteFunc(others, func(id cluster.ID) bool { return id == r.cfg.Self })
 	}
-	progress, errs := server.AskCopies(ctx, r.cfg.Dialer, others, epoch)
+	progress, errs := server.QueryAllProgress(ctx, r.cfg.Dialer, others, epoch)
 	if r.cfg.Server != nil {
 		progress[r.cfg.Self] = r.cfg.Server.Progress()
 	}

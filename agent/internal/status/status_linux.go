@@ -36,7 +36,7 @@ type Config struct {
 	Trust          *trust.State
 	Record         func() cluster.Record // returns the node's current gossip record
 	Conflicts      func() []string
-	IngressMetrics func() []figure.Figure
+	IngressMetrics func() []figure.Sample
 
 	// Server and JoinPort are nil on a node that is not a server.
 	Server   *server.Server
@@ -172,10 +172,10 @@ func (r *Reporter) Health() api.Health {
 
 // Metrics returns the metrics of the ingress, Raft, the join port and the client, as far as the
 // node has them. Everything that is lost, dropped or retried has a metric.
-func (r *Reporter) Metrics() []figure.Figure {
+func (r *Reporter) Metrics() []figure.Sample {
 	figures := r.cfg.IngressMetrics()
 	if r.cfg.Server != nil {
-		figures = slices.Concat(figures, metrics.Raft(r.cfg.Server.Stats()), r.cfg.JoinPort.Figures())
+		figures = slices.Concat(figures, metrics.Raft(r.cfg.Server.Stats()), r.cfg.JoinPort.Metrics())
 	}
 	if r.cfg.Client == nil {
 		return figures

@@ -44,13 +44,13 @@ func RenewCertificate(ctx context.Context, c Config) error {
 // the removed nodes and say whether authentication is required.
 func SyncKeyring(ctx context.Context, c Config) error {
 	return link.KeepKeyring(ctx, link.KeyringConfig{Dir: c.Identity.Dir(), Logger: c.Logger,
-		Ask: func(ctx context.Context, index, held uint64) (link.KeyringNews, error) {
+		Ask: func(ctx context.Context, index, held uint64) (link.KeyringUpdate, error) {
 			resp, meta, err := c.API.OwnKeyring(ctx, c.Identity.ID(), held, api.Query{Index: index, Wait: keyringQueryWait})
 			if err != nil {
-				return link.KeyringNews{}, err
+				return link.KeyringUpdate{}, err
 			}
 			c.State.authRequired.Store(resp.Closed)
-			return link.KeyringNews{Keyring: resp.Keyring, Removed: resp.Removed, Index: meta.Index}, nil
+			return link.KeyringUpdate{Keyring: resp.Keyring, Removed: resp.Removed, Index: meta.Index}, nil
 		},
 		Install: func(ring cluster.Keyring) error { return c.Gossip.Rekey(ring.Keys) },
 		Removed: func(ids []cluster.ID) {

@@ -41,7 +41,7 @@ func (s *State) IsRemoved(id cluster.ID) bool {
 // AuthRequired reports whether the cluster requires authentication.
 func (s *State) AuthRequired() bool {
 	if s.server != nil {
-		return acl.IsClosed(s.server.Snapshot())
+		return acl.IsEnforced(s.server.Snapshot())
 	}
 	return s.authRequired.Load()
 }
@@ -51,7 +51,7 @@ func (s *State) AuthRequired() bool {
 func (s *State) RejectRemoved(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
 		if id, _ := peers.Caller(request); id.IsZero() || s.IsRemoved(id) {
-			web.Refuse(w, cluster.Errorf(cluster.CodeForbidden, "Permission denied: this node was removed from the cluster"))
+			web.WriteError(w, cluster.Errorf(cluster.CodeForbidden, "Permission denied: this node was removed from the cluster"))
 			return
 		}
 		next.ServeHTTP(w, request)
@@ -63,7 +63,7 @@ func (s *State) RejectRemoved(next http.Handler) http.Handler {
 func ServersOnly(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
 		if _, role := peers.Caller(request); role != pki.RoleServer {
-			web.Refuse(w, cluster.Errorf(cluster.CodeForbidden, "Permission denied: only servers may query a node's allocations"))
+			web.WriteError(w, cluster.Errorf(cluster.CodeForbidden, "Permission denied: only servers may query a node's allocations"))
 			return
 		}
 		next.ServeHTTP(w, request)

@@ -69,7 +69,7 @@ const (
 
 // upgradeState is the content of upgrade.json: the watcher's input and its result.
 type upgradeState struct {
-	api.ProgramChange
+	api.BinaryUpgrade
 	Program    string // path of the binary
 	Before     string // path of a copy of the previous binary; removed when the upgrade ends
 	Address    string // of the agent's API
@@ -121,7 +121,7 @@ func (u *Upgrader) Register(mux *http.ServeMux) {
 		return func(w http.ResponseWriter, r *http.Request) {
 			value, err := do(r)
 			if err != nil {
-				web.Refuse(w, err)
+				web.WriteError(w, err)
 				return
 			}
 			w.Header().Set("Content-Type", "application/json")
@@ -134,7 +134,7 @@ func (u *Upgrader) Register(mux *http.ServeMux) {
 }
 
 // status describes the running binary and the latest upgrade.
-func (u *Upgrader) status() (*api.Program, error) {
+func (u *Upgrader) status() (*api.Binary, error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.runningDigest == "" {
@@ -144,10 +144,10 @@ func (u *Upgrader) status() (*api.Program, error) {
 		}
 		u.runningDigest = digest
 	}
-	binary := &api.Program{Version: u.version, OS: runtime.GOOS, Arch: runtime.GOARCH, Path: u.path, SHA256: u.runningDigest, Refusal: u.refusalReason()}
+	binary := &api.Binary{Version: u.version, OS: runtime.GOOS, Arch: runtime.GOARCH, Path: u.path, SHA256: u.runningDigest, Refusal: u.refusalReason()}
 	if last, err := readState(u.stateFile); err == nil {
 		last = last.resolve(u.runningDigest, time.Now())
-		binary.Last = &last.ProgramChange
+		binary.Last = &last.BinaryUpgrade
 	}
 	return binary, nil
 }
@@ -241,7 +241,7 @@ func (u *Upgrader) install(r *http.Request) (any, error) {
 		return nil, cluster.Errorf(cluster.CodeRejected, "install binary: %w", err)
 	}
 	state := upgradeState{Program: u.path, Before: u.path + ".before", Address: u.address, Agent: os.Getpid(), Supervisor: u.supervisorPID, Patience: req.Patience,
-		ProgramChange: api.ProgramChange{From: u.version, To: to, SHA256: strings.ToLower(req.SHA256), At: time.Now(), State: api.ProgramTried}}
+		BinaryUpgrade: api.BinaryUpgrade{From: u.version, To: to, SHA256: strings.ToLower(req.SHA256), At: time.Now(), State: api.ProgramTried}}
 	if state.Patience <= 0 {
 		state.Patience = defaultHealthTimeout
 	}

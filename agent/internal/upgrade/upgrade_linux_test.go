@@ -33,9 +33,9 @@ func TestUnwatchedUpgradeIsResolvedByRunningBinary(t *testing.T) {
 		{api.ProgramTried, "old", time.Hour, api.ProgramBack},
 		{api.ProgramBack, "new", time.Hour, api.ProgramBack},
 	} {
-		state := upgradeState{Patience: time.Minute, ProgramChange: api.ProgramChange{SHA256: "new", At: start, State: c.state}}
+		state := upgradeState{Patience: time.Minute, BinaryUpgrade: api.BinaryUpgrade{SHA256: "new", At: start, State: c.state}}
 		if got := state.resolve(c.runningDigest, start.Add(c.later)); got.State != c.want || got.State == api.ProgramBack && c.state != c.want && got.Why == "" {
-			t.Errorf("%s, with the %s program after %v: %+v", c.state, c.runningDigest, c.later, got.ProgramChange)
+			t.Errorf("%s, with the %s program after %v: %+v", c.state, c.runningDigest, c.later, got.BinaryUpgrade)
 		}
 	}
 }

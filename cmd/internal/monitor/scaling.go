@@ -85,7 +85,7 @@ func (s *State) scaledResult() Result {
 	for i := range s.Job.TaskGroups {
 		wanted += s.Job.TaskGroups[i].Count
 	}
-	if running < wanted && !s.Job.OnEveryNode() {
+	if running < wanted && !s.Job.IsSystem() {
 		v.Provisional, v.Status = true, exitcode.Failed
 		v.Text += fmt.Sprintf("\nThe job needs %d: see `cluster job why %s`", wanted, s.Job.ID)
 	}

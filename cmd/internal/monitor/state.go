@@ -204,7 +204,7 @@ func (s *State) deploymentResult() Result {
 // and running otherwise.
 func (s *State) AllocResult() Result {
 	wanted, word := cluster.ClientRunning, "running"
-	if s.Job.RunsToEnd() {
+	if s.Job.IsBatch() {
 		wanted, word = cluster.ClientComplete, "complete"
 	}
 	good, failed, ended := map[string]int{}, 0, true
@@ -222,7 +222,7 @@ func (s *State) AllocResult() Result {
 	for i := range s.Job.TaskGroups {
 		g := &s.Job.TaskGroups[i]
 		want := g.Count
-		if s.Job.OnEveryNode() {
+		if s.Job.IsSystem() {
 			want = s.placedCount(g.Name)
 		}
 		total += want
@@ -237,7 +237,7 @@ func (s *State) AllocResult() Result {
 	}
 	if !missing {
 		// A system job has no desired count, so more allocations may be about to appear.
-		provisional := s.Job.OnEveryNode() && total == 0
+		provisional := s.Job.IsSystem() && total == 0
 		return Result{Done: true, Provisional: provisional, Text: fmt.Sprintf("Job %q: %d of %d allocations %s", s.Job.ID, total, total, word)}
 	}
 	if ended && failed > 0 && !s.hasOpenEvals() {
@@ -251,7 +251,7 @@ func (s *State) AllocResult() Result {
 // finished.
 func (s *State) IsUnchanged() bool {
 	e, allocs := s.Evaluation(), s.currentAllocs()
-	return s.Job.RunsToEnd() && e != nil && len(allocs) > 0 &&
+	return s.Job.IsBatch() && e != nil && len(allocs) > 0 &&
 		!slices.ContainsFunc(allocs, func(a api.AllocListStub) bool {
 			return !a.ClientStatus.Terminal() || !a.FollowupEvalID.IsZero() || a.ModifyIndex >= e.CreateIndex
 		})

@@ -45,7 +45,7 @@ func (s *State) WaitReason(a api.AllocListStub) string {
 // usesManualHealth reports whether an operator must mark the group's allocations as healthy.
 func (s *State) usesManualHealth(group string) bool {
 	g := s.Job.Group(group)
-	return g != nil && g.JudgedByHand()
+	return g != nil && g.HasManualHealth()
 }
 
 // ManualHealthHint explains how to mark allocations as healthy. It returns "" if none waits for

@@ -21,7 +21,7 @@ import (
 type Results struct {
 	Epoch uint64 // changes each time the cluster is restored
 	Index uint64
-	Tasks []cluster.TaskFound // in the order of the request
+	Tasks []cluster.TaskLookupResults // in the order of the request
 }
 
 // Watcher watches the cluster data that the templates of this node's tasks depend on. It
@@ -44,7 +44,7 @@ type Subscription struct {
 	task    string
 
 	wanted     []cluster.Lookup
-	known      map[cluster.Lookup]*cluster.Found
+	known      map[cluster.Lookup]*cluster.LookupResult
 	since      uint64 // index of the results; 0 while a lookup has not been queried yet
 	generation int    // incremented by each requery
 	refusal    string // why the servers refuse the task's lookups
@@ -54,7 +54,7 @@ type Subscription struct {
 }
 
 // New returns a watcher that fetches results with query, a blocking query like
-// work.Control.Lookups. Nothing is fetched before Run.
+// work.ServerClient.Lookups. Nothing is fetched before Run.
 func New(query func(context.Context, uint64, uint64, []cluster.TaskLookups) (Results, error), log *slog.Logger) *Watcher {
 	return &Watcher{query: query, log: log, subs: map[string]*Subscription{}, cancelQuery: func() {}, changed: make(chan struct{}, 1)}
 }
@@ -67,7 +67,7 @@ func (w *Watcher) Subscribe(alloc cluster.ID, task string) *Subscription {
 	key := alloc.String() + "/" + task
 	sub := w.subs[key]
 	if sub == nil {
-		sub = &Subscription{watcher: w, alloc: alloc, task: task, known: map[cluster.Lookup]*cluster.Found{}, updated: make(chan struct{})}
+		sub = &Subscription{watcher: w, alloc: alloc, task: task, known: map[cluster.Lookup]*cluster.LookupResult{}, updated: make(chan struct{})}
 		w.subs[key] = sub
 	}
 	sub.refs++
@@ -84,7 +84,7 @@ func (s *Subscription) Close() {
 }
 
 // Seed adds cached results for the lookups that the servers have not answered.
-func (s *Subscription) Seed(known map[cluster.Lookup]*cluster.Found) {
+func (s *Subscription) Seed(known map[cluster.Lookup]*cluster.LookupResult) {
 	s.watcher.mu.Lock()
 	defer s.watcher.mu.Unlock()
 	for q, found := range known {
@@ -95,7 +95,7 @@ func (s *Subscription) Seed(known map[cluster.Lookup]*cluster.Found) {
 }
 
 // Snapshot returns a copy of the current results.
-func (s *Subscription) Snapshot() map[cluster.Lookup]*cluster.Found {
+func (s *Subscription) Snapshot() map[cluster.Lookup]*cluster.LookupResult {
 	s.watcher.mu.Lock()
 	defer s.watcher.mu.Unlock()
 	return maps.Clone(s.known)
@@ -114,7 +114,7 @@ func (s *Subscription) SetLookups(lookups []cluster.Lookup) {
 	defer s.watcher.mu.Unlock()
 	more := slices.ContainsFunc(lookups, func(q cluster.Lookup) bool { return !slices.Contains(s.wanted, q) })
 	s.wanted = slices.Clone(lookups)
-	maps.DeleteFunc(s.known, func(q cluster.Lookup, _ *cluster.Found) bool { return !slices.Contains(lookups, q) }) // it would go stale
+	maps.DeleteFunc(s.known, func(q cluster.Lookup, _ *cluster.LookupResult) bool { return !slices.Contains(lookups, q) }) // it would go stale
 	if more {
 		s.requeryLocked()
 	}

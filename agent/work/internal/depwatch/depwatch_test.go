@@ -18,7 +18,7 @@ func TestRefreshDoesNotCancelPendingQuery(t *testing.T) {
 			select {
 			case <-time.After(1500 * time.Millisecond):
 				firstRound++
-				return Results{Index: 5, Tasks: make([]cluster.TaskFound, len(tasks))}, nil
+				return Results{Index: 5, Tasks: make([]cluster.TaskLookupResults, len(tasks))}, nil
 			case <-ctx.Done():
 				return Results{}, ctx.Err()
 			}
@@ -48,11 +48,11 @@ func TestUnwantedLookupsAreDropped(t *testing.T) {
 			fresh := false
 			for _, task := range tasks {
 				fresh = fresh || task.Since == 0
-				found := make([]*cluster.Found, len(task.Lookups))
+				found := make([]*cluster.LookupResult, len(task.Lookups))
 				for i := range found {
-					found[i] = &cluster.Found{Refused: value}
+					found[i] = &cluster.LookupResult{Refused: value}
 				}
-				f.Tasks = append(f.Tasks, cluster.TaskFound{Found: found})
+				f.Tasks = append(f.Tasks, cluster.TaskLookupResults{Found: found})
 			}
 			if !fresh {
 				<-ctx.Done()

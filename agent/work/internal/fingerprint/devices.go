@@ -169,7 +169,7 @@ func (h hostFS) newDevice(vendor, kind, name, id, at string, paths []string, att
 		Instances: []cluster.DeviceInstance{{ID: id, Paths: paths, Board: numaNode}}}}
 }
 
-// numaNodes returns the cores of each NUMA node in the format of cluster.AttributeBoards, or "" if
+// numaNodes returns the cores of each NUMA node in the format of cluster.AttributeNUMACores, or "" if
 // the host has only one.
 func numaNodes(root string) string {
 	fsys := hostFS{root}
@@ -193,7 +193,7 @@ func WithDevices(n *cluster.Node, found []cluster.Device) (*cluster.Node, bool) 
 	next.Attributes = maps.Clone(n.Attributes)
 	cluster.WithoutDevices(next.Attributes)
 	for i := range found {
-		found[i].Tell(next.Attributes)
+		found[i].SetAttribute(next.Attributes)
 	}
 	return &next, !maps.Equal(n.Attributes, next.Attributes)
 }

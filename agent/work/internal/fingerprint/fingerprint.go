@@ -66,7 +66,7 @@ func Host(c Config, id cluster.ID) *cluster.Node {
 			"nomad.service_discovery":  "true",
 			"unique.hostname":          hostname,
 			cluster.AttributeStandby:   "1",
-			cluster.AttributeSupplies:  "1",
+			cluster.AttributeTemplates: "1",
 			cluster.AttributeLifecycle: "1",
 			cluster.AttributeChecks:    "1",
 			cluster.AttributeLimits:    "1",
@@ -105,10 +105,10 @@ func Host(c Config, id cluster.ID) *cluster.Node {
 	set("cpu.reservablecores", strconv.Itoa(len(resources.Cpu.ReservableCpuCores)-len(reserved.ReservableCpuCores)))
 	maps.Copy(n.Attributes, c.Attributes)
 	for _, volume := range c.Volumes {
-		volume.Tell(n.Attributes)
+		volume.SetAttribute(n.Attributes)
 	}
 	if c.DynamicVolumes {
-		n.Attributes[cluster.AttributeMadeVolumes] = "1"
+		n.Attributes[cluster.AttributeDynamicVolumes] = "1"
 	}
 	if c.BridgeNetworks {
 		n.Attributes[cluster.AttributeNetworks] = "1"
@@ -162,7 +162,7 @@ func fingerprintCPU(c Config, set func(key, value string)) cluster.NodeCPU {
 	set("cpu.frequency", strconv.Itoa(mhz))
 	set("cpu.numcores", strconv.Itoa(len(numbers)))
 	set("cpu.totalcompute", strconv.Itoa(total))
-	set(cluster.AttributeBoards, numaNodes("/"))
+	set(cluster.AttributeNUMACores, numaNodes("/"))
 	return cluster.NodeCPU{CpuShares: total, TotalCpuCores: len(numbers), ReservableCpuCores: numbers}
 }
 
@@ -223,7 +223,7 @@ func fingerprintNetworks(c Config, addrs []interfaceAddr, set func(key, value st
 	set("unique.network.ip-address", address)
 	set(cluster.AttributeWidest, mostPublicAddr(addrs))
 	if c.Routes != nil {
-		set(cluster.AttributeRoutes, cluster.TellRoutes(c.Routes()))
+		set(cluster.AttributeRoutes, cluster.RoutesAttribute(c.Routes()))
 	}
 	family := "ipv4"
 	if ip := net.ParseIP(address); ip != nil && ip.To4() == nil {

@@ -39,10 +39,10 @@ func interfaceAddrs() []interfaceAddr {
 
 // mostPublicAddr returns the first address with the widest reachability, or "" if there is none.
 func mostPublicAddr(addrs []interfaceAddr) string {
-	best, reach := "", cluster.Reach("")
+	best, reach := "", cluster.Exposure("")
 	for _, addr := range addrs {
-		if text := addr.address.String(); reach.Wider(cluster.ReachOf(text)) != reach {
-			best, reach = text, cluster.ReachOf(text)
+		if text := addr.address.String(); reach.Wider(cluster.ExposureOf(text)) != reach {
+			best, reach = text, cluster.ExposureOf(text)
 		}
 	}
 	return best

@@ -24,7 +24,7 @@ const redactWindow, minRedactLength = 8, 4
 
 // New returns the redactor for a task with the given values. It does no work until it is
 // first used.
-func New(a *cluster.Allocation, spec *cluster.Task, given cluster.Given) Redactor {
+func New(a *cluster.Allocation, spec *cluster.Task, given cluster.TaskInputs) Redactor {
 	return sync.OnceValue(func() map[string]string {
 		values := map[string]string{}
 		maps.Copy(values, given.Env)

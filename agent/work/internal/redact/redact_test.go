@@ -15,7 +15,7 @@ func TestValuesAreReplacedByReferences(t *testing.T) {
 		j.Meta = map[string]string{"pin": "${secret.m.pin}"}
 		j.TaskGroups[0].Tasks[0].Config = map[string]any{"args": []any{"${secret.m.token}", `${env["KEY"]}`, "${COUNT}"}}
 	})
-	h := New(a, &a.Group().Tasks[0], cluster.Given{Secrets: map[string]string{"m.token": token, "m.pin": "4711"},
+	h := New(a, &a.Group().Tasks[0], cluster.TaskInputs{Secrets: map[string]string{"m.token": token, "m.pin": "4711"},
 		Files: map[string]string{"KEY": "of-a-template", "COUNT": "1", "USER": "postgres"}})
 	for text, want := range map[string]string{
 		"run /no/" + token + ": not found":                      "run /no/${secret.m.token}: not found",

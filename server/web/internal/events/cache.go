@@ -16,16 +16,16 @@ type Cache struct {
 
 	mu          sync.Mutex // guards what follows
 	subscribers int
-	byBatch     map[*state.News][]*Event
-	order       []*state.News // keys of byBatch, oldest first
-	size        int           // number of events in byBatch
+	byBatch     map[*state.EventBatch][]*Event
+	order       []*state.EventBatch // keys of byBatch, oldest first
+	size        int                 // number of events in byBatch
 }
 
 // maxCachedEvents limits the size of the cache.
 const maxCachedEvents = 8192
 
 // Events returns the events of a batch. They are cached only if there are several subscribers.
-func (c *Cache) Events(batch *state.News, sn *state.Snapshot) []*Event {
+func (c *Cache) Events(batch *state.EventBatch, sn *state.Snapshot) []*Event {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if all, ok := c.byBatch[batch]; ok {
@@ -36,7 +36,7 @@ func (c *Cache) Events(batch *state.News, sn *state.Snapshot) []*Event {
 		return all
 	}
 	if c.byBatch == nil {
-		c.byBatch = map[*state.News][]*Event{}
+		c.byBatch = map[*state.EventBatch][]*Event{}
 	}
 	c.byBatch[batch] = all
 	c.order, c.size = append(c.order, batch), c.size+len(all)

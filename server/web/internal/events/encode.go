@@ -19,7 +19,7 @@ import (
 // Event is one event, shared by all subscribers and encoded on first use. It must not be modified.
 type Event struct {
 	Topic      string
-	Resource   acl.Subject    // what the event is about
+	Resource   acl.Resource   // what the event is about
 	Capability api.Capability // required on Resource to read the event
 	Global     bool           // belongs to no namespace
 	Collected  bool           // reports garbage collection; sent only on request
@@ -45,7 +45,7 @@ type Lookup struct {
 
 // batchEvents returns the events of a batch, one per changed object. Data that the batch lacks
 // comes from the snapshot, which may be newer.
-func (l Lookup) batchEvents(batch *state.News, sn *state.Snapshot) []*Event {
+func (l Lookup) batchEvents(batch *state.EventBatch, sn *state.Snapshot) []*Event {
 	if batch.Missed != "" {
 		return []*Event{{Topic: api.TopicStream, kind: "EventsMissing", index: batch.Index, Capability: api.NeedsNothing, Global: true, payload: api.Missed{Until: batch.Index, Reason: batch.Missed}}}
 	}
@@ -94,7 +94,7 @@ func coalesceChanges(changes []state.Change) []state.Change {
 			k = key{kind: 'v', id: o.ID}
 		case *cluster.Namespace:
 			k = key{kind: 's', name: cluster.JobKey{ID: o.Name}}
-		case state.Fact:
+		case state.ChangedMetaKey:
 			k = key{kind: 'f', name: cluster.JobKey{ID: string(o)}}
 		}
 		if i, known := at[k]; known {
@@ -109,13 +109,13 @@ func coalesceChanges(changes []state.Change) []state.Change {
 }
 
 // changeEvent returns the event for a change, or nil if the change is not published.
-func (l Lookup) changeEvent(batch *state.News, c state.Change, sn *state.Snapshot) *Event {
+func (l Lookup) changeEvent(batch *state.EventBatch, c state.Change, sn *state.Snapshot) *Event {
 	switch o := c.Object.(type) {
 	case *cluster.Job:
 		return jobEvent(batch, c, o)
 	case *cluster.Evaluation:
 		e := &Event{Topic: api.TopicEvaluation, kind: "EvaluationUpdated", key: o.ID.String(), filterKeys: jobFilterKeys(o.JobID, o.DeploymentID), Capability: api.ReadJob,
-			Resource: acl.Subject{Namespace: o.Namespace, Job: o.JobID}, payload: o, Collected: c.Gone}
+			Resource: acl.Resource{Namespace: o.Namespace, Job: o.JobID}, payload: o, Collected: c.Gone}
 		if c.Gone {
 			e.kind = "EvaluationForgotten"
 		}
@@ -124,25 +124,25 @@ func (l Lookup) changeEvent(batch *state.News, c state.Change, sn *state.Snapsho
 		e := &Event{Topic: api.TopicAllocation, kind: allocEventType(c), key: o.ID.String(), filterKeys: jobFilterKeys(o.Job.ID, o.DeploymentID), Capability: api.ReadJob, Resource: allocResource(o), Collected: c.Gone}
 		node := sn.Node(o.NodeID)
 		e.payload = func() any { // lazily, because most subscribers filter out most allocations
-			view := api.WholeOf(o, node)
+			view := api.AllocViewOf(o, node)
 			view.Job = nil
 			return view
 		}
 		return e
 	case *cluster.Deployment:
 		return &Event{Topic: api.TopicDeployment, kind: deploymentEventType(c, o), key: o.ID.String(), filterKeys: []string{o.JobID}, Capability: api.ReadJob,
-			Resource: acl.Subject{Namespace: o.Namespace, Job: o.JobID}, payload: api.DeploymentView{Deployment: o}, Collected: c.Gone}
+			Resource: acl.Resource{Namespace: o.Namespace, Job: o.JobID}, payload: api.DeploymentView{Deployment: o}, Collected: c.Gone}
 	case *cluster.Node:
-		return &Event{Topic: api.TopicNode, kind: nodeEventType(c), key: o.ID.String(), Capability: api.ReadNode, Resource: acl.Subject{Node: o.ID}, Global: true, payload: api.ViewOf(o)}
+		return &Event{Topic: api.TopicNode, kind: nodeEventType(c), key: o.ID.String(), Capability: api.ReadNode, Resource: acl.Resource{Node: o.ID}, Global: true, payload: api.ViewOf(o)}
 	case *cluster.Namespace:
-		return &Event{Topic: api.TopicNamespace, kind: upsertOrDeleteType("Namespace", c), key: o.Name, Capability: api.ReadNamespace, Resource: acl.Subject{Namespace: o.Name}, payload: o}
+		return &Event{Topic: api.TopicNamespace, kind: upsertOrDeleteType("Namespace", c), key: o.Name, Capability: api.ReadNamespace, Resource: acl.Resource{Namespace: o.Name}, payload: o}
 	case *cluster.Volume:
-		e := &Event{Topic: api.TopicVolume, kind: "HostVolumeRegistered", key: o.ID.String(), filterKeys: []string{o.Name}, Capability: api.ReadVolume, Resource: acl.Subject{Namespace: o.Namespace}, payload: o}
+		e := &Event{Topic: api.TopicVolume, kind: "HostVolumeRegistered", key: o.ID.String(), filterKeys: []string{o.Name}, Capability: api.ReadVolume, Resource: acl.Resource{Namespace: o.Namespace}, payload: o}
 		if c.Gone {
 			e.kind = "HostVolumeDeleted"
 		}
 		return e
-	case state.Fact:
+	case state.ChangedMetaKey:
 		return l.metaEvent(batch, c, o, sn)
 	}
 	return nil
@@ -163,8 +163,8 @@ func upsertOrDeleteType(what string, c state.Change) string {
 	return what + "Upserted"
 }
 
-func jobEvent(batch *state.News, c state.Change, job *cluster.Job) *Event {
-	e := &Event{Topic: api.TopicJob, kind: "JobUpdated", key: job.ID, Capability: api.ReadJob, Resource: acl.Subject{Namespace: job.Namespace, Job: job.ID}, payload: job, deleted: c.Gone}
+func jobEvent(batch *state.EventBatch, c state.Change, job *cluster.Job) *Event {
+	e := &Event{Topic: api.TopicJob, kind: "JobUpdated", key: job.ID, Capability: api.ReadJob, Resource: acl.Resource{Namespace: job.Namespace, Job: job.ID}, payload: job, deleted: c.Gone}
 	if job.ParentID != "" {
 		e.filterKeys = []string{job.ParentID}
 	}
@@ -197,7 +197,7 @@ func deploymentEventType(c state.Change, d *cluster.Deployment) string {
 		return "PlanResult"
 	case c.By == state.KindReportAllocs:
 		return "DeploymentAllocHealth"
-	case c.By == state.KindSteerDeployment:
+	case c.By == state.KindUpdateDeployment:
 		for _, g := range d.TaskGroups {
 			if g.Promoted && d.Status == cluster.DeploymentRunning {
 				return "DeploymentPromotion"
@@ -222,7 +222,7 @@ func nodeEventType(c state.Change) string {
 }
 
 // serviceEvents returns the service registration events that an allocation change causes.
-func serviceEvents(batch *state.News, a *cluster.Allocation, c state.Change, sn *state.Snapshot) []*Event {
+func serviceEvents(batch *state.EventBatch, a *cluster.Allocation, c state.Change, sn *state.Snapshot) []*Event {
 	old := c.Before
 	if c.Gone || old == nil && a.Registered() == 0 || old != nil && old.Registered() == a.Registered() && old.Passing == a.Passing && old.Job == a.Job && old.NetworkStatus == a.NetworkStatus {
 		return nil
@@ -257,16 +257,16 @@ func serviceEvents(batch *state.News, a *cluster.Allocation, c state.Change, sn 
 
 // metaEvent returns the event for an object stored under a metadata key, or nil. Events for
 // variables and ACL objects identify the object but omit its content.
-func (l Lookup) metaEvent(batch *state.News, c state.Change, metaKey state.Fact, sn *state.Snapshot) *Event {
+func (l Lookup) metaEvent(batch *state.EventBatch, c state.Change, metaKey state.ChangedMetaKey, sn *state.Snapshot) *Event {
 	if name, ok := metaKey.NodePool(); ok {
 		pool := l.NodePool(sn, name)
 		if pool == nil {
 			pool = &cluster.NodePool{Name: name, ModifyIndex: batch.Index}
 		}
-		return &Event{Topic: api.TopicNodePool, kind: upsertOrDeleteType(api.TopicNodePool, c), key: name, Capability: api.ReadNodePool, Resource: acl.Subject{Pool: name}, Global: true, payload: api.NodePoolView{NodePool: pool}}
+		return &Event{Topic: api.TopicNodePool, kind: upsertOrDeleteType(api.TopicNodePool, c), key: name, Capability: api.ReadNodePool, Resource: acl.Resource{Pool: name}, Global: true, payload: api.NodePoolView{NodePool: pool}}
 	}
 	if namespace, path, ok := vars.Named(metaKey); ok {
-		e := &Event{Topic: api.TopicVariable, kind: "VariableUpdated", key: path, Capability: api.ListVariables, Resource: acl.Subject{Namespace: namespace, Variable: path},
+		e := &Event{Topic: api.TopicVariable, kind: "VariableUpdated", key: path, Capability: api.ListVariables, Resource: acl.Resource{Namespace: namespace, Variable: path},
 			payload: cluster.Variable{Namespace: namespace, Path: path, ModifyIndex: batch.Index, ModifyTime: batch.At}}
 		if c.Gone {
 			e.kind = "VariableDeleted"
@@ -277,11 +277,11 @@ func (l Lookup) metaEvent(batch *state.News, c state.Change, metaKey state.Fact,
 		return certificateEvent(name, c.Values)
 	}
 	kind, id := acl.Named(metaKey)
-	topic := [...]string{acl.ThingToken: api.TopicACLToken, acl.ThingPolicy: api.TopicACLPolicy, acl.ThingRole: api.TopicACLRole, acl.ThingMethod: api.TopicACLMethod, acl.ThingRule: api.TopicBindingRule}[kind]
+	topic := [...]string{acl.KindToken: api.TopicACLToken, acl.KindPolicy: api.TopicACLPolicy, acl.KindRole: api.TopicACLRole, acl.KindAuthMethod: api.TopicACLMethod, acl.KindBindingRule: api.TopicBindingRule}[kind]
 	if topic == "" {
 		return nil
 	}
-	field := map[acl.Thing]string{acl.ThingToken: "AccessorID", acl.ThingRole: "ID", acl.ThingRule: "ID"}[kind]
+	field := map[acl.ObjectKind]string{acl.KindToken: "AccessorID", acl.KindRole: "ID", acl.KindBindingRule: "ID"}[kind]
 	if field == "" {
 		field = "Name"
 	}
@@ -348,6 +348,6 @@ func (e *Event) Encode() ([]byte, error) {
 	return e.encoded, e.err
 }
 
-func allocResource(a *cluster.Allocation) acl.Subject {
-	return acl.Subject{Namespace: a.Namespace(), Job: a.Job.ID, Node: a.NodeID}
+func allocResource(a *cluster.Allocation) acl.Resource {
+	return acl.Resource{Namespace: a.Namespace(), Job: a.Job.ID, Node: a.NodeID}
 }

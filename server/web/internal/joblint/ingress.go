@@ -27,21 +27,21 @@ func IngressTags(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
 	}
 	var warnings cluster.Problems
 	own := taggedServices(job, age)
-	parts := make([]route.Part, len(own))
+	parts := make([]route.ServiceRoutes, len(own))
 	for i, s := range own {
-		part, problems := route.Read(s.Offer)
+		part, problems := route.ParseTags(s.TaggedService)
 		parts[i] = part
 		for _, p := range problems {
 			warnings = s.appendProblem(warnings, p)
 		}
 	}
-	if !slices.ContainsFunc(parts, route.Part.Served) {
+	if !slices.ContainsFunc(parts, route.ServiceRoutes.Served) {
 		return warnings
 	}
 	for i := range parts {
 		parts[i] = parts[i].With(own[i].sampleEndpoints(job))
 	}
-	_, problems := route.Join(append(competingRoutes(sn, job, parts), parts...), entries)
+	_, problems := route.BuildTable(append(competingRoutes(sn, job, parts), parts...), entries)
 	for _, p := range problems {
 		if i := slices.IndexFunc(own, func(s taggedService) bool { return s.Origin == p.Origin && len(s.Tags) >= p.Tag }); i >= 0 {
 			warnings = own[i].appendProblem(warnings, p)
@@ -80,7 +80,7 @@ func noIngressWarning(job *cluster.Job) cluster.Problems {
 
 // taggedService is a service of a job, with its path in the job for warnings.
 type taggedService struct {
-	route.Offer
+	route.TaggedService
 	at     cluster.Path
 	number int // index among all services of the group
 }
@@ -90,7 +90,7 @@ type taggedService struct {
 func (s *taggedService) sampleEndpoints(job *cluster.Job) []route.Endpoint {
 	const address = "192.0.2.1"
 	a := &cluster.Allocation{Job: job, TaskGroup: s.Group, NetworkStatus: &cluster.AllocNetwork{Address: address}}
-	for i, port := range a.Group().AskedPorts() {
+	for i, port := range a.Group().PortRequests() {
 		value := cmp.Or(port.Value, math.MaxUint16-i)
 		a.Ports = append(a.Ports, cluster.AllocatedPort{Label: port.Label, HostIP: address, Value: int32(value), To: int32(cmp.Or(max(port.To, 0), value))})
 	}
@@ -121,7 +121,7 @@ func taggedServices(job *cluster.Job, age uint64) (all []taggedService) {
 						known[n] = scope.Interpolate(known[n])
 					}
 				}
-				o := route.Offer{Origin: route.Origin{Namespace: job.Namespace, Job: job.ID, From: name, Age: age}, Group: g.Name, Tags: known}
+				o := route.TaggedService{Origin: route.Origin{Namespace: job.Namespace, Job: job.ID, From: name, Age: age}, Group: g.Name, Tags: known}
 				all = append(all, taggedService{o, at.Index("service", k), number})
 			}
 		}
@@ -152,8 +152,8 @@ func (s *taggedService) appendProblem(warnings cluster.Problems, p route.Problem
 
 // competingRoutes returns other jobs' routes that may conflict with parts. Job and service names of
 // other namespaces are hidden.
-func competingRoutes(sn *state.Snapshot, job *cluster.Job, parts []route.Part) (all []route.Part) {
-	may := route.Rivals(parts)
+func competingRoutes(sn *state.Snapshot, job *cluster.Job, parts []route.ServiceRoutes) (all []route.ServiceRoutes) {
+	may := route.ConflictFilter(parts)
 	for other := range sn.Jobs(cluster.AllNamespaces, "") {
 		if other.Stop || other.ParentID != "" || other.ID == job.ID && other.Namespace == job.Namespace || !anyService(other, may) {
 			continue
@@ -162,7 +162,7 @@ func competingRoutes(sn *state.Snapshot, job *cluster.Job, parts []route.Part) (
 			if other.Namespace != job.Namespace {
 				s.Job, s.From = "", ""
 			}
-			part, _ := route.Read(s.Offer)
+			part, _ := route.ParseTags(s.TaggedService)
 			all = append(all, part)
 		}
 	}
@@ -194,9 +194,9 @@ func anyService(job *cluster.Job, is func(name string, tags []string) bool) bool
 
 // ServiceOffers returns the job's services as the ingress would see them, interpolated as far as
 // possible without an allocation.
-func ServiceOffers(job *cluster.Job) (offers []route.Offer) {
+func ServiceOffers(job *cluster.Job) (offers []route.TaggedService) {
 	for _, s := range taggedServices(job, job.CreateIndex) {
-		offers = append(offers, s.Offer)
+		offers = append(offers, s.TaggedService)
 	}
 	return offers
 }

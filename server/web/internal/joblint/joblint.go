@@ -79,7 +79,7 @@ func MissingVolumes(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
 		g := &job.TaskGroups[i]
 		for _, name := range slices.Sorted(maps.Keys(g.Volumes)) {
 			for index := range max(1, g.Count) {
-				source := g.Volumes[name].Of(index)
+				source := g.Volumes[name].SourceFor(index)
 				if known[source] && g.Volumes[name].PerAlloc {
 					continue
 				}

@@ -30,7 +30,7 @@ func MissingNetworks(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
 			absent = append(absent, cluster.Problem{Path: at.Index("network", 0).Field("mode"),
 				Text: "no node supports bridge networking, so the group will wait for one that does; " + cluster.NetworkAdvice(cluster.NoNetworks)})
 		}
-		for _, port := range g.AskedPorts() {
+		for _, port := range g.PortRequests() {
 			if port.HostNetwork == "" || port.HostNetwork == cluster.DefaultHostNetwork || known[port.HostNetwork] || strings.Contains(port.HostNetwork, "${") {
 				continue
 			}

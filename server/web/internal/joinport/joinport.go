@@ -62,7 +62,7 @@ type Server struct {
 	Limiter ratelimit.HostLimiter
 
 	config    Config
-	conns     *link.Crowd // open connections
+	conns     *link.ConnLimiter // open connections
 	rejected  atomic.Uint64
 	admitted  atomic.Uint64
 	rejectLog ratelimit.LogLimiter
@@ -70,12 +70,12 @@ type Server struct {
 
 // New returns a Server. Its metrics can be read before Run is called.
 func New() *Server {
-	return &Server{conns: link.NewCrowd(maxConns, MaxConnsPerHost)}
+	return &Server{conns: link.NewConnLimiter(maxConns, MaxConnsPerHost)}
 }
 
 // Metrics returns the counts of admitted and rejected requests.
-func (s *Server) Metrics() []figure.Figure {
-	return []figure.Figure{
+func (s *Server) Metrics() []figure.Sample {
+	return []figure.Sample{
 		{Name: "cluster_join_admitted_total", Help: "Certificates that this server issued to unauthenticated peers: nodes that joined or renewed an expired certificate.", Total: true, Value: float64(s.admitted.Load())},
 		{Name: "cluster_join_refused_total", Help: "Requests from unauthenticated peers that this server rejected: invalid tokens, rate-limited and malformed requests.", Total: true, Value: float64(s.rejected.Load())},
 	}

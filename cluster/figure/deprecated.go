@@ -1,0 +1,6 @@
+package figure
+
+// Figure is the former name of [Sample].
+//
+// Deprecated: Use [Sample].
+type Figure = Sample
