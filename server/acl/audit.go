@@ -20,7 +20,7 @@ import (
 // MaxAuditEntries is the size of the audit log, a ring buffer.
 const MaxAuditEntries = 4096
 
-const auditKeyPrefix = "access/log/" // followed by the position in the ring
+const metaAuditPrefix = "access/log/" // followed by the position in the ring
 
 type auditEntryKey struct{}
 
@@ -72,13 +72,13 @@ func (n *AuditLog) nextNumber(sn *state.Snapshot) uint64 {
 // AuditCommand returns the command that writes an audit entry that already has its number.
 func AuditCommand(entry cluster.AuditEntry) (*state.SetMeta, error) {
 	text, err := json.Marshal(entry)
-	return &state.SetMeta{At: entry.Time, Key: fmt.Sprintf("%s%03x", auditKeyPrefix, entry.Number%MaxAuditEntries), Value: text}, err
+	return &state.SetMeta{At: entry.Time, Key: fmt.Sprintf("%s%03x", metaAuditPrefix, entry.Number%MaxAuditEntries), Value: text}, err
 }
 
 // AuditEntries yields the audit log, oldest first. Each entry has the index of its write.
 func AuditEntries(sn *state.Snapshot) iter.Seq[*cluster.AuditEntry] {
 	var all []*cluster.AuditEntry
-	for key, text := range sn.Metas(auditKeyPrefix) {
+	for key, text := range sn.Metas(metaAuditPrefix) {
 		entry := new(cluster.AuditEntry)
 		if json.Unmarshal(text, entry) == nil { // otherwise from a newer server
 			entry.Index = sn.KeyIndex(state.MetaKey(key))

@@ -24,7 +24,7 @@ const (
 // Named returns the kind and the ID or name of the ACL object under a metadata key. For a token
 // that is its accessor ID.
 func Named(fact state.ChangedMetaKey) (ObjectKind, string) {
-	for thing, prefix := range [...]string{KindToken: tokenKeyPrefix, KindPolicy: policyKeyPrefix, KindRole: roleKeyPrefix, KindAuthMethod: methodKeyPrefix, KindBindingRule: bindingRuleKeyPrefix} {
+	for thing, prefix := range [...]string{KindToken: metaTokenPrefix, KindPolicy: metaPolicyPrefix, KindRole: metaRolePrefix, KindAuthMethod: metaMethodPrefix, KindBindingRule: metaBindingRulePrefix} {
 		if id, ok := strings.CutPrefix(string(fact), prefix); ok && prefix != "" {
 			return ObjectKind(thing), id
 		}

@@ -28,7 +28,7 @@ func JobGrants(sn *state.Snapshot, job cluster.JobKey, paths []string) []cluster
 	serial := 0
 	for part := range slices.Chunk(slices.Compact(paths), pathsPerGrant) {
 		name := ""
-		for ; name == "" || sn.Meta(policyKeyPrefix+name) != nil; serial++ {
+		for ; name == "" || sn.Meta(metaPolicyPrefix+name) != nil; serial++ {
 			name = grantName(job, serial)
 		}
 		grants = append(grants, cluster.VariableGrant{Namespace: job.Namespace, JobID: job.ID, Policy: name, Paths: part})

@@ -17,17 +17,17 @@ type OneTime struct {
 	Traded   string // the ID of the request that exchanged it, or ""
 }
 
-const oneTimeKeyPrefix = "access/once/" // followed by the secret's digest
+const metaOneTimePrefix = "access/once/" // followed by the secret's digest
 
 // OneTimeOf returns the one-time token with the secret, or nil.
 func OneTimeOf(sn *state.Snapshot, secret string) (*OneTime, error) {
 	var index uint64
-	return readObject(sn, oneTimeKeyPrefix+Digest(secret), func(*OneTime) (*uint64, *uint64) { return &index, &index })
+	return readObject(sn, metaOneTimePrefix+Digest(secret), func(*OneTime) (*uint64, *uint64) { return &index, &index })
 }
 
 // PutOneTime returns the swap that stores a one-time token.
 func PutOneTime(sn *state.Snapshot, o *OneTime, secret string) (state.MetaSwap, error) {
-	return putObject(sn, oneTimeKeyPrefix+Digest(secret), o)
+	return putObject(sn, metaOneTimePrefix+Digest(secret), o)
 }
 
 // IsExpired reports whether the token has expired at the given time.
@@ -50,7 +50,7 @@ func CollectExpired(sn *state.Snapshot, before time.Time) ([]state.MetaSwap, err
 			return swaps, nil
 		}
 	}
-	for key, text := range sn.Metas(oneTimeKeyPrefix) {
+	for key, text := range sn.Metas(metaOneTimePrefix) {
 		var index uint64
 		o, err := readObject(sn, key, func(*OneTime) (*uint64, *uint64) { return &index, &index })
 		if err != nil {

@@ -16,14 +16,14 @@ import (
 // ACL objects are stored under metadata keys. A token is found by the digest of its secret. The
 // secret itself is stored only encrypted with the CA key, for callers that may read tokens.
 const (
-	enforcementKey    = "access"         // holds [Enforcement]
-	policyKeyPrefix   = "access/policy/" // followed by the name
-	roleKeyPrefix     = "access/role/"   // followed by the ID
-	roleNameKeyPrefix = "access/named/"  // followed by a role's name; holds its ID
-	tokenKeyPrefix    = "access/token/"  // followed by the accessor ID; holds a TokenRecord
-	secretKeyPrefix   = "access/secret/" // followed by a secret's digest; holds the accessor ID
-	tokenCreatedKey   = "access/used"    // exists once any token has been created
-	bootstrapKey      = "access/first"   // holds the accessor ID of the bootstrap token
+	metaEnforcement    = "access"         // holds [Enforcement]
+	metaPolicyPrefix   = "access/policy/" // followed by the name
+	metaRolePrefix     = "access/role/"   // followed by the ID
+	metaRoleNamePrefix = "access/named/"  // followed by a role's name; holds its ID
+	metaTokenPrefix    = "access/token/"  // followed by the accessor ID; holds a TokenRecord
+	metaSecretPrefix   = "access/secret/" // followed by a secret's digest; holds the accessor ID
+	metaTokenCreated   = "access/used"    // exists once any token has been created
+	metaBootstrap      = "access/first"   // holds the accessor ID of the bootstrap token
 )
 
 // Enforcement records that the cluster requires authentication. Clusters of the first release lack it,
@@ -33,14 +33,14 @@ type Enforcement struct {
 }
 
 // IsEnforced reports whether the cluster requires authentication.
-func IsEnforced(sn *state.Snapshot) bool { return sn.Meta(enforcementKey) != nil }
+func IsEnforced(sn *state.Snapshot) bool { return sn.Meta(metaEnforcement) != nil }
 
 // EnforcementKey returns the watch key of [IsEnforced].
-func EnforcementKey() state.Key { return state.MetaKey(enforcementKey) }
+func EnforcementKey() state.Key { return state.MetaKey(metaEnforcement) }
 
 // SetEnforced returns the swap that sets whether the cluster requires authentication.
 func SetEnforced(sn *state.Snapshot, closed bool, now int64) (state.MetaSwap, error) {
-	swap := state.MetaSwap{Key: enforcementKey, Old: sn.Meta(enforcementKey)}
+	swap := state.MetaSwap{Key: metaEnforcement, Old: sn.Meta(metaEnforcement)}
 	if !closed {
 		return swap, nil
 	}
@@ -98,37 +98,37 @@ func roleIndexes(r *cluster.ACLRole) (*uint64, *uint64)     { return &r.CreateIn
 
 // Tokens yields all tokens, ordered by accessor ID.
 func Tokens(sn *state.Snapshot) iter.Seq2[*TokenRecord, error] {
-	return listObjects(sn, tokenKeyPrefix, tokenIndexes)
+	return listObjects(sn, metaTokenPrefix, tokenIndexes)
 }
 
 // Policies yields all policies, ordered by name.
 func Policies(sn *state.Snapshot) iter.Seq2[*cluster.ACLPolicy, error] {
-	return listObjects(sn, policyKeyPrefix, policyIndexes)
+	return listObjects(sn, metaPolicyPrefix, policyIndexes)
 }
 
 // Roles yields all roles, ordered by ID.
 func Roles(sn *state.Snapshot) iter.Seq2[*cluster.ACLRole, error] {
-	return listObjects(sn, roleKeyPrefix, roleIndexes)
+	return listObjects(sn, metaRolePrefix, roleIndexes)
 }
 
 // Token returns the token with the accessor ID, or nil.
 func Token(sn *state.Snapshot, accessor string) (*TokenRecord, error) {
-	return readObject(sn, tokenKeyPrefix+accessor, tokenIndexes)
+	return readObject(sn, metaTokenPrefix+accessor, tokenIndexes)
 }
 
 // PolicyNamed returns the policy with the name, or nil.
 func PolicyNamed(sn *state.Snapshot, name string) (*cluster.ACLPolicy, error) {
-	return readObject(sn, policyKeyPrefix+name, policyIndexes)
+	return readObject(sn, metaPolicyPrefix+name, policyIndexes)
 }
 
 // Role returns the role with the ID, or nil.
 func Role(sn *state.Snapshot, id string) (*cluster.ACLRole, error) {
-	return readObject(sn, roleKeyPrefix+id, roleIndexes)
+	return readObject(sn, metaRolePrefix+id, roleIndexes)
 }
 
 // RoleNamed returns the role with the name, or nil.
 func RoleNamed(sn *state.Snapshot, name string) (*cluster.ACLRole, error) {
-	id := sn.Meta(roleNameKeyPrefix + name)
+	id := sn.Meta(metaRoleNamePrefix + name)
 	if id == nil {
 		return nil, nil
 	}
@@ -137,20 +137,20 @@ func RoleNamed(sn *state.Snapshot, name string) (*cluster.ACLRole, error) {
 
 // BootstrapIndex returns the index of the ACL bootstrap, or 0 if there was none.
 func BootstrapIndex(sn *state.Snapshot) uint64 {
-	if sn.Meta(bootstrapKey) == nil {
+	if sn.Meta(metaBootstrap) == nil {
 		return 0
 	}
-	return sn.KeyIndex(state.MetaKey(bootstrapKey))
+	return sn.KeyIndex(state.MetaKey(metaBootstrap))
 }
 
 // PutBootstrap returns the swap that records the ACL bootstrap.
 func PutBootstrap(sn *state.Snapshot, accessor string) state.MetaSwap {
-	return state.MetaSwap{Key: bootstrapKey, Old: sn.Meta(bootstrapKey), New: []byte(accessor)}
+	return state.MetaSwap{Key: metaBootstrap, Old: sn.Meta(metaBootstrap), New: []byte(accessor)}
 }
 
 // TokenOf returns the token with the secret, or nil.
 func TokenOf(sn *state.Snapshot, secret string) (*TokenRecord, error) {
-	accessor := sn.Meta(secretKeyPrefix + Digest(secret))
+	accessor := sn.Meta(metaSecretPrefix + Digest(secret))
 	if accessor == nil {
 		return nil, nil
 	}
@@ -159,17 +159,17 @@ func TokenOf(sn *state.Snapshot, secret string) (*TokenRecord, error) {
 
 // HasEverHadToken reports whether a token was ever created. Until then, tokens in requests are ignored.
 // Afterwards, an unknown token grants nothing, not even anonymous permissions.
-func HasEverHadToken(sn *state.Snapshot) bool { return sn.Meta(tokenCreatedKey) != nil }
+func HasEverHadToken(sn *state.Snapshot) bool { return sn.Meta(metaTokenCreated) != nil }
 
 // DependencyKeys returns the state keys on which a token's permissions depend.
 func DependencyKeys(sn *state.Snapshot, t *cluster.ACLToken) []state.Key {
-	keys := []state.Key{state.MetaKey(tokenKeyPrefix + t.AccessorID)}
+	keys := []state.Key{state.MetaKey(metaTokenPrefix + t.AccessorID)}
 	for _, link := range t.Roles {
-		keys = append(keys, state.MetaKey(roleKeyPrefix+link.ID))
+		keys = append(keys, state.MetaKey(metaRolePrefix+link.ID))
 	}
 	policies, _ := PoliciesOf(sn, t) // an unreadable role grants nothing
 	for _, name := range policies {
-		keys = append(keys, state.MetaKey(policyKeyPrefix+name))
+		keys = append(keys, state.MetaKey(metaPolicyPrefix+name))
 	}
 	return keys
 }
@@ -231,19 +231,19 @@ func PutToken(sn *state.Snapshot, t TokenRecord, secret string) ([]state.MetaSwa
 	var swaps []state.MetaSwap
 	if secret != "" {
 		t.Secret = Digest(secret)
-		swaps = append(swaps, state.MetaSwap{Key: secretKeyPrefix + t.Secret, New: []byte(t.AccessorID)})
+		swaps = append(swaps, state.MetaSwap{Key: metaSecretPrefix + t.Secret, New: []byte(t.AccessorID)})
 		if !HasEverHadToken(sn) {
-			swaps = append(swaps, state.MetaSwap{Key: tokenCreatedKey, New: []byte("1")})
+			swaps = append(swaps, state.MetaSwap{Key: metaTokenCreated, New: []byte("1")})
 		}
 	}
 	t.SecretID = ""
-	swap, err := putObject(sn, tokenKeyPrefix+t.AccessorID, &t)
+	swap, err := putObject(sn, metaTokenPrefix+t.AccessorID, &t)
 	return append(swaps, swap), err
 }
 
 // PutPolicy returns the swap that stores a policy.
 func PutPolicy(sn *state.Snapshot, p *cluster.ACLPolicy) (state.MetaSwap, error) {
-	return putObject(sn, policyKeyPrefix+p.Name, p)
+	return putObject(sn, metaPolicyPrefix+p.Name, p)
 }
 
 // PutRole returns the swaps that store a role. They fail if another role has its name.
@@ -252,15 +252,15 @@ func PutRole(sn *state.Snapshot, r *cluster.ACLRole) ([]state.MetaSwap, error) {
 	if err != nil {
 		return nil, err
 	}
-	swap, err := putObject(sn, roleKeyPrefix+r.ID, r)
+	swap, err := putObject(sn, metaRolePrefix+r.ID, r)
 	swaps := []state.MetaSwap{swap}
 	if before != nil && before.Name == r.Name {
 		return swaps, err
 	}
 	if before != nil {
-		swaps = append(swaps, state.MetaSwap{Key: roleNameKeyPrefix + before.Name, Old: []byte(r.ID)})
+		swaps = append(swaps, state.MetaSwap{Key: metaRoleNamePrefix + before.Name, Old: []byte(r.ID)})
 	}
-	return append(swaps, state.MetaSwap{Key: roleNameKeyPrefix + r.Name, New: []byte(r.ID)}), err
+	return append(swaps, state.MetaSwap{Key: metaRoleNamePrefix + r.Name, New: []byte(r.ID)}), err
 }
 
 func putObject(sn *state.Snapshot, key string, value any) (state.MetaSwap, error) {
@@ -274,15 +274,15 @@ func DropToken(sn *state.Snapshot, accessor string) []state.MetaSwap {
 	if t == nil || err != nil {
 		return nil
 	}
-	return []state.MetaSwap{{Key: tokenKeyPrefix + accessor, Old: sn.Meta(tokenKeyPrefix + accessor)}, {Key: secretKeyPrefix + t.Secret, Old: []byte(accessor)}}
+	return []state.MetaSwap{{Key: metaTokenPrefix + accessor, Old: sn.Meta(metaTokenPrefix + accessor)}, {Key: metaSecretPrefix + t.Secret, Old: []byte(accessor)}}
 }
 
 // DropPolicy returns the swap that deletes a policy. Its tokens lose its permissions.
 func DropPolicy(sn *state.Snapshot, name string) state.MetaSwap {
-	return state.MetaSwap{Key: policyKeyPrefix + name, Old: sn.Meta(policyKeyPrefix + name)}
+	return state.MetaSwap{Key: metaPolicyPrefix + name, Old: sn.Meta(metaPolicyPrefix + name)}
 }
 
 // DropRole returns the swaps that delete a role. Its tokens lose its permissions.
 func DropRole(sn *state.Snapshot, r *cluster.ACLRole) []state.MetaSwap {
-	return []state.MetaSwap{{Key: roleKeyPrefix + r.ID, Old: sn.Meta(roleKeyPrefix + r.ID)}, {Key: roleNameKeyPrefix + r.Name, Old: []byte(r.ID)}}
+	return []state.MetaSwap{{Key: metaRolePrefix + r.ID, Old: sn.Meta(metaRolePrefix + r.ID)}, {Key: metaRoleNamePrefix + r.Name, Old: []byte(r.ID)}}
 }

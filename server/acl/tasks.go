@@ -77,7 +77,7 @@ func taskPaths(job *cluster.Job, group, task string) []string {
 func (r *Authorizer) Since() uint64 { return r.since }
 
 // PoliciesChanged returns the watch key for changes to any policy.
-func PoliciesChanged() state.Key { return state.MetasKey(policyKeyPrefix) }
+func PoliciesChanged() state.Key { return state.MetasKey(metaPolicyPrefix) }
 
 func isBoundTo(to *cluster.JobACL, namespace, job, group, task string) bool {
 	return to != nil && cmp.Or(to.Namespace, cluster.DefaultNamespace) == namespace && (to.JobID == "" || to.JobID == job) &&

@@ -10,7 +10,7 @@ import (
 
 // Named returns the variable that is stored under a metadata key. ok is false for other keys.
 func Named(fact state.ChangedMetaKey) (namespace, path string, ok bool) {
-	rest, ok := strings.CutPrefix(string(fact), variableKeyPrefix)
+	rest, ok := strings.CutPrefix(string(fact), metaVariablePrefix)
 	if !ok {
 		return "", "", false
 	}

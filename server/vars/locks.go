@@ -33,7 +33,7 @@ func (r *Record) Conflicts(check *uint64, lock string) bool {
 
 // Held returns the variables that are locked or in their lock delay.
 func Held(sn *state.Snapshot) (held []*Record) {
-	for key, text := range sn.Metas(variableKeyPrefix) {
+	for key, text := range sn.Metas(metaVariablePrefix) {
 		if !bytes.HasPrefix(text, []byte(`{"Lock":`)) {
 			continue
 		}

@@ -13,7 +13,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-const variableKeyPrefix = "vars/" // followed by namespace/path; holds a Record
+const metaVariablePrefix = "vars/" // followed by namespace/path; holds a Record
 
 // Record is a stored variable: a line of JSON followed by the encrypted items.
 type Record struct {
@@ -33,16 +33,16 @@ type Open func(*state.Snapshot, *Record) (map[string]string, error)
 
 // PathKey returns the watch key of a variable, which covers its creation and deletion.
 func PathKey(namespace, path string) state.Key {
-	return state.MetaKey(variableKeyPrefix + namespace + "/" + path)
+	return state.MetaKey(metaVariablePrefix + namespace + "/" + path)
 }
 
 // PrefixKey returns a watch key for the variables under a prefix. It also fires for others in the
 // same directory. The namespace may be cluster.AllNamespaces.
 func PrefixKey(namespace, prefix string) state.Key {
 	if namespace == cluster.AllNamespaces {
-		return state.MetasKey(variableKeyPrefix)
+		return state.MetasKey(metaVariablePrefix)
 	}
-	return state.MetasKey(variableKeyPrefix + namespace + "/" + prefix[:strings.LastIndex(prefix, "/")+1])
+	return state.MetasKey(metaVariablePrefix + namespace + "/" + prefix[:strings.LastIndex(prefix, "/")+1])
 }
 
 // Get returns a variable with its items, or nil.
@@ -72,7 +72,7 @@ func List(sn *state.Snapshot, open Open, namespace, prefix string) iter.Seq2[*cl
 
 // Find returns a variable's record, or nil.
 func Find(sn *state.Snapshot, namespace, path string) (*Record, error) {
-	key := variableKeyPrefix + namespace + "/" + path
+	key := metaVariablePrefix + namespace + "/" + path
 	text := sn.Meta(key)
 	if text == nil {
 		return nil, nil
@@ -82,7 +82,7 @@ func Find(sn *state.Snapshot, namespace, path string) (*Record, error) {
 
 // Records yields the records under the prefix. The namespace may be cluster.AllNamespaces.
 func Records(sn *state.Snapshot, namespace, prefix string) iter.Seq2[*Record, error] {
-	from := variableKeyPrefix
+	from := metaVariablePrefix
 	if namespace != cluster.AllNamespaces {
 		from += namespace + "/" + prefix
 	}
@@ -101,7 +101,7 @@ func Records(sn *state.Snapshot, namespace, prefix string) iter.Seq2[*Record, er
 
 func decodeRecord(sn *state.Snapshot, key string, text []byte) (*Record, error) {
 	r := new(Record)
-	r.Namespace, r.Path, _ = strings.Cut(strings.TrimPrefix(key, variableKeyPrefix), "/")
+	r.Namespace, r.Path, _ = strings.Cut(strings.TrimPrefix(key, metaVariablePrefix), "/")
 	head, sealed, _ := bytes.Cut(text, []byte("\n"))
 	if err := json.Unmarshal(head, r); err != nil {
 		return nil, fmt.Errorf("read variable %q from the state: %w", r.Path, err)
@@ -132,12 +132,12 @@ func (r *Record) Variable(sn *state.Snapshot, open Open) (v *cluster.Variable, e
 // Put returns the swap that stores the record.
 func Put(sn *state.Snapshot, r *Record) (state.MetaSwap, error) {
 	head, err := json.Marshal(r)
-	key := variableKeyPrefix + r.Namespace + "/" + r.Path
+	key := metaVariablePrefix + r.Namespace + "/" + r.Path
 	return state.MetaSwap{Key: key, Old: sn.Meta(key), New: append(append(head, '\n'), r.Sealed...)}, err
 }
 
 // Drop returns the swap that deletes the variable.
 func Drop(sn *state.Snapshot, namespace, path string) state.MetaSwap {
-	key := variableKeyPrefix + namespace + "/" + path
+	key := metaVariablePrefix + namespace + "/" + path
 	return state.MetaSwap{Key: key, Old: sn.Meta(key)}
 }

@@ -19,9 +19,9 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// certificateKeyPrefix prefixes the state keys of the certificate records that ingresses share. A
+// metaCertificatePrefix prefixes the state keys of the certificate records that ingresses share. A
 // value is a line of JSON followed by the encrypted secret.
-const certificateKeyPrefix = "ingress/certificates/"
+const metaCertificatePrefix = "ingress/certificates/"
 
 const (
 	// maxCertificateText and maxCertificateSecret fit a hundred names and the largest keys that CAs
@@ -58,9 +58,9 @@ func requireIngress(c Caller, sn *state.Snapshot) error {
 
 // certificateRecords returns the shared records without secrets, and the encrypted secret of each.
 func certificateRecords(sn *state.Snapshot) (records []cluster.CertificateRecord, sealed [][]byte) {
-	for key, value := range sn.Metas(certificateKeyPrefix) {
+	for key, value := range sn.Metas(metaCertificatePrefix) {
 		text, secret, _ := bytes.Cut(value, []byte("\n"))
-		records = append(records, cluster.CertificateRecord{Key: strings.TrimPrefix(key, certificateKeyPrefix), Index: sn.KeyIndex(state.MetaKey(key)), Text: text})
+		records = append(records, cluster.CertificateRecord{Key: strings.TrimPrefix(key, metaCertificatePrefix), Index: sn.KeyIndex(state.MetaKey(key)), Text: text})
 		sealed = append(sealed, secret)
 	}
 	return records, sealed
@@ -74,7 +74,7 @@ func (h *apiHandler) readSharedCertificates(r *request, sn *state.Snapshot) (rea
 	if nodeEpoch := r.query.Get("epoch"); nodeEpoch != "" && nodeEpoch != strconv.FormatUint(epoch, 10) {
 		r.index = 0
 	}
-	return readResult{[]state.Key{state.MetasKey(certificateKeyPrefix)}, func(meta api.Meta) (any, error) {
+	return readResult{[]state.Key{state.MetasKey(metaCertificatePrefix)}, func(meta api.Meta) (any, error) {
 		records, sealed := certificateRecords(sn)
 		for i := range records {
 			record := &records[i]
@@ -128,7 +128,7 @@ func (h *apiHandler) shareCertificate(r *request) (writeResult, error) {
 	if result, again := h.cachedResult(r); again {
 		return writeResult{noBody{}, result.Index}, nil
 	}
-	sn, key := h.Core.Snapshot(), certificateKeyPrefix+record.Key
+	sn, key := h.Core.Snapshot(), metaCertificatePrefix+record.Key
 	before, index := sn.Meta(key), uint64(0)
 	if before != nil {
 		index = sn.KeyIndex(state.MetaKey(key))
@@ -155,7 +155,7 @@ func checkCertificateRecord(record *cluster.CertificateRecord) error {
 
 // listCertificates lists the status of the ingresses' certificates, sorted by name.
 func listCertificates(_ *request, sn *state.Snapshot) (readResult, error) {
-	return readResult{[]state.Key{state.MetasKey(certificateKeyPrefix)}, func(api.Meta) (any, error) {
+	return readResult{[]state.Key{state.MetasKey(metaCertificatePrefix)}, func(api.Meta) (any, error) {
 		all := []cluster.CertificateStatus{}
 		records, _ := certificateRecords(sn)
 		for _, record := range records {
@@ -209,7 +209,7 @@ func (h *apiHandler) renewCertificate(r *request) (writeResult, error) {
 		if result, again := h.cachedResult(r); again {
 			return writeResult{noBody{}, result.Index}, nil
 		}
-		key := certificateKeyPrefix + cluster.CertificateNameKey + name
+		key := metaCertificatePrefix + cluster.CertificateNameKey + name
 		before := sn.Meta(key)
 		if before == nil {
 			return writeResult{}, cluster.Errorf(cluster.CodeNotFound, "renew certificate: no automatically managed certificate for %.253q: `cluster ingress certificate list` shows all certificates", name)
@@ -247,7 +247,7 @@ func markForRenewal(text []byte) ([]byte, error) {
 }
 
 func readCertificateAuthority(_ *request, sn *state.Snapshot) (readResult, error) {
-	key := certificateKeyPrefix + cluster.CertificateAuthorityKey
+	key := metaCertificatePrefix + cluster.CertificateAuthorityKey
 	return readResult{[]state.Key{state.MetaKey(key)}, func(api.Meta) (any, error) {
 		text, _, _ := bytes.Cut(sn.Meta(key), []byte("\n"))
 		var fact cluster.CertificateFact

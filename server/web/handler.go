@@ -110,7 +110,7 @@ func NewHandler(c Config) http.Handler { return newAPIHandler(c) }
 func newAPIHandler(c Config) *apiHandler {
 	h := &apiHandler{Config: c, leaderTimeout: leaderTimeout}
 	h.variables.keys.Safe, _ = c.Core.(vars.Sealer)
-	h.events.Lookup = events.Lookup{NodePool: nodePool, CertificateKeyPrefix: certificateKeyPrefix}
+	h.events.Lookup = events.Lookup{NodePool: nodePool, CertificateKeyPrefix: metaCertificatePrefix}
 	h.routes = newRouteTable(h.endpoints())
 	return h
 }

@@ -13,9 +13,9 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// backupHostKeyPrefix prefixes the keys that record which machine holds a volume's newest backup. They
+// metaBackupHostPrefix prefixes the keys that record which machine holds a volume's newest backup. They
 // are metadata, and not a field of the volume, so that servers of every release can store them.
-const backupHostKeyPrefix = "volume-backup-hosts/"
+const metaBackupHostPrefix = "volume-backup-hosts/"
 
 // maxHostname is the length limit of a DNS name.
 const maxHostname = 253
@@ -26,7 +26,7 @@ func backupHostKey(v *cluster.Volume) string {
 	if v.Backup == nil || v.Backup.At == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%s%s/%s/%d", backupHostKeyPrefix, v.Namespace, v.Name, v.Backup.At)
+	return fmt.Sprintf("%s%s/%s/%d", metaBackupHostPrefix, v.Namespace, v.Name, v.Backup.At)
 }
 
 // backupHosts are the known hosts of the volumes' newest backups, by volume ID.
@@ -68,7 +68,7 @@ func (h *apiHandler) storeBackupHost(ctx context.Context, v *cluster.Volume, hos
 	for other := range sn.Volumes(cluster.AllNamespaces) {
 		current[backupHostKey(other)] = true
 	}
-	for key := range sn.Metas(backupHostKeyPrefix) {
+	for key := range sn.Metas(metaBackupHostPrefix) {
 		if current[key] {
 			continue
 		}

@@ -125,7 +125,7 @@ func TestOnlyNewestBackupHostIsKept(t *testing.T) {
 		}
 	}
 	var records []string
-	for _, value := range f.Snapshot().Metas(backupHostKeyPrefix) {
+	for _, value := range f.Snapshot().Metas(metaBackupHostPrefix) {
 		records = append(records, string(value))
 	}
 	if len(records) != 1 || !strings.Contains(records[0], `"new"`) {
