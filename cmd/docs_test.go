@@ -76,7 +76,8 @@ func readRepoFile(t *testing.T, name string) string {
 // without warnings, command lines are valid and make targets exist.
 func TestDocs(t *testing.T) {
 	count := map[string]int{}
-	exampleDriver := readRepoFile(t, "examples/script/main.go") + readRepoFile(t, "examples/script/main_test.go")
+	goExamples := readRepoFile(t, "examples/script/main.go") + readRepoFile(t, "examples/script/main_test.go") +
+		readRepoFile(t, "server/api/example_test.go")
 	for page, text := range docPages(t) {
 		for _, block := range codeBlocks(page, text) {
 			count[block.language]++
@@ -86,8 +87,8 @@ func TestDocs(t *testing.T) {
 			case "sh":
 				checkShell(t, block.at, block.text)
 			case "go":
-				if !strings.Contains(exampleDriver, block.text) {
-					t.Errorf("%s: differs from examples/script", block.at)
+				if !strings.Contains(goExamples, block.text) {
+					t.Errorf("%s: differs from examples/script and server/api/example_test.go", block.at)
 				}
 			}
 		}
