@@ -1,6 +1,8 @@
 // Package cluster keeps the import path of release 0.1.0 working. Every name here forwards to its
 // counterpart in [github.com/cluster/cluster/cluster], which defines the domain types. New code should
 // import that package: names are neither added to this one nor removed.
+//
+// Deprecated: Use [github.com/cluster/cluster/cluster].
 package cluster
 
 //go:generate go run ./jobspec/reference
