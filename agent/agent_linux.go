@@ -78,9 +78,9 @@ type supervisor interface {
 	Mode() supervise.Mode
 	// Ready reports that the agent has started.
 	Ready(context.Context) error
-	// Hear forwards task exits to the drivers until ctx is done. An error means that the supervisor
-	// is gone.
-	Hear(context.Context) error
+	// ForwardExits forwards task exits to the drivers until ctx is done. An error means that the
+	// supervisor is gone.
+	ForwardExits(context.Context) error
 }
 
 // agent is a running node. It holds the components and connects them. Server and client share one
@@ -309,7 +309,7 @@ func (a *agent) runComponents(ctx context.Context) error {
 	group.Go(func() error { return a.reachability.WatchInbound(serverCtx) })
 	group.Go(func() error { return a.reachability.WatchNAT(serverCtx) })
 	if a.server != nil {
-		group.Go(func() error { return a.dialer.ServeReverseConns(serverCtx, a.rpcPort.Hidden()) })
+		group.Go(func() error { return a.dialer.ServeReverseConns(serverCtx, a.rpcPort.ReverseConns()) })
 	}
 	group.Go(func() error {
 		defer stopServers()

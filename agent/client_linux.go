@@ -133,7 +133,7 @@ func (a *agent) runClient(ctx context.Context) error {
 	// Exits are forwarded until the client has stopped: with -dev, it stops its tasks and waits for
 	// them.
 	exitsCtx, stopExits := context.WithCancel(context.WithoutCancel(ctx))
-	group.Go(func() error { return a.supervisor.Hear(exitsCtx) })
+	group.Go(func() error { return a.supervisor.ForwardExits(exitsCtx) })
 	group.Go(func() error {
 		defer stopExits()
 		if a.client == nil {

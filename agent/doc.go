@@ -1,5 +1,6 @@
-// Package agent runs a cluster node. It is wiring only: it opens the components, connects them and
-// runs them in order. The features are in the packages below this one, and none of them imports it.
+// Package agent runs a cluster node. It is the wiring: it opens the components, connects them, runs
+// them in order, and handles joining and leaving. The features are in the packages below this one,
+// and none of them imports it.
 //
 // [Run] implements `cluster agent`. The process that the user starts becomes the supervisor of the
 // host's tasks (package supervise), and runs the same command line again as the agent. The agent

@@ -221,7 +221,7 @@ type noSupervisor struct{}
 
 func (noSupervisor) Mode() supervise.Mode        { return supervise.Mode{} }
 func (noSupervisor) Ready(context.Context) error { return nil }
-func (noSupervisor) Hear(ctx context.Context) error {
+func (noSupervisor) ForwardExits(ctx context.Context) error {
 	<-ctx.Done()
 	return nil
 }

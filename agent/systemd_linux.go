@@ -1,3 +1,12 @@
+// This file runs the agent as a systemd service. The supervisor is then a separate service
+// (cluster-tasks.service, `agent -supervisor`), which the agent finds through a socket. Only a
+// parent learns on every kernel how a process exited, and a unit's main process must exit when the
+// unit restarts. The main process must therefore be the agent, not the parent of the tasks.
+//
+// At shutdown, the host stops the agent and then sends SIGTERM to all tasks, while the network and
+// the file systems are still available. After the next boot, the node restarts what its journal
+// lists.
+
 package agent
 
 import (
@@ -16,15 +25,6 @@ import (
 	"github.com/cluster/cluster/agent/internal/systemd"
 	"github.com/cluster/cluster/agent/supervise"
 )
-
-// This file runs the agent as a systemd service. The supervisor is then a separate service
-// (cluster-tasks.service, `agent -supervisor`), which the agent finds through a socket. Only a
-// parent learns on every kernel how a process exited, and a unit's main process must exit when the
-// unit restarts. The main process must therefore be the agent, not the parent of the tasks.
-//
-// At shutdown, the host stops the agent and then sends SIGTERM to all tasks, while the network and
-// the file systems are still available. After the next boot, the node restarts what its journal
-// lists.
 
 // supervisorTimeout is how long the agent waits for a restarting supervisor.
 const supervisorTimeout = 30 * time.Second

@@ -22,7 +22,7 @@ var configChecks = map[string]func(*cluster.TaskGroup, *cluster.Task) []driver.C
 // CheckTasks validates the `config` blocks of a job's tasks with the built-in drivers and the given
 // custom drivers.
 func CheckTasks(job *cluster.Job, others []driver.Plugin) web.TaskProblems {
-	var faults web.TaskProblems
+	var problems web.TaskProblems
 	for i := range job.TaskGroups {
 		g := &job.TaskGroups[i]
 		for k := range g.Tasks {
@@ -45,14 +45,14 @@ func CheckTasks(job *cluster.Job, others []driver.Plugin) web.TaskProblems {
 				}
 				switch fault.Weight {
 				case driver.SeverityError:
-					faults.Wrong = append(faults.Wrong, problem)
+					problems.Wrong = append(problems.Wrong, problem)
 				case driver.SeverityUnsupported:
-					faults.Later = append(faults.Later, problem)
+					problems.Later = append(problems.Later, problem)
 				case driver.SeverityWarning:
-					faults.Odd = append(faults.Odd, problem)
+					problems.Odd = append(problems.Odd, problem)
 				}
 			}
 		}
 	}
-	return faults
+	return problems
 }

@@ -91,17 +91,17 @@ type Role uint8
 
 // Roles. An allocation returns to RoleOrdinary once it has fully replaced the older allocation.
 const (
-	RoleOrdinary Role = iota
-	RoleBeside        // surge: the older allocation with its index runs until this one is healthy
-	RoleCanary        // like RoleBeside, but it must also be promoted
-	RoleFirst         // a canary of a system job, which has already replaced the node's older allocation
+	RoleOrdinary     Role = iota
+	RoleSurge             // surge: the older allocation with its index runs until this one is healthy
+	RoleCanary            // like RoleSurge, but it must also be promoted
+	RoleSystemCanary      // a canary of a system job, which has already replaced the node's older allocation
 )
 
 // Canary reports whether the role is that of a canary that awaits promotion.
 func (r Role) Canary() bool { return r >= RoleCanary }
 
 // Beside reports whether the allocation runs at the same time as the older one that it replaces.
-func (r Role) Beside() bool { return r == RoleBeside || r == RoleCanary }
+func (r Role) Beside() bool { return r == RoleSurge || r == RoleCanary }
 
 // Canary reports whether the allocation is a canary that awaits promotion.
 func (a *Allocation) Canary() bool { return a.Role.Canary() }

@@ -1,3 +1,5 @@
+// This file defines the service catalog, from which DNS is served.
+
 package cluster
 
 import (

@@ -626,3 +626,13 @@ const ConditionIll = ConditionUnhealthy
 //
 // Deprecated: Use [DiagnosisInput].
 type Evidence = DiagnosisInput
+
+// RoleBeside is the former name of [RoleSurge].
+//
+// Deprecated: Use [RoleSurge].
+const RoleBeside = RoleSurge
+
+// RoleFirst is the former name of [RoleSystemCanary].
+//
+// Deprecated: Use [RoleSystemCanary].
+const RoleFirst = RoleSystemCanary

@@ -1,3 +1,5 @@
+// This file defines sets of ports.
+
 package cluster
 
 import (

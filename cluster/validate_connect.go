@@ -1,3 +1,5 @@
+// This file validates Connect blocks.
+
 package cluster
 
 import (

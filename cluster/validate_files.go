@@ -1,3 +1,5 @@
+// This file validates the blocks that put files into a task's directory.
+
 package cluster
 
 import (

@@ -1,3 +1,5 @@
+// This file validates update, restart, reschedule and related policies.
+
 package cluster
 
 import (

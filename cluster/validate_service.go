@@ -1,3 +1,5 @@
+// This file validates services and their health checks.
+
 package cluster
 
 import (

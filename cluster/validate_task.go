@@ -1,3 +1,5 @@
+// This file validates tasks.
+
 package cluster
 
 import (

@@ -236,10 +236,10 @@ func (c *cmdContext) awaitUpgrade(client *api.Client, n *upgradeTarget, timeout 
 			continue
 		}
 		now := program.Last
-		if now == nil || now.SHA256 != n.build.sha256 || now.State == api.ProgramTried {
+		if now == nil || now.SHA256 != n.build.sha256 || now.State == api.UpgradePending {
 			continue
 		}
-		if now.State == api.ProgramBack {
+		if now.State == api.UpgradeRolledBack {
 			return nil, fmt.Errorf("upgrade node %s: version %s failed to start, and the node rolled back to %s: %s", n.Name, now.To, now.From, now.Why)
 		}
 		if !n.Server {

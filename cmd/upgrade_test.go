@@ -106,7 +106,7 @@ func (n *flakyNode) do(r *http.Request) any {
 		return api.Binary{Last: n.last}
 	case r.URL.Path == api.ProgramInstall.Path:
 		n.installs++
-		n.last = &api.BinaryUpgrade{SHA256: "new", At: fakeNow, State: api.ProgramTried}
+		n.last = &api.BinaryUpgrade{SHA256: "new", At: fakeNow, State: api.UpgradePending}
 		return nil
 	}
 	offset, _ := strconv.Atoi(r.URL.Query().Get("offset"))
@@ -117,7 +117,7 @@ func (n *flakyNode) do(r *http.Request) any {
 
 func TestUpgradeInstallsOnceDespiteLostRequests(t *testing.T) {
 	program := bytes.Repeat([]byte("seven b"), api.MaxBody/3) // three parts
-	failed := &api.BinaryUpgrade{SHA256: "new", At: fakeNow.Add(-time.Hour), State: api.ProgramBack}
+	failed := &api.BinaryUpgrade{SHA256: "new", At: fakeNow.Add(-time.Hour), State: api.UpgradeRolledBack}
 	for name, node := range map[string]*flakyNode{
 		"a part":                              {lost: 2},
 		"the answer to a part":                {lost: 2, back: true},

@@ -1,3 +1,5 @@
+// This file limits the CPU and memory that evaluating a job file can use.
+
 package jobspec
 
 import (

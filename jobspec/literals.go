@@ -1,3 +1,5 @@
+// This file keeps the parsing of long template literals linear.
+
 package jobspec
 
 import (

@@ -1,3 +1,5 @@
+// This file limits the nesting depth of HCL input.
+
 package jobspec
 
 import (

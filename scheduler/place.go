@@ -28,7 +28,7 @@ func (p *planner) place(w *groupState, requests []placementRequest) {
 			// The remaining requests usually have the same outcome, so each list grows for all of
 			// them at once.
 			role := p.role(&rest[i])
-			if p.placeOne(r, &rest[i], role, len(rest)-i) || role == cluster.RoleBeside && p.placeOne(r, &rest[i], cluster.RoleOrdinary, len(rest)-i) {
+			if p.placeOne(r, &rest[i], role, len(rest)-i) || role == cluster.RoleSurge && p.placeOne(r, &rest[i], cluster.RoleOrdinary, len(rest)-i) {
 				w.placed++
 				continue
 			}

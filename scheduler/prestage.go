@@ -59,7 +59,7 @@ func (p *planner) failedReplacement(a *cluster.Allocation) *cluster.Allocation {
 		return nil
 	}
 	next, d := p.next[a.ID], p.rollout.deployment
-	if next != nil && next.Role == cluster.RoleBeside && next.ClientStatus == cluster.ClientFailed && p.live(a) && p.current(a) {
+	if next != nil && next.Role == cluster.RoleSurge && next.ClientStatus == cluster.ClientFailed && p.live(a) && p.current(a) {
 		return next // it was a move to another node
 	}
 	if next == nil || d == nil || p.rollout.retried != nil || !p.live(a) || p.current(a) || next.ClientStatus != cluster.ClientFailed || next.DeploymentID != d.ID {

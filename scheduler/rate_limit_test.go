@@ -65,7 +65,7 @@ func TestSurplus(t *testing.T) {
 		{"a third of one place", []*cluster.Allocation{old(1, 0), old(2, 0)}, Plan{Places: []Placement{place(0, 0)}}, "allocation web.a[0], which is a duplicate"},
 		{"the same, and one of them goes", []*cluster.Allocation{old(1, 0), old(2, 0)}, Plan{Stops: []Stop{{ID: cluster.ID{1}}}, Places: []Placement{place(0, 0)}}, ""},
 		{"more than count", nil, Plan{Places: []Placement{place(2, 0)}}, "allocation web.a[2], which the job does not need"},
-		{"beside more than may be", []*cluster.Allocation{old(1, 0), old(2, 1)}, Plan{Places: []Placement{place(0, cluster.RoleBeside), place(1, cluster.RoleBeside)}}, "2 allocations of group \"a\" alongside the old ones, where the limit is 1"},
+		{"beside more than may be", []*cluster.Allocation{old(1, 0), old(2, 1)}, Plan{Places: []Placement{place(0, cluster.RoleSurge), place(1, cluster.RoleSurge)}}, "2 allocations of group \"a\" alongside the old ones, where the limit is 1"},
 	} {
 		if got := Surplus(Input{Job: job, Allocs: c.allocs}, &c.plan); !strings.HasPrefix(got, c.want) || (got == "") != (c.want == "") {
 			t.Errorf("%s: %q, want %q", c.name, got, c.want)

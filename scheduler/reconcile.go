@@ -441,8 +441,8 @@ func (p *planner) fill(w *groupState, s *slot) {
 	case w.phase == phaseRolling, w.phase == phaseHeld && w.prior == nil:
 		w.requests = append(w.requests, next)
 	case w.phase == phaseHeld && !old && s.former != nil && (p.current(s.former) || s.former.Job.CreateIndex == p.in.Job.CreateIndex && !p.destructive(s.former)):
-		if p.current(s.former) && s.former.Role == cluster.RoleFirst {
-			next.role = cluster.RoleFirst
+		if p.current(s.former) && s.former.Role == cluster.RoleSystemCanary {
+			next.role = cluster.RoleSystemCanary
 		}
 		w.requests = append(w.requests, next)
 	case w.phase == phaseHeld && !old: // a scale-up while the newest version is not yet promoted

@@ -1,3 +1,5 @@
+// This file is the scheduler's entry point, which turns an evaluation into a plan.
+
 package scheduler
 
 import (

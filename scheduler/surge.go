@@ -169,7 +169,7 @@ func (p *planner) missingCanaries(w *groupState) int {
 	missing := d.TaskGroups[w.group.Name].DesiredCanaries
 	for i := range w.slots {
 		s := &w.slots[i]
-		if s.surge != nil && s.surge.Canary() || s.alloc != nil && s.alloc.Role == cluster.RoleFirst && p.current(s.alloc) || s.failedReplacement != nil {
+		if s.surge != nil && s.surge.Canary() || s.alloc != nil && s.alloc.Role == cluster.RoleSystemCanary && p.current(s.alloc) || s.failedReplacement != nil {
 			missing--
 		}
 	}
@@ -180,7 +180,7 @@ func (p *planner) missingCanaries(w *groupState) int {
 // old allocation.
 func (p *planner) canaryRole() cluster.Role {
 	if p.in.Job.IsSystem() {
-		return cluster.RoleFirst
+		return cluster.RoleSystemCanary
 	}
 	return cluster.RoleCanary
 }
@@ -215,7 +215,7 @@ func (p *planner) promotedBefore(group string) bool {
 	})
 }
 
-// role returns the role for a placement: RoleBeside if it can overlap with the allocation that it
+// role returns the role for a placement: RoleSurge if it can overlap with the allocation that it
 // replaces.
 func (p *planner) role(a *placementRequest) cluster.Role {
 	switch old := a.previous; {
@@ -226,7 +226,7 @@ func (p *planner) role(a *placementRequest) cluster.Role {
 	case updateStrategy(a.job, a.job.Group(old.TaskGroup)) == nil || a.job.Group(old.TaskGroup).NoOverlapReason() != "":
 	case p.pastDrainDeadline(old):
 	default:
-		return cluster.RoleBeside
+		return cluster.RoleSurge
 	}
 	return cluster.RoleOrdinary
 }

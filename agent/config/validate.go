@@ -266,7 +266,7 @@ func (c *Agent) checkServer() error {
 	return nil
 }
 
-// SourceSize returns MaxSource in bytes, for server.HTTPConfig. A negative result means that no
+// SourceSize returns MaxSource in bytes, for web.Config. A negative result means that no
 // source is stored.
 func (s *Server) SourceSize() int {
 	if n, _ := parseSize(s.MaxSource, cluster.MaxJobSize); n > 0 {

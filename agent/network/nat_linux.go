@@ -1,5 +1,5 @@
-// This file writes the nftables rules for NAT: published ports, masquerading and the forward
-// filter.
+// This file writes the nftables rules for NAT: port mapping (DNAT) of published ports, masquerading
+// and the forward filter.
 
 package network
 

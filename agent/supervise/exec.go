@@ -1,3 +1,5 @@
+// This file implements exec: running a command inside a task.
+
 package supervise
 
 import (

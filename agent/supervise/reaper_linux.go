@@ -1,3 +1,5 @@
+// This file forks and reaps the supervisor's child processes, and sets their OOM scores.
+
 package supervise
 
 import (

@@ -1,3 +1,5 @@
+// This file defines the persisted state of an allocation on its node.
+
 package work
 
 import (

@@ -1,3 +1,5 @@
+// This file defines the health checks of an allocation's services.
+
 package work
 
 import (

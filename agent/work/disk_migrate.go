@@ -1,3 +1,5 @@
+// This file migrates an ephemeral disk to a replacement allocation.
+
 package work
 
 import (

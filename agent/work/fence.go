@@ -1,3 +1,5 @@
+// This file implements fencing: stopping allocations on a disconnected node.
+
 package work
 
 import (

@@ -1,3 +1,5 @@
+// This file sets up and tears down the bridge networks of allocations.
+
 package work
 
 import (

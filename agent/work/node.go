@@ -1,3 +1,6 @@
+// This file implements the client's main loop, which registers the node and syncs its allocations
+// with the servers.
+
 package work
 
 import (

@@ -1,3 +1,5 @@
+// This file prepares a task for its driver before it starts.
+
 package work
 
 import (

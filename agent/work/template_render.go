@@ -1,3 +1,5 @@
+// This file renders a task's templates and secrets.
+
 package work
 
 import (

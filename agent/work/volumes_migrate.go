@@ -1,3 +1,5 @@
+// This file moves volumes between nodes.
+
 package work
 
 import (

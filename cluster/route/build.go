@@ -1,3 +1,5 @@
+// This file builds the ingress routing table, and resolves conflicts between routes.
+
 package route
 
 import (

@@ -1,3 +1,5 @@
+// This file parses a service's Traefik and other ingress tags.
+
 package route
 
 import (

@@ -53,9 +53,9 @@ func (d *Driver) loadUnmigrated() (names map[string]string, err error) {
 	return names, nil
 }
 
-// Elsewhere records the volumes that remain in Docker Engine, each with the reason. Tasks that
+// SetEngineVolumes records the volumes that remain in Docker Engine, each with the reason. Tasks that
 // request them are rejected.
-func (d *Driver) Elsewhere(names map[string]string) error {
+func (d *Driver) SetEngineVolumes(names map[string]string) error {
 	file := filepath.Join(d.volumesRoot(), unmigratedFile)
 	text, err := json.Marshal(names)
 	if err == nil {

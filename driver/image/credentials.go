@@ -1,4 +1,5 @@
-// This file reads registry credentials from `docker login` files and credential helpers.
+// This file reads credentials for registry authentication from `docker login` files and credential
+// helpers.
 
 package image
 

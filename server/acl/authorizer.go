@@ -281,8 +281,8 @@ func (r *Authorizer) Some(c api.Capability, namespace string) bool {
 	return s != nil && grants(s)
 }
 
-// Elsewhere returns an explicitly named namespace in which the caller has the capability, or "".
-func (r *Authorizer) Elsewhere(c api.Capability) string {
+// NamespaceWith returns an explicitly named namespace in which the caller has the capability, or "".
+func (r *Authorizer) NamespaceWith(c api.Capability) string {
 	for _, s := range r.namespaces {
 		if !strings.ContainsAny(s.pattern, "*?[") && r.Some(c, s.pattern) {
 			return s.pattern

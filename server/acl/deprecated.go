@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -186,4 +187,11 @@ func Any(sn *state.Snapshot) bool {
 // Deprecated: Use [DependencyKeys].
 func Basis(sn *state.Snapshot, t *cluster.ACLToken) []state.Key {
 	return DependencyKeys(sn, t)
+}
+
+// Elsewhere is the former name of [Authorizer.NamespaceWith].
+//
+// Deprecated: Use [Authorizer.NamespaceWith].
+func (r *Authorizer) Elsewhere(c api.Capability) string {
+	return r.NamespaceWith(c)
 }

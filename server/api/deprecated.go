@@ -178,3 +178,18 @@ func (c *Client) TradeOneTime(ctx context.Context, secret string) (*cluster.ACLT
 func (v *ClusterView) Oddities() []string {
 	return v.Problems()
 }
+
+// ProgramTried is the former name of [UpgradePending].
+//
+// Deprecated: Use [UpgradePending].
+const ProgramTried = UpgradePending
+
+// ProgramKept is the former name of [UpgradeComplete].
+//
+// Deprecated: Use [UpgradeComplete].
+const ProgramKept = UpgradeComplete
+
+// ProgramBack is the former name of [UpgradeRolledBack].
+//
+// Deprecated: Use [UpgradeRolledBack].
+const ProgramBack = UpgradeRolledBack

@@ -41,9 +41,9 @@ type BinaryUpgrade struct {
 
 // The states of a BinaryUpgrade.
 const (
-	ProgramTried = "tried" // waiting for the node to start with the new binary
-	ProgramKept  = "kept"
-	ProgramBack  = "back" // the node did not start, and was rolled back
+	UpgradePending    = "tried" // waiting for the node to start with the new binary
+	UpgradeComplete   = "kept"
+	UpgradeRolledBack = "back" // the node did not start, and was rolled back
 )
 
 // ProgramPart is the response to an uploaded chunk of a binary.

@@ -172,3 +172,17 @@ type JoinAnswer = JoinResponse
 //
 // Deprecated: Use [RenewResponse].
 type RenewAnswer = RenewResponse
+
+// Beats is the former name of [Mux.Heartbeats].
+//
+// Deprecated: Use [Mux.Heartbeats].
+func (p *Mux) Beats() net.Listener {
+	return p.Heartbeats()
+}
+
+// Hidden is the former name of [Mux.ReverseConns].
+//
+// Deprecated: Use [Mux.ReverseConns].
+func (p *Mux) Hidden() net.Listener {
+	return p.ReverseConns()
+}

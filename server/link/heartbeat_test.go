@@ -40,7 +40,7 @@ func TestLeasesAreRenewedOverOneConnection(t *testing.T) {
 	var renewed atomic.Int32
 	go func() { ended <- port.Run(portCtx) }()
 	go func() {
-		ended <- ServeHeartbeats(ctx, port.Beats(), func(_ context.Context, id cluster.ID, relay bool) (HeartbeatReply, error) {
+		ended <- ServeHeartbeats(ctx, port.Heartbeats(), func(_ context.Context, id cluster.ID, relay bool) (HeartbeatReply, error) {
 			if id != nodeID {
 				t.Errorf("node %s renews", id)
 			}

@@ -68,12 +68,12 @@ func (p *Mux) HTTP() net.Listener { return p.http }
 // The connections are *tls.Conn, and any peer certificate is unverified.
 func (p *Mux) Join() net.Listener { return p.join }
 
-// Beats returns the listener for heartbeat connections, on servers; see [ServeHeartbeats].
-func (p *Mux) Beats() net.Listener { return p.heartbeats }
+// Heartbeats returns the listener for heartbeat connections, on servers; see [ServeHeartbeats].
+func (p *Mux) Heartbeats() net.Listener { return p.heartbeats }
 
-// Hidden returns the listener for reverse and relayed connections of nodes behind NAT, on servers;
-// see [Dialer.ServeReverseConns].
-func (p *Mux) Hidden() net.Listener { return p.reverse }
+// ReverseConns returns the listener for reverse and relayed connections of nodes behind NAT, on
+// servers; see [Dialer.ServeReverseConns].
+func (p *Mux) ReverseConns() net.Listener { return p.reverse }
 
 // Serve handles a reverse connection that this node opened, as if it had been accepted.
 func (p *Mux) Serve(ctx context.Context, conn net.Conn) {

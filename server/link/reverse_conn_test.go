@@ -39,7 +39,7 @@ func TestNodeBehindNATIsReachable(t *testing.T) {
 	port := NewMux(PortConfig{Listener: listener, Identity: at, MayRaft: func(cluster.ID) bool { return false }, Logger: log})
 	dialer := NewDialer(DialerConfig{Identity: at, Address: address})
 	running.Go(func() { port.Run(ctx) })
-	running.Go(func() { dialer.ServeReverseConns(ctx, port.Hidden()) })
+	running.Go(func() { dialer.ServeReverseConns(ctx, port.ReverseConns()) })
 
 	nowhere, err := net.Listen("tcp", "127.0.0.1:0") // the listener of the node behind NAT, whose address no other node knows
 	if err != nil {

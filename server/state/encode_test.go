@@ -141,7 +141,7 @@ func fillNonZero(t testing.TB, v reflect.Value) {
 // maxByteValue returns the highest valid value of a byte-sized type.
 func maxByteValue(kind reflect.Type) uint8 {
 	if kind == reflect.TypeFor[cluster.Role]() {
-		return uint8(cluster.RoleFirst)
+		return uint8(cluster.RoleSystemCanary)
 	}
 	return 255
 }

@@ -190,7 +190,7 @@ func roleLog(t testing.TB) []Command {
 		return cluster.Plan{Namespace: "default", JobID: "web", CreateIndex: 11, SnapshotIndex: 12, Eval: eval}
 	}
 	first, second := plan(101), plan(102)
-	first.Places = []cluster.Placement{{NodeID: id(1), TaskGroup: "web", Role: cluster.RoleCanary}, {NodeID: id(1), TaskGroup: "web", Index: 1, Role: cluster.RoleBeside, Grants: grants}}
+	first.Places = []cluster.Placement{{NodeID: id(1), TaskGroup: "web", Role: cluster.RoleCanary}, {NodeID: id(1), TaskGroup: "web", Index: 1, Role: cluster.RoleSurge, Grants: grants}}
 	second.Updates = []cluster.Update{{ID: cluster.IDFrom([16]byte{15: 1}, 1).WithSlot(1), Settled: true}}
 	return []Command{
 		&RegisterNode{At: 1e18, Node: testNode(1)},

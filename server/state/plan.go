@@ -374,7 +374,7 @@ func decodePlacement(d *codec.Decoder, p *cluster.Placement) {
 
 func decodeRole(d *codec.Decoder) cluster.Role {
 	role := cluster.Role(d.Byte())
-	if role > cluster.RoleFirst {
+	if role > cluster.RoleSystemCanary {
 		d.Fail("unknown role %d", role)
 	}
 	return role

@@ -104,8 +104,8 @@ type servicePage struct {
 	Namespace, Name string
 	State           string
 	Condition       cluster.Condition
-	Within          string // its DNS name
-	Outside         string // the URL of its ingress routes, or ""
+	DNSName         string // its DNS name
+	IngressURL      string // the URL of its ingress routes, or ""
 	Tags            []string
 	Instances       []serviceInstanceRow
 	All             int
@@ -161,7 +161,7 @@ func showService(v *pageRequest) error {
 	slices.Sort(p.Tags)
 	p.Tags = slices.Compact(p.Tags)
 	if may, _ := v.May(ctx, api.ReadNode, "", ""); may && cluster.HasIngressTags(p.Tags) {
-		p.Outside = "/ui/ingress?find=" + url.QueryEscape(key.ID)
+		p.IngressURL = "/ui/ingress?find=" + url.QueryEscape(key.ID)
 	}
 	for _, i := range instances {
 		if i.Behind {
@@ -169,9 +169,9 @@ func showService(v *pageRequest) error {
 		}
 	}
 	p.State, p.Condition = serviceHealth(behind, len(instances))
-	p.Within = key.ID + ".cluster.internal"
+	p.DNSName = key.ID + ".cluster.internal"
 	if key.Namespace != cluster.DefaultNamespace {
-		p.Within = key.ID + "." + key.Namespace + ".ns.cluster.internal"
+		p.DNSName = key.ID + "." + key.Namespace + ".ns.cluster.internal"
 	}
 	slices.SortStableFunc(instances, func(a, b cluster.ServiceInstanceStatus) int { // those that receive no traffic first
 		switch {

@@ -18,7 +18,7 @@ func TestEveryWriteRouteHasAuditAction(t *testing.T) {
 	for _, route := range api.Routes() {
 		changes := route.Kind == api.Write || route.Kind == api.OnNode && route.Method != "GET"
 		if _, named := auditActions[route]; changes && !named && route.Needs != api.ActAsNode && route.Needs != api.ActAsServer {
-			t.Errorf("%s %s has no name in deeds", route.Method, route.Path)
+			t.Errorf("%s %s has no entry in auditActions", route.Method, route.Path)
 		}
 	}
 }

@@ -227,7 +227,7 @@ func permissionDenied(p principal, c api.Capability, resource acl.Resource) erro
 		about = fmt.Sprintf(" in namespace %.128q", resource.Namespace)
 	}
 	if !strings.Contains(string(c), ":") && !p.authorizer.Some(c, resource.Namespace) {
-		if other := p.authorizer.Elsewhere(c); other != "" {
+		if other := p.authorizer.NamespaceWith(c); other != "" {
 			p.advice = fmt.Sprintf("it has that capability in namespace %q: select it with -namespace %[1]s or CLUSTER_NAMESPACE", other)
 		}
 	}

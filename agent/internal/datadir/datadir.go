@@ -1,3 +1,5 @@
+// This file defines the layout of the data directory, and opens it.
+
 package datadir
 
 import (

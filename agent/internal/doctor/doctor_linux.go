@@ -1,3 +1,5 @@
+// This file runs the steps of `cluster doctor network`.
+
 package doctor
 
 import (

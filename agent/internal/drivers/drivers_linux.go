@@ -137,7 +137,7 @@ type Supervisor struct {
 	processDrivers []*rawexec.Driver
 }
 
-// Hear forwards task exits to the drivers; see [ForwardExits].
-func (s Supervisor) Hear(ctx context.Context) error {
+// ForwardExits forwards task exits to the drivers; see [ForwardExits].
+func (s Supervisor) ForwardExits(ctx context.Context) error {
 	return ForwardExits(ctx, s.Client, s.processDrivers...)
 }

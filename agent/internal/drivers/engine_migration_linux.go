@@ -1,3 +1,5 @@
+// This file migrates named volumes between Docker Engine and the built-in runtime.
+
 package drivers
 
 import (

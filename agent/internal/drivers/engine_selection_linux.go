@@ -56,7 +56,7 @@ func (s *Set) openContainers(o docker.Config, sup *Supervisor) (driver.Driver, e
 		if err != nil {
 			return nil, err
 		}
-		return &migrator{file: s.cfg.Dir.EngineMigration(), stores: map[string]volumeStore{docker.EngineDocker: engine, docker.EngineBuiltIn: builtinDriver}, setUnmigrated: builtinDriver.Elsewhere, log: s.cfg.Logger}, nil
+		return &migrator{file: s.cfg.Dir.EngineMigration(), stores: map[string]volumeStore{docker.EngineDocker: engine, docker.EngineBuiltIn: builtinDriver}, setUnmigrated: builtinDriver.SetEngineVolumes, log: s.cfg.Logger}, nil
 	})
 	remark := ""
 	if errors.Is(err, errEngineUnchanged) && !errors.Is(err, errVolumeMisplaced) {

@@ -1,3 +1,5 @@
+// This file streams the agent's log to API subscribers.
+
 package logstream
 
 import (

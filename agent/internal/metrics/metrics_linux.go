@@ -30,7 +30,7 @@ func Client(n *work.Node) []figure.Sample {
 
 // Raft returns selected Raft statistics as metrics. Missing and non-numeric values are omitted.
 func Raft(stats map[string]string) []figure.Sample {
-	var figures []figure.Sample
+	var samples []figure.Sample
 	for _, stat := range []struct{ key, help string }{
 		{"term", "Current Raft term."},
 		{"num_peers", "Number of other Raft voters."},
@@ -41,8 +41,8 @@ func Raft(stats map[string]string) []figure.Sample {
 		{"last_snapshot_index", "Index of the latest snapshot on this server's disk."},
 	} {
 		if value, err := strconv.ParseFloat(stats[stat.key], 64); err == nil {
-			figures = append(figures, figure.Sample{Name: "cluster_raft_" + stat.key, Help: stat.help, Value: value})
+			samples = append(samples, figure.Sample{Name: "cluster_raft_" + stat.key, Help: stat.help, Value: value})
 		}
 	}
-	return figures
+	return samples
 }

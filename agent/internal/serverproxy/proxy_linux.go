@@ -1,3 +1,5 @@
+// This file proxies API requests from a client-only node to the servers.
+
 package serverproxy
 
 import (

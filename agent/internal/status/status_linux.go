@@ -1,3 +1,5 @@
+// This file reports the agent's status, members and health.
+
 package status
 
 import (
@@ -173,12 +175,12 @@ func (r *Reporter) Health() api.Health {
 // Metrics returns the metrics of the ingress, Raft, the join port and the client, as far as the
 // node has them. Everything that is lost, dropped or retried has a metric.
 func (r *Reporter) Metrics() []figure.Sample {
-	figures := r.cfg.IngressMetrics()
+	samples := r.cfg.IngressMetrics()
 	if r.cfg.Server != nil {
-		figures = slices.Concat(figures, metrics.Raft(r.cfg.Server.Stats()), r.cfg.JoinPort.Metrics())
+		samples = slices.Concat(samples, metrics.Raft(r.cfg.Server.Stats()), r.cfg.JoinPort.Metrics())
 	}
 	if r.cfg.Client == nil {
-		return figures
+		return samples
 	}
-	return append(figures, metrics.Client(r.cfg.Client)...)
+	return append(samples, metrics.Client(r.cfg.Client)...)
 }

@@ -1,3 +1,5 @@
+// This file replaces the agent's binary, and rolls back if the new one is not healthy.
+
 package upgrade
 
 import (
@@ -70,30 +72,30 @@ const (
 // upgradeState is the content of upgrade.json: the watcher's input and its result.
 type upgradeState struct {
 	api.BinaryUpgrade
-	Program    string // path of the binary
-	Before     string // path of a copy of the previous binary; removed when the upgrade ends
-	Address    string // of the agent's API
-	Agent      int    // PID of the agent, which may re-execute in place
-	Inode      uint64 // of the binary that the agent ran before
-	Supervisor int    // PID
-	Patience   time.Duration
+	BinaryPath string        `json:"Program"` // path of the binary
+	BackupPath string        `json:"Before"`  // path of a copy of the previous binary; removed when the upgrade ends
+	Address    string        // of the agent's API
+	Agent      int           // PID of the agent, which may re-execute in place
+	Inode      uint64        // of the binary that the agent ran before
+	Supervisor int           // PID
+	Timeout    time.Duration `json:"Patience"` // for the new binary to become healthy
 }
 
 // isWatched reports whether the watcher may still be running. It is not if the host went down
 // during the upgrade.
 func (state upgradeState) isWatched(now time.Time) bool {
-	return now.Sub(state.At) < state.Patience+versionTimeout
+	return now.Sub(state.At) < state.Timeout+versionTimeout
 }
 
 // resolve fills in the outcome of an upgrade that lost its watcher, from the digest of the running
 // binary.
 func (state upgradeState) resolve(runningDigest string, now time.Time) upgradeState {
 	switch {
-	case state.State != api.ProgramTried || state.isWatched(now):
+	case state.State != api.UpgradePending || state.isWatched(now):
 	case runningDigest == state.SHA256:
-		state.State = api.ProgramKept
+		state.State = api.UpgradeComplete
 	default:
-		state.State, state.Why = api.ProgramBack, "the host went down during the upgrade"
+		state.State, state.Why = api.UpgradeRolledBack, "the host went down during the upgrade"
 	}
 	return state
 }
@@ -228,7 +230,7 @@ func (u *Upgrader) install(r *http.Request) (any, error) {
 	if reason := u.refusalReason(); reason != "" {
 		return nil, cluster.Errorf(cluster.CodeRejected, "install binary: %s", reason)
 	}
-	if last, err := readState(u.stateFile); err == nil && last.State == api.ProgramTried && last.isWatched(time.Now()) {
+	if last, err := readState(u.stateFile); err == nil && last.State == api.UpgradePending && last.isWatched(time.Now()) {
 		return nil, cluster.Errorf(cluster.CodeConflict, "install binary: an upgrade to version %s has been in progress since %s", last.To, last.At.Format(time.TimeOnly))
 	}
 	if have, err := fileDigest(u.uploadPath()); err != nil || have != strings.ToLower(req.SHA256) {
@@ -240,10 +242,10 @@ func (u *Upgrader) install(r *http.Request) (any, error) {
 		os.Remove(u.uploadPath())
 		return nil, cluster.Errorf(cluster.CodeRejected, "install binary: %w", err)
 	}
-	state := upgradeState{Program: u.path, Before: u.path + ".before", Address: u.address, Agent: os.Getpid(), Supervisor: u.supervisorPID, Patience: req.Patience,
-		BinaryUpgrade: api.BinaryUpgrade{From: u.version, To: to, SHA256: strings.ToLower(req.SHA256), At: time.Now(), State: api.ProgramTried}}
-	if state.Patience <= 0 {
-		state.Patience = defaultHealthTimeout
+	state := upgradeState{BinaryPath: u.path, BackupPath: u.path + ".before", Address: u.address, Agent: os.Getpid(), Supervisor: u.supervisorPID, Timeout: req.Patience,
+		BinaryUpgrade: api.BinaryUpgrade{From: u.version, To: to, SHA256: strings.ToLower(req.SHA256), At: time.Now(), State: api.UpgradePending}}
+	if state.Timeout <= 0 {
+		state.Timeout = defaultHealthTimeout
 	}
 	if err := u.swapBinary(state); err != nil {
 		return nil, fmt.Errorf("install binary: %w", err)
@@ -255,18 +257,18 @@ func (u *Upgrader) install(r *http.Request) (any, error) {
 // the previous binary is in place.
 func (u *Upgrader) swapBinary(state upgradeState) error {
 	state.Inode = runningInode(state.Agent)
-	if err := copyBinary("/proc/self/exe", state.Before); err != nil {
+	if err := copyBinary("/proc/self/exe", state.BackupPath); err != nil {
 		return err
 	}
 	if err := state.save(u.stateFile); err != nil {
-		return errors.Join(err, os.Remove(state.Before))
+		return errors.Join(err, os.Remove(state.BackupPath))
 	}
 	// The watcher gets its own session, so that it outlives this agent.
-	watcher := exec.Command(state.Before, "upgrade-watch", u.stateFile)
+	watcher := exec.Command(state.BackupPath, "upgrade-watch", u.stateFile)
 	watcher.Stdout, watcher.Stderr = os.Stderr, os.Stderr
 	watcher.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := watcher.Start(); err != nil {
-		return errors.Join(err, os.Remove(state.Before), os.Remove(u.stateFile))
+		return errors.Join(err, os.Remove(state.BackupPath), os.Remove(u.stateFile))
 	}
 	err := syncFile(u.uploadPath()) // otherwise a power loss could leave a partial binary and no watcher
 	if err == nil {
@@ -277,7 +279,7 @@ func (u *Upgrader) swapBinary(state upgradeState) error {
 	}
 	if err != nil {
 		watcher.Process.Kill()
-		return errors.Join(err, os.Rename(state.Before, u.path), os.Remove(u.stateFile))
+		return errors.Join(err, os.Rename(state.BackupPath, u.path), os.Remove(u.stateFile))
 	}
 	return watcher.Process.Release() // the supervisor reaps orphans
 }
@@ -374,13 +376,13 @@ func Watch(ctx context.Context, file string, logf func(format string, args ...an
 	}
 	reason := state.awaitHealthy(ctx)
 	if reason == nil {
-		state.State = api.ProgramKept
+		state.State = api.UpgradeComplete
 		logf("upgrade to %s done", state.To)
-		return errors.Join(state.save(file), ignoreMissing(os.Remove(state.Before)))
+		return errors.Join(state.save(file), ignoreMissing(os.Remove(state.BackupPath)))
 	}
-	state.State, state.Why = api.ProgramBack, reason.Error()
+	state.State, state.Why = api.UpgradeRolledBack, reason.Error()
 	logf("upgrade to %s rolled back, continuing with %s: %v", state.To, state.From, reason)
-	if err := os.Rename(state.Before, state.Program); err != nil {
+	if err := os.Rename(state.BackupPath, state.BinaryPath); err != nil {
 		return errors.Join(fmt.Errorf("roll back upgrade: %w", err), state.save(file))
 	}
 	err = state.save(file)
@@ -393,7 +395,7 @@ func Watch(ctx context.Context, file string, logf func(format string, args ...an
 // awaitHealthy returns nil once the agent runs the new binary and is healthy. On timeout it returns
 // the last problem.
 func (state upgradeState) awaitHealthy(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, state.Patience)
+	ctx, cancel := context.WithTimeout(ctx, state.Timeout)
 	defer cancel()
 	client, err := api.New(api.Config{Address: state.Address})
 	if err != nil {
@@ -408,7 +410,7 @@ func (state upgradeState) awaitHealthy(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("after %v: %w", state.Patience, last)
+			return fmt.Errorf("after %v: %w", state.Timeout, last)
 		case <-time.After(200 * time.Millisecond):
 		}
 	}

@@ -28,13 +28,13 @@ func TestUnwatchedUpgradeIsResolvedByRunningBinary(t *testing.T) {
 		later                time.Duration
 		want                 string
 	}{
-		{api.ProgramTried, "new", time.Minute, api.ProgramTried},
-		{api.ProgramTried, "new", time.Hour, api.ProgramKept},
-		{api.ProgramTried, "old", time.Hour, api.ProgramBack},
-		{api.ProgramBack, "new", time.Hour, api.ProgramBack},
+		{api.UpgradePending, "new", time.Minute, api.UpgradePending},
+		{api.UpgradePending, "new", time.Hour, api.UpgradeComplete},
+		{api.UpgradePending, "old", time.Hour, api.UpgradeRolledBack},
+		{api.UpgradeRolledBack, "new", time.Hour, api.UpgradeRolledBack},
 	} {
-		state := upgradeState{Patience: time.Minute, BinaryUpgrade: api.BinaryUpgrade{SHA256: "new", At: start, State: c.state}}
-		if got := state.resolve(c.runningDigest, start.Add(c.later)); got.State != c.want || got.State == api.ProgramBack && c.state != c.want && got.Why == "" {
+		state := upgradeState{Timeout: time.Minute, BinaryUpgrade: api.BinaryUpgrade{SHA256: "new", At: start, State: c.state}}
+		if got := state.resolve(c.runningDigest, start.Add(c.later)); got.State != c.want || got.State == api.UpgradeRolledBack && c.state != c.want && got.Why == "" {
 			t.Errorf("%s, with the %s program after %v: %+v", c.state, c.runningDigest, c.later, got.BinaryUpgrade)
 		}
 	}

@@ -1,3 +1,5 @@
+// This file creates the cgroups of tasks, and sets their CPU and memory limits.
+
 package cgroup
 
 import (

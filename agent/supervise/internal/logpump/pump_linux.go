@@ -1,3 +1,5 @@
+// This file copies the output of tasks to their log files.
+
 package logpump
 
 import (

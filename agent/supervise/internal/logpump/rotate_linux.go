@@ -1,3 +1,5 @@
+// This file implements log rotation.
+
 package logpump
 
 import (
