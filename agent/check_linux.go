@@ -16,6 +16,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/ingressctl"
 	"github.com/cluster/cluster/agent/internal/ports"
 	"github.com/cluster/cluster/agent/work"
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/link"
 )
 
@@ -70,6 +71,16 @@ func checkConfig(start Start) error {
 		return nil
 	}
 	return dir.CheckBootstrap(c.Bootstrap)
+}
+
+// warnMissingCgroups prints a warning for each cgroup controller that a client lacks.
+func warnMissingCgroups(start Start, missing []string) {
+	if !start.Config.Client.Enabled.On() {
+		return
+	}
+	for _, controller := range missing {
+		fmt.Fprintln(start.Stderr, "Warning:", cluster.MissingCgroupWarning(controller))
+	}
 }
 
 // supervisorLock returns the supervisor's lock file if the process is a supervisor or an agent, and

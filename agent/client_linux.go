@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"os"
 	"slices"
+	"strings"
 
 	"golang.org/x/sync/errgroup"
 
@@ -26,6 +27,9 @@ func (a *agent) openClient() error {
 	c := a.cfg
 	if !c.Client.Enabled.On() {
 		return nil
+	}
+	for _, controller := range a.supervisor.Mode().Missing {
+		a.logger.Warn("cannot enforce all resource limits", "why", cluster.MissingCgroupWarning(controller))
 	}
 	client, err := api.New(api.Config{HTTP: a.localListener.HTTPClient()})
 	if err != nil {
@@ -83,6 +87,9 @@ func (a *agent) openClient() error {
 // attributes returns the node attributes that the agent adds to the host's fingerprint.
 func (a *agent) attributes() map[string]string {
 	all := map[string]string{"cluster.version": a.version, "cluster.processes": a.supervisor.Mode().String()}
+	if missing := a.supervisor.Mode().Missing; len(missing) > 0 {
+		all[cluster.AttributeMissingCgroups] = strings.Join(missing, ",")
+	}
 	if a.images != nil {
 		all[cluster.AttributeImages] = "1"
 	}

@@ -45,6 +45,7 @@ func Run(ctx context.Context, start Start) error {
 		if err := checkConfig(start); err != nil {
 			return &ExitStatus{Status: CheckStatus, Cause: err}
 		}
+		warnMissingCgroups(start, supervise.MissingControllers())
 		return nil
 	}
 	// Tasks of any user must be able to read what the node creates for them. Private files are

@@ -169,6 +169,9 @@ func (o *output) node(n *cluster.Node, allocs []*cluster.Allocation, verbose boo
 	if n.Impediment != "" {
 		header = append(header, pair{"Unschedulable", n.Impediment})
 	}
+	for _, controller := range n.MissingCgroups() {
+		header = append(header, pair{"Warning", cluster.MissingCgroupWarning(controller)})
+	}
 	if last := n.LastDrain; last != nil {
 		text := last.Status + ", " + o.Ago(last.UpdatedAt.UnixNano())
 		if n.DrainStrategy != nil {

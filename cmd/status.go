@@ -68,6 +68,9 @@ func showCluster(c *cmdContext, client *api.Client) error {
 	c.printVolumeProblems(client)
 	c.out.Heading("Nodes")
 	c.out.Line("%d of %d ready", ready, len(list))
+	for _, warning := range cgroupWarnings(list) {
+		c.out.Line("%s", warning)
+	}
 	c.out.Heading("Jobs")
 	return listJobs(c, client)
 }

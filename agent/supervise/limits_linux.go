@@ -9,6 +9,10 @@ import (
 	"github.com/cluster/cluster/driver/container"
 )
 
+// MissingControllers returns the cgroup controllers that limits need and this host lacks. It needs no
+// supervisor.
+func MissingControllers() []string { return cgroup.Missing(cgroup.HostControllers()) }
+
 // cgroupLimits returns the task's resource limits.
 func (s Spec) cgroupLimits() cgroup.Limits {
 	return cgroup.Limits{CPUShares: s.CPUShares, CPUHardLimit: s.CPUHardLimit, MemoryLimit: s.MemoryLimit, MemoryLow: s.MemoryLow, PidsLimit: s.PidsLimit}

@@ -229,6 +229,11 @@ func (s *supervisor) setUpProcess() error {
 	if s.cgroups != nil {
 		s.mode.Controllers = s.cgroups.Controllers()
 	}
+	if os.Geteuid() == 0 {
+		s.mode.Missing = cgroup.Missing(s.mode.Controllers)
+	} else {
+		s.mode.Missing = MissingControllers()
+	}
 	if reason != "" {
 		s.log.Warn("tasks cannot be fully contained", "mode", s.mode.String(), "err", reason)
 	}

@@ -149,6 +149,10 @@ type Mode struct {
 	// Controllers lists those available for limits and stats, sorted: cpu, cpuacct, memory, pids.
 	Controllers []string
 
+	// Missing lists the controllers whose limits are not enforced. Without root, these are only the
+	// ones that the host lacks, because Docker Engine can use the others.
+	Missing []string `json:",omitempty"`
+
 	// Reason explains why a feature is unavailable; it is empty if all are available.
 	Reason string
 }

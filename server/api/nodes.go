@@ -45,6 +45,7 @@ type NodeListStub struct {
 	Status                string
 	StatusDescription     string
 	Impediment            string
+	MissingCgroups        []string `json:",omitempty"` // see cluster.AttributeMissingCgroups
 	Drivers               map[string]cluster.DriverState
 	HostVolumes           map[string]struct{}           `json:"-"` // always nil; kept for source compatibility
 	Volumes               map[string]cluster.HostVolume `json:"HostVolumes"`

@@ -71,6 +71,7 @@ func nodeStub(n *cluster.Node, resources, os bool) api.NodeListStub {
 		Version:               cmp.Or(n.Version(), n.Attributes["nomad.version"]),
 		SchedulingEligibility: n.SchedulingEligibility, Status: n.Status, StatusDescription: n.StatusDescription, Impediment: n.Impediment,
 		Drain: n.DrainStrategy != nil, LastDrain: n.LastDrain, Drivers: n.Drivers, Volumes: n.HostVolumes(), CreateIndex: n.CreateIndex, ModifyIndex: n.ModifyIndex,
+		MissingCgroups: n.MissingCgroups(),
 	}
 	if resources {
 		stub.NodeResources, stub.ReservedResources = &n.NodeResources, &n.ReservedResources

@@ -185,7 +185,7 @@ func (m *Manager) openUnified(mnt cgroupMount, own, name string) error {
 			continue
 		}
 		m.unified, m.outsideUnit = own, parent == mnt.point && home != mnt.point
-		m.enable(parent, own, "cpu", "memory", "pids")
+		m.enable(parent, own, limitControllers...)
 		return nil
 	}
 	return first
