@@ -3,6 +3,7 @@
 package web
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -147,6 +148,7 @@ func (h *apiHandler) chooseImageNode(ctx context.Context, sn *state.Snapshot, im
 	if len(candidates) == 0 {
 		return target, nil, cluster.Errorf(cluster.CodeRejected, "push image %q: no node can store it: this requires a client that is ready, not draining, and on this version: see `cluster node status`", image.Name)
 	}
+	stored := storedBytes(sn, image)
 	slices.SortStableFunc(candidates, func(a, b *cluster.Node) int { // prefer the node that already has some parts
 		switch before {
 		case a.ID:
@@ -154,7 +156,7 @@ func (h *apiHandler) chooseImageNode(ctx context.Context, sn *state.Snapshot, im
 		case b.ID:
 			return 1
 		}
-		return 0
+		return cmp.Compare(stored[b.ID], stored[a.ID])
 	})
 	const limit = 3
 	for _, n := range candidates[:min(limit, len(candidates))] {
@@ -163,6 +165,26 @@ func (h *apiHandler) chooseImageNode(ctx context.Context, sn *state.Snapshot, im
 		}
 	}
 	return target, nil, cluster.Errorf(cluster.CodeUnavailable, "push image %q: no node that can store it is reachable: %w", image.Name, err)
+}
+
+// storedBytes returns how much of an image each node already has from other images of its namespace.
+func storedBytes(sn *state.Snapshot, image *cluster.PushedImage) map[cluster.ID]int64 {
+	holders := map[cluster.ImagePart]map[cluster.ID]bool{}
+	for _, part := range image.Parts {
+		holders[part] = map[cluster.ID]bool{}
+	}
+	stored := map[cluster.ID]int64{}
+	for other := range sn.Images(image.Namespace) {
+		for _, part := range other.Parts {
+			for _, holder := range other.Holders {
+				if counted := holders[part]; counted != nil && holder.Whole && !counted[holder.NodeID] {
+					counted[holder.NodeID] = true
+					stored[holder.NodeID] += part.Size
+				}
+			}
+		}
+	}
+	return stored
 }
 
 // imagePartsTimeout limits the request of imageParts.

@@ -97,6 +97,31 @@ func TestImagePush(t *testing.T) {
 	}
 }
 
+// TestImagePushPrefersNodeWithBaseLayer pushes images of several repositories, whose names alone would
+// spread them over the nodes.
+func TestImagePushPrefersNodeWithBaseLayer(t *testing.T) {
+	w := newTestAPI(t)
+	w.node = &fakeImageNode{t, func(_ int, p cluster.ImagePart) int64 { return p.Size }}
+	for i := range byte(4) {
+		node := newNode(cluster.ID{0xbb, i}, fmt.Sprint("node", i))
+		node.Attributes[cluster.AttributeImages] = "1"
+		if err := w.Register(t.Context(), node); err != nil {
+			t.Fatal(err)
+		}
+	}
+	receivers := map[string]bool{}
+	for i := range 6 {
+		response, err := w.client.PushImage(t.Context(), "default", api.ImagePushRequest{Image: testImage(fmt.Sprintf("docker.io/library/app%d:1", i), i)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		receivers[response.NodeName] = true
+	}
+	if len(receivers) != 1 {
+		t.Errorf("the shared layer was sent to %v", receivers)
+	}
+}
+
 func TestImagePushListsJobsOnOldImage(t *testing.T) {
 	w, ctx := newTestAPI(t), context.Background()
 	w.node = &fakeImageNode{t, func(_ int, p cluster.ImagePart) int64 { return p.Size }}
