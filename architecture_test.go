@@ -143,7 +143,8 @@ var libraryUsers = map[string][]string{
 	"github.com/opencontainers/runtime-spec": {"driver/container"},
 
 	// Images: registry authentication, a registry for tests, and safe layer extraction for overlayfs.
-	"github.com/google/go-containerregistry": {"driver/image", "driver/builtin", "e2e/parity"}, // the last two in tests only
+	"github.com/google/go-containerregistry": {"driver/image", "driver/builtin", "e2e/parity"}, // tests only
+	"github.com/containerd/platforms":        {"driver/image"},
 	"github.com/moby/go-archive":             {"driver/image"},
 	"github.com/moby/docker-image-spec":      {"driver/image"},
 	"github.com/opencontainers/go-digest":    {"agent", "driver/docker", "driver/image"},

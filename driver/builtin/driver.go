@@ -207,6 +207,9 @@ func (d *Driver) prepareProcess(ctx context.Context, t driver.Task, holder strin
 	if err != nil {
 		return rawexec.Process{}, wrapStartError(t, err)
 	}
+	if warning := found.PlatformWarning(); warning != "" && notice != nil {
+		notice(warning)
+	}
 	process, err := d.buildProcess(t, c, found)
 	if err != nil || t.SetOwner == nil {
 		return process, err

@@ -146,24 +146,6 @@ func (o Options) ImageGCDelay() time.Duration {
 // Mounts holds the paths of the task directories inside a container.
 var Mounts = taskMounts
 
-// Registries returns the registry settings for the built-in runtime.
-func (o Options) Registries() image.Registries {
-	return image.Registries{Keys: image.AuthConfig{File: o.Auth.Config, Helper: o.Auth.Helper}, Mirrors: o.mirrors(), Insecure: o.InsecureRegistries}
-}
-
-// mirrors returns the mirrors by registry. An entry without a registry name is for Docker Hub.
-func (o Options) mirrors() map[string][]string {
-	all := map[string][]string{}
-	for _, text := range o.RegistryMirrors {
-		registry, address, named := strings.Cut(text, "=")
-		if !named {
-			registry, address = "docker.io", text
-		}
-		all[registry] = append(all[registry], address)
-	}
-	return all
-}
-
 // SplitVolume returns the source and target of "source:/target:mode".
 func SplitVolume(text string) (source, target string, err error) { return splitVolume(text) }
 

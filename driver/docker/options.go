@@ -47,12 +47,20 @@ type Options struct {
 	// Cancels an image pull that makes no progress for this long.
 	PullActivityTimeout string `config:"pull_activity_timeout"`
 	// Registry mirrors that the built-in runtime tries first: `https://mirror.example` for Docker
-	// Hub, or `ghcr.io=https://mirror.example` for another registry. Docker Engine uses its own
-	// configuration.
+	// Hub, or `ghcr.io=https://mirror.example` for another registry. The address can have a
+	// path, such as a Harbor project. Docker Engine uses its own configuration.
 	RegistryMirrors []string `config:"registry_mirrors"`
-	// Registries that the built-in runtime may access over plain HTTP, such as `registry.lan:5000`.
-	// Registries on the host itself are always allowed.
+	// Registries that the built-in runtime may access over plain HTTP or without verifying their
+	// certificate, such as `registry.lan:5000` or `10.0.0.0/8`. Loopback addresses are always
+	// allowed.
 	InsecureRegistries []string `config:"insecure_registries"`
+	// CA certificates that the built-in runtime trusts for a registry or mirror, such as
+	// `registry.lan:5000=/etc/cluster.d/registry-ca.pem`. Both runtimes also read
+	// `/etc/docker/certs.d`.
+	RegistryCAFiles []string `config:"registry_ca_files"`
+	// Token servers that the built-in runtime may contact for a registry although they have a
+	// private address on another host, such as `10.0.0.5:5050=https://10.0.0.6`.
+	RegistryTokenServers []string `config:"registry_token_servers"`
 	// Labels to add to containers: `job_name`, `job_id`, `task_group_name`, `task_name`,
 	// `namespace`, `node_name`, `node_id`, or patterns such as `job*`.
 	ExtraLabels []string `config:"extra_labels"`
@@ -172,6 +180,9 @@ func DecodeOptions(from map[string]any) (Options, []string, error) {
 	}
 	if o.Engine != "" && o.Engine != EngineDocker && o.Engine != EngineBuiltIn {
 		return Options{}, nil, fmt.Errorf("option \"engine\" must be %q or %q, not %q", EngineDocker, EngineBuiltIn, o.Engine)
+	}
+	if err := o.validateRegistries(); err != nil {
+		return Options{}, nil, err
 	}
 	for _, label := range o.ExtraLabels {
 		if !slices.ContainsFunc(labelNames, func(name string) bool { return labelMatches(label, name) }) {

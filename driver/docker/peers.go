@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net/netip"
 	"slices"
@@ -68,7 +69,7 @@ const (
 const progressLocating = "locating layers"
 
 // fetchImage gets an image from peers if they have layers and it needs no credentials, and
-// otherwise lets the engine pull. If the registry is unreachable and strict is false, it accepts
+// otherwise lets the engine pull. If the registry is unavailable and strict is false, it accepts
 // the image that a peer has under that name.
 func (d *Driver) fetchImage(ctx context.Context, ref reference.Named, auth string, strict bool, progress func(string)) error {
 	if auth != "" || d.peerPuller == nil {
@@ -79,7 +80,7 @@ func (d *Driver) fetchImage(ctx context.Context, ref reference.Named, auth strin
 		return err
 	}
 	start := time.Now()
-	found, unreachable, noResponse := d.resolveImage(ctx, registriesFor(reference.Domain(ref), info.Info.RegistryConfig), ref)
+	found, outage := d.resolveImage(ctx, registriesFor(reference.Domain(ref), info.Info.RegistryConfig), ref)
 	progress(progressLocating)
 	if found != nil {
 		defer found.Close()
@@ -99,10 +100,15 @@ func (d *Driver) fetchImage(ctx context.Context, ref reference.Named, auth strin
 	case err == nil && found != nil:
 		d.shareImage(ctx, ref, found)
 		return nil
-	case err == nil && noResponse:
+	case err == nil && outage != nil && !image.IsRegistryResponse(outage) && !errors.Is(outage, errRegistrySkipped):
 		d.recordMiss(reference.Domain(ref), start)
 		return nil
-	case err == nil || !unreachable || strict || ctx.Err() != nil || errors.Is(image.PullError(ref, err), driver.ErrInvalid):
+	case err == nil || outage == nil || ctx.Err() != nil:
+		return err
+	case image.IsRegistryResponse(outage): // its status is more reliable than the engine's text
+		err = fmt.Errorf("%w; Docker Engine: %w", outage, err)
+	}
+	if strict || errors.Is(image.PullError(ref, err), driver.ErrInvalid) {
 		return err
 	}
 	peerImage := d.peerPuller.ResolveFromPeers(ctx, ref)
@@ -113,7 +119,7 @@ func (d *Driver) fetchImage(ctx context.Context, ref reference.Named, auth strin
 	if _, peerErr := d.pullFromPeers(ctx, ref, peerImage, info, progress); peerErr != nil {
 		return image.WrapPeerError(err, peerErr)
 	}
-	d.log.Info("registry is unreachable; got the image from another node", "image", ref.String(), "err", err)
+	d.log.Info("registry is unavailable; got the image from another node", "image", ref.String(), "err", err)
 	return nil
 }
 
@@ -131,24 +137,29 @@ func (d *Driver) recordMiss(domain string, start time.Time) {
 	d.unreachable.Store(domain, registryMiss{last: time.Now(), repeated: known && (last.repeated || last.last.Before(start))})
 }
 
-// resolveImage resolves a name at its registry, and returns nil if that fails. unreachable means
-// that the agent cannot reach the registry; noResponse means that it tried just now and got no
-// response.
-func (d *Driver) resolveImage(ctx context.Context, r image.Registries, ref reference.Named) (found *image.RemoteImage, unreachable, noResponse bool) {
+// errRegistrySkipped means that the agent did not query a registry that only the engine can reach.
+var errRegistrySkipped = errors.New("the agent cannot reach the registry")
+
+// resolveImage resolves a name at its registry, and returns nil if that fails. outage is the error
+// if the registry is unreachable, failing or throttling, and nil if it refused the image.
+func (d *Driver) resolveImage(ctx context.Context, r image.Registries, ref reference.Named) (found *image.RemoteImage, outage error) {
 	domain := reference.Domain(ref)
 	if before, is := d.unreachable.Load(domain); is && before.(registryMiss).repeated && time.Since(before.(registryMiss).last) < unreachableTTL {
-		return nil, true, false
+		return nil, errRegistrySkipped
 	}
 	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()
-	found, unreachable, err := d.peerPuller.Resolve(ctx, r, ref)
+	found, unavailable, err := d.peerPuller.ResolveCached(ctx, r, ref, d.exports)
 	if err != nil {
 		d.log.Debug("cannot query the registry directly; Docker Engine pulls the image", "image", ref.String(), "err", err)
 	}
-	if noResponse = unreachable && !image.IsRegistryResponse(err); !noResponse {
+	if !unavailable || image.IsRegistryResponse(err) {
 		d.unreachable.Delete(domain)
 	}
-	return found, unreachable, noResponse
+	if unavailable {
+		return nil, err
+	}
+	return found, nil
 }
 
 // pullFromPeers loads an image into the engine from an archive built with the layers of peers. It

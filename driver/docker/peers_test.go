@@ -192,8 +192,10 @@ type cancelingPeer struct {
 	cancel context.CancelCauseFunc
 }
 
-func (c *cancelingPeer) Look(context.Context, string, []oci.Digest) image.PeerImages {
-	c.cancel(errStopped)
+func (c *cancelingPeer) Look(_ context.Context, _ string, layers []oci.Digest) image.PeerImages {
+	if len(layers) > 0 {
+		c.cancel(errStopped)
+	}
 	return image.PeerImages{}
 }
 
@@ -306,8 +308,9 @@ func TestRegistryIsUnreachableAfterTwoMisses(t *testing.T) {
 	}
 	ask := func(what string, want bool) {
 		t.Helper()
-		if found, unreachable, noResponse := d.resolveImage(t.Context(), image.Registries{}, ref); found != nil || !unreachable || noResponse != want {
-			t.Errorf("%s: %v, away %v, silent %v", what, found, unreachable, noResponse)
+		found, outage := d.resolveImage(t.Context(), image.Registries{}, ref)
+		if noResponse := !image.IsRegistryResponse(outage) && !errors.Is(outage, errRegistrySkipped); found != nil || outage == nil || noResponse != want {
+			t.Errorf("%s: got %v, %v", what, found, outage)
 		}
 	}
 	start := time.Now()
@@ -381,5 +384,48 @@ func TestRegistriesForEngineConfig(t *testing.T) {
 		if (len(got.Insecure) > 0) != insecure || strings.Join(got.Mirrors[domain], " ") != map[string]string{"docker.io": "https://mirror.example/"}[domain] {
 			t.Errorf("%s: %+v", domain, got)
 		}
+	}
+}
+
+// TestEngineNodeSavesRegistryPulls checks that an unchanged tag costs no GET of its manifest, and
+// that a rate-limited node gets the image from a peer.
+func TestEngineNodeSavesRegistryPulls(t *testing.T) {
+	r := newImageServer(t)
+	var gets atomic.Int32
+	var limited atomic.Bool
+	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		if strings.Contains(req.URL.Path, "/manifests/") && req.Method == http.MethodGet {
+			gets.Add(1)
+		}
+		if strings.Contains(req.URL.Path, "/manifests/") && limited.Load() {
+			w.Header().Set("Retry-After", "3600")
+			http.Error(w, "quota not found", http.StatusTooManyRequests)
+			return
+		}
+		r.ServeHTTP(w, req)
+	}))
+	defer front.Close()
+	name := strings.TrimPrefix(front.URL, "http://") + "/team/app:1"
+	ref, err := image.Parse(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	peer := &fakePeer{layerProvider: storeWithImage(t, name), maxLayers: 9}
+	d := newTestDriver(t, Config{Options: testOptions(sharedEngine(t)), Dir: t.TempDir(), Neighbours: peer})
+	defer forceRemoveImage(t, d, digest(r.config))
+	limited.Store(true)
+	if err := d.pull(t.Context(), ref, "", true, nil); err == nil || errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), "rate limited") {
+		t.Errorf("with force_pull: %v", err)
+	}
+	if err := d.pull(t.Context(), ref, "", false, nil); err != nil {
+		t.Fatal(err)
+	}
+	limited.Store(false)
+	gets.Store(0)
+	if peer.layerProvider, err = image.Open(t.TempDir(), image.Settings{}); err != nil { // only this node has the image
+		t.Fatal(err)
+	}
+	if err := d.pull(t.Context(), ref, "", true, nil); err != nil || gets.Load() != 0 {
+		t.Errorf("an unchanged image took %d GET requests: %v", gets.Load(), err)
 	}
 }

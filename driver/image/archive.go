@@ -58,7 +58,7 @@ func (s *Store) loadAll(ctx context.Context, file string, from *imageArchive, al
 			}
 			names, complete = append(names, ref), append(complete, ref.String())
 		}
-		err = s.add(ctx, digest.FromBytes(config), config, complete, len(one.layers), func(_ context.Context, i int, _ func(int64, int64)) (io.ReadCloser, error) {
+		err = s.add(ctx, digest.FromBytes(config), config, complete, make([]int64, len(one.layers)), func(_ context.Context, i int, _ func(int64, int64)) (io.ReadCloser, error) {
 			return from.open(one.layers[i])
 		}, func(progress string) { notice(fmt.Sprintf("loading image %s: %s", own[0], progress)) })
 		if err != nil {
@@ -96,7 +96,7 @@ type imageArchive struct {
 	files map[string]*io.SectionReader
 	links map[string]string // older Docker versions save shared layers as links
 
-	goos, arch  string // the platform to select
+	arch        string // the architecture to select
 	anyPlatform bool   // accept a sole image for another platform
 }
 
@@ -114,13 +114,13 @@ func openArchive(name string) (*imageArchive, error) {
 	}
 	if info.IsDir() {
 		root, err := os.OpenRoot(name)
-		return &imageArchive{root: root, goos: runtime.GOOS, arch: runtime.GOARCH}, err
+		return &imageArchive{root: root, arch: runtime.GOARCH}, err
 	}
 	file, err := os.Open(name)
 	if err != nil {
 		return nil, err
 	}
-	b := &imageArchive{file: file, files: map[string]*io.SectionReader{}, links: map[string]string{}, goos: runtime.GOOS, arch: runtime.GOARCH}
+	b := &imageArchive{file: file, files: map[string]*io.SectionReader{}, links: map[string]string{}, arch: runtime.GOARCH}
 	if err := b.buildIndex(); err != nil {
 		return nil, errors.Join(driver.Invalidf("not a `docker save` archive (decompress a compressed one first): %w", err), file.Close())
 	}
@@ -271,7 +271,7 @@ func (a *imageArchive) manifest(one oci.Descriptor, depth int) (archiveImage, er
 	}
 	var index oci.Index
 	if err := json.Unmarshal(content, &index); err == nil && len(index.Manifests) > 0 && depth < 2 {
-		chosen, err := choosePlatform(index.Manifests, a.goos, a.arch)
+		chosen, err := choosePlatform(index.Manifests, linuxPlatform(a.arch))
 		if only, is := onlyImage(index.Manifests); err != nil && a.anyPlatform && is {
 			chosen, err = only, nil
 		}
@@ -293,7 +293,7 @@ func (a *imageArchive) manifest(one oci.Descriptor, depth int) (archiveImage, er
 
 // onlyImage returns the image in a multi-platform index, if there is exactly one.
 func onlyImage(all []oci.Descriptor) (oci.Descriptor, bool) {
-	all = slices.DeleteFunc(slices.Clone(all), func(one oci.Descriptor) bool { return one.Platform != nil && one.Platform.OS == "unknown" })
+	all = slices.DeleteFunc(slices.Clone(all), isAttachment)
 	if len(all) != 1 {
 		return oci.Descriptor{}, false
 	}

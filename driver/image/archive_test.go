@@ -15,7 +15,6 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/empty"
 	"github.com/google/go-containerregistry/pkg/v1/layout"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
-	oci "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/cluster/cluster/driver"
 )
@@ -81,33 +80,6 @@ func TestOpenSourceRejectsWrongArchitecture(t *testing.T) {
 		}
 		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("for %q: %v, want %q", arch, err, want)
-		}
-	}
-}
-
-func TestChoosePlatform(t *testing.T) {
-	for _, c := range []struct{ there, machine, want string }{
-		{"linux/amd64 linux/arm64", "linux/arm64", "linux/arm64"},
-		{"linux/arm/v5 linux/arm/v7 linux/arm/v6", "linux/arm", "linux/arm/v7"},
-		{"linux/amd64/v3 linux/amd64", "linux/amd64", "linux/amd64"},
-		{"linux/arm64/v8 unknown/unknown", "linux/arm64", "linux/arm64/v8"},
-		{"linux/amd64 windows/amd64", "linux/riscv64", "not available for linux/riscv64, only for linux/amd64, windows/amd64"},
-	} {
-		var all []oci.Descriptor
-		for one := range strings.FieldsSeq(c.there) {
-			part := append(strings.Split(one, "/"), "")
-			all = append(all, oci.Descriptor{Platform: &oci.Platform{OS: part[0], Architecture: part[1], Variant: part[2]}})
-		}
-		goos, arch, _ := strings.Cut(c.machine, "/")
-		one, err := choosePlatform(all, goos, arch)
-		got := ""
-		if err != nil {
-			got = err.Error()
-		} else {
-			got = strings.TrimSuffix(one.Platform.OS+"/"+one.Platform.Architecture+"/"+one.Platform.Variant, "/")
-		}
-		if !strings.Contains(got, c.want) {
-			t.Errorf("%s of %s: %s, want %s", c.machine, c.there, got, c.want)
 		}
 	}
 }

@@ -36,14 +36,25 @@ func OpenPeerPuller(dir string, from Peers) (*PeerPuller, error) {
 }
 
 // Resolve resolves an image name at its registry, without credentials. unreachable reports that the
-// registry could not be reached. The caller must close the result.
+// registry is unreachable, failing or throttling. The caller must close the result.
 func (c *PeerPuller) Resolve(ctx context.Context, r Registries, ref reference.Named) (found *RemoteImage, unreachable bool, err error) {
-	found, unreachable, err = r.resolve(ctx, ref, nil)
+	return c.ResolveCached(ctx, r, ref, nil)
+}
+
+// ResolveCached is like [PeerPuller.Resolve], but downloads no manifest that local has. local may
+// be nil.
+func (c *PeerPuller) ResolveCached(ctx context.Context, r Registries, ref reference.Named, local *Exports) (found *RemoteImage, unreachable bool, err error) {
+	found, err = r.resolve(ctx, ref, nil, func(context.Context) (cached *Shared) {
+		if local != nil {
+			cached, _ = local.Shares(ref.String(), nil)
+		}
+		return cached
+	}, peerCache(c.peers, ref))
 	if err == nil && !found.isPublic() {
 		found.Close()
 		return nil, false, errors.New("a mirror requires credentials, so its images are not shared with other nodes")
 	}
-	return found, unreachable, err
+	return found, err != nil && isUnavailable(err), err
 }
 
 // ResolveFromPeers returns the image that a peer pulled under this name, or nil if there is none.
@@ -107,7 +118,7 @@ func (c *PeerPuller) Pull(ctx context.Context, found *RemoteImage, name string, 
 		return err
 	}
 	defer os.RemoveAll(dir)
-	from := &blobDownloader{dir: dir, registries: found.registries, stallTimeout: registryTimeout}
+	from := &blobDownloader{dir: dir, stallTimeout: registryTimeout}
 	var all Progress
 	for _, layer := range layers[baseLayers:] {
 		all.Layer(layer.String(), 0, 0, false)

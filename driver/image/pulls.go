@@ -131,31 +131,39 @@ func (p *Progress) Layer(id string, current, total int64, done bool) {
 	if total > 0 {
 		one.total = total
 	}
-	one.current, one.done = current, done
-	if current < 0 {
-		one.current = one.total
+	if current < 0 { // the bytes so far are the size, if none was reported
+		one.total = max(one.total, one.current)
+		current = one.total
 	}
-	one.total = max(one.total, one.current)
+	one.current, one.done = current, done
+	if one.total > 0 {
+		one.total = max(one.total, one.current)
+	}
 	if p.layers == nil {
 		p.layers = map[string]layerProgress{}
 	}
 	p.layers[id] = one
 }
 
-// String returns a summary such as "2 of 5 layers, 40 % of 120 MB".
+// String returns a summary such as "2 of 5 layers, 40 % of 120 MB". It has a percentage only if
+// the sizes of all unfinished layers are known.
 func (p *Progress) String() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var current, total int64
-	done := 0
+	done, sized := 0, true
 	for _, part := range p.layers {
 		current, total = current+part.current, total+part.total
+		sized = sized && (part.done || part.total > 0)
 		if part.done {
 			done++
 		}
 	}
 	text := fmt.Sprintf("%d of %d layers", done, len(p.layers))
-	if total > 0 {
+	switch {
+	case !sized && current > 0:
+		text += fmt.Sprintf(", %.1f MB", float64(current)/1e6)
+	case sized && total > 0:
 		text += fmt.Sprintf(", %d %% of %.1f MB", current*100/total, float64(total)/1e6)
 	}
 	return text

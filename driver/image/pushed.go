@@ -16,6 +16,7 @@ import (
 
 	"github.com/distribution/reference"
 	"github.com/opencontainers/go-digest"
+	oci "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
@@ -94,7 +95,7 @@ func ResolvePushed(ctx context.Context, from Peers, namespace string, ref refere
 		if err == nil || hasFallback || try == tries || ctx.Err() != nil || cluster.CodeOf(err) != cluster.CodeUnavailable {
 			return pushed, err
 		}
-		if err := sleepJitter(ctx, time.Second); err != nil {
+		if err := waitForRetry(ctx, time.Second, func() {}); err != nil {
 			return nil, err
 		}
 	}
@@ -150,13 +151,21 @@ func (s *Store) pullPushed(ctx context.Context, pushed *cluster.PushedImage, onP
 	if err != nil {
 		return fmt.Errorf("image configuration: %w", err)
 	}
-	return s.add(ctx, digest.Digest(pushed.ID), config, nil, len(pushed.Parts)-1, func(ctx context.Context, i int, progress func(current, total int64)) (io.ReadCloser, error) {
+	var sizes []int64
+	for _, part := range pushed.Parts[1:] {
+		sizes = append(sizes, part.Size)
+	}
+	return s.add(ctx, digest.Digest(pushed.ID), config, nil, sizes, func(ctx context.Context, i int, progress func(current, total int64)) (io.ReadCloser, error) {
 		part := pushed.Parts[i+1]
 		from, err := s.config.Neighbours.Part(ctx, pushed, part)
 		if err != nil {
 			return nil, err
 		}
-		return &progressReader{ReadCloser: from, progress: progress}, nil
+		plain, err := decompress(from) // only the uncompressed size is known
+		if err != nil {
+			return nil, errors.Join(err, from.Close())
+		}
+		return &progressReader{ReadCloser: &stackedReadCloser{plain, from}, progress: progress}, nil
 	}, onProgress)
 }
 
@@ -195,7 +204,7 @@ func readPart(ctx context.Context, from Peers, pushed *cluster.PushedImage, part
 
 // CheckArchitecture returns an error if the image was built for another architecture.
 func CheckArchitecture(pushed *cluster.PushedImage) error {
-	if pushed.Architecture == runtime.GOARCH {
+	if pushed.Architecture == runtime.GOARCH || checkPlatform(oci.Platform{Architecture: pushed.Architecture}, hostPlatform()) == nil {
 		return nil
 	}
 	return driver.Invalidf("the pushed image is for %s, but this node is %s: build and push an image for this architecture under another tag, or exclude such nodes with a constraint on ${attr.cpu.arch}",

@@ -4,6 +4,7 @@ package image
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -11,17 +12,13 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 
 	"github.com/distribution/reference"
-	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
 	"github.com/klauspost/compress/zstd"
 	docker "github.com/moby/docker-image-spec/specs-go/v1"
 	"github.com/opencontainers/go-digest"
 	oci "github.com/opencontainers/image-spec/specs-go/v1"
-
-	"github.com/cluster/cluster/driver"
 )
 
 // Shared is the image metadata that nodes exchange. The image was pulled without credentials, so
@@ -50,31 +47,37 @@ func (s *Shared) Matches(name string) bool {
 		return false
 	}
 	if named, ok := ref.(reference.Digested); ok {
-		return s.matchesDigest(named.Digest())
+		_, ok := s.manifestFor(named.Digest())
+		return ok
+	}
+	if len(s.Manifests) > 0 { // the index may have a better image for this host than for the peer
+		if _, ok := s.manifestFor(digest.FromBytes(s.Manifests[0])); !ok {
+			return false
+		}
 	}
 	var info docker.DockerOCIImage
-	return json.Unmarshal(s.Config, &info) == nil && (info.Architecture == "" || info.Architecture == runtime.GOARCH) && (info.OS == "" || info.OS == "linux")
+	return json.Unmarshal(s.Config, &info) == nil && checkPlatform(info.Platform, hostPlatform()) == nil
 }
 
-// matchesDigest reports whether the digest resolves to this image on this platform.
-func (s *Shared) matchesDigest(want digest.Digest) bool {
+// manifestFor returns the image's manifest, if the digest resolves to this image on this platform.
+func (s *Shared) manifestFor(want digest.Digest) (m oci.Manifest, ok bool) {
 	for _, text := range s.Manifests {
 		if want.Validate() != nil || want.Algorithm().FromBytes(text) != want {
-			return false
+			return m, false
 		}
 		var index oci.Index
 		if json.Unmarshal(text, &index) == nil && len(index.Manifests) > 0 {
-			one, err := choosePlatform(index.Manifests, runtime.GOOS, runtime.GOARCH)
+			one, err := choosePlatform(index.Manifests, hostPlatform())
 			if err != nil {
-				return false
+				return m, false
 			}
 			want = one.Digest
 			continue
 		}
-		var m oci.Manifest
-		return readManifest(text, &m) == nil && m.Config.Digest == digest.FromBytes(s.Config)
+		ok = readManifest(text, &m) == nil && m.Config.Digest == digest.FromBytes(s.Config)
+		return m, ok
 	}
-	return false
+	return m, false
 }
 
 // maxSharedSize limits the metadata of a shared image, in bytes.
@@ -88,20 +91,35 @@ func (s *Shared) size() int {
 	return size
 }
 
-// share makes an image available to peers.
-func (s *Store) share(id digest.Digest, found Shared) error {
+// keepMetadata stores the metadata that an image was pulled with, so that later pulls need only a
+// HEAD request. A public image also becomes available to peers.
+func (s *Store) keepMetadata(id digest.Digest, found Shared, public bool) error {
 	if found.size() > maxSharedSize {
 		return nil
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r, ok := s.images[id.String()]
-	if !ok || r.Shared != nil {
+	if !ok {
 		return nil
 	}
-	r.Shared = &found
+	if public {
+		r.Shared = &found
+	} else {
+		r.Private = &found
+	}
 	s.images[id.String()] = r
 	return s.writeJSON(filepath.Join(imagesDir, id.Encoded()), r)
+}
+
+// localCache returns the cache of the metadata that the store has under a name.
+func (s *Store) localCache(ref reference.Named) metadataCache {
+	return func(context.Context) *Shared {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		r := s.images[s.refs.Names[ref.String()]]
+		return cmp.Or(r.Shared, r.Private)
+	}
 }
 
 // Shares returns the shared image with the full name, if any, and whether this node can serve each
@@ -177,19 +195,6 @@ func newTarSplitter(from io.Reader, dirPath string) (*tarSplitter, func() error,
 	return t, func() error { return errors.Join(t.finish(), encoder.Close(), file.Close()) }, nil
 }
 
-// isUnreachable reports whether err means that a registry was unavailable. Peers are not used for
-// an image that a registry refused.
-func isUnreachable(err error) bool {
-	regErr, answered := errors.AsType[*transport.Error](err)
-	return !errors.Is(err, driver.ErrInvalid) && (!answered || regErr.StatusCode >= 500)
-}
-
-// IsRegistryResponse reports whether err is a response from a registry, including a server error.
-func IsRegistryResponse(err error) bool {
-	_, answered := errors.AsType[*transport.Error](err)
-	return answered
-}
-
 // findOnPeers returns the image that a peer has under a name, or nil if there is none.
 func findOnPeers(ctx context.Context, from Peers, ref reference.Named) *Shared {
 	found := from.Look(ctx, ref.String(), nil).Image
@@ -208,7 +213,7 @@ func (s *Store) pullFromPeers(ctx context.Context, ref reference.Named, onProgre
 	layers := found.Layers()
 	peerLayers := s.config.Neighbours.Look(ctx, "", layers)
 	id := digest.FromBytes(found.Config)
-	err := s.add(ctx, id, found.Config, []string{ref.String()}, len(layers), func(ctx context.Context, i int, progress func(current, total int64)) (io.ReadCloser, error) {
+	err := s.add(ctx, id, found.Config, []string{ref.String()}, make([]int64, len(layers)), func(ctx context.Context, i int, progress func(current, total int64)) (io.ReadCloser, error) {
 		from, err := peerLayers.open(ctx, layers[i])
 		if err != nil {
 			return nil, err
@@ -216,7 +221,7 @@ func (s *Store) pullFromPeers(ctx context.Context, ref reference.Named, onProgre
 		return &progressReader{ReadCloser: from, progress: progress}, nil
 	}, onProgress)
 	if err == nil {
-		err = s.share(id, *found)
+		err = s.keepMetadata(id, *found, true)
 	}
 	return true, err
 }

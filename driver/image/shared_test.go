@@ -90,7 +90,7 @@ func TestPullUsesPeerLayers(t *testing.T) {
 	asked.Store(0)
 	others := &fakePeers{Store: first}
 	check("with the registry", openStore(t, t.TempDir(), Settings{Neighbours: others}), ref)
-	if parts, layers := asked.Load(), others.served.Load(); parts != 1 || layers != 2 { // only the configuration
+	if parts, layers := asked.Load(), others.served.Load(); parts != 0 || layers != 2 {
 		t.Errorf("the registry was asked for %d parts, the peer for %d layers", parts, layers)
 	}
 	others = &fakePeers{Store: first, corrupt: func(compressed []byte) []byte { return compressed[:len(compressed)/2] }}

@@ -35,7 +35,7 @@ func OpenSource(file, name, arch string) (*Source, error) {
 	if err != nil {
 		return nil, err
 	}
-	from.goos, from.arch, from.anyPlatform = "linux", arch, arch == ""
+	from.arch, from.anyPlatform = arch, arch == ""
 	if arch == "" {
 		from.arch = runtime.GOARCH
 	}

@@ -15,17 +15,16 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/distribution/reference"
 	docker "github.com/moby/docker-image-spec/specs-go/v1"
 	"github.com/opencontainers/go-digest"
+	oci "github.com/opencontainers/image-spec/specs-go/v1"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cluster/cluster/driver"
-	"github.com/cluster/cluster/driver/internal/cause"
 )
 
 // Settings configures a [Store].
@@ -59,6 +58,8 @@ type Image struct {
 	ID     string // digest of the configuration, as in Docker
 	Config Config
 	Layers []string // overlayfs lower directories, lowest first
+
+	platform oci.Platform
 }
 
 // Config is an image's container configuration.
@@ -70,6 +71,9 @@ type imageRecord struct {
 	Config Config
 	Chain  []string // chain IDs of the layers, lowest first
 	Shared *Shared  `json:",omitempty"` // nil if the image is not shared with peers
+	// Private is the metadata of an image that was pulled with credentials, and otherwise nil.
+	Private  *Shared      `json:",omitempty"`
+	Platform oci.Platform `json:",omitzero"`
 }
 
 // The entries of a store's directory.
@@ -79,7 +83,7 @@ const layersDir, imagesDir, blobsDir, workDir, usesFile = "layers", "images", "b
 // crash or power loss.
 func Open(dir string, c Settings) (*Store, error) {
 	s := &Store{dir: dir, config: c, log: cmp.Or(c.Logger, slog.New(slog.DiscardHandler)), syncNeeded: make(chan struct{}, 1), layerServer: newLayerServer(),
-		blobs:  blobDownloader{dir: filepath.Join(dir, blobsDir), registries: c.Registries, stallTimeout: registryTimeout},
+		blobs:  blobDownloader{dir: filepath.Join(dir, blobsDir), stallTimeout: registryTimeout},
 		images: map[string]imageRecord{}, pendingLayers: map[string]int{},
 		pulls: Pulls{Idle: cmp.Or(c.Idle, 2*time.Minute), NoticeEvery: 5 * time.Second}}
 	err := c.ignoreReadOnly(os.RemoveAll(filepath.Join(dir, workDir)))
@@ -190,17 +194,6 @@ func (s *Store) discardLayer(chain string) error {
 	return os.RemoveAll(trash)
 }
 
-// Request describes an image to pull.
-type Request struct {
-	Ref  reference.Named
-	Auth *Credentials // nil means the node's credentials
-	// Fresh resolves the name at the registry even if the image is cached.
-	Fresh bool
-	// Registry disables the fallback to peers when the registry is unreachable.
-	Registry bool
-	Use      Use
-}
-
 // Find returns and holds the stored image with this name. It returns false if there is none.
 func (s *Store) Find(ref reference.Named, u Use) (Image, bool, error) {
 	s.mu.Lock()
@@ -277,105 +270,11 @@ func (s *Store) writeJSON(name string, value any) error {
 
 func (s *Store) image(id string) Image {
 	r := s.images[id]
-	i := Image{ID: id, Config: r.Config}
+	i := Image{ID: id, Config: r.Config, platform: r.Platform}
 	for _, chain := range r.Chain {
 		i.Layers = append(i.Layers, filepath.Join(s.dir, layersDir, chain, "files"))
 	}
 	return i
-}
-
-// Pull pulls an image if necessary, and holds it. notice, which may be nil, receives progress.
-// Errors that a retry cannot fix wrap driver.ErrInvalid.
-func (s *Store) Pull(ctx context.Context, r Request, notice func(string)) (Image, error) {
-	if !r.Fresh {
-		if found, ok, err := s.Find(r.Ref, r.Use); ok || err != nil {
-			return found, err
-		}
-	}
-	secret := ""
-	if r.Auth != nil {
-		secret = r.Auth.Username + "\x00" + r.Auth.Password + "\x00" + r.Auth.IdentityToken
-	}
-	err := s.pulls.Do(ctx, r.Ref, secret, notice, func(ctx context.Context, onProgress func(string)) error {
-		err := s.pull(ctx, r, s.config.Neighbours, onProgress)
-		if errors.Is(err, errPeerLayers) && ctx.Err() == nil {
-			err = s.pull(ctx, r, nil, onProgress)
-		}
-		if ctx.Err() != nil && err != nil {
-			return cause.Image(fmt.Errorf("pull image %q: %w", reference.FamiliarString(r.Ref), context.Cause(ctx)))
-		}
-		if errors.Is(err, errDiskFull) {
-			return cause.Image(fmt.Errorf("pull image %q: %w", reference.FamiliarString(r.Ref), err))
-		}
-		return PullError(r.Ref, err)
-	})
-	if err != nil {
-		return Image{}, err
-	}
-	found, ok, err := s.Find(r.Ref, r.Use)
-	if err == nil && !ok {
-		err = fmt.Errorf("image %q was removed while it was being pulled", reference.FamiliarString(r.Ref))
-	}
-	return found, err
-}
-
-// errPeerLayers marks a failure that layers from peers may have caused.
-var errPeerLayers = errors.New("layers came from other nodes")
-
-// pull pulls an image from its registry, and takes layers from peers where possible. peers may be
-// nil.
-func (s *Store) pull(ctx context.Context, r Request, peers Peers, onProgress func(string)) error {
-	found, unreachable, err := s.config.Registries.resolve(ctx, r.Ref, r.Auth)
-	if err != nil {
-		if unreachable && peers != nil && !r.Registry && ctx.Err() == nil {
-			ok, otherErr := s.pullFromPeers(ctx, r.Ref, onProgress)
-			if ok && otherErr == nil {
-				s.log.Info("registry is unreachable; got the image from another node", "image", r.Ref.String(), "err", err)
-				return nil
-			} else if ok {
-				err = WrapPeerError(err, otherErr)
-			}
-		}
-		return err
-	}
-	defer found.Close()
-	onProgress("locating layers")
-	m := found.manifest
-	layers, peerLayers := found.Layers(), PeerImages{}
-	if missing := s.missingLayers(layers); peers != nil && len(missing) > 0 && len(layers) == len(m.Layers) {
-		peerLayers = peers.Look(ctx, "", missing).preferRegistry(m, layers)
-	}
-	var usedPeer atomic.Bool // a layer came from a peer
-	err = s.add(ctx, m.Config.Digest, found.Config, []string{r.Ref.String()}, len(m.Layers), func(ctx context.Context, i int, progress func(current, total int64)) (io.ReadCloser, error) {
-		if from, err := peerLayers.open(ctx, layers[i]); err == nil {
-			usedPeer.Store(true)
-			return &progressReader{ReadCloser: from, progress: progress}, nil
-		}
-		return s.blobs.open(ctx, found.endpoints, m.Layers[i], progress)
-	}, onProgress)
-	switch {
-	case err != nil && usedPeer.Load():
-		return fmt.Errorf("%w: %w", errPeerLayers, err)
-	case err != nil:
-		return err
-	case found.isPublic() && r.Auth == nil:
-		return s.share(m.Config.Digest, found.Shared)
-	}
-	return nil
-}
-
-// missingLayers returns the layers whose chain ID is not in the store.
-func (s *Store) missingLayers(layers []digest.Digest) (all []digest.Digest) {
-	chain, err := chainIDs(layers)
-	if err != nil {
-		return nil
-	}
-	for i, one := range chain {
-		if !s.isComplete(one) {
-			all = append(all, layers[i])
-		}
-	}
-	return all
 }
 
 // layerOpener opens compressed layer i and reports download progress.
@@ -384,15 +283,16 @@ type layerOpener func(ctx context.Context, i int, progress func(current, total i
 // maxParallelLayers is how many layers of an image are fetched and unpacked at a time.
 const maxParallelLayers = 3
 
-// add stores an image from its configuration and layers, under the given names.
-func (s *Store) add(ctx context.Context, id digest.Digest, content []byte, names []string, layers int, open layerOpener, onProgress func(string)) error {
+// add stores an image from its configuration and layers, under the given names. sizes has the
+// size of each layer for progress reports, or 0 where it is unknown.
+func (s *Store) add(ctx context.Context, id digest.Digest, content []byte, names []string, sizes []int64, open layerOpener, onProgress func(string)) error {
 	var config docker.DockerOCIImage
 	if err := json.Unmarshal(content, &config); err != nil {
 		return driver.Invalidf("the image configuration is not valid JSON: %w", err)
 	}
 	parts := config.RootFS.DiffIDs
-	if len(parts) != layers {
-		return driver.Invalidf("the image has %d layers, but its configuration lists %d", layers, len(parts))
+	if len(parts) != len(sizes) {
+		return driver.Invalidf("the image has %d layers, but its configuration lists %d", len(sizes), len(parts))
 	}
 	chain, err := chainIDs(parts)
 	if err != nil {
@@ -401,8 +301,12 @@ func (s *Store) add(ctx context.Context, id digest.Digest, content []byte, names
 	s.addPending(chain, 1)
 	defer s.addPending(chain, -1)
 	var all Progress
-	for _, one := range chain {
-		all.Layer(one, 0, 0, false)
+	for i, one := range chain {
+		if s.isComplete(one) {
+			all.Layer(one, 0, 0, true)
+		} else {
+			all.Layer(one, 0, sizes[i], false)
+		}
 	}
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxParallelLayers)
@@ -430,7 +334,7 @@ func (s *Store) add(ctx context.Context, id digest.Digest, content []byte, names
 	if err := group.Wait(); err != nil {
 		return err
 	}
-	r := imageRecord{ID: id.String(), Config: config.Config, Chain: chain}
+	r := imageRecord{ID: id.String(), Config: config.Config, Chain: chain, Platform: config.Platform}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err := s.writeJSON(filepath.Join(imagesDir, id.Encoded()), r); err != nil {

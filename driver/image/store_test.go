@@ -41,7 +41,7 @@ import (
 type testRegistry struct {
 	*httptest.Server
 	blobs    atomic.Int32                                                           // number of layer and configuration requests
-	override atomic.Pointer[func(http.ResponseWriter, *http.Request, http.Handler)] // if set, handles read requests
+	override atomic.Pointer[func(http.ResponseWriter, *http.Request, http.Handler)] // if set, handles GET requests
 }
 
 func newTestRegistry(t testing.TB) *testRegistry {
@@ -560,7 +560,7 @@ func TestHangingMirrorFallsBackToRegistry(t *testing.T) {
 	// The mirror uses up half of this. The rest must be enough for the registry on an overloaded host.
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	found, _, err := Registries{Mirrors: map[string][]string{r.host(): {mirror.URL}}}.resolve(ctx, ref, nil)
+	found, err := Registries{Mirrors: map[string][]string{r.host(): {mirror.URL}}}.resolve(ctx, ref, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
