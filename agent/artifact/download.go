@@ -91,7 +91,7 @@ func (g *httpGetter) stream(ctx context.Context, u *url.URL, headers map[string]
 		return explainURLError(err, u)
 	}
 	addHeaders(request, headers)
-	g.keys.Sign(request, time.Now())
+	g.keys.SignNow(request)
 	return g.do(request, limit, report, func(resp *http.Response, body io.Reader) error {
 		if err := checkStatus(resp); err != nil {
 			return err

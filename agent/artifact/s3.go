@@ -59,15 +59,17 @@ func (f *Fetcher) downloadPrefix(ctx context.Context, w *httpGetter, s source, s
 	}
 	defer into.Close()
 	u := f.newUnpacker(ctx, f.config.MaxBytes, into)
-	left, next := f.config.MaxBytes, ""
-	for {
-		bucketURL.RawQuery = bucket.ListQuery(prefix, next)
+	left := f.config.MaxBytes
+	for listing := (bucket.Listing{Prefix: prefix}); !listing.Done(); {
+		bucketURL.RawQuery = listing.Query()
 		var list bytes.Buffer
 		if err := w.get(ctx, &bucketURL, s.headers, &list, bucket.MaxList, func(int64, int64) {}); err != nil {
 			return fmt.Errorf("list objects: %w", err)
 		}
-		var names []string
-		names, next = bucket.ReadList(list.String())
+		names, err := listing.ParsePage(list.Bytes())
+		if err != nil {
+			return fmt.Errorf("list objects: %w", err)
+		}
 		for _, key := range names {
 			if !strings.HasPrefix(key, prefix) || strings.HasSuffix(key, "/") {
 				continue // a directory marker, which some tools create
@@ -87,9 +89,6 @@ func (f *Fetcher) downloadPrefix(ctx context.Context, w *httpGetter, s source, s
 				return fmt.Errorf("%s: %w", name, err)
 			}
 			left -= size
-		}
-		if next == "" {
-			break
 		}
 	}
 	if u.filesLeft == u.maxFiles {

@@ -2,6 +2,7 @@ package artifact
 
 import (
 	"fmt"
+	"html"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -34,13 +35,15 @@ func newBucket(t *testing.T, objects map[string]string) *httptest.Server {
 			return
 		}
 		prefix, after, listed := r.FormValue("prefix"), r.FormValue("continuation-token"), 0
+		fmt.Fprint(to, "<ListBucketResult><EncodingType>url</EncodingType>")
+		defer fmt.Fprint(to, "</ListBucketResult>")
 		for _, name := range names {
 			if !strings.HasPrefix(name, prefix) || name <= after {
 				continue
 			}
 			fmt.Fprintf(to, "<Contents><Key>%s</Key></Contents>", url.QueryEscape(name))
 			if listed++; listed == 2 {
-				fmt.Fprintf(to, "<NextContinuationToken>%s</NextContinuationToken>", name)
+				fmt.Fprintf(to, "<IsTruncated>true</IsTruncated><NextContinuationToken>%s</NextContinuationToken>", html.EscapeString(name))
 				return
 			}
 		}
@@ -50,14 +53,14 @@ func newBucket(t *testing.T, objects map[string]string) *httptest.Server {
 }
 
 func TestS3Fetch(t *testing.T) {
-	server := newBucket(t, map[string]string{"a b+c.txt": "1", "conf/": "", "conf/a": "2", "conf/b/c": "3", "conf/d": "4", "conf/e": "5", "confused": "6", "bad/../../x": "7"})
+	server := newBucket(t, map[string]string{"a b+c.txt": "1", "conf/": "", "conf/a&b": "2", "conf/b/c": "3", "conf/d": "4", "conf/e": "5", "confused": "6", "bad/../../x": "7"})
 	var w *harness
 	fetch := func(path, key string) error {
 		w = newHarness(t)
 		w.config.Allow = allowOnly(server)
 		return New(w.config).Fetch(t.Context(), cluster.Artifact{GetterSource: "s3::" + server.URL + path, GetterOptions: map[string]string{"aws_access_key_id": key, "aws_access_key_secret": "open sesame"}}, w.place, nil)
 	}
-	prefixErr := []string{"local/a=2", "local/b/c=3", "local/d=4", "local/e=5"}
+	prefixErr := []string{"local/a&b=2", "local/b/c=3", "local/d=4", "local/e=5"}
 	for path, want := range map[string][]string{
 		"/shop/a%20b+c.txt": {"local/a b+c.txt=1"},
 		"/shop/conf":        prefixErr,

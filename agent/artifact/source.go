@@ -225,6 +225,9 @@ func (s *source) splitOptions(query string, written map[string]string) (rest str
 		key, _, _ := strings.Cut(others[0], "=")
 		return "", fmt.Errorf("%s does not support the option %.40q, only %s%s", s.getter, key, strings.Join(getterOptions[s.getter], ", "), optionHint(s.getter, key))
 	}
+	if s.options["aws_access_key_id"] != "" && s.options["aws_access_key_secret"] == "" {
+		return "", errors.New("option aws_access_key_id needs aws_access_key_secret too")
+	}
 	if version := s.options["version"]; version != "" {
 		return "versionId=" + bucket.Escape(version, false), nil
 	}

@@ -1,37 +1,22 @@
-// Package bucket is a minimal client for Amazon S3 and S3-compatible object stores.
+// Package bucket is a client for Amazon S3 and S3-compatible object stores. minio-go implements the
+// protocol. This package adds what a long backup needs: retries that outlast an outage, downloads
+// that resume, stall detection, and errors with a remedy.
 package bucket
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
-	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"net/url"
-	"regexp"
 	"strings"
-	"sync"
+	"sync/atomic"
 	"time"
 
-	"github.com/cluster/cluster/cluster"
-)
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
 
-const (
-	// partSize is the initial part size of a multipart upload. An upload has at most maxParts
-	// parts, so later parts are larger.
-	partSize, maxParts = 16 << 20, 10_000
-	// partsPerDoubling is the number of parts after which the part size doubles.
-	partsPerDoubling = 1000
-	// maxAttempts limits the attempts of a request that fails temporarily.
-	maxAttempts = 4
-	// stallTimeout is how long a transfer may make no progress.
-	stallTimeout = time.Minute
-	// maxResponseBytes limits how much of a status or error response is read.
-	maxResponseBytes = 64 << 10
+	"github.com/cluster/cluster/cluster"
 )
 
 // Config holds the location and credentials of a bucket.
@@ -42,15 +27,25 @@ type Config struct {
 	ID       string // the access key ID; "" sends anonymous requests
 	Secret   string
 	Token    string
+
+	// AddressingStyle puts the bucket's name into the host name ("virtual") or the path ("path").
+	// "" and "auto" use the host name for Amazon S3, and the path if Endpoint is set.
+	AddressingStyle string
+	// InstanceRole gets temporary credentials from the host's IAM role instead of ID and Secret.
+	// Only the host's operator may set it, never a job.
+	InstanceRole bool
+	// MetadataEndpoint is the URL of the service that InstanceRole queries; "" selects Amazon's.
+	MetadataEndpoint string
 }
 
 // Bucket is a client for one bucket. It is safe for concurrent use.
 type Bucket struct {
-	name       string
-	address    url.URL
-	keys       *Keys
-	client     *http.Client
-	retryDelay time.Duration // before the first retry; doubles after that
+	name        string
+	address     url.URL
+	region      string
+	credentials *credentials.Credentials // nil for anonymous requests
+	transport   *http.Transport
+	responded   atomic.Bool // the store has responded to a request, so its address is right
 }
 
 // Open checks the configuration; it does not connect.
@@ -58,296 +53,87 @@ func Open(c Config) (*Bucket, error) {
 	if strings.Trim(c.Name, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_") != "" || c.Name == "" {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "open bucket %.100q: expected s3://BUCKET/PREFIX", c.Name)
 	}
-	b := &Bucket{name: c.Name, retryDelay: 500 * time.Millisecond, client: &http.Client{
-		Transport:     &http.Transport{Proxy: http.ProxyFromEnvironment, DisableCompression: true, IdleConnTimeout: stallTimeout, MaxIdleConnsPerHost: 2},
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, // a signature is valid for one host only
-	}}
-	if c.Endpoint == "" {
-		region := cmp.Or(c.Region, "us-east-1")
-		b.address = url.URL{Scheme: "https", Host: "s3." + region + ".amazonaws.com"}
-		if !strings.Contains(c.Name, ".") { // a name with dots would not match the TLS certificate
-			b.address.Host = c.Name + "." + b.address.Host
-		} else {
-			b.address.Path = "/" + c.Name
-		}
-	} else {
-		endpoint, err := url.Parse(c.Endpoint)
-		if err != nil || endpoint.Scheme != "https" && endpoint.Scheme != "http" || endpoint.Host == "" || endpoint.RawQuery != "" || endpoint.User != nil {
-			return nil, cluster.Errorf(cluster.CodeInvalid, "open bucket %s: invalid endpoint %.100q: expected https://HOST or https://HOST:PORT", c.Name, c.Endpoint)
-		}
-		b.address = url.URL{Scheme: endpoint.Scheme, Host: endpoint.Host, Path: strings.TrimSuffix(endpoint.Path, "/") + "/" + c.Name}
+	address, err := bucketAddress(c)
+	if err != nil {
+		return nil, cluster.Errorf(cluster.CodeInvalid, "open bucket %s: %w", c.Name, err)
 	}
-	if c.ID != "" {
-		b.keys = &Keys{Host: b.address.Host, Region: c.Region, ID: c.ID, Secret: c.Secret, Token: c.Token}
+	b := &Bucket{name: c.Name, address: address, region: cmp.Or(c.Region, Region(address.Hostname())),
+		transport: &http.Transport{Proxy: http.ProxyFromEnvironment, DisableCompression: true, IdleConnTimeout: stallTimeout, MaxIdleConnsPerHost: 2}}
+	switch {
+	case c.InstanceRole && c.ID != "":
+		return nil, cluster.Errorf(cluster.CodeInvalid, "open bucket %s: both an access key and the instance role are configured: remove one", c.Name)
+	case c.InstanceRole:
+		direct := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: 10 * time.Second} // a proxy has another role
+		b.credentials = credentials.New(&credentials.IAM{Client: direct, Endpoint: c.MetadataEndpoint, Region: b.region})
+	case c.ID != "" && c.Secret == "":
+		return nil, cluster.Errorf(cluster.CodeInvalid, "open bucket %s: the access key has no secret: set AWS_SECRET_ACCESS_KEY", c.Name)
+	case c.ID != "":
+		b.credentials = credentials.NewStaticV4(c.ID, c.Secret, c.Token)
 	}
 	return b, nil
 }
 
-// Close closes idle connections.
-func (b *Bucket) Close() { b.client.CloseIdleConnections() }
-
-// Get opens an object for streaming. The error has CodeNotFound if it does not exist. The caller
-// must close the result.
-func (b *Bucket) Get(ctx context.Context, name string) (io.ReadCloser, error) {
-	resp, err := b.doWithRetry(ctx, http.MethodGet, name, "", nil)
-	if err != nil {
-		return nil, fmt.Errorf("read %s: %w", name, err)
+// bucketAddress returns the URL below which the bucket's objects are, without a trailing slash.
+func bucketAddress(c Config) (url.URL, error) {
+	address := url.URL{Scheme: "https", Host: "s3." + cmp.Or(c.Region, "us-east-1") + ".amazonaws.com"}
+	if c.Endpoint != "" {
+		endpoint, err := url.Parse(c.Endpoint)
+		if err != nil || endpoint.Scheme != "https" && endpoint.Scheme != "http" || endpoint.Host == "" || endpoint.RawQuery != "" || endpoint.User != nil {
+			return address, fmt.Errorf("invalid endpoint %.100q: expected https://HOST or https://HOST:PORT", c.Endpoint)
+		}
+		address = url.URL{Scheme: endpoint.Scheme, Host: endpoint.Host, Path: strings.TrimSuffix(endpoint.Path, "/")}
 	}
-	return resp.Body, nil
+	virtual := c.AddressingStyle == "virtual"
+	switch c.AddressingStyle {
+	case "", "auto":
+		virtual = c.Endpoint == "" && !strings.Contains(c.Name, ".") // a name with dots would not match the TLS certificate
+	case "virtual", "path":
+	default:
+		return address, fmt.Errorf("invalid addressing style %.40q: expected auto, path or virtual", c.AddressingStyle)
+	}
+	if virtual {
+		address.Host = c.Name + "." + address.Host
+	} else {
+		address.Path += "/" + c.Name
+	}
+	return address, nil
 }
+
+// Close closes idle connections.
+func (b *Bucket) Close() { b.transport.CloseIdleConnections() }
 
 // Names returns the names of the objects that start with prefix, in order.
 func (b *Bucket) Names(ctx context.Context, prefix string) (all []string, err error) {
-	for next := ""; ; {
-		resp, err := b.doWithRetry(ctx, http.MethodGet, "", ListQuery(prefix, next), nil)
+	for listing := (Listing{Prefix: prefix}); !listing.Done(); {
+		var page minio.ListBucketV2Result
+		err := b.call(ctx, func(a *attempt) (err error) {
+			page, err = a.client.ListObjectsV2(placeholder, prefix, "", listing.token, "", 0)
+			return err
+		})
+		if err == nil {
+			err = listing.advance(page)
+		}
 		if err != nil {
 			return nil, fmt.Errorf("list: %w", err)
 		}
-		text, err := io.ReadAll(io.LimitReader(resp.Body, MaxList))
-		resp.Body.Close()
-		if err != nil {
-			return nil, fmt.Errorf("list: %w", err)
-		}
-		var names []string
-		names, next = ReadList(string(text))
-		if all = append(all, names...); next == "" {
-			return all, nil
+		for _, object := range page.Contents {
+			all = append(all, object.Key)
 		}
 	}
+	return all, nil
 }
 
 // Remove deletes an object. A missing object is not an error.
 func (b *Bucket) Remove(ctx context.Context, name string) error {
-	if err := b.do(ctx, http.MethodDelete, name, "", nil); err != nil && cluster.CodeOf(err) != cluster.CodeNotFound {
+	err := b.call(ctx, func(a *attempt) error {
+		err := a.client.RemoveObject(a.ctx, placeholder, name, minio.RemoveObjectOptions{})
+		if a.status == http.StatusOK || a.status == http.StatusAccepted { // minio-go accepts only 204
+			return nil
+		}
+		return err
+	})
+	if err != nil && cluster.CodeOf(err) != cluster.CodeNotFound {
 		return fmt.Errorf("remove %s: %w", name, err)
 	}
 	return nil
 }
-
-// Upload is an object being written. The object appears atomically on Close, and never after Abort.
-type Upload struct {
-	ctx    context.Context
-	bucket *Bucket
-	name   string
-	id     string // the multipart upload ID; "" while the data fits into one request
-	etags  []string
-	part   []byte
-}
-
-// Create starts an upload. Parts are sent synchronously by Write.
-func (b *Bucket) Create(ctx context.Context, name string) *Upload {
-	return &Upload{ctx: ctx, bucket: b, name: name, part: make([]byte, 0, partSize)}
-}
-
-// Write buffers p, and uploads each part that becomes full.
-func (u *Upload) Write(p []byte) (n int, err error) {
-	for len(p) > 0 {
-		some := min(len(p), cap(u.part)-len(u.part))
-		u.part, p, n = append(u.part, p[:some]...), p[some:], n+some
-		if len(u.part) == cap(u.part) {
-			if err := u.sendPart(); err != nil {
-				return n, fmt.Errorf("write %s: %w", u.name, err)
-			}
-		}
-	}
-	return n, nil
-}
-
-var (
-	uploadIDPattern     = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`<UploadId>([^<]+)</UploadId>`) })
-	errorMessagePattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`<Error>(?s:.*)<Message>([^<]*)</Message>`) })
-)
-
-// sendPart uploads the buffered part, and starts the multipart upload if necessary.
-func (u *Upload) sendPart() error {
-	if u.id == "" {
-		text, err := u.bucket.doText(u.ctx, http.MethodPost, u.name, "uploads=", nil)
-		if err != nil {
-			return err
-		}
-		found := uploadIDPattern().FindStringSubmatch(text)
-		if found == nil {
-			return errors.New("the object store does not support multipart uploads")
-		}
-		u.id = found[1]
-	}
-	query := fmt.Sprintf("partNumber=%d&uploadId=%s", len(u.etags)+1, Escape(u.id, false))
-	resp, err := u.bucket.doWithRetry(u.ctx, http.MethodPut, u.name, query, u.part)
-	if err != nil {
-		return err
-	}
-	resp.Body.Close()
-	u.etags = append(u.etags, resp.Header.Get("ETag"))
-	if u.part = u.part[:0]; len(u.etags)%partsPerDoubling == 0 {
-		u.part = make([]byte, 0, 2*cap(u.part))
-	}
-	return nil
-}
-
-// Close completes the upload.
-func (u *Upload) Close() error {
-	if u.id == "" {
-		if err := u.bucket.do(u.ctx, http.MethodPut, u.name, "", u.part); err != nil {
-			return fmt.Errorf("write %s: %w", u.name, err)
-		}
-		return nil
-	}
-	if len(u.part) > 0 {
-		if err := u.sendPart(); err != nil {
-			return fmt.Errorf("write %s: %w", u.name, err)
-		}
-	}
-	var list strings.Builder
-	list.WriteString("<CompleteMultipartUpload>")
-	for i, tag := range u.etags {
-		fmt.Fprintf(&list, "<Part><PartNumber>%d</PartNumber><ETag>%s</ETag></Part>", i+1, strings.ReplaceAll(tag, `"`, "&quot;"))
-	}
-	list.WriteString("</CompleteMultipartUpload>")
-	text, err := u.bucket.doText(u.ctx, http.MethodPost, u.name, "uploadId="+Escape(u.id, false), []byte(list.String()))
-	if found := errorMessagePattern().FindStringSubmatch(text); err == nil && found != nil { // S3 can report an error with status 200
-		err = fmt.Errorf("the object store returned: %.200s", found[1])
-	}
-	if err != nil {
-		return fmt.Errorf("write %s: %w", u.name, err)
-	}
-	return nil
-}
-
-// Abort discards the uploaded parts. It is harmless after Close.
-func (u *Upload) Abort() {
-	if u.id != "" {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(u.ctx), stallTimeout)
-		defer cancel()
-		_ = u.bucket.do(ctx, http.MethodDelete, u.name, "uploadId="+Escape(u.id, false), nil) // the store eventually expires the parts itself
-	}
-}
-
-// do is doWithRetry for requests whose response body is not needed.
-func (b *Bucket) do(ctx context.Context, method, name, query string, body []byte) error {
-	_, err := b.doText(ctx, method, name, query, body)
-	return err
-}
-
-// doText is doWithRetry for requests whose response is a short text.
-func (b *Bucket) doText(ctx context.Context, method, name, query string, body []byte) (string, error) {
-	resp, err := b.doWithRetry(ctx, method, name, query, body)
-	if err != nil {
-		return "", err
-	}
-	defer resp.Body.Close()
-	text, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
-	return string(text), err
-}
-
-// doWithRetry sends a request, and retries temporary failures with backoff. It returns only
-// successful responses. The caller must close the body.
-func (b *Bucket) doWithRetry(ctx context.Context, method, name, query string, body []byte) (*http.Response, error) {
-	for attempt, delay := 1, b.retryDelay; ; attempt, delay = attempt+1, 2*delay {
-		resp, retryable, err := b.doOnce(ctx, method, name, query, body)
-		if err == nil || !retryable || attempt == maxAttempts || ctx.Err() != nil {
-			return resp, err
-		}
-		select {
-		case <-time.After(delay):
-		case <-ctx.Done():
-			return nil, context.Cause(ctx)
-		}
-	}
-}
-
-// doOnce sends a request once, and reports whether a failure is retryable.
-func (b *Bucket) doOnce(ctx context.Context, method, name, query string, body []byte) (resp *http.Response, retryable bool, err error) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	guard := &stallReader{timer: time.AfterFunc(stallTimeout, func() { cancel(errStalled) }), cancel: cancel}
-	address := b.address
-	if name != "" {
-		address.Path = strings.TrimSuffix(address.Path, "/") + "/" + name
-	}
-	if address.Path == "" {
-		address.Path = "/"
-	}
-	address.RawQuery = query
-	guard.ReadCloser = io.NopCloser(bytes.NewReader(body))
-	request, err := http.NewRequestWithContext(ctx, method, address.String(), http.NoBody)
-	if err != nil {
-		guard.Close()
-		return nil, false, err
-	}
-	if len(body) > 0 {
-		sum := sha256.Sum256(body)
-		request.Body, request.ContentLength = requestBody{guard}, int64(len(body))
-		request.Header.Set(contentHashHeader, hex.EncodeToString(sum[:]))
-	}
-	request.Header.Set("User-Agent", "cluster")
-	b.keys.Sign(request, time.Now())
-	resp, err = b.client.Do(request)
-	if err != nil {
-		if cause := context.Cause(ctx); cause != nil {
-			err = cause
-		}
-		guard.Close()
-		if e, ok := errors.AsType[*url.Error](err); ok {
-			err = e.Err // omit the URL, which includes the query
-		}
-		return nil, true, cluster.Errorf(cluster.CodeUnavailable, "request to %s: %w", b.address.Host, err)
-	}
-	if resp.StatusCode >= http.StatusOK && resp.StatusCode < http.StatusMultipleChoices {
-		resp.Body = &stallReader{ReadCloser: resp.Body, timer: guard.timer, cancel: cancel}
-		return resp, false, nil
-	}
-	defer guard.Close()
-	defer resp.Body.Close()
-	text, _ := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
-	return nil, resp.StatusCode >= http.StatusInternalServerError || resp.StatusCode == http.StatusTooManyRequests, b.responseError(resp, string(text))
-}
-
-// responseError converts an error response to an error with a remedy.
-func (b *Bucket) responseError(resp *http.Response, text string) error {
-	message := resp.Status
-	if found := errorMessagePattern().FindStringSubmatch(text); found != nil {
-		message = fmt.Sprintf("%.200s (%s)", strings.TrimSuffix(found[1], "."), message)
-	}
-	if region := resp.Header.Get("X-Amz-Bucket-Region"); region != "" && (b.keys == nil || region != cmp.Or(b.keys.Region, Region(b.address.Hostname()))) {
-		return cluster.Errorf(cluster.CodeRejected, "bucket %s is in region %s: set AWS_REGION=%[2]s (%s)", b.name, region, message)
-	}
-	switch resp.StatusCode {
-	case http.StatusNotFound:
-		return cluster.Errorf(cluster.CodeNotFound, "object or bucket not found on %s: %s", b.address.Host, message)
-	case http.StatusUnauthorized, http.StatusForbidden:
-		if b.keys == nil {
-			return cluster.Errorf(cluster.CodeForbidden, "%s requires credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY (%s)", b.address.Host, message)
-		}
-		return cluster.Errorf(cluster.CodeForbidden, "%s denied access to key %s: %s", b.address.Host, b.keys.ID, message)
-	}
-	return cluster.Errorf(cluster.CodeUnavailable, "%s returned: %s", b.address.Host, message)
-}
-
-var errStalled = fmt.Errorf("no response for %s", stallTimeout)
-
-// stallReader is a body that cancels its request if no data moves for stallTimeout.
-type stallReader struct {
-	io.ReadCloser
-	timer  *time.Timer
-	cancel context.CancelCauseFunc
-}
-
-func (r *stallReader) Read(p []byte) (int, error) {
-	n, err := r.ReadCloser.Read(p)
-	if n > 0 {
-		r.timer.Reset(stallTimeout)
-	}
-	return n, err
-}
-
-// Close closes the body and cancels the request.
-func (r *stallReader) Close() error {
-	r.timer.Stop()
-	err := r.ReadCloser.Close()
-	r.cancel(nil)
-	return err
-}
-
-// requestBody is a stallReader for a request body. Closing it does not cancel the request.
-type requestBody struct{ *stallReader }
-
-func (b requestBody) Close() error { return nil }

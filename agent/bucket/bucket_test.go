@@ -2,8 +2,10 @@ package bucket_test
 
 import (
 	"bytes"
+	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -80,7 +82,8 @@ func TestStoreErrorsAreExplained(t *testing.T) {
 	if err := to.Close(); cluster.CodeOf(err) != cluster.CodeForbidden || !strings.Contains(err.Error(), "denied access to key K: The request signature") {
 		t.Errorf("with a wrong key: %v", err)
 	}
-	for _, c := range []bucket.Config{{Name: ""}, {Name: "a b"}, {Name: "a", Endpoint: "minio:9000"}, {Name: "a", Endpoint: "ftp://x"}} {
+	for _, c := range []bucket.Config{{Name: ""}, {Name: "a b"}, {Name: "a", Endpoint: "minio:9000"}, {Name: "a", Endpoint: "ftp://x"},
+		{Name: "a", AddressingStyle: "dns"}, {Name: "a", ID: "K"}} {
 		if _, err := bucket.Open(c); cluster.CodeOf(err) != cluster.CodeInvalid {
 			t.Errorf("%+v: %v", c, err)
 		}
@@ -99,5 +102,31 @@ func TestAbortedUploadLeavesNothing(t *testing.T) {
 	to.Abort()
 	if s.Unfinished() != 0 || len(s.Objects()) != 0 {
 		t.Error("something is left")
+	}
+}
+
+func TestInstanceRoleIsUsedOnlyIfEnabled(t *testing.T) {
+	for _, name := range []string{"AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", "AWS_CONTAINER_CREDENTIALS_FULL_URI"} {
+		t.Setenv(name, "") // these select other sources of credentials
+	}
+	var requests atomic.Int32
+	metadata := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if requests.Add(1); strings.HasSuffix(r.URL.Path, "/backup") {
+			fmt.Fprintf(w, `{"Code": "Success", "AccessKeyId": %q, "SecretAccessKey": %q, "Token": "t", "Expiration": "2200-01-01T00:00:00Z"}`, buckettest.ID, buckettest.Secret)
+		} else {
+			fmt.Fprint(w, "backup") // the session token, and the role's name
+		}
+	}))
+	defer metadata.Close()
+	s := buckettest.New(t)
+	for _, enabled := range []bool{false, true} {
+		b, err := bucket.Open(bucket.Config{Name: buckettest.Bucket, Endpoint: s.URL, Region: "home-1", InstanceRole: enabled, MetadataEndpoint: metadata.URL})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer b.Close()
+		if err := upload(t, b, "x", nil); (err == nil) != enabled || (requests.Load() > 0) != enabled {
+			t.Errorf("enabled: %v: %d metadata requests, %v", enabled, requests.Load(), err)
+		}
 	}
 }

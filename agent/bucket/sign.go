@@ -1,4 +1,4 @@
-// This file implements AWS Signature Version 4 and the encoding of S3 list requests.
+// This file signs requests with AWS Signature Version 4.
 
 package bucket
 
@@ -8,13 +8,15 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
+	"maps"
 	"net/http"
-	"net/url"
 	"regexp"
 	"slices"
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/minio/minio-go/v7/pkg/signer"
 )
 
 // Keys are credentials that sign requests with AWS Signature Version 4. A nil *Keys signs nothing,
@@ -45,8 +47,19 @@ const (
 	emptyPayloadHash  = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855" // SHA-256 of no bytes
 )
 
-// Sign signs the request and its headers, if the request is for k.Host. For a request with a body,
-// the caller must set X-Amz-Content-Sha256 to the body's checksum.
+// SignNow signs the request and its headers, if the request is for k.Host. For a request with a
+// body, the caller must set X-Amz-Content-Sha256 to the body's checksum.
+func (k *Keys) SignNow(r *http.Request) {
+	if k == nil || r.URL.Host != k.Host {
+		return
+	}
+	r.Header.Set(contentHashHeader, cmp.Or(r.Header.Get(contentHashHeader), emptyPayloadHash))
+	r.URL.RawPath = Escape(r.URL.Path, true) // send the path in the same encoding that is signed
+	r.Header = signer.SignV4(*r, k.ID, k.Secret, k.Token, cmp.Or(k.Region, Region(r.URL.Hostname()))).Header
+}
+
+// Sign is like SignNow for a given time, and requires a query in canonical form. It does not use
+// minio-go, so package buckettest can verify that library's signatures with it.
 func (k *Keys) Sign(r *http.Request, now time.Time) {
 	if k == nil || r.URL.Host != k.Host {
 		return
@@ -59,16 +72,18 @@ func (k *Keys) Sign(r *http.Request, now time.Time) {
 		r.Header.Set("X-Amz-Security-Token", k.Token)
 	}
 	r.URL.RawPath = Escape(r.URL.Path, true) // send the path in the same encoding that is signed
-	headers := []string{"host:" + cmp.Or(r.Host, r.URL.Host)}
-	names := []string{"host"}
-	for name, values := range r.Header {
+	values := map[string]string{}
+	for name, all := range r.Header {
 		if name != "User-Agent" {
-			headers = append(headers, strings.ToLower(name)+":"+strings.TrimSpace(strings.Join(values, ",")))
-			names = append(names, strings.ToLower(name))
+			values[strings.ToLower(name)] = strings.Join(strings.Fields(strings.Join(all, ",")), " ")
 		}
 	}
-	slices.Sort(headers)
-	slices.Sort(names)
+	values["host"] = cmp.Or(r.Host, r.URL.Host)
+	names := slices.Sorted(maps.Keys(values))
+	var headers []string
+	for _, name := range names {
+		headers = append(headers, name+":"+values[name])
+	}
 	signed := strings.Join(names, ";")
 	request := strings.Join([]string{r.Method, r.URL.EscapedPath(), r.URL.RawQuery, strings.Join(headers, "\n") + "\n", signed, sum}, "\n")
 	scope := strings.Join([]string{at[:8], cmp.Or(k.Region, Region(r.URL.Hostname())), "s3", "aws4_request"}, "/")
@@ -95,37 +110,4 @@ func Escape(text string, path bool) string {
 		}
 	}
 	return out.String()
-}
-
-// ListQuery returns the query that lists one page of the objects with the prefix. next is the
-// continuation token from ReadList, or "" for the first page.
-func ListQuery(prefix, next string) string {
-	query := "encoding-type=url&list-type=2&prefix=" + Escape(prefix, false)
-	if next != "" {
-		query = "continuation-token=" + Escape(next, false) + "&" + query
-	}
-	return query
-}
-
-var (
-	keyPattern       = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`<Key>([^<]*)</Key>`) })
-	nextTokenPattern = sync.OnceValue(func() *regexp.Regexp {
-		return regexp.MustCompile(`<NextContinuationToken>([^<]*)</NextContinuationToken>`)
-	})
-)
-
-// MaxList limits the size in bytes of one page of a listing, which has at most 1000 names.
-const MaxList = 4 << 20
-
-// ReadList parses one page of a listing. next is "" on the last page.
-func ReadList(text string) (names []string, next string) {
-	for _, found := range keyPattern().FindAllStringSubmatch(text, -1) {
-		if name, err := url.QueryUnescape(found[1]); err == nil {
-			names = append(names, name)
-		}
-	}
-	if more := nextTokenPattern().FindStringSubmatch(text); more != nil {
-		next = more[1]
-	}
-	return names, next
 }

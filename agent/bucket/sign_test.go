@@ -2,7 +2,10 @@ package bucket
 
 import (
 	"net/http"
+	"net/http/httptest"
+	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -20,4 +23,21 @@ func TestSignature(t *testing.T) {
 	if have := r.Header.Get("Authorization"); have != want {
 		t.Errorf("signed\n%s, want\n%s", have, want)
 	}
+}
+
+// Headers are sorted by name: "accept" comes before "accept-language", although ':' follows '-'.
+func TestSignersAgree(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		k := &Keys{Host: "store.test", ID: "K", Secret: "S", Token: "T"}
+		var signatures []string
+		for _, sign := range []func(*http.Request){k.SignNow, func(r *http.Request) { k.Sign(r, time.Now()) }} {
+			r := httptest.NewRequest(http.MethodGet, "https://store.test/shop/a%20b+c?"+ListQuery("r&d ", "x"), nil)
+			r.Header = http.Header{"Accept": {"*/*"}, "Accept-Language": {"en,  de"}}
+			sign(r)
+			signatures = append(signatures, strings.ReplaceAll(r.Header.Get("Authorization"), " ", ""))
+		}
+		if signatures[0] != signatures[1] || signatures[0] == "" {
+			t.Errorf("%q", signatures)
+		}
+	})
 }

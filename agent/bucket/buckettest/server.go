@@ -3,11 +3,14 @@
 package buckettest
 
 import (
+	"bytes"
 	"crypto/md5"
 	"crypto/sha256"
+	"encoding/base64"
 	"encoding/hex"
 	"encoding/xml"
 	"fmt"
+	"html"
 	"io"
 	"maps"
 	"net/http"
@@ -97,6 +100,10 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
+	if sum, want := md5.Sum(body), r.Header.Get("Content-Md5"); want != "" && want != base64.StdEncoding.EncodeToString(sum[:]) {
+		writeError(w, http.StatusBadRequest, "The Content-MD5 you specified did not match what we received.")
+		return
+	}
 	if !hasValidSignature(r, body) {
 		writeError(w, http.StatusForbidden, "The request signature we calculated does not match.")
 		return
@@ -129,6 +136,7 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request, name string, bod
 		w.Header().Set("ETag", etag(body))
 	case upload != "" && r.Method == http.MethodDelete:
 		delete(s.parts, upload)
+		w.WriteHeader(http.StatusNoContent)
 	case upload != "":
 		s.complete(w, name, upload, body)
 	case r.Method == http.MethodPut:
@@ -142,7 +150,8 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request, name string, bod
 			writeError(w, http.StatusNotFound, "The specified key does not exist.")
 			return
 		}
-		_, _ = w.Write(text)
+		w.Header().Set("ETag", etag(text))
+		http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(text))
 	}
 }
 
@@ -160,7 +169,7 @@ func (s *Server) complete(w http.ResponseWriter, name, upload string, body []byt
 	var whole []byte
 	for _, p := range request.Part {
 		part := s.parts[upload][p.PartNumber]
-		if etag(part) != p.ETag {
+		if strings.Trim(etag(part), `"`) != strings.Trim(p.ETag, `"`) {
 			fmt.Fprint(w, "<Error><Message>One or more of the specified parts could not be found.</Message></Error>") // with status 200, like Amazon S3
 			return
 		}
@@ -168,10 +177,13 @@ func (s *Server) complete(w http.ResponseWriter, name, upload string, body []byt
 	}
 	s.objects[name] = whole
 	delete(s.parts, upload)
+	fmt.Fprintf(w, "<CompleteMultipartUploadResult><Bucket>%s</Bucket></CompleteMultipartUploadResult>", Bucket)
 }
 
 // list returns two objects per page.
 func (s *Server) list(w http.ResponseWriter, q url.Values) {
+	fmt.Fprint(w, "<ListBucketResult><EncodingType>url</EncodingType>")
+	defer fmt.Fprint(w, "</ListBucketResult>")
 	listed := 0
 	for _, name := range slices.Sorted(maps.Keys(s.objects)) {
 		if !strings.HasPrefix(name, q.Get("prefix")) || name <= q.Get("continuation-token") {
@@ -179,7 +191,7 @@ func (s *Server) list(w http.ResponseWriter, q url.Values) {
 		}
 		fmt.Fprintf(w, "<Contents><Key>%s</Key></Contents>", url.QueryEscape(name))
 		if listed++; listed == 2 {
-			fmt.Fprintf(w, "<NextContinuationToken>%s</NextContinuationToken>", name)
+			fmt.Fprintf(w, "<IsTruncated>true</IsTruncated><NextContinuationToken>%s</NextContinuationToken>", html.EscapeString(name))
 			return
 		}
 	}
@@ -209,5 +221,5 @@ func hasValidSignature(r *http.Request, body []byte) bool {
 		}
 	}
 	(&bucket.Keys{Host: r.Host, Region: "home-1", ID: ID, Secret: Secret}).Sign(resigned, at)
-	return resigned.Header.Get("Authorization") == r.Header.Get("Authorization")
+	return resigned.Header.Get("Authorization") == strings.ReplaceAll(r.Header.Get("Authorization"), ", ", ",")
 }
