@@ -8,6 +8,7 @@ package archive
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,7 +23,6 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
-	"github.com/cluster/cluster/agent/bucket"
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
 )
@@ -54,8 +54,8 @@ type pendingFile interface {
 	readBack() (io.ReadCloser, error)
 	// commit gives the file its final name.
 	commit() error
-	// discard removes the file unless it is committed. If the file may have replaced another one
-	// and is not known to be damaged, discard keeps it and returns true.
+	// discard removes the file unless it is committed. If the file is already visible and is not
+	// known to be damaged, discard keeps it and returns true.
 	discard(damaged bool) (left bool)
 }
 
@@ -64,7 +64,8 @@ const s3Scheme = "s3://"
 
 // Open opens a destination: a directory path or s3://BUCKET/PREFIX. For a bucket, setting looks up
 // the standard S3 environment variables: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY,
-// AWS_SESSION_TOKEN, AWS_REGION and AWS_ENDPOINT_URL. Open makes no requests.
+// AWS_SESSION_TOKEN, AWS_REGION and AWS_ENDPOINT_URL, and also AWS_S3_ADDRESSING_STYLE,
+// AWS_USE_INSTANCE_ROLE and AWS_EC2_METADATA_SERVICE_ENDPOINT. Open makes no requests.
 func Open(location string, setting func(string) string) (*Archive, error) {
 	address, ok := strings.CutPrefix(location, s3Scheme)
 	if !ok {
@@ -74,16 +75,7 @@ func Open(location string, setting func(string) string) (*Archive, error) {
 	if prefix = strings.Trim(prefix, "/"); prefix != "" {
 		prefix += "/"
 	}
-	first := func(names ...string) string {
-		for _, name := range names {
-			if value := setting(name); value != "" {
-				return value
-			}
-		}
-		return ""
-	}
-	b, err := bucket.Open(bucket.Config{Name: name, Endpoint: first("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"), Region: first("AWS_REGION", "AWS_DEFAULT_REGION"),
-		ID: setting("AWS_ACCESS_KEY_ID"), Secret: setting("AWS_SECRET_ACCESS_KEY"), Token: setting("AWS_SESSION_TOKEN")})
+	b, err := openBucket(name, setting)
 	if err != nil {
 		return nil, err
 	}
@@ -117,9 +109,8 @@ func (a *Archive) Location(name string) string {
 }
 
 // Save stores the backup that write produces, and verifies it by reading it back. After an error,
-// the name is absent or still refers to the previous backup. The exception is a bucket in which the
-// upload may have replaced a backup and cannot be read back: the unverified backup stays, and the
-// error says so.
+// the name is absent or still refers to the previous backup. The exception is an upload to a bucket
+// that cannot be read back: the unverified backup stays, and the error says so.
 func (a *Archive) Save(ctx context.Context, name string, write func(io.Writer) error) (sum volume.Sum, err error) {
 	defer func() {
 		if err != nil {
@@ -136,7 +127,8 @@ func (a *Archive) Save(ctx context.Context, name string, write func(io.Writer) e
 			err = fmt.Errorf("%w; the backup was written, replacing any previous one, but is not verified: write it again", err)
 		}
 	}()
-	compressed, err := compress(to, name)
+	counted := &countingWriter{to: to}
+	compressed, err := compress(counted, name)
 	if err != nil {
 		return sum, err
 	}
@@ -150,27 +142,71 @@ func (a *Archive) Save(ctx context.Context, name string, write func(io.Writer) e
 	if err := to.flush(); err != nil {
 		return sum, err
 	}
-	back, err := to.readBack()
-	if err != nil {
-		return sum, fmt.Errorf("verify: %w", err)
+	if sum, damaged, err = verifyWritten(ctx, to, counted.size); damaged { // the damage may have occurred in transit
+		sum, damaged, err = verifyWritten(ctx, to, counted.size)
 	}
-	from := &trackingReader{ReadCloser: back}
-	if sum, err = verify(ctx, from); err != nil {
-		damaged = !from.failed && ctx.Err() == nil
+	if err != nil {
 		return sum, fmt.Errorf("verify: %w", err)
 	}
 	return sum, to.commit()
 }
 
-// trackingReader records whether a read failed, to distinguish I/O errors from a corrupt backup.
+// verifyWritten reads back a file of the given size. damaged distinguishes wrong content from a
+// failure to read it.
+func verifyWritten(ctx context.Context, file pendingFile, size int64) (sum volume.Sum, damaged bool, err error) {
+	back, err := file.readBack()
+	if err != nil {
+		return sum, false, err
+	}
+	from := &trackingReader{ReadCloser: back}
+	switch sum, err = verify(ctx, from); {
+	case err == nil || ctx.Err() != nil:
+		return sum, false, err
+	case from.err == io.EOF && from.size < size:
+		return sum, false, fmt.Errorf("only %d of its %d bytes could be read back", from.size, size)
+	case from.err != nil && from.err != io.EOF:
+		return sum, false, from.err
+	}
+	return sum, true, err
+}
+
+// Verify reads a stored backup and checks its checksum. The error has CodeInvalid if the backup is
+// damaged.
+func (a *Archive) Verify(ctx context.Context, name string) (sum volume.Sum, err error) {
+	stored, err := a.store.open(ctx, name)
+	if err == nil {
+		from := &trackingReader{ReadCloser: stored}
+		if sum, err = verify(ctx, from); err != nil && from.err != nil && from.err != io.EOF {
+			err = from.err
+		}
+	}
+	if err != nil {
+		return sum, fmt.Errorf("verify backup %s: %w", a.Location(name), err)
+	}
+	return sum, nil
+}
+
+type countingWriter struct {
+	to   io.Writer
+	size int64
+}
+
+func (w *countingWriter) Write(p []byte) (int, error) {
+	n, err := w.to.Write(p)
+	w.size += int64(n)
+	return n, err
+}
+
+// trackingReader records how much was read and how reading ended.
 type trackingReader struct {
 	io.ReadCloser
-	failed bool
+	size int64
+	err  error
 }
 
 func (r *trackingReader) Read(p []byte) (int, error) {
 	n, err := r.ReadCloser.Read(p)
-	r.failed = r.failed || err != nil && err != io.EOF
+	r.size, r.err = r.size+int64(n), cmp.Or(r.err, err)
 	return n, err
 }
 
@@ -327,76 +363,3 @@ func Settings(file string, fallback func(string) string) (func(string) string, e
 		return fallback(name)
 	}, nil
 }
-
-// s3Store stores backups under a prefix in a bucket.
-type s3Store struct {
-	bucket *bucket.Bucket
-	prefix string
-}
-
-type s3File struct {
-	*bucket.Upload
-	store      *s3Store
-	ctx        context.Context
-	name       string
-	done       bool
-	visible    bool
-	overwrites bool // an object with this name may have existed
-}
-
-func (s *s3Store) create(ctx context.Context, name string) (pendingFile, error) {
-	return &s3File{Upload: s.bucket.Create(ctx, s.prefix+name), store: s, ctx: ctx, name: name}, nil
-}
-
-func (f *s3File) flush() error {
-	before, err := f.store.open(f.ctx, f.name)
-	if err == nil {
-		before.Close()
-	}
-	f.overwrites = cluster.CodeOf(err) != cluster.CodeNotFound
-	err = f.Upload.Close()
-	f.visible = err == nil
-	return err
-}
-
-func (f *s3File) readBack() (io.ReadCloser, error) { return f.store.open(f.ctx, f.name) }
-
-func (f *s3File) commit() error {
-	f.done = true
-	return nil
-}
-
-func (f *s3File) discard(damaged bool) (left bool) {
-	switch {
-	case f.done:
-	case f.visible && f.overwrites && !damaged:
-		return true
-	case f.visible:
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(f.ctx), time.Minute)
-		defer cancel()
-		_ = f.store.remove(ctx, f.name) // the caller reports the original error
-	default:
-		f.Abort()
-	}
-	return false
-}
-
-func (s *s3Store) open(ctx context.Context, name string) (io.ReadCloser, error) {
-	return s.bucket.Get(ctx, s.prefix+name)
-}
-
-func (s *s3Store) list(ctx context.Context) (names []string, err error) {
-	all, err := s.bucket.Names(ctx, s.prefix)
-	for _, name := range all {
-		if name = strings.TrimPrefix(name, s.prefix); name != "" && !strings.Contains(name, "/") {
-			names = append(names, name)
-		}
-	}
-	return names, err
-}
-
-func (s *s3Store) remove(ctx context.Context, name string) error {
-	return s.bucket.Remove(ctx, s.prefix+name)
-}
-
-func (s *s3Store) close() { s.bucket.Close() }

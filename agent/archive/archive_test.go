@@ -117,8 +117,8 @@ func TestSaveIsAtomic(t *testing.T) {
 	}
 }
 
-// In a bucket, a backup replaces the previous one before it is verified.
-func TestInterruptedSaveKeepsBackup(t *testing.T) {
+// In a bucket, a backup is visible before it is verified.
+func TestFailedReadBackKeepsBackup(t *testing.T) {
 	s := buckettest.New(t)
 	a, err := Open("s3://"+buckettest.Bucket, s.Setting)
 	if err != nil {
@@ -129,30 +129,31 @@ func TestInterruptedSaveKeepsBackup(t *testing.T) {
 	if _, err := a.Save(t.Context(), "data.tar", write); err != nil {
 		t.Fatal(err)
 	}
-	for name, stays := range map[string]bool{"data.tar": true, "new.tar": false, "unlisted.tar": true} {
+	for _, name := range []string{"data.tar", "new.tar", "denied.tar", "short.tar"} {
 		ctx, cancel := context.WithCancel(t.Context())
-		written := false
 		s.Refuse(func(r *http.Request) int {
-			written = written || r.Method == http.MethodPut
-			if written && r.Method == http.MethodGet {
-				cancel()
-				return http.StatusServiceUnavailable
-			}
-			if name == "unlisted.tar" && r.Method == http.MethodGet { // S3 reports a missing object this way to callers that may not list the bucket
+			switch {
+			case r.Method != http.MethodGet:
+				return 0
+			case name == "denied.tar":
 				return http.StatusForbidden
+			case name == "short.tar": // a response that ends early without an error
+				r.Header.Set("Range", "bytes=0-2000")
+				return 0
 			}
-			return 0
+			cancel()
+			return http.StatusServiceUnavailable
 		})
 		_, err := a.Save(ctx, name, write)
-		if err == nil || strings.Contains(err.Error(), "replacing any previous one, but is not verified") != stays {
+		if err == nil || !strings.Contains(err.Error(), "replacing any previous one, but is not verified") || strings.Contains(err.Error(), "volume backup: it is") {
 			t.Errorf("%s: %v", name, err)
 		}
-		if _, ok := s.Objects()[name]; ok != stays {
-			t.Errorf("%s is there: %v", name, ok)
+		s.Refuse(nil)
+		if _, err := a.Verify(t.Context(), name); err != nil {
+			t.Error(err)
 		}
+		s.Put(name, nil)
 	}
-	s.Refuse(nil)
-	s.Put("unlisted.tar", nil)
 	if _, err := a.Save(t.Context(), "data.tar", func(to io.Writer) error { _, err := io.WriteString(to, "no backup"); return err }); err == nil || len(s.Objects()) > 0 {
 		t.Errorf("a damaged one is left: %v", err)
 	}
