@@ -10,7 +10,7 @@ import "context"
 // processes have exited. Device files that this process may not create are skipped and returned. On
 // success everything else is synced to disk. After an error the copy is partial.
 func CopyTree(ctx context.Context, from, to string) (skipped []string, err error) {
-	c := &Copy{from: from, to: to, stamps: map[string]fileStamp{}, copyDevices: true}
+	c := &Copy{from: from, to: to, stamps: map[string]fileStamp{}}
 	if err := c.Update(ctx); err != nil {
 		return nil, err
 	}

@@ -80,7 +80,7 @@ func withoutFiles(described string, names ...string) string {
 	return strings.Join(left, "\n")
 }
 
-// Device files are copied between disks of one host, but never for another host.
+// Device files are copied between disks of one host.
 func TestCopyTreeKeepsDevices(t *testing.T) {
 	from, to := tempDir(t), tempDir(t)
 	writeSpecialFiles(t, from)
@@ -92,10 +92,6 @@ func TestCopyTreeKeepsDevices(t *testing.T) {
 	}
 	if have, want := deviceNumbers(t, to), deviceNumbers(t, from); have != want || !strings.Contains(want, "disk 300:70000 1") || !strings.Contains(want, "void 1:3 2") {
 		t.Errorf("the devices are\n%s\nwant\n%s", have, want)
-	}
-	c := &Copy{from: from, to: tempDir(t), stamps: map[string]fileStamp{}}
-	if err := c.Update(t.Context()); err == nil || !strings.Contains(err.Error(), "specific to its host") {
-		t.Errorf("a copy for another machine: %v", err)
 	}
 }
 

@@ -133,8 +133,8 @@ func (w *streamWriter) writeIfChanged(root *os.Root, name string, before, next m
 		return err
 	}
 	f, from, err := openEntry(root, name)
-	if err == nil {
-		err = f.checkPortable()
+	if err == nil && isDevice(f.kind) && isHostDevice(f.tarHeader()) { // skipping it would lose it with the source's copy
+		err = cluster.Errorf(cluster.CodeRejected, "%s is a device file, which is specific to its host: remove it from the volume", name)
 	}
 	if err != nil || f.kind == 0 {
 		return err
@@ -201,7 +201,7 @@ func (w *streamWriter) writeParents(root *os.Root, name string) error {
 // the partial result.
 func ApplySync(ctx context.Context, from io.Reader, dir, baseID string) (copied string, sum Sum, err error) {
 	r := newStreamReader(from)
-	archive, first, err := r.readHeader(syncMagic)
+	first, err := r.readHeader(syncMagic)
 	if err != nil {
 		return "", Sum{}, err
 	}
@@ -225,7 +225,7 @@ func ApplySync(ctx context.Context, from io.Reader, dir, baseID string) (copied 
 	}
 	r.buffer = make([]byte, chunkSize)
 	dirs := map[string]*tar.Header{}
-	sum, err = r.readEntries(ctx, archive, func(h *tar.Header, content io.Reader) error {
+	sum, err = r.readEntries(ctx, func(h *tar.Header, content io.Reader) error {
 		if removed := h.PAXRecords[paxRemoved]; h.Typeflag == tar.TypeXGlobalHeader {
 			if !filepath.IsLocal(removed) || removed != path.Clean(removed) || removed == "." {
 				return fmt.Errorf("it removes %.100q", removed)

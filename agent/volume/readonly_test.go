@@ -151,7 +151,7 @@ func TestRestoreReplacesReadOnlyTree(t *testing.T) {
 func TestRestoreInaccessibleDirectories(t *testing.T) {
 	var backup bytes.Buffer
 	w := newStreamWriter(&backup)
-	noErrors(t, w.writeMagic(),
+	noErrors(t, w.writeMagic(Info{}),
 		w.writeHeader(&fileEntry{path: ".", kind: tar.TypeDir, mode: 0o700}, nil),
 		w.writeHeader(&fileEntry{path: "locked", kind: tar.TypeDir}, nil),
 		w.writeHeader(&fileEntry{path: "locked/file", kind: tar.TypeReg}, nil))

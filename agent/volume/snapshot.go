@@ -24,10 +24,9 @@ import (
 // It is first made while tasks run, and then updated while they are briefly paused. The update
 // copies only what has changed.
 type Copy struct {
-	from, to    string
-	stamps      map[string]fileStamp // the files copied so far, by path
-	copyDevices bool                 // set if the copy stays on this host
-	skipped     []string             // device files that this process may not create
+	from, to string
+	stamps   map[string]fileStamp // the files copied so far, by path
+	skipped  []string             // device files that this process may not create
 }
 
 // fileStamp detects changes to a file.
@@ -98,6 +97,10 @@ func diskUsage(dir string) (used int64) {
 
 // Dir returns the directory of the snapshot.
 func (c *Copy) Dir() string { return c.to }
+
+// Skipped returns the device files that the snapshot lacks, because this process may not create
+// them.
+func (c *Copy) Skipped() []string { return slices.Compact(slices.Sorted(slices.Values(c.skipped))) }
 
 // Close removes the snapshot.
 func (c *Copy) Close() error { return fstree.RemoveAll(c.to) }
@@ -178,9 +181,6 @@ func (c *Copy) copyFile(from, to *os.Root, name string, next map[string]fileStam
 		return err
 	}
 	f, content, err := openEntry(from, name)
-	if err == nil && !c.copyDevices {
-		err = f.checkPortable()
-	}
 	if err != nil || f.kind == 0 {
 		return err
 	}
@@ -201,7 +201,7 @@ func (c *Copy) copyFile(from, to *os.Root, name string, next map[string]fileStam
 	if f.kind == tar.TypeDir {
 		return to.Mkdir(name, 0o700)
 	}
-	device := f.checkPortable() != nil
+	device := isDevice(f.kind)
 	linked.rewritten[f.id] = f.links > 1 // its other names must be linked again, even if they look unchanged
 	if multiLink && f.links > 1 {
 		f.kind, f.target = tar.TypeLink, first

@@ -1,11 +1,11 @@
-// This file reads backup streams: it verifies their checksum and extracts them, including sparse
-// files.
+// This file reads backup streams: it verifies their checksum and extracts them.
 
 package volume
 
 import (
 	"archive/tar"
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"hash"
 	"io"
+	"io/fs"
 	"maps"
 	"os"
 	"path"
@@ -20,6 +21,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/cluster/cluster/agent/internal/fstree"
 	"github.com/cluster/cluster/cluster"
 )
 
@@ -36,6 +38,9 @@ type streamReader struct {
 	incremental bool // global PAX headers name removed files
 	skipSync    bool // for tests
 	buffer      []byte
+	readErr     error  // the first error of from, other than its end
+	recording   bool   // headers are being read
+	headers     []byte // what tar.Reader.Next has read of the current entry
 }
 
 // Read reads from the stream, and updates the checksum and the byte count.
@@ -43,6 +48,12 @@ func (r *streamReader) Read(p []byte) (int, error) {
 	n, err := r.from.Read(p)
 	r.hash.Write(p[:n])
 	r.bytesRead += int64(n)
+	if r.recording && len(r.headers) < maxHeadersSize {
+		r.headers = append(r.headers, p[:n]...)
+	}
+	if r.readErr == nil && err != io.EOF {
+		r.readErr = err
+	}
 	return n, err
 }
 
@@ -58,7 +69,7 @@ func Verify(ctx context.Context, from io.Reader) (Sum, error) {
 // Read extracts a stream into an empty directory, and also sets that directory's owner, mode and
 // extended attributes. It never follows a link out of the directory. On success the content is
 // complete and synced to disk; after an error it is partial. Without root, all files belong to the
-// agent's user.
+// agent's user. Device files are skipped, and named in Sum.Warning.
 func Read(ctx context.Context, from io.Reader, dir string) (Sum, error) {
 	return newStreamReader(from).extractTo(ctx, dir)
 }
@@ -71,7 +82,12 @@ func (r *streamReader) extractTo(ctx context.Context, dir string) (Sum, error) {
 	defer root.Close()
 	r.buffer = make([]byte, chunkSize)
 	dirs := map[string]*tar.Header{} // their metadata is applied last, because a mode may forbid writing
+	skipped := map[string]bool{}
 	sum, err := r.readAll(ctx, func(h *tar.Header, content io.Reader) error {
+		if isHostDevice(h) || h.Typeflag == tar.TypeLink && skipped[path.Clean(h.Linkname)] {
+			skipped[h.Name] = true
+			return nil
+		}
 		if h.Typeflag == tar.TypeDir {
 			dirs[h.Name] = h
 			if h.Name == "." {
@@ -79,11 +95,16 @@ func (r *streamReader) extractTo(ctx context.Context, dir string) (Sum, error) {
 			}
 			return root.Mkdir(h.Name, 0o700)
 		}
-		return r.extractEntry(root, h, content)
+		err := r.extractEntry(root, h, content)
+		if isDevice(h.Typeflag) && errors.Is(err, fs.ErrPermission) { // a whiteout needs privileges before Linux 5.8
+			skipped[h.Name], err = true, nil
+		}
+		return err
 	})
 	if err != nil {
 		return Sum{}, err
 	}
+	sum.Warning = skippedWarning(slices.Sorted(maps.Keys(skipped)))
 	for _, name := range slices.Backward(slices.Sorted(maps.Keys(dirs))) {
 		if err := setMetadataByName(root, dirs[name]); err != nil {
 			return Sum{}, fmt.Errorf("write volume: %s: %w", name, err)
@@ -98,71 +119,105 @@ func (r *streamReader) extractTo(ctx context.Context, dir string) (Sum, error) {
 	return sum, nil
 }
 
+// skippedWarning returns the warning about device files that were not restored, or "".
+func skippedWarning(names []string) string {
+	const maxNames = 10
+	if len(names) == 0 {
+		return ""
+	}
+	list := fmt.Sprintf("%.200q", names[:min(len(names), maxNames)])
+	if list = list[1 : len(list)-1]; len(names) > maxNames {
+		list += fmt.Sprintf(" and %d more", len(names)-maxNames)
+	}
+	return "device files are specific to a host, and were not restored: " + list + ": if a task needs them, extract them from the backup with tar"
+}
+
 // readAll calls each for every entry of a backup stream, and verifies the checksum.
 func (r *streamReader) readAll(ctx context.Context, each func(*tar.Header, io.Reader) error) (Sum, error) {
-	archive, _, err := r.readHeader(streamMagic)
-	if err != nil {
+	if _, err := r.readHeader(streamMagic); err != nil {
 		return Sum{}, err
 	}
-	return r.readEntries(ctx, archive, each)
+	return r.readEntries(ctx, each)
 }
 
 // readHeader reads the initial global PAX header, whose comment must equal magic.
-func (r *streamReader) readHeader(magic string) (*tar.Reader, *tar.Header, error) {
+func (r *streamReader) readHeader(magic string) (*tar.Header, error) {
 	r.incremental = magic == syncMagic
-	archive := tar.NewReader(r)
-	first, err := archive.Next()
+	first, err := tar.NewReader(r).Next()
 	if err != nil || first.Typeflag != tar.TypeXGlobalHeader || first.PAXRecords["comment"] != magic {
 		if err == nil || errors.Is(err, tar.ErrHeader) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-			return nil, nil, cluster.Errorf(cluster.CodeInvalid, "read volume backup: the input is not a volume backup, or is from a newer version: "+
+			return nil, cluster.Errorf(cluster.CodeInvalid, "read volume backup: the input is not a volume backup, or is from a newer version: "+
 				"use a .tar or .tar.zst file that `cluster volume backup` wrote, and decompress other formats first")
 		}
-		if strings.HasPrefix(err.Error(), errPrefix) {
-			return nil, nil, err
-		}
-		return nil, nil, fmt.Errorf("read volume backup: %w", err)
+		return nil, r.streamError(err)
 	}
-	return archive, first, nil
+	return first, nil
 }
 
 // readEntries calls each for every remaining entry, and verifies the checksum.
-func (r *streamReader) readEntries(ctx context.Context, archive *tar.Reader, each func(*tar.Header, io.Reader) error) (Sum, error) {
+func (r *streamReader) readEntries(ctx context.Context, each func(*tar.Header, io.Reader) error) (Sum, error) {
 	for {
 		if err := context.Cause(ctx); err != nil {
 			return Sum{}, err
 		}
-		h, err := archive.Next()
-		if errors.Is(err, io.EOF) {
+		h, content, err := r.nextEntry()
+		if err == io.EOF {
 			return r.verifyTrailer()
 		}
-		if err == nil && !(r.incremental && h.Typeflag == tar.TypeXGlobalHeader) {
-			err = r.checkEntry(h)
-			r.files++
-		}
 		if err != nil {
-			return Sum{}, corruptError(err)
+			return Sum{}, r.streamError(err)
 		}
-		if err := each(h, archive); err != nil {
-			if errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, tar.ErrHeader) {
-				return Sum{}, corruptError(err)
+		if err := each(h, content); err != nil {
+			if errors.Is(err, io.ErrUnexpectedEOF) || r.readErr != nil && errors.Is(err, r.readErr) {
+				return Sum{}, r.streamError(err)
 			}
 			return Sum{}, fmt.Errorf("write volume: %.300s: %w", h.Name, err)
 		}
+		if _, err := io.Copy(io.Discard, content); err != nil {
+			return Sum{}, r.streamError(err)
+		}
 	}
+}
+
+// nextEntry reads and checks the headers of an entry. The content of the previous one must have
+// been read. Each entry has its own tar.Reader, because the content of a sparse file bypasses it.
+func (r *streamReader) nextEntry() (h *tar.Header, content io.Reader, err error) {
+	if _, err := io.CopyN(io.Discard, r, -r.bytesRead&(blockSize-1)); err != nil { // padding
+		return nil, nil, io.ErrUnexpectedEOF
+	}
+	archive := tar.NewReader(r)
+	r.headers, r.recording = r.headers[:0], true
+	h, err = archive.Next()
+	r.recording = false
+	if err != nil || r.incremental && h.Typeflag == tar.TypeXGlobalHeader {
+		return h, archive, err
+	}
+	r.files++
+	if err := r.checkEntry(h); err != nil {
+		return nil, nil, err
+	}
+	if sparse, err := isSparse(h); !sparse {
+		return h, archive, err
+	}
+	extents, total, err := parseSparseMap(r.headers, h.Size)
+	return h, &sparseContent{io.LimitedReader{R: r, N: total}, extents}, err
 }
 
 // errPrefix starts the errors about a damaged backup, including those of a decompressor that the
 // stream is read through.
 const errPrefix = "read volume backup: "
 
-func corruptError(err error) error {
-	if strings.HasPrefix(err.Error(), errPrefix) {
-		return err
+// streamError explains why the stream could not be parsed. A failure to read it is not damage.
+func (r *streamReader) streamError(err error) error {
+	switch cause := cmp.Or(r.readErr, err); {
+	case strings.HasPrefix(cause.Error(), errPrefix):
+		return cause
+	case errors.Is(cause, io.ErrUnexpectedEOF):
+		return cluster.Errorf(cluster.CodeInvalid, errPrefix+"it is truncated")
+	case r.readErr != nil:
+		return fmt.Errorf(errPrefix+"%w", cause)
 	}
-	if errors.Is(err, io.ErrUnexpectedEOF) {
-		return cluster.Errorf(cluster.CodeInvalid, "read volume backup: it is truncated")
-	}
-	return cluster.Errorf(cluster.CodeInvalid, "read volume backup: it is corrupt: %w", err)
+	return cluster.Errorf(cluster.CodeInvalid, errPrefix+"it is corrupt: %w", err)
 }
 
 // checkEntry rejects entries that this package never writes, and normalizes the name.
@@ -174,6 +229,10 @@ func (r *streamReader) checkEntry(h *tar.Header) error {
 	h.Name = name
 	switch h.Typeflag {
 	case tar.TypeReg, tar.TypeDir, tar.TypeSymlink, tar.TypeLink, tar.TypeFifo:
+	case tar.TypeChar, tar.TypeBlock:
+		if r.incremental && isHostDevice(h) {
+			return fmt.Errorf("%.100q is a device file", h.Name)
+		}
 	default:
 		return fmt.Errorf("%.100q has the unsupported type %q", h.Name, h.Typeflag)
 	}
@@ -187,11 +246,11 @@ func (r *streamReader) checkEntry(h *tar.Header) error {
 func (r *streamReader) verifyTrailer() (Sum, error) {
 	sum := Sum{SHA256: hex.EncodeToString(r.hash.Sum(nil)), Files: r.files, Bytes: r.bytesRead + blockSize}
 	last := make([]byte, blockSize)
-	if _, err := io.ReadFull(r.from, last); err != nil {
-		return Sum{}, corruptError(io.ErrUnexpectedEOF)
+	if _, err := io.ReadFull(r, last); err != nil {
+		return Sum{}, r.streamError(io.ErrUnexpectedEOF)
 	}
 	if want := sum.String(); string(bytes.TrimRight(last, "\x00")) != want {
-		return Sum{}, corruptError(errors.New("checksum mismatch"))
+		return Sum{}, r.streamError(errors.New("checksum mismatch"))
 	}
 	return sum, nil
 }
@@ -199,8 +258,8 @@ func (r *streamReader) verifyTrailer() (Sum, error) {
 // extractEntry creates a non-directory entry from the stream.
 func (r *streamReader) extractEntry(root *os.Root, h *tar.Header, content io.Reader) error {
 	return createEntry(root, h, func(to *os.File) error {
-		if h.PAXRecords[paxSparsePrefix+"major"] != "" {
-			return r.copySparse(to, content, h.Size)
+		if sparse, ok := content.(*sparseContent); ok {
+			return sparse.writeTo(to, h.Size, r.buffer)
 		}
 		_, err := io.CopyBuffer(&writebackWriter{file: to}, content, r.buffer)
 		return err
@@ -216,10 +275,7 @@ func createEntry(root *os.Root, h *tar.Header, fill func(*os.File) error) error 
 		if err := root.Symlink(h.Linkname, h.Name); err != nil {
 			return err
 		}
-		if err := setOwner(func(uid, gid int) error { return root.Lchown(h.Name, uid, gid) }, h); err != nil {
-			return err
-		}
-		return setLinkTime(root, h.Name, h.ModTime)
+		return setMetadataUnopened(root, h)
 	case tar.TypeFifo:
 		if err := makePipe(root, h.Name); err != nil {
 			return err
@@ -229,10 +285,7 @@ func createEntry(root *os.Root, h *tar.Header, fill func(*os.File) error) error 
 		if err := makeDevice(root, h); err != nil {
 			return err
 		}
-		if err := setOwner(func(uid, gid int) error { return root.Lchown(h.Name, uid, gid) }, h); err != nil {
-			return err
-		}
-		return errors.Join(root.Chmod(h.Name, h.FileInfo().Mode().Perm()), root.Chtimes(h.Name, h.ModTime, h.ModTime))
+		return setMetadataUnopened(root, h)
 	}
 	to, err := root.OpenFile(h.Name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
@@ -261,27 +314,6 @@ func (w *writebackWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// copySparse writes a sparse file. It leaves a hole for every page of zeros.
-func (r *streamReader) copySparse(to *os.File, content io.Reader, size int64) error {
-	const pageSize = 4 << 10
-	zeros := make([]byte, pageSize)
-	for at := int64(0); at < size; {
-		n, err := io.ReadFull(content, r.buffer[:min(size-at, chunkSize)])
-		if err != nil {
-			return err
-		}
-		for some := range slices.Chunk(r.buffer[:n], pageSize) {
-			if !bytes.Equal(some, zeros[:len(some)]) {
-				if _, err := to.WriteAt(some, at); err != nil {
-					return err
-				}
-			}
-			at += int64(len(some))
-		}
-	}
-	return to.Truncate(size)
-}
-
 // setOwner sets a file's owner if the process is root.
 func setOwner(chown func(uid, gid int) error, h *tar.Header) error {
 	if os.Geteuid() != 0 {
@@ -297,23 +329,41 @@ func setMetadata(root *os.Root, to *os.File, h *tar.Header) error {
 		return err
 	}
 	// Setting a user attribute requires write permission, which the mode or an ACL may take away.
-	if err := setXattrs(to, h, true); err != nil {
+	set := func(name, value string) error { return setXattr(to, name, value) }
+	if err := setXattrs(set, h, true); err != nil {
 		return err
 	}
 	if err := to.Chmod(h.FileInfo().Mode()); err != nil {
 		return err
 	}
-	if err := setXattrs(to, h, false); err != nil {
+	if err := setXattrs(set, h, false); err != nil {
 		return err
 	}
-	return root.Chtimes(h.Name, h.ModTime, h.ModTime)
+	return fstree.SetTime(root, h.Name, h.ModTime)
+}
+
+// setMetadataUnopened is setMetadata for a symlink or a device file, which cannot have user
+// attributes.
+func setMetadataUnopened(root *os.Root, h *tar.Header) error {
+	if err := setOwner(func(uid, gid int) error { return root.Lchown(h.Name, uid, gid) }, h); err != nil {
+		return err
+	}
+	if h.Typeflag != tar.TypeSymlink {
+		if err := root.Chmod(h.Name, h.FileInfo().Mode().Perm()); err != nil {
+			return err
+		}
+	}
+	if err := setXattrs(func(name, value string) error { return setXattrByName(root, h.Name, name, value) }, h, false); err != nil {
+		return err
+	}
+	return fstree.SetTime(root, h.Name, h.ModTime)
 }
 
 // setXattrs sets either the extended attributes in the "user" namespace or all the others.
-func setXattrs(to *os.File, h *tar.Header, user bool) error {
+func setXattrs(set func(name, value string) error, h *tar.Header, user bool) error {
 	for key, value := range h.PAXRecords {
 		if name, is := strings.CutPrefix(key, paxXattrPrefix); is && strings.HasPrefix(name, "user.") == user {
-			if err := setXattr(to, name, value); err != nil {
+			if err := set(name, value); err != nil {
 				return fmt.Errorf("set attribute %.100q: %w", name, err)
 			}
 		}

@@ -186,7 +186,7 @@ func TestSparseMapIsLimited(t *testing.T) {
 	var stream bytes.Buffer
 	w := newStreamWriter(&stream)
 	w.maxSparseMap = 1 << 10
-	err = errors.Join(w.writeMagic(), w.writeEntry(root, "disk"))
+	err = errors.Join(w.writeMagic(Info{}), w.writeEntry(root, "disk"))
 	if _, endErr := w.writeTrailer(); errors.Join(err, endErr) != nil {
 		t.Fatal(err, endErr)
 	}
@@ -252,11 +252,10 @@ func TestExtractionStaysInsideDirectory(t *testing.T) {
 		"hard link": func(w *streamWriter) error {
 			return w.writeHeader(&fileEntry{path: "a", kind: '1', target: "../../etc/passwd"}, nil)
 		},
-		"device": func(w *streamWriter) error { return w.writeHeader(&fileEntry{path: "a", kind: '4'}, nil) },
 	} {
 		var stream bytes.Buffer
 		w := newStreamWriter(&stream)
-		if err := w.writeMagic(); err != nil {
+		if err := w.writeMagic(Info{}); err != nil {
 			t.Fatal(err)
 		}
 		if err := write(w); err != nil {

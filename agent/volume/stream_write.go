@@ -48,6 +48,8 @@ type Sum struct {
 	SHA256 string // in hex, of everything but the trailer
 	Files  int    // including directories and links
 	Bytes  int64  // size of the whole stream
+	// Warning names the files that were not extracted, or is "".
+	Warning string `json:",omitempty"`
 }
 
 func (s Sum) String() string {
@@ -95,15 +97,20 @@ type inode struct{ device, number uint64 }
 
 // Write writes the contents of dir as a backup stream. The directory must not be modified
 // meanwhile: a file that shrinks causes an error. Sockets are skipped, because they are meaningless
-// elsewhere, and device files are rejected.
+// elsewhere.
 func Write(ctx context.Context, to io.Writer, dir string) (Sum, error) {
+	return WriteBackup(ctx, to, dir, cluster.Volume{})
+}
+
+// WriteBackup is like Write, and also records the access modes of the volume; see [Info].
+func WriteBackup(ctx context.Context, to io.Writer, dir string, v cluster.Volume) (Sum, error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return Sum{}, fmt.Errorf("read volume: %w", err)
 	}
 	defer root.Close()
 	w := newStreamWriter(to)
-	if err := w.writeMagic(); err != nil {
+	if err := w.writeMagic(Info{Size: diskUsage(dir), Capabilities: v.RequestedCapabilities}); err != nil {
 		return Sum{}, err
 	}
 	err = walk(root, ".", func(name string, err error) error {
@@ -161,8 +168,8 @@ func newStreamWriter(to io.Writer) *streamWriter {
 	return &streamWriter{to: to, hash: sha256.New(), linked: map[inode]string{}, buffer: make([]byte, chunkSize), maxSparseMap: maxSparseMapSize}
 }
 
-func (w *streamWriter) writeMagic() error {
-	return w.writePAXHeader(tar.TypeXGlobalHeader, map[string]string{"comment": streamMagic})
+func (w *streamWriter) writeMagic(info Info) error {
+	return w.writePAXHeader(tar.TypeXGlobalHeader, info.records())
 }
 
 func (w *streamWriter) writeTrailer() (Sum, error) {
@@ -193,9 +200,6 @@ func (w *streamWriter) pad() error {
 // writeEntry writes one file with its content.
 func (w *streamWriter) writeEntry(root *os.Root, name string) error {
 	f, from, err := openEntry(root, name)
-	if err == nil {
-		err = f.checkPortable()
-	}
 	if err != nil || f.kind == 0 {
 		return err
 	}
@@ -216,12 +220,14 @@ func (w *streamWriter) writeEntry(root *os.Root, name string) error {
 	return w.writeContent(f, from)
 }
 
-// checkPortable rejects device files, which are specific to a host.
-func (f *fileEntry) checkPortable() error {
-	if f.kind == tar.TypeChar || f.kind == tar.TypeBlock {
-		return cluster.Errorf(cluster.CodeRejected, "%s is a device file, which is specific to its host: remove it from the volume", f.path)
-	}
-	return nil
+func isDevice(kind byte) bool { return kind == tar.TypeChar || kind == tar.TypeBlock }
+
+// isHostDevice reports whether a file gives access to a device. Such a file is never created from a
+// stream: its numbers are specific to a host, and it would open the host's disks to the stream's
+// author. Character device 0:0 is not a device but an overlayfs whiteout, which Docker in Docker
+// creates.
+func isHostDevice(h *tar.Header) bool {
+	return isDevice(h.Typeflag) && (h.Typeflag == tar.TypeBlock || h.Devmajor != 0 || h.Devminor != 0)
 }
 
 // openEntry returns a file's metadata, and opens it if it is a regular file or a directory. The
@@ -245,21 +251,25 @@ func openEntry(root *os.Root, name string) (f *fileEntry, from *os.File, err err
 		f.kind = tar.TypeDir
 	case fs.ModeNamedPipe:
 		f.kind = tar.TypeFifo
-		return f, nil, nil
 	case fs.ModeSymlink:
 		f.kind = tar.TypeSymlink
-		f.target, err = root.Readlink(name)
-		return f, nil, err
+		if f.target, err = root.Readlink(name); err != nil {
+			return nil, nil, err
+		}
 	case fs.ModeSocket:
 		return f, nil, nil
 	case fs.ModeDevice:
 		f.kind = tar.TypeBlock
-		return f, nil, nil
 	case fs.ModeDevice | fs.ModeCharDevice:
 		f.kind = tar.TypeChar
-		return f, nil, nil
 	default:
 		return nil, nil, cluster.Errorf(cluster.CodeRejected, "%s has an unsupported file type: remove it from the volume", name)
+	}
+	if f.kind != tar.TypeReg && f.kind != tar.TypeDir {
+		if f.xattrs, err = readXattrsByName(root, name); err != nil {
+			return nil, nil, fmt.Errorf("read %s: %w", name, err)
+		}
+		return f, nil, nil
 	}
 	if from, err = root.OpenFile(name, os.O_RDONLY|nonBlocking, 0); err != nil {
 		return nil, nil, err
@@ -342,7 +352,7 @@ func (w *streamWriter) writeHeader(f *fileEntry, extents []extent) error {
 	if err := w.writePAXHeader(tar.TypeXHeader, records); err != nil {
 		return err
 	}
-	if err := w.writeUstarHeader(f.kind, path.Base(name), size, f.mode, f.uid, f.gid, f.mtime); err != nil {
+	if err := w.writeUstarHeader(f, path.Base(name), size); err != nil {
 		return err
 	}
 	return w.write([]byte(sparseMap))
@@ -400,7 +410,7 @@ func (w *streamWriter) writePAXHeader(kind byte, records map[string]string) erro
 		}
 		text.WriteString(strconv.Itoa(length) + line)
 	}
-	if err := w.writeUstarHeader(kind, "more", int64(text.Len()), 0o644, 0, 0, time.Time{}); err != nil {
+	if err := w.writeUstarHeader(&fileEntry{kind: kind, mode: 0o644}, "more", int64(text.Len())); err != nil {
 		return err
 	}
 	if err := w.write([]byte(text.String())); err != nil {
@@ -411,7 +421,7 @@ func (w *streamWriter) writePAXHeader(kind byte, records map[string]string) erro
 
 // writeUstarHeader writes a basic ustar header. Values that do not fit are in the preceding PAX
 // header.
-func (w *streamWriter) writeUstarHeader(kind byte, name string, size, mode int64, uid, gid int, changed time.Time) error {
+func (w *streamWriter) writeUstarHeader(f *fileEntry, name string, size int64) error {
 	head := make([]byte, blockSize)
 	number := func(at, digits int, value int64) {
 		if text := fmt.Sprintf("%0*o", digits, max(value, 0)); len(text) == digits {
@@ -421,14 +431,18 @@ func (w *streamWriter) writeUstarHeader(kind byte, name string, size, mode int64
 		}
 	}
 	copy(head[:100], name)
-	number(100, 7, mode)
-	number(108, 7, int64(uid))
-	number(116, 7, int64(gid))
+	number(100, 7, f.mode)
+	number(108, 7, int64(f.uid))
+	number(116, 7, int64(f.gid))
 	number(124, 11, size)
-	number(136, 11, changed.Unix())
+	number(136, 11, f.mtime.Unix())
 	copy(head[148:], "        ") // the checksum field counts as spaces
-	head[156] = cmp.Or(kind, tar.TypeReg)
+	head[156] = cmp.Or(f.kind, tar.TypeReg)
 	copy(head[257:], "ustar\x0000")
+	if isDevice(f.kind) {
+		number(329, 7, int64(f.major))
+		number(337, 7, int64(f.minor))
+	}
 	sum := int64(0)
 	for _, b := range head {
 		sum += int64(b)

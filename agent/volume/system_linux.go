@@ -12,7 +12,6 @@ import (
 	"path/filepath"
 	"strings"
 	"syscall"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -28,11 +27,47 @@ func (f *fileEntry) setStat(info os.FileInfo) {
 	f.major, f.minor = unix.Major(uint64(s.Rdev)), unix.Minor(uint64(s.Rdev))
 }
 
-// readXattrs returns a file's extended attributes. It omits SELinux labels, which each host assigns
-// itself.
+// readXattrs returns an open file's extended attributes.
 func readXattrs(f *os.File) (map[string]string, error) {
+	return collectXattrs(
+		func(names []byte) (int, error) { return unix.Flistxattr(int(f.Fd()), names) },
+		func(name string, value []byte) (int, error) { return unix.Fgetxattr(int(f.Fd()), name, value) })
+}
+
+// readXattrsByName returns the extended attributes of a symlink or special file.
+func readXattrsByName(root *os.Root, file string) (all map[string]string, err error) {
+	err = withPinnedPath(root, file, func(pinned string) error {
+		all, err = collectXattrs(
+			func(names []byte) (int, error) { return unix.Llistxattr(pinned, names) },
+			func(name string, value []byte) (int, error) { return unix.Lgetxattr(pinned, name, value) })
+		return err
+	})
+	if errors.Is(err, unix.ENOENT) { // the file was removed, or /proc is not mounted
+		return nil, nil
+	}
+	return all, err
+}
+
+func setXattrByName(root *os.Root, file, name, value string) error {
+	return withPinnedPath(root, file, func(pinned string) error { return unix.Lsetxattr(pinned, name, []byte(value), 0) })
+}
+
+// withPinnedPath calls use with a path of the file that stays inside root, even if a task replaces
+// a parent directory with a symlink.
+func withPinnedPath(root *os.Root, file string, use func(pinned string) error) error {
+	dir, err := root.OpenFile(path.Dir(file), unix.O_PATH|unix.O_DIRECTORY, 0)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	return use(fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), path.Base(file)))
+}
+
+// collectXattrs reads all extended attributes except SELinux labels, which each host assigns
+// itself.
+func collectXattrs(list func(names []byte) (int, error), get func(name string, value []byte) (int, error)) (map[string]string, error) {
 	names := make([]byte, 64<<10) // the kernel's maximum
-	n, err := unix.Flistxattr(int(f.Fd()), names)
+	n, err := list(names)
 	if errors.Is(err, unix.ENOTSUP) || err == nil && n == 0 {
 		return nil, nil
 	}
@@ -48,7 +83,7 @@ func readXattrs(f *os.File) (map[string]string, error) {
 		if strings.Contains(name, "=") {
 			return nil, fmt.Errorf("%q contains a character that tar cannot store", name)
 		}
-		n, err := unix.Fgetxattr(int(f.Fd()), name, value)
+		n, err := get(name, value)
 		if err != nil {
 			return nil, err
 		}
@@ -104,17 +139,6 @@ func makeDevice(root *os.Root, h *tar.Header) error {
 		kind = unix.S_IFBLK
 	}
 	return unix.Mknodat(int(dir.Fd()), path.Base(h.Name), kind|0o600, int(unix.Mkdev(uint32(h.Devmajor), uint32(h.Devminor))))
-}
-
-// setLinkTime sets the times of a symlink itself.
-func setLinkTime(root *os.Root, name string, at time.Time) error {
-	dir, err := root.Open(path.Dir(name))
-	if err != nil {
-		return err
-	}
-	defer dir.Close()
-	stamp := unix.NsecToTimespec(at.UnixNano())
-	return unix.UtimesNanoAt(int(dir.Fd()), path.Base(name), []unix.Timespec{stamp, stamp}, unix.AT_SYMLINK_NOFOLLOW)
 }
 
 // syncFilesystem flushes the file system that contains path.

@@ -6,7 +6,6 @@ import (
 	"archive/tar"
 	"errors"
 	"os"
-	"time"
 
 	"github.com/cluster/cluster/agent/internal/fstree"
 )
@@ -39,4 +38,5 @@ func copyOwnerAndMode(string, string) error { return nil }
 
 func startWriteback(*os.File, int64, int64) {}
 
-func setLinkTime(*os.Root, string, time.Time) error { return nil }
+func readXattrsByName(*os.Root, string) (map[string]string, error) { return nil, nil }
+func setXattrByName(*os.Root, string, string, string) error        { return errors.ErrUnsupported }

@@ -46,6 +46,9 @@ const (
 	frozenFile = "frozen.json"
 )
 
+// ErrTaskStarting matches the error of a backup that has to wait until a task of the volume runs.
+var ErrTaskStarting = errors.New("try again once it is running")
+
 // serveVolumeData streams a backup of a volume (GET), or restores one.
 func (m *volumeManager) serveVolumeData(v cluster.Volume, w http.ResponseWriter, r *http.Request) error {
 	if r.Method == http.MethodGet {
@@ -69,6 +72,9 @@ func (m *volumeManager) serveVolumeData(v cluster.Volume, w http.ResponseWriter,
 		return err
 	}
 	m.log.Info("volume restored", "volume", v.Name)
+	if sum.Warning != "" {
+		m.log.Warn("the restored volume lacks some files", "volume", v.Name, "err", sum.Warning)
+	}
 	return writeJSON(w, r, sum)
 }
 
@@ -80,11 +86,20 @@ func (m *volumeManager) readVolume(v cluster.Volume, w http.ResponseWriter, r *h
 	}
 	defer release()
 	w.Header().Set("Content-Type", "application/x-tar")
-	if _, err := volume.Write(r.Context(), w, dir); err != nil {
+	if _, err := volume.WriteBackup(r.Context(), w, dir, v); err != nil {
 		m.log.Warn("cannot read the whole volume", "volume", v.Name, "err", err)
-		panic(http.ErrAbortHandler) // a partial response must not look complete
+		abortVolumeStream(w, err)
 	}
 	return nil
+}
+
+// abortVolumeStream sends the error of a stream that has begun, and aborts the response, so that it
+// does not look complete. It does not return.
+func abortVolumeStream(w http.ResponseWriter, cause error) {
+	if volume.WriteFailure(w, cause) == nil {
+		_ = http.NewResponseController(w).Flush() // fails if the receiver is gone
+	}
+	panic(http.ErrAbortHandler)
 }
 
 // consistentView returns a directory whose content does not change until release is called. If
@@ -131,19 +146,25 @@ func (m *volumeManager) save(ctx context.Context, v cluster.Volume, to io.Writer
 		return err
 	}
 	defer release()
-	_, err = volume.Write(ctx, to, dir)
+	_, err = volume.WriteBackup(ctx, to, dir, v)
 	return err
 }
 
 // copyVolume copies a volume in use: first while its tasks run, then the remaining changes while
 // they are frozen.
 func (m *volumeManager) copyVolume(ctx context.Context, v cluster.Volume) (*volume.Copy, error) {
+	if _, err := m.runningWriters(v); err != nil { // before the copy and the hooks, so that a retry is cheap
+		return nil, err
+	}
 	copied, err := m.store.Copy(v)
 	if err != nil {
 		return nil, err
 	}
 	if err := m.fillCopy(ctx, v, copied); err != nil {
 		return nil, errors.Join(err, copied.Close())
+	}
+	if skipped := copied.Skipped(); len(skipped) > 0 {
+		m.log.Warn("the backup lacks device files, because the agent may not create their temporary copies", "volume", v.Name, "path", strings.Join(skipped, ", "))
 	}
 	return copied, nil
 }
@@ -169,15 +190,9 @@ func (m *volumeManager) fillCopy(ctx context.Context, v cluster.Volume, copied *
 // frozenTask is an entry of frozenFile.
 type frozenTask struct{ Driver, ID string }
 
-// freeze freezes the tasks that use the volume, and keeps others from starting with it. The caller
-// must call thaw, even after an error.
-func (m *volumeManager) freeze(ctx context.Context, v cluster.Volume) (thaw func() error, err error) {
-	noop := func() error { return nil }
-	release, err := m.store.Hold(v.ID, "it is being copied")
-	if err != nil {
-		return noop, err
-	}
-	var all []frozenTask
+// runningWriters returns the running tasks that may write to the volume. It fails with
+// ErrTaskStarting while one is starting, which cannot be frozen yet.
+func (m *volumeManager) runningWriters(v cluster.Volume) (all []frozenTask, err error) {
 	for _, r := range m.volumeUsers(v) {
 		rec := r.record()
 		for i, t := range rec.Tasks {
@@ -186,10 +201,25 @@ func (m *volumeManager) freeze(ctx context.Context, v cluster.Volume) (thaw func
 			case t.Stage == stageRunning:
 				all = append(all, frozenTask{rec.spec(i).Driver, taskID(r.id, t.Name, t.Attempt)})
 			case t.Stage == stageStarting && !t.PrepareOnly: // it may already have the volume, and could write at any moment
-				release()
-				return noop, cluster.Errorf(cluster.CodeUnavailable, "copy volume %q: task %q of allocation %s is starting: try again once it is running", v.Name, t.Name, r.id.Short())
+				return nil, cluster.Errorf(cluster.CodeUnavailable, "copy volume %q: task %q of allocation %s is starting: %w", v.Name, t.Name, r.id.Short(), ErrTaskStarting)
 			}
 		}
+	}
+	return all, nil
+}
+
+// freeze freezes the tasks that use the volume, and keeps others from starting with it. The caller
+// must call thaw, even after an error.
+func (m *volumeManager) freeze(ctx context.Context, v cluster.Volume) (thaw func() error, err error) {
+	noop := func() error { return nil }
+	release, err := m.store.Hold(v.ID, "it is being copied")
+	if err != nil {
+		return noop, err
+	}
+	all, err := m.runningWriters(v)
+	if err != nil {
+		release()
+		return noop, err
 	}
 	m.freezeMu.Lock()
 	others := m.loadFrozen()

@@ -15,6 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 )
@@ -172,11 +173,30 @@ func TestBackupIsRefusedWhileTaskStarts(t *testing.T) {
 		if got := doRequest(n, "GET", path, nil); got.Code == http.StatusOK || !strings.Contains(got.Body.String(), `task "a" of allocation`) {
 			t.Errorf("while it starts: %d %.200q", got.Code, got.Body)
 		}
+		if err := n.node.SaveVolume(t.Context(), made, io.Discard); !errors.Is(err, ErrTaskStarting) {
+			t.Errorf("a scheduled backup while it starts: %v", err)
+		}
 		sleep(time.Minute)
 		if got := doRequest(n, "GET", path, nil); got.Code != http.StatusOK {
 			t.Errorf("when it runs: %d %.200q", got.Code, got.Body)
 		}
 	})
+}
+
+func TestVolumeStreamEndsWithItsError(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		io.WriteString(w, "some data")
+		abortVolumeStream(w, errors.New("the disk fails"))
+	}))
+	defer server.Close()
+	resp, err := server.Client().Get(server.URL)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	if data, err := io.ReadAll(volume.WatchFailure(resp.Body)); string(data) != "some data" || err == nil || !strings.HasSuffix(err.Error(), "the disk fails") {
+		t.Errorf("%q, %v", data, err)
+	}
 }
 
 // An unmounted disk leaves an empty directory, which must be neither backed up nor migrated.

@@ -213,7 +213,7 @@ func (m *volumeManager) receivePass(ctx context.Context, v cluster.Volume, last 
 		doing = "copying the remaining changes"
 	}
 	m.migrations.updateProgress(v.ID, func(p *cluster.VolumeProgress) { p.Doing, p.Fault = doing, "" })
-	_, err = m.store.Receive(ctx, v.ID, countingReader{from, func(n int) {
+	_, err = m.store.Receive(ctx, v.ID, countingReader{volume.WatchFailure(from), func(n int) {
 		m.migrations.updateProgress(v.ID, func(p *cluster.VolumeProgress) { p.Bytes += int64(n) })
 	}})
 	return err
@@ -253,7 +253,7 @@ func (m *volumeManager) serveFollow(v cluster.Volume, w http.ResponseWriter, r *
 	w.Header().Set("Content-Type", "application/x-tar")
 	if _, err := m.migrations.source(v.ID).Write(r.Context(), w, v.HostPath, r.URL.Query().Get("has")); err != nil {
 		m.log.Warn("another node could not read the whole volume", "volume", v.Name, "err", err)
-		panic(http.ErrAbortHandler) // a partial response must not look complete
+		abortVolumeStream(w, err)
 	}
 	return nil
 }

@@ -39,14 +39,22 @@ func (c *Client) VolumeData(ctx context.Context, id cluster.ID) (io.ReadCloser, 
 // replace, unless the volume is empty. After an error the volume is unchanged. from is not read
 // after FillVolume returns.
 func (c *Client) FillVolume(ctx context.Context, id cluster.ID, from io.Reader, replace bool) error {
+	_, err := c.RestoreVolume(ctx, id, from, replace)
+	return err
+}
+
+// RestoreVolume is like FillVolume, and also returns a warning about files that the node did not
+// restore, or "".
+func (c *Client) RestoreVolume(ctx context.Context, id cluster.ID, from io.Reader, replace bool) (warning string, err error) {
 	q := Query{}
 	if replace {
 		q = q.with("replace", "true")
 	}
 	body := &detachableReader{reader: from}
 	defer body.detach()
-	_, err := c.Put(ctx, VolumeDataWrite.URL(id.String()), q, body, nil)
-	return err
+	var result struct{ Warning string }
+	_, err = c.Put(ctx, VolumeDataWrite.URL(id.String()), q, body, &result)
+	return result.Warning, err
 }
 
 // detachableReader shields the caller's reader from a transport that keeps reading after an early

@@ -1,8 +1,9 @@
-// Package fstree changes and removes directory trees that contain read-only directories.
+// Package fstree changes and removes directory trees that contain read-only directories, and writes
+// the times and holes of extracted files.
 //
 // Tasks create such directories (a Go module cache is full of them). Root ignores their modes, but
-// an agent that runs as an ordinary user must first grant itself access. Every function here tries
-// the plain operation first and changes modes only after a permission error. Only directories are
+// an agent that runs as an ordinary user must first grant itself access. The functions here try
+// the plain operation first and change modes only after a permission error. Only directories are
 // changed, never files, which may have hard links elsewhere, and never the target of a symlink.
 package fstree
 

@@ -1,0 +1,55 @@
+// This file describes a volume in the first header of its backup. Older versions and tar tools
+// ignore these records.
+
+package volume
+
+import (
+	"archive/tar"
+	"bytes"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// paxAccessModes is the PAX key of the volume's access modes, separated by spaces.
+const paxAccessModes = "CLUSTER.access"
+
+// InfoSize is the number of bytes at the start of a backup that ParseInfo needs.
+const InfoSize = 2 * blockSize
+
+// Info describes the volume that a backup was made of.
+type Info struct {
+	Size         int64 // disk usage in bytes, which approximates the size of the backup
+	Capabilities []cluster.VolumeCapability
+}
+
+// records returns the PAX records of a backup's first header.
+func (i Info) records() map[string]string {
+	records := map[string]string{"comment": streamMagic, paxTotalSize: strconv.FormatInt(i.Size, 10)}
+	var modes []string
+	for _, c := range i.Capabilities {
+		if !slices.Contains(modes, c.AccessMode) {
+			modes = append(modes, c.AccessMode)
+		}
+	}
+	if len(modes) > 0 {
+		records[paxAccessModes] = strings.Join(modes, " ")
+	}
+	return records
+}
+
+// ParseInfo reads the start of a backup. It returns the zero Info for a backup of an older version,
+// and for any other input.
+func ParseInfo(start []byte) (i Info) {
+	h, err := tar.NewReader(bytes.NewReader(start)).Next()
+	if err != nil || h.PAXRecords["comment"] != streamMagic {
+		return i
+	}
+	i.Size, _ = strconv.ParseInt(h.PAXRecords[paxTotalSize], 10, 64) // 0 if it is missing
+	for mode := range strings.FieldsSeq(h.PAXRecords[paxAccessModes]) {
+		i.Capabilities = append(i.Capabilities, cluster.VolumeCapability{AttachmentMode: "file-system", AccessMode: mode})
+	}
+	return i
+}
