@@ -48,6 +48,8 @@ type backupStore interface {
 
 type pendingFile interface {
 	io.Writer
+	// expect announces the file's approximate size.
+	expect(size int64)
 	// flush makes the data available to readBack. The file may be visible from then on.
 	flush() error
 	// readBack opens the written data for verification.
@@ -132,7 +134,7 @@ func (a *Archive) Save(ctx context.Context, name string, write func(io.Writer) e
 	if err != nil {
 		return sum, err
 	}
-	if err := write(compressed); err != nil {
+	if err := write(&sizeAnnouncer{to: compressed, file: to}); err != nil {
 		compressed.Close() // fails for the same reason
 		return sum, err
 	}
@@ -184,6 +186,22 @@ func (a *Archive) Verify(ctx context.Context, name string) (sum volume.Sum, err 
 		return sum, fmt.Errorf("verify backup %s: %w", a.Location(name), err)
 	}
 	return sum, nil
+}
+
+// sizeAnnouncer passes a backup on, and announces the size in its first header to the file.
+type sizeAnnouncer struct {
+	to    io.Writer
+	file  pendingFile
+	start []byte
+}
+
+func (w *sizeAnnouncer) Write(p []byte) (int, error) {
+	if missing := volume.InfoSize - len(w.start); missing > 0 {
+		if w.start = append(w.start, p[:min(len(p), missing)]...); len(w.start) == volume.InfoSize {
+			w.file.expect(volume.ParseInfo(w.start).Size)
+		}
+	}
+	return w.to.Write(p)
 }
 
 type countingWriter struct {

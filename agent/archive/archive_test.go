@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"archive/tar"
 	"context"
 	"errors"
 	"io"
@@ -9,7 +10,9 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -229,5 +232,34 @@ func TestSplit(t *testing.T) {
 		if place, name := Split(at); place != want[0] || name != want[1] {
 			t.Errorf("%s: %q, %q", at, place, name)
 		}
+	}
+}
+
+func TestPartSizeFollowsVolumeSize(t *testing.T) {
+	s := buckettest.New(t)
+	a, err := Open("s3://"+buckettest.Bucket, s.Setting)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer a.Close()
+	var firstPart atomic.Int64
+	s.Refuse(func(r *http.Request) int {
+		if r.Method != http.MethodPut {
+			return 0
+		}
+		firstPart.Store(r.ContentLength)
+		return http.StatusForbidden
+	})
+	_, err = a.Save(t.Context(), "a.tar", func(to io.Writer) error {
+		records := map[string]string{"comment": "cluster volume 1", "CLUSTER.size": strconv.FormatInt(80<<30, 10)}
+		stream := tar.NewWriter(to)
+		err := errors.Join(stream.WriteHeader(&tar.Header{Typeflag: tar.TypeXGlobalHeader, PAXRecords: records}), stream.Flush())
+		for err == nil {
+			_, err = to.Write(make([]byte, 1<<20))
+		}
+		return err
+	})
+	if cluster.CodeOf(err) != cluster.CodeForbidden || firstPart.Load() != 21<<20 {
+		t.Errorf("the first part has %d bytes: %v", firstPart.Load(), err)
 	}
 }

@@ -78,6 +78,8 @@ func (f *dirFile) explainFull(err error) error {
 	return cluster.Errorf(cluster.CodeRejected, "the disk is full after %d MB, and the partial file was removed: free up disk space, or choose another destination (%w)", size>>20, err)
 }
 
+func (f *dirFile) expect(int64) {}
+
 func (f *dirFile) flush() error { return f.explainFull(f.Sync()) }
 
 func (f *dirFile) readBack() (io.ReadCloser, error) { return os.Open(f.Name()) }

@@ -53,6 +53,8 @@ func (s *s3Store) create(ctx context.Context, name string) (pendingFile, error) 
 	return &s3File{Upload: s.bucket.Create(ctx, s.prefix+name), store: s, ctx: ctx, name: name}, nil
 }
 
+func (f *s3File) expect(size int64) { f.Expect(size) }
+
 func (f *s3File) flush() error {
 	err := f.Upload.Close()
 	f.visible = err == nil
