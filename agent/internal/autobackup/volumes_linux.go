@@ -4,6 +4,7 @@ package autobackup
 
 import (
 	"context"
+	"errors"
 	"io"
 	"log/slog"
 	"os"
@@ -32,6 +33,9 @@ const (
 	volumePollInterval = 15 * time.Second
 	// volumeRetryDelay is the delay after a failed backup.
 	volumeRetryDelay = 10 * time.Minute
+	// taskStartTimeout is how long a due backup waits for a starting task before it reports a
+	// failure. It keeps trying at every poll.
+	taskStartTimeout = 10 * time.Minute
 )
 
 // volumeSource lists and exports a node's volumes.
@@ -48,24 +52,31 @@ type volumeBackupRunner struct {
 	node     volumeSource
 	archive  *archive.Archive
 	next     map[cluster.ID]time.Time // when each volume's next backup is due
+	failed   map[cluster.ID]bool      // the volume's last attempt was reported as failed
+	waiting  map[cluster.ID]time.Time // since when a due backup has been waiting for a starting task
 	report   func(context.Context, cluster.Volume, cluster.VolumeBackup)
 	// isOldCopy reports whether the servers no longer know the volume. Backups of an old copy would
 	// look newer than those of the volume that replaced it. If it is nil, there are no old copies.
 	isOldCopy func(context.Context, cluster.Volume) bool
 }
 
+func newVolumeBackupRunner(schedule config.VolumeBackup, node volumeSource) *volumeBackupRunner {
+	return &volumeBackupRunner{schedule: schedule, node: node, next: map[cluster.ID]time.Time{}, failed: map[cluster.ID]bool{}, waiting: map[cluster.ID]time.Time{}}
+}
+
 // RunVolumes backs up the node's volumes on schedule until ctx is done. A volume's newest existing
 // backup determines when its next is due.
 func RunVolumes(ctx context.Context, c VolumeConfig) error {
 	schedule := c.Schedule
-	runner := &volumeBackupRunner{schedule: schedule, node: c.Node, next: map[cluster.ID]time.Time{}, report: func(ctx context.Context, v cluster.Volume, b cluster.VolumeBackup) {
+	runner := newVolumeBackupRunner(schedule, c.Node)
+	runner.report = func(ctx context.Context, v cluster.Volume, b cluster.VolumeBackup) {
 		if b.Fault != "" {
 			c.Logger.Error("cannot write volume backup; retrying", "volume", v.Name, "path", schedule.To, "err", b.Fault)
 		}
 		if _, err := c.API.SelfVolume(ctx, c.Self, api.SelfVolumeRequest{ID: v.ID, Backup: &b}); err != nil && ctx.Err() == nil { // not retried: the next backup is recorded anyway
 			c.Logger.Warn("cannot record a volume backup in the cluster state", "volume", v.Name, "err", err)
 		}
-	}}
+	}
 	runner.isOldCopy = func(ctx context.Context, v cluster.Volume) bool {
 		known, err := c.API.SelfVolume(ctx, c.Self, api.SelfVolumeRequest{ID: v.ID, Step: cluster.VolumeLook})
 		return err == nil && known == nil
@@ -106,12 +117,24 @@ func (runner *volumeBackupRunner) run(ctx context.Context, now func() time.Time)
 		}
 		start := now()
 		done, err := runner.save(ctx, v, start)
+		starting := errors.Is(err, work.ErrTaskStarting)
+		if !starting {
+			delete(runner.waiting, v.ID)
+		} else if runner.waiting[v.ID].IsZero() {
+			runner.waiting[v.ID] = start
+		}
 		switch {
-		case ctx.Err() != nil:
+		case ctx.Err() != nil, starting && start.Sub(runner.waiting[v.ID]) < taskStartTimeout:
 		case err != nil:
-			runner.next[v.ID] = now().Add(volumeRetryDelay)
+			if starting {
+				runner.waiting[v.ID] = start // the next report is due after another timeout
+			} else {
+				runner.next[v.ID] = now().Add(volumeRetryDelay)
+			}
+			runner.failed[v.ID] = true
 			runner.report(ctx, v, cluster.VolumeBackup{Failed: start.UnixNano(), Fault: err.Error()})
 		case done != nil:
+			delete(runner.failed, v.ID)
 			runner.report(ctx, v, *done)
 		}
 	}
@@ -119,30 +142,46 @@ func (runner *volumeBackupRunner) run(ctx context.Context, now func() time.Time)
 }
 
 // save backs up a volume and deletes its expired backups. It returns nil, nil if a recent backup
-// exists.
+// exists. After a failure, it verifies a recent backup instead, because an upload that could not be
+// read back stays in its bucket.
 func (runner *volumeBackupRunner) save(ctx context.Context, v cluster.Volume, now time.Time) (*cluster.VolumeBackup, error) {
 	backups, err := runner.archive.List(ctx, func(b archive.Backup) bool { return b.ID == v.ID.Short() })
 	if err != nil {
 		return nil, err
 	}
 	if n := len(backups); n > 0 && !backups[n-1].At.After(now) && now.Before(backups[n-1].At.Add(runner.schedule.Interval)) {
-		runner.next[v.ID] = backups[n-1].At.Add(runner.schedule.Interval)
-		return nil, nil
-	}
-	name := archive.NameFor(&v, now)
-	sum, err := runner.archive.Save(ctx, name, func(to io.Writer) error { return runner.node.SaveVolume(ctx, v, to) })
-	if err != nil {
-		return nil, err
-	}
-	runner.next[v.ID] = now.Add(runner.schedule.Interval)
-	times := make([]time.Time, 0, len(backups)+1)
-	for _, b := range backups {
-		times = append(times, b.At)
-	}
-	for i := range expiredBackups(append(times, now), now, config.Backup{Keep: runner.schedule.Keep, KeepFor: runner.schedule.KeepFor}) {
-		if err := runner.archive.Remove(ctx, backups[i].Name); err != nil {
+		recent := backups[n-1]
+		if !runner.failed[v.ID] {
+			runner.next[v.ID] = recent.At.Add(runner.schedule.Interval)
+			return nil, nil
+		}
+		sum, err := runner.archive.Verify(ctx, recent.Name)
+		if err == nil {
+			return runner.finish(ctx, v, backups[:n-1], recent, sum.Bytes)
+		}
+		if cluster.CodeOf(err) != cluster.CodeInvalid { // only a damaged backup is written again
 			return nil, err
 		}
 	}
-	return &cluster.VolumeBackup{At: now.UnixNano(), Place: runner.archive.Location(name), Bytes: sum.Bytes}, nil
+	written := archive.Backup{Name: archive.NameFor(&v, now), At: now}
+	sum, err := runner.archive.Save(ctx, written.Name, func(to io.Writer) error { return runner.node.SaveVolume(ctx, v, to) })
+	if err != nil {
+		return nil, err
+	}
+	return runner.finish(ctx, v, backups, written, sum.Bytes)
+}
+
+// finish schedules the backup after a verified one, and deletes the older ones that have expired.
+func (runner *volumeBackupRunner) finish(ctx context.Context, v cluster.Volume, older []archive.Backup, verified archive.Backup, size int64) (*cluster.VolumeBackup, error) {
+	runner.next[v.ID] = verified.At.Add(runner.schedule.Interval)
+	times := make([]time.Time, 0, len(older)+1)
+	for _, b := range older {
+		times = append(times, b.At)
+	}
+	for i := range expiredBackups(append(times, verified.At), verified.At, config.Backup{Keep: runner.schedule.Keep, KeepFor: runner.schedule.KeepFor}) {
+		if err := runner.archive.Remove(ctx, older[i].Name); err != nil {
+			return nil, err
+		}
+	}
+	return &cluster.VolumeBackup{At: verified.At.UnixNano(), Place: runner.archive.Location(verified.Name), Bytes: size}, nil
 }

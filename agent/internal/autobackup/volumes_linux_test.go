@@ -3,7 +3,9 @@ package autobackup
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -13,6 +15,7 @@ import (
 	"github.com/cluster/cluster/agent/bucket/buckettest"
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/agent/volume"
+	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
 )
 
@@ -47,8 +50,8 @@ func TestVolumeBackupsFollowSchedule(t *testing.T) {
 	} {
 		node := &fakeVolumeSource{volume: cluster.Volume{Name: "data", ID: cluster.ID{7}, HostPath: t.TempDir()}}
 		now, last, reports := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC), cluster.VolumeBackup{}, 0
-		runner := &volumeBackupRunner{schedule: config.VolumeBackup{To: to, Volumes: []string{"da*"}, Interval: time.Hour, Keep: 3, EnvFile: settings}, node: node, next: map[cluster.ID]time.Time{},
-			report: func(_ context.Context, _ cluster.Volume, b cluster.VolumeBackup) { last, reports = b, reports+1 }}
+		runner := newVolumeBackupRunner(config.VolumeBackup{To: to, Volumes: []string{"da*"}, Interval: time.Hour, Keep: 3, EnvFile: settings}, node)
+		runner.report = func(_ context.Context, _ cluster.Volume, b cluster.VolumeBackup) { last, reports = b, reports+1 }
 		advance := func(d time.Duration) {
 			t.Helper()
 			now = now.Add(d)
@@ -82,6 +85,68 @@ func TestVolumeBackupsFollowSchedule(t *testing.T) {
 		runner.isOldCopy = func(context.Context, cluster.Volume) bool { return true }
 		if advance(2 * time.Hour); reports != 7 {
 			t.Errorf("%s: an old copy was backed up", to)
+		}
+	}
+}
+
+// pollBackups returns a source with one volume, and a function that advances the clock, polls once
+// and returns all reports so far.
+func pollBackups(t *testing.T, to string) (*fakeVolumeSource, func(time.Duration) []cluster.VolumeBackup) {
+	node := &fakeVolumeSource{volume: cluster.Volume{Name: "data", ID: cluster.ID{7}, HostPath: t.TempDir()}}
+	runner := newVolumeBackupRunner(config.VolumeBackup{To: to, Volumes: []string{"data"}, Interval: time.Hour, Keep: 3}, node)
+	var reports []cluster.VolumeBackup
+	runner.report = func(_ context.Context, _ cluster.Volume, b cluster.VolumeBackup) { reports = append(reports, b) }
+	now := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
+	return node, func(d time.Duration) []cluster.VolumeBackup {
+		now = now.Add(d)
+		if err := runner.run(t.Context(), func() time.Time { return now }); err != nil {
+			t.Fatal(err)
+		}
+		return reports
+	}
+}
+
+func TestBackupWaitsForStartingTask(t *testing.T) {
+	node, poll := pollBackups(t, t.TempDir())
+	node.err = fmt.Errorf("task is starting: %w", work.ErrTaskStarting)
+	if reports := poll(0); len(reports) != 0 {
+		t.Errorf("a short wait is reported: %+v", reports)
+	}
+	poll(taskStartTimeout)
+	if reports := poll(volumePollInterval); len(reports) != 1 || !strings.Contains(reports[0].Fault, "is starting") {
+		t.Errorf("after a long wait: %+v", reports)
+	}
+	node.err = nil
+	if reports := poll(volumePollInterval); len(reports) != 2 || reports[1].At == 0 {
+		t.Errorf("once the task runs: %+v", reports)
+	}
+}
+
+func TestUnverifiedBackupIsVerifiedOnRetry(t *testing.T) {
+	for damaged, wantObjects := range map[bool]int{false: 1, true: 2} {
+		store := buckettest.New(t)
+		for _, name := range []string{"AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_REGION", "AWS_USE_INSTANCE_ROLE"} {
+			t.Setenv(name, store.Setting(name))
+		}
+		store.Refuse(func(r *http.Request) int {
+			if r.Method == http.MethodGet && strings.HasSuffix(r.URL.Path, ".zst") {
+				return http.StatusForbidden
+			}
+			return 0
+		})
+		_, poll := pollBackups(t, "s3://"+buckettest.Bucket)
+		poll(0)
+		if reports := poll(volumeRetryDelay); len(reports) != 2 || reports[1].Fault == "" || len(store.Objects()) != 1 {
+			t.Errorf("while reading fails: %d objects, %+v", len(store.Objects()), reports)
+		}
+		store.Refuse(nil)
+		for name, content := range store.Objects() {
+			if damaged {
+				store.Put(name, content[:len(content)/2])
+			}
+		}
+		if reports := poll(volumeRetryDelay); len(reports) != 3 || reports[2].At == 0 || len(store.Objects()) != wantObjects {
+			t.Errorf("damaged: %v: %d objects, %+v", damaged, len(store.Objects()), reports)
 		}
 	}
 }
