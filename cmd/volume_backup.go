@@ -3,17 +3,18 @@
 package cmd
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/cluster/cluster/agent/archive"
+	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
@@ -104,7 +105,7 @@ func (c *cmdContext) readVolume(client *api.Client, v *cluster.Volume, to io.Wri
 	defer from.Close()
 	shown := c.newProgressBar("copied")
 	defer shown.clear()
-	if _, err := io.Copy(to, shown.reader(from)); err != nil {
+	if _, err := io.Copy(to, shown.reader(volume.WatchFailure(from))); err != nil {
 		if errors.Is(err, io.ErrUnexpectedEOF) {
 			return fmt.Errorf("node %s aborted the transfer or went down: check its agent's log", c.nodeName(client, v.Holder()))
 		}
@@ -227,14 +228,19 @@ func (c *cmdContext) restoreVolume() error {
 	if target != nil {
 		v = target.Volume
 	}
-	from, shown, err := c.openBackup(c.Args().First(), v)
+	from, shown, err := c.openBackup(client, c.Args().Get(1), v)
 	if err != nil {
 		return err
 	}
 	defer func() { from.Close() }()
+	content := bufio.NewReader(from)
 	switch {
 	case target == nil:
-		v, err = c.createRestoreVolume(client, c.Args().First())
+		var start []byte
+		if start, err = content.Peek(volume.InfoSize); err != nil && err != io.EOF {
+			return fmt.Errorf("restore volume %q: %s: %w", truncateInput(c.Args().First()), shown, err)
+		}
+		v, err = c.createRestoreVolume(client, c.Args().First(), volume.ParseInfo(start))
 	case target.NodeLost:
 		var reopened io.ReadCloser
 		if v, reopened, err = c.replaceLostVolume(client, v, from, shown); err != nil {
@@ -242,6 +248,7 @@ func (c *cmdContext) restoreVolume() error {
 		}
 		from.Close()
 		from = reopened
+		content.Reset(from)
 	default:
 		v, err = c.resumeVolume(client, v)
 	}
@@ -249,7 +256,7 @@ func (c *cmdContext) restoreVolume() error {
 		return err
 	}
 	progress := c.newProgressBar("restored")
-	err = client.FillVolume(c.ctx(), v.ID, progress.reader(from), c.Bool("replace"))
+	warning, err := client.RestoreVolume(c.ctx(), v.ID, progress.reader(content), c.Bool("replace"))
 	progress.clear()
 	if progress.readErr != nil {
 		err = fmt.Errorf("restore volume %q: its content is unchanged: %s: %w", v.Name, shown, progress.readErr)
@@ -260,6 +267,9 @@ func (c *cmdContext) restoreVolume() error {
 			c.out.Warn("%s", retryRestoreHint(v))
 		}
 		return err
+	}
+	if warning != "" {
+		c.out.Warn("%s", termfmt.Printable(warning))
 	}
 	if c.wantsStructured() {
 		return c.printStructured(v)
@@ -296,8 +306,10 @@ func (c *cmdContext) checkSameNode(client *api.Client, v *cluster.Volume) error 
 }
 
 // createRestoreVolume creates a volume that no task can use until a backup is restored into it.
-func (c *cmdContext) createRestoreVolume(client *api.Client, name string) (*cluster.Volume, error) {
-	wanted := &cluster.Volume{Name: name, Parameters: map[string]string{"content": "backup"}, Namespace: c.namespace(cluster.DefaultNamespace)}
+// It gets the access modes that the backup records.
+func (c *cmdContext) createRestoreVolume(client *api.Client, name string, original volume.Info) (*cluster.Volume, error) {
+	wanted := &cluster.Volume{Name: name, Parameters: map[string]string{"content": "backup"}, Namespace: c.namespace(cluster.DefaultNamespace),
+		RequestedCapabilities: original.Capabilities}
 	if node := c.String("node"); node != "" {
 		id, err := c.resolveNodeID(client, node)
 		if err != nil {
@@ -310,61 +322,6 @@ func (c *cmdContext) createRestoreVolume(client *api.Client, name string) (*clus
 		return nil, err
 	}
 	return resp.Volume, nil
-}
-
-// openBackup opens the backup in the second argument: a file, standard input, or the volume's
-// latest backup in a directory. v is nil if the volume does not exist.
-func (c *cmdContext) openBackup(volume string, v *cluster.Volume) (from io.ReadCloser, shown string, err error) {
-	input := c.Args().Get(1)
-	if input == "-" {
-		if from, err = archive.Decompress(c.stdin()); err != nil {
-			return nil, "", fmt.Errorf("read backup from standard input: %w", err)
-		}
-		return from, "standard input", nil
-	}
-	location, name := c.splitBackupPath(input)
-	at, err := archive.Open(location, c.app.getenv)
-	if err != nil {
-		return nil, "", err
-	}
-	if name == "" {
-		if v != nil {
-			volume = v.Name
-		}
-		backups, err := at.List(c.ctx(), func(b archive.Backup) bool { return b.Volume == volume })
-		if err != nil {
-			return nil, "", err
-		}
-		if name, err = latestBackup(backups, volume, v); err != nil {
-			return nil, "", fmt.Errorf("find backup in %s: %w", location, err)
-		}
-	}
-	from, err = at.Read(c.ctx(), name)
-	return from, at.Location(name), err
-}
-
-// latestBackup returns the name of v's latest backup. If v is nil or has none, the backups must all
-// be from one volume with that name.
-func latestBackup(backups []archive.Backup, volume string, v *cluster.Volume) (string, error) {
-	newest := map[string]archive.Backup{}
-	for _, b := range backups {
-		newest[b.ID] = b
-	}
-	if v != nil && newest[v.ID.Short()].Name != "" {
-		return newest[v.ID.Short()].Name, nil
-	}
-	switch len(newest) {
-	case 0:
-		return "", cluster.Errorf(cluster.CodeNotFound, "no backup of volume %q found", truncateInput(volume))
-	case 1:
-		return backups[len(backups)-1].Name, nil
-	}
-	names := make([]string, 0, len(newest))
-	for _, b := range newest {
-		names = append(names, b.Name)
-	}
-	slices.Sort(names)
-	return "", fmt.Errorf("several volumes were named %q; specify one backup file:\n%s", truncateInput(volume), strings.Join(names, "\n"))
 }
 
 func (app *application) volumeMove() *cli.Command {

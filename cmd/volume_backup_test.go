@@ -2,6 +2,8 @@ package cmd
 
 import (
 	"bytes"
+	"encoding/json"
+	"errors"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -22,7 +24,9 @@ type volumeFixture struct {
 	content map[string][]byte // archives by volume ID
 	moving  map[string]int    // polls until the move finishes
 	notes   int
-	cut     bool // abort archive downloads
+	cut     bool   // abort archive downloads
+	failure error  // the reason that an aborted download ends with
+	warning string // of a restore
 }
 
 func newVolumeFixture(t *testing.T) *volumeFixture {
@@ -37,6 +41,9 @@ func (c *volumeFixture) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet {
 			if c.cut {
 				_, _ = w.Write(c.content[id][:1000])
+				if c.failure != nil {
+					_ = volume.WriteFailure(w, c.failure)
+				}
 				w.(http.Flusher).Flush()
 				panic(http.ErrAbortHandler)
 			}
@@ -57,7 +64,7 @@ func (c *volumeFixture) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		c.content[id] = stream.Bytes()
-		_, _ = w.Write([]byte("{}"))
+		_ = json.NewEncoder(w).Encode(volume.Sum{Warning: c.warning})
 		return
 	}
 	if _, is := api.VolumeNote.Match(r.URL.Path); is {
@@ -105,6 +112,8 @@ func TestVolumesAreBackedUpAndRestored(t *testing.T) {
 	}
 	c.cut = true
 	c.want(exitcode.Error, "node n1 aborted the transfer", "volume", "backup", "db", dir+"/half.tar")
+	c.failure = errors.New("read rows: input/output error")
+	c.want(exitcode.Error, "the volume's node reported: read rows: input/output error", "volume", "backup", "db", dir+"/half.tar")
 	c.cut = false
 	if entries, _ := os.ReadDir(dir); len(entries) != 2 {
 		t.Errorf("there are %v", entries)
@@ -149,4 +158,33 @@ func TestVolumesAreBackedUpAndRestored(t *testing.T) {
 		t.Errorf("a backup that could not be restored left a volume:\n%s", out)
 	}
 	c.want(exitcode.Error, "-to NODE is required", "volume", "move", "db")
+}
+
+func TestRestoreChoosesAmongVolumesOfOneName(t *testing.T) {
+	c, dir := newVolumeFixture(t), t.TempDir()
+	var stream bytes.Buffer
+	original := cluster.Volume{RequestedCapabilities: []cluster.VolumeCapability{{AccessMode: "single-node-writer"}}}
+	if _, err := volume.WriteBackup(t.Context(), &stream, t.TempDir(), original); err != nil {
+		t.Fatal(err)
+	}
+	addBackup := func(id, day string) string {
+		name := "db-" + id[:8] + "-202602" + day + "-120000.tar.zst"
+		if err := os.WriteFile(filepath.Join(dir, name), stream.Bytes(), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return name
+	}
+	c.want(exitcode.OK, "Created volume", "volume", "create", "-name", "unrelated")
+	unrelated, _ := c.session.run("volume", "status", "-t", "{{.ID}}", "unrelated")
+	addBackup("bbbbbbbb", "01")
+	successor := addBackup("aaaaaaaa", "02")
+	addBackup(unrelated, "03")
+	c.want(exitcode.OK, `3 volumes were named "db": restoring `+successor, "volume", "restore", "db", dir)
+	c.want(exitcode.OK, "= single-node-writer", "volume", "status", "db")
+	c.want(exitcode.Error, "specify one backup file", "volume", "restore", "-replace", "db", dir)
+	c.want(exitcode.OK, "Deleted volume db", "volume", "delete", "db")
+	overlapping := addBackup("bbbbbbbb", "04")
+	c.want(exitcode.Error, "specify one backup file", "volume", "restore", "db", dir)
+	c.warning = "a file was not restored"
+	c.want(exitcode.OK, "Warning: a file was not restored", "volume", "restore", "db", filepath.Join(dir, overlapping))
 }

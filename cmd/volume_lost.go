@@ -81,7 +81,7 @@ func (c *cmdContext) replaceLostVolume(client *api.Client, v *cluster.Volume, fr
 	if isStream(c.Args().Get(1)) {
 		reopened, err = c.spoolBackup(from)
 	} else {
-		err = c.verifyBackupFile(v)
+		err = c.verifyBackupFile(client, backup)
 	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("restore volume %q: nothing was changed: %s: %w", v.Name, backup, err)
@@ -95,7 +95,7 @@ func (c *cmdContext) replaceLostVolume(client *api.Client, v *cluster.Volume, fr
 	}
 	c.printWarnings(resp.Warnings)
 	if reopened == nil {
-		if reopened, _, err = c.openBackup(v.Name, v); err != nil {
+		if reopened, _, err = c.openBackup(client, backup, v); err != nil {
 			return nil, nil, fmt.Errorf("%w; %s", err, retryRestoreHint(resp.Volume))
 		}
 	}
@@ -103,8 +103,8 @@ func (c *cmdContext) replaceLostVolume(client *api.Client, v *cluster.Volume, fr
 }
 
 // verifyBackupFile opens the backup again, because a download may time out during the confirmation.
-func (c *cmdContext) verifyBackupFile(v *cluster.Volume) error {
-	from, _, err := c.openBackup(v.Name, v)
+func (c *cmdContext) verifyBackupFile(client *api.Client, backup string) error {
+	from, _, err := c.openBackup(client, backup, nil)
 	if err != nil {
 		return err
 	}
