@@ -4,6 +4,7 @@ package artifact
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/md5"
 	"crypto/sha1"
@@ -107,7 +108,9 @@ func (g *httpGetter) resolveChecksum(ctx context.Context, s source) (checksum, e
 		return checksum{}, invalidError{errors.New(`the checksum file must be an HTTP URL: use checksum = "file:https://…"`)}
 	}
 	headers := s.headers
-	if u.Host != s.url.Host || u.Scheme != s.url.Scheme {
+	if sameOrigin(u, s.url) {
+		u.User = cmp.Or(u.User, s.url.User)
+	} else {
 		headers = nil // do not send the headers to another server
 	}
 	var text bytes.Buffer

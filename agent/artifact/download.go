@@ -3,6 +3,7 @@
 package artifact
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -13,6 +14,7 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
+	"strings"
 	"syscall"
 	"time"
 
@@ -22,22 +24,17 @@ import (
 // maxRedirects limits the redirects of one request.
 const maxRedirects = 10
 
-// httpGetter makes the HTTP requests for one artifact. It ignores the environment, including proxy
-// settings and .netrc.
+// httpGetter makes the HTTP requests for one artifact. It ignores the environment, including .netrc.
 type httpGetter struct {
 	client       *http.Client
-	transport    *http.Transport
 	stallTimeout time.Duration
 	keys         *bucket.Keys // nil except for S3
 }
 
 func (f *Fetcher) newHTTPGetter(s source) *httpGetter {
-	transport := &http.Transport{
-		DialContext:        f.dialer().DialContext,
-		DisableCompression: true, // checksums apply to the file as stored on the server
-		TLSClientConfig:    &tls.Config{MinVersion: tls.VersionTLS12, InsecureSkipVerify: s.insecure},
-	}
-	return &httpGetter{stallTimeout: f.config.Stall, keys: s3Keys(s), transport: transport, client: &http.Client{Transport: transport, CheckRedirect: checkRedirect}}
+	g := &httpGetter{stallTimeout: f.config.Stall, keys: s3Keys(s)}
+	g.client = &http.Client{Transport: f.newProxyRouter(s), CheckRedirect: g.checkRedirect}
+	return g
 }
 
 // dialer returns a dialer that checks each IP address as it connects, so that neither DNS nor a
@@ -61,20 +58,34 @@ func (f *Fetcher) checkAddress(address string) error {
 // blockedError is the reason why the address filter rejected an address.
 type blockedError struct{ error }
 
-// checkRedirect implements http.Client.CheckRedirect. It keeps the artifact's headers from other
-// servers, and removes the Referer, which would leak the URL and its query.
-func checkRedirect(to *http.Request, before []*http.Request) error {
+// checkRedirect implements http.Client.CheckRedirect. It sends the artifact's headers and
+// credentials to the original server only, and removes the Referer, which would leak the URL and
+// its query.
+func (g *httpGetter) checkRedirect(to *http.Request, before []*http.Request) error {
 	if len(before) > maxRedirects {
 		return errors.New("too many redirects")
 	}
 	to.Header.Del("Referer")
-	if first := before[0].URL; to.URL.Host != first.Host || to.URL.Scheme != first.Scheme {
+	first := before[0].URL
+	if !sameOrigin(to.URL, first) {
 		to.Header = http.Header{"User-Agent": to.Header["User-Agent"]}
+		return nil
 	}
+	to.URL.User = cmp.Or(to.URL.User, first.User)
+	g.keys.SignNow(to) // the signature includes the path
 	return nil
 }
 
-func (g *httpGetter) close() { g.transport.CloseIdleConnections() }
+// hostPort returns the host and port of an HTTP URL, including a default port.
+func hostPort(u *url.URL) string {
+	return net.JoinHostPort(strings.ToLower(u.Hostname()), cmp.Or(u.Port(), map[string]string{"http": "80", "https": "443"}[u.Scheme]))
+}
+
+// sameOrigin reports whether two URLs have the same scheme, host and port. Credentials for one may
+// be sent to the other.
+func sameOrigin(a, b *url.URL) bool { return a.Scheme == b.Scheme && hostPort(a) == hostPort(b) }
+
+func (g *httpGetter) close() { g.client.CloseIdleConnections() }
 
 // get downloads u to a writer and reports progress.
 func (g *httpGetter) get(ctx context.Context, u *url.URL, headers map[string]string, to io.Writer, limit int64, report func(received, all int64)) error {
@@ -168,11 +179,17 @@ func checkStatus(r *http.Response) error {
 // explainURLError rewrites a request error with a remedy and without the URL.
 func explainURLError(err error, u *url.URL) error {
 	host := u.Hostname()
+	if e, ok := errors.AsType[proxyError](err); ok {
+		return e.error
+	}
 	if e, ok := errors.AsType[*url.Error](err); ok {
 		err = e.Err
 		if to, parseErr := url.Parse(e.URL); parseErr == nil && to.Host != "" {
 			host = to.Hostname() // may differ after a redirect
 		}
+	}
+	if e, ok := errors.AsType[*net.OpError](err); ok && e.Op == "dial" && !errors.As(err, new(blockedError)) {
+		return fmt.Errorf("%w; if the node needs a proxy, set client.artifact.proxy", explainHostError(err, host))
 	}
 	return explainHostError(err, host)
 }

@@ -78,6 +78,27 @@ func TestRedirectIsFilteredAndDropsCredentials(t *testing.T) {
 	}
 }
 
+func TestLoginFollowsToSameServer(t *testing.T) {
+	w := newHarness(t)
+	w.files["/v1"], w.files["/SUMS"] = []byte("1"), fmt.Appendf(nil, "%x  latest\n", sha256.Sum256([]byte("1")))
+	server := httptest.NewServer(http.HandlerFunc(func(to http.ResponseWriter, r *http.Request) {
+		if _, password, _ := r.BasicAuth(); password != "open-sesame" {
+			to.WriteHeader(http.StatusUnauthorized)
+		} else if r.URL.Path == "/latest" {
+			http.Redirect(to, r, "http://"+r.Host+"/v1", http.StatusFound)
+		} else {
+			w.ServeHTTP(to, r)
+		}
+	}))
+	defer server.Close()
+	w.config.Allow = allowOnly(server)
+	a := cluster.Artifact{GetterSource: strings.Replace(server.URL, "//", "//me:open-sesame@", 1) + "/latest", GetterOptions: map[string]string{"checksum": "file:" + server.URL + "/SUMS"}}
+	if err := New(w.config).Fetch(t.Context(), a, w.place, nil); err != nil {
+		t.Error(err)
+	}
+	w.expectFiles("local/latest=1")
+}
+
 func TestRedirectLoopFails(t *testing.T) {
 	w := newHarness(t)
 	looping := httptest.NewServer(http.HandlerFunc(func(to http.ResponseWriter, r *http.Request) { http.Redirect(to, r, "/a", http.StatusFound) }))

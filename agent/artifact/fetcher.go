@@ -11,7 +11,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
+	"net/url"
 	"os"
 	"strings"
 	"syscall"
@@ -31,12 +33,19 @@ type Config struct {
 	// Allow checks each address before it is dialed, after DNS resolution and after redirects. Nil
 	// selects [CheckAddress]. It may be called concurrently.
 	Allow func(netip.AddrPort) error
+	// Proxy returns the URL of the HTTP or HTTPS proxy for a request, or nil for a direct
+	// connection. If Proxy is nil, all connections are direct. Git over SSH uses no proxy.
+	Proxy func(*url.URL) (*url.URL, error)
+	// ProxyResolvesNames gives the proxy host names instead of addresses that Allow has checked. The
+	// proxy must then block forbidden addresses itself.
+	ProxyResolvesNames bool
 }
 
 // Fetcher fetches artifacts. It is safe for concurrent use.
 type Fetcher struct {
 	config         Config
-	checkFreeSpace func(*os.File) error // checks the file system that holds the file
+	checkFreeSpace func(*os.File) error                                         // checks the file system that holds the file
+	lookupHost     func(ctx context.Context, host string) ([]netip.Addr, error) // for requests through a proxy
 }
 
 // New returns a Fetcher. An idle Fetcher holds no resources.
@@ -50,7 +59,13 @@ func New(c Config) *Fetcher {
 	if c.Allow == nil {
 		c.Allow = func(a netip.AddrPort) error { return CheckAddress(a.Addr()) }
 	}
-	return &Fetcher{c, checkFreeSpace}
+	if c.Proxy == nil {
+		c.Proxy = func(*url.URL) (*url.URL, error) { return nil, nil }
+	}
+	lookupHost := func(ctx context.Context, host string) ([]netip.Addr, error) {
+		return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+	}
+	return &Fetcher{c, checkFreeSpace, lookupHost}
 }
 
 // ErrInvalid matches errors that a retry cannot fix: the artifact's definition must change.
@@ -108,7 +123,7 @@ func (f *Fetcher) fetch(ctx context.Context, src source, a cluster.Artifact, int
 		return err
 	}
 	defer p.removeStaging(staging)
-	if err := staging.Mkdir(contentDir, 0o755); err != nil {
+	if err := mkdir(staging, contentDir); err != nil {
 		return err
 	}
 	if src.getter == getterGit {

@@ -168,7 +168,7 @@ func (r *httpRelay) followRedirect(finalURL *url.URL) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if finalURL.Host == r.repoURL.Host && finalURL.Scheme == r.repoURL.Scheme {
+	if sameOrigin(finalURL, r.repoURL) {
 		moved := *r.repoURL
 		moved.Path = path
 		r.repoURL = &moved

@@ -123,7 +123,7 @@ func (s source) submoduleSource(m submodule) (source, error) {
 		a.GetterOptions["sshkey"] = s.options["sshkey"]
 	}
 	other, err := parseSource(a)
-	if err == nil && other.url.Host == s.url.Host && other.url.Scheme == s.url.Scheme {
+	if err == nil && sameOrigin(other.url, s.url) {
 		other.insecure, other.headers, other.secrets = s.insecure, s.headers, append(other.secrets, s.secrets...)
 		if other.url.User == nil {
 			other.url.User = s.url.User

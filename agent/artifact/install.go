@@ -12,6 +12,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/cluster/cluster/agent/internal/fstree"
@@ -151,7 +152,8 @@ func (in *installer) noSpaceError(err error) error {
 type spaceCheckedWriter struct {
 	file           *os.File
 	checkFreeSpace func(*os.File) error
-	unchecked      int // bytes since the last check
+	unchecked      int  // bytes since the last check
+	sparse         bool // leave holes for zeros
 }
 
 // spaceCheckBytes is the number of bytes written between free space checks.
@@ -164,6 +166,9 @@ func (w *spaceCheckedWriter) Write(b []byte) (int, error) {
 		if err := w.checkFreeSpace(w.file); err != nil {
 			return 0, err
 		}
+	}
+	if w.sparse {
+		return fstree.SparseWriter{File: w.file}.Write(b)
 	}
 	return w.file.Write(b)
 }
@@ -315,11 +320,16 @@ func syncFiles(staging *os.Root, files []string) error {
 	return nil
 }
 
-// linkEscapes reports whether a symlink can point outside the directory from. ".." is allowed only
-// at the start of the target: later it could follow another symlink and ascend from elsewhere.
+// linkEscapes reports whether a relative symlink can point outside the directory from, or the link
+// is from itself. ".." is allowed only at the start of the target: later it could follow another
+// symlink and ascend from elsewhere. An absolute link is meant for the task's file system, and
+// os.Root never follows it.
 func linkEscapes(from, name, target string) bool {
-	if path.IsAbs(target) || name == from {
+	if name == from {
 		return true
+	}
+	if path.IsAbs(target) {
+		return false
 	}
 	down := target
 	for strings.HasPrefix(down, "../") || strings.HasPrefix(down, "./") || strings.HasPrefix(down, "/") {
@@ -342,13 +352,24 @@ func (in *installer) mkdirAll(name string) error {
 			return err
 		}
 	}
-	if err := fstree.WithAccess(in.root, func() error { return in.root.Mkdir(name, 0o755) }, path.Dir(name)); err != nil {
+	if info, err := in.root.Lstat(name); err == nil && info.Mode().Type() == fs.ModeSymlink {
+		return fmt.Errorf("%s is a link that does not lead to a directory of the allocation: choose another destination", name)
+	}
+	if err := fstree.WithAccess(in.root, func() error { return mkdir(in.root, name) }, path.Dir(name)); err != nil {
 		return err
 	}
 	if in.chown {
 		return in.root.Lchown(name, in.uid, in.gid)
 	}
 	return nil
+}
+
+// mkdir creates a directory that every user can read, whatever the agent's umask is.
+func mkdir(root *os.Root, name string) error {
+	if err := root.Mkdir(name, 0o755); err != nil {
+		return err
+	}
+	return root.Chmod(name, 0o755)
 }
 
 // merge moves the contents of one directory into another, and keeps the other files there. It
@@ -380,12 +401,47 @@ func (in *installer) move(from, to string) error {
 	if err != nil {
 		return err
 	}
+	if err := in.checkLinkPlaces(from, to); err != nil {
+		return err
+	}
 	if toInfo, err := in.root.Lstat(to); err == nil && toInfo.IsDir() != fromInfo.IsDir() {
 		if fstree.WithAccess(in.root, func() error { return in.root.Remove(to) }, path.Dir(to)) != nil {
 			return fmt.Errorf("%s is a non-empty directory, and the artifact has a file with that name: choose another destination", to)
 		}
 	}
 	return fstree.WithAccess(in.root, func() error { return in.root.Rename(from, to) }, path.Dir(to))
+}
+
+// checkLinkPlaces fails if moving from to its destination would put a symlink at a reserved path.
+func (in *installer) checkLinkPlaces(from, to string) error {
+	top, err := filepath.EvalSymlinks(in.allocDir)
+	if err != nil {
+		return err
+	}
+	parent, err := filepath.EvalSymlinks(filepath.Join(top, path.Dir(to)))
+	if err == nil {
+		parent, err = filepath.Rel(top, parent)
+	}
+	if err != nil {
+		return err
+	}
+	return walk(in.root, from, func(name string, mode fs.FileMode) error {
+		place := path.Join(filepath.ToSlash(parent), path.Base(to), strings.TrimPrefix(name, from))
+		if mode.Type() == fs.ModeSymlink && isReservedPath(place) {
+			return fmt.Errorf("%.200q would be a link, but the agent uses that path: choose a destination in local/", place)
+		}
+		return nil
+	})
+}
+
+// isReservedPath reports whether the agent mounts or writes to a path in the allocation directory.
+// A symlink there could lead it to the host's files.
+func isReservedPath(name string) bool {
+	top, below, _ := strings.Cut(name, "/")
+	if top == "alloc" {
+		return slices.Contains([]string{"", "data", "logs", "tmp"}, below) || strings.HasPrefix(below, "logs/")
+	}
+	return slices.Contains([]string{"", "local", "private", "secrets", "tmp"}, below)
 }
 
 // readDir lists a directory. Unlike fs.FS, it accepts names that are not UTF-8, which old archives

@@ -22,6 +22,8 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 	"github.com/ulikunitz/xz"
+
+	"github.com/cluster/cluster/agent/internal/fstree"
 )
 
 // archiveTypes lists the supported file extensions. Each comes before any that is a suffix of it.
@@ -112,6 +114,7 @@ type unpacker struct {
 	dirs                map[string]bool // directories that exist
 	checkFreeSpace      func(*os.File) error
 	dirModes            map[string]fs.FileMode // applied at the end, because a mode may forbid writing
+	sparse              bool                   // the current entry is a sparse file
 }
 
 // modeUnspecified means that the source has no permissions for a file, so guessMode decides.
@@ -208,6 +211,7 @@ func (u *unpacker) unpackTar(from io.Reader) error {
 		mode := h.FileInfo().Mode()
 		switch h.Typeflag {
 		case tar.TypeReg, tar.TypeGNUSparse:
+			u.sparse = h.Typeflag == tar.TypeGNUSparse || h.PAXRecords["GNU.sparse.major"]+h.PAXRecords["GNU.sparse.size"] != ""
 			err = u.writeFile(name, archive, mode, h.ModTime)
 		case tar.TypeDir:
 			u.dirModes[name] = mode
@@ -340,7 +344,7 @@ func (u *unpacker) mkdirAll(name string) error {
 	if err := u.countEntry(); err != nil {
 		return err
 	}
-	err := u.root.Mkdir(name, 0o755)
+	err := mkdir(u.root, name)
 	if errors.Is(err, fs.ErrExist) {
 		info, statErr := u.root.Stat(name) // may be a symlink to a directory inside the root
 		if statErr != nil || !info.IsDir() {
@@ -374,7 +378,7 @@ func (u *unpacker) prepareEntry(name string) error {
 func (u *unpacker) setDirModes() error {
 	for name, mode := range u.dirModes {
 		if name != "." && u.dirs[name] {
-			if err := u.root.Chmod(name, mode.Perm()&^0o022|0o700); err != nil {
+			if err := u.root.Chmod(name, mode&(fs.ModePerm|fs.ModeSticky)|0o700); err != nil {
 				return err
 			}
 		}
@@ -382,8 +386,7 @@ func (u *unpacker) setDirModes() error {
 	return nil
 }
 
-// writeFile extracts a file. It clears the setuid and setgid bits, and write permission for group
-// and others.
+// writeFile extracts a file. It clears the setuid and setgid bits.
 func (u *unpacker) writeFile(name string, from io.Reader, mode fs.FileMode, modified time.Time) error {
 	if err := u.prepareEntry(name); err != nil {
 		return err
@@ -392,18 +395,21 @@ func (u *unpacker) writeFile(name string, from io.Reader, mode fs.FileMode, modi
 	if err != nil {
 		return err
 	}
-	n, err := io.Copy(&spaceCheckedWriter{file: file, checkFreeSpace: u.checkFreeSpace}, io.LimitReader(from, u.bytesLeft+1))
+	n, err := io.Copy(&spaceCheckedWriter{file: file, checkFreeSpace: u.checkFreeSpace, sparse: u.sparse}, io.LimitReader(from, u.bytesLeft+1))
 	if u.bytesLeft -= n; err == nil && u.bytesLeft < 0 {
 		err = u.sizeLimitError()
+	}
+	if err == nil && u.sparse {
+		err = file.Truncate(n)
 	}
 	if err == nil && mode == modeUnspecified {
 		mode, err = guessMode(file)
 	}
 	if err == nil {
-		err = file.Chmod(mode.Perm()&^0o022 | 0o400)
+		err = file.Chmod(mode.Perm() | 0o400)
 	}
 	if err = errors.Join(err, file.Close()); err == nil && !modified.IsZero() {
-		u.root.Chtimes(name, modified, modified) // an unsupported time is not an error
+		fstree.SetTime(u.root, name, modified) // an unsupported time is not an error
 	}
 	return err
 }

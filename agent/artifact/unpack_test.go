@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/base64"
+	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -85,7 +86,7 @@ func TestArchiveEntryValidation(t *testing.T) {
 		"a name outside":              {[]tar.Header{file("../x", "1")}, `!"../x" escapes the archive`},
 		"a name outside, hidden":      {[]tar.Header{file("a/../../x", "1")}, "!escapes the archive"},
 		"a link outside":              {[]tar.Header{link("x", "../y")}, `!"x" is a link to "../y", which is outside the artifact`},
-		"an absolute link":            {[]tar.Header{link("x", "/y")}, "!which is outside the artifact"},
+		"an absolute link":            {[]tar.Header{link("x", "/y")}, "local/x->/y"},
 		"a file behind a link":        {[]tar.Header{link("x", "/"), file("x/y", "1")}, `!"x" is a directory, but an earlier entry with that name is not`},
 		"a link that another carries": {[]tar.Header{link("a/b/top", "../.."), link("a/b/out", "top/../y")}, "!which is outside the artifact"},
 		"a link behind a link":        {[]tar.Header{link("a/b/top", "../.."), link("a/b/top/out", "../../y")}, "!which is outside the artifact"},
@@ -185,7 +186,7 @@ func TestInvalidArchivesAreExplained(t *testing.T) {
 func TestPermissions(t *testing.T) {
 	w := newHarness(t)
 	dir := tar.Header{Name: "keys", Mode: 0o500, Typeflag: tar.TypeDir}
-	w.files["/x.tar"] = tarOf(t, dir, tar.Header{Name: "run", Mode: 0o6777}, tar.Header{Name: "keys/a", Mode: 0o600}, tar.Header{Name: "caf\xe9/a"})
+	w.files["/x.tar"] = tarOf(t, dir, tar.Header{Name: "tmp", Mode: 0o1777, Typeflag: tar.TypeDir}, tar.Header{Name: "run", Mode: 0o6777}, tar.Header{Name: "keys/a", Mode: 0o600}, tar.Header{Name: "caf\xe9/a"})
 	w.files["/y.zip"] = zipOf(t, map[string]string{"zipped": "\x7fELF…", "zipped.txt": "…"})
 	w.files["/packed.gz"] = gzipped([]byte("#!/bin/sh"))
 	w.files["/tool"] = []byte("\x7fELF…")
@@ -196,11 +197,55 @@ func TestPermissions(t *testing.T) {
 		}
 	}
 	for name, want := range map[string]fs.FileMode{
-		"run": 0o755, "keys": 0o700 | fs.ModeDir, "keys/a": 0o600, "caf\xe9/a": 0o644, "zipped": 0o755, "zipped.txt": 0o644, "packed": 0o755, "tool": 0o755, "text": 0o644,
+		"run": 0o777, "tmp": 0o777 | fs.ModeSticky | fs.ModeDir, "keys": 0o700 | fs.ModeDir, "keys/a": 0o600, "caf\xe9/a": 0o644, "zipped": 0o755, "zipped.txt": 0o644, "packed": 0o755, "tool": 0o755, "text": 0o644,
 	} {
 		if info, err := os.Stat(filepath.Join(w.place.Root, "web/local", name)); err != nil || info.Mode() != want {
 			t.Errorf("%s: %v, %v, want %v", name, info, err, want)
 		}
+	}
+}
+
+func TestAbsoluteLinkIsNeverFollowed(t *testing.T) {
+	w, outside := newHarness(t), t.TempDir()
+	if err := os.WriteFile(filepath.Join(outside, "kept"), []byte("1"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	link := tar.Header{Name: "out", Linkname: outside, Typeflag: tar.TypeSymlink}
+	w.files["/link.tar"] = tarOf(t, link)
+	w.files["/write.tar"] = tarOf(t, link, tar.Header{Name: "out/new"})
+	w.files["/hard.tar"] = tarOf(t, link, tar.Header{Name: "h", Linkname: "out/kept", Typeflag: tar.TypeLink})
+	w.files["/merge.tar"] = tarOf(t, tar.Header{Name: "out/new", Uname: "2"})
+	w.expectError(w.fetch("/write.tar", "any", ""), "an earlier entry with that name is not")
+	w.expectError(w.fetch("/hard.tar", "any", ""), "is not a file in the archive")
+	w.expectError(w.fetch("/link.tar//out", "any", ""), "outside the artifact")
+	w.expectError(w.fetch("/link.tar//out/kept", "any", ""), "not found in the artifact")
+	if err := w.fetch("/link.tar", "any", ""); err != nil {
+		t.Fatal(err)
+	}
+	if err := w.fetch("/merge.tar", "any", "local/out"); err == nil || !strings.Contains(err.Error(), "web/local/out is a link") {
+		t.Errorf("a destination behind the link: %v", err)
+	}
+	if err := w.fetch("/merge.tar", "any", ""); err != nil {
+		t.Error(err)
+	}
+	w.expectFiles("local/out/new=2")
+	if entries, _ := os.ReadDir(outside); len(entries) != 1 {
+		t.Errorf("outside there are %v", entries)
+	}
+}
+
+// The agent mounts these directories into containers, and writes logs as root.
+func TestLinkCannotReplaceTaskDirectory(t *testing.T) {
+	for _, c := range []struct{ name, destination string }{
+		{"tmp", "."}, {"other", ".."}, {"other/local", ".."}, {"web.stdout.0", "../alloc/logs"}, {"tmp", "local/up"},
+	} {
+		w := newHarness(t)
+		if err := errors.Join(os.MkdirAll(w.place.Root+"/web/local", 0o755), os.Symlink("..", w.place.Root+"/web/local/up")); err != nil {
+			t.Fatal(err)
+		}
+		w.files["/x.tar"] = tarOf(t, tar.Header{Name: c.name, Linkname: t.TempDir(), Typeflag: tar.TypeSymlink})
+		w.expectError(w.fetch("/x.tar", "any", c.destination), "the agent uses that path")
+		w.expectFiles("local/up->..")
 	}
 }
 
