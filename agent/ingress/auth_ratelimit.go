@@ -1,17 +1,14 @@
-// This file implements the access control middlewares: basic auth, forward auth, IP allowlists,
-// rate limiting and in-flight request limits.
+// This file implements the access control middlewares: basic auth, IP allowlists, rate limiting
+// and in-flight request limits.
 
 package ingress
 
 import (
 	"crypto/rand"
 	"crypto/sha256"
-	"crypto/tls"
 	"fmt"
-	"io"
 	"net/http"
 	"net/netip"
-	"net/url"
 	"runtime"
 	"strconv"
 	"strings"
@@ -98,73 +95,6 @@ func (p *process) basicAuth(m route.BasicAuth, next http.Handler) (http.Handler,
 
 // hopHeaders are the hop-by-hop headers, which a proxy must not forward.
 var hopHeaders = []string{"Connection", "Keep-Alive", "Proxy-Authenticate", "Proxy-Authorization", "Proxy-Connection", "Te", "Trailer", "Transfer-Encoding", "Upgrade"}
-
-const (
-	forwardAuthTimeout = 30 * time.Second // for a request to the authentication service
-	maxForwardAuthBody = 1 << 20          // bytes of its response
-)
-
-func (p *process) forwardAuth(m route.ForwardAuth, next http.Handler) (http.Handler, error) {
-	address, err := url.Parse(m.Address)
-	if err != nil {
-		return nil, err
-	}
-	client := &http.Client{Timeout: forwardAuthTimeout, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-		Transport: &http.Transport{DialContext: p.resolveAndDial, MaxIdleConnsPerHost: 64, IdleConnTimeout: time.Minute, DisableCompression: true,
-			TLSClientConfig: &tls.Config{InsecureSkipVerify: m.InsecureSkipVerify}}}
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		authReq := (&http.Request{Method: http.MethodGet, URL: address, Header: http.Header{}}).WithContext(r.Context())
-		if len(m.AuthRequestHeaders) == 0 {
-			authReq.Header = r.Header.Clone()
-		}
-		for _, name := range m.AuthRequestHeaders {
-			if v := r.Header.Values(name); v != nil {
-				authReq.Header[http.CanonicalHeaderKey(name)] = v
-			}
-		}
-		for _, name := range append(hopHeaders, "Content-Length") {
-			authReq.Header.Del(name)
-		}
-		for name, value := range map[string]string{"X-Forwarded-Method": r.Method, "X-Forwarded-Uri": r.URL.RequestURI(), forwardedHost: r.Host, forwardedProto: r.Header.Get(forwardedProto),
-			forwardedFor: r.Header.Get(forwardedFor), forwardedPort: r.Header.Get(forwardedPort)} {
-			if !m.TrustForwardHeader || r.Header.Get(name) == "" {
-				authReq.Header.Set(name, value)
-			} else {
-				authReq.Header[name] = r.Header.Values(name)
-			}
-		}
-		resp, err := client.Do(authReq)
-		if err != nil {
-			stateOf(r).failed = true
-			writeError(w, http.StatusServiceUnavailable, "the authentication service is not responding")
-			return
-		}
-		defer resp.Body.Close()
-		if resp.StatusCode < 200 || resp.StatusCode > 299 {
-			for _, name := range hopHeaders {
-				resp.Header.Del(name)
-			}
-			if to, err := resp.Location(); err == nil {
-				resp.Header.Set("Location", to.String())
-			}
-			for name, values := range resp.Header {
-				w.Header()[name] = values
-			}
-			w.WriteHeader(resp.StatusCode)
-			io.Copy(w, io.LimitReader(resp.Body, maxForwardAuthBody))
-			return
-		}
-		io.Copy(io.Discard, io.LimitReader(resp.Body, maxForwardAuthBody)) // drain, so that the connection is reused
-		for _, name := range m.AuthResponseHeaders {
-			name = http.CanonicalHeaderKey(name)
-			delete(r.Header, name)
-			if values := resp.Header[name]; len(values) > 0 {
-				r.Header[name] = values
-			}
-		}
-		next.ServeHTTP(w, r)
-	}), nil
-}
 
 // isAllowed reports whether the allowlist contains the client.
 func isAllowed(m route.AllowFrom, client netip.Addr) bool { return containsAddr(m.Ranges, client) }

@@ -14,6 +14,7 @@ import (
 	"fmt"
 	"math/big"
 	"net"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -92,6 +93,9 @@ func (t *routingTable) setCertificates(all []route.Certificate, before *routingT
 				t.challengeCerts[name] = s
 				continue
 			}
+			if addr, err := netip.ParseAddr(name); err == nil && c.Source == route.SourceACME {
+				t.orderedAddrs = append(t.orderedAddrs, addr)
+			}
 			t.certificates[name] = append(t.certificates[name], s)
 		}
 	}
@@ -110,6 +114,21 @@ func (t *routingTable) bestCert(name string) *servedCert {
 		}
 	}
 	return best
+}
+
+// addressCert returns the certificate for a client that connected to the local address without a
+// server name, or nil. Behind NAT the client used another address, presumably the one that has an
+// ACME certificate.
+func (t *routingTable) addressCert(local netip.Addr) *servedCert {
+	if s := t.bestCert(local.String()); s != nil {
+		return s
+	}
+	for _, addr := range t.orderedAddrs {
+		if addr.Is4() == local.Is4() {
+			return t.bestCert(addr.String())
+		}
+	}
+	return nil
 }
 
 // issuesOnDemand reports whether the agent issues a certificate for the name when a client requests
@@ -144,7 +163,7 @@ func (p *process) getCertificate(h *tls.ClientHelloInfo) (*tls.Certificate, erro
 	}
 	if name == "" { // clients send no SNI when they connect to an IP address
 		if localAddr, ok := h.Conn.LocalAddr().(*net.TCPAddr); ok {
-			if s := t.bestCert(localAddr.AddrPort().Addr().Unmap().WithZone("").String()); s != nil {
+			if s := t.addressCert(localAddr.AddrPort().Addr().Unmap().WithZone("")); s != nil {
 				return s.tls, nil
 			}
 		}

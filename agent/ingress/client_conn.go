@@ -87,6 +87,16 @@ func (c *clientConn) readProxyHeader() error {
 	return nil
 }
 
+// sendsWithin reports whether the client sends data within the timeout. It consumes nothing.
+func (c *clientConn) sendsWithin(timeout time.Duration) bool {
+	c.SetReadDeadline(time.Now().Add(timeout))
+	defer c.SetReadDeadline(time.Time{})
+	read := make([]byte, 2<<10)
+	n, _ := c.Read(read) // the next read reports the error again
+	c.peeked = append(read[:n], c.peeked...)
+	return n > 0
+}
+
 // clientHello holds the parts of a TLS ClientHello that routing uses.
 type clientHello struct {
 	serverName string

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/klauspost/compress/gzhttp"
@@ -16,35 +17,73 @@ import (
 )
 
 func compress(m route.Compress, next http.Handler) (http.Handler, error) {
-	types := gzhttp.ContentTypeFilter(gzhttp.DefaultContentTypeFilter)
-	switch {
-	case len(m.Included) > 0:
-		types = gzhttp.ContentTypes(m.Included)
-	case len(m.Excluded) > 0:
-		types = gzhttp.ContentTypeFilter(func(contentType string) bool {
-			contentType, _, _ = strings.Cut(contentType, ";")
-			for _, excluded := range m.Excluded {
-				if strings.EqualFold(strings.TrimSpace(contentType), excluded) {
-					return false
-				}
-			}
-			return gzhttp.DefaultContentTypeFilter(contentType)
-		})
+	compressible := func(contentType string) bool {
+		if len(m.Included) > 0 {
+			return hasMediaType(m.Included, contentType)
+		}
+		return !hasMediaType(m.Excluded, contentType) && gzhttp.DefaultContentTypeFilter(contentType)
 	}
-	wrapped, err := gzhttp.NewWrapper(gzhttp.MinSize(m.MinBytes), types, gzhttp.SetContentType(false))
+	wrapped, err := gzhttp.NewWrapper(gzhttp.MinSize(m.MinBytes), gzhttp.ContentTypeFilter(compressible), gzhttp.SetContentType(false))
 	if err != nil {
 		return nil, err
 	}
-	compressed := wrapped(next)
+	compressed := wrapped(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		next.ServeHTTP(&streamDetector{ResponseWriter: w, compressible: compressible}, r)
+	}))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		events := r.Header.Get("Accept") == "text/event-stream" // event streams send headers long before any compressible data
-		if events || r.Header.Get("Upgrade") != "" || strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc") {
+		if r.Header.Get("Upgrade") != "" || strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc") {
 			next.ServeHTTP(w, r)
 			return
 		}
 		compressed.ServeHTTP(w, r)
 	}), nil
 }
+
+// hasMediaType reports whether the list has the content type. Case and parameters are ignored.
+func hasMediaType(list []string, contentType string) bool {
+	mediaType := func(text string) string {
+		text, _, _ = strings.Cut(text, ";")
+		return strings.TrimSpace(text)
+	}
+	return slices.ContainsFunc(list, func(one string) bool { return strings.EqualFold(mediaType(one), mediaType(contentType)) })
+}
+
+// streamTypes are the content types whose headers can come long before any data.
+var streamTypes = []string{"text/event-stream", "application/x-ndjson", "application/ndjson", "application/jsonl", "application/json-seq",
+	"application/stream+json", "multipart/x-mixed-replace"}
+
+// streamDetector keeps gzhttp from holding back the headers of a stream. gzhttp sends no headers
+// until it has body data to decide on.
+type streamDetector struct {
+	http.ResponseWriter
+	compressible func(contentType string) bool
+	started      bool // Write was called
+}
+
+// Write sends part of the body.
+func (s *streamDetector) Write(p []byte) (int, error) {
+	s.started = true
+	return s.ResponseWriter.Write(p)
+}
+
+// FlushError sends all buffered data. Before the body starts, it turns compression off for a stream,
+// and for a response that would not be compressed anyway.
+func (s *streamDetector) FlushError() error {
+	if h := s.Header(); !s.started {
+		contentType := h.Get("Content-Type")
+		if hasMediaType(streamTypes, contentType) || strings.EqualFold(h.Get("X-Accel-Buffering"), "no") ||
+			h.Get("Content-Encoding") != "" || contentType != "" && !s.compressible(contentType) {
+			h.Set(gzhttp.HeaderNoCompression, "1")
+			if _, err := s.Write(nil); err != nil {
+				return err
+			}
+		}
+	}
+	return http.NewResponseController(s.ResponseWriter).Flush()
+}
+
+// Unwrap gives http.ResponseController access to the underlying writer.
+func (s *streamDetector) Unwrap() http.ResponseWriter { return s.ResponseWriter }
 
 var errBodyTooLarge = errors.New("larger than this route allows")
 

@@ -113,7 +113,7 @@ func redirectRegex(m route.Replacement, next http.Handler) (http.Handler, error)
 		return nil, err
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		requestURL := clientScheme(r) + "://" + r.Host + r.URL.RequestURI()
+		requestURL := clientScheme(r) + "://" + r.Host + requestTarget(r.URL)
 		to := exp.ReplaceAllString(requestURL, m.With)
 		if _, err := url.Parse(to); err != nil || to == requestURL {
 			next.ServeHTTP(w, r)
@@ -121,31 +121,6 @@ func redirectRegex(m route.Replacement, next http.Handler) (http.Handler, error)
 		}
 		writeRedirect(w, r, to, m.Permanent)
 	}), nil
-}
-
-// trimPathPrefix removes the first n bytes of the decoded path, and preserves the encoding of the
-// rest.
-func trimPathPrefix(u *url.URL, n int) {
-	raw := u.EscapedPath()
-	for range n {
-		if strings.HasPrefix(raw, "%") && len(raw) > 2 {
-			raw = raw[2:]
-		}
-		raw = raw[min(1, len(raw)):]
-	}
-	if len(raw) > 2 && strings.EqualFold(raw[:3], "%2F") {
-		raw = "/" + raw[3:]
-	}
-	setPath(u, "/"+strings.TrimPrefix(raw, "/"))
-}
-
-// setPath sets the path from its encoded form. An invalid encoding is taken literally.
-func setPath(u *url.URL, raw string) {
-	if path, err := url.PathUnescape(raw); err == nil {
-		u.Path, u.RawPath = path, raw
-		return
-	}
-	u.Path, u.RawPath = raw, ""
 }
 
 func stripPrefix(all []string, next http.Handler) http.Handler {
@@ -183,14 +158,15 @@ func stripRegex(all []string, next http.Handler) (http.Handler, error) {
 }
 
 func addPrefix(prefix string, next http.Handler) http.Handler {
-	prefix = "/" + strings.Trim(prefix, "/")
+	prefix = "/" + percentEncode(strings.Trim(prefix, "/"), isInvalidInPath)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		setPath(r.URL, prefix+r.URL.EscapedPath())
+		setPath(r.URL, prefix+rawPath(r.URL))
 		next.ServeHTTP(w, r)
 	})
 }
 
 func replacePath(m route.Replacement, next http.Handler) (http.Handler, error) {
+	m.With = percentEncode(m.With, func(c byte) bool { return c != '{' && c != '}' && isInvalidInPath(c) }) // braces are in ${1}
 	if m.Regex == "" {
 		m.Regex = `\A[\s\S]*\z`
 		m.With = strings.ReplaceAll(m.With, "$", "$$")
@@ -200,7 +176,7 @@ func replacePath(m route.Replacement, next http.Handler) (http.Handler, error) {
 		return nil, err
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if before := r.URL.EscapedPath(); exp.MatchString(before) {
+		if before := rawPath(r.URL); exp.MatchString(before) {
 			r.Header.Set("X-Replaced-Path", before)
 			setPath(r.URL, "/"+strings.TrimPrefix(exp.ReplaceAllString(before, m.With), "/"))
 		}

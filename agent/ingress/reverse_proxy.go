@@ -15,6 +15,7 @@ import (
 	"net/http/httptrace"
 	"net/http/httputil"
 	"net/textproto"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -37,6 +38,9 @@ func (e dialError) Unwrap() error { return e.error }
 var tcpDialer = &net.Dialer{Timeout: dialTimeout, Control: userTimeoutControl(stalledPeerTimeout),
 	KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second, Interval: 10 * time.Second, Count: 5}}
 
+// httpsHTTP1 is the key in transports for HTTPS without HTTP/2.
+const httpsHTTP1 = "https/1.1"
+
 // transports holds the HTTP transport for each backend scheme.
 var transports = func() map[string]http.RoundTripper {
 	make := func(change func(*http.Transport)) *http.Transport {
@@ -51,12 +55,27 @@ var transports = func() map[string]http.RoundTripper {
 			t.TLSClientConfig = &tls.Config{InsecureSkipVerify: true} // backends use self-signed certificates
 			t.ForceAttemptHTTP2 = true
 		}),
+		httpsHTTP1: make(func(t *http.Transport) {
+			t.TLSClientConfig = &tls.Config{InsecureSkipVerify: true}
+		}),
 		"h2c": make(func(t *http.Transport) {
 			t.Protocols = new(http.Protocols)
 			t.Protocols.SetUnencryptedHTTP2(true)
 		}),
 	}
 }()
+
+// transportFor returns the transport for a request to a backend with the scheme. HTTP/2 has no
+// Upgrade header, so upgrades always use HTTP/1.1.
+func transportFor(scheme string, r *http.Request) http.RoundTripper {
+	switch {
+	case r.Header["Upgrade"] == nil:
+		return transports[scheme]
+	case scheme == "https":
+		return transports[httpsHTTP1]
+	}
+	return transports["http"]
+}
 
 // newReverseProxy returns a handler that forwards requests to a backend of the pool.
 func (p *process) newReverseProxy(to *backendPool) http.Handler {
@@ -69,6 +88,15 @@ func (p *process) newReverseProxy(to *backendPool) http.Handler {
 			r.Out.URL.RawQuery = r.In.URL.RawQuery                // unchanged, even if net/http considers it invalid
 			r.Out.Trailer = r.In.Trailer                          // populated at the end of the body
 			copyForwardedHeaders(r)
+			if r.Out.Header["Upgrade"] != nil {
+				moveWebSocketHeaders(r.Out.Header, r.Out.Header)
+			}
+		},
+		ModifyResponse: func(resp *http.Response) error {
+			if to := stateOf(resp.Request).upgradeHeader; to != nil && resp.StatusCode == http.StatusSwitchingProtocols {
+				moveWebSocketHeaders(to, resp.Header) // httputil.ReverseProxy would respell them
+			}
+			return nil
 		},
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -78,8 +106,22 @@ func (p *process) newReverseProxy(to *backendPool) http.Handler {
 			c.serveFastPath(w, r)
 			return
 		}
+		if r.Header["Upgrade"] != nil {
+			stateOf(r).upgradeHeader = w.Header()
+		}
 		proxy.ServeHTTP(w, r)
 	})
+}
+
+// moveWebSocketHeaders moves the Sec-WebSocket-* headers, and spells them as RFC 6455 does.
+// net/http writes "Sec-Websocket-", which some servers and embedded clients do not recognize.
+func moveWebSocketHeaders(to, from http.Header) {
+	for name, values := range from {
+		if rest, ok := strings.CutPrefix(name, "Sec-Websocket-"); ok {
+			delete(from, name)
+			to["Sec-WebSocket-"+rest] = values
+		}
+	}
 }
 
 // writeProxyError responds to a request that no backend answered.
@@ -121,6 +163,9 @@ func (t proxyTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	var body *replayableBody
 	if r.Body != nil {
 		body = &replayableBody{ReadCloser: r.Body}
+		if v.http2 && v.body != nil {
+			body.stream = v.body
+		}
 		r.Body = body
 	}
 	var triedBuf [maxBackendsPerRound]*backend
@@ -134,7 +179,11 @@ func (t proxyTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		}
 		resp, err := t.send(r, set, e)
 		if err == nil {
-			v.backend = e
+			v.backend, v.headersOnly = e, resp.ContentLength == 0
+			if body != nil && body.stream != nil && resp.ProtoMajor == 2 {
+				body.response = streamResponse{resp.Body, body.stream}
+				resp.Body = &body.response
+			}
 			if set.Sticky != nil && e != sticky {
 				set.setStickyCookie(resp.Header, e)
 			}
@@ -187,7 +236,8 @@ func (t proxyTransport) send(r *http.Request, set *backendSet, e *backend) (*htt
 				return nil
 			}}))
 		}
-		resp, err = transports[scheme].RoundTrip(r)
+		pinRawPath(r.URL)
+		resp, err = transportFor(scheme, r).RoundTrip(r)
 		returned.Lock()
 	}
 	if err != nil {
@@ -215,7 +265,9 @@ func isIdempotent(method string) bool {
 // replayableBody is a request body that stays open for a retry.
 type replayableBody struct {
 	io.ReadCloser
-	consumed atomic.Bool // Read was called, so the body cannot be sent again
+	consumed atomic.Bool    // Read was called, so the body cannot be sent again
+	stream   io.Closer      // the body of an HTTP/2 client, whose Close interrupts Read; otherwise nil
+	response streamResponse // allocated with the request body
 }
 
 // Read reads from the client and marks the body as consumed.
@@ -224,8 +276,28 @@ func (r *replayableBody) Read(b []byte) (int, error) {
 	return r.ReadCloser.Read(b)
 }
 
-// Close does nothing: the HTTP server closes the body.
-func (r *replayableBody) Close() error { return nil }
+// Close keeps the body open while a retry can use it. Otherwise it interrupts Read, because the
+// HTTP/2 transport reports a failed backend only after Read has returned.
+func (r *replayableBody) Close() error {
+	if r.stream != nil && r.consumed.Load() {
+		return r.stream.Close()
+	}
+	return nil
+}
+
+// streamResponse is the response body of an HTTP/2 stream whose request may still be open, as in a
+// bidirectional gRPC call.
+type streamResponse struct {
+	io.ReadCloser
+	request io.Closer
+}
+
+// Close closes the request first. Otherwise the transport would hold the trailers back until the
+// client sends more.
+func (s *streamResponse) Close() error {
+	s.request.Close()
+	return s.ReadCloser.Close()
+}
 
 // bufferPool is an httputil.BufferPool for copying response bodies.
 type bufferPool struct{}

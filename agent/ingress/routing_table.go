@@ -24,7 +24,9 @@ type routingTable struct {
 	matchesHostRegexp func(name string) bool // from route.Table.HostRegexpMatcher
 	onDemandDomains   []string
 	ordering          map[string]bool // names whose first certificate is being issued
+	validating        map[string]bool // names that a CA may be about to validate
 	certificates      map[string][]*servedCert
+	orderedAddrs      []netip.Addr           // IP addresses that have an ACME certificate
 	challengeCerts    map[string]*servedCert // tls-alpn-01 certificates, by name
 	parsedCerts       map[string]*servedCert // all certificates, by PEM text
 	challenges        map[string]string      // http-01 responses, by token
@@ -61,6 +63,10 @@ func (p *process) compile(f RoutingConfig, before *routingTable) *routingTable {
 	}
 	for _, name := range f.Ordering {
 		t.ordering[name] = true
+	}
+	t.validating = make(map[string]bool, len(f.Validating))
+	for _, name := range f.Validating {
+		t.validating[name] = true
 	}
 	t.setCertificates(f.Certificates, before)
 	return t

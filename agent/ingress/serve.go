@@ -56,7 +56,11 @@ func (p *process) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Connection", "close")
 	}
 	if token, ok := strings.CutPrefix(r.URL.Path, acmeChallengePath); ok {
-		if keyAuth := p.challengeResponse(r.Context(), token); keyAuth != "" {
+		keyAuth := t.challenges[token]
+		if keyAuth == "" && t.expectsChallenge(r, c) {
+			keyAuth = p.challengeResponse(r.Context(), token)
+		}
+		if keyAuth != "" {
 			w.Header().Set("Content-Type", "text/plain")
 			io.WriteString(w, keyAuth)
 			return
@@ -139,6 +143,12 @@ func hasAmbiguousFraming(r *http.Request) bool {
 	return len(r.TransferEncoding) > 0 || !r.ProtoAtLeast(1, 1)
 }
 
+// expectsChallenge reports whether an http-01 request with an unknown token may be for an order of
+// the cluster. Other requests are for a service's own ACME client, and must not be delayed.
+func (t *routingTable) expectsChallenge(r *http.Request, c *clientConn) bool {
+	return t.validating[requestHost(r)] || t.matcher.HTTP(c.listener.Name, r, c.peer.Addr()) == nil // the route may not have arrived either
+}
+
 // challengeResponse returns the http-01 response for the token, or "" if the token is unknown. It
 // waits briefly, because another node may have just placed the order.
 func (p *process) challengeResponse(ctx context.Context, token string) string {
@@ -182,13 +192,14 @@ func (p *process) httpsPortFor(r *http.Request, c *clientConn) uint16 {
 	return uint16(p.httpsPort.Load())
 }
 
-// requestHost returns the request's host name in lower case, without port or trailing dot.
+// requestHost returns the request's host name in lower case, without port, brackets or trailing
+// dot.
 func requestHost(r *http.Request) string {
 	host := r.Host
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name
 	}
-	return strings.ToLower(strings.TrimSuffix(host, "."))
+	return strings.ToLower(strings.TrimSuffix(strings.Trim(host, "[]"), "."))
 }
 
 // redirectToScheme redirects to the same URL with another scheme. An empty port selects the
@@ -201,7 +212,7 @@ func redirectToScheme(w http.ResponseWriter, r *http.Request, scheme, port strin
 	if port != "" && port != defaultPorts[scheme == "https"][0] {
 		host += ":" + port
 	}
-	writeRedirect(w, r, scheme+"://"+host+r.URL.RequestURI(), permanent)
+	writeRedirect(w, r, scheme+"://"+host+requestTarget(r.URL), permanent)
 }
 
 // writeRedirect sends a redirect that preserves the method and body.
@@ -231,12 +242,14 @@ type requestState struct {
 	backendStart time.Time // when the request was sent to backend
 	failed       bool      // no backend responded completely
 	http2        bool      // the connection multiplexes requests
+	headersOnly  bool      // the backend's response has no body
 
 	body          *minRateBody                    // nil if the request has no body
 	bufferedBody  []byte                          // the whole body, on the fast path
 	fastPath      bool                            // the request may use an upstreamConn
 	on1xx         func(status int, h http.Header) // forwards 1xx responses; nil if httputil.ReverseProxy does
 	headerHooks   []func(http.Header)             // modify the response headers before they are sent
+	upgradeHeader http.Header                     // the response headers, if the request asks for an upgrade
 	retryAttempts int                             // 0 tries each backend once
 	retryInterval time.Duration                   // delay before the same backend is tried again
 
@@ -285,6 +298,9 @@ func (r *responseRecorder) WriteHeader(status int) {
 	if _, ok := r.Header()["Content-Type"]; !ok {
 		r.Header()["Content-Type"] = nil // disable content type sniffing
 	}
+	if r.state.headersOnly && r.state.http2 && r.Header()["Content-Length"] == nil {
+		r.Header()["Content-Length"] = nil // gRPC clients would report an added one as metadata
+	}
 	r.ResponseWriter.WriteHeader(status)
 }
 
@@ -303,6 +319,9 @@ func (r *responseRecorder) Write(p []byte) (int, error) {
 func (r *responseRecorder) FlushError() error {
 	if r.status == 0 {
 		r.WriteHeader(http.StatusOK)
+	}
+	if r.state.headersOnly { // a gRPC error (Trailers-Only) must be in the frame that ends the stream
+		return nil
 	}
 	defer r.startWriteTimer()()
 	return http.NewResponseController(r.ResponseWriter).Flush()

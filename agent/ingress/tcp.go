@@ -18,6 +18,10 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
+// greetingDelay is how long a port with both TLS and plain routes waits for a ClientHello before it
+// takes the plain route.
+const greetingDelay = time.Second
+
 // serve routes a new connection to a TCP backend or to the HTTP server.
 func (c *clientConn) serve(ctx context.Context) {
 	p, e := c.listener.process, c.listener
@@ -36,6 +40,10 @@ func (c *clientConn) serve(ctx context.Context) {
 		c.dispatch(ctx, t, plain)
 		return
 	}
+	if plain != nil && !c.sendsWithin(greetingDelay) { // it waits for a greeting, as in SMTP and MySQL
+		c.dispatch(ctx, t, plain)
+		return
+	}
 	h, err := c.peekClientHello()
 	if err != nil {
 		c.Close()
@@ -51,6 +59,8 @@ func (c *clientConn) serve(ctx context.Context) {
 	}
 	r := t.matcher.TCP(e.Name, h.serverName, c.peer.Addr(), h.protocols...)
 	switch {
+	case plain != nil && (r == nil || r.TLS == nil):
+		c.proxyTCP(ctx, t.routes[plain.Name], c, h.postgres)
 	case r == nil || r.TLS == nil && !e.TLS:
 		c.dispatch(ctx, t, plain)
 	case r.TLS != nil && r.TLS.Passthrough:
@@ -135,18 +145,34 @@ func (c *clientConn) proxyTCP(ctx context.Context, l *compiledRoute, client half
 		}
 	}
 	c.disableWriteTimeout() // the backend has no write timeout either
-	relay := func(to, from halfCloseConn) {
-		if _, err := copyStream(to, from); err != nil { // an error in either direction closes both
-			client.Close()
-			service.Close()
+	closeBoth := func() { client.Close(); service.Close() }
+	var reverse sync.WaitGroup
+	reverse.Go(func() {
+		if _, err := copyStream(client, service); err != nil {
+			closeBoth()
 			return
 		}
-		to.CloseWrite()
+		client.CloseWrite()
+	})
+	if _, err := copyStream(service, client); err == nil {
+		service.CloseWrite()
+	} else { // either side has failed, but what the backend has sent may explain why
+		closeRead(service)
+		defer time.AfterFunc(lastResponseTimeout, closeBoth).Stop()
 	}
-	var reverse sync.WaitGroup
-	reverse.Go(func() { relay(client, service) })
-	relay(service, client)
 	reverse.Wait()
+}
+
+// lastResponseTimeout is how long a client may take to receive the rest of a backend's data after
+// the other direction has failed.
+const lastResponseTimeout = time.Second
+
+// closeRead makes reads from a backend return what has arrived, and then EOF.
+func closeRead(c net.Conn) {
+	if encrypted, ok := c.(*tls.Conn); ok {
+		c = encrypted.NetConn()
+	}
+	c.(*net.TCPConn).CloseRead()
 }
 
 // copyStream copies one direction. It unwraps plain TCP connections, so that the kernel can splice

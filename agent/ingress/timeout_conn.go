@@ -1,11 +1,15 @@
-// This file adapts the TCP timeout of a backend connection to the amount of data in flight.
+// This file adapts the TCP timeout of a backend connection to the amount of data in flight, and
+// keeps a failed upload from hiding the backend's response.
 
 package ingress
 
 import (
 	"context"
+	"errors"
+	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -24,7 +28,8 @@ const (
 // buffers hold.
 type adaptiveTimeoutConn struct {
 	net.Conn
-	raw syscall.RawConn
+	raw      syscall.RawConn
+	wasReset atomic.Bool // Write has consumed the socket's ECONNRESET
 
 	mu   sync.Mutex // guards sent
 	sent int        // bytes written since the last read that left nothing unsent
@@ -45,6 +50,10 @@ func dialBackend(ctx context.Context, network, address string) (net.Conn, error)
 }
 
 // Write sends part of a request, and extends the timeout once the request is large.
+//
+// If the backend has closed the connection, Write discards the data and reports success. The backend
+// may have responded first, as with 413, and on a write error http.Transport would drop that
+// response. Read, which the transport always has pending, reports the failure instead.
 func (c *adaptiveTimeoutConn) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	before := c.sent
@@ -52,7 +61,14 @@ func (c *adaptiveTimeoutConn) Write(p []byte) (int, error) {
 		setUserTimeout(c.raw, stalledPeerTimeout)
 	}
 	c.mu.Unlock()
-	return c.Conn.Write(p)
+	n, err := c.Conn.Write(p)
+	if err == nil || !isConnClosed(err) {
+		return n, err
+	}
+	if errors.Is(err, syscall.ECONNRESET) {
+		c.wasReset.Store(true)
+	}
+	return len(p), nil
 }
 
 // Read reads from the backend. It restores the short timeout only if nothing is unsent, because a
@@ -69,6 +85,9 @@ func (c *adaptiveTimeoutConn) Read(b []byte) (int, error) {
 			c.sent = 0
 		}
 		c.mu.Unlock()
+	}
+	if err == io.EOF && c.wasReset.Load() { // a response without a length must not appear complete
+		err = syscall.ECONNRESET
 	}
 	return n, err
 }

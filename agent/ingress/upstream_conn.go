@@ -122,7 +122,7 @@ func isSpaceOrControl(c rune) bool { return c <= ' ' || c == 127 }
 
 // appendRequest appends r to b in HTTP/1.1 wire format.
 func appendRequest(b []byte, r *http.Request, body []byte) ([]byte, error) {
-	host, uri := cmp.Or(r.Host, r.URL.Host), r.URL.RequestURI()
+	host, uri := cmp.Or(r.Host, r.URL.Host), requestTarget(r.URL)
 	if !httpguts.ValidHostHeader(host) || strings.ContainsFunc(uri, isSpaceOrControl) {
 		return nil, fmt.Errorf("invalid request URI %q or host %q", uri, host)
 	}
@@ -168,6 +168,7 @@ func (b *backend) roundTrip(r *http.Request) (*http.Response, error) {
 			l = &upstreamConn{conn: conn}
 			l.in = bufio.NewReaderSize(l, 4<<10)
 			if l.raw, err = conn.(*net.TCPConn).SyscallConn(); err != nil {
+				conn.Close()
 				return nil, err
 			}
 		}

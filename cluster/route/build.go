@@ -525,6 +525,13 @@ func uniqueKey(key string, free func(string) bool) string {
 // Hosts returns the sorted, lowercase names that the ingress needs certificates for. Some can start
 // with "*.".
 func (t Table) Hosts() []string {
+	names, _ := t.CertificateSubjects()
+	return names
+}
+
+// CertificateSubjects returns the result of [Table.Hosts], and the sorted IP addresses that HTTPS
+// routes use as their host.
+func (t Table) CertificateSubjects() (hosts []string, addrs []netip.Addr) {
 	all := map[string]bool{}
 	for _, r := range t.Routers {
 		if r.Protocol == UDP || !slices.Contains(r.entryPoints(), EntryHTTPS) && r.TLS == nil || r.TLS != nil && r.TLS.Passthrough {
@@ -535,12 +542,15 @@ func (t Table) Hosts() []string {
 			names = append(names, r.TLS.Names...)
 		}
 		for _, name := range names {
-			if _, err := netip.ParseAddr(name); err != nil && strings.Contains(name, ".") {
+			if addr, err := netip.ParseAddr(strings.Trim(name, "[]")); err == nil {
+				addrs = append(addrs, addr.Unmap())
+			} else if strings.Contains(name, ".") {
 				all[name] = true
 			}
 		}
 	}
-	return slices.Sorted(maps.Keys(all))
+	slices.SortFunc(addrs, netip.Addr.Compare)
+	return slices.Sorted(maps.Keys(all)), slices.Compact(addrs)
 }
 
 // HostRegexpMatcher returns a function that reports whether a lowercase TLS server name matches a

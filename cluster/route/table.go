@@ -148,6 +148,14 @@ type ForwardAuth struct {
 	AuthResponseHeaders []string `json:",omitempty"`
 	AuthRequestHeaders  []string `json:",omitempty"`
 	InsecureSkipVerify  bool     `json:",omitempty"`
+
+	AuthResponseHeadersRegex string   `json:",omitempty"` // selects further response headers to copy
+	AddAuthCookiesToResponse []string `json:",omitempty"` // names of cookies that the client gets
+	HeaderField              string   `json:",omitempty"` // response header with the user name, for the access log
+	PreserveLocationHeader   bool     `json:",omitempty"` // do not resolve a relative Location against Address
+	PreserveRequestMethod    bool     `json:",omitempty"` // use the client's method instead of GET
+	ForwardBody              bool     `json:",omitempty"` // send the request body too
+	MaxBodySize              int64    `json:",omitempty"` // bytes, with ForwardBody; 0: 1 MiB; negative: no limit
 }
 
 // Headers sets request and response headers. An empty value removes a header.

@@ -1,0 +1,174 @@
+// This file implements the forwardAuth middleware, which lets an authentication service allow or
+// deny each request.
+
+package ingress
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/tls"
+	"io"
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/cluster/cluster/cluster/route"
+)
+
+const (
+	forwardAuthTimeout = 30 * time.Second // for a request to the authentication service
+	maxForwardAuthBody = 1 << 20          // bytes of its response
+	// defaultForwardedBodyLimit limits a request body that is also sent to the authentication
+	// service, because it is held in memory.
+	defaultForwardedBodyLimit = 1 << 20
+)
+
+// forwardAuthHandler passes the requests that the authentication service allows to next.
+type forwardAuthHandler struct {
+	route.ForwardAuth
+	address      *url.URL
+	headerRegexp *regexp.Regexp // nil without AuthResponseHeadersRegex
+	client       *http.Client
+	next         http.Handler
+}
+
+func (p *process) forwardAuth(m route.ForwardAuth, next http.Handler) (http.Handler, error) {
+	address, err := url.Parse(m.Address)
+	if err != nil {
+		return nil, err
+	}
+	a := &forwardAuthHandler{ForwardAuth: m, address: address, next: next}
+	if m.AuthResponseHeadersRegex != "" {
+		if a.headerRegexp, err = regexp.Compile(m.AuthResponseHeadersRegex); err != nil {
+			return nil, err
+		}
+	}
+	a.client = &http.Client{Timeout: forwardAuthTimeout, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+		Transport: &http.Transport{DialContext: p.resolveAndDial, MaxIdleConnsPerHost: 64, IdleConnTimeout: time.Minute, DisableCompression: true,
+			TLSClientConfig: &tls.Config{InsecureSkipVerify: m.InsecureSkipVerify}}}
+	return a, nil
+}
+
+// ServeHTTP queries the authentication service, and sends its response to the client unless the
+// status is 2xx.
+func (a *forwardAuthHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	authReq := a.newAuthRequest(r)
+	if a.ForwardBody && r.ContentLength != 0 && !a.shareBody(w, r, authReq) {
+		return
+	}
+	resp, err := a.client.Do(authReq)
+	if err != nil {
+		stateOf(r).failed = true
+		writeError(w, http.StatusServiceUnavailable, "the authentication service is not responding")
+		return
+	}
+	defer resp.Body.Close()
+	for _, name := range hopHeaders {
+		resp.Header.Del(name)
+	}
+	if a.HeaderField != "" {
+		stateOf(r).user = resp.Header.Get(a.HeaderField)
+	}
+	if resp.StatusCode < 200 || resp.StatusCode > 299 {
+		if to, err := resp.Location(); err == nil && !a.PreserveLocationHeader {
+			resp.Header.Set("Location", to.String())
+		}
+		for name, values := range resp.Header {
+			w.Header()[name] = values
+		}
+		w.WriteHeader(resp.StatusCode)
+		io.Copy(w, io.LimitReader(resp.Body, maxForwardAuthBody))
+		return
+	}
+	io.Copy(io.Discard, io.LimitReader(resp.Body, maxForwardAuthBody)) // drain, so that the connection is reused
+	a.copyAuthHeaders(r.Header, resp.Header)
+	if cookies := slices.DeleteFunc(resp.Header.Values("Set-Cookie"), func(line string) bool { return !a.isAuthCookie(line) }); len(cookies) > 0 {
+		stateOf(r).onResponseHeader(func(h http.Header) {
+			h["Set-Cookie"] = append(slices.DeleteFunc(h["Set-Cookie"], a.isAuthCookie), cookies...)
+		})
+	}
+	a.next.ServeHTTP(w, r)
+}
+
+// newAuthRequest describes r to the authentication service.
+func (a *forwardAuthHandler) newAuthRequest(r *http.Request) *http.Request {
+	authReq := (&http.Request{Method: http.MethodGet, URL: a.address, Header: http.Header{}}).WithContext(r.Context())
+	if a.PreserveRequestMethod {
+		authReq.Method = r.Method
+	}
+	if len(a.AuthRequestHeaders) == 0 {
+		authReq.Header = r.Header.Clone()
+	}
+	for _, name := range a.AuthRequestHeaders {
+		if v := r.Header.Values(name); v != nil {
+			authReq.Header[http.CanonicalHeaderKey(name)] = v
+		}
+	}
+	for _, name := range append(hopHeaders, "Content-Length") {
+		authReq.Header.Del(name)
+	}
+	for name, value := range map[string]string{"X-Forwarded-Method": r.Method, "X-Forwarded-Uri": requestTarget(r.URL), forwardedHost: r.Host, forwardedProto: r.Header.Get(forwardedProto),
+		forwardedFor: r.Header.Get(forwardedFor), forwardedPort: r.Header.Get(forwardedPort)} {
+		if !a.TrustForwardHeader || r.Header.Get(name) == "" {
+			authReq.Header.Set(name, value)
+		} else {
+			authReq.Header[name] = r.Header.Values(name)
+		}
+	}
+	return authReq
+}
+
+// shareBody reads the body of r, and gives a copy to each request. If that fails, it responds to the
+// client and returns false.
+func (a *forwardAuthHandler) shareBody(w http.ResponseWriter, r, authReq *http.Request) bool {
+	from := r.Body
+	if a.MaxBodySize >= 0 {
+		from = http.MaxBytesReader(nil, from, cmp.Or(a.MaxBodySize, defaultForwardedBodyLimit))
+	}
+	body, err := io.ReadAll(from)
+	if _, tooLarge := err.(*http.MaxBytesError); tooLarge {
+		writeError(w, http.StatusRequestEntityTooLarge, "the request is "+errBodyTooLarge.Error())
+		return false
+	}
+	if err != nil {
+		writeError(w, http.StatusBadRequest, "cannot read the request body")
+		return false
+	}
+	for _, to := range []*http.Request{r, authReq} {
+		to.Body, to.ContentLength, to.TransferEncoding = io.NopCloser(bytes.NewReader(body)), int64(len(body)), nil
+	}
+	return true
+}
+
+// copyAuthHeaders replaces the selected request headers with those of the authentication response.
+// The client's own values are removed even if the response has none.
+func (a *forwardAuthHandler) copyAuthHeaders(request, response http.Header) {
+	if a.headerRegexp != nil {
+		for name := range request {
+			if a.headerRegexp.MatchString(name) {
+				delete(request, name)
+			}
+		}
+		for name, values := range response {
+			if a.headerRegexp.MatchString(name) {
+				request[name] = slices.Clone(values)
+			}
+		}
+	}
+	for _, name := range a.AuthResponseHeaders {
+		name = http.CanonicalHeaderKey(name)
+		delete(request, name)
+		if values := response[name]; len(values) > 0 {
+			request[name] = slices.Clone(values)
+		}
+	}
+}
+
+// isAuthCookie reports whether a Set-Cookie header sets one of AddAuthCookiesToResponse.
+func (a *forwardAuthHandler) isAuthCookie(line string) bool {
+	name, _, _ := strings.Cut(line, "=")
+	return slices.Contains(a.AddAuthCookiesToResponse, strings.TrimSpace(name))
+}
