@@ -25,7 +25,7 @@ const module = "github.com/cluster/cluster"
 // types in cluster. "*" allows all. An unlisted package may import none.
 var allowedImports = map[string][]string{
 	"agent":              {"*"},
-	"agent/certificate":  {"cluster/route"},
+	"agent/certificate":  {"cluster/figure", "cluster/route"},
 	"agent/config":       {"jobspec", "driver", "driver/docker", "driver/jail", "driver/rawexec"},
 	"agent/artifact":     {"agent/bucket", "agent/internal/fstree"},
 	"agent/archive":      {"agent/bucket", "agent/volume", "agent/bucket/buckettest"}, // the last in tests only
@@ -85,7 +85,7 @@ var libraryUsers = map[string][]string{
 	"go.yaml.in/yaml/v2":                   {"jobspec/template"},
 	"github.com/bmatcuk/doublestar/v4":     {"jobspec"},
 	"github.com/coreos/go-oidc/v3":         {"server/signin"},
-	"github.com/go-jose/go-jose/v4":        {"server", "server/signin", "server/signin/signintest"},
+	"github.com/go-jose/go-jose/v4":        {"agent/certificate", "server", "server/signin", "server/signin/signintest"},
 	"github.com/google/nftables":           {"agent/network"},
 	"github.com/hashicorp/cronexpr":        {"cluster"},
 	"github.com/hashicorp/go-bexpr":        {"server/acl", "server/web"},
@@ -100,7 +100,7 @@ var libraryUsers = map[string][]string{
 	"github.com/hashicorp/raft-boltdb/v2":  {"server"},
 	"github.com/klauspost/compress":        {"cmd", "agent/archive", "agent/artifact", "agent/ingress", "driver/image"},
 	"github.com/mdlayher/netlink":          {"agent/network"},
-	"github.com/miekg/dns":                 {"agent/dns", "e2e", "e2e/fleet", "e2e/load"},
+	"github.com/miekg/dns":                 {"agent/certificate", "agent/dns", "e2e", "e2e/fleet", "e2e/load"},
 	"github.com/anishathalye/porcupine":    {"e2e"},
 	"github.com/minio/minio-go/v7":         {"agent/bucket"},
 	"github.com/moby/moby/api":             {"driver/docker", "driver/builtin"},

@@ -19,6 +19,7 @@ import (
 	"testing/synctest"
 	"text/template"
 
+	"github.com/cluster/cluster/agent/certificate"
 	"github.com/cluster/cluster/agent/ingress"
 	"github.com/cluster/cluster/agent/internal/datadir"
 	"github.com/cluster/cluster/agent/internal/metrics"
@@ -130,6 +131,7 @@ func conditionalMetrics() []figure.Sample {
 		metrics.Host(host, traffic, node),
 		metrics.Tasks([]work.TaskSample{task}, map[*cluster.Allocation][]cluster.CheckStatus{alloc: {{}}}, node),
 		ingress.State{Routes: []ingress.RouteState{route}, Entries: []ingress.EntryState{{}}}.Metrics(),
+		certificate.Metrics([]cluster.CertificateStatus{{}}),
 	)
 }
 

@@ -1,8 +1,12 @@
 package e2e
 
 import (
+	"bytes"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/json"
+	"encoding/pem"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -53,6 +57,16 @@ func startACMEServer(t *testing.T, w *testEnv, httpPort, tlsPort int) (dir, url 
 		t.Fatal(err)
 	}
 	return dir, url
+}
+
+// acmeServerFile returns the content of a file in the ACME server's directory.
+func acmeServerFile(t *testing.T, dir, name string) string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(dir, name))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
 }
 
 const shopJob = `job "shop" {
@@ -136,7 +150,7 @@ func TestACMECertificates(t *testing.T) {
 			if err := os.WriteFile(hook, []byte("#!/bin/sh\n[ $1 = cleanup ] || echo \"$2 $3\" >>"+dir+"/txt\n"), 0o700); err != nil {
 				t.Fatal(err)
 			}
-			config := fmt.Sprintf("ingress {\n  http = %d\n  https = %d\n  acme {\n    authority = %q\n    authority_ca = %q\n    challenge = %q\n    hook = %q\n  }\n}\n", plain, secure, url, filepath.Join(dir, "ca.pem"), challenge, hook)
+			config := fmt.Sprintf("ingress {\n  http = %d\n  https = %d\n  acme {\n    authority = %q\n    authority_ca = %q\n    challenge = %q\n    hook = %q\n    resolvers = %q\n  }\n}\n", plain, secure, url, filepath.Join(dir, "ca.pem"), challenge, hook, acmeServerFile(t, dir, "dns"))
 			for name, text := range map[string]string{"one.hcl": config, "shop.hcl": fmt.Sprintf(shopJob, binaries.hello)} {
 				if err := os.WriteFile(filepath.Join(w.dir, name), []byte(text), 0o644); err != nil {
 					t.Fatal(err)
@@ -259,5 +273,75 @@ func TestACMECertificatesOnThreeIngresses(t *testing.T) {
 	}
 	if n := strings.Count(string(orders), "Issued certificate"); n != len(names) {
 		t.Errorf("the authority has signed %d certificates for %d names", n, len(names))
+	}
+}
+
+// TestACMEExtensions checks, with a real ACME server, a name beside its wildcard and a delegated name
+// with a hook that keeps one value per record, an IP address, a profile, and an early renewal by ARI.
+func TestACMEExtensions(t *testing.T) {
+	endToEnd(t)
+	buildsThirdParty(t)
+	w := tempEnv(t)
+	plain, secure := freePort(t), freePort(t)
+	dir, url := startACMEServer(t, w, plain, secure)
+	hook := filepath.Join(dir, "hook")
+	for path, text := range map[string]string{
+		hook:                        "#!/bin/sh\n[ $1 = cleanup ] || echo \"$2 $3\" >>" + dir + "/txt\n",
+		filepath.Join(dir, "cname"): "_acme-challenge.cn.example.com. cn.acme.example.org.\n",
+		filepath.Join(w.dir, "one.hcl"): fmt.Sprintf("ingress {\n  http = %d\n  https = %d\n  acme {\n    authority = %q\n    authority_ca = %q\n    hook = %q\n    resolvers = %q\n    profile = \"default\"\n  }\n}\n",
+			plain, secure, url, filepath.Join(dir, "ca.pem"), hook, acmeServerFile(t, dir, "dns")),
+		filepath.Join(w.dir, "shop.hcl"): strings.Replace(fmt.Sprintf(shopJob, binaries.hello), "shop.example.org", "example.net,*.example.net,cn.example.com,127.0.0.1", 1),
+	} {
+		if err := os.WriteFile(path, []byte(text), 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+	address := fmt.Sprintf("127.0.0.1:%d", secure)
+	if err := errors.Join(w.launch("one"), w.awaitReady(), w.awaitListeners(fmt.Sprintf("127.0.0.1:%d", plain), address)); err != nil {
+		t.Fatal(err)
+	}
+	if out, errs, err := w.run("job", "run", "-detach", "shop.hcl"); err != nil {
+		t.Fatal(out, errs, err)
+	}
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM([]byte(acmeServerFile(t, dir, "root.pem") + acmeServerFile(t, dir, "ca.pem")))
+	awaitCertificate := func(name string, other *x509.Certificate) (leaf *x509.Certificate) {
+		t.Helper()
+		if err := w.wait("a new certificate for "+name, func() bool {
+			conn, err := tls.Dial("tcp", address, &tls.Config{RootCAs: roots, ServerName: name})
+			if err != nil {
+				return false
+			}
+			defer conn.Close()
+			leaf = conn.ConnectionState().PeerCertificates[0]
+			return !leaf.Equal(other)
+		}); err != nil {
+			list, _, _ := w.run("ingress", "certificate", "list")
+			t.Fatal(err, "\n", list)
+		}
+		return leaf
+	}
+	for name, days := range map[string]int{"example.net": 89, "www.example.net": 89, "cn.example.com": 89, "127.0.0.1": 6} {
+		if leaf := awaitCertificate(name, nil); int(time.Until(leaf.NotAfter).Hours())/24 != days {
+			t.Errorf("the certificate for %s expires at %v, want %d days", name, leaf.NotAfter, days)
+		}
+	}
+
+	first := awaitCertificate("example.net", nil)
+	override, _ := json.Marshal(map[string]string{"Certificate": string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: first.Raw})),
+		"ARIResponse": `{"suggestedWindow": {"start": "2020-01-01T00:00:00Z", "end": "2020-01-02T00:00:00Z"}}`})
+	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{RootCAs: roots}}}
+	response, err := client.Post(url[:strings.LastIndex(url, "/")]+"/set-renewal-info/", "application/json", bytes.NewReader(override))
+	if err != nil || response.StatusCode != http.StatusOK {
+		t.Fatal(response, err)
+	}
+	response.Body.Close()
+	if err := w.crash("one", "agent"); err != nil { // a new agent queries the CA at once
+		t.Fatal(err)
+	}
+	awaitCertificate("example.net", first)
+	log, err := os.ReadFile(w.logPath("acmeserver"))
+	if orders := strings.Count(string(log), "Added order"); err != nil || orders != 5 || !strings.Contains(string(log), "is a replacement of") {
+		t.Errorf("%d orders, want four and a replacement (%v):\n%s", orders, err, log)
 	}
 }

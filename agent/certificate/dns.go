@@ -1,5 +1,4 @@
-// This file implements the DNS preflight check before an order, and the hook for ACME dns-01
-// challenges.
+// This file implements the DNS preflight check before an order.
 
 package certificate
 
@@ -9,8 +8,6 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
-	"os/exec"
 	"slices"
 	"strings"
 	"time"
@@ -74,55 +71,4 @@ func checkAddresses(name string, found, ingressAddrs []netip.Addr) string {
 		return ""
 	}
 	return fmt.Sprintf("%s points to %s, which is not the address of an ingress node (they have %s): correct the DNS record, unless that address forwards to the ingress", name, addrList, reachable[0])
-}
-
-// presentTXT runs the hook to create the challenge's TXT record, and waits until the record is
-// visible.
-func (m *Manager) presentTXT(ctx context.Context, name, value string) error {
-	if err := m.runHook(ctx, "present", name, value); err != nil {
-		return err
-	}
-	if !m.canPreflight() {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, time.Minute) // after that, try anyway: the CA may see the record
-	defer cancel()
-	for {
-		if values, _ := m.Resolver.LookupTXT(ctx, challengeRecordName(name)); slices.Contains(values, value) {
-			return nil
-		}
-		select {
-		case <-time.After(2 * time.Second):
-		case <-ctx.Done():
-			return nil
-		}
-	}
-}
-
-func (m *Manager) cleanupTXT(ctx context.Context, name, value string) {
-	if err := m.runHook(ctx, "cleanup", name, value); err != nil {
-		m.Logger.Warn("cannot remove the DNS challenge record", "name", name, "err", err)
-	}
-}
-
-// challengeRecordName returns the name of the TXT record for a dns-01 challenge.
-func challengeRecordName(name string) string {
-	return "_acme-challenge." + strings.TrimPrefix(name, "*.") + "."
-}
-
-// runHook runs the DNS hook with the arguments of lego's "exec" provider and the environment
-// variables of certbot's hooks.
-func (m *Manager) runHook(ctx context.Context, verb, name, value string) error {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
-	defer cancel()
-	cmd := exec.CommandContext(ctx, m.ACME.Hook, verb, challengeRecordName(name), value)
-	cmd.Env = append(os.Environ(), "CERTBOT_DOMAIN="+strings.TrimPrefix(name, "*."), "CERTBOT_VALIDATION="+value)
-	cmd.WaitDelay = time.Second
-	out, err := cmd.CombinedOutput()
-	if err == nil {
-		return nil
-	}
-	output := strings.TrimSpace(string(out))
-	output = output[max(0, len(output)-300):]
-	return &operatorError{fmt.Sprintf("the DNS hook failed: `%s %s %s …`: %v: %q", m.ACME.Hook, verb, challengeRecordName(name), err, output)}
 }

@@ -12,8 +12,8 @@
 //   - Names do not wait for each other.
 //   - Only the CA in the settings is contacted.
 //
-// The ACME client is golang.org/x/crypto/acme. certmagic is not used because it does too much: it
-// has its own retry schedule (it orders again one minute after a 429 with a Retry-After of one
-// hour), needs nine writes per certificate instead of three, and uses its own locks on top of the
-// store's compare-and-swap. Without those parts, only the protocol would remain.
+// The ACME client is golang.org/x/crypto/acme, and acme_api.go adds the two requests that it lacks.
+// certmagic and acmez are not used because they retry on their own schedule, whatever the CA's
+// Retry-After says, and their errors do not carry that header. certmagic also needs nine writes per
+// certificate instead of three, and its own locks on top of the store's compare-and-swap.
 package certificate

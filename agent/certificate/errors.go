@@ -8,7 +8,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
+	"net"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -38,9 +41,12 @@ type orderFailure struct {
 }
 
 // classifyError converts an order's error to an orderFailure, whose text includes a remedy.
-func classifyError(err error, w certRequest, settings *ACME) orderFailure {
+func classifyError(err error, attempt *orderAttempt, settings *ACME) orderFailure {
 	if e, ok := errors.AsType[*operatorError](err); ok {
 		return orderFailure{text: e.text}
+	}
+	if errors.Is(err, errTXTRecordBusy) {
+		return orderFailure{text: fmt.Sprintf("timed out waiting for other orders that use the TXT record %s: the order is retried", attempt.txtName), transient: true}
 	}
 	if code := cluster.CodeOf(err); code != cluster.CodeInternal {
 		return orderFailure{text: fmt.Sprintf("cannot store the ACME state on the servers: %v", err), transient: true}
@@ -48,25 +54,25 @@ func classifyError(err error, w certRequest, settings *ACME) orderFailure {
 	if e, ok := errors.AsType[*acme.AuthorizationError](err); ok {
 		for _, inner := range e.Errors {
 			if problem, ok := errors.AsType[*acme.Error](inner); ok {
-				return orderFailure{text: describeProblem(problem, w)}
+				return orderFailure{text: describeProblem(problem, attempt)}
 			}
 		}
-		return orderFailure{text: fmt.Sprintf("the CA could not validate %s and gave no reason", w.name)}
+		return orderFailure{text: fmt.Sprintf("the CA could not validate %s and gave no reason", attempt.request.name)}
 	}
 	_, account := errors.AsType[*accountError](err)
 	if e, ok := errors.AsType[*acme.OrderError](err); ok && e.Problem != nil {
-		return orderFailure{text: describeProblem(e.Problem, w)}
+		return orderFailure{text: describeProblem(e.Problem, attempt)}
 	}
 	if e, ok := errors.AsType[*acme.Error](err); ok {
-		t := orderFailure{text: describeProblem(e, w), retryAfter: retryAfter(e.Header, time.Now())}
+		t := orderFailure{text: describeProblem(e, attempt), retryAfter: retryAfter(e.Header, time.Now())}
 		switch {
+		case e.StatusCode >= http.StatusInternalServerError: // first, because Let's Encrypt sends 503 as rateLimited
+			t.transient, t.accountWide = true, t.retryAfter > 0
 		case e.StatusCode == http.StatusTooManyRequests, problemType(e) == "rateLimited":
 			t.accountWide = account
 			if t.retryAfter == 0 {
 				t.retryAfter = time.Hour
 			}
-		case e.StatusCode >= http.StatusInternalServerError:
-			t.transient, t.accountWide = true, t.retryAfter > 0
 		case e.ProblemType == "": // real ACME errors always have a type
 			t.text = fmt.Sprintf("%s returned status %d, %.100q, which is not an ACME response: correct authority in the acme block", settings.Authority, e.StatusCode, strings.TrimSpace(e.Detail))
 			t.transient = true
@@ -83,12 +89,15 @@ func classifyError(err error, w certRequest, settings *ACME) orderFailure {
 }
 
 // describeProblem returns the CA's error message with a remedy.
-func describeProblem(e *acme.Error, w certRequest) string {
-	detail := e.Detail
+func describeProblem(e *acme.Error, attempt *orderAttempt) string {
+	w, detail := attempt.request, e.Detail
 	if detail == "" && len(e.Subproblems) > 0 {
 		detail = e.Subproblems[0].Detail
 	}
 	text := fmt.Sprintf("the CA returned %.300q", detail)
+	if attempt.txtName != "" && slices.Contains([]string{"dns", "unauthorized", "incorrectResponse"}, problemType(e)) {
+		return text + fmt.Sprintf(": check that the hook creates the TXT record %s in the public DNS; if the DNS provider is slow, raise propagation_timeout in the acme block", attempt.txtName)
+	}
 	switch problemType(e) {
 	case "dns":
 		return text + fmt.Sprintf(": create a DNS record that points %s to an ingress node", w.name)
@@ -121,6 +130,31 @@ func problemType(e *acme.Error) string {
 func isProblem(err error, kind string) bool {
 	e, ok := errors.AsType[*acme.Error](err)
 	return ok && problemType(e) == kind
+}
+
+// isThrottled reports whether the CA has refused a request because of its load or a rate limit.
+func isThrottled(err error) bool {
+	e, ok := errors.AsType[*acme.Error](err)
+	return ok && (e.StatusCode == http.StatusServiceUnavailable || e.StatusCode == http.StatusTooManyRequests)
+}
+
+// mayRejectReplacement reports whether a new order may have failed only because it names a
+// certificate to replace. CAs use many errors for one that is already replaced, is unknown, or
+// belongs to another account.
+func mayRejectReplacement(err error) bool {
+	_, ok := errors.AsType[*acme.Error](err)
+	return ok && !isThrottled(err) && !isProblem(err, "accountDoesNotExist")
+}
+
+// outageDelay reports whether the same request may succeed later, and returns the CA's Retry-After
+// or 0.
+func outageDelay(err error, now time.Time) (time.Duration, bool) {
+	if e, ok := errors.AsType[*acme.Error](err); ok {
+		wait := retryAfter(e.Header, now)
+		return wait, e.StatusCode >= http.StatusInternalServerError || e.StatusCode == http.StatusTooManyRequests && wait > 0
+	}
+	_, network := errors.AsType[net.Error](err)
+	return 0, network || errors.Is(err, io.ErrUnexpectedEOF)
 }
 
 // retryAfter returns the delay in the Retry-After header, limited to one week.

@@ -2,6 +2,7 @@ package certificate
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/x509"
@@ -16,6 +17,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -35,6 +38,10 @@ type fakeCA struct {
 	// intercept handles a request instead of the CA if it returns true.
 	intercept func(w http.ResponseWriter, r *http.Request) bool
 
+	// window returns the ARI window of the nth order's certificate. If it is nil, ARI is not supported.
+	window      func(n int) renewalWindow
+	unreachable atomic.Bool // connections are refused
+
 	mu       sync.Mutex // guards the fields below
 	accounts map[string]bool
 	orders   []*fakeOrder
@@ -46,6 +53,7 @@ type fakeOrder struct {
 	proven       map[string]string // by challenge type: "", "valid" or the problem
 	chain        []byte
 	at           time.Time
+	request      orderRequest
 }
 
 func newFakeCA(t *testing.T) *fakeCA {
@@ -70,6 +78,9 @@ func (a *fakeCA) orderedNames() (all []string) {
 func (a *fakeCA) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err := r.Context().Err(); err != nil {
 		return nil, err
+	}
+	if a.unreachable.Load() {
+		return nil, syscall.ECONNREFUSED
 	}
 	w := &responseBuffer{header: http.Header{}, status: http.StatusOK}
 	w.header.Set("Replay-Nonce", rand.Text())
@@ -133,7 +144,15 @@ func (a *fakeCA) serve(w http.ResponseWriter, r *http.Request) {
 	}
 	switch verb {
 	case "directory":
-		json.NewEncoder(w).Encode(map[string]string{"newNonce": base + "nonce", "newAccount": base + "new-account", "newOrder": base + "new-order"})
+		dir := map[string]any{"newNonce": base + "nonce", "newAccount": base + "new-account", "newOrder": base + "new-order",
+			"meta": map[string]any{"profiles": map[string]string{"classic": "", shortLivedProfile: ""}}}
+		if a.window != nil {
+			dir["renewalInfo"] = base + "renewal-info"
+		}
+		json.NewEncoder(w).Encode(dir)
+	case "renewal-info":
+		n := slices.IndexFunc(a.orders, func(o *fakeOrder) bool { return renewalID(string(o.chain)) == rest })
+		json.NewEncoder(w).Encode(map[string]any{"suggestedWindow": a.window(n)})
 	case "nonce":
 	case "new-account":
 		id := fmt.Sprintf("%saccount/%x", base, signer.JWK)
@@ -144,10 +163,10 @@ func (a *fakeCA) serve(w http.ResponseWriter, r *http.Request) {
 		a.accounts[id] = true
 		w.Write([]byte(`{"status": "valid"}`))
 	case "new-order":
-		var order struct{ Identifiers []struct{ Value string } }
+		var order orderRequest
 		json.Unmarshal(payload, &order)
 		number = fmt.Sprint(len(a.orders))
-		s = &fakeOrder{name: order.Identifiers[0].Value, status: "pending", proven: map[string]string{}, at: time.Now()}
+		s = &fakeOrder{name: order.Identifiers[0].Value, status: "pending", proven: map[string]string{}, at: time.Now(), request: order}
 		a.orders = append(a.orders, s)
 		show(http.StatusCreated)
 	case "order":
@@ -167,6 +186,10 @@ func (a *fakeCA) serve(w http.ResponseWriter, r *http.Request) {
 		}
 		json.NewEncoder(w).Encode(map[string]any{"status": status, "identifier": map[string]string{"type": "dns", "value": s.name}, "challenges": challenges})
 	case "challenge":
+		if len(payload) == 0 { // only a query
+			json.NewEncoder(w).Encode(map[string]any{"type": kind, "status": cmp.Or(s.proven[kind], "pending")})
+			return
+		}
 		s.proven[kind] = "valid"
 		token := "token-" + number + "-" + kind
 		a.mu.Unlock() // allow other requests meanwhile
@@ -177,6 +200,9 @@ func (a *fakeCA) serve(w http.ResponseWriter, r *http.Request) {
 		a.mu.Lock()
 		if !strings.HasPrefix(answer, token) {
 			s.proven[kind], s.status = "connection", "invalid"
+			if kind == challengeDNS {
+				s.proven[kind] = "unauthorized"
+			}
 		} else {
 			s.status = "ready"
 		}
@@ -190,7 +216,7 @@ func (a *fakeCA) serve(w http.ResponseWriter, r *http.Request) {
 			writeProblem(w, http.StatusForbidden, "orderNotReady", fmt.Sprint(err, s.status))
 			return
 		}
-		template := &x509.Certificate{SerialNumber: big.NewInt(int64(len(a.orders))), NotBefore: time.Now(), NotAfter: time.Now().Add(a.life), DNSNames: request.DNSNames}
+		template := &x509.Certificate{SerialNumber: big.NewInt(int64(len(a.orders))), NotBefore: time.Now(), NotAfter: time.Now().Add(a.life), DNSNames: request.DNSNames, IPAddresses: request.IPAddresses}
 		der, err = x509.CreateCertificate(rand.Reader, template, a.root.certificate, request.PublicKey, a.root.key)
 		if err != nil {
 			a.t.Error(err)

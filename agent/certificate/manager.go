@@ -36,6 +36,15 @@ type ACME struct {
 	Challenge   string // "http-01", "tls-alpn-01" or "dns-01"; "" is dns-01 if Hook is set, else the other two in turn
 	Hook        string // executable that creates and removes dns-01 records
 	KeyID, HMAC string // external account binding; "" if the CA does not require it
+	Profile     string // certificate profile; "" is the CA's default
+
+	// PropagationTimeout limits the wait for a dns-01 record to reach the authoritative DNS servers.
+	// Zero disables the wait.
+	PropagationTimeout time.Duration
+	// Resolvers are the space-separated DNS resolvers for dns-01 lookups, as IP addresses with an
+	// optional port. "" selects Config.HostResolvers.
+	Resolvers   string
+	IgnoreCNAME bool // the hook gets the _acme-challenge name even if that is an alias
 }
 
 // Config configures a [Manager].
@@ -47,6 +56,8 @@ type Config struct {
 	// Resolver checks that a name points to an ingress before it is ordered. Nil disables the
 	// check.
 	Resolver Resolver
+	// HostResolvers returns the host's DNS resolvers (host:port). It may be nil.
+	HostResolvers func() []string
 	// Addresses returns the known addresses of the cluster's ingress nodes. It may be nil.
 	Addresses func() []netip.Addr
 	// Transport sends requests to the CA. If it is nil, a default transport is used.
@@ -73,7 +84,8 @@ type Manager struct {
 	wake         chan struct{} // wakes Run
 	loaded       chan struct{} // closed once the shared certificates are published
 	client       cachedClient
-	internalCAMu sync.Mutex // held while an internal CA is looked up or created
+	exchange     dnsExchange // tests replace it
+	internalCAMu sync.Mutex  // held while an internal CA is looked up or created
 
 	mu              sync.Mutex // guards the fields below
 	wanted          []string
@@ -82,6 +94,7 @@ type Manager struct {
 	certificates    []route.Certificate
 	challenges      []route.Challenge
 	ordering        []string            // the last published result of Ordering
+	validating      []string            // the last published result of Validating
 	onDemandDomains []string            // the last published result of [Manager.OnDemandDomains]
 	validFileCerts  []route.Certificate // unexpired custom certificates
 	status          []cluster.CertificateStatus
@@ -93,12 +106,14 @@ type Manager struct {
 	deferredUntil  map[string]time.Time
 	busy           map[string]bool
 	challengeCerts map[string]route.Certificate // tls-alpn-01 certificates, by token
+	ariChecks      map[string]ariCheck          // by name
 }
 
 // New returns a [Manager]. It does nothing until Run is called.
 func New(c Config) *Manager {
 	return &Manager{Config: c, changed: make(chan struct{}, 1), wake: make(chan struct{}, 1), loaded: make(chan struct{}), recordsChanged: make(chan struct{}),
-		records: map[string]*cachedRecord{}, deferredUntil: map[string]time.Time{}, busy: map[string]bool{}, challengeCerts: map[string]route.Certificate{}}
+		records: map[string]*cachedRecord{}, deferredUntil: map[string]time.Time{}, busy: map[string]bool{}, challengeCerts: map[string]route.Certificate{},
+		ariChecks: map[string]ariCheck{}, exchange: exchangeDNS}
 }
 
 // SetNames replaces the set of names that need certificates. Case and a trailing dot are ignored.
@@ -211,8 +226,17 @@ func (m *Manager) Ordering() []string {
 	return v.pendingNames(due)
 }
 
+// Validating returns the names that a CA may be about to validate with the http-01 challenge,
+// including those that Run has not processed yet.
+func (m *Manager) Validating() []string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	v := m.planInputLocked(time.Now())
+	return v.validatingNames(&m.Settings)
+}
+
 // Changed returns a channel that receives a value after the result of Certificates, Challenges,
-// Ordering, [Manager.OnDemandDomains] or State changes. It supports one reader.
+// Ordering, Validating, [Manager.OnDemandDomains] or State changes. It supports one reader.
 func (m *Manager) Changed() <-chan struct{} { return m.changed }
 
 // Loaded returns a channel that is closed once the initial load has succeeded or failed. Until then,
@@ -292,6 +316,14 @@ func (m *Manager) Run(ctx context.Context) error {
 				m.release(nodePrefix)
 			})
 		}
+		checks, nextCheck := m.takeARIChecks(now)
+		if len(checks) > 0 {
+			work.Go(func() {
+				m.checkRenewalInfo(ctx, checks)
+				m.release(ariKey)
+			})
+		}
+		wakeAt = earliest(wakeAt, nextCheck)
 		wait := maxSleep
 		if !wakeAt.IsZero() {
 			wait = min(maxSleep, max(wakeAt.Sub(now), 10*time.Millisecond))
@@ -421,10 +453,12 @@ func (m *Manager) publishLocked(v *planInput, files *fileCerts, certificates []r
 	slices.SortStableFunc(status, func(a, b cluster.CertificateStatus) int { return slices.Compare(a.Names, b.Names) })
 	slices.SortStableFunc(certificates, func(a, b route.Certificate) int { return slices.Compare(a.Names, b.Names) })
 	ordering, signed := v.pendingNames(nil), m.onDemandDomainsLocked()
-	if slices.Equal(ordering, m.ordering) && slices.Equal(signed, m.onDemandDomains) && reflect.DeepEqual(certificates, m.certificates) && reflect.DeepEqual(status, m.status) && slices.Equal(challenges, m.challenges) {
+	validating := v.validatingNames(&m.Settings)
+	if slices.Equal(ordering, m.ordering) && slices.Equal(validating, m.validating) && slices.Equal(signed, m.onDemandDomains) && reflect.DeepEqual(certificates, m.certificates) && reflect.DeepEqual(status, m.status) && slices.Equal(challenges, m.challenges) {
 		return
 	}
 	m.certificates, m.challenges, m.ordering, m.onDemandDomains, m.status = certificates, challenges, ordering, signed, status
+	m.validating = validating
 	notify(m.changed)
 }
 

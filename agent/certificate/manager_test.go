@@ -29,7 +29,8 @@ type testCluster struct {
 	store    *memStore
 	settings Settings
 	resolver *fakeResolver
-	mu       sync.Mutex // guards managers
+	exchange dnsExchange // for dns-01 lookups, if the settings have resolvers
+	mu       sync.Mutex  // guards managers
 	managers []*Manager
 	stops    []context.CancelFunc
 }
@@ -65,6 +66,7 @@ func (tc *testCluster) answerChallenge(name, kind, token string) string {
 // start starts another ingress node that wants the given names.
 func (tc *testCluster) start(wanted ...string) *Manager {
 	m := New(Config{Settings: tc.settings, Node: fmt.Sprint("n", len(tc.managers)+1), Store: tc.store, Logger: slog.New(slog.DiscardHandler), Resolver: tc.resolver, Transport: tc.ca})
+	m.exchange = tc.exchange
 	m.SetNames(wanted)
 	ctx, cancel := context.WithCancel(tc.Context())
 	tc.mu.Lock()
@@ -630,7 +632,13 @@ func TestCertificateSourceSelection(t *testing.T) {
 		{"*.shop.home.lan", nil, `domains = ["home.lan"]`},
 		{"nas.lan", &ACME{Authority: "x"}, `domains = ["lan"]`},
 		{"nas", nil, `domains = ["nas"]`},
-		{"192.0.2.1", &ACME{Authority: "x"}, "not IP addresses"},
+		{"192.0.2.1", &ACME{Authority: "x"}, route.SourceACME},
+		{"2001:db8::1", &ACME{Authority: "x", Hook: "h"}, route.SourceACME},
+		{"192.0.2.1", &ACME{Authority: "x", Hook: "h", Challenge: challengeDNS}, "cannot validate an IP address"},
+		{"192.0.2.1", nil, "requires an acme block"},
+		{"192.168.1.1", &ACME{Authority: "x"}, "a public address"},
+		{"100.64.0.1", &ACME{Authority: "x"}, "a public address"},
+		{"192.168.1.1", &ACME{Authority: "x", AuthorityCA: "ca.pem"}, route.SourceACME},
 		{"*.example.org", &ACME{Authority: "x"}, "set hook"},
 		{"*.example.org", &ACME{Authority: "x", Hook: "h"}, route.SourceACME},
 		{"*.example.org", &ACME{Authority: "x", Hook: "h", Challenge: challengeHTTP}, "set hook"},

@@ -15,6 +15,8 @@ const (
 	namePrefix    = cluster.CertificateNameKey // plus a name: its certState
 	accountPrefix = "account/"                 // plus a hash of the CA's URL and the key ID: an ACME account
 	nodePrefix    = cluster.CertificateNodeKey // plus a node ID: its nodeReport
+	lockPrefix    = "lock/"                    // plus a hash of a TXT record's name: a certState whose Claim is the node that uses the record
+	ariKey        = "ari/"                     // not a record: the key of ARI queries in busy
 	gcKey         = "forget/"                  // not a record: the key of garbage collection in busy and deferredUntil
 )
 
@@ -25,7 +27,9 @@ type certState struct {
 	Chain   string              `json:",omitempty"` // PEM; "" if no certificate has been issued
 	Answers []challengeResponse `json:",omitempty"` // challenge responses of the order in progress
 	Orders  []int64             `json:",omitempty"` // order times of the last week in Unix seconds, oldest first
-	Vain    int                 `json:",omitempty"` // number of consecutive failed orders
+	Vain    int                 `json:",omitempty"` // number of orders that failed since the last certificate, without outages
+	Outages int                 `json:",omitempty"` // number of consecutive orders that failed because of an outage
+	RenewAt time.Time           `json:",omitzero"`  // renewal time from the CA's ARI window; zero if there is none
 	Next    time.Time           `json:",omitzero"`  // no order starts earlier, unless a user requests one
 	Barred  time.Time           `json:",omitzero"`  // the CA's Retry-After: no order starts earlier, even on request
 	By      string              `json:",omitempty"` // ID of the node that wrote this state

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/route"
 )
 
@@ -33,11 +34,12 @@ const (
 
 // certRequest is a name that needs a certificate.
 type certRequest struct {
-	name     string
-	source   string        // route.SourceACME or route.SourceInternal; "" if no issuer is available
-	issuer   string        // the ACME directory URL, or internalIssuer
-	reason   string        // why source is empty
-	observed *cachedRecord // the record on which the decision is based; nil if there was none
+	name      string
+	source    string        // route.SourceACME or route.SourceInternal; "" if no issuer is available
+	issuer    string        // the ACME directory URL, or internalIssuer
+	reason    string        // why source is empty, or why the order is held
+	heldUntil time.Time     // if set, only the status is updated: a limit delays the renewal that a user requested
+	observed  *cachedRecord // the record on which the decision is based; nil if there was none
 }
 
 // planInput is the complete input of planOrders, which uses no clock and no randomness.
@@ -55,11 +57,7 @@ type planInput struct {
 // planOrders returns the requests to process now, most urgent first, and the time to plan again if
 // nothing changes earlier.
 func planOrders(v planInput) (due []certRequest, wakeAt time.Time) {
-	wakeBy := func(t time.Time) {
-		if wakeAt.IsZero() || t.Before(wakeAt) {
-			wakeAt = t
-		}
-	}
+	wakeBy := func(t time.Time) { wakeAt = earliest(wakeAt, t) }
 	obtainable := map[string]bool{}
 	reason := map[string]string{}
 	for _, w := range v.requests {
@@ -69,6 +67,9 @@ func planOrders(v planInput) (due []certRequest, wakeAt time.Time) {
 		}
 		if at := v.dueAt(w); at.After(v.now) {
 			wakeBy(at)
+			if held, ok := v.heldRequest(w); ok {
+				due = append(due, held)
+			}
 		} else {
 			w.observed = v.records[w.name]
 			due = append(due, w)
@@ -92,7 +93,7 @@ func planOrders(v planInput) (due []certRequest, wakeAt time.Time) {
 	slices.SortStableFunc(due, func(a, b certRequest) int { return v.expiry(a).Compare(v.expiry(b)) })
 	free, slots := v.orderBudget()
 	due = slices.DeleteFunc(due, func(w certRequest) bool {
-		if w.source != route.SourceACME {
+		if w.source != route.SourceACME || !w.heldUntil.IsZero() {
 			return false
 		}
 		if free == 0 {
@@ -103,6 +104,38 @@ func planOrders(v planInput) (due []certRequest, wakeAt time.Time) {
 		return slots < 0 // a finished order triggers a new plan
 	})
 	return due, wakeAt
+}
+
+// heldRequest returns a status update if a user has requested a renewal that must wait, and the
+// status does not explain that yet.
+func (v *planInput) heldRequest(w certRequest) (certRequest, bool) {
+	rec := v.records[w.name]
+	if w.source != route.SourceACME || rec == nil || !rec.Asked || rec.Claim != "" || v.now.Before(v.deferredUntil[w.name]) {
+		return w, false
+	}
+	w.observed, w.heldUntil, w.reason = rec, latest(rec.Barred, v.caBackoffUntil), "the CA has asked for a delay"
+	if limit := rateLimitEnd(rec.Orders, maxOrdersPerNameHour, time.Hour); limit.After(w.heldUntil) {
+		w.heldUntil, w.reason = limit.UTC(), fmt.Sprintf("the name has reached its limit of %d orders per hour", maxOrdersPerNameHour)
+	}
+	w.reason += ": the order starts at " + w.heldUntil.UTC().Format("2006-01-02 15:04 UTC")
+	return w, w.heldUntil.After(v.now) && rec.currentStatus().Next.Before(w.heldUntil)
+}
+
+// validatingNames returns the names that a CA may be about to validate with http-01: those that a
+// node is ordering, and those whose order is due.
+func (v *planInput) validatingNames(s *Settings) (names []string) {
+	for name, rec := range v.records {
+		if rec.Claim != "" {
+			names = append(names, name)
+		}
+	}
+	for _, w := range v.requests {
+		if w.source == route.SourceACME && !s.usesDNS01(w.name) && (v.records[w.name] == nil || !v.records[w.name].currentStatus().Next.After(v.now) || !v.now.Before(v.expiry(w))) {
+			names = append(names, w.name)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 // hasStaleStatus reports whether the stored status must be updated for a name that this node cannot
@@ -121,7 +154,7 @@ func (v *planInput) pendingNames(due []certRequest) (names []string) {
 			continue
 		}
 		claimedElsewhere := rec != nil && rec.Claim != "" && rec.Claim != v.node && v.now.Before(rec.seenAt.Add(leaseTimeout))
-		if claimedElsewhere || v.busy[w.name] || slices.ContainsFunc(due, func(b certRequest) bool { return b.name == w.name }) {
+		if claimedElsewhere || v.busy[w.name] || slices.ContainsFunc(due, func(b certRequest) bool { return b.name == w.name && b.heldUntil.IsZero() }) {
 			names = append(names, w.name)
 		}
 	}
@@ -167,14 +200,25 @@ func (v *planInput) hasWrongIssuer(w certRequest, rec *cachedRecord) bool {
 	return (s.Source != w.source || s.From != w.issuer) && !rateLimitEnd(rec.Orders, maxIssuerChangesPerWeek, week).After(v.now)
 }
 
-// renewalTime returns when to renew a certificate: at two thirds of its lifetime, minus a jitter
-// derived from the name.
+// renewalTime returns when to renew a certificate: as the CA suggests, or else by default.
 func renewalTime(name string, rec *cachedRecord) time.Time {
-	s := rec.Status[0]
+	if !rec.RenewAt.IsZero() {
+		return rec.RenewAt
+	}
+	return defaultRenewalTime(name, rec.Status[0])
+}
+
+// defaultRenewalTime returns the time at two thirds of the certificate's lifetime, minus a jitter.
+func defaultRenewalTime(name string, s cluster.CertificateStatus) time.Time {
 	lifetime := s.Ends.Sub(s.Begins)
+	return s.Begins.Add(lifetime*2/3 - lifetime/30/1000*nameJitter(name))
+}
+
+// nameJitter returns a factor from 0 to 999 that is derived from the name.
+func nameJitter(name string) time.Duration {
 	digest := fnv.New32a()
 	digest.Write([]byte(name))
-	return s.Begins.Add(lifetime*2/3 - lifetime/30*time.Duration(digest.Sum32()%1000)/1000)
+	return time.Duration(digest.Sum32() % 1000)
 }
 
 // rateLimitEnd returns the time from which fewer than limit orders fall within the window.
@@ -223,11 +267,19 @@ func (v *planInput) nextBudgetAt() time.Time {
 
 func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }
 
+// earliest returns the earlier time. The zero time means never.
+func earliest(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
+}
+
 // requestsFor selects the issuer of each name. It skips names that are covered by fileCerts, or by
 // a wildcard name that can be ordered.
 func (s *Settings) requestsFor(names []string, fileCerts []route.Certificate) (wants []certRequest) {
 	for _, name := range names {
-		if isCovered(name, fileCerts) || s.allowsChallenge(challengeDNS) && !strings.HasPrefix(name, "*.") && slices.Contains(names, wildcardOf(name)) {
+		if isCovered(name, fileCerts) || s.usesDNS01(name) && !strings.HasPrefix(name, "*.") && slices.Contains(names, wildcardOf(name)) {
 			continue
 		}
 		wants = append(wants, s.requestFor(name))
@@ -235,26 +287,39 @@ func (s *Settings) requestsFor(names []string, fileCerts []route.Certificate) (w
 	return wants
 }
 
-// allowsChallenge reports whether the settings allow the ACME challenge type.
-func (s *Settings) allowsChallenge(kind string) bool {
-	if s.ACME == nil {
-		return false
-	}
-	if kind == challengeDNS {
-		return s.ACME.Hook != "" && (s.ACME.Challenge == "" || s.ACME.Challenge == challengeDNS)
-	}
-	return s.ACME.Challenge == kind || s.ACME.Challenge == "" && s.ACME.Hook == ""
+// usesDNS01 reports whether the name is validated with the dns-01 challenge.
+func (s *Settings) usesDNS01(name string) bool {
+	return s.ACME != nil && s.ACME.Hook != "" && (s.ACME.Challenge == "" || s.ACME.Challenge == challengeDNS) && !isAddress(name)
+}
+
+// isAddress reports whether the name is an IP address.
+func isAddress(name string) bool {
+	_, err := netip.ParseAddr(name)
+	return err == nil
+}
+
+// sharedAddressSpace is the range of carrier-grade NAT, which some VPNs use too (RFC 6598).
+var sharedAddressSpace = netip.MustParsePrefix("100.64.0.0/10")
+
+// OrdersAddress reports whether the CA in the settings can be expected to issue a certificate for
+// the IP address. Public CAs do that only for public addresses.
+func (s *Settings) OrdersAddress(a netip.Addr) bool {
+	return s.ACME != nil && (s.ACME.AuthorityCA != "" || a.IsGlobalUnicast() && !a.IsPrivate() && !sharedAddressSpace.Contains(a))
 }
 
 func (s *Settings) requestFor(name string) certRequest {
 	w := certRequest{name: name}
 	bare := strings.TrimPrefix(name, "*.")
-	_, notAddress := netip.ParseAddr(name)
+	address, _ := netip.ParseAddr(name)
 	switch {
 	case strings.ContainsFunc(name, func(r rune) bool { return r >= 0x80 }):
 		w.reason = "use the Punycode form of this name, which starts with xn--"
-	case notAddress == nil:
-		w.reason = "CAs issue certificates for host names, not IP addresses: give the service a host name"
+	case address.IsValid() && !s.OrdersAddress(address):
+		w.reason = "a certificate for an IP address requires an acme block and a public address: give the service a host name, or configure your own certificate files"
+	case address.IsValid() && s.ACME.Challenge == challengeDNS:
+		w.reason = "the dns-01 challenge cannot validate an IP address: remove challenge from the acme block"
+	case address.IsValid() && s.ACME.Authority != "":
+		w.source, w.issuer = route.SourceACME, s.ACME.Authority
 	case strings.ContainsAny(bare, "*/ :") || bare == "":
 		w.reason = "not a valid host name for a certificate"
 	case slices.ContainsFunc(s.Inside, func(domain string) bool { return isInDomain(bare, domain) }):
@@ -265,7 +330,7 @@ func (s *Settings) requestFor(name string) certRequest {
 		w.reason = "ACME is not enabled: add acme { } to the ingress block, or configure your own certificate files"
 	case s.ACME.Authority == "":
 		w.reason = "the acme block has no authority"
-	case name != bare && !s.allowsChallenge(challengeDNS):
+	case name != bare && !s.usesDNS01(name):
 		w.reason = "wildcard certificates require the dns-01 challenge: set hook in the acme block to an executable that creates TXT records"
 	default:
 		w.source, w.issuer = route.SourceACME, s.ACME.Authority

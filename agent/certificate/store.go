@@ -276,13 +276,14 @@ func (m *Manager) writeReport(ctx context.Context, r *nodeReport) {
 	m.postponeOnError(nodePrefix, err)
 }
 
-// collectGarbage deletes the records of unused names and departed nodes.
+// collectGarbage deletes the records of unused names and departed nodes, and abandoned locks.
 func (m *Manager) collectGarbage(ctx context.Context, now time.Time) {
 	var old []cluster.CertificateRecord
 	m.mu.Lock()
 	for key, cached := range m.records {
 		name, isName := strings.CutPrefix(key, namePrefix)
-		if isName && !slices.Contains(m.wanted, name) && cached.lastUsed().Add(week).Before(now) || strings.HasPrefix(key, nodePrefix) && cached.reportedAt().Add(reportTTL).Before(now) {
+		if isName && !slices.Contains(m.wanted, name) && cached.lastUsed().Add(week).Before(now) || strings.HasPrefix(key, nodePrefix) && cached.reportedAt().Add(reportTTL).Before(now) ||
+			strings.HasPrefix(key, lockPrefix) && cached.seenAt.Add(time.Hour).Before(now) {
 			old = append(old, cluster.CertificateRecord{Key: key, Index: cached.Index})
 		}
 	}

@@ -395,7 +395,7 @@ func defaultsFor(m hostInfo, dev bool) Agent {
 		Bind:       "0.0.0.0",
 		LogLevel:   "INFO",
 		Ports:      Ports{HTTP: 4646, RPC: 4647, Serf: 4648, Tunnel: defaultTunnelPort, DNS: 8600},
-		Ingress:    Ingress{HTTP: 80, HTTPS: 443, ACME: ACME{Authority: "https://acme-v02.api.letsencrypt.org/directory"}},
+		Ingress:    Ingress{HTTP: 80, HTTPS: 443, ACME: ACME{Authority: "https://acme-v02.api.letsencrypt.org/directory", PropagationTimeout: 2 * time.Minute}},
 		Server:     Server{TrackedVersions: 6, MaxSource: "1M", Backup: Backup{Interval: 24 * time.Hour, Keep: 14}},
 		Client: Client{
 			NodePool:       cluster.DefaultNodePool,

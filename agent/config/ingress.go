@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 )
 
 // Ingress runs the built-in reverse proxy and load balancer on this node. It routes external
@@ -69,7 +70,8 @@ type Entry struct {
 type ACME struct {
 	// Whether certificates are ordered.
 	Enabled Role `hcl:"enabled" default:"'true' if an 'acme' block is present"`
-	// The contact address that the CA notifies of problems.
+	// The account's contact address. Let's Encrypt sends no expiry notices: monitor
+	// `cluster_ingress_certificate_expiry_timestamp_seconds` instead.
 	Email string `hcl:"email"`
 	// The URL of the CA's ACME directory.
 	Authority string `hcl:"authority"`
@@ -81,6 +83,16 @@ type ACME struct {
 	// An executable that creates and removes TXT records for `dns-01`. It is run as `HOOK
 	// present|cleanup NAME TEXT`.
 	Hook string `hcl:"hook"`
+	// How long to wait for the TXT record of `dns-01` to reach all authoritative DNS servers. After
+	// that, the CA is asked to validate it anyway. `0` disables the wait.
+	PropagationTimeout time.Duration `hcl:"propagation_timeout"`
+	// The space-separated DNS resolvers, as IP addresses with an optional port, that look up CNAME
+	// and NS records for `dns-01`. Set public ones if the LAN has its own view of the domain.
+	Resolvers string `hcl:"resolvers" default:"the host's resolvers"`
+	// Passes `_acme-challenge.NAME` to `hook` even if it is a CNAME, instead of its target.
+	IgnoreCNAME bool `hcl:"ignore_cname"`
+	// The certificate profile to order, such as Let's Encrypt's `tlsserver` or `shortlived`.
+	Profile string `hcl:"profile" default:"the CA's default"`
 	// The key ID for external account binding (EAB), which some CAs require.
 	KeyID string `hcl:"key_id"`
 	// The HMAC key for `key_id`, exactly as the CA provides it.
@@ -199,6 +211,9 @@ func (i *Ingress) checkEntries() error {
 	return nil
 }
 
+// maxPropagationTimeout is well below the lifetime of an ACME order.
+const maxPropagationTimeout = 6 * time.Hour
+
 func (a *ACME) check() error {
 	if !a.Enabled.On() {
 		return nil
@@ -217,6 +232,14 @@ func (a *ACME) check() error {
 		return fmt.Errorf("ingress.acme.email is %.100q: expected an address such as you@example.org", a.Email)
 	case (a.KeyID == "") != (a.HMAC == ""):
 		return fmt.Errorf("ingress.acme: key_id and hmac must be set together")
+	case a.PropagationTimeout < 0 || a.PropagationTimeout > maxPropagationTimeout:
+		return fmt.Errorf("ingress.acme.propagation_timeout is %v: expected 0 to %v", a.PropagationTimeout, maxPropagationTimeout)
+	}
+	for resolver := range strings.FieldsSeq(a.Resolvers) {
+		_, err := netip.ParseAddr(resolver)
+		if _, portErr := netip.ParseAddrPort(resolver); err != nil && portErr != nil {
+			return fmt.Errorf("ingress.acme.resolvers has %.40q: expected IP addresses such as 192.0.2.53 or 192.0.2.53:5353", resolver)
+		}
 	}
 	return nil
 }

@@ -29,6 +29,9 @@ func TestIngress(t *testing.T) {
 		`ingress { acme { challenge = "dns" } }`:                                      `expected http-01, tls-alpn-01, dns-01`,
 		`ingress { acme { challenge = "dns-01" } }`:                                   `requires the absolute path of an executable`,
 		`ingress { acme { authority = "http://ca.example/dir" } }`:                    `expected the HTTPS URL`,
+		`ingress { acme { resolvers = "192.0.2.53 [2001:db8::1]:5353" } }`:            "",
+		`ingress { acme { resolvers = "dns.example.org" } }`:                          `expected IP addresses`,
+		`ingress { acme { propagation_timeout = "7h" } }`:                             `expected 0 to 6h`,
 		`ingress { acme { email = "me" } }`:                                           `expected an address such as`,
 		`ingress { acme { key_id = "me" } }`:                                          `key_id and hmac must be set together`,
 	} {

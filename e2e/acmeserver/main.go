@@ -9,8 +9,12 @@
 //
 //	ca.pem      verifies the server's own HTTPS
 //	root.pem    verifies the certificates that it issues
+//	dns         the address of its DNS server
 //	directory   the ACME directory URL, written once the server is listening
-//	txt         input: TXT records, one name and value per line
+//	txt         input: TXT records, one name and value per line; the last line for a name counts
+//	cname       input: CNAME records, in the same format
+//
+// A POST to /set-renewal-info/ overrides the renewal information (ARI) of a certificate.
 package main
 
 import (
@@ -56,14 +60,15 @@ func run(dir string, httpPort, tlsPort int) error {
 		return err
 	}
 	zone := &dns.Server{Listener: names, Handler: dns.HandlerFunc(func(w dns.ResponseWriter, question *dns.Msg) {
-		answer(filepath.Join(dir, "txt"), w, question)
+		answer(dir, w, question)
 	})}
 	go zone.ActivateAndServe()
 
 	os.Setenv("PEBBLE_VA_NOSLEEP", "1")
 	logger := log.New(os.Stdout, "", log.LstdFlags|log.Lmicroseconds)
 	store := db.NewMemoryStore()
-	signer := ca.New(logger, store, "", "ecdsa", 0, 1, map[string]ca.Profile{"default": {Description: "for tests", ValidityPeriod: 90 * 24 * 3600}})
+	signer := ca.New(logger, store, "", "ecdsa", 0, 1, map[string]ca.Profile{"default": {Description: "for tests", ValidityPeriod: 90 * 24 * 3600},
+		"shortlived": {Description: "for IP addresses", ValidityPeriod: 160 * 3600}})
 	front := wfe.New(logger, store, va.New(logger, httpPort, tlsPort, false, names.Addr().String(), store), signer, []string{"authority.test"}, false, false, 0, 0)
 
 	pair, own, err := certificate()
@@ -77,7 +82,7 @@ func run(dir string, httpPort, tlsPort int) error {
 	for _, f := range []struct {
 		name string
 		text []byte
-	}{{"ca.pem", own}, {"root.pem", signer.GetRootCert(0).PEM()}, {"directory", []byte("https://" + listener.Addr().String() + wfe.DirectoryPath)}} {
+	}{{"ca.pem", own}, {"root.pem", signer.GetRootCert(0).PEM()}, {"dns", []byte(names.Addr().String())}, {"directory", []byte("https://" + listener.Addr().String() + wfe.DirectoryPath)}} {
 		path := filepath.Join(dir, f.name)
 		if err := os.WriteFile(path+".new", f.text, 0o644); err != nil {
 			return err
@@ -90,11 +95,14 @@ func run(dir string, httpPort, tlsPort int) error {
 		io.Copy(io.Discard, os.Stdin)
 		os.Exit(0)
 	}()
-	return http.Serve(listener, front.Handler())
+	mux := http.NewServeMux()
+	mux.Handle("/", front.Handler())
+	mux.Handle("/set-renewal-info/", front.ManagementHandler())
+	return http.Serve(listener, mux)
 }
 
-// answer resolves all names to loopback, and reads TXT records from the file.
-func answer(file string, w dns.ResponseWriter, question *dns.Msg) {
+// answer resolves all names to loopback, and reads TXT and CNAME records from their files.
+func answer(dir string, w dns.ResponseWriter, question *dns.Msg) {
 	reply := new(dns.Msg)
 	reply.SetReply(question)
 	q := question.Question[0]
@@ -106,16 +114,28 @@ func answer(file string, w dns.ResponseWriter, question *dns.Msg) {
 			at = net.IPv4(127, 0, 0, q.Name[2]-'0')
 		}
 		reply.Answer = []dns.RR{&dns.A{Hdr: head, A: at}}
-	case dns.TypeTXT:
-		text, _ := os.ReadFile(file) // it may not exist yet
-		for line := range bytes.Lines(text) {
-			name, value, _ := strings.Cut(strings.TrimSpace(string(line)), " ")
-			if strings.EqualFold(name, q.Name) {
-				reply.Answer = append(reply.Answer, &dns.TXT{Hdr: head, Txt: []string{value}})
-			}
+	case dns.TypeCNAME, dns.TypeTXT:
+		if target := lookUp(filepath.Join(dir, "cname"), q.Name); target != "" {
+			alias := &dns.CNAME{Hdr: head, Target: target}
+			alias.Hdr.Rrtype, head.Name = dns.TypeCNAME, target
+			reply.Answer = []dns.RR{alias}
+		}
+		if value := lookUp(filepath.Join(dir, "txt"), head.Name); value != "" && q.Qtype == dns.TypeTXT {
+			reply.Answer = append(reply.Answer, &dns.TXT{Hdr: head, Txt: []string{value}})
 		}
 	}
 	w.WriteMsg(reply)
+}
+
+// lookUp returns the last value for the name in the file, or "".
+func lookUp(file, wanted string) (last string) {
+	text, _ := os.ReadFile(file) // it may not exist yet
+	for line := range bytes.Lines(text) {
+		if name, value, _ := strings.Cut(strings.TrimSpace(string(line)), " "); strings.EqualFold(name, wanted) {
+			last = value
+		}
+	}
+	return last
 }
 
 // certificate creates the certificate for the server's own HTTPS.

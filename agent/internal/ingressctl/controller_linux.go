@@ -28,6 +28,7 @@ import (
 	"github.com/cluster/cluster/agent/floating"
 	"github.com/cluster/cluster/agent/ingress"
 	"github.com/cluster/cluster/agent/internal/daemon"
+	"github.com/cluster/cluster/agent/internal/nodedns"
 	"github.com/cluster/cluster/agent/internal/peers"
 	"github.com/cluster/cluster/agent/supervise"
 	"github.com/cluster/cluster/cluster"
@@ -104,7 +105,8 @@ func New(cfg Config) (*Controller, error) {
 		certificates: certificate.New(certificate.Config{
 			Settings: certificateSettings(&cfg.Agent.Ingress), Node: cfg.Self.String(), Logger: cfg.Logger,
 			Store:    &certificateStore{client: cfg.API, node: cfg.Self, file: filepath.Join(cfg.Dir, "certificates.json"), log: cfg.Logger},
-			Resolver: net.DefaultResolver, Addresses: func() []netip.Addr { return cfg.Directory.Catalog().Ingresses() },
+			Resolver: net.DefaultResolver, HostResolvers: nodedns.Upstreams(),
+			Addresses: func() []netip.Addr { return cfg.Directory.Catalog().Ingresses() },
 		}),
 	}, nil
 }
@@ -144,7 +146,8 @@ func certificateSettings(c *config.Ingress) certificate.Settings {
 		s.Given = append(s.Given, certificate.Files{Certificate: c.Certificates[name].CertFile, Key: c.Certificates[name].KeyFile})
 	}
 	if a := c.ACME; a.Enabled.On() {
-		s.ACME = &certificate.ACME{Authority: a.Authority, AuthorityCA: a.AuthorityCA, Email: a.Email, Challenge: a.Challenge, Hook: a.Hook, KeyID: a.KeyID, HMAC: a.HMAC}
+		s.ACME = &certificate.ACME{Authority: a.Authority, AuthorityCA: a.AuthorityCA, Email: a.Email, Challenge: a.Challenge, Hook: a.Hook, KeyID: a.KeyID, HMAC: a.HMAC,
+			Profile: a.Profile, PropagationTimeout: a.PropagationTimeout, Resolvers: a.Resolvers, IgnoreCNAME: a.IgnoreCNAME}
 	}
 	return s
 }
@@ -226,9 +229,15 @@ func (c *Controller) buildConfig() []byte {
 	c.mu.Lock()
 	c.table, c.problems = table, append(problems, conflicts...)
 	c.mu.Unlock()
-	c.certificates.SetNames(table.Hosts())
+	hosts, addrs := table.CertificateSubjects()
+	for _, addr := range addrs {
+		if c.certificates.OrdersAddress(addr) {
+			hosts = append(hosts, addr.String())
+		}
+	}
+	c.certificates.SetNames(hosts)
 	f := ingress.RoutingConfig{Entries: entries, Table: table, Certificates: c.certificates.Certificates(), Challenges: c.certificates.Challenges(), Ordering: c.certificates.Ordering(), Signed: c.certificates.OnDemandDomains(), AccessLog: settings.AccessLog}
-	f.Names = c.cfg.DNSAddress
+	f.Names, f.Validating = c.cfg.DNSAddress, c.certificates.Validating()
 	for _, proxy := range settings.TrustedProxies {
 		if addr, err := netip.ParseAddr(proxy); err == nil {
 			f.Proxies = append(f.Proxies, netip.PrefixFrom(addr, addr.BitLen()))
@@ -331,19 +340,20 @@ func (c *Controller) watchProxy(ctx context.Context, exited chan<- struct{}) {
 	}
 }
 
-// Metrics returns the proxy's metrics. It returns nil if the controller is nil or the proxy is not
-// running.
+// Metrics returns the metrics of the certificates, and of the proxy if it is running. It returns nil
+// if the controller is nil.
 func (c *Controller) Metrics() []figure.Sample {
 	if c == nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), retryDelay)
 	defer cancel()
+	all := certificate.Metrics(c.certificates.State())
 	state, err := c.proxy.State(ctx)
 	if err != nil {
-		return nil // the proxy is starting
+		return all // the proxy is starting
 	}
-	return state.Metrics()
+	return append(all, state.Metrics()...)
 }
 
 // Register adds the routes [api.IngressRead] and [api.IngressCount]. current returns nil while the
