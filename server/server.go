@@ -56,6 +56,8 @@ type Config struct {
 	// Services resolves a host name to the endpoints of a cluster service. If it is nil, no name
 	// resolves.
 	Services func(host string) []netip.AddrPort
+	// Prometheus holds the headers and the CA for autoscaling queries.
+	Prometheus planner.PrometheusAccess
 }
 
 // Members is the gossip view of all nodes. Its methods must be safe for concurrent use.
@@ -195,6 +197,7 @@ func (s *Server) initPlanner() {
 		Measure:        c.Measure,
 		Count:          c.Count,
 		Services:       c.Services,
+		Prometheus:     c.Prometheus,
 		Persevere:      s.runLeaderTask,
 		Logger:         s.logger,
 	})

@@ -47,6 +47,9 @@ type Metric struct {
 	Busy bool
 	// Missing explains why there is no value, or is "".
 	Missing string
+	// Partial explains why the value may be based on incomplete data, or is "". Such a value can
+	// scale a group up, but otherwise counts as missing.
+	Partial string
 }
 
 // Decision is the recommended count for a group.
@@ -233,6 +236,10 @@ func (in *Input) recommendations(past *History) (all []recommendation, missing [
 		} else {
 			if check.Strategy.Name != cluster.ScaleFixed {
 				o.value = in.Figures[i].Value
+				if why := in.Figures[i].Partial; why != "" {
+					missing = append(missing, fmt.Sprintf("check %q has partial data: %s", check.Name, why))
+					o.veto = check.Strict
+				}
 			}
 			in.evaluate(i, &o, past)
 			busy[check.Together] = busy[check.Together] || !o.idle

@@ -19,7 +19,7 @@ import (
 //
 //	look METRIC… [xN]  evaluate the group (N times) at its policy's interval. Metrics are in the
 //	                   order of the check names: - is missing, 400/n is 400 divided by the running
-//	                   allocations, and 0+ is a busy group
+//	                   allocations, 0+ is a busy group, and 50? is partial data
 //	stuck, free        new allocations stay pending; they start after all
 //	scale COUNT        a user scales the group
 //	advance DURATION   time passes without evaluations
@@ -167,6 +167,11 @@ func (w *groupSim) evaluate(t *testing.T, figures []string) (said string) {
 func (w *groupSim) parseMetric(t *testing.T, text string) scaling.Metric {
 	if text == "-" {
 		return scaling.Metric{Missing: "connection refused"}
+	}
+	if text, partial := strings.CutSuffix(text, "?"); partial {
+		metric := w.parseMetric(t, text)
+		metric.Partial = "a store is down"
+		return metric
 	}
 	text, busy := strings.CutSuffix(text, "+")
 	total, shared := strings.CutSuffix(text, "/n")

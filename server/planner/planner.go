@@ -43,6 +43,8 @@ type Config struct {
 	// Services resolves a host name to the endpoints of a cluster service. It returns nothing for
 	// other hosts.
 	Services func(host string) []netip.AddrPort
+	// Prometheus holds the headers and the CA for autoscaling queries.
+	Prometheus PrometheusAccess
 	// Persevere runs a leader task until it finishes or the context is done, and restarts it if it
 	// fails.
 	Persevere func(ctx context.Context, what string, part func(context.Context) error)
@@ -59,12 +61,15 @@ type Planner struct {
 	scheduleFn    func(scheduler.Input) cluster.Plan // scheduler.Schedule
 	autoscaler    atomic.Pointer[autoscaler]         // the current term's autoscaler, or nil
 	metricsClient *http.Client                       // for external autoscaling metrics
+	prometheus    *prometheusClient
 	ingressStats  ingressStats
 }
 
 // New returns a planner. It does nothing until Run is called.
 func New(c Config) *Planner {
-	return &Planner{config: c, store: c.Store, logger: c.Logger, scheduleFn: scheduler.Schedule, metricsClient: newMetricsClient(c.Services)}
+	metricsClient := newMetricsClient(c.Services)
+	return &Planner{config: c, store: c.Store, logger: c.Logger, scheduleFn: scheduler.Schedule, metricsClient: metricsClient,
+		prometheus: &prometheusClient{access: c.Prometheus, plain: metricsClient}}
 }
 
 // Run runs the scheduling loops for one term of leadership, until ctx is done.

@@ -1,13 +1,15 @@
-// This file collects autoscaling metrics from nodes, Prometheus and URLs.
+// This file collects autoscaling metrics from nodes and URLs.
 
 package planner
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"math"
 	"net"
 	"net/http"
@@ -55,8 +57,10 @@ func (p *Planner) collectMetrics(ctx context.Context, config cluster.Autoscaling
 				return
 			}
 			err := config.May(check)
-			if err == nil {
-				all[i].Value, err = queryExternalMetric(ctx, p.metricsClient, config.Prometheus, check)
+			if err == nil && check.Source == cluster.ScalingSourceURL {
+				all[i].Value, err = queryURL(ctx, p.metricsClient, check.Query)
+			} else if err == nil {
+				all[i], err = p.prometheus.query(ctx, config.Prometheus, check.Query)
 			}
 			if err != nil {
 				all[i].Missing = err.Error()
@@ -187,30 +191,25 @@ func newMetricsClient(services func(host string) []netip.AddrPort) *http.Client 
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 }
 
-// queryExternalMetric returns the value of a check from its URL or from Prometheus.
-func queryExternalMetric(ctx context.Context, client *http.Client, prometheus string, check *cluster.ScalingCheck) (float64, error) {
-	if check.Source == cluster.ScalingSourceURL {
-		address, path, _ := strings.Cut(check.Query, "#")
-		text, err := fetch(ctx, client, address)
-		if err != nil {
-			return 0, err
-		}
-		return extractNumber(text, path)
-	}
-	address := strings.TrimSuffix(prometheus, "/") + "/api/v1/query?query=" + url.QueryEscape(check.Query)
-	text, err := fetch(ctx, client, address)
+// queryURL returns the number at a URL, whose fragment is a path in a JSON response.
+func queryURL(ctx context.Context, client *http.Client, query string) (float64, error) {
+	address, path, _ := strings.Cut(query, "#")
+	text, err := fetch(ctx, client, address, nil)
 	if err != nil {
-		return 0, fmt.Errorf("query Prometheus: %w", err)
+		return 0, err
 	}
-	return parsePrometheusValue(text)
+	return extractNumber(text, path)
 }
 
-func fetch(ctx context.Context, client *http.Client, address string) ([]byte, error) {
+// fetch returns the body of a response. If the status is an error, it returns both.
+func fetch(ctx context.Context, client *http.Client, address string, header http.Header) ([]byte, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
 	if err != nil {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "parse URL: %w", withoutURL(err))
 	}
 	request.Header.Set("Accept", "application/json, text/plain")
+	maps.Copy(request.Header, header)
+	request.Host = cmp.Or(header.Get("Host"), request.Host)
 	response, err := client.Do(request)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", cluster.WithoutSecrets(request.URL), withoutURL(err))
@@ -223,7 +222,7 @@ func fetch(ctx context.Context, client *http.Client, address string) ([]byte, er
 	case response.StatusCode >= 300 && response.StatusCode < 400:
 		return nil, fmt.Errorf("it returned %s, and redirects are not followed: use the final URL", response.Status)
 	case response.StatusCode != http.StatusOK:
-		return nil, fmt.Errorf("it returned %s: %.100s", response.Status, strings.TrimSpace(string(text)))
+		return text, fmt.Errorf("it returned %s: %.100s", response.Status, strings.TrimSpace(string(text)))
 	case len(text) > maxResponseBytes:
 		return nil, fmt.Errorf("the response exceeds the limit of %d MB", maxResponseBytes>>20)
 	}
@@ -280,45 +279,4 @@ func parseNumber(text string) (float64, error) {
 		return 0, fmt.Errorf("%.60q is not a number", text)
 	}
 	return n, nil
-}
-
-// parsePrometheusValue returns the single value in a Prometheus response.
-func parsePrometheusValue(text []byte) (float64, error) {
-	var response struct {
-		Error string
-		Data  struct {
-			ResultType string
-			Result     json.RawMessage
-		}
-	}
-	if err := json.Unmarshal(text, &response); err != nil {
-		return 0, fmt.Errorf("query Prometheus: read response: %w", err)
-	}
-	if response.Error != "" {
-		return 0, fmt.Errorf("query Prometheus: %.200s", response.Error)
-	}
-	type point [2]any // timestamp, and the value as text
-	var values []point
-	switch response.Data.ResultType {
-	case "scalar":
-		var one point
-		if err := json.Unmarshal(response.Data.Result, &one); err != nil {
-			return 0, fmt.Errorf("query Prometheus: read response: %w", err)
-		}
-		values = append(values, one)
-	case "vector":
-		var series []struct{ Value point }
-		if err := json.Unmarshal(response.Data.Result, &series); err != nil {
-			return 0, fmt.Errorf("query Prometheus: read response: %w", err)
-		}
-		for _, one := range series {
-			values = append(values, one.Value)
-		}
-	default:
-		return 0, fmt.Errorf("query Prometheus: the query returned a %.20q: expected a single value", response.Data.ResultType)
-	}
-	if len(values) != 1 {
-		return 0, fmt.Errorf("query Prometheus: the query returned %d values: expected one, as from avg(…) or sum(…)", len(values))
-	}
-	return parseNumber(fmt.Sprint(values[0][1]))
 }

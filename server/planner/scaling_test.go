@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/scheduler/scaling"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -263,16 +264,22 @@ func TestQueryExternalMetric(t *testing.T) {
 		if strings.HasPrefix(query, "/") {
 			query = server.URL + query
 		}
-		n, err := queryExternalMetric(t.Context(), client, server.URL+"/prom/", &cluster.ScalingCheck{Source: c.source, Query: query})
-		if got := fmt.Sprint(n); err == nil && got != c.want || err != nil && !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%s %s: %v, %v", c.source, c.query, n, err)
+		var metric scaling.Metric
+		var err error
+		if c.source == "url" {
+			metric.Value, err = queryURL(t.Context(), client, query)
+		} else {
+			metric, err = (&prometheusClient{plain: client}).query(t.Context(), server.URL+"/prom/", query)
+		}
+		if got := fmt.Sprint(metric.Value); err == nil && got != c.want || err != nil && !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%s %s: %v, %v", c.source, c.query, metric.Value, err)
 		}
 	}
 	if n := asked.Load(); n != 22 {
 		t.Errorf("%d questions were asked", n)
 	}
 	for _, query := range []string{strings.Replace(server.URL, "//", "//ann:secret@", 1) + "/cut?token=secret", "http://a/\x7f?token=secret"} {
-		if _, err := queryExternalMetric(t.Context(), client, "", &cluster.ScalingCheck{Source: "url", Query: query}); err == nil || strings.Contains(err.Error(), "secret") {
+		if _, err := queryURL(t.Context(), client, query); err == nil || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%q: %v", query, err)
 		}
 	}
