@@ -129,7 +129,7 @@ var libraryUsers = map[string][]string{
 	"golang.org/x/oauth2":                  {"server/signin"},
 	"golang.org/x/net":                     {"driver/docker", "agent", "agent/artifact", "agent/dns", "agent/ingress", "agent/network", "agent/tunnel", "e2e/bench"},
 	"golang.org/x/sync":                    {"agent", "agent/work", "agent/gossip", "agent/dns", "server", "server/link", "server/planner", "cmd", "scheduler", "driver/docker", "driver/image", "driver/rawexec", "e2e/parity"},
-	"golang.org/x/sys":                     {"agent", "agent/floating", "agent/ingress", "agent/tunnel", "agent/artifact", "agent/network", "agent/volume", "agent/work", "agent/dns", "e2e", "e2e/emulated/init", "e2e/fleet", "e2e/lan", "agent/supervise", "driver", "driver/container", "driver/container/testprobe", "driver/docker", "driver/image", "driver/rawexec", "driver/drivertest", "driver/drivertest/probe", "server/link"},
+	"golang.org/x/sys":                     {"agent", "agent/internal/fstree", "agent/floating", "agent/ingress", "agent/tunnel", "agent/artifact", "agent/network", "agent/volume", "agent/work", "agent/dns", "e2e", "e2e/emulated/init", "e2e/fleet", "e2e/lan", "agent/supervise", "driver", "driver/container", "driver/container/testprobe", "driver/docker", "driver/image", "driver/rawexec", "driver/drivertest", "driver/drivertest/probe", "server/link"},
 	"golang.org/x/term":                    {"cmd"},
 	"golang.org/x/text":                    {"jobspec"},
 	"pgregory.net/rapid":                   {"cluster", "scheduler", "scheduler/scaling", "server/state", "jobspec", "agent/gossip", "cmd/internal/dotenv"},
