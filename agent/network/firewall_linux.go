@@ -37,12 +37,24 @@ func (n *Networks) syncFirewallLocked(remove bool) error {
 		return err
 	}
 	open, blocked := planAcceptRules(all, n.config.Prefix, n.config.Tunnel)
+	owned, problem := false, ""
+	if hasFirewalld(all) {
+		owned, err = isFirewalldOwner(conn)
+	}
 	if remove {
 		open, blocked = nil, nil
+	} else if owned {
+		problem, err = n.firewalldProblem(conn, byName)
+	}
+	if err != nil {
+		return err
+	}
+	if before := n.firewallBlock.Swap(&problem); problem != "" && (before == nil || *before != problem) {
+		n.config.Log.Warn(problem)
 	}
 	for it, c := range byName { // visit every chain that can have our rules, including stale ones
 		allowed := acceptRulesFor(it, n.config.Prefix, n.config.Tunnel)
-		if allowed == nil {
+		if allowed == nil || owned && it.Table == "firewalld" {
 			continue
 		}
 		if err := n.syncChain(conn, c, allowed, open[it]); err != nil {
@@ -75,14 +87,23 @@ func (n *Networks) listForeignChains(conn *nftables.Conn) (all []foreignChain, b
 	return all, byName, nil
 }
 
-// FirewallProblems returns one message, with a remedy, for each operator-managed firewall chain
-// that drops allocation traffic by default.
+// FirewallWarning returns a message with a remedy if a firewall is known to block the node's
+// existing networks, and otherwise "". It does not block.
+func (n *Networks) FirewallWarning() string {
+	if problem := n.firewallBlock.Load(); problem != nil {
+		return *problem
+	}
+	return ""
+}
+
+// FirewallProblems returns one message, with a remedy, for each firewall that drops allocation
+// traffic by default and that only an operator can change.
 func (n *Networks) FirewallProblems() (all []string, err error) {
 	conn, err := nftables.New()
 	if err != nil {
 		return nil, err
 	}
-	found, _, err := n.listForeignChains(conn)
+	found, byName, err := n.listForeignChains(conn)
 	if err != nil {
 		return nil, err
 	}
@@ -90,7 +111,17 @@ func (n *Networks) FirewallProblems() (all []string, err error) {
 	for _, c := range blocked {
 		all = append(all, fmt.Sprintf("%s drops packets by default: %s", c.displayName(), n.remedy(c)))
 	}
-	return all, nil
+	if !hasFirewalld(found) {
+		return all, nil
+	}
+	if owned, err := isFirewalldOwner(conn); !owned {
+		return all, err
+	}
+	problem, err := n.firewalldProblem(conn, byName)
+	if problem != "" {
+		all = append(all, problem)
+	}
+	return all, err
 }
 
 // syncLegacyFirewallLocked is syncFirewallLocked for iptables-legacy tables, if any are in use.
@@ -157,7 +188,7 @@ func (n *Networks) remedy(c foreignChain) string {
 	rule := fmt.Sprintf("run nft insert rule %s %s %s", c.Family, c.Table, c.Name)
 	switch {
 	case c.Table == "firewalld":
-		return fmt.Sprintf("run firewall-cmd --permanent --zone=trusted --add-interface=%s+ and firewall-cmd --reload", n.config.Prefix)
+		return firewalldRemedy(n.firewalldInterfaces())
 	case c.Hook == "input":
 		return fmt.Sprintf("%s iifname '\"%s*\"' accept", rule, n.config.Prefix)
 	}

@@ -76,7 +76,8 @@ type Networks struct {
 	firewallWarned  map[foreignChain]bool        // foreign chains that were already logged
 	orphans         map[string]bool              // interfaces without a network at the previous reconcile
 
-	spare atomic.Pointer[os.File] // a namespace for the next network
+	spare         atomic.Pointer[os.File] // a namespace for the next network
+	firewallBlock atomic.Pointer[string]  // see FirewallWarning
 
 	wakeCh      chan struct{} // wakes Run to start proxies or flush conntrack entries
 	reconcileCh chan struct{} // triggers a reconcile
