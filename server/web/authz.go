@@ -163,6 +163,9 @@ func (h *apiHandler) authorize(r *request, sn *state.Snapshot) error {
 	if p.authorizer.May(r.route.Needs, resource) || r.isACLFiltered() && p.authorizer.Some(r.route.Needs, within) {
 		return nil
 	}
+	if r.route == api.JobPeriodicForce && p.authorizer.May(api.DispatchJob, resource) { // as in Nomad, either capability is enough
+		return nil
+	}
 	return permissionDenied(p, r.route.Needs, resource)
 }
 

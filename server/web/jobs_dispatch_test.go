@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
 )
@@ -238,4 +239,32 @@ func TestForceLaunchWithDisabledSchedule(t *testing.T) {
 		}
 	}
 	w.expectError("PUT", "/v1/jobs", batchText("wrong", `"Periodic": {"Specs": ["30-10 * * * *"]}`), 500, "ends before it starts")
+}
+
+func TestLaunchPermissionForcesOnlyItsPeriodicJob(t *testing.T) {
+	rules := map[string]string{}
+	for secret, permissions := range map[string]string{"launcher": "launch nightly", "reader": "read"} {
+		var err error
+		if rules[secret], _, err = acl.Rules(permissions, cluster.DefaultNamespace); err != nil {
+			t.Fatal(err)
+		}
+	}
+	w := newACLTestAPI(t, rules)
+	periodic := func(id string) string { return batchText(id, `"Periodic": {"Specs": ["0 0 29 2 *"]}`) }
+	for _, id := range []string{"nightly", "other"} {
+		w.putAsRoot("/v1/jobs", json.RawMessage(periodic(id)))
+	}
+	for _, c := range []struct {
+		secret, path, body string
+		want               int
+	}{
+		{"launcher", "/v1/job/nightly/periodic/force", "", http.StatusOK},
+		{"launcher", "/v1/job/other/periodic/force", "", http.StatusForbidden},
+		{"launcher", "/v1/jobs", periodic("nightly"), http.StatusForbidden},
+		{"reader", "/v1/job/nightly/periodic/force", "", http.StatusForbidden},
+	} {
+		if got := w.doAs(remoteCaller, c.secret, "PUT", c.path, c.body); got.Code != c.want {
+			t.Errorf("%s at %s: %d %s", c.secret, c.path, got.Code, got.Body)
+		}
+	}
 }
