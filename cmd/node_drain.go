@@ -265,6 +265,7 @@ type drainMonitor struct {
 	node            *cluster.Node
 	allocs          []*cluster.Allocation
 	blocked         []*cluster.Evaluation // of all jobs
+	jobsHidden      bool                  // the caller may drain nodes, but not read jobs
 	started         bool                  // the first message was printed
 	allocMessages   map[cluster.ID]string // the last message for each allocation seen
 	blockedMessages map[cluster.JobKey]string
@@ -277,7 +278,8 @@ func (m *drainMonitor) refresh(ctx context.Context, client *api.Client) error {
 	if m.node, _, err = client.Node(ctx, m.id, api.Query{}); err != nil {
 		return err
 	}
-	if m.blocked, _, err = listBlockedEvals(ctx, client, api.Query{}); err != nil {
+	m.blocked, _, err = listBlockedEvals(ctx, client, api.Query{})
+	if m.jobsHidden = cluster.CodeOf(err) == cluster.CodeForbidden; err != nil && !m.jobsHidden {
 		return err
 	}
 	if m.allocs, _, err = client.NodeAllocations(ctx, m.id, api.Query{}); err != nil {
@@ -314,7 +316,11 @@ func (m *drainMonitor) newMessages() []string {
 		m.allocMessages[a.ID] = text
 	}
 	if !m.started && m.node.DrainStrategy != nil {
-		lines = append([]string{fmt.Sprintf("Node %q is draining%s; allocations remaining: %d", m.id.Short(), formatDrainDeadline(m.node.DrainStrategy, m.zone), remaining)}, lines...)
+		first := fmt.Sprintf("Node %q is draining%s", m.id.Short(), formatDrainDeadline(m.node.DrainStrategy, m.zone))
+		if !m.jobsHidden {
+			first += fmt.Sprintf("; allocations remaining: %d", remaining)
+		}
+		lines = append([]string{first}, lines...)
 	}
 	m.started = true
 	for _, e := range m.blocked {
@@ -353,9 +359,13 @@ func (m *drainMonitor) result() ([]string, error) {
 			stay++
 		}
 	}
+	complete := fmt.Sprintf("Node %q drain complete", m.id.Short())
+	if m.jobsHidden {
+		return []string{complete}, nil
+	}
 	end := fmt.Sprintf("All allocations on node %q have stopped", m.id.Short())
 	if stay > 0 {
 		end = fmt.Sprintf("All allocations on node %q have stopped, except those of system jobs (%d)", m.id.Short(), stay)
 	}
-	return []string{fmt.Sprintf("Node %q drain complete", m.id.Short()), end}, nil
+	return []string{complete, end}, nil
 }
