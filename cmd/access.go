@@ -10,7 +10,7 @@ import (
 
 // access returns the `cluster access` command, the simple front end to ACLs.
 func (app *application) access() *cli.Command {
-	return parentCommand("access", "manage who can use the cluster, and view the audit log", app.accessAdd(), app.accessList(), app.accessShow(), app.accessRemove(), app.accessPipeline(), app.accessClose(), app.accessOpen(), app.accessLog())
+	return parentCommand("access", "manage who can use the cluster, and view the audit log", app.accessAdd(), app.accessList(), app.accessShow(), app.accessUpdate(), app.accessRemove(), app.accessPipeline(), app.accessClose(), app.accessOpen(), app.accessLog())
 }
 
 func (app *application) accessClose() *cli.Command {

@@ -51,10 +51,8 @@ func (app *application) accessAdd() *cli.Command {
 			if err != nil {
 				return err
 			}
-			token := &cluster.ACLToken{Name: name, Type: cluster.ACLTokenManagement, ExpirationTTL: cluster.Lifetime(c.ttl("ttl"))}
-			if g.rules != "" {
-				token.Type, token.Policies = cluster.ACLTokenClient, []string{name}
-			}
+			token := &cluster.ACLToken{Name: name, ExpirationTTL: cluster.Lifetime(c.ttl("ttl"))}
+			g.bindToken(token)
 			first := c.hasNoTokens(client)
 			var created *cluster.ACLToken
 			if err := c.applyGrant(client, g, func() error { created, err = client.CreateToken(c.ctx(), token); return err }); err != nil {
@@ -85,8 +83,32 @@ func (g grant) description() string {
 	return g.permissions + namespaceSeparator + g.namespace
 }
 
+// policy returns the policy of a grant that has rules.
+func (g grant) policy() *cluster.ACLPolicy {
+	return &cluster.ACLPolicy{Name: g.name, Description: g.description(), Rules: g.rules}
+}
+
+// bindToken gives a token the grant's permissions.
+func (g grant) bindToken(t *cluster.ACLToken) {
+	if t.Type, t.Policies = cluster.ACLTokenManagement, nil; g.rules != "" {
+		t.Type, t.Policies = cluster.ACLTokenClient, []string{g.name}
+	}
+}
+
+// bindRule makes a binding rule issue tokens with the grant's permissions.
+func (g grant) bindRule(r *cluster.ACLBindingRule) {
+	if r.BindType, r.BindName = cluster.ACLBindManagement, ""; g.rules != "" {
+		r.BindType, r.BindName = cluster.ACLBindPolicy, g.name
+	}
+}
+
 func (c *cmdContext) grantFromFlags() (grant, error) {
-	g := grant{name: c.Args().First(), namespace: c.namespace(cluster.DefaultNamespace), permissions: strings.Join(strings.Fields(c.String("may")), " ")}
+	return c.grantIn(c.Args().First(), c.namespace(cluster.DefaultNamespace))
+}
+
+// grantIn returns the grant of -may for a user in a namespace.
+func (c *cmdContext) grantIn(name, namespace string) (grant, error) {
+	g := grant{name: name, namespace: namespace, permissions: strings.Join(strings.Fields(c.String("may")), " ")}
 	if g.name == cluster.AnonymousPolicy { // applyGrant would overwrite the anonymous policy
 		return g, cluster.Errorf(cluster.CodeInvalid, "add access for %q: that policy name is reserved for local users without a token: choose another name, "+
 			"or set their permissions with `cluster acl policy apply %[1]s FILE`", g.name)
@@ -123,7 +145,7 @@ func (c *cmdContext) prepareGrant(client *api.Client, g grant) (link.Login, erro
 }
 
 // warnUnknownJobs warns about jobs that the permissions name but that do not exist. They may be
-// misspelled, or not registered yet.
+// misspelled, or not registered yet. It rejects words that are clearly not meant as a job.
 func (c *cmdContext) warnUnknownJobs(client *api.Client, g grant) error {
 	var existing, known []string
 	for _, phrase := range acl.Phrases() {
@@ -150,6 +172,10 @@ func (c *cmdContext) warnUnknownJobs(client *api.Client, g grant) error {
 		if slices.Contains(existing, name) {
 			continue
 		}
+		if slices.Contains([]string{"secrets", "variables", "vars"}, name) {
+			return cluster.Errorf(cluster.CodeInvalid, "invalid permission %q: it would apply to a job named %q, and -may has no permission for variables: "+
+				"write a policy with a variables block, and apply it with `cluster acl policy apply`", entry, name)
+		}
 		hint, verb := "", strings.TrimSuffix(entry, name)
 		if suggestion := cluster.Nearest(entry, known); suggestion != "" {
 			hint = fmt.Sprintf(": did you mean %q?", suggestion)
@@ -157,7 +183,7 @@ func (c *cmdContext) warnUnknownJobs(client *api.Client, g grant) error {
 			hint = fmt.Sprintf(": did you mean %q?", verb+suggestion)
 		}
 		if hint != "" {
-			hint += fmt.Sprintf(" If so, run `cluster access remove %s` and add it again", shellQuote(g.name))
+			hint += fmt.Sprintf(" If so, correct it with `cluster access update %s -may …`", shellQuote(g.name))
 		}
 		c.out.Warn("job %q does not exist in namespace %q yet%s", name, g.namespace, hint)
 	}
@@ -192,7 +218,7 @@ func (c *cmdContext) applyGrant(client *api.Client, g grant, bind func() error) 
 	if g.rules == "" {
 		return bind()
 	}
-	if err := client.WritePolicy(c.ctx(), &cluster.ACLPolicy{Name: g.name, Description: g.description(), Rules: g.rules}); err != nil {
+	if err := client.WritePolicy(c.ctx(), g.policy()); err != nil {
 		return err
 	}
 	err := bind()

@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
 	"github.com/urfave/cli/v2"
 )
@@ -43,9 +42,13 @@ func (p *grantee) policyNames() []string {
 	return nil
 }
 
+func (p *grantee) isManagement() bool {
+	return p.Rule != nil && p.Rule.BindType == cluster.ACLBindManagement || p.Token != nil && p.Token.Type == cluster.ACLTokenManagement
+}
+
 // describePermissions returns the grantee's permissions as text. known lists all policies.
 func (p *grantee) describePermissions(known []*cluster.ACLPolicy) string {
-	if p.Rule != nil && p.Rule.BindType == cluster.ACLBindManagement || p.Token != nil && p.Token.Type == cluster.ACLTokenManagement {
+	if p.isManagement() {
 		return "everything"
 	}
 	var all []string
@@ -276,12 +279,8 @@ func (c *cmdContext) revokeAccess(client *api.Client, one grantee, all []grantee
 		return err
 	}
 	others := slices.DeleteFunc(slices.Clone(all), func(p grantee) bool { return p.id() == one.id() })
-	for _, other := range others {
-		if one.issuedTokenOf(other) && other.May == one.May {
-			if err := client.DeleteToken(c.ctx(), other.Token.AccessorID); err != nil && cluster.CodeOf(err) != cluster.CodeNotFound {
-				return err
-			}
-		}
+	if err := c.revokeIssuedTokens(client, one, others); err != nil {
+		return err
 	}
 	others = slices.DeleteFunc(others, one.issuedTokenOf)
 	if slices.Equal(one.policyNames(), []string{one.Name}) {
@@ -295,6 +294,18 @@ func (c *cmdContext) revokeAccess(client *api.Client, one grantee, all []grantee
 	return c.deleteGeneratedAuthMethod(client, one.Rule.AuthMethod)
 }
 
+// revokeIssuedTokens deletes the tokens that a pipeline's CI jobs have received.
+func (c *cmdContext) revokeIssuedTokens(client *api.Client, one grantee, all []grantee) error {
+	for _, other := range all {
+		if one.issuedTokenOf(other) && other.May == one.May {
+			if err := ignoreNotFound(client.DeleteToken(c.ctx(), other.Token.AccessorID)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
 // deleteGeneratedPolicy deletes the named policy if applyGrant wrote it and nothing else uses it.
 // It reports whether the policy no longer exists.
 func (c *cmdContext) deleteGeneratedPolicy(client *api.Client, name string, others []grantee) (gone bool, err error) {
@@ -302,17 +313,8 @@ func (c *cmdContext) deleteGeneratedPolicy(client *api.Client, name string, othe
 	if err != nil {
 		return cluster.CodeOf(err) == cluster.CodeNotFound, ignoreNotFound(err)
 	}
-	if slices.ContainsFunc(others, func(p grantee) bool { return slices.Contains(p.policyNames(), name) }) {
-		return false, nil
-	}
-	roles, _, err := client.Roles(c.ctx(), api.Query{})
-	if err != nil || slices.ContainsFunc(roles, func(r *cluster.ACLRole) bool { return slices.Contains(r.Policies, cluster.ACLPolicyLink{Name: name}) }) {
+	if own, err := c.isOwnGeneratedPolicy(client, policy, others); !own {
 		return false, err
-	}
-	at := max(0, strings.LastIndex(policy.Description, namespaceSeparator))
-	rules, _, err := acl.Rules(policy.Description[:at], strings.TrimPrefix(policy.Description[at:], namespaceSeparator))
-	if err != nil || rules != policy.Rules || policy.JobACL != nil {
-		return false, nil // a user wrote or edited it
 	}
 	return true, ignoreNotFound(client.DeletePolicy(c.ctx(), name))
 }
@@ -333,7 +335,7 @@ func (c *cmdContext) freeGranteeName(client *api.Client, name string, all []gran
 	others := []grantee{}
 	for _, p := range all {
 		if p.Name == name && !ended(p) {
-			return cluster.Errorf(cluster.CodeConflict, "add access for %q: the name is already in use: choose another, or run `cluster access remove %s` first", name, shellQuote(name))
+			return cluster.Errorf(cluster.CodeConflict, "add access for %q: the name is already in use: choose another, or change its permissions with `cluster access update %s`", name, shellQuote(name))
 		}
 		if p.Name != name {
 			others = append(others, p)

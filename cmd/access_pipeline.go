@@ -4,10 +4,9 @@
 package cmd
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
-	"net/url"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -16,123 +15,9 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/link"
 	"github.com/urfave/cli/v2"
 )
-
-// ciProvider is a CI service that issues each job an ID token that identifies its project.
-type ciProvider struct {
-	authMethod string // name of the ACL auth method
-	site       string // base URL of its projects
-	issuer     string
-	// maps claims to value.project, value.ref and, if a ref does not show its type, value.kind
-	claims         map[string]string
-	branchSelector string // format of the selector that matches a branch
-	hostedRunners  bool   // its runners are on the public internet
-	file           string // name of the pipeline file
-	renderFile     func(pipelineParams) string
-}
-
-// pipelineParams are the values in a generated pipeline file.
-type pipelineParams struct {
-	branch     string // "" means any branch
-	login, run string // shell commands
-}
-
-// pipelineAudience is the audience of the CI jobs' ID tokens.
-const pipelineAudience = "cluster"
-
-// installCommand installs the CLI in a CI job that has Go.
-const installCommand = "go install github.com/cluster/cluster/cmd/cluster@latest"
-
-var githubProvider = ciProvider{authMethod: "github", hostedRunners: true, site: "https://github.com", issuer: "https://token.actions.githubusercontent.com",
-	claims: map[string]string{"repository": "project", "ref": "ref"}, branchSelector: "value.ref == %q", file: ".github/workflows/deploy.yml",
-	renderFile: func(p pipelineParams) string {
-		on := "on: push"
-		if p.branch != "" {
-			on = fmt.Sprintf("on:\n  push:\n    branches: [%q]", p.branch)
-		}
-		return fmt.Sprintf(`%s
-jobs:
-  deploy:
-    runs-on: ubuntu-latest
-    permissions:
-      id-token: write
-      contents: read
-    steps:
-      - uses: actions/checkout@v4
-      - run: |
-          %s
-          export PATH="$PATH:$(go env GOPATH)/bin"
-          %s
-          %s`, on, installCommand, p.login, p.run)
-	}}
-
-// gitlabProvider returns the provider for the GitLab instance at site.
-func gitlabProvider(site string) ciProvider {
-	return ciProvider{authMethod: "gitlab", site: site, issuer: site, claims: map[string]string{"project_path": "project", "ref": "ref", "ref_type": "kind"},
-		branchSelector: "value.kind == \"branch\" and value.ref == %q", file: ".gitlab-ci.yml",
-		renderFile: func(p pipelineParams) string {
-			rules := ""
-			if p.branch != "" {
-				rules = fmt.Sprintf("\n  rules:\n    - if: $CI_COMMIT_BRANCH == %q", p.branch)
-			}
-			return fmt.Sprintf(`deploy:
-  image: golang%s
-  id_tokens:
-    CLUSTER_LOGIN_TOKEN:
-      aud: %s
-  script:
-    - %s
-    - %s
-    - %s`, rules, pipelineAudience, installCommand, p.login, p.run)
-		}}
-}
-
-// parseCIProvider parses the value of -at.
-func parseCIProvider(text string) (ciProvider, error) {
-	switch text {
-	case "github", githubProvider.site:
-		return githubProvider, nil
-	case "gitlab", "https://gitlab.com":
-		f := gitlabProvider("https://gitlab.com")
-		f.hostedRunners = true
-		return f, nil
-	}
-	at, err := url.Parse(text)
-	if err != nil || at.Host == "" || at.Scheme != "https" && at.Scheme != "http" {
-		return ciProvider{}, cluster.Errorf(cluster.CodeInvalid, "read flag -at: expected github, gitlab or the URL of a self-managed GitLab, such as https://gitlab.example")
-	}
-	f := gitlabProvider(strings.TrimSuffix(text, "/"))
-	f.authMethod = strings.NewReplacer(".", "-", ":", "-").Replace(at.Host)
-	return f, nil
-}
-
-// projectPathPattern matches owner/name. GitLab groups can be nested.
-var projectPathPattern = regexp.MustCompile(`^[\w.-]+(/[\w.-]+)+$`)
-
-// projectFromFlags returns the project's path and its provider. -project can also be a web or Git
-// URL.
-func (c *cmdContext) projectFromFlags() (string, ciProvider, error) {
-	text, site := c.String("project"), c.String("at")
-	if rest, ok := strings.CutPrefix(text, "git@"); ok { // git@github.com:acme/shop.git
-		text = "https://" + strings.Replace(rest, ":", "/", 1)
-	}
-	path := text
-	if at, err := url.Parse(text); err == nil && at.Host != "" {
-		path = strings.TrimSuffix(strings.Trim(at.Path, "/"), ".git")
-		if !c.IsSet("at") {
-			site = at.Scheme + "://" + at.Host
-		}
-	}
-	f, err := parseCIProvider(site)
-	if err != nil {
-		return "", f, err
-	}
-	if elsewhere := path != text && !strings.HasPrefix(text, f.site+"/"); elsewhere || !projectPathPattern.MatchString(path) || f.authMethod == githubProvider.authMethod && strings.Count(path, "/") > 1 {
-		return "", f, cluster.Errorf(cluster.CodeInvalid, "read flag -project %q: expected the owner and name of a project on %s, such as acme/shop", truncateInput(c.String("project")), f.site)
-	}
-	return path, f, nil
-}
 
 func (app *application) accessPipeline() *cli.Command {
 	return app.newCommand(commandSpec{
@@ -141,14 +26,17 @@ func (app *application) accessPipeline() *cli.Command {
 			"cluster exchanges it for an ACL token that is valid for one hour and has the permissions of -may\n" +
 			"(see `cluster access add -h`). For longer deployments, raise the limit with\n" +
 			"`cluster acl auth-method update -max-token-ttl 3h github`.\n\n" +
+			"The access is bound to the project's immutable ID, so that a later owner of the same name cannot\n" +
+			"use it. Without -project-id, the first CI job that logs in sets that ID.\n\n" +
 			"The command creates an ACL auth method, a policy and a binding rule, and prints a pipeline file\n" +
 			"that contains no secrets. `cluster access remove NAME` revokes the access.",
 		example: "cluster access pipeline deploy-web -project acme/shop -branch main -may \"deploy web\"\n" +
 			"cluster access pipeline deploy-web -project https://gitlab.example/acme/shop -may \"deploy web\" -namespace shop",
 		flags: []cli.Flag{
 			&cli.StringFlag{Name: "project", Usage: "allow only CI jobs of `PROJECT`, such as acme/shop or its URL"},
+			&cli.StringFlag{Name: "project-id", Usage: "numeric `ID` of the repository or project (default: that of the first login)"},
 			&cli.StringFlag{Name: "branch", Usage: "allow only CI jobs of `BRANCH` (default: all branches and tags)"},
-			&cli.StringFlag{Name: "at", Value: "github", Usage: "CI `PROVIDER`: github, gitlab or the URL of a self-managed GitLab (default: github)"},
+			&cli.StringFlag{Name: "at", Usage: "CI `PROVIDER`: github, gitlab or the URL of a self-managed GitLab (default: by the URL in -project, or github)"},
 			&cli.StringFlag{Name: "may", Usage: "comma-separated `PERMISSIONS`, such as \"deploy web\""}},
 		run: func(c *cmdContext) error {
 			if c.String("project") == "" || c.String("may") == "" {
@@ -158,9 +46,13 @@ func (app *application) accessPipeline() *cli.Command {
 			if err != nil {
 				return err
 			}
-			project, at, err := c.projectFromFlags()
+			project, at, err := parseProject(c.String("project"), c.String("at"))
 			if err != nil {
 				return err
+			}
+			id := c.String("project-id")
+			if strings.Trim(id, "0123456789") != "" {
+				return cluster.Errorf(cluster.CodeInvalid, "read flag -project-id %q: expected a number: GitLab shows it in the project's settings, and for GitHub run `gh api repos/%s --jq .id`", truncateInput(id), project)
 			}
 			client, err := c.client()
 			if err != nil {
@@ -173,15 +65,14 @@ func (app *application) accessPipeline() *cli.Command {
 			if c.hasNoTokens(client) {
 				c.warnOfFirstToken(client, "the first login creates the cluster's first token. Registered jobs keep access to their variables; later jobs")
 			}
-			rule := &cluster.ACLBindingRule{Description: g.name, AuthMethod: at.authMethod, Selector: at.selector(project, c.String("branch")), BindType: cluster.ACLBindManagement}
-			if g.rules != "" {
-				rule.BindType, rule.BindName = cluster.ACLBindPolicy, g.name
-			}
-			err = c.applyGrant(client, g, func() error {
-				if err := c.ensureAuthMethod(client, at); err != nil {
+			rule := &cluster.ACLBindingRule{Description: g.name, Selector: at.selector(project, id, c.String("branch"))}
+			g.bindRule(rule)
+			var audience string
+			err = c.applyGrant(client, g, func() (err error) {
+				if rule.AuthMethod, audience, err = c.ensureAuthMethod(client, at, login); err != nil {
 					return err
 				}
-				_, err := client.WriteBindingRule(c.ctx(), rule)
+				_, err = client.WriteBindingRule(c.ctx(), rule)
 				return err
 			})
 			if err != nil {
@@ -197,7 +88,7 @@ func (app *application) accessPipeline() *cli.Command {
 			}
 			fmt.Fprintf(c.out.ErrOut, "CI jobs of %s now have access. To revoke it: cluster access remove %s\nBelow is a complete %s. It contains no secrets.\n\n",
 				termfmt.Printable(of), shellQuote(g.name), at.file)
-			c.out.Line("%s", at.renderFile(pipelineParams{branch: c.String("branch"), login: fmt.Sprintf("cluster login -method %s %s", at.authMethod, login.Text()), run: g.deployCommand()}))
+			c.out.Line("%s", at.renderFile(pipelineParams{branch: c.String("branch"), method: rule.AuthMethod, audience: audience, login: login.Text(), run: g.deployCommand()}))
 			return nil
 		},
 	})
@@ -225,42 +116,59 @@ func (g grant) deployCommand() string {
 	switch verb {
 	case "restart":
 		return "cluster job restart " + at + job
+	case "launch":
+		return "cluster job dispatch " + at + job
 	case "scale":
 		return "cluster job scale " + at + job + " 2"
 	}
 	return "cluster job run " + at + job + ".hcl"
 }
 
-// selector returns a binding rule selector for the CI jobs of a project and branch. An empty branch
-// matches all.
-func (f ciProvider) selector(project, branch string) string {
-	text := fmt.Sprintf("value.project == %q", project)
-	if branch == "" {
-		return text
+// sharedAudience is the audience that version 0.2.0 used for all clusters. A token with it is valid
+// at every cluster that trusts the project.
+const sharedAudience = "cluster"
+
+// ensureAuthMethod returns the provider's auth method and its audience, and creates the method if
+// necessary. A method that accepts the shared audience is left to its existing rules, and new ones
+// get a second method.
+func (c *cmdContext) ensureAuthMethod(client *api.Client, p ciProvider, login link.Login) (name, audience string, err error) {
+	method := &cluster.ACLAuthMethod{Type: cluster.ACLMethodJWT, MaxTokenTTL: pipelineTokenTTL, TokenNameFormat: pipelineTokenNameFormat,
+		Config: &cluster.ACLAuthMethodConfig{OIDCDiscoveryURL: p.issuer, BoundAudiences: []string{fmt.Sprintf("cluster-%x", login.Authority[:8])}, ClaimMappings: p.claims}}
+	for _, name := range []string{p.name, p.name + "-v2"} {
+		known, _, err := client.AuthMethod(c.ctx(), name, api.Query{})
+		switch {
+		case cluster.CodeOf(err) == cluster.CodeNotFound:
+			method.Name = cmp.Or(method.Name, name)
+		case err != nil:
+			return "", "", err
+		case known.Config.OIDCDiscoveryURL != p.issuer:
+			return "", "", methodConflict(p, name)
+		case p.acceptsNewRules(known.Config):
+			return name, known.Config.BoundAudiences[0], nil
+		default:
+			method.MaxTokenTTL = known.MaxTokenTTL
+		}
 	}
-	if f.authMethod == githubProvider.authMethod {
-		branch = "refs/heads/" + branch
+	if method.Name == "" {
+		return "", "", methodConflict(p, p.name+"-v2")
 	}
-	return text + " and " + fmt.Sprintf(f.branchSelector, branch)
+	_, err = client.WriteAuthMethod(c.ctx(), method)
+	return method.Name, method.Config.BoundAudiences[0], err
 }
 
-// ensureAuthMethod creates the provider's auth method if it does not exist.
-func (c *cmdContext) ensureAuthMethod(client *api.Client, f ciProvider) error {
-	known, _, err := client.AuthMethod(c.ctx(), f.authMethod, api.Query{})
-	if err == nil {
-		for claim, name := range f.claims {
-			if known.Config.OIDCDiscoveryURL != f.issuer || known.Config.ClaimMappings[claim] != name {
-				return cluster.Errorf(cluster.CodeConflict, "trust issuer %s: auth method %q already exists with different settings: see `cluster acl auth-method info %s`", f.issuer, f.authMethod, f.authMethod)
-			}
+// acceptsNewRules reports whether an auth method maps the provider's claims, and accepts only
+// tokens that were issued for this cluster.
+func (p ciProvider) acceptsNewRules(config *cluster.ACLAuthMethodConfig) bool {
+	for claim, name := range p.claims {
+		if config.ClaimMappings[claim] != name {
+			return false
 		}
-		return nil
 	}
-	if cluster.CodeOf(err) != cluster.CodeNotFound {
-		return err
-	}
-	_, err = client.WriteAuthMethod(c.ctx(), &cluster.ACLAuthMethod{Name: f.authMethod, Type: cluster.ACLMethodJWT, MaxTokenTTL: pipelineTokenTTL, TokenNameFormat: pipelineTokenNameFormat,
-		Config: &cluster.ACLAuthMethodConfig{OIDCDiscoveryURL: f.issuer, BoundAudiences: []string{pipelineAudience}, ClaimMappings: f.claims}})
-	return err
+	return len(config.BoundAudiences) > 0 && !slices.Contains(config.BoundAudiences, sharedAudience)
+}
+
+func methodConflict(p ciProvider, name string) error {
+	return cluster.Errorf(cluster.CodeConflict, "trust issuer %s: auth method %q already exists with different settings: see `cluster acl auth-method info %[2]s`", p.issuer, name)
 }
 
 // The name format and TTL of the tokens that CI jobs receive.

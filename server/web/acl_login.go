@@ -175,7 +175,19 @@ func (l *loginHandler) issueToken(r *request, m *cluster.ACLAuthMethod, claims a
 	if r.audit != nil {
 		r.audit.Who, r.audit.Accessor, r.audit.Object = fmt.Sprintf("token %q", t.Name), t.AccessorID, m.Name
 	}
-	return l.storeToken(r, t, extraSwaps)
+	return l.storeToken(r, t, func(sn *state.Snapshot, accessor string) (swaps []state.MetaSwap, err error) {
+		if now, err := acl.Bind(sn, m, identity); err != nil || now.Type != t.Type || !slices.Equal(now.Policies, t.Policies) { // a concurrent login can pin a rule
+			_, err = refuse(cmp.Or(err, cluster.Errorf(cluster.CodeConflict, "its binding rules have just changed: try again")))
+			return nil, err
+		}
+		if extraSwaps != nil {
+			if swaps, err = extraSwaps(sn, accessor); err != nil {
+				return nil, err
+			}
+		}
+		pins, err := acl.PinProjectID(sn, m.Name, identity)
+		return append(swaps, pins...), err
+	})
 }
 
 // oidcLoginTimeout is how long a user may take to log in with a browser.

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/signin/signintest"
 )
@@ -60,6 +61,30 @@ func TestJWTLoginGrantsJobAccess(t *testing.T) {
 	log := w.doAs(root, "", "GET", "/v1/access/log", "").Body.String()
 	if !strings.Contains(log, `"Action":"sign in"`) || !strings.Contains(log, got.AccessorID) || strings.Contains(log, got.SecretID) {
 		t.Errorf("the log of who did what: %s", log)
+	}
+}
+
+// TestFirstLoginPinsProjectID lets another project take over the name after the first login.
+func TestFirstLoginPinsProjectID(t *testing.T) {
+	w, from := newACLTestAPI(t, nil), signintest.New(t)
+	w.putAsRoot("/v1/acl/auth-method", cluster.ACLAuthMethod{Name: "ci", Type: "JWT", MaxTokenTTL: cluster.Lifetime(time.Hour), Config: &cluster.ACLAuthMethodConfig{
+		JWKSURL: from.URL + "/keys", BoundIssuer: []string{from.URL}, BoundAudiences: []string{"cluster"}, ClaimMappings: map[string]string{"project_path": "project", "project_id": acl.ProjectIDValue}}})
+	for _, selector := range []string{`value.project == "shop/web" and ` + acl.ProjectIDSelector(""), `value.project == "shop/api" and ` + acl.ProjectIDSelector(""), `value.project == "shop/old"`} {
+		w.putAsRoot("/v1/acl/binding-rule", cluster.ACLBindingRule{AuthMethod: "ci", Selector: selector, BindType: "management"})
+	}
+	for _, c := range []struct {
+		project string
+		id      any
+		want    int
+	}{
+		{"shop/web", nil, http.StatusOK}, // an older provider without IDs
+		{"shop/web", "7", http.StatusOK}, {"shop/web", "8", http.StatusForbidden}, {"shop/web", nil, http.StatusForbidden}, {"shop/web", 7, http.StatusOK},
+		{"shop/api", "8", http.StatusOK}, {"shop/api", "7", http.StatusForbidden},
+		{"shop/old", "1", http.StatusOK}, {"shop/old", "2", http.StatusOK},
+	} {
+		if got := w.login(from.Token(map[string]any{"project_path": c.project, "project_id": c.id})); got.Code != c.want {
+			t.Errorf("%+v: %d %s", c, got.Code, got.Body)
+		}
 	}
 }
 
