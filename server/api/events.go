@@ -88,6 +88,7 @@ type EventsQuery struct {
 	Since     time.Duration // alternatively, how far back to start
 	End       bool          // end after the past events instead of following
 	Forgotten bool          // include garbage collection events
+	Last      int           // with End, only this many of the newest changes; 0 is all
 }
 
 // EventStream reads events. It is not safe for concurrent use.
@@ -104,6 +105,9 @@ func (c *Client) EventStream(ctx context.Context, q EventsQuery) (*EventStream, 
 	}
 	if q.End {
 		params.Set("follow", strconv.FormatBool(false))
+	}
+	if q.Last > 0 {
+		params.Set("last", strconv.Itoa(q.Last))
 	}
 	if q.Forgotten {
 		params.Set("forgotten", strconv.FormatBool(true))

@@ -4,6 +4,7 @@ package ui
 
 import (
 	"context"
+	"encoding/json"
 	"slices"
 	"strings"
 	"time"
@@ -24,50 +25,71 @@ type eventRow struct {
 // maxEventAge is how far back events are shown.
 const maxEventAge = 24 * time.Hour
 
-// recentEventAge is the period that is tried first, which is enough in a busy cluster.
-const recentEventAge = 10 * time.Minute
+// changesPerRow is how many state changes are read per wanted row, first and if that is not enough.
+// Many changes are not notable, and the second value limits the cost of a page.
+var changesPerRow = []int{4, 32}
 
 // recentEvents returns the latest notable events, newest first, of one job or of all jobs and
 // nodes.
-func (v *pageRequest) recentEvents(ctx context.Context, job string, limit int) []eventRow {
-	if all := v.eventsSince(ctx, job, limit, recentEventAge); len(all) == limit {
-		return all
-	}
-	return v.eventsSince(ctx, job, limit, maxEventAge)
-}
-
-func (v *pageRequest) eventsSince(ctx context.Context, job string, limit int, since time.Duration) []eventRow {
-	q := api.EventsQuery{Topics: []string{api.TopicJob, api.TopicDeployment, api.TopicNode}, Namespace: cluster.AllNamespaces, Since: since, End: true}
+func (v *pageRequest) recentEvents(ctx context.Context, job string, limit int) (rows []eventRow) {
+	q := api.EventsQuery{Topics: []string{api.TopicJob, api.TopicDeployment, api.TopicNode}, Namespace: cluster.AllNamespaces, Since: maxEventAge, End: true}
 	if job != "" {
 		q.Topics = []string{api.TopicJob + ":" + job, api.TopicDeployment + ":" + job}
 	}
+	for _, factor := range changesPerRow {
+		q.Last = factor * limit
+		changes := v.readEvents(ctx, q)
+		if rows = notableEvents(changes, time.Now()); len(rows) >= limit || len(changes) < q.Last {
+			break
+		}
+	}
+	return rows[:min(limit, len(rows))]
+}
+
+// readEvents returns the changes that a query selects, or as many as could be read.
+func (v *pageRequest) readEvents(ctx context.Context, q api.EventsQuery) (changes []*api.Events) {
 	stream, err := v.EventStream(ctx, q)
 	if err != nil {
 		return nil // older servers have no event stream
 	}
 	defer stream.Close()
-	var all []eventRow
-	formatter := api.EventFormatter{Namespace: cluster.DefaultNamespace}
 	for {
-		events, err := stream.Next()
+		change, err := stream.Next()
 		if err != nil {
-			break
+			return changes
 		}
-		for _, e := range events.Events {
-			if formatted := formatter.Format(&e); formatted.Notable {
-				h := eventRow{At: events.Time.UnixNano(), Subject: formatted.Subject, Link: eventURL(&e), Text: strings.TrimPrefix(formatted.Text, formatted.Subject), Condition: formatted.Condition}
-				if n := len(all); n > 0 && all[n-1].Subject == h.Subject && all[n-1].Text == h.Text {
-					all = all[:n-1]
+		changes = append(changes, change)
+	}
+}
+
+// notableEvents returns the rows for the changes, newest first. A gap in the events, such as a
+// restored snapshot, gets a row and hides the events before it, which may no longer apply.
+func notableEvents(changes []*api.Events, now time.Time) (rows []eventRow) {
+	formatter := api.EventFormatter{Namespace: cluster.DefaultNamespace}
+	for i, change := range changes {
+		for _, e := range change.Events {
+			var gap struct{ Stream api.Missed }
+			if e.Topic == api.TopicStream && i > 0 && json.Unmarshal(e.Payload, &gap) == nil {
+				at := now // a gap has no time, but changes usually follow it immediately
+				if i+1 < len(changes) && !changes[i+1].Time.IsZero() {
+					at = changes[i+1].Time
 				}
-				all = append(all, h)
+				rows = []eventRow{{At: at.UnixNano(), Subject: gap.Stream.Reason, Condition: cluster.ConditionChanging}}
+				formatter = api.EventFormatter{Namespace: cluster.DefaultNamespace}
 			}
-		}
-		if len(all) > 10*limit {
-			all = slices.Delete(all, 0, len(all)-limit)
+			formatted := formatter.Format(&e)
+			if !formatted.Notable {
+				continue
+			}
+			row := eventRow{At: change.Time.UnixNano(), Subject: formatted.Subject, Link: eventURL(&e), Text: strings.TrimPrefix(formatted.Text, formatted.Subject), Condition: formatted.Condition}
+			if n := len(rows); n > 0 && rows[n-1].Subject == row.Subject && rows[n-1].Text == row.Text {
+				rows = rows[:n-1]
+			}
+			rows = append(rows, row)
 		}
 	}
-	slices.Reverse(all)
-	return all[:min(limit, len(all))]
+	slices.Reverse(rows)
+	return rows
 }
 
 // eventURL returns the page of the event's object, or "".

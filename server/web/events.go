@@ -80,6 +80,12 @@ func (h *apiHandler) streamEvents(r *request, rw http.ResponseWriter) error {
 			return err
 		}
 	}
+	last := 0
+	if text := r.query.Get("last"); text != "" {
+		if last, err = strconv.Atoi(text); err != nil || last < 1 || follow {
+			return cluster.Errorf(cluster.CodeInvalid, "Invalid last %.100q: expected a positive number, together with follow=false", text)
+		}
+	}
 	if err := e.requireAnyTopic(); err != nil {
 		return err
 	}
@@ -97,6 +103,10 @@ func (h *apiHandler) streamEvents(r *request, rw http.ResponseWriter) error {
 	e.w.Header().Set(api.HeaderIndex, formatIndex(h.Core.Snapshot().Index()))
 	e.w.WriteHeader(http.StatusOK)
 	e.w.Flush()
+	if last > 0 {
+		e.send(e.lastVisible(listener, last))
+		return nil
+	}
 	if !follow {
 		for batches := listener.Ready(); len(batches) > 0; batches = listener.Ready() {
 			if !e.send(batches) {
@@ -122,7 +132,27 @@ func (s *eventSubscriber) subscribe() (*state.Subscription, error) {
 	if s.fromIndex > 0 {
 		return store.Subscribe(s.fromIndex), nil
 	}
+	if s.r.query.Get("last") != "" {
+		return store.SubscribeSince(0, 1<<30), nil
+	}
 	return store.SubscribeSince(0, defaultBacklog), nil
+}
+
+// lastVisible returns the newest n past batches that have events for the subscriber, oldest first.
+// It does not look at older ones.
+func (s *eventSubscriber) lastVisible(listener *state.Subscription, n int) (visible []*state.EventBatch) {
+	var past []*state.EventBatch
+	for batches := listener.Ready(); len(batches) > 0; batches = listener.Ready() {
+		past = append(past, batches...)
+	}
+	sn := s.h.Core.Snapshot()
+	for i := len(past) - 1; i >= 0 && len(visible) < n; i-- {
+		if slices.ContainsFunc(s.h.events.Events(past[i], sn), s.isVisible) {
+			visible = append(visible, past[i])
+		}
+	}
+	slices.Reverse(visible)
+	return visible
 }
 
 // follow streams new events and heartbeats.

@@ -90,6 +90,9 @@ func TestEventStreamReportsChanges(t *testing.T) {
 	if got := w.eventLines(api.EventsQuery{Topics: []string{"Job"}, Index: 15}); got != "16 Job JobUpdated\n17 Job JobDeregistered\n" {
 		t.Errorf("from 15 on:\n%s", got)
 	}
+	if got := w.eventLines(api.EventsQuery{Topics: []string{"Evaluation", "Node"}, Last: 3}); got != "12 Node NodeStreamEvent\n13 Evaluation EvaluationUpdated\n14 Evaluation EvaluationUpdated\n" {
+		t.Errorf("the last 3:\n%s", got)
+	}
 }
 
 func TestBriefEventsOmitPayload(t *testing.T) {
