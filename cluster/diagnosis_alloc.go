@@ -101,6 +101,16 @@ func (a *Allocation) failingServices() (names []string) {
 	return names
 }
 
+// runningInitTask returns a prestart task that must complete before the main tasks start, or "".
+func (a *Allocation) runningInitTask() string {
+	for _, state := range a.TaskStates {
+		if t := a.Group().Task(state.Name); t != nil && t.Hook() == HookPrestart && !t.IsLongRunning() && state.State != TaskDead {
+			return t.Name
+		}
+	}
+	return ""
+}
+
 // lastTransition returns the time of the latest task start or finish, or else the creation time.
 func (a *Allocation) lastTransition() int64 {
 	at := int64(0)
@@ -245,6 +255,9 @@ func (e *DiagnosisInput) allocCause(a *Allocation) *Cause {
 		c.Code, c.Waits, c.Text = CauseStarting, true, "the allocation is ready, and starts once the previous version's allocation has stopped"
 	case a.ClientStatus == ClientPending:
 		c.Code, c.Waits, c.Text, c.Since = CauseStarting, true, "the node is preparing the allocation", a.CreateTime
+	case a.ClientStatus == ClientRunning && len(names) > 0 && a.Health != HealthUnhealthy && a.runningInitTask() != "":
+		c.Code, c.Waits, c.Task, c.Since = CauseStarting, true, a.runningInitTask(), a.lastTransition()
+		c.Text = fmt.Sprintf("the main tasks are waiting for the prestart task %q to complete", c.Task)
 	case a.ClientStatus == ClientRunning && len(names) > 0 && (start > startGrace || a.Health == HealthUnhealthy):
 		c.Code, c.Since, c.Logged, c.Waits = CauseCheckFailing, a.lastTransition(), true, !settled
 		c.Text = fmt.Sprintf("the allocation is running, but the health checks of service %s are failing, so it receives no traffic", inQuotes(names))

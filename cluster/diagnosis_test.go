@@ -17,7 +17,7 @@ import (
 //	job TYPE key=value…          a version of job "web", with group "web" and task "app":
 //	                             count, version, stable=VERSION, check, to=PORT, every=CRON,
 //	                             datacenter, pool, where=TARGET=VALUE, memory, namespace, stop,
-//	                             unreplaced
+//	                             unreplaced, prestart
 //	node NAME [STATUS|closed|draining]
 //	alloc NAME NODE STATUS key…  an allocation such as web[0]: healthy, unhealthy, passing, stop,
 //	                             canary, version=N, purged (of an earlier job with that name),
@@ -224,6 +224,8 @@ func (s *diagnosisScenario) job(parts []string) {
 			j.Namespace = value
 		case "stop":
 			j.Stop = true
+		case "prestart":
+			task.Lifecycle = &Lifecycle{Hook: HookPrestart}
 		case "unreplaced":
 			g.Disconnect = &DisconnectStrategy{Replace: false}
 		case "every":

@@ -98,21 +98,6 @@ func (e *DiagnosisInput) volumeCommand(verb string, v *Volume, flags []string, a
 	return commandLine(slices.Concat([]string{"cluster", "volume", verb}, flags, []string{name}, args)...)
 }
 
-// drainNotes warns about volumes in use on a draining node, whose allocations cannot migrate.
-func (e *DiagnosisInput) drainNotes() (notes []string) {
-	for _, v := range e.Volumes {
-		n := e.node(v.NodeID)
-		if n == nil || !n.Alive() || n.DrainStrategy == nil || n.DrainStrategy.ForceDeadline.IsZero() || v.Move != nil {
-			continue
-		}
-		if slices.ContainsFunc(e.Allocs, func(a *Allocation) bool { return !a.Terminal() && a.Uses(v) }) {
-			notes = append(notes, fmt.Sprintf("node %s is draining, and allocations that use its volume %q stop at %s at the latest: `cluster volume move %s -to NODE` takes them to another node",
-				n.Name, v.Name, formatClock(n.DrainStrategy.ForceDeadline.UnixNano()), v.ID.Short()))
-		}
-	}
-	return notes
-}
-
 // lostVolumes returns the lost volumes that the group's missing allocations need.
 func (e *DiagnosisInput) lostVolumes(g *TaskGroup, slots []*allocSlot) (lost []*Volume) {
 	all := slices.DeleteFunc(slices.Clone(e.Volumes), func(v *Volume) bool { return !v.Lost(e.node(v.Holder())) })
