@@ -307,11 +307,23 @@ func (s *State) FailedAllocs() []api.AllocListStub {
 	var list []api.AllocListStub
 	for _, a := range slices.Backward(s.allocs) {
 		unhealthy := a.DeploymentStatus != nil && a.DeploymentStatus.Healthy != nil && !*a.DeploymentStatus.Healthy
-		if a.JobVersion == s.Job.Version && (a.ClientStatus == cluster.ClientFailed || unhealthy || HasFailedOrRestarted(a) || len(s.FailingChecks[a.ID]) > 0) {
+		if a.JobVersion == s.Job.Version && (a.ClientStatus == cluster.ClientFailed || unhealthy || hasFailedSince(a, s.Job.SubmitTime) || len(s.FailingChecks[a.ID]) > 0) {
 			list = append(list, a)
 		}
 	}
 	return list
+}
+
+// hasFailedSince is like [HasFailedOrRestarted], but ignores running tasks that last restarted before
+// the given time in Unix nanoseconds. An in-place update keeps an allocation's earlier restarts.
+func hasFailedSince(a api.AllocListStub, since int64) bool {
+	for _, t := range a.TaskStates {
+		recovered := t.State == cluster.TaskRunning && !t.LastRestart.IsZero() && t.LastRestart.UnixNano() < since
+		if t.Failed || t.Restarts > 0 && !recovered {
+			return true
+		}
+	}
+	return false
 }
 
 // HasFailedOrRestarted reports whether any task of the allocation has failed or restarted.

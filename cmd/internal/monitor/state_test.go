@@ -2,6 +2,7 @@ package monitor
 
 import (
 	"testing"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/exitcode"
@@ -80,5 +81,19 @@ func TestResult(t *testing.T) {
 		if v.Done != (c.want != "") || v.Text != c.want || v.Status != c.status {
 			t.Errorf("%s: %+v, want %q", c.name, v, c.want)
 		}
+	}
+}
+
+func TestFailedAllocsIgnoreRestartsBeforeUpdate(t *testing.T) {
+	submitted := time.Unix(1e9, 0)
+	restarted := func(name string, at time.Time) (a api.AllocListStub) {
+		a.Name, a.ClientStatus = name, cluster.ClientRunning
+		a.TaskStates = map[string]cluster.TaskStateView{"app": {State: cluster.TaskRunning, Restarts: 1, LastRestart: at}}
+		return a
+	}
+	s := &State{allocs: []api.AllocListStub{restarted("before", submitted.Add(-time.Minute)), restarted("after", submitted.Add(time.Minute))}}
+	s.Job = &cluster.Job{SubmitTime: submitted.UnixNano()}
+	if got := s.FailedAllocs(); len(got) != 1 || got[0].Name != "after" {
+		t.Errorf("got %+v", got)
 	}
 }
