@@ -53,8 +53,9 @@ func (a *agent) openClient() error {
 	}
 	var networks work.Networks
 	var routes func() []netip.Prefix
+	var firewallWarning func() string
 	if a.networks != nil {
-		networks, routes = a.networks, a.networks.Routes
+		networks, routes, firewallWarning = a.networks, a.networks.Routes, a.networks.FirewallWarning
 		a.openOverlay()
 	}
 	reserved := c.Client.Reserved
@@ -71,15 +72,16 @@ func (a *agent) openClient() error {
 		Attributes: a.attributes(),
 		Drivers:    a.drivers, OtherNames: a.driverAliases, Control: a.serverClient, Movers: a.serverClient.Volumes(), Fence: fenceOf(a.supervisor), StopTasks: c.Dev, MaxKillTimeout: c.Client.MaxKillTimeout,
 		GCInterval: c.Client.GCInterval, GCMaxAllocs: c.Client.GCMaxAllocs, GCDiskUsage: c.Client.GCDiskUsage, Logger: a.logger,
-		BootID:       os.Getenv(envBootID),
-		Volumes:      hostVolumes(&c),
-		HostNetworks: hostNetworks(&c),
-		VolumeDir:    a.dir.Volumes(),
-		Networks:     networks,
-		Routes:       routes,
-		Resolvers:    func() []netip.Addr { return a.networks.Resolvers() },
-		MachineFiles: c.Client.Template.DisableFileSandbox,
-		Artifacts:    artifact.Config{Timeout: c.Client.Artifact.Timeout, MaxBytes: maxDownload, MaxUnpacked: unpacked, MaxFiles: c.Client.Artifact.MaxFiles},
+		BootID:          os.Getenv(envBootID),
+		Volumes:         hostVolumes(&c),
+		HostNetworks:    hostNetworks(&c),
+		VolumeDir:       a.dir.Volumes(),
+		Networks:        networks,
+		Routes:          routes,
+		FirewallWarning: firewallWarning,
+		Resolvers:       func() []netip.Addr { return a.networks.Resolvers() },
+		MachineFiles:    c.Client.Template.DisableFileSandbox,
+		Artifacts:       artifact.Config{Timeout: c.Client.Artifact.Timeout, MaxBytes: maxDownload, MaxUnpacked: unpacked, MaxFiles: c.Client.Artifact.MaxFiles},
 	})
 	return err
 }

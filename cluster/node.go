@@ -70,6 +70,10 @@ const AttributeTemplates = "cluster.supplies"
 // AttributeChecks marks nodes that support script and grpc checks, and manual deployment health.
 const AttributeChecks = "cluster.checks"
 
+// AttributeFirewallWarning is set while a firewall blocks the node's bridge networks. It is a message
+// with the remedy.
+const AttributeFirewallWarning = "unique.network.firewall_warning"
+
 // AttributeLifecycle marks nodes that support lifecycle blocks and leader tasks.
 const AttributeLifecycle = "cluster.lifecycle"
 

@@ -5,6 +5,7 @@ package cmd
 import (
 	"fmt"
 	"maps"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -113,6 +114,9 @@ func (o *output) footnotes(lines []string) {
 	}
 }
 
+// maxStoppedShown limits the stopped allocations in the status of a node.
+const maxStoppedShown = 50
+
 func showNode(c *cmdContext, client *api.Client, id cluster.ID) error {
 	if c.wantsStructured() {
 		return c.printAPIObject(client, api.NodeRead.URL(id.String()), api.Query{})
@@ -121,11 +125,18 @@ func showNode(c *cmdContext, client *api.Client, id cluster.ID) error {
 	if err != nil {
 		return err
 	}
-	allocs, _, err := client.NodeAllocations(c.ctx(), id, api.Query{})
+	var q api.Query
+	if !c.Bool("verbose") {
+		q.Params = url.Values{"max_stopped": {strconv.Itoa(maxStoppedShown)}}
+	}
+	allocs, _, err := client.NodeAllocations(c.ctx(), id, q)
 	if err != nil {
 		return err
 	}
 	c.out.node(n, allocs, c.Bool("verbose"))
+	if stopped := slices.DeleteFunc(allocs, (*cluster.Allocation).Occupies); len(stopped) == maxStoppedShown && q.Params != nil {
+		c.out.Line("Only the newest %d stopped allocations are listed: use -verbose to see all", maxStoppedShown)
+	}
 	list, _, err := client.Nodes(c.ctx(), api.Query{})
 	if err != nil {
 		return err
@@ -171,6 +182,9 @@ func (o *output) node(n *cluster.Node, allocs []*cluster.Allocation, verbose boo
 	}
 	for _, controller := range n.MissingCgroups() {
 		header = append(header, pair{"Warning", cluster.MissingCgroupWarning(controller)})
+	}
+	if warning := n.Attributes[cluster.AttributeFirewallWarning]; warning != "" {
+		header = append(header, pair{"Warning", warning})
 	}
 	if last := n.LastDrain; last != nil {
 		text := last.Status + ", " + o.Ago(last.UpdatedAt.UnixNano())

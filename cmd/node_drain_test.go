@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"slices"
 	"strings"
 	"testing"
@@ -211,5 +212,17 @@ func TestAllocatedCountsSharedCapacityOnce(t *testing.T) {
 	ended := &cluster.Allocation{ID: cluster.ID{3}, Job: job(50), TaskGroup: "g", ClientStatus: cluster.ClientComplete}
 	if got := allocatedCapacity([]*cluster.Allocation{next, old, ended}).MemoryMB; got != 700 {
 		t.Errorf("%d MB are allocated, want 700", got)
+	}
+}
+
+// TestDrainIsMonitoredWithoutReadingJobs uses the permission "drain nodes".
+func TestDrainIsMonitoredWithoutReadingJobs(t *testing.T) {
+	s := newSession(t)
+	node := s.fake.nodes[0]
+	node.LastDrain = &cluster.LastDrain{Status: cluster.DrainStatusComplete}
+	s.fake.handler[api.NodeRead] = func(string, url.Values, []byte) (any, error) { return node, nil }
+	s.fake.handler[api.EvalsList] = forbidden
+	if out, status := s.run("node", "drain", "-monitor", node.ID.String()); status != exitcode.OK || !strings.Contains(out, "drain complete") {
+		t.Errorf("status %d:\n%s", status, out)
 	}
 }

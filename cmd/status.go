@@ -49,15 +49,10 @@ func showCluster(c *cmdContext, client *api.Client) error {
 	if !c.showServers(asked, view) {
 		return &agent.ExitStatus{Status: exitcode.Error}
 	}
-	list, _, err := client.Nodes(ctx, api.Query{})
-	if err != nil {
+	nodes, _, err := client.Nodes(ctx, api.Query{})
+	mayReadNodes := cluster.CodeOf(err) != cluster.CodeForbidden
+	if err != nil && mayReadNodes {
 		return err
-	}
-	ready := 0
-	for _, n := range list {
-		if n.Status == cluster.NodeStatusReady {
-			ready++
-		}
 	}
 	if access, err := client.Access(ctx); err == nil && !access.Closed { // servers of the first release lack the route
 		c.out.Line("\nAuthentication is not required: every user and task on a node has nearly full access. To require it, run `cluster access close`")
@@ -66,10 +61,11 @@ func showCluster(c *cmdContext, client *api.Client) error {
 		c.out.Line("\nNo backup of this cluster is recorded: create one with `cluster operator snapshot save FILE`")
 	}
 	c.printVolumeProblems(client)
-	c.out.Heading("Nodes")
-	c.out.Line("%d of %d ready", ready, len(list))
-	for _, warning := range cgroupWarnings(list) {
-		c.out.Line("%s", warning)
+	if mayReadNodes {
+		c.printNodeSummary(client, nodes)
+	}
+	if _, _, err := client.Jobs(ctx, api.Query{PerPage: 1}); cluster.CodeOf(err) == cluster.CodeForbidden {
+		return nil // a token for monitoring sees only the parts above
 	}
 	c.out.Heading("Jobs")
 	return listJobs(c, client)

@@ -444,6 +444,10 @@ func (n *Node) fingerprintLoop(ctx context.Context, first chan<- struct{}) {
 		n.updateSelf(func(self *cluster.Node) (*cluster.Node, bool) {
 			return fingerprint.WithAddress(self, n.config.fingerprintConfig())
 		})
+		if n.config.FirewallWarning != nil {
+			warning := n.config.FirewallWarning()
+			n.updateSelf(func(self *cluster.Node) (*cluster.Node, bool) { return fingerprint.WithFirewallWarning(self, warning) })
+		}
 		found := fingerprint.FindDevices("/")
 		n.updateSelf(func(self *cluster.Node) (*cluster.Node, bool) { return fingerprint.WithDevices(self, found) })
 	}

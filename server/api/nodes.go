@@ -46,6 +46,7 @@ type NodeListStub struct {
 	StatusDescription     string
 	Impediment            string
 	MissingCgroups        []string `json:",omitempty"` // see cluster.AttributeMissingCgroups
+	FirewallWarning       string   `json:",omitempty"` // see cluster.AttributeFirewallWarning
 	Drivers               map[string]cluster.DriverState
 	HostVolumes           map[string]struct{}           `json:"-"` // always nil; kept for source compatibility
 	Volumes               map[string]cluster.HostVolume `json:"HostVolumes"`

@@ -4,6 +4,7 @@ package web
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"strconv"
 	"time"
@@ -71,7 +72,7 @@ func nodeStub(n *cluster.Node, resources, os bool) api.NodeListStub {
 		Version:               cmp.Or(n.Version(), n.Attributes["nomad.version"]),
 		SchedulingEligibility: n.SchedulingEligibility, Status: n.Status, StatusDescription: n.StatusDescription, Impediment: n.Impediment,
 		Drain: n.DrainStrategy != nil, LastDrain: n.LastDrain, Drivers: n.Drivers, Volumes: n.HostVolumes(), CreateIndex: n.CreateIndex, ModifyIndex: n.ModifyIndex,
-		MissingCgroups: n.MissingCgroups(),
+		MissingCgroups: n.MissingCgroups(), FirewallWarning: n.Attributes[cluster.AttributeFirewallWarning],
 	}
 	if resources {
 		stub.NodeResources, stub.ReservedResources = &n.NodeResources, &n.ReservedResources
@@ -97,16 +98,36 @@ func readNode(r *request, sn *state.Snapshot) (readResult, error) {
 // gone.
 func listNodeAllocs(r *request, sn *state.Snapshot) (readResult, error) {
 	id, _ := r.pathID("node")
+	maxStopped := math.MaxInt
+	if text := r.query.Get("max_stopped"); text != "" {
+		var err error
+		if maxStopped, err = strconv.Atoi(text); err != nil || maxStopped < 0 {
+			return readResult{}, cluster.Errorf(cluster.CodeInvalid, "Invalid max_stopped %.100q: expected a number", text)
+		}
+	}
 	// The per-node key ignores the node's own status updates, which users want to see.
 	return readResult{[]state.Key{state.TableKey(state.Allocs)}, func(api.Meta) (any, error) {
 		views := []api.AllocView{}
-		for alloc := range sn.AllocsByNode(id) {
-			if r.authorizer.May(api.ReadJob, allocResource(alloc)) {
-				views = append(views, api.AllocViewOf(alloc, sn.Node(id)))
-			}
+		readable := filterSeq(sn.AllocsByNode(id), func(a *cluster.Allocation) bool { return r.authorizer.May(api.ReadJob, allocResource(a)) })
+		for _, alloc := range withoutOldStopped(slices.Collect(readable), maxStopped) {
+			views = append(views, api.AllocViewOf(alloc, sn.Node(id)))
 		}
 		return views, nil
 	}}, nil
+}
+
+// withoutOldStopped removes all stopped allocations but the newest keep, and keeps the order.
+func withoutOldStopped(allocs []*cluster.Allocation, keep int) []*cluster.Allocation {
+	stopped := slices.DeleteFunc(slices.Clone(allocs), (*cluster.Allocation).Occupies)
+	if len(stopped) <= keep {
+		return allocs
+	}
+	slices.SortStableFunc(stopped, func(a, b *cluster.Allocation) int { return cmp.Compare(b.CreateIndex, a.CreateIndex) })
+	old := map[cluster.ID]bool{}
+	for _, a := range stopped[keep:] {
+		old[a.ID] = true
+	}
+	return slices.DeleteFunc(allocs, func(a *cluster.Allocation) bool { return old[a.ID] })
 }
 
 func (h *apiHandler) setEligibility(r *request) (writeResult, error) {

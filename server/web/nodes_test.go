@@ -7,7 +7,9 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -213,4 +215,23 @@ func FuzzAPI(f *testing.F) {
 			t.Errorf("%s %s: %s is no JSON", method, target, recorder.Body)
 		}
 	})
+}
+
+func TestNodeAllocationsCanOmitOldStoppedOnes(t *testing.T) {
+	w := newTestAPI(t)
+	for _, job := range []string{"old", "running", "new"} {
+		if alloc := w.populate(job)[0]; job != "running" {
+			w.apply(reportComplete(alloc))
+		}
+	}
+	for limit, want := range map[string]string{"": "new old running", "1": "new running", "0": "running"} {
+		allocs, _, err := w.client.NodeAllocations(t.Context(), nodeID, api.Query{Params: map[string][]string{"max_stopped": {limit}}})
+		var jobs []string
+		for _, a := range allocs {
+			jobs = append(jobs, a.JobID())
+		}
+		if slices.Sort(jobs); err != nil || strings.Join(jobs, " ") != want {
+			t.Errorf("max_stopped=%s: %q, %v", limit, jobs, err)
+		}
+	}
 }

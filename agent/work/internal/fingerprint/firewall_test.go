@@ -1,0 +1,21 @@
+package fingerprint
+
+import (
+	"testing"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+func TestFirewallWarningIsSetAndCleared(t *testing.T) {
+	clean := &cluster.Node{Attributes: map[string]string{}}
+	warned, changed := WithFirewallWarning(clean, "blocked")
+	if !changed || warned.Attributes[cluster.AttributeFirewallWarning] != "blocked" || len(clean.Attributes) != 0 {
+		t.Errorf("set: %v, %v; the original has %v", warned.Attributes, changed, clean.Attributes)
+	}
+	if _, changed := WithFirewallWarning(warned, "blocked"); changed {
+		t.Error("the same warning is a change")
+	}
+	if cleared, changed := WithFirewallWarning(warned, ""); !changed || len(cleared.Attributes) != 0 {
+		t.Errorf("cleared: %v, %v", cleared.Attributes, changed)
+	}
+}

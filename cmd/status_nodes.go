@@ -1,0 +1,64 @@
+// This file prints the nodes section of `cluster status`: drains, and hosts that need attention.
+
+package cmd
+
+import (
+	"fmt"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+)
+
+// maxNodeNotes limits the lines about individual nodes.
+const maxNodeNotes = 5
+
+func (c *cmdContext) printNodeSummary(client *api.Client, nodes []api.NodeListStub) {
+	c.out.Heading("Nodes")
+	c.out.Line("%s", countNodes(nodes))
+	notes := 0
+	for _, n := range nodes {
+		if n.Status != cluster.NodeStatusReady || !n.Drain && n.FirewallWarning == "" {
+			continue
+		}
+		if notes++; notes > maxNodeNotes {
+			c.out.Line("See `cluster node status` for more nodes")
+			break
+		}
+		if n.Drain {
+			deadline := ""
+			if full, _, err := client.Node(c.ctx(), n.ID, api.Query{}); err == nil && full.DrainStrategy != nil {
+				deadline = formatDrainDeadline(full.DrainStrategy, c.out.Now().Location())
+			}
+			c.out.Line("Node %s is draining%s: follow it with `cluster node drain -monitor %s`", n.Name, deadline, n.ID.Short())
+		}
+		if n.FirewallWarning != "" {
+			c.out.Line("On %s, %s", n.Name, n.FirewallWarning)
+		}
+	}
+	for _, warning := range cgroupWarnings(nodes) {
+		c.out.Line("%s", warning)
+	}
+}
+
+// countNodes returns a summary such as "3 of 3 ready, 1 of them draining".
+func countNodes(nodes []api.NodeListStub) string {
+	ready, draining, ineligible := 0, 0, 0
+	for _, n := range nodes {
+		if n.Status != cluster.NodeStatusReady {
+			continue
+		}
+		if ready++; n.Drain {
+			draining++
+		} else if n.SchedulingEligibility == cluster.NodeIneligible {
+			ineligible++
+		}
+	}
+	text := fmt.Sprintf("%d of %d ready", ready, len(nodes))
+	if draining > 0 {
+		text += fmt.Sprintf(", %d of them draining", draining)
+	}
+	if ineligible > 0 {
+		text += fmt.Sprintf(", %d of them ineligible", ineligible)
+	}
+	return text
+}

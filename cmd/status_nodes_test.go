@@ -1,0 +1,44 @@
+package cmd
+
+import (
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/exitcode"
+	"github.com/cluster/cluster/server/api"
+)
+
+func TestStatusMentionsDrainAndFirewall(t *testing.T) {
+	s := newSession(t)
+	draining := s.fake.nodes[0]
+	draining.DrainStrategy = &cluster.DrainStrategy{DrainSpec: cluster.DrainSpec{Deadline: time.Hour}, ForceDeadline: time.Date(2026, 3, 1, 13, 0, 0, 0, time.UTC)}
+	s.fake.handler[api.NodeRead] = func(string, url.Values, []byte) (any, error) { return draining, nil }
+	s.fake.handler[api.NodesList] = func(string, url.Values, []byte) (any, error) {
+		return []api.NodeListStub{
+			{ID: draining.ID, Name: "n1", Status: cluster.NodeStatusReady, Drain: true, SchedulingEligibility: cluster.NodeIneligible},
+			{Name: "n2", Status: cluster.NodeStatusReady, SchedulingEligibility: cluster.NodeIneligible, FirewallWarning: "firewalld rejects traffic"},
+			{Name: "n3", Status: cluster.NodeStatusDown, Drain: true},
+		}, nil
+	}
+	want := "Nodes\n2 of 3 ready, 1 of them draining, 1 of them ineligible\n" +
+		"Node n1 is draining until 2026-03-01 13:00:00: follow it with `cluster node drain -monitor " + draining.ID.Short() + "`\nOn n2, firewalld rejects traffic\n\n"
+	if out, status := s.run("status"); status != exitcode.OK || !strings.Contains(out, want) {
+		t.Errorf("status %d:\n%s", status, out)
+	}
+}
+
+func forbidden(string, url.Values, []byte) (any, error) {
+	return nil, cluster.Errorf(cluster.CodeForbidden, "Permission denied")
+}
+
+// TestStatusOmitsForbiddenSections uses the permission "read metrics".
+func TestStatusOmitsForbiddenSections(t *testing.T) {
+	s := newSession(t)
+	s.fake.handler[api.NodesList], s.fake.handler[api.JobsList] = forbidden, forbidden
+	if out, status := s.run("status"); status != exitcode.OK || !strings.Contains(out, "Servers") || strings.Contains(out, "Nodes") || strings.Contains(out, "Jobs") {
+		t.Errorf("status %d:\n%s", status, out)
+	}
+}
