@@ -70,7 +70,10 @@ func checkConfig(start Start) error {
 	if _, err := os.Stat(dir.JoinToken()); err == nil || start.Join.Spec != "" || link.HasIdentity(dir.Identity()) {
 		return nil
 	}
-	return dir.CheckBootstrap(c.Bootstrap)
+	if err := dir.CheckBootstrap(c.Bootstrap); err != nil {
+		return fmt.Errorf("%w; the configuration passed all other checks", err)
+	}
+	return nil
 }
 
 // warnMissingCgroups prints a warning for each cgroup controller that a client lacks.

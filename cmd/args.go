@@ -258,6 +258,7 @@ var equivalents = map[string]string{
 
 	"secret": "var", "secrets": "var", "variable": "var", "variables": "var",
 
+	"whoami": "acl token self",
 	"cordon": "node eligibility -disable NODE", "node cordon": "node eligibility -disable NODE",
 	"uncordon": "node eligibility -enable NODE", "node uncordon": "node eligibility -enable NODE",
 	"drain": "node drain -enable NODE",

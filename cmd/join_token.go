@@ -119,7 +119,7 @@ func (app *application) memberList() *cli.Command {
 
 func (app *application) memberRemove() *cli.Command {
 	return app.newCommand(commandSpec{
-		name: "remove", short: "remove a permanently lost node and revoke its certificate", args: "ID", minArgs: 1, maxArgs: 1,
+		name: "remove", short: "remove a permanently lost node and revoke its certificate", args: "ID|NAME", minArgs: 1, maxArgs: 1,
 		long: "The node can no longer connect or renew its certificate, and must join again to return. It still\n" +
 			"knows the gossip encryption key, so run `cluster operator gossip keyring rotate` afterwards.",
 		example: "cluster operator member remove 4d2ba53b",
@@ -128,20 +128,7 @@ func (app *application) memberRemove() *cli.Command {
 			if err != nil {
 				return err
 			}
-			id, err := c.resolveID("member", c.Args().First(), []string{"ID", "Name", "Role"}, func(prefix string) ([]prefixMatch, error) {
-				list, _, err := client.TrustedNodes(c.ctx(), api.Query{})
-				found := make([]prefixMatch, len(list))
-				for i, m := range list {
-					found[i] = prefixMatch{m.ID.String(), []string{m.ID.String(), m.Name, m.Role}}
-				}
-				nodes, _, _ := client.Nodes(c.ctx(), api.Query{}) // a restored snapshot may lack a registered node's membership; on error, a full ID still works
-				for _, n := range nodes {
-					if !slices.ContainsFunc(found, func(m prefixMatch) bool { return m.id == n.ID.String() }) {
-						found = append(found, prefixMatch{n.ID.String(), []string{n.ID.String(), n.Name, "client"}})
-					}
-				}
-				return found, err
-			})
+			id, err := c.resolveMemberID(client, c.Args().First())
 			if err != nil {
 				return err
 			}
@@ -152,6 +139,36 @@ func (app *application) memberRemove() *cli.Command {
 			return nil
 		},
 	})
+}
+
+// resolveMemberID resolves the name or ID prefix of a member. A full ID needs no lookup.
+func (c *cmdContext) resolveMemberID(client *api.Client, input string) (cluster.ID, error) {
+	if id, err := cluster.ParseID(strings.ToLower(input)); err == nil {
+		return id, nil
+	}
+	members, _, err := client.TrustedNodes(c.ctx(), api.Query{})
+	if err != nil {
+		return cluster.ID{}, err
+	}
+	var found []prefixMatch
+	var names []string
+	add := func(id cluster.ID, name, role string) {
+		if !slices.ContainsFunc(found, func(m prefixMatch) bool { return m.id == id.String() }) {
+			found, names = append(found, prefixMatch{id.String(), []string{id.String(), name, role}}), append(names, name)
+		}
+	}
+	for _, m := range members {
+		add(m.ID, m.Name, m.Role)
+	}
+	nodes, _, _ := client.Nodes(c.ctx(), api.Query{}) // a restored snapshot may lack a registered node's membership; on error, a full ID still works
+	for _, n := range nodes {
+		add(n.ID, n.Name, "client")
+	}
+	text, err := c.out.matchNameOrPrefix("node", input, []string{"ID", "Name", "Role"}, found, names)
+	if err != nil {
+		return cluster.ID{}, err
+	}
+	return cluster.ParseID(text)
 }
 
 func (app *application) keyringList() *cli.Command {

@@ -16,7 +16,10 @@ func TestMemberRemoveFindsRegisteredNonMember(t *testing.T) {
 	s.fake.handler[api.TrustedList] = func(string, url.Values, []byte) (any, error) { return []api.Trusted{}, nil }
 	s.fake.handler[api.TrustedRemove] = func(id string, _ url.Values, _ []byte) (any, error) { removed = id; return nil, nil }
 	id := s.fake.nodes[1].ID
-	if out, status := s.run("operator", "member", "remove", id.Short()); status != exitcode.OK || removed != id.String() || !strings.Contains(out, "no longer trusted") {
-		t.Errorf("status %d, removed %q\n%s", status, removed, out)
+	for _, input := range []string{id.Short(), s.fake.nodes[1].Name} {
+		removed = ""
+		if out, status := s.run("operator", "member", "remove", input); status != exitcode.OK || removed != id.String() || !strings.Contains(out, "no longer trusted") {
+			t.Errorf("%s: status %d, removed %q\n%s", input, status, removed, out)
+		}
 	}
 }

@@ -56,7 +56,7 @@ func memberRows(members *api.Members, view *api.ClusterView, verbose bool) [][]s
 		id := m.Tags["id"]
 		s := servers[id]
 		row := []string{m.Name, m.Addr, strconv.Itoa(int(m.Port)), cmp.Or(s.Status, m.Status), strconv.FormatBool(s.ID == view.Leader && !s.ID.IsZero()),
-			m.Tags["raft_vsn"], m.Tags["build"], m.Tags["dc"], m.Tags["region"], termfmt.ID(s.ID, verbose), "unknown", "unknown"}
+			m.Tags["raft_vsn"], cmp.Or(m.Tags["cluster"], m.Tags["build"]), m.Tags["dc"], m.Tags["region"], termfmt.ID(s.ID, verbose), "unknown", "unknown"}
 		if voters != nil {
 			row[10] = strconv.FormatBool(voters[s.ID])
 		}

@@ -52,6 +52,9 @@ func (app *application) snapshotSave() *cli.Command {
 				if passphrase, err = c.newPassphrase(); err != nil {
 					return err
 				}
+				if passphrase != strings.TrimSpace(passphrase) {
+					c.out.Warn("the passphrase starts or ends with white space, which is part of it: you need it to restore this snapshot")
+				}
 			}
 			file, err := client.DownloadSnapshot(c.ctx(), passphrase, api.Query{Stale: c.Bool("stale")})
 			if err != nil {

@@ -25,3 +25,13 @@ func TestSnapshotInspectVerifiesPassphrase(t *testing.T) {
 		}
 	}
 }
+
+func TestSnapshotSaveWarnsOfWhiteSpaceInPassphrase(t *testing.T) {
+	for passphrase, warned := range map[string]bool{"correct horse": false, "correct horse ": true} {
+		s := newSession(t)
+		s.env[envPassphrase] = passphrase
+		if out, _ := s.run("operator", "snapshot", "save", t.TempDir()+"/a.snap"); strings.Contains(out, "white space") != warned {
+			t.Errorf("%q: %s", passphrase, out)
+		}
+	}
+}

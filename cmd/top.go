@@ -7,6 +7,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net/url"
 	"slices"
 	"sync"
 	"time"
@@ -135,9 +136,12 @@ type usageSampler struct {
 
 // sample measures all running tasks.
 func (s *usageSampler) sample(ctx context.Context) ([]taskUsage, error) {
-	q := api.Query{Namespace: s.namespace}
-	list, _, err := s.client.Allocations(ctx, q)
-	if s.job != "" {
+	q := api.Query{Namespace: s.namespace, Filter: `ClientStatus == "running"`, Params: url.Values{"task_states": {"false"}}}
+	var list []api.AllocListStub
+	var err error
+	if s.job == "" {
+		list, _, err = s.client.Allocations(ctx, q)
+	} else {
 		list, _, err = s.client.JobAllocations(ctx, s.job, false, q)
 	}
 	if err != nil {

@@ -109,7 +109,10 @@ func showAlloc(v *pageRequest) error {
 	}
 	id := a.ID
 	stub := api.StubOf(a)
-	p := allocPage{allocRow: newAllocRow(&stub), JobID: a.JobID(), Address: api.AllocationPage(id), Notice: actionNotices[v.URL.Query().Get("done")], Stopped: a.Terminal(), Runs: a.ClientStatus == cluster.ClientRunning, Next: stub.NextAllocation}
+	p := allocPage{allocRow: newAllocRow(&stub), JobID: a.JobID(), Address: api.AllocationPage(id), Notice: actionNotices[v.URL.Query().Get("done")], Stopped: a.Terminal(), Runs: a.ClientStatus == cluster.ClientRunning}
+	if a.Terminal() { // a running allocation can have a successor that failed, and then stays
+		p.Next = stub.NextAllocation
+	}
 	if p.Why = cmp.Or(stub.ClientDescription, stub.DesiredDescription); p.Runs && p.Condition == cluster.ConditionHealthy {
 		p.Why = "" // it would repeat the status
 	}
