@@ -1,8 +1,10 @@
 package cluster
 
 import (
+	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 )
 
 // VIPService is a service as bridge networks reach it: through a virtual IP that is load
@@ -127,6 +129,42 @@ func (e *Endpoint) bridgeAddr() netip.AddrPort {
 		return e.Inner
 	}
 	return netip.AddrPortFrom(e.Address, e.Port)
+}
+
+// DeclaredServices returns the names of the job's services that get a virtual IP, as far as they are
+// known without a node. A job that is stopped, finished or only a template has none.
+func (j *Job) DeclaredServices() (names []ServiceName) {
+	if j.Stop || j.IsTemplate() || j.IsBatch() && j.Status == JobStatusDead {
+		return nil
+	}
+	for i := range j.TaskGroups {
+		a := &Allocation{Job: j, TaskGroup: j.TaskGroups[i].Name}
+		a.eachService(nil, func(_ int, s *Service, _ string, scope func() Scope) {
+			name := s.Name
+			if strings.Contains(name, "${") {
+				name = scope().Interpolate(name)
+			}
+			if s.PortLabel != "" && !strings.Contains(name, "${") {
+				names = append(names, ServiceName{Namespace: lowerASCII(j.Namespace), Service: lowerASCII(name)})
+			}
+		})
+	}
+	return names
+}
+
+// WithDeclared returns a catalog that also knows the names, without endpoints unless c has some.
+func (c *Catalog) WithDeclared(names []ServiceName) *Catalog {
+	if !slices.ContainsFunc(names, func(name ServiceName) bool { return c.services[name] == nil }) {
+		return c
+	}
+	more := *c
+	more.services, more.namespaces = maps.Clone(c.services), maps.Clone(c.namespaces)
+	for _, name := range names {
+		if more.services[name] == nil {
+			more.services[name], more.namespaces[name.Namespace] = &serviceEntry{}, true
+		}
+	}
+	return &more
 }
 
 // WithVIPs returns the catalog as seen from bridge networks. address returns a service's virtual IP and

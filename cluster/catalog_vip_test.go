@@ -154,3 +154,27 @@ func TestSecondServicePortIsSecondary(t *testing.T) {
 		t.Errorf("secondary: %v, want %v", got, want)
 	}
 }
+
+// A name has its virtual IP before any allocation exists.
+func TestDeclaredServicesGetVirtualIPs(t *testing.T) {
+	job := &Job{ID: "shop", Name: "shop", Namespace: "Prod", TaskGroups: []TaskGroup{{Name: "g",
+		Services: []Service{{Name: "App", PortLabel: "http"}, {Name: "portless"}, {Name: "on-${node.unique.name}", PortLabel: "http"}},
+		Tasks:    []Task{{Name: "t", Services: []Service{{Name: "${NOMAD_JOB_NAME}-db", PortLabel: "5432"}}}}}}}
+	names := job.DeclaredServices()
+	if got := fmt.Sprint(names); got != "[{prod app } {prod shop-db }]" {
+		t.Fatalf("declared %s", got)
+	}
+	empty := NewCatalog(nil)
+	c := empty.WithDeclared(names)
+	vip := netip.MustParseAddrPort("169.254.64.1:80")
+	found, _ := c.WithVIPs(func(ServiceName) netip.AddrPort { return vip }).Service(names[0])
+	if len(c.VIPServices(ID{})) != 2 || len(found) != 1 || found[0].Address != vip.Addr() || !c.Namespace("prod") {
+		t.Errorf("virtual IPs %+v, endpoints %+v", c.VIPServices(ID{}), found)
+	}
+	if _, known := empty.Service(names[0]); known || empty.Namespace("prod") {
+		t.Error("the original catalog was modified")
+	}
+	if job.Stop = true; job.DeclaredServices() != nil {
+		t.Error("a stopped job declares services")
+	}
+}

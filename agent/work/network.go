@@ -31,6 +31,15 @@ type Networks interface {
 	Offers(alloc cluster.ID, endpoints []cluster.Endpoint)
 }
 
+// NetworkDNS is optionally implemented by [Networks].
+type NetworkDNS interface {
+	// HostDNS returns the host's search domains and resolver options.
+	HostDNS() cluster.DNSConfig
+	// AwaitServiceNames waits briefly until the service names of all jobs that were registered up to
+	// the index resolve in the networks.
+	AwaitServiceNames(ctx context.Context, jobIndex uint64)
+}
+
 // allocNetwork is the persisted state of an allocation's network namespace.
 type allocNetwork struct {
 	Namespace string               // path of the namespace file
@@ -101,7 +110,12 @@ func (r *allocRunner) setUpNetwork(ctx context.Context, rec allocRecord) (allocR
 			own.Status.AddressIPv6 = address.String()
 		}
 	}
-	resolv := renderResolvConf(requested.DNS, scope, r.node.config.Resolvers) // after Join: the first network can change the resolvers
+	var host cluster.DNSConfig
+	if names, ok := r.node.config.Networks.(NetworkDNS); ok && len(made.Addresses) > 0 {
+		names.AwaitServiceNames(ctx, rec.Alloc.Job.JobModifyIndex)
+		host = names.HostDNS()
+	}
+	resolv := renderResolvConf(requested.DNS, host, scope, r.node.config.Resolvers) // after Join: the first network can change the resolvers
 	if err := r.node.networkFiles(r.id).write(made.Addresses, own.Hostname, resolv); err != nil {
 		return rec, err
 	}
@@ -327,8 +341,9 @@ func validateNetworkNames(hostname string, dns *cluster.DNSConfig, scope cluster
 }
 
 // renderResolvConf returns the content of resolv.conf from the job's dns block. If that names no
-// server, the node's resolvers are used.
-func renderResolvConf(dns *cluster.DNSConfig, scope cluster.Scope, fallback func() []netip.Addr) string {
+// server, the node's resolvers are used. As in Docker, the host's search domains and options apply
+// unless the block has its own.
+func renderResolvConf(dns *cluster.DNSConfig, host cluster.DNSConfig, scope cluster.Scope, fallback func() []netip.Addr) string {
 	var text strings.Builder
 	if dns == nil {
 		dns = new(cluster.DNSConfig)
@@ -341,11 +356,14 @@ func renderResolvConf(dns *cluster.DNSConfig, scope cluster.Scope, fallback func
 			fmt.Fprintf(&text, "nameserver %s\n", server)
 		}
 	}
-	if len(dns.Searches) > 0 {
-		fmt.Fprintf(&text, "search %s\n", scope.Interpolate(strings.Join(dns.Searches, " ")))
+	writeLine := func(keyword string, own, inherited []string) {
+		if len(own) > 0 {
+			fmt.Fprintf(&text, "%s %s\n", keyword, scope.Interpolate(strings.Join(own, " ")))
+		} else if len(inherited) > 0 {
+			fmt.Fprintf(&text, "%s %s\n", keyword, strings.Join(inherited, " "))
+		}
 	}
-	if len(dns.Options) > 0 {
-		fmt.Fprintf(&text, "options %s\n", scope.Interpolate(strings.Join(dns.Options, " ")))
-	}
+	writeLine("search", dns.Searches, host.Searches)
+	writeLine("options", dns.Options, host.Options)
 	return text.String()
 }

@@ -93,12 +93,15 @@ func (w *fakeNetworks) Start(ctx context.Context, t driver.Task, notice func(str
 }
 
 // startWithNetworks starts an agent that supports bridge networking.
-func (e *testEnv) startWithNetworks() *fakeNetworks {
+func (e *testEnv) startWithNetworks(changes ...func(*Config)) *fakeNetworks {
 	all := &fakeNetworks{specs: map[cluster.ID]network.Spec{}, driverNetworks: map[cluster.ID]driver.Network{}, taskNetworks: map[string]driver.Network{}, hostsFiles: map[string]string{}}
 	e.start(0, func(c *Config) {
 		all.testAgent = c.Control.(*testAgent)
 		c.Networks, c.Drivers = all, map[string]driver.Driver{"fake": all}
 		c.Resolvers = func() []netip.Addr { return []netip.Addr{netip.MustParseAddr(network.Gateway)} }
+		for _, change := range changes {
+			change(c)
+		}
 	})
 	return all
 }
@@ -249,6 +252,39 @@ func TestLineBreakInMetaFailsTask(t *testing.T) {
 					t.Errorf("%v started; events: %s", w.started(), eventTypes(state))
 				}
 			})
+		})
+	}
+}
+
+// slowDNSNetworks learns the service names after five seconds.
+type slowDNSNetworks struct{ *fakeNetworks }
+
+func (slowDNSNetworks) HostDNS() cluster.DNSConfig {
+	return cluster.DNSConfig{Searches: []string{"home.lan", "corp.test"}, Options: []string{"ndots:2"}}
+}
+
+func (slowDNSNetworks) AwaitServiceNames(context.Context, uint64) { time.Sleep(5 * time.Second) }
+
+func TestTasksWaitForNamesAndInheritHostDNS(t *testing.T) {
+	for want, dns := range map[string]*cluster.DNSConfig{
+		"search home.lan corp.test\noptions ndots:2\n":                       nil,
+		"nameserver 192.0.2.53\nsearch home.lan corp.test\noptions rotate\n": {Servers: []string{"192.0.2.53"}, Options: []string{"rotate"}},
+		"search example.test\noptions ndots:2\n":                             {Searches: []string{"example.test"}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newTestEnv(t)
+			n := w.startWithNetworks(func(c *Config) { c.Networks, c.Resolvers = slowDNSNetworks{c.Networks.(*fakeNetworks)}, nil })
+			defer n.stop()
+			w.putAlloc(testAlloc(1, "service", func(j *cluster.Job) {
+				j.TaskGroups[0].Networks = []cluster.Network{{Mode: cluster.NetworkBridge, DNS: dns}}
+			}, "a"), func(*cluster.Allocation) {})
+			if sleep(3 * time.Second); len(n.taskNetworks) != 0 {
+				t.Error("the task started before the names were known")
+			}
+			sleep(5 * time.Second)
+			if text, err := os.ReadFile(n.taskNetworks["a"].Resolv); string(text) != want {
+				t.Errorf("resolv.conf is %q (%v), want %q", text, err, want)
+			}
 		})
 	}
 }

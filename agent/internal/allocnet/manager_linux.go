@@ -53,6 +53,7 @@ type Manager struct {
 	upstreams  func() []string // resolvers for names outside the cluster
 	directory  *peers.Directory
 	serviceIPs *serviceIPAllocator
+	declared   *declaredServices
 	policy     *policyEnforcer
 	catalog    atomic.Pointer[cluster.Catalog] // with virtual IPs, as allocations see it
 	log        *slog.Logger
@@ -96,6 +97,10 @@ func Open(c Config) (*Manager, error) {
 		upstreams: nodedns.Upstreams(), directory: c.Directory, serviceIPs: newServiceIPAllocator(c.Dir.ServiceIPs(), c.Logger),
 		policy:        newPolicyEnforcer(&policyEnforcer{self: c.Self, client: c.API, file: c.Dir.NetworkPolicy(), networks: networks, members: c.Directory.Members, endpoints: c.Endpoints, log: c.Logger}),
 		probeRequests: make(chan probeRequest), stopped: make(chan struct{}), restored: networks.Any(), subnetLock: make(chan struct{}, 1), joined: make(chan struct{}, 1), hasSubnet: make(chan struct{}), servicesReady: make(chan struct{})}
+	m.declared = newDeclaredServices(&declaredServices{file: c.Dir.DeclaredServices(), log: c.Logger, apply: m.syncServices,
+		query: func(ctx context.Context, q api.Query) (*api.SelfDeclaredServicesResponse, error) {
+			return c.API.DeclaredServices(ctx, c.Self, q)
+		}})
 	if m.restored {
 		relay := relayAllocID(c.Self)
 		m.relay.Store(&relay)
@@ -156,6 +161,14 @@ func (m *Manager) Join(ctx context.Context, s network.Spec) (network.Network, er
 	m.policy.awaitRules(ctx)
 	return made, ctx.Err()
 }
+
+// AwaitServiceNames implements work.NetworkDNS.
+func (m *Manager) AwaitServiceNames(ctx context.Context, jobIndex uint64) {
+	m.declared.await(ctx, jobIndex)
+}
+
+// HostDNS implements work.NetworkDNS.
+func (m *Manager) HostDNS() cluster.DNSConfig { return nodedns.HostSettings() }
 
 // Offers implements work.Networks.
 func (m *Manager) Offers(alloc cluster.ID, endpoints []cluster.Endpoint) {
@@ -387,6 +400,7 @@ func (m *Manager) syncLoop(ctx context.Context) {
 	if m.restored { // keep the previous agent's rules: incomplete ones would cut tasks off
 		m.directory.AwaitKnown(ctx, peers.StartupTimeout)
 	}
+	group.Go(func() { m.declared.watch(ctx) }) // not earlier, because it syncs the services
 	var probe probeRequest
 	var lost []netip.Prefix
 	for {
@@ -420,7 +434,7 @@ func (m *Manager) syncLoop(ctx context.Context) {
 func (m *Manager) syncServices() {
 	m.servicesMu.Lock()
 	defer m.servicesMu.Unlock()
-	catalog := m.directory.Catalog()
+	catalog := m.directory.Catalog().WithDeclared(m.declared.list())
 	all := withUpstreams(catalog.VIPServices(m.self), m.Upstreams())
 	addresses := m.serviceIPs.assign(all)
 	virtual := make([]network.ServiceVIP, 0, len(all))

@@ -65,6 +65,9 @@ func (d Dir) NATState() string { return filepath.Join(string(d), "hidden.json") 
 // ServiceIPs returns the file that stores the virtual IPs of services.
 func (d Dir) ServiceIPs() string { return filepath.Join(string(d), "services.json") }
 
+// DeclaredServices returns the file that caches the service names in registered jobs.
+func (d Dir) DeclaredServices() string { return filepath.Join(string(d), "declared-services.json") }
+
 // NetworkPolicy returns the file that caches the network policy.
 func (d Dir) NetworkPolicy() string { return filepath.Join(string(d), "service-rules.json") }
 

@@ -1,0 +1,32 @@
+package api
+
+import (
+	"context"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// SelfDeclaredServices lists the service names in registered jobs, so that a node can resolve them
+// before they have allocations.
+var SelfDeclaredServices = Route{Method: "GET", Path: "/v1/internal/node/{node}/declared-services", Needs: ActAsNode, Global: true}
+
+func declaredServiceRoutes() []Route { return []Route{SelfDeclaredServices} }
+
+// SelfDeclaredServicesResponse is the response of [SelfDeclaredServices].
+type SelfDeclaredServicesResponse struct {
+	Epoch uint64 `json:",omitzero"` // indexes of different epochs are not comparable
+	Index uint64 // of the last change of any job
+	// Digest identifies the list. Names is omitted if the query parameter "digest" has this value.
+	Digest string
+	Names  []cluster.ServiceName `json:",omitempty"`
+}
+
+// DeclaredServices returns the service names in registered jobs. It blocks until a job has changed
+// since q.Index.
+func (c *Client) DeclaredServices(ctx context.Context, node cluster.ID, q Query) (*SelfDeclaredServicesResponse, error) {
+	out, _, err := read[*SelfDeclaredServicesResponse](ctx, c, SelfDeclaredServices.URL(node.String()), q)
+	if err == nil && out == nil {
+		err = cluster.Errorf(cluster.CodeInternal, "list declared services: the response is empty")
+	}
+	return out, err
+}
