@@ -41,6 +41,7 @@ var allowedImports = map[string][]string{
 	"cmd/cluster":        {"cmd"},
 	"cmd":                {"cmd/internal/dotenv", "agent", "cluster/route", "agent/ingress", "agent/archive", "agent/volume", "agent/bucket/buckettest", "agent/config", "agent/gateway", "agent/tunnel", "driver", "driver/docker", "driver/image", "jobspec", "server/acl", "server/api", "server/backup", "server/link", "scheduler"},
 	"agent/supervise":    {"driver/container"},
+	"driver/container":   {"agent/volume"}, // for CopyTree alone
 	"driver/docker":      {"driver", "driver/container", "driver/image", "driver/internal/cause"},
 	"driver/image":       {"driver", "driver/internal/cause"},
 	"driver/builtin":     {"driver", "driver/container", "driver/docker", "driver/image", "driver/rawexec"},
@@ -115,7 +116,7 @@ var libraryUsers = map[string][]string{
 	"github.com/rogpeppe/go-internal":      {"e2e"},
 	"github.com/shirou/gopsutil/v4":        {"agent/work"},
 	"github.com/tidwall/btree":             {"server/state"},
-	"github.com/ulikunitz/xz":              {"agent/artifact"},
+	"github.com/ulikunitz/xz":              {"agent/artifact", "driver/image"},
 	"github.com/urfave/cli/v2":             {"cmd"},
 	"github.com/vishvananda/netlink":       {"agent/floating", "agent/network", "agent/tunnel"},
 	"github.com/vishvananda/netns":         {"agent/network"},
@@ -147,6 +148,7 @@ var libraryUsers = map[string][]string{
 	"github.com/google/go-containerregistry": {"driver/image", "driver/builtin", "e2e/parity"}, // tests only
 	"github.com/containerd/platforms":        {"driver/image"},
 	"github.com/moby/go-archive":             {"driver/image"},
+	"github.com/moby/sys/userns":             {"driver/container", "driver/image"},
 	"github.com/moby/docker-image-spec":      {"driver/image"},
 	"github.com/opencontainers/go-digest":    {"agent", "driver/docker", "driver/image"},
 }

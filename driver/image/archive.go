@@ -12,6 +12,7 @@ import (
 	"io/fs"
 	"os"
 	"path"
+	"path/filepath"
 	"runtime"
 	"slices"
 
@@ -23,9 +24,10 @@ import (
 )
 
 // Load imports the images in a `docker save` archive, or in an OCI layout directory or archive, and
-// returns their names. An unnamed image is named after the file, with the prefix "local/".
+// returns their names. An archive may be compressed. An unnamed image is named after the file, with
+// the prefix "local/".
 func (s *Store) Load(ctx context.Context, file string, notice func(string)) ([]reference.Named, error) {
-	from, err := openArchive(file)
+	from, err := openArchive(ctx, file, filepath.Join(s.dir, workDir), func() error { return CheckDiskSpace(s.dir, 0) })
 	if err == nil {
 		defer from.Close()
 		var all []archiveImage
@@ -89,10 +91,12 @@ func nameFromFile(file string) string {
 	return string(name)
 }
 
-// imageArchive is a directory or tar archive of images. A tar archive is read in place.
+// imageArchive is a directory or tar archive of images. A tar archive is read in place, or from
+// a temporary file if it is compressed.
 type imageArchive struct {
 	root  *os.Root // set for a directory
 	file  *os.File // set for a tar archive
+	spool string   // the temporary file, if it could not be removed while open
 	files map[string]*io.SectionReader
 	links map[string]string // older Docker versions save shared layers as links
 
@@ -107,7 +111,9 @@ type archiveImage struct {
 	layers []string
 }
 
-func openArchive(name string) (*imageArchive, error) {
+// openArchive opens an archive. It decompresses a compressed one into tempDir, and calls
+// checkSpace now and then while it does.
+func openArchive(ctx context.Context, name, tempDir string, checkSpace func() error) (*imageArchive, error) {
 	info, err := os.Stat(name)
 	if err != nil {
 		return nil, err
@@ -121,10 +127,47 @@ func openArchive(name string) (*imageArchive, error) {
 		return nil, err
 	}
 	b := &imageArchive{file: file, files: map[string]*io.SectionReader{}, links: map[string]string{}, arch: runtime.GOARCH}
+	if err := b.spoolIfCompressed(ctx, tempDir, checkSpace); err != nil {
+		return nil, errors.Join(err, b.Close())
+	}
 	if err := b.buildIndex(); err != nil {
-		return nil, errors.Join(driver.Invalidf("not a `docker save` archive (decompress a compressed one first): %w", err), file.Close())
+		return nil, errors.Join(driver.Invalidf("not a `docker save` archive: %w", err), b.Close())
 	}
 	return b, nil
+}
+
+// spoolIfCompressed replaces a compressed file with a decompressed copy in dir, because the files in
+// an archive are not read in order.
+func (a *imageArchive) spoolIfCompressed(ctx context.Context, dir string, checkSpace func() error) error {
+	start := make([]byte, magicLength)
+	n, _ := a.file.ReadAt(start, 0) // buildIndex reports an unreadable file
+	format := compressionOf(start[:n])
+	if format == "" {
+		return nil
+	}
+	spool, err := os.CreateTemp(dir, "archive-")
+	if err != nil {
+		return fmt.Errorf("decompress the archive: %w", err)
+	}
+	if os.Remove(spool.Name()) != nil { // on Windows
+		a.spool = spool.Name()
+	}
+	compressed := a.file
+	defer compressed.Close()
+	a.file = spool
+	plain, err := decompress(compressed)
+	if err == nil {
+		defer plain.Close()
+		_, err = io.Copy(spool, &contextReader{ctx: ctx, inner: plain, onProgress: checkSpace})
+	}
+	if err == nil {
+		_, err = spool.Seek(0, io.SeekStart)
+		return err
+	}
+	if _, isIO := errors.AsType[*fs.PathError](err); isIO || errors.Is(err, errDiskFull) || ctx.Err() != nil {
+		return fmt.Errorf("decompress the archive into %s: %w", dir, err)
+	}
+	return driver.Invalidf("the archive's %s data is corrupt or truncated: %w", format, err)
 }
 
 // buildIndex records the offsets of the files in a tar archive.
@@ -158,6 +201,9 @@ func (a *imageArchive) buildIndex() error {
 func (a *imageArchive) Close() error {
 	if a.root != nil {
 		return a.root.Close()
+	}
+	if a.spool != "" {
+		defer os.Remove(a.spool)
 	}
 	return a.file.Close()
 }

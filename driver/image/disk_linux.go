@@ -7,6 +7,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/moby/sys/userns"
 	"golang.org/x/sys/unix"
 )
 
@@ -56,7 +57,10 @@ func isOpaque(root *os.Root, name string) bool {
 		return false
 	}
 	defer dirPath.Close()
-	value := make([]byte, 1)
-	n, err := unix.Fgetxattr(int(dirPath.Fd()), "trusted.overlay.opaque", value)
+	attribute, value := "trusted.overlay.opaque", make([]byte, 1)
+	if userns.RunningInUserNS() {
+		attribute = "user.overlay.opaque"
+	}
+	n, err := unix.Fgetxattr(int(dirPath.Fd()), attribute, value)
 	return err == nil && n == 1 && value[0] == 'y'
 }

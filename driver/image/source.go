@@ -4,9 +4,11 @@ package image
 
 import (
 	"bufio"
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
+	"os"
 	"runtime"
 	"slices"
 	"strings"
@@ -31,7 +33,7 @@ type Source struct {
 // images, name selects one by its full name. arch selects from a multi-platform image; "" means
 // this host's architecture, or the only one available.
 func OpenSource(file, name, arch string) (*Source, error) {
-	from, err := openArchive(file)
+	from, err := openArchive(context.Background(), file, os.TempDir(), func() error { return nil })
 	if err != nil {
 		return nil, err
 	}
@@ -114,11 +116,11 @@ func (s *Source) layerSize(layer int) (int64, error) {
 		return 0, err
 	}
 	defer compressed.Close()
-	start, err := bufio.NewReader(compressed).Peek(4)
-	if err != nil {
+	start, err := bufio.NewReader(compressed).Peek(magicLength)
+	if err != nil && err != io.EOF {
 		return 0, err
 	}
-	if size, known := s.from.size(s.layers[layer]); known && !isCompressed(start) {
+	if size, known := s.from.size(s.layers[layer]); known && compressionOf(start) == "" {
 		return size, nil
 	}
 	plain, err := s.Open(layer + 1)

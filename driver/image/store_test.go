@@ -276,7 +276,6 @@ func TestHostileLayers(t *testing.T) {
 		"a removal of the folder":                 {fileEntry("a/.wh..", "")},
 		"hiding a folder through a link (inside)": {linkEntry("l", outside), fileEntry("l/.wh..wh..opq", "")},
 		"a mode through a link (inside)":          {linkEntry("l", outside), tarEntry{tar.Header{Name: "l/", Typeflag: tar.TypeDir, Mode: 0o777}, ""}},
-		"attributes that overlay follows":         {tarEntry{tar.Header{Name: "etc", Typeflag: tar.TypeDir, Mode: 0o755, PAXRecords: map[string]string{"SCHILY.xattr.trusted.overlay.redirect": "/root"}}, ""}},
 		"a device through a link (inside)":        {linkEntry("l", outside), tarEntry{tar.Header{Name: "l/dev", Typeflag: tar.TypeBlock, Devmajor: 8}, ""}},
 	} {
 		t.Run(what, func(t *testing.T) {

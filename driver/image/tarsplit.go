@@ -58,22 +58,22 @@ func (t *tarSplitter) writeRecord(name string, size int64) {
 	t.raw = t.raw[:0]
 }
 
-// skipContent skips the content of a regular file, which the unpacked layer has. Sparse files are
-// encoded differently in the archive, so they are recorded as raw bytes.
-func (t *tarSplitter) skipContent(header *tar.Header, name string, content io.Reader) error {
+// skipContent calls read, which consumes an entry's content. It does not record that of a regular
+// file, which the unpacked layer has. Sparse files are encoded differently in the archive, so they
+// are recorded as raw bytes.
+func (t *tarSplitter) skipContent(header *tar.Header, name string, read func() error) error {
 	if header.Typeflag != tar.TypeReg || header.Size == 0 {
-		return nil
+		return read()
 	}
 	for key := range header.PAXRecords {
 		if strings.HasPrefix(key, "GNU.sparse.") {
-			return nil
+			return read()
 		}
 	}
 	t.writeRecord(name, header.Size)
 	t.inFile = true
-	_, err := io.Copy(io.Discard, content)
-	t.inFile = false
-	return err
+	defer func() { t.inFile = false }()
+	return read()
 }
 
 // finish writes the last record.

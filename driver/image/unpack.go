@@ -1,11 +1,11 @@
-// This file decompresses and unpacks layers for overlayfs.
+// This file unpacks layers for overlayfs.
 
 package image
 
 import (
 	"archive/tar"
 	"bufio"
-	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,39 +14,12 @@ import (
 	"path"
 	"strings"
 
-	"github.com/klauspost/compress/gzip"
-	"github.com/klauspost/compress/zstd"
 	archive "github.com/moby/go-archive"
+	"github.com/moby/sys/userns"
 	"github.com/opencontainers/go-digest"
 
 	"github.com/cluster/cluster/driver"
 )
-
-// The magic numbers of gzip and zstd.
-var gzipMagic, zstdMagic = []byte{0x1f, 0x8b}, []byte{0x28, 0xb5, 0x2f, 0xfd}
-
-func isCompressed(start []byte) bool {
-	return bytes.HasPrefix(start, gzipMagic) || bytes.HasPrefix(start, zstdMagic)
-}
-
-// decompress returns a reader for a gzip, zstd or uncompressed layer.
-func decompress(r io.Reader) (io.ReadCloser, error) {
-	b := bufio.NewReaderSize(r, 256<<10)
-	start, err := b.Peek(4)
-	switch {
-	case err != nil && err != io.EOF:
-		return nil, err
-	case bytes.HasPrefix(start, gzipMagic):
-		return gzip.NewReader(b)
-	case bytes.Equal(start, zstdMagic):
-		z, err := zstd.NewReader(b, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(256<<20))
-		if err != nil {
-			return nil, err
-		}
-		return z.IOReadCloser(), nil
-	}
-	return io.NopCloser(b), nil
-}
 
 // unpack extracts a layer into dir, with whiteouts in overlayfs format, and writes its tar-split
 // data to metaDir. It returns the implied directories, which contain files but have no entry of
@@ -60,35 +33,33 @@ func unpack(ctx context.Context, compressed io.Reader, metaDir, dir string, want
 		return nil, fmt.Errorf("unsupported layer compression: %w", err)
 	}
 	defer plain.Close()
-	names, listed := io.Pipe()
-	type outcome struct {
-		implied []string
-		sum     digest.Digest
-		err     error
-	}
-	listing := make(chan outcome, 1)
+	const bufferSize = 256 << 10
+	inUserNS := userns.RunningInUserNS()
+	from, to := io.Pipe()
+	extracted := make(chan error, 1)
 	go func() {
-		var o outcome
-		sum := want.Algorithm().Hash()
-		o.implied, o.err = scanLayer(io.TeeReader(names, sum), metaDir)
-		names.CloseWithError(o.err)
-		o.sum = digest.NewDigest(want.Algorithm(), sum)
-		listing <- o
+		filtered := bufio.NewReaderSize(from, bufferSize)
+		err := archive.Unpack(filtered, dir, &archive.TarOptions{WhiteoutFormat: archive.OverlayWhiteoutFormat, InUserNS: inUserNS, BestEffortXattrs: true})
+		if err == nil {
+			_, err = io.Copy(io.Discard, filtered)
+		}
+		from.CloseWithError(err) // scanLayer returns it
+		extracted <- err
 	}()
-	content := &contextReader{ctx: ctx, onProgress: onProgress, inner: io.TeeReader(plain, listed)}
-	err = archive.Unpack(content, dir, &archive.TarOptions{WhiteoutFormat: archive.OverlayWhiteoutFormat})
+	sum, buffered := want.Algorithm().Hash(), bufio.NewWriterSize(to, bufferSize)
+	content := &contextReader{ctx: ctx, onProgress: onProgress, inner: io.TeeReader(plain, sum)}
+	implied, err = scanLayer(content, metaDir, newLayerFilter(buffered, inUserNS))
 	if err == nil {
-		_, err = io.Copy(io.Discard, content) // the digest covers trailing padding too
+		err = buffered.Flush()
 	}
-	listed.CloseWithError(err) // nil means EOF
-	o := <-listing
-	switch {
-	case o.err != nil && err == nil:
-		err = o.err
-	case err == nil && o.sum != want:
-		err = fmt.Errorf("the layer's content does not match the image configuration: its digest is %s", o.sum)
+	to.CloseWithError(err) // nil means EOF
+	if err = cmp.Or(err, <-extracted); err != nil {
+		return nil, err
 	}
-	return o.implied, err
+	if got := digest.NewDigest(want.Algorithm(), sum); got != want {
+		return nil, fmt.Errorf("the layer's content does not match the image configuration: its digest is %s", got)
+	}
+	return implied, nil
 }
 
 // contextReader fails once its context is canceled, and calls onProgress every 4 MiB.
@@ -113,13 +84,9 @@ func (r *contextReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// overlayXattrPrefix matches the attributes that redirect overlayfs lookups. Layers may not set
-// them.
-const overlayXattrPrefix = "SCHILY.xattr.trusted.overlay."
-
-// scanLayer reads a layer to its end, writes its tar-split data to metaDir, and returns its implied
-// directories.
-func scanLayer(r io.Reader, metaDir string) (_ []string, err error) {
+// scanLayer reads a layer to its end, passes its entries to filter, writes its tar-split data to
+// metaDir, and returns its implied directories.
+func scanLayer(r io.Reader, metaDir string, filter *layerFilter) (_ []string, err error) {
 	t, end, err := newTarSplitter(r, metaDir)
 	if err != nil {
 		return nil, err
@@ -136,16 +103,11 @@ func scanLayer(r io.Reader, metaDir string) (_ []string, err error) {
 		if err != nil {
 			return nil, err
 		}
-		for key := range header.PAXRecords {
-			if strings.HasPrefix(key, overlayXattrPrefix) {
-				return nil, driver.Invalidf("the layer sets an overlayfs redirect on %q", header.Name)
-			}
-		}
 		name := path.Clean(strings.TrimLeft(header.Name, "/"))
 		if header.Typeflag == tar.TypeDir {
 			explicit[name] = true
 		}
-		if err := t.skipContent(header, name, content); err != nil {
+		if err := t.skipContent(header, name, func() error { return filter.write(header, content) }); err != nil {
 			return nil, err
 		}
 		for parent := path.Dir(name); !seen[parent] && parent != "."; parent = path.Dir(parent) {
@@ -157,8 +119,10 @@ func scanLayer(r io.Reader, metaDir string) (_ []string, err error) {
 			implied = append(implied, name)
 		}
 	}
-	_, err = io.Copy(io.Discard, t)
-	return implied, err
+	if _, err := io.Copy(io.Discard, t); err != nil { // the digest covers trailing padding too
+		return nil, err
+	}
+	return implied, filter.to.Close()
 }
 
 // inheritImpliedDirs copies the owner, mode and time of implied directories from the lower layers,
