@@ -66,6 +66,20 @@ type Mounter interface {
 	Mounts() Mounts
 }
 
+// BindMounter is a [Mounter] whose task configs can mount single files. Such a mount keeps the file
+// that it was made of, so the node rewrites it in place when a template changes.
+type BindMounter interface {
+	// BindSources returns the host paths that a task with this config mounts. Relative paths start at
+	// the task directory. name is the driver name used in the job.
+	BindSources(name string, config map[string]any) []string
+}
+
+// StopSignaler is a driver that can name its default stop signal, for task events.
+type StopSignaler interface {
+	// StopSignal returns the signal that Signal sends to the task for "".
+	StopSignal(ctx context.Context, id string) (string, error)
+}
+
 // DefaultUserProvider is a driver that runs tasks as a default user other than the agent's.
 type DefaultUserProvider interface {
 	// User returns the name or UID of the host user for tasks that do not set one.
@@ -187,6 +201,9 @@ type ExecRequest struct {
 	// Terminal, if not nil, gives the command a TTY and delivers its size changes. All output then
 	// goes to Stdout. A size that is already in the channel becomes the initial size.
 	Terminal <-chan cluster.TerminalSize
+	// KeepBackground asks that processes which the command leaves behind run until the task exits,
+	// as with `docker exec`. Exec then does not wait for them or their output. A driver may ignore it.
+	KeepBackground bool
 }
 
 // Cleaner is a driver that garbage collects resources such as images.

@@ -45,7 +45,7 @@ func newNamespace() (made *os.File, err error) {
 		}
 		// As in containers, any user may ping and bind any port, because the namespace is private.
 		_ = os.WriteFile("/proc/sys/net/ipv4/ip_unprivileged_port_start", []byte("0"), 0o644)
-		_ = os.WriteFile("/proc/sys/net/ipv4/ping_group_range", []byte("0 2147483647"), 0o644)
+		_ = os.WriteFile("/proc/sys/net/ipv4/ping_group_range", []byte(container.PingGroupRange()), 0o644)
 		made, err = os.Open("/proc/thread-self/ns/net")
 	})
 	return made, err

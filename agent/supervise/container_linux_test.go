@@ -638,3 +638,37 @@ func TestDevicePermissions(t *testing.T) {
 		h.wantNoLeftovers(spec)
 	}
 }
+
+// With a device filter, a container owns its device nodes and can mount those that it may use. All
+// others stay closed, also to exec commands.
+func TestDeviceFilterReplacesNoDev(t *testing.T) {
+	h := newHarness(t).startAndConnect()
+	image := h.image()
+	if !h.c.Mode().Cgroup {
+		t.Skip("optional: this host has no cgroups")
+	}
+	own := filepath.Join(filepath.Dir(h.logs), "null")
+	if err := syscall.Mknod(own, syscall.S_IFCHR|0o600, 1<<8|3); err != nil {
+		t.Skip("optional: ", err)
+	}
+	const words = "write /dev/random x , chmod /dev/own , device /dev/other 240 0 , device /other 240 0" // no driver has that number
+	spec := h.containerSpec(image, "web", words+" , wait")
+	spec.Box.Devices, spec.Mounts = []container.Device{{Source: own, Target: "/dev/own"}}, []Mount{{Source: "/dev/null", Target: "/dev/random"}}
+	h.start(spec)
+	h.waitForOutput("web", "ready")
+	const want = "write /dev/random x: done\nchmod /dev/own: done\ndevice /dev/other 240 0: operation not permitted\ndevice /other 240 0: operation not permitted\n"
+	if out := h.stdout("web"); !strings.HasPrefix(out, want) {
+		t.Errorf("got %q, want %q", out, want)
+	}
+	if out := h.execInContainer(image, "web", "read /other"); !strings.Contains(out, "operation not permitted") {
+		t.Errorf("an exec command got %q", out)
+	}
+	if info, err := os.Stat(own); err != nil || info.Mode().Perm() != 0o600 {
+		t.Errorf("the host's device has changed: %v, %v", info, err)
+	}
+	if err := h.c.Kill(h.ctx(), "web"); err != nil {
+		t.Error(err)
+	}
+	h.pollExit("web")
+	h.wantNoLeftovers(spec)
+}

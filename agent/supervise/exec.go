@@ -5,11 +5,13 @@ package supervise
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 )
@@ -29,6 +31,9 @@ type Exec struct {
 	// Terminal, if not nil, gives the command a terminal and delivers its sizes. All output then
 	// goes to Stdout.
 	Terminal <-chan cluster.TerminalSize
+	// KeepBackground lets the processes that the command leaves behind run until the task exits.
+	// Their later output is not read.
+	KeepBackground bool
 }
 
 // Exec executes a command in a running task, and returns when it and its descendants have exited and
@@ -56,7 +61,8 @@ func (c *Client) Exec(ctx context.Context, e Exec) (Exit, error) {
 		c.mu.Unlock()
 	}()
 	// Ignore cancellation here: the command can be killed only once it is known to have started.
-	_, err = c.call(context.WithoutCancel(ctx), request{Verb: verbExec, Spec: &e.Spec, ExecID: id, Files: s.paths(e.Terminal != nil), Terminal: e.Terminal != nil})
+	_, err = c.call(context.WithoutCancel(ctx), request{Verb: verbExec, Spec: &e.Spec, ExecID: id, Files: s.paths(e.Terminal != nil), Terminal: e.Terminal != nil,
+		KeepBackground: e.KeepBackground})
 	s.closeChildEnds()
 	if err != nil {
 		return Exit{}, err
@@ -81,6 +87,9 @@ func (c *Client) Exec(ctx context.Context, e Exec) (Exit, error) {
 		return Exit{}, &TaskError{"exec in", e.Spec.ID, context.Cause(ctx)}
 	case <-c.done:
 		return Exit{}, &TaskError{"exec in", e.Spec.ID, ErrGone}
+	}
+	if e.KeepBackground {
+		s.stopOutput()
 	}
 	s.out.Wait()
 	if ctx.Err() != nil {
@@ -173,7 +182,7 @@ func (s *execStreams) startCopying(e Exec) {
 				}
 			})
 		}
-		s.out.Go(func() { io.Copy(cmp.Or(e.Stdout, io.Discard), s.parent[0]) }) // fails once the terminal's other side is closed
+		s.out.Go(func() { copyOutput(cmp.Or(e.Stdout, io.Discard), s.parent[0]) }) // fails once the terminal's other side is closed
 		return
 	}
 	if e.Stdin != nil {
@@ -185,9 +194,39 @@ func (s *execStreams) startCopying(e Exec) {
 	for i, w := range []io.Writer{e.Stdout, e.Stderr} {
 		if w != nil {
 			s.out.Go(func() {
-				io.Copy(w, s.parent[i+1])
+				copyOutput(w, s.parent[i+1])
 				s.parent[i+1].Close() // passes a write error on to the command
 			})
+		}
+	}
+}
+
+// stopOutput makes copyOutput return soon, even if a background process keeps a stream open.
+func (s *execStreams) stopOutput() {
+	for _, f := range s.parent {
+		if f != nil {
+			f.SetReadDeadline(time.Now()) // fails harmlessly if it is closed
+		}
+	}
+}
+
+// copyOutput copies a stream until it ends or stopOutput is called. What the command wrote before
+// that is still copied, however slow the writer is.
+func copyOutput(to io.Writer, from *os.File) {
+	if _, err := io.Copy(to, from); !errors.Is(err, os.ErrDeadlineExceeded) {
+		return
+	}
+	// A pipe returns its whole buffer at once, and a terminal 4 KiB of at most 68.
+	const maxReads, quiet = 32, 250 * time.Millisecond
+	buffer := make([]byte, 64<<10)
+	for range maxReads {
+		from.SetReadDeadline(time.Now().Add(quiet))
+		n, err := from.Read(buffer)
+		if err != nil {
+			return
+		}
+		if _, err := to.Write(buffer[:n]); err != nil {
+			return
 		}
 	}
 }

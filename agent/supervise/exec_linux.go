@@ -30,10 +30,13 @@ const execCgroupPrefix = "errand-"
 type execProc struct {
 	tree   processTree
 	cgroup *cgroup.Group // a child of the task's cgroup; nil without cgroups
+	task   *cgroup.Group // the task's cgroup; nil without cgroups
+	// keepBackground leaves the command's remaining processes to the task when it exits.
+	keepBackground bool
 }
 
 // startExec starts a command in a running task for the session's agent. Its exit is sent once all
-// its processes are gone.
+// its processes are gone or belong to the task.
 func (s *supervisor) startExec(sess *session, q request) error {
 	if q.Spec == nil { // see session.serve
 		return errors.New("the supervisor was upgraded in the meantime: run the command again")
@@ -82,7 +85,7 @@ func (s *supervisor) startExec(sess *session, q request) error {
 	if err != nil {
 		return &TaskError{"exec in", spec.ID, err}
 	}
-	e := &execProc{tree: processTree{id: spec.ID, marker: fmt.Sprintf("%s=%s#%d", execEnv, spec.ID, number), forkMu: tree.forkMu}}
+	e := &execProc{task: tree.cgroup, keepBackground: q.KeepBackground, tree: processTree{id: spec.ID, marker: fmt.Sprintf("%s=%s#%d", execEnv, spec.ID, number), forkMu: tree.forkMu}}
 	b := spawnAttr{
 		path:        path,
 		argv:        append([]string{spec.Command}, spec.Args...),
@@ -160,9 +163,15 @@ func openExecFiles(paths [3]string, terminal bool, cred *syscall.Credential) ([]
 	return files, nil
 }
 
-// onExecExit kills the command's remaining processes and reports the exit to the agent.
+// onExecExit kills the command's remaining processes, or leaves them to the task, and reports the
+// exit to the agent.
 func (s *supervisor) onExecExit(sess *session, id uint64, e *execProc, exit Exit) {
-	for s.ctx.Err() == nil {
+	if e.keepBackground && e.cgroup != nil { // otherwise the next supervisor would kill them as a stale command
+		if err := e.cgroup.MoveProcessesTo(e.task); err != nil {
+			s.log.Warn("cannot move the background processes of an exec command to its task; a supervisor restart will kill them", "task", e.tree.id, "err", err)
+		}
+	}
+	for !e.keepBackground && s.ctx.Err() == nil {
 		ctx, cancel := context.WithTimeout(s.ctx, killTimeout)
 		err := e.tree.kill(ctx)
 		cancel()

@@ -3,6 +3,7 @@ package supervise
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"maps"
 	"os"
@@ -74,6 +75,54 @@ func TestExecEndsWithAgent(t *testing.T) {
 				t.Errorf("exec in a task that has exited: %v", err)
 			}
 		})
+	}
+}
+
+// A background process then belongs to the task: it survives a supervisor restart, but not the task.
+func TestExecKeepsBackgroundProcesses(t *testing.T) {
+	h := newHarness(t).startAndConnect()
+	h.start(h.sh("web", "exec sleep 1000"))
+	file := filepath.Join(h.logs, "pids")
+	spec := h.sh("web", "sleep 1000 & echo $$ $! >"+file+".new; mv "+file+".new "+file)
+	null := os.DevNull
+	if _, err := h.c.call(h.ctx(), request{Verb: verbExec, Spec: &spec, ExecID: 1, Files: [3]string{null, null, null}, KeepBackground: true}); err != nil {
+		t.Fatal(err)
+	}
+	var shell, background int
+	h.eventually("the end of the command", func() bool {
+		text, _ := os.ReadFile(file)
+		fmt.Sscan(string(text), &shell, &background)
+		groups, _ := readCgroupFile(background)
+		return background > 0 && !isAlive(shell) && !strings.Contains(string(groups), execCgroupPrefix)
+	})
+	h.crash()
+	h.startAndConnect()
+	if !isAlive(background) {
+		t.Error("the background process was killed")
+	}
+	if err := h.c.Kill(h.ctx(), "web"); err != nil {
+		t.Fatal(err)
+	}
+	h.pollExit("web")
+	if isAlive(background) {
+		t.Error("the background process outlives its task")
+	}
+}
+
+// A background process keeps the pipe open, and the command's last output is still in it.
+func TestOutputEndsDespiteOpenPipe(t *testing.T) {
+	var out strings.Builder
+	s, err := openExecStreams(Exec{Stdout: &out}, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.close()
+	if _, err := s.child[1].WriteString("last"); err != nil {
+		t.Fatal(err)
+	}
+	s.stopOutput()
+	if copyOutput(&out, s.parent[1]); out.String() != "last" {
+		t.Errorf("got %q", out.String())
 	}
 }
 

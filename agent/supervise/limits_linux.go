@@ -4,6 +4,7 @@ package supervise
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/cluster/cluster/agent/supervise/internal/cgroup"
 	"github.com/cluster/cluster/driver/container"
@@ -31,25 +32,20 @@ func (a *spawnAttr) inCgroup(g *cgroup.Group, limits cgroup.Limits) (int, error)
 	return fd, err
 }
 
-// restrictDevices enforces a container's device permissions, regardless of who owns the device
-// files. The filter lasts as long as the cgroup, and also applies to its children.
-func restrictDevices(g *cgroup.Group, box *container.Spec) error {
-	if box == nil {
-		return nil
+// restrictDevices limits a container to its own devices, regardless of who owns the device files, and
+// reports whether the host can do that. The filter lasts as long as the cgroup, and also applies to
+// its children.
+func restrictDevices(g *cgroup.Group, box *container.Spec) (bool, error) {
+	if box == nil || box.AllDevices {
+		return false, nil
 	}
-	var rules []cgroup.DeviceRule
-	for _, d := range box.Devices {
-		more, err := cgroup.DeviceRules(d)
-		if err != nil {
-			return err
-		}
-		rules = append(rules, more...)
+	rules, err := box.DeviceRules()
+	if err != nil {
+		return false, containerError(err)
 	}
-	if len(rules) == 0 {
-		return nil
+	err = g.AllowDevices(rules)
+	if err != nil && slices.ContainsFunc(box.Devices, func(d container.Device) bool { return d.Access != "" }) {
+		return false, &unrunnableError{fmt.Errorf(`restrict the container's device access: %w: set cgroup_permissions = "rwm" to allow full access`, err)}
 	}
-	if err := g.DenyDevices(rules); err != nil {
-		return &unrunnableError{fmt.Errorf(`restrict the container's device access: %w: set cgroup_permissions = "rwm" to allow full access`, err)}
-	}
-	return nil
+	return err == nil, nil
 }

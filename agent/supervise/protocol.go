@@ -47,6 +47,8 @@ type request struct {
 	Terminal bool         `json:",omitempty"`       // all three are one terminal
 	Frozen   bool         `json:",omitempty"`       // freeze or thaw
 	Held     *holdRequest `json:",omitempty"`
+
+	KeepBackground bool `json:",omitempty"` // see Exec
 }
 
 // reply is a message from the supervisor: the response to the request with its ID or, with ID 0,

@@ -186,9 +186,11 @@ func (s *supervisor) launchTask(t *task, env []string) error {
 		},
 	}
 	g := s.processTree(t).cgroup
+	filtered := false // set before the container is created
 	switch v := spec.view(); {
 	case v.Box != nil:
 		b.inContainer(func(p container.Program) (*container.Launcher, error) {
+			p.DeviceFilter = filtered
 			entry, err := v.CreateContainer(p, b.attr)
 			if err == nil && v.Box.Terminal {
 				err = s.collectTerminal(t, entry.Terminal())
@@ -210,7 +212,7 @@ func (s *supervisor) launchTask(t *task, env []string) error {
 		}
 		defer unix.Close(fd)
 	}
-	if err := restrictDevices(g, spec.Box); err != nil {
+	if filtered, err = restrictDevices(g, spec.Box); err != nil {
 		return err
 	}
 	b.beforeFork = s.beforeForkHook(t, b.beforeFork)

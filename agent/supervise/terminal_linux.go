@@ -10,6 +10,7 @@ import (
 
 	"github.com/cluster/cluster/agent/supervise/internal/logpump"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/driver/container"
 )
 
 // openTerminal creates a pseudo-terminal in the devpts of process pid, so that its name is valid
@@ -41,21 +42,15 @@ func openTerminal(pid int) (master, slave *os.File, err error) {
 	return master, slave, nil
 }
 
-// openContainerTerminal opens a terminal master in a container's devpts. The container controls its
-// files, so symlinks are not followed.
+// openContainerTerminal opens a terminal master in a container's devpts.
 func openContainerTerminal(pid int) (*os.File, error) {
 	root, err := unix.Open(fmt.Sprintf("/proc/%d/root", pid), unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, err
 	}
 	defer unix.Close(root)
-	how := unix.OpenHow{Flags: unix.O_RDWR | unix.O_NOCTTY | unix.O_NONBLOCK | unix.O_CLOEXEC, Resolve: unix.RESOLVE_IN_ROOT | unix.RESOLVE_NO_SYMLINKS}
-	fd, err := unix.Openat2(root, "dev/pts/ptmx", &how)
+	fd, err := container.OpenPTYMaster(root)
 	if err != nil {
-		return nil, err
-	}
-	if _, err := unix.IoctlGetInt(fd, unix.TIOCGPTN); err != nil {
-		unix.Close(fd)
 		return nil, err
 	}
 	return os.NewFile(uintptr(fd), "terminal"), nil

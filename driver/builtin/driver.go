@@ -48,8 +48,8 @@ type Driver struct {
 	locks     image.Locks
 	log       *slog.Logger
 
-	mu        sync.Mutex
-	overlayOK bool // the overlayfs check of the driver's directory has passed
+	mu      sync.Mutex
+	startOK bool // a test container has started
 }
 
 var (
@@ -65,6 +65,8 @@ var (
 	_ driver.ScratchDirProvider = (*Driver)(nil)
 
 	_ driver.HealthChecker = (*Driver)(nil)
+	_ driver.BindMounter   = (*Driver)(nil)
+	_ driver.StopSignaler  = (*Driver)(nil)
 )
 
 // Subdirectories of the driver's directory.
@@ -99,11 +101,11 @@ func (d *Driver) Fingerprint(context.Context) cluster.DriverState {
 	if ok {
 		err = runner.Boxes()
 	}
-	if err == nil {
-		err = d.checkOverlay()
-	}
 	if err != nil {
 		return cluster.DriverState{HealthDescription: err.Error()}
+	}
+	if err := d.checkStart(); err != nil {
+		return cluster.DriverState{Detected: true, HealthDescription: err.Error()}
 	}
 	state := cluster.DriverState{Attributes: d.config.Docker.Options.Attributes(), Detected: true, Healthy: true, HealthDescription: d.config.Docker.WithRemark("Healthy: using the built-in runtime")}
 	state.Attributes["driver.docker.os_type"] = "linux"
@@ -111,15 +113,15 @@ func (d *Driver) Fingerprint(context.Context) cluster.DriverState {
 	return state
 }
 
-// checkOverlay returns nil if the driver's directory supports overlayfs. Only success is cached.
-func (d *Driver) checkOverlay() error {
+// checkStart starts a test container in the driver's directory. Only success is cached.
+func (d *Driver) checkStart() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.overlayOK {
+	if d.startOK {
 		return nil
 	}
 	err := container.CheckOverlay(filepath.Join(d.config.Docker.Dir, tasksDir, "trial"))
-	d.overlayOK = err == nil
+	d.startOK = err == nil
 	return err
 }
 
@@ -127,6 +129,11 @@ func (d *Driver) checkOverlay() error {
 // network mode.
 func (d *Driver) Secludes(name string, config map[string]any) (inside map[string]int, secluded bool) {
 	return docker.UsesBridgeNetwork(name, config)
+}
+
+// BindSources implements driver.BindMounter.
+func (d *Driver) BindSources(name string, config map[string]any) []string {
+	return docker.BindSources(name, config)
 }
 
 // Mounts implements driver.Mounter.
@@ -342,10 +349,16 @@ func dockerExit(exit driver.Exit) driver.Exit {
 
 // Signal implements driver.Driver; "" is the image's STOPSIGNAL, or SIGTERM.
 func (d *Driver) Signal(ctx context.Context, id, signal string) error {
-	if found, _ := d.images.Held(id); signal == "" {
-		signal = cmp.Or(found.Config.StopSignal, "SIGTERM")
+	if signal == "" {
+		signal, _ = d.StopSignal(ctx, id)
 	}
 	return d.Driver.Signal(ctx, id, signal)
+}
+
+// StopSignal implements driver.StopSignaler. It never fails.
+func (d *Driver) StopSignal(_ context.Context, id string) (string, error) {
+	found, _ := d.images.Held(id)
+	return cmp.Or(found.Config.StopSignal, "SIGTERM"), nil
 }
 
 // Destroy implements driver.Driver.

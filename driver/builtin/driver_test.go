@@ -68,7 +68,7 @@ func pushTestImage(t *testing.T) string {
 	}
 	if err == nil {
 		i, err = mutate.Config(i, v1.Config{User: "app", Entrypoint: []string{"/run"}, Cmd: []string{"it"}, Env: []string{"FROM=image", "BOTH=image"}, WorkingDir: "/srv",
-			Volumes: map[string]struct{}{"/data": {}}, StopSignal: "SIGINT", Healthcheck: &v1.HealthConfig{Test: []string{"CMD-SHELL", "ask it"}, Retries: 2, StartPeriod: time.Minute}})
+			Volumes: map[string]struct{}{"/data": {}, "relative": {}}, StopSignal: "SIGINT", Healthcheck: &v1.HealthConfig{Test: []string{"CMD-SHELL", "ask it"}, Retries: 2, StartPeriod: time.Minute}})
 	}
 	text := strings.TrimPrefix(server.URL, "http://") + "/app:1"
 	ref, bad := name.ParseReference(text)
@@ -168,6 +168,8 @@ func TestOptions(t *testing.T) {
 		{"ipc_mode", "container:x", `option "ipc_mode"`},
 		{"cgroupns", "host", `"MachineCgroups":true`},
 		{"readonly_rootfs", true, `"Target":"/data","Fill":true`},
+		{"readonly_rootfs", false, `"Links":{"/etc/mtab":"/proc/mounts"},"Volumes":["/data","/relative"]`},
+		{"volumes", []any{"local:/data"}, `"Volumes":["/relative"]`},
 		{"init", true, `"Init":true`},
 		{"tty", true, `"Terminal":true`},
 		{"tty", true, `"TERM=xterm"`},

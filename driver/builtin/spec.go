@@ -78,6 +78,7 @@ func (d *Driver) buildProcess(t driver.Task, c docker.Container, img image.Image
 	if err != nil {
 		return rawexec.Process{}, driver.Invalidf("config of task %q: %w", t.Name, err)
 	}
+	addImageMounts(spec, img, mounts)
 	r := c.Host.Resources
 	t.LogConfig.Disabled = t.LogConfig.Disabled || d.config.Docker.Options.DisableLogCollection
 	p := rawexec.Process{
@@ -167,10 +168,8 @@ func (d *Driver) buildSpec(t driver.Task, c docker.Container, img image.Image) (
 		Offline: h.NetworkMode == "none" && !c.Joins, Init: h.Init != nil && *h.Init,
 		Terminal: c.Config.Tty, Input: c.Config.OpenStdin && !c.Config.Tty,
 	}
-	for _, target := range slices.Sorted(maps.Keys(img.Config.Volumes)) { // programs expect these directories to exist
-		if path.IsAbs(target) {
-			b.Places = append(b.Places, path.Clean(target)+"/")
-		}
+	for _, target := range imageVolumes(img) { // programs expect these directories to exist
+		b.Places = append(b.Places, target+"/")
 	}
 	if h.Privileged {
 		if b.Capabilities, err = container.Capabilities([]string{"ALL"}, nil); err != nil {
@@ -257,6 +256,7 @@ func (d *Driver) buildMounts(t driver.Task, c docker.Container, img image.Image)
 			mnt.Tmpfs = &container.Tmpfs{}
 			if m.TmpfsOptions != nil {
 				mnt.Tmpfs.Size, mnt.Tmpfs.Mode = m.TmpfsOptions.SizeBytes, m.TmpfsOptions.Mode
+				mnt.Tmpfs.Exec = len(m.TmpfsOptions.Options) > 0 // the only option is exec
 			}
 		case mount.TypeVolume:
 			source, err := d.volumeDir(t, m.Source, m.Target)
@@ -270,9 +270,8 @@ func (d *Driver) buildMounts(t driver.Task, c docker.Container, img image.Image)
 	if !c.Host.ReadonlyRootfs {
 		return all, nil
 	}
-	for _, target := range slices.Sorted(maps.Keys(img.Config.Volumes)) { // image volumes stay writable on a read-only root
-		target = path.Clean(target)
-		if !path.IsAbs(target) || slices.ContainsFunc(all, func(m container.Mount) bool { return m.Target == target }) {
+	for _, target := range imageVolumes(img) { // image volumes stay writable on a read-only root
+		if slices.ContainsFunc(all, func(m container.Mount) bool { return m.Target == target }) {
 			continue
 		}
 		source, err := d.volumeDir(t, "", target)
@@ -282,6 +281,28 @@ func (d *Driver) buildMounts(t driver.Task, c docker.Container, img image.Image)
 		all = append(all, container.Mount{Source: source, Target: target, Fill: true})
 	}
 	return all, nil
+}
+
+// imageVolumes returns the absolute paths of the image's volumes, parents first.
+func imageVolumes(img image.Image) (all []string) {
+	for target := range img.Config.Volumes {
+		if target = path.Join("/", target); target != "/" {
+			all = append(all, target)
+		}
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+// addImageMounts adds the image's volumes and Docker's /etc/mtab to spec, unless a mount covers them.
+func addImageMounts(spec *container.Spec, img image.Image, mounts []container.Mount) {
+	covered := func(name string) bool {
+		return slices.ContainsFunc(mounts, func(m container.Mount) bool { return strings.HasPrefix(name+"/", m.Target+"/") })
+	}
+	spec.Volumes = slices.DeleteFunc(imageVolumes(img), covered)
+	if !covered("/etc/mtab") {
+		spec.Links = map[string]string{"/etc/mtab": "/proc/mounts"}
+	}
 }
 
 func propagationMode(mode string) string {

@@ -17,7 +17,8 @@
 // would leave a process in the container through which the container's root could overwrite that
 // binary.
 //
-// No device cgroup rules are needed: everything writable is mounted nodev, and permitted devices
+// Root in a container can create device nodes. As in Docker, a cgroup device filter keeps it from
+// using them. Where the host has none, everything writable is mounted nodev, and permitted devices
 // are bind-mounted individually.
 package container
 
@@ -64,7 +65,8 @@ type Mount struct {
 	// "bidirectional".
 	Propagation string `json:",omitempty"`
 	// Fill populates an empty Source with the root file system's contents at Target, including
-	// owner and mode.
+	// owners, modes, hard links and extended attributes. Concurrent starts wait for the copy, and the
+	// next start completes an interrupted one.
 	Fill bool `json:",omitempty"`
 	// Unclaimed changes the owner of a root-owned Source to the task's user, unless Fill copied
 	// files into it.
@@ -75,6 +77,7 @@ type Mount struct {
 type Tmpfs struct {
 	Size int64       `json:",omitempty"` // in bytes; 0 means half of the host's memory
 	Mode fs.FileMode `json:",omitempty"` // 0 means 1777, like /tmp
+	Exec bool        `json:",omitempty"` // allow executing its files
 }
 
 // Network is the network configuration that a task sees. Empty fields mean that the host's is used.

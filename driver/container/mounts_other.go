@@ -21,5 +21,8 @@ func Supported() error {
 	return errors.New("containers are supported only on Linux")
 }
 
+// CheckStart returns an error, because containers require Linux.
+func CheckStart() error { return Supported() }
+
 // CheckOverlay returns an error, because containers require Linux.
 func CheckOverlay(string) error { return Supported() }

@@ -7,22 +7,22 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"path"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
 
 // rootFS is a container's root directory, opened from the host. Its methods take container paths.
 // Symbolic links cannot lead out of it, even if they are changed concurrently.
-type rootFS struct{ fd int }
+type rootFS struct {
+	fd    int
+	noDev bool // no device filter is in force, so mounts must disable device nodes
+}
 
 // fdPath returns the /proc path of a file descriptor.
 func fdPath(fd int) string { return "/proc/self/fd/" + strconv.Itoa(fd) }
@@ -78,10 +78,53 @@ func (r rootFS) createPath(name string, isDir bool, links int) (int, error) {
 	return r.open(name, unix.O_PATH)
 }
 
+// replaceWithLink makes name a symbolic link to target. A directory of that name is kept.
+func (r rootFS) replaceWithLink(name, target string) error {
+	dir, err := r.ensurePath(path.Dir(name), true)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(dir)
+	unix.Unlinkat(dir, path.Base(name), 0) // usually there is none
+	if err := unix.Symlinkat(target, dir, path.Base(name)); err != nil && err != unix.EEXIST {
+		return fmt.Errorf("create %s in the container: %w", name, err)
+	}
+	return nil
+}
+
+// realPath returns the container path of an open file, without symbolic links.
+func (r rootFS) realPath(fd int) (string, error) {
+	top, err := os.Readlink(fdPath(r.fd))
+	if err != nil {
+		return "", err
+	}
+	name, err := os.Readlink(fdPath(fd))
+	return path.Join("/", strings.TrimPrefix(name, top)), err
+}
+
+var errNotRegular = errors.New("not a regular file")
+
+// reopenRegular opens the file of an O_PATH descriptor, if it is a regular file. A container can put
+// a device node at any path, and its device filter does not apply to this process.
+func reopenRegular(fd, flags int) (int, error) {
+	var st unix.Stat_t
+	if err := unix.Fstat(fd, &st); err != nil {
+		return -1, err
+	}
+	if st.Mode&unix.S_IFMT != unix.S_IFREG {
+		return -1, errNotRegular
+	}
+	return unix.Open(fdPath(fd), flags|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
+}
+
 // readFile returns the contents of a small file in the container, or nil if it does not exist.
 func (r rootFS) readFile(name string) ([]byte, error) {
-	fd, err := r.open(name, unix.O_RDONLY|unix.O_NONBLOCK)
-	if err == unix.ENOENT || err == unix.ENOTDIR {
+	fd, err := r.open(name, unix.O_PATH)
+	if err == nil {
+		defer unix.Close(fd)
+		fd, err = reopenRegular(fd, unix.O_RDONLY)
+	}
+	if err == unix.ENOENT || err == unix.ENOTDIR || err == errNotRegular {
 		return nil, nil
 	}
 	if err != nil {
@@ -89,9 +132,6 @@ func (r rootFS) readFile(name string) ([]byte, error) {
 	}
 	f := os.NewFile(uintptr(fd), name)
 	defer f.Close()
-	if info, err := f.Stat(); err != nil || !info.Mode().IsRegular() {
-		return nil, err
-	}
 	text, err := io.ReadAll(io.LimitReader(f, 4<<20))
 	if err != nil {
 		return nil, fmt.Errorf("read %s in the container: %w", name, err)
@@ -131,87 +171,6 @@ func (r rootFS) setMountAttr(target string, attributes uint64, recursive bool) e
 		return fmt.Errorf("restrict %s in the container: %w", target, err)
 	}
 	return nil
-}
-
-// populateVolume copies the container directory from into an empty host directory, preserving
-// owners and modes. It reports whether any entries were copied.
-func (r rootFS) populateVolume(dir, from string) (bool, error) {
-	if entries, err := os.ReadDir(dir); err != nil || len(entries) > 0 {
-		return false, err
-	}
-	fd, err := r.open(from, unix.O_PATH|unix.O_DIRECTORY)
-	if err != nil {
-		return false, nil // missing, or not a directory
-	}
-	defer unix.Close(fd)
-	to, err := os.OpenRoot(dir)
-	if err != nil {
-		return false, err
-	}
-	defer to.Close()
-	filled := false
-	err = filepath.WalkDir(fdPath(fd)+"/.", func(name string, entry fs.DirEntry, err error) error {
-		if err != nil {
-			return err
-		}
-		inner := path.Clean(strings.TrimPrefix(strings.TrimPrefix(name, fdPath(fd)), "/"))
-		filled = filled || inner != "."
-		return copyEntry(name, to, inner)
-	})
-	if err != nil {
-		return false, fmt.Errorf("populate volume %s from %s in the container: %w", dir, from, err)
-	}
-	return filled, nil
-}
-
-// copyEntry copies one directory, regular file or symbolic link, and skips other types. It cannot
-// write outside dir, even if dir is modified concurrently.
-func copyEntry(from string, dir *os.Root, to string) error {
-	info, err := os.Lstat(from)
-	if err != nil {
-		return err
-	}
-	st := info.Sys().(*syscall.Stat_t)
-	switch info.Mode().Type() {
-	case fs.ModeDir:
-		if to != "." {
-			err = dir.Mkdir(to, 0o700)
-		}
-	case fs.ModeSymlink:
-		var target string
-		if target, err = os.Readlink(from); err == nil {
-			err = dir.Symlink(target, to)
-		}
-		return errors.Join(err, dir.Lchown(to, int(st.Uid), int(st.Gid)))
-	case 0:
-		err = copyFile(from, dir, to)
-	default:
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	if err := dir.Lchown(to, int(st.Uid), int(st.Gid)); err != nil {
-		return err
-	}
-	if err := dir.Chmod(to, info.Mode()); err != nil {
-		return err
-	}
-	return dir.Chtimes(to, time.Unix(st.Atim.Unix()), info.ModTime())
-}
-
-func copyFile(from string, dir *os.Root, to string) error {
-	in, err := os.Open(from)
-	if err != nil {
-		return err
-	}
-	defer in.Close()
-	out, err := dir.OpenFile(to, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = io.Copy(out, in)
-	return errors.Join(err, out.Close())
 }
 
 // credentials identifies the user that a task runs as.

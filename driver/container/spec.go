@@ -36,6 +36,12 @@ type Spec struct {
 	// Places are paths to create as empty files if the root lacks them. Paths that end in "/" are
 	// directories.
 	Places []string `json:",omitempty"`
+	// Links are symbolic links to create, by their path. They replace files of the root.
+	Links map[string]string `json:",omitempty"`
+	// Volumes are directories that are copied to Scratch and mounted from there, like Docker's
+	// anonymous volumes, so that they are not on the overlay. Mounts take precedence. It requires
+	// Layers.
+	Volumes []string `json:",omitempty"`
 	// ReadOnly makes the root read-only. Mounts stay writable.
 	ReadOnly bool `json:",omitempty"`
 
@@ -45,6 +51,8 @@ type Spec struct {
 	// non-root user has none until it executes a binary that grants them. [Capabilities] builds the
 	// list from additions and removals.
 	Capabilities []string `json:",omitempty"`
+	// Ambient lists the Capabilities that a non-root user has too, and passes on to all programs.
+	Ambient []string `json:",omitempty"`
 	// Locked sets no_new_privs, so that binaries such as sudo cannot gain privileges.
 	Locked bool `json:",omitempty"`
 	// Seccomp selects the seccomp profile. "" is Docker's default profile, which depends on
@@ -164,6 +172,8 @@ func (b *Spec) Check() error {
 		return errors.New("the container has two roots: set either Layers with Scratch, or Root")
 	case b.Root == "" && b.Scratch == "":
 		return errors.New("the container has no writable layer: set Scratch")
+	case b.Root != "" && len(b.Volumes) > 0:
+		return errors.New("the container has no place for its Volumes: set Layers with Scratch")
 	}
 	for _, dir := range slices.Concat(b.Layers, []string{cmp.Or(b.Root, b.Scratch)}) {
 		if !path.IsAbs(dir) || path.Clean(dir) != dir || dir == "/" {

@@ -1,9 +1,8 @@
-// This file sets up a container: namespaces, root file system, mounts, devices and privileges.
+// This file sets up a container: namespaces, root file system, mounts and privileges.
 
 package container
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -48,8 +47,12 @@ type Program struct {
 	Args, Env []string
 	Dir, User string
 	Groups    []Mount // the task's cgroup directories, with targets relative to /sys/fs/cgroup
+	// DeviceFilter says that the task's cgroup allows only the devices of [Spec.DeviceRules].
+	// Otherwise the container's mounts are nodev.
+	DeviceFilter bool
 
 	resolvedPath string // path of Command in the container
+	trial        bool   // exit instead of executing Command
 }
 
 // Launcher holds the resources for a single fork into a container.
@@ -97,7 +100,8 @@ func (v Isolation) CreateContainer(p Program, attr *syscall.ProcAttr) (*Launcher
 	if err := openSources(v.Mounts, sources, false); err != nil {
 		return nil, err
 	}
-	rootDir, err := b.mountRoot()
+	noDev := !b.AllDevices && !p.DeviceFilter
+	rootDir, err := b.mountRoot(noDev)
 	if err != nil {
 		return nil, err
 	}
@@ -106,12 +110,13 @@ func (v Isolation) CreateContainer(p Program, attr *syscall.ProcAttr) (*Launcher
 		return nil, fmt.Errorf("open the container's root: %w", err)
 	}
 	defer unix.Close(fd)
-	r := rootFS{fd}
+	r := rootFS{fd: fd, noDev: noDev}
 	creds, err := r.lookupUser(p.User, b.Groups)
 	if err != nil {
 		return nil, &unrunnableError{err}
 	}
-	if err := v.setupMounts(r, p.Groups, creds, sources); err != nil {
+	procMounts, err := v.setupMounts(r, p.Groups, creds, sources)
+	if err != nil {
 		return nil, err
 	}
 	p.Dir = path.Join("/", p.Dir)
@@ -127,7 +132,7 @@ func (v Isolation) CreateContainer(p Program, attr *syscall.ProcAttr) (*Launcher
 		}
 		setControllingTTY(attr, slave)
 	}
-	e, err := b.prepareLaunch(r, p, creds, rootDir, attr)
+	e, err := b.prepareLaunch(r, p, creds, rootDir, procMounts, attr)
 	if err != nil {
 		e = &Launcher{errPipe: [2]int{-1, -1}}
 	}
@@ -139,14 +144,14 @@ func (v Isolation) CreateContainer(p Program, attr *syscall.ProcAttr) (*Launcher
 }
 
 // prepareLaunch finalizes the root file system and builds the stub that enters it.
-func (b *Spec) prepareLaunch(r rootFS, p Program, creds credentials, dir string, attr *syscall.ProcAttr) (_ *Launcher, err error) {
+func (b *Spec) prepareLaunch(r rootFS, p Program, creds credentials, dir string, procMounts []string, attr *syscall.ProcAttr) (_ *Launcher, err error) {
 	if b.ReadOnly {
 		if err := r.setMountAttr("/", unix.MOUNT_ATTR_RDONLY, false); err != nil {
 			return nil, err
 		}
 	}
 	p.Env = withDefaultEnv(p.Env, creds)
-	if p.resolvedPath, err = r.lookPath(p.Command, p.Dir, p.Env); err != nil {
+	if p.resolvedPath, err = r.lookPath(p.Command, p.Dir, p.Env); err != nil && !p.trial {
 		return nil, err
 	}
 	attr.Sys.Cloneflags |= unix.CLONE_NEWPID
@@ -156,9 +161,7 @@ func (b *Spec) prepareLaunch(r rootFS, p Program, creds credentials, dir string,
 	attr.Dir = dir
 	var s stubProgram
 	s.addPrologue()
-	if err := b.addRootSetup(&s); err != nil {
-		return nil, err
-	}
+	b.addRootSetup(&s, procMounts)
 	return b.newLauncher(&s, p, creds, attr)
 }
 
@@ -185,7 +188,7 @@ func (v Isolation) unshareNamespaces() error {
 		if err := loopbackUp(); err != nil {
 			return fmt.Errorf("set up loopback interface: %w", err)
 		}
-		for name, value := range map[string]string{"ip_unprivileged_port_start": "0", "ping_group_range": "0 2147483647"} { // as in all container networks
+		for name, value := range map[string]string{"ip_unprivileged_port_start": "0", "ping_group_range": PingGroupRange()} { // as in all container networks
 			if err := os.WriteFile("/proc/sys/net/ipv4/"+name, []byte(value), 0); err != nil && !errors.Is(err, fs.ErrNotExist) {
 				return fmt.Errorf("create network namespace: %w", err)
 			}
@@ -268,7 +271,7 @@ func openSources(mounts []Mount, opened []int, shared bool) error {
 }
 
 // mountRoot mounts the root file system in this thread's mount namespace and returns its path.
-func (b *Spec) mountRoot() (string, error) {
+func (b *Spec) mountRoot(noDev bool) (string, error) {
 	if b.Root != "" {
 		if err := unix.Mount(b.Root, b.Root, "", unix.MS_BIND|unix.MS_REC, ""); err != nil {
 			return "", fmt.Errorf("mount the container's root %s: %w", b.Root, err)
@@ -278,7 +281,8 @@ func (b *Spec) mountRoot() (string, error) {
 			return "", fmt.Errorf("open the container's root: %w", err)
 		}
 		defer unix.Close(fd)
-		return b.Root, rootFS{fd}.setMountAttr("/", b.noDevAttr(), true)
+		r := rootFS{fd: fd, noDev: noDev}
+		return b.Root, r.setMountAttr("/", r.noDevAttr(), true)
 	}
 	// Refer to the directories by descriptor: their paths may be long or contain commas, and should
 	// not be visible in the container.
@@ -318,9 +322,12 @@ func (b *Spec) mountRoot() (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("create the container's writable layer: %w", err)
 	}
-	flags := uintptr(unix.MS_NODEV)
-	if b.AllDevices {
-		flags = 0
+	flags := uintptr(0)
+	if noDev {
+		flags = unix.MS_NODEV
+	}
+	if inUserNamespace() { // only the host's root can use trusted.overlay.*, so layers have user.overlay.*
+		options += ",userxattr"
 	}
 	// With volatile, unmounting does not wait for a sync. The writable layer is discarded anyway.
 	err = unix.Mount("overlay", at, "overlay", flags, options+",volatile")
@@ -338,23 +345,11 @@ func (b *Spec) mountRoot() (string, error) {
 	return "", fmt.Errorf("mount the container's root: %w", err)
 }
 
-// CheckOverlay returns nil if a container root can be mounted with its writable layer at scratch. It
-// creates the directory for the test, and removes it.
-func CheckOverlay(scratch string) error {
-	layer := scratch + ".layer"
-	b, err := Spec{Layers: []string{layer}, Scratch: scratch}, os.MkdirAll(layer, 0o700)
-	if err == nil {
-		OnLockedThread(func() {
-			if err = unshareMounts(); err == nil {
-				_, err = b.mountRoot()
-			}
-		})
-	}
-	return errors.Join(err, b.Clear(), os.RemoveAll(layer))
-}
-
-// scratchSubdirs are the only entries of a container's Scratch directory.
+// scratchSubdirs are the entries of every container's Scratch directory.
 var scratchSubdirs = []string{"root", "upper", "work"}
+
+// scratchVolumes is the only other entry. It holds the container's Volumes.
+const scratchVolumes = "volumes"
 
 // Clear removes the writable layer. Call it after the container has exited. It refuses to remove a
 // Scratch directory with unexpected entries, which is not a container's.
@@ -367,30 +362,67 @@ func (b *Spec) Clear() error {
 		return err
 	}
 	for _, entry := range entries {
-		if !entry.IsDir() || !slices.Contains(scratchSubdirs, entry.Name()) {
+		if !entry.IsDir() || !slices.Contains(scratchSubdirs, entry.Name()) && entry.Name() != scratchVolumes {
 			return fmt.Errorf("found %s in %s, so it is not a container's scratch directory: use a directory that does not exist yet", entry.Name(), b.Scratch)
 		}
 	}
 	return os.RemoveAll(b.Scratch)
 }
 
-// noDevAttr returns the mount attribute that disables device nodes, which root in the container can
-// create. It returns 0 with AllDevices.
-func (b *Spec) noDevAttr() uint64 {
-	if b.AllDevices {
-		return 0
-	}
-	return unix.MOUNT_ATTR_NODEV
-}
-
-// defaultDevices are the devices that every container gets.
-var defaultDevices = []string{"null", "zero", "full", "random", "urandom", "tty"}
-
 const noSuidDevExec = unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC
 
-// setupMounts creates the container's mounts, except for /proc, which the stub mounts.
-func (v Isolation) setupMounts(r rootFS, groups []Mount, creds credentials, sources []int) error {
+// setupMounts creates the container's mounts, except for /proc, which the stub mounts. It returns
+// the mount points below /proc.
+func (v Isolation) setupMounts(r rootFS, groups []Mount, creds credentials, sources []int) (procMounts []string, err error) {
 	b := v.Box
+	if err := b.createPlaces(r); err != nil {
+		return nil, err
+	}
+	for i, m := range v.Mounts { // before anything covers the image
+		if err := r.prepareVolume(m, sources[i], creds); err != nil {
+			return nil, err
+		}
+	}
+	if err := b.mountAnonymousVolumes(r); err != nil {
+		return nil, err
+	}
+	if err := b.setupDev(r); err != nil {
+		return nil, err
+	}
+	readOnly := uintptr(unix.MS_RDONLY)
+	if b.Unmasked {
+		readOnly = 0
+	}
+	if err := r.mount("sysfs", "/sys", "sysfs", noSuidDevExec|readOnly, "", true); err != nil {
+		return nil, err
+	}
+	if err := b.mountCgroups(r, groups, readOnly); err != nil {
+		return nil, err
+	}
+	if err := v.writeHostname(r); err != nil {
+		return nil, err
+	}
+	if procMounts, err = v.mountVolumes(r, sources); err != nil {
+		return nil, err
+	}
+	if err := v.mountDNSFiles(r); err != nil { // last, so that other mounts in /etc do not cover them
+		return nil, err
+	}
+	fd, err := r.ensurePath("/proc", true)
+	if err != nil {
+		return nil, err
+	}
+	unix.Close(fd)
+	fd, err = unix.Openat2(r.fd, "proc", &unix.OpenHow{Flags: unix.O_PATH | unix.O_CLOEXEC | unix.O_DIRECTORY, Resolve: unix.RESOLVE_NO_SYMLINKS})
+	if err != nil {
+		return nil, &unrunnableError{errors.New("/proc in the image is not a directory, so procfs cannot be mounted")}
+	}
+	unix.Close(fd)
+	return procMounts, nil
+}
+
+// createPlaces creates the container's Places and Links.
+func (b *Spec) createPlaces(r rootFS) error {
 	for _, name := range b.Places {
 		fd, err := r.ensurePath(name, strings.HasSuffix(name, "/"))
 		if err != nil {
@@ -398,168 +430,12 @@ func (v Isolation) setupMounts(r rootFS, groups []Mount, creds credentials, sour
 		}
 		unix.Close(fd)
 	}
-	if err := v.setupDev(r); err != nil {
-		return err
-	}
-	readOnly := uintptr(unix.MS_RDONLY)
-	if b.Unmasked {
-		readOnly = 0
-	}
-	if err := r.mount("sysfs", "/sys", "sysfs", noSuidDevExec|readOnly, "", true); err != nil {
-		return err
-	}
-	if err := b.mountCgroups(r, groups, readOnly); err != nil {
-		return err
-	}
-	if err := v.writeHostname(r); err != nil {
-		return err
-	}
-	order := make([]int, len(v.Mounts)) // parents before children
-	for i := range order {
-		order[i] = i
-	}
-	slices.SortStableFunc(order, func(i, j int) int { return cmp.Compare(path.Clean(v.Mounts[i].Target), path.Clean(v.Mounts[j].Target)) })
-	for _, i := range order {
-		if err := b.mountVolume(r, v.Mounts[i], sources[i], creds); err != nil {
+	for _, name := range slices.Sorted(maps.Keys(b.Links)) {
+		if err := r.replaceWithLink(name, b.Links[name]); err != nil {
 			return err
 		}
-	}
-	if err := v.mountDNSFiles(r); err != nil { // last, so that other mounts in /etc do not cover them
-		return err
-	}
-	fd, err := r.ensurePath("/proc", true)
-	if err != nil {
-		return err
-	}
-	unix.Close(fd)
-	fd, err = unix.Openat2(r.fd, "proc", &unix.OpenHow{Flags: unix.O_PATH | unix.O_CLOEXEC | unix.O_DIRECTORY, Resolve: unix.RESOLVE_NO_SYMLINKS})
-	if err != nil {
-		return &unrunnableError{errors.New("/proc in the image is not a directory, so procfs cannot be mounted")}
-	}
-	unix.Close(fd)
-	return nil
-}
-
-func (v Isolation) setupDev(r rootFS) error {
-	b := v.Box
-	flags := uintptr(unix.MS_NOSUID | unix.MS_NODEV)
-	if b.AllDevices {
-		flags &^= unix.MS_NODEV
-	}
-	if err := r.mount("tmpfs", "/dev", "tmpfs", flags, "mode=755,size=64m", true); err != nil {
-		return err
-	}
-	if b.AllDevices {
-		if err := r.copyDevices(); err != nil {
-			return err
-		}
-	} else {
-		for _, name := range defaultDevices {
-			if err := r.bindDevice("/dev/"+name, "/dev/"+name); err != nil {
-				return err
-			}
-		}
-	}
-	for _, d := range b.Devices {
-		if err := r.bindDevice(d.Source, cmp.Or(d.Target, d.Source)); err != nil {
-			return err
-		}
-	}
-	dev, err := r.open("/dev", unix.O_PATH)
-	if err != nil {
-		return err
-	}
-	defer unix.Close(dev)
-	for name, target := range map[string]string{"ptmx": "pts/ptmx", "fd": "/proc/self/fd", "stdin": "/proc/self/fd/0", "stdout": "/proc/self/fd/1", "stderr": "/proc/self/fd/2"} {
-		if err := unix.Symlinkat(target, dev, name); err != nil && err != unix.EEXIST {
-			return fmt.Errorf("create /dev/%s in the container: %w", name, err)
-		}
-	}
-	if err := r.mount("devpts", "/dev/pts", "devpts", unix.MS_NOSUID|unix.MS_NOEXEC, "newinstance,ptmxmode=0666,mode=0620,gid=5", true); err != nil {
-		return err
-	}
-	shm := "/dev/shm"
-	_, err = os.Stat(shm)
-	if b.MachineIPC && err == nil {
-		err = r.mount(shm, shm, "", unix.MS_BIND, "", true)
-	} else {
-		err = r.mount("tmpfs", shm, "tmpfs", noSuidDevExec, "mode=1777,size="+strconv.FormatInt(cmp.Or(b.ShmSize, 64<<20), 10), true)
-	}
-	if err != nil {
-		return err
-	}
-	err = r.mount("mqueue", "/dev/mqueue", "mqueue", noSuidDevExec, "", true)
-	if errors.Is(err, unix.ENODEV) { // the kernel has no mqueue support
-		return nil
-	}
-	return err
-}
-
-// bindDevice bind-mounts a host device into the container. The mount is read-only, so that changes
-// such as chmod do not affect the host's file.
-func (r rootFS) bindDevice(source, target string) error {
-	info, err := os.Stat(source)
-	if errors.Is(err, fs.ErrNotExist) {
-		return &unrunnableError{fmt.Errorf("add device %s to the container: it does not exist on this host", source)}
-	}
-	if err != nil {
-		return fmt.Errorf("add device %s to the container: %w", source, err)
-	}
-	if err := r.createDeviceNode(target, info); err != nil {
-		return err
-	}
-	if err := r.mount(source, target, "", unix.MS_BIND, "", info.IsDir()); err != nil {
-		return err
-	}
-	return r.setMountAttr(target, unix.MOUNT_ATTR_RDONLY|unix.MOUNT_ATTR_NOSUID, false) // not noexec: programs map /dev/zero for generated code
-}
-
-// createDeviceNode creates a device's mount point as a node of the same type. Directory listings
-// show the type of the mount point, and recursive searches would read an entry listed as a regular
-// file. The node itself is unusable, because its file system is mounted nodev.
-func (r rootFS) createDeviceNode(target string, info fs.FileInfo) error {
-	st, is := info.Sys().(*syscall.Stat_t)
-	if !is || info.Mode()&fs.ModeDevice == 0 {
-		return nil
-	}
-	dir, err := r.ensurePath(path.Dir(path.Clean(target)), true)
-	if err != nil {
-		return err
-	}
-	defer unix.Close(dir)
-	if err := unix.Mknodat(dir, path.Base(target), st.Mode, int(st.Rdev)); err != nil && err != unix.EEXIST && err != unix.EPERM {
-		return fmt.Errorf("create %s in the container: %w", target, err)
 	}
 	return nil
-}
-
-// copyDevices creates a node for every host device.
-func (r rootFS) copyDevices() error {
-	return filepath.WalkDir("/dev", func(name string, entry fs.DirEntry, err error) error {
-		if err != nil || slices.Contains([]string{"/dev/pts", "/dev/shm", "/dev/mqueue"}, name) {
-			return fs.SkipDir
-		}
-		if entry.Type()&fs.ModeDevice == 0 {
-			return nil
-		}
-		var st unix.Stat_t
-		if err := unix.Lstat(name, &st); err != nil {
-			return nil // unplugged
-		}
-		dir, err := r.ensurePath(path.Dir(name), true)
-		if err != nil {
-			return err
-		}
-		defer unix.Close(dir)
-		err = unix.Mknodat(dir, path.Base(name), st.Mode, int(st.Rdev))
-		if err == nil {
-			err = unix.Fchownat(dir, path.Base(name), int(st.Uid), int(st.Gid), unix.AT_SYMLINK_NOFOLLOW)
-		}
-		if err != nil {
-			return fmt.Errorf("create %s in the container: %w", name, err)
-		}
-		return nil
-	})
 }
 
 // mountCgroups mounts the task's cgroups, where programs look up their memory and CPU limits.
@@ -622,7 +498,10 @@ func (v Isolation) writeHostname(r rootFS) error {
 		return err
 	}
 	defer unix.Close(file)
-	fd, err := unix.Open(fdPath(file), unix.O_WRONLY|unix.O_TRUNC|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
+	fd, err := reopenRegular(file, unix.O_WRONLY|unix.O_TRUNC)
+	if err == errNotRegular { // for example, a link to /dev/null
+		return nil
+	}
 	if err == nil {
 		defer unix.Close(fd)
 		_, err = unix.Write(fd, []byte(v.Network.Hostname+"\n"))
@@ -631,68 +510,6 @@ func (v Isolation) writeHostname(r rootFS) error {
 		return fmt.Errorf("write /etc/hostname in the container: %w", err)
 	}
 	return nil
-}
-
-// mountVolume mounts one of the task's Mounts. source is its opened Source.
-func (b *Spec) mountVolume(r rootFS, m Mount, source int, creds credentials) error {
-	if m.Tmpfs != nil {
-		mode := cmp.Or(m.Tmpfs.Mode, 0o1777)
-		options := fmt.Sprintf("mode=%o", uint32(mode&0o7777))
-		if m.Tmpfs.Size > 0 {
-			options += fmt.Sprintf(",size=%d", m.Tmpfs.Size)
-		}
-		flags := uintptr(noSuidDevExec)
-		if m.ReadOnly {
-			flags |= unix.MS_RDONLY
-		}
-		return r.mount("tmpfs", m.Target, "tmpfs", flags, options, true)
-	}
-	var st unix.Stat_t
-	if err := unix.Stat(fdPath(source), &st); err != nil {
-		return fmt.Errorf("mount %s in the container: %w", m.Source, err)
-	}
-	isDir := st.Mode&unix.S_IFMT == unix.S_IFDIR
-	filled := false
-	if m.Fill && isDir {
-		var err error
-		if filled, err = r.populateVolume(fdPath(source), m.Target); err != nil {
-			return err
-		}
-	}
-	if m.Unclaimed && !filled && !m.ReadOnly && creds.uid != 0 && st.Uid == 0 {
-		if err := os.Chown(fdPath(source), creds.uid, creds.gid); err != nil {
-			return fmt.Errorf("change the owner of volume %s to the container's user: %w", m.Source, err)
-		}
-	}
-	target, err := r.ensurePath(m.Target, isDir)
-	if err != nil {
-		return err
-	}
-	defer unix.Close(target)
-	if m.Propagation == "bidirectional" {
-		err = unix.MoveMount(source, "", target, "", unix.MOVE_MOUNT_F_EMPTY_PATH|unix.MOVE_MOUNT_T_EMPTY_PATH)
-	} else {
-		err = unix.Mount(fdPath(source), fdPath(target), "", unix.MS_BIND|unix.MS_REC, "")
-	}
-	if err != nil {
-		return fmt.Errorf("mount %s at %s in the container: %w", m.Source, m.Target, err)
-	}
-	attributes := b.noDevAttr()
-	if m.ReadOnly {
-		attributes |= unix.MOUNT_ATTR_RDONLY
-	}
-	if err := r.setMountAttr(m.Target, attributes, true); err != nil {
-		return err
-	}
-	if m.Propagation != "" && m.Propagation != "private" {
-		return nil
-	}
-	at, err := r.open(m.Target, unix.O_PATH)
-	if err != nil {
-		return err
-	}
-	defer unix.Close(at)
-	return unix.Mount("", fdPath(at), "", unix.MS_PRIVATE|unix.MS_REC, "")
 }
 
 // The paths that Docker masks or makes read-only.
@@ -704,17 +521,23 @@ var (
 
 // addRootSetup adds the steps that pivot to the new root, mount /proc and mask sensitive paths. The
 // stub starts in the root's host directory and ends at "/".
-func (b *Spec) addRootSetup(s *stubProgram) error {
+func (b *Spec) addRootSetup(s *stubProgram, procMounts []string) {
 	if !b.MachineCgroups {
 		s.call("create cgroup namespace", unix.SYS_UNSHARE, unix.CLONE_NEWCGROUP)
 	}
 	here, top, proc, none := s.addString("."), s.addString("/"), s.addString("/proc"), s.addString("none")
 	s.call("pivot root", unix.SYS_PIVOT_ROOT, here, here)
-	s.call("unmount the host's root", unix.SYS_UMOUNT2, here, unix.MNT_DETACH)
-	s.call("enter the container's root", unix.SYS_CHDIR, top)
+	// In a user namespace, procfs can be mounted only while the host's is still attached. The working
+	// directory stays beneath the new mount, where the volumes that belong below /proc are.
+	s.call("mount /proc in the container", unix.SYS_CHDIR, proc)
 	s.call("mount /proc in the container", unix.SYS_MOUNT, none, proc, s.addString("proc"), noSuidDevExec, 0)
+	for _, name := range procMounts {
+		s.call("mount "+name+" in the container", unix.SYS_MOUNT, s.addString(strings.TrimPrefix(name, "/proc/")), s.addString(name), 0, unix.MS_MOVE, 0)
+	}
+	s.call("enter the container's root", unix.SYS_CHDIR, top)
+	s.call("unmount the host's root", unix.SYS_UMOUNT2, here, unix.MNT_DETACH)
 	if b.Unmasked {
-		return nil
+		return
 	}
 	null, tmpfs := s.addString("/dev/null"), s.addString("tmpfs")
 	for _, name := range maskedPaths {
@@ -737,7 +560,6 @@ func (b *Spec) addRootSetup(s *stubProgram) error {
 		s.call("protect "+name, unix.SYS_MOUNT, at, at, 0, unix.MS_BIND|unix.MS_REC, 0)
 		s.call("protect "+name, unix.SYS_MOUNT, 0, at, 0, unix.MS_BIND|unix.MS_REMOUNT|unix.MS_RDONLY|noSuidDevExec, 0)
 	}
-	return nil
 }
 
 // newLauncher adds the steps that drop privileges and execute the program, and configures attr to
@@ -765,6 +587,9 @@ func (b *Spec) newLauncher(s *stubProgram, p Program, creds credentials, attr *s
 	env := s.addStrings(p.Env)
 	if b.Init {
 		s.addInitLoop()
+	}
+	if p.trial {
+		s.call("exit", unix.SYS_EXIT_GROUP, 0)
 	}
 	s.call("run "+strconv.Quote(p.Command), unix.SYS_EXECVE, run, arguments, env)
 	e := &Launcher{stub: s, command: p.Command, errPipe: [2]int{-1, -1}, ptyMaster: -1, ptySlave: -1}
@@ -794,7 +619,7 @@ func (v Isolation) Enter(pid int, p Program, attr *syscall.ProcAttr) (*Launcher,
 		return nil, fmt.Errorf("enter the container: %w", err)
 	}
 	defer unix.Close(fd)
-	r := rootFS{fd}
+	r := rootFS{fd: fd}
 	creds, err := r.lookupUser(p.User, spec.Groups)
 	if err != nil {
 		return nil, &unrunnableError{err}
@@ -911,14 +736,28 @@ func (b *Spec) addDropPrivileges(s *stubProgram, creds credentials) error {
 	}
 	s.call("set supplementary groups", setgroups, uintptr(len(creds.groups)), s.addBytes(groups))
 	s.call("set group ID", setresgid, uintptr(creds.gid), uintptr(creds.gid), uintptr(creds.gid))
+	var ambient uint64
+	for i, name := range allCapabilities {
+		if creds.uid != 0 && slices.Contains(b.Ambient, name) {
+			ambient |= mask & (1 << i)
+		}
+	}
+	if ambient != 0 {
+		s.call("keep capabilities", unix.SYS_PRCTL, unix.PR_SET_KEEPCAPS, 1)
+	}
 	s.call("set user ID", setresuid, uintptr(creds.uid), uintptr(creds.uid), uintptr(creds.uid))
 	if creds.uid != 0 {
-		mask = 0
+		mask = ambient
 	}
 	head := [2]uint32{unix.LINUX_CAPABILITY_VERSION_3, 0}
 	low, high := uint32(mask), uint32(mask>>32)
-	sets := [6]uint32{low, low, 0, high, high, 0} // effective, permitted, inheritable
+	sets := [6]uint32{low, low, uint32(ambient), high, high, uint32(ambient >> 32)} // effective, permitted, inheritable
 	s.call("drop capabilities", unix.SYS_CAPSET, s.addBytes((*[8]byte)(unsafe.Pointer(&head))[:]), s.addBytes((*[24]byte)(unsafe.Pointer(&sets))[:]))
+	for i, name := range allCapabilities {
+		if ambient&(1<<i) != 0 {
+			s.call("add capability "+name, unix.SYS_PRCTL, unix.PR_CAP_AMBIENT, unix.PR_CAP_AMBIENT_RAISE, uintptr(i))
+		}
+	}
 	if b.Locked {
 		s.call("set no_new_privs", unix.SYS_PRCTL, unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
 		applySeccomp()
@@ -951,6 +790,8 @@ func (s *stubProgram) addInitLoop() {
 		s.descriptions[len(s.descriptions)-1] = desc
 		return len(s.ops) - 1
 	}
+	// Changing the user gave /proc/1 to root, and the init never makes the exec that would undo that.
+	add("", unix.SYS_PRCTL, unix.PR_SET_DUMPABLE, 1)
 	add("", unix.SYS_RT_SIGPROCMASK, block, everything, 0, setSize)
 	s.call("start the task under its init process", unix.SYS_CLONE, uintptr(unix.SIGCHLD))
 	fork := len(s.ops) - 1

@@ -387,3 +387,32 @@ func TestOverlaySupportCheck(t *testing.T) {
 		t.Errorf("upon an overlay: %v", err)
 	}
 }
+
+func TestNonRootUserHasAmbientCapabilitiesAndOwnsInit(t *testing.T) {
+	v := newContainer(t, nil)
+	v.Box.Ambient, v.Box.Init = []string{"NET_BIND_SERVICE", "SYS_ADMIN"}, true // the second is not in the bounding set
+	out, status, err := runContainer(t, "", v, Program{Command: "testprobe", User: "1000", Args: strings.Fields("self , write /proc/1/fd/1 logged")})
+	if err != nil || status != 0 || !strings.Contains(out, "CapEff=0000000000000400 CapBnd=00000000a80425fb CapAmb=0000000000000400") || !strings.Contains(out, "logged: done") {
+		t.Errorf("%v, %v: %s", err, status, out)
+	}
+}
+
+func TestHealthCheckStartsContainer(t *testing.T) {
+	newLayer(t, nil) // skips where containers are unsupported
+	if err := CheckStart(); err != nil {
+		t.Error(err)
+	}
+	root := t.TempDir()
+	err := tryStart(Spec{Root: root, Ulimits: map[string]Ulimit{"core": {Soft: 2, Hard: 1}}}, func() error { return nil })
+	if err == nil || !strings.Contains(err.Error(), "set ulimit core") {
+		t.Errorf("with a step that fails in the new process: %v", err)
+	}
+}
+
+func TestPingGroupRangeHasOnlyMappedGroups(t *testing.T) {
+	for gidMap, want := range map[string]string{"": "0 2147483647", "0 0 4294967295\n": "0 2147483647", "1000 1000 1\n   0  100000  1000\n": "0 999"} {
+		if got := pingGroupRange(gidMap); got != want {
+			t.Errorf("%q: %q, want %q", gidMap, got, want)
+		}
+	}
+}

@@ -25,6 +25,7 @@ func CheckTask(g *cluster.TaskGroup, t *cluster.Task) []driver.ConfigError {
 	for _, option := range ignored {
 		errs = append(errs, driver.ConfigError{Option: option, Text: fmt.Sprintf("option %q of driver %s has no effect: remove it", option, t.Driver), Weight: driver.SeverityWarning})
 	}
+	errs = append(errs, checkMountOptions(t.Driver, t.Config)...)
 	report := func(severity driver.Severity, option string, err error) {
 		if err != nil {
 			errs = append(errs, driver.ConfigError{Option: option, Text: fmt.Sprintf("option %q: %v", option, err), Weight: severity})

@@ -83,6 +83,7 @@ type bindOptions struct {
 type tmpfsOptions struct {
 	Size int64  `config:"size"` // bytes
 	Mode string `config:"mode"` // see parseFileMode
+	Exec bool   `config:"exec"`
 }
 
 type volumeOptions struct {

@@ -262,6 +262,7 @@ func (d *Driver) prepareCreate(ctx context.Context, t driver.Task, c taskConfig,
 		return create, err
 	}
 	create.Config.Image = reference.FamiliarString(localRef)
+	moveExecTmpfs(create.HostConfig)
 	if !joinsAllocNetwork(t, c) {
 		d.setResolvers(ctx, c, &create)
 	}
@@ -410,6 +411,23 @@ func (d *Driver) create(ctx context.Context, t driver.Task, options client.Conta
 	}
 }
 
+// StopSignal implements driver.StopSignaler.
+func (d *Driver) StopSignal(ctx context.Context, id string) (string, error) {
+	found, err := d.findContainer(ctx, id)
+	if err != nil {
+		return "", wrap(err, "signal task %s", id)
+	}
+	return d.stopSignal(ctx, id, found.ID)
+}
+
+func (d *Driver) stopSignal(ctx context.Context, id, containerID string) (string, error) {
+	details, err := d.inspect(ctx, containerID)
+	if err != nil {
+		return "", wrap(err, "signal task %s", id)
+	}
+	return cmp.Or(details.Config.StopSignal, "SIGTERM"), nil
+}
+
 // Signal implements driver.Driver; "" is the image's STOPSIGNAL, or SIGTERM.
 func (d *Driver) Signal(ctx context.Context, id, signal string) error {
 	found, err := d.findContainer(ctx, id)
@@ -417,12 +435,8 @@ func (d *Driver) Signal(ctx context.Context, id, signal string) error {
 		return wrap(err, "signal task %s", id)
 	}
 	if signal == "" {
-		details, err := d.inspect(ctx, found.ID)
-		if err != nil {
-			return wrap(err, "signal task %s", id)
-		}
-		if signal = details.Config.StopSignal; signal == "" {
-			signal = "SIGTERM"
+		if signal, err = d.stopSignal(ctx, id, found.ID); err != nil {
+			return err
 		}
 	}
 	number, err := cluster.SignalNumber(signal)

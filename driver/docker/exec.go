@@ -82,7 +82,7 @@ func (d *Driver) Exec(ctx context.Context, t driver.Task, e driver.ExecRequest) 
 	streamErr := copyStreams(ctx, attached, e, filter)
 	close(stop)
 	sizes.Wait()
-	exit, started, err := d.waitExec(ctx, created.ID, mark)
+	exit, started, err := d.waitExec(ctx, created.ID, mark, e.KeepBackground)
 	if output := filter.pending(); !started && output != "" {
 		return exit, driver.Invalidf("exec %q in task %q: %s", e.Command[0], t.Name, strings.TrimPrefix(output, execFailedPrefix))
 	}
@@ -159,9 +159,10 @@ func (d *Driver) resizeTTY(ctx context.Context, id string, size cluster.Terminal
 	}
 }
 
-// waitExec waits for a command whose streams have closed, kills its remaining processes, and
-// returns its exit. started is false if it never ran. If ctx is canceled, the command is killed.
-func (d *Driver) waitExec(ctx context.Context, id, mark string) (exit driver.Exit, started bool, err error) {
+// waitExec waits for a command whose streams have closed, kills its remaining processes unless
+// keepBackground is set, and returns its exit. started is false if it never ran. If ctx is canceled,
+// the command is killed.
+func (d *Driver) waitExec(ctx context.Context, id, mark string, keepBackground bool) (exit driver.Exit, started bool, err error) {
 	for delay := time.Millisecond; ; delay = min(2*delay, 100*time.Millisecond) {
 		var now client.ExecInspectResult
 		if ctx.Err() == nil {
@@ -179,7 +180,9 @@ func (d *Driver) waitExec(ctx context.Context, id, mark string) (exit driver.Exi
 		case err != nil: // the container is gone, with all its processes
 			return driver.Exit{}, true, driver.ErrUnknown
 		case !now.Running:
-			killMarked(mark)
+			if !keepBackground {
+				killMarked(mark)
+			}
 			return driver.Exit{Code: now.ExitCode, At: time.Now()}, now.PID != 0, nil
 		}
 		sleepJitter(ctx, delay)

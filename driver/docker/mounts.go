@@ -3,6 +3,7 @@
 package docker
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -12,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
 
 	"github.com/cluster/cluster/driver"
@@ -200,8 +202,57 @@ func (o Options) buildMount(t driver.Task, m mountConfig, source string, notice 
 		}
 		mode, _, _ := parseFileMode(m.TmpfsOptions.Mode)
 		out.TmpfsOptions = &mount.TmpfsOptions{SizeBytes: m.TmpfsOptions.Size, Mode: mode}
+		if m.TmpfsOptions.Exec {
+			out.TmpfsOptions.Options = [][]string{{"exec"}}
+		}
 	}
 	return out, nil
+}
+
+// moveExecTmpfs restates tmpfs mounts with the exec option in the form of `docker run --tmpfs`.
+// Engines before version 27 ignore the options of a mount.
+func moveExecTmpfs(host *container.HostConfig) {
+	host.Mounts = slices.DeleteFunc(host.Mounts, func(m mount.Mount) bool {
+		o := m.TmpfsOptions
+		if o == nil || len(o.Options) == 0 {
+			return false
+		}
+		options := fmt.Sprintf("exec,mode=%o", uint32(cmp.Or(o.Mode, 0o1777)))
+		if o.SizeBytes > 0 {
+			options += fmt.Sprintf(",size=%d", o.SizeBytes)
+		}
+		if m.ReadOnly {
+			options += ",ro"
+		}
+		if host.Tmpfs == nil {
+			host.Tmpfs = map[string]string{}
+		}
+		host.Tmpfs[m.Target] = options
+		return true
+	})
+}
+
+// BindSources returns the sources of the bind mounts in a task's config. name is the driver name
+// used in the job.
+func BindSources(name string, config map[string]any) (sources []string) {
+	var c taskConfig
+	config, _ = translateConfig(name, config)
+	driver.CheckConfig(config, &c, unsupportedTaskOptions...) // errors are reported when the task starts
+	for _, text := range c.Volumes {
+		source, _, _ := strings.Cut(text, ":")
+		sources = append(sources, source)
+	}
+	for _, m := range slices.Concat(c.Mount, c.Mounts) {
+		if m.Type == "bind" {
+			sources = append(sources, m.Source)
+		}
+	}
+	return sources
+}
+
+// BindSources implements driver.BindMounter.
+func (d *Driver) BindSources(name string, config map[string]any) []string {
+	return BindSources(name, config)
 }
 
 // resolveSource returns the host path of a bind source. Relative paths start at the task directory.

@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/moby/moby/api/types/mount"
+
 	"github.com/cluster/cluster/driver"
 )
 
@@ -95,8 +97,8 @@ func translateValue(option string, value any) any {
 		})
 	case "tmpfs":
 		return mapStrings(value, func(text string) any {
-			target, _, _ := strings.Cut(text, ":")
-			return map[string]any{"type": "tmpfs", "target": target}
+			m, _ := translateTmpfs(text)
+			return m
 		})
 	case "mounts":
 		return translateMounts(value)
@@ -138,21 +140,80 @@ func translateMounts(value any) any {
 		if out[i] = one; !ok {
 			continue
 		}
-		m = maps.Clone(m)
-		options, _ := m["options"].([]any)
-		delete(m, "options")
-		if slices.Contains(options, any("ro")) {
-			m["readonly"] = true
-		}
-		for _, propagation := range []string{"rshared", "rslave", "rprivate", "shared", "slave", "private"} {
-			if slices.Contains(options, any(propagation)) {
-				m["bind_options"] = map[string]any{"propagation": propagation}
-				break
-			}
-		}
-		out[i] = m
+		out[i], _ = translateMount(m)
 	}
 	return out
+}
+
+// translateTmpfs converts "target[:options]" to a mount, and returns the options that have no effect.
+func translateTmpfs(text string) (m map[string]any, ignored []string) {
+	target, list, _ := strings.Cut(text, ":")
+	var options []any
+	for option := range strings.FieldsFuncSeq(list, func(r rune) bool { return r == ',' }) {
+		options = append(options, option)
+	}
+	return translateMount(map[string]any{"type": "tmpfs", "target": target, "options": options})
+}
+
+// translateMount converts one mount, and returns the options that have no effect.
+func translateMount(from map[string]any) (m map[string]any, ignored []string) {
+	m = maps.Clone(from)
+	options, _ := m["options"].([]any)
+	delete(m, "options")
+	isTmpfs, tmpfs := m["type"] == "tmpfs", map[string]any{}
+	for _, one := range options {
+		option := fmt.Sprint(one)
+		name, value, _ := strings.Cut(option, "=")
+		size, isSize := parseSize(value)
+		_, notOctal := strconv.ParseUint(value, 8, 12)
+		switch {
+		case option == "ro" || option == "rw":
+			m["readonly"] = option == "ro"
+		case option == "bind" || option == "rbind", isTmpfs && (option == "nosuid" || option == "nodev" || option == "notmpcopyup"): // always so
+		case slices.Contains(mount.Propagations, mount.Propagation(option)):
+			m["bind_options"] = map[string]any{"propagation": option}
+		case isTmpfs && (option == "exec" || option == "noexec"):
+			tmpfs["exec"] = option == "exec"
+		case isTmpfs && name == "size" && isSize:
+			tmpfs["size"] = size
+		case isTmpfs && name == "mode" && notOctal == nil:
+			tmpfs["mode"] = "0" + value
+		default:
+			ignored = append(ignored, option)
+		}
+	}
+	if len(tmpfs) > 0 {
+		m["tmpfs_options"] = tmpfs
+	}
+	return m, ignored
+}
+
+// checkMountOptions warns of the mount options in another driver's config that have no effect.
+func checkMountOptions(name string, config map[string]any) (warnings []driver.ConfigError) {
+	for _, option := range []string{"tmpfs", "mounts"} {
+		if optionAliases[name][option] == "" {
+			continue
+		}
+		list, isList := config[option].([]any)
+		if !isList {
+			list = []any{config[option]}
+		}
+		for _, one := range list {
+			var m map[string]any
+			var ignored []string
+			switch one := one.(type) {
+			case string:
+				m, ignored = translateTmpfs(one)
+			case map[string]any:
+				m, ignored = translateMount(one)
+			}
+			if ignored = slices.DeleteFunc(ignored, hasReference); len(ignored) > 0 {
+				text := fmt.Sprintf("option %q: the mount at %q ignores %s: remove that", option, m["target"], strings.Join(ignored, ", "))
+				warnings = append(warnings, driver.ConfigError{Option: option, Text: text, Weight: driver.SeverityWarning})
+			}
+		}
+	}
+	return warnings
 }
 
 // parseSize parses a number of bytes, optionally with a unit as in "64m".

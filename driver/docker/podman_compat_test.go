@@ -16,8 +16,8 @@ func TestTranslatePodmanAndContainerdConfig(t *testing.T) {
 		idle                 []string
 	}{
 		{podman, `{"image": "docker://redis", "ports": ["db"], "working_dir": "/data", "shm_size": "64m"}`, `{"image": "redis", "ports": ["db"], "work_dir": "/data", "shm_size": 67108864}`, nil},
-		{podman, `{"image": "a", "entrypoint": "/init", "devices": ["/dev/net/tun"], "tmpfs": ["/run:size=1m"]}`,
-			`{"image": "a", "entrypoint": ["/init"], "devices": [{"host_path": "/dev/net/tun"}], "mounts": [{"type": "tmpfs", "target": "/run"}]}`, nil},
+		{podman, `{"image": "a", "entrypoint": "/init", "devices": ["/dev/net/tun"], "tmpfs": ["/run:size=1m,exec,mode=755,ro,uid=5"]}`,
+			`{"image": "a", "entrypoint": ["/init"], "devices": [{"host_path": "/dev/net/tun"}], "mounts": [{"type": "tmpfs", "target": "/run", "readonly": true, "tmpfs_options": {"size": 1048576, "exec": true, "mode": "0755"}}]}`, nil},
 		{podman, `{"image": "a", "apparmor_profile": "x", "selinux_opts": ["disable"], "security_opt": ["no-new-privileges"], "logging": {"driver": "journald"}, "socket": "app1"}`,
 			`{"image": "a", "security_opt": ["no-new-privileges", "label=disable", "apparmor=x"]}`, []string{"logging", "socket"}},
 		{containerd, `{"image": "a", "cwd": "/srv", "host_network": true, "mounts": [{"type": "bind", "source": "/a", "target": "/b", "options": ["rbind", "ro"]}]}`,
@@ -65,5 +65,25 @@ func TestCheckTaskReportsPodmanOptions(t *testing.T) {
 	}
 	if all := strings.Join(texts, "\n"); len(texts) != 2 || !strings.Contains(all, `option "socket" of driver podman has no effect`) || !strings.Contains(all, `unknown option "wrking_dir"`) {
 		t.Errorf("%s", all)
+	}
+}
+
+func TestIgnoredMountOptionsAreReported(t *testing.T) {
+	for _, c := range []struct{ driver, config, want string }{
+		{podman, `{"image": "a", "tmpfs": ["/run:rw,exec,nosuid,size=1m", "/tmp"]}`, ""},
+		{podman, `{"image": "a", "tmpfs": ["/run:uid=5,size=50%"]}`, `option "tmpfs": the mount at "/run" ignores uid=5, size=50%: remove that`},
+		{containerd, `{"image": "a", "mounts": [{"type": "bind", "source": "/a", "target": "/b", "options": ["rbind", "noexec"]}]}`, `option "mounts": the mount at "/b" ignores noexec: remove that`},
+	} {
+		task := cluster.Task{Driver: c.driver}
+		if err := json.Unmarshal([]byte(c.config), &task.Config); err != nil {
+			t.Fatal(err)
+		}
+		got := ""
+		for _, problem := range CheckTask(new(cluster.TaskGroup), &task) {
+			got += problem.Text
+		}
+		if got != c.want {
+			t.Errorf("%s: %q, want %q", c.config, got, c.want)
+		}
 	}
 }

@@ -117,6 +117,9 @@ func mountTargets(host *container.HostConfig) []string {
 	for _, m := range host.Mounts {
 		all = append(all, m.Target)
 	}
+	for target := range host.Tmpfs {
+		all = append(all, target)
+	}
 	for _, bind := range host.Binds {
 		if _, target, err := splitVolume(bind); err == nil {
 			all = append(all, target)

@@ -11,6 +11,7 @@ import (
 	"context"
 	"fmt"
 	"runtime"
+	"strings"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
@@ -75,12 +76,17 @@ func (d *Driver) Fingerprint(ctx context.Context) cluster.DriverState {
 	}
 	name := "driver." + d.config.Name
 	state := cluster.DriverState{Attributes: map[string]string{name: "1"}, Detected: true, Healthy: true, HealthDescription: "Healthy"}
-	if d.binary == nil {
-		return state
+	var found binaryInfo
+	if d.binary != nil {
+		var err error
+		if found, err = d.binary.find(ctx); err != nil {
+			return cluster.DriverState{HealthDescription: err.Error()}
+		}
 	}
-	found, err := d.binary.find(ctx)
-	if err != nil {
-		return cluster.DriverState{HealthDescription: err.Error()}
+	if checker, ok := d.config.Processes.(rawexec.ContainerChecker); ok {
+		if err := checker.CheckContainerStart(); err != nil {
+			return cluster.DriverState{Detected: true, HealthDescription: err.Error()}
+		}
 	}
 	for key, value := range map[string]string{".version": found.version, ".runtime": found.runtime, ".vm": found.vm} {
 		if value != "" {
@@ -99,10 +105,13 @@ func (d *Driver) checkSupport() error {
 }
 
 // Start implements driver.Driver.
-func (d *Driver) Start(ctx context.Context, t driver.Task, _ func(string)) error {
+func (d *Driver) Start(ctx context.Context, t driver.Task, notice func(string)) error {
 	p, err := d.buildProcess(ctx, t)
 	if err != nil {
 		return err
+	}
+	if withheld := d.config.Options.withholdAmbient(p.Box); len(withheld) > 0 && notice != nil {
+		notice(fmt.Sprintf(`option "cap_add": %s has no effect, because it would bypass this node's denied_host_uids or denied_host_gids`, strings.Join(withheld, ", ")))
 	}
 	return wrapTaskError("start", t, d.config.Processes.Start(ctx, p))
 }

@@ -263,6 +263,7 @@ func (d *Driver) buildProcess(ctx context.Context, t driver.Task) (rawexec.Proce
 	}
 	o := d.config.Options
 	p.Box = &container.Spec{Groups: groups, Capabilities: caps, MachinePIDs: cmp.Or(c.PidMode, o.PidMode) == modeHost, MachineIPC: cmp.Or(c.IpcMode, o.IpcMode) == modeHost}
+	p.Box.Ambient, _ = container.Capabilities(c.CapAdd, []string{"ALL"}) // the names are valid
 	for _, file := range t.Devices {
 		p.Box.Devices = append(p.Box.Devices, container.Device{Source: file})
 	}
@@ -305,6 +306,25 @@ func (d *Driver) buildProcess(ctx context.Context, t driver.Task) (rawexec.Proce
 		p.Command, p.Args = "/bin/sh", slices.Concat([]string{"-c", gracefulShutdownScript, p.Command}, p.Args)
 	}
 	return p, nil
+}
+
+// identityCapabilities let a process act as other users.
+var identityCapabilities = []string{"CHOWN", "DAC_OVERRIDE", "DAC_READ_SEARCH", "FOWNER", "FSETID", "KILL", "SETFCAP", "SETGID", "SETUID"}
+
+// withholdAmbient removes and returns the ambient capabilities with which a task could act as a user
+// or group that the node denies.
+func (o Options) withholdAmbient(b *container.Spec) (withheld []string) {
+	if o.DeniedUIDs == "" && o.DeniedGIDs == "" {
+		return nil
+	}
+	b.Ambient = slices.DeleteFunc(b.Ambient, func(name string) bool {
+		denied := slices.Contains(identityCapabilities, name)
+		if denied {
+			withheld = append(withheld, name)
+		}
+		return denied
+	})
+	return withheld
 }
 
 // checkCommandVisible rejects a command that is outside the task's mounts, because "not found"

@@ -1,6 +1,8 @@
 package jail
 
 import (
+	"context"
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -108,6 +110,42 @@ func TestInvisibleCommandIsRejected(t *testing.T) {
 		p := rawexec.Process{Command: command, Mounts: []container.Mount{{Source: "/usr", Target: "/usr"}}, Box: &container.Spec{Root: t.TempDir()}}
 		if err := checkCommandVisible(task, p); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", command, err)
+		}
+	}
+}
+
+// containerHost is a rawexec.Processes that records the last process, and whose containers may fail.
+type containerHost struct {
+	rawexec.Processes
+	trialErr error
+	started  rawexec.Process
+}
+
+func (*containerHost) Boxes() error                 { return nil }
+func (h *containerHost) CheckContainerStart() error { return h.trialErr }
+
+func (h *containerHost) Start(_ context.Context, p rawexec.Process) error {
+	h.started = p
+	return nil
+}
+
+func TestDriverIsUnhealthyIfContainersDoNotStart(t *testing.T) {
+	d := New(Config{Name: Exec, Processes: &containerHost{trialErr: errors.New("mount /proc")}})
+	if state := d.Fingerprint(t.Context()); !state.Detected || state.Healthy || state.HealthDescription != "mount /proc" {
+		t.Errorf("got %+v", state)
+	}
+}
+
+func TestAddedCapabilitiesAreAmbient(t *testing.T) {
+	for denied, want := range map[string]string{"": "NET_BIND_SERVICE SETUID", "0": "NET_BIND_SERVICE"} {
+		host, options, notices := new(containerHost), DefaultOptions(), ""
+		options.DeniedUIDs = denied
+		task := driver.Task{Name: "web", User: "nobody", LocalDir: filepath.Join(t.TempDir(), "local"), Config: map[string]any{"command": "/bin/sh", "cap_add": []any{"net_bind_service", "setuid"}}}
+		if err := New(Config{Name: Exec, Options: options, Processes: host}).Start(t.Context(), task, func(text string) { notices += text }); err != nil {
+			t.Fatal(err)
+		}
+		if got := strings.Join(host.started.Box.Ambient, " "); got != want || strings.Contains(notices, "SETUID") != (denied != "") {
+			t.Errorf("with denied UIDs %q: %q, want %q; notices: %q", denied, got, want, notices)
 		}
 	}
 }

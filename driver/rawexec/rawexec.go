@@ -76,6 +76,12 @@ type ContainerRunner interface {
 	Boxes() error
 }
 
+// ContainerChecker is a [ContainerRunner] that can test whether containers really start.
+type ContainerChecker interface {
+	// CheckContainerStart starts a container that exits at once. Success may be cached.
+	CheckContainerStart() error
+}
+
 // Process describes a process to run.
 type Process struct {
 	ID           string
@@ -288,10 +294,16 @@ func (d *Driver) Wait(ctx context.Context, id string) (driver.Exit, error) {
 // not block.
 func (d *Driver) Ended(id string, exit driver.Exit) { d.notifyWaiters(id, &exit) }
 
+// stopSignal stops a task that sets no kill_signal.
+const stopSignal = "SIGINT"
+
+// StopSignal implements driver.StopSignaler.
+func (d *Driver) StopSignal(context.Context, string) (string, error) { return stopSignal, nil }
+
 // Signal implements driver.Driver; "" is SIGINT.
 func (d *Driver) Signal(ctx context.Context, id, name string) error {
 	if name == "" {
-		name = "SIGINT"
+		name = stopSignal
 	}
 	signal, err := cluster.SignalNumber(name)
 	if err != nil {

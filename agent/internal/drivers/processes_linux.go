@@ -12,6 +12,7 @@ import (
 	"github.com/cluster/cluster/agent/supervise"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/driver/container"
 	"github.com/cluster/cluster/driver/rawexec"
 )
 
@@ -19,12 +20,13 @@ import (
 type Processes struct{ Client *supervise.Client }
 
 var (
-	_ rawexec.Processes       = Processes{}
-	_ rawexec.Checker         = Processes{}
-	_ rawexec.Executor        = Processes{}
-	_ rawexec.VolumeMounter   = Processes{}
-	_ rawexec.NetworkJoiner   = Processes{}
-	_ rawexec.ContainerRunner = Processes{}
+	_ rawexec.Processes        = Processes{}
+	_ rawexec.Checker          = Processes{}
+	_ rawexec.Executor         = Processes{}
+	_ rawexec.VolumeMounter    = Processes{}
+	_ rawexec.NetworkJoiner    = Processes{}
+	_ rawexec.ContainerRunner  = Processes{}
+	_ rawexec.ContainerChecker = Processes{}
 )
 
 // Start starts a process. If the supervisor is gone, it waits for ctx, which will be canceled soon.
@@ -51,9 +53,13 @@ func (p Processes) Networks() error { return p.Client.Networks() }
 // Boxes returns an error if the supervisor cannot create containers.
 func (p Processes) Boxes() error { return p.Client.Boxes() }
 
+// CheckContainerStart starts a test container in this process, which has the supervisor's privileges.
+func (Processes) CheckContainerStart() error { return container.CheckStart() }
+
 // Run executes a command in the environment of a running process.
 func (p Processes) Run(ctx context.Context, process rawexec.Process, e driver.ExecRequest) (driver.Exit, error) {
-	exit, err := p.Client.Exec(ctx, supervise.Exec{Spec: toSpec(process), Stdin: e.Stdin, Stdout: e.Stdout, Stderr: e.Stderr, Terminal: e.Terminal})
+	exit, err := p.Client.Exec(ctx, supervise.Exec{Spec: toSpec(process), Stdin: e.Stdin, Stdout: e.Stdout, Stderr: e.Stderr, Terminal: e.Terminal,
+		KeepBackground: e.KeepBackground})
 	err = unwrapTaskError(err)
 	if errors.Is(err, supervise.ErrExited) {
 		err = fmt.Errorf("%w: %w", driver.ErrUnknown, err)

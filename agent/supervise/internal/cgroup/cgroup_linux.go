@@ -29,6 +29,7 @@ import (
 type Manager struct {
 	unified         string        // the parent in the unified hierarchy, or ""
 	v1              []v1Hierarchy // the v1 hierarchies that tasks are placed in
+	devices         v1Hierarchy   // the v1 devices hierarchy, if any; see AllowDevices
 	cpuset          string        // this process's v1 cpuset cgroup, if any; Java ignores all limits unless it sees one
 	preferDelegated bool          // create unified inside the starting cgroup, if that is delegated
 	limitsReset     bool          // a controller was newly enabled, so existing cgroups have lost its limits
@@ -102,6 +103,9 @@ func openCgroups(proc, name string, inside bool, create int) (*Manager, string) 
 		if !slices.ContainsFunc(m.options, isUsedV1Controller) {
 			if h.hasController("cpuset") {
 				c.cpuset = h.home
+			}
+			if h.hasController("devices") {
+				c.devices = v1Hierarchy{home: h.home, parent: filepath.Join(m.point, name)}
 			}
 			continue
 		}
@@ -291,6 +295,9 @@ func (m *Manager) Close() {
 	for _, h := range m.v1 {
 		unix.Rmdir(h.parent)
 	}
+	if m.devices.parent != "" {
+		unix.Rmdir(m.devices.parent)
+	}
 }
 
 func (m *Manager) write(path, value string) error {
@@ -455,10 +462,18 @@ func (m *Manager) hasController(controller string) bool {
 	return slices.Contains(m.enabled, controller)
 }
 
+// v1Hierarchies returns the v1 hierarchies that the cgroup is in.
+func (g *Group) v1Hierarchies() []v1Hierarchy {
+	if !g.hasV1DeviceRules() {
+		return g.manager.v1
+	}
+	return append(slices.Clip(g.manager.v1), g.manager.devices)
+}
+
 // EnterThread moves the calling thread into the v1 cgroups, so that its children start there.
 // Moving a single thread is cheap, because it does not stop the others.
 func (g *Group) EnterThread() error {
-	for _, h := range g.manager.v1 {
+	for _, h := range g.v1Hierarchies() {
 		if err := g.manager.write(filepath.Join(h.parent, g.name, "tasks"), "0"); err != nil {
 			return fmt.Errorf("enter cgroup: %w", err)
 		}
@@ -468,7 +483,7 @@ func (g *Group) EnterThread() error {
 
 // LeaveThread moves the calling thread back to the supervisor's cgroups.
 func (g *Group) LeaveThread() {
-	for _, h := range g.manager.v1 {
+	for _, h := range g.v1Hierarchies() {
 		g.manager.write(filepath.Join(h.home, "tasks"), "0")
 	}
 }

@@ -1,12 +1,15 @@
+// This file restricts the devices of a cgroup: with a BPF filter in v2, or the devices controller of
+// v1.
+
 package cgroup
 
 import (
 	"errors"
 	"fmt"
-	"io/fs"
+	"os"
 	"path/filepath"
 	"runtime"
-	"slices"
+	"strconv"
 	"strings"
 	"unsafe"
 
@@ -15,65 +18,69 @@ import (
 	"github.com/cluster/cluster/driver/container"
 )
 
-// DeviceRule denies certain kinds of access to a device.
-type DeviceRule struct{ kind, major, minor, denied uint32 }
-
-// These are the kernel's BPF_DEVCG_DEV_* and BPF_DEVCG_ACC_* values.
-const (
-	blockDevice, characterDevice         = 1, 2
-	accessMknod, accessRead, accessWrite = 1, 2, 4
-)
-
-// DenyDevices enforces the rules for as long as the cgroup exists, also in its children. It needs
-// cgroup v2, and fails for a nil Group.
-func (g *Group) DenyDevices(rules []DeviceRule) error {
-	if g == nil || g.manager.unified == "" {
-		return errors.New("this host does not have cgroup v2")
+// AllowDevices denies all devices that the rules do not allow, for as long as the cgroup exists and
+// also in its children. Call it before a process enters. After an error, as for a nil Group or in a
+// user namespace, nothing is denied.
+func (g *Group) AllowDevices(rules []container.DeviceRule) error {
+	err := errors.New("this host has no cgroup that can restrict devices")
+	if g == nil {
+		return err
 	}
-	return attachDeviceFilter(g.UnifiedDir(), deviceFilter(rules))
-}
-
-// DeviceRules returns the deny rules for a device, or for all devices in a directory.
-func DeviceRules(d container.Device) (all []DeviceRule, err error) {
-	access := uint32(0)
-	for letter, bit := range map[string]uint32{"r": accessRead, "w": accessWrite, "m": accessMknod} {
-		if d.Access != "" && !strings.Contains(d.Access, letter) {
-			access |= bit
+	if g.manager.unified != "" {
+		if err = attachDeviceFilter(g.UnifiedDir(), deviceFilter(rules)); err == nil {
+			return nil
 		}
 	}
-	if access == 0 {
-		return nil, nil
+	if g.devicesDir() != "" {
+		if err = g.allowV1Devices(rules); err != nil {
+			unix.Rmdir(g.devicesDir())
+		}
 	}
-	source, err := filepath.EvalSymlinks(d.Source)
-	if errors.Is(err, fs.ErrNotExist) { // container setup reports this with a better message
-		return nil, nil
-	}
-	if err == nil {
-		err = filepath.WalkDir(source, func(path string, _ fs.DirEntry, err error) error {
-			var st unix.Stat_t
-			if err == nil {
-				err = unix.Lstat(path, &st)
-			}
-			kind := map[uint32]uint32{unix.S_IFBLK: blockDevice, unix.S_IFCHR: characterDevice}[st.Mode&unix.S_IFMT]
-			if err == nil && kind != 0 && !isDefaultDevice(st) {
-				all = append(all, DeviceRule{kind, unix.Major(uint64(st.Rdev)), unix.Minor(uint64(st.Rdev)), access})
-			}
-			return err
-		})
-	}
-	if err != nil {
-		return nil, fmt.Errorf("find device %s: %w", d.Source, err)
-	}
-	return all, nil
+	return err
 }
 
-// isDefaultDevice reports whether every container has the device, such as /dev/null. As in Docker,
-// these cannot be restricted.
-func isDefaultDevice(st unix.Stat_t) bool {
-	const memory = 1
-	number := uint64(st.Rdev)
-	return st.Mode&unix.S_IFMT == unix.S_IFCHR && unix.Major(number) == memory && slices.Contains([]uint32{3, 5, 7, 8, 9}, unix.Minor(number))
+// devicesDir returns the cgroup's directory in the v1 devices hierarchy, or "". It exists only if
+// AllowDevices needed it.
+func (g *Group) devicesDir() string {
+	if g.manager.devices.parent == "" {
+		return ""
+	}
+	return filepath.Join(g.manager.devices.parent, g.name)
 }
+
+// hasV1DeviceRules reports whether processes must enter devicesDir.
+func (g *Group) hasV1DeviceRules() bool {
+	_, err := os.Stat(g.devicesDir())
+	return !errors.Is(err, os.ErrNotExist)
+}
+
+func (g *Group) allowV1Devices(rules []container.DeviceRule) error {
+	if err := os.MkdirAll(g.devicesDir(), 0o755); err != nil {
+		return err
+	}
+	if err := g.manager.write(filepath.Join(g.devicesDir(), "devices.deny"), "a"); err != nil {
+		return err
+	}
+	number := func(n int) string {
+		if n == container.AnyDevice {
+			return "*"
+		}
+		return strconv.Itoa(n)
+	}
+	for _, r := range rules {
+		line := fmt.Sprintf("%c %s:%s %s\n", r.Type, number(r.Major), number(r.Minor), r.Access)
+		if err := g.manager.write(filepath.Join(g.devicesDir(), "devices.allow"), line); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// These are the kernel's BPF_DEVCG_DEV_* and BPF_DEVCG_ACC_* values.
+var (
+	bpfDeviceTypes  = map[byte]int32{'b': 1, 'c': 2}
+	bpfDeviceAccess = map[string]int32{"m": 1, "r": 2, "w": 4}
+)
 
 // bpfInstruction is an eBPF instruction.
 type bpfInstruction struct {
@@ -83,9 +90,9 @@ type bpfInstruction struct {
 	value     int32
 }
 
-// deviceFilter returns an eBPF program that returns 0 for denied accesses and 1 for all others. Its
+// deviceFilter returns an eBPF program that returns 1 for allowed accesses and 0 for all others. Its
 // argument points to three numbers: type and access, major, and minor.
-func deviceFilter(rules []DeviceRule) []bpfInstruction {
+func deviceFilter(rules []container.DeviceRule) []bpfInstruction {
 	const (
 		load    = unix.BPF_LDX | unix.BPF_MEM | unix.BPF_W
 		move    = 0x07 | 0xb0 // 64-bit
@@ -94,7 +101,6 @@ func deviceFilter(rules []DeviceRule) []bpfInstruction {
 		shift   = 0x07 | unix.BPF_RSH
 		differs = unix.BPF_JMP | 0x50
 		has     = unix.BPF_JMP | unix.BPF_JSET
-		always  = unix.BPF_JMP | unix.BPF_JA
 		exit    = unix.BPF_JMP | 0x90
 
 		result, given, access, kind, major, minor = 0, 1, 2, 3, 4, 5
@@ -104,13 +110,26 @@ func deviceFilter(rules []DeviceRule) []bpfInstruction {
 		{load, from(access, given), 0, 0}, {copied, from(kind, access), 0, 0}, {and, kind, 0, 0xffff}, {shift, access, 0, 16},
 		{load, from(major, given), 4, 0}, {load, from(minor, given), 8, 0},
 	}
-	for _, d := range rules {
-		all = append(all,
-			bpfInstruction{differs, kind, 6, int32(d.kind)}, bpfInstruction{differs, major, 5, int32(d.major)}, bpfInstruction{differs, minor, 4, int32(d.minor)},
-			bpfInstruction{has, access, 1, int32(d.denied)}, bpfInstruction{always, 0, 2, 0},
-			bpfInstruction{move, result, 0, 0}, bpfInstruction{exit, 0, 0, 0})
+	for _, r := range rules {
+		denied := int32(0)
+		for letter, bit := range bpfDeviceAccess {
+			if !strings.Contains(r.Access, letter) {
+				denied |= bit
+			}
+		}
+		tests := []bpfInstruction{{differs, kind, 0, bpfDeviceTypes[r.Type]}, {has, access, 0, denied}}
+		if r.Major != container.AnyDevice {
+			tests = append(tests, bpfInstruction{differs, major, 0, int32(r.Major)})
+		}
+		if r.Minor != container.AnyDevice {
+			tests = append(tests, bpfInstruction{differs, minor, 0, int32(r.Minor)})
+		}
+		for i := range tests {
+			tests[i].jump = int16(len(tests) - i + 1) // to the next rule
+		}
+		all = append(append(all, tests...), bpfInstruction{move, result, 0, 1}, bpfInstruction{exit, 0, 0, 0})
 	}
-	return append(all, bpfInstruction{move, result, 0, 1}, bpfInstruction{exit, 0, 0, 0})
+	return append(all, bpfInstruction{move, result, 0, 0}, bpfInstruction{exit, 0, 0, 0})
 }
 
 // bpfLicense is the license string that the kernel requires. It is global because a stack may move

@@ -86,11 +86,27 @@ func (g *Group) ProcsDir() string {
 // parent.
 func (g *Group) Subgroup(name string) *Group {
 	part := *g.manager
-	part.v1 = nil
+	part.v1, part.devices = nil, v1Hierarchy{}
 	if part.unified == "" {
 		part.v1 = slices.DeleteFunc(slices.Clone(g.manager.v1), func(h v1Hierarchy) bool { return !h.hasController("freezer") })
 	}
 	return &Group{manager: &part, name: filepath.Join(g.name, name)}
+}
+
+// MoveProcessesTo moves the processes of a [Group.Subgroup] to another cgroup.
+func (g *Group) MoveProcessesTo(to *Group) error {
+	for range 10 { // a process may fork while it is being moved
+		pids, err := g.PIDs()
+		if err != nil || len(pids) == 0 {
+			return err
+		}
+		for _, pid := range pids {
+			if err := g.manager.write(filepath.Join(to.ProcsDir(), "cgroup.procs"), strconv.Itoa(pid)); err != nil && !errors.Is(err, unix.ESRCH) {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // PIDs returns the processes of the cgroup and its descendants. A removed cgroup has none.
@@ -148,7 +164,7 @@ func (g *Group) Dirs() (all []string) {
 	if g.manager.unified != "" {
 		all = append(all, g.UnifiedDir())
 	}
-	for _, h := range g.manager.v1 {
+	for _, h := range g.v1Hierarchies() {
 		all = append(all, filepath.Join(h.parent, g.name))
 	}
 	return all
