@@ -123,7 +123,10 @@ func (e TaskEvent) DisplayMessage() string {
 	case EventRestarting:
 		return fmt.Sprintf("%s: restarting in %s", orDefault(d.Message, "Task exited"), d.StartDelay.Round(time.Millisecond))
 	case EventKilling:
-		return fmt.Sprintf("Sent interrupt. Waiting %s before force killing", d.Timeout)
+		if d.Timeout == 0 {
+			return orDefault(d.Message, "Force killing the task")
+		}
+		return fmt.Sprintf("%s. Waiting %s before force killing", orDefault(d.Message, "Sent the stop signal"), d.Timeout)
 	case EventKilled:
 		return "Task successfully killed"
 	case EventLeaderDead:

@@ -118,7 +118,8 @@ type Template struct {
 	Once bool `hcl:"once"`
 	// Splay is the maximum random delay before a change takes effect.
 	Splay time.Duration `hcl:"splay" default:"5s"`
-	// Perms are the file's permissions, in octal.
+	// Perms are the file's permissions, in octal. The setuid and setgid bits apply only to tasks with
+	// an image.
 	Perms string `hcl:"perms" default:"0644"`
 	// Uid is the user ID of the file's owner.
 	Uid *int `hcl:"uid"`

@@ -66,7 +66,7 @@ func checkChecksum(text string) error {
 	return nil
 }
 
-func (v *validator) templates(at Path, templates []Template) {
+func (v *validator) templates(at Path, templates []Template, hasImage bool) {
 	seen := map[string]bool{}
 	for i := range templates {
 		t := &templates[i]
@@ -78,8 +78,9 @@ func (v *validator) templates(at Path, templates []Template) {
 		v.check(t.DestPath == "" || !seen[t.DestPath], where.Field("destination"), "Template destination %s is already used by another template", quote(t.DestPath))
 		seen[t.DestPath] = true
 		v.templateChange(where, t)
-		_, err := strconv.ParseUint(t.Perms, 8, 12)
+		perms, err := strconv.ParseUint(t.Perms, 8, 12)
 		v.check(t.Perms == "" || err == nil, where.Field("perms"), `Failed to parse %s as octal; use permissions such as "0644"`, quote(t.Perms))
+		v.warn(err == nil && perms&0o6000 != 0 && !hasImage, where.Field("perms"), "the setuid and setgid bits apply only to tasks with an image, and are ignored: remove them")
 		v.check(t.Splay >= 0, where.Field("splay"), "Must specify positive splay value, got %s", t.Splay)
 		if w := t.Wait; w != nil {
 			v.check(w.Min >= 0 && w.Max >= 0, where.Field("wait"), "wait times cannot be negative")

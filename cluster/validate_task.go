@@ -34,7 +34,7 @@ func (v *validator) task(at Path, g *TaskGroup, t *Task) {
 	v.schedule(at.Field("schedule"), t.Schedule)
 	v.actions(at, t.Actions)
 	v.artifacts(at, t.Artifacts)
-	v.templates(at, t.Templates)
+	v.templates(at, t.Templates, t.HasImage())
 	v.volumeMounts(at, g, t.VolumeMounts)
 	v.csiPlugin(at.Field("csi_plugin"), t.CSIPluginConfig)
 	v.hiddenByVolumes(at, t)

@@ -6,6 +6,8 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -320,7 +322,7 @@ func (r allocRecord) withExit(i int, exit driver.Exit, at stepInput) allocRecord
 		t.Stage, t.Since = stageExited, 0
 		reason, cause, counts := t.Shutdown.Why, t.Shutdown.Cause, t.Shutdown.Counts
 		if reason != reasonNone && t.Shutdown.KillAt == 0 && t.Shutdown.SignalAt <= at.Now { // it exited before the signal was recorded
-			t.addEvent(ended, cluster.EventKilling, &cluster.EventDetails{Timeout: min(r.spec(i).KillTimeout, at.MaxKill)})
+			t.addEvent(ended, cluster.EventKilling, killingDetails(r.spec(i).KillSignal, min(r.spec(i).KillTimeout, at.MaxKill)))
 		}
 		t.Shutdown = taskShutdown{}
 		t.addEvent(ended, cluster.EventTerminated, &cluster.EventDetails{ExitCode: exit.Code, Signal: exit.Signal,
@@ -411,12 +413,24 @@ func (r allocRecord) withShutdown(i int, reason stopReason, signalAt, now int64)
 }
 
 // withStopSignal records that the i-th task got its kill signal. It is killed forcibly after the
-// timeout.
-func (r allocRecord) withStopSignal(i int, timeout time.Duration, now int64) allocRecord {
+// timeout. signal is "" if it is unknown.
+func (r allocRecord) withStopSignal(i int, signal string, timeout time.Duration, now int64) allocRecord {
 	return r.editTask(i, func(t *taskRecord) {
 		t.Shutdown.KillAt = now + int64(timeout)
-		t.addEvent(now, cluster.EventKilling, &cluster.EventDetails{Timeout: timeout})
+		t.addEvent(now, cluster.EventKilling, killingDetails(signal, timeout))
 	})
+}
+
+// killingDetails describes a stop by a signal, given as in a job or an image, or "" if it is unknown.
+func killingDetails(signal string, timeout time.Duration) *cluster.EventDetails {
+	details := &cluster.EventDetails{Timeout: timeout}
+	signal = strings.TrimPrefix(strings.ToUpper(strings.TrimSpace(signal)), "SIG")
+	if _, err := strconv.Atoi(signal); err == nil {
+		details.Message = "Sent signal " + signal
+	} else if signal != "" {
+		details.Message = "Sent SIG" + signal
+	}
+	return details
 }
 
 // withRestart begins a restart of the i-th task that does not count as a failure, such as for a

@@ -467,10 +467,11 @@ func (r *allocRunner) waitTask(ctx context.Context, i int) {
 func (r *allocRunner) stopTask(ctx context.Context, i int, timeout time.Duration) {
 	d, id := r.driver(r.rec.spec(i)), taskID(r.id, r.rec.Tasks[i].Name, r.rec.Tasks[i].Attempt)
 	signal, log := r.rec.spec(i).KillSignal, r.log.With("task", r.rec.Tasks[i].Name)
-	left := timeout
+	left, name := timeout, ""
 	r.runTaskOp(ctx, i, func() {
 		start := now()
 		for {
+			name = stopSignalName(ctx, d, id, signal)
 			err := signalWithTimeout(ctx, d, id, signal, r.node.config.MaxKillTimeout)
 			if err == nil || errors.Is(err, driver.ErrUnknown) || ctx.Err() != nil { // on shutdown, the next agent sends it
 				return
@@ -488,7 +489,7 @@ func (r *allocRunner) stopTask(ctx context.Context, i int, timeout time.Duration
 			left = timeout
 		}
 	}, func() {
-		r.setRecord(r.rec.withStopSignal(i, left, now()), persistWrite)
+		r.setRecord(r.rec.withStopSignal(i, name, left, now()), persistWrite)
 	})
 }
 
@@ -496,6 +497,17 @@ func signalWithTimeout(ctx context.Context, d driver.Driver, id, signal string, 
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	return d.Signal(ctx, id, signal)
+}
+
+// stopSignalName returns the name of the signal that stops a task, or "" if its driver does not say
+// soon. signal is its kill_signal.
+func stopSignalName(ctx context.Context, d driver.Driver, id, signal string) string {
+	if named, ok := d.(driver.StopSignaler); ok && signal == "" {
+		ctx, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		signal, _ = named.StopSignal(ctx, id) // sending the signal reports the same error
+	}
+	return signal
 }
 
 func (r *allocRunner) destroyTask(ctx context.Context, i int) {

@@ -140,7 +140,7 @@ func (r *allocRunner) scratchDirs() (dirs []string) {
 func (r allocRecord) withEviction(cause string, now int64) allocRecord {
 	for i, t := range r.Tasks {
 		if t.isServing() {
-			r = r.withFailure(i, cause, now).withStopSignal(i, 0, now)
+			r = r.withFailure(i, cause, now).withStopSignal(i, "", 0, now)
 		}
 	}
 	return r

@@ -174,7 +174,7 @@ func (s *execSession) serve(ctx context.Context, p *taskSetup, line []string, te
 		defer cancel()
 		s.keepAlive(ctx)
 	})
-	e := driver.ExecRequest{Command: line, Stdin: stdinR, Stdout: &execWriter{s, ctx, false}, Stderr: &execWriter{s, ctx, true}}
+	e := driver.ExecRequest{Command: line, Stdin: stdinR, Stdout: &execWriter{s, ctx, false}, Stderr: &execWriter{s, ctx, true}, KeepBackground: true}
 	if terminal {
 		e.Terminal = sizes
 		select {

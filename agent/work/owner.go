@@ -50,11 +50,23 @@ func (s *taskSetup) setOwner(uid, gid int) error {
 	}
 	defer root.Close()
 	for _, name := range s.userFiles() {
-		if err := root.Lchown(name, uid, gid); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := chownKeepingMode(root, name, uid, gid); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("change the owner of the task's files to user %d: %w", uid, err)
 		}
 	}
 	return allocfs.ReplaceIn(root, allocfs.ImageUserFile(s.spec.Name), fmt.Appendf(nil, "%d:%d", uid, gid), allocfs.Ownership{Mode: 0o600, UID: -1, GID: -1})
+}
+
+// chownKeepingMode changes a file's owner, and restores the setuid and setgid bits that this clears.
+func chownKeepingMode(root *os.Root, name string, uid, gid int) error {
+	info, err := root.Lstat(name)
+	if err == nil {
+		err = root.Lchown(name, uid, gid)
+	}
+	if err != nil || !info.Mode().IsRegular() || info.Mode()&(fs.ModeSetuid|fs.ModeSetgid) == 0 {
+		return err
+	}
+	return root.Chmod(name, info.Mode())
 }
 
 // userFiles lists the paths in the allocation directory that belong to the task's user, except

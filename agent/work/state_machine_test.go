@@ -287,7 +287,7 @@ func TestExitBeforeSignalIsRecorded(t *testing.T) {
 		r    allocRecord
 		want string
 	}{
-		{"asked, on record", r.withShutdown(0, reasonStop, 2, 2).withStopSignal(0, time.Second, 3), "Killing, Terminated, Killed"},
+		{"asked, on record", r.withShutdown(0, reasonStop, 2, 2).withStopSignal(0, "", time.Second, 3), "Killing, Terminated, Killed"},
 		{"asked, not yet on record", r.withShutdown(0, reasonStop, 2, 2), "Killing, Terminated, Killed"},
 		{"not asked", r.withShutdown(0, reasonStop, 9, 2), "Waiting for shutdown delay, Terminated, Killed"},
 		{"not wanted to end", r, "Terminated, Killed"},

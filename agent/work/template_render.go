@@ -40,6 +40,8 @@ type renderer struct {
 	allowHostFiles bool   // templates may read any file on the host
 	isolated       bool   // the task has its own file system
 	defaultUser    string // the driver's default user
+
+	drivers map[string]driver.Driver // of all tasks, by name
 }
 
 // renderResult holds a task's rendered files and environment at one point in time.
@@ -289,7 +291,7 @@ func (r *renderer) renderTemplate(ctx context.Context, root *os.Root, k *renderR
 		k.gaps = append(k.gaps, what+": "+gap)
 	}
 	mode, _ := strconv.ParseUint(cmp.Or(t.Perms, "0644"), 8, 12)
-	owner := allocfs.Ownership{Mode: fs.FileMode(mode), UID: -1, GID: -1}
+	owner := allocfs.Ownership{Mode: r.fileMode(mode), UID: -1, GID: -1}
 	userOwned := t.Uid == nil && t.Gid == nil && mode&0o004 == 0
 	if userOwned {
 		owner = r.ownership(owner.Mode)
@@ -369,30 +371,6 @@ func (r *renderer) ownership(mode fs.FileMode) allocfs.Ownership {
 		uid, gid = -1, -1
 	}
 	return allocfs.Ownership{Mode: mode, UID: uid, GID: gid}
-}
-
-// write writes the selected files, skipping those that are up to date.
-func (r *renderResult) write(dirs allocfs.Dir, which func(*renderedFile) bool) error {
-	root, err := os.OpenRoot(string(dirs))
-	if err != nil {
-		return fmt.Errorf("write task files: %w", err)
-	}
-	defer root.Close()
-	for i := range r.files {
-		f := &r.files[i]
-		if !which(f) {
-			continue
-		}
-		if current, err := allocfs.ReadIn(root, f.path, int64(len(f.text))); err == nil && bytes.Equal(current, f.text) {
-			if info, err := root.Stat(f.path); err == nil && info.Mode().Perm() == f.owner.Mode.Perm() {
-				continue
-			}
-		}
-		if err := allocfs.ReplaceIn(root, f.path, f.text, f.owner); err != nil {
-			return fmt.Errorf("write %s: %w", f.description, err)
-		}
-	}
-	return nil
 }
 
 // newGaps returns the gaps that later has and r does not.

@@ -20,7 +20,7 @@ import (
 func (n *Node) newRenderer(a *cluster.Allocation, spec *cluster.Task, d driver.Driver) *renderer {
 	dirs := n.allocDir(a.ID)
 	return &renderer{alloc: a, spec: spec, node: n.self.Load(), dirs: dirs, taskDirs: taskDirs(d, dirs, spec.Name), allowHostFiles: n.config.MachineFiles,
-		isolated: hasOwnFilesystem(d), defaultUser: defaultUser(d)}
+		isolated: hasOwnFilesystem(d), defaultUser: defaultUser(d), drivers: n.config.Drivers}
 }
 
 // renderAndWrite renders and writes the task's secrets and tokens and, if templates is set, its
@@ -46,7 +46,7 @@ func (n *Node) renderAndWrite(ctx context.Context, a *cluster.Allocation, spec *
 			if offline && !sub.IsCurrent() {
 				n.log.Info("no server is reachable; starting the task with cached template values", "alloc", a.ID.String(), "job", a.JobID(), "task", spec.Name)
 			}
-			if err := k.write(s.dirs, func(*renderedFile) bool { return true }); err != nil {
+			if err := s.write(&k, func(*renderedFile) bool { return true }); err != nil {
 				return k, err
 			}
 			if waited {
@@ -160,7 +160,7 @@ func (r *allocRunner) watchTemplates(ctx context.Context, rec allocRecord, i int
 				continue
 			}
 			changedFiles = current.changedFiles(&next)
-			if err := next.write(s.dirs, func(f *renderedFile) bool { return slices.Contains(changedFiles, f) }); err != nil { // the disk may have space again soon
+			if err := s.write(&next, func(f *renderedFile) bool { return slices.Contains(changedFiles, f) }); err != nil { // the disk may have space again soon
 				reason, complete, retry = err.Error(), false, time.After(10*time.Second)
 			}
 		}

@@ -4,6 +4,7 @@
 package allocfs
 
 import (
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -49,16 +50,33 @@ type Ownership struct {
 	UID, GID int // -1: unchanged
 }
 
+// apply sets the owner and then the mode, because a change of owner clears the setuid and setgid bits.
+func (o Ownership) apply(file *os.File) error {
+	if o.UID >= 0 || o.GID >= 0 {
+		if err := file.Chown(o.UID, o.GID); err != nil {
+			return err
+		}
+	}
+	return file.Chmod(o.Mode)
+}
+
 // ReplaceIn atomically replaces a file in root. Symlinks cannot lead out of root.
 func ReplaceIn(root *os.Root, relPath string, text []byte, owner Ownership) error {
 	return fstree.WithAccess(root, func() error { return writeAndRename(root, relPath, text, owner) }, path.Dir(relPath))
 }
 
+// maxNameLength is the length of the longest file name, in bytes.
+const maxNameLength = 255
+
 func writeAndRename(root *os.Root, relPath string, text []byte, owner Ownership) error {
 	if err := root.MkdirAll(path.Dir(relPath), 0o755); err != nil {
 		return err
 	}
-	tmp := path.Join(path.Dir(relPath), "."+path.Base(relPath)+".new")
+	name := path.Base(relPath)
+	if len(name) > maxNameLength-len("..new") {
+		name = fmt.Sprintf("%x", sha256.Sum256([]byte(name)))
+	}
+	tmp := path.Join(path.Dir(relPath), "."+name+".new")
 	if err := fstree.RemoveAllIn(root, tmp); err != nil {
 		return err
 	}
@@ -67,11 +85,8 @@ func writeAndRename(root *os.Root, relPath string, text []byte, owner Ownership)
 		return err
 	}
 	_, err = file.Write(text)
-	if err == nil && (owner.UID >= 0 || owner.GID >= 0) {
-		err = file.Chown(owner.UID, owner.GID)
-	}
 	if err == nil {
-		err = file.Chmod(owner.Mode) // override the umask
+		err = owner.apply(file)
 	}
 	if err = errors.Join(err, file.Close()); err == nil {
 		err = root.Rename(tmp, relPath)
@@ -80,6 +95,36 @@ func writeAndRename(root *os.Root, relPath string, text []byte, owner Ownership)
 		root.Remove(tmp)
 	}
 	return err
+}
+
+// OverwriteIn rewrites the regular file that info describes in place, so that its bind mounts show the
+// new text. Readers can see a mix of both texts meanwhile. A full disk leaves the old text.
+func OverwriteIn(root *os.Root, relPath string, info fs.FileInfo, text []byte, owner Ownership) error {
+	if info.Mode()&0o200 == 0 && os.Geteuid() != 0 {
+		if err := root.Chmod(relPath, info.Mode()|0o200); err != nil {
+			return err
+		}
+	}
+	file, err := root.OpenFile(relPath, os.O_WRONLY|NonBlocking, 0)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	now, err := file.Stat()
+	if err != nil {
+		return err
+	}
+	if !os.SameFile(info, now) {
+		return fmt.Errorf("%s was replaced while it was being written", relPath)
+	}
+	shared := min(now.Size(), int64(len(text)))
+	if _, err := file.WriteAt(text[shared:], shared); err != nil { // first what needs more space
+		return errors.Join(err, file.Truncate(now.Size()))
+	}
+	if _, err := file.WriteAt(text[:shared], 0); err != nil {
+		return err
+	}
+	return errors.Join(file.Truncate(int64(len(text))), owner.apply(file), file.Close())
 }
 
 // ReadIn reads a regular file in root, of at most limit bytes.
