@@ -21,9 +21,13 @@ func TestRuntimeParity(t *testing.T) {
 		t.Skip("optional: this machine has no Docker engine, and nobody compares its containers with those that need none")
 	}
 	w := tempEnv(t)
-	var agents []parity.Agent
-	for _, engine := range []string{"docker", "built-in"} {
-		config := `plugin "docker" {
+	parity.Test(t, w.startParityAgent(t, "docker"), w.startParityAgent(t, "built-in"))
+}
+
+// startParityAgent starts an agent with the given container engine that allows all options.
+func (e *testEnv) startParityAgent(t *testing.T, engine string) parity.Agent {
+	t.Helper()
+	config := `plugin "docker" {
   config {
     engine           = "` + engine + `"
     allow_privileged = true
@@ -34,21 +38,19 @@ func TestRuntimeParity(t *testing.T) {
   }
 }
 `
-		if err := os.WriteFile(filepath.Join(w.dir, engine+".hcl"), []byte(config), 0o644); err != nil {
-			t.Fatal(err)
-		}
-		if err := w.launch(engine); err != nil {
-			t.Fatal(err)
-		}
-		if err := w.awaitReady(); err != nil {
-			t.Fatal(err)
-		}
-		client, err := api.New(api.Config{Address: "unix://" + w.socket(engine)})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(client.Close)
-		agents = append(agents, parity.Agent{Client: client, Dir: filepath.Join(w.dir, engine)})
+	if err := os.WriteFile(filepath.Join(e.dir, engine+".hcl"), []byte(config), 0o644); err != nil {
+		t.Fatal(err)
 	}
-	parity.Test(t, agents[0], agents[1])
+	if err := e.launch(engine); err != nil {
+		t.Fatal(err)
+	}
+	if err := e.awaitReady(); err != nil {
+		t.Fatal(err)
+	}
+	client, err := api.New(api.Config{Address: "unix://" + e.socket(engine)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(client.Close)
+	return parity.Agent{Client: client, Dir: filepath.Join(e.dir, engine)}
 }

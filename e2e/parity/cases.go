@@ -1,5 +1,14 @@
 package parity
 
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+)
+
 // testCase is a task and its expected outcome.
 type testCase struct {
 	name           string
@@ -13,6 +22,12 @@ type testCase struct {
 	wantOutput     []string // texts that stdout must contain under both runtimes
 	// reasons for intended differences, by path.Match pattern of the line's name
 	allowedDiffs map[string]string
+
+	driver        string // "" means docker
+	engineMayFail string // why some Docker versions do not start the task
+	inUserNS      bool   // the case also runs in a user namespace; see TestInUserNamespace
+	// whenReady, if not nil, is called once the task has printed "ready".
+	whenReady func(ctx context.Context, client *api.Client, alloc cluster.ID) error
 }
 
 // notStarted is the outcome of a task that fails to start.
@@ -28,6 +43,28 @@ var commonDiffs = map[string]string{
 }
 
 const longKillTimeout = `kill_timeout = "20s"`
+
+// script returns the config lines that run a shell script, which first prints "start".
+func script(text string) string {
+	return fmt.Sprintf("args = [\"/bin/sh\", \"-c\", %q]\n", "echo start; "+text)
+}
+
+// putVariable changes the template of case template-as-file.
+func putVariable(ctx context.Context, client *api.Client, _ cluster.ID) error {
+	_, err := client.PutVariable(ctx, &cluster.Variable{Path: "nomad/jobs/template-as-file", Items: map[string]string{"a": "b"}}, nil)
+	return err
+}
+
+// execInBackground leaves a process behind, which signals the task after a second command has run.
+func execInBackground(ctx context.Context, client *api.Client, alloc cluster.ID) error {
+	for i, command := range []string{`(until test -e /tmp/go; do sleep 0.1; done; kill -USR1 1) &`, `touch /tmp/go`} {
+		_, err := client.Exec(ctx, api.Exec{Alloc: alloc, Command: []string{"/bin/sh", "-c", command}, Stdout: io.Discard, Stderr: io.Discard}, api.Query{})
+		if err != nil && i == 0 { // the task may exit before the second has returned
+			return err
+		}
+	}
+	return nil
+}
 
 var testCases = []testCase{
 	// Images of all kinds, without overrides.
@@ -93,8 +130,40 @@ var testCases = []testCase{
 	// Output.
 	{name: "says", image: "plain", config: `args = ["say"]`, wantEnd: "exit 3", allowedDiffs: map[string]string{"stdout 303": "an engine's log keeps only text; the built-in runtime keeps all bytes"}},
 
+	// What images expect of a runtime.
+	{name: "mtab", image: "shell", config: script(`grep -c " /proc proc " /etc/mtab`), wantOutput: []string{"1\n"}, inUserNS: true},
+	{name: "deleted-files", image: "unusual", config: script(`ls /opaque; rm -r /tree && mkdir /tree && ls /tree && echo empty`), wantOutput: []string{"start\nnew\nempty\n"}, inUserNS: true},
+	{name: "foreign-xattr", image: "apple", config: script(`cat /file`), wantOutput: []string{"text"}, engineMayFail: "Docker 25 and later refuse attributes that the file system lacks"},
+	{name: "image-volumes", image: "unusual", config: script(`cd /data; i=$(stat -c %i old); mv old new; test $i = $(stat -c %i new) && echo renamed; ls -d /relative`),
+		wantOutput: []string{"renamed\n/relative\n"}, inUserNS: true},
+	{name: "volume-keeps-metadata", image: "files", config: "mount {\n  type = \"volume\"\n  target = \"/f\"\n}", wantOutput: []string{"security.capability=01", "links 2"},
+		allowedDiffs: map[string]string{"list /f/noted": "older engines copy no attribute but the capabilities"}},
+	{name: "log-through-init", image: "shell", config: script(`echo logged >/proc/1/fd/1`) + "init = true", task: `user = "app"`, wantOutput: []string{"logged\n"}, inUserNS: true},
+	{name: "mount-below-proc", image: "shell", config: script(`cat /proc/meminfo`) + `volumes = ["local/meminfo:/proc/meminfo:ro"]`,
+		task: "template {\n  destination = \"local/meminfo\"\n  data = \"MemTotal: 1 kB\"\n}", wantOutput: []string{"MemTotal: 1 kB"}, inUserNS: true},
+	{name: "mount-over-sysctls", image: "shell", config: script(`true`) + `volumes = ["local:/proc/sys"]`, wantEnd: notStarted},
+	{name: "device-as-volume", image: "shell", config: script(`head -c 4 /dev/random | wc -c`) + `volumes = ["/dev/urandom:/dev/random"]`, wantOutput: []string{"4\n"}},
+	{name: "dev-as-volume", image: "shell", config: script(`echo x >/dev/null && echo written`) + `volumes = ["/dev:/dev"]`, wantOutput: []string{"written\n"}},
+	{name: "device-owner", image: "shell", config: script(`chown app /dev/own && chmod 660 /dev/own && touch /dev/null && stat -c "%u %a" /dev/own`) +
+		`devices = [{ host_path = "/dev/zero", container_path = "/dev/own" }]`, wantOutput: []string{"1000 660\n"}},
+	{name: "other-device", image: "shell", config: script(`mknod /tmp/other b 240 0 && cat /tmp/other 2>&1; true`), wantOutput: []string{"Operation not permitted"}},
+	{name: "privileged", image: "shell", config: script(`echo x >/dev/null && echo written`) + "privileged = true", wantOutput: []string{"written\n"}, inUserNS: true,
+		engineMayFail: "older engines need all capabilities themselves"},
+	{name: "tmpfs-options", driver: "podman", image: "shell", config: script(`cp /bin/busybox /run && /run/busybox stat -c %a /run; grep -o "size=4096k" /proc/mounts`) +
+		`tmpfs = ["/run:exec,size=4m,mode=750"]`, wantOutput: []string{"750\nsize=4096k\n"}},
+	{name: "template-as-file", image: "shell", config: script(`trap "cat /etc/app.conf; exit 0" HUP; cat /etc/app.conf; echo ready; sleep 1000 & wait`) + `volumes = ["local/app.conf:/etc/app.conf"]`,
+		task: `
+template {
+  destination   = "local/app.conf"
+  data          = "{{ range nomadVarList \"nomad/jobs/template-as-file\" }}new{{ else }}old{{ end }}\n"
+  splay         = "0s"
+  change_mode   = "signal"
+  change_signal = "SIGHUP"
+}`, whenReady: putVariable, wantOutput: []string{"old\nready\nnew\n"}},
+	{name: "exec-in-background", image: "shell", config: script(`trap "echo survived; exit 0" USR1; echo ready; sleep 1000 & wait`), whenReady: execInBackground, wantOutput: []string{"survived\n"}, inUserNS: true},
+
 	// Privileges.
-	{name: "tries", image: "plain", config: `args = ["try"]`, allowedDiffs: map[string]string{"try to write to it": "device files that a container creates do not work"}},
+	{name: "tries", image: "plain", config: `args = ["try"]`},
 	{name: "tries-as-somebody", image: "named", config: `args = ["try"]`},
 	{name: "read-only", image: "plain", config: "args = [\"try\"]\nreadonly_rootfs = true"},
 	{name: "read-only-with-volumes", image: "keeps", config: "args = [\"list\", \"/data\", \"/empty\", \"/made\"]\nreadonly_rootfs = true"},
@@ -142,7 +211,9 @@ dns_options        = ["ndots:3"]`,
 		allowedDiffs: map[string]string{"name <short>": "the name of the group's network is there too", "name me": "each node has its own addresses"}},
 	{name: "namespaces-of-the-node", image: "plain", config: "ipc_mode = \"host\"\ncgroupns = \"host\""},
 	{name: "network-of-the-node", image: "plain", config: `network_mode = "host"`},
-	{name: "no-network", image: "plain", config: `network_mode = "none"`},
+	{name: "no-network", image: "plain", config: `network_mode = "none"`, inUserNS: true, wantOutput: []string{"ip_unprivileged_port_start\t\"0"}},
+	{name: "hostname-on-host-network", image: "plain", config: "network_mode = \"host\"\nhostname = \"me\""},
+	{name: "hostname-without-network", image: "plain", config: "network_mode = \"none\"\nhostname = \"me\""},
 	{name: "network-of-the-group", image: "plain", group: "network {\n  mode = \"bridge\"\n  hostname = \"shared\"\n  port \"http\" {\n    to = 80\n  }\n}", allowedDiffs: map[string]string{"env *_http": "each node has its own ports and addresses"}},
 	{name: "port", image: "plain", config: `ports = ["http"]`, group: "network {\n  port \"http\" {\n    to = 80\n  }\n}", allowedDiffs: map[string]string{"env *_http": "each node has its own ports and addresses"}},
 }

@@ -16,8 +16,12 @@ func (c testCase) compare(t *testing.T, engine, builtin outcome) {
 		t.Log("the engine did not notice that memory ran out") // the engine's OOM event is separate from the exit, and can be missed
 		engine.ended = starved
 	}
-	c.check(t, "engine", engine, wanted)
 	c.check(t, "built-in", builtin, cmp.Or(c.wantEndBuiltin, wanted))
+	if c.engineMayFail != "" && engine.ended == notStarted {
+		t.Log("the engine did not start it: ", c.engineMayFail)
+		return
+	}
+	c.check(t, "engine", engine, wanted)
 	engineFacts, builtinFacts := facts(engine), facts(builtin)
 	for _, name := range slices.Sorted(maps.Keys(union(engineFacts, builtinFacts))) {
 		if engineFacts[name] != builtinFacts[name] && !matchesAny(c.allowedDiffs, name) && !matchesAny(commonDiffs, name) {

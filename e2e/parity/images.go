@@ -68,7 +68,7 @@ func (e entry) withXattr(name, v string) entry {
 func images(probeBinary, shell string) map[string]image {
 	probe := layer{program("probe", probeBinary)}
 	sh := layer{directory("bin"), program("bin/busybox", shell), directory("tmp").withMode(0o1777), directory("root").withMode(0o700), directory("var"), directory("var/tmp").withMode(0o1777)}
-	for _, applet := range strings.Fields("sh cat echo ls sleep id env pwd kill true false mkdir touch chmod stat head printf test hostname") {
+	for _, applet := range strings.Fields("sh cat echo ls sleep id env pwd kill true false mkdir touch chmod stat head printf test hostname grep rm mv cp wc chown mknod") {
 		sh = append(sh, link("bin/"+applet, "busybox"))
 	}
 	users := layer{directory("etc"), directory("home"), directory("home/app").ownedBy(1000, 1001), directory("tmp").withMode(0o1777),
@@ -103,6 +103,12 @@ func images(probeBinary, shell string) map[string]image {
 			{directory("f").modifiedAt(1e9), file("f/opaque/.wh..wh..opq", ""), file("f/opaque/new", "new").modifiedAt(1e9), file("f/.wh.gone", ""), file("f/.wh.removed", ""), file("f/changed", "two").modifiedAt(1e9), file("f/.wh.folder-later", ""), directory("f/folder-later").modifiedAt(1e9), file("f/.wh.file-later", ""), file("f/file-later", "y").modifiedAt(1e9)},
 			{directory("f").modifiedAt(1e9), directory("f/gone").modifiedAt(1e9), file("f/gone/again", "a").modifiedAt(1e9), directory("f/opaque").modifiedAt(1e9)},
 		}, v1.Config{Entrypoint: []string{"/probe", "list", "/f"}}},
+		"unusual": {[]layer{sh,
+			{directory("opaque"), file("opaque/old", ""), directory("tree"), file("tree/file", ""), directory("data"), directory("data/old"), file("data/old/file", "")},
+			{directory("opaque"), file("opaque/.wh..wh..opq", ""), file("opaque/new", ""), directory("marked").withXattr("trusted.overlay.impure", "y"),
+				{tar.Header{Name: "null", Mode: 0o666, Typeflag: tar.TypeChar, Devmajor: 1, Devminor: 3}, ""}, hardLink("void", "null")},
+		}, v1.Config{Env: []string{"PATH=/bin"}, Volumes: map[string]struct{}{"/data": {}, "relative": {}}}},
+		"apple": {[]layer{sh, {file("file", "text").withXattr("com.apple.provenance", "abc")}}, v1.Config{Env: []string{"PATH=/bin"}}},
 		"links": {[]layer{{directory("etc"), directory("usr/bin"), link("bin", "usr/bin"), program("usr/bin/probe", probeBinary), link("etc/resolv.conf", "../run/resolv.conf"), link("etc/hostname", "/run/hostname"), directory("run"), link("var", "usr"), link("tmp", "/run")}},
 			v1.Config{Entrypoint: []string{"probe"}, Env: []string{"PATH=/bin"}}},
 		"labelled": {[]layer{probe}, v1.Config{Entrypoint: []string{"/probe", "serve"}, Labels: map[string]string{"a": "b"}, ExposedPorts: map[string]struct{}{"80/tcp": {}, "53/udp": {}},

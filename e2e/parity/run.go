@@ -1,11 +1,13 @@
 package parity
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
 	"os/exec"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -47,7 +49,7 @@ job %q {
     }
     %s
     task "it" {
-      driver = "docker"
+      driver = %q
       config {
         image = %q
         %s
@@ -60,7 +62,7 @@ job %q {
     }
   }
 }
-`, c.name, c.group, registry+"/"+c.image+":1", c.config, c.task)
+`, c.name, c.group, cmp.Or(c.driver, "docker"), registry+"/"+c.image+":1", c.config, c.task)
 }
 
 // run runs the case's job on the agent, stops it if it is a server, and returns its outcome.
@@ -80,17 +82,21 @@ func (a Agent) run(ctx context.Context, registry string, one testCase) (o outcom
 	over := func(alloc api.AllocListStub) (bool, error) {
 		return alloc.TaskStates["it"].State == cluster.TaskDead, nil
 	}
-	if one.serves {
-		if _, err := a.wait(ctx, one.name, func(alloc api.AllocListStub) (bool, error) {
+	if one.serves || one.whenReady != nil {
+		alloc, err := a.wait(ctx, one.name, func(alloc api.AllocListStub) (bool, error) {
 			if is, _ := over(alloc); is {
 				return true, nil
 			}
 			text, err := a.output(ctx, alloc.ID, "stdout")
 			return strings.Contains(text, "ready\n"), err
-		}); err != nil {
-			return o, err
+		})
+		if err == nil && one.whenReady != nil {
+			err = one.whenReady(ctx, a.Client, alloc.ID)
 		}
-		if _, err := a.Client.DeregisterJob(ctx, one.name, false, api.Query{}); err != nil {
+		if err == nil && one.serves {
+			_, err = a.Client.DeregisterJob(ctx, one.name, false, api.Query{})
+		}
+		if err != nil {
 			return o, err
 		}
 	}
@@ -214,5 +220,28 @@ func Test(t *testing.T, engine, builtin Agent) {
 	}
 	for j, one := range testCases {
 		t.Run(one.name, func(t *testing.T) { one.compare(t, outcomes[0][j], outcomes[1][j]) })
+	}
+}
+
+// TestInUserNamespace runs some cases on an agent with the built-in runtime in a user namespace, and
+// checks the outcomes that both runtimes have outside.
+func TestInUserNamespace(t *testing.T, builtin Agent) {
+	all, used := images(programs(t)), map[string]image{}
+	cases := slices.DeleteFunc(slices.Clone(testCases), func(c testCase) bool { return !c.inUserNS })
+	for _, one := range cases {
+		used[one.image] = all[one.image]
+	}
+	registry := publish(t, used)
+	for _, one := range cases {
+		t.Run(one.name, func(t *testing.T) {
+			t.Parallel()
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+			defer cancel()
+			o, err := builtin.run(ctx, registry, one)
+			if err != nil {
+				t.Fatal(err)
+			}
+			one.check(t, "built-in", o, cmp.Or(one.wantEnd, "exit 0"))
+		})
 	}
 }
