@@ -32,8 +32,8 @@ func isFirewalldOwner(conn *nftables.Conn) (bool, error) {
 	}), nil
 }
 
-// firewalldProblem returns the commands that an operator must run if firewalld owns its table and
-// has no zone for some of our interfaces, and otherwise "".
+// firewalldProblem returns a message with the commands that an operator must run if firewalld has no
+// zone for some of our interfaces, and otherwise "".
 func (n *Networks) firewalldProblem(conn *nftables.Conn, chains map[foreignChain]*nftables.Chain) (string, error) {
 	missing := n.firewalldInterfaces()
 	for it, c := range chains {
@@ -44,6 +44,9 @@ func (n *Networks) firewalldProblem(conn *nftables.Conn, chains map[foreignChain
 		if err != nil {
 			return "", fmt.Errorf("list the rules of firewalld: %w", err)
 		}
+		if slices.ContainsFunc(rules, trustsEverything) {
+			return "", nil
+		}
 		missing = slices.DeleteFunc(missing, func(name string) bool {
 			return slices.ContainsFunc(rules, func(r *nftables.Rule) bool { return matchesInputInterface(r, strings.TrimSuffix(name, "+")) })
 		})
@@ -52,6 +55,15 @@ func (n *Networks) firewalldProblem(conn *nftables.Conn, chains map[foreignChain
 		return "", nil
 	}
 	return "firewalld rejects traffic from allocations in bridge mode: " + firewalldRemedy(missing), nil
+}
+
+// trustsEverything reports whether a rule makes "trusted" the default zone.
+func trustsEverything(r *nftables.Rule) bool {
+	if len(r.Exprs) != 1 {
+		return false
+	}
+	verdict, ok := r.Exprs[0].(*expr.Verdict)
+	return ok && verdict.Chain == "filter_FWD_trusted"
 }
 
 // firewalldInterfaces returns our interfaces as firewalld names them, where + is a wildcard.

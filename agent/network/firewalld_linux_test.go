@@ -62,4 +62,9 @@ add rule inet firewalld filter_FORWARD_POLICIES oifname "cl-*" counter`)
 	if got := host.FirewallWarning(); got != "" {
 		t.Errorf("without networks, the warning is %q", got)
 	}
+
+	run("flush chain inet firewalld filter_FORWARD_POLICIES")
+	expectProblem(problem)
+	run("add chain inet firewalld filter_FWD_trusted\nadd rule inet firewalld filter_FORWARD_POLICIES goto filter_FWD_trusted")
+	expectProblem("")
 }
