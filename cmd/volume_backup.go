@@ -152,7 +152,7 @@ func (c *cmdContext) backupPairs(client *api.Client, v *cluster.Volume) (list []
 		if p, err := client.VolumeProgress(c.ctx(), v.ID); err != nil {
 			how = fmt.Sprintf("node %s is unreachable; retrying", c.nodeName(client, m.To))
 		} else if how += ", " + termfmt.Bytes(p.Bytes) + " so far"; p.Fault != "" {
-			how += "; retrying after error: " + p.Fault
+			how += "; retrying after error: " + p.Fault + oldNodeHint(p.Fault)
 		}
 		list = append(list, pair{"Moving", fmt.Sprintf("from %s to %s: %s", c.nodeName(client, m.From), c.nodeName(client, m.To), how)})
 	}
@@ -262,6 +262,9 @@ func (c *cmdContext) restoreVolume() error {
 		err = fmt.Errorf("restore volume %q: its content is unchanged: %s: %w", v.Name, shown, progress.readErr)
 	}
 	if err != nil {
+		if hint := oldNodeHint(err.Error()); hint != "" {
+			err = fmt.Errorf("%w%s", err, hint)
+		}
 		// A volume that was created here is deleted again, unless a job already waits for it.
 		if target == nil && client.DeleteVolume(context.WithoutCancel(c.ctx()), v.ID, false) != nil || target != nil && target.NodeLost {
 			c.out.Warn("%s", retryRestoreHint(v))
@@ -276,6 +279,15 @@ func (c *cmdContext) restoreVolume() error {
 	}
 	c.out.Line("Restored volume %q on node %s from %s: %s", v.Name, c.nodeName(client, v.NodeID), shown, termfmt.Bytes(progress.total))
 	return nil
+}
+
+// oldNodeHint returns an explanation to append to a node's error, or "". Version 0.2.0 reports a
+// whiteout or device file (tar types 3 and 4) as damage, with no error code of its own.
+func oldNodeHint(nodeError string) string {
+	if strings.HasSuffix(nodeError, " is of the kind '3'") || strings.HasSuffix(nodeError, " is of the kind '4'") {
+		return " (the data is not damaged, but the node's version cannot read whiteouts and device files: upgrade the node)"
+	}
+	return ""
 }
 
 // retryRestoreHint returns the advice for a volume that still waits for its backup.
@@ -391,7 +403,7 @@ func (c *cmdContext) monitorMove(client *api.Client, v *cluster.Volume) (*cluste
 			return nil, fmt.Errorf("move volume %q: the move was canceled: the volume stays on node %s", v.Name, c.nodeName(client, now.NodeID))
 		}
 		p, err := client.VolumeProgress(c.ctx(), v.ID)
-		problem := p.Fault
+		problem := p.Fault + oldNodeHint(p.Fault)
 		if err != nil {
 			problem = fmt.Sprintf("node %s is unreachable", c.nodeName(client, to))
 		}

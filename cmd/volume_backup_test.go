@@ -25,7 +25,7 @@ type volumeFixture struct {
 	moving  map[string]int    // polls until the move finishes
 	notes   int
 	cut     bool   // abort archive downloads
-	failure error  // the reason that an aborted download ends with
+	failure error  // the node's error in an aborted download or a restore
 	warning string // of a restore
 }
 
@@ -54,6 +54,9 @@ func (c *volumeFixture) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		_, err := stream.ReadFrom(r.Body)
 		if err == nil {
 			_, err = volume.Verify(r.Context(), bytes.NewReader(stream.Bytes()))
+		}
+		if c.failure != nil {
+			err = c.failure
 		}
 		if err == nil && c.content[id] != nil && r.URL.Query().Get("replace") != "true" {
 			err = cluster.Errorf(cluster.CodeRejected, "it is not empty")
@@ -114,7 +117,9 @@ func TestVolumesAreBackedUpAndRestored(t *testing.T) {
 	c.want(exitcode.Error, "node n1 aborted the transfer", "volume", "backup", "db", dir+"/half.tar")
 	c.failure = errors.New("read rows: input/output error")
 	c.want(exitcode.Error, "the volume's node reported: read rows: input/output error", "volume", "backup", "db", dir+"/half.tar")
-	c.cut = false
+	c.cut, c.failure = false, errors.New(`it is damaged: "whiteout" is of the kind '3'`)
+	c.want(exitcode.Error, "upgrade the node", "volume", "restore", "-replace", "db", dir)
+	c.failure = nil
 	if entries, _ := os.ReadDir(dir); len(entries) != 2 {
 		t.Errorf("there are %v", entries)
 	}
