@@ -59,7 +59,6 @@ func (a *agent) openClient() error {
 		a.openOverlay()
 	}
 	reserved := c.Client.Reserved
-	maxDownload, unpacked := c.Client.Artifact.Limits()
 	a.client, err = work.Open(work.Config{
 		Dir: a.dir.Client(), AllocDir: a.dir.Allocs(), NodeID: a.id, Name: c.Name, Datacenter: c.Datacenter,
 		NodePool: c.Client.NodePool, NodeClass: c.Client.NodeClass, Meta: c.Client.Meta,
@@ -81,7 +80,7 @@ func (a *agent) openClient() error {
 		FirewallWarning: firewallWarning,
 		Resolvers:       func() []netip.Addr { return a.networks.Resolvers() },
 		MachineFiles:    c.Client.Template.DisableFileSandbox,
-		Artifacts:       artifact.Config{Timeout: c.Client.Artifact.Timeout, MaxBytes: maxDownload, MaxUnpacked: unpacked, MaxFiles: c.Client.Artifact.MaxFiles},
+		Artifacts:       artifactConfig(c.Client.Artifact),
 	})
 	return err
 }
@@ -152,4 +151,10 @@ func (a *agent) runClient(ctx context.Context) error {
 		return wrapRunError("client", a.client.Run(ctx))
 	})
 	return group.Wait()
+}
+
+func artifactConfig(c config.Artifacts) artifact.Config {
+	maxDownload, unpacked := c.Limits()
+	return artifact.Config{Timeout: c.Timeout, MaxBytes: maxDownload, MaxUnpacked: unpacked, MaxFiles: c.MaxFiles,
+		Proxy: artifact.ProxyFunc(c.Proxies(os.Getenv)), ProxyResolvesNames: c.ProxyResolvesNames}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/pki"
+	"github.com/cluster/cluster/server/planner"
 	"github.com/cluster/cluster/server/web"
 )
 
@@ -36,7 +37,8 @@ func (a *agent) openServer() (err error) {
 		Dir: a.dir.Server(), Identity: a.identity, Name: a.cfg.Name, Bootstrap: a.cfg.Bootstrap, Closed: a.cfg.ACL.Enabled != config.RoleOff, Gossip: a.directory.GossipAddress,
 		Raft: a.rpcPort.Raft(), Beats: a.rpcPort.Heartbeats(), Dialer: a.dialer, Advertise: a.advertised.RPC, Members: a.directory, Logger: a.logger,
 		Remembered: a.directory.Servers(), NewestEpoch: a.directory.NewestEpoch, TrackedVersions: a.cfg.Server.TrackedVersions,
-		Measure: a.allocUsage, Count: a.ingressCount, Services: func(host string) []netip.AddrPort { return nodedns.ResolveService(a.directory.Catalog(), host) },
+		Prometheus: planner.PrometheusAccess(a.cfg.Server.Prometheus),
+		Measure:    a.allocUsage, Count: a.ingressCount, Services: func(host string) []netip.AddrPort { return nodedns.ResolveService(a.directory.Catalog(), host) },
 	})
 	if err != nil {
 		return err

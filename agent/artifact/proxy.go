@@ -18,6 +18,8 @@ import (
 	"net/netip"
 	"net/url"
 	"strings"
+
+	"golang.org/x/net/http/httpproxy"
 )
 
 // resolveNamesHint is the remedy if only the proxy can resolve names, or if it accepts only names.
@@ -25,6 +27,26 @@ const resolveNamesHint = "to give the proxy host names instead of IP addresses, 
 
 // proxyError is a complete message about a proxy.
 type proxyError struct{ error }
+
+// ProxyFunc returns a function for Config.Proxy. Its arguments have the meaning of the environment
+// variables HTTP_PROXY, HTTPS_PROXY and NO_PROXY. A request that needs an invalid proxy fails.
+func ProxyFunc(httpProxy, httpsProxy, noProxy string) func(*url.URL) (*url.URL, error) {
+	needsProxy := (&httpproxy.Config{HTTPProxy: "proxy", HTTPSProxy: "proxy", NoProxy: noProxy}).ProxyFunc() // it would ignore invalid URLs
+	return func(u *url.URL) (*url.URL, error) {
+		text := map[string]string{"http": httpProxy, "https": httpsProxy}[u.Scheme]
+		if needed, err := needsProxy(u); needed == nil || text == "" {
+			return nil, err
+		}
+		if !strings.Contains(text, "://") {
+			text = "http://" + text
+		}
+		proxy, err := url.Parse(text)
+		if err != nil || proxy.Hostname() == "" || proxy.Scheme != "http" && proxy.Scheme != "https" { // the text may have a password
+			return nil, fmt.Errorf("the node's %s_PROXY is not an HTTP proxy: expected a URL such as http://proxy.example:3128", strings.ToUpper(u.Scheme))
+		}
+		return proxy, nil
+	}
+}
 
 // proxyRouter is the transport of one artifact. It chooses the route of each request, including
 // redirects.

@@ -3,6 +3,7 @@ package artifact
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -137,5 +138,20 @@ func TestProxyKeepsAddressFilter(t *testing.T) {
 				t.Errorf("the proxy got %q, want %q", got, expand(c.requests))
 			}
 		})
+	}
+}
+
+func TestProxyFunc(t *testing.T) {
+	proxyFor := ProxyFunc("proxy.test:3128", "socks5://me:sesame@proxy.test", ".inside.test,10.0.0.0/8")
+	for address, want := range map[string]string{
+		"http://files.test/a":        "http://proxy.test:3128 <nil>",
+		"http://files.inside.test/a": "<nil> <nil>",
+		"https://10.1.2.3/a":         "<nil> <nil>",
+		"https://files.test/a":       "<nil> the node's HTTPS_PROXY is not an HTTP proxy: expected a URL such as http://proxy.example:3128",
+	} {
+		u, _ := url.Parse(address)
+		if got := fmt.Sprint(proxyFor(u)); got != want {
+			t.Errorf("%s: %s, want %s", address, got, want)
+		}
 	}
 }

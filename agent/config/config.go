@@ -141,9 +141,10 @@ type Server struct {
 	// identity tokens use it as their OIDC issuer. The API serves
 	// `/.well-known/openid-configuration` there, so other systems can discover the signing keys.
 	// Use the same value on all servers.
-	OIDCIssuer string   `hcl:"oidc_issuer" default:"none" mild:"yes"`
-	Backup     Backup   `hcl:"backup"`
-	_          noEffect `later:"server_join encrypt heartbeat_grace min_heartbeat_ttl max_heartbeats_per_second failover_heartbeat_ttl job_gc_interval job_gc_threshold eval_gc_threshold batch_eval_gc_threshold deployment_gc_threshold node_gc_threshold csi_plugin_gc_threshold csi_volume_claim_gc_threshold acl_token_gc_threshold root_key_gc_threshold root_key_rotation_threshold num_schedulers enabled_schedulers default_scheduler_config enable_event_broker event_buffer_size job_default_priority job_max_priority job_max_count search plan_rejection_tracker raft_protocol raft_multiplier raft_snapshot_threshold raft_snapshot_interval raft_trailing_logs raft_logstore raft_boltdb rejoin_after_leave authoritative_region upgrade_version redundancy_zone non_voting_server license_path client_introduction start_timeout data_dir start_join retry_join retry_interval retry_max"`
+	OIDCIssuer string     `hcl:"oidc_issuer" default:"none" mild:"yes"`
+	Backup     Backup     `hcl:"backup"`
+	Prometheus Prometheus `hcl:"prometheus"`
+	_          noEffect   `later:"server_join encrypt heartbeat_grace min_heartbeat_ttl max_heartbeats_per_second failover_heartbeat_ttl job_gc_interval job_gc_threshold eval_gc_threshold batch_eval_gc_threshold deployment_gc_threshold node_gc_threshold csi_plugin_gc_threshold csi_volume_claim_gc_threshold acl_token_gc_threshold root_key_gc_threshold root_key_rotation_threshold num_schedulers enabled_schedulers default_scheduler_config enable_event_broker event_buffer_size job_default_priority job_max_priority job_max_count search plan_rejection_tracker raft_protocol raft_multiplier raft_snapshot_threshold raft_snapshot_interval raft_trailing_logs raft_logstore raft_boltdb rejoin_after_leave authoritative_region upgrade_version redundancy_zone non_voting_server license_path client_introduction start_timeout data_dir start_join retry_join retry_interval retry_max"`
 }
 
 // Backup schedules automatic backups of the cluster state on this server, like `cluster operator
@@ -252,7 +253,7 @@ type VolumeBackup struct {
 	EnvFile string `hcl:"env_file" default:"the agent's environment"`
 }
 
-// Artifacts limits the downloads of `artifact` blocks.
+// Artifacts configures the downloads of `artifact` blocks.
 type Artifacts struct {
 	// The timeout for downloading one artifact.
 	Timeout time.Duration `hcl:"http_read_timeout"`
@@ -261,8 +262,19 @@ type Artifacts struct {
 	// The maximum total size of an unpacked archive.
 	MaxUnpacked string `hcl:"decompression_size_limit"`
 	// The maximum number of files, directories and links in an archive.
-	MaxFiles int      `hcl:"decompression_file_count_limit"`
-	_        noEffect `later:"gcs_timeout git_timeout hg_timeout s3_timeout disable_artifact_inspection disable_filesystem_isolation filesystem_isolation_extra_paths set_environment_variables"`
+	MaxFiles int `hcl:"decompression_file_count_limit"`
+	// The URL of an HTTP proxy for all downloads except Git over SSH, such as
+	// `http://USER:PASSWORD@proxy.example:3128`. See [proxies](../guides/artifacts.md#use-a-proxy).
+	Proxy string `hcl:"proxy" default:"none"`
+	// Comma-separated hosts, domains and CIDR ranges to reach without the proxy.
+	NoProxy string `hcl:"no_proxy" default:"none"`
+	// Whether the proxy gets host names instead of IP addresses that the node has checked. The proxy
+	// must then block loopback, link-local and cloud metadata addresses itself.
+	ProxyResolvesNames bool `hcl:"proxy_resolves_names"`
+	// Comma-separated variables of the agent's environment that apply if `proxy` or `no_proxy` is
+	// unset: `HTTP_PROXY`, `HTTPS_PROXY`, `NO_PROXY` or their lowercase forms.
+	Variables string   `hcl:"set_environment_variables" default:"none"`
+	_         noEffect `later:"gcs_timeout git_timeout hg_timeout s3_timeout disable_artifact_inspection disable_filesystem_isolation filesystem_isolation_extra_paths"`
 }
 
 // Templates controls which files `template` blocks may read.

@@ -142,6 +142,10 @@ func (d *configDecoder) decodeLenient(i item, path string, target reflect.Value)
 		err = checkLenient(target.Interface())
 	}
 	if err == nil {
+		if a, ok := target.Interface().(Artifacts); ok && len(a.unusedVariables()) > 0 {
+			d.warnings = append(d.warnings, Warning{i.pos.File, i.pos.Line,
+				path + ".set_environment_variables supports only proxy variables, and has no effect for " + strings.Join(a.unusedVariables(), ", ")})
+		}
 		return
 	}
 	target.Set(previous)

@@ -257,6 +257,9 @@ func (c *Agent) checkServer() error {
 			return err
 		}
 	}
+	if err := c.Server.Prometheus.check(); err != nil {
+		return err
+	}
 	if err := checkLenient(c.Server.OIDCIssuer); err != nil {
 		return err
 	}
@@ -387,7 +390,7 @@ func checkArtifacts(a *Artifacts) error {
 	if a.Timeout <= 0 || a.MaxFiles <= 0 {
 		return fmt.Errorf("client.artifact.http_read_timeout is %s and client.artifact.decompression_file_count_limit is %d: both must be greater than 0", a.Timeout, a.MaxFiles)
 	}
-	return nil
+	return a.checkProxy()
 }
 
 func checkHostVolumes(all map[string]HostVolume) error {
