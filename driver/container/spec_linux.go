@@ -62,6 +62,7 @@ type Launcher struct {
 	stub       *stubProgram
 	errPipe    [2]int // the stub reports failures on this pipe
 	command    string
+	execHeader []byte     // of command, for errors
 	namespaces []*os.File // namespaces of an existing container to join
 
 	ptyMaster, ptySlave int // the task's TTY; -1 if it has none
@@ -162,7 +163,7 @@ func (b *Spec) prepareLaunch(r rootFS, p Program, creds credentials, dir string,
 	var s stubProgram
 	s.addPrologue()
 	b.addRootSetup(&s, procMounts)
-	return b.newLauncher(&s, p, creds, attr)
+	return b.newLauncher(&s, r, p, creds, attr)
 }
 
 // withDefaultEnv adds PATH and HOME to env if they are not set.
@@ -564,7 +565,7 @@ func (b *Spec) addRootSetup(s *stubProgram, procMounts []string) {
 
 // newLauncher adds the steps that drop privileges and execute the program, and configures attr to
 // run the stub.
-func (b *Spec) newLauncher(s *stubProgram, p Program, creds credentials, attr *syscall.ProcAttr) (*Launcher, error) {
+func (b *Spec) newLauncher(s *stubProgram, r rootFS, p Program, creds credentials, attr *syscall.ProcAttr) (*Launcher, error) {
 	if err := b.addUlimits(s); err != nil {
 		return nil, err
 	}
@@ -592,7 +593,7 @@ func (b *Spec) newLauncher(s *stubProgram, p Program, creds credentials, attr *s
 		s.call("exit", unix.SYS_EXIT_GROUP, 0)
 	}
 	s.call("run "+strconv.Quote(p.Command), unix.SYS_EXECVE, run, arguments, env)
-	e := &Launcher{stub: s, command: p.Command, errPipe: [2]int{-1, -1}, ptyMaster: -1, ptySlave: -1}
+	e := &Launcher{stub: s, command: p.Command, execHeader: r.execHeader(p.resolvedPath), errPipe: [2]int{-1, -1}, ptyMaster: -1, ptySlave: -1}
 	var err error
 	if e.stubFile, err = s.createMemfd(); err != nil {
 		return nil, err
@@ -657,7 +658,7 @@ func (v Isolation) Enter(pid int, p Program, attr *syscall.ProcAttr) (*Launcher,
 		s.call("enter the container", unix.SYS_CLOSE, namespace.at)
 	}
 	attr.Dir = "/"
-	e, err := spec.newLauncher(&s, p, creds, attr)
+	e, err := spec.newLauncher(&s, r, p, creds, attr)
 	if err != nil {
 		closeAll(joined)
 		return nil, err
@@ -843,7 +844,7 @@ func (e *Launcher) WaitStarted() error {
 	case errors.Is(err, unix.ENOENT) && strings.HasPrefix(err.Error(), "run "):
 		err = fmt.Errorf("run %q: its script interpreter or dynamic loader does not exist in the container", e.command)
 	case errors.Is(err, unix.ENOEXEC):
-		err = fmt.Errorf("run %q: not a valid executable for this host; a script needs a shebang line such as #!/bin/sh", e.command)
+		err = fmt.Errorf("run %q: %s", e.command, explainExecFormat(e.execHeader))
 	case errors.Is(err, unix.EACCES) && strings.HasPrefix(err.Error(), "run "):
 		err = fmt.Errorf("run %q: the task's user may not execute it", e.command)
 	default:

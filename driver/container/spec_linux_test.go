@@ -284,8 +284,10 @@ fill /dev/shm/big 4: 1 MB, then write /dev/shm/big: no space left on device
 
 // Each error must say how to fix the problem.
 func TestInvalidContainerIsRejected(t *testing.T) {
-	root := newLayer(t, map[string]string{"script": "#!/bin/missing\n", "text": "hello", "etc/passwd": "root:x:0:0::/root:/bin/sh\n"})
-	for _, name := range []string{"script", "text"} {
+	const vaxHeader = "\x7fELF\x01\x01\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x02\x00\x4b\x00" // no host has an emulator for it
+	root := newLayer(t, map[string]string{"script": "#!/bin/missing\n", "text": "hello", "etc/passwd": "root:x:0:0::/root:/bin/sh\n",
+		"foreign": vaxHeader, "foreign-script": "#! /foreign -e\n"})
+	for _, name := range []string{"script", "text", "foreign", "foreign-script"} {
 		if err := os.Chmod(filepath.Join(root, name), 0o755); err != nil {
 			t.Fatal(err)
 		}
@@ -302,6 +304,8 @@ func TestInvalidContainerIsRejected(t *testing.T) {
 		{program: Program{Command: "/etc/passwd"}, want: "chmod +x"},
 		{program: Program{Command: "/script"}, want: "interpreter"},
 		{program: Program{Command: "/text"}, want: "not a valid executable for this host"},
+		{program: Program{Command: "/foreign"}, want: "it is built for vax"},
+		{program: Program{Command: "/foreign-script"}, want: "it is built for vax"},
 		{program: Program{Command: "testprobe", User: "app"}, want: `user "app"`},
 		{program: Program{Command: "testprobe", User: "0:app"}, want: `group "app"`},
 		{change: func(v *Isolation) { v.Box.Sysctls = map[string]string{"kernel.panic": "1"} }, want: "not namespaced"},
