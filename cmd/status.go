@@ -61,6 +61,7 @@ func showCluster(c *cmdContext, client *api.Client) error {
 		c.out.Line("\nNo backup of this cluster is recorded: create one with `cluster operator snapshot save FILE`")
 	}
 	c.printVolumeProblems(client)
+	c.printCertificateProblems(client)
 	if mayReadNodes {
 		c.printNodeSummary(client, nodes)
 	}
