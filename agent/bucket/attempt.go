@@ -32,7 +32,6 @@ var errStalled = fmt.Errorf("no response for %s", stallTimeout)
 // what that client's errors omit.
 type attempt struct {
 	bucket      *Bucket
-	client      *minio.Core
 	ctx         context.Context
 	cancel      context.CancelCauseFunc
 	stallTimer  *time.Timer
@@ -45,16 +44,18 @@ type attempt struct {
 	networkErr error // from sending the request or reading the response
 }
 
-func (b *Bucket) newAttempt(ctx context.Context) (a *attempt, err error) {
-	a = &attempt{bucket: b}
+// newAttempt returns an attempt and the client that sends through it. The client is not a field:
+// the linker keeps every method of the types that an interface value contains, here 1.5 MB.
+func (b *Bucket) newAttempt(ctx context.Context) (*attempt, *minio.Core, error) {
+	a := &attempt{bucket: b}
 	anonymous := credentials.NewStaticV4("", "", "") // RoundTrip signs
-	a.client, err = minio.NewCore(placeholder, &minio.Options{Creds: anonymous, Transport: a, Region: b.region, BucketLookup: minio.BucketLookupPath, MaxRetries: 1})
+	client, err := minio.NewCore(placeholder, &minio.Options{Creds: anonymous, Transport: a, Region: b.region, BucketLookup: minio.BucketLookupPath, MaxRetries: 1})
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	a.ctx, a.cancel = context.WithCancelCause(ctx)
 	a.stallTimer = time.AfterFunc(stallTimeout, func() { a.cancel(errStalled) })
-	return a, nil
+	return a, client, nil
 }
 
 // close cancels the request.

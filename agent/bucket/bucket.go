@@ -106,8 +106,8 @@ func (b *Bucket) Close() { b.transport.CloseIdleConnections() }
 func (b *Bucket) Names(ctx context.Context, prefix string) (all []string, err error) {
 	for listing := (Listing{Prefix: prefix}); !listing.Done(); {
 		var page minio.ListBucketV2Result
-		err := b.call(ctx, func(a *attempt) (err error) {
-			page, err = a.client.ListObjectsV2(placeholder, prefix, "", listing.token, "", 0)
+		err := b.call(ctx, func(_ *attempt, client *minio.Core) (err error) {
+			page, err = client.ListObjectsV2(placeholder, prefix, "", listing.token, "", 0)
 			return err
 		})
 		if err == nil {
@@ -125,8 +125,8 @@ func (b *Bucket) Names(ctx context.Context, prefix string) (all []string, err er
 
 // Remove deletes an object. A missing object is not an error.
 func (b *Bucket) Remove(ctx context.Context, name string) error {
-	err := b.call(ctx, func(a *attempt) error {
-		err := a.client.RemoveObject(a.ctx, placeholder, name, minio.RemoveObjectOptions{})
+	err := b.call(ctx, func(a *attempt, client *minio.Core) error {
+		err := client.RemoveObject(a.ctx, placeholder, name, minio.RemoveObjectOptions{})
 		if a.status == http.StatusOK || a.status == http.StatusAccepted { // minio-go accepts only 204
 			return nil
 		}

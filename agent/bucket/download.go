@@ -44,12 +44,12 @@ type download struct {
 // open requests the object from offset on.
 func (d *download) open() error {
 	var info minio.ObjectInfo
-	err := d.bucket.call(d.ctx, func(a *attempt) error {
+	err := d.bucket.call(d.ctx, func(a *attempt, client *minio.Core) error {
 		var options minio.GetObjectOptions
 		if d.offset > 0 {
 			options.Set("Range", fmt.Sprintf("bytes=%d-", d.offset))
 		}
-		body, about, _, err := a.client.GetObject(a.ctx, placeholder, d.name, options)
+		body, about, _, err := client.GetObject(a.ctx, placeholder, d.name, options)
 		if err != nil {
 			return err
 		}

@@ -37,15 +37,15 @@ var transientCodes = []string{
 	"RequestTimeout", "ServiceUnavailable", "SlowDown", "Throttling", "ThrottlingException", "XAmzContentSHA256Mismatch",
 }
 
-// call runs request, which sends one request with the attempt's client, until it succeeds, fails
+// call runs request, which sends one request with the given client, until it succeeds, fails
 // permanently or runs out of attempts.
-func (b *Bucket) call(ctx context.Context, request func(*attempt) error) error {
+func (b *Bucket) call(ctx context.Context, request func(*attempt, *minio.Core) error) error {
 	for number := 1; ; number++ {
-		a, err := b.newAttempt(ctx)
+		a, client, err := b.newAttempt(ctx)
 		if err != nil {
 			return err
 		}
-		if err = request(a); err != nil || !a.streaming {
+		if err = request(a, client); err != nil || !a.streaming {
 			a.close()
 		}
 		switch {

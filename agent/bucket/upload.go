@@ -96,8 +96,8 @@ func (u *Upload) sendPart() error {
 		return cluster.Errorf(cluster.CodeRejected, "it exceeds the limit of %d parts after %d GB: write it to a directory instead", maxParts, u.written/1e9)
 	}
 	if u.id == "" {
-		err := u.bucket.call(u.ctx, func(a *attempt) (err error) {
-			u.id, err = a.client.NewMultipartUpload(a.ctx, placeholder, u.name, minio.PutObjectOptions{})
+		err := u.bucket.call(u.ctx, func(a *attempt, client *minio.Core) (err error) {
+			u.id, err = client.NewMultipartUpload(a.ctx, placeholder, u.name, minio.PutObjectOptions{})
 			return err
 		})
 		if err != nil {
@@ -109,9 +109,9 @@ func (u *Upload) sendPart() error {
 	}
 	contentMD5, payloadHash := u.checksums()
 	var part minio.ObjectPart
-	err := u.bucket.call(u.ctx, func(a *attempt) (err error) {
+	err := u.bucket.call(u.ctx, func(a *attempt, client *minio.Core) (err error) {
 		a.payloadHash = payloadHash
-		part, err = a.client.PutObjectPart(a.ctx, placeholder, u.name, u.id, len(u.parts)+1,
+		part, err = client.PutObjectPart(a.ctx, placeholder, u.name, u.id, len(u.parts)+1,
 			bytes.NewReader(u.buffer), int64(len(u.buffer)), minio.PutObjectPartOptions{Md5Base64: contentMD5})
 		return err
 	})
@@ -137,9 +137,9 @@ func (u *Upload) Close() error {
 // sendWhole uploads the buffer as the whole object.
 func (u *Upload) sendWhole() error {
 	contentMD5, payloadHash := u.checksums()
-	return u.bucket.call(u.ctx, func(a *attempt) error {
+	return u.bucket.call(u.ctx, func(a *attempt, client *minio.Core) error {
 		a.payloadHash = payloadHash
-		_, err := a.client.PutObject(a.ctx, placeholder, u.name, bytes.NewReader(u.buffer), int64(len(u.buffer)), contentMD5, "", minio.PutObjectOptions{})
+		_, err := client.PutObject(a.ctx, placeholder, u.name, bytes.NewReader(u.buffer), int64(len(u.buffer)), contentMD5, "", minio.PutObjectOptions{})
 		return err
 	})
 }
@@ -152,9 +152,9 @@ func (u *Upload) complete() error {
 		}
 	}
 	attempts := 0
-	err := u.bucket.call(u.ctx, func(a *attempt) error {
+	err := u.bucket.call(u.ctx, func(a *attempt, client *minio.Core) error {
 		attempts++
-		_, err := a.client.CompleteMultipartUpload(a.ctx, placeholder, u.name, u.id, u.parts, minio.PutObjectOptions{})
+		_, err := client.CompleteMultipartUpload(a.ctx, placeholder, u.name, u.id, u.parts, minio.PutObjectOptions{})
 		return err
 	})
 	if attempts > 1 && cluster.CodeOf(err) == cluster.CodeNotFound { // an earlier attempt may have succeeded, and its response was lost
@@ -176,5 +176,7 @@ func (u *Upload) Abort() {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(u.ctx), abortTimeout)
 	defer cancel()
-	_ = u.bucket.call(ctx, func(a *attempt) error { return a.client.AbortMultipartUpload(a.ctx, placeholder, u.name, u.id) }) // the caller reports why it aborts
+	_ = u.bucket.call(ctx, func(a *attempt, client *minio.Core) error { // the caller reports why it aborts
+		return client.AbortMultipartUpload(a.ctx, placeholder, u.name, u.id)
+	})
 }
