@@ -133,7 +133,7 @@ func postOrder(ctx context.Context, client *acme.Client, dir *caDirectory, reque
 	}
 }
 
-// renewalID returns the ARI identifier of the first certificate in a PEM chain, or "" if it has none.
+// renewalID returns the ARI identifier of the first certificate in a PEM chain, or "".
 func renewalID(chain string) string {
 	block, _ := pem.Decode([]byte(chain))
 	if block == nil {
@@ -153,7 +153,7 @@ func renewalID(chain string) string {
 // renewalWindow is the period in which the CA wants a certificate renewed.
 type renewalWindow struct{ Start, End time.Time }
 
-// fetchRenewalWindow also returns the CA's Retry-After, which is the time until the next query, or 0.
+// fetchRenewalWindow also returns the CA's Retry-After for the next query, or 0.
 func fetchRenewalWindow(ctx context.Context, client *http.Client, dir *caDirectory, id string) (renewalWindow, time.Duration, error) {
 	var info struct{ SuggestedWindow renewalWindow }
 	header, err := callCA(ctx, client, http.MethodGet, strings.TrimSuffix(dir.RenewalInfo, "/")+"/"+id, nil, &info)

@@ -124,8 +124,8 @@ func (m *Manager) storeRenewalWindow(ctx context.Context, w certRequest, window 
 	})
 }
 
-// suggestedRenewalTime returns a time in the window that depends only on the name. It leaves at least
-// a tenth of the certificate's lifetime for retries.
+// suggestedRenewalTime returns a time in the window that depends only on the name. It leaves at
+// least a tenth of the certificate's lifetime for retries.
 func suggestedRenewalTime(name string, rec *cachedRecord, window renewalWindow) time.Time {
 	s := rec.currentStatus()
 	at := window.Start.Add(window.End.Sub(window.Start) / 1000 * nameJitter(name))

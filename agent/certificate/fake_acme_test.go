@@ -38,7 +38,7 @@ type fakeCA struct {
 	// intercept handles a request instead of the CA if it returns true.
 	intercept func(w http.ResponseWriter, r *http.Request) bool
 
-	// window returns the ARI window of the nth order's certificate. If it is nil, ARI is not supported.
+	// window returns the ARI window of the nth order's certificate. Nil disables ARI.
 	window      func(n int) renewalWindow
 	unreachable atomic.Bool // connections are refused
 

@@ -226,8 +226,8 @@ func (m *Manager) Ordering() []string {
 	return v.pendingNames(due)
 }
 
-// Validating returns the names that a CA may be about to validate with the http-01 challenge,
-// including those that Run has not processed yet.
+// Validating returns the names that a CA may validate with the http-01 challenge, including those
+// that Run has not processed yet.
 func (m *Manager) Validating() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()

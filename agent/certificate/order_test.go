@@ -237,20 +237,19 @@ func TestProfilesAndAddresses(t *testing.T) {
 	})
 }
 
-// A service's own ACME client is delayed only while the ingress may be validated itself.
-func TestValidatingListsDueNames(t *testing.T) {
+// Any ingress can be validated at any time for a name that the cluster orders, but for no other.
+func TestValidatingListsOrderedNames(t *testing.T) {
 	withCluster(t, func(tc *testCluster) {
 		m := tc.start("shop.example.org", "grafana.cluster.internal")
 		tc.settings.ACME = nil
-		other := tc.start("shop.example.org")
-		tc.advance(propagationDelay / 2)
-		for _, m := range []*Manager{m, other} {
-			if got := m.Validating(); !slices.Equal(got, []string{"shop.example.org"}) {
-				t.Errorf("%s during the order: %q", m.Node, got)
+		other := tc.start("shop.example.org", "own.example.org")
+		for _, wait := range []time.Duration{propagationDelay / 2, day} {
+			tc.advance(wait)
+			for _, m := range []*Manager{m, other} {
+				if got := m.Validating(); !slices.Equal(got, []string{"shop.example.org"}) {
+					t.Errorf("%s after %v: %q", m.Node, wait, got)
+				}
 			}
-		}
-		if tc.advance(3 * time.Second); len(m.Validating())+len(other.Validating()) != 0 {
-			t.Errorf("after the order: %q and %q", m.Validating(), other.Validating())
 		}
 	})
 }

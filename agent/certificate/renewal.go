@@ -121,16 +121,17 @@ func (v *planInput) heldRequest(w certRequest) (certRequest, bool) {
 	return w, w.heldUntil.After(v.now) && rec.currentStatus().Next.Before(w.heldUntil)
 }
 
-// validatingNames returns the names that a CA may be about to validate with http-01: those that a
-// node is ordering, and those whose order is due.
+// validatingNames returns the names that a CA may validate with http-01, for this node or another.
+// It includes those whose renewal is not due, because the CA's request can arrive before the news
+// that an order has started.
 func (v *planInput) validatingNames(s *Settings) (names []string) {
 	for name, rec := range v.records {
-		if rec.Claim != "" {
+		if rec.currentStatus().Source == route.SourceACME && !rec.isRetracted() && !s.usesDNS01(name) {
 			names = append(names, name)
 		}
 	}
 	for _, w := range v.requests {
-		if w.source == route.SourceACME && !s.usesDNS01(w.name) && (v.records[w.name] == nil || !v.records[w.name].currentStatus().Next.After(v.now) || !v.now.Before(v.expiry(w))) {
+		if w.source == route.SourceACME && !s.usesDNS01(w.name) {
 			names = append(names, w.name)
 		}
 	}

@@ -18,8 +18,8 @@ type RoutingConfig struct {
 	// Ordering lists the names whose first certificate is being issued. TLS handshakes wait briefly
 	// for these names.
 	Ordering []string `json:",omitempty"`
-	// Validating lists the names that a CA may be about to validate. http-01 requests for them wait
-	// briefly for their token.
+	// Validating lists the names that a CA may validate. http-01 requests for them wait briefly for
+	// their token.
 	Validating []string `json:",omitempty"`
 	// Signed lists the domains with on-demand certificates. A name in them gets a certificate as
 	// soon as a client requests it, if it matches a HostRegexp rule.

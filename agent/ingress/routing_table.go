@@ -24,7 +24,7 @@ type routingTable struct {
 	matchesHostRegexp func(name string) bool // from route.Table.HostRegexpMatcher
 	onDemandDomains   []string
 	ordering          map[string]bool // names whose first certificate is being issued
-	validating        map[string]bool // names that a CA may be about to validate
+	validating        map[string]bool // names that a CA may validate
 	certificates      map[string][]*servedCert
 	orderedAddrs      []netip.Addr           // IP addresses that have an ACME certificate
 	challengeCerts    map[string]*servedCert // tls-alpn-01 certificates, by name

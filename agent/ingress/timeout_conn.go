@@ -1,15 +1,11 @@
-// This file adapts the TCP timeout of a backend connection to the amount of data in flight, and
-// keeps a failed upload from hiding the backend's response.
+// This file adapts the TCP timeout of a backend connection to the amount of data in flight.
 
 package ingress
 
 import (
 	"context"
-	"errors"
-	"io"
 	"net"
 	"sync"
-	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -28,8 +24,7 @@ const (
 // buffers hold.
 type adaptiveTimeoutConn struct {
 	net.Conn
-	raw      syscall.RawConn
-	wasReset atomic.Bool // Write has consumed the socket's ECONNRESET
+	raw syscall.RawConn
 
 	mu   sync.Mutex // guards sent
 	sent int        // bytes written since the last read that left nothing unsent
@@ -50,10 +45,6 @@ func dialBackend(ctx context.Context, network, address string) (net.Conn, error)
 }
 
 // Write sends part of a request, and extends the timeout once the request is large.
-//
-// If the backend has closed the connection, Write discards the data and reports success. The backend
-// may have responded first, as with 413, and on a write error http.Transport would drop that
-// response. Read, which the transport always has pending, reports the failure instead.
 func (c *adaptiveTimeoutConn) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	before := c.sent
@@ -61,14 +52,7 @@ func (c *adaptiveTimeoutConn) Write(p []byte) (int, error) {
 		setUserTimeout(c.raw, stalledPeerTimeout)
 	}
 	c.mu.Unlock()
-	n, err := c.Conn.Write(p)
-	if err == nil || !isConnClosed(err) {
-		return n, err
-	}
-	if errors.Is(err, syscall.ECONNRESET) {
-		c.wasReset.Store(true)
-	}
-	return len(p), nil
+	return c.Conn.Write(p)
 }
 
 // Read reads from the backend. It restores the short timeout only if nothing is unsent, because a
@@ -85,9 +69,6 @@ func (c *adaptiveTimeoutConn) Read(b []byte) (int, error) {
 			c.sent = 0
 		}
 		c.mu.Unlock()
-	}
-	if err == io.EOF && c.wasReset.Load() { // a response without a length must not appear complete
-		err = syscall.ECONNRESET
 	}
 	return n, err
 }
