@@ -35,7 +35,8 @@ var allowedImports = map[string][]string{
 	"agent/template":     {"jobspec/template"},
 	"agent/work":         {"driver", "agent/internal/fstree", "jobspec/template", "agent/artifact", "agent/history", "agent/volume", "agent/network"},
 	"agent/gossip":       {"agent/gossip/gossiptest"}, // tests only
-	"agent/ingress":      {"cluster/figure", "cluster/route"},
+	"agent/gateway":      {"agent/internal/passthrough"},
+	"agent/ingress":      {"agent/internal/passthrough", "cluster/figure", "cluster/route"},
 	"agent/floating":     {"e2e/lan"}, // tests only
 	"agent/tunnel":       {"e2e/lan"}, // tests only
 	"cmd/cluster":        {"cmd"},

@@ -13,12 +13,12 @@ import (
 	"net"
 	"net/http"
 	"net/http/httputil"
-	"net/url"
 	"path"
 	"strings"
 	"sync"
 	"time"
 
+	"github.com/cluster/cluster/agent/internal/passthrough"
 	"github.com/cluster/cluster/cluster"
 )
 
@@ -117,30 +117,55 @@ func proxyConn(client *net.TCPConn, to string) {
 		return
 	}
 	defer dialed.Close()
-	upstream := dialed.(*net.TCPConn)
-	relay := func(to, from *net.TCPConn) {
-		if _, err := io.Copy(to, from); err != nil { // an error in either direction closes both
-			to.Close()
-			from.Close()
-			return
+	passthrough.Relay(client, dialed.(*net.TCPConn), func(to, from passthrough.HalfCloseConn) (int64, error) { return io.Copy(to, from) })
+}
+
+// newTransport returns a transport for services that speak HTTP/1.1, or else unencrypted HTTP/2.
+func newTransport(http2 bool) *http.Transport {
+	t := &http.Transport{MaxIdleConnsPerHost: 256, IdleConnTimeout: time.Minute, Protocols: new(http.Protocols),
+		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+			conn, err := (&net.Dialer{Timeout: dialTimeout}).DialContext(ctx, network, address)
+			if err != nil {
+				return nil, err
+			}
+			return &passthrough.BackendConn{Conn: conn}, nil
+		}}
+	t.Protocols.SetHTTP1(!http2)
+	t.Protocols.SetUnencryptedHTTP2(http2)
+	return t
+}
+
+// forward proxies one request to the service.
+func (c Config) forward(w http.ResponseWriter, r *http.Request, s *cluster.IngressService, transport http.RoundTripper) {
+	proxy := &httputil.ReverseProxy{Transport: transport, FlushInterval: -1, ErrorLog: slog.NewLogLogger(c.Log.Handler(), slog.LevelWarn)}
+	proxy.Rewrite = func(r *httputil.ProxyRequest) {
+		r.Out.URL.Scheme, r.Out.URL.Host, r.Out.URL.RawQuery = "http", c.Services[s.Name], r.In.URL.RawQuery
+		passthrough.PinRawPath(r.Out.URL)
+		r.Out.Header["X-Forwarded-For"] = r.In.Header["X-Forwarded-For"]
+		r.SetXForwarded()
+		modifyHeaders(r.Out.Header, s.RequestHeaders)
+		passthrough.MoveWebSocketHeaders(r.Out.Header, r.Out.Header)
+		if r.In.ProtoMajor == 2 && r.Out.Body != nil { // the transport must be able to close it, or a stream's result waits for the client
+			r.Out.Body = r.In.Body
 		}
-		_ = to.CloseWrite()
 	}
-	var back sync.WaitGroup
-	back.Go(func() { relay(client, upstream) })
-	relay(upstream, client)
-	back.Wait()
+	proxy.ModifyResponse = func(resp *http.Response) error {
+		modifyHeaders(resp.Header, s.ResponseHeaders)
+		if resp.StatusCode == http.StatusSwitchingProtocols {
+			passthrough.MoveWebSocketHeaders(w.Header(), resp.Header)
+		} else if resp.ContentLength == 0 { // a gRPC error (Trailers-Only) must be in the frame that ends the stream
+			proxy.FlushInterval = 0
+		}
+		return nil
+	}
+	proxy.ServeHTTP(w, r)
 }
 
 // serveHTTP proxies each request to the service that its Host header selects.
 func (c Config) serveHTTP(ctx context.Context, listener net.Listener, l cluster.IngressListener) {
-	protocols, transport := new(http.Protocols), &http.Transport{MaxIdleConnsPerHost: 256, IdleConnTimeout: time.Minute}
+	protocols, transport, upgrades := new(http.Protocols), newTransport(l.Protocol != "http"), newTransport(false)
 	protocols.SetHTTP1(true)
 	protocols.SetUnencryptedHTTP2(true)
-	if l.Protocol != "http" {
-		transport.Protocols = new(http.Protocols)
-		transport.Protocols.SetUnencryptedHTTP2(true)
-	}
 	server := &http.Server{Protocols: protocols, ReadHeaderTimeout: headerTimeout, ErrorLog: slog.NewLogLogger(c.Log.Handler(), slog.LevelDebug),
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			s := matchService(l.Services, r.Host)
@@ -149,18 +174,11 @@ func (c Config) serveHTTP(ctx context.Context, listener net.Listener, l cluster.
 				fmt.Fprintln(w, "no service has this host name")
 				return
 			}
-			to := &url.URL{Scheme: "http", Host: c.Services[s.Name]}
-			proxy := &httputil.ReverseProxy{Transport: transport, FlushInterval: -1, ErrorLog: slog.NewLogLogger(c.Log.Handler(), slog.LevelWarn),
-				Rewrite: func(r *httputil.ProxyRequest) {
-					r.SetURL(to)
-					r.Out.Header["X-Forwarded-For"] = r.In.Header["X-Forwarded-For"]
-					r.SetXForwarded()
-					r.Out.Host = r.In.Host
-					modifyHeaders(r.Out.Header, s.RequestHeaders)
-				},
-				ModifyResponse: func(r *http.Response) error { modifyHeaders(r.Header, s.ResponseHeaders); return nil },
+			if r.Header["Upgrade"] != nil { // HTTP/2 has no upgrades
+				c.forward(w, r, s, upgrades)
+				return
 			}
-			proxy.ServeHTTP(w, r)
+			c.forward(w, r, s, transport)
 		})}
 	done := make(chan struct{})
 	stop := context.AfterFunc(ctx, func() {

@@ -3,6 +3,7 @@ package gateway
 import (
 	"bufio"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"io"
 	"log/slog"
@@ -11,6 +12,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 )
@@ -131,5 +133,85 @@ func TestTCPConnectionsCloseGracefully(t *testing.T) {
 	stop()
 	if _, err := net.Dial("tcp", fmt.Sprintf("127.0.0.1:%d", port)); err == nil {
 		t.Error("it still listens")
+	}
+}
+
+// The gateway keeps a gRPC error in one frame, a stream's result, paths, upgrades and early responses.
+func TestTrafficPassesUnchanged(t *testing.T) {
+	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case r.URL.Path == "/error":
+			w.Header()["Content-Length"] = nil
+			w.Header().Set("Grpc-Status", "5")
+		case r.URL.Path == "/stream":
+			http.NewResponseController(w).Flush()
+			w.Header().Set(http.TrailerPrefix+"Grpc-Status", "9")
+		case r.ProtoMajor == 1:
+			conn, _, _ := http.NewResponseController(w).Hijack()
+			defer conn.Close()
+			if r.ContentLength > 0 {
+				io.CopyN(io.Discard, conn, 100<<10)
+				io.WriteString(conn, "HTTP/1.1 413 Request Entity Too Large\r\nConnection: close\r\nContent-Length: 0\r\n\r\n")
+				return
+			}
+			io.WriteString(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Accept: a\r\n\r\n")
+		default:
+			io.WriteString(w, r.Host+r.RequestURI)
+		}
+	}))
+	h2c := new(http.Protocols)
+	h2c.SetUnencryptedHTTP2(true)
+	s.Config.Protocols = new(*h2c)
+	s.Config.Protocols.SetHTTP1(true)
+	s.Start()
+	defer s.Close()
+	port, plainPort, services := reservePort(t), reservePort(t), []cluster.IngressService{{Name: "web"}}
+	defer startGateway(t, Config{Services: map[string]string{"web": s.Listener.Addr().String()}, Ingress: cluster.IngressGateway{Listeners: []cluster.IngressListener{
+		{Port: port, Protocol: "grpc", Services: services}, {Port: plainPort, Protocol: "http", Services: services}}}})()
+
+	exchange := func(port int, request string, upload int64) string {
+		conn, err := net.Dial("tcp", fmt.Sprintf("127.0.0.1:%d", port))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		go io.Copy(conn, io.MultiReader(strings.NewReader(request+"Host: web\r\n\r\n"), io.LimitReader(rand.Reader, upload)))
+		text := make([]byte, 4096)
+		n, _ := conn.Read(text)
+		return string(text[:n])
+	}
+	if got := exchange(port, "GET / HTTP/1.1\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n", 0); !strings.Contains(got, "Sec-WebSocket-Accept") {
+		t.Errorf("an upgrade got %q", got)
+	}
+	for range 50 { // the fault was a race
+		if got := exchange(plainPort, "POST / HTTP/1.1\r\nContent-Length: 900000000\r\n", 9e8); !strings.HasPrefix(got, "HTTP/1.1 413") {
+			t.Fatalf("an upload got %q", got)
+		}
+	}
+
+	client := &http.Client{Transport: &http.Transport{Protocols: h2c}, Timeout: 20 * time.Second}
+	defer client.CloseIdleConnections()
+	post := func(target string, body io.Reader) (*http.Response, string) {
+		r, _ := http.NewRequest(http.MethodPost, fmt.Sprintf("http://127.0.0.1:%d", port), body)
+		r.Host, r.URL.Opaque = "web", target
+		resp, err := client.Do(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer resp.Body.Close()
+		text, _ := io.ReadAll(resp.Body)
+		return resp, string(text)
+	}
+	if _, got := post("/%2F/a|b?x=1;y", nil); got != "web/%2F/a|b?x=1;y" {
+		t.Errorf("the service saw %q", got)
+	}
+	for range 300 {
+		if resp, _ := post("/error", nil); resp.ContentLength != 0 || resp.Header.Get("Grpc-Status") != "5" {
+			t.Fatalf("the headers %v did not end the stream", resp.Header)
+		}
+	}
+	open, _ := io.Pipe()
+	if resp, _ := post("/stream", open); resp.Trailer.Get("Grpc-Status") != "9" {
+		t.Errorf("an open stream got the trailers %v", resp.Trailer)
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cluster/cluster/agent/internal/passthrough"
 	"github.com/cluster/cluster/cluster/route"
 )
 
@@ -110,7 +111,7 @@ func (a *forwardAuthHandler) newAuthRequest(r *http.Request) *http.Request {
 	for _, name := range append(hopHeaders, "Content-Length") {
 		authReq.Header.Del(name)
 	}
-	for name, value := range map[string]string{"X-Forwarded-Method": r.Method, "X-Forwarded-Uri": requestTarget(r.URL), forwardedHost: r.Host, forwardedProto: r.Header.Get(forwardedProto),
+	for name, value := range map[string]string{"X-Forwarded-Method": r.Method, "X-Forwarded-Uri": passthrough.RequestTarget(r.URL), forwardedHost: r.Host, forwardedProto: r.Header.Get(forwardedProto),
 		forwardedFor: r.Header.Get(forwardedFor), forwardedPort: r.Header.Get(forwardedPort)} {
 		if !a.TrustForwardHeader || r.Header.Get(name) == "" {
 			authReq.Header.Set(name, value)

@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/cluster/cluster/agent/internal/passthrough"
 	"github.com/cluster/cluster/cluster/route"
 )
 
@@ -113,7 +114,7 @@ func redirectRegex(m route.Replacement, next http.Handler) (http.Handler, error)
 		return nil, err
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		requestURL := clientScheme(r) + "://" + r.Host + requestTarget(r.URL)
+		requestURL := clientScheme(r) + "://" + r.Host + passthrough.RequestTarget(r.URL)
 		to := exp.ReplaceAllString(requestURL, m.With)
 		if _, err := url.Parse(to); err != nil || to == requestURL {
 			next.ServeHTTP(w, r)
@@ -158,15 +159,15 @@ func stripRegex(all []string, next http.Handler) (http.Handler, error) {
 }
 
 func addPrefix(prefix string, next http.Handler) http.Handler {
-	prefix = "/" + percentEncode(strings.Trim(prefix, "/"), isInvalidInPath)
+	prefix = "/" + passthrough.PercentEncode(strings.Trim(prefix, "/"), passthrough.IsInvalidInPath)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		setPath(r.URL, prefix+rawPath(r.URL))
+		setPath(r.URL, prefix+passthrough.RawPath(r.URL))
 		next.ServeHTTP(w, r)
 	})
 }
 
 func replacePath(m route.Replacement, next http.Handler) (http.Handler, error) {
-	m.With = percentEncode(m.With, func(c byte) bool { return c != '{' && c != '}' && isInvalidInPath(c) }) // braces are in ${1}
+	m.With = passthrough.PercentEncode(m.With, func(c byte) bool { return c != '{' && c != '}' && passthrough.IsInvalidInPath(c) }) // braces are in ${1}
 	if m.Regex == "" {
 		m.Regex = `\A[\s\S]*\z`
 		m.With = strings.ReplaceAll(m.With, "$", "$$")
@@ -176,7 +177,7 @@ func replacePath(m route.Replacement, next http.Handler) (http.Handler, error) {
 		return nil, err
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if before := rawPath(r.URL); exp.MatchString(before) {
+		if before := passthrough.RawPath(r.URL); exp.MatchString(before) {
 			r.Header.Set("X-Replaced-Path", before)
 			setPath(r.URL, "/"+strings.TrimPrefix(exp.ReplaceAllString(before, m.With), "/"))
 		}

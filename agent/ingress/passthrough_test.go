@@ -10,7 +10,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"net/url"
 	"strings"
 	"sync"
 	"testing"
@@ -233,28 +232,6 @@ func TestPathsPassByteForByte(t *testing.T) {
 			}
 		}
 	}
-}
-
-// FuzzRawPath checks that a backend decodes the path that the rules matched.
-func FuzzRawPath(f *testing.F) {
-	for _, seed := range []string{"/a/%2F|", "//a%2F^", "/a b#c\\", "/é?x", "/%25{"} {
-		f.Add(seed)
-	}
-	f.Fuzz(func(t *testing.T, text string) {
-		u, err := url.ParseRequestURI(text)
-		if err != nil || !strings.HasPrefix(text, "/") {
-			return
-		}
-		pinned := *u
-		pinRawPath(&pinned)
-		for _, target := range []string{requestTarget(u), pinned.RequestURI()} {
-			path, _, _ := strings.Cut(target, "?")
-			sent, _, _ := strings.Cut(text, "?")
-			if got, err := url.PathUnescape(path); err != nil || got != u.Path || strings.ContainsAny(path, " #\\") || strings.Count(path, "/") != strings.Count(sent, "/") {
-				t.Errorf("%q is sent as %q", text, target)
-			}
-		}
-	})
 }
 
 // uploadUntilResponse sends a request with an endless body, and returns the response's first line.

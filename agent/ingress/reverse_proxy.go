@@ -15,10 +15,11 @@ import (
 	"net/http/httptrace"
 	"net/http/httputil"
 	"net/textproto"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/cluster/cluster/agent/internal/passthrough"
 )
 
 const (
@@ -89,12 +90,12 @@ func (p *process) newReverseProxy(to *backendPool) http.Handler {
 			r.Out.Trailer = r.In.Trailer                          // populated at the end of the body
 			copyForwardedHeaders(r)
 			if r.Out.Header["Upgrade"] != nil {
-				moveWebSocketHeaders(r.Out.Header, r.Out.Header)
+				passthrough.MoveWebSocketHeaders(r.Out.Header, r.Out.Header)
 			}
 		},
 		ModifyResponse: func(resp *http.Response) error {
 			if to := stateOf(resp.Request).upgradeHeader; to != nil && resp.StatusCode == http.StatusSwitchingProtocols {
-				moveWebSocketHeaders(to, resp.Header) // httputil.ReverseProxy would respell them
+				passthrough.MoveWebSocketHeaders(to, resp.Header) // httputil.ReverseProxy would respell them
 			}
 			return nil
 		},
@@ -111,17 +112,6 @@ func (p *process) newReverseProxy(to *backendPool) http.Handler {
 		}
 		proxy.ServeHTTP(w, r)
 	})
-}
-
-// moveWebSocketHeaders moves the Sec-WebSocket-* headers, and spells them as RFC 6455 does.
-// net/http writes "Sec-Websocket-", which some servers and embedded clients do not recognize.
-func moveWebSocketHeaders(to, from http.Header) {
-	for name, values := range from {
-		if rest, ok := strings.CutPrefix(name, "Sec-Websocket-"); ok {
-			delete(from, name)
-			to["Sec-WebSocket-"+rest] = values
-		}
-	}
 }
 
 // writeProxyError responds to a request that no backend answered.
@@ -236,7 +226,7 @@ func (t proxyTransport) send(r *http.Request, set *backendSet, e *backend) (*htt
 				return nil
 			}}))
 		}
-		pinRawPath(r.URL)
+		passthrough.PinRawPath(r.URL)
 		resp, err = transportFor(scheme, r).RoundTrip(r)
 		returned.Lock()
 	}

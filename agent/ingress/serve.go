@@ -18,6 +18,7 @@ import (
 
 	"golang.org/x/net/http/httpguts"
 
+	"github.com/cluster/cluster/agent/internal/passthrough"
 	"github.com/cluster/cluster/cluster/route"
 )
 
@@ -212,7 +213,7 @@ func redirectToScheme(w http.ResponseWriter, r *http.Request, scheme, port strin
 	if port != "" && port != defaultPorts[scheme == "https"][0] {
 		host += ":" + port
 	}
-	writeRedirect(w, r, scheme+"://"+host+requestTarget(r.URL), permanent)
+	writeRedirect(w, r, scheme+"://"+host+passthrough.RequestTarget(r.URL), permanent)
 }
 
 // writeRedirect sends a redirect that preserves the method and body.

@@ -10,11 +10,11 @@ import (
 	"net"
 	"net/netip"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/pires/go-proxyproto"
 
+	"github.com/cluster/cluster/agent/internal/passthrough"
 	"github.com/cluster/cluster/cluster/route"
 )
 
@@ -101,15 +101,9 @@ func (c *clientConn) reset() {
 	c.Close()
 }
 
-// halfCloseConn is a connection whose write side can be closed separately.
-type halfCloseConn interface {
-	net.Conn
-	CloseWrite() error
-}
-
 // proxyTCP relays data between the client and a backend until both directions are closed. client is
 // either c or the TLS connection on top of it.
-func (c *clientConn) proxyTCP(ctx context.Context, l *compiledRoute, client halfCloseConn, postgres bool) {
+func (c *clientConn) proxyTCP(ctx context.Context, l *compiledRoute, client passthrough.HalfCloseConn, postgres bool) {
 	start := time.Now()
 	l.stats.begin()
 	release, ok := l.admit(c.peer.Addr())
@@ -145,39 +139,12 @@ func (c *clientConn) proxyTCP(ctx context.Context, l *compiledRoute, client half
 		}
 	}
 	c.disableWriteTimeout() // the backend has no write timeout either
-	closeBoth := func() { client.Close(); service.Close() }
-	var reverse sync.WaitGroup
-	reverse.Go(func() {
-		if _, err := copyStream(client, service); err != nil {
-			closeBoth()
-			return
-		}
-		client.CloseWrite()
-	})
-	if _, err := copyStream(service, client); err == nil {
-		service.CloseWrite()
-	} else { // either side has failed, but what the backend has sent may explain why
-		closeRead(service)
-		defer time.AfterFunc(lastResponseTimeout, closeBoth).Stop()
-	}
-	reverse.Wait()
-}
-
-// lastResponseTimeout is how long a client may take to receive the rest of a backend's data after
-// the other direction has failed.
-const lastResponseTimeout = time.Second
-
-// closeRead makes reads from a backend return what has arrived, and then EOF.
-func closeRead(c net.Conn) {
-	if encrypted, ok := c.(*tls.Conn); ok {
-		c = encrypted.NetConn()
-	}
-	c.(*net.TCPConn).CloseRead()
+	passthrough.Relay(client, service, copyStream)
 }
 
 // copyStream copies one direction. It unwraps plain TCP connections, so that the kernel can splice
 // the data.
-func copyStream(to, from halfCloseConn) (int64, error) {
+func copyStream(to, from passthrough.HalfCloseConn) (int64, error) {
 	if c, ok := to.(*clientConn); ok {
 		to = c.TCPConn
 	}
@@ -195,7 +162,7 @@ func copyStream(to, from halfCloseConn) (int64, error) {
 }
 
 // dial connects to a backend on behalf of the client, and fails over to other backends.
-func (p *backendPool) dial(ctx context.Context, wake func(route.Group), client net.Conn) (*backend, halfCloseConn, error) {
+func (p *backendPool) dial(ctx context.Context, wake func(route.Group), client net.Conn) (*backend, passthrough.HalfCloseConn, error) {
 	retries := retryState{pool: p, wake: wake}
 	for {
 		set, e := retries.next(ctx, func(*backendSet) *backend { return nil })

@@ -8,6 +8,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/cluster/cluster/agent/internal/passthrough"
 )
 
 const (
@@ -36,7 +38,7 @@ func dialBackend(ctx context.Context, network, address string) (net.Conn, error)
 	if err != nil {
 		return nil, dialError{err}
 	}
-	p := &adaptiveTimeoutConn{Conn: c}
+	p := &adaptiveTimeoutConn{Conn: &passthrough.BackendConn{Conn: c}}
 	if p.raw, err = c.(*net.TCPConn).SyscallConn(); err != nil {
 		c.Close()
 		return nil, err

@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"golang.org/x/net/http/httpguts"
+
+	"github.com/cluster/cluster/agent/internal/passthrough"
 )
 
 // This file implements the pooled HTTP/1.1 upstream connections of the fast path. Most requests
@@ -122,7 +124,7 @@ func isSpaceOrControl(c rune) bool { return c <= ' ' || c == 127 }
 
 // appendRequest appends r to b in HTTP/1.1 wire format.
 func appendRequest(b []byte, r *http.Request, body []byte) ([]byte, error) {
-	host, uri := cmp.Or(r.Host, r.URL.Host), requestTarget(r.URL)
+	host, uri := cmp.Or(r.Host, r.URL.Host), passthrough.RequestTarget(r.URL)
 	if !httpguts.ValidHostHeader(host) || strings.ContainsFunc(uri, isSpaceOrControl) {
 		return nil, fmt.Errorf("invalid request URI %q or host %q", uri, host)
 	}
