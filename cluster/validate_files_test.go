@@ -15,3 +15,14 @@ func TestChecksums(t *testing.T) {
 		}
 	}
 }
+
+func TestSetgidTemplateWarnsWithoutImage(t *testing.T) {
+	for hasImage, want := range map[bool]int{true: 0, false: 1} {
+		var v validator
+		var at Path
+		v.templates(at, []Template{{EmbeddedTmpl: "x", DestPath: "local/x", Perms: "2755", ChangeMode: "restart"}}, hasImage)
+		if len(v.warnings) != want || len(v.problems) > 0 {
+			t.Errorf("with an image: %v: warnings %v, problems %v", hasImage, v.warnings, v.problems)
+		}
+	}
+}

@@ -100,9 +100,9 @@ type Preparer interface {
 type Executor interface {
 	// Exec runs a command in a running task. t must be the task as it was passed to Start. The
 	// command has the task's user, environment, working directory, container and limits. Exec
-	// blocks until the command and all its descendants have exited and its output is written. The
-	// command is killed when ctx is canceled or the task exits. If the command cannot be run, the
-	// error wraps ErrInvalid. If the task is not running, it is ErrUnknown.
+	// blocks until the command and, without KeepBackground, all its descendants have exited and its
+	// output is written. The command is killed when ctx is canceled or the task exits. If the command
+	// cannot be run, the error wraps ErrInvalid. If the task is not running, it is ErrUnknown.
 	Exec(ctx context.Context, t Task, e ExecRequest) (Exit, error)
 }
 

@@ -36,9 +36,10 @@ type Exec struct {
 	KeepBackground bool
 }
 
-// Exec executes a command in a running task, and returns when it and its descendants have exited and
-// its output is written. The command is killed when ctx is done, or when the task, this process or
-// the supervisor exits. The error is ErrUnknownTask or [ErrExited] if the task is not running.
+// Exec executes a command in a running task, and returns when it and, without KeepBackground, its
+// descendants have exited and its output is written. The command is killed when ctx is done, or when
+// the task, this process or the supervisor exits. The error is ErrUnknownTask or [ErrExited] if the
+// task is not running.
 func (c *Client) Exec(ctx context.Context, e Exec) (Exit, error) {
 	pid := 0
 	if e.Terminal != nil {

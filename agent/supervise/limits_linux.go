@@ -35,7 +35,7 @@ func (a *spawnAttr) inCgroup(g *cgroup.Group, limits cgroup.Limits) (int, error)
 // restrictDevices limits a container to its own devices, regardless of who owns the device files, and
 // reports whether the host can do that. The filter lasts as long as the cgroup, and also applies to
 // its children.
-func restrictDevices(g *cgroup.Group, box *container.Spec) (bool, error) {
+func (s *supervisor) restrictDevices(g *cgroup.Group, box *container.Spec) (bool, error) {
 	if box == nil || box.AllDevices {
 		return false, nil
 	}
@@ -46,6 +46,11 @@ func restrictDevices(g *cgroup.Group, box *container.Spec) (bool, error) {
 	err = g.AllowDevices(rules)
 	if err != nil && slices.ContainsFunc(box.Devices, func(d container.Device) bool { return d.Access != "" }) {
 		return false, &unrunnableError{fmt.Errorf(`restrict the container's device access: %w: set cgroup_permissions = "rwm" to allow full access`, err)}
+	}
+	if err != nil {
+		s.noDeviceFilter.Do(func() {
+			s.log.Info("containers have no device filter, so only the standard devices and those in their devices option work", "why", err)
+		})
 	}
 	return err == nil, nil
 }

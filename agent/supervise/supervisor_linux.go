@@ -63,6 +63,8 @@ type supervisor struct {
 	fence     *fence
 	listener  *net.UnixListener // for agents; nil unless standalone
 
+	noDeviceFilter sync.Once // logs that the host has none
+
 	// reexecMu is held for reading while a process is forked or a task is forgotten, and for
 	// writing during a re-exec.
 	reexecMu sync.RWMutex

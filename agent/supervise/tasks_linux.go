@@ -212,7 +212,7 @@ func (s *supervisor) launchTask(t *task, env []string) error {
 		}
 		defer unix.Close(fd)
 	}
-	if filtered, err = restrictDevices(g, spec.Box); err != nil {
+	if filtered, err = s.restrictDevices(g, spec.Box); err != nil {
 		return err
 	}
 	b.beforeFork = s.beforeForkHook(t, b.beforeFork)
