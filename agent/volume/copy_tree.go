@@ -10,11 +10,20 @@ import "context"
 // processes have exited. Device files that this process may not create are skipped and returned. On
 // success everything else is synced to disk. After an error the copy is partial.
 func CopyTree(ctx context.Context, from, to string) (skipped []string, err error) {
+	if skipped, err = CopyTreeUnsynced(ctx, from, to); err != nil {
+		return nil, err
+	}
+	return skipped, syncFilesystem(to)
+}
+
+// CopyTreeUnsynced is like [CopyTree], for a copy that need not survive a power loss. It does not
+// wait for the disk, which can take seconds if other programs are writing to it.
+func CopyTreeUnsynced(ctx context.Context, from, to string) (skipped []string, err error) {
 	c := &Copy{from: from, to: to, stamps: map[string]fileStamp{}}
 	if err := c.Update(ctx); err != nil {
 		return nil, err
 	}
-	return c.skipped, syncFilesystem(to)
+	return c.skipped, nil
 }
 
 // SyncFilesystem flushes the file system that contains dir.

@@ -4,6 +4,7 @@ package container
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"os"
 	"path"
@@ -13,6 +14,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/agent/volume"
 )
 
 // prepareVolume applies the Fill and Unclaimed of a mount. source is its opened Source.
@@ -62,7 +65,7 @@ func (r rootFS) mountAnonymousVolume(dir, target string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	if _, err := r.populateVolume(dir, name); err != nil {
+	if _, err := volume.CopyTreeUnsynced(context.Background(), fdPath(fd), dir); err != nil { // each start makes a new copy
 		return err
 	}
 	if err := unix.Mount(dir, fdPath(fd), "", unix.MS_BIND, ""); err != nil {
