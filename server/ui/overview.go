@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -247,6 +248,7 @@ func (p *overviewPage) addNodes(nodes []api.NodeListStub, loads []api.NodeLoad) 
 		}
 		p.Nodes = append(p.Nodes, card)
 	}
+	p.addHostWarnings(nodes)
 	rank := map[cluster.Condition]int{cluster.ConditionUnhealthy: 0, cluster.ConditionChanging: 1, cluster.ConditionHealthy: 2}
 	slices.SortStableFunc(p.Nodes, func(a, b nodeCard) int {
 		worse := 0
@@ -257,6 +259,30 @@ func (p *overviewPage) addNodes(nodes []api.NodeListStub, loads []api.NodeLoad) 
 	})
 	if len(p.Nodes) > maxNodes {
 		p.Nodes, p.MoreNodes = p.Nodes[:maxNodes], len(p.Nodes)-maxNodes
+	}
+}
+
+// addHostWarnings lists the firewalls that block bridge networks, and each missing cgroup controller
+// once.
+func (p *overviewPage) addHostWarnings(nodes []api.NodeListStub) {
+	lacking := map[string][]string{}
+	for _, n := range nodes {
+		if n.Status != cluster.NodeStatusReady {
+			continue
+		}
+		if n.FirewallWarning != "" {
+			p.Issues = append(p.Issues, issue{Title: "Bridge networks are blocked on node " + n.Name, Text: n.FirewallWarning, Link: api.NodePage(n.ID), Severe: true})
+		}
+		for _, controller := range n.MissingCgroups {
+			lacking[controller] = append(lacking[controller], n.Name)
+		}
+	}
+	for _, controller := range slices.Sorted(maps.Keys(lacking)) {
+		where := "node " + lacking[controller][0]
+		if count := len(lacking[controller]); count > 1 {
+			where = fmt.Sprintf("%d nodes, such as %s", count, lacking[controller][0])
+		}
+		p.Notes = append(p.Notes, issue{Title: "Resource limits are not fully enforced", Text: "On " + where + ", " + cluster.MissingCgroupWarning(controller) + "."})
 	}
 }
 
