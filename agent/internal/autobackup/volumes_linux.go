@@ -5,6 +5,7 @@ package autobackup
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"os"
@@ -52,16 +53,30 @@ type volumeBackupRunner struct {
 	node     volumeSource
 	archive  *archive.Archive
 	next     map[cluster.ID]time.Time // when each volume's next backup is due
-	failed   map[cluster.ID]bool      // the volume's last attempt was reported as failed
 	waiting  map[cluster.ID]time.Time // since when a due backup has been waiting for a starting task
 	report   func(context.Context, cluster.Volume, cluster.VolumeBackup)
 	// isOldCopy reports whether the servers no longer know the volume. Backups of an old copy would
 	// look newer than those of the volume that replaced it. If it is nil, there are no old copies.
 	isOldCopy func(context.Context, cluster.Volume) bool
+	// recorded returns the volume's backup status on the servers, or nil if it is unknown. It may be
+	// nil.
+	recorded func(context.Context, cluster.Volume) *cluster.VolumeBackup
+	// suspects holds, by volume and name, the uploads that stayed in a bucket although they failed
+	// verification. They do not count towards the retention limits.
+	suspects map[cluster.ID]map[string]suspicion
 }
 
+// suspicion is why a stored backup is not trusted.
+type suspicion int
+
+const (
+	unverified suspicion = iota + 1 // it could not be read back
+	damaged                         // its content is wrong, and it could not be deleted
+)
+
 func newVolumeBackupRunner(schedule config.VolumeBackup, node volumeSource) *volumeBackupRunner {
-	return &volumeBackupRunner{schedule: schedule, node: node, next: map[cluster.ID]time.Time{}, failed: map[cluster.ID]bool{}, waiting: map[cluster.ID]time.Time{}}
+	return &volumeBackupRunner{schedule: schedule, node: node, next: map[cluster.ID]time.Time{}, waiting: map[cluster.ID]time.Time{},
+		suspects: map[cluster.ID]map[string]suspicion{}}
 }
 
 // RunVolumes backs up the node's volumes on schedule until ctx is done. A volume's newest existing
@@ -80,6 +95,12 @@ func RunVolumes(ctx context.Context, c VolumeConfig) error {
 	runner.isOldCopy = func(ctx context.Context, v cluster.Volume) bool {
 		known, err := c.API.SelfVolume(ctx, c.Self, api.SelfVolumeRequest{ID: v.ID, Step: cluster.VolumeLook})
 		return err == nil && known == nil
+	}
+	runner.recorded = func(ctx context.Context, v cluster.Volume) *cluster.VolumeBackup {
+		if known, err := c.API.SelfVolume(ctx, c.Self, api.SelfVolumeRequest{ID: v.ID, Step: cluster.VolumeLook}); err == nil && known != nil {
+			return known.Backup
+		}
+		return nil
 	}
 	for {
 		if err := runner.run(ctx, time.Now); err != nil && ctx.Err() == nil {
@@ -117,6 +138,9 @@ func (runner *volumeBackupRunner) run(ctx context.Context, now func() time.Time)
 		}
 		start := now()
 		done, err := runner.save(ctx, v, start)
+		if done != nil && ctx.Err() == nil {
+			runner.report(ctx, v, *done)
+		}
 		starting := errors.Is(err, work.ErrTaskStarting)
 		if !starting {
 			delete(runner.waiting, v.ID)
@@ -128,60 +152,96 @@ func (runner *volumeBackupRunner) run(ctx context.Context, now func() time.Time)
 		case err != nil:
 			if starting {
 				runner.waiting[v.ID] = start // the next report is due after another timeout
-			} else {
+			} else if done == nil {
 				runner.next[v.ID] = now().Add(volumeRetryDelay)
 			}
-			runner.failed[v.ID] = true
 			runner.report(ctx, v, cluster.VolumeBackup{Failed: start.UnixNano(), Fault: err.Error()})
-		case done != nil:
-			delete(runner.failed, v.ID)
-			runner.report(ctx, v, *done)
 		}
 	}
 	return nil
 }
 
 // save backs up a volume and deletes its expired backups. It returns nil, nil if a recent backup
-// exists. After a failure, it verifies a recent backup instead, because an upload that could not be
-// read back stays in its bucket.
+// exists, and a backup with an error if only the deletion failed. A recent upload that could not be
+// read back is verified instead of being written again.
 func (runner *volumeBackupRunner) save(ctx context.Context, v cluster.Volume, now time.Time) (*cluster.VolumeBackup, error) {
 	backups, err := runner.archive.List(ctx, func(b archive.Backup) bool { return b.ID == v.ID.Short() })
 	if err != nil {
 		return nil, err
 	}
-	if n := len(backups); n > 0 && !backups[n-1].At.After(now) && now.Before(backups[n-1].At.Add(runner.schedule.Interval)) {
-		recent := backups[n-1]
-		if !runner.failed[v.ID] {
-			runner.next[v.ID] = recent.At.Add(runner.schedule.Interval)
+	suspects := runner.loadSuspects(ctx, v, backups)
+	if n := len(backups); n > 0 && !backups[n-1].At.After(now) {
+		newest := backups[n-1]
+		recent := now.Before(newest.At.Add(runner.schedule.Interval))
+		if suspects[newest.Name] == unverified {
+			sum, err := runner.archive.Verify(ctx, newest.Name)
+			switch {
+			case err == nil:
+				if delete(suspects, newest.Name); recent {
+					return runner.finish(ctx, v, backups[:n-1], newest, sum.Bytes)
+				}
+			case cluster.CodeOf(err) == cluster.CodeInvalid:
+				if suspects[newest.Name] = damaged; runner.archive.Remove(ctx, newest.Name) == nil { // otherwise it expires later
+					backups = backups[:n-1]
+				}
+			case recent:
+				return nil, err
+			}
+		}
+		if recent && suspects[newest.Name] == 0 {
+			runner.next[v.ID] = newest.At.Add(runner.schedule.Interval)
 			return nil, nil
-		}
-		sum, err := runner.archive.Verify(ctx, recent.Name)
-		if err == nil {
-			return runner.finish(ctx, v, backups[:n-1], recent, sum.Bytes)
-		}
-		if cluster.CodeOf(err) != cluster.CodeInvalid { // only a damaged backup is written again
-			return nil, err
 		}
 	}
 	written := archive.Backup{Name: archive.NameFor(&v, now), At: now}
 	sum, err := runner.archive.Save(ctx, written.Name, func(to io.Writer) error { return runner.node.SaveVolume(ctx, v, to) })
 	if err != nil {
+		suspects[written.Name] = unverified
 		return nil, err
 	}
 	return runner.finish(ctx, v, backups, written, sum.Bytes)
 }
 
-// finish schedules the backup after a verified one, and deletes the older ones that have expired.
-func (runner *volumeBackupRunner) finish(ctx context.Context, v cluster.Volume, older []archive.Backup, verified archive.Backup, size int64) (*cluster.VolumeBackup, error) {
-	runner.next[v.ID] = verified.At.Add(runner.schedule.Interval)
-	times := make([]time.Time, 0, len(older)+1)
-	for _, b := range older {
-		times = append(times, b.At)
+// loadSuspects returns the volume's entry in suspects, limited to the stored backups. After a start
+// of the agent, those are the ones since the last success, if the last attempt failed.
+func (runner *volumeBackupRunner) loadSuspects(ctx context.Context, v cluster.Volume, stored []archive.Backup) map[string]suspicion {
+	before, known := runner.suspects[v.ID]
+	var status *cluster.VolumeBackup
+	if !known && runner.recorded != nil && len(stored) > 0 {
+		status = runner.recorded(ctx, v)
 	}
-	for i := range expiredBackups(append(times, verified.At), verified.At, config.Backup{Keep: runner.schedule.Keep, KeepFor: runner.schedule.KeepFor}) {
-		if err := runner.archive.Remove(ctx, older[i].Name); err != nil {
-			return nil, err
+	suspects := map[string]suspicion{}
+	for _, b := range stored {
+		if before[b.Name] != 0 {
+			suspects[b.Name] = before[b.Name]
+		} else if status != nil && status.Failed != 0 && b.At.UnixNano() > status.At {
+			suspects[b.Name] = unverified
 		}
 	}
-	return &cluster.VolumeBackup{At: verified.At.UnixNano(), Place: runner.archive.Location(verified.Name), Bytes: size}, nil
+	runner.suspects[v.ID] = suspects
+	return suspects
+}
+
+// finish schedules the backup after a verified one, and deletes the older ones that have expired.
+// A suspect is deleted once it is older than all trusted backups that are kept.
+func (runner *volumeBackupRunner) finish(ctx context.Context, v cluster.Volume, older []archive.Backup, verified archive.Backup, size int64) (*cluster.VolumeBackup, error) {
+	runner.next[v.ID] = verified.At.Add(runner.schedule.Interval)
+	done := &cluster.VolumeBackup{At: verified.At.UnixNano(), Place: runner.archive.Location(verified.Name), Bytes: size}
+	var trusted []time.Time
+	for _, b := range older {
+		if runner.suspects[v.ID][b.Name] == 0 {
+			trusted = append(trusted, b.At)
+		}
+	}
+	trusted = append(trusted, verified.At)
+	expired := len(expiredBackups(trusted, verified.At, config.Backup{Keep: runner.schedule.Keep, KeepFor: runner.schedule.KeepFor}))
+	for _, b := range older {
+		if expired == 0 || !b.At.Before(trusted[expired]) {
+			break
+		}
+		if err := runner.archive.Remove(ctx, b.Name); err != nil {
+			return done, fmt.Errorf("the backup was written, but expired ones cannot be deleted: %w", err)
+		}
+	}
+	return done, nil
 }

@@ -5,10 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -21,8 +24,9 @@ import (
 
 // fakeVolumeSource is a node with one volume backed by a directory, and one that is not backed up.
 type fakeVolumeSource struct {
-	volume cluster.Volume
-	err    error
+	volume    cluster.Volume
+	err       error
+	restarted bool // the next poll is that of a new agent
 }
 
 func (s *fakeVolumeSource) Volumes() []cluster.Volume {
@@ -93,12 +97,21 @@ func TestVolumeBackupsFollowSchedule(t *testing.T) {
 // and returns all reports so far.
 func pollBackups(t *testing.T, to string) (*fakeVolumeSource, func(time.Duration) []cluster.VolumeBackup) {
 	node := &fakeVolumeSource{volume: cluster.Volume{Name: "data", ID: cluster.ID{7}, HostPath: t.TempDir()}}
-	runner := newVolumeBackupRunner(config.VolumeBackup{To: to, Volumes: []string{"data"}, Interval: time.Hour, Keep: 3}, node)
+	var runner *volumeBackupRunner
 	var reports []cluster.VolumeBackup
-	runner.report = func(_ context.Context, _ cluster.Volume, b cluster.VolumeBackup) { reports = append(reports, b) }
 	now := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	return node, func(d time.Duration) []cluster.VolumeBackup {
-		now = now.Add(d)
+		if now = now.Add(d); runner == nil || node.restarted {
+			runner, node.restarted = newVolumeBackupRunner(config.VolumeBackup{To: to, Volumes: []string{"data"}, Interval: time.Hour, Keep: 3}, node), false
+			runner.report = func(_ context.Context, _ cluster.Volume, b cluster.VolumeBackup) { reports = append(reports, b) }
+			runner.recorded = func(context.Context, cluster.Volume) *cluster.VolumeBackup {
+				var status cluster.VolumeBackup
+				for _, b := range reports {
+					status.At, status.Failed = max(status.At, b.At), b.Failed
+				}
+				return &status
+			}
+		}
 		if err := runner.run(t.Context(), func() time.Time { return now }); err != nil {
 			t.Fatal(err)
 		}
@@ -122,31 +135,92 @@ func TestBackupWaitsForStartingTask(t *testing.T) {
 	}
 }
 
+// newBackupStore starts an object store, and selects it in the environment.
+func newBackupStore(t *testing.T) *buckettest.Server {
+	store := buckettest.New(t)
+	for _, name := range []string{"AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_REGION", "AWS_USE_INSTANCE_ROLE"} {
+		t.Setenv(name, store.Setting(name))
+	}
+	return store
+}
+
+func isDownload(r *http.Request) bool {
+	return r.Method == http.MethodGet && strings.HasSuffix(r.URL.Path, ".zst")
+}
+
+func refuseDownloads(r *http.Request) int {
+	if isDownload(r) {
+		return http.StatusForbidden
+	}
+	return 0
+}
+
 func TestUnverifiedBackupIsVerifiedOnRetry(t *testing.T) {
-	for damaged, wantObjects := range map[bool]int{false: 1, true: 2} {
-		store := buckettest.New(t)
-		for _, name := range []string{"AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_REGION", "AWS_USE_INSTANCE_ROLE"} {
-			t.Setenv(name, store.Setting(name))
-		}
-		store.Refuse(func(r *http.Request) int {
-			if r.Method == http.MethodGet && strings.HasSuffix(r.URL.Path, ".zst") {
-				return http.StatusForbidden
-			}
-			return 0
-		})
-		_, poll := pollBackups(t, "s3://"+buckettest.Bucket)
+	for _, c := range []struct{ damaged, restarted bool }{{}, {damaged: true}, {restarted: true}, {damaged: true, restarted: true}} {
+		store := newBackupStore(t)
+		store.Refuse(refuseDownloads)
+		node, poll := pollBackups(t, "s3://"+buckettest.Bucket)
 		poll(0)
 		if reports := poll(volumeRetryDelay); len(reports) != 2 || reports[1].Fault == "" || len(store.Objects()) != 1 {
 			t.Errorf("while reading fails: %d objects, %+v", len(store.Objects()), reports)
 		}
 		store.Refuse(nil)
+		first := ""
 		for name, content := range store.Objects() {
-			if damaged {
+			if first = name; c.damaged {
 				store.Put(name, content[:len(content)/2])
 			}
 		}
-		if reports := poll(volumeRetryDelay); len(reports) != 3 || reports[2].At == 0 || len(store.Objects()) != wantObjects {
-			t.Errorf("damaged: %v: %d objects, %+v", damaged, len(store.Objects()), reports)
+		node.restarted = c.restarted
+		reports := poll(volumeRetryDelay)
+		if _, kept := store.Objects()[first]; len(reports) != 3 || reports[2].At == 0 || len(store.Objects()) != 1 || kept == c.damaged {
+			t.Errorf("%+v: %d objects, the first is kept: %v, %+v", c, len(store.Objects()), kept, reports)
 		}
+	}
+}
+
+func TestUnverifiedBackupsDoNotDisplaceGoodOnes(t *testing.T) {
+	store := newBackupStore(t)
+	_, poll := pollBackups(t, "s3://"+buckettest.Bucket)
+	poll(0)
+	poll(time.Hour)
+	good := slices.Collect(maps.Keys(store.Objects()))
+	store.Refuse(refuseDownloads)
+	for range 4 {
+		poll(time.Hour)
+	}
+	store.Refuse(nil)
+	poll(volumeRetryDelay) // verifies the newest
+	if now := store.Objects(); len(now) != 6 || now[good[0]] == nil || now[good[1]] == nil {
+		t.Errorf("after the fault: %q", slices.Sorted(maps.Keys(now)))
+	}
+	poll(time.Hour)
+	if poll(time.Hour); len(store.Objects()) != 3 {
+		t.Errorf("with three newer good backups: %q", slices.Sorted(maps.Keys(store.Objects())))
+	}
+}
+
+// TestFailedDeletionIsNotRetriedEarly uses a key that may not delete objects.
+func TestFailedDeletionIsNotRetriedEarly(t *testing.T) {
+	store := newBackupStore(t)
+	var downloads atomic.Int32
+	store.Refuse(func(r *http.Request) int {
+		if isDownload(r) {
+			downloads.Add(1)
+		}
+		if r.Method == http.MethodDelete {
+			return http.StatusForbidden
+		}
+		return 0
+	})
+	node, poll := pollBackups(t, "s3://"+buckettest.Bucket)
+	for range 4 {
+		poll(time.Hour)
+	}
+	poll(volumeRetryDelay)
+	node.restarted = true
+	reports := poll(volumeRetryDelay)
+	if len(reports) != 5 || reports[3].At == 0 || !strings.Contains(reports[4].Fault, "expired ones cannot be deleted") || downloads.Load() != 4 {
+		t.Errorf("%d downloads, reports %+v", downloads.Load(), reports)
 	}
 }
