@@ -6,6 +6,7 @@ package bucket
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -77,8 +78,11 @@ func Open(c Config) (*Bucket, error) {
 func bucketAddress(c Config) (url.URL, error) {
 	address := url.URL{Scheme: "https", Host: "s3." + cmp.Or(c.Region, "us-east-1") + ".amazonaws.com"}
 	if c.Endpoint != "" {
+		if strings.Contains(c.Endpoint, "@") { // the endpoint must not appear in the error
+			return address, errors.New("the endpoint contains credentials: put them into AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY instead")
+		}
 		endpoint, err := url.Parse(c.Endpoint)
-		if err != nil || endpoint.Scheme != "https" && endpoint.Scheme != "http" || endpoint.Host == "" || endpoint.RawQuery != "" || endpoint.User != nil {
+		if err != nil || endpoint.Scheme != "https" && endpoint.Scheme != "http" || endpoint.Host == "" || endpoint.RawQuery != "" {
 			return address, fmt.Errorf("invalid endpoint %.100q: expected https://HOST or https://HOST:PORT", c.Endpoint)
 		}
 		address = url.URL{Scheme: endpoint.Scheme, Host: endpoint.Host, Path: strings.TrimSuffix(endpoint.Path, "/")}

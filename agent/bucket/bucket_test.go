@@ -130,3 +130,20 @@ func TestInstanceRoleIsUsedOnlyIfEnabled(t *testing.T) {
 		}
 	}
 }
+
+func TestEndpointMistakesAreExplained(t *testing.T) {
+	store := buckettest.New(t)
+	for endpoint, want := range map[string]string{
+		strings.Replace(store.URL, "://", "://key:s3cr3t@", 1): "AWS_SECRET_ACCESS_KEY",
+		strings.Replace(store.URL, "http:", "https:", 1):       "start AWS_ENDPOINT_URL with http://",
+	} {
+		b, err := bucket.Open(bucket.Config{Name: buckettest.Bucket, Endpoint: endpoint})
+		if err == nil {
+			_, err = b.Names(t.Context(), "")
+			b.Close()
+		}
+		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "s3cr3t") {
+			t.Errorf("got %v, want %s", err, want)
+		}
+	}
+}

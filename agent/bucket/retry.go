@@ -104,6 +104,9 @@ func (a *attempt) isTransient(err error) bool {
 // explain converts the error of a failed attempt to one with a code and a remedy.
 func (a *attempt) explain(err error) error {
 	host := a.bucket.address.Host
+	if _, notTLS := errors.AsType[tls.RecordHeaderError](a.networkErr); notTLS {
+		return cluster.Errorf(cluster.CodeUnavailable, "%s does not use TLS: if that is intended, start AWS_ENDPOINT_URL with http://", host)
+	}
 	if a.networkErr != nil { // not wrapped: readers take io.ErrUnexpectedEOF for a truncated file
 		return cluster.Errorf(cluster.CodeUnavailable, "request to %s: %v", host, a.networkErr)
 	}
