@@ -205,6 +205,9 @@ func TestDistributionRegistry(t *testing.T) {
 					t.Fatalf("got %v, want %q", err, c.want)
 				}
 			}
+			if shared, _ := s.Shares(request.Ref.String(), nil); (shared != nil) != (c.want == "" && c.host == plain) {
+				t.Errorf("shared with peers: %v", shared != nil)
+			}
 		})
 	}
 }

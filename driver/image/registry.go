@@ -28,8 +28,11 @@ type RemoteImage struct {
 	mirrorErr  error       // why the mirrors before that endpoint failed; nil if none did
 }
 
-// isPublic reports whether the image was resolved without credentials, so that it may be shared.
-func (o *RemoteImage) isPublic() bool { return o.endpoints[0].auth == nil }
+// isPublic reports whether the image was resolved without credentials or a client certificate, so
+// that it may be shared.
+func (o *RemoteImage) isPublic() bool {
+	return o.endpoints[0].auth == nil && !o.endpoints[0].hasClientCert.Load()
+}
 
 // Close closes the connections to the registry.
 func (o *RemoteImage) Close() {

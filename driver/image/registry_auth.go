@@ -9,13 +9,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/netip"
 	"net/url"
 	"slices"
 	"strings"
-	"syscall"
 )
 
 // challenge is an authentication challenge of a WWW-Authenticate header (RFC 9110, section 11).
@@ -183,23 +181,12 @@ func (e *endpoint) requestToken(req *http.Request) (string, error) {
 	return "", fmt.Errorf("the response of %s contains no token", req.URL.Host)
 }
 
-// sendToTokenServer sends one request on a new connection, if the [tokenServerPolicy] allows it. A
-// host name is checked by the address that is dialed, so that DNS cannot bypass the check.
+// sendToTokenServer sends one request on a new connection, if the [tokenServerPolicy] allows it.
 func (e *endpoint) sendToTokenServer(req *http.Request) (*http.Response, error) {
 	policy := e.tokenServerPolicy(req.URL)
-	dialer := &net.Dialer{}
-	if address, err := netip.ParseAddr(req.URL.Hostname()); err == nil {
-		if err := policy.check(address); err != nil {
-			return nil, err
-		}
-	} else if !usesProxy(req.URL) {
-		dialer.Control = func(_, address string, _ syscall.RawConn) error {
-			remote, err := netip.ParseAddrPort(address)
-			if err != nil {
-				return err
-			}
-			return policy.check(remote.Addr())
-		}
+	dialer, err := guardedDialer(req.URL, policy.check)
+	if err != nil {
+		return nil, err
 	}
 	if req.URL.Scheme != "https" && !policy.configured && !e.isInsecure(req.URL) {
 		return nil, plainHTTPError(req.URL.Host)
@@ -245,7 +232,7 @@ func (p tokenServerPolicy) check(address netip.Addr) error {
 	hasName := err != nil
 	internalRegistry := !p.registryAddress.IsValid() || isPrivate(p.registryAddress)
 	switch {
-	case address.IsLinkLocalUnicast() || slices.Contains(cloudMetadataAddresses, address):
+	case isLinkLocal(address):
 		return &settingError{fmt.Errorf("token server %s has a link-local or cloud metadata address, which is never allowed", p.server.Host)}
 	case !isPrivate(address), p.sameHost, p.configured, address == p.registryAddress.WithZone(""):
 		return nil
@@ -261,6 +248,10 @@ var cloudMetadataAddresses = []netip.Addr{netip.MustParseAddr("fd00:ec2::254"), 
 
 // sharedAddressSpace is used by carrier-grade NAT and by Tailscale (RFC 6598).
 var sharedAddressSpace = netip.MustParsePrefix("100.64.0.0/10")
+
+func isLinkLocal(a netip.Addr) bool {
+	return a.IsLinkLocalUnicast() || slices.Contains(cloudMetadataAddresses, a)
+}
 
 func isPrivate(a netip.Addr) bool {
 	return a.IsPrivate() || !a.IsGlobalUnicast() || sharedAddressSpace.Contains(a)

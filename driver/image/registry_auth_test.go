@@ -78,3 +78,21 @@ func TestTokenServerPolicy(t *testing.T) {
 		}
 	}
 }
+
+// TestRedirectPolicy only evaluates the policy, and opens no connection.
+func TestRedirectPolicy(t *testing.T) {
+	for _, c := range []struct {
+		registry, target string
+		allowed          bool
+	}{
+		{"203.0.113.1", "203.0.113.2", true}, {"10.0.0.5", "10.0.0.6", true}, {"127.0.0.1", "127.0.0.2", true},
+		{"203.0.113.1", "127.0.0.1", false}, {"10.0.0.5", "0.0.0.0", false}, {"", "::1", false}, {"127.0.0.1", "169.254.7.7", false},
+	} {
+		e := &endpoint{host: "registry.example"}
+		e.address, _ = netip.ParseAddr(c.registry)
+		to := &url.URL{Scheme: "https", Host: netip.AddrPortFrom(netip.MustParseAddr(c.target), 9000).String()}
+		if _, err := e.transportFor(to); (err == nil) != c.allowed {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}

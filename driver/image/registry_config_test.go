@@ -46,6 +46,16 @@ func TestInsecureHosts(t *testing.T) {
 	}
 }
 
+// TestCertificatesAreReadWhereErrorsSuggest uses registries whose name differs from their URL's host.
+func TestCertificatesAreReadWhereErrorsSuggest(t *testing.T) {
+	for name, host := range map[string]string{"docker.io": "index.docker.io", "r.lan:443": "r.lan"} {
+		e := &endpoint{host: name, registries: Registries{CAFiles: map[string][]string{host: {emptyDockerConfig(t)}}}}
+		if _, err := e.transportFor(&url.URL{Scheme: "https", Host: e.apiHost()}); err == nil || !strings.Contains(err.Error(), "contains no certificate") {
+			t.Errorf("%s: the file for %s was not read: %v", name, host, err)
+		}
+	}
+}
+
 // emptyDockerConfig returns a credentials file that keeps a test from using those of its user.
 func emptyDockerConfig(t *testing.T) string {
 	t.Helper()

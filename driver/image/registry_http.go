@@ -13,8 +13,11 @@ import (
 	"net/http/httptrace"
 	"net/netip"
 	"net/url"
+	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"syscall"
 	"time"
 )
 
@@ -30,6 +33,8 @@ type endpoint struct {
 	apiPath    string // usually "/v2"
 	repository string
 	auth       *Credentials // nil for anonymous access
+
+	hasClientCert atomic.Bool // a connection was set up with a client certificate
 
 	connectMu sync.Mutex
 	scheme    string // "" until connect succeeds
@@ -234,7 +239,17 @@ func (e *endpoint) transportFor(u *url.URL) (*http.Transport, error) {
 	defer e.mu.Unlock()
 	key := u.Scheme + "://" + u.Host
 	if e.transports[key] == nil {
-		transport, err := e.newTransport(u, &net.Dialer{})
+		registryAddress := e.address
+		dialer, err := guardedDialer(u, func(address netip.Addr) error {
+			if e.isSameHost(u) || address.IsLoopback() && slices.Contains(e.registries.Insecure, u.Host) {
+				return nil
+			}
+			return checkRedirect(u, address, registryAddress)
+		})
+		if err != nil {
+			return nil, err
+		}
+		transport, err := e.newTransport(u, dialer)
 		if err != nil {
 			return nil, err
 		}
@@ -244,6 +259,36 @@ func (e *endpoint) transportFor(u *url.URL) (*http.Transport, error) {
 		e.transports[key] = transport
 	}
 	return e.transports[key], nil
+}
+
+// checkRedirect returns an error if a registry redirects to a service of the node itself, or to a
+// link-local address. Object stores on private addresses are common, and allowed.
+func checkRedirect(to *url.URL, address, registryAddress netip.Addr) error {
+	switch {
+	case isLinkLocal(address):
+		return &settingError{fmt.Errorf("the registry redirects to %s, a link-local or cloud metadata address, which is never allowed", to.Host)}
+	case (address.IsLoopback() || address.IsUnspecified()) && !registryAddress.IsLoopback():
+		return &settingError{fmt.Errorf("the registry redirects to %s, which is this node: if that is intended, add it to insecure_registries in the node's docker plugin config", to.Host)}
+	}
+	return nil
+}
+
+// guardedDialer returns a dialer for a URL's host that connects only to addresses that check accepts,
+// so that DNS cannot bypass it. Behind a proxy, only IP addresses in the URL can be checked.
+func guardedDialer(u *url.URL, check func(netip.Addr) error) (*net.Dialer, error) {
+	if address, err := netip.ParseAddr(u.Hostname()); err == nil {
+		return &net.Dialer{}, check(address.Unmap().WithZone(""))
+	}
+	if usesProxy(u) {
+		return &net.Dialer{}, nil
+	}
+	return &net.Dialer{Control: func(_, address string, _ syscall.RawConn) error {
+		remote, err := netip.ParseAddrPort(address)
+		if err != nil {
+			return err
+		}
+		return check(remote.Addr().Unmap().WithZone(""))
+	}}, nil
 }
 
 // newTransport returns a transport for a URL's host. The endpoint's CAs also apply to its token
@@ -260,8 +305,11 @@ func (e *endpoint) newTransport(u *url.URL, dialer *net.Dialer) (*http.Transport
 		transport.TLSHandshakeTimeout = 4 * time.Second
 	}
 	err := e.registries.addCertificates(config, e.host, e.isSameHost(u))
-	if err == nil && !e.isRegistry(u) {
+	if err == nil && hostPort(u) != e.host {
 		err = e.registries.addCertificates(config, hostPort(u), true)
+	}
+	if len(config.Certificates) > 0 {
+		e.hasClientCert.Store(true)
 	}
 	transport.TLSClientConfig = config
 	return transport, err
@@ -287,9 +335,12 @@ func plainHTTPError(host string) error {
 
 // explainTLS adds the remedy to a certificate error, and returns other errors unchanged.
 func explainTLS(u *url.URL, err error) error {
+	host := hostPort(u)
+	if remote, ok := errors.AsType[*net.OpError](err); ok && remote.Op == "remote error" { // a TLS alert
+		return &settingError{fmt.Errorf("%w: if %s requires a client certificate, save it as client.cert and client.key in /etc/docker/certs.d/%[2]s on the node", err, host)}
+	}
 	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); !ok {
 		return err
 	}
-	host := hostPort(u)
 	return &settingError{fmt.Errorf("%w: if %s has a private CA, save its certificate as /etc/docker/certs.d/%[2]s/ca.crt on the node, or set registry_ca_files in the docker plugin config", err, host)}
 }
