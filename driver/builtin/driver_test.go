@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"github.com/cluster/cluster/driver/container"
 	"io"
 	"log"
 	"maps"
@@ -68,7 +69,7 @@ func pushTestImage(t *testing.T) string {
 	}
 	if err == nil {
 		i, err = mutate.Config(i, v1.Config{User: "app", Entrypoint: []string{"/run"}, Cmd: []string{"it"}, Env: []string{"FROM=image", "BOTH=image"}, WorkingDir: "/srv",
-			Volumes: map[string]struct{}{"/data": {}, "relative": {}}, StopSignal: "SIGINT", Healthcheck: &v1.HealthConfig{Test: []string{"CMD-SHELL", "ask it"}, Retries: 2, StartPeriod: time.Minute}})
+			Volumes: map[string]struct{}{"/data": {}, "relative": {}, "/bin/x": {}}, StopSignal: "SIGINT", Healthcheck: &v1.HealthConfig{Test: []string{"CMD-SHELL", "ask it"}, Retries: 2, StartPeriod: time.Minute}})
 	}
 	text := strings.TrimPrefix(server.URL, "http://") + "/app:1"
 	ref, bad := name.ParseReference(text)
@@ -168,8 +169,8 @@ func TestOptions(t *testing.T) {
 		{"ipc_mode", "container:x", `option "ipc_mode"`},
 		{"cgroupns", "host", `"MachineCgroups":true`},
 		{"readonly_rootfs", true, `"Target":"/data","Fill":true`},
-		{"readonly_rootfs", false, `"Links":{"/etc/mtab":"/proc/mounts"},"Volumes":["/data","/relative"]`},
-		{"volumes", []any{"local:/data"}, `"Volumes":["/relative"]`},
+		{"readonly_rootfs", false, `"Links":{"/etc/mtab":"/proc/mounts"},"Volumes":["/bin/x","/data","/relative"]`},
+		{"volumes", []any{"local:/data"}, `"Volumes":["/bin/x","/relative"]`},
 		{"init", true, `"Init":true`},
 		{"tty", true, `"Terminal":true`},
 		{"tty", true, `"TERM=xterm"`},
@@ -191,6 +192,9 @@ func TestOptions(t *testing.T) {
 				t.Errorf("%s\nwant %s", text, c.want)
 			}
 		})
+	}
+	if p, _, err := run(t, map[string]any{"readonly_rootfs": true}, nil); err != nil || slices.ContainsFunc(p.Mounts, func(m container.Mount) bool { return m.Target == "/bin/x" }) {
+		t.Errorf("a directory is mounted on an image volume that is a file: %v, %v", p.Mounts, err)
 	}
 	if p, _, err := run(t, map[string]any{"cap_drop": []any{"all"}}, nil); err != nil || len(p.Box.Capabilities) > 0 {
 		t.Errorf("with all dropped it has %v, %v", p.Box, err)

@@ -271,7 +271,7 @@ func (d *Driver) buildMounts(t driver.Task, c docker.Container, img image.Image)
 		return all, nil
 	}
 	for _, target := range imageVolumes(img) { // image volumes stay writable on a read-only root
-		if slices.ContainsFunc(all, func(m container.Mount) bool { return m.Target == target }) {
+		if slices.ContainsFunc(all, func(m container.Mount) bool { return m.Target == target }) || isImageFile(img, target) {
 			continue
 		}
 		source, err := d.volumeDir(t, "", target)
@@ -292,6 +292,11 @@ func imageVolumes(img image.Image) (all []string) {
 	}
 	slices.Sort(all)
 	return slices.Compact(all)
+}
+
+func isImageFile(img image.Image, name string) bool {
+	info, err := img.Lstat(name)
+	return err == nil && info.Mode().IsRegular()
 }
 
 // addImageMounts adds the image's volumes and Docker's /etc/mtab to spec, unless a mount covers them.
