@@ -107,9 +107,11 @@ func (m *Manager) write(ctx context.Context, record cluster.CertificateRecord) (
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	next := maps.Clone(m.records)
-	next[record.Key] = written
-	m.replaceLocked(next)
+	if cached := m.records[record.Key]; cached == nil || cached.Index < index { // watchStore may have read a later write
+		next := maps.Clone(m.records)
+		next[record.Key] = written
+		m.replaceLocked(next)
+	}
 	return written, nil
 }
 
