@@ -290,7 +290,8 @@ func TestACMEExtensions(t *testing.T) {
 		filepath.Join(dir, "cname"): "_acme-challenge.cn.example.com. cn.acme.example.org.\n",
 		filepath.Join(w.dir, "one.hcl"): fmt.Sprintf("ingress {\n  http = %d\n  https = %d\n  acme {\n    authority = %q\n    authority_ca = %q\n    hook = %q\n    resolvers = %q\n    profile = \"default\"\n  }\n}\n",
 			plain, secure, url, filepath.Join(dir, "ca.pem"), hook, acmeServerFile(t, dir, "dns")),
-		filepath.Join(w.dir, "shop.hcl"): strings.Replace(fmt.Sprintf(shopJob, binaries.hello), "shop.example.org", "example.net,*.example.net,cn.example.com,127.0.0.1", 1),
+		filepath.Join(w.dir, "shop.hcl"): strings.Replace(fmt.Sprintf(shopJob, binaries.hello), `shop.example.org"`,
+			`example.net,*.example.net,cn.example.com", "traefik.enable=true", "traefik.http.routers.ip.tls=true", `+"\"traefik.http.routers.ip.rule=Host(`127.0.0.1`)\"", 1),
 	} {
 		if err := os.WriteFile(path, []byte(text), 0o700); err != nil {
 			t.Fatal(err)

@@ -529,8 +529,9 @@ func (t Table) Hosts() []string {
 	return names
 }
 
-// CertificateSubjects returns the result of [Table.Hosts], and the sorted IP addresses that HTTPS
-// routes use as their host.
+// CertificateSubjects returns the result of [Table.Hosts], and the sorted IP addresses that routes
+// use as their host if they request HTTPS explicitly. Other routes for an address stay on plain HTTP,
+// which a certificate would redirect.
 func (t Table) CertificateSubjects() (hosts []string, addrs []netip.Addr) {
 	all := map[string]bool{}
 	for _, r := range t.Routers {
@@ -543,7 +544,9 @@ func (t Table) CertificateSubjects() (hosts []string, addrs []netip.Addr) {
 		}
 		for _, name := range names {
 			if addr, err := netip.ParseAddr(strings.Trim(name, "[]")); err == nil {
-				addrs = append(addrs, addr.Unmap())
+				if r.TLS != nil || len(r.Entries) > 0 {
+					addrs = append(addrs, addr.Unmap())
+				}
 			} else if strings.Contains(name, ".") {
 				all[name] = true
 			}
