@@ -116,15 +116,32 @@ func (s *bodySpool) Write(p []byte) (int, error) {
 	return s.file.Write(p)
 }
 
-// reader returns a reader for everything written so far.
-func (s *bodySpool) reader() (io.Reader, error) {
+// reader returns an independent reader for everything written so far.
+func (s *bodySpool) reader() io.Reader {
+	inMemory := bytes.NewReader(s.buf.Bytes())
 	if s.file == nil {
-		return &s.buf, nil
+		return inMemory
 	}
-	if _, err := s.file.Seek(0, io.SeekStart); err != nil {
-		return nil, err
+	return io.MultiReader(inMemory, io.NewSectionReader(s.file, 0, s.size-inMemory.Size()))
+}
+
+// readRequest spools the body of r. If that fails, it responds to the client and returns false.
+func (s *bodySpool) readRequest(w http.ResponseWriter, r *http.Request) bool {
+	err := errBodyTooLarge
+	if s.maxSize <= 0 || r.ContentLength <= s.maxSize {
+		_, err = io.Copy(s, r.Body)
 	}
-	return io.MultiReader(&s.buf, s.file), nil
+	if errors.Is(err, errBodyTooLarge) {
+		writeError(w, http.StatusRequestEntityTooLarge, "the request is "+errBodyTooLarge.Error())
+	} else if err != nil {
+		writeError(w, http.StatusBadRequest, "cannot read the request body")
+	}
+	return err == nil
+}
+
+// setAsBody makes the spooled bytes the body of r.
+func (s *bodySpool) setAsBody(r *http.Request) {
+	r.Body, r.ContentLength, r.TransferEncoding = io.NopCloser(s.reader()), s.size, nil
 }
 
 // Close releases the temporary file.
@@ -141,27 +158,13 @@ func buffering(m route.Buffering, next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
-		if m.MaxRequest > 0 && r.ContentLength > m.MaxRequest {
-			writeError(w, http.StatusRequestEntityTooLarge, "the request is "+errBodyTooLarge.Error())
-			return
-		}
 		if r.ContentLength != 0 {
 			in := &bodySpool{memLimit: m.MemRequest, maxSize: m.MaxRequest}
 			defer in.Close()
-			_, err := io.Copy(in, r.Body)
-			var body io.Reader
-			if err == nil {
-				body, err = in.reader()
-			}
-			if errors.Is(err, errBodyTooLarge) {
-				writeError(w, http.StatusRequestEntityTooLarge, "the request is "+errBodyTooLarge.Error())
+			if !in.readRequest(w, r) {
 				return
 			}
-			if err != nil {
-				writeError(w, http.StatusBadRequest, "cannot read the request body")
-				return
-			}
-			r.Body, r.ContentLength, r.TransferEncoding = io.NopCloser(body), in.size, nil
+			in.setAsBody(r)
 		}
 		if m.MaxResponse == 0 {
 			next.ServeHTTP(w, r)
@@ -170,14 +173,13 @@ func buffering(m route.Buffering, next http.Handler) http.Handler {
 		out := &bufferedResponse{ResponseWriter: w, bodySpool: bodySpool{memLimit: m.MemResponse, maxSize: m.MaxResponse}, status: http.StatusOK}
 		defer out.Close()
 		out.capture(next, r)
-		body, err := out.reader()
-		if err != nil || out.tooLarge {
+		if out.tooLarge {
 			clear(w.Header())
 			writeError(w, http.StatusInternalServerError, "the response is "+errBodyTooLarge.Error())
 			return
 		}
 		w.WriteHeader(out.status)
-		io.Copy(w, body)
+		io.Copy(w, out.reader())
 	})
 }
 

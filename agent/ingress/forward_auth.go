@@ -4,8 +4,6 @@
 package ingress
 
 import (
-	"bytes"
-	"cmp"
 	"crypto/tls"
 	"io"
 	"net/http"
@@ -20,11 +18,9 @@ import (
 )
 
 const (
-	forwardAuthTimeout = 30 * time.Second // for a request to the authentication service
-	maxForwardAuthBody = 1 << 20          // bytes of its response
-	// defaultForwardedBodyLimit limits a request body that is also sent to the authentication
-	// service, because it is held in memory.
-	defaultForwardedBodyLimit = 1 << 20
+	forwardAuthTimeout  = 30 * time.Second // for a request to the authentication service
+	maxForwardAuthBody  = 1 << 20          // bytes of its response
+	forwardedBodyMemory = 1 << 20          // bytes of a forwarded request body that stay in memory
 )
 
 // forwardAuthHandler passes the requests that the authentication service allows to next.
@@ -57,8 +53,14 @@ func (p *process) forwardAuth(m route.ForwardAuth, next http.Handler) (http.Hand
 // status is 2xx.
 func (a *forwardAuthHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	authReq := a.newAuthRequest(r)
-	if a.ForwardBody && r.ContentLength != 0 && !a.shareBody(w, r, authReq) {
-		return
+	if a.ForwardBody && r.ContentLength != 0 {
+		body := &bodySpool{memLimit: forwardedBodyMemory, maxSize: a.MaxBodySize}
+		defer body.Close()
+		if !body.readRequest(w, r) {
+			return
+		}
+		body.setAsBody(r)
+		body.setAsBody(authReq)
 	}
 	resp, err := a.client.Do(authReq)
 	if err != nil {
@@ -122,34 +124,12 @@ func (a *forwardAuthHandler) newAuthRequest(r *http.Request) *http.Request {
 	return authReq
 }
 
-// shareBody reads the body of r, and gives a copy to each request. If that fails, it responds to the
-// client and returns false.
-func (a *forwardAuthHandler) shareBody(w http.ResponseWriter, r, authReq *http.Request) bool {
-	from := r.Body
-	if a.MaxBodySize >= 0 {
-		from = http.MaxBytesReader(nil, from, cmp.Or(a.MaxBodySize, defaultForwardedBodyLimit))
-	}
-	body, err := io.ReadAll(from)
-	if _, tooLarge := err.(*http.MaxBytesError); tooLarge {
-		writeError(w, http.StatusRequestEntityTooLarge, "the request is "+errBodyTooLarge.Error())
-		return false
-	}
-	if err != nil {
-		writeError(w, http.StatusBadRequest, "cannot read the request body")
-		return false
-	}
-	for _, to := range []*http.Request{r, authReq} {
-		to.Body, to.ContentLength, to.TransferEncoding = io.NopCloser(bytes.NewReader(body)), int64(len(body)), nil
-	}
-	return true
-}
-
 // copyAuthHeaders replaces the selected request headers with those of the authentication response.
 // The client's own values are removed even if the response has none.
 func (a *forwardAuthHandler) copyAuthHeaders(request, response http.Header) {
 	if a.headerRegexp != nil {
 		for name := range request {
-			if a.headerRegexp.MatchString(name) {
+			if a.headerRegexp.MatchString(name) && !slices.Contains(forwardingHeaders, name) { // those are not the client's
 				delete(request, name)
 			}
 		}

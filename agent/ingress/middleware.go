@@ -114,9 +114,13 @@ func redirectRegex(m route.Replacement, next http.Handler) (http.Handler, error)
 		return nil, err
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		requestURL := clientScheme(r) + "://" + r.Host + passthrough.RequestTarget(r.URL)
+		query := ""
+		if r.URL.ForceQuery || r.URL.RawQuery != "" {
+			query = "?" + r.URL.RawQuery
+		}
+		requestURL, ok := matchPath(exp, clientScheme(r)+"://"+r.Host, r.URL, query)
 		to := exp.ReplaceAllString(requestURL, m.With)
-		if _, err := url.Parse(to); err != nil || to == requestURL {
+		if _, err := url.Parse(to); !ok || err != nil || to == requestURL {
 			next.ServeHTTP(w, r)
 			return
 		}
@@ -177,7 +181,7 @@ func replacePath(m route.Replacement, next http.Handler) (http.Handler, error) {
 		return nil, err
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if before := passthrough.RawPath(r.URL); exp.MatchString(before) {
+		if before, ok := matchPath(exp, "", r.URL, ""); ok {
 			r.Header.Set("X-Replaced-Path", before)
 			setPath(r.URL, "/"+strings.TrimPrefix(exp.ReplaceAllString(before, m.With), "/"))
 		}

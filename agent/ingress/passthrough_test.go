@@ -10,6 +10,8 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -355,6 +357,10 @@ func TestForwardAuthOptions(t *testing.T) {
 			return
 		}
 		body, _ := io.ReadAll(r.Body)
+		if r.URL.Path == "/size" {
+			w.Header().Set("X-Auth-Size", fmt.Sprint(len(body)))
+			return
+		}
 		w.Header().Set("X-Auth-Saw", r.Method+" "+string(body))
 		w.Header()["Set-Cookie"] = []string{"internal=1", "session=renewed"}
 	})
@@ -367,6 +373,11 @@ func TestForwardAuthOptions(t *testing.T) {
 	w.config.Table.Middlewares["default"] = route.Middleware{ForwardAuth: &route.ForwardAuth{Address: address}}
 	w.config.Table.Middlewares["all"] = route.Middleware{ForwardAuth: &route.ForwardAuth{Address: address, PreserveLocationHeader: true, PreserveRequestMethod: true,
 		AuthResponseHeadersRegex: "^X-Auth-", AddAuthCookiesToResponse: []string{"session"}, ForwardBody: true, MaxBodySize: 5}}
+	w.config.Table.Middlewares["wide"] = route.Middleware{ForwardAuth: &route.ForwardAuth{Address: address + "/size", AuthResponseHeadersRegex: "^X-", ForwardBody: true}}
+	w.addRoute("wide", "Host(`wide`)", serviceOf(startBackend(t, func(w http.ResponseWriter, r *http.Request) {
+		n, _ := io.Copy(io.Discard, r.Body)
+		fmt.Fprint(w, r.Header["X-Auth-Size"], r.Header[forwardedProto], n)
+	})), "wide")
 	w.addRoute("default", "Host(`default`)", backend, "default")
 	w.addRoute("all", "Host(`all`)", backend, "all")
 	w.apply()
@@ -385,6 +396,10 @@ func TestForwardAuthOptions(t *testing.T) {
 	}
 	if resp, _ := put("123456"); resp.StatusCode != http.StatusRequestEntityTooLarge {
 		t.Errorf("a body above the limit got %s", resp.Status)
+	}
+	large, _ := http.NewRequestWithContext(t.Context(), http.MethodPut, "http://wide/", strings.NewReader(strings.Repeat("x", 2_000_000)))
+	if _, text := w.do(large); text != "[2000000] [http] 2000000" {
+		t.Errorf("without a body limit, and with a regular expression that matches the forwarding headers: %.100q", text)
 	}
 }
 
@@ -413,5 +428,18 @@ func TestAddressCertificateIsServedBehindNAT(t *testing.T) {
 	c := tls.Client(connectTo(t, w.addr("https")), &tls.Config{InsecureSkipVerify: true})
 	if err := c.Handshake(); err != nil || !c.ConnectionState().PeerCertificates[0].Equal(parseLeaf(t, cert)) {
 		t.Errorf("the address's certificate was not served: %v", err)
+	}
+}
+
+func TestRegexpsMatchUnencodedPaths(t *testing.T) {
+	exp := regexp.MustCompile(`^/(caf%C3%A9|api)/`)
+	for path, want := range map[string]string{"/café/%2F|": "/caf%C3%A9/%2F%7C", "/caf%C3%A9/a": "/caf%C3%A9/a", "/api/%2F|": "/api/%2F|", "/other/é": ""} {
+		u, err := url.ParseRequestURI(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, ok := matchPath(exp, "", u, ""); ok != (want != "") || ok && got != want {
+			t.Errorf("%s: matched %q, %v, want %q", path, got, ok, want)
+		}
 	}
 }

@@ -3,7 +3,9 @@
 package ingress
 
 import (
+	"cmp"
 	"net/url"
+	"regexp"
 	"strings"
 
 	"github.com/cluster/cluster/agent/internal/passthrough"
@@ -32,4 +34,20 @@ func setPath(u *url.URL, raw string) {
 		return
 	}
 	u.Path, u.RawPath = raw, ""
+}
+
+// matchPath matches exp against the request's path between prefix and suffix. It tries the path as
+// the client sent it and then strictly encoded, so that `%C3%A9` also matches an unencoded "é". It
+// returns the text that matched.
+func matchPath(exp *regexp.Regexp, prefix string, u *url.URL, suffix string) (text string, ok bool) {
+	raw := cmp.Or(passthrough.RawPath(u), "/")
+	if text = prefix + raw + suffix; exp.MatchString(text) {
+		return text, true
+	}
+	strict := passthrough.PercentEncode(raw, passthrough.IsInvalidInPath)
+	if strict == raw {
+		return "", false
+	}
+	text = prefix + strict + suffix
+	return text, exp.MatchString(text)
 }

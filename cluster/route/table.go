@@ -155,7 +155,7 @@ type ForwardAuth struct {
 	PreserveLocationHeader   bool     `json:",omitempty"` // do not resolve a relative Location against Address
 	PreserveRequestMethod    bool     `json:",omitempty"` // use the client's method instead of GET
 	ForwardBody              bool     `json:",omitempty"` // send the request body too
-	MaxBodySize              int64    `json:",omitempty"` // bytes, with ForwardBody; 0: 1 MiB; negative: no limit
+	MaxBodySize              int64    `json:",omitempty"` // bytes, with ForwardBody; no limit unless positive
 }
 
 // Headers sets request and response headers. An empty value removes a header.
