@@ -144,12 +144,18 @@ func (j *Job) DeclaredServices() (names []ServiceName) {
 			if strings.Contains(name, "${") {
 				name = scope().Interpolate(name)
 			}
-			if s.PortLabel != "" && !strings.Contains(name, "${") {
+			if s.PortLabel != "" && !strings.Contains(name, "${") && s.mayHaveIPv4Address() {
 				names = append(names, ServiceName{Namespace: lowerASCII(j.Namespace), Service: lowerASCII(name)})
 			}
 		})
 	}
 	return names
+}
+
+// mayHaveIPv4Address reports whether a virtual IP may be able to forward to the service.
+func (s *Service) mayHaveIPv4Address() bool {
+	address, _ := netip.ParseAddr(s.Address)
+	return s.Address == "" && s.AddressMode != AddressAlloc6 || strings.Contains(s.Address, "${") || address.Unmap().Is4()
 }
 
 // WithDeclared returns a catalog that also knows the names, without endpoints unless c has some.

@@ -158,7 +158,7 @@ func TestSecondServicePortIsSecondary(t *testing.T) {
 // A name has its virtual IP before any allocation exists.
 func TestDeclaredServicesGetVirtualIPs(t *testing.T) {
 	job := &Job{ID: "shop", Name: "shop", Namespace: "Prod", TaskGroups: []TaskGroup{{Name: "g",
-		Services: []Service{{Name: "App", PortLabel: "http"}, {Name: "portless"}, {Name: "on-${node.unique.name}", PortLabel: "http"}},
+		Services: []Service{{Name: "App", PortLabel: "http"}, {Name: "portless"}, {Name: "v6", PortLabel: "http", Address: "2001:db8::5"}, {Name: "on-${node.unique.name}", PortLabel: "http"}},
 		Tasks:    []Task{{Name: "t", Services: []Service{{Name: "${NOMAD_JOB_NAME}-db", PortLabel: "5432"}}}}}}}
 	names := job.DeclaredServices()
 	if got := fmt.Sprint(names); got != "[{prod app } {prod shop-db }]" {
