@@ -110,12 +110,12 @@ func (c *cmdContext) grantFromFlags() (grant, error) {
 func (c *cmdContext) grantIn(name, namespace string) (grant, error) {
 	g := grant{name: name, namespace: namespace, permissions: strings.Join(strings.Fields(c.String("may")), " ")}
 	if g.name == cluster.AnonymousPolicy { // applyGrant would overwrite the anonymous policy
-		return g, cluster.Errorf(cluster.CodeInvalid, "add access for %q: that policy name is reserved for local users without a token: choose another name, "+
+		return g, cluster.Errorf(cluster.CodeInvalid, "grant access to %q: that policy name is reserved for local users without a token: choose another name, "+
 			"or set their permissions with `cluster acl policy apply %[1]s FILE`", g.name)
 	}
 	rules, everything, err := acl.Rules(g.permissions, g.namespace)
 	if everything && c.IsSet("namespace") {
-		err = cluster.Errorf(cluster.CodeInvalid, "add access for %q: \"everything\" applies to all namespaces: omit -namespace, or use -may deploy", truncateInput(g.name))
+		err = cluster.Errorf(cluster.CodeInvalid, "grant access to %q: \"everything\" applies to all namespaces: omit -namespace, or use -may deploy", truncateInput(g.name))
 	}
 	g.rules = rules
 	return g, err
@@ -172,7 +172,7 @@ func (c *cmdContext) warnUnknownJobs(client *api.Client, g grant) error {
 		if slices.Contains(existing, name) {
 			continue
 		}
-		if slices.Contains([]string{"secrets", "variables", "vars"}, name) {
+		if slices.Contains([]string{"read secrets", "read variables", "read vars"}, entry) {
 			return cluster.Errorf(cluster.CodeInvalid, "invalid permission %q: it would apply to a job named %q, and -may has no permission for variables: "+
 				"write a policy with a variables block, and apply it with `cluster acl policy apply`", entry, name)
 		}
@@ -210,7 +210,7 @@ func (c *cmdContext) checkNamespace(client *api.Client, g grant) error {
 	if suggestion := closestMatch(g.namespace, names); suggestion != "" {
 		hint = fmt.Sprintf("did you mean %q? Otherwise %s", suggestion, hint)
 	}
-	return cluster.Errorf(cluster.CodeNotFound, "add access for %q: namespace %q not found: %s", truncateInput(g.name), truncateInput(g.namespace), hint)
+	return cluster.Errorf(cluster.CodeNotFound, "grant access to %q: namespace %q not found: %s", truncateInput(g.name), truncateInput(g.namespace), hint)
 }
 
 // applyGrant writes the grant's policy and calls bind to attach it to a token or binding rule.

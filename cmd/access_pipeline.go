@@ -25,7 +25,7 @@ func (app *application) accessPipeline() *cli.Command {
 		long: "GitHub and GitLab issue each CI job an ID token that identifies its project and branch. The\n" +
 			"cluster exchanges it for an ACL token that is valid for one hour and has the permissions of -may\n" +
 			"(see `cluster access add -h`). For longer deployments, raise the limit with\n" +
-			"`cluster acl auth-method update -max-token-ttl 3h github`.\n\n" +
+			"`cluster acl auth-method update -max-token-ttl 3h METHOD`, with the method in the pipeline file.\n\n" +
 			"The access is bound to the project's immutable ID, so that a later owner of the same name cannot\n" +
 			"use it. Without -project-id, the first CI job that logs in sets that ID.\n\n" +
 			"The command creates an ACL auth method, a policy and a binding rule, and prints a pipeline file\n" +
@@ -34,7 +34,7 @@ func (app *application) accessPipeline() *cli.Command {
 			"cluster access pipeline deploy-web -project https://gitlab.example/acme/shop -may \"deploy web\" -namespace shop",
 		flags: []cli.Flag{
 			&cli.StringFlag{Name: "project", Usage: "allow only CI jobs of `PROJECT`, such as acme/shop or its URL"},
-			&cli.StringFlag{Name: "project-id", Usage: "numeric `ID` of the repository or project (default: that of the first login)"},
+			&cli.StringFlag{Name: "project-id", Usage: "numeric `ID` of the repository or project (default: that of its other pipelines, or of the first login)"},
 			&cli.StringFlag{Name: "branch", Usage: "allow only CI jobs of `BRANCH` (default: all branches and tags)"},
 			&cli.StringFlag{Name: "at", Usage: "CI `PROVIDER`: github, gitlab or the URL of a self-managed GitLab (default: by the URL in -project, or github)"},
 			&cli.StringFlag{Name: "may", Usage: "comma-separated `PERMISSIONS`, such as \"deploy web\""}},
@@ -65,13 +65,19 @@ func (app *application) accessPipeline() *cli.Command {
 			if c.hasNoTokens(client) {
 				c.warnOfFirstToken(client, "the first login creates the cluster's first token. Registered jobs keep access to their variables; later jobs")
 			}
-			rule := &cluster.ACLBindingRule{Description: g.name, Selector: at.selector(project, id, c.String("branch"))}
+			rule := &cluster.ACLBindingRule{Description: g.name}
 			g.bindRule(rule)
 			var audience string
 			err = c.applyGrant(client, g, func() (err error) {
 				if rule.AuthMethod, audience, err = c.ensureAuthMethod(client, at, login); err != nil {
 					return err
 				}
+				if id == "" {
+					if id, err = c.inheritProjectID(client, rule.AuthMethod, project); err != nil {
+						return err
+					}
+				}
+				rule.Selector = at.selector(project, id, c.String("branch"))
 				_, err = client.WriteBindingRule(c.ctx(), rule)
 				return err
 			})
@@ -92,6 +98,17 @@ func (app *application) accessPipeline() *cli.Command {
 			return nil
 		},
 	})
+}
+
+// inheritProjectID returns the ID to which another pipeline binds the project, or "".
+func (c *cmdContext) inheritProjectID(client *api.Client, method, project string) (string, error) {
+	all, err := c.listGrantees(client)
+	id, pipeline := knownProjectID(all, method, project)
+	if id != "" {
+		fmt.Fprintf(c.out.ErrOut, "Using project ID %s of pipeline %s. If the project was recreated, remove both pipelines and add them again.\n",
+			termfmt.Printable(id), termfmt.Printable(pipeline))
+	}
+	return id, err
 }
 
 // mayBePublic reports whether the address might be reachable from the internet. Hostnames count as

@@ -117,12 +117,27 @@ func gitlabProvider(site *url.URL) ciProvider {
 // selector returns a binding rule selector for the CI jobs of a project. An empty branch matches
 // all, and an empty ID is filled in at the first login.
 func (p ciProvider) selector(project, id, branch string) string {
-	text := fmt.Sprintf("value.project == %q", project)
+	text := projectSelector(project)
 	if branch != "" {
 		text += " and " + p.branchSelector(branch)
 	}
 	return text + " and " + acl.ProjectIDSelector(id)
 }
+
+// knownProjectID returns the ID to which another pipeline of the auth method binds the project, and
+// that pipeline's name. They are "" if there is no such pipeline.
+func knownProjectID(all []grantee, method, project string) (id, pipeline string) {
+	for _, g := range all {
+		if g.Rule != nil && g.Rule.AuthMethod == method && strings.HasPrefix(g.Rule.Selector, projectSelector(project)+" and ") {
+			if id := acl.PinnedProjectID(g.Rule.Selector); id != "" {
+				return id, g.Name
+			}
+		}
+	}
+	return "", ""
+}
+
+func projectSelector(project string) string { return fmt.Sprintf("value.project == %q", project) }
 
 // unsupportedGitHosts are public Git hosts that are neither GitHub nor GitLab.
 var unsupportedGitHosts = []string{"codeberg.org", "bitbucket.org", "gitea.com", "git.sr.ht", "dev.azure.com"}
@@ -147,7 +162,9 @@ func parseProject(project, at string) (string, ciProvider, error) {
 		if site != nil { // GitLab can be installed below a path
 			path = strings.TrimPrefix(strings.TrimPrefix("/"+path, given.Path+"/"), "/")
 		}
-		site, kind = given, cmp.Or(kindOfHost(given.Hostname()), kindGitLab)
+		if site, kind = given, kindGitLab; given.Host == githubHost || strings.HasSuffix(given.Host, ".ghe.com") {
+			kind = kindGitHub
+		}
 	case site == nil:
 		kind = cmp.Or(at, kindGitHub)
 		site = &url.URL{Scheme: "https", Host: kind + ".com"}

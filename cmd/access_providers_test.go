@@ -20,6 +20,7 @@ func TestParseProject(t *testing.T) {
 		{"https://git.example/lab/acme/shop", "https://git.example/lab/", "acme/shop git-example https://git.example/lab"},
 		{"https://git.example/acme/shop", "github", "acme/shop git-example https://git.example/_services/token"},
 		{"https://github.acme.example/acme/shop", "", "acme/shop github-acme-example https://github.acme.example/_services/token"},
+		{"acme/shop", "https://code.github-team.example", "acme/shop code-github-team-example https://code.github-team.example"},
 		{"https://acme.ghe.com/acme/shop", "", "acme/shop acme-ghe-com https://token.actions.acme.ghe.com"},
 
 		{"https://git.example/acme/shop", "", "error: add pipeline: cannot tell which software git.example runs"},

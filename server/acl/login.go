@@ -283,6 +283,9 @@ func Bind(sn *state.Snapshot, m *cluster.ACLAuthMethod, identity Identity) (clus
 	case len(t.Policies)+len(t.Roles) > 0:
 	case len(failures) > 0:
 		return t, cluster.Errorf(cluster.CodeForbidden, "no role or policy bindings matched: %s", strings.Join(failures, "; "))
+	case identity.Values[ProjectIDValue] != "":
+		return t, cluster.Errorf(cluster.CodeForbidden, "no role or policy bindings matched: no binding rule of method %q selects the values %s: "+
+			"if the project was renamed or recreated, remove its pipeline with `cluster access remove` and add it again", m.Name, identity)
 	default:
 		return t, cluster.Errorf(cluster.CodeForbidden, "no role or policy bindings matched: no binding rule of method %q selects the values %s",
 			m.Name, identity)

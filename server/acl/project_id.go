@@ -5,6 +5,7 @@ package acl
 
 import (
 	"fmt"
+	"strconv"
 	"strings"
 
 	"github.com/cluster/cluster/server/state"
@@ -24,6 +25,13 @@ func ProjectIDSelector(id string) string {
 		return unpinnedProjectID
 	}
 	return fmt.Sprintf("value.%s == %q", ProjectIDValue, id)
+}
+
+// PinnedProjectID returns the ID in a selector that ends with a [ProjectIDSelector], or "".
+func PinnedProjectID(selector string) string {
+	_, quoted, _ := strings.Cut(selector, " and value."+ProjectIDValue+" == ")
+	id, _ := strconv.Unquote(quoted)
+	return id
 }
 
 // PinProjectID returns the swaps that bind the auth method's unpinned rules that match the identity

@@ -84,6 +84,8 @@ func TestFirstLoginPinsProjectID(t *testing.T) {
 	} {
 		if got := w.login(from.Token(map[string]any{"project_path": c.project, "project_id": c.id})); got.Code != c.want {
 			t.Errorf("%+v: %d %s", c, got.Code, got.Body)
+		} else if c.id != nil && c.want != http.StatusOK && !strings.Contains(got.Body.String(), "renamed or recreated") {
+			t.Errorf("%+v: no remedy in %s", c, got.Body)
 		}
 	}
 }

@@ -163,8 +163,11 @@ func (h *apiHandler) authorize(r *request, sn *state.Snapshot) error {
 	if p.authorizer.May(r.route.Needs, resource) || r.isACLFiltered() && p.authorizer.Some(r.route.Needs, within) {
 		return nil
 	}
-	if r.route == api.JobPeriodicForce && p.authorizer.May(api.DispatchJob, resource) { // as in Nomad, either capability is enough
-		return nil
+	if r.route == api.JobPeriodicForce { // as in Nomad, either capability is enough
+		if p.authorizer.May(api.DispatchJob, resource) {
+			return nil
+		}
+		return permissionDenied(p, api.DispatchJob, resource) // name the narrower one
 	}
 	return permissionDenied(p, r.route.Needs, resource)
 }
