@@ -3,6 +3,7 @@
 package peers
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -55,7 +56,8 @@ type snapshot struct {
 	version        uint64
 	members        []cluster.Member
 	addrs          map[cluster.ID]savedPeer
-	behindNAT      map[cluster.ID]bool // nodes that accept no inbound connections
+	behindNAT      map[cluster.ID]bool   // nodes that accept no inbound connections
+	leaving        map[cluster.ID]string // RPC addresses of the servers that are in the process of leaving
 	catalog        *cluster.Catalog
 	duplicateNames []string      // warnings about nodes with the same name
 	next           chan struct{} // closed when a newer snapshot replaces this one
@@ -112,10 +114,12 @@ func (d *Directory) DuplicateNames() []string { return d.current.Load().duplicat
 // Catalog returns the service catalog of the members.
 func (d *Directory) Catalog() *cluster.Catalog { return d.current.Load().catalog }
 
-// Address returns the last known RPC address of a node.
+// Address returns the last known RPC address of a node. A leaving server has one until it leaves
+// gossip, because the others may need its vote to elect the leader that removes it from Raft.
 func (d *Directory) Address(id cluster.ID) (string, bool) {
-	peer, ok := d.current.Load().addrs[id]
-	return peer.RPC, ok && peer.RPC != ""
+	current := d.current.Load()
+	address := cmp.Or(current.addrs[id].RPC, current.leaving[id])
+	return address, address != ""
 }
 
 // Relays returns the servers through which a node behind NAT is reached, and nil for other nodes.
@@ -274,7 +278,8 @@ func (d *Directory) AwaitKnown(ctx context.Context, timeout time.Duration) {
 // Update replaces the current snapshot with view. It must not be called while Run is running.
 func (d *Directory) Update(view *gossip.View) {
 	before := d.current.Load()
-	next := &snapshot{version: view.Version, addrs: maps.Clone(before.addrs), behindNAT: map[cluster.ID]bool{}, next: make(chan struct{})}
+	next := &snapshot{version: view.Version, addrs: maps.Clone(before.addrs), behindNAT: map[cluster.ID]bool{},
+		leaving: map[cluster.ID]string{}, next: make(chan struct{})}
 	known := map[cluster.ID]bool{}
 	for i := range view.Members {
 		m := &view.Members[i]
@@ -291,6 +296,9 @@ func (d *Directory) Update(view *gossip.View) {
 		switch {
 		case m.State == cluster.MemberLeft || record.Left:
 			delete(next.addrs, m.ID)
+			if record.Server && m.State != cluster.MemberLeft {
+				next.leaving[m.ID] = record.RPC
+			}
 		case record.RPC == "" && m.Hint != "": // the hint is needed to fetch the record
 			peer := next.addrs[m.ID]
 			peer.RPC, peer.Gossip = m.Hint, gossipAddr

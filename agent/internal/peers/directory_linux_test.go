@@ -103,3 +103,18 @@ func TestDepartedServersAreForgotten(t *testing.T) {
 		}
 	}
 }
+
+// Of two servers, the remaining one becomes the leader only with the vote of the one that leaves.
+func TestLeavingServerIsReachableUntilItLeavesGossip(t *testing.T) {
+	d, err := Open(Config{File: filepath.Join(t.TempDir(), "nodes.json"), Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	d.SetServer(cluster.ID{1}, true)
+	for _, state := range []cluster.MemberState{cluster.MemberAlive, cluster.MemberLeft} {
+		d.Update(&gossip.View{Version: 1, Members: []gossip.Member{agenttest.Member(1, cluster.Record{Server: true, Left: true}, state)}})
+		if _, known := d.Address(cluster.ID{1}); known != (state == cluster.MemberAlive) || len(d.Servers()) != 0 {
+			t.Errorf("%v: address known: %v, servers %v", state, known, d.Servers())
+		}
+	}
+}
