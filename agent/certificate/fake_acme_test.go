@@ -296,6 +296,12 @@ func (s *memStore) Write(ctx context.Context, record cluster.CertificateRecord) 
 	return s.index, nil
 }
 
+func (s *memStore) writeCount() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.writes
+}
+
 // setError makes every call fail with err. Nil ends the outage.
 func (s *memStore) setError(err error) {
 	s.mu.Lock()

@@ -137,8 +137,8 @@ func TestThreeIngressesShareOneOrder(t *testing.T) {
 		if orders := tc.ca.orderedNames(); len(orders) != 1 || len(tc.ca.accounts) != 1 {
 			t.Errorf("orders %q of %d accounts", orders, len(tc.ca.accounts))
 		}
-		if tc.store.writes > 5 {
-			t.Errorf("%d writes", tc.store.writes)
+		if tc.store.writeCount() > 5 {
+			t.Errorf("%d writes", tc.store.writeCount())
 		}
 	})
 }
@@ -341,10 +341,10 @@ func TestStatusFollowsSettings(t *testing.T) {
 			if got := tc.storedStatus(); got != step.want {
 				t.Errorf("%s: people read\n%s, not\n%s", step.what, got, step.want)
 			}
-			writes := tc.store.writes
+			writes := tc.store.writeCount()
 			tc.advance(10 * time.Second)
-			if tc.store.writes != writes {
-				t.Errorf("%s: %d writes more", step.what, tc.store.writes-writes)
+			if tc.store.writeCount() != writes {
+				t.Errorf("%s: %d writes more", step.what, tc.store.writeCount()-writes)
 			}
 		}
 		if len(tc.ca.orderedNames()) != 2 {
@@ -583,8 +583,8 @@ func TestNodeReportIsTruncated(t *testing.T) {
 		}
 		tc.start(names...)
 		tc.advance(time.Hour)
-		if tc.store.writes != 1 || tc.store.refused != 0 {
-			t.Errorf("%d records were written and %d refused", tc.store.writes, tc.store.refused)
+		if tc.store.writeCount() != 1 || tc.store.refused != 0 {
+			t.Errorf("%d records were written and %d refused", tc.store.writeCount(), tc.store.refused)
 		}
 		var r nodeReport
 		if err := json.Unmarshal(tc.store.records[nodePrefix+"n1"].Text, &r); err != nil {

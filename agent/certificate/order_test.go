@@ -115,9 +115,9 @@ func TestRenewalRequestAboveLimitIsExplained(t *testing.T) {
 		if s := m.State()[0]; !strings.Contains(s.Trouble, "limit of 4 orders per hour") || time.Until(s.Next) < 59*time.Minute {
 			t.Errorf("status %+v", s)
 		}
-		writes := tc.store.writes
-		if tc.advance(50 * time.Minute); tc.store.writes != writes {
-			t.Errorf("%d writes while waiting", tc.store.writes-writes)
+		writes := tc.store.writeCount()
+		if tc.advance(50 * time.Minute); tc.store.writeCount() != writes {
+			t.Errorf("%d writes while waiting", tc.store.writeCount()-writes)
 		}
 		if tc.advance(11 * time.Minute); len(tc.ca.orderedNames()) != maxOrdersPerNameHour+1 || m.State()[0].Trouble != "" {
 			t.Errorf("after an hour: %q, %+v", tc.ca.orderedNames(), m.State())
@@ -137,10 +137,10 @@ func TestRenewalFollowsARI(t *testing.T) {
 		m := tc.start("shop.example.org")
 		tc.start("shop.example.org")
 		tc.advance(time.Hour)
-		writes := tc.store.writes
+		writes := tc.store.writeCount()
 		tc.advance(69 * day)
-		if s := m.State()[0]; len(tc.ca.orderedNames()) != 1 || s.Next.Before(time.Now()) || tc.store.writes != writes {
-			t.Errorf("before the window: %q, %+v, %d writes", tc.ca.orderedNames(), s, tc.store.writes-writes)
+		if s := m.State()[0]; len(tc.ca.orderedNames()) != 1 || s.Next.Before(time.Now()) || tc.store.writeCount() != writes {
+			t.Errorf("before the window: %q, %+v, %d writes", tc.ca.orderedNames(), s, tc.store.writeCount()-writes)
 		}
 		if tc.advance(3 * day); len(tc.ca.orderedNames()) != 2 {
 			t.Fatalf("after the window: %q", tc.ca.orderedNames())
