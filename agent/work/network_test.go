@@ -278,7 +278,7 @@ func TestTasksWaitForNamesAndInheritHostDNS(t *testing.T) {
 			w.putAlloc(testAlloc(1, "service", func(j *cluster.Job) {
 				j.TaskGroups[0].Networks = []cluster.Network{{Mode: cluster.NetworkBridge, DNS: dns}}
 			}, "a"), func(*cluster.Allocation) {})
-			if sleep(3 * time.Second); len(n.taskNetworks) != 0 {
+			if sleep(3 * time.Second); len(w.started()) != 0 {
 				t.Error("the task started before the names were known")
 			}
 			sleep(5 * time.Second)

@@ -32,12 +32,14 @@ func TestOnlyMountedTemplatesAreRewrittenInPlace(t *testing.T) {
 		for _, text := range []string{"first", "longer than that", "short"} {
 			k := &renderResult{files: []renderedFile{{path: name, text: []byte(text), owner: allocfs.Ownership{Mode: 0o444, UID: -1, GID: -1}}}}
 			err := r.write(k, func(*renderedFile) bool { return true })
-			if err == nil && first == nil {
-				first, err = os.Open(filepath.Join(dir, name))
-				defer first.Close()
-			}
 			if err != nil {
 				t.Fatal(err)
+			}
+			if first == nil {
+				if first, err = os.Open(filepath.Join(dir, name)); err != nil {
+					t.Fatal(err)
+				}
+				defer first.Close()
 			}
 			seen := make([]byte, 100)
 			n, _ := first.ReadAt(seen, 0)
