@@ -440,7 +440,7 @@ func (node *testNode) Prepare(ctx context.Context, t driver.Task, _ func(string)
 }
 
 func (node *testNode) Exec(ctx context.Context, t driver.Task, e driver.ExecRequest) (driver.Exit, error) {
-	dir, err := os.MkdirTemp("", "errand")
+	dir, err := os.MkdirTemp("", "exec")
 	if err != nil {
 		return driver.Exit{}, err
 	}
@@ -450,9 +450,14 @@ func (node *testNode) Exec(ctx context.Context, t driver.Task, e driver.ExecRequ
 	if err != nil {
 		return driver.Exit{}, err
 	}
+	defer listener.Close()
+	args := ExecArgs{t, e.Command, socket, [5]bool{e.Stdin != nil, e.Stdout != nil, e.Stderr != nil, true, e.Terminal != nil}}
 	var streams sync.WaitGroup
 	streams.Go(func() {
-		for {
+		for _, used := range args.Streams {
+			if !used {
+				continue
+			}
 			conn, err := listener.Accept()
 			if err != nil {
 				return
@@ -495,8 +500,10 @@ func (node *testNode) Exec(ctx context.Context, t driver.Task, e driver.ExecRequ
 			})
 		}
 	})
-	a, err := node.call(context.WithoutCancel(ctx), "Exec", ExecArgs{t, e.Command, socket, [5]bool{e.Stdin != nil, e.Stdout != nil, e.Stderr != nil, true, e.Terminal != nil}})
-	listener.Close()
+	a, err := node.call(context.WithoutCancel(ctx), "Exec", args)
+	if err != nil { // otherwise every stream has connected, but some may not be accepted yet
+		listener.Close()
+	}
 	streams.Wait()
 	if err != nil {
 		return driver.Exit{}, err
