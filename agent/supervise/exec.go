@@ -183,7 +183,7 @@ func (s *execStreams) startCopying(e Exec) {
 				}
 			})
 		}
-		s.out.Go(func() { copyOutput(cmp.Or(e.Stdout, io.Discard), s.parent[0]) }) // fails once the terminal's other side is closed
+		s.out.Go(func() { copyOutput(cmp.Or(e.Stdout, io.Discard), s.parent[0], outputGrace) }) // fails once the terminal's other side is closed
 		return
 	}
 	if e.Stdin != nil {
@@ -195,7 +195,7 @@ func (s *execStreams) startCopying(e Exec) {
 	for i, w := range []io.Writer{e.Stdout, e.Stderr} {
 		if w != nil {
 			s.out.Go(func() {
-				copyOutput(w, s.parent[i+1])
+				copyOutput(w, s.parent[i+1], outputGrace)
 				s.parent[i+1].Close() // passes a write error on to the command
 			})
 		}
@@ -211,19 +211,25 @@ func (s *execStreams) stopOutput() {
 	}
 }
 
-// copyOutput copies a stream until it ends or stopOutput is called. What the command wrote before
-// that is still copied, however slow the writer is.
-func copyOutput(to io.Writer, from *os.File) {
+// outputGrace is how long background processes may be silent before their output is cut off.
+const outputGrace = 250 * time.Millisecond
+
+// copyOutput copies a stream until it ends, or until stopOutput is called and the stream is silent
+// for grace. What the command wrote before that is still copied, however slow the writer is.
+func copyOutput(to io.Writer, from *os.File, grace time.Duration) {
 	if _, err := io.Copy(to, from); !errors.Is(err, os.ErrDeadlineExceeded) {
 		return
 	}
 	// A pipe returns its whole buffer at once, and a terminal 4 KiB of at most 68.
-	const maxReads, quiet = 32, 250 * time.Millisecond
+	const maxReads = 32
 	buffer := make([]byte, 64<<10)
 	for range maxReads {
-		from.SetReadDeadline(time.Now().Add(quiet))
+		from.SetReadDeadline(time.Now().Add(grace))
 		n, err := from.Read(buffer)
-		if err != nil {
+		if errors.Is(err, os.ErrDeadlineExceeded) { // it may have passed before Read was called
+			n, err = readBuffered(from, buffer)
+		}
+		if err != nil || n == 0 {
 			return
 		}
 		if _, err := to.Write(buffer[:n]); err != nil {

@@ -109,7 +109,8 @@ func TestExecKeepsBackgroundProcesses(t *testing.T) {
 	}
 }
 
-// A background process keeps the pipe open, and the command's last output is still in it.
+// A background process keeps the pipe open, and the command's last output is still in it. Without
+// a grace period, the deadline passes before the read, as it can on an overloaded node.
 func TestOutputEndsDespiteOpenPipe(t *testing.T) {
 	var out strings.Builder
 	s, err := openExecStreams(Exec{Stdout: &out}, 0)
@@ -121,7 +122,7 @@ func TestOutputEndsDespiteOpenPipe(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.stopOutput()
-	if copyOutput(&out, s.parent[1]); out.String() != "last" {
+	if copyOutput(&out, s.parent[1], 0); out.String() != "last" {
 		t.Errorf("got %q", out.String())
 	}
 }

@@ -111,3 +111,12 @@ func withFD(f *os.File, do func(fd int) error) error {
 	}
 	return result
 }
+
+// readBuffered reads what a non-blocking terminal or pipe holds now, regardless of its deadline.
+func readBuffered(f *os.File, buffer []byte) (n int, err error) {
+	err = withFD(f, func(fd int) (err error) {
+		n, err = unix.Read(fd, buffer)
+		return err
+	})
+	return max(n, 0), err
+}
