@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -47,6 +48,9 @@ func run(m *testing.M) int {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
+	// This process is the switch of every simulated LAN. On a busy machine, threads that wait for a
+	// CPU would hold all of a few scheduler slots, and frames would queue for seconds.
+	runtime.GOMAXPROCS(max(16, runtime.GOMAXPROCS(0)))
 	return m.Run()
 }
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"runtime"
 	"sync"
 	"time"
 	"unsafe"
@@ -48,8 +49,25 @@ func macAddress(number int) [6]byte {
 	return a
 }
 
+// raisePriority gives the calling goroutine its own thread with the highest nice priority, until
+// restore is called. Otherwise busy hosts starve the switch, and frames queue for seconds. Without
+// CAP_SYS_NICE the priority stays as it is.
+func raisePriority() (restore func()) {
+	runtime.LockOSThread()
+	thread := unix.Gettid()
+	raw, err := unix.Getpriority(unix.PRIO_PROCESS, thread) // the system call returns 20 - nice
+	if err != nil || unix.Setpriority(unix.PRIO_PROCESS, thread, -20) != nil {
+		return runtime.UnlockOSThread
+	}
+	return func() {
+		_ = unix.Setpriority(unix.PRIO_PROCESS, thread, 20-raw) // lowering it is always allowed
+		runtime.UnlockOSThread()
+	}
+}
+
 // serve forwards a host's frames until its interface is closed.
 func (l *LAN) serve(m *Machine, tap *os.File) {
+	defer raisePriority()()
 	rng := map[*Machine]*rand.Rand{}
 	frame := make([]byte, mtu+headerLength+4)
 	for {
