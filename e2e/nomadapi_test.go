@@ -10,7 +10,22 @@ import (
 // agent.
 func TestNomadGoClient(t *testing.T) {
 	endToEnd(t)
-	testModule(t, "nomadapi", "-skip", "^TestEventStreamSurvivesServerLoss$") // run by this package's test of that name
+	// TestEventStreamSurvivesServerLoss is run by this package's test of that name.
+	testModule(t, "nomadapi", "-skip", "^TestEventStreamSurvivesServerLoss$|^TestCLI")
+}
+
+// TestNomadCLI runs the tests of the nomadapi module that use Nomad's command line.
+func TestNomadCLI(t *testing.T) {
+	endToEnd(t)
+	needsNomad(t)
+	testModule(t, "nomadapi", "-run", "^TestCLI")
+}
+
+func needsNomad(t *testing.T) {
+	t.Helper()
+	if _, err := exec.LookPath("nomad"); err != nil {
+		t.Skip("optional: needs Nomad's command line, which .ci/setup installs if micromamba is present")
+	}
 }
 
 // TestThirdPartyDiscovery runs the tests of the discovery module, which uses Traefik's provider and

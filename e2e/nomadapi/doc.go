@@ -1,3 +1,3 @@
-// Package nomadapi tests API compatibility with Nomad's official Go client. It is a separate
-// module, so that the product does not depend on that client.
+// Package nomadapi tests API compatibility with Nomad's official Go client and its command
+// line. It is a separate module, so that the product does not depend on that client.
 package nomadapi
