@@ -42,7 +42,8 @@ type Record struct {
 	YieldsVirtualIP string `json:"vy,omitzero"`
 }
 
-// Endpoint is one address of a service on a node, healthy or not.
+// Endpoint is one address of a service on a node, healthy or not. It omits the service's meta, which
+// can be large and which only the servers are asked for.
 type Endpoint struct {
 	Alloc     ID         `json:"-"`
 	Namespace string     `json:"-"`
@@ -51,6 +52,9 @@ type Endpoint struct {
 	Address   netip.Addr `json:"a,omitzero"`
 	Port      uint16     `json:"p,omitzero"`
 	Passing   bool       `json:"o,omitzero"`
+	// Weight is the weight in SRV records. 0 stands for 1, the default, and is what nodes of older
+	// versions send.
+	Weight uint16 `json:"w,omitzero"`
 	// Inner is the address in the allocation's own network, or zero if it has none. Port 0 means
 	// that the service only makes outgoing connections.
 	Inner netip.AddrPort `json:"i,omitzero"`

@@ -54,6 +54,7 @@ func TestRecordPartsRoundTrip(t *testing.T) {
 		want.Down = append(want.Down, nodeID(1000+len(want.Down)))
 	}
 	want.Endpoints[3].Namespace = "team"
+	want.Endpoints[5].Weight, want.Endpoints[6].Weight = 7, 65535
 	want.Endpoints[4].Address = netip.MustParseAddr("fd00::1")
 	want.Endpoints[6].Tags = nil
 	for i := range 100 {

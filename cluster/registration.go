@@ -4,13 +4,15 @@ package cluster
 
 import (
 	"fmt"
+	"maps"
+	"math"
 	"net/netip"
 	"slices"
 	"sync"
 )
 
 // Registrations returns the allocation's current service registrations (see Registered), healthy or
-// not, with names, tags and addresses interpolated. If n is nil, registrations whose address
+// not, with names, tags, meta and addresses interpolated. If n is nil, registrations whose address
 // depends on the node are omitted.
 func Registrations(a *Allocation, n *Node) []ServiceRegistration {
 	return a.registrations(n, func(int) bool { return true })
@@ -37,7 +39,7 @@ func (a *Allocation) registrations(n *Node, want func(i int) bool) []ServiceRegi
 			return
 		}
 		if r := a.registration(s, owner, scope(), n); r.Address != "" {
-			r.Passing = hasServiceBit(a.Passing, i)
+			r.Passing, r.Meta, r.Weights = hasServiceBit(a.Passing, i), s.metaOf(a, scope()), s.Weights
 			all = append(all, r)
 		}
 	})
@@ -71,6 +73,12 @@ func bitRange(first, n int) uint64 { return (1<<n - 1) << first }
 // allocation. passing has a bit for each service, in the order of TaskGroup.AllServices. Endpoints
 // whose address is not an IP address are omitted.
 func Endpoints(a *Allocation, n *Node, passing uint64) []Endpoint {
+	return a.WeightedEndpoints(n, passing, 0)
+}
+
+// WeightedEndpoints is like [Endpoints]. The services with a bit in warning have a check in the
+// warning state, and get their warning weight.
+func (a *Allocation) WeightedEndpoints(n *Node, passing, warning uint64) []Endpoint {
 	if a.Terminal() {
 		return nil
 	}
@@ -84,6 +92,7 @@ func Endpoints(a *Allocation, n *Node, passing uint64) []Endpoint {
 		}
 		e := Endpoint{Alloc: a.ID, Namespace: r.Namespace, Service: r.ServiceName, Tags: r.Tags,
 			Address: address.Unmap(), Port: uint16(r.Port), Passing: hasServiceBit(passing, i), Inner: a.innerAddr(s, owner, names, n)}
+		e.Weight = s.Weights.endpointWeight(hasServiceBit(warning, i))
 		if HasIngressTags(r.Tags) {
 			e.Outside = &IngressTarget{Job: a.JobID(), Group: a.Group().Name, Age: a.Job.CreateIndex}
 			if ports, _ := a.portsFor(owner); !e.Inner.IsValid() {
@@ -194,6 +203,37 @@ func (s *Service) tagsOf(a *Allocation) []string {
 		return s.CanaryTags
 	}
 	return append(slices.Clip(s.Tags), CanaryTag)
+}
+
+// metaOf returns the service's meta for the allocation, with keys and values interpolated.
+func (s *Service) metaOf(a *Allocation, scope Scope) map[string]string {
+	meta := s.Meta
+	if a.Canary() && len(s.CanaryMeta) > 0 {
+		meta = s.CanaryMeta
+	}
+	if len(meta) == 0 {
+		return nil
+	}
+	resolved := make(map[string]string, len(meta))
+	for _, key := range slices.Sorted(maps.Keys(meta)) { // two keys can resolve to the same one
+		resolved[scope.Interpolate(key)] = scope.Interpolate(meta[key])
+	}
+	return resolved
+}
+
+// endpointWeight returns the value for Endpoint.Weight. w can be nil.
+func (w *ServiceWeights) endpointWeight(warning bool) uint16 {
+	if w == nil {
+		return 0
+	}
+	weight := w.Passing
+	if warning {
+		weight = w.Warning
+	}
+	if weight <= 1 {
+		return 0
+	}
+	return uint16(min(weight, math.MaxUint16))
 }
 
 // PortAddress returns the address and port at which other hosts reach a port label. A label can

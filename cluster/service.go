@@ -21,7 +21,7 @@ type Service struct {
 	Tags []string `hcl:"tags"`
 	// CanaryTags are the tags used while the allocation is a canary.
 	CanaryTags []string `hcl:"canary_tags"`
-	// Meta is user-defined metadata.
+	// Meta is user-defined metadata. The API returns it, and templates read it as .ServiceMeta.
 	Meta map[string]string `hcl:"meta"`
 	// CanaryMeta is the metadata used while the allocation is a canary.
 	CanaryMeta map[string]string `hcl:"canary_meta"`
@@ -43,7 +43,7 @@ type Service struct {
 	Cluster string `hcl:"cluster" default:"default"`
 	// Kind is the service's role in a service mesh.
 	Kind string `hcl:"kind"`
-	// Weights are DNS weights for Consul.
+	// Weights set the weight of each allocation in SRV records.
 	Weights *ServiceWeights `hcl:"weights,block"`
 	// Identity is the service's workload identity for Consul.
 	Identity *WorkloadIdentity `hcl:"identity,block"`
@@ -55,8 +55,8 @@ type Service struct {
 	Checks []Check `hcl:"check,block"`
 }
 
-// ServiceWeights sets an allocation's DNS weight by the status of its health checks. It has no
-// effect.
+// ServiceWeights sets an allocation's weight in SRV records, by the status of its health checks.
+// Templates read it as .Weights. The ingress and virtual IPs ignore it.
 type ServiceWeights struct {
 	// Passing is the weight while its checks pass.
 	Passing int `hcl:"passing" default:"1"`
@@ -192,7 +192,9 @@ type ServiceRegistration struct {
 	Tags        []string
 	Address     string
 	Port        int
-	Passing     bool // its checks pass; DNS returns only passing instances
+	Passing     bool              // its checks pass; DNS returns only passing instances
+	Meta        map[string]string `json:",omitempty"` // the service's meta, or its canary_meta
+	Weights     *ServiceWeights   `json:",omitempty"` // nil if the service sets none; both are then 1
 	CreateIndex uint64
 	ModifyIndex uint64
 }

@@ -5,6 +5,7 @@ package cluster
 import (
 	"cmp"
 	"maps"
+	"math"
 	"net/netip"
 	"regexp"
 	"slices"
@@ -115,6 +116,7 @@ func (c *serviceValidator) secrets(at Path, s *Service) {
 func (c *serviceValidator) weights(at Path, w *ServiceWeights) {
 	c.check(w.Passing >= 1, at.Field("passing"), "Service passing weight must be > 0; got %d", w.Passing)
 	c.check(w.Warning >= 0, at.Field("warning"), "Service warning weight must be >= 0; got %d", w.Warning)
+	c.warn(max(w.Passing, w.Warning) > math.MaxUint16, at, "SRV records cannot hold a weight above %d, so they use that value; scale the weights down", math.MaxUint16)
 }
 
 // owner checks the task that a service belongs to, and the address modes allowed at its level.

@@ -237,7 +237,8 @@ func (z *zone) addEndpoints(a *packedAnswer, c *cluster.Catalog, endpoints []*cl
 			return
 		}
 		target := z.srvTarget(c, e)
-		content := binary.BigEndian.AppendUint16([]byte{0, 1, 0, 1}, e.Port) // priority, weight, port
+		content := binary.BigEndian.AppendUint16([]byte{0, 1}, max(e.Weight, 1)) // after the priority
+		content = binary.BigEndian.AppendUint16(content, e.Port)
 		content, _ = appendName(content, target...)
 		a.answers.add(dns.TypeSRV, z.ttl, append(content, z.wire...)...)
 		if !glued[e.Address] {

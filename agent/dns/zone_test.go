@@ -104,6 +104,14 @@ func TestZoneRecords(t *testing.T) {
 	}
 }
 
+func TestSRVRecordsHaveWeights(t *testing.T) {
+	srv := startServer(t, nil, member(1, cluster.Endpoint{Service: "web", Port: 80, Weight: 300}, cluster.Endpoint{Service: "web", Port: 81}))
+	want := "NOERROR SRV 1 1 81 node1.node.cluster.internal. SRV 1 300 80 node1.node.cluster.internal. +node1.node.cluster.internal. A 10.0.0.1"
+	if got := formatResponse(srv.query(t, "udp", "web.cluster.internal.", upstream.TypeSRV)); got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
 func TestTTLs(t *testing.T) {
 	srv := startServer(t, func(c *dns.Config) { c.TTL = 3e9 }, demoMembers()...)
 	if got := srv.query(t, "udp", "web.cluster.internal.", upstream.TypeA).Answer[0].Header().Ttl; got != 3 {

@@ -167,6 +167,22 @@ func (r allocRecord) passingServices() uint64 {
 	return bits
 }
 
+// warningServices returns one bit for each service that has a check in the warning state.
+func (r allocRecord) warningServices() (bits uint64) {
+	for _, status := range r.Checks {
+		if status != cluster.CheckWarning { // listing the checks is slow, and warnings are rare
+			continue
+		}
+		for _, c := range r.checks() {
+			if r.Checks[c.id] == cluster.CheckWarning {
+				bits |= 1 << c.serviceBit
+			}
+		}
+		break
+	}
+	return bits
+}
+
 // tasksOfCheck returns the indexes of the checked tasks, and when the last of them started.
 func (r allocRecord) tasksOfCheck(c allocCheck) (tasks []int, since int64) {
 	for i, t := range r.Tasks {

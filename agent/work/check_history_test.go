@@ -229,7 +229,8 @@ func TestScriptCheck(t *testing.T) {
 		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) {
 			j.TaskGroups[0].Tasks[0].Env = map[string]string{"K": "v"}
 			j.TaskGroups[0].Services = []cluster.Service{{Name: "web", PortLabel: "http", TaskName: "web", Checks: []cluster.Check{{Type: "script", Command: "test",
-				Args: []string{"${K}", "$K"}, Interval: 10 * time.Second, Timeout: 5 * time.Second}}}}
+				Args: []string{"${K}", "$K"}, Interval: 10 * time.Second, Timeout: 5 * time.Second}},
+				Address: "10.0.0.1", Weights: &cluster.ServiceWeights{Passing: 10, Warning: 2}}}
 		}, "web", "side"), nil)
 		for _, c := range []struct {
 			exit    driver.Exit
@@ -254,6 +255,13 @@ func TestScriptCheck(t *testing.T) {
 				if state.Status != c.status || state.Output != c.output || w.alloc(a.ID).Passing != c.passing {
 					t.Errorf("%+v: %s, %.100q, passing %b", c.exit, state.Status, state.Output, w.alloc(a.ID).Passing)
 				}
+			}
+			weight := uint16(10)
+			if c.status == cluster.CheckWarning {
+				weight = 2
+			}
+			if got := n.node.Endpoints(); len(got) != 1 || got[0].Weight != weight {
+				t.Errorf("%+v: the endpoints are %+v, want weight %d", c.exit, got, weight)
 			}
 		}
 		w.mu.Lock()

@@ -261,7 +261,7 @@ func (n *Node) Endpoints() []cluster.Endpoint {
 	var all []cluster.Endpoint
 	for _, r := range n.allRunners() {
 		if rec := r.record(); !rec.isDone() {
-			all = append(all, cluster.Endpoints(rec.Alloc, self, rec.Passing)...)
+			all = append(all, rec.Alloc.WeightedEndpoints(self, rec.Passing, rec.warningServices())...)
 		}
 	}
 	return all

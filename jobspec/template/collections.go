@@ -3,12 +3,16 @@
 package template
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
+
+	"github.com/cluster/cluster/cluster"
 )
 
 // byKey groups keys by their first path segment, and then by the rest.
@@ -36,6 +40,41 @@ func byPort(instances []*instance) map[int][]*instance {
 	}
 	return sorted
 }
+
+// byMeta groups service instances by the values of comma-separated meta keys, joined with "_". A
+// missing value is "_no_KEY_". KEY|int pads a number to five digits, so that groups sort by it.
+func byMeta(keys string, all []*instance) (map[string][]*instance, error) {
+	if strings.Count(keys, ",") >= maxMetaKeys || len(keys) > maxMetaKeys*cluster.MaxNameLength {
+		return nil, safeErrorf("byMeta takes at most %d keys of %d characters", maxMetaKeys, cluster.MaxNameLength)
+	}
+	groups := map[string][]*instance{}
+	for _, i := range all {
+		var values []string
+		for key := range strings.SplitSeq(keys, ",") {
+			key, numeric := strings.CutSuffix(key, "|int")
+			value := cmp.Or(i.ServiceMeta[key], "_no_"+key+"_")
+			if numeric {
+				n, err := strconv.Atoi(cmp.Or(i.ServiceMeta[key], "0"))
+				if err != nil {
+					return nil, safeErrorf("byMeta: the value of a key with |int is not an integer")
+				}
+				value = fmt.Sprintf("%05d", n)
+			}
+			values = append(values, value)
+		}
+		group := strings.Map(func(c rune) rune {
+			if c == '-' || c >= '0' && c <= '9' || c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' {
+				return c
+			}
+			return '_'
+		}, strings.Join(values, "_"))
+		groups[group] = append(groups[group], i)
+	}
+	return groups, nil
+}
+
+// maxMetaKeys limits the keys of byMeta, whose work grows with both of its arguments.
+const maxMetaKeys = 16
 
 // byTag groups service instances or services by tag.
 func byTag(list any) (map[string][]any, error) {

@@ -235,7 +235,7 @@ func suggestField(kind, name string) string {
 
 // functionNames returns the candidates for a misspelled function name.
 func functionNames() []string {
-	return strings.Fields(`add base64Decode base64Encode base64URLDecode base64URLEncode byKey byPort byTag contains containsAll containsAny
+	return strings.Fields(`add base64Decode base64Encode base64URLDecode base64URLEncode byKey byMeta byPort byTag contains containsAll containsAny
 		containsNone containsNotAll datacenters divide env envOrDefault explode explodeMap file hmacSHA256Hex in indent join key keyExists
 		keyOrDefault loop ls maximum md5sum mergeMap mergeMapWithOverride minimum modulo multiply mustEnv node nodes nomadService nomadServices
 		nomadVar nomadVarExists nomadVarList nomadVarListSafe parseBool parseFloat parseInt parseJSON parseUint parseYAML pkiCert regexMatch

@@ -152,6 +152,8 @@ func (r *renderer) helperFunction(name string) any {
 		return byKey
 	case "byPort":
 		return byPort
+	case "byMeta":
+		return byMeta
 	case "byTag":
 		return byTag
 	case "in":
@@ -211,7 +213,6 @@ var deniedFunctions = map[string]string{
 	"peerings":         "cluster peering is not supported",
 	"exportedServices": "cluster peering is not supported",
 	"importedServices": "cluster peering is not supported",
-	"byMeta":           "use tags instead, and group by them with byTag",
 	"spew_dump":        "use toJSONPretty to inspect a value",
 	"spew_printf":      "use toJSONPretty to inspect a value",
 	"spew_sdump":       "use toJSONPretty to inspect a value",

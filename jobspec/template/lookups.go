@@ -393,17 +393,9 @@ func (r *renderer) instances(text string) (found []*instance, datacenter string,
 	}
 	found = make([]*instance, 0, len(result.Services))
 	for _, s := range result.Services {
-		if tag != "" && !slices.Contains(s.Tags, tag) {
-			continue
+		if tag == "" || slices.Contains(s.Tags, tag) {
+			found = append(found, instanceOf(s))
 		}
-		status := "critical"
-		if s.Passing {
-			status = "passing"
-		}
-		found = append(found, &instance{
-			ID: s.ID, Name: s.ServiceName, Node: s.NodeID.String(), NodeID: s.NodeID.String(), Datacenter: s.Datacenter, Namespace: s.Namespace,
-			Address: s.Address, Port: s.Port, Tags: slices.Sorted(slices.Values(s.Tags)), Status: status, JobID: s.JobID, AllocID: s.AllocID.String(),
-		})
 	}
 	return found, datacenter, statuses, nil
 }
@@ -423,7 +415,7 @@ func (r *renderer) service(args ...string) ([]*instance, error) {
 	all = slices.DeleteFunc(all, func(i *instance) bool {
 		return datacenter != "" && i.Datacenter != datacenter || !slices.Contains(statuses, i.Status) && !slices.Contains(statuses, "any")
 	})
-	if words := r.parsed.words; words["Node"] || words["NodeAddress"] || words["NodeMeta"] {
+	if words := r.parsed.words; words["Node"] || words["NodeAddress"] || words["NodeMeta"] || words["NodeTaggedAddresses"] {
 		if err := r.addNodeDetails(all); err != nil {
 			return nil, err
 		}
@@ -437,7 +429,7 @@ func (r *renderer) addNodeDetails(all []*instance) error {
 	nodes, err := r.nodes()
 	for _, i := range all {
 		if at := slices.IndexFunc(nodes, func(n *node) bool { return n.ID == i.NodeID }); at >= 0 {
-			i.Node, i.NodeAddress, i.NodeMeta = nodes[at].Node, nodes[at].Address, nodes[at].Meta
+			i.setNode(nodes[at])
 		}
 	}
 	return err

@@ -85,7 +85,8 @@ func shopEnvironment() *fakeEnvironment {
 			variableOf("app/config", "port", "80", "host", "h"), variableOf("app/motd", "value", "hello"), db, web, variableOf("web~2Ed/tls", "cert", "PEM"),
 		},
 		services: []*cluster.ServiceRegistration{
-			{ID: "1", ServiceName: "db", Address: "10.0.0.1", Port: 5432, Passing: true, Tags: []string{"rw", "a"}, NodeID: one, Datacenter: "east", JobID: "data"},
+			{ID: "1", ServiceName: "db", Address: "10.0.0.1", Port: 5432, Passing: true, Tags: []string{"rw", "a"}, NodeID: one, Datacenter: "east", JobID: "data",
+				Meta: map[string]string{"zone": "a.1", "shard": "7"}, Weights: &cluster.ServiceWeights{Passing: 10, Warning: 2}},
 			{ID: "2", ServiceName: "db", Address: "10.0.0.2", Port: 5433, Tags: []string{"ro"}, NodeID: two, Datacenter: "west", JobID: "data"},
 			{ID: "3", ServiceName: "web", Address: "10.0.0.2", Port: 80, Passing: true, NodeID: two},
 		},

@@ -3,6 +3,7 @@ package template
 import (
 	"encoding/json"
 	"maps"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -144,6 +145,60 @@ type instance struct {
 	Status      string // passing or critical
 	JobID       string
 	AllocID     string
+
+	ServiceMeta            map[string]string
+	Weights                weights
+	NodeTaggedAddresses    map[string]string
+	ServiceTaggedAddresses map[string]serviceAddress
+}
+
+type weights struct{ Passing, Warning int }
+
+type serviceAddress struct {
+	Address string
+	Port    int
+}
+
+// instanceOf returns a registration as templates see it, without the details of its node.
+func instanceOf(s *cluster.ServiceRegistration) *instance {
+	i := &instance{
+		ID: s.ID, Name: s.ServiceName, Node: s.NodeID.String(), NodeID: s.NodeID.String(), Datacenter: s.Datacenter, Namespace: s.Namespace,
+		Address: s.Address, Port: s.Port, Tags: slices.Sorted(slices.Values(s.Tags)), Status: "critical", JobID: s.JobID, AllocID: s.AllocID.String(),
+		ServiceMeta: make(map[string]string, len(s.Meta)+1), Weights: weights{1, 1},
+	}
+	maps.Copy(i.ServiceMeta, s.Meta)
+	i.ServiceMeta["external-source"] = "nomad" // Nomad adds it in Consul, and templates filter by it
+	if s.Passing {
+		i.Status = "passing"
+	}
+	if s.Weights != nil {
+		i.Weights = weights(*s.Weights)
+	}
+	if family := familySuffix(s.Address); family != "" {
+		at := serviceAddress{s.Address, s.Port}
+		i.ServiceTaggedAddresses = map[string]serviceAddress{"lan" + family: at, "wan" + family: at}
+	}
+	return i
+}
+
+// setNode fills in the details of the instance's node.
+func (i *instance) setNode(n *node) {
+	i.Node, i.NodeAddress, i.NodeMeta = n.Node, n.Address, n.Meta
+	i.NodeTaggedAddresses = map[string]string{}
+	for _, network := range []string{"lan", "wan"} {
+		i.NodeTaggedAddresses[network], i.NodeTaggedAddresses[network+familySuffix(n.Address)] = n.Address, n.Address
+	}
+}
+
+// familySuffix returns the suffix of Consul's address tags, or "" if address is not an IP address.
+func familySuffix(address string) string {
+	switch ip, err := netip.ParseAddr(address); {
+	case err != nil:
+		return ""
+	case ip.Is4():
+		return "_ipv4"
+	}
+	return "_ipv6"
 }
 
 // service is a service's name with the tags of all its instances.

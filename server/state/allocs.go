@@ -121,7 +121,7 @@ func (w *writer) replaceAlloc(old, next *cluster.Allocation) {
 	case before != after, old.Job != next.Job && after != 0:
 		w.deregisterServices(old)
 		w.registerServices(next)
-	case old.Passing != next.Passing, old.NetworkStatus != next.NetworkStatus:
+	case old.Passing != next.Passing, old.NetworkStatus != next.NetworkStatus, old.Canary() != next.Canary():
 		w.eachService(next, func(*btree.BTreeG[endpoint], endpoint) {})
 	}
 	if old.DeploymentID != next.DeploymentID || old.Health != next.Health {

@@ -2,12 +2,14 @@ package web
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/state"
 )
 
 func TestUnhealthyServiceInstancesAreListed(t *testing.T) {
@@ -64,5 +66,35 @@ func TestServiceNamesAreInterpolated(t *testing.T) {
 	}
 	if raw, _, err := w.client.Service(context.Background(), "kafka-${NOMAD_ALLOC_INDEX}", api.Query{}); err != nil || len(raw) != 0 {
 		t.Errorf("by its name in the job there are %+v, %v", raw, err)
+	}
+}
+
+// A promotion can keep the job version, and must still wake the queries for the service.
+func TestPromotionReplacesCanaryMeta(t *testing.T) {
+	w := newTestAPI(t)
+	w.populate()
+	text := strings.Replace(jobText("web"), `"Provider"`, `"Meta": {"track": "stable-${node.datacenter}"}, "CanaryMeta": {"track": "canary"}, "Weights": {"Passing": 5}, "Provider"`, 1)
+	var registered api.JobRegisterResponse
+	if _, err := w.client.Put(t.Context(), "/v1/jobs", api.Query{}, api.JobRegisterRequest{Job: []byte(text)}, &registered); err != nil {
+		t.Fatal(err)
+	}
+	commit := func(plan cluster.Plan) {
+		sn := w.Snapshot()
+		job := sn.Job("default", "web")
+		plan.Eval, plan.Namespace, plan.JobID = *sn.Eval(registered.EvalID), "default", "web"
+		plan.CreateIndex, plan.Version, plan.SnapshotIndex = job.CreateIndex, job.Version, sn.Index()
+		w.apply(&state.CommitPlan{At: 5, Seed: registered.EvalID, Plan: plan})
+	}
+	commit(cluster.Plan{Places: []cluster.Placement{{NodeID: nodeID, TaskGroup: "app", Role: cluster.RoleCanary, Ports: []cluster.AllocatedPort{{Label: "http", Value: 20000}}}}})
+	alloc := slices.Collect(w.Snapshot().AllocsByJob("default", "web"))[0]
+	w.reportRunning(alloc, 1)
+	list, before, err := w.client.Service(t.Context(), "web", api.Query{})
+	if err != nil || len(list) != 1 || list[0].Meta["track"] != "canary" || *list[0].Weights != (cluster.ServiceWeights{Passing: 5, Warning: 1}) {
+		t.Fatalf("the canary is %+v, %v", list, err)
+	}
+	commit(cluster.Plan{Updates: []cluster.Update{{ID: alloc.ID, Settled: true}}})
+	list, after, err := w.client.Service(t.Context(), "web", api.Query{})
+	if err != nil || len(list) != 1 || list[0].Meta["track"] != "stable-dc1" || after.Index <= before.Index {
+		t.Errorf("after the promotion: %+v, %v, at index %d after %d", list, err, after.Index, before.Index)
 	}
 }

@@ -5,6 +5,8 @@ package events
 import (
 	"bytes"
 	"encoding/json"
+	"maps"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -224,7 +226,7 @@ func nodeEventType(c state.Change) string {
 // serviceEvents returns the service registration events that an allocation change causes.
 func serviceEvents(batch *state.EventBatch, a *cluster.Allocation, c state.Change, sn *state.Snapshot) []*Event {
 	old := c.Before
-	if c.Gone || old == nil && a.Registered() == 0 || old != nil && old.Registered() == a.Registered() && old.Passing == a.Passing && old.Job == a.Job && old.NetworkStatus == a.NetworkStatus {
+	if c.Gone || old == nil && a.Registered() == 0 || old != nil && old.Registered() == a.Registered() && old.Passing == a.Passing && old.Job == a.Job && old.NetworkStatus == a.NetworkStatus && old.Canary() == a.Canary() {
 		return nil
 	}
 	node := sn.Node(a.NodeID)
@@ -247,12 +249,18 @@ func serviceEvents(batch *state.EventBatch, a *cluster.Allocation, c state.Chang
 	}
 	for i := range after {
 		was := slices.IndexFunc(before, same(&after[i]))
-		if was >= 0 && before[was].Passing == after[i].Passing && before[was].Address == after[i].Address && before[was].Port == after[i].Port && slices.Equal(before[was].Tags, after[i].Tags) {
+		if was >= 0 && sameRegistration(&before[was], &after[i]) {
 			continue
 		}
 		add("ServiceRegistration", &after[i])
 	}
 	return all
+}
+
+// sameRegistration reports whether two versions of a registration are equal for its consumers.
+func sameRegistration(a, b *cluster.ServiceRegistration) bool {
+	return a.Passing == b.Passing && a.Address == b.Address && a.Port == b.Port && slices.Equal(a.Tags, b.Tags) &&
+		maps.Equal(a.Meta, b.Meta) && reflect.DeepEqual(a.Weights, b.Weights)
 }
 
 // metaEvent returns the event for an object stored under a metadata key, or nil. Events for
