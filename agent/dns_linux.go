@@ -3,9 +3,15 @@
 package agent
 
 import (
+	"context"
+	"net/netip"
 	"time"
 
+	"github.com/cluster/cluster/agent/dns"
+	"github.com/cluster/cluster/agent/internal/declared"
 	"github.com/cluster/cluster/agent/internal/nodedns"
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
 )
 
 // dnsStartupTimeout is how long a new agent delays DNS queries until gossip has reported all known
@@ -17,7 +23,16 @@ func (a *agent) openDNS() (err error) {
 	if a.simulated {
 		return nil
 	}
-	a.dnsServer, err = nodedns.Open(nodedns.Config{Address: a.cfg.DNSAddress(), Self: a.id, Catalog: a.directory.Catalog, Sockets: a.dnsSockets})
+	names, err := a.newDeclaredWatcher()
+	if err != nil {
+		return err
+	}
+	if a.networks != nil {
+		a.networks.SetDeclared(names)
+	}
+	consul := a.consulNamespaces(names)
+	a.dnsServer, err = nodedns.Open(nodedns.Config{Address: a.cfg.DNSAddress(), Self: a.id, Catalog: a.directory.Catalog,
+		Consul: consul, Declared: names, Sockets: a.dnsSockets})
 	if err != nil {
 		return err
 	}
@@ -26,7 +41,42 @@ func (a *agent) openDNS() (err error) {
 		a.containerDNS.Enable(a.nodeAddress, a.dnsServer.EnsureListening)
 	}
 	if a.networks != nil && a.cfg.Ports.DNS != 0 {
-		return a.networks.OpenDNS(a.dnsServer.SocketsFor)
+		return a.networks.OpenDNS(a.dnsServer.SocketsFor, consul)
 	}
 	return nil
+}
+
+// newDeclaredWatcher prepares the watch of the service names in registered jobs.
+func (a *agent) newDeclaredWatcher() (*declared.Watcher, error) {
+	client, err := api.New(api.Config{HTTP: a.localListener.HTTPClient()})
+	if err != nil {
+		return nil, err
+	}
+	return declared.New(declared.Config{File: a.dir.DeclaredServices(), Logger: a.logger,
+		Query: func(ctx context.Context, q api.Query) (*api.SelfDeclaredServicesResponse, error) {
+			return client.DeclaredServices(ctx, a.id, q)
+		}}), nil
+}
+
+// consulNamespaces returns the function that chooses the namespace for Consul's DNS names, or nil if
+// they are disabled.
+func (a *agent) consulNamespaces(names *declared.Watcher) dns.NamespaceFunc {
+	if !a.cfg.ConsulDNS {
+		return nil
+	}
+	namespaces := &nodedns.ConsulNamespaces{Source: names, Logger: a.logger,
+		AllocAt: func(address netip.Addr) *cluster.Allocation {
+			if a.networks == nil {
+				return nil
+			}
+			id, _ := a.networks.AllocAt(address)
+			return a.client.Alloc(id)
+		},
+		HostAllocs: func() []*cluster.Allocation {
+			if a.client == nil {
+				return nil
+			}
+			return a.client.HostNetworkAllocs()
+		}}
+	return namespaces.Namespace
 }

@@ -18,12 +18,14 @@ import (
 // hidden on the first sign of failure, whereas allocations are rescheduled on the last: hiding is
 // cheap, and one packet undoes it.
 type Catalog struct {
-	services   map[ServiceName]*serviceEntry
-	namespaces map[string]bool
-	nodes      map[string]*nodeEntry // by name and by ID
-	addresses  map[netip.Addr]*addressEntry
-	ingresses  nodeEntry
-	all        []CatalogEndpoint // endpoints of nodes that are not gone, ordered by node
+	services    map[ServiceName]*serviceEntry
+	namespaces  map[string]bool
+	nodes       map[string]*nodeEntry // by name and by ID
+	addresses   map[netip.Addr]*addressEntry
+	ingresses   nodeEntry
+	all         []CatalogEndpoint // endpoints of nodes that are not gone, ordered by node
+	datacenters map[string][]ID   // the sorted nodes, by lowercase datacenter
+	withoutVIPs *Catalog          // the catalog that WithVIPs was called on; nil in any other
 }
 
 // ServiceName selects the endpoints of a service. All fields are lowercase.
@@ -78,10 +80,11 @@ func NewCatalog(members []Member) *Catalog {
 	}
 	slices.SortStableFunc(ordered, func(a, b *Member) int { return a.Node.Compare(b.Node) })
 	c := &Catalog{
-		services:   make(map[ServiceName]*serviceEntry, endpoints/4),
-		namespaces: map[string]bool{DefaultNamespace: true},
-		nodes:      make(map[string]*nodeEntry, 2*len(members)),
-		addresses:  make(map[netip.Addr]*addressEntry, 2*len(members)),
+		services:    make(map[ServiceName]*serviceEntry, endpoints/4),
+		namespaces:  map[string]bool{DefaultNamespace: true},
+		nodes:       make(map[string]*nodeEntry, 2*len(members)),
+		addresses:   make(map[netip.Addr]*addressEntry, 2*len(members)),
+		datacenters: map[string][]ID{},
 	}
 	down := downNodes(ordered)
 	all := make([]CatalogEndpoint, 0, endpoints)
@@ -138,6 +141,8 @@ func (c *Catalog) addNode(m *Member, vis visibility) {
 	case vis == nodeSuspect && !slices.Contains(c.ingresses.hidden, at):
 		c.ingresses.hidden = append(c.ingresses.hidden, at)
 	}
+	datacenter := lowerASCII(m.Datacenter)
+	c.datacenters[datacenter] = append(c.datacenters[datacenter], m.Node)
 	name := lowerASCII(m.Name)
 	keys := []string{m.Node.String(), name}
 	if name == "" {

@@ -178,6 +178,7 @@ func (c *Catalog) WithDeclared(names []ServiceName) *Catalog {
 // addresses that its endpoints listen on.
 func (c *Catalog) WithVIPs(address func(ServiceName) netip.AddrPort) *Catalog {
 	seen := *c
+	seen.withoutVIPs = c
 	seen.services = make(map[ServiceName]*serviceEntry, len(c.services))
 	for name, o := range c.services {
 		at := netip.AddrPort{}

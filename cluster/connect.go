@@ -41,7 +41,7 @@ type SidecarProxy struct {
 	Expose *ExposeConfig `hcl:"expose,block"`
 	// Upstreams are the services that the tasks connect to.
 	Upstreams []Upstream `hcl:"upstreams,block"`
-	// TransparentProxy has no effect: tasks reach services by DNS name.
+	// TransparentProxy has no effect: names such as web.virtual.consul work without it.
 	TransparentProxy *TransparentProxy `hcl:"transparent_proxy,block"`
 	// Config is a proxy setting and has no effect.
 	Config map[string]any `hcl:"config,body"`

@@ -48,6 +48,9 @@ type LookupResult struct {
 	Services  []*ServiceRegistration `json:",omitempty"`
 	Nodes     []FoundNode            `json:",omitempty"`
 	Token     *TaskToken             `json:",omitempty"`
+	// Fallback holds the instances of another namespace's service, for a service that the task's
+	// namespace does not declare; see [ServiceScope.Fallback].
+	Fallback []*ServiceRegistration `json:",omitempty"`
 }
 
 // TaskToken is a signed workload identity token.

@@ -118,7 +118,7 @@ func (c *serviceValidator) sidecar(at Path, s *SidecarService) {
 		c.check(u.LocalBindPort >= 0 && u.LocalBindPort <= maxPort, path.Field("local_bind_port"), "Port %d is not between 0 and 65535", u.LocalBindPort)
 		c.upstream(path, &u)
 	}
-	c.warn(s.Proxy.TransparentProxy != nil, at.Field("transparent_proxy"), "transparent_proxy has no effect: tasks reach other services by DNS name, such as http://web.cluster.internal")
+	c.warn(s.Proxy.TransparentProxy != nil, at.Field("transparent_proxy"), "transparent_proxy redirects no traffic: NAME.virtual.consul works without it, on port 80 and the service's own port, and `cluster service deny` replaces Consul's intentions")
 	if s.Proxy.Expose != nil {
 		for i, e := range s.Proxy.Expose.Paths {
 			path := at.Field("expose").Index("path", i)

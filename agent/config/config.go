@@ -63,6 +63,10 @@ type Agent struct {
 	TLS       TLS       `hcl:"tls"`
 	ACL       ACL       `hcl:"acl"`
 	Ingress   Ingress   `hcl:"ingress"`
+	// Answers Consul's DNS names, such as `web.service.consul`, for the services of this cluster.
+	// Other names under `consul` are forwarded. Set it to `false` to forward all of them to a real
+	// Consul.
+	ConsulDNS bool `hcl:"consul_dns"`
 	// The minimum level of the agent's log: `DEBUG`, `INFO`, `WARN` or `ERROR`.
 	LogLevel string `hcl:"log_level"`
 	// Writes the log as JSON, one object per line.
@@ -406,6 +410,7 @@ func defaultsFor(m hostInfo, dev bool) Agent {
 		Name:       m.hostname,
 		Bind:       "0.0.0.0",
 		LogLevel:   "INFO",
+		ConsulDNS:  true,
 		Ports:      Ports{HTTP: 4646, RPC: 4647, Serf: 4648, Tunnel: defaultTunnelPort, DNS: 8600},
 		Ingress:    Ingress{HTTP: 80, HTTPS: 443, ACME: ACME{Authority: "https://acme-v02.api.letsencrypt.org/directory", PropagationTimeout: 2 * time.Minute}},
 		Server:     Server{TrackedVersions: 6, MaxSource: "1M", Backup: Backup{Interval: 24 * time.Hour, Keep: 14}},

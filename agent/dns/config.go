@@ -36,6 +36,10 @@ type Config struct {
 	// must not block. A nil catalog is empty.
 	Catalog func() *cluster.Catalog
 
+	// Consul enables Consul's names, such as web.service.consul, and chooses their namespaces. If it
+	// is nil, they are forwarded like any external name.
+	Consul NamespaceFunc
+
 	// Upstreams returns the resolvers (host:port) for forwarding external names, best first; see
 	// the function Upstreams. It is called concurrently. If it is nil or returns none, external
 	// names are refused.

@@ -12,6 +12,15 @@
 //	<name or ID>.node.cluster.internal           the node's address
 //	<address in hex>.addr.node.cluster.internal  that cluster address, as an SRV target
 //
+// With Config.Consul it also answers these names of Consul. They can have <datacenter>,
+// <datacenter>.dc or <namespace>.ns before "consul". Those of unknown services, nodes and datacenters
+// are forwarded.
+//
+//	[<tag>.]<service>.service.consul    A, AAAA, SRV of the registered addresses, never a virtual IP
+//	_<service>._<tag>[.service].consul  the same in RFC 2782 form; _tcp selects all endpoints
+//	<service>.virtual.consul            as in the zone: the virtual IP, if the catalog has one
+//	<name>.node.consul                  as in the zone
+//
 // The addresses of nodes and endpoints have PTR records. Endpoints on the local node come first,
 // and the order rotates between responses for round-robin load balancing.
 //

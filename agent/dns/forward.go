@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"net"
 	"net/netip"
 	"strings"
@@ -73,6 +74,9 @@ func (f *forwarder) answer(ctx context.Context, q *query, limit int) []byte {
 	case err != nil:
 		f.counts.failed.Add(1)
 		return appendError(nil, q, dns.RcodeServerFailure)
+	}
+	if isUnknownConsulName(found, key.name) { // a job may register it at any moment, so clients must not cache this
+		age = math.MaxUint32
 	}
 	packet, err := q.pack(found, name, age, limit)
 	if err != nil {

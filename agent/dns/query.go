@@ -3,6 +3,7 @@
 package dns
 
 import (
+	"context"
 	"encoding/binary"
 
 	"github.com/miekg/dns"
@@ -38,6 +39,8 @@ type query struct {
 	dnssec  bool
 	version uint8  // EDNS version
 	size    uint16 // the client's maximum UDP size; 512 without EDNS
+
+	wait func(context.Context) // set if the answer must wait; see NamespaceFunc
 }
 
 // parseQuery parses a packet. A nonzero rcode must be returned as an error response. ok is false if

@@ -48,7 +48,7 @@ func (c *atomicCounters) addTo(sum *Counters) {
 type responder struct {
 	zone       *zone
 	catalog    *cluster.Catalog
-	answers    map[string]*packedAnswer // by lowercase name and query type
+	answers    map[string]*packedAnswer // by lowercase name, query type and, for Consul's names, namespace
 	serial     uint32
 	rotation   uint32
 	counts     *atomicCounters
@@ -81,7 +81,7 @@ type queryAction uint8
 const (
 	actionDrop    queryAction = iota
 	actionReply               // the response is ready
-	actionForward             // the name is outside our zone
+	actionForward             // the name is not ours, or the query must wait
 )
 
 // reply appends the response to a packet to out. limit is the maximum response size; 0 uses the
@@ -104,39 +104,52 @@ func (r *responder) reply(out, packet []byte, client netip.Addr, limit int) ([]b
 	if rcode != 0 {
 		return appendError(out, &q, rcode), q, actionReply
 	}
-	found := r.lookup(&q)
+	found := r.lookup(&q, client)
 	if found == nil {
 		return out, q, actionForward
 	}
+	out = r.write(out, &q, found, client, limit)
+	return out, q, actionReply
+}
+
+// write appends the response with our answer to out. limit is as in reply.
+func (r *responder) write(out []byte, q *query, found *packedAnswer, client netip.Addr, limit int) []byte {
 	if limit == 0 {
 		limit = min(int(q.size), maxUDPSize)
 	}
 	r.rotation++
 	at := len(out)
-	out = found.write(out, &q, writeOptions{limit, r.rotation, false})
+	out = found.write(out, q, writeOptions{limit, r.rotation, false})
 	if out[at+2]&(bitTruncated>>8) != 0 {
 		r.counts.truncated.Add(1)
 	}
 	if q.flags&bitRecursionDesired != 0 && r.mayRecurse(client) {
 		out[at+3] |= bitRecursionAvailable
 	}
-	return out, q, actionReply
+	return out
 }
 
-// lookup returns the packed answer to the query, or nil if the name is outside our zone.
-func (r *responder) lookup(q *query) *packedAnswer {
+// lookup returns the packed answer to the query, or nil if the name is not ours or q.wait was set.
+func (r *responder) lookup(q *query, client netip.Addr) *packedAnswer {
 	r.key = appendLower(r.key[:0], q.name)
 	name := len(r.key)
 	r.key = binary.BigEndian.AppendUint16(r.key, q.qtype)
 	if found, ok := r.answers[string(r.key)]; ok {
 		return found
 	}
+	if consul := r.zone.consul; consul != nil && consul.contains(r.key[:name]) && !r.zone.contains(r.key[:name]) {
+		return r.lookupConsul(q, client)
+	}
 	found := r.zone.answer(r.catalog, question{r.key[:name], q.qtype, r.serial})
 	if found != nil && found.rcode == 0 { // do not cache NXDOMAIN: there are unlimited such names
-		if len(r.answers) >= maxPackedAnswers {
-			clear(r.answers)
-		}
-		r.answers[string(r.key)] = found
+		r.cache(string(r.key), found)
 	}
 	return found
+}
+
+func (r *responder) cache(key string, found *packedAnswer) {
+	if len(r.answers) >= maxPackedAnswers {
+		clear(r.answers)
+	}
+	r.answers[key] = found
 }

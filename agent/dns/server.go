@@ -51,6 +51,11 @@ func Open(config Config) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
+	if zone.consulNamespace = config.Consul; config.Consul != nil {
+		if zone.consul, err = newZone(consulDomain, zone.self, zone.ttl); err != nil {
+			return nil, err
+		}
+	}
 	s := &Server{config: config, zone: zone, conns: map[netip.Addr]int{}, socketsByAddr: map[string][]syscall.Conn{}}
 	host := &hostInfo{}
 	if s.mayRecurse = config.Near; s.mayRecurse == nil {
@@ -267,6 +272,25 @@ func (s *Server) Run(ctx context.Context) error {
 		s.Close()
 	}
 	return errors.Join(err, forwards.Wait())
+}
+
+// answerSlowly returns the response to a query that must be forwarded or must wait, at most limit
+// bytes long.
+func (s *Server) answerSlowly(ctx context.Context, q *query, client netip.Addr, limit int) []byte {
+	ctx, cancel := context.WithTimeout(ctx, forwardTimeout)
+	defer cancel()
+	if q.wait != nil {
+		q.wait(ctx)
+		r := newResponder(s.zone, &s.sharedCounts, s.mayRecurse)
+		r.setCatalog(s.config.Catalog())
+		if found := r.lookup(q, client); found != nil {
+			return r.write(nil, q, found, client, limit)
+		}
+	}
+	if !s.mayRecurse(client) {
+		return s.refuse(nil, q, &s.sharedCounts)
+	}
+	return s.forwarder.answer(ctx, q, limit)
 }
 
 // refuse appends a REFUSED response, for a client that may not query external names.

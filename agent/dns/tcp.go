@@ -113,10 +113,8 @@ func (s *Server) serveTCP(ctx context.Context, conn net.Conn, client netip.Addr)
 		switch {
 		case action == actionDrop:
 			return
-		case action == actionForward && s.mayRecurse(client):
-			reply = append(out, s.forwardTCP(ctx, &q)...)
 		case action == actionForward:
-			reply = s.refuse(out, &q, a.counts)
+			reply = append(out, s.answerSlowly(ctx, &q, client, dns.MaxMsgSize)...)
 		}
 		out = reply
 		binary.BigEndian.PutUint16(out, uint16(len(out)-2))
@@ -127,10 +125,4 @@ func (s *Server) serveTCP(ctx context.Context, conn net.Conn, client netip.Addr)
 			return
 		}
 	}
-}
-
-func (s *Server) forwardTCP(ctx context.Context, q *query) []byte {
-	ctx, cancel := context.WithTimeout(ctx, forwardTimeout)
-	defer cancel()
-	return s.forwarder.answer(ctx, q, dns.MaxMsgSize)
 }

@@ -116,7 +116,7 @@ func (s *Server) handlePacket(ctx context.Context, a *responder, conn *packetCon
 	case actionDrop:
 		return false
 	case actionForward:
-		if !s.mayRecurse(client) {
+		if q.wait == nil && !s.mayRecurse(client) {
 			reply = s.refuse(reply, &q, a.counts)
 			break
 		}
@@ -135,11 +135,9 @@ func (s *Server) handlePacket(ctx context.Context, a *responder, conn *packetCon
 func (s *Server) forwardPacket(ctx context.Context, conn *packetConn, q query, out message, forwards *errgroup.Group) bool {
 	q.name = slices.Clone(q.name)
 	return forwards.TryGo(func() error {
-		ctx, cancel := context.WithTimeout(ctx, forwardTimeout)
-		defer cancel()
-		reply := s.forwarder.answer(ctx, &q, min(int(q.size), maxUDPSize))
+		reply := s.answerSlowly(ctx, &q, addressOf(out.Addr), min(int(q.size), maxUDPSize))
 		out.Buffers = [][]byte{reply}
-		if ctx.Err() != nil && context.Cause(ctx) != context.DeadlineExceeded {
+		if ctx.Err() != nil {
 			return nil // the server is shutting down
 		}
 		if err := conn.writeOne(out); err != nil {

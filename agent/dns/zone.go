@@ -23,6 +23,10 @@ type zone struct {
 	labels []string // the same name as labels
 	self   cluster.ID
 	ttl    uint32 // seconds
+
+	// consul is Consul's domain, and consulNamespace is Config.Consul. Both are nil if that is.
+	consul          *zone
+	consulNamespace NamespaceFunc
 }
 
 func newZone(name string, self cluster.ID, ttl uint32) (*zone, error) {
@@ -31,7 +35,7 @@ func newZone(name string, self cluster.ID, ttl uint32) (*zone, error) {
 	if !ok || len(wire) > maxName/2 {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "read DNS zone %.80q: expected a name such as cluster.internal", name)
 	}
-	return &zone{append(wire, 0), all, self, ttl}, nil
+	return &zone{wire: append(wire, 0), labels: all, self: self, ttl: ttl}, nil
 }
 
 // contains reports whether a lowercase name in wire form is in the zone.
@@ -62,7 +66,11 @@ func (z *zone) answer(c *cluster.Catalog, q question) *packedAnswer {
 		return z.reverseAnswer(c, all, q)
 	}
 	a := &packedAnswer{}
-	known := z.fill(a, c, all[:len(all)-len(z.labels)], q)
+	return z.complete(a, z.fill(a, c, all[:len(all)-len(z.labels)], q), q)
+}
+
+// complete adds the response code, and the SOA record of a negative answer.
+func (z *zone) complete(a *packedAnswer, known bool, q question) *packedAnswer {
 	switch {
 	case !known:
 		a.rcode = dns.RcodeNameError
@@ -197,7 +205,7 @@ func (z *zone) addNode(a *packedAnswer, c *cluster.Catalog, name []string, q que
 		if err != nil || !ok || len(name) != 2 {
 			return false
 		}
-		_, _, known = c.Address(address)
+		known = c.HasAddress(address)
 		addresses = []netip.Addr{address}
 	}
 	if !known {

@@ -364,8 +364,9 @@ func (r *renderer) keys(text string, flat, safe bool) []*pair {
 }
 
 // instances returns the service instances for tag.name@datacenter~near|statuses. The caller applies
-// the datacenter and the statuses.
-func (r *renderer) instances(text string) (found []*instance, datacenter string, statuses []string, err error) {
+// the datacenter and the statuses. With fallback, a name without a namespace can refer to another
+// namespace's service.
+func (r *renderer) instances(text string, fallback bool) (found []*instance, datacenter string, statuses []string, err error) {
 	text, filter, _ := strings.Cut(text, "|")
 	text, _, _ = strings.Cut(text, "~")
 	text, datacenter, _ = strings.Cut(text, "@")
@@ -391,8 +392,12 @@ func (r *renderer) instances(text string) (found []*instance, datacenter string,
 	if result == nil {
 		return []*instance{}, datacenter, statuses, nil
 	}
-	found = make([]*instance, 0, len(result.Services))
-	for _, s := range result.Services {
+	registered := result.Services
+	if fallback && len(registered) == 0 && values.Get("ns") == "" {
+		registered = result.Fallback
+	}
+	found = make([]*instance, 0, len(registered))
+	for _, s := range registered {
 		if tag == "" || slices.Contains(s.Tags, tag) {
 			found = append(found, instanceOf(s))
 		}
@@ -405,7 +410,7 @@ func (r *renderer) service(args ...string) ([]*instance, error) {
 	if len(args) == 0 || args[0] == "" {
 		return nil, nil
 	}
-	all, datacenter, statuses, err := r.instances(strings.Join(args, "|"))
+	all, datacenter, statuses, err := r.instances(strings.Join(args, "|"), true)
 	if err != nil {
 		return nil, err
 	}
@@ -445,7 +450,7 @@ func (r *renderer) nomadService(args ...any) ([]*instance, error) {
 	if !ok || name == "" {
 		return nil, safeErrorf("nomadService requires a service name")
 	}
-	all, _, _, err := r.instances(name)
+	all, _, _, err := r.instances(name, false)
 	if err != nil || len(args) == 1 {
 		return all, err
 	}

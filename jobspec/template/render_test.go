@@ -58,6 +58,9 @@ func (w *fakeEnvironment) find(l cluster.Lookup) (*cluster.LookupResult, bool) {
 			found.Services = append(found.Services, s)
 		}
 	}
+	if l.Kind == cluster.LookupService && l.Name == "elsewhere" {
+		found.Fallback = []*cluster.ServiceRegistration{{ID: "9", ServiceName: l.Name, Namespace: "infra", Passing: true}}
+	}
 	if l.Kind == cluster.LookupNodes {
 		found.Nodes = w.nodes
 	}

@@ -15,14 +15,16 @@ func declaredServiceRoutes() []Route { return []Route{SelfDeclaredServices} }
 // SelfDeclaredServicesResponse is the response of [SelfDeclaredServices].
 type SelfDeclaredServicesResponse struct {
 	Epoch uint64 `json:",omitzero"` // indexes of different epochs are not comparable
-	Index uint64 // of the last change of any job
-	// Digest identifies the list. Names is omitted if the query parameter "digest" has this value.
+	Index uint64 // of the last change of any job, namespace or policy
+	// Digest identifies the content. Names and Scope are omitted if the query parameter "digest" has
+	// this value.
 	Digest string
-	Names  []cluster.ServiceName `json:",omitempty"`
+	Names  []cluster.ServiceName `json:",omitempty"` // the services that get a virtual IP
+	Scope  *cluster.ServiceScope `json:",omitempty"`
 }
 
-// DeclaredServices returns the service names in registered jobs. It blocks until a job has changed
-// since q.Index.
+// DeclaredServices returns the service names in registered jobs. It blocks until they may have
+// changed since q.Index.
 func (c *Client) DeclaredServices(ctx context.Context, node cluster.ID, q Query) (*SelfDeclaredServicesResponse, error) {
 	out, _, err := read[*SelfDeclaredServicesResponse](ctx, c, SelfDeclaredServices.URL(node.String()), q)
 	if err == nil && out == nil {

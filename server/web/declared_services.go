@@ -6,12 +6,13 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
-	"fmt"
+	"encoding/json"
 	"slices"
 	"strconv"
 	"sync"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
 )
@@ -24,15 +25,20 @@ func (h *apiHandler) declaredServiceEndpoints() map[api.Route]endpoint {
 			if nodeEpoch := r.query.Get("epoch"); nodeEpoch != "" && nodeEpoch != strconv.FormatUint(epoch, 10) {
 				r.index = 0
 			}
-			return readResult{[]state.Key{state.TableKey(state.Jobs)}, func(meta api.Meta) (any, error) {
-				response := cache.get(sn, epoch, meta.Index)
+			return readResult{declaredServicesKeys(), func(api.Meta) (any, error) {
+				response, err := cache.get(sn, epoch)
 				if response.Digest == r.query.Get("digest") {
-					response.Names = nil
+					response.Names, response.Scope = nil, nil
 				}
-				return response, nil
+				return response, err
 			}}, nil
 		}},
 	}
+}
+
+// declaredServicesKeys returns the state keys that the declared services depend on.
+func declaredServicesKeys() []state.Key {
+	return []state.Key{state.TableKey(state.Jobs), state.TableKey(state.Namespaces), acl.PoliciesChanged(), acl.EnforcementKey()}
 }
 
 // declaredServicesCache holds the latest response, because each change of a job wakes the queries of
@@ -42,25 +48,31 @@ type declaredServicesCache struct {
 	last api.SelfDeclaredServicesResponse
 }
 
-// get returns the response for the snapshot, whose jobs last changed at index.
-func (c *declaredServicesCache) get(sn *state.Snapshot, epoch, index uint64) api.SelfDeclaredServicesResponse {
+// get returns the response for the snapshot. The caller must not modify what it refers to.
+func (c *declaredServicesCache) get(sn *state.Snapshot, epoch uint64) (api.SelfDeclaredServicesResponse, error) {
+	index := maxKeyIndex(sn, declaredServicesKeys())
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.last.Epoch == epoch && c.last.Index == index {
-		return c.last
+		return c.last, nil
 	}
-	var names []cluster.ServiceName
+	next := api.SelfDeclaredServicesResponse{Scope: &cluster.ServiceScope{Restricted: acl.IsEnforced(sn)}}
 	for job := range sn.Jobs(cluster.AllNamespaces, "") {
-		names = append(names, job.DeclaredServices()...)
+		next.Names = append(next.Names, job.DeclaredServices()...)
+		next.Scope.Declare(job)
 	}
-	slices.SortFunc(names, func(a, b cluster.ServiceName) int {
+	slices.SortFunc(next.Names, func(a, b cluster.ServiceName) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Service, b.Service))
 	})
-	names = slices.Compact(names)
-	digest := sha256.New()
-	for _, name := range names {
-		fmt.Fprintf(digest, "%q%q", name.Namespace, name.Service)
+	next.Names = slices.Compact(next.Names)
+	if next.Scope.Restricted {
+		next.Scope.Readers = acl.ServiceReaders(sn)
 	}
-	c.last = api.SelfDeclaredServicesResponse{Epoch: epoch, Index: index, Digest: hex.EncodeToString(digest.Sum(nil)[:16]), Names: names}
-	return c.last
+	digest := sha256.New()
+	if err := json.NewEncoder(digest).Encode(next); err != nil {
+		return next, err
+	}
+	next.Epoch, next.Index, next.Digest = epoch, index, hex.EncodeToString(digest.Sum(nil)[:16])
+	c.last = next
+	return next, nil
 }

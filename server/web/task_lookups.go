@@ -21,9 +21,10 @@ import (
 // sends one blocking query for all its tasks.
 type lookupHandler struct {
 	*apiHandler
-	sealer sealer
-	keys   *vars.Keys
-	signer server.TaskSigner
+	sealer   sealer
+	keys     *vars.Keys
+	signer   server.TaskSigner
+	declared declaredServicesCache
 }
 
 // maxLookups limits the request body, in bytes. It fits a thousand tasks with a hundred lookups
@@ -108,15 +109,15 @@ func newTaskLookup(node cluster.ID, sn *state.Snapshot, requested cluster.TaskLo
 	}
 	for i := range t.Lookups {
 		t.Lookups[i].Namespace = cmp.Or(t.Lookups[i].Namespace, t.alloc.Namespace())
-		t.keys = append(t.keys, t.watchKeys(t.Lookups[i]))
+		t.keys = append(t.keys, t.watchKeys(sn, t.Lookups[i]))
 	}
 	return t
 }
 
 // watchKeys returns the state keys whose change can affect the lookup's result.
-func (t *taskLookup) watchKeys(q cluster.Lookup) []state.Key {
-	if t.denialReason(q) != "" {
-		return []state.Key{acl.PoliciesChanged()}
+func (t *taskLookup) watchKeys(sn *state.Snapshot, q cluster.Lookup) []state.Key {
+	if t.denialReason(sn, q) != "" {
+		return []state.Key{acl.PoliciesChanged(), acl.EnforcementKey()}
 	}
 	switch q.Kind {
 	case cluster.LookupVariable:
@@ -124,7 +125,7 @@ func (t *taskLookup) watchKeys(q cluster.Lookup) []state.Key {
 	case cluster.LookupVariables, cluster.LookupPaths:
 		return []state.Key{vars.PrefixKey(q.Namespace, q.Name), acl.PoliciesChanged()}
 	case cluster.LookupService:
-		return []state.Key{state.ServiceKey(q.Namespace, q.Name), state.UnresolvedServicesKey(q.Namespace)}
+		return t.serviceKeys(sn, q)
 	case cluster.LookupServices:
 		return []state.Key{state.TableKey(state.Services)}
 	case cluster.LookupNodes:
@@ -135,7 +136,7 @@ func (t *taskLookup) watchKeys(q cluster.Lookup) []state.Key {
 
 // denialReason returns the permission that the task lacks for the lookup and how to grant it, or
 // "".
-func (t *taskLookup) denialReason(q cluster.Lookup) string {
+func (t *taskLookup) denialReason(sn *state.Snapshot, q cluster.Lookup) string {
 	if t.aclError != "" && q.Kind != cluster.LookupIdentity {
 		return t.aclError
 	}
@@ -145,7 +146,7 @@ func (t *taskLookup) denialReason(q cluster.Lookup) string {
 			return t.readDenial(fmt.Sprintf("variable %q", q.Name), q.Namespace)
 		}
 	case cluster.LookupService, cluster.LookupServices:
-		if q.Namespace != t.alloc.Namespace() && !t.authorizer.May(api.ReadJob, acl.Resource{Namespace: q.Namespace}) {
+		if q.Namespace != t.alloc.Namespace() && !acl.MayReadServices(sn, t.authorizer, q.Namespace) {
 			return fmt.Sprintf("%s may not read services in namespace %q: bind a policy that allows it to the job", t.describe(), q.Namespace)
 		}
 	}
@@ -171,7 +172,7 @@ func (l *lookupHandler) resolveTask(sn *state.Snapshot, t *taskLookup) (all clus
 		if t.Since > 0 && maxKeyIndex(sn, t.keys[i]) <= t.Since {
 			continue
 		}
-		if refused := t.denialReason(q); refused != "" {
+		if refused := t.denialReason(sn, q); refused != "" {
 			all.Found[i] = &cluster.LookupResult{Refused: refused}
 			continue
 		}
@@ -205,14 +206,7 @@ func (l *lookupHandler) resolve(sn *state.Snapshot, t *taskLookup, q cluster.Loo
 			return &cluster.LookupResult{Refused: t.readDenial(fmt.Sprintf("any variable under %q", q.Name), q.Namespace)}, nil
 		}
 	case cluster.LookupService:
-		for service := range sn.ServicesCalled(q.Namespace, q.Name) {
-			for _, e := range registrations(sn, service) {
-				if e.ServiceName == q.Name {
-					found.Services = append(found.Services, e)
-				}
-			}
-		}
-		slices.SortFunc(found.Services, func(a, b *cluster.ServiceRegistration) int { return strings.Compare(a.ID, b.ID) })
+		return l.resolveService(sn, t, q)
 	case cluster.LookupServices:
 		found.Services = distinctServices(sn, q.Namespace)
 	case cluster.LookupNodes:

@@ -20,10 +20,12 @@ import (
 
 	"github.com/cluster/cluster/agent/dns"
 	"github.com/cluster/cluster/agent/internal/datadir"
+	"github.com/cluster/cluster/agent/internal/declared"
 	"github.com/cluster/cluster/agent/internal/nodedns"
 	"github.com/cluster/cluster/agent/internal/peers"
 	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/agent/tunnel"
+	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/link"
@@ -53,7 +55,7 @@ type Manager struct {
 	upstreams  func() []string // resolvers for names outside the cluster
 	directory  *peers.Directory
 	serviceIPs *serviceIPAllocator
-	declared   *declaredServices
+	declared   *declared.Watcher
 	policy     *policyEnforcer
 	catalog    atomic.Pointer[cluster.Catalog] // with virtual IPs, as allocations see it
 	log        *slog.Logger
@@ -62,6 +64,9 @@ type Manager struct {
 	relay         atomic.Pointer[cluster.ID]    // the relay's pseudo-allocation; nil unless this node relays
 	probeRequests chan probeRequest
 	stopped       chan struct{} // closed when syncLoop returns
+
+	addressesMu sync.Mutex // held while addresses is replaced
+	addresses   atomic.Pointer[map[netip.Addr]cluster.ID]
 
 	restored bool // a previous agent left networks
 
@@ -82,6 +87,8 @@ type Manager struct {
 	dnsListening bool // dnsServer listens on the gateway
 }
 
+var _ work.NetworkDNS = (*Manager)(nil)
+
 // Open restores the networks of previous agents and creates none. It returns nil and no error if
 // the host does not support network namespaces.
 func Open(c Config) (*Manager, error) {
@@ -97,10 +104,7 @@ func Open(c Config) (*Manager, error) {
 		upstreams: nodedns.Upstreams(), directory: c.Directory, serviceIPs: newServiceIPAllocator(c.Dir.ServiceIPs(), c.Logger),
 		policy:        newPolicyEnforcer(&policyEnforcer{self: c.Self, client: c.API, file: c.Dir.NetworkPolicy(), networks: networks, members: c.Directory.Members, endpoints: c.Endpoints, log: c.Logger}),
 		probeRequests: make(chan probeRequest), stopped: make(chan struct{}), restored: networks.Any(), subnetLock: make(chan struct{}, 1), joined: make(chan struct{}, 1), hasSubnet: make(chan struct{}), servicesReady: make(chan struct{})}
-	m.declared = newDeclaredServices(&declaredServices{file: c.Dir.DeclaredServices(), log: c.Logger, apply: m.syncServices,
-		query: func(ctx context.Context, q api.Query) (*api.SelfDeclaredServicesResponse, error) {
-			return c.API.DeclaredServices(ctx, c.Self, q)
-		}})
+	m.indexAddresses()
 	if m.restored {
 		relay := relayAllocID(c.Self)
 		m.relay.Store(&relay)
@@ -145,6 +149,7 @@ func (m *Manager) Join(ctx context.Context, s network.Spec) (network.Network, er
 	if err != nil || s.Closed {
 		return made, err
 	}
+	m.indexAddresses()
 	select {
 	case m.joined <- struct{}{}:
 	default:
@@ -162,9 +167,27 @@ func (m *Manager) Join(ctx context.Context, s network.Spec) (network.Network, er
 	return made, ctx.Err()
 }
 
+// indexAddresses updates the result of AllocAt. The address of a removed network stays in it until the
+// next network is created, which is before the address is used again.
+func (m *Manager) indexAddresses() {
+	m.addressesMu.Lock()
+	defer m.addressesMu.Unlock()
+	addresses := m.AllocsByAddress()
+	m.addresses.Store(&addresses)
+}
+
+// AllocAt returns the allocation that has the address in its network. It does not block.
+func (m *Manager) AllocAt(address netip.Addr) (alloc cluster.ID, found bool) {
+	alloc, found = (*m.addresses.Load())[address]
+	return alloc, found
+}
+
+// SetDeclared sets the source of the service names in registered jobs. It must be called before Run.
+func (m *Manager) SetDeclared(w *declared.Watcher) { m.declared = w }
+
 // AwaitServiceNames implements work.NetworkDNS.
 func (m *Manager) AwaitServiceNames(ctx context.Context, jobIndex uint64) {
-	m.declared.await(ctx, jobIndex)
+	m.declared.Await(ctx, jobIndex)
 }
 
 // HostDNS implements work.NetworkDNS.
@@ -295,8 +318,9 @@ var GatewayDNS = netip.AddrPortFrom(netip.MustParseAddr(network.Gateway), 53).St
 
 // OpenDNS creates the DNS server for allocations. It starts to listen once the first network, and
 // with it the gateway address, exists. take provides existing sockets for an address.
-func (m *Manager) OpenDNS(take func(address string) (net.Listener, []net.PacketConn)) (err error) {
-	m.dnsServer, err = dns.Open(dns.Config{Node: m.self, Catalog: m.catalog.Load, Upstreams: m.upstreams, Near: m.isLocalAlloc,
+// consul is nil if Consul's names are forwarded.
+func (m *Manager) OpenDNS(take func(address string) (net.Listener, []net.PacketConn), consul dns.NamespaceFunc) (err error) {
+	m.dnsServer, err = dns.Open(dns.Config{Node: m.self, Catalog: m.catalog.Load, Consul: consul, Upstreams: m.upstreams, Near: m.isLocalAlloc,
 		Left: take, Listens: m.dnsSockets.Sync})
 	if err == nil {
 		m.dnsSockets.Add(m.dnsServer)
@@ -400,7 +424,7 @@ func (m *Manager) syncLoop(ctx context.Context) {
 	if m.restored { // keep the previous agent's rules: incomplete ones would cut tasks off
 		m.directory.AwaitKnown(ctx, peers.StartupTimeout)
 	}
-	group.Go(func() { m.declared.watch(ctx) }) // not earlier, because it syncs the services
+	m.declared.Follow(m.syncServices) // not earlier, because it syncs the services
 	var probe probeRequest
 	var lost []netip.Prefix
 	for {
@@ -434,7 +458,7 @@ func (m *Manager) syncLoop(ctx context.Context) {
 func (m *Manager) syncServices() {
 	m.servicesMu.Lock()
 	defer m.servicesMu.Unlock()
-	catalog := m.directory.Catalog().WithDeclared(m.declared.list())
+	catalog := m.directory.Catalog().WithDeclared(m.declared.Names())
 	all := withUpstreams(catalog.VIPServices(m.self), m.Upstreams())
 	addresses := m.serviceIPs.assign(all)
 	virtual := make([]network.ServiceVIP, 0, len(all))

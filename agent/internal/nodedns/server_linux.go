@@ -8,11 +8,13 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"sync"
 	"syscall"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/agent/dns"
+	"github.com/cluster/cluster/agent/internal/declared"
 	"github.com/cluster/cluster/cluster"
 )
 
@@ -23,10 +25,12 @@ func Upstreams() func() []string { return dns.Upstreams(resolvConf) }
 
 // Config configures a [Server].
 type Config struct {
-	Address string // host:port to listen on
-	Self    cluster.ID
-	Catalog func() *cluster.Catalog
-	Sockets *Sockets // nil if no supervisor holds sockets across restarts
+	Address  string // host:port to listen on
+	Self     cluster.ID
+	Catalog  func() *cluster.Catalog
+	Consul   dns.NamespaceFunc // nil if Consul's names are forwarded
+	Declared *declared.Watcher // run along with the server; may be nil
+	Sockets  *Sockets          // nil if no supervisor holds sockets across restarts
 }
 
 // Server is the node's DNS server.
@@ -38,7 +42,7 @@ type Server struct {
 // Open listens on the configured address, reusing the previous agent's sockets if there are any.
 func Open(c Config) (*Server, error) {
 	dnsConfig := dns.Config{
-		Listen: []string{c.Address}, Node: c.Self, Catalog: c.Catalog, Upstreams: Upstreams(),
+		Listen: []string{c.Address}, Node: c.Self, Catalog: c.Catalog, Consul: c.Consul, Upstreams: Upstreams(),
 		Left: c.Sockets.Take, Listens: c.Sockets.Sync,
 	}
 	server, err := dns.Open(dnsConfig)
@@ -58,6 +62,18 @@ func Open(c Config) (*Server, error) {
 	}
 	c.Sockets.Add(server)
 	return &Server{Server: server, cfg: c}, nil
+}
+
+// Run serves queries, and runs Config.Declared, until ctx is done.
+func (s *Server) Run(ctx context.Context) error {
+	var group sync.WaitGroup
+	defer group.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if s.cfg.Declared != nil {
+		group.Go(func() { s.cfg.Declared.Run(ctx) })
+	}
+	return s.Server.Run(ctx)
 }
 
 // EnsureListening listens on address too, unless the configured address already covers it.
