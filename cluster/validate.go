@@ -97,6 +97,7 @@ func (j *Job) validate() *validator {
 	v.periodic()
 	v.parameterized()
 	v.ui()
+	v.apiClients()
 	return v
 }
 
