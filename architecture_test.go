@@ -91,7 +91,7 @@ var libraryUsers = map[string][]string{
 	"github.com/google/nftables":           {"agent/network"},
 	"github.com/hashicorp/cronexpr":        {"cluster"},
 	"github.com/hashicorp/go-bexpr":        {"server/acl", "server/web"},
-	"github.com/armon/go-metrics":          {"server"}, // tests only: Raft's metrics hook
+	"github.com/armon/go-metrics":          {"agent", "server"}, // the hook through which Raft and memberlist emit metrics
 	"github.com/hashicorp/go-envparse":     {"agent/work"},
 	"github.com/hashicorp/go-hclog":        {"server"},
 	"github.com/hashicorp/go-sockaddr":     {"agent/config", "jobspec/template"},
@@ -115,7 +115,7 @@ var libraryUsers = map[string][]string{
 	"github.com/distribution/reference":    {"driver/docker", "driver/image", "driver/builtin"},
 	"github.com/opencontainers/image-spec": {"driver/docker", "driver/image"},
 	"github.com/rogpeppe/go-internal":      {"e2e"},
-	"github.com/shirou/gopsutil/v4":        {"agent/work"},
+	"github.com/shirou/gopsutil/v4":        {"agent", "agent/work"},
 	"github.com/tidwall/btree":             {"server/state"},
 	"github.com/ulikunitz/xz":              {"agent/artifact", "driver/image"},
 	"github.com/urfave/cli/v2":             {"cmd"},

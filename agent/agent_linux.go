@@ -31,6 +31,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/imagedist"
 	"github.com/cluster/cluster/agent/internal/ingressctl"
 	"github.com/cluster/cluster/agent/internal/memconn"
+	"github.com/cluster/cluster/agent/internal/metrics"
 	"github.com/cluster/cluster/agent/internal/nodedns"
 	"github.com/cluster/cluster/agent/internal/peers"
 	"github.com/cluster/cluster/agent/internal/reachability"
@@ -70,7 +71,7 @@ type options struct {
 	listen          func(network, address string) (net.Listener, error)
 	dial            func(ctx context.Context, network, address string) (net.Conn, error)
 	gossipTransport gossip.Transport
-	simulated       bool // no DNS and no allocation networks, which need real sockets
+	simulated       bool // no DNS, allocation networks or task API, which need real sockets
 }
 
 // supervisor is the agent's view of the parent process of all tasks.
@@ -136,6 +137,7 @@ type agent struct {
 // openAgent reads the data directory, opens the ports and prepares all components. Nothing runs
 // until Run is called. ctx only cancels the check for a duplicate node ID.
 func openAgent(ctx context.Context, opts options) (_ *agent, err error) {
+	metrics.CollectLibraries()
 	opts.drivers = maps.Clone(opts.drivers) // openRPC adds a driver that is bound to this agent, and opts may be reused
 	a := &agent{options: opts, localListener: memconn.Listen("inside"), leaving: make(chan struct{}), left: make(chan struct{}), recordChanged: make(chan struct{}, 1)}
 	defer func() {
@@ -174,7 +176,7 @@ func openAgent(ctx context.Context, opts options) (_ *agent, err error) {
 	a.status.Init(status.Config{
 		Agent: &a.cfg, Self: a.id, Version: a.version, Dir: a.dir, Advertised: a.advertised.Addrs, Identity: a.identity,
 		Directory: a.directory, Dialer: a.dialer, Trust: &a.trust, Record: a.gossipRecord, Conflicts: a.gossip.Conflicts,
-		Server: a.server, JoinPort: a.joinPort, Client: a.client, NodeStatus: a.serverClient.Status,
+		Server: a.server, JoinPort: a.joinPort, Client: a.client, NodeStatus: a.serverClient.Status, Eligibility: a.serverClient.Eligibility,
 		IngressMetrics: func() []figure.Sample { return a.ingress.Load().Metrics() },
 	})
 	return a, nil

@@ -18,6 +18,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/imagedist"
 	"github.com/cluster/cluster/agent/internal/ingressctl"
 	"github.com/cluster/cluster/agent/internal/serverclient"
+	"github.com/cluster/cluster/agent/internal/taskapi"
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
@@ -58,6 +59,10 @@ func (a *agent) openClient() error {
 		networks, routes, firewallWarning = a.networks, a.networks.Routes, a.networks.FirewallWarning
 		a.openOverlay()
 	}
+	var taskAPI work.TaskAPI
+	if !a.simulated {
+		taskAPI = taskapi.Server{API: a.api, Logger: a.logger}
+	}
 	reserved := c.Client.Reserved
 	a.client, err = work.Open(work.Config{
 		Dir: a.dir.Client(), AllocDir: a.dir.Allocs(), NodeID: a.id, Name: c.Name, Datacenter: c.Datacenter,
@@ -77,6 +82,7 @@ func (a *agent) openClient() error {
 		VolumeDir:       a.dir.Volumes(),
 		Networks:        networks,
 		Routes:          routes,
+		TaskAPI:         taskAPI,
 		FirewallWarning: firewallWarning,
 		Resolvers:       func() []netip.Addr { return a.networks.Resolvers() },
 		MachineFiles:    c.Client.Template.DisableFileSandbox,

@@ -119,7 +119,7 @@ func scrapeAgent(t *testing.T) (text string) {
 	return text
 }
 
-// conditionalMetrics returns the metrics that depend on the host, on tasks or on an ingress.
+// conditionalMetrics returns the metrics that depend on the host, on jobs or on an ingress.
 func conditionalMetrics() []figure.Sample {
 	node := &cluster.Node{}
 	alloc := &cluster.Allocation{Job: &cluster.Job{}}
@@ -127,8 +127,13 @@ func conditionalMetrics() []figure.Sample {
 	host := cluster.HostStats{CPU: []cluster.HostCPU{{}}, DiskStats: []cluster.HostDisk{{}}}
 	traffic := map[cluster.Metric]float64{cluster.MetricRead: 0, cluster.MetricWritten: 0, cluster.MetricReceived: 0, cluster.MetricSent: 0}
 	route := ingress.RouteState{Requests: ingress.Requests{ByStatus: map[string]uint64{"2xx": 1}}, Endpoints: []ingress.EndpointState{{}}}
+	queued := &cluster.JobSummary{Summary: map[string]cluster.GroupSummary{"g": {Queued: 1}}}
+	child := func(kind string) *cluster.Job {
+		return &cluster.Job{ID: "a/" + kind + "-1", ParentID: "a", TaskGroups: []cluster.TaskGroup{{Name: "g", Tasks: []cluster.Task{{Resources: cluster.Resources{CPU: 1}}}}}}
+	}
 	return slices.Concat(
 		metrics.Host(host, traffic, node),
+		metrics.JobSummary(child("periodic"), queued, ""), metrics.JobSummary(child("dispatch"), queued, ""),
 		metrics.Tasks([]work.TaskSample{task}, map[*cluster.Allocation][]cluster.CheckStatus{alloc: {{}}}, node),
 		ingress.State{Routes: []ingress.RouteState{route}, Entries: []ingress.EntryState{{}}}.Metrics(),
 		certificate.Metrics([]cluster.CertificateStatus{{}}),
@@ -156,7 +161,7 @@ func parseMetrics(text string) map[string]*documentedMetric {
 			current.kind = fields[3]
 		default:
 			for _, match := range labelName.FindAllStringSubmatch(line, -1) {
-				if label := match[1]; label != "le" && !slices.Contains(current.labels, label) {
+				if label := match[1]; label != "le" && label != "quantile" && !slices.Contains(current.labels, label) {
 					current.labels = append(current.labels, label)
 					slices.Sort(current.labels)
 				}

@@ -6,6 +6,7 @@ import (
 	"net/http"
 
 	"github.com/cluster/cluster/agent/internal/allocnet"
+	"github.com/cluster/cluster/agent/internal/debuginfo"
 	"github.com/cluster/cluster/agent/internal/ingressctl"
 	"github.com/cluster/cluster/agent/internal/logstream"
 	"github.com/cluster/cluster/cluster"
@@ -21,6 +22,7 @@ func (a *agent) nodeHandler() http.Handler {
 	if a.images != nil {
 		a.images.Register(mux)
 	}
+	debuginfo.Register(mux, a.id)
 	logstream.Register(mux, a.logger, a.cfg.Name)
 	allocnet.Register(mux, a.id, a.networks)
 	ingressctl.Register(mux, a.id, a.ingress.Load)

@@ -23,10 +23,12 @@ import (
 )
 
 func (a *agent) openServer() (err error) {
+	servers := peers.ServerList{Directory: a.directory, Dialer: a.dialer}
 	if a.identity.Role() != pki.RoleServer {
 		a.api = serverproxy.New(serverproxy.Config{Self: a.id, Directory: a.directory, Dialer: a.dialer, Local: web.Config{
 			ID: a.id, Reach: a.routeToNode, Logger: a.logger, Version: a.version,
 			Self: a.status.Self, Members: a.status.Members, Health: a.status.Health, Figures: a.status.Metrics, Cluster: a.status.Cluster, Leave: a.leave,
+			Servers: servers,
 		}})
 		return nil
 	}
@@ -53,6 +55,7 @@ func (a *agent) openServer() (err error) {
 	a.api = web.NewHandler(web.Config{
 		ID: a.id, Core: a.server, Keeper: a.server, Reach: a.routeToNode, Logger: a.logger, Version: a.version,
 		Self: a.status.Self, Members: a.status.Members, Health: a.status.Health, Figures: a.status.Metrics, Cluster: a.status.Cluster, Leave: a.leave,
+		Servers:   servers,
 		Another:   peers.NewServerPicker(a.directory, a.dialer).PickAnother,
 		Issuer:    strings.TrimSuffix(a.cfg.Server.OIDCIssuer, "/"),
 		MaxSource: a.cfg.Server.SourceSize(), CheckTasks: func(job *cluster.Job) web.TaskProblems { return CheckTasks(job, a.cfg.Drivers) },

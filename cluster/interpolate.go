@@ -10,6 +10,9 @@ import (
 	"strings"
 )
 
+// TaskAPISocket is the name of the Unix socket in each task's secrets directory that serves the API.
+const TaskAPISocket = "api.sock"
+
 // TaskDirs are a task's directories as the task sees them.
 type TaskDirs struct{ Alloc, Local, Secrets string }
 
@@ -60,6 +63,7 @@ func (a *Allocation) TaskScopeWith(n *Node, name string, dirs TaskDirs, given Ta
 	env.set("ALLOC_DIR", dirs.Alloc)
 	env.set("TASK_DIR", dirs.Local)
 	env.set("SECRETS_DIR", dirs.Secrets)
+	env.set("UNIX_ADDR", "unix://"+dirs.Secrets+"/"+TaskAPISocket)
 	granted := a.Granted(&task)
 	env.set("CPU_LIMIT", strconv.Itoa(granted.CPU))
 	if cores := a.Grant(name).Cores; len(cores) > 0 {

@@ -2,6 +2,8 @@ package cluster
 
 import (
 	"bytes"
+	"reflect"
+	"strings"
 	"testing"
 )
 
@@ -31,6 +33,48 @@ func TestKeyringRotatesInThreeStages(t *testing.T) {
 	for _, bad := range []Keyring{{}, {Version: 1}, {Keys: [][]byte{a}}, {Version: 1, Keys: [][]byte{a[:31]}}, {Version: 1, Keys: [][]byte{a, b, a}}} {
 		if bad.Valid() {
 			t.Errorf("%+v is valid", bad)
+		}
+	}
+}
+
+func TestKeyringChangesByHand(t *testing.T) {
+	key := func(letter byte) []byte { return bytes.Repeat([]byte{letter}, KeyringKeySize) }
+	ring := Keyring{Version: 1, Keys: [][]byte{key('a')}}
+	for _, step := range []struct {
+		edit          func(Keyring, []byte) (Keyring, error)
+		key           byte
+		want, refusal string
+	}{
+		{Keyring.Use, 'b', "a", "install it first"},
+		{Keyring.Remove, 'a', "a", "primary key"},
+		{Keyring.Remove, 'b', "a", ""},
+		{Keyring.Install, 'b', "ab", ""},
+		{Keyring.Install, 'b', "ab", ""},
+		{Keyring.Install, 'c', "ab", "maximum of two keys"},
+		{Keyring.Use, 'b', "ba", ""},
+		{Keyring.Use, 'b', "ba", ""},
+		{Keyring.Remove, 'a', "b", ""},
+	} {
+		next, err := step.edit(ring, key(step.key))
+		got := ""
+		for _, k := range next.Keys {
+			got += string(k[0])
+		}
+		if got != step.want || (err != nil) != (step.refusal != "") || err != nil && !strings.Contains(err.Error(), step.refusal) {
+			t.Fatalf("key %c: got %q and %v, want %q and %q", step.key, got, err, step.want, step.refusal)
+		}
+		if changed := !reflect.DeepEqual(next.Keys, ring.Keys); changed != (next.Version > ring.Version) || !next.Valid() {
+			t.Errorf("%q has version %d after %d", got, next.Version, ring.Version)
+		}
+		if _, advances := next.Next(); advances {
+			t.Errorf("%q would advance without the operator", got)
+		}
+		ring = next
+	}
+	rotating, _ := ring.Rotate(key('c'))
+	for _, edit := range []func(Keyring, []byte) (Keyring, error){Keyring.Use, Keyring.Remove} {
+		if _, err := edit(rotating, key('c')); err != errKeyringRotating {
+			t.Errorf("during a rotation: %v", err)
 		}
 	}
 }

@@ -126,6 +126,26 @@ func (app *application) raftRemove() *cli.Command {
 	})
 }
 
+func (app *application) serverForceLeave() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "force-leave", short: "remove a failed server from the Raft peers", args: "NAME|ID", minArgs: 1, maxArgs: 1,
+		long:    "The server is added again if it comes back. To remove a running server, use `cluster leave`.",
+		example: "cluster server force-leave box-2",
+		flags:   []cli.Flag{&cli.BoolFlag{Name: "prune", Usage: "also revoke its certificate, so that it must join again to return"}},
+		run: func(c *cmdContext) error {
+			client, err := c.client()
+			if err != nil {
+				return err
+			}
+			if err := client.ForceLeave(c.ctx(), c.Args().First(), c.Bool("prune")); err != nil {
+				return err
+			}
+			c.out.Line("Removed server %s from the Raft peers", c.Args().First())
+			return nil
+		},
+	})
+}
+
 func (app *application) raftTransfer() *cli.Command {
 	return app.newCommand(commandSpec{
 		name: "transfer-leadership", short: "transfer leadership to another server",

@@ -291,6 +291,7 @@ func (e Exit) Successful() bool { return e.Code == 0 && e.Signal == 0 && !e.Unkn
 type Stats struct {
 	CPUTime          time.Duration // total since the task started
 	MemoryBytes      uint64        // resident memory, excluding the page cache
+	CacheBytes       uint64        // page cache that is charged to the task, if known
 	Pids             int
 	ThrottledPeriods uint64
 	ThrottledTime    time.Duration

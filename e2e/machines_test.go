@@ -153,6 +153,9 @@ func machineCondition(name string) (bool, error) {
 		missing = fleet.MissingEngine()
 	case "history":
 		missing = exec.Command("git", "cat-file", "-e", firstReleaseCommit).Run()
+	case "nomad": // optional even if skipping is forbidden
+		_, missing = exec.LookPath("nomad")
+		return missing == nil, nil
 	case "dnsmasq":
 		_, missing = exec.LookPath("dnsmasq")
 	default:

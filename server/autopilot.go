@@ -17,6 +17,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/planner"
+	"github.com/cluster/cluster/server/state"
 )
 
 const (
@@ -26,8 +28,6 @@ const (
 	// A single leader must observe it as dead for the whole time, by its monotonic clock, because
 	// wall clocks jump.
 	deadServerTimeout = 24 * time.Hour
-	// maxPromotionLag is how many entries a server may lag behind and still be promoted to voter.
-	maxPromotionLag = 500
 	// lagCheckInterval is the time between checks of lagging servers.
 	lagCheckInterval = 250 * time.Millisecond
 	// changeBackoff is the delay before a membership change that Raft rejected is retried. It
@@ -90,7 +90,7 @@ func targetVoters(alive int) int {
 // A dead voter is removed when a live server has replaced it, so that the number of voters is odd
 // again, or after a day. Removing it sooner would make the next failure more costly. A change that
 // is backing off is skipped, so that it does not block others.
-func nextMembershipChange(peers []raftPeer, self cluster.ID) membershipChange {
+func nextMembershipChange(peers []raftPeer, self cluster.ID, config api.AutopilotConfig) membershipChange {
 	alive, voters, aliveVoters := 0, 0, 0
 	for _, p := range peers {
 		if p.alive && !p.left {
@@ -126,11 +126,14 @@ func nextMembershipChange(peers []raftPeer, self cluster.ID) membershipChange {
 		}
 	}
 	surplus := voters > maxVoters || voters > 2 && voters%2 == 0
-	if p, ok := first(opRemove, func(p raftPeer) bool { return p.voter && !p.alive && surplus }); ok {
+	mayCleanUp := func(p raftPeer) bool {
+		return p.inConfig && !p.alive && config.CleanupDeadServers && (!p.voter || uint(voters) > config.MinQuorum)
+	}
+	if p, ok := first(opRemove, func(p raftPeer) bool { return mayCleanUp(p) && p.voter && surplus }); ok {
 		return membershipChange{opRemove, p}
 	}
 	if p, ok := first(opRemove, func(p raftPeer) bool {
-		return p.inConfig && !p.alive && p.deadFor >= deadServerTimeout && (!p.voter || voters > 2)
+		return mayCleanUp(p) && p.deadFor >= deadServerTimeout && (!p.voter || voters > 2)
 	}); ok {
 		return membershipChange{opRemove, p}
 	}
@@ -162,6 +165,30 @@ func (d deadSince) update(peers []raftPeer, now time.Duration) {
 		p.deadFor = now - since
 	}
 	maps.DeleteFunc(d, func(id cluster.ID, _ time.Duration) bool { return !gone[id] })
+}
+
+// caughtUpSince records since when each non-voter has kept up, relative to the start of the leader's
+// term.
+type caughtUpSince map[cluster.ID]time.Duration
+
+// holdBack clears caughtUp on the peers that have kept up for less than required, and reports
+// whether there are any.
+func (c caughtUpSince) holdBack(peers []raftPeer, now, required time.Duration) (waiting bool) {
+	before := maps.Clone(c)
+	clear(c)
+	for i := range peers {
+		p := &peers[i]
+		if !p.caughtUp {
+			continue
+		}
+		since, known := before[p.id]
+		if !known {
+			since = now
+		}
+		c[p.id], p.caughtUp = since, now-since >= required
+		waiting = waiting || !p.caughtUp
+	}
+	return waiting
 }
 
 // changeBackoffs records the changes that Raft rejected, by server. Times are relative to the start
@@ -198,20 +225,27 @@ func (ap *autopilot) reconcilePeers(ctx context.Context) error {
 	if ap.nodes.members == nil {
 		return nil
 	}
-	gone, start := deadSince{}, time.Now() // monotonic, so unaffected by clock jumps
+	gone, stable, start := deadSince{}, caughtUpSince{}, time.Now() // monotonic, so unaffected by clock jumps
 	backoffs, warned := changeBackoffs{}, map[cluster.ID]bool{}
 	for ctx.Err() == nil {
-		changed := ap.nodes.membersChanged()
-		peers, next, err := ap.listPeers(ctx)
+		changed, snapshot := ap.nodes.membersChanged(), ap.state.snapshot()
+		config, err := AutopilotConfig(snapshot)
+		if err != nil {
+			return err
+		}
+		peers, next, err := ap.listPeers(ctx, config.MaxTrailingLogs)
 		if err != nil {
 			return err
 		}
 		gone.update(peers, time.Since(start))
+		if stable.holdBack(peers, time.Since(start), time.Duration(config.ServerStabilizationTime)) {
+			next = min(next, lagCheckInterval)
+		}
 		next = backoffs.mark(peers, time.Since(start), next)
 		if ap.warnServersWithoutAuth(warned) { // poll, because the cluster may stop requiring authentication
 			next = min(next, maxChangeBackoff)
 		}
-		if change := nextMembershipChange(peers, ap.nodes.self); change.op != opNone {
+		if change := nextMembershipChange(peers, ap.nodes.self, config); change.op != opNone {
 			if err := ap.applyChange(ctx, change); err != nil {
 				backoffs.recordFailure(change, time.Since(start))
 				ap.logger.Warn("cannot change Raft membership, retrying", "node", change.peer.id, "err", err)
@@ -220,13 +254,7 @@ func (ap *autopilot) reconcilePeers(ctx context.Context) error {
 			delete(backoffs, change.peer.id)
 			continue
 		}
-		timer := time.NewTimer(next)
-		select {
-		case <-changed:
-		case <-timer.C:
-		case <-ctx.Done():
-		}
-		timer.Stop()
+		planner.Await(ctx, ap.state.store, snapshot.Index(), time.Now().Add(next), changed, state.MetaKey(MetaAutopilot))
 	}
 	return nil
 }
@@ -266,7 +294,7 @@ func (ap *autopilot) applyChange(ctx context.Context, change membershipChange) e
 
 // listPeers returns the servers in the Raft configuration and in gossip, sorted by ID, and the
 // delay until the next check.
-func (ap *autopilot) listPeers(ctx context.Context) ([]raftPeer, time.Duration, error) {
+func (ap *autopilot) listPeers(ctx context.Context, maxLag uint64) ([]raftPeer, time.Duration, error) {
 	future := ap.raftNode.raft.GetConfiguration()
 	if err := future.Error(); err != nil {
 		return nil, 0, translateRaftError(err)
@@ -283,7 +311,7 @@ func (ap *autopilot) listPeers(ctx context.Context) ([]raftPeer, time.Duration, 
 		}
 	}
 	slices.SortFunc(peers, func(a, b raftPeer) int { return a.id.Compare(b.id) })
-	behind := ap.checkLag(ctx, peers)
+	behind := ap.checkLag(ctx, peers, maxLag)
 	next := time.Hour
 	if behind {
 		next = lagCheckInterval
@@ -313,14 +341,14 @@ func (ap *autopilot) configuredPeers(configuration raft.Configuration) []raftPee
 }
 
 // checkLag sets caughtUp on the live non-voters, and reports whether any of them lag.
-func (ap *autopilot) checkLag(ctx context.Context, peers []raftPeer) (behind bool) {
+func (ap *autopilot) checkLag(ctx context.Context, peers []raftPeer, maxLag uint64) (behind bool) {
 	local := ap.raftNode.raft.AppliedIndex()
 	group := new(errgroup.Group)
 	for i := range peers {
 		if p := &peers[i]; p.inConfig && !p.voter && p.alive {
 			group.Go(func() error {
 				remote, err := QueryProgress(ctx, ap.nodes.dialer, p.id, ap.epochs.epoch())
-				p.caughtUp = err == nil && remote.Applied > 0 && remote.Applied+maxPromotionLag >= local
+				p.caughtUp = err == nil && remote.Applied > 0 && max(local, remote.Applied)-remote.Applied <= maxLag
 				return nil
 			})
 		}

@@ -64,7 +64,7 @@ func TestNextMembershipChange(t *testing.T) {
 		{"VVVVv", ""},
 		{"VVVVVv", "remove 6"},
 	} {
-		change := nextMembershipChange(parsePeers(c.servers), cluster.ID{1})
+		change := nextMembershipChange(parsePeers(c.servers), cluster.ID{1}, defaultAutopilotConfig)
 		got := ""
 		if change.op != opNone {
 			got = fmt.Sprintf("%s %d", change.op, change.peer.id[0])
@@ -96,7 +96,7 @@ func TestRejectedMembershipChangeBacksOff(t *testing.T) {
 	} {
 		peers := parsePeers(step.servers)
 		next := refusals.mark(peers, step.now, time.Hour)
-		change, got := nextMembershipChange(peers, cluster.ID{1}), ""
+		change, got := nextMembershipChange(peers, cluster.ID{1}, defaultAutopilotConfig), ""
 		if change.op != opNone {
 			got = fmt.Sprintf("%s %d", change.op, change.peer.id[0])
 		}
@@ -201,7 +201,7 @@ func TestDeadServerTimeoutUsesLeaderClock(t *testing.T) {
 	nextChange := func(servers string, now time.Duration) string {
 		peers := parsePeers(servers) // the deadFor values that this sets must be ignored
 		gone.update(peers, now)
-		change := nextMembershipChange(peers, self)
+		change := nextMembershipChange(peers, self, defaultAutopilotConfig)
 		if change.op == opNone {
 			return ""
 		}
@@ -250,7 +250,7 @@ func TestMembershipChangesConverge(t *testing.T) {
 			continue // there would be no leader
 		}
 		for step := 0; ; step++ {
-			change := nextMembershipChange(peers, cluster.ID{1})
+			change := nextMembershipChange(peers, cluster.ID{1}, defaultAutopilotConfig)
 			if change.op == opNone {
 				break
 			}
@@ -311,4 +311,42 @@ func withChange(peers []raftPeer, change membershipChange) []raftPeer {
 		after = append(after, p)
 	}
 	return after
+}
+
+func TestAutopilotConfigLimitsCleanup(t *testing.T) {
+	for _, c := range []struct {
+		servers   string
+		cleanup   bool
+		minQuorum uint
+		want      membershipOp
+	}{
+		{"VVvV", true, 3, opRemove},
+		{"VVvV", true, 4, opNone},
+		{"VVvV", false, 0, opNone},
+		{"VVo", true, 2, opRemove},
+		{"VVo", true, 3, opNone},
+		{"VVo", false, 0, opNone},
+		{"VVL", false, 3, opRemove}, // it left, so it is not cleaned up as dead
+	} {
+		config := defaultAutopilotConfig
+		config.CleanupDeadServers, config.MinQuorum = c.cleanup, c.minQuorum
+		if got := nextMembershipChange(parsePeers(c.servers), cluster.ID{1}, config).op; got != c.want {
+			t.Errorf("%+v: got %q", c, got)
+		}
+	}
+}
+
+// A server that falls behind starts its stabilization time again.
+func TestPromotionWaitsForStabilization(t *testing.T) {
+	stable := caughtUpSince{}
+	for second, step := range []struct {
+		servers string
+		want    membershipOp
+	}{{"VVN", opNone}, {"VVN", opNone}, {"VVb", opNone}, {"VVN", opNone}, {"VVN", opNone}, {"VVN", opPromote}} {
+		peers := parsePeers(step.servers)
+		stable.holdBack(peers, time.Duration(second)*time.Second, 2*time.Second)
+		if got := nextMembershipChange(peers, cluster.ID{1}, defaultAutopilotConfig).op; got != step.want {
+			t.Errorf("after %d s: got %q, want %q", second, got, step.want)
+		}
+	}
 }

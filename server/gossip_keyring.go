@@ -84,7 +84,7 @@ func (ca *caManager) runKeyRotation(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if ring == nil || len(ring.Keys) < 2 {
+		if ring == nil || len(ring.Keys) < 2 || ring.Manual {
 			if _, err := ca.state.store.Wait(ctx, sn.KeyIndex(state.MetaKey(MetaKeyring)), state.MetaKey(MetaKeyring)); err != nil && ctx.Err() == nil {
 				return fmt.Errorf("wait for gossip keys: %w", err)
 			}
@@ -143,12 +143,12 @@ func (s *Server) RotateKeyring(ctx context.Context, request string) (*api.Keyrin
 // rotateKeyring implements [Server.RotateKeyring].
 func (ca *caManager) rotateKeyring(ctx context.Context, request string) (*api.KeyringView, error) {
 	err := ca.state.updateMeta(ctx, metaUpdate{time.Now(), request, func(sn *state.Snapshot) ([]state.MetaSwap, error) {
-		ring, old, err := readMeta[cluster.Keyring](sn, MetaKeyring)
+		ring, old, err := currentKeyring(sn)
 		if err != nil {
 			return nil, err
 		}
-		if ring == nil {
-			return nil, cluster.Errorf(cluster.CodeUnavailable, "rotate gossip keys: the leader is still initializing: try again")
+		if ring.Manual {
+			return nil, cluster.Errorf(cluster.CodeInvalid, "rotate gossip keys: a second key was installed by hand: remove the unused key first, with PUT /v1/agent/keyring/remove")
 		}
 		next, ok := ring.Rotate(newGossipKey())
 		if !ok {
@@ -180,7 +180,7 @@ func (ca *caManager) keyringView() (*api.KeyringView, error) {
 	if ring == nil {
 		return &api.KeyringView{Keys: []string{}}, nil
 	}
-	view := &api.KeyringView{Version: ring.Version, Keys: []string{}, Rotating: len(ring.Keys) > 1}
+	view := &api.KeyringView{Version: ring.Version, Keys: []string{}, Rotating: len(ring.Keys) > 1 && !ring.Manual}
 	for _, key := range ring.Keys {
 		view.Keys = append(view.Keys, cluster.KeyName(key))
 	}
@@ -193,12 +193,9 @@ func (ca *caManager) keyringView() (*api.KeyringView, error) {
 // OwnKeyring returns the gossip keys and cluster settings that a node receives. It fails with
 // CodeUnavailable while there are no keys.
 func OwnKeyring(sn *state.Snapshot) (api.SelfKeyringResponse, error) {
-	ring, _, err := readMeta[cluster.Keyring](sn, MetaKeyring)
+	ring, _, err := currentKeyring(sn)
 	if err != nil {
 		return api.SelfKeyringResponse{}, err
-	}
-	if ring == nil {
-		return api.SelfKeyringResponse{}, cluster.Errorf(cluster.CodeUnavailable, "read gossip keys: the leader is still initializing: try again")
 	}
 	removed, _, err := removedNodes(sn)
 	return api.SelfKeyringResponse{Keyring: *ring, Removed: append([]cluster.ID{}, removed...), Closed: acl.IsEnforced(sn)}, err

@@ -28,7 +28,7 @@ func (t processTree) stats() (Stats, error) {
 		return Stats{}, err
 	}
 	st := Stats{
-		CPU: used.CPU, Memory: used.Memory, MemoryCurrent: used.MemoryCurrent, Pids: used.Pids,
+		CPU: used.CPU, Memory: used.Memory, MemoryCurrent: used.MemoryCurrent, Cache: used.Cache, Pids: used.Pids,
 		Throttled: used.Throttled, ThrottledN: used.ThrottledN, OOMKills: used.OOMKills,
 	}
 	if used.NoMemoryController {

@@ -130,6 +130,7 @@ type Stats struct {
 	CPU           time.Duration // since the start
 	Memory        int64         // resident anonymous bytes
 	MemoryCurrent int64         // all charged bytes, page cache included; 0 without a memory cgroup
+	Cache         int64         `json:",omitempty"` // page cache bytes; 0 without a memory cgroup
 	Pids          int64         // processes; with a pids cgroup, threads too
 	Throttled     time.Duration // time spent waiting because of CPUHardLimit
 	ThrottledN    int64         // number of throttled periods

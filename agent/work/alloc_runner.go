@@ -42,6 +42,7 @@ type allocRunner struct {
 	ops              []pendingOp
 	failures         []int // consecutive failed actions, per task
 	cancelStart      []context.CancelFunc
+	cancelTaskAPI    []context.CancelFunc
 	shuttingDown     bool  // the node is shutting down and stops its tasks
 	needsResync      bool  // compare the servers' next copy of the allocation with the record
 	restoredAt       int64 // when the record was loaded from the journal; 0 once its state is confirmed
@@ -83,6 +84,7 @@ func newAllocRunner(n *Node, r allocRecord, restored bool) *allocRunner {
 		ops:              make([]pendingOp, len(r.Tasks)),
 		failures:         make([]int, len(r.Tasks)),
 		cancelStart:      make([]context.CancelFunc, len(r.Tasks)),
+		cancelTaskAPI:    make([]context.CancelFunc, len(r.Tasks)),
 		checkCancels:     map[string]context.CancelFunc{},
 		templateWatchers: map[string]templateWatcher{},
 		rendered:         map[string]*renderResult{},
@@ -119,6 +121,7 @@ func (r *allocRunner) run(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	r.loopCtx = ctx
+	r.restoreTaskAPIs(ctx)
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -380,7 +383,7 @@ func (r *allocRunner) startTask(ctx context.Context, i int) {
 	id := taskID(r.id, rec.Tasks[i].Name, rec.Tasks[i].Attempt)
 	prepareOnly := rec.Standby || rec.Tasks[i].PrepareOnly
 	kind := cluster.EventSetupFailure
-	notices := r.startNotices(ctx, i)
+	notices, apiLifetime := r.startNotices(ctx, i), r.taskAPILifetime(ctx, i)
 	var err error
 	var ready *taskSetup
 	r.runTaskOp(ctx, i, func() {
@@ -403,6 +406,8 @@ func (r *allocRunner) startTask(ctx context.Context, i int) {
 			begin := d.Start
 			if prepareOnly {
 				begin = prepareFunc(d)
+			} else {
+				r.openTaskAPI(apiLifetime, ready.task.Name, ready.notice)
 			}
 			err = ready.redactor.Err(begin(attempt, ready.task, ready.notice))
 		}
@@ -513,6 +518,7 @@ func stopSignalName(ctx context.Context, d driver.Driver, id, signal string) str
 func (r *allocRunner) destroyTask(ctx context.Context, i int) {
 	t, d := r.rec.Tasks[i], r.driver(r.rec.spec(i))
 	r.ops[i].Aborting = true // there is no start in flight to abort
+	r.closeTaskAPI(i)
 	var err error
 	r.runTaskOp(ctx, i, func() {
 		for attempt := max(t.Oldest, 1); attempt <= t.Attempt && err == nil; attempt++ {

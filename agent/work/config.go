@@ -113,6 +113,7 @@ type Config struct {
 	Resolvers       func() []netip.Addr   // DNS servers for allocations with their own network; nil: none
 	Routes          func() []netip.Prefix // the host's routes, except those to allocations; nil: not reported
 	MachineFiles    bool                  // templates may read any file on the host
+	TaskAPI         TaskAPI               // nil: tasks get no API socket
 	Fence           Fence                 // nil: tasks of groups with stop_on_client_after are not started
 
 	Heartbeat      time.Duration // heartbeat interval; 0: 1 s

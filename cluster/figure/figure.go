@@ -1,4 +1,4 @@
-// Package figure defines metrics (counters, gauges and histograms with labels), and encodes them in
+// Package figure defines metrics (counters, gauges, histograms and summaries), and encodes them in
 // the Prometheus text format.
 //
 // The format takes only a few lines of code, whereas the client libraries bring a second encoding
@@ -27,7 +27,19 @@ type Sample struct {
 	Labels map[string]string
 	// Histogram replaces Total and Value, unless it is nil.
 	Histogram *Histogram
+	// Summary replaces Total and Value, unless it is nil.
+	Summary *Summary
 }
+
+// Summary describes a distribution by quantiles of its recent values.
+type Summary struct {
+	Quantiles []Quantile
+	Count     uint64 // total number of values
+	Sum       float64
+}
+
+// Quantile is the value below which a fraction of the values lie. It is NaN if there are none.
+type Quantile struct{ Fraction, Value float64 }
 
 // Histogram counts values in cumulative buckets.
 type Histogram struct {
@@ -71,22 +83,28 @@ func Text(all []Sample) []byte {
 		if i == 0 || all[i-1].Name != f.Name {
 			b.WriteString("# HELP " + f.Name + " " + helpQuotes.Replace(f.Help) + "\n# TYPE " + f.Name + " " + f.kind() + "\n")
 		}
-		h := f.Histogram
-		if h == nil {
-			line(labels, number(f.Value), f.Name)
-			continue
-		}
 		before := labels
 		if before != "" {
 			before += ","
 		}
-		for i, step := range h.Steps {
-			line(before+`le="`+number(step)+`"`, strconv.FormatUint(h.Within[i], 10), f.Name, "_bucket")
+		switch h, s := f.Histogram, f.Summary; {
+		case h != nil:
+			for i, step := range h.Steps {
+				line(before+`le="`+number(step)+`"`, strconv.FormatUint(h.Within[i], 10), f.Name, "_bucket")
+			}
+			count := strconv.FormatUint(h.Count, 10)
+			line(before+`le="+Inf"`, count, f.Name, "_bucket")
+			line(labels, number(h.Sum), f.Name, "_sum")
+			line(labels, count, f.Name, "_count")
+		case s != nil:
+			for _, q := range s.Quantiles {
+				line(before+`quantile="`+number(q.Fraction)+`"`, number(q.Value), f.Name)
+			}
+			line(labels, number(s.Sum), f.Name, "_sum")
+			line(labels, strconv.FormatUint(s.Count, 10), f.Name, "_count")
+		default:
+			line(labels, number(f.Value), f.Name)
 		}
-		count := strconv.FormatUint(h.Count, 10)
-		line(before+`le="+Inf"`, count, f.Name, "_bucket")
-		line(labels, number(h.Sum), f.Name, "_sum")
-		line(labels, count, f.Name, "_count")
 	}
 	return b.Bytes()
 }
@@ -95,6 +113,8 @@ func (f *Sample) kind() string {
 	switch {
 	case f.Histogram != nil:
 		return "histogram"
+	case f.Summary != nil:
+		return "summary"
 	case f.Total:
 		return "counter"
 	}

@@ -22,10 +22,11 @@ func TestPrometheusParsesText(t *testing.T) {
 		{Name: "a", Help: "Of a.", Value: math.Inf(-1)},
 		{Name: "b_total", Help: "Of\nb\\.", Total: true, Value: 4, Labels: map[string]string{"z": "2", "a": ""}},
 		{Name: "d_seconds", Help: "Times.", Histogram: h},
+		{Name: "e", Help: "Times.", Summary: &Summary{Quantiles: []Quantile{{.5, 2}, {.9, math.NaN()}}, Count: 3, Sum: 9}, Labels: map[string]string{"host": "x"}},
 	})
 	parser := expfmt.NewTextParser(model.LegacyValidation)
 	all, err := parser.TextToMetricFamilies(bytes.NewReader(text))
-	if err != nil || len(all) != 4 {
+	if err != nil || len(all) != 5 {
 		t.Fatalf("%d families, %v, of\n%s", len(all), err, text)
 	}
 	if a := all["a"]; a.GetHelp() != "Of a." || !math.IsInf(a.Metric[0].GetGauge().GetValue(), -1) {
@@ -34,6 +35,9 @@ func TestPrometheusParsesText(t *testing.T) {
 	b := all["b_total"]
 	if b.GetHelp() != "Of\nb\\." || len(b.Metric) != 2 || b.Metric[0].Label[0].GetValue() != hostile || b.Metric[0].GetCounter().GetValue() != 3e9 || b.Metric[1].GetCounter().GetValue() != 4 {
 		t.Errorf("b is %v", b)
+	}
+	if e := all["e"].Metric[0].GetSummary(); e.GetSampleCount() != 3 || e.GetSampleSum() != 9 || len(e.Quantile) != 2 || e.Quantile[0].GetValue() != 2 || !math.IsNaN(e.Quantile[1].GetValue()) {
+		t.Errorf("e is %v", e)
 	}
 	for _, name := range []string{"c_seconds", "d_seconds"} {
 		c := all[name].Metric[0].GetHistogram()

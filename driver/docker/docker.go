@@ -655,6 +655,7 @@ func convertStats(s container.StatsResponse) driver.Stats {
 	return driver.Stats{
 		Disk: disk, Network: network,
 		CPUTime: time.Duration(s.CPUStats.CPUUsage.TotalUsage), MemoryBytes: memory, Pids: int(s.PidsStats.Current),
+		CacheBytes:       cmp.Or(s.MemoryStats.Stats["total_cache"], s.MemoryStats.Stats["file"]),
 		ThrottledPeriods: throttled.ThrottledPeriods, ThrottledTime: time.Duration(throttled.ThrottledTime),
 	}
 }

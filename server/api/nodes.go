@@ -164,6 +164,8 @@ type SelfAllocsResponse struct {
 	Changed []*cluster.Allocation
 	// those of Changed that are prepared but not started; see cluster.Allocation.IsPrestaged
 	Standby []cluster.ID `json:",omitempty"`
+	// the node gets no new allocations; older servers do not report it
+	Ineligible bool `json:",omitempty"`
 }
 
 // SelfReportRequest has a node's allocation updates.

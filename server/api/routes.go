@@ -8,7 +8,8 @@ import "slices"
 func Routes() []Route {
 	return slices.Concat(unsupportedRoutes(), joinRoutes(), operatorRoutes(), schedulerRoutes(), networkRoutes(), upgradeRoutes(), jobChangeRoutes(), scalingRoutes(), jobRoutes(), dispatchRoutes(),
 		allocRoutes(), nodeRoutes(), drainRoutes(), evalRoutes(), deployRoutes(), serviceRoutes(), namespaceRoutes(), nodePoolRoutes(), agentRoutes(), jwksRoutes(), auditRoutes(), aclRoutes(), loginRoutes(),
-		enforcementRoutes(), variableRoutes(), volumeRoutes(), actionRoutes(), backupRoutes(), nodeVolumeRoutes(), serviceRuleRoutes(), certificateRoutes(), scaleToZeroRoutes(), declaredServiceRoutes(), eventRoutes(), monitorRoutes(), imageRoutes())
+		enforcementRoutes(), variableRoutes(), volumeRoutes(), actionRoutes(), backupRoutes(), nodeVolumeRoutes(), serviceRuleRoutes(), certificateRoutes(), scaleToZeroRoutes(), declaredServiceRoutes(), eventRoutes(), monitorRoutes(), imageRoutes(),
+		autopilotRoutes(), gossipRoutes(), debugRoutes())
 }
 
 // unsupportedRoutes returns the Nomad routes that this version does not implement.
@@ -26,16 +27,10 @@ func unsupportedRoutes() []Route {
 		{"node introduction tokens", "`cluster join-token client` creates a join token for new nodes", ManageAccess, []string{"/v1/acl/identity/{path}"}},
 		{"this ACL route", "PUT /v1/acl/token creates a token, optionally with an expiration time", NeedsNothing, []string{"/v1/acl/{path}"}},
 		{"CSI volumes and plugins", "`cluster volume create` creates a volume on a node's local disk, for volume { type = \"host\" }", ReadJob, []string{"/v1/volumes/{path}", "/v1/volume/{path}", "/v1/plugins", "/v1/plugin/{path}"}},
-		{"a node's server list", "GET /v1/status/peers lists the servers", WriteOperator, []string{"/v1/agent/servers"}},
 		{"joining through the API", "`cluster join-token` creates a join token for new nodes", WriteOperator, []string{"/v1/agent/join"}},
-		{"removing a member through this route", "run `cluster operator member remove NODE`", WriteOperator, []string{"/v1/agent/force-leave"}},
 		{"exporting past agent logs", "GET /v1/agent/monitor streams new log lines; read older ones on the host, for example with `journalctl -u cluster`", WriteOperator, []string{"/v1/agent/monitor/export"}},
 		{"reloading through the API", "send the agent SIGHUP, or run `systemctl reload cluster`", WriteOperator, []string{"/v1/agent/reload"}},
-		{"agent host information", "use GET /v1/node/NODE and GET /v1/client/stats", WriteOperator, []string{"/v1/agent/host"}},
-		{"agent profiling", "GET /v1/metrics returns the agent's metrics", WriteOperator, []string{"/v1/agent/pprof/{profile}"}},
 		{"per-server scheduler workers", "the leader schedules all jobs; GET /v1/operator/scheduler/configuration returns its settings", WriteOperator, []string{"/v1/agent/schedulers", "/v1/agent/schedulers/config"}},
-		{"managing gossip keys through this route", "run `cluster operator gossip keyring`", WriteOperator, []string{"/v1/agent/keyring/{verb}"}},
-		{"autopilot", "the leader manages Raft membership automatically: GET /v1/operator/raft/configuration lists the peers", WriteOperator, []string{"/v1/operator/autopilot/{path}"}},
 		{"this operator route", "`cluster operator -h` lists the operator commands", WriteOperator, []string{"/v1/operator/{path}"}},
 		{"Nomad Enterprise features", "use namespaces and node_pool to separate teams", NeedsNothing, []string{"/v1/sentinel/{path}",
 			"/v1/recommendation", "/v1/recommendation/{path}", "/v1/recommendations"}},

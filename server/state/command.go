@@ -48,6 +48,9 @@ const (
 	// KindEventCauses is never written. A server that announces it knows the cause codes of task
 	// events, which reports carry in their existing encoding (see eventCauses).
 	KindEventCauses
+	// KindOperatorSettings is never written. A server that announces it obeys the autopilot
+	// configuration and leaves a manually managed gossip keyring alone. Both are meta values.
+	KindOperatorSettings
 	kindEnd // not a kind; add new kinds above
 )
 

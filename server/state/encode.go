@@ -56,6 +56,7 @@ var kinds = [...]struct {
 	KindUpdateDeployment:  {"SteerDeployment", 1, func() Command { return new(UpdateDeployment) }},
 	KindDeregisterExact:   {"DeregisterExact", 1, func() Command { return &DeregisterJob{hasModifyIndex: true} }},
 	KindEventCauses:       {"EventCauses", 0, nil}, // no version can be decoded
+	KindOperatorSettings:  {"OperatorSettings", 0, nil},
 }
 
 // String returns the command's name.

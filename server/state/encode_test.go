@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -166,7 +167,7 @@ func TestCommandEncodingRoundTrips(t *testing.T) {
 	}
 	missing := map[Kind]bool{}
 	for k := KindRegisterJob; int(k) < len(kinds); k++ {
-		if k != KindEventCauses { // never written
+		if !slices.Contains([]Kind{KindEventCauses, KindOperatorSettings}, k) { // never written
 			missing[k] = true
 		}
 	}

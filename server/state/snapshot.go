@@ -335,6 +335,12 @@ func (sn *Snapshot) Meta(key string) []byte {
 	return entry.value
 }
 
+// MetaIndex returns the index at which a meta key was last written, or 0 if it does not exist.
+func (sn *Snapshot) MetaIndex(key string) uint64 {
+	entry, _ := sn.meta.Get(key)
+	return entry.index
+}
+
 // CachedResult returns the cached result of an earlier request with the ID, if a command proposed at
 // the given time (Unix nanoseconds) would get that result.
 func (sn *Snapshot) CachedResult(request string, at int64) (Result, bool) {

@@ -44,6 +44,8 @@ var auditActions = map[api.Route]string{
 	api.QuotaCreate: "write quota", api.QuotaWrite: "write quota", api.QuotaDelete: "delete quota",
 	api.SystemRecount: "count summaries anew", api.SystemGC: "collect garbage",
 	api.JoinTokenMake: "make join token", api.TrustedRemove: "remove member", api.KeyringRotate: "rotate gossip key",
+	api.GossipKeyInstall: "install gossip key", api.GossipKeyUse: "use gossip key", api.GossipKeyRemove: "remove gossip key",
+	api.AgentForceLeave: "force server to leave", api.AutopilotConfigWrite: "configure autopilot",
 	api.SnapshotRestore: "restore backup", api.SnapshotKey: "restore the authority's key", api.SnapshotNote: "", api.RaftPeerRemove: "remove server", api.RaftTransfer: "transfer leadership",
 	api.ACLBootstrap: "make first token", api.ACLTokenCreate: "make token", api.ACLTokenWrite: "write token", api.ACLTokenDelete: "delete token",
 	api.ACLOneTimeCreate: "make one-time token", api.ACLOneTimeTrade: "use one-time token",

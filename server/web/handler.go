@@ -73,6 +73,7 @@ type Config struct {
 	Issuer  string
 	Self    func() api.Agent   // for /v1/agent/self
 	Members func() api.Members // for /v1/agent/members
+	Servers ServerList         // for /v1/agent/servers; may be nil
 	// Cluster is for /v1/agent/cluster.
 	Cluster func(context.Context) api.ClusterView
 	// Leave serves /v1/agent/leave and returns before the agent exits. If it is nil, the agent

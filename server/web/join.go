@@ -34,6 +34,8 @@ var _ membership = (*server.Server)(nil)
 type keyringManager interface {
 	RotateKeyring(ctx context.Context, request string) (*api.KeyringView, error)
 	KeyringView() (*api.KeyringView, error)
+	GossipKeys() (*api.GossipKeys, error)
+	EditKeyring(ctx context.Context, edit func(cluster.Keyring) (cluster.Keyring, error)) (*api.GossipKeys, error)
 	// Holds records the keyring version that a node reports.
 	Holds(node cluster.ID, version uint64)
 }

@@ -141,7 +141,9 @@ func metricsView(all []figure.Sample, now time.Time) api.Metrics {
 		if labels == nil {
 			labels = map[string]string{}
 		}
-		switch h := f.Histogram; {
+		switch h, s := f.Histogram, f.Summary; {
+		case s != nil:
+			out.Samples = append(out.Samples, api.Sample{Name: f.Name, Count: s.Count, Sum: s.Sum, Mean: s.Sum / float64(max(s.Count, 1)), Labels: labels})
 		case h != nil:
 			out.Samples = append(out.Samples, api.Sample{Name: f.Name, Count: h.Count, Sum: h.Sum, Mean: h.Sum / float64(max(h.Count, 1)), Labels: labels})
 		case f.Total:

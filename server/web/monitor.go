@@ -13,9 +13,14 @@ func (h *apiHandler) monitorEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{api.AgentMonitor: {node: h.nodeOfMonitor}, api.NodeMonitor: {node: memberOfQuery}}
 }
 
-// nodeOfMonitor returns the node whose agent log is requested, by default this one.
+// nodeOfMonitor returns the node whose agent log is requested.
 func (h *apiHandler) nodeOfMonitor(r *request) (cluster.ID, error) {
 	r.nodePath = api.NodeMonitor.Path
+	return h.targetAgent(r)
+}
+
+// targetAgent returns the node that ?node_id or ?server_id names, by default this one.
+func (h *apiHandler) targetAgent(r *request) (cluster.ID, error) {
 	node, server := strings.ToLower(r.query.Get("node_id")), r.query.Get("server_id")
 	switch {
 	case node != "" && server != "":
@@ -33,10 +38,22 @@ func (h *apiHandler) nodeOfMonitor(r *request) (cluster.ID, error) {
 		}
 		return cluster.ID{}, h.Core.Leadership().Leaderless()
 	}
+	return h.findServer(server)
+}
+
+// findServer returns the ID of the server with the given ID or name.
+func (h *apiHandler) findServer(server string) (cluster.ID, error) {
+	var found []string
 	for _, m := range h.Members().Members {
 		if strings.EqualFold(m.Tags["id"], server) || m.Name == server || m.Name == server+"."+cluster.GlobalRegion {
-			return cluster.ParseID(m.Tags["id"])
+			found = append(found, m.Tags["id"])
 		}
+	}
+	if len(found) == 1 {
+		return cluster.ParseID(found[0])
+	}
+	if len(found) > 1 {
+		return cluster.ID{}, cluster.Errorf(cluster.CodeInvalid, "%d servers are named %.100q: use one of the IDs %s", len(found), server, strings.Join(found, ", "))
 	}
 	return cluster.ID{}, cluster.Errorf(cluster.CodeInvalid, "Unknown server %.100q: `cluster server members` lists them", server)
 }

@@ -255,8 +255,11 @@ func (h *apiHandler) readOwnAllocs(r *request, sn *state.Snapshot) (readResult, 
 	if nodeEpoch := r.query.Get("epoch"); nodeEpoch != "" && nodeEpoch != strconv.FormatUint(epoch, 10) {
 		r.index = 0
 	}
-	return readResult{[]state.Key{state.NodeAllocsKey(r.caller.Node)}, func(meta api.Meta) (any, error) {
+	return readResult{[]state.Key{state.NodeAllocsKey(r.caller.Node), state.NodeKey(r.caller.Node)}, func(meta api.Meta) (any, error) {
 		response := api.SelfAllocsResponse{Epoch: epoch, Index: meta.Index, IDs: []cluster.ID{}}
+		if node := sn.Node(r.caller.Node); node != nil {
+			response.Ineligible = node.SchedulingEligibility == cluster.NodeIneligible
+		}
 		for alloc := range sn.AllocsByNode(r.caller.Node) {
 			response.IDs = append(response.IDs, alloc.ID)
 			if alloc.AllocModifyIndex > r.index {

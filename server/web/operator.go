@@ -36,6 +36,13 @@ func (noRaftOperator) Recover(context.Context, bool) (*api.RecoverResponse, erro
 	return nil, errNoServer
 }
 
+func (h *apiHandler) raftOperator() raftOperator {
+	if o, ok := h.Core.(raftOperator); ok {
+		return o
+	}
+	return noRaftOperator{}
+}
+
 func (h *apiHandler) operatorEndpoints() map[api.Route]endpoint {
 	all := map[api.Route]endpoint{
 		api.AgentCluster: {local: func(r *request) (any, error) {
@@ -55,10 +62,7 @@ func (h *apiHandler) operatorEndpoints() map[api.Route]endpoint {
 			return nil, h.Leave(r.Context(), req)
 		}},
 	}
-	o, ok := h.Core.(raftOperator)
-	if !ok {
-		o = noRaftOperator{}
-	}
+	o := h.raftOperator()
 	all[api.RaftConfiguration] = endpoint{read: func(*request, *state.Snapshot) (readResult, error) {
 		return readResult{nil, func(api.Meta) (any, error) { return o.RaftServers() }}, nil
 	}}

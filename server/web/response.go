@@ -82,6 +82,10 @@ const maxPooledBuffer = 1 << 20
 
 // writeJSON sends value with status 200. If it returns an error, nothing has been written.
 func (w *responseWriter) writeJSON(r *request, value any) error {
+	status := http.StatusOK
+	if body, ok := value.(statusBody); ok {
+		status, value = body.status, body.value
+	}
 	buffer := bufferPool.Get().(*bytes.Buffer)
 	buffer.Reset()
 	defer func() {
@@ -102,22 +106,28 @@ func (w *responseWriter) writeJSON(r *request, value any) error {
 		text = bytes.TrimSuffix(text, []byte("\n"))
 	}
 	w.Header().Set("Content-Type", "application/json")
-	w.writeBody(r.Request, text)
+	w.writeBody(r.Request, status, text)
 	return nil
+}
+
+// statusBody is a response value that is sent with a status other than 200.
+type statusBody struct {
+	status int
+	value  any
 }
 
 // writeBody sends the body, compressed if it is large and the caller accepts gzip. Write errors
 // mean that the caller has disconnected, and are ignored.
-func (w *responseWriter) writeBody(hr *http.Request, text []byte) {
+func (w *responseWriter) writeBody(hr *http.Request, status int, text []byte) {
 	w.Header().Add("Vary", "Accept-Encoding")
 	if len(text) < minGzipSize || !acceptsGzip(hr.Header.Get("Accept-Encoding")) {
 		w.Header().Set("Content-Length", strconv.Itoa(len(text)))
-		w.WriteHeader(http.StatusOK)
+		w.WriteHeader(status)
 		w.Write(text)
 		return
 	}
 	w.Header().Set("Content-Encoding", "gzip")
-	w.WriteHeader(http.StatusOK)
+	w.WriteHeader(status)
 	z := gzipPool.Get().(*gzip.Writer)
 	defer gzipPool.Put(z)
 	z.Reset(w)

@@ -140,7 +140,7 @@ func (p Processes) Stats(ctx context.Context, id string) (driver.Stats, error) {
 		network = &cluster.Traffic{In: uint64(s.Received), Out: uint64(s.Sent)}
 	}
 	return driver.Stats{Disk: &cluster.Traffic{In: uint64(s.Read), Out: uint64(s.Written)}, Network: network, CPUTime: s.CPU, MemoryBytes: uint64(s.Memory), Pids: int(s.Pids),
-		ThrottledPeriods: uint64(s.ThrottledN), ThrottledTime: s.Throttled, OOMKills: int(s.OOMKills)}, translateUnknown(err)
+		CacheBytes: uint64(s.Cache), ThrottledPeriods: uint64(s.ThrottledN), ThrottledTime: s.Throttled, OOMKills: int(s.OOMKills)}, translateUnknown(err)
 }
 
 // unwrapTaskError strips the supervisor's task ID from an error.

@@ -1,3 +1,4 @@
-// Package metrics converts Raft statistics, client counters and the resource usage of the host and
-// its tasks into the metrics that /v1/metrics serves.
+// Package metrics builds the metrics that /v1/metrics serves for jobs, Raft, the client and the Go
+// runtime. They have Nomad's names, labels and units where Nomad has the metric, so that existing
+// dashboards and alert rules work. The others start with cluster_.
 package metrics

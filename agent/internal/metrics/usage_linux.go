@@ -11,13 +11,6 @@ import (
 	"github.com/cluster/cluster/cluster/figure"
 )
 
-// usage returns the resource usage of the host and its tasks. The metrics have Nomad's names where
-// Nomad has one, so that existing dashboards and alerts work. The others start with cluster_.
-func usage(n *work.Node) []figure.Sample {
-	self := n.Self()
-	return append(Host(n.HostStats(), n.HostTraffic(), self), Tasks(n.TaskSamples(), n.Checks(), self)...)
-}
-
 // withLabel returns a copy of labels with one more label.
 func withLabel(labels map[string]string, name, value string) map[string]string {
 	labels = maps.Clone(labels)
@@ -27,7 +20,7 @@ func withLabel(labels map[string]string, name, value string) map[string]string {
 
 // Host returns the CPU, memory, disk and traffic metrics of the host.
 func Host(s cluster.HostStats, traffic map[cluster.Metric]float64, self *cluster.Node) (all []figure.Sample) {
-	labels := map[string]string{"host": self.Name, "node_id": self.ID.String(), "datacenter": self.Datacenter, "node_class": self.NodeClass, "node_pool": self.NodePool}
+	labels := nodeLabels(self)
 	add := func(labels map[string]string, name, help string, value float64) {
 		all = append(all, figure.Sample{Name: "nomad_client_" + name, Help: help, Value: value, Labels: labels})
 	}
@@ -79,6 +72,8 @@ func Tasks(tasks []work.TaskSample, allocChecks map[*cluster.Allocation][]cluste
 		add(nomadPrefix+"cpu_throttled_time", "Time for which the task was throttled, in nanoseconds.", false, float64(t.ThrottledTime))
 		add(nomadPrefix+"memory_usage", "Task memory usage in bytes.", false, float64(t.MemoryBytes))
 		add(nomadPrefix+"memory_rss", "Task memory usage in bytes.", false, float64(t.MemoryBytes))
+		add(nomadPrefix+"memory_cache", "Page cache charged to the task, in bytes.", false, float64(t.CacheBytes))
+		add(nomadPrefix+"restart", "Number of task restarts.", true, float64(t.Restarts))
 		add(nomadPrefix+"memory_allocated", "Memory reserved for the task, in bytes.", false, float64(t.Task.Resources.MemoryMB)*(1<<20))
 		add(clusterPrefix+"cpu_seconds_total", "CPU time used since the task started, in seconds.", true, t.CPUTime.Seconds())
 		add(clusterPrefix+"restarts_total", "Number of task restarts.", true, float64(t.Restarts))

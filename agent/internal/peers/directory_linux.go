@@ -47,8 +47,9 @@ type Directory struct {
 	decoded        map[cluster.ID]decodedRecord // used only by Run
 	saved          map[cluster.ID]savedPeer     // what is on disk; used only by Run
 	initial        map[cluster.ID]savedPeer     // what was on disk at the start; immutable after Seed
-	mu             sync.Mutex                   // guards servers
+	mu             sync.Mutex                   // guards the fields below
 	servers        map[cluster.ID]bool          // whether a node signs with a server certificate
+	gossipHints    map[cluster.ID]string        // see [ServerList.Add]
 }
 
 // snapshot is an immutable state of the directory.
@@ -85,7 +86,7 @@ type decodedRecord struct {
 func Open(c Config) (*Directory, error) {
 	d := &Directory{file: c.File, self: c.Self, warnDuplicates: c.WarnDuplicates, removed: c.Removed, logger: c.Logger,
 		decoded: map[cluster.ID]decodedRecord{},
-		initial: map[cluster.ID]savedPeer{}, servers: map[cluster.ID]bool{}}
+		initial: map[cluster.ID]savedPeer{}, servers: map[cluster.ID]bool{}, gossipHints: map[cluster.ID]string{}}
 	text, err := os.ReadFile(c.File)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -229,7 +230,7 @@ func (d *Directory) isAlive(id cluster.ID) bool {
 
 // Peers returns the known gossip addresses.
 func (d *Directory) Peers() []string {
-	var all []string
+	all := d.pendingHints()
 	for _, p := range d.current.Load().addrs {
 		if p.Gossip != "" {
 			all = append(all, p.Gossip)

@@ -39,8 +39,9 @@ type Client struct {
 	servers        func() []cluster.ID // includes this node if it is a server
 	newBeater      func(cluster.ID) *link.HeartbeatClient
 
-	inFlight sync.WaitGroup // heartbeats being sent
-	muted    atomic.Bool    // another host has this node's ID: report nothing
+	inFlight   sync.WaitGroup // heartbeats being sent
+	ineligible atomic.Bool    // as in the latest response about allocations
+	muted      atomic.Bool    // another host has this node's ID: report nothing
 
 	mu     sync.Mutex // guards the fields below
 	conns  map[cluster.ID]*heartbeatConn
@@ -90,6 +91,14 @@ func (c *Client) Status() string {
 	return c.status
 }
 
+// Eligibility returns the node's scheduling eligibility as the servers last reported it.
+func (c *Client) Eligibility() string {
+	if c.ineligible.Load() {
+		return cluster.NodeIneligible
+	}
+	return cluster.NodeEligible
+}
+
 // Register registers the node with the servers.
 func (c *Client) Register(ctx context.Context, node *cluster.Node) error {
 	_, err := c.client.RegisterSelf(ctx, node)
@@ -102,6 +111,7 @@ func (c *Client) Allocations(ctx context.Context, node cluster.ID, epoch, index 
 	if err != nil {
 		return work.Assignments{}, err
 	}
+	c.ineligible.Store(resp.Ineligible)
 	return work.Assignments{Epoch: resp.Epoch, Index: resp.Index, IDs: resp.IDs, Changed: resp.Changed, Standby: resp.Standby}, nil
 }
 

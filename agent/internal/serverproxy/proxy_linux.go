@@ -57,7 +57,7 @@ const (
 
 // ServeHTTP answers the request locally, or tries one server after another until one responds.
 func (p *proxy) ServeHTTP(w http.ResponseWriter, request *http.Request) {
-	if strings.HasPrefix(request.URL.Path, "/v1/agent/") && !p.isForOtherAgent(request) || request.URL.Path == api.MetricsRead.Path {
+	if p.isLocal(request) {
 		p.local.ServeHTTP(w, request)
 		return
 	}
@@ -72,12 +72,22 @@ func (p *proxy) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 	}
 }
 
-// isForOtherAgent reports whether the request is for another agent's log, which a server must
-// route.
-func (p *proxy) isForOtherAgent(request *http.Request) bool {
-	query := request.URL.Query()
-	node := query.Get("node_id")
-	return request.URL.Path == api.AgentMonitor.Path && (query.Get("server_id") != "" || node != "" && !strings.EqualFold(node, p.self.String()))
+// isLocal reports whether this agent answers the request itself. Routes under /v1/agent/ go to a
+// server if they concern the whole cluster or another agent.
+func (p *proxy) isLocal(request *http.Request) bool {
+	path := request.URL.Path
+	name, isAgentRoute := strings.CutPrefix(path, "/v1/agent/")
+	switch {
+	case !isAgentRoute:
+		return path == api.MetricsRead.Path
+	case path == api.AgentForceLeave.Path || strings.HasPrefix(name, "keyring/"):
+		return false
+	case path == api.AgentMonitor.Path || path == api.AgentHost.Path || strings.HasPrefix(name, "pprof/"):
+		query := request.URL.Query()
+		node := query.Get("node_id")
+		return query.Get("server_id") == "" && (node == "" || strings.EqualFold(node, p.self.String()))
+	}
+	return true
 }
 
 func (p *proxy) forward(w http.ResponseWriter, request *http.Request) error {

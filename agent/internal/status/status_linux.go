@@ -3,12 +3,14 @@
 package status
 
 import (
+	"context"
 	"fmt"
 	"net"
 	"runtime"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/agent/internal/advertise"
@@ -44,9 +46,10 @@ type Config struct {
 	Server   *server.Server
 	JoinPort *web.JoinPort
 
-	// Client is nil on a node that runs no allocations, and NodeStatus is then not called.
-	Client     *work.Node
-	NodeStatus func() string // returns the status that the leader last reported for this node
+	// Client is nil on a node that runs no allocations, and the two functions are then not called.
+	Client      *work.Node
+	NodeStatus  func() string // returns the status that the leader last reported for this node
+	Eligibility func() string // returns its scheduling eligibility
 }
 
 // Reporter answers the status routes. Its methods can be bound to handlers before Init, but not
@@ -88,7 +91,7 @@ func (r *Reporter) Self() api.Agent {
 	if r.cfg.Client != nil {
 		counters := r.cfg.Client.Counters()
 		stats["client"] = map[string]string{
-			"node_id": r.cfg.Client.ID().String(), "known_servers": strings.Join(r.serverAddresses(), ","),
+			"node_id": r.cfg.Client.ID().String(), "known_servers": strings.Join(peers.ServerList{Directory: r.cfg.Directory}.Addresses(), ","),
 			"num_allocations": fmt.Sprint(counters.Living), "heartbeat_ttl": "2s", "last_heartbeat": "0s",
 		}
 	}
@@ -106,17 +109,6 @@ func (r *Reporter) Self() api.Agent {
 		Member: r.toAPIMember(r.localMember(), leadership.ID),
 		Stats:  stats,
 	}
-}
-
-// serverAddresses returns the RPC addresses of the servers.
-func (r *Reporter) serverAddresses() []string {
-	var all []string
-	for _, id := range r.cfg.Directory.Servers() {
-		if address, ok := r.cfg.Directory.Address(id); ok {
-			all = append(all, address)
-		}
-	}
-	return all
 }
 
 // localMember returns this node as gossip has it or soon will.
@@ -148,10 +140,22 @@ func (r *Reporter) Members() api.Members {
 	leader := r.leadership().ID
 	for _, m := range r.cfg.Directory.Members() {
 		if m.Server && !r.cfg.Trust.IsRemoved(m.Node) {
+			if m.State == cluster.MemberDead && r.isRemovedFromRaft(m.Node) {
+				m.State = cluster.MemberLeft
+			}
 			members.Members = append(members.Members, r.toAPIMember(m, leader))
 		}
 	}
 	return members
+}
+
+// isRemovedFromRaft reports whether the local server has a Raft configuration that lacks a server.
+func (r *Reporter) isRemovedFromRaft(id cluster.ID) bool {
+	if r.cfg.Server == nil {
+		return false
+	}
+	config, err := r.cfg.Server.RaftServers()
+	return err == nil && len(config.Servers) > 0 && !slices.ContainsFunc(config.Servers, func(s api.RaftServer) bool { return s.ID == id })
 }
 
 // Health returns the response of /v1/agent/health.
@@ -172,15 +176,22 @@ func (r *Reporter) Health() api.Health {
 	return h
 }
 
-// Metrics returns the metrics of the ingress, Raft, the join port and the client, as far as the
+// Metrics returns the metrics of the process, the ingress, the server and the client, as far as the
 // node has them. Everything that is lost, dropped or retried has a metric.
 func (r *Reporter) Metrics() []figure.Sample {
-	samples := r.cfg.IngressMetrics()
+	host := r.cfg.Agent.Name
+	samples := slices.Concat(r.cfg.IngressMetrics(), metrics.Runtime(host), metrics.Libraries(host, r.cfg.Server != nil))
 	if r.cfg.Server != nil {
-		samples = slices.Concat(samples, metrics.Raft(r.cfg.Server.Stats()), r.cfg.JoinPort.Metrics())
+		samples = slices.Concat(samples, metrics.Raft(r.cfg.Server.Stats(), host), r.cfg.JoinPort.Metrics())
+	}
+	if r.leadership().Self { // so that a sum over all servers counts each job once
+		samples = append(samples, metrics.Jobs(r.cfg.Server.Snapshot(), time.Now(), host)...)
+		if health, err := r.cfg.Server.AutopilotHealth(context.Background()); err == nil { // fails only at shutdown
+			samples = append(samples, metrics.Autopilot(health, host)...)
+		}
 	}
 	if r.cfg.Client == nil {
 		return samples
 	}
-	return append(samples, metrics.Client(r.cfg.Client)...)
+	return append(samples, metrics.Client(r.cfg.Client, r.cfg.NodeStatus(), r.cfg.Eligibility())...)
 }

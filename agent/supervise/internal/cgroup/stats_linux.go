@@ -13,12 +13,13 @@ type Stats struct {
 	CPU           time.Duration // since it was created
 	Memory        int64         // resident anonymous bytes
 	MemoryCurrent int64         // all charged bytes, including the page cache
+	Cache         int64         // page cache bytes
 	Pids          int64         // processes; with the pids controller, threads too
 	Throttled     time.Duration // time spent waiting because of CPUHardLimit
 	ThrottledN    int64         // number of throttled periods
 	OOMKills      int64         // processes that the OOM killer has killed
 
-	// NoMemoryController means that Memory and MemoryCurrent are not available.
+	// NoMemoryController means that Memory, MemoryCurrent and Cache are not available.
 	NoMemoryController bool
 }
 
@@ -58,10 +59,12 @@ func (g *Group) addCPUStats(st *Stats) {
 func (g *Group) addMemoryStats(st *Stats) {
 	switch dir := g.v1Dir("memory"); {
 	case dir != "":
-		st.Memory = ReadTable(dir, "memory.stat")["total_rss"]
+		table := ReadTable(dir, "memory.stat")
+		st.Memory, st.Cache = table["total_rss"], table["total_cache"]
 		st.MemoryCurrent = readNumber(filepath.Join(dir, "memory.usage_in_bytes"))
 	case g.manager.hasController("memory"):
-		st.Memory = ReadTable(g.UnifiedDir(), "memory.stat")["anon"]
+		table := ReadTable(g.UnifiedDir(), "memory.stat")
+		st.Memory, st.Cache = table["anon"], table["file"]
 		st.MemoryCurrent = readNumber(filepath.Join(g.UnifiedDir(), "memory.current"))
 	default:
 		st.NoMemoryController = true
