@@ -57,8 +57,9 @@ var absentAPIs = []absentAPI{{
 
 // taskLine is one line of a task's settings, in lowercase.
 type taskLine struct {
-	at     Path
-	number int // in a template; 0 elsewhere
+	at     Path   // a template, or else the task: the CLI prints the source line, which must not be a setting
+	where  string // the setting, if it is not a template
+	number int    // in a template
 	text   string
 }
 
@@ -87,8 +88,10 @@ func (v *validator) apiClients() {
 }
 
 func (api *absentAPI) warning(line taskLine, sign apiSign) string {
-	if line.number > 0 {
+	if line.where == "" {
 		sign.name += fmt.Sprintf(" on line %d of the template", line.number)
+	} else {
+		sign.name += " in " + line.where
 	}
 	if sign.instead == "" {
 		sign.instead = api.instead
@@ -124,7 +127,7 @@ func (t *Task) runsProgram(name string) bool {
 func (api *absentAPI) findClient(at Path, t *Task, lines []taskLine) (taskLine, apiSign, bool) {
 	for _, sign := range api.signs {
 		if sign.program != "" && t.runsProgram(sign.program) {
-			return taskLine{at: at.Field("config")}, sign, true
+			return taskLine{at: at, where: "config"}, sign, true
 		}
 		for _, line := range lines {
 			if slices.ContainsFunc(sign.texts, func(text string) bool { return containsWord(line.text, text) }) {
@@ -178,28 +181,26 @@ func hasAddress(line, port, product string) bool {
 // taskLines returns the lines of the task's environment, driver configuration, templates and artifact
 // sources, without comments.
 func taskLines(at Path, t *Task) (all []taskLine) {
-	add := func(at Path, text string, numbered bool) {
+	add := func(at Path, where, text string) {
 		number := 0
 		for line := range strings.Lines(lowerASCII(text)) {
-			if numbered {
-				number++
-			}
+			number++
 			if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "#") && !strings.HasPrefix(line, "//") {
-				all = append(all, taskLine{at, number, line})
+				all = append(all, taskLine{at, where, number, line})
 			}
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(t.Env)) {
-		add(at.Field("env"), name+"="+t.Env[name], false)
+		add(at, "env", name+"="+t.Env[name])
 	}
 	for _, text := range t.commandLine() {
-		add(at.Field("config"), text, false)
+		add(at, "config", text)
 	}
 	for i := range t.Templates {
-		add(at.Index("template", i), t.Templates[i].EmbeddedTmpl, true)
+		add(at.Index("template", i), "", t.Templates[i].EmbeddedTmpl)
 	}
 	for i := range t.Artifacts {
-		add(at.Index("artifact", i), t.Artifacts[i].GetterSource, false)
+		add(at, "an artifact", t.Artifacts[i].GetterSource)
 	}
 	return all
 }

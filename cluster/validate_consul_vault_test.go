@@ -27,16 +27,16 @@ func TestAPIClientsAreWarnedOf(t *testing.T) {
 		task Task
 		want []string // none: no warning
 	}{
-		{env("CONSUL_HTTP_ADDR", "http://u:hunter2@consul:8500"), []string{"env: ", "Consul's HTTP API (CONSUL_HTTP_ADDR)", "NOMAD_UNIX_ADDR"}},
-		{env("VAULT_ADDR", "https://hunter2.example.org"), []string{"Vault's HTTP API (VAULT_ADDR)", "cluster var put"}},
-		{env("SECRETS", "https://active.vault.service.consul:8200"), []string{"Vault's HTTP API (port 8200)"}},
-		{env("REGISTRY", "${attr.unique.network.ip-address}:8500"), []string{"Consul's HTTP API (port 8500)"}},
+		{env("CONSUL_HTTP_ADDR", "http://u:hunter2@consul:8500"), []string{`task "t": `, "Consul's HTTP API (CONSUL_HTTP_ADDR in env)", "NOMAD_UNIX_ADDR"}},
+		{env("VAULT_ADDR", "https://hunter2.example.org"), []string{"Vault's HTTP API (VAULT_ADDR in env)", "cluster var put"}},
+		{env("SECRETS", "https://active.vault.service.consul:8200"), []string{"Vault's HTTP API (port 8200 in env)"}},
+		{env("REGISTRY", "${attr.unique.network.ip-address}:8500"), []string{"Consul's HTTP API (port 8500 in env)"}},
 		{template("a:\n  server: '127.0.0.1:8500'\n  consul_sd_configs: [{token: hunter2}]"), []string{"consul_sd_configs on line 3", "nomad_sd_configs"}},
 		{template("[providers.consulCatalog]"), []string{"Traefik's Consul provider", "nomad provider"}},
 		{template("providers:\n  consulCatalog:\n"), []string{"Traefik's Consul provider on line 2"}},
 		{template(`curl -H "X-Vault-Token: hunter2" $URL`), []string{"a Vault token"}},
-		{run("traefik:v3", "--providers.consulcatalog=true"), []string{"config: ", "Traefik's Consul provider"}},
-		{run("fabiolb/fabio:1.6"), []string{"(Fabio)", "urlprefix-"}},
+		{run("traefik:v3", "--providers.consulcatalog=true"), []string{"Traefik's Consul provider in config"}},
+		{run("fabiolb/fabio:1.6"), []string{"(Fabio in config)", "urlprefix-"}},
 		{run("hashicorp/consul", "members"), []string{"the consul command"}},
 		{run("alpine", "-c", "vault kv get a | consul kv put b -"), []string{"the consul command", "the vault command"}},
 		{Task{Artifacts: []Artifact{{GetterSource: "http://consul.service.consul:8500/v1/kv/a?token=hunter2"}}}, []string{"artifact", "port 8500"}},
