@@ -43,6 +43,16 @@ type ACLToken struct {
 type VariableGrants struct {
 	Granted      []VariableGrant
 	Undetermined []UndeterminedJob
+	// Services lists the jobs that appear to use services of other namespaces. They get no grant,
+	// because that would let them read all jobs there.
+	Services []ForeignServiceUse `json:",omitempty"`
+}
+
+// ForeignServiceUse is a job that needs a policy to keep finding services of other namespaces.
+type ForeignServiceUse struct {
+	Namespace string
+	JobID     string
+	Services  []string // NAMESPACE/NAME
 }
 
 // VariableGrant is a policy that lets the tasks of one job read variables of its namespace.

@@ -20,7 +20,7 @@ type ServiceScope struct {
 	// Patterns lists, by lowercase namespace, the names that depend on an allocation or node. "*"
 	// stands for each such part.
 	Patterns map[string][]string `json:",omitempty"`
-	// Restricted is set if authentication is required. Reading another namespace then needs a policy.
+	// Restricted is set if reading another namespace needs a policy.
 	Restricted bool `json:",omitempty"`
 	// Readers lists the groups whose policies allow that.
 	Readers []ServiceReader `json:",omitempty"`
@@ -110,6 +110,35 @@ func (s *ServiceScope) Fallback(own, service string, running []string) string {
 		return owners[0]
 	}
 	return ""
+}
+
+// ForeignServices returns the services of other namespaces that the job needs permission to read, as
+// far as the text of its settings shows. They are sorted, in the form NAMESPACE/NAME.
+func (s *ServiceScope) ForeignServices(j *Job) (all []string) {
+	var lines []taskLine
+	for i := range j.TaskGroups {
+		for k := range j.TaskGroups[i].Tasks {
+			lines = append(lines, taskLines("", &j.TaskGroups[i].Tasks[k])...)
+		}
+	}
+	lines = slices.DeleteFunc(lines, func(l taskLine) bool {
+		return !strings.Contains(l.text, ".consul") && !strings.Contains(l.text, "service \"")
+	})
+	mentions := func(texts ...string) bool {
+		return slices.ContainsFunc(lines, func(l taskLine) bool {
+			return slices.ContainsFunc(texts, func(text string) bool { return containsWord(l.text, text) })
+		})
+	}
+	for name, owners := range s.Declared {
+		for _, owner := range owners {
+			implicit := s.Fallback(j.Namespace, name, nil) == owner && mentions(name+".service.", name+".virtual.", name+"._", name+`"`, name+"|", name+"@")
+			if implicit || owner != j.Namespace && mentions(name+"?ns="+lowerASCII(owner)) {
+				all = append(all, owner+"/"+name)
+			}
+		}
+	}
+	slices.Sort(all)
+	return all
 }
 
 // DNSClient is the sender of a DNS query.

@@ -74,3 +74,14 @@ func TestNamespaceForDNSClient(t *testing.T) {
 		}
 	}
 }
+
+func TestForeignServicesAreFoundInTaskSettings(t *testing.T) {
+	scope := scopeOf("infra/db", "infra/cache", "infra/queue", "infra/unused", "apps/own", "infra/own", "infra/both", "ops/both")
+	job := &cluster.Job{Namespace: "apps", TaskGroups: []cluster.TaskGroup{{Tasks: []cluster.Task{{
+		Env:       map[string]string{"DB": "db.service.consul", "OWN": "own.service.consul", "MODE": "unused", "Q": "myqueue.virtual.consul"},
+		Templates: []cluster.Template{{EmbeddedTmpl: `{{ service "v1.cache" }}{{ service "both?ns=ops" }}`}},
+	}}}}}
+	if got, want := strings.Join(scope.ForeignServices(job), " "), "infra/cache infra/db ops/both"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}

@@ -35,6 +35,10 @@ func (c *cmdContext) reportGrants(client *api.Client, token *cluster.ACLToken, f
 		c.out.Warn("cannot determine all variables that %s reads (%s). Its tasks may not start again until you bind a policy to it: `%s`",
 			describeJob(u.Namespace, u.JobID), strings.Join(u.Reasons, "; "), bindCommand(u.Namespace, u.JobID))
 	}
+	for _, u := range grants.Services {
+		c.out.Warn("%s appears to use services of other namespaces (%s). It finds them only while it has a policy with read-job there: `%s`",
+			describeJob(u.Namespace, u.JobID), strings.Join(u.Services, ", "), bindCommand(u.Namespace, u.JobID))
+	}
 }
 
 // warnOfFirstToken warns that tasks now need a policy, if any variable requires one.

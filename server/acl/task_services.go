@@ -10,10 +10,20 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
+// ServicesRestricted reports whether tasks need a policy for the services of other namespaces. They do
+// not while any caller of the API may read those, or while only the hosts' operators can run jobs
+// because there has never been a token.
+func ServicesRestricted(sn *state.Snapshot) bool { return IsEnforced(sn) && HasEverHadToken(sn) }
+
+// ServicePermissionKeys returns the watch keys of [MayReadServices].
+func ServicePermissionKeys() []state.Key {
+	return []state.Key{PoliciesChanged(), EnforcementKey(), state.MetaKey(metaTokenCreated)}
+}
+
 // MayReadServices reports whether a task with these permissions may read the services of another
-// namespace. While authentication is not required, any caller of the API may, so tasks may too.
+// namespace.
 func MayReadServices(sn *state.Snapshot, task *Authorizer, namespace string) bool {
-	return !IsEnforced(sn) || task.May(api.ReadJob, Resource{Namespace: namespace})
+	return !ServicesRestricted(sn) || task.May(api.ReadJob, Resource{Namespace: namespace})
 }
 
 // ServiceReaders returns the groups with a task whose policies let it read the services of other

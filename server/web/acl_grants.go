@@ -31,7 +31,14 @@ func (a aclHandler) keepVariableAccess(ctx context.Context, sn *state.Snapshot) 
 	report := &cluster.VariableGrants{Granted: []cluster.VariableGrant{}, Undetermined: []cluster.UndeterminedJob{}}
 	var swaps []state.MetaSwap
 	families := jobFamilies(sn)
+	var scope cluster.ServiceScope
+	for job := range sn.Jobs(cluster.AllNamespaces, "") {
+		scope.Declare(job)
+	}
 	for _, key := range slices.SortedFunc(maps.Keys(families), compareJobKeys) {
+		if services := scope.ForeignServices(families[key][0]); len(services) > 0 && acl.IsEnforced(sn) {
+			report.Services = append(report.Services, cluster.ForeignServiceUse{Namespace: key.Namespace, JobID: key.ID, Services: services})
+		}
 		var paths, reasons []string
 		for _, job := range families[key] {
 			f := a.dryRunTemplates(ctx, acl.Everything(), sn, job)
@@ -98,5 +105,8 @@ func (a aclHandler) logGrants(grants *cluster.VariableGrants) {
 	}
 	for _, u := range grants.Undetermined {
 		a.Logger.Warn("first ACL token: cannot determine all variables that the job reads; bind a policy to it", "namespace", u.Namespace, "job", u.JobID, "why", u.Reasons)
+	}
+	for _, u := range grants.Services {
+		a.Logger.Warn("first ACL token: the job now needs a policy with read-job to find services of other namespaces", "namespace", u.Namespace, "job", u.JobID, "for", u.Services)
 	}
 }

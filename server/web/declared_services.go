@@ -38,7 +38,7 @@ func (h *apiHandler) declaredServiceEndpoints() map[api.Route]endpoint {
 
 // declaredServicesKeys returns the state keys that the declared services depend on.
 func declaredServicesKeys() []state.Key {
-	return []state.Key{state.TableKey(state.Jobs), state.TableKey(state.Namespaces), acl.PoliciesChanged(), acl.EnforcementKey()}
+	return append(acl.ServicePermissionKeys(), state.TableKey(state.Jobs), state.TableKey(state.Namespaces))
 }
 
 // declaredServicesCache holds the latest response, because each change of a job wakes the queries of
@@ -56,7 +56,7 @@ func (c *declaredServicesCache) get(sn *state.Snapshot, epoch uint64) (api.SelfD
 	if c.last.Epoch == epoch && c.last.Index == index {
 		return c.last, nil
 	}
-	next := api.SelfDeclaredServicesResponse{Scope: &cluster.ServiceScope{Restricted: acl.IsEnforced(sn)}}
+	next := api.SelfDeclaredServicesResponse{Scope: &cluster.ServiceScope{Restricted: acl.ServicesRestricted(sn)}}
 	for job := range sn.Jobs(cluster.AllNamespaces, "") {
 		next.Names = append(next.Names, job.DeclaredServices()...)
 		next.Scope.Declare(job)

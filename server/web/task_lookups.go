@@ -117,7 +117,7 @@ func newTaskLookup(node cluster.ID, sn *state.Snapshot, requested cluster.TaskLo
 // watchKeys returns the state keys whose change can affect the lookup's result.
 func (t *taskLookup) watchKeys(sn *state.Snapshot, q cluster.Lookup) []state.Key {
 	if t.denialReason(sn, q) != "" {
-		return []state.Key{acl.PoliciesChanged(), acl.EnforcementKey()}
+		return acl.ServicePermissionKeys() // they include those of variables
 	}
 	switch q.Kind {
 	case cluster.LookupVariable:

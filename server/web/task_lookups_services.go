@@ -45,7 +45,7 @@ func (t *taskLookup) mayFallBack(sn *state.Snapshot, q cluster.Lookup) bool {
 func (t *taskLookup) serviceKeys(sn *state.Snapshot, q cluster.Lookup) []state.Key {
 	keys := []state.Key{state.ServiceKey(q.Namespace, q.Name), state.UnresolvedServicesKey(q.Namespace), state.TableKey(state.Namespaces)}
 	if q.Namespace != t.alloc.Namespace() {
-		return append(keys, acl.PoliciesChanged(), acl.EnforcementKey())
+		return append(keys, acl.ServicePermissionKeys()...)
 	}
 	if !t.mayFallBack(sn, q) {
 		return keys

@@ -63,7 +63,8 @@ func TestServiceLookupFallsBackToOneOtherNamespace(t *testing.T) {
 				t.Fatal(err)
 			}
 			w.apply(&state.SwapMeta{At: 9, Swaps: []state.MetaSwap{swap}})
-		}, 0, "[]"},
+		}, 1, "[]"},
+		{"the first token", func() { w.createFirstToken("admin") }, 0, "[]"},
 		{"a policy", func() { w.bindPolicy("web", `{"namespace": {"infra": {"policy": "read"}}}`) }, 1, "[{{default web app} [infra]}]"},
 		{"a policy for another namespace", func() { w.bindPolicy("web", `{"namespace": {"ops": {"policy": "read"}}}`) }, 0, "[{{default web app} [ops]}]"},
 	} {
