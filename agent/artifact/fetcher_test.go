@@ -173,6 +173,7 @@ func gzipped(text []byte) []byte {
 
 func TestFetchInstallsAtDestination(t *testing.T) {
 	files := map[string][]byte{
+		"/":               []byte("page"),
 		"/conf.yml":       []byte("a: 1"),
 		"/tool-1.2.tgz":   gzipped(tarOf(t, tar.Header{Name: "tool-1.2/bin/tool", Uname: "#!", Mode: 0o755}, tar.Header{Name: "tool-1.2/README", Uname: "read"})),
 		"/one.zip":        zipOf(t, map[string]string{"one": "1"}),
@@ -185,24 +186,27 @@ func TestFetchInstallsAtDestination(t *testing.T) {
 		path, mode, destination, options string
 		want                             []string
 	}{
-		"a file into local":            {"/conf.yml", "any", "", "", []string{"local/conf.yml=a: 1"}},
-		"a file into a folder":         {"/conf.yml", "any", "local/etc", "", []string{"local/etc/conf.yml=a: 1"}},
-		"a file with its own name":     {"/conf.yml", "file", "local/etc/my.yml", "", []string{"local/etc/my.yml=a: 1"}},
-		"a file, but a folder is said": {"/conf.yml", "file", "local/etc/", "", []string{"local/etc/conf.yml=a: 1"}},
-		"another name by an option":    {"/conf.yml?filename=x.yml", "any", "/local", "", []string{"local/x.yml=a: 1"}},
-		"the allocation's own folder":  {"/conf.yml", "any", "../alloc/data", "", []string{"alloc/data/conf.yml=a: 1"}},
-		"an archive":                   {"/tool-1.2.tgz", "any", "", "", []string{"local/tool-1.2/README=read", "local/tool-1.2/bin/tool=#!"}},
-		"a part of it":                 {"/tool-1.2.tgz//tool-1.2/bin", "dir", "local/bin", "", []string{"local/bin/tool=#!"}},
-		"a part by a pattern":          {"/tool-1.2.tgz//tool-*", "any", "local", "", []string{"local/README=read", "local/bin/tool=#!"}},
-		"a file in it":                 {"/tool-1.2.tgz//tool-1.2/bin/tool", "file", "local/t", "", []string{"local/t=#!"}},
-		"the only file of a zip":       {"/one.zip", "file", "local/1", "", []string{"local/1=1"}},
-		"a zip made by Windows":        {"/two.zip", "any", "", "", []string{"local/one=1", "local/dir/two=2"}},
-		"a packed file":                {"/data.csv.gz", "any", "", "", []string{"local/data.csv=x,y"}},
-		"a packed file that stays":     {"/data.csv.gz?archive=false", "any", "", "", []string{"local/data.csv.gz=" + string(files["/data.csv.gz"])}},
-		"an odd name":                  {"/a%20b/c%25d.txt", "any", "", "", []string{"local/c%d.txt=odd"}},
-		"two slashes in a file's name": {"/double//it.txt", "any", "", "", []string{"local/it.txt=twice"}},
-		"a sum in the address":         {"/conf.yml?checksum=" + fmt.Sprintf("sha256:%x", sha256.Sum256([]byte("a: 1"))), "any", "", "", []string{"local/conf.yml=a: 1"}},
-		"a sum without its kind":       {"/conf.yml", "any", "", fmt.Sprintf("checksum=%x", sha256.Sum256([]byte("a: 1"))), []string{"local/conf.yml=a: 1"}},
+		"a file into local":                      {"/conf.yml", "any", "", "", []string{"local/conf.yml=a: 1"}},
+		"a URL without a name, as a file":        {"", "any", "local/page", "", []string{"local/page=page"}},
+		"a URL without a name, into a directory": {"", "any", "local/", "", []string{"local/index.html=page"}},
+		"the root of a site, as a file":          {"/", "file", "local/page", "", []string{"local/page=page"}},
+		"a file into a folder":                   {"/conf.yml", "any", "local/etc", "", []string{"local/etc/conf.yml=a: 1"}},
+		"a file with its own name":               {"/conf.yml", "file", "local/etc/my.yml", "", []string{"local/etc/my.yml=a: 1"}},
+		"a file, but a folder is said":           {"/conf.yml", "file", "local/etc/", "", []string{"local/etc/conf.yml=a: 1"}},
+		"another name by an option":              {"/conf.yml?filename=x.yml", "any", "/local", "", []string{"local/x.yml=a: 1"}},
+		"the allocation's own folder":            {"/conf.yml", "any", "../alloc/data", "", []string{"alloc/data/conf.yml=a: 1"}},
+		"an archive":                             {"/tool-1.2.tgz", "any", "", "", []string{"local/tool-1.2/README=read", "local/tool-1.2/bin/tool=#!"}},
+		"a part of it":                           {"/tool-1.2.tgz//tool-1.2/bin", "dir", "local/bin", "", []string{"local/bin/tool=#!"}},
+		"a part by a pattern":                    {"/tool-1.2.tgz//tool-*", "any", "local", "", []string{"local/README=read", "local/bin/tool=#!"}},
+		"a file in it":                           {"/tool-1.2.tgz//tool-1.2/bin/tool", "file", "local/t", "", []string{"local/t=#!"}},
+		"the only file of a zip":                 {"/one.zip", "file", "local/1", "", []string{"local/1=1"}},
+		"a zip made by Windows":                  {"/two.zip", "any", "", "", []string{"local/one=1", "local/dir/two=2"}},
+		"a packed file":                          {"/data.csv.gz", "any", "", "", []string{"local/data.csv=x,y"}},
+		"a packed file that stays":               {"/data.csv.gz?archive=false", "any", "", "", []string{"local/data.csv.gz=" + string(files["/data.csv.gz"])}},
+		"an odd name":                            {"/a%20b/c%25d.txt", "any", "", "", []string{"local/c%d.txt=odd"}},
+		"two slashes in a file's name":           {"/double//it.txt", "any", "", "", []string{"local/it.txt=twice"}},
+		"a sum in the address":                   {"/conf.yml?checksum=" + fmt.Sprintf("sha256:%x", sha256.Sum256([]byte("a: 1"))), "any", "", "", []string{"local/conf.yml=a: 1"}},
+		"a sum without its kind":                 {"/conf.yml", "any", "", fmt.Sprintf("checksum=%x", sha256.Sum256([]byte("a: 1"))), []string{"local/conf.yml=a: 1"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newHarness(t)

@@ -66,7 +66,7 @@ func newInstaller(root *os.Root, s source, a cluster.Artifact, into Destination)
 	if secrets := path.Join(into.Task, "secrets"); to == secrets || strings.HasPrefix(to, secrets+"/") {
 		p.stagingDir = path.Join(secrets, "."+name) // keep secrets in memory
 	}
-	if a.GetterMode == "file" {
+	if a.GetterMode == "file" || s.unnamed && s.archive == "" {
 		info, err := root.Stat(to)
 		p.isFile = !strings.HasSuffix(a.RelativeDest, "/") && (err != nil || !info.IsDir())
 	}

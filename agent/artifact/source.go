@@ -34,6 +34,7 @@ type source struct {
 	url      *url.URL          // without the getter's own options
 	subpath  string            // path or glob inside an archive or repository; "" for everything
 	name     string            // the file name
+	unnamed  bool              // the URL has no file name, so the destination can provide one
 	archive  string            // one of archiveTypes; "" if the file is not unpacked
 	checksum string            // unparsed; "" for none
 	options  map[string]string // the options listed in getterOptions
@@ -118,6 +119,8 @@ func (s *source) setFileName(mode string) error {
 		s.name = "all"
 		_, _, err := splitBucketURL(*s.url)
 		return err
+	} else if s.getter == getterHTTP && (s.url.Path == "" && mode != "dir" || s.url.Path == "/" && mode == "file") {
+		s.name, s.unnamed = "index.html", true
 	} else if strings.HasSuffix(s.url.Path, "/") && mode != "file" {
 		return errors.New("the URL refers to a directory: use the URL of a file or an archive, or " + remedy)
 	}

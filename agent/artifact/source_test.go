@@ -41,7 +41,7 @@ func TestParseSource(t *testing.T) {
 		"hg::https://example.org/a":                                       `! "hg" is not supported`,
 		"ftp://example.org/a":                                             `! "ftp" is not supported`,
 		"https://example.org/folder/":                                     "! the URL refers to a directory",
-		"https://example.org":                                             "! the URL has no file name",
+		"https://example.org/a?filename=..":                               "! the URL has no file name",
 		"https:///a":                                                      "! has no host",
 		"https://example.org/a?archive=rar":                               `! option archive is "rar"`,
 		"git::https://me:open-sesame@example.org/a?checksum=md5:00112233": `! git does not support the option "checksum"`,
