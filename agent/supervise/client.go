@@ -28,6 +28,7 @@ var ErrGone = errors.New("the supervisor is gone")
 
 // These errors occur when the supervisor is still an older version after an upgrade.
 var (
+	errMountFlagsUnsupported = errors.New("the supervisor is an older version that cannot mount volumes with noexec, nosuid or nodev: restart it")
 	errMountsUnsupported     = errors.New("the supervisor is an older version that cannot mount volumes: restart it")
 	errNetworksUnsupported   = errors.New("the supervisor is an older version that cannot attach tasks to a network: restart it")
 	errTerminalsUnsupported  = errors.New("the supervisor is an older version that supports neither container terminals nor device permissions: restart it")
@@ -41,6 +42,9 @@ func (c *Client) Attaches() error {
 	}
 	return container.MountsSupported()
 }
+
+// RestrictsMounts reports whether a Mount can have NoExec, NoSuid or NoDev.
+func (c *Client) RestrictsMounts() bool { return c.hello.MountFlags }
 
 // Networks returns nil if tasks can have a Network on this host.
 func (c *Client) Networks() error {
@@ -120,6 +124,9 @@ func (c *Client) Ready(ctx context.Context) error {
 func (c *Client) Start(ctx context.Context, spec Spec) (Status, error) {
 	if len(spec.Mounts) > 0 && !c.hello.Mounts {
 		return Status{}, &TaskError{"start", spec.ID, errMountsUnsupported}
+	}
+	if !c.hello.MountFlags && slices.ContainsFunc(spec.Mounts, func(m Mount) bool { return m.NoExec || m.NoSuid || m.NoDev }) {
+		return Status{}, &TaskError{"start", spec.ID, errMountFlagsUnsupported}
 	}
 	if spec.Network != (Network{}) && !c.hello.Networks {
 		return Status{}, &TaskError{"start", spec.ID, errNetworksUnsupported}

@@ -75,6 +75,8 @@ type hello struct {
 	Boxes    bool // supports Spec.Box
 	Guards   bool // supports container terminals and device permissions
 	Holds    bool // holds sockets for the next agent
+
+	MountFlags bool // supports the NoExec, NoSuid and NoDev of a Mount
 }
 
 // wireError carries an error over the connection; errors.Is works on the other side for the errors

@@ -117,7 +117,7 @@ func (sess *session) handle(q request) (r reply) {
 	var err error
 	switch s := sess.s; q.Verb {
 	case verbHello:
-		r.Hello = &hello{Dir: s.config.Dir, PID: os.Getpid(), Mode: s.mode, Mounts: true, Networks: true, Boxes: true, Guards: true, Holds: !s.config.Standing}
+		r.Hello = &hello{Dir: s.config.Dir, PID: os.Getpid(), Mode: s.mode, Mounts: true, Networks: true, Boxes: true, Guards: true, MountFlags: true, Holds: !s.config.Standing}
 	case verbReady:
 		s.markAgentReady()
 	case verbStart:

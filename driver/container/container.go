@@ -71,6 +71,8 @@ type Mount struct {
 	// Unclaimed changes the owner of a root-owned Source to the task's user, unless Fill copied
 	// files into it.
 	Unclaimed bool `json:",omitempty"`
+	// NoExec, NoSuid and NoDev are the flags of mount(8). They do not apply to a Tmpfs.
+	NoExec, NoSuid, NoDev bool `json:",omitempty"`
 }
 
 // Tmpfs configures a tmpfs mount. Its contents count toward the task's memory.

@@ -99,6 +99,11 @@ func (v Isolation) mountVolumes(r rootFS, sources []int) (procMounts []string, e
 		if path.Clean(m.Target) == "/proc" && m.Tmpfs == nil && v.Box.MachinePIDs && isOnFilesystem(sources[i], unix.PROC_SUPER_MAGIC) {
 			continue // the container's procfs shows the same
 		}
+		if v.Box.Root != "" { // its system directories are read-only mounts
+			if err := r.makeMountPoint(m.Target, m.Tmpfs != nil || isDirectory(sources[i])); err != nil {
+				return nil, err
+			}
+		}
 		name, err := r.mountVolume(m, sources[i])
 		if err != nil {
 			return nil, err
@@ -137,8 +142,10 @@ func (r rootFS) mountVolume(m Mount, source int) (string, error) {
 		return "", fmt.Errorf("mount %s at %s in the container: %w", m.Source, m.Target, err)
 	}
 	attributes := r.noDevAttr()
-	if m.ReadOnly {
-		attributes |= unix.MOUNT_ATTR_RDONLY
+	for flag, set := range map[uint64]bool{unix.MOUNT_ATTR_RDONLY: m.ReadOnly, unix.MOUNT_ATTR_NOEXEC: m.NoExec, unix.MOUNT_ATTR_NOSUID: m.NoSuid, unix.MOUNT_ATTR_NODEV: m.NoDev} {
+		if set {
+			attributes |= flag
+		}
 	}
 	if err := r.setMountAttr(m.Target, attributes, true); err != nil {
 		return "", err
