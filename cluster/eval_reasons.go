@@ -29,7 +29,8 @@ func (m AllocMetric) Reasons(namespace string) []string {
 	}
 	for _, constraint := range slices.Sorted(maps.Keys(m.ConstraintFiltered)) {
 		add("Constraint \"%s\": %s excluded by filter", DisplayReason(constraint), nodeCount(m.ConstraintFiltered[constraint]))
-		if advice := cmp.Or(VolumeAdvice(constraint, namespace), NetworkAdvice(constraint)); advice != "" {
+		_, remedy := cutOptionRemedy(constraint)
+		if advice := cmp.Or(remedy, VolumeAdvice(constraint, namespace), NetworkAdvice(constraint)); advice != "" {
 			add("%s", advice)
 		}
 		if constraint == "missing drivers" {
@@ -56,6 +57,9 @@ func (m AllocMetric) Reasons(namespace string) []string {
 func DisplayReason(reason string) string {
 	if reason == NoNetworks {
 		return "bridge networking is not supported"
+	}
+	if problem, remedy := cutOptionRemedy(reason); remedy != "" {
+		return problem
 	}
 	if rest, taken := strings.CutPrefix(reason, reasonVolumeInUse); taken {
 		if name, holder, other := strings.Cut(rest, `": `); other {

@@ -359,7 +359,7 @@ type Network struct {
 	Mode string `hcl:"mode"`
 	// Hostname is the host name that tasks see in a bridge network.
 	Hostname string `hcl:"hostname"`
-	// DNS configures DNS resolution in a bridge network.
+	// DNS configures DNS resolution in every mode, except for raw_exec tasks on the host network.
 	DNS *DNSConfig `hcl:"dns,block"`
 	// CNI holds arguments for CNI plugins.
 	CNI *CNIConfig `hcl:"cni,block"`

@@ -116,7 +116,9 @@ func (v *validator) unusedNetworkSettings(at Path, g *TaskGroup) {
 	n, path := &g.Networks[0], at.Index("network", 0)
 	const advice = `it requires a bridge network: set mode = "bridge"`
 	v.warn(n.Hostname != "" && !g.OwnNetwork(), path.Field("hostname"), "hostname has no effect: "+advice)
-	v.warn(n.DNS != nil && !g.OwnNetwork(), path.Field("dns"), "dns has no effect: "+advice)
+	if at := slices.IndexFunc(g.Tasks, func(t Task) bool { return t.Driver == "raw_exec" }); at >= 0 && g.DNS() != nil && !g.OwnNetwork() {
+		v.warn(true, path.Field("dns"), `dns has no effect on raw_exec task %s, which uses the host's resolv.conf; set mode = "bridge"`, quote(g.Tasks[at].Name))
+	}
 	if !g.OwnNetwork() && len(g.Tasks) > 0 && !slices.ContainsFunc(g.Tasks, func(t Task) bool { return !slices.Contains(processDrivers, t.Driver) }) {
 		for _, port := range slices.Concat(n.ReservedPorts, n.DynamicPorts) {
 			v.warn(port.To > 0 && port.To != port.Value, path.Label("port", port.Label).Field("to"), "to = %d has no effect, because processes listen directly on host ports: make the task listen on ${NOMAD_PORT_%s}, or set mode = \"bridge\"",

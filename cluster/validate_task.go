@@ -40,6 +40,7 @@ func (v *validator) task(at Path, g *TaskGroup, t *Task) {
 	v.hiddenByVolumes(at, t)
 	v.identities(at, t)
 	v.secrets(at, t)
+	v.taskNetwork(at.Field("config"), g, t)
 	v.taskScaling(at, t)
 }
 

@@ -69,12 +69,10 @@ const useServiceHint = "; use a service block to give the allocation a DNS name 
 
 // unsupportedHints suggests alternatives to unsupported options, where they are not obvious.
 var unsupportedHints = map[string]string{
-	"logging": "; use `cluster alloc logs` to read a task's output, and the task's logs block to configure log rotation",
-
 	"network_aliases":        useServiceHint,
 	"ipv4_address":           useServiceHint,
 	"ipv6_address":           useServiceHint,
-	"mac_address":            useServiceHint,
+	"static_ips":             useServiceHint,
 	"advertise_ipv6_address": useServiceHint,
 }
 

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -233,6 +234,20 @@ type invalidError struct{ error }
 func (e *invalidError) Is(target error) bool { return target == ErrInvalid }
 func (e *invalidError) Unwrap() error        { return errors.Unwrap(e.error) }
 
+// warningPrefix starts the notices of [Warn].
+const warningPrefix = "warning: "
+
+// Warn passes a warning to the notice function of Start or Prepare, which may be nil. Unlike
+// progress, a warning stays in the task's events when the next notice arrives.
+func Warn(notice func(string), text string) {
+	if notice != nil && text != "" {
+		notice(warningPrefix + text)
+	}
+}
+
+// IsWarning reports whether a notice came from [Warn].
+func IsWarning(notice string) bool { return strings.HasPrefix(notice, warningPrefix) }
+
 // Task describes a task to start. Config, Env and User are already interpolated.
 type Task struct {
 	ID         string // "<alloc>/<task>/<attempt>"
@@ -258,6 +273,8 @@ type Task struct {
 	LogConfig  cluster.LogConfig
 	Volumes    []Volume // for an [VolumeMounter]
 	Network    Network  // for a [NetworkJoiner]
+	// DNS is the group's dns block, or nil. Network.Resolv, if set, already reflects it.
+	DNS *cluster.DNSConfig `json:",omitempty"`
 
 	// Verbatim lists, for each variable in Env, the sorted byte offsets at which "$" is literal.
 	// See [Task.ExpandEnv].

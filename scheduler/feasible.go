@@ -12,6 +12,7 @@ import (
 type nodeFilter struct {
 	job         *cluster.Job
 	drivers     []string
+	options     []cluster.Requirement
 	ports       []cluster.Port // all ports, if any names a host network
 	shared      []nodeTest     // tests with the same result for a whole node class
 	unique      []nodeTest
@@ -31,7 +32,7 @@ type nodeTest struct {
 }
 
 func newNodeFilter(j *cluster.Job, g *cluster.TaskGroup) *nodeFilter {
-	f := &nodeFilter{job: j, classes: map[string]string{}, datacenters: map[string]bool{}}
+	f := &nodeFilter{job: j, options: g.Requirements(), classes: map[string]string{}, datacenters: map[string]bool{}}
 	f.add(j.Constraints, &f.distinctJob, true)
 	f.add(g.Constraints, &f.distinctGroup, false)
 	for i := range g.Tasks {
@@ -108,7 +109,8 @@ func (f *nodeFilter) allowsDatacenter(dc string) bool {
 }
 
 // rejects returns why the node is infeasible: the first failed constraint, its impediment, "missing
-// drivers" or a missing host network. It returns "" for a feasible node.
+// drivers", a task option that it cannot run, or a missing host network. It returns "" for a
+// feasible node.
 func (f *nodeFilter) rejects(n *cluster.Node) string {
 	if reason := f.failedConstraint(n); reason != "" {
 		return reason
@@ -121,6 +123,11 @@ func (f *nodeFilter) rejects(n *cluster.Node) string {
 			return "missing drivers"
 		}
 	}
+	for i := range f.options {
+		if reason := f.options[i].Unmet(n); reason != "" {
+			return reason
+		}
+	}
 	for i := range f.ports {
 		if name := f.ports[i].NetworkOn(n); name != "" {
 			if _, exists := n.HostNetwork(name); !exists {
@@ -131,8 +138,8 @@ func (f *nodeFilter) rejects(n *cluster.Node) string {
 	return ""
 }
 
-// failedConstraint is like rejects without the transient reasons: impediment, drivers and host
-// networks. It decides whether a running allocation may stay.
+// failedConstraint is like rejects without the transient reasons: impediment, drivers, options and
+// host networks. It decides whether a running allocation may stay.
 func (f *nodeFilter) failedConstraint(n *cluster.Node) string {
 	if reason := f.failedClassConstraint(n); reason != "" {
 		return reason

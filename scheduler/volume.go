@@ -110,8 +110,8 @@ func (p *planner) volumeRejects(g *cluster.TaskGroup, index int32, n *cluster.No
 	}
 	for i := range g.Tasks {
 		t := &g.Tasks[i]
-		if len(t.VolumeMounts) > 0 && n.Attributes["driver."+t.Driver+"."+cluster.AttributeVolumes] == "" {
-			return fmt.Sprintf("driver %q cannot mount volumes on the node: raw_exec requires an agent that runs as root", t.Driver)
+		if len(t.VolumeMounts) > 0 && !n.MountsVolumes(t.Driver) {
+			return fmt.Sprintf("driver %q cannot mount volumes on the node: use a driver that supports them, and an agent that runs as root", t.Driver)
 		}
 	}
 	return ""

@@ -40,6 +40,7 @@ type Spec struct {
 	Alloc  cluster.ID
 	Closed bool // network mode "none": loopback only
 	Ports  []Port
+	MAC    string `json:",omitempty"` // of the allocation's interface; "" means a random one
 
 	Upstreams []Upstream `json:",omitempty"` // services reachable at addresses in the namespace
 	// ports redirected to a task's listener, which can be on loopback

@@ -47,7 +47,7 @@ func setupVeth(h *netlink.Handle, name, namespace string, r networkRecord, route
 func trySetupVeth(h *netlink.Handle, name, namespace string, r networkRecord, routeMTUs map[netip.Prefix]int) error {
 	link, err := h.LinkByName(name)
 	if errors.As(err, &netlink.LinkNotFoundError{}) {
-		link, err = createVeth(h, name, namespace)
+		link, err = createVeth(h, name, namespace, r.MAC)
 	}
 	if err != nil {
 		return fmt.Errorf("create interface %s: %w", name, err)
@@ -107,7 +107,7 @@ func poll(f func() (bool, error)) error {
 	return nil
 }
 
-func createVeth(h *netlink.Handle, name, namespace string) (netlink.Link, error) {
+func createVeth(h *netlink.Handle, name, namespace, mac string) (netlink.Link, error) {
 	nsFile, err := os.Open(namespace)
 	if err != nil {
 		return nil, err
@@ -115,6 +115,11 @@ func createVeth(h *netlink.Handle, name, namespace string) (netlink.Link, error)
 	defer nsFile.Close()
 	pair := &netlink.Veth{LinkAttrs: netlink.NewLinkAttrs(), PeerName: Interface, PeerNamespace: netlink.NsFd(nsFile.Fd())}
 	pair.Name = name
+	if mac != "" {
+		if pair.PeerHardwareAddr, err = net.ParseMAC(mac); err != nil {
+			return nil, fmt.Errorf(`option "mac_address": %w`, err)
+		}
+	}
 	if err := h.LinkAdd(pair); err != nil {
 		return nil, err
 	}

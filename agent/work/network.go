@@ -129,7 +129,7 @@ func (n *Node) networkSpec(a *cluster.Allocation) network.Spec {
 	group, self := a.Group(), n.self.Load()
 	inside, _ := n.implicitNetwork(group)
 	spec := network.Spec{Alloc: a.ID, Closed: len(group.Networks) > 0 && group.Networks[0].Mode == cluster.NetworkNone, Ports: portMaps(mapPorts(a.Ports, inside)),
-		Proxied: a.Proxied(self), Exposed: a.ExposedPaths(self)}
+		Proxied: a.Proxied(self), Exposed: a.ExposedPaths(self), MAC: n.macAddress(a)}
 	for _, s := range a.LocalServices(self) {
 		spec.Upstreams = append(spec.Upstreams, network.Upstream{LocalService: s})
 	}
@@ -215,7 +215,7 @@ func (r *allocRunner) networkDrivers(rec allocRecord) (all []driver.NetworkJoine
 
 // tearDownNetwork undoes setUpNetwork after all tasks are gone. gcNetworks retries what fails here.
 func (r *allocRunner) tearDownNetwork(ctx context.Context) {
-	if group := r.rec.group(); group == nil || !group.OwnNetwork() && r.rec.Network == nil || r.node.config.Networks == nil {
+	if group := r.rec.group(); group == nil || !group.OwnNetwork() && r.rec.Network == nil && group.DNS() == nil || r.node.config.Networks == nil {
 		return
 	}
 	err := r.node.config.Networks.Leave(ctx, r.id)
@@ -284,17 +284,18 @@ func (n *Node) networkFiles(alloc cluster.ID) networkFiles {
 func (f networkFiles) hosts() string  { return filepath.Join(string(f), "hosts") }
 func (f networkFiles) resolv() string { return filepath.Join(string(f), "resolv.conf") }
 
+// hostResolv is the resolv.conf of a task on the host network.
+func (f networkFiles) hostResolv(task string) string {
+	return filepath.Join(string(f), "resolv.conf."+task)
+}
+
 // driverNetwork describes the network to a driver.
 func (f networkFiles) driverNetwork(namespace, hostname string) driver.Network {
 	return driver.Network{Namespace: namespace, Hostname: hostname, Hosts: f.hosts(), Resolv: f.resolv()}
 }
 
-// write writes hosts and resolv.conf. Tasks may already have the files mounted, so they are written
-// in place, and only if they change.
+// write writes hosts and resolv.conf.
 func (f networkFiles) write(own []netip.Addr, hostname, resolv string) error {
-	if err := os.MkdirAll(string(f), 0o755); err != nil {
-		return fmt.Errorf("write the allocation's network files: %w", err)
-	}
 	hosts := driver.PlainHosts
 	if len(own) == 0 {
 		hosts += "127.0.0.1 " + hostname + "\n"
@@ -302,17 +303,24 @@ func (f networkFiles) write(own []netip.Addr, hostname, resolv string) error {
 	for _, address := range own {
 		hosts += address.String() + " " + hostname + "\n"
 	}
-	for path, text := range map[string]string{f.hosts(): hosts, f.resolv(): resolv} {
-		if current, err := os.ReadFile(path); err == nil && string(current) == text {
-			continue
-		}
-		err := os.WriteFile(path, []byte(text), 0o644)
-		if err == nil {
-			err = os.Chmod(path, 0o644) // override the umask: tasks of any user read it
-		}
-		if err != nil {
-			return fmt.Errorf("write the allocation's network files: %w", err)
-		}
+	return errors.Join(f.writeFile(f.hosts(), hosts), f.writeFile(f.resolv(), resolv))
+}
+
+// writeFile writes one of the files. Tasks may already have it mounted, so it is written in place,
+// and only if it changes.
+func (f networkFiles) writeFile(path, text string) error {
+	if current, err := os.ReadFile(path); err == nil && string(current) == text {
+		return nil
+	}
+	err := os.MkdirAll(string(f), 0o755)
+	if err == nil {
+		err = os.WriteFile(path, []byte(text), 0o644)
+	}
+	if err == nil {
+		err = os.Chmod(path, 0o644) // override the umask: tasks of any user read it
+	}
+	if err != nil {
+		return fmt.Errorf("write the allocation's network files: %w", err)
 	}
 	return nil
 }

@@ -409,12 +409,12 @@ func (n *Node) fingerprintLoop(ctx context.Context, first chan<- struct{}) {
 		drivers.Go(func() {
 			for repeat := false; ; repeat = true {
 				callCtx, cancel := context.WithTimeout(ctx, timeout)
-				state := withVolumeSupport(d.Fingerprint(callCtx), d)
+				state := withCapabilities(d.Fingerprint(callCtx), d)
 				cancel()
 				if ctx.Err() == nil {
 					for i, name := range names {
 						if i > 0 {
-							state.Attributes = nil // only the primary name has attributes
+							state = aliasState(state, names[0])
 						}
 						n.updateSelf(func(self *cluster.Node) (*cluster.Node, bool) {
 							return fingerprint.WithDriver(self, name, state, time.Now())

@@ -9,14 +9,15 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/driver"
 )
 
 // noticeInterval is the minimum time between two progress notices of a starting task.
 const noticeInterval = time.Second
 
 // noticeThrottle passes on at most one notice per interval. A notice that comes too early is
-// delayed, and replaced by any newer one, so the newest state is always delivered. Its methods may
-// be called concurrently.
+// delayed, and replaced by any newer one, so the newest state is always delivered. Warnings are
+// never delayed or replaced. Its methods may be called concurrently.
 type noticeThrottle struct {
 	mu      sync.Mutex // guards the fields below, and keeps deliveries in order
 	deliver func(string)
@@ -29,6 +30,11 @@ func (t *noticeThrottle) send(text string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.closed {
+		return
+	}
+	if driver.IsWarning(text) {
+		t.flushLocked()
+		t.deliver(text)
 		return
 	}
 	t.pending = text
@@ -81,7 +87,9 @@ func (r *allocRunner) startNotices(ctx context.Context, i int) *noticeThrottle {
 		r.post(ctx, func() {
 			if r.rec.Tasks[i].Stage == stageStarting {
 				r.setRecord(r.rec.withNotice(i, text, previous, now()), persistNone)
-				previous = text
+				if previous = text; driver.IsWarning(text) {
+					previous = "" // the next notice does not replace its event
+				}
 			}
 		})
 	}}

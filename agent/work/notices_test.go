@@ -46,10 +46,11 @@ func TestNoticeThrottleDeliversNewestNotice(t *testing.T) {
 	})
 }
 
-// burstDriver reports two notices at once, and then takes a minute to start.
+// burstDriver reports three notices at once, and then takes a minute to start.
 type burstDriver struct{ *testAgent }
 
 func (d burstDriver) Start(ctx context.Context, t driver.Task, notice func(string)) error {
+	driver.Warn(notice, "the directory is missing")
 	notice("pulling 1 %")
 	notice("unpacking")
 	if !timeutil.Sleep(ctx, time.Minute) {
@@ -73,6 +74,9 @@ func TestStartingTaskReportsNewestState(t *testing.T) {
 		}
 		if !slices.ContainsFunc(events, func(e cluster.TaskEvent) bool { return strings.Contains(e.DisplayMessage(), "starts without it") }) {
 			t.Errorf("no event names the missing item: %s", eventTypes(w.alloc(a.ID).TaskStates[0]))
+		}
+		if !slices.ContainsFunc(events, func(e cluster.TaskEvent) bool { return e.DisplayMessage() == "warning: the directory is missing" }) {
+			t.Error("progress replaced the driver's warning")
 		}
 		for _, e := range events {
 			if strings.HasPrefix(e.DisplayMessage(), "waiting:") {

@@ -74,7 +74,7 @@ func (n *Node) newTaskSetup(r allocRecord, i int, id string, d driver.Driver, no
 	if r.Network != nil && !a.Group().OwnNetwork() {
 		ports = mapPorts(ports, inside)
 	}
-	if r.Network != nil && (implicit || a.Group().OwnNetwork()) {
+	if _, joined := n.joinedNetwork(a.Group(), spec); r.Network != nil && (implicit || joined == joinsAlloc || a.Group().OwnNetwork()) {
 		own = n.networkFiles(a.ID).driverNetwork(r.Network.Namespace, r.Network.Hostname)
 	}
 	return &taskSetup{client: n, alloc: a, spec: spec, node: self, driver: d, dirs: dirs, taskDirs: seen, scope: scope, notice: notice, task: driver.Task{
@@ -206,7 +206,7 @@ func (s *taskSetup) configure(context.Context) error {
 		onNode := s.alloc.TaskScopeWith(s.node, s.spec.Name, s.dirs.HostDirs(s.spec.Name), given)
 		s.task.NodeConfig, _ = onNode.InterpolateValue(s.spec.Config).(map[string]any)
 	}
-	return nil
+	return s.configureNetwork()
 }
 
 func (n *Node) allocDir(id cluster.ID) allocfs.Dir {

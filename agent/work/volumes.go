@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"os"
 	"path"
 	"path/filepath"
@@ -33,18 +32,6 @@ func CheckVolumes(all []cluster.HostVolume) error {
 		}
 	}
 	return nil
-}
-
-// withVolumeSupport adds the attribute that tells the scheduler that the driver can mount volumes.
-func withVolumeSupport(state cluster.DriverState, d driver.Driver) cluster.DriverState {
-	a, ok := d.(driver.VolumeMounter)
-	if !ok || !state.Detected || a.Attaches() != nil {
-		return state
-	}
-	attributes := map[string]string{cluster.AttributeVolumes: "1"}
-	maps.Copy(attributes, state.Attributes)
-	state.Attributes = attributes
-	return state
 }
 
 // attachVolumes resolves the task's volume mounts.

@@ -74,6 +74,7 @@ const imagesDir, tasksDir, volumesDir = "images", "tasks", "volumes"
 
 // New returns a driver for the built-in runtime.
 func New(c Config) (*Driver, error) {
+	c.Docker.Options = c.Docker.Options.WithSELinux(hasSELinux())
 	o := c.Docker.Options
 	c.Docker.Logger = cmp.Or(c.Docker.Logger, slog.New(slog.DiscardHandler))
 	for _, part := range []string{imagesDir, tasksDir, volumesDir} {
@@ -89,6 +90,12 @@ func New(c Config) (*Driver, error) {
 		Driver: rawexec.New(rawexec.Config{Processes: c.Processes, Name: "docker", Options: rawexec.Options{Enabled: true}}),
 		config: c, processes: c.Processes, images: images, log: c.Docker.Logger,
 	}, nil
+}
+
+// hasSELinux reports whether SELinux is enabled on this host.
+func hasSELinux() bool {
+	_, err := os.Stat("/sys/fs/selinux/enforce")
+	return err == nil
 }
 
 // Images returns the node's image store.
@@ -110,6 +117,9 @@ func (d *Driver) Fingerprint(context.Context) cluster.DriverState {
 	state := cluster.DriverState{Attributes: d.config.Docker.Options.Attributes(), Detected: true, Healthy: true, HealthDescription: d.config.Docker.WithRemark("Healthy: using the built-in runtime")}
 	state.Attributes["driver.docker.os_type"] = "linux"
 	state.Attributes["driver.docker.runtimes"] = "runc"
+	if m, ok := d.processes.(rawexec.MountRestricter); ok && m.RestrictsMounts() {
+		state.Attributes["driver.docker."+cluster.AttributeMountFlags] = "true"
+	}
 	return state
 }
 
@@ -207,16 +217,12 @@ func (d *Driver) prepareProcess(ctx context.Context, t driver.Task, holder strin
 	if err := d.checkSupported(t, c); err != nil { // fail before pulling
 		return rawexec.Process{}, err
 	}
-	if len(notes) > 0 && notice != nil {
-		notice(strings.Join(notes, "; "))
-	}
+	driver.Warn(notice, strings.Join(notes, "; "))
 	found, err := d.ensureImage(ctx, t, c, holder, notice)
 	if err != nil {
 		return rawexec.Process{}, wrapStartError(t, err)
 	}
-	if warning := found.PlatformWarning(); warning != "" && notice != nil {
-		notice(warning)
-	}
+	driver.Warn(notice, found.PlatformWarning())
 	process, err := d.buildProcess(t, c, found)
 	if err != nil || t.SetOwner == nil {
 		return process, err
@@ -273,9 +279,7 @@ func (d *Driver) ensureImage(ctx context.Context, t driver.Task, c docker.Contai
 	pulled, err := d.images.Pull(ctx, image.Request{Ref: c.Ref, Auth: auth, Fresh: fresh, Registry: required, Use: use}, notice)
 	if err != nil && local && !required && ctx.Err() == nil {
 		// Fall back to the cached "latest" image if the pull fails.
-		if notice != nil {
-			notice(fmt.Sprintf("using the cached image %s: %v", reference.FamiliarString(c.Ref), err))
-		}
+		driver.Warn(notice, fmt.Sprintf("using the cached image %s: %v", reference.FamiliarString(c.Ref), err))
 		return cached, nil
 	}
 	return pulled, image.SuggestPushed(ctx, d.config.Docker.Neighbours, t.Namespace, c.Ref, err)

@@ -156,6 +156,8 @@ func TestOptions(t *testing.T) {
 		{"cap_add", []any{"net_admin"}, `"NET_ADMIN"`},
 		{"security_opt", []any{"no-new-privileges"}, `"Locked":true`},
 		{"security_opt", []any{"apparmor=mine"}, `"apparmor=mine" requires Docker Engine`},
+		{"volumes", []any{"/etc:/host:noexec,nosuid,nodev"}, `{"Source":"/etc","Target":"/host","NoExec":true,"NoSuid":true,"NoDev":true}`},
+		{"logging", map[string]any{"type": "none"}, `"Stdout":{"Dir":"","Name":""`},
 		{"cpu_hard_limit", true, `"CPUHardLimit":50`},
 		{"memory_hard_limit", 256.0, `"MemoryLimit":268435456,"MemoryLow":134217728`},
 		{"pids_limit", 50.0, `"PidsLimit":50`},

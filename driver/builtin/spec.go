@@ -80,7 +80,7 @@ func (d *Driver) buildProcess(t driver.Task, c docker.Container, img image.Image
 	}
 	addImageMounts(spec, img, mounts)
 	r := c.Host.Resources
-	t.LogConfig.Disabled = t.LogConfig.Disabled || d.config.Docker.Options.DisableLogCollection
+	t.LogConfig.Disabled = t.LogConfig.Disabled || d.config.Docker.Options.DisableLogCollection || c.DiscardsOutput()
 	p := rawexec.Process{
 		ID: t.ID, Command: command[0], Args: command[1:], Env: env, Dir: dir,
 		User: cmp.Or(c.Config.User, img.Config.User), CPUShares: int(r.CPUShares), Cores: t.Cores, MemoryLimit: r.Memory, MemoryLow: r.MemoryReservation,
@@ -231,7 +231,8 @@ func (d *Driver) buildMounts(t driver.Task, c docker.Container, img image.Image)
 			return nil, err
 		}
 		modes := strings.Split(strings.TrimPrefix(strings.TrimPrefix(text, source+":"+target), ":"), ",")
-		m := container.Mount{Source: source, Target: path.Clean(target), ReadOnly: slices.Contains(modes, "ro")}
+		m := container.Mount{Source: source, Target: path.Clean(target), ReadOnly: slices.Contains(modes, "ro"), Unclaimed: slices.Contains(modes, "U"),
+			NoExec: slices.Contains(modes, "noexec"), NoSuid: slices.Contains(modes, "nosuid"), NoDev: slices.Contains(modes, "nodev")}
 		for _, mode := range modes {
 			m.Propagation = cmp.Or(m.Propagation, propagationMode(mode))
 		}

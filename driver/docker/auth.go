@@ -11,6 +11,7 @@ import (
 	"github.com/distribution/reference"
 	"github.com/moby/moby/api/types/registry"
 
+	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/image"
 )
 
@@ -27,8 +28,8 @@ func (o Options) credentials(ctx context.Context, c taskConfig, ref reference.Na
 	if err != nil && !c.AuthSoftFail && (o.Auth.Config != "" || o.Auth.Helper != "") {
 		return nil, err
 	}
-	if err != nil && notice != nil {
-		notice("pulling without credentials: " + err.Error())
+	if err != nil {
+		driver.Warn(notice, "pulling without credentials: "+err.Error())
 	}
 	return found, nil
 }

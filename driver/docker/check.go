@@ -4,6 +4,7 @@ package docker
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"path"
@@ -23,7 +24,8 @@ func CheckTask(g *cluster.TaskGroup, t *cluster.Task) []driver.ConfigError {
 	config, ignored := translateConfig(t.Driver, t.Config)
 	errs := driver.CheckConfig(config, &c, unsupportedTaskOptions...)
 	for _, option := range ignored {
-		errs = append(errs, driver.ConfigError{Option: option, Text: fmt.Sprintf("option %q of driver %s has no effect: remove it", option, t.Driver), Weight: driver.SeverityWarning})
+		text := fmt.Sprintf("option %q of driver %s has no effect: %s", option, t.Driver, cmp.Or(ignoredOptionHints[option], "remove it"))
+		errs = append(errs, driver.ConfigError{Option: strings.Split(option, ".")[0], Text: text, Weight: driver.SeverityWarning})
 	}
 	errs = append(errs, checkMountOptions(t.Driver, t.Config)...)
 	report := func(severity driver.Severity, option string, err error) {
@@ -37,6 +39,21 @@ func CheckTask(g *cluster.TaskGroup, t *cluster.Task) []driver.ConfigError {
 	}
 	_, err := parseAddrs(slices.DeleteFunc(slices.Clone(c.DNSServers), hasReference))
 	report(driver.SeverityError, "dns_servers", err)
+	if !hasReference(c.MACAddress) {
+		_, err := parseMAC(c.MACAddress)
+		report(driver.SeverityError, "mac_address", err)
+	}
+	if c.MACAddress != "" && t.MACAddress() == "" {
+		report(driver.SeverityWarning, "mac_address", fmt.Errorf("it has no effect, because the task has no interface of its own with network_mode %q: remove it", c.NetworkMode))
+	}
+	for _, mode := range [][2]string{{"network_mode", c.NetworkMode}, {"ipc_mode", c.IpcMode}} {
+		if strings.HasPrefix(mode[1], "ns:") {
+			report(driver.SeverityUnsupported, mode[0], errors.New(`joining a namespace by its path is not supported: use "task:NAME" or "host"`))
+		}
+	}
+	for _, err := range c.Logging.warnings() {
+		report(driver.SeverityWarning, "logging", err)
+	}
 	if g.OwnNetwork() && c.NetworkMode == "" {
 		own := g.Networks[0]
 		if c.Hostname != "" && c.Hostname != own.Hostname {
@@ -62,8 +79,13 @@ func CheckTask(g *cluster.TaskGroup, t *cluster.Task) []driver.ConfigError {
 	}
 	if !slices.ContainsFunc(g.Networks, func(n cluster.Network) bool { return hasReference(n.Mode) }) {
 		known := groupPortLabels(g, t)
+		sharesNetwork := g.OwnNetwork() && c.NetworkMode == "" || strings.HasPrefix(c.NetworkMode, "container:") || strings.HasPrefix(c.NetworkMode, "task:")
 		for _, label := range c.Ports {
-			if !hasReference(label) && !slices.Contains(known, label) {
+			switch {
+			case hasReference(label) || slices.Contains(known, label):
+			case sharesNetwork:
+				report(driver.SeverityWarning, "ports", fmt.Errorf("%w, so nothing is published for it: add the port, or remove the label", errUnknownPort(label, known)))
+			default:
 				report(driver.SeverityError, "ports", errUnknownPort(label, known))
 			}
 		}
@@ -82,6 +104,9 @@ func CheckTask(g *cluster.TaskGroup, t *cluster.Task) []driver.ConfigError {
 			report(driver.SeverityError, "volumes", fmt.Errorf("%q %w", text, err))
 		} else if err == nil && c.VolumeDriver == "" {
 			report(driver.SeverityWarning, "volumes", checkEphemeralSource(t, text, source, target))
+		}
+		if slices.Contains(bindModes(text), "U") {
+			report(driver.SeverityWarning, "volumes", fmt.Errorf("mode U of %q gives the task's user only the directory itself, and only if root owns it: change the owner of existing files yourself", text))
 		}
 	}
 	for _, list := range []struct {

@@ -19,6 +19,7 @@ type taskConfig struct {
 	Ports        []string          `config:"ports"`
 	PortMap      map[string]string `config:"port_map"` // container port by port label
 	NetworkMode  string            `config:"network_mode"`
+	MACAddress   string            `config:"mac_address"`
 	Hostname     string            `config:"hostname"`
 	DNSServers   []string          `config:"dns_servers"`
 	DNSSearch    []string          `config:"dns_search_domains"`
@@ -62,6 +63,7 @@ type taskConfig struct {
 	Labels           map[string]string `config:"labels"`
 	GroupAdd         []string          `config:"group_add"`
 	Healthchecks     healthConfig      `config:"healthchecks"`
+	Logging          loggingConfig     `config:"logging"`
 	ExistsAttempts   int               `config:"container_exists_attempts"`
 	CpusetCpus       string            `config:"cpuset_cpus"` // ignored, with a notice
 }
@@ -117,8 +119,8 @@ type healthConfig struct {
 // unsupportedTaskOptions are options of Nomad's docker driver that this driver does not support
 // yet.
 var unsupportedTaskOptions = []string{
-	"network_aliases", "ipv4_address", "ipv6_address", "mac_address", "advertise_ipv6_address",
-	"logging", "isolation",
+	"network_aliases", "ipv4_address", "ipv6_address", "static_ips", "advertise_ipv6_address",
+	"isolation",
 }
 
 // CheckConfig checks the option names and types of a task's config as written in a job.
@@ -133,6 +135,15 @@ func (o Options) decodeTask(t driver.Task) (taskConfig, error) {
 		return c, err
 	}
 	var errs []string
+	if err := c.applyGroupDNS(t); err != nil {
+		errs = append(errs, err.Error())
+	}
+	if _, err := parseMAC(c.MACAddress); err != nil {
+		errs = append(errs, `option "mac_address": `+err.Error())
+	}
+	if !o.selinux { // as in Docker and Podman, labels mean nothing on such a host
+		c.SecurityOpt = slices.DeleteFunc(c.SecurityOpt, isSELinuxLabel)
+	}
 	deny := func(option, value, remedy string) {
 		errs = append(errs, "option \""+option+"\": "+value+" is not allowed on this node: "+remedy)
 	}
@@ -175,6 +186,11 @@ func (o Options) decodeTask(t driver.Task) (taskConfig, error) {
 		return c, driver.Invalidf("config of task %q: %s", t.Name, strings.Join(errs, "; "))
 	}
 	return c, nil
+}
+
+// isSELinuxLabel reports whether an entry of security_opt sets or disables an SELinux label.
+func isSELinuxLabel(option string) bool {
+	return strings.HasPrefix(option, "label=") || strings.HasPrefix(option, "label:")
 }
 
 func checkPullTimeout(text string) error {

@@ -36,6 +36,7 @@ const engineLogFiles, engineLogFileSize = 3, 20 << 20
 // createOptions returns the Docker create options for a task. notice receives warnings.
 func (d *Driver) createOptions(t driver.Task, c taskConfig, image string, notice func(string)) (client.ContainerCreateOptions, error) {
 	o := d.config.Options
+	t.LogConfig.Disabled = t.LogConfig.Disabled || c.Logging.name() == logDriverNone
 	labels, err := o.labels(t, c)
 	if err != nil {
 		return client.ContainerCreateOptions{}, err
@@ -266,6 +267,9 @@ func portBindings(t driver.Task, c taskConfig) (network.PortSet, network.PortMap
 	exposed, bindings := network.PortSet{}, network.PortMap{}
 	for i, label := range labels {
 		at := slices.IndexFunc(t.Ports, func(p cluster.AllocatedPort) bool { return p.Label == label })
+		if at < 0 && options[i] == "ports" && (joinsAllocNetwork(t, c) || strings.HasPrefix(c.NetworkMode, "container:")) {
+			continue // the container publishes no ports itself
+		}
 		if at < 0 {
 			return nil, nil, driver.Invalidf("config of task %q: option %q: %w", t.Name, options[i], errUnknownPort(label, portLabels(t)))
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/distribution/reference"
 	"github.com/moby/moby/api/types/container"
 
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/image"
 )
@@ -51,6 +52,9 @@ func (c Config) Container(t driver.Task, notice func(string)) (Container, error)
 		if read.ExtraHosts, err = addHostAlias(own, t.Network, read.ExtraHosts); err != nil {
 			return Container{}, fmt.Errorf("start task %q: %w", t.Name, err)
 		}
+	}
+	if read.Logging.isExternal() {
+		notice(read.Logging.unavailable("the built-in runtime"))
 	}
 	d := &Driver{config: c}
 	create, err := d.createOptions(t, read, reference.FamiliarString(ref), notice)
@@ -113,6 +117,9 @@ func (c Container) PullPolicy() (fresh, must bool) {
 	return c.config.ForcePull || image.IsLatest(c.Ref), c.config.ForcePull
 }
 
+// DiscardsOutput reports whether the task's log driver is "none".
+func (c Container) DiscardsOutput() bool { return c.config.Logging.name() == logDriverNone }
+
 // PullTimeout returns the timeout for the image pull; 0 means none.
 func (c Container) PullTimeout() time.Duration {
 	limit, _ := parseDuration(c.config.ImagePullTimeout)
@@ -151,11 +158,27 @@ func SplitVolume(text string) (source, target string, err error) { return splitV
 
 // Attributes returns the node attributes that describe what containers are allowed.
 func (o Options) Attributes() map[string]string {
-	return map[string]string{
-		"driver.docker":                    "1",
-		"driver.docker.volumes.enabled":    fmt.Sprint(o.Volumes.Enabled),
-		"driver.docker.privileged.enabled": fmt.Sprint(o.AllowPrivileged),
+	var caps []string
+	for _, name := range o.AllowCaps {
+		caps = append(caps, strings.ToLower(capName(name)))
 	}
+	const prefix = "driver.docker."
+	attributes := map[string]string{
+		"driver.docker":                         "1",
+		prefix + "volumes.enabled":              fmt.Sprint(o.Volumes.Enabled),
+		prefix + "privileged.enabled":           fmt.Sprint(o.AllowPrivileged),
+		prefix + cluster.AttributeAllowCaps:     cluster.AttributeList(caps),
+		prefix + cluster.AttributeAllowRuntimes: cluster.AttributeList(o.AllowRuntimes),
+		prefix + cluster.AttributeSELinux:       fmt.Sprint(o.selinux),
+	}
+	modes := o.AllowedModes
+	for kind, allowed := range map[string][]string{"pid": modes.Pid, "ipc": modes.Ipc, "uts": modes.Uts, "userns": modes.Userns} {
+		attributes[prefix+cluster.AttributeAllowedModes+kind] = cluster.AttributeList(allowed)
+	}
+	if o.PidsLimit > 0 {
+		attributes[prefix+cluster.AttributePidsLimit] = fmt.Sprint(o.PidsLimit)
+	}
+	return attributes
 }
 
 // Files provides access to the files of an image.

@@ -85,6 +85,8 @@ type Driver struct {
 	// userns is true if the engine is rootless or uses userns-remap, so that its containers cannot
 	// join the host's networks.
 	userns atomic.Bool
+	// features is what the engine supports. It is nil until the engine has responded.
+	features atomic.Pointer[engineFeatures]
 	// lastDNSError is the latest reason why containers cannot resolve cluster names, or "" if they
 	// can.
 	lastDNSError atomic.Pointer[string]
@@ -181,6 +183,7 @@ func (d *Driver) Fingerprint(ctx context.Context) cluster.DriverState {
 		return state
 	}
 	d.engineSeen.Store(true)
+	state.Attributes = d.config.Options.WithSELinux(d.storeFeatures(info).selinux).Attributes()
 	d.userns.Store(slices.ContainsFunc(info.Info.SecurityOptions, func(o string) bool {
 		return strings.HasPrefix(o, "name=userns") || strings.HasPrefix(o, "name=rootless")
 	}))
@@ -196,7 +199,7 @@ func (d *Driver) Fingerprint(ctx context.Context) cluster.DriverState {
 
 // Start implements driver.Driver.
 func (d *Driver) Start(ctx context.Context, t driver.Task, notice func(string)) error {
-	c, ref, err := d.config.Options.parseTask(t)
+	c, ref, err := d.parseTask(ctx, t)
 	if err != nil {
 		return err
 	}
@@ -254,9 +257,13 @@ func (d *Driver) prepareCreate(ctx context.Context, t driver.Task, c taskConfig,
 	if c.CpusetCpus != "" {
 		notes = append(notes, "option \"cpuset_cpus\" is ignored: the task's resources block assigns cores")
 	}
-	if len(notes) > 0 && notice != nil {
-		notice(strings.Join(notes, "; "))
+	if err := rejectMountFlags(t, create.HostConfig); err != nil {
+		return create, err
 	}
+	if note := d.setLogDriver(c.Logging, create.HostConfig); note != "" {
+		notes = append(notes, note)
+	}
+	driver.Warn(notice, strings.Join(notes, "; "))
 	localRef, err := d.ensureImage(ctx, t, c, ref, reserved, notice)
 	if err != nil {
 		return create, err
@@ -265,6 +272,7 @@ func (d *Driver) prepareCreate(ctx context.Context, t driver.Task, c taskConfig,
 	moveExecTmpfs(create.HostConfig)
 	if !joinsAllocNetwork(t, c) {
 		d.setResolvers(ctx, c, &create)
+		setMACAddress(c, &create)
 	}
 	return create, nil
 }
@@ -319,9 +327,7 @@ func (d *Driver) ensureImage(ctx context.Context, t driver.Task, c taskConfig, r
 	err = d.pull(ctx, ref, auth, local || c.ForcePull, notice)
 	if err != nil && local && !c.ForcePull && ctx.Err() == nil {
 		// Fall back to the cached "latest" image if the pull fails.
-		if notice != nil {
-			notice("using the cached image: " + err.Error())
-		}
+		driver.Warn(notice, "using the cached image: "+err.Error())
 		return localRef, nil
 	}
 	if err = image.SuggestPushed(ctx, d.config.Neighbours, t.Namespace, ref, err); err != nil {
@@ -384,7 +390,7 @@ func (d *Driver) create(ctx context.Context, t driver.Task, options client.Conta
 	for attempt := 1; ; attempt++ {
 		var created client.ContainerCreateResult
 		err := d.engine.callWithTimeout(ctx, 4*d.engine.timeout, func(ctx context.Context) (err error) {
-			created, err = d.engine.api().ContainerCreate(ctx, options)
+			created, err = d.engine.createContainer(ctx, options)
 			return err
 		})
 		if err == nil {

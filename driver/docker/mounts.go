@@ -31,6 +31,29 @@ const volumesRequiredHint = `requires plugin "docker" { config { volumes { enabl
 // volumeModes are the comma-separated modes allowed after a volume's second colon.
 var volumeModes = []string{"ro", "rw", "z", "Z", "nocopy", "shared", "rshared", "slave", "rslave", "private", "rprivate", "cached", "delegated", "consistent"}
 
+// mountFlags are Podman's volume modes that only the built-in runtime has.
+var mountFlags = []string{"noexec", "nosuid", "nodev", "U"}
+
+// bindModes returns the modes of "src:dst[:mode]".
+func bindModes(text string) []string {
+	if parts := strings.Split(text, ":"); len(parts) == 3 {
+		return strings.Split(parts[2], ",")
+	}
+	return nil
+}
+
+// rejectMountFlags returns an error for binds that Docker Engine would mount without their flags.
+func rejectMountFlags(t driver.Task, host *container.HostConfig) error {
+	for _, bind := range host.Binds {
+		for _, mode := range bindModes(bind) {
+			if slices.Contains(mountFlags, mode) {
+				return driver.Invalidf(`config of task %q: option "volumes": mode %q requires the built-in runtime, and this node uses Docker Engine: remove the mode`, t.Name, mode)
+			}
+		}
+	}
+	return nil
+}
+
 // buildMounts returns the container's mounts: the task directories, volumes and the mounts in its
 // config. Sources must be in the allocation directory unless the node allows host paths. Missing
 // directories in the allocation are created and reported to notice.
@@ -120,8 +143,10 @@ func namedVolumeMount(text, driverName string) (mount.Mount, error) {
 	if strings.Contains(source, "/") || strings.HasPrefix(source, ".") {
 		return mount.Mount{}, errors.New(`is not a volume name, which volume_driver requires: for a path, use a mount block with type = "bind"`)
 	}
-	_, mode, _ := strings.Cut(strings.TrimPrefix(text, source+":"), ":")
-	modes := strings.Split(mode, ",")
+	modes := bindModes(text)
+	if at := slices.IndexFunc(modes, func(mode string) bool { return slices.Contains(mountFlags, mode) }); at >= 0 {
+		return mount.Mount{}, fmt.Errorf("has the mode %q, which applies only to paths: remove it", modes[at])
+	}
 	return mount.Mount{Type: mount.TypeVolume, Source: source, Target: target, ReadOnly: slices.Contains(modes, "ro"),
 		VolumeOptions: &mount.VolumeOptions{NoCopy: slices.Contains(modes, "nocopy"), DriverConfig: &mount.Driver{Name: driverName}}}, nil
 }
@@ -134,7 +159,7 @@ func splitVolume(text string) (source, target string, err error) {
 	}
 	if len(parts) == 3 {
 		for _, mode := range strings.Split(parts[2], ",") {
-			if !slices.Contains(volumeModes, mode) {
+			if !slices.Contains(volumeModes, mode) && !slices.Contains(mountFlags, mode) {
 				return "", "", fmt.Errorf("has the unknown mode %q", mode)
 			}
 		}

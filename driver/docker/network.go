@@ -216,7 +216,7 @@ func mountDNSFiles(t driver.Task, c taskConfig, host *container.HostConfig) erro
 			}
 			return text + lines
 		}},
-		{"/etc/resolv.conf", t.Network.Resolv, c.rewriteResolvConf},
+		{"/etc/resolv.conf", t.Network.Resolv, c.dns().Rewrite},
 	} {
 		if f.source == "" || slices.Contains(mountTargets(host), f.path) {
 			continue
@@ -310,30 +310,27 @@ func (c taskConfig) checkLineBreaks() (errs []string) {
 	return errs
 }
 
-// rewriteResolvConf applies the task's DNS options to the text of a resolv.conf, replacing the
-// corresponding lines.
-func (c taskConfig) rewriteResolvConf(text string) string {
-	var own strings.Builder
-	replace := func(word string, values []string, each bool) {
-		if len(values) == 0 {
-			return
-		}
-		var kept strings.Builder
-		for line := range strings.Lines(text) {
-			if first, _, _ := strings.Cut(strings.TrimSpace(line), " "); first != word {
-				kept.WriteString(line)
-			}
-		}
-		text = kept.String()
-		if !each {
-			values = []string{strings.Join(values, " ")}
-		}
-		for _, value := range values {
-			fmt.Fprintf(&own, "%s %s\n", word, value)
-		}
+func (c taskConfig) dns() cluster.DNSConfig {
+	return cluster.DNSConfig{Servers: c.DNSServers, Searches: c.DNSSearch, Options: c.DNSOptions}
+}
+
+// applyGroupDNS fills the DNS options that the task does not set from the group's dns block. An
+// allocation's network and another container already provide a resolv.conf.
+func (c *taskConfig) applyGroupDNS(t driver.Task) error {
+	if t.DNS == nil || joinsAllocNetwork(t, *c) || strings.HasPrefix(c.NetworkMode, "container:") {
+		return nil
 	}
-	replace("nameserver", c.DNSServers, true)
-	replace("search", c.DNSSearch, false)
-	replace("options", c.DNSOptions, false)
-	return text + own.String()
+	if len(c.DNSServers) == 0 {
+		if _, err := parseAddrs(t.DNS.Servers); err != nil {
+			return fmt.Errorf("servers in the group's dns block: %w", err)
+		}
+		c.DNSServers = t.DNS.Servers
+	}
+	if len(c.DNSSearch) == 0 {
+		c.DNSSearch = t.DNS.Searches
+	}
+	if len(c.DNSOptions) == 0 {
+		c.DNSOptions = t.DNS.Options
+	}
+	return nil
 }

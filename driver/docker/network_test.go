@@ -37,7 +37,7 @@ func TestHostsAndResolvConf(t *testing.T) {
 		{taskConfig{DNSServers: []string{"10.0.0.1", "10.0.0.2"}}, "search example.org\noptions ndots:2\nnameserver 10.0.0.1\nnameserver 10.0.0.2\n"},
 		{taskConfig{DNSSearch: []string{"a", "b"}, DNSOptions: []string{"rotate", "ndots:1"}}, "nameserver 169.254.1.1\nsearch a b\noptions rotate ndots:1\n"},
 	} {
-		if got := test.c.rewriteResolvConf(base); got != test.want {
+		if got := test.c.dns().Rewrite(base); got != test.want {
 			t.Errorf("%+v\n%s", test.c, got)
 		}
 	}

@@ -68,6 +68,14 @@ type Options struct {
 	DisableLogCollection bool `config:"disable_log_collection"`
 	// The number of attempts to create a container while its name is in use.
 	ContainerExistsAttempts int `config:"container_exists_attempts"`
+
+	selinux bool // SELinux labels have an effect in the container runtime
+}
+
+// WithSELinux returns the options for a runtime in which SELinux labels do or do not have an effect.
+func (o Options) WithSELinux(enabled bool) Options {
+	o.selinux = enabled
+	return o
 }
 
 // The values of [Options.Engine].

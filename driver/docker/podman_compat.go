@@ -12,6 +12,7 @@ import (
 
 	"github.com/moby/moby/api/types/mount"
 
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 )
 
@@ -30,12 +31,59 @@ var optionAliases = map[string]map[string]string{
 	podman: {
 		"working_dir": "work_dir", "userns": "userns_mode", "dns": "dns_servers", "apparmor_profile": "security_opt", "selinux_opts": "security_opt", "tmpfs": "mounts",
 		"devices": "devices", "shm_size": "shm_size", "image": "image", "entrypoint": "entrypoint",
-		"init_path": "", "logging": "", "memory_reservation": "", "memory_swap": "", "memory_swappiness": "", "socket": "",
+		"static_mac": "mac_address", "network_mode": "network_mode", "volumes": "volumes", "auth": "auth", "logging": "logging",
+		"arch": "arch", "os": "os", // the scheduler picks a node of that platform
+		"variant": "", "init_path": "", "memory_reservation": "", "memory_swap": "", "memory_swappiness": "", "socket": "",
 	},
 	containerd: {
 		"cwd": "work_dir", "host_network": "network_mode", "seccomp_profile": "security_opt", "mounts": "mounts", "devices": "devices", "shm_size": "shm_size",
 		"image": "image", "entrypoint": "entrypoint", "host_dns": "", "seccomp": "",
 	},
+}
+
+// ignoredOptionHints says what applies instead of an option that has no effect.
+var ignoredOptionHints = map[string]string{
+	"auth.tls_verify":    `the node decides which registries need no valid certificate: add the registry to insecure_registries in its plugin "docker" config, or to Docker Engine's`,
+	"host_dns":           "use a dns block in the group's network",
+	"init_path":          "init = true runs the container runtime's own init process",
+	"logging":            "the output goes to the task's log files, which `cluster alloc logs` reads",
+	"memory_reservation": "set memory to the reservation and memory_max to the limit in resources",
+	"memory_swap":        "containers do not swap",
+	"memory_swappiness":  "containers do not swap",
+	"seccomp":            "Docker's default profile applies unless seccomp_profile is set",
+	"socket":             "the node's container runtime runs the task as root, not a rootless Podman: set user in the task to drop privileges",
+	"userns":             "containers use the host's user IDs: set user in the task to drop privileges",
+	"variant":            "each node pulls the variant that suits its CPU",
+}
+
+// ignoredPart returns the name of the option, or of the option within it, if this value of it has
+// no effect. Otherwise it returns "".
+func ignoredPart(option string, value any) string {
+	block := singleBlock(value)
+	switch option {
+	case "userns":
+		if value != "host" && value != "" && value != nil {
+			return option
+		}
+	case "logging":
+		if name := block["driver"]; name != nil && name != "nomad" || block["options"] != nil {
+			return option
+		}
+	case "auth":
+		if fmt.Sprint(block["tls_verify"]) == "false" {
+			return "auth.tls_verify"
+		}
+	}
+	return ""
+}
+
+// singleBlock returns the options of a block that is written once, or nil for any other value.
+func singleBlock(value any) map[string]any {
+	if list, ok := value.([]any); ok && len(list) == 1 {
+		value = list[0]
+	}
+	block, _ := value.(map[string]any)
+	return block
 }
 
 // translateConfig converts another driver's config to this driver's, and returns the options that
@@ -52,6 +100,9 @@ func translateConfig(name string, config map[string]any) (own map[string]any, ig
 			ignored = append(ignored, option)
 			continue
 		} else if differs {
+			if part := ignoredPart(option, value); part != "" {
+				ignored = append(ignored, part)
+			}
 			option, value = alias, translateValue(option, value)
 		}
 		before, one := own[option].([]any)
@@ -72,6 +123,27 @@ func translateValue(option string, value any) any {
 	case "image":
 		if text, ok := value.(string); ok {
 			return strings.TrimPrefix(text, "docker://")
+		}
+	case "arch", "os", "logging":
+		return nil
+	case "userns":
+		if value != "host" {
+			return nil
+		}
+	case "network_mode":
+		if mode, _ := value.(string); cluster.IsPodmanDefaultNetwork(mode) {
+			return nil
+		}
+	case "auth":
+		if block := maps.Clone(singleBlock(value)); block["tls_verify"] != nil {
+			if delete(block, "tls_verify"); len(block) == 0 {
+				return nil // the node's credentials apply
+			}
+			return block
+		}
+	case "volumes":
+		if _, isList := value.([]any); isList {
+			return mapStrings(value, dropDefaultModes)
 		}
 	case "entrypoint":
 		if text, ok := value.(string); ok {
@@ -104,6 +176,18 @@ func translateValue(option string, value any) any {
 		return translateMounts(value)
 	}
 	return value
+}
+
+// dropDefaultModes removes the modes of a Podman volume that only restate how Docker mounts it.
+func dropDefaultModes(volume string) any {
+	parts := strings.Split(volume, ":")
+	if len(parts) != 3 {
+		return volume
+	}
+	modes := slices.DeleteFunc(strings.Split(parts[2], ","), func(mode string) bool {
+		return slices.Contains([]string{"exec", "suid", "dev", "bind", "rbind", "copy"}, mode)
+	})
+	return strings.TrimSuffix(parts[0]+":"+parts[1]+":"+strings.Join(modes, ","), ":")
 }
 
 // mapStrings applies write to the strings in a list, and leaves other values unchanged.
@@ -241,6 +325,10 @@ func parseSize(value any) (int64, bool) {
 // translateTask returns the task with its config translated for this driver.
 func translateTask(t driver.Task) driver.Task {
 	t.Config, _ = translateConfig(t.Driver, t.Config)
+	if mode, _ := t.Config["ipc_mode"].(string); strings.HasPrefix(mode, "task:") {
+		t.Config = maps.Clone(t.Config)
+		t.Config["ipc_mode"] = "container:" + containerName(driver.Task{Name: mode[len("task:"):], AllocID: t.AllocID})
+	}
 	t.NodeConfig, _ = translateConfig(t.Driver, t.NodeConfig)
 	return t
 }

@@ -20,6 +20,11 @@ func TestTranslatePodmanAndContainerdConfig(t *testing.T) {
 			`{"image": "a", "entrypoint": ["/init"], "devices": [{"host_path": "/dev/net/tun"}], "mounts": [{"type": "tmpfs", "target": "/run", "readonly": true, "tmpfs_options": {"size": 1048576, "exec": true, "mode": "0755"}}]}`, nil},
 		{podman, `{"image": "a", "apparmor_profile": "x", "selinux_opts": ["disable"], "security_opt": ["no-new-privileges"], "logging": {"driver": "journald"}, "socket": "app1"}`,
 			`{"image": "a", "security_opt": ["no-new-privileges", "label=disable", "apparmor=x"]}`, []string{"logging", "socket"}},
+		{podman, `{"image": "a", "static_mac": "02:00:00:00:00:01", "network_mode": "slirp4netns:mtu=1400", "arch": "amd64", "os": "linux", "logging": {"driver": "nomad"},
+			"volumes": ["/a:/a:rbind,exec", "/b:/b:ro,noexec,dev"], "auth": {"tls_verify": true}}`,
+			`{"image": "a", "mac_address": "02:00:00:00:00:01", "volumes": ["/a:/a", "/b:/b:ro,noexec"]}`, nil},
+		{podman, `{"image": "a", "auth": [{"username": "u", "password": "p", "tls_verify": false}], "userns": "keep-id", "variant": "v7"}`,
+			`{"image": "a", "auth": {"username": "u", "password": "p"}}`, []string{"auth.tls_verify", "userns", "variant"}},
 		{containerd, `{"image": "a", "cwd": "/srv", "host_network": true, "mounts": [{"type": "bind", "source": "/a", "target": "/b", "options": ["rbind", "ro"]}]}`,
 			`{"image": "a", "work_dir": "/srv", "network_mode": "host", "mounts": [{"type": "bind", "source": "/a", "target": "/b", "readonly": true}]}`, nil},
 		{containerd, `{"image": "a", "host_network": false, "host_dns": true}`, `{"image": "a"}`, []string{"host_dns"}},
@@ -84,6 +89,25 @@ func TestIgnoredMountOptionsAreReported(t *testing.T) {
 		}
 		if got != c.want {
 			t.Errorf("%s: %q, want %q", c.config, got, c.want)
+		}
+	}
+}
+
+// Each option of Nomad's podman and containerd drivers is accepted, or refused by name.
+func TestNoPodmanOrContainerdOptionIsUnknown(t *testing.T) {
+	const shared = "args auth cap_add cap_drop command devices entrypoint extra_hosts hostname image image_pull_timeout pids_limit privileged readonly_rootfs shm_size sysctl "
+	for name, options := range map[string]string{
+		podman: shared + "apparmor_profile arch auth_soft_fail cpu_cfs_period cpu_hard_limit force_pull init init_path ipc_mode ipv4_address ipv6_address labels logging " +
+			"memory_reservation memory_swap memory_swappiness network_mode oom_score_adj os port_map ports security_opt selinux_opts socket static_ips static_mac " +
+			"tmpfs tty ulimit userns variant volumes working_dir",
+		containerd: shared + "cwd host_dns host_network mounts pid_mode seccomp seccomp_profile",
+	} {
+		for option := range strings.FieldsSeq(options) {
+			for _, problem := range CheckTask(new(cluster.TaskGroup), &cluster.Task{Driver: name, Config: map[string]any{option: "1"}}) {
+				if strings.Contains(problem.Text, "unknown option") {
+					t.Errorf("driver %s: %s", name, problem.Text)
+				}
+			}
 		}
 	}
 }

@@ -22,7 +22,7 @@ const labelTrial = "cluster.trial"
 
 // Prepare implements driver.Preparer. It reserves the pulled image until the task starts with it.
 func (d *Driver) Prepare(ctx context.Context, t driver.Task, notice func(string)) error {
-	c, ref, err := d.config.Options.parseTask(t)
+	c, ref, err := d.parseTask(ctx, t)
 	if err != nil {
 		return err
 	}
@@ -67,7 +67,7 @@ func (d *Driver) dryRunCreate(ctx context.Context, t driver.Task, create client.
 	config.Labels = map[string]string{labelAlloc: t.AllocID.String(), labelNode: t.NodeID.String(), labelTrial: "true"}
 	// The engine would create the volumes now, and populate empty ones from the image.
 	host.Mounts = slices.DeleteFunc(slices.Clone(host.Mounts), func(m mount.Mount) bool { return m.Type == mount.TypeVolume })
-	if string(host.NetworkMode) == pauseNetworkMode(t.AllocID.String()) { // the pause container is created only at the start
+	if host.NetworkMode.IsContainer() && strings.HasSuffix(string(host.NetworkMode), t.AllocID.String()) { // that container may not exist yet
 		host.NetworkMode = "none"
 	}
 	trial := client.ContainerCreateOptions{Name: create.Name + "-trial", Config: &config, HostConfig: &host}

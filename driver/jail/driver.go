@@ -88,6 +88,9 @@ func (d *Driver) Fingerprint(ctx context.Context) cluster.DriverState {
 			return cluster.DriverState{Detected: true, HealthDescription: err.Error()}
 		}
 	}
+	for key, value := range d.config.Options.attributes(d.config.Name) {
+		state.Attributes[name+"."+key] = value
+	}
 	for key, value := range map[string]string{".version": found.version, ".runtime": found.runtime, ".vm": found.vm} {
 		if value != "" {
 			state.Attributes[name+key] = value
@@ -110,8 +113,8 @@ func (d *Driver) Start(ctx context.Context, t driver.Task, notice func(string)) 
 	if err != nil {
 		return err
 	}
-	if withheld := d.config.Options.withholdAmbient(p.Box); len(withheld) > 0 && notice != nil {
-		notice(fmt.Sprintf(`option "cap_add": %s has no effect, because it would bypass this node's denied_host_uids or denied_host_gids`, strings.Join(withheld, ", ")))
+	if withheld := d.config.Options.withholdAmbient(p.Box); len(withheld) > 0 {
+		driver.Warn(notice, fmt.Sprintf(`option "cap_add": %s has no effect, because it would bypass this node's denied_host_uids or denied_host_gids`, strings.Join(withheld, ", ")))
 	}
 	return wrapTaskError("start", t, d.config.Processes.Start(ctx, p))
 }

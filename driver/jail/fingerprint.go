@@ -1,4 +1,4 @@
-// This file fingerprints the host's java and QEMU binaries.
+// This file fingerprints the host's java and QEMU binaries, and what the node allows.
 
 package jail
 
@@ -15,8 +15,31 @@ import (
 	"sync"
 	"time"
 
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver/container"
 )
+
+// attributes returns what tasks of the named driver are allowed, for the scheduler.
+func (o Options) attributes(name string) map[string]string {
+	if name == Exec2 {
+		return map[string]string{cluster.AttributeUnveilByTask: fmt.Sprint(o.UnveilByTask)}
+	}
+	if name != Qemu {
+		caps, _ := container.Capabilities(o.AllowCaps, []string{"ALL"})
+		if all, _ := container.Capabilities([]string{"ALL"}, nil); len(caps) == len(all) {
+			caps = []string{"ALL"}
+		}
+		return map[string]string{cluster.AttributeAllowCaps: strings.ToLower(cluster.AttributeList(caps))}
+	}
+	_, err := fileGID("/dev/kvm")
+	attributes := map[string]string{cluster.AttributeKVM: fmt.Sprint(err == nil)}
+	for key, list := range map[string][]string{cluster.AttributeAllowEmulators: o.EmulatorsAllowlist, cluster.AttributeAllowQemuArgs: o.ArgsAllowlist} {
+		if len(list) > 0 {
+			attributes[key] = cluster.AttributeList(list)
+		}
+	}
+	return attributes
+}
 
 // hostBinary caches the version of a host binary until the file changes.
 type hostBinary struct {

@@ -82,6 +82,12 @@ type ContainerChecker interface {
 	CheckContainerStart() error
 }
 
+// MountRestricter is a [ContainerRunner] that may support the NoExec, NoSuid and NoDev of mounts.
+type MountRestricter interface {
+	// RestrictsMounts reports whether it does. It must not block.
+	RestrictsMounts() bool
+}
+
 // Process describes a process to run.
 type Process struct {
 	ID           string

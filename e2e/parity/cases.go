@@ -13,9 +13,9 @@ import (
 type testCase struct {
 	name           string
 	image          string
-	config         string   // added to the config block
+	config         string   // added to the config block; LOG_SINK is a UDP address that discards logs
 	task           string   // added to the task block
-	group          string   // added to the group block
+	group          string   // added to the group block; REGISTRY is the address of the images
 	wantEnd        string   // in the format of outcome.ended; "" means "exit 0"
 	wantEndBuiltin string   // overrides wantEnd for the built-in runtime, for intended differences
 	serves         bool     // the task runs until it is stopped
@@ -65,6 +65,30 @@ func execInBackground(ctx context.Context, client *api.Client, alloc cluster.ID)
 	}
 	return nil
 }
+
+// podTask is a task "pod" that serves on its loopback interface for as long as task "it" runs.
+const podTask = `
+task "pod" {
+  driver       = "podman"
+  kill_timeout = "100ms"
+  config {
+    image      = "REGISTRY/shell:1"
+    args       = ["/bin/busybox", "nc", "-ll", "-p", "8080", "-e", "/bin/busybox", "echo", "from the pod"]
+    static_mac = "02:00:00:00:00:07"
+  }
+}
+`
+
+// callPod prints the response of podTask and the MAC address of the network.
+var callPod = script(`until busybox nc 127.0.0.1 8080 2>/dev/null; do sleep 0.1; done; cat /sys/class/net/eth0/address`)
+
+const groupDNS = "dns {\n  servers = [\"192.0.2.53\"]\n  searches = [\"example.test\"]\n}\n"
+
+var (
+	showDNS = script(`grep -E "^(nameserver|search)" /etc/resolv.conf | sort`)
+	wantDNS = []string{"start\nnameserver 192.0.2.53\nsearch example.test\n"}
+	wantPod = []string{"from the pod\n02:00:00:00:00:07\n"}
+)
 
 var testCases = []testCase{
 	// Images of all kinds, without overrides.
@@ -215,5 +239,15 @@ dns_options        = ["ndots:3"]`,
 	{name: "hostname-on-host-network", image: "plain", config: "network_mode = \"host\"\nhostname = \"me\""},
 	{name: "hostname-without-network", image: "plain", config: "network_mode = \"none\"\nhostname = \"me\""},
 	{name: "network-of-the-group", image: "plain", group: "network {\n  mode = \"bridge\"\n  hostname = \"shared\"\n  port \"http\" {\n    to = 80\n  }\n}", allowedDiffs: map[string]string{"env *_http": "each node has its own ports and addresses"}},
+	{name: "group-dns", image: "shell", config: showDNS, group: "network {\n" + groupDNS + "}", wantOutput: wantDNS},
+	{name: "group-dns-on-host-network", image: "shell", config: showDNS + `network_mode = "host"`, group: "network {\n" + groupDNS + "}", wantOutput: wantDNS},
+	{name: "group-dns-beside-bridge", image: "shell", config: showDNS + `network_mode = "host"`, group: "network {\nmode = \"bridge\"\n" + groupDNS + "}", wantOutput: wantDNS},
+	{name: "mac-address", image: "shell", config: script(`cat /sys/class/net/eth0/address`) + `mac_address = "02:00:00:00:00:01"`, wantOutput: []string{"02:00:00:00:00:01\n"}},
+	{name: "network-of-a-task", driver: "podman", image: "shell", config: callPod + `network_mode = "task:pod"`, task: "leader = true", group: podTask, wantOutput: wantPod},
+	{name: "network-of-a-container-in-bridge", image: "shell", config: callPod + `network_mode = "container:pod-${NOMAD_ALLOC_ID}"`, task: "leader = true",
+		group: podTask + `network { mode = "bridge" }`, wantOutput: wantPod},
+	{name: "unknown-port-in-bridge", image: "shell", config: script(`true`) + `ports = ["web"]`, group: `network { mode = "bridge" }`},
+	{name: "selinux-label", image: "shell", config: script(`true`) + `security_opt = ["label=type:spc_t"]`},
+	{name: "log-driver", image: "shell", config: script(`echo logged`) + "logging {\n  type = \"gelf\"\n  config {\n    gelf-address = \"udp://LOG_SINK\"\n  }\n}", wantOutput: []string{"start\nlogged\n"}},
 	{name: "port", image: "plain", config: `ports = ["http"]`, group: "network {\n  port \"http\" {\n    to = 80\n  }\n}", allowedDiffs: map[string]string{"env *_http": "each node has its own ports and addresses"}},
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net"
 	"os/exec"
 	"regexp"
 	"slices"
@@ -35,7 +36,7 @@ type outcome struct {
 const maxParallel = 6
 
 // jobFile returns the case's job, with an image from the registry.
-func (c testCase) jobFile(registry string) string {
+func (c testCase) jobFile(registry, logSink string) string {
 	return fmt.Sprintf(`
 job %q {
   type = "batch"
@@ -62,7 +63,7 @@ job %q {
     }
   }
 }
-`, c.name, c.group, cmp.Or(c.driver, "docker"), registry+"/"+c.image+":1", c.config, c.task)
+`, c.name, strings.ReplaceAll(c.group, "REGISTRY", registry), cmp.Or(c.driver, "docker"), registry+"/"+c.image+":1", strings.ReplaceAll(c.config, "LOG_SINK", logSink), c.task)
 }
 
 // run runs the case's job on the agent, stops it if it is a server, and returns its outcome.
@@ -72,7 +73,12 @@ func (a Agent) run(ctx context.Context, registry string, one testCase) (o outcom
 			err = fmt.Errorf("run %s: %w", one.name, err)
 		}
 	}()
-	job, err := a.Client.ParseJob(ctx, api.JobParseRequest{JobHCL: one.jobFile(registry), Canonicalize: true})
+	logSink, err := net.ListenPacket("udp", "127.0.0.1:0")
+	if err != nil {
+		return o, err
+	}
+	defer logSink.Close()
+	job, err := a.Client.ParseJob(ctx, api.JobParseRequest{JobHCL: one.jobFile(registry, logSink.LocalAddr().String()), Canonicalize: true})
 	if err == nil {
 		_, err = a.Client.RegisterJob(ctx, job, api.RegisterOptions{})
 	}

@@ -88,6 +88,30 @@ func TestMissingDriversWarn(t *testing.T) {
 	}
 }
 
+func TestUnrunnableOptionsWarn(t *testing.T) {
+	w := newTestAPI(t)
+	node := newNode(otherID, "two")
+	node.Drivers = map[string]cluster.DriverState{"docker": {Detected: true, Healthy: true}}
+	job := `{"Job": {"ID": "web", "TaskGroups": [{"Name": "g", "Tasks": [{"Name": "t", "Driver": "docker", "Config": {"image": "a", "runtime": "nvidia"}}]}]}}`
+	const warning = `config > runtime: no node can run this, so the group will wait for one that can: option runtime of task \"t\": nvidia requires Docker Engine; remove`
+	for _, hasEngine := range []bool{false, true} {
+		if hasEngine {
+			withEngine := *node
+			withEngine.Attributes = map[string]string{"driver.docker.version": "28.0.0", "driver.docker.runtimes": "nvidia,runc"}
+			node = &withEngine
+		}
+		if err := w.Register(context.Background(), node); err != nil {
+			t.Fatal(err)
+		}
+		for _, path := range []string{"/v1/job/web/plan", "/v1/jobs"} {
+			got := w.do("PUT", path, job)
+			if got.status != 200 || strings.Contains(strings.ReplaceAll(got.body, `\u003e`, ">"), warning) == hasEngine {
+				t.Errorf("%s, with an engine %v: %d %s", path, hasEngine, got.status, got.body)
+			}
+		}
+	}
+}
+
 // A first-release server would place such a job on any node.
 func TestNewFeaturesRequireUpgradedServers(t *testing.T) {
 	w := newUnlistenedAPI(t)

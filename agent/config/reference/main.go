@@ -130,6 +130,9 @@ func (w *tableWriter) plugin(name string, options, dev any) {
 func (w *tableWriter) options(path string, block, dev reflect.Value) {
 	for i := range block.NumField() {
 		f := block.Type().Field(i)
+		if !f.IsExported() { // not an option
+			continue
+		}
 		name := path + f.Tag.Get("config")
 		if f.Type.Kind() == reflect.Struct {
 			w.options(name+".", block.Field(i), dev.Field(i))

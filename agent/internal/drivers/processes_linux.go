@@ -27,6 +27,7 @@ var (
 	_ rawexec.NetworkJoiner    = Processes{}
 	_ rawexec.ContainerRunner  = Processes{}
 	_ rawexec.ContainerChecker = Processes{}
+	_ rawexec.MountRestricter  = Processes{}
 )
 
 // Start starts a process. If the supervisor is gone, it waits for ctx, which will be canceled soon.
@@ -52,6 +53,9 @@ func (p Processes) Networks() error { return p.Client.Networks() }
 
 // Boxes returns an error if the supervisor cannot create containers.
 func (p Processes) Boxes() error { return p.Client.Boxes() }
+
+// RestrictsMounts reports whether the supervisor supports noexec, nosuid and nodev mounts.
+func (p Processes) RestrictsMounts() bool { return p.Client.RestrictsMounts() }
 
 // CheckContainerStart starts a test container in this process, which has the supervisor's privileges.
 func (Processes) CheckContainerStart() error { return container.CheckStart() }

@@ -12,9 +12,9 @@ job "misfit" {
       config {
         image = "nginx"
         args  = "-t"
-        logging {
-          type = "json-file"
-        }
+        network_aliases = [
+          "side",
+        ]
       }
     }
     task "other" {

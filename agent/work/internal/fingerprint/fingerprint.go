@@ -70,6 +70,8 @@ func Host(c Config, id cluster.ID) *cluster.Node {
 			cluster.AttributeLifecycle: "1",
 			cluster.AttributeChecks:    "1",
 			cluster.AttributeLimits:    "1",
+
+			cluster.AttributeTaskOptions: "1",
 		},
 		Drivers: map[string]cluster.DriverState{},
 	}

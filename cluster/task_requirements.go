@@ -1,0 +1,227 @@
+// This file decides whether a node can run the options of a task, from the node's attributes.
+
+package cluster
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// AttributeTaskOptions marks nodes that publish what their drivers allow, and that support the task
+// options for which release 0.2.0 lacks support.
+const AttributeTaskOptions = "cluster.task_options"
+
+// Attributes that follow "driver.NAME." and describe what the driver can run on a node. Lists are
+// comma-separated. An allow list that is not published restricts nothing.
+const (
+	AttributeAliasOf        = "alias_of"            // the driver that runs the tasks of this name
+	AttributeJoinsNetworks  = "alloc_networks"      // "false" if tasks cannot join a bridge network
+	AttributeAllowCaps      = "allow_caps"          // lowercase, without "cap_"; may contain "all"
+	AttributeAllowRuntimes  = "allow_runtimes"      // OCI runtimes
+	AttributeAllowedModes   = "allowed_modes."      // followed by pid, ipc, uts or userns
+	AttributePidsLimit      = "pids_limit"          // the highest pids_limit of a task
+	AttributeSELinux        = "selinux"             // "true" if SELinux labels have an effect
+	AttributeMountFlags     = "mount_flags"         // "true" if volumes can be noexec, nosuid, nodev or U
+	AttributeUnveilByTask   = "unveil_by_task"      // "true" or "false"
+	AttributeAllowEmulators = "emulators_allowlist" // qemu binaries
+	AttributeAllowQemuArgs  = "args_allowlist"      // qemu options
+	AttributeKVM            = "kvm"                 // "true" or "false"
+)
+
+// AttributeList formats a list as an attribute value. An empty list is "none", because an empty
+// attribute counts as not published.
+func AttributeList(values []string) string {
+	if len(values) == 0 {
+		return "none"
+	}
+	return strings.Join(values, ",")
+}
+
+// Requirement is a setting of a task that not every node with the task's driver can run.
+type Requirement struct {
+	Task   string
+	Option string // in the task's config, or "network" or "dns" for the group's blocks
+	driver string
+	value  string // may refer to node attributes and metadata
+	check  optionCheck
+}
+
+// optionCheck returns why a node cannot run an option's value, as "problem; remedy", or "".
+type optionCheck func(value string, d nodeDriver) string
+
+// optionReasonPrefix starts the placement failure reasons of unmet requirements.
+const optionReasonPrefix = "option "
+
+// Unmet returns the placement failure reason if the node cannot run the setting, and otherwise "".
+// The reason ends with a remedy. A value that depends on the allocation counts as met unless the
+// rest of it decides the matter.
+func (r *Requirement) Unmet(n *Node) string {
+	d := nodeDriver{n, n.actualDriver(r.driver)}
+	if d.name != "docker" && slices.Contains(imageDrivers, r.driver) && r.Option != "network" {
+		return "" // a custom driver, with its own options
+	}
+	value := r.value
+	if strings.Contains(value, "${") {
+		value = Scope{node: n}.Interpolate(value)
+	}
+	if lack := r.check(value, d); lack != "" {
+		return fmt.Sprintf("%s%s of task %q: %s", optionReasonPrefix, r.Option, r.Task, lack)
+	}
+	return ""
+}
+
+// cutOptionRemedy splits the reason for an unmet requirement. Other reasons have no remedy.
+func cutOptionRemedy(reason string) (problem, remedy string) {
+	if at := strings.LastIndex(reason, "; "); at >= 0 && strings.HasPrefix(reason, optionReasonPrefix) {
+		return reason[:at], reason[at+2:]
+	}
+	return reason, ""
+}
+
+// actualDriver returns the name of the driver that runs a driver's tasks on the node. It differs for
+// podman and containerd-driver, unless the node has a custom driver of that name.
+func (n *Node) actualDriver(name string) string {
+	if name == "docker" || !slices.Contains(imageDrivers, name) {
+		return name
+	}
+	isOlderAlias := n.Attributes[AttributeTaskOptions] == "" && len(n.Drivers[name].Attributes) == 0
+	if isOlderAlias || n.Attributes["driver."+name+"."+AttributeAliasOf] == "docker" {
+		return "docker"
+	}
+	return name
+}
+
+// MountsVolumes reports whether a driver can mount volumes on the node.
+func (n *Node) MountsVolumes(driver string) bool {
+	return nodeDriver{n, n.actualDriver(driver)}.attribute(AttributeVolumes) != ""
+}
+
+// nodeDriver is a driver on a node.
+type nodeDriver struct {
+	node *Node
+	name string
+}
+
+func (d nodeDriver) attribute(key string) string {
+	return d.node.Attributes["driver."+d.name+"."+key]
+}
+
+// denies reports whether the node publishes the list, and value is known and not in it.
+func (d nodeDriver) denies(list, value string) bool {
+	allowed := d.attribute(list)
+	return allowed != "" && !strings.Contains(value, "${") && !slices.Contains(strings.Split(allowed, ","), value)
+}
+
+func (d nodeDriver) isOlder() bool { return d.node.Attributes[AttributeTaskOptions] == "" }
+
+// notAllowed returns the problem of a value that the node's plugin config does not allow.
+func (d nodeDriver) notAllowed(value, setting string) string {
+	return fmt.Sprintf("%.100s is not allowed; set %s in a node's plugin %q config", value, setting, d.name)
+}
+
+// Requirements returns the settings of the group's tasks that depend on the node.
+func (g *TaskGroup) Requirements() []Requirement {
+	var all []Requirement
+	for i := range g.Tasks {
+		list := requirementList{g: g, t: &g.Tasks[i], all: all}
+		if g.OwnNetwork() {
+			list.add("network", "", checkJoinsNetworks)
+		}
+		switch {
+		case list.t.HasImage():
+			list.addContainer()
+		case slices.Contains(isolatedDrivers, list.t.Driver):
+			list.addIsolated()
+		}
+		all = list.all
+	}
+	return all
+}
+
+// isolatedDrivers run host binaries with a private file system.
+var isolatedDrivers = []string{"exec", "exec2", "java", "qemu"}
+
+// requirementList collects the requirements of a task.
+type requirementList struct {
+	g   *TaskGroup
+	t   *Task
+	all []Requirement
+}
+
+func (l *requirementList) add(option, value string, check optionCheck) {
+	l.all = append(l.all, Requirement{Task: l.t.Name, Option: option, driver: l.t.Driver, value: value, check: check})
+}
+
+// each adds a requirement for each non-empty value of an option.
+func (l *requirementList) each(option string, check optionCheck) {
+	for _, value := range configValues(l.t.Config[option]) {
+		l.add(option, value, check)
+	}
+}
+
+// addIsolated adds the requirements of an exec, exec2, java or qemu task.
+func (l *requirementList) addIsolated() {
+	if l.g.DNS() != nil && !l.g.OwnNetwork() {
+		l.add("dns", "", needsUpgrade)
+	}
+	l.each("cap_add", checkCapability)
+	l.each("unveil", func(value string, d nodeDriver) string {
+		return when(d.attribute(AttributeUnveilByTask) == "false", d.notAllowed(value, "unveil_by_task = true"))
+	})
+	if l.t.Driver != "qemu" {
+		return
+	}
+	l.each("emulator", func(value string, d nodeDriver) string {
+		return when(d.denies(AttributeAllowEmulators, value), d.notAllowed(value, "emulators_allowlist"))
+	})
+	l.each("args", func(value string, d nodeDriver) string {
+		return when(strings.HasPrefix(value, "-") && d.denies(AttributeAllowQemuArgs, value), d.notAllowed(value, "args_allowlist"))
+	})
+	l.each("accelerator", func(value string, d nodeDriver) string {
+		return when(value == "kvm" && d.attribute(AttributeKVM) == "false", `kvm requires /dev/kvm; enable virtualization on a node, or use "tcg"`)
+	})
+}
+
+// when returns text if the condition holds, and otherwise "".
+func when(condition bool, text string) string {
+	if condition {
+		return text
+	}
+	return ""
+}
+
+func needsUpgrade(_ string, d nodeDriver) string {
+	return when(d.isOlder(), "the agent's version does not support it; upgrade a node")
+}
+
+func checkJoinsNetworks(_ string, d nodeDriver) string {
+	return when(d.attribute(AttributeJoinsNetworks) == "false", "the driver cannot join the group's network, as with a rootless or remote Docker Engine; "+
+		"use a node on which it runs as root, or remove mode from the network block")
+}
+
+func checkCapability(value string, d nodeDriver) string {
+	name := strings.TrimPrefix(strings.ToLower(value), "cap_")
+	return when(d.denies(AttributeAllowCaps, name) && d.denies(AttributeAllowCaps, "all"), d.notAllowed(value, "allow_caps"))
+}
+
+// configValues returns the non-empty values of a driver option that is a scalar or a list of them.
+func configValues(option any) (values []string) {
+	switch option := option.(type) {
+	case nil, map[string]any:
+	case []string:
+		return slices.DeleteFunc(slices.Clone(option), func(value string) bool { return value == "" })
+	case []any:
+		for _, element := range option {
+			values = append(values, configValues(element)...)
+		}
+	case float64:
+		return []string{fmt.Sprintf("%.0f", option)}
+	default:
+		return configValues([]string{fmt.Sprint(option)})
+	}
+	return values
+}
+
+// configValue returns the first of an option's values, or "".
+func configValue(option any) string { return append(configValues(option), "")[0] }

@@ -1,0 +1,25 @@
+package scheduler
+
+import (
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestTaskIsPlacedOnlyWhereItsOptionsRun(t *testing.T) {
+	w := newClusterSim()
+	w.addNode(strings.Fields("n1 driver.exec.allow_caps=chown"))
+	w.setJob("batch / web count=1")
+	w.nodes[0].Drivers["exec"] = w.nodes[0].Drivers["raw_exec"]
+	task := &w.job.TaskGroups[0].Tasks[0]
+	task.Driver, task.Config = "exec", map[string]any{"cap_add": []any{"net_admin"}}
+	plan := w.schedule()
+	reasons := plan.Eval.FailedTGAllocs["web"].Reasons("default")
+	if len(plan.Places) != 0 || !slices.Contains(reasons, `set allow_caps in a node's plugin "exec" config`) || !strings.Contains(strings.Join(reasons, ""), "option cap_add of task") {
+		t.Fatalf("placed %d allocations, with the reasons %q", len(plan.Places), reasons)
+	}
+	w.nodes[0].Attributes["driver.exec.allow_caps"] = "chown,net_admin"
+	if plan = w.schedule(); len(plan.Places) != 1 {
+		t.Errorf("placed %d allocations after the node allowed the option", len(plan.Places))
+	}
+}
