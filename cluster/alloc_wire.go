@@ -153,7 +153,7 @@ type TaskEventView struct {
 	Time           int64
 	Message        string            `json:",omitzero"`
 	DisplayMessage string            `json:",omitzero"`
-	Details        map[string]string `json:",omitempty"`
+	Details        map[string]string `json:",omitzero"`
 	Facts          *EventDetails     `json:",omitempty"`
 }
 
@@ -384,18 +384,29 @@ func (t TaskState) View() TaskStateView {
 	return v
 }
 
+// messageKeys are the keys under which Nomad's Details have the message of an event.
+var messageKeys = map[EventType]string{
+	EventDriver: "driver_message", EventDriverFailure: "driver_error", EventSetupFailure: "setup_error",
+	EventFailedValidation: "validation_error", EventTerminated: "exit_message", EventKilling: "kill_reason",
+	EventRestarting: "restart_reason", EventNotRestarting: "restart_reason", EventRestartSignaled: "restart_reason",
+	EventSignaling: "task_signal_reason", EventSiblingFailed: "failed_sibling",
+}
+
 // stringMap returns Nomad's Details map, in which every value is a string.
 func (d *EventDetails) stringMap(t EventType) map[string]string {
-	if d == nil {
-		return nil
-	}
 	m := map[string]string{}
+	if d == nil {
+		return m
+	}
 	if t == EventTerminated {
 		m["exit_code"], m["signal"] = fmt.Sprint(d.ExitCode), fmt.Sprint(d.Signal)
 		m["oom_killed"] = fmt.Sprint(d.OOMKilled)
 	}
 	if d.Message != "" {
 		m["message"] = d.Message
+		if key := messageKeys[t]; key != "" {
+			m[key] = d.Message
+		}
 	}
 	if d.StartDelay != 0 {
 		m["start_delay"] = fmt.Sprint(d.StartDelay.Nanoseconds())

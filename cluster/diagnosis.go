@@ -160,6 +160,8 @@ type DiagnosisInput struct {
 
 	BackupHosts map[ID]BackupHost // by volume ID; optional
 
+	BrokerPaused bool // pending evaluations are not scheduled
+
 	nodes          map[ID]*Node
 	allocs         map[ID]*Allocation
 	unplacedCauses map[string]*Cause // cache of unplaced, by group

@@ -71,6 +71,9 @@ func (e *DiagnosisInput) whyUnplaced(g *TaskGroup) *Cause {
 	c := &Cause{TaskGroup: g.Name, Since: e.Job.SubmitTime}
 	if eval == nil {
 		c.Code, c.Waits, c.Text = CausePlanning, true, "the allocation is about to be scheduled"
+		if planning && e.BrokerPaused {
+			c.Text = "the allocation is not scheduled: " + BrokerPausedAdvice
+		}
 		if !planning {
 			c.Text = "the allocation will be placed once the previous ones are healthy"
 			for _, waiting := range e.Evals {

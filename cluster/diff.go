@@ -130,7 +130,7 @@ func (j *Job) TaskMeta(g *TaskGroup, t *Task) map[string]string {
 }
 
 // DesiredUpdates counts what a plan does with a group's allocations. A rolling update is counted in
-// full.
+// full, up to the promotion of its canaries.
 type DesiredUpdates struct {
 	Ignore            uint64 // unchanged
 	Place             uint64 // new, not replacing a running allocation
@@ -144,6 +144,8 @@ type DesiredUpdates struct {
 	Reconnect         uint64
 	RescheduleNow     uint64 // failed, and replaced now
 	RescheduleLater   uint64 // failed, and replaced after a delay
+	// AfterPromotion is the part of Ignore that is replaced once the canaries are promoted.
+	AfterPromotion uint64 `json:",omitzero"`
 }
 
 // Disturbs reports whether the plan starts or stops any allocation.

@@ -33,7 +33,7 @@ const HeaderRequestID = "X-Request-Id"
 // Status returns the HTTP status for errors of this class.
 func (c Code) Status() int {
 	switch c {
-	case CodeInvalid:
+	case CodeInvalid, CodeRejected, CodeConflict: // Nomad clients take 409 for a variable's conflict
 		return http.StatusBadRequest
 	case CodeForbidden:
 		return http.StatusForbidden
@@ -44,7 +44,7 @@ func (c Code) Status() int {
 	case CodeTooLarge:
 		return http.StatusRequestEntityTooLarge
 	}
-	return http.StatusInternalServerError // Nomad clients expect this for refused jobs, conflicts and a missing leader
+	return http.StatusInternalServerError // as in Nomad, also for a missing leader
 }
 
 // Error is an error with a Code. Its message is complete, and callers print it unchanged.
@@ -70,3 +70,21 @@ func CodeOf(err error) Code {
 	}
 	return CodeInternal
 }
+
+// StatusOf returns the HTTP status for an error: that of its code, or 501 for an error from
+// [NeedsUpgrade].
+func StatusOf(err error) int {
+	code := CodeOf(err)
+	if _, ok := errors.AsType[upgradeError](err); ok && code == CodeUnavailable {
+		return http.StatusNotImplemented
+	}
+	return code.Status()
+}
+
+// NeedsUpgrade returns the error for a request that a server of an older version prevents. Its code
+// is CodeUnavailable, because a retry succeeds after the upgrade.
+func NeedsUpgrade(format string, args ...any) error {
+	return Errorf(CodeUnavailable, "%w", upgradeError{fmt.Errorf(format, args...)})
+}
+
+type upgradeError struct{ error }

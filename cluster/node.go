@@ -3,6 +3,7 @@
 package cluster
 
 import (
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -160,6 +161,7 @@ type NodeResources struct {
 	Disk           NodeDisk
 	NodeNetworks   []NodeNetwork
 	Devices        []NodeDevice `json:",omitempty"` // for API clients only; Node.Devices returns what the node reported
+	Networks       []Network    `json:",omitempty"` // for API clients only; see Node.DefaultNetworks
 	MinDynamicPort int
 	MaxDynamicPort int
 }
@@ -218,6 +220,19 @@ func (n *Node) Address() string {
 		}
 	}
 	return ""
+}
+
+// DefaultNetworks returns the node's default addresses in the older of Nomad's two forms.
+func (n *Node) DefaultNetworks() []Network {
+	var networks []Network
+	for _, network := range n.NodeResources.NodeNetworks {
+		for _, a := range network.Addresses {
+			if ip, err := netip.ParseAddr(a.Address); err == nil && a.Alias == "default" {
+				networks = append(networks, Network{Mode: network.Mode, Device: network.Device, IP: a.Address, CIDR: netip.PrefixFrom(ip, ip.BitLen()).String()})
+			}
+		}
+	}
+	return networks
 }
 
 // hasAddress reports whether the node has the address.

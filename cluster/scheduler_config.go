@@ -12,9 +12,13 @@ const (
 type SchedulerConfig struct {
 	SchedulerAlgorithm            string // empty means AlgorithmBinpack
 	MemoryOversubscriptionEnabled bool   // whether memory_max has an effect
+	PauseEvalBroker               bool   `json:",omitempty"` // no evaluation is scheduled
 	CreateIndex                   uint64
 	ModifyIndex                   uint64
 }
+
+// BrokerPausedAdvice ends the messages about work that waits because of PauseEvalBroker.
+const BrokerPausedAdvice = "the eval broker is paused: resume it with `cluster operator scheduler set-config -pause-eval-broker=false`"
 
 // PoolSchedulerConfig overrides the cluster's scheduler configuration for a node pool.
 type PoolSchedulerConfig struct {

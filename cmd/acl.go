@@ -42,6 +42,9 @@ func (app *application) aclBootstrap() *cli.Command {
 			if secret == "" && cluster.CodeOf(err) == cluster.CodeInvalid { // already bootstrapped
 				return fmt.Errorf("%w: to create another token, run `cluster acl token create -type management` as root on a server", err)
 			}
+			if cluster.CodeOf(err) == cluster.CodeInvalid && err.Error() == "invalid acl token" {
+				return fmt.Errorf("%w: expected a UUID, such as the output of `uuidgen`", err)
+			}
 			if err := c.showToken(token, err); err != nil {
 				return err
 			}

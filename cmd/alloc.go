@@ -185,7 +185,7 @@ func (app *application) allocStop() *cli.Command {
 	return app.newCommand(commandSpec{
 		name: "stop", short: "stop an allocation and schedule a replacement", args: "ID", minArgs: 1, maxArgs: 1,
 		example: "cluster alloc stop 8d3c1f7a",
-		flags:   []cli.Flag{detachFlag(), verboseFlag()},
+		flags:   []cli.Flag{detachFlag(), verboseFlag(), noShutdownDelayFlag()},
 		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
@@ -195,10 +195,15 @@ func (app *application) allocStop() *cli.Command {
 			if err != nil {
 				return err
 			}
-			resp, err := client.StopAllocation(c.ctx(), a.ID, api.Query{Namespace: a.Namespace()})
+			q := api.Query{Namespace: a.Namespace()}
+			if c.Bool("no-shutdown-delay") {
+				q = q.WithoutShutdownDelay()
+			}
+			resp, err := client.StopAllocation(c.ctx(), a.ID, q)
 			if err != nil {
 				return err
 			}
+			c.warnIfBrokerPaused(client)
 			if c.Bool("detach") {
 				c.out.Line("Evaluation ID: %s", resp.EvalID)
 				return nil

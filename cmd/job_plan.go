@@ -142,6 +142,7 @@ func (o *output) dryRun(job *cluster.Job, resp *api.JobPlanResponse) {
 	for i := range job.TaskGroups {
 		g := &job.TaskGroups[i]
 		updates := resp.Annotations.DesiredTGUpdates[g.Name]
+		updates.DestructiveUpdate += updates.AfterPromotion
 		if updates.DestructiveUpdate > 0 && g.Update != nil && g.Update.MaxParallel > 0 {
 			o.Line("- Task group %q: %s", g.Name, describeUpdate(g, updates, resp.Placements))
 		}

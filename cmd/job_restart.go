@@ -29,7 +29,7 @@ func (app *application) jobRestart() *cli.Command {
 			"allocations are not restarted).",
 		example: "cluster job restart web\ncluster job restart -batch-size 25% -batch-wait 30s web\n" +
 			"cluster job restart -group api -task server -on-error fail web\ncluster job restart -reschedule -batch-wait ask web",
-		flags: []cli.Flag{verboseFlag(),
+		flags: []cli.Flag{verboseFlag(), noShutdownDelayFlag(),
 			&cli.BoolFlag{Name: "all-tasks", Usage: "also restart tasks that have exited"},
 			&cli.StringFlag{Name: "batch-size", Value: "1", Usage: "restart `N` allocations, or N% of them, at a time (default: 1)"},
 			&cli.StringFlag{Name: "batch-wait", Value: "0", Usage: "wait `DURATION` between batches; ask prompts instead (default: 0)"},
@@ -56,6 +56,7 @@ type restartOptions struct {
 func (c *cmdContext) restartOptionsFromFlags() (r restartOptions, err error) {
 	r = restartOptions{Restart: api.Restart{Groups: c.StringSlice("group"), Tasks: c.StringSlice("task"), All: c.Bool("all-tasks"), Reschedule: c.Bool("reschedule")},
 		continueOnError: c.Bool("yes"), fullIDs: c.Bool("verbose")}
+	r.NoShutdownDelay = c.Bool("no-shutdown-delay")
 	if r.batchSize, err = parseBatchSize(c.String("batch-size")); err != nil {
 		return r, err
 	}

@@ -24,7 +24,7 @@ func (app *application) jobStop(name string) *cli.Command {
 			&cli.BoolFlag{Name: "purge", Usage: "delete the job and its history; requires the full ID or -yes"},
 			&cli.BoolFlag{Name: "yes", Usage: "do not prompt, and accept an ID prefix for stopping or purging"},
 			&cli.StringFlag{Name: "eval-priority", Usage: "evaluation priority `N`, from 1 to 100 (default: the job's priority)"},
-			&cli.BoolFlag{Name: "no-shutdown-delay", Usage: "skip the shutdown delay (the servers report if they cannot)"},
+			noShutdownDelayFlag(),
 			&cli.BoolFlag{Name: "global", Usage: "stop the job in all regions (no effect: there is only one region)"}},
 		run: stopJobs,
 	})
@@ -32,6 +32,10 @@ func (app *application) jobStop(name string) *cli.Command {
 
 func detachFlag() cli.Flag {
 	return &cli.BoolFlag{Name: "detach", Usage: "print the evaluation ID and return immediately"}
+}
+
+func noShutdownDelayFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "no-shutdown-delay", Usage: "signal the tasks without waiting for shutdown_delay; requests in flight may fail"}
 }
 
 // stopJobs stops the jobs in the arguments. If any is not found, none is stopped.
@@ -58,6 +62,7 @@ func stopJobs(c *cmdContext) error {
 		}
 		evals[i] = resp.EvalID
 	}
+	c.warnIfBrokerPaused(client)
 	return c.monitorEach(jobs, func(i int) error {
 		job := *jobs[i]
 		switch {
@@ -102,7 +107,7 @@ func (c *cmdContext) stopQuery() (api.Query, error) {
 		q.Params["eval_priority"] = []string{fmt.Sprint(priority)}
 	}
 	if c.Bool("no-shutdown-delay") {
-		q.Params["no_shutdown_delay"] = []string{"true"}
+		q = q.WithoutShutdownDelay()
 	}
 	return q, nil
 }

@@ -8,10 +8,19 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
 )
 
 var errSchedulerChanged = errors.New("update scheduler configuration: it was modified after that index: see `cluster operator scheduler get-config`")
+
+// warnIfBrokerPaused explains why an evaluation will stay pending, if the caller may read the
+// scheduler configuration.
+func (c *cmdContext) warnIfBrokerPaused(client *api.Client) {
+	if settings, err := client.SchedulerSettings(c.ctx()); err == nil && settings.PauseEvalBroker {
+		c.out.Warn("the evaluation is not scheduled: " + cluster.BrokerPausedAdvice)
+	}
+}
 
 func (app *application) schedulerGetConfig() *cli.Command {
 	return app.newCommand(commandSpec{
@@ -29,7 +38,7 @@ func (app *application) schedulerGetConfig() *cli.Command {
 				return err
 			}
 			c.out.pairs([]pair{{"Scheduler Algorithm", settings.SchedulerAlgorithm}, {"Memory Oversubscription", strconv.FormatBool(settings.MemoryOversubscriptionEnabled)},
-				{"Modify Index", strconv.FormatUint(settings.ModifyIndex, 10)}})
+				{"Pause Eval Broker", strconv.FormatBool(settings.PauseEvalBroker)}, {"Modify Index", strconv.FormatUint(settings.ModifyIndex, 10)}})
 			return nil
 		},
 	})
@@ -44,10 +53,11 @@ func (app *application) schedulerSetConfig() *cli.Command {
 		flags: []cli.Flag{
 			&cli.StringFlag{Name: "scheduler-algorithm", Usage: "algorithm `NAME`: binpack (fullest node first) or spread (emptiest node first)"},
 			&cli.BoolFlag{Name: "memory-oversubscription", Usage: "allow tasks to use more memory than they reserve, up to memory_max"},
+			&cli.BoolFlag{Name: "pause-eval-broker", Usage: "stop scheduling: no allocation is placed or replaced until this is false again"},
 			&cli.Uint64Flag{Name: "check-index", Usage: "update only if the configuration's modify index is `INDEX`"},
 			&cli.BoolFlag{Name: "preempt-system-scheduler", Hidden: true}, &cli.BoolFlag{Name: "preempt-sysbatch-scheduler", Hidden: true},
 			&cli.BoolFlag{Name: "preempt-batch-scheduler", Hidden: true}, &cli.BoolFlag{Name: "preempt-service-scheduler", Hidden: true},
-			&cli.BoolFlag{Name: "reject-job-registration", Hidden: true}, &cli.BoolFlag{Name: "pause-eval-broker", Hidden: true},
+			&cli.BoolFlag{Name: "reject-job-registration", Hidden: true},
 			&cli.IntFlag{Name: "node-limit-for-feasibility-checks", Hidden: true},
 		},
 		run: func(c *cmdContext) error {

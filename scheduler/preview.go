@@ -46,6 +46,11 @@ func (p *planner) desired() map[string]cluster.DesiredUpdates {
 			continue
 		}
 		count(a.TaskGroup, func(u *cluster.DesiredUpdates) {
+			if changes[a.ID] == changeReplace && !p.stopped[a.ID] && p.awaitsPromotion(a.TaskGroup) {
+				u.Ignore++
+				u.AfterPromotion++
+				return
+			}
 			*map[plannedChange]*uint64{changeNone: &u.Ignore, changeStop: &u.Stop, changeInPlace: &u.InPlaceUpdate, changeMigrate: &u.Migrate,
 				changeReplace: &u.DestructiveUpdate, changeDisconnect: &u.Disconnect}[changes[a.ID]]++
 		})

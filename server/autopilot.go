@@ -390,7 +390,7 @@ func (ap *autopilot) listRaftServers() (*api.RaftServers, error) {
 func checkRemovePeer(peers []raftPeer, id, self cluster.ID) error {
 	i := slices.IndexFunc(peers, func(p raftPeer) bool { return p.id == id && p.inConfig })
 	if i < 0 {
-		return cluster.Errorf(cluster.CodeNotFound, "remove server %s: not a Raft peer", id)
+		return cluster.Errorf(cluster.CodeNotFound, "remove server: id %q was not found in the Raft configuration", id)
 	}
 	voters, alive := 0, 0
 	for _, p := range peers {

@@ -583,7 +583,7 @@ func TestCheckRemovePeer(t *testing.T) {
 		want    string
 	}{
 		{"VVv", 3, ""},
-		{"VVv", 4, "not a Raft peer"},
+		{"VVv", 4, "was not found in the Raft configuration"},
 		{"VVv", 1, "it is the leader"},
 		{"VVv", 2, "it is alive"},
 		{"VVvv", 3, ""},

@@ -182,6 +182,9 @@ func (s *Server) establishLeadership(ctx context.Context) error {
 	if _, err := s.enableAllocNumbering(ctx); err != nil { // before the first allocation, if all servers support it
 		return err
 	}
+	if err := s.initDataKey(ctx); err != nil {
+		return err
+	}
 	key := metaSealedBy + s.config.Identity.ID().String()
 	if snapshot.Meta(key) != nil {
 		return nil

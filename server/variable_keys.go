@@ -1,9 +1,10 @@
-// This file re-encrypts variables after a rotation of their encryption key.
+// This file creates the key that encrypts variables, and re-encrypts them after a rotation.
 
 package server
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -11,6 +12,24 @@ import (
 	"github.com/cluster/cluster/server/state"
 	"github.com/cluster/cluster/server/vars"
 )
+
+// initDataKey creates the first encryption key, so that the keyring of a new cluster has an active
+// one. If this server cannot, as without the CA key, the first write of a variable creates it. It
+// runs on the leader.
+func (s *Server) initDataKey(ctx context.Context) error {
+	sn, now := s.Snapshot(), time.Now().UnixNano()
+	if keys, _, err := vars.DataKeys(sn); err != nil || len(keys) > 0 {
+		return nil // reencryptVariables reports unreadable keys
+	}
+	_, swap, err := s.dataKeys.Rotate(sn, now)
+	if err != nil {
+		return nil // maintainCAKey logs the problem
+	}
+	if _, err := s.Apply(ctx, &state.SwapMeta{At: now, Swaps: []state.MetaSwap{swap}}); err != nil {
+		return fmt.Errorf("write data key: %w", err)
+	}
+	return nil
+}
 
 // reencryptVariables re-encrypts variables after a key rotation, and deletes keys that are no
 // longer used. It resumes the work of a previous leader.

@@ -57,3 +57,11 @@ func TestKeyRotationReencryptsVariables(t *testing.T) {
 		t.Errorf("a variable is stored by a key that has gone: %v", err)
 	}
 }
+
+func TestNewClusterHasOneDataKey(t *testing.T) {
+	t.Parallel()
+	l := startServer(t, t.TempDir())
+	if keys, _, err := vars.DataKeys(l.Snapshot()); err != nil || len(keys) != 1 {
+		t.Errorf("%d keys, %v", len(keys), err)
+	}
+}

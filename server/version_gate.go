@@ -65,5 +65,5 @@ func checkPeerSupports(server raftPeer, m cluster.Member, needs state.Kind) erro
 	case m.Version == "":
 		return cluster.Errorf(cluster.CodeUnavailable, "server %s has not yet reported whether it supports this feature: start it, or remove it with \"operator raft remove-peer\"", server.id)
 	}
-	return cluster.Errorf(cluster.CodeUnavailable, "server %s runs version %s, which does not support this feature: upgrade it first", cmp.Or(m.Name, server.id.String()), m.Version)
+	return cluster.NeedsUpgrade("server %s runs version %s, which does not support this feature: upgrade it first", cmp.Or(m.Name, server.id.String()), m.Version)
 }

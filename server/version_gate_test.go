@@ -28,6 +28,9 @@ func TestNewCommandsRejectedWithOlderServers(t *testing.T) {
 		c.server.id = otherID
 		if err := checkPeerSupports(c.server, cluster.Member{Record: c.member}, state.KindLaunchJob); err != nil {
 			got = err.Error()
+			if status := cluster.StatusOf(err); cluster.CodeOf(err) != cluster.CodeUnavailable || (status == 501) != (c.member.Version != "") {
+				t.Errorf("%v: code %q, status %d", err, cluster.CodeOf(err), status)
+			}
 		}
 		if got != c.want {
 			t.Errorf("%+v, %+v: %q, want %q", c.server, c.member, got, c.want)
@@ -40,9 +43,11 @@ func TestNewCommandsRejectedWithOlderServers(t *testing.T) {
 func TestAdmissionRulesRequireServerSupport(t *testing.T) {
 	job, plain, held := newJob("web", 1, 100), &cluster.Namespace{Name: "a"}, &cluster.Namespace{Name: "a", Quota: "q"}
 	for needs, commands := range map[state.Kind][]state.Command{
-		state.KindUpsertNamespace: {&state.UpsertNamespace{Namespace: plain}},
-		state.KindRegisterJob:     {&state.RegisterJob{Job: job}},
-		state.KindWithAdmission:   {&state.UpsertNamespace{Namespace: held}, &state.WithAdmission{Change: &state.RegisterJob{Job: job}}},
+		state.KindUpsertNamespace:   {&state.UpsertNamespace{Namespace: plain}},
+		state.KindRegisterJob:       {&state.RegisterJob{Job: job}},
+		state.KindSkipShutdownDelay: {&state.SkipShutdownDelay{Stop: &state.StopAllocs{}}},
+		state.KindDeleteEvals:       {&state.DeleteEvals{}},
+		state.KindWithAdmission:     {&state.UpsertNamespace{Namespace: held}, &state.WithAdmission{Change: &state.RegisterJob{Job: job}}},
 	} {
 		for _, c := range commands {
 			if got := state.Needs(c); got != needs {

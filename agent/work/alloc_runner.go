@@ -206,6 +206,7 @@ func (r *allocRunner) desiredState() desiredState {
 	return desiredState{
 		Stop:      a.Terminal() || r.rec.Orphan || r.shuttingDown || r.rec.Fenced || r.rec.Exceeded,
 		Immediate: r.shuttingDown || r.rec.Fenced,
+		NoDelay:   a.SkipsShutdownDelay(),
 		Standby:   r.rec.Standby,
 		Blocked:   r.rec.hasPendingTask() && (r.node.mustWaitForPredecessor(a) || r.node.volumeBlocker(r.rec) != ""),
 	}

@@ -194,7 +194,7 @@ func (e *testEnv) start(dieAt int, edit ...func(*Config)) *testAgent {
 // restart requests a restart of the allocation's tasks, and reports whether the agent accepted it.
 func (n *testAgent) restart(id cluster.ID) bool {
 	run := n.node.runner(id)
-	return run != nil && run.call(context.Background(), func() error { return run.restartTasks("", "", false) }) == nil
+	return run != nil && run.call(context.Background(), func() error { return run.restartTasks("", "", false, false) }) == nil
 }
 
 // stop stops the agent and waits for it.

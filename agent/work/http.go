@@ -147,8 +147,12 @@ func (n *Node) serveRestart(run *allocRunner, w http.ResponseWriter, r *http.Req
 	if req.TaskName != "" && req.AllTasks {
 		return cluster.Errorf(cluster.CodeInvalid, "restart allocation: specify TaskName or AllTasks, not both")
 	}
+	skipDelay, err := boolParam(r.URL.Query(), "no_shutdown_delay", false)
+	if err != nil {
+		return err
+	}
 	id := commandID(r, "restart", req)
-	err := run.call(r.Context(), func() error { return run.restartTasks(id, req.TaskName, req.AllTasks) })
+	err = run.call(r.Context(), func() error { return run.restartTasks(id, req.TaskName, req.AllTasks, skipDelay) })
 	if _, seen := run.record().findCommand(id, now()); err != nil && !seen {
 		return err
 	}
@@ -157,7 +161,7 @@ func (n *Node) serveRestart(run *allocRunner, w http.ResponseWriter, r *http.Req
 
 // restartTasks restarts the named task, or all running tasks. With all, it also restarts tasks that
 // completed successfully. A repeated command ID is ignored; "" is never a repeat.
-func (r *allocRunner) restartTasks(id, only string, all bool) error {
+func (r *allocRunner) restartTasks(id, only string, all, skipDelay bool) error {
 	if _, seen := r.rec.findCommand(id, now()); seen {
 		return nil
 	}
@@ -166,7 +170,11 @@ func (r *allocRunner) restartTasks(id, only string, all bool) error {
 	}
 	rec := r.rec
 	for i := range rec.Tasks {
-		if only == "" || rec.Tasks[i].Name == only {
+		switch {
+		case only != "" && rec.Tasks[i].Name != only:
+		case skipDelay && rec.Tasks[i].isServing():
+			rec = rec.withShutdown(i, reasonRestart, now(), now())
+		default:
 			rec = rec.withUserRestart(i, all, now())
 		}
 	}
@@ -342,14 +350,25 @@ func (n *Node) serveBytes(run *allocRunner, w http.ResponseWriter, r *http.Reque
 	return nil
 }
 
+// boolParam returns the value of a boolean query parameter, or fallback if it is not set.
+func boolParam(q url.Values, name string, fallback bool) (bool, error) {
+	text := q.Get(name)
+	if text == "" {
+		return fallback, nil
+	}
+	value, err := strconv.ParseBool(text)
+	if err != nil {
+		return false, cluster.Errorf(cluster.CodeInvalid, "parameter %s must be true or false, not %.40q", name, text)
+	}
+	return value, nil
+}
+
 func parseStreamQuery(q url.Values, follow bool) (allocfs.StreamOptions, error) {
 	s := allocfs.StreamOptions{Follow: follow}
 	var err error
 	for name, into := range map[string]*bool{"follow": &s.Follow, "plain": &s.Plain} {
-		if text := q.Get(name); text != "" {
-			if *into, err = strconv.ParseBool(text); err != nil {
-				return s, cluster.Errorf(cluster.CodeInvalid, "parameter %s must be true or false, not %.40q", name, text)
-			}
+		if *into, err = boolParam(q, name, *into); err != nil {
+			return s, err
 		}
 	}
 	if text := q.Get("offset"); text != "" {
@@ -389,6 +408,11 @@ func (n *Node) serveLogs(run *allocRunner, w http.ResponseWriter, r *http.Reques
 	if err != nil {
 		return err
 	}
+	backlog, err := boolParam(query, "backlog", true)
+	if err != nil {
+		return err
+	}
+	q.WholeFile = backlog && q.Follow && q.FromEnd && q.Offset == 0 // how `nomad alloc logs -f` asks for the log so far
 	task, kind := query.Get("task"), query.Get("type")
 	switch {
 	case task == "":

@@ -41,6 +41,22 @@ func newTestAPI(t *testing.T) (*testEnv, *testAgent, *cluster.Allocation, *httpt
 	return w, n, a, server
 }
 
+func TestFollowingLogsFromTheEndStartsWithNewestFile(t *testing.T) {
+	w, _, a, server := newTestAPI(t)
+	w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop }) // so that the stream ends
+	for query, want := range map[string]string{"&follow=true": "world\n", "&follow=true&offset=2": "d\n", "&follow=true&backlog=false": "", "": ""} {
+		resp, err := http.Get(server.URL + "/v1/client/fs/logs/" + a.ID.String() + "?task=web&type=stdout&plain=true&origin=end" + query)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, err := io.ReadAll(resp.Body)
+		resp.Body.Close()
+		if string(got) != want || err != nil {
+			t.Errorf("%q: got %q, %v, want %q", query, got, err, want)
+		}
+	}
+}
+
 func TestRoutes(t *testing.T) {
 	w, n, a, server := newTestAPI(t)
 	fs, alloc, id := "/v1/client/fs/", "/v1/client/allocation/", a.ID.String()
@@ -83,7 +99,7 @@ func TestRoutes(t *testing.T) {
 		{"PUT", alloc + id + "/signal", `{"Signal"`, 400, "read request body"},
 		{"GET", alloc + id + "/restart", "", 405, "Invalid method"},
 		{"PUT", alloc + id + "/restart", `{"TaskName":"none"}`, 404, "unknown task"},
-		{"GET", alloc + id + "/gc", "", 500, "are still running"},
+		{"GET", alloc + id + "/gc", "", 400, "are still running"},
 		{"GET", "/v1/client/stats", "", 200, `"Memory":{"Total":`},
 		{"PUT", "/v1/client/metadata", `{"Meta":{"rack":"7","row":"2"}}`, 200, `{"Meta":{"rack":"7","row":"2"},"Dynamic":{"rack":"7","row":"2"},"Static":{}}`},
 		{"POST", "/v1/client/metadata", `{"Meta":{"row":null}}`, 200, `{"Meta":{"rack":"7"}`},

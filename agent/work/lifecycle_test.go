@@ -187,7 +187,7 @@ func TestRestartAllKeepsLifecycleOrder(t *testing.T) {
 		for _, all := range []bool{false, true} {
 			w.timeline = nil
 			run := n.node.runner(a.ID)
-			if err := run.call(t.Context(), func() error { return run.restartTasks("", "", all) }); err != nil {
+			if err := run.call(t.Context(), func() error { return run.restartTasks("", "", all, false) }); err != nil {
 				t.Fatal(err)
 			}
 			sleep(20 * time.Second)

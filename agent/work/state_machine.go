@@ -11,7 +11,8 @@ import (
 // desiredState is what an allocation's tasks should do now.
 type desiredState struct {
 	Stop      bool // the tasks should stop
-	Immediate bool // stop without the shutdown delay
+	Immediate bool // stop all tasks at once, without the shutdown delay and poststop tasks
+	NoDelay   bool // skip the shutdown delay, but keep the order of the lifecycle
 	Standby   bool // the tasks should prepare, but not start yet
 	Blocked   bool // the tasks must wait for another allocation on this node; see mustWaitFor
 }
@@ -143,8 +144,8 @@ func (a allocState) nextIdleStep(w desiredState, c lifecyclePhase, i int) step {
 func (a allocState) nextRunningStep(w desiredState, c lifecyclePhase, i int) step {
 	t, f, spec := a.Tasks[i], a.Ops[i], a.spec(i)
 	e, reason := t.Shutdown, c.stopReason(spec, w)
-	delay := a.shutdownDelay(i, reason)
-	if w.Immediate {
+	delay, skipDelay := a.shutdownDelay(i, reason), w.Immediate || w.NoDelay
+	if skipDelay {
 		delay = 0
 	}
 	switch {
@@ -156,7 +157,7 @@ func (a allocState) nextRunningStep(w desiredState, c lifecyclePhase, i int) ste
 		return step{}
 	case f.RetryAt > a.Now:
 		return step{Until: f.RetryAt}
-	case e.KillAt == 0 && e.SignalAt > a.Now && !w.Immediate:
+	case e.KillAt == 0 && e.SignalAt > a.Now && !skipDelay:
 		return step{Until: e.SignalAt}
 	case e.KillAt == 0 && (e.Why == reasonSibling || e.Why == reasonStop) && !w.Immediate && !c.canStop(spec):
 		return step{}

@@ -56,7 +56,7 @@ func TestHostVolumes(t *testing.T) {
 		t.Fatalf("claims: %+v, %v", bound, err)
 	}
 	_, _, err = volumes.Delete(&api.HostVolumeDeleteRequest{ID: made.ID}, nil)
-	wantError(t, "delete what is in use", err, 500, "stop the job first")
+	wantError(t, "delete what is in use", err, 400, "stop the job first")
 	if _, err := claims.Delete(bound[0].ID, nil); err != nil {
 		t.Errorf("delete claim: %v", err)
 	}

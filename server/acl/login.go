@@ -250,14 +250,15 @@ func interpolate(format string, identity Identity, extra map[string]string) (str
 	return text, lastErr
 }
 
-const defaultTokenName = "${auth_method_type}-${auth_method_name}"
+// DefaultTokenNameFormat names the tokens of an auth method without a TokenNameFormat.
+const DefaultTokenNameFormat = "${auth_method_type}-${auth_method_name}"
 
 // Bind returns the token for an identity, with the roles and policies of the matching binding
 // rules. If none binds anything, the error says why.
 func Bind(sn *state.Snapshot, m *cluster.ACLAuthMethod, identity Identity) (cluster.ACLToken, error) {
 	t := cluster.ACLToken{Type: cluster.ACLTokenClient, Global: m.TokenLocality == "global", ExpirationTTL: m.MaxTokenTTL}
 	var err error
-	t.Name, err = interpolate(cmp.Or(m.TokenNameFormat, defaultTokenName), identity, map[string]string{"auth_method_type": m.Type, "auth_method_name": m.Name})
+	t.Name, err = interpolate(cmp.Or(m.TokenNameFormat, DefaultTokenNameFormat), identity, map[string]string{"auth_method_type": m.Type, "auth_method_name": m.Name})
 	if err != nil && cluster.CodeOf(err) != cluster.CodeNotFound {
 		return t, fmt.Errorf("format token name: %w", err)
 	}

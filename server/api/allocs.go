@@ -80,8 +80,8 @@ type AllocFields struct {
 	ModifyTime         int64
 }
 
-// DesiredTransition exists for Nomad clients and is always empty: migrations are derived from the
-// node's drain.
+// DesiredTransition holds the options with which a user stopped an allocation. Only Reschedule and
+// NoShutdownDelay are ever set: migrations are derived from the node's drain.
 type DesiredTransition struct {
 	Migrate         *bool
 	Reschedule      *bool
@@ -91,9 +91,24 @@ type DesiredTransition struct {
 	MigrateDisablePlacement *bool
 }
 
+// TransitionOf returns the DesiredTransition of an allocation.
+func TransitionOf(a *cluster.Allocation) (t DesiredTransition) {
+	if a.IsRescheduledByUser() {
+		t.Reschedule = new(true)
+	}
+	if a.SkipsShutdownDelay() {
+		t.NoShutdownDelay = new(true)
+	}
+	return t
+}
+
+// WithoutShutdownDelay makes a request that stops a job, or stops or restarts an allocation, skip
+// the shutdown delay.
+func (q Query) WithoutShutdownDelay() Query { return q.with("no_shutdown_delay", "true") }
+
 // StubOf returns the list form of an allocation.
 func StubOf(a *cluster.Allocation) AllocListStub {
-	return AllocListStub{AllocFields: AllocFields(a.Stub())}
+	return AllocListStub{AllocFields: AllocFields(a.Stub()), DesiredTransition: TransitionOf(a)}
 }
 
 // AllocView is the full API form of an allocation.
@@ -104,7 +119,7 @@ type AllocView struct {
 
 // AllocViewOf returns the full API form of an allocation. n is nil if the node is unknown.
 func AllocViewOf(a *cluster.Allocation, n *cluster.Node) AllocView {
-	return AllocView{AllocationView: a.View(n)}
+	return AllocView{AllocationView: a.View(n), DesiredTransition: TransitionOf(a)}
 }
 
 // AllocStopResponse names the evaluation that replaces a stopped allocation.
@@ -184,6 +199,9 @@ func (c *Client) Logs(ctx context.Context, id cluster.ID, o LogOptions, q Query)
 	}
 	q = q.with("task", o.Task).with("type", o.Type).with("origin", o.Origin).
 		with("offset", strconv.FormatInt(o.Offset, 10)).with("follow", strconv.FormatBool(o.Follow))
+	if o.Follow && o.Origin == "end" && o.Offset == 0 {
+		q = q.with("backlog", "false") // only new output
+	}
 	body, err := c.Stream(ctx, FSLogs.URL(id.String()), q)
 	if err != nil {
 		return nil, err

@@ -154,6 +154,7 @@ func (c *Client) sendWith(ctx context.Context, method, path string, q Query, bod
 	if body != nil {
 		req.Header.Set("Content-Type", "application/json")
 	}
+	req.Header.Set(HeaderCheckNamespace, "true")
 	maps.Copy(req.Header, headers)
 	if c.config.Token != "" {
 		req.Header.Set(HeaderToken, c.config.Token)

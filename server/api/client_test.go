@@ -212,3 +212,16 @@ func TestStubsPrintEveryField(t *testing.T) {
 		}
 	}
 }
+
+func TestNodeVersionFromOlderServer(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Write([]byte(`[{"Version": "0.2.0"}]`)) }))
+	defer server.Close()
+	client, err := New(Config{Address: server.URL})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	if list, _, err := client.Nodes(t.Context(), Query{}); err != nil || list[0].Version != "0.2.0" || list[0].NomadVersion != "" {
+		t.Errorf("%+v, %v", list, err)
+	}
+}

@@ -11,6 +11,7 @@ import (
 // The routes of evaluations and deployments.
 var (
 	EvalsList        = Route{Method: "GET", Path: "/v1/evaluations", Needs: ReadJob}
+	EvalsDelete      = Route{Method: "DELETE", Path: "/v1/evaluations", Needs: Trust, Kind: Write, Global: true}
 	EvalsCount       = Route{Method: "GET", Path: "/v1/evaluations/count", Needs: ReadJob}
 	EvalRead         = Route{Method: "GET", Path: "/v1/evaluation/{eval}", Needs: ReadJob}
 	EvalAllocsList   = Route{Method: "GET", Path: "/v1/evaluation/{eval}/allocations", Needs: ReadJob}
@@ -20,13 +21,25 @@ var (
 )
 
 func evalRoutes() []Route {
-	return []Route{EvalsList, EvalsCount, EvalRead, EvalAllocsList, DeploysList, DeployRead, DeployAllocsList}
+	return []Route{EvalsList, EvalsDelete, EvalsCount, EvalRead, EvalAllocsList, DeploysList, DeployRead, DeployAllocsList}
 }
 
 // CountResponse is the response of a count.
 type CountResponse struct {
 	Count int
 	Meta
+}
+
+// EvalDeleteRequest selects the evaluations to delete, in all namespaces. Exactly one field is set.
+type EvalDeleteRequest struct {
+	EvalIDs []string // the request fails if one is unknown or still needed
+	Filter  string   // evaluations that are still needed are skipped
+}
+
+// EvalDeleteResponse has the number of deleted evaluations.
+type EvalDeleteResponse struct {
+	Count int
+	Index uint64
 }
 
 // EvaluationView is an evaluation with its related evaluations, for ?related=true.
@@ -63,6 +76,14 @@ func (c *Client) Evaluations(ctx context.Context, q Query) ([]*cluster.Evaluatio
 // Evaluation reads an evaluation.
 func (c *Client) Evaluation(ctx context.Context, id cluster.ID, q Query) (*cluster.Evaluation, Meta, error) {
 	return read[*cluster.Evaluation](ctx, c, EvalRead.URL(id.String()), q)
+}
+
+// DeleteEvaluations deletes evaluations and returns their number. The evaluation broker must be
+// paused; see SchedulerSettings.
+func (c *Client) DeleteEvaluations(ctx context.Context, req EvalDeleteRequest) (int, error) {
+	var out EvalDeleteResponse
+	_, err := c.do(ctx, EvalsDelete.Method, EvalsDelete.Path, Query{}, req, &out)
+	return out.Count, err
 }
 
 // EvaluationAllocations lists the allocations that an evaluation placed.

@@ -56,5 +56,5 @@ func (c *Client) NodePoolJobs(ctx context.Context, name string, q Query) ([]JobL
 
 // NodePoolNodes lists the nodes of a node pool.
 func (c *Client) NodePoolNodes(ctx context.Context, name string, q Query) ([]NodeListStub, Meta, error) {
-	return read[[]NodeListStub](ctx, c, NodePoolNodes.URL(name), q)
+	return c.readNodeList(ctx, NodePoolNodes.URL(name), q)
 }

@@ -39,7 +39,8 @@ type NodeListStub struct {
 	Name                  string
 	NodePool              string
 	NodeClass             string
-	Version               string
+	Version               string `json:"ClusterVersion"` // of the node's binary
+	NomadVersion          string `json:"Version"`        // the version of Nomad that it is compatible with
 	Drain                 bool
 	SchedulingEligibility string
 	Status                string
@@ -90,16 +91,27 @@ type NodeUpdateResponse struct {
 
 // Nodes lists nodes.
 func (c *Client) Nodes(ctx context.Context, q Query) ([]NodeListStub, Meta, error) {
-	return read[[]NodeListStub](ctx, c, NodesList.Path, q)
+	return c.readNodeList(ctx, NodesList.Path, q)
+}
+
+func (c *Client) readNodeList(ctx context.Context, path string, q Query) ([]NodeListStub, Meta, error) {
+	list, meta, err := read[[]NodeListStub](ctx, c, path, q)
+	for i := range list {
+		if n := &list[i]; n.Version == "" { // servers up to 0.2.0 send the binary's version under Nomad's key
+			n.Version, n.NomadVersion = n.NomadVersion, ""
+		}
+	}
+	return list, meta, err
 }
 
 // ViewOf returns the API form of a node.
 func ViewOf(n *cluster.Node) NodeView {
+	shown := *n
+	shown.NodeResources.Networks = n.DefaultNetworks()
 	if devices := n.Devices(); len(devices) > 0 {
-		shown := *n
 		shown.NodeResources.Devices = cluster.NodeDevices(devices)
-		n = &shown
 	}
+	n = &shown
 	return NodeView{Node: n, Drain: n.DrainStrategy != nil, Volumes: n.HostVolumes(), Networks: n.HostNetworks()}
 }
 

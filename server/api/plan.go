@@ -57,7 +57,7 @@ const MaxPlacements = 1000
 // PlanAnnotations counts the planned changes of each group.
 type PlanAnnotations struct {
 	DesiredTGUpdates map[string]cluster.DesiredUpdates
-	PreemptedAllocs  []AllocListStub // always empty: there is no preemption
+	PreemptedAllocs  []AllocListStub // always nil: there is no preemption
 }
 
 // PlanPlacement is an allocation that would be placed. For a rolling update, only the first step is

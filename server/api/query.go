@@ -21,6 +21,10 @@ const (
 	HeaderRequestID   = cluster.HeaderRequestID
 )
 
+// HeaderCheckNamespace, set to "true", makes every request in an unknown namespace fail with
+// cluster.CodeRejected. Without it, reads find no objects there. [Client] sets it.
+const HeaderCheckNamespace = "X-Cluster-Check-Namespace"
+
 // MaxWait is the maximum and default wait time of a blocking query.
 const MaxWait = 5 * time.Minute
 

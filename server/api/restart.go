@@ -21,6 +21,8 @@ type Restart struct {
 	Tasks      []string // empty means the running tasks
 	All        bool     // include tasks that have exited
 	Reschedule bool     // stop and replace the allocations instead
+
+	NoShutdownDelay bool // skip the shutdown delay
 }
 
 // restartWaitTime is the wait time of one blocking query.
@@ -59,6 +61,9 @@ func (r *Restart) TasksOf(a AllocListStub) []string {
 // Restart restarts an allocation, and returns when it or its replacement is running.
 func (c *Client) Restart(ctx context.Context, r Restart, a AllocListStub) error {
 	q := Query{Namespace: a.Namespace}
+	if r.NoShutdownDelay {
+		q = q.WithoutShutdownDelay()
+	}
 	if r.Reschedule {
 		response, err := c.StopAllocation(ctx, a.ID, q)
 		if err != nil {

@@ -21,7 +21,6 @@ func unsupportedRoutes() []Route {
 		needs   Capability
 		paths   []string
 	}{
-		{"batch job status queries", "GET /v1/jobs returns the status and JobSummary of each job", ListJobs, []string{"/v1/jobs/statuses"}},
 		{"node identities", "nodes renew their certificates automatically", WriteNode, []string{"/v1/client/identity", "/v1/client/identity/renew"}},
 		{"pausing a task", "stop the job with DELETE /v1/job/JOB and start it again with PUT /v1/jobs", AllocLifecycle, []string{"/v1/client/allocation/{alloc}/pause"}},
 		{"node introduction tokens", "`cluster join-token client` creates a join token for new nodes", ManageAccess, []string{"/v1/acl/identity/{path}"}},
@@ -41,6 +40,5 @@ func unsupportedRoutes() []Route {
 	}
 	// These share their paths with supported reads.
 	return append(routes,
-		Route{Method: "DELETE", Path: EvalsList.Path, Needs: WriteOperator, Kind: Local, Global: true, Later: "deleting evaluations", Instead: "PUT /v1/system/gc removes finished evaluations"},
 		Route{Method: "DELETE", Path: "/v1/service/{service}", Needs: SubmitJob, Kind: Local, Global: true, Later: "deleting a service registration manually", Instead: "it is removed with its allocation: PUT /v1/allocation/ALLOC/stop"})
 }

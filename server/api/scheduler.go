@@ -15,8 +15,8 @@ var (
 
 func schedulerRoutes() []Route { return []Route{SchedulerRead, SchedulerWrite} }
 
-// SchedulerSettings is a cluster.SchedulerConfig with Nomad's additional settings, for which
-// servers accept only zero values.
+// SchedulerSettings is a cluster.SchedulerConfig with Nomad's additional settings. Servers accept
+// only their zero values, except for PauseEvalBroker, which takes the place of the embedded field.
 type SchedulerSettings struct {
 	cluster.SchedulerConfig
 	PreemptionConfig              PreemptionSettings

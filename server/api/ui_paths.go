@@ -19,3 +19,9 @@ func AllocationPage(id cluster.ID) string { return "/ui/allocations/" + id.Strin
 
 // NodePage returns the path of a node's page in the web UI.
 func NodePage(id cluster.ID) string { return "/ui/clients/" + id.String() }
+
+// HomePage returns the page that a request for the root path is redirected to. It keeps the query,
+// which can have a one-time token.
+func HomePage(requested *url.URL) string {
+	return (&url.URL{Path: "/ui/", RawQuery: requested.RawQuery}).String()
+}

@@ -225,7 +225,13 @@ func (d *Dialer) Forward(id cluster.ID, w http.ResponseWriter, r *http.Request) 
 		if err != nil {
 			return cluster.Errorf(cluster.CodeUnavailable, "request to node %s: %w", id, err)
 		}
+		if response.StatusCode == http.StatusNotImplemented {
+			return cluster.NeedsUpgrade("%s", text)
+		}
 		return cluster.Errorf(cluster.CodeUnavailable, "%s", text)
+	}
+	if code := cluster.Code(response.Header.Get(cluster.HeaderError)); response.StatusCode == http.StatusInternalServerError {
+		response.StatusCode = code.Status() // agents up to 0.2.0 send refusals with status 500
 	}
 	for name, values := range response.Header {
 		w.Header()[name] = values

@@ -62,13 +62,14 @@ func findGarbage(snapshot *state.Snapshot, now time.Time, all bool) *state.GC {
 		}
 	}
 	for eval := range snapshot.Evals() {
-		age := evalGCAge
-		if eval.Type == cluster.JobTypeBatch || eval.Type == cluster.JobTypeSysBatch {
-			age = batchEvalGCAge
-		}
-		if eval.Done() && c.isOld(eval.ModifyTime, age) {
+		if eval.Done() && c.isOld(eval.ModifyTime, evalGCAgeOf(eval.Type)) {
 			c.marked[eval.ID] = true
 			c.markEvalAllocs(eval)
+		}
+	}
+	for alloc := range snapshot.Allocs() { // those whose evaluation an operator has deleted
+		if !alloc.Occupies() && c.isOld(alloc.ModifyTime, evalGCAgeOf(alloc.Job.Type)) && snapshot.Eval(alloc.EvalID) == nil && !c.isAllocNeeded(alloc) {
+			c.marked[alloc.ID] = true
 		}
 	}
 	for deployment := range snapshot.Deployments() {
@@ -77,6 +78,14 @@ func findGarbage(snapshot *state.Snapshot, now time.Time, all bool) *state.GC {
 		}
 	}
 	return c.command()
+}
+
+// evalGCAgeOf returns how long the finished evaluations of a job type are kept.
+func evalGCAgeOf(jobType string) time.Duration {
+	if jobType == cluster.JobTypeBatch || jobType == cluster.JobTypeSysBatch {
+		return batchEvalGCAge
+	}
+	return evalGCAge
 }
 
 // garbageSet holds the objects that findGarbage has marked so far.

@@ -47,6 +47,11 @@ var gcCases = []struct {
 		w.addJob("batch", cluster.ClientComplete, false)
 		w.apply(&state.DeregisterJob{At: garbageTime, Namespace: "default", ID: "web", Purge: true})
 	}, 25 * time.Hour, false, gcCounts{allocs: 1, evals: 1, deployments: 1}},
+	{"an allocation whose evaluation was deleted", func(w *testState) {
+		w.addJob("service", cluster.ClientComplete, true)
+		w.pauseBroker(true)
+		w.apply(&state.DeleteEvals{At: garbageTime, IDs: []cluster.ID{{1}}})
+	}, 61 * time.Minute, false, gcCounts{allocs: 1, deployments: 1}},
 	{"a node that is down, for less than a day", func(w *testState) { w.downNode() }, 23 * time.Hour, false, gcCounts{}},
 	{"a node that is down, for more", func(w *testState) { w.downNode() }, 25 * time.Hour, false, gcCounts{nodes: 1}},
 	{"a node that is ready stays", func(w *testState) { w.readyNode() }, 1000 * time.Hour, true, gcCounts{}},

@@ -93,6 +93,10 @@ func (p *Planner) planEvaluations(ctx context.Context) error {
 	for ctx.Err() == nil {
 		q.collect(&p.overlay)
 		snapshot := p.config.Snapshot()
+		if snapshot.IsEvalBrokerPaused() {
+			p.awaitResume(ctx, snapshot)
+			continue
+		}
 		due, next := p.dueEvals(snapshot, q.blocked, time.Now())
 		due, next, err := p.throttleEvals(ctx, snapshot, due, next, time.Now())
 		if err != nil {
@@ -104,6 +108,12 @@ func (p *Planner) planEvaluations(ctx context.Context) error {
 			state.TableKey(state.Evals), state.TableKey(state.Nodes), state.TableKey(state.Room), state.TableKey(state.Volumes))
 	}
 	return group.Wait()
+}
+
+// awaitResume returns when the paused evaluation broker may have been resumed, or ctx is done.
+func (p *Planner) awaitResume(ctx context.Context, snapshot *state.Snapshot) {
+	p.logger.Warn("no allocation is placed or replaced", "why", cluster.BrokerPausedAdvice)
+	Await(ctx, p.store, snapshot.Index(), time.Time{}, nil, state.SchedulerConfigKey())
 }
 
 // dueEvals returns the evaluations to consider, in queue order, and the time at which more become due

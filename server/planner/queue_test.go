@@ -116,3 +116,29 @@ func TestNewJobDoesNotOvertakeWaitingJob(t *testing.T) {
 		t.Errorf("running %v, want the job that waited", got)
 	}
 }
+
+func (l *testState) pauseBroker(paused bool) {
+	swap, _ := l.Snapshot().PutSchedulerConfig(cluster.SchedulerConfig{PauseEvalBroker: paused})
+	l.apply(&state.SwapMeta{At: 1, Swaps: []state.MetaSwap{swap}})
+}
+
+func TestPausedBrokerSchedulesNothingUntilResumed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newTestState(t)
+		l.readyNode()
+		p, _ := l.planner()
+		go p.planEvaluations(t.Context())
+		synctest.Wait()
+		l.pauseBroker(true)
+		l.submit("web", 50, 1, 100)
+		synctest.Wait()
+		if got := l.occupants(); len(got) != 0 {
+			t.Fatalf("placed while paused: %v", got)
+		}
+		l.pauseBroker(false)
+		synctest.Wait()
+		if got := l.occupants(); !slices.Equal(got, []string{"web"}) {
+			t.Errorf("placed after resuming: %v", got)
+		}
+	})
+}

@@ -115,8 +115,6 @@ func checkOIDC(c *cluster.ACLAuthMethodConfig) error {
 		return errors.New("OIDCDiscoveryURL is required: it is the provider's URL")
 	case c.OIDCClientID == "":
 		return errors.New("OIDCClientID is required: it identifies this cluster to the provider")
-	case len(c.AllowedRedirectURIs) == 0:
-		return errors.New("AllowedRedirectURIs is required: for `cluster login`, include http://localhost:4649/oidc/callback")
 	}
 	return checkAssertion(c)
 }

@@ -32,6 +32,8 @@ func (c *WithAdmission) apply(w *writer) (Result, error) {
 func (sn *Snapshot) WrapForAdmission(c Command) Command {
 	var namespaces []string
 	switch c := c.(type) {
+	case *SkipShutdownDelay:
+		return &SkipShutdownDelay{Stop: sn.WrapForAdmission(c.Stop)}
 	case *RegisterJob:
 		namespaces = []string{c.Job.Namespace}
 	case *ScaleJob:
@@ -272,17 +274,5 @@ func (c *WithAdmission) encode(e *codec.Encoder) {
 }
 
 func (c *WithAdmission) decode(d *codec.Decoder) {
-	kind, version := Kind(d.Byte()), d.Byte()
-	switch kind {
-	case KindRegisterJob, KindScaleJob, KindLaunchJob, KindStopAllocs:
-	default:
-		d.Fail("%s is not subject to namespace rules", kind)
-		return
-	}
-	if version == 0 || version > kinds[kind].version {
-		d.Fail("%s has version %d, this release supports up to %d", kind, version, kinds[kind].version)
-		return
-	}
-	c.Change, d.Version = kinds[kind].make(), version
-	c.Change.decode(d)
+	c.Change = decodeWrapped(d, "is not subject to namespace rules", KindRegisterJob, KindScaleJob, KindLaunchJob, KindStopAllocs)
 }

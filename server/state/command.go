@@ -51,6 +51,9 @@ const (
 	// KindOperatorSettings is never written. A server that announces it obeys the autopilot
 	// configuration and leaves a manually managed gossip keyring alone. Both are meta values.
 	KindOperatorSettings
+	KindSkipShutdownDelay
+	// KindDeleteEvals also announces that a server obeys SchedulerConfig.PauseEvalBroker.
+	KindDeleteEvals
 	kindEnd // not a kind; add new kinds above
 )
 

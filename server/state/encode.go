@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/cluster/cluster/server/state/internal/codec"
 )
@@ -57,6 +58,8 @@ var kinds = [...]struct {
 	KindDeregisterExact:   {"DeregisterExact", 1, func() Command { return &DeregisterJob{hasModifyIndex: true} }},
 	KindEventCauses:       {"EventCauses", 0, nil}, // no version can be decoded
 	KindOperatorSettings:  {"OperatorSettings", 0, nil},
+	KindSkipShutdownDelay: {"SkipShutdownDelay", 1, func() Command { return new(SkipShutdownDelay) }},
+	KindDeleteEvals:       {"DeleteEvals", 1, func() Command { return new(DeleteEvals) }},
 }
 
 // String returns the command's name.
@@ -134,4 +137,22 @@ func decodeCommand(kind Kind, d *codec.Decoder) (Command, error) {
 		d.Fail("%d bytes left over", len(d.Buf))
 	}
 	return c, d.Err
+}
+
+// decodeWrapped decodes a command within another, after its kind and version. It fails with the
+// given complaint, and returns nil, if the kind is not allowed.
+func decodeWrapped(d *codec.Decoder, complaint string, allowed ...Kind) Command {
+	kind, version := Kind(d.Byte()), d.Byte()
+	if !slices.Contains(allowed, kind) {
+		d.Fail("%s %s", kind, complaint)
+		return nil
+	}
+	if version == 0 || version > kinds[kind].version {
+		d.Fail("%s has version %d, this release supports up to %d", kind, version, kinds[kind].version)
+		return nil
+	}
+	c := kinds[kind].make()
+	d.Version = version
+	c.decode(d)
+	return c
 }

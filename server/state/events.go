@@ -74,6 +74,8 @@ func causeOf(c Command) Kind {
 	switch c := c.(type) {
 	case *WithAdmission:
 		return causeOf(c.Change)
+	case *SkipShutdownDelay:
+		return causeOf(c.Stop)
 	case *CommitPlan:
 		return KindCommitPlan
 	case *ReportAllocs:

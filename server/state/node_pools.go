@@ -64,6 +64,12 @@ func (sn *Snapshot) SchedulerConfigOf(pool string) cluster.SchedulerConfig {
 	return config.In(own)
 }
 
+// IsEvalBrokerPaused reports whether an operator has paused scheduling.
+func (sn *Snapshot) IsEvalBrokerPaused() bool {
+	config, _ := sn.SchedulerConfig()
+	return config.PauseEvalBroker
+}
+
 // PutSchedulerConfig returns the change that stores the scheduler configuration.
 func (sn *Snapshot) PutSchedulerConfig(config cluster.SchedulerConfig) (MetaSwap, error) {
 	text, err := json.Marshal(config)

@@ -74,7 +74,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, hr *http.Request) {
 	switch {
 	case strings.HasPrefix(hr.URL.Path, "/ui/"):
 	case hr.URL.Path == "/ui", hr.URL.Path == "/" && strings.Contains(hr.Header.Get("Accept"), "text/html"):
-		http.Redirect(w, hr, "/ui/", http.StatusTemporaryRedirect)
+		http.Redirect(w, hr, api.HomePage(hr.URL), http.StatusTemporaryRedirect)
 		return
 	default:
 		h.API.ServeHTTP(w, hr)
@@ -88,6 +88,10 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, hr *http.Request) {
 	if hr.Method == http.MethodHead {
 		hr = hr.Clone(hr.Context())
 		hr.Method = http.MethodGet // net/http leaves out the body
+	}
+	if hr.Method == http.MethodGet && hr.URL.Query().Has(oneTimeParam) {
+		h.pageHandler(signInOnce).ServeHTTP(w, hr)
+		return
 	}
 	h.pages.ServeHTTP(w, hr)
 }
@@ -191,8 +195,8 @@ func (h *handler) showError(v *pageRequest, err error) {
 	v.renderStatic(status, "error", f.Title, f)
 }
 
-// statusOf returns the HTTP status of an error page. The API returns 500 for some of these codes
-// for compatibility, which would suggest a server fault.
+// statusOf returns the HTTP status of an error page. It is more specific than the API's, which
+// Nomad clients depend on.
 func statusOf(err error) int {
 	switch code := cluster.CodeOf(err); code {
 	case cluster.CodeConflict:

@@ -286,8 +286,8 @@ func describeUpdates(u cluster.DesiredUpdates) (does []string) {
 		n      uint64
 		action string
 	}{
-		{u.Place, "to create"}, {u.Canary, "to create as canary"}, {u.DestructiveUpdate, "to replace"},
-		{u.InPlaceUpdate, "to update in place"}, {u.Migrate, "to migrate"}, {u.Stop, "to stop"}, {u.Ignore, "unchanged"},
+		{u.Place, "to create"}, {u.Canary, "to create as canary"}, {u.DestructiveUpdate + u.AfterPromotion, "to replace"},
+		{u.InPlaceUpdate, "to update in place"}, {u.Migrate, "to migrate"}, {u.Stop, "to stop"}, {u.Ignore - u.AfterPromotion, "unchanged"},
 	} {
 		if one.n > 0 {
 			does = append(does, pluralize(int(one.n), "allocation", "allocations")+" "+one.action)

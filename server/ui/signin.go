@@ -125,6 +125,34 @@ func signIn(v *pageRequest) error {
 	return v.redirect(to)
 }
 
+// oneTimeParam carries a one-time token in the URL of any page, as `nomad ui -authenticate` sends it.
+const oneTimeParam = "ott"
+
+// signInOnce signs in with a one-time token, and continues to the same page without it.
+func signInOnce(v *pageRequest) error {
+	page, query := *v.URL, v.URL.Query()
+	secret := query.Get(oneTimeParam)
+	query.Del(oneTimeParam)
+	page.RawQuery = query.Encode()
+	client, err := newLocalClient(v.api, v.Request, "") // the browser's token may have expired
+	if err != nil {
+		return err
+	}
+	ctx, cancel := v.withTimeout()
+	defer cancel()
+	token, err := client.ExchangeOneTimeToken(ctx, secret)
+	if cluster.CodeOf(err) == cluster.CodeForbidden {
+		v.showSignInFor(page.RequestURI(), http.StatusForbidden, "This sign-in link has expired or was already used.")
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	v.setCookie(token.SecretID)
+	v.redirectByRefresh(page.RequestURI())
+	return nil
+}
+
 func signOut(v *pageRequest) error {
 	v.setCookie("")
 	return v.redirect("/ui/sign-in")

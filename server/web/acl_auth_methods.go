@@ -120,6 +120,9 @@ func (a aclHandler) writeAuthMethod(r *request) (writeResult, error) {
 			if err != nil || m == nil {
 				return nil, cmp.Or(err, cluster.Errorf(cluster.CodeNotFound, "ACL auth-method not found: it was deleted right after it was written"))
 			}
+			if m.Type == cluster.ACLMethodOIDC && len(m.Config.AllowedRedirectURIs) == 0 {
+				r.warnings = append(r.warnings, "AllowedRedirectURIs is empty, so every login is denied: for `cluster login`, include http://localhost:4649/oidc/callback")
+			}
 			return m.ACLAuthMethod, nil
 		},
 	})
@@ -135,6 +138,7 @@ func mergeAuthMethod(m cluster.ACLAuthMethod, before *acl.MethodRecord) cluster.
 		m.Config = cmp.Or(m.Config, before.Config)
 	}
 	m.TokenLocality = cmp.Or(m.TokenLocality, "local")
+	m.TokenNameFormat = cmp.Or(m.TokenNameFormat, acl.DefaultTokenNameFormat)
 	return m
 }
 

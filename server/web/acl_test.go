@@ -65,7 +65,7 @@ func TestInvalidACLObjectsAreRejected(t *testing.T) {
 		{"PUT", "/v1/acl/token/of-reader", `{"Type": "management", "ExpirationTTL": "1h"}`, 400, `cannot update expiration time`},
 		{"PUT", "/v1/acl/token/of-reader", `{"Type": "management", "SecretID": "00000000-0000-4000-8000-000000000001"}`, 400, `cannot update the secret`},
 		{"DELETE", "/v1/acl/token/of-nobody", "", 404, `ACL token not found`},
-		{"PUT", "/v1/acl/bootstrap", `{"BootstrapSecret": "easy"}`, 400, `invalid bootstrap token`},
+		{"PUT", "/v1/acl/bootstrap", `{"BootstrapSecret": "easy"}`, 400, `invalid acl token`},
 		{"PUT", "/v1/acl/something", `{}`, 501, `PUT /v1/acl/token creates a token`},
 		{"PUT", "/v1/acl/identity/client-introduction-token", `{}`, 501, "`cluster join-token client`"},
 	} {

@@ -4,6 +4,7 @@ package web
 
 import (
 	"iter"
+	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -65,7 +66,7 @@ func allocListResult(r *request, allocs iter.Seq[*cluster.Allocation], keys ...s
 			return fields
 		},
 		view: func(a *cluster.Allocation) api.AllocListStub {
-			stub := api.AllocListStub{AllocFields: api.AllocFields(a.StubWithoutResources())}
+			stub := api.AllocListStub{AllocFields: api.AllocFields(a.StubWithoutResources()), DesiredTransition: api.TransitionOf(a)}
 			if resources {
 				stub = api.StubOf(a)
 			}
@@ -116,25 +117,56 @@ func (h *apiHandler) stopAlloc(r *request) (writeResult, error) {
 	if err != nil {
 		return writeResult{}, err
 	}
-	if err := r.rejectUnsupportedFlags(map[string]string{
-		"no_shutdown_delay": "stopping without the shutdown delay", "reschedule": "forced rescheduling"}); err != nil {
+	reschedule, err := r.boolParam("reschedule")
+	if err != nil {
 		return writeResult{}, err
 	}
-	alloc := h.Core.Snapshot().Alloc(id)
+	sn := h.Core.Snapshot()
+	alloc := sn.Alloc(id)
 	if alloc == nil {
 		return writeResult{}, cluster.Errorf(cluster.CodeNotFound, "alloc not found")
 	}
+	skipDelay, err := r.skipsShutdownDelay(sn, slices.Values([]*cluster.Allocation{alloc}))
+	if err != nil {
+		return writeResult{}, err
+	}
+	stop := cluster.Stop{ID: id, Description: "stopped by a user"}
+	if reschedule { // it is replaced either way, also in a batch job
+		stop.Description = cluster.RescheduledByUser
+	}
 	now := time.Now()
 	eval := alloc.Job.NewEval(cluster.IDFrom(randomSeed(), 0), cluster.TriggerAllocStop, now)
-	result, err := h.Core.Apply(r.Context(), &state.StopAllocs{
-		At: now.UnixNano(), RequestID: r.requestID(),
-		Stops: []cluster.Stop{{ID: id, Description: "stopped by a user"}},
-		Evals: []cluster.Evaluation{eval},
-	})
+	result, err := h.applyStop(r, &state.StopAllocs{
+		At: now.UnixNano(), RequestID: r.requestID(), Stops: []cluster.Stop{stop}, Evals: []cluster.Evaluation{eval},
+	}, skipDelay)
 	if err != nil {
 		return writeResult{}, err
 	}
 	return writeResult{api.AllocStopResponse{EvalID: result.EvalID, Meta: api.Meta{Index: result.Index, KnownLeader: true}}, result.Index}, nil
+}
+
+// skipsShutdownDelay returns the no_shutdown_delay parameter. It fails if one of the allocations
+// runs on a node that would ignore it.
+func (r *request) skipsShutdownDelay(sn *state.Snapshot, allocs iter.Seq[*cluster.Allocation]) (bool, error) {
+	skip, err := r.boolParam("no_shutdown_delay")
+	if err != nil || !skip {
+		return false, err
+	}
+	for a := range allocs {
+		if n := sn.Node(a.NodeID); a.Occupies() && n != nil && n.Alive() && n.Attributes[cluster.AttributeSkipShutdownDelay] == "" {
+			return false, &statusError{http.StatusNotImplemented, cluster.Errorf(cluster.CodeRejected,
+				"skip the shutdown delay of allocation %s: node %s runs an older version, so nothing was changed: upgrade it, or omit -no-shutdown-delay", a.ID.Short(), n.Name)}
+		}
+	}
+	return true, nil
+}
+
+// applyStop commits a command that stops allocations or a job.
+func (h *apiHandler) applyStop(r *request, stop state.Command, skipDelay bool) (state.Result, error) {
+	if skipDelay {
+		stop = &state.SkipShutdownDelay{Stop: stop}
+	}
+	return h.Core.Apply(r.Context(), stop)
 }
 
 // nodeOfAlloc returns the node of the allocation that the path names.
@@ -144,9 +176,15 @@ func (h *apiHandler) nodeOfAlloc(r *request) (cluster.ID, error) {
 	if err != nil {
 		return cluster.ID{}, unknown
 	}
-	alloc := h.Core.Snapshot().Alloc(id)
+	sn := h.Core.Snapshot()
+	alloc := sn.Alloc(id)
 	if alloc == nil {
 		return cluster.ID{}, unknown
+	}
+	if r.route == api.AllocRestart {
+		if _, err := r.skipsShutdownDelay(sn, slices.Values([]*cluster.Allocation{alloc})); err != nil {
+			return cluster.ID{}, err
+		}
 	}
 	if r.route == api.AllocChecks {
 		r.nodePath = api.AllocNodeChecks.URL(r.arg)

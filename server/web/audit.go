@@ -27,6 +27,7 @@ var auditActions = map[api.Route]string{
 	api.JobRevert: "revert job", api.JobStable: "mark version of job", api.JobTag: "tag version of job", api.JobUntag: "untag version of job", api.JobScale: "scale job",
 	api.JobDispatch: "dispatch job", api.JobDispatchPayload: "dispatch job", api.JobPeriodicForce: "launch job",
 	api.DeployPromote: "promote deployment", api.DeployFail: "fail deployment", api.DeployPause: "pause deployment", api.DeployUnblock: "unblock deployment",
+	api.EvalsDelete:  "delete evaluations",
 	api.DeployHealth: "set health in deployment",
 	api.AllocStop:    "stop allocation", api.AllocRestart: "restart allocation", api.AllocSignal: "signal allocation", api.AllocGC: "forget allocation",
 	api.AllocCommand: "run command in allocation", api.JobAction: "run action of job",

@@ -52,6 +52,6 @@ func WriteError(w http.ResponseWriter, err error) {
 	code := cluster.CodeOf(err)
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.Header().Set(cluster.HeaderError, string(code))
-	w.WriteHeader(code.Status())
+	w.WriteHeader(cluster.StatusOf(err))
 	io.WriteString(w, err.Error())
 }

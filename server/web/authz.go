@@ -160,6 +160,9 @@ func (h *apiHandler) authorize(r *request, sn *state.Snapshot) error {
 	if (r.route == api.JobsParse || r.route == api.JobValidate) && r.query.Get("namespace") == "" { // the job names its namespace
 		within = cluster.AllNamespaces
 	}
+	if r.route.Path == api.JobStatusesList.Path && r.ContentLength != 0 { // the body names the namespaces
+		within = cluster.AllNamespaces
+	}
 	if p.authorizer.May(r.route.Needs, resource) || r.isACLFiltered() && p.authorizer.Some(r.route.Needs, within) {
 		return nil
 	}

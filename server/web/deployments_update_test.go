@@ -33,12 +33,12 @@ func TestDeploymentUpdates(t *testing.T) {
 		t.Fatalf("resume: %+v, %v", response, err)
 	}
 	path := "/v1/deployment/promote/" + id.String()
-	w.expectError("PUT", path, `{"All": true}`, 500, `Task group "app" has 0/1 healthy allocations`)
+	w.expectError("PUT", path, `{"All": true}`, 400, `Task group "app" has 0/1 healthy allocations`)
 	w.expectError("PUT", path, `{}`, 400, "set All or Groups")
 	w.expectError("PUT", path, `{"All": true, "Groups": ["app"]}`, 400, "mutually exclusive")
 	w.expectError("PUT", path, `{"All": true, "DeploymentID": "other"}`, 400, "Deployment ID does not match")
 	w.expectError("PUT", "/v1/deployment/promote/"+otherID.String(), `{"All": true}`, 404, "deployment not found")
-	w.expectError("PUT", "/v1/deployment/unblock/"+id.String(), `{}`, 500, "there is only one region")
+	w.expectError("PUT", "/v1/deployment/unblock/"+id.String(), `{}`, 400, "there is only one region")
 	w.expectError("PUT", "/v1/deployment/allocation-health/"+id.String(), `{}`, 400, "must specify at least one healthy/unhealthy allocation ID")
 	if _, err = w.client.SetDeploymentHealth(t.Context(), id, []cluster.ID{a.ID}, nil, q); err != nil || w.Snapshot().Alloc(a.ID).Health != cluster.HealthHealthy {
 		t.Fatalf("health: %v", err)
@@ -48,7 +48,7 @@ func TestDeploymentUpdates(t *testing.T) {
 		read().StatusDescription != "Deployment marked as failed - rolling back to job version 0" || response.EvalID.IsZero() {
 		t.Errorf("fail: %+v, %v: %+v", response, err, read())
 	}
-	w.expectError("PUT", "/v1/deployment/fail/"+id.String(), "", 500, "can't fail terminal deployment")
+	w.expectError("PUT", "/v1/deployment/fail/"+id.String(), "", 400, "can't fail terminal deployment")
 }
 
 func TestDeploymentUpdateRetriesOnConflict(t *testing.T) {

@@ -55,7 +55,7 @@ func collectEvidence(sn *state.Snapshot, job *cluster.Job, nodes []*cluster.Node
 	e := &cluster.DiagnosisInput{
 		Now: now, Job: job, Versions: sn.JobVersions(job.Namespace, job.ID), Evals: slices.Collect(sn.EvalsByJob(job.Namespace, job.ID)),
 		Deployments: slices.Collect(sn.DeploymentsByJob(job.Namespace, job.ID)), Allocs: slices.Collect(sn.AllocsByJob(job.Namespace, job.ID)),
-		Nodes: nodes, Node: sn.Node, Scaling: sn.ScalingEvents(job.Namespace, job.ID),
+		Nodes: nodes, Node: sn.Node, Scaling: sn.ScalingEvents(job.Namespace, job.ID), BrokerPaused: sn.IsEvalBrokerPaused(),
 	}
 	e.Evals = slices.DeleteFunc(e.Evals, func(eval *cluster.Evaluation) bool {
 		return eval.JobModifyIndex != 0 && eval.JobModifyIndex < job.CreateIndex

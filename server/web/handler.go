@@ -149,13 +149,16 @@ func (h *apiHandler) ServeHTTP(rw http.ResponseWriter, hr *http.Request) {
 			h.writeError(w, hr, cluster.Errorf(cluster.CodeInternal, "serve %s: internal error, which is a bug; see the server's log", hr.URL.Path))
 		}
 		h.httpMetrics.observe(route, w.statusCode(), time.Since(start)-w.waited)
+		if h.Logger.Enabled(hr.Context(), slog.LevelDebug) && !strings.HasPrefix(route, "/v1/internal/") {
+			h.Logger.Debug("request complete", "method", hr.Method, "path", hr.URL.Path, "status", w.statusCode(), "for", time.Since(start))
+		}
 	}()
 	if err := CheckRequest(hr); err != nil {
 		h.writeError(w, hr, err)
 		return
 	}
 	if hr.URL.Path == "/" {
-		http.Redirect(w, hr, "/ui/", http.StatusTemporaryRedirect)
+		http.Redirect(w, hr, api.HomePage(hr.URL), http.StatusTemporaryRedirect)
 		return
 	}
 	found, err := h.routes.find(hr.Method, hr.URL)

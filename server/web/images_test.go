@@ -223,7 +223,7 @@ func TestImagesRequireNamespaceCapabilities(t *testing.T) {
 		token, method, namespace string
 		want                     int
 	}{
-		{"looks", "PUT", "shop", 403}, {"runs", "PUT", "shop", 500}, {"runs", "PUT", "default", 403}, {"", "PUT", "shop", 403},
+		{"looks", "PUT", "shop", 403}, {"runs", "PUT", "shop", 400}, {"runs", "PUT", "default", 403}, {"", "PUT", "shop", 403},
 		{"looks", "DELETE", "shop", 403}, {"runs", "DELETE", "shop", 404}, {"web", "DELETE", "shop", 403},
 	} {
 		got := w.doAs(HostIdentity{Standing: Remote}, c.token, c.method, api.ImagePush.URL("docker.io/library/app:1")+"?namespace="+c.namespace, string(text))

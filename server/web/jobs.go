@@ -17,33 +17,35 @@ import (
 
 func (h *apiHandler) jobEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
-		api.JobRevert:        {write: h.revertJob},
-		api.JobStable:        {write: h.markStable},
-		api.JobTag:           {write: h.tagJob},
-		api.JobUntag:         {write: h.untagJob},
-		api.JobScale:         {write: h.scaleJob},
-		api.JobScaleState:    {read: readJobScaling},
-		api.JobsList:         {read: listJobs},
-		api.JobsRegister:     {write: h.registerJob},
-		api.JobRegister:      {write: h.registerJob},
-		api.JobPlan:          {write: h.planJob},
-		api.JobsParse:        {local: parseJob},
-		api.JobValidate:      {local: h.validateJob},
-		api.JobRead:          {read: readJob},
-		api.JobDeregister:    {write: h.deregisterJob},
-		api.JobEvaluate:      {write: h.evaluateJob},
-		api.JobVersionsList:  {read: listJobVersions},
-		api.JobAllocsList:    {read: listJobAllocs},
-		api.JobEvalsList:     {read: listJobEvals},
-		api.JobDeploysList:   {read: listJobDeployments},
-		api.JobLatestDeploy:  {read: readJobDeployment},
-		api.JobSummaryRead:   {read: readJobSummary},
-		api.JobWhyRead:       {read: h.readJobDiagnosis},
-		api.JobsConditions:   {read: h.listJobConditions},
-		api.JobsMoves:        {read: h.listMoves},
-		api.JobRebalance:     {write: h.rebalanceJob},
-		api.JobServicesList:  {read: listJobServices},
-		api.JobSubmissionGet: {read: readSubmission},
+		api.JobRevert:         {write: h.revertJob},
+		api.JobStable:         {write: h.markStable},
+		api.JobTag:            {write: h.tagJob},
+		api.JobUntag:          {write: h.untagJob},
+		api.JobScale:          {write: h.scaleJob},
+		api.JobScaleState:     {read: readJobScaling},
+		api.JobsList:          {read: listJobs},
+		api.JobStatusesList:   {read: h.listJobStatuses},
+		api.JobStatusesSelect: {read: h.listJobStatuses},
+		api.JobsRegister:      {write: h.registerJob},
+		api.JobRegister:       {write: h.registerJob},
+		api.JobPlan:           {write: h.planJob},
+		api.JobsParse:         {local: parseJob},
+		api.JobValidate:       {local: h.validateJob},
+		api.JobRead:           {read: readJob},
+		api.JobDeregister:     {write: h.deregisterJob},
+		api.JobEvaluate:       {write: h.evaluateJob},
+		api.JobVersionsList:   {read: listJobVersions},
+		api.JobAllocsList:     {read: listJobAllocs},
+		api.JobEvalsList:      {read: listJobEvals},
+		api.JobDeploysList:    {read: listJobDeployments},
+		api.JobLatestDeploy:   {read: readJobDeployment},
+		api.JobSummaryRead:    {read: readJobSummary},
+		api.JobWhyRead:        {read: h.readJobDiagnosis},
+		api.JobsConditions:    {read: h.listJobConditions},
+		api.JobsMoves:         {read: h.listMoves},
+		api.JobRebalance:      {write: h.rebalanceJob},
+		api.JobServicesList:   {read: listJobServices},
+		api.JobSubmissionGet:  {read: readSubmission},
 	}
 }
 
@@ -103,7 +105,7 @@ func readJob(r *request, sn *state.Snapshot) (readResult, error) {
 	if ports {
 		return jobResult(r, sn, func(j *cluster.Job) any { return api.JobWithPorts{Job: j, Ports: openPorts(sn, j)} }, state.JobAllocsKey(r.namespace, r.arg))
 	}
-	return jobResult(r, sn, func(j *cluster.Job) any { return j })
+	return jobResult(r, sn, jobViewOf)
 }
 
 func readJobSummary(r *request, sn *state.Snapshot) (readResult, error) {
@@ -218,21 +220,6 @@ func orEmpty[T any](s []T) []T {
 // notSupported returns the 501 error for an unsupported feature, with an alternative.
 func notSupported(what, instead string) error {
 	return &statusError{http.StatusNotImplemented, cluster.Errorf(cluster.CodeRejected, "%s: not supported in this version; %s", what, instead)}
-}
-
-// rejectUnsupportedFlags rejects boolean parameters that enable unsupported features. features maps
-// each parameter to a description.
-func (r *request) rejectUnsupportedFlags(features map[string]string) error {
-	for name, feature := range features {
-		requested, err := r.boolParam(name)
-		if err != nil {
-			return err
-		}
-		if requested {
-			return notSupported(feature, "omit "+name)
-		}
-	}
-	return nil
 }
 
 // matchesPrefix reports whether name starts with the request's prefix parameter.

@@ -31,9 +31,9 @@ func TestUnstartableTasksAreRejected(t *testing.T) {
 	with := func(options string) string {
 		return `{"Job": ` + strings.Replace(jobText("web"), `"command": "/bin/true"`, options, 1) + `}`
 	}
-	w.expectError("PUT", "/v1/jobs", with(`"wrong": 1`), 500, "it is wrong")
-	w.expectError("PUT", "/v1/job/web", with(`"later": 1`), 500, "it is later")
-	w.expectError("PUT", "/v1/jobs", strings.Replace(with(`"command": "x"`), `"Name": "main",`, `"Name": "main", "KillSignal": "SIGTREM",`, 1), 500, `unknown signal "SIGTREM"; did you mean "SIGTERM"?`)
+	w.expectError("PUT", "/v1/jobs", with(`"wrong": 1`), 400, "it is wrong")
+	w.expectError("PUT", "/v1/job/web", with(`"later": 1`), 400, "it is later")
+	w.expectError("PUT", "/v1/jobs", strings.Replace(with(`"command": "x"`), `"Name": "main",`, `"Name": "main", "KillSignal": "SIGTREM",`, 1), 400, `unknown signal "SIGTREM"; did you mean "SIGTERM"?`)
 	for _, c := range []struct {
 		route, options string
 		want           []string
@@ -60,7 +60,7 @@ func TestUnstartableTasksAreRejected(t *testing.T) {
 		}
 		w.apply(&state.RegisterJob{At: 1, Job: job})
 	}
-	w.expectError("PUT", "/v1/job/old/revert", `{"JobID": "old", "JobVersion": 0}`, 500, "it is wrong")
+	w.expectError("PUT", "/v1/job/old/revert", `{"JobID": "old", "JobVersion": 0}`, 400, "it is wrong")
 
 	newer := newNode(otherID, "two")
 	newer.Attributes = map[string]string{"cluster.version": "0.0.2"}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 	"time"
 
@@ -56,9 +55,6 @@ func registerResponse(result state.Result) api.JobRegisterResponse {
 	return response
 }
 
-// jobNotFound500 is jobNotFound with the status that existing clients expect from job updates.
-func jobNotFound500() error { return &statusError{http.StatusInternalServerError, jobNotFound()} }
-
 // revertJob registers an older version of a job as its next version.
 func (h *apiHandler) revertJob(r *request) (writeResult, error) {
 	var req api.JobRevertRequest
@@ -74,7 +70,7 @@ func (h *apiHandler) revertJob(r *request) (writeResult, error) {
 	return h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
 		job := sn.Job(r.namespace, r.arg)
 		if job == nil {
-			return writeResult{}, jobNotFound500()
+			return writeResult{}, jobNotFound()
 		}
 		if prior := req.EnforcePriorVersion; prior != nil && *prior != job.Version {
 			return writeResult{}, cluster.Errorf(cluster.CodeRejected, "Current job has version %d; enforcing version %d", job.Version, *prior)
@@ -327,7 +323,7 @@ func (h *apiHandler) evaluateJob(r *request) (writeResult, error) {
 	job := sn.Job(r.namespace, r.arg)
 	switch {
 	case job == nil:
-		return writeResult{}, jobNotFound500()
+		return writeResult{}, jobNotFound()
 	case job.IsTemplate():
 		return writeResult{}, cluster.Errorf(cluster.CodeRejected, "evaluate job %q: it is a periodic or parameterized job; evaluate one of its child jobs", job.ID)
 	}
@@ -335,7 +331,7 @@ func (h *apiHandler) evaluateJob(r *request) (writeResult, error) {
 	for a := range sn.AllocsByJob(job.Namespace, job.ID) {
 		if req.EvalOptions.ForceReschedule && a.ClientStatus == cluster.ClientFailed && a.DesiredStatus == cluster.DesiredRun &&
 			a.Details().NextAllocation.IsZero() && job.Group(a.TaskGroup) != nil {
-			stops = append(stops, cluster.Stop{ID: a.ID, Description: "rescheduled by a user"})
+			stops = append(stops, cluster.Stop{ID: a.ID, Description: cluster.RescheduledByUser})
 		}
 	}
 	now := time.Now()

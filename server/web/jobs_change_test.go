@@ -71,11 +71,11 @@ func TestRevertRejections(t *testing.T) {
 		status    int
 		text      string
 	}{
-		{"none", `{"JobVersion": 0}`, 500, "job not found"},
+		{"none", `{"JobVersion": 0}`, 404, "job not found"},
 		{"web", `{"JobID": "other", "JobVersion": 0}`, 400, "Job ID does not match"},
-		{"web", `{"JobVersion": 1}`, 500, "can't revert to current version"},
-		{"web", `{"JobVersion": 9}`, 500, `job "web" in namespace "default" at version 9 not found`},
-		{"web", `{"JobVersion": 0, "EnforcePriorVersion": 7}`, 500, "Current job has version 1; enforcing version 7"},
+		{"web", `{"JobVersion": 1}`, 400, "can't revert to current version"},
+		{"web", `{"JobVersion": 9}`, 400, `job "web" in namespace "default" at version 9 not found`},
+		{"web", `{"JobVersion": 0, "EnforcePriorVersion": 7}`, 400, "Current job has version 1; enforcing version 7"},
 		{"web", ``, 400, "Request body is empty"},
 	} {
 		w.expectError("POST", "/v1/job/"+c.job+"/revert", c.body, c.status, c.text)
@@ -209,7 +209,7 @@ func TestScaleRejections(t *testing.T) {
 		{"web", `{"Count": 0, "Target": {"Group": "app"}}`, 400, "minimum: 0 < 1"},
 		{"web", `{"Count": 5, "Target": {"Group": "app"}}`, 400, "maximum: 5 > 4"},
 		{"web", `{"Count": 3, "Error": true, "Target": {"Group": "app"}}`, 400, "must not have a count"},
-		{"web", `{"Count": 3, "JobModifyIndex": 1, "Target": {"Group": "app"}}`, 500, "conflicting job modify index"},
+		{"web", `{"Count": 3, "JobModifyIndex": 1, "Target": {"Group": "app"}}`, 400, "conflicting job modify index"},
 		{"web", `{"Count": 3, "Target": {"Group": "app", "Job": "other"}}`, 400, "Job ID does not match"},
 	} {
 		w.expectError("PUT", "/v1/job/"+c.path+"/scale", c.body, c.status, c.text)
@@ -352,7 +352,7 @@ func TestForceRescheduleReplacesFailedAllocs(t *testing.T) {
 	if a := w.Snapshot().Alloc(alloc.ID); a.DesiredStatus != cluster.DesiredStop || a.Details().DesiredDescription != "rescheduled by a user" {
 		t.Errorf("the failed instance: %+v", a)
 	}
-	w.expectError("PUT", "/v1/job/none/evaluate", "", 500, "not found")
+	w.expectError("PUT", "/v1/job/none/evaluate", "", 404, "not found")
 }
 
 func TestOversizedJobSourceIsDiscarded(t *testing.T) {

@@ -109,12 +109,12 @@ func TestDispatchRejections(t *testing.T) {
 		text       string
 	}{
 		{"/v1/job/none/dispatch", "", 404, "job not found"},
-		{"/v1/job/web/dispatch", "", 500, `dispatch job "web": not a parameterized job: it has no "parameterized" block`},
-		{"/v1/job/nightly/dispatch", "", 500, `dispatch job "nightly": not a parameterized job: it has no "parameterized" block`},
-		{"/v1/job/stopped/dispatch", "", 500, `dispatch job "stopped": the job is stopped; submit it again with "job run"`},
+		{"/v1/job/web/dispatch", "", 400, `dispatch job "web": not a parameterized job: it has no "parameterized" block`},
+		{"/v1/job/nightly/dispatch", "", 400, `dispatch job "nightly": not a parameterized job: it has no "parameterized" block`},
+		{"/v1/job/stopped/dispatch", "", 400, `dispatch job "stopped": the job is stopped; submit it again with "job run"`},
 		{"/v1/job/encode/dispatch", `{"JobID": "other"}`, 400, `Job ID does not match: the path has "encode", the body "other"`},
-		{"/v1/job/encode/dispatch", `{}`, 500, `dispatch job "encode": missing required meta keys: "input"`},
-		{"/v1/job/encode/dispatch", `{"Meta": {"input": "x", "sise": "2", "team": "red"}}`, 500, `dispatch job "encode": meta keys not allowed: "sise", "team"`},
+		{"/v1/job/encode/dispatch", `{}`, 400, `dispatch job "encode": missing required meta keys: "input"`},
+		{"/v1/job/encode/dispatch", `{"Meta": {"input": "x", "sise": "2", "team": "red"}}`, 400, `dispatch job "encode": meta keys not allowed: "sise", "team"`},
 		{"/v1/job/encode/dispatch", `{"Meta": {"input": "x"}, "Payload": "` + large + `"}`, 413,
 			`dispatch job "encode": the payload exceeds the maximum size: 16386 bytes, the limit is 16384`},
 		{"/v1/job/encode/dispatch", `{"Meta": {"input": "x"}, "Payload": "%"}`, 400, "read dispatch: illegal base64 data at input byte 0"},
@@ -123,16 +123,16 @@ func TestDispatchRejections(t *testing.T) {
 			`dispatch job "encode": the ID prefix "a b" must be at most 128 bytes, without spaces or slashes`},
 		{"/v1/job/encode/dispatch?idempotency_token=" + strings.Repeat("x", 129), `{"Meta": {"input": "x"}}`, 400,
 			`dispatch job "encode": the idempotency token is 129 bytes long, the limit is 128`},
-		{"/v1/job/needy/dispatch", "", 500, `dispatch job "needy": a payload is required`},
-		{"/v1/job/strict/dispatch/payload", "text", 500, `dispatch job "strict": a payload is not allowed`},
+		{"/v1/job/needy/dispatch", "", 400, `dispatch job "needy": a payload is required`},
+		{"/v1/job/strict/dispatch/payload", "text", 400, `dispatch job "strict": a payload is not allowed`},
 		{"/v1/job/strict/dispatch/payload", strings.Repeat("x", maxDispatch+1), 413,
 			`dispatch job "strict": the payload exceeds the maximum size: the limit is 16384 bytes`},
 		{"/v1/job/none/periodic/force", "", 404, "job not found"},
-		{"/v1/job/web/periodic/force", "", 500, `launch job "web": not a periodic job: it has no "periodic" block`},
-		{"/v1/job/both/periodic/force", "", 500, `launch job "both": it is also parameterized; force the child jobs that "job dispatch" creates instead`},
-		{"/v1/job/always/periodic/force", "", 500, `launch job "always": its schedule already uses every second of the next minute`},
-		{"/v1/job/nightly/evaluate", "", 500, `evaluate job "nightly": it is a periodic or parameterized job; evaluate one of its child jobs`},
-		{"/v1/jobs", batchText("broken", `"Periodic": {"Specs": ["30-10 * * * *"]}`), 500, `ends before it starts`},
+		{"/v1/job/web/periodic/force", "", 400, `launch job "web": not a periodic job: it has no "periodic" block`},
+		{"/v1/job/both/periodic/force", "", 400, `launch job "both": it is also parameterized; force the child jobs that "job dispatch" creates instead`},
+		{"/v1/job/always/periodic/force", "", 400, `launch job "always": its schedule already uses every second of the next minute`},
+		{"/v1/job/nightly/evaluate", "", 400, `evaluate job "nightly": it is a periodic or parameterized job; evaluate one of its child jobs`},
+		{"/v1/jobs", batchText("broken", `"Periodic": {"Specs": ["30-10 * * * *"]}`), 400, `ends before it starts`},
 	} {
 		if got := w.do("PUT", c.path, c.body); got.status != c.status || !strings.Contains(got.body, c.text) {
 			t.Errorf("%s %.100s: %d %s, want %d %s", c.path, c.body, got.status, got.body, c.status, c.text)
@@ -200,7 +200,7 @@ func TestChildJobWithLongIDCanBeUpdated(t *testing.T) {
 	if job := w.Snapshot().Job("default", launch); job.Version != 3 || job.Priority != 50 || job.TaskGroups[0].Count != 1 {
 		t.Errorf("version %d has priority %d", job.Version, job.Priority)
 	}
-	w.expectError("PUT", "/v1/jobs", batchText(launch+"x", `"ParentID": "`+id+`"`), 500, "the limit is 128")
+	w.expectError("PUT", "/v1/jobs", batchText(launch+"x", `"ParentID": "`+id+`"`), 400, "the limit is 128")
 }
 
 // A scheduled launch that was decided before a forced one must not overlap it.
@@ -238,7 +238,7 @@ func TestForceLaunchWithDisabledSchedule(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	w.expectError("PUT", "/v1/jobs", batchText("wrong", `"Periodic": {"Specs": ["30-10 * * * *"]}`), 500, "ends before it starts")
+	w.expectError("PUT", "/v1/jobs", batchText("wrong", `"Periodic": {"Specs": ["30-10 * * * *"]}`), 400, "ends before it starts")
 }
 
 func TestLaunchPermissionForcesOnlyItsPeriodicJob(t *testing.T) {

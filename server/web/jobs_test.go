@@ -226,7 +226,7 @@ func TestJobNamespaceIsUsedForAuthorization(t *testing.T) {
 
 func TestJobRegionPrecedence(t *testing.T) {
 	w := newTestAPI(t)
-	for region, want := range map[string]int{"global": 200, "": 200, "mars": 500} {
+	for region, want := range map[string]int{"global": 200, "": 200, "mars": 400} {
 		if got := w.do("PUT", "/v1/jobs", `{"Region": "`+region+`", "Job": `+jobText("web")+`}`); got.status != want {
 			t.Errorf("body's region %q: %d %s", region, got.status, got.body)
 		}
@@ -381,7 +381,7 @@ func TestPreservedCountsAreValidAndCurrent(t *testing.T) {
 		t.Fatalf("a new job: %s", got.body)
 	}
 	scale(7)
-	w.expectError("PUT", "/v1/jobs", bounded("5"), 500, "preserve counts or resources of version 1: invalid job: 1 problem:")
+	w.expectError("PUT", "/v1/jobs", bounded("5"), 400, "preserve counts or resources of version 1: invalid job: 1 problem:")
 	meanwhile := int64(8)
 	w.beforeApply = func(state.Command) {
 		if count := meanwhile; count > 0 {
@@ -398,7 +398,7 @@ func TestPreservedCountsAreValidAndCurrent(t *testing.T) {
 	meanwhile = 9
 	job := w.Snapshot().Job("default", "web")
 	enforced := strings.Replace(bounded("11"), `{`, fmt.Sprintf(`{"EnforceIndex": true, "JobModifyIndex": %d, `, job.JobModifyIndex), 1)
-	if got := w.do("PUT", "/v1/jobs", enforced); got.status != 500 || !strings.Contains(got.body, "job exists with conflicting job modify index") {
+	if got := w.do("PUT", "/v1/jobs", enforced); got.status != 400 || !strings.Contains(got.body, "job exists with conflicting job modify index") {
 		t.Errorf("overtaken: %+v", got)
 	}
 }
@@ -466,7 +466,7 @@ func TestUnsupportedSettingsWarnOrFail(t *testing.T) {
 		verb, body, want string
 		status           int
 	}{
-		{"/v1/jobs", `{"Job": ` + with(`"Multiregion": {"Regions": [{"Name": "x"}]}`) + `}`, `multiregion: the "multiregion" block is not supported yet`, 500},
+		{"/v1/jobs", `{"Job": ` + with(`"Multiregion": {"Regions": [{"Name": "x"}]}`) + `}`, `multiregion: the "multiregion" block is not supported yet`, 400},
 		{"/v1/validate/job", `{"Job": ` + with(`"Multiregion": {"Regions": [{"Name": "x"}]}, "AllAtOnce": true`) + `}`, `"ValidationErrors":null,"Error":"","Warnings":"` + refused, 200},
 		{"/v1/job/web/plan", `{"Job": ` + with(`"Multiregion": {"Regions": [{"Name": "x"}]}`) + `}`, `"Warnings":"` + refused, 200},
 		{"/v1/validate/job", `{"Job": ` + with(`"AllAtOnce": true`) + `}`, `"Warnings":"` + warned, 200},

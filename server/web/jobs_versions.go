@@ -23,14 +23,16 @@ func listJobVersions(r *request, sn *state.Snapshot) (readResult, error) {
 		return notFoundResult("job", key), nil
 	}
 	if !diffs {
-		return readResult{[]state.Key{key}, func(meta api.Meta) (any, error) { return api.JobVersions{Versions: versions, Meta: meta}, nil }}, nil
+		return readResult{[]state.Key{key}, func(meta api.Meta) (any, error) {
+			return jobVersionsViewOf(api.JobVersions{Versions: versions, Meta: meta}), nil
+		}}, nil
 	}
 	base, err := r.diffBase(versions)
 	if err != nil {
 		return readResult{}, err
 	}
 	return readResult{[]state.Key{key}, func(meta api.Meta) (any, error) {
-		return api.JobVersions{Versions: versions, Diffs: versionDiffs(versions, base), Meta: meta}, nil
+		return jobVersionsViewOf(api.JobVersions{Versions: versions, Diffs: versionDiffs(versions, base), Meta: meta}), nil
 	}}, nil
 }
 

@@ -94,12 +94,21 @@ func (h *apiHandler) register(r *request, sn *state.Snapshot, req *api.JobRegist
 	}
 	result, err := h.Core.Apply(r.Context(), command)
 	if err != nil {
-		return writeResult{}, err
+		return writeResult{}, admissionError(sn, job, err)
 	}
 	response := registerResponse(result)
 	_, variableWarnings := h.planVariables(r, sn, job)
-	response.Warnings = strings.TrimSpace(slices.Concat(job.Warnings(), kept, warnings, variableWarnings, joblint.EmptyPool(sn, job), cluster.UnknownFields(req.Job)).Lines() + "\n" + warning)
+	response.Warnings = strings.TrimSpace(slices.Concat(job.Warnings(), kept, warnings, variableWarnings, joblint.EmptyPool(sn, job), pausedBrokerWarning(sn), cluster.UnknownFields(req.Job)).Lines() + "\n" + warning)
 	return writeResult{response, result.Index}, nil
+}
+
+// admissionError returns the error with which the state rejected a job, with status 404 if the
+// job's namespace does not exist.
+func admissionError(sn *state.Snapshot, job *cluster.Job, err error) error {
+	if cluster.CodeOf(err) == cluster.CodeRejected && sn.Namespace(job.Namespace) == nil {
+		return withStatusNotFound(err)
+	}
+	return err
 }
 
 func jobIDMismatch(path string, job *cluster.Job) error {
@@ -258,9 +267,6 @@ func (h *apiHandler) deregisterJob(r *request) (writeResult, error) {
 	if err != nil {
 		return writeResult{}, err
 	}
-	if err := r.rejectUnsupportedFlags(map[string]string{"no_shutdown_delay": "stopping without the shutdown delay"}); err != nil {
-		return writeResult{}, err
-	}
 	priority, err := strconv.Atoi(cmp.Or(r.query.Get("eval_priority"), "0"))
 	if err != nil {
 		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "read eval_priority %.100q: expected a number", r.query.Get("eval_priority"))
@@ -273,6 +279,10 @@ func (h *apiHandler) deregisterJob(r *request) (writeResult, error) {
 		return deregisterResult(result), nil
 	}
 	snapshot := h.Core.Snapshot()
+	skipDelay, err := r.skipsShutdownDelay(snapshot, snapshot.AllocsByJob(r.namespace, r.arg))
+	if err != nil {
+		return writeResult{}, err
+	}
 	job := snapshot.Job(r.namespace, r.arg)
 	if job == nil {
 		index := max(snapshot.Index(), 1)
@@ -295,7 +305,7 @@ func (h *apiHandler) deregisterJob(r *request) (writeResult, error) {
 		}
 		command.Eval = &eval
 	}
-	result, err := h.Core.Apply(r.Context(), command)
+	result, err := h.applyStop(r, command, skipDelay)
 	if err != nil {
 		return writeResult{}, err
 	}

@@ -111,7 +111,7 @@ func (h *apiHandler) writeNamespace(r *request) (writeResult, error) {
 		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "write namespace %.128q: the path has %.128q; use the same name", n.Name, r.arg)
 	}
 	if !cluster.IsName(n.Name, "-") {
-		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "write namespace %.128q: the name must be 1 to 128 letters, digits and dashes", n.Name)
+		return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "write namespace: invalid name %.128q. It must be 1 to 128 letters, digits and dashes", n.Name)
 	}
 	r.auditObject("", n.Name)
 	if err := rejectUnenforced(fmt.Sprintf("namespace %q", n.Name), []unenforcedSetting{

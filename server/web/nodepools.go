@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/acl"
@@ -74,19 +75,19 @@ func readNodePool(r *request, sn *state.Snapshot) (readResult, error) {
 	if p := nodePool(sn, r.arg); p != nil {
 		return staticResult(nodePoolView(p), nodePoolKeys...), nil
 	}
-	return notFoundResult("Node pool", nodePoolKeys...), nil
+	return notFoundResult("node pool", nodePoolKeys...), nil
 }
 
 func listNodePoolJobs(r *request, sn *state.Snapshot) (readResult, error) {
 	if nodePool(sn, r.arg) == nil {
-		return notFoundResult("Node pool", nodePoolKeys...), nil
+		return notFoundResult("node pool", nodePoolKeys...), nil
 	}
 	return listJobsMatching(r, sn, func(j *cluster.Job) bool { return j.NodePool == r.arg })
 }
 
 func listNodePoolNodes(r *request, sn *state.Snapshot) (readResult, error) {
 	if nodePool(sn, r.arg) == nil {
-		return notFoundResult("Node pool", nodePoolKeys...), nil
+		return notFoundResult("node pool", nodePoolKeys...), nil
 	}
 	return listNodesMatching(r, sn, func(n *cluster.Node) bool { return r.arg == cluster.AllNodePool || n.NodePool == r.arg })
 }
@@ -95,6 +96,15 @@ func listNodePoolNodes(r *request, sn *state.Snapshot) (readResult, error) {
 type nodePoolRequest struct {
 	cluster.NodePool
 	NodeIdentityTTL any
+}
+
+// isDefaultIdentityTTL reports whether a NodeIdentityTTL is Nomad's default, which every pool that
+// was exported from Nomad has. Clients send it as text or in nanoseconds.
+func isDefaultIdentityTTL(value any) bool {
+	const nomadDefault = 24 * time.Hour
+	text, _ := value.(string)
+	ttl, _ := time.ParseDuration(text)
+	return ttl == nomadDefault || value == float64(nomadDefault)
 }
 
 func (h *apiHandler) writeNodePool(r *request) (writeResult, error) {
@@ -126,6 +136,10 @@ func (h *apiHandler) writeNodePool(r *request) (writeResult, error) {
 	} else if err := h.checkOversubscription(own.MemoryOversubscriptionEnabled != nil && *own.MemoryOversubscriptionEnabled); err != nil {
 		return writeResult{}, err
 	}
+	if isDefaultIdentityTTL(req.NodeIdentityTTL) {
+		req.NodeIdentityTTL = nil
+		r.warnings = append(r.warnings, "ignored NodeIdentityTTL: nodes authenticate with certificates, which they renew automatically")
+	}
 	if err := rejectUnenforced(fmt.Sprintf("node pool %q", p.Name), []unenforcedSetting{
 		{"NodeIdentityTTL", req.NodeIdentityTTL, "nodes authenticate with certificates"},
 	}); err != nil {
@@ -154,7 +168,7 @@ func (h *apiHandler) deleteNodePool(r *request) (writeResult, error) {
 		case builtinPools[r.arg] != "":
 			return writeResult{}, cluster.Errorf(cluster.CodeRejected, "delete node pool %q: built-in node pools cannot be deleted", r.arg)
 		case nodePool(sn, r.arg) == nil:
-			return writeResult{}, cluster.Errorf(cluster.CodeNotFound, "Node pool not found")
+			return writeResult{}, cluster.Errorf(cluster.CodeNotFound, "node pool not found")
 		}
 		for n := range sn.Nodes() {
 			if n.NodePool == r.arg {

@@ -70,12 +70,13 @@ func nodeStub(n *cluster.Node, resources, os bool) api.NodeListStub {
 	stub := api.NodeListStub{
 		Address: n.Address(), ID: n.ID, Datacenter: n.Datacenter, Name: n.Name, NodePool: n.NodePool, NodeClass: n.NodeClass,
 		Version:               cmp.Or(n.Version(), n.Attributes["nomad.version"]),
+		NomadVersion:          n.Attributes["nomad.version"],
 		SchedulingEligibility: n.SchedulingEligibility, Status: n.Status, StatusDescription: n.StatusDescription, Impediment: n.Impediment,
 		Drain: n.DrainStrategy != nil, LastDrain: n.LastDrain, Drivers: n.Drivers, Volumes: n.HostVolumes(), CreateIndex: n.CreateIndex, ModifyIndex: n.ModifyIndex,
 		MissingCgroups: n.MissingCgroups(), FirewallWarning: n.Attributes[cluster.AttributeFirewallWarning],
 	}
 	if resources {
-		stub.NodeResources, stub.ReservedResources = &n.NodeResources, &n.ReservedResources
+		stub.NodeResources, stub.ReservedResources = &api.ViewOf(n).NodeResources, &n.ReservedResources
 	}
 	if name, ok := n.Attributes["os.name"]; ok && os {
 		stub.Attributes = map[string]string{"os.name": name}

@@ -208,7 +208,7 @@ func FuzzAPI(f *testing.F) {
 		recorder := httptest.NewRecorder()
 		w.handler.ServeHTTP(recorder, r)
 		code := cluster.Code(recorder.Header().Get(cluster.HeaderError))
-		if recorder.Code >= 500 && code != cluster.CodeRejected && code != cluster.CodeConflict && code != cluster.CodeUnavailable {
+		if recorder.Code >= 500 && recorder.Code != http.StatusNotImplemented && code != cluster.CodeUnavailable {
 			t.Errorf("%s %s: %d %s", method, target, recorder.Code, recorder.Body)
 		}
 		if recorder.Code == 200 && r.URL.Path != api.EventsStream.Path && recorder.Header().Get("Content-Type") == "application/json" && !json.Valid(recorder.Body.Bytes()) {
@@ -233,5 +233,22 @@ func TestNodeAllocationsCanOmitOldStoppedOnes(t *testing.T) {
 		if slices.Sort(jobs); err != nil || strings.Join(jobs, " ") != want {
 			t.Errorf("max_stopped=%s: %q, %v", limit, jobs, err)
 		}
+	}
+}
+
+func TestNodeHasNomadsVersionAndNetworks(t *testing.T) {
+	w := newTestAPI(t)
+	node := newNode(nodeID, "one")
+	node.Attributes["cluster.version"], node.Attributes["nomad.version"] = "0.3.0", "2.0.6"
+	w.apply(&state.RegisterNode{At: 1, Node: node})
+	const network = `"CIDR":"127.0.0.1/32","IP":"127.0.0.1"`
+	if got := w.do("GET", "/v1/nodes?resources=true", "").body; !strings.Contains(got, `"ClusterVersion":"0.3.0","Version":"2.0.6"`) || !strings.Contains(got, network) {
+		t.Error(got)
+	}
+	if got := w.do("GET", api.NodeRead.URL(nodeID.String()), "").body; !strings.Contains(got, network) {
+		t.Error(got)
+	}
+	if list, _, err := w.client.Nodes(t.Context(), api.Query{}); err != nil || list[0].Version != "0.3.0" {
+		t.Errorf("the Go client: %+v, %v", list, err)
 	}
 }

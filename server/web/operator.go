@@ -72,7 +72,7 @@ func (h *apiHandler) operatorEndpoints() map[api.Route]endpoint {
 		}
 		id, err := cluster.ParseID(r.query.Get("id"))
 		if err != nil {
-			return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "remove server: Must specify ?id with the server's ID: %w", err)
+			return writeResult{}, cluster.Errorf(cluster.CodeInvalid, "remove server: id %.100q was not found in the Raft configuration: specify a server's full ID", r.query.Get("id"))
 		}
 		return writeResult{}, o.RemovePeer(r.Context(), id)
 	}}

@@ -49,7 +49,7 @@ func (h *apiHandler) planJob(r *request) (writeResult, error) {
 		return writeResult{}, jobIDMismatch(r.arg, job)
 	}
 	if err := snapshot.Admits(job); err != nil {
-		return writeResult{}, err
+		return writeResult{}, admissionError(snapshot, job, err)
 	}
 	p := newJobPlan(snapshot, job)
 	now := time.Now()
@@ -65,7 +65,7 @@ func (h *apiHandler) planJob(r *request) (writeResult, error) {
 	response.Refused = len(refused)
 	uses, variableWarnings := h.planVariables(r, snapshot, job)
 	response.Variables = uses
-	response.Warnings = distinctProblems(cluster.Refusal(refused), job.Warnings(), kept, taskProblems.Odd, variableWarnings, joblint.EmptyPool(snapshot, job), cluster.UnknownFields(req.Job)).Lines()
+	response.Warnings = distinctProblems(cluster.Refusal(refused), job.Warnings(), kept, taskProblems.Odd, variableWarnings, joblint.EmptyPool(snapshot, job), pausedBrokerWarning(snapshot), cluster.UnknownFields(req.Job)).Lines()
 	return writeResult{response, snapshot.Index()}, nil
 }
 
@@ -97,7 +97,7 @@ func newJobPlan(snapshot *state.Snapshot, job *cluster.Job) jobPlan {
 func (p *jobPlan) response(now time.Time) api.JobPlanResponse {
 	p.diff.Annotate(p.preview.Desired)
 	response := api.JobPlanResponse{
-		Annotations:    api.PlanAnnotations{DesiredTGUpdates: p.preview.Desired, PreemptedAllocs: []api.AllocListStub{}},
+		Annotations:    api.PlanAnnotations{DesiredTGUpdates: p.preview.Desired},
 		FailedTGAllocs: p.preview.Plan.Eval.FailedTGAllocs,
 		Placements:     p.placements(),
 		Ports:          p.ports(),

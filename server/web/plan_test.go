@@ -189,10 +189,10 @@ func TestPlanWarnsWhereRegisterFails(t *testing.T) {
 	if response := w.plan(text); !strings.Contains(response.Warnings, "csi_plugin") {
 		t.Errorf("warnings are %q", response.Warnings)
 	}
-	if got := w.do("PUT", "/v1/jobs", `{"Job": `+text+`}`); got.status != 500 {
+	if got := w.do("PUT", "/v1/jobs", `{"Job": `+text+`}`); got.status != 400 {
 		t.Errorf("registration: %d %s", got.status, got.body)
 	}
-	if got := w.do("PUT", "/v1/job/web/plan", `{"Job": {"ID": "web"}}`); got.status != 500 || !strings.Contains(got.body, "Missing job task groups") {
+	if got := w.do("PUT", "/v1/job/web/plan", `{"Job": {"ID": "web"}}`); got.status != 400 || !strings.Contains(got.body, "Missing job task groups") {
 		t.Errorf("an invalid job: %d %s", got.status, got.body)
 	}
 }
@@ -207,8 +207,8 @@ func TestPlanRejectsInvalidRequests(t *testing.T) {
 	}{
 		{"PUT", "/v1/job/web/plan", `{}`, 400, "Job must be specified"},
 		{"PUT", "/v1/job/other/plan", `{"Job": ` + jobText("web") + `}`, 400, `Job ID does not match: the path has "other", the job "web"`},
-		{"PUT", "/v1/job/web/plan?namespace=nope", `{"Job": ` + jobText("web") + `}`, 500, `job "web" is in nonexistent namespace "nope"`},
-		{"PUT", "/v1/job/web/plan", `{"Job": ` + strings.Replace(jobText("web"), "service", "batch", 1) + `}`, 500, `cannot update job from type "service" to "batch"`},
+		{"PUT", "/v1/job/web/plan?namespace=nope", `{"Job": ` + jobText("web") + `}`, 404, `job "web" is in nonexistent namespace "nope"`},
+		{"PUT", "/v1/job/web/plan", `{"Job": ` + strings.Replace(jobText("web"), "service", "batch", 1) + `}`, 400, `cannot update job from type "service" to "batch"`},
 	} {
 		if got := w.do(c.method, c.path, c.body); got.status != c.status || got.body != c.text {
 			t.Errorf("%s: %d %q", c.path, got.status, got.body)

@@ -91,7 +91,7 @@ func TestNamespaceViolationsWarn(t *testing.T) {
 		{"PUT", "/v1/job/web/scale?namespace=shop", `{"Count": 3, "Target": {"Group": "app"}}`, `does not allow driver "raw_exec"`},
 		{"DELETE", "/v1/quota/one", "", `delete quota "one": namespace "shop" uses it`},
 	} {
-		if got := w.do(c.method, c.path, c.body); got.status != 500 || !strings.Contains(got.body, c.want) {
+		if got := w.do(c.method, c.path, c.body); got.status != 400 || !strings.Contains(got.body, c.want) {
 			t.Errorf("%s %s: %d %s", c.method, c.path, got.status, got.body)
 		}
 	}

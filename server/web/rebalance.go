@@ -35,7 +35,7 @@ func (h *apiHandler) rebalanceJob(r *request) (writeResult, error) {
 	job := sn.Job(r.namespace, r.arg)
 	switch {
 	case job == nil:
-		return writeResult{}, jobNotFound500()
+		return writeResult{}, jobNotFound()
 	case job.Stop:
 		return writeResult{}, cluster.Errorf(cluster.CodeRejected, "rebalance job %q: the job is stopped", job.ID)
 	case job.Type != cluster.JobTypeService || job.IsTemplate():

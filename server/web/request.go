@@ -157,26 +157,38 @@ func (r *request) pathID(what string) (cluster.ID, error) {
 	return id, nil
 }
 
-// checkNamespace rejects unknown namespaces, and the wildcard on routes that need a single
-// namespace.
+// checkNamespace rejects the wildcard on routes that need a single namespace, and an unknown
+// namespace where needsNamespace says so.
 func (h *apiHandler) checkNamespace(r *request) error {
 	switch {
 	case r.route.Global, r.route == api.JobsRegister, r.route == api.JobRegister, r.route == api.JobValidate, r.route == api.JobPlan:
 		return nil // these handlers check the namespace themselves, if they use it
 	case r.namespace != cluster.AllNamespaces:
-		return requireNamespace(h.Core.Snapshot().Namespace(r.namespace) != nil, r.namespace)
+		if r.needsNamespace() && h.Core.Snapshot().Namespace(r.namespace) == nil {
+			return unknownNamespace(r.namespace)
+		}
 	case strings.HasPrefix(r.route.Path, "/v1/job/"), strings.HasPrefix(r.route.Path, "/v1/service/"), strings.HasPrefix(r.route.Path, "/v1/var/"):
 		return cluster.Errorf(cluster.CodeInvalid, "read namespace: the wildcard %q can only be used for lists; specify one namespace", cluster.AllNamespaces)
 	}
 	return nil // lists, and objects with globally unique IDs
 }
 
-func requireNamespace(known bool, name string) error {
-	if known {
-		return nil
+// needsNamespace reports whether the request fails if its namespace does not exist. As in Nomad,
+// reads and deletions treat such a namespace as empty, unless the caller asks for the check.
+func (r *request) needsNamespace() bool {
+	if r.Header.Get(api.HeaderCheckNamespace) == "true" {
+		return true
 	}
-	return cluster.Errorf(cluster.CodeRejected, "nonexistent namespace %.128q: create it first, or choose another with -namespace", name)
+	return r.route.Method == http.MethodPut && (r.route.Kind == api.Write || r.route.Kind == api.OnNode)
 }
+
+func unknownNamespace(name string) error {
+	return withStatusNotFound(cluster.Errorf(cluster.CodeRejected, "nonexistent namespace %.128q: create it first, or choose another with -namespace", name))
+}
+
+// withStatusNotFound gives an error status 404 and keeps its code. An unknown namespace has
+// CodeRejected, so that clients can tell it from a missing object.
+func withStatusNotFound(err error) error { return &statusError{http.StatusNotFound, err} }
 
 // checkLoopbackOrigin protects a plain HTTP loopback listener from web pages in a local browser. It
 // rejects foreign Host headers (DNS rebinding) and cross-origin requests.

@@ -173,7 +173,7 @@ func (h *apiHandler) writeError(w *responseWriter, hr *http.Request, err error) 
 		panic(http.ErrAbortHandler) // a partial response must not look complete
 	}
 	code := cluster.CodeOf(err)
-	status := code.Status()
+	status := cluster.StatusOf(err)
 	if s, ok := errors.AsType[*statusError](err); ok {
 		status = s.status
 	} else if code == cluster.CodeInternal && hr.Context().Err() == nil {

@@ -14,7 +14,7 @@ func TestScalingPolicyEndpoints(t *testing.T) {
 	submit := func(id, max string) {
 		t.Helper()
 		text := strings.Replace(jobText(id), `"Name": "app",`, `"Name": "app", "Scaling": {"Min": 1, "Max": `+max+`, "Policy": {"cooldown": "1m"}},`, 1)
-		text = strings.Replace(text, `"Name": "main",`, `"Name": "main", "ScalingPolicies": [{"Type": "vertical_cpu", "Max": 500, "Enabled": false}],`, 1)
+		text = strings.Replace(text, `"Name": "main",`, `"Name": "main", "ScalingPolicies": [{"Type": "vertical_cpu", "Max": 400, "Enabled": false}],`, 1)
 		if got := w.do("PUT", "/v1/jobs", `{"Job": `+text+`}`); got.status != 200 {
 			t.Fatal(got.body)
 		}
@@ -92,7 +92,7 @@ func TestAutoscaledCountsArePreserved(t *testing.T) {
 	}
 	w.expectError("PUT", "/v1/operator/autoscaling", `{"Prometheus": "prometheus"}`, 400, "is not a valid URL")
 	w.mustDo("PUT", "/v1/operator/autoscaling", `{"Enabled": true}`)
-	w.expectError("PUT", "/v1/operator/autoscaling?cas=1", `{}`, 500, "it was modified concurrently")
+	w.expectError("PUT", "/v1/operator/autoscaling?cas=1", `{}`, 400, "it was modified concurrently")
 	w.mustDo("PUT", "/v1/job/web/scale", `{"Count": 4, "Target": {"Group": "app"}}`)
 	if got := w.do("PUT", "/v1/job/web/plan", `{`+text("2", "b")+`}`); !strings.Contains(got.body, "the count stays at 4, because autoscaling manages it") {
 		t.Errorf("the plan says %s", got.body)

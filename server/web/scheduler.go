@@ -24,7 +24,7 @@ func readScheduler(_ *request, sn *state.Snapshot) (readResult, error) {
 		return readResult{}, err
 	}
 	config.SchedulerAlgorithm = cmp.Or(config.SchedulerAlgorithm, cluster.AlgorithmBinpack)
-	return staticResult(api.SchedulerResponse{SchedulerConfig: api.SchedulerSettings{SchedulerConfig: config}}, state.SchedulerConfigKey()), nil
+	return staticResult(api.SchedulerResponse{SchedulerConfig: api.SchedulerSettings{SchedulerConfig: config, PauseEvalBroker: config.PauseEvalBroker}}, state.SchedulerConfigKey()), nil
 }
 
 func (h *apiHandler) writeScheduler(r *request) (writeResult, error) {
@@ -42,13 +42,17 @@ func (h *apiHandler) writeScheduler(r *request) (writeResult, error) {
 		{"PreemptionConfig.BatchSchedulerEnabled", req.PreemptionConfig.BatchSchedulerEnabled, noPreemption},
 		{"PreemptionConfig.ServiceSchedulerEnabled", req.PreemptionConfig.ServiceSchedulerEnabled, noPreemption},
 		{"RejectJobRegistration", req.RejectJobRegistration, "use ACL policies to control job submission"},
-		{"PauseEvalBroker", req.PauseEvalBroker, "`cluster node eligibility -disable` stops new placements on a node"},
 		{"NodeLimitForFeasibilityChecks", req.NodeLimitForFeasibilityChecks != 0, "all nodes are always considered"},
 	}); err != nil {
 		return writeResult{}, err
 	}
 	if err := h.checkOversubscription(req.MemoryOversubscriptionEnabled); err != nil {
 		return writeResult{}, err
+	}
+	if c, ok := h.Core.(interface{ CheckSupported(state.Kind) error }); ok && req.PauseEvalBroker {
+		if err := c.CheckSupported(state.KindDeleteEvals); err != nil { // an older leader would keep scheduling
+			return writeResult{}, cluster.Errorf(cluster.CodeRejected, "pause the eval broker: %w", err)
+		}
 	}
 	check := r.query.Get("cas")
 	want, err := strconv.ParseUint(cmp.Or(check, "0"), 10, 64)
@@ -67,7 +71,7 @@ func (h *apiHandler) writeScheduler(r *request) (writeResult, error) {
 			return writeResult{api.SchedulerUpdate{Index: sn.Index()}, sn.Index()}, nil
 		}
 		next := req.SchedulerConfig
-		next.CreateIndex, next.ModifyIndex = old.CreateIndex, 0
+		next.PauseEvalBroker, next.CreateIndex, next.ModifyIndex = req.PauseEvalBroker, old.CreateIndex, 0
 		swap, err := sn.PutSchedulerConfig(next)
 		if err != nil {
 			return writeResult{}, err
@@ -86,4 +90,12 @@ func (h *apiHandler) checkOversubscription(oversubscription bool) error {
 		}
 	}
 	return nil
+}
+
+// pausedBrokerWarning warns that a job will not be scheduled while the evaluation broker is paused.
+func pausedBrokerWarning(sn *state.Snapshot) cluster.Problems {
+	if !sn.IsEvalBrokerPaused() {
+		return nil
+	}
+	return cluster.Problems{{Text: "the job is not scheduled: " + cluster.BrokerPausedAdvice}}
 }

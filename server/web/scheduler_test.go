@@ -41,7 +41,6 @@ func TestSchedulerConfiguration(t *testing.T) {
 		`{"SchedulerAlgorithm": "random"}`:                      `expected "binpack"`,
 		`{"PreemptionConfig": {"BatchSchedulerEnabled": true}}`: "PreemptionConfig.BatchSchedulerEnabled would not be enforced",
 		`{"RejectJobRegistration": true}`:                       "use ACL policies to control job submission",
-		`{"PauseEvalBroker": true}`:                             "node eligibility",
 		`{"NodeLimitForFeasibilityChecks": 7}`:                  "all nodes are always considered",
 		`{"MemoryOversubscriptionEnabled": "yes"}`:              "MemoryOversubscriptionEnabled",
 	} {

@@ -145,10 +145,10 @@ func (h *apiHandler) writeServiceRule(r *request) (writeResult, error) {
 			return writeResult{}, err
 		}
 		if sn.Namespace(rule.Namespace) == nil {
-			return writeResult{}, requireNamespace(false, rule.Namespace)
+			return writeResult{}, unknownNamespace(rule.Namespace)
 		}
 		if rule.SourceNamespace != "" && sn.Namespace(rule.SourceNamespace) == nil {
-			return writeResult{}, requireNamespace(false, rule.SourceNamespace)
+			return writeResult{}, unknownNamespace(rule.SourceNamespace)
 		}
 		swap, err := sn.PutServiceRules(rule.Put(rules))
 		if err != nil {

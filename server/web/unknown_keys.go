@@ -11,7 +11,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// headerWarning has one value for each key of a request body that was ignored.
+// headerWarning has one value for each warning about a write, such as an ignored key of its body.
 const headerWarning = "X-Cluster-Warning"
 
 // requestOptions are keys that Nomad's client repeats in many bodies from the query and the headers.

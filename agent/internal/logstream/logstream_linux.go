@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -174,6 +175,9 @@ func serveLog(w http.ResponseWriter, r *http.Request, logger *slog.Logger, nodeN
 	for alive := rc.Flush() == nil; alive; {
 		select {
 		case line := <-sub.lines:
+			if !plain {
+				line = nomadLayout(line)
+			}
 			if dropped := sub.dropped.Swap(0); dropped > 0 {
 				line = fmt.Appendf(nil, "(%d log lines dropped: the reader is too slow)\n%s", dropped, line)
 			}
@@ -184,6 +188,25 @@ func serveLog(w http.ResponseWriter, r *http.Request, logger *slog.Logger, nodeN
 			return
 		}
 	}
+}
+
+// nomadLayout rewrites a line of slog's text format as "TIME [LEVEL] MESSAGE: KEY=VALUE", which
+// Nomad's clients display and search. Other lines, such as JSON, are returned unchanged.
+func nomadLayout(line []byte) []byte {
+	rest, isText := strings.CutPrefix(strings.TrimSuffix(string(line), "\n"), "time=")
+	when, rest, hasLevel := strings.Cut(rest, " level=")
+	level, rest, hasMessage := strings.Cut(rest, " msg=")
+	if !isText || !hasLevel || !hasMessage {
+		return line
+	}
+	message, fields, _ := strings.Cut(rest, " ")
+	if quoted, err := strconv.QuotedPrefix(rest); err == nil && rest[0] == '"' {
+		message, fields = quoted[1:len(quoted)-1], strings.TrimPrefix(rest[len(quoted):], " ") // escapes stay, so it is one line
+	}
+	if fields != "" {
+		message += ": " + fields
+	}
+	return fmt.Appendf(nil, "%s %-7s %s\n", when, "["+level+"]", message)
 }
 
 // parseLevel parses a requested log level. The default is INFO.

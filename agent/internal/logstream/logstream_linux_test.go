@@ -38,3 +38,16 @@ func TestSubscribersReceiveLogAtOwnLevel(t *testing.T) {
 		t.Error("debug logging is enabled without a subscriber")
 	}
 }
+
+func TestNomadLayout(t *testing.T) {
+	for line, want := range map[string]string{
+		`time=T level=DEBUG msg="request complete" method=GET`: "T [DEBUG] request complete: method=GET",
+		`time=T level=INFO msg=started`:                        "T [INFO]  started",
+		`time=T level=WARN msg="a \"b\"\nc" why="x msg=y"`:     `T [WARN]  a \"b\"\nc: why="x msg=y"`,
+		`{"time":"T","msg":"a level=b msg=c"}`:                 `{"time":"T","msg":"a level=b msg=c"}`,
+	} {
+		if got := string(nomadLayout([]byte(line + "\n"))); got != want+"\n" {
+			t.Errorf("%s: got %q, want %q", line, got, want)
+		}
+	}
+}

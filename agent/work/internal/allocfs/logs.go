@@ -68,6 +68,9 @@ func OpenLogs(t Tree, task, stream string, at StreamOptions, done func() bool) (
 			if at.FromEnd {
 				s.offset = size - offset
 			}
+			if at.WholeFile {
+				s.offset = 0
+			}
 			return s, nil
 		} else {
 			offset -= size

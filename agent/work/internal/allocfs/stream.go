@@ -28,6 +28,8 @@ type StreamOptions struct {
 	FromEnd bool  // Offset counts back from the end
 	Plain   bool  // plain text instead of JSON frames
 	Offset  int64 // where to start, in bytes
+	// WholeFile starts a log at the beginning of the file that Offset falls in.
+	WholeFile bool
 }
 
 // Stream writes the response headers, and then the source until it ends or ctx is done.

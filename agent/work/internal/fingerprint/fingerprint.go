@@ -83,6 +83,7 @@ func Host(c Config, id cluster.ID) *cluster.Node {
 			n.Attributes[key] = value
 		}
 	}
+	set(cluster.AttributeSkipShutdownDelay, "1")
 	set("unique.advertise.address", c.HTTPAddr)
 	kernel, _ := host.KernelVersion()
 	set("kernel.version", kernel)

@@ -19,6 +19,9 @@ func ParseFilters(requested []string) ([]Filter, error) {
 	var all []Filter
 	for _, text := range requested {
 		name, key, _ := strings.Cut(text, ":")
+		if strings.HasPrefix(key, ":") { // a later colon can be part of a job ID
+			return nil, cluster.Errorf(cluster.CodeInvalid, "Invalid key value pair for topic %.100q: expected TOPIC or TOPIC:KEY", text)
+		}
 		one := Filter{Topic: name, Key: key}
 		if key == "" {
 			one.Key = "*"

@@ -1,0 +1,63 @@
+package work
+
+import (
+	"net/http/httptest"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// withLongDelays gives a job a shutdown delay of hours, and makes its second task a poststop task.
+func withLongDelays(j *cluster.Job) {
+	g := &j.TaskGroups[0]
+	g.ShutdownDelay, g.Tasks[0].ShutdownDelay = time.Hour, time.Hour
+	g.Tasks[1].Lifecycle = &cluster.Lifecycle{Hook: cluster.HookPoststop}
+}
+
+func TestStopWithoutShutdownDelayStillRunsPoststopTasks(t *testing.T) {
+	for _, alreadyWaiting := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newTestEnv(t)
+			n := w.start(0)
+			defer n.stop()
+			a := w.putAlloc(testAlloc(1, cluster.JobTypeService, withLongDelays, "web", "cleanup"), nil)
+			sleep(time.Second)
+			if alreadyWaiting {
+				w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+				sleep(time.Minute)
+			}
+			if len(w.sentSignals()) != 0 {
+				t.Fatalf("signals before the request: %v", w.sentSignals())
+			}
+			w.putAlloc(a, func(a *cluster.Allocation) {
+				a.DesiredStatus = cluster.DesiredStop
+				a.Rare = &cluster.AllocationExtra{DesiredDescription: "stopped by a user" + cluster.NoShutdownDelaySuffix}
+			})
+			sleep(time.Second)
+			if want := []string{a.ID.String() + "/cleanup/1"}; !slices.Equal(w.running(), want) || len(w.sentSignals()) != 1 {
+				t.Errorf("already waiting %v: running %v, signals %v", alreadyWaiting, w.running(), w.sentSignals())
+			}
+		})
+	}
+}
+
+func TestRestartSkipsShutdownDelayOnRequest(t *testing.T) {
+	for query, want := range map[string]uint32{"": 0, "?no_shutdown_delay=true": 1} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newTestEnv(t)
+			n := w.start(0)
+			defer n.stop()
+			a := w.putAlloc(testAlloc(1, cluster.JobTypeService, withLongDelays, "web", "cleanup"), nil)
+			sleep(time.Second)
+			got := httptest.NewRecorder()
+			n.node.Handler().ServeHTTP(got, httptest.NewRequest("PUT", "/v1/client/allocation/"+a.ID.String()+"/restart"+query, nil))
+			sleep(time.Second)
+			if restarts := taskState(t, w.alloc(a.ID), "web").Restarts; got.Code != 200 || restarts != want {
+				t.Errorf("%q: status %d, %d restarts, want %d", query, got.Code, restarts, want)
+			}
+		})
+	}
+}

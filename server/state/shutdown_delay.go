@@ -1,0 +1,82 @@
+// This file implements stopping allocations and jobs without their shutdown delay.
+
+package state
+
+import (
+	"slices"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state/internal/codec"
+)
+
+// SkipShutdownDelay applies a stop, and makes the allocations concerned skip their shutdown delay.
+// That includes those that are already waiting for it.
+type SkipShutdownDelay struct {
+	Stop Command // a DeregisterJob, or a StopAllocs with or without WithAdmission
+}
+
+func (c *SkipShutdownDelay) kind() Kind      { return KindSkipShutdownDelay }
+func (c *SkipShutdownDelay) at() int64       { return c.Stop.at() }
+func (c *SkipShutdownDelay) request() string { return c.Stop.request() }
+
+func (c *SkipShutdownDelay) apply(w *writer) (Result, error) {
+	result, err := c.Stop.apply(w)
+	if err != nil {
+		return result, err
+	}
+	stop := c.Stop
+	if admitted, ok := stop.(*WithAdmission); ok {
+		stop = admitted.Change
+	}
+	switch stop := stop.(type) {
+	case *StopAllocs:
+		for _, s := range stop.Stops {
+			w.stopWithoutDelay(w.alloc(s.ID), s.Description)
+		}
+	case *DeregisterJob:
+		w.stopJobWithoutDelay(stop)
+	}
+	return result, nil
+}
+
+// stopJobWithoutDelay stops the allocations of a job that was just deregistered. It leaves those on
+// unreachable nodes to the scheduler, which marks them lost.
+func (w *writer) stopJobWithoutDelay(c *DeregisterJob) {
+	entry := w.job(c.Namespace, c.ID)
+	if entry == nil {
+		return
+	}
+	description := "the job was stopped"
+	if c.Purge {
+		description = "the job was purged"
+	}
+	for _, slot := range slices.Clone(entry.slots) {
+		if a := w.allocs.at(slot); a.Occupies() && a.ClientStatus != cluster.ClientUnknown && w.isNodeAlive(a.NodeID) {
+			w.stopWithoutDelay(a, description)
+		}
+	}
+}
+
+// stopWithoutDelay stops an allocation, which may be nil. One that is already stopping keeps its
+// reason.
+func (w *writer) stopWithoutDelay(old *cluster.Allocation, description string) {
+	if old == nil || old.SkipsShutdownDelay() {
+		return
+	}
+	if old.ServerTerminal() {
+		description = old.Details().DesiredDescription
+	}
+	next := old.WithDetails(func(r *cluster.AllocationExtra) { r.DesiredDescription = description + cluster.NoShutdownDelaySuffix })
+	next.DesiredStatus = max(old.DesiredStatus, cluster.DesiredStop)
+	w.replaceAllocAndNotify(old, next)
+}
+
+func (c *SkipShutdownDelay) encode(e *codec.Encoder) {
+	e.Byte(byte(c.Stop.kind()))
+	e.Byte(versionOf(c.Stop))
+	c.Stop.encode(e)
+}
+
+func (c *SkipShutdownDelay) decode(d *codec.Decoder) {
+	c.Stop = decodeWrapped(d, "cannot skip a shutdown delay", KindStopAllocs, KindWithAdmission, KindDeregisterJob, KindDeregisterExact)
+}
