@@ -179,7 +179,8 @@ func (r *allocRunner) advance(ctx context.Context) int64 {
 		r.setRecord(timed, persistWrite)
 		r.syncChecks(ctx)
 		r.syncTemplateWatchers(ctx)
-		state := allocState{allocRecord: r.rec, Ops: r.ops, Now: now(), Unsaved: r.saveErr != nil, MaxKill: r.node.config.MaxKillTimeout}
+		state := allocState{allocRecord: r.rec, Ops: r.ops, Now: now(), Unsaved: r.saveErr != nil, MaxKill: r.node.config.MaxKillTimeout,
+			NetworkOwners: r.node.networkOwners(r.rec)}
 		s := nextStep(r.desiredState(), state)
 		if s.Action != actWait {
 			r.doStep(ctx, s, state)
@@ -423,7 +424,7 @@ func (r *allocRunner) startTask(ctx context.Context, i int) {
 		}
 		if err == nil {
 			r.rendered[rec.Tasks[i].Name] = ready.rendered
-			r.setRecord(r.rec.withStarted(i, now()), persistSync)
+			r.setRecord(r.rec.withStarted(i, now()).withJoinersRestarted(r.node.networkOwners(r.rec), i, now()), persistSync)
 			return
 		}
 		r.node.counters.driver.Add(1)

@@ -24,6 +24,8 @@ type allocState struct {
 	Now     int64
 	Unsaved bool          // the latest change of the record could not be written
 	MaxKill time.Duration // upper limit for kill_timeout
+	// NetworkOwners maps tasks to the task whose container they need for their network, by index.
+	NetworkOwners map[int]int
 }
 
 // pendingOp tracks the driver calls in flight for a task. It is not persisted.
@@ -133,7 +135,7 @@ func (a allocState) nextIdleStep(w desiredState, c lifecyclePhase, i int) step {
 		return step{Action: actFinish}
 	case a.Unsaved, w.Blocked && spec.Hook() != cluster.HookPoststop: // other allocations wait for poststop tasks
 		return step{}
-	case w.Standby && t.Ready(), !w.Standby && !c.canStart(spec):
+	case w.Standby && t.Ready(), !w.Standby && (!c.canStart(spec) || a.awaitsNetworkOwner(c, i)):
 		return step{}
 	case t.Due > a.Now:
 		return step{Until: t.Due}

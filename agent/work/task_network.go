@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"slices"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
@@ -112,4 +113,43 @@ func (n *Node) macAddress(a *cluster.Allocation) string {
 		}
 	}
 	return ""
+}
+
+// networkOwners maps the tasks that join a network of Docker Engine to the task that owns it, both
+// by index. It is nil if there are none.
+func (n *Node) networkOwners(rec allocRecord) (owners map[int]int) {
+	for i := range rec.Tasks {
+		owner, kind := n.joinedNetwork(rec.group(), rec.spec(i))
+		if kind != joinsContainer {
+			continue
+		}
+		if owners == nil {
+			owners = map[int]int{}
+		}
+		owners[i] = slices.IndexFunc(rec.Tasks, func(t taskRecord) bool { return t.Name == owner.Name })
+	}
+	return owners
+}
+
+// awaitsNetworkOwner reports whether the i-th task must not start yet, because the task whose
+// network it joins is about to start or restart.
+func (a allocState) awaitsNetworkOwner(c lifecyclePhase, i int) bool {
+	at, joins := a.NetworkOwners[i]
+	if !joins {
+		return false
+	}
+	owner := a.Tasks[at]
+	isRunning := owner.Stage == stageRunning && owner.Shutdown.Why == reasonNone
+	return !isRunning && owner.State != cluster.TaskDead && c.canStart(a.spec(at))
+}
+
+// withJoinersRestarted restarts the tasks that are still in the previous network of a task that has
+// just started. They would have no connectivity otherwise.
+func (r allocRecord) withJoinersRestarted(owners map[int]int, started int, now int64) allocRecord {
+	for i := range r.Tasks {
+		if at, joins := owners[i]; joins && at == started && r.Tasks[i].Stage == stageRunning {
+			r = r.withRestart(i, fmt.Sprintf("Task %q, whose network this task shares, has restarted", r.Tasks[at].Name), now)
+		}
+	}
+	return r
 }

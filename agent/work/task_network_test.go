@@ -75,6 +75,24 @@ func (e *testEnv) startedNames() (names []string) {
 	return names
 }
 
+func TestTaskFollowsTheOwnerOfItsEngineNetwork(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		n, given := w.startContainerNode(false)
+		defer n.stop()
+		a := w.putAlloc(podAlloc(map[string]any{}), nil)
+		sleep(20 * time.Second)
+		if mode := given("app").Config["network_mode"]; mode != "container:pod-"+a.ID.String() {
+			t.Errorf("the network mode is %v", mode)
+		}
+		w.exitProcess(given("pod").ID, driver.Exit{Code: 1})
+		sleep(time.Minute)
+		if got := w.startedNames(); !slices.Equal(got, []string{"pod", "app", "pod", "app"}) {
+			t.Errorf("tasks started in the order %v", got)
+		}
+	})
+}
+
 func TestJoinedAllocNetworkOutlivesItsOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
