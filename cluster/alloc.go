@@ -115,6 +115,9 @@ type AllocationExtra struct {
 	FollowupEvalID     ID     // the evaluation that will replace it after a delay
 	Reschedules        []RescheduleEvent
 	Grants             []Grant // only for tasks that have one, in the group's order
+	// Deregistered has a bit, as in Passing, for each service whose registration a user deleted. It is
+	// cleared when the allocation gets another version of its job.
+	Deregistered uint64
 }
 
 // RescheduleEvent records one reschedule in the history of an allocation. Lists are oldest first.

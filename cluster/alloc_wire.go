@@ -103,6 +103,7 @@ type allocationWire struct {
 	Job              *Job          `json:",omitempty"`
 	AllocModifyIndex uint64        `json:",omitzero"`
 	Passing          uint64        `json:",omitzero"`
+	Deregistered     uint64        `json:",omitzero"`
 	Index            int32         `json:",omitzero"`
 	Role             Role          `json:",omitzero"`
 	NetworkStatus    *AllocNetwork `json:",omitempty"`
@@ -433,7 +434,8 @@ func (v TaskStateView) state(name string) TaskState {
 func (a *Allocation) MarshalJSON() ([]byte, error) { return json.Marshal(a.wire()) }
 
 func (a *Allocation) wire() allocationWire {
-	return allocationWire{AllocationStub: a.Stub(), Job: a.Job, AllocModifyIndex: a.AllocModifyIndex, Passing: a.Passing, Index: a.Index, Role: a.Role, NetworkStatus: a.NetworkStatus}
+	return allocationWire{AllocationStub: a.Stub(), Job: a.Job, AllocModifyIndex: a.AllocModifyIndex, Passing: a.Passing, Index: a.Index, Role: a.Role, NetworkStatus: a.NetworkStatus,
+		Deregistered: a.Details().Deregistered}
 }
 
 // UnmarshalJSON decodes the output of MarshalJSON. The job is required.
@@ -472,12 +474,12 @@ func (a *Allocation) UnmarshalJSON(text []byte) error {
 func (w *allocationWire) extra() *AllocationExtra {
 	r := AllocationExtra{DesiredDescription: w.DesiredDescription, ClientDescription: w.ClientDescription,
 		PreviousAllocation: w.PreviousAllocation, NextAllocation: w.NextAllocation,
-		FollowupEvalID: w.FollowupEvalID, Grants: w.grants()}
+		FollowupEvalID: w.FollowupEvalID, Grants: w.grants(), Deregistered: w.Deregistered}
 	if w.RescheduleTracker != nil {
 		r.Reschedules = w.RescheduleTracker.Events
 	}
 	if r.DesiredDescription+r.ClientDescription == "" && r.PreviousAllocation.IsZero() && r.NextAllocation.IsZero() &&
-		r.FollowupEvalID.IsZero() && len(r.Reschedules) == 0 && len(r.Grants) == 0 {
+		r.FollowupEvalID.IsZero() && len(r.Reschedules) == 0 && len(r.Grants) == 0 && r.Deregistered == 0 {
 		return nil
 	}
 	return &r

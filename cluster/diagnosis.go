@@ -468,7 +468,7 @@ func (e *DiagnosisInput) receivesTraffic(a *Allocation, service string) bool {
 		return false
 	}
 	for number, s := range a.Group().AllServices() {
-		if s.Name == service && hasServiceBit(a.Passing, number) {
+		if s.Name == service && hasServiceBit(a.Passing&a.Registered(), number) {
 			return true
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"math"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 )
 
@@ -26,6 +27,33 @@ func (a *Allocation) Registration(n *Node, number int) (ServiceRegistration, boo
 		return ServiceRegistration{}, false
 	}
 	return found[0], true
+}
+
+// registrationPrefix starts the ID of a registration, and is followed by that of its allocation.
+const registrationPrefix = "_nomad-task-"
+
+// AttributeDeregister marks nodes that obey AllocationExtra.Deregistered.
+const AttributeDeregister = "cluster.service_delete"
+
+// RegistrationAlloc returns the allocation in the ID of a registration, or zero if it has none.
+func RegistrationAlloc(id string) ID {
+	const uuidLength = 36
+	rest, ok := strings.CutPrefix(id, registrationPrefix)
+	alloc, err := ParseID(rest[:min(len(rest), uuidLength)])
+	if !ok || err != nil {
+		return ID{}
+	}
+	return alloc
+}
+
+// FindRegistration returns the index of the service whose current registration has the ID.
+func (a *Allocation) FindRegistration(n *Node, id string) (number int, found bool) {
+	for number := range a.Group().AllServices() {
+		if r, ok := a.Registration(n, number); ok && r.ID == id {
+			return number, true
+		}
+	}
+	return 0, false
 }
 
 func (a *Allocation) registrations(n *Node, want func(i int) bool) []ServiceRegistration {
@@ -48,7 +76,7 @@ func (a *Allocation) registrations(n *Node, want func(i int) bool) []ServiceRegi
 
 // Registered returns a bit for each registered service, in the order of TaskGroup.AllServices.
 // Services are registered while the allocation is desired and running, and a task's services while
-// that task is running.
+// that task is running, unless a user deleted the registration.
 func (a *Allocation) Registered() uint64 {
 	group := a.Group()
 	if group == nil || a.ServerTerminal() || a.ClientStatus != ClientRunning {
@@ -63,7 +91,7 @@ func (a *Allocation) Registered() uint64 {
 		}
 		next += len(task.Services)
 	}
-	return bits
+	return bits &^ a.Details().Deregistered
 }
 
 // bitRange returns a mask of n bits starting at first, truncated to 64 bits.
@@ -82,6 +110,7 @@ func (a *Allocation) WeightedEndpoints(n *Node, passing, warning uint64) []Endpo
 	if a.Terminal() {
 		return nil
 	}
+	passing &^= a.Details().Deregistered // the endpoint stays, because network policy identifies callers by it
 	var all []Endpoint
 	a.eachService(n, func(i int, s *Service, owner string, scope func() Scope) {
 		names := scope()
@@ -187,7 +216,7 @@ func (a *Allocation) registration(s *Service, owner string, scope Scope, n *Node
 	if address := scope.Interpolate(s.Address); address != "" {
 		r.Address = address
 	}
-	r.ID = fmt.Sprintf("_nomad-task-%s-%s-%s-%s", a.ID, owner, r.ServiceName, label)
+	r.ID = fmt.Sprintf("%s%s-%s-%s-%s", registrationPrefix, a.ID, owner, r.ServiceName, label)
 	return r
 }
 

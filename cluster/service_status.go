@@ -39,6 +39,7 @@ const (
 	AbsentEnded    NotReadyReason = "ended"    // stopped, and not replaced
 	AbsentNode     NotReadyReason = "node"     // its node is unreachable
 	AbsentAddress  NotReadyReason = "address"  // it has no address for the service's address_mode
+	AbsentDeleted  NotReadyReason = "deleted"  // a user deleted its registration
 )
 
 // Offers reports whether the job might have a service with that name. Only nodes can resolve
@@ -98,6 +99,8 @@ func (a *Allocation) notReadyReason(n *Node, s *Service, owner string, number in
 		return AbsentNode, "its node is unreachable"
 	case a.ClientStatus == ClientPending:
 		return AbsentStarting, with("starting", about.ClientDescription)
+	case hasServiceBit(about.Deregistered, number):
+		return AbsentDeleted, "its registration was deleted; update the job or replace the allocation to register it again"
 	case !hasServiceBit(a.Registered(), number):
 		return AbsentStarting, fmt.Sprintf("task %q is not running", owner)
 	case !hasServiceBit(a.Passing, number) && len(s.Checks) > 0:

@@ -10,7 +10,7 @@ import (
 
 func (app *application) nodeConfig() *cli.Command {
 	return app.newCommand(commandSpec{
-		name: "config", short: "list the servers that this node knows, or give it their new addresses", args: "[HOST:PORT...]", maxArgs: -1,
+		name: "config", short: "list the servers that this node knows, or give it their new addresses", args: "[HOST:PORT]…", maxArgs: -1,
 		long: "Nodes follow address changes by gossip. -update-servers is needed only if a node can reach no\n" +
 			"other at its previous address. It reconnects within 15 seconds. The default port is 4647.",
 		example: "cluster node config -servers\ncluster node config -update-servers 192.168.1.10",

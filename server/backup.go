@@ -103,7 +103,7 @@ var keptOnRestore = map[string]bool{
 
 	"access": false, "access/policy/": false, "access/role/": false, "access/named/": false, "access/token/": false, "access/secret/": false, "access/used": false,
 	"access/first": false, "access/once/": false, "access/method/": false, "access/rule/": false,
-	"vars/": false, "data-keys": false, "quota/": false, "services/rules": false, "node_pool/": false, "scheduler": false, "autoscaling": false, state.MetaTrackedVersions: false,
+	"vars/": false, "data-keys": false, "quota/": false, "services/rules": false, "node_pool/": false, "scheduler": false, MetaAutopilot: false, "autoscaling": false, state.MetaTrackedVersions: false,
 	"ingress/certificates/": false, // a new cluster gets them from the backup; expired ones are ordered again
 	"volume-backup-hosts/":  false, // belongs to the backup records of the volumes
 

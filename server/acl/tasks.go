@@ -73,6 +73,12 @@ func taskPaths(job *cluster.Job, group, task string) []string {
 	return []string{"nomad/jobs", own, own + cluster.VariablePath("/"+group), own + cluster.VariablePath("/"+group+"/"+task)}
 }
 
+// IsTaskIn reports whether these are the permissions of a task in the namespace, which may be
+// cluster.AllNamespaces.
+func (r *Authorizer) IsTaskIn(namespace string) bool {
+	return r.task.namespace != "" && (namespace == r.task.namespace || namespace == cluster.AllNamespaces)
+}
+
 // Since returns the index at which a task's policies last changed, or 0 if it has none.
 func (r *Authorizer) Since() uint64 { return r.since }
 

@@ -38,7 +38,5 @@ func unsupportedRoutes() []Route {
 			routes = append(routes, Route{Method: Any, Path: path, Needs: group.needs, Kind: Local, Global: true, Later: group.what, Instead: group.instead})
 		}
 	}
-	// These share their paths with supported reads.
-	return append(routes,
-		Route{Method: "DELETE", Path: "/v1/service/{service}", Needs: SubmitJob, Kind: Local, Global: true, Later: "deleting a service registration manually", Instead: "it is removed with its allocation: PUT /v1/allocation/ALLOC/stop"})
+	return routes
 }

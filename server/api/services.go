@@ -11,6 +11,8 @@ import (
 var (
 	ServicesList = Route{Method: "GET", Path: "/v1/services", Needs: ReadJob}
 	ServiceRead  = Route{Method: "GET", Path: "/v1/service/{service}", Needs: ReadJob}
+	// ServiceDelete is also allowed with DeleteServiceRegistration.
+	ServiceDelete = Route{Method: "DELETE", Path: "/v1/service/{service}/{registration}", Needs: SubmitJob, Kind: Write}
 	// ServiceInstancesRead lists all instances, including those that receive no traffic.
 	ServiceInstancesRead = Route{Method: "GET", Path: "/v1/service/{service}/instances", Needs: ReadJob}
 	// ServiceWithinRead returns the service's virtual IP for a node's bridge networks.
@@ -20,8 +22,11 @@ var (
 	SearchFuzzy = Route{Method: "PUT", Path: "/v1/search/fuzzy", Needs: ListJobs, Kind: Local}
 )
 
+// DeleteServiceRegistration allows ServiceDelete without SubmitJob.
+const DeleteServiceRegistration Capability = "delete-service-registration"
+
 func serviceRoutes() []Route {
-	return []Route{ServicesList, ServiceRead, ServiceInstancesRead, ServiceWithinRead, SearchPrefix, SearchFuzzy}
+	return []Route{ServicesList, ServiceRead, ServiceDelete, ServiceInstancesRead, ServiceWithinRead, SearchPrefix, SearchFuzzy}
 }
 
 // ServiceList lists the services of one namespace.
@@ -77,6 +82,13 @@ func (c *Client) Services(ctx context.Context, q Query) ([]ServiceList, Meta, er
 // list.
 func (c *Client) Service(ctx context.Context, name string, q Query) ([]cluster.ServiceRegistration, Meta, error) {
 	return read[[]cluster.ServiceRegistration](ctx, c, ServiceRead.URL(name), q)
+}
+
+// DeleteService removes the registration with the ID from service discovery, until its job is updated.
+// The allocation keeps running.
+func (c *Client) DeleteService(ctx context.Context, name, id string, q Query) error {
+	_, err := c.Delete(ctx, ServiceDelete.URL(name, id), q, nil)
+	return err
 }
 
 // ServiceInstances lists a service's current and pending instances, with the reason why any

@@ -484,6 +484,10 @@ const (
 	allocRole
 )
 
+// statusDeregistered is set in an encoded allocation's status byte if Deregistered follows. The flags
+// have no bit left.
+const statusDeregistered = 1 << 7
+
 func encodeAlloc(e *codec.Encoder, a *cluster.Allocation, node, version uint64, nodeName string) {
 	flags := byte(0)
 	for i, set := range [...]bool{!a.DeploymentID.IsZero(), a.Rare != nil, a.Health != 0 || a.HealthTime != 0, a.Passing != 0, a.NodeName != nodeName, len(a.Grants()) > 0, a.NetworkStatus != nil, a.Role != cluster.RoleOrdinary} {
@@ -498,7 +502,11 @@ func encodeAlloc(e *codec.Encoder, a *cluster.Allocation, node, version uint64, 
 	e.Uint(version)
 	e.Uint(groupIndex(a))
 	e.Int(int64(a.Index))
-	e.Byte(byte(a.ClientStatus) | byte(a.DesiredStatus)<<4)
+	status := byte(a.ClientStatus) | byte(a.DesiredStatus)<<4
+	if a.Details().Deregistered != 0 {
+		status |= statusDeregistered
+	}
+	e.Byte(status)
 	e.Uint(a.CreateIndex)
 	e.Uint(a.ModifyIndex - a.CreateIndex)
 	e.Uint(a.AllocModifyIndex - a.CreateIndex)
@@ -529,6 +537,9 @@ func encodeAlloc(e *codec.Encoder, a *cluster.Allocation, node, version uint64, 
 	if flags&allocRole != 0 {
 		e.Byte(byte(a.Role))
 	}
+	if status&statusDeregistered != 0 {
+		e.Uint(a.Rare.Deregistered)
+	}
 	encodePorts(e, a.Ports)
 	encodeTasks(e, a.TaskStates)
 }
@@ -556,8 +567,8 @@ func decodeAlloc(d *codec.Decoder, nodes []*nodeEntry, versions []*jobVersionEnt
 	a.TaskGroup = a.Job.TaskGroups[group].Name
 	a.Index = d.Int32()
 	status := d.Byte()
-	a.ClientStatus, a.DesiredStatus = cluster.ClientStatus(status&15), cluster.DesiredStatus(status>>4)
-	if a.ClientStatus > cluster.ClientUnknown || a.DesiredStatus > cluster.DesiredEvict {
+	a.ClientStatus, a.DesiredStatus = cluster.ClientStatus(status&15), cluster.DesiredStatus(status&^statusDeregistered>>4)
+	if a.ClientStatus > cluster.ClientUnknown || a.DesiredStatus > cluster.DesiredEvict || status&statusDeregistered != 0 && flags&allocRare == 0 {
 		d.Fail("allocation %s has status %#x", a.ID, status)
 		return nil
 	}
@@ -593,6 +604,9 @@ func decodeAlloc(d *codec.Decoder, nodes []*nodeEntry, versions []*jobVersionEnt
 	}
 	if flags&allocRole != 0 {
 		a.Role = decodeRole(d)
+	}
+	if status&statusDeregistered != 0 {
+		a.Rare.Deregistered = d.Uint()
 	}
 	a.Ports = decodePorts(d)
 	a.TaskStates = decodeTasks(d)

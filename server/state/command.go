@@ -54,6 +54,7 @@ const (
 	KindSkipShutdownDelay
 	// KindDeleteEvals also announces that a server obeys SchedulerConfig.PauseEvalBroker.
 	KindDeleteEvals
+	KindDeregisterService
 	kindEnd // not a kind; add new kinds above
 )
 

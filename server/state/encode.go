@@ -60,6 +60,7 @@ var kinds = [...]struct {
 	KindOperatorSettings:  {"OperatorSettings", 0, nil},
 	KindSkipShutdownDelay: {"SkipShutdownDelay", 1, func() Command { return new(SkipShutdownDelay) }},
 	KindDeleteEvals:       {"DeleteEvals", 1, func() Command { return new(DeleteEvals) }},
+	KindDeregisterService: {"DeregisterService", 1, func() Command { return new(DeregisterService) }},
 }
 
 // String returns the command's name.

@@ -89,6 +89,7 @@ func sampleCommands(t testing.TB) []Command {
 		&UpdateDeployment{At: 31, RequestID: "r", Deployment: deployment, Healthy: []cluster.ID{id(1)}, Unhealthy: []cluster.ID{id(2), id(3)}, Eval: eval},
 		&SkipShutdownDelay{&DeregisterJob{At: 32, RequestID: "r", Namespace: "default", ID: "web", Eval: eval, JobModifyIndex: 7}},
 		&SkipShutdownDelay{&WithAdmission{&StopAllocs{At: 33, RequestID: "r", Stops: plan.Stops, Evals: evals}}},
+		&DeregisterService{At: 35, RequestID: "r", Alloc: id(1), JobVersion: 3, Service: 63},
 		&DeleteEvals{At: 34, RequestID: "r", IDs: []cluster.ID{id(1), id(2)}},
 		&WithAdmission{&ScaleJob{At: 26, RequestID: "r", Namespace: "default", ID: "web", Group: "g", JobModifyIndex: 7, Event: scaled, Eval: eval}},
 	}

@@ -216,6 +216,14 @@ func pausedDeploymentLog(t testing.TB) []Command {
 	}
 }
 
+// deregisterLog returns a log in which a user deletes a service registration, which format 10 added.
+func deregisterLog(t testing.TB) []Command {
+	alloc := cluster.IDFrom([16]byte{15: 1}, 0).WithSlot(0)
+	return append(grantLog(t),
+		&ReportAllocs{At: 1e18 + 2, Updates: []cluster.AllocUpdate{{ID: alloc, ClientStatus: cluster.ClientRunning, Passing: 1}}},
+		&DeregisterService{At: 1e18 + 3, RequestID: "delete", Alloc: alloc})
+}
+
 var grants = []cluster.Grant{{Task: "web", MemoryMaxMB: 1024}, {Task: "log", MemoryMaxMB: -1}}
 
 // describe renders the state as lines of text.
@@ -248,6 +256,9 @@ func describe(sn *Snapshot) string {
 			a.DesiredStatus, a.ClientStatus, a.Health, describePorts(a.Ports), a.ModifyIndex, a.AllocModifyIndex)
 		if a.Role != cluster.RoleOrdinary {
 			fmt.Fprintf(&b, "  has the role %d\n", a.Role)
+		}
+		if bits := a.Details().Deregistered; bits != 0 {
+			fmt.Fprintf(&b, "  has the deregistered services %b\n", bits)
 		}
 		if len(a.Grants()) > 0 {
 			text, _ := json.Marshal(a.Grants())
@@ -310,7 +321,7 @@ func golden(t *testing.T, name string, content []byte) []byte {
 
 // The golden logs and snapshots of a format never change. A new format gets its own files.
 func TestOldLogsAndSnapshotsAreRead(t *testing.T) {
-	for name, commands := range map[string]func(testing.TB) []Command{"v1": baseLog, "v3": versionLog, "v4": slotLog, "v5": rulesLog, "v6": volumeLog, "v7": grantLog, "v8": networkLog, "v9": roleLog, "v9-steered": pausedDeploymentLog} {
+	for name, commands := range map[string]func(testing.TB) []Command{"v1": baseLog, "v3": versionLog, "v4": slotLog, "v5": rulesLog, "v6": volumeLog, "v7": grantLog, "v8": networkLog, "v9": roleLog, "v9-steered": pausedDeploymentLog, "v10": deregisterLog} {
 		t.Run(name, func(t *testing.T) { testGolden(t, name, commands(t)) })
 	}
 }

@@ -21,7 +21,7 @@ import (
 // later sections refer to these numbers.
 const (
 	snapshotMagic  = "clusterS"
-	formatVersion  = 9         // newest version that can be read; Snapshot.format chooses the one to write
+	formatVersion  = 10        // newest version that can be read; Snapshot.format chooses the one to write
 	frameFlushSize = 128 << 10 // a longer frame is flushed
 	maxFrameSize   = 64 << 20  // a longer frame is rejected
 )
@@ -155,15 +155,20 @@ func (sn *Snapshot) Persist(out io.Writer) error {
 // format returns the oldest format version that can express the state, so that servers of the
 // previous release can read a state without new features. Version 2 added launches, 3 scaling
 // events, 4 monotonic slots, 5 namespace rules, 6 volumes, 7 allocation grants, 8 allocation
-// networks and ports on host networks, and 9 allocation roles and paused deployments.
+// networks and ports on host networks, 9 allocation roles and paused deployments, and 10 deleted
+// service registrations.
 func (sn *Snapshot) format() byte {
-	hasGrants, hasNetworks := false, false
+	hasGrants, hasNetworks, hasRoles := false, false, false
 	for a := range sn.Allocs() {
-		if a.Role != cluster.RoleOrdinary {
-			return 9
+		if a.Rare != nil && a.Rare.Deregistered != 0 {
+			return 10
 		}
+		hasRoles = hasRoles || a.Role != cluster.RoleOrdinary
 		hasNetworks = hasNetworks || a.NetworkStatus != nil || needsPortFlags(a.Ports)
 		hasGrants = hasGrants || len(a.Grants()) > 0
+	}
+	if hasRoles {
+		return 9
 	}
 	for d := range sn.ActiveDeployments() {
 		if d.Status == cluster.DeploymentPaused {

@@ -182,6 +182,9 @@ func (w *writer) updateInPlace(p *cluster.Plan, v *jobVersionEntry) {
 		if !sameServices(old.Group(), next.Group()) {
 			next.Passing = 0 // until the node has checked the new services
 		}
+		if old.Details().Deregistered != 0 && old.Job != next.Job {
+			next.Rare = old.WithDetails(func(r *cluster.AllocationExtra) { r.Deregistered = 0 }).Rare
+		}
 		if u.Settled {
 			next.Role = cluster.RoleOrdinary
 		}

@@ -195,6 +195,9 @@ func (a aclHandler) writePolicy(r *request) (writeResult, error) {
 	if err := checkPolicy(&p); err != nil {
 		return writeResult{}, err
 	}
+	if err := a.checkDeleteCapability(&p); err != nil {
+		return writeResult{}, err
+	}
 	return a.applyChange(r, aclChange{prepare: func(sn *state.Snapshot) ([]state.MetaSwap, error) {
 		before, err := acl.PolicyNamed(sn, p.Name)
 		if err != nil {

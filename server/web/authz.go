@@ -166,6 +166,16 @@ func (h *apiHandler) authorize(r *request, sn *state.Snapshot) error {
 	if p.authorizer.May(r.route.Needs, resource) || r.isACLFiltered() && p.authorizer.Some(r.route.Needs, within) {
 		return nil
 	}
+	switch r.route { // the handlers check each registration
+	case api.ServicesList, api.ServiceRead:
+		if p.authorizer.IsTaskIn(within) {
+			return nil
+		}
+	case api.ServiceDelete:
+		if p.authorizer.Some(api.SubmitJob, within) || p.authorizer.Some(api.DeleteServiceRegistration, within) {
+			return nil
+		}
+	}
 	if r.route == api.JobPeriodicForce { // as in Nomad, either capability is enough
 		if p.authorizer.May(api.DispatchJob, resource) {
 			return nil

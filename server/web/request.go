@@ -228,13 +228,15 @@ func baseContext(ctx context.Context) func(net.Listener) context.Context {
 	return func(net.Listener) context.Context { return ctx }
 }
 
-// sortBySpecificity sorts routes by the length of the path before the parameter, then after it,
-// longest first.
+// sortBySpecificity sorts routes by the length of the path before the first parameter, then of the
+// literal text after it, longest first.
 func sortBySpecificity(routes []routeMatch) {
 	parts := func(m routeMatch) (before, after int) {
 		b, rest, _ := strings.Cut(m.route.Path, "{")
 		_, a, _ := strings.Cut(rest, "}")
-		return len(b), len(a)
+		between, second, _ := strings.Cut(a, "{")
+		_, end, _ := strings.Cut(second, "}")
+		return len(b), len(between) + len(end)
 	}
 	slices.SortStableFunc(routes, func(x, y routeMatch) int {
 		xb, xa := parts(x)

@@ -17,8 +17,9 @@ import (
 
 func (h *apiHandler) serviceEndpoints() map[api.Route]endpoint {
 	return map[api.Route]endpoint{
-		api.ServicesList: {read: listServices},
-		api.ServiceRead:  {read: readService},
+		api.ServicesList:  {read: listServices},
+		api.ServiceRead:   {read: readService},
+		api.ServiceDelete: {write: h.deleteService},
 
 		api.ServiceInstancesRead: {read: readServiceInstances},
 		api.ServiceWithinRead:    {node: h.nodeOfService},
@@ -69,10 +70,11 @@ func registrations(sn *state.Snapshot, service *state.Service) []*cluster.Servic
 	return found
 }
 
-// filterReadable removes the registrations of jobs that the caller may not read.
+// filterReadable removes the registrations of jobs that the caller may not read. A task may read all
+// those of its namespace, as its templates may.
 func (r *request) filterReadable(all []*cluster.ServiceRegistration) []*cluster.ServiceRegistration {
 	return slices.DeleteFunc(all, func(e *cluster.ServiceRegistration) bool {
-		return !r.authorizer.May(api.ReadJob, acl.Resource{Namespace: e.Namespace, Job: e.JobID})
+		return !r.authorizer.IsTaskIn(e.Namespace) && !r.authorizer.May(api.ReadJob, acl.Resource{Namespace: e.Namespace, Job: e.JobID})
 	})
 }
 

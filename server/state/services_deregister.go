@@ -1,0 +1,42 @@
+// This file implements the manual removal of a service registration.
+
+package state
+
+import (
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state/internal/codec"
+)
+
+// DeregisterService removes one service registration of a running allocation, until the allocation
+// gets another version of its job. It fails with CodeNotFound if there is no such registration.
+type DeregisterService struct {
+	At         int64
+	RequestID  string
+	Alloc      cluster.ID
+	JobVersion uint64 // the version that Service refers to
+	Service    uint8  // the index in the group's AllServices
+}
+
+func (c *DeregisterService) kind() Kind      { return KindDeregisterService }
+func (c *DeregisterService) at() int64       { return c.At }
+func (c *DeregisterService) request() string { return c.RequestID }
+
+func (c *DeregisterService) apply(w *writer) (Result, error) {
+	old, bit := w.alloc(c.Alloc), uint64(1)<<c.Service
+	if old == nil || old.Job.Version != c.JobVersion || old.Registered()&bit == 0 {
+		return Result{}, cluster.Errorf(cluster.CodeNotFound, "service registration not found")
+	}
+	w.replaceAllocAndNotify(old, old.WithDetails(func(r *cluster.AllocationExtra) { r.Deregistered |= bit }))
+	return Result{}, nil
+}
+
+func (c *DeregisterService) encode(e *codec.Encoder) {
+	e.Bytes(c.RequestID)
+	e.RawID(c.Alloc)
+	e.Uint(c.JobVersion)
+	e.Byte(c.Service)
+}
+
+func (c *DeregisterService) decode(d *codec.Decoder) {
+	*c = DeregisterService{At: d.Base, RequestID: string(d.Bytes()), Alloc: d.RawID(), JobVersion: d.Uint(), Service: d.Byte()}
+}
