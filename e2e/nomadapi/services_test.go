@@ -49,6 +49,6 @@ func TestCLIDeletesServiceRegistration(t *testing.T) {
 	r := runService(t, connect(t), "deregistered-by-cli")
 	wantText(t, nomad(t, "service", "info", "-verbose", r.ServiceName), r.ID)
 	wantText(t, nomad(t, "service", "delete", r.ServiceName, r.ID), "Successfully deleted service registration")
-	wantText(t, nomad(t, "service", "info", r.ServiceName), "No service registrations found")
+	wantText(t, nomadFails(t, "service", "info", r.ServiceName), "No service registrations with prefix")
 	wantText(t, nomadFails(t, "service", "delete", r.ServiceName, r.ID), "service registration not found")
 }
