@@ -102,7 +102,7 @@ func TestCgroupVersion2(t *testing.T) {
 		os.WriteFile(filepath.Join(g.UnifiedDir(), name), []byte(content), 0o644)
 	}
 	st, _, err := g.Stats()
-	wantStats := Stats{CPU: 5 * time.Second, Memory: 4096, MemoryCurrent: 12288, Pids: 6, Throttled: 7 * time.Millisecond, ThrottledN: 3, OOMKills: 1}
+	wantStats := Stats{CPU: 5 * time.Second, Memory: 4096, MemoryCurrent: 12288, Cache: 8192, Pids: 6, Throttled: 7 * time.Millisecond, ThrottledN: 3, OOMKills: 1}
 	if err != nil || st != wantStats {
 		t.Errorf("stats %+v, %v", st, err)
 	}
