@@ -162,9 +162,6 @@ func (l *requirementList) each(option string, check optionCheck) {
 
 // addIsolated adds the requirements of an exec, exec2, java or qemu task.
 func (l *requirementList) addIsolated() {
-	if l.g.DNS() != nil && !l.g.OwnNetwork() {
-		l.add("dns", "", needsUpgrade)
-	}
 	l.each("cap_add", checkCapability)
 	l.each("unveil", func(value string, d nodeDriver) string {
 		return when(d.attribute(AttributeUnveilByTask) == "false", d.notAllowed(value, "unveil_by_task = true"))

@@ -98,12 +98,6 @@ func (l *requirementList) addContainerNetwork() {
 			return ""
 		})
 	}
-	if g.DNS() != nil && (mode != "" || !g.OwnNetwork()) {
-		l.add("dns", "", func(_ string, d nodeDriver) string {
-			hasAllocNetwork := !d.hasEngine() && (mode == "" || mode == NetworkBridge || mode == "default")
-			return when(!hasAllocNetwork, needsUpgrade("", d))
-		})
-	}
 	l.each(t.macOption(), needsUpgrade)
 	if t.MACAddress() != "" && g.otherMACAddress(t) != nil {
 		l.add(t.macOption(), "a MAC address for each task", func(value string, d nodeDriver) string {

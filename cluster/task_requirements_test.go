@@ -49,7 +49,7 @@ func TestRequirementsSelectNodes(t *testing.T) {
 		{"docker", `"security_opt": ["label=type:spc_t"]`, ``, upgraded + " old-engine"},
 		{"docker", `"volumes": ["${meta.dir}/db:/data"]`, ``, older},
 		{"docker", `"volumes": ["${NOMAD_TASK_DIR}/db:/data"]`, ``, all},
-		{"docker", ``, dns, upgraded + " old-builtin"},
+		{"docker", ``, dns, all}, // older nodes ignore it, and have always run such jobs
 		{"podman", `"network_mode": "task:pod"`, ``, upgraded},
 		{"podman", `"logging": {"driver": "journald"}`, ``, all},
 		{"podman", `"auth": {"tls_verify": true}`, ``, upgraded},
@@ -57,7 +57,7 @@ func TestRequirementsSelectNodes(t *testing.T) {
 		{"podman", `"arch": "amd64"`, ``, upgraded},
 		{"podman", `"arch": "arm64"`, ``, ""},
 		{"containerd-driver", `"runtime": "own"`, ``, upgraded}, // a custom driver on those nodes
-		{"exec", ``, dns, upgraded},
+		{"exec", ``, dns, all},
 		{"exec", `"cap_add": ["CAP_CHOWN"]`, ``, all},
 		{"exec", `"cap_add": ["net_admin"]`, ``, older},
 		{"exec2", `"unveil": ["r:/srv"]`, ``, older},

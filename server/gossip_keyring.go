@@ -148,7 +148,7 @@ func (ca *caManager) rotateKeyring(ctx context.Context, request string) (*api.Ke
 			return nil, err
 		}
 		if ring.Manual {
-			return nil, cluster.Errorf(cluster.CodeInvalid, "rotate gossip keys: a second key was installed by hand: remove the unused key first, with PUT /v1/agent/keyring/remove")
+			return nil, cluster.Errorf(cluster.CodeInvalid, "rotate gossip keys: a second key was installed by hand: remove the unused key first, with `nomad operator gossip keyring remove KEY`")
 		}
 		next, ok := ring.Rotate(newGossipKey())
 		if !ok {
