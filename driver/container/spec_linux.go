@@ -229,22 +229,10 @@ func loopbackUp() error {
 
 // setSysctl sets a kernel parameter in this thread's container namespaces.
 func (v Isolation) setSysctl(name, value string) error {
-	file := strings.ReplaceAll(name, ".", "/")
-	if strings.Contains(name, "/") {
-		file = name
+	if err := CheckSysctl(name, !v.Box.Offline && v.Network.Namespace == "", v.Box.MachineIPC); err != nil {
+		return &unrunnableError{fmt.Errorf("set sysctl %q: %w", name, err)}
 	}
-	ipc := strings.HasPrefix(file, "fs/mqueue/") || strings.HasPrefix(file, "kernel/shm") || strings.HasPrefix(file, "kernel/msg") || file == "kernel/sem"
-	switch {
-	case !filepath.IsLocal(file) || path.Clean(file) != file:
-		return &unrunnableError{fmt.Errorf("set sysctl %q: invalid name", name)}
-	case ipc && !v.Box.MachineIPC, file == "kernel/domainname":
-	case strings.HasPrefix(file, "net/") && (v.Box.Offline || v.Network.Namespace != ""):
-	case strings.HasPrefix(file, "net/"):
-		return &unrunnableError{fmt.Errorf("set sysctl %q: the task uses the host network: use bridge mode for its group, or set the sysctl on the host", name)}
-	default:
-		return &unrunnableError{fmt.Errorf("set sysctl %q: it is not namespaced: set it on the host", name)}
-	}
-	if err := os.WriteFile("/proc/sys/"+file, []byte(value), 0); err != nil {
+	if err := os.WriteFile("/proc/sys/"+sysctlFile(name), []byte(value), 0); err != nil {
 		return &unrunnableError{fmt.Errorf("set sysctl %q to %q: %w", name, value, errors.Unwrap(err))}
 	}
 	return nil

@@ -13,6 +13,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/driver/container"
 	"github.com/cluster/cluster/driver/image"
 )
 
@@ -65,6 +66,11 @@ func CheckTask(g *cluster.TaskGroup, t *cluster.Task) []driver.ConfigError {
 			if inside, err := c.mappedPort(port.Label); err == nil && inside != 0 && int(inside) != cmp.Or(port.To, port.Value) {
 				report(driver.SeverityError, "port_map", errPortMismatch(port.Label, int(inside)))
 			}
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(c.Sysctl)) {
+		if err := container.CheckSysctl(name, c.NetworkMode == cluster.NetworkHost, c.IpcMode == "host"); err != nil && !hasReference(name) {
+			report(driver.SeverityError, "sysctl", fmt.Errorf("cannot set %.100q: %w", name, err))
 		}
 	}
 	limits := maps.Clone(c.Ulimit)
