@@ -98,6 +98,7 @@ func (j *Job) validate() *validator {
 	v.parameterized()
 	v.ui()
 	v.apiClients()
+	v.nodeDNSServers()
 	return v
 }
 

@@ -14,7 +14,7 @@ func (n *Node) Alloc(id cluster.ID) *cluster.Allocation {
 	return nil
 }
 
-// HostNetworkAllocs returns the unfinished allocations whose group has no network of its own.
+// HostNetworkAllocs returns the unfinished allocations whose group uses the host network.
 func (n *Node) HostNetworkAllocs() (all []*cluster.Allocation) {
 	for _, r := range n.allRunners() {
 		if rec := r.record(); !rec.isDone() && !rec.group().OwnNetwork() {
