@@ -361,6 +361,8 @@ type Network struct {
 	Hostname string `hcl:"hostname"`
 	// DNS configures DNS resolution in every mode, except for raw_exec tasks on the host network.
 	DNS *DNSConfig `hcl:"dns,block"`
+	// Attachments are the named networks that the allocations join, in mode bridge.
+	Attachments []NetworkAttachment `hcl:"attach,block" json:",omitempty"`
 	// CNI holds arguments for CNI plugins.
 	CNI *CNIConfig `hcl:"cni,block"`
 	// ReservedPorts are ports with a static host port.
@@ -376,6 +378,18 @@ type Network struct {
 	IP string `hcl:"ip" deprecated:"it has no effect"`
 	// MBits is accepted for older job files.
 	MBits int `hcl:"mbits" deprecated:"it has no effect"`
+}
+
+// NetworkAttachment joins a named network, like a user-defined network in Docker. Its members reach
+// each other by their aliases, on all ports and across nodes. An allocation with attachments accepts
+// no connections from allocations outside its networks, except on its published ports.
+type NetworkAttachment struct {
+	// Name identifies the network in the job's namespace. A network exists while it has members.
+	Name string `hcl:"name,label"`
+	// Aliases are the host names under which the network's other members reach the group.
+	Aliases []string `hcl:"aliases"`
+	// Internal denies connections that leave the group's networks, if all of its attachments set it.
+	Internal bool `hcl:"internal"`
 }
 
 // DNSConfig sets the contents of a task's resolv.conf.
@@ -404,6 +418,11 @@ type Port struct {
 	To int `hcl:"to"`
 	// HostNetwork is the node's host network to bind the port to.
 	HostNetwork string `hcl:"host_network"`
+	// HostIP is the IP address to publish the port on, in mode bridge. 0.0.0.0 selects all of the node's
+	// addresses.
+	HostIP string `hcl:"host_ip" json:",omitempty"`
+	// Protocol restricts a port in mode bridge to one protocol. By default, both are published.
+	Protocol string `hcl:"protocol" enum:"tcp udp" json:",omitempty"`
 	// IgnoreCollision allows several allocations on a node to use the same host port.
 	IgnoreCollision bool `hcl:"ignore_collision"`
 }

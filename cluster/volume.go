@@ -76,6 +76,10 @@ type VolumeMount struct {
 	Destination string `hcl:"destination"`
 	// ReadOnly mounts the volume read-only.
 	ReadOnly bool `hcl:"read_only"`
+	// Subpath mounts a file or directory inside the volume. A missing one is created as a directory.
+	Subpath string `hcl:"subpath" json:",omitempty"`
+	// Populate fills an empty volume with the image's files at the destination, as Docker does.
+	Populate bool `hcl:"populate" json:",omitempty"`
 	// PropagationMode controls whether nested mounts propagate between the host and the task.
 	PropagationMode string `hcl:"propagation_mode" enum:"private host-to-task bidirectional" default:"private"`
 	// SELinuxLabel is the SELinux relabelling option: "", "z" or "Z".
