@@ -87,9 +87,10 @@ func joinErrors(errs []ConfigError) string {
 
 // Decode decodes options into the struct that into points to. Field tags declare the options:
 // `config:"name"`, `config:"name,required"`, or `config:"name,secret"` for values that must not
-// appear in errors. A field can be a string, bool, int, int64, time.Duration ("30s"), []string,
-// map[string]string, a struct (a block), a pointer to a struct (an optional block) or a slice of
-// structs (a repeatable block). Fields of omitted options keep their values, which act as defaults.
+// appear in errors. A field can be a string, bool, int, int64, float64, time.Duration ("30s"),
+// []string, map[string]string, a struct (a block), a pointer to a struct (an optional block) or a
+// slice of structs (a repeatable block). Fields of omitted options keep their values, which act as
+// defaults.
 //
 // Values are converted as in job files: "8" is accepted as a number and 8 as a string, a block or
 // map may be given as a list of maps, and null counts as omitted. Decode returns the options in
@@ -218,6 +219,11 @@ func (d *decoder) decodeValue(path string, from any, into reflect.Value) {
 	case reflect.Int, reflect.Int64:
 		if n, ok := asInt(from); ok || d.isUnresolved(from) {
 			into.SetInt(n)
+			return
+		}
+	case reflect.Float64:
+		if n, ok := asFloat(from); ok || d.isUnresolved(from) {
+			into.SetFloat(n)
 			return
 		}
 	case reflect.Map:
@@ -355,6 +361,16 @@ func asInt(v any) (int64, bool) {
 	return 0, false
 }
 
+// asFloat accepts finite numbers only.
+func asFloat(v any) (float64, bool) {
+	text, _ := asString(v)
+	n, err := strconv.ParseFloat(text, 64)
+	if err != nil || math.IsNaN(n) || math.IsInf(n, 0) {
+		return 0, false
+	}
+	return n, true
+}
+
 // asMaps accepts a map or a list of maps, because a block can be written either way.
 func asMaps(v any) ([]map[string]any, bool) {
 	switch v := v.(type) {
@@ -387,6 +403,8 @@ func describeType(t reflect.Type) string {
 		return "true or false"
 	case reflect.Int, reflect.Int64:
 		return "an integer"
+	case reflect.Float64:
+		return "a number"
 	case reflect.Map:
 		return "a map of strings"
 	case reflect.Slice:

@@ -116,7 +116,7 @@ func containerHostname(t driver.Task, c docker.Container, joins bool) string {
 }
 
 // resolveCommand returns the container's command line, with config overriding the image. Overriding
-// the entrypoint also discards the image's arguments.
+// the entrypoint also discards the image's arguments, and [""] means no entrypoint.
 func resolveCommand(config *engine.Config, img image.Config) []string {
 	entry, args := config.Entrypoint, config.Cmd
 	if len(entry) == 0 {
@@ -124,6 +124,9 @@ func resolveCommand(config *engine.Config, img image.Config) []string {
 		if len(args) == 0 {
 			args = img.Cmd
 		}
+	}
+	if slices.Equal(entry, []string{""}) {
+		return args
 	}
 	return slices.Concat(entry, args)
 }

@@ -83,6 +83,8 @@ func CheckTask(g *cluster.TaskGroup, t *cluster.Task) []driver.ConfigError {
 	if c.MemoryHardLimit > 0 && c.MemoryHardLimit < int64(t.Resources.MemoryMB) {
 		report(driver.SeverityError, "memory_hard_limit", fmt.Errorf("%d MB is less than the task's memory (%d MB)", c.MemoryHardLimit, t.Resources.MemoryMB))
 	}
+	report(driver.SeverityError, "cpu_limit", c.checkCPULimit())
+	report(driver.SeverityError, "healthchecks", c.Healthchecks.check())
 	if !slices.ContainsFunc(g.Networks, func(n cluster.Network) bool { return hasReference(n.Mode) }) {
 		known := groupPortLabels(g, t)
 		sharesNetwork := g.OwnNetwork() && c.NetworkMode == "" || strings.HasPrefix(c.NetworkMode, "container:") || strings.HasPrefix(c.NetworkMode, "task:")

@@ -42,7 +42,8 @@ type taskConfig struct {
 	SecurityOpt      []string          `config:"security_opt"`
 	CPUHardLimit     bool              `config:"cpu_hard_limit"`
 	CPUPeriod        int64             `config:"cpu_cfs_period"`
-	MemoryHardLimit  int64             `config:"memory_hard_limit"` // MB
+	CPULimit         float64           `config:"cpu_limit"`         // cores
+	MemoryHardLimit  int64             `config:"memory_hard_limit"` // MB, or noMemoryLimit
 	PidsLimit        int64             `config:"pids_limit"`
 	ShmSize          int64             `config:"shm_size"` // bytes
 	OOMScoreAdj      int               `config:"oom_score_adj"`
@@ -112,10 +113,6 @@ type authConfig struct {
 	ServerAddress string `config:"server_address"`
 }
 
-type healthConfig struct {
-	Disable bool `config:"disable"`
-}
-
 // unsupportedTaskOptions are options of Nomad's docker driver that this driver does not support
 // yet.
 var unsupportedTaskOptions = []string{
@@ -181,6 +178,12 @@ func (o Options) decodeTask(t driver.Task) (taskConfig, error) {
 	errs = append(errs, c.checkLineBreaks()...)
 	if err := checkPullTimeout(c.ImagePullTimeout); err != nil {
 		errs = append(errs, `option "image_pull_timeout": `+err.Error())
+	}
+	if err := c.Healthchecks.check(); err != nil {
+		errs = append(errs, `option "healthchecks": `+err.Error())
+	}
+	if err := c.checkCPULimit(); err != nil {
+		errs = append(errs, `option "cpu_limit": `+err.Error())
 	}
 	if len(errs) > 0 {
 		return c, driver.Invalidf("config of task %q: %s", t.Name, strings.Join(errs, "; "))

@@ -5,8 +5,10 @@ package docker
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -47,13 +49,10 @@ func (d *Driver) createOptions(t driver.Task, c taskConfig, image string, notice
 	}
 	config := &container.Config{
 		Image: image, User: t.User, Hostname: c.Hostname, WorkingDir: c.WorkDir, Labels: labels,
-		Entrypoint: c.Entrypoint, Cmd: c.Args, Tty: c.TTY, OpenStdin: c.Interactive,
+		Entrypoint: c.Entrypoint, Cmd: c.Args, Tty: c.TTY, OpenStdin: c.Interactive, Healthcheck: c.Healthchecks.overrides(),
 	}
 	if c.Command != "" {
 		config.Cmd = append([]string{c.Command}, c.Args...)
-	}
-	if c.Healthchecks.Disable {
-		config.Healthcheck = &container.HealthConfig{Test: []string{"NONE"}}
 	}
 	for _, name := range slices.Sorted(maps.Keys(t.Env)) {
 		if name == "" || strings.ContainsAny(name, "=\x00") { // the engine's error would show the value
@@ -158,6 +157,23 @@ func parseAddrs(texts []string) ([]netip.Addr, error) {
 // over 64 cores, all get the maximum.
 const minCPUShares, maxCPUShares = 2, 262144
 
+// noMemoryLimit is the value of memory_hard_limit that removes the memory limit.
+const noMemoryLimit = -1
+
+// The range of cpu_limit, in cores. The kernel's lowest quota is 1% of the default period.
+const minCPULimit, maxCPULimit = 0.01, 65536
+
+func (c taskConfig) checkCPULimit() error {
+	switch {
+	case c.CPULimit == 0:
+	case c.CPULimit < minCPULimit || c.CPULimit > maxCPULimit:
+		return fmt.Errorf("%v is not a number of cores from %v to %v", c.CPULimit, minCPULimit, maxCPULimit)
+	case c.CPUHardLimit:
+		return errors.New("cpu_hard_limit also sets a CPU limit: remove one of the two")
+	}
+	return nil
+}
+
 // setResources sets the container's resource limits. Swap is disabled, so exceeding the memory
 // limit kills the container.
 func (d *Driver) setResources(t driver.Task, c taskConfig, r *container.Resources) error {
@@ -169,14 +185,14 @@ func (d *Driver) setResources(t driver.Task, c taskConfig, r *container.Resource
 	if limit := max(c.MemoryHardLimit, int64(t.Resources.MemoryMaxMB)); limit > 0 {
 		r.Memory, r.MemoryReservation = limit<<20, memory
 	}
-	if t.Resources.MemoryMaxMB < 0 { // no limit
+	if t.Resources.MemoryMaxMB < 0 || c.MemoryHardLimit == noMemoryLimit {
 		r.Memory, r.MemoryReservation = 0, memory
 	}
 	r.MemorySwap = r.Memory
 	r.CPUShares = min(max(int64(t.Resources.CPU), minCPUShares), maxCPUShares)
 	r.CpusetCpus = cluster.CoreList(t.Cores)
-	if c.CPUHardLimit {
-		if d.config.CoreMHz <= 0 {
+	if c.CPUHardLimit || c.CPULimit > 0 {
+		if c.CPUHardLimit && d.config.CoreMHz <= 0 {
 			return driver.Invalidf("config of task %q: option \"cpu_hard_limit\": this node's CPU frequency is unknown", t.Name)
 		}
 		period := c.CPUPeriod
@@ -186,7 +202,11 @@ func (d *Driver) setResources(t driver.Task, c taskConfig, r *container.Resource
 		if period < 1000 || period > 1000000 {
 			return driver.Invalidf("config of task %q: option \"cpu_cfs_period\" must be from 1000 to 1000000 (µs), not %d", t.Name, period)
 		}
-		r.CPUPeriod, r.CPUQuota = period, max(1000, int64(t.Resources.CPU)*period/int64(d.config.CoreMHz))
+		quota := int64(math.Round(c.CPULimit * float64(period)))
+		if c.CPUHardLimit {
+			quota = int64(t.Resources.CPU) * period / int64(d.config.CoreMHz)
+		}
+		r.CPUPeriod, r.CPUQuota = period, max(1000, quota)
 	}
 	pids := d.config.Options.PidsLimit
 	if c.PidsLimit != 0 {
