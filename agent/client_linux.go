@@ -63,6 +63,10 @@ func (a *agent) openClient() error {
 	if !a.simulated {
 		taskAPI = taskapi.Server{API: a.api, Logger: a.logger}
 	}
+	artifacts := artifactConfig(c.Client.Artifact)
+	if a.images != nil {
+		artifacts.ImageLayers = a.images.ReadLayers
+	}
 	reserved := c.Client.Reserved
 	a.client, err = work.Open(work.Config{
 		Dir: a.dir.Client(), AllocDir: a.dir.Allocs(), NodeID: a.id, Name: c.Name, Datacenter: c.Datacenter,
@@ -86,7 +90,7 @@ func (a *agent) openClient() error {
 		FirewallWarning: firewallWarning,
 		Resolvers:       func() []netip.Addr { return a.networks.Resolvers() },
 		MachineFiles:    c.Client.Template.DisableFileSandbox,
-		Artifacts:       artifactConfig(c.Client.Artifact),
+		Artifacts:       artifacts,
 	})
 	return err
 }

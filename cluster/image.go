@@ -103,14 +103,38 @@ func ImagesLike(name string, pushed iter.Seq[*PushedImage]) []string {
 	return names
 }
 
-// UsedBy reports whether the job is not stopped and one of its tasks uses the image.
+// UsedBy reports whether the job is not stopped and one of its tasks runs the image or has it as an
+// artifact.
 func (i *PushedImage) UsedBy(j *Job) bool {
+	return i.RunBy(j) || i.anyTask(j, func(t *Task) bool {
+		return slices.ContainsFunc(t.Artifacts, func(a Artifact) bool {
+			name, ok := a.ImageName()
+			return ok && i.matchesName(name)
+		})
+	})
+}
+
+// RunBy reports whether the job is not stopped and one of its tasks runs the image.
+func (i *PushedImage) RunBy(j *Job) bool {
+	return i.anyTask(j, func(t *Task) bool {
+		text, _ := t.Config["image"].(string)
+		return text != "" && i.matchesName(text)
+	})
+}
+
+// ImageName returns the name in a source of the form image://NAME, which refers to a pushed image.
+func (a *Artifact) ImageName() (name string, ok bool) {
+	return strings.CutPrefix(strings.TrimSpace(a.GetterSource), "image://")
+}
+
+// anyTask reports whether a task matches, if the job is in the image's namespace and not stopped.
+func (i *PushedImage) anyTask(j *Job, match func(*Task) bool) bool {
 	if j.Stop || j.Namespace != i.Namespace {
 		return false
 	}
 	for g := range j.TaskGroups {
 		for t := range j.TaskGroups[g].Tasks {
-			if text, _ := j.TaskGroups[g].Tasks[t].Config["image"].(string); text != "" && i.matchesName(text) {
+			if match(&j.TaskGroups[g].Tasks[t]) {
 				return true
 			}
 		}
@@ -119,7 +143,10 @@ func (i *PushedImage) UsedBy(j *Job) bool {
 }
 
 // matchesName reports whether an image name in a job file refers to this image.
-func (i *PushedImage) matchesName(text string) bool {
+func (i *PushedImage) matchesName(text string) bool { return QualifyImageName(text) == i.Name }
+
+// QualifyImageName adds the default registry and tag to an image name that lacks them.
+func QualifyImageName(text string) string {
 	complete := strings.TrimPrefix(text, "docker://")
 	if first, _, path := strings.Cut(complete, "/"); !path || !strings.ContainsAny(first, ".:") && first != "localhost" {
 		if !path {
@@ -130,7 +157,7 @@ func (i *PushedImage) matchesName(text string) bool {
 	if !strings.Contains(complete[strings.LastIndex(complete, "/")+1:], ":") {
 		complete += ":latest"
 	}
-	return complete == i.Name
+	return complete
 }
 
 // Check validates the image before a push.

@@ -82,7 +82,8 @@ func (t *Task) Action(name string) *Action {
 
 // Artifact downloads a file or directory before the task starts.
 type Artifact struct {
-	// GetterSource is the URL to download, using a protocol such as http, https, git or s3.
+	// GetterSource is the URL to download, using a protocol such as http, https, git or s3. The source
+	// image://NAME:TAG unpacks an image that was pushed to the job's namespace.
 	GetterSource string `hcl:"source"`
 	// GetterOptions are download options, such as checksum.
 	GetterOptions map[string]string `hcl:"options"`

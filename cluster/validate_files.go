@@ -29,6 +29,11 @@ func (v *validator) artifacts(at Path, artifacts []Artifact) {
 		where := at.Index("artifact", i)
 		v.check(a.GetterSource != "", where, `source must be specified, such as source = "https://…"`)
 		v.check(!escapes("task", a.RelativeDest), where.Field("destination"), "destination escapes allocation directory: %s; use a path such as local/", quote(a.RelativeDest))
+		if name, ok := a.ImageName(); ok {
+			v.check(strings.Contains(name, "${") || CheckImageName(QualifyImageName(name)) == nil, where.Field("source"),
+				`%s is not the name of a pushed image; use a name and a tag, such as "image://files:1"`, quote(name))
+			v.check(len(a.GetterOptions)+len(a.GetterHeaders) == 0 && !a.GetterInsecure, where, "an image:// source takes no options, headers or insecure; remove them")
+		}
 		if checksum, inherited := a.GetterOptions["checksum"]; inherited && !strings.Contains(checksum, "${") {
 			err := checkChecksum(checksum)
 			v.check(err == nil, where.Field("options"), "invalid checksum: %v", err)
@@ -168,7 +173,7 @@ func (v *validator) accessMode(at Path, r *VolumeRequest, known []string) {
 	v.check(!strings.HasSuffix(r.AccessMode, "-reader-only") || r.ReadOnly, mode, "%s volumes must be read-only; set read_only = true", r.AccessMode)
 }
 
-func (v *validator) volumeMounts(at Path, g *TaskGroup, mounts []VolumeMount) {
+func (v *validator) volumeMounts(at Path, g *TaskGroup, mounts []VolumeMount, hasImage bool) {
 	for i, m := range mounts {
 		where := at.Index("volume_mount", i)
 		v.check(m.Volume != "", where, "Volume Mount (%d) references an empty volume; set volume", i)
@@ -177,6 +182,12 @@ func (v *validator) volumeMounts(at Path, g *TaskGroup, mounts []VolumeMount) {
 		}
 		v.warn(m.Destination == "", where, "the volume is not mounted: set destination")
 		v.check(m.SELinuxLabel == "" || m.SELinuxLabel == "z" || m.SELinuxLabel == "Z", where.Field("selinux_label"), `selinux_label must be "z" or "Z", got %s`, quote(m.SELinuxLabel))
+		v.check(!path.IsAbs(m.Subpath) && !strings.HasPrefix(path.Clean(m.Subpath)+"/", "../"), where.Field("subpath"),
+			`subpath %s is outside the volume; use a relative path, such as "conf/app.ini"`, quote(m.Subpath))
+		if request := g.Volumes[m.Volume]; m.Populate {
+			v.check(hasImage, where.Field("populate"), "populate copies files from the task's image, and this driver has none; remove it")
+			v.check(request == nil || !request.ReadOnly, where.Field("populate"), "populate writes to volume %s, which is read_only; set read_only in the volume_mount block instead", quote(m.Volume))
+		}
 	}
 }
 

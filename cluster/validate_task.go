@@ -35,7 +35,7 @@ func (v *validator) task(at Path, g *TaskGroup, t *Task) {
 	v.actions(at, t.Actions)
 	v.artifacts(at, t.Artifacts)
 	v.templates(at, t.Templates, t.HasImage())
-	v.volumeMounts(at, g, t.VolumeMounts)
+	v.volumeMounts(at, g, t.VolumeMounts, t.HasImage())
 	v.csiPlugin(at.Field("csi_plugin"), t.CSIPluginConfig)
 	v.hiddenByVolumes(at, t)
 	v.identities(at, t)

@@ -47,28 +47,25 @@ type imagePushOutput struct {
 	Size, Sent int64 // uncompressed bytes
 }
 
+// pushImageArchive pushes the image in an archive under name, and waits for its second replica. file
+// "" reads the image from the local Docker Engine. It prints only progress.
+func (c *cmdContext) pushImageArchive(client *api.Client, namespace, name, file string) error {
+	push := c.newImagePusher(client, namespace)
+	stored, err := push.push(name, file, "")
+	if err == nil {
+		push.waitForReplicas(stored)
+	}
+	return err
+}
+
 func (c *cmdContext) pushImage() error {
-	ref, err := image.Parse(c.Args().First())
-	if err != nil {
-		return fmt.Errorf("push image: %w", err)
-	}
-	if err := cluster.CheckImageName(ref.String()); err != nil {
-		return fmt.Errorf("%w: use a tag instead of a digest", err)
-	}
 	client, err := c.client()
 	if err != nil {
 		return err
 	}
 	namespace := c.namespace(cluster.DefaultNamespace)
-	source, err := c.imageSource(ref.String())
-	if err != nil {
-		return err
-	}
-	defer source.Close()
-	push := imagePusher{cmdContext: c, client: client, namespace: namespace, source: source, progress: c.newProgressBar("sent")}
-	source.Image.Name = ref.String()
-	stored, err := push.run()
-	push.progress.clear()
+	push := c.newImagePusher(client, namespace)
+	stored, err := push.push(c.Args().First(), c.String("file"), c.String("arch"))
 	if err != nil {
 		return err
 	}
@@ -99,11 +96,10 @@ func (c *cmdContext) pushImage() error {
 	return nil
 }
 
-// imageSource opens the image to push.
-func (c *cmdContext) imageSource(name string) (*image.Source, error) {
-	file := c.String("file")
+// imageSource opens the image to push. given is its name as the user wrote it, and name the full one.
+func (c *cmdContext) imageSource(given, name, file, arch string) (*image.Source, error) {
 	if file != "" && file != "-" {
-		source, err := image.OpenSource(file, name, c.String("arch"))
+		source, err := image.OpenSource(file, name, arch)
 		if err != nil {
 			return nil, fmt.Errorf("read image from %s: %w", file, err)
 		}
@@ -119,10 +115,10 @@ func (c *cmdContext) imageSource(name string) (*image.Source, error) {
 		if _, err := io.Copy(spool, c.stdin()); err != nil {
 			return nil, fmt.Errorf("read image from standard input: %w", err)
 		}
-	} else if err := docker.Save(c.ctx(), c.Args().First(), spool); err != nil {
-		return nil, fmt.Errorf("export image %q from the local Docker Engine: %v: check `docker image ls`, or push an archive with -file", c.Args().First(), err) // not wrapped, or it would be reported as an unreachable agent
+	} else if err := docker.Save(c.ctx(), given, spool); err != nil {
+		return nil, fmt.Errorf("export image %q from the local Docker Engine: %v: check `docker image ls`, or push an archive with -file", given, err) // not wrapped, or it would be reported as an unreachable agent
 	}
-	source, err := image.OpenSource(spool.Name(), name, c.String("arch"))
+	source, err := image.OpenSource(spool.Name(), name, arch)
 	if err != nil {
 		return nil, fmt.Errorf("read image: %w", err)
 	}
@@ -138,6 +134,29 @@ type imagePusher struct {
 	progress     *progressBar
 	sent         int64
 	outdatedJobs []string // jobs that still run the tag's previous image
+}
+
+func (c *cmdContext) newImagePusher(client *api.Client, namespace string) *imagePusher {
+	return &imagePusher{cmdContext: c, client: client, namespace: namespace, progress: c.newProgressBar("sent")}
+}
+
+// push reads an image from a file, from standard input ("-") or from the local Docker Engine (""), and
+// stores it on one node.
+func (p *imagePusher) push(name, file, arch string) (*cluster.PushedImage, error) {
+	ref, err := image.Parse(name)
+	if err != nil {
+		return nil, fmt.Errorf("push image: %w", err)
+	}
+	if err := cluster.CheckImageName(ref.String()); err != nil {
+		return nil, fmt.Errorf("%w: use a tag instead of a digest", err)
+	}
+	if p.source, err = p.imageSource(name, ref.String(), file, arch); err != nil {
+		return nil, err
+	}
+	defer p.source.Close()
+	defer p.progress.clear()
+	p.source.Image.Name = ref.String()
+	return p.run()
 }
 
 // run uploads the missing parts until the cluster has stored the image.

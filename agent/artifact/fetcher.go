@@ -1,5 +1,5 @@
-// Package artifact downloads a task's artifacts into its directory, over HTTP or from S3 or Git. It
-// verifies checksums and unpacks archives.
+// Package artifact downloads a task's artifacts into its directory, over HTTP or from S3, Git or a
+// pushed image. It verifies checksums and unpacks archives.
 //
 // An artifact is assembled and verified in a staging directory, and then installed by renaming, so
 // each file appears completely or not at all. Regardless of what an archive or a server contains,
@@ -11,6 +11,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/netip"
 	"net/url"
@@ -39,6 +40,9 @@ type Config struct {
 	// ProxyResolvesNames gives the proxy host names instead of addresses that Allow has checked. The
 	// proxy must then block forbidden addresses itself.
 	ProxyResolvesNames bool
+	// ImageLayers passes each layer of an image that was pushed to the namespace to read, as a tar
+	// archive, lowest first. If it is nil, image:// sources fail.
+	ImageLayers func(ctx context.Context, namespace, name string, read func(layer io.Reader) error) error
 }
 
 // Fetcher fetches artifacts. It is safe for concurrent use.
@@ -81,6 +85,8 @@ type Destination struct {
 	Root     string // the allocation directory, which must exist; nothing is written outside it
 	Task     string // the task's name, which is also its subdirectory
 	UID, GID int    // the task's user, for artifacts with chown; -1 if this process cannot change owners
+	// Namespace is the job's, for image:// sources.
+	Namespace string
 }
 
 // Fetch downloads and installs an artifact whose fields are already interpolated. It blocks until
@@ -126,9 +132,12 @@ func (f *Fetcher) fetch(ctx context.Context, src source, a cluster.Artifact, int
 	if err := mkdir(staging, contentDir); err != nil {
 		return err
 	}
-	if src.getter == getterGit {
+	switch src.getter {
+	case getterGit:
 		err = f.clone(ctx, src, p, staging, progress)
-	} else {
+	case getterImage:
+		err = f.unpackImage(ctx, src, into.Namespace, staging, progress)
+	default:
 		err = f.download(ctx, src, staging, progress)
 	}
 	if err == nil {

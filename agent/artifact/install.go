@@ -179,7 +179,7 @@ func (in *installer) install(staging *os.Root, s source) error {
 	if err != nil {
 		return err
 	}
-	if err := in.prepare(staging, from); err != nil {
+	if err := in.prepare(staging, from, s.getter == getterImage); err != nil {
 		return err
 	}
 	info, err := staging.Stat(from)
@@ -192,6 +192,11 @@ func (in *installer) install(staging *os.Root, s source) error {
 		if from, err = singleFile(staging, from); err != nil {
 			return err
 		}
+		if err := in.mkdirAll(path.Dir(in.dest)); err != nil {
+			return err
+		}
+		names, err = []string{in.dest}, in.move(path.Join(in.stagingDir, from), in.dest)
+	case s.getter == getterImage && in.isNewDest(): // it keeps the owner and mode of the image's top directory
 		if err := in.mkdirAll(path.Dir(in.dest)); err != nil {
 			return err
 		}
@@ -212,6 +217,11 @@ func (in *installer) install(staging *os.Root, s source) error {
 		return err
 	}
 	return in.writeManifest(names)
+}
+
+func (in *installer) isNewDest() bool {
+	_, err := in.root.Lstat(in.dest)
+	return errors.Is(err, fs.ErrNotExist)
 }
 
 // selectSubpath returns the staged path that subpath selects, either literally or as a glob with
@@ -267,11 +277,11 @@ func singleFile(staging *os.Root, from string) (string, error) {
 }
 
 // prepare validates symlinks, sets the owner and syncs the files, before the task can see any of
-// them.
-func (in *installer) prepare(staging *os.Root, from string) error {
+// them. The symlinks of an image may point anywhere, because they are meant for a container's mounts.
+func (in *installer) prepare(staging *os.Root, from string, isImage bool) error {
 	var files []string
 	err := walk(staging, from, func(name string, mode fs.FileMode) error {
-		if mode.Type() == fs.ModeSymlink {
+		if mode.Type() == fs.ModeSymlink && !isImage {
 			target, err := staging.Readlink(name)
 			if err != nil {
 				return err

@@ -22,15 +22,17 @@ import (
 
 // The supported getters.
 const (
-	getterHTTP = "https"
-	getterGit  = "git"
-	getterS3   = "s3"
+	getterHTTP  = "https"
+	getterGit   = "git"
+	getterS3    = "s3"
+	getterImage = "image"
 )
 
 // source is the parsed source URL and options of an artifact.
 type source struct {
 	display  string            // the address for messages while url is nil
-	getter   string            // getterHTTP, getterGit or getterS3
+	getter   string            // one of the supported getters
+	image    string            // the name of a pushed image, for getterImage, which has no url
 	url      *url.URL          // without the getter's own options
 	subpath  string            // path or glob inside an archive or repository; "" for everything
 	name     string            // the file name
@@ -61,6 +63,9 @@ func (s source) String() string {
 
 // parseSource parses an artifact's source and options.
 func parseSource(a cluster.Artifact) (source, error) {
+	if name, ok := a.ImageName(); ok {
+		return source{getter: getterImage, image: name, display: "image://" + name}, nil
+	}
 	s := source{headers: a.GetterHeaders, insecure: a.GetterInsecure}
 	for _, value := range a.GetterHeaders {
 		s.secrets = append(s.secrets, value)

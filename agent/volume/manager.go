@@ -64,6 +64,7 @@ type volumeMeta struct {
 	Copy    string `json:",omitempty"` // ID of the copy received so far; see [ApplySync]
 	Given   bool   `json:",omitempty"` // the volume is migrating away, and the final sync has started
 	Filling bool   `json:",omitempty"` // a staging directory may exist; see [Manager.Restore]
+	Owned   bool   `json:",omitempty"` // [Manager.CopyIn] has set the owner of the top directory
 }
 
 // Open loads the volumes in dir, and removes the leftovers of interrupted creations, removals and

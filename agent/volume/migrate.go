@@ -100,7 +100,7 @@ func (m *Manager) updateMetadata(id cluster.ID, edit func(*volumeMeta)) error {
 		return cluster.Errorf(cluster.CodeNotFound, "volume %s not found on this node", id)
 	}
 	next := r
-	if edit(&next); next.Coming == r.Coming && next.Given == r.Given && next.Copy == r.Copy && next.Half == r.Half && next.Filling == r.Filling {
+	if edit(&next); next.Coming == r.Coming && next.Given == r.Given && next.Copy == r.Copy && next.Half == r.Half && next.Filling == r.Filling && next.Owned == r.Owned {
 		return nil
 	}
 	if err := next.write(filepath.Join(m.dir, id.String())); err != nil {

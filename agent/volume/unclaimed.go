@@ -3,40 +3,51 @@
 package volume
 
 import (
-	"errors"
-	"io"
 	"os"
 	"path/filepath"
 
 	"github.com/cluster/cluster/cluster"
 )
 
-// Unclaimed reports whether the cluster created the volume, it has no configured owner, and it is
-// empty. The first task that writes to such a volume may take ownership of it. If id is not a
+// Unclaimed reports whether the cluster created the volume, it has no configured or copied owner, and
+// it is empty. The first task that writes to such a volume may take ownership of it. If id is not a
 // volume's ID, the result is false.
-func (m *Manager) Unclaimed(id string) bool {
-	parsed, err := cluster.ParseID(id)
-	if err != nil {
-		return false
-	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	r, ok := m.volumes[parsed]
+func (m *Manager) Unclaimed(id string) bool { return m.UnclaimedAt(id, ".") }
+
+// UnclaimedAt is like [Manager.Unclaimed] for a directory in the volume.
+func (m *Manager) UnclaimedAt(id, subpath string) bool {
+	r := m.lookupText(id)
 	v := r.Volume
-	if !ok || v.HostPath != filepath.Join(m.dir, id, dataDirName) || v.Parameters["uid"] != "" || v.Parameters["gid"] != "" {
+	if v.HostPath != filepath.Join(m.dir, id, dataDirName) || r.Owned || v.Parameters["uid"] != "" || v.Parameters["gid"] != "" {
 		return false
 	}
-	dir, err := os.Open(v.HostPath)
+	root, err := os.OpenRoot(v.HostPath)
 	if err != nil {
 		return false
 	}
-	defer dir.Close()
-	info, err := dir.Stat()
+	defer root.Close()
+	info, err := root.Stat(subpath)
 	if err != nil {
 		return false
 	}
 	var f fileEntry
 	f.setStat(info)
-	_, err = dir.Readdirnames(1)
-	return f.uid == os.Geteuid() && errors.Is(err, io.EOF)
+	return f.uid == os.Geteuid() && isEmptyDir(root, subpath)
+}
+
+// ShareIfNew lets every user read an unclaimed volume that has no configured mode, as Docker does. Call
+// it before files are put there for a task whose user is not known.
+func (m *Manager) ShareIfNew(id string) error {
+	v := m.lookupText(id).Volume
+	if v.Parameters["mode"] != "" || !m.Unclaimed(id) {
+		return nil
+	}
+	return os.Chmod(v.HostPath, 0o755)
+}
+
+// lookupText returns the zero value if id is not a volume's ID.
+func (m *Manager) lookupText(id string) volumeMeta {
+	parsed, _ := cluster.ParseID(id)
+	r, _ := m.lookup(parsed)
+	return r
 }

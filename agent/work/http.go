@@ -40,6 +40,7 @@ func (n *Node) Handler() http.Handler {
 		return writeJSON(w, r, nil)
 	}))
 	mux.Handle("/v1/client/volume/{volume}/data", handleRoute(get+" "+put, n.volumes.withVolume(n.volumes.serveVolumeData)))
+	mux.Handle("/v1/client/volume/{volume}/files", handleRoute(put, n.volumes.withVolume(n.volumes.serveVolumeFiles)))
 	mux.Handle("/v1/client/follow/{node}", handleRoute(get, n.volumes.withVolume(n.volumes.serveFollow)))
 	mux.Handle("/v1/client/volume/{volume}/progress", handleRoute(get, n.volumes.withVolume(n.volumes.serveProgress)))
 	mux.Handle("/v1/client/volume/{volume}", handleRoute(put+" DELETE", n.volumes.withVolumeID(n.volumes.serveVolume)))

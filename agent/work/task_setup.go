@@ -142,7 +142,7 @@ func (s *taskSetup) fetchArtifacts(ctx context.Context) error {
 		}
 		scope = s.alloc.TaskScopeWith(s.node, s.spec.Name, s.taskDirs, k.given)
 	}
-	into := artifact.Destination{Root: string(s.dirs), Task: s.spec.Name, UID: -1, GID: -1}
+	into := artifact.Destination{Root: string(s.dirs), Task: s.spec.Name, Namespace: s.alloc.Namespace(), UID: -1, GID: -1}
 	if uid, gid, ok := allocfs.LookupOwner(s.task.User); ok {
 		into.UID, into.GID = uid, gid
 	}

@@ -40,6 +40,14 @@ func localNames(ref reference.Named) []reference.Named {
 // findImage returns an image's name and ID in the engine. The ID is "" if the engine does not have
 // it.
 func (d *Driver) findImage(ctx context.Context, ref reference.Named) (localRef reference.Named, id string, err error) {
+	if localRef, id, err = d.findByName(ctx, ref); err != nil || id != "" {
+		return localRef, id, err
+	}
+	return d.findPinned(ctx, ref)
+}
+
+// findByName is findImage for only the localNames of ref.
+func (d *Driver) findByName(ctx context.Context, ref reference.Named) (localRef reference.Named, id string, err error) {
 	for _, localRef := range localNames(ref) {
 		release, err := d.locks.Acquire(ctx, imageLockPrefix+localRef.String())
 		if err != nil {

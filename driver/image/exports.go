@@ -48,8 +48,9 @@ type Engine interface {
 }
 
 type exportedImage struct {
-	Names      []string // full names, as tasks reference them
-	Shared     *Shared  // only on disk
+	Names      []string      // full names, as tasks reference them
+	Shared     *Shared       // only on disk
+	digest     digest.Digest // of the index or manifest
 	config     digest.Digest
 	layers     []digest.Digest
 	lastWanted int // sequence number of the latest lookup that this image matched best
@@ -112,7 +113,7 @@ func (e *Exports) read(id string) (one exportedImage, err error) {
 
 // summary returns the part that is kept in memory.
 func (e exportedImage) summary() exportedImage {
-	return exportedImage{Names: e.Names, config: digest.FromBytes(e.Shared.Config), layers: e.Shared.Layers()}
+	return exportedImage{Names: e.Names, digest: e.Shared.digest(), config: digest.FromBytes(e.Shared.Config), layers: e.Shared.Layers()}
 }
 
 func (e *Exports) write(id string, one exportedImage) error {
@@ -179,9 +180,9 @@ func (e *Exports) Shares(name string, layers []digest.Digest) (found *Shared, ha
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	has = make([]bool, len(layers))
-	best, limit := "", 0
+	best, limit, pinned := "", 0, parsePinned(name)
 	for id, one := range e.images {
-		if name != "" && slices.Contains(one.Names, name) {
+		if name != "" && slices.Contains(one.Names, name) || pinned != nil && one.digest == pinned.Digest() {
 			if complete, err := e.read(id); err == nil {
 				found = complete.Shared
 			}

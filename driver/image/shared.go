@@ -117,7 +117,7 @@ func (s *Store) localCache(ref reference.Named) metadataCache {
 	return func(context.Context) *Shared {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		r := s.images[s.refs.Names[ref.String()]]
+		r := s.images[s.idLocked(ref.String())]
 		return cmp.Or(r.Shared, r.Private)
 	}
 }
@@ -127,9 +127,7 @@ func (s *Store) localCache(ref reference.Named) metadataCache {
 func (s *Store) Shares(name string, layers []digest.Digest) (found *Shared, has []bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if id, ok := s.refs.Names[name]; ok {
-		found = s.images[id].Shared
-	}
+	found = s.images[s.idLocked(name)].Shared
 	dirs := s.sharedLayerDirsLocked(layers)
 	for _, layer := range layers {
 		has = append(has, dirs[layer] != "")

@@ -198,8 +198,8 @@ func (s *Store) discardLayer(chain string) error {
 func (s *Store) Find(ref reference.Named, u Use) (Image, bool, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	id, ok := s.refs.Names[ref.String()]
-	if !ok {
+	id := s.idLocked(ref.String())
+	if id == "" {
 		return Image{}, false, nil
 	}
 	return s.image(id), true, s.holdLocked(u, id)

@@ -35,7 +35,7 @@ var (
 )
 
 func imageRoutes() []Route {
-	return []Route{ImagesList, ImagePush, ImageDelete, ImagePartWrite, ImagePartRead, NodeImageParts, SelfImages, SelfImageNote, SelfImage, SelfImageUse, SelfImageLike}
+	return []Route{ImagesList, ImagePush, ImageDelete, ImagePartWrite, ImagePartRead, ImageResolve, NodeImageParts, SelfImages, SelfImageNote, SelfImage, SelfImageUse, SelfImageLike}
 }
 
 // MaxImagePiece limits a chunk's uncompressed size in bytes, and roughly its compressed size.

@@ -23,11 +23,11 @@ var (
 )
 
 func nodeVolumeRoutes() []Route {
-	return []Route{NodeVolumeMake, NodeVolumeRemove, VolumeDataRead, VolumeDataWrite, VolumeMove, VolumeNote, VolumeProgress, VolumeFollow, SelfVolume}
+	return []Route{NodeVolumeMake, NodeVolumeRemove, VolumeDataRead, VolumeDataWrite, VolumeFilesWrite, VolumeMove, VolumeNote, VolumeProgress, VolumeFollow, SelfVolume}
 }
 
 // Streams reports whether the route's request body has unlimited length and is not buffered.
-func (r Route) Streams() bool { return r == VolumeDataWrite }
+func (r Route) Streams() bool { return r == VolumeDataWrite || r == VolumeFilesWrite }
 
 // VolumeData streams a consistent copy of a volume. Tasks that write to it are paused while it is
 // copied. The caller closes the stream.

@@ -56,7 +56,7 @@ var auditActions = map[api.Route]string{
 	api.ACLRuleCreate: "write binding rule", api.ACLRuleWrite: "write binding rule", api.ACLRuleDelete: "delete binding rule",
 	api.ACLLogin: "sign in", api.ACLAuthURL: "", api.ACLCompleteAuth: "sign in",
 	api.AccessWrite:     "make cluster", // the object is "closed" or "open"
-	api.VolumeDataWrite: "restore volume", api.VolumeMove: "move volume", api.VolumeNote: "",
+	api.VolumeDataWrite: "restore volume", api.VolumeFilesWrite: "copy files to volume", api.VolumeMove: "move volume", api.VolumeNote: "",
 	api.VolumeReplace: "replace lost volume", api.VolumeCopyDelete: "delete old copy of volume", api.VolumeCopyAdopt: "adopt old copy of volume",
 	api.ImagePush: "push image", api.ImageDelete: "remove image", api.ImagePartWrite: "",
 	api.ProgramWrite: "send program to node", api.ProgramInstall: "install program on node",

@@ -28,6 +28,7 @@ func (h *apiHandler) imageEndpoints() map[api.Route]endpoint {
 		api.ImageDelete:    {write: h.deleteImage},
 		api.ImagePartWrite: {node: h.nodeOfQuery},
 		api.ImagePartRead:  {node: h.nodeOfImagePart},
+		api.ImageResolve:   {node: h.nodeOfImageName},
 		api.NodeImageParts: {node: h.nodeOfQuery},
 		api.SelfImages:     {read: h.readOwnImages},
 		api.SelfImageNote:  {write: h.updateImageHolder},
@@ -112,7 +113,7 @@ func jobsRunningImage(r *request, sn *state.Snapshot, image *cluster.PushedImage
 			continue
 		}
 		for a := range sn.AllocsByJob(job.Namespace, job.ID) {
-			if a.ClientStatus == cluster.ClientRunning && !a.ServerTerminal() && image.UsedBy(a.Job) {
+			if a.ClientStatus == cluster.ClientRunning && !a.ServerTerminal() && image.RunBy(a.Job) {
 				jobs = append(jobs, job.ID)
 				break
 			}

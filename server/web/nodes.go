@@ -34,6 +34,7 @@ func (h *apiHandler) nodeEndpoints() map[api.Route]endpoint {
 		api.NodeVolumeRemove:   {node: h.nodeOfQuery},
 		api.VolumeDataRead:     {node: h.nodeOfVolume},
 		api.VolumeDataWrite:    {node: h.nodeOfVolume},
+		api.VolumeFilesWrite:   {node: h.nodeOfVolume},
 		api.SelfRegister:       {write: h.registerSelf},
 		api.SelfAllocs:         {read: h.readOwnAllocs},
 		api.SelfPreviousAllocs: {read: readPreviousAllocs},
@@ -190,6 +191,9 @@ func (h *apiHandler) nodeOfVolume(r *request) (cluster.ID, error) {
 	}
 	if r.route == api.VolumeDataWrite && v.Move != nil {
 		return cluster.ID{}, cluster.Errorf(cluster.CodeRejected, "restore volume %q: it is being moved to another node: wait until the move is done", v.Name)
+	}
+	if r.route == api.VolumeFilesWrite && v.Move != nil {
+		return cluster.ID{}, cluster.Errorf(cluster.CodeRejected, "copy files to volume %q: it is being moved to another node: wait until the move is done", v.Name)
 	}
 	return v.Holder(), nil
 }

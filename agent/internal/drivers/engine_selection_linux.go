@@ -34,6 +34,11 @@ func (s *Set) openContainers(o docker.Config, sup *Supervisor) (driver.Driver, e
 			s.cfg.Images.SetLayerSource(from)
 		}
 	}
+	resolveWith := func(runtime imagedist.Resolver) {
+		if s.cfg.Images != nil {
+			s.cfg.Images.SetResolver(runtime)
+		}
+	}
 	openBuiltin := func(remark string) (*builtin.Driver, error) {
 		builtinDriver := o
 		builtinDriver.Dir, builtinDriver.Remark = s.cfg.Dir.Containers(), remark
@@ -71,6 +76,7 @@ func (s *Set) openContainers(o docker.Config, sup *Supervisor) (driver.Driver, e
 		if engine, err = docker.New(o); err != nil {
 			return nil, err
 		}
+		resolveWith(engine)
 		if exports := engine.Exports(); exports != nil {
 			share(exports)
 		}
@@ -84,6 +90,7 @@ func (s *Set) openContainers(o docker.Config, sup *Supervisor) (driver.Driver, e
 	if err != nil {
 		return nil, err
 	}
+	resolveWith(builtinDriver)
 	sup.processDrivers = append(sup.processDrivers, builtinDriver.Driver)
 	if s.Migration != nil {
 		s.Migration.Driver = builtinDriver

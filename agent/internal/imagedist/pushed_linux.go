@@ -30,6 +30,7 @@ import (
 type Distributor struct {
 	depot       atomic.Pointer[image.BlobStore] // nil before Open
 	layerSource atomic.Pointer[LayerSource]     // nil if no registry images are shared
+	resolver    atomic.Pointer[Resolver]        // nil if the node has no container runtime
 
 	self    cluster.ID
 	members func() []cluster.Member
@@ -105,6 +106,7 @@ func (d *Distributor) Register(mux *http.ServeMux) {
 		}
 	}
 	mux.HandleFunc("GET "+api.ImagePartRead.Path, d.exportBlob)
+	mux.HandleFunc("GET "+api.ImageResolve.Path, d.serveResolve)
 	mux.HandleFunc("PUT "+api.NodeImageParts.Path, handle(func(request *http.Request, depot *image.BlobStore) (any, error) {
 		var req cluster.PushedImage
 		if err := json.NewDecoder(io.LimitReader(request.Body, api.MaxBody)).Decode(&req); err != nil {

@@ -1,0 +1,77 @@
+// This file resolves image names for API callers, and reads pushed images for artifacts.
+
+package imagedist
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/driver/image"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/web"
+)
+
+// Resolver is a container runtime that resolves the names of images that were not pushed.
+type Resolver interface {
+	ResolveImage(ctx context.Context, name string) (image.Resolved, error)
+}
+
+// SetResolver sets the node's container runtime.
+func (d *Distributor) SetResolver(r Resolver) { d.resolver.Store(&r) }
+
+// resolveTimeout limits a request to api.ImageResolve.
+const resolveTimeout = 15 * time.Second
+
+// serveResolve serves api.ImageResolve.
+func (d *Distributor) serveResolve(w http.ResponseWriter, request *http.Request) {
+	ctx, cancel := context.WithTimeout(request.Context(), resolveTimeout)
+	defer cancel()
+	query := request.URL.Query()
+	found, pushed, err := d.resolve(ctx, cmp.Or(query.Get("namespace"), cluster.DefaultNamespace), query.Get("image"))
+	if err != nil {
+		code := cluster.CodeOf(err)
+		if ctx.Err() != nil {
+			code = cluster.CodeUnavailable
+		}
+		web.WriteError(w, cluster.Errorf(code, "resolve image %.400q: %w", query.Get("image"), err))
+		return
+	}
+	w.Header().Set("Content-Type", "application/json")
+	json.NewEncoder(w).Encode(api.ResolvedImage{ // fails only if the caller has disconnected
+		Digest: found.Digest, Pushed: pushed, Entrypoint: found.Config.Entrypoint, Cmd: found.Config.Cmd,
+		Volumes: slices.Sorted(maps.Keys(found.Config.Volumes)), ExposedPorts: slices.Sorted(maps.Keys(found.Config.ExposedPorts)),
+	})
+}
+
+func (d *Distributor) resolve(ctx context.Context, namespace, name string) (found image.Resolved, isPushed bool, err error) {
+	ref, err := image.Parse(name)
+	if err != nil {
+		return found, false, cluster.Errorf(cluster.CodeInvalid, "%w", err)
+	}
+	pushed, err := image.ResolvePushed(ctx, d, namespace, ref, false)
+	if err != nil {
+		return found, false, err
+	}
+	if pushed != nil {
+		found, err = image.DescribePushed(ctx, d, pushed)
+		return found, true, err
+	}
+	runtime := d.resolver.Load()
+	if runtime == nil {
+		return found, false, cluster.Errorf(cluster.CodeRejected, "this node runs no containers")
+	}
+	found, err = (*runtime).ResolveImage(ctx, name)
+	return found, false, err
+}
+
+// ReadLayers reads the layers of a pushed image; see [image.ReadPushedLayers].
+func (d *Distributor) ReadLayers(ctx context.Context, namespace, name string, read func(layer io.Reader) error) error {
+	return image.ReadPushedLayers(ctx, d, namespace, name, read)
+}

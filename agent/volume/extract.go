@@ -1,0 +1,189 @@
+// This file extracts plain tar archives over a directory that other processes may be changing.
+
+package volume
+
+import (
+	"archive/tar"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/cluster/cluster/agent/internal/fstree"
+	"github.com/cluster/cluster/cluster"
+)
+
+// ExtractDir extracts the archive of one directory, as `docker cp` writes it, into the empty
+// directory dir. The first entry describes dir itself. Device files are skipped. On success the
+// content is synced to disk; after an error it is partial.
+func ExtractDir(ctx context.Context, from io.Reader, dir string) error {
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	x, top := newExtractor(root), ""
+	relative := func(name string) string { return path.Clean("./" + strings.TrimPrefix(name+"/", top+"/")) }
+	err = readArchive(ctx, from, func(h *tar.Header, content io.Reader) error {
+		if top == "" {
+			top = h.Name
+		}
+		if h.Name = relative(h.Name); h.Typeflag == tar.TypeLink {
+			h.Linkname = relative(h.Linkname)
+		}
+		if isDevice(h.Typeflag) {
+			return nil
+		}
+		return x.extract(h, content)
+	})
+	if err = errors.Join(err, x.finish()); err != nil {
+		return err
+	}
+	return syncFilesystem(dir)
+}
+
+// readArchive calls each for every entry of a tar archive, with a clean relative name. The archive
+// must have its end marker.
+func readArchive(ctx context.Context, from io.Reader, each func(*tar.Header, io.Reader) error) error {
+	archive := tar.NewReader(noEOFReader{from})
+	for ctx.Err() == nil {
+		h, err := archive.Next()
+		switch {
+		case err == io.EOF:
+			return nil
+		case errors.Is(err, io.ErrUnexpectedEOF):
+			return cluster.Errorf(cluster.CodeInvalid, "read archive: it is truncated, or is not an uncompressed tar archive")
+		case errors.Is(err, tar.ErrHeader):
+			return cluster.Errorf(cluster.CodeInvalid, "read archive: it is corrupt, or is not an uncompressed tar archive")
+		case err != nil:
+			return fmt.Errorf("read archive: %w", err)
+		case h.Typeflag == tar.TypeXGlobalHeader:
+			continue
+		}
+		name := path.Clean(strings.TrimLeft(h.Name, "/"))
+		if !filepath.IsLocal(name) {
+			return cluster.Errorf(cluster.CodeInvalid, "read archive: entry %.200q is outside the volume", h.Name)
+		}
+		h.Name = name
+		if err := each(h, archive); err != nil {
+			return fmt.Errorf("%.300s: %w", name, err)
+		}
+	}
+	return context.Cause(ctx)
+}
+
+// noEOFReader treats the end of its input as an error. A tar.Reader stops at the end marker, but
+// also accepts an archive that is cut off between two entries.
+type noEOFReader struct{ from io.Reader }
+
+func (r noEOFReader) Read(p []byte) (int, error) {
+	n, err := r.from.Read(p)
+	switch {
+	case err != io.EOF:
+		return n, err
+	case n > 0:
+		return n, nil
+	}
+	return 0, io.ErrUnexpectedEOF
+}
+
+// extractor writes archive entries over a directory. It never leaves that directory, whatever
+// symlinks appear in it.
+type extractor struct {
+	root   *os.Root
+	dirs   map[string]*tar.Header // finish applies their metadata, because a mode may forbid writing
+	buffer []byte
+}
+
+func newExtractor(root *os.Root) *extractor {
+	return &extractor{root: root, dirs: map[string]*tar.Header{}, buffer: make([]byte, chunkSize)}
+}
+
+func (x *extractor) extract(h *tar.Header, content io.Reader) error {
+	if err := x.makeParent(path.Dir(h.Name)); err != nil {
+		return err
+	}
+	fill := func(to *os.File) error {
+		_, err := io.CopyBuffer(&writebackWriter{file: to}, content, x.buffer)
+		return err
+	}
+	if h.Typeflag == tar.TypeReg {
+		if to := openForRewrite(x.root, h.Name); to != nil { // a task that mounts only this file sees no other
+			return errors.Join(fill(to), to.Truncate(h.Size), setMetadata(x.root, to, h), to.Close())
+		}
+	}
+	delete(x.dirs, h.Name)
+	if h.Typeflag == tar.TypeDir {
+		x.dirs[h.Name] = h
+		if info, err := x.root.Lstat(h.Name); err == nil && info.IsDir() {
+			return nil
+		}
+	}
+	return fstree.WithAccess(x.root, func() error {
+		if err := x.root.Remove(h.Name); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		if h.Typeflag == tar.TypeDir {
+			return x.root.Mkdir(h.Name, 0o700)
+		}
+		return createEntry(x.root, h, fill)
+	}, path.Dir(h.Name))
+}
+
+// makeParent creates a directory that has no entry of its own, and those above it.
+func (x *extractor) makeParent(name string) error {
+	if name == "." || x.dirs[name] != nil {
+		return nil
+	}
+	return MakeDirs(x.root, name)
+}
+
+// finish applies the metadata of the directories.
+func (x *extractor) finish() error {
+	for _, name := range slices.Backward(slices.Sorted(maps.Keys(x.dirs))) {
+		dir, err := x.root.OpenFile(name, os.O_RDONLY|onlyDirectory, 0)
+		if err == nil {
+			err = errors.Join(setMetadata(x.root, dir, x.dirs[name]), dir.Close())
+		}
+		if err != nil {
+			return fmt.Errorf("%.300s: %w", name, err)
+		}
+	}
+	return nil
+}
+
+// MakeDirs creates a directory in a volume, and the missing ones above it. Each has mode 0755 and
+// the owner of its parent. A name that exists is left as it is.
+func MakeDirs(root *os.Root, name string) error {
+	if _, err := root.Stat(name); !errors.Is(err, fs.ErrNotExist) || name == "." {
+		return err
+	}
+	if err := MakeDirs(root, path.Dir(name)); err != nil {
+		return err
+	}
+	parent, err := root.Stat(path.Dir(name))
+	if err != nil {
+		return err
+	}
+	if err := root.Mkdir(name, 0o755); errors.Is(err, fs.ErrExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	dir, err := root.OpenFile(name, os.O_RDONLY|onlyDirectory, 0)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	var owner fileEntry
+	owner.setStat(parent)
+	_ = dir.Chown(owner.uid, owner.gid) // fails without root, and on NFS with root_squash
+	return dir.Chmod(0o755)             // override the umask
+}

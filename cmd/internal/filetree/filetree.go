@@ -1,0 +1,203 @@
+// Package filetree packs local files into tar archives and images, and hashes them. It keeps
+// content, modes, owners, modification times and symlinks. Sockets, named pipes and device files
+// inside a directory are skipped.
+package filetree
+
+import (
+	"archive/tar"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// Source is a local file or directory, and its place in an archive.
+type Source struct {
+	Path string // a symlink here is followed; those inside a directory are kept
+	// Name is its slash-separated name in the archive; "." is the top directory. The directories above
+	// it get no entries.
+	Name string
+}
+
+// Write writes the sources as a tar archive, sorted by name. After an error the archive has no end
+// marker, so that a reader can tell that it is incomplete.
+func Write(w io.Writer, sources []Source) error {
+	archive := tar.NewWriter(w)
+	err := walk(sources, func(e entry) error {
+		if err := archive.WriteHeader(e.header); err != nil {
+			return err
+		}
+		return e.copyContent(archive)
+	})
+	if err != nil {
+		return err
+	}
+	return archive.Close()
+}
+
+// Limit restricts the size of a tree. Zero fields mean no limit.
+type Limit struct {
+	Bytes int64
+	Files int
+}
+
+// ErrLimit matches the error of a tree that exceeds its Limit.
+var ErrLimit = errors.New("exceeds the limit")
+
+// Summary describes a tree.
+type Summary struct {
+	Hash  string // hex SHA-256 of names, types, modes, link targets and content; not of times or owners
+	Bytes int64  // the total size of the regular files
+	Files int    // files, directories and symlinks
+}
+
+// Scan summarizes what Write would write. It reads no content until it knows that the sources are
+// within the limit.
+func Scan(sources []Source, limit Limit) (Summary, error) {
+	var sum Summary
+	var entries []entry
+	err := walk(sources, func(e entry) error {
+		sum.Files, sum.Bytes = sum.Files+1, sum.Bytes+e.header.Size
+		switch {
+		case limit.Files > 0 && sum.Files > limit.Files:
+			return fmt.Errorf("%s %w of %d files", e.source, ErrLimit, limit.Files)
+		case limit.Bytes > 0 && sum.Bytes > limit.Bytes:
+			return fmt.Errorf("%s %w of %s", e.source, ErrLimit, formatLimit(limit.Bytes))
+		}
+		entries = append(entries, e)
+		return nil
+	})
+	if err != nil {
+		return Summary{}, err
+	}
+	hash := sha256.New()
+	for _, e := range entries {
+		h := e.header
+		fmt.Fprintf(hash, "%s\x00%c %o %d %s\x00", h.Name, h.Typeflag, h.Mode, h.Size, h.Linkname)
+		if err := e.copyContent(hash); err != nil {
+			return Summary{}, err
+		}
+	}
+	sum.Hash = hex.EncodeToString(hash.Sum(nil))
+	return sum, nil
+}
+
+func formatLimit(bytes int64) string {
+	if bytes%(1<<20) == 0 {
+		return fmt.Sprintf("%d MiB", bytes>>20)
+	}
+	return fmt.Sprintf("%d bytes", bytes)
+}
+
+// entry is a file, directory or symlink of a source.
+type entry struct {
+	header *tar.Header
+	path   string
+	source string // the Path of its Source
+}
+
+// copyContent writes the content of a regular file, and nothing for other entries.
+func (e entry) copyContent(w io.Writer) error {
+	if e.header.Typeflag != tar.TypeReg {
+		return nil
+	}
+	file, err := os.Open(e.path)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	if _, err = io.CopyN(w, file, e.header.Size); err != nil && err != io.EOF {
+		return err
+	}
+	if more, _ := file.Read(make([]byte, 1)); err == io.EOF || more > 0 {
+		return fmt.Errorf("read %s: its size changed meanwhile: stop the program that writes to it", e.path)
+	}
+	return nil
+}
+
+// walk visits the entries of the sources in order, each directory before its content.
+func walk(sources []Source, visit func(entry) error) error {
+	sources = slices.Clone(sources)
+	for i := range sources {
+		sources[i].Name = path.Clean(sources[i].Name)
+	}
+	slices.SortStableFunc(sources, func(a, b Source) int {
+		return slices.Compare(nameElements(a.Name), nameElements(b.Name))
+	})
+	for _, s := range sources {
+		info, err := os.Stat(s.Path)
+		switch {
+		case err != nil:
+			return err
+		case path.IsAbs(s.Name) || strings.HasPrefix(s.Name+"/", "../"):
+			return fmt.Errorf("pack %s: the name %q is outside the archive", s.Path, s.Name)
+		case !info.IsDir() && !info.Mode().IsRegular():
+			return fmt.Errorf("pack %s: it is not a regular file or a directory", s.Path)
+		case !info.IsDir() && s.Name == ".":
+			return fmt.Errorf("pack %s: a file cannot be the top directory of an archive", s.Path)
+		}
+		if err := walkEntry(s.Path, s.Path, s.Name, info, visit); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func nameElements(name string) []string {
+	if name == "." {
+		return nil
+	}
+	return strings.Split(name, "/")
+}
+
+func walkEntry(source, file, name string, info fs.FileInfo, visit func(entry) error) error {
+	h, err := newHeader(file, name, info)
+	if h == nil {
+		return err
+	}
+	if err := visit(entry{h, file, source}); err != nil || !info.IsDir() {
+		return err
+	}
+	children, err := os.ReadDir(file)
+	if err != nil {
+		return err
+	}
+	for _, child := range children {
+		info, err := child.Info()
+		if err == nil {
+			err = walkEntry(source, filepath.Join(file, child.Name()), path.Join(name, child.Name()), info, visit)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// newHeader returns the tar header of a file, or nil if its type is skipped.
+func newHeader(file, name string, info fs.FileInfo) (*tar.Header, error) {
+	h := &tar.Header{Format: tar.FormatPAX, Name: name, ModTime: info.ModTime()} // PAX keeps fractions of a second
+	h.Mode, h.Uid, h.Gid = modeAndOwner(info)
+	switch info.Mode().Type() {
+	case 0:
+		h.Typeflag, h.Size = tar.TypeReg, info.Size()
+	case fs.ModeDir:
+		h.Typeflag, h.Name = tar.TypeDir, name+"/"
+	case fs.ModeSymlink:
+		target, err := os.Readlink(file)
+		if err != nil {
+			return nil, err
+		}
+		h.Typeflag, h.Linkname, h.Mode = tar.TypeSymlink, filepath.ToSlash(target), 0o777 // the mode differs between systems
+	default:
+		return nil, nil
+	}
+	return h, nil
+}

@@ -1,0 +1,28 @@
+// This file resolves image names without pulling.
+
+package builtin
+
+import (
+	"context"
+	"time"
+
+	"github.com/cluster/cluster/driver/image"
+)
+
+// describeTimeout limits the registry requests of ResolveImage.
+const describeTimeout = 12 * time.Second
+
+// ResolveImage returns the registry image that a name refers to; see [image.Store.Resolve].
+func (d *Driver) ResolveImage(ctx context.Context, name string) (image.Resolved, error) {
+	ref, err := image.Parse(name)
+	if err != nil {
+		return image.Resolved{}, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
+	defer cancel()
+	auth, err := d.config.Docker.Options.NodeCredentials(ctx, ref)
+	if err != nil {
+		return image.Resolved{}, err
+	}
+	return d.images.Resolve(ctx, ref, auth)
+}

@@ -1,0 +1,24 @@
+// This file defines the route that copies files into a volume.
+
+package api
+
+import (
+	"context"
+	"io"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// VolumeFilesWrite extracts a tar archive over a volume's content. The state determines the node.
+var VolumeFilesWrite = Route{Method: "PUT", Path: "/v1/client/volume/{volume}/files", Needs: WriteVolume, Kind: OnNode, Global: true}
+
+// CopyToVolume extracts an uncompressed tar archive over the content of a dynamic volume, like
+// `docker cp`, also while tasks use it. Other files stay, and existing regular files are rewritten
+// in place. An entry "./" sets the mode and owner of the volume's top directory. A truncated archive
+// changes nothing. archive is not read after CopyToVolume returns.
+func (c *Client) CopyToVolume(ctx context.Context, namespace string, id cluster.ID, archive io.Reader) error {
+	body := &detachableReader{reader: archive}
+	defer body.detach()
+	_, err := c.Put(ctx, VolumeFilesWrite.URL(id.String()), Query{Namespace: namespace}, body, nil)
+	return err
+}
