@@ -122,7 +122,7 @@ func (a *agent) publishRecord(ctx context.Context) error {
 // membership and gets no more allocations.
 func (a *agent) publishLeaving(parts *cluster.RecordParts) error {
 	record := a.gossipRecord()
-	record.Left, record.Endpoints = true, nil
+	record.Left, record.Endpoints, record.NetworkEndpoints = true, nil, nil
 	if err := a.gossip.Publish(parts.Update(record)); err != nil {
 		a.logger.Warn("cannot announce that this node is leaving", "err", err)
 	}
@@ -162,6 +162,9 @@ func (a *agent) gossipRecord() cluster.Record {
 	record.HoldsVirtualIP, record.YieldsVirtualIP = vip.Holds, vip.Yields
 	if a.client != nil {
 		record.Endpoints = a.client.Endpoints()
+	}
+	if a.client != nil && a.networks != nil {
+		record.NetworkEndpoints = a.networks.NetworkEndpoints()
 	}
 	if a.overlay != nil {
 		record.Tunnel = a.overlay.Tunnel().Record()

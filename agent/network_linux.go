@@ -8,6 +8,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/allocnet"
 	"github.com/cluster/cluster/agent/internal/doctor"
 	"github.com/cluster/cluster/agent/internal/drivers"
+	"github.com/cluster/cluster/cluster"
 )
 
 // openNetworks prepares the bridge networks of allocations, if the host supports them.
@@ -17,6 +18,7 @@ func (a *agent) openNetworks() (err error) {
 	}
 	a.networks, err = allocnet.Open(allocnet.Config{
 		Self: a.id, Dir: a.dir, API: a.serverClient.API(), Directory: a.directory, Endpoints: a.endpoints, Sockets: a.dnsSockets, Logger: a.logger,
+		Readiness: func(alloc cluster.ID) cluster.NetworkReadiness { return a.client.NetworkReadiness(alloc) }, Changed: a.recordChanged,
 	})
 	return err
 }

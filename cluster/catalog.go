@@ -25,7 +25,8 @@ type Catalog struct {
 	ingresses   nodeEntry
 	all         []CatalogEndpoint // endpoints of nodes that are not gone, ordered by node
 	datacenters map[string][]ID   // the sorted nodes, by lowercase datacenter
-	withoutVIPs *Catalog          // the catalog that WithVIPs was called on; nil in any other
+	networks    map[NetworkName][]CatalogNetworkEndpoint
+	withoutVIPs *Catalog // the catalog that WithVIPs was called on; nil in any other
 }
 
 // ServiceName selects the endpoints of a service. All fields are lowercase.
@@ -90,6 +91,7 @@ func NewCatalog(members []Member) *Catalog {
 	all := make([]CatalogEndpoint, 0, endpoints)
 	for _, m := range ordered {
 		c.addNode(m, m.visibility(down))
+		c.addNetworkEndpoints(m, m.visibility(down))
 	}
 	for _, m := range ordered {
 		vis := m.visibility(down)

@@ -35,6 +35,9 @@ type Record struct {
 	Down      []ID       `json:"-"`          // servers: the nodes that the leader has marked down
 	Endpoints []Endpoint `json:"-"`
 
+	// NetworkEndpoints are the memberships of its allocations in named networks.
+	NetworkEndpoints []NetworkEndpoint `json:"-"`
+
 	// HoldsVirtualIP is set while Ingress is a virtual IP that this node holds.
 	HoldsVirtualIP bool `json:"vh,omitzero"`
 	// YieldsVirtualIP is this node's MAC address while it is drained. Another ingress node that finds

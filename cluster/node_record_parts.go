@@ -23,7 +23,8 @@ const (
 )
 
 // RecordParts splits one node's records into parts for gossip. Part 0 is the header. Every other
-// part holds the endpoints of one allocation, or down nodes that did not fit in the header.
+// part holds the endpoints of one allocation, its membership in one named network, or down nodes
+// that did not fit in the header.
 // Positions are stable, so a change to one allocation changes one part. The zero value is ready to
 // use. It is not safe for concurrent use.
 type RecordParts struct {
@@ -42,6 +43,7 @@ type partSlot struct {
 type pieceKey struct {
 	alloc     ID // zero for the down list
 	namespace string
+	network   string // "" except for a membership in a named network
 	piece     int
 }
 
@@ -53,11 +55,12 @@ type recordHead struct {
 
 // recordPart is any other part. Address is the default for its endpoints.
 type recordPart struct {
-	Alloc     ID             `json:"i,omitzero"`
-	Namespace string         `json:"n,omitzero"` // "" is the default namespace
-	Address   netip.Addr     `json:"a,omitzero"`
-	Endpoints []partEndpoint `json:"e,omitempty"`
-	Down      idList         `json:"d,omitempty"`
+	Alloc     ID               `json:"i,omitzero"`
+	Namespace string           `json:"n,omitzero"` // "" is the default namespace
+	Address   netip.Addr       `json:"a,omitzero"`
+	Endpoints []partEndpoint   `json:"e,omitempty"`
+	Down      idList           `json:"d,omitempty"`
+	Network   *NetworkEndpoint `json:"w,omitempty"`
 }
 
 // partEndpoint is an endpoint in a part. If More is set, it only adds tags to the same endpoint in
@@ -107,10 +110,11 @@ func (p *RecordParts) Update(r Record) [][]byte {
 			n = len(endpoints)
 		}
 		for i, part := range p.encodeAlloc(endpoints[:n]) {
-			pieces[pieceKey{first.Alloc, first.Namespace, i}] = part
+			pieces[pieceKey{alloc: first.Alloc, namespace: first.Namespace, piece: i}] = part
 		}
 		endpoints = endpoints[n:]
 	}
+	encodeNetworkEndpoints(pieces, r.NetworkEndpoints)
 	p.assign(pieces)
 	parts := make([][]byte, 1, 1+len(p.slots))
 	parts[0] = head
@@ -154,7 +158,7 @@ func sortedPieces(pieces map[pieceKey][]byte) []pieceKey {
 		keys = append(keys, key)
 	}
 	slices.SortFunc(keys, func(a, b pieceKey) int {
-		return cmp.Or(a.alloc.Compare(b.alloc), cmp.Compare(a.namespace, b.namespace), cmp.Compare(a.piece, b.piece))
+		return cmp.Or(a.alloc.Compare(b.alloc), cmp.Compare(a.namespace, b.namespace), cmp.Compare(a.network, b.network), cmp.Compare(a.piece, b.piece))
 	})
 	return keys
 }
@@ -267,6 +271,11 @@ func DecodeRecord(node ID, parts [][]byte) (Record, error) {
 			return Record{}, Errorf(CodeInvalid, "decode record of node %s: invalid part %d: %w", node, i+1, err)
 		}
 		r.Down = append(r.Down, part.Down.ids()...)
+		if e := part.Network; e != nil {
+			e.Alloc, e.Namespace = part.Alloc, cmp.Or(part.Namespace, DefaultNamespace)
+			e.Addresses = slices.DeleteFunc(e.Addresses, func(a netip.Addr) bool { return !a.IsValid() })
+			r.NetworkEndpoints = append(r.NetworkEndpoints, *e)
+		}
 		for _, e := range part.Endpoints {
 			if e.More {
 				more = append(more, part.expand(e))
@@ -280,6 +289,7 @@ func DecodeRecord(node ID, parts [][]byte) (Record, error) {
 	}
 	slices.SortStableFunc(r.Endpoints, compareEndpoints)
 	addTags(r.Endpoints, more)
+	r.NetworkEndpoints = mergeNetworkEndpoints(r.NetworkEndpoints)
 	slices.SortFunc(r.Down, ID.Compare)
 	if r.Down = slices.Compact(r.Down); len(r.Down) == 0 {
 		r.Down = nil

@@ -13,9 +13,9 @@ import (
 // NoOverlapReason returns the reason why an allocation of the group must stop before its replacement
 // starts, or "" if the two can overlap. With overlap, the new allocation starts first, and the old
 // one stops once the new one is healthy. That is safe only if the tasks write nothing outside their
-// allocation, and useful only if they have a service.
+// allocation, and useful only if they have a service or an alias.
 func (g *TaskGroup) NoOverlapReason() string {
-	if len(g.AllServices()) == 0 {
+	if len(g.AllServices()) == 0 && !g.HasAliases() {
 		return "it has no service"
 	}
 	if g.EphemeralDisk.Inherits() {

@@ -40,6 +40,11 @@ type Config struct {
 	// is nil, they are forwarded like any external name.
 	Consul NamespaceFunc
 
+	// Aliases returns the resolver for the named networks of a client, or nil if it has none. Its
+	// names take precedence over all others. It is called for each query and must not block. Aliases
+	// can be nil.
+	Aliases func(client netip.Addr) AliasResolver
+
 	// Upstreams returns the resolvers (host:port) for forwarding external names, best first; see
 	// the function Upstreams. It is called concurrently. If it is nil or returns none, external
 	// names are refused.

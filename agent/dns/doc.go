@@ -21,6 +21,8 @@
 //	<service>.virtual.consul            as in the zone: the virtual IP, if the catalog has one
 //	<name>.node.consul                  as in the zone
 //
+// With Config.Aliases it also answers the aliases of the client's named networks.
+//
 // The addresses of nodes and endpoints have PTR records. Endpoints on the local node come first,
 // and the order rotates between responses for round-robin load balancing.
 //

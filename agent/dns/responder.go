@@ -133,6 +133,13 @@ func (r *responder) write(out []byte, q *query, found *packedAnswer, client neti
 func (r *responder) lookup(q *query, client netip.Addr) *packedAnswer {
 	r.key = appendLower(r.key[:0], q.name)
 	name := len(r.key)
+	if r.zone.aliases != nil {
+		if aliases := r.zone.aliases(client); aliases != nil {
+			if found := r.zone.aliasAnswer(aliases, question{r.key, q.qtype, r.serial}); found != nil {
+				return found
+			}
+		}
+	}
 	r.key = binary.BigEndian.AppendUint16(r.key, q.qtype)
 	if found, ok := r.answers[string(r.key)]; ok {
 		return found

@@ -51,6 +51,7 @@ func Open(config Config) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
+	zone.aliases = config.Aliases
 	if zone.consulNamespace = config.Consul; config.Consul != nil {
 		if zone.consul, err = newZone(consulDomain, zone.self, zone.ttl); err != nil {
 			return nil, err

@@ -27,6 +27,8 @@ type zone struct {
 	// consul is Consul's domain, and consulNamespace is Config.Consul. Both are nil if that is.
 	consul          *zone
 	consulNamespace NamespaceFunc
+
+	aliases func(netip.Addr) AliasResolver // Config.Aliases
 }
 
 func newZone(name string, self cluster.ID, ttl uint32) (*zone, error) {

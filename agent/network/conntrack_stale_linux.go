@@ -102,8 +102,11 @@ func deleteStaleFlows(h *netlink.Handle, records map[cluster.ID]networkRecord, c
 		err := dumpConntrack(s, func(r conntrackEntry) {
 			r.localDst = localAddrs[r.to.Addr()]
 			since, left := gone[serviceBackend{r.to.Addr(), r.replySrc}]
+			if !left { // see ServiceVIP.AllPorts
+				since, left = gone[serviceBackend{r.to.Addr(), netip.AddrPortFrom(r.replySrc.Addr(), 0)}]
+			}
 			connecting := r.protocol == unix.IPPROTO_TCP && !r.established
-			if r.isStale(records, changed) || left && (r.protocol == unix.IPPROTO_UDP || connecting && now.Sub(since) >= acceptGracePeriod) {
+			if r.isStale(records, changed) || left && (r.protocol == unix.IPPROTO_UDP || r.protocol == unix.IPPROTO_ICMP || connecting && now.Sub(since) >= acceptGracePeriod) {
 				stale = append(stale, r)
 			}
 		})

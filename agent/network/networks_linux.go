@@ -67,6 +67,7 @@ type Networks struct {
 	services       serviceTable
 	wantedServices []ServiceVIP   // nil until SetServices is first called
 	serviceProxy   userspaceProxy // used only without nftables
+	isolation      isolationTable
 	policy         policyTable
 	wantedPolicy   *cluster.NetworkPolicy
 	policyKnown    bool // Guard has been called
@@ -99,6 +100,7 @@ func Open(config Config) (*Networks, error) {
 		config: config, assigned: make(chan struct{}),
 		nat:      natTable{nftTable: nftTable{name: config.Prefix + "networks"}, linkPrefix: config.Prefix, tunnel: config.Tunnel},
 		services: serviceTable{nftTable: nftTable{name: config.Prefix + "services"}, linkPrefix: config.Prefix}, removedBackends: map[serviceBackend]time.Time{},
+		isolation:   isolationTable{nftTable: nftTable{name: config.Prefix + "isolation"}, linkPrefix: config.Prefix},
 		policy:      policyTable{nftTable: nftTable{name: config.Prefix + "access"}, linkPrefix: config.Prefix},
 		portProxies: map[netip.AddrPort]*portProxy{}, runningProxies: map[*portProxy]bool{}, exposeServers: map[exposedPort]*exposeServer{}, exposeWarned: map[exposedPort]bool{}, upstreamProxies: map[upstreamKey]*portProxy{},
 		wakeCh: make(chan struct{}, 1), reconcileCh: make(chan struct{}, 1),
@@ -107,6 +109,7 @@ func Open(config Config) (*Networks, error) {
 	if n.records, err = loadRecords(config.Dir); err != nil {
 		return nil, fmt.Errorf("open networks: %w", err)
 	}
+	n.isolation.mayExist = anyAttached(n.records)
 	for id, r := range n.records {
 		if !isNamespaceMount(n.namespacePath(r)) { // the host rebooted, or a driver's namespace was removed
 			delete(n.records, id)
@@ -348,7 +351,7 @@ func (n *Networks) activateLocked(r networkRecord) error {
 		n.forwardingReady = true
 	}
 	n.pendingFlush = append(n.pendingFlush, r)
-	err := errors.Join(n.syncNATLocked(), n.syncPolicyLocked(), n.syncServicesLocked())
+	err := errors.Join(n.syncNATLocked(), n.syncPolicyLocked(), n.syncIsolationLocked(), n.syncServicesLocked())
 	n.syncExposedLocked()
 	if err := n.syncUpstreamProxiesLocked(); err != nil { // an exiting agent may still have the port
 		n.config.Log.Warn("upstreams are not reachable yet", "alloc", r.Alloc, "err", err)
@@ -390,7 +393,7 @@ func (n *Networks) leaveLocked(r networkRecord) error {
 // teardownLocked removes everything that was created for a network except its record file. The
 // network must already be absent from n.records.
 func (n *Networks) teardownLocked(r networkRecord) error {
-	errs := []error{n.syncNATLocked(), n.syncPortProxiesLocked(cluster.ID{}), n.syncUpstreamProxiesLocked()}
+	errs := []error{n.syncNATLocked(), n.syncIsolationLocked(), n.syncPortProxiesLocked(cluster.ID{}), n.syncUpstreamProxiesLocked()}
 	n.syncExposedLocked()
 	for _, f := range n.portProxies {
 		f.closeConns(r.Alloc)

@@ -137,6 +137,7 @@ func (n *Networks) closeSockets() {
 	n.nat.closeConn()
 	n.services.closeConn()
 	n.policy.closeConn()
+	n.isolation.closeConn()
 	if n.handle != nil {
 		n.handle.Close()
 		n.handle = nil
@@ -251,10 +252,13 @@ func (n *Networks) reconcile() (done bool, err error) {
 		if n.policy.written != nil && !n.policy.isIntact() {
 			n.policy.written = nil
 		}
+		if n.isolation.written != nil && !n.isolation.isIntact() {
+			n.isolation.written = nil
+		}
 	}
 	errs = append(errs, n.syncNATLocked())
 	n.forwardingReady = open
-	errs = append(errs, n.syncPolicyLocked(), n.syncServicesLocked(), n.syncPortProxiesLocked(cluster.ID{}))
+	errs = append(errs, n.syncPolicyLocked(), n.syncIsolationLocked(), n.syncServicesLocked(), n.syncPortProxiesLocked(cluster.ID{}))
 	n.syncExposedLocked()
 	errs = append(errs, n.syncUpstreamProxiesLocked())
 	n.wake()

@@ -25,6 +25,9 @@ type ServiceVIP struct {
 	Endpoints []netip.AddrPort
 	// ByPort overrides Endpoints for individual ports.
 	ByPort map[uint16][]netip.AddrPort
+	// AllPorts forwards every port and protocol unchanged, as for the alias of a named network. It
+	// needs nftables and IPv4. Ports is then empty, and the Endpoints have port 0.
+	AllPorts bool
 
 	slots       *[numSlots]netip.AddrPort // the backend of each slot; nil until written to the kernel
 	slotsByPort map[uint16]*[numSlots]netip.AddrPort
@@ -153,11 +156,23 @@ const (
 	setVIPs     = "services"  // virtual IPs; traffic without a backend is refused
 	setPaused   = "paused"    // virtual IPs; traffic without a backend is dropped for a while
 	mapBackends = "instances" // virtual IP, port and turn → backend address and port
+
+	// These exist only for IPv4, and only once a virtual IP has AllPorts.
+	mapMembers  = "members"  // virtual IP and turn → backend address
+	setStarting = "starting" // new allocations; their traffic without a backend is dropped for a while
 )
 
 // addElements adds the service's map elements to all, except those that other has too. The slots
 // must already be assigned.
 func (v *ServiceVIP) addElements(all map[elementKey]elementValue, other *ServiceVIP) {
+	if v.AllPorts {
+		for slot, to := range v.slots {
+			if to.IsValid() && !(other.AllPorts && other.slots[slot] == to) {
+				turn := string(binary.NativeEndian.AppendUint32(nil, turnOfSlot(slot)))
+				all[elementKey{familySet(mapMembers, v.Address), addrBytes(v.Address) + turn}] = elementValue{value: addrBytes(to.Addr())}
+			}
+		}
+	}
 	set := familySet(mapBackends, v.Address)
 	for _, port := range v.Ports {
 		known := other.slotsAt(port)
@@ -215,7 +230,7 @@ func emptiedServices(changes [][2]ServiceVIP) (all []netip.Addr) {
 }
 
 func equalVirtual(a, b ServiceVIP) bool {
-	return a.Name == b.Name && slices.Equal(a.Ports, b.Ports) && slices.Equal(a.Endpoints, b.Endpoints) &&
+	return a.Name == b.Name && a.AllPorts == b.AllPorts && slices.Equal(a.Ports, b.Ports) && slices.Equal(a.Endpoints, b.Endpoints) &&
 		maps.EqualFunc(a.ByPort, b.ByPort, slices.Equal)
 }
 

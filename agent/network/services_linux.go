@@ -5,6 +5,7 @@ package network
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/google/nftables"
@@ -19,6 +20,7 @@ type serviceTable struct {
 	linkPrefix string                    // name prefix of allocation interfaces
 	salt       string                    // specific to this node, and constant
 	written    map[netip.Addr]ServiceVIP // current kernel contents; nil if unknown
+	allPorts   bool                      // the table has the rules for ServiceVIP.AllPorts
 }
 
 // SetServices replaces the set of services that this node's allocations reach by virtual IP. It applies
@@ -49,6 +51,9 @@ func (n *Networks) syncServicesLocked() error {
 	}
 	if s.salt == "" {
 		s.salt = fmt.Sprint(n.prefixes)
+	}
+	if !s.allPorts && slices.ContainsFunc(n.wantedServices, func(v ServiceVIP) bool { return v.AllPorts }) {
+		s.allPorts, s.written = true, nil
 	}
 	changed := diffServices(s.written, n.wantedServices)
 	for _, c := range changed {
@@ -99,6 +104,16 @@ func (s *serviceTable) write(all [][2]ServiceVIP) error {
 			}
 		}
 	}
+	if s.allPorts {
+		for _, set := range []nftables.Set{
+			{Name: mapMembers + v4.suffix, KeyType: nftables.MustConcatSetType(v4.addrType, nftables.TypeMark), DataType: v4.addrType, IsMap: true, Concatenation: true},
+			{Name: setStarting + v4.suffix, KeyType: v4.addrType, HasTimeout: true, Timeout: noBackendGracePeriod},
+		} {
+			if err := s.addSet(conn, set); err != nil {
+				return err
+			}
+		}
+	}
 	s.addRules(conn)
 	if err := s.forEachBatch(diffKeys(want, nil), want, conn.SetAddElements); err != nil {
 		return err
@@ -109,6 +124,19 @@ func (s *serviceTable) write(all [][2]ServiceVIP) error {
 // pause makes connections to these addresses wait for noBackendGracePeriod instead of being
 // refused.
 func (s *serviceTable) pause(addresses []netip.Addr) error {
+	return s.addExpiring(setPaused, addresses)
+}
+
+// holdCaller does the same for an allocation's connections to any virtual IP without a backend.
+func (s *serviceTable) holdCaller(addresses []netip.Addr) error {
+	if s.written == nil || !s.allPorts {
+		return nil
+	}
+	return s.addExpiring(setStarting, slices.DeleteFunc(slices.Clone(addresses), netip.Addr.Is6))
+}
+
+// addExpiring adds addresses to a set that has a timeout.
+func (s *serviceTable) addExpiring(set string, addresses []netip.Addr) error {
 	if len(addresses) == 0 {
 		return nil
 	}
@@ -118,7 +146,7 @@ func (s *serviceTable) pause(addresses []netip.Addr) error {
 	}
 	elements := map[elementKey]elementValue{}
 	for _, a := range addresses {
-		elements[elementKey{familySet(setPaused, a), addrBytes(a)}] = elementValue{}
+		elements[elementKey{familySet(set, a), addrBytes(a)}] = elementValue{}
 	}
 	if err := s.forEachBatch(diffKeys(elements, nil), elements, conn.SetAddElements); err != nil {
 		return err
@@ -142,6 +170,13 @@ func (s *serviceTable) addRules(conn *nftables.Conn) {
 		inside := exprList(&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(v.protocol), RegAddrMin: reg1, RegProtoMin: v.portReg})
 		s.addRule(conn, choose, v.match(), v.destination(reg1), loadDstPort(v.portReg), turn, s.lookup(mapBackends, v), inside)
 	}
+	if s.allPorts {
+		turn := exprList(&expr.Numgen{Register: v4.portReg, Modulus: numSlots, Type: unix.NFT_NG_INCREMENTAL})
+		member := exprList(&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(v4.protocol), RegAddrMin: reg1})
+		s.addRule(conn, prerouting, matchIfname(expr.CmpOpEq, expr.MetaKeyIIFNAME, allocLinkPattern(s.linkPrefix)), v4.match(),
+			v4.destination(reg1), s.lookup(setVIPs, v4), v4.destination(reg1), turn, s.lookup(mapMembers, v4), member)
+		s.addRule(conn, unserved, v4.match(), v4.source(reg1), s.lookup(setStarting, v4), v4.destination(reg1), s.lookup(setVIPs, v4), verdictExpr(expr.VerdictDrop, ""))
+	}
 	for _, v := range []addrFamily{v4, v6} { // no backend matched
 		s.addRule(conn, unserved, v.match(), v.destination(reg1), s.lookup(setPaused, v), verdictExpr(expr.VerdictDrop, ""))
 		s.addRule(conn, forward, v.match(), v.destination(reg1), s.lookup(setVIPs, v), matchL4Proto(unix.IPPROTO_TCP), exprList(&expr.Reject{Type: unix.NFT_REJECT_TCP_RST}))
@@ -151,6 +186,6 @@ func (s *serviceTable) addRules(conn *nftables.Conn) {
 
 // clear removes the table along with the last network, even if a previous agent wrote it.
 func (s *serviceTable) clear() error {
-	s.written = nil
+	s.written, s.allPorts = nil, false
 	return s.remove()
 }

@@ -21,7 +21,7 @@ const upstreamTableName = "cluster"
 
 // writeUpstreamRules atomically writes the rules in an allocation's namespace.
 func writeUpstreamRules(namespace string, s Spec) error {
-	if len(s.Upstreams)+len(s.Proxied) == 0 {
+	if len(s.Upstreams)+len(s.Proxied) == 0 && s.Membership == nil {
 		return nil
 	}
 	err := InNamespace(namespace, func() error {
@@ -108,7 +108,13 @@ func (t *nftTable) addUpstreamRules(conn *nftables.Conn, s Spec) {
 	prerouting := t.addChain(conn, "prerouting", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, nftables.ChainPriorityNATDest)
 	output := t.addChain(conn, "output", nftables.ChainTypeNAT, nftables.ChainHookOutput, nftables.ChainPriorityNATDest)
 	postrouting := t.addChain(conn, "postrouting", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, nftables.ChainPriorityNATSource)
-	for _, u := range s.Upstreams {
+	upstreams := s.Upstreams
+	if s.Membership != nil {
+		resolver := Upstream{To: netip.AddrPortFrom(gateway, 53)}
+		resolver.At = netip.AddrPortFrom(netip.MustParseAddr(DockerResolver), 53)
+		upstreams = append([]Upstream{resolver}, upstreams...)
+	}
+	for _, u := range upstreams {
 		for _, protocol := range []byte{unix.IPPROTO_TCP, unix.IPPROTO_UDP} {
 			at := [][]expr.Any{v4.match(), matchL4Proto(protocol), loadDstPort(reg1), matchEqual([]byte(portBytes(u.At.Port()))...)}
 			if u.At.Addr().IsUnspecified() {

@@ -115,7 +115,11 @@ func (r *allocRunner) setUpNetwork(ctx context.Context, rec allocRecord) (allocR
 		names.AwaitServiceNames(ctx, rec.Alloc.Job.JobModifyIndex)
 		host = names.HostDNS()
 	}
-	resolv := renderResolvConf(requested.DNS, host, scope, r.node.config.Resolvers) // after Join: the first network can change the resolvers
+	settings := requested.DNS
+	if len(group.Attachments()) > 0 {
+		settings = withAliasResolution(settings, host, r.node.config.Resolvers)
+	}
+	resolv := renderResolvConf(settings, host, scope, r.node.config.Resolvers) // after Join: the first network can change the resolvers
 	if err := r.node.networkFiles(r.id).write(made.Addresses, own.Hostname, resolv); err != nil {
 		return rec, err
 	}
@@ -129,7 +133,7 @@ func (n *Node) networkSpec(a *cluster.Allocation) network.Spec {
 	group, self := a.Group(), n.self.Load()
 	inside, _ := n.implicitNetwork(group)
 	spec := network.Spec{Alloc: a.ID, Closed: len(group.Networks) > 0 && group.Networks[0].Mode == cluster.NetworkNone, Ports: portMaps(mapPorts(a.Ports, inside)),
-		Proxied: a.Proxied(self), Exposed: a.ExposedPaths(self), MAC: n.macAddress(a)}
+		Proxied: a.Proxied(self), Exposed: a.ExposedPaths(self), MAC: n.macAddress(a), Membership: membership(a, self)}
 	for _, s := range a.LocalServices(self) {
 		spec.Upstreams = append(spec.Upstreams, network.Upstream{LocalService: s})
 	}

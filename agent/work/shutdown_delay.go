@@ -21,7 +21,7 @@ func (r allocRecord) shutdownDelay(i int, reason stopReason) time.Duration {
 		delay += group.ShutdownDelay
 	}
 	followed := !r.Alloc.Details().NextAllocation.IsZero() && group.NoOverlapReason() == "" // its replacement is already there
-	if reason != reasonSibling && r.hasServices() && (group.Count > 1 || followed || group.Update != nil && group.Update.Canary > 0 || r.Alloc.Job.Type == cluster.JobTypeSystem) {
+	if reason != reasonSibling && (r.hasServices() || group.HasAliases()) && (group.Count > 1 || followed || group.Update != nil && group.Update.Canary > 0 || r.Alloc.Job.Type == cluster.JobTypeSystem) {
 		delay = max(delay, deregisterDelay)
 	}
 	return delay

@@ -16,11 +16,12 @@ func declaredServiceRoutes() []Route { return []Route{SelfDeclaredServices} }
 type SelfDeclaredServicesResponse struct {
 	Epoch uint64 `json:",omitzero"` // indexes of different epochs are not comparable
 	Index uint64 // of the last change of any job, namespace or policy
-	// Digest identifies the content. Names and Scope are omitted if the query parameter "digest" has
+	// Digest identifies the content. The fields below are omitted if the query parameter "digest" has
 	// this value.
-	Digest string
-	Names  []cluster.ServiceName `json:",omitempty"` // the services that get a virtual IP
-	Scope  *cluster.ServiceScope `json:",omitempty"`
+	Digest  string
+	Names   []cluster.ServiceName  `json:",omitempty"` // the services that get a virtual IP
+	Scope   *cluster.ServiceScope  `json:",omitempty"`
+	Aliases []cluster.NetworkAlias `json:",omitempty"` // the aliases in named networks
 }
 
 // DeclaredServices returns the service names in registered jobs. It blocks until they may have

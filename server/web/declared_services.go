@@ -28,7 +28,7 @@ func (h *apiHandler) declaredServiceEndpoints() map[api.Route]endpoint {
 			return readResult{declaredServicesKeys(), func(api.Meta) (any, error) {
 				response, err := cache.get(sn, epoch)
 				if response.Digest == r.query.Get("digest") {
-					response.Names, response.Scope = nil, nil
+					response.Names, response.Scope, response.Aliases = nil, nil, nil
 				}
 				return response, err
 			}}, nil
@@ -59,12 +59,15 @@ func (c *declaredServicesCache) get(sn *state.Snapshot, epoch uint64) (api.SelfD
 	next := api.SelfDeclaredServicesResponse{Scope: &cluster.ServiceScope{Restricted: acl.ServicesRestricted(sn)}}
 	for job := range sn.Jobs(cluster.AllNamespaces, "") {
 		next.Names = append(next.Names, job.DeclaredServices()...)
+		next.Aliases = append(next.Aliases, job.DeclaredAliases()...)
 		next.Scope.Declare(job)
 	}
 	slices.SortFunc(next.Names, func(a, b cluster.ServiceName) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Service, b.Service))
 	})
 	next.Names = slices.Compact(next.Names)
+	slices.SortFunc(next.Aliases, cluster.NetworkAlias.Compare)
+	next.Aliases = slices.Compact(next.Aliases)
 	if next.Scope.Restricted {
 		next.Scope.Readers = acl.ServiceReaders(sn)
 	}

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cluster/cluster/agent/dns"
+	"github.com/cluster/cluster/agent/internal/aliases"
 	"github.com/cluster/cluster/agent/internal/datadir"
 	"github.com/cluster/cluster/agent/internal/declared"
 	"github.com/cluster/cluster/agent/internal/nodedns"
@@ -40,6 +41,9 @@ type Config struct {
 	Endpoints func() []cluster.Endpoint // the service endpoints on this node
 	Sockets   *nodedns.Sockets          // nil if no supervisor holds sockets across restarts
 	Logger    *slog.Logger
+
+	Readiness func(alloc cluster.ID) cluster.NetworkReadiness // of a member of named networks
+	Changed   chan<- struct{}                                 // signaled without blocking when NetworkEndpoints gains or loses a member
 }
 
 // Manager connects the networks of this node's allocations to the rest of the agent. It requests a
@@ -65,8 +69,13 @@ type Manager struct {
 	probeRequests chan probeRequest
 	stopped       chan struct{} // closed when syncLoop returns
 
-	addressesMu sync.Mutex // held while addresses is replaced
+	addressesMu sync.Mutex // held while addresses or attached is replaced
 	addresses   atomic.Pointer[map[netip.Addr]cluster.ID]
+	attached    atomic.Pointer[[]network.Attached] // the allocations with named networks
+
+	aliases       atomic.Pointer[aliases.Table] // nil before the first sync
+	readiness     func(cluster.ID) cluster.NetworkReadiness
+	recordChanged chan<- struct{}
 
 	restored bool // a previous agent left networks
 
@@ -100,11 +109,12 @@ func Open(c Config) (*Manager, error) {
 	if err != nil {
 		return nil, err
 	}
-	m := &Manager{Networks: networks, self: c.Self, client: c.API, file: c.Dir.Subnet(), log: c.Logger, dnsSockets: c.Sockets,
+	m := &Manager{Networks: networks, self: c.Self, client: c.API, file: c.Dir.Subnet(), log: c.Logger, dnsSockets: c.Sockets, readiness: c.Readiness, recordChanged: c.Changed,
 		upstreams: nodedns.Upstreams(), directory: c.Directory, serviceIPs: newServiceIPAllocator(c.Dir.ServiceIPs(), c.Logger),
 		policy:        newPolicyEnforcer(&policyEnforcer{self: c.Self, client: c.API, file: c.Dir.NetworkPolicy(), networks: networks, members: c.Directory.Members, endpoints: c.Endpoints, log: c.Logger}),
 		probeRequests: make(chan probeRequest), stopped: make(chan struct{}), restored: networks.Any(), subnetLock: make(chan struct{}, 1), joined: make(chan struct{}, 1), hasSubnet: make(chan struct{}), servicesReady: make(chan struct{})}
 	m.indexAddresses()
+	m.indexAttached()
 	if m.restored {
 		relay := relayAllocID(c.Self)
 		m.relay.Store(&relay)
@@ -145,11 +155,13 @@ func (m *Manager) Join(ctx context.Context, s network.Spec) (network.Network, er
 	if err := m.assignUpstreamIPs(s.Upstreams); err != nil {
 		return network.Network{}, err
 	}
+	isNew := !m.isAttached(s.Alloc)
 	made, err := m.Networks.Join(ctx, s)
 	if err != nil || s.Closed {
 		return made, err
 	}
 	m.indexAddresses()
+	m.indexAttached()
 	select {
 	case m.joined <- struct{}{}:
 	default:
@@ -164,6 +176,9 @@ func (m *Manager) Join(ctx context.Context, s network.Spec) (network.Network, er
 		m.syncServices()
 	}
 	m.policy.awaitRules(ctx)
+	if s.Membership != nil {
+		return made, m.prepareAttached(ctx, s, isNew)
+	}
 	return made, ctx.Err()
 }
 
@@ -201,6 +216,7 @@ func (m *Manager) Offers(alloc cluster.ID, endpoints []cluster.Endpoint) {
 // Leave implements work.Networks.
 func (m *Manager) Leave(ctx context.Context, alloc cluster.ID) error {
 	m.policy.forget(func(id cluster.ID) bool { return id == alloc })
+	defer m.indexAttached()
 	return m.Networks.Leave(ctx, alloc)
 }
 
@@ -212,6 +228,7 @@ func (m *Manager) Known(allocs func(cluster.ID) bool) {
 		probes, relay := m.probes.Load(), m.relay.Load()
 		return allocs(id) || probes != nil && slices.Contains(probes[:], id) || relay != nil && *relay == id
 	})
+	m.indexAttached()
 }
 
 // probeRequest sets or, with a nil service, removes the doctor's test service.
@@ -320,7 +337,7 @@ var GatewayDNS = netip.AddrPortFrom(netip.MustParseAddr(network.Gateway), 53).St
 // with it the gateway address, exists. take provides existing sockets for an address.
 // consul is nil if Consul's names are forwarded.
 func (m *Manager) OpenDNS(take func(address string) (net.Listener, []net.PacketConn), consul dns.NamespaceFunc) (err error) {
-	m.dnsServer, err = dns.Open(dns.Config{Node: m.self, Catalog: m.catalog.Load, Consul: consul, Upstreams: m.upstreams, Near: m.isLocalAlloc,
+	m.dnsServer, err = dns.Open(dns.Config{Node: m.self, Catalog: m.catalog.Load, Consul: consul, Upstreams: m.upstreams, Near: m.mayRecurse, Aliases: m.aliasResolver,
 		Left: take, Listens: m.dnsSockets.Sync})
 	if err == nil {
 		m.dnsSockets.Add(m.dnsServer)
@@ -460,8 +477,12 @@ func (m *Manager) syncServices() {
 	defer m.servicesMu.Unlock()
 	catalog := m.directory.Catalog().WithDeclared(m.declared.Names())
 	all := withUpstreams(catalog.VIPServices(m.self), m.Upstreams())
-	addresses := m.serviceIPs.assign(all)
+	table := aliases.New(aliases.Input{Self: m.self, Catalog: catalog, Local: m.NetworkEndpoints(), Declared: m.declared.Aliases()})
+	addresses := m.serviceIPs.assign(withAliases(all, table))
 	virtual := make([]network.ServiceVIP, 0, len(all))
+	if m.NftablesError() == nil {
+		virtual = append(virtual, aliasVIPs(table, addresses)...)
+	}
 	ports := make(map[cluster.ServiceName]netip.AddrPort, len(all))
 	for _, s := range all {
 		address, ok := addresses[s.ServiceName]
@@ -478,8 +499,10 @@ func (m *Manager) syncServices() {
 	if m.probeService != nil {
 		virtual = append(virtual, *m.probeService)
 	}
+	m.SetPeers(networkPeers(table, m.directory.Members()))
 	m.SetServices(virtual)
 	m.virtual.Store(&virtual)
+	m.aliases.Store(table)
 	if m.catalog.Swap(catalog.WithVIPs(func(name cluster.ServiceName) netip.AddrPort { return ports[name] })) == nil {
 		close(m.servicesReady)
 	}

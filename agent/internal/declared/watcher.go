@@ -86,6 +86,13 @@ func (w *Watcher) Names() []cluster.ServiceName {
 	return w.current.Names
 }
 
+// Aliases returns the aliases in named networks. The caller must not modify the result.
+func (w *Watcher) Aliases() []cluster.NetworkAlias {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.current.Aliases
+}
+
 // Scope starts the queries, and returns the scope if it includes the jobs up to the index, and
 // otherwise nil. settled is false if Await may bring a newer one.
 func (w *Watcher) Scope(jobIndex uint64) (scope *cluster.ServiceScope, settled bool) {
@@ -119,7 +126,7 @@ func (w *Watcher) Run(ctx context.Context) {
 		var failedAt time.Time
 		if err == nil {
 			if resp.Digest == last.Digest {
-				resp.Names, resp.Scope = last.Names, last.Scope
+				resp.Names, resp.Scope, resp.Aliases = last.Names, last.Scope, last.Aliases
 			}
 			last, delay = *resp, queryDelay
 			w.set(last)

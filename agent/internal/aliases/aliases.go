@@ -1,0 +1,252 @@
+// Package aliases decides what the host names in named networks resolve to, and which allocations
+// receive the connections to an alias. It is pure logic, for the networks of one node's allocations.
+//
+// An alias resolves to a virtual IP, so that a client that caches the address survives updates and
+// failover. An allocation that has the alias itself gets real addresses instead, because programs
+// bind to their own name.
+package aliases
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// Input is what a node knows about named networks.
+type Input struct {
+	Self    cluster.ID
+	Catalog *cluster.Catalog
+	// Local holds the memberships of this node's allocations, each allocation's in the order of its
+	// attach blocks. It replaces the catalog's entries for Self, which can be behind.
+	Local    []cluster.NetworkEndpoint
+	Declared []cluster.NetworkAlias // the aliases in registered jobs
+}
+
+// Table holds the networks that have a member on this node. It is safe for concurrent use, except
+// for SetVirtualIPs.
+type Table struct {
+	networks map[cluster.NetworkName]*network
+	clients  map[netip.Addr]*Client
+}
+
+type network struct {
+	name      cluster.NetworkName
+	aliases   map[string]*alias
+	hosts     map[string][]netip.Addr // by short allocation ID and by host name
+	members   map[netip.Addr]cluster.ID
+	addresses []netip.Addr // the keys of members
+}
+
+type alias struct {
+	virtualIP netip.Addr   // zero if it has none
+	running   []netip.Addr // one address for each running member
+	backends  []netip.Addr // the members with the best rank
+	rank      int
+}
+
+// New returns the table for the input. It keeps references to the endpoints.
+func New(in Input) *Table {
+	t := &Table{networks: map[cluster.NetworkName]*network{}, clients: map[netip.Addr]*Client{}}
+	for i := range in.Local {
+		e := &in.Local[i]
+		if len(e.Addresses) == 0 {
+			continue
+		}
+		n := t.networks[e.NetworkName()]
+		if n == nil {
+			n = newNetwork(e.NetworkName(), in)
+			t.networks[n.name] = n
+		}
+		n.add(e, false)
+		c := t.clients[e.Addresses[0]]
+		if c == nil {
+			c = &Client{address: e.Addresses[0]}
+			for _, a := range e.Addresses {
+				t.clients[a] = c
+			}
+		}
+		c.attachments = append(c.attachments, attachment{n, e})
+	}
+	for _, d := range in.Declared {
+		if n := t.networks[d.Network]; n != nil {
+			n.alias(d.Alias)
+		}
+	}
+	for _, n := range t.networks {
+		slices.SortFunc(n.addresses, netip.Addr.Compare)
+		for _, a := range n.aliases {
+			slices.SortFunc(a.running, netip.Addr.Compare)
+			slices.SortFunc(a.backends, netip.Addr.Compare)
+		}
+	}
+	return t
+}
+
+// newNetwork returns a network with its members on other nodes.
+func newNetwork(name cluster.NetworkName, in Input) *network {
+	n := &network{name: name, aliases: map[string]*alias{}, hosts: map[string][]netip.Addr{}, members: map[netip.Addr]cluster.ID{}}
+	for _, e := range in.Catalog.NetworkEndpoints(name) {
+		if e.Node != in.Self && len(e.Addresses) > 0 {
+			n.add(e.NetworkEndpoint, e.Suspect)
+		}
+	}
+	return n
+}
+
+func (n *network) alias(name string) *alias {
+	if n.aliases[name] == nil {
+		n.aliases[name] = &alias{}
+	}
+	return n.aliases[name]
+}
+
+// add adds a member. As for services, members on suspect nodes are backends only if there are no
+// others.
+func (n *network) add(e *cluster.NetworkEndpoint, suspect bool) {
+	for _, a := range e.Addresses {
+		n.members[a], n.addresses = e.Alloc, append(n.addresses, a)
+	}
+	address := e.Addresses[0]
+	n.hosts[e.Alloc.Short()] = e.Addresses[:1]
+	if e.Hostname != "" && e.Hostname != e.Alloc.Short() {
+		n.hosts[e.Hostname] = append(n.hosts[e.Hostname], address)
+	}
+	rank := int(min(e.Readiness, cluster.NetworkReady))
+	if !suspect {
+		rank += int(cluster.NetworkReady)
+	}
+	for _, name := range e.Aliases {
+		a := n.alias(name)
+		if e.Readiness == cluster.NetworkClientOnly {
+			continue
+		}
+		a.running = append(a.running, address)
+		if rank > a.rank {
+			a.rank, a.backends = rank, nil
+		}
+		if rank == a.rank {
+			a.backends = append(a.backends, address)
+		}
+	}
+}
+
+// Aliases returns all aliases in order, including those without members.
+func (t *Table) Aliases() (all []cluster.NetworkAlias) {
+	for _, n := range t.networks {
+		for name := range n.aliases {
+			all = append(all, cluster.NetworkAlias{Network: n.name, Alias: name})
+		}
+	}
+	slices.SortFunc(all, cluster.NetworkAlias.Compare)
+	return all
+}
+
+// Backends returns the sorted addresses that receive the connections to one of the table's aliases.
+func (t *Table) Backends(a cluster.NetworkAlias) []netip.Addr {
+	return t.networks[a.Network].aliases[a.Alias].backends
+}
+
+// SetVirtualIPs sets the address of each alias. An alias for which address returns the zero value
+// resolves to its backends.
+func (t *Table) SetVirtualIPs(address func(cluster.NetworkAlias) netip.Addr) {
+	for _, n := range t.networks {
+		for name, a := range n.aliases {
+			a.virtualIP = address(cluster.NetworkAlias{Network: n.name, Alias: name})
+		}
+	}
+}
+
+// Members returns the sorted addresses of each network's members, whatever their readiness.
+func (t *Table) Members() map[cluster.NetworkName][]netip.Addr {
+	all := make(map[cluster.NetworkName][]netip.Addr, len(t.networks))
+	for name, n := range t.networks {
+		all[name] = n.addresses
+	}
+	return all
+}
+
+// Client returns the local allocation with that address, or nil if it has no named network.
+func (t *Table) Client(address netip.Addr) *Client { return t.clients[address] }
+
+// Client resolves names for one allocation.
+type Client struct {
+	address     netip.Addr
+	attachments []attachment
+}
+
+type attachment struct {
+	*network
+	own *cluster.NetworkEndpoint
+}
+
+// tasksPrefix before an alias selects the addresses of all its members, as in Docker Swarm.
+const tasksPrefix = "tasks."
+
+// Resolve returns the addresses for a lowercase name without a final dot. own reports whether the
+// first is the client's. The client's own aliases take precedence, and then the first network that has
+// the name. The caller must not modify the result.
+func (c *Client) Resolve(name string) (addresses []netip.Addr, own, known bool) {
+	for _, find := range []func(attachment, string) ([]netip.Addr, bool){c.findOwn, c.findAlias, findHost, findTasks} {
+		for _, at := range c.attachments {
+			if addresses, known = find(at, name); !known {
+				if short, qualified := strings.CutSuffix(name, "."+at.name.Name); qualified {
+					addresses, known = find(at, short)
+				}
+			}
+			if known {
+				return addresses, len(addresses) > 0 && addresses[0] == c.address, true
+			}
+		}
+	}
+	return nil, false, false
+}
+
+func (c *Client) findOwn(at attachment, name string) ([]netip.Addr, bool) {
+	if !slices.Contains(at.own.Aliases, name) {
+		return nil, false
+	}
+	all := []netip.Addr{c.address}
+	for _, a := range at.aliases[name].backends {
+		if a != c.address {
+			all = append(all, a)
+		}
+	}
+	return all, true
+}
+
+func (c *Client) findAlias(at attachment, name string) ([]netip.Addr, bool) {
+	switch a := at.aliases[name]; {
+	case a == nil:
+		return nil, false
+	case a.virtualIP.IsValid() && c.address.Is4(): // virtual IPs are IPv4
+		return []netip.Addr{a.virtualIP}, true
+	default:
+		return a.backends, true
+	}
+}
+
+func findHost(at attachment, name string) ([]netip.Addr, bool) {
+	addresses, known := at.hosts[name]
+	return addresses, known
+}
+
+func findTasks(at attachment, name string) ([]netip.Addr, bool) {
+	name, found := strings.CutPrefix(name, tasksPrefix)
+	if a := at.aliases[name]; found && a != nil {
+		return a.running, true
+	}
+	return nil, false
+}
+
+// Reverse returns a name that resolves to the address, or "" unless it is a member's in one of the
+// client's networks.
+func (c *Client) Reverse(address netip.Addr) string {
+	for _, at := range c.attachments {
+		if alloc, found := at.members[address]; found {
+			return alloc.Short() + "." + at.name.Name
+		}
+	}
+	return ""
+}

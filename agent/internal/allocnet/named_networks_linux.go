@@ -1,0 +1,136 @@
+// This file connects named networks to gossip, DNS and the kernel.
+
+package allocnet
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/cluster/cluster/agent/dns"
+	"github.com/cluster/cluster/agent/internal/aliases"
+	"github.com/cluster/cluster/agent/network"
+	"github.com/cluster/cluster/cluster"
+)
+
+// announceDelay is how long a new member waits if its networks have members on other nodes. It covers a
+// few gossip rounds. Those nodes drop its packets until they know it.
+const announceDelay = 300 * time.Millisecond
+
+// NetworkEndpoints returns the memberships of this node's allocations in named networks.
+func (m *Manager) NetworkEndpoints() (all []cluster.NetworkEndpoint) {
+	for _, a := range *m.attached.Load() {
+		readiness := m.readiness(a.Alloc)
+		for _, attachment := range a.Attachments {
+			all = append(all, cluster.NetworkEndpoint{Alloc: a.Alloc, Namespace: a.Namespace, Network: attachment.Name,
+				Aliases: attachment.Aliases, Hostname: a.Hostname, Addresses: a.Addresses, Readiness: readiness})
+		}
+	}
+	return all
+}
+
+// indexAttached records the attached allocations, and announces a change.
+func (m *Manager) indexAttached() {
+	m.addressesMu.Lock()
+	defer m.addressesMu.Unlock()
+	attached := m.AttachedAllocs()
+	before := m.attached.Swap(&attached)
+	if before != nil && !slices.EqualFunc(*before, attached, func(a, b network.Attached) bool { return a.Alloc == b.Alloc }) {
+		select {
+		case m.recordChanged <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// isAttached reports whether the allocation has joined its named networks.
+func (m *Manager) isAttached(alloc cluster.ID) bool {
+	return slices.ContainsFunc(*m.attached.Load(), func(a network.Attached) bool { return a.Alloc == alloc })
+}
+
+// prepareAttached makes an allocation's named networks usable before one of its tasks starts.
+func (m *Manager) prepareAttached(ctx context.Context, s network.Spec, isNew bool) error {
+	m.syncServices()
+	if err := m.PrepareAttached(s.Alloc); err != nil {
+		return err
+	}
+	if !isNew || !slices.ContainsFunc(s.Membership.Attachments, func(a cluster.NetworkAttachment) bool {
+		members := m.directory.Catalog().NetworkEndpoints(cluster.NetworkName{Namespace: s.Membership.Namespace, Name: a.Name})
+		return slices.ContainsFunc(members, func(e cluster.CatalogNetworkEndpoint) bool { return e.Node != m.self })
+	}) {
+		return nil
+	}
+	select {
+	case <-time.After(announceDelay):
+	case <-ctx.Done():
+	}
+	return ctx.Err()
+}
+
+// aliasServiceName returns the name under which an alias gets its virtual IP. No service has it,
+// because namespaces contain no slash.
+func aliasServiceName(a cluster.NetworkAlias) cluster.ServiceName {
+	return cluster.ServiceName{Namespace: a.Network.Namespace + "/" + a.Network.Name, Service: a.Alias}
+}
+
+// withAliases returns the services and the table's aliases, which share the range of virtual IPs.
+func withAliases(services []cluster.VIPService, table *aliases.Table) []cluster.VIPService {
+	all := slices.Clip(services)
+	for _, a := range table.Aliases() {
+		all = append(all, cluster.VIPService{ServiceName: aliasServiceName(a)})
+	}
+	return all
+}
+
+// aliasVIPs gives the table's aliases their addresses, and returns them for the kernel.
+func aliasVIPs(table *aliases.Table, addresses map[cluster.ServiceName]netip.Addr) (all []network.ServiceVIP) {
+	const maxComment = 120 // the kernel limits the comment of a set element
+	table.SetVirtualIPs(func(a cluster.NetworkAlias) netip.Addr { return addresses[aliasServiceName(a)] })
+	for _, a := range table.Aliases() {
+		name := aliasServiceName(a)
+		comment := name.Namespace + "/" + name.Service
+		v := network.ServiceVIP{Address: addresses[name], Name: comment[:min(len(comment), maxComment)], AllPorts: true}
+		for _, backend := range table.Backends(a) {
+			v.Endpoints = append(v.Endpoints, netip.AddrPortFrom(backend, 0))
+		}
+		if v.Address.IsValid() {
+			all = append(all, v)
+		}
+	}
+	return all
+}
+
+// networkPeers returns the addresses that may connect to the table's local members.
+func networkPeers(table *aliases.Table, members []cluster.Member) network.Peers {
+	peers := network.Peers{Members: table.Members()}
+	if len(peers.Members) == 0 {
+		return peers
+	}
+	for i := range members {
+		if t := members[i].Tunnel; t != nil && t.Subnet.Valid() {
+			for _, p := range t.Subnet.Prefixes() {
+				peers.Nodes = append(peers.Nodes, p.Masked().Addr().Next())
+			}
+		}
+	}
+	slices.SortFunc(peers.Nodes, netip.Addr.Compare)
+	return peers
+}
+
+// aliasResolver implements dns.Config.Aliases.
+func (m *Manager) aliasResolver(client netip.Addr) dns.AliasResolver {
+	if table := m.aliases.Load(); table != nil && table.Client(client) != nil {
+		return table.Client(client)
+	}
+	return nil
+}
+
+// mayRecurse reports whether a client's queries for external names are forwarded. Those of an internal
+// allocation would leave its networks. An allocation with its own DNS servers queries them when this
+// one refuses.
+func (m *Manager) mayRecurse(client netip.Addr) bool {
+	return m.isLocalAlloc(client) && !slices.ContainsFunc(*m.attached.Load(), func(a network.Attached) bool {
+		return slices.Contains(a.Addresses, client) && (a.OwnResolvers || a.Internal())
+	})
+}

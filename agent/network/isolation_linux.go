@@ -1,0 +1,172 @@
+// This file writes the nftables rules that isolate named networks.
+
+package network
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// isolationTable is the nftables table that isolates named networks. It exists only while a local
+// allocation is attached to one, and stays in effect while no agent runs. The destination's node checks
+// each new connection, so a caller that gossip has not announced yet is denied.
+type isolationTable struct {
+	nftTable
+	linkPrefix string                      // name prefix of allocation interfaces
+	peers      *Peers                      // nil until SetPeers is first called
+	written    map[elementKey]elementValue // current kernel contents; nil if unknown or there is no table
+	mayExist   bool
+	warned     bool // the lack of nftables was logged
+}
+
+// AttachedAllocs returns the allocations that have named networks, oldest first.
+func (n *Networks) AttachedAllocs() (all []Attached) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, r := range sortedByCreation(n.records) {
+		if r.Membership != nil {
+			all = append(all, Attached{r.Alloc, r.Addresses, r.Membership})
+		}
+	}
+	return all
+}
+
+// SetPeers replaces the addresses that may connect to attached allocations. Open connections are not
+// affected. Until the first call, the rules of the previous agent stay in effect. The caller must not
+// modify peers afterwards.
+func (n *Networks) SetPeers(peers Peers) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if old := n.isolation.peers; old != nil && slices.Equal(old.Nodes, peers.Nodes) && maps.EqualFunc(old.Members, peers.Members, slices.Equal) {
+		return
+	}
+	n.isolation.peers = &peers
+	if err := n.syncIsolationLocked(); err != nil {
+		n.config.Log.Warn("cannot update the members of named networks; the previous rules stay in effect", "err", err)
+		notify(n.reconcileCh)
+	}
+}
+
+// PrepareAttached must be called after SetPeers and SetServices, before a task of an attached
+// allocation starts. It fails unless the allocation is isolated. For a few seconds, the allocation's
+// connections to a virtual IP without backends then wait instead of being refused, because a backend
+// that has just started may not be known here yet.
+func (n *Networks) PrepareAttached(alloc cluster.ID) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if err := n.syncIsolationLocked(); err != nil {
+		return err
+	}
+	if err := n.services.holdCaller(n.records[alloc].Addresses); err != nil {
+		n.config.Log.Warn("cannot hold connections to an alias that has no backend; they are refused", "err", err)
+	}
+	return nil
+}
+
+func (n *Networks) syncIsolationLocked() error {
+	t := &n.isolation
+	switch {
+	case !anyAttached(n.records):
+		return t.clear()
+	case t.peers == nil || !n.forwardingReady:
+		return nil
+	case n.nftablesErr != nil:
+		if !t.warned {
+			t.warned = true
+			n.config.Log.Warn("this kernel lacks nftables; named networks are not isolated on this node, and aliases resolve to the addresses of allocations")
+		}
+		return nil
+	}
+	want := isolationRules(n.records, t.peers)
+	if t.written == nil || t.update(t.written, want) != nil {
+		t.written, t.mayExist = nil, true
+		if err := t.write(want); err != nil {
+			return fmt.Errorf("isolate named networks: %w", err)
+		}
+	}
+	t.written = want
+	return nil
+}
+
+// clear removes the table.
+func (t *isolationTable) clear() error {
+	if !t.mayExist {
+		return nil
+	}
+	t.written = nil
+	err := t.remove()
+	t.mayExist = err != nil
+	return err
+}
+
+func (t *isolationTable) write(want map[elementKey]elementValue) error {
+	conn, err := t.replace(len(want))
+	if err != nil {
+		return err
+	}
+	for _, v := range []addrFamily{v4, v6} {
+		for _, set := range []nftables.Set{
+			{Name: setNodes, KeyType: v.addrType},
+			{Name: setAttached, KeyType: v.addrType},
+			{Name: setInternal, KeyType: v.addrType},
+			{Name: setPeers, KeyType: nftables.MustConcatSetType(v.addrType, v.addrType), Concatenation: true},
+			{Name: setPublished, KeyType: nftables.MustConcatSetType(v.addrType, nftables.TypeInetService, nftables.TypeInetProto), Concatenation: true},
+		} {
+			set.Name += v.suffix
+			if err := t.addSet(conn, set); err != nil {
+				return err
+			}
+		}
+	}
+	t.addRules(conn)
+	if err := t.forEachBatch(diffKeys(want, nil), want, conn.SetAddElements); err != nil {
+		return err
+	}
+	return conn.Flush()
+}
+
+func (t *isolationTable) addRules(conn *nftables.Conn) {
+	rule := func(c *nftables.Chain, parts ...[]expr.Any) { t.addRule(conn, c, parts...) }
+	accept, drop, back := verdictExpr(expr.VerdictAccept, ""), verdictExpr(expr.VerdictDrop, ""), verdictExpr(expr.VerdictReturn, "")
+	inbound, outbound, refuse := t.addChain(conn, "inbound", "", nil, nil), t.addChain(conn, "outbound", "", nil, nil), t.addChain(conn, "refuse", "", nil, nil)
+
+	// Run after the network policy and the service table, which refuse connections more promptly.
+	priority := nftables.ChainPriorityRef(*nftables.ChainPriorityFilter - 5)
+	forward := t.addChain(conn, "forward", nftables.ChainTypeFilter, nftables.ChainHookForward, priority)
+	input := t.addChain(conn, "input", nftables.ChainTypeFilter, nftables.ChainHookInput, priority)
+	for _, c := range []*nftables.Chain{forward, input} {
+		rule(c, matchCtBit(expr.CtKeySTATE, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED, expr.CmpOpNeq), accept)
+	}
+	rule(input, v4.match(), v4.destination(reg1), matchEqual(gateway.AsSlice()...), loadDstPort(reg1), matchEqual(0, 53), accept) // DNS
+	for _, v := range []addrFamily{v4, v6} {
+		for _, protocol := range []byte{unix.IPPROTO_TCP, unix.IPPROTO_UDP} { // neighbor discovery must pass
+			rule(input, v.match(), v.source(reg1), t.lookup(setInternal, v), matchL4Proto(protocol), verdictExpr(expr.VerdictGoto, refuse.Name))
+		}
+		rule(forward, v.match(), v.source(reg1), t.lookup(setInternal, v), verdictExpr(expr.VerdictJump, outbound.Name))
+		rule(forward, v.match(), v.destination(reg1), t.lookup(setAttached, v), verdictExpr(expr.VerdictJump, inbound.Name))
+
+		rule(outbound, v.match(), v.source(reg1), v.destination(v.portReg), t.lookup(setPeers, v), back)
+		rule(inbound, v.match(), v.destination(reg1), v.source(v.portReg), t.lookup(setPeers, v), back)
+		rule(inbound, v.match(), v.source(reg1), t.lookup(setNodes, v), back)
+		rule(inbound, v.match(), v.destination(reg1), loadDstPort(v.portReg), loadL4Proto(v.thirdReg), t.lookup(setPublished, v), back)
+	}
+	// Traffic between allocations is dropped rather than refused, so that a retransmission succeeds once
+	// gossip has announced a new member.
+	rule(inbound, drop)
+	rule(outbound, matchIfname(expr.CmpOpEq, expr.MetaKeyOIFNAME, allocLinkPattern(t.linkPrefix)), drop)
+	rule(outbound, verdictExpr(expr.VerdictGoto, refuse.Name))
+	rule(refuse, matchL4Proto(unix.IPPROTO_TCP), exprList(&expr.Reject{Type: unix.NFT_REJECT_TCP_RST}))
+	rule(refuse, exprList(&expr.Reject{Type: unix.NFT_REJECT_ICMPX_UNREACH, Code: unix.NFT_REJECT_ICMPX_ADMIN_PROHIBITED}))
+}
+
+// loadL4Proto loads the transport protocol into a register.
+func loadL4Proto(register uint32) []expr.Any {
+	return exprList(&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: register})
+}

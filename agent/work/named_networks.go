@@ -1,0 +1,87 @@
+// This file describes an allocation's membership in named networks.
+
+package work
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/cluster/cluster/agent/network"
+	"github.com/cluster/cluster/cluster"
+)
+
+// NetworkReadiness reports whether an allocation should receive the connections to its aliases.
+// [Node.EndpointsChanged] signals changes.
+func (n *Node) NetworkReadiness(alloc cluster.ID) cluster.NetworkReadiness {
+	if r := n.runner(alloc); r != nil {
+		return r.record().networkReadiness()
+	}
+	return cluster.NetworkClientOnly
+}
+
+func (r allocRecord) networkReadiness() cluster.NetworkReadiness {
+	group := r.group()
+	if group == nil || !group.HasAliases() || r.Alloc.ServerTerminal() || !slices.ContainsFunc(r.Tasks, taskRecord.isServing) {
+		return cluster.NetworkClientOnly
+	}
+	if !r.isServing("") {
+		return cluster.NetworkRunning
+	}
+	checked := false
+	for _, c := range r.activeChecks() {
+		if c.serviceBit == noService {
+			continue
+		}
+		if checked = true; !isDiscoverable(r.Checks[c.id]) {
+			return cluster.NetworkRunning
+		}
+	}
+	// Without checks, nothing shows that the program listens yet. The allocation that it replaces keeps
+	// the traffic until this one is healthy.
+	if !checked && r.Alloc.Role == cluster.RoleSurge && r.Health != cluster.HealthHealthy {
+		return cluster.NetworkRunning
+	}
+	return cluster.NetworkReady
+}
+
+// membership returns the allocation's named networks, or nil if it has none.
+func membership(a *cluster.Allocation, self *cluster.Node) *network.Membership {
+	attachments := a.Group().Attachments()
+	if len(attachments) == 0 {
+		return nil
+	}
+	requested, scope := a.Group().Networks[0], a.GroupScope(self)
+	m := &network.Membership{Namespace: a.Namespace(), Attachments: attachments, OwnResolvers: hasOwnResolvers(requested.DNS)}
+	const maxHostname = 64 // the kernel's limit
+	if name := scope.Interpolate(requested.Hostname); len(name) <= maxHostname {
+		m.Hostname = strings.ToLower(strings.TrimSuffix(name, "."))
+	}
+	return m
+}
+
+// hasOwnResolvers reports whether a dns block names servers, none of which is the node's.
+func hasOwnResolvers(block *cluster.DNSConfig) bool {
+	return block != nil && len(block.Servers) > 0 && !slices.Contains(block.Servers, network.Gateway) && !slices.Contains(block.Servers, network.DockerResolver)
+}
+
+// withAliasResolution returns the DNS settings with which an attached allocation resolves aliases
+// first. The node's server precedes those of the dns block, and search domains are tried last, as in
+// Docker.
+func withAliasResolution(block *cluster.DNSConfig, host cluster.DNSConfig, resolvers func() []netip.Addr) *cluster.DNSConfig {
+	var settings cluster.DNSConfig
+	if block != nil {
+		settings = *block
+	}
+	if hasOwnResolvers(block) && resolvers != nil && slices.Contains(resolvers(), netip.MustParseAddr(network.Gateway)) {
+		settings.Servers = slices.Concat([]string{network.Gateway}, settings.Servers)
+	}
+	isNdots := func(option string) bool { return strings.HasPrefix(option, "ndots:") }
+	if len(settings.Options) == 0 {
+		settings.Options = slices.DeleteFunc(slices.Clone(host.Options), func(option string) bool { return isNdots(option) || option == "rotate" })
+	}
+	if !slices.ContainsFunc(settings.Options, isNdots) {
+		settings.Options = append(slices.Clip(settings.Options), "ndots:0")
+	}
+	return &settings
+}

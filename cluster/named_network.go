@@ -1,0 +1,154 @@
+// This file defines the members and aliases of named networks, as jobs declare and nodes gossip them.
+
+package cluster
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+)
+
+// NetworkName identifies a named network. Name is lowercase.
+type NetworkName struct{ Namespace, Name string }
+
+// NetworkAlias is a lowercase host name in a named network.
+type NetworkAlias struct {
+	Network NetworkName
+	Alias   string
+}
+
+// Compare orders aliases by namespace, network and name.
+func (a NetworkAlias) Compare(b NetworkAlias) int {
+	return cmp.Or(cmp.Compare(a.Network.Namespace, b.Network.Namespace), cmp.Compare(a.Network.Name, b.Network.Name), cmp.Compare(a.Alias, b.Alias))
+}
+
+// NetworkReadiness says whether an allocation receives the connections to its aliases. An alias leads
+// to the members with the highest value.
+type NetworkReadiness uint8
+
+// Values of NetworkReadiness.
+const (
+	NetworkClientOnly NetworkReadiness = iota // it is starting or stopping, and can only make connections
+	NetworkRunning
+	NetworkReady // its services pass their checks
+)
+
+// NetworkEndpoint is an allocation's membership in one named network.
+type NetworkEndpoint struct {
+	Alloc     ID               `json:"-"`
+	Namespace string           `json:"-"`
+	Network   string           `json:"n"`           // lowercase
+	Aliases   []string         `json:"l,omitempty"` // lowercase and sorted
+	Hostname  string           `json:"h,omitzero"`  // lowercase; "" unless the job sets one
+	Addresses []netip.Addr     `json:"a"`           // IPv4 first
+	Readiness NetworkReadiness `json:"r,omitzero"`
+}
+
+// NetworkName returns the endpoint's network.
+func (e *NetworkEndpoint) NetworkName() NetworkName { return NetworkName{e.Namespace, e.Network} }
+
+// Attachments returns the group's named networks in the job's order, with lowercase names and
+// lowercase, sorted and distinct aliases.
+func (g *TaskGroup) Attachments() (all []NetworkAttachment) {
+	if g.networkMode() != NetworkBridge {
+		return nil
+	}
+	for _, a := range g.Networks[0].Attachments {
+		var aliases []string
+		for _, alias := range a.Aliases {
+			aliases = append(aliases, lowerASCII(alias))
+		}
+		slices.Sort(aliases)
+		all = append(all, NetworkAttachment{Name: lowerASCII(a.Name), Aliases: slices.Compact(aliases), Internal: a.Internal})
+	}
+	return all
+}
+
+// HasAliases reports whether other allocations can reach the group by an alias.
+func (g *TaskGroup) HasAliases() bool {
+	return len(g.Networks) > 0 && slices.ContainsFunc(g.Networks[0].Attachments, func(a NetworkAttachment) bool { return len(a.Aliases) > 0 })
+}
+
+// DeclaredAliases returns the aliases of the job's groups. A job that is stopped, finished or only a
+// template has none.
+func (j *Job) DeclaredAliases() (all []NetworkAlias) {
+	if j.Stop || j.IsTemplate() || j.IsBatch() && j.Status == JobStatusDead {
+		return nil
+	}
+	for i := range j.TaskGroups {
+		for _, a := range j.TaskGroups[i].Attachments() {
+			for _, alias := range a.Aliases {
+				all = append(all, NetworkAlias{NetworkName{j.Namespace, a.Name}, alias})
+			}
+		}
+	}
+	return all
+}
+
+// CatalogNetworkEndpoint is a member of a named network with its node.
+type CatalogNetworkEndpoint struct {
+	*NetworkEndpoint
+	Node    ID
+	Suspect bool // the node is dead in gossip, or marked down by the leader
+}
+
+// NetworkEndpoints returns the members of a named network, except those on nodes that are lost or
+// have left.
+func (c *Catalog) NetworkEndpoints(name NetworkName) []CatalogNetworkEndpoint {
+	return c.networks[name]
+}
+
+func (c *Catalog) addNetworkEndpoints(m *Member, vis visibility) {
+	if vis == nodeGone {
+		return
+	}
+	for i := range m.NetworkEndpoints {
+		if c.networks == nil {
+			c.networks = map[NetworkName][]CatalogNetworkEndpoint{}
+		}
+		e := &m.NetworkEndpoints[i]
+		c.networks[e.NetworkName()] = append(c.networks[e.NetworkName()], CatalogNetworkEndpoint{e, m.Node, vis == nodeSuspect})
+	}
+}
+
+// encodeNetworkEndpoints adds the record parts for the endpoints to pieces. An endpoint whose aliases
+// do not fit in one part is repeated with the remaining ones.
+func encodeNetworkEndpoints(pieces map[pieceKey][]byte, endpoints []NetworkEndpoint) {
+	for _, e := range endpoints {
+		aliases := e.Aliases
+		part := recordPart{Alloc: e.Alloc, Namespace: e.Namespace, Network: &e}
+		e.Aliases = nil
+		widest := e // so that part boundaries do not depend on readiness
+		widest.Readiness = NetworkReady
+		room := MaxRecordPart - len(encodePart(recordPart{Alloc: e.Alloc, Namespace: e.Namespace, Network: &widest})) - len(`,"l":[]`)
+		for piece := 0; piece == 0 || len(aliases) > 0; piece++ {
+			n := 0
+			for used := 0; n < len(aliases); n++ {
+				if used += len(aliases[n]) + len(`"",`); used > room && n > 0 {
+					break
+				}
+			}
+			e.Aliases, aliases = aliases[:n], aliases[n:]
+			pieces[pieceKey{alloc: e.Alloc, namespace: e.Namespace, network: e.Network, piece: piece}] = encodePart(part)
+		}
+	}
+}
+
+// mergeNetworkEndpoints sorts decoded endpoints and joins those that were split over several parts.
+func mergeNetworkEndpoints(all []NetworkEndpoint) (merged []NetworkEndpoint) {
+	compare := func(a, b NetworkEndpoint) int {
+		return cmp.Or(a.Alloc.Compare(b.Alloc), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Network, b.Network))
+	}
+	slices.SortStableFunc(all, compare)
+	for _, e := range all {
+		if last := len(merged) - 1; last >= 0 && compare(merged[last], e) == 0 {
+			merged[last].Aliases = append(merged[last].Aliases, e.Aliases...)
+		} else {
+			merged = append(merged, e)
+		}
+	}
+	for i := range merged {
+		slices.Sort(merged[i].Aliases)
+	}
+	return merged
+}
