@@ -83,6 +83,10 @@ func TestImageUsedByJob(t *testing.T) {
 		if image.UsedBy(job) != want {
 			t.Errorf("%q: %v", text, !want)
 		}
+		files := &Job{Namespace: "default", TaskGroups: []TaskGroup{{Tasks: []Task{{Artifacts: []Artifact{{GetterSource: "image://" + text}}}}}}}
+		if image.UsedBy(files) != want || image.RunBy(files) {
+			t.Errorf("artifact %q: %v", text, !want)
+		}
 		job.Stop = true
 		if image.UsedBy(job) {
 			t.Errorf("%q: a stopped job uses it", text)

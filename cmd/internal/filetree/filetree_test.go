@@ -1,0 +1,113 @@
+//go:build unix
+
+package filetree
+
+import (
+	"archive/tar"
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/cluster/cluster/driver/image"
+)
+
+func must(t *testing.T, errs ...error) {
+	t.Helper()
+	if err := errors.Join(errs...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// newTree returns a function that joins names to a directory with one entry of each type.
+func newTree(t *testing.T) func(string) string {
+	dir := t.TempDir()
+	at := func(name string) string { return filepath.Join(dir, name) }
+	must(t, os.Mkdir(at("empty"), 0o700), os.WriteFile(at("run"), []byte("abc"), 0o700), os.Symlink("run", at("link")),
+		syscall.Mkfifo(at("pipe"), 0o600), os.Chmod(dir, 0o750))
+	return at
+}
+
+func TestWriteKeepsEntriesInOrder(t *testing.T) {
+	at, modified := newTree(t), time.Unix(1e9, 5000)
+	var buffer bytes.Buffer
+	must(t, os.Chtimes(at("run"), modified, modified), Write(&buffer, []Source{{at("link"), "x/followed"}, {at("."), "."}}))
+	var got []string
+	for archive := tar.NewReader(&buffer); ; {
+		h, err := archive.Next()
+		if err == io.EOF {
+			break
+		}
+		must(t, err)
+		content, _ := io.ReadAll(archive)
+		got = append(got, fmt.Sprintf("%s %o %s%s", h.Name, h.Mode, h.Linkname, content))
+		if h.Uid != os.Geteuid() || h.Size > 0 && !h.ModTime.Equal(modified) {
+			t.Errorf("%s: owner %d, time %v", h.Name, h.Uid, h.ModTime)
+		}
+	}
+	if text := strings.Join(got, "|"); text != "./ 750 |empty/ 700 |link 777 run|run 700 abc|x/followed 700 abc" {
+		t.Error(text)
+	}
+	for _, bad := range []Source{{at("run"), "."}, {at("run"), "../a"}, {at("run"), "/a"}, {at("pipe"), "a"}, {at("missing"), "a"}} {
+		if Write(io.Discard, []Source{bad}) == nil {
+			t.Errorf("%v was accepted", bad)
+		}
+	}
+}
+
+func TestHashIgnoresOnlyTimesAndOwners(t *testing.T) {
+	at := newTree(t)
+	seen := map[string]bool{}
+	isNew := func(errs ...error) bool {
+		sum, err := Scan([]Source{{at("."), "0"}}, Limit{})
+		must(t, append(errs, err)...)
+		defer func() { seen[sum.Hash] = true }()
+		return !seen[sum.Hash]
+	}
+	got := []bool{
+		isNew(),
+		!isNew(os.Chtimes(at("run"), time.Unix(1, 0), time.Unix(1, 0))),
+		isNew(os.Chmod(at("run"), 0o600)),
+		isNew(os.WriteFile(at("run"), []byte("abd"), 0)),
+		isNew(os.Rename(at("empty"), at("other"))),
+		isNew(os.Remove(at("link")), os.Symlink("other", at("link"))),
+	}
+	if strings.Contains(fmt.Sprint(got), "false") {
+		t.Error(got)
+	}
+}
+
+func TestScanStopsAtLimit(t *testing.T) {
+	sources := []Source{{newTree(t)("."), "."}}
+	if sum, err := Scan(sources, Limit{Bytes: 3, Files: 4}); err != nil || sum.Bytes != 3 || sum.Files != 4 {
+		t.Errorf("%+v, %v", sum, err)
+	}
+	for limit, want := range map[Limit]string{{Bytes: 2}: "limit of 2 bytes", {Files: 3}: "limit of 3 files"} {
+		if _, err := Scan(sources, limit); !errors.Is(err, ErrLimit) || !strings.Contains(err.Error(), want) {
+			t.Errorf("%+v: %v", limit, err)
+		}
+	}
+}
+
+func TestWrittenImageCanBePushed(t *testing.T) {
+	sources, file := []Source{{newTree(t)("."), "0"}}, filepath.Join(t.TempDir(), "image.tar")
+	var archive, want bytes.Buffer
+	must(t, WriteImage(&archive, "files:1", sources), Write(&want, sources))
+	must(t, os.WriteFile(file, archive.Bytes(), 0o600))
+	source, err := image.OpenSource(file, "docker.io/library/files:1", "")
+	must(t, err)
+	defer source.Close()
+	source.Image.Name = "docker.io/library/files:1"
+	layer, err := source.Open(1)
+	must(t, err, source.Image.Check())
+	defer layer.Close()
+	if got, err := io.ReadAll(layer); err != nil || !bytes.Equal(got, want.Bytes()) {
+		t.Errorf("the layer differs: %v", err)
+	}
+}
