@@ -43,7 +43,7 @@ var allowedImports = map[string][]string{
 	"cmd":                {"cmd/internal/dotenv", "agent", "cluster/route", "agent/ingress", "agent/archive", "agent/volume", "agent/bucket/buckettest", "agent/config", "agent/gateway", "agent/tunnel", "driver", "driver/docker", "driver/image", "jobspec", "server/acl", "server/api", "server/backup", "server/link", "scheduler"},
 	"agent/supervise":    {"driver/container"},
 	"driver/container":   {"agent/volume"}, // only to copy trees
-	"driver/docker":      {"driver", "driver/container", "driver/image", "driver/internal/cause"},
+	"driver/docker":      {"agent/volume", "driver", "driver/container", "driver/image", "driver/internal/cause"},
 	"driver/image":       {"driver", "driver/internal/cause"},
 	"driver/builtin":     {"driver", "driver/container", "driver/docker", "driver/image", "driver/rawexec"},
 	"driver/drivertest":  {"driver", "driver/container", "driver/rawexec"},

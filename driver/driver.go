@@ -188,6 +188,9 @@ type Volume struct {
 	// Unclaimed is true if the directory is new and has no configured owner. A driver that resolves
 	// the task's user itself makes that user the owner.
 	Unclaimed bool
+	// Populate asks a driver that runs images to fill an empty Source with the image's directory at
+	// Target, including its owner and mode. Unclaimed then applies only if there is no such directory.
+	Populate bool `json:",omitempty"`
 }
 
 // ExecRequest is a request to an [Executor] to run a command in a task.

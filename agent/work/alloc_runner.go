@@ -403,6 +403,7 @@ func (r *allocRunner) startTask(ctx context.Context, i int) {
 			return
 		}
 		if ready, err = r.node.setUpTask(attempt, rec, i, id, d, notices.send); err == nil {
+			defer ready.unpinSubpaths()
 			r.reportGaps(ctx, i, ready, notices)
 			kind = cluster.EventDriverFailure
 			begin := d.Start

@@ -30,6 +30,7 @@ import (
 	"github.com/cluster/cluster/agent/work/internal/fingerprint"
 	"github.com/cluster/cluster/agent/work/internal/probe"
 	"github.com/cluster/cluster/agent/work/internal/timeutil"
+	"github.com/cluster/cluster/agent/work/internal/subpath"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 )
@@ -92,6 +93,9 @@ func Open(config Config) (*Node, error) {
 	}
 	if config.AllocDir, err = filepath.Abs(config.AllocDir); err != nil {
 		return nil, fmt.Errorf("open node: %w", err)
+	}
+	if err := subpath.UnpinAll(filepath.Join(config.Dir, subpathDir)); err != nil {
+		config.Logger.Warn("cannot remove temporary volume mounts", "err", err)
 	}
 	var volumes *volume.Manager
 	if config.VolumeDir != "" {

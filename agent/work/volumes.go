@@ -65,21 +65,42 @@ func (s *taskSetup) attachVolumes(ctx context.Context) error {
 		if err := CheckVolumes([]cluster.HostVolume{volume}); err != nil {
 			return withCause(cluster.CauseVolumeMissing, err) // not permanent: the disk may come back
 		}
-		target, err := s.mountTarget(s.scope.Interpolate(m.Destination), volume.Path)
-		if err != nil {
-			return driver.Invalidf("mount volume %q: %w", m.Volume, err)
+		if err := s.attachVolume(m, volume, !request.ReadOnly); err != nil {
+			return fmt.Errorf("mount volume %q: %w", m.Volume, err)
 		}
-		attached := driver.Volume{Source: volume.Path, Target: target, ReadOnly: request.ReadOnly || m.ReadOnly, Propagation: m.PropagationMode}
-		attached.Unclaimed = s.client.volumes.store != nil && s.client.volumes.store.Unclaimed(volume.ID)
-		if _, own := s.driver.(driver.Mounter); !own && attached.Unclaimed && !attached.ReadOnly {
-			if uid, gid, ok := allocfs.LookupOwner(s.task.User); ok {
-				if err := os.Chown(volume.Path, uid, gid); err != nil {
-					return fmt.Errorf("mount volume %q: %w", m.Volume, err)
-				}
+	}
+	return nil
+}
+
+// attachVolume adds one mount to the task. writable tells whether the group may change the volume.
+func (s *taskSetup) attachVolume(m cluster.VolumeMount, v cluster.HostVolume, writable bool) (err error) {
+	attached := driver.Volume{Source: v.Path, ReadOnly: !writable || m.ReadOnly, Propagation: m.PropagationMode, Populate: m.Populate && writable}
+	name := path.Clean(s.scope.Interpolate(m.Subpath))
+	if !filepath.IsLocal(name) {
+		return driver.Invalidf("subpath %q is outside the volume: use a relative path", name)
+	}
+	if name != "." {
+		if attached.Source, err = s.pinSubpath(v, name, writable); err != nil {
+			return fmt.Errorf("subpath %q: %w", name, err)
+		}
+	}
+	if attached.Target, err = s.mountTarget(s.scope.Interpolate(m.Destination), attached.Source); err != nil {
+		return driver.Invalidf("%w", err)
+	}
+	if attached.Populate { // in case the image has no directory there
+		if err := s.client.volumes.shareIfNew(v); err != nil {
+			return err
+		}
+	}
+	attached.Unclaimed = s.client.volumes.store != nil && s.client.volumes.store.UnclaimedAt(v.ID, name)
+	if !hasOwnFilesystem(s.driver) && attached.Unclaimed && !attached.ReadOnly {
+		if uid, gid, ok := allocfs.LookupOwner(s.task.User); ok {
+			if err := os.Chown(attached.Source, uid, gid); err != nil {
+				return err
 			}
 		}
-		s.task.Volumes = append(s.task.Volumes, attached)
 	}
+	s.task.Volumes = append(s.task.Volumes, attached)
 	return nil
 }
 

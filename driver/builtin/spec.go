@@ -254,7 +254,9 @@ func (d *Driver) buildMounts(t driver.Task, c docker.Container, img image.Image)
 				mnt.Propagation = propagationMode(string(m.BindOptions.Propagation))
 			}
 			for _, v := range t.Volumes {
-				mnt.Unclaimed = mnt.Unclaimed || v.Source == m.Source && v.Target == m.Target && v.Unclaimed && !v.ReadOnly
+				if v.Source == m.Source && v.Target == m.Target {
+					mnt.Unclaimed, mnt.Fill = v.Unclaimed && !v.ReadOnly, v.Populate
+				}
 			}
 		case mount.TypeTmpfs:
 			mnt.Tmpfs = &container.Tmpfs{}

@@ -68,8 +68,8 @@ type Mount struct {
 	// owners, modes, hard links and extended attributes. Concurrent starts wait for the copy, and the
 	// next start completes an interrupted one.
 	Fill bool `json:",omitempty"`
-	// Unclaimed changes the owner of a root-owned Source to the task's user, unless Fill copied
-	// files into it.
+	// Unclaimed changes the owner of a root-owned Source to the task's user, unless Fill finds
+	// a directory at Target or files in Source.
 	Unclaimed bool `json:",omitempty"`
 	// NoExec, NoSuid and NoDev are the flags of mount(8). They do not apply to a Tmpfs.
 	NoExec, NoSuid, NoDev bool `json:",omitempty"`

@@ -26,3 +26,6 @@ func CheckStart() error { return Supported() }
 
 // CheckOverlay returns an error, because containers require Linux.
 func CheckOverlay(string) error { return Supported() }
+
+// Populate returns an error, because containers require Linux.
+func Populate(string, func(staging string) (bool, error)) (bool, error) { return false, Supported() }

@@ -26,24 +26,44 @@ const partialCopyDir, completeCopyDir = ".cluster-copy-partial", ".cluster-copy-
 // containers of a node. A file lock would not do, because applications lock their data directory.
 var populateLocks [64]sync.Mutex
 
-// populateVolume copies the container directory from into the host directory dir, if that is empty.
-// It reports whether any entries were copied.
-func (r rootFS) populateVolume(dir, from string) (bool, error) {
+// populateVolume is Populate from the container directory from.
+func (r rootFS) populateVolume(dir, from string) (stillEmpty bool, err error) {
+	return Populate(dir, func(staging string) (bool, error) {
+		source, err := r.open(from, unix.O_PATH|unix.O_DIRECTORY)
+		if err != nil {
+			return false, nil // missing, or not a directory
+		}
+		defer unix.Close(source)
+		copyTree := volume.CopyTree
+		if empty, _ := isEmptyDir(fdPath(source)); empty { // it is copied at every start, so do not wait for the disk
+			copyTree = volume.CopyTreeUnsynced
+		}
+		// It skips only device nodes that this process may not create, which no layer here has either.
+		_, err = copyTree(context.Background(), fdPath(source), staging)
+		return true, err
+	})
+}
+
+// Populate fills the host directory dir if it is empty, and ignores any other file. stage copies the
+// image's directory, with its owner and mode, into an empty directory and syncs it, or returns false
+// if the image has none. Only in that case is stillEmpty true. Concurrent calls in this process wait
+// for each other, and the next call completes or repeats an interrupted one.
+func Populate(dir string, stage func(staging string) (found bool, err error)) (stillEmpty bool, err error) {
+	var st unix.Stat_t
+	if err := unix.Stat(dir, &st); err != nil || st.Mode&unix.S_IFMT != unix.S_IFDIR {
+		return false, err
+	}
 	to, err := os.OpenRoot(dir)
 	if err != nil {
 		return false, err
 	}
 	defer to.Close()
-	var st unix.Stat_t
-	if err := unix.Stat(dir, &st); err != nil {
-		return false, err
-	}
 	lock := &populateLocks[st.Ino%uint64(len(populateLocks))]
 	lock.Lock()
 	defer lock.Unlock()
 
 	if info, err := to.Lstat(completeCopyDir); err == nil && info.IsDir() {
-		return true, publishCopy(to)
+		return false, publishCopy(to)
 	}
 	if _, err := to.Lstat(partialCopyDir); err == nil {
 		if err := to.RemoveAll(partialCopyDir); err != nil {
@@ -53,20 +73,10 @@ func (r rootFS) populateVolume(dir, from string) (bool, error) {
 	if empty, err := isEmptyDir(dir); err != nil || !empty {
 		return false, err
 	}
-	source, err := r.open(from, unix.O_PATH|unix.O_DIRECTORY)
-	if err != nil {
-		return false, nil // missing, or not a directory
+	if found, err := stageCopy(to, stage); err != nil || !found {
+		return err == nil, errors.Join(err, to.RemoveAll(partialCopyDir))
 	}
-	defer unix.Close(source)
-	if empty, err := isEmptyDir(fdPath(source)); err != nil {
-		return false, err
-	} else if empty {
-		return false, copyDirMetadata(fdPath(source), dir)
-	}
-	if err := stageCopy(fdPath(source), to); err != nil {
-		return false, errors.Join(err, to.RemoveAll(partialCopyDir))
-	}
-	return true, publishCopy(to)
+	return false, publishCopy(to)
 }
 
 func isEmptyDir(name string) (bool, error) {
@@ -86,21 +96,20 @@ func openSubdir(in *os.Root, name string) (*os.File, error) {
 	return in.OpenFile(name, os.O_RDONLY|unix.O_DIRECTORY, 0)
 }
 
-// stageCopy copies a directory to completeCopyDir, which exists only once all data is on disk.
-func stageCopy(from string, to *os.Root) error {
+// stageCopy has stage fill completeCopyDir, which exists only once all data is on disk.
+func stageCopy(to *os.Root, stage func(staging string) (bool, error)) (found bool, err error) {
 	if err := to.Mkdir(partialCopyDir, 0o700); err != nil {
-		return err
+		return false, err
 	}
 	staged, err := openSubdir(to, partialCopyDir)
 	if err != nil {
-		return err
+		return false, err
 	}
 	defer staged.Close()
-	// It skips only device nodes that this process may not create, which no layer here has either.
-	if _, err := volume.CopyTree(context.Background(), from, fdPath(int(staged.Fd()))); err != nil {
-		return err
+	if found, err := stage(fdPath(int(staged.Fd()))); err != nil || !found {
+		return false, err
 	}
-	return to.Rename(partialCopyDir, completeCopyDir)
+	return true, to.Rename(partialCopyDir, completeCopyDir)
 }
 
 // publishCopy moves the entries of completeCopyDir into the volume. It replaces no file.

@@ -59,8 +59,8 @@ func TestPopulateVolumeKeepsMetadata(t *testing.T) {
 			t.Skip("optional: the temporary directory has no extended attributes: ", err)
 		}
 	}
-	if filled, err := r.populateVolume(volume, "/data"); !filled || err != nil {
-		t.Fatal(filled, err)
+	if stillEmpty, err := r.populateVolume(volume, "/data"); stillEmpty || err != nil {
+		t.Fatal(stillEmpty, err)
 	}
 	describe := func(name string) string {
 		var st unix.Stat_t

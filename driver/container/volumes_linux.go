@@ -27,14 +27,14 @@ func (r rootFS) prepareVolume(m Mount, source int, creds credentials) error {
 	if err := unix.Fstat(source, &st); err != nil {
 		return fmt.Errorf("mount %s in the container: %w", m.Source, err)
 	}
-	filled := false
-	if m.Fill && st.Mode&unix.S_IFMT == unix.S_IFDIR {
+	stillEmpty := true
+	if m.Fill {
 		var err error
-		if filled, err = r.populateVolume(fdPath(source), m.Target); err != nil {
+		if stillEmpty, err = r.populateVolume(fdPath(source), m.Target); err != nil {
 			return fmt.Errorf("populate volume %s from %s in the image: %w", m.Source, m.Target, err)
 		}
 	}
-	if m.Unclaimed && !filled && !m.ReadOnly && creds.uid != 0 && st.Uid == 0 {
+	if m.Unclaimed && stillEmpty && !m.ReadOnly && creds.uid != 0 && st.Uid == 0 {
 		if err := os.Chown(fdPath(source), creds.uid, creds.gid); err != nil {
 			return fmt.Errorf("change the owner of volume %s to the container's user: %w", m.Source, err)
 		}

@@ -348,9 +348,14 @@ func (d *Driver) ensureImage(ctx context.Context, t driver.Task, c taskConfig, r
 // createAndStart creates and starts the container. On failure it removes the container, provided
 // that the engine responds.
 func (d *Driver) createAndStart(ctx context.Context, t driver.Task, create client.ContainerCreateOptions) error {
-	if differsUnderRoot(engineRoot(d.engine.api().DaemonHost()), t.SecretsDir) {
-		return fmt.Errorf("start task %q: Docker Engine cannot see the agent's mounts, so the task would have no secrets: one of them runs in "+
+	root := engineRoot(d.engine.api().DaemonHost())
+	if differsUnderRoot(root, t.SecretsDir) || slices.ContainsFunc(t.Volumes, func(v driver.Volume) bool { return differsUnderRoot(root, v.Source) }) {
+		return fmt.Errorf("start task %q: Docker Engine cannot see the agent's mounts, so the task would lack its secrets or volumes: one of them runs in "+
 			"a private mount namespace. Run `mount --make-rshared /` on the node, then restart Docker and the agent", t.Name)
+	}
+	var err error
+	if t.Volumes, err = d.populateVolumes(ctx, t, create); err != nil {
+		return startError(t, err)
 	}
 	id, err := d.create(ctx, t, create)
 	if err != nil {

@@ -100,15 +100,19 @@ func (d *Driver) withTrialContainer(ctx context.Context, t driver.Task, trial cl
 		return startError(t, err)
 	}
 	err = inspect(id)
-	cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), d.engine.timeout)
-	defer cancel()
-	if removeErr := d.remove(cleanupCtx, id); removeErr != nil {
-		d.log.Warn("cannot remove the container that was created to validate a task's configuration", "task", t.ID, "err", removeErr)
-	}
+	d.removeTrialContainer(ctx, t, id)
 	if err != nil {
 		return startError(t, err)
 	}
 	return nil
+}
+
+func (d *Driver) removeTrialContainer(ctx context.Context, t driver.Task, id string) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), d.engine.timeout)
+	defer cancel()
+	if err := d.remove(ctx, id); err != nil {
+		d.log.Warn("cannot remove the container that was created to inspect a task's image", "task", t.ID, "err", err)
+	}
 }
 
 // mountTargets returns the container paths at which mounts cover the image.

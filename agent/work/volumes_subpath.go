@@ -1,0 +1,70 @@
+// This file implements the subpath of a volume mount.
+
+package work
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/cluster/cluster/agent/volume"
+	"github.com/cluster/cluster/agent/work/internal/subpath"
+	"github.com/cluster/cluster/cluster"
+)
+
+// subpathDir, in the node's state directory, holds the pins of starting tasks. It is outside the
+// allocation directories, because those are removed recursively.
+const subpathDir = "subpaths"
+
+// pinSubpath returns a host path for a file or directory in a volume, which is valid until
+// unpinSubpaths. A missing one is created as a directory if the group may write to the volume.
+func (s *taskSetup) pinSubpath(v cluster.HostVolume, name string, writable bool) (string, error) {
+	pins, err := filepath.Abs(filepath.Join(s.client.config.Dir, subpathDir))
+	if err != nil {
+		return "", err
+	}
+	source, err := subpath.Pin(pins, v.Path, name)
+	if errors.Is(err, fs.ErrNotExist) && !writable {
+		return "", errors.New("it does not exist, and the volume is read-only: create it first")
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		if err = s.client.volumes.makeSubpath(v, name); err == nil {
+			source, err = subpath.Pin(pins, v.Path, name)
+		}
+	}
+	if err == nil {
+		s.pins = append(s.pins, source)
+	}
+	return source, err
+}
+
+// unpinSubpaths releases the sources of the task's subpath mounts, once the driver has used them.
+func (s *taskSetup) unpinSubpaths() {
+	for _, source := range s.pins {
+		if err := subpath.Unpin(source); err != nil {
+			s.client.log.Warn("cannot remove a temporary volume mount; it is removed when the agent restarts", "task", s.spec.Name, "err", err)
+		}
+	}
+	s.pins = nil
+}
+
+func (m *volumeManager) makeSubpath(v cluster.HostVolume, name string) error {
+	if err := m.shareIfNew(v); err != nil { // no task can claim the volume once it has content
+		return err
+	}
+	root, err := os.OpenRoot(v.Path)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	return volume.MakeDirs(root, name)
+}
+
+// shareIfNew is volume.Manager.ShareIfNew for any volume.
+func (m *volumeManager) shareIfNew(v cluster.HostVolume) error {
+	if m.store == nil {
+		return nil
+	}
+	return m.store.ShareIfNew(v.ID)
+}
