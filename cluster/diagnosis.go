@@ -389,7 +389,7 @@ func (e *DiagnosisInput) summarize(d *Diagnosis, complete, old int) {
 		d.Text = d.JobID + " is not running: no node matches its requirements"
 	case d.Wanted == 0:
 		d.Text = d.JobID + " has no allocations"
-	case e.Job.IsBatch() && complete == d.Wanted:
+	case complete == d.Wanted && (e.Job.IsBatch() || worst == ConditionHealthy):
 		d.Text = fmt.Sprintf("%s is complete: %s", d.JobID, map[bool]string{true: "its allocation finished successfully", false: fmt.Sprintf("all %d allocations finished successfully", complete)}[complete == 1])
 	case e.Job.IsBatch():
 		is = "is in progress"
@@ -401,6 +401,8 @@ func (e *DiagnosisInput) summarize(d *Diagnosis, complete, old int) {
 		d.Text = fmt.Sprintf("%s is up, but not on its latest version: %s on an older version", d.JobID, d.runningText())
 	case worst == ConditionUnhealthy && d.Running == d.Wanted:
 		d.Text = fmt.Sprintf("%s is up, but unhealthy: %s", d.JobID, d.runningText())
+	case complete > 0:
+		d.Text = fmt.Sprintf("%s %s: %d of %s complete, %d running", d.JobID, is, complete, pluralize(d.Wanted, "allocation", "allocations"), d.Running-complete)
 	default:
 		d.Text = fmt.Sprintf("%s %s: %s", d.JobID, is, d.runningText())
 	}

@@ -70,31 +70,50 @@ func (a *Allocation) supersedes(other *Allocation) bool {
 	return cmp.Or(cmp.Compare(a.Job.Version, other.Job.Version), cmp.Compare(a.CreateIndex, other.CreateIndex)) > 0
 }
 
-// isWorking reports whether the allocation is running and healthy, or has completed as a batch
-// allocation.
+// isWorking reports whether the allocation is running and healthy, or has completed its work.
 func (e *DiagnosisInput) isWorking(a *Allocation) bool {
 	if a.ServerTerminal() {
 		return false
 	}
 	if a.ClientStatus == ClientComplete {
-		return a.Job.IsBatch()
+		return a.Job.IsBatch() || a.RanToCompletion()
 	}
 	n := e.node(a.NodeID)
 	return a.ClientStatus == ClientRunning && (a.Health != HealthUnhealthy || e.hasRecovered(a)) && len(a.failingServices()) == 0 && n != nil && n.Status != NodeStatusDown &&
 		!slices.ContainsFunc(a.TaskStates, func(t TaskState) bool { return t.Failed || t.State == TaskPending && t.Restarts > 0 })
 }
 
-// hasRecovered reports whether the allocation has restarted since it was marked unhealthy, and now
-// passes its checks.
+// hasRecovered reports whether the allocation has restarted or a container has become healthy since
+// it was marked unhealthy, and it now passes its checks.
 func (e *DiagnosisInput) hasRecovered(a *Allocation) bool {
 	start := a.lastTransition()
-	return a.ClientStatus == ClientRunning && start > a.HealthTime && e.Now.UnixNano()-start > int64(startGrace) && len(a.failingServices()) == 0
+	restarted := start > a.HealthTime && e.Now.UnixNano()-start > int64(startGrace)
+	return a.ClientStatus == ClientRunning && (restarted || a.healthcheckPassedSince(a.HealthTime)) && len(a.failingServices()) == 0
 }
 
-// failingServices returns the allocation's services whose checks do not pass.
+// healthcheckPassedSince reports whether a container's failing health check has passed since then.
+func (a *Allocation) healthcheckPassedSince(since int64) bool {
+	return slices.ContainsFunc(a.TaskStates, func(t TaskState) bool {
+		return slices.ContainsFunc(t.Events, func(e TaskEvent) bool {
+			return e.Time > since && e.Type == EventHookMessage && e.Details != nil && e.Details.Message == HealthcheckPasses
+		})
+	})
+}
+
+// failingServices returns the allocation's services whose checks do not pass, except those of
+// completed tasks.
 func (a *Allocation) failingServices() (names []string) {
-	for i, s := range a.Group().AllServices() {
-		if len(s.Checks) > 0 && !hasServiceBit(a.Passing, i) {
+	g := a.Group()
+	completed, next := uint64(0), len(g.Services)
+	for i := range g.Tasks {
+		t := &g.Tasks[i]
+		if t.MayComplete() && a.taskExitedSuccessfully(t.Name) {
+			completed |= bitRange(next, len(t.Services))
+		}
+		next += len(t.Services)
+	}
+	for i, s := range g.AllServices() {
+		if !hasServiceBit(a.Passing|completed, i) && (len(s.Checks) > 0 || g.isGatedService(i)) {
 			names = append(names, s.Name)
 		}
 	}

@@ -15,6 +15,9 @@ import (
 // one stops once the new one is healthy. That is safe only if the tasks write nothing outside their
 // allocation, and useful only if they have a service or an alias.
 func (g *TaskGroup) NoOverlapReason() string {
+	if g.StopsFirst() {
+		return "its update block sets stop_first"
+	}
 	if len(g.AllServices()) == 0 && !g.HasAliases() {
 		return "it has no service"
 	}

@@ -15,6 +15,7 @@ func TestOverlap(t *testing.T) {
 	}{
 		{"a container with a service", "", func(*TaskGroup, map[string]any) {}},
 		{"nobody calls it", "it has no service", func(g *TaskGroup, _ map[string]any) { g.Services = nil }},
+		{"stop first", "its update block sets stop_first", func(g *TaskGroup, _ map[string]any) { g.Update = &UpdateStrategy{StopFirst: true} }},
 		{"a process", `task "web" is a host process, which can write anywhere`, func(g *TaskGroup, _ map[string]any) { g.Tasks[0].Driver = "raw_exec" }},
 		{"its data goes on", "the new allocation inherits the previous one's ephemeral disk", func(g *TaskGroup, _ map[string]any) { g.EphemeralDisk.Sticky = true }},
 		{"a volume", `task "web" writes to volume "data"`, func(g *TaskGroup, _ map[string]any) { g.Tasks[0].VolumeMounts = []VolumeMount{{Volume: "data"}} }},

@@ -22,8 +22,9 @@ type RestartPolicy struct {
 	// Mode specifies what happens when the attempts are exhausted: fail marks the allocation as
 	// failed so that it is rescheduled, and delay resumes restarts after the interval.
 	Mode string `hcl:"mode" enum:"fail delay"`
-	// OnlyOnFailure leaves a task of a service or system job stopped after exit code 0. An allocation
-	// whose main tasks have all exited like that is complete, and is not replaced.
+	// OnlyOnFailure leaves a main task of a service or system job stopped after exit code 0. An
+	// allocation whose main tasks have all exited like that is complete, and is not replaced until
+	// the job changes or is started again.
 	OnlyOnFailure bool `hcl:"only_on_failure" json:",omitempty"`
 	// RenderTemplates renders the task's templates again on each restart.
 	RenderTemplates bool `hcl:"render_templates,replace"`
@@ -80,7 +81,8 @@ type UpdateStrategy struct {
 	// Canary is the number of canaries: allocations of the new version that run alongside the old
 	// ones until they are promoted.
 	Canary int `hcl:"canary"`
-	// StopFirst stops each old allocation before its replacement starts, even if the two could overlap.
+	// StopFirst stops each old allocation before its replacement starts, even if the two could
+	// overlap. The replacement stays on the same node if it fits there.
 	StopFirst bool `hcl:"stop_first" json:",omitempty"`
 	// Stagger is an older form of min_healthy_time. The longer of the two applies, but stagger is
 	// capped at half of progress_deadline, and its default of 30s is ignored.

@@ -21,7 +21,7 @@ type ServiceInstanceStatus struct {
 	Port        int
 	Behind      bool
 	Unchecked   bool `json:",omitempty"` // it has no health check
-	// its image's HEALTHCHECK is failing, which does not remove it from the service
+	// a container's HEALTHCHECK is failing, which need not remove it from the service
 	Ailing bool           `json:",omitempty"`
 	Reason NotReadyReason `json:",omitempty"` // "" if it receives traffic
 	Why    string         `json:",omitempty"` // the reason in detail, for display
@@ -67,7 +67,7 @@ func (a *Allocation) ServiceStatuses(n *Node, name string) (all []ServiceInstanc
 		if one.Reason == "" && r.Address == "" {
 			one.Reason, one.Why = AbsentAddress, fmt.Sprintf("no address for address_mode %q", cmp.Or(s.AddressMode, AddressAuto))
 		}
-		one.Behind, one.Unchecked = one.Reason == "", len(s.Checks) == 0
+		one.Behind, one.Unchecked = one.Reason == "", len(s.Checks) == 0 && !a.Group().hasConfiguredGate(i)
 		one.Ailing = slices.ContainsFunc(a.TaskStates, func(t TaskState) bool { return t.State == TaskRunning && t.summarizeEvents().healthcheckFailing != nil })
 		all = append(all, one)
 	})
@@ -105,6 +105,8 @@ func (a *Allocation) notReadyReason(n *Node, s *Service, owner string, number in
 		return AbsentStarting, fmt.Sprintf("task %q is not running", owner)
 	case !hasServiceBit(a.Passing, number) && len(s.Checks) > 0:
 		return AbsentCheck, "a health check is failing"
+	case !hasServiceBit(a.Passing, number) && a.Group().isGatedService(number):
+		return AbsentCheck, "its container is not healthy"
 	case !hasServiceBit(a.Passing, number):
 		return AbsentStarting, "its node has not registered it yet"
 	}

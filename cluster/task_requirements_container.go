@@ -38,6 +38,9 @@ func (l *requirementList) addContainer() {
 	l.addContainerPrivileges()
 	config := l.t.Config
 	l.each("runtime", checkRuntime)
+	if slices.Equal(configStrings(config["entrypoint"]), []string{""}) {
+		l.add("entrypoint", "", func(value string, d nodeDriver) string { return when(!d.hasEngine(), needsUpgrade(value, d)) })
+	}
 	l.each("pids_limit", func(value string, d nodeDriver) string {
 		limit, _ := strconv.ParseInt(d.attribute(AttributePidsLimit), 10, 64)
 		wanted, _ := strconv.ParseInt(value, 10, 64)

@@ -92,6 +92,7 @@ func (v *validator) update(at Path, u *UpdateStrategy) {
 	v.check(u.Canary >= 0, at.Field("canary"), "Canary count can not be less than zero: %d < 0", u.Canary)
 	v.check(!u.AutoPromote || u.Canary != 0, at.Field("auto_promote"), "Auto Promote requires a Canary count greater than zero; set canary = 1")
 	v.warn(v.job.Type == JobTypeSystem && u.Canary > 100, at.Field("canary"), "for a system job, canary is a percentage of nodes: %d exceeds 100", u.Canary)
+	v.warn(u.StopFirst && u.Canary > 0 && v.job.Type == JobTypeService, at.Field("stop_first"), "canaries run alongside the old allocations despite stop_first; remove canary if the two must never overlap")
 	v.check(u.MinHealthyTime >= 0, at.Field("min_healthy_time"), "Minimum healthy time may not be less than zero: %s", u.MinHealthyTime)
 	v.check(u.HealthyDeadline > 0, at.Field("healthy_deadline"), "Healthy deadline must be greater than zero: %s", u.HealthyDeadline)
 	v.check(u.ProgressDeadline >= 0, at.Field("progress_deadline"), "Progress deadline must be zero or greater: %s", u.ProgressDeadline)

@@ -1,0 +1,42 @@
+package cluster
+
+import "testing"
+
+func TestGatedFeatureNamesEachNewSetting(t *testing.T) {
+	for _, c := range []struct{ group, task, config, want string }{
+		{config: `, "healthchecks": {"disable": true}, "memory_hard_limit": 512`, task: `"Artifacts": [{"GetterSource": "https://example.org/a"}],`},
+		{group: `"Networks": [{"Mode": "bridge", "Attachments": [{"Name": "back"}]}],`, want: "attach"},
+		{group: `"Networks": [{"ReservedPorts": [{"Label": "a", "Value": 80, "HostIP": "127.0.0.1"}]}],`, want: "host_ip"},
+		{group: `"Networks": [{"DynamicPorts": [{"Label": "a", "Protocol": "udp"}]}],`, want: "a port's protocol"},
+		{group: `"Update": {"StopFirst": true},`, want: "stop_first"},
+		{task: `"RestartPolicy": {"OnlyOnFailure": true},`, want: "only_on_failure"},
+		{task: `"VolumeMounts": [{"Volume": "v", "Subpath": "a"}],`, want: "subpath"},
+		{task: `"VolumeMounts": [{"Volume": "v", "Populate": true}],`, want: "populate"},
+		{task: `"Artifacts": [{"GetterSource": "image://files:1"}],`, want: "image:// artifacts"},
+		{config: `, "healthchecks": [{"retries": 1}]`, want: "healthchecks settings"},
+		{config: `, "cpu_limit": 0.5`, want: "cpu_limit"},
+		{config: `, "memory_hard_limit": -1`, want: "memory_hard_limit = -1"},
+	} {
+		j := decoded(t, `{"ID": "j", "TaskGroups": [{"Name": "g", `+c.group+` "Tasks": [{"Name": "t", "Driver": "docker", `+c.task+` "Config": {"image": "web"`+c.config+`}}]}]}`)
+		if got := j.GatedFeature(); got != c.want {
+			t.Errorf("%+v: %q", c, got)
+		}
+	}
+}
+
+func TestContainerHealthGatesServicesWithoutChecks(t *testing.T) {
+	g := &TaskGroup{
+		Services: []Service{{Name: "all"}, {Name: "checked", Checks: []Check{{}}}, {Name: "of-b", TaskName: "b"}},
+		Tasks: []Task{
+			{Name: "a", Driver: "docker", Config: map[string]any{"healthchecks": map[string]any{"retries": 1}}, Services: []Service{{Name: "a"}}},
+			{Name: "b", Driver: "docker", Services: []Service{{Name: "b"}}},
+		},
+	}
+	if a, b := g.GatedServices(&g.Tasks[0]), g.GatedServices(&g.Tasks[1]); a != 0b01001 || b != 0 {
+		t.Errorf("a gates %05b, b gates %05b", a, b)
+	}
+	g.Networks = []Network{{Attachments: []NetworkAttachment{{Name: "back"}}}}
+	if b := g.GatedServices(&g.Tasks[1]); b != 0b10101 {
+		t.Errorf("in a named network, b gates %05b", b)
+	}
+}
