@@ -216,7 +216,7 @@ func (p *planner) serving(w *groupState) *cluster.Allocation {
 func (p *planner) revertsSlot(w *groupState, s *slot) bool {
 	a := s.alloc
 	paused := w.phase == phaseHeld && !p.awaitsPromotion(w.group.Name)
-	if !p.scaled() || w.phase != phaseFailed && !paused || !p.in.Roles || !s.open || !p.current(a) || p.unknown(a) {
+	if !p.scaled() || w.phase != phaseFailed && !paused || !p.in.Roles || !s.open || !p.current(a) || p.unknown(a) || p.done(a) {
 		return false
 	}
 	switch {

@@ -72,7 +72,7 @@ func noCanariesReason(d *cluster.Deployment, groups []string) string {
 func healthyCanaries(d *cluster.Deployment, allocs []*cluster.Allocation, group string) int {
 	n := 0
 	for _, a := range allocs {
-		if a.TaskGroup == group && a.DeploymentID == d.ID && a.Canary() && a.Health == cluster.HealthHealthy && countsAsRunning(a) {
+		if a.TaskGroup == group && a.DeploymentID == d.ID && a.Canary() && (a.Health == cluster.HealthHealthy && countsAsRunning(a) || a.RanToCompletion()) {
 			n++
 		}
 	}

@@ -133,14 +133,19 @@ func countProgress(allocs []*cluster.Allocation, d *cluster.Deployment, group st
 		if a.TaskGroup != group {
 			continue
 		}
+		completed := a.RanToCompletion()
 		if a.DeploymentID != d.ID {
-			if a.Health == cluster.HealthHealthy && ofVersion(d, a.Job) && countsAsRunning(a) && a.Role == cluster.RoleOrdinary {
+			if completed && ofVersion(d, a.Job) && !sharesSlot(allocs, a) || a.Health == cluster.HealthHealthy && ofVersion(d, a.Job) && countsAsRunning(a) && a.Role == cluster.RoleOrdinary {
 				c.healthy++
 			}
 			continue
 		}
 		if c.firstPlaced == 0 || a.CreateTime < c.firstPlaced {
 			c.firstPlaced = a.CreateTime
+		}
+		if completed {
+			c.addCompleted(a, sharesSlot(allocs, a))
+			continue
 		}
 		switch {
 		case a.ServerTerminal() || a.ClientStatus == cluster.ClientLost:
@@ -171,6 +176,19 @@ func countProgress(allocs []*cluster.Allocation, d *cluster.Deployment, group st
 		}
 	}
 	return c
+}
+
+// addCompleted counts an allocation that ran to completion, which is as good as a healthy one.
+func (c *groupProgress) addCompleted(a *cluster.Allocation, sharesSlot bool) {
+	c.lastHealthy = max(c.lastHealthy, a.ModifyTime)
+	if a.Canary() {
+		c.canaries++
+	}
+	if sharesSlot {
+		c.surge++
+	} else {
+		c.healthy++
+	}
 }
 
 // certainToFail reports whether the group's deployment can no longer succeed: an allocation is
@@ -266,7 +284,7 @@ func mayStep(in Input) bool {
 		case a.ServerTerminal() || a.ClientStatus == cluster.ClientLost || a.ClientStatus == cluster.ClientUnknown:
 		case !current:
 			old[a.TaskGroup] = true
-		case a.Health != cluster.HealthHealthy && a.DeploymentID == in.Deployment.ID:
+		case a.Health != cluster.HealthHealthy && a.DeploymentID == in.Deployment.ID && !a.RanToCompletion():
 			budget[a.TaskGroup]--
 		}
 	}

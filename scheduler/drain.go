@@ -77,6 +77,9 @@ func mayMove(in Input) bool {
 	leaving, present := map[string]bool{}, map[string]int{} // present: allocations that are healthy or still have to move
 	for _, a := range in.Allocs {
 		if a.Terminal() {
+			if !a.ServerTerminal() && a.Group().MayComplete() { // see staysDown
+				present[a.TaskGroup]++
+			}
 			continue
 		}
 		n := in.node(a.NodeID)
@@ -212,6 +215,9 @@ func (p *planner) migrationBudget(w *groupState) int {
 	budget := migrateStrategy(w.group).MaxParallel
 	for i := range w.slots {
 		a := w.slots[i].alloc
+		if a != nil && p.staysDown(w, a) {
+			continue
+		}
 		if a == nil || !p.live(a) || p.unknown(a) || !healthy(a) && p.drainingNode(a) == nil || w.slots[i].surge != nil && !(w.slots[i].surge.Canary() && p.awaitsPromotion(w.group.Name)) {
 			budget--
 		}

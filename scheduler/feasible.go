@@ -56,6 +56,9 @@ func newNodeFilter(j *cluster.Job, g *cluster.TaskGroup) *nodeFilter {
 	if g.UsesExtendedResources() {
 		f.shared = append(f.shared, nodeTest{"older agent version: no support for task schedules, cores, devices or task ports", func(n *cluster.Node) bool { return n.Attributes[cluster.AttributeLimits] != "" }})
 	}
+	if feature := g.GatedFeature(); feature != "" {
+		f.shared = append(f.shared, nodeTest{"older agent version: no support for " + feature, func(n *cluster.Node) bool { return n.Attributes[cluster.AttributeJobFeatures] != "" }})
+	}
 	if g.OwnNetwork() || slices.ContainsFunc(g.Services, func(s cluster.Service) bool { return s.Connect != nil && s.Connect.Gateway != nil }) {
 		f.shared = append(f.shared, nodeTest{cluster.NoNetworks, func(n *cluster.Node) bool { return n.Attributes[cluster.AttributeNetworks] != "" }})
 	}

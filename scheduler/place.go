@@ -65,6 +65,9 @@ func (p *planner) placeOne(r *ranker, a *placementRequest, role cluster.Role, le
 		node = p.stickyNode(r, old)
 	}
 	if node < 0 {
+		node = p.stopFirstNode(r, a)
+	}
+	if node < 0 {
 		node = r.best(p.penaltyNodes(a))
 	} else if r.scorers[node] == 0 {
 		node = -1
@@ -145,6 +148,19 @@ func (p *planner) stickyNode(r *ranker, old *cluster.Allocation) int {
 		old = p.in.Allocs[i]
 	}
 	if old == nil {
+		return -1
+	}
+	if i := p.node(old.NodeID); i >= 0 && r.scorers[i] != 0 {
+		return i
+	}
+	return -1
+}
+
+// stopFirstNode returns the previous allocation's node if the request updates a group with
+// stop_first and fits there, and otherwise -1. The group's published ports then keep their address.
+func (p *planner) stopFirstNode(r *ranker, a *placementRequest) int {
+	old := a.previous
+	if !r.group.StopsFirst() || old == nil || p.current(old) || a.keepVersion || a.failed != nil {
 		return -1
 	}
 	if i := p.node(old.NodeID); i >= 0 && r.scorers[i] != 0 {

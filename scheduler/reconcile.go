@@ -189,8 +189,8 @@ func (p *planner) assignSlots(w *groupState) {
 		if s == nil {
 			continue
 		}
-		if a.Role.Beside() && p.prestagedFor(a) == nil {
-			if !p.live(a) {
+		if a.Role.Beside() && p.prestagedFor(a) == nil && !p.takesSlotOnCompletion(a) {
+			if !p.live(a) && !(p.done(a) && p.awaitsPromotion(w.group.Name)) {
 				continue // it never had the slot
 			}
 			if a = s.setSurge(a); a == nil {
@@ -200,7 +200,7 @@ func (p *planner) assignSlots(w *groupState) {
 		switch {
 		case p.prestagedFor(a) != nil:
 			s.outgoing = a
-		case p.stopped[a.ID] || a.ServerTerminal() || a.ClientStatus == cluster.ClientLost || p.yieldsSlot(a):
+		case p.stopped[a.ID] || a.ServerTerminal() || a.ClientStatus == cluster.ClientLost || p.yieldsSlot(a) || stoppedByNode(a):
 			s.open = s.open && !p.lostWithoutReplacement(a) && !p.exceededRunTime(a)
 			if !p.isReplaced(a) && (s.former == nil || a.CreateIndex >= s.former.CreateIndex) {
 				s.former = a
@@ -309,9 +309,9 @@ func (p *planner) better(a, b *cluster.Allocation) bool {
 	return a.CreateIndex < b.CreateIndex
 }
 
-// done reports whether a batch allocation of the current version has completed.
+// done reports whether an allocation of the current version has completed its work.
 func (p *planner) done(a *cluster.Allocation) bool {
-	return p.in.Job.IsBatch() && a.ClientStatus == cluster.ClientComplete && p.current(a)
+	return a.ClientStatus == cluster.ClientComplete && p.current(a) && (p.in.Job.IsBatch() || a.RanToCompletion())
 }
 
 // exceededRunTime reports whether a lost allocation has used up its max_run_duration. Its node
@@ -403,7 +403,9 @@ func (p *planner) decide(w *groupState, s *slot) {
 		}
 	case w.phase == phaseFailed && a.Job.CreateIndex != p.in.Job.CreateIndex:
 	case w.phase == phaseFailed || w.phase == phaseHeld:
-		p.retry(w, s, p.destructive(a))
+		if !a.RanToCompletion() { // otherwise only the newest version runs it again
+			p.retry(w, s, p.destructive(a))
+		}
 	default:
 		w.requests = append(w.requests, placementRequest{index: s.index, node: s.node, job: p.in.Job, previous: a, reason: p.replacedBy()})
 	}
@@ -469,14 +471,14 @@ func (p *planner) fill(w *groupState, s *slot) {
 // predates the deployment and was updated in place. It also applies if the group has never run
 // another version, because there is nothing to protect and a retry can succeed. Finally it applies
 // until the progress deadline to an allocation that replaced an older one, since nothing else runs
-// in its slot.
+// in its slot, and without a deadline to one that survivesNodeLoss.
 func (p *planner) replaceableAfterFailure(a *cluster.Allocation, w *groupState) bool {
 	d := p.rollout.deployment
 	outside := a.CreateIndex < d.CreateIndex // not placed by the deployment
 	if p.scaled() {
 		outside = a.CreateIndex < p.rollout.since || a.DeploymentID.IsZero()
 	}
-	return w.prior == nil || a.Health == cluster.HealthHealthy || outside ||
+	return w.prior == nil || a.Health == cluster.HealthHealthy || outside || survivesNodeLoss(a) ||
 		p.in.Now.Before(d.TaskGroups[w.group.Name].RequireProgressBy)
 }
 
@@ -577,7 +579,7 @@ func (p *planner) updateBudget(w *groupState, placed []Placement) int {
 			if p.live(a) && !p.unknown(a) && p.updatable(a) {
 				budget-- // it has just joined the deployment, and its health is reset
 			}
-		case a.Health == cluster.HealthHealthy:
+		case a.Health == cluster.HealthHealthy, p.done(a):
 		case a.DeploymentID != p.rollout.deployment.ID:
 		case a.Health == cluster.HealthUnhealthy:
 			return 0

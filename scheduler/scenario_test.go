@@ -35,6 +35,7 @@ import (
 //	agents                  the nodes act and report
 //	report NAME STATUS [HEALTH]
 //	                        the status "ready" is that of a prestaged allocation
+//	exit NAME               its task exits with code 0, which completes it
 //	user-stop NAME
 //	moves                   list what a rebalance would move
 //	rebalance               start a rebalance; "plan due" continues it
@@ -122,6 +123,12 @@ func (w *clusterSim) command(t *testing.T, text string) string {
 		}
 		health := map[string]cluster.HealthStatus{"healthy": cluster.HealthHealthy, "unhealthy": cluster.HealthUnhealthy}[strings.Join(words[2:], "")]
 		w.report(w.find(words[0]), status, health)
+	case "exit":
+		a := w.find(words[0])
+		w.report(a, cluster.ClientComplete, cluster.HealthUnknown)
+		w.edit(a.ID, func(a *cluster.Allocation) {
+			a.TaskStates = []cluster.TaskState{{Name: "main", State: cluster.TaskDead, StartedAt: 1, Events: []cluster.TaskEvent{{Type: cluster.EventTerminated}}}}
+		})
 	case "user-stop":
 		w.index++
 		w.edit(w.find(words[0]).ID, func(a *cluster.Allocation) { a.DesiredStatus, a.AllocModifyIndex = cluster.DesiredStop, w.index })

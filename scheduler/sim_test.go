@@ -48,7 +48,7 @@ func (w *clusterSim) addNode(words []string) {
 	n := &cluster.Node{
 		ID: w.id('n'), Name: words[0], Datacenter: cluster.DefaultDatacenter, NodePool: cluster.DefaultNodePool,
 		Status: cluster.NodeStatusReady, SchedulingEligibility: cluster.NodeEligible,
-		Attributes: map[string]string{}, Meta: map[string]string{},
+		Attributes: map[string]string{cluster.AttributeJobFeatures: "1"}, Meta: map[string]string{},
 		Drivers: map[string]cluster.DriverState{"raw_exec": {Detected: true, Healthy: true}, "docker": {Detected: true, Healthy: true}},
 	}
 	n.NodeResources.Cpu.CpuShares, n.NodeResources.Memory.MemoryMB, n.NodeResources.Disk.DiskMB = 4000, 4000, 100000
@@ -243,6 +243,12 @@ func parseGroup(j *cluster.Job, words []string) cluster.TaskGroup {
 			disconnect(&g).Reconcile = value
 		case "canary":
 			g.Update.Canary = number
+		case "stop_first":
+			g.Update.StopFirst = value == "true"
+		case "only_on_failure":
+			task.RestartPolicy.OnlyOnFailure = value == "true"
+		case "restart":
+			task.RestartPolicy.Mode = value
 		case "auto_promote":
 			g.Update.AutoPromote = value == "true"
 		case "auto_revert":

@@ -72,6 +72,7 @@ func (p *planner) decideSurge(w *groupState, s *slot) bool {
 	awaits := !moves && next.Canary() && p.awaitsPromotion(w.group.Name)
 	why := ""
 	switch {
+	case p.done(next): // a completed canary does not need its node
 	case !p.reachable(next):
 		why = "its node is unreachable"
 	case p.drainingNode(next) != nil:
@@ -234,8 +235,11 @@ func (p *planner) role(a *placementRequest) cluster.Role {
 // surgeCanTakeOver reports whether any surge allocation is ready to take over its slot.
 func surgeCanTakeOver(in Input) bool {
 	return slices.ContainsFunc(in.Allocs, func(a *cluster.Allocation) bool {
-		if a.Role == cluster.RoleOrdinary || a.Terminal() || a.Canary() && in.Deployment.TaskGroups[a.TaskGroup].AwaitsPromotion() {
+		if a.Role == cluster.RoleOrdinary || a.Canary() && in.Deployment.TaskGroups[a.TaskGroup].AwaitsPromotion() {
 			return false
+		}
+		if a.Terminal() {
+			return a.RanToCompletion() && ofVersion(in.Deployment, a.Job) && sharesSlot(in.Allocs, a)
 		}
 		return a.Health == cluster.HealthHealthy || !slices.ContainsFunc(in.Allocs, func(old *cluster.Allocation) bool {
 			return old.ID == a.Details().PreviousAllocation && !old.Terminal()

@@ -173,7 +173,7 @@ func (c *garbageSet) isAllocNeeded(a *cluster.Allocation) bool {
 	if job.IsBatch() {
 		return !a.ServerTerminal()
 	}
-	if c.lastServing(job, a.TaskGroup) == a {
+	if a.Job.Version == job.Version && a.RanToCompletion() || c.lastServing(job, a.TaskGroup) == a {
 		return true
 	}
 	group, lost := job.Group(a.TaskGroup), a.ClientStatus == cluster.ClientLost
