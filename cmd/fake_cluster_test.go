@@ -174,7 +174,7 @@ func (f *fakeCluster) routes() map[api.Route]func(string, url.Values, []byte) (a
 	return map[api.Route]func(string, args, []byte) (any, error){
 		api.JobsList:     func(_ string, q args, _ []byte) (any, error) { return f.jobList(q), nil },
 		api.JobsRegister: func(_ string, _ args, body []byte) (any, error) { return f.register(body) },
-		api.JobValidate:  func(string, args, []byte) (any, error) { return f.validation(), nil },
+		api.JobValidate:  func(_ string, _ args, body []byte) (any, error) { return f.validation(body), nil },
 		api.JobPlan:      func(_ string, _ args, body []byte) (any, error) { return f.planJob(body) },
 		api.JobRead: func(id string, q args, _ []byte) (any, error) {
 			job, err := f.job(f.key(id, q))
@@ -384,8 +384,13 @@ func (f *fakeCluster) diagnose(key cluster.JobKey) (any, error) {
 	return e.Diagnose(), nil
 }
 
-func (f *fakeCluster) validation() *api.JobValidateResponse {
+func (f *fakeCluster) validation(body []byte) *api.JobValidateResponse {
 	resp := &api.JobValidateResponse{DriverConfigValidated: true}
+	var req api.JobValidateRequest
+	if json.Unmarshal(body, &req) == nil {
+		job, err := cluster.DecodeJob(req.Job)
+		resp.FeatureChecked = err == nil && job.GatedFeature() != ""
+	}
 	if f.validationError != "" {
 		resp.ValidationErrors, resp.Error = []string{f.validationError}, cluster.Problems{{Text: f.validationError}}.Error()
 	}

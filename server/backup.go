@@ -28,16 +28,16 @@ import (
 // backupManager saves and restores backups, including those of another cluster (see
 // restore_cluster.go). It is safe for concurrent use.
 type backupManager struct {
-	logger                *slog.Logger
-	dir                   string // the server's directory
-	identity              *link.Identity
-	state                 *stateClient
-	nodes                 *nodeDirectory
-	raftNode              *raftNode
-	commits               *committer // for entries that bypass the audit log
-	ca                    *caManager
-	leadership            func() Leadership         // see [Server.Leadership]
-	checkCommandSupported func(state.Command) error // returns nil if all Raft peers support the command
+	logger         *slog.Logger
+	dir            string // the server's directory
+	identity       *link.Identity
+	state          *stateClient
+	nodes          *nodeDirectory
+	raftNode       *raftNode
+	commits        *committer // for entries that bypass the audit log
+	ca             *caManager
+	leadership     func() Leadership      // see [Server.Leadership]
+	checkSupported func(state.Kind) error // returns nil if all Raft peers support the command kind
 
 	restart chan struct{} // has capacity 1; signaled to restart as a server of another cluster
 }
@@ -231,8 +231,8 @@ func (bm *backupManager) replaceState(ctx context.Context, request string, saved
 		}
 	}
 	slices.Sort(command.Keep)
-	if err := bm.checkCommandSupported(command); err != nil {
-		return err
+	if err := bm.checkSupported(old.RestoreNeeds()); err != nil {
+		return cluster.Errorf(cluster.CodeOf(err), "restore backup: %w", err)
 	}
 	if err := bm.advanceLogTo(ctx, old.Index()); err != nil {
 		return fmt.Errorf("restore backup: nothing was changed: %w", err)
@@ -281,12 +281,12 @@ func (bm *backupManager) advanceLogTo(ctx context.Context, index uint64) error {
 }
 
 // allocsStoppedSince returns stops for the allocations that were running in the old state and no
-// longer are. It omits batch allocations that have completed since, because their nodes report
-// that.
+// longer are. It omits allocations that have completed their work since, because their nodes
+// report that.
 func allocsStoppedSince(old, now *state.Snapshot) (stops []cluster.Stop) {
 	for a := range old.Allocs() {
 		present := now.Alloc(a.ID)
-		done := present != nil && present.ClientStatus == cluster.ClientComplete && present.DesiredStatus == cluster.DesiredRun && a.Job.Type == cluster.JobTypeBatch
+		done := present != nil && present.ClientStatus == cluster.ClientComplete && present.DesiredStatus == cluster.DesiredRun && (a.Job.Type == cluster.JobTypeBatch || present.RanToCompletion())
 		if !a.Terminal() && !done && (present == nil || present.Terminal()) {
 			stops = append(stops, cluster.Stop{ID: a.ID, Description: "stopped after the restored backup was taken", Lost: true})
 		}

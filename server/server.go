@@ -161,12 +161,12 @@ func (s *Server) initComponents() {
 	}
 	s.backups = &backupManager{
 		logger: s.logger, state: s.state, nodes: s.nodes, raftNode: s.raftNode, commits: s.commits,
-		dir:                   c.Dir,
-		identity:              c.Identity,
-		ca:                    s.ca,
-		leadership:            s.Leadership,
-		checkCommandSupported: s.autopilot.checkCommandSupported,
-		restart:               make(chan struct{}, 1),
+		dir:            c.Dir,
+		identity:       c.Identity,
+		ca:             s.ca,
+		leadership:     s.Leadership,
+		checkSupported: s.autopilot.checkSupported,
+		restart:        make(chan struct{}, 1),
 	}
 }
 

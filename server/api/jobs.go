@@ -118,6 +118,10 @@ type JobValidateResponse struct {
 	Error                 string
 	Warnings              string
 	Refused               int `json:",omitempty"` // the number of leading warnings that would fail a registration
+	// FeatureChecked is set if the job has a setting that older servers lack, and this server knows it.
+	FeatureChecked bool `json:",omitempty"`
+	// FeatureError is the validation error that names a server which lacks the setting, or "".
+	FeatureError string `json:",omitempty"`
 }
 
 // JobParseRequest converts a job file to JSON.
@@ -174,6 +178,9 @@ type JobWithPorts struct {
 
 // RegisterJob submits a job in its own namespace.
 func (c *Client) RegisterJob(ctx context.Context, job *cluster.Job, o RegisterOptions) (*JobRegisterResponse, error) {
+	if err := c.checkGatedFeature(ctx, job); err != nil {
+		return nil, err
+	}
 	text, err := json.Marshal(job)
 	if err != nil {
 		return nil, err

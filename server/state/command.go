@@ -55,6 +55,9 @@ const (
 	// KindDeleteEvals also announces that a server obeys SchedulerConfig.PauseEvalBroker.
 	KindDeleteEvals
 	KindDeregisterService
+	// KindJobFeatures is never written. A server that announces it knows the settings of
+	// cluster.Job.GatedFeature, and reads version 2 of the commands that store such a job.
+	KindJobFeatures
 	kindEnd // not a kind; add new kinds above
 )
 

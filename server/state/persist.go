@@ -21,7 +21,7 @@ import (
 // later sections refer to these numbers.
 const (
 	snapshotMagic  = "clusterS"
-	formatVersion  = 10        // newest version that can be read; Snapshot.format chooses the one to write
+	formatVersion  = 11        // newest version that can be read; Snapshot.format chooses the one to write
 	frameFlushSize = 128 << 10 // a longer frame is flushed
 	maxFrameSize   = 64 << 20  // a longer frame is rejected
 )
@@ -155,9 +155,12 @@ func (sn *Snapshot) Persist(out io.Writer) error {
 // format returns the oldest format version that can express the state, so that servers of the
 // previous release can read a state without new features. Version 2 added launches, 3 scaling
 // events, 4 monotonic slots, 5 namespace rules, 6 volumes, 7 allocation grants, 8 allocation
-// networks and ports on host networks, 9 allocation roles and paused deployments, and 10 deleted
-// service registrations.
+// networks and ports on host networks, 9 allocation roles and paused deployments, 10 deleted
+// service registrations, and 11 gated job features.
 func (sn *Snapshot) format() byte {
+	if sn.hasGatedJob() {
+		return 11
+	}
 	hasGrants, hasNetworks, hasRoles := false, false, false
 	for a := range sn.Allocs() {
 		if a.Rare != nil && a.Rare.Deregistered != 0 {

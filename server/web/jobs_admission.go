@@ -3,6 +3,7 @@
 package web
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -88,6 +89,9 @@ func (h *apiHandler) admitTasks(sn *state.Snapshot, job *cluster.Job) (warnings 
 		if err := c.CheckAuthSupported(); err != nil { // a server of the first release would place it on nodes without that feature
 			return nil, cluster.Errorf(cluster.CodeRejected, "register job %q: its tasks use %s, which all servers must support: %w", job.ID, newerFeature(job), err)
 		}
+	}
+	if err := cmp.Or(h.checkGatedFeature(job), checkUnlimitedMemory(sn, job)); err != nil {
+		return nil, err
 	}
 	found := h.checkTasks(sn, job)
 	return found.Odd, problemsError(slices.Concat(found.Wrong, found.Later))

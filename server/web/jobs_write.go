@@ -330,6 +330,7 @@ func (h *apiHandler) validateJob(r *request) (any, error) {
 	job, err := decodeJob(req.Job)
 	var problems cluster.Problems
 	var taskProblems TaskProblems
+	response := api.JobValidateResponse{DriverConfigValidated: true}
 	if err != nil && !errors.As(err, &problems) {
 		return nil, err
 	}
@@ -344,11 +345,15 @@ func (h *apiHandler) validateJob(r *request) (any, error) {
 		problems = append(problems, taskProblems.Wrong...)
 		if ns := sn.Namespace(job.Namespace); ns == nil {
 			problems = append(problems, cluster.Problem{Text: fmt.Sprintf("job %q is in nonexistent namespace %q", job.ID, job.Namespace)})
-		} else if err := ns.Allows(job); err != nil {
+		} else if err := cmp.Or(ns.Allows(job), checkUnlimitedMemory(sn, job)); err != nil {
+			problems = append(problems, cluster.Problem{Text: err.Error()})
+		}
+		response.FeatureChecked = job.GatedFeature() != ""
+		if err := h.checkGatedFeature(job); err != nil {
+			response.FeatureError = err.Error()
 			problems = append(problems, cluster.Problem{Text: err.Error()})
 		}
 	}
-	response := api.JobValidateResponse{DriverConfigValidated: true}
 	for _, problem := range problems {
 		response.ValidationErrors = append(response.ValidationErrors, problem.String())
 	}

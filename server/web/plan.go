@@ -51,6 +51,9 @@ func (h *apiHandler) planJob(r *request) (writeResult, error) {
 	if err := snapshot.Admits(job); err != nil {
 		return writeResult{}, admissionError(snapshot, job, err)
 	}
+	if err := cmp.Or(h.checkGatedFeature(job), checkUnlimitedMemory(snapshot, job)); err != nil {
+		return writeResult{}, err
+	}
 	p := newJobPlan(snapshot, job)
 	now := time.Now()
 	eval := p.job.NewEval(cluster.IDFrom(randomSeed(), 0), cluster.TriggerJobRegister, now)

@@ -1,6 +1,7 @@
 package web
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/json"
@@ -235,7 +236,7 @@ func namespaceViolations(r *request, sn *state.Snapshot, namespace string) []str
 		if job.Stop || job.Status == cluster.JobStatusDead || !r.authorizer.May(api.ReadJob, acl.Resource{Namespace: namespace, Job: job.ID}) {
 			continue
 		}
-		if err := ns.Allows(job); err != nil {
+		if err := cmp.Or(ns.Allows(job), checkUnlimitedMemory(sn, job)); err != nil {
 			all = append(all, err.Error())
 		}
 	}

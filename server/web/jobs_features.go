@@ -1,0 +1,49 @@
+// This file refuses job settings that an older server or the namespace's quota rules out.
+
+package web
+
+import (
+	"slices"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state"
+)
+
+// checkGatedFeature rejects a job with a setting that some server does not support.
+func (h *apiHandler) checkGatedFeature(job *cluster.Job) error {
+	c, gated := h.Core.(interface{ CheckSupported(state.Kind) error })
+	feature := job.GatedFeature()
+	if !gated || feature == "" {
+		return nil
+	}
+	if err := c.CheckSupported(state.KindJobFeatures); err != nil {
+		return cluster.Errorf(cluster.CodeOf(err), "job %q uses %s: %w", job.ID, feature, err)
+	}
+	return nil
+}
+
+// checkUnlimitedMemory rejects a job with a task that has no memory limit, if its namespace has a
+// memory quota.
+func checkUnlimitedMemory(sn *state.Snapshot, job *cluster.Job) error {
+	ns := sn.Namespace(job.Namespace)
+	if ns == nil || ns.Quota == "" || job.Stop {
+		return nil
+	}
+	quota, err := sn.Quota(ns.Quota)
+	if err != nil {
+		return err
+	}
+	if !slices.ContainsFunc(cluster.QuotaUsage{}.Against(quota), func(a cluster.Amount) bool { return a.Name == "memory" && a.Limit >= 0 }) {
+		return nil
+	}
+	for i := range job.TaskGroups {
+		g := &job.TaskGroups[i]
+		for k := range g.Tasks {
+			if t := &g.Tasks[k]; t.HasUnlimitedMemory() {
+				return cluster.Errorf(cluster.CodeRejected, "task %q of job %q has no memory limit (memory_hard_limit = -1), but quota %q limits the memory of namespace %q: "+
+					"give the task a memory limit, or use a namespace without a memory quota", t.Name, job.ID, ns.Quota, ns.Name)
+			}
+		}
+	}
+	return nil
+}
