@@ -129,6 +129,12 @@ type HealthChecker interface {
 	HealthCheck(id, name string, config map[string]any) (check *cluster.Check, grace time.Duration)
 }
 
+// StartIntervalProvider is a [HealthChecker] whose checks have another interval until they first pass.
+type StartIntervalProvider interface {
+	// StartInterval returns that interval. The arguments are those of HealthCheck.
+	StartInterval(id, name string, config map[string]any) time.Duration
+}
+
 // VolumeMounter is a driver that can mount volumes. Only such a driver starts tasks that have volumes.
 type VolumeMounter interface {
 	// Attaches returns nil if the driver can mount volumes on this host. It must not block.

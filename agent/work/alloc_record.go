@@ -170,6 +170,19 @@ func (r allocRecord) isDone() bool {
 	return !slices.ContainsFunc(r.Tasks, func(t taskRecord) bool { return t.State != cluster.TaskDead || t.Stage != stageIdle })
 }
 
+// hasCompleted reports whether the i-th task has exited successfully and stays stopped because of
+// only_on_failure.
+func (r allocRecord) hasCompleted(i int) bool {
+	return r.spec(i).MayComplete() && r.Tasks[i].ExitedSuccessfully()
+}
+
+// isWorkCompleted reports whether enough tasks have completed to complete the allocation.
+func (r allocRecord) isWorkCompleted() bool {
+	return r.group().IsCompletedBy(func(name string) bool {
+		return slices.ContainsFunc(r.Tasks, func(t taskRecord) bool { return t.Name == name && t.ExitedSuccessfully() })
+	})
+}
+
 // isServing reports whether the task is running and not stopping, so its services are registered.
 func (t taskRecord) isServing() bool { return t.Stage == stageRunning && t.Shutdown.Why == reasonNone }
 
@@ -342,7 +355,7 @@ func (r allocRecord) withExit(i int, exit driver.Exit, at stepInput) allocRecord
 }
 
 func (r allocRecord) applyRestartPolicy(i int, t *taskRecord, o attemptOutcome, at stepInput) {
-	o.Batch = r.Alloc.Job.IsBatch()
+	o.Batch = r.Alloc.Job.IsBatch() || r.spec(i).MayComplete()
 	if spec := r.spec(i); spec.Lifecycle != nil {
 		o.Batch = !spec.IsLongRunning()
 	}
@@ -495,8 +508,8 @@ func (r allocRecord) withEvent(i int, kind cluster.EventType, text string, now i
 	return r.editTask(i, func(t *taskRecord) { t.addEvent(now, kind, &cluster.EventDetails{Message: text}) })
 }
 
-// withCheckEvent stores the result of a check. An image health check hides no service, so its
-// failure and recovery are also recorded as task events.
+// withCheckEvent stores the result of a check. A container's health check belongs to no service, so
+// its failure and recovery are also recorded as task events.
 func (r allocRecord) withCheckEvent(c allocCheck, result string, now int64) allocRecord {
 	failed, fails := r.Checks[c.id] == cluster.CheckFailure, result == cluster.CheckFailure
 	next := r.withCheckResult(c.id, result)

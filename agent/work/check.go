@@ -24,8 +24,10 @@ type allocCheck struct {
 	task           string // the checked task; "" for all tasks of the group
 	serviceName    string
 	portLabel      string
-	affectsHealth  bool // counts for the allocation's health
-	ignoreWarnings bool // a warning still counts as healthy
+	affectsHealth  bool   // counts for the allocation's health
+	ignoreWarnings bool   // a warning still counts as healthy
+	required       bool   // a container health check; see cluster.TaskGroup.RequiresContainerHealth
+	gates          uint64 // the bits in Passing of the services that depend on that check
 	cluster.Check
 }
 
@@ -65,22 +67,22 @@ func (r allocRecord) checks() []allocCheck {
 	for i := range group.Tasks {
 		add(group.Tasks[i].Services, group.Tasks[i].Name)
 	}
-	if len(all) > 0 {
-		return all
-	}
+	hasOwnChecks := len(all) > 0
 	for i := range group.Tasks {
-		if t := &group.Tasks[i]; t.HasImage() && t.IsLongRunning() {
+		t := &group.Tasks[i]
+		if required := group.RequiresContainerHealth(t); required || !hasOwnChecks && t.HasImage() && t.IsLongRunning() {
 			sum := sha256.Sum256(fmt.Appendf(nil, "%s/%q/%s", r.Alloc.ID, t.Name, checkTypeImage))
 			all = append(all, allocCheck{id: hex.EncodeToString(sum[:16]), serviceBit: noService, owner: t.Name, task: t.Name, affectsHealth: true,
-				Check: cluster.Check{Name: "HEALTHCHECK", Type: checkTypeImage, Interval: imageCheckInterval, Timeout: imageCheckInterval}})
+				required: required, gates: group.GatedServices(t),
+				Check: cluster.Check{Name: cluster.ContainerCheckName, Type: checkTypeImage, Interval: imageCheckInterval, Timeout: imageCheckInterval}})
 		}
 	}
 	return all
 }
 
-// checkTypeImage is the type of the implicit checks of a group that defines none: the HEALTHCHECK
-// of each container image. They affect only the allocation's health and never hide a service,
-// because many images run their first check 30 seconds after the start.
+// checkTypeImage is the type of a container's own health check, which applies if it is required or
+// the group defines no checks. Unless it is required, it affects only the allocation's health and
+// hides no service, because many images run their first check 30 seconds after the start.
 const (
 	checkTypeImage     = "own"
 	imageCheckInterval = 5 * time.Second
@@ -88,19 +90,21 @@ const (
 )
 
 // isServing reports whether the owner's services are registered. For a task, it must be running.
-// For the group (""), all long-running tasks must be running, except those paused while others run.
+// For the group (""), all long-running tasks must be running, except those that are paused or have
+// completed while others run.
 func (r allocRecord) isServing(owner string) bool {
 	paused, running := false, false
 	for i, t := range r.Tasks {
 		if owner != t.Name && (owner != "" || !r.spec(i).IsLongRunning()) {
 			continue
 		}
-		paused, running = paused || t.Paused, running || t.isServing()
-		if !t.isServing() && (owner != "" || !t.Paused) {
+		excused := t.Paused || r.hasCompleted(i)
+		paused, running = paused || excused, running || t.isServing()
+		if !t.isServing() && (owner != "" || !excused) {
 			return false
 		}
 	}
-	return len(r.Tasks) > 0 && (running || !paused)
+	return len(r.Tasks) > 0 && (running || !paused) && (owner != "" || !r.isWorkCompleted())
 }
 
 // activeChecks returns the checks that should be running now.
@@ -162,6 +166,9 @@ func (r allocRecord) passingServices() uint64 {
 	for _, c := range r.checks() {
 		if !isDiscoverable(r.Checks[c.id]) {
 			bits &^= 1 << c.serviceBit
+			if c.gates != 0 && r.isServing(c.owner) {
+				bits &^= c.gates
+			}
 		}
 	}
 	return bits

@@ -3,7 +3,6 @@
 package work
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -12,7 +11,6 @@ import (
 
 	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/driver"
 )
 
 // syncChecks starts and stops check goroutines to match the active checks.
@@ -51,9 +49,9 @@ func (r *allocRunner) syncChecks(ctx context.Context) {
 func (r *allocRunner) runCheck(ctx context.Context, rec allocRecord, c allocCheck, given *renderResult) {
 	dirs := r.node.allocDir(r.id)
 	c, address := c.interpolated(rec.Alloc, r.node.self.Load(), taskDirs(missingDriver(""), dirs, c.owner))
-	graceEnd := int64(0) // failures before this time are ignored
 	if c.Type == checkTypeImage {
-		c.Check, graceEnd = r.imageCheck(&rec, c)
+		r.runContainerCheck(ctx, &rec, c, given)
+		return
 	}
 	history := checkHistory{status: rec.Checks[c.id]}
 	first := history.status == ""
@@ -61,9 +59,7 @@ func (r *allocRunner) runCheck(ctx context.Context, rec allocRecord, c allocChec
 		history.status = initialCheckStatus(c.InitialStatus)
 	}
 	status := c.initialStatus(rec.Alloc.TaskGroup, history.status)
-	if c.Type != checkTypeImage { // the image may have no health check
-		r.storeCheckStatus(ctx, status)
-	}
+	r.storeCheckStatus(ctx, status)
 	probeOnce, pause, passed := r.newProber(ctx, &rec, c, address, given), 50*time.Millisecond, isDiscoverable(history.status)
 	if c.Type == cluster.CheckScript { // scripts are more expensive
 		pause *= 5
@@ -79,15 +75,6 @@ func (r *allocRunner) runCheck(ctx context.Context, rec allocRecord, c allocChec
 		cancel()
 		if ctx.Err() != nil {
 			return
-		}
-		if result == "" { // the task has no health check
-			status.Status, status.Timestamp = "", time.Now().Unix()
-			r.storeCheckStatus(ctx, status)
-			r.recordCheckResult(ctx, c, cluster.CheckSuccess)
-			return
-		}
-		if !passed && result == cluster.CheckFailure && now() < graceEnd {
-			result = cluster.CheckPending
 		}
 		r.node.history.countCheck(r.id, c, isDiscoverable(result))
 		before, changed := history.status, status.Timestamp == 0
@@ -123,11 +110,8 @@ func alignInterval(now int64, interval time.Duration) time.Duration {
 
 // newProber returns the prober for the check's type.
 func (r *allocRunner) newProber(ctx context.Context, rec *allocRecord, c allocCheck, address string, given *renderResult) prober {
-	switch c.Type {
-	case cluster.CheckScript:
+	if c.Type == cluster.CheckScript {
 		return r.scriptProber(ctx, rec, c, given)
-	case checkTypeImage:
-		return r.driverProber(rec, c)
 	}
 	return func(ctx context.Context) (string, int, string) {
 		status, code, output := r.node.probe(ctx, c.Check, address)
@@ -144,42 +128,6 @@ func portHint(a *cluster.Allocation, label, output string) string {
 		return ""
 	}
 	return fmt.Sprintf(": does the task listen on container port %d, which port %q maps to?", a.Ports[i].To, label)
-}
-
-// imageCheck returns the image's health check if the node must run it, and otherwise c, which the
-// driver evaluates. Failures count from graceEnd on.
-func (r *allocRunner) imageCheck(rec *allocRecord, c allocCheck) (own cluster.Check, graceEnd int64) {
-	i := slices.IndexFunc(rec.Tasks, func(t taskRecord) bool { return t.Name == c.task })
-	spec := rec.spec(i)
-	checker, ok := r.node.config.Drivers[spec.Driver].(driver.HealthChecker)
-	if !ok {
-		return c.Check, 0
-	}
-	found, grace := checker.HealthCheck(taskID(r.id, c.task, rec.Tasks[i].Attempt), spec.Driver, spec.Config)
-	if found == nil {
-		return c.Check, 0
-	}
-	found.Name = c.Name
-	return *found, rec.Tasks[i].Since + int64(grace)
-}
-
-// driverProber gets the task's health from its driver. The status "" means that the task has no
-// health check.
-func (r *allocRunner) driverProber(rec *allocRecord, c allocCheck) prober {
-	i := slices.IndexFunc(rec.Tasks, func(t taskRecord) bool { return t.Name == c.task })
-	examiner, ok := r.node.config.Drivers[rec.spec(i).Driver].(driver.HealthReporter)
-	id, last := taskID(r.id, c.task, rec.Tasks[i].Attempt), cmp.Or(rec.Checks[c.id], cluster.CheckPending)
-	return func(ctx context.Context) (string, int, string) {
-		if !ok {
-			return "", 0, ""
-		}
-		found, err := examiner.Examine(ctx, id)
-		if err != nil { // a driver error says nothing about the task
-			return last, 0, "nomad: " + err.Error()
-		}
-		last = found.Status
-		return last, 0, found.Output
-	}
 }
 
 // recordCheckResult stores the status of a check, unless the check has been stopped.

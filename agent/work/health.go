@@ -3,6 +3,8 @@
 package work
 
 import (
+	"slices"
+
 	"github.com/cluster/cluster/cluster"
 )
 
@@ -32,6 +34,9 @@ func (r allocRecord) meetsHealthCriteria() bool {
 		return true
 	}
 	for _, c := range r.checks() {
+		if i := slices.IndexFunc(r.Tasks, func(t taskRecord) bool { return t.Name == c.owner }); i >= 0 && r.hasCompleted(i) {
+			continue
+		}
 		if longRunning := c.owner == "" || r.group().Task(c.owner).IsLongRunning(); longRunning && !c.allowsHealthy(r.Checks[c.id]) {
 			return false
 		}
@@ -45,16 +50,26 @@ func (r allocRecord) meetsHealthCriteria() bool {
 // Health is decided once per deployment. The allocation is healthy after meeting the criteria for
 // min_healthy_time without interruption, and unhealthy when a task is dead or healthy_deadline
 // passes. The deadline counts from when every task has had its first start attempt, so that image
-// pulls do not count against the job. Tasks that run to completion only must not fail. confirmed
-// reports whether this process has itself observed the state in the record.
+// pulls do not count against the job. Tasks that run to completion only must not fail, and an
+// allocation that completes is healthy. confirmed reports whether this process has itself observed
+// the state in the record.
 func (r allocRecord) decideHealth(confirmed bool, now int64) (allocRecord, int64) {
 	rules := r.healthCriteria()
 	if r.Health != cluster.HealthUnknown || rules == nil || r.Alloc.ServerTerminal() {
 		return r, 0
 	}
+	if r.isWorkCompleted() && !r.hasFailed() {
+		if r.Status != cluster.ClientComplete { // its other tasks can still fail
+			return r, 0
+		}
+		return r.withHealth(cluster.HealthHealthy, now), 0
+	}
+	if confirmed && rules.HealthCheck != cluster.HealthCheckTaskStates && r.hasUnhealthyContainer() {
+		return r.withHealth(cluster.HealthUnhealthy, now), 0
+	}
 	start := r.Watched
 	for i, t := range r.Tasks {
-		longRunning := r.spec(i).IsLongRunning()
+		longRunning := r.spec(i).IsLongRunning() && !r.hasCompleted(i)
 		if t.State == cluster.TaskDead && (longRunning || t.Failed) {
 			return r.withHealth(cluster.HealthUnhealthy, now), 0
 		}
@@ -81,6 +96,13 @@ func (r allocRecord) decideHealth(confirmed bool, now int64) (allocRecord, int64
 		deadline = 0
 	}
 	return r, earlier(goodAt, deadline)
+}
+
+// hasUnhealthyContainer reports whether a container whose health is required has used up the retries
+// of its health check during a deployment.
+func (r allocRecord) hasUnhealthyContainer() bool {
+	return len(r.Checks) > 0 && !r.Alloc.DeploymentID.IsZero() &&
+		slices.ContainsFunc(r.checks(), func(c allocCheck) bool { return c.required && r.Checks[c.id] == cluster.CheckFailure })
 }
 
 func (r allocRecord) withHealth(h cluster.HealthStatus, now int64) allocRecord {

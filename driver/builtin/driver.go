@@ -18,7 +18,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/distribution/reference"
 
@@ -64,9 +63,10 @@ var (
 	_ driver.NetworkIsolator    = (*Driver)(nil)
 	_ driver.ScratchDirProvider = (*Driver)(nil)
 
-	_ driver.HealthChecker = (*Driver)(nil)
-	_ driver.BindMounter   = (*Driver)(nil)
-	_ driver.StopSignaler  = (*Driver)(nil)
+	_ driver.HealthChecker         = (*Driver)(nil)
+	_ driver.StartIntervalProvider = (*Driver)(nil)
+	_ driver.BindMounter           = (*Driver)(nil)
+	_ driver.StopSignaler          = (*Driver)(nil)
 )
 
 // Subdirectories of the driver's directory.
@@ -309,32 +309,6 @@ func (d *Driver) Exec(ctx context.Context, t driver.Task, e driver.ExecRequest) 
 		err = fmt.Errorf("exec in task %q: %w", t.Name, err)
 	}
 	return dockerExit(exit), err
-}
-
-// HealthCheck implements driver.HealthChecker with the image's health check and Docker's defaults.
-// The grace period is at least one interval, because Docker runs the first check one interval after
-// the start.
-func (d *Driver) HealthCheck(id, name string, config map[string]any) (*cluster.Check, time.Duration) {
-	found, _ := d.images.Held(id)
-	h := found.Config.Healthcheck
-	if h == nil || len(h.Test) < 2 || docker.HealthCheckDisabled(name, config) {
-		return nil, 0
-	}
-	command := h.Test[1:]
-	switch h.Test[0] {
-	case "CMD":
-	case "CMD-SHELL":
-		shell := found.Config.Shell
-		if len(shell) == 0 {
-			shell = []string{"/bin/sh", "-c"}
-		}
-		command = slices.Concat(shell, command)
-	default:
-		return nil, 0
-	}
-	interval := cmp.Or(h.Interval, 30*time.Second)
-	return &cluster.Check{Type: cluster.CheckScript, Command: command[0], Args: command[1:], Interval: interval,
-		Timeout: cmp.Or(h.Timeout, 30*time.Second), FailuresBeforeCritical: cmp.Or(h.Retries, 3)}, max(h.StartPeriod, interval)
 }
 
 // Wait implements driver.Driver. As in Docker, a fatal signal is reported as exit code 128 plus the

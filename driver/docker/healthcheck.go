@@ -3,11 +3,14 @@
 package docker
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
 
 	"github.com/moby/moby/api/types/container"
+
+	"github.com/cluster/cluster/driver"
 )
 
 // healthConfig is the healthchecks block. A zero field keeps the image's setting.
@@ -56,4 +59,26 @@ func (h healthConfig) overrides() *container.HealthConfig {
 	}
 	return &container.HealthConfig{Test: h.Test, Interval: h.Interval, Timeout: h.Timeout, Retries: h.Retries,
 		StartPeriod: h.StartPeriod, StartInterval: h.StartInterval}
+}
+
+// EffectiveHealthCheck returns the health check of a container as Docker Engine derives it: each
+// field comes from the task's config, else from the image, else from Docker's defaults. image may be
+// nil. name is the driver name used in the job.
+func EffectiveHealthCheck(name string, config map[string]any, image *container.HealthConfig) container.HealthConfig {
+	var c taskConfig
+	config, _ = translateConfig(name, config)
+	driver.CheckConfig(config, &c, unsupportedTaskOptions...) // errors are reported when the task starts
+	own, base := cmp.Or(c.Healthchecks.overrides(), new(container.HealthConfig)), cmp.Or(image, new(container.HealthConfig))
+	h := container.HealthConfig{
+		Test:          own.Test,
+		Interval:      cmp.Or(own.Interval, base.Interval, 30*time.Second),
+		Timeout:       cmp.Or(own.Timeout, base.Timeout, 30*time.Second),
+		Retries:       cmp.Or(own.Retries, base.Retries, 3),
+		StartPeriod:   cmp.Or(own.StartPeriod, base.StartPeriod),
+		StartInterval: cmp.Or(own.StartInterval, base.StartInterval, 5*time.Second),
+	}
+	if len(h.Test) == 0 {
+		h.Test = base.Test
+	}
+	return h
 }

@@ -1,0 +1,71 @@
+package work
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/driver"
+)
+
+func TestExtraHealthCheckRunsAreNotRetries(t *testing.T) {
+	const second = int64(time.Second)
+	h := containerHealth{interval: 10 * time.Second, startInterval: 2 * time.Second, retries: 3, status: cluster.CheckPending, due: 30 * second, pause: time.Second / 4}
+	at, runs := int64(0), 0
+	until := func(result, status string) time.Duration {
+		for h = h.withResult(result, at, at); h.status != status; h = h.withResult(result, at, at) {
+			at += int64(h.wait(at))
+			runs++
+		}
+		return time.Duration(at)
+	}
+	if got := until(cluster.CheckFailure, cluster.CheckFailure); got != 50*time.Second || runs < 25 {
+		t.Errorf("unhealthy after %v and %d runs, want after the regular runs at 30s, 40s and 50s", got, runs)
+	}
+	if until(cluster.CheckSuccess, cluster.CheckSuccess); h.wait(at) != h.interval {
+		t.Errorf("a healthy container is checked again after %v", h.wait(at))
+	}
+	if got := until(cluster.CheckFailure, cluster.CheckFailure); got != 70*time.Second {
+		t.Errorf("unhealthy again at %v, want at the third failure", got)
+	}
+}
+
+func TestConfiguredHealthCheckGatesServiceAndDeployment(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		n := w.start(0, func(c *Config) { c.Drivers["docker"] = c.Drivers["fake"] })
+		defer n.stop()
+		var id cluster.ID
+		for _, c := range []struct {
+			status  string
+			passing uint64
+			health  cluster.HealthStatus
+		}{
+			{cluster.CheckPending, 0, cluster.HealthUnknown},
+			{cluster.CheckSuccess, 1, cluster.HealthUnknown},
+			{cluster.CheckFailure, 0, cluster.HealthUnhealthy},
+			{cluster.CheckSuccess, 1, cluster.HealthUnhealthy},
+		} {
+			w.mu.Lock()
+			w.driverHealth = func(string) (driver.Health, error) { return driver.Health{Status: c.status}, nil }
+			w.mu.Unlock()
+			if id.IsZero() {
+				id = w.putAlloc(testAlloc('a', cluster.JobTypeService, func(j *cluster.Job) {
+					g := &j.TaskGroups[0]
+					g.Services, g.Update.MinHealthyTime = []cluster.Service{{Name: "db"}}, time.Minute
+					g.Tasks[0].Driver, g.Tasks[0].Config = "docker", map[string]any{"healthchecks": map[string]any{"retries": 1}}
+				}, "a"), func(a *cluster.Allocation) { a.DeploymentID = cluster.ID{5} }).ID
+			}
+			sleep(10 * time.Second)
+			if a := w.alloc(id); a.Passing != c.passing || a.Health != c.health {
+				t.Errorf("%+v: passing %b, health %v", c, a.Passing, a.Health)
+			}
+			for _, s := range n.node.runner(id).checkStatuses() {
+				if !s.IsContainerHealth() || s.Status != c.status {
+					t.Errorf("%+v: reported as %+v", c, s)
+				}
+			}
+		}
+	})
+}
