@@ -201,18 +201,21 @@ func (s *State) deploymentResult() Result {
 }
 
 // AllocResult derives the result from the allocations alone. They must be complete for batch jobs,
-// and running otherwise.
+// and otherwise running or, with only_on_failure, complete.
 func (s *State) AllocResult() Result {
 	wanted, word := cluster.ClientRunning, "running"
 	if s.Job.IsBatch() {
 		wanted, word = cluster.ClientComplete, "complete"
 	}
-	good, failed, ended := map[string]int{}, 0, true
+	good, completed, failed, ended := map[string]int{}, 0, 0, true
 	allocs := s.currentAllocs()
 	for _, a := range allocs {
 		switch {
 		case a.ClientStatus == wanted:
 			good[a.TaskGroup]++
+		case s.ranToCompletion(a):
+			good[a.TaskGroup]++
+			completed++
 		case a.ClientStatus == cluster.ClientFailed || a.ClientStatus == cluster.ClientLost:
 			failed++
 		}
@@ -235,6 +238,11 @@ func (s *State) AllocResult() Result {
 		}
 		return v
 	}
+	if completed == total && total > 0 {
+		word = "complete"
+	} else if completed > 0 {
+		word = "running or complete"
+	}
 	if !missing {
 		// A system job has no desired count, so more allocations may be about to appear.
 		provisional := s.Job.IsSystem() && total == 0
@@ -245,6 +253,15 @@ func (s *State) AllocResult() Result {
 			Text: fmt.Sprintf("Job %q failed: %d of %d allocations failed", s.Job.ID, failed, total)}
 	}
 	return Result{}
+}
+
+// ranToCompletion approximates [cluster.Allocation.RanToCompletion] for an allocation of the job's
+// version.
+func (s *State) ranToCompletion(a api.AllocListStub) bool {
+	g := s.Job.Group(a.TaskGroup)
+	return a.ClientStatus == cluster.ClientComplete && a.DesiredStatus == cluster.DesiredRun && g != nil && g.IsCompletedBy(func(task string) bool {
+		return !slices.ContainsFunc(a.TaskStates[task].Events, func(e cluster.TaskEventView) bool { return cluster.ParseEventType(e.Type) == cluster.EventKilled })
+	})
 }
 
 // IsUnchanged reports whether the change started nothing because the batch job had already
