@@ -106,6 +106,7 @@ func (a *agent) attributes() map[string]string {
 	}
 	if a.cfg.Ingress.Enabled.On() {
 		all[cluster.AttributeIngress] = ingressctl.DescribeEntries(&a.cfg)
+		all[cluster.AttributeIngressPorts] = ingressctl.DescribePorts(&a.cfg)
 	}
 	return all
 }

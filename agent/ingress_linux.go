@@ -25,6 +25,9 @@ func (a *agent) runIngress(ctx context.Context) error {
 		Agent: &a.cfg, Self: a.id, Dir: a.dir.Ingress(), Version: a.version, Supervisor: s.Client, API: a.serverClient.API(),
 		Directory: a.directory, Address: a.ingressAddress, Changed: a.recordChanged, HasLeft: a.hasLeft, Logger: a.logger,
 	}
+	if a.overlay != nil {
+		c.JoinOverlay = a.overlay.WakeRelay
+	}
 	if !a.simulated && a.cfg.Ports.DNS != 0 {
 		c.DNSAddress = a.cfg.DNSAddress()
 	}

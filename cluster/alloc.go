@@ -136,8 +136,8 @@ type AllocatedPort struct {
 	To     int32 // the port that the task listens on
 	// IgnoreCollision allows the port although other allocations use it.
 	IgnoreCollision bool `json:",omitempty"`
-	// Named is set if the job names a host network for the port. It is then bound to HostIP only,
-	// so the same number can be used on other addresses.
+	// Named is set if the job names a host network or an address for the port. It is then bound to
+	// HostIP only, so the same number can be used on other addresses.
 	Named bool `json:",omitempty"`
 }
 

@@ -56,6 +56,9 @@ func (g *TaskGroup) Listens() bool {
 // PortOn returns the address and the exposure of a group's port on a node. The address is "" if the
 // node has none for it.
 func (g *TaskGroup) PortOn(p *Port, n *Node) (address string, reach Exposure) {
+	if bind := p.BindAddress(); bind.IsValid() {
+		return bind.String(), ExposureOf(bind.String())
+	}
 	if name := p.NetworkOn(n); name != "" {
 		network, _ := n.HostNetwork(name)
 		return network.Address, ExposureOf(network.Address)

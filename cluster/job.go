@@ -418,8 +418,8 @@ type Port struct {
 	To int `hcl:"to"`
 	// HostNetwork is the node's host network to bind the port to.
 	HostNetwork string `hcl:"host_network"`
-	// HostIP is the IP address to publish the port on, in mode bridge. 0.0.0.0 selects all of the node's
-	// addresses.
+	// HostIP is the IP address to publish the port on, in mode bridge. Only nodes with that address
+	// are eligible. By default, and with 0.0.0.0 or ::, the port is published on all addresses.
 	HostIP string `hcl:"host_ip" json:",omitempty"`
 	// Protocol restricts a port in mode bridge to one protocol. By default, both are published.
 	Protocol string `hcl:"protocol" enum:"tcp udp" json:",omitempty"`

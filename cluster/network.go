@@ -59,6 +59,9 @@ func (a *Allocation) AddressOf(mode, task, label string, n *Node) (string, int) 
 	at := slices.IndexFunc(own, func(p AllocatedPort) bool { return p.Label == label })
 	group := a.Group()
 	inside := mode != AddressHost && (at < 0 || mode != AddressAuto && mode != "") // a numeric label is not a host port
+	if at >= 0 && own[at].Named && mode != AddressHost && group != nil && group.publishesOnLoopback(label) {
+		inside = true
+	}
 	if !inside || group == nil || !group.OwnNetwork() {
 		return a.TaskPortAddress(task, label, n)
 	}

@@ -93,6 +93,9 @@ func NetworkAdvice(reason string) string {
 	if reason == NoNetworks {
 		return "bridge networking requires Linux and an up-to-date agent that runs as root"
 	}
+	if strings.HasPrefix(reason, missingAddressPrefix) {
+		return "set the port's host_ip to an address of a node, or remove it to publish on all addresses"
+	}
 	name, found := strings.CutPrefix(reason, missingNetworkPrefix)
 	if !found {
 		return ""

@@ -9,10 +9,11 @@ import (
 
 // networks checks a group's ports and returns their labels.
 func (v *validator) networks(at Path, g *TaskGroup) map[string]bool {
-	ports := portValidator{v, map[string]bool{}, map[hostPort]string{}}
+	ports := portValidator{v, map[string]bool{}, map[hostPort][]Port{}}
 	for i := range g.Networks {
 		path := at.Index("network", i)
 		v.network(path, &g.Networks[i])
+		v.portRestrictions(path, &g.Networks[i], g.networkMode() == NetworkBridge)
 		v.warn(i > 0, path, "a group has only one network: it uses the mode of the first block and the ports of all blocks")
 		ports.network(path, &g.Networks[i])
 	}
@@ -23,6 +24,7 @@ func (v *validator) networks(at Path, g *TaskGroup) map[string]bool {
 		for i := range g.Tasks[t].Resources.Networks {
 			path := task.Index("network", i)
 			v.network(path, &g.Tasks[t].Resources.Networks[i])
+			v.portRestrictions(path, &g.Tasks[t].Resources.Networks[i], false)
 			ports.network(path, &g.Tasks[t].Resources.Networks[i])
 		}
 		maps.Copy(all, ports.labels)
@@ -73,7 +75,7 @@ func (v *validator) network(at Path, n *Network) {
 type portValidator struct {
 	*validator
 	labels map[string]bool
-	static map[hostPort]string // labels by static port
+	static map[hostPort][]Port
 }
 
 type hostPort struct {
@@ -89,9 +91,13 @@ func (c *portValidator) network(at Path, n *Network) {
 		c.labels[port.Label] = true
 		if port.Value > 0 && !port.IgnoreCollision {
 			key := hostPort{cmp.Or(port.HostNetwork, "default"), port.Value}
-			other, taken := c.static[key]
-			c.check(!taken, where.Field("static"), "Static port %d already reserved by port %s; choose another", port.Value, quote(other))
-			c.static[key] = port.Label
+			for _, other := range slices.Backward(c.static[key]) {
+				if port.conflictsWith(&other) {
+					c.check(false, where.Field("static"), "Static port %d already reserved by port %s; choose another", port.Value, quote(other.Label))
+					break
+				}
+			}
+			c.static[key] = append(c.static[key], port)
 		}
 	}
 }

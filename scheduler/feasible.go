@@ -13,7 +13,7 @@ type nodeFilter struct {
 	job         *cluster.Job
 	drivers     []string
 	options     []cluster.Requirement
-	ports       []cluster.Port // all ports, if any names a host network
+	ports       []cluster.Port // all ports, if any names a host network or an address
 	shared      []nodeTest     // tests with the same result for a whole node class
 	unique      []nodeTest
 	classes     map[string]string // first failed shared test by computed class; "" if all pass
@@ -62,7 +62,7 @@ func newNodeFilter(j *cluster.Job, g *cluster.TaskGroup) *nodeFilter {
 	if g.OwnNetwork() || slices.ContainsFunc(g.Services, func(s cluster.Service) bool { return s.Connect != nil && s.Connect.Gateway != nil }) {
 		f.shared = append(f.shared, nodeTest{cluster.NoNetworks, func(n *cluster.Node) bool { return n.Attributes[cluster.AttributeNetworks] != "" }})
 	}
-	if len(g.HostNetworks()) > 0 {
+	if len(g.HostNetworks()) > 0 || g.OwnNetwork() && slices.ContainsFunc(g.PortRequests(), func(p cluster.PortRequest) bool { return p.HostIP != "" }) {
 		for _, port := range g.PortRequests() {
 			f.ports = append(f.ports, port.Port)
 		}
@@ -132,6 +132,9 @@ func (f *nodeFilter) rejects(n *cluster.Node) string {
 		}
 	}
 	for i := range f.ports {
+		if address := f.ports[i].BindAddress(); address.IsValid() && !n.CanPublishOn(address) {
+			return cluster.NoHostIP(address)
+		}
 		if name := f.ports[i].NetworkOn(n); name != "" {
 			if _, exists := n.HostNetwork(name); !exists {
 				return cluster.NoHostNetwork(name)

@@ -61,7 +61,7 @@ type Node struct {
 	// for others.
 	Used  cluster.Capacity
 	Ports cluster.PortSet // host ports that they hold; the node's reserved ports can be missing
-	// Elsewhere holds the ports that they bind on named host networks.
+	// Elsewhere holds the ports that they bind on named host networks and other specific addresses.
 	Elsewhere cluster.AddressPorts
 	Units     cluster.Units // cores and devices that they hold
 	// Emptied is set if the node is draining and only system jobs remain on it.
@@ -151,7 +151,12 @@ func (n Node) withPorts(ports []cluster.AllocatedPort) Node {
 // address.
 func (n *Node) holds(port cluster.AllocatedPort) bool {
 	if port.Named {
-		return n.Elsewhere[port.HostIP].Has(int(port.Value)) || port.HostIP == n.Address() && n.Ports.Has(int(port.Value))
+		return n.Elsewhere[port.HostIP].Has(int(port.Value)) || n.SharesDefaultPorts(port.HostIP) && n.Ports.Has(int(port.Value))
 	}
-	return n.Ports.Has(int(port.Value)) || len(n.Elsewhere) > 0 && n.Elsewhere[n.Address()].Has(int(port.Value))
+	for address, ports := range n.Elsewhere {
+		if ports.Has(int(port.Value)) && n.SharesDefaultPorts(address) {
+			return true
+		}
+	}
+	return n.Ports.Has(int(port.Value))
 }

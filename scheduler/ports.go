@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"hash/fnv"
+	"net/netip"
 
 	"github.com/cluster/cluster/cluster"
 )
@@ -52,13 +53,16 @@ func dynamicRange(n *cluster.Node) (first, last int) {
 // portAssigner assigns the ports that a group requests.
 type portAssigner struct {
 	static, dynamic []cluster.Port
-	named           bool                       // some ports name a host network
+	named           bool // some ports name a host network, an address or a protocol
+	bridge          bool
 	reserved        map[string]cluster.PortSet // cache of parsed reserved port lists, by text
 }
 
 func newPortAssigner(g *cluster.TaskGroup) portAssigner {
 	ask := portAssigner{reserved: map[string]cluster.PortSet{}, named: len(g.HostNetworks()) > 0}
+	ask.bridge = len(g.Networks) > 0 && g.Networks[0].Mode == cluster.NetworkBridge
 	for _, port := range g.PortRequests() {
+		ask.named = ask.named || isRestricted(port.Port)
 		if port.Value > 0 {
 			ask.static = append(ask.static, port.Port)
 		} else {
@@ -67,6 +71,10 @@ func newPortAssigner(g *cluster.TaskGroup) portAssigner {
 	}
 	return ask
 }
+
+// isRestricted reports whether the port sets host_ip or protocol. Validation then ensures that it does
+// not conflict with the group's other static ports, even if they have the same number.
+func isRestricted(p cluster.Port) bool { return p.HostIP != "" || p.Protocol != "" }
 
 func (pa *portAssigner) empty() bool { return len(pa.static) == 0 && len(pa.dynamic) == 0 }
 
@@ -102,16 +110,52 @@ func (pa *portAssigner) usage(n *Node, network string) addressUsage {
 		}
 		p.address, p.named = own.Address, true
 	}
-	if len(n.Elsewhere) > 0 {
-		p.taken = p.taken.Plus(n.Elsewhere[p.address])
+	for address, ports := range n.Elsewhere {
+		if address == p.address || network == "" && n.SharesDefaultPorts(address) {
+			p.taken = p.taken.Plus(ports)
+		}
 	}
 	return p
+}
+
+// usageFor returns the usage of the address that a port is published on.
+func (pa *portAssigner) usageFor(n *Node, port cluster.Port) addressUsage {
+	bind := port.BindAddress()
+	if !bind.IsValid() {
+		return pa.usage(n, port.NetworkOn(n.Node))
+	}
+	p := addressUsage{address: bind.String(), named: true, taken: n.Elsewhere[bind.String()], reserved: pa.reservedIn(n.ReservedResources.Networks.ReservedHostPorts)}
+	if n.SharesDefaultPorts(p.address) {
+		p.taken = p.taken.Plus(n.Ports)
+	}
+	return p
+}
+
+// ingressCollision returns the first static port that the node's ingress uses. In host mode the task
+// chooses its address and protocol, so no collision is certain.
+func (pa *portAssigner) ingressCollision(n *Node) portFailure {
+	if !pa.bridge || n.Attributes[cluster.AttributeIngressPorts] == "" {
+		return portFailure{}
+	}
+	for _, port := range pa.static {
+		var address netip.Addr
+		if at := pa.usageFor(n, port); at.named {
+			address, _ = netip.ParseAddr(at.address)
+		}
+		if n.IngressUses(address, port.Value, port.Protocol) {
+			return portFailure{label: port.Label, port: port.Value}
+		}
+	}
+	return portFailure{}
 }
 
 // lacks returns the first port that the node cannot provide.
 func (pa *portAssigner) lacks(n *Node) portFailure {
 	if pa.empty() {
 		return portFailure{}
+	}
+	if lack := pa.ingressCollision(n); !lack.none() {
+		return lack
 	}
 	if pa.named {
 		_, lack := pa.tryAssign(*n, [16]byte{}, 0)
@@ -154,7 +198,7 @@ func (pa *portAssigner) assign(n Node, seed [16]byte, index int32) []cluster.All
 // another service.
 func (pa *portAssigner) tryAssign(n Node, seed [16]byte, index int32) ([]cluster.AllocatedPort, portFailure) {
 	ports := make([]cluster.AllocatedPort, 0, len(pa.static)+len(pa.dynamic))
-	here := pa.usage(&n, "")
+	here, before := pa.usage(&n, ""), n
 	give := func(port cluster.Port, value int, at addressUsage) {
 		to := port.To
 		if to <= 0 {
@@ -170,12 +214,15 @@ func (pa *portAssigner) tryAssign(n Node, seed [16]byte, index int32) ([]cluster
 	}
 	where := func(port cluster.Port) addressUsage {
 		if pa.named {
-			return pa.usage(&n, port.NetworkOn(n.Node))
+			return pa.usageFor(&n, port)
 		}
 		return here
 	}
 	for _, port := range pa.static {
 		at := where(port)
+		if isRestricted(port) {
+			at = pa.usageFor(&before, port)
+		}
 		if !port.IgnoreCollision && at.taken.Has(port.Value) || at.reserved.Has(port.Value) {
 			return ports, portFailure{label: port.Label, port: port.Value}
 		}

@@ -41,7 +41,7 @@ func (f conntrackFlow) isStale(records map[cluster.ID]networkRecord, changed []n
 			continue
 		}
 		if f.protocol == unix.IPPROTO_UDP && f.localDst && !inside && slices.ContainsFunc(r.Ports, func(p Port) bool {
-			return p.Port == f.to.Port() && (!p.Address.IsValid() || p.Address == f.to.Addr())
+			return p.Port == f.to.Port() && p.Protocol != "tcp" && (!p.Address.IsValid() || p.Address == f.to.Addr())
 		}) {
 			return true
 		}

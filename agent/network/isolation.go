@@ -69,7 +69,7 @@ func isolationRules(records map[cluster.ID]networkRecord, peers *Peers) map[elem
 			for _, p := range r.Ports {
 				for _, protocol := range p.protocols() {
 					if !p.Address.IsLoopback() {
-						add(setPublished, own, portBytes(p.To)+padding+protocolBytes(protocol))
+						add(setPublished, own, portBytes(p.To)+padding+protocol)
 					}
 				}
 			}
@@ -84,15 +84,6 @@ func isolationRules(records map[cluster.ID]networkRecord, peers *Peers) map[elem
 	}
 	return all
 }
-
-// IP protocol numbers.
-const protocolTCP, protocolUDP = 6, 17
-
-// protocols returns the IP protocols that the port is published for.
-func (p Port) protocols() []byte { return []byte{protocolTCP, protocolUDP} }
-
-// protocolBytes encodes a protocol for a concatenation.
-func protocolBytes(protocol byte) string { return string([]byte{protocol, 0, 0, 0}) }
 
 func anyAttached(records map[cluster.ID]networkRecord) bool {
 	for _, r := range records {

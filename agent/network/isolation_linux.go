@@ -165,8 +165,3 @@ func (t *isolationTable) addRules(conn *nftables.Conn) {
 	rule(refuse, matchL4Proto(unix.IPPROTO_TCP), exprList(&expr.Reject{Type: unix.NFT_REJECT_TCP_RST}))
 	rule(refuse, exprList(&expr.Reject{Type: unix.NFT_REJECT_ICMPX_UNREACH, Code: unix.NFT_REJECT_ICMPX_ADMIN_PROHIBITED}))
 }
-
-// loadL4Proto loads the transport protocol into a register.
-func loadL4Proto(register uint32) []expr.Any {
-	return exprList(&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: register})
-}

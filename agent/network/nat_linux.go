@@ -59,8 +59,8 @@ func (t *natTable) addSets(conn *nftables.Conn) error {
 		for _, s := range []nftables.Set{
 			{Name: setAllocAddrs, KeyType: v.addrType},
 			{Name: setHairpin, KeyType: nftables.MustConcatSetType(v.addrType, v.addrType), Concatenation: true},
-			{Name: mapPorts, KeyType: both, DataType: both, IsMap: true, Concatenation: true},
-			{Name: mapWildcardPorts, KeyType: port, DataType: both, IsMap: true},
+			{Name: mapPorts, KeyType: nftables.MustConcatSetType(v.addrType, port, nftables.TypeInetProto), DataType: both, IsMap: true, Concatenation: true},
+			{Name: mapWildcardPorts, KeyType: nftables.MustConcatSetType(port, nftables.TypeInetProto), DataType: both, IsMap: true, Concatenation: true},
 			{Name: setIsolated, KeyType: nftables.TypeIFName, KeyByteOrder: binaryutil.NativeEndian},
 		} {
 			s.Name += v.suffix
@@ -96,8 +96,8 @@ func (t *natTable) addRules(conn *nftables.Conn) {
 	rule(ports, v4.match(), v4.destination(reg1), matchEqual(gateway.AsSlice()...), loadDstPort(reg1), matchEqual(0, 53), verdictExpr(expr.VerdictReturn, "")) // DNS
 	for _, v := range []addrFamily{v4, v6} {
 		inside := exprList(&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(v.protocol), RegAddrMin: reg1, RegProtoMin: v.portReg})
-		rule(ports, v.match(), v.destination(reg1), loadDstPort(v.portReg), t.lookup(mapPorts, v), inside)
-		rule(ports, v.match(), loadDstPort(reg1), t.lookup(mapWildcardPorts, v), inside)
+		rule(ports, v.match(), v.destination(reg1), loadDstPort(v.portReg), loadL4Proto(v.thirdReg), t.lookup(mapPorts, v), inside)
+		rule(ports, v.match(), loadDstPort(reg1), loadL4Proto(regAfterIPv4), t.lookup(mapWildcardPorts, v), inside)
 	}
 
 	// Traffic that leaves an allocation.

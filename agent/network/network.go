@@ -60,6 +60,7 @@ type Upstream struct {
 type Port struct {
 	Address  netip.Addr // the node address to publish on; the zero Addr means all
 	Port, To uint16     // on the node, and in the allocation
+	Protocol string     `json:",omitempty"` // "tcp" or "udp"; "" means both
 }
 
 // Network describes a created network.

@@ -55,7 +55,7 @@ type Networks struct {
 	nat             natTable
 	nftablesErr     error           // why the kernel cannot hold our tables; nil if it can
 	pendingFlush    []networkRecord // added or removed networks that may have stale conntrack entries
-	portProxies     map[netip.AddrPort]*portProxy
+	portProxies     map[proxySocket]*portProxy
 	runningProxies  map[*portProxy]bool // all kinds, including closed listeners with open connections
 	listenPending   bool                // a listener is missing because its port is in use
 	stopped         bool                // Run has returned; no proxies are opened
@@ -102,7 +102,7 @@ func Open(config Config) (*Networks, error) {
 		services: serviceTable{nftTable: nftTable{name: config.Prefix + "services"}, linkPrefix: config.Prefix}, removedBackends: map[serviceBackend]time.Time{},
 		isolation:   isolationTable{nftTable: nftTable{name: config.Prefix + "isolation"}, linkPrefix: config.Prefix},
 		policy:      policyTable{nftTable: nftTable{name: config.Prefix + "access"}, linkPrefix: config.Prefix},
-		portProxies: map[netip.AddrPort]*portProxy{}, runningProxies: map[*portProxy]bool{}, exposeServers: map[exposedPort]*exposeServer{}, exposeWarned: map[exposedPort]bool{}, upstreamProxies: map[upstreamKey]*portProxy{},
+		portProxies: map[proxySocket]*portProxy{}, runningProxies: map[*portProxy]bool{}, exposeServers: map[exposedPort]*exposeServer{}, exposeWarned: map[exposedPort]bool{}, upstreamProxies: map[upstreamKey]*portProxy{},
 		wakeCh: make(chan struct{}, 1), reconcileCh: make(chan struct{}, 1),
 	}
 	var err error
@@ -257,7 +257,7 @@ func (n *Networks) checkPortsFreeLocked(r networkRecord) error {
 			continue
 		}
 		at := netip.AddrPortFrom(p.Address.Unmap(), p.Port)
-		if inUse, err := isPortInUse(at); err != nil || inUse {
+		if inUse, err := isPortInUse(at, p.Protocol); err != nil || inUse {
 			return cmp.Or(err, fmt.Errorf("listen on %s: %w", at, unix.EADDRINUSE))
 		}
 	}

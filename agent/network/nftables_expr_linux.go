@@ -52,6 +52,11 @@ func loadDstPort(register uint32) []expr.Any {
 	return exprList(&expr.Payload{DestRegister: register, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2})
 }
 
+// loadL4Proto loads the transport protocol into a register.
+func loadL4Proto(register uint32) []expr.Any {
+	return exprList(&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: register})
+}
+
 func loadMeta(key expr.MetaKey) []expr.Any { return exprList(&expr.Meta{Key: key, Register: reg1}) }
 
 func matchEqual(data ...byte) []expr.Any {

@@ -29,8 +29,8 @@ var errNoBackend = errors.New("no backend that the caller may connect to")
 
 // portProxy forwards TCP connections and UDP datagrams from a port of the node to an allocation.
 type portProxy struct {
-	tcp *net.TCPListener
-	udp *net.UDPConn
+	tcp *net.TCPListener // nil if only UDP is published
+	udp *net.UDPConn     // nil if only TCP is published
 	to  atomic.Pointer[proxyTarget]
 	// choose, if not nil, overrides to. It returns the target for traffic from a client to an
 	// address, or false if there is none. last is the client's previous target, if any.
@@ -71,25 +71,26 @@ type udpFlow struct {
 	lastActive atomic.Int64 // in Unix nanoseconds
 }
 
-// newPortProxy binds a port for TCP and UDP. Incoming traffic waits until serve is called.
-func newPortProxy(at netip.AddrPort, to proxyTarget) (*portProxy, error) {
+// newPortProxy binds a port. Incoming traffic waits until serve is called.
+func newPortProxy(at proxySocket, to proxyTarget) (*portProxy, error) {
 	tcp, udp := "tcp4", "udp4"
 	if at.Addr().Is6() {
 		tcp, udp = "tcp6", "udp6"
 	}
-	listener, err := net.ListenTCP(tcp, net.TCPAddrFromAddrPort(at))
-	if err != nil {
-		return nil, fmt.Errorf("bind port %s: %w", at, err)
-	}
-	conn, err := net.ListenUDP(udp, net.UDPAddrFromAddrPort(at))
-	if err != nil {
-		return nil, errors.Join(fmt.Errorf("bind port %s: %w", at, err), listener.Close())
-	}
-	f := &portProxy{tcp: listener, udp: conn, conns: map[net.Conn]cluster.ID{}, flows: map[udpClient]*udpFlow{}}
+	f := &portProxy{conns: map[net.Conn]cluster.ID{}, flows: map[udpClient]*udpFlow{}}
 	f.to.Store(&to)
-	if err := enablePktInfo(conn, at.Addr().Is6()); err != nil {
+	var err error
+	if at.protocol != "udp" {
+		f.tcp, err = net.ListenTCP(tcp, net.TCPAddrFromAddrPort(at.AddrPort))
+	}
+	if err == nil && at.protocol != "tcp" {
+		if f.udp, err = net.ListenUDP(udp, net.UDPAddrFromAddrPort(at.AddrPort)); err == nil {
+			err = enablePktInfo(f.udp, at.Addr().Is6())
+		}
+	}
+	if err != nil {
 		f.closeListeners()
-		return nil, fmt.Errorf("bind port %s: %w", at, err)
+		return nil, fmt.Errorf("bind port %s: %w", at.AddrPort, err)
 	}
 	return f, nil
 }
@@ -104,8 +105,12 @@ func (p *portProxy) inDialNamespace(open func() error) error {
 
 // closeListeners releases the port. Open connections continue, and serve waits for them.
 func (p *portProxy) closeListeners() {
-	p.tcp.Close()
-	p.udp.Close()
+	if p.tcp != nil {
+		p.tcp.Close()
+	}
+	if p.udp != nil {
+		p.udp.Close()
+	}
 }
 
 // closeConns closes the connections to an allocation, which would not notice that it is gone. The
@@ -124,9 +129,11 @@ func (p *portProxy) closeConns(alloc cluster.ID) {
 // serve forwards traffic until the listeners and all connections are closed.
 func (p *portProxy) serve() {
 	var all sync.WaitGroup
-	all.Go(func() { p.serveUDP(&all) })
+	if p.udp != nil {
+		all.Go(func() { p.serveUDP(&all) })
+	}
 	slots := make(chan struct{}, maxConnections)
-	for {
+	for p.tcp != nil {
 		slots <- struct{}{}
 		c, err := p.tcp.AcceptTCP()
 		if errors.Is(err, net.ErrClosed) {

@@ -25,7 +25,7 @@ func TestUDPFloodIsLimited(t *testing.T) {
 	}
 	host.eventually("the port answers again", func() bool { return host.tryQuery(hostNamespace, "udp", loopback4, 8080) != "" })
 	host.mu.Lock()
-	f := host.portProxies[netip.AddrPortFrom(loopback4, 8080)]
+	f := host.portProxies[proxySocket{AddrPort: netip.AddrPortFrom(loopback4, 8080)}]
 	host.mu.Unlock()
 	f.mu.Lock()
 	defer f.mu.Unlock()

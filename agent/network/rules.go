@@ -24,8 +24,8 @@ const (
 	setAllocAddrs = "addresses" // allocation addresses, masqueraded on outbound traffic
 	// (address, same address): masquerade an allocation that calls its own published port
 	setHairpin       = "itself"
-	mapPorts         = "ports"      // node address and port → allocation address and port
-	mapWildcardPorts = "everywhere" // port on any node address → allocation address and port
+	mapPorts         = "ports"      // node address, port and protocol → allocation address and port
+	mapWildcardPorts = "everywhere" // port and protocol on any node address → allocation address and port
 	setIsolated      = "apart"      // interfaces that did not forward before; traffic between them stays blocked
 )
 
@@ -39,6 +39,12 @@ type elementKey struct {
 type elementValue struct {
 	value   string // in the kernel's encoding; "" in a plain set
 	comment string // shown by nft list
+}
+
+// proxySocket is where a port proxy listens.
+type proxySocket struct {
+	netip.AddrPort
+	protocol string // as in Port
 }
 
 // proxyTarget is the destination of a port proxy.
@@ -60,6 +66,18 @@ func familySet(set string, a netip.Addr) string {
 func portBytes(port uint16) string { return string(binary.BigEndian.AppendUint16(nil, port)) }
 
 const padding = "\x00\x00"
+
+// protocols returns the IP protocols that the port is published for, encoded for a concatenation.
+func (p Port) protocols() []string {
+	const tcp, udp = "\x06\x00\x00\x00", "\x11\x00\x00\x00"
+	switch p.Protocol {
+	case "tcp":
+		return []string{tcp}
+	case "udp":
+		return []string{udp}
+	}
+	return []string{tcp, udp}
+}
 
 func addrBytes(a netip.Addr) string { return string(a.AsSlice()) }
 
@@ -83,11 +101,13 @@ func natElements(records map[cluster.ID]networkRecord) map[elementKey]elementVal
 			add(familySet(setHairpin, own), addrBytes(own)+addrBytes(own), "")
 			for _, p := range r.Ports {
 				inside := addrBytes(own) + portBytes(p.To) + padding
-				switch {
-				case !p.Address.IsValid():
-					add(familySet(mapWildcardPorts, own), portBytes(p.Port), inside)
-				case p.Address.Is4() == own.Is4() && !p.Address.IsLoopback():
-					add(familySet(mapPorts, own), addrBytes(p.Address)+portBytes(p.Port)+padding, inside)
+				for _, protocol := range p.protocols() {
+					switch outside := portBytes(p.Port) + padding + protocol; {
+					case !p.Address.IsValid():
+						add(familySet(mapWildcardPorts, own), outside, inside)
+					case p.Address.Is4() == own.Is4() && !p.Address.IsLoopback():
+						add(familySet(mapPorts, own), addrBytes(p.Address)+outside, inside)
+					}
 				}
 			}
 		}
@@ -98,12 +118,12 @@ func natElements(records map[cluster.ID]networkRecord) map[elementKey]elementVal
 // proxyTargets returns the node addresses that need a port proxy, with their targets. Without
 // nftables these are all published ports. Otherwise they are the loopback addresses, and those of a
 // family in which the allocation has no address.
-func proxyTargets(records map[cluster.ID]networkRecord, table bool) map[netip.AddrPort]proxyTarget {
-	all := map[netip.AddrPort]proxyTarget{}
+func proxyTargets(records map[cluster.ID]networkRecord, table bool) map[proxySocket]proxyTarget {
+	all := map[proxySocket]proxyTarget{}
 	for _, r := range sortedByCreation(records) {
 		for _, p := range r.Ports {
 			for _, at := range proxyListenAddrs(p.Address, r.Addresses, table) {
-				all[netip.AddrPortFrom(at, p.Port)] = proxyTarget{netip.AddrPortFrom(preferSameFamily(r.Addresses, at), p.To), r.Alloc}
+				all[proxySocket{netip.AddrPortFrom(at, p.Port), p.Protocol}] = proxyTarget{netip.AddrPortFrom(preferSameFamily(r.Addresses, at), p.To), r.Alloc}
 			}
 		}
 	}

@@ -84,17 +84,19 @@ func TestNATElements(t *testing.T) {
 	want := []string{
 		"addresses4 0a000002  02", "addresses4 0a000003  01",
 		"addresses6 fd000000000000000000000000000003  01",
-		"everywhere4 0050 0a0000031f900000 01", // the later network wins
-		"everywhere6 0050 fd0000000000000000000000000000031f900000 01",
+		"everywhere4 0050000006000000 0a0000031f900000 01", // the later network wins
+		"everywhere4 0050000011000000 0a0000031f900000 01",
+		"everywhere6 0050000006000000 fd0000000000000000000000000000031f900000 01",
+		"everywhere6 0050000011000000 fd0000000000000000000000000000031f900000 01",
 		"itself4 0a0000020a000002  02", "itself4 0a0000030a000003  01",
 		"itself6 fd000000000000000000000000000003fd000000000000000000000000000003  01",
-		"ports4 c000020100510000 0a00000200010000 02",
+		"ports4 c00002010051000006000000 0a00000200010000 02", "ports4 c00002010051000011000000 0a00000200010000 02",
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("got\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
 	changed := maps.Clone(all)
-	at := elementKey{"everywhere4", "\x00\x50"}
+	at := elementKey{"everywhere4", "\x00\x50\x00\x00\x06\x00\x00\x00"}
 	changed[at] = elementValue{"another", ""}
 	if gone, added := diffKeys(all, changed), diffKeys(changed, all); !slices.Equal(gone, []elementKey{at}) || !slices.Equal(added, gone) {
 		t.Errorf("what changed is taken away at %q and added at %q", gone, added)

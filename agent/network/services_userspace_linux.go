@@ -66,7 +66,7 @@ func (n *Networks) syncServiceProxyLocked() error {
 			continue
 		}
 		err := InNamespace(c.namespacePath(), func() error {
-			f, err := newPortProxy(netip.AddrPortFrom(netip.IPv4Unspecified(), port), proxyTarget{})
+			f, err := newPortProxy(proxySocket{AddrPort: netip.AddrPortFrom(netip.IPv4Unspecified(), port)}, proxyTarget{})
 			if err == nil {
 				f.choose = c.pickBackend
 				c.ports[port] = f

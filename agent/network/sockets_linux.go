@@ -81,9 +81,12 @@ func isOwnSocket(s Socket) bool {
 
 // isPortInUse reports whether a process listens on exactly this address and port. A wildcard
 // listener keeps its other addresses and does not count, unless it belongs to this node, such as
-// the ingress: other nodes could no longer reach it.
-func isPortInUse(at netip.AddrPort) (bool, error) {
+// the ingress: other nodes could no longer reach it. protocol is as in Port.
+func isPortInUse(at netip.AddrPort, protocol string) (bool, error) {
 	for _, network := range []string{"tcp", "udp"} {
+		if protocol != "" && protocol != network {
+			continue
+		}
 		sockets, err := Sockets(network)
 		if err != nil {
 			return false, err

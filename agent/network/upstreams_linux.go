@@ -85,7 +85,7 @@ func (n *Networks) syncUpstreamProxiesLocked() error {
 		}
 		namespace := n.statePath(at.alloc.String())
 		err := InNamespace(namespace, func() error {
-			f, err := newPortProxy(at.at, proxyTarget{To: to, Alloc: at.alloc})
+			f, err := newPortProxy(proxySocket{AddrPort: at.at}, proxyTarget{To: to, Alloc: at.alloc})
 			if err == nil {
 				f.dialNamespace = namespace
 				n.upstreamProxies[at] = f

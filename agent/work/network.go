@@ -132,7 +132,7 @@ func (r *allocRunner) setUpNetwork(ctx context.Context, rec allocRecord) (allocR
 func (n *Node) networkSpec(a *cluster.Allocation) network.Spec {
 	group, self := a.Group(), n.self.Load()
 	inside, _ := n.implicitNetwork(group)
-	spec := network.Spec{Alloc: a.ID, Closed: len(group.Networks) > 0 && group.Networks[0].Mode == cluster.NetworkNone, Ports: portMaps(mapPorts(a.Ports, inside)),
+	spec := network.Spec{Alloc: a.ID, Closed: len(group.Networks) > 0 && group.Networks[0].Mode == cluster.NetworkNone, Ports: portMaps(group, mapPorts(a.Ports, inside)),
 		Proxied: a.Proxied(self), Exposed: a.ExposedPaths(self), MAC: n.macAddress(a), Membership: membership(a, self)}
 	for _, s := range a.LocalServices(self) {
 		spec.Upstreams = append(spec.Upstreams, network.Upstream{LocalService: s})
@@ -255,13 +255,16 @@ func (n *Node) gcNetworks() {
 }
 
 // portMaps returns the host ports that are forwarded into the allocation's network. A port without
-// a named host network is published on all addresses.
-func portMaps(ports []cluster.AllocatedPort) []network.Port {
+// a named host network or an address is published on all addresses.
+func portMaps(group *cluster.TaskGroup, ports []cluster.AllocatedPort) []network.Port {
 	var all []network.Port
 	for _, p := range ports {
 		port := network.Port{Port: uint16(p.Value), To: uint16(p.Value)}
 		if p.To > 0 {
 			port.To = uint16(p.To)
+		}
+		if requested := group.RequestedPort(p.Label); requested != nil {
+			port.Protocol = requested.Protocol
 		}
 		if p.Named {
 			address, err := netip.ParseAddr(p.HostIP)

@@ -83,6 +83,8 @@ type PlanPort struct {
 	Value       int // the host port; 0 means a dynamic port
 	To          int // the port that the task listens on; 0 means the same
 	HostNetwork string
+	HostIP      string   `json:",omitempty"`
+	Protocol    string   `json:",omitempty"` // "" means TCP and UDP
 	Services    []string // the services that advertise it
 	Addresses   []string // the host addresses of the placed allocations
 	// Reach is the widest exposure among the allocations, or "" if none is placed. A port that only
@@ -90,6 +92,9 @@ type PlanPort struct {
 	Reach cluster.Exposure
 	// AtMost means that the task chooses its own listen addresses, so Reach is an upper bound.
 	AtMost bool `json:",omitempty"`
+	// Networks lists the group's named networks if the port is not published. Of the cluster's
+	// allocations, only their members can reach it.
+	Networks []string `json:",omitempty"`
 }
 
 // PlanJob runs a dry run of a job registration.

@@ -7,6 +7,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net/netip"
 	"reflect"
 	"runtime/debug"
 	"slices"
@@ -203,8 +204,8 @@ func (p *Planner) schedulerConfig(snapshot *state.Snapshot, job *cluster.Job) cl
 	return config
 }
 
-// portHolder describes what uses a port on a node. If neither an allocation nor the node's
-// reservation does, a plan has just assigned it.
+// portHolder describes what uses a port on a node. If no allocation, reservation or ingress
+// does, a plan has just assigned it.
 func portHolder(snapshot *state.Snapshot, node cluster.ID, port int) string {
 	n := snapshot.Node(node)
 	if n == nil {
@@ -217,6 +218,9 @@ func portHolder(snapshot *state.Snapshot, node cluster.ID, port int) string {
 	}
 	if kept, err := cluster.ParsePorts(n.ReservedResources.Networks.ReservedHostPorts); err == nil && kept.Has(port) {
 		return fmt.Sprintf("node %s, which reserves it in its configuration", n.Name)
+	}
+	if n.IngressUses(netip.Addr{}, port, "") {
+		return fmt.Sprintf("the ingress on node %s", n.Name)
 	}
 	return fmt.Sprintf("an allocation just placed on node %s: a static port can be used only once per node", n.Name)
 }

@@ -163,7 +163,8 @@ func (p *jobPlan) ports() []api.PlanPort {
 		port.Type = cluster.DiffAdded
 		if old := findPort(before, port); old != nil {
 			port.Type = cluster.DiffNone
-			if old.Value != port.Value || old.To != port.To || old.HostNetwork != port.HostNetwork {
+			if old.Value != port.Value || old.To != port.To || old.HostNetwork != port.HostNetwork ||
+				old.HostIP != port.HostIP || old.Protocol != port.Protocol || !slices.Equal(old.Networks, port.Networks) {
 				port.Type = cluster.DiffEdited
 			}
 		}
@@ -201,7 +202,7 @@ func withAddresses(port api.PlanPort, job *cluster.Job, nodes map[cluster.ID]*cl
 	}
 	group, addresses := job.Group(port.TaskGroup), map[string]bool{}
 	for _, node := range nodes {
-		address, reach := group.PortOn(&cluster.Port{HostNetwork: port.HostNetwork}, node)
+		address, reach := group.PortOn(&cluster.Port{HostNetwork: port.HostNetwork, HostIP: port.HostIP}, node)
 		if address != "" {
 			addresses[address] = true
 			port.Reach = port.Reach.Wider(reach)
@@ -232,7 +233,7 @@ func jobPorts(job *cluster.Job) []api.PlanPort {
 		for _, network := range g.Networks {
 			for _, port := range slices.Concat(network.ReservedPorts, network.DynamicPorts) {
 				one := api.PlanPort{TaskGroup: g.Name, Label: port.Label, Value: port.Value, To: max(port.To, 0),
-					HostNetwork: cmp.Or(port.HostNetwork, "default")}
+					HostNetwork: cmp.Or(port.HostNetwork, "default"), HostIP: port.HostIP, Protocol: port.Protocol}
 				for _, service := range g.AllServices() {
 					if service.PortLabel == port.Label && !slices.Contains(one.Services, service.Name) {
 						one.Services = append(one.Services, service.Name)
@@ -252,6 +253,10 @@ func allocOnlyPorts(g *cluster.TaskGroup) []api.PlanPort {
 	if !g.OwnNetwork() || g.Networks[0].Mode == cluster.NetworkNone {
 		return nil
 	}
+	var networks []string
+	for _, a := range g.Attachments() {
+		networks = append(networks, a.Name)
+	}
 	var all []api.PlanPort
 	for _, service := range g.AllServices() {
 		number, err := strconv.Atoi(service.PortLabel)
@@ -262,7 +267,7 @@ func allocOnlyPorts(g *cluster.TaskGroup) []api.PlanPort {
 			all[i].Services = append(all[i].Services, service.Name)
 			continue
 		}
-		all = append(all, api.PlanPort{TaskGroup: g.Name, Label: service.PortLabel, To: number, Services: []string{service.Name}, Reach: cluster.ExposureCluster})
+		all = append(all, api.PlanPort{TaskGroup: g.Name, Label: service.PortLabel, To: number, Services: []string{service.Name}, Reach: cluster.ExposureCluster, Networks: networks})
 	}
 	return all
 }

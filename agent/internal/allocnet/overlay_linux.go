@@ -47,9 +47,10 @@ type OverlayConfig struct {
 
 // Overlay manages the WireGuard tunnel between this node's allocations and those of other nodes.
 type Overlay struct {
-	cfg      OverlayConfig
-	networks *Manager
-	tunnel   *tunnel.Tunnel
+	cfg       OverlayConfig
+	networks  *Manager
+	tunnel    *tunnel.Tunnel
+	wakeRelay chan struct{}
 }
 
 // NewOverlay prepares the tunnel. It creates nothing on the host until an allocation has a network.
@@ -65,7 +66,7 @@ func NewOverlay(c OverlayConfig) *Overlay {
 			m.log.Warn("allocations on other nodes are unreachable", "err", err)
 		}
 	}
-	return &Overlay{cfg: c, networks: m, tunnel: t}
+	return &Overlay{cfg: c, networks: m, tunnel: t, wakeRelay: make(chan struct{}, 1)}
 }
 
 // Tunnel returns the WireGuard tunnel, or nil if o is nil.

@@ -50,6 +50,14 @@ func shouldRelay(self cluster.ID, members []cluster.Member, waited time.Duration
 // relayAllocID returns the pseudo-allocation that owns a relay's network.
 func relayAllocID(node cluster.ID) cluster.ID { return cluster.IDFrom([16]byte(node), 1) }
 
+// WakeRelay makes RunRelay check now whether the node must join the overlay. It does not block.
+func (o *Overlay) WakeRelay() {
+	select {
+	case o.wakeRelay <- struct{}{}:
+	default:
+	}
+}
+
 // RunRelay makes this node a relay while one is needed, until ctx is done. It joins a network like
 // an allocation, which gives the node a subnet, forwarding and a tunnel. It does the same for an
 // ingress with backends on the overlay.
@@ -69,6 +77,7 @@ func (o *Overlay) RunRelay(ctx context.Context) {
 	for {
 		select {
 		case <-ticker.C:
+		case <-o.wakeRelay:
 		case <-ctx.Done():
 			return
 		}

@@ -51,18 +51,19 @@ const (
 
 // Config configures a [Controller].
 type Config struct {
-	Agent      *config.Agent
-	Self       cluster.ID
-	Dir        string // for the proxy's socket and log, and the certificate cache
-	Version    string // of this binary; a proxy of another version is replaced
-	DNSAddress string // the DNS server that the proxy uses; empty if the node has none
-	Supervisor *supervise.Client
-	API        *api.Client // authenticated as this node
-	Directory  *peers.Directory
-	Address    func() netip.Addr // returns the address at which external clients reach this node
-	Changed    chan<- struct{}   // gets a non-blocking send when VirtualIP changes
-	HasLeft    func() bool       // reports whether the node has left the cluster
-	Logger     *slog.Logger
+	Agent       *config.Agent
+	Self        cluster.ID
+	Dir         string // for the proxy's socket and log, and the certificate cache
+	Version     string // of this binary; a proxy of another version is replaced
+	DNSAddress  string // the DNS server that the proxy uses; empty if the node has none
+	Supervisor  *supervise.Client
+	API         *api.Client // authenticated as this node
+	Directory   *peers.Directory
+	Address     func() netip.Addr // returns the address at which external clients reach this node
+	Changed     chan<- struct{}   // gets a non-blocking send when VirtualIP changes
+	JoinOverlay func()            // called when NeedsOverlay becomes true; must not block, and may be nil
+	HasLeft     func() bool       // reports whether the node has left the cluster
+	Logger      *slog.Logger
 }
 
 // Controller configures the proxy process through which external clients reach services.
@@ -221,7 +222,10 @@ func (c *Controller) syncLoop(ctx context.Context) error {
 func (c *Controller) buildConfig() []byte {
 	settings := &c.cfg.Agent.Ingress
 	offers := c.offers()
-	c.needsOverlay.Store(hasOverlayBackend(offers, c.cfg.Directory.Members()))
+	needsOverlay := hasOverlayBackend(c.cfg.Directory.Catalog(), c.cfg.Directory.Members())
+	if !c.needsOverlay.Swap(needsOverlay) && needsOverlay && c.cfg.JoinOverlay != nil {
+		c.cfg.JoinOverlay()
+	}
 	parts, problems := c.tagCache.Read(offers)
 	entries, names := configuredEntries(c.cfg.Agent)
 	table, conflicts := route.BuildTable(parts, names)
@@ -252,8 +256,9 @@ func (c *Controller) buildConfig() []byte {
 	return text
 }
 
-// hasOverlayBackend reports whether any backend has an address in the overlay range.
-func hasOverlayBackend(offers []route.TaggedService, members []cluster.Member) bool {
+// hasOverlayBackend reports whether any backend has an address in the overlay range. Backends
+// count before their checks pass, so that the tunnel is up for their first request.
+func hasOverlayBackend(catalog *cluster.Catalog, members []cluster.Member) bool {
 	var ranges []netip.Prefix
 	for _, m := range members {
 		if m.Tunnel == nil {
@@ -265,11 +270,16 @@ func hasOverlayBackend(offers []route.TaggedService, members []cluster.Member) b
 			}
 		}
 	}
-	return len(ranges) > 0 && slices.ContainsFunc(offers, func(o route.TaggedService) bool {
-		return slices.ContainsFunc(o.Endpoints, func(e route.Endpoint) bool {
-			return slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Contains(e.Address.Addr()) })
-		})
-	})
+	if len(ranges) == 0 {
+		return false
+	}
+	for e := range catalog.IngressEndpoints {
+		backend, ok := route.EndpointOf(&e.Endpoint)
+		if ok && slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Contains(backend.Address.Addr()) }) {
+			return true
+		}
+	}
+	return false
 }
 
 // pushConfig sends a configuration to the proxy. It first starts a proxy if none of this version is

@@ -62,6 +62,28 @@ func DescribeEntries(agent *config.Agent) string {
 	return cmp.Or(strings.Join(append(all, names...), ","), "none")
 }
 
+// DescribePorts returns the value of cluster.AttributeIngressPorts, so that the scheduler does not
+// publish the same ports for allocations.
+func DescribePorts(agent *config.Agent) string {
+	entries, _ := configuredEntries(agent)
+	var all []string
+	for _, e := range entries {
+		protocol := "/tcp"
+		if configured, custom := agent.Ingress.Entries[e.Name]; custom && configured.Protocol == "" {
+			protocol = "" // services choose it
+		} else if e.Protocol == route.UDP {
+			protocol = "/udp"
+		}
+		for _, address := range e.Addresses {
+			all = append(all, netip.AddrPortFrom(address, e.Port).String()+protocol)
+		}
+		if len(e.Addresses) == 0 {
+			all = append(all, strconv.Itoa(int(e.Port))+protocol)
+		}
+	}
+	return strings.Join(all, ",")
+}
+
 // withServiceProtocols gives custom entry points without a configured protocol the protocols that
 // services request. One port can have several.
 func withServiceProtocols(c *config.Ingress, entries []ingress.Listener, table route.Table) (all []ingress.Listener) {

@@ -227,6 +227,7 @@ func fingerprintNetworks(c Config, addrs []interfaceAddr, set func(key, value st
 	}
 	set("unique.network.ip-address", address)
 	set(cluster.AttributeWidest, mostPublicAddr(addrs))
+	set(cluster.AttributeAddresses, addressList(addrs))
 	if c.Routes != nil {
 		set(cluster.AttributeRoutes, cluster.RoutesAttribute(c.Routes()))
 	}
@@ -343,7 +344,8 @@ func driverAttribute(driver, key string) string {
 func WithAddress(n *cluster.Node, c Config) (*cluster.Node, bool) {
 	found := map[string]string{}
 	now := fingerprintNetworks(c, interfaceAddrs(), func(key, value string) { found[key] = value })
-	if reflect.DeepEqual(n.NodeResources.NodeNetworks, now) && n.Attributes[cluster.AttributeRoutes] == found[cluster.AttributeRoutes] {
+	if reflect.DeepEqual(n.NodeResources.NodeNetworks, now) && n.Attributes[cluster.AttributeRoutes] == found[cluster.AttributeRoutes] &&
+		n.Attributes[cluster.AttributeAddresses] == found[cluster.AttributeAddresses] {
 		return n, false
 	}
 	next := *n

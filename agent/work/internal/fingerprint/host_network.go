@@ -48,6 +48,24 @@ func mostPublicAddr(addrs []interfaceAddr) string {
 	return best
 }
 
+// addressList returns the value of cluster.AttributeAddresses. It omits the tunnel, which comes and
+// goes with allocations.
+func addressList(addrs []interfaceAddr) string {
+	const maxAddresses = 64
+	var all []netip.Addr
+	for _, addr := range addrs {
+		if !addr.address.IsLoopback() && !strings.HasPrefix(addr.device, "clt") {
+			all = append(all, addr.address)
+		}
+	}
+	slices.SortFunc(all, netip.Addr.Compare)
+	var texts []string
+	for _, address := range all[:min(len(all), maxAddresses)] {
+		texts = append(texts, address.String())
+	}
+	return strings.Join(texts, ",")
+}
+
 // hostNetworks resolves the configured host networks to addresses. It omits networks in which the
 // host currently has no address.
 func hostNetworks(configured []cluster.HostNetwork, addrs []interfaceAddr) []cluster.NodeNetwork {
