@@ -177,3 +177,23 @@ func TestGCKeepsRecentlyStoppedAllocs(t *testing.T) {
 		}
 	}
 }
+
+// A surge allocation that completes keeps its role, and is the only record that its work is done.
+func TestGCKeepsCompletedSurgeAlloc(t *testing.T) {
+	w := newTestState(t)
+	w.readyNode()
+	job := newJob("web", 1, 100)
+	task := &job.TaskGroups[0].Tasks[0]
+	task.RestartPolicy.OnlyOnFailure = true
+	w.apply(&state.RegisterJob{At: garbageTime, Job: job})
+	sn := w.Snapshot()
+	w.apply(&state.CommitPlan{At: garbageTime, Seed: [16]byte{1}, Plan: cluster.Plan{Namespace: "default", JobID: "web", CreateIndex: sn.Job("default", "web").CreateIndex,
+		SnapshotIndex: sn.Index(), Places: []cluster.Placement{{NodeID: nodeID, TaskGroup: "app", Role: cluster.RoleSurge}}}})
+	for a := range w.Snapshot().Allocs() {
+		w.apply(&state.ReportAllocs{At: garbageTime, Updates: []cluster.AllocUpdate{{ID: a.ID, ClientStatus: cluster.ClientComplete,
+			TaskStates: []cluster.TaskState{{Name: task.Name, State: cluster.TaskDead, Events: []cluster.TaskEvent{{Type: cluster.EventTerminated}}}}}}})
+	}
+	if got := findGarbage(w.Snapshot(), time.Unix(0, garbageTime), true); len(got.Allocs)+len(got.Jobs) > 0 || w.Snapshot().AllocCount() != 1 {
+		t.Errorf("collected %+v", got)
+	}
+}
