@@ -40,7 +40,7 @@ var allowedImports = map[string][]string{
 	"agent/floating":     {"e2e/lan"}, // tests only
 	"agent/tunnel":       {"e2e/lan"}, // tests only
 	"cmd/cluster":        {"cmd"},
-	"cmd":                {"cmd/internal/dotenv", "agent", "cluster/route", "agent/ingress", "agent/archive", "agent/volume", "agent/bucket/buckettest", "agent/config", "agent/gateway", "agent/tunnel", "driver", "driver/docker", "driver/image", "jobspec", "server/acl", "server/api", "server/backup", "server/link", "scheduler"},
+	"cmd":                {"cmd/internal/dotenv", "jobspec/compose", "agent", "cluster/route", "agent/ingress", "agent/archive", "agent/volume", "agent/bucket/buckettest", "agent/config", "agent/gateway", "agent/tunnel", "driver", "driver/docker", "driver/image", "jobspec", "server/acl", "server/api", "server/backup", "server/link", "scheduler"},
 	"agent/supervise":    {"driver/container"},
 	"driver/container":   {"agent/volume"}, // only to copy trees
 	"driver/docker":      {"agent/volume", "driver", "driver/container", "driver/image", "driver/internal/cause"},
@@ -57,6 +57,7 @@ var allowedImports = map[string][]string{
 	"cluster":            {"cluster/storytest"},            // tests only
 	"cluster/route":      {"jobspec", "cluster/storytest"}, // tests only
 	"scheduler":          {"cluster/storytest"},            // tests only
+	"jobspec/compose":    {"jobspec"},                      // tests only
 	"scheduler/scaling":  {"jobspec", "cluster/storytest"}, // tests only
 	"server":             {"cluster/figure", "scheduler", "server/acl", "server/api", "server/backup", "server/state", "server/pki", "server/link", "server/planner", "server/vars"},
 	"server/link":        {"server/pki"},
@@ -96,7 +97,7 @@ var libraryUsers = map[string][]string{
 	"github.com/hashicorp/go-hclog":        {"server"},
 	"github.com/hashicorp/go-sockaddr":     {"agent/config", "jobspec/template"},
 	"github.com/hashicorp/go-version":      {"cluster", "scheduler"},
-	"github.com/hashicorp/hcl/v2":          {"jobspec", "agent/config", "server/acl"},
+	"github.com/hashicorp/hcl/v2":          {"jobspec", "jobspec/compose", "agent/config", "server/acl"},
 	"github.com/hashicorp/memberlist":      {"agent/gossip", "agent/gossip/gossiptest"},
 	"github.com/hashicorp/raft":            {"server"},
 	"github.com/hashicorp/raft-boltdb/v2":  {"server"},
@@ -122,7 +123,7 @@ var libraryUsers = map[string][]string{
 	"github.com/vishvananda/netlink":       {"agent/floating", "agent/network", "agent/tunnel"},
 	"github.com/vishvananda/netns":         {"agent/network"},
 	"golang.zx2c4.com/wireguard":           {"agent/tunnel"},
-	"github.com/zclconf/go-cty":            {"jobspec"},
+	"github.com/zclconf/go-cty":            {"jobspec", "jobspec/compose"},
 	"github.com/zclconf/go-cty-yaml":       {"jobspec"},
 	"github.com/agext/levenshtein":         {"cluster", "cmd"},
 	"go.etcd.io/bbolt":                     {"server"},
@@ -133,13 +134,13 @@ var libraryUsers = map[string][]string{
 	"golang.org/x/sync":                    {"agent", "agent/work", "agent/gossip", "agent/dns", "server", "server/link", "server/planner", "cmd", "scheduler", "driver/docker", "driver/image", "driver/rawexec", "e2e/parity"},
 	"golang.org/x/sys":                     {"agent", "agent/internal/fstree", "agent/floating", "agent/ingress", "agent/tunnel", "agent/artifact", "agent/network", "agent/volume", "agent/work", "agent/dns", "e2e", "e2e/emulated/init", "e2e/fleet", "e2e/lan", "agent/supervise", "driver", "driver/container", "driver/container/testprobe", "driver/docker", "driver/image", "driver/rawexec", "driver/drivertest", "driver/drivertest/probe", "server/link"},
 	"golang.org/x/term":                    {"cmd"},
-	"golang.org/x/text":                    {"jobspec"},
+	"golang.org/x/text":                    {"jobspec", "jobspec/compose"},
 	"pgregory.net/rapid":                   {"cluster", "scheduler", "scheduler/scaling", "server/state", "jobspec", "agent/gossip", "cmd/internal/dotenv"},
 
-	// Tests only: Compose's parser as the reference for env files, and the logger that it warns
-	// through.
-	"github.com/compose-spec/compose-go/v2": {"cmd/internal/dotenv"},
-	"github.com/sirupsen/logrus":            {"cmd/internal/dotenv"},
+	// Compose's reference implementation, the logger that it warns through, and its YAML parser.
+	"github.com/compose-spec/compose-go/v2": {"cmd", "e2e", "cmd/internal/dotenv", "jobspec/compose"},
+	"github.com/sirupsen/logrus":            {"cmd", "cmd/internal/dotenv"},
+	"go.yaml.in/yaml/v4":                    {"cmd"},
 
 	// The default seccomp profile of container engines.
 	"github.com/moby/profiles":               {"driver/container"},
@@ -155,7 +156,7 @@ var libraryUsers = map[string][]string{
 }
 
 // purePackages hold decision logic. They use no clock, randomness or logger.
-var purePackages = []string{"cluster", "jobspec", "scheduler", "scheduler/scaling", "server/state", "server/acl", "agent/history", "jobspec/template", "cluster/figure", "cluster/route"}
+var purePackages = []string{"cluster", "jobspec", "jobspec/compose", "scheduler", "scheduler/scaling", "server/state", "server/acl", "agent/history", "jobspec/template", "cluster/figure", "cluster/route"}
 
 // logKeys are the allowed keys of structured log fields: the common ones first, then those of a few
 // messages.

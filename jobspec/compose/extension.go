@@ -1,0 +1,90 @@
+// This file reads the x-cluster extension.
+
+package compose
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/compose-spec/compose-go/v2/types"
+)
+
+const extensionKey = "x-cluster"
+
+// extension holds the settings of x-cluster. At the top level, only node and pool apply, as defaults.
+type extension struct {
+	hosts      []string // of an ingress route
+	port       int      // that the route leads to; 0: the service's first
+	node, pool string
+}
+
+// serviceExtension returns the service's settings over the project's.
+func (t *translator) serviceExtension(s types.ServiceConfig) extension {
+	x, project := t.readExtension(serviceKey(s.Name), s.Extensions), t.readExtension(nil, t.Project.Extensions)
+	x.node, x.pool = cmp.Or(x.node, project.node), cmp.Or(x.pool, project.pool)
+	return x
+}
+
+// readExtension parses the extension of a service, or of the project if at is nil.
+func (t *translator) readExtension(at []string, all types.Extensions) (x extension) {
+	value, set := all[extensionKey]
+	ofService := at != nil
+	at = append(slices.Clone(at), extensionKey)
+	settings, ok := value.(map[string]any)
+	if set && !ok {
+		t.fail(at, "expected a mapping, such as { host: shop.example.org } or { node: db1 }")
+	}
+	for _, name := range sortedKeys(settings) {
+		key := append(slices.Clone(at), name)
+		values, ok := scalars(settings[name])
+		switch {
+		case !ofService && name != "node" && name != "pool":
+			t.fail(key, "unknown key: at the top level, the keys are node and pool")
+		case !slices.Contains([]string{"host", "port", "node", "pool"}, name):
+			t.fail(key, "unknown key: the keys are host, port, node and pool")
+		case !ok || len(values) == 0 || len(values) > 1 && name != "host":
+			t.fail(key, "expected one value that is not empty")
+		case name == "host":
+			x.hosts = values
+		case name == "node":
+			x.node = values[0]
+		case name == "pool":
+			x.pool = values[0]
+		default:
+			if x.port = parsePort(values[0]); x.port == 0 {
+				t.fail(key, "expected a port number from 1 to 65535")
+			}
+		}
+	}
+	if x.port != 0 && x.hosts == nil {
+		t.fail(append(at, "port"), "has no effect without host: add the host name to route to this port")
+	}
+	return x
+}
+
+// scalars returns the texts of a scalar or of a list of scalars.
+func scalars(value any) (texts []string, ok bool) {
+	list, isList := value.([]any)
+	if !isList {
+		list = []any{value}
+	}
+	for _, item := range list {
+		switch item.(type) {
+		case nil, []any, map[string]any:
+			return nil, false
+		}
+		texts = append(texts, fmt.Sprint(item))
+	}
+	return texts, !slices.Contains(texts, "")
+}
+
+// parsePort returns a port number, or 0 if text is not one.
+func parsePort(text string) int {
+	port, err := strconv.ParseUint(text, 10, 16)
+	if err != nil {
+		return 0
+	}
+	return int(port)
+}

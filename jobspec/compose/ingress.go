@@ -1,0 +1,134 @@
+// This file translates Traefik labels and x-cluster hosts into the tags of ingress routes.
+
+package compose
+
+import (
+	"maps"
+	"path"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/types"
+)
+
+func isTraefikLabel(key string) bool { return strings.HasPrefix(strings.ToLower(key), "traefik.") }
+
+// isTraefik reports whether the service runs Traefik's own image.
+func isTraefik(s types.ServiceConfig) bool {
+	name, _, _ := strings.Cut(s.Image, "@")
+	name, _, _ = strings.Cut(path.Base(name), ":")
+	return name == "traefik"
+}
+
+// IsDockerTraefik reports whether the service is a Traefik that reads the labels of containers.
+func IsDockerTraefik(s types.ServiceConfig) bool {
+	return isTraefik(s) && (slices.ContainsFunc(s.Volumes, func(v types.ServiceVolumeConfig) bool { return isDockerSocket(v.Source) }) ||
+		slices.ContainsFunc(s.Command, func(word string) bool { return strings.HasPrefix(strings.ToLower(word), "--providers.docker") }))
+}
+
+// services registers the job in service discovery. That gives it health-gated rolling updates, and
+// ingress routes if it has tags.
+func (b *jobBuilder) services(group *block, services []types.ServiceConfig) {
+	if b.isBatch() {
+		return
+	}
+	name := dnsLabel(b.job.ID)
+	for _, s := range services {
+		if IsDockerTraefik(s) {
+			b.warn(serviceKey(s.Name), "Traefik's Docker provider cannot find the addresses of other services: route them with its file provider, or pass --use-ingress to replace it with the ingress, which reads the same labels")
+		}
+		tags, ports := b.routes(s)
+		if len(tags) == 0 {
+			continue
+		}
+		b.job.Hosts = append(b.job.Hosts, routeHosts(tags)...)
+		for i, port := range ports {
+			service := group.block("service").put("name", dnsLabel(JobID(b.Project.Name, s.Name))).put("port", strconv.Itoa(port))
+			if b.owner.NetworkMode == "host" {
+				service.put("address", reference("attr.unique.network.ip-address"))
+			}
+			if i == 0 {
+				service.put("tags", tags)
+			}
+		}
+		if s.Name == b.owner.Name {
+			name = ""
+		}
+	}
+	if name != "" {
+		group.block("service").put("name", name)
+	}
+}
+
+// routes returns the ingress tags of a service, and the ports that they lead to.
+func (b *jobBuilder) routes(s types.ServiceConfig) (tags []string, ports []int) {
+	x := b.serviceExtension(s)
+	at := serviceKey(s.Name, "labels")
+	if x.hosts != nil {
+		at, tags = serviceKey(s.Name, extensionKey), []string{"ingress.host=" + strings.Join(x.hosts, ",")}
+	}
+	if x.port != 0 {
+		ports = []int{x.port}
+	}
+	labels := cloneMap(s.Labels)
+	if s.Deploy != nil {
+		maps.Copy(labels, s.Deploy.Labels)
+	}
+	for _, key := range sortedKeys(labels) {
+		lower := strings.ToLower(key)
+		if !isTraefikLabel(key) || b.ownTraefik || labels["traefik.enable"] == "false" || strings.HasPrefix(lower, "traefik.docker.") || strings.HasPrefix(lower, "traefik.swarm.") {
+			continue
+		}
+		tags = append(tags, key+"="+labels[key])
+		if port := parsePort(labels[key]); port != 0 && (strings.HasSuffix(lower, ".server.port") || lower == "traefik.port") && !slices.Contains(ports, port) {
+			ports = append(ports, port)
+		}
+	}
+	if len(tags) == 0 || len(ports) > 0 {
+		return tags, ports
+	}
+	_, resolved := b.Record.Images[ImageName(b.Project.Name, s)]
+	port := b.lowestPort(s)
+	if port == 0 {
+		port = 80
+		if resolved || b.Offline {
+			b.warn(at, "the route leads to port 80, because the service exposes no port: set expose, or port in %s", extensionKey)
+		}
+	}
+	return tags, []int{port}
+}
+
+var hostInTag = regexp.MustCompile("^ingress\\.host=(.*)|\\bHost\\(\\s*[`\"]([^`\"]+)")
+
+// routeHosts returns the host names in ingress tags, for display.
+func routeHosts(tags []string) (hosts []string) {
+	for _, tag := range tags {
+		for _, found := range hostInTag.FindAllStringSubmatch(tag, -1) {
+			hosts = append(hosts, strings.Split(found[1]+found[2], ",")...)
+		}
+	}
+	return slices.Compact(slices.Sorted(slices.Values(hosts)))
+}
+
+// lowestPort returns the lowest TCP port that the service exposes, or else its image. Traefik also
+// chooses the lowest. It returns 0 if there is none.
+func (b *jobBuilder) lowestPort(s types.ServiceConfig) int {
+	exposed := slices.Clone([]string(s.Expose))
+	for _, p := range s.Ports {
+		exposed = append(exposed, strconv.Itoa(int(p.Target))+"/"+p.Protocol)
+	}
+	if len(exposed) == 0 {
+		exposed = b.Record.Images[ImageName(b.Project.Name, s)].Ports
+	}
+	lowest := 0
+	for _, text := range exposed {
+		numbers, protocol, _ := strings.Cut(text, "/")
+		first, _, _ := strings.Cut(numbers, "-")
+		if port := parsePort(first); port != 0 && protocol != "udp" && (lowest == 0 || port < lowest) {
+			lowest = port
+		}
+	}
+	return lowest
+}

@@ -1,0 +1,304 @@
+// This file translates a service's job and group: type, replicas, updates, restarts and placement.
+
+package compose
+
+import (
+	"cmp"
+	"math"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// jobBuilder translates the services of one job.
+type jobBuilder struct {
+	*translator
+	job    *Job
+	owner  types.ServiceConfig // the service that has the network and the deploy settings
+	deploy types.DeployConfig  // of owner
+	oneOff *OneOff             // nil for the job of a service
+	kind   string              // the job type
+	count  int
+
+	groupVolumes map[string]groupVolume // by name
+	shipsTo      []*block               // the tasks that mount shipped files
+	fixedPort    bool
+	logMB        int64 // the disk space of the logs whose rotation the services configure
+}
+
+// defaultDiskMB is the default size of a group's ephemeral disk, which must hold its logs.
+const defaultDiskMB = 300
+
+// JobID returns the ID of the job that a service names.
+func JobID(project, service string) string { return project + "-" + service }
+
+func (t *translator) translateJob(services []types.ServiceConfig, oneOff *OneOff) *Job {
+	owner := services[0]
+	b := &jobBuilder{translator: t, owner: owner, oneOff: oneOff, count: owner.GetScale(), groupVolumes: map[string]groupVolume{},
+		job: &Job{ID: JobID(t.Project.Name, owner.Name), Items: map[string]Item{}}}
+	if owner.Deploy != nil {
+		b.deploy = *owner.Deploy
+	}
+	b.kind = b.jobType()
+	meta := map[string]string{MetaProject: t.Project.Name}
+	if oneOff != nil {
+		b.job.ID += "-run-" + oneOff.Suffix
+		b.kind, b.count, meta[MetaOneOff] = cluster.JobTypeBatch, 1, "true"
+	}
+	if revision := t.Record.Revisions[b.job.ID]; revision > 0 {
+		meta[MetaRevision] = strconv.Itoa(revision)
+	}
+	b.job.Variable = VariablePath(b.job.ID)
+
+	var tasks []*block
+	for _, s := range services {
+		t.checkServiceKeys(s)
+		b.job.Services = append(b.job.Services, s.Name)
+		tasks = append(tasks, b.task(s))
+	}
+	b.shipFiles()
+
+	x := t.serviceExtension(owner)
+	job := new(block).block("job", b.job.ID).set("namespace", t.Namespace).set("node_pool", x.pool)
+	if b.kind != cluster.JobTypeService {
+		job.put("type", b.kind)
+	}
+	job.put("meta", meta)
+	group := job.block("group", owner.Name)
+	if b.count != 1 && !b.isGlobal() {
+		group.put("count", b.count)
+	}
+	b.placement(group, services)
+	b.network(group, services)
+	b.services(group, services)
+	b.volumes(group)
+	if b.logMB >= defaultDiskMB {
+		group.block("ephemeral_disk").put("size", defaultDiskMB+b.logMB)
+	}
+	b.update(group, services)
+	if !b.isGlobal() && !b.restartPolicy(owner).always {
+		group.block("reschedule").put("attempts", 0).put("unlimited", false)
+	}
+	group.blocks = append(group.blocks, tasks...)
+	b.job.HCL = job.format()
+	return b.job
+}
+
+func (b *jobBuilder) jobType() string {
+	switch mode := b.deploy.Mode; {
+	case mode == "global":
+		return cluster.JobTypeSystem
+	case mode == "global-job":
+		return cluster.JobTypeSysBatch
+	case mode != "" && mode != "replicated" && mode != "replicated-job":
+		b.fail(serviceKey(b.owner.Name, "deploy", "mode"), "unknown mode %q: use replicated, global, replicated-job or global-job", mode)
+	case mode == "replicated-job", b.oneShots[b.owner.Name] && !b.restartPolicy(b.owner).always:
+		return cluster.JobTypeBatch
+	}
+	return cluster.JobTypeService
+}
+
+func (b *jobBuilder) isGlobal() bool {
+	return b.kind == cluster.JobTypeSystem || b.kind == cluster.JobTypeSysBatch
+}
+
+func (b *jobBuilder) isBatch() bool {
+	return b.kind == cluster.JobTypeBatch || b.kind == cluster.JobTypeSysBatch
+}
+
+// restartPolicy is the meaning of a service's restart or deploy.restart_policy.
+type restartPolicy struct {
+	always   bool // also after exit code 0
+	attempts int  // negative means unlimited
+	delay    time.Duration
+	window   time.Duration
+}
+
+func (b *jobBuilder) restartPolicy(s types.ServiceConfig) restartPolicy {
+	if b.oneOff != nil {
+		return restartPolicy{}
+	}
+	p := restartPolicy{attempts: -1, delay: time.Second}
+	key := serviceKey(s.Name, "restart")
+	condition, limit, limited := strings.Cut(s.Restart, ":")
+	if s.Deploy != nil && s.Deploy.RestartPolicy != nil {
+		r := s.Deploy.RestartPolicy
+		key, condition, limited = serviceKey(s.Name, "deploy", "restart_policy"), cmp.Or(r.Condition, "any"), r.MaxAttempts != nil
+		if limited {
+			limit = strconv.FormatUint(*r.MaxAttempts, 10)
+		}
+		p.delay, p.window = cmp.Or(duration(r.Delay), p.delay), duration(r.Window)
+	}
+	if n, err := strconv.ParseUint(limit, 10, 16); limited && err != nil {
+		b.fail(key, "the number of attempts must be from 0 to %d", math.MaxUint16)
+	} else if n > 0 {
+		p.attempts = int(n)
+	}
+	switch condition {
+	case "", "no", "none", "false":
+		return restartPolicy{}
+	case "always", "unless-stopped", "any":
+		p.always = true
+	case "on-failure":
+	default:
+		b.fail(key, "unknown policy %q: use no, always, on-failure or unless-stopped", condition)
+	}
+	return p
+}
+
+// A container that restarts without limit pauses after this many restarts, until the interval ends.
+const (
+	restartsPerInterval = 15
+	restartInterval     = time.Minute
+	// forever is the interval in which a limited number of attempts is counted.
+	forever = 365 * 24 * time.Hour
+)
+
+func (b *jobBuilder) restart(task *block, s types.ServiceConfig) {
+	p := b.restartPolicy(s)
+	restart := task.block("restart")
+	switch {
+	case p.attempts == 0:
+		restart.put("attempts", 0).put("mode", "fail")
+	case p.attempts < 0:
+		restart.put("attempts", restartsPerInterval).put("interval", max(restartInterval, 2*restartsPerInterval*p.delay)).put("delay", p.delay).put("mode", "delay")
+	default:
+		restart.put("attempts", p.attempts).put("interval", max(cmp.Or(p.window, forever), time.Duration(p.attempts)*p.delay, 5*time.Second)).put("delay", p.delay).put("mode", "fail")
+	}
+	if s.Name != b.owner.Name {
+		task.block("lifecycle").put("hook", "poststart").set("sidecar", p.always)
+	} else {
+		restart.set("only_on_failure", !p.always && !b.isBatch())
+	}
+}
+
+const (
+	// minHealthyTime is how long a container must run, or be healthy, before an update continues.
+	minHealthyTime = 2 * time.Second
+	// startAllowance is the time for pulling an image and starting a container, before its health
+	// check has to pass.
+	startAllowance = 10 * time.Minute
+)
+
+func (b *jobBuilder) update(group *block, services []types.ServiceConfig) {
+	if b.isBatch() {
+		return
+	}
+	var c types.UpdateConfig
+	if b.deploy.UpdateConfig != nil {
+		c = *b.deploy.UpdateConfig
+	}
+	update := group.block("update")
+	if c.Parallelism != nil {
+		update.put("max_parallel", cmp.Or(*c.Parallelism, uint64(max(b.count, 1))))
+	}
+	stable := max(minHealthyTime, time.Duration(c.Delay), time.Duration(c.Monitor))
+	deadline := startAllowance + stable.Truncate(time.Minute)
+	for _, s := range services {
+		if s.HealthCheck != nil {
+			deadline += duration(s.HealthCheck.StartPeriod).Truncate(time.Minute)
+		}
+	}
+	update.put("min_healthy_time", stable).put("healthy_deadline", deadline).put("progress_deadline", deadline+time.Minute)
+	update.set("auto_revert", c.FailureAction == "rollback")
+	if c.FailureAction == "continue" {
+		b.warn(serviceKey(b.owner.Name, "deploy", "update_config", "failure_action"), "continue has no effect, and a failed update pauses: use pause or rollback")
+	}
+	exclusive := b.count == 1 && (b.fixedPort || len(b.job.Volumes)+len(b.job.HostPaths) > 0)
+	update.set("stop_first", exclusive || c.Order == "stop-first")
+	if exclusive && c.Order == "start-first" {
+		b.warn(serviceKey(b.owner.Name, "deploy", "update_config", "order"), "start-first has no effect with one replica and a fixed port or a volume: for updates without downtime, use %s: { host: … } instead of ports", extensionKey)
+	}
+}
+
+// NodeMetaKey returns the node meta key that marks the node with a project's host paths, for jobs
+// that were converted without a cluster.
+func NodeMetaKey(project string) string { return "compose_" + strings.ReplaceAll(project, "-", "_") }
+
+func (b *jobBuilder) placement(group *block, services []types.ServiceConfig) {
+	constrain := func(attribute, operator, value string) {
+		c := group.block("constraint").put("attribute", reference(attribute))
+		if operator != "=" {
+			c.put("operator", operator)
+		}
+		c.set("value", value)
+	}
+	var nodes []string
+	for _, s := range services {
+		if node := b.serviceExtension(s).node; node != "" && !slices.Contains(nodes, node) {
+			nodes = append(nodes, node)
+			constrain("node.unique.name", "=", node)
+		}
+		if parts := strings.Split(s.Platform, "/"); len(parts) > 1 {
+			constrain("attr.cpu.arch", "=", goArch(parts[1]))
+		}
+		if s.Name != b.owner.Name && (s.GetScale() != 1 && s.GetScale() != b.count || s.Deploy != nil && len(s.Deploy.Placement.Constraints) > 0) {
+			b.fail(serviceKey(s.Name, "deploy"), "the service runs with %q, whose network it shares: set replicas and placement there", b.owner.Name)
+		}
+	}
+	switch {
+	case len(b.job.HostPaths) == 0:
+	case !b.Offline && !b.Record.Node.IsZero():
+		constrain("node.unique.id", "=", b.Record.Node.String())
+	case b.Offline && len(nodes) == 0:
+		constrain("meta."+NodeMetaKey(b.Project.Name), "is_set", "")
+	}
+	if b.job.DockerSocket != "" {
+		constrain("attr.driver.docker.version", "is_set", "")
+	}
+	key := serviceKey(b.owner.Name, "deploy", "placement")
+	for _, text := range b.deploy.Placement.Constraints {
+		at := append(slices.Clone(key), "constraints", text)
+		parts := swarmConstraint.FindStringSubmatch(text)
+		switch {
+		case parts == nil:
+			b.fail(at, "expected a constraint such as node.labels.disk == ssd")
+		case parts[1] == "node.role":
+			b.warn(at, "node.role has no effect, because all clients run services: use node.labels.KEY, and set it with `cluster node meta apply`")
+		case nodeAttribute(parts[1]) == "":
+			b.fail(at, "unknown attribute %q: use node.hostname, node.id, node.labels.KEY, node.platform.os or node.platform.arch", parts[1])
+		case parts[1] == "node.platform.arch":
+			constrain(nodeAttribute(parts[1]), strings.Replace(parts[2], "==", "=", 1), goArch(parts[3]))
+		default:
+			constrain(nodeAttribute(parts[1]), strings.Replace(parts[2], "==", "=", 1), parts[3])
+		}
+	}
+	if limit := b.deploy.Placement.MaxReplicas; limit > 0 && !b.isGlobal() {
+		constrain("node.unique.id", "distinct_property", strconv.FormatUint(limit, 10))
+	}
+	for _, p := range b.deploy.Placement.Preferences {
+		if attribute := nodeAttribute(p.Spread); attribute == "" {
+			b.fail(append(slices.Clone(key), "preferences"), "unknown attribute %q: use node.labels.KEY", p.Spread)
+		} else if !b.isGlobal() {
+			group.block("spread").put("attribute", reference(attribute))
+		}
+	}
+}
+
+var swarmConstraint = regexp.MustCompile(`^\s*([\w.-]+)\s*(==|!=)\s*(\S.*?)\s*$`)
+
+// nodeAttribute translates the name of a Swarm node attribute. It returns "" for an unknown one.
+func nodeAttribute(name string) string {
+	if label, found := strings.CutPrefix(name, "node.labels."); found && itemKey.MatchString(label) {
+		return "meta." + label
+	}
+	return map[string]string{"node.hostname": "node.unique.name", "node.id": "node.unique.id",
+		"node.platform.os": "attr.kernel.name", "node.platform.arch": "attr.cpu.arch"}[name]
+}
+
+func goArch(name string) string {
+	return cmp.Or(map[string]string{"x86_64": "amd64", "aarch64": "arm64"}[name], name)
+}
+
+func duration(d *types.Duration) time.Duration {
+	if d == nil {
+		return 0
+	}
+	return time.Duration(*d)
+}

@@ -1,0 +1,242 @@
+// This file translates a service's volumes, volumes_from and tmpfs into mounts.
+
+package compose
+
+import (
+	"cmp"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/types"
+)
+
+// groupVolume is a volume block.
+type groupVolume struct{ perReplica bool }
+
+// serviceMount is an entry of volumes, and the service that declares it.
+type serviceMount struct {
+	types.ServiceVolumeConfig
+	declaredBy string
+}
+
+// serviceMounts returns the service's volumes, including those that volumes_from adds.
+func (t *translator) serviceMounts(s types.ServiceConfig, visited map[string]bool) (all []serviceMount) {
+	visited[s.Name] = true
+	for _, v := range s.Volumes {
+		all = append(all, serviceMount{v, s.Name})
+	}
+	for _, from := range s.VolumesFrom {
+		name, mode, _ := strings.Cut(from, ":")
+		other, exists := t.all[name]
+		if !exists {
+			t.fail(serviceKey(s.Name, "volumes_from", from), "only services of the project are supported: mount an external volume instead")
+		}
+		if !exists || visited[name] {
+			continue
+		}
+		for _, m := range t.serviceMounts(other, visited) {
+			if m.Type != types.VolumeTypeTmpfs && !slices.ContainsFunc(all, func(own serviceMount) bool { return own.Target == m.Target }) {
+				m.ReadOnly = m.ReadOnly || mode == "ro"
+				all = append(all, m)
+			}
+		}
+	}
+	return all
+}
+
+// asBind returns the mount as a bind mount if it is a named volume that only stands for a directory.
+func (t *translator) asBind(m types.ServiceVolumeConfig) types.ServiceVolumeConfig {
+	v := t.Project.Volumes[m.Source]
+	if m.Type == types.VolumeTypeVolume && v.DriverOpts["device"] != "" && slices.Contains(strings.Split(v.DriverOpts["o"], ","), "bind") {
+		m.Type, m.Source = types.VolumeTypeBind, v.DriverOpts["device"]
+		if m.Volume != nil && m.Volume.Subpath != "" {
+			m.Source = strings.TrimSuffix(m.Source, "/") + path.Join("/", m.Volume.Subpath)
+		}
+	}
+	return m
+}
+
+func (t *taskBuilder) mounts() {
+	var targets []string
+	for _, m := range t.serviceMounts(t.service, map[string]bool{}) {
+		m.ServiceVolumeConfig = t.asBind(m.ServiceVolumeConfig)
+		at := serviceKey(m.declaredBy, "volumes", m.Target)
+		targets = append(targets, m.Target)
+		switch {
+		case !path.IsAbs(m.Target):
+			t.fail(at, "the path in the container, %q, must be absolute", m.Target)
+		case m.Type == types.VolumeTypeBind:
+			t.bindMount(at, m.ServiceVolumeConfig)
+		case m.Type == types.VolumeTypeVolume && m.Source == "":
+			t.anonymousVolume(m)
+		case m.Type == types.VolumeTypeVolume:
+			t.namedVolume(m.ServiceVolumeConfig)
+		case m.Type == types.VolumeTypeTmpfs:
+			options := cmp.Or(m.Tmpfs, &types.ServiceVolumeTmpfs{})
+			tmpfs := t.tmpfs(m.Target, m.ReadOnly).set("size", int64(options.Size))
+			if options.Mode != 0 {
+				tmpfs.put("mode", fmt.Sprintf("%04o", options.Mode))
+			}
+		default:
+			t.fail(at, "mounts of type %s are not supported: use a volume or a bind mount", m.Type)
+		}
+	}
+	for _, text := range t.service.Tmpfs {
+		targets = append(targets, t.shortTmpfs(text))
+	}
+	for _, target := range t.Record.Images[ImageName(t.Project.Name, t.service)].Volumes {
+		if t.oneOff == nil && !slices.ContainsFunc(targets, func(mounted string) bool { return overlaps(mounted, path.Clean(target)) }) {
+			t.warn(t.key("image"), "the image stores data in %s, which is lost when the container is replaced: to keep it, add %[1]s to volumes", target)
+		}
+	}
+}
+
+// tmpfs adds a tmpfs mount, and returns the block for its options.
+func (t *taskBuilder) tmpfs(target string, readOnly bool) *block {
+	return t.config.block("mount").put("type", "tmpfs").put("target", target).set("readonly", readOnly).optionalBlock("tmpfs_options")
+}
+
+// shortTmpfs translates an entry such as /run:size=64m,exec, and returns its target.
+func (t *taskBuilder) shortTmpfs(text string) string {
+	target, list, _ := strings.Cut(text, ":")
+	options := map[string]string{}
+	for option := range strings.SplitSeq(list, ",") {
+		name, value, _ := strings.Cut(option, "=")
+		options[name] = value
+	}
+	_, readOnly := options["ro"]
+	tmpfs := t.tmpfs(target, readOnly)
+	for _, name := range sortedKeys(options) {
+		var size types.UnitBytes
+		switch {
+		case slices.Contains([]string{"", "ro", "rw", "noexec", "nosuid", "nodev", "noatime"}, name):
+		case name == "exec":
+			tmpfs.put("exec", true)
+		case name == "mode":
+			tmpfs.put("mode", options[name])
+		case name == "size" && size.DecodeMapstructure(options[name]) == nil:
+			tmpfs.put("size", int64(size))
+		default:
+			t.warn(t.key("tmpfs", text), "option %s has no effect: only size, mode, exec and ro apply, and the default mode lets every user write", name)
+		}
+	}
+	return path.Clean(target)
+}
+
+func (t *taskBuilder) namedVolume(m types.ServiceVolumeConfig) {
+	v, options := t.Project.Volumes[m.Source], cmp.Or(m.Volume, &types.ServiceVolumeVolume{})
+	name := cmp.Or(v.Name, m.Source)
+	if v.Driver != "" && v.Driver != "local" || len(v.DriverOpts) > 0 {
+		t.driverVolume(m, v)
+		return
+	}
+	t.addVolume(&Volume{Name: name, External: bool(v.External)})
+	t.mountVolume(name, m, options.Subpath).set("populate", !options.NoCopy && options.Subpath == "")
+}
+
+// driverVolume mounts a volume that Docker Engine provides, such as an NFS share.
+func (t *taskBuilder) driverVolume(m types.ServiceVolumeConfig, v types.VolumeConfig) {
+	at := []string{"volumes", m.Source}
+	t.warn(at, "a volume with a driver or driver options belongs to Docker Engine, so the cluster does not move, back up or delete it")
+	if m.Volume != nil && m.Volume.Subpath != "" {
+		t.fail(at, "subpath is not supported with a volume driver: put the directory into the driver's options")
+	}
+	values := map[string]expression{}
+	for name, value := range v.DriverOpts {
+		values[name] = t.value(t.Literals[name+"="+value], "volumes."+m.Source+"."+name, value)
+	}
+	mount := t.config.block("mount").put("type", "volume").put("source", v.Name).put("target", m.Target).set("readonly", m.ReadOnly)
+	options := mount.block("volume_options").set("no_copy", m.Volume != nil && m.Volume.NoCopy)
+	options.block("driver_config").put("name", cmp.Or(v.Driver, "local")).set("options", values)
+}
+
+// anonymousVolume gives each replica a volume. A service that mounts it with volumes_from gets the
+// first replica's.
+func (t *taskBuilder) anonymousVolume(m serviceMount) {
+	name := t.Project.Name + "_" + uniqueSlug(m.declaredBy+m.Target, 48)
+	own := t.networkOwner(t.all[m.declaredBy]).Name == t.owner.Name
+	replicas := 1
+	if own {
+		replicas = t.count
+	} else {
+		name += "[0]"
+	}
+	for i := range min(replicas, maxReplicaVolumes) {
+		if own {
+			t.addVolume(&Volume{Name: fmt.Sprintf("%s[%d]", name, i)})
+		} else {
+			t.addVolume(&Volume{Name: name})
+		}
+	}
+	if replicas > maxReplicaVolumes {
+		t.fail(t.key("volumes", m.Target), "a service with an anonymous volume can have at most %d replicas: remove the volume", maxReplicaVolumes)
+	}
+	t.mountVolume(name, m.ServiceVolumeConfig, "").set("populate", m.Volume == nil || !m.Volume.NoCopy)
+	t.groupVolumes[name] = groupVolume{perReplica: own}
+}
+
+const maxReplicaVolumes = 100
+
+func (t *taskBuilder) addVolume(v *Volume) {
+	if t.isGlobal() {
+		t.fail(t.key("volumes"), "a global service cannot use a volume, which is on one node: use an absolute path, or add :ro")
+	}
+	if t.result.Volumes[v.Name] == nil {
+		t.result.Volumes[v.Name] = v
+	}
+	if !slices.Contains(t.job.Volumes, v.Name) {
+		t.job.Volumes = append(t.job.Volumes, v.Name)
+	}
+}
+
+func (t *taskBuilder) mountVolume(name string, m types.ServiceVolumeConfig, subpath string) *block {
+	t.groupVolumes[name] = groupVolume{}
+	return t.task.block("volume_mount").put("volume", name).set("subpath", subpath).put("destination", m.Target).set("read_only", m.ReadOnly)
+}
+
+// volumes adds the volume blocks. Any number of allocations may write to a volume, as with Docker.
+func (b *jobBuilder) volumes(group *block) {
+	for _, name := range sortedKeys(b.groupVolumes) {
+		group.block("volume", name).put("type", "host").put("source", name).set("per_alloc", b.groupVolumes[name].perReplica)
+	}
+}
+
+// bind adds an entry to the volumes option, or a mount block if the paths do not fit its syntax.
+func (t *taskBuilder) bind(source, target string, modes ...string) {
+	if strings.Contains(source+target, ":") {
+		t.config.block("mount").put("type", "bind").put("source", source).put("target", target).set("readonly", slices.Contains(modes, "ro"))
+		return
+	}
+	t.binds = append(t.binds, strings.TrimSuffix(source+":"+target+":"+strings.Join(modes, ","), ":"))
+}
+
+// filesDir is where a task has the shipped files.
+const filesDir = "local/files"
+
+// ship mounts a copy of a local file or directory read-only.
+func (t *taskBuilder) ship(source, target string) {
+	file := ShippedFile{Path: source, Name: uniqueSlug(source, 48)}
+	if !slices.Contains(t.job.Files, file) {
+		t.job.Files = append(t.job.Files, file)
+	}
+	t.shipsTo = append(t.shipsTo, t.task)
+	t.bind(filesDir+"/"+file.Name, target, "ro")
+}
+
+// shipFiles names the image of the shipped files after their content, so that a change restarts the
+// service, and adds it to the tasks that need it.
+func (b *jobBuilder) shipFiles() {
+	if len(b.job.Files) == 0 {
+		return
+	}
+	hash, err := b.Files.Hash(b.job.Files)
+	if err != nil {
+		b.fail(serviceKey(b.owner.Name, "volumes"), "ship the read-only files: %v", err)
+	}
+	b.job.FilesImage = "compose-files/" + dnsLabel(JobID(b.Project.Name, b.owner.Name)) + ":" + hash[:min(len(hash), 16)]
+	for _, task := range slices.Compact(b.shipsTo) {
+		task.block("artifact").put("source", "image://"+b.job.FilesImage).put("destination", filesDir)
+	}
+}

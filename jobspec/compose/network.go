@@ -1,0 +1,195 @@
+// This file translates networks, aliases, published ports and DNS settings.
+
+package compose
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/types"
+)
+
+const (
+	// MaxPorts limits the published ports of a service.
+	MaxPorts = 1024
+	// defaultBridge stands for Docker's default network, whose members have no names.
+	defaultBridge = "bridge"
+)
+
+func (b *jobBuilder) network(group *block, services []types.ServiceConfig) {
+	s := b.owner
+	for _, other := range services[1:] {
+		if len(other.Ports) > 0 {
+			b.fail(serviceKey(other.Name, "ports"), "the service shares the network of %q: publish its ports there", s.Name)
+		}
+		if other.Hostname != "" && other.Hostname != s.Hostname {
+			b.warn(serviceKey(other.Name, "hostname"), "has no effect, because the service shares the network of %q: set it there", s.Name)
+		}
+	}
+	switch s.NetworkMode {
+	case "host":
+		if len(s.Ports) > 0 {
+			b.warn(serviceKey(s.Name, "ports"), "has no effect with network_mode: host, where the container opens its ports itself: remove it")
+		}
+		return
+	case "none":
+		group.block("network").put("mode", "none").set("hostname", b.hostname())
+		return
+	case "", defaultBridge, "default":
+	default:
+		b.fail(serviceKey(s.Name, "network_mode"), "%q is not supported: use networks, host, none or service:NAME", s.NetworkMode)
+	}
+	network := group.block("network").put("mode", "bridge").set("hostname", b.hostname())
+	network.optionalBlock("dns").set("servers", s.DNS).set("searches", s.DNSSearch).set("options", s.DNSOpts)
+	if s.NetworkMode != "" {
+		network.block("attach", defaultBridge)
+	}
+	for _, key := range sortedKeys(s.Networks) {
+		n := b.Project.Networks[key]
+		network.block("attach", cmp.Or(n.Name, key)).set("aliases", b.aliases(s.Networks[key])).set("internal", n.Internal)
+	}
+	for _, link := range s.ExternalLinks {
+		if name, alias, found := strings.Cut(link, ":"); found && alias != name {
+			b.warn(serviceKey(s.Name, "external_links", link), "the alias has no effect: use the name %q, on a network that both projects join", name)
+		}
+	}
+	b.ports(network)
+}
+
+// hostname returns the host name of the job's containers. Unlike an alias, it cannot have underscores.
+func (b *jobBuilder) hostname() string {
+	name := strings.ReplaceAll(b.owner.Hostname, "_", "-")
+	if name != b.owner.Hostname {
+		b.warn(serviceKey(b.owner.Name, "hostname"), "the container's host name is %q, and other services still reach it as %q: use dashes to make them the same", name, b.owner.Hostname)
+	}
+	return name
+}
+
+// aliases returns the names of the job's service in one of its networks.
+func (b *jobBuilder) aliases(settings *types.ServiceNetworkConfig) (all []string) {
+	if b.oneOff != nil {
+		return nil
+	}
+	s := b.owner
+	settings = cmp.Or(settings, &types.ServiceNetworkConfig{})
+	names := []string{s.ContainerName, s.Hostname}
+	if settings.UseServiceNameAlias == nil || *settings.UseServiceNameAlias {
+		names = slices.Insert(names, 0, s.Name)
+	}
+	if s.ContainerName == "" {
+		names = append(names, b.job.ID+"-1")
+	}
+	for _, name := range slices.Concat(names, settings.Aliases, b.links[s.Name]) {
+		if name = strings.ToLower(name); name != "" && !slices.Contains(all, name) {
+			all = append(all, name)
+		}
+	}
+	return all
+}
+
+// publishedPort is an entry of ports, or two that differ only in their protocol.
+type publishedPort struct {
+	address      string
+	host, target int    // host is 0 for a dynamic port
+	protocol     string // "" for both
+}
+
+// publishedPorts returns the ports of a service that has a bridge network.
+func (t *translator) publishedPorts(s types.ServiceConfig) (all []publishedPort) {
+	if len(s.Ports) > MaxPorts {
+		t.fail(serviceKey(s.Name, "ports"), "%d ports exceed the limit of %d: use network_mode: host", len(s.Ports), MaxPorts)
+		return nil
+	}
+	seen := map[publishedPort]int{}
+	for _, p := range s.Ports {
+		at := serviceKey(s.Name, "ports", cmp.Or(p.Published, fmt.Sprint(p.Target)))
+		first, _, isRange := strings.Cut(p.Published, "-")
+		port := publishedPort{address: cmp.Or(p.HostIP, "0.0.0.0"), host: parsePort(first), target: int(p.Target)}
+		address, err := netip.ParseAddr(strings.Trim(port.address, "[]"))
+		switch {
+		case err != nil:
+			t.fail(at, "%q is not an IP address", p.HostIP)
+		case port.host == 0 && first != "" && first != "0":
+			t.fail(at, "%q is not a port number from 1 to 65535", p.Published)
+		case p.Protocol != "tcp" && p.Protocol != "udp" && p.Protocol != "":
+			t.fail(at, "protocol %q is not supported: use tcp or udp", p.Protocol)
+		case isRange && s.GetScale() > 1:
+			port.host = 0
+			t.warn(at, "the replicas get ports from the nodes' dynamic range instead of %s: see `cluster compose ps`", p.Published)
+		}
+		if port.address = address.String(); address.IsUnspecified() {
+			port.address = "0.0.0.0"
+		}
+		protocol := cmp.Or(p.Protocol, "tcp")
+		if i, found := seen[port]; !found {
+			seen[port], port.protocol = len(all), protocol
+			all = append(all, port)
+		} else if all[i].protocol != protocol {
+			all[i].protocol = ""
+		}
+	}
+	return all
+}
+
+func (b *jobBuilder) ports(network *block) {
+	used := map[string]int{}
+	for _, p := range b.publishedPorts(b.owner) {
+		label := fmt.Sprintf("%s%d", cmp.Or(p.protocol, "port"), p.target)
+		if used[label]++; used[label] > 1 {
+			label += fmt.Sprintf("_%d", used[label])
+		}
+		network.block("port", label).set("static", p.host).put("to", p.target).put("host_ip", p.address).set("protocol", p.protocol)
+		b.fixedPort = b.fixedPort || p.host != 0
+	}
+}
+
+// checkPortClashes reports ports that two services publish. They could run on different nodes, but
+// Compose refuses them, and a one-node cluster would start only one.
+func (t *translator) checkPortClashes(groups map[string][]types.ServiceConfig) {
+	type holder struct {
+		publishedPort
+		service string
+	}
+	holders := map[int][]holder{}
+	for _, name := range sortedKeys(groups) {
+		s := groups[name][0]
+		if s.NetworkMode == "host" || s.GetScale() == 0 || t.serviceExtension(s).node != "" || s.Deploy != nil && len(s.Deploy.Placement.Constraints) > 0 {
+			continue
+		}
+		for _, p := range t.publishedPorts(s) {
+			i := slices.IndexFunc(holders[p.host], func(h holder) bool {
+				return h.service != name && (h.address == p.address || h.address == "0.0.0.0" || p.address == "0.0.0.0") &&
+					(h.protocol == p.protocol || h.protocol == "" || p.protocol == "")
+			})
+			if i >= 0 {
+				t.fail(serviceKey(name, "ports", fmt.Sprint(p.host)), "service %q also publishes port %d: change one of them", holders[p.host][i].service, p.host)
+			} else if p.host != 0 {
+				holders[p.host] = append(holders[p.host], holder{p, name})
+			}
+		}
+	}
+}
+
+// resolver translates the network settings that belong to one container.
+func (t *taskBuilder) resolver() {
+	s := t.service
+	if t.owner.NetworkMode == "host" {
+		t.config.put("network_mode", "host").set("hostname", s.Hostname)
+		t.config.set("dns_servers", s.DNS).set("dns_search_domains", s.DNSSearch).set("dns_options", s.DNSOpts)
+	} else if s.Name != t.owner.Name && len(s.DNS)+len(s.DNSSearch)+len(s.DNSOpts) > 0 {
+		t.warn(t.key("dns"), "has no effect, because the service shares the network of %q: set it there", t.owner.Name)
+	}
+	hosts := s.ExtraHosts.AsList(":")
+	slices.Sort(hosts)
+	t.config.set("extra_hosts", hosts)
+	mac := s.MacAddress
+	for _, key := range sortedKeys(s.Networks) {
+		if settings := s.Networks[key]; settings != nil && t.oneOff == nil {
+			mac = cmp.Or(mac, settings.MacAddress)
+		}
+	}
+	t.config.set("mac_address", mac)
+}

@@ -1,0 +1,178 @@
+// This file decides what a bind mount becomes: a volume, shipped files, or a path on one node.
+
+package compose
+
+import (
+	"cmp"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/types"
+)
+
+// SeedFile is the name, inside its volume, of a single file that a service mounts writable.
+const SeedFile = "file"
+
+// isRelative reports whether a source is relative to the project directory.
+func isRelative(source string) bool { return !path.IsAbs(source) && !isInHome(source) }
+
+func isInHome(source string) bool { return source == "~" || strings.HasPrefix(source, "~/") }
+
+func isDockerSocket(source string) bool { return path.Base(source) == "docker.sock" }
+
+// holdsNoData reports whether a host path is the same on every node, or has no content to lose.
+func holdsNoData(source string) bool {
+	return source == "/etc/localtime" || source == "/etc/timezone" || path.Ext(source) == ".sock" || path.Ext(source) == ".socket" ||
+		slices.ContainsFunc([]string{"/run", "/var/run", "/proc", "/sys", "/lib/modules"}, func(dir string) bool { return contains(dir, source) })
+}
+
+// belongsToHost reports whether a path is part of the operating system, which a volume cannot replace.
+func belongsToHost(source string) bool {
+	return source == "/" || holdsNoData(source) ||
+		slices.ContainsFunc([]string{"/dev", "/etc", "/usr", "/lib", "/boot", "/var/log", "/var/lib/docker"}, func(dir string) bool { return contains(dir, source) })
+}
+
+// parent returns the directory that has the source, and false if there is none to go by.
+func parent(source string) (string, bool) {
+	return path.Dir(source), source != "/" && source != "." && source != "~" && path.Base(source) != ".."
+}
+
+// contains reports whether inner is dir or below it.
+func contains(dir, inner string) bool {
+	for more := true; more; inner, more = parent(inner) {
+		if inner == dir {
+			return true
+		}
+	}
+	return false
+}
+
+func overlaps(a, b string) bool { return contains(a, b) || contains(b, a) }
+
+func (t *translator) findWritablePaths() {
+	t.writable = map[string]bool{}
+	for _, s := range t.all {
+		for _, v := range s.Volumes {
+			if v = t.asBind(v); v.Type == types.VolumeTypeBind && !v.ReadOnly {
+				t.writable[path.Clean(v.Source)] = true
+			}
+		}
+	}
+}
+
+// volumeRoot returns the path whose volume holds the source, or "" if none does. A recorded decision
+// takes precedence. Otherwise it is the outermost writable mount, so that services that mount the
+// same files share them.
+func (t *translator) volumeRoot(source string) (root string) {
+	for at, more := source, true; more; at, more = parent(at) {
+		if t.Record.Paths[at].Storage == InVolume {
+			return at
+		}
+		if t.writable[at] && (isRelative(at) || t.PathsAsVolumes && !belongsToHost(at)) {
+			root = at
+		}
+	}
+	return root
+}
+
+func (t *taskBuilder) bindMount(at []string, m types.ServiceVolumeConfig) {
+	source := path.Clean(m.Source)
+	mustExist := m.Bind == nil || !bool(m.Bind.CreateHostPath)
+	switch root := t.volumeRoot(source); {
+	case len(source) > 1 && source[1] == ':' || strings.HasPrefix(source, `\\`):
+		t.fail(at, "%s is a Windows path, and nodes run Linux: use a relative path or a named volume", m.Source)
+	case root != "":
+		t.pathVolume(at, m, root, mustExist)
+	case isRelative(source):
+		t.readOnlyFiles(at, source, m.Target)
+	default:
+		t.hostPath(at, m)
+	}
+}
+
+// pathVolume mounts the volume that replaces root, or the part of it that the mount names.
+func (t *taskBuilder) pathVolume(at []string, m types.ServiceVolumeConfig, root string, mustExist bool) {
+	source, decided := path.Clean(m.Source), t.result.Record.Paths[root]
+	if decided.Storage != InVolume {
+		decided = Path{Storage: InVolume, Kind: t.Files.Kind(root), Volume: t.Project.Name + "_" + uniqueSlug(root, 48)}
+		t.result.Record.Paths[root] = decided
+	}
+	if mustExist && !decided.Seeded && isRelative(source) && t.Files.Kind(source) == Missing {
+		t.fail(at, "%s does not exist: create it, or set create_host_path", source)
+	}
+	subpath := ""
+	switch {
+	case decided.Kind == File:
+		subpath = SeedFile
+	case root == "." && source != root:
+		subpath = source
+	case source != root:
+		subpath = source[len(root)+1:]
+	}
+	t.warnOfSeparateVolumes(at, source, root)
+	t.addVolume(&Volume{Name: decided.Volume, Path: root})
+	t.mountVolume(decided.Volume, m, subpath)
+}
+
+// warnOfSeparateVolumes warns if a directory contains a path that is stored in another volume than
+// root's, unless the service mounts that too.
+func (t *taskBuilder) warnOfSeparateVolumes(at []string, source, root string) {
+	for _, inner := range sortedKeys(t.writable) {
+		if !contains(source, inner) || t.volumeRoot(inner) == root {
+			continue
+		}
+		if !slices.ContainsFunc(t.service.Volumes, func(v types.ServiceVolumeConfig) bool { return path.Clean(v.Source) == inner }) {
+			t.warn(at, "%s is stored in a separate volume, so this mount does not show what is written there: mount it too", inner)
+		}
+	}
+}
+
+func (t *taskBuilder) readOnlyFiles(at []string, source, target string) {
+	kind, before := t.Files.Kind(source), t.Record.Paths[source]
+	switch {
+	case kind == Missing && before.Kind != Missing:
+		t.fail(at, "%s does not exist here, but the deployed project has it: restore it, or remove the mount", source)
+	case kind == Missing:
+		t.warn(at, "%s does not exist, so an empty directory is mounted: create it if the service needs it", source)
+		t.bind("../alloc/empty", target, "ro")
+	default:
+		t.result.Record.Paths[source] = Path{Storage: Shipped, Kind: kind}
+		t.warnOfSeparateVolumes(at, source, "")
+		t.ship(source, target)
+	}
+}
+
+// hostPath mounts a path of the node. It ties the job to the project's node if some service writes there.
+func (t *taskBuilder) hostPath(at []string, m types.ServiceVolumeConfig) {
+	source := path.Clean(m.Source)
+	if isDockerSocket(source) {
+		t.job.DockerSocket = t.service.Name
+	}
+	holdsData := !m.ReadOnly
+	for other := range t.writable {
+		holdsData = holdsData || overlaps(other, source) && !holdsNoData(other) && !belongsToHost(source)
+	}
+	if holdsData && !holdsNoData(source) && !t.isGlobal() {
+		t.result.Record.Paths[source] = Path{Storage: OnHost}
+		if !slices.Contains(t.job.HostPaths, source) {
+			t.job.HostPaths = append(t.job.HostPaths, source)
+		}
+	} else if !belongsToHost(source) && !t.isGlobal() && t.serviceExtension(t.service).node == "" {
+		t.warn(at, "%s is read on whichever node runs the service: if only one node has it, add %s: { node: NAME }", source, extensionKey)
+	}
+	if isInHome(source) {
+		source = path.Join(t.Record.Home, source[1:])
+	}
+	var modes []string
+	if m.ReadOnly {
+		modes = append(modes, "ro")
+	}
+	options := cmp.Or(m.Bind, &types.ServiceVolumeBind{})
+	if !bool(options.CreateHostPath) || strings.Contains(source+m.Target, ":") {
+		mount := t.config.block("mount").put("type", "bind").put("source", source).put("target", m.Target).set("readonly", m.ReadOnly)
+		mount.optionalBlock("bind_options").set("propagation", options.Propagation)
+		return
+	}
+	t.bind(source, m.Target, append(modes, strings.Fields(options.SELinux+" "+options.Propagation)...)...)
+}

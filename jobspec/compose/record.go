@@ -1,0 +1,107 @@
+// This file defines what is remembered about a project between runs.
+
+package compose
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// recordFormat is the newest format of a Record that this version understands.
+const recordFormat = 1
+
+// Record holds the decisions about a project that later runs must keep, also after `down` and from
+// another checkout. It has no secrets.
+type Record struct {
+	Format int
+	Dir    string `json:",omitempty"` // where the project was last deployed from
+	Home   string `json:",omitempty"` // what ~ stands for in host paths
+
+	// Node has the project's host paths. It is zero until a service uses one.
+	Node     cluster.ID `json:",omitzero"`
+	NodeName string     `json:",omitempty"`
+
+	Paths   map[string]Path `json:",omitempty"` // by the source of a bind mount
+	Volumes []string        `json:",omitempty"` // those that the project created, and may delete
+
+	Images map[string]Image `json:",omitempty"` // by ImageName
+	Pushed []string         `json:",omitempty"` // the images that the project pushed
+
+	UseIngress bool                `json:",omitempty"` // see Input.UseIngress
+	Revisions  map[string]int      `json:",omitempty"` // by job ID; see MetaRevision
+	DependsOn  map[string][]string `json:",omitempty"` // job IDs, by job ID
+}
+
+// Path is what a bind mount became.
+type Path struct {
+	Storage Storage
+	Kind    FileKind `json:",omitempty"` // of the local path, at the time of the decision
+	Volume  string   `json:",omitempty"`
+
+	// Seeded is set once the volume has its initial content. Hash and Stamp identify that content,
+	// exactly and by file sizes and times.
+	Seeded bool   `json:",omitempty"`
+	Hash   string `json:",omitempty"`
+	Stamp  string `json:",omitempty"`
+}
+
+// Storage is where the files of a bind mount are.
+type Storage string
+
+// The kinds of storage.
+const (
+	InVolume Storage = "volume"
+	Shipped  Storage = "shipped" // in a pushed image
+	OnHost   Storage = "host"
+)
+
+// Image is an image name, resolved at some time.
+type Image struct {
+	Reference string   // what the job uses
+	Content   string   `json:",omitempty"` // identifies a pushed image, which Reference names by its tag
+	Volumes   []string `json:",omitempty"` // the image's VOLUME paths
+	Ports     []string `json:",omitempty"` // its EXPOSE ports, such as 80/tcp
+}
+
+// ImageName returns the service's image, or else the name that Compose gives to its build.
+func ImageName(project string, s types.ServiceConfig) string {
+	if s.Image != "" {
+		return s.Image
+	}
+	return dnsLabel(project + "-" + s.Name)
+}
+
+// RecordPath returns the path of the variable that stores a project's record.
+func RecordPath(project string) string { return "compose/" + cluster.VariablePath(project) }
+
+// DecodeRecord parses the JSON of a record.
+func DecodeRecord(text string) (Record, error) {
+	var r Record
+	if err := json.Unmarshal([]byte(text), &r); err != nil {
+		return r, err
+	}
+	if r.Format > recordFormat {
+		return r, fmt.Errorf("a newer version wrote it (format %d): upgrade this CLI", r.Format)
+	}
+	return r.Clone(), nil
+}
+
+// Clone returns a copy that can be modified, and has no nil map.
+func (r Record) Clone() Record {
+	r.Format = recordFormat
+	r.Paths, r.Images, r.Revisions, r.DependsOn = cloneMap(r.Paths), cloneMap(r.Images), cloneMap(r.Revisions), cloneMap(r.DependsOn)
+	r.Volumes, r.Pushed = slices.Clone(r.Volumes), slices.Clone(r.Pushed)
+	return r
+}
+
+func cloneMap[V any](m map[string]V) map[string]V {
+	clone := make(map[string]V, len(m))
+	maps.Copy(clone, m)
+	return clone
+}

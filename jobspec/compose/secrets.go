@@ -1,0 +1,146 @@
+// This file keeps secret values out of jobs: environment values, arguments, secrets and configs go
+// into the job's variable.
+
+package compose
+
+import (
+	"cmp"
+	"encoding/base64"
+	"fmt"
+	"path"
+	"regexp"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/compose-spec/compose-go/v2/types"
+	"golang.org/x/text/unicode/norm"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// secretBlock is the name of the secret block that reads the job's variable.
+const secretBlock = "compose"
+
+// itemKey matches the keys that ${secret.NAME.KEY} can refer to.
+var itemKey = regexp.MustCompile(`^\w[\w-]*(\.\w[\w-]*)*$`)
+
+// VariablePath returns the path of a job's variable, which its tasks may read without a policy.
+func VariablePath(jobID string) string { return "nomad/jobs/" + cluster.VariablePath(jobID) }
+
+// externalPrefix starts the keys of the items that the user stores.
+const externalPrefix = "external."
+
+// IsExternalItem reports whether the key is that of an external secret or config.
+func IsExternalItem(key string) bool { return strings.HasPrefix(key, externalPrefix) }
+
+// addItem stores a value in the job's variable, and returns its key.
+func (t *taskBuilder) addItem(key string, item Item) string {
+	if t.service.Name != t.owner.Name && !item.External {
+		key = t.service.Name + "." + key
+	}
+	if !itemKey.MatchString(key) {
+		key = "item." + uniqueSlug(key, 40)
+	}
+	if item.External {
+		key = externalPrefix + key
+	}
+	t.job.Items[key] = item
+	return key
+}
+
+// value returns the expression for a value: the value itself if the Compose files contain it
+// literally, and otherwise a reference to an item. An item is also the only way to keep a node from
+// expanding ${…}, and HCL from normalizing Unicode.
+func (t *taskBuilder) value(literal bool, key, value string) expression {
+	if value == "" || literal && !strings.Contains(value, "${") && norm.NFC.IsNormalString(value) {
+		return quote(value)
+	}
+	if !utf8.ValidString(value) {
+		t.fail(t.key(), "the value of %s is not UTF-8: save its file as UTF-8", key)
+	}
+	t.usesSecret = true
+	return reference("secret." + secretBlock + "." + t.addItem(key, Item{Value: value}))
+}
+
+// arguments translates the words of a command line.
+func (t *taskBuilder) arguments(key string, words []string) (all []expression) {
+	for i, word := range words {
+		all = append(all, t.value(t.Literals[word], key+".arg"+strconv.Itoa(i), word))
+	}
+	return all
+}
+
+func (t *taskBuilder) environment() {
+	env := map[string]expression{}
+	for _, name := range sortedKeys(t.service.Environment) {
+		if value := t.service.Environment[name]; value != nil {
+			env[name] = t.value(t.Literals[name+"="+*value], name, *value)
+		}
+	}
+	if len(env) > 0 {
+		t.task.blocks = append(t.task.blocks, attributeAsBlock("env", env))
+	}
+}
+
+// secretFiles mounts the service's secrets, and those of its configs that are not local files.
+func (t *taskBuilder) secretFiles() {
+	for _, use := range t.service.Secrets {
+		target := cmp.Or(use.Target, use.Source)
+		if !path.IsAbs(target) {
+			target = path.Join("/run/secrets", target)
+		}
+		t.secretFile("secrets", types.FileReferenceConfig(use), types.FileObjectConfig(t.Project.Secrets[use.Source]), target)
+	}
+	for _, use := range t.service.Configs {
+		source, target := t.Project.Configs[use.Source], path.Join("/", cmp.Or(use.Target, use.Source))
+		if source.File == "" || use.Mode != nil || use.UID+use.GID != "" {
+			t.secretFile("configs", types.FileReferenceConfig(use), types.FileObjectConfig(source), target)
+		} else if t.Files.Kind(source.File) == Missing {
+			t.fail([]string{"configs", use.Source, "file"}, "%s does not exist: create it", source.File)
+		} else {
+			t.ship(source.File, target)
+		}
+	}
+}
+
+// secretFile renders a secret or config from the job's variable, and mounts it read-only.
+func (t *taskBuilder) secretFile(section string, use types.FileReferenceConfig, source types.FileObjectConfig, target string) {
+	at := []string{section, use.Source}
+	item := Item{Value: source.Content, File: source.File, External: bool(source.External)}
+	switch {
+	case source.File != "":
+		content, err := t.Files.Read(source.File)
+		if err != nil {
+			t.fail(append(at, "file"), "%v", err)
+		}
+		item.Value = string(content)
+	case source.Environment != "":
+		value, set := t.Project.Environment[source.Environment]
+		if !set && source.Content == "" {
+			t.fail(append(at, "environment"), "the environment variable %s is not set: export it, or add it to .env", source.Environment)
+		}
+		item.Value = cmp.Or(source.Content, value)
+	}
+	decode := ""
+	if !utf8.ValidString(item.Value) || strings.ContainsRune(item.Value, 0) {
+		item, decode = Item{Value: base64.StdEncoding.EncodeToString([]byte(item.Value)), File: item.File, Base64: true}, " | base64Decode"
+	}
+	key := t.addItem(section+"."+use.Source, item)
+	file := "secrets/" + uniqueSlug(target, 40)
+	template := t.task.block("template").put("destination", file).put("change_mode", "noop")
+	template.put("data", fmt.Sprintf("{{ with nomadVar `%s` }}{{ (index . `%s`).Value%s }}{{ end }}", t.job.Variable, key, decode))
+	mode := types.FileMode(0o444)
+	if use.Mode != nil {
+		mode = *use.Mode
+	}
+	template.put("perms", fmt.Sprintf("%04o", uint32(mode)))
+	for _, owner := range [][2]string{{"uid", use.UID}, {"gid", use.GID}} {
+		if id, err := strconv.ParseUint(owner[1], 10, 31); err == nil {
+			template.put(owner[0], id)
+		} else if owner[1] != "" {
+			t.fail(t.key(section, use.Source), "%s %q is not a number: use the numeric ID", owner[0], owner[1])
+		}
+	}
+	t.bind(file, target, "ro")
+}
