@@ -1,0 +1,126 @@
+package composeplan
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/jobspec/compose"
+	"github.com/cluster/cluster/server/api"
+)
+
+func ids(jobs []*compose.Job) (all []string) {
+	for _, j := range jobs {
+		all = append(all, j.ID)
+	}
+	return all
+}
+
+func TestJobsThatShareDataShareANode(t *testing.T) {
+	var got []string
+	for _, g := range NodeGroups([]*compose.Job{
+		{ID: "a", Volumes: []string{"x"}}, {ID: "b", Volumes: []string{"y"}}, {ID: "free"}, {ID: "alone", Volumes: []string{"z"}},
+		{ID: "both", Volumes: []string{"x", "y"}, HostPaths: []string{"/1"}}, {ID: "path", HostPaths: []string{"/2"}},
+	}) {
+		got = append(got, fmt.Sprint(ids(g.Jobs), g.Volumes, g.HostPaths))
+	}
+	if want := []string{"[alone] [z] false", "[a b both path] [x y] true"}; !slices.Equal(got, want) {
+		t.Errorf("got %q", got)
+	}
+}
+
+func TestSelectAddsDependencies(t *testing.T) {
+	r := &compose.Result{Jobs: []*compose.Job{{ID: "db", Services: []string{"db", "agent"}}, {ID: "other", Services: []string{"other"}},
+		{ID: "web", Services: []string{"web"}, DependsOn: []compose.Dependency{{Service: "agent"}}}}}
+	if got := fmt.Sprint(ids(Select(r, []string{"web"}, true)), ids(Select(r, []string{"web"}, false)), ids(Select(r, nil, false))); got != "[db web] [web] [db other web]" {
+		t.Error(got)
+	}
+}
+
+func TestDependentsStopFirst(t *testing.T) {
+	got := StopOrder([]string{"db", "api", "web", "x", "y"}, map[string][]string{"web": {"api"}, "api": {"db", "gone"}, "x": {"y"}, "y": {"x"}})
+	if fmt.Sprint(got) != "[[web] [api] [db] [x y]]" {
+		t.Error(got)
+	}
+}
+
+func TestAssess(t *testing.T) {
+	running := Container{Name: "c", State: Running}
+	with := func(state, health string, code, restarts int) Container {
+		return Container{Name: "c", State: state, Health: health, ExitCode: code, Restarts: restarts}
+	}
+	for _, c := range []struct {
+		second     Container // beside one that runs
+		deployment string
+		want       Progress
+	}{
+		{running, "", Progress{Started: true, Healthy: true}},
+		{running, cluster.DeploymentRunning, Progress{Started: true}},
+		{running, cluster.DeploymentFailed, Progress{Started: true, Failure: "the deployment failed: "}},
+		{with(Created, "", 0, 0), "", Progress{}},
+		{with(Running, Starting, 0, 0), "", Progress{Started: true}},
+		{with(Running, Unhealthy, 0, 0), "", Progress{Started: true, Failure: "c is unhealthy"}},
+		{with(Exited, "", 0, 0), "", Progress{Started: true, Healthy: true}},
+		{with(Exited, "", 3, 0), "", Progress{Started: true, Failure: "c exited with code 3"}},
+		{with(Exited, "", exitNotStarted, 0), "", Progress{Failure: "c could not start"}},
+		{with(Restarting, "", 1, CrashLoopRestarts-1), "", Progress{Started: true}},
+		{with(Restarting, "", 1, CrashLoopRestarts), "", Progress{Started: true, Failure: "c keeps exiting with code 1"}},
+	} {
+		var d *cluster.Deployment
+		if c.deployment != "" {
+			d = &cluster.Deployment{Status: c.deployment}
+		}
+		if got := Assess([]Container{running, c.second}, 2, d, nil); got != c.want {
+			t.Errorf("%+v: got %+v, want %+v", c.second, got, c.want)
+		}
+	}
+	if got := Assess([]Container{running}, 2, nil, nil); got != (Progress{}) {
+		t.Errorf("with a missing replica: %+v", got)
+	}
+	if got := Assess([]Container{with(Exited, "", 0, 0)}, 1, nil, nil); !got.Meets(types.ServiceConditionCompletedSuccessfully) {
+		t.Errorf("after exit code 0: %+v", got)
+	}
+	if got := Assess([]Container{with(Running, "", 0, 50)}, 1, nil, map[cluster.ID]int{{}: 50}); got.Failure != "" {
+		t.Errorf("earlier restarts count: %+v", got)
+	}
+}
+
+func TestLatestHidesReplacedAndSurplusAllocations(t *testing.T) {
+	job := &cluster.Job{Version: 2, TaskGroups: []cluster.TaskGroup{{Count: 2}}}
+	var allocs []api.AllocListStub
+	add := func(index int, version uint64, status cluster.ClientStatus) {
+		allocs = append(allocs, api.AllocListStub{AllocFields: api.AllocFields{ID: cluster.ID{byte(len(allocs) + 1)}, CreateIndex: uint64(len(allocs) + 1),
+			Name: fmt.Sprintf("j.g[%d]", index), JobVersion: version, DesiredStatus: cluster.DesiredRun, ClientStatus: status}})
+	}
+	add(0, 1, cluster.ClientComplete)
+	add(1, 1, cluster.ClientRunning)
+	add(2, 1, cluster.ClientComplete)
+	add(0, 2, cluster.ClientFailed)
+	add(1, 2, cluster.ClientPending)
+	indexes := func(list []api.AllocListStub) (all []uint64) {
+		for _, a := range list {
+			all = append(all, a.CreateIndex)
+		}
+		return all
+	}
+	if got := fmt.Sprint(indexes(Latest(job, allocs)), indexes(Current(job, allocs))); got != "[4 2 5] [4 5]" {
+		t.Error(got)
+	}
+}
+
+func TestBuildArgumentValuesStayOffTheCommandLine(t *testing.T) {
+	s := types.ServiceConfig{Name: "web"}
+	s.Build = &types.BuildConfig{Context: "/src", Dockerfile: "docker/File", Target: "prod", Args: types.NewMappingWithEquals([]string{"TOKEN=secret", "PATH=/x", "UNSET"})}
+	args, env := BuildArguments(&types.Project{Name: "shop"}, s, "linux/arm64")
+	want := "build --tag shop-web --file /src/docker/File --platform linux/arm64 --target prod --build-arg PATH=/x --build-arg TOKEN -- /src"
+	if strings.Join(args, " ") != want || !slices.Equal(env, []string{"TOKEN=secret"}) {
+		t.Errorf("got %q with %q", args, env)
+	}
+	if name := BuiltImageName("shop", "host:5000/web:1", nil); !strings.HasPrefix(name, "host:5000/web:build-") || name == BuiltImageName("other", "host:5000/web:1", nil) {
+		t.Error(name)
+	}
+}
