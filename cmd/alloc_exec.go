@@ -120,16 +120,29 @@ var errDisconnected = errors.New("disconnected: the command was terminated")
 // execInteractive runs a command in a task, attached to the user's standard streams. The error
 // carries the command's exit status.
 func (c *cmdContext) execInteractive(client *api.Client, e api.Exec, q api.Query) error {
+	return c.execAttached(client, e, q, execStreams{stdin: c.Bool("i") || c.Bool("it"), terminal: c.Bool("t") || c.Bool("it"), autoTerminal: !c.IsSet("t"), escape: c.String("e")})
+}
+
+// execStreams says how a command is attached to the user's standard streams.
+type execStreams struct {
+	stdin        bool
+	terminal     bool // allocate a pseudo-terminal
+	autoTerminal bool // allocate one if the streams are a terminal
+	escape       string
+}
+
+// execAttached is execInteractive with explicit settings instead of execFlags.
+func (c *cmdContext) execAttached(client *api.Client, e api.Exec, q api.Query, streams execStreams) error {
 	ctx, cancel := context.WithCancelCause(c.ctx())
 	defer cancel(nil)
 	e.Stdout, e.Stderr = c.app.stdout, c.app.stderr
-	if c.Bool("i") || c.Bool("it") {
+	if streams.stdin {
 		e.Stdin = c.app.stdin
 	}
 	stdin, stdinIsTerminal := terminalFile(c.app.stdin)
 	_, stdoutIsTerminal := terminalFile(c.app.stdout)
 	size, hasSize := c.app.terminal()
-	if c.Bool("t") || c.Bool("it") || !c.IsSet("t") && stdinIsTerminal && stdoutIsTerminal && e.Stdin != nil {
+	if streams.terminal || streams.autoTerminal && stdinIsTerminal && stdoutIsTerminal && e.Stdin != nil {
 		sizes := make(chan cluster.TerminalSize, 1)
 		e.Terminal = sizes
 		if hasSize {
@@ -140,7 +153,7 @@ func (c *cmdContext) execInteractive(client *api.Client, e api.Exec, q api.Query
 			defer cancel(nil)
 		}
 		if stdinIsTerminal && e.Stdin != nil {
-			escape, err := parseEscapeChar(c.String("e"))
+			escape, err := parseEscapeChar(streams.escape)
 			if err != nil {
 				return err
 			}

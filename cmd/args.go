@@ -53,7 +53,7 @@ func parseCommandLine(commands []*cli.Command, args []string) (commandLine, erro
 			subcommands = command.Subcommands
 		default:
 			arguments = append(arguments, word)
-			if last := line.path[len(line.path)-1]; strings.HasSuffix(last.ArgsUsage, trailingCommandArgs) && len(arguments) > 1 && !strings.Contains(word, "=") {
+			if line.passesThrough(arguments) {
 				arguments = append(arguments, args[i+1:]...)
 				i = len(args)
 			}
@@ -68,6 +68,16 @@ func parseCommandLine(commands []*cli.Command, args []string) (commandLine, erro
 	}
 	line.argv = append(append(append(line.argv, flags...), "--"), arguments...)
 	return line, line.checkFlags(flags)
+}
+
+// passesThrough reports whether the words after these arguments are another command line, whose flags
+// are not ours. As in Docker Compose, that line starts right after a service's name.
+func (l commandLine) passesThrough(arguments []string) bool {
+	usage := l.path[len(l.path)-1].ArgsUsage
+	if l.path[0].Name == composeCommandName {
+		return strings.Contains(usage, trailingCommandArgs)
+	}
+	return strings.HasSuffix(usage, trailingCommandArgs) && len(arguments) > 1 && !strings.Contains(arguments[len(arguments)-1], "=")
 }
 
 func isHelpFlag(word string) bool {
@@ -99,6 +109,9 @@ func (l commandLine) aliases() (names []string) {
 // the number of additional words consumed.
 func (l commandLine) parseFlag(commands []*cli.Command, args []string) (word string, took int, err error) {
 	name, value, hasValue := strings.Cut(strings.TrimPrefix(args[0][1:], "-"), "=")
+	if name == "f" && len(l.path) == 1 && l.path[0].Name == composeCommandName { // after `logs`, it is -follow
+		name = "file"
+	}
 	known := l.allowedFlags(commands)
 	f := findFlag(known, name)
 	if f == nil {

@@ -64,7 +64,7 @@ func walkLeafCommands(commands []*cli.Command, path []string, visit func(path []
 func TestFlagOrder(t *testing.T) {
 	commands := newSession(t).app(io.Discard, io.Discard).commands(nil)
 	walkLeafCommands(commands, nil, func(path []string, c *cli.Command) {
-		if strings.HasSuffix(c.ArgsUsage, trailingCommandArgs) {
+		if strings.Contains(c.ArgsUsage, trailingCommandArgs) {
 			return // flags after its arguments belong to the child command
 		}
 		for _, f := range c.Flags {
@@ -96,7 +96,7 @@ func TestHelp(t *testing.T) {
 	walkLeafCommands(commands, nil, func(path []string, c *cli.Command) {
 		for _, flag := range []string{"-h", "--help"} {
 			words := []string{"some", "argument", flag}
-			if strings.HasSuffix(c.ArgsUsage, trailingCommandArgs) {
+			if strings.Contains(c.ArgsUsage, trailingCommandArgs) {
 				words = words[2:]
 			}
 			out, status := s.run(append(slices.Clone(path), words...)...)
@@ -134,7 +134,7 @@ func TestEveryCommandRejectsExtraArguments(t *testing.T) {
 	s := newSession(t)
 	s.agent = func(context.Context, agent.Start) error { return nil }
 	walkLeafCommands(s.app(io.Discard, io.Discard).commands(nil), nil, func(path []string, c *cli.Command) {
-		if strings.HasSuffix(c.ArgsUsage, "…") { // it accepts any number
+		if strings.HasSuffix(strings.TrimSuffix(c.ArgsUsage, "]"), "…") { // it accepts any number
 			return
 		}
 		want := exitcode.Error
@@ -152,6 +152,20 @@ func TestClosestMatch(t *testing.T) {
 	for input, want := range map[string]string{"stauts": "status", "stp": "stop", "rn": "run", "xyz": "", "": "", "inspct": "inspect", strings.Repeat("s", 1000): "", "rnu": "run", "var": "", "acl": "", "volume": "", "fs": "", "monitor": ""} {
 		if got := closestMatch(input, words); got != want {
 			t.Errorf("closestMatch(%q) is %q, want %q", input, got, want)
+		}
+	}
+}
+
+// As in Docker Compose, -f before the subcommand names a file, and a command line starts after the service.
+func TestComposeFlagsAreReadAsComposeDoes(t *testing.T) {
+	commands := newSession(t).app(io.Discard, io.Discard).commands(nil)
+	for args, want := range map[string]string{
+		"compose -f a.yaml logs -f web":     "compose logs -file=a.yaml -f -- web",
+		"compose -p shop run -T web --help": "compose run -p=shop -T -- web --help",
+		"compose exec web ls -l":            "compose exec -- web ls -l",
+	} {
+		if line, err := parseCommandLine(commands, strings.Fields(args)); err != nil || strings.Join(line.argv, " ") != want {
+			t.Errorf("%s: got %q, %v", args, line.argv, err)
 		}
 	}
 }

@@ -24,6 +24,7 @@ func (app *application) commands(args []string) []*cli.Command {
 			app.allocStatus("status"), app.allocLogs("logs"), app.allocExec("exec"), app.allocFS(), app.allocSignal(), app.allocChecks(), app.allocStop(), app.allocRestart()),
 		parentCommand("node", "inspect, drain and manage nodes", app.nodeStatus("status"), app.nodeConfig(), app.nodeDrain("drain"), app.nodeEligibility(), app.nodePool(),
 			parentCommand("meta", "manage node metadata", app.nodeMetaRead(), app.nodeMetaApply())),
+		app.composeCommand(),
 		app.events(),
 		app.monitorCommand(),
 		app.top(),
@@ -86,7 +87,7 @@ type commandGroup struct {
 
 // commandGroups sorts the visible top-level commands by purpose, for `cluster -h` and the reference.
 var commandGroups = []commandGroup{
-	{"Workload Commands", []string{"job", "alloc", "deployment", "eval", "wait"}},
+	{"Workload Commands", []string{"job", "compose", "alloc", "deployment", "eval", "wait"}},
 	{"Data Commands", []string{"var", "volume", "image"}},
 	{"Networking Commands", []string{"service", "ingress"}},
 	{"Monitoring Commands", []string{"status", "top", "events", "monitor", "doctor", "ui"}},

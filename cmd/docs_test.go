@@ -13,8 +13,6 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/agent/config"
-	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/cmd/internal/exitcode"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/jobspec"
 )
@@ -123,51 +121,25 @@ func TestConfigExample(t *testing.T) {
 	}
 }
 
-// TestComposePage checks that the page's job has the services of its Compose file and runs on any
-// Docker node without warnings.
+// TestComposePage checks that the page's job is what its Compose file is converted to.
 func TestComposePage(t *testing.T) {
 	const page = "docs/getting-started/coming-from-compose.md"
-	var services []string
-	var job string
+	var project, job string
 	for _, block := range codeBlocks(page, readRepoFile(t, page)) {
 		switch {
 		case block.language == "yaml":
-			text, _, _ := strings.Cut(block.text, "\nvolumes:")
-			for _, service := range regexp.MustCompile(`(?m)^  (\w+):$`).FindAllStringSubmatch(text, -1) {
-				services = append(services, service[1])
-			}
+			project = block.text
 		case jobBlock.MatchString(block.text):
 			job = block.text
 		}
 	}
-	file := filepath.Join(t.TempDir(), "shop.hcl")
-	if err := os.WriteFile(file, []byte(job), 0o600); err != nil {
-		t.Fatal(err)
+	s, dir := newSession(t), t.TempDir()
+	s.stdin = project
+	if out, status := s.run("compose", "-f", "-", "convert", "-o", dir); status != 0 || strings.Contains(out, "arning") {
+		t.Fatalf("convert ends with %d:\n%s", status, out)
 	}
-	t.Setenv("CLUSTER_VAR_db_password", "secret")
-	s := newSession(t)
-	for _, node := range s.fake.nodes {
-		node.Drivers["docker"] = cluster.DriverState{Detected: true, Healthy: true}
-		node.Attributes["driver.docker."+cluster.AttributeVolumes] = "1"
-		cluster.HostVolume{Name: "shop-db", Path: "/srv/db"}.SetAttribute(node.Attributes)
-	}
-	if out, status := s.run("job", "validate", file); status != 0 || out != "Job validation successful\n" {
-		t.Errorf("validate ends with %d:\n%s", status, out)
-	}
-	if out, status := s.run("job", "plan", file); status != exitcode.PlanChanges || !strings.Contains(out, "- All tasks successfully allocated.\n") || strings.Contains(out, "arning") {
-		t.Errorf("plan ends with %d:\n%s", status, out)
-	}
-	if out, status := s.run("job", "run", "-detach", file); status != 0 {
-		t.Fatalf("run ends with %d:\n%s", status, out)
-	}
-	var groups []string
-	for _, versions := range s.fake.jobs {
-		for _, group := range versions[0].TaskGroups {
-			groups = append(groups, group.Name)
-		}
-	}
-	if len(groups) != 4 || !slices.Equal(groups, services) {
-		t.Errorf("the services are %q and the groups %q", services, groups)
+	if got, err := os.ReadFile(filepath.Join(dir, "shop-db.nomad.hcl")); err != nil || strings.TrimSpace(string(got)) != strings.TrimSpace(job) {
+		t.Errorf("the page's job differs from this one (%v):\n%s", err, got)
 	}
 }
 

@@ -86,6 +86,7 @@ type jobLogStreamer struct {
 	streams     []logStream
 	out         *output
 	notes       io.Writer
+	prefix      func(api.AllocListStub) string // of each line; nil selects the allocation's name
 
 	merger *logMerger // set when following; if nil, logs are printed one after another
 }
@@ -162,6 +163,11 @@ func (l *jobLogStreamer) follow(ctx context.Context) error {
 	defer writer.Wait()
 	defer l.merger.close()
 	writer.Go(l.merger.run)
+	return l.feedMerger(ctx)
+}
+
+// feedMerger is follow for a merger that the caller runs.
+func (l *jobLogStreamer) feedMerger(ctx context.Context) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	var readers sync.WaitGroup
@@ -239,6 +245,9 @@ func (l *jobLogStreamer) read(ctx context.Context, stub api.AllocListStub, numbe
 		}
 		for k, stream := range l.streams {
 			to := &prefixWriter{label: l.out.Paint(labelColors[number%len(labelColors)], label) + " | "}
+			if l.prefix != nil {
+				to.label = l.prefix(stub)
+			}
 			reader := &logReader{client: l.client, alloc: a, task: task, stream: stream.name, to: to, notes: l.notes, tail: l.tail, bytes: -1}
 			to.emit = func(lines []byte) error {
 				_, err := stream.to.Write(lines)

@@ -40,6 +40,9 @@ func (app *application) jobPlan(name string) *cli.Command {
 
 func planJob(c *cmdContext) error {
 	file, err := readJobFile(c, c.Args().First())
+	if project, ok := errors.AsType[composeFileError](err); ok {
+		return c.planComposeFile(project.options)
+	}
 	if err != nil {
 		return err
 	}

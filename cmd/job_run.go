@@ -41,7 +41,8 @@ func (app *application) jobRun(name string) *cli.Command {
 	return app.newCommand(commandSpec{
 		name: name, short: "submit a job and monitor it until it is healthy, complete or failed", args: "FILE|URL|-", minArgs: 1, maxArgs: 1,
 		long: "The command monitors a service job until its deployment succeeds, a batch job until it\n" +
-			"completes, and a system job until it runs on every eligible node.\n\n" +
+			"completes, and a system job until it runs on every eligible node. A Compose file is deployed as\n" +
+			"by `cluster compose up`.\n\n" +
 			"Exit status: 0 success, 1 error, 2 not placed or failed, 130 interrupted (the job continues).",
 		example: "cluster job run web.hcl\ncluster job run -var count=3 -detach web.hcl\ncluster job run -check-index 42 web.hcl\ncluster job run -create-volumes db.hcl\ncluster job run -var-file - web.hcl < secrets.hcl",
 		flags: append(jobFileFlags(), detachFlag(), verboseFlag(),
@@ -58,6 +59,10 @@ func (app *application) jobRun(name string) *cli.Command {
 
 func runJob(c *cmdContext) error {
 	file, err := readJobFile(c, c.Args().First())
+	if project, ok := errors.AsType[composeFileError](err); ok {
+		_, err = c.composeUp(project.options, false)
+		return err
+	}
 	if err != nil {
 		return err
 	}
@@ -196,6 +201,9 @@ func (app *application) jobValidate(name string) *cli.Command {
 		example: "cluster job validate web.hcl", flags: jobFileFlags(),
 		run: func(c *cmdContext) error {
 			file, err := readJobFile(c, c.Args().First())
+			if project, ok := errors.AsType[composeFileError](err); ok {
+				return c.validateComposeFile(project.options)
+			}
 			if err != nil {
 				return err
 			}
@@ -305,6 +313,9 @@ func readJobFile(c *cmdContext, name string) (jobFile, error) {
 	text, shown, err := readSource(c, name)
 	if err != nil {
 		return jobFile{}, fmt.Errorf("read job file: %w", err)
+	}
+	if c.isComposeFile(name, text) {
+		return jobFile{}, c.newComposeFileError(name, text)
 	}
 	file := jobFile{check: c.app.checkDriverConfigs}
 	if c.Bool("json") {

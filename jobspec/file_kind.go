@@ -130,9 +130,8 @@ func kindOfHCL(all []string) string {
 
 // wrongKindAdvice says what to do with each kind of file that was passed as a job file.
 var wrongKindAdvice = map[string]string{
-	KindAgent: "pass it to `cluster agent -config`",
-	KindCompose: "convert each service to a group with a \"docker\" task; `cluster job init` writes an example, and " +
-		"https://github.com/cluster/cluster/blob/main/docs/getting-started/coming-from-compose.md compares a job with its Compose file",
+	KindAgent:      "pass it to `cluster agent -config`",
+	KindCompose:    "deploy it with `cluster compose up`, or write job files with `cluster compose convert`",
 	KindKubernetes: "convert each Deployment to a job with a \"docker\" task; `cluster job init` writes an example",
 	KindDockerfile: "build the image and reference it in a job; `cluster job init` writes an example",
 	KindPage:       "use the URL of the raw file",

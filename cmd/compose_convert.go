@@ -1,0 +1,237 @@
+// This file implements `cluster compose convert`, and Compose files as arguments of the job commands.
+
+package cmd
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/cluster/cluster/agent"
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/composefile"
+	"github.com/cluster/cluster/cmd/internal/composeplan"
+	"github.com/cluster/cluster/cmd/internal/exitcode"
+	"github.com/cluster/cluster/cmd/internal/filetree"
+	"github.com/cluster/cluster/jobspec"
+	"github.com/cluster/cluster/jobspec/compose"
+)
+
+const composeJobSuffix = ".nomad.hcl"
+
+func (app *application) composeConvert() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "convert", short: "write a project as job files, one for each service", args: "[SERVICE…]", maxArgs: -1, noAgent: true,
+		long: "Needs no agent. The job files contain no secret values. The command prints the commands that\n" +
+			"store those, create the volumes, push the read-only files and run the jobs in order.\n" +
+			"Without --output, it prints the jobs, and those commands go to standard error.",
+		example: "cluster compose convert -o jobs/\ncluster compose convert web",
+		flags: composeFlags(append([]cli.Flag{
+			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "write NAME" + composeJobSuffix + " files into `DIR`"},
+			&cli.BoolFlag{Name: "force", Usage: "overwrite job files that differ"},
+		}, translationFlags()...)...),
+		run: convertProject,
+	})
+}
+
+// translateOffline reads and translates a project without a cluster.
+func (c *cmdContext) translateOffline(o composefile.Options) (*composeProject, *compose.Result, []*compose.Job, error) {
+	p, err := c.loadProject(o)
+	if err != nil {
+		return nil, nil, nil, err
+	}
+	for _, text := range p.source.Warnings {
+		p.warnOnce(text)
+	}
+	result := compose.Translate(p.input())
+	jobs := composeplan.Select(result, o.Services, false)
+	if len(jobs) == 0 {
+		return nil, nil, nil, errNoServices(p.name)
+	}
+	_, err = p.checkTranslation(result, jobs)
+	return p, result, jobs, err
+}
+
+func errNoServices(project string) error {
+	return fmt.Errorf("project %q has no enabled service: add one, or activate a profile with --profile", project)
+}
+
+func convertProject(c *cmdContext) error {
+	p, result, jobs, err := c.translateOffline(c.composeOptions(c.Args().Slice()...))
+	if err != nil {
+		return err
+	}
+	dir := c.String("output")
+	if dir == "" {
+		for _, j := range jobs {
+			fmt.Fprintf(c.app.stdout, "# %s\n%s\n", j.ID+composeJobSuffix, j.HCL)
+		}
+		c.out.Out = c.app.stderr
+	} else if err := p.writeJobs(dir, jobs); err != nil {
+		return fmt.Errorf("write job files: %w", err)
+	}
+	c.out.Line("# To deploy the jobs, run these commands:")
+	for _, line := range p.setupCommands(result, jobs, dir) {
+		c.out.Line("%s", line)
+	}
+	return nil
+}
+
+// writeJobs writes the job files, and the archives of their read-only files.
+func (p *composeProject) writeJobs(dir string, jobs []*compose.Job) error {
+	for _, j := range jobs {
+		file := filepath.Join(dir, j.ID+composeJobSuffix)
+		if old, err := os.ReadFile(file); err == nil && !bytes.Equal(old, j.HCL) && !p.Bool("force") {
+			return fmt.Errorf("%s exists and differs, so nothing was written: pass --force to overwrite it", file)
+		}
+	}
+	if err := os.MkdirAll(dir, 0o777); err != nil {
+		return err
+	}
+	for _, j := range jobs {
+		if err := os.WriteFile(filepath.Join(dir, j.ID+composeJobSuffix), j.HCL, 0o666); err != nil {
+			return err
+		}
+		p.out.Line("# Wrote %s", filepath.Join(dir, j.ID+composeJobSuffix))
+		if j.FilesImage == "" {
+			continue
+		}
+		archive, err := os.OpenFile(filesArchive(dir, j), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+		if err != nil {
+			return err
+		}
+		if err := errors.Join(filetree.WriteImage(archive, j.FilesImage, p.files.Sources(j.Files)), archive.Close()); err != nil {
+			return err
+		}
+		p.out.Line("# Wrote %s, with the files that it mounts read-only", archive.Name())
+	}
+	return nil
+}
+
+func filesArchive(dir string, j *compose.Job) string { return filepath.Join(dir, j.ID+".files.tar") }
+
+// setupCommands returns the shell commands that do what `up` does.
+func (p *composeProject) setupCommands(result *compose.Result, jobs []*compose.Job, dir string) (lines []string) {
+	add := func(words ...string) {
+		for i, word := range words {
+			if word != `"$NODE"` {
+				words[i] = shellQuote(word)
+			}
+		}
+		lines = append(lines, strings.Join(words, " "))
+	}
+	for _, group := range composeplan.NodeGroups(jobs) {
+		var services []string
+		for _, j := range group.Jobs {
+			services = append(services, j.Services...)
+		}
+		lines = append(lines, "NODE=NAME # the node for the data of "+strings.Join(services, ", "))
+		if group.HostPaths {
+			add("cluster", "node", "meta", "apply", "-node-id", `"$NODE"`, compose.NodeMetaKey(p.name)+"=true")
+		}
+		for _, name := range group.Volumes {
+			v := result.Volumes[name]
+			if v.External {
+				continue
+			}
+			add("cluster", "volume", "create", "-name", name, "-node", `"$NODE"`)
+			switch result.Record.Paths[v.Path].Kind {
+			case compose.File:
+				add("cluster", "volume", "copy", p.localPath(v.Path), name+":"+compose.SeedFile)
+			case compose.Directory:
+				add("cluster", "volume", "copy", p.localPath(v.Path), name)
+			}
+		}
+	}
+	for _, j := range jobs {
+		for _, name := range j.Services {
+			if s := p.source.Services[name]; s.Build != nil {
+				args, _ := composeplan.BuildArguments(p.source.Project, s, s.Platform)
+				add(append([]string{"docker"}, args...)...)
+				add("cluster", "image", "push", compose.ImageName(p.name, s))
+			}
+		}
+		if j.FilesImage != "" {
+			add("cluster", "image", "push", "-file", filesArchive(dir, j), j.FilesImage)
+		}
+		for _, key := range slices.Sorted(maps.Keys(j.Items)) {
+			switch item := j.Items[key]; {
+			case item.File != "" && !item.Base64:
+				add("cluster", "var", "put", "-merge", "-raw", j.Variable, key+"=@"+p.localPath(item.File))
+			case item.File != "":
+				lines = append(lines, fmt.Sprintf("base64 <%s | tr -d '\\n' | cluster var put -merge %s %s=@-", shellQuote(p.localPath(item.File)), j.Variable, key))
+			default:
+				lines = append(lines, fmt.Sprintf("cluster var put -merge %s %s=@- # asks for the value", j.Variable, key))
+			}
+		}
+	}
+	for _, j := range jobs {
+		add("cluster", "job", "run", filepath.Join(dir, j.ID+composeJobSuffix))
+	}
+	return lines
+}
+
+// localPath returns a source of the project as a path from the working directory, if it is below that.
+func (p *composeProject) localPath(source string) string {
+	file := p.files.Path(source)
+	if dir, err := os.Getwd(); err == nil {
+		if short, err := filepath.Rel(dir, file); err == nil && filepath.IsLocal(short) {
+			return short
+		}
+	}
+	return file
+}
+
+// composeFileError is returned for a job file that is a Compose file. The job commands then handle it
+// as a project.
+type composeFileError struct{ options composefile.Options }
+
+func (composeFileError) Error() string { return "the file is a Compose file" }
+
+// isComposeFile reports whether the argument of a job command is a Compose file.
+func (c *cmdContext) isComposeFile(name string, text []byte) bool {
+	text, err := cluster.Text(text)
+	if err != nil {
+		return false
+	}
+	kind := jobspec.Kind(text)
+	return kind == jobspec.KindCompose || kind == jobspec.KindYAML && strings.Contains(filepath.Base(name), "compose")
+}
+
+// newComposeFileError checks that the flags of a job command apply to a Compose file.
+func (c *cmdContext) newComposeFileError(name string, text []byte) error {
+	if isURL(name) {
+		return errors.New("read job file: it is a Compose file, which can refer to local files: download it, and run `cluster compose up`")
+	}
+	for _, flag := range []string{"var", "var-file", "json", "check-index", "output", "preserve-counts", "preserve-resources", "eval-priority", "json-output", "t"} {
+		if c.IsSet(flag) {
+			return fmt.Errorf("read job file: -%s does not apply to a Compose file: see `cluster compose up -h` and `cluster compose convert -h`", flag)
+		}
+	}
+	return composeFileError{composefile.Options{Files: []string{name}, Environ: os.Environ(), Stdin: bytes.NewReader(text)}}
+}
+
+// planComposeFile is `job plan` for a Compose file.
+func (c *cmdContext) planComposeFile(o composefile.Options) error {
+	changes, err := c.composeUp(o, true)
+	if err == nil && changes {
+		return &agent.ExitStatus{Status: exitcode.PlanChanges}
+	}
+	return err
+}
+
+// validateComposeFile is `job validate` for a Compose file.
+func (c *cmdContext) validateComposeFile(o composefile.Options) error {
+	p, _, _, err := c.translateOffline(o)
+	if err == nil {
+		c.out.Line("Project %q is valid. To check it against the cluster, run `cluster compose up --dry-run`", p.name)
+	}
+	return err
+}

@@ -1,0 +1,270 @@
+// This file implements `cluster compose run`.
+
+package cmd
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/types"
+	"github.com/urfave/cli/v2"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/cluster/cluster/agent"
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/composeplan"
+	"github.com/cluster/cluster/jobspec/compose"
+	"github.com/cluster/cluster/server/api"
+)
+
+func (app *application) composeRun() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "run", short: "run a command once, in a new container of a service", args: "SERVICE [" + trailingCommandArgs + "]", minArgs: 1, maxArgs: -1,
+		long: "Starts the service's dependencies first. The container has the service's networks and volumes, but\n" +
+			"not its names or ports. The exit status is that of the command.\n\n" +
+			"Standard input reaches the command if it is a terminal, a pipe or a file, and the image has sh.\n" +
+			"The command then runs beside that shell, instead of as process 1.",
+		example: "cluster compose run --rm web ./manage.py migrate\ncluster compose run --rm --no-deps --entrypoint sh web",
+		flags: composeExecFlags(
+			&cli.BoolFlag{Name: "rm", Usage: "remove the container and its logs when it exits"},
+			&cli.BoolFlag{Name: "detach", Aliases: []string{"d"}, Usage: "print the job's ID, and do not wait"},
+			&cli.BoolFlag{Name: "no-deps", Usage: "do not start the service's dependencies"},
+			&cli.BoolFlag{Name: "build", Usage: "build the images first"},
+			&cli.BoolFlag{Name: "service-ports", Aliases: []string{"P"}, Usage: "publish the service's ports"},
+			&cli.StringFlag{Name: "entrypoint", Usage: "replace the entrypoint with `COMMAND`"},
+			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run as `USER`"}),
+		run: runOneOff,
+	})
+}
+
+// expandEnvFlags gives each KEY without a value that of the local environment, or drops it.
+func (p *composeProject) expandEnvFlags(flags []string) (all []string) {
+	for _, text := range flags {
+		if strings.Contains(text, "=") {
+			all = append(all, text)
+		} else if value, set := os.LookupEnv(text); set {
+			all = append(all, text+"="+value)
+		}
+	}
+	return all
+}
+
+// oneOffService returns the service with the overrides of the command line.
+func (p *composeProject) oneOffService(name string) (types.ServiceConfig, error) {
+	s := p.source.Services[name]
+	s.Tty, s.StdinOpen = false, false
+	if p.IsSet("entrypoint") {
+		s.Entrypoint, s.Command = types.ShellCommand{}, nil
+		if err := s.Entrypoint.DecodeMapstructure(p.String("entrypoint")); err != nil {
+			return s, fmt.Errorf("read flag --entrypoint: %w", err)
+		}
+	}
+	if p.NArg() > 1 {
+		s.Command = p.Args().Tail()
+	}
+	if p.IsSet("user") {
+		s.User = p.String("user")
+	}
+	if p.IsSet("workdir") {
+		s.WorkingDir = p.String("workdir")
+	}
+	env := types.MappingWithEquals{}
+	maps.Copy(env, s.Environment)
+	s.Environment = env.OverrideBy(types.NewMappingWithEquals(p.expandEnvFlags(p.StringSlice("env"))))
+	return s, nil
+}
+
+// hasInput reports whether standard input is a terminal, a pipe or a file.
+func (p *composeProject) hasInput() bool {
+	file, terminal := terminalFile(p.app.stdin)
+	if terminal || file == nil {
+		return terminal
+	}
+	info, err := file.Stat()
+	return err == nil && (info.Mode().IsRegular() || info.Mode()&os.ModeNamedPipe != 0)
+}
+
+func runOneOff(c *cmdContext) error {
+	c.out.Out = c.app.stderr // standard output is the command's
+	name := c.Args().First()
+	p, err := c.openProject(c.composeOptions(name))
+	if err != nil {
+		return err
+	}
+	s, err := p.oneOffService(name)
+	if err != nil {
+		return err
+	}
+	d := &composeDeployer{composeProject: p, oneOff: &compose.OneOff{Service: s, Suffix: strings.ToLower(rand.Text()[:8]), ServicePorts: c.Bool("service-ports")}}
+	if !c.Bool("no-deps") {
+		d.services = slices.Sorted(maps.Keys(s.DependsOn))
+	}
+	if err := d.plan(); err != nil {
+		return err
+	}
+	if err := d.apply(); err != nil {
+		return err
+	}
+	if err := d.startDependencies(); err != nil {
+		return err
+	}
+	if c.Bool("detach") {
+		job := d.jobs[len(d.jobs)-1]
+		if err := d.submit(job); err != nil {
+			return err
+		}
+		fmt.Fprintln(c.app.stdout, job.ID)
+		return nil
+	}
+	if c.Bool("interactive") && p.hasInput() {
+		if err := d.runAttached(); !errors.Is(err, errNoShell) {
+			return err
+		}
+		c.out.Warn("the command gets no standard input, because the image has no sh")
+		d.oneOff.Service, d.oneOff.Suffix = s, strings.ToLower(rand.Text()[:8])
+		if err := d.translate(); err != nil {
+			return err
+		}
+	}
+	return d.runAsMainProcess()
+}
+
+// startDependencies starts the jobs that the one-off container depends on, and waits for its conditions.
+func (d *composeDeployer) startDependencies() error {
+	var jobs []*startingJob
+	for _, j := range d.jobs[:len(d.jobs)-1] {
+		s := &startingJob{id: j.ID, services: j.Services, dependsOn: j.DependsOn}
+		if j.action != actionNone {
+			s.submit = func() error { return d.submit(j) }
+		}
+		jobs = append(jobs, s)
+	}
+	last := &startingJob{services: []string{d.oneOff.Service.Name + " (run)"}, placeholder: true}
+	for _, name := range d.services {
+		on := d.oneOff.Service.DependsOn[name]
+		last.dependsOn = append(last.dependsOn, compose.Dependency{Service: name, Condition: on.Condition, Optional: !on.Required})
+	}
+	return d.startInOrder(append(jobs, last), false)
+}
+
+var errNoShell = errors.New("the image has no shell")
+
+// runAttached starts a container that only waits, and runs the command in it with the user's input.
+func (d *composeDeployer) runAttached() error {
+	s := &d.oneOff.Service
+	node, err := d.imageNode(d.nodes)
+	if err != nil {
+		return err
+	}
+	entrypoint, args := s.Entrypoint, s.Command
+	if entrypoint == nil {
+		name, _ := d.jobs[len(d.jobs)-1].spec.TaskGroups[0].Tasks[0].Config["image"].(string)
+		image, err := d.client.ResolveImage(d.ctx(), node, d.namespace, name)
+		if err != nil {
+			return fmt.Errorf("read the entrypoint of the image: %w; to run without standard input, pass --interactive=false", err)
+		}
+		if entrypoint = image.Entrypoint; len(args) == 0 {
+			args = image.Cmd
+		}
+	}
+	s.Entrypoint, s.Command, s.StdinOpen, s.StopSignal = types.ShellCommand{"sh"}, nil, true, "SIGKILL"
+	if err := d.translate(); err != nil {
+		return err
+	}
+	return d.withOneOff(true, func(a api.AllocListStub) error {
+		if a.TaskStates[s.Name].State != cluster.TaskRunning {
+			return errNoShell
+		}
+		return d.attach(api.Exec{Alloc: a.ID, Task: s.Name, Command: slices.Concat(entrypoint, args)})
+	})
+}
+
+// runAsMainProcess runs the container, copies its output and returns its exit status.
+func (d *composeDeployer) runAsMainProcess() error {
+	service := d.oneOff.Service.Name
+	return d.withOneOff(d.Bool("rm"), func(stub api.AllocListStub) error {
+		if stub.TaskStates[service].StartedAt.IsZero() {
+			events := stub.TaskStates[service].Events
+			i := max(slices.IndexFunc(events, func(e cluster.TaskEventView) bool { return e.Facts != nil && e.Facts.Cause != "" }), 0)
+			text := stub.ClientDescription
+			if len(events) > 0 {
+				text = events[i].DisplayMessage
+			}
+			return &agent.ExitStatus{Status: composeplan.NewContainer(d.name, stub, service, nil).ExitCode, Cause: fmt.Errorf("start service %q: %s", service, text)}
+		}
+		a, _, err := d.client.Allocation(d.ctx(), stub.ID, d.query())
+		if err != nil {
+			return err
+		}
+		readers, ctx := errgroup.WithContext(d.ctx())
+		for _, stream := range []logStream{{"stdout", d.app.stdout}, {"stderr", d.app.stderr}} {
+			reader := &logReader{client: d.client, alloc: a, task: service, stream: stream.name, to: stream.to, notes: d.app.stderr, tail: -1, bytes: -1}
+			readers.Go(func() error { return reader.followWhenStarted(ctx) })
+		}
+		if err := readers.Wait(); err != nil {
+			return err
+		}
+		stub, err = d.awaitOneOff(stub.JobID, func(a api.AllocListStub) bool { return a.ClientStatus.Terminal() })
+		if c := composeplan.NewContainer(d.name, stub, service, nil); err == nil && c.State == composeplan.Lost {
+			return fmt.Errorf("run service %q: node %s was lost, so the result is unknown", service, c.Node)
+		} else if err == nil && c.ExitCode != 0 {
+			return &agent.ExitStatus{Status: c.ExitCode}
+		}
+		return err
+	})
+}
+
+// withOneOff submits the one-off job, and calls use once its container has started or failed to. The
+// job is stopped afterwards, also after an interrupt.
+func (d *composeDeployer) withOneOff(remove bool, use func(api.AllocListStub) error) (err error) {
+	j := d.jobs[len(d.jobs)-1]
+	if err := d.readSecrets(j); err != nil {
+		return err
+	}
+	defer func() {
+		interrupted := d.ctx()
+		d.Context.Context = context.WithoutCancel(interrupted)
+		_, failure := d.client.DeregisterJob(d.ctx(), j.ID, false, d.query())
+		if failure == nil {
+			failure = d.awaitStopped(j.ID)
+		}
+		if failure == nil && remove {
+			failure = d.removeJob(j.ID)
+		} else {
+			failure = errors.Join(failure, d.removeSecrets(j.ID, false))
+		}
+		if d.Context.Context = interrupted; failure != nil && cluster.CodeOf(failure) != cluster.CodeNotFound {
+			d.out.Warn("cannot clean up job %q: %v; `cluster compose down` removes it", j.ID, failure)
+		}
+	}()
+	if err := d.submit(j); err != nil {
+		return err
+	}
+	a, err := d.awaitOneOff(j.ID, func(a api.AllocListStub) bool {
+		return a.ClientStatus.Terminal() || !a.TaskStates[j.Services[0]].StartedAt.IsZero()
+	})
+	if err != nil {
+		return err
+	}
+	return use(a)
+}
+
+// awaitOneOff returns the job's allocation once done is true of it.
+func (d *composeDeployer) awaitOneOff(id string, done func(api.AllocListStub) bool) (api.AllocListStub, error) {
+	for q := d.query(); ; {
+		allocs, meta, err := d.client.JobAllocations(d.ctx(), id, false, q)
+		if err != nil {
+			return api.AllocListStub{}, err
+		}
+		if i := slices.IndexFunc(allocs, done); i >= 0 {
+			return allocs[i], nil
+		}
+		q.Index = meta.Index
+	}
+}
