@@ -324,5 +324,11 @@ func portRow(p api.PlanPort) []string {
 	if p.AtMost {
 		who = "at most " + who
 	}
+	if len(p.Networks) > 0 {
+		who = "nodes and members of " + strings.Join(p.Networks, ", ")
+	}
+	if p.Protocol != "" {
+		number += "/" + p.Protocol
+	}
 	return []string{p.TaskGroup, p.Label, number, strings.Join(p.Services, ", "), strings.Join(addresses, ", "), who}
 }

@@ -30,12 +30,11 @@ func (r allocRecord) networkReadiness() cluster.NetworkReadiness {
 	}
 	checked := false
 	for _, c := range r.activeChecks() {
-		if c.serviceBit == noService {
-			continue
-		}
-		if checked = true; !isDiscoverable(r.Checks[c.id]) {
+		if !isDiscoverable(r.Checks[c.id]) && (c.serviceBit != noService || c.required) {
 			return cluster.NetworkRunning
 		}
+		// A container's check also passes if its image has none.
+		checked = checked || c.serviceBit != noService || group.Task(c.owner).ConfiguresHealthcheck()
 	}
 	// Without checks, nothing shows that the program listens yet. The allocation that it replaces keeps
 	// the traffic until this one is healthy.

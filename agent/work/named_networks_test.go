@@ -38,13 +38,14 @@ func TestNetworkReadiness(t *testing.T) {
 		change func(*allocRecord)
 		want   cluster.NetworkReadiness
 	}{
-		"no service":        {func(*allocRecord) {}, cluster.NetworkReady},
-		"not started":       {func(r *allocRecord) { r.Tasks[0].Stage = stageIdle }, cluster.NetworkClientOnly},
-		"shutting down":     {func(r *allocRecord) { r.Tasks[0].Shutdown.Why = reasonStop }, cluster.NetworkClientOnly},
-		"check passes":      {withCheck(cluster.CheckSuccess), cluster.NetworkReady},
-		"check fails":       {withCheck(cluster.CheckFailure), cluster.NetworkRunning},
-		"new replacement":   {func(r *allocRecord) { r.Alloc.Role = cluster.RoleSurge }, cluster.NetworkRunning},
-		"ready replacement": {func(r *allocRecord) { r.Alloc.Role, r.Health = cluster.RoleSurge, cluster.HealthHealthy }, cluster.NetworkReady},
+		"no service":            {func(*allocRecord) {}, cluster.NetworkReady},
+		"not started":           {func(r *allocRecord) { r.Tasks[0].Stage = stageIdle }, cluster.NetworkClientOnly},
+		"shutting down":         {func(r *allocRecord) { r.Tasks[0].Shutdown.Why = reasonStop }, cluster.NetworkClientOnly},
+		"check passes":          {withCheck(cluster.CheckSuccess), cluster.NetworkReady},
+		"check fails":           {withCheck(cluster.CheckFailure), cluster.NetworkRunning},
+		"container not healthy": {func(r *allocRecord) { r.group().Tasks[0].Driver = "docker" }, cluster.NetworkRunning},
+		"new replacement":       {func(r *allocRecord) { r.Alloc.Role = cluster.RoleSurge }, cluster.NetworkRunning},
+		"ready replacement":     {func(r *allocRecord) { r.Alloc.Role, r.Health = cluster.RoleSurge, cluster.HealthHealthy }, cluster.NetworkReady},
 	} {
 		job := &cluster.Job{TaskGroups: []cluster.TaskGroup{{Name: "db", Tasks: []cluster.Task{{Name: "db"}},
 			Networks: []cluster.Network{{Mode: cluster.NetworkBridge, Attachments: []cluster.NetworkAttachment{{Name: "shop", Aliases: []string{"db"}}}}}}}}
