@@ -16,6 +16,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/filetree"
+	"github.com/cluster/cluster/driver/image"
 	"github.com/cluster/cluster/jobspec/compose"
 	"github.com/cluster/cluster/server/api"
 )
@@ -253,14 +254,17 @@ func withTempFile(use func(*os.File) error) error {
 // removeUnusedImages removes the images that the project pushed, unless a job or the record needs them.
 func (p *composeProject) removeUnusedImages() (err error) {
 	needed := map[string]bool{}
-	for _, image := range p.record.Images {
-		needed[image.Reference] = true
+	for _, pinned := range p.record.Images {
+		needed[pinned.Reference] = true
 	}
 	p.record.Pushed = slices.DeleteFunc(p.record.Pushed, func(name string) bool {
 		if needed[name] {
 			return false
 		}
-		failure := p.client.DeleteImage(p.ctx(), p.namespace, name, false)
+		ref, failure := image.Parse(name)
+		if failure == nil {
+			failure = p.client.DeleteImage(p.ctx(), p.namespace, ref.String(), false)
+		}
 		if code := cluster.CodeOf(failure); failure != nil && code != cluster.CodeNotFound && code != cluster.CodeRejected {
 			err = failure
 		}

@@ -58,8 +58,8 @@ func (d *composeDeployer) chooseNode(group composeplan.NodeGroup, jobs []*compos
 	var missing []string
 	for _, j := range jobs {
 		for _, name := range j.Volumes {
-			if _, exists := d.volumes[name]; !exists && !d.result.Volumes[name].External {
-				missing, d.newVolumes[name] = append(missing, name), cluster.ID{}
+			if d.isMissing(name) {
+				missing = append(missing, name)
 			}
 		}
 	}
@@ -75,6 +75,12 @@ func (d *composeDeployer) chooseNode(group composeplan.NodeGroup, jobs []*compos
 		d.record.Node, d.record.NodeName, d.newPin = node, d.nodeName(d.client, node), true
 	}
 	return nil
+}
+
+// isMissing reports whether the project must create the volume.
+func (d *composeDeployer) isMissing(volume string) bool {
+	_, exists := d.volumes[volume]
+	return !exists && (d.result.Volumes[volume] == nil || !d.result.Volumes[volume].External)
 }
 
 // checkPinnedNode fails if the node with the project's host paths is unavailable. If the user requests
@@ -144,17 +150,12 @@ func (d *composeDeployer) findNode(jobs []*composeJob, hostPaths bool) (cluster.
 		}
 		excluded = append(excluded, nodeConstraint("!=", node))
 	}
-	var names []string
-	var problems []compose.Problem
-	for _, j := range jobs {
-		plan, err := d.client.PlanJob(d.ctx(), d.trialSpec(j, true), false)
-		if err != nil {
-			return cluster.ID{}, err
-		}
-		names, problems = append(names, j.Services...), append(problems, d.planProblems(j, plan)...)
-	}
-	if err := d.report(problems); err != nil {
+	if err := d.checkPlacements(); err != nil {
 		return cluster.ID{}, err
+	}
+	var names []string
+	for _, j := range jobs {
+		names = append(names, j.Services...)
 	}
 	return cluster.ID{}, fmt.Errorf("place project %q: %s must run on the node that has their data, but no single node can run all their containers: "+
 		"check their ports, replicas and placement, or see why a node does not fit with --node NAME", d.name, strings.Join(names, ", "))
@@ -183,8 +184,7 @@ func (d *composeDeployer) trialSpec(j *composeJob, mustPlace bool, constraints .
 	g := &job.TaskGroups[0]
 	g.Volumes, g.Tasks, g.Constraints = maps.Clone(g.Volumes), slices.Clone(g.Tasks), slices.Concat(g.Constraints, constraints)
 	maps.DeleteFunc(g.Volumes, func(_ string, v *cluster.VolumeRequest) bool {
-		_, isNew := d.newVolumes[v.SourceFor(max(g.Count-1, 0))]
-		return isNew
+		return d.isMissing(v.SourceFor(max(g.Count-1, 0)))
 	})
 	for i := range g.Tasks {
 		g.Tasks[i].VolumeMounts = slices.DeleteFunc(slices.Clone(g.Tasks[i].VolumeMounts), func(m cluster.VolumeMount) bool { return g.Volumes[m.Volume] == nil })
@@ -241,11 +241,15 @@ func (d *composeDeployer) isUnplaceable(plan *api.JobPlanResponse) bool {
 // this run removes or changes not to have that port.
 func (d *composeDeployer) releases(holder, dimension string) bool {
 	holds := func(id string) bool { return strings.HasPrefix(holder, fmt.Sprintf("job %q", id)) }
-	numbers := strings.FieldsFunc(dimension, func(c rune) bool { return c < '0' || c > '9' })
 	return slices.ContainsFunc(d.remove, holds) || slices.ContainsFunc(d.jobs, func(j *composeJob) bool {
-		return holds(j.ID) && len(numbers) > 0 &&
-			!slices.ContainsFunc(j.spec.TaskGroups[0].PortRequests(), func(p cluster.PortRequest) bool { return fmt.Sprint(p.Value) == numbers[len(numbers)-1] })
+		return holds(j.ID) &&
+			!slices.ContainsFunc(j.spec.TaskGroups[0].PortRequests(), func(p cluster.PortRequest) bool { return fmt.Sprint(p.Value) == portInDimension(dimension) })
 	})
+}
+
+// portInDimension returns the port number that ends the name of an exhausted dimension.
+func portInDimension(dimension string) string {
+	return dimension[strings.LastIndexByte(dimension, '=')+1:]
 }
 
 // planProblems converts a plan's warnings and placement failures to problems of the project.
@@ -274,16 +278,20 @@ func (d *composeDeployer) planProblems(j *composeJob, plan *api.JobPlanResponse)
 		if compose.IsDockerTraefik(d.source.Services[j.DockerSocket]) {
 			text += ". To replace Traefik with the ingress, which reads the same labels, pass --use-ingress"
 		}
-		return append(problems, compose.Problem{Key: []string{"services", j.DockerSocket, "volumes", "docker.sock"}, Text: text, Fatal: true})
+		return append(problems, compose.Problem{Key: []string{"services", j.DockerSocket, "volumes", "/docker.sock"}, Text: text, Fatal: true})
 	}
 	if explained {
 		return problems
 	}
-	at := cluster.Path("")
-	if len(failure.PortHolders) > 0 {
-		at = at.Field("port")
+	for _, dimension := range slices.Sorted(maps.Keys(failure.PortHolders)) {
+		problems = append(problems, j.Problem(cluster.Path("").Field("port"), fmt.Sprintf(
+			"port %s is in use by %s, and no other node can run the service: publish another port, or route a host name to it with x-cluster: { host: … }",
+			portInDimension(dimension), failure.PortHolders[dimension]), true))
 	}
-	return append(problems, j.Problem(at, "no node can run it: "+cmp.Or(strings.Join(failure.Reasons(d.namespace), "; "), "none meets its requirements"), true))
+	if len(failure.PortHolders) > 0 {
+		return problems
+	}
+	return append(problems, j.Problem("", "no node can run it: "+cmp.Or(strings.Join(failure.Reasons(d.namespace), "; "), "none meets its requirements"), true))
 }
 
 // printHostPaths says which services are tied to the node with the host paths.

@@ -71,7 +71,9 @@ func NewContainer(project string, a api.AllocListStub, service string, checks ma
 			c.ExitCode = exitNotStarted
 		}
 	case t.Restarts > 0:
-		c.State = Restarting
+		if c.State = Restarting; !exited {
+			c.ExitCode = exitNotStarted
+		}
 	}
 	for _, check := range checks {
 		if check.Task == service && check.Check == "HEALTHCHECK" && c.State == Running {
@@ -157,12 +159,12 @@ func Assess(containers []Container, wanted int, deployment *cluster.Deployment, 
 	all := len(containers) >= wanted
 	p := Progress{Started: all, Healthy: all, Completed: all}
 	for _, c := range containers {
-		done := c.State == Exited && c.ExitCode == 0
-		p.Started = p.Started && c.State != Created && c.State != Lost && (c.State != Exited || c.ExitCode != exitNotStarted)
+		done, looping := c.State == Exited && c.ExitCode == 0, c.Restarts-restartsBefore[c.AllocID] >= CrashLoopRestarts
+		p.Started = p.Started && c.State != Created && c.State != Lost && (c.State == Running || c.ExitCode != exitNotStarted)
 		p.Healthy = p.Healthy && (done || c.State == Running && (c.Health == "" || c.Health == Healthy))
 		p.Completed = p.Completed && done
 		switch {
-		case c.State == Exited && c.ExitCode == exitNotStarted:
+		case c.ExitCode == exitNotStarted && (c.State == Exited || c.State == Restarting && looping):
 			p.Failure = c.Name + " could not start"
 		case c.State == Exited && !done:
 			p.Failure = fmt.Sprintf("%s exited with code %d", c.Name, c.ExitCode)
@@ -170,7 +172,7 @@ func Assess(containers []Container, wanted int, deployment *cluster.Deployment, 
 			p.Failure = c.Name + " is unhealthy"
 		case c.State == Lost:
 			p.Failure = fmt.Sprintf("node %s, which has %s, is unreachable", c.Node, c.Name)
-		case c.Restarts-restartsBefore[c.AllocID] >= CrashLoopRestarts:
+		case looping:
 			p.Failure = fmt.Sprintf("%s keeps exiting with code %d", c.Name, c.ExitCode)
 		}
 	}
