@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -82,8 +83,8 @@ var machinesCut = flag.Duration("machines.cut", 50*time.Second, "how long partit
 //	set, lines, sequence, build as in TestScripts
 //
 // All hosts run the file "cluster" in the script's directory, which also has copies of
-// testdata/machines/*.hcl. $EXAMPLES is the examples directory, $HELLO is the examples/hello
-// binary, and "$LOAD load serve PORT" is a web server with an endless download.
+// testdata/machines/*.hcl. $EXAMPLES and $TESTDATA are those directories, $HELLO is the
+// examples/hello binary, and "$LOAD load serve PORT" is a web server with an endless download.
 func TestMachines(t *testing.T) {
 	endToEnd(t)
 	files, err := filepath.Glob("testdata/machines/*.txt")
@@ -156,8 +157,11 @@ func machineCondition(name string) (bool, error) {
 	case "nomad": // optional even if skipping is forbidden
 		_, missing = exec.LookPath("nomad")
 		return missing == nil, nil
-	case "dnsmasq":
-		_, missing = exec.LookPath("dnsmasq")
+	case "docker-compose": // likewise
+		_, missing = exec.LookPath(name)
+		return missing == nil, nil
+	case "dnsmasq", "busybox", "nginx", "docker-registry":
+		_, missing = exec.LookPath(name)
 	default:
 		return false, fmt.Errorf("unknown condition %q", name)
 	}
@@ -215,6 +219,8 @@ func setupMachines(env *testscript.Env) error {
 		return err
 	}
 	env.Setenv("EXAMPLES", examples)
+	env.Setenv("TESTDATA", filepath.Join(examples, "../e2e/testdata"))
+	env.Setenv("GOARCH", runtime.GOARCH)
 	env.Setenv("LOAD", self)
 	env.Setenv("HELLO", binaries.hello)
 	env.Setenv("CLUSTER", binaries.cluster)
