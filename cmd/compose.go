@@ -25,7 +25,8 @@ const composeCommandName = "compose"
 func (app *application) composeCommand() *cli.Command {
 	return parentCommand(composeCommandName, "run Docker Compose projects",
 		app.composeUp(), app.composeDown(), app.composePS(), app.composeLogs(), app.composeExec(), app.composeRun(),
-		app.composePull(), app.composeBuild(), app.composeStop(), app.composeStart(), app.composeRestart(), app.composeList(), app.composeConvert())
+		app.composePull(), app.composeBuild(), app.composeStop(), app.composeStart(), app.composeRestart(), app.composeList(),
+		app.composeConfig(), app.composeConvert())
 }
 
 // composeFlags returns the flags that select a project, followed by more.

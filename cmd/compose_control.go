@@ -60,10 +60,14 @@ func (p *composeProject) down() error {
 	}
 	if len(ids)+len(volumes) == 0 {
 		p.out.Line("Project %q has nothing to remove", p.name)
-		return nil
 	}
 	if err := p.stopJobs(ids, true); err != nil {
 		return err
+	}
+	for _, id := range slices.Clone(p.record.WithSecrets) {
+		if _, exists := p.deployed[id]; !exists && p.NArg() == 0 {
+			err = errors.Join(err, p.forgetJob(id))
+		}
 	}
 	for _, v := range volumes {
 		if failure := p.client.DeleteVolume(p.ctx(), v.ID, false); failure != nil {
@@ -197,9 +201,15 @@ func (p *composeProject) removeJob(id string) error {
 	if _, err := p.client.DeregisterJob(p.ctx(), id, true, p.query()); err != nil && cluster.CodeOf(err) != cluster.CodeNotFound {
 		return err
 	}
+	return p.forgetJob(id)
+}
+
+// forgetJob removes the secrets of a job that no longer exists, and its entries in the record.
+func (p *composeProject) forgetJob(id string) error {
 	delete(p.record.DependsOn, id)
 	delete(p.record.Revisions, id)
-	return p.removeSecrets(id, p.deployed[id].Meta[compose.MetaProject] != "" && p.deployed[id].Meta[compose.MetaOneOff] == "")
+	p.record.WithSecrets = slices.DeleteFunc(p.record.WithSecrets, func(other string) bool { return other == id })
+	return p.removeSecrets(id)
 }
 
 func (app *application) composeStop() *cli.Command {

@@ -237,7 +237,7 @@ func (d *composeDeployer) withOneOff(remove bool, use func(api.AllocListStub) er
 		if failure == nil && remove {
 			failure = d.removeJob(j.ID)
 		} else {
-			failure = errors.Join(failure, d.removeSecrets(j.ID, false))
+			failure = errors.Join(failure, d.removeSecrets(j.ID))
 		}
 		if d.Context.Context = interrupted; failure != nil && cluster.CodeOf(failure) != cluster.CodeNotFound {
 			d.out.Warn("cannot clean up job %q: %v; `cluster compose down` removes it", j.ID, failure)

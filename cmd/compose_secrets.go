@@ -6,10 +6,14 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/jobspec/compose"
 )
+
+// ownItemsKey is the item that lists the keys which `up` has stored. No other item is ever removed.
+const ownItemsKey = "compose/items"
 
 // readSecrets reads the job's variable, and checks that it has the items that the user must store.
 func (d *composeDeployer) readSecrets(j *composeJob) (err error) {
@@ -19,21 +23,17 @@ func (d *composeDeployer) readSecrets(j *composeJob) (err error) {
 	if j.stored, err = d.readVariable(j.Variable); err != nil {
 		return err
 	}
-	path := j.Variable
-	if j.Job == d.result.OneOff { // it gets the external secrets of its service
-		path = d.result.Job(j.Services[0]).Variable
-	}
-	var problems []compose.Problem
-	for _, key := range slices.Sorted(maps.Keys(j.Items)) {
-		if !j.Items[key].External {
-			continue
-		}
-		v, err := d.readVariable(path)
-		if err != nil {
+	external := j.stored
+	if service := d.result.Job(j.Services[0]); service != nil && service != j.Job { // a one-off job gets those of its service
+		if external, err = d.readVariable(service.Variable); err != nil {
 			return err
 		}
-		if _, exists := v.Items[key]; !exists {
-			problems = append(problems, j.Problem("", fmt.Sprintf("an external secret or config is missing: store it with `cluster var put -merge -raw%s %s %s=@FILE`", d.namespaceFlag(), path, key), true))
+	}
+	j.external = external.Items
+	var problems []compose.Problem
+	for _, key := range slices.Sorted(maps.Keys(j.Items)) {
+		if _, exists := j.external[key]; j.Items[key].External && !exists {
+			problems = append(problems, j.Problem("", fmt.Sprintf("an external secret or config is missing: store it with `cluster var put -merge -raw%s %s %s=@FILE`", d.namespaceFlag(), external.Path, key), true))
 		}
 	}
 	return d.report(problems)
@@ -72,43 +72,59 @@ func (d *composeDeployer) storeSecrets(j *composeJob, prune bool) error {
 	if j.stored == nil {
 		return nil
 	}
-	external := j.stored
-	if j.Job == d.result.OneOff {
-		var err error
-		if external, err = d.readVariable(d.result.Job(j.Services[0]).Variable); err != nil {
-			return err
-		}
-	}
-	items := map[string]string{}
-	if !prune {
-		maps.Copy(items, j.stored.Items)
-	}
+	own := map[string]string{}
 	for key, item := range j.Items {
-		if items[key] = item.Value; item.External {
-			items[key] = external.Items[key]
+		if !item.External {
+			own[key] = item.Value
+		} else if j.Job == d.result.OneOff {
+			own[key] = j.external[key]
 		}
 	}
-	if maps.Equal(items, j.stored.Items) {
-		return nil
-	}
-	v, err := d.client.PutVariable(d.ctx(), &cluster.Variable{Namespace: d.namespace, Path: j.Variable, Items: items}, &j.stored.ModifyIndex)
-	if err != nil {
+	if err := d.writeItems(j.stored, mergeOwnItems(j.stored.Items, own, prune)); err != nil {
 		return fmt.Errorf("store the secrets of service %q: %w", j.Services[0], err)
 	}
-	j.stored.Items, j.stored.ModifyIndex = items, v.ModifyIndex
 	return nil
 }
 
-// removeSecrets deletes a job's variable, except for the items that the user has stored.
-func (p *composeProject) removeSecrets(jobID string, keepExternal bool) error {
-	v, err := p.readVariable(compose.VariablePath(jobID))
-	if err != nil || v.Items == nil {
-		return err
+// mergeOwnItems returns the stored items with own added. With prune, it leaves out the other items
+// that an earlier call added.
+func mergeOwnItems(stored, own map[string]string, prune bool) map[string]string {
+	items, keys := map[string]string{}, strings.Fields(stored[ownItemsKey])
+	maps.Copy(items, stored)
+	delete(items, ownItemsKey)
+	if prune {
+		maps.DeleteFunc(items, func(key, _ string) bool { return slices.Contains(keys, key) })
+		keys = nil
 	}
-	maps.DeleteFunc(v.Items, func(key, _ string) bool { return !keepExternal || !compose.IsExternalItem(key) })
-	if len(v.Items) == 0 {
+	maps.Copy(items, own)
+	if keys = slices.AppendSeq(keys, maps.Keys(own)); len(keys) > 0 {
+		slices.Sort(keys)
+		items[ownItemsKey] = strings.Join(slices.Compact(keys), " ")
+	}
+	return items
+}
+
+// writeItems replaces the items of a variable that was read before, and updates v. It deletes a
+// variable that has no items left.
+func (p *composeProject) writeItems(v *cluster.Variable, items map[string]string) error {
+	switch {
+	case maps.Equal(items, v.Items):
+		return nil
+	case len(items) == 0:
 		return p.client.DeleteVariable(p.ctx(), p.namespace, v.Path, &v.ModifyIndex)
 	}
-	_, err = p.client.PutVariable(p.ctx(), v, &v.ModifyIndex)
+	written, err := p.client.PutVariable(p.ctx(), &cluster.Variable{Namespace: p.namespace, Path: v.Path, Items: items}, &v.ModifyIndex)
+	if err == nil {
+		v.Items, v.ModifyIndex = items, written.ModifyIndex
+	}
 	return err
+}
+
+// removeSecrets removes the items that `up` has stored for a job.
+func (p *composeProject) removeSecrets(jobID string) error {
+	v, err := p.readVariable(compose.VariablePath(jobID))
+	if err != nil {
+		return err
+	}
+	return p.writeItems(v, mergeOwnItems(v.Items, nil, true))
 }

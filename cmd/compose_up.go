@@ -133,11 +133,12 @@ const (
 // composeJob is a job and what is to be done with it.
 type composeJob struct {
 	*compose.Job
-	spec   *cluster.Job
-	action composeAction
-	reason string // why it restarts although its settings are unchanged
-	plan   *api.JobPlanResponse
-	stored *cluster.Variable // its variable in the cluster, or nil
+	spec     *cluster.Job
+	action   composeAction
+	reason   string // why it restarts although its settings are unchanged
+	plan     *api.JobPlanResponse
+	stored   *cluster.Variable // its variable in the cluster; nil if it needs none
+	external map[string]string // has the values of its external secrets
 }
 
 // translate translates the project with the current record, and keeps what is known about each job.
@@ -297,6 +298,9 @@ func (d *composeDeployer) apply() error {
 			for _, dependency := range j.DependsOn {
 				d.record.DependsOn[j.ID] = append(d.record.DependsOn[j.ID], d.result.Job(dependency.Service).ID)
 			}
+		}
+		if len(j.Items) > 0 && j.Job != d.result.OneOff {
+			d.record.WithSecrets = appendUnique(d.record.WithSecrets, j.ID)
 		}
 		if j.FilesImage != "" {
 			d.record.Pushed = appendUnique(d.record.Pushed, j.FilesImage)

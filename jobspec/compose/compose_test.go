@@ -201,7 +201,7 @@ configs:
 	for key, want := range map[string]Item{
 		"URL": {Value: "db://u:hunter2@db"}, "command.arg2": {Value: "${HOME}"}, "healthcheck.arg0": {Value: "check hunter2"},
 		"secrets.text": {Value: secret, File: "key.txt"}, "secrets.binary": {Value: "/2h1bnRlcjI=", File: "key.der", Base64: true},
-		"secrets.env": {Value: secret}, "configs.inline": {Value: "password hunter2"}, "external.secrets.outside": {External: true},
+		"secrets.env": {Value: secret}, "configs.inline": {Value: "password hunter2"}, "secrets.outside": {External: true},
 	} {
 		if got := r.Jobs[0].Items[key]; got != want {
 			t.Errorf("item %s is %+v, want %+v", key, got, want)

@@ -33,6 +33,9 @@ type Record struct {
 	Images map[string]Image `json:",omitempty"` // by ImageName
 	Pushed []string         `json:",omitempty"` // the images that the project pushed
 
+	// WithSecrets lists the jobs that have a variable, which outlives a job that is garbage collected.
+	WithSecrets []string `json:",omitempty"`
+
 	UseIngress bool                `json:",omitempty"` // see Input.UseIngress
 	Revisions  map[string]int      `json:",omitempty"` // by job ID; see MetaRevision
 	DependsOn  map[string][]string `json:",omitempty"` // job IDs, by job ID
@@ -96,7 +99,7 @@ func DecodeRecord(text string) (Record, error) {
 func (r Record) Clone() Record {
 	r.Format = recordFormat
 	r.Paths, r.Images, r.Revisions, r.DependsOn = cloneMap(r.Paths), cloneMap(r.Images), cloneMap(r.Revisions), cloneMap(r.DependsOn)
-	r.Volumes, r.Pushed = slices.Clone(r.Volumes), slices.Clone(r.Pushed)
+	r.Volumes, r.Pushed, r.WithSecrets = slices.Clone(r.Volumes), slices.Clone(r.Pushed), slices.Clone(r.WithSecrets)
 	return r
 }
 

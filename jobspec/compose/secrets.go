@@ -28,12 +28,6 @@ var itemKey = regexp.MustCompile(`^\w[\w-]*(\.\w[\w-]*)*$`)
 // VariablePath returns the path of a job's variable, which its tasks may read without a policy.
 func VariablePath(jobID string) string { return "nomad/jobs/" + cluster.VariablePath(jobID) }
 
-// externalPrefix starts the keys of the items that the user stores.
-const externalPrefix = "external."
-
-// IsExternalItem reports whether the key is that of an external secret or config.
-func IsExternalItem(key string) bool { return strings.HasPrefix(key, externalPrefix) }
-
 // addItem stores a value in the job's variable, and returns its key.
 func (t *taskBuilder) addItem(key string, item Item) string {
 	if t.service.Name != t.owner.Name && !item.External {
@@ -41,9 +35,6 @@ func (t *taskBuilder) addItem(key string, item Item) string {
 	}
 	if !itemKey.MatchString(key) {
 		key = "item." + uniqueSlug(key, 40)
-	}
-	if item.External {
-		key = externalPrefix + key
 	}
 	t.job.Items[key] = item
 	return key

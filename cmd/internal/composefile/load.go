@@ -4,6 +4,7 @@
 package composefile
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -42,6 +43,13 @@ type Project struct {
 	Literals map[string]bool // see compose.Input
 	Warnings []string
 	sources  *sources
+	resolved *types.Project // with absolute paths
+}
+
+// YAML returns the project as one Compose file.
+func (p *Project) YAML() ([]byte, error) {
+	text, err := p.resolved.MarshalYAML()
+	return bytes.ReplaceAll(text, []byte("$"), []byte("$$")), err
 }
 
 // Load reads a project.
@@ -123,6 +131,9 @@ func (p *Project) load(ctx context.Context, o Options) (err error) {
 	}
 	written, err := options.LoadProject(ctx)
 	if err != nil {
+		return err
+	}
+	if p.resolved, err = p.WithServicesEnvironmentResolved(true); err != nil { // a deep copy
 		return err
 	}
 	p.restorePaths(written)
