@@ -67,8 +67,8 @@ func TestAliasForwardsAllPorts(t *testing.T) {
 	}
 	host.SetServices(nil)
 	leadTo()
-	if !host.refuses(web.Namespace, "tcp", addrPort(vip, 5432), pollTimeout) {
-		t.Error("an alias without members accepts connections")
+	if _, err := dialWithin(web.Namespace, "tcp", addrPort(vip, 5432), waitTimeout); err == nil || err.(net.Error).Timeout() {
+		t.Errorf("a connection to an alias without members does not fail at once: %v", err)
 	}
 	check(t, host.PrepareAttached(caller))
 	if _, err := dialWithin(web.Namespace, "tcp", addrPort(vip, 5432), pollTimeout); err == nil || !err.(net.Error).Timeout() {
