@@ -54,8 +54,8 @@ const (
 )
 
 // UpdateStrategy configures rolling updates, canary deployments and automatic rollback. A container
-// that has a service and writes nothing outside its allocation runs alongside the old allocation
-// until it is healthy. For any other task, the old allocation is stopped once the new one is ready
+// that has a service or an alias and writes nothing outside its allocation runs alongside the old
+// allocation until it is healthy. For any other task, the old allocation is stopped once the new one is ready
 // to start (its image, binary, command, user and network are available), and the new one starts
 // after the old one has exited.
 type UpdateStrategy struct {
