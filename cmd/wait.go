@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -293,6 +294,8 @@ func checkJobReady(ctx context.Context, client *api.Client, a *waitTarget, q api
 	case v.Done && v.Status != exitcode.OK:
 		a.Ready, a.failed, a.Status = false, true, v.Text
 		return nil
+	case v.Done && !job.IsBatch() && slices.ContainsFunc(job.TaskGroups, func(g cluster.TaskGroup) bool { return g.MayComplete() }):
+		return a.setStatus(true, "all allocations are running or complete")
 	case v.Done:
 		return a.setStatus(true, "%s", map[bool]string{true: "complete", false: "all allocations are running"}[job.IsBatch()])
 	case s.Deployment != nil && s.Deployment.Active():
