@@ -137,7 +137,7 @@ func (d *composeDeployer) findNode(jobs []*composeJob, hostPaths bool) (cluster.
 	}
 	var excluded []cluster.Constraint
 	for range maxNodeTrials {
-		plan, err := d.client.PlanJob(d.ctx(), d.trialSpec(jobs[0], true, excluded...), false)
+		plan, err := d.dryRunJob(jobs[0], d.trialSpec(jobs[0], true, excluded...))
 		if err != nil {
 			return cluster.ID{}, err
 		}
@@ -164,7 +164,7 @@ func (d *composeDeployer) findNode(jobs []*composeJob, hostPaths bool) (cluster.
 // fitOn reports whether the node can run each of the jobs.
 func (d *composeDeployer) fitOn(jobs []*composeJob, node cluster.ID) (bool, error) {
 	for _, j := range jobs {
-		plan, err := d.client.PlanJob(d.ctx(), d.trialSpec(j, true, nodeConstraint("=", node)), false)
+		plan, err := d.dryRunJob(j, d.trialSpec(j, true, nodeConstraint("=", node)))
 		if err != nil || d.isUnplaceable(plan) {
 			return false, err
 		}
@@ -195,14 +195,24 @@ func (d *composeDeployer) trialSpec(j *composeJob, mustPlace bool, constraints .
 	return &job
 }
 
+// dryRunJob plans a variant of the job. It reports a refusal as a problem of the job's service.
+func (d *composeDeployer) dryRunJob(j *composeJob, spec *cluster.Job) (*api.JobPlanResponse, error) {
+	plan, err := d.client.PlanJob(d.ctx(), spec, true)
+	if code := cluster.CodeOf(err); err != nil && (code == cluster.CodeRejected || code == cluster.CodeInvalid) {
+		text := strings.Replace(err.Error(), "(memory_hard_limit = -1)", "(mem_limit is not set)", 1)
+		return nil, d.report([]compose.Problem{j.Problem("", text, true)})
+	}
+	return plan, err
+}
+
 // planJob updates the job's plan.
 func (d *composeDeployer) planJob(j *composeJob) (err error) {
 	var constraints []cluster.Constraint
 	if i := slices.IndexFunc(j.Volumes, func(name string) bool { return !d.newVolumes[name].IsZero() }); i >= 0 {
 		constraints = append(constraints, nodeConstraint("=", d.newVolumes[j.Volumes[i]]))
 	}
-	if j.plan, err = d.client.PlanJob(d.ctx(), d.trialSpec(j, false, constraints...), true); err != nil {
-		return fmt.Errorf("plan service %q: %w", j.Services[0], err)
+	if j.plan, err = d.dryRunJob(j, d.trialSpec(j, false, constraints...)); err != nil {
+		return err
 	}
 	for _, placement := range j.plan.Placements {
 		d.nodes = append(d.nodes, placement.NodeID)
@@ -267,7 +277,11 @@ func (d *composeDeployer) planProblems(j *composeJob, plan *api.JobPlanResponse)
 			_, option, _ = strings.Cut(option, ": ")
 			text, explained = "no node can run this: "+option, true
 		}
-		problems = append(problems, j.Problem(at, text, i < plan.Refused || unrunnable && unplaceable))
+		problem := j.Problem(at, text, i < plan.Refused || unrunnable && unplaceable)
+		if last := &problem.Key[len(problem.Key)-1]; *last == "labels" && strings.HasPrefix(text, "ingress.") {
+			*last = "x-cluster"
+		}
+		problems = append(problems, problem)
 	}
 	if !unplaceable {
 		return problems

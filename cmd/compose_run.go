@@ -190,11 +190,9 @@ func (d *composeDeployer) runAsMainProcess() error {
 	service := d.oneOff.Service.Name
 	return d.withOneOff(d.Bool("rm"), func(stub api.AllocListStub) error {
 		if stub.TaskStates[service].StartedAt.IsZero() {
-			events := stub.TaskStates[service].Events
-			i := max(slices.IndexFunc(events, func(e cluster.TaskEventView) bool { return e.Facts != nil && e.Facts.Cause != "" }), 0)
 			text := stub.ClientDescription
-			if len(events) > 0 {
-				text = events[i].DisplayMessage
+			if why, _, err := d.client.JobWhy(d.ctx(), stub.JobID, d.query()); err == nil && len(why.Causes) > 0 {
+				text = why.Causes[0].Text
 			}
 			return &agent.ExitStatus{Status: composeplan.NewContainer(d.name, stub, service, nil).ExitCode, Cause: fmt.Errorf("start service %q: %s", service, text)}
 		}

@@ -137,8 +137,9 @@ type composeJob struct {
 	action   composeAction
 	reason   string // why it restarts although its settings are unchanged
 	plan     *api.JobPlanResponse
-	stored   *cluster.Variable // its variable in the cluster; nil if it needs none
-	external map[string]string // has the values of its external secrets
+	allocs   []api.AllocListStub // its replicas before the change
+	stored   *cluster.Variable   // its variable in the cluster; nil if it needs none
+	external map[string]string   // has the values of its external secrets
 }
 
 // translate translates the project with the current record, and keeps what is known about each job.
@@ -220,6 +221,11 @@ func (d *composeDeployer) chooseActions() error {
 		if err := d.planJob(j); err != nil {
 			return err
 		}
+		allocs, _, err := d.client.JobAllocations(d.ctx(), j.ID, false, d.query())
+		if err != nil {
+			return err
+		}
+		j.allocs = composeplan.Latest(j.spec, allocs)
 		edited := j.plan.Diff.Type != cluster.DiffNone
 		j.reason = d.restartReason(j, replaced)
 		switch {
@@ -234,14 +240,8 @@ func (d *composeDeployer) chooseActions() error {
 		default:
 			j.action = actionNone
 		}
-		if j.action == actionNone {
-			failed, err := d.hasFailed(j)
-			if err != nil {
-				return err
-			}
-			if failed {
-				j.action, j.reason = actionRestart, "it has failed"
-			}
+		if j.action == actionNone && slices.ContainsFunc(j.allocs, func(a api.AllocListStub) bool { return a.ClientStatus == cluster.ClientFailed }) {
+			j.action, j.reason = actionRestart, "it has failed"
 		}
 		if j.reason != "" {
 			d.record.Revisions[j.ID]++
@@ -275,12 +275,6 @@ func (d *composeDeployer) restartReason(j *composeJob, replaced map[string]bool)
 		}
 	}
 	return ""
-}
-
-// hasFailed reports whether a replica has failed and has not been replaced.
-func (d *composeDeployer) hasFailed(j *composeJob) (bool, error) {
-	allocs, _, err := d.client.JobAllocations(d.ctx(), j.ID, false, d.query())
-	return slices.ContainsFunc(composeplan.Latest(j.spec, allocs), func(a api.AllocListStub) bool { return a.ClientStatus == cluster.ClientFailed }), err
 }
 
 func (d *composeDeployer) hasChanges() bool {
@@ -348,6 +342,11 @@ func (d *composeDeployer) printPlan() {
 		var nodes []string
 		for _, placement := range j.plan.Placements {
 			nodes = appendUnique(nodes, placement.NodeName)
+		}
+		for _, a := range j.allocs {
+			if j.action == actionNone || j.action == actionRestart || len(j.plan.Placements) == 0 {
+				nodes = appendUnique(nodes, a.NodeName)
+			}
 		}
 		if len(nodes) > 3 {
 			nodes = []string{termfmt.Plural(len(nodes), "node")}

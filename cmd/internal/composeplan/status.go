@@ -21,7 +21,7 @@ type Container struct {
 	Service  string
 	State    string // created, running, restarting, exited or lost
 	Health   string // starting, healthy, unhealthy, or "" without a health check
-	ExitCode int    // of the last exit
+	ExitCode int    // of the last exit; 0 while it runs
 	Restarts int
 	Node     string
 	AllocID  cluster.ID
@@ -65,7 +65,7 @@ func NewContainer(project string, a api.AllocListStub, service string, checks ma
 	case a.ClientStatus == cluster.ClientLost || a.ClientStatus == cluster.ClientUnknown:
 		c.State = Lost
 	case t.State == cluster.TaskRunning:
-		c.State = Running
+		c.State, c.ExitCode = Running, 0
 	case t.State == cluster.TaskDead || a.ClientStatus.Terminal():
 		if c.State = Exited; !exited && a.ClientStatus == cluster.ClientFailed {
 			c.ExitCode = exitNotStarted
