@@ -29,8 +29,8 @@ import (
 	"github.com/cluster/cluster/agent/work/internal/depwatch"
 	"github.com/cluster/cluster/agent/work/internal/fingerprint"
 	"github.com/cluster/cluster/agent/work/internal/probe"
-	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/agent/work/internal/subpath"
+	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 )
