@@ -6,7 +6,9 @@ import (
 )
 
 func TestHostIPAndProtocolAreValidated(t *testing.T) {
-	port := func(address, protocol string) Port { return Port{Value: 53, To: 53, HostIP: address, Protocol: protocol} }
+	port := func(address, protocol string) Port {
+		return Port{Value: 53, To: 53, HostIP: address, Protocol: protocol}
+	}
 	const taken = "already reserved"
 	for name, c := range map[string]struct {
 		mode  string
