@@ -228,6 +228,11 @@ services:
 	expect(t, describe(t, r), `job "p-migrate" { type = "batch"`, `["db", "p-db-1", "database"]`, `lifecycle { hook = "poststart" sidecar = true }`)
 }
 
+func TestOwnNetworksComeBeforeExternalOnes(t *testing.T) {
+	r := Translate(newInput(t, `{services: {s: {image: i, networks: [a, z]}}, networks: {a: {external: true}, z: {internal: true}}}`))
+	expect(t, describe(t, r), `attach "p_z" { aliases = ["s", "p-s-1"] internal = true } attach "a" {`)
+}
+
 func TestPortClashIsAnError(t *testing.T) {
 	expect(t, describe(t, Translate(newInput(t, `services: {a: {image: i, ports: ["80:80"]}, b: {image: i, ports: ["127.0.0.1:80:80"]}, c: {image: i, ports: ["80:80/udp"]}}`))),
 		`error services.b.ports.80: service "a" also publishes port 80`, "!services.c")

@@ -47,7 +47,9 @@ func (b *jobBuilder) network(group *block, services []types.ServiceConfig) {
 	if s.NetworkMode != "" {
 		network.block("attach", defaultBridge)
 	}
-	for _, key := range sortedKeys(s.Networks) {
+	keys := sortedKeys(s.Networks)
+	slices.SortStableFunc(keys, func(x, y string) int { return b.networkRank(x) - b.networkRank(y) })
+	for _, key := range keys {
 		n := b.Project.Networks[key]
 		network.block("attach", cmp.Or(n.Name, key)).set("aliases", b.aliases(s.Networks[key])).set("internal", n.Internal)
 	}
@@ -57,6 +59,15 @@ func (b *jobBuilder) network(group *block, services []types.ServiceConfig) {
 		}
 	}
 	b.ports(network)
+}
+
+// networkRank orders the project's own networks before external ones, because a name that is in
+// several resolves in the first. Another project's db must not hide this one's.
+func (b *jobBuilder) networkRank(key string) int {
+	if b.Project.Networks[key].External {
+		return 1
+	}
+	return 0
 }
 
 // hostname returns the host name of the job's containers. Unlike an alias, it cannot have underscores.
