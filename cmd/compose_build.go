@@ -117,6 +117,7 @@ func (p *composeProject) buildImage(s types.ServiceConfig, node cluster.ID) erro
 		return fail(err)
 	}
 	image.Content = "" // the tag names it
-	p.record.Images[name], p.record.Pushed = image, appendUnique(p.record.Pushed, reference)
+	p.record.Images[name] = image
+	p.notePushed(reference)
 	return nil
 }

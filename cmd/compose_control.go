@@ -84,7 +84,7 @@ func (p *composeProject) down() error {
 	if p.recordText == "" {
 		return err
 	}
-	return errors.Join(err, p.removeUnusedImages(), p.saveRecord())
+	return errors.Join(err, p.removeUnusedImages(0), p.saveRecord())
 }
 
 // selectJobs returns the jobs of the services that the arguments name, or all jobs of the project.

@@ -16,7 +16,6 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/filetree"
-	"github.com/cluster/cluster/driver/image"
 	"github.com/cluster/cluster/jobspec/compose"
 	"github.com/cluster/cluster/server/api"
 )
@@ -224,7 +223,7 @@ func (d *composeDeployer) pushFiles() error {
 	}
 	for _, j := range d.jobs {
 		if j.FilesImage == "" || slices.ContainsFunc(images, func(i api.ImageListStub) bool {
-			return strings.HasSuffix(i.Name, "/"+j.FilesImage) && len(i.Holders) > len(i.DownHolders)
+			return i.Name == cluster.QualifyImageName(j.FilesImage) && len(i.Holders) > len(i.DownHolders)
 		}) {
 			continue
 		}
@@ -251,24 +250,32 @@ func withTempFile(use func(*os.File) error) error {
 	return use(file)
 }
 
-// removeUnusedImages removes the images that the project pushed, unless a job or the record needs them.
-func (p *composeProject) removeUnusedImages() (err error) {
-	needed := map[string]bool{}
+// removeUnusedImages removes the images that the project pushed, except the newest keep tags of each
+// name and those that a job or the record needs.
+func (p *composeProject) removeUnusedImages(keep int) (err error) {
+	needed, tags := map[string]bool{}, map[string]int{}
 	for _, pinned := range p.record.Images {
 		needed[pinned.Reference] = true
+	}
+	for _, name := range slices.Backward(p.record.Pushed) {
+		repository := name[:max(strings.LastIndexByte(name, ':'), 0)]
+		tags[repository]++
+		needed[name] = needed[name] || tags[repository] <= keep
 	}
 	p.record.Pushed = slices.DeleteFunc(p.record.Pushed, func(name string) bool {
 		if needed[name] {
 			return false
 		}
-		ref, failure := image.Parse(name)
-		if failure == nil {
-			failure = p.client.DeleteImage(p.ctx(), p.namespace, ref.String(), false)
-		}
+		failure := p.client.DeleteImage(p.ctx(), p.namespace, cluster.QualifyImageName(name), false)
 		if code := cluster.CodeOf(failure); failure != nil && code != cluster.CodeNotFound && code != cluster.CodeRejected {
 			err = failure
 		}
 		return failure == nil || cluster.CodeOf(failure) == cluster.CodeNotFound
 	})
 	return err
+}
+
+// notePushed records an image as the project's newest.
+func (p *composeProject) notePushed(name string) {
+	p.record.Pushed = append(slices.DeleteFunc(p.record.Pushed, func(other string) bool { return other == name }), name)
 }

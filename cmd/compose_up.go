@@ -296,8 +296,8 @@ func (d *composeDeployer) apply() error {
 		if len(j.Items) > 0 && j.Job != d.result.OneOff {
 			d.record.WithSecrets = appendUnique(d.record.WithSecrets, j.ID)
 		}
-		if j.FilesImage != "" {
-			d.record.Pushed = appendUnique(d.record.Pushed, j.FilesImage)
+		if j.FilesImage != "" && j.action != actionNone {
+			d.notePushed(j.FilesImage)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(d.newVolumes)) {
@@ -318,12 +318,15 @@ func appendUnique(list []string, item string) []string {
 	return append(list, item)
 }
 
+// keptImageTags is how many versions of a built image or of shipped files stay available for a rollback.
+const keptImageTags = 5
+
 // cleanUp removes the pushed images that no job needs any more. It is retried by the next run.
 func (d *composeDeployer) cleanUp() {
 	if !d.hasChanges() {
 		return
 	}
-	if err := errors.Join(d.removeUnusedImages(), d.saveRecord()); err != nil {
+	if err := errors.Join(d.removeUnusedImages(keptImageTags), d.saveRecord()); err != nil {
 		d.out.Warn("cannot remove the project's unused images: %v", err)
 	}
 }

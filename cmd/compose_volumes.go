@@ -5,10 +5,8 @@ package cmd
 import (
 	"cmp"
 	"fmt"
-	"io"
 	"maps"
 	"slices"
-	"sync"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cmd/internal/filetree"
@@ -180,10 +178,5 @@ func (d *composeDeployer) seedVolume(source string, decided *compose.Path) (err 
 		return err
 	}
 	decided.Hash = summary.Hash
-	archive, to := io.Pipe()
-	var writer sync.WaitGroup
-	defer writer.Wait()
-	defer archive.Close()
-	writer.Go(func() { to.CloseWithError(filetree.Write(to, sources)) })
-	return d.client.CopyToVolume(d.ctx(), d.namespace, d.volumes[decided.Volume].ID, archive)
+	return d.copyToVolume(d.client, &cluster.Volume{Namespace: d.namespace, ID: d.volumes[decided.Volume].ID, Name: decided.Volume}, sources)
 }
