@@ -25,7 +25,7 @@ type RestartPolicy struct {
 	// OnlyOnFailure leaves a main task of a service or system job stopped after exit code 0. An
 	// allocation whose main tasks have all exited like that is complete, and is not replaced until
 	// the job changes or is started again.
-	OnlyOnFailure bool `hcl:"only_on_failure" json:",omitempty"`
+	OnlyOnFailure bool `hcl:"only_on_failure"`
 	// RenderTemplates renders the task's templates again on each restart.
 	RenderTemplates bool `hcl:"render_templates,replace"`
 }
@@ -83,7 +83,7 @@ type UpdateStrategy struct {
 	Canary int `hcl:"canary"`
 	// StopFirst stops each old allocation before its replacement starts, even if the two could
 	// overlap. The replacement stays on the same node if it fits there.
-	StopFirst bool `hcl:"stop_first" json:",omitempty"`
+	StopFirst bool `hcl:"stop_first"`
 	// Stagger is an older form of min_healthy_time. The longer of the two applies, but stagger is
 	// capped at half of progress_deadline, and its default of 30s is ignored.
 	Stagger time.Duration `hcl:"stagger"`
