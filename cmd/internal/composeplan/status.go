@@ -76,7 +76,7 @@ func NewContainer(project string, a api.AllocListStub, service string, checks ma
 		}
 	}
 	for _, check := range checks {
-		if check.Task == service && check.Check == "HEALTHCHECK" && c.State == Running {
+		if check.Task == service && check.IsContainerHealth() && c.State == Running {
 			c.Health = cmp.Or(map[string]string{cluster.CheckSuccess: Healthy, cluster.CheckFailure: Unhealthy}[check.Status], Starting)
 		}
 	}
