@@ -64,6 +64,7 @@ func (o Options) buildMounts(t driver.Task, c taskConfig, notice func(string)) (
 		{Type: mount.TypeBind, Source: t.LocalDir, Target: taskMounts.LocalDir},
 		{Type: mount.TypeBind, Source: t.SecretsDir, Target: taskMounts.SecretsDir},
 	}
+	taskDirs := len(all)
 	for _, v := range t.Volumes {
 		all = append(all, mount.Mount{Type: mount.TypeBind, Source: v.Source, Target: v.Target, ReadOnly: v.ReadOnly,
 			BindOptions: &mount.BindOptions{Propagation: propagations[v.Propagation]}})
@@ -96,7 +97,23 @@ func (o Options) buildMounts(t driver.Task, c taskConfig, notice func(string)) (
 	if len(errs) > 0 {
 		return nil, nil, driver.Invalidf("config of task %q: %w", t.Name, errors.Join(errs...))
 	}
-	return binds, all, nil
+	return binds, withoutReplaced(all, taskDirs, binds), nil
+}
+
+// withoutReplaced removes from the first n mounts, the task directories, those that the task replaces
+// with a mount of its own, as in "/srv/keys:/secrets". The logs go with the allocation directory.
+func withoutReplaced(mounts []mount.Mount, n int, binds []string) []mount.Mount {
+	own := map[string]bool{}
+	for _, m := range mounts[n:] {
+		own[path.Clean(m.Target)] = true
+	}
+	for _, bind := range binds {
+		if _, target, err := splitVolume(bind); err == nil {
+			own[path.Clean(target)] = true
+		}
+	}
+	kept := slices.DeleteFunc(slices.Clone(mounts[:n]), func(m mount.Mount) bool { return own[m.Target] || m.ReadOnly && own[path.Dir(m.Target)] })
+	return append(kept, mounts[n:]...)
 }
 
 // withHostPaths returns the config interpolated with host paths. As a source, ${NOMAD_TASK_DIR}
