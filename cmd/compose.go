@@ -258,11 +258,19 @@ func (p *composeProject) ask(question string) error {
 
 // checkDirectory asks before a command changes a project that was deployed from another directory.
 func (p *composeProject) checkDirectory(verb string) error {
-	if p.source == nil || p.record.Dir == "" || p.record.Dir == p.source.WorkingDir || len(p.ownJobIDs())+len(p.record.Volumes) == 0 {
+	if !p.warnOfDirectory() {
 		return nil
 	}
-	p.out.Warn("project %q was deployed from another directory, %s. If this is a different project, give it another name with -p or the key name", p.name, p.record.Dir)
 	return p.ask(fmt.Sprintf("%s project %q?", verb, p.name))
+}
+
+// warnOfDirectory warns, and returns true, if the project was deployed from another directory.
+func (p *composeProject) warnOfDirectory() bool {
+	if p.source == nil || p.record.Dir == "" || p.record.Dir == p.source.WorkingDir || len(p.ownJobIDs())+len(p.record.Volumes) == 0 {
+		return false
+	}
+	p.out.Warn("project %q was deployed from another directory, %s. If this is a different project, give it another name with -p or the key name", p.name, p.record.Dir)
+	return true
 }
 
 func (p *composeProject) warnOnce(text string) {

@@ -75,6 +75,9 @@ func (p *composeProject) down() error {
 			continue
 		}
 		p.out.Line("Deleted volume %s", v.Name)
+		if slices.ContainsFunc(slices.Collect(maps.Values(p.record.Paths)), func(decided compose.Path) bool { return decided.Volume == v.Name }) {
+			err = errors.Join(err, p.storeManifest(v.Name, ""))
+		}
 		p.record.Volumes = slices.DeleteFunc(p.record.Volumes, func(name string) bool { return name == v.Name })
 		maps.DeleteFunc(p.record.Paths, func(_ string, decided compose.Path) bool { return decided.Volume == v.Name })
 	}
@@ -208,6 +211,7 @@ func (p *composeProject) removeJob(id string) error {
 func (p *composeProject) forgetJob(id string) error {
 	delete(p.record.DependsOn, id)
 	delete(p.record.Revisions, id)
+	delete(p.record.SecretVersions, id)
 	p.record.WithSecrets = slices.DeleteFunc(p.record.WithSecrets, func(other string) bool { return other == id })
 	return p.removeSecrets(id)
 }
@@ -215,7 +219,7 @@ func (p *composeProject) forgetJob(id string) error {
 func (app *application) composeStop() *cli.Command {
 	return app.newCommand(commandSpec{
 		name: "stop", short: "stop services without removing them", args: "[SERVICE…]", maxArgs: -1,
-		example: "cluster compose stop worker", flags: composeFlags(),
+		example: "cluster compose stop worker", flags: composeFlags(yesFlag()),
 		run: func(c *cmdContext) error {
 			p, ids, err := c.findProjectJobs()
 			if err != nil {
@@ -229,6 +233,9 @@ func (app *application) composeStop() *cli.Command {
 // findProjectJobs returns a deployed project and the jobs that the arguments select, at least one.
 func (c *cmdContext) findProjectJobs() (*composeProject, []string, error) {
 	p, err := c.findProject(true)
+	if err == nil {
+		err = p.checkDirectory("Change")
+	}
 	if err != nil {
 		return nil, nil, err
 	}
@@ -247,7 +254,7 @@ func (app *application) composeStart() *cli.Command {
 	return app.newCommand(commandSpec{
 		name: "start", short: "start services that have stopped or exited", args: "[SERVICE…]", maxArgs: -1,
 		long:    "The services start with the settings of their last `up`, in new containers.",
-		example: "cluster compose start worker", flags: composeFlags(),
+		example: "cluster compose start worker", flags: composeFlags(yesFlag()),
 		run: func(c *cmdContext) error {
 			p, ids, err := c.findProjectJobs()
 			if err != nil {
@@ -321,9 +328,12 @@ func (app *application) composeRestart() *cli.Command {
 	return app.newCommand(commandSpec{
 		name: "restart", short: "restart services, one replica at a time", args: "[SERVICE…]", maxArgs: -1,
 		long:    "Changes to the project's files are not applied: use `up` for that.",
-		example: "cluster compose restart web", flags: composeFlags(),
+		example: "cluster compose restart web", flags: composeFlags(yesFlag()),
 		run: func(c *cmdContext) error {
 			p, err := c.findProject(true)
+			if err == nil {
+				err = p.checkDirectory("Change")
+			}
 			if err != nil {
 				return err
 			}

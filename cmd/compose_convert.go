@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/urfave/cli/v2"
 
@@ -117,6 +118,9 @@ func (p *composeProject) writeJobs(dir string, jobs []*compose.Job) error {
 
 func filesArchive(dir string, j *compose.Job) string { return filepath.Join(dir, j.ID+".files.tar") }
 
+// askedValue ends a command that reads a value which must not be printed.
+const askedValue = "# asks for the value, which `cluster compose config` shows"
+
 // setupCommands returns the shell commands that do what `up` does.
 func (p *composeProject) setupCommands(result *compose.Result, jobs []*compose.Job, dir string) (lines []string) {
 	add := func(words ...string) {
@@ -141,20 +145,36 @@ func (p *composeProject) setupCommands(result *compose.Result, jobs []*compose.J
 			if v.External {
 				continue
 			}
-			add("cluster", "volume", "create", "-name", name, "-node", `"$NODE"`)
+			lines = append(lines, "if ! cluster volume status "+shellQuote(name)+" >/dev/null 2>&1; then")
+			create := []string{"cluster", "volume", "create", "-name", name, "-node", `"$NODE"`}
+			if v.Path != "" {
+				create = append(create, "-mode", pathVolumeMode)
+			}
+			add(create...)
 			switch result.Record.Paths[v.Path].Kind {
 			case compose.File:
 				add("cluster", "volume", "copy", p.localPath(v.Path), name+":"+compose.SeedFile)
 			case compose.Directory:
 				add("cluster", "volume", "copy", p.localPath(v.Path), name)
 			}
+			lines = append(lines, "fi")
 		}
 	}
 	for _, j := range jobs {
 		for _, name := range j.Services {
 			if s := p.source.Services[name]; s.Build != nil {
-				args, _ := composeplan.BuildArguments(p.source.Project, s, s.Platform)
+				args, env := composeplan.BuildArguments(p.source.Project, s, s.Platform)
+				for _, setting := range env {
+					if key, _, _ := strings.Cut(setting, "="); p.source.Literals[setting] {
+						add("export", setting)
+					} else {
+						lines = append(lines, fmt.Sprintf("read -r %s && export %[1]s %s", shellQuote(key), askedValue))
+					}
+				}
 				add(append([]string{"docker"}, args...)...)
+				if s.Build.DockerfileInline != "" {
+					lines[len(lines)-1] += " # reads dockerfile_inline from standard input"
+				}
 				add("cluster", "image", "push", compose.ImageName(p.name, s))
 			}
 		}
@@ -167,8 +187,12 @@ func (p *composeProject) setupCommands(result *compose.Result, jobs []*compose.J
 				add("cluster", "var", "put", "-merge", "-raw", j.Variable, key+"=@"+p.localPath(item.File))
 			case item.File != "":
 				lines = append(lines, fmt.Sprintf("base64 <%s | tr -d '\\n' | cluster var put -merge %s %s=@-", shellQuote(p.localPath(item.File)), j.Variable, key))
+			case item.Literal && !strings.HasPrefix(item.Value, "@") && !strings.ContainsFunc(item.Value, unicode.IsControl):
+				add("cluster", "var", "put", "-merge", j.Variable, key+"="+item.Value)
+			case item.External:
+				lines = append(lines, fmt.Sprintf("cluster var put -merge %s %s=@- # asks for the external value", j.Variable, key))
 			default:
-				lines = append(lines, fmt.Sprintf("cluster var put -merge %s %s=@- # asks for the value", j.Variable, key))
+				lines = append(lines, fmt.Sprintf("cluster var put -merge %s %s=@- %s", j.Variable, key, askedValue))
 			}
 		}
 	}

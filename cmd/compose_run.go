@@ -38,7 +38,7 @@ func (app *application) composeRun() *cli.Command {
 			&cli.BoolFlag{Name: "build", Usage: "build the images first"},
 			&cli.BoolFlag{Name: "service-ports", Aliases: []string{"P"}, Usage: "publish the service's ports"},
 			&cli.StringFlag{Name: "entrypoint", Usage: "replace the entrypoint with `COMMAND`"},
-			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run as `USER`"}),
+			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run as `USER`"}, yesFlag()),
 		run: runOneOff,
 	})
 }
@@ -108,6 +108,7 @@ func runOneOff(c *cmdContext) error {
 	if err := d.plan(); err != nil {
 		return err
 	}
+	d.printVolumePlan()
 	if err := d.apply(); err != nil {
 		return err
 	}

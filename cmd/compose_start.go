@@ -195,6 +195,13 @@ func (p *composeProject) observe(j *startingJob) error {
 		return nil // the deployment was created after it was looked for
 	}
 	j.done = !hasEval(cluster.EvalPending)
+	if wanted == 0 {
+		for _, service := range j.services {
+			j.progress[service] = composeplan.Progress{Started: true, Healthy: true, Completed: true}
+		}
+		j.done = j.done && len(composeplan.Latest(j.job, allocs)) == 0
+		return nil
+	}
 	for _, service := range j.services {
 		containers, known := p.containers(current, service)
 		if j.restarts[service] == nil {

@@ -48,7 +48,7 @@ func (app *application) composeUp() *cli.Command {
 			&cli.BoolFlag{Name: "remove-orphans", Usage: "remove services that are no longer in the files (COMPOSE_REMOVE_ORPHANS)"},
 			&cli.StringSliceFlag{Name: "scale", Usage: "run `SERVICE=N` replicas (repeatable)"},
 			&cli.StringFlag{Name: "node", Usage: "use `NODE` for the project's host paths and new volumes"},
-			&cli.BoolFlag{Name: "reseed", Usage: "copy changed local files into their volumes again, over files of the same name"},
+			&cli.BoolFlag{Name: "reseed", Usage: "copy the local files that have changed into their volumes again"},
 			yesFlag(),
 		}, translationFlags()...)...),
 		run: func(c *cmdContext) error {
@@ -113,10 +113,10 @@ type composeDeployer struct {
 	jobs       []*composeJob // the selected ones, dependencies first; the last is oneOff's, if any
 	volumes    map[string]api.VolumeStub
 	newVolumes map[string]cluster.ID // the node for each volume to create
-	seeds      []string              // keys of Record.Paths whose content is to be copied
-	remove     []string              // the orphaned jobs to remove
-	nodes      []cluster.ID          // nodes that plans have chosen
-	newPin     bool                  // this run has chosen Record.Node
+	seeds      []volumeSeed
+	remove     []string     // the orphaned jobs to remove
+	nodes      []cluster.ID // nodes that plans have chosen
+	newPin     bool         // this run has chosen Record.Node
 }
 
 // composeAction is what `up` does with a job.
@@ -174,10 +174,10 @@ func (d *composeDeployer) translate() error {
 
 // plan decides all changes. Except for building images, it changes nothing.
 func (d *composeDeployer) plan() error {
-	if !d.dryRun && d.oneOff == nil {
-		if err := d.checkDirectory("Replace"); err != nil {
-			return err
-		}
+	if d.dryRun {
+		d.warnOfDirectory()
+	} else if err := d.checkDirectory("Change"); err != nil {
+		return err
 	}
 	if d.isEnabled("remove-orphans", "COMPOSE_REMOVE_ORPHANS") && d.oneOff == nil {
 		d.input() // it applies --use-ingress, which can make an orphan
@@ -243,14 +243,36 @@ func (d *composeDeployer) chooseActions() error {
 		if j.action == actionNone && slices.ContainsFunc(j.allocs, func(a api.AllocListStub) bool { return a.ClientStatus == cluster.ClientFailed }) {
 			j.action, j.reason = actionRestart, "it has failed"
 		}
+		if j.action == actionNone && d.oneOff == nil {
+			if err := d.retryFailedUpdate(j); err != nil {
+				return err
+			}
+		}
 		if j.reason != "" {
 			d.record.Revisions[j.ID]++
+		}
+		if j.action != actionNone && len(j.changedItems()) > 0 {
+			d.record.SecretVersions[j.ID]++
 		}
 		for _, service := range j.Services {
 			replaced[service] = j.reason != "" || j.action == actionUpdate && j.plan.Annotations.DesiredTGUpdates[j.Services[0]].DestructiveUpdate > 0
 		}
 	}
 	return nil
+}
+
+// retryFailedUpdate restarts a job that is registered as wanted, but whose old containers still run
+// because its deployment has failed.
+func (d *composeDeployer) retryFailedUpdate(j *composeJob) error {
+	last, _, err := d.client.JobDeployment(d.ctx(), j.ID, d.query())
+	if cluster.CodeOf(err) == cluster.CodeNotFound || err == nil && last == nil {
+		return nil
+	}
+	if err == nil && last.Status == cluster.DeploymentFailed &&
+		slices.ContainsFunc(j.allocs, func(a api.AllocListStub) bool { return !a.ClientStatus.Terminal() && a.JobVersion < last.JobVersion }) {
+		j.action, j.reason = actionRestart, "its last update has failed"
+	}
+	return err
 }
 
 // restartReason returns why a deployed job must restart whether or not its text has changed, or "".
@@ -264,9 +286,9 @@ func (d *composeDeployer) restartReason(j *composeJob, replaced map[string]bool)
 	if changed := j.changedItems(); len(changed) > 0 {
 		return "its secret values have changed: " + strings.Join(changed, ", ")
 	}
-	for _, source := range d.seeds {
-		if slices.Contains(j.Volumes, d.record.Paths[source].Volume) {
-			return displayPath(source) + " is copied again"
+	for _, seed := range d.seeds {
+		if slices.Contains(j.Volumes, seed.Name) {
+			return displayPath(seed.Path) + " is copied again"
 		}
 	}
 	for _, dependency := range j.DependsOn {

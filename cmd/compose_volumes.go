@@ -1,15 +1,13 @@
-// This file creates the volumes of a Compose project, and copies local files into them.
+// This file creates the volumes of a Compose project.
 
 package cmd
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/cmd/internal/filetree"
 	"github.com/cluster/cluster/jobspec/compose"
 	"github.com/cluster/cluster/server/api"
 )
@@ -61,7 +59,8 @@ func (d *composeDeployer) adoptPaths() error {
 	for _, v := range d.usedVolumes() {
 		if _, exists := d.volumes[v.Name]; exists && !v.External && !slices.Contains(d.record.Volumes, v.Name) {
 			d.warnOnce(fmt.Sprintf("volume %q was not created by project %q: it is used as it is, and `down -v` keeps it", v.Name, d.name))
-			if decided := d.record.Paths[v.Path]; v.Path != "" {
+			if decided := d.record.Paths[v.Path]; v.Path != "" && !decided.Seeded {
+				_ = d.identifyContent(v.Path, &decided) // without it, the path counts as changed
 				decided.Seeded = true
 				d.record.Paths[v.Path] = decided
 			}
@@ -75,52 +74,11 @@ func (d *composeDeployer) adoptPaths() error {
 	return nil
 }
 
-// planSeeds decides which local paths are copied into their volumes: each one once, and again with
-// --reseed if it has changed.
-func (d *composeDeployer) planSeeds() error {
-	for _, v := range d.usedVolumes() {
-		decided := d.record.Paths[v.Path]
-		if v.Path == "" {
-			continue
-		}
-		if !decided.Seeded {
-			d.seeds = append(d.seeds, v.Path)
-			continue
-		}
-		changed, err := d.hasLocalChanges(v.Path, decided)
-		switch {
-		case err != nil && d.Bool("reseed"):
-			return fmt.Errorf("copy %s: %w", displayPath(v.Path), err)
-		case err != nil:
-			d.warnOnce(fmt.Sprintf("cannot compare %s with what was copied into volume %q: %v", displayPath(v.Path), v.Name, err))
-		case changed && d.Bool("reseed"):
-			d.seeds = append(d.seeds, v.Path)
-		case changed:
-			d.warnOnce(fmt.Sprintf("%s has changed since it was copied into volume %q, and services still use the volume's content: pass --reseed to copy it again", displayPath(v.Path), v.Name))
-		}
-	}
-	return nil
-}
-
-// hasLocalChanges reports whether a path exists and differs from what was copied into its volume.
-func (d *composeDeployer) hasLocalChanges(source string, decided compose.Path) (bool, error) {
-	switch kind := d.files.Kind(source); {
-	case kind == compose.Missing:
-		return false, nil
-	case kind != cmp.Or(decided.Kind, compose.Directory):
-		return false, fmt.Errorf("it is a %s, but the volume holds a %s: to start over, stop its services and delete the volume", kind, cmp.Or(decided.Kind, compose.Directory))
-	}
-	if stamp, err := d.files.Stamp(source); err != nil || stamp == decided.Stamp {
-		return false, err
-	}
-	summary, err := filetree.Scan(d.files.SeedSources(source, decided.Kind), filetree.Limit{})
-	return summary.Hash != decided.Hash, err
-}
-
 func (d *composeDeployer) printVolumePlan() {
 	for _, v := range d.usedVolumes() {
 		node, isNew := d.newVolumes[v.Name]
-		copied := slices.Contains(d.seeds, v.Path) && d.files.Kind(v.Path) != compose.Missing
+		seed := slices.IndexFunc(d.seeds, func(seed volumeSeed) bool { return seed.Name == v.Name && len(seed.files) > 0 })
+		copied := seed >= 0
 		switch {
 		case isNew && copied:
 			d.out.Line("New volume %s on node %s, filled once from %s", v.Name, d.nodeName(d.client, node), displayPath(v.Path))
@@ -129,14 +87,21 @@ func (d *composeDeployer) printVolumePlan() {
 		case isNew:
 			d.out.Line("New volume %s on node %s", v.Name, d.nodeName(d.client, node))
 		case copied:
-			d.out.Line("Copy %s into volume %s", displayPath(v.Path), v.Name)
+			d.out.Line("Copy from %s into volume %s: %s", displayPath(v.Path), v.Name, d.seeds[seed].describeFiles())
 		}
 	}
 }
 
+// pathVolumeMode is the mode with which Docker creates the missing source of a bind mount.
+const pathVolumeMode = "0755"
+
 func (d *composeDeployer) createVolumes() error {
 	for _, name := range slices.Sorted(maps.Keys(d.newVolumes)) {
-		resp, err := d.client.CreateVolume(d.ctx(), &cluster.Volume{Namespace: d.namespace, Name: name, NodeID: d.newVolumes[name]})
+		v := &cluster.Volume{Namespace: d.namespace, Name: name, NodeID: d.newVolumes[name]}
+		if d.result.Volumes[name].Path != "" {
+			v.Parameters = map[string]string{"mode": pathVolumeMode}
+		}
+		resp, err := d.client.CreateVolume(d.ctx(), v)
 		if err != nil {
 			return fmt.Errorf("create volume %q: %w", name, err)
 		}
@@ -144,39 +109,4 @@ func (d *composeDeployer) createVolumes() error {
 		d.volumes[name] = api.VolumeStub{ID: resp.Volume.ID, Name: name, NodeID: resp.Volume.NodeID}
 	}
 	return nil
-}
-
-// seedVolumes copies local files into volumes. No job that uses a new volume is submitted before its
-// copy is recorded, so a repeated copy cannot overwrite what a container wrote.
-func (d *composeDeployer) seedVolumes() error {
-	for _, source := range d.seeds {
-		decided := d.record.Paths[source]
-		if d.files.Kind(source) != compose.Missing {
-			if err := d.seedVolume(source, &decided); err != nil {
-				return fmt.Errorf("copy %s into volume %q: %w", displayPath(source), decided.Volume, err)
-			}
-		}
-		decided.Seeded = true
-		d.record.Paths[source] = decided
-		if err := d.saveRecord(); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (d *composeDeployer) seedVolume(source string, decided *compose.Path) (err error) {
-	if !decided.Seeded {
-		decided.Kind = cmp.Or(decided.Kind, compose.Directory)
-	}
-	sources := d.files.SeedSources(source, decided.Kind)
-	if decided.Stamp, err = d.files.Stamp(source); err != nil {
-		return err
-	}
-	summary, err := filetree.Scan(sources, filetree.Limit{})
-	if err != nil {
-		return err
-	}
-	decided.Hash = summary.Hash
-	return d.copyToVolume(d.client, &cluster.Volume{Namespace: d.namespace, ID: d.volumes[decided.Volume].ID, Name: decided.Volume}, sources)
 }

@@ -115,6 +115,7 @@ type Dependency struct {
 type Item struct {
 	Value    string
 	File     string // the local file that Value is a copy of, or ""
+	Literal  bool   // the Compose files contain Value, so it is no secret
 	Base64   bool   // Value is encoded, because it is not text
 	External bool   // the user stores it; Value is empty
 }
@@ -126,7 +127,8 @@ type ShippedFile struct{ Path, Name string }
 type Volume struct {
 	Name     string
 	External bool
-	Path     string // the bind mount that it replaces, a key of Record.Paths; or ""
+	Path     string   // the bind mount that it replaces, a key of Record.Paths; or ""
+	Subpaths []string // the parts of Path that services mount on their own
 }
 
 // Job returns the job that runs the service, or nil.

@@ -69,7 +69,7 @@ func newInput(t testing.TB, text string) Input {
 		add(s.Labels.AsList()...)
 	}
 	return Input{Project: project, Literals: literals, Record: Record{Home: "/home/user"},
-		Files: memoryFiles{".": "/", "conf": "/", "data": "/", "app.ini": "x", "key.txt": secret, "key.der": "\xff" + secret}}
+		Files: memoryFiles{".": "/", ".env": "", "conf": "/", "data": "/", "app.ini": "x", "key.txt": secret, "key.der": "\xff" + secret}}
 }
 
 // parse returns a translated job, which must be valid.
@@ -153,23 +153,28 @@ func TestServiceKeys(t *testing.T) {
 		`labels: {traefik.enable: true, traefik.docker.network: x, traefik.http.services.s.loadbalancer.server.port: 81, own: x}`: {
 			`port = "81"`, `"traefik.enable=true"`, `labels = { own = "x" }`, `!traefik.docker`},
 
-		`entrypoint: [], command: a "b c"`:                             {`entrypoint = [""] args = ["a", "b c"]`},
-		`environment: {a.b: "%{x} \"\n", for: 1}`:                      {`env = { "a.b" = "%%{x} \"\n" "for" = "1" }`},
-		`healthcheck: {test: [NONE]}`:                                  {`healthchecks { disable = true }`},
-		`cap_add: [CAP_NET_ADMIN], ulimits: {nproc: 5}, pid: host`:     {`cap_add = ["net_admin"]`, `nproc = "5:5"`, `pid_mode = "host"`},
-		`tmpfs: ["/run:size=1m,exec,uid=1"]`:                           {`tmpfs_options { exec = true size = 1048576 }`, `warning services.s.tmpfs`},
-		`logging: {options: {max-size: 200m, max-file: "3"}}`:          {`logs { max_files = 3 max_file_size = 200 }`, `ephemeral_disk { size = 900 }`},
-		`cpuset: "0", networks: {default: {ipv4_address: 10.0.0.2}}`:   {`warning services.s.cpuset: has no effect`, `warning services.s.networks.default.ipv4_address`},
-		`use_api_socket: true`:                                         {`error services.s.use_api_socket: is not supported`},
-		`volumes: [{type: image, source: other, target: /x}]`:          {`error services.s.volumes./x: mounts of type image`},
-		`volumes: ["/var/run/docker.sock:/var/run/docker.sock"]`:       {`"${attr.driver.docker.version}" operator = "is_set"`, `!stop_first`},
-		`volumes: ["/etc/localtime:/etc/localtime", "/media:/m:ro"]`:   {`warning services.s.volumes./m: /media is read on whichever node`, `!stop_first`},
-		`volumes: ["./conf:/conf:ro"]`:                                 {`"local/files/conf-0c326c:/conf:ro"`, `source = "image://compose-files/p-s:`, `!volume_mount`},
-		`volumes: ["./absent:/conf:ro"]`:                               {`warning services.s.volumes./conf: absent does not exist`},
-		`volumes: ["./app.ini:/app.ini"]`:                              {`subpath = "file" destination = "/app.ini"`, `stop_first = true`},
-		`volumes: [{type: bind, source: ./absent, target: /x}]`:        {`error services.s.volumes./x: absent does not exist`},
-		`volumes: [/cache], deploy: {replicas: 2}`:                     {`per_alloc = true`, `populate = true`},
-		`volumes: [".:/src", "./data/x:/x:ro", "../up:/up", "~/d:/d"]`: {`subpath = "data/x"`, `volume "p_up-`, `"/home/user/d:/d"`, `!artifact`},
+		`entrypoint: [], command: a "b c"`:                                            {`entrypoint = [""] args = ["a", "b c"]`},
+		`environment: {a.b: "%{x} \"\n", for: 1}`:                                     {`env = { "a.b" = "%%{x} \"\n" "for" = "1" }`},
+		`healthcheck: {test: [NONE]}`:                                                 {`healthchecks { disable = true }`},
+		`cap_add: [CAP_NET_ADMIN], ulimits: {nproc: 5}, pid: host`:                    {`cap_add = ["net_admin"]`, `nproc = "5:5"`, `pid_mode = "host"`},
+		`tmpfs: ["/run:size=1m,exec,uid=1"]`:                                          {`tmpfs_options { exec = true size = 1048576 }`, `warning services.s.tmpfs`},
+		`logging: {options: {max-size: 200m, max-file: "3"}}`:                         {`logs { max_files = 3 max_file_size = 200 }`, `ephemeral_disk { size = 900 }`},
+		`cpuset: "0", networks: {default: {ipv4_address: 10.0.0.2}}`:                  {`warning services.s.cpuset: has no effect`, `warning services.s.networks.default.ipv4_address`},
+		`use_api_socket: true`:                                                        {`error services.s.use_api_socket: is not supported`},
+		`volumes: [{type: image, source: other, target: /x}]`:                         {`error services.s.volumes./x: mounts of type image`},
+		`volumes: ["/var/run/docker.sock:/var/run/docker.sock"]`:                      {`"${attr.driver.docker.version}" operator = "is_set"`, `!stop_first`},
+		`volumes: ["/etc/localtime:/etc/localtime", "/media:/m:ro"]`:                  {`warning services.s.volumes./m: /media is read on whichever node`, `!stop_first`},
+		`volumes: ["./conf:/conf:ro"]`:                                                {`"local/files/conf-0c326c:/conf:ro"`, `source = "image://compose-files/p-s:`, `!volume_mount`},
+		`volumes: ["/run/media/disk:/media"]`:                                         {`stop_first = true`},
+		`volumes: [".:/src:ro"]`:                                                      {`warning services.s.volumes./src: .env is shipped`},
+		`volumes: [{type: bind, source: ./absent, target: /x, read_only: true}]`:      {`error services.s.volumes./x: absent does not exist`},
+		`deploy: {endpoint_mode: dnsrr}`:                                              {`warning services.s.deploy.endpoint_mode`},
+		`expose: [80], labels: {traefik.http.middlewares.m.basicauth.users: $SECRET}`: {`warning services.s.labels.traefik.http.middlewares.m.basicauth.users: its interpolated value is visible`},
+		`volumes: ["./absent:/conf:ro"]`:                                              {`warning services.s.volumes./conf: absent does not exist`},
+		`volumes: ["./app.ini:/app.ini"]`:                                             {`subpath = "file" destination = "/app.ini"`, `stop_first = true`},
+		`volumes: [{type: bind, source: ./absent, target: /x}]`:                       {`error services.s.volumes./x: absent does not exist`},
+		`volumes: [/cache], deploy: {replicas: 2}`:                                    {`per_alloc = true`, `populate = true`},
+		`volumes: [".:/src", "./data/x:/x:ro", "../up:/up", "~/d:/d"]`:                {`subpath = "data/x"`, `volume "p_up-`, `"/home/user/d:/d"`, `!artifact`},
 	} {
 		t.Run(keys, func(t *testing.T) {
 			expect(t, describe(t, Translate(newInput(t, "services: {s: {image: i, "+keys+"}}"))), want...)
@@ -199,7 +204,7 @@ configs:
 	expect(t, describe(t, r), "!"+secret, `PLAIN = "x"`, `URL = "${secret.compose.URL}"`, `"${secret.compose.command.arg1}"`, `path = "nomad/jobs/p-s"`,
 		"base64Decode", `perms = "0400" uid = 5`, `:/run/secrets/text:ro"`, `:/inline:ro"`)
 	for key, want := range map[string]Item{
-		"URL": {Value: "db://u:hunter2@db"}, "command.arg2": {Value: "${HOME}"}, "healthcheck.arg0": {Value: "check hunter2"},
+		"URL": {Value: "db://u:hunter2@db"}, "command.arg2": {Value: "${HOME}", Literal: true}, "healthcheck.arg0": {Value: "check hunter2"},
 		"secrets.text": {Value: secret, File: "key.txt"}, "secrets.binary": {Value: "/2h1bnRlcjI=", File: "key.der", Base64: true},
 		"secrets.env": {Value: secret}, "configs.inline": {Value: "password hunter2"}, "secrets.outside": {External: true},
 	} {
@@ -279,6 +284,23 @@ func TestAnotherCheckoutKeepsWhatMountsBecame(t *testing.T) {
 	if !reflect.DeepEqual(r.Job("s").Volumes, first.Job("s").Volumes) {
 		t.Errorf("volumes changed from %v to %v", first.Job("s").Volumes, r.Job("s").Volumes)
 	}
+}
+
+func TestWideningAMountDoesNotHideItsData(t *testing.T) {
+	in := newInput(t, `services: {s: {image: i, volumes: ["./data:/srv"]}}`)
+	in.Record = Translate(newInput(t, `services: {s: {image: i, volumes: ["./data/db:/srv/db"]}}`)).Record
+	expect(t, describe(t, Translate(in)), "error services.s.volumes./srv: data/db is stored in volume")
+}
+
+func TestInactiveSourceMountLeavesFilesShipped(t *testing.T) {
+	in := newInput(t, `services: {s: {image: i, volumes: ["./conf:/conf:ro"]}, lint: {image: i, profiles: [tools], volumes: [".:/src"]}}`)
+	expect(t, describe(t, Translate(in)), "artifact", "!volume_mount")
+}
+
+func TestSecretKeysChangeWithTheirVersion(t *testing.T) {
+	in := newInput(t, `services: {s: {image: i, environment: {PW: $SECRET}}}`)
+	in.Record.SecretVersions = map[string]int{"p-s": 2}
+	expect(t, describe(t, Translate(in)), `PW = "${secret.compose.PW.v2}"`)
 }
 
 func TestRecordedImagesAndRevisionsChangeOnlyTheirJob(t *testing.T) {

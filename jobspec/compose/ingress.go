@@ -82,6 +82,9 @@ func (b *jobBuilder) routes(s types.ServiceConfig) (tags []string, ports []int) 
 			continue
 		}
 		tags = append(tags, key+"="+labels[key])
+		if !b.Literals[key+"="+labels[key]] && (strings.Contains(lower, "auth.") || strings.Contains(lower, ".headers.")) {
+			b.warn(serviceKey(s.Name, "labels", key), "its interpolated value is visible in the job: use only password hashes in ingress routes")
+		}
 		if port := parsePort(labels[key]); port != 0 && (strings.HasSuffix(lower, ".server.port") || lower == "traefik.port") && !slices.Contains(ports, port) {
 			ports = append(ports, port)
 		}

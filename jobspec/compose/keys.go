@@ -41,7 +41,7 @@ const (
 		external_links networks.*.aliases networks.*.mac_address networks.*.use_service_name_alias
 		build.additional_contexts build.args build.cache_from build.context build.dockerfile build.dockerfile_inline build.extra_hosts
 		build.labels build.network build.no_cache build.pull build.secrets.source build.secrets.target build.shm_size build.ssh build.target
-		deploy.endpoint_mode deploy.labels deploy.mode deploy.replicas deploy.placement deploy.restart_policy.condition
+		deploy.labels deploy.mode deploy.replicas deploy.placement deploy.restart_policy.condition
 		deploy.restart_policy.delay deploy.restart_policy.max_attempts deploy.restart_policy.window
 		deploy.resources.limits.cpus deploy.resources.limits.memory deploy.resources.limits.pids deploy.resources.reservations.cpus
 		deploy.resources.reservations.memory deploy.resources.reservations.devices.capabilities deploy.resources.reservations.devices.count
@@ -65,6 +65,7 @@ var keyAdvice = map[string]string{
 	"rollback_config":     "a rollback follows update_config",
 	"max_failure_ratio":   "an update stops at the first replica that does not become healthy",
 	"develop":             "run `cluster compose up --build` after a change",
+	"endpoint_mode":       "a service's name has one stable address, and tasks.NAME has those of its replicas",
 	"cpuset":              "use cpus",
 	"device_ids":          "use count",
 	"device_cgroup_rules": "list the devices, or their directory, in devices",

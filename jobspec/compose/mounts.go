@@ -87,7 +87,7 @@ func (t *taskBuilder) mounts() {
 		targets = append(targets, t.shortTmpfs(text))
 	}
 	for _, target := range t.Record.Images[ImageName(t.Project.Name, t.service)].Volumes {
-		if t.oneOff == nil && !slices.ContainsFunc(targets, func(mounted string) bool { return overlaps(mounted, path.Clean(target)) }) {
+		if t.oneOff == nil && !slices.ContainsFunc(targets, func(mounted string) bool { return contains(mounted, path.Clean(target)) }) {
 			t.warn(t.key("image"), "the image stores data in %s, which is lost when the container is replaced: to keep it, add %[1]s to volumes", target)
 		}
 	}

@@ -24,7 +24,8 @@ func isDockerSocket(source string) bool { return path.Base(source) == "docker.so
 // holdsNoData reports whether a host path is the same on every node, or has no content to lose.
 func holdsNoData(source string) bool {
 	return source == "/etc/localtime" || source == "/etc/timezone" || path.Ext(source) == ".sock" || path.Ext(source) == ".socket" ||
-		slices.ContainsFunc([]string{"/run", "/var/run", "/proc", "/sys", "/lib/modules"}, func(dir string) bool { return contains(dir, source) })
+		slices.ContainsFunc([]string{"/run", "/var/run", "/proc", "/sys", "/lib/modules"}, func(dir string) bool { return contains(dir, source) }) &&
+			!contains("/run/media", source) && !contains("/run/mount", source) // removable disks
 }
 
 // belongsToHost reports whether a path is part of the operating system, which a volume cannot replace.
@@ -50,11 +51,14 @@ func contains(dir, inner string) bool {
 
 func overlaps(a, b string) bool { return contains(a, b) || contains(b, a) }
 
+// findWritablePaths includes the services of inactive profiles, so that activating one changes no
+// other. The exception is a mount of the whole project, as linters and other tools have.
 func (t *translator) findWritablePaths() {
 	t.writable = map[string]bool{}
-	for _, s := range t.all {
+	for name, s := range t.all {
+		_, enabled := t.Project.Services[name]
 		for _, v := range s.Volumes {
-			if v = t.asBind(v); v.Type == types.VolumeTypeBind && !v.ReadOnly {
+			if v = t.asBind(v); v.Type == types.VolumeTypeBind && !v.ReadOnly && (enabled || path.Clean(v.Source) != ".") {
 				t.writable[path.Clean(v.Source)] = true
 			}
 		}
@@ -82,8 +86,10 @@ func (t *taskBuilder) bindMount(at []string, m types.ServiceVolumeConfig) {
 	switch root := t.volumeRoot(source); {
 	case len(source) > 1 && source[1] == ':' || strings.HasPrefix(source, `\\`):
 		t.fail(at, "%s is a Windows path, and nodes run Linux: use a relative path or a named volume", m.Source)
-	case root != "":
+	case root != "" && (t.writable[source] || t.Record.Paths[source].Storage != Shipped):
 		t.pathVolume(at, m, root, mustExist)
+	case isRelative(source) && mustExist && t.Files.Kind(source) == Missing:
+		t.fail(at, "%s does not exist: create it, or set create_host_path", source)
 	case isRelative(source):
 		t.readOnlyFiles(at, source, m.Target)
 	default:
@@ -112,18 +118,43 @@ func (t *taskBuilder) pathVolume(at []string, m types.ServiceVolumeConfig, root 
 	}
 	t.warnOfSeparateVolumes(at, source, root)
 	t.addVolume(&Volume{Name: decided.Volume, Path: root})
+	if v := t.result.Volumes[decided.Volume]; source != root && !slices.Contains(v.Subpaths, subpath) {
+		v.Subpaths = append(v.Subpaths, subpath)
+	}
 	t.mountVolume(decided.Volume, m, subpath)
 }
 
 // warnOfSeparateVolumes warns if a directory contains a path that is stored in another volume than
 // root's, unless the service mounts that too.
 func (t *taskBuilder) warnOfSeparateVolumes(at []string, source, root string) {
+	for _, inner := range sortedKeys(t.Record.Paths) {
+		if old := t.Record.Paths[inner]; old.Storage == InVolume && inner != root && !t.writable[inner] && contains(source, inner) && !t.mountsPath(inner) {
+			t.fail(at, "%s is stored in volume %q, so this mount would not show its data: mount it too, or delete that volume", inner, old.Volume)
+		}
+	}
 	for _, inner := range sortedKeys(t.writable) {
 		if !contains(source, inner) || t.volumeRoot(inner) == root {
 			continue
 		}
-		if !slices.ContainsFunc(t.service.Volumes, func(v types.ServiceVolumeConfig) bool { return path.Clean(v.Source) == inner }) {
+		if !t.mountsPath(inner) {
 			t.warn(at, "%s is stored in a separate volume, so this mount does not show what is written there: mount it too", inner)
+		}
+	}
+}
+
+func (t *taskBuilder) mountsPath(source string) bool {
+	return slices.ContainsFunc(t.service.Volumes, func(v types.ServiceVolumeConfig) bool { return path.Clean(v.Source) == source })
+}
+
+// warnOfShippedSecrets warns if a directory has the project's .env file or the file of a secret.
+func (t *taskBuilder) warnOfShippedSecrets(at []string, source string) {
+	files := []string{path.Join(source, ".env")}
+	for _, name := range sortedKeys(t.Project.Secrets) {
+		files = append(files, t.Project.Secrets[name].File)
+	}
+	for _, file := range files {
+		if file != "" && contains(source, path.Clean(file)) && t.Files.Kind(file) == File {
+			t.warn(at, "%s is shipped with this mount, and stored unencrypted: mount a directory without it, or use secrets", file)
 		}
 	}
 }
@@ -139,6 +170,10 @@ func (t *taskBuilder) readOnlyFiles(at []string, source, target string) {
 	default:
 		t.result.Record.Paths[source] = Path{Storage: Shipped, Kind: kind}
 		t.warnOfSeparateVolumes(at, source, "")
+		t.warnOfShippedSecrets(at, source)
+		if root := t.volumeRoot(source); root != "" {
+			t.warn(at, "this mount stays a copy of the local files, and does not show what services write to %s: remove :ro to share them", root)
+		}
 		t.ship(source, target)
 	}
 }

@@ -35,6 +35,9 @@ type Record struct {
 
 	// WithSecrets lists the jobs that have a variable, which outlives a job that is garbage collected.
 	WithSecrets []string `json:",omitempty"`
+	// SecretVersions counts the changes to each job's secret values. It is part of the items' keys, so
+	// that a job that is rolled back gets its own values.
+	SecretVersions map[string]int `json:",omitempty"`
 
 	UseIngress bool                `json:",omitempty"` // see Input.UseIngress
 	Revisions  map[string]int      `json:",omitempty"` // by job ID; see MetaRevision
@@ -52,6 +55,8 @@ type Path struct {
 	Seeded bool   `json:",omitempty"`
 	Hash   string `json:",omitempty"`
 	Stamp  string `json:",omitempty"`
+	// Mounted is the volume's Subpaths at the last deployment.
+	Mounted []string `json:",omitempty"`
 }
 
 // Storage is where the files of a bind mount are.
@@ -97,7 +102,7 @@ func DecodeRecord(text string) (Record, error) {
 
 // Clone returns a copy that can be modified, and has no nil map.
 func (r Record) Clone() Record {
-	r.Format = recordFormat
+	r.Format, r.SecretVersions = recordFormat, cloneMap(r.SecretVersions)
 	r.Paths, r.Images, r.Revisions, r.DependsOn = cloneMap(r.Paths), cloneMap(r.Images), cloneMap(r.Revisions), cloneMap(r.DependsOn)
 	r.Volumes, r.Pushed, r.WithSecrets = slices.Clone(r.Volumes), slices.Clone(r.Pushed), slices.Clone(r.WithSecrets)
 	return r

@@ -36,6 +36,9 @@ func (t *taskBuilder) addItem(key string, item Item) string {
 	if !itemKey.MatchString(key) {
 		key = "item." + uniqueSlug(key, 40)
 	}
+	if version := t.Record.SecretVersions[t.job.ID]; version > 0 && !item.External {
+		key += ".v" + strconv.Itoa(version)
+	}
 	t.job.Items[key] = item
 	return key
 }
@@ -51,7 +54,7 @@ func (t *taskBuilder) value(literal bool, key, value string) expression {
 		t.fail(t.key(), "the value of %s is not UTF-8: save its file as UTF-8", key)
 	}
 	t.usesSecret = true
-	return reference("secret." + secretBlock + "." + t.addItem(key, Item{Value: value}))
+	return reference("secret." + secretBlock + "." + t.addItem(key, Item{Value: value, Literal: literal}))
 }
 
 // arguments translates the words of a command line.

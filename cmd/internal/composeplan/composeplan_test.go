@@ -100,14 +100,14 @@ func TestLatestHidesReplacedAndSurplusAllocations(t *testing.T) {
 	add(1, 1, cluster.ClientRunning)
 	add(2, 1, cluster.ClientComplete)
 	add(0, 2, cluster.ClientFailed)
-	add(1, 2, cluster.ClientPending)
+	add(1, 2, cluster.ClientFailed) // beside the old one, which keeps running
 	indexes := func(list []api.AllocListStub) (all []uint64) {
 		for _, a := range list {
 			all = append(all, a.CreateIndex)
 		}
 		return all
 	}
-	if got := fmt.Sprint(indexes(Latest(job, allocs)), indexes(Current(job, allocs))); got != "[4 2 5] [4 5]" {
+	if got := fmt.Sprint(indexes(Latest(job, allocs)), indexes(Current(job, allocs))); got != "[4 2] [4 5]" {
 		t.Error(got)
 	}
 }

@@ -99,7 +99,7 @@ func (c Container) Status() string {
 // Latest returns the allocations that stand for a job's replicas: those that run or should, and for
 // other replicas the newest one. They are sorted by replica.
 func Latest(job *cluster.Job, allocs []api.AllocListStub) (latest []api.AllocListStub) {
-	newest := map[string]api.AllocListStub{}
+	newest, running := map[string]api.AllocListStub{}, map[string]bool{}
 	slot := func(a api.AllocListStub) string {
 		if job.IsSystem() {
 			return a.NodeID.String()
@@ -107,12 +107,13 @@ func Latest(job *cluster.Job, allocs []api.AllocListStub) (latest []api.AllocLis
 		return a.Name
 	}
 	for _, a := range allocs {
+		running[slot(a)] = running[slot(a)] || !a.ClientStatus.Terminal()
 		if a.CreateIndex >= newest[slot(a)].CreateIndex {
 			newest[slot(a)] = a
 		}
 	}
 	for _, a := range allocs {
-		if !a.ClientStatus.Terminal() || newest[slot(a)].ID == a.ID && Number(a) <= job.TaskGroups[0].Count {
+		if !a.ClientStatus.Terminal() || !running[slot(a)] && newest[slot(a)].ID == a.ID && Number(a) <= job.TaskGroups[0].Count {
 			latest = append(latest, a)
 		}
 	}
@@ -124,9 +125,9 @@ func Latest(job *cluster.Job, allocs []api.AllocListStub) (latest []api.AllocLis
 
 // Current returns the allocations of the job's version that have not been stopped or replaced.
 func Current(job *cluster.Job, allocs []api.AllocListStub) []api.AllocListStub {
-	return slices.DeleteFunc(Latest(job, allocs), func(a api.AllocListStub) bool {
-		return a.JobVersion != job.Version || a.DesiredStatus != cluster.DesiredRun || !a.NextAllocation.IsZero() || a.ClientStatus == cluster.ClientLost
-	})
+	return Latest(job, slices.DeleteFunc(slices.Clone(allocs), func(a api.AllocListStub) bool {
+		return a.JobVersion != job.Version || a.DesiredStatus != cluster.DesiredRun || !a.NextAllocation.IsZero() && a.ClientStatus.Terminal() || a.ClientStatus == cluster.ClientLost
+	}))
 }
 
 // Progress is how far a service has come.
