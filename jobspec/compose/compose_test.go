@@ -328,7 +328,7 @@ func TestNewerRecordIsRefused(t *testing.T) {
 
 // Whatever a value contains, the task gets exactly that: from the job, or else from its variable.
 func FuzzValuesStayVerbatim(f *testing.F) {
-	for _, value := range []string{"", `"\`, "${x}", "$${x}", "%{ if }", "%%{", "$", "a\r\n", "e\u0301", "\u2028", "}\n}"} {
+	for _, value := range []string{"", `"\`, "${x}", "$${x}", "%{ if }", "%%{", "$", "a\r\n", "e\u0301", "\u2028", "\x80", "}\n}"} {
 		f.Add("KEY", value)
 	}
 	f.Add("a.b-c", "x")

@@ -47,7 +47,7 @@ func (t *taskBuilder) addItem(key string, item Item) string {
 // literally, and otherwise a reference to an item. An item is also the only way to keep a node from
 // expanding ${…}, and HCL from normalizing Unicode.
 func (t *taskBuilder) value(literal bool, key, value string) expression {
-	if value == "" || literal && !strings.Contains(value, "${") && norm.NFC.IsNormalString(value) {
+	if value == "" || literal && utf8.ValidString(value) && !strings.Contains(value, "${") && norm.NFC.IsNormalString(value) {
 		return quote(value)
 	}
 	if !utf8.ValidString(value) {
