@@ -115,7 +115,7 @@ type Dependency struct {
 type Item struct {
 	Value    string
 	File     string // the local file that Value is a copy of, or ""
-	Literal  bool   // the Compose files contain Value, so it is no secret
+	Literal  bool   // the Compose files contain Value, so it is not a secret
 	Base64   bool   // Value is encoded, because it is not text
 	External bool   // the user stores it; Value is empty
 }
