@@ -270,8 +270,9 @@ func (h *harness) wantNoZombies() {
 	})
 }
 
-// forkBomb grows to several hundred processes, unless it is limited.
-const forkBomb = `trap '' TERM; n=0; bomb() { n=$((n+1)); while [ $n -lt 8 ]; do bomb & bomb; done; sleep 100; }; bomb`
+// forkBomb grows to several hundred processes, unless it is limited. A shell exits when it cannot
+// fork, which would end the task, so the main process forks only once.
+const forkBomb = `trap '' TERM; n=0; bomb() { n=$((n+1)); while [ $n -lt 8 ]; do bomb & bomb; done; sleep 100; }; bomb & exec sleep 100`
 
 func TestForkBomb(t *testing.T) {
 	inBothModes(t, func(t *testing.T, h *harness) {
