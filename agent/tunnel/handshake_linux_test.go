@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"net/netip"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,6 +14,11 @@ import (
 	wireguard "golang.zx2c4.com/wireguard/device"
 	"golang.zx2c4.com/wireguard/tun/tuntest"
 )
+
+// synctestPeers keeps the peers that were created inside a synctest bubble from being garbage
+// collected. Their queues have finalizers that read a channel, which is a fatal error outside the
+// bubble.
+var synctestPeers sync.Map
 
 // futureHandshake returns the handshake initiation that a node would send with its clock a day
 // ahead.
@@ -27,7 +33,9 @@ func futureHandshake(t *testing.T, from, to *node) []byte {
 		d := wireguard.NewDevice(tuntest.NewChannelTUN().TUN(), bindtest.NewChannelBinds()[0], wireguard.NewLogger(wireguard.LogLevelSilent, ""))
 		defer d.Close()
 		check(t, d.IpcSet(fmt.Sprintf("private_key=%x\npublic_key=%x\n", key[:], to.record.Key[:])))
-		message, err := d.CreateMessageInitiation(d.LookupPeer(wireguard.NoisePublicKey(to.record.Key)))
+		peer := d.LookupPeer(wireguard.NoisePublicKey(to.record.Key))
+		synctestPeers.Store(peer, nil)
+		message, err := d.CreateMessageInitiation(peer)
 		check(t, err)
 		check(t, binary.Write(&packet, binary.LittleEndian, message))
 	})
