@@ -191,13 +191,14 @@ services:
     environment: {PLAIN: x, URL: "db://u:${SECRET}@db", "odd name": $SECRET}
     labels: {token: $SECRET}
     healthcheck: {test: "check ${SECRET}"}
-    secrets: [text, binary, env, {source: outside, target: /key, uid: "5", mode: 0400}]
+    secrets: [text, binary, env, named, {source: outside, target: /key, uid: "5", mode: 0400}]
     configs: [inline]
 secrets:
   text: {file: key.txt}
   binary: {file: key.der}
   env: {environment: SECRET}
   outside: {external: true}
+  named: {external: true, name: key_v2}
 configs:
   inline: {content: "password ${SECRET}"}
 `))
@@ -207,6 +208,7 @@ configs:
 		"URL": {Value: "db://u:hunter2@db"}, "command.arg2": {Value: "${HOME}", Literal: true}, "healthcheck.arg0": {Value: "check hunter2"},
 		"secrets.text": {Value: secret, File: "key.txt"}, "secrets.binary": {Value: "/2h1bnRlcjI=", File: "key.der", Base64: true},
 		"secrets.env": {Value: secret}, "configs.inline": {Value: "password hunter2"}, "secrets.outside": {External: true},
+		"secrets.key_v2": {External: true},
 	} {
 		if got := r.Jobs[0].Items[key]; got != want {
 			t.Errorf("item %s is %+v, want %+v", key, got, want)

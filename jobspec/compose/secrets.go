@@ -120,7 +120,11 @@ func (t *taskBuilder) secretFile(section string, use types.FileReferenceConfig, 
 	if !utf8.ValidString(item.Value) || strings.ContainsRune(item.Value, 0) {
 		item, decode = Item{Value: base64.StdEncoding.EncodeToString([]byte(item.Value)), File: item.File, Base64: true}, " | base64Decode"
 	}
-	key := t.addItem(section+"."+use.Source, item)
+	name := use.Source
+	if item.External { // as in Compose, the name selects the stored value
+		name = cmp.Or(source.Name, name)
+	}
+	key := t.addItem(section+"."+name, item)
 	file := "secrets/" + uniqueSlug(target, 40)
 	template := t.task.block("template").put("destination", file).put("change_mode", "noop")
 	template.put("data", fmt.Sprintf("{{ with nomadVar `%s` }}{{ (index . `%s`).Value%s }}{{ end }}", t.job.Variable, key, decode))
