@@ -299,21 +299,45 @@ func (p *composeProject) restartableJob(id string) (*startingJob, error) {
 	for _, other := range p.record.DependsOn[id] {
 		j.dependsOn = append(j.dependsOn, compose.Dependency{Service: p.serviceName(other), Condition: p.condition(j.services[0], p.serviceName(other))})
 	}
-	if !job.Stop && !slices.ContainsFunc(composeplan.Latest(job, allocs), func(a api.AllocListStub) bool { return a.ClientStatus.Terminal() }) {
-		return j, nil
-	}
-	j.submit = func() error {
-		if !job.Stop { // an unchanged job would not run again
-			if err := p.stopJobs([]string{id}, false); err != nil {
-				return err
-			}
-		}
-		source, _, _ := p.client.JobSubmission(p.ctx(), id, job.Version, p.query()) // nil if it is not kept
-		job.Stop = false
-		_, err := p.client.RegisterJob(p.ctx(), job, api.RegisterOptions{Submission: source})
-		return err
+	replicas := composeplan.Latest(job, allocs)
+	exited := slices.DeleteFunc(slices.Clone(replicas), func(a api.AllocListStub) bool { return !a.ClientStatus.Terminal() })
+	switch {
+	case job.Stop, len(exited) > 0 && len(exited) == len(replicas):
+		j.submit = func() error { return p.resubmit(job) }
+	case len(exited) > 0:
+		j.submit = func() error { return p.replaceExited(job, exited) }
 	}
 	return j, nil
+}
+
+// resubmit starts all replicas of a job again.
+func (p *composeProject) resubmit(job *cluster.Job) error {
+	if !job.Stop { // an unchanged job would not run again
+		if err := p.stopJobs([]string{job.ID}, false); err != nil {
+			return err
+		}
+	}
+	source, _, _ := p.client.JobSubmission(p.ctx(), job.ID, job.Version, p.query()) // nil if it is not kept
+	job.Stop = false
+	_, err := p.client.RegisterJob(p.ctx(), job, api.RegisterOptions{Submission: source})
+	return err
+}
+
+// replaceExited replaces the replicas that have exited, and leaves the others running.
+func (p *composeProject) replaceExited(job *cluster.Job, exited []api.AllocListStub) error {
+	last, _, err := p.client.JobDeployment(p.ctx(), job.ID, p.query())
+	if err != nil && cluster.CodeOf(err) != cluster.CodeNotFound {
+		return err
+	}
+	if err == nil && last != nil && last.JobVersion == job.Version && last.Status == cluster.DeploymentFailed {
+		return p.resubmit(job) // nothing is placed for a version whose deployment has failed
+	}
+	for _, a := range exited {
+		if _, err := p.client.StopAllocation(p.ctx(), a.ID, p.query()); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // condition returns what a service waits for in another, as far as the project's files are at hand.
