@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/agent/config"
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/backup"
@@ -24,6 +25,7 @@ type ClusterConfig struct {
 	Server   *server.Server
 	Version  string // of this binary, recorded in each backup
 	Logger   *slog.Logger
+	Tracker  *Tracker // receives the status; may be nil
 }
 
 const (
@@ -33,21 +35,28 @@ const (
 	clusterRetryDelay = time.Minute
 	// noLeaderDelay is the delay before checking again for a leader.
 	noLeaderDelay = 5 * time.Second
+	// maxClusterDelay limits the time between checks, because timers ignore changes of the clock.
+	maxClusterDelay = 10 * time.Minute
 )
 
 // RunCluster writes cluster backups on schedule until ctx is done. The newest existing backup
 // determines when the next is due.
 func RunCluster(ctx context.Context, c ClusterConfig) error {
-	schedule := c.Schedule
+	times := timetable{interval: c.Schedule.Interval}
 	for failing := false; ; {
-		delay := clusterRetryDelay
-		err := c.backUpIfDue(ctx, schedule, time.Now(), &delay)
+		delay, now := clusterRetryDelay, time.Now()
+		err := c.backUpIfDue(ctx, times, now, &delay)
 		if err != nil && !failing && ctx.Err() == nil {
-			c.Logger.Error("cannot write backup; retrying", "path", schedule.Dir, "err", err)
+			c.Logger.Error("cannot write backup; retrying", "path", c.Schedule.Dir, "err", err)
 		}
-		failing = err != nil
+		if failing = err != nil; failing && ctx.Err() == nil {
+			if c.Tracker.status(cluster.ID{}).Due.IsZero() { // the directory cannot be read
+				c.Tracker.setDue(cluster.ID{}, times, time.Time{}, now)
+			}
+			c.Tracker.setResult(cluster.ID{}, now, err)
+		}
 		select {
-		case <-time.After(delay):
+		case <-time.After(min(delay, maxClusterDelay)):
 		case <-ctx.Done():
 			return nil
 		}
@@ -56,7 +65,8 @@ func RunCluster(ctx context.Context, c ClusterConfig) error {
 
 // backUpIfDue writes a backup if one is due, and deletes expired ones. On success it sets *delay to
 // the time until the next check.
-func (c ClusterConfig) backUpIfDue(ctx context.Context, schedule config.Backup, now time.Time, delay *time.Duration) error {
+func (c ClusterConfig) backUpIfDue(ctx context.Context, times timetable, now time.Time, delay *time.Duration) error {
+	schedule := c.Schedule
 	if err := os.MkdirAll(schedule.Dir, 0o700); err != nil {
 		return err
 	}
@@ -64,8 +74,16 @@ func (c ClusterConfig) backUpIfDue(ctx context.Context, schedule config.Backup, 
 	if err != nil {
 		return err
 	}
-	if n := len(existing); n > 0 && !existing[n-1].After(now) && now.Before(existing[n-1].Add(schedule.Interval)) {
-		*delay = existing[n-1].Add(schedule.Interval).Sub(now)
+	var newest time.Time
+	for _, at := range existing {
+		if !at.After(now) { // otherwise the clock was wrong
+			newest = at
+		}
+	}
+	c.Tracker.setDue(cluster.ID{}, times, newest, now)
+	if !newest.IsZero() && now.Before(times.after(newest)) {
+		c.Tracker.setResult(cluster.ID{}, now, nil)
+		*delay = times.after(newest).Sub(now)
 		return nil
 	}
 	if c.Server.Leadership().ID.IsZero() { // this server's state may be stale
@@ -89,6 +107,7 @@ func (c ClusterConfig) backUpIfDue(ctx context.Context, schedule config.Backup, 
 	if err != nil {
 		return err
 	}
+	c.Tracker.setDue(cluster.ID{}, times, now, now)
 	if err := c.Server.ReportBackup(ctx, api.KeptBackup{At: archive.At, Index: archive.Index}); err != nil { // not retried: the next backup is recorded anyway
 		c.Logger.Warn("backup written, but cannot record it in the cluster state", "path", path, "err", err)
 	}
@@ -97,7 +116,8 @@ func (c ClusterConfig) backUpIfDue(ctx context.Context, schedule config.Backup, 
 			return err
 		}
 	}
-	*delay = schedule.Interval
+	c.Tracker.setResult(cluster.ID{}, now, nil)
+	*delay = time.Until(times.after(now))
 	return nil
 }
 

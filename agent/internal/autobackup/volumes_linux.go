@@ -3,6 +3,7 @@
 package autobackup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,6 +28,7 @@ type VolumeConfig struct {
 	Node     *work.Node  // holds the volumes
 	API      *api.Client // authenticated as this node
 	Logger   *slog.Logger
+	Tracker  *Tracker // receives the status; may be nil
 }
 
 const (
@@ -50,9 +52,12 @@ var _ volumeSource = (*work.Node)(nil)
 // volumeBackupRunner writes the backups of a node's volumes.
 type volumeBackupRunner struct {
 	schedule config.VolumeBackup
+	times    timetable
+	tracker  *Tracker
 	node     volumeSource
+	openErr  string // why the destination could not be opened at the last poll, or ""
 	archive  *archive.Archive
-	next     map[cluster.ID]time.Time // when each volume's next backup is due
+	next     map[cluster.ID]time.Time // when each volume's next attempt is due
 	waiting  map[cluster.ID]time.Time // since when a due backup has been waiting for a starting task
 	report   func(context.Context, cluster.Volume, cluster.VolumeBackup)
 	// isOldCopy reports whether the servers no longer know the volume. Backups of an old copy would
@@ -75,7 +80,8 @@ const (
 )
 
 func newVolumeBackupRunner(schedule config.VolumeBackup, node volumeSource) *volumeBackupRunner {
-	return &volumeBackupRunner{schedule: schedule, node: node, next: map[cluster.ID]time.Time{}, waiting: map[cluster.ID]time.Time{},
+	return &volumeBackupRunner{schedule: schedule, times: timetable{interval: schedule.Interval}, tracker: new(Tracker), node: node,
+		next: map[cluster.ID]time.Time{}, waiting: map[cluster.ID]time.Time{},
 		suspects: map[cluster.ID]map[string]suspicion{}}
 }
 
@@ -84,6 +90,7 @@ func newVolumeBackupRunner(schedule config.VolumeBackup, node volumeSource) *vol
 func RunVolumes(ctx context.Context, c VolumeConfig) error {
 	schedule := c.Schedule
 	runner := newVolumeBackupRunner(schedule, c.Node)
+	runner.tracker = cmp.Or(c.Tracker, runner.tracker)
 	runner.report = func(ctx context.Context, v cluster.Volume, b cluster.VolumeBackup) {
 		if b.Fault != "" {
 			c.Logger.Error("cannot write volume backup; retrying", "volume", v.Name, "path", schedule.To, "err", b.Fault)
@@ -103,7 +110,8 @@ func RunVolumes(ctx context.Context, c VolumeConfig) error {
 		return nil
 	}
 	for {
-		if err := runner.run(ctx, time.Now); err != nil && ctx.Err() == nil {
+		before := runner.openErr
+		if err := runner.run(ctx, time.Now); err != nil && err.Error() != before && ctx.Err() == nil {
 			c.Logger.Error("cannot write volume backups", "path", schedule.To, "err", err)
 		}
 		select {
@@ -114,51 +122,100 @@ func RunVolumes(ctx context.Context, c VolumeConfig) error {
 	}
 }
 
-// run writes the due backups one at a time.
-func (runner *volumeBackupRunner) run(ctx context.Context, now func() time.Time) error {
-	setting, err := archive.Settings(runner.schedule.EnvFile, os.Getenv)
+// openDestination opens the destination with the current content of its settings file.
+func openDestination(schedule config.VolumeBackup) (*archive.Archive, error) {
+	setting, err := archive.Settings(schedule.EnvFile, os.Getenv)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if runner.archive, err = archive.Open(runner.schedule.To, setting); err != nil {
-		return err
+	return archive.Open(schedule.To, setting)
+}
+
+// isSelected reports whether the schedule covers the volume with that name.
+func isSelected(schedule config.VolumeBackup, name string) bool {
+	return len(schedule.Volumes) == 0 || slices.ContainsFunc(schedule.Volumes, func(pattern string) bool {
+		matched, _ := path.Match(pattern, name) // package config has validated the patterns
+		return matched || pattern == name
+	})
+}
+
+// run writes the due backups one at a time. It fails if the destination cannot be opened, which
+// also counts as a failure of each selected volume, due or not.
+func (runner *volumeBackupRunner) run(ctx context.Context, now func() time.Time) error {
+	volumes := slices.DeleteFunc(runner.node.Volumes(), func(v cluster.Volume) bool { return !isSelected(runner.schedule, v.Name) })
+	runner.tracker.forgetVolumes(func(id cluster.ID) bool {
+		return !slices.ContainsFunc(volumes, func(v cluster.Volume) bool { return v.ID == id })
+	})
+	var err error
+	openErr := ""
+	if runner.archive, err = openDestination(runner.schedule); err != nil {
+		openErr = err.Error()
+	} else {
+		defer runner.archive.Close()
 	}
-	defer runner.archive.Close()
-	for _, v := range runner.node.Volumes() {
-		wanted := len(runner.schedule.Volumes) == 0 || slices.ContainsFunc(runner.schedule.Volumes, func(pattern string) bool {
-			matched, _ := path.Match(pattern, v.Name) // package config has validated the patterns
-			return matched || pattern == v.Name
-		})
-		if !wanted || now().Before(runner.next[v.ID]) || ctx.Err() != nil {
-			continue
-		}
-		if runner.isOldCopy != nil && runner.isOldCopy(ctx, v) {
-			runner.next[v.ID] = now().Add(volumeRetryDelay) // it may be adopted later
-			continue
-		}
-		start := now()
-		done, err := runner.save(ctx, v, start)
-		if done != nil && ctx.Err() == nil {
-			runner.report(ctx, v, *done)
-		}
-		starting := errors.Is(err, work.ErrTaskStarting)
-		if !starting {
-			delete(runner.waiting, v.ID)
-		} else if runner.waiting[v.ID].IsZero() {
-			runner.waiting[v.ID] = start
-		}
+	if openErr != runner.openErr {
+		runner.openErr = openErr
+		clear(runner.next) // report the change at once
+	}
+	for _, v := range volumes {
 		switch {
-		case ctx.Err() != nil, starting && start.Sub(runner.waiting[v.ID]) < taskStartTimeout:
+		case now().Before(runner.next[v.ID]) || ctx.Err() != nil:
+		case runner.isOldCopy != nil && runner.isOldCopy(ctx, v):
+			runner.tracker.forgetVolumes(func(id cluster.ID) bool { return id == v.ID })
+			runner.next[v.ID] = now().Add(volumeRetryDelay) // it may be adopted later
 		case err != nil:
-			if starting {
-				runner.waiting[v.ID] = start // the next report is due after another timeout
-			} else if done == nil {
-				runner.next[v.ID] = now().Add(volumeRetryDelay)
-			}
-			runner.report(ctx, v, cluster.VolumeBackup{Failed: start.UnixNano(), Fault: err.Error()})
+			runner.next[v.ID] = now().Add(volumeRetryDelay)
+			runner.fail(ctx, v, now(), err)
+		default:
+			runner.attempt(ctx, v, now)
 		}
 	}
-	return nil
+	return err
+}
+
+// attempt backs up a volume unless it has a recent backup, and reports the result.
+func (runner *volumeBackupRunner) attempt(ctx context.Context, v cluster.Volume, now func() time.Time) {
+	start := now()
+	done, err := runner.save(ctx, v, start)
+	if done != nil && ctx.Err() == nil {
+		runner.report(ctx, v, *done)
+	}
+	starting := errors.Is(err, work.ErrTaskStarting)
+	if !starting {
+		delete(runner.waiting, v.ID)
+	} else if runner.waiting[v.ID].IsZero() {
+		runner.waiting[v.ID] = start
+	}
+	switch {
+	case ctx.Err() != nil, starting && start.Sub(runner.waiting[v.ID]) < taskStartTimeout:
+	case err != nil:
+		if starting {
+			runner.waiting[v.ID] = start // the next report is due after another timeout
+		} else if done == nil {
+			runner.next[v.ID] = now().Add(volumeRetryDelay)
+		}
+		runner.fail(ctx, v, start, err)
+	default:
+		if done == nil && runner.tracker.status(v.ID).Err != "" {
+			runner.report(ctx, v, cluster.VolumeBackup{}) // clears the failure, and keeps the newest backup
+		}
+		runner.tracker.setResult(v.ID, start, nil)
+	}
+}
+
+// fail records and reports a failed attempt.
+func (runner *volumeBackupRunner) fail(ctx context.Context, v cluster.Volume, at time.Time, err error) {
+	if runner.tracker.status(v.ID).Due.IsZero() { // the destination has never been listed
+		var newest time.Time
+		if runner.recorded != nil {
+			if b := runner.recorded(ctx, v); b != nil && b.At != 0 {
+				newest = time.Unix(0, b.At)
+			}
+		}
+		runner.tracker.setDue(v.ID, runner.times, newest, at)
+	}
+	runner.tracker.setResult(v.ID, at, err)
+	runner.report(ctx, v, cluster.VolumeBackup{Failed: at.UnixNano(), Fault: err.Error()})
 }
 
 // save backs up a volume and deletes its expired backups. It returns nil, nil if a recent backup
@@ -170,9 +227,16 @@ func (runner *volumeBackupRunner) save(ctx context.Context, v cluster.Volume, no
 		return nil, err
 	}
 	suspects := runner.loadSuspects(ctx, v, backups)
+	var trusted time.Time
+	for _, b := range backups {
+		if suspects[b.Name] == 0 && !b.At.After(now) {
+			trusted = b.At
+		}
+	}
+	runner.tracker.setDue(v.ID, runner.times, trusted, now)
 	if n := len(backups); n > 0 && !backups[n-1].At.After(now) {
 		newest := backups[n-1]
-		recent := now.Before(newest.At.Add(runner.schedule.Interval))
+		recent := now.Before(runner.times.after(newest.At))
 		if suspects[newest.Name] == unverified {
 			sum, err := runner.archive.Verify(ctx, newest.Name)
 			switch {
@@ -189,7 +253,7 @@ func (runner *volumeBackupRunner) save(ctx context.Context, v cluster.Volume, no
 			}
 		}
 		if recent && suspects[newest.Name] == 0 {
-			runner.next[v.ID] = newest.At.Add(runner.schedule.Interval)
+			runner.next[v.ID] = runner.times.after(newest.At)
 			return nil, nil
 		}
 	}
@@ -225,7 +289,8 @@ func (runner *volumeBackupRunner) loadSuspects(ctx context.Context, v cluster.Vo
 // finish schedules the backup after a verified one, and deletes the older ones that have expired.
 // A suspect is deleted once it is older than all trusted backups that are kept.
 func (runner *volumeBackupRunner) finish(ctx context.Context, v cluster.Volume, older []archive.Backup, verified archive.Backup, size int64) (*cluster.VolumeBackup, error) {
-	runner.next[v.ID] = verified.At.Add(runner.schedule.Interval)
+	runner.next[v.ID] = runner.times.after(verified.At)
+	runner.tracker.setDue(v.ID, runner.times, verified.At, verified.At)
 	done := &cluster.VolumeBackup{At: verified.At.UnixNano(), Place: runner.archive.Location(verified.Name), Bytes: size}
 	var trusted []time.Time
 	for _, b := range older {
