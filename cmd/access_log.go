@@ -101,7 +101,7 @@ func (o *output) auditLog(notes []cluster.AuditEntry, verbose bool) {
 // formatAuditEntry describes an audit log entry: the caller, the action, its origin and the reason
 // for a rejection.
 func formatAuditEntry(n cluster.AuditEntry, verbose bool) string {
-	action, object := displayAction(n.Action, n.Object)
+	action, object := n.DisplayAction()
 	text := n.Who + ": " + action
 	if object != "" {
 		at := strings.LastIndex(object, " (") // as in "deputy (ID)"
