@@ -33,7 +33,7 @@ var allowedImports = map[string][]string{
 	"agent/network":      {"driver/container"},
 	"agent/volume":       {"agent/internal/fstree"},
 	"agent/template":     {"jobspec/template"},
-	"agent/work":         {"driver", "agent/internal/fstree", "jobspec/template", "agent/artifact", "agent/history", "agent/volume", "agent/network"},
+	"agent/work":         {"driver", "driver/logindex", "agent/internal/fstree", "jobspec/template", "agent/artifact", "agent/history", "agent/volume", "agent/network"},
 	"agent/gossip":       {"agent/gossip/gossiptest"}, // tests only
 	"agent/gateway":      {"agent/internal/passthrough"},
 	"agent/ingress":      {"agent/internal/passthrough", "cluster/figure", "cluster/route"},
@@ -41,7 +41,8 @@ var allowedImports = map[string][]string{
 	"agent/tunnel":       {"e2e/lan"}, // tests only
 	"cmd/cluster":        {"cmd"},
 	"cmd":                {"cmd/internal/dotenv", "jobspec/compose", "agent", "cluster/route", "agent/ingress", "agent/archive", "agent/volume", "agent/bucket/buckettest", "agent/config", "agent/gateway", "agent/tunnel", "driver", "driver/docker", "driver/image", "jobspec", "server/acl", "server/api", "server/backup", "server/link", "scheduler"},
-	"agent/supervise":    {"driver/container"},
+	"agent/supervise":    {"driver/container", "driver/logindex"},
+	"driver":             {"driver/logindex"},
 	"driver/container":   {"agent/volume"}, // only to copy trees
 	"driver/docker":      {"agent/volume", "driver", "driver/container", "driver/image", "driver/internal/cause"},
 	"driver/image":       {"driver", "driver/internal/cause"},

@@ -9,21 +9,24 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/driver/logindex"
 )
 
 // Log writes one output stream of a task to the rotated files "<dir>/<name>.0", "<dir>/<name>.1"
 // and so on. It keeps the newest LogConfig.MaxFiles files of at most LogConfig.MaxFileSizeMB each.
 // A restarted task appends to the same files. A Log is not safe for concurrent use, but readers may
-// open the files at any time.
+// open the files at any time. The time of each write goes to a hidden index beside the file.
 type Log struct {
 	dir, name string
 	maxBytes  int64
 	maxFiles  int
 
-	file *os.File // nil if logging is disabled
-	pos  Position
+	file  *os.File // nil if logging is disabled
+	pos   Position
+	index logindex.Writer
 }
 
 // Position is a position in a log stream.
@@ -63,7 +66,10 @@ func OpenLog(dir, name string, c cluster.LogConfig) (*Log, error) {
 }
 
 // Write appends p. A write that fits in one file is never split across two.
-func (l *Log) Write(p []byte) (int, error) {
+func (l *Log) Write(p []byte) (int, error) { return l.WriteTimed(p, time.Now()) }
+
+// WriteTimed is Write for output that the task wrote at an earlier time.
+func (l *Log) WriteTimed(p []byte, at time.Time) (int, error) {
 	if l.file == nil {
 		return len(p), nil
 	}
@@ -74,6 +80,7 @@ func (l *Log) Write(p []byte) (int, error) {
 				return written, err
 			}
 		}
+		l.index.Mark(l.pos.Offset, at)
 		n, err := l.file.Write(p[:min(int64(len(p)), l.maxBytes-l.pos.Offset)])
 		l.pos.Offset += int64(n)
 		written += n
@@ -100,7 +107,7 @@ func (l *Log) Rewind(p Position) error {
 	}
 	for _, n := range numbers {
 		if n > p.File {
-			if err := os.Remove(l.path(n)); err != nil {
+			if err := logindex.Remove(l.path(n)); err != nil {
 				return fmt.Errorf("rewind log: %w", err)
 			}
 		}
@@ -122,6 +129,7 @@ func (l *Log) Close() error {
 	if l.file == nil {
 		return nil
 	}
+	l.index.Close()
 	return l.file.Close()
 }
 
@@ -135,7 +143,7 @@ func (l *Log) rotate() error {
 	}
 	for _, n := range numbers {
 		if n <= l.pos.File-l.maxFiles {
-			if err := os.Remove(l.path(n)); err != nil && !errors.Is(err, os.ErrNotExist) {
+			if err := logindex.Remove(l.path(n)); err != nil && !errors.Is(err, os.ErrNotExist) {
 				return fmt.Errorf("rotate log: %w", err)
 			}
 		}
@@ -158,6 +166,8 @@ func (l *Log) open(n int) error {
 	if l.file != nil {
 		l.file.Close()
 	}
+	l.index.Close()
+	l.index = logindex.NewWriter(l.path(n), l.maxBytes)
 	l.file, l.pos = file, Position{n, size.Size()}
 	return nil
 }

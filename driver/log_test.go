@@ -8,9 +8,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/driver/logindex"
 )
 
 func openLog(t *testing.T, dir string, c cluster.LogConfig) *driver.Log {
@@ -32,7 +34,7 @@ func write(t *testing.T, l *driver.Log, text string) {
 
 func files(t *testing.T, dir string) []string {
 	t.Helper()
-	paths, err := filepath.Glob(filepath.Join(dir, "*"))
+	paths, err := filepath.Glob(filepath.Join(dir, "*.std*"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -122,5 +124,27 @@ func TestLogRefusesLinks(t *testing.T) {
 	}
 	if _, err := os.Stat(target); !os.IsNotExist(err) {
 		t.Errorf("the target was made: %v", err)
+	}
+}
+
+func TestLogIndexRotatesAndRewindsWithItsFile(t *testing.T) {
+	dir := t.TempDir()
+	l := openLog(t, dir, cluster.LogConfig{MaxFiles: 3, MaxFileSizeMB: 1})
+	const size = 400 << 10 // two writes per file
+	for second := range int64(8) {
+		l.WriteTimed(make([]byte, size), time.Unix(1+second, 0))
+	}
+	if err := l.Rewind(driver.Position{File: 2, Offset: size}); err != nil {
+		t.Fatal(err)
+	}
+	l.WriteTimed([]byte("again"), time.Unix(99, 0))
+	want := []string{filepath.Join(dir, ".web-stdout-1.idx"), filepath.Join(dir, ".web-stdout-2.idx")}
+	if got, _ := filepath.Glob(filepath.Join(dir, ".*")); !slices.Equal(got, want) {
+		t.Fatalf("indexes %q, want %q", got, want)
+	}
+	index, _ := os.ReadFile(want[1])
+	got := logindex.NewReader(bytes.NewReader(index), int64(len(index))).Range(0, 1<<20)
+	if !slices.Equal(got, []logindex.Record{{Offset: 0, Time: 5e9}, {Offset: size, Time: 99e9}}) {
+		t.Errorf("times %v", got)
 	}
 }

@@ -80,7 +80,7 @@ func TestContainersUseNodeDNS(t *testing.T) {
 		if _, err := d.Wait(ctx, task.ID); err != nil {
 			t.Fatal(err)
 		}
-		all, _ := filepath.Glob(filepath.Join(task.AllocDir, "logs", "*"))
+		all, _ := filepath.Glob(filepath.Join(task.AllocDir, "logs", "*.std*"))
 		var text strings.Builder
 		for _, path := range all {
 			content, _ := os.ReadFile(path)

@@ -200,7 +200,7 @@ func (o *logCopier) stream(m logMessage) (*driver.Log, *streamCursor) {
 func (o *logCopier) add(m logMessage) error {
 	log, at := o.stream(m)
 	file := log.Position().File
-	if _, err := log.Write(m.text); err != nil {
+	if _, err := log.WriteTimed(m.text, m.time); err != nil {
 		return err
 	}
 	if !m.time.Equal(at.Time) {

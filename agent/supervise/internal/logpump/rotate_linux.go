@@ -9,8 +9,11 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/driver/logindex"
 )
 
 // Output names the log files of one stream: Dir/Name.0, Dir/Name.1 and so on. Streams with the same
@@ -26,12 +29,13 @@ type Output struct {
 // not safe for concurrent use.
 type rotatingLog struct {
 	out      Output
-	prefix   string // path of the files without their numbers
-	fd       int    // the newest file; -1 while none is open
-	number   int    // of that file
-	oldest   int    // lowest number that may still exist
-	size     int64  // of that file
-	noSplice bool   // the file system does not support splice
+	prefix   string          // path of the files without their numbers
+	fd       int             // the newest file; -1 while none is open
+	number   int             // of that file
+	oldest   int             // lowest number that may still exist
+	size     int64           // of that file
+	noSplice bool            // the file system does not support splice
+	index    logindex.Writer // of the newest file
 }
 
 // openRotatingLog continues the newest file, or creates the first.
@@ -78,7 +82,7 @@ func (l *rotatingLog) open() error {
 		unix.Close(fd)
 		return &os.PathError{Op: "seek", Path: path, Err: err}
 	}
-	l.fd, l.size = fd, size
+	l.fd, l.size, l.index = fd, size, logindex.NewWriter(path, l.out.MaxBytes)
 	l.prune()
 	return nil
 }
@@ -86,8 +90,7 @@ func (l *rotatingLog) open() error {
 // rotateIfFull starts a new file if the current one is full, and returns how many bytes fit.
 func (l *rotatingLog) rotateIfFull() (int64, error) {
 	if l.fd >= 0 && l.size >= l.out.MaxBytes {
-		unix.Close(l.fd)
-		l.fd = -1
+		l.close()
 		l.number++
 	}
 	if l.fd < 0 {
@@ -101,7 +104,7 @@ func (l *rotatingLog) rotateIfFull() (int64, error) {
 // prune removes the files beyond MaxFiles.
 func (l *rotatingLog) prune() {
 	for ; l.oldest <= l.number-l.out.MaxFiles; l.oldest++ {
-		os.Remove(l.prefix + strconv.Itoa(l.oldest))
+		logindex.Remove(l.prefix + strconv.Itoa(l.oldest))
 	}
 }
 
@@ -119,6 +122,7 @@ func (l *rotatingLog) spliceFrom(pipe int, limit int64) (int64, error) {
 		return 0, err
 	}
 	limit = min(limit, free)
+	l.index.Mark(l.size, time.Now())
 	if l.noSplice {
 		return l.copyFrom(pipe, limit)
 	}
@@ -172,4 +176,5 @@ func (l *rotatingLog) close() {
 		unix.Close(l.fd)
 		l.fd = -1
 	}
+	l.index.Close()
 }
