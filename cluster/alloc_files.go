@@ -22,6 +22,9 @@ type FileFrame struct {
 	// Time is when the last byte of Data was written, in unix nanoseconds on the node's clock. It
 	// is 0 from older nodes, and for files other than task logs.
 	Time int64 `json:",omitempty"`
+	// Written is when the task wrote Data, in unix nanoseconds on the node's clock. It is set only
+	// for logs that are requested with timestamps, and is 0 if the node did not record the time.
+	Written int64 `json:",omitempty"`
 }
 
 // MaxFrameData limits the bytes in one FileFrame.

@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -32,9 +33,11 @@ func (app *application) allocLogs(name string) *cli.Command {
 		name: name, short: "print a task's logs", args: "ID [TASK]", maxArgs: 2,
 		long: "Prints standard output by default. With only -f, it follows both streams and writes each to the\n" +
 			"matching local stream. If the agent is briefly unavailable, following resumes at the same\n" +
-			"position.",
-		example: "cluster alloc logs 8d3c1f7a\ncluster alloc logs -f -tail 20 8d3c1f7a web\ncluster alloc logs -stderr -job web",
-		flags: []cli.Flag{
+			"position.\n\n" +
+			"With -since, -until or -timestamps, it prints both streams in time order.\n" + logTimeHelp,
+		example: "cluster alloc logs 8d3c1f7a\ncluster alloc logs -f -tail 20 8d3c1f7a web\ncluster alloc logs -stderr -job web\n" +
+			"cluster alloc logs -since 10m -timestamps 8d3c1f7a",
+		flags: append([]cli.Flag{
 			&cli.BoolFlag{Name: "f", Usage: "follow the logs"},
 			&cli.GenericFlag{Name: "tail", Value: &lineCountValue{defaultCount: defaultTailLines}, Usage: "start with the last `N` lines (10 if N is omitted)"},
 			&cli.GenericFlag{Name: "n", Value: &lineCountValue{defaultCount: defaultTailLines}, Usage: "same as -tail `N`"},
@@ -43,12 +46,16 @@ func (app *application) allocLogs(name string) *cli.Command {
 			&cli.BoolFlag{Name: "stdout", Usage: "show standard output"},
 			&cli.StringFlag{Name: "task", Usage: "show task `NAME`, if the allocation has several"},
 			&cli.StringFlag{Name: "job", Usage: "use a running allocation of job `ID`"},
-		},
+		}, logTimeFlags()...),
 		run: printLogs,
 	})
 }
 
 func printLogs(c *cmdContext) error {
+	times, err := c.logRange()
+	if err != nil {
+		return err
+	}
 	client, err := c.client()
 	if err != nil {
 		return err
@@ -63,18 +70,29 @@ func printLogs(c *cmdContext) error {
 	}
 	stdout, stderr := c.Bool("stdout"), c.Bool("stderr")
 	if !stdout && !stderr {
-		stdout, stderr = true, c.Bool("f")
+		stdout, stderr = true, c.Bool("f") || times != nil
 	}
-	group, ctx := errgroup.WithContext(c.ctx())
+	var readers []*logReader
 	for _, stream := range []struct {
 		wanted bool
 		name   string
 		to     io.Writer
 	}{{stdout, "stdout", c.app.stdout}, {stderr, "stderr", c.app.stderr}} {
 		if stream.wanted {
-			l := &logReader{client: client, alloc: a, task: task, stream: stream.name, to: stream.to, notes: c.app.stderr, tail: tail, bytes: bytes}
-			group.Go(func() error { return l.run(ctx, c.Bool("f")) })
+			readers = append(readers, &logReader{client: client, alloc: a, task: task, stream: stream.name, to: stream.to, notes: c.app.stderr, tail: tail, bytes: bytes})
 		}
+	}
+	if times != nil {
+		var logs []*timedLog
+		var warned sync.Once
+		for _, l := range readers {
+			logs = append(logs, newTimedLog(*times, l, "", &warned))
+		}
+		return c.printTimedLogs(*times, logs, nil, c.Bool("f"))
+	}
+	group, ctx := errgroup.WithContext(c.ctx())
+	for _, l := range readers {
+		group.Go(func() error { return l.run(ctx, c.Bool("f")) })
 	}
 	err = group.Wait()
 	if c.Bool("f") && c.Context.Err() != nil {
@@ -214,19 +232,31 @@ type logReader struct {
 	// lostNodeTimeout is how long the node of a terminal allocation may be unreachable. Zero means
 	// reconnectTimeout.
 	lostNodeTimeout time.Duration
+	timestamps      bool  // request the times of the output
+	since           int64 // lets the node skip older lines, in Unix nanoseconds; 0 if unset
 
 	// The read position: an offset in one of the rotated log files.
-	file   string // "" before the first byte
-	offset int64
-	at     int64 // when the last frame was written by the node's clock, in Unix nanoseconds
+	file    string // "" before the first byte
+	offset  int64
+	at      int64 // when the last frame was written by the node's clock, in Unix nanoseconds
+	written int64 // the last frame's Written
 }
 
 func (l *logReader) query() api.Query { return api.Query{Namespace: l.alloc.Namespace()} }
 
+// open requests a part of the log.
+func (l *logReader) open(ctx context.Context, o api.LogOptions) (*api.Frames, error) {
+	o.Task, o.Type, o.Timestamps = l.task, l.stream, l.timestamps
+	if l.file == "" && o.Origin != "end" {
+		o.Since = l.since
+	}
+	return l.client.Logs(ctx, l.alloc.ID, o, l.query())
+}
+
 // run prints the existing log. With follow it continues until the allocation is terminal or ctx is
 // done.
 func (l *logReader) run(ctx context.Context, follow bool) error {
-	start := api.LogOptions{Task: l.task, Type: l.stream, Follow: follow}
+	start := api.LogOptions{Follow: follow}
 	switch {
 	case l.tail >= 0:
 		err := l.copyTail(ctx)
@@ -258,17 +288,16 @@ const (
 func (l *logReader) copyTail(ctx context.Context) error {
 	if l.tail == 0 {
 		var nothing bytes.Buffer
-		return l.copyTo(ctx, api.LogOptions{Task: l.task, Type: l.stream, Origin: "end", Offset: 1}, &nothing)
+		return l.copyTo(ctx, api.LogOptions{Origin: "end", Offset: 1}, &nothing)
 	}
 	for size := int64(initialTailBytes); ; size *= 4 {
-		var text bytes.Buffer
-		if err := l.copyTo(ctx, api.LogOptions{Task: l.task, Type: l.stream, Origin: "end", Offset: size}, &text); err != nil {
+		buffer := tailBuffer{reader: l}
+		if err := l.copyTo(ctx, api.LogOptions{Origin: "end", Offset: size}, &buffer); err != nil {
 			return err
 		}
-		cut, found := lastLines(text.Bytes(), l.tail)
-		if found || int64(text.Len()) < size || size >= maxTailBytes {
-			_, err := l.to.Write(cut)
-			return err
+		cut, found := lastLines(buffer.text, l.tail)
+		if found || int64(len(buffer.text)) < size || size >= maxTailBytes {
+			return buffer.replay(len(cut))
 		}
 	}
 }
@@ -293,7 +322,7 @@ func (l *logReader) copy(ctx context.Context, o api.LogOptions) error { return l
 
 // copyTo writes frames to w and updates the read position.
 func (l *logReader) copyTo(ctx context.Context, o api.LogOptions, w io.Writer) error {
-	frames, err := l.client.Logs(ctx, l.alloc.ID, o, l.query())
+	frames, err := l.open(ctx, o)
 	if err != nil {
 		return err
 	}
@@ -328,7 +357,7 @@ func (l *logReader) writeFrame(f cluster.FileFrame, w io.Writer) error {
 	if len(f.Data) == 0 {
 		return nil
 	}
-	l.offset, l.at = f.Offset, f.Time
+	l.offset, l.at, l.written = f.Offset, f.Time, f.Written
 	_, err := w.Write(f.Data)
 	return err
 }
@@ -400,6 +429,9 @@ func (l *logReader) allocTerminal(ctx context.Context) (bool, error) {
 // error if the first frame is not the expected one.
 func (l *logReader) resume(ctx context.Context, follow bool) error {
 	files, err := l.client.ListFiles(ctx, l.alloc.ID, "/alloc/logs", l.query())
+	if cluster.CodeOf(err) == cluster.CodeForbidden {
+		return l.resumeInFile(ctx, follow, err)
+	}
 	if err != nil {
 		return err
 	}
@@ -407,7 +439,7 @@ func (l *logReader) resume(ctx context.Context, follow bool) error {
 	if gone {
 		l.file, l.offset = "", 0
 	}
-	frames, err := l.client.Logs(ctx, l.alloc.ID, api.LogOptions{Task: l.task, Type: l.stream, Offset: offset, Follow: follow}, l.query())
+	frames, err := l.open(ctx, api.LogOptions{Offset: offset, Follow: follow})
 	if err != nil {
 		return err
 	}
@@ -429,6 +461,33 @@ func (l *logReader) resume(ctx context.Context, follow bool) error {
 		if !l.isContiguous(files, first) {
 			return cluster.Errorf(cluster.CodeUnavailable, "read logs: the log files were rotated while reading")
 		}
+	}
+	if err := l.writeFrame(first, l.to); err != nil {
+		return err
+	}
+	return l.drain(frames, l.to)
+}
+
+// resumeInFile is resume for a user who may read logs but not list files. It returns denied if the
+// node is too old to start in a given file.
+func (l *logReader) resumeInFile(ctx context.Context, follow bool, denied error) error {
+	frames, err := l.open(ctx, api.LogOptions{File: l.file, Offset: l.offset, Follow: follow})
+	if err != nil {
+		return err
+	}
+	defer frames.Close()
+	first, err := frames.Next()
+	if errors.Is(err, io.EOF) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	prefix := l.task + "." + l.stream + "."
+	last, known := logFileIndex(l.file, prefix)
+	now, _ := logFileIndex(first.File, prefix)
+	if begin := first.Offset - int64(len(first.Data)); known && (now < last || now == last && begin < l.offset && first.FileEvent == "" || now > last && begin > 0) {
+		return denied
 	}
 	if err := l.writeFrame(first, l.to); err != nil {
 		return err

@@ -19,12 +19,14 @@ import (
 func (app *application) composeLogs() *cli.Command {
 	return app.newCommand(commandSpec{
 		name: "logs", short: "print the output of a project's containers", args: "[SERVICE…]", maxArgs: -1,
-		long:    "With --follow, lines from all nodes are merged in time order, and new containers are included.",
-		example: "cluster compose logs -f\ncluster compose logs --tail 100 web db",
-		flags: composeFlags(
+		long: "With --follow, lines from all nodes are merged in time order, and new containers are included.\n" +
+			"With --since, --until or --timestamps, all lines are printed in time order.\n" + logTimeHelp,
+		example: "cluster compose logs -f\ncluster compose logs --tail 100 web db\ncluster compose logs -t --since 10m",
+		flags: composeFlags(append([]cli.Flag{
 			&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "follow the logs"},
 			&cli.StringFlag{Name: "tail", Aliases: []string{"n"}, Usage: "start with the last `N` lines of each log (default: all)"},
-			&cli.BoolFlag{Name: "no-log-prefix", Usage: "do not prefix lines with the container's name"}),
+			&cli.BoolFlag{Name: "no-log-prefix", Usage: "do not prefix lines with the container's name"},
+		}, logTimeFlags("t")...)...),
 		run: printProjectLogs,
 	})
 }
@@ -35,6 +37,10 @@ func printProjectLogs(c *cmdContext) (err error) {
 		if tail, err = strconv.Atoi(text); err != nil || tail < 0 {
 			return fmt.Errorf("read flag --tail %q: expected a number of lines, or all", truncateInput(text))
 		}
+	}
+	times, err := c.logRange()
+	if err != nil {
+		return err
 	}
 	p, err := c.findProject(false)
 	if err != nil {
@@ -62,6 +68,9 @@ func printProjectLogs(c *cmdContext) (err error) {
 			return c.out.Paint(labelColors[i%len(labelColors)], termfmt.Pad(fmt.Sprintf("%s-%d", s.name, composeplan.Number(a)), width)) + " | "
 		}
 		streamers = append(streamers, l)
+	}
+	if times != nil {
+		return c.printTimedJobLogs(*times, streamers, c.Bool("follow"))
 	}
 	if c.Bool("follow") {
 		return c.followAll(streamers)

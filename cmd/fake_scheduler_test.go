@@ -310,12 +310,19 @@ func (f *fakeCluster) logs(reply http.ResponseWriter, id string, q url.Values) {
 	if q.Get("origin") == "end" {
 		at = max(0, len(text)-at)
 	}
+	if n, ok := logFileIndex(q.Get("file"), name+"."); ok {
+		at += n * logFileSize
+	}
 	encoder := json.NewEncoder(reply)
 	file := ""
 	for {
 		for text = f.output[name]; at < len(text); {
 			end := min(at+10, len(text), (at/logFileSize+1)*logFileSize)
-			frame := cluster.FileFrame{Data: []byte(text[at:end]), Offset: int64(end - at/logFileSize*logFileSize)}
+			var written int64
+			if q.Get("timestamps") == "true" {
+				end, written = fakeLineTime(text, at, end)
+			}
+			frame := cluster.FileFrame{Data: []byte(text[at:end]), Offset: int64(end - at/logFileSize*logFileSize), Written: written}
 			if now := "alloc/logs/" + name + "." + strconv.Itoa(at/logFileSize); now != file {
 				file, frame.File = now, now
 			}
@@ -334,6 +341,19 @@ func (f *fakeCluster) logs(reply http.ResponseWriter, id string, q url.Values) {
 		}
 		f.changed.Wait()
 	}
+}
+
+// fakeLineTime limits text[at:end] to one line, and returns its time: a line that starts with a
+// duration such as -5m was written then. Others have no time.
+func fakeLineTime(text string, at, end int) (lineEnd int, written int64) {
+	if i := strings.IndexByte(text[at:end], '\n'); i >= 0 {
+		end = at + i + 1
+	}
+	word, _, _ := strings.Cut(text[strings.LastIndexByte(text[:at], '\n')+1:], " ")
+	if d, err := time.ParseDuration(word); err == nil {
+		written = fakeNow.Add(d).UnixNano()
+	}
+	return end, written
 }
 
 // apply runs a script directive that changes the fake cluster.

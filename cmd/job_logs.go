@@ -8,6 +8,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -26,9 +27,11 @@ func (app *application) jobLogs() *cli.Command {
 		long: "Each line is prefixed with its allocation. With -f, lines from all nodes are merged in time\n" +
 			"order, new allocations are included, and the command exits when the job stops. Without -f, the\n" +
 			"running allocations are printed one after another, or the most recently stopped ones if none is\n" +
-			"running.",
-		example: "cluster job logs -f web\ncluster job logs -tail 100 web server",
-		flags: []cli.Flag{
+			"running.\n\n" +
+			"With -since, -until or -timestamps, all lines are printed in time order. -since and -until also\n" +
+			"include the stopped allocations that ran in that time.\n" + logTimeHelp,
+		example: "cluster job logs -f web\ncluster job logs -tail 100 web server\ncluster job logs -since 1h -until 30m -timestamps web",
+		flags: append([]cli.Flag{
 			&cli.BoolFlag{Name: "f", Usage: "follow the logs"},
 			&cli.GenericFlag{Name: "tail", Value: &lineCountValue{defaultCount: defaultTailLines}, Usage: "start with the last `N` lines of each log (10 if N is omitted)"},
 			&cli.GenericFlag{Name: "n", Value: &lineCountValue{defaultCount: defaultTailLines}, Usage: "same as -tail `N`"},
@@ -36,8 +39,12 @@ func (app *application) jobLogs() *cli.Command {
 			&cli.StringFlag{Name: "task", Usage: "show only task `NAME`"},
 			&cli.BoolFlag{Name: "stdout", Usage: "show only standard output"},
 			&cli.BoolFlag{Name: "stderr", Usage: "show only standard error"},
-		},
+		}, logTimeFlags()...),
 		run: func(c *cmdContext) error {
+			times, err := c.logRange()
+			if err != nil {
+				return err
+			}
 			client, err := c.client()
 			if err != nil {
 				return err
@@ -60,6 +67,9 @@ func (app *application) jobLogs() *cli.Command {
 			}
 			if !c.Bool("stdout") || c.Bool("stderr") {
 				l.streams = append(l.streams, logStream{"stderr", c.app.stderr})
+			}
+			if times != nil {
+				return c.printTimedJobLogs(*times, []*jobLogStreamer{l}, c.Bool("f"))
 			}
 			if !c.Bool("f") {
 				return l.print(c.ctx())
@@ -88,16 +98,21 @@ type jobLogStreamer struct {
 	notes       io.Writer
 	prefix      func(api.AllocListStub) string // of each line; nil selects the allocation's name
 
-	merger *logMerger // set when following; if nil, logs are printed one after another
+	merger *logMerger          // set when following; if nil, logs are printed one after another
+	times  *logRange           // nil without -since, -until and -timestamps
+	seen   map[cluster.ID]bool // the allocations that are already being followed
+}
+
+// matches reports whether the allocation has started, and has the selected group and task.
+func (l *jobLogStreamer) matches(a api.AllocListStub) bool {
+	_, has := a.TaskStates[l.task]
+	return (l.group == "" || a.TaskGroup == l.group) && (l.task == "" || has) && len(a.TaskStates) > 0
 }
 
 // selectAllocs returns the allocations to read: the running ones, or else the newest for each
 // allocation name.
 func (l *jobLogStreamer) selectAllocs(list []api.AllocListStub) []api.AllocListStub {
-	list = slices.DeleteFunc(slices.Clone(list), func(a api.AllocListStub) bool {
-		_, has := a.TaskStates[l.task]
-		return l.group != "" && a.TaskGroup != l.group || l.task != "" && !has || len(a.TaskStates) == 0
-	})
+	list = slices.DeleteFunc(slices.Clone(list), func(a api.AllocListStub) bool { return !l.matches(a) })
 	if running := slices.DeleteFunc(slices.Clone(list), func(a api.AllocListStub) bool { return a.ClientStatus.Terminal() }); len(running) > 0 {
 		list = running
 	}
@@ -128,7 +143,7 @@ func (l *jobLogStreamer) print(ctx context.Context) error {
 	}
 	found := l.selectAllocs(list)
 	if len(found) == 0 {
-		return cluster.Errorf(cluster.CodeNotFound, "read logs of job %q: no allocation%s has logs yet: see `cluster job status %s`", l.key.ID, l.describeFilter(), l.key.ID)
+		return l.errNoLogs()
 	}
 	var silent []error // from allocations without logs yet
 	for i, stub := range found {
@@ -143,6 +158,10 @@ func (l *jobLogStreamer) print(ctx context.Context) error {
 		return silent[0]
 	}
 	return nil
+}
+
+func (l *jobLogStreamer) errNoLogs() error {
+	return cluster.Errorf(cluster.CodeNotFound, "read logs of job %q: no allocation%s has logs yet: see `cluster job status %s`", l.key.ID, l.describeFilter(), l.key.ID)
 }
 
 func (l *jobLogStreamer) describeFilter() string {
@@ -174,6 +193,7 @@ func (l *jobLogStreamer) feedMerger(ctx context.Context) error {
 	defer readers.Wait()
 	defer stop(nil)
 	seen := map[cluster.ID]bool{}
+	maps.Copy(seen, l.seen)
 	q := api.Query{Namespace: l.key.Namespace}
 	for pause := minBackoff; ; {
 		list, meta, err := l.client.JobAllocations(ctx, l.key.ID, false, q)
@@ -219,18 +239,33 @@ func sleep(ctx context.Context, d time.Duration) {
 // labelColors are assigned to the allocation labels in rotation.
 var labelColors = []string{"36", "33", "32", "35", "34", "96", "93", "92", "95", "94"}
 
+// tasks returns the allocation's selected tasks.
+func (l *jobLogStreamer) tasks(a *cluster.Allocation) []string {
+	return slices.DeleteFunc(taskNames(a), func(name string) bool { return l.task != "" && name != l.task })
+}
+
+// label returns the prefix of a task's lines. number selects its color.
+func (l *jobLogStreamer) label(stub api.AllocListStub, a *cluster.Allocation, task string, number int) string {
+	if l.prefix != nil {
+		return l.prefix(stub)
+	}
+	label := strings.TrimPrefix(stub.Name, l.key.ID+".")
+	if len(taskNames(a)) > 1 {
+		label += " " + task
+	}
+	return l.out.Paint(labelColors[number%len(labelColors)], label) + " | "
+}
+
 // read prints the selected streams of all selected tasks of one allocation.
 func (l *jobLogStreamer) read(ctx context.Context, stub api.AllocListStub, number int, follow bool) error {
+	if l.times != nil {
+		return l.followTimed(ctx, stub, number)
+	}
 	a, _, err := l.client.Allocation(ctx, stub.ID, api.Query{Namespace: l.key.Namespace})
 	if err != nil {
 		return err
 	}
-	var tasks []string
-	for _, name := range taskNames(a) {
-		if l.task == "" || name == l.task {
-			tasks = append(tasks, name)
-		}
-	}
+	tasks := l.tasks(a)
 	if started := slices.DeleteFunc(slices.Clone(tasks), func(name string) bool {
 		return !slices.ContainsFunc(a.TaskStates, func(t cluster.TaskState) bool { return t.Name == name && t.StartedAt != 0 })
 	}); !follow && len(started) > 0 { // tasks that have not started, such as poststop tasks, have no logs
@@ -239,15 +274,8 @@ func (l *jobLogStreamer) read(ctx context.Context, stub api.AllocListStub, numbe
 	var all sync.WaitGroup
 	errs := make([]error, len(tasks)*len(l.streams))
 	for i, task := range tasks {
-		label := strings.TrimPrefix(stub.Name, l.key.ID+".")
-		if len(taskNames(a)) > 1 {
-			label += " " + task
-		}
 		for k, stream := range l.streams {
-			to := &prefixWriter{label: l.out.Paint(labelColors[number%len(labelColors)], label) + " | "}
-			if l.prefix != nil {
-				to.label = l.prefix(stub)
-			}
+			to := &prefixWriter{label: l.label(stub, a, task, number)}
 			reader := &logReader{client: l.client, alloc: a, task: task, stream: stream.name, to: to, notes: l.notes, tail: l.tail, bytes: -1}
 			to.emit = func(lines []byte) error {
 				_, err := stream.to.Write(lines)

@@ -414,6 +414,15 @@ func (n *Node) serveLogs(run *allocRunner, w http.ResponseWriter, r *http.Reques
 		return err
 	}
 	q.WholeFile = backlog && q.Follow && q.FromEnd && q.Offset == 0 // how `nomad alloc logs -f` asks for the log so far
+	if q.Timestamps, err = boolParam(query, "timestamps", false); err != nil {
+		return err
+	}
+	if text := query.Get("since"); text != "" {
+		if q.Since, err = strconv.ParseInt(text, 10, 64); err != nil {
+			return cluster.Errorf(cluster.CodeInvalid, "parameter since must be a time in Unix nanoseconds, not %.40q", text)
+		}
+	}
+	q.File = query.Get("file")
 	task, kind := query.Get("task"), query.Get("type")
 	switch {
 	case task == "":

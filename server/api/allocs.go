@@ -187,6 +187,16 @@ type LogOptions struct {
 	Origin string // "start" (also "") or "end", from which Offset counts
 	Offset int64  // bytes
 	Follow bool   // wait for more
+
+	// Nodes of version 0.2.0 ignore the remaining options.
+
+	// File is the File of an earlier frame. Offset then counts from the start of that file. If it was
+	// rotated away, the log starts with the next one.
+	File string
+	// Timestamps starts a new frame wherever the time of the output changes, and sets its Written.
+	Timestamps bool
+	// Since skips the lines that are known to be older, in unix nanoseconds.
+	Since int64
 }
 
 // Logs reads a task's output. The caller closes the Frames; cancelling ctx ends them too.
@@ -201,6 +211,15 @@ func (c *Client) Logs(ctx context.Context, id cluster.ID, o LogOptions, q Query)
 		with("offset", strconv.FormatInt(o.Offset, 10)).with("follow", strconv.FormatBool(o.Follow))
 	if o.Follow && o.Origin == "end" && o.Offset == 0 {
 		q = q.with("backlog", "false") // only new output
+	}
+	if o.File != "" {
+		q = q.with("file", o.File)
+	}
+	if o.Timestamps {
+		q = q.with("timestamps", "true")
+	}
+	if o.Since > 0 {
+		q = q.with("since", strconv.FormatInt(o.Since, 10))
 	}
 	body, err := c.Stream(ctx, FSLogs.URL(id.String()), q)
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/cluster/cluster/agent/internal/fstree"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/driver/logindex"
 )
 
 // Dir is the path of an allocation directory. It contains alloc/{data,logs,tmp}, which the
@@ -161,7 +162,8 @@ func (d Dir) RemoveTaskData(tasks []string) error {
 	for _, dir := range append([]string{"alloc", "alloc/logs"}, tasks...) {
 		err = errors.Join(err, clearDir(root, dir, func(entry string) bool {
 			name := path.Join(dir, entry)
-			return name == "alloc/logs" || dir == "alloc/logs" && logFilePattern.MatchString(name) || entry == "secrets" && slices.Contains(tasks, dir)
+			return name == "alloc/logs" || dir == "alloc/logs" && (logFilePattern.MatchString(name) || logindex.IsIndex(entry)) ||
+				entry == "secrets" && slices.Contains(tasks, dir)
 		}))
 	}
 	return err

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/driver/logindex"
 )
 
 // Tree gives the file API read access to an allocation directory. Tasks write there, so its
@@ -159,7 +160,7 @@ func (t Tree) Stat(name string) (cluster.FileEntry, error) {
 }
 
 // List describes the entries of a directory, sorted by name. It does not follow symlinks among
-// them.
+// them, and leaves out the indexes of log files.
 func (t Tree) List(name string) ([]cluster.FileEntry, error) {
 	found, err := t.resolve(name)
 	if err != nil {
@@ -180,6 +181,9 @@ func (t Tree) List(name string) ([]cluster.FileEntry, error) {
 	}
 	all := make([]cluster.FileEntry, 0, len(names))
 	for _, base := range names {
+		if found.path == logsDir && logindex.IsIndex(base) {
+			continue
+		}
 		info, err := dir.Lstat(base)
 		if err != nil {
 			continue // removed in the meantime

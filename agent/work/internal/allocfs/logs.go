@@ -25,6 +25,10 @@ type logSource struct {
 	path   string
 	offset int64 // in file
 
+	timestamps    bool
+	index         *os.File // of file; nil until it is needed and exists
+	inSkippedLine bool     // offset is in a line that began before StreamOptions.Since
+
 	dir        *os.Root  // the log directory, if listed is still usable; otherwise nil
 	dirModTime time.Time // of dir when it was listed
 	listed     []int     // cached result of fileNumbers
@@ -36,10 +40,27 @@ const logsDir = "alloc/logs"
 // the newest, counted across files. The offset is clamped to the available data. stream is "stdout"
 // or "stderr".
 func OpenLogs(t Tree, task, stream string, at StreamOptions, done func() bool) (*logSource, error) {
-	s := &logSource{tree: t, prefix: task + "." + stream + ".", done: done, number: -1}
+	s := &logSource{tree: t, prefix: task + "." + stream + ".", done: done, number: -1, timestamps: at.Timestamps}
+	err := s.seek(at)
+	if err == nil && at.Since > 0 {
+		err = s.skipBefore(at.Since)
+	}
+	if err != nil {
+		s.Close()
+		return nil, err
+	}
+	return s, nil
+}
+
+// seek opens the file that the offset falls in.
+func (s *logSource) seek(at StreamOptions) error {
 	numbers, err := s.fileNumbers()
 	if err != nil && cluster.CodeOf(err) != cluster.CodeNotFound {
-		return nil, err
+		return err
+	}
+	first, hasFirst := logNumber(at.File, logsDir+"/"+s.prefix)
+	if at.File != "" && (!hasFirst || at.FromEnd) {
+		return cluster.Errorf(cluster.CodeInvalid, "parameter file must be a file of this log, such as %s/%s0, and needs origin=start", logsDir, s.prefix)
 	}
 	if at.FromEnd {
 		numbers = slices.Clone(numbers)
@@ -47,19 +68,23 @@ func OpenLogs(t Tree, task, stream string, at StreamOptions, done func() bool) (
 	}
 	offset := max(at.Offset, 0)
 	for _, n := range numbers {
-		file, path, err := t.Open(logsDir + "/" + s.prefix + strconv.Itoa(n))
+		if hasFirst && n < first {
+			continue
+		}
+		if hasFirst && n > first {
+			offset = 0
+		}
+		file, path, err := s.tree.Open(logsDir + "/" + s.prefix + strconv.Itoa(n))
 		if cluster.CodeOf(err) == cluster.CodeNotFound {
 			continue // just rotated away
 		}
 		if err != nil {
-			s.Close()
-			return nil, err
+			return err
 		}
 		info, err := file.Stat()
 		if err != nil {
 			file.Close()
-			s.Close()
-			return nil, FileError(path, err)
+			return FileError(path, err)
 		}
 		s.closeFile()
 		s.file, s.number, s.path = file, n, path
@@ -71,7 +96,7 @@ func OpenLogs(t Tree, task, stream string, at StreamOptions, done func() bool) (
 			if at.WholeFile {
 				s.offset = 0
 			}
-			return s, nil
+			return nil
 		} else {
 			offset -= size
 			s.offset = size
@@ -80,7 +105,7 @@ func OpenLogs(t Tree, task, stream string, at StreamOptions, done func() bool) (
 			}
 		}
 	}
-	return s, nil
+	return nil
 }
 
 // Close closes the open file and directory.
@@ -96,6 +121,10 @@ func (s *logSource) closeFile() {
 	if s.file != nil {
 		s.file.Close()
 		s.file = nil
+	}
+	if s.index != nil {
+		s.index.Close()
+		s.index = nil
 	}
 }
 
@@ -193,10 +222,16 @@ func orEOF(err error, done bool) error {
 
 // read continues reading the open file.
 func (s *logSource) read(p []byte) (streamChunk, error) {
+	if s.finishSkippedLine(p); s.inSkippedLine {
+		return streamChunk{}, nil
+	}
 	n, err := s.file.ReadAt(p, s.offset)
 	if n > 0 {
 		s.offset += int64(n)
 		got := streamChunk{n: n, offset: s.offset, file: s.path}
+		if s.timestamps {
+			got.times = s.readIndex().Range(s.offset-int64(n), s.offset)
+		}
 		if info, err := s.file.Stat(); err == nil {
 			got.modTime = info.ModTime().UnixNano()
 		}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/driver/logindex"
 )
 
 const (
@@ -30,6 +31,12 @@ type StreamOptions struct {
 	Offset  int64 // where to start, in bytes
 	// WholeFile starts a log at the beginning of the file that Offset falls in.
 	WholeFile bool
+	// File is the path of the log file from whose start Offset counts; "" is the oldest.
+	File string
+	// Timestamps sends a log's frames with the times from its indexes.
+	Timestamps bool
+	// Since skips a log's lines that are known to be older, in Unix nanoseconds.
+	Since int64
 }
 
 // Stream writes the response headers, and then the source until it ends or ctx is done.
@@ -53,6 +60,8 @@ type streamChunk struct {
 	file    string
 	event   string
 	modTime int64 // of the file, in Unix nanoseconds; 0 if unknown
+	// times covers the data if timestamps were requested.
+	times []logindex.Record
 }
 
 // frameWriter writes a stream to a client, as JSON frames or as plain text.
@@ -85,6 +94,18 @@ func (fw *frameWriter) send(p streamChunk, data []byte) error {
 	f := cluster.FileFrame{Offset: p.offset, Data: data, FileEvent: p.event, Time: p.modTime}
 	if p.file != fw.file || p.event != "" {
 		f.File, fw.file = p.file, p.file
+	}
+	for i, record := range p.times {
+		f.Written = record.Time
+		if i+1 == len(p.times) {
+			break
+		}
+		part, end := f, p.times[i+1].Offset
+		part.Data, part.Offset = f.Data[:end-record.Offset], end
+		if err := fw.write(part); err != nil {
+			return err
+		}
+		f.Data, f.File = f.Data[len(part.Data):], ""
 	}
 	return fw.write(f)
 }

@@ -1,0 +1,408 @@
+// This file prints logs in time order, for -since, -until and -timestamps. The existing output is
+// merged exactly. Output that arrives afterwards goes through a logMerger.
+
+package cmd
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+)
+
+// timestampLayout is Docker's: RFC 3339 with a fixed number of digits, so that lines sort as text.
+const timestampLayout = "2006-01-02T15:04:05.000000000Z07:00"
+
+// errUntilReached ends the reading of a log at its first line after -until.
+var errUntilReached = errors.New("the end of the time range was reached")
+
+// timedLog filters and formats the lines of one log stream. A line's time is that of its first byte.
+type timedLog struct {
+	logRange
+	reader *logReader // writes to this timedLog
+	label  string     // the prefix of each line
+	to     io.Writer
+	warned *sync.Once // about lines without times; shared by the streams of a task
+
+	emit        func(logChunk) error
+	following   bool // the existing output has been printed
+	stopAtUntil bool
+	keepLast    int        // if not negative, only that many last lines are emitted, by flush
+	kept        []logChunk // one line each
+	partial     []byte     // the unterminated last line
+	partialAt   int64      // 0 if unknown
+	last        int64      // the sort key of the previous line
+	backlogErr  error      // from reading the existing output
+}
+
+// newTimedLog redirects the reader's output through a timedLog.
+func newTimedLog(r logRange, reader *logReader, label string, warned *sync.Once) *timedLog {
+	t := &timedLog{logRange: r, reader: reader, label: label, to: reader.to, warned: warned, keepLast: -1}
+	reader.to, reader.timestamps, reader.since = t, true, r.since
+	return t
+}
+
+// Write takes output that was written at reader.written.
+func (t *timedLog) Write(text []byte) (int, error) {
+	end := bytes.LastIndexByte(text, '\n') + 1
+	whole, rest := text[:end], text[end:]
+	if len(t.partial) > 0 && end > 0 {
+		first := bytes.IndexByte(whole, '\n') + 1
+		t.partial, whole = append(t.partial, whole[:first]...), whole[first:]
+		if err := t.emitPartial(); err != nil {
+			return 0, err
+		}
+	}
+	if err := t.emitLines(whole, t.reader.written); err != nil {
+		return 0, err
+	}
+	if len(t.partial) == 0 {
+		t.partialAt = t.reader.written
+	}
+	if t.partial = append(t.partial, rest...); len(t.partial) >= maxLineLength {
+		return len(text), t.emitPartial()
+	}
+	return len(text), nil
+}
+
+func (t *timedLog) emitPartial() error {
+	line := t.partial
+	if t.partial = t.partial[:0]; len(line) > 0 && line[len(line)-1] != '\n' {
+		line = append(line, '\n')
+	}
+	return t.emitLines(line, t.partialAt)
+}
+
+// emitLines emits whole lines that were written at the same time. Lines without a time are never
+// filtered out.
+func (t *timedLog) emitLines(lines []byte, at int64) (err error) {
+	switch {
+	case len(lines) == 0:
+		return nil
+	case at == 0:
+		if t.following {
+			t.last = max(t.last, time.Now().UnixNano())
+		}
+		t.warned.Do(func() { err = t.emit(logChunk{at: t.last, to: t.reader.notes, lines: t.untimedWarning()}) })
+		if err != nil {
+			return err
+		}
+	case at >= t.until && t.stopAtUntil:
+		return errUntilReached
+	case at < t.since || at >= t.until:
+		return nil
+	}
+	t.last = max(t.last, at) // keep a stream's lines in order even if its clock jumps
+	prefix := t.label
+	if t.timestamps && at == 0 {
+		prefix += "- "
+	} else if t.timestamps {
+		prefix += time.Unix(0, at).UTC().Format(timestampLayout) + " "
+	}
+	chunk := logChunk{at: t.last, to: t.to}
+	for line := range bytes.Lines(lines) {
+		chunk.lines = append(append(chunk.lines, prefix...), line...)
+		if t.keepLast >= 0 {
+			t.kept = append(t.kept, chunk)
+			t.kept, chunk.lines = t.kept[max(len(t.kept)-t.keepLast, 0):], nil
+		}
+	}
+	if t.keepLast >= 0 {
+		return nil
+	}
+	return t.emit(chunk)
+}
+
+func (t *timedLog) untimedWarning() []byte {
+	return fmt.Appendf(nil, "%s, task %q: some lines have no timestamps, so they are neither filtered nor sorted by time: "+
+		"they were written by an older version of the node, or their index was lost\n", t.reader.alloc.Name(), t.reader.task)
+}
+
+// flush emits what is held back at the end of the log.
+func (t *timedLog) flush() error {
+	if err := t.emitPartial(); err != nil && !errors.Is(err, errUntilReached) {
+		return err
+	}
+	for _, chunk := range t.kept {
+		if err := t.emit(chunk); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// isFollowed reports whether more output can arrive.
+func (t *timedLog) isFollowed(follow bool) bool {
+	return follow && !t.reader.alloc.ClientStatus.Terminal()
+}
+
+// readBacklog emits the existing output.
+func (t *timedLog) readBacklog(ctx context.Context, follow bool) error {
+	t.stopAtUntil = !follow
+	if !follow && t.until != noUntil { // -tail counts back from -until
+		t.keepLast, t.reader.tail = t.reader.tail, -1
+	}
+	err := t.reader.run(ctx, false)
+	if errors.Is(err, errUntilReached) {
+		err, t.partial = nil, nil
+	}
+	if t.isFollowed(follow) {
+		return err
+	}
+	return cmp.Or(err, t.flush())
+}
+
+// follow emits new output to the merger until the allocation is terminal. It continues after the
+// backlog, if that was read.
+func (t *timedLog) follow(ctx context.Context, merger *logMerger) error {
+	read := t.reader.followWhenStarted
+	if t.emit != nil && (t.backlogErr == nil || t.reader.file != "") {
+		read = t.reader.follow
+	}
+	t.emit, t.following = merger.add, true
+	err := errors.Join(read(ctx), t.flush())
+	if cluster.CodeOf(err) == cluster.CodeNotFound { // the task never started
+		return nil
+	}
+	return err
+}
+
+// printBacklog prints the existing output of all logs in time order, and sets their backlogErr. It
+// buffers only a few chunks of each.
+func printBacklog(ctx context.Context, logs []*timedLog, follow bool) error {
+	var readers sync.WaitGroup
+	defer readers.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	type source struct {
+		chunks chan logChunk
+		head   logChunk
+	}
+	var sources []*source
+	for _, t := range logs {
+		s := &source{chunks: make(chan logChunk, 8)}
+		sources = append(sources, s)
+		t.emit = func(chunk logChunk) error {
+			select {
+			case s.chunks <- chunk:
+				return nil
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		}
+		readers.Go(func() {
+			defer close(s.chunks)
+			t.backlogErr = t.readBacklog(ctx, follow)
+		})
+	}
+	advance := func(s *source) (open bool) {
+		s.head, open = <-s.chunks
+		return open
+	}
+	sources = slices.DeleteFunc(sources, func(s *source) bool { return !advance(s) })
+	for len(sources) > 0 {
+		first := slices.MinFunc(sources, func(a, b *source) int { return cmp.Compare(a.head.at, b.head.at) })
+		if _, err := first.head.to.Write(first.head.lines); err != nil {
+			return err
+		}
+		if !advance(first) {
+			sources = slices.DeleteFunc(sources, func(s *source) bool { return s == first })
+		}
+	}
+	return ctx.Err()
+}
+
+// backlogError returns the error that should end the command after printBacklog. Logs that do not
+// exist are an error only if no log does. The unreachable node of a stopped allocation is only a
+// warning if other logs were read.
+func (c *cmdContext) backlogError(logs []*timedLog, follow bool) error {
+	someRead := slices.ContainsFunc(logs, func(t *timedLog) bool { return t.backlogErr == nil })
+	warned := map[cluster.ID]bool{}
+	for _, t := range logs {
+		err, a := t.backlogErr, t.reader.alloc
+		switch missing := cluster.CodeOf(err) == cluster.CodeNotFound; {
+		case err == nil, missing && (someRead || follow):
+		case isTransient(err) && t.isFollowed(follow): // following retries
+		case isTransient(err) && a.ClientStatus.Terminal() && (someRead || follow):
+			if !warned[a.ID] {
+				c.out.Warn("the logs of stopped allocation %s are left out: %v", a.ID.Short(), err)
+			}
+			warned[a.ID] = true
+		default:
+			return err
+		}
+	}
+	return nil
+}
+
+// untilGrace is how long following continues after -until, for lines that are still on their way.
+const untilGrace = time.Second
+
+// printTimedLogs prints the logs in time order. With follow it continues with their new output, and
+// with the new allocations of the jobs.
+func (c *cmdContext) printTimedLogs(r logRange, logs []*timedLog, jobs []*jobLogStreamer, follow bool) error {
+	ctx, left := c.ctx(), time.Duration(r.until-c.app.now().UnixNano())
+	follow = follow && left > 0
+	err := printBacklog(ctx, logs, follow)
+	if follow && ctx.Err() != nil {
+		return nil // interrupted by the user
+	}
+	if err == nil {
+		err = c.backlogError(logs, follow)
+	}
+	if err != nil || !follow {
+		return err
+	}
+	if r.until != noUntil {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Duration(r.until-c.app.now().UnixNano())+untilGrace)
+		defer cancel()
+	}
+	merger := newLogMerger()
+	var writer sync.WaitGroup
+	defer writer.Wait()
+	defer merger.close()
+	writer.Go(merger.run)
+	readers, readCtx := errgroup.WithContext(ctx)
+	for _, t := range logs {
+		if t.isFollowed(follow) {
+			readers.Go(func() error { return t.follow(readCtx, merger) })
+		}
+	}
+	for _, l := range jobs {
+		l.merger = merger
+		readers.Go(func() error { return l.feedMerger(readCtx) })
+	}
+	if err := readers.Wait(); ctx.Err() == nil {
+		return err
+	}
+	return nil // interrupted by the user, or -until has passed
+}
+
+// printTimedJobLogs is printTimedLogs for all allocations of the jobs.
+func (c *cmdContext) printTimedJobLogs(r logRange, jobs []*jobLogStreamer, follow bool) error {
+	var logs []*timedLog
+	var none error // why a job has no logs
+	for _, l := range jobs {
+		list, _, err := l.client.JobAllocations(c.ctx(), l.key.ID, false, api.Query{Namespace: l.key.Namespace})
+		if err != nil {
+			return err
+		}
+		l.times, l.seen = &r, map[cluster.ID]bool{}
+		found, omitted := l.selectAllocsInRange(list)
+		if omitted > 0 {
+			c.out.Warn("job %q has %d more stopped allocations in this time range, whose logs are left out: narrow it with -since and -until", l.key.ID, omitted)
+		}
+		if len(found) == 0 {
+			none = l.errNoLogs()
+		}
+		for i, stub := range found {
+			more, err := l.timedLogs(c.ctx(), stub, i)
+			if err != nil && cluster.CodeOf(err) != cluster.CodeNotFound {
+				return err
+			}
+			logs, l.seen[stub.ID] = append(logs, more...), true
+		}
+	}
+	if len(logs) == 0 && !follow {
+		return none
+	}
+	return c.printTimedLogs(r, logs, jobs, follow)
+}
+
+// maxStoppedLogs limits the stopped allocations that a time range adds. All are read at once.
+const maxStoppedLogs = 50
+
+// selectAllocsInRange adds to selectAllocs the newest stopped allocations that existed between -since
+// and -until, if one of them is set.
+func (l *jobLogStreamer) selectAllocsInRange(list []api.AllocListStub) (found []api.AllocListStub, omitted int) {
+	found = l.selectAllocs(list)
+	if l.times.since == 0 && l.times.until == noUntil {
+		return found, 0
+	}
+	slack := int64(time.Minute) // between the clocks of servers and clients
+	stopped := slices.DeleteFunc(slices.Clone(list), func(a api.AllocListStub) bool {
+		return !l.matches(a) || a.ModifyTime+slack < l.times.since || a.CreateTime-slack > l.times.until ||
+			slices.ContainsFunc(found, func(b api.AllocListStub) bool { return a.ID == b.ID })
+	})
+	slices.SortFunc(stopped, func(a, b api.AllocListStub) int { return cmp.Compare(b.CreateIndex, a.CreateIndex) })
+	n := min(len(stopped), maxStoppedLogs)
+	return append(found, stopped[:n]...), len(stopped) - n
+}
+
+// timedLogs returns the selected streams of all selected tasks of one allocation.
+func (l *jobLogStreamer) timedLogs(ctx context.Context, stub api.AllocListStub, number int) (logs []*timedLog, err error) {
+	a, _, err := l.client.Allocation(ctx, stub.ID, api.Query{Namespace: l.key.Namespace})
+	if err != nil {
+		return nil, err
+	}
+	for _, task := range l.tasks(a) {
+		warned := new(sync.Once)
+		for _, stream := range l.streams {
+			reader := &logReader{client: l.client, alloc: a, task: task, stream: stream.name, to: stream.to, notes: l.notes, tail: l.tail, bytes: -1}
+			logs = append(logs, newTimedLog(*l.times, reader, l.label(stub, a, task, number), warned))
+		}
+	}
+	return logs, nil
+}
+
+// followTimed follows an allocation that appeared after the existing output was printed.
+func (l *jobLogStreamer) followTimed(ctx context.Context, stub api.AllocListStub, number int) error {
+	logs, err := l.timedLogs(ctx, stub, number)
+	if err != nil {
+		return err
+	}
+	var readers errgroup.Group
+	for _, t := range logs {
+		readers.Go(func() error { return t.follow(ctx, l.merger) })
+	}
+	return readers.Wait()
+}
+
+// tailBuffer holds the end of a log with its times, until the last lines have been found.
+type tailBuffer struct {
+	reader *logReader
+	text   []byte
+	parts  []tailPart
+}
+
+// tailPart is a part of a tailBuffer's text that was written at one time.
+type tailPart struct {
+	end     int
+	written int64
+}
+
+func (b *tailBuffer) Write(p []byte) (int, error) {
+	b.text = append(b.text, p...)
+	if n := len(b.parts); n > 0 && b.parts[n-1].written == b.reader.written {
+		b.parts = b.parts[:n-1]
+	}
+	b.parts = append(b.parts, tailPart{len(b.text), b.reader.written})
+	return len(p), nil
+}
+
+// replay passes the last n bytes on to the reader's output.
+func (b *tailBuffer) replay(n int) error {
+	begin := len(b.text) - n
+	for _, part := range b.parts {
+		if part.end <= begin {
+			continue
+		}
+		b.reader.written = part.written
+		if _, err := b.reader.to.Write(b.text[begin:part.end]); err != nil {
+			return err
+		}
+		begin = part.end
+	}
+	return nil
+}
