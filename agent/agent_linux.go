@@ -28,6 +28,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/datadir"
 	"github.com/cluster/cluster/agent/internal/doctor"
 	"github.com/cluster/cluster/agent/internal/drivers"
+	"github.com/cluster/cluster/agent/internal/hostfacts"
 	"github.com/cluster/cluster/agent/internal/imagedist"
 	"github.com/cluster/cluster/agent/internal/ingressctl"
 	"github.com/cluster/cluster/agent/internal/memconn"
@@ -110,6 +111,7 @@ type agent struct {
 	status        status.Reporter
 	upgrader      *upgrade.Upgrader
 	doctor        *doctor.Doctor
+	facts         *hostfacts.Collector
 
 	// The server. Both are nil on a client-only node.
 	server   *server.Server
@@ -172,7 +174,7 @@ func openAgent(ctx context.Context, opts options) (_ *agent, err error) {
 			return nil, err
 		}
 	}
-	a.doctor = a.newDoctor()
+	a.doctor, a.facts = a.newDoctor(), a.newFactCollector()
 	a.status.Init(status.Config{
 		Agent: &a.cfg, Self: a.id, Version: a.version, Dir: a.dir, Advertised: a.advertised.Addrs, Identity: a.identity,
 		Directory: a.directory, Dialer: a.dialer, Trust: &a.trust, Record: a.gossipRecord, Conflicts: a.gossip.Conflicts,

@@ -19,6 +19,7 @@ func (a *agent) nodeHandler() http.Handler {
 	mux := http.NewServeMux()
 	a.upgrader.Register(mux)
 	a.doctor.Register(mux)
+	a.facts.Register(mux)
 	if a.images != nil {
 		a.images.Register(mux)
 	}

@@ -57,6 +57,7 @@ func (a *agent) peerHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle(peers.GossipPath, peers.GossipHandler(a.gossip))
 	mux.Handle(clonecheck.Path, a.clones)
+	a.facts.RegisterPeer(mux)
 	allocnet.RegisterPeer(mux, a.overlay.Tunnel())
 	if a.images != nil {
 		a.images.RegisterPeer(mux)

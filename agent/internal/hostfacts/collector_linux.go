@@ -1,0 +1,130 @@
+// This file serves a node's facts.
+
+package hostfacts
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/cluster/cluster/agent/config"
+	"github.com/cluster/cluster/agent/gossip"
+	"github.com/cluster/cluster/agent/internal/allocnet"
+	"github.com/cluster/cluster/agent/internal/datadir"
+	"github.com/cluster/cluster/agent/internal/nodedns"
+	"github.com/cluster/cluster/agent/internal/peers"
+	"github.com/cluster/cluster/agent/tunnel"
+	"github.com/cluster/cluster/agent/work"
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/link"
+)
+
+// Config lists the sources that a [Collector] reads.
+type Config struct {
+	Agent    *config.Agent
+	Self     cluster.ID
+	Version  string // of this binary
+	IsServer bool
+	Now      func() time.Time // the host's clock
+	Dir      datadir.Dir
+	Identity *link.Identity
+
+	Directory *peers.Directory
+	Gossip    *gossip.Gossip
+	Dialer    *link.Dialer
+	Transport http.RoundTripper // to other nodes
+
+	Client   *work.Node        // nil on a node that runs no allocations
+	Networks *allocnet.Manager // nil without bridge networks
+	Tunnel   *tunnel.Tunnel    // nil if the node has none
+	// ProbeTunnel pings a peer through the tunnel, and returns the size of the largest packet that
+	// arrives, up to the peer's MTU.
+	ProbeTunnel func(ctx context.Context, port uint16, peer tunnel.Peer) (int, error)
+}
+
+// Collector takes the measurements. It is safe for concurrent use.
+type Collector struct {
+	cfg      Config
+	requests chan struct{} // holds a token for each request in progress
+	syncing  chan struct{} // holds a token while the fsync probe runs, which may be forever
+	echo     echoServer
+}
+
+// maxRequests limits the measurements that run at once.
+const maxRequests = 2
+
+// New returns a collector for the node that c describes.
+func New(c Config) *Collector {
+	return &Collector{cfg: c, requests: make(chan struct{}, maxRequests), syncing: make(chan struct{}, 1)}
+}
+
+// Register adds the route [api.NodeFactsRead].
+func (c *Collector) Register(mux *http.ServeMux) {
+	mux.HandleFunc("GET "+api.NodeFactsRead.Path, func(w http.ResponseWriter, request *http.Request) {
+		started := c.cfg.Now()
+		select {
+		case c.requests <- struct{}{}:
+			defer func() { <-c.requests }()
+		case <-request.Context().Done():
+			return
+		}
+		facts := c.collect(request.Context(), strings.Split(request.URL.Query().Get("skip"), ","))
+		facts.Started, facts.Finished = started, c.cfg.Now()
+		w.Header().Set("Content-Type", "application/json")
+		json.NewEncoder(w).Encode(facts) // fails only if the caller has disconnected
+	})
+}
+
+func (c *Collector) collect(ctx context.Context, skip []string) api.NodeFacts {
+	facts := api.NodeFacts{
+		Version: c.cfg.Version, Server: c.cfg.IsServer, Client: c.cfg.Client != nil,
+		Disks:                  statDisks(string(c.cfg.Dir), c.cfg.Dir.Server(), c.cfg.Dir.Allocs(), c.cfg.Dir.Volumes(), c.cfg.Dir.Containers()),
+		NodeCertificateExpires: c.cfg.Identity.Leaf().NotAfter,
+	}
+	var probes sync.WaitGroup
+	if !slices.Contains(skip, api.ProbeFsync) {
+		probes.Go(func() {
+			var err error
+			facts.Fsync, err = c.timeFsync(ctx)
+			facts.FsyncError = errorText(err)
+		})
+	}
+	if !slices.Contains(skip, api.ProbeResolver) {
+		probes.Go(func() { facts.Resolvers = probeResolvers(ctx, nodedns.Upstreams()()) })
+	}
+	if !slices.Contains(skip, api.ProbePeers) {
+		probes.Go(func() { facts.Ports = c.probePeers(ctx) })
+	}
+	probes.Wait()
+
+	if files := c.cfg.Agent.TLS; c.cfg.Agent.HTTPS() && files.CertFile != "" {
+		if pair, err := tls.LoadX509KeyPair(files.CertFile, files.KeyFile); err == nil { // the API server logs an error
+			facts.APICertificateExpires = pair.Leaf.NotAfter
+		}
+	}
+	if c.cfg.Client != nil {
+		self := c.cfg.Client.Self()
+		facts.MissingCgroups = self.MissingCgroups()
+		if driver, enabled := self.Drivers["docker"]; enabled && !driver.Healthy {
+			facts.ContainerError = driver.HealthDescription
+		}
+	}
+	if n := c.cfg.Networks; n != nil {
+		facts.UsesBridge = n.Any()
+		facts.Firewalls, _ = n.FirewallProblems() // a kernel without nftables has no such firewall
+	}
+	return facts
+}
+
+func errorText(err error) string {
+	if err == nil {
+		return ""
+	}
+	return err.Error()
+}
