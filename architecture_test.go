@@ -40,7 +40,7 @@ var allowedImports = map[string][]string{
 	"agent/floating":     {"e2e/lan"}, // tests only
 	"agent/tunnel":       {"e2e/lan"}, // tests only
 	"cmd/cluster":        {"cmd"},
-	"cmd":                {"cmd/internal/dotenv", "jobspec/compose", "agent", "cluster/route", "agent/ingress", "agent/archive", "agent/volume", "agent/bucket/buckettest", "agent/config", "agent/gateway", "agent/tunnel", "driver", "driver/docker", "driver/image", "jobspec", "server/acl", "server/api", "server/backup", "server/link", "scheduler"},
+	"cmd":                {"cmd/internal/dotenv", "cmd/internal/checkup", "cmd/internal/termfmt", "examples", "server/pki", "jobspec/compose", "agent", "cluster/route", "agent/ingress", "agent/archive", "agent/volume", "agent/bucket/buckettest", "agent/config", "agent/gateway", "agent/tunnel", "driver", "driver/docker", "driver/image", "jobspec", "server/acl", "server/api", "server/backup", "server/link", "scheduler"},
 	"agent/supervise":    {"driver/container", "driver/logindex"},
 	"driver":             {"driver/logindex"},
 	"driver/container":   {"agent/volume"}, // only to copy trees
@@ -71,6 +71,9 @@ var allowedImports = map[string][]string{
 	"e2e/bench/failover": {"server/api", "e2e/lan", "e2e/fleet", "e2e/load"},
 	"e2e/fleet":          {"server/api", "e2e/lan"},
 	"e2e/load":           {"e2e/fleet"},
+
+	// Pure, unlike the rest of cmd.
+	"cmd/internal/checkup": {"cmd/internal/termfmt", "server/api"},
 
 	// Test support.
 	"e2e/emulated":                {"e2e/internal/testreport"},
@@ -157,7 +160,7 @@ var libraryUsers = map[string][]string{
 }
 
 // purePackages hold decision logic. They use no clock, randomness or logger.
-var purePackages = []string{"agent/internal/aliases", "cluster", "jobspec", "jobspec/compose", "scheduler", "scheduler/scaling", "server/state", "server/acl", "agent/history", "jobspec/template", "cluster/figure", "cluster/route"}
+var purePackages = []string{"cmd/internal/checkup", "agent/internal/aliases", "cluster", "jobspec", "jobspec/compose", "scheduler", "scheduler/scaling", "server/state", "server/acl", "agent/history", "jobspec/template", "cluster/figure", "cluster/route"}
 
 // logKeys are the allowed keys of structured log fields: the common ones first, then those of a few
 // messages.

@@ -59,7 +59,7 @@ func parseCommandLine(commands []*cli.Command, args []string) (commandLine, erro
 			}
 		}
 	}
-	if subcommands != nil {
+	if len(line.path) == 0 || line.path[len(line.path)-1].Action == nil {
 		line.help = true
 		return line, nil
 	}
@@ -157,16 +157,13 @@ func (l commandLine) checkFlags(flags []string) error {
 	return nil
 }
 
-// allowedFlags returns the command's flags, or those of all candidates if no runnable command has
-// been named yet.
+// allowedFlags returns the flags of the command and of the subcommands that may still be named.
 func (l commandLine) allowedFlags(commands []*cli.Command) []cli.Flag {
-	if len(l.path) > 0 {
-		if last := l.path[len(l.path)-1]; len(last.Subcommands) == 0 {
-			return last.Flags
-		}
-		commands = l.path[len(l.path)-1].Subcommands
-	}
 	var all []cli.Flag
+	if len(l.path) > 0 {
+		last := l.path[len(l.path)-1]
+		all, commands = slices.Clone(last.Flags), last.Subcommands
+	}
 	for _, c := range commands {
 		all = append(all, c.Flags...)
 		for _, sub := range c.Subcommands {

@@ -15,14 +15,15 @@ import (
 func (app *application) commands(args []string) []*cli.Command {
 	return append([]*cli.Command{
 		app.agentCommand(args),
+		app.initCommand(),
 		parentCommand("job", "run, inspect, update and stop jobs",
-			app.jobRun("run"), app.jobPlan("plan"), app.jobStatus("status"), app.jobWhy(), app.jobStop("stop"), app.jobStart(), app.jobInspect("inspect"), app.jobValidate("validate"), app.jobInit("init"),
+			app.jobRun("run"), app.jobPlan("plan"), app.jobStatus("status"), app.jobWhy(), app.jobStop("stop"), app.jobStart(), app.jobInspect("inspect"), app.jobValidate("validate"), app.jobInit(),
 			app.jobHistory(), app.jobRevert(), app.jobPromote(), parentCommand("tag", "manage job version tags", app.jobTagApply(), app.jobTagUnset()),
 			app.jobScale(), app.jobScalingEvents(), app.jobAllocs(), app.jobDeployments(), app.jobEval(), app.jobRestart(), app.jobRebalance(), app.jobLogs(),
 			app.jobAction(), app.jobDispatch(), parentCommand("periodic", "manage periodic (cron) jobs", app.jobForce())),
 		parentCommand("alloc", "inspect allocations, read their logs and run commands in them",
 			app.allocStatus("status"), app.allocLogs("logs"), app.allocExec("exec"), app.allocFS(), app.allocSignal(), app.allocChecks(), app.allocStop(), app.allocRestart()),
-		parentCommand("node", "inspect, drain and manage nodes", app.nodeStatus("status"), app.nodeConfig(), app.nodeDrain("drain"), app.nodeEligibility(), app.nodePool(),
+		parentCommand("node", "inspect, drain and manage nodes", app.nodeStatus("status"), app.nodeAdd(), app.nodeConfig(), app.nodeDrain("drain"), app.nodeEligibility(), app.nodePool(),
 			parentCommand("meta", "manage node metadata", app.nodeMetaRead(), app.nodeMetaApply())),
 		app.composeCommand(),
 		app.events(),
@@ -65,7 +66,7 @@ func (app *application) commands(args []string) []*cli.Command {
 		parentCommand("config", "validate agent configuration", app.configValidate()),
 		app.status(),
 		app.ui(),
-		parentCommand("doctor", "diagnose problems", app.doctorNetwork()),
+		app.doctor(),
 		app.leave(),
 		app.recoverCommand(),
 		app.upgrade(),
@@ -91,7 +92,7 @@ var commandGroups = []commandGroup{
 	{"Data Commands", []string{"var", "volume", "image"}},
 	{"Networking Commands", []string{"service", "ingress"}},
 	{"Monitoring Commands", []string{"status", "top", "events", "monitor", "doctor", "ui"}},
-	{"Cluster Management Commands", []string{"agent", "join-token", "node", "server", "upgrade", "leave", "recover", "operator"}},
+	{"Cluster Management Commands", []string{"init", "agent", "join-token", "node", "server", "upgrade", "leave", "recover", "operator"}},
 	{"Access Control Commands", []string{"login", "logout", "access", "acl", "namespace", "quota"}},
 	{"Utility Commands", []string{"fmt", "config", "completion", "version"}},
 }
@@ -108,7 +109,7 @@ func (g commandGroup) pick(commands []*cli.Command) []*cli.Command {
 // shortcutCommands returns the hidden top-level shortcuts for frequent commands, as in Nomad.
 func (app *application) shortcutCommands() []*cli.Command {
 	list := []*cli.Command{
-		app.jobRun("run"), app.jobPlan("plan"), app.jobStop("stop"), app.jobInspect("inspect"), app.jobValidate("validate"), app.jobInit("init"), app.allocLogs("logs"), app.allocExec("exec"),
+		app.jobRun("run"), app.jobPlan("plan"), app.jobStop("stop"), app.jobInspect("inspect"), app.jobValidate("validate"), app.allocLogs("logs"), app.allocExec("exec"),
 		app.allocStatus("alloc-status"), app.nodeStatus("node-status"), app.nodeDrain("node-drain"), app.evalStatus("eval-status"), app.serverMembers("server-members"),
 	}
 	for _, c := range list {

@@ -19,6 +19,8 @@ func (o *output) help(app *cli.App, l commandLine) {
 		usage, description, commands, flags = c.Usage, c.Description, c.Subcommands, c.Flags
 		if len(commands) == 0 {
 			arguments = strings.TrimSpace("[FLAGS] " + c.ArgsUsage)
+		} else if c.Action != nil {
+			arguments = "[COMMAND] [FLAGS]"
 		}
 	}
 	o.Line("%s\n\nUsage: %s %s", strings.ToUpper(usage[:1])+usage[1:]+".", l.name(), arguments)

@@ -23,7 +23,7 @@ import (
 // loginFile returns the path of the saved login, or "" if the environment has no home directory.
 func (app *application) loginFile() string {
 	dir := app.getenv("XDG_CONFIG_HOME")
-	if home := app.getenv("HOME"); !filepath.IsAbs(dir) && home != "" {
+	if home := cmp.Or(app.getenv("HOME"), app.getenv("USERPROFILE")); !filepath.IsAbs(dir) && home != "" {
 		dir = filepath.Join(home, ".config")
 	}
 	if !filepath.IsAbs(dir) {

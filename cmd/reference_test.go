@@ -119,6 +119,8 @@ func writeCommand(b *strings.Builder, line commandLine, c *cli.Command) {
 	fmt.Fprintf(b, "%s %s\n\n%s.\n\n", strings.Repeat("#", 1+len(line.path)), line.name(), escapeMarkdown(termfmt.Capitalize(c.Usage)))
 	if len(c.Subcommands) > 0 {
 		writeCommandTable(b, "Command", line.path, c.Subcommands)
+	}
+	if c.Action == nil {
 		return
 	}
 	fmt.Fprintf(b, "```text\n%s\n```\n\n", strings.TrimSpace(line.name()+" [FLAGS] "+c.ArgsUsage))

@@ -1,0 +1,120 @@
+// This file judges each host by itself: disks, cgroups, containers, firewalls and resolvers.
+
+package checkup
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
+)
+
+// A disk is low on space when it is below both the share and the size.
+const (
+	warningFreePercent, warningFreeBytes   = 10, 10 << 30
+	criticalFreePercent, criticalFreeBytes = 3, 1 << 30
+)
+
+func judgeDiskSpace(r *report, in Input) {
+	for _, n := range in.checked() {
+		for _, d := range n.Facts.Disks {
+			if d.FreeBytes*100 < d.TotalBytes*warningFreePercent && d.FreeBytes < warningFreeBytes {
+				r.add(severityIf(d.FreeBytes*100 < d.TotalBytes*criticalFreePercent && d.FreeBytes < criticalFreeBytes),
+					"The disk is almost full; a node with a full disk starts no tasks", "Free up space, move volumes to another node, or enlarge the disk.",
+					n.subject(fmt.Sprintf("%s of %s free in %s", termfmt.Bytes(d.FreeBytes), termfmt.Bytes(d.TotalBytes), d.Path)))
+			}
+			if d.TotalInodes > 0 && d.FreeInodes < d.TotalInodes/100*criticalFreePercent {
+				r.add(severityIf(d.FreeInodes == 0), "The disk is almost out of inodes, so it cannot take many more files",
+					"Find directories with many small files (`du --inodes`), and delete them.",
+					n.subject(fmt.Sprintf("%d of %d free in %s", d.FreeInodes, d.TotalInodes, d.Path)))
+			}
+		}
+	}
+}
+
+// Every write to the cluster waits for the fsync of a quorum of servers. A client syncs only when a
+// task changes its state.
+const (
+	slowServerFsync = 100 * time.Millisecond
+	slowClientFsync = 500 * time.Millisecond
+	criticalFsync   = time.Second
+)
+
+func judgeFsync(r *report, in Input) {
+	const remedy = "Put the data directory on an SSD, or move tasks with heavy I/O to another disk."
+	for _, n := range in.checked() {
+		took := n.Facts.Fsync
+		subject := n.subject("fsync takes " + took.Round(time.Millisecond).String())
+		switch {
+		case n.Facts.FsyncError != "":
+			r.add(Critical, "The agent cannot write to its data directory", "Free up space, or repair the disk: see `dmesg`.", n.subject(n.Facts.FsyncError))
+		case n.Facts.Server && took > slowServerFsync:
+			r.add(severityIf(took > criticalFsync), "The server's disk is slow, which delays every write to the cluster and can cause leader elections", remedy, subject)
+		case took > slowClientFsync:
+			r.add(Warning, "The disk is slow, which delays the start of tasks", remedy, subject)
+		}
+	}
+}
+
+func judgeCgroups(r *report, in Input) {
+	for _, n := range in.checked() {
+		for _, controller := range n.Facts.MissingCgroups {
+			message, remedy := splitRemedy(cluster.MissingCgroupWarning(controller))
+			r.add(Warning, message, remedy, n.subject(""))
+		}
+	}
+}
+
+func judgeContainers(r *report, in Input) {
+	for _, n := range in.checked() {
+		switch cause := n.Facts.ContainerError; {
+		case strings.Contains(cause, "overlay"):
+			r.add(Warning, "Containers cannot start, because overlayfs does not work",
+				"Run `modprobe overlay`, and keep the data directory on ext4, xfs or btrfs.", n.subject(cause))
+		case cause != "":
+			r.add(Warning, "Containers cannot start", "Run the agent as root, or start Docker Engine if the node is configured to use it.", n.subject(cause))
+		}
+	}
+}
+
+func judgeFirewalls(r *report, in Input) {
+	for _, n := range in.checked() {
+		for _, problem := range n.Facts.Firewalls {
+			firewall, remedy := splitRemedy(problem)
+			r.add(severityIf(n.Facts.UsesBridge), "A firewall drops the traffic of allocations in bridge mode", remedy, n.subject(firewall))
+		}
+	}
+}
+
+// splitRemedy splits an agent's "problem: remedy" into two sentences.
+func splitRemedy(text string) (problem, remedy string) {
+	problem, remedy, found := strings.Cut(text, ": ")
+	if !found {
+		remedy = "see the agent's log"
+	}
+	return termfmt.Capitalize(problem), termfmt.Capitalize(remedy)
+}
+
+func judgeResolvers(r *report, in Input) {
+	for _, n := range in.checked() {
+		var failures []string
+		for _, resolver := range n.Facts.Resolvers {
+			if resolver.Error != "" {
+				failures = append(failures, resolver.Address+": "+resolver.Error)
+			}
+		}
+		const consequence = ", so image pulls and tasks cannot resolve external names"
+		subject := n.subject(strings.Join(failures, ", "))
+		switch {
+		case n.Facts.Resolvers == nil:
+		case len(n.Facts.Resolvers) == 0:
+			r.add(Warning, "The host has no DNS resolver"+consequence, "Add a nameserver line to /etc/resolv.conf.", subject)
+		case len(failures) == len(n.Facts.Resolvers):
+			r.add(Critical, "No DNS resolver of the host works"+consequence, "Correct /etc/resolv.conf, or allow UDP port 53 to the resolvers.", subject)
+		case len(failures) > 0:
+			r.add(Warning, "A DNS resolver of the host does not work, which slows some lookups", "Repair it, or remove it from /etc/resolv.conf.", subject)
+		}
+	}
+}

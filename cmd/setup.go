@@ -1,0 +1,207 @@
+// This file implements what `cluster init HOST` and `cluster node add` share: flags, the choice of
+// the binary, the sudo password and progress.
+
+package cmd
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/sshsetup"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
+	"github.com/cluster/cluster/server/api"
+	"github.com/urfave/cli/v2"
+)
+
+// setupHelp describes the hosts of both commands.
+const setupHelp = "A host needs Linux, systemd, and root or sudo. It is reached with your own ssh, so ~/.ssh/config\n" +
+	"applies. For another port, write ssh://USER@HOST:PORT. The host is checked before it is changed,\n" +
+	"and another cluster's data is never overwritten. You can run the command again at any time, for\n" +
+	"example after an interruption or with another -config.\n\n" +
+	"The running binary is installed if it matches the host's architecture. Otherwise pass -binary\n" +
+	"with the directory that `make release` writes."
+
+func setupFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "binary", Usage: "install this `FILE|DIR`; DIR holds one binary per architecture (default: this program)"},
+		&cli.StringSliceFlag{Name: "config", KeepSpace: true, Usage: "also install this agent configuration `FILE` in /etc/cluster.d (repeatable)"},
+		&cli.StringFlag{Name: "name", Usage: "`NAME` of the node (default: the hostname, made unique)"},
+		&cli.StringFlag{Name: "advertise", Usage: "`ADDRESS` at which other nodes reach the host: an IP address, a hostname or an interface such as eth1"},
+		&cli.StringFlag{Name: "identity", Aliases: []string{"i"}, Usage: "private key `FILE` for ssh"},
+		&cli.StringFlag{Name: "ssh-config", Usage: "configuration `FILE` for ssh (default: ~/.ssh/config)"},
+		&cli.StringFlag{Name: "sudo-password-file", Usage: "read the sudo password from `FILE|-` instead of prompting for it"},
+		&cli.DurationFlag{Name: "timeout", Value: 2 * time.Minute, Usage: "wait `DURATION` for each agent to become healthy (default: 2m)"},
+		jsonFlag(),
+	}
+}
+
+// setupResult is the result for one host, as -json prints it.
+type setupResult struct {
+	Host   string // as on the command line
+	ID     cluster.ID
+	Name   string
+	Server bool
+	Added  bool // false if the host was a node already
+}
+
+// setupRequest returns the part of a request that the shared flags determine.
+func (c *cmdContext) setupRequest() (sshsetup.Request, error) {
+	r := sshsetup.Request{Name: c.String("name"), Advertise: c.String("advertise"), Config: map[string]string{}}
+	if c.Duration("timeout") <= 0 {
+		return r, errors.New("read flag -timeout: expected a duration such as 2m")
+	}
+	for _, file := range c.StringSlice("config") {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			return r, fmt.Errorf("read flag -config: %w", err)
+		}
+		name := filepath.Base(file)
+		if _, found := r.Config[name]; found {
+			return r, fmt.Errorf("read flag -config: two files are named %s: rename one", name)
+		}
+		r.Config[name] = string(text)
+	}
+	return r, r.Validate()
+}
+
+func (c *cmdContext) setupConfig() (sshsetup.Config, error) {
+	binaries := sync.OnceValue(ownBinaries)
+	if path := c.String("binary"); path != "" {
+		given, err := findBinaries(path)
+		if err != nil {
+			return sshsetup.Config{}, err
+		}
+		binaries = func() []binaryFile { return given }
+	}
+	password, err := c.sudoPasswordSource()
+	return sshsetup.Config{
+		SSH:      sshsetup.SSHOptions{ConfigFile: c.String("ssh-config"), IdentityFile: c.String("identity"), Stderr: c.app.stderr, SudoPassword: password},
+		Binary:   func(arch string) (sshsetup.Binary, error) { return pickBinary(binaries(), arch) },
+		Progress: func(host sshsetup.Destination, text string) { c.setupLine("%s: %s", host, text) },
+		Meter: func(from io.Reader) (io.Reader, func()) {
+			bar := c.newProgressBar("uploaded")
+			return bar.reader(from), bar.clear
+		},
+	}, err
+}
+
+// setupLine prints a line of progress, which -json moves to standard error.
+func (c *cmdContext) setupLine(format string, args ...any) {
+	if c.wantsStructured() {
+		fmt.Fprintln(c.out.ErrOut, termfmt.Printable(fmt.Sprintf(format, args...)))
+		return
+	}
+	c.out.Line(format, args...)
+}
+
+// ownBinaries returns this program, and the files of `make release` beside it.
+func ownBinaries() (all []binaryFile) {
+	self, err := os.Executable()
+	if err != nil {
+		return nil
+	}
+	if b, err := inspectBinary(self); err == nil && runtime.GOOS == "linux" {
+		all = append(all, b)
+	}
+	entries, _ := os.ReadDir(filepath.Dir(self)) // on error, there is only this program
+	for _, entry := range entries {
+		if matched, _ := filepath.Match("cluster_*_linux_*", entry.Name()); matched {
+			if b, err := inspectBinary(filepath.Join(filepath.Dir(self), entry.Name())); err == nil && b.path != self {
+				all = append(all, b)
+			}
+		}
+	}
+	return all
+}
+
+// pickBinary returns the first binary for linux/arch.
+func pickBinary(all []binaryFile, arch string) (sshsetup.Binary, error) {
+	i := slices.IndexFunc(all, func(b binaryFile) bool { return b.os == "linux" && b.arch == arch })
+	if i < 0 {
+		return sshsetup.Binary{}, fmt.Errorf("the host needs a binary for linux/%s: pass one with -binary FILE, or a directory with -binary DIR. "+
+			"`make release` writes all architectures to dist; `GOOS=linux GOARCH=%[1]s make build` writes one to bin/cluster", arch)
+	}
+	return sshsetup.Binary{Path: all[i].path, SHA256: all[i].sha256}, nil
+}
+
+// sudoPasswordSource returns a function that supplies the password of -sudo-password-file once per
+// host, or else prompts for one. A typed password is never tried on another host.
+func (c *cmdContext) sudoPasswordSource() (func(sshsetup.Destination, int) (string, error), error) {
+	if file := c.String("sudo-password-file"); file != "" {
+		password, err := readText(c, file)
+		return func(_ sshsetup.Destination, attempt int) (string, error) {
+			if attempt > 0 {
+				return "", errors.New("sudo rejected the password of -sudo-password-file")
+			}
+			return password, nil
+		}, err
+	}
+	return func(host sshsetup.Destination, attempt int) (string, error) {
+		if !c.stdinIsTerminal() {
+			return "", errors.New("sudo needs a password: run the command in a terminal, or pass -sudo-password-file")
+		}
+		if attempt > 0 {
+			fmt.Fprintln(c.app.stderr, "The password was rejected.")
+		}
+		return c.promptSecret(fmt.Sprintf("sudo password for %s: ", host))
+	}, nil
+}
+
+// prepareHost connects to a host and checks it. The caller closes the result.
+func (c *cmdContext) prepareHost(cfg sshsetup.Config, to sshsetup.Destination, r sshsetup.Request) (*sshsetup.Host, error) {
+	host, err := sshsetup.Connect(c.ctx(), cfg, to)
+	if err != nil {
+		return nil, err
+	}
+	if err := host.Prepare(r); err != nil {
+		host.Close()
+		return nil, err
+	}
+	return host, nil
+}
+
+// startHost installs and starts the agent of a prepared host, and waits until it is healthy.
+func (c *cmdContext) startHost(host *sshsetup.Host, r sshsetup.Request, joinToken string) (*api.ClusterView, setupResult, error) {
+	if err := host.Start(r, joinToken); err != nil {
+		return nil, setupResult{}, err
+	}
+	view, err := host.Finish(c.ctx(), c.Duration("timeout"))
+	if err != nil {
+		return nil, setupResult{}, err
+	}
+	role, state := "client", "is ready"
+	if view.Server {
+		role = "server"
+	}
+	if host.IsMember() {
+		state = "is already in the cluster"
+	}
+	c.setupLine("%s: %s %s (%s) %s", host, role, view.Name, view.Node.Short(), state)
+	return view, setupResult{Host: host.String(), ID: view.Node, Name: view.Name, Server: view.Server, Added: !host.IsMember()}, nil
+}
+
+// ownServerView returns the responding agent's entry in its view, which is zero for a client.
+func ownServerView(view *api.ClusterView) api.ServerView {
+	if i := slices.IndexFunc(view.Servers, func(s api.ServerView) bool { return s.ID == view.Node }); i >= 0 {
+		return view.Servers[i]
+	}
+	return api.ServerView{}
+}
+
+// appendNew appends the values that the list does not have yet.
+func appendNew(list []string, values ...string) []string {
+	for _, value := range values {
+		if value != "" && !slices.Contains(list, value) {
+			list = append(list, value)
+		}
+	}
+	return list
+}

@@ -1,0 +1,181 @@
+// This file implements `cluster node add`, which joins hosts to the cluster over SSH.
+
+package cmd
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/sshsetup"
+	"github.com/cluster/cluster/server/api"
+	"github.com/urfave/cli/v2"
+)
+
+// setupTokenTTL is the lifetime of the single-use join token that each host gets.
+const setupTokenTTL = 15 * time.Minute
+
+func (app *application) nodeAdd() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "add", short: "install the agent on hosts over SSH, and join them to the cluster", args: "[USER@]HOST…", minArgs: 1, maxArgs: -1,
+		long: "Each host joins as a client, which runs tasks, or with -server as a server, which runs tasks too.\n" +
+			"Three servers tolerate the loss of one. No host is changed unless all pass their checks.\n\n" + setupHelp,
+		example: "cluster node add -server root@second root@third\ncluster node add -binary dist -name garage pi@192.168.1.40\n" +
+			"cluster node add -config ingress.hcl -advertise eth1 ubuntu@web1 ubuntu@web2",
+		flags: append([]cli.Flag{&cli.BoolFlag{Name: "server", Usage: "join as servers, with remote access to their API"}}, setupFlags()...),
+		run:   (*cmdContext).addNodes,
+	})
+}
+
+func (c *cmdContext) addNodes() error {
+	destinations, err := c.nodeAddDestinations()
+	if err != nil {
+		return err
+	}
+	request, err := c.setupRequest()
+	if err != nil {
+		return err
+	}
+	cfg, err := c.setupConfig()
+	if err != nil {
+		return err
+	}
+	client, err := c.client()
+	if err != nil {
+		return err
+	}
+	view, err := c.describeCluster(client, &request)
+	if err != nil {
+		return err
+	}
+
+	var hosts []*sshsetup.Host
+	var failures []error
+	for _, to := range destinations {
+		host, err := c.prepareHost(cfg, to, request)
+		if c.ctx().Err() != nil && err != nil {
+			return err
+		} else if err != nil {
+			failures = append(failures, fmt.Errorf("%s: %w", to, err))
+			continue
+		}
+		defer host.Close()
+		hosts, request.Reserved = append(hosts, host), append(request.Reserved, host.Name())
+		if version := view.Servers[0].Version; !host.IsMember() && host.Version() != version {
+			c.out.Warn("%s gets version %s, but server %s runs %s: align them with `cluster upgrade`", to, host.Version(), view.Servers[0].Name, version)
+		}
+	}
+	if len(failures) > 0 {
+		return fmt.Errorf("add nodes: nothing was changed:\n%w", errors.Join(failures...))
+	}
+	return c.joinHosts(client, hosts, request)
+}
+
+func (c *cmdContext) nodeAddDestinations() (all []sshsetup.Destination, err error) {
+	for _, text := range c.Args().Slice() {
+		to, err := sshsetup.ParseDestination(text)
+		if err != nil {
+			return nil, err
+		}
+		if !slices.Contains(all, to) {
+			all = append(all, to)
+		}
+	}
+	if len(all) > 1 && c.IsSet("name") {
+		return nil, errors.New("read flag -name: it names one node: add the hosts one at a time")
+	}
+	if _, err := netip.ParseAddr(c.String("advertise")); len(all) > 1 && err == nil {
+		return nil, errors.New("read flag -advertise: several hosts cannot share an address: name an interface, or add the hosts one at a time")
+	}
+	return all, nil
+}
+
+// describeCluster adds the cluster's identity and members to the request. The view that it returns
+// has at least one server.
+func (c *cmdContext) describeCluster(client *api.Client, r *sshsetup.Request) (*api.ClusterView, error) {
+	view, err := client.ClusterView(c.ctx())
+	if login, _ := c.savedLogin(); err != nil && login == nil && c.address() == defaultAddress && cluster.CodeOf(err) != cluster.CodeForbidden {
+		return nil, errors.New("add nodes: you are not logged in to a cluster, and no agent runs on this computer: create one with `cluster init USER@HOST`, or run `cluster login`")
+	}
+	if err != nil {
+		return nil, err
+	}
+	if len(view.Authority) != sha256.Size || len(view.Servers) == 0 {
+		return nil, errors.New("add nodes: the agent does not report its cluster: check `cluster status`, or upgrade it")
+	}
+	members, _, err := client.TrustedNodes(c.ctx(), api.Query{})
+	if err != nil {
+		return nil, err
+	}
+	nodes, _, err := client.Nodes(c.ctx(), api.Query{})
+	if err != nil {
+		return nil, err
+	}
+	r.Server, r.Authority, r.Members = c.Bool("server"), [sha256.Size]byte(view.Authority), map[cluster.ID]string{}
+	for _, n := range clusterNodes(view, members, nodes) {
+		r.Members[n.ID] = n.Name
+	}
+	return view, nil
+}
+
+// joinHosts starts the prepared hosts one after another. A host that fails does not stop the others.
+func (c *cmdContext) joinHosts(client *api.Client, hosts []*sshsetup.Host, r sshsetup.Request) error {
+	results := []setupResult{}
+	var failures []error
+	for _, host := range hosts {
+		result, err := c.joinHost(client, host, r)
+		if c.ctx().Err() != nil {
+			return c.ctx().Err()
+		} else if err != nil {
+			failures = append(failures, fmt.Errorf("%s: %w", host, err))
+			continue
+		}
+		results = append(results, result)
+	}
+	if c.wantsStructured() {
+		if err := c.printStructured(results); err != nil {
+			return err
+		}
+	}
+	if len(failures) > 0 {
+		return fmt.Errorf("add nodes: %d of %d failed:\n%w\nFix the cause, then run this command again. A host must reach the servers on TCP port 4647, "+
+			"at the addresses that `cluster status` shows", len(failures), len(hosts), errors.Join(failures...))
+	}
+	if view, err := client.ClusterView(c.ctx()); err == nil && r.Server && len(view.Servers) == 2 {
+		c.out.Warn("two servers tolerate no more failures than one: add a third")
+	}
+	c.setupLine("Check the nodes and the ports between them with `cluster doctor`.")
+	return nil
+}
+
+func (c *cmdContext) joinHost(client *api.Client, host *sshsetup.Host, r sshsetup.Request) (setupResult, error) {
+	token := &api.JoinToken{}
+	if !host.IsMember() {
+		role := "client"
+		if r.Server {
+			role = "server"
+		}
+		var err error
+		token, err = retryUnavailable(c.ctx(), func() (*api.JoinToken, error) { // the previous host may have restarted a server
+			return client.MakeJoinToken(c.ctx(), api.JoinTokenRequest{Role: role, TTL: setupTokenTTL, Uses: 1})
+		})
+		if err != nil {
+			return setupResult{}, fmt.Errorf("create a join token: %w", err)
+		}
+	}
+	view, result, err := c.startHost(host, r, token.Token)
+	if err != nil {
+		return result, err
+	}
+	if login, _ := c.savedLogin(); login != nil && view.Server { // so that commands survive the loss of a server
+		login.Addresses = appendNew(login.Addresses, host.APIAddresses(ownServerView(view).HTTPS)...)
+		if err := c.app.saveLogin(*login); err != nil {
+			c.out.Warn("cannot add %s to the saved login: %v", view.Name, err)
+		}
+	}
+	return result, nil
+}
