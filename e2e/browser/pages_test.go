@@ -64,7 +64,8 @@ const serviceJob = `job %q {
 const periodicJob = `job "backup" {
   type = "batch"
   periodic {
-    crons = ["0 3 * * *"]
+    crons     = ["0 3 * * *"]
+    time_zone = "Europe/Berlin"
   }
   group "copy" {
     task "copy" {
@@ -127,6 +128,7 @@ func TestPages(t *testing.T) {
 	}
 	cluster(t, "acl", "policy", "apply", "-description", "Read-only access to nodes", "readers", rules)
 	t.Cleanup(func() { cluster(t, "acl", "policy", "delete", "readers") })
+	pushImage(t, "photos:4.1")
 	var instances, nodes []struct{ ID, ClientStatus string }
 	for kind, list := range map[string]any{"alloc": &instances, "node": &nodes} {
 		args := []string{kind, "status", "-json"}
@@ -143,12 +145,17 @@ func TestPages(t *testing.T) {
 
 	pages := []struct{ name, path, says string }{
 		{"cluster", "/ui/", "Nodes"},
+		{"nodes", "/ui/clients", "reserved"},
+		{"images", "/ui/images", "photos:4.1"},
+		{"images-none", "/ui/images?find=nothing", "No images match"},
+		{"audit", "/ui/access/audit?find=photos", "Register job photos"},
+		{"token-new", "/ui/access/new", "readers"},
 		{"jobs", "/ui/jobs", "photos"},
 		{"jobs-none", "/ui/jobs?find=nothing", "No jobs match"},
-		{"job", "/ui/jobs/photos@default", "Shared photo library"},
+		{"job", "/ui/jobs/photos@default", "hello 4 listens on"},
 		{"job-failed", "/ui/jobs/mail@default", "Diagnosis"},
 		{"job-waits", "/ui/jobs/render@default", "Diagnosis"},
-		{"job-periodic", "/ui/jobs/backup@default", "backup"},
+		{"job-periodic", "/ui/jobs/backup@default", "Next launches"},
 		{"run", "/ui/jobs/run", "Run a job"},
 		{"allocation", "/ui/allocations/" + instances[0].ID, "Logs"},
 		{"metrics", "/ui/allocations/" + instances[0].ID + "/curves", "Metrics"},
@@ -251,7 +258,7 @@ func (p *tab) checkKeyboard(name string) {
 	const next = `(() => {
 		const element = document.activeElement;
 		if (element.textContent === "end") {
-			const all = [...document.querySelectorAll("a[href], button, input:not([type=hidden]), textarea, select, summary")];
+			const all = [...document.querySelectorAll("a[href], button, input:not([type=hidden], [type=radio]:not(:checked)), textarea, select, summary")]; // arrow keys reach the other radio buttons
 			const missed = all.filter(element => element.checkVisibility() && !element.disabled && !element.reached && !["begin", "end"].includes(element.textContent));
 			return ["end", ...missed.map(element => "the key Tab does not reach " + element.outerHTML.slice(0, 200))];
 		}

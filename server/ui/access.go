@@ -245,5 +245,8 @@ func revokeToken(v *pageRequest) error {
 func (h *handler) accessRoutes() {
 	h.pages.Handle("GET /ui/access", h.pageHandler(showAccess))
 	h.pages.Handle("GET /ui/access/policies/{policy}", h.pageHandler(showPolicy))
+	h.pages.Handle("GET /ui/access/audit", h.pageHandler(showAudit))
+	h.pages.Handle("GET /ui/access/new", h.pageHandler(showNewToken))
+	h.pages.Handle("POST /ui/access/new", h.pageHandler(createToken))
 	h.pages.Handle("POST /ui/access/remove", h.pageHandler(revokeToken))
 }

@@ -127,12 +127,14 @@ func showAlloc(v *pageRequest) error {
 		wg.Go(func() { p.Services, _, _ = v.AllocationServices(ctx, id, q) })
 	}
 	wg.Go(func() { history, _ = v.AllocationHistory(ctx, id, q) })
+	var coreMHz float64
+	wg.Go(func() { coreMHz = v.coreSpeed(ctx, a.NodeID) })
 	wg.Go(func() { p.MayAct, _ = v.May(ctx, api.AllocLifecycle, a.Namespace(), a.JobID()) })
 	wg.Go(func() { p.MayExec, _ = v.May(ctx, api.AllocExec, a.Namespace(), a.JobID()) })
 	wg.Go(func() { p.MayFiles, _ = v.May(ctx, api.ReadFS, a.Namespace(), a.JobID()) })
 	wg.Go(func() { p.Log = v.logTail(a, q) })
 	wg.Wait()
-	p.Charts = allocCharts(a, history)
+	p.Charts = allocCharts(a, coreMHz, history)
 	for _, check := range checks {
 		p.Checks = append(p.Checks, check)
 	}
@@ -170,7 +172,7 @@ func newTaskSection(a *cluster.Allocation, t *cluster.TaskState, usage *cluster.
 			memory, cpu := int(max(used.ResourceUsage.MemoryStats.RSS, used.ResourceUsage.MemoryStats.Usage)>>20), int(used.ResourceUsage.CpuStats.TotalTicks)
 			part.Measured = true
 			part.CPU = newUsageBar(cpu, r.CPU, fmt.Sprintf("%s used, %s reserved", megahertz(cpu), megahertz(r.CPU)))
-			part.Memory = newUsageBar(memory, r.MemoryMB, fmt.Sprintf("%s of %s", megabytes(memory), megabytes(r.MemoryMB)))
+			part.Memory = newUsageBar(memory, r.MemoryMB, fmt.Sprintf("%s used, %s reserved", megabytes(memory), megabytes(r.MemoryMB)))
 		}
 	}
 	return part

@@ -3,10 +3,14 @@
 package ui
 
 import (
+	"cmp"
+	"context"
 	"fmt"
+	"math"
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
@@ -16,17 +20,25 @@ import (
 type chartSet struct {
 	Address string // the URL that the script polls, or "" if no more data will come
 	Items   []chart
-	Since   int64 // the start of the earliest chart, in Unix nanoseconds
-	Until   int64 // the end of all charts
 }
 
 // chart has one line per series, on a common scale.
 type chart struct {
-	Title   string
-	Lines   []chartLine
-	Marks   []int // x positions of restarts, from 0 to chartWidth
-	Limit   int   // y position of the limit line, or 0
-	Summary string
+	Title    string
+	Lines    []chartLine
+	Marks    []int // x positions of restarts, from 0 to chartWidth
+	Reserved chartLevel
+	Limit    chartLevel
+	YAxis    []string // evenly spaced labels, from the top
+	XAxis    []int64  // evenly spaced times, in Unix nanoseconds
+	XFormat  string   // see clock
+	Summary  string
+}
+
+// chartLevel is a horizontal line.
+type chartLevel struct {
+	Y    int
+	Text string // its value; "" if there is no line
 }
 
 // chartLine is a series as an SVG path, with a text summary for accessibility.
@@ -47,7 +59,9 @@ type chartSpec struct {
 	title    string
 	format   func(float64) string // formats a value
 	minScale float64              // the lowest top of the scale
-	limit    float64              // 0 means none
+	unit     float64              // the factor between the format's units; 0 means 1000
+	reserved float64              // always on the scale; 0 means none
+	limit    float64              // on the scale if the values come close; 0 means none
 	series   []cluster.Series
 	names    []string // of the series
 	starts   []int64  // the recorded restart times
@@ -58,7 +72,7 @@ type chartSpec struct {
 // drawChart returns a chart, unless fewer than two values are known.
 func drawChart(h *cluster.History, p chartSpec) (c chart, drawn bool) {
 	c.Title = p.title
-	length, top := 0, p.minScale
+	length, top := 0, max(p.minScale, p.reserved)
 	for _, s := range p.series {
 		length = max(length, len(s.Values))
 		top = max(top, slices.Max(append([]float64{0}, s.Values...)))
@@ -66,9 +80,17 @@ func drawChart(h *cluster.History, p chartSpec) (c chart, drawn bool) {
 	if length < 2 {
 		return c, false
 	}
-	if p.limit > 0 && top > p.limit/2 {
+	showLimit := p.limit > p.reserved && top > p.limit/2
+	if showLimit {
 		top = max(top, p.limit)
-		c.Limit = max(heightOf(p.limit, top*1.05), 1)
+	}
+	top = roundScale(top, cmp.Or(p.unit, 1000))
+	c.YAxis = []string{p.format(top), p.format(top / 2), "0"}
+	if showLimit {
+		c.Limit = chartLevel{heightOf(p.limit, top), p.format(p.limit)}
+	}
+	if p.reserved > 0 {
+		c.Reserved = chartLevel{heightOf(p.reserved, top), p.format(p.reserved)}
 	}
 	for i, s := range p.series {
 		line := chartLine{Summary: summarizeSeries(s.Values, p.format)}
@@ -76,13 +98,20 @@ func drawChart(h *cluster.History, p chartSpec) (c chart, drawn bool) {
 			continue
 		}
 		drawn = true
-		line.Path, line.Area = svgPaths(s.Values, length, top*1.05)
+		line.Path, line.Area = svgPaths(s.Values, length, top)
 		if len(p.series) > 1 {
 			line.Name, line.Area = p.names[i], ""
+		} else if p.reserved > 0 || showLimit {
+			line.Name = "used"
 		}
 		c.Lines = append(c.Lines, line)
 	}
 	start := h.End - int64(length-1)*h.Interval
+	third := (h.End - start) / 3
+	c.XAxis, c.XFormat = []int64{start, start + third, h.End - third, h.End}, "minute"
+	if third < int64(2*time.Minute) {
+		c.XFormat = "second"
+	}
 	for _, at := range p.starts {
 		if at > start && at <= h.End {
 			c.Marks = append(c.Marks, int(chartWidth*(at-start)/(h.End-start)))
@@ -92,6 +121,23 @@ func drawChart(h *cluster.History, p chartSpec) (c chart, drawn bool) {
 		c.Summary = pluralize(p.restarts, "restart", "restarts")
 	}
 	return c, drawn
+}
+
+// roundScale returns the smallest round value that is at least top, in units that grow by the given
+// factor. Its half is round too.
+func roundScale(top, factor float64) float64 {
+	unit := 1.0
+	for top > unit*800 && !math.IsInf(unit*factor, 0) {
+		unit *= factor
+	}
+	for _, decade := range []float64{1, 10, 100} {
+		for _, step := range []float64{1, 2, 3, 4, 5, 6, 8} {
+			if rounded := step * decade * unit; rounded >= top {
+				return rounded
+			}
+		}
+	}
+	return top
 }
 
 // summarizeSeries returns the current, minimum and maximum values as text, or "" for fewer than two
@@ -154,6 +200,7 @@ func svgPaths(values []float64, length int, top float64) (line, area string) {
 
 // Formatters for chart values.
 func formatCores(percent float64) string { return formatUnits(percent, 1e9, "% of a core") }
+func formatMHz(mhz float64) string       { return formatUnits(mhz, 1000, "MHz", "GHz", "THz") }
 func formatBytes(n float64) string       { return formatUnits(n, 1024, "B", "KB", "MB", "GB", "TB") }
 func formatRate(n float64) string        { return formatUnits(n, 1000, "B/s", "kB/s", "MB/s", "GB/s") }
 
@@ -169,8 +216,37 @@ func findSeries(h *cluster.History, task string, figures ...cluster.Metric) (fou
 	return found
 }
 
+// cpuChart returns the CPU chart of a task or, for "", of a node. It is in MHz, like reservations,
+// unless coreMHz is 0.
+func cpuChart(h *cluster.History, task string, coreMHz float64, reservedMHz int) chartSpec {
+	series := findSeries(h, task, cluster.MetricCPU)
+	if coreMHz == 0 || series == nil {
+		return chartSpec{format: formatCores, minScale: 4, series: series}
+	}
+	values := slices.Clone(series[0].Values)
+	for i, percent := range values {
+		if percent != cluster.NotMeasured {
+			values[i] = percent / 100 * coreMHz
+		}
+	}
+	return chartSpec{format: formatMHz, minScale: 100, reserved: float64(reservedMHz), series: []cluster.Series{{Values: values}}}
+}
+
+func coreSpeedOf(n *cluster.Node) float64 {
+	return float64(n.NodeResources.Cpu.CpuShares) / float64(max(n.NodeResources.Cpu.TotalCpuCores, 1))
+}
+
+// coreSpeed returns the MHz of one core of a node, or 0 if the user may not read the node.
+func (v *pageRequest) coreSpeed(ctx context.Context, id cluster.ID) float64 {
+	node, _, err := v.Node(ctx, id, api.Query{Stale: true})
+	if err != nil {
+		return 0
+	}
+	return coreSpeedOf(node)
+}
+
 // allocCharts returns an allocation's charts, or nil without a history.
-func allocCharts(a *cluster.Allocation, h *cluster.History) *chartSet {
+func allocCharts(a *cluster.Allocation, coreMHz float64, h *cluster.History) *chartSet {
 	if h == nil {
 		return nil
 	}
@@ -194,13 +270,15 @@ func allocCharts(a *cluster.Allocation, h *cluster.History) *chartSet {
 		if len(starts) > 0 && int(t.Restarts) < len(starts) { // the first start is not a restart
 			starts = starts[1:]
 		}
-		limit := 0.0
+		var r cluster.Resources
 		if g := a.Group(); g != nil && g.Task(t.Name) != nil {
-			r := g.Task(t.Name).Resources
-			limit = float64(max(r.MemoryMB, r.MemoryMaxMB)) * (1 << 20)
+			r = g.Task(t.Name).Resources
 		}
-		c.add(h, chartSpec{title: title("CPU"), format: formatCores, minScale: 5, series: findSeries(h, t.Name, cluster.MetricCPU), starts: starts, restarts: int(t.Restarts)})
-		c.add(h, chartSpec{title: title("memory"), format: formatBytes, minScale: 1 << 20, limit: limit, series: findSeries(h, t.Name, cluster.MetricMemory), starts: starts, restarts: int(t.Restarts)})
+		cpu := cpuChart(h, t.Name, coreMHz, r.CPU)
+		cpu.title, cpu.starts, cpu.restarts = title("CPU"), starts, int(t.Restarts)
+		c.add(h, cpu)
+		c.add(h, chartSpec{title: title("memory"), format: formatBytes, unit: 1024, minScale: 1 << 20, reserved: float64(r.MemoryMB) * (1 << 20), limit: float64(r.MemoryMaxMB) * (1 << 20),
+			series: findSeries(h, t.Name, cluster.MetricMemory), starts: starts, restarts: int(t.Restarts)})
 		c.add(h, chartSpec{title: title("network"), format: formatRate, minScale: 1000, names: []string{"received", "sent"}, series: findSeries(h, t.Name, cluster.MetricReceived, cluster.MetricSent), starts: starts, restarts: int(t.Restarts)})
 	}
 	for _, s := range h.Series {
@@ -213,32 +291,29 @@ func allocCharts(a *cluster.Allocation, h *cluster.History) *chartSet {
 
 func formatPercent(n float64) string { return formatUnits(n, 1e9, "%") }
 
-// nodeCharts returns a node's charts, or nil without a history.
-func nodeCharts(n *cluster.Node, h *cluster.History) *chartSet {
+// nodeCharts returns a node's charts, or nil without a history. They show the current reservations
+// of load, which may be nil.
+func nodeCharts(n *cluster.Node, load *api.NodeLoad, h *cluster.History) *chartSet {
 	if h == nil {
 		return nil
 	}
 	c := &chartSet{Address: api.NodePage(n.ID) + "/curves"}
-	all := float64(max(n.NodeResources.Cpu.TotalCpuCores, 1))
-	c.add(h, chartSpec{title: "CPU", format: func(v float64) string { return formatPercent(v / all) }, minScale: 5 * all, limit: 100 * all, series: findSeries(h, "", cluster.MetricCPU)})
-	c.add(h, chartSpec{title: "Memory", format: formatBytes, minScale: 1 << 20, limit: float64(n.NodeResources.Memory.MemoryMB) * (1 << 20), series: findSeries(h, "", cluster.MetricMemory)})
+	if load == nil {
+		load = &api.NodeLoad{}
+	}
+	cpu := cpuChart(h, "", coreSpeedOf(n), load.CPU)
+	cpu.title, cpu.limit = "CPU", float64(n.NodeResources.Cpu.CpuShares)
+	c.add(h, cpu)
+	c.add(h, chartSpec{title: "Memory", format: formatBytes, unit: 1024, minScale: 1 << 20, reserved: float64(load.MemoryMB) * (1 << 20),
+		limit: float64(n.NodeResources.Memory.MemoryMB) * (1 << 20), series: findSeries(h, "", cluster.MetricMemory)})
 	c.add(h, chartSpec{title: "Network", format: formatRate, minScale: 1000, names: []string{"received", "sent"}, series: findSeries(h, "", cluster.MetricReceived, cluster.MetricSent)})
 	c.add(h, chartSpec{title: "Disk I/O", format: formatRate, minScale: 1000, names: []string{"read", "written"}, series: findSeries(h, "", cluster.MetricRead, cluster.MetricWritten)})
 	return c
 }
 
 func (c *chartSet) add(h *cluster.History, p chartSpec) {
-	one, drawn := drawChart(h, p)
-	if !drawn {
-		return
-	}
-	c.Items, c.Until = append(c.Items, one), h.End
-	length := 0
-	for _, s := range p.series {
-		length = max(length, len(s.Values))
-	}
-	if start := h.End - int64(length-1)*h.Interval; c.Since == 0 || start < c.Since {
-		c.Since = start
+	if one, drawn := drawChart(h, p); drawn {
+		c.Items = append(c.Items, one)
 	}
 }
 
@@ -259,7 +334,7 @@ func showAllocCharts(v *pageRequest) error {
 	if err != nil {
 		return err
 	}
-	v.renderStatic(http.StatusOK, "charts", a.Name(), chartsPage{Name: a.Name(), Back: api.AllocationPage(a.ID), Charts: allocCharts(a, history)})
+	v.renderStatic(http.StatusOK, "charts", a.Name(), chartsPage{Name: a.Name(), Back: api.AllocationPage(a.ID), Charts: allocCharts(a, v.coreSpeed(ctx, a.NodeID), history)})
 	return nil
 }
 
@@ -278,6 +353,6 @@ func showNodeCharts(v *pageRequest) error {
 	if err != nil {
 		return err
 	}
-	v.renderStatic(http.StatusOK, "charts", node.Name, chartsPage{Name: node.Name, Back: api.NodePage(id), Charts: nodeCharts(node, history)})
+	v.renderStatic(http.StatusOK, "charts", node.Name, chartsPage{Name: node.Name, Back: api.NodePage(id), Charts: nodeCharts(node, v.nodeLoads(ctx)(id), history)})
 	return nil
 }

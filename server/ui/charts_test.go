@@ -1,7 +1,9 @@
 package ui
 
 import (
+	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 
@@ -19,9 +21,9 @@ func TestChartPathsAndSummaries(t *testing.T) {
 		path string // of the first
 		mark int    // the first
 	}{
-		{"a line", chartSpec{series: []cluster.Series{series(0, 100, 50)}, format: formatPercent, minScale: 1}, "now 50\u00a0%, min 0\u00a0%, max 100\u00a0%", "M0 100L300 5L600 52", 0},
-		{"a gap", chartSpec{series: []cluster.Series{series(1, 1, -1, 1, 1)}, format: formatPercent, minScale: 1}, "now 1\u00a0%, min 1\u00a0%, max 1\u00a0%", "M0 5L150 5M450 5L600 5", 0},
-		{"one that has ended", chartSpec{series: []cluster.Series{series(1, 2, -1)}, format: formatPercent, minScale: 1}, "no current value, min 1\u00a0%, max 2\u00a0%", "M0 52L300 5", 0},
+		{"a line", chartSpec{series: []cluster.Series{series(0, 100, 50)}, format: formatPercent, minScale: 1}, "now 50\u00a0%, min 0\u00a0%, max 100\u00a0%", "M0 100L300 0L600 50", 0},
+		{"a gap", chartSpec{series: []cluster.Series{series(1, 1, -1, 1, 1)}, format: formatPercent, minScale: 1}, "now 1\u00a0%, min 1\u00a0%, max 1\u00a0%", "M0 0L150 0M450 0L600 0", 0},
+		{"one that has ended", chartSpec{series: []cluster.Series{series(1, 2, -1)}, format: formatPercent, minScale: 1}, "no current value, min 1\u00a0%, max 2\u00a0%", "M0 50L300 0", 0},
 		{"two of which one began later", chartSpec{series: []cluster.Series{series(0, 0, 0), series(9, 9)}, names: []string{"in", "out"}, format: formatRate, minScale: 1},
 			"now 0\u00a0B/s, min 0\u00a0B/s, max 0\u00a0B/s; now 9\u00a0B/s, min 9\u00a0B/s, max 9\u00a0B/s", "M0 100L300 100L600 100", 0},
 		{"a new start", chartSpec{series: []cluster.Series{series(0, 0, 0)}, format: formatPercent, minScale: 1, starts: []int64{1, 99 * minute}}, "now 0\u00a0%, min 0\u00a0%, max 0\u00a0%", "M0 100L300 100L600 100", 300},
@@ -39,7 +41,7 @@ func TestChartPathsAndSummaries(t *testing.T) {
 	}
 	long := make([]float64, 720)
 	long[300] = 7
-	if got, _ := drawChart(h, chartSpec{series: []cluster.Series{series(long...)}, format: formatPercent, minScale: 1}); strings.Count(got.Lines[0].Path, "L") > maxChartPoints || !strings.Contains(got.Lines[0].Path, " 5L") {
+	if got, _ := drawChart(h, chartSpec{series: []cluster.Series{series(long...)}, format: formatPercent, minScale: 1}); strings.Count(got.Lines[0].Path, "L") > maxChartPoints || !strings.Contains(got.Lines[0].Path, " 12L") {
 		t.Errorf("six hours with a moment's peak: %s", got.Lines[0].Path)
 	}
 }
@@ -59,6 +61,29 @@ func TestPagesHaveCharts(t *testing.T) {
 			if got.Code != http.StatusOK || !strings.Contains(got.Body.String(), want) {
 				t.Errorf("%s: %d, without %q", path, got.Code, want)
 			}
+		}
+	}
+}
+
+func TestChartAxesAndLevels(t *testing.T) {
+	const mb = 1 << 20
+	h := &cluster.History{Interval: 60e9, End: 600e9}
+	for _, c := range []struct {
+		used, reserved, limit float64
+		want                  string
+	}{
+		{70 * mb, 0, 0, "[80 MB 40 MB 0] {0 } {0 }"},
+		{900 * mb, 0, 0, "[1 GB 512 MB 0] {0 } {0 }"},
+		{70 * mb, 150 * mb, 1000 * mb, "[200 MB 100 MB 0] {25 150 MB} {0 }"},
+		{300 * mb, 100 * mb, 400 * mb, "[400 MB 200 MB 0] {75 100 MB} {0 400 MB}"},
+	} {
+		series := []cluster.Series{{Values: []float64{0, 0, 0, c.used}}}
+		got, _ := drawChart(h, chartSpec{series: series, format: formatBytes, unit: 1024, minScale: mb, reserved: c.reserved, limit: c.limit})
+		if text := strings.ReplaceAll(fmt.Sprint(got.YAxis, got.Reserved, got.Limit), "\u00a0", " "); text != c.want {
+			t.Errorf("got %s, want %s", text, c.want)
+		}
+		if !slices.Equal(got.XAxis, []int64{420e9, 480e9, 540e9, 600e9}) {
+			t.Errorf("times %v", got.XAxis)
 		}
 	}
 }

@@ -60,7 +60,7 @@ func showDrain(v *pageRequest) error {
 	if n := len(p.Moves); n > 2*maxAllocs {
 		p.Moves, p.More = p.Moves[:2*maxAllocs], n-2*maxAllocs
 	}
-	return v.render("drain", pageInfo{title: "Drain " + node.Name, section: "cluster"}, p)
+	return v.render("drain", pageInfo{title: "Drain " + node.Name, section: "nodes"}, p)
 }
 
 // drain starts or cancels a node drain.

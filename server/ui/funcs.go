@@ -20,6 +20,7 @@ var templateFuncs = template.FuncMap{
 	"asset":         func(name string) string { return assetPrefix + assetVersion() + "/" + name },
 	"style":         func() template.HTML { return template.HTML("<style>" + style() + "</style>") },
 	"ago":           func(at int64) template.HTML { return ago(at, time.Now()) },
+	"clock":         clock,
 	"agoRFC3339":    agoRFC3339,
 	"relativeTimes": func(text string) template.HTML { return relativeTimes(text, time.Now()) },
 	"pluralize":     pluralize,
@@ -50,6 +51,16 @@ func ago(at int64, now time.Time) template.HTML {
 	}
 	t := time.Unix(0, at).UTC()
 	return template.HTML(fmt.Sprintf(`<time datetime="%s" title="%s">%s</time>`, t.Format(time.RFC3339), t.Format("2 Jan 2006 15:04:05 UTC"), relativeTime(now.Sub(t))))
+}
+
+// clockLayouts are the formats of clock. script.js has the same names.
+var clockLayouts = map[string]string{"date": "2 Jan 2006, 15:04:05 UTC", "minute": "15:04 UTC", "second": "15:04:05"}
+
+// clock returns a <time> element with an absolute time in UTC. The script converts it to the user's
+// time zone.
+func clock(at int64, format string) template.HTML {
+	t := time.Unix(0, at).UTC()
+	return template.HTML(fmt.Sprintf(`<time datetime="%s" data-exact="%s">%s</time>`, t.Format(time.RFC3339), template.HTMLEscapeString(format), t.Format(clockLayouts[format])))
 }
 
 // agoRFC3339 is like ago, for an RFC 3339 string.

@@ -40,6 +40,7 @@ func New(c Config) http.Handler {
 	h.pages.Handle("GET /ui/jobs", h.sharedPageHandler(showJobs))
 	page("jobs/run", showRun)
 	act("jobs/run", planOrRun)
+	h.pages.Handle("GET /ui/clients", h.sharedPageHandler(showNodes))
 	h.pages.Handle("GET /ui/clients/{node}", h.sharedPageHandler(showNode))
 	page("clients/{node}/curves", showNodeCharts)
 	act("clients/{node}", changeNode)
@@ -50,8 +51,10 @@ func New(c Config) http.Handler {
 	h.variableRoutes()
 	h.accessRoutes()
 	page("search", showSearch)
+	page("images", showImages)
+	act("images/remove", removeImage)
 	for path, to := range map[string]string{ // Nomad's UI paths
-		"topology": "/ui/", "clients": "/ui/#nodes", "servers": "/ui/#servers", "servers/{server}": "/ui/#servers", "evaluations": "/ui/#events",
+		"topology": "/ui/", "nodes": "/ui/clients", "servers": "/ui/#servers", "servers/{server}": "/ui/#servers", "evaluations": "/ui/#events",
 		"variables/path/{path...}": "/ui/variables",
 	} {
 		page(path, func(v *pageRequest) error { return v.redirect(to) })

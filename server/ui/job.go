@@ -34,11 +34,44 @@ type jobPage struct {
 	Versions   []versionRow
 	Source     string // the job's source, or "" if it was not stored
 	Launches   []api.JobCondition
+	Schedule   *scheduleSection // nil unless the job is periodic
+	URLs       []publicURL
+	Images     []taskImage
+	HasLogs    bool // an allocation has started
 	May        jobPermissions
 }
 
 // jobPermissions decides which buttons the page shows.
-type jobPermissions struct{ Change, Scale, Restart bool }
+type jobPermissions struct{ Change, Scale, Restart, Launch, Logs bool }
+
+// taskImage is the container image of a task.
+type taskImage struct {
+	Task       string // GROUP/TASK if the job has several groups
+	Repository string
+	Tag        string // with its leading : or @; "" if the job names none
+}
+
+// imagesOf returns the images of a job's tasks.
+func imagesOf(job *cluster.Job) (all []taskImage) {
+	for _, g := range job.TaskGroups {
+		for _, t := range g.Tasks {
+			name, _ := t.Config["image"].(string)
+			if name == "" {
+				continue
+			}
+			image := taskImage{Task: t.Name, Repository: name}
+			if len(job.TaskGroups) > 1 && g.Name != t.Name {
+				image.Task = g.Name + "/" + t.Name
+			}
+			base := strings.LastIndexByte(name, '/') + 1 // a registry can have a port
+			if at := strings.IndexAny(name[base:], ":@"); at >= 0 {
+				image.Repository, image.Tag = name[:base+at], name[base+at:]
+			}
+			all = append(all, image)
+		}
+	}
+	return all
+}
 
 // deploymentSection is an active or failed deployment.
 type deploymentSection struct {
@@ -215,6 +248,7 @@ func showJob(v *pageRequest) error {
 	wg.Go(func() { p.May.Change, _ = v.May(ctx, api.SubmitJob, key.Namespace, key.ID) })
 	wg.Go(func() { p.May.Restart, _ = v.May(ctx, api.AllocLifecycle, key.Namespace, key.ID) })
 	wg.Go(func() { p.May.Scale, _ = v.May(ctx, api.ScaleJob, key.Namespace, key.ID) })
+	wg.Go(func() { p.May.Logs, _ = v.May(ctx, api.ReadLogs, key.Namespace, key.ID) })
 	wg.Wait()
 	if cluster.CodeOf(err) == cluster.CodeNotFound {
 		return cluster.Errorf(cluster.CodeNotFound, "Job %q does not exist in namespace %q. It may have been purged or garbage collected.", key.ID, key.Namespace)
@@ -233,6 +267,9 @@ func showJob(v *pageRequest) error {
 		sort.Slice(p.Launches, func(i, j int) bool { return p.Launches[i].SubmitTime > p.Launches[j].SubmitTime })
 		p.Launches = p.Launches[:min(len(p.Launches), maxAllocs)]
 	}
+	if p.Job.IsPeriodic() {
+		v.addSchedule(ctx, &p, q)
+	}
 	if p.May.Change && len(versions.Versions) > 1 {
 		back, _ = v.JobDiffs(ctx, key.ID, p.Job, q)
 	}
@@ -240,12 +277,17 @@ func showJob(v *pageRequest) error {
 		p.Notice = "" // the diagnosis is more informative
 	}
 	p.Services = endpointsOf(p.Job, registered)
+	p.URLs, p.Images = v.publicURLs(ctx, p.Job), imagesOf(p.Job)
+	p.HasLogs = slices.ContainsFunc(allocs, func(a api.AllocListStub) bool { return len(a.TaskStates) > 0 })
 	p.addAllocs(allocs)
 	p.addVersions(versions, back)
 	if deployment != nil && deployment.JobVersion == p.Job.Version {
 		p.Deployment = newDeploymentSection(deployment)
 	}
 	topics := []string{api.TopicJob + ":" + key.ID, api.TopicAllocation + ":" + key.ID, api.TopicDeployment + ":" + key.ID, api.TopicEvaluation + ":" + key.ID}
+	if p.Job.IsTemplate() { // its children have other IDs
+		topics = []string{api.TopicJob, api.TopicAllocation}
+	}
 	return v.render("job", pageInfo{title: key.ID, section: "jobs", topics: topics, namespace: key.Namespace, index: meta.Index}, p)
 }
 
@@ -405,7 +447,7 @@ var actionNotices = map[string]string{
 	"scaled": "Scaling the group.", "stopped": "Stopping the job.", "started": "Starting the job.",
 	"reverted": "Reverting to the earlier version.", "promoted": "The canaries were promoted.", "failed": "The deployment was marked as failed.",
 	"submitted": "The job was submitted.", "restarted": "Restarting the tasks.", "replaced": "Rescheduling the allocation.", "signalled": "The signal was sent.",
-	"removed": "The job was purged.", "drained": "Draining the node.", "kept": "The drain was canceled.",
+	"launched": "The job was launched.", "removed": "The job was purged.", "drained": "Draining the node.", "kept": "The drain was canceled.",
 	"eligible": "The node is eligible for scheduling.", "ineligible": "The node is ineligible for scheduling.",
 }
 
@@ -512,6 +554,8 @@ func (h *handler) jobRoutes() {
 	h.pages.Handle("GET /ui/jobs/{job}", h.sharedPageHandler(showJob))
 	h.pages.Handle("POST /ui/jobs/{job}/{act}", h.pageHandler(changeJob))
 	h.pages.Handle("POST /ui/jobs/{job}/restart", h.pageHandler(restartJob))
+	h.pages.Handle("POST /ui/jobs/{job}/launch", h.pageHandler(launchJob))
+	h.pages.Handle("GET /ui/jobs/{job}/log", h.sharedPageHandler(showJobLog))
 	h.pages.Handle("GET /ui/jobs/{job}/{tab}", http.HandlerFunc(func(w http.ResponseWriter, hr *http.Request) { // Nomad's UI paths
 		key := parseJobKey(hr.PathValue("job"))
 		http.Redirect(w, hr, jobURL(key.Namespace, key.ID), http.StatusSeeOther)

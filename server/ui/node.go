@@ -4,6 +4,7 @@ package ui
 
 import (
 	"cmp"
+	"context"
 	"slices"
 	"sort"
 	"strings"
@@ -22,6 +23,7 @@ type nodePage struct {
 	Pool      string
 	Error     string
 	Drivers   []driverRow
+	Load      nodeLoad
 	Charts    *chartSet
 	Running   []allocRow
 	MoreRuns  int
@@ -86,9 +88,13 @@ func showNode(v *pageRequest) error {
 			}
 		}
 	})
+	var history *cluster.History
+	var stats *cluster.HostStats
+	wg.Go(func() { history, _ = v.NodeHistory(ctx, id) })
 	wg.Go(func() {
-		history, _ := v.NodeHistory(ctx, id)
-		p.Charts = nodeCharts(node, history)
+		ctx, cancel := context.WithTimeout(ctx, usageTimeout)
+		defer cancel()
+		stats = v.nodeStats(ctx, id, node.Status)
 	})
 	wg.Go(func() { p.MayChange, _ = v.May(ctx, api.WriteNode, "", "") })
 	wg.Wait()
@@ -101,6 +107,7 @@ func showNode(v *pageRequest) error {
 			}
 		}
 	}
+	p.Load, p.Charts = newNodeLoad(&node.NodeResources, &node.ReservedResources, &load, stats), nodeCharts(node, &load, history)
 	slices.SortFunc(p.Running, func(a, b allocRow) int { return cmp.Or(strings.Compare(a.Name, b.Name), a.ID.Compare(b.ID)) })
 	if n := len(p.Running); n > 2*maxAllocs {
 		p.Running, p.MoreRuns = p.Running[:2*maxAllocs], n-2*maxAllocs
@@ -114,7 +121,7 @@ func showNode(v *pageRequest) error {
 		}
 	}
 	sort.Slice(p.Drivers, func(i, j int) bool { return p.Drivers[i].Name < p.Drivers[j].Name })
-	return v.render("node", pageInfo{title: node.Name, section: "cluster", topics: []string{api.TopicNode + ":" + id.String(), api.TopicAllocation}, index: meta.Index}, p)
+	return v.render("node", pageInfo{title: node.Name, section: "nodes", topics: []string{api.TopicNode + ":" + id.String(), api.TopicAllocation}, index: meta.Index}, p)
 }
 
 // changeNode sets a node's eligibility, or starts or cancels its drain.

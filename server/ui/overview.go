@@ -305,8 +305,8 @@ func newNodeCard(n *api.NodeListStub, load *api.NodeLoad) nodeCard {
 		if r := n.ReservedResources; r != nil {
 			has = has.Minus(cluster.Capacity{CPU: r.Cpu.CpuShares, MemoryMB: r.Memory.MemoryMB})
 		}
-		card.CPU = newUsageBar(load.CPU, has.CPU, fmt.Sprintf("%s of %s", megahertz(load.CPU), megahertz(has.CPU)))
-		card.Memory = newUsageBar(load.MemoryMB, has.MemoryMB, fmt.Sprintf("%s of %s", megabytes(load.MemoryMB), megabytes(has.MemoryMB)))
+		card.CPU = newUsageBar(load.CPU, has.CPU, fmt.Sprintf("%s of %s reserved", megahertz(load.CPU), megahertz(has.CPU)))
+		card.Memory = newUsageBar(load.MemoryMB, has.MemoryMB, fmt.Sprintf("%s of %s reserved", megabytes(load.MemoryMB), megabytes(has.MemoryMB)))
 	}
 	return card
 }

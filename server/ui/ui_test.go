@@ -275,7 +275,7 @@ func TestHiddenJobsAreNotReportedHealthy(t *testing.T) {
 
 func TestNomadUIPathsRedirect(t *testing.T) {
 	w := newTestUI(t)
-	for path, want := range map[string]string{"/ui/servers": "/ui/#servers", "/ui/clients": "/ui/#nodes", "/ui/variables/path/a/b": "/ui/variables"} {
+	for path, want := range map[string]string{"/ui/servers": "/ui/#servers", "/ui/nodes": "/ui/clients", "/ui/variables/path/a/b": "/ui/variables"} {
 		if got := w.get(path).Header().Get("Location"); got != want {
 			t.Errorf("%s leads to %q", path, got)
 		}

@@ -117,6 +117,7 @@
         morph(document.getElementById("main"), main);
         document.title = page.title;
         followLogs();
+        updateTimes();
       }
     } catch { /* the event stream signals when the agent is back */ }
     // Refresh slow pages less often.
@@ -191,6 +192,14 @@
   }
   // ansiEscapes matches terminal escape sequences.
   const ansiEscapes = /\x1b(\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(\x07|\x1b\\)|[()][0-9A-B]|[=>78DEHMc])/g;
+  // localStamp converts the time at the start of a line to local time, without the date if it is today.
+  function localStamp(line) {
+    return line.replace(/^\d{4}-\S+Z/, stamp => {
+      const local = at => new Date(at - 60000 * at.getTimezoneOffset()).toISOString().slice(0, -1).split("T");
+      const [day, time] = local(new Date(stamp));
+      return day === local(new Date())[0] ? time : day + " " + time;
+    });
+  }
   async function follow(box) {
     const view = box.querySelector("pre"), tools = box.querySelector(".tools");
     const search = tools.querySelector("input"), hold = tools.querySelector("button");
@@ -219,6 +228,21 @@
       soon();
     });
     view.scrollTop = view.scrollHeight;
+    if (box.dataset.poll) { // merged logs, which are replaced as a whole
+      const onScreen = () => (at => at.bottom > 0 && at.top < innerHeight)(box.getBoundingClientRect());
+      for (let loaded = false; box.isConnected; await visible(2000)) {
+        if (loaded && (held || !onScreen())) continue;
+        try {
+          const answer = await fetch(box.dataset.poll, { credentials: "same-origin" });
+          if (!answer.ok && loaded) continue;
+          const text = answer.ok ? await answer.text() : "Cannot read the logs. Retrying.";
+          lines = (text || "No output yet.").replace(/\p{Bidi_Control}/gu, "").split("\n").map(line => localStamp(line).replace(ansiEscapes, ""));
+          loaded = answer.ok;
+          soon();
+        } catch { /* retry at the next interval */ }
+      }
+      return;
+    }
     if (!box.dataset.follow) {
       hold.hidden = true;
       return;
@@ -335,14 +359,31 @@
     }, 10000);
   }
 
-  // Charts change without events, so poll them.
+  // A secret is shown once: reloading the page must not submit the form again.
+  if (document.querySelector("[data-once]")) history.replaceState(null, "", location.href);
+  for (const button of document.querySelectorAll("[data-copy]")) {
+    button.hidden = false;
+    button.addEventListener("click", async () => {
+      const field = document.getElementById(button.dataset.copy);
+      field.select();
+      try {
+        await navigator.clipboard.writeText(field.value);
+      } catch { // there is no clipboard API without HTTPS
+        if (!document.execCommand("copy")) return;
+      }
+      button.textContent = "Copied";
+    });
+  }
+
+  // Charts, usage, images and the audit log change without events, so poll them.
   setInterval(async () => {
-    const old = document.getElementById("curves");
-    if (!old || !old.dataset.again || document.hidden) return;
+    const old = document.querySelector("[data-again]");
+    if (!old || document.hidden) return;
     try {
       const answer = await fetch(old.dataset.again, { credentials: "same-origin" });
-      const next = new DOMParser().parseFromString(await answer.text(), "text/html").getElementById("curves");
+      const next = new DOMParser().parseFromString(await answer.text(), "text/html").getElementById(old.id);
       if (next) morph(old, next);
+      updateTimes();
     } catch { /* retry at the next interval */ }
   }, 30000);
 
@@ -357,7 +398,17 @@
     if (seconds <= -10) return "in " + span(-seconds);
     return seconds < 10 ? "just now" : span(seconds) + " ago";
   }
-  function age() {
+  // The formats of absolute times, by their names in funcs.go.
+  const minute = { hour: "2-digit", minute: "2-digit", hourCycle: "h23" }, second = { ...minute, second: "2-digit" };
+  const clockFormats = { minute, second, date: { ...second, year: "numeric", month: "short", day: "numeric" } };
+  function updateTimes() {
+    for (const [name, format] of Object.entries(clockFormats)) {
+      for (const time of document.querySelectorAll(`time[data-exact=${name}]`)) {
+        const text = new Date(time.dateTime).toLocaleString(undefined, format);
+        if (time.textContent !== text) time.textContent = text;
+        time.title = time.dateTime;
+      }
+    }
     for (const time of document.querySelectorAll("time:not([data-exact])")) {
       const at = new Date(time.dateTime);
       const text = since((Date.now() - at) / 1000);
@@ -365,6 +416,6 @@
       time.title = at.toLocaleString();
     }
   }
-  setInterval(age, 5000);
-  age();
+  setInterval(updateTimes, 5000);
+  updateTimes();
 })();

@@ -1,0 +1,166 @@
+// This file merges the recent logs of a job's allocations. The job page polls them.
+
+package ui
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+)
+
+const (
+	maxMergedAllocs = 10
+	maxMergedLines  = 1000
+	// mergedLogBytes is divided among the streams, to limit what one poll reads.
+	mergedLogBytes = 256 << 10
+)
+
+// logLine is a line of a task's log, without its newline.
+type logLine struct {
+	written int64 // unix nanoseconds; 0 if unknown
+	order   int64 // written, but never less than that of the stream's previous line
+	label   string
+	text    []byte
+}
+
+// mergedStream is one stream of one task.
+type mergedStream struct {
+	alloc *api.AllocListStub
+	api.LogOptions
+	label string
+	lines []logLine
+	err   error
+}
+
+// allocsToMerge returns the newest running allocations that have tasks or, if there are none, the
+// newest stopped ones. more is the number of running ones that were left out.
+func allocsToMerge(allocs []api.AllocListStub) (found []api.AllocListStub, more int) {
+	allocs = slices.DeleteFunc(slices.Clone(allocs), func(a api.AllocListStub) bool { return len(a.TaskStates) == 0 })
+	slices.SortFunc(allocs, func(a, b api.AllocListStub) int {
+		return cmp.Or(cmp.Compare(b.CreateIndex, a.CreateIndex), strings.Compare(a.Name, b.Name))
+	})
+	if running := slices.DeleteFunc(slices.Clone(allocs), func(a api.AllocListStub) bool { return a.ClientStatus.Terminal() }); len(running) > 0 {
+		return truncate(running, maxMergedAllocs)
+	}
+	found, _ = truncate(allocs, maxMergedAllocs)
+	return found, 0
+}
+
+// showJobLog sends the last lines of a job's logs as text, in time order.
+func showJobLog(v *pageRequest) error {
+	ctx, cancel := v.withTimeout()
+	defer cancel()
+	key := parseJobKey(v.PathValue("job"))
+	allocs, _, err := v.JobAllocations(ctx, key.ID, false, api.Query{Stale: true, Namespace: key.Namespace})
+	if err != nil {
+		return err
+	}
+	allocs, more := allocsToMerge(allocs)
+	var streams []*mergedStream
+	for i := range allocs {
+		a := &allocs[i]
+		for _, task := range slices.Sorted(maps.Keys(a.TaskStates)) {
+			label := strings.TrimPrefix(a.Name, key.ID+".")
+			if len(a.TaskStates) > 1 {
+				label += " " + task
+			}
+			for _, kind := range []string{"stdout", "stderr"} {
+				streams = append(streams, &mergedStream{alloc: a, label: label, LogOptions: api.LogOptions{Task: task, Type: kind, Origin: "end", Timestamps: true}})
+			}
+		}
+	}
+	ctx, cancelNodes := context.WithTimeout(ctx, nodeTimeout)
+	defer cancelNodes()
+	var wg sync.WaitGroup
+	for _, s := range streams {
+		s.Offset = max(mergedLogBytes/int64(len(streams)), 4<<10)
+		wg.Go(func() { s.err = v.readLines(ctx, s) })
+	}
+	wg.Wait()
+	for _, s := range streams {
+		if cluster.CodeOf(s.err) == cluster.CodeForbidden {
+			return s.err
+		}
+	}
+	v.w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	return writeCompressed(v.w, v.Request, http.StatusOK, func() ([]byte, error) { return formatMergedLog(streams, more), nil })
+}
+
+// readLines reads the end of a stream into its lines.
+func (v *pageRequest) readLines(ctx context.Context, s *mergedStream) error {
+	frames, err := v.Logs(ctx, s.alloc.ID, s.LogOptions, api.Query{Stale: true, Namespace: s.alloc.Namespace})
+	if err != nil {
+		return err
+	}
+	defer frames.Close()
+	var size, order int64
+	for open := false; ; { // open: the last line has no newline yet
+		frame, err := frames.Next()
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil {
+			return err
+		}
+		size, order = size+int64(len(frame.Data)), max(order, frame.Written)
+		for text := range bytes.Lines(frame.Data) {
+			if !open {
+				s.lines = append(s.lines, logLine{written: frame.Written, order: order, label: s.label})
+			}
+			text, whole := bytes.CutSuffix(text, []byte("\n"))
+			last := &s.lines[len(s.lines)-1]
+			last.text, open = append(last.text, text...), !whole
+		}
+	}
+	if size >= s.Offset && len(s.lines) > 1 { // the first line is probably cut off
+		s.lines = s.lines[1:]
+	}
+	return nil
+}
+
+// formatMergedLog returns the last lines of all streams, followed by notes on what is missing.
+func formatMergedLog(streams []*mergedStream, moreAllocs int) []byte {
+	var lines []logLine
+	var notes []string
+	note := func(format string, args ...any) {
+		if text := fmt.Sprintf(format, args...); !slices.Contains(notes, text) {
+			notes = append(notes, text)
+		}
+	}
+	for _, s := range streams {
+		lines = append(lines, s.lines...)
+		if s.err != nil && cluster.CodeOf(s.err) != cluster.CodeNotFound { // otherwise it has not started, or was garbage collected
+			note("The logs on node %s are missing, because it did not respond.", s.alloc.NodeName)
+		}
+	}
+	slices.SortStableFunc(lines, func(a, b logLine) int { return cmp.Compare(a.order, b.order) })
+	var text []byte
+	for _, line := range lines[max(len(lines)-maxMergedLines, 0):] {
+		at := "-"
+		if line.written == 0 {
+			note("Lines marked with - have no timestamps and are not sorted. An older version of the node wrote them, or their index was lost.")
+		} else {
+			at = time.Unix(0, line.written).UTC().Format("2006-01-02T15:04:05.000Z")
+		}
+		text = fmt.Appendf(text, "%s %s | %s\n", at, line.label, line.text)
+	}
+	if moreAllocs > 0 {
+		note("Not shown: %s. `cluster job logs` prints all.", pluralize(moreAllocs, "older allocation", "older allocations"))
+	}
+	for _, one := range notes {
+		text = fmt.Appendf(text, "[%s]\n", one)
+	}
+	return text
+}
