@@ -25,9 +25,9 @@ const (
 )
 
 var (
-	tutorialHosts = []string{"first", "second", "third"}
+	tutorialHosts = []string{"laptop", "first", "second", "third"}
 	// stepHeader is the first line of a block: an optional file name, the hosts, and whether to poll.
-	stepHeader = regexp.MustCompile(`^# (?:(\S+) )?on (every host|\w+(?: and \w+)*)(, until you see the output below)?\n`)
+	stepHeader = regexp.MustCompile(`^# (?:(\S+) )?on (\w+(?: and \w+)*)(, until you see the output below)?\n`)
 )
 
 // tutorialStep is one block of the tutorial: commands to run or a file to write.
@@ -66,9 +66,6 @@ func parseTutorial(page string) ([]tutorialStep, error) {
 			steps[last].expect = strings.Split(strings.TrimSpace(step.text), "\n")
 		case header != nil && (language == "sh\n" && header[1] == "" || language == "hcl\n" && header[1] != ""):
 			step.file, step.hosts, step.poll = header[1], strings.Split(header[2], " and "), header[3] != ""
-			if header[2] == "every host" {
-				step.hosts = tutorialHosts
-			}
 			steps = append(steps, step)
 		default:
 			return nil, fmt.Errorf("line %d: expected sh that starts with `# on HOST`, "+
@@ -124,13 +121,13 @@ func TestTutorialBlocks(t *testing.T) {
 // TestTutorial runs the blocks of the tutorial in order, and compares their output with the page.
 // That covers HTTPS, which curl verifies against the exported CA, and the restored data.
 //
-// Each host has its own network, mount and UTS namespaces, with a private /etc, /var/lib, /mnt and
-// /usr/local/bin. The scripts in testdata/tutorial make these substitutions:
+// Each host has its own network, mount and UTS namespaces, with a private /etc, /run, /var/lib, /mnt
+// and /usr/local/bin. The scripts in testdata/tutorial make these substitutions:
 //
-//   - systemctl runs the ExecStart and ExecReload lines of the installed unit, with a data directory
-//     per host, a fixed disk size and the built-in runtime. There is no cluster-tasks unit;
-//     .ci/systemd tests real systemd.
-//   - ssh enters the other host's namespaces.
+//   - systemctl runs the ExecStart line of the installed unit. There is no cluster-tasks unit.
+//   - ssh enters the other host's namespaces. .ci/ssh-setup tests the real ssh and systemd.
+//   - Each host has a configuration file with its own data directory, a fixed disk size and the
+//     built-in runtime.
 //   - postgres:17 and busybox:1.37 are assembled from the installed Debian packages, whatever their
 //     versions, and pushed to the cluster before the first job. Pushed images override the registry.
 func TestTutorial(t *testing.T) {
@@ -159,7 +156,7 @@ func TestTutorial(t *testing.T) {
 		for _, host := range step.hosts {
 			start := time.Now()
 			if err := hosts.runStep(t.Context(), host, step); err != nil {
-				why, _ := hosts.run(t.Context(), "first", "cluster job why db || :; cluster job why web")
+				why, _ := hosts.run(t.Context(), "laptop", "cluster job why db || :; cluster job why web")
 				t.Fatalf("%s:%d on %s:\n%s%v\n%s", tutorialPage, step.line, host, step.text, err, why)
 			}
 			t.Logf("line %d on %s: %v", step.line, host, time.Since(start).Round(time.Millisecond))
@@ -194,8 +191,7 @@ func bootTutorialHosts(t *testing.T) tutorialFleet {
 		}
 	})
 	f := fleet.New(t, fleet.Config{Dir: dir, Program: binaries.cluster, Env: []string{
-		"HOSTS=" + dir, "STUBS=" + stubs, "EXAMPLES=" + filepath.Join(source, "examples"),
-		"CLUSTER=" + binaries.cluster, "GOARCH=" + runtime.GOARCH,
+		"HOSTS=" + dir, "STUBS=" + stubs, "CLUSTER=" + binaries.cluster, "GOARCH=" + runtime.GOARCH,
 	}})
 	addresses := "127.0.0.1 localhost\n"
 	for _, name := range tutorialHosts {
@@ -230,7 +226,7 @@ func (f tutorialFleet) run(ctx context.Context, host, script string) (string, er
 
 func (f tutorialFleet) pushImages(t *testing.T, postgresBin string) {
 	t.Helper()
-	if _, err := f.run(t.Context(), "first", fmt.Sprintf(`sh "$STUBS/images" %s
+	if _, err := f.run(t.Context(), "laptop", fmt.Sprintf(`sh "$STUBS/images" %s
 		cluster image push -file postgres.tar postgres:17
 		cluster image push -file busybox.tar busybox:1.37`, postgresBin)); err != nil {
 		t.Fatalf("push images: %v", err)
