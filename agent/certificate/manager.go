@@ -125,7 +125,7 @@ func (m *Manager) SetNames(names []string) {
 	slices.Sort(wanted)
 	wanted = slices.Compact(wanted)
 	m.mu.Lock()
-	same := slices.Equal(wanted, m.wanted)
+	same := m.wanted != nil && slices.Equal(wanted, m.wanted) // the first call releases this node's report
 	m.wanted = wanted
 	m.mu.Unlock()
 	if !same {
