@@ -57,7 +57,7 @@ func findGarbage(snapshot *state.Snapshot, now time.Time, all bool) *state.GC {
 	c := garbageSet{snapshot: snapshot, marked: map[cluster.ID]bool{}, serving: map[groupKey]*cluster.Allocation{},
 		isOld: func(nanos int64, age time.Duration) bool { return all || now.Sub(time.Unix(0, nanos)) > age }}
 	for job := range snapshot.Jobs(cluster.AllNamespaces, "") {
-		if job.Status == cluster.JobStatusDead && (job.Stop || job.IsBatch()) {
+		if job.Status == cluster.JobStatusDead && (job.Stop || job.IsBatch()) && (all || !isLastFailedLaunch(snapshot, job)) {
 			c.markJob(job)
 		}
 	}
@@ -78,6 +78,28 @@ func findGarbage(snapshot *state.Snapshot, now time.Time, all bool) *state.GC {
 		}
 	}
 	return c.command()
+}
+
+// isLastFailedLaunch reports whether a finished job is the last result of an active periodic job, and
+// a failure. It is kept until the next result, or a nightly job's problem would end after a few hours.
+func isLastFailedLaunch(snapshot *state.Snapshot, job *cluster.Job) bool {
+	parent := snapshot.Job(job.Namespace, job.ParentID)
+	if job.Stop || parent == nil || !parent.IsPeriodicActive() {
+		return false
+	}
+	failed := false
+	for a := range snapshot.AllocsByJob(job.Namespace, job.ID) {
+		failed = failed || a.ClientStatus != cluster.ClientComplete && a.Details().NextAllocation.IsZero()
+	}
+	if !failed {
+		return false
+	}
+	for other := range snapshot.Launched(parent.Namespace, parent.ID) {
+		if other.Status == cluster.JobStatusDead && other.CreateIndex > job.CreateIndex {
+			return false
+		}
+	}
+	return true
 }
 
 // evalGCAgeOf returns how long the finished evaluations of a job type are kept.

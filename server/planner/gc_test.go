@@ -148,6 +148,35 @@ func TestGCCollectsLaunchesBeforeParent(t *testing.T) {
 	}
 }
 
+func TestGCKeepsLastFailedLaunch(t *testing.T) {
+	w := newTestState(t)
+	w.readyNode()
+	job := w.registerPeriodic("nightly", cluster.PeriodicConfig{Enabled: true, Specs: []string{"@daily"}})
+	run := func(day int64, result cluster.ClientStatus) string {
+		eval := w.launch(job, day*86400)
+		w.apply(&state.ReportAllocs{At: 1, Updates: []cluster.AllocUpdate{{ID: w.place(eval.JobID, eval).ID, ClientStatus: result}}})
+		return eval.JobID
+	}
+	expect := func(when string, all bool, want ...string) {
+		t.Helper()
+		var got []string
+		for _, key := range findGarbage(w.Snapshot(), time.Now().Add(1000*time.Hour), all).Jobs {
+			got = append(got, key.ID)
+		}
+		if slices.Sort(want); !slices.Equal(got, want) {
+			t.Errorf("%s: collected %q, want %q", when, got, want)
+		}
+	}
+	first := run(1, cluster.ClientFailed)
+	expect("after a failure", false)
+	expect("on request", true, first)
+	second := run(2, cluster.ClientFailed)
+	w.launch(job, 3*86400)
+	expect("while the next launch is pending", false, first)
+	third := run(4, cluster.ClientComplete)
+	expect("after a success", false, first, second, third)
+}
+
 func TestEmptyGCWritesNothing(t *testing.T) {
 	w := newTestState(t)
 	w.addJob("service", cluster.ClientRunning, false)
