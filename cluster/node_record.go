@@ -37,6 +37,8 @@ type Record struct {
 
 	// NetworkEndpoints are the memberships of its allocations in named networks.
 	NetworkEndpoints []NetworkEndpoint `json:"-"`
+	// Faults are what it observes on its host, in no particular order.
+	Faults []NodeFault `json:"-"`
 
 	// HoldsVirtualIP is set while Ingress is a virtual IP that this node holds.
 	HoldsVirtualIP bool `json:"vh,omitzero"`

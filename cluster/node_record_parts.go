@@ -23,8 +23,8 @@ const (
 )
 
 // RecordParts splits one node's records into parts for gossip. Part 0 is the header. Every other
-// part holds the endpoints of one allocation, its membership in one named network, or down nodes
-// that did not fit in the header.
+// part holds the endpoints of one allocation, its membership in one named network, one fault, or
+// down nodes that did not fit in the header.
 // Positions are stable, so a change to one allocation changes one part. The zero value is ready to
 // use. It is not safe for concurrent use.
 type RecordParts struct {
@@ -61,6 +61,7 @@ type recordPart struct {
 	Endpoints []partEndpoint   `json:"e,omitempty"`
 	Down      idList           `json:"d,omitempty"`
 	Network   *NetworkEndpoint `json:"w,omitempty"`
+	Fault     *NodeFault       `json:"f,omitempty"`
 }
 
 // partEndpoint is an endpoint in a part. If More is set, it only adds tags to the same endpoint in
@@ -115,6 +116,7 @@ func (p *RecordParts) Update(r Record) [][]byte {
 		endpoints = endpoints[n:]
 	}
 	encodeNetworkEndpoints(pieces, r.NetworkEndpoints)
+	encodeFaults(pieces, r.Faults)
 	p.assign(pieces)
 	parts := make([][]byte, 1, 1+len(p.slots))
 	parts[0] = head
@@ -271,6 +273,9 @@ func DecodeRecord(node ID, parts [][]byte) (Record, error) {
 			return Record{}, Errorf(CodeInvalid, "decode record of node %s: invalid part %d: %w", node, i+1, err)
 		}
 		r.Down = append(r.Down, part.Down.ids()...)
+		if part.Fault != nil && len(r.Faults) < maxNodeFaults {
+			r.Faults = append(r.Faults, *part.Fault)
+		}
 		if e := part.Network; e != nil {
 			e.Alloc, e.Namespace = part.Alloc, cmp.Or(part.Namespace, DefaultNamespace)
 			e.Addresses = slices.DeleteFunc(e.Addresses, func(a netip.Addr) bool { return !a.IsValid() })
