@@ -60,11 +60,11 @@ var allowedImports = map[string][]string{
 	"scheduler":          {"cluster/storytest"},            // tests only
 	"jobspec/compose":    {"jobspec"},                      // tests only
 	"scheduler/scaling":  {"jobspec", "cluster/storytest"}, // tests only
-	"server":             {"cluster/figure", "scheduler", "server/acl", "server/api", "server/backup", "server/state", "server/pki", "server/link", "server/planner", "server/vars"},
+	"server":             {"cluster/figure", "scheduler", "server/acl", "server/api", "server/backup", "server/state", "server/pki", "server/link", "server/planner", "server/vars", "server/internal/notify", "server/internal/problems"},
 	"server/link":        {"server/pki"},
 	"server/planner":     {"scheduler", "scheduler/scaling", "server/state"},
 	"server/ui":          {"cluster/route", "jobspec", "server/api", "server/link"},
-	"server/web":         {"jobspec/template", "cluster/figure", "cluster/route", "server", "server/acl", "server/backup", "server/signin", "server/signin/signintest", "scheduler", "jobspec", "server/api", "server/state", "server/pki", "server/link", "server/vars"},
+	"server/web":         {"server/internal/certrecords", "server/internal/evidence", "server/internal/notify", "server/internal/problems", "jobspec/template", "cluster/figure", "cluster/route", "server", "server/acl", "server/backup", "server/signin", "server/signin/signintest", "scheduler", "jobspec", "server/api", "server/state", "server/pki", "server/link", "server/vars"},
 	"e2e":                {"server/api", "server/backup", "server/signin/signintest", "jobspec", "e2e/lan", "e2e/fleet", "e2e/load", "e2e/parity"},
 	"e2e/bench":          {"server/api"},
 	"e2e/parity":         {"server/api"},
@@ -74,6 +74,12 @@ var allowedImports = map[string][]string{
 
 	// Pure, unlike the rest of cmd.
 	"cmd/internal/checkup": {"cmd/internal/termfmt", "server/api"},
+
+	// The problem list and notifications.
+	"server/internal/certrecords": {"cluster/route", "server/state"},
+	"server/internal/evidence":    {"server/state"},
+	"server/internal/problems":    {"server/api", "server/state", "server/internal/certrecords", "server/internal/evidence"},
+	"server/internal/notify":      {"server/api", "server/planner", "server/state", "server/internal/problems"},
 
 	// Test support.
 	"e2e/emulated":                {"e2e/internal/testreport"},
@@ -135,7 +141,7 @@ var libraryUsers = map[string][]string{
 	"golang.org/x/mod":                     {""},
 	"golang.org/x/oauth2":                  {"server/signin"},
 	"golang.org/x/net":                     {"driver/docker", "agent", "agent/artifact", "agent/dns", "agent/ingress", "agent/network", "agent/tunnel", "e2e/bench"},
-	"golang.org/x/sync":                    {"agent", "agent/work", "agent/gossip", "agent/dns", "server", "server/link", "server/planner", "cmd", "scheduler", "driver/docker", "driver/image", "driver/rawexec", "e2e/parity"},
+	"golang.org/x/sync":                    {"agent", "agent/work", "agent/gossip", "agent/dns", "server", "server/internal/notify", "server/link", "server/planner", "cmd", "scheduler", "driver/docker", "driver/image", "driver/rawexec", "e2e/parity"},
 	"golang.org/x/sys":                     {"agent", "agent/internal/fstree", "agent/floating", "agent/ingress", "agent/tunnel", "agent/artifact", "agent/network", "agent/volume", "agent/work", "agent/dns", "e2e", "e2e/emulated/init", "e2e/fleet", "e2e/lan", "agent/supervise", "driver", "driver/container", "driver/container/testprobe", "driver/docker", "driver/image", "driver/rawexec", "driver/drivertest", "driver/drivertest/probe", "server/link"},
 	"golang.org/x/term":                    {"cmd"},
 	"golang.org/x/text":                    {"jobspec", "jobspec/compose"},
@@ -160,7 +166,7 @@ var libraryUsers = map[string][]string{
 }
 
 // purePackages hold decision logic. They use no clock, randomness or logger.
-var purePackages = []string{"cmd/internal/checkup", "agent/internal/aliases", "cluster", "jobspec", "jobspec/compose", "scheduler", "scheduler/scaling", "server/state", "server/acl", "agent/history", "jobspec/template", "cluster/figure", "cluster/route"}
+var purePackages = []string{"cmd/internal/checkup", "agent/internal/aliases", "cluster", "jobspec", "jobspec/compose", "scheduler", "scheduler/scaling", "server/state", "server/internal/problems", "server/acl", "agent/history", "jobspec/template", "cluster/figure", "cluster/route"}
 
 // logKeys are the allowed keys of structured log fields: the common ones first, then those of a few
 // messages.

@@ -19,6 +19,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/backup"
+	"github.com/cluster/cluster/server/internal/notify"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/pki"
 	"github.com/cluster/cluster/server/state"
@@ -99,12 +100,14 @@ var keptOnRestore = map[string]bool{
 	metaCluster: true, metaSealedBy: true, metaEpoch: true, metaRecovered: true, metaSigning: true, MetaKeyring: true, metaMember: true, MetaRemoved: true, metaToken: true,
 	"access/log/": true, metaBackup: true,
 	"network/range": true, "network/nodes/": true, // running allocations use these addresses
-	"images/": true, // nodes hold the images pushed since the backup, and not those removed since
+	notify.MetaDelivery: true, // what receivers were told cannot be undone
+	"images/":           true, // nodes hold the images pushed since the backup, and not those removed since
 
 	"access": false, "access/policy/": false, "access/role/": false, "access/named/": false, "access/token/": false, "access/secret/": false, "access/used": false,
 	"access/first": false, "access/once/": false, "access/method/": false, "access/rule/": false,
 	"vars/": false, "data-keys": false, "quota/": false, "services/rules": false, "node_pool/": false, "scheduler": false, MetaAutopilot: false, "autoscaling": false, state.MetaTrackedVersions: false,
 	"ingress/certificates/": false, // a new cluster gets them from the backup; expired ones are ordered again
+	notify.MetaChannel:      false,
 	"volume-backup-hosts/":  false, // belongs to the backup records of the volumes
 
 	state.MetaReplaced: false, "replacing/": false, // managed by the state store itself

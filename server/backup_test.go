@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -216,8 +217,12 @@ func TestEveryMetaKeyHasRestorePolicy(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	internal, err := filepath.Glob("internal/*/*.go")
+	if err != nil {
+		t.Fatal(err)
+	}
 	found := 0
-	for _, path := range append(files, more...) {
+	for _, path := range slices.Concat(files, more, internal) {
 		text, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)

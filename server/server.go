@@ -101,6 +101,7 @@ type Server struct {
 	audit        acl.AuditLog  // audit log
 	lockRenewals vars.Renewals // renewals of variable locks
 	dataKeys     vars.Keys
+	problems     problemCache
 	clock        atomic.Pointer[clockReading]
 	now          func() time.Time // the host's clock, for comparison with other servers
 }

@@ -58,6 +58,9 @@ const (
 	// KindJobFeatures is never written. A server that announces it knows the settings of
 	// cluster.Job.GatedFeature, and reads version 2 of the commands that store such a job.
 	KindJobFeatures
+	// KindNotifications is never written. A server that announces it sends notifications as leader.
+	// Their channels are meta values.
+	KindNotifications
 	kindEnd // not a kind; add new kinds above
 )
 

@@ -62,6 +62,7 @@ var kinds = [...]struct {
 	KindDeleteEvals:       {"DeleteEvals", 1, func() Command { return new(DeleteEvals) }},
 	KindDeregisterService: {"DeregisterService", 1, func() Command { return new(DeregisterService) }},
 	KindJobFeatures:       {"JobFeatures", 0, nil},
+	KindNotifications:     {"Notifications", 0, nil},
 }
 
 // String returns the command's name.

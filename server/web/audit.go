@@ -38,6 +38,7 @@ var auditActions = map[api.Route]string{
 	api.AutoscalingWrite: "write autoscaling",
 	api.SchedulerWrite:   "write scheduler configuration", api.NetworkWrite: "write address range",
 	api.CertificateRenew: "renew certificate",
+	api.ChannelWrite:     "write notification channel", api.ChannelDelete: "delete notification channel", api.ChannelTest: "test notification channel",
 	api.ServiceDelete:    "delete service registration",
 	api.ServiceRuleWrite: "write rule of services", api.ServiceRuleDelete: "delete rule of services",
 	api.VariableWrite: "write variable", api.VariableDelete: "delete variable",

@@ -166,9 +166,13 @@ func (h *apiHandler) authorize(r *request, sn *state.Snapshot) error {
 	if p.authorizer.May(r.route.Needs, resource) || r.isACLFiltered() && p.authorizer.Some(r.route.Needs, within) {
 		return nil
 	}
-	switch r.route { // the handlers check each registration
+	switch r.route { // the handlers check each object
 	case api.ServicesList, api.ServiceRead:
 		if p.authorizer.IsTaskIn(within) {
+			return nil
+		}
+	case api.ProblemsList:
+		if mayReadSomeProblems(p.authorizer) {
 			return nil
 		}
 	case api.ServiceDelete:

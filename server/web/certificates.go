@@ -4,24 +4,18 @@ package web
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/cluster/route"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/certrecords"
 	"github.com/cluster/cluster/server/state"
 )
-
-// metaCertificatePrefix prefixes the state keys of the certificate records that ingresses share. A
-// value is a line of JSON followed by the encrypted secret.
-const metaCertificatePrefix = "ingress/certificates/"
 
 const (
 	// maxCertificateText and maxCertificateSecret fit a hundred names and the largest keys that CAs
@@ -56,16 +50,6 @@ func requireIngress(c Caller, sn *state.Snapshot) error {
 	return cluster.Errorf(cluster.CodeForbidden, "Permission denied: ingress is not enabled on node %s: only nodes with an ingress { } block may access certificates and their keys", c.Node)
 }
 
-// certificateRecords returns the shared records without secrets, and the encrypted secret of each.
-func certificateRecords(sn *state.Snapshot) (records []cluster.CertificateRecord, sealed [][]byte) {
-	for key, value := range sn.Metas(metaCertificatePrefix) {
-		text, secret, _ := bytes.Cut(value, []byte("\n"))
-		records = append(records, cluster.CertificateRecord{Key: strings.TrimPrefix(key, metaCertificatePrefix), Index: sn.KeyIndex(state.MetaKey(key)), Text: text})
-		sealed = append(sealed, secret)
-	}
-	return records, sealed
-}
-
 func (h *apiHandler) readSharedCertificates(r *request, sn *state.Snapshot) (readResult, error) {
 	if err := requireIngress(r.caller, sn); err != nil {
 		return readResult{}, err
@@ -74,8 +58,8 @@ func (h *apiHandler) readSharedCertificates(r *request, sn *state.Snapshot) (rea
 	if nodeEpoch := r.query.Get("epoch"); nodeEpoch != "" && nodeEpoch != strconv.FormatUint(epoch, 10) {
 		r.index = 0
 	}
-	return readResult{[]state.Key{state.MetasKey(metaCertificatePrefix)}, func(meta api.Meta) (any, error) {
-		records, sealed := certificateRecords(sn)
+	return readResult{[]state.Key{state.MetasKey(certrecords.MetaPrefix)}, func(meta api.Meta) (any, error) {
+		records, sealed := certrecords.Records(sn)
 		for i := range records {
 			record := &records[i]
 			if r.index > 0 && record.Index <= r.index {
@@ -128,7 +112,7 @@ func (h *apiHandler) shareCertificate(r *request) (writeResult, error) {
 	if result, again := h.cachedResult(r); again {
 		return writeResult{noBody{}, result.Index}, nil
 	}
-	sn, key := h.Core.Snapshot(), metaCertificatePrefix+record.Key
+	sn, key := h.Core.Snapshot(), certrecords.MetaPrefix+record.Key
 	before, index := sn.Meta(key), uint64(0)
 	if before != nil {
 		index = sn.KeyIndex(state.MetaKey(key))
@@ -155,49 +139,9 @@ func checkCertificateRecord(record *cluster.CertificateRecord) error {
 
 // listCertificates lists the status of the ingresses' certificates, sorted by name.
 func listCertificates(_ *request, sn *state.Snapshot) (readResult, error) {
-	return readResult{[]state.Key{state.MetasKey(metaCertificatePrefix)}, func(api.Meta) (any, error) {
-		all := []cluster.CertificateStatus{}
-		records, _ := certificateRecords(sn)
-		for _, record := range records {
-			var fact cluster.CertificateFact
-			if err := json.Unmarshal(record.Text, &fact); err != nil {
-				return nil, fmt.Errorf("read certificate %q from the state: %w", record.Key, err)
-			}
-			if fact.Idle {
-				continue
-			}
-			for _, s := range fact.Status {
-				if node, own := strings.CutPrefix(record.Key, cluster.CertificateNodeKey); own {
-					s.Node = node
-				}
-				all = append(all, s)
-			}
-		}
-		slices.SortStableFunc(all, func(a, b cluster.CertificateStatus) int {
-			return cmp.Or(slices.Compare(a.Names, b.Names), strings.Compare(a.Source, b.Source), strings.Compare(a.Node, b.Node))
-		})
-		return mergeIdenticalStatuses(all), nil
+	return readResult{[]state.Key{state.MetasKey(certrecords.MetaPrefix)}, func(api.Meta) (any, error) {
+		return certrecords.Statuses(sn)
 	}}, nil
-}
-
-// mergeIdenticalStatuses merges the statuses of a name into one without a node if all ingresses
-// agree. Certificates from files stay listed per node. The input must be sorted by names.
-func mergeIdenticalStatuses(all []cluster.CertificateStatus) []cluster.CertificateStatus {
-	merged := all[:0]
-	for len(all) > 0 {
-		first, n, alike := all[0], 0, true
-		for ; n < len(all) && slices.Equal(all[n].Names, first.Names); n++ {
-			alike = alike && all[n].Like(first)
-		}
-		if alike && first.Source != route.SourceFile {
-			first.Node = ""
-			merged = append(merged, first)
-		} else {
-			merged = append(merged, all[:n]...)
-		}
-		all = all[n:]
-	}
-	return merged
 }
 
 // renewCertificate asks the ingresses to renew a name's certificate now. The rest of the record is
@@ -209,7 +153,7 @@ func (h *apiHandler) renewCertificate(r *request) (writeResult, error) {
 		if result, again := h.cachedResult(r); again {
 			return writeResult{noBody{}, result.Index}, nil
 		}
-		key := metaCertificatePrefix + cluster.CertificateNameKey + name
+		key := certrecords.MetaPrefix + cluster.CertificateNameKey + name
 		before := sn.Meta(key)
 		if before == nil {
 			return writeResult{}, cluster.Errorf(cluster.CodeNotFound, "renew certificate: no automatically managed certificate for %.253q: `cluster ingress certificate list` shows all certificates", name)
@@ -247,7 +191,7 @@ func markForRenewal(text []byte) ([]byte, error) {
 }
 
 func readCertificateAuthority(_ *request, sn *state.Snapshot) (readResult, error) {
-	key := metaCertificatePrefix + cluster.CertificateAuthorityKey
+	key := certrecords.MetaPrefix + cluster.CertificateAuthorityKey
 	return readResult{[]state.Key{state.MetaKey(key)}, func(api.Meta) (any, error) {
 		text, _, _ := bytes.Cut(sn.Meta(key), []byte("\n"))
 		var fact cluster.CertificateFact

@@ -9,6 +9,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/evidence"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -17,7 +18,7 @@ func (h *apiHandler) readJobDiagnosis(r *request, sn *state.Snapshot) (readResul
 	keys := []state.Key{state.JobAllocsKey(r.namespace, r.arg), state.JobEvalsKey(r.namespace, r.arg), state.TableKey(state.Deployments), state.TableKey(state.Nodes)}
 	keys = append(keys, state.TableKey(state.Volumes), state.ImagesKey())
 	return jobResult(r, sn, func(j *cluster.Job) any {
-		d := collectEvidence(sn, j, slices.Collect(sn.Nodes()), time.Now(), func(e *cluster.DiagnosisInput) { addStorage(r, sn, e) }).Diagnose()
+		d := evidence.Collect(sn, j, slices.Collect(sn.Nodes()), time.Now(), func(e *cluster.DiagnosisInput) { addStorage(r, sn, e) }).Diagnose()
 		return h.flagBlockedRestart(r, sn, j, d)
 	}, keys...)
 }
@@ -47,35 +48,4 @@ func (h *apiHandler) listJobConditions(r *request, sn *state.Snapshot) (readResu
 	return readResult{keys, func(api.Meta) (any, error) {
 		return jobs.list(r, filterSeq(sn.Jobs(r.namespace, r.list.prefix), func(j *cluster.Job) bool { return r.canList(acl.Resource{Namespace: j.Namespace, Job: j.ID}) }))
 	}}, nil
-}
-
-// collectEvidence gathers the state that a job's diagnosis needs. nodes must be all nodes. extras
-// add data that only the full diagnosis needs, also for the newest child job.
-func collectEvidence(sn *state.Snapshot, job *cluster.Job, nodes []*cluster.Node, now time.Time, extras ...func(*cluster.DiagnosisInput)) *cluster.DiagnosisInput {
-	e := &cluster.DiagnosisInput{
-		Now: now, Job: job, Versions: sn.JobVersions(job.Namespace, job.ID), Evals: slices.Collect(sn.EvalsByJob(job.Namespace, job.ID)),
-		Deployments: slices.Collect(sn.DeploymentsByJob(job.Namespace, job.ID)), Allocs: slices.Collect(sn.AllocsByJob(job.Namespace, job.ID)),
-		Nodes: nodes, Node: sn.Node, Scaling: sn.ScalingEvents(job.Namespace, job.ID), BrokerPaused: sn.IsEvalBrokerPaused(),
-	}
-	e.Evals = slices.DeleteFunc(e.Evals, func(eval *cluster.Evaluation) bool {
-		return eval.JobModifyIndex != 0 && eval.JobModifyIndex < job.CreateIndex
-	}) // of a purged job
-	for _, add := range extras {
-		add(e)
-	}
-	if !job.IsTemplate() {
-		return e
-	}
-	e.Summary = sn.JobSummary(job.Namespace, job.ID)
-	e.Summary.HeldUp = blockedLaunchReason(sn, job, now)
-	var newest *cluster.Job
-	for launch := range sn.Jobs(job.Namespace, job.ID+"/") {
-		if launch.ParentID == job.ID && (newest == nil || launch.CreateIndex > newest.CreateIndex) {
-			newest = launch
-		}
-	}
-	if newest != nil && !newest.IsTemplate() {
-		e.Launch = collectEvidence(sn, newest, nodes, now, extras...).Diagnose()
-	}
-	return e
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/cluster/cluster/scheduler"
 	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/certrecords"
 	"github.com/cluster/cluster/server/state"
 	"github.com/cluster/cluster/server/vars"
 	"github.com/cluster/cluster/server/web/internal/events"
@@ -111,7 +112,7 @@ func NewHandler(c Config) http.Handler { return newAPIHandler(c) }
 func newAPIHandler(c Config) *apiHandler {
 	h := &apiHandler{Config: c, leaderTimeout: leaderTimeout}
 	h.variables.keys.Safe, _ = c.Core.(vars.Sealer)
-	h.events.Lookup = events.Lookup{NodePool: nodePool, CertificateKeyPrefix: metaCertificatePrefix}
+	h.events.Lookup = events.Lookup{NodePool: nodePool, CertificateKeyPrefix: certrecords.MetaPrefix}
 	h.routes = newRouteTable(h.endpoints())
 	return h
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/evidence"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -111,29 +112,9 @@ func readJob(r *request, sn *state.Snapshot) (readResult, error) {
 func readJobSummary(r *request, sn *state.Snapshot) (readResult, error) {
 	return jobResult(r, sn, func(j *cluster.Job) any {
 		summary := sn.JobSummary(j.Namespace, j.ID)
-		summary.HeldUp = blockedLaunchReason(sn, j, time.Now())
+		summary.HeldUp = evidence.BlockedLaunch(sn, j, time.Now())
 		return summary
 	}, state.JobAllocsKey(r.namespace, r.arg), state.JobEvalsKey(r.namespace, r.arg))
-}
-
-// blockedLaunchReason returns why a due launch of a periodic job is blocked, or "".
-func blockedLaunchReason(sn *state.Snapshot, job *cluster.Job, now time.Time) string {
-	launches := sn.Launches(job.Namespace, job.ID)
-	if launches == nil || job.Stop || !job.IsPeriodic() || !job.Periodic.Enabled {
-		return ""
-	}
-	slots, err := job.Periodic.Schedule()
-	if err != nil {
-		return ""
-	}
-	turn := launches.NextAction(slots, now)
-	if turn.Slot == 0 {
-		return ""
-	}
-	if err := sn.Admits(job.PeriodicLaunch(turn.Slot)); err != nil {
-		return err.Error()
-	}
-	return ""
 }
 
 func listJobAllocs(r *request, sn *state.Snapshot) (readResult, error) {

@@ -1,0 +1,85 @@
+// This file implements the types and client of the problem list.
+
+package api
+
+import (
+	"context"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// ProblemsList returns the problems of the jobs, volumes, nodes and agents that the caller may read,
+// in all namespaces. Any of those capabilities is enough. It is not a blocking query.
+var ProblemsList = Route{Method: "GET", Path: "/v1/problems", Needs: ReadJob, Global: true}
+
+// ProblemCode identifies a kind of problem. New codes can be added, and existing ones keep their
+// meaning.
+type ProblemCode string
+
+// The problem codes.
+const (
+	ProblemNoLeader            ProblemCode = "no-leader"
+	ProblemQuorumAtRisk        ProblemCode = "quorum-at-risk"
+	ProblemNodeDown            ProblemCode = "node-down"
+	ProblemDiskFilling         ProblemCode = "disk-filling"
+	ProblemDiskUnwritable      ProblemCode = "disk-unwritable"
+	ProblemNetworkBlocked      ProblemCode = "network-blocked"
+	ProblemJobUnhealthy        ProblemCode = "job-unhealthy"
+	ProblemJobBlocked          ProblemCode = "job-blocked"
+	ProblemDeploymentFailed    ProblemCode = "deployment-failed"
+	ProblemPeriodicFailed      ProblemCode = "periodic-failed"
+	ProblemPeriodicMissed      ProblemCode = "periodic-missed"
+	ProblemVolumeUnavailable   ProblemCode = "volume-unavailable"
+	ProblemBackupFailed        ProblemCode = "backup-failed"
+	ProblemBackupOverdue       ProblemCode = "backup-overdue"
+	ProblemCertificateExpiring ProblemCode = "certificate-expiring"
+	ProblemCertificateMissing  ProblemCode = "certificate-missing"
+	ProblemNotificationFailed  ProblemCode = "notification-failed"
+)
+
+// Severity is how urgent a problem is.
+type Severity string
+
+// The severities.
+const (
+	SeverityWarning  Severity = "warning"
+	SeverityCritical Severity = "critical" // something is unavailable, or data is at risk
+)
+
+// Problem is something in the cluster that needs an operator's attention.
+type Problem struct {
+	ID       string // the same for as long as the problem lasts
+	Code     ProblemCode
+	Severity Severity
+	Title    string    // one line
+	Detail   string    `json:",omitempty"` // the cause
+	Remedy   string    // what to do, as a sentence
+	Command  string    `json:",omitempty"` // the command that Remedy refers to
+	Since    time.Time `json:",omitzero"`  // zero if unknown
+	// CausedBy is the ID of the problem that explains this one, such as its node being down. That
+	// problem has no CausedBy itself.
+	CausedBy string `json:",omitempty"`
+
+	// Object is the name of the job, volume, node, certificate or channel; "" for the whole cluster.
+	Object    string
+	Namespace string     `json:",omitempty"` // of the job or volume
+	JobID     string     `json:",omitempty"`
+	VolumeID  cluster.ID `json:",omitzero"`
+	NodeID    cluster.ID `json:",omitzero"`
+}
+
+// ProblemList is the response of ProblemsList.
+type ProblemList struct {
+	// Problems has the critical ones first. Each is directly followed by those that it caused.
+	Problems []Problem
+	// Hidden counts the problems that the caller may not read. It is 0 without the capability
+	// ReadAgent.
+	Hidden int
+}
+
+// Problems lists the cluster's problems. It fails with CodeNotFound on servers up to version 0.2.0.
+func (c *Client) Problems(ctx context.Context, q Query) (*ProblemList, error) {
+	out, _, err := read[*ProblemList](ctx, c, ProblemsList.Path, q)
+	return out, err
+}

@@ -1,0 +1,132 @@
+// This file finds unhealthy and blocked jobs, and failed deployments.
+
+package problems
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/evidence"
+)
+
+// rollbackNotice is how long a failed deployment stays a problem after its job was rolled back.
+const rollbackNotice = time.Hour
+
+// placementCauses are the causes for which a job is blocked rather than unhealthy.
+var placementCauses = []cluster.CauseCode{cluster.CauseNoRoom, cluster.CauseNoNode, cluster.CausePortTaken, cluster.CausePlanningFailed,
+	cluster.CauseWaitsForNode, cluster.CauseVolumeMissing, cluster.CauseVolumeTaken}
+
+func (f *finder) findJobProblems() {
+	for job := range f.Snapshot.Jobs(cluster.AllNamespaces, "") {
+		switch {
+		case job.Stop || job.ParentID != "": // a parent stands for its launches
+		case job.IsTemplate():
+			f.findLaunchProblems(job)
+		default:
+			d := f.diagnose(job)
+			f.addUnhealthyJob(job, d, f.findFailedDeployment(job, d))
+		}
+	}
+}
+
+func (f *finder) diagnose(job *cluster.Job) *cluster.Diagnosis {
+	return evidence.Collect(f.Snapshot, job, f.nodes, f.Now).Diagnose()
+}
+
+func jobKey(job *cluster.Job) string { return job.Namespace + "/" + job.ID }
+
+func jobProblem(code api.ProblemCode, job *cluster.Job) api.Problem {
+	return api.Problem{Code: code, Severity: api.SeverityWarning, Object: job.ID, Namespace: job.Namespace, JobID: job.ID,
+		Remedy: "See the causes, the logs and the remedies", Command: command("job why", job.Namespace, job.ID)}
+}
+
+// addUnhealthyJob adds the problem of a job, if it has one besides its failed deployment. deployment
+// is the ID of that problem, or "".
+func (f *finder) addUnhealthyJob(job *cluster.Job, d *cluster.Diagnosis, deployment string) {
+	if d.Condition != cluster.ConditionUnhealthy || d.Code == cluster.CauseRolloutFailed && d.Running >= d.Wanted {
+		return
+	}
+	p := jobProblem(api.ProblemJobUnhealthy, job)
+	p.ID = "job/" + jobKey(job) // without the code, which can change during one outage
+	p.Severity, p.Since, p.Detail = severity(d.Running == 0), fromNanos(d.Since), firstCause(d)
+	p.Title = "Job " + qualified(job.Namespace, job.ID) + strings.TrimPrefix(d.Text, job.ID)
+	if slices.Contains(placementCauses, d.Code) {
+		p.Code = api.ProblemJobBlocked
+	}
+	if p.CausedBy = f.lostNodeOf(job, d); p.CausedBy == "" {
+		p.CausedBy = deployment
+	}
+	f.add("", p)
+}
+
+func firstCause(d *cluster.Diagnosis) string {
+	if len(d.Causes) == 0 {
+		return ""
+	}
+	return d.Causes[0].Text
+}
+
+// lostNodeOf returns the ID of the node-down problem that explains a diagnosis, or "". That node had
+// an allocation that is not replaced yet, or has a volume that the job needs.
+func (f *finder) lostNodeOf(job *cluster.Job, d *cluster.Diagnosis) string {
+	if len(f.down) == 0 {
+		return ""
+	}
+	for _, c := range d.Causes {
+		if id := f.downProblem(c.NodeID); id != "" && c.Code == cluster.CauseNodeLost {
+			return id
+		}
+	}
+	if !slices.Contains(placementCauses, d.Code) {
+		return ""
+	}
+	for v := range f.Snapshot.Volumes(job.Namespace) {
+		if id := f.downProblem(v.Holder()); id != "" && usesVolume(job, v.Name) {
+			return id
+		}
+	}
+	return ""
+}
+
+func usesVolume(job *cluster.Job, name string) bool {
+	base, _, _ := strings.Cut(name, "[") // the index of a per_alloc volume
+	for i := range job.TaskGroups {
+		for _, v := range job.TaskGroups[i].Volumes {
+			if v.Source == name || v.Source == base {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// findFailedDeployment adds a problem if the job's version has failed to deploy, or is a recent
+// automatic rollback. In the first case it returns the problem's ID.
+func (f *finder) findFailedDeployment(job *cluster.Job, d *cluster.Diagnosis) string {
+	stuck := slices.ContainsFunc(d.Causes, func(c cluster.Cause) bool { return c.Code == cluster.CauseRolloutFailed })
+	var failed *cluster.Deployment
+	for one := range f.Snapshot.DeploymentsByJob(job.Namespace, job.ID) {
+		rolledBack := one.RollbackVersion() != nil && one.JobVersion+1 == job.Version && f.Now.Sub(fromNanos(one.ModifyTime)) < rollbackNotice
+		if one.Status == cluster.DeploymentFailed && one.JobCreateIndex == job.CreateIndex && (stuck && one.JobVersion == job.Version || rolledBack) &&
+			(failed == nil || one.CreateIndex > failed.CreateIndex) {
+			failed = one
+		}
+	}
+	if failed == nil {
+		return ""
+	}
+	p := jobProblem(api.ProblemDeploymentFailed, job)
+	p.ID = problemID(p.Code, fmt.Sprintf("%s/%d", jobKey(job), failed.JobVersion))
+	p.Title = fmt.Sprintf("The deployment of job %s, version %d, failed", qualified(job.Namespace, job.ID), failed.JobVersion)
+	p.Detail, p.Since = failed.StatusDescription, fromNanos(failed.ModifyTime)
+	p.Remedy, p.Command = "See which allocations failed, and submit a fixed version", command("deployment status", job.Namespace, failed.ID.Short())
+	f.add("", p)
+	if failed.JobVersion != job.Version {
+		return ""
+	}
+	return p.ID
+}

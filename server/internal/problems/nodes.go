@@ -1,0 +1,153 @@
+// This file finds the problems of nodes and of the servers' quorum.
+
+package problems
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+)
+
+func hasLeft(m cluster.Member) bool { return m.Left || m.State == cluster.MemberLeft }
+
+func (f *finder) nodeName(id cluster.ID) string {
+	if n := f.Snapshot.Node(id); n != nil {
+		return n.Name
+	}
+	return cmp.Or(f.Members[id].Name, id.Short())
+}
+
+// downProblem returns the ID of the node's node-down problem, or "" if it has none.
+func (f *finder) downProblem(node cluster.ID) string {
+	if _, down := f.down[node]; !down {
+		return ""
+	}
+	return problemID(api.ProblemNodeDown, node.String())
+}
+
+// findDownNodes follows the leader's verdict for clients, and gossip for servers without a client.
+func (f *finder) findDownNodes() {
+	for _, n := range f.nodes {
+		if !n.Alive() && !hasLeft(f.Members[n.ID]) { // a drained node is probably down for maintenance
+			f.addDownNode(n.ID, fromSeconds(n.StatusUpdatedAt), n.SchedulingEligibility != cluster.NodeIneligible)
+		}
+	}
+	for _, peer := range f.Peers {
+		if m := f.Members[peer.ID]; f.Members != nil && !peer.Leader && f.Snapshot.Node(peer.ID) == nil && m.State != cluster.MemberAlive && !hasLeft(m) {
+			f.addDownNode(peer.ID, m.Since, true)
+		}
+	}
+}
+
+func (f *finder) addDownNode(id cluster.ID, since time.Time, critical bool) {
+	f.down[id] = since
+	name := f.nodeName(id)
+	f.add(id.String(), api.Problem{Code: api.ProblemNodeDown, Severity: severity(critical), Object: name, NodeID: id, Since: since,
+		Title:  "Node " + name + " is down",
+		Detail: "its host is off, its network is disconnected, or its agent has stopped",
+		Remedy: "Start the host and its agent. If it will never return, remove it with `cluster operator member remove " + id.Short() + "`"})
+}
+
+func (f *finder) hasFault(node cluster.ID, kind cluster.NodeFaultKind) bool {
+	return slices.ContainsFunc(f.Members[node].Faults, func(fault cluster.NodeFault) bool { return fault.Kind == kind })
+}
+
+// findQuorumRisk reports failed voters if the cluster cannot lose another. A cluster of one or two
+// healthy servers cannot either, but its operator has chosen that.
+func (f *finder) findQuorumRisk() {
+	if f.Leaderless {
+		f.add("", api.Problem{Code: api.ProblemNoLeader, Severity: api.SeverityCritical,
+			Title:  "The cluster has no leader",
+			Detail: "allocations keep running, but nothing can be changed or rescheduled",
+			Remedy: "See which servers are missing, and bring them back", Command: "cluster status"})
+		return
+	}
+	p := api.Problem{Code: api.ProblemQuorumAtRisk, Severity: api.SeverityCritical, Title: "Quorum is at risk",
+		Remedy: "Bring the failed servers back, or add a server", Command: "cluster operator autopilot health"}
+	voters, failed := 0, []string(nil)
+	for _, peer := range f.Peers {
+		if !peer.Voter {
+			continue
+		}
+		voters++
+		since, down := f.down[peer.ID]
+		if down || f.hasFault(peer.ID, cluster.FaultRaftLog) {
+			failed = append(failed, f.nodeName(peer.ID))
+		}
+		if down && (p.CausedBy == "" || since.After(p.Since)) { // the last failure has caused the risk
+			p.CausedBy, p.Since = f.downProblem(peer.ID), since
+		}
+	}
+	if healthy := voters - len(failed); len(failed) > 0 && healthy <= voters/2+1 {
+		slices.Sort(failed)
+		p.Detail = fmt.Sprintf("%d of %d voting servers work (failed: %s), so one more failure leaves the cluster without a leader", healthy, voters, strings.Join(failed, ", "))
+		f.add("", p)
+	}
+}
+
+// findHostFaults reports what nodes observe themselves. The last report of a node that is down still
+// counts, or its problems would seem to end.
+func (f *finder) findHostFaults() {
+	for _, n := range f.nodes {
+		if hasLeft(f.Members[n.ID]) {
+			continue
+		}
+		if n.Impediment != "" && !f.hasFault(n.ID, cluster.FaultRaftLog) {
+			f.addUnwritableDisk(n.ID, "it accepts no new allocations: "+n.Impediment, time.Time{})
+		}
+		if warning := n.Attributes[cluster.AttributeFirewallWarning]; warning != "" {
+			f.add(n.ID.String(), api.Problem{Code: api.ProblemNetworkBlocked, Severity: api.SeverityCritical, Object: n.Name, NodeID: n.ID,
+				Title: "Bridge networks are blocked on node " + n.Name, Detail: warning,
+				Remedy: "Change the firewall, and test the network again", Command: "cluster doctor network"})
+		}
+	}
+	for id, m := range f.Members {
+		if _, down := f.down[id]; hasLeft(m) || !down && m.State != cluster.MemberAlive && f.Snapshot.Node(id) == nil {
+			continue
+		}
+		for _, fault := range m.Faults {
+			f.addFault(id, fault)
+		}
+	}
+}
+
+func (f *finder) addFault(node cluster.ID, fault cluster.NodeFault) {
+	name, since := f.nodeName(node), fromSeconds(fault.Since)
+	p := api.Problem{Severity: severity(fault.Critical), Object: name, NodeID: node, Since: since, Detail: fault.Text}
+	switch {
+	case fault.Kind == cluster.FaultRaftLog:
+		f.addUnwritableDisk(node, "its Raft log cannot be written: "+fault.Text, since)
+		return
+	case fault.Kind == cluster.FaultBackupOverdue && !fault.Volume.IsZero():
+		f.addOverdueVolume(node, fault)
+		return
+	case fault.Kind == cluster.FaultDiskSpace:
+		p.Code, p.Title = api.ProblemDiskFilling, "The disk of node "+name+" is filling up"
+		p.Remedy = "Free disk space on the host, or enlarge the disk. Volumes, task logs and images are the usual causes"
+	case fault.Kind == cluster.FaultBackupFailed:
+		p.Code, p.Title = api.ProblemBackupFailed, "The cluster backup on server "+name+" failed"
+		p.Remedy = "Fix the cause, or the server's backup block. The backup is retried every minute"
+	case fault.Kind == cluster.FaultBackupOverdue:
+		p.Code, p.Title, p.Detail = api.ProblemBackupOverdue, "The cluster backup on server "+name+" is overdue", "it was due at "+formatTime(since)
+		p.Remedy, p.Command = "Check that the backup directory responds, and follow the agent's log", "cluster monitor "+cluster.ShellWord(name)
+	default:
+		return
+	}
+	f.add(node.String(), p)
+}
+
+func (f *finder) addUnwritableDisk(node cluster.ID, detail string, since time.Time) {
+	name := f.nodeName(node)
+	p := api.Problem{Code: api.ProblemDiskUnwritable, Severity: api.SeverityCritical, Object: name, NodeID: node, Since: since,
+		Title: "Node " + name + " cannot write to its disk", Detail: detail,
+		Remedy: "Free disk space on the host, or repair its file system. The node then recovers by itself"}
+	if f.hasFault(node, cluster.FaultDiskSpace) {
+		p.CausedBy = problemID(api.ProblemDiskFilling, node.String())
+	}
+	f.add(node.String(), p)
+}

@@ -1,0 +1,57 @@
+// This file connects the problem list and notifications to the server.
+
+package server
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/notify"
+	"github.com/cluster/cluster/server/internal/problems"
+)
+
+// problemsTTL is how long the list is reused while the state is unchanged. Gossip and the time affect
+// it too.
+const problemsTTL = time.Second
+
+// problemCache holds the latest list, because all open UI pages request it at once after a change.
+type problemCache struct {
+	mu    sync.Mutex // guards what follows, and is held while the list is computed
+	index uint64
+	at    time.Time
+	list  []api.Problem
+}
+
+// Problems returns the cluster's problems as this server sees them, in the order of api.ProblemList.
+func (s *Server) Problems() []api.Problem {
+	c := &s.problems
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.index != s.Snapshot().Index() || time.Since(c.at) >= problemsTTL {
+		in := s.problemInput()
+		c.index, c.at, c.list = in.Snapshot.Index(), in.Now, problems.Find(in)
+	}
+	return slices.Clone(c.list)
+}
+
+func (s *Server) problemInput() problems.Input {
+	in := problems.Input{Now: time.Now(), Snapshot: s.Snapshot(), Leaderless: s.Leadership().ID.IsZero(), Members: s.nodes.membersByID()}
+	in.Channels = notify.Channels(in.Snapshot)
+	if peers, err := s.RaftServers(); err == nil { // fails only at shutdown
+		in.Peers = slices.DeleteFunc(peers.Servers, func(p api.RaftServer) bool { return s.Removed(p.ID) })
+	}
+	return in
+}
+
+// runNotifications is the leader's task that sends notifications.
+func (s *Server) runNotifications(ctx context.Context) error {
+	return notify.Run(ctx, notify.Config{
+		Store: s.store, Apply: s.Apply, Barrier: s.Barrier, Sealer: s, Problems: s.Problems, Logger: s.logger,
+		Removal: func(p api.Problem) string {
+			return problems.Removal(problems.Input{Snapshot: s.Snapshot(), Members: s.nodes.membersByID()}, p)
+		},
+	})
+}

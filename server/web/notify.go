@@ -1,0 +1,103 @@
+// This file implements the routes of notification channels.
+
+package web
+
+import (
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/acl"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/notify"
+	"github.com/cluster/cluster/server/state"
+)
+
+func (h *apiHandler) problemEndpoints() map[api.Route]endpoint {
+	return map[api.Route]endpoint{
+		api.ProblemsList:  {read: h.listProblems},
+		api.ChannelsList:  {read: h.listChannels},
+		api.ChannelWrite:  {write: h.writeChannel},
+		api.ChannelDelete: {write: h.deleteChannel},
+		api.ChannelTest:   {write: h.testChannel},
+	}
+}
+
+// channelSealer returns the encryption for credentials, if the caller may manage channels. Without
+// authentication every local user and task has the routes' capability, but must not be able to
+// silence alerts or to make the leader send requests.
+func (h *apiHandler) channelSealer(r *request) (notify.Sealer, error) {
+	if !acl.IsEnforced(h.Core.Snapshot()) && r.token == nil && r.caller.Visitor.Standing != Operator {
+		return nil, cluster.Errorf(cluster.CodeForbidden, "Permission denied: only operators manage notification channels: run the command as root or a member of the group cluster, or `cluster login` with a token")
+	}
+	sealer, ok := h.Core.(notify.Sealer)
+	if !ok {
+		return nil, errNoServer
+	}
+	return sealer, nil
+}
+
+func (h *apiHandler) listChannels(r *request, sn *state.Snapshot) (readResult, error) {
+	_, err := h.channelSealer(r)
+	return staticResult(notify.Channels(sn), state.MetasKey(notify.MetaChannel), state.MetasKey(notify.MetaDelivery)), err
+}
+
+func (h *apiHandler) writeChannel(r *request) (writeResult, error) {
+	sealer, err := h.channelSealer(r)
+	if err != nil {
+		return writeResult{}, err
+	}
+	if gate, ok := h.Core.(autopilotOperator); ok { // an older leader would send nothing
+		if err := gate.CheckSupported(state.KindNotifications); err != nil {
+			return writeResult{}, cluster.Errorf(cluster.CodeOf(err), "add notification channel: %w", err)
+		}
+	}
+	replace, err := r.boolParam("replace")
+	if err != nil {
+		return writeResult{}, err
+	}
+	var channel api.ChannelRequest
+	if err := r.decode("notification channel", &channel); err != nil {
+		return writeResult{}, err
+	}
+	return h.swapChannel(r, func(sn *state.Snapshot) ([]state.MetaSwap, error) {
+		return notify.Put(sn, sealer, r.arg, channel, replace)
+	})
+}
+
+func (h *apiHandler) deleteChannel(r *request) (writeResult, error) {
+	if _, err := h.channelSealer(r); err != nil {
+		return writeResult{}, err
+	}
+	return h.swapChannel(r, func(sn *state.Snapshot) ([]state.MetaSwap, error) { return notify.Delete(sn, r.arg) })
+}
+
+func (h *apiHandler) testChannel(r *request) (writeResult, error) {
+	sealer, err := h.channelSealer(r)
+	if err != nil {
+		return writeResult{}, err
+	}
+	if _, repeated := h.cachedResult(r); !repeated {
+		if err := notify.Test(r.Context(), h.Core.Snapshot(), sealer, r.arg); err != nil {
+			return writeResult{}, err
+		}
+	}
+	return h.swapChannel(r, func(sn *state.Snapshot) ([]state.MetaSwap, error) {
+		swap, err := notify.RecordTest(sn, r.arg, time.Now())
+		return []state.MetaSwap{swap}, err
+	})
+}
+
+// swapChannel commits the swaps that decide returns for the newest state, once per request.
+func (h *apiHandler) swapChannel(r *request, decide func(*state.Snapshot) ([]state.MetaSwap, error)) (writeResult, error) {
+	return h.retryOnConflict(func(sn *state.Snapshot) (writeResult, error) {
+		if result, repeated := h.cachedResult(r); repeated {
+			return writeResult{noBody{}, result.Index}, nil
+		}
+		swaps, err := decide(sn)
+		if err != nil {
+			return writeResult{}, err
+		}
+		result, err := h.Core.Apply(r.Context(), &state.SwapMeta{At: time.Now().UnixNano(), RequestID: r.requestID(), Swaps: swaps})
+		return writeResult{noBody{}, result.Index}, err
+	})
+}

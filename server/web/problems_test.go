@@ -1,0 +1,82 @@
+package web
+
+import (
+	"bytes"
+	"encoding/json"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/problems"
+	"github.com/cluster/cluster/server/state"
+)
+
+// Problems computes the list as a server without gossip does.
+func (a *testAPI) Problems() []api.Problem {
+	return problems.Find(problems.Input{Now: time.Now(), Snapshot: a.Snapshot(), Leaderless: a.Leadership().ID.IsZero()})
+}
+
+func TestProblemsAreFilteredByACL(t *testing.T) {
+	w := newTestAPI(t)
+	w.populate("shop", "web")
+	w.apply(&state.NodeStatus{At: 9, ID: nodeID, Status: cluster.NodeStatusDown})
+	w.requireAuth(map[string]string{
+		"web":     "namespace \"default\" {\n job \"web\" { policy = \"read\" }\n}",
+		"monitor": "node { policy = \"read\" }\nagent { policy = \"read\" }",
+		"quota":   `quota { policy = "read" }`,
+	})
+	for token, want := range map[string]struct {
+		objects []string
+		hidden  int
+	}{"web": {[]string{"web"}, 0}, "monitor": {[]string{"one"}, 2}} {
+		var list api.ProblemList
+		got := w.doAs(HostIdentity{Standing: Remote}, token, "GET", api.ProblemsList.Path, "")
+		if err := json.Unmarshal(got.Body.Bytes(), &list); err != nil || list.Hidden != want.hidden ||
+			!slices.EqualFunc(list.Problems, want.objects, func(p api.Problem, object string) bool { return p.Object == object && p.CausedBy == "" }) {
+			t.Errorf("%s: %s", token, got.Body)
+		}
+	}
+	if got := w.doAs(HostIdentity{Standing: Remote}, "quota", "GET", api.ProblemsList.Path, ""); got.Code != http.StatusForbidden {
+		t.Errorf("with an unrelated token: %d %s", got.Code, got.Body)
+	}
+}
+
+func TestOnlyOperatorsManageChannelsAndNobodyReadsCredentials(t *testing.T) {
+	paths := make(chan string, 1)
+	receiver := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { paths <- r.URL.Path }))
+	defer receiver.Close()
+	w := newTestAPI(t) // authentication is not required
+	root, body := HostIdentity{Standing: Operator, Name: "root"}, `{"Type": "webhook", "URL": "`+receiver.URL+`/hunter2", "Secret": "hunter2"}`
+	expect := func(who HostIdentity, route api.Route, query string, status int) string {
+		t.Helper()
+		got := w.doAs(who, "", route.Method, route.URL("hook")+query, body)
+		if got.Code != status || strings.Contains(got.Body.String(), "hunter2") {
+			t.Errorf("%s %s as %s: %d %s", route.Method, route.Path, who.Name, got.Code, got.Body)
+		}
+		return got.Body.String()
+	}
+	expect(root, api.ChannelWrite, "", http.StatusNoContent)
+	expect(root, api.ChannelWrite, "", cluster.CodeRejected.Status())
+	expect(root, api.ChannelWrite, "?replace=true", http.StatusNoContent)
+	for _, route := range []api.Route{api.ChannelsList, api.ChannelWrite, api.ChannelTest, api.ChannelDelete} {
+		expect(HostIdentity{Standing: User, Name: "bob"}, route, "", http.StatusForbidden)
+	}
+	if expect(root, api.ChannelTest, "", http.StatusNoContent); len(paths) == 0 || <-paths != "/hunter2" {
+		t.Error("the test message did not arrive")
+	}
+	if got := expect(root, api.ChannelsList, "", http.StatusOK); !strings.Contains(got, `"Receiver":"`+receiver.URL+`"`) || !strings.Contains(got, "LastDelivery") {
+		t.Errorf("list: %s", got)
+	}
+	for key, value := range w.Snapshot().Metas("") {
+		if bytes.Contains(value, []byte("hunter2")) {
+			t.Errorf("%s has the credentials", key)
+		}
+	}
+	expect(root, api.ChannelDelete, "", http.StatusNoContent)
+	expect(root, api.ChannelTest, "", http.StatusNotFound)
+}
