@@ -28,6 +28,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/datadir"
 	"github.com/cluster/cluster/agent/internal/doctor"
 	"github.com/cluster/cluster/agent/internal/drivers"
+	"github.com/cluster/cluster/agent/internal/faults"
 	"github.com/cluster/cluster/agent/internal/hostfacts"
 	"github.com/cluster/cluster/agent/internal/imagedist"
 	"github.com/cluster/cluster/agent/internal/ingressctl"
@@ -72,7 +73,7 @@ type options struct {
 	listen          func(network, address string) (net.Listener, error)
 	dial            func(ctx context.Context, network, address string) (net.Conn, error)
 	gossipTransport gossip.Transport
-	simulated       bool // no DNS, allocation networks or task API, which need real sockets
+	simulated       bool // no DNS, allocation networks, task API or disk checks, which need the real host
 }
 
 // supervisor is the agent's view of the parent process of all tasks.
@@ -112,6 +113,8 @@ type agent struct {
 	upgrader      *upgrade.Upgrader
 	doctor        *doctor.Doctor
 	facts         *hostfacts.Collector
+	faults        faults.Monitor
+	backups       autobackup.Tracker
 
 	// The server. Both are nil on a client-only node.
 	server   *server.Server
@@ -295,7 +298,7 @@ func (a *agent) runComponents(ctx context.Context) error {
 	}
 	if schedule := a.cfg.Server.Backup; schedule.Dir != "" && a.server != nil {
 		group.Go(func() error {
-			return autobackup.RunCluster(serverCtx, autobackup.ClusterConfig{Schedule: schedule, Server: a.server, Version: a.version, Logger: a.logger})
+			return autobackup.RunCluster(serverCtx, autobackup.ClusterConfig{Schedule: schedule, Server: a.server, Version: a.version, Tracker: &a.backups, Logger: a.logger})
 		})
 	}
 	if a.engineMigration != nil {
@@ -303,8 +306,11 @@ func (a *agent) runComponents(ctx context.Context) error {
 	}
 	if schedule := a.cfg.Client.Backup; schedule.To != "" && a.client != nil {
 		group.Go(func() error {
-			return autobackup.RunVolumes(serverCtx, autobackup.VolumeConfig{Schedule: schedule, Self: a.id, Node: a.client, API: a.serverClient.API(), Logger: a.logger})
+			return autobackup.RunVolumes(serverCtx, autobackup.VolumeConfig{Schedule: schedule, Self: a.id, Node: a.client, API: a.serverClient.API(), Tracker: &a.backups, Logger: a.logger})
 		})
+	}
+	if !a.simulated {
+		group.Go(func() error { return a.watchFaults(serverCtx) })
 	}
 	group.Go(func() error { return a.clones.Watch(serverCtx, a.gossip, a.yieldID) })
 	if a.images != nil && a.client != nil {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/cluster/cluster/agent/gossip"
 	"github.com/cluster/cluster/agent/internal/advertise"
+	"github.com/cluster/cluster/agent/internal/faults"
 	"github.com/cluster/cluster/agent/internal/peers"
 	"github.com/cluster/cluster/agent/internal/reachability"
 	"github.com/cluster/cluster/agent/internal/systemd"
@@ -150,7 +151,7 @@ func (a *agent) publishRestarting(parts *cluster.RecordParts) error {
 func (a *agent) gossipRecord() cluster.Record {
 	record := cluster.Record{
 		Node: a.id, Name: a.cfg.Name, Datacenter: a.cfg.Datacenter, Address: a.nodeAddress(), RPC: a.advertised.RPC,
-		Server: a.server != nil, Client: a.client != nil, Version: a.version,
+		Server: a.server != nil, Client: a.client != nil, Version: a.version, Faults: a.faults.Faults(),
 	}
 	if a.cfg.Remote() {
 		record.HTTP, record.TLS = a.advertised.HTTP, true
@@ -179,6 +180,15 @@ func (a *agent) gossipRecord() cluster.Record {
 		}
 	}
 	return record
+}
+
+// watchFaults keeps the faults in this node's gossip record current, until ctx is done.
+func (a *agent) watchFaults(ctx context.Context) error {
+	c := faults.Config{Dirs: []string{string(a.dir), a.dir.Server(), a.dir.Allocs(), a.dir.Volumes()}, Backups: &a.backups, Changed: a.recordChanged}
+	if a.server != nil {
+		c.RaftLog = func() error { return a.server.Leadership().Trouble }
+	}
+	return a.faults.Run(ctx, c)
 }
 
 // nodeAddress returns the address to which this node's DNS name resolves.

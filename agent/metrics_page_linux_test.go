@@ -27,6 +27,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/figure"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/server/api"
 )
 
 var rewritePage = flag.Bool("rewrite", false, "regenerate the metrics reference")
@@ -136,6 +137,7 @@ func conditionalMetrics() []figure.Sample {
 		metrics.JobSummary(child("periodic"), queued, ""), metrics.JobSummary(child("dispatch"), queued, ""),
 		metrics.Tasks([]work.TaskSample{task}, map[*cluster.Allocation][]cluster.CheckStatus{alloc: {{}}}, node),
 		ingress.State{Routes: []ingress.RouteState{route}, Entries: []ingress.EntryState{{}}}.Metrics(),
+		metrics.Problems([]api.Problem{{}}),
 		certificate.Metrics([]cluster.CertificateStatus{{}}),
 	)
 }

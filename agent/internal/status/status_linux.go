@@ -184,6 +184,9 @@ func (r *Reporter) Metrics() []figure.Sample {
 	if r.cfg.Server != nil {
 		samples = slices.Concat(samples, metrics.Raft(r.cfg.Server.Stats(), host), r.cfg.JoinPort.Metrics())
 	}
+	if l := r.leadership(); r.cfg.Server != nil && (l.Self || l.ID.IsZero()) { // without a leader, every server reports that
+		samples = append(samples, metrics.Problems(r.cfg.Server.Problems())...)
+	}
 	if r.leadership().Self { // so that a sum over all servers counts each job once
 		samples = append(samples, metrics.Jobs(r.cfg.Server.Snapshot(), time.Now(), host)...)
 		if health, err := r.cfg.Server.AutopilotHealth(context.Background()); err == nil { // fails only at shutdown

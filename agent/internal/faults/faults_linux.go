@@ -1,0 +1,157 @@
+// Package faults watches for the faults that only a node itself can observe: a disk that fills up, a
+// Raft log that cannot be written, and backups that fail or are overdue. The node gossips them, and
+// the servers add them to the problem list.
+package faults
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/agent/internal/autobackup"
+	"github.com/cluster/cluster/cluster"
+)
+
+// Config lists what a Monitor watches.
+type Config struct {
+	Dirs    []string // those that do not exist are ignored
+	Backups *autobackup.Tracker
+	RaftLog func() error    // returns why the log cannot be written; nil on a client-only node
+	Changed chan<- struct{} // buffered; signaled when the result of Faults changes
+}
+
+// Monitor holds a node's faults. The zero value has none. It is safe for concurrent use.
+type Monitor struct {
+	mu     sync.Mutex // guards faults
+	faults []cluster.NodeFault
+}
+
+// Faults returns the current faults, the most important first. The caller must not modify them.
+func (m *Monitor) Faults() []cluster.NodeFault {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.faults
+}
+
+// checkInterval is the time between checks, each of which costs one system call per directory.
+const checkInterval = 5 * time.Second
+
+// Run checks for faults until ctx is done.
+func (m *Monitor) Run(ctx context.Context, c Config) error {
+	ticker := time.NewTicker(checkInterval)
+	defer ticker.Stop()
+	for {
+		before := m.Faults()
+		if next := evaluate(observe(c), before, time.Now()); !slices.Equal(next, before) {
+			m.mu.Lock()
+			m.faults = next
+			m.mu.Unlock()
+			select {
+			case c.Changed <- struct{}{}:
+			default:
+			}
+		}
+		select {
+		case <-ticker.C:
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// observation is the state of the host at one moment.
+type observation struct {
+	disks   []diskUsage
+	raftLog error
+	backups []autobackup.Status
+}
+
+// diskUsage describes the file system of a directory. A total of 0 means no limit.
+type diskUsage struct {
+	dir                     string
+	free, total             uint64 // bytes
+	freeInodes, totalInodes uint64
+}
+
+func observe(c Config) observation {
+	o := observation{backups: c.Backups.Statuses()}
+	for _, dir := range c.Dirs {
+		var fs unix.Statfs_t
+		if unix.Statfs(dir, &fs) == nil {
+			o.disks = append(o.disks, diskUsage{dir, fs.Bavail * uint64(fs.Frsize), fs.Blocks * uint64(fs.Frsize), fs.Ffree, fs.Files})
+		}
+	}
+	if c.RaftLog != nil {
+		o.raftLog = c.RaftLog()
+	}
+	return o
+}
+
+// evaluate returns the faults of an observation. before are those of the previous one.
+func evaluate(o observation, before []cluster.NodeFault, now time.Time) (faults []cluster.NodeFault) {
+	previous := func(kind cluster.NodeFaultKind) (cluster.NodeFault, bool) {
+		if i := slices.IndexFunc(before, func(f cluster.NodeFault) bool { return f.Kind == kind }); i >= 0 {
+			return before[i], true
+		}
+		return cluster.NodeFault{Kind: kind, Since: now.Unix()}, false
+	}
+	disk, active := previous(cluster.FaultDiskSpace)
+	disk.Text, disk.Critical = "", false
+	for _, usage := range o.disks {
+		if text, critical := usage.shortage(active); text != "" && (disk.Text == "" || critical && !disk.Critical) {
+			disk.Text, disk.Critical = text, critical
+		}
+	}
+	if disk.Text != "" {
+		faults = append(faults, disk)
+	}
+	if o.raftLog != nil {
+		fault, _ := previous(cluster.FaultRaftLog)
+		fault.Text, fault.Critical = o.raftLog.Error(), true
+		faults = append(faults, fault)
+	}
+	for _, b := range o.backups {
+		switch {
+		case b.Err != "" && b.Volume.IsZero(): // the failure of a volume's backup is in the state
+			faults = append(faults, cluster.NodeFault{Kind: cluster.FaultBackupFailed, Critical: true, Since: b.FailedAt.Unix(), Text: b.Err})
+		case b.Err == "" && !b.Due.IsZero() && now.Sub(b.Due) > b.Period/2:
+			faults = append(faults, cluster.NodeFault{Kind: cluster.FaultBackupOverdue, Volume: b.Volume, Since: b.Due.Unix()})
+		}
+	}
+	return faults
+}
+
+// A disk is short of space if it is below both the percentage and the size.
+const (
+	warningPercent, warningBytes   = 10, 10 << 30
+	criticalPercent, criticalBytes = 3, 1 << 30
+	warningInodePercent            = 5
+)
+
+// shortage describes a disk that is short of space or inodes, or returns "". An active fault ends
+// only a fifth above the limits. The text has whole percentages, so that it rarely changes.
+func (u diskUsage) shortage(active bool) (text string, critical bool) {
+	margin := 1.0
+	if active {
+		margin = 1.2
+	}
+	percent, inodePercent := 100*float64(u.free)/float64(u.total), 100*float64(u.freeInodes)/float64(u.totalInodes)
+	switch {
+	case u.total > 0 && percent < warningPercent*margin && float64(u.free) < warningBytes*margin:
+		return fmt.Sprintf("less than %d %% of the %s for %s is free", int(percent)+1, formatSize(u.total), u.dir), percent < criticalPercent && u.free < criticalBytes
+	case u.totalInodes > 0 && inodePercent < warningInodePercent*margin:
+		return fmt.Sprintf("less than %d %% of the inodes for %s are free", int(inodePercent)+1, u.dir), inodePercent < 1
+	}
+	return "", false
+}
+
+func formatSize(n uint64) string {
+	if n < 1<<30 {
+		return fmt.Sprintf("%d MiB", n>>20)
+	}
+	return fmt.Sprintf("%d GiB", n>>30)
+}

@@ -1,0 +1,78 @@
+package faults
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/cluster/cluster/agent/internal/autobackup"
+	"github.com/cluster/cluster/cluster"
+)
+
+func TestDiskShortage(t *testing.T) {
+	const gib = 1 << 30
+	for name, c := range map[string]struct {
+		usage            diskUsage
+		active, critical bool
+		want             string
+	}{
+		"half full":               {usage: diskUsage{free: 50 * gib, total: 100 * gib}},
+		"small share of a large":  {usage: diskUsage{free: 50 * gib, total: 4000 * gib}},
+		"no limit":                {},
+		"low":                     {usage: diskUsage{dir: "/d", free: 3 * gib, total: 32 * gib}, want: "less than 10 % of the 32 GiB for /d is free"},
+		"full":                    {usage: diskUsage{dir: "/d", total: 24 << 20}, want: "less than 1 % of the 24 MiB for /d is free", critical: true},
+		"just above":              {usage: diskUsage{free: 11, total: 100}},
+		"just above, but was low": {usage: diskUsage{dir: "/d", free: 11 << 20, total: 100 << 20}, active: true, want: "less than 12 % of the 100 MiB for /d is free"},
+		"no inodes":               {usage: diskUsage{dir: "/d", free: gib, total: gib, totalInodes: 500}, want: "less than 1 % of the inodes for /d are free", critical: true},
+	} {
+		if text, critical := c.usage.shortage(c.active); text != c.want || critical != c.critical {
+			t.Errorf("%s: got %q, critical %v", name, text, critical)
+		}
+	}
+}
+
+func TestEvaluate(t *testing.T) {
+	now := time.Unix(100_000, 0)
+	o := observation{
+		disks:   []diskUsage{{dir: "/low", free: 5, total: 100}, {dir: "/full", total: 100}},
+		raftLog: errors.New("read-only"),
+		backups: []autobackup.Status{
+			{Err: "no passphrase", FailedAt: time.Unix(7, 0), Due: time.Unix(1, 0)},
+			{Volume: cluster.ID{1}, Err: "in the state", Due: time.Unix(1, 0)},
+			{Volume: cluster.ID{2}, Due: now.Add(-29 * time.Minute), Period: time.Hour},
+			{Volume: cluster.ID{3}, Due: now.Add(-31 * time.Minute), Period: time.Hour},
+		},
+	}
+	want := []cluster.NodeFault{
+		{Kind: cluster.FaultDiskSpace, Critical: true, Since: now.Unix(), Text: "less than 1 % of the 0 MiB for /full is free"},
+		{Kind: cluster.FaultRaftLog, Critical: true, Since: now.Unix(), Text: "read-only"},
+		{Kind: cluster.FaultBackupFailed, Critical: true, Since: 7, Text: "no passphrase"},
+		{Kind: cluster.FaultBackupOverdue, Volume: cluster.ID{3}, Since: now.Unix() - 31*60},
+	}
+	first := evaluate(o, nil, now)
+	if !slices.Equal(first, want) {
+		t.Errorf("got %+v", first)
+	}
+	if again := evaluate(o, first, now.Add(checkInterval)); !slices.Equal(again, first) {
+		t.Errorf("an unchanged host would be gossiped again: %+v", again)
+	}
+}
+
+func TestMonitorSignalsChanges(t *testing.T) {
+	var m Monitor
+	var running sync.WaitGroup
+	changed := make(chan struct{}, 1)
+	ctx, cancel := context.WithCancel(t.Context())
+	running.Go(func() {
+		m.Run(ctx, Config{Dirs: []string{t.TempDir() + "/missing"}, RaftLog: func() error { return errors.New("full") }, Changed: changed})
+	})
+	<-changed
+	cancel()
+	running.Wait()
+	if got := m.Faults(); len(got) != 1 || got[0].Kind != cluster.FaultRaftLog {
+		t.Errorf("got %+v", got)
+	}
+}
