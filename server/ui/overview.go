@@ -20,7 +20,9 @@ type overviewPage struct {
 	Condition    cluster.Condition
 	Headline     string
 	Issues       []issue // severe ones first
-	More         int     // issues that are not listed
+	More         []issue // further issues, which are collapsed
+	Unlisted     int     // issues beyond those
+	Hidden       int     // problems that the user may not read
 	Notes        []issue // recommendations
 	NodesVisible bool    // the user may read nodes, not only jobs
 	JobsHidden   bool    // there are jobs, but the user may not read their status
@@ -32,15 +34,6 @@ type overviewPage struct {
 	Jobs         int // that are not stopped
 	Allocs       int // running
 	Events       []eventRow
-}
-
-// issue is a problem or recommendation on the overview.
-type issue struct {
-	Title   string
-	Text    string
-	Link    string // a page with details, or ""
-	Command string // a suggested command, or ""
-	Severe  bool
 }
 
 // nodeCard is a node on the overview.
@@ -72,7 +65,6 @@ type serverCard struct {
 }
 
 const (
-	maxIssues      = 8
 	maxNodes       = 60
 	maxJobsPerNode = 6
 )
@@ -84,11 +76,12 @@ func showCluster(v *pageRequest) error {
 	var nodes []api.NodeListStub
 	var loads []api.NodeLoad
 	var jobs []api.JobCondition
+	var problems *api.ProblemList
 	var access *api.Access
 	var backup *api.KeptBackup
 	var events []eventRow
 	var meta api.Meta
-	var viewErr, nodesErr, jobsErr error
+	var viewErr, nodesErr, jobsErr, problemsErr error
 	everywhere := api.Query{Stale: true, Namespace: cluster.AllNamespaces}
 	var wg sync.WaitGroup
 	wg.Go(func() { view, viewErr = v.ClusterView(ctx) })
@@ -101,6 +94,7 @@ func showCluster(v *pageRequest) error {
 		q.Filter = `ParentID == ""`
 		jobs, meta, jobsErr = v.JobConditions(ctx, q)
 	})
+	wg.Go(func() { problems, problemsErr = v.Problems(ctx, api.Query{Stale: true}) })
 	wg.Go(func() { access, _ = v.Access(ctx) })     // older servers lack this route
 	wg.Go(func() { backup, _ = v.KeptBackup(ctx) }) // likewise
 	wg.Go(func() { events = v.recentEvents(ctx, "", 12) })
@@ -114,7 +108,12 @@ func showCluster(v *pageRequest) error {
 		p.addServers(view)
 	}
 	p.addNodes(nodes, loads)
-	p.addJobs(jobs)
+	p.addProblems(problems, problemsErr)
+	for _, j := range jobs {
+		if !j.Stop {
+			p.Jobs++
+		}
+	}
 	if access != nil && !access.Closed {
 		p.Notes = append(p.Notes, issue{Title: "Authentication is not required", Text: "Every local user and task on a cluster node has nearly full access to the API. To require authentication:", Command: "cluster access close"})
 	}
@@ -138,35 +137,10 @@ func withParams(q api.Query, pairs ...string) api.Query {
 	return q
 }
 
-// summarize sorts the issues and sets the headline.
-func (p *overviewPage) summarize() {
-	slices.SortStableFunc(p.Issues, func(a, b issue) int {
-		switch {
-		case a.Severe == b.Severe:
-			return 0
-		case a.Severe:
-			return -1
-		}
-		return 1
-	})
-	n := len(p.Issues)
-	switch {
-	case n == 0:
-		p.Condition, p.Headline = cluster.ConditionHealthy, "Cluster is healthy"
-	case p.Issues[0].Severe:
-		p.Condition, p.Headline = cluster.ConditionUnhealthy, pluralize(n, "issue", "issues")
-	default:
-		p.Condition, p.Headline = cluster.ConditionChanging, pluralize(n, "warning", "warnings")
-	}
-	if n > maxIssues {
-		p.Issues, p.More = p.Issues[:maxIssues], n-maxIssues
-	}
-}
-
 // markJobsHidden withdraws a healthy headline, because the jobs' status is unknown.
 func (p *overviewPage) markJobsHidden() {
 	p.JobsHidden = true
-	if len(p.Issues) == 0 {
+	if len(p.Issues)+p.Hidden == 0 {
 		p.Condition, p.Headline = cluster.ConditionChanging, "Only node status is visible"
 	}
 }
@@ -196,13 +170,8 @@ func (p *overviewPage) addServers(view *api.ClusterView) {
 		}
 		p.Servers = append(p.Servers, card)
 	}
-	lines, healthy := view.Diagnose()
-	if len(lines) > 0 {
-		t := issue{Title: "A server is unavailable", Text: strings.Join(lines, " "), Severe: true}
-		if !healthy {
-			t.Title = "No cluster leader: allocations keep running, but no changes are possible"
-		}
-		p.Issues = append(p.Issues, t)
+	if lines, healthy := view.Diagnose(); !healthy { // this agent knows more than the problem list, which needs a server
+		p.Issues = append(p.Issues, issue{Code: api.ProblemNoLeader, Title: "No cluster leader: allocations keep running, but no changes are possible", Text: strings.Join(lines, " "), Severe: true})
 	}
 	for _, line := range view.Problems() {
 		p.Issues = append(p.Issues, issue{Title: "Cluster configuration issue", Text: line})
@@ -239,13 +208,6 @@ func (p *overviewPage) addNodes(nodes []api.NodeListStub, loads []api.NodeLoad) 
 		if card.Condition == cluster.ConditionHealthy {
 			p.Ready++
 		}
-		if card.Condition == cluster.ConditionUnhealthy {
-			t := issue{Title: "Node " + n.Name + " is " + card.State, Text: cmp.Or(n.Impediment, n.StatusDescription), Link: api.NodePage(n.ID), Severe: true}
-			if n.Status == cluster.NodeStatusDown || n.Status == cluster.NodeStatusDisconnected {
-				t.Text = "The host is down, the network is disconnected, or the agent has stopped. Its allocations are rescheduled on other nodes where possible."
-			}
-			p.Issues = append(p.Issues, t)
-		}
 		p.Nodes = append(p.Nodes, card)
 	}
 	p.addHostWarnings(nodes)
@@ -262,16 +224,12 @@ func (p *overviewPage) addNodes(nodes []api.NodeListStub, loads []api.NodeLoad) 
 	}
 }
 
-// addHostWarnings lists the firewalls that block bridge networks, and each missing cgroup controller
-// once.
+// addHostWarnings lists each missing cgroup controller once.
 func (p *overviewPage) addHostWarnings(nodes []api.NodeListStub) {
 	lacking := map[string][]string{}
 	for _, n := range nodes {
 		if n.Status != cluster.NodeStatusReady {
 			continue
-		}
-		if n.FirewallWarning != "" {
-			p.Issues = append(p.Issues, issue{Title: "Bridge networks are blocked on node " + n.Name, Text: n.FirewallWarning, Link: api.NodePage(n.ID), Severe: true})
 		}
 		for _, controller := range n.MissingCgroups {
 			lacking[controller] = append(lacking[controller], n.Name)
@@ -309,16 +267,4 @@ func newNodeCard(n *api.NodeListStub, load *api.NodeLoad) nodeCard {
 		card.Memory = newUsageBar(load.MemoryMB, has.MemoryMB, fmt.Sprintf("%s of %s reserved", megabytes(load.MemoryMB), megabytes(has.MemoryMB)))
 	}
 	return card
-}
-
-func (p *overviewPage) addJobs(jobs []api.JobCondition) {
-	for _, j := range jobs {
-		if !j.Stop {
-			p.Jobs++
-		}
-		if j.Condition != cluster.ConditionUnhealthy {
-			continue
-		}
-		p.Issues = append(p.Issues, issue{Title: "Job " + j.ID, Text: jobStatusText(&j), Link: jobURL(j.Namespace, j.ID), Severe: j.Running < j.Wanted})
-	}
 }

@@ -1,6 +1,7 @@
 package ui
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -8,16 +9,38 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-func TestOverviewWarnsOfHostProblems(t *testing.T) {
+func TestOverviewWarnsOfMissingCgroups(t *testing.T) {
 	var p overviewPage
 	p.addNodes([]api.NodeListStub{
 		{Name: "pi1", Status: cluster.NodeStatusReady, MissingCgroups: []string{"memory"}},
-		{Name: "pi2", Status: cluster.NodeStatusReady, MissingCgroups: []string{"memory"}, FirewallWarning: "firewalld rejects traffic"},
+		{Name: "pi2", Status: cluster.NodeStatusReady, MissingCgroups: []string{"memory"}},
 	}, nil)
-	if len(p.Issues) != 1 || p.Issues[0].Title != "Bridge networks are blocked on node pi2" {
-		t.Errorf("issues: %+v", p.Issues)
-	}
 	if len(p.Notes) != 1 || !strings.HasPrefix(p.Notes[0].Text, "On 2 nodes, such as pi1, the memory cgroup") {
 		t.Errorf("notes: %+v", p.Notes)
+	}
+}
+
+func TestOverviewShowsProblemList(t *testing.T) {
+	down := api.Problem{ID: "n", Code: api.ProblemNodeDown, Severity: api.SeverityCritical, Title: "Node b is down", NodeID: cluster.ID{1}, Remedy: "Start it"}
+	effect := api.Problem{Code: api.ProblemJobUnhealthy, CausedBy: "n", Title: "Job db is down", Namespace: "default", JobID: "db"}
+	warning := api.Problem{Code: api.ProblemBackupOverdue, Severity: api.SeverityWarning, Title: "Backup is overdue"}
+	for name, c := range map[string]struct {
+		response any
+		want     []string
+	}{
+		"none":       {api.ProblemList{}, []string{"Cluster is healthy"}},
+		"with cause": {api.ProblemList{Problems: []api.Problem{down, effect}}, []string{"2 problems", `data-code="node-down"`, `Effect: <a href="/ui/jobs/db@default">Job db is down`, "Start it."}},
+		"many":       {api.ProblemList{Problems: slices.Repeat([]api.Problem{warning}, 120)}, []string{"120 warnings", "<summary>100 more", "12 more are listed"}},
+		"hidden":     {api.ProblemList{Hidden: 1}, []string{"1 problem needs more permissions"}},
+		"old server": {cluster.Errorf(cluster.CodeNotFound, "no route"), []string{"1 warning", "cluster upgrade"}},
+	} {
+		w := newTestUI(t)
+		w.responses["GET "+api.JobsConditions.Path], w.responses["GET "+api.ProblemsList.Path] = []api.JobCondition{}, c.response
+		page := w.get("/ui/").Body.String()
+		for _, want := range c.want {
+			if !strings.Contains(page, want) {
+				t.Errorf("%s: the page lacks %q:\n%s", name, want, page)
+			}
+		}
 	}
 }

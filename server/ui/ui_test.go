@@ -59,6 +59,7 @@ func (w *testUI) populate() {
 		"GET /v1/node/" + one.ID.String():            api.ViewOf(&machine),
 		"GET " + api.JobsConditions.Path:             []api.JobCondition{job},
 		"GET " + api.NodesList.Path:                  []api.NodeListStub{node},
+		"GET " + api.ProblemsList.Path:               filled[api.ProblemList](),
 		"GET " + api.AllocsList.Path:                 []api.AllocListStub{alloc},
 		"GET /v1/agent/cluster":                      filled[api.ClusterView](),
 		"GET " + api.AccessRead.Path:                 api.Access{},
@@ -261,6 +262,7 @@ func TestChangesBecomeServerSentEvents(t *testing.T) {
 func TestHiddenJobsAreNotReportedHealthy(t *testing.T) {
 	w := newTestUI(t)
 	w.responses["GET "+api.JobsConditions.Path] = []api.JobCondition{}
+	w.responses["GET "+api.ProblemsList.Path] = api.ProblemList{}
 	w.responses["GET "+api.NodesList.Path] = []api.NodeListStub{{Name: "a", Status: cluster.NodeStatusReady, SchedulingEligibility: cluster.NodeEligible}}
 	for _, jobs := range [][]api.JobListStub{{}, {{ID: "web"}}} {
 		w.responses["GET "+api.JobsList.Path] = jobs

@@ -387,6 +387,11 @@
     } catch { /* retry at the next interval */ }
   }, 30000);
 
+  // Some problems start and end without events, such as a disk that fills up.
+  setInterval(() => {
+    if (!document.hidden && document.querySelector("[data-poll]")) refresh();
+  }, 15000);
+
   // Update relative times locally.
   function span(seconds) {
     if (seconds < 60) return Math.floor(seconds) + " s";
