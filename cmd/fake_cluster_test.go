@@ -67,6 +67,7 @@ func newFakeCluster(t testing.TB) *fakeCluster {
 	maps.Copy(w.handler, w.networkRoutes())
 	maps.Copy(w.handler, w.serviceRuleRoutes())
 	maps.Copy(w.handler, w.certificateRoutes())
+	maps.Copy(w.handler, w.problemRoutes())
 	w.server = httptest.NewServer(w)
 	t.Cleanup(func() {
 		w.mu.Lock()

@@ -40,6 +40,7 @@ func showCluster(c *cmdContext, client *api.Client) error {
 	view, err := client.ClusterView(ctx)
 	if cluster.CodeOf(err) == cluster.CodeForbidden && len(asked) > 1 { // a token limited to some jobs still lists those
 		c.out.pairs(asked)
+		c.printStatusProblems(client)
 		c.out.Heading("Jobs")
 		return listJobs(c, client)
 	}
@@ -60,8 +61,7 @@ func showCluster(c *cmdContext, client *api.Client) error {
 	if kept, err := client.KeptBackup(ctx); err == nil && kept.Needed { // older servers lack the route
 		c.out.Line("\nNo backup of this cluster is recorded: create one with `cluster operator snapshot save FILE`")
 	}
-	c.printVolumeProblems(client)
-	c.printCertificateProblems(client)
+	c.printStatusProblems(client)
 	if mayReadNodes {
 		c.printNodeSummary(client, nodes)
 	}

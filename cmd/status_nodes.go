@@ -1,4 +1,4 @@
-// This file prints the nodes section of `cluster status`: drains, and hosts that need attention.
+// This file prints the nodes section of `cluster status`: drains and missing cgroups.
 
 package cmd
 
@@ -17,23 +17,18 @@ func (c *cmdContext) printNodeSummary(client *api.Client, nodes []api.NodeListSt
 	c.out.Line("%s", countNodes(nodes))
 	notes := 0
 	for _, n := range nodes {
-		if n.Status != cluster.NodeStatusReady || !n.Drain && n.FirewallWarning == "" {
+		if n.Status != cluster.NodeStatusReady || !n.Drain {
 			continue
 		}
 		if notes++; notes > maxNodeNotes {
 			c.out.Line("See `cluster node status` for more nodes")
 			break
 		}
-		if n.Drain {
-			deadline := ""
-			if full, _, err := client.Node(c.ctx(), n.ID, api.Query{}); err == nil && full.DrainStrategy != nil {
-				deadline = formatDrainDeadline(full.DrainStrategy, c.out.Now().Location())
-			}
-			c.out.Line("Node %s is draining%s: follow it with `cluster node drain -monitor %s`", n.Name, deadline, n.ID.Short())
+		deadline := ""
+		if full, _, err := client.Node(c.ctx(), n.ID, api.Query{}); err == nil && full.DrainStrategy != nil {
+			deadline = formatDrainDeadline(full.DrainStrategy, c.out.Now().Location())
 		}
-		if n.FirewallWarning != "" {
-			c.out.Line("On %s, %s", n.Name, n.FirewallWarning)
-		}
+		c.out.Line("Node %s is draining%s: follow it with `cluster node drain -monitor %s`", n.Name, deadline, n.ID.Short())
 	}
 	for _, warning := range cgroupWarnings(nodes) {
 		c.out.Line("%s", warning)

@@ -11,7 +11,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-func TestStatusMentionsDrainAndFirewall(t *testing.T) {
+func TestStatusMentionsDrain(t *testing.T) {
 	s := newSession(t)
 	draining := s.fake.nodes[0]
 	draining.DrainStrategy = &cluster.DrainStrategy{DrainSpec: cluster.DrainSpec{Deadline: time.Hour}, ForceDeadline: time.Date(2026, 3, 1, 13, 0, 0, 0, time.UTC)}
@@ -19,12 +19,12 @@ func TestStatusMentionsDrainAndFirewall(t *testing.T) {
 	s.fake.handler[api.NodesList] = func(string, url.Values, []byte) (any, error) {
 		return []api.NodeListStub{
 			{ID: draining.ID, Name: "n1", Status: cluster.NodeStatusReady, Drain: true, SchedulingEligibility: cluster.NodeIneligible},
-			{Name: "n2", Status: cluster.NodeStatusReady, SchedulingEligibility: cluster.NodeIneligible, FirewallWarning: "firewalld rejects traffic"},
+			{Name: "n2", Status: cluster.NodeStatusReady, SchedulingEligibility: cluster.NodeIneligible},
 			{Name: "n3", Status: cluster.NodeStatusDown, Drain: true},
 		}, nil
 	}
 	want := "Nodes\n2 of 3 ready, 1 of them draining, 1 of them ineligible\n" +
-		"Node n1 is draining until 2026-03-01 13:00:00: follow it with `cluster node drain -monitor " + draining.ID.Short() + "`\nOn n2, firewalld rejects traffic\n\n"
+		"Node n1 is draining until 2026-03-01 13:00:00: follow it with `cluster node drain -monitor " + draining.ID.Short() + "`\n\n"
 	if out, status := s.run("status"); status != exitcode.OK || !strings.Contains(out, want) {
 		t.Errorf("status %d:\n%s", status, out)
 	}

@@ -180,22 +180,6 @@ func (c *cmdContext) backupLabel(b *cluster.VolumeBackup) string {
 	return c.out.Ago(b.At)
 }
 
-// printVolumeProblems lists the volumes that are unavailable or whose backup failed.
-func (c *cmdContext) printVolumeProblems(client *api.Client) {
-	list, _, err := client.Volumes(c.ctx(), api.Query{Namespace: cluster.AllNamespaces})
-	if err != nil { // the servers are too old, or the caller may not list volumes
-		return
-	}
-	for _, v := range list {
-		if v.NodeLost {
-			c.out.Line("\nVolume %q is unavailable because its node is down or was removed: `cluster volume status %s` shows how to restore it", v.Name, v.ID.Short())
-		}
-		if v.Backup != nil && v.Backup.Fault != "" {
-			c.out.Line("\nThe backup of volume %q failed: see `cluster volume status %s`", v.Name, v.ID.Short())
-		}
-	}
-}
-
 func (app *application) volumeRestore() *cli.Command {
 	return app.newCommand(commandSpec{
 		name: "restore", short: "restore a volume from a backup", args: "VOLUME FILE|DIR|s3://BUCKET/PREFIX|-", minArgs: 2, maxArgs: 2,
