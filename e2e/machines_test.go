@@ -160,7 +160,9 @@ func machineCondition(name string) (bool, error) {
 	case "docker-compose": // likewise
 		_, missing = exec.LookPath(name)
 		return missing == nil, nil
-	case "dnsmasq", "busybox", "nginx", "docker-registry":
+	case "aiosmtpd":
+		missing = exec.Command("/usr/bin/python3", "-c", "import aiosmtpd").Run()
+	case "dnsmasq", "openssl", "busybox", "nginx", "docker-registry":
 		_, missing = exec.LookPath(name)
 	default:
 		return false, fmt.Errorf("unknown condition %q", name)
