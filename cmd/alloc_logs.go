@@ -15,7 +15,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -84,7 +84,7 @@ func printLogs(c *cmdContext) error {
 	}
 	if times != nil {
 		var logs []*timedLog
-		var warned sync.Once
+		var warned atomic.Bool
 		for _, l := range readers {
 			logs = append(logs, newTimedLog(*times, l, "", &warned))
 		}

@@ -12,6 +12,7 @@ import (
 	"io"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -32,7 +33,7 @@ type timedLog struct {
 	reader *logReader // writes to this timedLog
 	label  string     // the prefix of each line
 	to     io.Writer
-	warned *sync.Once // about lines without times; shared by the streams of a task
+	warned *atomic.Bool // about lines without times; shared by the streams of a task
 
 	emit        func(logChunk) error
 	following   bool // the existing output has been printed
@@ -46,7 +47,7 @@ type timedLog struct {
 }
 
 // newTimedLog redirects the reader's output through a timedLog.
-func newTimedLog(r logRange, reader *logReader, label string, warned *sync.Once) *timedLog {
+func newTimedLog(r logRange, reader *logReader, label string, warned *atomic.Bool) *timedLog {
 	t := &timedLog{logRange: r, reader: reader, label: label, to: reader.to, warned: warned, keepLast: -1}
 	reader.to, reader.timestamps, reader.since = t, true, r.since
 	return t
@@ -85,7 +86,7 @@ func (t *timedLog) emitPartial() error {
 
 // emitLines emits whole lines that were written at the same time. Lines without a time are never
 // filtered out.
-func (t *timedLog) emitLines(lines []byte, at int64) (err error) {
+func (t *timedLog) emitLines(lines []byte, at int64) error {
 	switch {
 	case len(lines) == 0:
 		return nil
@@ -93,9 +94,10 @@ func (t *timedLog) emitLines(lines []byte, at int64) (err error) {
 		if t.following {
 			t.last = max(t.last, time.Now().UnixNano())
 		}
-		t.warned.Do(func() { err = t.emit(logChunk{at: t.last, to: t.reader.notes, lines: t.untimedWarning()}) })
-		if err != nil {
-			return err
+		if !t.warned.Swap(true) { // not a sync.Once: emit can block until the other stream has emitted
+			if err := t.emit(logChunk{at: t.last, to: t.reader.notes, lines: t.untimedWarning()}); err != nil {
+				return err
+			}
 		}
 	case at >= t.until && t.stopAtUntil:
 		return errUntilReached
@@ -347,7 +349,7 @@ func (l *jobLogStreamer) timedLogs(ctx context.Context, stub api.AllocListStub, 
 		return nil, err
 	}
 	for _, task := range l.tasks(a) {
-		warned := new(sync.Once)
+		warned := new(atomic.Bool)
 		for _, stream := range l.streams {
 			reader := &logReader{client: l.client, alloc: a, task: task, stream: stream.name, to: stream.to, notes: l.notes, tail: l.tail, bytes: -1}
 			logs = append(logs, newTimedLog(*l.times, reader, l.label(stub, a, task, number), warned))
